@@ -83,7 +83,8 @@ func (v *Survivor) Remains() (r Remains, err error) {
 	return r, err
 }
 
-// setNodes fills Node, Members and Known.
+// setNodes sets r.Node, r.Members and r.Known by combining the Raft configuration with the
+// catalog's node table. self is this node's id.
 func (r *Remains) setNodes(s catalog.Tx, self string, conf raft.Configuration) error {
 	rows, err := s.Peers()
 	if err != nil {
@@ -113,7 +114,7 @@ func (r *Remains) setNodes(s catalog.Tx, self string, conf raft.Configuration) e
 	})
 
 	for _, p := range rows {
-		if _, other := byID[p.ID]; other {
+		if _, isNonmember := byID[p.ID]; isNonmember {
 			r.Known = append(r.Known, p)
 		}
 	}

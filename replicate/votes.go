@@ -57,7 +57,7 @@ const (
 // noMoveTarget is used instead of a node id when the zones are not being rebalanced.
 const noMoveTarget = ""
 
-// clusterView is the state of the cluster from which [nextChange] decides.
+// clusterView is the snapshot of the cluster's state that [nextChange] takes as input.
 type clusterView struct {
 	nodes        nodeStates
 	self         string

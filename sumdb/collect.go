@@ -23,7 +23,8 @@ type Collector struct {
 }
 
 // Records collects the tiles that verify records. An error matches [artifact.ErrRefused] if the
-// tree does not contain a record. If a tile is missing or wrong, it names the tile and the source.
+// tree does not contain a record. If a tile is missing or wrong, the error names the tile and the
+// source.
 func (c *Collector) Records(ctx context.Context, records []artifact.Record) error {
 	return checkRecords(c.Head, c.reader(ctx), records, artifact.ErrRefused)
 }
@@ -33,7 +34,7 @@ func (c *Collector) reader(ctx context.Context) tlog.HashReaderFunc {
 }
 
 // Edge collects the tiles that prove an older tree to be a prefix of Head. The error matches
-// [artifact.ErrRefused] if it is not one.
+// [artifact.ErrRefused] if older is not a prefix.
 func (c *Collector) Edge(ctx context.Context, older tlog.Tree) error {
 	root, err := tlog.TreeHash(older.N, c.reader(ctx))
 	if err == nil && root != older.Hash {

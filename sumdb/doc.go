@@ -18,8 +18,8 @@
 //
 //	— sum.golang.org Az3grgdaBaBY…
 //
-// /tile/8/<level>/<n>[.p/<width>] has hashes of the tree, 256 in a full tile. /latest is the newest
-// head. /supported tells a client whether a proxy serves the database.
+// /tile/8/<level>/<n>[.p/<width>] contains hashes of the tree, 256 in a full tile. /latest is the
+// newest head. /supported tells a client whether a proxy serves the database.
 //
 // The partial tiles of a tree are its right edge. They widen as the tree grows. Tiles are "in the
 // shape of" a tree if they have the widths that they have in that tree. For example, tile 1 of
@@ -32,16 +32,17 @@
 //   - Sums come only from the record's text, which must have both lines for exactly that version.
 //   - Answers are rebuilt from the checked parts. Extra text and unknown signatures are dropped.
 //   - A tile is stored only after it is authenticated against a head that is consistent with the
-//     committed one. After a bad tile, another source is asked. It never proves a fork.
+//     committed one. A bad tile is fetched again from another source. Tiles are unsigned, so a bad
+//     tile is never evidence of a fork.
 //   - The head moves only by a checked consistency proof. Two signed heads that contradict each
-//     other are a fork. The evidence is committed, and until an operator acknowledges it, only stored
-//     records are served. Afterwards a source that shows the acknowledged head is skipped. A further
-//     head of that history is a new fork.
+//     other are a fork. The evidence is committed, and until an operator acknowledges it, only
+//     stored records are served. Afterwards a source that shows the acknowledged head is skipped.
+//     Any other head from the rejected history counts as a new fork.
 //   - Errors are not cached. A 404 is cached for two seconds.
 //   - A record counts as committed only if the [Catalog] has its head. Otherwise it is verified all
 //     the same, and served with "Modmirror-Committed: false" and "no-store".
-//   - Every response, wait, queue, cache and number of goroutines is bounded. A client that leaves
-//     does not cancel a lookup that others wait for.
+//   - Every response, wait, queue, cache and number of goroutines is bounded. A client that
+//     disconnects does not cancel a lookup that others wait for.
 //   - The name of a private module is never sent to a source.
 //
 // # Anchors
@@ -72,13 +73,15 @@
 // contradict it. [DB.Run] commits pending heads, smallest first, once there is a quorum. A restart
 // forgets them, and their records are looked up again.
 //
-// One node looks a version up for the whole cluster ([Config.Owner]). If it fails, each node does.
-// Peers are verified like any other source. Of their 404s, only the owner's counts.
+// One node looks a version up for the whole cluster ([Config.Owner]). If that node fails, each node
+// does its own lookup. Peers are verified like any other source. A 404 from a peer is trusted only
+// if that peer is the owner.
 //
 // # Without a source
 //
 // An operator can bring a head, tiles and records to an offline mirror: see [DB.OfferTiles] and
-// [DB.OfferRecord]. A newer head needs the right edge of the committed one in its own shape.
+// [DB.OfferRecord]. To prove a newer head consistent, the mirror needs the tiles on the committed
+// head's right edge, in the shape of the newer tree.
 //
 // # Crashes
 //
@@ -93,7 +96,7 @@
 // Tiles take about 12 KiB per stored version, and never more than the whole database. A database
 // of 72 million records has 281,000 tiles.
 //
-// # The packages below it
+// # Subpackages
 //
 //	own        the cluster's own checksum database
 //	witness    cosignatures for its tree heads

@@ -56,8 +56,9 @@ func (recs *records) findViaOwner(ctx context.Context, m module.Version) (artifa
 		return record, retry.WithPeerError(localErr, ownerErr)
 	}
 
-	// This node's sources do not know m. If the owner sent a response that failed verification,
-	// report that failure, because a 404 would hide possible tampering from the client.
+	// This node's sources have no record of m. If the owner sent a response that failed
+	// verification, report that failure, because a 404 would hide possible tampering from the
+	// client.
 	if isInvalid(ownerErr) {
 		return record, ownerErr
 	}

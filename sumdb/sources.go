@@ -40,14 +40,15 @@ func newSources(all *shared) *sources {
 	return srcs
 }
 
-// peerSet keeps the health of the peers between calls of Config.Peers.
+// peerSet preserves each peer's health state across calls to Config.Peers.
 type peerSet struct {
 	mu     sync.Mutex
 	byName map[string]*source // guarded by mu
 	next   int                // guarded by mu; counter for assigning peer ids
 }
 
-// peers returns the current peers.
+// peers returns a source for each current peer. It also updates srcs.peerHealth, adding new peers
+// and removing those that have left.
 func (srcs *sources) peers() []*source {
 	if srcs.Peers == nil {
 		return nil
@@ -83,8 +84,8 @@ func (srcs *sources) peers() []*source {
 // hasTileSource reports whether there is any source for tiles.
 func (srcs *sources) hasTileSource() bool { return len(srcs.upstreams) > 0 || len(srcs.peers()) > 0 }
 
-// order returns the sources for a request of class c: peers first (only for tiles), demoted ones
-// last.
+// order returns the sources to try for a request of class c, in order. Peers are used only for
+// tiles, and come first. Sources that recently failed or served a forked tree come last.
 func (srcs *sources) order(c class) []*source {
 	if c == classTile {
 		return demotedLast(c, append(srcs.peers(), srcs.upstreams...))
@@ -105,9 +106,10 @@ func demotedLast(c class, all []*source) []*source {
 	return append(order, failing...)
 }
 
-// supported reports whether s serves this database. The answer is cached for at most a minute, so
-// a proxy that gains support or comes back is used again. After a temporary fault, a proxy that had
-// support keeps it. For any other proxy, the fault is returned.
+// supported reports whether s serves this database. The answer is cached for at most a minute, so a
+// proxy that gains support or comes back is used again. If the check fails with a temporary error,
+// a proxy that previously served the database is assumed to still serve it. For any other proxy,
+// the error is returned.
 func (srcs *sources) supported(ctx context.Context, s *source) (bool, error) {
 	if !s.proxy {
 		return true, nil

@@ -40,13 +40,13 @@ const (
 //
 // Another database's directory may be nested in this one; see validName.
 //
-// The tree only grows, so a narrow tile is a prefix of every wider one. A file has the widest tile
-// that was ever stored, and serves every narrower width. A TileStore is safe for concurrent use.
-// Only one process may use the directory.
+// The tree only grows, so a narrow tile is a prefix of every wider one. A file contains the widest
+// tile that was ever stored, and serves every narrower width. A TileStore is safe for concurrent
+// use. Only one process may use the directory.
 type TileStore struct {
 	root     *os.Root // nil for a read-only store whose directory does not exist
 	readOnly bool
-	// cache caches the widest known version of tiles that are safely on disk. The cached slices must
+	// cache holds the widest known version of tiles that are safely on disk. The cached slices must
 	// not be modified.
 	cache       *lru.Cache[tileKey, []byte]
 	hasher      *hasher              // verifies tiles for CheckOffline and Collector
@@ -174,8 +174,8 @@ func (s *TileStore) recover() error {
 func (s *TileStore) Cached() int64 { return s.cache.Bytes() }
 
 // Tile returns the bytes of t, which the caller must not change. An error matches [fs.ErrNotExist]
-// if the store has no tile that is wide enough, and [artifact.ErrDamaged] if the file is damaged.
-// In that case t may exist, and Put replaces the file.
+// if the store has no tile that is wide enough, and [artifact.ErrDamaged] if the file is damaged. A
+// damaged file does not imply that the database lacks t, and a later Put replaces the file.
 func (s *TileStore) Tile(t tlog.Tile) ([]byte, error) {
 	if err := checkTile(t); err != nil {
 		return nil, err
@@ -229,8 +229,8 @@ func (s *TileStore) read(k tileKey) ([]byte, error) {
 	return bytes.Clone(b), nil
 }
 
-// parseTileFile returns the hashes in a file, without a copy. An error matches
-// [artifact.ErrDamaged].
+// parseTileFile verifies a tile file's checksum and returns its hashes, as a subslice of file. Any
+// error matches [artifact.ErrDamaged].
 func parseTileFile(file []byte) ([]byte, error) {
 	n := len(file) - sha256.Size
 	if n <= 0 || n > tileBytes || n%tlog.HashSize != 0 {

@@ -12,7 +12,8 @@ import (
 )
 
 // view is a tlog.HashReader for one tree, which reads tiles from the store or from sources. The
-// hasher authenticates every tile before it is used or saved. One goroutine uses a view at a time.
+// hasher authenticates every tile before it is used or saved. A view is not safe for concurrent
+// use.
 type view struct {
 	trees        *trees
 	ctx          context.Context
@@ -62,7 +63,7 @@ func (v *view) canFetch() bool {
 }
 
 // retryEachSource retries a read that failed with err, with one source at a time. Finally, it tries
-// all sources together except those that gave bad tiles.
+// all sources together except those that returned bad tiles.
 func (v *view) retryEachSource(indexes []int64, err error) ([]tlog.Hash, error) {
 	order := v.trees.sources.order(classTile)
 	badSources := make(map[*source]bool)
@@ -99,23 +100,23 @@ func (v *view) retryEachSource(indexes []int64, err error) ([]tlog.Hash, error) 
 // the remaining time. A peer may lack tiles that are stored here, so it is first tried together
 // with the local store.
 func (v *view) readFrom(indexes []int64, s *source, n int) ([]tlog.Hash, error) {
-	one := *v
+	timed := *v
 	ctx, cancel := context.WithTimeout(v.ctx, timeShare(v.ctx, fetchTimeout, n))
 	defer cancel()
-	one.ctx = ctx
+	timed.ctx = ctx
 
 	if !s.peer {
-		return one.read(indexes, attempt{only: s, skipStore: true})
+		return timed.read(indexes, attempt{only: s, skipStore: true})
 	}
 
-	hashes, err := one.read(indexes, attempt{only: s})
+	hashes, err := timed.read(indexes, attempt{only: s})
 	if !errors.Is(err, errBadTiles) {
 		return hashes, err
 	}
 
 	// The invalid tiles may be our own rather than the peer's, so try again without the local
 	// store.
-	if hashes, err := one.read(indexes, attempt{only: s, skipStore: true}); err == nil {
+	if hashes, err := timed.read(indexes, attempt{only: s, skipStore: true}); err == nil {
 		return hashes, nil
 	}
 	return nil, err
@@ -226,7 +227,7 @@ func (r *tileReader) ReadTiles(tiles []tlog.Tile) ([][]byte, error) {
 }
 
 // localTile returns t from the staged tiles, the store, or the tiles that a peer has sent. If none
-// of them has t, it returns the error of the store.
+// of them has t, it returns the store's error.
 func (r *tileReader) localTile(t tlog.Tile) ([]byte, error) {
 	if b := r.staged[t]; b != nil {
 		return b, nil

@@ -59,7 +59,7 @@ func (b *blockage) note(q request, err error) {
 	switch {
 	case proxyErr != nil:
 		b.proxyErr = proxyErr
-		// Only a block page can be specific to one module. Any other error of the HTTP proxy
+		// Only a block page can be specific to one module. Any other error from the HTTP proxy
 		// affects the whole source.
 		if isReference || !proxyErr.Page {
 			b.allBlocked = true

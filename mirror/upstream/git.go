@@ -100,18 +100,18 @@ func (r Repositories) check(u *url.URL) error {
 func (r Repositories) openLogin(u *url.URL, c Config) (git.Login, error) {
 	// Build the URL that the credential is for, by replacing {path} with the module pattern minus
 	// its host.
-	at := *u
+	loginURL := *u
 	_, below, _ := strings.Cut(r.Match, "/")
-	at.Path = strings.ReplaceAll(u.Path, "{path}", below)
+	loginURL.Path = strings.ReplaceAll(u.Path, "{path}", below)
 
 	var login git.Login
 	if r.App.Key != "" {
-		owner, err := ownerOf(&at, r.URL != "")
+		owner, err := ownerOf(&loginURL, r.URL != "")
 		if err != nil {
 			return nil, err
 		}
 
-		app, err := credential.OpenApp(r.App.ID, r.App.Key, &at, owner, c.Transport)
+		app, err := credential.OpenApp(r.App.ID, r.App.Key, &loginURL, owner, c.Transport)
 		if err != nil {
 			return nil, err
 		}
@@ -120,7 +120,7 @@ func (r Repositories) openLogin(u *url.URL, c Config) (git.Login, error) {
 	}
 
 	if r.Login.Name() != "" {
-		file, err := credential.Open(r.Login, at.String(), c.Log)
+		file, err := credential.Open(r.Login, loginURL.String(), c.Log)
 		if err != nil {
 			return nil, err
 		}
@@ -146,7 +146,7 @@ func ownerOf(u *url.URL, isRepoURL bool) (string, error) {
 	return owner, nil
 }
 
-// gitSource is a source that answers the GOPROXY protocol from git repositories.
+// gitSource is a source that serves GOPROXY requests from git repositories.
 type gitSource struct {
 	git  *git.Source
 	name string
@@ -227,7 +227,7 @@ func (r *gitSource) zip(ctx context.Context, mv module.Version) (io.ReadCloser, 
 	return f, info.Size(), nil
 }
 
-// convertError returns the [Error] that corresponds to an error of package git.
+// convertError returns the [Error] that corresponds to an error from package git.
 func (r *gitSource) convertError(ctx context.Context, err error) *Error {
 	var refused *git.Refused
 	switch {

@@ -37,10 +37,11 @@ type Private struct {
 	gauge *metric.Set
 }
 
-// Credential returns the name of the file with the credential, or "".
+// Credential returns the name of the credential file, or "" if there is none.
 func (p *Private) Credential() string { return p.file }
 
-// Place returns the URL of the repository of a module, or of the module proxy, without secrets.
+// Place returns the URL that a module is fetched from: its git repository, or the module proxy. The
+// URL contains no secrets.
 func (p *Private) Place(ctx context.Context, modulePath string) (string, error) {
 	if p.git == nil {
 		return p.String(), nil

@@ -1,13 +1,13 @@
-// Package catalog is the state machine of the Raft log, stored in one bbolt file. It knows nothing
-// of leaders or the network: package replicate passes it the committed entries.
+// Package catalog is the state machine of the Raft log, stored in one bbolt file. It is independent
+// of leaders and the network: package replicate passes it the committed entries.
 //
 // # Contents
 //
 // Each module version has a manifest ([modmirror/mirror/artifact.Manifest]) with its record and
-// proof. Infos and go.mod files up to 64 KiB are stored inline; of zips, only the digests. The
-// catalog also has the keys and all committed tree heads of the checksum databases, evidence of
-// forks and conflicts, the upstreams' listings, the node table, and the operators' rules and
-// audit.
+// proof. Infos and go.mod files up to 64 KiB are stored inline. For zips, only the digests are
+// stored. The catalog also contains the keys and all committed tree heads of the checksum
+// databases, evidence of forks and conflicts, the upstreams' listings, the node table, and the
+// operators' rules and audit log.
 //
 // # Promises
 //
@@ -20,12 +20,14 @@
 //   - A manifest only grows. A contradicting publication is refused, and kept as evidence. The one
 //     exception is a dropped or removed zip, whose sum stays (retention.go).
 //   - A database's newest head only moves to a signed head that is proven consistent with it (RFC
-//     6962 §2.1.2). Two contradicting heads are kept as evidence. They stop new records of that
-//     database until an operator acknowledges the fork.
-//   - A signed head of the cluster's own log has the root of this node's own tree (ownnames.go).
+//     6962 §2.1.2). Two contradicting heads are kept as evidence. New records from that database
+//     are then refused until an operator acknowledges the fork.
+//   - A signed head of the cluster's own log must match the root of this node's own tree
+//     (ownnames.go).
 //   - Reads are local. They may be outdated, but never wrong: a damaged row is an error that
 //     matches [modmirror/mirror/artifact.ErrDamaged], and is never reported as absent.
-//   - A rule that older releases do not know waits for a feature level (level.go).
+//   - A rule that older releases do not implement takes effect only once the cluster reaches the
+//     corresponding feature level (level.go).
 //
 // Each node serves only the records of the databases that it accepts itself ([DB.Accept]).
 //
@@ -49,9 +51,10 @@
 // node continues after that index, and no entry is applied twice. A recovery is one transaction
 // too.
 //
-// A received catalog ends in its SHA-256 (sealedstream.go), and goes to a temporary file that the
-// next start removes. That file is fsynced, checked completely and renamed over catalog.db. Then
-// the directory is fsynced. A crash leaves the old or the new catalog, each with its own index.
+// A catalog received from another node ends in its SHA-256 (sealedstream.go). It is written to a
+// temporary file, which is removed at startup if a crash left it behind. The file is fsynced,
+// checked completely and renamed over catalog.db. Then the directory is fsynced. A crash leaves the
+// old or the new catalog, each with its own index.
 //
-// Package catalogtest, below it, has helpers for tests.
+// The subpackage catalogtest provides test helpers.
 package catalog

@@ -40,7 +40,7 @@ func parseLeaf(k, v []byte) (l leaf, err error) {
 	return l, nil
 }
 
-// leaf returns leaf seq, which must exist.
+// leaf returns the leaf with the given sequence number. A missing leaf is reported as damage.
 func (tx Tx) leaf(seq int64) (leaf, error) {
 	k := bigEndian(seq)
 	l, err := parseLeaf(k, tx.bucket(bucketLeaves).Get(k))
@@ -55,7 +55,8 @@ func leafHash(manifest, stamp []byte) tlog.Hash {
 	return tlog.RecordHash(slices.Concat(manifest, stamp))
 }
 
-// unixMicro returns the time of the change in microseconds since 1970.
+// unixMicro returns the time of the change in microseconds since 1970. For a leaf without a
+// timestamp it returns seq as a placeholder, so that times still increase from leaf to leaf.
 func (l leaf) unixMicro() int64 {
 	if len(l.stamp) == 0 {
 		return l.seq

@@ -357,6 +357,7 @@ func (s ownedTokens) applyRevoke(c RevokeOwnedCommand) (Result, error) {
 		return Result{}, err
 	}
 	if c.ID == "" {
+		// Record the time, so that applyIssue refuses sign-ins that began before it.
 		err = s.tx.bucket(bucketOwners).Put(ownerKey(c.Owner, ""), bigEndian(c.At.UnixNano()))
 	} else {
 		all = withDescendants(all, c.ID)

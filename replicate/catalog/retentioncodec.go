@@ -42,8 +42,8 @@ type (
 	RequestedCommand struct{ Modules []module.Version }
 )
 
-// MaxRequested bounds a [RequestedCommand], so that it fits into an entry even with the longest
-// module paths.
+// MaxRequested limits the number of versions in a [RequestedCommand], so that the command fits into
+// a Raft log entry even with the longest module paths.
 const MaxRequested = 250
 
 func (RemovalCommand) kind() byte   { return kindRemoval }

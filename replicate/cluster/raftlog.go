@@ -23,7 +23,7 @@ type RaftLog struct {
 }
 
 // handle registers the handlers for forwarded proposals and commit index requests. Other nodes
-// cannot start until the leader answers these, so it is called as soon as the catalog is open.
+// cannot start until the leader answers these, so handle is called as soon as the catalog is open.
 func (l *RaftLog) handle() {
 	l.Link.Handle("POST /v1/propose", Answering(func(r *http.Request) (any, error) {
 		b, err := ReadBody(r, maxProposal)
@@ -57,8 +57,7 @@ func (l *RaftLog) Settle(ctx context.Context) error {
 }
 
 // awaitLeader requests a log index from the leader at the given URL path, and blocks until this
-// node has applied that index. If this node is the leader, it gets the index from the callback
-// instead.
+// node has applied that index. If this node is the leader, it calls localIndex instead.
 func (l *RaftLog) awaitLeader(ctx context.Context, path string,
 	localIndex func(context.Context) (uint64, error)) error {
 	lead, ok := l.Members.Leader()

@@ -118,7 +118,8 @@ func (l *Link) startingState(r *http.Request) string {
 	return state
 }
 
-// admitRequest checks the handshake of r, and records its sender.
+// admitRequest checks the handshake of r, and records the sender's identity on c and in r's
+// context, modifying r in place.
 func (l *Link) admitRequest(r *http.Request, c *conn) *Refusal {
 	if c == nil {
 		return Refuse(Refused, "a request outside of a connection")

@@ -72,7 +72,7 @@ func ClassOf(err error) Class {
 	return ""
 }
 
-// Permanent reports whether a retry is useless until an operator acts.
+// Permanent reports whether retries will keep failing until an operator intervenes.
 func (r *Refusal) Permanent() bool {
 	switch r.Class {
 	case Starting, Busy, Fresh, OtherNode, Twice, ExpiredCertificate:
@@ -84,6 +84,7 @@ func (r *Refusal) Permanent() bool {
 // Starting reports whether the refusal may only be due to a node that is still starting up.
 func (r *Refusal) Starting() bool { return r.Class == Starting || r.Class == Fresh }
 
+// check validates a refusal received from another node, and replaces an unknown class with Refused.
 func (r *Refusal) check() error {
 	if !slices.Contains(classes, r.Class) {
 		// A newer release may send an unknown class. Fall back to the generic one, since the text

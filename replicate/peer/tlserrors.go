@@ -23,7 +23,8 @@ const (
 )
 
 // isAlert reports whether the other end sent one of these alerts. crypto/tls does not export the
-// type of a received alert, but its text equals that of tls.AlertError.
+// type of a received alert, so isAlert compares the error's text with the text of the corresponding
+// tls.AlertError.
 func isAlert(err error, codes ...uint8) bool {
 	op, ok := errors.AsType[*net.OpError](err)
 	if !ok || op.Op != "remote error" {

@@ -16,32 +16,32 @@
 //	— sum.example.com Az3grgda…                       — sum.example.com Az3grlgt…
 //	                                                  — witness.example.org CMp+6LWB…
 //
-// # Why it does not fork
+// # Why the log does not fork
 //
 //   - A node signs only the roots of applied entries. Raft never reverts those, so any node with
 //     the key may sign, even concurrently with another. Normally the leader signs, and another node
 //     steps in if records stay unsigned.
 //   - Clients get committed heads only. Serving them needs no key, quorum or network.
 //   - A restored or recovered cluster may lack records. It has a new id, and a key signs for one
-//     cluster id only. The catalog and the key file both say which, because a backup can be older
-//     than the key.
-//   - With witnesses, the note for the go command is signed only after most of them have cosigned
-//     the checkpoint. A restored cluster keeps a name if most witnesses cosign its last head again,
-//     and none is known to be ahead.
+//     cluster id only. That id is recorded in the key file as well as in the catalog, because the
+//     catalog may be restored from a backup that predates the key.
+//   - With witnesses, the note for the go command is signed only after a majority of them have
+//     cosigned the checkpoint. A restored cluster keeps a name if a majority of the witnesses
+//     cosign its last head again, and none is known to be ahead.
 //   - With a bucket, a head is signed only after its records are in the name's chain of segments
 //     there. See below.
 //   - Each node with the key writes the last head to a file beside the key file, if it can. That
 //     file is the node's mark. After a rollback of the data directory, the log does not contain
-//     that head. The node then signs nothing, and tells the other nodes, which stop too. Without a
-//     mark and without witnesses, a rollback can fork the log.
+//     that head. The node then signs nothing, and notifies the other nodes, which stop too. Without
+//     a mark and without witnesses, a rollback can fork the log.
 //   - A head contains no timestamp, so all nodes sign the same text for the same tree.
 //
 // # The bucket
 //
-// The bucket acts as a witness that also stores the records. They are saved in numbered objects
-// called segments, which form a chain. A conditional write claims each number, and each segment
-// must extend the previous one. All heads are therefore prefixes of one chain, whichever cluster
-// signs them.
+// The bucket acts as a witness that also stores the records. The records are saved in numbered
+// objects called segments, which form a chain. A conditional write claims each number, and each
+// segment must extend the previous one. All heads are therefore prefixes of one chain, whichever
+// cluster signs them.
 //
 //   - A restored cluster adopts the records that it lacks, and appends a segment with its own id.
 //     The earlier cluster finds its next segment number taken, and stops. The restored cluster does

@@ -41,7 +41,7 @@ type Config struct {
 	Stored Catalog
 
 	// Names returns the centre's database keys, oldest first, or an error if they are not known
-	// yet. They must come from an authenticated source. It is called for every request.
+	// yet. The keys must come from an authenticated source. Names is called for every request.
 	Names func() ([]Name, error)
 	// Public lists the names of the public checksum databases.
 	Public []string
@@ -220,8 +220,8 @@ func (db *DB) Lookup(ctx context.Context, name string, m module.Version, private
 	return a.body, nil
 }
 
-// Tile returns the hashes or records at a path such as tile/8/0/001.p/7, and whether they are
-// authenticated. The caller must not change them.
+// Tile returns the hashes or records at a path such as tile/8/0/001.p/7, and sets signed if it has
+// verified them against a signed tree head. The caller must not modify data.
 func (db *DB) Tile(ctx context.Context, name, path string) (data []byte, signed bool, err error) {
 	c, err := db.copyByName(name)
 	if err != nil {

@@ -51,6 +51,7 @@ func (c *logCopy) tile(ctx context.Context, tree tlog.Tree, t tlog.Tile) ([]byte
 		return data, nil
 	}
 
+	// Reading one of the tile's hashes fetches, verifies and stores the whole tile.
 	first := tlog.StoredHashIndex(t.L*tileHeight, t.N<<tileHeight)
 	if _, err := c.reader(ctx, tree, fromCentre).ReadHashes([]int64{first}); err != nil {
 		return nil, err
@@ -60,7 +61,7 @@ func (c *logCopy) tile(ctx context.Context, tree tlog.Tree, t tlog.Tile) ([]byte
 	return data, artifact.NotAbsent(err)
 }
 
-// origin says where tiles may come from.
+// origin specifies whether a reader may fetch tiles or must use only stored ones.
 type origin bool
 
 const (
@@ -70,8 +71,8 @@ const (
 
 var errNotStored = fmt.Errorf("a head or tile is not stored: %w", artifact.ErrUnavailable)
 
-// reader reads authenticated hashes of one tree, and stores the tiles that it fetches. One
-// goroutine uses it at a time.
+// reader reads authenticated hashes of one tree, and stores the tiles that it fetches. It is not
+// safe for concurrent use.
 type reader struct {
 	copy *logCopy
 	ctx  context.Context
@@ -145,7 +146,7 @@ func (r *reader) SaveTiles(tiles []tlog.Tile, data [][]byte) {
 	}
 }
 
-// saveStaged stores the staged tiles, once their tree is proven.
+// saveStaged stores the staged tiles. Call it only after their tree has been proven consistent.
 func (r *reader) saveStaged() {
 	var tiles []tlog.Tile
 	var data [][]byte

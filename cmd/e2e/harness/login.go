@@ -25,7 +25,7 @@ func (s *Site) ApproveLogin(cmd *exec.Cmd, p *Process, token string) string {
 		s.T.Fatal(err)
 	}
 
-	jar, _ := cookiejar.New(nil) // it never fails
+	jar, _ := cookiejar.New(nil) // New never returns an error
 	browser := &http.Client{Jar: jar}
 	for lines := bufio.NewScanner(pipe); lines.Scan(); {
 		stderr.WriteString(lines.Text() + "\n")
@@ -42,7 +42,7 @@ func (s *Site) ApproveLogin(cmd *exec.Cmd, p *Process, token string) string {
 	return stdout.String()
 }
 
-// submit sends a form, which must lead to a page with status 200.
+// submit posts a form, and fails the test unless the status after any redirects is 200.
 func (s *Site) submit(browser *http.Client, to string, form url.Values) {
 	s.T.Helper()
 	resp, err := browser.PostForm(to, form)

@@ -15,13 +15,13 @@ type Digest = [sha256.Size]byte
 // never changes.
 type Ledger struct {
 	Mu    sync.Mutex
-	Truth map[string]map[Digest]bool // guarded by Mu; all bodies that the upstream ever had, by path
+	Truth map[string]map[Digest]bool // guarded by Mu; all bodies that the upstream ever served, by path
 	Said  map[string]Digest          // guarded by Mu; the first committed answer, by path
 	Order []string                   // guarded by Mu; the keys of Said, oldest first
 	Wrong []string                   // guarded by Mu; the violations
 }
 
-// Add records that the upstream has body at path.
+// Add records that the upstream serves body at path.
 func (l *Ledger) Add(path string, body []byte) {
 	l.Mu.Lock()
 	defer l.Mu.Unlock()

@@ -26,8 +26,8 @@ const (
 	// Pending means that this node refuses the version, but has not yet committed the block for the
 	// rest of the cluster.
 	Pending = "pending"
-	// Suspect means that the upstream calls the version malware, but the node still serves it. If
-	// more than [malware.MaxModules] stored modules are reported at once, the upstream may be at
+	// Suspect means that the upstream reports the version as malware, but the node still serves it.
+	// If more than [malware.MaxModules] stored modules are reported at once, the upstream may be at
 	// fault, so an operator must confirm the blocks.
 	Suspect = "suspect"
 )
@@ -55,7 +55,7 @@ type BlocksReport struct {
 
 var errBlocksOff = fmt.Errorf("this node runs with --no-malware-blocks: %w", artifact.ErrPolicy)
 
-// List returns the blocks that this node knows.
+// List returns a [BlocksReport] of the blocked, pending and suspect versions on this node.
 func (s *Blocks) List(r Request) (any, error) {
 	if s.blocks == nil {
 		return nil, errBlocksOff

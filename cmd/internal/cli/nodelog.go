@@ -14,7 +14,7 @@ import (
 )
 
 // openNodeLog returns the logger of a node. It writes to out through a queue, so a slow reader of
-// the log cannot block the node. The caller must close c.Origin.Log.
+// the log cannot block the node. It stores the queue in c.Origin.Log, which the caller must close.
 func openNodeLog(out io.Writer, c *config.Node) *slog.Logger {
 	newLogger := func(w io.Writer) *slog.Logger {
 		logger, _ := config.LoggerAt(w, c.LogFormat, &c.Origin.Level) // c.Check has validated the format

@@ -50,7 +50,7 @@ func (b Build) Upstream(ctx context.Context, setting string) (list, source strin
 	return "", "", Errorf("no upstream: this binary was built without make, $GOPROXY is empty and there is no go command to ask; set --upstream to a GOPROXY list, or --offline")
 }
 
-// UserAgent returns the User-Agent header of requests to other hosts.
+// UserAgent returns the User-Agent header for outgoing requests.
 func (b Build) UserAgent() string { return "modmirror/" + b.Version }
 
 // gitVariables lists the environment variables that are passed on to git. Each key is a variable of

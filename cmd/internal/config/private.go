@@ -16,7 +16,7 @@ import (
 )
 
 // Private is the value of the setting "private". An entry is either a plain pattern, whose modules
-// the mirror refuses to serve, or a YAML mapping that also says where to fetch them.
+// the mirror refuses to serve, or a YAML mapping that also specifies where to fetch them.
 type Private []privateEntry
 
 func plainEntries(patterns ...string) (p Private) {
@@ -26,7 +26,7 @@ func plainEntries(patterns ...string) (p Private) {
 	return p
 }
 
-// Set adds patterns that are separated by commas.
+// Set implements [pflag.Value]. It appends the patterns in a comma-separated list.
 func (p *Private) Set(s string) error {
 	s = joinLines(s)
 	if s == "" {
@@ -40,7 +40,7 @@ func (p *Private) Set(s string) error {
 // Type implements [pflag.Value].
 func (p *Private) Type() string { return "patterns" }
 
-// String returns the patterns.
+// String returns the entries' patterns as a comma-separated list.
 func (p *Private) String() string {
 	var patterns []string
 	for _, e := range *p {
@@ -190,7 +190,8 @@ func (p Private) Repository(match, modulePath string) string {
 	return ""
 }
 
-// Patterns returns the sorted patterns in lower case. Those of public entries begin with "!".
+// Patterns returns the sorted patterns in lower case. A public entry's pattern is prefixed with
+// "!".
 func (p Private) Patterns() (all []string) {
 	for _, e := range p {
 		pattern := strings.ToLower(e.Match)

@@ -35,8 +35,8 @@ type diskWatch struct {
 	activity *web.Activity
 }
 
-// onFault is called once, after the first failed write. All parts stop writing, because they share
-// one disk. The node still serves stored modules.
+// onFault is called once, after the first failed write. All components stop writing, because they
+// share one disk. The node still serves stored modules.
 func (d diskWatch) onFault(err error) {
 	d.log.Error("the disk failed: nothing new is stored until the node restarts on a healthy disk; stored modules are still served",
 		"err", err)
@@ -86,7 +86,7 @@ func (d diskWatch) watchDataFiles(ctx context.Context) {
 }
 
 // awaitFault waits for a disk fault and the transfer of the leadership, and returns the fault. If
-// ctx ends before a fault, it returns nil.
+// ctx is done before a fault occurs, it returns nil.
 func (d diskWatch) awaitFault(ctx context.Context, replica *replicate.Node) error {
 	select {
 	case <-d.health.Done():
@@ -102,9 +102,9 @@ func (d diskWatch) awaitFault(ctx context.Context, replica *replicate.Node) erro
 	return fmt.Errorf("the disk failed, and --exit-on-disk-fault is set: %w", d.health.Err())
 }
 
-// waitUnlessHung calls wait and returns its result. Once the context is cancelled, it checks the
-// disk each time limit elapses, and stops waiting if the disk has failed or hangs. The process must
-// be able to exit even if a system call never returns.
+// waitUnlessHung calls wait and returns its result. Once stopping is cancelled, it checks the disk
+// each time limit elapses, and stops waiting if the disk has failed or hangs. The process must be
+// able to exit even if a system call never returns.
 func (d diskWatch) waitUnlessHung(stopping context.Context, limit time.Duration, what string, wait func() error) error {
 	done := make(chan error, 1)
 	go func() { done <- wait() }()

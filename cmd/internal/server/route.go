@@ -14,14 +14,15 @@ import (
 
 // Route is a row of the route table.
 //
-// On the internal port, a pattern is that of [http.ServeMux]. The client port has three forms:
+// On the internal port, Pattern uses the syntax of [http.ServeMux]. On the client port, it takes
+// one of three forms:
 //
 //	POST /warm        this method and path
 //	/modules/         GET and HEAD of a path; a final slash includes the paths below, except in "/"
 //	MODULE/@v/list    the GOPROXY protocol, which gets all requests that match no other route
 //
-// A [page] may have a second row for POST. There too, a final slash includes the paths below.
-// The first element of a module path has a dot, so a module cannot collide with another route.
+// A [page] may have a second row for POST. There too, a final slash includes the paths below. The
+// first element of a module path contains a dot, so a module cannot collide with another route.
 type Route struct {
 	Pattern string
 	Ports   Ports
@@ -32,7 +33,7 @@ type Route struct {
 // Path returns the pattern without its method.
 func (r Route) Path() string { return r.Pattern[strings.IndexByte(r.Pattern, ' ')+1:] }
 
-// Ports is a set of the ports of a node.
+// Ports is a bit set of the ports on which a route is served.
 type Ports int
 
 // The ports of a node.
@@ -61,7 +62,7 @@ const (
 	clusterToken
 )
 
-// handler answers a route. Exactly one of raw, api, get and page is set.
+// handler serves a route's requests. Exactly one of raw, api, get and page is set.
 type handler struct {
 	raw     http.Handler
 	api     api.Handler

@@ -24,8 +24,9 @@ const anyGit = "*" + gitSuffix
 
 const wildcard = `*?[\`
 
-// Compile parses text. Unlike [ParsePattern], it accepts a pattern that no module can match.
-// The ending "/**" means "and everything below".
+// Compile parses text. Unlike [ParsePattern], it accepts a pattern that no module can match. A
+// trailing "/**" is allowed but has no effect, because a pattern always matches the paths below it
+// too.
 func Compile(text string) (Pattern, error) {
 	s := strings.ToLower(strings.TrimSuffix(strings.TrimSuffix(text, "/"), "/**"))
 	p := Pattern{text: text, elems: strings.Split(s, "/"), glob: isGlob(s)}
@@ -61,7 +62,8 @@ func (p Pattern) Prefix() string {
 
 func isGlob(elem string) bool { return strings.ContainsAny(elem, wildcard) }
 
-// Path is a module path that is ready to be matched against many patterns.
+// Path is a module path that [Fold] has normalized, so that it can be matched against many patterns
+// without repeating that work.
 type Path string
 
 // Fold prepares a module path for [Pattern.Matches].

@@ -18,7 +18,7 @@ import (
 //	v1.4  v1.4.x  v1.4.*   every version that begins with v1.4.
 //	*                      every version
 //
-// The "v" may be left out. The order is that of go.dev/ref/mod#versions: a pre-release or
+// The "v" may be left out. Versions are ordered as in go.dev/ref/mod#versions: a pre-release or
 // pseudo-version comes before its release, and "+incompatible" is ignored. The zero Range contains
 // every version.
 type Range struct {
@@ -165,7 +165,7 @@ func (r Range) Contains(version string) bool {
 // not modify the slice.
 func (r Range) Exact() []string { return r.exact }
 
-// IsAll reports whether r is the zero Range.
+// IsAll reports whether r is the zero Range, which contains every version.
 func (r Range) IsAll() bool { return len(r.alternatives) == 0 }
 
 // String returns the range as it was written, or "" for all versions.

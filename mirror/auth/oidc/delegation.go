@@ -49,8 +49,8 @@ func (s *keySet) share(now time.Time) json.RawMessage {
 }
 
 // Delegated returns a Verifier for the issuers in the given delegations, and ignores c.Issuers. The
-// last argument is the time at which their keys were current. Like any Verifier, it contacts an
-// issuer if the keys are stale or a token is signed with an unknown key.
+// argument at is the time when the delegations' keys were last known to be current. Like any
+// Verifier, it contacts an issuer if the keys are stale or a token is signed with an unknown key.
 func Delegated(c Config, all []Delegation, at time.Time) *Verifier {
 	v := &Verifier{issuers: map[string]*issuer{}, keys: map[string]*keySet{}}
 	for _, d := range all {

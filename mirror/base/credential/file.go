@@ -56,7 +56,8 @@ func Open(f Files, source string, log *slog.Logger) (*File, error) {
 // Name returns the path of the file.
 func (f *File) Name() string { return f.files.Name() }
 
-// Login returns the credential in the file, or the last good one if the file is unusable.
+// Login rereads the file and returns its credential. If the file is unusable, Login returns the
+// last valid credential.
 func (f *File) Login() Login {
 	// Discard warnings about the file's contents, because Open has already logged them.
 	login, err := f.files.read(f.url, slog.New(slog.DiscardHandler))
@@ -78,7 +79,7 @@ func (f *File) Login() Login {
 	return f.login
 }
 
-// read returns the credential for a source. Its errors never quote the file.
+// read returns the credential for a source. Its errors never include the file's contents.
 func (f Files) read(source string, log *slog.Logger) (Login, error) {
 	text, err := readText(f.Name())
 	if err != nil {
@@ -97,7 +98,7 @@ func (f Files) read(source string, log *slog.Logger) (Login, error) {
 	return Basic(f.User, text), nil
 }
 
-// readText returns the text of a file without the space around it.
+// readText returns a file's text with leading and trailing white space removed.
 func readText(name string) (string, error) {
 	file, err := os.Open(name)
 	if err != nil {

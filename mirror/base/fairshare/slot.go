@@ -21,7 +21,8 @@ type Slot struct {
 
 type slotKey struct{}
 
-// Hold takes a slot of t, and returns a context that carries it. The caller must call Leave.
+// Hold acquires a slot from t, and returns a context that carries the slot. The caller must release
+// it with [Slot.Leave].
 func Hold(ctx context.Context, t Taker) (context.Context, *Slot, error) {
 	s := &Slot{pool: t}
 	if err := s.Take(ctx); err != nil {

@@ -46,7 +46,8 @@ func newDemand(results *prometheus.CounterVec) *demand {
 
 func keyOf(f File) string { return flight.Key(f.Kind, f.Module) }
 
-// noteRequest reports whether this is the first request for a prefetched file.
+// noteRequest records a client's request for f. It reports whether this is the first request for a
+// prefetched file, in which case it counts the prefetch as useful.
 func (d *demand) noteRequest(f File) (useful bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -79,7 +80,7 @@ func (d *demand) notePrefetched(f File) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
-	if d.wasRequested(f) { // a client asked during the fetch
+	if d.wasRequested(f) { // a client requested f during the prefetch
 		d.useful.Inc()
 		return
 	}
@@ -91,7 +92,8 @@ func (d *demand) notePrefetched(f File) {
 	d.expire(now)
 }
 
-// expire counts the files that no client has requested in time as useless. The caller must hold mu.
+// expire stops tracking the prefetches that exceed usefulFor or maxTracked, and counts the
+// unrequested ones as useless. The caller must hold mu.
 func (d *demand) expire(now time.Time) {
 	for len(d.order) > maxTracked || len(d.order) > 0 && now.Sub(d.order[0].at) > usefulFor {
 		if oldest := d.order[0].key; d.unrequested[oldest] {

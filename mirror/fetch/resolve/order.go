@@ -27,7 +27,7 @@ func Newest(path string, versions []string) module.Version {
 // pseudo-versions. It orders pseudo-versions by time.
 func CompareLatest(a, b string) int { return preferenceOf(a).compare(preferenceOf(b)) }
 
-// preference is a version that is parsed for [CompareLatest].
+// preference is the sort key by which [CompareLatest] orders a version.
 type preference struct {
 	version string
 	rank    int
@@ -36,7 +36,7 @@ type preference struct {
 	time time.Time
 }
 
-// The ranks of versions.
+// Values of preference.rank, from least to most preferred.
 const (
 	pseudoVersion = iota
 	preRelease

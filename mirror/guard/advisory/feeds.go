@@ -29,7 +29,7 @@ type Config struct {
 	VulnDB     string                 // the feed to serve at /vulndb, in addition to those passed to Set
 	NoUpstream bool                   // if true, feeds are not fetched from URLs
 	Transport  http.RoundTripper      // if nil, the default transport is used
-	CheckSpace func(need int64) error // returns an error if the disk must not be written
+	CheckSpace func(need int64) error // returns an error if need bytes may not be written to disk
 	Alarm      func(format string, args ...any)
 	Log        *slog.Logger
 
@@ -170,8 +170,8 @@ func (s *Feeds) Index(source string) *Index {
 
 func (s *Feeds) sources() []string { return slices.Sorted(maps.Keys(*s.active.Load())) }
 
-// Match returns the advisories of one source that affect a version. A feed that has no copy yet
-// matches nothing.
+// Match returns the advisories of one source that affect a version. A feed that has not been loaded
+// yet matches nothing.
 func (s *Feeds) Match(source, path, version string) []*Advisory {
 	return s.Index(source).Match(path, version)
 }

@@ -33,7 +33,7 @@ func (l *Ledger) Send(limit int, send func([]Row) error) (more bool, err error) 
 	return more, nil
 }
 
-// Unsent returns the number of rows that wait for [Ledger.Send].
+// Unsent returns the number of rows queued for [Ledger.Send].
 func (l *Ledger) Unsent() (n int) {
 	for _, t := range l.tables() {
 		t.mu.Lock()

@@ -113,7 +113,7 @@ func (r *rule) waivesAdvisory(a *advisory.Advisory) bool {
 	return strings.HasPrefix(r.waivedRule, "advisory ") && r.waives(exactKey(advisoryName(a), noReason))
 }
 
-// waivesKey reports whether r is a waiver for the refusal with that [WaiverKey].
+// waivesKey reports whether r is a waiver for the refusal whose [WaiverKey] is key.
 func (r *rule) waivesKey(key string) bool {
 	switch {
 	case r.waives(key):

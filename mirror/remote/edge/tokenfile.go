@@ -27,7 +27,7 @@ type identity struct {
 	Name      string    `json:"name"`
 	Read      []string  `json:"read"`
 	Revoked   bool      `json:"revoked"`
-	Confirmed time.Time `json:"confirmed"` // when all remembered tokens were last known to be valid
+	Confirmed time.Time `json:"confirmed"` // when all cached tokens were last known to be valid
 }
 
 // loadTokenCache reads tokens.json. If the file is unusable, the cache starts empty.
@@ -55,7 +55,8 @@ func loadTokenCache(c Config, key string) *tokenCache {
 		}
 	}
 
-	// A time in the future means that the clock went back. That must not extend the validity.
+	// A time in the future means that the clock went back. Ignore such a time, so that the cached
+	// tokens do not stay valid for longer than offlineTTL.
 	if at := m.file.Confirmed; !at.IsZero() && !at.After(m.loadedAt) {
 		m.validUntil.Store(at.Add(m.offlineTTL).UnixNano())
 	}
@@ -63,7 +64,7 @@ func loadTokenCache(c Config, key string) *tokenCache {
 	return m
 }
 
-// keepSaved writes the file after each change, at most once a second, until ctx ends.
+// keepSaved writes the file after each change, at most once a second, until ctx is done.
 func (m *tokenCache) keepSaved(ctx context.Context) {
 	failing := false
 	for {

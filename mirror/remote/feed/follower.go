@@ -82,9 +82,10 @@ const (
 )
 
 // Follower keeps a target up to date with a feed. It reads one page at a time, and acquires several
-// entries concurrently. The cursor is the timestamp of the first unfinished entry. It is saved
-// durably with the failed entries, and passes an entry only once that entry is stored, excluded or
-// queued for a retry. After a crash, the follower repeats the entries since the last save.
+// entries concurrently. The cursor is the timestamp of the first unfinished entry. It is saved to
+// disk along with the failed entries, and advances past an entry only once that entry is stored,
+// excluded or queued for a retry. After a crash, the follower repeats the entries since the last
+// save.
 //
 // Two more goroutines handle entries that the cursor has passed. One retries the failed entries
 // (retry.go). The other runs rechecks, which reread old entries to find versions that have become
@@ -107,7 +108,7 @@ type Follower struct {
 
 	saveMu sync.Mutex // serializes writes of the state file
 
-	mu    sync.Mutex // guards all below
+	mu    sync.Mutex // guards the fields below
 	state state
 	// leading is true while this node is the one that follows the feed for the cluster. Otherwise
 	// the state field may be out of date.
@@ -153,7 +154,7 @@ func New(c Config) (*Follower, error) {
 	return f, nil
 }
 
-// Run follows the feed until ctx ends. With Once, it returns at the end of the feed.
+// Run follows the feed until ctx is done. With [Config.Once], it returns at the end of the feed.
 func (f *Follower) Run(ctx context.Context) (err error) {
 	if f.root, err = os.OpenRoot(f.config.Dir); err != nil {
 		return fmt.Errorf("follow: %w", err)
@@ -225,7 +226,8 @@ func (f *Follower) followWhileLeader(ctx context.Context) (done bool, err error)
 	return done, err
 }
 
-// copyPages copies pages until ctx ends. With Once, it returns after the last page and the retries.
+// copyPages copies pages until ctx is done. With [Config.Once], it returns after the last page and
+// the retries.
 func (f *Follower) copyPages(ctx context.Context) (done bool, err error) {
 	failures := 0  // consecutive pages that could not be read or copied
 	atEnd := false // whether the last page was the end of the feed

@@ -41,7 +41,7 @@ func (p Retrying) Stat(ctx context.Context, name string) (o Object, err error) {
 	return o, err
 }
 
-// Put implements [Store]. It repeats a request only if r is an [io.Seeker].
+// Put implements [Store]. It retries only if r is an [io.Seeker].
 func (p Retrying) Put(ctx context.Context, name string, r io.Reader, size int64) error {
 	seeker, ok := r.(io.Seeker)
 	if !ok {

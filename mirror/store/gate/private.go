@@ -53,6 +53,7 @@ func (g *Gate) ingestPrivate(ctx context.Context, mv module.Version, id string, 
 		defer in.endSpread()
 	}
 
+	// As a sibling, the go.mod is compared with the copy in the zip and published with the zip.
 	zip.siblings = []*intake{mod}
 	noZipErr, err := g.fetchPrivate(artifact.WithPin(ctx), zip, mod, info)
 	if err != nil {
@@ -170,7 +171,7 @@ func (g *Gate) fetchPrivate(ctx context.Context, zip, mod, info *intake) (noZipE
 // fetch downloads, verifies and stores the artifact. requestCtx covers only the request to
 // the source. Copying to peers continues until ctx is canceled.
 func (in *intake) fetch(ctx, requestCtx context.Context) (err error) {
-	defer task.Recover(&err) // a bug must not end the process
+	defer task.Recover(&err) // a bug must not crash the process
 
 	accept := func(body io.Reader, size int64, source string) error { return in.accept(ctx, body, size, source) }
 	err = in.gate.config.Upstream.Fetch(requestCtx, in.man.Module, in.kind, accept)

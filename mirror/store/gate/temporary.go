@@ -11,7 +11,8 @@ import (
 	"modmirror/mirror/store"
 )
 
-// Temporary is a blob with the right digest in a temporary file. It never enters the store.
+// Temporary is a temporary file containing a blob whose digest has been verified. The blob is never
+// added to the store.
 type Temporary struct {
 	*io.SectionReader
 	draft *store.Draft

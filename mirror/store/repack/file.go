@@ -34,8 +34,8 @@ type fileName struct {
 	sum         uint32 // CRC-32C of the file
 }
 
-// versionKey hashes a module version in normalized form, so that a removal matches all its
-// spellings.
+// versionKey hashes a module version in normalized form, so that removing a version finds its
+// cached files however the version is spelled.
 func versionKey(mv module.Version) uint64 {
 	sum := sha256.Sum256([]byte(names.Key(mv).String()))
 	return binary.BigEndian.Uint64(sum[:])
@@ -69,7 +69,8 @@ type file struct {
 	modTime time.Time
 }
 
-// etag returns the ETag. It includes the checksum, in case a later release writes other bytes.
+// etag returns the ETag. It includes the checksum, because a later release may repack the same zip
+// differently.
 func (f *file) etag() string { return fmt.Sprintf(`"uncompressed:%s-%08x"`, f.original, f.sum) }
 
 // check returns errBadChecksum unless the open file has the expected size and checksum. It does not

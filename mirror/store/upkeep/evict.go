@@ -33,8 +33,8 @@ type Zips interface {
 	Used(ctx context.Context, m module.Version) (used time.Time, ok bool, err error)
 	// Requested records in the replicated catalog that clients have just requested these zips.
 	Requested(ctx context.Context, modules []module.Version) error
-	// Drop removes z from the replicated catalog. The error matches [artifact.ErrStale] if z has
-	// been used or dropped since it was read.
+	// Drop evicts z by removing it from the replicated catalog. The error matches
+	// [artifact.ErrStale] if z has been used or dropped since it was read.
 	Drop(ctx context.Context, z artifact.StoredZip) error
 }
 
@@ -44,7 +44,7 @@ type EvictorConfig struct {
 	KeepRecent time.Duration // minimum time to keep a zip after it was requested
 
 	Catalog Zips
-	Settle  func(ctx context.Context) error // see [Names]
+	Settle  func(ctx context.Context) error // waits for the local catalog to catch up; see [Names]
 	// IsOwner reports whether this node is currently responsible for evicting the cluster's zips.
 	IsOwner  func() bool
 	Upstream gate.Upstream // used only while IsOwner reports true
@@ -55,9 +55,9 @@ type EvictorConfig struct {
 }
 
 // Evictor keeps the total size of the cluster's zips below a limit. Every node records in the
-// catalog when its clients last requested each zip. One node, the owner, drops the least recently
-// used public zips from the catalog, after checking that the upstream still serves them. The
-// [Eraser] of each node then deletes the files.
+// catalog when its clients last requested each zip. One node, the owner, evicts the least recently
+// used public zips by dropping them from the catalog, after checking that the upstream still serves
+// them. The [Eraser] of each node then deletes the files.
 type Evictor struct {
 	config         EvictorConfig
 	interval       time.Duration // how often to check the total size
@@ -232,7 +232,8 @@ func (e *Evictor) pass(ctx context.Context) (scanTime time.Duration, err error) 
 	return scanTime, errNoCandidates
 }
 
-// candidates returns the total size of all zips, and the next zips to drop, in order.
+// candidates returns the total size of all zips, and the next zips to evict, least recently used
+// first. It also deletes the expired entries of e.failed.
 func (e *Evictor) candidates(ctx context.Context) (total int64, oldest []artifact.StoredZip, err error) {
 	maps.DeleteFunc(e.failed, func(_ module.Version, f probeFailure) bool { return time.Since(f.at) > recheckGone })
 
@@ -287,7 +288,7 @@ func (e *Evictor) drop(ctx context.Context, z artifact.StoredZip) (gone bool, er
 	}
 
 	// Commit recent requests first. The catalog refuses to drop a zip that has just been used, but
-	// only if it knows about that use.
+	// only if that use has been committed.
 	if err := e.commitRequests(ctx); err != nil {
 		return false, err
 	}

@@ -58,7 +58,9 @@ func readPage(r io.Reader, modulePath string, public bool) (found Place, tagged 
 	}
 }
 
-// placeOf returns the Place for the fields of a go-import tag.
+// placeOf validates the fields of a go-import tag and returns the repository location that they
+// specify. The URL must use HTTPS. Unless the module is public, it must also be on the host in the
+// module path.
 func placeOf(fields []string, public bool) (Place, error) {
 	root, rawURL := fields[0], fields[2]
 	hasDir := len(fields) == 4

@@ -138,8 +138,8 @@ func (m *mod) locate(ctx context.Context, c *commit, version string) (dir string
 
 	switch {
 	case m.dir == "" && !strings.HasPrefix(m.major, "/"):
-		// A module at the repository root needs no go.mod unless its path ends in /vN. That
-		// exception applies even if "vN" is the name of the repository.
+		// A module at the repository root needs no go.mod unless its path ends in /vN. A path
+		// ending in /vN needs a go.mod even if "vN" is the name of the repository.
 		return "", nil, nil
 	case mayUseSubdir:
 		return invalid("missing %s/go.mod and ...%s/go.mod", basePath, m.major)

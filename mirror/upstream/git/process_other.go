@@ -7,7 +7,7 @@ import "os/exec"
 // endWithChildren does nothing on this platform, where git's child processes exit when git does.
 func endWithChildren(*exec.Cmd) {}
 
-// limitMemory has no effect: only Linux can limit another process.
+// limitMemory does nothing on this platform. Limiting git's memory is supported only on Linux.
 func limitMemory(int, uint64) {}
 
 // reapOrphans does nothing on this platform.

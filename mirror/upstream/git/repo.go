@@ -65,8 +65,8 @@ type cloneDir struct {
 	dir     string
 	sharers int // number of repos that share this clone; guarded by clones.mu
 
-	// cloneLock is a read-write lock. Reading or fetching into the clone takes the weight shared.
-	// Creating or deleting the clone takes the weight exclusive.
+	// cloneLock is a read-write lock. It is held in shared mode to read or fetch into the clone,
+	// and in exclusive mode to create or delete the clone.
 	cloneLock *semaphore.Weighted
 
 	fetching   task.Semaphore // allows one fetch at a time; does not block readers
@@ -135,7 +135,8 @@ func (s *Clones) repo(from *Source, p Place) *repo {
 	return r
 }
 
-// dirOf returns the clone of a URL. The caller holds s.mu.
+// dirOf returns the cloneDir for a URL, adding it to s.dirs on first use. The caller must hold
+// s.mu.
 func (s *Clones) dirOf(from *Source, url string) *cloneDir {
 	name := from.fileName(strings.TrimSuffix(strings.TrimRight(strings.ToLower(url), "/"), gitSuffix))
 	if d := s.dirs[name]; d != nil {
@@ -152,10 +153,10 @@ func (s *Clones) dirOf(from *Source, url string) *cloneDir {
 
 	// Older releases derived the directory name from the exact URL. Reuse such a clone by renaming
 	// it.
-	exact := from.fileName(url)
-	if size, ok := s.unusedSizes[exact]; ok && os.Rename(filepath.Join(s.config.Dir, exact), d.dir) == nil {
+	legacyName := from.fileName(url)
+	if size, ok := s.unusedSizes[legacyName]; ok && os.Rename(filepath.Join(s.config.Dir, legacyName), d.dir) == nil {
 		d.size = size
-		delete(s.unusedSizes, exact)
+		delete(s.unusedSizes, legacyName)
 	}
 
 	s.dirs[name] = d
@@ -199,8 +200,8 @@ func (r *repo) readWithInput(ctx context.Context, w io.Writer, stdin string, arg
 	return fmt.Errorf("%s: %w: %w", r.name, err, artifact.ErrUnavailable)
 }
 
-// lockClone acquires r.cloneLock with the weight shared or exclusive. The caller must release the
-// same weight.
+// lockClone acquires r.cloneLock with the given weight, which is either shared or exclusive. The
+// caller must release the same weight.
 func (r *repo) lockClone(ctx context.Context, weight int64) error {
 	if err := r.cloneLock.Acquire(ctx, weight); err != nil {
 		return fmt.Errorf("%s: the clone is busy: %w: %w", r.name, context.Cause(ctx), artifact.ErrUnavailable)
@@ -243,7 +244,7 @@ func (r *repo) contactHost(ctx context.Context, l lane, f func(c call) error) er
 	return f(c)
 }
 
-// hasCommit reports whether the clone has a commit.
+// hasCommit reports whether the clone contains the given commit.
 func (r *repo) hasCommit(ctx context.Context, commit string) (bool, error) {
 	r.mu.Lock()
 	_, ok := r.times[commit]
@@ -283,7 +284,8 @@ func (r *repo) hasCommitLocked(ctx context.Context, commit string) (bool, error)
 // "git archive" from omitting files or expanding placeholders.
 const attributes = "* -export-subst -export-ignore\n"
 
-// create makes an empty clone, unless there is one. The caller holds r.fetching.
+// create initializes an empty clone, unless the clone already exists. The caller must hold
+// r.fetching.
 func (r *repo) create(ctx context.Context, refs *refs) error {
 	// The attributes file is written last, so if it is intact, the clone is fully initialized.
 	if r.checkAttributes() == nil {

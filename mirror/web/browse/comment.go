@@ -114,8 +114,8 @@ func (r *renderer) inline(texts []comment.Text) {
 	}
 }
 
-// commentLine writes a line of a comment in a declaration. It keeps the text as it is, and adds
-// links.
+// commentLine writes one line of a comment that appears inside a declaration, such as a field
+// comment. It adds links but does not reformat the text.
 func (r *renderer) commentLine(line string) {
 	mayLink := strings.Contains(line, "://") || strings.Contains(line, "[")
 	if !mayLink || len(line) > maxWord || r.isFull() {

@@ -9,8 +9,8 @@ import (
 	"strconv"
 )
 
-// The shape of a declaration is a string that changes only if its meaning for callers does. For
-// example, "func(a, b int)" and "func(x int, y int)" have the same shape.
+// The shape of a declaration is a string that changes only when the declaration changes in a way
+// that affects callers. For example, "func(a, b int)" and "func(x int, y int)" have the same shape.
 
 // typeParams maps the type parameters of a declaration to their positions, such as "T" to "0".
 type typeParams map[string]string

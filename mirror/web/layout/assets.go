@@ -18,7 +18,7 @@ import (
 //go:embed assets
 var files embed.FS
 
-// AssetsPrefix starts the URL path of every style sheet, script and icon.
+// AssetsPrefix is the URL path prefix of every style sheet, script and icon.
 const AssetsPrefix = "/assets/"
 
 // asset is a file that the pages refer to. Its name contains its hash, so it can be cached

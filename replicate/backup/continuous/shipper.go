@@ -71,7 +71,8 @@ type shipper struct {
 func (s *shipper) round(ctx context.Context) (time.Duration, error) {
 	begin := time.Now()
 	s.minWait = 0
-	if s.foreignErr != nil && s.cachedForeignErr(ctx) != nil {
+	s.expireForeignErr(ctx)
+	if s.foreignErr != nil {
 		return shipEvery, s.foreignErr
 	}
 
@@ -104,17 +105,20 @@ func (s *shipper) round(ctx context.Context) (time.Duration, error) {
 	return shipEvery - time.Since(begin), nil
 }
 
-// cachedForeignErr returns the cached ownership error, or nil if it is time to check the bucket
-// again. Any new audit entry triggers a check, because that is how the leader notices a takeover
-// that an operator ran on another node.
-func (s *shipper) cachedForeignErr(ctx context.Context) error {
+// expireForeignErr clears the cached ownership error, s.foreignErr, if it is time to check the
+// bucket again. Any new audit entry triggers a check, because that is how the leader notices a
+// takeover that an operator ran on another node.
+func (s *shipper) expireForeignErr(ctx context.Context) {
+	if s.foreignErr == nil {
+		return
+	}
+
 	// The error can be ignored here, because the catalog logs any damage that it finds.
 	last, _ := lastAudit(ctx, s.w.config.Replica.Catalog.Reader)
 	if last.Number != s.lastAuditNumber || time.Since(s.tipCheckedAt) >= checkEvery {
 		s.foreignErr = nil
 		s.lastAuditNumber = last.Number
 	}
-	return s.foreignErr
 }
 
 // ship writes segments until the bucket has all entries that were applied before the call.
@@ -223,7 +227,8 @@ func (s *shipper) addEntries(ctx context.Context, next *segment) error {
 	replica := s.w.config.Replica
 	// Read the catalog's position and its audit log together. The segment records the newest audit
 	// entry, which a cluster later looks up in its own catalog to see whether it is up to date. If
-	// the segment recorded an older entry, a catalog without the last revocation would pass.
+	// the segment recorded an older entry, a catalog that lacks the latest token revocation would
+	// appear to be up to date.
 	point, audits, err := replica.Catalog.PointWithAudits(ctx)
 	if err != nil {
 		return err

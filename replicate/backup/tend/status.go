@@ -73,7 +73,7 @@ type failure struct {
 	since time.Time
 }
 
-// recordResult records the result of a job, and logs the start of a failure.
+// recordResult records the result of a job, and logs the error if the job was not already failing.
 func (mt *Maintainer) recordResult(j job, err error) {
 	mt.mu.Lock()
 	defer mt.mu.Unlock()

@@ -86,8 +86,8 @@ func (c *checker) checkDataDir() {
 	}
 }
 
-// timeWrite writes and syncs a temporary file. If a crash leaves the file behind, the node removes
-// it at its next start.
+// timeWrite measures how long it takes to write and fsync a temporary file in dir. If a crash
+// leaves the file behind, the node removes it at its next start.
 func timeWrite(dir string) (time.Duration, error) {
 	f, err := os.CreateTemp(dir, "doctor"+disk.TempMark)
 	if err != nil {

@@ -25,7 +25,7 @@ func (e *StatusError) Error() string {
 	return fmt.Sprintf("%s answers %d %s: %s", e.URL, e.Status, http.StatusText(e.Status), e.Reason)
 }
 
-// Status returns the HTTP status of an error, or 0 if the mirror did not answer.
+// Status returns the HTTP status code of the [StatusError] in err's chain, or 0 if there is none.
 func Status(err error) int {
 	if e, ok := errors.AsType[*StatusError](err); ok {
 		return e.Status
@@ -135,7 +135,8 @@ func (l *Login) IsAncestorOf(ctx context.Context, next *Login) (bool, error) {
 		}
 	}
 
-	// Follow the chain of parents from next's token. It cannot be longer than the list of tokens.
+	// Follow the chain of parents from next's token. The chain cannot be longer than the list of
+	// tokens.
 	for range tokens {
 		id = parents[id]
 		if id == me.ID {

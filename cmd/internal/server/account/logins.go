@@ -26,19 +26,21 @@ type deviceRequest struct {
 	Proof string `json:"proof,omitempty"`
 }
 
-// IsRemote reports whether nothing ties the login to the browser's machine, so that a stranger may
-// have sent the code. Such a login needs a typed confirmation, and never gets the admin role.
+// IsRemote reports whether the login is being approved by user code from a different address than
+// the one that started it. In that case an attacker may have sent the code to the user. Such a
+// login needs a typed confirmation, and never gets the admin role.
 func (q deviceRequest) IsRemote(key deviceKey, browser netip.Addr) bool {
 	return key.Link == "" && q.From != browser
 }
 
-// deviceKey identifies the login that a person decides on. One of its fields is set.
+// deviceKey identifies the login that a user is approving or denying. Only one of its fields is
+// set.
 type deviceKey struct {
 	UserCode string `json:"userCode,omitempty"` // exactly as the user typed it
 	Link     string `json:"link,omitempty"`
 }
 
-// Errors of [deviceLogins].
+// Errors returned by [deviceLogins].
 var (
 	errUnknownCode = errors.New("this code is wrong, has expired, or was already used")
 	errTooMany     = errors.New("too many attempts; wait a minute")
@@ -48,8 +50,9 @@ var (
 type loginsConfig struct {
 	// Issue makes a personal token with the rights of the approver.
 	Issue func(ctx context.Context, approver *auth.Reader, s DeviceStart) (*DeviceToken, error)
-	// Ask sends a message to [deviceLogins.Answer] of all other nodes, and returns the first answer
-	// that is not null. Without one, it returns an error if a node did not answer.
+	// Ask sends a message to [deviceLogins.Answer] on all other nodes, and returns the first answer
+	// that is not null. If there is no such answer and some node failed to respond, it returns an
+	// error.
 	Ask func(ctx context.Context, m deviceMessage) (json.RawMessage, error)
 }
 

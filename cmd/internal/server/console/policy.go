@@ -14,7 +14,7 @@ import (
 	"modmirror/mirror/web/layout"
 )
 
-// policyPage is the data of the templates "policy" and "policyTest".
+// policyPage is the data for the templates "policy" and "policyTest".
 type policyPage struct {
 	api.Policy // the current policy, or the version selected in the URL
 	// Editing is true if the page shows the editor for the current policy, rather than a version
@@ -49,7 +49,7 @@ func diff(from, to string) (lines []diffLine) {
 	return lines
 }
 
-// unixLines replaces the CRLF line ends that browsers send in a form.
+// unixLines converts CRLF line endings, which browsers send in forms, to LF.
 func unixLines(text string) string { return strings.ReplaceAll(text, "\r\n", "\n") }
 
 // policy returns the given version of the policy, or the current one if version is 0.

@@ -13,8 +13,9 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Socket is the listening socket of the client port. It can outlast a server, and under systemd
-// also the process. Meanwhile, new connections wait in its queue.
+// Socket is the listening socket of the client port. It can stay open while the HTTP server is
+// replaced and, under systemd, while the process restarts. In the meantime, new connections wait in
+// the listen backlog.
 type Socket struct {
 	// Inherited is true if systemd passed the socket on from the previous process.
 	Inherited bool

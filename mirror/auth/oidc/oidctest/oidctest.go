@@ -27,10 +27,10 @@ const ClientID = "mirror"
 // Behavior configures the responses of a Provider.
 type Behavior struct {
 	Claims   map[string]any // claims of the ID token; may override iss, aud, sub, exp and nonce
-	UserInfo map[string]any // the answer of the userinfo endpoint; if nil, it answers 500
+	UserInfo map[string]any // the userinfo response; if nil, that endpoint returns status 500
 	Secret   string         // the client's secret; empty for a public client
 	InForm   bool           // require the client secret in the POST form instead of the header
-	Forged   bool           // the ID token is signed with another key
+	Forged   bool           // sign the ID token with a key that the provider does not publish
 
 	UserInfoStatus int  // if nonzero, the HTTP status that the userinfo endpoint returns
 	Once           bool // each authorization code can be redeemed only once, as with a real provider
@@ -55,11 +55,11 @@ func New(t testing.TB, b Behavior) *Provider {
 }
 
 func newKey() ed25519.PrivateKey {
-	_, key, _ := ed25519.GenerateKey(nil) // it cannot fail
+	_, key, _ := ed25519.GenerateKey(nil) // the default random source never fails
 	return key
 }
 
-// Set changes the behavior.
+// Set replaces the provider's [Behavior] for subsequent requests.
 func (p *Provider) Set(b Behavior) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -126,7 +126,8 @@ func (p *Provider) serve(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(answer) // a failed write shows up in the client as a truncated body
 }
 
-// token returns the status and the answer of the token endpoint. The caller holds p.mu.
+// token handles a request to the token endpoint, and returns the response's status and body. The
+// caller must hold p.mu.
 func (p *Provider) token(r *http.Request) (int, map[string]any) {
 	b := p.behavior
 	code := r.FormValue("code")

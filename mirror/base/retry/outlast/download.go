@@ -23,9 +23,9 @@ var errStalled = fmt.Errorf("no data for %v", stallTime)
 
 // Download is like [Host.Do], but also retries if the response stalls.
 //
-// The open function sends the request and returns the response body. It must mark transient errors,
-// and may be called concurrently. The use function reads the body from the beginning on each
-// attempt, and must wrap any read error that it returns.
+// The open function sends the request and returns the response body. It must mark transient errors
+// with [retry.Mark], and may be called concurrently. The use function reads the body from the
+// beginning on each attempt, and must wrap any read error that it returns.
 func (h *Host) Download(ctx context.Context, key string, open func(context.Context) (io.ReadCloser, error),
 	use func(io.Reader) error) error {
 	return h.Do(ctx, key, func(ctx context.Context) error {

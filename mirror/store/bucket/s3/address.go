@@ -12,10 +12,10 @@ const Scheme = "s3://"
 
 var bucketName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{1,61}[A-Za-z0-9]$`)
 
-// Address is a prefix in a bucket.
+// Address identifies a bucket and, optionally, a key prefix within it.
 type Address struct {
 	Bucket string
-	Prefix string // empty, or with a slash at the end
+	Prefix string // ends in a slash unless it is empty
 }
 
 // ParseAddress parses s3://NAME or s3://NAME/PREFIX. Errors do not quote s, which may accidentally
@@ -41,5 +41,5 @@ func ParseAddress(s string) (Address, error) {
 	return Address{Bucket: name, Prefix: prefix + "/"}, nil
 }
 
-// String returns the form that [ParseAddress] reads, without a slash at the end.
+// String formats a in the syntax that [ParseAddress] accepts, without a trailing slash.
 func (a Address) String() string { return strings.TrimSuffix(Scheme+a.Bucket+"/"+a.Prefix, "/") }

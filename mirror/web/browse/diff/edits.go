@@ -59,8 +59,8 @@ func anchorsOf(a, b []string) []pair {
 
 // longestIncreasing returns a longest subsequence of pairs in which the field b increases.
 func longestIncreasing(pairs []pair) []pair {
-	// ends[n] is the last pair of a subsequence of length n+1. Of all such subsequences so far, it
-	// belongs to the one that ends with the smallest b. Both slices hold indexes into pairs.
+	// Among the pairs seen so far that end an increasing subsequence of length n+1, ends[n] is the
+	// pair with the smallest b. Both ends and previous hold indexes into pairs.
 	var ends []int
 	var previous []int // previous[k] comes before pairs[k] in its subsequence, or is -1
 	for k, p := range pairs {
