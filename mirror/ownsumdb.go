@@ -24,7 +24,8 @@ type OwnSumDB interface {
 	// unless the private argument is true.
 	Lookup(ctx context.Context, name string, m module.Version, private bool,
 		prove func(context.Context) (artifact.Record, error)) ([]byte, error)
-	// Tile returns a tile, and reports whether it is immutable.
+	// Tile returns a tile, and reports whether a signed tree head covers it, which makes the tile
+	// immutable.
 	Tile(ctx context.Context, name, path string) (data []byte, signed bool, err error)
 }
 
@@ -140,8 +141,8 @@ func parseLookup(path string) (m module.Version, err error) {
 
 func (m *Mirror) ownTile(ctx context.Context, w *response, name, path string) (*answer, error) {
 	contentType, cacheControl := typeBinary, noStore
-	// Data tiles contain records, which reveal private module paths, so they require access to all
-	// of them.
+	// Data tiles contain records, which reveal private module paths, so the client must have access
+	// to all private modules.
 	if strings.Contains(path, "/data/") {
 		contentType = typeText
 		if err := m.logIn(&w.reader, private.All); err != nil {

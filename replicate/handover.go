@@ -299,9 +299,9 @@ func (h *Handover) timeoutNow(id raft.ServerID, addr raft.ServerAddress) error {
 	return h.core.transport.TimeoutNow(id, addr, req, &raft.TimeoutNowResponse{})
 }
 
-// StepAside makes the given voter the leader while raft is blocked in a slow log write. An ordinary
-// transfer would start only after that write. StepAside keeps this node's Raft connections closed
-// until the write has finished, and then returns.
+// StepAside makes the given voter the leader while this node's raft is blocked in a slow log write.
+// An ordinary transfer would start only after that write. StepAside keeps this node's Raft
+// connections closed until the write has finished, and then returns.
 func (h *Handover) StepAside(ctx context.Context, id string) error {
 	c := h.core
 	if err := h.timeoutNow(raft.ServerID(id), raft.ServerAddress(c.addresses.lookup(id))); err != nil {

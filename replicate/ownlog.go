@@ -42,7 +42,7 @@ func (o Own) CanBind() bool { return o.proposer.levels.checkAllowed(catalog.OwnB
 
 // Bind ties the named checksum database to a storage bucket. From then on, a tree head is accepted
 // only if it has been written to the bucket. The bucket stores the log as numbered segments, and
-// the last argument is the number of the newest one.
+// segment is the number of the newest.
 func (o Own) Bind(ctx context.Context, name, bucket string, segment int64) error {
 	return o.proposer.commit(ctx, catalog.OwnBindCommand{Name: name, Bucket: bucket, Segment: segment})
 }

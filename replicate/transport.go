@@ -28,7 +28,7 @@ type Network interface {
 	// not logged as an error.
 	Dial(ctx context.Context, id, addr string) (net.Conn, error)
 
-	// Forward passes body to [Proposer.Accept] of the leader, and returns its answer.
+	// Forward passes body to [Proposer.Accept] on the leader, and returns the response.
 	Forward(ctx context.Context, leader Member, body []byte) (answer []byte, err error)
 
 	// Running reports whether the process that registered as p is still responding at its address.
@@ -105,7 +105,8 @@ func (l streamLayer) Dial(to raft.ServerAddress, timeout time.Duration) (net.Con
 	return l.conns.add(c)
 }
 
-// ServerAddr implements raft.ServerAddressProvider. raft also uses it for its own address.
+// ServerAddr implements raft.ServerAddressProvider. raft also calls it to look up this node's own
+// address.
 func (l streamLayer) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) {
 	if string(id) == l.id {
 		return raft.ServerAddress(l.addr), nil

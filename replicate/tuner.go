@@ -38,11 +38,11 @@ func (t *tuner) tuneLocked(change func(rc *raft.ReloadableConfig)) error {
 	return t.core.raft.ReloadConfig(rc)
 }
 
-// electNow makes the only voter elect itself at once, instead of after one or two heartbeat
-// timeouts. It does so by shortening the timeouts slightly. That makes raft check its timer, find
-// that it has never heard from a leader, and become a candidate. Starting with very short timeouts
-// is not an option. The leader lease must not exceed them, and raft could not lengthen the lease
-// when a second node joins.
+// electNow makes the voter of a single-node cluster elect itself at once, instead of after one or
+// two heartbeat timeouts. It does so by shortening the timeouts slightly. That makes raft check its
+// timer, find that it has never heard from a leader, and become a candidate. Starting with very
+// short timeouts is not an option. The leader lease must not exceed them, and raft could not
+// lengthen the lease when a second node joins.
 func (t *tuner) electNow() error {
 	return t.tune(func(rc *raft.ReloadableConfig) {
 		rc.HeartbeatTimeout = t.core.timing.heartbeatTimeout()
@@ -101,7 +101,7 @@ func (t *tuner) adapt(ctx context.Context) {
 	config := t.config
 	timing := t.core.timing
 	chooser := profileChooser{wan: timing.wan.Load()}
-	saved, err := readProfile(config.Dir)
+	saved, fileErr := readProfile(config.Dir)
 
 	for {
 		select {
@@ -121,10 +121,11 @@ func (t *tuner) adapt(ctx context.Context) {
 				"lease_of_next_start", config.leaseOf(profile))
 		}
 
-		unsaved := err != nil || saved != profile
+		// Save the profile for the next start. A failed write is retried on the next tick.
+		unsaved := fileErr != nil || saved != profile
 		if unsaved && len(trips) > 0 && t.core.guard.Failed() == nil {
-			if err = writeProfile(config.Dir, profile); err != nil {
-				config.Log.Debug("save the Raft profile", "err", err)
+			if fileErr = writeProfile(config.Dir, profile); fileErr != nil {
+				config.Log.Debug("save the Raft profile", "err", fileErr)
 			}
 			saved = profile
 		}

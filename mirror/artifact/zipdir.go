@@ -41,7 +41,7 @@ const encryptedFlag = 1
 
 // directory holds the positions of a zip's central directory and entries.
 type directory struct {
-	start   int64    // offset of the first header, which is the end of the last entry
+	start   int64    // offset of the central directory, which directly follows the last entry
 	offsets []uint32 // offset of each entry's local header
 	memory  int64    // estimated bytes of memory that one reader of the directory needs
 }
@@ -78,7 +78,7 @@ func readDirectory(r io.ReaderAt, size int64) (directory, error) {
 	return walkDirectory(r, end.entries, end.dirOffset, end.dirSize)
 }
 
-// readEndRecord finds and parses the record that says where the central directory is.
+// readEndRecord finds and parses the end record, which locates the central directory.
 func readEndRecord(r io.ReaderAt, size int64) (endRecord, error) {
 	b, err := readEndBytes(r, size)
 	if err != nil {
@@ -182,7 +182,7 @@ func walkDirectory(r io.ReaderAt, n, start, length int64) (directory, error) {
 	reader := bufio.NewReaderSize(io.NewSectionReader(r, start, length), 2*maxZipName)
 	dir := directory{start: start, offsets: make([]uint32, 0, n)}
 	var header [directoryLen]byte
-	var namesCost int64
+	var namesCost int64 // sum over all names of length times number of path elements
 	var previousName []byte
 
 	for range n {
@@ -233,7 +233,7 @@ func walkDirectory(r io.ReaderAt, n, start, length int64) (directory, error) {
 	return dir, nil
 }
 
-// readFull fills b from off. A short read is an error.
+// readFull fills b with the bytes of r at offset off. A short read is an error.
 func readFull(r io.ReaderAt, b []byte, off int64) error {
 	n, err := r.ReadAt(b, off)
 	if n == len(b) {

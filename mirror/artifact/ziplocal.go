@@ -132,8 +132,9 @@ func checkLocalSizes(r io.ReaderAt, f *zip.File, header []byte, extraOffset, dat
 	return nil
 }
 
-// checkDescriptor checks that the bytes between two offsets are the data descriptor of f. It has an
-// optional signature, the checksum, and two sizes of 4 or 8 bytes each (APPNOTE.TXT, 4.3.9).
+// checkDescriptor checks that the bytes between two offsets are the data descriptor of f. A
+// descriptor consists of an optional signature, the checksum, and two sizes of 4 or 8 bytes each
+// (APPNOTE.TXT, 4.3.9).
 func checkDescriptor(r io.ReaderAt, f *zip.File, from, to int64) error {
 	var buf [24]byte
 	n := to - from

@@ -93,11 +93,12 @@ func (r *reviews) add(ctx context.Context, key string, zip gate.Temporary) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	ctx, drop := context.WithTimeout(ctx, reviewTime)
-	added := &reviewCopy{key: key, zip: zip, evict: drop}
+	ctx, evict := context.WithTimeout(ctx, reviewTime)
+	added := &reviewCopy{key: key, zip: zip, evict: evict}
 	r.copies = append(r.copies, added)
 	context.AfterFunc(ctx, func() { r.remove(added) })
 
+	// Keep the newest zips that fit within the limits, and evict the rest.
 	var size int64
 	for i, c := range slices.Backward(r.copies) {
 		size += c.zip.Size()

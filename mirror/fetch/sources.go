@@ -128,7 +128,7 @@ func (s *Sources) Fetch(ctx context.Context, m module.Version, k artifact.Kind,
 		return acceptErr
 	})
 	if acceptErr != nil {
-		// The source did respond, and it was we who rejected the download. That does not count as a
+		// The source did respond, but accept rejected the download. That does not count as a
 		// failure of the source.
 		return err
 	}
@@ -160,7 +160,7 @@ func (s *Sources) Pushed(root string) {
 	}
 }
 
-// observe notes the result of a request to a source, and returns the error for the client.
+// observe records the result of a request to a source, and returns the error for the client.
 func (s *Sources) observe(ctx context.Context, path string, err error) error {
 	entry := s.private.Of(path)
 	if entry == nil || entry.Public {
@@ -194,7 +194,8 @@ func (s *Sources) observe(ctx context.Context, path string, err error) error {
 	return err
 }
 
-// alarm counts a failure and notifies the operator. It redacts private module paths from err.
+// alarm counts a failure and notifies the operator, at most once per alarmInterval for each source.
+// It redacts private module paths from err.
 func (s *Sources) alarm(match, reason, problem string, err error) {
 	s.failures.WithLabelValues(reason, match).Inc()
 
@@ -214,8 +215,8 @@ func (s *Sources) alarm(match, reason, problem string, err error) {
 }
 
 // credentialsError tells a client that a source rejects this node's credentials. It is specific to
-// the node, because a peer may have different ones. It omits the name of the credential file, which
-// appears only in the log.
+// the node, because a peer may have different credentials. The message omits the name of the
+// credential file, which appears only in the log.
 type credentialsError struct{ match string }
 
 func (e *credentialsError) Error() string {

@@ -110,8 +110,9 @@ func (s *commitSearch) resolvedTags(ctx context.Context) (tags []string) {
 	return tags
 }
 
-// storagePaths returns the paths under which versions of the module are likely to be stored: first,
-// the requested path, its canonical form, and other paths of the same repository.
+// storagePaths returns the paths under which versions of the module are likely to be stored. These
+// are the path given as first, the requested path, its canonical form, and other paths of the same
+// repository.
 func (s *commitSearch) storagePaths(first string) []string {
 	own := slices.Compact([]string{first, s.path, names.Canonical(s.path)})
 	return append(own, s.guard.config.Private.Twins(s.rulePath)...)
@@ -136,7 +137,7 @@ func (s *commitSearch) mayAsk() bool {
 	return false
 }
 
-// resolve asks the source about a tag or a commit.
+// resolve asks the source to resolve a tag or commit hash to a version's info.
 func (s *commitSearch) resolve(query string) (info artifact.RevInfo, ok bool) {
 	if !s.mayAsk() {
 		return info, false

@@ -14,7 +14,7 @@ import (
 	"modmirror/mirror/auth/private"
 )
 
-// Removals is the part of the catalog that says which versions operators have removed.
+// Removals is the part of the catalog that lists the versions that operators have removed.
 type Removals interface {
 	// Epoch returns a counter that increases whenever a version is removed, a removal is undone, or
 	// a zip is evicted. It is called on every request, so it must not block.
@@ -22,7 +22,7 @@ type Removals interface {
 	Removals(ctx context.Context) ([]artifact.Removal, error)
 }
 
-// Block says that the upstream refuses a version as malware.
+// A Block records that the upstream has flagged a version as malware.
 type Block struct {
 	Module module.Version // an empty Version blocks the whole module
 	Reason string
@@ -59,7 +59,8 @@ func (t *pathTable[V]) add(mv module.Version, v V) {
 }
 
 // get returns the cached entries for a module path, keyed by version. If the epoch has changed, it
-// first calls fill to rebuild the cache. Errors are not cached.
+// first calls fill to rebuild the cache. Errors are not cached. The kind, "removed" or "blocked",
+// is used only in error messages.
 func (b *pathCache[V]) get(epoch uint64, path, kind string, fill func(*pathTable[V]) error) (map[string]V, error) {
 	t := b.table.Load()
 	if t == nil || t.epoch != epoch {
@@ -99,7 +100,7 @@ func (g *Guard) removalsOf(ctx context.Context, path string) (map[string]*artifa
 		if err != nil {
 			return err
 		}
-		// If ctx has ended, some aliases may be missing, so the table must not be cached.
+		// If ctx is done, some aliases may be missing, so the table must not be cached.
 		return context.Cause(ctx)
 	})
 }

@@ -1,6 +1,6 @@
-// Package remote has no code. The packages below it connect a mirror to other mirrors.
+// Package remote contains no code. Its subpackages connect a mirror to other mirrors.
 //
-//	feed   /index, and following the feed of another mirror
-//	edge   the link of an edge to its centre: the messages and the client
-//	rules  the signed form in which a centre tells other sites its rules
+//	feed   serves the list of versions at /index, and follows another mirror's list
+//	edge   defines the messages and the client with which an edge talks to its centre
+//	rules  defines the signed format in which a centre distributes its rules to other sites
 package remote

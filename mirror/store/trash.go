@@ -20,7 +20,7 @@ import (
 //
 // Moving or deleting a blob requires exclusive access, which [Store.Reserve] prevents. A caller
 // that reserves a blob and then finds it can therefore rely on it until it releases the
-// reservation. [Trash.Add] and [Trash.Drop] ask their confirm callback while they have exclusive
+// reservation. [Trash.Add] and [Trash.Drop] call their confirm callback while they have exclusive
 // access, so no caller can start to rely on the blob between the confirmation and the removal.
 type Trash struct {
 	store    *Store
@@ -34,8 +34,9 @@ func trashName(d artifact.Digest) string {
 	return trashDir + "/" + h[:2] + "/" + h
 }
 
-// Add moves the blob d to the trash, durably. It does nothing if d is reserved or missing, or if
-// confirm returns false. confirm runs last, with exclusive access, and must not reserve a blob.
+// Add durably moves the blob d to the trash. It does nothing if d is reserved or missing, or if
+// confirm returns false. The callback runs just before the move, with exclusive access to d, and
+// must not reserve a blob.
 func (t *Trash) Add(d artifact.Digest, confirm func() bool) (moved bool, err error) {
 	s := t.store
 	done, ok, err := s.beginRemoval(d)

@@ -11,7 +11,7 @@ import (
 type setup struct {
 	Login string   // the login command; empty if no module requires a login
 	Lines []string // the "go env" commands
-	Undo  string   // the command that removes the settings again
+	Undo  string   // the command that reverts the settings
 	Note  string   // extra advice, set if the mirror has its own checksum database
 }
 

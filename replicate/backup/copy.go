@@ -39,8 +39,8 @@ type copier struct {
 // temporary entry in store that the caller must commit or discard.
 func (c *copier) fetch(ctx context.Context, store *store.Store, use blobUse) (*store.Draft, error) {
 	var errs []error
-	// In a cluster with a bucket, nodes are expected to lack some blobs. This stays true as long as
-	// every failure so far was a "not found".
+	// In a cluster with a bucket, nodes are expected to lack some blobs. absenceExpected stays true
+	// as long as every failure so far was a "not found".
 	absenceExpected := c.liveBucket != ""
 	for _, from := range c.sources {
 		d, err := c.fetchFrom(ctx, store, use.ref, from)
@@ -141,8 +141,8 @@ func (c *copier) workers() int {
 
 // blobTarget is a [copier]'s destination: a local store or a bucket.
 type blobTarget interface {
-	// has reports whether the target contains b. If that copy is damaged, the second result says
-	// how.
+	// has reports whether the target contains b. If that copy is damaged, damage describes the
+	// problem.
 	has(ctx context.Context, b listedBlob) (found bool, damage, err error)
 
 	// put fetches and stores b.
@@ -157,7 +157,7 @@ func (c *copier) fillStore(ctx context.Context, store *store.Store, blobs *blobL
 	return store.SyncPlaced()
 }
 
-// copyAll copies several blobs at a time, until the first error.
+// copyAll copies the blobs to the target concurrently. It stops at the first error.
 func (c *copier) copyAll(ctx context.Context, to blobTarget, blobs *blobList) error {
 	c.progress.Stage("blobs", blobs.sum.Files)
 	g, groupCtx := errgroup.WithContext(ctx)

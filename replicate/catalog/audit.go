@@ -87,8 +87,8 @@ func (a Audit) Check() error {
 }
 
 // isPlain reports whether s is one line of UTF-8 without control or bidirectional characters. It
-// does not use package unicode, whose tables change with Go releases. Nodes built with different
-// releases must accept the same commands.
+// does not use package unicode, whose tables change with Go releases, because nodes built with
+// different releases must accept the same Raft commands.
 func isPlain(s string) bool {
 	for _, r := range s {
 		switch {
@@ -159,6 +159,7 @@ func (tx Tx) applyAudit(a Audit) (Result, error) {
 			return Result{}, err
 		}
 	}
+	// If the log is full, delete the oldest entries to make room for the new entry.
 	for i := 0; len(all)-i >= maxAudits; i++ {
 		if err := b.Delete(auditKey(all[i].Number)); err != nil {
 			return Result{}, err

@@ -81,7 +81,7 @@ type expectedFile struct {
 	versionHash uint32
 }
 
-// checkRows returns the first problem of a received catalog.
+// checkRows checks the rows of a received catalog, and returns the first problem that it finds.
 func checkRows(s Tx) (firstErr error) {
 	stopAtFirst := func(err error) bool {
 		firstErr = err
@@ -130,6 +130,7 @@ func (r *receivedChecker) hashVersion(version string) uint32 {
 // checkInlineRow checks a file stored in the catalog against its digest and against the manifests
 // that refer to it.
 func (r *receivedChecker) checkInlineRow(key, value []byte) error {
+	// This is the first inline row. All manifests have been read, so r.expected is complete.
 	if r.next == 0 {
 		slices.SortFunc(r.expected, func(a, b expectedFile) int { return bytes.Compare(a.digest[:], b.digest[:]) })
 	}

@@ -19,8 +19,8 @@ import (
 // A recovery or a restore gives a catalog a new cluster ID. It drops the old members, and keeps
 // all committed data. Package replicate explains why the ID changes.
 
-// formerClusterPrefix begins the rows of bucketConfig that list the clusters from which this one
-// was recovered:
+// formerClusterPrefix is the key prefix of the rows in bucketConfig that list the clusters from
+// which this one was recovered:
 //
 //	was/<cluster>  byte 1, uvarint index, uvarint seconds since 1970
 const formerClusterPrefix = "was/"
@@ -57,8 +57,8 @@ func parseFormerCluster(k, v []byte) (formerCluster, error) {
 	return former, nil
 }
 
-// RecoveredFrom reports whether this node's cluster was recovered from the one with that id, and
-// when.
+// RecoveredFrom reports whether and when this node's cluster was recovered from the cluster with
+// the given id.
 func (c *Reader) RecoveredFrom(cluster string) (at time.Time, ok bool) {
 	_ = c.View(func(tx Tx) error {
 		k := []byte(formerClusterPrefix + cluster)
@@ -81,8 +81,8 @@ func (c *Reader) RecoveredFrom(cluster string) (at time.Time, ok bool) {
 // since.
 func (tx Tx) JustRecovered() (bool, error) {
 	index, _ := tx.Applied()
-	_, begun, err := recoveryAt(tx, index)
-	return begun, err
+	_, recovered, err := recoveryAt(tx, index)
+	return recovered, err
 }
 
 // RecoveredAt returns when the cluster was last recovered. It returns the zero time if there was no
@@ -107,7 +107,7 @@ func recoveryAt(tx Tx, index uint64) (former formerCluster, ok bool, err error) 
 // Recovery describes a new cluster whose only member is a survivor of the old one.
 type Recovery struct {
 	Self     Peer
-	Others   []Peer // the other members
+	Others   []Peer // the other members of the old cluster, which the recovery removes
 	From, To string // the cluster's id before and after
 	Index    uint64 // log index of the recovery, one past the last entry
 	Term     uint64 // the term of the last entry
@@ -195,7 +195,8 @@ func Refound(path, node, cluster string, audit []Audit) (index, term uint64, err
 			return err
 		}
 
-		// The ID is a placeholder for the address, which the node registers when it starts.
+		// Pass the node ID as a placeholder address. The node registers its real address when it
+		// starts.
 		if err := tx.setMembers(index, soleVoter(node, node)); err != nil {
 			return err
 		}

@@ -11,7 +11,7 @@ import (
 )
 
 // Scrub checks the catalog of a running node, using at most a quarter of one core. It reports
-// damage in the log and by [DB.Damaged]. An error means that it could not read the catalog.
+// damage in the log and through [DB.Damaged]. An error means that it could not read the catalog.
 func (c *Reader) Scrub(ctx context.Context) error {
 	err := c.scrub(ctx)
 	if err == nil || errors.Is(err, context.Canceled) || errors.Is(err, artifact.ErrUnavailable) {
@@ -62,7 +62,7 @@ func (c *Reader) scrub(ctx context.Context) error {
 	}
 }
 
-// maxProblems is how many problems a scrub reports before it leaves the rest to fsck.
+// maxProblems is how many problems a scrub reports before it stops. Use fsck to find all of them.
 const maxProblems = 10
 
 // recordProblem adds err to the catalog's damage log, and reports whether the scrub should go on.

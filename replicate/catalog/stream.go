@@ -21,16 +21,17 @@ type stream struct {
 	done chan struct{} // closed when the transaction has ended
 }
 
-// Close ends the stream and waits until its transaction has ended.
+// Close aborts the transfer and waits until its transaction has ended.
 func (s *stream) Close() error {
 	err := s.CloseWithError(io.ErrClosedPipe)
 	<-s.done
 	return err
 }
 
-// Stream returns a reader for a copy of the catalog, in the format of sealedstream.go, and runs the
-// callback when the transfer is over. Unlike View, it does not hold c.mu during the transfer, so
-// [DB.Close] and [DB.Replace] can abort the transfer instead of waiting for a slow peer.
+// Stream returns a reader for a copy of the catalog, in the format described in sealedstream.go,
+// and calls ended when the transfer is over. Unlike View, it does not hold c.mu during the
+// transfer, so [DB.Close] and [DB.Replace] can abort the transfer instead of waiting for a slow
+// peer.
 func (c *Reader) Stream(ended func()) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
@@ -72,8 +73,8 @@ func (c *Reader) Stream(ended func()) (*raft.SnapshotMeta, io.ReadCloser, error)
 	return meta, s, nil
 }
 
-// EndStreams ends all streams and waits for them. Unless c.mu is held, new ones may begin
-// meanwhile.
+// EndStreams aborts all transfers started by [Reader.Stream], and waits for them to exit. Unless
+// the caller holds c.mu, new transfers may start in the meantime.
 func (c *DB) EndStreams() {
 	c.streamMu.Lock()
 	all := slices.Collect(maps.Keys(c.streams))
@@ -135,7 +136,7 @@ func (tx Tx) Snapshot() *raft.SnapshotMeta {
 }
 
 // AdvanceTo sets the applied index and the members to those of meta, without applying entries. It
-// returns ErrNoChange if the catalog is that far already.
+// returns ErrNoChange if the catalog has already reached meta.Index.
 func (tx Tx) AdvanceTo(meta raft.SnapshotMeta) error {
 	if index, _ := tx.Applied(); index >= meta.Index {
 		return ErrNoChange

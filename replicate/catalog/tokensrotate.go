@@ -40,6 +40,7 @@ func (s ownedTokens) applyRotate(c RotateCommand) (Result, error) {
 		Created: old.Created,
 		Expires: earlier(time.Unix(t.Created.Unix()+c.Overlap, 0).UTC(), old.Expires),
 	}
+	// Without a grace period, the tokens that depend on earlier secrets are revoked at once.
 	if former.Expired(t.Created) {
 		err = s.deleteAll(former.Owner)
 	} else if res, err := s.keepOldSecret(former, t); err != nil || res.Err != nil {

@@ -33,12 +33,12 @@ const (
 	firstPollTimeout = 2 * time.Second
 )
 
-// Freshness finds out whether another node has newer rules than this one.
+// Freshness detects whether another node has newer rules than this one.
 //
 // A node can fall behind because its disk is full, hung or broken, because it is receiving a
 // snapshot, or because it has a backlog. Freshness detects all these cases in the same way, since
-// exchanging statuses needs neither Raft nor a disk. A node that hears from no peer keeps using its
-// last rules, so that builds continue at a site that is cut off.
+// exchanging statuses needs neither Raft nor a disk. A node that cannot reach any peer keeps using
+// its last rules, so that builds continue at a site that is cut off.
 type Freshness struct {
 	members *Members
 	catalog AuditLog
@@ -136,8 +136,8 @@ func (f *Freshness) observe(s *Status) {
 
 	now := time.Now()
 	report := f.ahead[s.ID]
-	// This node has only now fallen behind the peer, unless it is still missing a change from one
-	// of the peer's recent statuses.
+	// Restart the clock that measures how long this node has been behind, unless the node is still
+	// missing a change that the peer reported earlier.
 	caughtUp := report.awaitedRow <= lastRow
 	expired := now.Sub(report.reportedAt) > ruleReportTTL
 	if caughtUp || expired {
@@ -219,7 +219,7 @@ func (e outdatedError) Unwrap() error { return e.error }
 func (outdatedError) Outdated() {}
 
 // behindSince reports whether a peer has applied a rule change of the given kind that this node has
-// not, and when this node fell behind.
+// not, and when this node fell behind. It also discards obsolete reports and updates f.upToDate.
 func (f *Freshness) behindSince(kind Rule) (since time.Time, behind bool) {
 	_, lastRow := f.read()
 
@@ -248,6 +248,8 @@ func (f *Freshness) awaitFirstPoll(ctx context.Context) error {
 	return nil
 }
 
+// isFirstPollDone reports whether requests can stop waiting for the initial status polls. The first
+// call starts the clock for firstPollTimeout.
 func (f *Freshness) isFirstPollDone() bool {
 	all := f.members.allAsked()
 

@@ -21,11 +21,11 @@ import (
 // Holders finds the members that store all published blobs of a module version, for display.
 //
 // The members' statuses are nearly always enough to decide. Catalog changes are numbered by their
-// seq, and each status says how many changes the member has, and for how many it has all blobs.
-// Suppose that a version was last changed at seq 70. A member with the blobs of the first 90
-// changes holds the version, and a member whose catalog has only 60 changes does not. A member has
-// to be asked directly only if it has the change but is behind with its blobs, or if it caches only
-// some zips.
+// seq, and each status reports two counts: the changes in the member's catalog, and how many of
+// them, from the start, have all their blobs stored on the member. Suppose that a version was last
+// changed at seq 70. A member with the blobs of the first 90 changes holds the version, and a
+// member whose catalog has only 60 changes does not. A member has to be asked directly only if it
+// has the change but is behind with its blobs, or if it caches only some zips.
 type Holders struct {
 	self    string // id of this node
 	catalog VersionCatalog
@@ -43,7 +43,7 @@ type VersionCatalog interface {
 	SeqOf(ctx context.Context, m module.Version) (int64, error)
 }
 
-// Holder says whether a member holds a module version.
+// Holder records whether a member holds a module version.
 type Holder struct {
 	ID, Name, Zone string
 	Holds          bool
@@ -162,7 +162,7 @@ func unknownFor(all []holderSearch, i int) (undecided []*holderSearch) {
 }
 
 // ask asks the member with index i whether it holds the given versions, and records the results. If
-// the request fails, they stay unknown.
+// the request fails, the results stay unknown.
 func (h *Holders) ask(ctx context.Context, m MemberView, i int, searches []*holderSearch) {
 	var blobs []artifact.Ref
 	for _, v := range searches {

@@ -18,7 +18,7 @@ import (
 	"modmirror/replicate/peer"
 )
 
-// Mirror is the part of this node that serves requests of peers. A *mirror.Mirror implements it.
+// Mirror is the part of this node that serves requests from peers. A *mirror.Mirror implements it.
 type Mirror interface {
 	// FetchForPeer fetches an artifact from the upstream for a peer that chose this node as its
 	// owner.
@@ -29,7 +29,7 @@ type Mirror interface {
 	// Admit verifies a blob that a peer is about to publish, and stores it durably.
 	Admit(ctx context.Context, man artifact.Manifest, k artifact.Kind, ref artifact.Ref,
 		body io.Reader, source string) error
-	// Relay pulls a blob for another node of the zone, and blocks until it is stored.
+	// Relay pulls a blob for another node in the same zone, and blocks until it is stored.
 	Relay(ctx context.Context, w artifact.Want) error
 	// OpenBlob opens a blob for a peer. If the blob is missing, the error matches
 	// [io/fs.ErrNotExist].
@@ -41,14 +41,14 @@ type Mirror interface {
 	Draining() bool
 }
 
-// SumDBs are the checksum databases that this node knows.
+// SumDBs gives access to the checksum databases that are configured on this node.
 type SumDBs interface {
 	// LookUp fetches a path from a database, without asking any peer.
 	LookUp(ctx context.Context, database, path string) ([]byte, error)
-	// Hold blocks until the tiles that prove a record are durable on this node. The last argument
+	// Hold blocks until the tiles that prove a record are durable on this node. The sent argument
 	// contains any tiles that came with the request.
 	Hold(ctx context.Context, record artifact.Record, sent []byte) error
-	// ServePeer serves the tiles that this node has.
+	// ServePeer serves the tiles that this node has stored.
 	ServePeer(w http.ResponseWriter, r *http.Request)
 }
 
@@ -64,12 +64,12 @@ type SumDBs interface {
 //	POST /v1/blobs          send many blobs
 //	PUT  /v1/blob/<sha256>  check a blob, and make it durable; the answer is an ack
 //	POST /v1/relay          pull a blob into the zone
-//	POST /v1/holds          report which of some blobs this node stores
+//	POST /v1/holds          report which of the given blobs this node stores
 //	POST /v1/hold           store the tiles that prove a record
 //	POST /v1/hold/<size>    the same; the body begins with that many bytes of tiles
 //	GET  /sumdb/<name>/…    send a tile
 //
-// [RaftLog] adds the routes for the log.
+// [RaftLog] adds the routes for the Raft log.
 type server struct {
 	puller       *Puller
 	spreader     *Spreader
@@ -121,8 +121,8 @@ func (s *server) forClient(f func(r *http.Request) (any, error)) func(r *http.Re
 }
 
 // longRequest is like [Answering], for slow requests that a shutdown may interrupt. If f fails
-// while this node is shutting down, the response has no error class, so that the peer tries the
-// next node.
+// while this node is shutting down, the original error is not wrapped, so that the peer does not
+// take it as final and tries the next node.
 func (s *server) longRequest(f func(r *http.Request) (any, error)) http.Handler {
 	return Answering(func(r *http.Request) (any, error) {
 		v, err := f(r)

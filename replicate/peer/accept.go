@@ -49,7 +49,7 @@ func (l *Link) acceptAll() {
 
 		c := &conn{Conn: nc, link: l}
 		if !l.conns.addIncoming(c) {
-			// Adding also fails during shutdown, which should not be logged as too many
+			// addIncoming also fails during shutdown, which should not be logged as too many
 			// connections.
 			if l.ctx.Err() == nil {
 				r := Refuse(Busy, "there are %d connections already, the most that this node holds", maxConns)

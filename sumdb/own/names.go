@@ -24,7 +24,7 @@ func (db *DB) names(ctx context.Context) (*names, error) {
 		return nil, err
 	}
 
-	all := &names{epoch, list}
+	all := &names{epoch: epoch, list: list}
 	db.cachedNames.Store(all)
 	return all, nil
 }
@@ -39,8 +39,8 @@ func (all *names) find(name string) *artifact.OwnName {
 	return nil
 }
 
-// current returns the database that clients should use: the newest active one, or nil. One whose
-// records are still being copied to the bucket does not displace an older one.
+// current returns the database that clients should use: the newest active one, or nil. While a
+// database's records are still being copied to the bucket, an older active database is preferred.
 func (all *names) current() (n *artifact.OwnName) {
 	for i := range all.list {
 		next := &all.list[i]

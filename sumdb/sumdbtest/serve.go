@@ -15,7 +15,7 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Lies says how a Database misbehaves. The zero value is honest.
+// Lies describes how a Database misbehaves. The zero value is honest.
 type Lies struct {
 	Down        bool  // fail every request (with status 503 over HTTP)
 	Unsupported bool  // return 404 for /supported
@@ -48,8 +48,8 @@ func (d *Database) Lie(l Lies) {
 	d.lies = l
 }
 
-// Hang makes every request wait until its context is done or release is called. Release may be
-// called twice.
+// Hang makes every request wait until its context is done or release is called. It is safe to call
+// release more than once.
 func (d *Database) Hang() (release func()) {
 	ch := make(chan struct{})
 	d.mu.Lock()
@@ -183,7 +183,7 @@ func capAt(n, limit int64) int64 {
 	return n
 }
 
-// lookup answers a lookup. The caller holds mu.
+// lookup returns the record and tree head for an escaped MODULE@VERSION. The caller holds mu.
 func (d *Database) lookup(escaped string) ([]byte, error) {
 	escPath, escVersion, _ := strings.Cut(escaped, "@")
 	p, err := module.UnescapePath(escPath)

@@ -19,7 +19,7 @@ type result struct {
 	answer answer
 }
 
-// queueID identifies a queue by an index in Group.members and the name of a log.
+// queueID identifies a queue by its witness (an index into Group.members) and its log.
 type queueID struct {
 	member  int
 	logName string
@@ -76,8 +76,8 @@ func (g *Group) enqueue(j *job) ([]time.Duration, error) {
 	return expected, nil
 }
 
-// pop removes the oldest job. If there is none, it marks the queue as idle and returns nil. The
-// caller holds Group.mu.
+// pop removes and returns the oldest job. If there is none, it marks the queue as idle and returns
+// nil. The caller holds Group.mu.
 func (q *queue) pop() *job {
 	if len(q.jobs) == 0 {
 		q.busy = false
@@ -88,7 +88,7 @@ func (q *queue) pop() *job {
 	return j
 }
 
-// work submits j, and then the jobs of q until none is left.
+// work submits j to q's witness, and then keeps submitting queued jobs until q is empty.
 func (g *Group) work(q *queue, j *job) {
 	for j != nil {
 		start := time.Now()

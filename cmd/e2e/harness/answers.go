@@ -10,14 +10,14 @@ import (
 	"time"
 )
 
-// HasLine reports whether one line of s contains all of want.
+// HasLine reports whether some line of s contains every string in want.
 func HasLine(s string, want ...string) bool {
 	return slices.ContainsFunc(strings.Split(s, "\n"), func(line string) bool {
 		return !slices.ContainsFunc(want, func(w string) bool { return !strings.Contains(line, w) })
 	})
 }
 
-// BodyOf returns the body of a GET request. Any status but 200 is an error.
+// BodyOf sends a GET request and returns the response body. Any status but 200 is an error.
 func BodyOf(client *http.Client, url string) ([]byte, error) {
 	resp, err := client.Get(url)
 	if err != nil {
@@ -73,7 +73,8 @@ func (s *Site) Browse(ctx context.Context, p *Process, path string) *http.Respon
 	return resp
 }
 
-// Fetch returns the status and the body of a GET request. Any goroutine may call it.
+// Fetch sends a GET request and returns the response's status and body. It never calls t.Fatal, so
+// it is safe to call from any goroutine.
 func Fetch(url string) (code int, body []byte, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()

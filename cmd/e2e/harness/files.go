@@ -94,7 +94,7 @@ func IntactBlob(file string) bool {
 	return err == nil && artifact.DigestOf(b).String() == filepath.Base(file)
 }
 
-// ReadFile returns the content of a file, or ends the test.
+// ReadFile returns the content of a file. It fails the test if the file cannot be read.
 func ReadFile(t *testing.T, name string) string {
 	t.Helper()
 	b, err := os.ReadFile(name)

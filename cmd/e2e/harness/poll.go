@@ -19,7 +19,7 @@ func Poll(limit time.Duration, cond func() bool) bool {
 	return true
 }
 
-// Soon waits up to a minute until cond holds, and fails the test otherwise.
+// Soon waits up to a minute for cond to return true, and fails the test if it does not.
 func Soon(t testing.TB, what string, cond func() bool) {
 	t.Helper()
 	if !Poll(time.Minute, cond) {

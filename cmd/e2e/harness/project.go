@@ -142,9 +142,9 @@ func (p *Project) Go(args ...string) (took time.Duration, err error) {
 	ctx, cancel := context.WithTimeout(p.ctx, 3*time.Minute)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "go", args...)
+	cmd.Dir = dir
 	// The caches live inside the project. Their names start with "_" so that the go command does
 	// not search them for packages.
-	cmd.Dir = dir
 	cmd.Env = slices.Concat(p.env, []string{
 		"GOPATH=" + filepath.Join(dir, "_gopath"),
 		"GOCACHE=" + filepath.Join(dir, "_cache"),

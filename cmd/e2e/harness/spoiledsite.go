@@ -20,7 +20,7 @@ import (
 	"modmirror/mirror/upstream/git/gittest"
 )
 
-// gitHost is the name of the git host of a [SpoiledSite].
+// gitHost is the host name of the git server in a [SpoiledSite].
 const gitHost = "git.example.test"
 
 // SpoiledConfig describes a [SpoiledSite].
@@ -29,7 +29,7 @@ type SpoiledConfig struct {
 	Edge    bool // if true, clients use an edge in front of the nodes
 	Private bool // if true, add private modules and the mirror's own checksum database
 
-	Bin     string // the modmirror binary; defaults to that of [NewSite]
+	Bin     string // the modmirror binary; defaults to the binary that [NewSite] uses
 	Seed    uint64
 	Latency time.Duration // delay that each Spoiler adds to a response
 	Flags   []string      // extra flags for the nodes and the edge
@@ -50,7 +50,7 @@ type SpoiledSite struct {
 
 	config     SpoiledConfig
 	git        *gittest.Host
-	client     *http.Client // trusts the site's authority
+	client     *http.Client // trusts the site's certificate authority
 	entryNodes []*Node      // the nodes that clients use, round-robin
 	random     *rand.Rand
 	projects   int    // number of projects created so far

@@ -155,7 +155,8 @@ func (s *Spoiler) SpoilOne(chance float64, f Fault) {
 	s.faultsLeft = 1
 }
 
-// Refuse closes the ports and all their connections, until [Spoiler.Heal].
+// Refuse closes the ports and all their connections. They stay closed until [Spoiler.Heal] is
+// called.
 func (s *Spoiler) Refuse() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -179,7 +180,7 @@ func (s *Spoiler) Heal() {
 	}
 }
 
-// Counts returns how many requests have arrived, and how many of their answers were spoiled.
+// Counts returns how many requests have arrived, and how many of their responses were spoiled.
 func (s *Spoiler) Counts() (requests, spoiled int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -255,11 +256,11 @@ func (s *Spoiler) sendHalf(w http.ResponseWriter, r *http.Request) {
 	maps.Copy(w.Header(), answer.Header())
 	w.Header().Set("Content-Length", strconv.Itoa(len(body)))
 	w.WriteHeader(answer.Code)
-	_, _ = w.Write(body[:len(body)/2]) // the client may have left
+	_, _ = w.Write(body[:len(body)/2]) // the client may have disconnected
 	_ = http.NewResponseController(w).Flush()
 }
 
-// abort ends the handler without a complete answer.
+// abort breaks off the response in the way that f specifies. It does not return.
 func abort(r *http.Request, f Fault) {
 	conn := r.Context().Value(connKey{}).(*tls.Conn).NetConn().(*net.TCPConn)
 	switch f {
@@ -278,7 +279,7 @@ func abort(r *http.Request, f Fault) {
 	panic(http.ErrAbortHandler)
 }
 
-// connKey is the key of a request's connection in its context.
+// connKey is the context key for a request's connection.
 type connKey struct{}
 
 // port is a server that can be closed and opened again at the same address.

@@ -26,7 +26,7 @@ func StatOf(pid int) ([]string, error) {
 	return f, nil
 }
 
-// CPUOf returns the processor time that the processes have used.
+// CPUOf returns the total user and system CPU time that the processes have used.
 func CPUOf(pids []int) (time.Duration, error) {
 	const tick = 10 * time.Millisecond // USER_HZ is 100 on every Linux that Go runs on
 	var sum time.Duration

@@ -130,7 +130,7 @@ func (s *Recorder) Close() {
 // Failing reports whether the ledger file cannot be read or written.
 func (s *Recorder) Failing() bool { return s.ledger != nil && s.ledger.Stats().Failing }
 
-// Own returns the ledger of this node, or nil if it is switched off.
+// Own returns the ledger of this node, or nil if the ledger is disabled.
 func (s *Recorder) Own() *ledger.Ledger { return s.ledger }
 
 // recorderStats holds the values that a Recorder exports as metrics.
@@ -157,7 +157,7 @@ func (s *Recorder) stats() (st recorderStats) {
 }
 
 // Metrics returns the metrics of the ledger and the advisory feeds. Anyone can read /metrics, so
-// they do not reveal the sources of the feeds.
+// the metrics must not reveal the sources of the feeds.
 func (s *Recorder) Metrics() *metric.Set {
 	set := new(metric.Set)
 	stats := metric.OnScrape(set, func() (recorderStats, bool) { return s.stats(), true })

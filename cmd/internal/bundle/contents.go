@@ -1,5 +1,5 @@
-// Package bundle is the format of the files that carry modules over an air gap. Package export
-// writes them, and package receive takes them into a mirror.
+// Package bundle defines the format of the files that carry modules across an air gap. Package
+// export writes them, and package receive imports them into a mirror.
 //
 // A bundle is a tar of regular files, which may be encrypted with age. Unpacked, it is a module
 // proxy (go.dev/ref/mod#goproxy-protocol) with the tiles of its checksum databases:
@@ -11,7 +11,7 @@
 //	sumdb/NAME/{supported,latest,lookup/MODULE@VERSION,tile/8/…}
 //	rules/{rules.json,rules.sig,advisories/SHA256}
 //
-// CONTENTS has a header, and the SHA-256, size and name of every later file:
+// CONTENTS consists of a header followed by the SHA-256, size and name of every later file:
 //
 //	modmirror bundle 1
 //	id 20300131T180000.250000Z-5f3a9c
@@ -22,8 +22,8 @@
 //
 //	e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855 0 sumdb/sum.golang.org/supported
 //
-// A version without a lookup is private. A large export is split into parts, and each part is a
-// complete bundle.
+// A version without a lookup file is private. A large export is split into parts, and each part is
+// a complete bundle.
 //
 // # Promises
 //
@@ -55,7 +55,7 @@ const (
 	SignatureName = "CONTENTS.sig"
 )
 
-// Limits of a bundle.
+// Limits on the size of an export.
 const (
 	MaxContents = 64 << 20 // maximum size of CONTENTS, in bytes
 	MaxParts    = 9999
@@ -104,7 +104,8 @@ func NewID(through time.Time) ID {
 	return ID(fmt.Sprintf("%s-%x", through.UTC().Format(idTimeLayout), random))
 }
 
-// Through returns the time in id, or an error if id is malformed.
+// Through returns the time up to which the export covers the catalog, or an error if id is
+// malformed.
 func (id ID) Through() (time.Time, error) {
 	if !idPattern.MatchString(string(id)) {
 		return time.Time{}, fmt.Errorf("%.60q is not the id of a bundle", string(id))

@@ -49,7 +49,7 @@ func loadBucketSettings(cmd *cobra.Command, build config.Build, args []string) e
 	return nil
 }
 
-// bucketSettings returns the --bucket-* and --sumdb flags that are set in a node's flags. It
+// bucketSettings returns the --bucket-* and --sumdb flags that were explicitly set for a node. It
 // resolves relative file names against workDir, the node's working directory.
 func bucketSettings(flags *pflag.FlagSet, workDir string) []runfile.Setting {
 	var settings []runfile.Setting

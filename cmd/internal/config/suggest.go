@@ -9,7 +9,7 @@ import (
 
 // ValueError turns an error from parsing a flag's value into a message for users, without Go
 // function names such as strconv.ParseInt. It omits the flag's name, because the value may come
-// from a variable or a file.
+// from an environment variable or a configuration file.
 func ValueError(f *pflag.Flag, err error) error {
 	switch f.Value.Type() {
 	case "int", "int64":
@@ -52,7 +52,7 @@ func Suggest(word string, names []string) string {
 	return " (did you mean " + best + "?)"
 }
 
-// distance is the Levenshtein distance, in bytes.
+// distance returns the Levenshtein distance between a and b, comparing bytes rather than runes.
 func distance(a, b string) int {
 	row := make([]int, len(b)+1)
 	for j := range row {

@@ -42,7 +42,7 @@ func (c *OwnSumDB) flags(fs *pflag.FlagSet) {
 		"`\"KEY URL\"` of a witness; most witnesses must cosign each head; repeatable")
 }
 
-// validate checks the values, without reading a file.
+// validate checks the flag values without reading the key files.
 func (c *OwnSumDB) validate() error {
 	for _, file := range c.KeyFiles {
 		// Catch a key that was passed instead of a file name. Otherwise the error from opening that

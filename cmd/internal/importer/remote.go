@@ -89,7 +89,7 @@ func (n *Remote) Import(ctx context.Context, o gate.Offer) error {
 }
 
 // ImportProven is like Import, but also sends the checksum database's lookup response for the
-// version. The zip must be an [io.ReaderAt], so that the upload can be retried.
+// version. offer.Zip must implement [io.ReaderAt], so that the upload can be retried.
 func (n *Remote) ImportProven(ctx context.Context, offer gate.Offer, database string, lookup []byte) error {
 	query := queryOf(offer.Module)
 	if database != "" {

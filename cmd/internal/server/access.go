@@ -48,8 +48,8 @@ func openCredentials(n *clusterLayer) (*credentials, error) {
 	return c, nil
 }
 
-// newAccess returns the authenticator of clients. An edge has its centre verify credentials. Any
-// other node checks them against the cluster's tokens and the OIDC issuers.
+// newAccess returns the Access that authenticates clients. An edge sends credentials to its centre
+// for verification. Any other node checks them against the cluster's tokens and the OIDC issuers.
 func newAccess(n *clusterLayer, people *tokens.Tokens, issuers *issuers) *auth.Access {
 	if n.centreSource != nil {
 		centre := centreVerifier{&n.later.centreLink}

@@ -28,7 +28,7 @@ func (m *membership) hello() peer.Hello {
 	}
 
 	// Raft makes its first connections before replicate.Open has returned the replica. Until then,
-	// use the entry that was saved when this start was counted.
+	// use the entry that this node saved when it incremented its start counter.
 	if self := m.selfEntry.Load(); self != nil {
 		h.Boot = self.Boot
 		h.Starts = self.Starts
@@ -54,7 +54,8 @@ func announcedStarts(starts uint64, counted bool) uint64 {
 	return starts
 }
 
-// checkPeer returns an error if the catalog refuses a node that connects to this one.
+// checkPeer returns an error if the connecting node h must be refused according to the catalog, for
+// example because it was removed from the cluster.
 func (m *membership) checkPeer(h peer.Hello) error {
 	r := m.later.replica.Load()
 	// There is nothing to check before the catalog is open, or if the caller is a CLI command,

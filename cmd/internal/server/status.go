@@ -19,7 +19,7 @@ type reporter struct {
 	bucketWarning sync.Once
 }
 
-// newReporter returns the reporter of n, whose other services must be open.
+// newReporter returns a reporter for n. Call it after the node's other services have been opened.
 func newReporter(n *Node) *reporter {
 	r := &reporter{n: n}
 	add := func(f feature) {
@@ -28,8 +28,8 @@ func newReporter(n *Node) *reporter {
 	}
 
 	if n.backup != nil {
-		// List the bucket's problems first: following their advice can prevent the loss of the own
-		// checksum database.
+		// List the bucket's problems first: following their advice can prevent the loss of the
+		// cluster's own checksum database.
 		add(n.backup)
 	}
 	add(n.ownSumDB)
@@ -51,7 +51,8 @@ func newReporter(n *Node) *reporter {
 	return r
 }
 
-// status returns the answer to /status. Clients can read it, so it names no private module.
+// status returns the response for /status. Clients can read it, so it must not name any private
+// module.
 func (r *reporter) status(ctx context.Context) api.Status {
 	s := api.Status{
 		Version:   r.n.config.Build.Version,

@@ -12,19 +12,20 @@ import (
 	"modmirror/mirror/auth"
 )
 
-// Rule gives rights to the tokens whose claims match all conditions.
+// Rule grants rights to any token whose claims satisfy all of the rule's conditions.
 type Rule struct {
-	// Claims are the conditions. A claim must match one of its patterns, in which * and ? match
-	// anything but a slash ([path.Match]).
+	// Claims holds the conditions, as patterns keyed by claim name. Each claim must match one of
+	// its patterns, in which * and ? match anything but a slash ([path.Match]).
 	//
 	//   - If a claim is a list, one element must match.
 	//   - Dots name a nested claim, such as realm_access.roles.
-	//   - The claim email counts only if the issuer has verified it.
+	//   - The email claim is ignored unless the issuer has verified the address.
 	//   - A pattern for sub that ends with * also covers all later fields of the subject:
 	//     "repo:acme/*" matches "repo:acme/shop:ref:refs/heads/main".
 	//
-	// Unless the issuer serves one company only, one claim must spell out the owner of the token.
-	// "acme/*" does, but "acme*" and "*/tools" would let in strangers.
+	// If people outside the company can also get tokens from the issuer, the patterns of at least
+	// one claim must name an owner, such as a GitHub organization, in full. "acme/*" does, but
+	// "acme*" and "*/tools" would let in strangers.
 	Claims map[string][]string
 
 	// Read lists the private modules that the rule grants access to, as GOPRIVATE patterns. After
@@ -81,7 +82,7 @@ func (r *Rule) matches(claims map[string]any) bool {
 	return true
 }
 
-// rightsOf returns the rights of all rules that match the claims, and whether there is such a rule.
+// rightsOf returns the rights of all rules that match the claims, and whether any rule matched.
 func rightsOf(rules []Rule, claims map[string]any) (r auth.Reader, matched bool) {
 	for _, rule := range rules {
 		if !rule.matches(claims) {

@@ -47,7 +47,7 @@ func (l *List) Replace(next *List) {
 // changes.
 func (l *List) Epoch() uint64 { return l.load().epoch }
 
-// Changed returns a channel that is closed when the entries change next.
+// Changed returns a channel that is closed the next time the entries change.
 func (l *List) Changed() <-chan struct{} { return l.load().replaced }
 
 // Entries returns the entries in the order in which they were configured.

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// Proxies are the networks of the trusted balancers and proxies in front of this server.
+// Proxies are the networks of the trusted load balancers and proxies in front of this server.
 //
 //	X-Forwarded-For: 198.51.100.7, 203.0.113.5, 10.0.0.2
 //
@@ -40,7 +40,7 @@ func (p Proxies) Trusts(a netip.Addr) bool {
 	return slices.ContainsFunc(p, func(n netip.Prefix) bool { return n.Contains(a) })
 }
 
-// TrustsConn reports whether the connection of r comes from one of the proxies.
+// TrustsConn reports whether r came directly from one of the proxies.
 func (p Proxies) TrustsConn(r *http.Request) bool {
 	from, err := netip.ParseAddrPort(r.RemoteAddr)
 	return err == nil && p.Trusts(from.Addr())
@@ -63,8 +63,8 @@ func (p Proxies) Handler(next http.Handler) http.Handler {
 	})
 }
 
-// Addr returns the address of the client of r, behind the proxies. Unlike [AddrOf], it does not
-// shorten an IPv6 address.
+// Addr returns the address of the client that sent r, skipping any trusted proxies. Unlike
+// [AddrOf], it does not reduce an IPv6 address to its network prefix.
 func (p Proxies) Addr(r *http.Request) netip.Addr {
 	from, _ := netip.ParseAddrPort(r.RemoteAddr) // zero if it does not parse
 	if p.Trusts(from.Addr()) {

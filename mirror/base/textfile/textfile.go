@@ -41,9 +41,9 @@ func Decode(data []byte) (string, error) {
 	return text, nil
 }
 
-// DecodeUTF16 returns the text of data, or false if data is not in UTF-16. It recognizes UTF-16 by
-// a byte-order mark, or by the zero byte of the first character (YAML 1.2, section 5.2). It keeps
-// the mark, and ignores an odd byte at the end.
+// DecodeUTF16 decodes data as UTF-16, or returns false if data is in another encoding. It
+// recognizes UTF-16 by a byte-order mark, or by the zero byte of the first character (YAML 1.2,
+// section 5.2). It keeps the mark, and ignores a leftover byte at the end.
 func DecodeUTF16(data []byte) (text string, ok bool) {
 	var order binary.ByteOrder
 	switch {

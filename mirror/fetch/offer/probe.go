@@ -18,8 +18,8 @@ import (
 )
 
 // failedFetch is a client's request for an artifact that failed because of an outage. The Filter
-// remembers the last one of each module. When a client asks for the module's list or @latest,
-// fetchesFail repeats the request to find out whether the outage continues.
+// remembers the most recent failure for each module. When a client asks for the module's list or
+// @latest, fetchesFail repeats the request to find out whether the outage continues.
 type failedFetch struct {
 	req artifact.Request
 	at  time.Time
@@ -33,9 +33,9 @@ const failedFetchTTL = time.Hour
 // noRequestID is the request id of a fetch that the Filter makes to test for an outage.
 const noRequestID = ""
 
-// NoteFetch must be called with the result of each request for an artifact. It reports whether err
-// indicates an outage. That is a 503 or 504 whose cause is neither this particular client nor a
-// missing checksum record.
+// NoteFetch must be called with the result of each request for an artifact. If err indicates an
+// outage, it records the failure and returns true. An outage is a 503 or 504 whose cause is neither
+// this particular client nor a missing checksum record.
 func (f *Filter) NoteFetch(req artifact.Request, err error) bool {
 	if req.CachedOnly || !isOutage(err) {
 		return false
@@ -73,7 +73,8 @@ func (f *Filter) hasFailedFetch(ctx context.Context, path string, a *resolve.Ans
 	return err != nil || !man.IsHeld() || len(f.config.Fetcher.Cached(ctx, path, []string{mv.Version})) == 0
 }
 
-// fetchesFail reports whether a fetch of an offered version has failed, and still fails.
+// fetchesFail reports whether a fetch of an offered version has failed, and still fails. To find
+// out, it may repeat the fetch, and then updates or deletes the recorded failure.
 func (f *Filter) fetchesFail(ctx context.Context, path string, offered []string, isHeld func(string) bool) bool {
 	last, ok := f.failedFetches.Get(path)
 	if v := last.req.Module.Version; !ok || isHeld(v) || !slices.Contains(offered, v) {
@@ -97,7 +98,7 @@ func (f *Filter) fetchesFail(ctx context.Context, path string, offered []string,
 	if last.onlyOnce && probeCtx.Err() != nil && ctx.Err() == nil {
 		return false
 	}
-	// Nor has the fetch failed again if a Retry-After header kept the request from being sent.
+	// It is also not a second failure if a Retry-After header kept the request from being sent.
 	if paused, sent := f.config.Retry.IsPaused(err); last.onlyOnce && paused && !sent {
 		return false
 	}
@@ -112,9 +113,9 @@ func (f *Filter) fetchesFail(ctx context.Context, path string, offered []string,
 	return false
 }
 
-// listFails reports whether the source is down, after req got a stale answer. A single failure with
-// a Retry-After header does not prove an outage. In that case listFails records the newest missing
-// version as failed, so that fetchesFail probes the source by fetching it.
+// listFails reports whether the source is down. It is called after req got a stale answer. A single
+// failure with a Retry-After header does not prove an outage. In that case listFails records the
+// newest missing version as failed, so that fetchesFail probes the source by fetching it.
 func (f *Filter) listFails(ctx context.Context, req artifact.Request, missing []string, start time.Time) bool {
 	down := f.config.Resolver.IsDown(ctx, req, start)
 	if !down || !f.config.Resolver.IsPaused(req) {

@@ -40,15 +40,15 @@ type File struct {
 //	go list -m all       go.mod files of the graph       infos of the build list
 //	go build             zips, each with its go.mod      infos, in the same order
 //
-// A request does not name its command. So a Run works like the read-ahead of a file system: it
-// predicts the next entries of a list only after the client has begun to walk that list. It never
-// predicts a zip for a client that has asked for none. A client that leaves a list wastes at most
-// maxPredictions entries of it.
+// A request does not reveal which command sent it. So a Run works like the read-ahead of a file
+// system: it predicts the next entries of a list only after the client has begun to walk that list.
+// It never predicts a zip for a client that has asked for none. If a client stops partway through a
+// list, at most maxPredictions predictions are wasted.
 //
 // A Run does no I/O and reads no clock. The zero value is ready to use, and safe for concurrent
 // use.
 type Run struct {
-	mu       sync.Mutex // guards all below
+	mu       sync.Mutex // guards the fields below
 	versions map[module.Version]*runVersion
 	bytes    int
 
@@ -76,14 +76,14 @@ type runVersion struct {
 	transitive bool
 }
 
-// kindSet is a set of kinds of artifacts.
+// kindSet is a set of artifact kinds.
 type kindSet uint8
 
 func (s kindSet) has(k artifact.Kind) bool { return s&(1<<k) != 0 }
 func (s *kindSet) add(k artifact.Kind)     { *s |= 1 << k }
 
-// Asked notes a request, and returns the files that the client will probably ask for soon, in that
-// order. It returns no file twice.
+// Asked records that the client has requested f, and returns the files that it will probably
+// request next, in the expected order. No file is predicted twice.
 func (r *Run) Asked(f File) []File {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -136,8 +136,9 @@ func (r *Run) afterInfo(v *runVersion) []File {
 	return predictNext(roots, v, artifact.Info)
 }
 
-// afterZip handles a request for the zip of v. "go mod download" has requested the info before, and
-// continues with the next zips. "go build" has not, and continues with the go.mod of v.
+// afterZip handles a request for the zip of v. If the client has already requested the info of v,
+// it is probably "go mod download", which continues with the next zips. Otherwise it is probably
+// "go build", which continues with the go.mod of v.
 func (r *Run) afterZip(v *runVersion) []File {
 	if v.requested.has(artifact.Info) {
 		return predictNext(r.infos, v, artifact.Zip)
@@ -177,7 +178,8 @@ func (r *Run) Requires(mv module.Version, list []module.Version, pruned bool) bo
 	return true
 }
 
-// version returns the entry of mv, or nil if the Run is full.
+// version returns the entry for mv, creating it if necessary. It returns nil if mv is new and the
+// Run is full.
 func (r *Run) version(mv module.Version) *runVersion {
 	cost := versionBytes + len(mv.Path) + len(mv.Version)
 	if v := r.versions[mv]; v != nil || r.bytes+cost > maxRunBytes {
@@ -212,8 +214,8 @@ func (r *Run) addToBuild(v *runVersion) {
 }
 
 // predictNext returns the files of kind k that follow v in list, if the client is walking the list.
-// That is assumed once the client has asked for three quarters of the entries up to v. The last
-// quarter allows for reordered requests, and for files in the client's own cache.
+// That is assumed once the client has asked for three quarters of the entries up to v. The
+// remaining quarter allows for reordered requests, and for files in the client's own cache.
 func predictNext(list []*runVersion, v *runVersion, k artifact.Kind) []File {
 	position := slices.Index(list, v) + 1
 	asked := 0

@@ -2,8 +2,8 @@
 // change over time: lists, @latest, queries such as a branch name, and "not found"
 // (go.dev/ref/mod#goproxy-protocol).
 //
-//   - A list has the upstream's versions and the held ones, whose go.mod and zip are stored.
-//   - While the upstream answers, a list or @latest is younger than twice [Settings.ListTTL].
+//   - A list contains the upstream's versions and the held ones, whose go.mod and zip are stored.
+//   - While the upstream is up, a list or @latest is younger than twice [Settings.ListTTL].
 //     While it is down, the last answer is served at any age (pathcache.go). A single failure is
 //     not an outage: the request is retried immediately (outage.go).
 //   - The owner of a module path asks the upstream for the whole cluster. Lists and @latest go
@@ -12,8 +12,8 @@
 //     paths of its packages are still "not found" (nomodule.go).
 //
 // Concurrent identical requests share one operation, called a flight. A flight that asks the owner
-// may in turn join one with the key "upstream …", which contacts no peer. Requests from peers join
-// only the second kind, so two nodes cannot deadlock.
+// may in turn join a second flight, with the key "upstream …", which contacts no peer. Requests
+// from peers join only the second kind, so two nodes cannot deadlock.
 //
 // The answers are unfiltered. Package offer removes the versions that a client must not get.
 package resolve
@@ -75,8 +75,8 @@ type Config struct {
 	// OpenZip opens the zip of a held version. The file is nil if this node has no disk space for
 	// it.
 	OpenZip func(context.Context, artifact.Manifest) (*os.File, error)
-	// SumDBIsReadOnly reports whether the cluster runs its own checksum database and currently cannot add
-	// records to it.
+	// SumDBIsReadOnly reports whether the cluster runs its own checksum database and currently
+	// cannot add records to it.
 	SumDBIsReadOnly func(context.Context) bool
 
 	Events  *gate.Reporter
@@ -150,10 +150,10 @@ func (r *Resolver) CacheSizes() map[string]func() int64 {
 // Answer is the body of a list or an info. Requests share it, so it must not be changed.
 type Answer struct {
 	Body   []byte
-	Length []string // value of the Content-Length header, so that a hit need not allocate it
+	Length []string // value of the Content-Length header, so that a cache hit need not allocate it
 }
 
-// NewAnswer returns the Answer with that body.
+// NewAnswer returns an Answer with the given body.
 func NewAnswer(body []byte) *Answer {
 	return &Answer{Body: body, Length: []string{strconv.Itoa(len(body))}}
 }
@@ -208,9 +208,9 @@ func (r *Resolver) UpdateLists(ctx context.Context, path string) {
 	r.latest.notePublished(ctx, module.Version{Path: path})
 }
 
-// ListingChanged must be called after a Raft log entry has changed the listing of path in the catalog. It
-// makes the next request for that path reread the catalog. An empty path means all modules.
-// ListingChanged does not block.
+// ListingChanged must be called after a Raft log entry has changed the listing of path in the
+// catalog. It makes the next request for that path reread the catalog. An empty path means all
+// modules. ListingChanged does not block.
 func (r *Resolver) ListingChanged(path string) {
 	for _, p := range []*pathCache{r.list, r.latest} {
 		if path != "" {

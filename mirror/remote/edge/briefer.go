@@ -51,7 +51,7 @@ const (
 // the edge stores a new file for it, when the centre reports a change, and when the rules change.
 // Apart from occasional refreshes, an idle edge sends no such requests.
 //
-// Modules wait in two queues. For example, if the centre reports a change of example.com/a, that
+// Modules wait in two queues. For example, if the centre reports a change to example.com/a, that
 // module is urgent and is requested at once. example.com/a/b is routine: it is added to the next
 // urgent request, or waits for routinePause.
 type briefer struct {
@@ -120,7 +120,7 @@ func (b *briefer) noteChanges(news News) {
 	}
 }
 
-// run keeps the briefings current until ctx ends.
+// run keeps the briefings current until ctx is done.
 func (b *briefer) run(ctx context.Context) {
 	if b.client.config.Site == nil {
 		return
@@ -294,7 +294,7 @@ func (b *briefer) queueRelated(ctx context.Context, changed map[string]bool) err
 	return nil
 }
 
-// enqueue adds the paths of stored modules to a queue. It also enters new paths in b.digests, whose
+// enqueue adds the paths of stored modules to a queue. It also adds new paths to b.digests, whose
 // keys serve as the set of stored modules.
 func (b *briefer) enqueue(queue map[string]bool, paths ...string) {
 	for _, p := range paths {
@@ -306,7 +306,8 @@ func (b *briefer) enqueue(queue map[string]bool, paths ...string) {
 }
 
 // nextBatch selects queued modules for one request, the urgent ones first. It maps each path to the
-// digest of the edge's current briefing. The modules stay queued until the centre has answered.
+// digest of the edge's current briefing. The modules stay queued until the centre has answered. If
+// the routine queue is used, nextBatch also advances b.routineAt.
 func (b *briefer) nextBatch() map[string]string {
 	queues := []map[string]bool{b.urgent}
 	if len(b.routine) > 0 && (len(b.urgent) > 0 || time.Now().After(b.routineAt)) {
@@ -357,7 +358,7 @@ func (b *briefer) fetch(ctx context.Context, have map[string]string) error {
 	return nil
 }
 
-// store passes briefings to the site. A failed or partial one is requested again later.
+// store passes briefings to the site. A failed or partial briefing is requested again later.
 func (b *briefer) store(ctx context.Context, briefings map[string]Briefing) {
 	ctx, cancel := context.WithTimeout(ctx, slowTimeout)
 	defer cancel()

@@ -24,7 +24,8 @@ const (
 
 // tokenCache remembers the credentials that the centre has accepted, so that clients can still log
 // in during an outage. Each successful poll extends their validity by offlineTTL. After a
-// revocation at the centre, the edge first asks about all of them again; see confirmTokens.
+// revocation at the centre, the edge must revalidate all of them before it extends their validity;
+// see confirmTokens.
 type tokenCache struct {
 	path       string
 	offlineTTL time.Duration // how long credentials stay valid after a successful poll
@@ -35,7 +36,7 @@ type tokenCache struct {
 	// These fields are atomic because every client request reads them.
 	epoch      atomic.Uint64 // incremented when a credential is revoked or its rights change
 	validUntil atomic.Int64  // when all cached tokens expire, in Unix nanoseconds
-	revoked    atomic.Bool
+	revoked    atomic.Bool   // the centre has rejected the edge's own token; see suspend
 
 	mu   sync.Mutex
 	file tokenFile // guarded by mu
@@ -193,8 +194,8 @@ func (m *tokenCache) applyRecheck(list []Credential, readers []Reader) {
 }
 
 // confirm records that all cached tokens are valid as of now. The key argument is the centre's
-// verifier key. The time is normally saved to disk only after a recheck, so after a crash the
-// tokens may expire up to recheckEvery early.
+// verifier key. The confirmation time is normally saved to disk only after a recheck, so after a
+// crash the tokens may expire up to recheckEvery early.
 func (m *tokenCache) confirm(news News, key string, rechecked bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

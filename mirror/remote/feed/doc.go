@@ -1,6 +1,6 @@
 // Package feed implements /index, which lists a mirror's versions in the order of their
-// publication. The format is that of the public module index (index.golang.org). [Pages] serves
-// the feed, and a [Follower] copies the versions of another mirror's feed.
+// publication. It uses the same format as the public module index (index.golang.org). [Pages]
+// serves the feed, and a [Follower] copies the versions of another mirror's feed.
 //
 //	GET /index?since=2019-04-10T19:08:52.997264Z&limit=2000
 //
@@ -16,7 +16,8 @@
 //   - No entry is ever inserted before the end that a mirror has reported. A lagging node reports an
 //     earlier end.
 //
-// All parameters are optional, and unknown ones are ignored. The public index has the first two.
+// All parameters are optional, and unknown ones are ignored. The public index supports only since
+// and limit.
 //
 //	since    RFC 3339 time, inclusive
 //	limit    1 to 2000 entries; default 2000
@@ -31,13 +32,15 @@
 //	Modmirror-Feed-Behind   the number of changes after that time
 //	Modmirror-Feed-Policy   the version of the policy that filtered the entries
 //
-// A version that the policy allows again reappears at its old position, not at the end.
+// If the policy stops refusing a version, the version reappears at its old position, not at the
+// end.
 //
 // A Follower promises:
 //
-//   - It skips nothing. Its cursor passes an entry only when the target has all its parts durably,
-//     or when the entry has failed and is in the retry list. That list is saved with the cursor.
-//   - It rereads the feed behind its cursor, to get versions that either mirror allows again.
+//   - It skips nothing. Its cursor (its saved position in the feed) moves past an entry only when
+//     the local mirror has stored all of the entry's parts durably, or when the entry has failed
+//     and is in the retry list. That list is saved with the cursor.
+//   - It rereads earlier entries, to pick up versions that either mirror has stopped refusing.
 //   - After a crash it resumes at the cursor. Repeating an entry is harmless.
-//   - It does not trust the source: every artifact passes the target's gate.
+//   - It does not trust the source: the local mirror verifies every artifact (see package gate).
 package feed

@@ -34,6 +34,7 @@ func newMetrics(r prometheus.Registerer, f *Follower) *metrics {
 		failures: set.Counter("modmirror_feed_failures_total",
 			"Attempts in which the feed was unreadable or all its versions failed."),
 	}
+	// Create each series now, so that it is exported as 0 before its first increment.
 	for _, o := range []string{outcomeDone, outcomeSkipped, outcomeRefused, outcomeFailed} {
 		m.entries.WithLabelValues(o)
 	}

@@ -133,7 +133,8 @@ func (p *puller) handleBulkFailure(b *missingBlob, err error) {
 	}
 }
 
-// pullBulk returns one error per blob, which is nil if the blob is durable or no longer needed.
+// pullBulk pulls a batch of zips. It returns one error per blob, which is nil if the blob is
+// durable or no longer needed.
 func (p *puller) pullBulk(ctx context.Context, batch []*missingBlob) (errs []error) {
 	defer func() {
 		// A panic must not stop the other pulls. Fail the whole batch: the retry skips any blobs
@@ -158,7 +159,7 @@ func (p *puller) pullBulk(ctx context.Context, batch []*missingBlob) (errs []err
 			continue
 		}
 		if man.Ref(b.kind) != b.ref {
-			continue // the zip has left the catalog since it was queued
+			continue // the zip was dropped from the catalog after it was queued
 		}
 
 		// Skip the zip if a client's request has stored it in the meantime.

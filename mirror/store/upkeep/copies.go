@@ -85,7 +85,8 @@ func (c *Copies) erase(ctx context.Context, s *store.Store, drops Drops) error {
 	return err
 }
 
-// reloadRemovals reads the list of removed versions if it may have changed.
+// reloadRemovals reads the list of removed versions if it may have changed. If it has, a new search
+// of the store becomes due immediately.
 func (c *Copies) reloadRemovals(ctx context.Context, drops Drops) error {
 	epoch := drops.Epoch()
 	if epoch == c.epoch && !c.nextSearch.IsZero() {

@@ -58,7 +58,8 @@ func (q *missingQueue) add(b *missingBlob) {
 	heap.Push(&q.byTime, b)
 }
 
-// first returns the blob with the lowest seq, or nil.
+// first returns the blob with the lowest seq, or nil if the queue is empty. Along the way, it pops
+// finished blobs off bySeq.
 func (q *missingQueue) first() *missingBlob {
 	for q.bySeq.Len() > 0 {
 		if b := q.bySeq.blobHeap[0]; !b.done {
@@ -89,7 +90,7 @@ func (q *missingQueue) take(now time.Time) *missingBlob {
 // putBack returns a taken blob to the queue.
 func (q *missingQueue) putBack(b *missingBlob) { heap.Push(&q.byTime, b) }
 
-// done removes a blob for good, after it was returned by [missingQueue.take].
+// done permanently removes a blob that was returned by [missingQueue.take].
 func (q *missingQueue) done(b *missingBlob) {
 	b.done = true
 	q.count--

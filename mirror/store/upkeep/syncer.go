@@ -96,8 +96,8 @@ func (sy *Syncer) Run(ctx context.Context) error {
 	p := &sy.puller
 	p.results = make(chan pullResult, Pulls+bulkPulls)
 	p.loadCursor()
-	// Save the cursor immediately. If SyncerConfig.Origin has changed, that must be on disk before
-	// the node relies on the new origin to skip or evict a zip.
+	// Save the cursor immediately, because it includes SyncerConfig.Origin. A change of origin must
+	// be on disk before the node relies on the new origin to skip or evict a zip.
 	p.saveCursor()
 	sy.resumeRepairs()
 
@@ -111,7 +111,8 @@ func (sy *Syncer) Run(ctx context.Context) error {
 	return nil
 }
 
-// Progress returns the puller's progress. It is zero before Run has read its cursor.
+// Progress returns the puller's progress. It is zero before Run has loaded the saved catalog
+// position.
 func (sy *Syncer) Progress() Progress {
 	sy.puller.mu.Lock()
 	defer sy.puller.mu.Unlock()

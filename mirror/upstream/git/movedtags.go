@@ -19,8 +19,9 @@ import (
 // maxDeleted is roughly how many deleted tags are remembered per repository.
 const maxDeleted = 100_000
 
-// reportMoved raises an alarm for each version tag that now points to a different commit. The last
-// argument is the previous listing, or nil if there is none in memory.
+// reportMoved raises an alarm for each version tag that now points to a different commit. It
+// compares the current listing of refs with last, the previous listing, which is nil if there is
+// none in memory.
 //
 // The tags, including deleted ones, are saved outside the clone in the format of ls-remote. So a
 // move is noticed after a restart, after the removal of the clone, and when a tag is recreated.
@@ -56,6 +57,7 @@ func (r *repo) reportMoved(last, current *refs) {
 		seen[ref] = commit
 	}
 
+	// If the saved list has grown too large, forget the deleted tags.
 	if len(seen) > len(current.commits)+maxDeleted || len(b) > maxRefsBytes {
 		seen = maps.Collect(current.versionTags)
 	}
@@ -75,7 +77,8 @@ func (r *repo) reportMoved(last, current *refs) {
 
 func (r *repo) tagsFile() string { return filepath.Join(r.clones.tagsDir(), r.source.fileName(r.url)) }
 
-// storedCommit returns the commit from which the stored version of a tag was made, or "".
+// storedCommit returns the commit that the tag ref pointed to when the mirror stored its module
+// version, or "" if that is unknown.
 func (r *repo) storedCommit(ref string) string {
 	dir, v := path.Split(strings.TrimPrefix(ref, "refs/tags/"))
 	base := path.Join(r.name, strings.TrimSuffix(dir, r.subdir+"/"))
@@ -96,7 +99,7 @@ func (r *repo) storedCommit(ref string) string {
 	return ""
 }
 
-// storedOrigin returns the Origin in the stored info of a version, or nil if there is none.
+// storedOrigin returns the Origin field of a version's stored .info file, or nil if there is none.
 func (s *Clones) storedOrigin(ctx context.Context, mv module.Version) *origin {
 	var i info
 	if s.config.Stored == nil || json.Unmarshal(s.config.Stored(ctx, mv), &i) != nil {

@@ -10,7 +10,7 @@ import (
 
 // SSH names the key files for ssh:// repositories. It is the zero value for other schemes.
 type SSH struct {
-	Key        string // file with the private key, which has no passphrase
+	Key        string // the private key file; the key must not have a passphrase
 	KnownHosts string // the known_hosts file; if empty, ssh uses its default
 }
 
@@ -36,8 +36,8 @@ func (s SSH) Check() error {
 	return nil
 }
 
-// command returns GIT_SSH_COMMAND. It reads no configuration, never prompts, and accepts only
-// known hosts.
+// command returns the value for GIT_SSH_COMMAND, or "" if there is no key. With this value, ssh
+// reads no configuration, never prompts, and accepts only known hosts.
 func (s SSH) command() string {
 	if s.Key == "" {
 		return ""

@@ -51,7 +51,7 @@ func (l *Library) Open(mv module.Version, ref artifact.Ref, r io.ReaderAt, turn 
 }
 
 // cached returns the result of compute for this zip and key. Concurrent callers share one call,
-// which runs on the goroutine of the first. compute also returns the size of its result in bytes.
+// which runs on the first caller's goroutine. compute also returns the size of its result in bytes.
 func cached[T any](m *Module, key string, compute func() (T, int, error)) (T, error) {
 	l := m.library
 	key = m.key + " " + key

@@ -7,7 +7,7 @@ import (
 	"path"
 )
 
-// Platform is a target of the go command.
+// Platform is a build target, such as linux/amd64.
 type Platform struct{ GOOS, GOARCH string }
 
 func (p Platform) String() string { return p.GOOS + "/" + p.GOARCH }
@@ -44,7 +44,8 @@ type platformSet uint32
 // has reports whether the set contains platforms[i].
 func (s platformSet) has(i int) bool { return s&(1<<i) != 0 }
 
-// platformsOf returns the platforms that build a file with this name and header, with cgo enabled.
+// platformsOf returns the platforms on which a Go file is compiled, judging by its name and the
+// build constraints in its header. It assumes that cgo is enabled.
 func platformsOf(name string, header []byte) (set platformSet) {
 	c := build.Context{
 		Compiler:    "gc",

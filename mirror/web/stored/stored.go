@@ -136,9 +136,9 @@ func (s *Modules) loadStatus(r *http.Request, v *Version, mv module.Version) (er
 
 const maxSkipped = 50 // how many unusable versions to skip when looking for the latest one
 
-// latest returns the version that a page shows by default. It prefers one with a zip, and then one
-// that is neither refused nor retracted. Like the go command, it avoids +incompatible versions of a
-// module that has a go.mod.
+// latest returns the version that a page shows by default. It prefers versions whose zip is stored,
+// and among those the newest that is neither refused nor retracted. Like the go command, it avoids
+// +incompatible versions of a module that has a go.mod.
 func (s *Modules) latest(r *http.Request, path string, all []string, notices *Notices) (string, error) {
 	candidates, err := s.Versions(r, path, OnlyWithZip)
 	if err != nil || len(all) == 0 {

@@ -24,18 +24,18 @@ import (
 // when a segment first refers to it.
 
 const (
-	// A catalog snapshot is replaced once it is older than --bucket-keep, clamped to this range, so
-	// that old segments can be pruned.
+	// A base is replaced once it is older than --bucket-keep, clamped to this range, so that old
+	// segments can be pruned.
 	minBaseAge = time.Hour
 	maxBaseAge = 24 * time.Hour
 
-	// baseRetry is how long to wait before retrying a failed snapshot upload, as long as the
-	// previous snapshot is still usable.
+	// baseRetry is how long to wait before retrying a failed base upload, as long as the previous
+	// base is still usable.
 	baseRetry = 10 * time.Minute
 )
 
-// A baseUpload uploads a catalog snapshot in the background. This can take minutes, during which
-// segments continue to be written.
+// A baseUpload uploads a base in the background. This can take minutes, during which segments
+// continue to be written.
 type baseUpload struct {
 	replaces string // name of the base that was current when the upload began
 	cancel   context.CancelFunc
@@ -74,7 +74,7 @@ func (s *shipper) cancelUpload() {
 	}
 }
 
-// startBaseIfDue starts uploading a new catalog snapshot if one is due.
+// startBaseIfDue starts uploading a new base if one is due.
 func (s *shipper) startBaseIfDue(ctx context.Context) {
 	newest := s.tip.lastIntact
 	maxAge := min(max(s.w.config.Keep, minBaseAge), maxBaseAge)
@@ -87,12 +87,13 @@ func (s *shipper) startBaseIfDue(ctx context.Context) {
 }
 
 // finishedBase returns the newly uploaded base, if one is ready for the next segment to refer to.
+// It discards an obsolete or failed upload, and schedules a retry after a failure.
 func (s *shipper) finishedBase() (b base, ok bool) {
 	u := s.upload
 	if u == nil {
 		return b, false
 	}
-	// Discard the upload if the backup has switched to a different snapshot since it started.
+	// Discard the upload if the backup has switched to a different base since the upload began.
 	if u.replaces != s.currentBase().Name {
 		s.cancelUpload()
 		return b, false
@@ -113,8 +114,8 @@ func (s *shipper) finishedBase() (b base, ok bool) {
 	return u.base, u.err == nil
 }
 
-// awaitBase uploads a catalog snapshot from which the backup can start afresh, and waits for it. If
-// an earlier attempt uploaded one but failed to write its segment, that snapshot is reused.
+// awaitBase uploads a base from which the backup can start afresh, and waits for the upload. If an
+// earlier attempt uploaded a base but failed to write its segment, that base is reused.
 func (s *shipper) awaitBase(ctx context.Context) (base, error) {
 	if s.tip.lastIntact == nil {
 		if err := s.resetProgressIfEmpty(ctx); err != nil {
@@ -139,8 +140,9 @@ func (s *shipper) awaitBase(ctx context.Context) (base, error) {
 	return u.base, nil
 }
 
-// writeBase uploads a copy of the catalog, and reads it back. The copy goes to a local file first,
-// because the catalog cannot reuse free pages while it is copied, and the bucket may be slow.
+// writeBase uploads a copy of the catalog, and reads it back to verify it. The copy goes to a local
+// file first, because the catalog cannot reuse free pages while it is copied, and the bucket may be
+// slow.
 func (w *Writer) writeBase(ctx context.Context, after int64) (b base, err error) {
 	dir, store := w.config.Blobs.Dir(), w.config.Bucket
 	info, err := os.Stat(catalog.Path(dir))
@@ -199,7 +201,7 @@ func (c *countingWriter) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// probeBase requests a new catalog snapshot if the current one is missing from the bucket.
+// probeBase requests a new base if the current one is missing from the bucket.
 func (s *shipper) probeBase(ctx context.Context) {
 	if s.oneShot || time.Since(s.baseProbedAt) < probeEvery {
 		return

@@ -116,6 +116,7 @@ func (u *blobUploader) round(ctx context.Context) (time.Duration, error) {
 		}
 	}
 
+	// If work remains, start the next round without a delay.
 	if len(results) < len(seqs) || from+blobBatch < end {
 		return 0, bucketErr
 	}
@@ -123,7 +124,7 @@ func (u *blobUploader) round(ctx context.Context) (time.Duration, error) {
 }
 
 // dueRetries returns the failed changes that should be retried now. It also records the oldest
-// failure for the status.
+// failure for status reports, and drops the entries of u.retries that are no longer in missing.
 func (u *blobUploader) dueRetries(missing []int64) (seqs []int64) {
 	now, retries := time.Now(), make(map[int64]retry, len(missing))
 	var oldest retry

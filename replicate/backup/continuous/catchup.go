@@ -39,8 +39,9 @@ func (w *Writer) CatchUp(ctx context.Context) {
 	ctx, cancel = context.WithTimeout(ctx, startCompareTimeout)
 	defer cancel()
 
-	// Checking for a takeover also commits the missed restrictions, which is all that is needed
-	// here. Run repeats the check and reports its error.
+	// acquirePrefix checks whether this cluster may take over the backup. As a side effect, it
+	// commits the missed restrictions, which is all that is needed here. Run repeats the check and
+	// reports its error.
 	_ = w.acquirePrefix(ctx, t, err)
 	if err == nil {
 		_ = w.catchUpFromOldAddress(ctx, startTipTimeout)

@@ -17,7 +17,7 @@ import (
 // after each part, so that another leader can continue.
 //
 // A scheduled scrub pauses between its requests. A scrub runs at full speed if an operator asks for
-// it, or if a probe has found a lost blob.
+// it, or if a probe (a periodic check of one random blob) has found that blob missing.
 
 const (
 	firstScrub  = 10 * time.Minute // a new leader waits this long before a scheduled scrub
@@ -48,7 +48,7 @@ func (mt *Maintainer) AskScrub(start bool) {
 func (mt *Maintainer) runScrubs(ctx context.Context) {
 	due := schedule{at: time.Now().Add(firstScrub)}
 	probe := schedule{at: time.Now().Add(probeEvery)}
-	// early is set when a spot check finds a blob missing, and stays set until a scrub succeeds.
+	// early is set when a probe finds a blob missing, and stays set until a scrub succeeds.
 	early := false
 
 	for artifact.Sleep(ctx, tick) {
@@ -90,8 +90,8 @@ func (mt *Maintainer) runManualScrub(ctx context.Context) {
 	mt.scrubRequested.Store(false)
 }
 
-// probe picks a confirmed blob at random, and reports whether the bucket has lost it. One blob is
-// enough, because a wrong lifecycle rule or command usually deletes many.
+// probe picks a random blob that the catalog records as uploaded, and reports whether the bucket
+// has lost it. One blob is enough, because a wrong lifecycle rule or command usually deletes many.
 func (mt *Maintainer) probe(ctx context.Context) (lost bool) {
 	c := mt.config
 	progress, err := c.Replica.Bucket.Progress(ctx, c.Bucket.String())
@@ -115,7 +115,7 @@ func (mt *Maintainer) probe(ctx context.Context) (lost bool) {
 type scrub struct {
 	*Maintainer
 	manual     bool // an operator has asked for this scrub
-	early      bool // started ahead of schedule because a spot check found a missing blob
+	early      bool // started ahead of schedule because a probe found a missing blob
 	partSize   int  // number of object names to compare per pass over the catalog
 	sampleSize int  // the number of blobs to read in full
 
@@ -144,7 +144,7 @@ func (s *scrub) run(ctx context.Context) (err error) {
 	if s.manual || s.early {
 		s.state.Listed = ""
 	} else {
-		// Spread the requests over half of the period.
+		// Spread the requests over half of ScrubEvery.
 		changes, _ := s.config.Replica.Catalog.Root()
 		requests := changes/namesInPage + sampleBlobs
 		s.pause = min(maxPause, s.config.ScrubEvery/time.Duration(2*requests))
@@ -228,7 +228,8 @@ func (s *scrub) comparePart(ctx context.Context) error {
 		return err
 	}
 
-	// Tell the eraser about dropped zips that are still in the bucket.
+	// Find zips that were dropped from the catalog but are still in the bucket. Record the lowest
+	// seq among them, so that the eraser goes back and deletes them.
 	for z, err := range c.Replica.Retention.Dropped(ctx) {
 		if err != nil {
 			return err

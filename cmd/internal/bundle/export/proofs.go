@@ -29,7 +29,7 @@ const maxEarlierExports = 256
 type proofs struct {
 	head   []byte
 	size   int64
-	common []file // the files that every part needs
+	common []file // the files that every part of the bundle needs
 	tiles  bundle.Index
 
 	database string
@@ -47,7 +47,7 @@ func (r *run) proofsOf(database string) *proofs {
 	return r.proofs[database]
 }
 
-// addRecord records that the bundle must contain an inclusion proof for v.
+// addRecord notes that the bundle must contain an inclusion proof for v.
 func (p *proofs) addRecord(v version) {
 	p.leaves[v.ID/leafRecords] = true
 	if v.ID >= p.newest.ID {

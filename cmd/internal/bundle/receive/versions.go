@@ -16,7 +16,7 @@ import (
 	"modmirror/mirror/warm/modlist"
 )
 
-// versionSource implements [source.Source] for a part.
+// versionSource implements [source.Source] for one part of a bundle.
 type versionSource struct{ *part }
 
 func (s versionSource) Describe() (string, int) { return "a bundle", s.versionCount }
@@ -71,7 +71,7 @@ func (p *part) hasModWithoutZip(mv module.Version) bool {
 
 func (p *part) isPrivate(mv module.Version) bool { return p.database(mv) == "" }
 
-// database returns the checksum database of a public version, or "".
+// database returns the name of the checksum database that covers mv, or "" if mv is private.
 func (p *part) database(mv module.Version) string {
 	name, _ := p.names.Get(mv.String())
 	return string(name)

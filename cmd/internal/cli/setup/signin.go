@@ -60,10 +60,10 @@ func checkClaim(s string) error {
 	return nil
 }
 
-// Claims formats an answer as YAML for the settings template: groups=developers becomes {"groups":
-// "developers"}. If all readers are selected by their Google Workspace domain (the "hd" claim), the
-// result requires that claim too. An email claim alone would be unsafe, because a personal Google
-// account can use a company address.
+// Claims formats a claim that the operator entered as YAML for the settings template:
+// groups=developers becomes {"groups": "developers"}. If all readers are selected by their Google
+// Workspace domain (the "hd" claim), the result requires that claim too. An email claim alone would
+// be unsafe, because a personal Google account can use a company address.
 func (s SignIn) Claims(answer string) string {
 	var workspaces []string
 	for _, reader := range s.Readers {

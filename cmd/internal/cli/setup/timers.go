@@ -61,7 +61,7 @@ func (a *Answers) jobs() []job {
 	}
 }
 
-// BackupDir returns the directory of the nightly backup, if a.Backup is set.
+// BackupDir returns the directory of the nightly backup. It is meaningful only if a.Backup is set.
 func (a *Answers) BackupDir() string { return backupParent(a.Backup) + "/modmirror" }
 
 // backupParent returns the parent directory of the backup. It holds the backup itself, in the

@@ -21,7 +21,7 @@ import (
 )
 
 // Set is a group of metrics that are registered together. The zero value is empty. Declare all
-// metrics before the registration. They also work if the set is never registered.
+// metrics before calling Register. The metrics can be updated even if the set is never registered.
 type Set struct {
 	Labels prometheus.Labels // constant labels for the metrics that are declared from now on
 
@@ -108,7 +108,7 @@ func (s *Set) MustRegister(registry prometheus.Registerer) {
 	}
 }
 
-// Unregister undoes a successful Register. Otherwise it does nothing.
+// Unregister undoes a successful Register. It does nothing if s was never registered.
 func (s *Set) Unregister() {
 	if s.registry != nil {
 		s.registry.Unregister(s)

@@ -24,7 +24,8 @@ func Serve(t testing.TB, m *Memory) (env []string) {
 	return Env(server.URL, "test-access-key", "test-secret-key")
 }
 
-// Env returns the variables for a server with fixed keys, as NAME=VALUE.
+// Env returns the environment variables for connecting to an S3 endpoint with static credentials,
+// as NAME=VALUE.
 func Env(endpoint, accessKey, secretKey string) []string {
 	return []string{
 		"AWS_ENDPOINT_URL_S3=" + endpoint, "AWS_REGION=us-east-1", "AWS_EC2_METADATA_DISABLED=true",
@@ -34,7 +35,7 @@ func Env(endpoint, accessKey, secretKey string) []string {
 
 // Handler implements the subset of S3 that package s3 uses, except multipart uploads. It accepts
 // any credentials and any bucket name. Object keys map directly to names in Memory. The client
-// retries failed requests, so a [Fault] may see the same one three times.
+// retries failed requests, so a [Fault] may see the same request three times.
 type Handler struct {
 	Memory *Memory
 
@@ -80,7 +81,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// WriteError answers with an error as an S3 server does.
+// WriteError writes an error response in S3's XML format.
 func WriteError(w http.ResponseWriter, status int, code, message string) {
 	type Error struct{ Code, Message string }
 	w.WriteHeader(status)

@@ -15,12 +15,12 @@ import (
 	"github.com/minio/minio-go/v7/pkg/s3utils"
 )
 
-// Config says how to reach a bucket. A field overrides the AWS_ variables, which override the
-// profile.
+// Config specifies how to connect to a bucket. Its fields take precedence over the AWS_ environment
+// variables, which in turn take precedence over the profile in ~/.aws.
 type Config struct {
 	Endpoint   string // URL of the server; defaults to Amazon S3
 	Region     string // defaults to the region in the endpoint's host name, or else us-east-1
-	CAFile     string // a PEM file with CAs to trust in addition to those of the system
+	CAFile     string // a PEM file with CAs to trust in addition to the system roots
 	Addressing string // "path", "host" or "auto" (the default), which depends on the provider
 	Encryption string // "sse-s3", "sse-kms", or empty for the bucket's default
 	KMSKey     string // the key for "sse-kms", or empty for the default key
@@ -71,7 +71,7 @@ func amazonURL(service, region string) string {
 	return "https://" + service + "." + region + ".amazonaws.com"
 }
 
-// rootCAs returns the trusted CAs, or nil for those of the system.
+// rootCAs returns the trusted CAs, or nil to use the system roots.
 func (c *Config) rootCAs(p profile) (*x509.CertPool, error) {
 	file := cmp.Or(c.CAFile, c.Env["AWS_CA_BUNDLE"], p.settings["ca_bundle"])
 	if file == "" {

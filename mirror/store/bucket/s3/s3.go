@@ -10,8 +10,8 @@
 // rejects the keys, the client reloads them, and retries if they have changed. Errors contain no
 // secrets. Temporary errors are of type [retry.Fault].
 //
-// The package reads no AWS_ variable itself, and asks a metadata address only if
-// [Config.CloudMetadata] is set.
+// The package takes AWS_ variables from [Config.Env], not from the process environment. It contacts
+// the well-known cloud metadata addresses only if [Config.CloudMetadata] is set.
 package s3
 
 import (
@@ -107,8 +107,8 @@ func Open(address Address, c Config) (*Store, error) {
 	}
 
 	s.client.SetAppInfo("modmirror", c.Version)
-	// Use dual-stack host names only if the configured endpoint is one, because the private DNS of
-	// a VPC often cannot resolve them.
+	// Use dual-stack host names only if the configured endpoint is dual-stack, because the private
+	// DNS of a VPC often cannot resolve them.
 	s.client.SetS3EnableDualstack(strings.Contains(endpoint.Host, ".dualstack."))
 	return s, nil
 }
@@ -152,7 +152,8 @@ var retryDelays = []time.Duration{100 * time.Millisecond, 800 * time.Millisecond
 // finalError marks an error after which the request must not be retried.
 type finalError struct{ error }
 
-// do runs attempt, and repeats it after a temporary failure or with new keys.
+// do runs attempt, and retries it after a temporary failure, or after an authentication failure if
+// the access keys have changed.
 func (s *Store) do(ctx context.Context, operation, name string, attempt func(context.Context) error) error {
 	ctx = context.WithValue(ctx, operationKey{}, operation)
 	for i := 0; ; i++ {

@@ -125,8 +125,9 @@ type state struct {
 type zipState struct {
 	privatePart, publicPart partition
 
-	// pending holds the modules to reindex. Each change to a module increments its value, so that
-	// the indexing job can detect a change that happened while it was reading the zip.
+	// pending holds the modules to reindex. Each change to a module increments the module's counter
+	// in this map, so that the indexing job can detect a change that happened while it was reading
+	// the zip.
 	pending map[*entry]int
 	// inBucket holds the modules that were not indexed because their zip is in the bucket but not
 	// on this node's disk. The value is true if a search has asked for the zip to be downloaded.
@@ -188,15 +189,15 @@ func newestFirst(a, b *version) int {
 
 // New returns an empty index, which caches the package lists of public modules in the given file.
 // The downloads function must return the node's count of module requests; indexing is throttled
-// while it rises. The caller must call Close.
+// while that count is rising. The caller must call Close.
 func New(c Catalog, file string, downloads func() uint64) *Index {
 	x := &Index{catalog: c, cacheFile: file, state: newState(c.PrivateEpoch())}
 	x.jobs.open(downloads)
 	return x
 }
 
-// stateLocked returns the state. If the set of private modules has changed, it starts a new state,
-// so that no query treats a private module as public.
+// stateLocked returns the state. If the set of private modules has changed, it first replaces the
+// state with an empty one, so that no query treats a private module as public.
 func (x *Index) stateLocked() *state {
 	if epoch := x.catalog.PrivateEpoch(); epoch != x.state.privateEpoch {
 		x.state = newState(epoch)
