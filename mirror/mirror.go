@@ -5,28 +5,28 @@
 //	GET /github.com/!burnt!sushi/toml/@v/v0.3.1.mod    module github.com/BurntSushi/toml
 //	GET /github.com/!burnt!sushi/toml/@v/v0.3.1.zip    the source
 //	GET /github.com/!burnt!sushi/toml/@v/master.info   the version of a branch, commit or prefix
-//	GET /github.com/!burnt!sushi/toml/@latest          the version to take if the list has none
+//	GET /github.com/!burnt!sushi/toml/@latest          the version to use if the list is empty
 //	GET /cached-only/…                                 any of these, without a fetch; the header
 //	                                                   "Disable-Module-Fetch: true" does the same
-//	GET /uncompressed/…                                any of these, with zips that have no compression
+//	GET /uncompressed/…                                any of these, with uncompressed zips
 //
-// The package parses a request (serve.go), asks the packages below it (open.go), and sends the
-// answer. Go code calls [Mirror.Open], which makes the same checks. The node's route table has all
-// other routes; handlers.go makes their handlers.
+// The package parses a request (serve.go), obtains the content from its subpackages (open.go), and
+// sends the response. Callers in the same process use [Mirror.Open], which applies the same checks.
+// All other routes are in the node's route table; handlers.go builds their handlers. The
+// subpackages are:
 //
 //	auth       who is the reader?
 //	guard      may this client read this content?
 //	fetch      which versions exist, and where do their bytes come from?
 //	upstream   the sources: module proxies and git
-//	store      this disk and the bucket, and the gate in front of them
+//	store      this disk and the bucket, and the gate that verifies incoming artifacts
 //	remote     other mirrors: the one that this mirror follows, and the centre of an edge
 //	artifact   the types that all packages share
-//	base       helpers that know nothing of the protocol
+//	base       helpers that are independent of the protocol
 //
-// Three packages below this one use it: web has the pages for people, warm fetches modules on
-// request, and accesslog writes the access log. Package mirrortest has a fake upstream.
-//
-// Promises:
+// Three other subpackages build on this package: web serves the web UI, warm fetches modules on
+// request, and accesslog writes the access log. Package mirrortest provides a fake upstream.
+// Guarantees:
 //
 //   - An artifact is served only after this node's gate has verified it against a proven record.
 //   - A published artifact is served permanently, with the same bytes, a strong ETag and ranges,
@@ -35,10 +35,10 @@
 //   - 404 means "known not to exist", because the go command then asks its next proxy. A failed
 //     check of a go.mod or zip is 403. A malformed info or list, which has no checksum, is 502. An
 //     outage is 503, and a timeout 504. See [StatusOf].
-//   - A request that hits a transient failure of another host is repeated, because the go command
-//     never does that; see [Config.Retry]. Retries never delay the delivery of stored data.
+//   - A request that hits a transient failure of another host is retried, because the go command
+//     never retries; see [Config.Retry]. Retries never delay the delivery of stored data.
 //   - Clients may cache a list or @latest for one minute beyond its age in package resolve.
-//   - Every request ends within ClientWait and the time to send the answer: a minute, and a second
+//   - Every request ends within ClientWait plus the time to send the response: a minute, plus a second
 //     for each 32 KiB. The go command itself has no timeout. Every queue, cache and body is
 //     bounded.
 //   - Without a quorum, all committed artifacts are served. New ones are 503, or are sent
@@ -280,9 +280,9 @@ func (m *Mirror) Drain() { m.drain() }
 func (m *Mirror) Draining() bool { return m.draining.Err() != nil }
 
 // Close drains the mirror, refuses new fetches, and waits for the running ones. When ctx is done,
-// Close cancels them and returns an error. Their clients get 503 at once, so ctx should end just
-// before the HTTP server is closed. The fetcher's background work must have ended. Stored
-// artifacts are still served after Close.
+// Close cancels them and returns an error. Their clients get 503 at once, so ctx should expire just
+// before the HTTP server is closed. The fetcher's background work must have ended. Stored artifacts
+// are still served after Close.
 func (m *Mirror) Close(ctx context.Context) error {
 	m.Drain()
 	m.prefetcher.Stop()

@@ -36,10 +36,10 @@ type File interface {
 	io.ReaderAt
 }
 
-// Open returns an artifact, and fetches it if needed. It is the entry point for Go code, and
-// applies the same checks as an HTTP request with the credential of reader. The ledger and the
-// request metrics do not count the call. [StatusOf] and [Reason] say what an error means for the
-// reader.
+// Open returns an artifact, and fetches it if needed. It is the entry point for callers in the same
+// process, and applies the same checks as an HTTP request with the credential of reader. The ledger
+// and the request metrics do not count the call. [StatusOf] and [Reason] convert an error to the
+// HTTP status and message for the client.
 func (m *Mirror) Open(ctx context.Context, reader *http.Request, mv module.Version, k artifact.Kind) (*Content, error) {
 	return m.Get(ctx, reader, artifact.Request{Op: artifact.OpArtifact, Module: mv, Kind: k})
 }
@@ -298,7 +298,7 @@ func (m *Mirror) read(ctx context.Context, req artifact.Request, id string) (a f
 	return a, fmt.Errorf("%s %s: %w", req.Module, req.Kind, err)
 }
 
-// getAndPrefetch gets an artifact from the fetcher, and tells the prefetcher about the request.
+// getAndPrefetch gets an artifact from the fetcher, and notifies the prefetcher of the request.
 func (m *Mirror) getAndPrefetch(ctx context.Context, req artifact.Request, id string) (fetch.Artifact, error) {
 	man, err := m.fetcher.Lookup(ctx, req)
 	if err != nil {

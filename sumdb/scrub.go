@@ -20,8 +20,8 @@ const (
 )
 
 // Scrub reads every tile file, and replaces damaged ones with authenticated copies from peers or
-// other sources. A tile without a good copy is never served; the next read or Scrub tries again.
-// An error means that the files could not be listed.
+// other sources. If no good copy is available, the damaged tile is not served, and the next read or
+// Scrub retries the repair. An error means that the files could not be listed.
 func (db *DB) Scrub(ctx context.Context) error {
 	begin, n := time.Now(), 0
 	err := db.Tiles.walk(ctx, func(name string) bool {
@@ -67,7 +67,8 @@ func (db *DB) repair(ctx context.Context, name string, damageErr error) {
 		"database", db.name, "tile", t.Path(), "damage", damageErr)
 }
 
-// refetch reads the first hash of t in the committed tree, which authenticates and stores t.
+// refetch replaces the damaged tile t. It reads t's first hash through a view of the committed
+// tree, which fetches, authenticates and stores the tile as a side effect.
 func (db *DB) refetch(ctx context.Context, t tlog.Tile) error {
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()

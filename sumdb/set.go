@@ -15,7 +15,7 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Set is an ordered list of databases.
+// Set is an ordered list of checksum databases.
 type Set struct {
 	dbs []*DB
 }
@@ -33,8 +33,8 @@ func NewSet(dbs ...*DB) (*Set, error) {
 // All returns the databases, in order.
 func (s *Set) All() []*DB { return slices.Clone(s.dbs) }
 
-// Record calls [DB.Record] on each database in order until one knows m. Any error other than "not
-// found" ends the search, because the next database might give a different answer.
+// Record calls [DB.Record] on each database in order until it finds a record for m. Any error other
+// than "not found" ends the search, because the next database might give a different answer.
 func (s *Set) Record(ctx context.Context, m module.Version) (artifact.Record, error) {
 	err := fmt.Errorf("no checksum database is configured: %w", artifact.ErrUnavailable)
 	for _, db := range s.dbs {
@@ -47,8 +47,8 @@ func (s *Set) Record(ctx context.Context, m module.Version) (artifact.Record, er
 	return artifact.Record{}, err
 }
 
-// ServeHTTP answers /sumdb/<name>/…, where <name> may have slashes. An unknown name is 404, and is
-// never sent to a source.
+// ServeHTTP answers /sumdb/<name>/…, where <name> may contain slashes. A request for an unknown
+// name gets a 404, and is never forwarded upstream.
 func (s *Set) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.serve(w, r, (*DB).serve)
 }

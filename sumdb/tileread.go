@@ -8,8 +8,8 @@ import (
 )
 
 // FetchMissing completes the result of a [tlog.TileReader]: it fetches tiles[i] wherever data[i] is
-// nil. At most limit fetches run at a time; -1 means no limit. The first error cancels the others.
-// The fetched tiles are not authenticated yet.
+// nil. At most limit fetches run at a time; -1 means no limit. The first error cancels the
+// remaining fetches. The fetched tiles are not authenticated yet.
 func FetchMissing(ctx context.Context, tiles []tlog.Tile, data [][]byte, limit int,
 	fetch func(context.Context, tlog.Tile) ([]byte, error)) error {
 	g, ctx := errgroup.WithContext(ctx)
@@ -48,7 +48,7 @@ func EdgeTiles(size int64) []tlog.Tile { return planOf(size).tiles }
 
 // PathTiles returns the full tiles on the path from record id towards the root, in a tree of the
 // given size. Together with [EdgeTiles], they prove the record. They also prove that the tree
-// extends the one whose last record is id.
+// extends the earlier tree whose last record is id.
 func PathTiles(size, id int64) []tlog.Tile {
 	p := planOf(size)
 	if id >= 0 && id < size {
@@ -57,5 +57,5 @@ func PathTiles(size, id int64) []tlog.Tile {
 	return p.tiles[p.edge:]
 }
 
-// ParseTile parses the path of a tile with hashes, such as tile/8/0/001.p/5.
+// ParseTile parses the path of a hash tile, such as tile/8/0/001.p/5.
 func ParseTile(path string) (tlog.Tile, error) { return parseTilePath("/" + path) }

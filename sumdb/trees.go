@@ -11,7 +11,7 @@ import (
 	"modmirror/mirror/base/lru"
 )
 
-// trees reads signed trees from stored tiles, and fetches the missing ones.
+// trees reads signed trees from stored tiles, and fetches any missing tiles.
 type trees struct {
 	*shared
 	sources *sources
@@ -111,8 +111,8 @@ func (trees *trees) ensureEdge(ctx context.Context, older, newer tlog.Tree, mode
 	return nil
 }
 
-// prove returns r with a checked proof against h. Afterwards the store has all tiles that a new
-// client needs for the same check.
+// prove returns r with a verified proof of its inclusion in h's tree. Afterwards the store contains
+// every tile that a client with an empty cache needs to verify r.
 func (trees *trees) prove(ctx context.Context, h head, r artifact.Record, mode fetchMode) (artifact.Record, error) {
 	v := view{trees: trees, ctx: ctx, tree: h.Tree, mode: mode}
 	return v.prove(r)

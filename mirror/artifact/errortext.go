@@ -77,7 +77,8 @@ func PublicText(err error, limit int) string {
 // MaxPlainText bounds the result of [PlainText], in bytes.
 const MaxPlainText = 1 << 10
 
-// PlainText makes an untrusted text safe for one line of a terminal.
+// PlainText makes untrusted text safe to print on one line of a terminal. It replaces unprintable
+// characters with '?' and truncates the result.
 func PlainText(s string) string {
 	return Truncate(strings.Map(func(r rune) rune {
 		if unicode.IsPrint(r) {

@@ -5,7 +5,7 @@ import (
 	"fmt"
 )
 
-// Outcome says how a [Request] was answered, for logs and metrics.
+// Outcome describes how a [Request] was answered, for logs and metrics.
 type Outcome uint8
 
 // The outcomes of a request.
@@ -45,7 +45,7 @@ func IsFailure(err error) bool {
 }
 
 // WithPeerError adds peerErr, the error of a peer that was asked first, to the text of err. It
-// leaves a "not found" unchanged.
+// leaves a "not found" error unchanged.
 func WithPeerError(err, peerErr error) error {
 	if err == nil || peerErr == nil || IsAbsent(err) {
 		return err

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// BudgetError is the cause of a context whose time budget has run out.
+// BudgetError is the [context.Cause] of a context whose time budget has run out.
 type BudgetError struct{ Budget time.Duration }
 
 func (e *BudgetError) Error() string { return fmt.Sprintf("not done within %v", e.Budget) }

@@ -52,9 +52,10 @@ func checkExtra(b []byte, name string) (sizes []byte, err error) {
 	return sizes, nil
 }
 
-// checkDirectoryExtra checks the extra fields of a directory entry. They may have a zip64 size only
-// if the header announces it with 0xffffffff, as "zip -fz" does. Otherwise the entry would have two
-// sizes, and programs differ in which one they use.
+// checkDirectoryExtra checks the extra fields of an entry in the central directory. They may
+// contain a zip64 size only if the header announces it by setting the 32-bit size to 0xffffffff, as
+// "zip -fz" does. Otherwise the entry would have two sizes, and programs differ in which one they
+// use.
 func checkDirectoryExtra(f *zip.File) error {
 	sizes, err := checkExtra(f.Extra, f.Name)
 	if err != nil {
@@ -74,7 +75,8 @@ func checkDirectoryExtra(f *zip.File) error {
 }
 
 // checkLocalExtra checks the extra fields of a local header, and returns their zip64 sizes. The
-// sizes must be present if and only if the header announces them.
+// sizes must be present if and only if announced is true, meaning that the header's 32-bit sizes
+// defer to zip64.
 func checkLocalExtra(r io.ReaderAt, from, to int64, name string, announced bool) (packed, unpacked uint64, err error) {
 	b := make([]byte, to-from)
 	if err := readFull(r, b, from); err != nil {

@@ -96,7 +96,7 @@ func (h *hasher) work(ctx context.Context, order []int) error {
 	}
 }
 
-// h1 returns the hash over the lines "<sum>  <name>\n" in the order of names
+// h1 returns the hash over the lines "<sum>  <name>\n" sorted by name
 // (golang.org/x/mod/sumdb/dirhash.Hash1).
 func (h *hasher) h1() string {
 	order := indexes(len(h.files))

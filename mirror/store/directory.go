@@ -74,8 +74,8 @@ func (d *directory) Watch(op string, write func() error) error {
 // Slow returns the time spent in recent slow disk operations, or 0; see [disk.Latch.Slow].
 func (d *directory) Slow() time.Duration { return d.latch.Slow() }
 
-// Err returns nil while the store accepts writes. Otherwise it names the fault or the hanging
-// write, and matches [artifact.ErrUnavailable].
+// Err returns nil while the store accepts writes. Otherwise the error describes the fault or the
+// hanging write, and matches [artifact.ErrUnavailable].
 func (d *directory) Err() error { return d.latch.Err() }
 
 // writeError returns the error for a failed write, and stops all writes unless the disk is only
@@ -143,7 +143,7 @@ func (d *directory) readDirNames(dir string) ([]string, error) {
 	return names, err
 }
 
-// ReadFile returns the contents of a small file, of at most limit bytes.
+// ReadFile returns the contents of a state file. It fails if the file exceeds limit bytes.
 func (d *directory) ReadFile(name string, limit int64) ([]byte, error) {
 	f, err := d.root.Open(name)
 	if err != nil {
@@ -158,7 +158,7 @@ func (d *directory) ReadFile(name string, limit int64) ([]byte, error) {
 	return b, err
 }
 
-// ReadJSON decodes a small file of at most limit bytes into v. If the file is missing, the error
+// ReadJSON decodes a state file of at most limit bytes into v. If the file is missing, the error
 // matches [fs.ErrNotExist].
 func (d *directory) ReadJSON(name string, limit int64, v any) error {
 	b, err := d.ReadFile(name, limit)
@@ -168,12 +168,12 @@ func (d *directory) ReadJSON(name string, limit int64, v any) error {
 	return json.Unmarshal(b, v)
 }
 
-// WriteFile replaces a small file, durably.
+// WriteFile atomically and durably replaces a state file.
 func (d *directory) WriteFile(name string, data []byte) error {
 	return d.changeFile("write "+name, func() error { return disk.ReplaceIn(d.root, name, data) })
 }
 
-// RemoveFile removes a small file durably, if there is one.
+// RemoveFile durably removes a state file. A missing file is not an error.
 func (d *directory) RemoveFile(name string) error {
 	return d.changeFile("remove "+name, func() error {
 		if err := d.root.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -183,7 +183,7 @@ func (d *directory) RemoveFile(name string) error {
 	})
 }
 
-// changeFile runs f, which changes a small file, unless the store has stopped writing. A failure
+// changeFile runs f, which changes a state file, unless the store has stopped writing. A failure
 // stops all writes, unless the disk is full or the store is closed.
 func (d *directory) changeFile(op string, f func() error) error {
 	if err := d.Err(); err != nil {

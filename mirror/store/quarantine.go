@@ -10,14 +10,15 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Limits of the quarantine. The oldest files are deleted first.
+// Limits on the quarantine, which keeps rejected downloads. To stay within them, the oldest files
+// are deleted first.
 const (
 	QuarantineFiles = 64
 	QuarantineBytes = 1 << 30
 )
 
-// LimitQuarantine lowers two size limits to the given value: the one for rejected downloads, and
-// the one for damaged blobs. Call it before the store is used.
+// LimitQuarantine lowers the size limits for rejected downloads and for damaged blobs to at most
+// the given number of bytes each. Call it before the store is used.
 func (s *Store) LimitQuarantine(bytes int64) {
 	s.quarantine.maxBytes = min(bytes, QuarantineBytes)
 	s.damaged.maxBytes = min(bytes, DamagedBytes)
@@ -106,7 +107,7 @@ func (area *quarantineArea) add(d *Draft, reason string) error {
 	if err := area.store.disk.Rename(d.name, area.file(meta.Digest)); err != nil {
 		return area.store.writeError("rename a draft", err)
 	}
-	d.name = ""
+	d.name = "" // the file has moved, so Discard has nothing to remove
 	if err := area.store.disk.SyncDir(quarantineDir); err != nil {
 		return area.store.writeError("fsync the quarantine", err)
 	}

@@ -11,7 +11,7 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Endpoint is a base URL whose paths can be fetched, such as that of a checksum database or a feed.
+// Endpoint fetches files relative to a base URL, for example from a checksum database or a feed.
 type Endpoint struct {
 	src     source
 	prefix  string

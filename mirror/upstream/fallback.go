@@ -24,9 +24,10 @@ const (
 	rankRefused          // the content failed the caller's verification
 )
 
-// tryEntries tries the entries in order and passes the response body to the callback. If verified
-// is true, the callback validates the content, and bad content falls through to the next entry even
-// after ",". That is safe because the next entry's content is validated too.
+// tryEntries tries the upstreams in the list in order and passes the response body to the callback.
+// If verified is true, the callback validates the content, and bad content falls through to the
+// next entry even after a "," separator, which normally falls through only on "not found". That is
+// safe because the next entry's content is validated too.
 func (l *List) tryEntries(ctx context.Context, req request, verified bool,
 	use func(e *Entry, body io.Reader, size int64) error) (err error) {
 	if l.explain != nil {

@@ -18,7 +18,7 @@ import (
 	"modmirror/sumdb"
 )
 
-// Names in a backup. The package documentation describes the layout.
+// File names and format constants of a backup. The package documentation describes the layout.
 const (
 	backupMark     = "modmirror-backup"
 	backupMarkText = "modmirror backup 1\n"
@@ -31,7 +31,8 @@ const (
 	nameTimeFormat = "20060102T150405.000Z"
 )
 
-// Manifest describes a generation. Its file ends with the SHA-256 of all earlier lines:
+// Manifest describes a generation: the snapshot made by one backup run. Its file ends with the
+// SHA-256 of all earlier lines:
 //
 //	{ … }
 //	sha256 <64 digits>
@@ -103,13 +104,13 @@ func parseManifest(b []byte) (m Manifest, err error) {
 
 func hexOf(h hash.Hash) string { return hex.EncodeToString(h.Sum(nil)) }
 
-// blobFile is the name of a blob in a backup.
+// blobFile returns the path of a blob within a backup.
 func blobFile(d artifact.Digest) string {
 	h := d.String()
 	return path.Join("blobs/sha256", h[:2], h)
 }
 
-// parseBlobFile is the reverse of blobFile.
+// parseBlobFile is the inverse of blobFile.
 func parseBlobFile(name string) (artifact.Digest, error) {
 	d, err := artifact.ParseDigest(path.Base(name))
 	if err != nil || blobFile(d) != name {
@@ -118,12 +119,12 @@ func parseBlobFile(name string) (artifact.Digest, error) {
 	return d, nil
 }
 
-// tilePrefix returns the directory of a database's tiles in a tar, with a slash at the end.
+// tilePrefix returns the directory of a database's tiles in a tar archive, with a trailing slash.
 func tilePrefix(database string) string {
 	return strings.TrimPrefix(path.Clean("/"+filepath.ToSlash(sumdb.TilesDir("", database))), "/") + "/"
 }
 
-// ErrUsage marks errors that the operator can avoid with other arguments, such as a destination
+// ErrUsage marks errors that the operator can fix by changing the arguments, such as a destination
 // that is not empty.
 var ErrUsage = errors.New("other arguments are needed")
 

@@ -14,8 +14,8 @@ import (
 // cover a range of the catalog's changes. For example, if the first backup packed changes 0 to 499,
 // the next one starts a new pack at 500.
 //
-// A backup has only the public key, so it cannot read existing packs. It relies on the unencrypted
-// index to know what they cover, and rebuilds a damaged pack from the mirror.
+// The backup command has only the public key, so it cannot read existing packs. It relies on the
+// unencrypted index to know what they cover, and rebuilds a damaged pack from the mirror.
 
 // addPacks writes new packs until all of the catalog's blobs and tiles are backed up. It saves
 // the index after each pack, so that an interrupted backup can resume.
@@ -110,7 +110,7 @@ func (m *maker) makePack(ctx context.Context, s *encryptedDir, work string, c *c
 
 	filterFor := func(database string) recordFilter {
 		edge := partialTiles{size: prevTreeSizes[database]}
-		return func(r artifact.Record) bool { return edge.needs(r.ID) || records[database][r.ID] }
+		return func(r artifact.Record) bool { return edge.selectRecord(r.ID) || records[database][r.ID] }
 	}
 	if err := m.collectSelectedTiles(ctx, dir, c, filterFor); err != nil {
 		return p, err
@@ -180,17 +180,17 @@ const (
 	tileBits   = 8 // a tile has 2^8 hashes
 )
 
-// needs reports whether the record with the given ID is covered by a partial tile for which no
-// record has been selected yet. If so, it marks that tile as handled.
-func (e *partialTiles) needs(id int64) (needs bool) {
+// selectRecord selects the record with the given ID if it lies under a partial tile for which no
+// record has been selected yet. It reports whether it did.
+func (e *partialTiles) selectRecord(id int64) (selected bool) {
 	for level := range tileLevels {
 		shift := tileBits * (level + 1)
 		if id < e.size && !e.seen[level] && id>>shift == e.size>>shift {
 			e.seen[level] = true
-			needs = true
+			selected = true
 		}
 	}
-	return needs
+	return selected
 }
 
 // warnOfDrops warns about older backups that may remain incomplete even after the damaged pack p

@@ -13,8 +13,8 @@ import (
 // latestPolicy is the version number that selects a catalog's current policy.
 const latestPolicy = 0
 
-// listRemovals reports the removals, malware blocks and policy that a later catalog has and the
-// backup lacks.
+// listRemovals adds to r.report the removals, malware blocks and policy that the restore will undo,
+// because they are in the later catalog but not in the backup's catalog c.
 func (r *restore) listRemovals(ctx context.Context, c *checkedCatalog, later *replicate.Catalog) {
 	restored, _ := c.Policies().Policy(ctx, latestPolicy) // cannot fail, since all rows of c have been verified
 	if last, _ := later.Policies().Policy(ctx, latestPolicy); last.Text != restored.Text {

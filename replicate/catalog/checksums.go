@@ -21,7 +21,7 @@ type checksums struct{ tx Tx }
 // DatabaseKey returns the verifier key of checksum database db, or "" if the cluster has none.
 func (tx Tx) DatabaseKey(db string) string { return string(tx.bucket(bucketKeys).Get([]byte(db))) }
 
-// verifier returns the verifier of a database that is trusted, or nil.
+// verifier returns the signature verifier for db, or nil if the cluster does not trust db.
 func (s checksums) verifier(db string) (note.Verifier, error) {
 	if db == "" {
 		return nil, nil
@@ -42,7 +42,7 @@ func (s checksums) verifier(db string) (note.Verifier, error) {
 }
 
 // trustedVerifier returns the signature verifier for a checksum database. If the cluster does not
-// trust the database, the verifier is nil and the second result explains that.
+// trust the database, the verifier is nil and refusalErr is set.
 func (s checksums) trustedVerifier(db string) (verifier note.Verifier, refusalErr, err error) {
 	verifier, err = s.verifier(db)
 	if err == nil && verifier == nil {
@@ -51,7 +51,7 @@ func (s checksums) trustedVerifier(db string) (verifier note.Verifier, refusalEr
 	return verifier, refusalErr, err
 }
 
-// headRow is a tree head that is committed. Its signature was verified before it was stored.
+// headRow is a committed tree head. Its signature was verified before it was stored.
 type headRow struct {
 	tlog.Tree
 	stamp []byte // commit time, encoded like leaf.stamp; only valid during the transaction
@@ -115,7 +115,7 @@ func (s checksums) head(db string, n int64) (h headRow, ok bool, err error) {
 }
 
 // KnowsHead reports whether the catalog already contains msg, a signed tree head of checksum
-// database db. If msg is invalid, the second result explains why.
+// database db. If msg is invalid, refusalErr explains why.
 func (tx Tx) KnowsHead(db string, msg []byte) (known bool, refusalErr, err error) {
 	verifier, refusalErr, err := tx.checksums().trustedVerifier(db)
 	if verifier == nil {

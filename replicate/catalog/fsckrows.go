@@ -19,7 +19,7 @@ func (k *checker) checkKeyRow(name, key []byte) error {
 
 // checkHeadRow checks the signature, size, root hash and commit time of a stored tree head.
 func (k *checker) checkHeadRow(key, value []byte) error {
-	// The key is the database's name, the byte 0, and eight bytes of size.
+	// The key is the database's name, the byte 0, and the tree size in eight bytes.
 	const suffixLen = 1 + 8
 	nameLen := len(key) - suffixLen
 	row, err := parseHeadRow(key, value)

@@ -175,7 +175,7 @@ func (s ownDB) checkFirstPublication(m artifact.Manifest) (Result, error) {
 	return s.checkAppend()
 }
 
-// find returns the first record of a version.
+// find returns the version's first record in the cluster's own log.
 func (s ownDB) find(m module.Version) (l artifact.Logged, ok bool, err error) {
 	l, ok, err = s.tx.ownTree().lookup(m)
 	if err != nil || ok {

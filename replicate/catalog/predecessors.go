@@ -10,8 +10,8 @@ import (
 )
 
 // predecessorPrefix is the key prefix in bucketConfig for this cluster's predecessors: the clusters
-// from which it was restored or recovered. These rows require bucketLevel. A predecessor is always
-// older, so two clusters can never be each other's predecessor.
+// from which it was restored or recovered. These rows require the feature level bucketLevel. A
+// predecessor is always older, so two clusters can never be each other's predecessor.
 //
 //	after/<cluster>            byte 1
 //	after/<cluster>/<segment>  byte 1
@@ -36,8 +36,8 @@ func (c *DB) AddPredecessor(cluster string) error {
 	return c.Update(func(tx Tx) error { return tx.addPredecessor(cluster) })
 }
 
-// SharesAncestor reports whether the clusters of two catalogs are the same, or descend from one
-// cluster.
+// SharesAncestor reports whether the clusters of two catalogs are the same, or have a common
+// predecessor.
 func (c *Reader) SharesAncestor(ctx context.Context, other *Reader) (bool, error) {
 	ours, oursErr := c.lineage(ctx)
 	theirs, theirsErr := other.lineage(ctx)

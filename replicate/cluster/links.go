@@ -44,8 +44,8 @@ func (m *Members) Unreached() []string {
 	return ids
 }
 
-// poll compares the members that this node reaches with those that its peers reach. Call it every
-// few seconds.
+// poll updates brokenSince and unreachableSince, by comparing the members that this node can reach
+// with those that its peers can reach. Call it every few seconds.
 func (l *linkMonitor) poll(now time.Time) {
 	all := l.members.all()
 	statuses := l.members.Reachable()
@@ -54,14 +54,14 @@ func (l *linkMonitor) poll(now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	disputed := map[string]time.Time{}
+	brokenSince := map[string]time.Time{}
 	for _, s := range all {
 		reaches := func(o Status) bool { return o.Unreached != nil && !slices.Contains(o.Unreached, s.ID) }
 		if !s.Healthy && slices.ContainsFunc(statuses, reaches) {
-			disputed[s.ID] = sinceOrNow(l.brokenSince[s.ID], now)
+			brokenSince[s.ID] = sinceOrNow(l.brokenSince[s.ID], now)
 		}
 	}
-	l.brokenSince = disputed
+	l.brokenSince = brokenSince
 
 	complaints := slices.DeleteFunc(statuses, func(o Status) bool { return !slices.Contains(o.Unreached, self) })
 	if len(complaints) > len(all)/2 {

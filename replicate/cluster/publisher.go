@@ -24,7 +24,8 @@ type Publisher struct {
 	replicate.Publisher
 	Spreader *Spreader
 
-	// Commit commits the signed tree head against which the record was verified to the Raft log.
+	// Commit ensures that the Raft log contains the signed tree head against which the record was
+	// verified.
 	Commit func(ctx context.Context, record artifact.Record) (artifact.Record, error)
 	// Tiles returns the encoded tiles to send along with a record. Peers pass them to
 	// [SumDBs.Hold].
@@ -56,9 +57,9 @@ func (p Publisher) Publish(ctx context.Context, pub artifact.Publication) (artif
 // spreadTiles blocks until a quorum has stored the tiles that prove the manifest's record.
 func (s *Spreader) spreadTiles(ctx context.Context, man artifact.Manifest, tiles func(artifact.Record) []byte) error {
 	s.mu.Lock()
-	known := s.proven[man.Module]
+	alreadySpread := s.proven[man.Module]
 	s.mu.Unlock()
-	if known {
+	if alreadySpread {
 		return nil
 	}
 

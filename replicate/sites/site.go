@@ -19,7 +19,7 @@ import (
 	"modmirror/replicate"
 )
 
-// ErrOlder means that a site has newer rules than those that it was given.
+// ErrOlder means that a site was offered rules that are older than its current rules.
 var ErrOlder = errors.New("this mirror has newer rules, and keeps them")
 
 // SiteConfig configures a [Site]. All fields are required.
@@ -51,7 +51,7 @@ type Site struct {
 	config SiteConfig
 
 	link    atomic.Pointer[Link]        // nil if the site gets its rules only from bundles
-	current atomic.Pointer[signedRules] // the newest rules that this node knows; replaced under mu
+	current atomic.Pointer[signedRules] // the newest rules on this node; replaced under mu
 	pending atomic.Bool                 // whether the current rules may not be fully committed yet; set under mu
 	changes atomic.Uint64               // incremented when the rules change or finish being committed
 	lastErr atomic.Pointer[error]       // the error from the last attempt to load or commit the rules, or nil
@@ -136,7 +136,7 @@ func (s *Site) Adopt(ctx context.Context, signed, body []byte, key note.Verifier
 	return nil
 }
 
-// origin tells where this node got a set of rules.
+// origin identifies where a set of rules came from.
 type origin int
 
 const (
@@ -216,7 +216,7 @@ const (
 	flushTimeout = 2 * time.Second
 )
 
-// Run commits pending rules, and loads those that other nodes commit, until ctx ends.
+// Run commits pending rules, and loads rules committed by other nodes, until ctx is done.
 func (s *Site) Run(ctx context.Context) {
 	defer s.flush(ctx)
 

@@ -1,4 +1,4 @@
-// Package tokens issues, lists and revokes the sessions and personal tokens of people.
+// Package tokens issues, lists and revokes users' sessions and personal tokens.
 //
 // Signing in at the identity provider creates a session, which can create personal tokens with the
 // same rights. Pasting an existing token into the sign-in page also creates a session, but that
@@ -236,8 +236,8 @@ func explain(err error, consequence string) error {
 
 // List returns the personal tokens and sessions of r's owner, oldest first.
 func (s *Tokens) List(ctx context.Context, r *auth.Reader) ([]catalog.Token, error) {
-	// A client that authenticated with a JWT owns no tokens, even if its name matches that of a
-	// token's owner.
+	// A client that authenticated with a JWT owns no tokens, even if its name equals a token
+	// owner's name.
 	if r.Token == "" {
 		return nil, nil
 	}

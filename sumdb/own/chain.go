@@ -19,7 +19,7 @@ import (
 // Bucket is an object store. It may be down, lose an object, or return corrupt data.
 type Bucket interface {
 	// Read returns the first limit bytes of an object. An error matches [fs.ErrNotExist] only if
-	// the server says that there is none.
+	// the server reports that the object does not exist.
 	Read(ctx context.Context, name string, limit int64) ([]byte, error)
 	// Create writes an object, unless the name is taken. After an error, the object may still exist.
 	Create(ctx context.Context, name string, data []byte) (created bool, err error)
@@ -30,7 +30,7 @@ type Bucket interface {
 	List(ctx context.Context, prefix, after string) iter.Seq2[string, error]
 	// IsConditional tests whether the server really refuses to Create an object twice.
 	IsConditional(ctx context.Context) (bool, error)
-	// String returns the address.
+	// String returns the bucket's address.
 	String() string
 }
 
@@ -122,8 +122,8 @@ func (c chain) list(ctx context.Context, first int64) iter.Seq2[[]listedSegment,
 }
 
 // newest returns the newest segment, or a zero segment if there is none. The hint is a segment
-// number at which to start listing. If the segment that the caller already knows is still the
-// newest, it is not downloaded again.
+// number at which to start listing. If known, a segment that the caller read earlier, is still the
+// newest and both its copies exist, it is not downloaded again.
 func (c chain) newest(ctx context.Context, hint int64, known segment) (segment, error) {
 	var last listedSegment
 	for page, err := range c.list(ctx, hint) {
@@ -259,5 +259,5 @@ func (c chain) readAll(ctx context.Context, batch []listedSegment) ([]segment, e
 	}
 
 	err := group.Wait()
-	return slices.DeleteFunc(all, func(group segment) bool { return group.number == 0 }), err
+	return slices.DeleteFunc(all, func(seg segment) bool { return seg.number == 0 }), err
 }

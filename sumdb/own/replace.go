@@ -45,14 +45,15 @@ func (db *DB) HasKeys(keys []*Key) bool {
 	})
 }
 
-// runSigners runs the current signers until ctx ends.
+// runSigners runs the current signers until ctx is done, switching to the new set after each call
+// to [DB.Replace].
 func (db *DB) runSigners(ctx context.Context) {
 	for ctx.Err() == nil {
 		db.signing.Load().run(ctx)
 	}
 }
 
-// run runs the signers until the set is replaced or ctx ends.
+// run runs the signers until the set is replaced or ctx is done.
 func (set *signerSet) run(ctx context.Context) {
 	var g sync.WaitGroup
 	defer g.Wait()

@@ -98,7 +98,7 @@ func (c *logCopy) fetchAnswer(ctx context.Context, m module.Version, record arti
 	return a, nil
 }
 
-// verifyAnswer verifies a lookup response for m. Afterwards the copy has every tile that a client
+// verifyAnswer verifies a lookup response for m. Afterwards c contains every tile that a client
 // with an empty cache needs to verify it too.
 func (c *logCopy) verifyAnswer(ctx context.Context, m module.Version, msg []byte, from origin) (answer, error) {
 	id, text, signed, err := tlog.ParseRecord(msg)

@@ -168,7 +168,7 @@ func (s *Ledger) checkFeedsCover(result *Affected, feeds []advisory.Status, only
 	return nil
 }
 
-// hasBlocks reports whether malware blocks are switched on.
+// hasBlocks reports whether malware blocks are enabled.
 func (s *Ledger) hasBlocks() bool { return s.blocks != nil && !s.blocks.config.Off }
 
 // blockAdvisory is a synthetic advisory that represents malware blocks in the output of "modmirror

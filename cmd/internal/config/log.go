@@ -16,8 +16,8 @@ func ParseLevel(text string) (level slog.Level, err error) {
 	return level, nil
 }
 
-// LoggerAt returns a logger for --log-format, with a level that can change. It hides credentials in
-// URLs.
+// LoggerAt returns a logger that writes to w in the given --log-format. The level may change while
+// the logger is in use. The logger redacts credentials in URLs.
 func LoggerAt(w io.Writer, format string, level slog.Leveler) (*slog.Logger, error) {
 	opts := &slog.HandlerOptions{Level: level, ReplaceAttr: redactAttr}
 	switch format {

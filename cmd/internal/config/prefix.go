@@ -20,7 +20,7 @@ var endpoints = strings.Fields(`account admin assets cached-only dependents devi
 	manual metrics modules pkg prove raw readyz refused search signin signout src status sumdb uncompressed v1
 	vulndb warm webhook who`)
 
-// plainPath matches a path that needs no escapes, and has no element "." or "..".
+// plainPath matches a path that needs no escaping, and contains no "." or ".." element.
 var plainPath = lazyRegexp(`^(/[\w~-][\w.~-]*)+$`)
 
 // ParsePrefixes parses paths such as /repository/go. Slashes at both ends are optional. It refuses

@@ -21,7 +21,7 @@ import (
 // edgeRights tracks which modules the centre declares private, and which of them the edge's own
 // token may read. A client gets a private module only if both its token and the edge's allow it.
 type edgeRights struct {
-	modules   *private.List // the node's private entries, updated from the centre's rules
+	modules   *private.List // the patterns of private modules, updated from the centre's rules
 	link      *edge.Client  // reports whether the edge's token has been revoked
 	centreURL string
 

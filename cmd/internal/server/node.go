@@ -1,8 +1,9 @@
 // Package server opens, runs and closes one node of a mirror. It connects the packages mirror,
 // sumdb and replicate.
 //
-// A node opens in layers. One function makes each layer from the layer before it, which it embeds.
-// So a part can use all earlier parts, and reaches a later one only through [lateParts].
+// A node opens in layers. Each layer is a struct that embeds the previous layer and adds some
+// components, called parts. A part can use all earlier parts directly, but later parts only through
+// [lateParts].
 //
 //	base.go      settings, logs, metrics and the state of the disk
 //	upstream.go  the sources: upstreams, git hosts, a centre and the bucket
@@ -18,19 +19,19 @@
 // Other places to start:
 //
 //	serve.go       the life of a process: listen, open, run, drain
-//	routes.go      every route, with its ports, right and handler
+//	routes.go      every route, with its ports, required right and handler
 //	membership.go  how a node founds or joins a cluster
 //	reload.go      how a running node applies changed settings
-//	ready.go       when a node is ready; status.go and problems.go have its reports
+//	ready.go       when a node is ready; status.go and problems.go report its state
 //
 // The tests run whole clusters in simulated time; see testdata/simulation.md.
 //
-// The packages below it:
+// Subpackages:
 //
 //	listener  the client port: its socket, TLS and path prefixes
 //	account   sign-in, the approval of modmirror login, and a person's tokens
 //	console   administration in the browser, and the page about a refusal
-//	debug     the archive of modmirror debug
+//	debug     the diagnostic archive that modmirror debug saves
 package server
 
 import (
@@ -167,5 +168,5 @@ func (n *Node) Close() error {
 	return n.parts.close()
 }
 
-// Metrics returns the registry with the metrics of n.
+// Metrics returns the node's metrics registry.
 func (n *Node) Metrics() *prometheus.Registry { return n.metrics }

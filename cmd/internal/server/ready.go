@@ -12,8 +12,8 @@ import (
 	"modmirror/replicate/cluster"
 )
 
-// damagedCatalog is the message that clients see. It omits the damaged row, which may name a
-// private module.
+// damagedCatalog is the message that clients see when the catalog is corrupt. It omits the damaged
+// row, which may name a private module.
 const damagedCatalog = "the catalog is damaged: see this node's log, check the disk, then run modmirror fsck"
 
 // Values for the writes argument of [mirrorLayer.ready].
@@ -24,7 +24,7 @@ const (
 
 // ready returns an error if this node should not receive requests. If writes is true, the node must
 // also be able to store new artifacts. A running node is ready unless it cannot trust its catalog,
-// or knows that other nodes would serve clients better.
+// or has evidence that other nodes would serve clients better.
 func (n *mirrorLayer) ready(ctx context.Context, writes bool) error {
 	st, err := n.replica.Status(ctx)
 	if err != nil {
@@ -71,8 +71,8 @@ func (n *mirrorLayer) readyToWrite(ctx context.Context, st replicate.Status) err
 		}
 	}
 	for _, db := range n.databases {
-		// Ask the database itself, because it also knows of forks that are not committed to the
-		// catalog yet.
+		// Ask the database itself, because st.Frozen omits forks that are not yet committed to the
+		// catalog.
 		if err := db.Frozen(ctx); err != nil {
 			return err
 		}

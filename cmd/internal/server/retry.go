@@ -71,9 +71,10 @@ func (r *clientRetries) classify(err error) *retry.Fault {
 	return &retry.Fault{Err: err, Since: r.failingSince()}
 }
 
-// failingSince returns when the current run of cluster failures began, for cases in which this node
-// still sees a leader. The leader may be gone unnoticed, the other disks may be full, or no node
-// may be able to fetch. Any new commit ends the run.
+// failingSince returns when the current series of cluster failures began, for cases in which this
+// node still sees a leader. The leader may have failed without this node noticing, the other nodes'
+// disks may be full, or no node may be able to fetch. Any new commit ends the series. failingSince
+// also records the current failure, so call it only after a failure.
 func (r *clientRetries) failingSince() time.Time {
 	const forgetAfter = 10 * time.Minute
 	seq, _ := r.n.replica.Catalog.Root()

@@ -23,7 +23,7 @@ type storeLayer struct {
 
 	store *store.Store
 	peers cluster.Peers
-	retry retry.Loop // repeats a client's request after a temporary fault
+	retry retry.Loop // retries a client's request after a temporary fault
 
 	databases []*sumdb.DB
 	tiles     []*sumdb.TileStore
@@ -82,7 +82,8 @@ func (n *storeLayer) checkWritable() error {
 	return cmp.Or(n.health.Err(), n.health.Hanging(), n.store.Err(), n.disk.Err(0))
 }
 
-// slowestWrite returns the longest recent write of a blob or tile, or 0 if none was slow.
+// slowestWrite returns the most time that the blob store or any tile store has recently spent in
+// slow disk operations, or 0 if there were none.
 func (n *storeLayer) slowestWrite() time.Duration {
 	took := n.store.Slow()
 	for _, tiles := range n.tiles {

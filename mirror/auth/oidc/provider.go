@@ -44,8 +44,8 @@ type Client struct {
 // section 3.1; RFC 7636). It keeps no per-sign-in state, so a sign-in can begin on one node and
 // finish on another.
 //
-// Errors can be shown to the person. They match [artifact.ErrUnavailable] if the provider
-// cannot be reached, and [artifact.ErrPolicy] otherwise.
+// Errors can be shown to the person who is signing in. They match [artifact.ErrUnavailable] if the
+// provider cannot be reached, and [artifact.ErrPolicy] otherwise.
 type Provider struct {
 	issuer *issuer
 	secret *credential.File // the client's secret; nil for a public client

@@ -4,7 +4,7 @@ package disk
 
 import "syscall"
 
-// ReadUsage returns the usage of the file system of dir. ok is false if statfs fails.
+// ReadUsage returns the usage of the file system that contains dir. ok is false if statfs fails.
 func ReadUsage(dir string) (usage Usage, ok bool) {
 	var st syscall.Statfs_t
 	if err := syscall.Statfs(dir, &st); err != nil {

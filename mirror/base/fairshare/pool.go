@@ -70,7 +70,8 @@ func (p *Pool) Held() int {
 	return p.total
 }
 
-// Try takes a slot for the client of ctx without waiting. If ok, the caller must call leave once.
+// Try takes a slot for the client in ctx (see [For]) without waiting. If ok, the caller must call
+// leave once.
 func (p *Pool) Try(ctx context.Context) (leave func(), ok bool) {
 	client := Client(ctx)
 	p.mu.Lock()
@@ -78,7 +79,7 @@ func (p *Pool) Try(ctx context.Context) (leave func(), ok bool) {
 	return func() { p.release(client) }, p.admit(client)
 }
 
-// Take implements [Taker] for the client of ctx. Waiters are served in order of arrival.
+// Take implements [Taker] for the client in ctx. Waiters are served in order of arrival.
 func (p *Pool) Take(ctx context.Context) (leave func(), err error) {
 	w := &waiter{client: Client(ctx), ready: make(chan struct{})}
 	leave = func() { p.release(w.client) }
@@ -104,13 +105,14 @@ func (p *Pool) Take(ctx context.Context) (leave func(), err error) {
 	}
 	p.mu.Unlock()
 
-	if i < 0 { // the slot was granted just as ctx ended
+	if i < 0 { // the slot was granted just as ctx was cancelled
 		leave()
 	}
 	return nil, context.Cause(ctx)
 }
 
-// admit gives client a slot if its share allows one. The caller holds mu.
+// admit tries to give client a slot, and reports whether it did. If the client is within its share,
+// slots that other clients hold beyond their shares count as free. The caller must hold mu.
 func (p *Pool) admit(client string) bool {
 	withinShare := p.isWithinShare(client, p.held[client])
 	used := p.total

@@ -61,7 +61,7 @@ var yamlCauses = sync.OnceValue(func() []yamlCause {
 	}
 })
 
-// ExplainYAML returns the message of a syntax error in a YAML text, with its line and its likely
+// ExplainYAML describes err, a syntax error from parsing text, including its line number and likely
 // cause. The message quotes nothing from the text except the name of an unknown alias.
 func ExplainYAML(err error, text string) string {
 	message := strings.TrimPrefix(err.Error(), "yaml: ")
@@ -76,7 +76,7 @@ func ExplainYAML(err error, text string) string {
 		line += strings.Count(before, "\n")
 	}
 
-	// The parser may name the line before the mistake, or notice it one line later.
+	// The parser may report the line before or after the mistake, so check those lines too.
 	lines := strings.Split(strings.ReplaceAll(text, "\r\n", "\n"), "\n")
 	for _, candidate := range []int{line, line + 1, line - 1} {
 		if candidate < 1 || candidate > len(lines) || strings.HasPrefix(strings.TrimSpace(lines[candidate-1]), "#") {
@@ -95,7 +95,7 @@ func ExplainYAML(err error, text string) string {
 
 // CheckKeySpaces returns an error if a key in a YAML text has a no-break space beside its colon, as
 // text from a web page often does. YAML reads that character as a letter, so the text may parse,
-// but with another structure. The error begins with the line number.
+// but not with the intended structure. The error begins with the line number.
 func CheckKeySpaces(text string) error {
 	match := keyWithNoBreakSpace().FindStringIndex(text)
 	if match == nil {

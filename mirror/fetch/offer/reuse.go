@@ -7,8 +7,8 @@ import (
 	"modmirror/mirror/base/lru"
 )
 
-// A filtered list, and some other results, need a check of each version of a module. For a module
-// with many versions, later requests reuse these results.
+// Some results, such as a filtered version list, require checking every version of a module. They
+// are cached for modules with at least manyVersions versions.
 //
 // A cached result is invalidated immediately when the rules, the stored versions or the upstream's
 // answer change, or when a waiver expires. Other changes take up to reuseFor to appear: a version

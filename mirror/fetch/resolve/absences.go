@@ -9,7 +9,7 @@ import (
 
 // negativeBytes is the size limit of the cache of "not found" answers. Clients can request any
 // number of nonexistent modules, so these answers have their own small cache and cannot evict
-// others.
+// successful answers.
 const negativeBytes = 4 << 20
 
 // MaxNegativeTTL is the longest time for which a "not found" may be cached, by this mirror and any

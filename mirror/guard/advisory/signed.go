@@ -21,8 +21,8 @@ import (
 // only if the digest matches.
 const signedPrefix = "signed:"
 
-// SignedSource returns the name by which other sites know a feed. The name is a hash, so it does
-// not reveal the feed's URL.
+// SignedSource returns the name by which sites refer to one of the centre's feeds. The name is a
+// hash, so it does not reveal the feed's URL.
 func SignedSource(source string) string {
 	if isSigned(source) {
 		return source
@@ -57,7 +57,7 @@ func (s *Feeds) Pin(p Pins) {
 	s.refreshSigned()
 }
 
-// refreshSigned triggers a refresh of all feeds that come from the central mirror.
+// refreshSigned triggers a refresh of all feeds that come from the centre.
 func (s *Feeds) refreshSigned() {
 	for source, f := range *s.active.Load() {
 		if isSigned(source) {

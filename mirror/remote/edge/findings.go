@@ -18,9 +18,9 @@ type findingsFile struct {
 	Modules map[string]*guard.Findings `json:"modules"`
 }
 
-// findingsCache holds the results of the centre's checks of the stored modules ([guard.Findings]),
-// such as refused versions. Most modules have none. Only the briefer's goroutine modifies the
-// cache.
+// findingsCache holds the centre's [guard.Findings] for each stored module, such as which versions
+// are refused. Most modules have none. Findings arrive in briefings, the centre's per-module
+// updates. Only the briefer's goroutine modifies the cache.
 type findingsCache struct {
 	path    string
 	byPath  atomic.Pointer[map[string]*guard.Findings] // the map is replaced, never modified
@@ -56,7 +56,7 @@ func (c *Client) FindingsEpoch() uint64 { return c.findings.epoch.Load() }
 // IsBriefed reports whether the centre has sent briefings, in this run or an earlier one.
 func (c *Client) IsBriefed() bool { return c.findings.briefed.Load() }
 
-// drop forgets all findings, because the centre no longer keeps them current.
+// drop discards all findings. It is called when the centre no longer keeps them up to date.
 func (f *findingsCache) drop() {
 	f.briefed.Store(false)
 	f.byPath.Store(&map[string]*guard.Findings{})

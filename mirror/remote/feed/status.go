@@ -19,7 +19,7 @@ const (
 type Status struct {
 	Source string `json:"source"`
 	FeedID string `json:"feed"`            // the source's cluster id; "" if it sends none
-	State  string `json:"state"`           // one of the State constants, or the reason for a wait
+	State  string `json:"state"`           // one of the State constants, or why the follower waits
 	Error  string `json:"error,omitempty"` // the last error, if State is StateFailing
 	// Through is the time up to which all of the source's entries have been copied, except for
 	// those that failed.
@@ -30,7 +30,7 @@ type Status struct {
 	LastRead time.Time `json:"lastRead,omitzero"` // when the source last answered
 	Entries  int       `json:"entries"`           // number of feed entries processed
 	Skipped  int       `json:"skipped"`           // entries that the target's rules exclude
-	Refused  int       `json:"refused"`           // versions that failed a check, or were given up
+	Refused  int       `json:"refused"`           // versions that failed a check, or are no longer retried
 	Failed   int       `json:"failed"`            // versions that could not be fetched
 	// Retries lists up to maxShown versions that could not be copied. Those with permanent errors
 	// come first.
@@ -87,7 +87,8 @@ func (f *Follower) updateStatus(change func(*Status)) {
 	change(&f.status)
 }
 
-// copyStateToStatus updates the fields of f.status that repeat f.state. The caller holds mu.
+// copyStateToStatus updates the fields of f.status that duplicate fields of f.state. The caller
+// must hold mu.
 func (f *Follower) copyStateToStatus() {
 	f.status.FeedID = f.state.Feed
 	f.status.Through = f.state.Through

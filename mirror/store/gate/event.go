@@ -64,7 +64,8 @@ const (
 	FailOther    = "other"
 )
 
-// Reporter reports to operators through the log, a metric and events.
+// Reporter makes verification results visible to operators. It logs them, counts the failures, and
+// emits each [Event] for the health page.
 type Reporter struct {
 	Log *slog.Logger
 	// Private reports whether a module is private. Events omit the names of private modules.
@@ -77,8 +78,8 @@ type Reporter struct {
 // maxReason is the maximum length in bytes of an event's Reason and Source.
 const maxReason = 420
 
-// Emit sends e to OnEvent. err is the reason, or nil. For a private module the reason is left
-// out, because it may name the module.
+// Emit sends e to OnEvent. If err is not nil, its text becomes e.Reason. For a private module the
+// reason is left out, because it may name the module.
 func (r *Reporter) Emit(e Event, err error) {
 	if r.OnEvent == nil {
 		return
@@ -95,7 +96,8 @@ func (r *Reporter) Emit(e Event, err error) {
 	r.OnEvent(e)
 }
 
-// Alarm counts, logs and reports a failed check. id identifies the request that caused it.
+// Alarm counts and logs a failed verification, and emits e as a [Refused] event. id identifies the
+// request that led to the failure, and reason is one of the Fail constants.
 func (r *Reporter) Alarm(id string, reason string, err error, e Event, attrs ...any) {
 	r.Failures.WithLabelValues(reason).Inc()
 	attrs = slices.Concat(e.attrs(), attrs, []any{"reason", reason, "err", err, "id", id})

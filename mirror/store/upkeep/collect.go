@@ -209,9 +209,9 @@ func (c *Collector) Collect(ctx context.Context, dryRun bool) (Garbage, error) {
 }
 
 // Reserve protects d from collection until release is called, and for at least [Leftover], even
-// across a crash. The caller must reserve a blob before looking for it or storing it. A caller that
-// stores the blob for a peer releases it before acknowledging it. A caller that publishes the blob
-// itself releases it after the commit has succeeded or failed.
+// across a crash. The caller must reserve a blob before looking for it or storing it. When storing
+// the blob for a peer, call release before sending the ack. When publishing the blob, call release
+// after the commit has succeeded or failed.
 func (c *Collector) Reserve(d artifact.Digest) (release func(), err error) {
 	release = c.config.Store.Reserve(d)
 	if err := c.leftovers.resetAge(d); err != nil {

@@ -27,8 +27,8 @@ type Unproven struct{ config SyncerConfig }
 // Run repeats Check until no files are left or ctx is cancelled. It retries after errors, because a
 // full or hanging disk may recover.
 func (u *Unproven) Run(ctx context.Context) {
-	// Do not wait for the catalog to catch up before the first pass. In the meantime the puller
-	// would download the same blobs again.
+	// Do not wait for the catalog to catch up before the first pass. During such a wait, the node
+	// would needlessly pull the same blobs from its peers.
 	const settled = false
 	if u.Check(ctx, settled) {
 		return
@@ -43,7 +43,8 @@ func (u *Unproven) Run(ctx context.Context) {
 	}
 }
 
-// Settled reports whether this node's catalog has all committed entries.
+// Settled waits up to unprovenSettle for this node's catalog to apply all committed entries, and
+// reports whether it did.
 func (u *Unproven) Settled(ctx context.Context) bool {
 	if u.config.Settle == nil {
 		return false

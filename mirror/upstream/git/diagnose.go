@@ -17,8 +17,8 @@ import (
 // redirects is the set of HTTP statuses that redirect.
 var redirects = map[int]bool{301: true, 302: true, 303: true, 307: true, 308: true}
 
-// diagnose finds out why git ls-remote failed. Git's messages vary between versions, so it repeats
-// git's first HTTP request (git-scm.com/docs/http-protocol) and inspects the response.
+// diagnose finds out why git ls-remote failed. Git's messages vary between versions, so diagnose
+// repeats git's first HTTP request (git-scm.com/docs/http-protocol) and inspects the response.
 //
 // If a retry could succeed, diagnose returns the URL to use. After a redirect on the same host, as
 // for a renamed repository, that is the new URL. If the server accepted a renewed credential or

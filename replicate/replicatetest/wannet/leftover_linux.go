@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// netnsDir is where the ip tool keeps named namespaces. The prefix identifies those that this
-// package has created.
+// netnsDir is where the ip tool keeps named namespaces. namespacePrefix marks the namespaces that
+// this package has created.
 const (
 	netnsDir        = "/run/netns"
 	namespacePrefix = "mmwan-"
@@ -61,7 +61,8 @@ func removeLeftovers() error {
 	return nil
 }
 
-// removeNamespace kills the processes in a namespace, waits until they are gone, and removes it.
+// removeNamespace kills the processes in a namespace, waits until they are gone, and removes the
+// namespace.
 func removeNamespace(name string) error {
 	deadline := time.Now().Add(10 * time.Second)
 	for {

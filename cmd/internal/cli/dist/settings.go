@@ -41,7 +41,8 @@ var serviceOverrides = map[string]struct{ value, note string }{
 	"private":            {note: "docs/private-modules.md describes the entries."},
 }
 
-// Settings returns the settings file of a new installation, with every flag of serve.
+// Settings returns the settings file for a new installation, which lists the flags of "modmirror
+// serve".
 func Settings(serve *pflag.FlagSet) string {
 	var b strings.Builder
 	b.WriteString(settingsHead)

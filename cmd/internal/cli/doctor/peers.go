@@ -13,7 +13,7 @@ import (
 	"modmirror/replicate/peer"
 )
 
-// checkPeers connects to the local node, the addresses of --join, and the members that they report.
+// checkPeers connects to the local node, the addresses in --join, and the members that they report.
 func (c *checker) checkPeers(ctx context.Context) {
 	node := client.Client{TokenFile: c.TokenFile, TLS: c.TLS}
 	addrs := c.resolveJoinList(ctx)

@@ -58,7 +58,8 @@ func ThisMachine(template, actor string) (*Machine, error) {
 	return m, nil
 }
 
-// isServiceRunning reports whether the node runs, even if it is still looking for its cluster.
+// isServiceRunning reports whether the node is running, even if it is still looking for its
+// cluster.
 func isServiceRunning(ctx context.Context) bool {
 	state := config.ServiceProperty(ctx, "ActiveState")
 	return state != "inactive" && state != "failed"

@@ -43,10 +43,11 @@ func (c *tlsOnlyConn) Read(b []byte) (int, error) {
 		return n, err
 	}
 
-	// An error means that the connection is gone, so there is nobody to answer.
+	// Errors are ignored, because they only mean that the client has disconnected.
 	_ = c.SetDeadline(time.Now().Add(plainWait))
 	if _, err := io.WriteString(c.Conn, plainAnswer); err == nil {
-		// Closing with unread bytes resets the connection, which may lose the answer.
+		// Closing with unread bytes resets the connection, and the client might then miss the
+		// response. Drain the request first.
 		_, _ = io.Copy(io.Discard, io.LimitReader(c.Conn, 64<<10))
 	}
 	return 0, io.EOF

@@ -18,7 +18,7 @@ import (
 // Enabled reports whether this is a build with -tags faults.
 const Enabled = true
 
-// Point marks a step at which a test can kill, stop or delay the process.
+// Point marks a failpoint: a step at which a test can kill, stop or delay the process.
 func Point(n Name) {
 	if err := hit(n); err != nil {
 		die(fmt.Sprintf("a rule makes %s fail, at which no operation of the disk begins", n))
@@ -46,7 +46,7 @@ func Limit(name string, n int64) int64 {
 // rule is one line of the MODMIRROR_FAULTS file, such as "blob.rename 1 kill".
 type rule struct {
 	name Name
-	// firstHit says when the rule triggers: 3 means the third time that the failpoint is reached.
+	// firstHit is when the rule triggers: 3 means the third time that the failpoint is reached.
 	firstHit int
 	// repeats makes the rule also trigger every time after that.
 	repeats bool
@@ -177,7 +177,7 @@ func parseRule(fields []string) (r rule, err error) {
 
 var errnos = map[string]error{"EIO": syscall.EIO, "ENOSPC": syscall.ENOSPC, "EDQUOT": syscall.EDQUOT}
 
-// die ends the process because the test's instructions are invalid.
+// die reports an invalid fault rule or limit, and exits the process.
 func die(why string) {
 	fmt.Fprintf(os.Stderr, "fault: %s\n", why)
 	const exitInvalidRules = 97

@@ -14,7 +14,7 @@ const (
 	dropTime  = time.Minute     // how long the log stays unhealthy after a dropped line
 )
 
-// Health watches the writes to a log. The zero value is ready to use.
+// Health tracks whether writes to a log stall, fail or drop lines. The zero value is ready to use.
 type Health struct {
 	mu        sync.Mutex // guards the fields below
 	began     time.Time  // start time of the write in progress, or zero if there is none
@@ -23,7 +23,7 @@ type Health struct {
 	droppedAt time.Time
 }
 
-// Write writes p to w. Only one call may run at a time.
+// Write writes p to w, and records the outcome. Only one call may run at a time.
 func (h *Health) Write(w io.Writer, p []byte) (int, error) {
 	h.mu.Lock()
 	h.began = time.Now()

@@ -28,7 +28,8 @@ func New(w io.Writer) *Bar {
 	return &Bar{w: w, terminal: ok && term.IsTerminal(int(f.Fd())), logged: time.Now()}
 }
 
-// Stage starts a new bar with total steps, or -1 if the number is not known.
+// Stage starts a new bar with the given number of steps. A total of -1 means that the number is
+// unknown.
 func (p *Bar) Stage(name string, total int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

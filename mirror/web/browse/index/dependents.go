@@ -8,7 +8,7 @@ import (
 	"golang.org/x/mod/semver"
 )
 
-// Requirement is a line in the go.mod of a dependent.
+// Requirement is a require line in the go.mod of a [Dependent].
 type Requirement struct {
 	Version  string `json:"version"`  // the version of the dependent
 	Requires string `json:"requires"` // the version of the required module

@@ -128,6 +128,8 @@ func (x *Index) add(ctx context.Context, s *state, man artifact.Manifest) {
 
 	hasZip := !man.Zip.IsZero()
 	hadZip := v.hasZip.Swap(hasZip)
+	// Queue the module for reindexing if this version has or had a zip, or if it is new and may
+	// supersede the version whose packages are indexed.
 	mayOutdateNames := isNew && v.entry.packages.Load() != noPackages
 	if hasZip || hadZip || mayOutdateNames {
 		s.pending[v.entry]++
@@ -148,7 +150,7 @@ func (x *Index) add(ctx context.Context, s *state, man artifact.Manifest) {
 // state.byName, which keeps that map small.
 const maxScanned = 64
 
-// find returns the version that was last added with this name, or nil.
+// find returns the most recently added record of mv, or nil if mv is not indexed.
 func (s *state) find(mv module.Version) *version {
 	if v := s.byName[mv]; v != nil {
 		return v
@@ -215,7 +217,8 @@ type missingGoMod struct {
 	ref artifact.Ref
 }
 
-// retryMissing reads the go.mod files that arrived later than their manifests.
+// retryMissing tries once more to index each go.mod that could not be read earlier, for example
+// because its manifest arrived first. addGoMod requeues the files that are still missing.
 func (x *Index) retryMissing(ctx context.Context, s *state) {
 	for range len(s.missingGoMods) {
 		x.addGoMod(ctx, s, s.missingGoMods[0])
