@@ -12,7 +12,8 @@
 //
 //   - Timestamps are unique and ascending.
 //   - A client that resumes at the timestamp of its last entry gets each later publication once. It
-//     also gets that entry again, unless it has moved. Earlier entries return only with more parts.
+//     also gets that last entry again, unless the entry has moved. An earlier entry reappears only
+//     when another of its parts is published.
 //   - No entry is ever inserted before the end that a mirror has reported. A lagging node reports an
 //     earlier end.
 //
