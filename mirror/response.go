@@ -18,7 +18,7 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Header values that all answers share. They must not be changed.
+// These header values are shared by all responses and must not be modified.
 var (
 	typeText    = []string{"text/plain; charset=utf-8"}
 	typeJSON    = []string{"application/json"}
@@ -57,7 +57,7 @@ type response struct {
 	cancel  atomic.Pointer[context.CancelFunc] // see untilStopped
 }
 
-// answer is a body in memory with its headers.
+// answer is an in-memory response body, together with its headers.
 type answer struct {
 	body                              []byte
 	contentType, cacheControl, length []string
@@ -90,8 +90,8 @@ func (a *answer) write(w http.ResponseWriter, r *http.Request, status int) {
 	}
 }
 
-// send writes an in-memory response. Range requests are supported only if it has an ETag. If send
-// returns an error, nothing was written.
+// send writes an in-memory response. Range requests are supported only if the response has an ETag.
+// If send returns an error, nothing was written.
 func (w *response) send(a *answer) error {
 	if len(a.body) > 64<<10 { // the default deadline is enough for a smaller body
 		setWriteTimeout(w, sendTime(int64(len(a.body))))
@@ -113,7 +113,7 @@ func hasRangeOrCondition(h http.Header) bool {
 	return h["Range"] != nil || h["If-None-Match"] != nil || h["If-Match"] != nil || h["If-Range"] != nil
 }
 
-// sendTime returns how long a client may take to read an answer.
+// sendTime returns how long a client may take to read a response of size bytes.
 func sendTime(size int64) time.Duration {
 	const slowest = 32 << 10 // bytes per second
 	return time.Minute + time.Duration(size/slowest)*time.Second
@@ -182,8 +182,8 @@ func (w *response) WriteHeader(status int) {
 	w.ResponseWriter.WriteHeader(status)
 }
 
-// begin is called before the header is sent. It keeps responses that depend on a login out of
-// shared caches.
+// begin records the status and adjusts the caching headers just before they are sent. In
+// particular, it keeps responses that depend on a login out of shared caches.
 func (w *response) begin(status int) {
 	w.status = status
 	w.sending.Store(status < http.StatusMultipleChoices)
@@ -221,7 +221,7 @@ func (w *response) beforeWrite() error {
 
 	err := w.watch.Err()
 	if w.class == classEvents {
-		err = w.watch.Check()
+		err = w.watch.Check() // an event stream revalidates the credential before every write
 	}
 	if err == nil || !w.sending.Load() {
 		return nil

@@ -20,7 +20,8 @@ const (
 // blob. Attempts back off exponentially, so that a voter with an unreliable connection does not
 // take over each time it reconnects.
 //
-// Only the leader's goroutine uses it. The backoff is kept even if this node loses the leadership.
+// A leaderPreference is used only by the leader's goroutine. The backoff is kept even if this node
+// loses the leadership.
 type leaderPreference struct {
 	members  *Membership
 	handover *Handover

@@ -14,7 +14,7 @@ import (
 	"modmirror/mirror/base/retry"
 )
 
-// statusError is an error in the request, with its HTTP status.
+// statusError describes an invalid request and the HTTP status to respond with.
 type statusError struct {
 	status int
 	text   string
@@ -60,9 +60,9 @@ const (
 	maxLogged = 2 << 10 // maximum bytes of an error in the log
 )
 
-// writeError answers with err as plain text, which the go command shows to its user: the reason,
-// then the request id if w has one. Internal addresses and paths, and the text of a 500, are only
-// logged.
+// writeError sends err as a plain-text response, which the go command shows to its user, and
+// returns the HTTP status. The body contains the reason, followed by the request id if there is
+// one. Internal addresses and paths, and the details of a 500 error, appear only in the log.
 func writeError(w http.ResponseWriter, log *slog.Logger, err error) int {
 	status := statusOf(err)
 	reason := artifact.PublicText(err, maxReason)

@@ -19,7 +19,8 @@ import (
 // stores the evidence.
 const evidenceDir = "evidence"
 
-// evidenceName returns the file name for f: the database and the sizes of both trees.
+// evidenceName returns the file name for f, which consists of the database name and the sizes of
+// both trees.
 func evidenceName(f artifact.Fork) (string, error) {
 	a, errA := tlog.ParseTree(f.A)
 	b, errB := tlog.ParseTree(f.B)

@@ -69,7 +69,8 @@ func (n *hasher) innerHashesOf(t tlog.Tile, data []byte) *innerHashes {
 // errInconsistent means that a tile's hashes do not match the tree's root hash.
 var errInconsistent = errors.New("inconsistent tile")
 
-// read returns the hashes at indexes of tree, from the tiles that r reads.
+// read returns the tree's hashes at the given storage indexes. It loads the necessary tiles from r,
+// authenticates them, and passes them to r.SaveTiles.
 func (n *hasher) read(tree tlog.Tree, r tlog.TileReader, indexes []int64) ([]tlog.Hash, error) {
 	p := planOf(tree.N)
 	for _, x := range indexes {
@@ -87,21 +88,21 @@ func (n *hasher) read(tree tlog.Tree, r tlog.TileReader, indexes []int64) ([]tlo
 		return nil, fmt.Errorf("%d tiles read, want %d", len(data), len(p.tiles))
 	}
 
-	read := make(map[tileKey]*innerHashes, len(data))
+	tiles := make(map[tileKey]*innerHashes, len(data))
 	for i, t := range p.tiles {
 		if len(data[i]) != t.W*tlog.HashSize {
 			return nil, fmt.Errorf("tile %s has %d bytes, want %d", t.Path(), len(data[i]), t.W*tlog.HashSize)
 		}
-		read[keyOf(t)] = n.innerHashesOf(t, data[i])
+		tiles[keyOf(t)] = n.innerHashesOf(t, data[i])
 	}
 
-	if rootOf(tree.N, read) != tree.Hash {
+	if rootOf(tree.N, tiles) != tree.Hash {
 		return nil, errInconsistent
 	}
 	// Checking the root has authenticated the partial tiles. Now check each full tile against its
 	// hash in the parent tile.
 	for _, t := range p.tiles[p.edge:] {
-		if read[keyOf(t)].at(tileHeight, 0) != hashAt(read, tileHeight*(t.L+1), t.N) {
+		if tiles[keyOf(t)].at(tileHeight, 0) != hashAt(tiles, tileHeight*(t.L+1), t.N) {
 			return nil, fmt.Errorf("%w %s", errInconsistent, t.Path())
 		}
 	}
@@ -110,7 +111,7 @@ func (n *hasher) read(tree tlog.Tree, r tlog.TileReader, indexes []int64) ([]tlo
 	hashes := make([]tlog.Hash, len(indexes))
 	for i, x := range indexes {
 		level, at := tlog.SplitStoredHashIndex(x)
-		hashes[i] = hashAt(read, level, at)
+		hashes[i] = hashAt(tiles, level, at)
 	}
 	return hashes, nil
 }
@@ -154,18 +155,18 @@ func (p *plan) addWithAncestors(t tlog.Tile) {
 }
 
 // hashAt returns the nth hash on a level of the tree. The map must contain its tile.
-func hashAt(read map[tileKey]*innerHashes, level int, n int64) tlog.Hash {
+func hashAt(tiles map[tileKey]*innerHashes, level int, n int64) tlog.Hash {
 	inner := level % tileHeight
 	wide := tileWidth >> inner // number of hashes that a full tile has at this level
-	return read[tileKey{level / tileHeight, n / int64(wide)}].at(inner, int(n%int64(wide)))
+	return tiles[tileKey{level / tileHeight, n / int64(wide)}].at(inner, int(n%int64(wide)))
 }
 
 // rootOf computes the root hash of a tree of the given size (RFC 6962, section 2.1). The map must
 // contain all of the tree's partial tiles.
-func rootOf(size int64, read map[tileKey]*innerHashes) (root tlog.Hash) {
+func rootOf(size int64, tiles map[tileKey]*innerHashes) (root tlog.Hash) {
 	for rest := size; rest > 0; rest &= rest - 1 { // from the smallest complete subtree to the largest
 		level := bits.TrailingZeros64(uint64(rest))
-		h := hashAt(read, level, rest>>level-1)
+		h := hashAt(tiles, level, rest>>level-1)
 		if rest != size {
 			h = tlog.NodeHash(h, root)
 		}

@@ -50,8 +50,9 @@ func (adv *advancer) refreshIfOld(ctx context.Context) error {
 	return adv.refresh(ctx)
 }
 
-// refresh asks every source for its newest head, commits the largest that it can prove, and queues
-// the others for a fork check, which detects sources that disagree. Concurrent calls share one run.
+// refresh asks every source for its newest head, commits the largest head that passes verification,
+// and queues the others for a fork check, which detects sources that disagree. Concurrent calls
+// share one run.
 func (adv *advancer) refresh(ctx context.Context) error {
 	_, err := adv.doShared(ctx, "refresh", latestTimeout+fetchTimeout, func(ctx context.Context) (any, error) {
 		return nil, adv.refreshOnce(ctx)
@@ -144,8 +145,8 @@ func (adv *advancer) advanceOne(ctx context.Context, r result[head], n int) erro
 	return err
 }
 
-// noteRollback counts a rollback if h, the largest head of all sources, is older than the committed
-// one.
+// noteRollback increments the rollback metric if h, the largest usable head that any source
+// returned, is older than the committed head.
 func (adv *advancer) noteRollback(ctx context.Context, h head) {
 	if current, err := adv.history.committed(ctx); err == nil && h.N < current.N {
 		adv.metrics.rollbacks.Inc()

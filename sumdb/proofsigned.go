@@ -179,7 +179,8 @@ func (p Proof) Verify(m module.Version, keys []note.Verifier, strict bool) (v Ve
 	case ownIsEnough && p.IsOwn():
 		err = p.CheckOwn(m)
 	case ownIsEnough && onlyOwn, v.pinned != nil && !isKnown:
-		// The top-level proof has not been verified, so replace it with the one that has.
+		// The top-level proof has not been verified, so replace it with the verified proof from the
+		// mirror's own database.
 		v.Proof = p.withOwnHead(*v.head)
 	case v.head != nil && (p.IsOwn() || onlyOwn):
 		err = fmt.Errorf("the proof is by the own checksum database %.200q, whose key is not pinned (--sumdb)",
@@ -190,7 +191,7 @@ func (p Proof) Verify(m module.Version, keys []note.Verifier, strict bool) (v Ve
 	return v, err
 }
 
-// defaultVerifier returns the key that the go command has built in.
+// defaultVerifier returns the go command's built-in key for sum.golang.org.
 func defaultVerifier() note.Verifier {
 	spec, specErr := ParseSpec("sum.golang.org")
 	key, err := note.NewVerifier(spec.Key)

@@ -15,9 +15,9 @@ import (
 // ErrBadRequest means that a request is not valid in the GOPROXY protocol.
 var ErrBadRequest = errors.New("bad request")
 
-// ErrUnrecorded means that the upstream has a version that the checksum database does not know yet.
-// Unlike [ErrUnavailable], it applies to all nodes, so a retry on another node would only repeat
-// the wait.
+// ErrUnrecorded means that the upstream has a version that the checksum database has not recorded
+// yet. Unlike [ErrUnavailable], it applies to all nodes, so a retry on another node would only
+// repeat the wait.
 var ErrUnrecorded = errors.New("the upstream has it, and the checksum database does not know it yet")
 
 // nodeSpecificClasses maps class names to the errors for which [IsNodeSpecific] is true. Older
@@ -88,7 +88,7 @@ func ErrorClass(err error) (class, text string) {
 	return classOf(err), Truncate(err.Error(), maxWireError)
 }
 
-// classOf returns the name of the class of err, "internal" if it has none.
+// classOf returns err's class name, or "internal" if it has none.
 func classOf(err error) string {
 	specific := IsNodeSpecific(err)
 	switch {

@@ -20,7 +20,7 @@ type Record struct {
 	ID       int64            // the record's index in the database's log
 	Text     []byte           // go.sum lines, exactly as they are hashed into the tree
 	TreeSize int64            // the size of the tree that Proof is for; ID < TreeSize
-	Proof    tlog.RecordProof // proves that the tree has Text at the index ID
+	Proof    tlog.RecordProof // proves that the tree contains Text at index ID
 }
 
 // IsZero reports whether r is empty.
@@ -79,7 +79,8 @@ func (r Record) Sums(m module.Version) (zip, mod string, err error) {
 }
 
 // Check verifies that r is included in the tree of r.TreeSize records that has this root hash. A
-// failure matches [ErrRefused]. Check is pure: every node repeats it when it applies a manifest.
+// failure matches [ErrRefused]. The result depends only on r and root, because every node repeats
+// the check when it applies a manifest.
 func (r Record) Check(root tlog.Hash) error {
 	if err := checkText(string(r.Text)); err != nil {
 		return fmt.Errorf("record %d of %s: %v: %w", r.ID, r.Database, err, ErrRefused)
@@ -99,7 +100,8 @@ func (r Record) Check(root tlog.Hash) error {
 	return nil
 }
 
-// checkText applies the rules of tlog.FormatRecord, and a size limit.
+// checkText returns an error if text is empty, exceeds MaxRecord, or is rejected by
+// [tlog.FormatRecord].
 func checkText(text string) error {
 	if len(text) > MaxRecord {
 		return fmt.Errorf("text of %d bytes is larger than %d", len(text), MaxRecord)

@@ -15,8 +15,8 @@ type Removal struct {
 	Reason string
 }
 
-// MaxRemovalReason bounds the reason of a removal, in bytes. The reason is sent to clients in an
-// error message, of which the go command shows only 648 bytes.
+// MaxRemovalReason is the maximum length of [Removal.Reason], in bytes. The reason is sent to
+// clients in an error message, of which the go command shows only 648 bytes.
 const MaxRemovalReason = 300
 
 // RemovedError reports that an operator has removed a version. It matches [ErrPolicy]. The message

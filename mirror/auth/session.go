@@ -11,8 +11,8 @@ import (
 	"modmirror/mirror/auth/private"
 )
 
-// sessionScheme marks an Authorization header that [WithSession] made. No client can send it,
-// because the HTTP server refuses a header with a NUL byte.
+// sessionScheme marks an Authorization header set by [WithSession]. No client can send it, because
+// the HTTP server refuses a header with a NUL byte.
 const sessionScheme = "\x00session "
 
 // WithSession returns a copy of r that is authenticated by the secret from a session cookie. Only

@@ -46,6 +46,7 @@ func (f *Fetcher) Acquire(ctx context.Context, mv module.Version, k artifact.Kin
 	key := flight.Key(k, mv)
 	budget := f.config.Flights.Budget(k)
 	if f.acquireLimit != nil && k == artifact.Zip {
+		// Allow enough time to download the largest zip at the lowest rate.
 		budget += time.Duration(artifact.MaxZip/MinAcquireLimit) * time.Second
 	}
 	job := f.config.Flights.Job(key, budget, f.config.Flights.Slots(k))
@@ -68,8 +69,8 @@ func (f *Fetcher) Acquire(ctx context.Context, mv module.Version, k artifact.Kin
 	return nil
 }
 
-// ZipConcurrency returns how many zips can be acquired concurrently so that each gets a bandwidth of
-// at least MinAcquireLimit. The argument caps the result.
+// ZipConcurrency returns how many zips can be acquired concurrently so that each gets a bandwidth
+// of at least MinAcquireLimit. The result is at most maxZips.
 func (f *Fetcher) ZipConcurrency(maxZips int) int {
 	if limit := f.config.AcquireLimit; limit > 0 {
 		return min(max(int(limit/MinAcquireLimit), 1), maxZips)

@@ -42,7 +42,7 @@ type Importer struct {
 	quietAt time.Time
 }
 
-// NewImporter returns an Importer.
+// NewImporter returns an Importer that verifies and stores versions through f.
 func NewImporter(f *Fetcher) *Importer {
 	return &Importer{fetcher: f, slots: make(task.Semaphore, MaxImports), lock: make(task.Semaphore, 1)}
 }
@@ -145,7 +145,7 @@ func (im *Importer) Prepare(ctx context.Context, mv module.Version) error {
 	})
 }
 
-// Upload is a version that an operator sends.
+// Upload is a version that an operator has submitted for import.
 type Upload struct {
 	gate.Offer
 
@@ -154,7 +154,8 @@ type Upload struct {
 	Prove func(context.Context) (artifact.Record, error)
 }
 
-// ImportOne takes a version through [gate.Gate.Import], and returns nil once it is committed.
+// ImportOne verifies and stores an uploaded version using [gate.Gate.Import]. It returns nil once
+// the version is committed.
 func (im *Importer) ImportOne(ctx context.Context, u Upload) error {
 	defer im.yieldToClients(ctx)
 	return im.runInSlot(ctx, func(ctx context.Context) error {

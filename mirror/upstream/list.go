@@ -51,7 +51,7 @@ type Entry struct {
 }
 
 // Parse parses a list with the syntax and meaning of GOPROXY. Its errors contain no URL, because a
-// URL may have a password.
+// URL may contain a password.
 func Parse(goproxy string, c Config) (*List, error) {
 	c = c.withDefaults()
 	l := &List{log: c.Log, metrics: newMetrics(c.Metrics), network: newNetwork(c, nil)}
@@ -115,7 +115,7 @@ func Parse(goproxy string, c Config) (*List, error) {
 	return l, nil
 }
 
-// withScheme adds the https:// that a bare host lacks, as the go command does.
+// withScheme prepends "https://" to a proxy address without a scheme, as the go command does.
 func withScheme(raw string) string {
 	isPath := filepath.IsAbs(raw) || pathpkg.IsAbs(raw)
 	if strings.ContainsAny(raw, ".:/") && !strings.Contains(raw, ":/") && !isPath {
@@ -164,8 +164,8 @@ func (l *List) Entries() []*Entry { return slices.Clone(l.entries) }
 // accept reads and checks the body. size is the declared size, or -1. source is the entry's URL
 // without credentials. If accept fails:
 //   - after a failed read of the body, the entry counts as unavailable;
-//   - with [artifact.ErrRefused] or [artifact.ErrMalformed], the entry has wrong bytes. The next one
-//     is asked, even after ",". If none has the right bytes, Fetch returns that error;
+//   - with [artifact.ErrRefused] or [artifact.ErrMalformed], the content is invalid. The next entry
+//     is tried, even after ",". If none has valid content, Fetch returns that error;
 //   - with any other error, Fetch returns it at once.
 func (l *List) Fetch(ctx context.Context, m module.Version, k artifact.Kind,
 	accept func(body io.Reader, size int64, source string) error) error {

@@ -19,7 +19,7 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// bucketDir is a backup directory below a prefix of a bucket. It checks the result of each write
+// bucketDir is a backup directory stored under a bucket prefix. It checks the result of each write
 // and each delete, because a faulty server may report success and do nothing.
 type bucketDir struct {
 	store bucket.Store
@@ -43,8 +43,8 @@ func checkName(name string) error {
 	return nil
 }
 
-// listDir yields the objects below dir, with names relative to dir. It skips names that would leave
-// dir, and the empty objects that some tools write for folders.
+// listDir yields the objects below dir, with names relative to dir. It skips names that would
+// escape dir, and the empty objects that some tools write for folders.
 func (d bucketDir) listDir(ctx context.Context, dir string) iter.Seq2[bucket.Object, error] {
 	return func(yield func(bucket.Object, error) bool) {
 		for o, err := range d.store.List(ctx, dir+"/", "") {
@@ -118,7 +118,8 @@ func (d bucketDir) generationsWith(ctx context.Context, file string) (names []st
 	return names, nil
 }
 
-// create writes the file to the local disk first, because an upload must know its size.
+// create writes the file to the local disk first, because the size must be known before the upload
+// starts.
 func (d bucketDir) create(ctx context.Context, name string, write func(io.Writer) error) (Sum, error) {
 	f, err := os.CreateTemp(d.temp, "upload-")
 	if err != nil {

@@ -74,12 +74,12 @@ func (c *Contents) open(ctx context.Context, path, work string, ids Identities) 
 	return err
 }
 
-// Manifests yields all versions. It stops after the first error.
+// Manifests yields the manifest of each version in the backup. It stops after the first error.
 func (c *Contents) Manifests(ctx context.Context) iter.Seq2[artifact.Manifest, error] {
 	return c.catalog.Manifests(ctx)
 }
 
-// Read returns an info or go.mod.
+// Read returns the contents of an .info or go.mod file.
 func (c *Contents) Read(ctx context.Context, ref artifact.Ref) ([]byte, error) {
 	if ref.Size <= artifact.MaxInline {
 		return c.catalog.Inline(ctx, ref.Digest)

@@ -141,7 +141,8 @@ func (ids Identities) decrypt(r io.Reader) (io.Reader, error) {
 	return plain, nil
 }
 
-// encrypt passes the callback a writer that encrypts everything for these recipients.
+// encrypt calls fill, encrypts its output for these recipients, and writes the ciphertext to the
+// given writer.
 func (r *Recipients) encrypt(to io.Writer, fill func(io.Writer) error) error {
 	out := bufio.NewWriterSize(to, 1<<20)
 	encrypted, err := age.Encrypt(out, r.keys...)

@@ -13,7 +13,7 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// RestoredToken is a read token that the backup makes valid again.
+// RestoredToken is a read token that becomes valid again when the backup is restored.
 type RestoredToken struct {
 	Name    string `json:"name"` // name of a CI token, or the owner of any other token
 	ID      string `json:"id"`

@@ -153,7 +153,7 @@ func checkApplied(tx Tx) error {
 	return nil
 }
 
-// Applied returns index and term of the last entry that is in the catalog.
+// Applied returns the index and term of the last Raft log entry applied to the catalog.
 func (tx Tx) Applied() (index, term uint64) {
 	v := tx.bucket(bucketConfig).Get(keyApplied)
 	if len(v) != 16 {
@@ -167,7 +167,7 @@ func (tx Tx) setApplied(index, term uint64) error {
 	return tx.bucket(bucketConfig).Put(keyApplied, binary.BigEndian.AppendUint64(v, term))
 }
 
-// Members returns the last configuration that was applied, and the index of its entry.
+// Members returns the most recently applied Raft configuration and its log index.
 func (s nodeTable) Members() (conf raft.Configuration, index uint64) {
 	v := s.bucket(bucketConfig).Get(keyMembers)
 	if len(v) < 8 {

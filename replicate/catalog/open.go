@@ -22,7 +22,8 @@ import (
 // ErrLocked means that another process has the data directory open.
 var ErrLocked = errors.New("data directory is in use by another process")
 
-// LockWait is how long Open waits for the file lock, enough for a process that is just closing.
+// LockWait is how long Open waits for the file lock. It gives a process that is shutting down time
+// to release the lock.
 const LockWait = 200 * time.Millisecond
 
 // mapSize is the size of the memory map; see catalogOptions. It is a variable, because a constant
@@ -35,7 +36,7 @@ const Name = "catalog.db"
 // Path returns the path of the catalog in the data directory dir.
 func Path(dir string) string { return filepath.Join(dir, Name) }
 
-// Create makes an empty catalog at path, unless there is one.
+// Create creates an empty catalog at path, unless the file already exists.
 func Create(path string) error {
 	return disk.Create(path, func(tmp string) error {
 		db, err := bbolt.Open(tmp, 0o600, catalogOptions(openReadWrite))
@@ -169,7 +170,7 @@ func OpenBolt(path string, opt bbolt.Options) (db *bbolt.DB, err error) {
 	return db, BoltError(path, err)
 }
 
-// BoltError adds path to an error of bbolt.Open, and maps a lock timeout to [ErrLocked].
+// BoltError adds path to an error returned by bbolt.Open, and maps a lock timeout to [ErrLocked].
 func BoltError(path string, err error) error {
 	if errors.Is(err, berrors.ErrTimeout) {
 		return fmt.Errorf("%s: %w", path, ErrLocked)

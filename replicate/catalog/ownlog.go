@@ -12,19 +12,20 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// No public checksum database knows private modules. So the cluster keeps its own log for them, in
-// the same form (go.dev/design/25530-sumdb, owntree.go):
+// Private modules are not in any public checksum database, so the cluster keeps its own log for
+// them, in the same format (go.dev/design/25530-sumdb, owntree.go):
 //
 //	record 0  git.example.com/a v1.0.0 h1:…
 //	          git.example.com/a v1.0.0/go.mod h1:…
 //
 // A node that has computed the sums of a version proposes them in a [LoggedCommand]. Apply appends
-// the record, and commits the manifest with its proof. So the first node decides the sums, and
-// later publications must match them.
+// the record, and commits the manifest with its proof. The first proposal to be committed therefore
+// fixes the sums, and later publications must match them.
 //
-// Nodes need no signature on a root, because they compute it from the Raft log. For clients, the
-// log can be signed (ownnames.go), and then also gets public records (ownpublic.go). A restored or
-// recovered cluster continues the tree in its catalog.
+// Nodes need no signature on the root hash, because they compute it from the Raft log. For clients,
+// the log can be signed (ownnames.go), in which case it also includes records of public modules
+// (ownpublic.go). A restored or recovered cluster keeps appending to the tree stored in its
+// catalog.
 
 // ownDB reads and changes the cluster's own log in a transaction.
 type ownDB struct{ tx Tx }
@@ -53,7 +54,8 @@ func (s ownDB) appendPrivate(m artifact.Manifest) (r artifact.Record, err error)
 	return r, err
 }
 
-// checkInclusion checks the proof of a private record against the root of size r.TreeSize.
+// checkInclusion checks the proof of a private record against the root hash that the log had at
+// size r.TreeSize.
 func (s ownDB) checkInclusion(r artifact.Record) (Result, error) {
 	root, ok, err := s.tx.ownTree().root(r.TreeSize)
 	if err != nil {

@@ -13,9 +13,9 @@ import (
 
 const watchInterval = 250 * time.Millisecond
 
-// cancelWhen returns a context that is cancelled as soon as the polled function returns an error,
-// with that error as the cause. It is used to stop waiting for a frozen peer whose connections stay
-// open.
+// cancelWhen calls reason periodically, and returns a context that is cancelled as soon as reason
+// returns an error, with that error as the cause. It is used to stop waiting for a frozen peer
+// whose connections stay open.
 func cancelWhen(ctx context.Context, reason func() error) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	go func() {

@@ -26,8 +26,9 @@
 //
 // # The handshake
 //
-// After TLS, each end identifies itself with a [Hello]. On a Raft stream, that is a frame: a length
-// in four bytes, then JSON. Here are a request and two possible answers, without optional fields:
+// After TLS, each end identifies itself with a [Hello]. On a Raft stream, the hello is sent as a
+// frame: a four-byte length followed by JSON. Here are a request and two possible answers, without
+// optional fields:
 //
 //	00 00 00 41 {"to":"NODE2","hello":{"cluster":"C","node":"NODE1","boot":"B1"}}
 //	00 00 00 34 {"hello":{"cluster":"C","node":"NODE2","boot":"B2"}}
@@ -42,12 +43,13 @@
 //	Modmirror-Refused: removed
 //
 // A [Refusal] has a class, and a text that says what is wrong and what to do. Both ends get it, and
-// the refusing node logs it. If TLS itself refuses, the dialer derives the text from the alert.
+// the refusing node logs it. If the TLS handshake itself fails, the dialer derives the text from
+// the TLS alert.
 //
 // # Promises
 //
 //   - A caller without the token, or a certificate of the operator's authority, gets no further
-//     than TLS. A caller with one is trusted to identify itself.
+//     than TLS. A caller that has either is trusted to identify itself.
 //   - A stream or response comes from the expected node of the same cluster. Otherwise the error
 //     names the node that answered.
 //   - A second process with the same node id is refused, as long as the first is reachable.
@@ -77,7 +79,8 @@
 //
 // # Crashes
 //
-// A crash before a durable step has no effect, because the step is announced only afterwards.
+// Each step is written to disk before it is announced, so a crash before the write has no effect. A
+// node that crashes after the write resumes as follows:
 //
 //   - After its own acceptance, a proposer sends the same proposal again, even if all had accepted.
 //   - After its acceptance, any other node accepts the same proposal again, and no other.

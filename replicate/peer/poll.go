@@ -62,7 +62,9 @@ func (t *Table) untilNext(now time.Time) time.Duration {
 	return max(rest, 0)
 }
 
-// dueMembers reloads the members and returns those to poll now.
+// dueMembers updates the table's rows to match the current members, and returns the members that
+// are due for a poll. It marks them as being polled, so the caller must poll or postpone each of
+// them.
 func (t *Table) dueMembers(now time.Time) (out []Member) {
 	t.mu.Lock()
 	// Clear the flag before reading the members. If an unknown node polls in between, the flag is

@@ -20,8 +20,8 @@ import (
 const (
 	// recollectAfter is the age at which the cached rules are collected again, even if they have
 	// not changed. The rules carry the log index at which they were collected, which must stay
-	// recent. A site that has received a higher index from another node would treat them as
-	// outdated.
+	// recent. Otherwise a site that has received a higher index from another node would treat the
+	// rules as outdated.
 	recollectAfter = 5 * time.Second
 	// maxViews limits how many filtered copies of the rules are cached. There is one for each
 	// distinct set of read permissions.

@@ -12,10 +12,11 @@ import (
 	"modmirror/mirror/remote/rules"
 )
 
-// Rules name modules, and the name of a private module is a secret. So the centre filters its rules
-// for each site, by the read patterns of the site's token. For example, let corp.example.com be
-// private, and let the token read corp.example.com/web. The site then gets the rules about public
-// modules and about corp.example.com/web/ui, but not those about corp.example.com/payroll.
+// Rules contain module paths, and the path of a private module is confidential. The centre
+// therefore filters its rules for each site, using the read patterns of the site's token. For
+// example, let corp.example.com be private, and let the token read corp.example.com/web. The site
+// then gets the rules about public modules and about corp.example.com/web/ui, but not those about
+// corp.example.com/payroll.
 
 // rulesFor returns the rules for a reader with these read patterns.
 func (c *Centre) rulesFor(read []string, all allRules) (rules.Rules, error) {
@@ -62,8 +63,8 @@ func (c *Centre) rulesFor(read []string, all allRules) (rules.Rules, error) {
 // view decides which module paths are visible to one reader.
 type view struct {
 	read      []names.Pattern              // the reader's read patterns
-	list      *private.List                // finds the private entry of a path
-	entries   []entry                      // the same entries, with compiled patterns
+	list      *private.List                // looks up the entry that applies to a module path
+	entries   []entry                      // the entries of list, with compiled patterns
 	isPrivate func(modulePath string) bool // see [Host.IsPrivate]
 }
 

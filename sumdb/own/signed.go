@@ -11,7 +11,8 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// IsSigned reports whether m is already covered by the current database's signed head.
+// IsSigned reports whether m is already covered by the newest tree head signed under the log's
+// current database name.
 func (db *DB) IsSigned(ctx context.Context, m module.Version) bool {
 	all, err := db.names(ctx)
 	if err != nil || all.current() == nil {
@@ -21,13 +22,14 @@ func (db *DB) IsSigned(ctx context.Context, m module.Version) bool {
 	return err == nil && r.id < all.current().Tree.N
 }
 
-// Signs tests whether new records get signed, using m as a probe. A missing key or witness only
-// becomes apparent when a record needs signing. The prove callback is the same as for [DB.Lookup].
+// Signs tests whether new records get signed, by adding m to the log if necessary and waiting for a
+// signed tree head that covers it. This is needed because a missing key or witness only becomes
+// apparent when a record needs signing. The prove callback is the same as for [DB.Lookup].
 //
-// The timeout applies once to getting the record, and again to waiting for the head. If no
-// head arrives, later calls return false immediately until there is a new one. A slow or
-// nonexistent record says nothing about signing, so the result is then true, unless the record's
-// source is down.
+// The timeout applies once to getting the record, and again to waiting for the head. If no head
+// arrives, later calls return false immediately until there is a new one. If the record does not
+// exist or takes too long to get, signing cannot be tested and Signs returns true. It returns
+// false, however, if the record's source is down.
 func (db *DB) Signs(ctx context.Context, m module.Version, timeout time.Duration,
 	prove func(context.Context) (artifact.Record, error),
 ) bool {

@@ -1,5 +1,6 @@
-// Package relay serves the own checksum database of another cluster, the centre, from a verified
-// copy (go.dev/design/25530-sumdb). It has no signing key, and does not trust the centre's answers.
+// Package relay serves a verified copy of the checksum database that another cluster, the centre,
+// signs (go.dev/design/25530-sumdb). It has no signing key, and does not trust the centre's
+// answers.
 //
 // The centre may sign its log under several database names. Each has a separate copy, in a
 // directory named after the hash of its key:
@@ -15,13 +16,14 @@
 //
 // # Promises
 //
-//   - The head moves only forward, by a checked consistency proof. A head that contradicts it is
+//   - The head only advances, and only with a valid consistency proof. A conflicting head is
 //     refused, and the evidence is kept. Stored records stay available.
 //   - A record is served only after its inclusion proof is checked, even if it is read from disk.
 //   - A record's sums must match those that this node has independently verified for the version.
 //   - A tile is stored only after it is authenticated. Data tiles, and tiles beyond the head, are
 //     passed on unchecked and are not kept. A client checks them against its own head.
-//   - A full disk does not stop answers. Heads and tiles wait in memory until it has room.
+//   - Requests are served even if the disk is full. Heads and tiles are then kept in memory until
+//     they can be written.
 //
 // # Heads in answers
 //

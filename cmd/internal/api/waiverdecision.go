@@ -25,7 +25,8 @@ type WaiverDecision struct {
 
 const maxWaiverTime = 366 * 24 * time.Hour
 
-// maxApproveAttempts limits how often an approval is tried while other requests change the policy.
+// maxApproveAttempts limits the attempts to commit an approval that conflicts with concurrent
+// policy changes.
 const maxApproveAttempts = 10
 
 // Approve grants the waiver request that a [WaiverDecision] identifies, by committing a new version

@@ -30,6 +30,7 @@ func watchBucketScrub(ctx context.Context, c *client.Target, w io.Writer) (*tend
 			return nil, err
 		}
 
+		// st.Asked is true until the requested scrub has finished.
 		st := report.Bucket
 		if st.Asked || st.Unrepaired != last.Unrepaired {
 			last = *st

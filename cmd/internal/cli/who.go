@@ -170,12 +170,13 @@ func ledgerCells(r ledger.Row) []string {
 		r.Last.Format(time.RFC3339), strconv.FormatInt(r.Count, 10)}
 }
 
-// print writes the query result as JSON, CSV or a table. If there are warnings, the result may be
-// incomplete, so print returns them as an error.
-func (q *ledgerQuery) print(answer any, table [][]string, empty string, warnings []string) error {
+// print writes the query result as JSON, CSV or a table. In place of a table without rows, it
+// prints emptyMessage. If there are warnings, the result may be incomplete, so print returns them
+// as an error.
+func (q *ledgerQuery) print(answer any, table [][]string, emptyMessage string, warnings []string) error {
 	table = dropEmptyEdgeColumn(table)
 	if q.admin.Server.URL != "" {
-		empty += ", among the modules that the token may read"
+		emptyMessage += ", among the modules that the token may read"
 	}
 
 	err := printResult(q.out, answer, func(w io.Writer, _ any) error {
@@ -187,7 +188,7 @@ func (q *ledgerQuery) print(answer any, table [][]string, empty string, warnings
 		case len(warnings) > 0: // the result may be incomplete, so do not claim that nothing matches
 			return nil
 		}
-		_, err := fmt.Fprintln(w, empty)
+		_, err := fmt.Fprintln(w, emptyMessage)
 		return err
 	})
 	if err != nil || len(warnings) == 0 {

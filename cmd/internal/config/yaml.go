@@ -43,8 +43,8 @@ func fileError(file string, key *yaml.Node, err error) error {
 // fields maps each key of a YAML mapping to the function that reads its value.
 type fields map[string]func(value *yaml.Node) error
 
-// read calls the matching function for each key of the mapping n. The first argument is a prefix
-// for error messages.
+// read calls the matching function for each key of the mapping n. Its error messages begin with
+// errPrefix.
 func (f fields) read(errPrefix string, n *yaml.Node) error {
 	if n.Kind != yaml.MappingNode {
 		return errorAt(n, "%s: expected `key: value`", errPrefix)

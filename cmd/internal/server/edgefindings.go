@@ -23,8 +23,9 @@ func (c centreFindings) Findings(path string) (*guard.Findings, error) {
 	return c.link.Findings(path), c.centreRules.CheckProtocol()
 }
 
-// edgeSite tells the client of the centre which modules this edge stores, and hands the centre's
-// report on each module (a "briefing") to the mirror. It implements [edge.Site].
+// edgeSite connects the [edge.Client], which talks to the centre, to this node. It lists the
+// modules that the edge stores, and passes the centre's report on each module (a "briefing") to the
+// mirror. It implements [edge.Site].
 //
 // It is created before the mirror is opened, but its methods are called only afterwards.
 type edgeSite struct {

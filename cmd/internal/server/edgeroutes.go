@@ -33,7 +33,7 @@ var centrePaths = []string{
 	"/v1/signing-key",
 }
 
-// isLocal reports whether this node answers a route itself.
+// isLocal reports whether the edge handles a route itself, rather than leaving it to the centre.
 func (o *edgeFeature) isLocal(route Route) bool {
 	if o.n.config.IsCache() {
 		return strings.Contains(route.Pattern, "MODULE") || strings.HasPrefix(route.Pattern, "/uncompressed") ||

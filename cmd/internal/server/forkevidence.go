@@ -9,8 +9,8 @@ import (
 	"modmirror/sumdb"
 )
 
-// forkEvidence saves the proof of a fork, which means that a checksum database has signed two
-// conflicting histories, in files that the operator can pass on.
+// forkEvidence saves the evidence of forks in files that the operator can share with others. A fork
+// means that a checksum database has signed two conflicting histories.
 type forkEvidence struct {
 	dataDir  string
 	log      *slog.Logger

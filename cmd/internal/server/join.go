@@ -15,8 +15,9 @@ import (
 	"modmirror/replicate/peer"
 )
 
-// formCluster finds or founds a cluster, if this node has none. It blocks until there is one, or
-// ctx ends. The result is the configuration with which the catalog must be opened.
+// formCluster finds an existing cluster or agrees with other nodes on a new one, unless this node
+// already belongs to a cluster or runs standalone. It blocks until it succeeds or ctx is done. The
+// result is the configuration with which the catalog must be opened.
 func (m *membership) formCluster(ctx context.Context) (founding replicate.Config, err error) {
 	c := m.config.Cluster
 	id := m.later.identity.Load()
@@ -120,8 +121,8 @@ func (m *membership) join(ctx context.Context, raft *cluster.RaftLog) error {
 	return m.catchUp(ctx, raft)
 }
 
-// catchUp waits until a new node has the catalog as of its join. Until then, it would give clients
-// worse answers than any other node.
+// catchUp waits until a new node has applied all catalog changes committed before it joined. Until
+// then, the node would serve clients from an incomplete catalog.
 func (m *membership) catchUp(ctx context.Context, raft *cluster.RaftLog) error {
 	m.port.Waiting("it has joined the cluster and is receiving the catalog")
 	for try := 0; ; try++ {
@@ -142,9 +143,10 @@ func (m *membership) catchUp(ctx context.Context, raft *cluster.RaftLog) error {
 	}
 }
 
-// confirmMembership asks for membership again if an earlier process ended before its join was
-// committed. A leader sends its log to a new node at once, and the next leader may discard the
-// entry that added the node. No leader would then contact the node again.
+// confirmMembership asks for membership again if an earlier process exited before its join was
+// committed. The leader starts replicating to a new node before the entry that adds the node is
+// committed, so the next leader may discard that entry. No leader would then contact the node
+// again.
 func (m *membership) confirmMembership(ctx context.Context) {
 	r := m.later.replica.Load()
 	unconfirmed, err := r.Registration.Unconfirmed()
@@ -163,8 +165,9 @@ func (m *membership) confirmMembership(ctx context.Context) {
 	}
 }
 
-// checkSeeds warns of nodes in --join that belong to another cluster. A member ignores --join.
-// Without the warning, an operator who tries to move it to another cluster would not notice.
+// checkSeeds warns of nodes in --join that belong to another cluster. A node that is already a
+// member stays in its cluster regardless of --join. Without the warning, an operator who changes
+// the flag to move the node would not notice that it has not moved.
 func (m *membership) checkSeeds(ctx context.Context) {
 	seeds, err := peer.ParseSeeds(m.config.Cluster.Join)
 	if err != nil {

@@ -23,8 +23,8 @@ type pageGuard struct {
 	proxies fairshare.Proxies // trusted load balancers
 }
 
-// crossOrigin refuses forms sent from other sites, because a browser may add its user's login to
-// them.
+// crossOrigin rejects cross-site form submissions, to which a browser may attach the user's
+// credentials.
 var crossOrigin = http.NewCrossOriginProtection()
 
 // handler wraps a page's handler with session and access checks.
@@ -67,7 +67,8 @@ func (g pageGuard) withSession(r *http.Request) *http.Request {
 	return signedIn
 }
 
-// check returns an error if r is a cross-site form, needs HTTPS but lacks it, or lacks the right.
+// check returns an error if r is a cross-site form submission, if it uses plain HTTP for a
+// sensitive page, or if the user lacks the required access right.
 func (g pageGuard) check(r *http.Request, needs right, isForm bool) error {
 	if isForm && crossOrigin.Check(r) != nil {
 		return policyError("this form was sent from another site")

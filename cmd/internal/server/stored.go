@@ -38,7 +38,8 @@ type storedNode struct {
 	removed atomic.Pointer[removedVersions]
 }
 
-// removedVersions caches the set of removed versions. It is valid until the epoch changes.
+// removedVersions caches the set of removed versions. It is valid as long as the replica's
+// Retention.Epoch still returns epoch.
 type removedVersions struct {
 	epoch uint64
 	set   map[module.Version]bool
@@ -82,7 +83,7 @@ func (s *storedNode) StoredAt(ctx context.Context, mv module.Version) time.Time 
 	}
 
 	at, err := s.n.replica.Catalog.TimeAt(ctx, seq)
-	if err != nil || at.Before(firstCommitTime) {
+	if err != nil || at.Before(firstCommitTime) { // old changes have no recorded time
 		return time.Time{}
 	}
 	return at

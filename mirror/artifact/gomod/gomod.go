@@ -32,7 +32,7 @@ const (
 	maxWords = 50_000
 )
 
-// ErrTooLarge is matched by the error for a file that exceeds a limit.
+// ErrTooLarge is wrapped by the errors returned when a file exceeds a limit.
 var ErrTooLarge = errors.New("the file is too large")
 
 // File holds the directives that take effect in a dependency's go.mod. It shares no memory with the
@@ -63,7 +63,7 @@ func Parse(data []byte) (*File, error) {
 		if err == nil && l.count > 0 {
 			err = p.statement(l)
 		}
-		if len(p.file.Indirect) < len(p.file.Require) {
+		if len(p.file.Indirect) < len(p.file.Require) { // this line added a requirement
 			p.file.Indirect = append(p.file.Indirect, l.isIndirect())
 		}
 		if err != nil {

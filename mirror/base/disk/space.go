@@ -11,8 +11,9 @@ import (
 	"modmirror/mirror/base/report/metric"
 )
 
-// Disk space that is reserved for the Raft log and the catalog. With less free space a node is
-// full: it stores no new blobs, but still applies commits and serves its stored modules.
+// These constants define the disk space reserved for the Raft log and the catalog. A node with less
+// free space counts as full: it stores no new blobs, but still applies commits and serves its
+// stored modules.
 const (
 	maxReserve = 100 << 20
 	// reserveDivisor scales the reserve down on small disks, to at most 1/50 of the bytes and
@@ -234,7 +235,8 @@ func (s *Space) Err(need int64) error {
 	return nil
 }
 
-// Metrics returns the gauges of the disk. They are absent while its usage is unknown.
+// Metrics returns the disk usage gauges. They are omitted from scrapes until a measurement has
+// succeeded.
 func (s *Space) Metrics() *metric.Set {
 	type reading struct {
 		Usage

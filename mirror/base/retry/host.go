@@ -12,7 +12,7 @@ import (
 const (
 	// trialEvery is the average interval between trial requests. A trial is a request that is let
 	// through to a failing host, to test whether it has recovered. Only one runs at a time.
-	trialEvery = time.Second // average interval between trial requests
+	trialEvery = time.Second
 	// trialWait is how long other requests wait to see whether a trial request succeeds.
 	trialWait = time.Second
 	// trialLimit is how long a trial request may go unanswered before another one may replace it.
@@ -30,11 +30,11 @@ const (
 //
 //	healthy   every request is admitted
 //	failing   3 failures in a row: one request at a time is admitted, and the others are refused
-//	silent    not even a probe is answered (silence.go): requests are refused, and probes go on
+//	silent    not even a probe is answered (silence.go): requests are refused; probing continues
 //	limited   the host has answered 429 with Retry-After: requests are refused until then
 //
-// A refusal is a [Fault], so a [Loop] waits for the host. Any complete answer makes the host
-// healthy.
+// A refused request fails with a [Fault], which makes a [Loop] wait for the host to recover. Any
+// complete response makes the host healthy again.
 type Host struct {
 	window time.Duration
 
@@ -182,8 +182,8 @@ func (h *Host) notBefore(file *streak) time.Time {
 	return t
 }
 
-// failingSince returns when the failures of the host or the file began. It returns zero unless one
-// of the two is known to fail now. The caller holds h.mu.
+// failingSince returns when the failures of the host or the file began. It returns the zero time if
+// neither is currently known to be failing. The caller holds h.mu.
 func (h *Host) failingSince(file *streak, now time.Time) (since time.Time) {
 	for _, s := range []*streak{&h.hostStreak, file} {
 		if s.isOngoing(now) && (since.IsZero() || s.since.Before(since)) {

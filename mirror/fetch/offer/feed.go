@@ -17,7 +17,7 @@ import (
 // For a refused version, the feed offers only the go.mod, which the clients of a downstream mirror
 // may need for their builds. It omits:
 //   - versions with no artifact to offer, which a downstream mirror would assume to be complete,
-//   - private versions hosted in another repository, unless the reader may read that one too
+//   - private versions hosted in another repository, unless the reader has access to it too
 //     ([WithAliasRight]),
 //   - private versions whose module is missing from this node's configuration, and
 //   - public versions that are refused because their path is configured as private.

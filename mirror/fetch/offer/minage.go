@@ -33,7 +33,7 @@ func (c *choice) findTooYoung(ctx context.Context, versions []string) map[string
 	young := map[string]bool{}
 	var (
 		lastRelease    string
-		hidden         bool // the decision about lastRelease
+		hidden         bool // whether lastRelease is hidden
 		highestAllowed string
 		releasesSeen   int
 	)

@@ -27,8 +27,8 @@ func (c *Config) ttlOf(modulePath string, ttl time.Duration) time.Duration {
 	return ttl
 }
 
-// listBudget returns the timeout for a list or @latest request. Modules from git may get longer,
-// because the request can trigger a git fetch.
+// listBudget returns the timeout for a list or @latest request. Modules from git may get a longer
+// timeout, because the request can trigger a git fetch.
 func (c *Config) listBudget(modulePath string) time.Duration {
 	if c.Private.IsFromGit(modulePath) {
 		return max(c.ListBudget, c.Flights.FetchBudget)
@@ -43,8 +43,9 @@ const pushQuery = "pushed"
 // maxPushRefreshes is how many cached answers are refreshed concurrently after a push.
 const maxPushRefreshes = 8
 
-// Pushed makes the cluster forget its answers about a repository whose host has announced a push.
-// root is the module path of the repository. Pushed waits for [Settings.StaleWait] at most.
+// Pushed invalidates the cluster's cached answers about a repository after the git host has
+// reported a push. root is the module path of the repository. Pushed blocks for at most
+// [Settings.StaleWait].
 func (r *Resolver) Pushed(ctx context.Context, root string) {
 	if !r.config.Private.IsFromGit(root) {
 		return
@@ -53,8 +54,8 @@ func (r *Resolver) Pushed(ctx context.Context, root string) {
 	ctx, cancel := context.WithTimeout(ctx, r.config.StaleWait)
 	defer cancel()
 	if r.config.Peers != nil {
-		// First notify the owner, which has the git clone. If that fails, its cached answers simply
-		// expire as usual.
+		// First notify the node that keeps the clone of the repository. If that fails, its cached
+		// answers simply expire as usual.
 		_, _, _ = r.config.Peers.Ask(ctx, artifact.OpList, root, pushQuery)
 	}
 	r.forgetRepository(ctx, root)

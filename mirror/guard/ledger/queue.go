@@ -5,9 +5,9 @@ import (
 	"slices"
 )
 
-// fairQueue is a node in a tree of queues that schedules refusals fairly. The tree branches by
-// client, then by rule, module and version, and each level is served round-robin. A flood of
-// refusals therefore does not hold up other clients, or other rules for the same client.
+// fairQueue is a node in a tree of queues that fairly orders the reports of refused requests. The
+// tree branches by client, then by rule, module and version, and each level is served round-robin.
+// A flood of refusals therefore does not hold up other clients, or other rules for the same client.
 type fairQueue struct {
 	name     string
 	size     int          // the number of refusals queued in this subtree
@@ -26,58 +26,58 @@ func queuePath(r *Refusal) []string {
 }
 
 // push stores r in the leaf at the given path. It returns false if that leaf already has a refusal.
-func (l *fairQueue) push(path []string, r *Refusal) (added bool) {
+func (q *fairQueue) push(path []string, r *Refusal) (added bool) {
 	if len(path) > 0 {
-		i := slices.IndexFunc(l.children, func(child *fairQueue) bool { return child.name == path[0] })
+		i := slices.IndexFunc(q.children, func(child *fairQueue) bool { return child.name == path[0] })
 		if i < 0 {
-			i = len(l.children)
-			l.children = append(l.children, &fairQueue{name: path[0]})
+			i = len(q.children)
+			q.children = append(q.children, &fairQueue{name: path[0]})
 		}
-		added = l.children[i].push(path[1:], r)
-	} else if l.refusal == nil {
-		l.refusal = r
+		added = q.children[i].push(path[1:], r)
+	} else if q.refusal == nil {
+		q.refusal = r
 		added = true
 	}
 
 	if added {
-		l.size++
+		q.size++
 	}
 	return added
 }
 
-// pop removes the next refusal. l must not be empty.
-func (l *fairQueue) pop() *Refusal {
-	l.size--
-	if l.refusal != nil {
-		return l.refusal
+// pop removes and returns the next refusal. The queue must not be empty.
+func (q *fairQueue) pop() *Refusal {
+	q.size--
+	if q.refusal != nil {
+		return q.refusal
 	}
 
-	first := l.children[0]
+	first := q.children[0]
 	r := first.pop()
-	l.children = slices.Delete(l.children, 0, 1)
+	q.children = slices.Delete(q.children, 0, 1)
 	if first.size > 0 {
-		l.children = append(l.children, first)
+		q.children = append(q.children, first)
 	}
 	return r
 }
 
 // dropOne discards one queued refusal to make room. At each level of the tree it descends into the
 // longest child queue, or the last such queue in a tie. The receiver must not be empty.
-func (l *fairQueue) dropOne() {
-	l.size--
-	if l.refusal != nil {
+func (q *fairQueue) dropOne() {
+	q.size--
+	if q.refusal != nil {
 		return
 	}
 
 	longest := 0
-	for i, child := range l.children {
-		if child.size >= l.children[longest].size {
+	for i, child := range q.children {
+		if child.size >= q.children[longest].size {
 			longest = i
 		}
 	}
 
-	l.children[longest].dropOne()
-	if l.children[longest].size == 0 {
-		l.children = slices.Delete(l.children, longest, longest+1)
+	q.children[longest].dropOne()
+	if q.children[longest].size == 0 {
+		q.children = slices.Delete(q.children, longest, longest+1)
 	}
 }

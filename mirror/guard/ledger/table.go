@@ -197,8 +197,8 @@ func (t *table) remove(s *slot) {
 	*s = slot{}
 }
 
-// chooseVictim chooses the row to drop. To take constant time, it compares only the added row and a
-// random sample.
+// chooseVictim chooses the row to evict. To run in constant time, it compares only the added row
+// and a random sample.
 func (t *table) chooseVictim(added *slot) *slot {
 	exceedsShare := func(s *slot) bool { return t.clients.all[s.client].weight > t.weight/4 }
 	evictBefore := func(a, b *slot) bool {

@@ -27,7 +27,7 @@ const (
 	recheckEvery = 5 * time.Minute
 )
 
-// Verify implements [auth.Verifier] for the tokens and JWTs of the centre.
+// Verify implements [auth.Verifier] for the tokens and JWTs that the centre accepts.
 func (c *Client) Verify(ctx context.Context, credential string) (auth.Reader, error) {
 	cred, ok := parseCredential(credential)
 	if !ok {
@@ -87,8 +87,8 @@ func parseCredential(credential string) (cred Credential, ok bool) {
 	return cred, strings.HasPrefix(credential, "ey") && strings.Count(credential, ".") == 2
 }
 
-// awaitFirstPoll waits briefly for the first poll after a start. Otherwise the edge would accept a
-// token that was revoked while it was down.
+// awaitFirstPoll waits briefly for the edge's first poll of the centre after startup. Otherwise the
+// edge would accept a token that was revoked while it was down.
 func (c *Client) awaitFirstPoll(ctx context.Context) {
 	select {
 	case <-c.firstPollDone:
@@ -153,7 +153,8 @@ func (s linkState) checkUsable(retryFor time.Duration) error {
 	return retry.MarkSince(s.err, s.failingSince)
 }
 
-// lookUpReaders asks the centre about credentials. Every error matches [artifact.ErrUnavailable].
+// lookUpReaders asks the centre for the reader behind each credential. Every error matches
+// [artifact.ErrUnavailable].
 func (c *Client) lookUpReaders(ctx context.Context, list []Credential) (resp Readers, err error) {
 	req := Credentials{Mark: c.state().mark, List: list}
 	_, err = c.call(ctx, ReadersPath, slowTimeout, req, &resp)

@@ -32,6 +32,7 @@ func (sy *Syncer) locate(ctx context.Context) {
 			}
 		}
 
+		// Include any other queued blobs in the same search.
 		for range cap(sy.losses.toLocate) {
 			select {
 			case d := <-sy.losses.toLocate:
@@ -87,8 +88,9 @@ func (sy *Syncer) locateAll(ctx context.Context, wanted map[artifact.Digest]bool
 	}
 }
 
-// takeOverflow returns the lost blobs that the puller does not know about. The result is empty
-// unless [losses.queueLocate] has found its channel full since the last call.
+// takeOverflow recovers the lost blobs that [losses.queueLocate] could not queue because its
+// channel was full. If that has happened since the last call, it returns all unrepaired blobs that
+// the puller is not tracking yet. Otherwise it returns an empty map.
 func (sy *Syncer) takeOverflow() map[artifact.Digest]bool {
 	wanted := map[artifact.Digest]bool{}
 	sy.losses.mu.Lock()
@@ -106,7 +108,8 @@ func (sy *Syncer) takeOverflow() map[artifact.Digest]bool {
 	return wanted
 }
 
-// forgetLoss forgets a lost blob that no manifest references.
+// forgetLoss gives up on repairing a lost blob that no manifest references, and marks the blob as
+// unneeded in the store.
 func (sy *Syncer) forgetLoss(d artifact.Digest) {
 	sy.losses.mu.Lock()
 	delete(sy.losses.unrepaired, d)

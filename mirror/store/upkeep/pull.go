@@ -22,9 +22,9 @@ import (
 // Each iteration of [puller.run] scans new changes, starts the pulls that are due, saves the
 // watermark, and waits for an event. A failed pull is retried with exponential backoff.
 //
-// A "lost" blob was stored here before, and is now damaged or gone. A "forged" blob has the digest
-// in its manifest, but does not match the version's checksum record. Pulling it again cannot help,
-// so it holds back the watermark and is rechecked daily.
+// A "lost" blob was stored here before, and is now damaged or gone. A "forged" blob matches the
+// digest in its manifest, but not the version's checksum record. Pulling it again cannot help, so
+// it holds back the watermark and is rechecked daily.
 
 // Progress describes how far the local store has caught up with the catalog.
 type Progress struct {
@@ -49,10 +49,12 @@ const (
 	forgedRetry   = 24 * time.Hour // recheck interval for forged blobs, in case the manifest changes
 )
 
-// Pulls is the maximum number of blobs that a [Syncer] pulls concurrently, excluding bulk pulls.
+// Pulls is the maximum number of blobs that a [Syncer] pulls concurrently, excluding bulk pulls,
+// which request many blobs at once.
 const Pulls = 4
 
-// puller pulls missing blobs, and keeps the cursor in follow.json. See the package doc.
+// puller pulls missing blobs, and saves its position in the catalog to follow.json. See the package
+// doc.
 type puller struct {
 	syncer *Syncer
 
@@ -93,7 +95,7 @@ func (p *puller) scanPosition() int64 {
 	return p.progress.Looked
 }
 
-// isMissing reports whether the puller knows that d is missing.
+// isMissing reports whether the blob with digest d is queued as missing. Forged blobs do not count.
 func (p *puller) isMissing(d artifact.Digest) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -308,7 +310,7 @@ func (p *puller) pull(ctx context.Context, b *missingBlob, lost bool) (err error
 		return err
 	}
 	if man.Ref(b.kind) != b.ref {
-		return nil // the zip has left the catalog since it was queued
+		return nil // the zip was evicted or removed after it was queued
 	}
 
 	// A client's request may have fetched the blob since it was queued.

@@ -47,6 +47,7 @@ func (s *Source) locate(ctx context.Context, modulePath string, since time.Time)
 			err = listErr
 		}
 
+		// Another URL for the same repository root may be tried even after a failure.
 		hasOtherSpelling := i+1 < len(places) && places[i+1].Root == p.Root
 		if !artifact.IsAbsent(err) && !hasOtherSpelling {
 			break

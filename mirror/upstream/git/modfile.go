@@ -37,7 +37,8 @@ func (r *repo) findBlob(ctx context.Context, commit, name string) (b blob, ok bo
 	return blob{f[2], size}, true, nil
 }
 
-// readBlob returns the content of a file. The caller has checked its size.
+// readBlob returns the content of a file. The caller must first check that b.size is small enough
+// to read into memory.
 func (r *repo) readBlob(ctx context.Context, b blob) ([]byte, error) {
 	if err := fairshare.Reserve(ctx, b.size); err != nil {
 		return nil, answeredError{fmt.Errorf("%s: %w: %w", r.name, err, artifact.ErrUnavailable)}

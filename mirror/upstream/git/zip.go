@@ -180,8 +180,8 @@ func (l files) write(ctx context.Context, w io.Writer, prefix string, names []st
 	return cmp.Or(z.Close(), buffered.Flush())
 }
 
-// archive writes the files below a directory of a commit to f. It uses the go command's options,
-// so that line endings are the same.
+// archive writes the files below a directory of a commit to f. It passes git the same options as
+// the go command does, so that both get the same line endings.
 func (m *mod) archive(ctx context.Context, f *os.File, c *commit, dir string) error {
 	args := []string{"-c", "core.autocrlf=input", "-c", "core.eol=lf",
 		"archive", "--format=zip", "-0", "--prefix=prefix/", "--end-of-options", c.hash}
@@ -212,7 +212,8 @@ func (m *mod) archive(ctx context.Context, f *os.File, c *commit, dir string) er
 	return artifact.NotAbsent(err)
 }
 
-// treeCounter counts the zero-terminated paths of a commit, and fails if there are too many.
+// treeCounter is a writer that receives the NUL-terminated paths of a commit and estimates the
+// memory that git needs for them. Write fails once the estimate exceeds the limit.
 type treeCounter struct {
 	left int // bytes until the limit is reached
 }

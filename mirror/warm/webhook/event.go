@@ -43,7 +43,8 @@ type event struct {
 
 // parseEvent returns the module path of the repository's root and the tags that were pushed. By
 // default, the module path is the host and path of the repository's web page. If a template is
-// given, its {path} and {name} are filled in instead. For events other than a push, root is "".
+// given, it is used instead, with {path} replaced by the repository's path and {name} by the last
+// element of that path. For events other than a push, root is "".
 func parseEvent(body []byte, template string) (root string, tags []string, err error) {
 	if bytes.HasPrefix(body, []byte("payload=")) { // GitHub's default encoding
 		form, _ := url.ParseQuery(string(body)) // a malformed payload is rejected as invalid JSON below
@@ -90,6 +91,7 @@ func parseEvent(body []byte, template string) (root string, tags []string, err e
 	return root, tags, nil
 }
 
+// tags returns the names of the tags that the push created or moved.
 func (e *event) tags() (tags []string) {
 	add := func(ref, commit string) {
 		isDeleted := strings.Trim(commit, "0") == "" // a deleted ref has an all-zero hash

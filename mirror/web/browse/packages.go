@@ -70,7 +70,7 @@ func (m *Module) testFiles(dir string) (files []File) {
 	return files
 }
 
-// HasPackage reports whether dir has Go files other than tests.
+// HasPackage reports whether dir contains Go files other than tests.
 func (m *Module) HasPackage(dir string) bool {
 	return slices.ContainsFunc(m.Files(dir), func(f File) bool {
 		return isSourceIn(dir, f) && !isTest(f.Name)
@@ -98,7 +98,7 @@ func (m *Module) Packages(dir string) ([]Package, error) {
 			}
 			if !excluded {
 				list = append(list, p)
-				size += 80 + 2*len(p.Path) + len(p.Name) + len(p.Synopsis)
+				size += 80 + 2*len(p.Path) + len(p.Name) + len(p.Synopsis) // estimated bytes in the cache
 			}
 		}
 		return list, size, nil
@@ -151,8 +151,8 @@ func isSkipped(dir string) bool {
 // every platform.
 func (m *Module) summarize(p *Package, files []File, budget *int) (excluded bool, err error) {
 	// Start with the files that usually have the package comment.
-	usual := map[string]int{"doc.go": 2, path.Base(p.Path) + ".go": 1}
-	slices.SortStableFunc(files, func(a, b File) int { return usual[path.Base(b.Name)] - usual[path.Base(a.Name)] })
+	priority := map[string]int{"doc.go": 2, path.Base(p.Path) + ".go": 1}
+	slices.SortStableFunc(files, func(a, b File) int { return priority[path.Base(b.Name)] - priority[path.Base(a.Name)] })
 
 	excluded = true
 	for i, f := range files {
@@ -179,8 +179,8 @@ func (m *Module) summarize(p *Package, files []File, budget *int) (excluded bool
 	return excluded, nil
 }
 
-// parseHeader parses src up to its package clause, and returns that part. The file is nil if there
-// is no valid clause.
+// parseHeader parses src up to its package clause, and returns the syntax tree and source text of
+// that header. If there is no valid clause, it returns a nil tree and all of src.
 func parseHeader(src []byte) (*ast.File, []byte) {
 	file, err := parser.ParseFile(token.NewFileSet(), "", src, parser.PackageClauseOnly|parser.ParseComments)
 	if err != nil {

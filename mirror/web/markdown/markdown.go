@@ -124,7 +124,8 @@ func countEmphasis(line string) (runs int) {
 	return runs
 }
 
-// convert returns goldmark's HTML, or false if that takes too long or is too large.
+// convert renders text as unsanitized HTML. It returns false if rendering fails, takes too long or
+// produces too much output.
 func convert(text string) (raw string, ok bool) {
 	defer func() {
 		if recover() != nil { // the text exceeds a limit, or the parser has a bug

@@ -71,8 +71,8 @@ func (s *overviewHandler) contentsOf(r *http.Request, v *stored.Version, root st
 			return nil, err
 		}
 		defer z.Close()
-		// The call to Costly below acquires one rendering slot for all remaining work. Clear z.Turn
-		// so that operations on the zip do not try to acquire a second one.
+		// The call to AcquireSlot below acquires one rendering slot for all remaining work. Clear
+		// z.Turn so that operations on the zip do not try to acquire a second one.
 		z.Turn = nil
 	}
 

@@ -33,7 +33,8 @@ type SearchConfig struct {
 	Site   *layout.Site
 	Stored *stored.Modules
 	Index  *index.Index
-	// Wait is how long a page waits for the index. After that, the page says that it is incomplete.
+	// Wait is how long a page waits for indexing to finish. After that, the page is shown with a
+	// warning that the results may be incomplete.
 	Wait time.Duration
 	// Who looks up in the ledger which clients have downloaded a module. It accepts the same
 	// requests as the /who page.

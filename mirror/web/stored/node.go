@@ -15,7 +15,8 @@ type Node interface {
 	Paths(ctx context.Context, prefix string, limit int) ([]string, error)
 	// AllVersions returns the stored versions of a module.
 	AllVersions(ctx context.Context, path string) ([]string, error)
-	// Removed returns the stored versions that are removed. The caller must not change the map.
+	// Removed returns the stored versions that an operator has removed. The caller must not change
+	// the map.
 	Removed(ctx context.Context) map[module.Version]bool
 	// StoredAt returns when the manifest of a version last changed, or the zero time.
 	StoredAt(ctx context.Context, mv module.Version) time.Time

@@ -1,5 +1,5 @@
-// Package continuous is the continuous backup of --bucket. The leader's [Writer] copies the
-// catalog, the blobs and the tiles to a bucket. [WriteCatalog] reads the catalog back.
+// Package continuous implements the continuous backup that --bucket enables. The leader's [Writer]
+// copies the catalog, the blobs and the tiles to a bucket. [WriteCatalog] reads the catalog back.
 //
 // # Objects
 //
@@ -19,16 +19,16 @@
 // # Promises
 //
 //   - The newest segment decides which cluster owns the prefix, see [Owner]. Another cluster takes
-//     over by itself only if it was restored or recovered from the owner, lacks none of the owner's
-//     versions and tokens, and the owner does not answer its claim. Every other case needs
+//     over automatically only if it was restored or recovered from the owner, lacks none of the owner's
+//     versions and tokens, and the owner does not contest the takeover. Other cases require
 //     [Writer.TakeOver]. The old owner then stops.
-//   - A cluster that starts from older data commits the revocations, removals, blocks and policy of
-//     the bucket again, unless the operator has restored an earlier moment of that bucket.
-//   - The status reports a loss of objects, even after they were written again.
+//   - A cluster that starts from older data reapplies the revocations, removals, blocks and policy
+//     found in the bucket, unless the operator has restored an earlier moment of that bucket.
+//   - The status reports lost objects even after they have been uploaded again.
 //   - The writer reads every object back before it relies on it.
 //   - A missing or damaged object is an error. The reader never returns an older catalog instead.
-//     Only the segments that are newer than the mark, those of the last minute, can vanish
-//     unnoticed together with their cluster.
+//     The exception is segments newer than the mark, which cover the last minute: if the cluster
+//     is lost too, their loss goes undetected.
 //   - Commits and downloads never wait for the bucket.
 //
 // # Requests

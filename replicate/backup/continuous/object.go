@@ -18,7 +18,8 @@ func Verify(ctx context.Context, store bucket.Store, ref artifact.Ref) error {
 	return verify(ctx, store, bucket.BlobName(ref.Digest), ref)
 }
 
-// Upload writes the bytes of r as the blob ref, and then calls [Verify].
+// Upload stores the contents of r in the bucket as the blob identified by ref, and then calls
+// [Verify].
 func Upload(ctx context.Context, store bucket.Store, ref artifact.Ref, r io.Reader) error {
 	return upload(ctx, store, bucket.BlobName(ref.Digest), ref, r)
 }

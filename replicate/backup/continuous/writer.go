@@ -29,8 +29,8 @@ type Config struct {
 	Log     *slog.Logger
 }
 
-// A Writer writes the continuous backup while its node leads. It keeps no state on disk: the bucket
-// and the catalog tell the next leader where to continue.
+// A Writer writes the continuous backup while its node is the leader. It keeps no state on disk,
+// because the next leader can work out where to resume from the bucket and the catalog.
 type Writer struct {
 	config   Config
 	health   health
@@ -65,7 +65,8 @@ const (
 	flushLimit       = 5 * time.Second
 )
 
-// Run writes the backup whenever this node leads, until ctx ends or [Writer.Flush] is called.
+// Run writes the backup whenever this node is the leader, until ctx is done or [Writer.Flush] is
+// called.
 func (w *Writer) Run(ctx context.Context) {
 	replica, start := w.config.Replica, time.Now()
 	for {
@@ -94,7 +95,7 @@ func (w *Writer) pause(ctx context.Context) bool {
 // lead runs the backup jobs for as long as this node is the leader. Each job has its own goroutine,
 // so that a backlog of blob uploads does not delay the backup of the catalog.
 func (w *Writer) lead(ctx context.Context) {
-	if !w.running.TryAcquire() { // Flush has the lock
+	if !w.running.TryAcquire() { // Flush holds the lock
 		return
 	}
 	defer w.running.Release()
@@ -179,7 +180,8 @@ func (w *Writer) Flush(ctx context.Context) (err error) {
 		return err
 	}
 
-	// Uploading blobs commits a progress update, so run the shipper again to back that up too.
+	// Uploading blobs commits a progress update, so run the shipper, which backs up the catalog,
+	// again to include that commit.
 	for _, run := range []round{newBlobUploader(w).round, shipper.round, (&tileUploader{w: w}).round} {
 		_, roundErr := run(ctx)
 		err = errors.Join(err, roundErr)

@@ -1,7 +1,7 @@
 // Package tend scrubs the blobs in a cluster's bucket, and erases its removed and dropped zips.
 //
 //	blobs/sha256/ab/<hex>  a blob, written by package continuous
-//	trash/sha256/ab/<hex>  an erased zip, for Config.TrashKeep
+//	trash/sha256/ab/<hex>  an erased zip, kept for Config.TrashKeep
 //	upkeep/erase.json      {"format":1,"cluster":"c1","erased":1200}
 //	upkeep/scrub.json      {"format":1,"cluster":"c1","done":"2026-01-02T03:04:05Z","sample":1000}
 //
@@ -10,15 +10,16 @@
 //
 // # Scrub
 //
-// Once per period, the leader compares the listing of blobs/ with the confirmed blobs of the
-// catalog, and reads a sample in full. A lost or damaged blob becomes unconfirmed in the catalog.
-// Then no node drops its copy, and package continuous uploads it again. An object that the server
-// refuses to deliver, such as an archived one, counts as lost. Between two scrubs, the leader looks
-// for one blob a minute, and starts the scrub early if that one is gone.
+// Every Config.ScrubEvery, the leader compares the listing of blobs/ with the blobs whose upload
+// the catalog records as confirmed, and reads a sample in full. It marks a lost or damaged blob as
+// unconfirmed, so that nodes keep their local copies and package continuous uploads the blob again.
+// An object that the server refuses to deliver, such as an archived one, counts as lost. Between
+// scrubs, the leader spot-checks one blob per minute, and starts the next scrub early if that blob
+// is missing.
 //
 // # Erasure
 //
-// The leader erases a zip only if the catalog names it as removed or dropped, no manifest
+// The leader erases a zip only if the catalog records it as removed or dropped, no manifest
 // references it, and this cluster owns the prefix. It copies the zip to the trash, reads the copy
 // back, deletes the zip, and checks that it is gone. After a crash, the next leader repeats these
 // steps.
@@ -27,12 +28,13 @@
 //
 //   - A slow upload recreates the zip after the erasure. The leader therefore erases it again once
 //     all earlier uploads have finished, and each scrub looks for such zips too.
-//   - The zip is published again just before the delete. The trash then has it. A sweep of the trash
-//     copies back every zip that the catalog references. That also serves a cluster that was
+//   - The zip is published again just before the delete. It survives in the trash, and a sweep
+//     copies back every zip that the catalog references. The sweep also repairs a cluster that was
 //     restored to a moment before the removal.
 //
-// The sweep deletes an expired zip if the catalog still names it as erased, or blobs/ has it
-// intact. An object that the catalog does not know is never deleted, in blobs/ or in trash/.
+// The sweep deletes an expired zip from the trash if the catalog still records it as erased, or if
+// blobs/ contains an intact copy. An object that the catalog does not mention is never deleted, in
+// blobs/ or in trash/.
 package tend
 
 import (

@@ -15,7 +15,9 @@ import (
 )
 
 const (
-	silentAfter = time.Minute // an edge polls at least every 30 seconds
+	// silentAfter is how long an edge may go without polling before it is reported as silent. A
+	// healthy edge polls at least every 30 seconds.
+	silentAfter = time.Minute
 	// forgetAfter is how long an instance is remembered after its last poll. The most recently seen
 	// instance of each token is kept indefinitely.
 	forgetAfter = time.Hour
@@ -33,7 +35,8 @@ const (
 	maxLagSeconds    = 1 << 30
 )
 
-// lastPoll is the last poll of one instance of an edge.
+// lastPoll records the most recent report from an edge instance, and when it arrived. Name is the
+// name of the edge's token.
 type lastPoll struct {
 	edge.Report
 	Name string        `json:"name"`
@@ -161,8 +164,8 @@ func (s *Server) gather(ctx context.Context) {
 
 const maxSightings = 16 << 20 // bytes
 
-// askPeers returns the answers of the other nodes to [Server.Sightings]. The answer of a node that
-// fails, or is known to be down, is empty.
+// askPeers requests [Server.Sightings] from all other nodes and returns the response bodies. A body
+// is empty if the request failed or the node is known to be down.
 func (s *Server) askPeers(ctx context.Context) [][]byte {
 	others := s.config.Members.Others()
 	answers := make([][]byte, len(others))

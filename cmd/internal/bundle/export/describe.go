@@ -48,8 +48,8 @@ type want struct {
 	NoZip bool `json:"noZip,omitzero"`
 }
 
-// answer is the node's response to describeRequest.Wants[Index]. It contains the small files that
-// the guard allows.
+// answer is the node's response to describeRequest.Wants[Index]. It includes the contents of the
+// go.mod, .info file or version list, if the mirror's rules allow them.
 type answer struct {
 	Index int `json:"index"`
 	// Status is 0 on success. If a file could not be obtained, it is the HTTP status that a client
@@ -62,8 +62,8 @@ type answer struct {
 	// matches a pattern in describeRequest.Private.
 	Private bool `json:"private,omitzero"`
 
-	// Database, ID and Record are the checksum database of a public version, and the number and
-	// text of the version's record in it.
+	// Database names the checksum database of a public version. ID and Record are the number and
+	// text of the version's record in that database.
 	Database string `json:"database,omitzero"`
 	ID       int64  `json:"id,omitzero"`
 	Record   []byte `json:"record,omitzero"`
@@ -253,8 +253,9 @@ func (s *Server) readInfo(ctx context.Context, mv module.Version) ([]byte, error
 	return io.ReadAll(c)
 }
 
-// open returns a committed go.mod or zip that the guard allows. It tries a cache-only request
-// first, because a regular request would also trigger prefetching.
+// open returns a go.mod or zip, provided that it is committed to the catalog and the mirror's rules
+// allow it. It tries a cache-only request first, because a regular request would also trigger
+// prefetching.
 func (s *Server) open(ctx context.Context, mv module.Version, k artifact.Kind) (*mirror.Content, error) {
 	operator := auth.OperatorRequest(ctx)
 	c, err := s.Mirror.Get(ctx, operator, artifact.Request{

@@ -38,22 +38,22 @@ type zipStream struct {
 // request.
 func zipBatches(files iter.Seq[file]) iter.Seq[[]module.Version] {
 	return func(yield func([]module.Version) bool) {
-		var group []module.Version
+		var batch []module.Version
 		for f := range files {
 			if f.Offset != onNode {
 				continue
 			}
 
 			place, _ := bundle.ParseName(f.Name, nil) // cannot fail: the name came from Place.Name
-			group = append(group, place.Module)
-			if len(group) == batchSize {
-				if !yield(group) {
+			batch = append(batch, place.Module)
+			if len(batch) == batchSize {
+				if !yield(batch) {
 					return
 				}
-				group = nil
+				batch = nil
 			}
 		}
-		yield(group)
+		yield(batch)
 	}
 }
 
@@ -65,7 +65,7 @@ func (z *zipStream) next() io.Reader {
 	}
 	if len(z.versions) == 0 {
 		z.close()
-		z.versions, _ = z.nextBatch() // if no group is left, the next Read fails
+		z.versions, _ = z.nextBatch() // if no batch is left, the next Read fails
 	}
 
 	z.begun = true

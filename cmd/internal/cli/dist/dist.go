@@ -2,7 +2,8 @@
 // completions, the commented settings file and a software bill of materials.
 //
 // They are derived from the commands and the build information, so a new flag or dependency needs
-// no change here. They contain no time or local path, so one binary always gives the same bytes.
+// no change here. They contain no timestamps or local paths, so the output for a given binary is
+// reproducible.
 package dist
 
 import (
@@ -76,7 +77,7 @@ func generate(root *cobra.Command, binary, dir string) error {
 	return nil
 }
 
-// commands returns cmd and the visible commands below it.
+// commands returns cmd and all its visible subcommands, recursively.
 func commands(cmd *cobra.Command) []*cobra.Command {
 	all := []*cobra.Command{cmd}
 	for _, sub := range cmd.Commands() {

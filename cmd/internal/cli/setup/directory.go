@@ -152,7 +152,7 @@ type settings struct {
 	warnings []string
 }
 
-// parseSettings checks a configuration file as the service does when it starts.
+// parseSettings parses and validates a configuration file the same way the service does at startup.
 func parseSettings(file, text string) (c settings, err error) {
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	c.Flags(flags)

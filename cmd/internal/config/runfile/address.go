@@ -20,7 +20,7 @@ func DialAddress(addr string) string {
 	return net.JoinHostPort(host, port)
 }
 
-// SamePort reports whether two addresses, or URLs, are the same port of this machine.
+// SamePort reports whether two addresses or URLs refer to the same port on this machine.
 func SamePort(a, b string) bool {
 	a, b = withoutScheme(a), withoutScheme(b)
 	if a == b && a != "" {

@@ -11,9 +11,9 @@ import (
 	"unicode"
 )
 
-// Find returns the running node that a command should talk to, or nil. If dir is set, that is the
-// node with this data directory. Otherwise Find tries, in order: the node in defaultDir, the only
-// node that satisfies isPreferred, and the only node on this machine.
+// Find returns the running node that a command should talk to, or nil. If dir is set, Find looks
+// only for the node with that data directory. Otherwise Find tries, in order: the node in
+// defaultDir, the only node that satisfies isPreferred, and the only node on this machine.
 func Find(dir, defaultDir string, isPreferred func(Node) bool) (*Node, error) {
 	trusted := dir != "" // the operator has named the directory explicitly
 	if node, err := read(filepath.Join(cmp.Or(dir, defaultDir), FileName), trusted); err == nil {

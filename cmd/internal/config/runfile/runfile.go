@@ -1,9 +1,9 @@
 // Package runfile lets commands find the nodes that run on this machine, without flags.
 //
-// A running node writes its addresses to a JSON file, called its run file. The file has no secrets,
-// and every user may read it. The node keeps the file locked, so commands can ignore a file that a
-// crash left behind. A command trusts only files that belong to root or to its own user, and files
-// in a trusted [Place].
+// A running node writes its addresses to a JSON file, called its run file. The file contains no
+// secrets, and every user may read it. The node keeps the file locked, so commands can ignore a
+// file that a crash left behind. A command trusts only files that belong to root or to its own
+// user, and files in a trusted [Place].
 package runfile
 
 import (
@@ -66,11 +66,11 @@ var SystemDataDir = "/var/lib/modmirror"
 // Announce writes a node's run file to its data directory, and to the first of [Places] that this
 // user owns. The returned function removes both files.
 func Announce(n Node, id string) (withdraw func(), err error) {
-	var a lockedFiles
+	var files lockedFiles
 	shared := n
 	shared.Started = nil
-	err = errors.Join(a.write(n, filepath.Join(n.DataDir, FileName)), a.writeShared(shared, id))
-	return a.remove, err
+	err = errors.Join(files.write(n, filepath.Join(n.DataDir, FileName)), files.writeShared(shared, id))
+	return files.remove, err
 }
 
 // lockedFiles holds a node's run files open, which keeps them locked.
@@ -81,8 +81,8 @@ type lockedFile struct {
 	path string
 }
 
-func (a *lockedFiles) remove() {
-	for _, f := range a.files {
+func (l *lockedFiles) remove() {
+	for _, f := range l.files {
 		onDisk, err := os.Lstat(f.path)
 		opened, statErr := f.Stat()
 		// Remove the file only if it is still ours. A newer process may have replaced it.
@@ -94,7 +94,7 @@ func (a *lockedFiles) remove() {
 }
 
 // writeShared writes the run file to the first of [Places] that this user owns.
-func (a *lockedFiles) writeShared(n Node, id string) error {
+func (l *lockedFiles) writeShared(n Node, id string) error {
 	for _, p := range Places() {
 		if p.Dir == SystemDataDir {
 			continue
@@ -114,12 +114,12 @@ func (a *lockedFiles) writeShared(n Node, id string) error {
 				_ = os.Remove(path)
 			}
 		}
-		return a.write(n, filepath.Join(p.Dir, "running-"+id+".json"))
+		return l.write(n, filepath.Join(p.Dir, "running-"+id+".json"))
 	}
 	return errors.New("no directory for the addresses of running nodes belongs to this user")
 }
 
-func (a *lockedFiles) write(n Node, path string) error {
+func (l *lockedFiles) write(n Node, path string) error {
 	b, err := json.Marshal(n)
 	if err != nil {
 		return err
@@ -138,7 +138,7 @@ func (a *lockedFiles) write(n Node, path string) error {
 		return errors.Join(err, f.Close())
 	}
 
-	a.files = append(a.files, lockedFile{File: f, path: path})
+	l.files = append(l.files, lockedFile{File: f, path: path})
 	return nil
 }
 

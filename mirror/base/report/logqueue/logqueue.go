@@ -71,7 +71,7 @@ func New(out io.Writer, notice func(dropped int) []byte) *Queue {
 	return q
 }
 
-// Write queues or drops p. It returns no error.
+// Write queues p, or drops it if the queue is full. It never returns an error.
 func (q *Queue) Write(p []byte) (int, error) {
 	began := time.Now()
 	written, timeout := q.add(p, began)
@@ -153,7 +153,7 @@ func (q *Queue) run() {
 // flush writes all queued lines. It returns false if the log is still failing after Close.
 func (q *Queue) flush() bool {
 	for {
-		text, ok := q.first()
+		text, ok := q.prepareFirst()
 		if !ok {
 			return true
 		}
@@ -164,9 +164,9 @@ func (q *Queue) flush() bool {
 	}
 }
 
-// first returns the text at the head of the queue. If that is a placeholder for dropped lines, it
-// becomes an ordinary line with a notice, so that later drops are counted separately.
-func (q *Queue) first() (text []byte, ok bool) {
+// prepareFirst returns the text at the head of the queue. If that is a placeholder for dropped
+// lines, it becomes an ordinary line with a notice, so that later drops are counted separately.
+func (q *Queue) prepareFirst() (text []byte, ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if len(q.lines) == 0 {

@@ -101,8 +101,8 @@ func keyFiles(access, secret string) keySource {
 	}}
 }
 
-// webIdentity exchanges a token, such as that of a Kubernetes service account, for the keys of a
-// role.
+// webIdentity returns a source that exchanges the token in file, such as a Kubernetes service
+// account token, for the temporary keys of an IAM role.
 func (c *Config) webIdentity(client *http.Client, region, file, role string) (keySource, error) {
 	explicitSTS := c.Env["AWS_ENDPOINT_URL_STS"]
 	sts := cmp.Or(explicitSTS, c.Env["AWS_ENDPOINT_URL"], amazonURL("sts", region))

@@ -1,4 +1,4 @@
-// Package storedtest is a fake of a node's stored modules, for tests of pages.
+// Package storedtest fakes a node's stored modules, for testing the web pages.
 //
 // Modules under [Private] require the header "Authorization: Bearer reader" or "Bearer admin". Any
 // other credential counts as a valid login without access to them.
