@@ -42,8 +42,8 @@ type ackChecker struct {
 	boot    *boot
 }
 
-// withOwnAcks returns the publication's acks plus an ack from this node for each blob. Those are
-// valid because the caller of Publish must already have stored the blobs locally.
+// withOwnAcks returns the publication's acks plus an ack from this node for each blob. The added
+// acks are valid because the caller of Publish must already have stored the blobs locally.
 func (c ackChecker) withOwnAcks(p artifact.Publication) []artifact.Ack {
 	acks := slices.Clone(p.Acks)
 	for _, ref := range blobRefs(p.Manifest) {

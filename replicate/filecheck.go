@@ -13,7 +13,7 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// fileChecker checks node.json and the log against the catalog.
+// fileChecker checks node.json and the raft log against the catalog.
 type fileChecker struct {
 	tx      catalog.Tx
 	ctx     context.Context
@@ -53,7 +53,8 @@ func (k *fileChecker) checkFiles(c *Catalog) error {
 	return k.checkLog(c)
 }
 
-// checkLog checks the raft log: its pages, that it belongs to the catalog, and every entry.
+// checkLog checks that the raft log's bbolt pages are intact, that the log belongs to the catalog,
+// and that every entry is valid.
 func (k *fileChecker) checkLog(c *Catalog) error {
 	db := c.raftLog
 	if err := catalog.CheckPages(db.Path()); err != nil {

@@ -78,9 +78,9 @@ func (c *profileChooser) update(now time.Time, trips []time.Duration) (changed b
 	return true
 }
 
-// profileFile stores the profile that ProfileAuto chose last, so that the next boot can start with
-// it: {"format":1,"profile":"wan"}. The file is only an optimization, so it is ignored if it is
-// damaged or has a newer format.
+// profileFile stores the profile that ProfileAuto chose last, so that the node can reuse it after a
+// restart: {"format":1,"profile":"wan"}. The file is only an optimization, so it is ignored if it
+// is damaged or has a newer format.
 const profileFile = "profile.json"
 
 const profileFormat = 1
@@ -150,7 +150,7 @@ func (c *Config) leaseOf(profile string) time.Duration {
 
 // timing is the node's current Raft profile. raft cannot change the leader's lease while it runs,
 // and the lease must not exceed the heartbeat timeout. So a change of profile is only partial
-// until the next boot:
+// until the node restarts:
 //
 //   - From lan to wan: a follower uses the longer timeout at once, which avoids needless elections.
 //     A leader keeps sending heartbeats at the lan rate. At the wan rate, one every 0.5 to 1 s, its

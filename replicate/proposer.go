@@ -37,7 +37,8 @@ type Proposer struct {
 	monitor   Monitor
 }
 
-// commit is like [Proposer.propose], for commands that need no acks and have no result.
+// commit is like [Proposer.propose], for commands that need no acknowledgements of stored blobs and
+// have no result.
 func (p *Proposer) commit(ctx context.Context, c catalog.Command) error {
 	_, err := p.propose(ctx, c)
 	return err
@@ -218,7 +219,7 @@ func (p *Proposer) awaitLocalResult(ctx context.Context, c catalog.Command, r ca
 	return r, r.Err
 }
 
-// Accept handles a proposal that a peer has forwarded, and returns the encoded answer. An error
+// Accept handles a proposal that a peer has forwarded, and returns the encoded response. An error
 // means that body is malformed.
 func (p *Proposer) Accept(ctx context.Context, body []byte) ([]byte, error) {
 	req, c, err := parseRequest(body)
@@ -281,7 +282,7 @@ func (p *Proposer) submit(ctx context.Context, c catalog.Command, req forwardReq
 
 // checkNotRunning refuses to register a node if the previously registered process with the same
 // node id is still running. The new process must then be using a copy of the data directory,
-// regardless of its start number.
+// whatever the value of node.Starts.
 func (p *Proposer) checkNotRunning(ctx context.Context, node catalog.Peer) error {
 	if p.network == nil || node.ID == p.core.id {
 		return nil

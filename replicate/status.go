@@ -15,7 +15,7 @@ import (
 // Status is the state of one node.
 type Status struct {
 	ID      string `json:"id"`      // the id of this node
-	Cluster string `json:"cluster"` // "" while unknown
+	Cluster string `json:"cluster"` // the cluster's id; "" while unknown
 	// Role is the Raft state: "leader", "follower", "candidate" or "shutdown". It is "stopped" if
 	// the status was read from the files of a node that is not running.
 	Role      string    `json:"role"`
@@ -45,21 +45,21 @@ type Status struct {
 	Zone          string `json:"zone"`
 	NodeRole      string `json:"nodeRole"` // RoleVoter or RoleReplica
 	Version       string `json:"version"`
-	Boot          string `json:"boot"`        // random id of this boot
+	Boot          string `json:"boot"`        // random id that changes each time the node starts
 	Starts        uint64 `json:"starts"`      // number of times the node has been started
 	LastIndex     uint64 `json:"lastIndex"`   // index of the last entry in the log
 	CommitIndex   uint64 `json:"commitIndex"` // highest index that this node knows to be committed
 	Refused       string `json:"refused"`     // why the cluster has refused this node
 	Level         int    `json:"level"`       // feature level of the cluster
 	Profile       string `json:"profile"`     // Raft timeouts: "lan" or "wan"; empty for a stopped node
-	// Diverged is an error message if this node's catalog was found to differ from that of the
-	// quorum.
+	// Diverged is an error message if this node's catalog was found to differ from the catalog on a
+	// majority of the voters.
 	Diverged string `json:"diverged"`
 
 	OwnLog *catalog.OwnLog `json:"ownLog,omitempty"` // the log of private versions; nil if there are none
 }
 
-// Status returns the state of this node. It contacts no peer.
+// Status returns the state of this node. It does not contact any peers.
 func (n *Node) Status(ctx context.Context) (Status, error) {
 	core := n.core
 	st := Status{ID: core.id, Role: "shutdown", Profile: core.timing.profile()}

@@ -14,13 +14,14 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// cursor records how far a store has caught up with the tiles of committed records. Its file is:
+// cursor records the position in the catalog up to which a [TileStore] contains the tiles that
+// verify the committed records. It is saved in this format:
 //
 //	modmirror tiles 1
 //	8841                                           seq of the next catalog change to process
 //	71909756                                       size of the tree whose tiles are stored
 //	dRgqg6bNjCv/HjgbQbR4FTQxb01x93qAiafZ4wW6HNI=   root hash of that tree
-//	5f70bf18a08660e5…                              SHA-256 of these lines
+//	5f70bf18a08660e5…                              SHA-256 of the lines above
 //
 // The file is replaced as a whole. If it is missing or damaged, all records are checked again.
 type cursor struct {
@@ -40,7 +41,8 @@ func (c cursor) String() string {
 	return lines + fmt.Sprintf("%x\n", sha256.Sum256([]byte(lines)))
 }
 
-// parseCursor accepts only the output of String. An error matches [artifact.ErrDamaged].
+// parseCursor parses the output of [cursor.String]. For any other input, it returns an error that
+// matches [artifact.ErrDamaged].
 func parseCursor(s string) (c cursor, err error) {
 	lines := strings.Split(s, "\n")
 	if len(lines) == 6 {
@@ -58,7 +60,7 @@ func parseCursor(s string) (c cursor, err error) {
 	return c, nil
 }
 
-// cursor reads the cursor file. A missing file gives the zero cursor.
+// cursor reads the cursor file. It returns the zero cursor if the file does not exist.
 func (s *TileStore) cursor() (cursor, error) {
 	if s.root == nil {
 		return cursor{}, nil

@@ -20,11 +20,13 @@ import (
 )
 
 // Proof shows that a module version has the hashes that the mirror serves. It contains the record,
-// a signed tree head and the path between them, so checking it needs only the database's key.
+// a signed tree head and the Merkle path from the record to that head, so checking it needs only
+// the database's key.
 //
 // The record of a private module is in the cluster's own log, and comes with a root hash instead of
-// a signed head. That shows that the cluster committed these hashes first. If the mirror runs its
-// own checksum database, the Own field contains the signed heads of that log.
+// a signed head. Such a proof shows that these are the first hashes that the cluster committed for
+// the version. If the mirror runs its own checksum database, the Own field contains the signed
+// heads of that log.
 type Proof struct {
 	Module   string      `json:"module"`
 	Version  string      `json:"version"`
@@ -62,14 +64,15 @@ type proofRecord struct {
 	Text string `json:"text"`
 }
 
-// proofCatalog provides the parts of a proof. It is a running node, or the catalog of a stopped one.
+// proofCatalog provides the parts of a proof. It is implemented by the catalog of a running or
+// stopped node.
 type proofCatalog interface {
 	Manifest(ctx context.Context, m module.Version) (artifact.Manifest, error)
 	TreeHead(ctx context.Context, db string, below int64) ([]byte, error)
 	LogRoot(ctx context.Context, size int64) (tlog.Hash, error)
 }
 
-// ProofOf returns the proof of a module version that c holds.
+// ProofOf returns the proof for a module version in the catalog c.
 func ProofOf(ctx context.Context, c proofCatalog, m module.Version) (Proof, error) {
 	man, err := c.Manifest(ctx, m)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -131,7 +134,7 @@ func ParseProof(data []byte) (Proof, error) {
 	return p, nil
 }
 
-// IsOwn reports whether p is about a record of a cluster's own log.
+// IsOwn reports whether p's record is in a cluster's own log of private versions.
 func (p Proof) IsOwn() bool { return artifact.Record{Database: p.Database}.IsOwn() }
 
 // CheckOwn verifies that p is for exactly m, and that its record is included under p.Log, the root
@@ -155,8 +158,8 @@ func (p Proof) checkModule(m module.Version) error {
 	return nil
 }
 
-// Check verifies that p proves exactly m, trusting only the given keys. It returns the key that
-// signed the head.
+// Check verifies that p is a valid proof for exactly m, trusting only the given keys. It returns
+// the key that signed the head.
 func (p Proof) Check(m module.Version, keys []note.Verifier) (note.Verifier, error) {
 	if err := p.checkModule(m); err != nil {
 		return nil, err
@@ -177,7 +180,8 @@ func (p Proof) Check(m module.Version, keys []note.Verifier) (note.Verifier, err
 	return keys[i], p.checkNoOtherSignatures(keys[i])
 }
 
-// checkRecord verifies that the record is in tree, and has the hashes of m.
+// checkRecord verifies that the record is in tree, and that its hashes for m are p.ZipSum and
+// p.ModSum.
 func (p Proof) checkRecord(m module.Version, tree tlog.Tree) error {
 	r := artifact.Record{
 		Database: p.Database,

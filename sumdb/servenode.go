@@ -43,8 +43,9 @@ func (srv *server) servePeer(w http.ResponseWriter, r *http.Request, path string
 	srv.serve(w, storedOnly, path)
 }
 
-// ServeOwner answers a node that considers this node the owner; see [Config.Owner]. Unlike
-// ServeHTTP it never asks an owner, so two nodes that disagree do not wait for each other.
+// ServeOwner handles a request from a peer that considers this node the owner, the node that looks
+// up a version for the whole cluster; see [Config.Owner]. Unlike ServeHTTP, it never forwards the
+// request, so two nodes that each take the other for the owner do not deadlock.
 func (srv *server) ServeOwner(w http.ResponseWriter, r *http.Request) {
 	var noRetries retry.Loop
 	srv.answer(w, r, r.URL.Path, (*records).find, noRetries)

@@ -54,7 +54,7 @@ func (s *shared) end() {
 }
 
 // catchPanic runs f and turns a panic into an error, so that a bug here or in a parser does not
-// end the process.
+// crash the process.
 func (s *shared) catchPanic(what string, f func() error) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -124,7 +124,8 @@ func (s *shared) doFresh(ctx context.Context, key string, timeout time.Duration,
 	}
 }
 
-// jitter returns d plus or minus a tenth, so that nodes do not ask at the same moment.
+// jitter returns d randomized by up to 10% either way, so that nodes do not all send their requests
+// at once.
 func jitter(d time.Duration) time.Duration {
 	return d - d/10 + rand.N(d/5+1)
 }

@@ -14,13 +14,13 @@
 //	429  this client tried too many wrong credentials (ErrLogin, with RetryIn)
 //	503  the credential cannot be checked now ([artifact.ErrUnavailable])
 //
-// An [Access] caches readers until they expire or [Config.Changes] changes. It keeps and compares
-// only hashes of credentials, so timing reveals nothing about a secret.
+// An [Access] caches readers until they expire or the counter [Config.Changes] advances. It keeps
+// and compares only hashes of credentials, so timing reveals nothing about a secret.
 //
 // Subpackages:
 //
 //	oidc     verifies the JWTs of an OIDC issuer, and implements browser sign-in
-//	private  says which module paths are private
+//	private  determines which module paths are private
 package auth
 
 import (
@@ -53,7 +53,7 @@ type Reader struct {
 	Expires time.Time         // when the credential expires; zero if it never does
 	Used    time.Time         // the day on which the credential was last recorded as used
 	Token   string            // the id of a token that the cluster issued; empty for other credentials
-	Hash    [sha256.Size]byte // the SHA-256 of that token's secret
+	Hash    [sha256.Size]byte // the SHA-256 of the token's secret, if Token is set
 
 	// Claims holds a person's OIDC claims as JSON. They are stored with the token at sign-in, and
 	// are used only to check the token against the sign-in rules later.
@@ -72,8 +72,8 @@ func (r *Reader) MayRead(modulePath string) bool {
 type Verifier interface {
 	// Verify returns the reader of an untrusted credential of up to 32 KiB. The error matches
 	// [fs.ErrNotExist] if the credential is unknown or of another kind, and
-	// [artifact.ErrUnavailable] if it cannot be checked now. Any other error means invalid, and
-	// the client sees its text.
+	// [artifact.ErrUnavailable] if it cannot be checked now. Any other error means that the
+	// credential is invalid; its text is shown to the client.
 	//
 	// Verify need not check Expires. It must compare secrets in constant time, or by their hashes.
 	Verify(ctx context.Context, credential string) (Reader, error)
@@ -112,7 +112,8 @@ func New(c Config) *Access {
 }
 
 // May returns nil if the client that sent r may read a private module. If modulePath is empty, any
-// valid credential is enough. If it is [private.All], the client needs the right to every module.
+// valid credential is enough. If modulePath is [private.All], the client must be allowed to read
+// every module.
 func (a *Access) May(r *http.Request, modulePath string) error {
 	reader, err := a.Reader(r)
 	if err != nil {

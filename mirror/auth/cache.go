@@ -11,11 +11,11 @@ const (
 	maxCached = 1 << 17 // maximum number of cached credentials, about 30 MB in total
 
 	// cacheTime is the lifetime of a cache entry. It limits how long a JWT is still accepted after
-	// the key that signed it has been dropped.
+	// its issuer has withdrawn the signing key.
 	cacheTime = 5 * time.Minute
 
-	// sessionCacheTime is the cache lifetime for browser sessions. It is short because a new
-	// session can evict an old one, and [Config.Changes] does not report that.
+	// sessionCacheTime is the cache lifetime for browser sessions. It is short because creating a
+	// session can delete an older session without advancing [Config.Changes].
 	sessionCacheTime = 500 * time.Millisecond
 )
 

@@ -126,8 +126,9 @@ func (p *pendingQueue) drop(v *gate.Verified) {
 	}
 }
 
-// ServesUncommitted reports whether clients may get pending artifacts of a module. They never get
-// private ones: until the record is committed, two halves of a cluster could send different bytes.
+// ServesUncommitted reports whether a module's artifacts may be served before they are committed.
+// Private artifacts never are: until their checksums are committed, the two sides of a partitioned
+// cluster could serve different bytes.
 func (f *Fetcher) ServesUncommitted(modulePath string) bool {
 	return f.config.PassThrough && !f.config.Private.IsServed(modulePath)
 }
@@ -160,7 +161,7 @@ func (f *Fetcher) openUncommitted(v *gate.Verified) (a Artifact, err error) {
 	return a, nil
 }
 
-// Pending returns the artifacts that wait for a quorum, oldest first.
+// Pending returns the artifacts that are waiting for a quorum, oldest first.
 func (f *Fetcher) Pending() []*gate.Verified {
 	f.pending.mu.Lock()
 	defer f.pending.mu.Unlock()

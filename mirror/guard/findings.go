@@ -101,7 +101,7 @@ func (m Module) IsRetracted(version string) bool {
 }
 
 // CentreRetracts reports whether retractions must be taken from [Module.IsRetracted] instead of the
-// go.mod of the newest local version. The centre may know a newer version with different
+// go.mod of the newest local version. The centre may store a newer version with different
 // retractions.
 func (m Module) CentreRetracts(newest string) bool {
 	centre := m.guard.config.Centre

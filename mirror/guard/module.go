@@ -132,8 +132,8 @@ func (r Ruling) mayChange() bool { return r.waived || len(r.flaws) > 0 }
 // contact the upstream.
 func (m Module) Rule(version string) Ruling { return m.rule(version, version) }
 
-// rule returns the preliminary decision for version. The client's request was for the version in
-// requested, which is either the same version or another name for the same commit.
+// rule returns the preliminary decision for version. The requested argument is the version that the
+// client asked for: either version itself or another name for the same commit.
 func (m Module) rule(version, requested string) Ruling {
 	key := names.VersionKey(version)
 	if removed := m.removed[key]; removed != nil {
@@ -156,7 +156,7 @@ func (m Module) rule(version, requested string) Ruling {
 	}
 
 	// Only the path that the client requested needs an allow rule. For an alias or a twin, a
-	// refusal by "default: deny" (Decision.Unlisted) is ignored.
+	// refusal by "default: deny" (Decision.DeniedByDefault) is ignored.
 	decision := m.rules.DecideFor(mv, requested, *m.facts)
 	if decision.Refusal != nil && (!decision.DeniedByDefault || !m.usesAlias()) {
 		decision.Refusal.Module = m.At(requested)
@@ -248,7 +248,7 @@ func (m Module) IsDenied(ctx context.Context, version string) bool {
 }
 
 // CheckRemoved returns an error if a version was removed, or is the same commit as a removed
-// version. If lookUp is true, it asks the source for commits that are not known locally.
+// version. If lookUp is true, it queries the [Source] for commit hashes that are not known locally.
 func (g *Guard) CheckRemoved(ctx context.Context, mv module.Version, lookUp bool) (err error) {
 	m := Module{guard: g, path: mv.Path, rulePath: mv.Path}
 	m.removed, err = g.removalsOf(ctx, mv.Path)
@@ -308,9 +308,9 @@ func (g *Guard) Refusal(ctx context.Context, mv module.Version) (string, error) 
 }
 
 // CheckShadowed returns an error if mv came from the public upstream, its path is now private, and
-// no operator has accepted it as the company's own code. Unlike other refusals, this one includes
-// the go.mod and the checksums: a third party's go.mod could add requirements and retractions to
-// the private module.
+// no operator has accepted it as the company's own code. Unlike other refusals, this refusal also
+// covers the go.mod and the checksums: a third party's go.mod could add requirements and
+// retractions to the private module.
 func (g *Guard) CheckShadowed(ctx context.Context, mv module.Version) error {
 	return artifact.NotAbsent(g.config.Shadowed.Check(ctx, mv))
 }

@@ -22,9 +22,9 @@ type reservation struct {
 	unlocked chan struct{}
 }
 
-// Reserve keeps d from being moved to the trash or deleted there, until release is called. The
-// blob need not exist. Reservations are shared and may nest. Reserve waits while the blob is being
-// moved.
+// Reserve prevents the blob d from being moved to the trash, or deleted from the trash, until
+// release is called. The blob need not exist. Reservations are shared and may nest. Reserve waits
+// while the blob is being moved.
 func (s *Store) Reserve(d artifact.Digest) (release func()) {
 	rs := &s.reservations
 	for {
@@ -68,7 +68,8 @@ func (s *Store) beginRemoval(d artifact.Digest) (done func(), ok bool, err error
 	return done, ok, nil
 }
 
-// tryLockExclusive blocks all reservations of d until done is called. It fails if d is reserved.
+// tryLockExclusive blocks all reservations of d until done is called. It returns false if d is
+// reserved or already locked.
 func (rs *reservations) tryLockExclusive(d artifact.Digest) (done func(), ok bool) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()

@@ -8,7 +8,8 @@ import (
 	"modmirror/mirror/upstream/git"
 )
 
-// Eraser is a [git.Eraser] for clones that a Router may open later.
+// Eraser wraps a [git.Eraser] for the clones of private repositories. It works both before and
+// after the Router has opened those clones.
 type Eraser struct {
 	router *Router
 	dir    string

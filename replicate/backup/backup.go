@@ -1,9 +1,10 @@
 // Package backup makes and restores backups of a cluster, and checks the data directory of a
 // stopped node.
 //
-// A backup is a snapshot of the catalog, every blob that the catalog names, and the tiles that
-// verify the records. It must be kept secret: it contains private modules, and the key that signs
-// for edges and bundles. It contains neither the cluster token nor the own checksum database's key.
+// A backup is a snapshot of the catalog, every blob that the catalog refers to, and the tiles that
+// verify the records. It must be kept secret: it contains private modules, and the key with which
+// the cluster signs bundles and the rules for edges. It contains neither the cluster token nor the
+// signing key of the cluster's own checksum database.
 //
 // A backup is a directory with one generation per snapshot, or a tar with the same file names:
 //
@@ -24,12 +25,14 @@
 //	packs/<from>-<through>-<random>.tar.age  blobs and tiles of versions last changed at these seqs
 //	generations/<time>.tar.age               catalog.db and manifest.json
 //
-// The next backup needs the index, because it has no key to read the other files. Blob names are
-// encrypted too, because the SHA-256 of a public zip identifies its module. Plain text goes only
-// to a local temporary directory, never to the destination.
+// The index is not encrypted because the next backup must find out what is already stored, and has
+// no key to decrypt anything. Blob names are encrypted too, because the SHA-256 of a public zip
+// identifies its module. Plain text goes only to a local temporary directory, never to the
+// destination.
 //
-// A prefix in a bucket is a directory of either kind, with an object for each file. It also has
-// locks/<random> while a backup runs. A generation is complete once it has its manifest.json.
+// A backup in a bucket has the layout of a plain or encrypted directory, with an object for each
+// file. While a backup runs, there is also a lock object, locks/<random>. A generation is complete
+// once its manifest.json exists.
 //
 // # Promises
 //
@@ -38,13 +41,13 @@
 // [Restore] trusts nothing in a backup. It checks the checksums, every catalog row, the SHA-256
 // and go.sum hash of every artifact, the signatures of tree heads and the proofs of all records.
 // It refuses unknown files. It goes back to an older tree head only if the operator gives a
-// reason, which is recorded in the audit of the new cluster.
+// reason, which is recorded in the new cluster's audit log.
 //
-// From a continuous backup (package continuous), [Restore] takes the catalog and the tiles, and no
-// blob. It reports the blobs and tiles that the bucket lacks, and [Drill] fails for them. Neither
-// writes to a bucket.
+// From a continuous backup (package continuous), [Restore] takes the catalog and the tiles, but no
+// blobs. It reports the blobs and tiles that the bucket lacks, and [Drill] fails if there are any.
+// Neither writes to a bucket.
 //
-// [Drill] and [Fsck] change no existing file.
+// [Drill] and [Fsck] never modify existing files.
 //
 // # After a crash
 //
@@ -114,7 +117,7 @@ type Options struct {
 	Recipients *Recipients // if nil, the backup is not encrypted
 }
 
-// Make makes one backup.
+// Make backs up the source to the destination given in o.
 func Make(ctx context.Context, from *Source, o Options) (Report, error) {
 	m := maker{
 		source:  from,

@@ -23,7 +23,7 @@ type blobUse struct {
 	module module.Version
 	kind   artifact.Kind
 	ref    artifact.Ref
-	sum    string // the go.sum hash; "" for an info
+	sum    string // the go.sum hash; "" for an .info file
 }
 
 func (u blobUse) String() string { return fmt.Sprintf("%s of %s", u.kind, u.module) }
@@ -51,8 +51,8 @@ type listedBlob struct {
 // blobList lists blobs, each once, in the order of their digests. The caller adds all versions,
 // calls finish, and may then read the list from several goroutines.
 //
-// A catalog can name millions of blobs. So the list is a temporary file with a line for each
-// [blobUse], and only a key of 8 bytes for each line is in memory.
+// A catalog can refer to millions of blobs, so the list is a temporary file with a line for each
+// [blobUse], and only an 8-byte key per line is kept in memory.
 type blobList struct {
 	file *os.File // nil after Close
 	out  *bufio.Writer
@@ -157,7 +157,7 @@ func (l *blobList) all() iter.Seq2[listedBlob, error] {
 	}
 }
 
-// find returns the blob with the digest d, if the list has it.
+// find returns the blob with the digest d, if it is in the list.
 func (l *blobList) find(d artifact.Digest) (b listedBlob, found bool, err error) {
 	first, _ := slices.BinarySearch(l.keys, keyOf(d, 0))
 	group, err := l.readGroup(first)

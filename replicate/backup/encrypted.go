@@ -178,7 +178,8 @@ func (s *encryptedDir) save(ctx context.Context) error {
 	return s.replace(ctx, indexName, append(b, '\n'))
 }
 
-// saveAndSweep writes the index, and only then removes the files that it no longer lists.
+// saveAndSweep writes the index and then removes the files that it no longer lists. In this order,
+// a crash cannot leave the index referring to a removed file.
 func (s *encryptedDir) saveAndSweep(ctx context.Context) error {
 	if err := s.save(ctx); err != nil {
 		return err
@@ -186,7 +187,8 @@ func (s *encryptedDir) saveAndSweep(ctx context.Context) error {
 	return s.sweep(ctx)
 }
 
-// beforeChange runs before each change to an encrypted directory. Tests interrupt a backup there.
+// beforeChange runs before each change to an encrypted directory. Tests replace it to interrupt a
+// backup.
 var beforeChange = func() error { return nil }
 
 // toEncryptedDir adds a generation to an encrypted directory. Plain text goes only to the system's
@@ -257,6 +259,7 @@ func (m *maker) addGeneration(ctx context.Context, s *encryptedDir, work string,
 		}
 
 		all = append(all, g)
+		// Each iteration overwrites these fields, so they end up describing the newest generation.
 		m.report.Generation = g.Name
 		m.report.Unchanged = damage == nil && g.Point == c.manifest.Point
 	}

@@ -37,7 +37,8 @@ func (c *DB) Apply(logs []*raft.Log, out []any) error {
 	return err
 }
 
-// ApplyLogs is [DB.Apply] within a transaction. It returns ErrNoChange if no entry is new.
+// ApplyLogs is like [DB.Apply], but uses an existing transaction. It returns ErrNoChange if all
+// entries have been applied before.
 func (tx Tx) ApplyLogs(logs []*raft.Log, out []any) error {
 	index, term := tx.Applied()
 	before := index
@@ -88,7 +89,7 @@ func (tx Tx) applyEntry(data []byte) ([]Result, error) {
 }
 
 // apply applies one command, deterministically. An error means that this node's catalog could not
-// be read or written. A refusal is in the Result.
+// be read or written. If the command is refused, the reason is in Result.Err.
 func (tx Tx) apply(c Command) (Result, error) {
 	switch c := c.(type) {
 	case PublishCommand:
@@ -150,7 +151,8 @@ func (tx Tx) apply(c Command) (Result, error) {
 	return tx.retention().apply(c)
 }
 
-// Result is the outcome of one command, for the proposer. Every node computes the same one.
+// Result is the outcome of one command, which is returned to the node that proposed it. Every node
+// computes the same Result.
 type Result struct {
 	Err      error             // nil, or why the command was refused
 	Manifest artifact.Manifest // the manifest after a publication, or before a removal

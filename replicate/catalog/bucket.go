@@ -10,22 +10,24 @@ import (
 )
 
 // With --bucket, the leader uploads blobs to an object store in the order of the catalog's changes.
-// This file records how far it has got. For example, Seq 100 with Missing [42] means that the blobs
-// of changes 0 to 99 are uploaded and verified, except those of change 42.
+// This file records the progress of those uploads. For example, Seq 100 with Missing [42] means
+// that the blobs of changes 0 to 99 are uploaded and verified, except those of change 42.
 //
 // "Bucket" here means the object store, except for bucketConfig, which is a bbolt bucket.
 
-// keyBucket is the key of the [BucketProgress] in bucketConfig. It requires bucketLevel.
+// keyBucket is the key of the [BucketProgress] in bucketConfig. The row is written only at feature
+// level bucketLevel or higher.
 var keyBucket = []byte("bucket")
 
 const (
-	// MaxBucketMissing bounds [BucketProgress.Missing].
+	// MaxBucketMissing is the maximum length of [BucketProgress.Missing].
 	MaxBucketMissing = 4096
 	maxBucketAddress = 2 << 10
 )
 
-// BucketProgress says which blobs are confirmed in the object store of --bucket: the leader has
-// read them back with the right SHA-256. The zero value confirms nothing.
+// BucketProgress records which blobs are confirmed to be in the object store set with --bucket. A
+// blob is confirmed once the leader has read it back and verified its SHA-256. The zero value
+// confirms nothing.
 type BucketProgress struct {
 	Address string // s3://NAME/PREFIX
 	// Seq is the next catalog change to upload. The blobs of all earlier changes have been uploaded

@@ -25,7 +25,8 @@ func (tx Tx) applyPublish(p artifact.Publication, dropSeq int64) (Result, error)
 }
 
 // addPublication commits the new parts of p, whose record the caller has checked. For the first
-// publication of a private version, it also appends the record to the own log.
+// publication of a private version, it also appends the record to the cluster's own transparency
+// log.
 func (tx Tx) addPublication(p artifact.Publication, dropSeq int64) (Result, error) {
 	m := p.Manifest
 	if res, err := tx.retention().checkZipAllowed(m, dropSeq); err != nil || res.Err != nil {
@@ -86,7 +87,7 @@ func sameArtifacts(m, n artifact.Manifest) bool {
 	return m.Info == n.Info && m.Mod == n.Mod && m.Zip == n.Zip
 }
 
-// checkRecord checks the proof of r against the committed head of size r.TreeSize.
+// checkRecord checks the inclusion proof of r against the committed tree head of size r.TreeSize.
 func (s checksums) checkRecord(r artifact.Record) (Result, error) {
 	if r.IsOwn() {
 		return s.tx.ownDB().checkInclusion(r)

@@ -60,7 +60,8 @@ func withPrefix(b *bbolt.Bucket, prefix []byte) iter.Seq2[[]byte, []byte] {
 	}
 }
 
-// maxKey bounds our keys. bbolt refuses keys above 32 KiB, and that must never happen in Apply.
+// maxKey is the maximum length of a key in the catalog. bbolt refuses keys above 32 KiB, and that
+// must never happen in Apply.
 const maxKey = 2 << 10
 
 func moduleKey(m module.Version) []byte { return []byte(m.Path + "@" + m.Version) }
@@ -108,7 +109,8 @@ func parseManifestRow(v []byte) (row manifestRow, err error) {
 	return row, row.UnmarshalBinary(v[n:])
 }
 
-// putManifest stores m as the newest leaf of the tree, and counts it if it is new.
+// putManifest stores m as the newest leaf of the Merkle tree, and returns the leaf's seq. If isNew
+// is true, it also increments the count of manifests.
 func (tx Tx) putManifest(m artifact.Manifest, isNew bool) (seq int64, err error) {
 	tx.moduleEpochs.begin(m.Module.Path)
 
@@ -156,7 +158,8 @@ func (tx Tx) setMerkle(c compactTree) error {
 	return tx.bucket(bucketConfig).Put(keyMerkle, c.encode())
 }
 
-// inlineRow is an info or go.mod stored in the catalog, with the seq of the change that added it.
+// inlineRow is an .info or go.mod file stored in the catalog, with the seq of the change that added
+// it.
 type inlineRow struct {
 	seq  int64
 	data []byte // only valid during the transaction
@@ -196,8 +199,8 @@ func (tx Tx) putInline(d artifact.Digest, seq int64, data []byte) error {
 	return tx.bucket(bucketInline).Put(d[:], append(binary.AppendUvarint([]byte{0}, uint64(seq)), data...))
 }
 
-// HealInline replaces the damaged info or go.mod that has digest d. If the row's seq is damaged
-// too, it is taken from m's manifest, which must refer to d.
+// HealInline replaces the damaged .info or go.mod file that has digest d. If the row's seq is
+// damaged too, it is taken from m's manifest, which must refer to d.
 func (tx Tx) HealInline(d artifact.Digest, m module.Version, data []byte) error {
 	old, err := parseInlineRow(tx.bucket(bucketInline).Get(d[:]))
 	if err != nil || tx.bucket(bucketLeaves).Get(bigEndian(old.seq)) == nil {

@@ -20,7 +20,8 @@ type QuorumLoss struct {
 	Own bool
 }
 
-// QuorumLoss reports whether this node can commit. It answers from memory, and never waits.
+// QuorumLoss returns the reason why this node cannot commit, or the zero value if no problem is
+// known. It uses only in-memory state and does not block.
 func (c *Cluster) QuorumLoss() QuorumLoss {
 	replica := c.config.Replica
 	return c.config.Members.quorumLoss(replica.LeaderLost(), replica.ElectionTime())
@@ -31,9 +32,9 @@ func (c *Cluster) QuorumLoss() QuorumLoss {
 func (m *Members) quorumLoss(leaderLost time.Time, election time.Duration) QuorumLoss {
 	since := leaderLost
 	if since.IsZero() {
-		// Raft knows a leader, but this node may be unable to reach it. If the leader's polls still
-		// arrive here, the leader is running and the fault is in this node's connection. Otherwise
-		// the leader may simply have died.
+		// According to Raft there is a leader, but this node may be unable to reach it. If the
+		// leader's polls still arrive here, the leader is running and the fault is in this node's
+		// connection. Otherwise the leader may simply have died.
 		lead, _ := m.Leader()
 		if s, _ := m.Seen(lead.ID); s.OneWay {
 			return QuorumLoss{Since: s.Since, Own: true}
@@ -81,9 +82,9 @@ func (m *Members) majorityLost() time.Time {
 }
 
 // othersCommit reports whether a reachable peer can commit, although this node has been unable to
-// since the given time. A peer's status counts only if more than one election time has passed since
-// both the loss and the peer's reconnection. An earlier status may predate the loss, or may have
-// arrived after a partition healed but before the leader reconnected.
+// since the given time. A peer's status counts only if it arrived more than the duration of an
+// election after both the loss of quorum and the peer's reconnection. An earlier status may predate
+// the loss, or may have arrived after a partition healed but before the leader reconnected.
 func (m *Members) othersCommit(since time.Time, election time.Duration) bool {
 	for _, entry := range m.all() {
 		s, seen, ok := m.LastStatus(entry.ID)

@@ -33,7 +33,8 @@ type candidate struct {
 // its own. An owner never forwards a request, so there are no loops.
 //
 // For a private module, only nodes that have an upstream configured for it are candidates. While a
-// configuration change is being rolled out, the others would treat the module as public.
+// configuration change is being rolled out, nodes without that setting would treat the module as
+// public.
 //
 // Owners are chosen across all zones. This costs one small cross-zone request per node and key.
 // With one owner per zone, every zone would fetch everything, and nodes would temporarily disagree

@@ -26,7 +26,8 @@ type Rules [len(ruleNames)]int64
 // rulesOf computes the Rules from audit rows, which must be sorted oldest first.
 func rulesOf(audit []catalog.Audit) (r Rules) {
 	for i, a := range audit {
-		// Rows before the first one have been pruned. Assume that they changed every kind of rule.
+		// Any rows older than audit[0] have been pruned. Assume that they changed every kind of
+		// rule.
 		if i == 0 {
 			lastPruned := a.Number - 1
 			r = Rules{NewTokens: lastPruned, RevokedTokens: lastPruned, VersionRules: lastPruned}

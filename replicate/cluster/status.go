@@ -77,9 +77,9 @@ func (s Status) canLead() bool {
 	return s.Ready == "ok" && s.Writes == "ok" && !s.Draining && s.NoBlobs == "" && s.Slow == ""
 }
 
-// fetches reports whether the node can fetch a group of modules, either normally or as a last
-// resort. The argument is a private module pattern, or "" for public modules. The result depends on
-// the group because each upstream can fail independently.
+// fetches reports whether the node can fetch a group of modules normally, and whether it can do so
+// as a last resort. The argument is a private module pattern, or "" for public modules. The result
+// depends on the group because each upstream can fail independently.
 func (s Status) fetches(pattern string) (normally, lastResort bool) {
 	lastResort = s.Fetches || s.Silent != "" || s.LastResort
 	if pattern == "" {

@@ -21,7 +21,7 @@ const (
 // CatchUp is the [auth.Config] hook for credentials that are not in the local catalog. It reports
 // whether the caller should look the credential up again.
 //
-// A personal token or session may just have been created on another node. The status that peers
+// A personal token or session may have just been created on another node. The status that peers
 // exchange does not reveal this, so CatchUp waits until this node has applied everything that the
 // leader has committed. If there is no leader, the caller uses the local catalog as it is.
 func (s *Tokens) CatchUp(ctx context.Context, credential string) (bool, error) {

@@ -103,7 +103,7 @@ func CreateKey(name, file, cluster string) (*Key, error) {
 	return ReadKey(file)
 }
 
-// ReadKey reads a key file. Errors do not repeat its contents.
+// ReadKey reads a key file. Errors never quote the file's contents, which are secret.
 func ReadKey(file string) (*Key, error) {
 	data, err := readSmall(file)
 	if err != nil {
@@ -202,8 +202,8 @@ func (k *Key) parseSecret(secret string) (err error) {
 	return err
 }
 
-// claim is called before a key first signs. It checks that the key belongs to this cluster. If the
-// key is unused, it claims it by writing the cluster's id into the key file.
+// claim checks that the key belongs to this cluster, and must be called before the first signature.
+// An unused key is assigned to this cluster by writing the cluster's id into the key file.
 func (k *Key) claim(st artifact.OwnState) error {
 	isUnused, err := k.checkOwner(st)
 	if err != nil || !isUnused {
@@ -221,7 +221,8 @@ func (k *Key) claim(st artifact.OwnState) error {
 	return err
 }
 
-// checkOwner returns an error if another cluster has used the key, or may have used it.
+// checkOwner returns an error if another cluster has used the key, or may have used it. isUnused is
+// true if the key is new and no cluster has claimed it.
 func (k *Key) checkOwner(st artifact.OwnState) (isUnused bool, err error) {
 	// Another node may be claiming the key right now. It writes the cluster id and then its .head
 	// file, so read them in the opposite order. Otherwise the key could look used but unclaimed.

@@ -38,7 +38,8 @@ import (
 // tree's size and root before and after the segment; and one line per record.
 //
 // The header keeps clients and witnesses from mistaking a segment for a tree head. It is therefore
-// harmless to sign a segment that then loses the race for its number.
+// harmless to sign a segment that is then discarded because another writer stored a segment with
+// the same number first.
 type segment struct {
 	// bucket is the address of the bucket that the segment was written to. A segment found at any
 	// other address is rejected, because a copy of the bucket may lack newer segments.
@@ -62,7 +63,8 @@ const (
 const (
 	segmentHeader = "modmirror-own-log segment 1"
 
-	// A segment is cut off once it reaches either limit, so that it fits into one Raft command.
+	// No more records are added to a segment once it reaches either limit, so that it fits into one
+	// Raft command.
 	segmentRecords = 2048
 	segmentBytes   = 192 << 10
 	maxSegment     = 2 * segmentBytes // maximum size read from the bucket

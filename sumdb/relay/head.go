@@ -19,7 +19,7 @@ import (
 	"modmirror/sumdb"
 )
 
-// logCopy is the local copy of the centre's log, as signed with one key.
+// logCopy is the local copy of the central mirror's own checksum database, as signed with one key.
 type logCopy struct {
 	key, name string
 	verifier  note.Verifier
@@ -150,8 +150,8 @@ func (c *logCopy) refresh(ctx context.Context) (err error) {
 	return nil
 }
 
-// refreshCheckpoint fetches the checkpoint that matches the current head. If the centre sends a
-// different one, the old checkpoint is kept until the next attempt.
+// refreshCheckpoint fetches the checkpoint that matches the current head. If the centre's
+// checkpoint is for a different tree, the old checkpoint is kept until the next attempt.
 func (c *logCopy) refreshCheckpoint(ctx context.Context) {
 	msg, err := c.get(ctx, "checkpoint", artifact.MaxTreeHead)
 	if err != nil {
@@ -241,8 +241,8 @@ func (c *logCopy) saveHead() error {
 	return nil
 }
 
-// checkPrefix checks that a.tree is a prefix of b.tree, reading the hashes of b.tree from r. If it
-// is not, checkPrefix records a fork.
+// checkPrefix checks that a.tree is a prefix of b.tree, reading the hashes of b.tree from r. If the
+// trees are inconsistent, checkPrefix records a fork.
 func (c *logCopy) checkPrefix(a, b *head, r tlog.HashReader) (err error) {
 	if a.tree.N == 0 || a.tree == b.tree {
 		return nil

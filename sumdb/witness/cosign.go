@@ -33,10 +33,10 @@ var errClosed = fmt.Errorf("cosign: the node is stopping: %w", artifact.ErrUnava
 type Request struct {
 	Name       string // the name of the log
 	Size       int64  // the number of records in the checkpoint's tree
-	Checkpoint []byte // the log's signed checkpoint; existing cosignatures are removed
+	Checkpoint []byte // the log's signed checkpoint; Cosign discards any cosignatures on it
 
-	// Prove returns the consistency proof from old to Size records, where 0 < old < Size. It is
-	// called concurrently, and for slow witnesses even after Cosign has returned.
+	// Prove returns the consistency proof between the trees of sizes old and Size, where 0 < old <
+	// Size. It is called concurrently, and for slow witnesses even after Cosign has returned.
 	Prove func(ctx context.Context, old int64) (tlog.TreeProof, error)
 
 	// Enough reports whether cosignatures by the given keys, which are sorted, would suffice. If it
@@ -49,8 +49,8 @@ type Request struct {
 }
 
 // Cosign submits a checkpoint to all witnesses. It returns the checkpoint with their cosignatures
-// as soon as these are enough, or an error within 5s. Slower witnesses get the checkpoint, or a
-// later one, in the background.
+// as soon as they satisfy req.Enough, or an error within 5s. Slower witnesses get the checkpoint,
+// or a later one, in the background.
 //
 // The error matches [ErrAhead] if so many witnesses report a newer or different tree that the rest
 // could not satisfy req.Enough. A lying minority therefore cannot cause it, unless req.All is set.
@@ -184,7 +184,7 @@ func (t *tally) verdict() ([]byte, error) {
 	return msg, nil
 }
 
-// describe says why each missing cosignature is missing.
+// describe returns a message that states how many witnesses cosigned, and why the others did not.
 func (t *tally) describe() string {
 	parts := []string{fmt.Sprintf("%d of %d witnesses cosigned %s at %d records",
 		len(t.keys(signed)), len(t.members), t.Name, t.Size)}

@@ -25,7 +25,7 @@ type CompanyLaptop struct {
 }
 
 // Laptop returns a client whose only Go settings are GOPROXY, GOSUMDB and the variables in env. It
-// uses the site's netrc file and trusts its certificate authority.
+// uses the company's netrc file and trusts its certificate authority.
 func (s *Company) Laptop(proxy string, require []module.Version, env ...string) *CompanyLaptop {
 	s.T.Helper()
 	l := &CompanyLaptop{t: s.T, Home: s.T.TempDir()}

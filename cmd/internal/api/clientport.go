@@ -17,7 +17,7 @@ import (
 )
 
 // ClientPort serves operator routes on the client port. It requires a connection that cannot be
-// eavesdropped on, and an admin token unless the route is about the caller.
+// eavesdropped on, and an admin token unless the route was added with [ClientPort.HandleOwn].
 type ClientPort struct {
 	Access  *auth.Access
 	Proxies fairshare.Proxies // trusted load balancers
@@ -38,7 +38,8 @@ func (p *ClientPort) Handle(method, path string, h Handler) {
 	p.handlers[path][method] = h
 }
 
-// HandleOwn is like Handle, but the route accepts any valid token, not only an admin's.
+// HandleOwn is like Handle, but the route accepts any valid token, not only an admin's. It is for
+// routes that concern only the caller.
 func (p *ClientPort) HandleOwn(method, path string, h Handler) {
 	if p.nonAdminPaths == nil {
 		p.nonAdminPaths = map[string]bool{}
@@ -98,8 +99,8 @@ func (p *ClientPort) answer(r *http.Request) (any, error) {
 var crossOrigin = http.NewCrossOriginProtection()
 
 // IsConfidential reports whether the client connects over TLS or from this machine. Behind a
-// trusted proxy, the X-Forwarded-Proto header decides. Without that header, as behind a TCP load
-// balancer, the connection to this node decides.
+// trusted proxy, it relies on the X-Forwarded-Proto header. Without that header, as behind a TCP
+// load balancer, it examines the connection to this node.
 func IsConfidential(r *http.Request, proxies fairshare.Proxies) bool {
 	if proto := r.Header.Get("X-Forwarded-Proto"); proto != "" && proxies.TrustsConn(r) {
 		return proto == "https"

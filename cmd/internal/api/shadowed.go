@@ -16,9 +16,9 @@ import (
 // Decision is the body of POST /v1/shadowed. With it, an operator declares that [Shadowed] versions
 // are the company's own code ("adopted"), or that they are not ("disowned").
 type Decision struct {
-	// Match contains module patterns, optionally followed by "@" and versions. Without versions, it
-	// never reverses an earlier decision, so adopting a whole organisation cannot bring back code
-	// that was disowned.
+	// Match contains module patterns, optionally followed by "@" and versions. A Decision that
+	// lists no versions never reverses an earlier decision, so adopting a whole organisation cannot
+	// bring back code that was disowned.
 	Match     string `json:"match"`
 	Ownership string `json:"ownership"` // "adopted" or "disowned"
 	// By is the name for the audit log. On the client port, the token's name is used instead.

@@ -36,7 +36,8 @@ func plaintext(f *os.File, keys []age.Identity) (_ *bufio.Reader, encrypted bool
 	return bufio.NewReader(plain), true, err
 }
 
-// IsFile reports whether name is a file that begins like a bundle. The only error is [ErrKey].
+// IsFile reports whether name is a file that begins like a bundle. Any error that it returns
+// matches [ErrKey]; other failures are reported as false.
 func IsFile(name string, keys []age.Identity) (bool, error) {
 	if fi, err := os.Stat(name); err != nil || !fi.Mode().IsRegular() {
 		return false, nil

@@ -129,7 +129,8 @@ func openBucketWithRetries(build config.Build, conn *config.S3, address string, 
 	return bucket.Retrying{Store: client, Loop: retry.Loop{Window: retry.DefaultWindow, BeforePause: reportWait}}, nil
 }
 
-// backUp backs up a stopped node, or the cluster of a running one.
+// backUp makes a backup from the node's data directory if the node is stopped, and otherwise from
+// its running cluster.
 func backUp(ctx context.Context, node *client.Client, opts backup.Options,
 	allowStale bool) (rep backup.Report, err error) {
 	cat, isLocal, err := node.Stopped()

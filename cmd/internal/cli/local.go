@@ -194,7 +194,7 @@ func (l *localCluster) command(ctx, kill context.Context, self string, i int) *e
 	// cluster.
 	cmd.WaitDelay = 2 * time.Minute
 	// Keep the terminal's Ctrl-C from reaching the node. Otherwise our SIGTERM would be its second
-	// signal, which ends it at once.
+	// signal, which would make it exit without a graceful shutdown.
 	cmd.SysProcAttr = ownProcessGroup()
 
 	w := &prefixWriter{lines: l.out, prefix: l.name(i) + " | "}

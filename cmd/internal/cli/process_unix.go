@@ -4,8 +4,8 @@ package cli
 
 import "syscall"
 
-// ownProcessGroup starts a child in its own process group, so that it gets no signals from the
-// terminal.
+// ownProcessGroup returns attributes that start a child in its own process group, so that it gets
+// no signals from the terminal.
 func ownProcessGroup() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }
 
 // setPrivateUmask makes new files readable only by their owner.

@@ -51,8 +51,8 @@ type Unreadable struct{ Problem, Advice string }
 
 func (u Unreadable) Error() string { return u.Problem + "; " + u.Advice }
 
-// Unreadable returns the files that exist, but that the account cannot read. The account may be
-// nil.
+// Unreadable returns the files that exist, but that the account cannot read. It returns nil if the
+// account is nil.
 func (a *Account) Unreadable(ctx context.Context, files ...string) (all []Unreadable) {
 	if a == nil {
 		return nil
@@ -153,8 +153,8 @@ func ServiceProperty(ctx context.Context, name string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// Files returns the certificates, keys and credentials that the node reads. It leaves out the
-// cluster token, which systemd reads for the node.
+// Files returns the paths of the certificates, keys and credentials that the node reads. It leaves
+// out the cluster token, which systemd reads for the node.
 func (c *Node) Files() []string {
 	tls := c.Cluster.TLS
 	s3 := c.Bucket.S3

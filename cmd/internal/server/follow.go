@@ -159,7 +159,8 @@ func marshalClaim(c *feed.Claim) json.RawMessage {
 	return b
 }
 
-// parseClaim returns nil if b is empty or malformed.
+// parseClaim decodes the copying progress that a peer reported. It returns nil if b is empty or
+// malformed.
 func parseClaim(b json.RawMessage) (c *feed.Claim) {
 	if json.Unmarshal(b, &c) != nil {
 		return nil
@@ -174,7 +175,7 @@ type acquirer struct{ n *mirrorLayer }
 // ErrPolicy. An invalid version becomes ErrPolicy, since no client could request it. A refusal by
 // the source or the checksum database becomes ErrUnavailable, so that the follower retries.
 func (a acquirer) Acquire(ctx context.Context, mv module.Version, k artifact.Kind) error {
-	// Do not fetch a zip again that was evicted to stay within --max-size.
+	// Do not refetch a zip that was evicted to stay within --max-size.
 	if k == artifact.Zip && a.n.config.Retention.MaxSize > 0 {
 		if _, dropped, err := a.n.replica.Retention.LastDrop(ctx, mv); err != nil || dropped {
 			return err

@@ -36,7 +36,7 @@ import (
 	"modmirror/mirror/auth"
 )
 
-// Issuer is an issuer whose tokens are accepted.
+// Issuer configures an OIDC identity provider whose tokens the mirror accepts.
 type Issuer struct {
 	URL string // the https URL, exactly as in the "iss" claim
 	// Audience is the "aud" claim required of JWTs that clients send as credentials. If it is
@@ -206,7 +206,7 @@ func (i *issuer) reader(standard jwt.Claims, all map[string]any, now time.Time) 
 	return r, nil
 }
 
-// validate checks the issuer, the audience and the times of a token.
+// validate checks the issuer, the audience and the validity period of a token.
 func (i *issuer) validate(standard jwt.Claims, audience string, now time.Time) error {
 	if standard.Expiry == nil {
 		return errors.New("the JWT has no expiry")

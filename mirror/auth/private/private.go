@@ -1,4 +1,4 @@
-// Package private says which modules are private, and whether reading them needs a login.
+// Package private determines which modules are private, and whether reading them needs a login.
 //
 // Each entry has a pattern as in GOPRIVATE (see [names.Pattern]). Matching ignores case and the
 // suffix ".git". The most specific entry applies:
@@ -30,7 +30,7 @@ type Entry struct {
 	// Pages is set if no repository URL is configured. Repositories are then discovered through
 	// go-import pages.
 	Pages  bool
-	Source string // opaque ID of the modules' source; when it changes, cached answers are dropped
+	Source string // opaque ID of the modules' source; when it changes, cached results are discarded
 
 	Location Location `json:"-"` // where the repositories are; zero if the entry has no URL
 }
@@ -214,7 +214,7 @@ func (s *snapshot) hasPrivateBelow(modulePath string) bool {
 	return false
 }
 
-// IsHidden reports whether a module path must be kept from other hosts, and from clients without
+// IsHidden reports whether a module path must not be revealed to other hosts, or to clients without
 // the right to read it.
 func (l *List) IsHidden(modulePath string) bool {
 	s := l.load()
@@ -236,9 +236,9 @@ func (l *List) Served() (patterns []string) {
 }
 
 // WhollyServed returns patterns that match only served modules, and no refused ones. If part of a
-// served entry is refused, the entry is intersected with each pattern in rights, and only the
-// intersections without refused modules are returned. The result never mentions a refused entry,
-// because its name may be secret.
+// served entry is refused, the entry is intersected with each pattern in rights (the modules that
+// the client may read), and only the intersections without refused modules are returned. The result
+// never mentions a refused entry, because its name may be secret.
 func (l *List) WhollyServed(rights []string) (patterns []string) {
 	s := l.load()
 	for _, e := range s.entries {
@@ -270,7 +270,7 @@ func (s *snapshot) refusesPartOf(p names.Pattern, servedEntry entry) bool {
 	})
 }
 
-// NeedLogin reports whether some of the private modules that clients can read need a login.
+// NeedLogin reports whether any private module that the mirror serves requires a login.
 func (l *List) NeedLogin() bool {
 	return slices.ContainsFunc(l.load().entries, func(e entry) bool { return e.Served && !e.Public && !e.Anyone })
 }

@@ -13,7 +13,7 @@ type Mutex struct {
 	held bool // guarded by mu
 }
 
-// Lock blocks until m is free, and takes it.
+// Lock locks m, blocking until it is available.
 func (m *Mutex) Lock() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -27,7 +27,7 @@ func (m *Mutex) Lock() {
 	m.held = true
 }
 
-// Unlock frees m.
+// Unlock unlocks m.
 func (m *Mutex) Unlock() {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -95,12 +95,12 @@ func (c *Conns) Accept() (net.Conn, error) {
 		}
 
 		c.refused.Inc()
-		_ = conn.Close() // the server never gets this connection, so it cannot close it
+		_ = conn.Close() // the HTTP server never sees this connection, so close it here
 	}
 }
 
-// admit registers conn if the limits allow it. If it evicts another connection, it returns that as
-// victim, and the caller must close it.
+// admit registers conn if the limits allow it. If it evicts another connection, that connection is
+// returned as victim, and the caller must close it.
 func (c *Conns) admit(conn net.Conn) (victim net.Conn, ok bool) {
 	remote := conn.RemoteAddr().String()
 	addr := AddrOf(remote)
@@ -178,7 +178,7 @@ func (c *Conns) unregister(entry *connection) {
 	c.open.Set(float64(len(c.all)))
 }
 
-// State is the server's ConnState hook.
+// State tracks which connections are idle, active or closed. It is the server's ConnState hook.
 func (c *Conns) State(conn net.Conn, s http.ConnState) {
 	if t, ok := conn.(*tls.Conn); ok {
 		conn = t.NetConn()

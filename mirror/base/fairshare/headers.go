@@ -13,8 +13,8 @@ import (
 // does not limit the number of fields. So Conns limits the bytes received for incomplete headers.
 // It cannot count the fields themselves, because the connection may be encrypted.
 const (
-	// freeHeader is how many header bytes every connection may send without being charged for them.
-	// It is enough for a TLS handshake and a normal request.
+	// freeHeader is how many header bytes every connection may send before they count toward
+	// headerBytes. It is enough for a TLS handshake and a normal request.
 	freeHeader = 4 << 10
 	// headerBytes is the budget, shared by all connections, for header bytes beyond freeHeader.
 	headerBytes = 2 << 20
@@ -68,9 +68,9 @@ func Accepted(conn net.Conn) net.Conn {
 	return conn
 }
 
-// chargeHeader records the size of a connection's incomplete request header. While the total
-// exceeds headerBytes, it evicts the connection with the largest header. The caller must close the
-// returned connections.
+// chargeHeader records by how many bytes a connection's incomplete request header exceeds
+// freeHeader. While the total exceeds headerBytes, it evicts the connection with the largest
+// header. The caller must close the returned connections.
 func (c *Conns) chargeHeader(conn net.Conn, bytes int64) (victims []net.Conn) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -97,7 +97,7 @@ func (c *Conns) chargeHeader(conn net.Conn, bytes int64) (victims []net.Conn) {
 	return victims
 }
 
-// endHeader stops counting the header of a connection. The caller holds mu.
+// endHeader removes a connection's header bytes from the total. The caller holds mu.
 func (c *Conns) endHeader(entry *connection) {
 	c.headerTotal -= c.headers[entry]
 	delete(c.headers, entry)

@@ -1,10 +1,10 @@
 // Package retry repeats requests after transient faults of other hosts. The go command never
-// repeats a request, so one failed answer would fail a build. All parts of the product use this
-// package:
+// repeats a request, so a single error response would fail a build. All parts of the product use
+// this package:
 //
 //	Mark, MarkTransport, MarkStatus   mark an error as transient, by wrapping it in a Fault
 //	Loop                              repeats a client's whole request while its error is marked
-//	Host                              remembers one host's failures, and holds requests back from it
+//	Host                              tracks one host's failures, and limits requests while it fails
 //	Send                              sends a duplicate request if the response is slow to arrive
 //
 // Only the outermost caller retries: the handler of a client's request, or a command. That way no
@@ -45,7 +45,7 @@ type Fault struct {
 	// NotBefore is the earliest time to retry according to the host's Retry-After header, or zero.
 	NotBefore time.Time
 
-	status int // the HTTP status; 0 if there was no answer
+	status int // the HTTP status; 0 if there was no response
 	// counted is true if a [Host] on this or another node has already recorded the failure, so that
 	// it is not counted twice.
 	counted bool
@@ -59,7 +59,7 @@ func (f *Fault) Unwrap() error { return f.Err }
 func (f *Fault) RetryIn() time.Duration { return max(0, time.Until(f.NotBefore)) }
 
 // Of returns the Fault in err, or nil. It also returns nil if a caller has wrapped the Fault in a
-// final answer, such as "not found" or a refusal.
+// definitive error, such as "not found" or a refusal.
 func Of(err error) *Fault {
 	if err == nil {
 		return nil
@@ -79,7 +79,7 @@ func IsIsolated(err error) bool {
 	return f != nil && f.Since.IsZero()
 }
 
-// Mark marks err as transient. It returns nil and marked errors unchanged.
+// Mark marks err as transient. If err is nil or already marked, it is returned unchanged.
 func Mark(err error) error {
 	if err == nil || Of(err) != nil {
 		return err
@@ -96,8 +96,9 @@ func MarkSince(err error, since time.Time) error {
 	return &Fault{Err: err, Since: since, counted: true}
 }
 
-// MarkTransport marks the error of a request that got no complete answer. A canceled request,
-// an invalid certificate and a refusal by the HTTP proxy are not transient, and stay unmarked.
+// MarkTransport marks err, the error from a request that got no complete response, as transient. A
+// canceled request, an invalid certificate and a refusal by the HTTP proxy are not transient, and
+// stay unmarked.
 func MarkTransport(err error) error {
 	badCertificate := errors.As(err, new(*tls.CertificateVerificationError))
 	if errors.Is(err, context.Canceled) || badCertificate || egress.IsRefusal(err) {
@@ -116,8 +117,8 @@ func StatusOf(resp *http.Response) int {
 	return resp.StatusCode
 }
 
-// MarkStatus marks the error for an HTTP answer if its status is 408, 429 or a 5xx other than 501.
-// It reads Retry-After and [AgeHeader] from h, which may be nil.
+// MarkStatus marks err as transient if the HTTP response's status is 408, 429 or a 5xx other than
+// 501. It reads Retry-After and [AgeHeader] from h, which may be nil.
 func MarkStatus(err error, status int, h http.Header) error {
 	busy := status == http.StatusRequestTimeout || status == http.StatusTooManyRequests
 	transient := busy || status >= http.StatusInternalServerError && status != http.StatusNotImplemented

@@ -21,14 +21,14 @@ import (
 //	age < 2 TTL               answered from memory and refreshed in the background; not for git
 //	older, or not in memory   refreshed; if there is an older answer, the client waits for StaleWait only
 //	the upstream is down      the older answer at any age, from memory or from the catalog
-//	offline, cached-only      the answer of the catalog
+//	offline, cached-only      the answer saved in the catalog
 //
 // Errors are not cached, with two exceptions. While there is an older answer, a failing upstream
 // is not asked again for RetryWait. "No such module" is cached for NegativeTTL.
 //
 // A refresh (refresh.go) gets the upstream's answer, adds the held versions (those whose go.mod and
-// zip are stored), and caches the result. Between refreshes, the cache follows the catalog, which
-// changes when a version is published or when another node refreshes (update.go).
+// zip are stored), and caches the result. Between refreshes, the cache is kept in sync with the
+// catalog, which changes when a version is published or when another node refreshes (update.go).
 //
 // The lock of a path is held from reading the catalog until the cache is updated. If a refresh
 // races with a publication, whichever runs second sees both changes, so no published version is
@@ -55,8 +55,8 @@ type source interface {
 	ask(ctx context.Context, path string) (*entry, error)
 	// lastKnown returns the upstream's last answer from the catalog.
 	lastKnown(ctx context.Context, path string) (*entry, error)
-	// fromHeld makes an answer from the held versions. If there are none, the error is
-	// fs.ErrNotExist.
+	// fromHeld builds an answer from the versions whose go.mod and zip are stored. If there are
+	// none, the error is fs.ErrNotExist.
 	fromHeld(ctx context.Context, path string) (*entry, error)
 	// merge combines e with the locally stored versions, and reports whether the result may be
 	// cached.
@@ -68,7 +68,7 @@ type entry struct {
 	// answer is the response body. It is nil if the module does not exist, or if a list has not yet
 	// been merged with the stored versions.
 	answer      *Answer
-	notFoundErr error // the "not found", if the module does not exist
+	notFoundErr error // the error for clients if the module does not exist
 	// versions is the upstream's list, before the stored versions are added. It is nil for @latest.
 	versions []string
 	// heldCount is the number of stored versions from which the answer was built, or upstreamOnly.
@@ -128,7 +128,8 @@ func newPathCache(r *Resolver, op artifact.Op, name string, s source) *pathCache
 	return p
 }
 
-// lock locks path. It cannot be cancelled, because the cache must not miss a published version.
+// lock acquires the lock for a module path. Waiting for it cannot be cancelled, because the cache
+// must not miss a published version.
 func (p *pathCache) lock(path string) (unlock func()) {
 	lock := p.locks[shard(path, len(p.locks))]
 	lock.Acquire(context.Background())
@@ -240,7 +241,8 @@ func (p *pathCache) install(ctx context.Context, path string, e *entry, epoch, p
 	return merged, nil
 }
 
-// put caches e as the only answer for path. The caller must hold the lock of the path.
+// put caches e for path, replacing any cached answer or "not found" error. The caller must hold the
+// lock of the path.
 func (p *pathCache) put(path string, e *entry) {
 	if e.notFoundErr != nil {
 		p.memory.Delete(path)

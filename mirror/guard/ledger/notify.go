@@ -23,7 +23,8 @@ import (
 	"modmirror/mirror/base/task"
 )
 
-// Refusal is the JSON that a webhook or syslog server receives.
+// Refusal is a notification about a refused request or a waiver. It is sent as JSON to a webhook or
+// syslog server.
 type Refusal struct {
 	Time    time.Time `json:"time"`
 	Node    string    `json:"node"`
@@ -103,7 +104,7 @@ func (n *Notifier) Notify(r Refusal) {
 	n.queued.Notify()
 }
 
-// next returns the next refusal to send, or nil.
+// next dequeues the next refusal to send. It returns nil if the queue is empty.
 func (n *Notifier) next() *Refusal {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -237,9 +238,9 @@ func (n *Notifier) syslog(ctx context.Context, at time.Time, body []byte) error 
 	return err
 }
 
-// awaitClose waits three seconds at most for the server to close. With TLS 1.3, only a read shows
-// that the server rejected the handshake. Also, closing with unread session tickets resets the
-// connection, which can discard the message.
+// awaitClose waits up to three seconds for the server to close the connection. With TLS 1.3, only a
+// read shows that the server rejected the handshake. Also, closing with unread session tickets
+// resets the connection, which can discard the message.
 func awaitClose(conn *tls.Conn) error {
 	_ = conn.CloseWrite() // if this fails, the read below reports why
 	_ = conn.SetReadDeadline(time.Now().Add(3 * time.Second))

@@ -17,14 +17,14 @@
 // Promises:
 //
 //   - While the link works, rules and revocations arrive within 10 seconds. This also holds if the
-//     node of the centre that has the open poll dies silently.
+//     centre's node that is handling the long poll dies silently.
 //   - The centre gets hashes of the clients' tokens, never their secrets. It gets JWTs and ledger
-//     rows only after it has signed a poll.
-//   - A client whose token is remembered never waits for the centre.
-//   - While the centre is unreachable, remembered tokens work for [Config.OfflineTokens], even
-//     across a restart. During that period the edge also verifies new JWTs itself (jwt.go). Once
-//     its revocation has arrived, a token never works again.
+//     rows only after it has proven its identity by signing the response to a poll.
+//   - A client whose token the edge has cached never waits for the centre.
+//   - While the centre is unreachable, cached tokens work for [Config.OfflineTokens], even across a
+//     restart. During that period the edge also verifies new JWTs itself (jwt.go). Once the edge
+//     has received a token's revocation, that token never works again.
 //   - The edge keeps a [Briefing] about each stored module, so that it gives the same answers as
 //     the centre even when the link is down (briefer.go).
-//   - Ledger rows carry totals, so it is harmless to send a row twice, also to another node.
+//   - Ledger rows carry totals, so it is harmless to send a row twice, even to different nodes.
 package edge

@@ -17,8 +17,8 @@ func endWithChildren(cmd *exec.Cmd) {
 }
 
 // reapOrphans waits for the children that git left in its process group when it exited. If the
-// mirror is PID 1, as in a container, it inherits them and they would remain as zombies. Otherwise
-// there is nothing to do.
+// mirror is PID 1, as in a container, it inherits them and must reap them to avoid zombies. With
+// any other PID there is nothing to do.
 func reapOrphans(group int) {
 	if os.Getpid() != 1 {
 		return

@@ -15,7 +15,7 @@ const (
 	maxOutline = 2000
 )
 
-// Docs is the documentation of a package for one platform. Its anchors are those of pkg.go.dev.
+// Docs is the documentation of a package for one platform. It uses the same anchors as pkg.go.dev.
 type Docs struct {
 	Package
 	Deprecated bool
@@ -69,10 +69,14 @@ func (m *Module) renderDocs(dir, goos string) (*Docs, int, error) {
 		Body:       Markup(r.String()),
 	}
 	docs.Synopsis = synopsis(r.doc.Doc)
+
+	// The page links to each import, so add the imports to r.linked and omit those that addLinked
+	// rejects. The pseudo-package "C" is listed without a link.
 	isLeftOut := func(path string) bool { return path != "C" && !r.addLinked(path) }
 	docs.Imports = slices.Clone(slices.DeleteFunc(r.doc.Imports, isLeftOut))
 	docs.Linked = r.linked
 
+	// Estimate the memory that the result takes in the cache.
 	size := r.Cap() + r.outline.Cap() + 100*len(docs.Linked)
 	for _, f := range m.goFiles(dir) {
 		if len(docs.Files) < maxGoFiles {

@@ -20,7 +20,7 @@ type renderer struct {
 	parser   *comment.Parser
 	imports  map[string]map[string]string // each file's imports, keyed by file name; see importsOf
 	names    map[string]bool              // the exported names of the package
-	ids      map[string]bool              // the anchors that the page has so far
+	ids      map[string]bool              // the anchors already used on the page
 	linked   []string                     // import paths of the other packages that the page links to
 	deadline time.Time
 	full     bool // the page has reached its size or time limit
@@ -75,7 +75,8 @@ func exportedNames(d *doc.Package) map[string]bool {
 	return names
 }
 
-// isFull reports whether the page has reached its size or time limit.
+// isFull reports whether the page has reached its size or time limit. When the limit is first
+// reached, it adds a message to r.problems.
 func (r *renderer) isFull() bool {
 	if !r.full && (r.Len() > maxMarkup || time.Now().After(r.deadline)) {
 		r.full = true
@@ -84,7 +85,7 @@ func (r *renderer) isFull() bool {
 	return r.full
 }
 
-// id returns an HTML id attribute for an anchor, or "" if the page already uses that anchor.
+// id marks an anchor as used and returns its HTML id attribute, or "" if it was already in use.
 func (r *renderer) id(anchor string) string {
 	if r.ids[anchor] {
 		return ""

@@ -23,6 +23,10 @@ func (s *sanitizer) writeLinkAttrs(attrs map[string]string) {
 		return
 	}
 
+	if u.Scheme == "" && u.Host != "" { // a URL of the form "//host/path"
+		u.Scheme = "https"
+	}
+
 	switch {
 	case isRemote(u):
 		s.writeAttr("href", u.String())
@@ -38,12 +42,8 @@ func (s *sanitizer) writeLinkAttrs(attrs map[string]string) {
 	}
 }
 
-// isRemote reports whether u is a safe link to another site. As a side effect, it sets the scheme
-// of a "//host" URL to https.
+// isRemote reports whether u is a safe link to another site.
 func isRemote(u *url.URL) bool {
-	if u.Scheme == "" && u.Host != "" {
-		u.Scheme = "https"
-	}
 	return u.Scheme == "mailto" || (u.Scheme == "http" || u.Scheme == "https") && u.Host != ""
 }
 

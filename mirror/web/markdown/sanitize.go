@@ -20,7 +20,7 @@ type sanitizer struct {
 	open     []string        // the open elements, the innermost last
 	skipping string          // the element whose contents are being skipped, if any
 	unclosed map[string]bool // elements known to have no end tag in the remaining input
-	ids      map[string]int  // how often each anchor is used
+	ids      map[string]int  // how many times each anchor has been used
 	headings []Heading
 
 	// headingAt is the offset in s.out at which the current heading's id attribute will be
@@ -274,7 +274,7 @@ func (s *sanitizer) closeFrom(depth int) {
 	s.open = s.open[:depth]
 }
 
-// headingLevel returns the level of a heading, or 0 for another element.
+// headingLevel returns the level of a heading, or 0 for any other element.
 func headingLevel(name string) int {
 	switch name {
 	case "h1", "h2", "h3", "h4", "h5", "h6":

@@ -7,7 +7,7 @@ import (
 	"modmirror/mirror/web/stored"
 )
 
-// listJSON is a page of the versions of a module.
+// listJSON is the JSON form of one page of a module's version list.
 type listJSON struct {
 	Path       string       `json:"path"`
 	Latest     string       `json:"latest"`
@@ -17,7 +17,7 @@ type listJSON struct {
 	Next       string       `json:"next,omitempty"` // the value of "from" for the next page
 }
 
-// statusJSON is the status of a version.
+// statusJSON is the JSON form of a [stored.Version].
 type statusJSON struct {
 	Path       string            `json:"path"`
 	Version    string            `json:"version"`

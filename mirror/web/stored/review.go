@@ -18,8 +18,8 @@ import (
 // in this period.
 const auditEvery = 12 * time.Hour
 
-// openRefused opens a refused zip if the reader is an admin. It returns the zip only after the
-// access has been recorded in the audit log.
+// openRefused opens the zip of a refused version if the user is an admin. It returns the zip only
+// after the access has been recorded in the audit log.
 func (s *Modules) openRefused(r *http.Request, mv module.Version, refusal error) (*mirror.Content, error) {
 	refusedErr := &layout.Error{
 		Status: http.StatusForbidden,

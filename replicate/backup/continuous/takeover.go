@@ -64,7 +64,7 @@ func (w *Writer) acquirePrefix(ctx context.Context, t tip, tipErr error) error {
 	}
 
 	if err != nil && !errors.Is(err, errClaimPending) && !errors.Is(err, ErrForeign) {
-		// The same failure may have prevented the current owner from seeing our takeover request,
+		// The same failure may have prevented the current owner from seeing this cluster's claim,
 		// so restart the waiting period.
 		w.takeover.claimedAt = time.Time{}
 	}
@@ -207,8 +207,8 @@ func (w *Writer) deleteDisplacedNote(ctx context.Context) {
 	}
 }
 
-// takeOverTries is how often [Writer.TakeOver] tries to write its segment before it concludes that
-// the owner is still running.
+// takeOverTries is how many times [Writer.TakeOver] tries to write its segment before it concludes
+// that the owner is still running.
 const takeOverTries = 3
 
 // ErrOwned means that a takeover is unnecessary, because this cluster can already write its backup

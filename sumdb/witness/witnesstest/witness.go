@@ -30,7 +30,7 @@ type Witness struct {
 	public  []byte // the public key, prefixed with its algorithm byte
 	keyID   []byte
 
-	mu             sync.Mutex // guards the rest
+	mu             sync.Mutex // guards the fields below
 	down           bool
 	trusted        map[string]note.Verifier // by verifier key
 	newest         map[string]tlog.Tree     // the last cosigned tree of each log, keyed by log name
@@ -164,7 +164,7 @@ func parse(body string) (s submission, ok bool) {
 	return s, len(s.proof) <= maxProofLen && s.oldSize <= s.tree.N
 }
 
-// extends reports whether the submitted proof shows that s.tree contains the tree current.
+// extends reports whether the submitted proof shows that s.tree is an extension of current.
 func (s submission) extends(current tlog.Tree) bool {
 	if s.tree.N == 0 && s.tree.Hash != sha256.Sum256(nil) {
 		return false

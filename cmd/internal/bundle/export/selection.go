@@ -25,9 +25,9 @@ type version struct {
 // selection holds the versions and version lists chosen for an export. Only the module paths stay
 // in memory. The rest is stored as JSON in an on-disk table, under these keys:
 //
-//	asked PATH@VERSION    the last [want] that the node has described
-//	version PATH NUMBER   a version; a later one with the same name replaces it
-//	list PATH             the files of the list and @latest
+//	asked PATH@VERSION    the last request ([want]) for that version that the node answered
+//	version PATH NUMBER   a [version]; among duplicates, the highest NUMBER wins
+//	list PATH             the bundle files with the module's version list and @latest response
 type selection struct {
 	*bundle.Table
 	modules        map[string]moduleSummary // by path

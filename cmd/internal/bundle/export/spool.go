@@ -18,8 +18,8 @@ type file = bundle.Entry
 // spooled.
 const onNode = -1
 
-// spool is a temporary file that holds a bundle's small files until CONTENTS has been signed and
-// the archive can be written.
+// spool is a temporary file that holds a bundle's small files until its table of contents (the file
+// CONTENTS) has been signed and the archive can be written.
 type spool struct {
 	file *os.File
 	size int64

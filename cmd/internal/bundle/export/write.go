@@ -44,7 +44,8 @@ func CheckFile(name string) error {
 	return nil
 }
 
-// write writes all parts under temporary names, records the export, and renames them.
+// write writes all parts of the bundle under temporary names, records the export in the audit log,
+// and then gives the parts their final names.
 func (r *run) write(ctx context.Context, l *layout) error {
 	c := bundle.Contents{
 		ID:        r.report.ID,

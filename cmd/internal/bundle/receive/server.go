@@ -93,13 +93,13 @@ type tileOffer struct {
 	Tiles    map[string][]byte `json:"tiles"`
 }
 
-// tileAnswer is the response to a [tileOffer]. Gap is true if tiles are missing to prove the
-// offered tree head consistent with the mirror's.
+// tileAnswer is the response to a [tileOffer]. Gap is true if the mirror lacks tiles that it needs
+// to prove the offered tree head consistent with its own.
 type tileAnswer struct {
 	Gap bool `json:"gap"`
 }
 
-// Tiles passes the tree head and tiles in the request to [sumdb.DB.OfferTiles].
+// Tiles imports a checksum database's tree head and tiles. See [sumdb.DB.OfferTiles].
 func (s *Server) Tiles(r api.Request) (any, error) {
 	var offer tileOffer
 	if err := cluster.ReadJSON(r.Request, maxTilesBody, &offer); err != nil {
@@ -153,7 +153,7 @@ type listing struct {
 	At     time.Time `json:"at"`
 }
 
-// List passes the version list in the request to [fetch.Importer.ImportListing].
+// List imports a module's version list and @latest response. See [fetch.Importer.ImportListing].
 func (s *Server) List(r api.Request) (any, error) {
 	var l listing
 	if err := cluster.ReadJSON(r.Request, maxListBody, &l); err != nil {
@@ -175,7 +175,7 @@ type ruleAnswer struct {
 	Older bool `json:"older"`
 }
 
-// Rules passes the signed rules in the request to [sites.Site.Adopt].
+// Rules verifies and applies the signed rules from a bundle. See [sites.Site.Adopt].
 func (s *Server) Rules(r api.Request) (any, error) {
 	if s.Site.CheckOwnPolicy() != nil {
 		return nil, fmt.Errorf("this mirror takes its rules from its centre; export the bundle without --with-rules: %w",
@@ -198,7 +198,8 @@ func (s *Server) Rules(r api.Request) (any, error) {
 	return ruleAnswer{}, err
 }
 
-// Feed passes the request body and the query parameter "digest" to [sites.Site.PutFeed].
+// Feed imports the advisory feed in the request body, which the query parameter "digest"
+// identifies. See [sites.Site.PutFeed].
 func (s *Server) Feed(r api.Request) (any, error) {
 	return []byte{}, s.Site.PutFeed(r.Context(), r.URL.Query().Get("digest"), r.Body)
 }

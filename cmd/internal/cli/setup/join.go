@@ -54,7 +54,8 @@ func isBlank(line string) bool {
 	return line == "" || line[0] == '#'
 }
 
-// addMachines appends the addresses to the in-memory "join" list, skipping duplicates.
+// addMachines appends the addresses to the in-memory "join" list, skipping duplicates and invalid
+// hosts.
 func (d *directory) addMachines(addresses ...string) {
 	join := &d.config.Cluster.Join
 	for _, address := range addresses {

@@ -155,8 +155,8 @@ func receiveProofs(ln net.Listener, proofs chan<- string) (stop func()) {
 	return func() { _ = server.Close() }
 }
 
-// Browser returns a function that opens a page in the user's browser. It returns nil over ssh and
-// without a display, unless BROWSER names a program.
+// Browser returns a function that opens a page in the user's browser. Unless $BROWSER is set, it
+// returns nil in an SSH session or if there is no display.
 func Browser() func(url string) error {
 	var command []string
 	name := os.Getenv("BROWSER")

@@ -62,7 +62,7 @@ func StoreSocket(ln *net.TCPListener) bool {
 func RemoveSocket() { _ = notify("FDSTOREREMOVE=1\nFDNAME="+socketName, nil) }
 
 // TakeSocket returns the socket that an earlier process has stored, or nil; see sd_listen_fds(3).
-// Only the first call can return one.
+// All calls after the first return nil.
 func TakeSocket() *net.TCPListener {
 	const firstFD = 3
 	if os.Getenv("LISTEN_PID") != strconv.Itoa(os.Getpid()) {

@@ -7,7 +7,7 @@ import (
 	"modmirror/mirror/web/layout"
 )
 
-// Setup is the answer to GET /v1/setup: the settings that the go command needs for this mirror.
+// Setup is the response to GET /v1/setup: the settings that the go command needs for this mirror.
 type Setup struct {
 	// GOSUMDB is the key of the mirror's own checksum database, or empty if it has none.
 	GOSUMDB string   `json:"gosumdb"`
@@ -18,8 +18,8 @@ type Setup struct {
 	// was found.
 	Check string `json:"check"`
 
-	// Served narrows Private to the patterns under which the mirror refuses no module. It is sent
-	// only to authenticated callers.
+	// Served is like Private, but narrowed so that its patterns match no module that the mirror
+	// refuses to serve. It is sent only to authenticated callers.
 	Served []string `json:"served,omitempty"`
 }
 
@@ -40,10 +40,10 @@ func (s Setup) goEnv(a layout.Address, quote func(string) string, ifUnset string
 	return line
 }
 
-// The go command takes the first netrc entry of a host, and reads nothing after "default". So both
-// scripts put the new entry first, and drop the older ones, which may span lines. They write the
-// file in place, which keeps a symbolic link. The host and the secret need no quoting. The
-// sh script has no "!", which an interactive shell may expand.
+// The go command uses the first netrc entry for a host, and ignores everything after "default".
+// Both scripts below therefore put the new entry first, and remove the host's older entries, which
+// may span lines. They write the file in place, in case it is a symbolic link. The host and the
+// secret need no quoting. The sh script avoids "!", which an interactive shell may expand.
 
 const shScript = `(umask 077; f="${NETRC:-$HOME/.netrc}"; touch "$f" && chmod 600 "$f" &&
 rest=$(awk '{old = $1 == "machine" && $2 == "HOST" && NF <= 6 ||

@@ -14,7 +14,7 @@ import (
 
 const day = 24 * time.Hour
 
-// accountPage is the data of the template "account".
+// accountPage is the data for the "account" template.
 type accountPage struct {
 	layout.Frame
 	Reader           *auth.Reader
@@ -27,7 +27,7 @@ type accountPage struct {
 	Install          installation
 }
 
-// tokenPage is the data of the template "token".
+// tokenPage is the data for the "token" template, which shows a newly created token.
 type tokenPage struct {
 	layout.Frame
 	Token                  catalog.Token

@@ -13,8 +13,8 @@ import (
 	"modmirror/mirror/auth/private"
 )
 
-// concealer removes secrets and private names from text. It is stricter than the log, which shows
-// the patterns of private entries and the paths of URLs.
+// concealer removes secrets and private names from text. Unlike the redaction of log messages, it
+// also hides private module patterns and the paths of URLs.
 type concealer struct{ entries *private.List }
 
 var (
@@ -79,7 +79,7 @@ func (c concealer) placeholder(name string) string {
 // jsonString matches a string in valid JSON.
 var jsonString = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
 
-// json returns v as JSON, with each key and string concealed.
+// json returns v as JSON, with secrets and private names removed from all keys and strings.
 func (c concealer) json(v any) ([]byte, error) {
 	b, err := json.MarshalIndent(v, "", "\t")
 	b = jsonString.ReplaceAllFunc(b, func(quoted []byte) []byte {
@@ -91,7 +91,7 @@ func (c concealer) json(v any) ([]byte, error) {
 	return append(b, '\n'), err
 }
 
-// setting is one setting of a running node.
+// setting is a flag of "modmirror serve", with its value on the running node.
 type setting struct {
 	Name    string `json:"name"`
 	Value   string `json:"value"`

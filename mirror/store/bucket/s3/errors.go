@@ -31,13 +31,13 @@ type requestError struct {
 func (e *requestError) Error() string   { return e.text }
 func (e *requestError) Unwrap() []error { return e.sentinels }
 
-// Status returns the HTTP status of the server's answer, or 0.
+// Status returns the HTTP status of the server's response, or 0 if there was none.
 func (e *requestError) Status() int { return e.response.StatusCode }
 
 // noStatus is the status code of an error that does not come from an S3 error response.
 const noStatus = 0
 
-// responseOf returns the server's answer that caused err, if there is one.
+// responseOf returns the S3 error response that caused err, or the zero value if there is none.
 func responseOf(err error) minio.ErrorResponse {
 	if f, ok := errors.AsType[*requestError](err); ok {
 		return f.response
@@ -89,7 +89,7 @@ func isMisconfigured(err error) bool {
 	return errors.Is(err, errNotS3) || isCertificateError(err) || egress.IsRefusal(err)
 }
 
-// isAuthError reports whether the server refuses the credentials or the request.
+// isAuthError reports whether the server rejected the credentials or denied access.
 func isAuthError(resp minio.ErrorResponse) bool {
 	switch resp.Code {
 	case "ExpiredToken", "InvalidToken", "TokenRefreshRequired": // sent with status 400

@@ -14,7 +14,7 @@ const (
 // graph is the reverse dependency graph of all stored versions. Each require line of a go.mod is an
 // edge, filed under the required path. For example, if app@v1.0.0 requires lib v1.2.0, then
 // requirers["lib"] contains an edge from app@v1.0.0 with the required version v1.2.0. An edge
-// stores both as indexes to save memory.
+// stores both versions as indexes to save memory.
 type graph struct {
 	requirers   map[string]*requirers // maps a module path to the versions that require it
 	required    []string              // interned version strings from require lines
