@@ -40,7 +40,8 @@ type Config struct {
 	Proofs    gate.Prover    // required with Peers
 	OwnSumDB  OwnSumDB       // nil if the cluster runs no checksum database
 
-	// The rules of the guard; see [guard.Config]. The caller may replace the entries of Private.
+	// These fields determine which requests are allowed; see [guard.Config]. The caller may replace
+	// the entries of Private.
 	Private  *private.List
 	Access   guard.Access
 	Removals guard.Removals
@@ -56,10 +57,12 @@ type Config struct {
 	// CentreRequiresLogin has the effect of RequireLogin while it reports true. It may be nil.
 	CentreRequiresLogin func() bool
 
-	// LoginAdvice returns one line that says how to get a token, for each 401. It may be nil.
+	// LoginAdvice returns a one-line hint on how to get a token, which is added to each 401
+	// response. It may be nil.
 	LoginAdvice func(*http.Request) string
-	// OnQuorumLoss says how to handle new artifacts while there is no quorum. With "passthrough",
-	// they are verified and sent without being committed. With "fail" or "", the client gets a 503.
+	// OnQuorumLoss controls how to handle new artifacts while there is no quorum. With
+	// "passthrough", they are verified and sent without being committed. With "fail" or "", the
+	// client gets a 503.
 	OnQuorumLoss string
 	NoLookAhead  bool  // fetch an artifact only when a client asks for it
 	HotBytes     int64 // memory for infos, go.mod files and small zips; default 64 MiB
@@ -71,13 +74,13 @@ type Config struct {
 	// is nil, space is not checked.
 	CheckSpace func(need int64) error
 	// Starved returns an error while this node cannot receive commits, because its disk is too full
-	// even for those, or because it has no contact with a leader ([artifact.ErrNoQuorum]). It may
-	// be nil.
+	// even for the Raft log, or because it has no contact with a leader ([artifact.ErrNoQuorum]).
+	// It may be nil.
 	Starved func() error
 
 	// All of these may be nil. The functions must not block.
 	Ledger    Ledger
-	Requested func(module.Version)                             // called for each zip that a client gets
+	Requested func(module.Version)                             // called for each zip served to a client
 	Answered  func(r *http.Request, id, class, outcome string) // called after each request
 	// RefusalLink returns the URL of the web page that explains why a version is refused, as the
 	// requesting client should see it.

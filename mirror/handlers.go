@@ -16,7 +16,7 @@ import (
 	"modmirror/mirror/remote/feed"
 )
 
-// Options say how [Mirror.Wrap] treats the requests of one route.
+// Options controls how [Mirror.Wrap] handles requests for a route.
 type Options struct {
 	// NoLogin exempts the route from [Config.RequireLogin], for clients such as load balancers and
 	// Prometheus that cannot log in.
@@ -86,8 +86,9 @@ func (m *Mirror) Readiness(check func(ctx context.Context, writes bool) error) h
 	})
 }
 
-// Feed returns the handler of /index; see package feed. A version is listed as soon as this node's
-// catalog has it. If its bytes have not arrived yet, a client gets them through a peer.
+// Feed returns the handler of /index; see package feed. A version is listed as soon as it is in
+// this node's catalog. If its files have not reached this node yet, the node gets them from a peer
+// when a client requests them.
 func (m *Mirror) Feed(c feed.Catalog) http.Handler {
 	pages := feed.NewPages(m.filter.Feed(c), m.config.Private.IsPrivate, m.draining.Done())
 	return m.handler(Options{}, classIndex, func(w *response, r *http.Request) error {
@@ -140,8 +141,8 @@ func (m *Mirror) serveFeed(w *response, r *http.Request, pages *feed.Pages) erro
 	return w.send(newAnswer(p.Lines, typeLines, noStore))
 }
 
-// Proofs returns the handler of /prove/MODULE@VERSION, which sends the result of prove as JSON.
-// The error of prove must match [io/fs.ErrNotExist] if the version is not stored.
+// Proofs returns the handler of /prove/MODULE@VERSION, which sends the result of prove as JSON. The
+// prove function must return an error matching [io/fs.ErrNotExist] if the version is not stored.
 func (m *Mirror) Proofs(prove func(context.Context, module.Version) (any, error)) http.Handler {
 	return m.handler(Options{}, classPage, func(w *response, r *http.Request) error {
 		// Keep the path out of the log until the access checks have passed.
@@ -186,12 +187,13 @@ func parseProofPath(escaped string) (mv module.Version, err error) {
 	return mv, nil
 }
 
-// SendText answers with plain text that no cache may keep.
+// SendText writes text as an uncacheable plain-text response.
 func SendText(w http.ResponseWriter, r *http.Request, text string) {
 	newAnswer([]byte(text), typeText, noStore).write(w, r, http.StatusOK)
 }
 
-// SendJSON answers with indented JSON that no cache may keep. After an error, it has sent nothing.
+// SendJSON writes v as an uncacheable, indented JSON response. If it returns an error, nothing has
+// been written.
 func SendJSON(w http.ResponseWriter, r *http.Request, v any) error {
 	b, err := json.MarshalIndent(v, "", "\t")
 	if err == nil {

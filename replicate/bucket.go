@@ -44,8 +44,8 @@ func (b Bucket) Lost(ctx context.Context, address string, seqs ...int64) error {
 	return nil
 }
 
-// Entry returns an entry that this node has applied. The error matches [fs.ErrNotExist] if the log
-// no longer has it.
+// Entry returns the Raft log entry at index, which this node must already have applied. The error
+// matches [fs.ErrNotExist] if the log no longer contains the entry.
 func (b Bucket) Entry(index uint64) (catalog.Entry, error) {
 	store := b.proposer.core.store
 	var l raft.Log

@@ -131,7 +131,7 @@ func (c *raftCore) stopping() bool {
 	return isClosed(c.shutdown) || isClosed(c.closing) || isClosed(c.guard.Done())
 }
 
-// checkWritable returns the reason why this node cannot append to the log now, if there is one.
+// checkWritable returns an error if this node cannot currently append to the log.
 func (c *raftCore) checkWritable() error {
 	if err := c.guard.Err(); err != nil {
 		return err

@@ -36,8 +36,8 @@ func (srv *server) serveTile(w http.ResponseWriter, r *http.Request, path string
 	return nil
 }
 
-// parseTilePath parses /tile/8/…, and refuses tiles that no realistic tree has. tlog.ParseTilePath
-// accepts heights up to 30, at which a tile has 32 GiB.
+// parseTilePath parses /tile/8/…, and rejects tiles that cannot occur in a realistic tree.
+// tlog.ParseTilePath alone would accept heights up to 30, at which a single tile takes 32 GiB.
 func parseTilePath(p string) (tlog.Tile, error) {
 	p, ok := strings.CutPrefix(p, "/")
 	if !ok || len(p) > 64 {
@@ -61,7 +61,8 @@ func parseTilePath(p string) (tlog.Tile, error) {
 }
 
 // tile returns t from the store, or fetches and authenticates it. If no known head covers t, the
-// proven result is false; see [server.unprovenTile]. If storedOnly is set, no source is asked.
+// proven result is false; see [server.unprovenTile]. If storedOnly is set, a missing tile is not
+// fetched.
 func (srv *server) tile(ctx context.Context, t tlog.Tile, storedOnly bool) (b []byte, proven bool, err error) {
 	b, storeErr := srv.Tiles.Tile(t)
 	switch {
@@ -97,6 +98,7 @@ func (srv *server) tile(ctx context.Context, t tlog.Tile, storedOnly bool) (b []
 
 // tileOf returns t, authenticated against the given head, whose tree must contain it.
 func (srv *server) tileOf(ctx context.Context, t tlog.Tile, current head) ([]byte, error) {
+	// Reading the tile's last hash fetches, verifies and stores the tile as a side effect.
 	last := tlog.StoredHashIndex(t.L*tileHeight, t.N<<tileHeight+int64(t.W)-1)
 	v := srv.trees.view(ctx, current.Tree)
 	if _, err := v.ReadHashes([]int64{last}); err != nil {
@@ -110,7 +112,7 @@ func (srv *server) tileOf(ctx context.Context, t tlog.Tile, current head) ([]byt
 	return b, notFoundAsUnavailable(err)
 }
 
-// tileInTree reports whether a tree of n records has all the hashes of t.
+// tileInTree reports whether a tree of n records contains all the hashes of t.
 func tileInTree(t tlog.Tile, n int64) bool {
 	return t.N<<tileHeight+int64(t.W) <= n>>uint(t.L*tileHeight)
 }

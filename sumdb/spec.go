@@ -36,8 +36,9 @@ type Spec struct {
 //	sum.golang.org https://sumdb.example.com
 //	example.com/db+1a2b3c4d+AaBb… http://localhost:8080/db
 //
-// "off" is an error. So is a name with an element that begins with a dot, or is "tile" or "lookup"
-// after the host. Errors do not repeat the URL, which may contain a password.
+// ParseSpec rejects "off". It also rejects a name if any element begins with a dot, or if an
+// element after the host is "tile" or "lookup". Errors do not repeat the URL, which may contain a
+// password.
 func ParseSpec(s string) (Spec, error) {
 	if full, ok := aliases[strings.TrimSpace(s)]; ok {
 		s = full
@@ -72,7 +73,7 @@ func ParseSpec(s string) (Spec, error) {
 	return spec, nil
 }
 
-// String returns the form that ParseSpec parses.
+// String formats s as a GOSUMDB value that [ParseSpec] accepts.
 func (s Spec) String() string {
 	out := s.Key
 	if knownKeys[s.Name] == s.Key {
@@ -92,9 +93,9 @@ func (s Spec) Direct() string {
 	return "https://" + s.Name
 }
 
-// validName reports whether name is host[/path], and safe in URLs and file names. One name may be
-// a prefix of another. So no element may be "tile" or "lookup" or begin with a dot: it would
-// collide with the URLs and files of the shorter name.
+// validName reports whether name is host[/path], and safe in URLs and file names. No path element
+// may be "tile" or "lookup", or begin with a dot. Otherwise a name such as example.com/tile would
+// collide with the URLs and files of the database example.com.
 func validName(name string) bool {
 	u, err := url.Parse("https://" + name)
 	if err != nil || u.Host == "" {

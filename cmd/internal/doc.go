@@ -1,8 +1,8 @@
-// Package internal has no code. The packages below it make a program of mirror, sumdb and replicate.
-// Each imports only those after it.
+// Package internal has no code. Its subpackages assemble the mirror, sumdb and replicate packages
+// into a program. Each subpackage imports only those listed after it.
 //
 //	cli       the commands and their output
-//	server    opens, runs and closes one node, and has its route table
+//	server    opens, runs and closes one node, and defines its HTTP routes
 //	bundle    files that carry modules over an air gap
 //	importer  copies another store into a running mirror
 //	client    how a command reaches a node

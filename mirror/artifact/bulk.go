@@ -9,9 +9,9 @@ import (
 	"io/fs"
 )
 
-// A bulk transfer moves many blobs between nodes in one request. The request has 40 bytes per
-// blob: its SHA-256, and its size as a big-endian uint64. The answer has one part per blob, in
-// order:
+// A bulk transfer moves many blobs between nodes in one request. The request contains 40 bytes per
+// blob: its SHA-256, and its size as a big-endian uint64. The response contains one part per blob,
+// in order:
 //
 //	01 00000000000003e8 <1000 bytes>   the size and the bytes
 //	00                                 the sender does not have the blob

@@ -28,8 +28,8 @@ func (im *Importer) admitProven(ctx context.Context, o gate.Offer) (man artifact
 }
 
 // admitGoMod is the part of [Importer.admit] for a private version that is uploaded without its
-// zip. The version may be refused or removed. The record takes the zip's hash from o.ZipSum, so
-// that the zip can be imported later.
+// zip. It accepts even a version that is refused or removed. The record takes the zip's hash from
+// o.ZipSum, so that the zip can be imported later.
 func (im *Importer) admitGoMod(ctx context.Context, o gate.Offer) (man artifact.Manifest, _ error) {
 	mv := o.Module
 	if o.Mod == nil || o.Zip != nil {
@@ -54,7 +54,7 @@ func (im *Importer) admitGoMod(ctx context.Context, o gate.Offer) (man artifact.
 
 // checkAllowed returns an error if the rules refuse the zip of mv. It accepts a version of unknown
 // age, because an offline mirror could not fetch it later, once it is old enough. The minimum age
-// no longer applies when the zip is stored.
+// no longer applies once the zip is stored.
 func (im *Importer) checkAllowed(ctx context.Context, mv module.Version) error {
 	m, err := im.fetcher.config.Guard.Module(ctx, mv.Path)
 	if err == nil {

@@ -50,8 +50,8 @@ const unknownCommit = ""
 type commitIndex struct {
 	// versions maps each commit hash, or unknownCommit, to its versions.
 	versions map[string][]string
-	// unreadable lists the tags whose stored .info file cannot be read. They cause an error only if
-	// one of them is refused.
+	// unreadable lists the tags whose stored .info file cannot be read. Such a tag fails a check
+	// only if the tag is refused, because the commits of allowed tags do not matter.
 	unreadable []string
 }
 

@@ -73,6 +73,7 @@ func (v *verifiedCache) begin(d artifact.Digest, id fileID) (check *verification
 	return check, true
 }
 
+// end publishes the result of a verification to the callers that are waiting for it.
 func (v *verifiedCache) end(d artifact.Digest, check *verification, err error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()

@@ -19,8 +19,9 @@ import (
 	"modmirror/mirror/upstream/git"
 )
 
-// network holds the HTTP transports. Redirects use a separate transport for each address class, so
-// that they cannot reuse a pooled connection that they would not be allowed to dial.
+// network holds the HTTP transports. Redirects use a separate transport for each address class
+// (such as public or loopback), so that they cannot reuse a pooled connection that they would not
+// be allowed to dial.
 type network struct {
 	standard   http.RoundTripper                // for configured upstreams, and for requests through an HTTP proxy
 	restricted [forbiddenAddr]http.RoundTripper // for redirects, indexed by the most internal class allowed
@@ -30,7 +31,8 @@ type network struct {
 	slots map[string]*slots // by origin; guarded by mu
 }
 
-// newNetwork returns a network. If control is not nil, it checks the addresses of upstreams.
+// newNetwork creates the transports for c. If control is not nil, it is called to check the address
+// before each connection that the standard transport opens.
 func newNetwork(c Config, control dialControl) *network {
 	n := &network{slots: make(map[string]*slots)}
 	if c.Transport != nil {

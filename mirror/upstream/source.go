@@ -39,7 +39,7 @@ type request struct {
 	// timeShare is how much of the remaining time this upstream may use, or 0 for no limit. It is
 	// ignored if lastResort is set.
 	timeShare time.Duration
-	// shareEnd is when that time runs out.
+	// shareEnd is when timeShare runs out.
 	shareEnd time.Time
 }
 
@@ -110,8 +110,8 @@ func doRequest(ctx context.Context, src source, m *metrics, req request,
 	case err == nil:
 		return nil
 	case b.err != nil && resp.header != nil:
-		// A failed read may be retried if it was from the network. Only such responses have a
-		// header.
+		// Only network reads are worth retrying. A non-nil header means that the response came from
+		// the network rather than from a file.
 		return retry.MarkTransport(b.err)
 	case b.err != nil:
 		return b.err
@@ -138,12 +138,12 @@ func isPage(kind string, head []byte) bool {
 	return head[0] != '{'
 }
 
-// callbackError wraps an error of the callback that reads a response.
+// callbackError wraps an error returned by the callback that reads a response.
 type callbackError struct{ error }
 
 func (e *callbackError) Unwrap() error { return e.error }
 
-// newSource returns the source for a URL. Its errors omit the URL, which may have a password.
+// newSource returns the source for a URL. Its errors omit the URL, which may contain a password.
 func newSource(raw string, c Config, n *network) (source, error) {
 	u, err := url.Parse(raw)
 	if err != nil {

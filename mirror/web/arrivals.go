@@ -39,8 +39,9 @@ type arrivals struct {
 // backlog, it must first acquire one of the slots that limit concurrent expensive pages.
 const maxCheapBacklog = 500
 
-// current returns all private modules and the most recently stored public ones, newest first. After
-// an error, the next call resumes where this one stopped.
+// current reads the catalog's new changes, and then returns all private modules and the most
+// recently stored public ones, newest first. After an error, the next call resumes where this one
+// stopped.
 func (a *arrivals) current(r *http.Request, c Config) (private, public []arrival, err error) {
 	ctx := r.Context()
 	if a.backlog(c.Source.Position()) > maxCheapBacklog {

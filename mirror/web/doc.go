@@ -9,7 +9,7 @@
 //
 // For a client such as curl, the front page is just the setup commands in plain text. An event
 // stream starts with the current state of the health page. It then sends each part of the page that
-// changes, or a heartbeat while nothing does:
+// changes, or a heartbeat if nothing has changed:
 //
 //	retry: 3000
 //

@@ -9,8 +9,8 @@ import (
 	"modmirror/mirror/web/layout"
 )
 
-// Source provides the data of the pages. Its methods must be safe for concurrent use and return
-// quickly. They do not check access rights.
+// Source provides the data that the pages display. Its methods must be safe for concurrent use and
+// return quickly. They do not check access rights.
 type Source interface {
 	// Cluster returns the cluster as this node sees it now.
 	Cluster(ctx context.Context) Cluster

@@ -14,8 +14,8 @@ import (
 	"modmirror/mirror/store"
 )
 
-// Blobs and tiles reach the bucket later than the catalog. So a drill checks several times before
-// it reports a continuous backup as incomplete.
+// Blobs and tiles reach the bucket later than the catalog, so a drill (a trial restore) checks
+// several times before it reports a continuous backup as incomplete.
 const (
 	drillAttempts = 4
 	drillPause    = 15 * time.Second

@@ -15,8 +15,8 @@ import (
 
 var errClosed = fmt.Errorf("catalog is closed: %w", artifact.ErrUnavailable)
 
-// Reader provides the reads that work on both a running and a stopped node. It is safe for
-// concurrent use.
+// Reader provides read access to a node's catalog, whether or not the node is running. It is safe
+// for concurrent use.
 type Reader struct {
 	path string
 
@@ -42,7 +42,7 @@ type Reader struct {
 	divergedErr    atomic.Pointer[error] // see Diverge
 }
 
-// DB is the file catalog.db, with reads and write transactions.
+// DB provides read and write access to the catalog.db file.
 type DB struct {
 	Reader
 	BeforeCommit func() error // set by tests to make the disk fail; may be nil
@@ -63,7 +63,8 @@ func New(path string, log *slog.Logger) *DB {
 // File returns the path of catalog.db.
 func (c *DB) File() string { return c.path }
 
-// Open opens the existing file. A process that has it open for writing excludes all others.
+// Open opens the existing file. While one process has the file open for writing, no other process
+// can open it.
 func (c *DB) Open(readOnly bool) (err error) {
 	c.db, err = openDB(c.path, readOnly)
 	return err
@@ -82,7 +83,7 @@ func (c *DB) CheckVersion() error {
 }
 
 // Diverge makes all further reads return err. A node calls it on finding that its catalog differs
-// from that of most other nodes. The result reports whether this is the first call.
+// from the catalogs of most other nodes. The result reports whether this is the first call.
 func (c *DB) Diverge(err error) bool { return c.divergedErr.CompareAndSwap(nil, &err) }
 
 // Diverged returns the error that was passed to Diverge, or nil.
@@ -113,11 +114,12 @@ func (c *Reader) View(f func(s Tx) error) error {
 	return err
 }
 
-// ErrNoChange rolls back a transaction that has nothing to write.
+// ErrNoChange can be returned by the callback of [DB.Update] to roll back a transaction that has
+// nothing to write.
 var ErrNoChange = errors.New("nothing to write")
 
-// Update calls f in a write transaction. An error rolls it back. For ErrNoChange, Update returns
-// nil.
+// Update calls f in a write transaction. If f returns an error, the transaction is rolled back.
+// Update returns that error, unless it is [ErrNoChange].
 func (c *DB) Update(f func(s Tx) error) error {
 	c.writeMu.Lock()
 	defer c.writeMu.Unlock()
@@ -144,7 +146,7 @@ func (c *DB) Update(f func(s Tx) error) error {
 	return err
 }
 
-// Close ends all streams and closes the file.
+// Close aborts any snapshots that are being sent, and closes the file.
 func (c *DB) Close() error {
 	c.writeMu.Lock()
 	defer c.writeMu.Unlock()

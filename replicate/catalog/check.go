@@ -69,7 +69,8 @@ func checkParts(p artifact.Publication, lookup func(artifact.Digest) ([]byte, bo
 	return nil, nil
 }
 
-// checkPart checks data, the inline bytes of one artifact of m.
+// checkPart checks that data, the contents of an inline .info or go.mod file, matches ref and the
+// manifest m.
 func checkPart(m artifact.Manifest, k artifact.Kind, ref artifact.Ref, data []byte) error {
 	if len(data) > artifact.MaxInline {
 		return fmt.Errorf("%s of %s: %d bytes exceed the limit for inline bytes: %w",
@@ -97,13 +98,14 @@ func checkPart(m artifact.Manifest, k artifact.Kind, ref artifact.Ref, data []by
 	return nil
 }
 
-// checkInfo returns the version of an info, which must be canonical JSON
+// checkInfo validates an .info file and returns its version. The file must be canonical JSON
 // ([artifact.RevInfo.JSON]):
 //
 //	{"Version":"v1.2.3","Time":"2024-05-06T07:08:09Z","Origin":{…}}
 //
-// Spaces outside of strings are not allowed. Time and Origin are optional. It is parsed by hand,
-// because encoding/json may change with a Go release, and all nodes must agree.
+// Spaces outside of strings are not allowed. Time and Origin are optional. The file is parsed by
+// hand, because encoding/json may change with a Go release, and all nodes must agree on which files
+// are valid.
 func checkInfo(data []byte) (version string, err error) {
 	rest, opened := bytes.CutPrefix(data, []byte(`{"Version":"`))
 	v, rest, closed := bytes.Cut(rest, []byte(`"`))
@@ -186,7 +188,7 @@ func DatabaseOf(key string) (name string, err error) {
 	return verifier.Name(), nil
 }
 
-// validName reports whether a checksum database's name can be part of a key.
+// validName reports whether a checksum database's name can be part of a catalog row's key.
 func validName(name string) bool {
 	for i := range len(name) {
 		if name[i] <= ' ' || name[i] > '~' {

@@ -13,8 +13,8 @@ func (c IssueCommand) kind() byte {
 	return kindIssue
 }
 
-// appendClaims appends the last field of a token's row or command. It omits empty claims, which
-// keeps the encoding that nodes at peopleLevel can read.
+// appendClaims appends t.Claims, which is the last field of an encoded token. Empty claims are
+// omitted, so that nodes whose feature level is only peopleLevel can still decode the token.
 func appendClaims(b []byte, t Token) []byte {
 	if t.Claims == "" {
 		return b

@@ -34,10 +34,12 @@ func appendHashes[T ~[]tlog.Hash](b []byte, hs T) []byte {
 	return b
 }
 
-// maxHashes bounds a proof: a consistency proof has at most two hashes for each of 63 levels.
+// maxHashes limits the number of hashes in a proof. A consistency proof has at most two hashes for
+// each of 63 levels.
 const maxHashes = 128
 
-// decodeStrings decodes a field that appendStrings made, with at most limit elements.
+// decodeStrings decodes a list encoded by appendStrings. It fails if there are more than limit
+// elements. The what argument names the elements in that error.
 func decodeStrings(d *artifact.Decoder, limit int64, what string) (list []string) {
 	n := d.Int()
 	if n > limit {

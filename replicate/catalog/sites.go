@@ -62,8 +62,8 @@ type (
 		By       string
 	}
 
-	// AdoptRulesCommand stores another cluster's signed rules. They take effect only through
-	// separate commands.
+	// AdoptRulesCommand stores another cluster's signed rules. It does not enforce them: the policy
+	// and removals that they contain are applied by separate commands.
 	AdoptRulesCommand struct {
 		Adopted
 		Replaces [sha256.Size]byte // must equal the ID of the currently adopted rules
@@ -227,15 +227,15 @@ func (k *checker) checkSiteRow(key, value []byte) (err error) {
 // Sites reads the state that a cluster needs in order to exchange rules with other sites.
 type Sites struct{ reader *Reader }
 
-// Sites returns the reader of the signing key and the adopted rules.
+// Sites returns a reader for the signing key and the adopted rules.
 func (c *Reader) Sites() Sites { return Sites{c} }
 
 // Epoch returns a counter that increases whenever the signing key, the adopted rules or the
 // [Decisions] change. It is the same counter as [Retention.Epoch].
 func (r Sites) Epoch() uint64 { return r.reader.Retention().Epoch() }
 
-// SigningKey returns the signing key, which is zero if the cluster has none, and the cluster's id
-// and log index.
+// SigningKey returns the cluster's signing key and the Raft log position at which it was read. The
+// key is the zero value if the cluster has none.
 func (r Sites) SigningKey(ctx context.Context) (k SigningKey, at Position, err error) {
 	err = r.reader.Read(ctx, func(tx Tx) error {
 		at = positionOf(tx)
@@ -245,7 +245,7 @@ func (r Sites) SigningKey(ctx context.Context) (k SigningKey, at Position, err e
 	return k, at, err
 }
 
-// Adopted returns the adopted rules. They are zero if there are none.
+// Adopted returns the adopted rules, or the zero value if there are none.
 func (r Sites) Adopted(ctx context.Context) (a Adopted, err error) {
 	err = r.reader.Read(ctx, func(tx Tx) error {
 		a, err = sites{tx}.adopted()

@@ -20,7 +20,7 @@ type SumDB struct {
 	asker    *Asker
 	database string
 	// first is the name of the node that is asked first, for use in messages. It is empty if the
-	// node depends on the requested path.
+	// choice of node depends on the requested path.
 	first string
 }
 
@@ -87,7 +87,7 @@ func parseLookup(path string) (m module.Version, ok bool) {
 	return module.Version{Path: modulePath, Version: version}, ok && pathErr == nil && versionErr == nil
 }
 
-// Tiles is a sumdb.Source for the tiles that one peer stores.
+// Tiles is a sumdb.Source that reads the checksum database tiles stored on one peer.
 type Tiles struct {
 	Link     *peer.Link
 	Node     peer.Member
@@ -108,7 +108,7 @@ func (c *Cluster) Tiles(database string) (out []Tiles) {
 // String implements [fmt.Stringer].
 func (t Tiles) String() string { return "node " + t.Node.Name + " at " + t.Node.Address }
 
-// Get returns the tile at a path.
+// Get downloads the tile at path from the peer, reading at most limit bytes.
 func (t Tiles) Get(ctx context.Context, path string, limit int64) ([]byte, error) {
 	req := peer.Request{Node: t.Node.ID, Addr: t.Node.Address, Path: "/sumdb/" + t.Database + path}
 	b, err := t.Link.Call(ctx, req, nil, limit)

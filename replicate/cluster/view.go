@@ -11,7 +11,8 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// View is the cluster as one node sees it, from its catalog and the last status of each peer.
+// View is the cluster as one node sees it. It is built from the node's catalog and the last status
+// received from each peer.
 type View struct {
 	Cluster  string          `json:"cluster"`
 	From     string          `json:"from"`        // ID of the observing node
@@ -73,7 +74,7 @@ type MemberView struct {
 	Disk     string `json:"disk,omitempty"`       // "ok", "low" or "full"
 	// Silent is an error message if the member's upstream is not responding.
 	Silent string `json:"silent,omitempty"`
-	// Scrubbed tells how recently the stored blobs were verified: every blob has been checked
+	// Scrubbed indicates how recently the stored blobs were verified: every blob has been checked
 	// against its digest at or after this time.
 	Scrubbed      time.Time `json:"scrubbed,omitzero"`
 	Profile       string    `json:"raftProfile,omitempty"`   // Raft timeout profile: lan or wan

@@ -29,7 +29,7 @@ type fileCredentials struct {
 	loaded  [3][]byte // contents of the CA, certificate and key files that are in use
 	leaf    *tls.Certificate
 	roots   *x509.CertPool
-	lastErr string // the error that was logged last
+	lastErr string // the most recently logged error, kept to avoid repeating it
 }
 
 const rereadInterval = time.Second
@@ -68,6 +68,8 @@ func (c *fileCredentials) Roots() *x509.CertPool {
 	return c.roots
 }
 
+// refresh reloads the files, unless they were read within the last rereadInterval. The caller must
+// hold c.mu.
 func (c *fileCredentials) refresh() {
 	now := c.now()
 	if d := now.Sub(c.readAt); d >= 0 && d < rereadInterval {

@@ -24,8 +24,8 @@ import (
 
 // takeOver resumes a database from the bucket after a restore. It appends the missing records to
 // the log, and writes a segment with this cluster's id. That locks the original cluster out of the
-// bucket, so it can sign nothing new. The catalog row is nil if the database was created
-// after the backup.
+// bucket, so it can sign nothing new. The row argument is the database's entry in the catalog. It
+// is nil if the database was created after the backup.
 //
 // It returns a zero segment if the database is not bound to the bucket and cannot be resumed from
 // the data there.
@@ -86,7 +86,8 @@ func (s *signer) takeOver(ctx context.Context, row *artifact.OwnName, st artifac
 		return segment{}, err
 	}
 
-	// An open chain already contains every signed record, so no new segment is marked as partial.
+	// An open chain already contains every signed record, so pass a signed size of 0, which keeps
+	// extend from marking any new segment as partial.
 	return s.extend(ctx, newest, st, 0)
 }
 

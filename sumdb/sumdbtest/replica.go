@@ -12,8 +12,8 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Replica is one node's lagging copy of a Catalog. It catches up only in Apply, Sync and its own
-// commits. It implements sumdb.Catalog and sumdb.Changes.
+// Replica is one node's lagging copy of a Catalog. It catches up only when Apply or Sync is called,
+// or when it commits a change itself. It implements sumdb.Catalog and sumdb.Changes.
 type Replica struct {
 	shared *Catalog
 

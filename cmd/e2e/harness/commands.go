@@ -67,7 +67,7 @@ func (s PolicySite) At(n *Node, args ...string) []string {
 	return append(args, "--peer", n.Peer, "--cluster-token-file", s.Token)
 }
 
-// Has fails the test unless out contains all parts.
+// Has fails the test unless out contains every string in parts.
 func (s PolicySite) Has(out string, parts ...string) {
 	s.T.Helper()
 	for _, part := range parts {

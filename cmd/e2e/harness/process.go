@@ -18,8 +18,8 @@ type Process struct {
 	Client  *http.Client // client for requests to the process; nil means the default
 	Cmd     *exec.Cmd
 	logFile string        // receives standard output and standard error
-	Exited  chan struct{} // closed when the process has ended
-	Err     error         // how the process ended; read after Exited is closed
+	Exited  chan struct{} // closed when the process has exited
+	Err     error         // the result of Cmd.Wait; valid once Exited is closed
 }
 
 // StartProcess runs "modmirror serve" on a free loopback port, and waits until /readyz returns 200.
@@ -102,7 +102,7 @@ func (p *Process) WaitReady(limit time.Duration) error {
 	}
 }
 
-// HTTP returns a client that reaches the process.
+// HTTP returns the client to use for requests to the process.
 func (p *Process) HTTP() *http.Client { return cmp.Or(p.Client, http.DefaultClient) }
 
 // Output returns the log of the process so far.
@@ -111,7 +111,7 @@ func (p *Process) Output() string {
 	return string(b)
 }
 
-// Kill sends SIGKILL, and waits until the process has ended.
+// Kill sends SIGKILL, and waits until the process has exited.
 func (p *Process) Kill() {
 	_ = p.Cmd.Process.Kill() // the process may have exited already
 	<-p.Exited

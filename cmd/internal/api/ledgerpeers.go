@@ -32,7 +32,7 @@ const (
 	maxSkew      = time.Minute // smaller differences between the clocks of nodes are ignored
 )
 
-// nodeQuery asks one node about its own ledger.
+// nodeQuery is a query for the local ledger of a single node.
 type nodeQuery struct {
 	ledger.Query
 	Now      time.Time `json:"now"`                // the sender's clock, to correct Since for skew

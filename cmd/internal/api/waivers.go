@@ -83,8 +83,9 @@ type Waiver struct {
 
 const maxWaiverBody = 16 << 10 // bytes
 
-// Values for the lookUp argument of the guard's methods. It says whether the guard may ask the
-// module's source for facts that this node has not stored, such as the age of a version.
+// Values for the lookUp argument of the guard's methods. That argument controls whether the guard
+// may ask the module's source for facts that this node has not stored, such as the age of a
+// version.
 const (
 	askSource = true
 	localOnly = false
@@ -157,7 +158,7 @@ func (s Waivers) view(req catalog.Waiver, rules *policy.Policy) *Waiver {
 }
 
 // markIfOverruled sets the state of an approved waiver to [WaiverOverruled] if its version is still
-// refused. It uses only local data, and returns an error only if ctx has ended.
+// refused. It uses only local data, and returns an error only if ctx is done.
 func (s Waivers) markIfOverruled(ctx context.Context, waiver *Waiver) error {
 	if waiver.State != WaiverApproved {
 		return nil

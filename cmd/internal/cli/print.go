@@ -42,10 +42,10 @@ func isTerminal(in io.Reader) bool {
 	return ok && term.IsTerminal(int(f.Fd()))
 }
 
-// output prints the result of a command: as JSON with --json, and otherwise as text for people.
+// output prints the result of a command: as JSON with --json, and otherwise as human-readable text.
 //
 // It is also the writer for plans, questions and progress. With --json, that text goes to standard
-// error, so that standard output has only the result.
+// error, so that standard output contains only the result.
 type output struct {
 	cmd    *cobra.Command
 	asJSON bool
@@ -66,7 +66,7 @@ func (o *output) Write(p []byte) (int, error) {
 	return o.cmd.OutOrStdout().Write(p)
 }
 
-// printResult prints v as JSON, or calls text to print it for people.
+// printResult prints v as JSON, or calls text to print it in human-readable form.
 func printResult[T any](o *output, v T, text func(io.Writer, T) error) error {
 	if o.asJSON {
 		return printJSON(o.cmd.OutOrStdout(), v)

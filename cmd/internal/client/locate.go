@@ -15,7 +15,8 @@ import (
 	"modmirror/replicate/peer"
 )
 
-// Locate fills in the address and the credentials, unless flags have set them.
+// Locate fills in c's node address and credentials from a node on this machine. Values that were
+// set by flags take precedence.
 func (c *Client) Locate() error {
 	if err := c.checkPort(); err != nil {
 		return err

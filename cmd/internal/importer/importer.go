@@ -119,8 +119,8 @@ type run struct {
 	failedModules map[string]bool
 }
 
-// Run imports all versions. An error means that it stopped early. The report is valid in both
-// cases.
+// Run imports all versions from c.Source into c.Target. It returns an error if the import stopped
+// early. The report is valid even then.
 func Run(ctx context.Context, c Config) (Report, error) {
 	start := time.Now()
 	r := &run{

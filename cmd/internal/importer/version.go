@@ -86,9 +86,9 @@ func (r *run) importPublic(ctx context.Context, v source.Version, state State) (
 // SmallVersion is the size in bytes of the largest version that is sent in a batch.
 const SmallVersion = 128 << 10
 
-// openPublic opens the files of a public version. Before a download or a large upload, it has the
-// mirror look up the version in the checksum database, because the transfer would be wasted if the
-// version is unknown there.
+// openPublic opens the files of a public version. Before a download or a large upload, it asks the
+// mirror to look up the version in the checksum database, because the transfer would be wasted if
+// the version is unknown there.
 func (r *run) openPublic(ctx context.Context, v source.Version, f *versionFiles) error {
 	if !v.IsInDir() {
 		if err := r.Target.Prepare(ctx, v.Module); err != nil {

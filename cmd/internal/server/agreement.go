@@ -37,7 +37,7 @@ type peerPatterns struct {
 }
 
 // maxPatternBytes limits the total size of the private patterns in a node's status. If they are
-// larger, the node sends only their digest.
+// larger, the node sends only their hash.
 const maxPatternBytes = 16 << 10
 
 func newAgreement(c config.Node) *agreement {
@@ -129,8 +129,8 @@ func (a *agreement) hiddenBy(path string) (ids []string) {
 	return ids
 }
 
-// differences returns a sentence for each setting in which the nodes differ. Nodes that reach the
-// same members return the same sentences.
+// differences returns a message for each setting that differs between nodes. Names are sorted, so
+// that all nodes that can reach the same members report identical messages.
 func (a *agreement) differences(self string, others []cluster.Status) (all []string) {
 	digests, _ := a.local()
 	for _, flag := range slices.Sorted(maps.Keys(digests)) {

@@ -23,7 +23,7 @@ import (
 // indexWait is how long a page waits for the index before it answers with a partial result.
 const indexWait = 2 * time.Second
 
-// openSearch opens the index, and returns the handler of /search and /dependents/.
+// openSearch opens the search index, and returns the handler for /search and /dependents/.
 func (n *Node) openSearch() http.Handler {
 	file := filepath.Join(n.config.DataDir, "search.gz")
 	x := index.New(indexCatalog{n.replica.Retention, n.mirrorLayer}, file, n.mirror.Answered)

@@ -23,7 +23,7 @@ func newRegistry(build config.Build) *prometheus.Registry {
 	return r
 }
 
-// nodeMetrics reports the missing blobs and the problems of a node.
+// nodeMetrics returns the gauges for a node's missing blobs and its problems.
 func nodeMetrics(n *Node) *metric.Set {
 	set := new(metric.Set)
 
@@ -60,8 +60,8 @@ func missingFor(p upkeep.Progress) time.Duration {
 
 // countProblems returns the number of problems of each kind.
 func countProblems(n *Node) map[string]float64 {
-	// Outdated rules are not in the list of problems, because the status reports them as "not
-	// ready".
+	// Count outdated rules separately. They are missing from the list of problems, because the
+	// node's status reports them as "not ready" instead.
 	counts := map[string]float64{"outdated": metric.Bool(n.cluster.Freshness.Err() != nil)}
 	for _, p := range n.reporter.problems(context.Background()) {
 		counts[p.Kind]++

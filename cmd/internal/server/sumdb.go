@@ -82,7 +82,7 @@ func (n *storeLayer) openDatabase(ctx context.Context, spec sumdb.Spec) error {
 }
 
 // addSources sets the sources of a checksum database. Like the go command, a node asks the upstream
-// proxies first and then the database itself. A database with a URL is asked only there. A node
+// proxies first and then the database itself. If spec has a URL, only that URL is used. A node
 // without upstream access asks other nodes.
 func (n *storeLayer) addSources(c *sumdb.Config, spec sumdb.Spec) error {
 	if n.config.Cluster.NoUpstream {
@@ -110,9 +110,9 @@ func (n *storeLayer) addSources(c *sumdb.Config, spec sumdb.Spec) error {
 	return nil
 }
 
-// trustDatabase commits the key of a checksum database, and waits for a leader if necessary. A
-// leader without that key in --sumdb refuses it. This node then starts without the database, and
-// retries in the background.
+// trustDatabase commits the key of a checksum database, and waits for a leader if necessary. The
+// leader rejects a key that is missing from its own --sumdb setting. This node then starts without
+// the database, and retries in the background.
 func (n *storeLayer) trustDatabase(ctx context.Context, key string) error {
 	for try := 0; ; try++ {
 		err := n.replica.SumDBs.TrustDatabase(ctx, key)

@@ -16,7 +16,7 @@ import (
 )
 
 // errNoUserInfo means that the userinfo endpoint is reachable but rejects this client. For example,
-// AD FS does not accept the access token from a sign-in there.
+// the userinfo endpoint of AD FS does not accept the access token issued at sign-in.
 var errNoUserInfo = errors.New("the provider's userinfo endpoint refuses the mirror")
 
 // lacksClaims reports whether the ID token lacks a claim that the mirror uses. GitLab and Okta send
@@ -57,6 +57,8 @@ func (p *Provider) addUserInfo(ctx context.Context, endpoint, accessToken string
 		}
 	}
 
+	// If the endpoint supplied a claim that the rules use, later sign-ins must not fall back to the
+	// ID token alone. From now on, the check above treats a rejection as an outage.
 	if p.issuer.missingClaims(claims) != missing {
 		p.needsUserInfo.Store(true)
 	}

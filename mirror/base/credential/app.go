@@ -199,7 +199,7 @@ func (a *App) callAPI(ctx context.Context, method, path, appJWT string, v any) e
 }
 
 // signJWT returns the JWT with which the app authenticates to GitHub (RFC 7519, RS256). The JWT is
-// valid for eight minutes, and is backdated by one in case GitHub's clock is behind.
+// valid for eight minutes, and is backdated by a minute in case GitHub's clock is behind.
 func (a *App) signJWT(now time.Time) (string, error) {
 	key, err := a.readKey()
 	if err != nil {

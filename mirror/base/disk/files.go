@@ -14,8 +14,9 @@ import (
 // TempMark is part of the name of every temporary file.
 const TempMark = ".tmp-"
 
-// Replace atomically replaces the contents of path, and fsyncs the file and its directory. After
-// an error or a crash, the file has all old or all new bytes. Calls for one path must not overlap.
+// Replace atomically replaces the contents of path, and fsyncs the file and its directory. After an
+// error or a crash, the file has either its old or its new contents, never a mixture. Calls for one
+// path must not overlap.
 func Replace(path string, data []byte) error {
 	root, err := os.OpenRoot(filepath.Dir(path))
 	if err != nil {
@@ -93,8 +94,8 @@ func Install(tmp, path string) error {
 }
 
 // Create creates path atomically and durably, from a temporary file that fill writes. If path
-// exists, or another process creates it first, it stays unchanged. A crash may leave the temporary
-// file, which [Sweep] removes.
+// exists, or another process creates it first, Create leaves that file unchanged and returns nil. A
+// crash may leave the temporary file, which [Sweep] removes.
 func Create(path string, fill func(tmp string) error) error {
 	if _, err := os.Lstat(path); err == nil || !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -147,8 +148,8 @@ func linkExclusive(tmp, path string) error {
 	return os.Rename(tmp, path)
 }
 
-// Sweep removes the temporary files that a crash left in dir. The caller holds the lock of the data
-// directory.
+// Sweep removes the temporary files that a crash left in dir. The caller must hold the data
+// directory's lock.
 func Sweep(dir string) error {
 	names, err := os.ReadDir(dir)
 	if err != nil {

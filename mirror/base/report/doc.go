@@ -1,4 +1,4 @@
-// Package report has no code. The packages below it tell an operator what the program does.
+// Package report has no code. Its subpackages provide logging, metrics and progress output.
 //
 //	logqueue  buffered log output, so that a stalled log does not block the program
 //	metric    Prometheus metrics

@@ -23,12 +23,12 @@ import (
 // gets the answer, calls usableVersions to detect an outage, and then calls reduce to shorten the
 // answer. The individual tests for an outage are in probe.go.
 
-// Deliverable returns the list or @latest that req asks for, so that "go get MODULE@latest" works
-// in an outage. reduced reports whether versions were left out.
+// Deliverable answers a list or @latest request in such a way that "go get MODULE@latest" works in
+// an outage. reduced reports whether versions were left out.
 //
-// The go command takes the newest version of the list, and fails if it cannot download and verify
-// that one. So while new versions are unavailable, the answer leaves out the versions that it
-// would prefer to a stored one. New versions are unavailable if:
+// The go command picks the newest listed version, and fails if it cannot download and verify it.
+// While new versions are unavailable, Deliverable therefore omits those that the go command would
+// prefer to a stored version. New versions are unavailable if:
 //
 //   - the module's source does not respond to the request for the list or @latest,
 //   - the last fetch of a listed version failed because of an outage, and a retry fails too,
@@ -73,8 +73,9 @@ func (f *Filter) Deliverable(ctx context.Context,
 // directly. The go command requests @latest only if no listed version is suitable, for example to
 // upgrade a pseudo-version.
 //
-// During an outage, or if HEAD does not contain the module, it returns the tagged argument. That is
-// the highest tag, which the catalog stores because it can be found without the git history.
+// During an outage, or if HEAD does not contain the module, it falls back to tagged. This argument
+// is the info of the highest tag, which the catalog stores because it can be found without the git
+// history.
 func (f *Filter) newestCommit(ctx context.Context, path string, tagged *resolve.Answer) *resolve.Answer {
 	// If the fallback is itself a recent commit, wait only briefly for a newer one.
 	if slices.ContainsFunc(versionsIn(artifact.OpLatest, tagged), module.IsPseudoVersion) {
@@ -241,7 +242,7 @@ func (f *Filter) reduce(ctx context.Context, req artifact.Request, a *resolve.An
 	return resolve.NewAnswer(artifact.FormatList(kept))
 }
 
-// versionsIn returns the versions in the answer to a list or @latest.
+// versionsIn returns the versions in the answer to a list or @latest request.
 func versionsIn(op artifact.Op, a *resolve.Answer) []string {
 	if op == artifact.OpList {
 		return strings.Fields(string(a.Body))

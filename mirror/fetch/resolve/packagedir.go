@@ -104,7 +104,8 @@ func (d *directories) read(ctx context.Context, man artifact.Manifest) map[strin
 		return nil
 	}
 
-	// A result that is too large for the cache would be read again for each request.
+	// Cap the size of the result. If it did not fit in the cache, every request would read the zip
+	// again.
 	left := dirsBytes / 2
 	dirs := make(map[string]bool)
 	root := man.Module.String() + "/"

@@ -26,8 +26,9 @@ func (p *pathCache) awaitRefresh(ctx context.Context, path string, old *entry) (
 			old, _ = p.fromCatalog(ctx, path)
 		}
 
-		// An upstream that answers other requests is probably busy fetching this module. An older
-		// "not found" would then be wrong, so keep waiting instead.
+		// If the refresh is still running while the upstream responds to other requests, the
+		// upstream is probably busy fetching this module. An older "not found" would then be wrong,
+		// so keep waiting instead.
 		isRunning := flight.IsWaitError(err)
 		isOnlySlow := isRunning && p.hasRespondedSince(start)
 		if old != nil && (old.notFoundErr == nil || !isOnlySlow) {
@@ -131,7 +132,8 @@ func (p *pathCache) askOrFallBack(ctx context.Context, path string) (*entry, err
 	return p.olderAnswer(ctx, path, err)
 }
 
-// olderAnswer returns the answer in memory or in the catalog, after a refresh has failed with err.
+// olderAnswer is the fallback for a refresh that failed with err. It returns a copy of the previous
+// answer, taken from memory or from the catalog, and marked as failed.
 func (p *pathCache) olderAnswer(ctx context.Context, path string, err error) (*entry, error) {
 	old, _ := p.memory.Get(path)
 	if old == nil {
@@ -148,8 +150,8 @@ func (p *pathCache) olderAnswer(ctx context.Context, path string, err error) (*e
 	return &failed, nil
 }
 
-// unpublish removes the catalog's answer after the upstream said "not found". Otherwise the old
-// answer would be served again during an outage.
+// unpublish removes the catalog's answer after the upstream responded with "not found". Otherwise
+// the old answer would be served again during an outage.
 func (p *pathCache) unpublish(ctx context.Context, path string) {
 	known, err := p.Index.Listing(ctx, path)
 	latestIsRemoved := p.op == artifact.OpLatest && !known.LatestAt.IsZero() && known.Latest == nil
@@ -206,7 +208,8 @@ func (p *pathCache) askUpstream(ctx context.Context, path string) (*entry, error
 	return new(*e), nil // return a copy, because concurrent callers share e
 }
 
-// answerPeer returns the upstream's answer for another node, from memory if that is fresh.
+// answerPeer returns the upstream's answer for another node, using the cached answer if it is still
+// fresh.
 func (p *pathCache) answerPeer(ctx context.Context, path string) (a artifact.Answer, err error) {
 	e, ok := p.memory.Get(path)
 	if !ok || e.notFoundErr != nil || time.Since(e.validAt) >= p.config.ListTTL {

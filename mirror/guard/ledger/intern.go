@@ -12,10 +12,12 @@ type internedValue[T any] struct {
 	value T
 	size  int64
 	// weight is the total size charged for the rows that refer to this value. The value is freed
-	// when it reaches zero.
+	// when its weight reaches zero.
 	weight int64
 }
 
+// intern returns the ID of v, adding v to the table if necessary. textSize is the total length of
+// the strings in v.
 func (n *internTable[T]) intern(v T, textSize int) uint32 {
 	id, ok := n.ids[v]
 	if ok {

@@ -20,8 +20,8 @@ type Facts struct {
 	Match func(source, path, version string) []*advisory.Advisory
 	// Names reports whether a feed has any advisory for a module. It may be nil.
 	Names func(source, path string) bool
-	// Fixes returns where each vulnerability of a version is fixed. It is required for rules with
-	// "refuse: fixable".
+	// Fixes returns the vulnerabilities of a version, each with the version at which its affected
+	// range ends. It is required for rules with "refuse: fixable".
 	Fixes func(source, path, version string) []advisory.Fix
 	// IsFix reports whether a version fixes a vulnerability. It is required for rules with "fixes:
 	// exempt".
@@ -140,7 +140,8 @@ type waiverSet struct {
 	used    bool
 }
 
-// coversRule reports whether a kind of rule, or the rule with the given [exactKey], is waived.
+// coversRule reports whether a kind of rule, or the rule with the given [exactKey], is waived. If
+// so, it sets s.used.
 func (s *waiverSet) coversRule(key string) bool {
 	for _, waiver := range s.entries {
 		if waiver.waives(key) && s.now().Before(waiver.until) {
@@ -151,7 +152,7 @@ func (s *waiverSet) coversRule(key string) bool {
 	return false
 }
 
-// coversAdvisory reports whether an advisory is waived.
+// coversAdvisory reports whether an advisory is waived. If so, it sets s.used.
 func (s *waiverSet) coversAdvisory(a *advisory.Advisory) bool {
 	for _, waiver := range s.entries {
 		if waiver.waivesAdvisory(a) && s.now().Before(waiver.until) {
@@ -162,8 +163,8 @@ func (s *waiverSet) coversAdvisory(a *advisory.Advisory) bool {
 	return false
 }
 
-// matches appends the rules and waivers that apply to a version to found. The version must be
-// in the form that [names.Release] returns. For requested, see [Policy.DecideFor].
+// matches finds the rules and waivers that apply to a version, and appends them to found. The
+// version must be in the form that [names.Release] returns. For requested, see [Policy.DecideFor].
 func (p *Policy) matches(found []ruleEntry, path names.Path, release, requested string) []ruleEntry {
 	return slices.DeleteFunc(p.byPath.find(found, path), func(e ruleEntry) bool {
 		coversVersion := e.permitsExactly(requested) || e.versions.Contains(release)

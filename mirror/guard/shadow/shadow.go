@@ -82,7 +82,8 @@ type Finder struct {
 	changed <-chan struct{} // closed when the catalog changes, so that paths needs an update
 }
 
-// NewFinder returns the Finder of a node.
+// NewFinder returns a Finder that searches catalog for public versions of the private modules in
+// entries.
 func NewFinder(catalog Catalog, entries *private.List) *Finder {
 	return &Finder{catalog: catalog, private: entries}
 }
@@ -93,7 +94,8 @@ func (f *Finder) isServedPrivate(path string) bool {
 	return e != nil && e.Served && !e.Public
 }
 
-// Refused returns the versions of a module path that clients must not get, each with its error.
+// Refused returns the versions of a module path that must not be served, each with its error. These
+// are the public versions of a private module that no operator has adopted.
 func (f *Finder) Refused(ctx context.Context, path string) (map[string]*Error, error) {
 	if f == nil || !f.isServedPrivate(path) || f.hasNoPublicVersions(ctx, path) {
 		return nil, nil
@@ -113,7 +115,7 @@ func (f *Finder) Refused(ctx context.Context, path string) (map[string]*Error, e
 	return refused, nil
 }
 
-// Check returns an error if clients must not get a version.
+// Check returns an error if m must not be served; see [Finder.Refused].
 func (f *Finder) Check(ctx context.Context, m module.Version) error {
 	refused, err := f.Refused(ctx, m.Path)
 	if e := refused[m.Version]; e != nil {
@@ -168,7 +170,7 @@ func (f *Finder) update(ctx context.Context) error {
 	return nil
 }
 
-// scan reads all module paths, and the versions of the private ones. The caller holds f.mu.
+// scan rebuilds f.paths by reading every module path in the catalog. The caller must hold f.mu.
 func (f *Finder) scan(ctx context.Context) error {
 	epoch := f.private.Epoch()
 	next, _ := f.catalog.Root()

@@ -179,8 +179,8 @@ func unavailable(format string, args ...any) error {
 	return fmt.Errorf("%s: %w", fmt.Sprintf(format, args...), artifact.ErrUnavailable)
 }
 
-// linkError turns err into [artifact.ErrUnavailable], so that callers do not mistake a failure of
-// the link for an unknown credential or module.
+// linkError turns err into [artifact.ErrUnavailable], so that callers do not mistake a failure to
+// communicate with the centre for an unknown credential or module.
 func linkError(err error) error {
 	if errors.Is(err, artifact.ErrUnavailable) {
 		return err

@@ -61,7 +61,7 @@ func NewPages(c Catalog, isPrivate func(modulePath string) bool, closing <-chan 
 	}
 }
 
-// Page is the answer to a query.
+// Page is a batch of feed entries, returned in response to a [Query].
 type Page struct {
 	Lines   []byte // the body, with one entry on each line
 	entries int
@@ -73,7 +73,7 @@ type Page struct {
 	policy int64
 }
 
-// SetHeader sets the Modmirror-Feed headers of p.
+// SetHeader writes p's metadata to the Modmirror-Feed headers in h.
 func (p *Page) SetHeader(h http.Header) {
 	h[HeaderThrough] = []string{Format(p.through)}
 	h[HeaderBehind] = []string{strconv.FormatInt(p.behind, 10)}
@@ -85,7 +85,7 @@ func (p *Page) SetHeader(h http.Header) {
 
 // Page returns the page for q. A private module is included only if mayRead(path) is true. If the
 // page is empty, Page waits up to q.Wait for an entry. A policy change also ends the wait, so that
-// followers notice it.
+// mirrors following the feed notice the change.
 func (s *Pages) Page(ctx context.Context, q Query, mayRead func(modulePath string) bool) (Page, error) {
 	deadline := time.Now().Add(q.Wait)
 	policy := s.catalog.PolicyVersion(ctx)
@@ -166,8 +166,9 @@ func (s *Pages) fill(ctx context.Context, p *Page, q Query, mayRead func(string)
 		if path := c.Manifest.Module.Path; s.isPrivate(path) && !mayRead(path) {
 			continue
 		}
-		// The mirror serves only the go.mod of a refused version. Omit it if the client did not ask
-		// for parts, because its entry would imply that all three files are available.
+		// The mirror serves only the go.mod of a refused version. Omit the version unless the
+		// client asked for entries that list the available files (q.Parts). A plain entry would
+		// imply that all three files are available.
 		if c.Refused && !q.Parts {
 			continue
 		}

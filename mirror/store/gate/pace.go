@@ -11,7 +11,7 @@ type Pacer func(ctx context.Context, n int) error
 // PaceStep is the maximum number of bytes that are read between two calls to a [Pacer].
 const PaceStep = 32 << 10
 
-// Paced returns body, read no faster than pace allows. A nil pace sets no limit.
+// Paced returns a reader that reads from body no faster than pace allows. A nil pace sets no limit.
 func Paced(ctx context.Context, body io.Reader, pace Pacer) io.Reader {
 	if pace == nil {
 		return body

@@ -10,8 +10,8 @@ import (
 	"modmirror/mirror/store"
 )
 
-// peerTransfer is a running transfer of a blob to peers. It uses its own file handle, because
-// committing the draft closes the draft's handle.
+// peerTransfer is a running transfer of a blob to peers. It uses its own file handle, because the
+// handle of the temporary file (a [store.Draft]) is closed when the blob is stored.
 type peerTransfer struct {
 	spreading artifact.Spreading
 	body      *os.File
@@ -54,7 +54,7 @@ func (in *intake) spreadStored(ctx context.Context) error {
 	return nil
 }
 
-// endSpread cancels the copying, if it is still under way.
+// endSpread cancels the transfer to peers, if one is in progress.
 func (in *intake) endSpread() {
 	if c := in.transfer; c != nil {
 		in.transfer = nil

@@ -15,7 +15,8 @@ import (
 	"modmirror/mirror/base/report/metric"
 )
 
-// Drops is the part of the catalog that an [Eraser] reads.
+// Drops is the part of the catalog that an [Eraser] reads. A zip is "dropped" when it leaves the
+// catalog, either because the cluster evicts it or because an operator removes it.
 type Drops interface {
 	// Epoch returns a counter that increases whenever a zip is dropped from the catalog.
 	Epoch() uint64
@@ -73,7 +74,7 @@ func NewEraser(c *Collector, drops Drops, copies *Copies) (*Eraser, error) {
 // Left returns how many zips, and other copies of removed versions, could not be deleted yet.
 func (e *Eraser) Left() int64 { return e.zipsLeft.Load() + e.copies.pending() }
 
-// Run erases zips until ctx is done. It is called once.
+// Run erases zips until ctx is done. It must be called only once.
 func (e *Eraser) Run(ctx context.Context) {
 	if e.copies != nil {
 		var g sync.WaitGroup

@@ -23,10 +23,11 @@ import (
 // nanoseconds. The wall clock and file timestamps are not used, because they can be wrong by years.
 //
 // Once this node acknowledges a blob, it must keep it for 24 hours, even across a crash. So if the
-// blob has an age, [leftovers.resetAge] deletes the whole file before the acknowledgement. To find
-// out whether the blob has an age, resetAge needs only the in-memory map, because the file never
-// lists a blob that the map does not. If the file is missing or unreadable at startup, all ages
-// restart from zero, which only keeps the garbage for another day.
+// blob has an age, [leftovers.resetAge] deletes the whole file before the acknowledgement.
+// Otherwise a restart would restore the old age. To find out whether the blob has an age, resetAge
+// needs only the in-memory map, because the file never lists a blob that the map does not. If the
+// file is missing or unreadable at startup, all ages restart from zero, which only keeps the
+// garbage for another day.
 type leftovers struct {
 	store *store.Store
 	clock func() time.Time

@@ -8,7 +8,7 @@ import (
 	"modmirror/mirror/store/gate"
 )
 
-// pullResult is the result of a pull, with one error per blob.
+// pullResult is the result of downloading missing blobs. errs[i] is the error for blobs[i].
 type pullResult struct {
 	blobs []*missingBlob
 	errs  []error

@@ -53,13 +53,13 @@ type ScrubberConfig struct {
 	Metrics prometheus.Registerer // may be nil
 }
 
-// Scrubber rereads every blob of a store once per period. One complete pass is called a round. It
-// consists of these parts, in order: a walk of the catalog, each [ScrubCheck], and each of the 256
-// blob directories.
+// Scrubber rereads every blob of a store once per period ([ScrubberConfig.Every]). One complete
+// pass is called a round. It consists of these parts, in order: a walk of the catalog, each
+// [ScrubCheck], and each of the 256 blob directories.
 //
-// A round takes 90% of the period. A blob's digest decides when it is read, which spreads the
-// load. A round that is behind reads as fast as the limit allows. While clients are being served,
-// the scrub waits up to scrubYield before each read. [Scrubber.Start] begins an extra round
+// A round takes 90% of the period. A blob's digest decides when it is read, which spreads the load.
+// A round that is behind schedule reads as fast as the rate limit allows. While clients are being
+// served, the scrub waits up to scrubYield before each read. [Scrubber.Start] begins an extra round
 // with its own limit.
 type Scrubber struct {
 	config ScrubberConfig
@@ -384,7 +384,8 @@ func (s *Scrubber) walkCatalog(ctx context.Context, r *scrubRound, after string)
 }
 
 // Found increments the number of damaged blobs found by the scrub that [Scrubber.Start] began, if
-// one is running. The Named and Damaged callbacks call it for each newly found blob.
+// one is running. The Named and Damaged callbacks call it for each blob that they newly find to be
+// damaged or missing.
 func (s *Scrubber) Found() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -257,7 +257,8 @@ func (p *packReader) skipToPack() error {
 }
 
 func (p *packReader) Read(b []byte) (int, error) {
-	// The first byte of each line says whether it has pack data, a progress message or an error.
+	// The first byte of each line indicates whether it contains pack data, a progress message or an
+	// error.
 	const data, progress = 1, 2
 	for len(p.rest) == 0 {
 		line, err := p.next()

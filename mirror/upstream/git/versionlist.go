@@ -11,7 +11,7 @@ import (
 	"golang.org/x/mod/semver"
 )
 
-// versions returns the versions that have a tag, in order.
+// versions returns the module's tagged versions in ascending order.
 func (m *mod) versions(ctx context.Context) ([]string, error) {
 	var list, incompatible []string
 	for _, tag := range m.tags(m.tagPrefix()) {
@@ -100,7 +100,8 @@ func (m *mod) retracted(ctx context.Context) (func(string) bool, error) {
 	return gomod.retract.Contains, nil
 }
 
-// newestOf returns the highest release in a sorted list, or else the highest prerelease, or "".
+// newestOf returns the highest release in a sorted list, or else the highest prerelease, or "". It
+// ignores the versions for which skip returns true.
 func newestOf(versions []string, skip func(string) bool) (newest string) {
 	for _, v := range versions {
 		hasRelease := newest != "" && semver.Prerelease(newest) == ""

@@ -1,8 +1,8 @@
-// Package webhook fetches a private module version when its tag is pushed. Any push also drops the
-// cached answers about its repository.
+// Package webhook fetches a private module version when its tag is pushed. Every push also
+// invalidates the cached lookups for its repository.
 //
 // It reads the push events of GitHub, Gitea, GitLab, Bitbucket Cloud and Bitbucket Data Center. An
-// event must prove that its sender has one of the secrets:
+// event must prove that its sender knows one of the configured secrets, in one of these ways:
 //
 //	X-Hub-Signature-256: sha256=<HMAC of the body>  also as X-Hub-Signature
 //	X-Gitlab-Token: <the secret>
@@ -50,7 +50,7 @@ var fetchDelays = []time.Duration{5 * time.Second, 65 * time.Second, 5 * time.Mi
 // Mirror fetches private versions. See [modmirror/mirror/fetch.Importer].
 type Mirror interface {
 	IsPrivate(modulePath string) bool
-	// Pushed drops the cached answers about the repository whose module path is root.
+	// Pushed invalidates the cached lookups for the repository whose module path is root.
 	Pushed(ctx context.Context, root string)
 	FetchTag(ctx context.Context, mv module.Version) error
 }
@@ -206,8 +206,9 @@ func (h *Handler) scheduleTags(root string, tags []string) (status int, text str
 	return status, cmp.Or(strings.Join(lines, "\n"), "nothing to fetch: the event has no new version tag")
 }
 
-// schedule starts the fetch of a tag, unless it is waiting already. It returns false if too many
-// tags are waiting or h is closed.
+// schedule fetches a tag in the background, unless that fetch is already pending. The candidates
+// are the module versions that the tag may denote. schedule returns false if too many tags are
+// waiting or h is closed.
 func (h *Handler) schedule(candidates []module.Version) bool {
 	mv := candidates[0]
 	h.mu.Lock()
@@ -233,7 +234,7 @@ func (h *Handler) schedule(candidates []module.Version) bool {
 	return true
 }
 
-// fetch fetches the first of the candidates that exists.
+// fetch fetches the first of the candidates that exists, retrying according to fetchDelays.
 func (h *Handler) fetch(candidates []module.Version) (err error) {
 	for _, delay := range fetchDelays {
 		if !artifact.Sleep(h.ctx, delay) {

@@ -30,7 +30,7 @@ type sourcePage struct {
 	RawURL string
 }
 
-// IsMarkdown reports whether the file has a formatted view.
+// IsMarkdown reports whether the file is Markdown, and so can be shown formatted.
 func (s sourcePage) IsMarkdown() bool { return isMarkdown(s.Name) }
 
 // EntryURL returns the link to an entry of the directory.

@@ -45,8 +45,8 @@ func (c Cluster) unresolvedLoss(ctx context.Context) (loss catalog.Audit, ok boo
 }
 
 // NoteLoss records that the bucket has lost objects, so that the status reports it. This matters
-// even if the leader rewrites them right away, because the cause may persist. The description must
-// not contain module paths.
+// even if the leader rewrites them right away, because the cause may persist. The what argument
+// describes the lost objects, and must not contain module paths.
 func (c Cluster) NoteLoss(ctx context.Context, what string) error {
 	if _, open := c.unresolvedLoss(ctx); open {
 		return nil

@@ -36,8 +36,8 @@ func firstNumber(ctx context.Context, store bucket.Store) (int64, error) {
 }
 
 // lastNumber returns the highest segment number found in the listing or the marker object, or 0 if
-// there is none. That segment may no longer exist. m is zero if the marker object is missing or
-// damaged.
+// there is none. That segment may no longer exist. It also returns the contents of the marker
+// object, or a zero mark if that object is missing or damaged.
 func lastNumber(ctx context.Context, store bucket.Store) (last int64, m mark, err error) {
 	if _, err := readSealed(ctx, store, markName, &m); isLost(err) {
 		m = mark{}

@@ -20,8 +20,8 @@ type replayer struct {
 	cluster string
 }
 
-// applyUpTo applies all segments between target's base and target itself, and checks the resulting
-// Merkle root. On error, it also returns the number of the offending segment.
+// applyUpTo applies all segments between target's base snapshot and target itself, and checks the
+// resulting Merkle root. On error, it also returns the number of the offending segment.
 func (r replayer) applyUpTo(ctx context.Context, target *segment) (bad int64, err error) {
 	index := target.Base.Index
 	if p, err := r.db.Point(ctx); err != nil || p.Cluster != r.cluster || p.Index != index {

@@ -30,12 +30,12 @@ var advice = map[importer.Kind]string{
 	importer.Failed:     "run the same command again",
 }
 
-// Report is the result of an import of bundles. In a dry run, Imported counts the valid versions.
+// Report is the result of importing bundles. In a dry run, Imported counts the valid versions.
 type Report struct {
 	importer.Report
 	Bundles []bundle.Part `json:"bundles"`
 	Lists   int           `json:"lists"`
-	Rules   string        `json:"rules,omitempty"` // the outcome for the last set of rules
+	Rules   string        `json:"rules,omitempty"` // what happened to the last set of rules in the bundles
 }
 
 // The values of Report.Rules.

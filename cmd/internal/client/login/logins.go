@@ -74,7 +74,8 @@ func File() (string, error) {
 	return filepath.Join(dir, "modmirror", "logins.json"), err
 }
 
-// Load reads the state. A user who has no file, or no home directory, has no logins.
+// Load reads logins.json. It returns an empty State if the file does not exist or the user has no
+// home directory.
 func Load() (*State, error) {
 	s := &State{}
 	file, err := File()

@@ -93,7 +93,7 @@ func (p *Pages) issueForDevice(ctx context.Context, approver *auth.Reader, s Dev
 	}, nil
 }
 
-// devicePage is the data of the templates "code", "approve" and "decided".
+// devicePage holds the data for the "code", "approve" and "decided" templates.
 type devicePage struct {
 	layout.Frame
 	// Reader is the approving user, restricted to the rights that the new token will get.

@@ -81,7 +81,7 @@ func (t *loginTable) add(e *pendingLogin) bool {
 	return true
 }
 
-// evictOne drops the oldest login of the client that has the most. The caller holds mu.
+// evictOne evicts the oldest login of the client with the most logins. The caller holds mu.
 func (t *loginTable) evictOne() {
 	counts := map[string]int{}
 	busiest := ""
@@ -110,11 +110,13 @@ func (t *loginTable) find(matches func(*pendingLogin) bool) *pendingLogin {
 	return nil
 }
 
+// equal compares two secrets in constant time.
 func equal(a, b string) bool { return subtle.ConstantTimeCompare([]byte(a), []byte(b)) == 1 }
 
 var withoutSeparators = strings.NewReplacer("-", "", " ", "")
 
-// decide shows, approves or denies the login that m.Key names.
+// decide shows, approves or denies the login identified by m.Key. It returns nil if this node has
+// no such login, and an empty answer if the login has already been decided.
 func (t *loginTable) decide(m deviceMessage) *deviceAnswer {
 	code := withoutSeparators.Replace(strings.ToUpper(strings.TrimSpace(m.Key.UserCode)))
 	byLink := m.Key.Link != ""
@@ -174,6 +176,7 @@ func (t *loginTable) poll(p DevicePoll) (*pendingLogin, DeviceState) {
 	return e, Approved
 }
 
+// endDelivery finishes the token delivery that poll started, and moves the login to state next.
 func (t *loginTable) endDelivery(e *pendingLogin, next DeviceState) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

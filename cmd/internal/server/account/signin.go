@@ -14,7 +14,7 @@ import (
 	"modmirror/replicate/tokens"
 )
 
-// signInPage is the data of the template "signin".
+// signInPage holds the data for the "signin" template.
 type signInPage struct {
 	layout.Frame
 	Providers []providerLink
@@ -142,7 +142,8 @@ func (p *Pages) redeem(r *http.Request, provider *oidc.Provider,
 		return "", expires, errNoAttempt
 	}
 	if err != nil {
-		// If the provider identified the person despite the error, the person has lost all rights.
+		// Finish returns a name together with an error if the person authenticated, but has no
+		// rights on this mirror.
 		if person.Person != "" {
 			// Revoke their tokens. If this fails for lack of a quorum, the tokens stay valid until
 			// they expire.
@@ -208,7 +209,8 @@ func (p *Pages) signOut(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// browserLabel describes a session to its owner, such as "Firefox at 192.0.2.7".
+// browserLabel returns a label by which users can recognize their session, such as "Firefox at
+// 192.0.2.7".
 func (p *Pages) browserLabel(r *http.Request) string {
 	return browserName(r.UserAgent()) + " at " + p.config.Proxies.Addr(r).String()
 }

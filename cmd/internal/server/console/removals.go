@@ -38,6 +38,7 @@ func changeRemoval(v *pageState) error {
 		}
 	}
 
+	// Validate a copy with By and Time filled in. The request itself is sent without them.
 	valid := removal
 	valid.By = v.actor()
 	valid.Time = v.Now

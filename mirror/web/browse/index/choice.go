@@ -29,7 +29,8 @@ func (s *state) recordRetractions(v *version, f *gomod.File) {
 		s.retracted[e] = f.Retract
 	}
 
-	// The new go.mod may change which version is preferred, so index the module again.
+	// The new go.mod may change which version is preferred, so queue the module for indexing again
+	// if it is already indexed or queued.
 	if e.packages.Load() != noPackages || s.pending[e] > 0 {
 		s.pending[e]++
 	}

@@ -102,7 +102,8 @@ func (q query) matchModule(e *entry) int {
 			quality = noMatch
 		}
 
-		// Split the word at each slash, from the right, until the left part ends the module path.
+		// Split the word at each slash, from the right, until the left part is a suffix of the
+		// module path.
 		for slash := w.lastSlash; slash > 0 && w.dir == ""; slash = strings.LastIndexByte(w.text[:slash], '/') {
 			left := w.text[:slash]
 			if strings.HasSuffix(e.lowerPath, left) || strings.HasSuffix(unversioned, left) {
@@ -134,7 +135,8 @@ func (q query) mentions(e *entry) bool {
 	})
 }
 
-// mayMatch is a quick test that rules out the packages of most modules.
+// mayMatch reports whether any package in n could match q. It is a cheap filter that lets a search
+// skip most modules.
 func (q query) mayMatch(n *packageList) bool {
 	if n.symbols != nil {
 		return len(q) > 0
