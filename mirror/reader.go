@@ -46,7 +46,7 @@ func (m *Mirror) checkLogin(rd *reader) error {
 	return m.guard.LoggedIn(r, "")
 }
 
-// mayRead calls [guard.Guard.MayRead], and notes the result in rd.
+// mayRead calls [guard.Guard.MayRead], and records the result in rd.
 func (m *Mirror) mayRead(rd *reader, modulePath string) (err error) {
 	rd.privateEpoch = m.config.Private.Epoch()
 	rd.audience, err = m.guard.MayRead(rd.request, modulePath)
@@ -140,14 +140,16 @@ func (m *Mirror) isListFromProxy(req artifact.Request) bool {
 	return req.Op == artifact.OpList && !m.config.Private.IsFromGit(req.Module.Path)
 }
 
-// checkAbsence keeps a "not found" from revealing which versions exist in a repository that the
-// client may not read. In that case it returns the same refusal as for an existing version.
-// Otherwise it returns err.
+// checkAbsence keeps a "not found" error from revealing which versions exist in a repository that
+// the client may not read. If err would do so, it returns the refusal that the client would get for
+// an existing version. Otherwise it returns err.
 func (m *Mirror) checkAbsence(ctx context.Context, rd *reader, req artifact.Request, err error) error {
 	if err == nil || rd.audience == guard.Public || !artifact.IsAbsentElsewhere(err) {
 		return err
 	}
 
+	// There is no answer that names the repository. Treat the request as a list request, for which
+	// answerAlias finds the repository from @latest.
 	req.Op = artifact.OpList
 	_, accessErr := m.answerAlias(ctx, rd, req, nil)
 	return cmp.Or(accessErr, err)

@@ -20,7 +20,7 @@ import (
 // eviction.
 type Viewer struct{ mirror *Mirror }
 
-// Viewer returns the Viewer of m.
+// Viewer returns the view of m that web pages use.
 func (m *Mirror) Viewer() Viewer { return Viewer{m} }
 
 // MayRead returns nil if the client may read a module path. The result does not depend on whether
@@ -105,7 +105,8 @@ func (v Viewer) Listed(r *http.Request, path string) ([]string, error) {
 	return l.Versions, err
 }
 
-// Status holds the mirror's information about a version.
+// Status describes whether a version is stored, when it was released, and whether clients may
+// download it.
 type Status struct {
 	// Manifest has a zero Record if the version is not stored.
 	artifact.Manifest

@@ -48,7 +48,7 @@ type Config struct {
 	Network Network
 
 	// Monitor reports the state of the peers. If it is nil, all peers count as healthy, and their
-	// round trips are unknown.
+	// round-trip times are unknown.
 	Monitor Monitor
 
 	// Self contains the name, address, zone, role and version under which the node registers. The
@@ -67,9 +67,9 @@ type Config struct {
 	Found *Founding
 	Join  bool
 
-	// Complete reports how complete the blob store of a peer or of this node is. The node has the
-	// blobs of all catalog changes up to the sequence number seq. ok is false only if the node is
-	// not responding. Complete must not wait for the network. If it is nil, no node is promoted
+	// Complete reports how far the blob store of the given node, possibly this one, has caught up:
+	// it contains the blobs of all catalog changes up to seq. ok is false only if that node is not
+	// responding. Complete must not wait for the network. If it is nil, no node is promoted
 	// automatically, and membership changes do not check for blobs.
 	Complete func(id string) (seq int64, ok bool)
 	Voters   int // the desired number of voters; default 3

@@ -139,8 +139,8 @@ func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 // liveSnapshot is a placeholder without data, because the catalog file serves as the snapshot.
 type liveSnapshot struct{}
 
-// Persist writes no data. It only tells the sink that the snapshot was taken by this node, rather
-// than received from the leader.
+// Persist writes no data. It only marks the snapshot as taken by this node, rather than received
+// from the leader.
 func (liveSnapshot) Persist(k raft.SnapshotSink) error {
 	k.(*snapshotSink).local = true
 	return nil

@@ -82,9 +82,9 @@ func (d SumDBs) CommitTreeHead(ctx context.Context, db string, msg []byte, base 
 	return nil
 }
 
-// CommitFork commits the proof that a checksum database signed two histories. Until AckFork, the
-// database is frozen: no new record or head is committed, and earlier ones stay. The error
-// matches [artifact.ErrRefused] if f proves no fork.
+// CommitFork commits the proof that a checksum database signed two histories. The database is then
+// frozen until AckFork is called: existing records and heads are kept, but no new ones are
+// committed. The error matches [artifact.ErrRefused] if f does not prove a fork.
 func (d SumDBs) CommitFork(ctx context.Context, f artifact.Fork) error {
 	return d.proposer.commit(ctx, catalog.ForkCommand{Fork: f})
 }

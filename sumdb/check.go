@@ -16,8 +16,9 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// AnchorBounds returns the size limits for the anchor and the deep anchor of a tree of n records.
-// Each anchor is the newest committed head below its limit; see "Anchors" in the package comment.
+// AnchorBounds returns the size limits for the two anchors of a tree of n records: first the
+// regular anchor, then the older "deep" one. An anchor is the newest committed tree head below its
+// limit; see "Anchors" in the package comment.
 func AnchorBounds(n int64) [2]int64 {
 	return [2]int64{n >> anchorBits << anchorBits, n >> deepBits << deepBits}
 }

@@ -22,8 +22,8 @@ const (
 	freshPause  = 10 * time.Millisecond // how long doFresh waits, so that more callers can share a run
 )
 
-// isPlausibleTile reports whether a client may know a tree that contains t, given that the newest
-// tree here has n records. It allows for twice as many records, plus a million.
+// isPlausibleTile reports whether the database could plausibly have grown enough to contain t,
+// given that this node's newest tree has n records. The limit is 2n records plus about a million.
 func isPlausibleTile(t tlog.Tile, n int64) bool {
 	return tileInTree(t, 2*n+1<<20)
 }
@@ -32,7 +32,8 @@ func isPlausibleTile(t tlog.Tile, n int64) bool {
 // in the catalog, then asks the peers, then the sources. This is needed because a client that has
 // seen a newer head on another node requests that tree's tiles to verify this node's older heads.
 func (adv *advancer) headForTile(ctx context.Context, t tlog.Tile, current head) (head, error) {
-	// The first attempt asks no other node, because a pending head may already contain t.
+	// The first attempt is a no-op that only rechecks the local heads, because a pending head
+	// (verified, but not yet committed) may already cover t.
 	finds := []func(context.Context) error{func(context.Context) error { return nil }}
 	if isPlausibleTile(t, current.N) {
 		finds = append(finds, adv.history.sync, adv.learnFromPeers)
@@ -149,8 +150,8 @@ func (adv *advancer) learnOne(ctx context.Context, h head) error {
 // have a newer tree. That client needs the tile to check our older heads.
 //
 // Only the client has a signed head to authenticate all of t. This node checks the part that is in
-// its own tree, to skip sources with another history. The tile is not stored, moves no head, and
-// must not be cached by others.
+// its own tree, so that it can skip sources whose history has diverged. The tile is not stored,
+// does not advance this node's head, and must not be cached downstream.
 //
 // The caller passes the newest known head, and the error from its search for a newer head. The
 // returned error matches [fs.ErrNotExist] only if both that error and a source's response do.

@@ -110,7 +110,7 @@ func (l *Log) Handler(next http.Handler) http.Handler {
 	})
 }
 
-// finish completes the line of an answered request, and queues it.
+// finish fills in the remaining fields of ln after the handler returns, and queues it for writing.
 func (l *Log) finish(ln *line, r *http.Request, start time.Time) {
 	ln.Seconds = float64(time.Since(start).Microseconds()) / 1e6
 	ln.Address = l.config.Proxies.Addr(r).String()

@@ -46,7 +46,7 @@ type Answer struct {
 // maxPath is the maximum length of a request path in bytes.
 const maxPath = 2 << 10
 
-// CachedOnlyPrefix begins the path of a request that must not cause a fetch.
+// CachedOnlyPrefix is the path prefix of requests that must not cause a fetch.
 const CachedOnlyPrefix = "/cached-only"
 
 // ParseRequest parses the escaped path of a URL ([net/url.URL.EscapedPath]), such as
@@ -225,8 +225,9 @@ func DecodePath(escaped string) (string, error) {
 	return p, nil
 }
 
-// ParseModulePath parses "/" and an escaped module path. The first element must be a public host
-// name, so that no client can make the mirror connect to itself or its neighbours (SSRF).
+// ParseModulePath parses an escaped module path with a leading slash. The first element must be a
+// public host name, so that no client can make the mirror connect to itself or to internal hosts
+// (SSRF).
 func ParseModulePath(p string) (string, error) {
 	if len(p) < 2 {
 		return "", BadRequest("path lacks a module path")
@@ -254,8 +255,8 @@ func HasPublicHost(path string) bool {
 	return IsPublicName(host)
 }
 
-// IsCanonical reports whether m has a canonical version that fits its path, which must be valid.
-// Only such a version has artifacts.
+// IsCanonical reports whether m.Version is canonical and agrees with the major version suffix of
+// m.Path, which must be a valid path. Only such versions have artifacts.
 func IsCanonical(m module.Version) bool {
 	if module.CanonicalVersion(m.Version) != m.Version {
 		return false

@@ -47,8 +47,7 @@ type Fork struct {
 	Proof    tlog.TreeProof // consistency proof for Derived; empty if the sizes are equal
 }
 
-// Check returns nil if f proves a fork. An error matches [ErrRefused] and means that f proves
-// nothing.
+// Check returns nil if f proves a fork, and otherwise an error matching [ErrRefused].
 func (f Fork) Check(v note.Verifier) error {
 	a, err := OpenTreeHead(v, f.A)
 	if err != nil {

@@ -13,8 +13,9 @@ import (
 	"modmirror/mirror/store/gate"
 )
 
-// batchTime limits how long a batch keeps starting work on more versions. Without it, slow lookups
-// or pauses for clients could leave the first versions uncommitted for minutes.
+// batchTime is the time after which a batch stops checking further versions. Without this limit,
+// slow lookups or yielding to client requests could leave the first versions uncommitted for
+// minutes.
 const batchTime = 5 * time.Second
 
 var (
@@ -23,7 +24,7 @@ var (
 		artifact.ErrUnavailable)
 )
 
-// batchItem is the state of one version of a batch.
+// batchItem tracks one version as its batch is checked and published.
 type batchItem struct {
 	Upload
 	private bool         // the module was private when the checks began
@@ -41,7 +42,8 @@ func (im *Importer) ImportBatch(ctx context.Context, uploads []Upload, jobs int)
 	batch := make([]batchItem, len(uploads))
 	fairshare.Each(len(batch), min(max(jobs, 1), MaxImports), func(i int) {
 		b := &batch[i]
-		b.Upload, b.err = uploads[i], errBatchTimeout
+		b.Upload = uploads[i]
+		b.err = errBatchTimeout // replaced below if there is still time to stage the version
 
 		im.yieldToClients(batchCtx)
 		if batchCtx.Err() == nil {
@@ -104,7 +106,8 @@ func (im *Importer) publishBatch(ctx context.Context, batch []batchItem) {
 	}
 }
 
-// readmit applies the rules again, because they may have changed while b waited for its batch.
+// readmit checks that b may still be imported, because the rules may have changed while the rest of
+// the batch was being staged.
 func (im *Importer) readmit(ctx context.Context, b *batchItem) error {
 	if im.IsPrivate(b.Module.Path) != b.private {
 		return errPrivacyChanged

@@ -13,8 +13,8 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Verify checks the digest of r. The error matches [artifact.ErrDamaged] for wrong or unreadable
-// bytes, and [fs.ErrNotExist] for a missing blob.
+// Verify reads the blob that r refers to, and checks its digest. The error matches
+// [artifact.ErrDamaged] for wrong or unreadable bytes, and [fs.ErrNotExist] for a missing blob.
 func (s *Store) Verify(ctx context.Context, r artifact.Ref) error {
 	f, err := s.open(r)
 	if errors.Is(err, fs.ErrNotExist) && s.Trash.Size(r.Digest) == r.Size {
@@ -139,7 +139,7 @@ func (s *Store) verifyFrom(ctx context.Context, f *os.File, in io.Reader, r arti
 }
 
 // isIntact reports whether r is stored with the correct digest. Pass [Store.verify] to read the
-// blob in any case, or [Store.verifyOnce] to trust an earlier verification.
+// blob unconditionally, or [Store.verifyOnce] to trust an earlier verification.
 func (s *Store) isIntact(r artifact.Ref, verify func(context.Context, *os.File, artifact.Ref) error) bool {
 	if s.isAbsent(blobName(r.Digest)) { // fast path for the usual case; open is slower
 		return false
@@ -154,7 +154,7 @@ func (s *Store) isIntact(r artifact.Ref, verify func(context.Context, *os.File, 
 	return verify(context.Background(), f, r) == nil
 }
 
-// ForgetVerified makes the next Open verify the blob again. A caller uses it after a failed read.
+// ForgetVerified makes the next Open verify the blob again. Call it after a failed read.
 func (s *Store) ForgetVerified(d artifact.Digest) { s.verified.forget(d) }
 
 // CheckOf checks that a stored blob belongs to the manifest's version; see [artifact.CheckOf]. It

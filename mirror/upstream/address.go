@@ -27,8 +27,8 @@ const (
 )
 
 // Ranges that net/netip does not classify. 64:ff9b:1::/48 and ::/96 embed an IPv4 address, and are
-// routed only locally (RFC 8215, RFC 4291). The last three forbidden ranges are the metadata
-// services of clouds, which hand out an instance's secrets.
+// routed only locally (RFC 8215, RFC 4291). The last three forbidden ranges are cloud metadata
+// services, which hand out an instance's secrets.
 var (
 	privateNets   = prefixes("100.64.0.0/10", "192.0.0.0/24", "198.18.0.0/15", "fec0::/10")
 	forbiddenNets = prefixes("0.0.0.0/8", "240.0.0.0/4", "64:ff9b:1::/48", "::/96",

@@ -9,8 +9,8 @@ import (
 	"modmirror/mirror/base/bounded"
 )
 
-// checkedBody enforces the size limits of a response. It keeps the first error, so that doRequest
-// can tell a failed read from a failure of the callback.
+// checkedBody enforces the size limits of a response. It records the first error, so that doRequest
+// can distinguish a failed read from an error in the callback that consumes the body.
 type checkedBody struct {
 	ctx         context.Context
 	src         io.Reader
@@ -46,8 +46,8 @@ func (b *checkedBody) Read(p []byte) (int, error) {
 	return 0, b.err
 }
 
-// idleBody fails if a read stalls, or if the rate falls below minRate. The time
-// between reads does not count.
+// idleBody is a response body whose reads fail if the server stalls or sends less than minRate
+// bytes per second. Time that the caller spends between reads does not count.
 type idleBody struct {
 	io.ReadCloser
 	watch *bounded.Watchdog // cancels ctx when a read stalls

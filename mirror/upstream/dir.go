@@ -16,8 +16,8 @@ import (
 	"modmirror/mirror/base/retry"
 )
 
-// dirSource is a GOPROXY tree in a directory. Each request opens it anew, because it may be
-// remounted.
+// dirSource serves modules from a directory with the GOPROXY layout. It reopens the directory for
+// each request, because the volume may have been remounted.
 type dirSource struct {
 	dir, name  string
 	needsFiles bool // treat an empty directory as an unmounted volume

@@ -16,14 +16,17 @@
 // Second, a malware refusal is final; see [List.HeedMalware].
 //
 // Promises:
-//   - No data of a client goes out. A request has only the module, the version and [Config.UserAgent].
-//   - Credentials in an entry's URL go as basic authentication to exactly that scheme, host and
-//     port, and only over https or to a loopback address. No error, log line or String shows them.
+//   - No information about clients is sent. A request contains only the module, the version and
+//     [Config.UserAgent].
+//   - Credentials in an entry's URL are sent as basic authentication to exactly that scheme, host
+//     and port, and only over https or to a loopback address. They never appear in errors, logs or
+//     the result of a String method.
 //   - At most 5 redirects are followed. None leads to http, except within an http entry's own host
 //     and port. None leads from a public address to a private one, or to a link-local address, where
 //     clouds serve secrets. The check applies to the address that is dialed.
-//   - Every wait is bounded: for a slot of the host, the response header, the next byte, and in
-//     total by ctx. A body that stays below 1 KiB/s for a minute counts as stalled.
+//   - Every wait is bounded: for a free request slot, for the response header, and for the next
+//     byte. The context bounds the total. A body that stays below 1 KiB/s for a minute counts as
+//     stalled.
 //   - Every body has a size limit, and must have its declared length.
 //   - Every failure has a class; see [Error]. A temporary one is a [retry.Fault], and the caller
 //     repeats the request. A stalled request is sent again, and a failing host gets fewer requests;
@@ -31,7 +34,7 @@
 //
 // The package holds no state that a crash could damage.
 //
-// Package git, below it, makes module versions from git repositories.
+// The subpackage git builds module versions from git repositories.
 package upstream
 
 import (
@@ -58,10 +61,11 @@ type Config struct {
 	// RetryFor is how long failed requests are retried; see [retry.Host]. Zero disables retries.
 	RetryFor time.Duration
 
-	// HeaderTimeout limits the wait for a response header if another entry could be asked, or if
-	// the context has no deadline. If the deadline is closer, each entry gets an equal share, so
-	// that the last one is asked too. In all other cases only the context applies, because a proxy
-	// or checksum database can need minutes for a new version (go.dev/issue/70042). Default: 30 s.
+	// HeaderTimeout limits the wait for a response header if the list has another entry to fall
+	// back on, or if the context has no deadline. If the deadline is near, the remaining time is
+	// divided equally among the entries, so that the last one is still tried. In all other cases
+	// only the context applies, because a proxy or checksum database can need minutes for a new
+	// version (go.dev/issue/70042). Default: 30 s.
 	HeaderTimeout time.Duration
 
 	// MaxPerHost limits the concurrent requests to one host. Zips may use at most half, so that
@@ -76,9 +80,9 @@ type Config struct {
 	// Git configures the clones of repositories, for private entries and for "direct".
 	Git git.Config
 
-	// Direct lets "direct" in a list fetch from git repositories. Otherwise it is skipped: nearly
-	// every GOPROXY ends with it, but running git against hosts that clients name must be the
-	// operator's choice.
+	// Direct enables the "direct" entry of a list, which fetches from git repositories. By default
+	// that entry is skipped: nearly every GOPROXY ends with it, but the operator must opt in to
+	// running git against hosts chosen by clients.
 	Direct bool
 
 	// Self lists this mirror's listen addresses as "host:port". An upstream at one of them is

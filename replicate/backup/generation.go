@@ -12,7 +12,7 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// generation is one backup in a directory.
+// generation is a single backup. A backup directory can contain several generations.
 type generation struct {
 	name     string
 	manifest Manifest
@@ -40,15 +40,16 @@ func listGenerations(ctx context.Context, d files) (all []generation, err error)
 }
 
 // readGeneration reads the manifest of a generation.
-func readGeneration(ctx context.Context, d files, name string) (g generation, err error) {
+func readGeneration(ctx context.Context, d files, name string) (generation, error) {
 	b, err := readAll(ctx, d, generationFile(name, manifestName), maxManifest)
-	if err == nil {
-		g.manifest, err = parseManifest(b)
-	}
 	if err != nil {
 		return generation{}, fmt.Errorf("generation %q: %w", name, err)
 	}
-	return generation{name: name, manifest: g.manifest}, nil
+	manifest, err := parseManifest(b)
+	if err != nil {
+		return generation{}, fmt.Errorf("generation %q: %w", name, err)
+	}
+	return generation{name: name, manifest: manifest}, nil
 }
 
 func generationFile(generation, file string) string {

@@ -20,7 +20,7 @@ type InheritedName struct {
 	Bucket string `json:"bucket,omitempty"`
 }
 
-// Inherited lists the names of the own checksum database that a new cluster has inherited.
+// Inherited lists the checksum database names that a new cluster has taken over from the old one.
 type Inherited []InheritedName
 
 // InheritedFrom returns the log's checksum database names, except for retired ones.
@@ -39,7 +39,7 @@ func InheritedFrom(ctx context.Context, ownLog catalog.Own) (all Inherited, err 
 	return all, err
 }
 
-// Print tells the operator what to change on the nodes and the clients.
+// Print writes instructions to w that explain what to change on the nodes and the clients.
 func (all Inherited) Print(w io.Writer) {
 	mayEnd := false
 	for _, n := range all {

@@ -59,6 +59,7 @@ func (s blocks) applyOwnership(c OwnershipCommand) (Result, error) {
 		return refused("no version is adopted or disowned"), nil
 	}
 
+	// Invalidate cached results for this module, such as those of Reader.PublicVersions.
 	s.tx.moduleEpochs.begin(c.Path)
 
 	var keys [][]byte

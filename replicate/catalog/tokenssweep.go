@@ -7,8 +7,8 @@ import (
 )
 
 // sweepAfter is how long an expired token is kept, so that its user can be told it has expired. The
-// record that an owner's tokens were revoked is kept just as long. Expired sessions are deleted by
-// the next sweep.
+// record that an owner's tokens were revoked is kept just as long. Sessions are an exception: the
+// first sweep after they expire deletes them.
 const sweepAfter = 7 * 24 * time.Hour
 
 // sweepable returns the expired tokens and the keys of the revocation records that are old enough

@@ -26,8 +26,7 @@ type Members struct {
 	pinnedUntil atomic.Pointer[time.Time] // when an operator's choice of leader expires; may be nil
 }
 
-// Nodes lists the registered nodes, and says which are voters and which is the leader. See
-// [replicate.NodeTable].
+// Nodes lists the registered nodes with their Raft roles. See [replicate.NodeTable].
 type Nodes interface {
 	ID() string // returns the ID of this node
 	Peers(ctx context.Context) ([]catalog.Peer, error)
@@ -172,7 +171,7 @@ func (m *Members) LastStatus(id string) (s Status, seen peer.Seen, ok bool) {
 	return *status, seen, true
 }
 
-// Reachable returns the last statuses of the other members that answer.
+// Reachable returns the latest status of every other member that is currently responding.
 func (m *Members) Reachable() (all []Status) {
 	for _, entry := range m.all() {
 		if s, _, ok := m.LastStatus(entry.ID); ok && entry.Healthy {
@@ -182,7 +181,7 @@ func (m *Members) Reachable() (all []Status) {
 	return all
 }
 
-// allAsked reports whether each other member was asked for its status since this node started.
+// allAsked reports whether this node has polled every other member at least once since it started.
 func (m *Members) allAsked() bool {
 	for _, other := range m.Others() {
 		if s, ok := m.Seen(other.ID); !ok || !s.Asked {
@@ -192,8 +191,8 @@ func (m *Members) allAsked() bool {
 	return true
 }
 
-// LeaderStatus returns the status of the leader, if that is another node and reachable. It relies
-// on the statuses alone, because Raft may not have reached this node yet.
+// LeaderStatus returns the leader's status, if the leader is a reachable peer. It identifies the
+// leader from the polled statuses, because this node may not have received any Raft messages yet.
 func (m *Members) LeaderStatus() (leader Status, ok bool) {
 	for _, s := range m.Reachable() {
 		if s.ActiveLeader && s.Applied >= leader.Applied {

@@ -12,8 +12,8 @@ import (
 	"strings"
 )
 
-// Token is the cluster token, 256 random bits. Its holder can do everything that a node can. The
-// zero Token means none.
+// Token is the cluster's shared secret of 256 random bits. Anyone who holds it can do everything
+// that a node can. The zero value means that no token is set.
 type Token struct{ secret [32]byte }
 
 const tokenPrefix = "modmirror-cluster-1"

@@ -163,8 +163,8 @@ func (db *DB) awaitLookup(ctx context.Context, name string, m module.Version, pr
 
 	r, err := db.visibleRecord(ctx, m, private)
 	if errors.Is(err, fs.ErrNotExist) {
-		// Do not append if signing has stopped. Asking for the largest possible head returns the
-		// error for that case.
+		// Do not append if signing has stopped. No head is as large as MaxTreeSize, so this call
+		// only checks that the database is still active.
 		if _, err := db.headNow(ctx, name, artifact.MaxTreeSize); err != nil {
 			return nil, err
 		}

@@ -56,8 +56,8 @@ func LessThan(x float64) Aim {
 	return Aim{Text: "< " + Number(x), Met: func(value, _ float64) bool { return value < x }}
 }
 
-// Row is one line of the table: a measurement, its unit, and the results of the baseline and of
-// modmirror.
+// Row is one line of a benchmark table. What names the measurement and its unit. Peer holds the
+// baseline's results, and Mirror holds modmirror's.
 type Row struct {
 	What         string
 	Peer, Mirror Samples
@@ -66,7 +66,7 @@ type Row struct {
 
 func (r Row) ratio() float64 { return r.Mirror.Median() / r.Peer.Median() }
 
-// Verdict says whether the row meets its aim, or is empty if it has none.
+// Verdict returns "met" or "**not met**" (bold in Markdown), or "" if the row has no aim.
 func (r Row) Verdict() string {
 	switch {
 	case r.Aim.Met == nil:

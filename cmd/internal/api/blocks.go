@@ -71,7 +71,7 @@ func NewBlocks(c BlocksConfig) *Blocks {
 	return s
 }
 
-// Run does the background work until ctx ends.
+// Run watches for shadowed versions and keeps the malware blocks up to date, until ctx is done.
 func (s *Blocks) Run(ctx context.Context) {
 	var g sync.WaitGroup
 	g.Go(func() { s.Shadowed.Watch(ctx, s.config.Logger) })

@@ -136,53 +136,54 @@ func findEquivalents(ctx context.Context, c Catalog, mv module.Version, aliases 
 	return found, nil
 }
 
-// addOtherPaths adds the module's other paths to c: the path of the repository from which the
+// addOtherPaths adds the module's other paths to the set: the path of the repository from which the
 // requested version was fetched, and any paths under which the private module configuration also
 // serves the module. versionKey is the [names.VersionKey] of the requested version.
-func (c *equivalents) addOtherPaths(catalog Catalog, versionKey string, candidates map[module.Version]Origin) {
+func (eq *equivalents) addOtherPaths(catalog Catalog, versionKey string, candidates map[module.Version]Origin) {
 	for mv, origin := range candidates {
-		if origin.ReadAs != "" && (c.commits[origin.Commit] || names.VersionKey(mv.Version) == versionKey) {
-			c.paths[names.Canonical(origin.ReadAs)] = true
+		if origin.ReadAs != "" && (eq.commits[origin.Commit] || names.VersionKey(mv.Version) == versionKey) {
+			eq.paths[names.Canonical(origin.ReadAs)] = true
 		}
 	}
 
-	for path := range c.paths {
+	for path := range eq.paths {
 		for _, otherPath := range catalog.Twins(path) {
-			c.paths[otherPath] = true
-			c.keys[module.Version{Path: otherPath, Version: versionKey}] = true
+			eq.paths[otherPath] = true
+			eq.keys[module.Version{Path: otherPath, Version: versionKey}] = true
 		}
 	}
 }
 
-// selectVersions adds to c the candidates that have the requested version's number or commit.
-func (c *equivalents) selectVersions(versionKey string, candidates map[module.Version]Origin) {
+// selectVersions adds the candidates that share the requested version's number or commit to the
+// set.
+func (eq *equivalents) selectVersions(versionKey string, candidates map[module.Version]Origin) {
 	// Find the commits that the version number stands for.
 	for mv, origin := range candidates {
 		if origin.Commit != "" && names.VersionKey(mv.Version) == versionKey {
-			c.commits[origin.Commit] = true
+			eq.commits[origin.Commit] = true
 		}
 	}
 
 	// Find the other version numbers of those commits.
 	for mv, origin := range candidates {
-		if c.commits[origin.Commit] || names.VersionKey(mv.Version) == versionKey {
-			c.keys[names.Key(mv)] = true
+		if eq.commits[origin.Commit] || names.VersionKey(mv.Version) == versionKey {
+			eq.keys[names.Key(mv)] = true
 		}
 	}
 
 	for mv := range candidates {
-		if c.has(mv) {
-			c.stored = append(c.stored, mv)
+		if eq.has(mv) {
+			eq.stored = append(eq.stored, mv)
 		}
 	}
-	module.Sort(c.stored)
+	module.Sort(eq.stored)
 }
 
 // has reports whether mv, which need not be stored, is equivalent to the requested version.
-func (c equivalents) has(mv module.Version) bool {
+func (eq equivalents) has(mv module.Version) bool {
 	key := names.Key(mv)
 	rev, _ := module.PseudoVersionRev(mv.Version) // rev is empty unless this is a pseudo-version
-	return c.keys[key] || c.paths[key.Path] && c.commits[rev]
+	return eq.keys[key] || eq.paths[key.Path] && eq.commits[rev]
 }
 
 // addSpellings finds the stored versions of every module path that normalizes to canonical, and

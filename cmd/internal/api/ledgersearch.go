@@ -42,9 +42,9 @@ func (s *search) selects(ctx context.Context, m module.Version) bool {
 	return mayMatch && slices.ContainsFunc(s.namesOf(ctx, m), s.selector.Contains)
 }
 
-// namesOf returns all names under which the policy judges m. For a pseudo-version, these include
-// the stored tags of its commit. For a private module, they include the same versions under the
-// path of the repository that it was read from.
+// namesOf returns all names against which policy rules are matched for m. For a pseudo-version,
+// these include the stored tags of its commit. For a private module, they include the same versions
+// under the path of the repository that it was read from.
 func (s *search) namesOf(ctx context.Context, m module.Version) []module.Version {
 	all := []module.Version{m}
 	pseudo := module.IsPseudoVersion(m.Version)
@@ -108,8 +108,9 @@ func (s *search) warnings() (all []string) {
 	return all
 }
 
-// suggestModule returns the module that a pattern without matches probably means, or "". The
-// pattern may name a package of the module, or lack the first path elements.
+// suggestModule guesses which of the sorted module paths the user meant by p. The user may have
+// named a package inside a module, or left out leading path elements. It returns "" if p already
+// matches a path, or if there is no good guess.
 func suggestModule(p names.Pattern, paths []string) (suggestion string) {
 	if slices.ContainsFunc(paths, p.Match) {
 		return ""

@@ -1,7 +1,7 @@
 // Package client connects commands to a mirror. [Client] talks to the internal port of a running
 // node, [Server] talks to its client port, and [Target] chooses between the two. [Client.Stopped]
-// opens the data directory of a stopped node. If no flags select a mirror, they look for the node
-// on this machine.
+// opens the data directory of a stopped node. If no flags select a mirror, the node on this machine
+// is used.
 //
 // The subpackage login stores a developer's token and configures the go command.
 package client

@@ -61,8 +61,8 @@ func (c *Retention) validate() error {
 // Size is a flag value in bytes, written like 500GB, 1.5 TiB, 200Gi or 20g.
 type Size int64
 
-// Set requires a unit, except for 0. A bare "500" is probably a mistake, and a limit of 500 bytes
-// would evict all zips.
+// Set implements [pflag.Value]. Any size other than 0 needs a unit: a bare "500" is probably a
+// mistake, and a limit of 500 bytes would evict all zips.
 func (s *Size) Set(text string) error {
 	n, err := units.ParseSize(text)
 	if err != nil {

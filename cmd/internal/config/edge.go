@@ -124,7 +124,7 @@ func (c *Node) centreConflicts() []conflict {
 	}
 }
 
-// cacheConflicts lists the further settings that are not allowed on an edge that only caches.
+// cacheConflicts lists the additional settings that are not allowed if the edge is only a cache.
 func (c *Node) cacheConflicts() []conflict {
 	const notClustered = "without --keep-all is no member of a cluster"
 	cluster := &c.Cluster

@@ -209,7 +209,8 @@ func (c *Node) Validate() error {
 	return nil
 }
 
-// Check runs [Node.Validate] and the other startup checks that need no network.
+// Check runs [Node.Validate] and the other startup checks that need no network. It may modify c, by
+// unsetting a cluster token file that is empty; see [Cluster.IgnoreEmptyToken].
 func (c *Node) Check() error {
 	_, levelErr := ParseLevel(c.LogLevel)
 	_, formatErr := LoggerAt(nil, c.LogFormat, nil)

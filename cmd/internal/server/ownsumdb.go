@@ -117,7 +117,8 @@ func (o *ownSumDBFeature) problems(ctx context.Context, l *problemList) {
 	}
 }
 
-// addOwnName adds the problems of one of the names under which the checksum database is signed.
+// addOwnName adds any problems with signing the checksum database under the given name. others
+// holds the statuses of the reachable peers.
 func (l *problemList) addOwnName(name own.NameStatus, others []cluster.Status) {
 	kind := "own-sumdb"
 	if name.Lost > 0 {
@@ -139,7 +140,7 @@ func (l *problemList) addOwnName(name own.NameStatus, others []cluster.Status) {
 	}
 }
 
-// signingNames returns the names of the own checksum database for which this node has the key.
+// signingNames returns the checksum database names for which this node holds a signing key.
 func (o *ownSumDBFeature) signingNames(ctx context.Context) (names []string) {
 	if st, _ := o.monitor.Status(ctx); st != nil {
 		for _, name := range st.Names {

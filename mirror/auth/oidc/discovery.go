@@ -45,7 +45,7 @@ func (e *WrongIssuerError) Error() string {
 	return fmt.Sprintf("its discovery document is that of %.200q: %s", e.Named, e.Advice())
 }
 
-// Advice says how to correct the configuration.
+// Advice returns a suggestion for correcting the configuration.
 func (e *WrongIssuerError) Advice() string {
 	if strings.Contains(strings.ToLower(e.Named), "{tenantid}") {
 		return tenantAdvice

@@ -113,8 +113,9 @@ func (e *Entry) placeOf(prefix string) string {
 		return path.Join(location.urlPrefix, strings.TrimPrefix(prefix, e.root()), location.dir)
 	}
 
-	// The elements that e's pattern covers name the repository, and include at least one after the
-	// host. Without the host, they replace {path} in the URL. The rest is a subdirectory.
+	// The leading elements, as many as e's pattern has but at least the host and one more, identify
+	// the repository. Those after the host replace {path} in the URL. Any remaining elements are a
+	// subdirectory.
 	elems := strings.Split(prefix, "/")
 	patternLen := strings.Count(e.root(), "/") + 1
 	repoLen := min(max(patternLen, 2), len(elems))

@@ -20,14 +20,15 @@ type Health struct {
 	hanging map[*error]bool // guarded by mu; one error per hanging operation
 }
 
-// NewHealth returns the Health of a disk that works.
+// NewHealth returns a Health with no recorded failure.
 func NewHealth() *Health {
 	h := &Health{hanging: map[*error]bool{}}
 	h.ctx, h.cancel = context.WithCancelCause(context.Background())
 	return h
 }
 
-// Fail marks the disk as failed until the process ends. It returns the first failure.
+// Fail marks the disk as failed for the life of the process. It returns the first recorded failure,
+// which is err unless the disk had already failed.
 func (h *Health) Fail(err error) error {
 	h.cancel(err)
 	return h.Err()
@@ -219,7 +220,7 @@ func (l *Latch) Pause(name string, reason error) {
 	}
 }
 
-// Resume ends the pause with this name, if there is one. Writes resume after the last pause.
+// Resume lifts the named pause, if it is active. Writes resume once no pauses remain.
 func (l *Latch) Resume(name string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -11,7 +11,7 @@ const (
 	// duplicateAfter is how long Send waits for a response before it sends a duplicate request. The
 	// delay doubles for each further duplicate.
 	duplicateAfter = 10 * time.Second
-	// checkEvery is how often Send checks on the host while it waits for a response.
+	// checkEvery is how often a waiting Send decides whether to give up or to send a duplicate.
 	checkEvery = 500 * time.Millisecond
 )
 

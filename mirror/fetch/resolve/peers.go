@@ -12,7 +12,8 @@ import (
 	"modmirror/mirror/store/gate"
 )
 
-// Peers are the other nodes of the cluster. Their answers are checked like those of an upstream.
+// Peers sends queries to the other nodes of the cluster. Their answers are validated in the same
+// way as an upstream's.
 type Peers interface {
 	// Ask calls [Resolver.QueryForPeer] on the owner of path, or on the next node that answers. If
 	// ok is false, this node must ask the upstream itself, and err may say why the peers failed.
@@ -45,13 +46,14 @@ func askOwner[T any](ctx context.Context, r *Resolver, op artifact.Op, mv module
 	return v, nil
 }
 
-// QueryForPeer answers [Peers.Ask] with the upstream's answer, from memory if that is fresh. It
-// asks no peer. mayRead must refuse the modules that this node does not serve.
+// QueryForPeer is the server side of [Peers.Ask]. It returns the upstream's answer, from the cache
+// if the cached copy is fresh, and never forwards the query to another peer. mayRead must return an
+// error for modules that this node does not serve.
 func (r *Resolver) QueryForPeer(ctx context.Context, op artifact.Op, mv module.Version,
 	mayRead func(path string) error) (artifact.Answer, error) {
 	req := artifact.Request{Op: op, Module: mv}
-	// The guard queries a canonical version to learn its tag's commit. Such a request must be
-	// validated as a request for an info.
+	// The guard queries a canonical version to find the commit that its tag points to. The URL of
+	// such a query parses as a request for the .info artifact, so validate it in that form.
 	if op == artifact.OpQuery && mv.Version != "" && artifact.IsCanonical(mv) {
 		req.Op, req.Kind = artifact.OpArtifact, artifact.Info
 	}

@@ -99,7 +99,8 @@ func (x visibleIndex) Held(ctx context.Context, path string, skip func(version s
 	return x.filter(ctx, path, versions, err)
 }
 
-// filter reduces a result of the Index to the visible versions.
+// filter takes the versions and error returned by an Index method, and removes the versions that
+// clients must not see.
 func (x visibleIndex) filter(ctx context.Context, path string, versions []string, err error) ([]string, error) {
 	if len(versions) > 0 && x.hides(ctx, module.Version{Path: path, Version: versions[0]}) {
 		return nil, nil

@@ -74,7 +74,7 @@ const (
 	failingFor   = 10 * time.Minute
 )
 
-// NewBucket returns a Bucket. It makes no request.
+// NewBucket returns a Bucket. It does not contact the store.
 func NewBucket(c BucketConfig) *Bucket {
 	b := &Bucket{config: c, health: retry.NewHost(c.RetryFor, nil), logLimiter: rate.NewLimiter(1, 20)}
 
@@ -90,7 +90,8 @@ func NewBucket(c BucketConfig) *Bucket {
 	return b
 }
 
-// IsFailing reports whether this node's reads keep failing. It makes no request.
+// IsFailing reports whether this node's recent reads from the bucket have all failed; see
+// failingAfter. It does not contact the bucket.
 func (b *Bucket) IsFailing() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -2,8 +2,8 @@
 //
 // A [Puller] gets the blobs that this node lacks: at once for a client (pull.go), in the
 // background (refill.go), or for the other nodes of its zone (server.go). A [Server] answers the
-// peers' requests. Peers and the bucket (bucket.go) are not trusted: every byte passes the gate.
-// Background work gives way to clients, but only for a bounded time.
+// peers' requests. Peers and the bucket (bucket.go) are not trusted: [gate.Gate] verifies
+// everything that they send. Background work yields to clients, but only for a bounded time.
 package transfer
 
 import (
@@ -29,8 +29,8 @@ import (
 	"modmirror/mirror/store/gate"
 )
 
-// Peers are the other nodes. Method calls and reads from a body must return promptly when the
-// context is cancelled.
+// Peers downloads blobs from the other nodes. Method calls and reads from a body must return
+// promptly when the context is cancelled.
 type Peers interface {
 	// Fetch calls accept with the bytes of w.Ref from the nearest peer that has them. size is -1
 	// if it is unknown, and source names the peer. The body may be [Slowed]. If the error of
@@ -38,8 +38,8 @@ type Peers interface {
 	// peer.
 	//
 	// Fetch succeeds when accept does, or when a concurrent Fetch or Admit has accepted the same
-	// bytes. Otherwise its error wraps that of accept. It matches [io/fs.ErrNotExist] only if
-	// every peer says that it lacks the blob.
+	// bytes. Otherwise it wraps the error returned by accept. The error matches [io/fs.ErrNotExist]
+	// only if every peer reports that it lacks the blob.
 	//
 	// Fetch asks only the peers within w.Reach.
 	//
@@ -89,7 +89,7 @@ type Puller struct {
 	done, failed prometheus.Counter
 }
 
-// NewPuller returns a Puller.
+// NewPuller creates a Puller and registers its metrics with c.Metrics.
 func NewPuller(c Config) *Puller {
 	var metrics metric.Set
 	pulls := metrics.CounterVec("modmirror_mirror_pulls_total",
@@ -124,7 +124,7 @@ func (p *Puller) Pull(ctx context.Context, man artifact.Manifest, k artifact.Kin
 	w := artifact.Want{Module: man.Module, Kind: k, Ref: man.Ref(k)}
 	job := p.config.Flights.Job("pull "+w.Ref.Digest.String(), p.config.Flights.ZipBudget, p.slots)
 	contents, _, err = flight.Do(ctx, job, func(ctx context.Context) ([]byte, error) {
-		if f, err := p.config.Gate.Open(ctx, man, k); err == nil { // another pull has just ended
+		if f, err := p.config.Gate.Open(ctx, man, k); err == nil { // another pull has just stored the blob
 			_ = f.Close()
 			return nil, nil
 		}
@@ -154,8 +154,8 @@ func (p *Puller) pull(ctx context.Context, man artifact.Manifest, w artifact.Wan
 		return p.config.Gate.Admit(ctx, man, w.Kind, w.Ref, body, source, withBodyPacer(pace, body))
 	})
 
-	// Success without a call of our callback means that a concurrent pull received the blob. Check
-	// that it was really stored.
+	// If the fetch succeeded although our callback accepted nothing, a concurrent pull received the
+	// blob. Check that the blob was really stored.
 	if err == nil && !accepted && p.config.Store.DurableIntact(ctx, w.Ref) != nil {
 		err = errNotReturned
 	}
@@ -249,7 +249,7 @@ func isRemoteOutage(err error) bool {
 	return errors.Is(err, artifact.ErrUnavailable) && !errors.Is(err, artifact.ErrNoSpace)
 }
 
-// count counts a pull in the metrics, and returns its error.
+// count records the outcome of a pull in the metrics, and returns err unchanged.
 func (p *Puller) count(err error) error {
 	if err != nil {
 		p.failed.Inc()

@@ -65,8 +65,8 @@ func (f *Follower) addRetry(e Entry, err error, refused bool, now time.Time) boo
 	return true
 }
 
-// removeRetry removes a copied or excluded entry from the retry list. A newer entry of the same
-// version stays, because it may have more parts. The caller holds mu.
+// removeRetry removes e from the retry list after it has been copied or excluded. A newer entry for
+// the same version is kept, because it may list artifacts that e did not. The caller must hold mu.
 func (f *Follower) removeRetry(e Entry) {
 	before := len(f.state.Retries)
 	f.state.Retries = slices.DeleteFunc(f.state.Retries, func(o FailedEntry) bool {
@@ -100,7 +100,7 @@ func (f *Follower) evictRetry() bool {
 	return true
 }
 
-// runRetries makes new attempts at the failed versions, a few at a time, until ctx is done.
+// runRetries retries the failed versions, a few at a time, until ctx is done.
 func (f *Follower) runRetries(ctx context.Context) {
 	var g errgroup.Group
 	g.SetLimit(parallelRetries)
@@ -124,7 +124,7 @@ func (f *Follower) runRetries(ctx context.Context) {
 	_ = g.Wait() // recordRetry has handled the errors
 }
 
-// takeDueRetry returns a failed entry whose retry is due, and marks it as running.
+// takeDueRetry returns a failed entry whose retry is due, and marks it as in progress.
 func (f *Follower) takeDueRetry() (Entry, bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

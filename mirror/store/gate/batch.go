@@ -8,8 +8,8 @@ import (
 	"modmirror/mirror/store"
 )
 
-// Batch stores blobs from one peer together, so that they share the fsyncs of directories. Each
-// blob gets the same checks as in [Gate.Admit].
+// Batch stores several blobs from one peer together, to save directory fsyncs. Each blob gets the
+// same checks as in [Gate.Admit].
 type Batch struct {
 	gate       *Gate
 	source     string

@@ -1,4 +1,4 @@
-// Package repack makes and caches module zips without compression.
+// Package repack creates and caches uncompressed copies of module zips.
 //
 // The go command inflates each zip twice, to hash it and to unpack it. The h1 hash in go.sum covers
 // the names and contents of the files, not their compression. An uncompressed zip therefore has the
@@ -52,7 +52,7 @@ const (
 	trimEvery     = 2 * time.Second
 )
 
-// Settings say where repacked zips are kept. With the zero value, nothing is repacked.
+// Settings configures the cache's directory and disk usage. The zero value disables repacking.
 type Settings struct {
 	Dir   string // created on first use; the Cache deletes unknown files in it
 	Limit int64  // maximum total size in bytes
@@ -92,7 +92,7 @@ type Cache struct {
 	running  atomic.Int32 // number of zips currently being repacked
 }
 
-// New returns a Cache with the files of earlier runs. The caller must call Close.
+// New returns a Cache that reuses any repacked zips already in c.Dir. The caller must call Close.
 func New(c Config) *Cache {
 	if c.Writable == nil {
 		c.Writable = func() error { return nil }
@@ -236,7 +236,8 @@ func (c *Cache) repack(ctx context.Context, mv module.Version, original artifact
 	})
 }
 
-// Expect notes that a client will probably ask for the zip of mv. It does not block.
+// Expect queues the zip of mv for background repacking, because a client is likely to request it
+// soon. If the queue is full, Expect does nothing rather than block.
 func (c *Cache) Expect(mv module.Version) {
 	select {
 	case c.expected <- mv:
@@ -277,7 +278,8 @@ func (c *Cache) repackExpected(ctx context.Context, mv module.Version, slots fai
 	}
 }
 
-// Erase deletes the repacked zips of removed versions, and returns how many remain.
+// Erase deletes the repacked zips of removed versions. It returns the number of files that could
+// not be deleted and may still contain such a version.
 func (c *Cache) Erase(_ context.Context, removed []artifact.Removal) (left int, err error) {
 	return c.files.erase(removed)
 }
@@ -290,6 +292,7 @@ func (c *Cache) Bytes() int64 { return c.files.usedBytes.Load() }
 
 // Close cancels the running repackings, and waits for them. Cached zips can still be opened.
 func (c *Cache) Close() {
+	// Pass a canceled context, so that the flights are interrupted rather than left to finish.
 	canceledCtx, cancel := context.WithCancel(context.Background())
 	cancel()
 	// A timeout is harmless, because incomplete files are deleted at the next startup.

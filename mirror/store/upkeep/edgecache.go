@@ -169,9 +169,9 @@ func (c *EdgeCache) SetAside(size int64) error {
 
 var errCacheBusy = fmt.Errorf("%w: other downloads use all of this edge's --cache-size", artifact.ErrNoSpace)
 
-// Download reserves size bytes, and calls write with the body. If the size is unknown, it is -1,
-// and the reservation grows as write reads. write must store or discard the bytes before it
-// returns.
+// Download reserves size bytes of the cache, and calls write with the body. A size of -1 means
+// unknown, in which case the reservation grows as the body is read. The write function must store
+// or discard the bytes before it returns.
 func (c *EdgeCache) Download(ctx context.Context, body io.Reader, size int64, write func(io.Reader) error) error {
 	b := &reservingReader{cache: c, body: body}
 	defer b.release()
@@ -278,19 +278,19 @@ func (c *EdgeCache) shrink(goal int64) bool {
 		c.oldest = c.oldest[1:]
 		isStillUnused := z.lastUsed.Load() == z.usedAt
 		if isStillUnused && c.zips.has(z.cachedZip) {
-			c.drop(z.cachedZip)
+			c.evict(z.cachedZip)
 		}
 	}
 }
 
-// drop deletes a zip unless it is pinned or reserved, and reports whether it did. The caller holds
-// mu.
-func (c *EdgeCache) drop(z *cachedZip) (dropped bool) {
+// evict deletes a zip, and reports whether it did. It skips zips that are pinned, or that the store
+// has reserved (see [store.Store.Erase]). The caller must hold c.mu.
+func (c *EdgeCache) evict(z *cachedZip) (evicted bool) {
 	err := c.config.Store.Erase(z.ref.Digest, func() bool {
-		dropped = !c.isPinned(z.module)
-		return dropped
+		evicted = !c.isPinned(z.module)
+		return evicted
 	})
-	if !dropped || err != nil { // the store reports disk errors itself
+	if !evicted || err != nil { // the store reports disk errors itself
 		return false
 	}
 
@@ -403,7 +403,7 @@ func (c *EdgeCache) sweep() (clean bool) {
 	// again.
 	clean = c.reservedBytes == 0
 	for _, z := range c.zips.all() {
-		if !c.config.MayHold(z.module) && !c.drop(z.cachedZip) {
+		if !c.config.MayHold(z.module) && !c.evict(z.cachedZip) {
 			clean = false
 		}
 	}

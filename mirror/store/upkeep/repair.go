@@ -28,12 +28,12 @@ import (
 // the blob may arrive at any moment.
 var ErrMissing = fmt.Errorf("published, but its bytes are missing here: %w", artifact.ErrDamaged)
 
-// HandleReadError handles a failed read of a blob. If the blob is damaged, it quarantines the file and
-// schedules a repair. An error means that the file was not moved.
+// HandleReadError handles a failed read of a blob. If the blob is damaged, it quarantines the file
+// and schedules a repair. If it returns an error, the file was not moved.
 func (sy *Syncer) HandleReadError(ctx context.Context, man artifact.Manifest, kind artifact.Kind, readErr error) error {
 	d := man.Ref(kind).Digest
-	// Note the puller's position before looking at the blob. If the puller had not reached the
-	// blob's change yet, a missing file is expected and is not a loss.
+	// Note the puller's position before looking at the blob. If the puller had not yet reached the
+	// catalog change that added the blob, a missing file is expected and is not a loss.
 	scanPos := sy.puller.scanPosition()
 	damage, err := sy.Condemn(ctx, d, ByRead, readErr)
 	if damage == store.Missing && sy.wasStored(ctx, man.Module, kind, d, scanPos) && !sy.isDropped(ctx, man, kind) {
@@ -49,7 +49,7 @@ func (sy *Syncer) HandleReadError(ctx context.Context, man artifact.Manifest, ki
 }
 
 // condemnScrubbed quarantines a damaged blob that the scrub has found. If the store cannot write,
-// it only logs the loss.
+// the failure to move the file is logged but not returned.
 func (sy *Syncer) condemnScrubbed(ctx context.Context, d artifact.Digest, readErr error) error {
 	_, err := sy.Condemn(ctx, d, ByScrub, readErr)
 	if sy.config.Store.Err() != nil {
@@ -155,8 +155,8 @@ func (sy *Syncer) wasStored(ctx context.Context, mv module.Version, k artifact.K
 	return placement.Wants(seq, k)
 }
 
-// Condemn reads a blob again, and moves it into quarantine if it is damaged. An error means that
-// the blob is still in its place.
+// Condemn rereads a blob after a failed read, and quarantines it if it is damaged. If Condemn
+// returns an error, the file was not moved.
 func (sy *Syncer) Condemn(ctx context.Context, d artifact.Digest, by Finder, readErr error) (store.Damage, error) {
 	damage, err := sy.config.Store.Condemn(ctx, d, artifact.Truncate(readErr.Error(), maxErrorLen))
 	switch {
@@ -175,8 +175,8 @@ func (sy *Syncer) Condemn(ctx context.Context, d artifact.Digest, by Finder, rea
 	return damage, err
 }
 
-// recordLoss records that a blob is damaged or gone. It then has [Syncer.locate] find the blob's
-// version, so that it can be repaired.
+// recordLoss records that a blob is damaged or gone. It queues the digest for [Syncer.locate],
+// which looks up the blob's version so that the blob can be repaired.
 func (sy *Syncer) recordLoss(d artifact.Digest, l *loss) {
 	if sy.losses.add(d, l) {
 		sy.reportLoss(d, l)
@@ -290,8 +290,8 @@ func (sy *Syncer) resumeRepairs() {
 	}
 }
 
-// Forged reports that a published blob does not match its checksum record. The blob then counts as
-// missing, which moves [Progress.Watermark] back to its change.
+// Forged records that a published blob does not match its checksum record. The blob then counts as
+// missing, which moves [Progress.Watermark] back to the catalog change that refers to it.
 func (sy *Syncer) Forged(ctx context.Context, man artifact.Manifest, kind artifact.Kind) error {
 	// If the puller has not read any changes yet, there is nothing to move back. It will detect the
 	// forgery itself when it scans the catalog.

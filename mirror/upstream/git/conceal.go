@@ -36,7 +36,8 @@ func (r *repo) conceal(text string) string {
 		r.clones.config.Log.Debug("git has failed", "repository", r.name, "output", text)
 	}
 
-	// A word without a slash can still be an element of the repository's name.
+	// A word without a slash can still reveal part of the repository's name, so collect the path
+	// elements to look for.
 	elems := func(p string) []string { return strings.Split(names.Canonical("/"+p), "/")[1:] }
 	nameElems := slices.Concat(elems(r.name)[1:], elems(path.Base(r.url)), elems(path.Base(currentURL)))
 	isName := func(e string) bool {

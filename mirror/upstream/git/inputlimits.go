@@ -64,10 +64,11 @@ type meter struct {
 	inputLimit
 	ctx  context.Context
 	n    int  // bytes counted so far
-	held bool // whether this meter holds the input.largeSlots semaphore
+	held bool // whether this meter has acquired largeSlots
 }
 
-// add counts n more bytes. Above the limit, it returns errOutputLimit.
+// add counts n more bytes. When the total first exceeds smallSize, add blocks until it can acquire
+// largeSlots. If the total exceeds maxSize, it returns errOutputLimit.
 func (m *meter) add(n int) error {
 	m.n += n
 	if m.n > m.maxSize {

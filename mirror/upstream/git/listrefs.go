@@ -56,8 +56,8 @@ func (r *repo) refsSince(ctx context.Context, since time.Time) (*refs, time.Time
 }
 
 // cachedListing returns the cached refs or "no such repository" error, and the time of the listing
-// that produced this result. The time is zero if there is no result newer than since, the last push
-// and the last erasure of the clone.
+// that produced this result. The time is zero unless the result is newer than all of these: since,
+// the last push, and the last erasure of the clone.
 func (r *repo) cachedListing(since time.Time) (*refs, time.Time, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -119,8 +119,8 @@ func (r *repo) listRefsWithRetry(ctx context.Context) (*refsWriter, error) {
 	return retry.Ask(ctx, r.source.host(r.origin), r.url, list, discard)
 }
 
-// listRefs writes the output of ls-remote to out. After a redirect within the host, it uses the
-// new URL until that fails.
+// listRefs writes the output of "git ls-remote" to out. If the host redirects to another of its own
+// URLs, listRefs saves that URL in r.currentURL and keeps using it until a listing fails.
 func (r *repo) listRefs(ctx context.Context, out *refsWriter) (err error) {
 	r.mu.Lock()
 	wasRedirected := r.currentURL != r.url // an earlier call followed a redirect

@@ -24,9 +24,9 @@ import (
 //
 //	<meta name="go-import" content="git.example.com/team/app git https://git.example.com/team/app.git">
 //
-// with the directory in the repository as an optional fourth word. The URL must use https. For a
-// private module it must be on the page's host, so that a page cannot send the mirror or its
-// credential to an address that the operator has not named.
+// An optional fourth field gives a directory within the repository. The URL must use https. For a
+// private module it must be on the page's host, so that a page cannot direct the mirror, and its
+// credential, to an address that the operator has not configured.
 type pages struct {
 	source *Source
 	client *http.Client

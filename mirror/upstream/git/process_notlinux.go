@@ -8,5 +8,5 @@ import "syscall"
 // processes.
 func endWithParent(*syscall.SysProcAttr) {}
 
-// limitMemory has no effect: only Linux can limit another process.
+// limitMemory does nothing, because only Linux can set resource limits on another process.
 func limitMemory(int, uint64) {}

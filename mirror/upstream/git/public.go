@@ -17,7 +17,8 @@ type Network interface {
 	// RoundTripper sends the requests of this package. It must refuse the same hosts as Route.
 	http.RoundTripper
 
-	// Route returns how git must reach a URL: through a proxy, or else at one of these addresses.
+	// Route returns the proxy through which git must reach u or, if there is no proxy, the IP
+	// addresses to which git may connect.
 	Route(ctx context.Context, u *url.URL) (proxy *url.URL, addrs []netip.Addr, err error)
 }
 

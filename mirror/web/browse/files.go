@@ -37,7 +37,8 @@ var ErrDirectory = errors.New("its list of files exceeds 32 MiB, or has a name a
 // caller must call done to release the slot.
 type Turn func() (done func(), err error)
 
-// Module is a view of one zip. Names are relative to the module's root, which is "".
+// Module provides access to the files in a module's zip. Names are relative to the module's root
+// directory, whose own name is "".
 type Module struct {
 	Version module.Version
 
@@ -51,7 +52,7 @@ type Module struct {
 	files   []File // sorted by name
 }
 
-// File is a file of a zip.
+// File describes a file in a module's zip.
 type File struct {
 	Name  string // such as "http2/frame.go"
 	Size  int64  // uncompressed size in bytes
@@ -166,8 +167,8 @@ func (m *Module) List(dir string) []Entry {
 	return append(dirs, files...)
 }
 
-// ReadFile returns a file of at most limit bytes. The error may match [fs.ErrNotExist] or
-// [ErrTooLarge].
+// ReadFile returns the contents of the named file. The error matches [fs.ErrNotExist] if there is
+// no such file, and [ErrTooLarge] if it is larger than limit bytes.
 func (m *Module) ReadFile(name string, limit int64) ([]byte, error) {
 	f, ok := m.Stat(name)
 	if !ok {

@@ -69,7 +69,7 @@ func pageNamed(name string) *page {
 	return nil
 }
 
-// menuGroup is a part of the menu.
+// menuGroup is a heading in the navigation menu, with the pages listed under it.
 type menuGroup struct {
 	Title string
 	Pages []*page

@@ -5,6 +5,6 @@
 //	/diff/                  the changes between two versions             NewChanges
 //	/search, /dependents/   search results and dependents                NewSearch
 //
-// All content comes from package stored, so a reader sees only the modules that the reader may
-// download.
+// All content is read through the "stored" package, which checks access, so readers see only the
+// modules that they may download.
 package pages

@@ -9,7 +9,8 @@ import (
 	"modmirror/mirror/store/bucket"
 )
 
-// sweepTrash copies back the zips that are in use again, and deletes expired ones.
+// sweepTrash goes through the bucket's trash. It restores the zips that are in use again, and
+// deletes those that have expired.
 func (e *eraser) sweepTrash(ctx context.Context) (sweepErr error) {
 	p, err := e.config.Replica.Bucket.Progress(ctx, e.config.Bucket.String())
 	if err != nil {
@@ -47,6 +48,7 @@ func (e *eraser) sweepBatch(ctx context.Context, trashedAt map[artifact.Digest]t
 		return nil
 	}
 
+	// Register the digests to look for. refs.read marks those that are in use as live.
 	refs := e.newReferences()
 	for d := range trashedAt {
 		refs.live[d] = false

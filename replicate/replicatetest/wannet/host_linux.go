@@ -82,7 +82,7 @@ func (h *Host) open() (err error) {
 	return nil
 }
 
-// close kills the host's processes and removes it.
+// close kills the host's processes and removes its network namespace.
 func (h *Host) close() error {
 	if h.tun != nil {
 		_ = h.tun.Close() // removes the device, which makes [Net.route] return
@@ -93,7 +93,7 @@ func (h *Host) close() error {
 	return removeNamespace(h.namespace())
 }
 
-// deliver delivers a packet to the host.
+// deliver injects an IP packet into the host's network stack.
 func (h *Host) deliver(b []byte) error {
 	_, err := h.tun.Write(b)
 	return err
@@ -127,7 +127,7 @@ func (h *Host) Dial(ctx context.Context, network, address string) (c net.Conn, e
 	return c, err
 }
 
-// Listen listens on the host.
+// Listen is like [net.Listen], but opens the socket in the host's network namespace.
 func (h *Host) Listen(network, address string) (ln net.Listener, err error) {
 	err = h.inNamespace(func() (err error) {
 		ln, err = net.Listen(network, address)
@@ -136,7 +136,8 @@ func (h *Host) Listen(network, address string) (ln net.Listener, err error) {
 	return ln, err
 }
 
-// Client returns an HTTP client on the host. The caller closes its idle connections.
+// Client returns an HTTP client whose connections originate from the host. The caller must close
+// its idle connections.
 func (h *Host) Client() *http.Client {
 	return &http.Client{Transport: &http.Transport{DialContext: h.Dial, MaxIdleConnsPerHost: 16}}
 }

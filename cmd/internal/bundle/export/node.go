@@ -19,8 +19,8 @@ import (
 type node struct{ conn *client.Conn }
 
 const (
-	// idleTimeout is the idle timeout for a response. It exceeds the node's own timeout for
-	// fetching a zip.
+	// idleTimeout is how long the node may go without sending any data. It exceeds the node's own
+	// timeout for fetching a zip.
 	idleTimeout = 15 * time.Minute
 	// requestTimeout is the overall timeout for one request, including reading its response.
 	requestTimeout = 7 * 24 * time.Hour
@@ -85,7 +85,8 @@ func (b *idleTimeoutBody) Close() error {
 	return b.ReadCloser.Close()
 }
 
-// stream returns the body of a successful answer. The caller closes it.
+// stream sends a request, and returns the response body if the status is 200. The caller must close
+// the body.
 func (n node) stream(ctx context.Context, method, path string, body io.Reader) (io.ReadCloser, error) {
 	resp, err := n.do(ctx, method, path, body)
 	if err != nil {

@@ -81,7 +81,8 @@ type run struct {
 	report Report
 }
 
-// Run imports the files. An error means that it stopped early. The report is valid in both cases.
+// Run imports the bundles in c.Files. It returns an error if the import was aborted. Even then, the
+// report describes the work done so far.
 func Run(ctx context.Context, c Config) (Report, error) {
 	start := time.Now()
 	r := &run{Config: c, dest: &checker{databases: c.Databases}}

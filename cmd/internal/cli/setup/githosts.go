@@ -58,7 +58,8 @@ func (p *Private) checkTokenFiles(files []string) error {
 	return nil
 }
 
-// Entry is one entry of the setting "private".
+// Entry pairs a private module prefix with its git token. It becomes one item of the "private"
+// setting in the generated configuration.
 type Entry struct {
 	Match     string
 	TokenFile string // path of the token file given by the operator, if any

@@ -95,7 +95,8 @@ func (s *State) patternObstacles(l *Login, getenv func(string) string) (problems
 }
 
 // effectiveList returns the value that the go command uses for GONOPROXY or GONOSUMDB, both of
-// which default to GOPRIVATE. It also says where the value comes from, and how to change it.
+// which default to GOPRIVATE. It also returns a description of where the value is set, and advice
+// on how to change it.
 func (s *State) effectiveList(setting string, getenv func(string) string) (list, source, advice string) {
 	for _, name := range []string{setting, "GOPRIVATE"} {
 		if getenv(name) != "" {

@@ -12,7 +12,8 @@ import (
 
 // sessionCookie is the name of the session cookie, without its prefix.
 //
-// A session is a token of the cluster, so it works on every node. Its secret is the cookie:
+// A session is stored as a token in the replicated catalog, so it works on every node. The cookie's
+// value is the token's secret:
 //
 //	Set-Cookie: __Host-modmirror-session=mmt_…; Path=/; Max-Age=43200; HttpOnly; Secure; SameSite=Lax
 //
@@ -43,12 +44,12 @@ func cookieValue(r *http.Request, name string) string {
 
 // setCookie sets a cookie with the given lifetime, or deletes it if that is 0. SameSite is Lax,
 // because the provider's redirect and links in chat messages are cross-site navigations.
-func setCookie(w http.ResponseWriter, r *http.Request, name, value string, lasts time.Duration) {
+func setCookie(w http.ResponseWriter, r *http.Request, name, value string, lifetime time.Duration) {
 	c := &http.Cookie{
 		Name:     fullCookieName(r, name),
 		Value:    value,
 		Path:     "/",
-		MaxAge:   int(lasts / time.Second),
+		MaxAge:   int(lifetime / time.Second),
 		Secure:   true,
 		HttpOnly: true,
 		SameSite: http.SameSiteLaxMode,

@@ -30,10 +30,11 @@ func (p *Pages) originalError(ctx context.Context, a attempt, err error) error {
 	key := fmt.Sprintf("%x", sha256.Sum256([]byte(a.State+" "+a.Verifier)))
 
 	if status, text := explain(err); status >= http.StatusInternalServerError {
-		p.failures.Put(key, failure{status, text}, int64(len(key)+len(text)), attemptLifetime)
+		p.failures.Put(key, failure{Status: status, Text: text}, int64(len(key)+len(text)), attemptLifetime)
 		return err
 	}
 
+	// This callback may be a retry. Look for an earlier failure on this node, then on its peers.
 	first, known := p.failures.Get(key)
 	if !known && json.Unmarshal(p.askPeers(ctx, PeerMessage{Failed: key}), &first) != nil {
 		return err

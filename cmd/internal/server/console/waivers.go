@@ -31,10 +31,15 @@ func showWaivers(v *pageState) error {
 	}
 	slices.Reverse(open) // oldest request first
 
+	const defaultWaiverDays = 14
 	v.Data = struct {
 		Open, Decided []api.Waiver
 		Until         time.Time
-	}{open, firstRows(v, decided, "waiver list"), v.Now.AddDate(0, 0, 14)}
+	}{
+		Open:    open,
+		Decided: firstRows(v, decided, "waiver list"),
+		Until:   v.Now.AddDate(0, 0, defaultWaiverDays),
+	}
 	return nil
 }
 

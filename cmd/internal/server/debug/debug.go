@@ -138,7 +138,7 @@ func profileCPU(ctx context.Context, d time.Duration) ([]byte, error) {
 	return b.Bytes(), ctx.Err()
 }
 
-// metricsText returns the text of /metrics. It leaves out a collector that fails.
+// metricsText returns the text of /metrics. Collectors that fail are skipped.
 func metricsText(ctx context.Context, g prometheus.Gatherer) string {
 	var w bodyRecorder
 	r := (&http.Request{Method: http.MethodGet, URL: &url.URL{}}).WithContext(ctx)

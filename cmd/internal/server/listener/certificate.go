@@ -31,9 +31,10 @@ type CertificateConfig struct {
 
 // Certificate is the TLS certificate of the client port, which is reloaded when its files change.
 //
-// The files are PEM: the certificate with its chain, and the key. They may be replaced as links, as
-// Kubernetes does, or written one after the other, as ACME clients do. New connections get the new
-// certificate within 10 s. If the new files do not match, the old pair stays in use.
+// There are two PEM files: the certificate with its chain, and the key. They may be replaced by
+// swapping symlinks, as Kubernetes does, or written one after the other, as ACME clients do. New
+// connections get the new certificate within 10 s. If the new key does not match the new
+// certificate, the old pair stays in use.
 type Certificate struct {
 	config  CertificateConfig
 	current atomic.Pointer[tls.Certificate]
@@ -114,7 +115,8 @@ func (p *Certificate) Run(ctx context.Context) {
 	}
 }
 
-// reload raises an alarm only if the same error occurs twice, because files may be half written.
+// reload loads the files again. It raises an alarm only if the same error occurs twice in a row,
+// because the first attempt may have caught the files in the middle of an update.
 func (p *Certificate) reload() {
 	err := p.load()
 	if err == nil {

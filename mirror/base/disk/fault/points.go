@@ -15,8 +15,8 @@
 //	blob.fsync 1 error ENOSPC    the next operation is skipped and fails: EIO, ENOSPC or EDQUOT
 //
 // Each action is first announced on standard error: "fault: blob.rename hit 1: kill". A missing
-// file has no rules. An invalid file ends the process with status 97, so that its test cannot
-// pass.
+// file is treated as empty. An invalid file makes the process exit with status 97, so that a test
+// with a mistyped rule cannot pass.
 package fault
 
 // Name identifies a failpoint: a place in the code where a test can inject a fault.
@@ -85,7 +85,7 @@ const (
 	CursorSaved Name = "cursor.saved"
 )
 
-// Description describes a failpoint.
+// Description is a failpoint's entry in [Points].
 type Description struct {
 	Name   Name
 	Errors bool   // whether a test can inject a disk error here

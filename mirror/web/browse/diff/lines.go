@@ -36,7 +36,8 @@ type Text struct {
 	Cut              bool // Hunks was truncated
 }
 
-// Line is a line of a hunk. Its text shows control characters as their codes.
+// Line is a line of a hunk. Invisible characters in Text are replaced by their code points, as in
+// ‹U+202E›.
 type Line struct {
 	From, To int // old and new line numbers; 0 if the line is absent from that version
 	Text     string

@@ -17,7 +17,7 @@ type Summary struct {
 	Requirements Counts `json:"requirements"`
 }
 
-// Counts counts changes by their kind.
+// Counts holds the numbers of removed, changed and added items.
 type Counts struct {
 	Removed int `json:"removed"`
 	Changed int `json:"changed"`
@@ -90,7 +90,8 @@ func (r *Report) FilesToRead() []File {
 	return slices.Concat(source, other, tests, generated)
 }
 
-// MayBreak reports whether p was removed, or has removed or changed names.
+// MayBreak reports whether the change to p may break its importers: either the package was removed,
+// or exported identifiers were removed or changed.
 func (p Package) MayBreak() bool { return p.Change == Removed || p.Names.Removed+p.Names.Changed > 0 }
 
 // PackagesToRead returns r.API in review order, with potentially breaking changes first.
