@@ -169,7 +169,11 @@ func (u *tileUploader) uploadAll(ctx context.Context, dir fs.FS, names []string)
 
 	err := g.Wait()
 	for i, name := range names {
-		u.sizes[name] = max(u.sizes[name], sizes[i])
+		// A tile that was never uploaded must stay out of u.sizes, or its absence from the bucket
+		// would be reported as a loss.
+		if sizes[i] > u.sizes[name] {
+			u.sizes[name] = sizes[i]
+		}
 	}
 	return err
 }

@@ -318,6 +318,19 @@ func TestTiles(t *testing.T) {
 	})
 }
 
+func TestTileThatWasNeverUploadedIsNoLoss(t *testing.T) {
+	bubble(t, func(t *testing.T, b *buckettest.Memory) {
+		s := newSite(t, b)
+		s.writeFile("sumdb/sum.example.org/tile/8/0/002", []byte("damaged"))
+		s.publish("m")
+		pass(idleTileScanEvery + 2*tileScanWindow)
+
+		if problems := s.problems(); problems != "" {
+			t.Errorf("problems = %q, want none", problems)
+		}
+	})
+}
+
 func TestFlush(t *testing.T) {
 	bubble(t, func(t *testing.T, b *buckettest.Memory) {
 		s := newSite(t, b)
