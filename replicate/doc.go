@@ -124,7 +124,7 @@
 // space. The exception is a follower that has deleted entries and cannot write their replacements:
 // it stops as after a fault.
 //
-// # The packages below it
+// # Subpackages
 //
 // The node uses catalog and peer. The other packages build on the node.
 //

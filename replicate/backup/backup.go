@@ -77,7 +77,7 @@
 // Backup and restore create a temporary file beside their copy of the catalog. It takes about 170
 // bytes for each version.
 //
-// # Packages below this one
+// # Subpackages
 //
 // Package continuous writes and reads the continuous backup in a bucket. Package tend scrubs that
 // bucket, and erases removed and dropped zips in it.

@@ -45,7 +45,7 @@ func TestCostlyIsBounded(t *testing.T) {
 			defer done()
 		}
 		if _, _, err := s.AcquireSlot(r); err == nil || ErrorOf(err).Status != http.StatusServiceUnavailable || s.limiter.requests.taken() != cap(s.limiter.freeSlots) {
-			t.Errorf("Costly = %v, with %d pages in the queue", err, s.limiter.requests.taken())
+			t.Errorf("AcquireSlot = %v, with %d pages in the queue", err, s.limiter.requests.taken())
 		}
 	})
 }
