@@ -109,7 +109,7 @@ func newMetrics(reg prometheus.Registerer) (*metrics, error) {
 			"Artifacts that failed verification. The log has the details.", "reason"),
 	}
 	for _, reason := range []string{gate.FailSum, gate.FailContent, gate.FailRecord, gate.FailConflict,
-		gate.FailPeer, gate.FailOther} {
+		gate.FailPeer, gate.FailBucket, gate.FailOther} {
 		m.failures.WithLabelValues(reason)
 	}
 
