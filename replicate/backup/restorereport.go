@@ -67,7 +67,7 @@ func (r RestoreReport) Print(w io.Writer) error {
 	}
 
 	_, err := fmt.Fprintf(w, "restored in %s (copied in %s, checked in %s): node %s of the new cluster %s\n"+
-		"start it with modmirror serve %s, and the others with empty directories\n",
+		"start it with its usual settings and %s, and the others with empty directories\n",
 		seconds(r.Seconds), seconds(r.Copy), seconds(r.Verify), r.Node[:min(8, len(r.Node))], r.Cluster, flags)
 	return err
 }

@@ -44,7 +44,7 @@ var advice = map[Kind]string{
 	Missing:    "run modmirror warm on the go.sum files while the old proxy is the upstream of these modules",
 	Incomplete: fetchedLater,
 	Invalid:    "the source has damaged or altered files; " + fetchedLater,
-	Unknown:    "if these modules are private, add them to `private`, restart the mirror, and import again",
+	Unknown:    "if these modules are private, add them to `private`, run modmirror reload, and import again",
 	Refused:    "see the reasons above",
 	Failed:     "run the same command again",
 }
