@@ -201,7 +201,8 @@ func (t *netTransport) AppendEntriesPipeline(id raft.ServerID, target raft.Serve
 	return p, nil
 }
 
-// stop stops the inbox and closes all pipelines, including any that are opened later.
+// stop stops passing incoming requests to raft (see [inbox]) and closes all pipelines, including
+// any that are opened later.
 func (t *netTransport) stop() {
 	t.inbox.stop()
 	t.mu.Lock()

@@ -49,11 +49,11 @@ type result[T any] struct {
 	unsupported bool
 }
 
-// ask calls f for one source after another, best first, and yields the results as they arrive. c
-// is the class of the first request that f sends. The next source is tried when the previous one
-// has failed, or has not responded within its hedge delay. Earlier requests keep running, so a
-// hanging source costs only that delay, and a slow source can still respond. Stopping the iteration
-// cancels the requests in flight.
+// ask calls f for one source after another, best first, and yields the results as they arrive. c is
+// the class of the first request that f sends. The next source is tried when the previous one has
+// failed, or has not responded within a set delay ([source.hedgeDelay]). Earlier requests keep
+// running, so a hanging source costs only that delay, and a slow source can still respond. Stopping
+// the iteration cancels the requests in flight.
 //
 // A proxy's /supported endpoint is checked only when its turn comes, and the proxy is skipped if it
 // does not serve the database. If ask yields nothing, there is no usable source or ctx is done.

@@ -131,8 +131,8 @@ func (adv *advancer) askAll(ctx context.Context, list []*source,
 	return results
 }
 
-// advanceOne tries to advance to the head in r. Because n heads remain to be tried, it uses at most
-// 1/n of the remaining time.
+// advanceOne tries to verify and commit the tree head in r. Because n heads remain to be tried, it
+// uses at most 1/n of the remaining time.
 func (adv *advancer) advanceOne(ctx context.Context, r result[head], n int) error {
 	ctx, cancel := context.WithTimeout(ctx, timeShare(ctx, fetchTimeout, n))
 	defer cancel()

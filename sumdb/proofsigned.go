@@ -151,8 +151,8 @@ type Verdict struct {
 func (p Proof) Verify(m module.Version, keys []note.Verifier, strict bool) (v Verdict, err error) {
 	v.Proof = p
 
-	// Check every head of the mirror's own database. The verdict shows the first head that has a
-	// pinned key, or else the first head.
+	// Check every head of the mirror's own database. The verdict shows the first head that one of
+	// the caller's keys verifies (a pinned key), or else the first head.
 	onlyOwn := false // whether the top-level proof also comes from the mirror's own database
 	if p.Own != nil {
 		for _, h := range p.Own.Heads {

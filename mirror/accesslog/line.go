@@ -94,8 +94,9 @@ func (c *Config) redact(ln *line) {
 	}
 }
 
-// isInUnlisted reports whether [Config.IsUnlisted] is true for a path or one of its parents. The
-// parents matter because "go get" requests a package path as if it were a module.
+// isInUnlisted reports whether a path or one of its parents is a private module that no configured
+// pattern matches; see [Config.IsUnlisted]. The parents matter because "go get" requests a package
+// path as if it were a module.
 func (c *Config) isInUnlisted(modulePath string) bool {
 	// Limit the number of parent paths that we try, because each one costs a catalog read.
 	const maxDepth = 16

@@ -62,7 +62,8 @@ func (g *Guard) AliasOf(ctx context.Context, mv module.Version) (Alias, error) {
 
 // aliasByURL derives the alias of a version that an older release stored without one. It uses the
 // repository URL in the .info file, which came from a go-import page and does not reflect
-// redirects. The module path may be a vanity path, so the alias is marked as such.
+// redirects. The module path may be a vanity import path, one that is meant to differ from the
+// repository's, so Alias.vanity is set.
 func aliasByURL(modulePath string, info artifact.RevInfo) Alias {
 	url, subdir := info.Repository()
 	host, _, _ := strings.Cut(modulePath, "/")

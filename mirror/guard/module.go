@@ -128,8 +128,8 @@ func (r Ruling) MayHold() bool { return r.hold.MinAge() > 0 }
 // when a waiver expires, or when a fix for one of its vulnerabilities becomes available.
 func (r Ruling) mayChange() bool { return r.waived || len(r.flaws) > 0 }
 
-// Rule returns the preliminary decision for a canonical version. It does not read the catalog or
-// contact the upstream.
+// Rule returns the decision for a canonical version, without considering its age or its commit;
+// [Module.Check] checks those too. It does not read the catalog or contact the upstream.
 func (m Module) Rule(version string) Ruling { return m.rule(version, version) }
 
 // rule returns the preliminary decision for version. The requested argument is the version that the
@@ -155,8 +155,9 @@ func (m Module) rule(version, requested string) Ruling {
 		return Ruling{}
 	}
 
-	// Only the path that the client requested needs an allow rule. For an alias or a twin, a
-	// refusal by "default: deny" (Decision.DeniedByDefault) is ignored.
+	// Only the path that the client requested needs an allow rule. For an alias or another path of
+	// the same repository (m.twins), a refusal by "default: deny" (Decision.DeniedByDefault) is
+	// ignored.
 	decision := m.rules.DecideFor(mv, requested, *m.facts)
 	if decision.Refusal != nil && (!decision.DeniedByDefault || !m.usesAlias()) {
 		decision.Refusal.Module = m.At(requested)

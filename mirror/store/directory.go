@@ -37,8 +37,8 @@ type directory struct {
 // Dir returns the data directory.
 func (d *directory) Dir() string { return d.dir }
 
-// Share connects the store to the shared health state of its disk; see [disk.Latch.Share]. It must
-// be called before the store is used.
+// Share makes a disk failure in the store, or in any other user of health, stop the writes of all
+// of them; see [disk.Latch.Share]. It must be called before the store is used.
 func (d *directory) Share(health *disk.Health) { d.latch.Share(health) }
 
 // Fault disables all further writes because of err, and returns the store's first fault. Running
@@ -79,8 +79,8 @@ func (d *directory) Slow() time.Duration { return d.latch.Slow() }
 func (d *directory) Err() error { return d.latch.Err() }
 
 // writeError returns the error for a failed write, and stops all writes unless the disk is only
-// full. The result does not wrap err. If a directory is missing, err matches fs.ErrNotExist, which
-// callers would take to mean that the artifact does not exist.
+// full. The result deliberately does not wrap err: if a directory is missing, err matches
+// fs.ErrNotExist, which callers would take to mean that the artifact does not exist.
 func (d *directory) writeError(op string, err error) error {
 	if disk.IsFull(err) {
 		d.mu.Lock()

@@ -23,21 +23,22 @@ const unprovenDir = "unproven"
 // maxPacked is the maximum size in bytes of one blob in a .pack file.
 const maxPacked = 1 << 20
 
-// UnprovenFile is a file in unproven/.
+// UnprovenFile is a file in which an earlier release kept blobs that it had not yet checked against
+// their go.sum hashes. See [unprovenDir].
 type UnprovenFile struct {
 	store *Store
 	name  string
 	Blobs map[artifact.Ref]int64 // the offset of each blob in the file
 }
 
-// HasUnproven reports whether there are files in unproven/.
+// HasUnproven reports whether an earlier release left unverified blobs in [unprovenDir].
 func (s *Store) HasUnproven() bool {
 	entries, _ := fs.ReadDir(s.root.FS(), unprovenDir)
 	return len(entries) > 0
 }
 
-// Unproven returns the files in unproven/. If some are unreadable, it returns the others and an
-// error.
+// Unproven returns the files of unverified blobs that an earlier release left in [unprovenDir]. If
+// some are unreadable, it returns the others and an error.
 func (s *Store) Unproven() (files []UnprovenFile, err error) {
 	entries, err := fs.ReadDir(s.root.FS(), unprovenDir)
 	if errors.Is(err, fs.ErrNotExist) {

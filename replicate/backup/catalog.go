@@ -159,7 +159,8 @@ func headOf(ctx context.Context, c *replicate.Catalog, name string, below int64)
 }
 
 // anchorHeads yields a checksum database's anchors. These are the few older tree heads that a node
-// may put in a lookup response in place of the newest head.
+// may put in a lookup response in place of the newest head, because clients can verify them with
+// tiles that an offline mirror has. See "Anchors" in package sumdb.
 func anchorHeads(ctx context.Context, c *replicate.Catalog, name string, newest tlog.Tree) iter.Seq2[tlog.Tree, error] {
 	return func(yield func(tlog.Tree, error) bool) {
 		for _, below := range sumdb.AnchorBounds(newest.N) {

@@ -52,8 +52,8 @@ func (m *maker) toBucket(ctx context.Context, s bucket.Store, keep int, recipien
 	})
 }
 
-// sharedBucketWarning returns a warning if both addresses have the same bucket name, and ""
-// otherwise.
+// sharedBucketWarning returns a warning if the address of this backup and that of the cluster's
+// continuous backup (live) have the same bucket name, and "" otherwise.
 func sharedBucketWarning(backup, live string) string {
 	name := func(address string) string {
 		name, _, _ := strings.Cut(strings.TrimPrefix(address, "s3://"), "/")
@@ -177,8 +177,8 @@ func (t bucketTarget) put(ctx context.Context, b listedBlob) error {
 }
 
 // putTiles uploads the collected tiles that are missing from the bucket or differ in size.
-// Overwriting is safe because tiles only grow, so the new ones also work for all earlier
-// generations.
+// Overwriting is safe because hashes are only ever appended to a tile, so the new tiles also work
+// for all earlier backups in the bucket.
 func (d bucketDir) putTiles(ctx context.Context, m *maker, database string) error {
 	prefix, dir := tilePrefix(database), sumdb.TilesDir(d.temp, database)
 	sizes := map[string]int64{}

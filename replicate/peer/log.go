@@ -20,8 +20,8 @@ func (l *Link) logRefusal(from string, r *Refusal) {
 
 	now := time.Now()
 	switch {
-	// A Fresh refusal is normal after a restart, since a member does not know its cluster id until
-	// it has opened its catalog.
+	// Fresh means that one of the two nodes has no cluster id. That is normal after a restart,
+	// since a member does not know its cluster id until it has opened its catalog.
 	case r.Class == Fresh:
 		l.log.Debug("a node was refused for now", "from", from, "class", string(r.Class), "err", r.Text)
 	case l.refusalLogLimit.allow(host+" "+r.Text, now):

@@ -127,7 +127,8 @@ func (c *Centre) makeKey(ctx context.Context, replaces, by string) (verifier str
 
 func now() time.Time { return time.Now().UTC().Round(0) }
 
-// Sign returns a signed [rules.Statement] that contains the SHA-256 of body. To sign rules, use
+// Sign returns a signed [rules.Statement] that contains the SHA-256 of body. The forWhom argument
+// ties it to the request being answered; see [rules.Statement.For]. To sign rules, use
 // [Centre.SignRules].
 func (c *Centre) Sign(ctx context.Context, kind, forWhom string, body []byte) ([]byte, error) {
 	return c.sign(ctx, rules.Statement{Kind: kind, For: forWhom, Digest: sha256.Sum256(body)})

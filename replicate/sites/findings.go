@@ -25,16 +25,19 @@ type bundleFindings struct {
 }
 
 // Epoch always returns 0. The guard watches this counter to invalidate its cached decisions. The
-// findings change only when new rules arrive, and the policy's counter already signals that.
+// centre's [guard.Findings] change only when a bundle brings new rules, and the policy's counter
+// already signals that.
 func (b bundleFindings) Epoch() uint64 { return 0 }
 
 // IsSource returns false, because the site does not fetch modules from the centre.
 func (b bundleFindings) IsSource() bool { return false }
 
-// Briefs returns false, because the site has no connection over which to receive findings.
+// Briefs returns false, because the site has no connection over which the centre could send
+// [guard.Findings]. They arrive in bundles instead.
 func (b bundleFindings) Briefs() bool { return false }
 
-// Findings returns the centre's findings about a module, or nil if there are none.
+// Findings returns the results of the centre's checks of a module, taken from the current rules,
+// or nil if there are none.
 func (b bundleFindings) Findings(path string) (*guard.Findings, error) {
 	r := b.site.Current()
 	if r == nil {

@@ -13,9 +13,9 @@ import (
 // file makes requests wait or fail during that time.
 
 // Resuming returns an error while a restored cluster may still have to recover records from the
-// bucket. Appending any other record before then would contradict the bucket, and the database
-// could never be resumed. The catalog rejects such records itself, unless it was restored from a
-// backup that predates the use of the bucket.
+// bucket. A new record appended before then could take the position of one that was already signed,
+// and the cluster could never resume signing its checksum database. The catalog rejects such
+// records itself, unless it was restored from a backup that predates the use of the bucket.
 func (db *DB) Resuming(ctx context.Context) error {
 	for _, s := range db.signers() {
 		if db.isResuming(ctx, s.key.Name) {
@@ -36,7 +36,8 @@ func (db *DB) AwaitResumed(ctx context.Context) error {
 	return nil
 }
 
-// isResuming reports whether the named database is waiting to be taken over from the bucket.
+// isResuming reports whether this cluster was restored, and may still have to read the named
+// checksum database's newest records back from the bucket before it can sign again.
 func (db *DB) isResuming(ctx context.Context, name string) bool {
 	all, err := db.names(ctx)
 	if err != nil {

@@ -59,8 +59,9 @@ func failure(o outcome, format string, args ...any) answer {
 func (g *Group) submit(q *queue, req Request) (a answer) {
 	m := g.members[q.member]
 	if q.size > req.Size {
-		// The protocol forbids an old size above the checkpoint's. Send 0 instead, so that the
-		// witness responds with its actual size.
+		// A request states the tree size that the witness last cosigned, and the protocol forbids a
+		// size above the checkpoint's. Send 0 instead, so that the witness responds with its actual
+		// size.
 		q.size = 0
 	}
 
@@ -77,7 +78,8 @@ func (g *Group) submit(q *queue, req Request) (a answer) {
 	return a
 }
 
-// attempt submits the checkpoint once, with a consistency proof from the given old size.
+// attempt submits the checkpoint once, with a consistency proof from oldSize, the tree size that
+// the witness is assumed to have cosigned last.
 func (g *Group) attempt(m member, req Request, oldSize int64) answer {
 	ctx, cancel := context.WithTimeout(g.ctx, timeout)
 	defer cancel()

@@ -119,8 +119,9 @@ func (p Private) OpenWith(c upstream.Config,
 }
 
 // Validate normalizes the patterns. A pattern that can never match is an error, because the modules
-// that the operator meant would count as public, and their names would leak to the upstream. Only
-// plain patterns may be repeated.
+// that the operator meant would count as public, and their names would leak to the upstream. A
+// pattern may be repeated only if each occurrence is a plain string, and not a YAML mapping with
+// "match:".
 func (p Private) Validate() error {
 	seen := map[string]privateEntry{}
 	servedBytes := 0 // total length of the patterns whose modules are served

@@ -261,7 +261,8 @@ func (s *keySet) get(ctx context.Context, from string) ([]byte, error) {
 // errUnknownKey means that the token's key is not among the cached keys of the issuer.
 var errUnknownKey = errors.New("it is signed with a key that the issuer does not publish")
 
-// errSignature means that the token is forged, or that the issuer has a new key under an old id.
+// errSignature means that the token is forged, or that the issuer has replaced its key but kept the
+// key id.
 var errSignature = errors.New("its signature is wrong; if the issuer has just changed its key, try again in a minute")
 
 // verifyClaims verifies the signature of token with each candidate key, and decodes the claims.

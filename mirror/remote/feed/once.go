@@ -42,9 +42,9 @@ func (f *Follower) finishOnce(ctx context.Context) (done bool, err error) {
 	return true, nil
 }
 
-// awaitRecheck waits until no urgent recheck of the feed (see recheck.go) is scheduled or running,
-// or until ctx is done. It returns an error after onceFailures consecutive requests to the source
-// have failed.
+// awaitRecheck waits until the follower has reread the feed's old entries, as it must after it
+// starts or a policy changes (see recheck.go), or until ctx is done. It returns an error after
+// onceFailures consecutive requests to the source have failed.
 func (f *Follower) awaitRecheck(ctx context.Context) error {
 	for {
 		f.mu.Lock()

@@ -66,8 +66,8 @@ func (c *call) route(ctx context.Context, n Network) error {
 	return nil
 }
 
-// hostGroups is the number of buckets into which public hosts are hashed. Process limits apply per
-// bucket, so clients cannot start more git processes by requesting more hosts.
+// hostGroups is the number of groups into which public hosts are hashed. Process limits apply per
+// group, so clients cannot start more git processes by requesting more hosts.
 const hostGroups = 8
 
 func hostGroup(origin string) string {

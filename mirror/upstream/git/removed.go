@@ -24,8 +24,8 @@ import (
 // elsewhere. checkRemoved selects the removals under those roots, finds the commits of each, and
 // compares them with the requested version.
 
-// roots returns the repository's canonical root module paths: the requested one, followed by the
-// real one if it differs.
+// roots returns the canonical module paths of the repository's root: the path under which it was
+// requested and, if a redirect or go-import page led elsewhere, the path of that destination.
 func (r *repo) roots(refs *refs) []string {
 	roots := []string{names.Canonical(r.name)}
 	if real := names.Canonical(r.realRoot(refs)); real != "" && real != roots[0] {

@@ -192,9 +192,9 @@ func (r Rule) placesAt(root []string) []Place {
 	return []Place{at(path)}
 }
 
-// Repository returns a key that is the same for all modules in a repository, however they are
-// spelled. If the rule uses go-import pages, the key is just the host and the first path element,
-// so several repositories may share it.
+// Repository returns a key that is the same for all modules in a repository, however their paths
+// are spelled (see [names.Canonical]). If the rule uses go-import pages, the key is just the host
+// and the first path element, so several repositories may share it.
 func (r Rule) Repository(modulePath string) string {
 	modulePath = names.Canonical(modulePath)
 	if r.hasPages() {

@@ -139,8 +139,8 @@ func (c *checker) checkWitness(ctx context.Context, w witness.Spec) {
 	c.ok("own-sumdb", "witness %s is reachable", name)
 }
 
-// checkDatabaseNames asks the running node for the state of each checksum database name that it
-// signs under.
+// checkDatabaseNames asks the running node for the state of each name, such as sum.example.com,
+// under which the mirror signs its own checksum database.
 func (c *checker) checkDatabaseNames(ctx context.Context) {
 	var st api.Status
 	data, err := client.ServerOf(*c.Running).Get(ctx, "/status")

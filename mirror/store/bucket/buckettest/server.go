@@ -108,7 +108,8 @@ func (h *Handler) put(r *http.Request, name string) error {
 	return err
 }
 
-// read returns an object. HEAD and range requests count as a Stat, and all others as a Get.
+// read returns an object. It calls [Memory.Stat] for HEAD and range requests, and [Memory.Get] for
+// all others.
 func (h *Handler) read(r *http.Request, name string) ([]byte, bucket.Object, error) {
 	if r.Method == http.MethodHead || r.Header.Get("Range") != "" {
 		o, err := h.Memory.Stat(r.Context(), name)

@@ -92,8 +92,9 @@ func (x *Index) UpdateNames(ctx context.Context, r Reader, text string) {
 	}
 }
 
-// updatePartition runs the indexing job of part, and waits for it, if a module that r may see is
-// pending. Otherwise it does not wait, and starts the job only if a periodic recheck is due.
+// updatePartition runs the indexing job of part, and waits for it, if a module that r may see needs
+// reindexing. Otherwise it does not wait, and starts the job only if it is time to check whether
+// clients can now download other versions (see [recheckAfter]).
 func (x *Index) updatePartition(ctx context.Context, r Reader, s *state, part *partition, slot **job) {
 	work := func(ctx context.Context, p *throttle) error { return x.readZips(ctx, p, s, part) }
 
@@ -167,8 +168,9 @@ func (x *Index) requestDownloads(s *state, q query) bool {
 
 func mostUsedFirst(a, b *entry) int { return cmp.Or(b.publicUses()-a.publicUses(), a.id-b.id) }
 
-// modulesToIndex returns the modules that readZips should index next, most popular first. If a
-// periodic recheck is due, it includes the modules marked for it, and resets part.lastRecheck.
+// modulesToIndex returns the modules that readZips should index next, most popular first. If
+// [recheckAfter] has elapsed, it includes the modules that have entry.recheck set, and resets
+// part.lastRecheck.
 func (x *Index) modulesToIndex(s *state, part *partition) []*entry {
 	x.mu.Lock()
 	list := s.pendingIn(part)
