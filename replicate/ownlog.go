@@ -37,7 +37,7 @@ func (o Own) CommitHead(ctx context.Context, h artifact.OwnHead) error {
 	return o.proposer.commit(ctx, catalog.OwnHeadCommand{OwnHead: h})
 }
 
-// CanBind reports whether the feature level of the cluster allows Bind.
+// CanBind reports whether the feature level of the cluster allows [Own.Bind].
 func (o Own) CanBind() bool { return o.proposer.levels.checkAllowed(catalog.OwnBindCommand{}) == nil }
 
 // Bind ties the named checksum database to a storage bucket. From then on, a tree head is accepted
@@ -59,8 +59,8 @@ func (o Own) Adopt(ctx context.Context, records []artifact.Logged) error {
 	return o.proposer.commit(ctx, catalog.AdoptCommand{Records: records})
 }
 
-// Retire permanently ends the use of a database name. The error matches [io/fs.ErrNotExist] if the
-// log has no such name.
+// Retire permanently stops the cluster from signing its own log under the given database name. The
+// error matches [io/fs.ErrNotExist] if the log has no such name.
 func (o Own) Retire(ctx context.Context, name, by string) error {
 	return o.proposer.commit(ctx, catalog.RetireCommand{Name: name, By: by})
 }

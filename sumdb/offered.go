@@ -46,7 +46,8 @@ func (o *offeredTiles) Get(_ context.Context, path string, _ int64) ([]byte, err
 // bundles are never merged.
 var offerCounter atomic.Int32
 
-// withSource returns a copy of the DB's advancer that uses s as an additional source of tiles.
+// withSource returns a copy of the DB's [advancer], which commits newer tree heads. The copy uses s
+// as an additional source of tiles.
 func (db *DB) withSource(s *source) *advancer {
 	from := &sources{shared: db.shared, upstreams: append([]*source{s}, db.sources.upstreams...)}
 	t := &trees{

@@ -138,8 +138,8 @@ func (s *source) demoteAfterTimeout(c class, d time.Duration) {
 	s.demote(c, fmt.Errorf("%s: no answer for %v: %w", s, d, context.DeadlineExceeded), timeoutPenalty)
 }
 
-// demote records err, and makes s a last resort for one class of requests for at least the given
-// duration.
+// demote records err, and makes s a last resort for one [class] of requests, such as lookups, for
+// at least the given duration.
 func (s *source) demote(c class, err error, d time.Duration) {
 	s.setError(err)
 

@@ -31,12 +31,14 @@ func (i RevInfo) Commit() string {
 	return strings.Clone(hash[:digits])
 }
 
-// ReadAs returns the path under which a private module was actually read, if a redirect or a
-// go-import page led to another repository. It returns "" for any other module.
+// ReadAs returns the module path that corresponds to a private module's actual repository, if a
+// redirect or a go-import page led away from the requested path. For example, go.example.com/sdk
+// may be read as git.example.com/shop/sdk. It returns "" for any other module.
 func (i RevInfo) ReadAs() string { return i.origin().ReadAs }
 
 // Vanity reports whether the module's path is an intended alias of [RevInfo.ReadAs], chosen by the
-// operator or the author. An example is a go-import page whose repository declares that path.
+// operator or the author. For example, the go-import page of go.example.com/sdk points to
+// git.example.com/shop/sdk, whose go.mod says "module go.example.com/sdk".
 func (i RevInfo) Vanity() bool { return i.origin().Vanity }
 
 // Spelling returns the path of a private module as it is capitalized in its go.mod. It returns ""

@@ -50,8 +50,9 @@ const unknownCommit = ""
 type commitIndex struct {
 	// versions maps each commit hash, or unknownCommit, to its versions.
 	versions map[string][]string
-	// unreadable lists the tags whose stored .info file cannot be read. Such a tag fails a check
-	// only if the tag is refused, because the commits of allowed tags do not matter.
+	// unreadable lists the tags whose stored .info file cannot be read. Their commits are unknown.
+	// That causes an error only if such a tag is refused, because the guard needs a tag's commit
+	// only to refuse the other versions at that commit too.
 	unreadable []string
 }
 

@@ -19,7 +19,8 @@ type Hostile struct {
 // sameSum returns a Hostile whose flaw does not affect the go.sum hash.
 func sameSum(name string, data []byte) Hostile { return Hostile{Name: name, Zip: data, SameSum: true} }
 
-// otherSum returns a Hostile that has a different go.sum hash, or cannot be hashed.
+// otherSum returns a Hostile whose go.sum hash differs from that of [HonestZip], or that cannot be
+// hashed.
 func otherSum(name string, data []byte) Hostile { return Hostile{Name: name, Zip: data} }
 
 // The layout of a zip file (APPNOTE.TXT, section 4.3).
@@ -126,8 +127,8 @@ func HostileZips(m module.Version) []Hostile {
 	}
 }
 
-// streamedZip returns the honest zip with data descriptors, and the offset of the first entry's
-// descriptor.
+// streamedZip returns a variant of [HonestZip] with data descriptors, and the offset of the first
+// entry's descriptor.
 func streamedZip(m module.Version) (b []byte, descriptor int) {
 	list := honestEntries(m)
 	for i := range list {

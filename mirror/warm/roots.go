@@ -19,7 +19,8 @@ import (
 	"modmirror/mirror/warm/modlist"
 )
 
-// Limits on how many bytes of a zip and of a version list are searched.
+// Limits on how many bytes are read to find a package's directory in a zip, and a matching version
+// in a version list.
 const (
 	maxSearchedZip  = 32 << 20
 	maxSearchedList = 1 << 20

@@ -79,7 +79,7 @@ func openBucketSource(ctx context.Context, o RestoreOptions) (restoreSource, err
 var errAtNeedsContinuous = usageError("--at is for the continuous backup of serve --bucket: " +
 	"choose a generation of this backup with --generation, see --list")
 
-// bucketSource is one unencrypted generation in a bucket.
+// bucketSource reads one unencrypted backup (a [generation]) from a bucket, for a restore.
 type bucketSource struct {
 	bucketDir
 	generation

@@ -169,8 +169,8 @@ func (r *restore) open(ctx context.Context, src restoreSource, path string, note
 }
 
 // accept checks whether the backup's catalog may be restored. It verifies the checksum database
-// keys and the manifest, guards against a rollback, and checks the free disk space. It also
-// prepares the audit entry for the restore.
+// keys and the backup's [Manifest], guards against rolling back a checksum database, and checks the
+// free disk space. It also prepares the audit entry for the restore.
 func (r *restore) accept(ctx context.Context, src restoreSource, c *checkedCatalog, note restoreNote) error {
 	if err := r.checkKeys(c); err != nil {
 		return err

@@ -41,8 +41,9 @@ type plainDir interface {
 	removeGeneration(ctx context.Context, name string) error
 }
 
-// writeDir copies the missing blobs and tiles to d, and adds c as a new generation unless the
-// newest one is up to date. It then removes all but the newest keep generations; 0 keeps all.
+// writeDir copies the missing blobs and tiles to d, and adds c as a new backup (a [generation])
+// unless the newest one is up to date. It then removes all but the newest keep generations; 0 keeps
+// all.
 func (m *maker) writeDir(ctx context.Context, d plainDir, stagingDir string, c *checkedCatalog, keep int) error {
 	all, err := listGenerations(ctx, d)
 	if err == nil && len(all) > 0 {
@@ -113,8 +114,8 @@ func (d backupDir) fill(ctx context.Context, m *maker, c *checkedCatalog) (err e
 	return m.collectTiles(ctx, d.path, c)
 }
 
-// publish writes the manifest into the staging directory, and then renames the directory to its
-// final name.
+// publish writes the backup's [Manifest] into the staging directory, and then renames the directory
+// to its final name.
 func (d backupDir) publish(_ context.Context, stagingDir string, m Manifest) (string, error) {
 	text, err := m.encode()
 	if err != nil {
@@ -140,8 +141,8 @@ func (d backupDir) removeGeneration(_ context.Context, name string) error {
 	return errors.Join(disk.SyncDir(d.generations()), os.RemoveAll(gone))
 }
 
-// prune removes the oldest generations until only the given number remain. It never deletes blobs,
-// not even zips that the mirror has dropped or removed.
+// prune removes the oldest backups until only the given number remain. It never deletes blobs, not
+// even zips that the mirror has dropped or removed.
 func prune(ctx context.Context, d plainDir, all []generation, keep int) (removed []string, err error) {
 	if keep == 0 {
 		return nil, nil

@@ -64,7 +64,7 @@ func (s ownDB) checkRow(key, value []byte) error {
 
 // checkAgainstCatalog checks that a record in the cluster's own log is consistent with the rest of
 // the catalog. For a version that was looked up but never published, the inclusion proof cannot be
-// checked. It is not stored, because it would be four times the size of the record.
+// checked. That proof is not stored, because it would be four times the size of the record.
 func (s ownDB) checkAgainstCatalog(row logRow) error {
 	record := row.Logged
 	m, published, err := s.tx.manifest(moduleKey(record.Module))
@@ -89,7 +89,7 @@ func (s ownDB) checkAgainstCatalog(row logRow) error {
 }
 
 // checkAdoptedRecord checks a record that was recovered from an object store after a restore. The
-// index must map its version to a record with the same sums.
+// index in [bucketIndex] must map its module version to a record with the same sums.
 func (s ownDB) checkAdoptedRecord(record artifact.Logged) error {
 	found, _, err := s.tx.ownTree().lookup(record.Module)
 	if err != nil {
@@ -102,7 +102,8 @@ func (s ownDB) checkAdoptedRecord(record artifact.Logged) error {
 }
 
 // checkPublicRecord checks a record that was copied from a public checksum database. The tree head
-// that it was verified against must be committed, and the index must map its version to it.
+// that it was verified against must be committed, and [bucketIndex] must map the module version to
+// this record.
 func (s ownDB) checkPublicRecord(record artifact.Logged) error {
 	source := record.Source
 	_, ok, err := s.tx.checksums().head(source.Database, source.TreeSize)

@@ -168,7 +168,8 @@ func (o *Observer) viewOf(ctx context.Context, p catalog.Peer) MemberView {
 	return m
 }
 
-// rootsOf returns the value of [MemberView.Roots] for another member.
+// rootsOf returns [RootsAgree] if another member's catalog has the same Merkle root as this node's,
+// [RootsDiffer] if it does not, and "" if that is unknown.
 func (o *Observer) rootsOf(id string) string {
 	same, known := o.rootsAgree(id)
 	switch {

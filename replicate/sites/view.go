@@ -18,7 +18,8 @@ import (
 // then gets the rules about public modules and about corp.example.com/web/ui, but not those about
 // corp.example.com/payroll.
 
-// rulesFor returns the rules for a reader with these read patterns.
+// rulesFor returns the rules for a site whose token may read the modules that match these patterns.
+// Rules that concern only other private modules are omitted.
 func (c *Centre) rulesFor(read []string, all allRules) (rules.Rules, error) {
 	v, err := newView(read, all.entries, c.config.Host.IsPrivate)
 	if err != nil {

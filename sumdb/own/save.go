@@ -44,20 +44,22 @@ type bucketState struct {
 	// noOpenChain is set once the signer has found that the bucket holds no data from which this
 	// database could be resumed after a restore.
 	noOpenChain bool
-	// ownerWaitExpired is set once awaitOwner has timed out. Later calls then return without
-	// waiting.
+	// ownerWaitExpired is set once [signer.awaitOwner] has timed out waiting for this cluster to
+	// own its prefix in the bucket. Later calls then return without waiting.
 	ownerWaitExpired bool
 
 	auditedAt time.Time // when the idle signer last checked its data in the bucket
 
 	// refusalErr caches the last error from [signer.save] that needs an operator's attention. It is
-	// reused until refusalTTL has passed or the catalog's epoch changes.
+	// reused until refusalTTL has passed or Catalog.Epoch changes, which signals that a database's
+	// row may have changed.
 	refusalErr   error
 	refusedAt    time.Time // when that error occurred
 	refusedEpoch uint64    // the catalog's epoch when that error occurred
 
 	// superseded is set if another cluster has written newer segments. New records must then wait,
-	// because they would conflict with those segments and make a takeover impossible.
+	// because they would conflict with those segments and keep this cluster from taking the
+	// database back.
 	superseded atomic.Bool
 	// noTakeover is set once it is clear that no records will be recovered from the bucket. New
 	// records can then be appended without waiting for a recovery.
@@ -67,8 +69,9 @@ type bucketState struct {
 
 func (s *signer) chain() chain { return chain{s.Bucket, s.key} }
 
-// isBucketDue reports whether there is work to do in the bucket: the database must be bound,
-// released or moved, or the records of its last head are not saved yet.
+// isBucketDue reports whether there is work to do in the bucket: the database must start using the
+// bucket, stop using it or move from another one, or the records of its last tree head are not
+// saved yet.
 func (s *signer) isBucketDue(row *artifact.OwnName) bool {
 	switch {
 	case row.Bucket == "":
@@ -207,8 +210,9 @@ func isTakenOver(row *artifact.OwnName, newest segment, thisCluster string) bool
 	return !handedOver
 }
 
-// updateChain binds the database to the bucket, ends its chain, or appends new records, whichever
-// is due. The caller has checked that the log contains all records in the bucket.
+// updateChain takes whichever step is due: it records in the catalog that the database uses the
+// bucket ("binds" it), writes a final segment to stop using the bucket, or appends new records. The
+// caller has checked that the log contains all records in the bucket.
 func (s *signer) updateChain(ctx context.Context, row *artifact.OwnName, st artifact.OwnState,
 	newest segment) (segment, error) {
 	switch {
@@ -300,9 +304,10 @@ func divergedError(saved tlog.Tree) error {
 		saved.N, adviceRetire)
 }
 
-// extend appends segments until the newest one is open, was written by this cluster, and covers
-// st.Size records. The signed argument is the size of the largest head that a client may have;
-// segments that end before it are marked as partial.
+// extend appends segments until the newest one has the state [chainOpen], was written by this
+// cluster, and covers st.Size records. The signed argument is the size of the largest tree head
+// that a client may have. Segments that end before that size get the state [chainPartial], so that
+// a restored cluster does not resume signing from them.
 func (s *signer) extend(ctx context.Context, newest segment, st artifact.OwnState, signed int64) (segment, error) {
 	for newest.cluster != st.Cluster || newest.state != chainOpen || newest.to.N < st.Size {
 		next, err := s.nextSegment(ctx, newest, st.Cluster, st.Size)
@@ -325,8 +330,8 @@ func (s *signer) extend(ctx context.Context, newest segment, st artifact.OwnStat
 }
 
 // endChain writes a final segment, which tells restored clusters not to resume the database from
-// this bucket, and then releases the binding. Only after that may this cluster sign without the
-// bucket.
+// this bucket, and then records in the catalog that the database no longer uses the bucket. Only
+// after that may this cluster sign without the bucket.
 func (s *signer) endChain(ctx context.Context, row *artifact.OwnName, st artifact.OwnState, newest segment) error {
 	end, err := s.nextSegment(ctx, newest, st.Cluster, 0)
 	if err != nil {

@@ -68,8 +68,8 @@ const (
 	requestTimeout = 30 * time.Second
 )
 
-// New returns a DB. It can serve requests immediately; [DB.Run] copies the remaining data in the
-// background.
+// New returns a DB. It can serve requests immediately; [DB.Run] fills the local copy of the
+// centre's database in the background.
 func New(c Config) *DB {
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
@@ -142,9 +142,9 @@ func (db *DB) copyByName(name string) (*logCopy, error) {
 	return db.copyOf(key)
 }
 
-// Has reports whether the centre has a database with this name. Until the centre's names are known,
-// it returns true for any name but a public database's, so that clients get an error instead of a
-// 404.
+// Has reports whether the centre has its own checksum database with this name. Until this node has
+// learned which databases the centre has, Has returns true for any name that is not in
+// [Config.Public], so that clients get an error instead of a 404.
 func (db *DB) Has(_ context.Context, name string) bool {
 	if slices.Contains(db.config.Public, name) {
 		return false
@@ -164,8 +164,8 @@ func (db *DB) GOSUMDB(context.Context) string {
 	return ""
 }
 
-// Head returns the newest head of the named database. Its Checkpoint may be empty, or belong to an
-// older head.
+// Head returns the newest tree head of the named database. Its Checkpoint, the form that witnesses
+// cosign, may be empty, or belong to an older head.
 func (db *DB) Head(ctx context.Context, name string) (*artifact.OwnName, error) {
 	c, err := db.copyByName(name)
 	if err != nil {
@@ -185,9 +185,9 @@ func (db *DB) Head(ctx context.Context, name string) (*artifact.OwnName, error) 
 	return &artifact.OwnName{Name: name, OwnHead: signed, Tree: h.tree}, nil
 }
 
-// Lookup returns the /lookup response for a valid version. If the copy lacks the version, Lookup
-// calls prove, which must return the record that this node has verified. If private is false,
-// private versions are treated as absent from the log.
+// Lookup returns the /lookup response for a valid version. If this node's copy of the named
+// database lacks the version, Lookup calls prove, which must return the record that this node has
+// verified. If private is false, private versions are treated as absent from the log.
 func (db *DB) Lookup(ctx context.Context, name string, m module.Version, private bool,
 	prove func(context.Context) (artifact.Record, error),
 ) ([]byte, error) {
@@ -264,8 +264,9 @@ func (db *DB) IsSigned(ctx context.Context, m module.Version) bool {
 	return ok
 }
 
-// Signs reports whether the current database's copy is still receiving updates. It need not look up
-// the version, because the centre lists only versions that it can sign.
+// Signs reports whether clients can expect signed records for new versions. That is so if the
+// centre has an active database, unless the last attempt to fetch its tree head failed. Signs need
+// not look up the version, because the centre lists only versions that it can sign.
 func (db *DB) Signs(ctx context.Context, _ module.Version, _ time.Duration,
 	_ func(context.Context) (artifact.Record, error),
 ) bool {

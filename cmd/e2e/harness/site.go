@@ -218,7 +218,7 @@ func (s *Site) WantClean() {
 	}
 }
 
-// Asked counts the upstream's requests whose path contains part.
+// Asked counts the requests to the upstream whose path contains part.
 func (s *Site) Asked(part string) int {
 	n := 0
 	for _, r := range s.Upstream.Requests() {

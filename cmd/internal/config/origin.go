@@ -170,7 +170,8 @@ func (r *ReloadResult) Locate(err error) error { return Locate(r.flags, err) }
 func (r *ReloadResult) Warnings() []string { return Warnings(r.flags) }
 
 // Environment variables that affect how a node reaches other hosts. The values of secretVariables
-// are never written to the run file, because they are secrets or point to secrets.
+// are never written to the node's run file (see [runfile.Node]), because they are secrets or point
+// to secrets.
 var (
 	networkVariables = []string{"HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy", "NO_PROXY", "no_proxy",
 		"SSL_CERT_FILE", "SSL_CERT_DIR", "GOPROXY",
@@ -183,7 +184,8 @@ var (
 // commands may copy from a running node.
 func IsNetworkVariable(name string) bool { return slices.Contains(networkVariables, name) }
 
-// Started describes how the node was started, for its run file. It returns nil if o is nil.
+// Started describes how the node was started, for the run file through which other commands find
+// it. It returns nil if o is nil.
 func (o *Origin) Started() *runfile.Started {
 	if o == nil {
 		return nil

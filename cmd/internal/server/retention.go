@@ -42,8 +42,8 @@ func newEvictor(n *clusterLayer) (*upkeep.Evictor, error) {
 	})
 }
 
-// storedOrigins lets the commands "remove", "who" and "affected" resolve module aliases in the same
-// way as package guard does.
+// storedOrigins lets the commands "remove", "who" and "affected" find the other paths under which a
+// private module is served, in the same way as package guard does.
 type storedOrigins struct {
 	replicate.Reader
 	entries *private.List

@@ -11,12 +11,14 @@ import (
 )
 
 // This file copies lists, @latest and "not found" answers between mirrors. An edge stores the
-// answers of its centre in advance, so that during an outage it can serve even modules that its own
-// clients have not asked about before.
+// answers of its centre in advance, so that while the centre is unreachable it can serve even
+// modules that its own clients have not asked about before.
 
-// AbsencesNear returns the "not found" answers that this node would give during an outage for the
-// parent paths and subpaths of a module. An empty version means that the path is not a module at
-// all. The caller supplies the subpaths that have a listing in the catalog.
+// AbsencesNear returns the "not found" answers that this node would give for the parent paths and
+// subpaths of a module if its upstream were down. The go command probes such paths to find the
+// module that provides a package. An empty version means that the path is not a module at all. The
+// caller supplies the subpaths that have an [artifact.Listing] in the catalog, because the catalog
+// records "not a module" as an empty listing.
 func (r *Resolver) AbsencesNear(ctx context.Context, modulePath string, subpaths []string) (all []module.Version) {
 	for parent := path.Dir(modulePath); parent != "."; parent = path.Dir(parent) {
 		subpaths = append(subpaths, parent)

@@ -46,8 +46,8 @@ type Pins struct {
 	Open func(ctx context.Context, digest string) (io.ReadCloser, error)
 }
 
-// Pin replaces the pinned feeds, which are used in addition to those passed to [Feeds.Set]. It does
-// not block.
+// Pin replaces the set of feeds that the centre's signed rules require. They are used in addition
+// to those passed to [Feeds.Set]. It does not block.
 func (s *Feeds) Pin(p Pins) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -66,8 +66,8 @@ func (s *Feeds) refreshSigned() {
 	}
 }
 
-// Put installs body as the content of the feed that is pinned to digest. The other nodes then copy
-// the feed from this node.
+// Put installs body as the content of the feed that has this digest in the centre's signed rules.
+// The other nodes then copy the feed from this node.
 func (s *Feeds) Put(ctx context.Context, digest string, body io.Reader) error {
 	for source, pinned := range s.pins.Load().Digests {
 		f := (*s.active.Load())[source]
@@ -126,8 +126,8 @@ func (s *Feeds) fetchSigned(ctx context.Context, source string, f *feed) error {
 	return err
 }
 
-// downloadSigned installs the first copy of a feed that has the pinned digest. It looks on this
-// node first, then asks the centre, and then the peers.
+// downloadSigned installs the first copy of a feed that has the digest listed in pins. It looks on
+// this node first, then asks the centre, and then the peers.
 func (s *Feeds) downloadSigned(ctx context.Context, source string, f *feed, pins *Pins) error {
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
@@ -172,8 +172,9 @@ func (s *Feeds) isInPolicy(source string) bool {
 	return slices.Contains(s.policySources, source)
 }
 
-// installSigned installs a copy of a feed if it matches the pinned digest. Unlike install, it
-// allows a smaller or older copy, because the centre has already accepted it.
+// installSigned installs a copy of a feed if it has the digest in the centre's signed rules. Unlike
+// [Feeds.install], it allows a copy that is much smaller or older than the current one, because the
+// centre has already accepted it.
 func (s *Feeds) installSigned(ctx context.Context, source string, f *feed, body io.Reader) error {
 	mismatchErr := errors.New("the feed is not the one that the signed rules name")
 	err := s.receive(ctx, body, f.digest(), func(x *Index, tmp string) error {

@@ -33,8 +33,8 @@ var knownSizes = []treeSize{
 }
 
 // maxRecordsPerDay is an upper bound on the records added to publicDatabase per day; the observed
-// rate is 92,000. It lets a new mirror infer that a version is old even if knownSizes is out of
-// date.
+// rate is 92,000. A record that is followed by a million others is thus at least two days old. This
+// lets a new mirror infer that a version is old even if [knownSizes] is out of date.
 const maxRecordsPerDay = 500_000
 
 // RecordTime returns the latest time at which a record can have been added to its checksum database.

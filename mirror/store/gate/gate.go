@@ -117,7 +117,8 @@ type Config struct {
 	Stored func(d artifact.Digest, fromUpstream bool)
 	// Condemn moves a damaged blob into quarantine.
 	Condemn func(ctx context.Context, d artifact.Digest, why error)
-	// Forged is called for each forged blob that the gate finds; see [IsForged].
+	// Forged is called for each blob that has the committed digest but does not belong to its
+	// version; see [IsForged].
 	Forged func(man artifact.Manifest, k artifact.Kind)
 
 	Checks     fairshare.Taker // limits concurrent zip checks

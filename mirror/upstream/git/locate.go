@@ -56,8 +56,8 @@ func (s *Source) locate(ctx context.Context, modulePath string, since time.Time)
 	return nil, Place{}, err
 }
 
-// Place returns the URL of a module's repository. If no candidate can be reached, it returns the
-// first one.
+// Place returns the URL of a module's repository. If the module path maps to several possible
+// repositories and none can be reached, it returns the first one's URL.
 func (s *Source) Place(ctx context.Context, modulePath string) (string, error) {
 	since := time.Now().Add(-s.clones.config.RefsTTL)
 	places, err := s.places(ctx, modulePath, since)

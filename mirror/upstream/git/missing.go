@@ -86,8 +86,9 @@ func (r *repo) missingOrOutage(gitErr error) error {
 	return answeredError{gitErr}
 }
 
-// diagnoseFile is like diagnose, but for file:// URLs. If the configured directory is missing, or a
-// directory along the path is empty, the disk may not be mounted. That is reported as an outage.
+// diagnoseFile decides whether git failed on a file:// URL because the repository does not exist.
+// If the configured directory is missing, or a directory along the path is empty, the disk may not
+// be mounted. That is reported as an outage.
 func (r *repo) diagnoseFile(gitErr error) error {
 	fixed, _, hasPath := strings.Cut(r.source.rule.template, pathPlaceholder)
 	u, err := url.Parse(r.url)

@@ -40,7 +40,8 @@ type Source struct {
 	lastListedAt atomic.Pointer[time.Time]
 }
 
-// Source returns a Source for a private entry. Sources with the same entry name share their clones.
+// Source returns a Source for one entry of the private-module configuration. Sources with the same
+// entry name share their clones.
 func (s *Clones) Source(entry string, rule Rule, login Login, ssh SSH) *Source {
 	s.mu.Lock()
 	defer s.mu.Unlock()

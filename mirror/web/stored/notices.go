@@ -44,8 +44,8 @@ func (n *Notices) Retraction(version string) (reason string, ok bool) {
 	return "", true
 }
 
-// noticesOf returns the notices from the newest of the given versions that has a stored go.mod. If
-// that file cannot be read, the result is empty.
+// noticesOf returns the deprecation and retractions from the newest of the given versions that has
+// a stored go.mod. If that file cannot be read, the result is empty.
 func (s *Modules) noticesOf(r *http.Request, path string, versions []string) *Notices {
 	versions = withoutIncompatible(versions)
 	for i := 0; i < maxSkipped && len(versions) > 0; i++ {
@@ -59,7 +59,8 @@ func (s *Modules) noticesOf(r *http.Request, path string, versions []string) *No
 	return new(Notices)
 }
 
-// noticesIn returns the notices in the go.mod of mv, and caches them under that file's digest.
+// noticesIn returns the deprecation and retractions in the go.mod of mv, and caches them under that
+// file's digest.
 func (s *Modules) noticesIn(r *http.Request, mv module.Version, goMod artifact.Digest) *Notices {
 	if n, ok := s.notices.Get(goMod); ok {
 		return n

@@ -39,8 +39,8 @@ func (w *Writer) prune(ctx context.Context) (time.Duration, error) {
 		return firstPrune, err
 	}
 
-	// Compute the cutoff from the server's timestamp on the marker object, if that is earlier than
-	// our clock. Otherwise a leader whose clock runs ahead could erase the history.
+	// Compute the cutoff from the server's timestamp on the marker object (see [mark]), if that is
+	// earlier than our clock. Otherwise a leader whose clock runs ahead could erase the history.
 	cutoff := time.Now().Add(-max(time.Since(mark.Written), 0) - c.Keep)
 	first, err := firstNumber(ctx, c.Bucket)
 	if err != nil {

@@ -70,17 +70,18 @@ type mark struct {
 
 func segmentName(number int64) string { return fmt.Sprintf("%s%0*d", logPrefix, numberWidth, number) }
 
-// parseNumber parses the number in the name of a segment or a base.
+// parseNumber parses the number in the object name of a segment or a [base] (a copy of the
+// catalog).
 func parseNumber(digits string) (n int64, ok bool) {
 	u, err := strconv.ParseUint(digits, 10, 62)
 	return int64(u), err == nil && len(digits) == numberWidth
 }
 
-// entrySum returns a fingerprint of a Raft entry. It reveals whether two copies of a cluster have
-// committed different entries at the same index.
+// entrySum returns a fingerprint of a Raft entry. It reveals whether two clusters with a common
+// history have committed different entries at the same index.
 func entrySum(e catalog.Entry) string { return fmt.Sprintf("%d-%.16x", e.Term, sha256.Sum256(e.Data)) }
 
-// seal encodes a segment or the marker object, and appends a checksum.
+// seal encodes a [segment] or a [mark], and appends a checksum.
 func seal(header any, body []byte) ([]byte, error) {
 	line, err := json.Marshal(header)
 	if err != nil {

@@ -118,8 +118,8 @@ func (mt *Maintainer) delete(ctx context.Context, name string) error {
 	return err
 }
 
-// state is the progress of the eraser or the scrub. It is saved in the bucket so that the next
-// leader can resume.
+// state is the progress of one of two tasks: erasing dropped zips from the bucket, or scrubbing it.
+// It is saved in the bucket so that the next leader can resume.
 type state struct {
 	Format  int    `json:"format"`
 	Cluster string `json:"cluster"`

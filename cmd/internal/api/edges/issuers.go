@@ -35,11 +35,12 @@ func issuersFor(all []oidc.Delegation, read []string, requireLogin bool) (issuer
 	return issuers
 }
 
-// mayOverlap reports whether some module could match both a rule's pattern and one of the read
-// patterns.
+// mayOverlap reports whether some module could match both an OIDC rule's pattern and one of the
+// patterns that an edge's token may read.
 func mayOverlap(pattern string, read []string) bool {
 	if at := oidc.ClaimInPattern.FindStringIndex(pattern); at != nil {
-		// A claim can expand to several path elements, so treat the whole rest as a wildcard.
+		// A placeholder for a JWT claim, such as {groups}, can expand to several path elements, so
+		// treat the whole rest as a wildcard.
 		pattern = pattern[:at[0]] + "*"
 	}
 

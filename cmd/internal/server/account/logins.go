@@ -26,9 +26,9 @@ type deviceRequest struct {
 	Proof string `json:"proof,omitempty"`
 }
 
-// IsRemote reports whether the login is being approved by user code from a different address than
-// the one that started it. In that case an attacker may have sent the code to the user. Such a
-// login needs a typed confirmation, and never gets the admin role.
+// IsRemote reports whether the login is being approved by typing its short code, in a browser whose
+// IP address differs from the one that started the login. In that case an attacker may have sent
+// the code to the user. Such a login needs a typed confirmation, and never gets the admin role.
 func (q deviceRequest) IsRemote(key deviceKey, browser netip.Addr) bool {
 	return key.Link == "" && q.From != browser
 }

@@ -131,7 +131,8 @@ func (c *apiComparison) addPackage(p Package, symbols []Symbol) {
 }
 
 // compareSymbols returns the removed, changed and added symbols, in that order. It compares symbols
-// by their Shape, or by the text of their declarations if a Shape is missing.
+// by their Shape, which ignores details such as parameter names, or by the text of their
+// declarations if a Shape is missing.
 func compareSymbols(oldDecls, newDecls map[string]browse.Symbol) (list []Symbol) {
 	for name, a := range oldDecls {
 		if _, ok := newDecls[name]; !ok {
