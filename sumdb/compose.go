@@ -39,7 +39,8 @@ type lookupReply struct {
 // committed yet.
 var notCommitted = []string{"false"}
 
-// lookupReplyCost is the approximate size of a lookupReply without its body and names, in bytes.
+// lookupReplyCost is the approximate size of a lookupReply without its body, module path and
+// version, in bytes.
 const lookupReplyCost = 300
 
 func (c lookupReply) cost() int64 {
@@ -166,7 +167,8 @@ func (srv *server) storedHeadFor(ctx context.Context, record artifact.Record, cu
 }
 
 // prefetchAnchors starts fetching any missing tiles of the current anchors in the background, so
-// that later responses can use those anchors.
+// that later responses can use those anchors. An anchor is an older tree head that lookups prefer
+// to the newest one; see [server.bestHead].
 func (srv *server) prefetchAnchors(ctx context.Context, record artifact.Record, current head) {
 	for _, bits := range []uint{deepBits, anchorBits} {
 		a, err := srv.history.anchor(ctx, current, bits)
@@ -177,8 +179,9 @@ func (srv *server) prefetchAnchors(ctx context.Context, record artifact.Record, 
 }
 
 // bestHead picks the head to serve with a record: the deep anchor, the anchor or the newest head,
-// in that order. It verifies the record as a client with an empty cache would, to ensure that this
-// node has every tile that the client will request.
+// in that order. Anchors are older heads whose rightmost tiles have since filled up, so they also
+// suit clients that know a newer tree (see [anchorBits]). bestHead verifies the record as a client
+// with an empty cache would, to ensure that this node has every tile that the client will request.
 func (srv *server) bestHead(ctx context.Context, record artifact.Record, current head, mode fetchMode) (head, error) {
 	for _, bits := range []uint{deepBits, anchorBits} {
 		anchor, err := srv.history.anchor(ctx, current, bits)

@@ -25,11 +25,11 @@ import (
 // Each pass widens the stored edge to the newest head, retries earlier failures, stores the tiles
 // of new records, and saves its position in the cursor file.
 
-// Changes is the feed of commits in this node's catalog.
+// Changes reads the sequence of commits in this node's catalog.
 type Changes interface {
-	// Records yields the current catalog changes in order, starting at the given sequence number,
-	// and stops after an error. It may include changes for databases other than db. The caller must
-	// end the iteration before doing any slow work.
+	// Records yields the latest change to each manifest in order, starting at the given sequence
+	// number, and stops after an error. It may include changes for databases other than db. The
+	// caller must end the iteration before doing any slow work.
 	Records(ctx context.Context, db string, from int64) iter.Seq2[artifact.Change, error]
 
 	// Next returns the Seq of the next change. If it decreases, the catalog was replaced.
@@ -56,9 +56,9 @@ const (
 //
 // A record or head whose tiles are unavailable is a gap. The follower skips it and retries later.
 //
-// Invariant: except for gaps, the tiles of every record before f.next are stored in the shape of
-// f.tree. To advance f.tree, only its right edge must be fetched again, because all other tiles
-// were already full.
+// Invariant: except for gaps, the tiles of every record before f.next are stored with the widths
+// that they have in f.tree. To advance f.tree, only its partial tiles must be fetched again,
+// because all other tiles were already full.
 type tileFollower struct {
 	*shared
 	trees    *trees
@@ -78,7 +78,8 @@ type tileFollower struct {
 	retryBackoff time.Duration // the current pause between two retries
 }
 
-// runFollower runs a follower until ctx is done.
+// runFollower stores the tiles of newly committed records and tree heads until ctx is done. See
+// [tileFollower].
 func (db *DB) runFollower(ctx context.Context) {
 	f := db.newFollower()
 	backoff := time.Second
@@ -201,7 +202,8 @@ func (f *tileFollower) readChanges(ctx context.Context) (changes []artifact.Chan
 	return changes, max(last+1, end), nil
 }
 
-// advanceTree advances f.tree to the newest committed head, storing the tiles that connect the two.
+// advanceTree advances f.tree to the newest committed head, storing the tiles that prove the old
+// tree to be a prefix of the new one.
 func (f *tileFollower) advanceTree(ctx context.Context) error {
 	current, err := f.history.committed(ctx)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -335,8 +337,9 @@ func (f *tileFollower) fillGaps(ctx context.Context) {
 	f.retryAt = time.Now().Add(jitter(f.retryBackoff))
 }
 
-// cursor returns the position from which to resume after a restart. Gaps are kept only in memory,
-// so the position does not move past the first record that awaits a retry.
+// cursor returns the position from which to resume after a restart. The list of records whose tiles
+// could not be fetched is kept only in memory, so the position does not move past the first of
+// them.
 func (f *tileFollower) cursor() cursor {
 	c := cursor{next: f.next, tree: f.tree}
 	for seq := range f.recordGaps {
@@ -345,7 +348,8 @@ func (f *tileFollower) cursor() cursor {
 	return c
 }
 
-// saveCursorIfDue saves the cursor if it has moved far, or has not been saved for a while.
+// saveCursorIfDue saves the follower's position in the catalog's changes if it has moved far, or
+// has not been saved for a while.
 func (f *tileFollower) saveCursorIfDue() {
 	movedFar := f.cursor().next >= f.saved.next+changesPerRead
 	if movedFar || time.Since(f.savedAt) >= cursorSaveInterval {

@@ -11,12 +11,12 @@ import (
 	"modmirror/mirror/base/lru"
 )
 
-// hasherBytes limits the cache of inner hashes. It is enough for about 500 full tiles.
+// hasherBytes limits the cache of [innerHashes]. It is enough for about 500 full tiles.
 const hasherBytes = 8 << 20
 
 // hasher reads hashes from tiles and authenticates each tile against the tree's root, like
-// [tlog.TileHashReader]. It caches the inner hashes of tiles, so that proofs that share a tile
-// compute them once.
+// [tlog.TileHashReader]. It caches the subtree hashes that it computes from each tile
+// ([innerHashes]), so that proofs that share a tile compute them once.
 //
 // A tile's validity is never cached. Every read verifies the hashes from the root down to the tile,
 // and uses a cache entry only if it was computed from the same tile data.
@@ -54,8 +54,9 @@ func (t *innerHashes) at(level, i int) tlog.Hash {
 	return t.levels[level-1][i]
 }
 
-// innerHashesOf returns the inner hashes for tile t, possibly from a cached wider tile with the
-// same prefix. The caller must not modify data afterwards.
+// innerHashesOf returns the [innerHashes] for tile t, whose content is data. A tile only grows by
+// appending hashes, so the cached result for any copy that starts with data can be reused. The
+// caller must not modify data afterwards.
 func (n *hasher) innerHashesOf(t tlog.Tile, data []byte) *innerHashes {
 	if known, ok := n.inner.Get(keyOf(t)); ok && bytes.HasPrefix(known.tile, data) {
 		return known
@@ -116,7 +117,7 @@ func (n *hasher) read(tree tlog.Tree, r tlog.TileReader, indexes []int64) ([]tlo
 	return hashes, nil
 }
 
-// plan lists the tiles that a read needs.
+// plan lists the tiles that a call to [hasher.read] must load.
 type plan struct {
 	size  int64 // number of records in the tree
 	tiles []tlog.Tile

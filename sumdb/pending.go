@@ -105,9 +105,10 @@ func (p *pendingHeads) remove(tree tlog.Tree) {
 	p.heads = slices.DeleteFunc(p.heads, func(h pendingHead) bool { return h.Tree == tree })
 }
 
-// clear removes all pending heads. It is called after a fork, because they may be on the wrong side
-// of it. No source would then have their tiles, and each head would freeze the database again after
-// the operator acknowledged the fork. DB.Commit computes new proofs for their records.
+// clear removes all pending heads. It is called after a fork, because they may belong to the
+// history that the database has abandoned. No source would then have their tiles, and each head
+// would freeze the database again after the operator acknowledged the fork. DB.Commit computes new
+// proofs for their records.
 func (p *pendingHeads) clear() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -164,9 +165,9 @@ func commitMustWait(err error) bool {
 	return errors.Is(err, artifact.ErrNoQuorum) || errors.Is(err, artifact.ErrNoSpace) || errors.Is(err, errTileWrite)
 }
 
-// runPending commits the pending heads as soon as possible, until ctx is done. A head that no
-// record depends on is not committed. It stays until the committed head catches up with it, and is
-// then checked for a fork.
+// runPending commits the [pendingHeads] as soon as possible, until ctx is done. A head that no
+// record depends on is not committed. It stays pending until the committed tree is at least as
+// large, and is then checked for a fork.
 func (adv *advancer) runPending(ctx context.Context) {
 	for ctx.Err() == nil {
 		select {
@@ -186,7 +187,8 @@ func (adv *advancer) runPending(ctx context.Context) {
 	}
 }
 
-// resolveAll commits or drops the pending heads, smallest first.
+// resolveAll calls [advancer.resolveOne] for each of the [pendingHeads], smallest tree first. It
+// drops any head that has become invalid, and all heads if the database has forked.
 func (adv *advancer) resolveAll(ctx context.Context) error {
 	if _, err := adv.Catalog.Fork(ctx, adv.name); err == nil {
 		adv.history.pending.clear()

@@ -50,7 +50,8 @@ func (trees *trees) stagingView(ctx context.Context, h head) *view {
 	}
 }
 
-// edgeAvailable reports whether [trees.ensureEdge] succeeds for the trees of the two heads.
+// edgeAvailable reports whether this node has the tiles that prove the older tree to be a prefix of
+// the newer one, after fetching them if mode allows. See [trees.ensureEdge].
 func (trees *trees) edgeAvailable(ctx context.Context, older, newer head, mode fetchMode) bool {
 	return trees.ensureEdge(ctx, older.Tree, newer.Tree, mode) == nil
 }

@@ -15,7 +15,8 @@ type parentPathError struct{ error }
 
 func (e parentPathError) Unwrap() error { return e.error }
 
-// AboveRight is a marker method that lets other packages recognize the error.
+// AboveRight is a marker method that tells other packages that the denied path is a parent of paths
+// that the reader may read.
 func (parentPathError) AboveRight() {}
 
 // expiredError is the error for an expired credential.

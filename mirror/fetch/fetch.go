@@ -15,7 +15,8 @@
 //   - Every byte has passed this node's gate, whatever its source.
 //   - A quorum of the voters has a blob before its manifest is committed. The syncer then pulls it
 //     to all other nodes; a client's request does so at once.
-//   - A published artifact is never "not found". If its bytes are lost, that is an outage.
+//   - A published artifact is never "not found". If its bytes are lost, it is reported as
+//     temporarily unavailable.
 //   - Without a quorum, new artifacts are unavailable, or pending with [Config.PassThrough].
 //   - A node without disk space stores no more blobs. Its peers fetch for its clients, and it
 //     passes the verified bytes on.

@@ -92,7 +92,8 @@ func (g *Guard) AsAbsent(r *http.Request, modulePath string, refusal error) erro
 	return fmt.Errorf("%s: this client may read only modules below this path: %w", modulePath, fs.ErrNotExist)
 }
 
-// LoggedIn calls [Access.May], and returns a refusal as an [*AccessError].
+// LoggedIn returns nil if the credentials in r grant access to modulePath. It wraps an error from
+// [Access.May] in an [*AccessError].
 func (g *Guard) LoggedIn(r *http.Request, modulePath string) error {
 	if g.config.Access == nil {
 		return fmt.Errorf("no client can log in here: %w", ErrPrivate)
@@ -136,7 +137,8 @@ func (g *Guard) MayReadAs(r *http.Request, modulePath string, alias Alias) (need
 }
 
 // Shows reports whether a private version may appear in listings for a reader who has access to its
-// path. It returns false if the module is not served, or if the reader has no access to its alias.
+// path. It returns false if the module is not served, or if the reader has no access to the
+// repository that the version was actually fetched from (its [Alias]).
 func (g *Guard) Shows(ctx context.Context, mv module.Version, hasRight func(modulePath string) bool) bool {
 	_, audienceErr := g.AudienceOf(mv.Path)
 	alias, err := g.AliasOf(ctx, mv)

@@ -16,8 +16,8 @@ import (
 )
 
 // Router sends each request to the right source: the one configured for a private module, or else
-// the public upstream list. Private module paths are never sent to any other source, nor are
-// prefixes that only private modules use.
+// the public upstream list. Private module paths are never sent to any other source, nor are their
+// parent paths unless those are configured as public.
 type Router struct {
 	// CheckPublic can refuse a path before it is sent to a public upstream. It must be set before
 	// the Router is first used.
@@ -119,7 +119,8 @@ func (r *Router) Query(ctx context.Context, path, query string) ([]byte, error) 
 	return s.Query(ctx, path, query)
 }
 
-// Pushed calls [Private.Pushed] on the source that serves the given private repository.
+// Pushed invalidates the cached data about a private repository after a git push. root is the
+// module path of the repository.
 func (r *Router) Pushed(root string) {
 	if e := r.modules.Of(root); e != nil && r.modules.IsHidden(root) {
 		if p := r.entry(e.Match); p != nil {

@@ -94,17 +94,17 @@ func (m Remote) open(ctx context.Context, path string, limit int) (io.ReadCloser
 	return nil, outlast.MarkStatus(respErr, resp.StatusCode, resp.Header)
 }
 
-// isFinal reports whether retrying is pointless, because a node itself sent the error and it is not
-// an outage. The status alone is ambiguous. From a node, 429 means a wrong token and 502 a failed
-// verification, but from a load balancer both are temporary. We recognize a node's response by the
-// request ID in its body.
+// isFinal reports whether retrying is pointless, because a node itself sent the error and the error
+// is not temporary. The status alone is ambiguous. From a node, 429 means a wrong token and 502 a
+// failed verification, but from a load balancer both are temporary. We recognize a node's response
+// by the request ID in its body.
 func isFinal(resp *http.Response, text []byte) bool {
 	return resp.StatusCode < http.StatusServiceUnavailable && resp.Header.Get(retry.AgeHeader) == "" &&
 		bytes.Contains(text, []byte("\nrequest id: "))
 }
 
-// checkResponse returns a [versionError] if a response has an error status, or if its headers mark
-// it as uncommitted or as served during an outage.
+// checkResponse returns a [versionError] if a response has an error status, or if its headers say
+// that the mirror did not store the file, or left out versions that it cannot download right now.
 func checkResponse(resp *http.Response, reason string) error {
 	if err := checkStatus(resp.StatusCode, reason); err != nil {
 		return err

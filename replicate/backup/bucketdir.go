@@ -88,12 +88,14 @@ func (d bucketDir) entries(ctx context.Context, dir string) (names []string, err
 	return names, nil
 }
 
-// generationNames returns the complete generations: those with a manifest, which is written last.
+// generationNames returns the names of the complete backups in d: those with a [Manifest] file,
+// which is written last.
 func (d bucketDir) generationNames(ctx context.Context) ([]string, error) {
 	return d.generationsWith(ctx, manifestName)
 }
 
-// unfinished returns the generations that have a catalog and no manifest.
+// unfinished returns the names of the backups in d that were begun but not completed: they have a
+// catalog but no [Manifest] file.
 func (d bucketDir) unfinished(ctx context.Context) ([]string, error) {
 	begun, err := d.generationsWith(ctx, catalog.Name)
 	if err != nil {

@@ -13,8 +13,8 @@ import (
 	"modmirror/mirror/store"
 )
 
-// encryptedSource reads one generation of an encrypted directory. It is as untrusted as any other
-// source, because anyone with the public key can create encrypted files.
+// encryptedSource reads one backup (a generation) from an encrypted backup directory. It is as
+// untrusted as any other source, because anyone with the public key can create encrypted files.
 type encryptedSource struct {
 	dir        files
 	ids        Identities
@@ -23,7 +23,8 @@ type encryptedSource struct {
 	manifest   Manifest
 }
 
-// openEncryptedSource opens the generation with this name, or the newest one if name is "".
+// openEncryptedSource opens the backup (generation) in d with this name, or the newest one if name
+// is "".
 func openEncryptedSource(ctx context.Context, d files, name string, ids Identities) (*encryptedSource, error) {
 	s := &encryptedSource{dir: d, ids: ids}
 	index, err := readIndex(ctx, d)
@@ -123,10 +124,10 @@ func (s *encryptedSource) read(p pack, in *packUnpacker) (err error) {
 	return nil
 }
 
-// packUnpacker copies the files of packs into a data directory.
+// packUnpacker extracts the encrypted tar files of a backup (see [pack]) into a data directory.
 type packUnpacker struct{ tarUnpacker }
 
-// unpackFiles extracts the blobs and tiles that the restore needs from the current pack.
+// unpackFiles extracts the blobs and tiles that the restore needs from the current [pack].
 func (in *packUnpacker) unpackFiles() error {
 	for {
 		h, err := in.tar.Next()
@@ -168,8 +169,8 @@ func (in *packUnpacker) unpackBlob(h *tar.Header) error {
 	return in.commit(h, b)
 }
 
-// reuseStored verifies the blobs that were not extracted from any pack. They must already be in the
-// store from an interrupted restore, or else the backup is incomplete.
+// reuseStored verifies the blobs that were not extracted from any [pack]. They must already be in
+// the store from an interrupted restore, or else the backup is incomplete.
 func (in *packUnpacker) reuseStored() error {
 	for b, err := range in.checkedCatalog.blobs.all() {
 		switch {

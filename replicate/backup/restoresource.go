@@ -37,7 +37,7 @@ type restoreSource interface {
 }
 
 // openRestoreSource opens a backup directory or a tar file. If path is "-", it reads a tar from the
-// given reader. For a directory, the name argument selects the generation.
+// given reader. For a directory, the name argument selects one of the backups in it.
 func openRestoreSource(ctx context.Context, path, name string, in io.Reader, ids Identities) (restoreSource, error) {
 	if path == "-" {
 		return openTarSource("the standard input", io.NopCloser(in), ids)
@@ -67,7 +67,7 @@ func openRestoreSource(ctx context.Context, path, name string, in io.Reader, ids
 	return openTarSource(path, f, ids)
 }
 
-// dirSource is a restoreSource that reads one generation from an unencrypted backup directory.
+// dirSource is a restoreSource that reads one [generation] from an unencrypted backup directory.
 type dirSource struct {
 	backupDir
 	generation

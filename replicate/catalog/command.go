@@ -19,7 +19,8 @@ import (
 //	then, for each command: byte kind, uvarint length, body
 //
 // A body is a fixed sequence of fields; see each command's encode method. ParseEntry accepts only
-// the canonical encoding, so an entry either means the same on every node or stops the node.
+// the canonical encoding, so nodes cannot interpret an entry differently. A node that cannot parse
+// an entry stops rather than skip it.
 const EntryFormat = 1
 
 // Kinds of commands. The meaning of a number never changes.
@@ -100,7 +101,7 @@ type (
 	}
 
 	// ForkCommand adds the evidence that a checksum database signed two conflicting histories,
-	// which freezes the database.
+	// after which no new records are accepted from it.
 	ForkCommand struct{ artifact.Fork }
 
 	// AckForkCommand records that an operator has acknowledged a checksum database's forks, so that

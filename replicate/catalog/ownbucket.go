@@ -18,12 +18,14 @@ import (
 //   - For a bound name, Apply accepts only heads that were written to its bucket.
 //   - If a restored cluster has inherited a bound name, it first adopts the missing records from
 //     the bucket. It appends no new record until it has committed a head that is in the bucket.
-//   - An adopted private record may have no manifest yet. It is added to bucketIndex, so that a
-//     later publication of the version can be checked against its sums.
+//   - An adopted private record may have no manifest yet. It is still added to the log's index by
+//     version (bucketIndex), so that a later publication of the version can be checked against its
+//     sums.
 
 type (
-	// OwnBindCommand binds an active checksum database name to a bucket. Segment is the number of
-	// the bucket's newest segment.
+	// OwnBindCommand binds an active checksum database name to a bucket. From then on, a tree head
+	// for that name is accepted only if it was saved to the bucket first. Records are saved there
+	// in numbered objects, and Segment is the number of the newest one.
 	OwnBindCommand struct {
 		Name, Bucket string
 		Segment      int64
@@ -137,7 +139,8 @@ func (s ownDB) applyRelease(c OwnReleaseCommand) (Result, error) {
 }
 
 // checkBinding returns an error unless the new head h was saved to the bucket that its database
-// name is bound to. If the name was inherited from an earlier cluster and is unbound, any head is
+// name is bound to (see [OwnBindCommand]). last is the name's state before h. If the name is
+// unbound and comes from the cluster that this one was restored or recovered from, any head is
 // accepted, and the name becomes bound to that head's bucket.
 func checkBinding(last artifact.OwnName, h artifact.OwnHead) error {
 	continues := h.Bucket == last.Bucket && h.Segment >= last.Segment
@@ -149,7 +152,8 @@ func checkBinding(last artifact.OwnName, h artifact.OwnHead) error {
 }
 
 // checkAppend refuses to add a record to the cluster's own log if the cluster was restored and has
-// yet to recover its predecessor's records from a bucket.
+// yet to append the records that the original cluster saved to a bucket after the backup was made.
+// Those may already be signed, so a new record must not take their positions.
 func (s ownDB) checkAppend() (Result, error) {
 	if s.tx.Level() < bucketLevel {
 		return Result{}, nil

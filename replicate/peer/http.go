@@ -185,8 +185,8 @@ func (l *Link) writeRefusal(w http.ResponseWriter, req *http.Request, r *Refusal
 // response.
 func (l *Link) serveHello(w http.ResponseWriter, r *http.Request) {}
 
-// parseHello is like parseHeader, but caches the results, because all requests carry one of the
-// same few hellos.
+// parseHello is like parseHeader, but caches the results, because each peer sends the same [Hello]
+// header with every request.
 func (l *Link) parseHello(s string) (Hello, error) {
 	l.mu.Lock()
 	h, ok := l.helloCache[s]

@@ -215,8 +215,8 @@ func (l *Link) reportRefusal(err error) bool {
 }
 
 // Retire stops all requests to and from other nodes. CLI commands are still answered. Call it if
-// this node runs on a copied data directory. Otherwise peers could mistake it for the original
-// while the original is restarting.
+// this node runs on a copy of another node's data directory. Both then have the same node id, so
+// peers could mistake this node for the original while the original is restarting.
 func (l *Link) Retire() { l.retired.Store(true) }
 
 // retiredRefusal returns the error for traffic with other nodes after [Link.Retire] has been

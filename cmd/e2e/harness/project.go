@@ -68,7 +68,8 @@ func (s *SpoiledSite) NewProject() *Project {
 	return p
 }
 
-// addTree publishes a version of public module number i, and of the modules below it in the tree.
+// addTree publishes a version of public module number i, and of all its dependencies. Module i
+// requires modules 4i+1 to 4i+4, if they exist.
 func (s *SpoiledSite) addTree(i int, version string) module.Version {
 	var require []module.Version
 	for child := 4*i + 1; child <= 4*i+4 && child < publicModules; child++ {

@@ -8,7 +8,7 @@ import (
 	"modmirror/sumdb/relay"
 )
 
-// openSumDB opens the copy of the centre's own checksum database.
+// openSumDB opens this edge's cached copy of the centre's own checksum database.
 func (o *edgeFeature) openSumDB() *relay.DB {
 	n := o.n
 	c := relay.Config{
@@ -28,7 +28,8 @@ func (o *edgeFeature) openSumDB() *relay.DB {
 	return db
 }
 
-// sumDBNames returns the names of the centre's own checksum database, from the signed rules.
+// sumDBNames returns the checksum database names under which the centre signs or has signed its own
+// log. They come from the signed rules that the centre sends to this edge.
 func (o *edgeFeature) sumDBNames() (names []relay.Name, err error) {
 	r := o.n.centreRules.Current()
 	if r == nil {

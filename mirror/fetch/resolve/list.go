@@ -100,8 +100,8 @@ func (r *Resolver) publishListing(ctx context.Context, l artifact.Listing, omitt
 
 // lastKnown returns the version list that is saved in the catalog. If there is none, it falls back
 // on the versions with a stored go.mod and zip, and then on those with any published artifact. This
-// keeps "go list -m -u all" working during an outage, even if no client has requested the list
-// before.
+// keeps "go list -m -u all" working while the upstream is down, even if no client has requested the
+// list before.
 func (r listSource) lastKnown(ctx context.Context, path string) (*entry, error) {
 	l, err := r.Index.Listing(ctx, path)
 	if err != nil && !artifact.IsAbsent(err) {

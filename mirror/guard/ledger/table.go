@@ -179,10 +179,12 @@ func (t *table) entryOf(k key, u usage) entry {
 // clean returns a truncated copy of s that is safe to write to the ledger file or a terminal.
 func clean(s string) string { return strings.Clone(artifact.PlainText(artifact.Truncate(s, maxText))) }
 
-// weightOf returns the weight of a row, which is the memory used by its subject.
+// weightOf returns the weight of a row, which is the memory used by its [subject]. Weights decide
+// which client's rows are evicted first.
 func (t *table) weightOf(k key) int64 { return t.subjects.all[k.subject].size }
 
-// charge adds delta to the weights of the table and of a row's client and subject.
+// charge adds delta to the weights of the table and of a row's client and [subject]. A weight is
+// the memory attributed to a set of rows; see [table.weightOf].
 func (t *table) charge(k key, delta int64) {
 	t.weight += delta
 	t.clients.charge(k.client, delta)
@@ -250,14 +252,15 @@ func (t *table) scanPage(page int, pick func(*slot) bool, batch []entry) (_ []en
 	return batch, true
 }
 
-// markLost records that rows up to the given time may be missing.
+// markLost records that requests made up to the given Unix time may be missing from the table.
 func (t *table) markLost(upTo uint32) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.lost = max(t.lost, upTo)
 }
 
-// lostUntil returns the time up to which rows may be missing, or 0.
+// lostUntil returns the Unix time up to which requests may be missing from the table because rows
+// were evicted or damaged. It returns 0 if nothing was lost.
 func (t *table) lostUntil() uint32 {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -23,7 +23,8 @@ type Catalog interface {
 	// the given record. It returns zero values if there is none.
 	DatedHead(ctx context.Context, db string, id int64) (int64, time.Time, error)
 	// LastDrop returns the sequence number of the catalog change that last evicted or removed the
-	// version's zip, or 0 if that never happened.
+	// version's zip, or 0 if that never happened. erase reports whether nodes must still delete
+	// their copies.
 	LastDrop(ctx context.Context, m module.Version) (seq int64, erase bool, err error)
 }
 

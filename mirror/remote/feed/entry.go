@@ -30,7 +30,8 @@ type Entry struct {
 	Parts     []string `json:",omitempty"` // info, mod, zip; nil if the feed does not list parts
 }
 
-// EntryOf returns the entry for a change. It lists the parts only if parts is set.
+// EntryOf returns the entry for a change. The entry lists the published artifacts (info, mod, zip)
+// only if parts is set.
 func EntryOf(c artifact.Change, parts bool) Entry {
 	e := Entry{Path: c.Manifest.Module.Path, Version: c.Manifest.Module.Version, Timestamp: c.At.UTC()}
 	for _, k := range kinds {
@@ -55,7 +56,8 @@ func (e Entry) AppendTo(b []byte) ([]byte, error) {
 // Module returns e's module path and version.
 func (e Entry) Module() module.Version { return module.Version{Path: e.Path, Version: e.Version} }
 
-// Kinds returns the published parts of the version, or all kinds if the feed does not list them.
+// Kinds returns the kinds of the version's published artifacts, or all kinds if the feed does not
+// list them.
 func (e Entry) Kinds() (list []artifact.Kind) {
 	if e.Parts == nil {
 		return kinds

@@ -53,7 +53,8 @@ func (g *Gate) ingestPrivate(ctx context.Context, mv module.Version, id string, 
 		defer in.endSpread()
 	}
 
-	// As a sibling, the go.mod is compared with the copy in the zip and published with the zip.
+	// Listing the go.mod in zip.siblings causes it to be compared with the copy in the zip, and to
+	// be published in the same commit.
 	zip.siblings = []*intake{mod}
 	noZipErr, err := g.fetchPrivate(artifact.WithPin(ctx), zip, mod, info)
 	if err != nil {
@@ -118,8 +119,8 @@ func (g *Gate) fetchPrivate(ctx context.Context, zip, mod, info *intake) (noZipE
 		case <-modDone:
 			return artifact.ModSumOf(mod.ref.Digest), nil
 		case <-groupCtx.Done():
-			// Report an outage, so that the zip is not rejected merely because the go.mod is
-			// unavailable.
+			// Report a temporary failure, so that the zip is not rejected merely because the go.mod
+			// is unavailable.
 			return "", fmt.Errorf("its go.mod could not be fetched: %v: %w",
 				context.Cause(groupCtx), artifact.ErrUnavailable)
 		}
@@ -197,8 +198,9 @@ func (in *intake) computeRecord(ctx context.Context, d *store.Draft) error {
 	if err != nil {
 		return err
 	}
-	// For an import, in.siblings is empty and this check is skipped. The importer compares the two
-	// go.mod files itself, and accepts a mismatch if the operator's go.sum confirms the file.
+	// Compare the separately downloaded go.mod, in.siblings[0], with the one in the zip. For an
+	// import, in.siblings is empty and this check is skipped. The importer compares the two go.mod
+	// files itself, and accepts a mismatch if the operator's go.sum confirms the file.
 	if len(in.siblings) > 0 {
 		if err := in.checkModNotTruncated(ctx, d, in.siblings[0].data); err != nil {
 			return err

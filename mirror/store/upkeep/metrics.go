@@ -43,7 +43,8 @@ func (g *garbageMetrics) register(reg prometheus.Registerer) error {
 	return set.Register(reg)
 }
 
-// count updates the metrics after a pass. Even a failed pass may have moved or deleted some blobs.
+// count updates the metrics after a garbage collection pass. Even a failed pass may have moved or
+// deleted some blobs.
 func (g *garbageMetrics) count(found Garbage, err error) {
 	g.collected.Add(float64(found.Collected.Blobs))
 	g.collectedBytes.Add(float64(found.Collected.Bytes))

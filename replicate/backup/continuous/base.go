@@ -24,8 +24,8 @@ import (
 // when a segment first refers to it.
 
 const (
-	// A base is replaced once it is older than --bucket-keep, clamped to this range, so that old
-	// segments can be pruned.
+	// A catalog snapshot (a [base]) is replaced once it is older than --bucket-keep, clamped to
+	// this range, so that old segments can be pruned.
 	minBaseAge = time.Hour
 	maxBaseAge = 24 * time.Hour
 
@@ -34,8 +34,8 @@ const (
 	baseRetry = 10 * time.Minute
 )
 
-// A baseUpload uploads a base in the background. This can take minutes, during which segments
-// continue to be written.
+// A baseUpload uploads a catalog snapshot (a [base]) in the background. This can take minutes,
+// during which segments continue to be written.
 type baseUpload struct {
 	replaces string // name of the base that was current when the upload began
 	cancel   context.CancelFunc
@@ -44,7 +44,8 @@ type baseUpload struct {
 	err      error
 }
 
-// currentBase returns the base that the newest intact segment refers to, or the zero base.
+// currentBase returns the catalog snapshot that the newest intact segment refers to, or the zero
+// base.
 func (s *shipper) currentBase() base {
 	if s.tip.lastIntact == nil {
 		return base{}
@@ -65,7 +66,8 @@ func (s *shipper) beginUpload(ctx context.Context) {
 	s.upload = u
 }
 
-// cancelUpload cancels the current base upload, if any, waits for it, and discards the result.
+// cancelUpload cancels the current upload of a catalog snapshot, if any, waits for it, and discards
+// the result.
 func (s *shipper) cancelUpload() {
 	if s.upload != nil {
 		s.upload.cancel()
@@ -74,7 +76,8 @@ func (s *shipper) cancelUpload() {
 	}
 }
 
-// startBaseIfDue starts uploading a new base if one is due.
+// startBaseIfDue starts uploading a new catalog snapshot if one was requested, if the current one
+// is too old, or if a restore would have to replay too much on top of it.
 func (s *shipper) startBaseIfDue(ctx context.Context) {
 	newest := s.tip.lastIntact
 	maxAge := min(max(s.w.config.Keep, minBaseAge), maxBaseAge)
@@ -86,8 +89,9 @@ func (s *shipper) startBaseIfDue(ctx context.Context) {
 	}
 }
 
-// finishedBase returns the newly uploaded base, if one is ready for the next segment to refer to.
-// It discards an obsolete or failed upload, and schedules a retry after a failure.
+// finishedBase returns the newly uploaded catalog snapshot (a [base]), if one is ready for the next
+// segment to refer to. It discards an obsolete or failed upload, and schedules a retry after a
+// failure.
 func (s *shipper) finishedBase() (b base, ok bool) {
 	u := s.upload
 	if u == nil {
@@ -114,8 +118,9 @@ func (s *shipper) finishedBase() (b base, ok bool) {
 	return u.base, u.err == nil
 }
 
-// awaitBase uploads a base from which the backup can start afresh, and waits for the upload. If an
-// earlier attempt uploaded a base but failed to write its segment, that base is reused.
+// awaitBase uploads a catalog snapshot (a [base]) from which the backup can start afresh, and waits
+// for the upload. If an earlier attempt uploaded a base but failed to write the segment that refers
+// to it, that base is reused.
 func (s *shipper) awaitBase(ctx context.Context) (base, error) {
 	if s.tip.lastIntact == nil {
 		if err := s.resetProgressIfEmpty(ctx); err != nil {
@@ -181,7 +186,8 @@ func (w *Writer) writeBase(ctx context.Context, after int64) (b base, err error)
 	return b, nil
 }
 
-// parseBaseName extracts the segment number (base.After) from a base's object name.
+// parseBaseName parses the object name of a catalog snapshot, and returns the number of the segment
+// after which the snapshot was taken.
 func parseBaseName(name string) (after int64, ok bool) {
 	digits, id, _ := strings.Cut(strings.TrimPrefix(name, basePrefix), "-")
 	after, ok = parseNumber(digits)
@@ -201,7 +207,8 @@ func (c *countingWriter) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// probeBase requests a new base if the current one is missing from the bucket.
+// probeBase requests a new catalog snapshot (a [base]) if the current one is missing from the
+// bucket.
 func (s *shipper) probeBase(ctx context.Context) {
 	if s.oneShot || time.Since(s.baseProbedAt) < probeEvery {
 		return

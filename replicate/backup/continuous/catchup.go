@@ -48,8 +48,9 @@ func (w *Writer) CatchUp(ctx context.Context) {
 	}
 }
 
-// RunReadOnly is used instead of [Writer.Run] in a test copy of a cluster. It retries the work of
-// [Writer.CatchUp] until that succeeds or ctx is cancelled.
+// RunReadOnly is used instead of [Writer.Run] in a cluster that may only read the bucket, such as
+// one that was restored to test a backup. It retries the work of [Writer.CatchUp] until that
+// succeeds or ctx is cancelled.
 func (w *Writer) RunReadOnly(ctx context.Context) {
 	for wait := firstRetry; artifact.Sleep(ctx, wait); {
 		if !w.config.Replica.IsActiveLeader() {
@@ -102,7 +103,8 @@ func (w *Writer) catchUpReadOnly(ctx context.Context, tipTimeout time.Duration) 
 type ownerRelation int
 
 const (
-	// ownerForeign means that this cluster may not continue the owner's backup. See [ErrForeign].
+	// ownerForeign means that this cluster may not continue the backup of the owner, the cluster
+	// that wrote the newest segment. See [ErrForeign].
 	ownerForeign ownerRelation = iota
 	// ownerPredecessor means that this cluster was restored or recovered from the owner, possibly
 	// from data that is older than the backup in the bucket.
@@ -113,8 +115,9 @@ const (
 	ownerRestoreSource
 )
 
-// predecessorRelation returns ownerRestoreSource if that applies to t.owner, and ownerPredecessor
-// otherwise. This cluster must have been restored or recovered from t.owner.
+// predecessorRelation returns ownerRestoreSource if this cluster was restored from the bucket and
+// no segment has been added since, and ownerPredecessor otherwise. This cluster must have been
+// restored or recovered from t.owner, the cluster that wrote the newest segment.
 func (w *Writer) predecessorRelation(ctx context.Context, t tip) (ownerRelation, error) {
 	restoredAtTip, err := w.config.Replica.Catalog.DescendsFrom(ctx, chainEnd(t.owner, t.number))
 	if err != nil || !restoredAtTip {
@@ -123,8 +126,8 @@ func (w *Writer) predecessorRelation(ctx context.Context, t tip) (ownerRelation,
 	return ownerRestoreSource, nil
 }
 
-// isNewCluster reports whether the cluster has neither a predecessor nor an earlier backup in a
-// bucket.
+// isNewCluster reports whether the cluster was neither restored nor recovered from another cluster,
+// and has never been backed up to a bucket.
 func (w *Writer) isNewCluster(ctx context.Context) bool {
 	// The error can be ignored here, because the catalog logs any damage that it finds.
 	used, _ := w.config.Replica.Catalog.BucketAddress(ctx)
@@ -133,8 +136,9 @@ func (w *Writer) isNewCluster(ctx context.Context) bool {
 }
 
 // catchUpWithOwner compares this cluster's catalog with the one in the bucket, and commits the
-// restrictions that the cluster has missed. It records the result in w.takeover, and does nothing
-// when it is called again for the same owner.
+// revocations, removals, blocks and policy that the cluster has missed. It records the result in
+// w.takeover, and does nothing when it is called again for the same owner (the cluster that wrote
+// the newest segment).
 func (w *Writer) catchUpWithOwner(ctx context.Context, t tip, relation ownerRelation) error {
 	state := &w.takeover
 	if state.owner == t.owner {
@@ -147,7 +151,8 @@ func (w *Writer) catchUpWithOwner(ctx context.Context, t tip, relation ownerRela
 	}
 
 	// Adopt restrictions only from an owner that came before this cluster. An owner that was
-	// created later, or that took the bucket over from this process, may be just a test copy.
+	// created later, or that took the bucket over from this process, may have been restored merely
+	// to test the backup, and its changes must not affect this cluster.
 	rolledBack := t.owner == w.config.Replica.Cluster()
 	ownerCameFirst := relation != ownerForeign || rolledBack || missed.restoredAfterOwner
 	if ownerCameFirst && !state.wasOwner {

@@ -37,8 +37,8 @@ type Span struct {
 	Last time.Time `json:"last"`
 }
 
-// Moments returns the first and the last moment that [WriteCatalog] accepts. It reads only a few
-// segments, and does not check that the others are intact.
+// Moments returns the earliest and the latest time to which [WriteCatalog] can restore the catalog.
+// It reads only a few segments, and does not check that the others are intact.
 func Moments(ctx context.Context, store bucket.Store) (Span, error) {
 	c, err := openChain(ctx, store)
 	if err != nil {
@@ -68,8 +68,8 @@ type Moment struct {
 
 // WriteCatalog rebuilds the catalog as of the given time, or the latest one if the time is zero, in
 // a new file at path. It does not modify the bucket. The caller must check the file's rows. A
-// cluster restored from the file may take over the bucket, unless the current owner is still
-// running.
+// cluster restored from the file may take over the bucket, unless the cluster that wrote the backup
+// is still running.
 //
 // If a needed object is missing or damaged, the error matches [artifact.ErrDamaged] and names the
 // last moment before the damage. After an error, the file does not exist.
@@ -157,7 +157,8 @@ func (c chain) replay(ctx context.Context, path string, target *segment, at time
 		return m, err
 	}
 
-	// Record the bucket's owner as a predecessor, which allows the restored cluster to take over.
+	// Record that the restored cluster descends from the cluster that owns the backup. This allows
+	// it to continue the backup in the same bucket.
 	for _, owner := range []string{c.newest.Cluster, c.markedOwner} {
 		if owner != "" {
 			err = errors.Join(err, db.AddPredecessor(owner), db.AddPredecessor(chainEnd(owner, c.last)))

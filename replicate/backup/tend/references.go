@@ -75,7 +75,7 @@ func (r *references) add(man artifact.Manifest) {
 	}
 }
 
-// isErasable reports whether z is still dropped, and no manifest references it.
+// isErasable reports whether the catalog still marks z for erasure, and no manifest references it.
 func (r *references) isErasable(ctx context.Context, z artifact.DroppedZip) (bool, error) {
 	if err := r.catchUp(ctx); err != nil {
 		return false, err

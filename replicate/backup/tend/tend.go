@@ -28,9 +28,9 @@
 //
 //   - A slow upload recreates the zip after the erasure. The leader therefore erases it again once
 //     all earlier uploads have finished, and each scrub looks for such zips too.
-//   - The zip is published again just before the delete. It survives in the trash, and a sweep
-//     copies back every zip that the catalog references. The sweep also repairs a cluster that was
-//     restored to a moment before the removal.
+//   - The zip is published again just before the delete. It survives in the trash, and the leader's
+//     periodic pass over the trash (the sweep) copies back every zip that the catalog references.
+//     The sweep also repairs a cluster that was restored to a moment before the removal.
 //
 // The sweep deletes an expired zip from the trash if the catalog still records it as erased, or if
 // blobs/ contains an intact copy. An object that the catalog does not mention is never deleted, in
@@ -70,8 +70,8 @@ type Config struct {
 	Metrics    prometheus.Registerer
 }
 
-// A Maintainer scrubs the bucket and erases zips in it. Each node has one. It is safe for
-// concurrent use.
+// A Maintainer scrubs the bucket, and erases removed and evicted zips from it. Each node has one.
+// It is safe for concurrent use.
 type Maintainer struct {
 	config  Config
 	metrics metrics
@@ -176,7 +176,8 @@ func (mt *Maintainer) markLost(ctx context.Context, seqs []int64) (int, error) {
 	return len(seqs), nil
 }
 
-// checkOwner returns nil if this cluster may write and delete below the prefix.
+// checkOwner returns nil if this cluster wrote the newest segment of the backup in the bucket, and
+// may therefore write and delete objects there.
 func (mt *Maintainer) checkOwner(ctx context.Context) error {
 	return continuous.Owner(ctx, mt.config.Bucket, mt.config.Cluster)
 }

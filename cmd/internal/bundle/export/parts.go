@@ -41,7 +41,8 @@ func newLayout(split int64, tempDir string) *layout {
 	return l
 }
 
-// layOut fetches the proofs and the rules, and assigns all files to parts.
+// layOut fetches the proofs and the rules, and assigns all files to the parts into which the bundle
+// is split.
 func (r *run) layOut(ctx context.Context, l *layout, earlier bundle.Trees) error {
 	for _, database := range slices.Sorted(maps.Keys(r.proofs)) {
 		p, err := r.addProofs(ctx, database, earlier[database])
