@@ -23,8 +23,8 @@ type hotCache struct {
 type hotAnswer struct {
 	answer
 	class class
-	// epoch identifies the rules under which the response was allowed. The entry is stale once they
-	// change.
+	// epoch is the value of [guard.Guard.Epoch] when the request was checked against the rules.
+	// Once that counter changes, the version may be refused, so the entry is stale.
 	epoch uint64
 	zip   *module.Version // the version, if the artifact is a zip
 }
@@ -50,8 +50,9 @@ func (c hotCache) get(key string) (*hotAnswer, bool) {
 	return a, true
 }
 
-// put caches the response for an artifact of mv. The epoch must have been read from the guard
-// before the request was checked.
+// put caches the response for an artifact of mv. The caller must have read epoch from
+// [guard.Guard.Epoch] before checking the request against the rules, so that a rule change during
+// the check invalidates the entry.
 func (c hotCache) put(key string, a *answer, requestClass class, mv module.Version, epoch uint64) {
 	const overhead = 256 // approximate size of a hotAnswer, including its headers
 

@@ -165,8 +165,9 @@ func (m *Mirror) serveModule(w *response, r *http.Request) error {
 	w.class = classOf(req)
 
 	if err := m.mayRead(&w.reader, req.Module.Path); err != nil {
-		// While the go command searches for a package's module, it may need a 404 instead of a
-		// refusal. That search never requests a go.mod or zip, so those keep the real error.
+		// To find a package's module, the go command requests every prefix of the package path. If
+		// the client may read only paths below such a prefix, AsAbsent turns the confusing 403 into
+		// a 404. That search never requests a go.mod or zip, so those keep the real error.
 		if req.Kind == artifact.Mod || req.Kind == artifact.Zip {
 			return err
 		}

@@ -29,8 +29,9 @@ type boot struct {
 	previousIDs atomic.Pointer[string] // ids of the previous boots, joined by commas
 }
 
-// maxBoots is the number of boot ids kept in node.json. If a node restarts more times than this
-// without registering, peers can check only its start number to detect a copied data directory.
+// maxBoots is the number of boot ids kept in node.json. Peers look for the node's last registered
+// boot among these ids, to detect an outdated copy of its data directory (see [boot]). If a node
+// restarts more than maxBoots times without registering, they can compare only its count of starts.
 const maxBoots = 16
 
 func newBoot(c *Config, id identity) *boot {
@@ -62,8 +63,8 @@ func (b *boot) Self() catalog.Peer {
 	return p
 }
 
-// Counted reports whether this boot has been saved in node.json. If a full disk has prevented that,
-// Self still reports the previous boot's start number.
+// Counted reports whether this boot has been added to the count of the node's starts in node.json.
+// If a full disk has prevented that, [boot.Self] still reports the previous count.
 func (b *boot) Counted() bool { return !b.unsaved.Load() }
 
 // save increments the start number and saves it in node.json, together with this boot's id. From

@@ -100,7 +100,8 @@ func (s *commitSearch) candidates(ctx context.Context) (all []string, err error)
 // resolvedTags returns the tags in the module's version list whose commits are cached from earlier
 // upstream lookups. If these were ignored, @latest could offer a version whose zip is refused.
 func (s *commitSearch) resolvedTags(ctx context.Context) (tags []string) {
-	// Ignore the error, because the search result is already marked as partial.
+	// Ignore the error. This function is used only when the upstream cannot be asked, so the search
+	// is already known to be incomplete.
 	listed, _ := s.guard.config.Catalog.Listed(ctx, s.path)
 	for _, v := range listed {
 		if _, ok := s.guard.commitByTag.Get(s.At(v)); ok {
@@ -110,23 +111,25 @@ func (s *commitSearch) resolvedTags(ctx context.Context) (tags []string) {
 	return tags
 }
 
-// storagePaths returns the paths under which versions of the module are likely to be stored. These
-// are the path given as first, the requested path, its canonical form, and other paths of the same
-// repository.
+// storagePaths returns the module paths under which the module's versions are likely to be stored.
+// In order, these are the argument, the path that the client requested, that path's canonical form,
+// and other paths of the same repository.
 func (s *commitSearch) storagePaths(first string) []string {
 	own := slices.Compact([]string{first, s.path, names.Canonical(s.path)})
 	return append(own, s.guard.config.Private.Twins(s.rulePath)...)
 }
 
-// cacheTag caches the commit that the source reported for a tag. The caller passes the value
-// that Config.Private.Epoch had at the time of the request.
+// cacheTag caches the commit that the upstream reported for a tag. privateEpoch is the value of
+// Config.Private.Epoch when the upstream was asked. It lets commitOf ignore the cached commit once
+// the configuration of private modules has changed.
 func (s *commitSearch) cacheTag(tag, commit string, privateEpoch uint64) {
 	s.guard.taggedCommits.put(s.At(commit), struct{}{})
 	s.guard.commitByTag.put(s.At(tag), origin{commit: commit, privateEpoch: privateEpoch})
 }
 
-// mayAsk reports whether the search may query the source. If there is a source but it cannot be
-// queried, mayAsk marks the search as partial.
+// mayAsk reports whether the search may query the upstream: lookups must be enabled, and no earlier
+// one may have run into an outage. If there is an upstream but it cannot be queried, mayAsk marks
+// the search as partial, meaning that it may miss a refused version.
 func (s *commitSearch) mayAsk() bool {
 	if s.LookUp && s.outageErr == nil {
 		return true
@@ -151,8 +154,9 @@ func (s *commitSearch) resolve(query string) (info artifact.RevInfo, ok bool) {
 	return info, err == nil
 }
 
-// noteOutage marks the search as partial if err is a temporary upstream failure. Other errors
-// are ignored, because asking again would give the same result.
+// noteOutage marks the search as partial (it may have missed a refused version) if err is a
+// temporary upstream failure. Other errors are ignored, because asking again would give the same
+// result.
 func (s *commitSearch) noteOutage(err error) {
 	if isOutage(err) {
 		s.partial = true

@@ -43,9 +43,9 @@ func (f Findings) IsZero() bool {
 	return len(f.Fixes)+len(f.Commits)+len(f.Refused)+len(f.Retracted) == 0
 }
 
-// WithCommitsFrom returns a copy of f with missing commits filled in from older findings. It is used
-// when an outage may have left f incomplete. Older entries of Fixes are not copied, because a rule
-// added since then may refuse those versions for being too new.
+// WithCommitsFrom returns a copy of f whose Commits map also has the entries that only older has.
+// It is used when an upstream outage may have left f incomplete. The entries of older.Fixes are not
+// copied, because a hold rule added since then may refuse those versions for being too new.
 func (f Findings) WithCommitsFrom(older Findings) Findings {
 	if len(older.Commits) > 0 {
 		all := maps.Clone(older.Commits)
@@ -86,7 +86,8 @@ const ByCentre = "the centre"
 // isEdge reports whether this node fetches from a centre that has applied the rules already.
 func (g *Guard) isEdge() bool { return g.config.Centre != nil && g.config.Centre.IsSource() }
 
-// findings returns the centre's findings about the module, or the zero value if there are none.
+// findings returns the [Findings] that the centre has sent for the module, or the zero value if
+// there are none.
 func (m Module) findings() Findings {
 	if m.fromCentre == nil {
 		return Findings{}
@@ -100,9 +101,10 @@ func (m Module) IsRetracted(version string) bool {
 	return m.fromCentre != nil && slices.Contains(m.fromCentre.Retracted, version)
 }
 
-// CentreRetracts reports whether retractions must be taken from [Module.IsRetracted] instead of the
-// go.mod of the newest local version. The centre may store a newer version with different
-// retractions.
+// CentreRetracts reports whether this site must rely on its centre to say which versions are
+// retracted (see [Module.IsRetracted]), instead of reading the go.mod of newest, the newest version
+// known here. The centre may store a newer version with different retractions. The result is false
+// if newest was removed at this site rather than by the centre.
 func (m Module) CentreRetracts(newest string) bool {
 	centre := m.guard.config.Centre
 	removed := m.removed[names.VersionKey(newest)]

@@ -44,7 +44,8 @@ const allVersions = ""
 // pathCache caches the removals or the blocks, by canonical path and version (see [names.Key]).
 type pathCache[V any] struct{ table atomic.Pointer[pathTable[V]] }
 
-// pathTable holds the contents of the cache for one epoch.
+// pathTable holds the contents of a [pathCache]. It is valid as long as the change counter of the
+// cached list, such as [Blocks.Epoch], equals epoch.
 type pathTable[V any] struct {
 	epoch uint64
 	rows  map[string]map[string]V
@@ -58,9 +59,9 @@ func (t *pathTable[V]) add(mv module.Version, v V) {
 	t.rows[key.Path][key.Version] = v
 }
 
-// get returns the cached entries for a module path, keyed by version. If the epoch has changed, it
-// first calls fill to rebuild the cache. Errors are not cached. The kind, "removed" or "blocked",
-// is used only in error messages.
+// get returns the cached entries for a module path, keyed by version. epoch is the current change
+// counter of the cached list. If it has changed, get first calls fill to rebuild the cache. Errors
+// are not cached. The kind, "removed" or "blocked", is used only in error messages.
 func (b *pathCache[V]) get(epoch uint64, path, kind string, fill func(*pathTable[V]) error) (map[string]V, error) {
 	t := b.table.Load()
 	if t == nil || t.epoch != epoch {

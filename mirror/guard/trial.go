@@ -44,8 +44,9 @@ func (t Trial) check(ctx context.Context, mv module.Version, name string, lookUp
 		return err
 	}
 
-	// Report only refusals caused by the policy. The search for a fix still uses the unmodified m,
-	// because a removed, blocked or shadowed version cannot serve as a fix.
+	// Report only refusals caused by the policy. Ignore removals, malware blocks, and public
+	// versions that are shadowed (refused because their path is now private). checkFlaws still uses
+	// the unmodified m, because such versions cannot serve as the fix for a vulnerability.
 	onlyRules := m
 	onlyRules.removed = nil
 	onlyRules.blocked = nil

@@ -93,8 +93,9 @@ func strayFileError(name, why string) error {
 	return fmt.Errorf("stray %q: %s: %w", name, why, artifact.ErrDamaged)
 }
 
-// ShardDigests returns the digests of the blobs in one shard. It reads only the directory, and
-// skips the stray files that [Store.All] would report.
+// ShardDigests returns the digests of the blobs in one shard, the directory for all digests with
+// the given first byte. It reads only the directory, and skips the stray files that [Store.All]
+// would report.
 func (s *Store) ShardDigests(shard byte) ([]artifact.Digest, error) { return s.digests(blobDir, shard) }
 
 // Digests is like [Store.ShardDigests], but lists the trash.

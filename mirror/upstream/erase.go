@@ -30,7 +30,9 @@ func (r *Router) Erasers(dir string) (private *Eraser, direct *git.Eraser) {
 	return private, git.NewEraser(filepath.Join(dir, directDir), ofDirect)
 }
 
-// Erase calls [git.Eraser.Erase], with the router's clones if they are open by now.
+// Erase deletes the clones that may contain removed versions; see [git.Eraser.Erase]. If the router
+// has opened its clones since the last call, Erase first switches to a git.Eraser that locks each
+// clone before deleting it.
 func (e *Eraser) Erase(ctx context.Context, removed []artifact.Removal) (left int, err error) {
 	if r := e.router; r != nil && e.clones == nil {
 		// While the clones are not open, the eraser deletes their directories without any locking.

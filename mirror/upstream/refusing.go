@@ -19,8 +19,9 @@ import (
 // distinguish the two cases, the node repeats a request that succeeded earlier.
 
 const (
-	// refusingAfter applies when no request has succeeded yet, so there is none to repeat. After
-	// this many unrelated modules are refused, the upstream is assumed to refuse everything.
+	// refusingAfter is how many unrelated modules an upstream must refuse before it is assumed to
+	// refuse everything. It applies only if no request has succeeded yet. Otherwise the node tests
+	// the upstream by repeating a successful request.
 	refusingAfter = 3
 
 	refusalCheckEvery = 5 * time.Second

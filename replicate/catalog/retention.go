@@ -97,7 +97,8 @@ func (s retention) applyRemoval(c RemovalCommand) (Result, error) {
 		return res, err
 	}
 
-	// Append a change even when undoing a removal, so that the version reappears in the feed.
+	// Call dropZip even when undoing a removal. It stores a new revision of the manifest, which
+	// makes the version reappear in the feed.
 	row, known, err := s.tx.manifest(key)
 	if err == nil && known {
 		err = s.dropZip(row.Manifest)
@@ -113,8 +114,8 @@ func (s retention) applyRemoval(c RemovalCommand) (Result, error) {
 	return res, removals.Put(key, appendRemoval(nil, c.Removal))
 }
 
-// applyDrop drops a zip if it can be fetched again, and has not been used since the proposer chose
-// it.
+// applyDrop drops a zip from the catalog to free disk space. It does so only if the zip can be
+// fetched again, and has not been used since the proposing node selected it for eviction.
 func (s retention) applyDrop(c DropCommand) (Result, error) {
 	row, known, err := s.tx.manifest(moduleKey(c.Module))
 	if err != nil {
@@ -162,7 +163,8 @@ func (s retention) dropZip(m artifact.Manifest) error {
 	return errors.Join(s.tx.bucket(bucketDrops).Put(key, drop.encode()), s.tx.bucket(bucketRequests).Delete(key))
 }
 
-// applyReclaim stops nodes from erasing a dropped zip, so that it can be published again.
+// applyReclaim cancels the instruction to erase m's zip from all nodes, which was recorded when the
+// zip was dropped from the catalog. The zip can then be published again; see [retention].
 func (s retention) applyReclaim(m module.Version) (Result, error) {
 	key := moduleKey(m)
 	if res, err := s.refuseRemoved(key); err != nil || res.Err != nil {

@@ -19,8 +19,8 @@ type Retention struct{ reader *Reader }
 func (c *Reader) Retention() Retention { return Retention{c} }
 
 // Epoch returns a counter that increases whenever a version is removed or reinstated, a zip is
-// dropped, or the policy, a malware block or an ownership decision changes. It costs only two
-// atomic loads.
+// dropped, the policy or a malware block changes, or an [OwnershipCommand] is applied. It costs
+// only two atomic loads.
 func (r Retention) Epoch() uint64 { return r.reader.retentionEpoch.Load() + r.reader.generation.Load() }
 
 // Removals returns all removed versions, sorted by path and version.

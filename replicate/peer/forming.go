@@ -201,9 +201,9 @@ func (f *bootstrapState) release(cluster, proposer, step string) error {
 	return f.afterStep(step)
 }
 
-// acceptOwn saves this node's own proposal as accepted, which must happen before it is sent to
-// others. It returns false if the node has already accepted another proposal or is joining a
-// cluster.
+// acceptOwn saves this node's own proposal for a new cluster as accepted, which must happen before
+// the proposal is sent to other nodes. It returns false if the node has already accepted another
+// proposal or is joining a cluster.
 func (f *bootstrapState) acceptOwn(p Proposal) (bool, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -213,7 +213,8 @@ func (f *bootstrapState) acceptOwn(p Proposal) (bool, error) {
 	return true, f.save(newRecord(p.proposer().ID, stateAccepted, p), "proposed")
 }
 
-// markFormed records that all founders have accepted p. It returns false if p was withdrawn.
+// markFormed records that all initial members of the proposed cluster have accepted p, so that the
+// cluster now exists. It returns false if p was withdrawn.
 func (f *bootstrapState) markFormed(p Proposal) (bool, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

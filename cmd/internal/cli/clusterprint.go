@@ -137,7 +137,7 @@ func (ClusterView) applied(m cluster.MemberView) string {
 	return fmt.Sprint(m.Applied)
 }
 
-// Lag formats how many changes a member is behind.
+// Lag formats the number of catalog changes that a member has yet to apply.
 func (ClusterView) Lag(m cluster.MemberView) string {
 	if m.Lag == nil {
 		return unknown

@@ -68,9 +68,10 @@ func (s *edgeRights) adopt(r *rules.Rules) {
 	s.epoch.Add(1)
 }
 
-// replaceEntries installs the grant's private entries on this node. While the node's token is
-// revoked, edgeAccess refuses all private modules. An entry with the Anyone flag would skip that
-// check, so replaceEntries then clears the flag. The caller must hold mu.
+// replaceEntries replaces this node's list of private module patterns with the one in g. While the
+// edge's token is revoked, edgeAccess refuses all private modules. Modules that need no login
+// ([private.Entry.Anyone]) would bypass that check, so replaceEntries clears the Anyone flag during
+// that time. The caller must hold mu.
 func (s *edgeRights) replaceEntries(g *grant) {
 	entries := g.entries.Entries()
 	if s.link.Revoked() != nil {

@@ -111,8 +111,8 @@ func (n *sourceLayer) openPrivateSources(entries config.Private) ([]*upstream.Pr
 	return entries.OpenWith(c, func() (*git.Clones, error) { return n.sources.Clones(c.Git) })
 }
 
-// usePrivate installs new private entries, together with the sources that openPrivateSources opened
-// for them.
+// usePrivate puts a new list of private module patterns into effect, together with the sources that
+// the caller has opened for them with openPrivateSources.
 func (n *sourceLayer) usePrivate(entries config.Private, sources []*upstream.Private) {
 	if n.sources == nil {
 		n.privateModules.Replace(entries.Modules())

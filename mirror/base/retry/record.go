@@ -92,8 +92,9 @@ func (h *Host) noteFailure(key string, f *Fault) error {
 
 	f.Since = h.failingSince(file, now)
 	f.counted = true
-	// Clear the status in case f is passed to Note again. Note would mistake an already counted
-	// fault with an HTTP status for a healthy mirror's report about its own upstream.
+	// Clear the status in case f is passed to Note again. A fault that is both counted and has an
+	// HTTP status normally comes from another mirror, which is reporting that its own upstream is
+	// failing. Note would take such a fault as a sign that the host itself works.
 	f.status = 0
 	return f
 }

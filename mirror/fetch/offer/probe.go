@@ -60,8 +60,9 @@ func (f *Filter) recordFailure(failed failedFetch) {
 	f.failedFetches.Put(mv.Path, failed, int64(overhead+len(mv.String())), failedFetchTTL)
 }
 
-// hasFailedFetch reports whether the answer contains a version that failed to download and is still
-// missing. It reads only one manifest, so it serves as a cheap check before fetchesFail.
+// hasFailedFetch reports whether a, the answer to a list or @latest request, contains a version
+// that failed to download and is still not stored. It reads only one manifest, so callers use it as
+// a cheap check before [Filter.fetchesFail], which may repeat the download.
 func (f *Filter) hasFailedFetch(ctx context.Context, path string, a *resolve.Answer) bool {
 	last, ok := f.failedFetches.Get(path)
 	mv := last.req.Module
@@ -113,9 +114,12 @@ func (f *Filter) fetchesFail(ctx context.Context, path string, offered []string,
 	return false
 }
 
-// listFails reports whether the source is down. It is called after req got a stale answer. A single
-// failure with a Retry-After header does not prove an outage. In that case listFails records the
-// newest missing version as failed, so that fetchesFail probes the source by fetching it.
+// listFails reports whether the upstream is down. It is called after the list or @latest request
+// req got a stale answer. missing holds the versions in that answer that are not stored.
+//
+// A single failure with a Retry-After header does not prove an outage. In that case listFails
+// returns false, but records a failed fetch of the newest missing version. When the caller then
+// calls fetchesFail, that function tests the upstream by fetching the version.
 func (f *Filter) listFails(ctx context.Context, req artifact.Request, missing []string, start time.Time) bool {
 	down := f.config.Resolver.IsDown(ctx, req, start)
 	if !down || !f.config.Resolver.IsPaused(req) {

@@ -105,9 +105,10 @@ func (c Catalog) Inline(ctx context.Context, man artifact.Manifest, k artifact.K
 	return b, nil
 }
 
-// Unretracted removes retracted versions from the given stored versions, unless none would remain.
-// It reads the retractions from the newest listed version, and does nothing if that version is
-// among the stored ones.
+// Unretracted removes retracted versions from held, the module's stored versions, unless none would
+// remain. It reads the retractions from the go.mod of the newest version in the upstream's last
+// list. If that version is in held, it does nothing, because the go command will then read the
+// retractions itself.
 //
 // If the newest version retracts itself, Unretracted adds it to the result instead. The go command
 // then reads the retractions from its go.mod, but does not select it.

@@ -32,7 +32,8 @@ func (v GuardView) Record(ctx context.Context, mv module.Version) (artifact.Reco
 	})
 }
 
-// IsUnlisted calls [Resolver.IsUnlisted].
+// IsUnlisted reports whether a module was stored as private, but is missing from this node's list
+// of private modules.
 func (v GuardView) IsUnlisted(path string) bool { return v.resolver.IsUnlisted(path) }
 
 // Versions returns the published versions of a module that clients may see.
@@ -40,7 +41,7 @@ func (v GuardView) Versions(ctx context.Context, path string) ([]string, error) 
 	return v.resolver.Index.Versions(ctx, path)
 }
 
-// ModuleEpoch calls [Index.ModuleEpoch].
+// ModuleEpoch returns a counter that increases whenever the module's manifests or listing change.
 func (v GuardView) ModuleEpoch(path string) uint64 { return v.Index.ModuleEpoch(path) }
 
 // Listed returns the versions in the most recent list received from the module's source.

@@ -110,8 +110,9 @@ func (n *noModules) drop(mv module.Version) {
 	delete(n.notFound, mv)
 }
 
-// notePublished is called when an artifact of mv is published. It queues the remembered 404s for
-// the module's parent paths and subpaths, which may now be worth recording.
+// notePublished is called when an artifact of mv is published. The catalog records 404s only for
+// parent paths and subdirectories of stored modules (see [noModules]). The 404s in memory for paths
+// above and below mv.Path may now qualify, so notePublished queues them to be checked again.
 func (n *noModules) notePublished(mv module.Version) {
 	n.dirs.forget(mv)
 

@@ -25,7 +25,8 @@ const (
 	end64Magic       = "PK\x06\x06"
 )
 
-// The lengths of these records, without names, extra fields and comments.
+// The length in bytes of the fixed part of each zip record, which excludes names, extra fields and
+// comments.
 const (
 	localHeaderLen = 30
 	dirHeaderLen   = 46

@@ -47,8 +47,8 @@ type leftoverAges struct {
 
 const (
 	leftoverFile = "leftovers.json"
-	// maxLeftovers limits the number of entries in each map. Any further blobs start aging in a
-	// later collection.
+	// maxLeftovers limits how many unreferenced blobs, and how many trashed blobs, have their age
+	// tracked. Any others are tracked from a later garbage collection on, once there is room.
 	maxLeftovers    = 1 << 18
 	maxLeftoverFile = 64 << 20 // bytes
 )

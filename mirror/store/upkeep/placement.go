@@ -28,8 +28,9 @@ func (p Placement) Wants(seq int64, k artifact.Kind) bool {
 	return k != artifact.Zip || seq >= p.Elsewhere || excepted
 }
 
-// Placement returns the current placement. If a new placement requires more zips, Placement starts
-// returning it before the Syncer checks whether those zips are stored.
+// Placement returns the rule for which blobs this node must currently store. A new rule takes
+// effect before the Syncer has looked for the additional zips that it requires, so those zips may
+// not be stored or even queued yet.
 func (sy *Syncer) Placement() Placement {
 	sy.puller.mu.Lock()
 	defer sy.puller.mu.Unlock()
@@ -48,8 +49,9 @@ func (sy *Syncer) Wants(ctx context.Context, mv module.Version, k artifact.Kind)
 // placeRetry is the retry delay after a failure to load the [Placement].
 const placeRetry = time.Second
 
-// reloadPlacement reloads the [Placement], and rewinds the scan if zips that were skipped are now
-// required. It reports whether the scan may continue.
+// reloadPlacement reloads the [Placement]. If zips that the puller skipped are now required, it
+// rewinds the puller's scan of the catalog for missing blobs. It reports whether that scan may
+// continue.
 func (p *puller) reloadPlacement(ctx context.Context) bool {
 	if p.syncer.config.Placement == nil {
 		return true

@@ -158,8 +158,9 @@ func (e *Eraser) delete(ctx context.Context, name string) error {
 	return nil
 }
 
-// useOrDelete returns a repo that uses the named clone; the caller must release it. If there is
-// none, it deletes the clone and returns nil.
+// useOrDelete looks for an in-memory repo that is backed by the named clone directory. If it finds
+// one, it marks the repo as in use and returns it; the caller must release it. Otherwise it deletes
+// the directory and returns nil.
 func (s *Clones) useOrDelete(name string) (*repo, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -177,9 +178,9 @@ func (s *Clones) useOrDelete(name string) (*repo, error) {
 	return nil, nil
 }
 
-// watch marks a clone for deletion once the remote repository has dropped a removed commit that the
-// clone still contains. Each clone is checked once per [Config.RefsTTL], in the background because
-// the check needs the network.
+// watch marks a clone for deletion if it contains the commit of a removed version, and the remote
+// repository no longer does. Each clone is checked once per [Config.RefsTTL], in the background
+// because the check needs the network.
 func (e *Eraser) watch(removed []artifact.Removal) {
 	s := e.clones
 	s.mu.Lock()
@@ -289,8 +290,9 @@ func (r *repo) presentCommits(ctx context.Context, commits []string) (present []
 // a URL may require asking the host.
 const rootsFile = "modmirror-roots"
 
-// maxRoots limits the number of lines in rootsFile. A full list may be incomplete, so such a clone
-// is erased after any removal.
+// maxRoots limits the number of module paths in a clone's [rootsFile]. A clone that has reached the
+// limit may contain modules that the file does not list, so it is erased whenever any version is
+// removed.
 const maxRoots = 64
 
 // saveRoots adds the repository's root module paths to rootsFile. The caller must hold r.fetching.

@@ -31,7 +31,7 @@ func typeParamsOf(list *ast.FieldList) typeParams {
 	return params
 }
 
-// funcShape returns the shape of a function or method.
+// funcShape returns a fingerprint of a function's or method's signature; see [typeParams.shape].
 func funcShape(f *ast.FuncDecl) string {
 	if f.Recv == nil || len(f.Recv.List) == 0 {
 		return typeParamsOf(f.Type.TypeParams).shape(f.Type)
@@ -50,7 +50,9 @@ func funcShape(f *ast.FuncDecl) string {
 	return strconv.FormatBool(isPointer) + params.shape(f.Type)
 }
 
-// valueShape returns the shape of a variable whose type is inferred from its initial value.
+// valueShape returns a fingerprint for a variable that is declared without a type. If the initial
+// value is a function literal, this is a hash of its signature. Otherwise it is the text of the
+// value.
 func valueShape(value ast.Expr) string {
 	if f, ok := value.(*ast.FuncLit); ok {
 		return typeParams(nil).shape(f.Type)
@@ -58,8 +60,9 @@ func valueShape(value ast.Expr) string {
 	return oneLine(value)
 }
 
-// lazyShape returns a function that computes the node's shape on first use and caches it, because
-// thousands of names can share a type. The node may be nil.
+// lazyShape returns a function that hashes a type with [typeParams.shape] on first use and caches
+// the result, because one declaration can give thousands of names the same type. The node may be
+// nil.
 func (p typeParams) lazyShape(node ast.Node) func() string {
 	var shape string
 	return func() string {
@@ -78,7 +81,8 @@ func (p typeParams) shape(node ast.Node) string {
 	return string(h.Sum(nil))
 }
 
-// write writes one node, and reports whether its children remain to be written.
+// write writes one syntax node to w, the hash that [typeParams.shape] is computing. It reports
+// whether the caller must still write the node's children.
 func (p typeParams) write(w io.Writer, node ast.Node) bool {
 	switch n := node.(type) {
 	case *ast.Ident:

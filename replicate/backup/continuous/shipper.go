@@ -26,8 +26,8 @@ const (
 	// tipCheckEvery is how often an idle leader checks whether another cluster has written to the
 	// bucket or asked to take it over.
 	tipCheckEvery = 6 * time.Second
-	// checkEvery is how often the leader updates the marker object. If another cluster owns the
-	// bucket prefix, it is how often the leader checks whether that has changed.
+	// checkEvery is how often the leader updates the marker object (see [mark]). If another cluster
+	// owns the bucket prefix, it is how often the leader checks whether that has changed.
 	checkEvery = 30 * time.Second
 	// probeEvery is how often the leader checks that the current catalog snapshot and a randomly
 	// chosen tile are still in the bucket.
@@ -48,7 +48,7 @@ var errTipChanged = fmt.Errorf("the chain of segments has changed meanwhile: %w"
 type shipper struct {
 	w *Writer
 	// oneShot is set if the shipper is used only once, at shutdown or for a takeover. It then
-	// starts no background uploads, and updates the marker object without delay.
+	// starts no background uploads, and updates the marker object (see [mark]) without delay.
 	oneShot bool
 
 	// tip describes the newest log segment in the bucket. It is reset to nil after any error, which
@@ -347,8 +347,8 @@ func (s *shipper) refuseClaims(ctx context.Context, claims []string) {
 	}
 }
 
-// writeMark points the marker object at the newest segment. Unless s.oneShot is set, it does so at
-// most once per checkEvery.
+// writeMark records the number of the newest segment in the bucket's marker object (see [mark]).
+// Unless s.oneShot is set, it does so at most once per checkEvery.
 func (s *shipper) writeMark(ctx context.Context) error {
 	isDue := s.oneShot || time.Since(s.markWrittenAt) >= checkEvery
 	if s.tip.markedNumber == s.tip.number || !isDue {
@@ -368,8 +368,8 @@ func (s *shipper) writeMark(ctx context.Context) error {
 	return nil
 }
 
-// resetProgressIfEmpty resets the upload progress for blobs and tiles if the prefix contains no
-// segments, since that suggests that it has been emptied.
+// resetProgressIfEmpty arranges for all blobs and tiles to be uploaded again if the bucket prefix
+// contains no segments. In that case someone has probably deleted the whole backup.
 func (s *shipper) resetProgressIfEmpty(ctx context.Context) error {
 	c := s.w.config
 	if first, err := firstNumber(ctx, c.Bucket); err != nil || first > 0 {

@@ -29,8 +29,8 @@ import (
 // prefix to object to a takeover. The owner checks for claims about every 2*shipEvery.
 const ClaimWait = 3 * shipEvery
 
-// errClaimPending means that this cluster has claimed the prefix and [ClaimWait] has not yet
-// elapsed.
+// errClaimPending means that this cluster has asked to take over another cluster's bucket prefix,
+// and that the other cluster still has time to refuse; see [ClaimWait].
 var errClaimPending = errors.New("the owner of the prefix may still answer")
 
 // A takeoverState tracks the takeover of a bucket prefix from another cluster. It is guarded by
@@ -116,8 +116,9 @@ func (w *Writer) claimFromPredecessor(ctx context.Context, t tip) error {
 	return nil
 }
 
-// checkNotRefused returns an error matching [ErrForeign] if the owner has shown that it is still
-// running, either by refusing this cluster's claim or by writing another segment.
+// checkNotRefused returns an error matching [ErrForeign] if the cluster that owns the backup has
+// shown that it is still running, either by refusing this cluster's request to take over or by
+// writing another segment.
 func (w *Writer) checkNotRefused(ctx context.Context, t tip) error {
 	store := w.config.Bucket
 	cluster := w.config.Replica.Cluster()
@@ -141,9 +142,10 @@ func (w *Writer) checkNotRefused(ctx context.Context, t tip) error {
 		store, t.owner, ErrForeign)
 }
 
-// chainEnd identifies the end of a backup by its owner and its newest segment, as in "c1/42". A
-// restore adds this ID to the catalog's list of predecessors. The restored cluster can thus tell
-// whether the backup has grown since the restore.
+// chainEnd identifies the end of a backup by the ID of the cluster that wrote the newest segment
+// and by that segment's number, as in "c1/42". A restore adds this string to the catalog's list of
+// predecessor clusters. The restored cluster can thus tell whether the backup has grown since the
+// restore.
 func chainEnd(owner string, number int64) string { return fmt.Sprint(owner, "/", number) }
 
 func (w *Writer) missedCommitsError(missed string) error {
@@ -157,8 +159,9 @@ func (w *Writer) missedCommitsError(missed string) error {
 // bucket prefix automatically, and how to proceed. foreignErr is the error from [findTip], which is
 // returned if there is no better explanation.
 //
-// It also commits any missed restrictions. If this cluster has lost the prefix to a related
-// cluster, it announces in the bucket that it is still running.
+// It also commits the token revocations, removals, malware blocks and policy that this cluster has
+// missed; see [Writer.catchUpWithOwner]. If this cluster has lost the prefix to a cluster with
+// which it shares an ancestor, it announces in the bucket that it is still running.
 func (w *Writer) explainForeign(ctx context.Context, t tip, foreignErr error) error {
 	c := w.config
 	state := &w.takeover
@@ -207,17 +210,18 @@ func (w *Writer) deleteDisplacedNote(ctx context.Context) {
 	}
 }
 
-// takeOverTries is how many times [Writer.TakeOver] tries to write its segment before it concludes
-// that the owner is still running.
+// takeOverTries is how many times [Writer.TakeOver] tries to append a segment. If another writer
+// gets there first each time, the cluster that owns the backup must still be running.
 const takeOverTries = 3
 
 // ErrOwned means that a takeover is unnecessary, because this cluster can already write its backup
 // to the bucket.
 var ErrOwned = errors.New("no other history is in the way of this cluster's backup")
 
-// TakeOver makes this cluster the owner of the prefix, on behalf of the named operator. It returns
-// the previous owner's changes that will be missing from the latest restore point. Earlier restore
-// points remain usable. It works on any node. If dryRun is true, it writes nothing.
+// TakeOver makes this cluster the owner of the bucket prefix, that is, the cluster that writes its
+// backup there. It acts on behalf of the named operator, and works on any node. It returns the
+// previous owner's changes that this cluster lacks, and that will therefore be missing from the
+// latest restore point. Earlier restore points remain usable. If dryRun is true, it writes nothing.
 func (w *Writer) TakeOver(ctx context.Context, by string, dryRun bool) (d Difference, err error) {
 	c := w.config
 	if err := errors.Join(c.Replica.Bucket.Supported(), c.Sync(ctx)); err != nil {

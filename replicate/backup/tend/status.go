@@ -89,9 +89,9 @@ func (mt *Maintainer) recordResult(j job, err error) {
 	}
 }
 
-// Problems calls add for each job that keeps failing. Only the leader reports any, and the messages
-// never contain module paths. Ownership conflicts and failed re-uploads are reported by package
-// continuous instead.
+// Problems calls add for each job that keeps failing. Only the leader reports problems, and the
+// messages never contain module paths. Two problems are left to package continuous to report: that
+// another cluster owns the bucket, and that lost blobs cannot be uploaded again.
 func (mt *Maintainer) Problems(add func(kind, format string, args ...any)) {
 	mt.mu.Lock()
 	defer mt.mu.Unlock()

@@ -78,7 +78,8 @@ func (d *directory) dropUnconfirmed() {
 	}
 }
 
-// addedHosts returns the hosts that this installation has added to the "join" setting.
+// addedHosts returns the hosts that this run of "modmirror install" has added to the "join"
+// setting, beyond those that the setup directory already listed.
 func (d *directory) addedHosts() (hosts []string) {
 	for _, address := range d.config.Cluster.Join[d.joinFileEnd:] {
 		hosts = append(hosts, hostOf(address))
@@ -106,7 +107,8 @@ func (m *Machine) installJoin(d *directory) error {
 	return m.writeFiles(d, []string{settingsName})
 }
 
-// saveJoin writes the added machines to the setup directory.
+// saveJoin writes the in-memory "join" list back to the settings file in the setup directory, if
+// machines have been added to the list.
 func (d *directory) saveJoin() error {
 	if len(d.addedHosts()) == 0 {
 		return nil
