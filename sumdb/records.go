@@ -43,8 +43,8 @@ func newRecords(adv *advancer) *records {
 	}
 }
 
-// find returns the verified record of m. Unlike DB.Record it does not flush the tiles, because
-// buffered tiles are enough to answer a client.
+// find returns the verified record of m. Unlike [DB.Record], it does not require the tiles that
+// prove the record to be on disk, because tiles in memory are enough to answer a client.
 func (recs *records) find(ctx context.Context, m module.Version) (artifact.Record, error) {
 	r, origin, err := recs.findWithOrigin(ctx, m)
 	recs.metrics.countLookup(origin, err)

@@ -38,7 +38,8 @@ const (
 //	tile/8/<level>/<n>   up to 256 hashes of 32 bytes, then their SHA-256, which detects damage
 //	.tmp/                files that are being written
 //
-// Another database's directory may be nested in this one; see validName.
+// The directory of a database such as example.com/sub is nested in that of example.com. [validName]
+// rejects the names for which their files would collide.
 //
 // The tree only grows, so a narrow tile is a prefix of every wider one. A file contains the widest
 // tile that was ever stored, and serves every narrower width. A TileStore is safe for concurrent
@@ -244,7 +245,7 @@ func parseTileFile(file []byte) ([]byte, error) {
 	return b, nil
 }
 
-// tileFile returns the contents of the file for the hashes b.
+// tileFile returns the on-disk form of a tile: its hashes b, followed by their SHA-256.
 func tileFile(b []byte) []byte {
 	sum := sha256.Sum256(b)
 	return slices.Concat(b, sum[:])
@@ -267,11 +268,11 @@ func (s *TileStore) Err() error { return s.latch.Err() }
 // Slow returns the total duration of recent slow writes, or 0 if the disk is not slow.
 func (s *TileStore) Slow() time.Duration { return s.latch.Slow() }
 
-// Share links the store to the health of its disk; see [disk.Latch.Share]. Call it before first
-// use.
+// Share makes the store track disk faults in f, which other components use too. A fault in any of
+// them then stops the writes of all; see [disk.Latch.Share]. Call it before using the store.
 func (s *TileStore) Share(f *disk.Health) { s.latch.Share(f) }
 
-// MaxTileFile is the size limit of a file in a store, in bytes.
+// MaxTileFile is the size limit of a file in a [TileStore], in bytes.
 const MaxTileFile = tileBytes + 64
 
 // ParseTileFile parses a file from a [TileStore]. The error matches [artifact.ErrRefused] if name

@@ -98,7 +98,8 @@ type OwnName struct {
 }
 
 // IsResuming reports whether a restored or recovered cluster still has to take over this checksum
-// database from its bucket. Until then, no other records are appended to the log.
+// database. To do so, it reads back from the bucket any records that the original cluster signed
+// and that its own log lacks. Until then, no other records are appended to the log.
 func (n OwnName) IsResuming() bool { return n.Inherited && !n.Retired && n.Bucket != "" }
 
 // Resuming returns the error for a request that cannot be served until the cluster has taken over

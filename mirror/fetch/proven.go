@@ -14,7 +14,8 @@ import (
 )
 
 // admitProven is the part of [Importer.admit] for a public version that is uploaded with its
-// record. It accepts the go.mod of a refused version, because builds of other versions need it.
+// record. If the upload has no zip, it is accepted even if the rules refuse the version. The go
+// command may need that go.mod to load a module graph in which it then selects another version.
 func (im *Importer) admitProven(ctx context.Context, o gate.Offer) (man artifact.Manifest, _ error) {
 	if im.IsPrivate(o.Module.Path) {
 		return man, fmt.Errorf("it is private in this mirror, and public in the source: %w", artifact.ErrPolicy)
@@ -52,9 +53,10 @@ func (im *Importer) admitGoMod(ctx context.Context, o gate.Offer) (man artifact.
 	return current.Merge(man)
 }
 
-// checkAllowed returns an error if the rules refuse the zip of mv. It accepts a version of unknown
-// age, because an offline mirror could not fetch it later, once it is old enough. The minimum age
-// no longer applies once the zip is stored.
+// checkAllowed returns an error if the rules refuse the zip of mv. If the policy requires a minimum
+// age and the version's age is unknown, it accepts the zip. Otherwise an offline mirror would still
+// lack the zip when the version is old enough, since it cannot fetch. The minimum age no longer
+// applies once the zip is stored.
 func (im *Importer) checkAllowed(ctx context.Context, mv module.Version) error {
 	m, err := im.fetcher.config.Guard.Module(ctx, mv.Path)
 	if err == nil {
@@ -66,7 +68,8 @@ func (im *Importer) checkAllowed(ctx context.Context, mv module.Version) error {
 	return err
 }
 
-// ImportListing calls [resolve.Resolver.ImportListing].
+// ImportListing stores the version list and @latest response that another mirror had for a module
+// at the given time. See [resolve.Resolver.ImportListing].
 func (im *Importer) ImportListing(ctx context.Context, path string, list, latest []byte, at time.Time) error {
 	return im.fetcher.config.Resolver.ImportListing(ctx, path, list, latest, at)
 }

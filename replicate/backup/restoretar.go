@@ -96,8 +96,9 @@ func (s *tarSource) catalog(ctx context.Context, path string) error {
 	return nil
 }
 
-// matches always returns nil, because the manifest is the last file in a tar and has not been read
-// yet. [tarSource.fill] does the comparison later.
+// matches is meant to compare the backup's manifest with one computed from the catalog. For a tar
+// it always returns nil, because the manifest is the last file and has not been read yet.
+// [tarSource.fill] does the comparison later.
 func (s *tarSource) matches(Manifest) error { return nil }
 
 func (s *tarSource) fill(ctx context.Context, to *copier, store *store.Store, work string,
@@ -155,7 +156,8 @@ func (in *tarUnpacker) run(ctx context.Context, work string, read func() error) 
 	return in.store.SyncPlaced()
 }
 
-// unpackFiles copies all files before the manifest, and returns the manifest.
+// unpackFiles unpacks blobs and tiles until it reaches manifest.json, the last file of the tar. It
+// returns that manifest.
 func (in *tarUnpacker) unpackFiles() (m Manifest, err error) {
 	for {
 		h, err := in.next()

@@ -114,7 +114,8 @@ type Recovery struct {
 	Audit    Audit  // the audit log entry for the recovery
 }
 
-// Recover moves the catalog to a new cluster. The caller must apply all log entries first.
+// Recover rewrites the catalog so that it belongs to the new cluster r.To, whose only member is
+// r.Self. The caller must apply all Raft log entries first.
 func (tx Tx) Recover(r Recovery) error {
 	b := tx.bucket(bucketConfig)
 	if tx.Gone(r.Self.ID) {
@@ -167,8 +168,8 @@ func soleVoter(id, address string) []byte {
 	return raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{voter}})
 }
 
-// Refound moves the restored catalog at path to a new cluster whose only member is node. It
-// returns the applied index and term.
+// Refound rewrites the restored catalog at path so that it belongs to a new cluster, whose only
+// member is node. It returns the index and term of the last applied Raft entry.
 func Refound(path, node, cluster string, audit []Audit) (index, term uint64, err error) {
 	c := New(path, nil)
 	if err := c.Open(openReadWrite); err != nil {

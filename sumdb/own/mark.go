@@ -20,8 +20,9 @@ import (
 // For example, if the mark says 1207 records but the log has only 1200, the node refuses to sign.
 // It also sends that "lost head" to the other nodes, so that they stop signing too.
 
-// markFile returns the path of this node's mark, the file with the last head that the node has seen.
-// It is outside the data directory, so that a rollback of the directory can be detected.
+// markFile returns the path of this node's .head file, also called its mark. The file holds the
+// last tree head of the own log that the node has seen. It is kept next to the key file, outside
+// the data directory, so that it survives a rollback of that directory and reveals it.
 func (s *signer) markFile() string { return s.key.markPrefix() + s.Node.ID() + ".head" }
 
 // markedTree returns the tree head saved in this node's .head file. The error matches
@@ -69,8 +70,9 @@ func (s *signer) checkNoRollback(ctx context.Context, size int64) error {
 	return cmp.Or(err, s.checkLostHeads(ctx))
 }
 
-// checkAllMarks checks the log against every .head file next to the key file, not just this node's.
-// A restored node gets a new id, so the file that it wrote before the restore has a different name.
+// checkAllMarks returns an error unless the log contains the tree head saved in each .head file
+// (see [signer.markFile]). It reads all such files next to the key file, not just this node's. They
+// are named after the node's id, and a restored node has a new id.
 func (s *signer) checkAllMarks(ctx context.Context) error {
 	for _, file := range s.key.markFiles() {
 		if !strings.HasSuffix(file, ".head") {
@@ -141,8 +143,9 @@ func (s *signer) checkLostHeads(ctx context.Context) error {
 	return nil
 }
 
-// LostHeads returns the signed heads that this node has seen but that its log does not contain,
-// keyed by database name. Any such head indicates a rollback.
+// LostHeads returns the signed tree heads that this node has seen but that its log does not
+// contain, keyed by database name. Any such head indicates that the data directory was rolled back
+// to an earlier state.
 func (db *DB) LostHeads() map[string]tlog.Tree {
 	var lost map[string]tlog.Tree
 	for _, s := range db.signers() {

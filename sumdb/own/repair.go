@@ -27,7 +27,8 @@ func (s *signer) runRepairs(ctx context.Context) {
 	}
 }
 
-// repairChain lists all segments in the bucket, and rewrites any missing copies.
+// repairChain lists all segments in the bucket, and rewrites the missing objects. Each segment is
+// stored twice. A lost copy is restored from the other one, or from the local log if both are lost.
 func (s *signer) repairChain(ctx context.Context) error {
 	var before int64 // number of the previously listed segment, for detecting gaps
 	for page, err := range s.chain().list(ctx, 1) {

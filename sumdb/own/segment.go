@@ -126,7 +126,7 @@ func (k *Key) openSegment(data []byte) (seg segment, err error) {
 }
 
 // nextSegment builds the segment that follows prev. It includes as many records as fit, up to the
-// given log size. The caller must set its state.
+// given log size. The caller must set the state field of the returned segment.
 func (s *signer) nextSegment(ctx context.Context, prev segment, cluster string, size int64) (segment, error) {
 	next := segment{bucket: s.Bucket.String(), number: prev.number + 1, cluster: cluster}
 	records, err := s.Catalog.Records(ctx, prev.to.N, int(min(max(size-prev.to.N, 0), segmentRecords)))

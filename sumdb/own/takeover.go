@@ -27,8 +27,8 @@ import (
 // bucket, so it can sign nothing new. The row argument is the database's entry in the catalog. It
 // is nil if the database was created after the backup.
 //
-// It returns a zero segment if the database is not bound to the bucket and cannot be resumed from
-// the data there.
+// It returns a zero segment if there is nothing to resume: the catalog does not name a bucket for
+// the database, and the bucket has no chain whose newest segment is in the state [chainOpen].
 func (s *signer) takeOver(ctx context.Context, row *artifact.OwnName, st artifact.OwnState,
 	newest segment) (segment, error) {
 	var known artifact.OwnName
@@ -91,7 +91,7 @@ func (s *signer) takeOver(ctx context.Context, row *artifact.OwnName, st artifac
 	return s.extend(ctx, newest, st, 0)
 }
 
-// adoptBatch is the number of segments that a takeover reads at a time.
+// adoptBatch is the number of segments that [signer.adopt] reads from the bucket at a time.
 const adoptBatch = 32
 
 // adopt copies missing records from the bucket into the log, reading from the given segment number

@@ -234,8 +234,9 @@ func (s Waivers) Ask(r Request) (any, error) {
 // commitRequest adds a waiver request to the catalog. If its owner already has an open request for
 // the same version, the catalog keeps only that earlier request, and commitRequest returns it.
 //
-// The result is a value because a *Waiver implements [Change], for which the server waits until
-// the other nodes confirm it. A request changes no rule, so it needs no confirmation.
+// It returns a Waiver, not a pointer. A *Waiver implements [Change], which would make the server
+// delay its response until the other nodes have confirmed the change. A request changes no rule, so
+// it needs no confirmation.
 func (s Waivers) commitRequest(ctx context.Context, request catalog.Waiver) (Waiver, error) {
 	replica := s.Policies.raft.Replica
 	if err := replica.Policies.Ask(ctx, request); err != nil {

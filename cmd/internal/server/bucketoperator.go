@@ -12,7 +12,8 @@ import (
 	"modmirror/replicate/cluster"
 )
 
-// takeOver makes this cluster the owner of its prefix in the bucket.
+// takeOver lets this cluster write its continuous backup to the --bucket location, in place of the
+// cluster that has been writing there (the location's "owner").
 func (o operator) takeOver(r api.Request) (any, error) {
 	var req api.TakeOverRequest
 	if err := cluster.ReadJSON(r.Request, maxOperatorBody, &req); err != nil {

@@ -91,8 +91,8 @@ func (o *edgeFeature) runCache(ctx context.Context) {
 	o.n.parts.start(ctx, o.watchRights)
 }
 
-// watchRights calls eraseRepacked after each change to the edge's rights, and repeats the call
-// until it succeeds. It runs until ctx is done.
+// watchRights calls [edgeFeature.eraseRepacked] whenever the set of private modules that the edge
+// may store changes, and repeats the call until it succeeds. It runs until ctx is done.
 func (o *edgeFeature) watchRights(ctx context.Context) {
 	var handledEpoch uint64
 	for artifact.Sleep(ctx, 2*time.Second) {

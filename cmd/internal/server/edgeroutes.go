@@ -14,9 +14,9 @@ import (
 	"modmirror/replicate/cluster"
 )
 
-// edgeRoutes lists the routes that a caching edge handles locally, in addition to the GOPROXY
-// protocol. The remaining routes would either show incomplete data, or make changes that the
-// centre's rules would overwrite.
+// edgeRoutes lists the routes that a caching edge (one that keeps only recently used zips) handles
+// locally, in addition to the GOPROXY protocol. The rest are left to the centre. On the edge, they
+// would either show incomplete data, or make changes that the centre's rules would overwrite.
 var edgeRoutes = []string{
 	"/sumdb/", "/cached-only/sumdb/", "POST /warm", "/healthz", "/readyz", "/metrics", "/status", "/robots.txt",
 	"/vulndb", "/vulndb/", "/v1/setup", "GET /v1/policy", "GET /v1/removals", "GET /v1/blocks",

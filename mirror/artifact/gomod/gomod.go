@@ -161,7 +161,8 @@ func verbOf(word []byte) string {
 	return ""
 }
 
-// laxGo matches a go version that old releases accepted, such as 1.13-beta.
+// laxGo matches an obsolete form of the version in a go directive, such as 1.13-beta. The go
+// command still tolerates it in a dependency's go.mod.
 var laxGo = regexp.MustCompile(`^v?([1-9][0-9]*\.(?:0|[1-9][0-9]*))[^0-9].*$`)
 
 // directive adds the directive with the given verb and arguments to the file.

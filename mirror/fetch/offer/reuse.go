@@ -63,7 +63,8 @@ func (r resultCache[V]) get(in inputs) (value V, ok bool) {
 	return known.value, true
 }
 
-// put caches a value of the given size, but only if the module has at least manyVersions versions.
+// put caches a value of the given size in bytes. It does nothing if the module has fewer than
+// manyVersions versions, because the value is then cheap to compute again.
 func (r resultCache[V]) put(in inputs, value V, size, versions int) {
 	if versions >= manyVersions {
 		entry := result[V]{value: value, state: in.state, answer: in.answer}

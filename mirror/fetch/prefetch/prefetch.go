@@ -175,7 +175,8 @@ func (p *Prefetcher) isNew(f File) bool {
 }
 
 // Served queues the requirements of a go.mod that is being sent to a client. It does not block. It
-// skips private modules, which may require other private modules that are not configured as such.
+// skips the go.mod of a private module. That file may require internal modules that are not
+// configured as private, and fetching them would reveal their paths to a public upstream.
 func (p *Prefetcher) Served(run *Run, mv module.Version, goMod []byte) {
 	if run == nil || !p.mayFetch(mv) {
 		return
@@ -198,8 +199,9 @@ func (p *Prefetcher) Served(run *Run, mv module.Version, goMod []byte) {
 	})
 }
 
-// queueRequirements queues the go.mod files that the go command will read after the given one. If
-// run is not nil, it also records all requirements there.
+// queueRequirements queues the go.mod files that the go command will read after goMod, the go.mod
+// of mv. If run is not nil, it also passes the requirements to [Run.Requires], so that run can
+// predict the client's later requests.
 func (p *Prefetcher) queueRequirements(run *Run, mv module.Version, goMod []byte) {
 	if len(goMod) > gomod.MaxRead {
 		return

@@ -57,16 +57,17 @@ func (p *Policy) Decide(mv module.Version, facts Facts) Decision {
 // not another version of the same commit.
 const noOtherVersion = ""
 
-// DecideFor is like [Policy.Decide] for a client that requested another version of the same commit
-// as mv. Waivers and allow rules that name exactly the requested version also apply.
+// DecideFor is like [Policy.Decide] for a commit that has several version names, such as a tag and
+// a pseudo-version. It applies the rules to mv, although the client asked for the commit by the
+// version in requested. Waivers and allow rules that name exactly that version also apply.
 func (p *Policy) DecideFor(mv module.Version, requested string, facts Facts) Decision {
 	var buf [8]ruleEntry
 	matches := p.matches(buf[:0], names.Fold(mv.Path), names.Release(mv), requested)
 	return p.decide(mv, matches, facts)
 }
 
-// DecideAs is like [Policy.DecideFor], but applies the rules for another path of the same module.
-// Waivers for either path apply.
+// DecideAs is like [Policy.DecideFor], but looks up the rules under path instead of mv.Path. The
+// two must be module paths that lead to the same repository. Waivers for either path apply.
 func (p *Policy) DecideAs(mv module.Version, path, requested string, facts Facts) Decision {
 	ownMatches := p.matches(nil, names.Fold(mv.Path), mv.Version, requested)
 	waivers := slices.DeleteFunc(ownMatches, func(e ruleEntry) bool { return e.kind != kindWaiver })
@@ -140,8 +141,8 @@ type waiverSet struct {
 	used    bool
 }
 
-// coversRule reports whether a kind of rule, or the rule with the given [exactKey], is waived. If
-// so, it sets s.used.
+// coversRule reports whether an unexpired waiver applies to key. The key is either a kind of rule,
+// such as "deny", or the [exactKey] of a single rule. If a waiver applies, it sets s.used.
 func (s *waiverSet) coversRule(key string) bool {
 	for _, waiver := range s.entries {
 		if waiver.waives(key) && s.now().Before(waiver.until) {

@@ -63,7 +63,8 @@ func (p *parser) encode(doc *yaml.Node) (err error) {
 }
 
 var (
-	// storedDuration matches the durations that need no rewriting.
+	// storedDuration matches the durations that can be stored in the catalog as the operator wrote
+	// them. Others are first rewritten into a form that every release understands.
 	storedDuration = regexp.MustCompile(`^(?i:[0-9.]{1,5} *(d|days?|w|weeks?)|([0-9.]+ *(h|m|s|ms) *)+)$`)
 	// maybeMonths matches "1m" to "12m", where the operator may have meant months, not minutes.
 	maybeMonths = regexp.MustCompile(`^([1-9]|1[0-2]) *m$`)
@@ -136,7 +137,8 @@ func isBound(text, sign string) bool {
 	return strings.HasPrefix(text, sign) && strings.Count(text, "<")+strings.Count(text, ">") == 1
 }
 
-// storedPattern matches the patterns that need no rewriting.
+// storedPattern matches the module patterns that can be stored in the catalog as the operator wrote
+// them. Others are first rewritten into a form that every release understands.
 var storedPattern = regexp.MustCompile(`^[\w.~*?/, \[\]^-]*$`)
 
 // patterns reads a list of patterns, or a single comma-separated value as in GOPRIVATE.

@@ -49,8 +49,9 @@ type Config struct {
 	// Site is the local mirror, which receives a [Briefing] from the centre for each module that it
 	// stores. If Site is nil, no briefings are requested.
 	Site Site
-	// CopiesAhead means that the edge copies new files before clients ask for them. Polls are then
-	// shorter, so that version lists are updated soon after the files.
+	// CopiesAhead means that the edge copies new files from the centre before clients ask for them.
+	// It then polls the centre more often, so that a new version appears in the edge's version
+	// lists soon after its files have arrived.
 	CopiesAhead bool
 
 	Ledger   *ledger.Ledger              // the local ledger, whose rows are sent to the centre; may be nil
@@ -170,7 +171,8 @@ func (c *Client) Run(ctx context.Context) {
 	}
 }
 
-// sumsTimeout is long, because the centre may have to clone a repository.
+// sumsTimeout limits a request made by [Client.Sums]. It is long, because the centre may have to
+// clone a repository in order to compute the sums.
 const sumsTimeout = 10 * time.Minute
 
 // Sums returns the centre's signed record of a private version. The centre fetches the version if

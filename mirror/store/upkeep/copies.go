@@ -43,7 +43,8 @@ type Copies struct {
 	blobsClean bool
 }
 
-// strayRetry is the retry delay after a search that could not delete every copy.
+// strayRetry is how soon the store is searched again if some copy of a removed version could not be
+// deleted.
 const strayRetry = 10 * time.Second
 
 func (c *Copies) pending() int64 {
@@ -64,7 +65,8 @@ func (c *Copies) run(ctx context.Context, config CollectorConfig, drops Drops) {
 	}
 }
 
-// erase deletes the copies in the caches and, if a search is due, those in the store.
+// erase deletes the leftover copies of removed versions from c.Caches. Once c.nextSearch has
+// passed, it also searches the blob store for such copies and deletes them.
 func (c *Copies) erase(ctx context.Context, s *store.Store, drops Drops) error {
 	if err := c.reloadRemovals(ctx, drops); err != nil {
 		return err
@@ -107,7 +109,8 @@ func (c *Copies) reloadRemovals(ctx context.Context, drops Drops) error {
 	return nil
 }
 
-// searchStore deletes the copies in the store, and schedules the next search.
+// searchStore finds and deletes the leftover copies of removed versions in the blob store, and
+// schedules the next search.
 func (c *Copies) searchStore(ctx context.Context, s *store.Store, drops Drops) error {
 	var err error
 	c.leftInStore, err = c.eraseStrays(ctx, s, drops)
@@ -125,8 +128,9 @@ func (c *Copies) searchStore(ctx context.Context, s *store.Store, drops Drops) e
 	return err
 }
 
-// eraseStrays deletes the copies in the quarantine, the trash and unproven/. It returns how many
-// remain.
+// eraseStrays deletes the copies of removed versions from the store's quarantine, its trash, and
+// its unproven/ directory (unverified blobs left by an older release). It returns how many copies
+// it could not delete.
 func (c *Copies) eraseStrays(ctx context.Context, s *store.Store, drops Drops) (left int, err error) {
 	if len(c.removed) == 0 {
 		return 0, nil

@@ -13,8 +13,8 @@ import (
 	"modmirror/mirror/base/retry"
 )
 
-// hosts tracks the health of each host that a source contacts. There can be several if its pattern
-// contains wildcards.
+// hosts tracks the health of each git host that a [Source] contacts. There can be several hosts if
+// the source serves a module pattern with wildcards, such as *.example.com.
 type hosts struct {
 	mu    sync.Mutex
 	known map[string]*retry.Host // keyed by scheme, host and port; guarded by mu
@@ -60,8 +60,8 @@ func (h *hosts) all() (list []*retry.Host) {
 	return list
 }
 
-// Silent returns the zero time unless every host that the source has contacted is unresponsive. In
-// that case, it returns the time since which one of them has not responded.
+// Silent detects an outage of all hosts that the source has contacted. If none of them responds, it
+// returns when an arbitrary one of them stopped responding. Otherwise it returns the zero time.
 func (s *Source) Silent() (since time.Time) {
 	for _, h := range s.hosts.all() {
 		since = h.Silent()

@@ -97,8 +97,9 @@ const (
 	exclusive = 1 << 20
 )
 
-// fileName returns the name under which data for a repository URL is stored. Each private entry
-// gets a different name for the same URL, because each has its own credential.
+// fileName returns the name under which data for a repository URL is stored. Each entry in the
+// "private" setting gets a different name for the same URL. Entries have their own credentials, so
+// they must not share what they have fetched.
 func (s *Source) fileName(url string) string {
 	sum := sha256.Sum256([]byte(s.entry + "\n" + url))
 	return hex.EncodeToString(sum[:16])

@@ -45,7 +45,8 @@ func newSelection(tempDir string) *selection {
 	return &selection{Table: bundle.NewTable(tempDir), modules: map[string]moduleSummary{}}
 }
 
-// Err returns the first error. After an error, rows may appear to be missing.
+// Err returns the first error in reading or writing the on-disk table. Callers must check it,
+// because a failed read looks like a missing row.
 func (s *selection) Err() error { return cmp.Or(s.Table.Err(), s.err) }
 
 func (s *selection) put(key string, v any) {

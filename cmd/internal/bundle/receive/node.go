@@ -156,9 +156,10 @@ func (n *node) importProofs(ctx context.Context, p *part, database string) error
 	return nil
 }
 
-// others returns clients for the other running nodes. Their requests are not retried, because each
-// node can pull the tiles for committed records from its peers. Sending tiles directly only matters
-// for a bundle that is imported out of order.
+// others returns clients for the other running nodes of the cluster, so that the import can send
+// them tiles and rules too. These clients do not retry failed requests, because each node can pull
+// the tiles for committed records from its peers. Sending tiles directly only matters for a bundle
+// that is imported out of order.
 func (n *node) others(ctx context.Context) (all []*node) {
 	var view cluster.View
 	_ = client.Ask(ctx, n.conn.Call, http.MethodGet, "/v1/cluster", nil, &view) // an error leaves view empty

@@ -64,8 +64,9 @@ func (a *Answers) jobs() []job {
 // BackupDir returns the directory of the nightly backup. It is meaningful only if a.Backup is set.
 func (a *Answers) BackupDir() string { return backupParent(a.Backup) + "/modmirror" }
 
-// backupParent returns the parent directory of the backup. It holds the backup itself, in the
-// subdirectory "modmirror", as well as a lock file and the drill's temporary files.
+// backupParent returns the parent directory of the backup, given the path that the operator
+// entered. That directory holds the backup itself, in the subdirectory "modmirror", as well as a
+// lock file and the temporary files of the weekly test restore.
 func backupParent(answer string) string {
 	// The manual uses /backup/modmirror for the backup itself. If the operator enters that path,
 	// use its parent to avoid /backup/modmirror/modmirror.

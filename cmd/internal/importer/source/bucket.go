@@ -101,7 +101,8 @@ type pendingVersions []bucketFiles
 
 func (p pendingVersions) top() bucketFiles { return p[len(p)-1] }
 
-// pop removes the top version, and returns it with its Zip field unset.
+// pop removes and returns the top version. The result's Zip field is false, and the caller sets it
+// if the zip has appeared in the bucket's listing.
 func (p *pendingVersions) pop() Version {
 	files := p.top()
 	*p = (*p)[:len(*p)-1]

@@ -28,7 +28,7 @@ type packageList struct {
 	truncated bool      // some packages were omitted because of a limit
 }
 
-// noPackages is the list of a module that has no indexed zip.
+// noPackages is the empty package list, used for a module that has no indexed zip.
 var noPackages = new(packageList)
 
 // shortDigest returns the first 8 bytes of an artifact's digest.
