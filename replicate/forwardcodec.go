@@ -122,8 +122,9 @@ type forwardResponse struct {
 }
 
 // sentinels are the errors that errors.Is still recognizes after the leader has sent them to a
-// follower. Their order must never change. Adding a sentinel requires a new feature level. It moves
-// the highest bit of the mask, so an older node would reject every error response as malformed.
+// follower. Their order must never change. Adding a sentinel requires a new feature level. An error
+// is sent as a mask with one bit per sentinel, topped by a bit that is always set. A new sentinel
+// moves that top bit, so an older node would reject every error response as malformed.
 var sentinels = []error{
 	artifact.ErrRefused, artifact.ErrConflict, artifact.ErrMalformed, artifact.ErrUnavailable, artifact.ErrNoQuorum,
 	artifact.ErrPolicy, artifact.ErrDamaged, artifact.ErrStale, fs.ErrNotExist, ErrTooFewAcks,

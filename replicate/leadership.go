@@ -39,8 +39,8 @@ func (n *Node) Leaderless() error {
 var errLeaderless = fmt.Errorf("no leader reaches this node: %w", artifact.ErrNoQuorum)
 
 // CutOff returns an error if this node has lost its leader and cannot expect a new leader soon.
-// Unlike [Node.Leaderless], it returns nil while an election may still succeed. After an error,
-// clients should stop waiting for entries to be committed.
+// Unlike [Node.Leaderless], it returns nil while an election may still succeed. Once it returns an
+// error, callers should stop waiting for entries to be committed.
 func (n *Node) CutOff() error {
 	// raft needs up to three heartbeat timeouts to notice that the leader is gone. Fail sooner if
 	// the leader has been quiet for one timeout and too few voters answer status polls.
@@ -72,8 +72,9 @@ func (n *Node) IsActiveLeader() bool {
 		return false
 	}
 
-	// Another node may have been elected while a disk write hung, or after this node asked for an
-	// election. raft can take a full leader lease to notice, so report false until then.
+	// Another node may have been elected while a disk write hung, or after this node told another
+	// voter to start an election. raft can take a full leader lease to notice, so report false
+	// until then.
 	deposedAt := c.maybeDeposedAt.Load()
 	return deposedAt == nil || time.Since(*deposedAt) >= n.Lease()
 }

@@ -67,7 +67,8 @@ func (t *tuner) setProfile(profile string) {
 	t.updateTimeouts()
 }
 
-// updateTimeouts passes the current timing to raft. The caller holds mu.
+// updateTimeouts sets raft's heartbeat and election timeouts to those of the current profile, "lan"
+// or "wan". The caller holds mu.
 func (t *tuner) updateTimeouts() {
 	if t.config.Profile != ProfileAuto {
 		// The timeouts of a fixed profile never change. Setting them again would only add back the
@@ -78,7 +79,8 @@ func (t *tuner) updateTimeouts() {
 	election := t.core.timing.heartbeatTimeout()
 	heartbeat := election
 	// raft derives the interval between a leader's heartbeats from the heartbeat timeout. After a
-	// switch from lan to wan, that interval would be too long to renew the lease, which is fixed.
+	// switch from lan to wan, that interval would be too long to renew the leader's lease, whose
+	// length cannot change until the node restarts.
 	if lease := t.core.timing.lease; t.isLeader && lease < heartbeat/2 {
 		heartbeat = lease
 	}
@@ -92,8 +94,8 @@ func (t *tuner) updateTimeouts() {
 	}
 }
 
-// adapt reconsiders the profile once a second, based on the round-trip times to the other voters.
-// It returns when ctx is done.
+// adapt chooses between the "lan" and "wan" profiles of Raft timeouts once a second, based on the
+// round-trip times to the other voters. It returns when ctx is done.
 func (t *tuner) adapt(ctx context.Context) {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()

@@ -56,9 +56,9 @@ type refusal struct {
 }
 
 const (
-	// refusalTTL is how long a refusal is remembered, unless the source later answers for the same
-	// path. Success for another path proves nothing, because a credential can lack access to a
-	// single repository.
+	// refusalTTL is how long this node remembers that a private source rejected its credentials,
+	// unless a later request for the same module path is accepted. Success for another path proves
+	// nothing, because a credential can lack access to a single repository.
 	refusalTTL    = 30 * time.Minute
 	alarmInterval = time.Minute // minimum time between alarms about the same source
 )
@@ -84,9 +84,10 @@ func NewSources(up Upstream, l *private.List, events *gate.Reporter, metrics pro
 	return s
 }
 
-// syncConfig catches up with changes to the private configuration. It forgets the refusals of
-// removed entries. It creates zero counters for new ones, so that Prometheus sees their first
-// failure as an increase. The caller must hold s.mu, except during construction.
+// syncConfig catches up with changes to the private configuration. For sources that were removed,
+// it forgets that they rejected this node's credentials. For new sources, it creates failure
+// counters with the value 0, so that Prometheus sees their first failure as an increase. The caller
+// must hold s.mu, except during construction.
 func (s *Sources) syncConfig() {
 	epoch := s.private.Epoch() + 1
 	if epoch == s.syncedEpoch || s.upstream == nil {
@@ -153,14 +154,17 @@ func (s *Sources) Query(ctx context.Context, path, query string) ([]byte, error)
 	return b, s.observe(ctx, path, err)
 }
 
-// Pushed passes a push event on to an upstream that caches repositories.
+// Pushed tells the upstream, if it caches git repositories, that someone has pushed to the
+// repository whose module path is root.
 func (s *Sources) Pushed(root string) {
 	if cached, ok := s.upstream.(interface{ Pushed(root string) }); ok {
 		cached.Pushed(root)
 	}
 }
 
-// observe records the result of a request to a source, and returns the error for the client.
+// observe records the result of a request to the source of a private module, and alerts the
+// operator if the source failed. It returns err, or a [credentialsError] if the source rejected
+// this node's credentials.
 func (s *Sources) observe(ctx context.Context, path string, err error) error {
 	entry := s.private.Of(path)
 	if entry == nil || entry.Public {

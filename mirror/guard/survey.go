@@ -30,8 +30,9 @@ func (s *Survey) ExpireBy(t time.Time) {
 	}
 }
 
-// Survey checks the given stored versions of a module and returns the findings. After the deadline,
-// it continues with local data only.
+// Survey checks the given stored versions of a module against the rules, and returns the facts that
+// a site needs to reach the same decisions ([Findings]). After the deadline, it continues with
+// local data only.
 func (g *Guard) Survey(ctx context.Context, path string, versions []string, deadline time.Time) (Survey, error) {
 	s := &Survey{}
 	m, err := g.Module(ctx, path)
@@ -53,8 +54,9 @@ func (g *Guard) Survey(ctx context.Context, path string, versions []string, dead
 	return *s, nil
 }
 
-// surveyVersion runs the checks for one version, which add their findings to m.survey. It returns
-// an error only if a check cannot be completed, and not if the version is refused.
+// surveyVersion checks one version against the rules, and records in m.survey the facts that a site
+// needs to reach the same decision. It returns an error only if a check cannot be completed, and
+// not if the version is refused.
 func (m Module) surveyVersion(ctx context.Context, version string, deadline time.Time) error {
 	survey := m.survey
 	ruling := m.Rule(version)
@@ -79,8 +81,8 @@ func (m Module) surveyVersion(ctx context.Context, version string, deadline time
 	}
 	survey.notePartial(len(ruling.flaws) > 0 && !q.LookUp)
 
-	// Also record the fixes that will matter once the waiver expires, because the site may be
-	// unable to reach the centre at that time.
+	// Also record the versions that fix the waived vulnerabilities. They matter once the waiver
+	// expires, and the site may be unable to reach the centre at that time.
 	if ruling.waived {
 		afterExpiry := m.withoutWaivers().Rule(version)
 		if err := ignoreRefusal(m.checkFlaws(ctx, q, afterExpiry.flaws)); err != nil {
@@ -92,8 +94,8 @@ func (m Module) surveyVersion(ctx context.Context, version string, deadline time
 	return ignoreRefusal(err)
 }
 
-// noteWaiver limits the survey's lifetime if r depends on a waiver: the survey then expires no
-// later than the first of the policy's active waivers.
+// noteWaiver makes m's [Survey] expire no later than the next waiver in the policy does, if the
+// ruling r depends on a waiver.
 func (m Module) noteWaiver(r Ruling) {
 	if r.waived {
 		m.survey.ExpireBy(m.NextWaiverEnd())
@@ -142,7 +144,8 @@ func (m Module) checkOtherPaths(ctx context.Context, q Question) error {
 	return err
 }
 
-// Refuse records err as the verdict on a version if it is a refusal. Any other error is returned.
+// Refuse adds version to s.Refused and returns nil if err says that the version is refused or
+// removed. Any other error is returned unchanged.
 func (s *Survey) Refuse(version string, err error) error {
 	if s.Refused == nil && IsRefusal(err) {
 		s.Refused = map[string]Verdict{}
@@ -192,9 +195,10 @@ func (s *Survey) notePartial(partial bool) {
 	}
 }
 
-// noteHold makes s expire when a version that is too new becomes allowed, because the module's
-// version list changes then. That time is unknown until the leader has timestamped a tree head
-// containing the version's record. While it is unknown, s expires after a minute.
+// noteHold takes the refusal of a version that is too new. It makes s expire when that hold ends,
+// because the module's version list changes then. The end of the hold is unknown until the leader
+// has timestamped a tree head containing the version's record. Until then, s expires after a
+// minute.
 func (s *Survey) noteHold(e *artifact.RefusedError) {
 	if s != nil {
 		s.ExpireBy(cmp.Or(e.Until, time.Now().Add(time.Minute)))

@@ -8,11 +8,11 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Durable returns nil once r is stored durably. It fsyncs the directory if needed, because another
-// commit or a crashed process may have renamed the blob into place without an fsync. It checks the
-// size but not the digest. A blob that is in the trash is restored first. The error matches
-// [fs.ErrNotExist], [artifact.ErrDamaged], or [artifact.ErrUnavailable] if the store has stopped
-// writing.
+// Durable returns nil once r is stored durably. It fsyncs the directory if needed, because a
+// concurrent [Draft.Commit] or a crashed process may have renamed the blob into place without an
+// fsync. It checks the size but not the digest. A blob that is in the trash is restored first. The
+// error matches [fs.ErrNotExist], [artifact.ErrDamaged], or [artifact.ErrUnavailable] if the store
+// has stopped writing.
 func (s *Store) Durable(r artifact.Ref) error {
 	if err := s.Err(); err != nil {
 		return err

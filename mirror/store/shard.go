@@ -34,8 +34,9 @@ func shardName(b byte) string { return blobDir + "/" + hex.EncodeToString([]byte
 
 func (s *Store) shard(d artifact.Digest) *shard { return &s.shards[d[0]] }
 
-// create makes the directory if it is missing. Concurrent callers wait for the fsync. Otherwise
-// they could report a blob as durable while a crash can still lose its directory.
+// create makes the directory if it is missing. Concurrent callers wait until its parent directory
+// has been fsynced. Otherwise they could report a blob as durable while a crash can still lose its
+// directory.
 func (sh *shard) create() error {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
@@ -91,8 +92,9 @@ func (sh *shard) add(file string, d artifact.Digest) error {
 	return err
 }
 
-// sync fsyncs the directory, unless all its entries are already durable. A commit calls it even if
-// the blob already existed, because the commit that added the blob may not have fsynced yet.
+// sync fsyncs the directory, unless all its entries are already durable. [Draft.Commit] needs it
+// even if the blob already existed, because the goroutine that added the blob may not have fsynced
+// yet.
 func (sh *shard) sync() error {
 	renames, durable := sh.renames.state()
 	if durable {

@@ -92,9 +92,9 @@ func (w *monitoredSource) silent() error {
 	return fmt.Errorf("no answer since %s: %w: %w", w.since.UTC().Format(time.RFC3339), w.err, artifact.ErrUnavailable)
 }
 
-// Silent returns an error if all usable entries are unresponsive. If an unresponsive entry is
-// followed by ",", requests never get past it, so later entries are ignored. A nil List returns
-// nil.
+// Silent returns an error if every proxy in the list that a request could reach is unresponsive. As
+// in GOPROXY, a request does not get past a failing proxy that is followed by ",", so the entries
+// after such a proxy are ignored. A nil List returns nil.
 func (l *List) Silent() (err error) {
 	if l == nil {
 		return nil
@@ -120,7 +120,8 @@ func (l *List) Silent() (err error) {
 	return err
 }
 
-// Probe sends a dummy request to each unresponsive entry. Any response marks it as working again.
+// Probe sends a dummy request to each unresponsive proxy in the list. Any response marks it as
+// working again.
 func (l *List) Probe(ctx context.Context) {
 	for _, e := range l.entries {
 		// Skip working entries, and those that retry.Host is already probing.
@@ -133,8 +134,9 @@ func (l *List) Probe(ctx context.Context) {
 	}
 }
 
-// Watch monitors the list until ctx is done. It logs when the list stops responding or recovers,
-// and probes it in between. It also runs the checks behind [List.Refusing].
+// Watch monitors the upstream proxies until ctx is done. It logs when they all stop responding,
+// probes them until one recovers, and logs that too. It also detects a proxy that refuses all
+// requests from this node, which [List.Refusing] reports.
 func (l *List) Watch(ctx context.Context) {
 	tick := time.NewTicker(silentCheckEvery)
 	defer tick.Stop()

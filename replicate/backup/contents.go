@@ -22,8 +22,8 @@ func IsDir(path string) bool {
 	return err == nil
 }
 
-// Contents gives access to the module versions in a backup's newest generation, so that they can be
-// imported into another cluster.
+// Contents gives access to the module versions in the newest catalog snapshot of a backup, so that
+// they can be imported into another cluster.
 type Contents struct {
 	catalog *checkedCatalog
 	blobs   *store.Store

@@ -12,8 +12,8 @@ import (
 )
 
 // bucketIndex maps public versions to their record IDs in the cluster's own log. Private versions
-// are not indexed, because their manifests contain the ID. Records adopted from a bucket after a
-// restore are the exception, since they may have no manifest (see ownbucket.go).
+// are not indexed, because their manifests contain the ID. Records recovered from the S3 bucket
+// after a restore are the exception, since they may have no manifest (see ownbucket.go).
 //
 // Each key is the first 8 bytes of the SHA-256 of path@version, followed by the record ID. Its
 // value is a checksum over this key and the next one, which links all rows into a list starting at
@@ -66,7 +66,8 @@ func (s ownTree) neighbors(key []byte) (before, next []byte, err error) {
 	return bytes.Clone(before), bytes.Clone(next), nil
 }
 
-// lookup looks up m in the index, which covers public versions and records adopted from a bucket.
+// lookup finds m's record in the cluster's own log, using bucketIndex. That index covers only
+// public versions, and records that were recovered from the S3 bucket after a restore.
 func (s ownTree) lookup(m module.Version) (l artifact.Logged, ok bool, err error) {
 	if s.bucket(bucketIndex) == nil {
 		return l, false, nil

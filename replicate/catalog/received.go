@@ -99,7 +99,8 @@ func checkRows(s Tx) (firstErr error) {
 	return cmp.Or(firstErr, err)
 }
 
-// expectFiles adds m's inline info and go.mod to r.expected.
+// expectFiles adds m's .info and go.mod to r.expected, if they are small enough to be stored in the
+// catalog itself.
 func (r *receivedChecker) expectFiles(m artifact.Manifest) error {
 	if isInline(m.Mod) {
 		if sum := artifact.ModSumOf(m.Mod.Digest); sum != m.ModSum {

@@ -25,7 +25,8 @@ type (
 		Used   int64 // time of last use as seen by the proposer, in microseconds since 1970
 	}
 
-	// ReclaimCommand announces that a dropped zip is about to be published again.
+	// ReclaimCommand announces that a dropped zip is about to be published again, so that nodes
+	// stop erasing their copies of it.
 	ReclaimCommand struct{ Module module.Version }
 
 	// RepublishCommand is like [PublishCommand], but for a zip that was dropped earlier.
@@ -122,8 +123,8 @@ func parseRemoval(key, value []byte) (artifact.Removal, error) {
 	return r, nil
 }
 
-// dropRow records the last time a version's zip was dropped. It is kept even after the zip is
-// published again.
+// dropRow records the last time a version's zip was dropped, that is, deleted from its manifest.
+// The row is kept even after the zip is published again.
 type dropRow struct {
 	seq   int64 // the change that dropped the zip; never 0, because an earlier change published it
 	zip   artifact.Ref

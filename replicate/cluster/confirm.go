@@ -23,8 +23,8 @@ type Unconfirmed struct {
 
 // Confirm waits briefly until the other members have applied the log as far as this node, and
 // returns those that have not. It polls the members, and sends this node's status with each poll.
-// From that status, even a member that cannot apply the log learns before Confirm returns that its
-// rules are out of date; see [Freshness].
+// That status shows how far this node has applied the log. So even a member that cannot apply new
+// entries learns, before Confirm returns, that its rules are out of date; see [Freshness].
 func (c *Cluster) Confirm(ctx context.Context) []Unconfirmed {
 	raftLog := c.Raft
 	ctx, cancel := context.WithTimeout(ctx, confirmWait)

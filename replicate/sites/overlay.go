@@ -17,7 +17,8 @@ import (
 // Each wrapper's Epoch method returns a counter that tells the guard when to reload. The counter
 // increases whenever the catalog's rules or the rules in memory change.
 
-// uncommitted returns the current rules if they may not be fully committed yet, and otherwise nil.
+// uncommitted returns the centre's current rules if they may not be fully committed to this site's
+// catalog yet, and otherwise nil.
 func (s *Site) uncommitted() *signedRules {
 	if !s.pending.Load() {
 		return nil
@@ -56,9 +57,9 @@ func (r removalOverlay) Removals(ctx context.Context) ([]artifact.Removal, error
 	return all, err
 }
 
-// Blocks wraps the stored malware blocks, adding those from the centre. The argument is nil if
-// blocks are disabled on this node. In that case the centre's blocks apply only if the site has a
-// [Link].
+// Blocks wraps the stored list of versions that are blocked as malware, adding those that the
+// centre blocks. The argument is nil if blocking is disabled on this node. In that case the
+// centre's blocks apply only if they arrive over a [Link], and not if they come from a bundle.
 func (s *Site) Blocks(stored guard.Blocks) guard.Blocks {
 	return blockOverlay{site: s, stored: stored}
 }

@@ -74,8 +74,9 @@ func (n NameStatus) Warnings() (all []string) {
 	return all
 }
 
-// advice returns instructions if this database is not being signed. The argument is the verifier
-// key of a healthy database that clients could switch to, or "".
+// advice tells the operator and the clients what to do if this checksum database has forked or no
+// longer signs new records. The argument is the verifier key of a healthy database that clients
+// could switch to, or "".
 func (n NameStatus) advice(healthyKey string) string {
 	switchAdvice := "the operator must create a key with a new name (modmirror sumdb key), and clients must set GOSUMDB to its value"
 	if healthyKey != "" {

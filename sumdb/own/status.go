@@ -21,7 +21,7 @@ const (
 	Retired   = "retired"   // an operator has stopped signing permanently
 )
 
-// NameStatus is the status of one database name under which the log is signed.
+// NameStatus is the status of one database name under which the cluster's own log is signed.
 type NameStatus struct {
 	Name    string `json:"name"`
 	Key     string `json:"key"`
@@ -31,9 +31,9 @@ type NameStatus struct {
 	Problem string `json:"problem,omitempty"`
 	Lookups int64  `json:"lookups"` // number of lookups on this node since it started
 
-	// Lost is the size of a signed head that this node has seen but that the log does not contain.
-	// Clients with that head see a fork. It is 0 if there is none, or if the database is not
-	// active.
+	// Lost is the size of a signed tree head that this node has seen but that the log does not
+	// contain, for example because a data directory was rolled back. Clients with that head see a
+	// fork. Lost is 0 if there is no such head, or if the database is not active.
 	Lost int64 `json:"lost,omitempty"`
 
 	Witnesses []string `json:"witnesses,omitempty"`

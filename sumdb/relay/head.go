@@ -52,7 +52,7 @@ type head struct {
 	tree tlog.Tree
 }
 
-// answerBytes is the size of each copy's cache of lookup responses.
+// answerBytes is the size in bytes of the cache of lookup responses in each [logCopy].
 const answerBytes = 8 << 20
 
 func openCopy(config *Config, requests task.Semaphore, key string) (*logCopy, error) {
@@ -86,7 +86,7 @@ func openCopy(config *Config, requests task.Semaphore, key string) (*logCopy, er
 	return c, nil
 }
 
-// readHead returns the stored head, or nil if there is none.
+// readHead returns the tree head that is saved on disk, or nil if there is none.
 func (c *logCopy) readHead() (*head, error) {
 	h := new(head)
 	found, err := disk.ReadJSON(filepath.Join(c.dir, "head"), h)
@@ -124,7 +124,8 @@ func (c *logCopy) withLock(ctx context.Context, f func() error) error {
 	return f()
 }
 
-// refresh fetches the centre's newest head.
+// refresh fetches and verifies the centre's newest tree head, and makes it the current one if it is
+// newer.
 func (c *logCopy) refresh(ctx context.Context) (err error) {
 	defer func() {
 		if !errors.Is(err, context.Canceled) {
@@ -150,8 +151,9 @@ func (c *logCopy) refresh(ctx context.Context) (err error) {
 	return nil
 }
 
-// refreshCheckpoint fetches the checkpoint that matches the current head. If the centre's
-// checkpoint is for a different tree, the old checkpoint is kept until the next attempt.
+// refreshCheckpoint fetches the centre's checkpoint for the current tree head. A checkpoint is the
+// same head, signed in the format of [artifact.FormatCheckpoint]. If the centre's checkpoint is for
+// a different tree, the old checkpoint is kept until the next attempt.
 func (c *logCopy) refreshCheckpoint(ctx context.Context) {
 	msg, err := c.get(ctx, "checkpoint", artifact.MaxTreeHead)
 	if err != nil {

@@ -110,8 +110,8 @@ func (s *Policies) Apply(r Request) (any, error) {
 
 	result, err := s.commit(ctx, rules, r.actor(body.By), body.Replaces)
 	if err == nil {
-		// Reviewing the policy for side effects can take seconds. Do it after the commit, so that
-		// it cannot delay an urgent rule.
+		// Checking the policy for unintended effects to warn about can take seconds. Do it after
+		// the commit, so that it cannot delay an urgent rule.
 		result.Warnings = append(result.Warnings, s.newReview(rules, feeds).notes(ctx)...)
 	}
 	return &result, err

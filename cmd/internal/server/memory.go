@@ -66,16 +66,18 @@ type burstDetector struct {
 const (
 	// quietBytes is the allocation per gcInterval below which the process counts as idle.
 	quietBytes = 1 << 20
-	// burstBytes is the minimum that a burst must allocate to justify a forced collection.
+	// burstBytes is how much a burst of activity must allocate to justify forcing a garbage
+	// collection when it ends.
 	burstBytes = 4 << 20
 	// burstPause is how many quiet intervals may occur within one burst. Releasing memory too early
-	// is costly: getting it back takes 4% of one second's throughput.
+	// is costly: getting it back from the OS lowers throughput by 4% for one second.
 	burstPause = 5
 )
 
-// ended updates the detector's state and reports whether a burst has just ended. It is called once
-// per gcInterval with the total bytes allocated so far. Bursts smaller than the live heap are
-// ignored, so the extra collection costs no more than the runtime's default pacing would.
+// ended updates the detector's state and reports whether a burst of allocation has just ended, in
+// which case the caller forces a garbage collection. It is called once per gcInterval with the
+// total bytes allocated so far. Bursts smaller than the live heap are ignored, so the extra
+// collection costs no more than the runtime's default pacing would.
 func (b *burstDetector) ended(allocated, live uint64) bool {
 	added := allocated - b.lastAllocated
 	size := b.size

@@ -94,7 +94,8 @@ func (r Rules) ProxyFor(u *url.URL) (*url.URL, error) {
 }
 
 // processRules returns the proxy rules from this process's environment. They are read on first use
-// rather than at startup, because a command may first adopt the proxy variables of a node.
+// rather than at startup, because a CLI command may first copy the local node's proxy variables
+// into its own environment.
 var processRules = sync.OnceValue(func() Rules { return NewRules(os.Getenv) })
 
 // Proxy returns the proxy that the environment selects for req. It is suitable for use as
@@ -122,7 +123,8 @@ func CheckVariables() error {
 	return nil
 }
 
-// Configure makes t use [Proxy], and return an [*Error] for a refused tunnel. It returns t.
+// Configure makes t use [Proxy], and return an [*Error] if the proxy refuses a CONNECT request. It
+// returns t.
 func Configure(t *http.Transport) *http.Transport {
 	t.Proxy = Proxy
 	t.OnProxyConnectResponse = CheckTunnel

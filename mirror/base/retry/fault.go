@@ -36,7 +36,8 @@ import (
 )
 
 // Fault wraps an error to mark it as a transient failure of a remote host, which is worth retrying.
-// It preserves the error's message and class. A Fault is immutable once it has been returned.
+// It keeps the error's message, and errors.Is still matches the wrapped error. A Fault is immutable
+// once it has been returned.
 type Fault struct {
 	Err error
 	// Since is when the host's current run of failures began. It is zero if this may be an isolated

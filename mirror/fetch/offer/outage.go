@@ -73,9 +73,9 @@ func (f *Filter) Deliverable(ctx context.Context,
 // directly. The go command requests @latest only if no listed version is suitable, for example to
 // upgrade a pseudo-version.
 //
-// During an outage, or if HEAD does not contain the module, it falls back to tagged. This argument
-// is the info of the highest tag, which the catalog stores because it can be found without the git
-// history.
+// If the git host is unavailable, or if HEAD does not contain the module, it falls back to tagged.
+// This argument is the info of the highest tag, which the catalog stores because it can be found
+// without the git history.
 func (f *Filter) newestCommit(ctx context.Context, path string, tagged *resolve.Answer) *resolve.Answer {
 	// If the fallback is itself a recent commit, wait only briefly for a newer one.
 	if slices.ContainsFunc(versionsIn(artifact.OpLatest, tagged), module.IsPseudoVersion) {
@@ -91,9 +91,11 @@ func (f *Filter) newestCommit(ctx context.Context, path string, tagged *resolve.
 	return head
 }
 
-// usableVersions returns the versions in the answer, and those that clients can download and verify
-// during an outage. The second result is empty if the answer can be sent unchanged. For a stale
-// answer, start is the time at which its refresh began.
+// usableVersions checks for an outage that keeps the mirror from fetching, committing or signing
+// new versions. If there is one, it returns the versions in a, the answer to a list or @latest
+// request, and the versions that clients can still download and verify. If usable is empty, a can
+// be sent unchanged. The stale argument means that a is an old answer that could not be refreshed
+// in time, and start is when that refresh began.
 func (f *Filter) usableVersions(ctx context.Context, req artifact.Request, a *resolve.Answer, stale bool,
 	start time.Time) (offered, usable []string) {
 	path := req.Module.Path
@@ -151,8 +153,9 @@ func (f *Filter) usableVersions(ctx context.Context, req artifact.Request, a *re
 	return offered, nil
 }
 
-// offeredAndHeld returns the versions in the answer, and the stored versions on which clients could
-// fall back. If either result is empty, the answer must be sent unchanged.
+// offeredAndHeld returns the versions in the answer to a list or @latest request, and the stored
+// versions that clients could use instead if those cannot be fetched. If either result is empty,
+// the answer must be sent unchanged.
 func (f *Filter) offeredAndHeld(ctx context.Context, req artifact.Request, a *resolve.Answer,
 	stale bool) (offered, held []string) {
 	path := req.Module.Path
@@ -172,8 +175,9 @@ func (f *Filter) offeredAndHeld(ctx context.Context, req artifact.Request, a *re
 	return offered, held
 }
 
-// onlyAllowed removes refused versions from both slices, without using the network. After an error
-// it may leave some in, which is safe because [Filter.Allowed] runs later.
+// onlyAllowed removes the versions that the rules refuse from held and, for a list request, from
+// offered. It does not use the network. After an error it may leave some in, which is safe because
+// the answer still passes through [Filter.Allowed] before it is sent.
 func (f *Filter) onlyAllowed(ctx context.Context, req artifact.Request,
 	offered, held []string) (allowedOffered, allowedHeld []string) {
 	path := req.Module.Path
@@ -209,8 +213,9 @@ func (f *Filter) onlyAllowed(ctx context.Context, req artifact.Request,
 	return listed, held
 }
 
-// reduce removes from the answer the unusable versions that the go command would prefer to a usable
-// one.
+// reduce changes a list or @latest answer so that the go command picks a usable version, meaning
+// one that it can download and verify right now. For example, if the list offers v1.0.0, v1.1.0 and
+// v1.2.0, and only v1.1.0 is usable, reduce removes v1.2.0.
 func (f *Filter) reduce(ctx context.Context, req artifact.Request, a *resolve.Answer, offered,
 	usable []string) *resolve.Answer {
 	path := req.Module.Path

@@ -61,8 +61,9 @@ func (p *pathCache) mergeAgain(ctx context.Context, path string) *entry {
 	return merged
 }
 
-// catchUp updates the cached entry from the catalog, and returns it. If two nodes refreshed
-// concurrently, the answer that comes later in the Raft log wins, regardless of timestamps.
+// catchUp updates the cached entry from the catalog, and returns it. If two nodes asked the
+// upstream about path concurrently, the answer that comes later in the Raft log wins, regardless of
+// timestamps.
 func (p *pathCache) catchUp(ctx context.Context, path string) *entry {
 	defer p.lock(path)()
 

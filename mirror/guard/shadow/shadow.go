@@ -30,7 +30,7 @@ import (
 type Catalog interface {
 	// PublicVersions returns the stored versions of path that were verified against a public
 	// checksum database. The decidable result reports whether the cluster's feature level is high
-	// enough to record an operator's decisions about them.
+	// enough to record whether an operator accepts them as the company's own.
 	PublicVersions(ctx context.Context, path string) (all map[string]artifact.Ownership, decidable bool, err error)
 	// Modules returns one page of the sorted module paths that begin with prefix, starting after
 	// the given path.
@@ -95,7 +95,8 @@ func (f *Finder) isServedPrivate(path string) bool {
 }
 
 // Refused returns the versions of a module path that must not be served, each with its error. These
-// are the public versions of a private module that no operator has adopted.
+// are versions that came from the public upstream although the path is now configured as private,
+// and that no operator has adopted as the company's own.
 func (f *Finder) Refused(ctx context.Context, path string) (map[string]*Error, error) {
 	if f == nil || !f.isServedPrivate(path) || f.hasNoPublicVersions(ctx, path) {
 		return nil, nil

@@ -104,7 +104,8 @@ func newBriefer(c *Client) *briefer {
 	}
 }
 
-// noteChanges records the changes that the centre has reported.
+// noteChanges records which modules and rules the centre reports as changed, and wakes
+// [briefer.run] to ask the centre about the affected modules.
 func (b *briefer) noteChanges(news News) {
 	if b.client.config.Site == nil {
 		return
@@ -120,7 +121,7 @@ func (b *briefer) noteChanges(news News) {
 	}
 }
 
-// run keeps the briefings current until ctx is done.
+// run keeps the [Briefing] of each stored module current until ctx is done.
 func (b *briefer) run(ctx context.Context) {
 	if b.client.config.Site == nil {
 		return
@@ -160,7 +161,8 @@ func (b *briefer) run(ctx context.Context) {
 	}
 }
 
-// anyModuleError returns the error of an arbitrary module whose briefing has failed, or nil.
+// anyModuleError returns the error of an arbitrary module whose [Briefing] could not be fetched or
+// stored, or nil.
 func (b *briefer) anyModuleError() error {
 	for _, err := range b.retries {
 		if err != nil {
@@ -188,7 +190,8 @@ func (b *briefer) reportError(err error) {
 	b.client.updateLink(func(s *linkState) { s.briefErr = err })
 }
 
-// step updates the queues, and sends one request if any module is due.
+// step queues the modules that need a new [Briefing], and sends one request to the centre if any of
+// them is due.
 func (b *briefer) step(ctx context.Context) error {
 	if err := b.queueOutdated(ctx); err != nil {
 		// queueOutdated has cleared the list of changed modules, but may not have queued them.
@@ -208,7 +211,7 @@ func (b *briefer) step(ctx context.Context) error {
 	return b.client.findings.save()
 }
 
-// queueOutdated queues the modules whose briefings may be out of date.
+// queueOutdated queues the modules whose [Briefing] may be out of date.
 func (b *briefer) queueOutdated(ctx context.Context) error {
 	b.mu.Lock()
 	changes := b.changes
@@ -243,7 +246,8 @@ func (b *briefer) queueOutdated(ctx context.Context) error {
 	return b.queueRelated(ctx, changes.paths)
 }
 
-// queueFailedAndExpired queues the modules whose briefing has failed, is incomplete or has expired.
+// queueFailedAndExpired queues the modules whose [Briefing] could not be fetched or stored, is
+// incomplete or has expired.
 func (b *briefer) queueFailedAndExpired(now time.Time) {
 	b.enqueue(b.routine, slices.Collect(maps.Keys(b.retries))...)
 	for p, expiry := range b.expires {
@@ -254,8 +258,8 @@ func (b *briefer) queueFailedAndExpired(now time.Time) {
 	}
 }
 
-// queueStored schedules an immediate refresh for each stored module that a rule may affect. If all
-// is set, it also schedules a low-priority refresh for the other stored modules.
+// queueStored schedules an immediate refresh of the [Briefing] for each stored module that a rule
+// may affect. If all is set, it also schedules a low-priority refresh for the other stored modules.
 func (b *briefer) queueStored(ctx context.Context, all bool) error {
 	stored, err := b.client.config.Site.Modules(ctx, "")
 	if err != nil {
@@ -306,8 +310,9 @@ func (b *briefer) enqueue(queue map[string]bool, paths ...string) {
 }
 
 // nextBatch selects queued modules for one request, the urgent ones first. It maps each path to the
-// digest of the edge's current briefing. The modules stay queued until the centre has answered. If
-// the routine queue is used, nextBatch also advances b.routineAt.
+// digest of the edge's current [Briefing]. The modules stay queued until the centre has answered.
+// If nextBatch uses the low-priority queue, b.routine, it also sets the time at which that queue is
+// next due.
 func (b *briefer) nextBatch() map[string]string {
 	queues := []map[string]bool{b.urgent}
 	if len(b.routine) > 0 && (len(b.urgent) > 0 || time.Now().After(b.routineAt)) {
@@ -331,8 +336,8 @@ func (b *briefer) nextBatch() map[string]string {
 
 var errNoBriefing = unavailable("the centre cannot describe a module; see its log")
 
-// fetch requests briefings and stores them. The have argument maps each module path to the digest
-// of the briefing that the edge already has.
+// fetch requests a [Briefing] for each given module from the centre, and stores the results. The
+// have argument maps each module path to the digest of the briefing that the edge already has.
 func (b *briefer) fetch(ctx context.Context, have map[string]string) error {
 	req := Modules{Mark: b.client.state().mark, Have: have}
 	var resp Briefings
@@ -341,8 +346,8 @@ func (b *briefer) fetch(ctx context.Context, have map[string]string) error {
 	}
 
 	b.client.findings.update(resp.Modules)
-	// Save the findings now, because storing the briefings is slow. The error can be ignored: the
-	// step method saves again and reports it.
+	// Write the briefings' [guard.Findings] to disk now, because storing their other parts is slow.
+	// The error can be ignored: the step method saves again and reports it.
 	_ = b.client.findings.save()
 
 	for p := range have {
@@ -358,7 +363,8 @@ func (b *briefer) fetch(ctx context.Context, have map[string]string) error {
 	return nil
 }
 
-// store passes briefings to the site. A failed or partial briefing is requested again later.
+// store saves each module's [Briefing] in the edge's local mirror. A failed or partial briefing is
+// requested again later.
 func (b *briefer) store(ctx context.Context, briefings map[string]Briefing) {
 	ctx, cancel := context.WithTimeout(ctx, slowTimeout)
 	defer cancel()

@@ -38,8 +38,8 @@ var ErrRevoked = fmt.Errorf("the centre refuses the token of this edge, because 
 	"its operator needs a new one from modmirror token add --edge: %w", artifact.ErrUnavailable)
 
 // call sends a request to the centre, and verifies and decodes the signed response. The timeout
-// applies to the wait for the response to begin. The result lets the caller verify further
-// statements inside the response.
+// applies to the wait for the response to begin. The result lets the caller verify parts of the
+// response that have their own signature, such as the rules in [News].
 func (c *Client) call(ctx context.Context, path string, timeout time.Duration,
 	request, response any) (responseVerifier, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout+bodyTimeout)
@@ -127,7 +127,8 @@ type responseVerifier struct {
 	binding string // identifies the request; see [Binding]
 }
 
-// verify checks that the centre signed body in response to this request, and returns the statement.
+// verify checks that the centre signed body in response to this request, and returns the
+// [rules.Statement] parsed from signed.
 func (v responseVerifier) verify(signed []byte, kind string, body []byte) (rules.Statement, error) {
 	st, err := rules.Open(signed, v.key, kind)
 	if err != nil || st.For != v.binding || st.Check(body) != nil {

@@ -43,8 +43,9 @@ type linkState struct {
 // isUp reports whether the most recent poll succeeded.
 func (s linkState) isUp() bool { return s.err == nil && !s.lastContact.IsZero() }
 
-// isOldCentre reports whether the centre has answered with protocol 1 for longer than a rolling
-// upgrade takes.
+// isOldCentre reports whether the centre runs an old release that speaks only version 1 of the edge
+// protocol. A few such answers are normal during a rolling upgrade, so they must have continued for
+// five minutes.
 func (s linkState) isOldCentre() bool {
 	return !s.protocol1Since.IsZero() && s.lastContact.Sub(s.protocol1Since) > 5*time.Minute
 }
@@ -108,8 +109,8 @@ func (c *Client) Status() Status {
 }
 
 // Revoked returns [ErrRevoked] if the centre has refused the edge's token. This state persists,
-// even across a restart, until the next signed response. Meanwhile the edge must not serve private
-// modules.
+// even across a restart, until the centre accepts a request and sends a signed response. Meanwhile
+// the edge must not serve private modules.
 func (c *Client) Revoked() error {
 	if c.tokens.revoked.Load() {
 		return ErrRevoked

@@ -276,7 +276,8 @@ func (a *admission) receive(ctx context.Context, d *store.Draft, body io.Reader)
 }
 
 // refuse adds the sender's name to err. If the sender is at fault, refuse also reports a
-// verification failure and quarantines the draft, which is nil if no data has been received.
+// verification failure and quarantines draft, which holds the received bytes. The draft is nil if
+// there are none.
 func (a *admission) refuse(draft *store.Draft, err error) error {
 	from, reason := "peer "+a.source, FailPeer
 	if a.source == FromBucket {

@@ -37,7 +37,9 @@ type earlyFetch struct {
 	err        error
 }
 
-// SlowRecord is how long the lookup of a record may take before the upstream is probed for a zip.
+// SlowRecord is how long the fetch of a zip waits for the version's record before it also asks the
+// upstream whether the zip is available. If it is not, the fetch fails without waiting for the
+// record.
 const SlowRecord = time.Second
 
 // errFetchAgain means that the body was too large or truncated, and must be fetched again.

@@ -61,8 +61,8 @@ func (m *mod) isVanity(declared string) bool {
 	return m.repo.source.rule.isSingleRepo() || !m.redirected && names.Canonical(declared) == names.Canonical(m.path)
 }
 
-// checkRefused returns an error if the path leads to another module that the mirror is configured
-// not to serve.
+// checkRefused returns an error if a redirect or go-import page led from m.path to a module in
+// another repository, and the mirror is configured not to serve that module.
 func (m *mod) checkRefused() error {
 	if refuses := m.repo.clones.config.Refuses; m.readAs != "" && refuses != nil && refuses(m.readAs) {
 		return fmt.Errorf("%s leads to another repository, which is private: %w", m.path, artifact.ErrWithheld)

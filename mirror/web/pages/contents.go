@@ -43,9 +43,9 @@ type contentsKey struct {
 	withZip bool
 }
 
-// contentsOf returns the contents for v's overview page. If v is refused or has no zip, it reads
-// only the go.mod. Opening a refused zip creates an audit record, and an admin should be able to
-// check a version's status without leaving one.
+// contentsOf returns the go.mod, README, licences and packages for v's overview page. If v is
+// refused or has no zip, it reads only the go.mod. Opening a refused zip creates an audit record,
+// and an admin should be able to check a version's status without leaving one.
 func (s *overviewHandler) contentsOf(r *http.Request, v *stored.Version, root string) (*contents, error) {
 	key := contentsKey{module: v.Module, root: root, withZip: v.State() == stored.Verified}
 

@@ -134,7 +134,8 @@ func (w *Writer) lead(ctx context.Context) {
 type round func(context.Context) (time.Duration, error)
 
 // repeat runs a job in a loop until ctx is cancelled. Until this cluster is confirmed to own the
-// prefix, only jobCatalog runs, since that job establishes ownership.
+// backup's location in the bucket, only jobCatalog runs, since that job establishes ownership. The
+// owner is the cluster that wrote the newest segment.
 func (w *Writer) repeat(ctx context.Context, j job, run round) {
 	retry := firstRetry
 	for wait := time.Duration(0); ctx.Err() == nil && artifact.Sleep(ctx, wait); {
@@ -180,8 +181,8 @@ func (w *Writer) Flush(ctx context.Context) (err error) {
 		return err
 	}
 
-	// Uploading blobs commits a progress update, so run the shipper, which backs up the catalog,
-	// again to include that commit.
+	// The blob uploader commits its progress to the catalog. Back up the catalog again afterwards
+	// (shipper.round), so that the backup includes that commit.
 	for _, run := range []round{newBlobUploader(w).round, shipper.round, (&tileUploader{w: w}).round} {
 		_, roundErr := run(ctx)
 		err = errors.Join(err, roundErr)

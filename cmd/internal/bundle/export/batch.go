@@ -45,8 +45,9 @@ type describeBatch struct {
 // unavailable.
 var errOutage = errors.New("it cannot get a version now")
 
-// complete retries until every item has an answer. If an outage outlasts the retries, the answers
-// that report it are delivered as final.
+// complete queries the node until every version or list in the batch has an answer. If some are
+// still temporarily unavailable when the retries run out, their last error answers are passed to
+// d.deliver.
 func (d *describeBatch) complete(ctx context.Context) error {
 	var err error
 	for err == nil && len(d.pending) > 0 {
@@ -77,8 +78,8 @@ func (d *describeBatch) complete(ctx context.Context) error {
 	return nil
 }
 
-// askOnce requests the pending items and delivers their answers. An item whose answer reports an
-// outage stays pending.
+// askOnce asks the node about the versions and lists in d.pending, and passes the answers to
+// d.deliver. Those that are temporarily unavailable stay pending instead.
 func (d *describeBatch) askOnce(ctx context.Context) error {
 	indexes := slices.Sorted(maps.Keys(d.pending))
 	q := d.request
@@ -122,8 +123,9 @@ func (d *describeBatch) askOnce(ctx context.Context) error {
 	return outage
 }
 
-// markRetryable makes err retryable if the answer reports an outage. A status of 500 or 502 without
-// a FaultAge comes from the node itself rather than from its upstream, and is not retried.
+// markRetryable makes err retryable if the answer reports a temporary failure. The node sets
+// a.FaultAge when another host has failed. So a status of 500 or 502 without a FaultAge comes from
+// the node itself rather than from its upstream, and is not retried.
 func (a answer) markRetryable(err error) error {
 	if a.FaultAge == "" && a.Status < http.StatusServiceUnavailable {
 		return err

@@ -37,7 +37,8 @@ func (s *spool) add(files []file, p bundle.Place, data []byte) []file {
 	return files
 }
 
-// addContents writes a CONTENTS file for the given files to the spool.
+// addContents writes the bundle's table of contents (the file CONTENTS), which lists the given
+// files, to the spool.
 func (s *spool) addContents(c bundle.Contents, files iter.Seq[file]) (file, error) {
 	text := file{Offset: s.size}
 	w := bufio.NewWriter(s)

@@ -124,7 +124,8 @@ func (s *Server) Tiles(r api.Request) (any, error) {
 	case errors.Is(err, sumdb.ErrGap):
 		return tileAnswer{Gap: true}, nil
 	case errors.Is(err, artifact.ErrUnavailable) && db.Frozen(r.Context()) != nil:
-		// Retrying will not help while the database is frozen, so return a permanent error.
+		// Retrying will not help while the database is frozen because of a fork, so return a
+		// permanent error.
 		reason := strings.TrimSuffix(err.Error(), ": "+artifact.ErrUnavailable.Error())
 		return nil, fmt.Errorf("%s: %w", reason, artifact.ErrRefused)
 	}
