@@ -98,7 +98,7 @@ func hasOwnAdvice(err error) bool {
 }
 
 // absentCacheControl returns the Cache-Control header for a 404 that this mirror caches for ttl.
-// Downstream caches may keep it for the remainder of MaxNegativeTTL, up to 30s, so that a new
+// Downstream caches may keep it for MaxNegativeTTL minus ttl, but at most 30s, so that a new
 // version becomes visible within a minute.
 func absentCacheControl(ttl time.Duration) []string {
 	if left := min(resolve.MaxNegativeTTL-ttl, 30*time.Second) / time.Second; left > 0 {

@@ -67,7 +67,8 @@ func needOf(r *http.Request) (mv module.Version, need Need, ok bool) {
 	return mv, NeedAnswer, err == nil
 }
 
-// Lacks reports whether the mirror still cannot satisfy a [Need]. It does not use the network.
+// Lacks reports whether the mirror still lacks the data about mv that a client once requested, such
+// as the zip for [NeedZip]. It does not use the network.
 func (m *Mirror) Lacks(ctx context.Context, mv module.Version, need Need) (bool, error) {
 	if need == NeedAnswer {
 		if mv.Version == latest {

@@ -72,7 +72,7 @@ func (c *raftCore) isolate() error {
 	return old.(raft.WithClose).Close()
 }
 
-// servers returns the latest configuration, which may not be committed yet.
+// servers returns the members in the latest Raft configuration, which may not be committed yet.
 func (c *raftCore) servers() []raft.Server { return c.raft.GetConfiguration().Configuration().Servers }
 
 func (c *raftCore) otherServers() []raft.Server {

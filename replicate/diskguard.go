@@ -80,8 +80,8 @@ func (g *diskGuard) fail(err error) {
 }
 
 // write calls the given function, unless a disk fault has already stopped all writes. Any failure
-// is treated as a disk fault, except for errors that match errFull. A write that hangs triggers
-// [Handover.beginHang].
+// is treated as a disk fault, except for errors that match errFull. If the write hangs, the node
+// gives up any leadership; see [Handover.beginHang].
 func (g *diskGuard) write(what string, write func() error) error {
 	if err := g.Failed(); err != nil {
 		return err

@@ -18,8 +18,8 @@ import (
 	"modmirror/mirror/base/lru"
 )
 
-// history tracks the database's committed heads, pending heads and fork state. It uses only the
-// catalog, and never contacts a source.
+// history tracks a checksum database's tree heads, both committed and pending (verified, but not
+// yet committed), and whether it has forked. It uses only the catalog, and never contacts a source.
 type history struct {
 	*shared
 	verifier        note.Verifier
@@ -93,8 +93,8 @@ func (hist *history) committedBelow(ctx context.Context, below int64) (head, err
 	return hist.openHead(msg)
 }
 
-// newest returns the newest proven head, committed or pending. If no head is committed, the error
-// matches [fs.ErrNotExist].
+// newest returns the newest verified tree head, even if it is not committed to the catalog yet. If
+// no head is committed, the error matches [fs.ErrNotExist].
 func (hist *history) newest(ctx context.Context) (head, error) {
 	current, err := hist.committed(ctx)
 	if err != nil {
@@ -106,9 +106,10 @@ func (hist *history) newest(ctx context.Context) (head, error) {
 	return current, nil
 }
 
-// anchor returns the newest committed head whose rightmost tiles are full in the current tree. The
-// bits argument, anchorBits or deepBits, selects how many tile levels must be full. If there is no
-// such head, the error matches [fs.ErrNotExist].
+// anchor returns the newest committed head whose rightmost tiles have since filled up. Lookups
+// prefer such a head, because full tiles also suit clients with a newer tree; see "Anchors" in the
+// package comment. The bits argument, anchorBits or deepBits, selects how many tile levels must be
+// full. If there is no such head, the error matches [fs.ErrNotExist].
 func (hist *history) anchor(ctx context.Context, current head, bits uint) (head, error) {
 	return hist.committedBelow(ctx, current.N>>bits<<bits)
 }
@@ -188,8 +189,8 @@ func (hist *history) checkFrozen(ctx context.Context) error {
 	return hist.Frozen(ctx)
 }
 
-// Frozen returns an error if a fork has frozen the database, even if the evidence is not committed
-// yet. It reads only local state.
+// Frozen returns an error if a fork has stopped the verification of new records, even if the
+// evidence of that fork is not committed yet. It reads only local state.
 func (hist *history) Frozen(ctx context.Context) error {
 	if f := hist.uncommittedFork.Load(); f != nil {
 		return fmt.Errorf("the evidence is not committed yet: %w", frozenError(*f))

@@ -105,8 +105,8 @@ func (adv *advancer) peerHeads(ctx context.Context) (heads []result[head], err e
 	return heads, err
 }
 
-// peerLatest asks the peer s for its newest head. It does not join a running request, whose answer
-// may be too old; see doFresh.
+// peerLatest asks the peer s for its newest head. It always sends a new request, because the answer
+// to one already in progress may predate a head that the client has seen on that peer.
 func (adv *advancer) peerLatest(ctx context.Context, s *source) (head, error) {
 	ctx, cancel := context.WithTimeout(ctx, peerTimeout)
 	defer cancel()
@@ -124,7 +124,8 @@ func (adv *advancer) peerLatest(ctx context.Context, s *source) (head, error) {
 	return h, nil
 }
 
-// learnOne proves h and adds it to the pending heads, if it is newer than all known heads.
+// learnOne proves that h extends the newest known tree head, and adds it to the [pendingHeads]. It
+// does nothing unless h is larger than all known heads.
 func (adv *advancer) learnOne(ctx context.Context, h head) error {
 	if err := adv.history.checkFrozen(ctx); err != nil {
 		return err
@@ -154,7 +155,8 @@ func (adv *advancer) learnOne(ctx context.Context, h head) error {
 // does not advance this node's head, and must not be cached downstream.
 //
 // The caller passes the newest known head, and the error from its search for a newer head. The
-// returned error matches [fs.ErrNotExist] only if both that error and a source's response do.
+// returned error matches [fs.ErrNotExist] only if that search ended in "not found" and a source
+// also reports the tile as missing.
 func (srv *server) unprovenTile(ctx context.Context, t tlog.Tile, current head, searchErr error) ([]byte, error) {
 	switch {
 	case !isPlausibleTile(t, current.N), isInvalid(searchErr), srv.history.checkFrozen(ctx) != nil:

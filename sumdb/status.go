@@ -130,7 +130,8 @@ func (p *followProgress) setEnd(end int64) {
 	p.end = end
 }
 
-// set publishes the follower's position and its most recent error.
+// set records how far f has got in storing tiles, and its most recent error, for [DB.Status] to
+// report.
 func (p *followProgress) set(f *tileFollower, err error) {
 	p.mu.Lock()
 	p.next = f.next

@@ -75,7 +75,8 @@ func (im *Importer) stage(ctx context.Context, b *batchItem) error {
 	return err
 }
 
-// publishBatch publishes the staged versions, and sets their errors.
+// publishBatch publishes the versions that have passed their checks, and records each outcome in
+// the item's err field.
 func (im *Importer) publishBatch(ctx context.Context, batch []batchItem) {
 	var staged []*gate.Staged
 	for i := range batch {

@@ -51,8 +51,8 @@ func (f *Fetcher) FetchForPeer(ctx context.Context, mv module.Version, k artifac
 
 	fetchKind := f.kindToFetch(current, k)
 	got, _, err := f.fetchUpstream(writeCtx, mv, fetchKind, "peer")
-	// If the version has no valid zip, its other artifacts were still committed. Ask for the one
-	// that the peer wants.
+	// If the version has no valid zip, its other artifacts were still committed. Repeat the fetch
+	// for just the artifact that the peer wants.
 	if fetchKind != k && artifact.IsNoZip(err) {
 		fetchKind = k
 		got, _, err = f.fetchUpstream(writeCtx, mv, k, "peer")

@@ -63,7 +63,8 @@ func (f *Fetcher) Review(ctx context.Context, mv module.Version, id string) (Art
 	return Artifact{}, fmt.Errorf("other reviews have displaced its copy: %w", artifact.ErrUnavailable)
 }
 
-// reviews caches the zips under review, so that viewing several pages needs only one download.
+// reviews caches the refused zips that people are inspecting through [Fetcher.Review], so that
+// browsing several files of a zip needs only one download.
 type reviews struct {
 	mu     sync.Mutex
 	copies []*reviewCopy // guarded by mu; oldest first

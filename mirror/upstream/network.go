@@ -47,8 +47,9 @@ func newNetwork(c Config, control dialControl) *network {
 	return n
 }
 
-// within returns a dial check that rejects addresses more internal than ceiling. It runs after name
-// resolution, so DNS rebinding cannot bypass it.
+// within returns a dial check that rejects addresses more internal than ceiling, in the order
+// public, private, loopback (see [addrClass]). It runs after name resolution, so DNS rebinding
+// cannot bypass it.
 func within(ceiling addrClass) dialControl {
 	return func(_ context.Context, _, address string, _ syscall.RawConn) error {
 		ap, err := netip.ParseAddrPort(address)
@@ -101,8 +102,8 @@ func newTransport(c Config, proxy func(*http.Request) (*url.URL, error), control
 	}
 }
 
-// roundTrip sends req to a configured upstream. It also returns the upstream's address class, which
-// limits where its redirects may lead.
+// roundTrip sends req to a configured upstream. It also returns the upstream's address class
+// (public, private or loopback), which limits where its redirects may lead.
 func (n *network) roundTrip(req *http.Request) (*http.Response, addrClass, error) {
 	proxied := n.custom
 	if !proxied {
@@ -131,8 +132,8 @@ func (n *network) roundTrip(req *http.Request) (*http.Response, addrClass, error
 }
 
 // roundTripRestricted sends req, or returns errInnerAddress if its destination is more internal
-// than ceiling. Behind an HTTP proxy only literal IP addresses can be checked, because the proxy
-// resolves host names itself.
+// than ceiling, such as a loopback address when ceiling is privateAddr. Behind an HTTP proxy only
+// literal IP addresses can be checked, because the proxy resolves host names itself.
 func (n *network) roundTripRestricted(req *http.Request, ceiling addrClass) (*http.Response, error) {
 	if classifyHost(req.URL.Hostname()) > ceiling {
 		return nil, errInnerAddress

@@ -44,9 +44,9 @@ func (m *maker) addPacks(ctx context.Context, s *encryptedDir, work string, c *c
 	}
 }
 
-// repairPacks rebuilds any missing or damaged packs. It must run after
-// addPacks: a rebuilt pack omits versions that have changed since the original was written, so
-// older backups rely on finding those versions in a newer pack.
+// repairPacks rebuilds any missing or damaged packs. It must run after addPacks: a rebuilt pack
+// omits versions that have changed since the original was written, so older backups rely on finding
+// those versions in a newer pack.
 func (m *maker) repairPacks(ctx context.Context, s *encryptedDir, work string, c *checkedCatalog) error {
 	// prevTreeSizes holds the size of each checksum database when the previous pack was written.
 	var prevTreeSizes map[string]int64
@@ -79,9 +79,9 @@ func (m *maker) repairPacks(ctx context.Context, s *encryptedDir, work string, c
 	return nil
 }
 
-// makePack writes a pack of the blobs and tiles for the catalog changes in [from,
-// through), stopping early if the pack is full. prevTreeSizes gives the size of each
-// checksum database when the previous pack was written.
+// makePack writes a pack: an encrypted tar file with the blobs and tiles for the catalog changes
+// with seq in [from, through). It stops early if the pack is full. prevTreeSizes gives the size of
+// each checksum database when the previous pack was written.
 func (m *maker) makePack(ctx context.Context, s *encryptedDir, work string, c *checkedCatalog,
 	from, through int64, prevTreeSizes map[string]int64) (p pack, err error) {
 	p = pack{From: from, Through: through, Trees: map[string]int64{}}

@@ -94,7 +94,7 @@ func (c *DB) Diverged() error {
 	return nil
 }
 
-// Damaged returns the first damage found that cannot be repaired, or nil.
+// Damaged returns an error for the first irreparable corruption found in the catalog, or nil.
 func (c *DB) Damaged() error { return c.damage.err() }
 
 // View calls f in a read transaction. f must be quick, and must not retain the bytes it reads.

@@ -40,7 +40,9 @@ func (e *moduleEpochs) begin(path string) {
 	}
 }
 
-// end makes the counters even again after the write transaction has been committed or rolled back.
+// end signals that the modules passed to [moduleEpochs.begin] are no longer changing, by making
+// their counters even again. It is called after the write transaction has been committed or rolled
+// back.
 func (e *moduleEpochs) end() {
 	for _, epoch := range e.changing {
 		epoch.Add(1)

@@ -29,15 +29,15 @@ func (tx Tx) addPredecessor(cluster string) error {
 	return tx.bucket(bucketConfig).Put([]byte(predecessorPrefix+cluster), []byte{rowFormat})
 }
 
-// AddPredecessor records the given cluster as a predecessor, which allows a cluster restored from
-// this catalog to take over its bucket. Call it only on a copy of the catalog, never on a running
-// node.
+// AddPredecessor records that this catalog descends from the given cluster. A cluster restored from
+// this catalog may then take over the given cluster's bucket. Call it only on a copy of the
+// catalog, never on a running node.
 func (c *DB) AddPredecessor(cluster string) error {
 	return c.Update(func(tx Tx) error { return tx.addPredecessor(cluster) })
 }
 
-// SharesAncestor reports whether the clusters of two catalogs are the same, or have a common
-// predecessor.
+// SharesAncestor reports whether the clusters of two catalogs are the same, or descend from a
+// common cluster through restores or recoveries.
 func (c *Reader) SharesAncestor(ctx context.Context, other *Reader) (bool, error) {
 	ours, oursErr := c.lineage(ctx)
 	theirs, theirsErr := other.lineage(ctx)
@@ -45,7 +45,8 @@ func (c *Reader) SharesAncestor(ctx context.Context, other *Reader) (bool, error
 	return shared, errors.Join(oursErr, theirsErr)
 }
 
-// lineage returns the ids of the cluster and its predecessors.
+// lineage returns the ids of this cluster and of the clusters from which it was restored or
+// recovered.
 func (c *Reader) lineage(ctx context.Context) (all []string, err error) {
 	err = c.Read(ctx, func(tx Tx) error {
 		all = []string{tx.Cluster()}
@@ -57,8 +58,8 @@ func (c *Reader) lineage(ctx context.Context) (all []string, err error) {
 	return all, err
 }
 
-// DescendsFrom reports whether this cluster descends from the given one through one or more restores or
-// recoveries.
+// DescendsFrom reports whether this cluster descends from the given one through one or more
+// restores or recoveries.
 func (c *Reader) DescendsFrom(ctx context.Context, cluster string) (ok bool, err error) {
 	err = c.Read(ctx, func(tx Tx) error {
 		ok = tx.get(bucketConfig, []byte(predecessorPrefix+cluster)) != nil

@@ -45,7 +45,8 @@ func (s SumDB) String() string {
 	return "the nodes that ask " + s.database
 }
 
-// Get asks the owner to fetch path from the database.
+// Get fetches path from the checksum database through the node that owns this request; see
+// [Owners].
 func (s SumDB) Get(ctx context.Context, path string, limit int64) ([]byte, error) {
 	q := newSumDBCall(s.database, path)
 	r := askOwners(ctx, s.asker, q, s.asker.owners.Of(q.key))

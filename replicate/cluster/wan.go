@@ -32,8 +32,8 @@ type WANLimit struct {
 
 const (
 	wanBurst = 256 << 10 // capacity of the token bucket in bytes
-	// maxWANDebt caps the debt from urgent transfers at the number of bytes that the rate allows in
-	// this time.
+	// maxWANDebt caps [WANLimit.debt], the excess traffic that background pulls must make up for.
+	// At a rate of 1 MB/s, for example, the cap is 10 MB.
 	maxWANDebt = 10 * time.Second
 	// minBackgroundShare is the fraction of the rate that background pulls keep while they are
 	// making up for urgent traffic.

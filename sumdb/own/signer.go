@@ -30,7 +30,7 @@ import (
 const (
 	standbyDelay = time.Second           // how long a follower waits for the leader to sign
 	signTimeout  = 30 * time.Second      // timeout for signing one head
-	shortPause   = 50 * time.Millisecond // pause after signing a private record, and between takeover checks
+	shortPause   = 50 * time.Millisecond // pause after signing a private record, and between polls in awaitTakeover
 
 	// After a failure, the pause before the next attempt doubles from minBackoff up to maxBackoff.
 	minBackoff = 50 * time.Millisecond
@@ -152,8 +152,9 @@ func (s *signer) step(ctx context.Context) error {
 	return err
 }
 
-// idle is called when there is nothing to sign. It checks the bucket if a check is due, and then
-// waits for the next Raft entry to be applied.
+// idle is called when there is nothing to sign. It periodically checks that the bucket still has
+// the newest records and that no other cluster has taken over the database. It then waits for the
+// next Raft entry to be applied.
 func (s *signer) idle(ctx context.Context, row *artifact.OwnName, applied <-chan struct{}) error {
 	if err := s.auditChain(ctx, row); err != nil {
 		return err
@@ -177,9 +178,9 @@ func (s *signer) sync(ctx context.Context) error {
 	return s.Sync(ctx)
 }
 
-// pauseIfPrivate pauses briefly if the given record is private, so that the following private
-// versions share one head. Private versions are appended even when no lookup is waiting, and
-// signing each one separately would slow down an import.
+// pauseIfPrivate pauses briefly if the given record is private, so that more records can accumulate
+// and be covered by one signed head. Private versions are appended to the log even when no lookup
+// is waiting, so an import adds many in a row, and signing a head for each would slow it down.
 func (s *signer) pauseIfPrivate(ctx context.Context, id int64) {
 	if newest, err := s.Catalog.Records(ctx, id, 1); err == nil && newest[0].IsPrivate() {
 		await(ctx, time.After(shortPause))
@@ -187,7 +188,8 @@ func (s *signer) pauseIfPrivate(ctx context.Context, id int64) {
 }
 
 // loadState returns the catalog row of this key's database (nil if it is new) and the state of the
-// log. It also updates the key file and this node's .head file.
+// log. It also adds the cluster's id to the key file, and saves the last committed tree in this
+// node's .head file, which is used to detect rollbacks.
 func (s *signer) loadState(ctx context.Context) (row *artifact.OwnName, st artifact.OwnState, err error) {
 	if row, err = s.catalogRow(ctx); err != nil {
 		return nil, st, err
@@ -280,8 +282,8 @@ func (s *signer) commitHead(ctx context.Context, row *artifact.OwnName, st artif
 		if err := s.key.claim(st); err != nil {
 			return err
 		}
-		// A database can be bound to the bucket only once it has a head in the catalog. So start by
-		// signing the empty tree, which has no records to save.
+		// The catalog can record which bucket holds a database's records only once that database
+		// has a head. So start by signing the empty tree, which has no records to save.
 		if marked, _ := s.markedTree(); s.UseBucket && marked.N == 0 {
 			size = 0
 		}

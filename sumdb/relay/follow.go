@@ -146,9 +146,10 @@ func (c *logCopy) fetchTiles(ctx context.Context) error {
 	return nil
 }
 
-// findMissing adds to c.missing the stored versions whose records have not been copied, and reports
-// whether the batch is full. Such versions exist because a client skips the lookup if its go.sum
-// already lists the version. Another client may still need the record during an outage.
+// findMissing adds to c.missing the stored versions whose records have not been copied from the
+// centre, and reports whether it stopped at the limit of batchRecords. Such versions exist because
+// a client skips the lookup if its go.sum already lists the version. Another client may still need
+// the record while the centre is unreachable.
 func (c *logCopy) findMissing(ctx context.Context, catalog Catalog) (full bool) {
 	if c.missing == nil {
 		c.missing = map[module.Version]artifact.Record{}

@@ -143,7 +143,8 @@ func (r *review) isOnlyVulnerable(mv module.Version) bool {
 }
 
 // advisoryNotes returns notes about advisories that may concern a stored module without matching
-// it, and about feed entries that cannot be parsed. The map lists the stored versions by path.
+// it, such as one for example.com/m/sub when example.com/m is stored. It also reports feed entries
+// that cannot be parsed. The map lists the stored versions by path.
 func (r *review) advisoryNotes(versions map[string][]string) (notes []string) {
 	var unreadable []string
 	for _, source := range r.rules.Feeds() {

@@ -51,8 +51,9 @@ record. modmirror who lists the clients that fetched them.` + patternHelp,
 	}
 }
 
-// shadowedCommand sets up cmd to adopt or disown public versions that are stored under a private
-// path. If decision is [artifact.Undecided], the command only lists those versions.
+// shadowedCommand sets up cmd to decide about versions that were fetched from the public upstream
+// before their path became private: to serve them again (adopt) or keep refusing them (disown). If
+// decision is [artifact.Undecided], the command only lists those versions.
 func shadowedCommand(decision artifact.Ownership, cmd *cobra.Command) *cobra.Command {
 	admin := adminFlags(cmd)
 	out := outputFlag(cmd)

@@ -72,8 +72,8 @@ func (p *Period) Type() string { return "duration" }
 // String implements [pflag.Value].
 func (p *Period) String() string { return units.FormatDuration(time.Duration(*p)) }
 
-// keepFlag is the value of --ledger-keep. Unlike [Period], it accepts the ambiguous unit M, because
-// an earlier release (commit 2bacdab) did.
+// keepFlag is the value of --ledger-keep. Unlike [Period], it accepts the ambiguous unit M (months
+// or minutes), because an earlier release (commit 2bacdab) did.
 type keepFlag struct {
 	*Period
 	warnings []string

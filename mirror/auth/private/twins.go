@@ -22,7 +22,8 @@ type Location struct {
 	dir                  string // the modules' directory within a repository
 }
 
-// NewLocation returns the Location of an entry with these values of `git:` and `directory:`.
+// NewLocation returns the Location of an [Entry], given its `git:` URL template and its
+// `directory:` setting.
 func NewLocation(template, dir string) Location {
 	if template == "" {
 		return Location{}
@@ -96,7 +97,8 @@ func splitMajor(modulePath string) (prefix, major string) {
 	return prefix, major
 }
 
-// root returns the canonical pattern of e, without a major version.
+// root returns e.Match in canonical form, without a major version suffix. For example,
+// "example.com/SDK/v2" becomes "example.com/sdk".
 func (e *Entry) root() string {
 	root, _ := splitMajor(names.Canonical(strings.TrimSuffix(e.Match, "/")))
 	return root

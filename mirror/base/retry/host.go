@@ -60,7 +60,8 @@ type Host struct {
 	silence
 }
 
-// NewHost returns a Host with the given retry window, or nil if the window is 0.
+// NewHost returns a Host with the given retry window, which is how long failed requests are
+// retried. It returns nil if the window is 0.
 //
 // The probe function checks whether the host is reachable. It must send a request that a working
 // host answers immediately, and return any transport error. If probe is nil, the host is never
@@ -126,7 +127,8 @@ func (h *Host) trialWaitTime() time.Duration {
 	return trialWait - time.Since(h.trialBegan)
 }
 
-// admitNow is like [Host.Admit], but does not wait for a running trial request.
+// admitNow is like [Host.Admit], but does not wait for the outcome of a request that is testing
+// whether the host has recovered.
 func (h *Host) admitNow(key string) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -208,14 +210,14 @@ func (h *Host) rejectionError(file *streak, now time.Time) error {
 	}
 }
 
-// isTrialRunning reports whether a trial request is in progress, and is too recent to be replaced.
-// The caller holds h.mu.
+// isTrialRunning reports whether a request is testing if the host has recovered, and began less
+// than trialLimit ago. The caller holds h.mu.
 func (h *Host) isTrialRunning(now time.Time) bool {
 	return h.trial != nil && now.Sub(h.trialBegan) < trialLimit
 }
 
-// beginTrial records the start of a trial request, replacing any running one. The caller holds
-// h.mu.
+// beginTrial records the start of a request that tests whether the host has recovered. It replaces
+// any such trial that is still running. The caller holds h.mu.
 func (h *Host) beginTrial(now time.Time) {
 	h.endTrial()
 	h.trial = make(chan struct{})

@@ -57,9 +57,10 @@ type Bucket struct {
 	firstFail, lastFail time.Time
 }
 
-// Timeouts for the start of a response. A build requests hundreds of zips, so the short timeout
-// applies for bucketHungFor after the bucket was found to hang. Reading the body is limited
-// separately, by [gate.TimedBody].
+// Timeouts for the start of a response. The normal timeout is bucketWait. Once the bucket is found
+// to hang, bucketShortWait replaces it for bucketHungFor, so that a build does not wait the full
+// time for each of its hundreds of zips. Reading the body is limited separately, by
+// [gate.TimedBody].
 const (
 	bucketWait      = 10 * time.Second
 	bucketShortWait = time.Second

@@ -15,7 +15,8 @@ import (
 // range as a list of events. For example, "introduced 1.2.0" and "fixed 1.2.5" become the interval
 // [v1.2.0, v1.2.5). A "last_affected" event gives an inclusive upper bound instead.
 
-// spans returns the affected intervals. If ok is false, they may lack some affected versions.
+// spans returns the intervals of versions that the advisory affects. If ok is false, they may lack
+// some affected versions.
 func (a *affectedPackage) spans() (spans []span, ok bool) {
 	custom := a.customSpans()
 
@@ -110,7 +111,7 @@ func spansOfRanges(ranges []versionRange) (spans []span, ok bool) {
 	return spans, ok
 }
 
-// step is a parsed event of a range.
+// step is a parsed event of an OSV version range, such as "introduced 1.2.0" or "fixed 1.2.5".
 type step struct {
 	at   point
 	kind int

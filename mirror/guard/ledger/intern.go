@@ -11,8 +11,8 @@ type internTable[T comparable] struct {
 type internedValue[T any] struct {
 	value T
 	size  int64
-	// weight is the total size charged for the rows that refer to this value. The value is freed
-	// when its weight reaches zero.
+	// weight is the sum of [table.weightOf] over the ledger rows that refer to this value. It
+	// doubles as a reference count: the value is freed when it reaches zero.
 	weight int64
 }
 

@@ -18,7 +18,8 @@ type signedRules struct {
 	key          note.Verifier
 }
 
-// queueRules queues rules for [Config.Adopt], replacing any that are still waiting.
+// queueRules queues the centre's latest rules for [Config.Adopt], replacing any that are still
+// waiting.
 func (c *Client) queueRules(st rules.Statement, pending signedRules) {
 	c.updateLink(func(s *linkState) {
 		s.newestRules = st
@@ -37,7 +38,8 @@ func (c *Client) queueRules(st rules.Statement, pending signedRules) {
 }
 
 // adoptRules passes queued rules to [Config.Adopt] until ctx is done. It runs in its own goroutine,
-// so that a slow disk or a feed download cannot delay the polls, which deliver revocations.
+// so that a slow disk or the download of an advisory feed cannot delay the polls of the centre,
+// which deliver revocations.
 func (c *Client) adoptRules(ctx context.Context) {
 	for {
 		var pending signedRules

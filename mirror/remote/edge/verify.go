@@ -118,7 +118,7 @@ func (c *Client) verifyAtCentre(ctx context.Context, cred Credential) (Reader, e
 	}
 
 	// A response is unusable if it predates a revocation that the edge has seen. Make several
-	// attempts, because the next one may reach an up-to-date node.
+	// attempts, because the next one may reach an up-to-date node of the centre.
 	for range 3 {
 		var resp Readers
 		resp, err = retry.Ask(ctx, c.health, ReadersPath, func(ctx context.Context) (Readers, error) {
@@ -140,8 +140,8 @@ func (c *Client) verifyAtCentre(ctx context.Context, cred Credential) (Reader, e
 }
 
 // checkUsable returns an error if credentials should not be sent to the centre right now. They must
-// not go to a server that has not proven to be the centre, and clients should not wait for a centre
-// that is down.
+// not go to a server that has not authenticated itself as the centre, and clients should not wait
+// for a centre that is down.
 func (s linkState) checkUsable(retryFor time.Duration) error {
 	answeredRecently := s.authenticated && time.Since(s.lastContact) <= max(minOfflineTTL, retryFor+pollWait)
 	if s.err == nil || answeredRecently {
@@ -169,9 +169,9 @@ func (c *Client) lookUpReaders(ctx context.Context, list []Credential) (resp Rea
 	return resp, nil
 }
 
-// confirmTokens extends the validity of the cached tokens after a poll. If the centre may have
-// revoked a token, it first revalidates all of them, so that a revoked token cannot keep working
-// during a later outage.
+// confirmTokens extends the validity of the cached tokens after a successful poll of the centre. If
+// the centre may have revoked a token, the edge first asks it about every cached token, so that a
+// revoked token cannot keep working during a later outage of the centre.
 func (c *Client) confirmTokens(ctx context.Context, news News, key string) error {
 	due, recheck := c.tokens.beginRecheck(news.Mark)
 	for list := range slices.Chunk(due, MaxCredentials) {

@@ -32,7 +32,7 @@ type Cluster interface {
 	ID() string
 	// ShouldFollow reports whether this node should follow the feed on behalf of its cluster.
 	ShouldFollow() bool
-	// Claims returns the progress that each peer last reported.
+	// Claims returns each peer's last report of how far the feed has been copied.
 	Claims() []Claim
 	// PolicyVersion returns the version of the cluster's policy, or 0 if it has none.
 	PolicyVersion(context.Context) int64
@@ -226,8 +226,8 @@ func (f *Follower) followWhileLeader(ctx context.Context) (done bool, err error)
 	return done, err
 }
 
-// copyPages copies pages until ctx is done. With [Config.Once], it returns after the last page and
-// the retries.
+// copyPages reads the feed page by page and copies the listed versions, until ctx is done. With
+// [Config.Once], it returns once it has copied the last page and retried the failed entries.
 func (f *Follower) copyPages(ctx context.Context) (done bool, err error) {
 	failures := 0  // consecutive pages that could not be read or copied
 	atEnd := false // whether the last page was the end of the feed

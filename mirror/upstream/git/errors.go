@@ -35,7 +35,8 @@ type unlocatedError struct{ error }
 
 func (e unlocatedError) Unwrap() error { return e.error }
 
-// Unlocated reports whether err occurred before it was known whether the repository exists.
+// Unlocated reports whether err is a failure to locate a repository or list its refs, such as a
+// timeout, that leaves the repository's existence unknown. It is false for a definite "not found".
 func Unlocated(err error) bool { return errors.As(err, &unlocatedError{}) && !artifact.IsAbsent(err) }
 
 // notFound returns an error that matches [fs.ErrNotExist] without including that error's text.

@@ -56,8 +56,9 @@ func (r *repo) refsSince(ctx context.Context, since time.Time) (*refs, time.Time
 }
 
 // cachedListing returns the cached refs or "no such repository" error, and the time of the listing
-// that produced this result. The time is zero unless the result is newer than all of these: since,
-// the last push, and the last erasure of the clone.
+// that produced this result. A zero time means a cache miss. A listing is used only if it is newer
+// than the since argument, the last notification of a push, and the last deletion of the clone by
+// the [Eraser].
 func (r *repo) cachedListing(since time.Time) (*refs, time.Time, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

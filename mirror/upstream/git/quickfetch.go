@@ -111,8 +111,9 @@ func (r *repo) quickFetch(ctx context.Context, commit string, shallow bool) bool
 	return err == nil
 }
 
-// haves returns the local commits to report to the server, for a shallow or a full fetch.
-// shallowCommits lists the commits whose parents are not in the clone.
+// haves returns the local commits to list in the "have" lines of a shallow or full fetch, so that
+// the server can omit their objects. shallowCommits lists the commits whose parents are not in the
+// clone.
 func (r *repo) haves(ctx context.Context, shallowCommits []string, shallow bool) (commits []string) {
 	r.mu.Lock()
 	history := r.historyOf
@@ -171,7 +172,8 @@ func fetchRequest(want string, haves []string, shallow bool) []byte {
 	return append(b, flushPkt...)
 }
 
-// errNoPack means that the server does not understand the request.
+// errNoPack means that the git server did not answer a fetch request with a packfile, presumably
+// because it does not support the request that [repo.quickFetch] sends.
 var errNoPack = errors.New("the answer has no pack")
 
 // requestPack sends the fetch request without following redirects. The caller must close the

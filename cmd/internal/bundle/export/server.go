@@ -166,7 +166,7 @@ func (s *Server) Zips(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// Sign signs the CONTENTS file in the request body.
+// Sign signs the request body, which is a bundle's table of contents (the file CONTENTS).
 func (s *Server) Sign(r api.Request) (any, error) {
 	sum := sha256.New()
 	n, err := io.Copy(sum, io.LimitReader(r.Body, bundle.MaxContents+1))

@@ -30,7 +30,8 @@ type request struct {
 	explicit bool
 }
 
-// addBuilds adds the versions that the operator's files and arguments need.
+// addBuilds adds to the bundle the versions needed by r.Builds, which holds the modules that the
+// operator listed in files or on the command line.
 func (r *run) addBuilds(ctx context.Context) error {
 	needs, err := warm.Plan(ctx, warm.Config{
 		Source:    warm.Remote{Send: r.node.get, Host: r.Conn.Host},
@@ -142,7 +143,8 @@ func (r *run) accept(req request, a answer) bool {
 	return usable
 }
 
-// add selects a version for the bundle, and saves its .info and go.mod files in the spool.
+// add selects a version for the bundle, and saves its .info and go.mod files in a temporary file,
+// the [spool].
 func (r *run) add(w want, a answer) error {
 	mv := w.Module
 	v := version{Module: mv, Database: a.Database, ID: a.ID, Record: a.Record}
@@ -160,8 +162,9 @@ func (r *run) add(w want, a answer) error {
 	return cmp.Or(r.spool.err, r.selection.Err())
 }
 
-// addLists adds the list and @latest of each module. It also adds the go.mod of the newest version,
-// because the go command reads retractions and deprecations there.
+// addLists adds the version list and @latest response of each selected module to the bundle. It
+// also adds the go.mod of the newest version, because the go command reads retractions and
+// deprecations there.
 func (r *run) addLists(ctx context.Context) error {
 	for paths := range slices.Chunk(r.selection.paths(), batchSize) {
 		if err := r.addListsOf(ctx, paths); err != nil {

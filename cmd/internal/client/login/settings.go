@@ -97,7 +97,8 @@ func (s *State) originalOf(name, current string) string {
 
 // updateInherited adds envPatterns, the patterns in the GOPRIVATE environment variable, to
 // s.Inherited. Patterns from earlier logins are kept, unless they are gone from the variable and
-// would disable checksum verification for too many modules.
+// would disable checksum verification for too many modules: for example "*", or "example.com" after
+// the user has narrowed it to "example.com/team".
 func (s *State) updateInherited(l *Login, envPatterns []string) {
 	var kept []string
 	for _, old := range s.Inherited {
@@ -164,9 +165,10 @@ func (s *State) planSources(l Login, getenv func(string) string) {
 	s.planList(&l, "GONOSUMDB", noSumDB)
 }
 
-// planList removes the mirror's patterns from GONOPROXY or GONOSUMDB, and appends the given ones.
-// Both settings default to GOPRIVATE only while they are empty. A newly written list must therefore
-// repeat the GOPRIVATE patterns, including those from the environment.
+// planList computes GONOPROXY or GONOSUMDB in s.Written. It removes the patterns of modules that
+// the mirror serves, and appends those in add. Both settings default to GOPRIVATE only while they
+// are empty. A newly written list must therefore repeat the GOPRIVATE patterns, including those
+// from the environment.
 func (s *State) planList(l *Login, name string, add []string) {
 	private := union(patternsOf(s.Written["GOPRIVATE"]), s.Inherited)
 	list := patternsOf(s.Original[name])
@@ -186,8 +188,8 @@ func (s *State) planList(l *Login, name string, add []string) {
 }
 
 // planAuth computes GOAUTH in s.Written. Setting GOAUTH replaces its default, "netrc", so that
-// entry must then be listed explicitly. Our helper comes first, because the first entry takes
-// precedence.
+// entry must then be listed explicitly. The helper argument, a "modmirror goauth" command, comes
+// first, because the first entry takes precedence.
 func (s *State) planAuth(helper string) {
 	entries := without(split(cmp.Or(s.Original["GOAUTH"], "netrc"), ";"), []string{"off"})
 	readsNetrc := slices.Contains(entries, "netrc")

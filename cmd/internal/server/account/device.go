@@ -188,8 +188,9 @@ func (p *Pages) serveDevice(w http.ResponseWriter, r *http.Request, key deviceKe
 		status, page.Problem = explain(deviceError(err))
 	}
 
-	// Send the browser to the local port of "modmirror login" to deliver the proof. This uses a
-	// Refresh header, because the Content Security Policy forbids a redirect there.
+	// Send the browser to the local port of "modmirror login" to deliver q.Proof, a one-time
+	// secret. This uses a Refresh header, because the Content Security Policy forbids a redirect
+	// there.
 	if q := page.Request; q.Proof != "" {
 		page.Deliver = fmt.Sprintf("http://127.0.0.1:%d/?proof=%s", q.Port, q.Proof)
 		w.Header().Set("Refresh", "0; url="+page.Deliver)
