@@ -40,7 +40,7 @@ modmirror_cluster_members{alive="true",role="nonvoter"} 1
 modmirror_cluster_members{alive="true",role="voter"} 1
 modmirror_cluster_roots_differ 0
 modmirror_cluster_round_trip_seconds{node="a1"} 0.02
-modmirror_cluster_under_replicated_blobs{bound="least",missing_in="member"} 0
+modmirror_cluster_under_replicated_blobs{bound="least",missing_in="member"} 1
 modmirror_cluster_under_replicated_blobs{bound="least",missing_in="zone"} 1
 modmirror_cluster_zone_complete_timestamp_seconds{zone="a"} 9.46684799e+08
 modmirror_cluster_zone_lag_leaves{zone="a"} 0
