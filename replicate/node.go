@@ -241,9 +241,9 @@ func (n *Node) startRaft(leading chan<- bool, onFork func()) (err error) {
 	return nil
 }
 
-// awaitReady blocks until this node is the leader and has applied its log, if it is the only voter.
-// Otherwise it returns immediately. It stops waiting if the disk cannot be written or the cluster
-// has rejected the node.
+// awaitReady returns immediately unless this node is the only voter. In that case it blocks until
+// the node is the leader and has applied its log. It stops waiting if the disk cannot be written or
+// the cluster has rejected the node.
 func (n *Node) awaitReady(ctx context.Context) error {
 	core := n.core
 	if !core.isOnlyVoter() {

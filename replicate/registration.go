@@ -120,7 +120,8 @@ func (r *Registration) awaitBriefly(ctx context.Context) {
 }
 
 // Unconfirmed reports whether the catalog contains a Raft configuration, but lists this node
-// neither as a member nor as removed.
+// neither as a member nor as removed. This happens if the node stopped while joining, before the
+// entry that adds it was committed. It must then ask to join again.
 func (r *Registration) Unconfirmed() (unconfirmed bool, err error) {
 	err = r.dir.catalog.View(func(s catalog.Tx) error {
 		conf, _ := s.Members()
@@ -146,9 +147,9 @@ func (r *Registration) RefuseCopy(reason error) {
 	}
 }
 
-// check compares this boot with the node table, and marks this node as refused if a copy of it has
-// registered. If the node was removed, check instead returns an error for the caller to pass to
-// [Registration.leave].
+// check compares this boot with the node table. It takes this node out of the cluster if a process
+// that runs on a copy of its data directory has registered in its place. If the node was removed,
+// check instead returns an error for the caller to pass to [Registration.leave].
 func (r *Registration) check() (removedErr error) {
 	if !r.enabled {
 		return nil
@@ -181,9 +182,10 @@ func (r *Registration) check() (removedErr error) {
 	return nil
 }
 
-// leave marks this node as refused after its removal. It first waits until the node is out of
-// raft's configuration, or has been without a leader for as long as an election may take. Until
-// then its vote may be needed: with two voters, the other one cannot commit the removal alone.
+// leave takes this node out of the cluster after the node table has marked it as removed. It first
+// waits until the node is out of raft's configuration, or has been without a leader for as long as
+// an election may take. Until then its vote may be needed: with two voters, the other one cannot
+// commit the removal alone.
 func (r *Registration) leave(reason error) {
 	c := r.core
 	tick := time.NewTicker(c.timing.heartbeatTimeout() / 4)

@@ -38,7 +38,7 @@ type Artifact struct {
 	Bytes       []byte   // the contents, if File is nil
 	File        *os.File // the open file, if the artifact is stored as a blob
 	Outcome     artifact.Outcome
-	Uncommitted bool // see [Config.PassThrough]
+	Uncommitted bool // not published, for lack of a quorum; see [Config.PassThrough]
 }
 
 // Close closes the file, if there is one.
@@ -123,7 +123,7 @@ func (f *Fetcher) Get(ctx context.Context, req artifact.Request, man artifact.Ma
 		err = fmt.Errorf("%w; the upstream: %v", openErr, err)
 	}
 	// A retry can succeed as soon as either the upstream or a source of copies (a peer or the
-	// bucket) recovers, so the retry advice takes both errors into account.
+	// bucket) recovers, so both errors determine whether and when the request is retried.
 	if isLost {
 		err = retry.Either(err, openErr)
 	}
@@ -188,8 +188,9 @@ func (f *Fetcher) fetchMissing(ctx context.Context, current artifact.Manifest, k
 	id string) (Artifact, error) {
 	fetchKind := f.kindToFetch(current, k)
 	got, outcome, err := f.fetchOnce(ctx, current, fetchKind, id)
-	// If the version has no valid zip, its other artifacts were still committed. Ask for the one
-	// that the client wants.
+	// The client wants the info or go.mod of a private version, which are fetched together with the
+	// zip. They are published even if the version has no valid zip, so ask for the wanted artifact
+	// alone.
 	if fetchKind != k && artifact.IsNoZip(err) {
 		fetchKind = k
 		got, outcome, err = f.fetchOnce(ctx, current, k, id)
@@ -214,9 +215,9 @@ func (f *Fetcher) fetchMissing(ctx context.Context, current artifact.Manifest, k
 	return a, artifact.NotAbsent(err)
 }
 
-// fetchOnce starts a fetch of an artifact, or joins one in progress. A new artifact is requested
-// from its owner. If the manifest already lists the artifact, no peer could supply a copy, so this
-// node goes directly to the upstream.
+// fetchOnce starts a fetch of an artifact, or joins one in progress. An artifact that is not
+// published yet is requested from its owner. For a published artifact, the caller has already
+// failed to get a copy from the peers, so this node goes directly to the upstream.
 func (f *Fetcher) fetchOnce(ctx context.Context, current artifact.Manifest, k artifact.Kind,
 	id string) (got fetchResult, outcome artifact.Outcome, err error) {
 	mv := current.Module
@@ -255,7 +256,8 @@ func (f *Fetcher) fetchUpstream(ctx context.Context, mv module.Version, k artifa
 	defer f.priorities.addWaiter(key)()
 	job := flights.Job(key, flights.Budget(k), flights.Slots(k))
 	return flight.Do(ctx, job, func(ctx context.Context) (fetchResult, error) {
-		// A fetch for a peer may have finished in the meantime and be waiting for a quorum.
+		// This node may have fetched the artifact for a peer in the meantime, and been unable to
+		// publish it for lack of a quorum. If so, do not download it again.
 		if err := f.pending.errorOf(k, mv); err != nil {
 			return fetchResult{}, err
 		}
@@ -304,8 +306,9 @@ func (f *Fetcher) ingest(ctx context.Context, mv module.Version, k artifact.Kind
 	return fetchResult{man: man, bytes: b}, nil
 }
 
-// notePublished updates the resolver's caches and retries pending commits. It is called after an
-// artifact of mv has reached this node's catalog.
+// notePublished is called after an artifact of mv has reached this node's catalog. It updates the
+// resolver's caches, and triggers another attempt to publish the artifacts that were fetched while
+// there was no quorum.
 func (f *Fetcher) notePublished(ctx context.Context, mv module.Version) {
 	f.config.Resolver.Published(ctx, mv)
 	f.pending.wake.Notify() // the commit proves that there is a quorum, so retry pending commits

@@ -37,8 +37,8 @@ const (
 )
 
 // checkFlaws refuses a vulnerable version if clients can upgrade to an allowed version that fixes
-// one of its vulnerabilities. While the upstream is down, a stored artifact stays available unless
-// the catalog already lists such a version.
+// one of its vulnerabilities. While the upstream is down, the search for a fix is incomplete. An
+// artifact that is already stored then stays available, unless an allowed fix is known locally.
 func (m Module) checkFlaws(ctx context.Context, q Question, flaws []policy.Flaw) error {
 	if len(flaws) == 0 {
 		return nil
@@ -167,9 +167,10 @@ func (s *fixSearch) findRemotely(ctx context.Context, known []string, stored boo
 	return s.find(ctx, sortUnique(slices.Concat(known, tags)))
 }
 
-// askCentre asks the centre whether it now refuses the vulnerable version, which this node has
-// stored. It asks only if the centre lists a fixed version that is not in its [Findings] yet, so
-// most requests need no round trip.
+// askCentre asks the centre whether it now refuses the vulnerable version, which this edge has
+// stored. listed is the centre's current version list. askCentre asks only if that list contains a
+// fix that the centre's last report on the module ([Findings]) did not mention, so most requests
+// need no round trip.
 func (s *fixSearch) askCentre(listed []string) error {
 	mv := s.At(s.version)
 	isNewFix := func(v string) bool {
@@ -190,8 +191,9 @@ func (s *fixSearch) askCentre(listed []string) error {
 	return nil
 }
 
-// find returns a refusal if one of the versions is an allowed fix. The versions must be in
-// ascending order, because the lowest fix is the most likely to have reached the minimum age.
+// find returns an error that refuses the vulnerable version, if one of the given versions fixes it
+// and is allowed. The versions must be in ascending order, because the lowest fix is the most
+// likely to have reached the minimum age that the policy requires.
 func (s *fixSearch) find(ctx context.Context, versions []string) error {
 	vulnerable := module.Version{Path: s.rulePath, Version: s.version}
 	facts := s.guard.config.Policy.Facts
@@ -226,8 +228,8 @@ func (s *fixSearch) find(ctx context.Context, versions []string) error {
 	return nil
 }
 
-// isAllowed reports whether clients may download a version, ignoring its own fixable
-// vulnerabilities.
+// isAllowed reports whether clients may download the given version, which is a candidate fix. It
+// does not check whether the candidate has fixable vulnerabilities of its own.
 func (s *fixSearch) isAllowed(ctx context.Context, version string) (bool, error) {
 	config := &s.guard.config
 	ruling := s.Rule(version)
@@ -235,7 +237,8 @@ func (s *fixSearch) isAllowed(ctx context.Context, version string) (bool, error)
 		return false, nil
 	}
 
-	// The centre may have reported when the fix becomes old enough.
+	// A hold refuses a version while it is new. The centre may have reported when the hold on this
+	// version expires.
 	if from, ok := s.findings().Fixes[version]; ok && !config.Policy.Now().Before(from) {
 		s.survey.noteFix(version, nil)
 		return true, nil

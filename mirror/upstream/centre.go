@@ -48,8 +48,9 @@ func OpenCentre(rawURL string, bearer func() string, modules *private.List, c Co
 	return l, r, nil
 }
 
-// taggedHeader asks a mirror to answer @latest with the version kept in its catalog, without
-// looking up the newest commit. The edge requests that commit separately if a client needs it.
+// taggedHeader asks a mirror to answer @latest with the highest tagged version, even for a module
+// from git, for which it would otherwise look up the newest commit. The edge requests that commit
+// separately if a client needs it.
 const taggedHeader = "Modmirror-Tagged"
 
 // requestIDLine is the prefix of the last line in every error response from a mirror.

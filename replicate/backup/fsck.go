@@ -149,9 +149,9 @@ func (f *checker) run(ctx context.Context) error {
 	return f.checkOtherBlobs(ctx)
 }
 
-// checkTiles checks all tiles of each database, even those that no record needs. It also checks
-// that the older heads used for lookups (see [anchorHeads]) can be proven consistent with the
-// newest one.
+// checkTiles checks all tiles of each checksum database, even those that no record needs. A node
+// may answer a lookup with one of a few older tree heads (see [anchorHeads]), so checkTiles also
+// checks that these can be proven consistent with the newest one.
 func (f *checker) checkTiles(ctx context.Context, databases []string) error {
 	f.progress.Stage("tiles", unknownTotal)
 	for _, name := range databases {

@@ -73,8 +73,9 @@ func checkBlock(b artifact.Block) error {
 	return module.Check(m.Path, m.Version)
 }
 
-// blocks applies the commands that block malware, and those that decide the ownership of public
-// versions. Both require the feature level blockLevel.
+// blocks applies two kinds of commands in a transaction. A [BlockCommand] blocks a version as
+// malware. An [OwnershipCommand] accepts or rejects versions that were stored as public before
+// their module became private. Both require the feature level blockLevel.
 type blocks struct{ tx Tx }
 
 func (s blocks) apply(c BlockCommand) (Result, error) {
@@ -142,7 +143,7 @@ func (c *Reader) Blocks() Blocks { return Blocks{c} }
 // counter as [Retention.Epoch].
 func (b Blocks) Epoch() uint64 { return b.reader.Retention().Epoch() }
 
-// All returns the blocks, sorted by module path and version.
+// All returns the malware blocks, sorted by module path and version.
 func (b Blocks) All(ctx context.Context) ([]artifact.Block, error) {
 	return collect(walk(ctx, b.reader, bucketBlocks, func(tx Tx, k, v []byte) (artifact.Block, bool, error) {
 		block, err := parseBlock(k, v)

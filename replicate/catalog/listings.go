@@ -26,8 +26,9 @@ func (c *Reader) Listing(ctx context.Context, path string) (l artifact.Listing, 
 	return l, err
 }
 
-// HasLongListing reports whether the stored listing for path is larger than an empty listing could
-// be. This avoids decoding the listing, which may contain thousands of versions.
+// HasLongListing reports whether the stored listing (version list and @latest) for path takes more
+// bytes than an empty one could. A true result thus shows that the listing is not empty, without
+// decoding what may be thousands of versions.
 func (c *Reader) HasLongListing(ctx context.Context, path string) (long bool) {
 	const maxOverhead = 5 * binary.MaxVarintLen64 // maximum overhead of two timestamps and three lengths
 
@@ -54,7 +55,8 @@ func (c *DB) KnowsListing(ctx context.Context, l artifact.Listing) (known bool, 
 	return !changed, nil
 }
 
-// ListedBelow returns the first [MaxModules] paths below a module path that have a listing.
+// ListedBelow returns the paths that begin with path + "/" and for which the catalog has the
+// upstream's answer to a version list or @latest request. It returns only the first [MaxModules].
 func (c *Reader) ListedBelow(ctx context.Context, path string) (paths []string, err error) {
 	prefix := []byte(path + "/")
 	err = c.Read(ctx, func(tx Tx) error {

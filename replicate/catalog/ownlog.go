@@ -32,8 +32,9 @@ type ownDB struct{ tx Tx }
 
 func (s rows) ownTree() ownTree { return ownTree{s} }
 
-// appendPrivate appends the record of a private version, and returns it with its inclusion proof.
-// If the record was already adopted from a bucket after a restore, it is reused instead.
+// appendPrivate appends the record of a private version to the cluster's own log, and returns it
+// with its inclusion proof. The log may already have the record, because a cluster restored from a
+// backup recovers newer records from the backup bucket. That record is then reused.
 func (s ownDB) appendPrivate(m artifact.Manifest) (r artifact.Record, err error) {
 	tree := s.tx.ownTree()
 	existing, ok, err := tree.lookup(m.Module)

@@ -163,11 +163,13 @@ func (r Policies) Policy(ctx context.Context, version int64) (p artifact.Policy,
 	return p, err
 }
 
-// DatedHead returns the size and commit time of the first timestamped head of db that covers the
-// record with the given ID. Both are zero if there is no such head.
+// DatedHead returns the size and commit time of the first timestamped tree head of the checksum
+// database db that contains the record with the given ID. The record is at least as old as that
+// head. Both results are zero if there is no such head.
 //
-// Heads without a timestamp predate every policy, so the oldest policy's time is used for them. We
-// cannot wait for a later head instead, because an idle database may never sign one.
+// Heads committed before feature level 5 have no timestamp. They predate every policy, so the time
+// of the oldest stored policy is used for them. We cannot wait for a later head instead, because an
+// idle database may never sign one.
 func (r Policies) DatedHead(ctx context.Context, db string, id int64) (size int64, at time.Time, err error) {
 	err = r.reader.Read(ctx, func(tx Tx) error {
 		var undatedSize int64

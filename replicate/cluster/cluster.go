@@ -148,8 +148,9 @@ func (c *Cluster) NewPeers(store Store) Peers {
 	}
 }
 
-// Serve begins to answer the requests of peers. It calls onBackupRead before and after a backup
-// reads a blob.
+// Serve begins to answer the requests of peers. The backup command downloads blobs through the same
+// routes. onBackupRead is called before and after each such download, so that the node knows that a
+// backup is still running.
 func (c *Cluster) Serve(p Peers, m Mirror, dbs SumDBs, onBackupRead func()) {
 	if len(c.config.Members.Others()) == 0 {
 		c.caughtUp.Store(true)
@@ -178,7 +179,8 @@ func (c *Cluster) Run(ctx context.Context) error {
 	return c.Table.Run(ctx)
 }
 
-// Poll compares this node with the statuses of its peers. Call it every few seconds.
+// Poll compares this node's state with the latest statuses of its peers, for example to detect that
+// its catalog lags behind or differs from theirs. Call it every few seconds.
 func (c *Cluster) Poll(ctx context.Context) {
 	c.Speed.poll(ctx)
 	c.Observer.poll(ctx)

@@ -130,8 +130,9 @@ func slowReason(status Status, seen peer.Seen) string {
 	return ""
 }
 
-// whileOwner is like [Members.WhileAlive], but also cancels the context if the member becomes so
-// slow that it no longer owns the key. The cause is then a *slowError.
+// whileOwner is like [Members.WhileAlive], but also cancels the context if m becomes so slow that
+// [Owners.Of] no longer chooses it for the work that key identifies. The cause is then a
+// *slowError.
 func (o *Owners) whileOwner(ctx context.Context, m peer.Member, key string) (context.Context, context.CancelFunc) {
 	alive, cancelAlive := o.members.WhileAlive(ctx, m)
 	owned, cancel := cancelWhen(alive, func() error {

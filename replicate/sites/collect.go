@@ -106,8 +106,8 @@ func (c *Centre) Rules(ctx context.Context, read []string) (Collected, error) {
 	return filtered, nil
 }
 
-// collect takes a new snapshot of the cluster's rules and stores it in c.last. The caller must hold
-// c.mu.
+// collect takes a new snapshot of the cluster's rules and stores it in c.last. epoch is the current
+// value of the change counter [Centre.epoch]. The caller must hold c.mu.
 func (c *Centre) collect(ctx context.Context, epoch uint64) error {
 	decisions, at, err := c.config.Replica.Sites.Decisions(ctx)
 	if err != nil {
@@ -138,9 +138,9 @@ func (c *Centre) collect(ctx context.Context, epoch uint64) error {
 		all.ownDatabases = append(all.ownDatabases, rules.OwnDatabase{Key: name.Key, Ended: !name.IsActive()})
 	}
 
-	// Finding the withdrawn modules is expensive, so reuse the last result unless the private
-	// entries have changed. The list cannot grow otherwise, because refused modules are never
-	// stored.
+	// Finding the stored modules that the private-module configuration now refuses takes a scan of
+	// the catalog, so reuse the last result unless that configuration has changed. The list cannot
+	// grow otherwise, because the mirror stores nothing new for a refused module.
 	if c.last != nil && slices.Equal(c.last.entries, all.entries) {
 		all.withdrawn = c.last.withdrawn
 	} else if all.withdrawn, err = c.findWithdrawn(ctx, all.entries); err != nil {
@@ -164,8 +164,8 @@ func (c *Centre) collect(ctx context.Context, epoch uint64) error {
 // isRefused reports whether an entry marks its modules as private without serving them.
 func isRefused(e private.Entry) bool { return !e.Public && !e.Served }
 
-// findWithdrawn returns the stored modules that a private entry refuses to serve. If any entry
-// refuses modules, it has to scan all stored module paths.
+// findWithdrawn returns the stored modules that are now configured as private but not served (see
+// [isRefused]). If any of the entries has that setting, it has to scan all stored module paths.
 func (c *Centre) findWithdrawn(ctx context.Context, entries []private.Entry) (found []withdrawnModule, _ error) {
 	if !slices.ContainsFunc(entries, isRefused) {
 		return nil, nil

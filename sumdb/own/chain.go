@@ -121,9 +121,9 @@ func (c chain) list(ctx context.Context, first int64) iter.Seq2[[]listedSegment,
 	}
 }
 
-// newest returns the newest segment, or a zero segment if there is none. The hint is a segment
-// number at which to start listing. If known, a segment that the caller read earlier, is still the
-// newest and both its copies exist, it is not downloaded again.
+// newest returns the newest segment, or a zero segment if there is none. hint is the segment number
+// at which to start listing. known is a segment that the caller read earlier. If that segment is
+// still the newest and both its copies exist, it is not downloaded again.
 func (c chain) newest(ctx context.Context, hint int64, known segment) (segment, error) {
 	var last listedSegment
 	for page, err := range c.list(ctx, hint) {
@@ -144,8 +144,9 @@ func (c chain) newest(ctx context.Context, hint int64, known segment) (segment, 
 	return c.readAndRepair(ctx, last.number)
 }
 
-// read returns one copy of a segment. If the copy is not valid, the error matches [errDamaged], and
-// data is nil only for a missing object.
+// read returns the copy of a segment that has the given suffix, both parsed and as raw data. If
+// that copy is missing or corrupt, the error matches [errDamaged]. data then tells the two cases
+// apart: it is nil for a missing copy, and non-nil for a corrupt one.
 func (c chain) read(ctx context.Context, number int64, suffix string) (seg segment, data []byte, err error) {
 	ctx, cancel := context.WithTimeout(ctx, signTimeout)
 	defer cancel()

@@ -68,8 +68,9 @@ func CheckChain(ctx context.Context, b Bucket, n artifact.OwnName, size int64, h
 	return err
 }
 
-// readSince returns the segments needed to extend a log of the given size, newest first and without
-// their records. The last one returned is the newest that starts within the log.
+// readSince returns the segments needed to extend a log that has size records, newest first and
+// without their records. It reads backwards from the newest segment, and stops after the first one
+// that starts at or before record number size.
 func (c chain) readSince(ctx context.Context, size int64) (segments []segment, err error) {
 	var all []listedSegment
 	for page, err := range c.list(ctx, 1) {

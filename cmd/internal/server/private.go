@@ -45,8 +45,9 @@ func (n *baseLayer) checkPublic(path string) error {
 		}
 	}
 
-	// Fall back to the catalog only while some node's private entries are unknown. This check is a
-	// last resort, because its result reveals whether a private module is stored.
+	// Ask the catalog whether the module is private only while some node has not reported which
+	// modules it treats as private. This check is a last resort, because its result reveals to the
+	// client whether a private module is stored.
 	settingsUnknown := func(m peer.Member) bool {
 		status, _, _ := n.members.LastStatus(m.ID)
 		return status.Settings == nil

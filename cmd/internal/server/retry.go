@@ -13,9 +13,9 @@ import (
 	"modmirror/replicate/cluster"
 )
 
-// clientRetries decides which errors cause a client's request to be retried. Sources mark their own
-// errors as temporary. This type also recognizes temporary cluster failures, which requires a view
-// of the whole node.
+// clientRetries decides which errors cause a client's request to be retried. The code that contacts
+// another host, such as an upstream, marks its own errors as temporary. This type also recognizes
+// temporary cluster failures, such as a lost quorum, which requires a view of the whole node.
 type clientRetries struct {
 	n        *storeLayer
 	repeated prometheus.Counter
@@ -71,10 +71,11 @@ func (r *clientRetries) classify(err error) *retry.Fault {
 	return &retry.Fault{Err: err, Since: r.failingSince()}
 }
 
-// failingSince returns when the current series of cluster failures began, for cases in which this
-// node still sees a leader. The leader may have failed without this node noticing, the other nodes'
-// disks may be full, or no node may be able to fetch. Any new commit ends the series. failingSince
-// also records the current failure, so call it only after a failure.
+// failingSince returns the time since which requests have been failing because of the cluster,
+// although this node still sees a leader. For example, the leader may have failed without this node
+// noticing, the other nodes' disks may be full, or no node may be able to fetch. Any new commit
+// restarts the clock. failingSince also records the current failure, so call it only after a
+// failure.
 func (r *clientRetries) failingSince() time.Time {
 	const forgetAfter = 10 * time.Minute
 	seq, _ := r.n.replica.Catalog.Root()

@@ -7,7 +7,8 @@
 //
 // A valid token has the configured issuer and audience, has not expired, is signed with one of the
 // issuer's asymmetric keys, and matches a rule. Anyone can get tokens from a public issuer, so each
-// [Rule] must specify the token's owner, unless [Issuer.Own] is set.
+// [Rule] must be restricted to specific accounts, such as a GitHub organization, unless
+// [Issuer.Own] is set.
 //
 // An issuer with a [Client] can also be used for browser sign-ins; see [Provider].
 //

@@ -88,7 +88,8 @@ func (h *Host) admitSilent(now time.Time) error {
 	return nil
 }
 
-// silenceError returns the error for a request to a silent host. The caller holds h.mu.
+// silenceError returns the error for a request to a host that answers neither requests nor probes.
+// The caller holds h.mu.
 func (h *Host) silenceError(now time.Time) *Fault {
 	f := &Fault{counted: true}
 	f.Err = fmt.Errorf("no answer to any request for %v: %w",
@@ -145,7 +146,8 @@ func (h *Host) noteUnanswered(sentAt time.Time) {
 }
 
 // checkWaiting is called periodically while a request waits for its response. It probes the host if
-// needed, and returns an error once the host has been silent for the whole retry window.
+// needed. It returns an error once the host has answered nothing, not even probes, for as long as
+// requests are retried (h.window).
 func (h *Host) checkWaiting(began time.Time) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -120,8 +120,9 @@ func (r latestSource) fromHeld(ctx context.Context, path string) (*entry, error)
 	return &entry{answer: r.InfoOf(ctx, Newest(path, held)), heldCount: len(held)}, nil
 }
 
-// merge returns e unchanged. It reports e as not cacheable if e was derived from the stored
-// versions and their number has since changed.
+// merge implements [source]. Unlike a version list, an @latest answer is not combined with the
+// stored versions, so merge returns e unchanged. The boolean reports whether e may be cached. It is
+// false if e was derived from the stored versions and their number has since changed.
 func (r latestSource) merge(ctx context.Context, path string, e *entry) (*entry, bool, error) {
 	if e.heldCount == upstreamOnly {
 		return e, true, nil

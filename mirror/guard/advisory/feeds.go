@@ -131,8 +131,9 @@ func (s *Feeds) Set(sources []string) {
 
 // update recomputes the set of feeds in use. The caller must hold s.mu.
 func (s *Feeds) update() {
-	// The pins come from the central mirror, which must not be able to make this node read an
-	// arbitrary file or URL. Ignore all sources that lack the "signed:" prefix.
+	// The sources in s.pins are chosen by the central mirror, which must not be able to make this
+	// node read an arbitrary file or URL. Accept only those with the "signed:" prefix, which name a
+	// feed that the central mirror itself supplies.
 	pinned := slices.Collect(maps.Keys(s.pins.Load().Digests))
 	pinned = slices.DeleteFunc(pinned, func(source string) bool { return !isSigned(source) })
 

@@ -111,7 +111,8 @@ func (s *Feeds) vulnDB() (db *vulnDB, source string, pending bool) {
 	return nil, chosen, pending
 }
 
-// SignedVulnDB returns the [SignedSource] of the feed that /vulndb serves, or "".
+// SignedVulnDB returns the name by which sites refer to the feed served at /vulndb (see
+// [SignedSource]), or "" if there is no such feed.
 func (s *Feeds) SignedVulnDB() string {
 	if _, source, _ := s.vulnDB(); source != "" {
 		return SignedSource(source)

@@ -17,15 +17,15 @@ const (
 	// minOfflineTTL is the minimum time for which tokens stay valid after a poll. It is long enough
 	// for two more polls.
 	minOfflineTTL = 20 * time.Second
-	// jwtCacheTTL is how long the centre's verdict on a JWT is cached while the link works. It
-	// matches the lifetime of the centre's own cache.
+	// jwtCacheTTL is how long the centre's verdict on a JWT is cached while the centre is
+	// reachable. It matches the lifetime of the centre's own cache.
 	jwtCacheTTL = 5 * time.Minute
 )
 
 // tokenCache remembers the credentials that the centre has accepted, so that clients can still log
-// in during an outage. Each successful poll extends their validity by offlineTTL. After a
-// revocation at the centre, the edge must revalidate all of them before it extends their validity;
-// see confirmTokens.
+// in while the centre is unreachable. After each successful poll of the centre, they stay valid for
+// offlineTTL. After a revocation at the centre, the edge must revalidate all of them before it
+// extends their validity; see [Client.confirmTokens].
 type tokenCache struct {
 	path       string
 	offlineTTL time.Duration // how long credentials stay valid after a successful poll
@@ -82,7 +82,7 @@ func (m *tokenCache) identity() identity {
 	return m.file.identity
 }
 
-// lookUp finds a cached credential by its hash, marks it as used, and returns its owner.
+// lookUp finds a cached credential by its hash, marks it as used, and returns its reader.
 func (m *tokenCache) lookUp(hash string) (_ Reader, ok bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -95,9 +95,10 @@ func (m *tokenCache) lookUp(hash string) (_ Reader, ok bool) {
 	return t.Reader, true
 }
 
-// put caches reader as the centre's verdict on cred. The node that answered was at nodeMark in
-// the audit log. If that node may have missed a known revocation, nothing is cached and the result
-// is false.
+// put caches reader as the centre's verdict on cred. nodeMark is the audit log position of the
+// centre's node that gave the verdict. If it is earlier than the position in the last poll, or from
+// another cluster, that node may have missed a revocation. put then caches nothing and returns
+// false.
 func (m *tokenCache) put(nodeMark Mark, cred Credential, reader Reader) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -138,8 +139,8 @@ func (m *tokenCache) evictOne() {
 	m.forget(victim)
 }
 
-// forget removes a credential. It increments the epoch, so that callers of Verify drop their cached
-// results too. The caller must hold mu.
+// forget removes a credential. It increments the counter behind [tokenCache.changes], so that any
+// authentication results cached elsewhere are dropped too. The caller must hold mu.
 func (m *tokenCache) forget(hash string) {
 	if m.file.Tokens[hash] != nil {
 		delete(m.file.Tokens, hash)
@@ -171,7 +172,8 @@ func (m *tokenCache) beginRecheck(mark Mark) (list []Credential, recheck bool) {
 	return list, true
 }
 
-// applyRecheck updates or evicts cached tokens according to the results of a recheck.
+// applyRecheck updates or evicts cached tokens after the centre has verified them again. readers[i]
+// is the centre's answer for list[i].
 func (m *tokenCache) applyRecheck(list []Credential, readers []Reader) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -193,9 +195,10 @@ func (m *tokenCache) applyRecheck(list []Credential, readers []Reader) {
 	}
 }
 
-// confirm records that all cached tokens are valid as of now. The key argument is the centre's
-// verifier key. The confirmation time is normally saved to disk only after a recheck, so after a
-// crash the tokens may expire up to recheckEvery early.
+// confirm records that all cached tokens are valid as of now. key is the centre's verifier key.
+// rechecked is true if the centre has just verified each token again. The confirmation time is
+// normally saved to disk only in that case, so after a crash the tokens may expire up to
+// recheckEvery early.
 func (m *tokenCache) confirm(news News, key string, rechecked bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -149,8 +149,9 @@ func (sy *Syncer) wasStored(ctx context.Context, mv module.Version, k artifact.K
 		return false
 	}
 
-	// Ignore Placement.Except. The cache may have evicted a zip before it was added to that list,
-	// so the absence of such a zip is not a loss.
+	// Ignore Placement.Except, the zips that this node must store because they turned out to be
+	// missing from the bucket. The cache may have evicted such a zip before that was discovered, so
+	// its absence here is not a loss.
 	placement := Placement{Elsewhere: sy.Placement().Elsewhere}
 	return placement.Wants(seq, k)
 }
@@ -217,7 +218,7 @@ func (sy *Syncer) queueRepair(ctx context.Context, c artifact.Change, k artifact
 	sy.puller.requestRepair(ctx, b)
 }
 
-// reportLoss counts and logs a loss.
+// reportLoss counts and logs that the stored blob d is damaged or has disappeared.
 func (sy *Syncer) reportLoss(d artifact.Digest, l *loss) {
 	sy.losses.count(l)
 	if l.by == ByScrub {

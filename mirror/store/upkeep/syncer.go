@@ -27,8 +27,8 @@ type SyncerConfig struct {
 
 	// Manifest returns the manifest of mv, which lists no artifacts if mv is not in the catalog.
 	Manifest func(ctx context.Context, mv module.Version) (artifact.Manifest, error)
-	// Settle waits for the catalog to catch up; see [Names]. If it is nil, the catalog is never
-	// considered up to date.
+	// Settle waits for this node's catalog to catch up with the cluster; see [Names.Settle]. If it
+	// is nil, the catalog is never considered up to date.
 	Settle func(ctx context.Context) error
 
 	// Pull fetches one blob of a manifest and stores it durably. The Syncer sets no timeout. The
@@ -96,8 +96,9 @@ func (sy *Syncer) Run(ctx context.Context) error {
 	p := &sy.puller
 	p.results = make(chan pullResult, Pulls+bulkPulls)
 	p.loadCursor()
-	// Save the cursor immediately, because it includes SyncerConfig.Origin. A change of origin must
-	// be on disk before the node relies on the new origin to skip or evict a zip.
+	// Save the puller's cursor immediately, because it also records where the zips that this node
+	// does not keep are stored (SyncerConfig.Origin). If that location has changed, the change must
+	// be on disk before the node relies on it to skip or evict a zip.
 	p.saveCursor()
 	sy.resumeRepairs()
 
@@ -122,8 +123,8 @@ func (sy *Syncer) Progress() Progress {
 // Scrubber returns the Syncer's Scrubber, which the caller must run.
 func (sy *Syncer) Scrubber() *Scrubber { return sy.scrub }
 
-// Unproven returns the checker for the unproven/ directory, which [Syncer.Run] starts. It is
-// exported for tests.
+// Unproven returns the checker for the unverified files that an older release left in the unproven/
+// directory. [Syncer.Run] starts the checker. This method is exported for tests.
 func (sy *Syncer) Unproven() *Unproven { return sy.unproven }
 
 // ScrubReport combines the state of the scrub and of the repairs.

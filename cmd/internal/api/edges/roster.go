@@ -162,7 +162,8 @@ func (s *Server) gather(ctx context.Context) {
 	r.gatheredAt = time.Now()
 }
 
-const maxSightings = 16 << 20 // bytes
+// maxSightings is the maximum size in bytes of a peer's [Server.Sightings] response.
+const maxSightings = 16 << 20
 
 // askPeers requests [Server.Sightings] from all other nodes and returns the response bodies. A body
 // is empty if the request failed or the node is known to be down.

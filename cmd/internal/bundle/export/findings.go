@@ -14,14 +14,15 @@ import (
 )
 
 const (
-	maxSurveys = 8 // maximum number of concurrent Mirror.Survey calls
-	// lookupTimeout limits how long those calls may spend querying other hosts during one export.
+	maxSurveys = 8 // maximum number of modules that are checked against the rules concurrently
+	// lookupTimeout limits how long those checks may spend querying other hosts during one export.
 	lookupTimeout = 10 * time.Minute
 )
 
-// findings returns the [guard.Findings] that the importing mirror needs to apply the rules offline.
-// It covers all stored modules, because that mirror may have received any of them in an earlier
-// bundle. It also counts the modules whose results are incomplete.
+// findings returns, by module path, the facts that the importing mirror needs to apply the rules
+// offline, such as which versions fix a vulnerability. It covers all stored modules, because that
+// mirror may have received any of them in an earlier bundle. partial counts the modules whose
+// results are incomplete.
 func (s *Server) findings(ctx context.Context) (_ map[string]*guard.Findings, partial int, _ error) {
 	paths, err := s.Catalog.AllModules(ctx, "")
 	if err != nil {
@@ -57,10 +58,10 @@ func (s *Server) findings(ctx context.Context) (_ map[string]*guard.Findings, pa
 	return all, partial, err
 }
 
-// withoutHolds drops the findings that depend on a hold, a rule that refuses a version while it is
-// new. When the hold on a security fix expires, the policy may begin to refuse the vulnerable
-// version. The air-gapped mirror cannot fetch the fix then, so a build that works today would
-// break.
+// withoutHolds removes from f the fixed versions that are on hold (refused while they are new), and
+// the refusals that holds have caused. Otherwise, when the hold on a security fix expired, the
+// air-gapped mirror that imports f could begin to refuse the vulnerable version. That mirror cannot
+// fetch the fix, so a build that works today would break.
 func withoutHolds(f guard.Findings) guard.Findings {
 	maps.DeleteFunc(f.Fixes, func(_ string, from time.Time) bool { return !from.IsZero() })
 	maps.DeleteFunc(f.Refused, func(_ string, v guard.Verdict) bool { return strings.HasPrefix(v.Rule, "hold ") })

@@ -10,8 +10,9 @@ type DeviceStart struct {
 	Label string `json:"label"`
 	// Lifetime is the token's lifetime in seconds. Zero selects the default.
 	Lifetime int64 `json:"lifetime"`
-	// Port is the loopback port on which the client waits for the browser's one-time secret. If it
-	// is 0, the login can be approved only by typing the code.
+	// Port is the loopback port on which the login command waits for the one-time secret that the
+	// browser delivers after approval. If it is 0, the user can approve the login only by typing
+	// [DeviceStarted.UserCode] into the browser.
 	Port uint16 `json:"port,omitempty"`
 	// Admin requests that the token get the admin role, if the approver has it.
 	Admin bool `json:"admin,omitempty"`

@@ -15,8 +15,9 @@ func showAffected(v *pageState) error {
 	return showRows(v, api.AffectedPath+v.query("q", "client", "since", "malicious"), "affected")
 }
 
-// showRows shows the result of a "who" or "affected" query. Both decode into [api.Affected]; a
-// "who" result just contains no advisories.
+// showRows calls the API at path and shows the resulting ledger rows. command names the equivalent
+// modmirror subcommand, "who" or "affected". Both responses decode into [api.Affected]; a "who"
+// response just contains no advisories.
 func showRows(v *pageState, path, command string) error {
 	var a api.Affected
 	if err := v.call("GET "+path, nil, &a); err != nil {

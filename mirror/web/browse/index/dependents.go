@@ -119,9 +119,9 @@ func (x *Index) Dependents(r Reader, path, onlyVersion string) *Dependents {
 	return d
 }
 
-// linkEdges groups the edges by dependent without a map or a sort, by building the linked lists in
-// d.previous. It returns the head of each module's list, indexed by entry.id. If onlyVersion is not
-// empty, it skips edges that require any other version.
+// linkEdges groups the require lines in d.edges by dependent without a map or a sort, by building
+// the linked lists in d.previous. It returns the head of each dependent's list, indexed by
+// entry.id. If onlyVersion is not empty, it skips lines that require any other version.
 func (d *Dependents) linkEdges(numModules int, onlyVersion string) []int32 {
 	heads := make([]int32, numModules)
 	d.previous = make([]int32, len(d.edges)+1)
@@ -160,8 +160,9 @@ func (d *Dependents) All() iter.Seq[Dependent] {
 // IsCurrent reports whether the requirement comes from the dependent's newest version.
 func (d Dependent) IsCurrent() bool { return d.Version == d.Newest }
 
-// sortedEdges collects the linked list of one module's edges, sorted newest version first. The
-// result is only valid until the next call.
+// sortedEdges returns the require lines of one dependent, those of its newest version first. link
+// is the start of that dependent's linked list in d.previous. The result is only valid until the
+// next call.
 func (d *Dependents) sortedEdges(link int32) []edge {
 	d.buffer = d.buffer[:0]
 	for ; link != 0; link = d.previous[link] {
@@ -182,8 +183,8 @@ func (d *Dependents) newestVisibleEdge(head int32) (edge, bool) {
 	return edge{}, false
 }
 
-// compare orders edges by the dependent's version, newest first. If a go.mod requires the same
-// module twice, the higher requirement comes first.
+// compare orders two require lines by the version whose go.mod contains them, newest first. If a
+// go.mod requires the same module twice, the higher requirement comes first.
 func (d *Dependents) compare(a, b edge) int {
 	if order := newestFirst(d.versions[a.from], d.versions[b.from]); order != 0 {
 		return order
@@ -199,8 +200,8 @@ func (d *Dependents) requirement(e edge) Requirement {
 	}
 }
 
-// Earlier returns the history of a dependent's requirement: up to ten other versions that it
-// required in the past. Each is paired with the dependent's newest version that required it.
+// Earlier returns up to ten other versions of the queried module that a dependent required in the
+// past. Each is paired with the dependent's newest version that required it.
 func (d *Dependents) Earlier(of Dependent) (list []Requirement) {
 	const maxEarlier = 10
 

@@ -16,7 +16,7 @@ const maxVoters = 300
 // requirers lists the stored versions whose go.mod requires a particular module.
 type requirers struct {
 	edges  []edge
-	public atomic.Int32 // number of edges that come from public modules
+	public atomic.Int32 // number of require lines in edges that come from public modules
 }
 
 // vote lists the modules that a private module's newest version requires. Modules that the
