@@ -31,7 +31,8 @@ func (m *Mirror) Repacked() *repack.Cache { return m.repacked }
 
 // Uncompressed returns the handler for /uncompressed/. It serves the GOPROXY protocol, and passes
 // checksum database requests to sumDB, which comes from [Mirror.SumDB]. It offers no other routes,
-// because that could bypass a load balancer that blocks them by path.
+// because a client could then reach a route that a load balancer blocks by path, simply by putting
+// /uncompressed in front of it.
 func (m *Mirror) Uncompressed(sumDB http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		stripped, u := *r, *r.URL
@@ -67,8 +68,8 @@ func (m *Mirror) serveUncompressed(w *response, r *http.Request) error {
 	return err
 }
 
-// hotPath returns the hot cache key for a request path. Repacked zips get a prefix that no request
-// path can have, so that they do not collide with the originals.
+// hotPath returns the key in the [hotCache] for a request path. Repacked zips get a prefix that no
+// request path can have, so that they do not collide with the originals.
 func (w *response) hotPath(path string) string {
 	if w.uncompressed && strings.HasSuffix(path, ".zip") {
 		return "uncompressed " + path

@@ -118,9 +118,10 @@ func (c *Catalog) HasOtherVoters(ctx context.Context) (others bool, err error) {
 }
 
 // Check verifies the catalog, using only its content and the trusted keys, and yields every
-// problem. It covers pages, encodings, manifests, proofs, inline bytes, the Merkle tree, tree heads
-// and fork evidence, in one transaction. It also checks that node.json and the log belong to the
-// catalog, and that every log entry is readable. Unprintable text in a problem is quoted.
+// problem. It covers bbolt pages, row encodings, manifests, proofs, the small artifacts stored in
+// the catalog, the Merkle tree, tree heads and fork evidence, in one transaction. It also checks
+// that node.json and the log belong to the catalog, and that every log entry is readable.
+// Unprintable text in a problem is quoted.
 //
 // progress, if not nil, is called periodically with the number of rows checked so far and the
 // total. If ctx is cancelled, its error is yielded last.

@@ -18,7 +18,8 @@ import (
 
 // AnchorBounds returns the size limits for the two anchors of a tree of n records: first the
 // regular anchor, then the older "deep" one. An anchor is the newest committed tree head below its
-// limit; see "Anchors" in the package comment.
+// limit. Lookups prefer such older heads, because they need fewer partial tiles; see "Anchors" in
+// the package comment.
 func AnchorBounds(n int64) [2]int64 {
 	return [2]int64{n >> anchorBits << anchorBits, n >> deepBits << deepBits}
 }

@@ -119,7 +119,8 @@ func (adv *advancer) commitFirst(ctx context.Context, h head) (head, error) {
 	}
 
 	view := adv.trees.stagingView(ctx, h)
-	// Reading no hashes still fetches the tree's partial tiles and verifies them against the root.
+	// Even with no indexes, ReadHashes fetches the tree's partial tiles and verifies them against
+	// the root.
 	if _, err := view.ReadHashes(nil); err != nil {
 		return head{}, err
 	}
@@ -127,7 +128,8 @@ func (adv *advancer) commitFirst(ctx context.Context, h head) (head, error) {
 		return head{}, err
 	}
 
-	// The first head has no base and no proof. ErrStale means that another commit came first.
+	// The first head extends no earlier tree, so pass size 0 and no consistency proof. ErrStale
+	// means that another commit came first.
 	err := adv.Catalog.CommitTreeHead(ctx, adv.name, h.note, 0, nil)
 	switch {
 	case err == nil:
@@ -159,7 +161,7 @@ func (adv *advancer) fetchLatest(ctx context.Context, s *source) (head, error) {
 // advance moves the committed head to h, if h is larger. Before committing, it writes the tiles
 // that connect the two heads to disk, so that clients can still verify records that are served with
 // the old head. If h contradicts the committed head, it reports a fork. Without a quorum or disk
-// space, h becomes a pending head.
+// space, h is kept in memory until it can be committed; see pending.go.
 func (adv *advancer) advance(ctx context.Context, h head) error {
 	if err := adv.history.checkFrozen(ctx); err != nil {
 		return err

@@ -206,8 +206,8 @@ func (p Proof) checkRecord(m module.Version, tree tlog.Tree) error {
 }
 
 // checkNoOtherSignatures checks that the tree head has no signatures other than the given key's.
-// Anyone can append a signature to a note, and output labelled PROVEN must not include anything
-// unverified.
+// Anyone can append a signature to a note, and a proof that is shown to the user as PROVEN must not
+// include anything unverified.
 func (p Proof) checkNoOtherSignatures(key note.Verifier) error {
 	n, err := note.Open([]byte(p.TreeHead), note.VerifierList(key))
 	if err != nil {

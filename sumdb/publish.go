@@ -65,8 +65,9 @@ func (db *DB) Hold(ctx context.Context, r artifact.Record, sent []byte) error {
 }
 
 // Commit takes a record returned by [DB.Record], and returns it with a proof against a committed
-// tree head, so that it can be published. It commits a pending head if necessary. Without a quorum,
-// the error matches [artifact.ErrNoQuorum].
+// tree head, so that it can be published. If the only head that covers the record is still waiting
+// in memory, Commit commits that head first. Without a quorum, the error matches
+// [artifact.ErrNoQuorum].
 func (db *DB) Commit(ctx context.Context, r artifact.Record) (artifact.Record, error) {
 	if err := db.Tiles.Flush(); err != nil {
 		return r, err

@@ -103,7 +103,7 @@ func (s *shared) doShared(ctx context.Context, key string, timeout time.Duration
 }
 
 // doFresh is like doShared, but accepts only a run of f that began after this call. An earlier run
-// may have missed a head that the client has already seen on another node.
+// may have missed a tree head that the client has already seen on another node.
 func (s *shared) doFresh(ctx context.Context, key string, timeout time.Duration, f func(context.Context) error) error {
 	called := time.Now()
 	for {

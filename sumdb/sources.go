@@ -194,8 +194,9 @@ func (srcs *sources) noteBadTiles(s *source, err error) {
 	s.demote(classTile, err, timeoutPenalty)
 }
 
-// fetchTile fetches t from the sources that the attempt allows, without authenticating it. A
-// missing tile does not mean that a module is missing, so the error never matches [fs.ErrNotExist].
+// fetchTile fetches t from the sources selected by how (see [attempt]), without authenticating it.
+// A missing tile does not mean that a module is missing, so the error never matches
+// [fs.ErrNotExist].
 func (srcs *sources) fetchTile(ctx context.Context, t tlog.Tile, how attempt) ([]byte, error) {
 	if how.only != nil {
 		b, err := srcs.tileFrom(ctx, how.only, t)

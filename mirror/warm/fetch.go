@@ -108,7 +108,8 @@ func (r *run) compareSums(ctx context.Context, mv module.Version, e *modlist.Ent
 	return nil
 }
 
-// notAppliedYet treats a 404 as temporary, because another node may have just stored the version.
+// notAppliedYet treats a 404 as temporary, because another node may have just stored the version,
+// and the node that answered may not have applied that commit yet.
 func notAppliedYet(err error) *retry.Fault {
 	if f, ok := errors.AsType[*versionError](err); ok && f.status == http.StatusNotFound {
 		return &retry.Fault{Err: err}

@@ -17,7 +17,7 @@ import (
 //
 //	1   Command kinds up to kindHold, and kindLevel. A new cluster stays at this level until all
 //	    founders have registered.
-//	4   Up to kindRebalance. A change has a time, which is a part of its leaf.
+//	4   Up to kindRebalance. A change has a time, which is part of its Merkle tree leaf.
 //	5   Up to kindUsed. The cluster has its own log for private modules, and tokens for readers.
 //	    Their buckets are made when the level rises. A tree head has a time.
 //	6   Up to kindPolicy. Versions can be removed, and zips dropped (retention.go). The cluster

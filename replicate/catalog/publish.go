@@ -8,7 +8,8 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// neverDropped is the dropSeq of an ordinary publication. See [Tx.applyPublish].
+// neverDropped is the dropSeq argument of [Tx.applyPublish] for an ordinary publication, as opposed
+// to one that brings back an evicted zip.
 const neverDropped = 0
 
 // applyPublish verifies a publication and adds it to the catalog. If p brings back a zip that was
@@ -24,9 +25,9 @@ func (tx Tx) applyPublish(p artifact.Publication, dropSeq int64) (Result, error)
 	return tx.addPublication(p, dropSeq)
 }
 
-// addPublication commits the new parts of p, whose record the caller has checked. For the first
-// publication of a private version, it also appends the record to the cluster's own transparency
-// log.
+// addPublication commits the artifacts of p that the catalog does not have yet. The caller must
+// have checked p's record. For the first publication of a private version, it also appends the
+// record to the cluster's own transparency log.
 func (tx Tx) addPublication(p artifact.Publication, dropSeq int64) (Result, error) {
 	m := p.Manifest
 	if res, err := tx.retention().checkZipAllowed(m, dropSeq); err != nil || res.Err != nil {

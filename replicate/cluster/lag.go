@@ -15,8 +15,9 @@ import "time"
 //
 // A Mark is derived from each status that the leader reports. A leader that is cut off can keep
 // acting as the leader for the length of its lease, while its successor already commits more
-// changes. At is therefore the time of the status minus the lease. A node that has Seq changes is
-// complete through At, regardless of its own clock, and even if it is unreachable now.
+// changes. At is therefore the time of the status minus the lease. A node that has Seq changes has
+// everything that was committed up to At, regardless of its own clock, and even if it is
+// unreachable now.
 type Mark struct {
 	Seq int64
 	At  time.Time

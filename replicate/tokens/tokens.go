@@ -60,8 +60,8 @@ type Config struct {
 }
 
 // Tokens manages the sessions and personal tokens of a cluster. Its errors match
-// [artifact.ErrUnavailable] if there is no quorum or the feature level is below 9, and
-// [artifact.ErrPolicy] if a request is refused.
+// [artifact.ErrUnavailable] if there is no quorum or the feature level is below 9 (which introduced
+// these tokens), and [artifact.ErrPolicy] if a request is refused.
 type Tokens struct {
 	config Config
 	syncer syncer
@@ -186,7 +186,7 @@ func newToken(kind catalog.TokenKind, hash [sha256.Size]byte, label string, life
 	}
 }
 
-// derive issues t on the authority of the token that r authenticated with.
+// derive issues t, which inherits the owner and rights of the token that r authenticated with.
 func (s *Tokens) derive(ctx context.Context, r *auth.Reader, t catalog.Token) (catalog.Token, error) {
 	if r.Token == "" {
 		return catalog.Token{}, refuse("a JWT cannot sign in or make tokens; use a token of this mirror")
@@ -234,7 +234,7 @@ func explain(err error, consequence string) error {
 	return err
 }
 
-// List returns the personal tokens and sessions of r's owner, oldest first.
+// List returns the personal tokens and sessions that belong to r, oldest first.
 func (s *Tokens) List(ctx context.Context, r *auth.Reader) ([]catalog.Token, error) {
 	// A client that authenticated with a JWT owns no tokens, even if its name equals a token
 	// owner's name.

@@ -28,15 +28,17 @@ const (
 	auditEvery = 5 * time.Minute // how often an idle signer checks its segments in the bucket
 )
 
-// adviceUnbind is shown if the cluster is intact but its segments in the bucket are lost.
+// adviceUnbind is shown if the cluster is intact, but the copy of its own log in the bucket is
+// lost.
 const adviceUnbind = "run modmirror sumdb unbind, which keeps GOSUMDB"
 
 // ErrInUse means that a running cluster still uses a bucket prefix. It prevents a node started from
 // a copied data directory from moving the database away from the original cluster.
 var ErrInUse = errors.New("the prefix is in use")
 
-// errNotOwner means that a restored cluster does not own its bucket prefix. Unlike other refusals,
-// it does not rule out a takeover, because an operator may still assign the prefix to this cluster.
+// errNotOwner means that a restored cluster does not own its bucket prefix. Unlike other refusals
+// to sign, it does not set signer.noTakeover: an operator may still assign the prefix to this
+// cluster, which can then take over signing from the original cluster.
 var errNotOwner = refuse("this cluster does not own its prefix in the bucket, so it does not take the name over: " +
 	"follow the advice about the bucket in modmirror cluster status")
 
@@ -74,7 +76,8 @@ func (s *signer) canReclaim(ctx context.Context, row *artifact.OwnName, newest s
 	return owns
 }
 
-// isBound reports whether the database exists and is bound to a bucket.
+// isBound reports whether the database exists and is bound to a bucket, meaning that its records
+// must be saved there before they are signed.
 func isBound(n *artifact.OwnName) bool { return n != nil && n.Bucket != "" }
 
 // isActiveInBucket reports whether the database is bound to a bucket and is still being signed.
@@ -147,9 +150,9 @@ func (s *signer) auditChain(ctx context.Context, row *artifact.OwnName) error {
 	return nil
 }
 
-// Unbind detaches the named database from a bucket that has lost its segments, so that signing can
-// continue. The caller must be sure that no other cluster signs under that name. If UseBucket is
-// set, the signer then saves all records to the bucket again.
+// Unbind detaches the named database from a bucket that has lost the records saved there, so that
+// signing can continue. The caller must be sure that no other cluster signs under that name. If
+// UseBucket is set, the signer then saves all records to the bucket again.
 func (db *DB) Unbind(ctx context.Context, name string) error {
 	all, err := db.names(ctx)
 	if err != nil {

@@ -53,8 +53,9 @@ func (c *logCopy) hasEvidence() bool {
 	return slices.ContainsFunc(files, func(f os.DirEntry) bool { return !strings.Contains(f.Name(), disk.TempMark) })
 }
 
-// Problems reports persistent faults in the local copies. The messages never contain module paths.
-// An outage of the centre is not included, because the edge's link reports that.
+// Problems reports persistent faults in this edge's copies of the centre's checksum databases. The
+// messages never contain module paths. An outage of the centre is not included, because the client
+// that polls the centre reports that.
 func (db *DB) Problems(add func(kind, format string, args ...any)) {
 	names, _ := db.config.Names() // on error, treat the list as empty
 	for _, n := range names {

@@ -146,7 +146,8 @@ func (r *reader) SaveTiles(tiles []tlog.Tile, data [][]byte) {
 	}
 }
 
-// saveStaged stores the staged tiles. Call it only after their tree has been proven consistent.
+// saveStaged moves the tiles collected in r.staged to the tile store. Call it only after their tree
+// has been proven consistent with the tree that this node already trusts.
 func (r *reader) saveStaged() {
 	var tiles []tlog.Tile
 	var data [][]byte

@@ -47,7 +47,8 @@ func (n *mirrorLayer) ready(ctx context.Context, writes bool) error {
 	if err != nil {
 		return err
 	}
-	// A caching node can serve an evicted zip only by storing it again, so it needs a working disk.
+	// A node with --cache-size can serve an evicted zip only by storing it again, so it needs a
+	// working disk.
 	if n.backup.hasCache() {
 		if err := n.store.Err(); err != nil && slices.ContainsFunc(n.members.Reachable(), isHealthy) {
 			return fmt.Errorf("this node can serve only the zips in its cache: %w", err)

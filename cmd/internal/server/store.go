@@ -82,8 +82,8 @@ func (n *storeLayer) checkWritable() error {
 	return cmp.Or(n.health.Err(), n.health.Hanging(), n.store.Err(), n.disk.Err(0))
 }
 
-// slowestWrite returns the most time that the blob store or any tile store has recently spent in
-// slow disk operations, or 0 if there were none.
+// slowestWrite checks how long the blob store and each tile store have recently spent in slow disk
+// operations. It returns the largest of these durations, or 0 if no operation was slow.
 func (n *storeLayer) slowestWrite() time.Duration {
 	took := n.store.Slow()
 	for _, tiles := range n.tiles {

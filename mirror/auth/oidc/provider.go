@@ -98,8 +98,8 @@ func (p *Provider) Begin(ctx context.Context, a Attempt) (string, error) {
 }
 
 // Finish completes a sign-in using the query of the callback request, and returns the person with
-// their rights. If no rule matches but the person's name can be trusted, it returns both an error
-// and a reader with Person set.
+// their rights. If no sign-in rule matches but the person's name can be trusted, it returns both an
+// error and a reader with Person set, so that the caller can revoke that person's tokens.
 func (p *Provider) Finish(ctx context.Context, a Attempt, query url.Values) (auth.Reader, error) {
 	claims, err := p.claims(ctx, a, query)
 	if errors.Is(err, errNoUserInfo) {
@@ -117,8 +117,8 @@ func (p *Provider) Finish(ctx context.Context, a Attempt, query url.Values) (aut
 }
 
 // personOfIDToken completes a sign-in using only the ID token, after the userinfo endpoint has
-// refused the mirror. If no rule matches, it leaves Person empty: the claims may be incomplete, and
-// that must not get the person's tokens revoked.
+// refused the mirror. If no sign-in rule matches, it leaves Person empty. An error with Person set
+// would cause the person's tokens to be revoked, although the claims may merely be incomplete.
 func (p *Provider) personOfIDToken(claims map[string]any, userInfoErr error) (auth.Reader, error) {
 	r, err := p.issuer.person(claims)
 	if err != nil {

@@ -100,7 +100,8 @@ func (l Loop) judge(err error) *Fault {
 // pause returns the delay before the next attempt, or false if the loop should give up.
 func (l Loop) pause(f *Fault, firstFailure time.Time, attempts int) (wait time.Duration, ok bool) {
 	end := firstFailure.Add(l.Window)
-	// The failure is isolated if a Host has recorded it without finding a run of failures.
+	// The failure is isolated if the circuit breaker (see [Host]) has recorded it, and does not
+	// consider the host to be failing repeatedly.
 	isolated := f.counted && f.Since.IsZero()
 	if attempts < minAttempts || isolated && attempts < minIsolatedAttempts {
 		end = time.Now().Add(l.Window)
@@ -134,8 +135,9 @@ func finalError(err error, f *Fault, firstFailure time.Time) error {
 }
 
 // IsPaused reports whether err only means that the host has asked its clients to wait: err is an
-// isolated failure, and its Retry-After is shorter than the retry window. In that case, sent
-// reports whether the request reached the host, as opposed to being rejected by [Host.Admit].
+// isolated failure (see [IsIsolated]), and its Retry-After is shorter than the retry window. In
+// that case, sent reports whether the request reached the host, as opposed to being rejected by
+// [Host.Admit].
 func (l Loop) IsPaused(err error) (paused, sent bool) {
 	if !IsIsolated(err) {
 		return false, false

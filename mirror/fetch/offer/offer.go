@@ -32,7 +32,8 @@ import (
 
 // Signer is the cluster's own checksum database.
 type Signer interface {
-	// GOSUMDB returns the GOSUMDB setting for new clients, or "" if no database name is active.
+	// GOSUMDB returns the GOSUMDB setting for new clients, or "" if the cluster has no active
+	// checksum database.
 	GOSUMDB(ctx context.Context) string
 	// IsSigned reports whether an existing signed tree head already covers the version.
 	IsSigned(ctx context.Context, m module.Version) bool
@@ -49,7 +50,7 @@ type Config struct {
 	Fetcher    *fetch.Fetcher
 	Private    *private.List // if nil, all modules are public
 	OwnSumDB   Signer        // nil if the cluster runs no checksum database
-	Starved    func() error  // see [fetch.Config]
+	Starved    func() error  // returns an error while this node cannot receive commits
 	ClientWait time.Duration
 	Retry      retry.Loop // used only with [retry.Briefly]
 }
@@ -101,7 +102,8 @@ type rules struct {
 	state state // identifies the snapshot in the caches of results
 }
 
-// rulesOf returns the current rules for a module's alias, or for its own path if alias is zero.
+// rulesOf returns the current rules for the path of the repository that hosts a module (see
+// [guard.Alias]), or for the module's own path if alias is zero.
 func (f *Filter) rulesOf(ctx context.Context, path string, alias guard.Alias) (rules, error) {
 	// Capture the state before reading the rules. If they change in between, results cached under
 	// this state are already out of date and will not be reused.
@@ -269,7 +271,8 @@ func (r rules) explain(ctx context.Context, err error, cachedOnly bool) error {
 	return refusal
 }
 
-// LookupWait returns how long a client waits for other hosts if this node can answer without them.
+// LookupWait returns the timeout for optional lookups at other hosts, such as the upstream or the
+// checksum database. After that time, the node answers the client from the data that it has.
 func (f *Filter) LookupWait() time.Duration {
 	if f.config.Guard.SumDBTimedOut() {
 		return f.staleWait

@@ -124,10 +124,10 @@ func (x visibleIndex) Listing(ctx context.Context, path string) (artifact.Listin
 	return l, err
 }
 
-// hidesListing reports whether clients must not see a listing. Either the module is unlisted (see
-// [IsUnlisted]), or it is private and the listing came from the public upstream. A private source's
-// listing is committed only after one of its versions, so a listing without a visible version must
-// be the public one.
+// hidesListing reports whether clients must not see l, a module's stored version list. That is so
+// if the module is unlisted (see [IsUnlisted]), or it is private and the listing came from the
+// public upstream. A private source's listing is committed only after one of its versions, so a
+// listing without a visible version must be the public one.
 func (x visibleIndex) hidesListing(ctx context.Context, path string, l artifact.Listing) bool {
 	if x.private.Of(path) == nil {
 		first, err := x.Index.FirstVersion(ctx, path)

@@ -47,7 +47,8 @@ func (p *Puller) paceRefill(ctx context.Context, n int) error {
 	return p.paceBackground(ctx, n)
 }
 
-// paceBackground briefly yields to any pulls for clients, and then applies the rate limit.
+// paceBackground pauses a background pull for up to refillYield while any pull that a client is
+// waiting for is in progress. It then waits until the rate limit allows n more bytes.
 func (p *Puller) paceBackground(ctx context.Context, n int) error {
 	err := artifact.GiveWay(ctx, func() bool { return p.clientPulls.Load() > 0 }, refillYield, refillYield/20)
 	if err != nil || p.limit == nil {

@@ -76,8 +76,8 @@ const maxAnswer = 12 << 20
 
 const truncatedWarning = "too many rows match, and some are left out; narrow the query"
 
-// size estimates the size of the row in JSON. The rule name is counted twice to allow for the
-// escaping of < and >.
+// size estimates the size of the row in JSON. r.Refused, the name of the rule that refused the
+// request, is counted twice to allow for the escaping of < and >.
 func (r Row) size() int {
 	const overhead = 130 // field names, timestamps and the count
 	text := len(r.Edge) + len(r.Client) + len(r.Module) + len(r.Version)

@@ -115,8 +115,8 @@ func (c *Client) sendRows(ctx context.Context, rows []ledger.Row) error {
 	return err
 }
 
-// shutdown saves the tokens, sends the remaining ledger rows, and tells the centre that this edge
-// is shutting down cleanly.
+// shutdown writes the cache of client tokens to disk, sends the remaining ledger rows, and tells
+// the centre that this edge is shutting down cleanly.
 func (c *Client) shutdown(ctx context.Context) {
 	_ = c.tokens.save() // best effort; keepSaved logs disk errors
 

@@ -148,7 +148,8 @@ func (c *Client) poll(ctx context.Context) error {
 		}
 		if st.Before(link.newestRules) && st.Digest != link.newestRules.Digest {
 			// These rules are older than the edge's, so reject them. The node has not missed a
-			// known revocation (checked above), so its response still extends the tokens' validity.
+			// known revocation (checked above), so its response still lets the edge keep trusting
+			// its cached client tokens.
 			if err := c.confirmTokens(ctx, news, verifier.keyText); err != nil {
 				return err
 			}

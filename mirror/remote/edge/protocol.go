@@ -124,8 +124,8 @@ type News struct {
 	Protocol int      `json:"protocol,omitempty"`
 	Issuers  *Issuers `json:"issuers,omitempty"` // omitted if the edge has these issuers already
 
-	// Stamp, Changed and AllChanged tell the edge which briefings may be out of date. Stamp changes
-	// whenever any of the centre's rules changes, even a rule that this edge may not see.
+	// Stamp, Changed and AllChanged tell the edge which modules may have a new [Briefing]. Stamp
+	// changes whenever any of the centre's rules changes, even a rule that this edge may not see.
 	Stamp string `json:"stamp,omitempty"`
 	// Changed lists the paths of recently changed modules. A change also affects the modules above
 	// and below each path.
@@ -152,7 +152,8 @@ type Modules struct {
 	Have map[string]string `json:"have"`
 }
 
-// Briefings is the response to [Modules]. It omits briefings that the edge already has.
+// Briefings is the response to [Modules]. It has a [Briefing] for each requested module path,
+// except where the edge's copy is still current.
 type Briefings struct {
 	Modules map[string]Briefing `json:"modules"`
 	// Failed lists the modules for which the centre could not produce a briefing. The edge must
@@ -161,7 +162,7 @@ type Briefings struct {
 }
 
 // Briefing is the information about a module that an edge needs in order to respond as the centre
-// would, even during an outage.
+// would, even while the centre is unreachable.
 type Briefing struct {
 	Digest string `json:"digest"` // a hash of the other fields
 	guard.Survey
@@ -172,7 +173,8 @@ type Briefing struct {
 	Newest string `json:"newest,omitempty"`
 
 	// Absent lists versions that are known not to exist at ancestors and descendants of the
-	// module's path. An empty version means that the path is not a module at all.
+	// module's path, which the go command probes to find the module of a package. An empty version
+	// means that the path is not a module at all.
 	Absent []module.Version `json:"absent,omitempty"`
 }
 
@@ -217,7 +219,7 @@ type Reader struct {
 	Expires time.Time `json:"expires,omitzero"`
 }
 
-// Sums is the centre's record of a version.
+// Sums holds the hashes and the .info file that the centre has stored for a version.
 type Sums struct {
 	Module module.Version `json:"module"`
 	Zip    string         `json:"zip"` // Zip and Mod are h1 hashes, as in go.sum

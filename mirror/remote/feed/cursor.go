@@ -35,9 +35,10 @@ func (f *Follower) advanceCursor(p sourcePage, firstPending int) {
 	}
 }
 
-// rewindIfSourceChanged moves the cursor back if the source has changed, and reports whether it
-// did. The source has changed if it reports a different cluster id, or if the end of its feed has
-// stayed behind the cursor for shrinkGrace. Stored versions are kept, and are not fetched again.
+// rewindIfSourceChanged moves the cursor back if the mirror being followed (the source) has
+// changed, and reports whether it did. The source has changed if it reports a different cluster id,
+// or if the end of its feed has stayed behind the cursor for shrinkGrace. Stored versions are kept,
+// and are not fetched again.
 func (f *Follower) rewindIfSourceChanged(p sourcePage) (bool, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -283,8 +283,8 @@ func (c *EdgeCache) shrink(goal int64) bool {
 	}
 }
 
-// evict deletes a zip, and reports whether it did. It skips zips that are pinned, or that the store
-// has reserved (see [store.Store.Erase]). The caller must hold c.mu.
+// evict deletes a zip, and reports whether it did. It skips zips that are pinned, or that another
+// operation has protected from deletion with [store.Store.Reserve]. The caller must hold c.mu.
 func (c *EdgeCache) evict(z *cachedZip) (evicted bool) {
 	err := c.config.Store.Erase(z.ref.Digest, func() bool {
 		evicted = !c.isPinned(z.module)
@@ -350,8 +350,8 @@ func (b *reservingReader) release() {
 	b.cache.reservedBytes -= b.reserved
 }
 
-// Run keeps the list of stored zips up to date, and deletes those that MayHold rejects, until ctx
-// is cancelled. Call it once.
+// Run keeps the list of stored zips up to date, and deletes those that [EdgeCacheConfig.MayHold]
+// rejects, until ctx is cancelled. Call it once.
 func (c *EdgeCache) Run(ctx context.Context) {
 	if c == nil {
 		return
@@ -393,8 +393,8 @@ func (c *EdgeCache) relist(ctx context.Context, used map[uint64]int64) {
 	c.shrink(c.capacity()) // the limit may have been lowered since the last start
 }
 
-// sweep deletes the zips that MayHold rejects or that exceed the limit. It returns false if it
-// needs to run again.
+// sweep deletes the zips that [EdgeCacheConfig.MayHold] rejects, and then evicts others until the
+// cache fits its size limit. It returns false if it needs to run again.
 func (c *EdgeCache) sweep() (clean bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

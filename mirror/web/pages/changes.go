@@ -28,11 +28,11 @@ const (
 	// The version selector offers up to maxChoices stored versions, and as many from the upstream.
 	maxChoices        = 500
 	maxRefused        = 50  // how many refused versions findFrom skips before it gives up
-	maxUncheckedFiles = 200 // maximum number of unchecked files listed
+	maxUncheckedFiles = 200 // how many files of [diff.Report.Unchecked] are listed
 	reportCacheBytes  = 16 << 20
 
-	// incompleteReportTTL is how long a report that hit a limit is cached. It is short because
-	// another attempt may finish in time when the node is less busy.
+	// incompleteReportTTL is how long a report that hit a limit is cached. The period is short
+	// because another attempt may finish in time when the node is less busy.
 	incompleteReportTTL = time.Minute
 )
 

@@ -112,9 +112,9 @@ func checkNoOtherBackup(ctx context.Context, store bucket.Store) error {
 	return fmt.Errorf("%s holds a backup of modmirror backup, so %w; give --bucket another prefix", store, ErrForeign)
 }
 
-// checkHistory returns an error if log segment s was written by this cluster but contains entries
-// that the cluster no longer has. That means the cluster has lost commits, such as token
-// revocations.
+// checkHistory returns an error if log segment s was written by this cluster but contains Raft or
+// audit log entries that the cluster no longer has. That means the cluster has lost commits, such
+// as token revocations.
 func checkHistory(ctx context.Context, store bucket.Store, c Cluster, s *segment) error {
 	if s == nil || s.Cluster != c.Replica.Cluster() {
 		return nil

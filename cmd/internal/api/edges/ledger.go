@@ -62,7 +62,7 @@ func (s *Server) handleLedger(r request) (any, error) {
 		rows = append(rows, row)
 		if row.Refused == "" && now.Sub(row.Last) < maxUseAge {
 			// Track only stored zips, so that made-up versions cannot fill the bounded list of
-			// requests.
+			// recently requested zips.
 			if man, err := s.config.Replica.Catalog.Manifest(r.Context(), mv); err == nil && !man.Zip.IsZero() {
 				s.config.Requested(mv)
 			}

@@ -95,9 +95,9 @@ func (m *markCache) wakeAll() {
 	m.wake = make(chan struct{})
 }
 
-// mark returns this node's position in the audit log, which is never ahead of the token changes
-// that the node has applied. The position may come from a cache that is up to maxAge old. The
-// returned channel is closed when tokens or rules may have changed.
+// mark returns this node's position in the audit log. The node has applied every token change up to
+// that position. The position may come from a cache that is up to maxAge old. The returned channel
+// is closed when tokens or rules may have changed.
 func (s *Server) mark(ctx context.Context, maxAge time.Duration) (edge.Mark, <-chan struct{}, error) {
 	m := &s.marks
 	m.mu.Lock()
