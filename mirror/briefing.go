@@ -88,9 +88,10 @@ func (m *Mirror) cachedAnswer(r *http.Request, op artifact.Op, path string) ([]b
 	return append([]byte{}, c.answer.Body...), nil
 }
 
-// Brief returns the briefing about a module for the edge that sent r. For a public module, all
-// edges get the same briefing. The subpaths are the paths below the module for which the catalog
-// stores a listing.
+// Brief returns a briefing for the edge that sent r: the information that the edge needs to serve a
+// module while this mirror is unreachable. For a public module, all edges get the same briefing.
+// The subpaths are the paths below the module that have an [artifact.Listing] in the catalog. An
+// empty listing means "not a module", and the briefing passes that answer on.
 func (m *Mirror) Brief(r *http.Request, path string, subpaths []string,
 	deadline time.Time) (b edge.Briefing, err error) {
 	ctx := r.Context()
@@ -138,8 +139,9 @@ func ignoreExpected(err error) error {
 	return err
 }
 
-// TakeBriefing stores the parts of a briefing that an edge needs to serve requests while the
-// central mirror is unreachable.
+// TakeBriefing stores the list, @latest and "not found" answers that the centre has sent about a
+// module, and fetches the go.mod of b.Newest. The edge needs them to serve requests while the
+// centre is unreachable.
 func (m *Mirror) TakeBriefing(ctx context.Context, path string, b edge.Briefing) error {
 	errs := []error{m.resolver.AdoptListing(ctx, path, b.List, b.Latest)}
 	for _, mv := range b.Absent {

@@ -281,8 +281,8 @@ func (m *Mirror) Draining() bool { return m.draining.Err() != nil }
 
 // Close drains the mirror, refuses new fetches, and waits for the running ones. When ctx is done,
 // Close cancels them and returns an error. Their clients get 503 at once, so ctx should expire just
-// before the HTTP server is closed. The fetcher's background work must have ended. Stored artifacts
-// are still served after Close.
+// before the HTTP server is closed. The caller must first stop any background work that it runs on
+// [Mirror.Fetcher]. Stored artifacts are still served after Close.
 func (m *Mirror) Close(ctx context.Context) error {
 	m.Drain()
 	m.prefetcher.Stop()

@@ -213,12 +213,12 @@ func (d *dataDir) check() error {
 	return d.id.checkCluster(cluster)
 }
 
-// beginBoot updates node.json before the log and the catalog are used. It increments the start
-// number, saves the cluster id, and records that both files exist. From then on, the node refuses
-// to start if either is missing.
+// beginBoot updates node.json before the log and the catalog are used. It increments the count of
+// the node's starts, saves the cluster id, and records that both files exist. From then on, the
+// node refuses to start if either is missing.
 //
-// A node must be able to start and serve reads on a full disk. In that case the start number is
-// saved later, just before the node registers.
+// A node must be able to start and serve reads on a full disk. In that case the count is saved
+// later, just before the node registers with the cluster.
 func (d *dataDir) beginBoot(b *boot, log *slog.Logger) error {
 	// The process that created the files may have died before it fsynced their directories.
 	if err := errors.Join(syncDir(logDir(d.path)), syncDir(d.path)); err != nil {

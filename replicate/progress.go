@@ -76,8 +76,9 @@ func (p *Progress) AwaitApplied(ctx context.Context, index uint64) error {
 }
 
 // Covered returns an index up to which this node's catalog reflects all entries. That is the
-// applied index, or the commit index if only barriers lie between the two. Use it when comparing
-// with another node's applied index; [Progress.AwaitApplied] explains why.
+// applied index, or the commit index if only Raft's own empty entries (barriers and no-ops) lie
+// between the two. Use it when comparing with another node's applied index; [Progress.AwaitApplied]
+// explains why.
 func (p *Progress) Covered(ctx context.Context) (uint64, error) {
 	applied, err := p.catalog.Applied(ctx)
 	if err != nil {

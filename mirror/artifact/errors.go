@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// These sentinel errors classify failures. All packages wrap them, so that StatusOf can map any
-// error to an HTTP status. Only an error that matches [io/fs.ErrNotExist] may become a 404.
+// These sentinel errors classify failures. All packages wrap them, so that mirror.StatusOf can map
+// any error to an HTTP status. Only an error that matches [io/fs.ErrNotExist] may become a 404.
 var (
 	// ErrRefused means that bytes, a record or a tree failed a check. The wrapping error holds the
 	// evidence, such as both hashes.
@@ -49,7 +49,8 @@ var (
 	ErrStale = errors.New("stale")
 )
 
-// classError wraps one of the errors above without including that error's text in its message.
+// classError wraps a sentinel error, such as [ErrPolicy], without including that error's text in
+// its message.
 type classError struct {
 	text  string
 	class error
@@ -105,8 +106,9 @@ var outagePhrases = []string{
 	"bad upstream", "bad gateway", "service unavailable", "internal server error",
 }
 
-// ErrWithheld means that this mirror's own rules forbid a read, for example from a refused
-// repository. It matches [ErrPolicy], but does not mean that the mirror's credential was rejected.
+// ErrWithheld means that the mirror's own rules forbid reading a module, for example because its
+// path redirects to a private repository that the mirror does not serve. It matches [ErrPolicy],
+// and lets callers distinguish this case from an upstream that rejects the mirror's credential.
 var ErrWithheld = fmt.Errorf("not served by this mirror: %w", ErrPolicy)
 
 // ErrAbsentElsewhere means that a private module path redirects to another repository, which lacks

@@ -12,9 +12,9 @@ import (
 	"slices"
 )
 
-// check compares each entry's local header and data descriptor with the directory. The entries must
-// fill the file from offset 0 to the directory. This ensures that a streaming reader sees the same
-// files as a program that uses the directory.
+// check compares each entry's local header and data descriptor with the zip's central directory.
+// The entries must fill the file from offset 0 to the directory. This ensures that a streaming
+// reader sees the same files as a program that uses the directory.
 func (d directory) check(ctx context.Context, r io.ReaderAt, files []*zip.File) error {
 	if len(files) != len(d.offsets) {
 		return fmt.Errorf("a directory of %d entries reads as %d", len(d.offsets), len(files))
@@ -102,9 +102,10 @@ func checkLocal(r io.ReaderAt, f *zip.File, off, next int64, buf []byte) (end in
 // its data.
 const hasDescriptor = 8
 
-// checkLocalSizes compares the local header and its extra fields with the directory. The extra
-// fields lie between extraOffset and dataOffset. If f has a data descriptor, the CRC and sizes in
-// the local header may be zero, because the real values follow the data.
+// checkLocalSizes compares the local header and its extra fields with f, the entry in the zip's
+// central directory. The extra fields lie between extraOffset and dataOffset. If f has a data
+// descriptor, the CRC and sizes in the local header may be zero, because the real values follow the
+// data.
 func checkLocalSizes(r io.ReaderAt, f *zip.File, header []byte, extraOffset, dataOffset int64) error {
 	le := binary.LittleEndian
 	if flags := le.Uint16(header[6:]); flags != f.Flags {

@@ -103,7 +103,8 @@ func (p *pendingQueue) get(k artifact.Kind, mv module.Version) *gate.Verified {
 	return p.find(k, mv)
 }
 
-// errorOf returns a [gate.UncommittedError] if an artifact is pending.
+// errorOf returns a [gate.UncommittedError] if the artifact is in the queue, waiting for a quorum,
+// and nil otherwise.
 func (p *pendingQueue) errorOf(k artifact.Kind, mv module.Version) error {
 	if v := p.get(k, mv); v != nil {
 		return &gate.UncommittedError{Verified: v, Err: fmt.Errorf("%s %s: %w", mv, k, artifact.ErrNoQuorum)}
@@ -134,7 +135,8 @@ func (f *Fetcher) ServesUncommitted(modulePath string) bool {
 }
 
 // keepUncommitted queues the artifact for a later commit if err is a [gate.UncommittedError]. If
-// PassThrough is off, it returns only the underlying error, so that the artifact is not served.
+// serving uncommitted artifacts is disabled ([Config.PassThrough]), it returns only the underlying
+// error, so that the artifact is not served.
 func (f *Fetcher) keepUncommitted(err error) error {
 	if u, ok := errors.AsType[*gate.UncommittedError](err); ok {
 		if !f.config.PassThrough {

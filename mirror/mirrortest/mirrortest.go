@@ -153,8 +153,8 @@ func (u *Upstream) AddArchive(a *txtar.Archive) (module.Version, error) {
 	return m, nil
 }
 
-// AddZip adds a module version with exactly these bytes, which may be hostile. If info is nil, one
-// is generated.
+// AddZip adds a module version with exactly these bytes, which need not be valid. If info is nil,
+// one is generated.
 func (u *Upstream) AddZip(m module.Version, zip, mod, info []byte) {
 	if info == nil {
 		info = Info(m)
@@ -246,8 +246,8 @@ func (u *Upstream) Artifact(m module.Version, k artifact.Kind) []byte {
 	return nil
 }
 
-// Sums returns the go.sum hashes of m as a checksum database would, ignoring faults. A zip that
-// cannot be hashed gets the hash of an empty file list. For an unknown version both hashes are
+// Sums returns the go.sum hashes of m as a checksum database would, ignoring injected faults. A zip
+// that cannot be hashed gets the hash of an empty file list. For an unknown version both hashes are
 // empty.
 func (u *Upstream) Sums(m module.Version) (zip, mod string) {
 	z := u.Artifact(m, artifact.Zip)

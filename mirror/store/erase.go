@@ -17,8 +17,9 @@ import (
 type EraseFilter func(d artifact.Digest, mv module.Version) bool
 
 // EraseStrays deletes the files that mustErase selects from the quarantine, the trash and
-// unproven/. It returns how many of them could not be deleted. Blobs in the trash can still be
-// restored, so their deletion is subject to the confirm callback; see [Trash.Drop].
+// unproven/, where earlier releases kept unverified blobs. It returns how many of them could not be
+// deleted. Blobs in the trash can still be restored, so their deletion is subject to the confirm
+// callback; see [Trash.Drop].
 func (s *Store) EraseStrays(ctx context.Context, mustErase EraseFilter, confirm func() bool) (left int, err error) {
 	e := &erasure{store: s, mustErase: mustErase}
 	e.eraseQuarantined(&s.quarantine.holdingArea)
@@ -161,9 +162,9 @@ func (area *quarantineArea) versionOf(digest string) module.Version {
 	return module.Version{Path: path, Version: version}
 }
 
-// Erase deletes d from the store and the trash, unless d is reserved or confirm returns false; see
-// [Trash.Add]. It needs no free space. The deletion is not fsynced and may be undone by a power
-// failure, so the caller must check again after a restart.
+// Erase deletes d from the store and the trash, unless d is protected by [Store.Reserve] or confirm
+// returns false; see [Trash.Add]. It needs no free space. The deletion is not fsynced and may be
+// undone by a power failure, so the caller must check again after a restart.
 func (s *Store) Erase(d artifact.Digest, confirm func() bool) error {
 	done, ok, err := s.beginRemoval(d)
 	if !ok {

@@ -59,8 +59,8 @@ func (b *blockage) note(q request, err error) {
 	switch {
 	case proxyErr != nil:
 		b.proxyErr = proxyErr
-		// Only a block page can be specific to one module. Any other error from the HTTP proxy
-		// affects the whole source.
+		// Only a web filter's "access blocked" page can be specific to one module. Any other error
+		// from the HTTP proxy affects the whole source.
 		if isReference || !proxyErr.Page {
 			b.allBlocked = true
 		}
@@ -105,8 +105,9 @@ func (l *List) checkBlock(ctx context.Context) {
 	}
 }
 
-// Blocked returns an error if the HTTP proxy blocks the source of the private entry with the given
-// pattern. The message suggests a fix, and reveals no module paths or addresses.
+// Blocked returns an error if an outbound HTTP proxy, such as a company's web filter, blocks a
+// source of private modules. match is the source's module pattern in the "private" setting. The
+// message suggests a fix, and reveals no module paths or addresses.
 func (r *Router) Blocked(match string) error {
 	for p := r.entry(match); p != nil; p = p.old {
 		source := p.entries[0].src
@@ -135,9 +136,9 @@ func (r *Router) BlockHint(match string) string {
 	return ""
 }
 
-// CheckProxy returns an error if the HTTP proxy blocks the source. The test request carries none of
-// the source's credentials. It is skipped if the source is not proxied or its host name contains a
-// wildcard.
+// CheckProxy sends a test request to the source, and returns an error if an outbound HTTP proxy
+// blocks it. The request carries none of the source's credentials. It is skipped if the source is
+// not proxied or its host name contains a wildcard.
 func (p *Private) CheckProxy(ctx context.Context) error {
 	_, below, _ := strings.Cut(p.match+"/", "/")
 	u, err := url.Parse(strings.Replace(p.String(), "{path}", below+"*", 1))

@@ -186,8 +186,9 @@ func (h *hub) feed() {
 	}
 }
 
-// render returns two frames. The first contains the parts of the page that changed since the
-// previous call, and is nil if none did. The second contains all parts, for new streams.
+// render returns two updates of the health page, encoded as server-sent events. The first contains
+// the parts of the page that changed since the previous call, and is nil if none did. The second
+// contains all parts, for new streams.
 func (h *hub) render(last *sentState, events []Event) (frame, snapshot []byte) {
 	c, err := h.page.cluster(h.ctx)
 	if err != nil {
@@ -265,7 +266,8 @@ func (p *Page) serveEvents(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// sendFrame writes and flushes a frame, and reports whether that succeeded in time.
+// sendFrame writes and flushes a chunk of the event stream, and reports whether that succeeded in
+// time.
 func sendFrame(w http.ResponseWriter, frame []byte) bool {
 	rc := http.NewResponseController(w)
 	_ = rc.SetWriteDeadline(time.Now().Add(writeTimeout)) // not every ResponseWriter supports deadlines

@@ -61,7 +61,8 @@ type blobList struct {
 	sum  Sum // set by finish
 }
 
-// lineKey is the first three bytes of a line's digest, followed by the line's offset in the file.
+// lineKey locates a line in the temporary file of a [blobList]. It holds the first three bytes of
+// the digest of the blob on that line, followed by the line's offset in the file.
 type lineKey uint64
 
 const offsetBits = 40

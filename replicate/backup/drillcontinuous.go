@@ -21,8 +21,8 @@ const (
 	drillPause    = 15 * time.Second
 )
 
-// maxSilence is how long a continuous backup may stay unchanged before a drill reports it as
-// stopped. Even an idle cluster writes a copy of its catalog daily.
+// maxSilence is how long a continuous backup may stay unchanged before a drill (a trial restore)
+// reports it as stopped. Even an idle cluster writes a copy of its catalog daily.
 const maxSilence = 48 * time.Hour
 
 // awaitComplete waits briefly for the bucket to contain every object that c needs. It fails if
@@ -53,8 +53,8 @@ func (r *restore) awaitComplete(ctx context.Context, s *continuousSource, store 
 }
 
 // fetchSample copies the sampled versions' blobs into the restored directory, and checks their
-// go.sum hashes. The test mirror can then run without the bucket, so it cannot write to it or take
-// it over.
+// go.sum hashes. The mirror that this trial restore starts then needs no access to the bucket, and
+// so cannot modify the backup or take it over from the real cluster.
 func (d *drill) fetchSample(ctx context.Context, s *continuousSource, sample []artifact.Manifest) (err error) {
 	dir := d.restore.Dir
 	c, err := OpenCatalog(dir)
@@ -91,7 +91,8 @@ func (d *drill) fetchSample(ctx context.Context, s *continuousSource, sample []a
 	return nil
 }
 
-// Blob implements [blobSource]. It also looks in the trash, as a restored node does.
+// Blob implements [blobSource]. Like a restored node, it falls back to the bucket's trash directory
+// if the blob is missing.
 func (s *continuousSource) Blob(ctx context.Context, ref artifact.Ref) (io.ReadCloser, error) {
 	body, err := s.bucketDir.Blob(ctx, ref)
 	if errors.Is(err, fs.ErrNotExist) {

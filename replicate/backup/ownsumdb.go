@@ -10,7 +10,9 @@ import (
 
 // InheritedName is a checksum database name under which the old cluster signed its own log before a
 // restore or recovery. If the new cluster kept signing under that name, it could fork the log,
-// unless it learns the last signed head from witnesses or a bucket.
+// because clients may have seen a newer tree head than the restored data contains. Continuing is
+// safe only if it learns the last signed head from a bucket or from witnesses, the servers that
+// cosign each head.
 type InheritedName struct {
 	Name string `json:"name"`
 	// Signed is the size of the last tree head that was signed under this name.

@@ -14,7 +14,8 @@ import (
 const latestPolicy = 0
 
 // listRemovals adds to r.report the removals, malware blocks and policy that the restore will undo,
-// because they are in the later catalog but not in the backup's catalog c.
+// because the backup's catalog c lacks them. It finds them in later, a more recent catalog such as
+// that of the mirror being replaced.
 func (r *restore) listRemovals(ctx context.Context, c *checkedCatalog, later *replicate.Catalog) {
 	restored, _ := c.Policies().Policy(ctx, latestPolicy) // cannot fail, since all rows of c have been verified
 	if last, _ := later.Policies().Policy(ctx, latestPolicy); last.Text != restored.Text {

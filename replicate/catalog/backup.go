@@ -15,7 +15,7 @@ import (
 
 // Send writes a copy of the catalog to w, followed by its SHA-256, for [Receive] to read. Avoid
 // slow writers: bbolt cannot reuse freed pages until the copy is done. Send refuses a catalog that
-// is damaged or has diverged.
+// is damaged or has diverged from those of the other nodes.
 func (c *Reader) Send(ctx context.Context, w io.Writer) error {
 	_, err := c.Copy(ctx, w)
 	return err

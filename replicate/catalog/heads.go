@@ -136,9 +136,9 @@ func (s checksums) applyFork(f artifact.Fork) (Result, error) {
 }
 
 // putFork stores f as evidence that trees a and b contradict each other, which freezes the checksum
-// database. It does nothing if an operator has already acknowledged a fork with the same
-// uncommitted head, even one that involved a different committed head. A new head from the forked
-// history does freeze the database again.
+// database: no new heads or records are accepted. It does nothing if an operator has already
+// acknowledged a fork with the same uncommitted head, even one that involved a different committed
+// head. A new head from the forked history does freeze the database again.
 func (s checksums) putFork(f artifact.Fork, a, b tlog.Tree) error {
 	// Sort trees of equal size, so that the key does not depend on their order.
 	if a.N == b.N && bytes.Compare(a.Hash[:], b.Hash[:]) > 0 {
@@ -215,7 +215,8 @@ func (s checksums) uncommittedTree(db string, a, b tlog.Tree) (other tlog.Tree, 
 	return other, committedA != committedB, errors.Join(errA, errB)
 }
 
-// applyAckFork marks all forks of the database db as acknowledged, which unfreezes it.
+// applyAckFork marks all forks of the database db as acknowledged, so that its new heads and
+// records are accepted again.
 func (s checksums) applyAckFork(db string) (Result, error) {
 	acks := map[string][]byte{}
 	err := s.eachFork(db, func(k []byte, row forkRow) error {

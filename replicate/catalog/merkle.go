@@ -114,7 +114,8 @@ func (r *Roots) At(seq int64) (tlog.Hash, bool) {
 	return h, ok
 }
 
-// Follow records a root for each leaf that was added to c since the previous call.
+// Follow records the root hash that c's Merkle tree had after each leaf added since the previous
+// call.
 func (r *Roots) Follow(c *DB) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -271,8 +271,8 @@ func (c RebalanceCommand) encode(b []byte) ([]byte, error) {
 	return artifact.AppendString(b, c.To), nil
 }
 
-// Rebalancing returns the ID of the node that is to become a voter, or "" if no rebalancing is in
-// progress.
+// Rebalancing returns the ID of the node that is to become a voter while voters are rebalanced
+// across zones, or "" if no rebalancing is in progress.
 func (s nodeTable) Rebalancing() string { return string(s.bucket(bucketConfig).Get(keyRebalance)) }
 
 func (s nodeTable) applyRebalance(to string) (Result, error) {

@@ -38,8 +38,8 @@ func (s *server) sendBlob(w http.ResponseWriter, r *http.Request) {
 		SendError(w, err)
 		return
 	}
-	// Detect backups by the sender's start count. It is at least 1 for a node, and 0 for a
-	// command-line tool such as backup.
+	// Each sender reports how many times it has started. That count is at least 1 for a node, and 0
+	// for a command-line tool such as backup.
 	if peer.From(r).Starts == 0 {
 		s.onBackupRead()
 		defer s.onBackupRead()
@@ -95,8 +95,9 @@ func (s *server) receiveBlob(r *http.Request) (any, error) {
 	ctx, cancel := context.WithTimeout(r.Context(), applyTimeout)
 	defer cancel()
 	replica := s.puller.raft.Replica
-	// The ack includes this node's start count. The leader rejects the ack until that count has
-	// been registered in the catalog, so wait for the registration.
+	// The ack identifies this boot by the number of times that the node has started. The leader
+	// rejects the ack until that count has been registered in the catalog, so wait for the
+	// registration.
 	if err := replica.Registration.Await(ctx); err != nil {
 		return nil, err
 	}
@@ -104,8 +105,8 @@ func (s *server) receiveBlob(r *http.Request) (any, error) {
 	return ack{Node: self.ID, Starts: self.Starts}, nil
 }
 
-// admit passes an uploaded blob to the mirror. It registers the transfer, so that concurrent pulls
-// of the same blob wait for it.
+// admit verifies and stores a blob that a peer is uploading. It registers the transfer, so that
+// concurrent pulls of the same blob wait for it.
 func (s *server) admit(r *http.Request, man artifact.Manifest, k artifact.Kind, ref artifact.Ref,
 	body io.Reader) error {
 	puller, from := s.puller, peer.From(r)

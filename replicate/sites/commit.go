@@ -67,8 +67,8 @@ func (s *Site) commit(ctx context.Context) (err error) {
 
 func (s *Site) commitOnce(ctx context.Context) error {
 	// Another node may be committing newer rules: first the signed document, then the decisions
-	// derived from it. Reading in the opposite order guarantees that our rules are at least as new
-	// as the decisions, so we never undo a newer decision by mistake.
+	// derived from it, such as removals and blocks. Reading in the opposite order guarantees that
+	// our rules are at least as new as the decisions, so we never undo a newer decision by mistake.
 	committed, _, err := s.config.Replica.Sites.Decisions(ctx)
 	if err != nil {
 		return err
@@ -154,8 +154,9 @@ func (s *Site) removalSteps(current *signedRules, committed catalog.Decisions) (
 	}
 
 	for _, r := range want {
-		// The centre also lists a removal under each alias of the module's path. An alias may not
-		// be a valid module, in which case it is never served and can be skipped.
+		// The centre also lists a removal under each alias of the module, such as the new path of a
+		// renamed repository. An alias might not be a valid module path for this version, in which
+		// case it is never served and can be skipped.
 		if catalog.CheckRemoval(r) != nil {
 			continue
 		}
@@ -198,8 +199,9 @@ func (s *Site) blockSteps(current *signedRules, committed catalog.Decisions) (st
 	return steps
 }
 
-// ownershipSteps returns the steps that copy the centre's decisions to adopt or disown a public
-// version under a private path. A step does nothing unless the site has stored that public version.
+// ownershipSteps returns the steps that copy the centre's decisions about versions that were stored
+// as public before their path became private. Each is either adopted (the company published it) or
+// disowned (a third party did). A step does nothing unless the site has stored that public version.
 func (s *Site) ownershipSteps(current *signedRules, committed catalog.Decisions) (steps []step) {
 	replica := s.config.Replica
 	for _, d := range current.rules.Shadowed {

@@ -47,7 +47,8 @@ type syncer struct {
 	finishedAt time.Time // when the last sync finished; guarded by lock
 }
 
-// await returns the result of a sync that started after await was called, running one if necessary.
+// await waits for this node to catch up with the leader. It returns the result of a call to r.sync
+// that started after await was called, and makes that call itself if necessary.
 func (r *syncer) await(ctx context.Context) error {
 	before := r.started.Load()
 	if !r.lock.Acquire(ctx) {

@@ -29,7 +29,8 @@ type privateEntry struct {
 	app        struct{ ID, Key string } // credentials for authenticating as a GitHub App
 	oldProxy   oldProxy
 	line       int // line in the configuration file; 0 for a plain pattern
-	// originalMatch is the pattern that the operator wrote, if [readPattern] had to repair it.
+	// originalMatch is the pattern that the operator wrote, if it could match no module and
+	// [readPattern] corrected it.
 	originalMatch string
 }
 

@@ -88,8 +88,8 @@ type Config struct {
 	Target   Target
 	Sums     *modlist.List // the versions and hashes in the user's go.sum files
 	NoLookup string        // GONOSUMDB patterns of modules that must not be looked up
-	// Jobs is the number of versions to process concurrently. Versions that are waiting for the
-	// reply to a batch do not count.
+	// Jobs is the number of versions to process concurrently. Requests to the mirror are sent in
+	// batches, and a version does not count while it waits for the reply to its batch.
 	Jobs     int
 	DryRun   bool
 	Problem  func(Problem)  // called for each problem as soon as it is found
@@ -141,7 +141,8 @@ func Run(ctx context.Context, c Config) (Report, error) {
 }
 
 // maxInProgress returns how many versions may be in progress at once. This can exceed Jobs, because
-// a version releases its job slot while it waits in a batch.
+// a version does not count towards Jobs while it waits for the mirror's reply to a batch of
+// requests.
 func (r *run) maxInProgress() int {
 	if r.Jobs == 1 {
 		return 1

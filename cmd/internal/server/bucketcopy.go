@@ -16,13 +16,15 @@ import (
 // so the copy would break the original's backup. Larger clusters are not at risk: a copied member
 // cannot reach a quorum, and so writes nothing.
 
-// locationFile records the host, boot and path on which a node with a bucket is running. The node
+// locationFile records where a node with a bucket is running: the host name, the kernel's boot ID
+// and the path of the data directory. [refuseCopy] uses it to detect a copied directory. The node
 // removes the file on a clean shutdown.
 const locationFile = "running.txt"
 
-// refuseCopy returns an error if the data directory was copied from a single node that still writes
-// to the same bucket. It contacts the bucket only if it finds a locationFile from another host,
-// boot or path. If the check passes, it records the current location in that file.
+// refuseCopy returns an error if the data directory was copied from a single-node cluster that
+// still writes to the same bucket. It contacts the bucket only if it finds a [locationFile] that
+// was written on another host, in another directory, or before the machine was rebooted. If the
+// check passes, it records the current location in that file.
 func refuseCopy(ctx context.Context, n *clusterLayer) error {
 	if n.bucket == nil || n.config.Bucket.ReadOnly {
 		return nil

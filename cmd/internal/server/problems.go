@@ -151,8 +151,8 @@ func (r *reporter) checkDisk(_ context.Context, l *problemList) {
 	}
 }
 
-// checkTimers reports the systemd timers for backups and drills whose last run has failed. They run
-// unattended, so the operator would not notice otherwise.
+// checkTimers reports a problem if the last backup or trial restore started by a systemd timer has
+// failed. These jobs run unattended, so the operator would not notice otherwise.
 func (r *reporter) checkTimers(_ context.Context, l *problemList) {
 	if r.n.config.DataDir != config.SystemUnit.DataDir {
 		return

@@ -24,7 +24,8 @@ import (
 func (f *Filter) Feed(c feed.Catalog) feed.Catalog { return filteredFeed{c, f} }
 
 // AliasRight reports whether the reader of a feed may read the repository in which a module is
-// actually hosted.
+// actually hosted. For example, git.example.com/old may redirect to the repository
+// git.example.com/new.
 type AliasRight func(modulePath string, alias guard.Alias) bool
 
 type aliasRightKey struct{}

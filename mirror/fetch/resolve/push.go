@@ -106,8 +106,8 @@ func (r *Resolver) forgetRepository(ctx context.Context, root string) {
 	_ = g.Wait() // a failed refresh is repeated on the next request
 }
 
-// expire marks the cached answer for path as stale, so that it is served only during an outage. It
-// reports whether the answer was still fresh.
+// expire marks the cached answer for path as stale, so that it is served only if it cannot be
+// refreshed. It reports whether the answer was still fresh.
 func (p *pathCache) expire(path string) bool {
 	defer p.lock(path)()
 	e, ok := p.memory.Get(path)

@@ -47,16 +47,19 @@ func loadFindings(c Config) *findingsCache {
 	return f
 }
 
-// Findings returns the centre's findings about a stored module, or nil. It does not block.
+// Findings returns the facts that the centre has reported about a stored module, such as which
+// versions are refused, or nil if there are none. It does not block.
 func (c *Client) Findings(path string) *guard.Findings { return (*c.findings.byPath.Load())[path] }
 
-// FindingsEpoch returns a counter that increases whenever the cached findings change.
+// FindingsEpoch returns a counter that increases whenever a result of [Client.Findings] changes.
 func (c *Client) FindingsEpoch() uint64 { return c.findings.epoch.Load() }
 
-// IsBriefed reports whether the centre has sent briefings, in this run or an earlier one.
+// IsBriefed reports whether the centre has sent this edge any per-module updates (see [Briefing]),
+// including before the edge's last restart.
 func (c *Client) IsBriefed() bool { return c.findings.briefed.Load() }
 
-// drop discards all findings. It is called when the centre no longer keeps them up to date.
+// drop empties the cache and deletes its file. It is called when the centre has been downgraded to
+// a release that sends no updates for the cache.
 func (f *findingsCache) drop() {
 	f.briefed.Store(false)
 	f.byPath.Store(&map[string]*guard.Findings{})
@@ -66,7 +69,8 @@ func (f *findingsCache) drop() {
 	_ = os.Remove(f.path)
 }
 
-// update updates the cache with the findings in the given briefings.
+// update caches the [guard.Findings] from each [Briefing] that the centre has sent. The map is
+// keyed by module path.
 func (f *findingsCache) update(briefings map[string]Briefing) {
 	if !f.briefed.Swap(true) {
 		f.unsaved = true

@@ -50,7 +50,7 @@ type recheckState struct {
 func (r *recheckState) pending() bool { return r.urgent || r.urgentRunning }
 
 // recordSourcePolicy records which version of the source's policy filtered p. If the version has
-// changed, it schedules an urgent recheck.
+// changed, the feed is reread as soon as possible, because the old policy may have hidden entries.
 func (f *Follower) recordSourcePolicy(p sourcePage) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -60,7 +60,8 @@ func (f *Follower) recordSourcePolicy(p sourcePage) {
 	}
 }
 
-// runRechecks rechecks the feed each time a recheck is due, until ctx is done.
+// runRechecks rereads the feed periodically and after policy changes, to copy older versions that
+// have since become available. It runs until ctx is done.
 func (f *Follower) runRechecks(ctx context.Context) {
 	for artifact.Sleep(ctx, time.Second) {
 		if f.beginRecheck(f.config.Cluster.PolicyVersion(ctx)) {
@@ -69,7 +70,9 @@ func (f *Follower) runRechecks(ctx context.Context) {
 	}
 }
 
-// beginRecheck reports whether a recheck is due, and if so marks it as started.
+// beginRecheck reports whether it is time to reread the feed for versions that have become
+// available (a recheck), and if so marks the recheck as started. targetPolicy is this cluster's
+// policy version.
 func (f *Follower) beginRecheck(targetPolicy int64) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -19,7 +19,8 @@ import (
 const MaxBody = 16 << 20
 
 // Protocol is the version of the rules format and of the edge protocol. A peer that does not report
-// a version speaks version 1. Version 2 adds briefings, OIDC issuers and refusal events.
+// a version speaks version 1. Version 2 adds briefings (the centre's per-module updates for an
+// edge), OIDC issuers and refusal events.
 const Protocol = 2
 
 // Rules holds a centre's policy, removals and related settings. It is prepared for one reader, such
@@ -86,8 +87,9 @@ type Refusal struct {
 // At returns the refused version.
 func (r Refusal) At() module.Version { return module.Version{Path: r.Module, Version: r.Version} }
 
-// Decision is an operator's decision to adopt or disown a publicly available version whose module
-// path is configured as private.
+// Decision is an operator's decision about a version that was stored as public before its module
+// path was configured as private. The version is either adopted (the company published it) or
+// disowned (a third party did).
 type Decision struct {
 	Module  string `json:"module"`
 	Version string `json:"version"`

@@ -21,7 +21,7 @@ import (
 )
 
 // ErrUnchanged means that a zip is served as it is, because repacking would gain nothing or exceed
-// the go command's limit. The decision depends only on the zip, so all nodes agree.
+// the go command's size limit. The decision depends only on the zip, so all nodes agree.
 var ErrUnchanged = errors.New("the zip is better as it is")
 
 // Sizes of the zip format's records, excluding file names (PKWARE APPNOTE.TXT, 4.3.7 to 4.3.16).
@@ -31,8 +31,9 @@ const (
 	end64Len   = 56 + 20 // zip64 end records, needed for 65,535 entries or more
 )
 
-// A large zip is not repacked if it would grow by more than a factor of maxGrowth. Such data
-// inflates faster than a network can deliver it, and a few small downloads could fill the cache.
+// A large zip is not repacked if it would grow by more than a factor of maxGrowth. A client can
+// decompress such a zip faster than it could download the uncompressed copy. Also, a few small zips
+// could expand to fill the cache of repacked zips.
 const (
 	maxGrowth = 16
 	largeZip  = 1 << 20

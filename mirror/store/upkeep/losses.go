@@ -161,7 +161,7 @@ func (ls *losses) recordFailure(d artifact.Digest, next time.Time, err error) (t
 	return l.tries
 }
 
-// has reports whether d is known to be lost.
+// has reports whether the blob d is known to be damaged or missing.
 func (ls *losses) has(d artifact.Digest) bool {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()

@@ -73,8 +73,8 @@ func (s *Scrubber) position(r *scrubRound) float64 {
 	return float64(max(slices.Index(s.parts, r.Part)-s.firstShard, 0)) / store.Shards
 }
 
-// positionOf returns the position of a blob in a round, from 0 to 1. It treats the first three
-// bytes of the digest as a binary fraction.
+// positionOf returns how far through a pass of the scrub a blob is read, from 0 (first) to 1
+// (last). It treats the first three bytes of the digest as a binary fraction.
 func positionOf(d artifact.Digest) float64 {
 	return float64(uint(d[0])<<16|uint(d[1])<<8|uint(d[2])) / (1 << 24)
 }
@@ -166,8 +166,9 @@ func (s *Scrubber) currentRound() *scrubRound {
 	return &s.state.Periodic
 }
 
-// nextPart returns the current round and the part to run next. It starts the round if necessary. If
-// no part is due, it returns how long to wait instead.
+// nextPart returns the current pass of the scrub (a round) and the part of the store to check next,
+// such as the blob directory "3f". It starts the round if necessary. If no part is due, it returns
+// how long to wait instead.
 func (s *Scrubber) nextPart(now time.Time) (r *scrubRound, part string, wait time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -204,8 +205,9 @@ func (s *Scrubber) nextPart(now time.Time) (r *scrubRound, part string, wait tim
 	return r, "", wait
 }
 
-// endPart records the result of one part, and completes the round if no parts remain. It reports
-// whether the part failed with a different error than last time.
+// endPart records the result of scrubbing one part of the store, such as the blob directory "3f",
+// and completes r if no parts remain. It reports whether the part failed with a different error
+// than last time.
 func (s *Scrubber) endPart(r *scrubRound, part string, err error, now time.Time) (isNewError bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -263,9 +265,9 @@ func (s *Scrubber) endRound(r *scrubRound, now time.Time) {
 	st.Periodic = scrubRound{Due: due, Span: s.span()}
 }
 
-// recordProgress records the scrub's position within a part, and counts ref as read unless it is
-// zero. If the part is being retried, the blob counts only towards the process totals, not the
-// round's.
+// recordProgress records the scrub's position within a part of the store, such as the blob
+// directory "3f", and counts ref as read unless it is zero. If the part is being retried, only the
+// totals since startup are updated, not r.
 func (s *Scrubber) recordProgress(r *scrubRound, part, after string, ref artifact.Ref) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -302,9 +304,9 @@ func (s *Scrubber) began() time.Time {
 	return s.state.Began
 }
 
-// Start begins an extra round with the given rate limit in bytes per second, or no limit for 0. If
-// such a round is already running, Start only changes its limit. It returns the round's start time
-// ([ScrubStatus.Asked]). The round resumes after a restart.
+// Start begins an extra pass over the store (a round) with the given rate limit in bytes per
+// second, or no limit for 0. If such a round is already running, Start only changes its limit. It
+// returns the round's start time ([ScrubStatus.Asked]). The round resumes after a restart.
 func (s *Scrubber) Start(speed int64) time.Time {
 	s.mu.Lock()
 	if s.state.OnDemand == nil {
@@ -319,7 +321,7 @@ func (s *Scrubber) Start(speed int64) time.Time {
 	return asked
 }
 
-// Stop cancels the round requested with [Scrubber.Start]. The periodic round then resumes.
+// Stop cancels the scrub requested with [Scrubber.Start]. The periodic scrub then resumes.
 func (s *Scrubber) Stop() {
 	s.mu.Lock()
 	s.state.OnDemand = nil

@@ -79,7 +79,7 @@ func (v constValue) withValue(x constant.Value) constValue {
 	return v
 }
 
-// operand returns the text of v for use inside a larger formula, in parentheses if necessary.
+// operand returns the text of v for use inside a larger expression, in parentheses if necessary.
 func (v constValue) operand() string {
 	if v.compound {
 		return "(" + v.text + ")"
@@ -177,7 +177,8 @@ func (e *Exports) eval(c *constDecl, x ast.Expr) (v constValue) {
 	return e.asFormula(x)
 }
 
-// asFormula returns the source text of x as a formula, without evaluating any part of it.
+// asFormula returns a [constValue] that holds only the source text of x, without evaluating any
+// part of it.
 func (e *Exports) asFormula(x ast.Expr) constValue {
 	if e.budget <= 0 || !e.spendOn(x) {
 		return unknownValue
@@ -189,7 +190,7 @@ func (e *Exports) asFormula(x ast.Expr) constValue {
 }
 
 // evalName evaluates "Name" or "pkg.Name" in the declaration c. A name that the module does not
-// declare is returned as a formula.
+// declare, such as time.Second, is returned as unevaluated text.
 func (e *Exports) evalName(c *constDecl, name string) constValue {
 	other := c.scope.constants[name]
 	switch {
@@ -223,7 +224,8 @@ func (e *Exports) evalName(c *constDecl, name string) constValue {
 	return constValue{text: name}
 }
 
-// evalCall evaluates a type conversion or a call to len. Any other call is returned as a formula.
+// evalCall evaluates a type conversion or a call to len. Any other call is returned as text, with
+// only its arguments evaluated.
 func (e *Exports) evalCall(c *constDecl, call *ast.CallExpr) constValue {
 	var lastArg constValue
 	var args []string

@@ -32,8 +32,8 @@ const (
 	movedNote = logPrefix + "moved-"
 )
 
-// A cluster that has lost the prefix rewrites its displacedNote periodically. If the note is older
-// than displacedFor, the cluster is assumed to have stopped.
+// A cluster whose bucket prefix was taken over by another cluster rewrites its displacedNote
+// periodically. If the note is older than displacedFor, the cluster is assumed to have stopped.
 const (
 	displacedEvery = 5 * time.Minute
 	displacedFor   = 3 * displacedEvery
@@ -45,7 +45,8 @@ func writeNote(ctx context.Context, store bucket.Store, name, text string) error
 	return uploadBytes(ctx, store, name, []byte(text+"\n"))
 }
 
-// readNote returns the text of a note, or "" if there is none.
+// readNote returns the text of a small message object in the bucket, such as a [claimNote], or ""
+// if the object does not exist.
 func readNote(ctx context.Context, store bucket.Store, name string) (string, error) {
 	r, _, err := store.Get(ctx, name)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -59,7 +60,8 @@ func readNote(ctx context.Context, store bucket.Store, name string) (string, err
 	return artifact.PlainText(strings.TrimSpace(string(text))), err
 }
 
-// refuseClaim rejects a cluster's claim, so that it cannot take over the prefix automatically.
+// refuseClaim rejects a cluster's request to take over the backup's bucket prefix (see
+// [claimNote]). That cluster then cannot take over without an operator.
 func refuseClaim(ctx context.Context, store bucket.Store, cluster string) error {
 	if err := writeNote(ctx, store, refusedNote+cluster, "the owner of this prefix was alive"); err != nil {
 		return err
@@ -67,9 +69,10 @@ func refuseClaim(ctx context.Context, store bucket.Store, cluster string) error 
 	return store.Delete(ctx, claimNote+cluster)
 }
 
-// watchClaims rejects other clusters' takeover claims until ctx is cancelled. The job that uploads
-// the Raft log (the shipper) normally does this, but after a failure it may back off for longer
-// than [ClaimWait].
+// watchClaims rejects other clusters' requests to take over this backup's bucket prefix (see
+// [claimNote]) until ctx is cancelled. The job that uploads the Raft log (the shipper) normally
+// does this, but after a failure it may back off for longer than a requesting cluster waits for an
+// objection ([ClaimWait]).
 func (w *Writer) watchClaims(ctx context.Context) {
 	for artifact.Sleep(ctx, tipCheckEvery) {
 		if !w.presumedOwner.Load() || w.confirmedOwner.Load() {
@@ -90,9 +93,10 @@ func (w *Writer) watchClaims(ctx context.Context) {
 	}
 }
 
-// InUse reports whether a running cluster owns the prefix. It writes a dummy claim, waits for
-// [ClaimWait], and checks whether the claim was refused. Comparing cluster IDs would not be enough:
-// the caller may run on a copy of the owner's data directory, and would then have the same ID.
+// InUse reports whether a running cluster is writing its backup to store. It writes a dummy
+// takeover request (see [claimNote]), waits for [ClaimWait], and checks whether such a cluster has
+// refused it. Comparing cluster IDs would not be enough: the caller may run on a copy of that
+// cluster's data directory, and would then have the same ID.
 func InUse(ctx context.Context, store bucket.Store) (bool, error) {
 	dummyID := "question-" + rand.Text()
 	const text = "a cluster with another --bucket asks whether this prefix is in use"
@@ -111,7 +115,8 @@ func InUse(ctx context.Context, store bucket.Store) (bool, error) {
 
 func movedName(last int64) string { return fmt.Sprint(movedNote, last) }
 
-// MovedTo returns the address at which the backup in store continues, or "".
+// MovedTo returns the address of the bucket to which the cluster has moved its backup from store,
+// or "" if the backup has not moved.
 func MovedTo(ctx context.Context, store bucket.Store) (string, error) {
 	last, _, err := lastNumber(ctx, store)
 	if err != nil {
@@ -120,8 +125,8 @@ func MovedTo(ctx context.Context, store bucket.Store) (string, error) {
 	return readNote(ctx, store, movedName(last))
 }
 
-// Displaced returns the id of a cluster that has lost the prefix to another one and still runs, or
-// "".
+// Displaced returns the id of a cluster that is still running but can no longer write its backup to
+// store, because another cluster has taken over that bucket prefix. It returns "" if there is none.
 func Displaced(ctx context.Context, store bucket.Store) (string, error) {
 	for o, err := range store.List(ctx, displacedNote, "") {
 		if err != nil {

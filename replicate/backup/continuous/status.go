@@ -39,7 +39,7 @@ const (
 	backlogLimit = 30 * time.Minute
 )
 
-// health collects the results of the jobs since this node became the leader.
+// health collects the results of the backup's background jobs since this node became the leader.
 type health struct {
 	log *slog.Logger
 

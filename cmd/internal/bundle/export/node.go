@@ -34,9 +34,9 @@ const (
 
 var errOldNode = errors.New("the node runs a version of modmirror without exports; upgrade it")
 
-// do sends a request. The response may take days, as long as data keeps arriving. The request is
-// not marked as bulk, because bulk requests time out after 30 idle seconds, and the node may need
-// longer to fetch a toolchain.
+// do sends a request. The response may take days, as long as data keeps arriving. It does not set
+// [peer.Request.Bulk], the usual option for large bodies, because such requests time out after 30
+// idle seconds, and the node may need longer to fetch a toolchain.
 func (n node) do(ctx context.Context, method, path string, body io.Reader) (*http.Response, error) {
 	ctx, release := context.WithTimeout(ctx, requestTimeout)
 	ctx, cancel := context.WithCancelCause(ctx)

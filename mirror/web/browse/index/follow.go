@@ -62,7 +62,8 @@ func (x *Index) follow(ctx context.Context, p *throttle) error {
 	return readErr
 }
 
-// followRemovals reloads the set of removed versions if the catalog's epoch has changed.
+// followRemovals reloads the set of removed versions if it may have changed. The catalog signals
+// this by incrementing a counter, its epoch.
 func (x *Index) followRemovals(ctx context.Context, s *state) error {
 	epoch := x.catalog.Epoch()
 	if s.removed != nil && epoch == s.epoch {
@@ -150,7 +151,7 @@ func (x *Index) add(ctx context.Context, s *state, man artifact.Manifest) {
 // state.byName, which keeps that map small.
 const maxScanned = 64
 
-// find returns the most recently added record of mv, or nil if mv is not indexed.
+// find returns the most recently added index entry for mv, or nil if mv is not indexed.
 func (s *state) find(mv module.Version) *version {
 	if v := s.byName[mv]; v != nil {
 		return v
@@ -168,8 +169,9 @@ func (s *state) find(mv module.Version) *version {
 	return nil
 }
 
-// addVersion adds a version to the index, and also its module if that is new. It marks any earlier
-// record of the same version as gone. The caller must hold Index.mu.
+// addVersion adds a version to the index, and also its module if that is new. If the version is
+// already indexed with a different go.mod, the old entry is marked as gone. The caller must hold
+// Index.mu.
 func (s *state) addVersion(mv module.Version, goMod uint64) *version {
 	e := s.byPath[mv.Path]
 	if e == nil {
@@ -218,7 +220,8 @@ type missingGoMod struct {
 }
 
 // retryMissing tries once more to index each go.mod that could not be read earlier, for example
-// because its manifest arrived first. addGoMod requeues the files that are still missing.
+// because its manifest reached this node before its blob. addGoMod requeues the files that are
+// still missing.
 func (x *Index) retryMissing(ctx context.Context, s *state) {
 	for range len(s.missingGoMods) {
 		x.addGoMod(ctx, s, s.missingGoMods[0])
