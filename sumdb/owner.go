@@ -30,8 +30,9 @@ const (
 	maxOwners    = 64 // maximum size of an ownerSet
 )
 
-// findViaOwner finds the record for a client's lookup. It asks the owner first, and the sources if
-// that fails; see [Config.Owner].
+// findViaOwner finds the record for a client's lookup. It first asks the node that owns m; see
+// [Config.Owner]. If that fails, it asks this node's sources: the proxies and the checksum
+// database.
 func (recs *records) findViaOwner(ctx context.Context, m module.Version) (artifact.Record, error) {
 	owner := recs.remoteOwner(ctx, m)
 	if owner == nil {
@@ -93,7 +94,8 @@ func (recs *records) remoteOwner(ctx context.Context, m module.Version) *source 
 }
 
 // forwardShared is like forward, but concurrent lookups of m share one request. It uses at most
-// half of the time until ctx's deadline, so that the caller can still query the sources.
+// half of the time until ctx's deadline, so that the caller can still do the lookup itself if the
+// owner hangs.
 func (recs *records) forwardShared(ctx context.Context, owner *source, m module.Version) (artifact.Record, error) {
 	const attempts = 2 // the owner, then the sources
 	timeout := timeShare(ctx, ownerTimeout, attempts)

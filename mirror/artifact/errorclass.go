@@ -49,9 +49,9 @@ var classes = []struct {
 	{"absent", fs.ErrNotExist},
 }
 
-// silentClass is the class of [ErrSilent], an error that may affect only one node. In contrast,
-// "late" means that the node's own time budget ran out. Older releases read "silent" as
-// "unavailable".
+// silentClass is the name under which [ErrSilent] is sent to other nodes: an upstream did not
+// answer in time, perhaps only for the sending node. In contrast, the class "late" means that the
+// sender's own deadline expired. Older releases read "silent" as "unavailable".
 const silentClass = "silent"
 
 // These errors wrap ErrPolicy and ErrMalformed for failures that another node might not have, such

@@ -219,10 +219,12 @@ func (s *Store) Close() error {
 	return err
 }
 
-// errReadOnly is the reason why a store from OpenReadOnly refuses writes. It is not a fault.
+// errReadOnly is the reason why a store from OpenReadOnly refuses writes. It does not indicate a
+// disk failure.
 var errReadOnly = errors.New("open for reading only")
 
-// Create starts a draft of at most limit bytes.
+// Create returns a new [Draft]: a temporary file of at most limit bytes, which becomes a blob if it
+// is committed.
 func (s *Store) Create(limit int64) (*Draft, error) {
 	if err := s.Err(); err != nil {
 		return nil, err
@@ -234,10 +236,10 @@ func (s *Store) Create(limit int64) (*Draft, error) {
 	return &Draft{store: s, name: name, f: f, hash: sha256.New(), limit: limit}, nil
 }
 
-// Hold is like [Store.Create], but is meant for data that is probably small or will not become a
-// blob. Up to [artifact.MaxInline] bytes are kept in memory until Commit or Quarantine. For a
-// go.mod, creating a temporary file would take longer than all the other steps before its
-// publication.
+// Hold is like [Store.Create], but keeps the draft in memory until [Draft.Commit] or
+// [Draft.Quarantine] is called, or until it exceeds [artifact.MaxInline] bytes. Use it for data
+// that is probably small or will not be stored as a blob, such as a go.mod. Creating a temporary
+// file for a go.mod would take longer than all the other steps before its publication.
 func (s *Store) Hold(limit int64) (*Draft, error) {
 	if err := s.Err(); err != nil {
 		return nil, err

@@ -59,8 +59,10 @@ func (s *httpSource) close() {
 	s.network.close()
 }
 
-// hostFor implements source. Three kinds of request are excluded from health tracking: /index
-// requests may be slow by design, and probes and rechecks have their own schedules.
+// hostFor implements source. It returns nil for three kinds of request, which are excluded from
+// health tracking. An "index" request may be slow by design. A "probe" tests whether an
+// unresponsive upstream is back, and a "recheck" whether an earlier refusal still applies; both
+// have their own schedules.
 func (s *httpSource) hostFor(q request) *retry.Host {
 	switch q.kind {
 	case "index", "probe", "recheck":
@@ -213,8 +215,8 @@ func (s *httpSource) acquireSlot(ctx context.Context, q request) (leave func(), 
 }
 
 // slotTimeout returns how long a request may wait for a concurrency slot. A zip can queue behind
-// other zips for minutes even if the upstream is healthy, so it may use all the time allotted to
-// this source.
+// other zips for minutes even if the upstream is healthy, so it may wait until q.shareEnd, when the
+// next upstream is tried.
 func (s *httpSource) slotTimeout(ctx context.Context, q request) time.Duration {
 	if q.kind == "zip" && q.timeShare > 0 && !q.lastResort {
 		return time.Until(q.shareEnd)

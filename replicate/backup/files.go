@@ -69,7 +69,7 @@ func (c *copier) checkFile(ctx context.Context, d files, name string, want Sum) 
 		damage = fmt.Errorf("it has %d bytes, want %d: %w", size, want.Bytes, artifact.ErrDamaged)
 	}
 	if damage == nil && c.verify && c.checkSum(ctx, d, name, want) != nil {
-		// A damaged generation gets deleted, so read again to rule out a transient error.
+		// A backup with a damaged file gets deleted, so read again to rule out a transient error.
 		damage = c.checkSum(ctx, d, name, want)
 	}
 
@@ -82,7 +82,8 @@ func (c *copier) checkFile(ctx context.Context, d files, name string, want Sum) 
 	return damage, nil
 }
 
-// checkMark returns an error unless d's marker file has the expected content.
+// checkMark returns an error unless the content of d's backupMark file equals mark. That file
+// states the format of the backups in d, and whether they are encrypted.
 func checkMark(ctx context.Context, d files, mark string) error {
 	b, err := readAll(ctx, d, backupMark, maxManifest)
 	switch {

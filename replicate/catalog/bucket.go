@@ -38,9 +38,10 @@ type BucketProgress struct {
 	Missing []int64
 }
 
-// Confirmed reports whether a manifest's blobs are known to be in the bucket. The uploader skips
-// superseded changes, so seq must be the manifest's latest change, and the caller must have read it
-// after reading p.
+// Confirmed reports whether a manifest's blobs are known to be in the bucket. seq must be the
+// manifest's latest change, and the caller must have read it after reading p. The uploader skips a
+// change if the same manifest has changed again since, so an older seq could appear confirmed
+// although nothing was uploaded.
 func (p BucketProgress) Confirmed(seq int64) bool {
 	_, missing := slices.BinarySearch(p.Missing, seq)
 	return seq < p.Seq && !missing

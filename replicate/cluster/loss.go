@@ -76,15 +76,17 @@ func (m *Members) majorityLost() time.Time {
 	if voters == 0 || len(failureTimes) <= spare {
 		return time.Time{}
 	}
-	// The majority survives a number of failures (spare), and was lost with the next failure.
+	// The cluster tolerates as many failed voters as spare says, so the next failure after those
+	// ended the majority.
 	slices.SortFunc(failureTimes, time.Time.Compare)
 	return failureTimes[spare]
 }
 
 // othersCommit reports whether a reachable peer can commit, although this node has been unable to
-// since the given time. A peer's status counts only if it arrived more than the duration of an
-// election after both the loss of quorum and the peer's reconnection. An earlier status may predate
-// the loss, or may have arrived after a partition healed but before the leader reconnected.
+// since the given time. A peer's status counts only if, when it arrived, this node had been unable
+// to commit for longer than an election takes, and the peer had been reachable for that long too.
+// An earlier status may predate the loss of quorum, or may have arrived after a partition healed
+// but before the leader reconnected.
 func (m *Members) othersCommit(since time.Time, election time.Duration) bool {
 	for _, entry := range m.all() {
 		s, seen, ok := m.LastStatus(entry.ID)

@@ -32,9 +32,9 @@ type candidate struct {
 // candidate is asked, until this node itself is next. A zone that is cut off therefore fetches on
 // its own. An owner never forwards a request, so there are no loops.
 //
-// For a private module, only nodes that have an upstream configured for it are candidates. While a
-// configuration change is being rolled out, nodes without that setting would treat the module as
-// public.
+// For a private module, only nodes that have an upstream configured for it are candidates. This
+// matters while a configuration change is being rolled out, because a node that lacks the setting
+// would treat the module as public.
 //
 // Owners are chosen across all zones. This costs one small cross-zone request per node and key.
 // With one owner per zone, every zone would fetch everything, and nodes would temporarily disagree

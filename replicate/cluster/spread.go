@@ -93,16 +93,17 @@ const (
 	slowUploadRate = 16 << 20
 )
 
-// maxCrossZonePush is the largest blob, in bytes, for which a voter in another zone is preferred
-// because one of its clients is waiting for the blob. Larger blobs go to the nearest voter, since a
-// longer transfer delays the commit.
+// maxCrossZonePush is a blob size in bytes. [Members.Spread] prefers to send a blob to a voter
+// whose client is waiting for it. Above this size, the preference does not apply to voters in other
+// zones, because the longer transfer would delay the commit.
 const maxCrossZonePush = 1 << 20
 
 // sendFunc sends a blob to one voter, and returns its ack.
 type sendFunc func(context.Context, peer.Member) (artifact.Ack, error)
 
 // Spread copies a blob to a quorum. It starts with as many voters as needed, and adds the next one
-// whenever a send fails or is slow.
+// whenever a send fails or is slow. waiting lists the IDs of the nodes where a client is waiting
+// for the blob; see [Members.SpreadTargets].
 func (m *Members) Spread(ctx context.Context, ref artifact.Ref, waiting []string, send sendFunc) *Spreading {
 	if ref.Size > maxCrossZonePush {
 		waiting = slices.DeleteFunc(waiting, func(id string) bool {

@@ -55,8 +55,9 @@ type Status struct {
 	// Signs lists the database names for which the node has a usable key to sign the cluster's own
 	// checksum database.
 	Signs []string `json:"signs,omitempty"`
-	// LostHeads holds signed tree heads that are missing from the node's copy of the cluster's own
-	// log, keyed by database name.
+	// LostHeads holds the signed tree heads that the node has seen but that its copy of the
+	// cluster's own log no longer contains, which means that its data was rolled back. The key is
+	// the database name.
 	LostHeads map[string]tlog.Tree `json:"lostHeads,omitempty"`
 
 	// Covered is the log index up to which the node's catalog is current, counting entries that do
@@ -77,9 +78,10 @@ func (s Status) canLead() bool {
 	return s.Ready == "ok" && s.Writes == "ok" && !s.Draining && s.NoBlobs == "" && s.Slow == ""
 }
 
-// fetches reports whether the node can fetch a group of modules normally, and whether it can do so
-// as a last resort. The argument is a private module pattern, or "" for public modules. The result
-// depends on the group because each upstream can fail independently.
+// fetches reports whether the node can fetch the private modules that match pattern, or public
+// modules if pattern is "". The result depends on the pattern, because each has its own upstream
+// that can fail independently. If only lastResort is true, the node is slow or its upstream is not
+// responding, so it should be asked only if no node can fetch normally.
 func (s Status) fetches(pattern string) (normally, lastResort bool) {
 	lastResort = s.Fetches || s.Silent != "" || s.LastResort
 	if pattern == "" {
@@ -150,9 +152,9 @@ func (o *ownStatus) encoded(ctx context.Context) json.RawMessage {
 	s := o.self(ctx)
 	s.Rules = &rules
 	s.Now = now.UTC().Truncate(time.Second)
-	// A peer assumes that the leader's status includes everything that was committed up to s.Lease
-	// before the peer's request; see [Mark]. A cached status can be up to statusTTL older than the
-	// request, so widen that margin accordingly.
+	// A peer that requests the leader's status at time T assumes that it includes everything
+	// committed before T minus s.Lease; see [Mark]. A cached status may have been built up to
+	// statusTTL before T, so add that much to s.Lease.
 	s.Lease += statusTTL
 	if ctx.Err() != nil {
 		return nil // the cancellation may have left the status incomplete

@@ -174,8 +174,9 @@ func (s *Site) enforceIfNewer(next *signedRules, source origin) error {
 		s.config.Log.Info("the centre's rules are in force", "index", next.Index, "policy", next.rules.Policy.Version,
 			"removals", len(next.rules.Removals), "blocks", len(next.rules.Blocks))
 	}
-	// Newly received rules must be committed. If the rules came from the catalog and the site has
-	// no link, the node that imported them finishes the commit, so nothing is pending here.
+	// Newly received rules must be committed. On a site without a [Link], rules found in the
+	// catalog were imported from a bundle. The node that imported them finishes the commit, so
+	// nothing is pending here.
 	pending := source == fromCentre || s.hasLink()
 	s.enforce(next, pending)
 	return nil
@@ -206,9 +207,9 @@ func (s *Site) PutFeed(ctx context.Context, digest string, body io.Reader) error
 }
 
 const (
-	// reconcilePause is the pause after Run has compared the catalog with the rules. Evicting a zip
-	// also counts as a change to the catalog, so without the pause an edge would repeat the
-	// comparison for every eviction.
+	// reconcilePause is how long Run pauses after comparing the catalog with the centre's rules.
+	// Run repeats the comparison when the catalog's change counter advances. Evicting a zip also
+	// advances that counter, so without the pause an edge would compare after every eviction.
 	reconcilePause = 200 * time.Millisecond
 	// retryAfter is the pause after a failed commit.
 	retryAfter = 2 * time.Second

@@ -16,9 +16,9 @@ import (
 	"modmirror/sumdb/witness"
 )
 
-// Catalog gives access to the replicated log. Reads must be local, and see only applied entries. An
-// error matches [io/fs.ErrNotExist] for a record or hash that is not in the log. A write returns
-// once it has been applied on this node.
+// Catalog gives access to the cluster's own log, which is stored in the replicated catalog. Reads
+// must be local, and see only applied Raft entries. An error matches [io/fs.ErrNotExist] for a
+// record or hash that is not in the log. A write returns once it has been applied on this node.
 type Catalog interface {
 	Epoch() uint64                                         // increases whenever the result of Names changes
 	Names(ctx context.Context) ([]artifact.OwnName, error) // lists the log's database names, oldest first
@@ -73,7 +73,8 @@ type Config struct {
 	// CutOff returns an error while this node cannot receive Raft entries. Requests that would wait
 	// for new entries can then fail immediately.
 	CutOff func() error
-	// Relay returns the result of [DB.Relayed] on a node that is ahead of this one.
+	// Relay forwards a request to a node whose log is ahead of this node's, and returns the result
+	// of [DB.Relayed] there.
 	Relay func(ctx context.Context, name, path string, private bool) ([]byte, error)
 	// LostHeads returns the other nodes' [DB.LostHeads] for the named database.
 	LostHeads func(name string) []tlog.Tree
@@ -136,7 +137,7 @@ func New(c Config) *DB {
 	return db
 }
 
-// Run signs heads and appends published versions until ctx is done.
+// Run appends published versions to the own log and signs its tree heads, until ctx is done.
 func (db *DB) Run(ctx context.Context) {
 	var g sync.WaitGroup
 	g.Go(func() { db.runSigners(ctx) })
@@ -169,9 +170,9 @@ func (db *DB) appendPublished(ctx context.Context) {
 	}
 }
 
-// catchUp appends one batch of published versions, and continues while the backlog is large. It
-// does nothing on a follower, or while a restored cluster has yet to recover records from the
-// bucket.
+// catchUp appends one batch of published versions to the own log, and continues while the backlog
+// exceeds largeBatch. It does nothing on a follower, or while a restored cluster has yet to recover
+// records from the bucket; see [DB.Resuming].
 func (db *DB) catchUp(ctx context.Context) error {
 	for db.config.Node.IsActiveLeader() && db.Resuming(ctx) == nil {
 		if err := db.config.Catalog.CatchUp(ctx); err != nil {

@@ -224,8 +224,9 @@ func (k *Key) claim(st artifact.OwnState) error {
 // checkOwner returns an error if another cluster has used the key, or may have used it. isUnused is
 // true if the key is new and no cluster has claimed it.
 func (k *Key) checkOwner(st artifact.OwnState) (isUnused bool, err error) {
-	// Another node may be claiming the key right now. It writes the cluster id and then its .head
-	// file, so read them in the opposite order. Otherwise the key could look used but unclaimed.
+	// Another node may be claiming the key right now. It first adds the cluster id to the key file,
+	// and then saves a signed tree head in a .head file. Read them in the opposite order,
+	// or the key could look used but unclaimed.
 	used := len(k.markFiles()) > 0
 	owner, err := k.owner()
 	if err != nil {
@@ -262,7 +263,8 @@ func adviceAddCluster(st artifact.OwnState) string {
 // with this key; see [signer.markFile].
 func (k *Key) markPrefix() string { return fmt.Sprintf("%s.%08x.", k.File, k.signer.KeyHash()) }
 
-// markFiles returns the paths of all nodes' .head files for this key.
+// markFiles returns the paths of the .head files beside the key file. In each of them, one node
+// records the last signed tree head that it has seen.
 func (k *Key) markFiles() (all []string) {
 	// Ignore the error: nodes cannot have saved .head files in a directory that they cannot open.
 	files, _ := os.ReadDir(filepath.Dir(k.File))

@@ -28,8 +28,9 @@ func (db *DB) Replace(keys []*Key, witnesses *witness.Group) {
 		s := &signer{Config: &c, names: db.names, key: key}
 		s.saved = task.NewSignal()
 		if old := db.signer(key.Name); old != nil && old.key.Verifier == key.Verifier {
-			// Keep reporting a rollback that the old signer detected. Otherwise other nodes could
-			// sign before the new signer has read its .head file.
+			// If the old signer has detected that the log was rolled back, keep reporting that to
+			// the other nodes. Otherwise they could sign the rolled-back log before the new signer
+			// has read the last signed tree head from its .head file.
 			s.lostHead.Store(old.lostHead.Load())
 		}
 		set.all = append(set.all, s)

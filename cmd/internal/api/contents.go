@@ -23,7 +23,8 @@ type Catalog interface {
 	Inline(ctx context.Context, d artifact.Digest) ([]byte, error)
 	// ReadAs derives [Origin.ReadAs] from a version's .info file, in the same way as the guard.
 	ReadAs(path string, info artifact.RevInfo) string
-	// Twins returns the other canonical paths under which the private entries serve a module.
+	// Twins returns the other canonical paths under which a private module is served, because the
+	// configuration maps them to the same repository.
 	Twins(path string) []string
 }
 
@@ -31,8 +32,8 @@ type Catalog interface {
 // because the .info file is not stored.
 type Origin struct {
 	Commit string
-	// ReadAs is the module path that corresponds to the repository the code was actually fetched
-	// from.
+	// ReadAs is the module path of the repository from which the code was actually fetched, such as
+	// git.example.com/shop/sdk for the module go.example.com/sdk.
 	ReadAs string
 }
 
@@ -83,8 +84,9 @@ type equivalents struct {
 }
 
 // findEquivalents finds the stored versions that are equivalent to mv, because they differ only in
-// spelling or share its commit. If mv was read from another repository, that repository's path is
-// searched too. So are the candidates in aliases that were read from the same repository as mv.
+// spelling or share its commit. It also searches the module's other paths: if go.example.com/sdk
+// was fetched from git.example.com/shop/sdk, it searches both. A version in aliases is considered
+// too, if it was fetched from the same repository as mv.
 func findEquivalents(ctx context.Context, c Catalog, mv module.Version, aliases []module.Version) (equivalents, error) {
 	key := names.Key(mv)
 	found := equivalents{

@@ -195,7 +195,8 @@ func (s *Ledger) visibleRows(ctx context.Context, reader *auth.Reader, q ledger.
 		origins:  map[string]map[string]Origin{},
 		tags:     map[module.Version][]module.Version{},
 	}
-	// The patterns are matched here by the filter below, so the nodes must not apply them.
+	// The filter below matches the patterns against all aliases of a version. The nodes must not
+	// apply the patterns themselves, or they would drop rows that match only through an alias.
 	q.Match = ""
 	answer, err := s.queryCluster(ctx, q, func(m module.Version) bool {
 		return s.maySee(ctx, reader, m) && matcher.selects(ctx, m) && (keep == nil || keep(m, matcher.namesOf(ctx, m)))

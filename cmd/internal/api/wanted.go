@@ -23,7 +23,8 @@ const (
 	wantedSize = 64_000_000
 )
 
-// openWanted returns the ledger of unanswered requests, or nil if this node keeps none.
+// openWanted opens the ledger in which an offline node records requests for files that it lacks. It
+// returns nil if the node is not offline, or if --ledger-keep is 0.
 func openWanted(c RecorderConfig) *ledger.Ledger {
 	if !c.Offline || c.Keep == 0 {
 		return nil
@@ -44,8 +45,10 @@ func (s *Recorder) Missed(r *http.Request, m module.Version, need mirror.Need, a
 	}
 }
 
-// ledgerFor selects the ledger for q, and adapts the query to it. If this node keeps no such
-// ledger, it returns nil and an explanation.
+// ledgerFor returns the ledger that can answer q, and the query to run on it. A query of kind
+// [ledger.Wanted] becomes a query for refusals in s.wanted, because that ledger stores unserved
+// requests as refusals. If this node keeps no such ledger, ledgerFor returns nil and an
+// explanation.
 func (s *Recorder) ledgerFor(q ledger.Query) (_ *ledger.Ledger, _ ledger.Query, why string) {
 	switch {
 	case s.ledger == nil:

@@ -27,8 +27,8 @@ type outcome struct {
 }
 
 // importVersion asks the mirror for the state of v, and imports v as a public or a private version.
-// If the mirror would look v up but the source or Config.NoLookup marks it as private, v is
-// refused, so that its name does not leak to a checksum database.
+// It refuses v if the mirror considers it public but the source or Config.NoLookup marks it as
+// private. The mirror would otherwise leak its name by looking it up in a checksum database.
 func (r *run) importVersion(ctx context.Context, v source.Version) (out outcome, err error) {
 	if v.Err != nil {
 		return out, v.Err
@@ -83,7 +83,8 @@ func (r *run) importPublic(ctx context.Context, v source.Version, state State) (
 	return outcome{}, fmt.Errorf("the source has neither its go.mod nor its zip: %w", errIncomplete)
 }
 
-// SmallVersion is the size in bytes of the largest version that is sent in a batch.
+// SmallVersion is the size in bytes up to which a version's files are uploaded in one request
+// together with those of other versions.
 const SmallVersion = 128 << 10
 
 // openPublic opens the files of a public version. Before a download or a large upload, it asks the
@@ -117,8 +118,8 @@ func (r *run) importPrivate(ctx context.Context, v source.Version, state State) 
 	defer upload.close()
 
 	modSum, zipSum, err := upload.sums(ctx)
-	// If neither the source's own record nor a go.sum file vouches for the go.mod file, check it
-	// against the copy inside the zip.
+	// Unless the source has itself recorded the version as private, or a go.sum file lists the hash
+	// of its go.mod, check the go.mod against the copy inside the zip.
 	if err == nil && !v.Private && !goSum.Has(artifact.Mod, modSum) {
 		err = upload.checkMod()
 	}

@@ -28,7 +28,8 @@ func (m *membership) hello() peer.Hello {
 	}
 
 	// Raft makes its first connections before replicate.Open has returned the replica. Until then,
-	// use the entry that this node saved when it incremented its start counter.
+	// take the boot ids and the start count from m.selfEntry, which was set when this node
+	// incremented its start counter.
 	if self := m.selfEntry.Load(); self != nil {
 		h.Boot = self.Boot
 		h.Starts = self.Starts
@@ -45,8 +46,9 @@ func (m *membership) hello() peer.Hello {
 }
 
 // announcedStarts returns the number of times this node has started, for reporting to other nodes.
-// It returns 0 if a full disk prevented the counter from being updated. A stale count would make
-// the cluster mistake the node for a clone, and tell the operator to discard its data.
+// It returns 0 if a full disk prevented the counter from being updated. With a stale count, the
+// node would seem to run on an old copy of its data directory, and the cluster would tell the
+// operator to discard that data.
 func announcedStarts(starts uint64, counted bool) uint64 {
 	if !counted {
 		return 0

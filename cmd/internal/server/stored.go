@@ -68,8 +68,8 @@ func (s *storedNode) Removed(ctx context.Context) map[module.Version]bool {
 		}
 	}
 
-	// After an error the set may be incomplete. Do not cache it, so that only this page is
-	// affected. Catalog damage is reported elsewhere.
+	// After an error the set may be incomplete. Do not cache it, so that only the web page being
+	// rendered is affected. Catalog damage is reported elsewhere.
 	if err == nil && ctx.Err() == nil {
 		s.removed.Store(&removedVersions{epoch, set})
 	}

@@ -51,7 +51,8 @@ func (p Pattern) Len() int { return len(p.elems) }
 // IsGlob reports whether the pattern has a wildcard.
 func (p Pattern) IsGlob() bool { return p.glob }
 
-// Prefix returns the canonical elements before the first one with a wildcard.
+// Prefix returns the pattern's leading elements that have no wildcard, in the form of [Canonical].
+// For Example.com/Team/*/api, it returns example.com/team.
 func (p Pattern) Prefix() string {
 	n := slices.IndexFunc(p.elems, isGlob)
 	if n < 0 {
@@ -66,7 +67,8 @@ func isGlob(elem string) bool { return strings.ContainsAny(elem, wildcard) }
 // without repeating that work.
 type Path string
 
-// Fold prepares a module path for [Pattern.Matches].
+// Fold prepares a module path for [Pattern.Matches], by converting it to lower case and removing
+// its "!" escapes.
 func Fold(modulePath string) Path { return Path(fold(modulePath)) }
 
 // Match reports whether p matches a module path or a prefix of it.
@@ -78,7 +80,8 @@ func (p Pattern) Matches(modulePath Path) bool {
 	return n > 0 && n == len(p.elems)
 }
 
-// IsBelow reports whether p can match paths below a module path, but not that path itself.
+// IsBelow reports whether p can match paths below a module path, but not that path itself. For
+// example, the pattern host/team/* is below host/team.
 func (p Pattern) IsBelow(modulePath Path) bool {
 	n, ended := p.walk(modulePath)
 	return ended && n < len(p.elems)
@@ -124,8 +127,8 @@ func (p Pattern) Same(o Pattern) bool {
 	return len(p.elems) == len(o.elems) && p.within(o) && o.within(p)
 }
 
-// within reports whether o matches every path that p matches. It ignores the minimum path length
-// that trailing "*" elements in o require.
+// within reports whether o matches every path that p matches, ignoring any trailing "*" elements in
+// o. For example, host/hr is within host/*/*, although that pattern requires three elements.
 func (p Pattern) within(o Pattern) bool {
 	for i, glob := range o.elems {
 		if strings.Trim(glob, "*") == "" {

@@ -48,7 +48,8 @@ func (a *Attempts) Take(key string, now time.Time) (wait time.Duration, ok bool)
 	return 0, true
 }
 
-// Refund returns one attempt to key, after a guess has turned out to be right.
+// Refund gives back the attempt that [Attempts.Take] used up for key. Call it if the client sent
+// the correct secret, so that only wrong guesses count.
 func (a *Attempts) Refund(key string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -63,7 +63,8 @@ type source interface {
 	merge(ctx context.Context, path string, e *entry) (merged *entry, cacheable bool, err error)
 }
 
-// entry is an answer with its age. It never changes once it is cached.
+// entry holds a module's version list or @latest response, and its age. It never changes once it is
+// cached.
 type entry struct {
 	// answer is the response body. It is nil if the module does not exist, or if a list has not yet
 	// been merged with the stored versions.
@@ -95,8 +96,9 @@ const upstreamOnly = -1
 // RetryWait is the time before a failed request to the upstream is repeated.
 const RetryWait = 5 * time.Second
 
-// hasJustFailed reports whether it is too soon for another refresh. After a transient fault the
-// wait is short, because package retry already limits the requests to the host.
+// hasJustFailed reports whether the last attempt to refresh e from the upstream failed too recently
+// to try again. After a transient error the wait is short, because package retry already limits the
+// requests to a failing upstream.
 func (e *entry) hasJustFailed() bool {
 	if e.transient {
 		return time.Since(e.failedAt) < time.Second
@@ -128,8 +130,8 @@ func newPathCache(r *Resolver, op artifact.Op, name string, s source) *pathCache
 	return p
 }
 
-// lock acquires the lock for a module path. Waiting for it cannot be cancelled, because the cache
-// must not miss a published version.
+// lock acquires the lock for a module path. The wait cannot be cancelled: a caller that gave up
+// would skip its update, and the cached answer could then lack a newly published version.
 func (p *pathCache) lock(path string) (unlock func()) {
 	lock := p.locks[shard(path, len(p.locks))]
 	lock.Acquire(context.Background())
@@ -146,7 +148,8 @@ func shard(path string, n int) int {
 	return int(h.Sum32() % uint32(n))
 }
 
-// get returns the answer for a client; see the table at [pathCache].
+// get returns a module's version list or @latest response for a client. The table at [pathCache]
+// shows when it asks the upstream.
 func (p *pathCache) get(ctx context.Context, path string, cachedOnly bool) (*Answer, artifact.Outcome, error) {
 	e, _ := p.memory.Get(path)
 	if e != nil && p.config.Peers != nil && e.epoch != p.epoch(path).Load() {
@@ -182,7 +185,8 @@ func (p *pathCache) get(ctx context.Context, path string, cachedOnly bool) (*Ans
 	return e.answer, artifact.OutcomeHit, e.notFoundErr
 }
 
-// fromCatalog builds an answer from the catalog alone, without contacting the upstream.
+// fromCatalog builds a module's version list or @latest response from the catalog alone, without
+// contacting the upstream.
 func (p *pathCache) fromCatalog(ctx context.Context, path string) (*entry, error) {
 	e, err := p.readCatalog(ctx, path)
 	if err != nil {
@@ -216,8 +220,9 @@ func (p *pathCache) serveStale(e *entry) (*Answer, artifact.Outcome, error) {
 	return e.answer, artifact.OutcomeStale, nil
 }
 
-// install merges the stored versions into e and caches the result. The last two arguments are the
-// epochs of the path and of the private configuration, read before e was requested.
+// install merges the stored versions into e and caches the result. epoch and privateEpoch are the
+// change counters of the path (see pathCache.epochs) and of the private module configuration. The
+// caller must read them before it fetches e, so that changes made in the meantime are detected.
 func (p *pathCache) install(ctx context.Context, path string, e *entry, epoch, privateEpoch uint64) (*entry, error) {
 	defer p.lock(path)()
 

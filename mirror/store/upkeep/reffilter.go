@@ -56,8 +56,8 @@ func readRefFilter(ctx context.Context, names Names, pause func(context.Context)
 	return s, ctx.Err()
 }
 
-// catchUp adds the changes since the last call. It must be quick, because it may run while the
-// collector holds a blob exclusively.
+// catchUp adds the blobs that the catalog has gained since the last call to the filter. It must be
+// quick, because the garbage collector may call it while it has locked a blob for deletion.
 func (s *refFilter) catchUp(ctx context.Context) error {
 	for c, err := range s.catalog.Changes(ctx, s.next) {
 		if err != nil {

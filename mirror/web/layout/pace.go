@@ -21,8 +21,8 @@ import (
 // debtAllowance. For example, a page that takes 5 ms adds one second. A person can open 120 such
 // pages without a pause, and a crawler then gets one page per second.
 
-// The CPU time of a page is estimated from its size. Work done under [Site.AcquireSlot] is measured, and
-// charged in addition.
+// To throttle clients, the CPU time of a page is estimated from its size. The time spent while
+// holding a slot from [Site.AcquireSlot] is measured, and added to the estimate.
 const (
 	pageCost = 400 * time.Microsecond // for each page
 	kibCost  = 10 * time.Microsecond  // for each KiB of the response
@@ -108,14 +108,16 @@ func (p *pacer) debt(who reader) time.Duration {
 	return max(time.Until(end), 0)
 }
 
-// addDebt increases a reader's debt for the given amount of CPU time. The caller must hold mu.
+// addDebt converts the CPU time spent on a reader's request into throttling delay, and adds it to
+// the reader's debt; see [pacer]. The caller must hold mu.
 func (p *pacer) addDebt(who reader, cost time.Duration) {
 	debt := min(p.debt(who)+min(debtFactor*cost, maxDebtPerCharge), maxDebt)
 	const overheadBytes, noExpiry = 64, 0
 	p.debtEnds.Put(who, time.Now().Add(debt), int64(overheadBytes+len(who.name)), noExpiry)
 }
 
-// charge bills the given CPU time to the client that sent r, but only while the node is busy.
+// charge counts the given CPU time towards throttling the client that sent r, but only while the
+// node is busy with downloads; see [pacer].
 func (s *Site) charge(r *http.Request, cost time.Duration) {
 	if s.pacer.isBusy(s.config.Downloads()) {
 		who := s.readerOf(r)

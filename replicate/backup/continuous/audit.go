@@ -19,7 +19,8 @@ const (
 	actionCheck    = "bucket check" // clears an earlier actionLoss from the status
 )
 
-// lossShownFor is how long the status reports a loss, unless an operator scrubs the bucket earlier.
+// lossShownFor is how long the status warns that the bucket has lost objects, unless an operator
+// scrubs the bucket earlier.
 const lossShownFor = 24 * time.Hour
 
 func (c Cluster) audit(ctx context.Context, action, reason string) error {
@@ -54,7 +55,9 @@ func (c Cluster) NoteLoss(ctx context.Context, what string) error {
 	return c.audit(ctx, actionLoss, what)
 }
 
-// NoteCheck records that an operator has checked the bucket, which clears a reported loss.
+// NoteCheck records in the audit log that an operator has scrubbed the bucket, so that the status
+// stops warning about lost objects; see [Cluster.NoteLoss]. It does nothing if there is no such
+// warning.
 func (c Cluster) NoteCheck(ctx context.Context) error {
 	if _, open := c.unresolvedLoss(ctx); !open {
 		return nil

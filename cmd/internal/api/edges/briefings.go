@@ -33,8 +33,8 @@ const (
 // cachedBriefing is a cache entry for an [edge.Briefing]. Only public modules are cached.
 type cachedBriefing struct {
 	edge.Briefing
-	// epoch is the guard's change counter from before the briefing was computed. The entry is stale
-	// once the counter advances.
+	// epoch is the result of [guard.Guard.Epoch] from before the briefing was computed. Once that
+	// counter advances, the rules may have changed, and the entry is stale.
 	epoch uint64
 	began time.Time // when the computation started
 }
@@ -122,7 +122,8 @@ func (s *Server) briefing(r request, path string, deadline time.Time) (b edge.Br
 	return b, err
 }
 
-// journalCursor tracks how much of the catalog's change log has been copied to the journal.
+// journalCursor tracks how many of the catalog's changes have been copied to the [Journal], which
+// tells edges which modules to refresh.
 type journalCursor struct {
 	mu      sync.Mutex // guards all fields
 	started bool

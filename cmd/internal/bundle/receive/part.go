@@ -63,7 +63,8 @@ func newPart(r *run, file string, b *bundle.Bundle, names *bundle.Table) *part {
 	return p
 }
 
-// addName adds mv to p.names. An empty mv.Version stands for the module's list.
+// addName adds mv to p.names, the index of the bundle's contents. An empty mv.Version stands for
+// the module's version list.
 func (p *part) addName(mv module.Version) {
 	if _, seen := p.names.Get(mv.String()); seen {
 		return
@@ -95,8 +96,9 @@ func (p *part) allNames(yield func(module.Version) bool) {
 	}
 }
 
-// err returns the first I/O error of the temporary tables. After such an error, a public version
-// may appear to be private.
+// err returns the first I/O error of the temporary tables that index the bundle. After such an
+// error, [part.database] may find no checksum database for a public version, which then appears to
+// be private.
 func (p *part) err() error { return cmp.Or(p.bundle.Err(), p.names.Err()) }
 
 func (p *part) importAll(ctx context.Context) error {

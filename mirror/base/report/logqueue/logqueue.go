@@ -113,7 +113,7 @@ func (q *Queue) add(p []byte, now time.Time) (written <-chan struct{}, timeout t
 	q.lines = append(q.lines, ln)
 	q.size += len(p)
 
-	// Cap the saved-up waiting time at maxWait.
+	// The time for which Write may block accumulates (see Queue.budgetSince). Cap it at maxWait.
 	if earliest := now.Add(-waitShare * maxWait); q.budgetSince.Before(earliest) {
 		q.budgetSince = earliest
 	}
