@@ -55,9 +55,9 @@ func (m *Mirror) mayRead(rd *reader, modulePath string) (err error) {
 	return err
 }
 
-// privateConfigChanged reports whether the private configuration has changed since mayRead was
-// called. If so, the request may have reached a source that the client may not read, and must be
-// restarted.
+// privateConfigChanged reports whether the configuration of private modules has changed since
+// mayRead was called. If so, the request may have reached a source that the client may not read,
+// and must be restarted.
 func (m *Mirror) privateConfigChanged(rd *reader) bool {
 	return rd.privateEpoch != m.config.Private.Epoch()
 }
@@ -148,8 +148,8 @@ func (m *Mirror) checkAbsence(ctx context.Context, rd *reader, req artifact.Requ
 		return err
 	}
 
-	// There is no answer that names the repository. Treat the request as a list request, for which
-	// answerAlias finds the repository from @latest.
+	// The request failed, so there is no response body from which to read the repository's path.
+	// Treat the request as a list request, for which answerAlias finds the repository from @latest.
 	req.Op = artifact.OpList
 	_, accessErr := m.answerAlias(ctx, rd, req, nil)
 	return cmp.Or(accessErr, err)

@@ -281,8 +281,8 @@ func (p *Proposer) submit(ctx context.Context, c catalog.Command, req forwardReq
 }
 
 // checkNotRunning refuses to register a node if the previously registered process with the same
-// node id is still running. The new process must then be using a copy of the data directory,
-// whatever the value of node.Starts.
+// node id is still running. The new process must then be using a copy of the data directory, even
+// if its start counter, node.Starts, looks up to date.
 func (p *Proposer) checkNotRunning(ctx context.Context, node catalog.Peer) error {
 	if p.network == nil || node.ID == p.core.id {
 		return nil

@@ -184,7 +184,7 @@ func (r Remains) auditReason(why, cluster string) string {
 	return artifact.Truncate(text, catalog.MaxAuditReason-suffixReserve) + "]"
 }
 
-// applyRemaining applies the entries after index.
+// applyRemaining applies the Raft log entries after index to the catalog.
 func (v *Survivor) applyRemaining(s catalog.Tx, index uint64) error {
 	return v.eachEntryAfter(index, func(l *raft.Log) error {
 		err := s.ApplyLogs([]*raft.Log{l}, make([]any, 1))

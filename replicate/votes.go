@@ -167,7 +167,7 @@ func (v clusterView) demotionAfterMove(zones map[string]int) voteChange {
 }
 
 // caughtUp reports whether all responding voters hold every blob that was committed before the last
-// configuration change.
+// change to Raft's membership configuration.
 func (v clusterView) caughtUp() bool {
 	lags := func(p nodeState) bool { return p.Voter && p.completeSeq >= 0 && p.completeSeq < v.configSeq }
 	return !slices.ContainsFunc(v.nodes, lags)

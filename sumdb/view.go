@@ -27,8 +27,9 @@ type view struct {
 	staged map[tlog.Tile][]byte
 }
 
-// maxStaged limits the number of staged tiles. A consistency proof needs at most twice as many
-// tiles as the right edges of both trees contain.
+// maxStaged limits the number of tiles that a [view] keeps in memory until its tree is proven
+// consistent with the committed one. A consistency proof needs at most twice as many tiles as the
+// right edges of both trees contain.
 const maxStaged = 8 * maxLevel
 
 // errTileMissing means that a tile is not stored and may not be fetched. Its message is meant to be
@@ -96,9 +97,9 @@ func (v *view) retryEachSource(indexes []int64, err error) ([]tlog.Hash, error) 
 	return nil, err
 }
 
-// readFrom reads hashes using only the source s. With n sources left to try, it takes at most 1/n of
-// the remaining time. A peer may lack tiles that are stored here, so it is first tried together
-// with the local store.
+// readFrom reads hashes using only the source s. With n sources left to try, it takes at most 1/n
+// of the remaining time. If s is a peer, it may lack tiles that this node has, so the first attempt
+// uses locally stored tiles too.
 func (v *view) readFrom(indexes []int64, s *source, n int) ([]tlog.Hash, error) {
 	timed := *v
 	ctx, cancel := context.WithTimeout(v.ctx, timeShare(v.ctx, fetchTimeout, n))
@@ -153,8 +154,8 @@ func (v *view) read(indexes []int64, a attempt) ([]tlog.Hash, error) {
 	return hashes, err
 }
 
-// save writes the staged tiles using the given function. Call it only after the tree is proven
-// consistent with the committed one.
+// save passes the tiles that v has kept in memory to put, which stores them. Call it only after the
+// tree is proven consistent with the committed one.
 func (v *view) save(put func([]tlog.Tile, [][]byte) error) error {
 	tiles := make([]tlog.Tile, 0, len(v.staged))
 	data := make([][]byte, 0, len(v.staged))

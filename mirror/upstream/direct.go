@@ -89,9 +89,9 @@ func (d *directSource) recordResult(q request, served bool) (isModule bool) {
 	return d.modules[path]
 }
 
-// readWithRetry is like read, but retries if locating the repository fails quickly. We have to
-// retry here, because the client may see the failure as the proxy's earlier 404, and clients never
-// retry a 404.
+// readWithRetry is like read, but retries if locating the repository fails quickly. It does so only
+// if the proxies before "direct" in GOPROXY have all answered "not found". In that case
+// [directSource.open] may report the failure as a 404 too, and clients never retry a 404.
 func (d *directSource) readWithRetry(ctx context.Context, q request) (body io.ReadCloser, size int64, err error) {
 	const quick = 3 * time.Second
 	start := time.Now()

@@ -165,7 +165,8 @@ func (s checksums) putHead(db string, h headRow) error {
 	return s.tx.bucket(bucketHeads).Put(key, slices.Concat(h.Hash[:], h.stamp, h.note))
 }
 
-// forkRow is the evidence of a fork. A database is frozen while it has an unacknowledged fork.
+// forkRow is the evidence of a fork. No new records are accepted from the checksum database until
+// an operator acknowledges the fork.
 type forkRow struct {
 	artifact.Fork
 	acked bool

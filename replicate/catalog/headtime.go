@@ -9,11 +9,11 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// From privateLevel on, each tree head is stored with the time it was committed. This gives every
-// record a minimum age, because a record is at least as old as the first head that contains it.
-// Unlike the time in an .info file, that age cannot be forged by an upstream.
+// From feature level 5 (privateLevel) on, each tree head is stored with the time it was committed.
+// This gives every record a minimum age, because a record is at least as old as the first head that
+// contains it. Unlike the time in an .info file, that age cannot be forged by an upstream.
 
-// headAfter returns the smallest head of db with more than n records.
+// headAfter returns the smallest tree head of checksum database db with more than n records.
 func (s checksums) headAfter(db string, n int64) (h headRow, ok bool, err error) {
 	prefix := headPrefix(db)
 	k, v := s.tx.bucket(bucketHeads).Cursor().Seek(append(bytes.Clone(prefix), bigEndian(n+1)...))
@@ -24,7 +24,7 @@ func (s checksums) headAfter(db string, n int64) (h headRow, ok bool, err error)
 	return h, err == nil, err
 }
 
-// firstDatedHead returns the size and commit time of the smallest timestamped head of db that
+// firstDatedHead returns the size and commit time of the smallest timestamped tree head of db that
 // contains record id. undatedSize is the size of the largest head that contains the record but has
 // no timestamp. A size of 0 means that there is no such head.
 func (s checksums) firstDatedHead(db string, id int64) (size int64, at time.Time, undatedSize int64, err error) {
@@ -63,7 +63,7 @@ func (s checksums) headStamp(db string, n int64) ([]byte, error) {
 }
 
 // commitTime returns the time at which h was committed. It returns the zero time for heads
-// committed before the cluster reached privateLevel.
+// committed before the cluster reached feature level 5 (privateLevel).
 func (h headRow) commitTime() time.Time {
 	if len(h.stamp) == 0 {
 		return time.Time{}

@@ -193,8 +193,9 @@ func (s ownedTokens) applyIssue(c IssueCommand) (res Result, err error) {
 // derive sets t's owner, rights and parent based on the requesting token. ok is false if that token
 // is invalid or belongs to an edge.
 //
-// A token created from a session inherits the session's parent. A personal token can therefore
-// outlive the session that approved it, but not a token that was used to start that session.
+// A token created from a session inherits the session's parent. For example, if a user starts a
+// browser session with token A and creates personal token B in it, the parent of B is A. B can then
+// outlive the session, but it cannot outlive A.
 func (s ownedTokens) derive(t Token, c IssueCommand) (_ Token, ok bool, err error) {
 	requester, ok, err := tokens(s).anyToken(c.From)
 	if err != nil || !ok {

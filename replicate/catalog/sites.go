@@ -127,7 +127,7 @@ func (a Adopted) check() error {
 	return nil
 }
 
-// sites reads and changes the signing key and the adopted rules in a transaction.
+// sites reads and changes the cluster's [SigningKey] and its [Adopted] rules in a transaction.
 type sites struct{ tx Tx }
 
 func (s sites) applyKey(c SigningKeyCommand) (Result, error) {
@@ -227,7 +227,7 @@ func (k *checker) checkSiteRow(key, value []byte) (err error) {
 // Sites reads the state that a cluster needs in order to exchange rules with other sites.
 type Sites struct{ reader *Reader }
 
-// Sites returns a reader for the signing key and the adopted rules.
+// Sites returns a reader for the cluster's [SigningKey] and its [Adopted] rules.
 func (c *Reader) Sites() Sites { return Sites{c} }
 
 // Epoch returns a counter that increases whenever the signing key, the adopted rules or the
@@ -245,7 +245,8 @@ func (r Sites) SigningKey(ctx context.Context) (k SigningKey, at Position, err e
 	return k, at, err
 }
 
-// Adopted returns the adopted rules, or the zero value if there are none.
+// Adopted returns the signed rules that this cluster has accepted from its centre, or the zero
+// value if there are none.
 func (r Sites) Adopted(ctx context.Context) (a Adopted, err error) {
 	err = r.reader.Read(ctx, func(tx Tx) error {
 		a, err = sites{tx}.adopted()
@@ -273,8 +274,9 @@ type Decisions struct {
 	Ownership map[module.Version]artifact.Ownership
 }
 
-// Decisions returns the current decisions and Raft log position. Other sites use the position to
-// determine which rules are newer, so both are read in one transaction.
+// Decisions returns the current policy, removals, malware blocks and ownership decisions, with the
+// Raft log position. Other sites use the position to determine which rules are newer, so both are
+// read in one transaction.
 func (r Sites) Decisions(ctx context.Context) (d Decisions, at Position, err error) {
 	err = r.reader.Read(ctx, func(tx Tx) error {
 		at = positionOf(tx)

@@ -63,8 +63,8 @@ func (s signedStatement) hasSameSigner(other signedStatement) bool {
 	return s.Cluster == other.Cluster && rules.KeyID(s.signed) == rules.KeyID(other.signed)
 }
 
-// parseRules checks that body matches the statement, and decodes the rules in it. If the site is
-// already enforcing the same rules, it reuses their decoded form.
+// parseRules checks body against the hash in the centre's signed statement st, and decodes the
+// rules in it. If the site is already enforcing the same rules, it reuses their decoded form.
 func (s *Site) parseRules(st rules.Statement, signed, body []byte) (*signedRules, error) {
 	if err := st.Check(body); err != nil {
 		return nil, err
@@ -91,7 +91,8 @@ func (a *signedRules) row() (catalog.Adopted, error) {
 	return catalog.Adopted{Statement: a.signed, Body: packed.Bytes()}, err
 }
 
-// storedRules describes the adopted rules in the catalog. It is zero if there are none.
+// storedRules identifies the centre's rules that this site has stored in its catalog. It is zero if
+// there are none.
 type storedRules struct {
 	signedStatement
 	id [32]byte

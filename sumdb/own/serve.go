@@ -15,11 +15,12 @@ import (
 	"modmirror/mirror/base/retry"
 )
 
-// headWait is how long a client waits for a head or a tile that this node expects soon. It is longer
-// than an election takes.
+// headWait is how long a client waits for a signed tree head or a tile that this node expects to
+// have soon. It is longer than a Raft election takes.
 const headWait = 15 * time.Second
 
-// cutOffPoll is how often a waiting client checks [Config.CutOff].
+// cutOffPoll is how often a waiting request checks whether this node can still receive Raft
+// entries; see [Config.CutOff].
 const cutOffPoll = 250 * time.Millisecond
 
 // Has reports whether a database with this name exists, or is about to be created from one of this
@@ -51,12 +52,13 @@ func (db *DB) signer(name string) *signer {
 	return nil
 }
 
-// Head returns the newest committed head of the named database. The caller must not modify it.
+// Head returns the newest committed tree head of the named database. The caller must not modify it.
 func (db *DB) Head(ctx context.Context, name string) (*artifact.OwnName, error) {
 	return db.awaitHead(ctx, name, 0)
 }
 
-// awaitHead waits until the named database has a head of at least the given size, and returns it.
+// awaitHead waits until the named database has a signed tree head with at least size records, and
+// returns it.
 func (db *DB) awaitHead(ctx context.Context, name string, size int64) (*artifact.OwnName, error) {
 	if n, err := db.headNow(ctx, name, size); n != nil || err != nil {
 		return n, err
@@ -94,8 +96,8 @@ type headWaitStart struct {
 	since time.Time
 }
 
-// awaitedSince returns the time at which clients began waiting for the database's next head. The
-// start argument is when the caller itself began waiting.
+// awaitedSince returns the time at which clients began waiting for the database's next signed tree
+// head. The start argument is when the caller itself began waiting.
 func (db *DB) awaitedSince(ctx context.Context, name string, start time.Time) time.Time {
 	current := headWaitStart{name: name, since: start}
 	if head, _ := db.headNow(ctx, name, 0); head != nil {
@@ -154,7 +156,8 @@ func (db *DB) Lookup(ctx context.Context, name string, m module.Version, private
 	return answer, err
 }
 
-// awaitLookup is the slow path of Lookup, used if this node lacks the record or a head covering it.
+// awaitLookup is the slow path of Lookup, used if this node lacks the record or a signed tree head
+// that covers it.
 func (db *DB) awaitLookup(ctx context.Context, name string, m module.Version, private bool,
 	prove func(context.Context) (artifact.Record, error)) ([]byte, error) {
 	if err := db.awaitTakeover(ctx, name); err != nil {
@@ -163,8 +166,8 @@ func (db *DB) awaitLookup(ctx context.Context, name string, m module.Version, pr
 
 	r, err := db.visibleRecord(ctx, m, private)
 	if errors.Is(err, fs.ErrNotExist) {
-		// Do not append if signing has stopped. No head is as large as MaxTreeSize, so this call
-		// only checks that the database is still active.
+		// Do not append if signing has stopped. headNow checks for that only if it finds no tree
+		// head of the requested size, so ask for a size that no tree reaches.
 		if _, err := db.headNow(ctx, name, artifact.MaxTreeSize); err != nil {
 			return nil, err
 		}
@@ -186,7 +189,8 @@ func (db *DB) awaitLookup(ctx context.Context, name string, m module.Version, pr
 	return db.signedResponse(ctx, name, r)
 }
 
-// signedResponse waits for a head that covers the record, and returns the complete lookup response.
+// signedResponse waits for a signed tree head that covers the record, and returns the complete
+// lookup response.
 func (db *DB) signedResponse(ctx context.Context, name string, r record) ([]byte, error) {
 	n, err := db.awaitHead(ctx, name, r.id+1)
 	if err != nil {

@@ -71,7 +71,8 @@ func NewBlocks(c BlocksConfig) *Blocks {
 	return s
 }
 
-// Run watches for shadowed versions and keeps the malware blocks up to date, until ctx is done.
+// Run keeps the malware blocks up to date until ctx is done. It also watches for shadowed versions:
+// stored public versions whose module path is now configured as private.
 func (s *Blocks) Run(ctx context.Context) {
 	var g sync.WaitGroup
 	g.Go(func() { s.Shadowed.Watch(ctx, s.config.Logger) })
@@ -87,8 +88,8 @@ func (s *Blocks) Run(ctx context.Context) {
 // newBlockPeriod is how long a new block of a stored version is reported as a problem.
 const newBlockPeriod = 24 * time.Hour
 
-// Problems calls add for each ongoing problem with malware or shadowed versions. The messages never
-// contain module names.
+// Problems calls add for each ongoing problem with malware, or with stored public versions whose
+// module path is now private ("shadowed" versions). The messages never contain module names.
 func (s *Blocks) Problems(ctx context.Context, add func(kind, format string, args ...any)) {
 	if n := s.Shadowed.Undecided(); n > 0 {
 		add("shadowed", "public versions under a private entry, which may be a stranger's code: %d; see modmirror private shadowed", n)

@@ -74,20 +74,22 @@ type RetireRequest struct {
 
 // Retirement describes the effect of a RetireRequest on clients.
 type Retirement struct {
-	// Name is the status that the database name had before it was retired.
+	// Name describes the retired name of the cluster's own checksum database, as it was just before
+	// the request.
 	Name own.NameStatus `json:"name"`
 	// Next is the GOSUMDB value for clients to use instead. It is empty if no active name remains.
 	Next string `json:"next"`
 }
 
-// TakeOverRequest is a request to make this cluster the owner of its configured bucket prefix.
+// TakeOverRequest is a request to make this cluster the one that writes the continuous backup at
+// its --bucket address, in place of the cluster that wrote there last.
 type TakeOverRequest struct {
 	By     string `json:"by"`
 	DryRun bool   `json:"dryRun"`
 }
 
-// TakeOver is the response to a [TakeOverRequest]. It lists the changes that taking over the bucket
-// prefix undoes.
+// TakeOver is the response to a [TakeOverRequest]. It lists the changes that are in the bucket's
+// backup but not in this cluster's catalog, and that the takeover therefore undoes.
 type TakeOver struct {
 	continuous.Difference
 	// Owned is true if this cluster already owned the prefix, so there was nothing to do.
@@ -98,7 +100,8 @@ type TakeOver struct {
 // been lost.
 type UnbindRequest TakeOverRequest
 
-// Unbound describes a checksum database name that an [UnbindRequest] detaches from its bucket.
+// Unbound describes one of the names under which the cluster's own checksum database signs. After
+// an [UnbindRequest], that name no longer relies on the records that were saved in Bucket.
 type Unbound struct {
 	Name   string `json:"name"`
 	Bucket string `json:"bucket"`
@@ -164,7 +167,8 @@ type Database struct {
 	Key  string    `json:"key"`
 	Size int64     `json:"treeSize"`
 	Root tlog.Hash `json:"root"`
-	// Anchors lists the sizes of the older tree heads that are included in lookup responses.
+	// Anchors lists the sizes of the older tree heads that lookup responses use in preference to
+	// the newest one. See "Anchors" in the documentation of package sumdb.
 	Anchors []int64   `json:"anchors"`
 	Checked time.Time `json:"checked,omitzero"` // when a source last confirmed the head
 	Forked  bool      `json:"forked"`

@@ -87,7 +87,8 @@ func printBlocks(out io.Writer, report api.BlocksReport) error {
 	return w.Flush()
 }
 
-// incompleteError returns an error if a node has warned that its list may be incomplete.
+// incompleteError returns an error made of the warnings in a node's response, or nil if there are
+// none. A warning means that the result that the command prints may be incomplete.
 func incompleteError(warnings []string) error {
 	if len(warnings) == 0 {
 		return nil

@@ -36,8 +36,9 @@ const TimerState = "/var/lib/modmirror-timers"
 
 // Unit holds the paths that a systemd unit passes to "modmirror serve".
 type Unit struct {
-	// Running is a path that exists only if the machine runs systemd. Checking for Config would not
-	// be enough: a container may have the same file, but start the node without the unit's flags.
+	// Running is a path that exists only if the machine runs systemd. The existence of the Config
+	// file does not prove that the unit is in use: a container may have the same file, but start
+	// the node without the unit's flags.
 	Running string
 
 	Config, DataDir, TokenFile string

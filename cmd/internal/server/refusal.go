@@ -37,8 +37,8 @@ func (m *membership) stopIfDiverged() {
 	}
 }
 
-// noteRefusal makes this node leave the cluster if err shows that a peer has refused it for being
-// a copy of another member.
+// noteRefusal makes this node leave the cluster if err shows that a peer has refused it for running
+// on a copied or outdated data directory, or for sharing its node id with another running process.
 func (m *membership) noteRefusal(err error) {
 	var r *peer.Refusal
 	if !errors.As(err, &r) || r.By == "" {

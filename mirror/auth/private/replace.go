@@ -24,7 +24,7 @@ func (l *List) load() *snapshot {
 	return l.current.Load()
 }
 
-// Replace atomically replaces the entries of l with those of next, and increments the epoch. It
+// Replace atomically replaces the entries of l with those of next, and increments [List.Epoch]. It
 // does nothing if the entries are equal. The argument may be nil, but l must not be.
 func (l *List) Replace(next *List) {
 	entries := next.load().entries

@@ -67,7 +67,7 @@ func IsRefusal(err error) bool {
 
 // BlockHint returns a hint to append to an "access denied" error for a URL, or "" if the URL is not
 // proxied. The denial may have come from the proxy rather than the host, because [Checked] cannot
-// recognize every block page.
+// recognize every error page that a proxy sends when it blocks a request.
 func BlockHint(rawURL string) string {
 	if !IsProxied(rawURL) {
 		return ""

@@ -38,8 +38,8 @@ func (c *choice) findTooYoung(ctx context.Context, versions []string) map[string
 		releasesSeen   int
 	)
 	for _, v := range versions {
-		// Decide once per release, because all platforms of a Go toolchain are allowed or refused
-		// together.
+		// Decide once per release, because a Go toolchain release has one module version per
+		// platform, and these are allowed or refused together.
 		if release := c.release(v); release != lastRelease {
 			major, minor := semver.Major(release), semver.MajorMinor(release)
 			isHighest := semver.Compare(release, highestAllowed) > 0

@@ -12,7 +12,8 @@ import (
 )
 
 const (
-	// maxPredictions is the maximum number of list entries to predict ahead of the client.
+	// maxPredictions is the maximum number of files that are predicted beyond the one that the
+	// client has just requested.
 	maxPredictions = 32
 	// maxRunBytes bounds the memory of a Run. It is enough for about 4,000 versions, and a full Run
 	// ignores further ones.
@@ -119,8 +120,9 @@ func (r *Run) afterMod(v *runVersion) []File {
 	return nil
 }
 
-// afterInfo predicts the infos that follow the info of v. The client is walking either the zips
-// that it has downloaded, the whole build list, or the requirements of its main module.
+// afterInfo predicts the infos that follow the info of v. The client requests infos in the order of
+// one of three lists: the zips that it has downloaded, the whole build list, or the requirements of
+// its main module.
 func (r *Run) afterInfo(v *runVersion) []File {
 	if v.requested.has(artifact.Zip) {
 		return predictNext(r.zips, v, artifact.Info)
@@ -213,9 +215,10 @@ func (r *Run) addToBuild(v *runVersion) {
 	v.selected = true
 }
 
-// predictNext returns the files of kind k that follow v in list, if the client is walking the list.
-// That is assumed once the client has asked for three quarters of the entries up to v. The
-// remaining quarter allows for reordered requests, and for files in the client's own cache.
+// predictNext returns the files of kind k that follow v in list, if the client is requesting the
+// versions of list in order. That is assumed once the client has asked for three quarters of the
+// entries up to v. The remaining quarter allows for reordered requests, and for files in the
+// client's own cache.
 func predictNext(list []*runVersion, v *runVersion, k artifact.Kind) []File {
 	position := slices.Index(list, v) + 1
 	asked := 0

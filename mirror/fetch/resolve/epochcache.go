@@ -17,7 +17,7 @@ type epochCache[V any] struct {
 // noExpiry is the TTL of a cache entry that stays until it is evicted or deleted.
 const noExpiry = 0
 
-// epochValue is a cached value with the epoch in which it was cached.
+// epochValue is a cached value with the [private.List.Epoch] at the time it was cached.
 type epochValue[V any] struct {
 	value V
 	epoch uint64
@@ -27,7 +27,8 @@ func newEpochCache[V any](entries *private.List, maxBytes int64) epochCache[V] {
 	return epochCache[V]{Cache: lru.New[string, epochValue[V]](maxBytes), private: entries}
 }
 
-// Get is like [lru.Cache.Get], but ignores values from an earlier epoch.
+// Get is like [lru.Cache.Get], but ignores values that were cached before the last change to the
+// configuration of private modules.
 func (c epochCache[V]) Get(key string) (v V, ok bool) {
 	s, ok := c.Cache.Get(key)
 	if !ok || s.epoch != c.private.Epoch() {
@@ -36,8 +37,9 @@ func (c epochCache[V]) Get(key string) (v V, ok bool) {
 	return s.value, true
 }
 
-// Put caches v under the current epoch. If v came from a network request, the caller must check
-// that the epoch has not changed since the request began.
+// Put caches v until ttl passes or the configuration of private modules changes. If v came from a
+// network request, the caller must check that this configuration has not changed (see
+// [private.List.Epoch]) since the request began.
 func (c epochCache[V]) Put(key string, v V, cost int64, ttl time.Duration) {
 	c.Cache.Put(key, epochValue[V]{value: v, epoch: c.private.Epoch()}, cost, ttl)
 }

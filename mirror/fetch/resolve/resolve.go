@@ -190,8 +190,8 @@ func (r *Resolver) cacheOf(op artifact.Op) *pathCache {
 func (r *Resolver) Published(ctx context.Context, mv module.Version) {
 	r.list.notePublished(ctx, mv)
 	r.latest.notePublished(ctx, mv)
-	// Stop here for a hidden private module. The requests below would leak its path to the
-	// upstream.
+	// Stop here for a private version whose module is missing from this node's configuration. The
+	// requests below would leak its path to the upstream.
 	if r.visible.hides(ctx, mv) {
 		return
 	}

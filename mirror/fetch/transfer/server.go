@@ -29,10 +29,10 @@ type Server struct {
 	reportDamage func(artifact.Digest, error)
 	busy         func() bool
 
-	// These limit the concurrent calls of [Server.Relay]. If relays shared a limit with the pulls
-	// that clients trigger, two nodes could deadlock: each could fill its slots with pulls that
-	// wait for a relay on the other. Background relays are limited separately, so that they do not
-	// delay clients.
+	// relays and backgroundRelays limit the concurrent calls of [Server.Relay], which pulls a blob
+	// on behalf of a peer. If relays shared a limit with the pulls that clients trigger, two nodes
+	// could deadlock: each could fill its slots with pulls that wait for a relay on the other.
+	// Background relays are limited separately, so that they do not delay clients.
 	relays, backgroundRelays task.Semaphore
 	bulkAnswers              task.Semaphore
 }
@@ -91,8 +91,8 @@ func (s *Server) OpenInBucket(ctx context.Context, ref artifact.Ref) (t gate.Tem
 	return t, nil
 }
 
-// GiveBulk writes the answer to a bulk request; see [artifact.ParseBulk]. After an error the
-// answer is incomplete, and the caller must abort the connection.
+// GiveBulk writes the answer to a peer's request for many blobs at once; see [artifact.ParseBulk].
+// After an error the answer is incomplete, and the caller must abort the connection.
 func (s *Server) GiveBulk(ctx context.Context, refs []artifact.Ref, w io.Writer) error {
 	select {
 	case s.bulkAnswers <- struct{}{}:

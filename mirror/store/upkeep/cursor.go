@@ -30,8 +30,9 @@ type cursor struct {
 	// again.
 	Rehash bool `json:"doubt,omitempty"`
 
-	// Databases is the value of [SyncerConfig.Databases]. If it changes, the catalog is read again
-	// from the start, because changes that were skipped may now be visible.
+	// Databases identifies the checksum databases that this node uses ([SyncerConfig.Databases]).
+	// Versions from other databases are skipped, so if the value changes, the catalog is read again
+	// from the start.
 	Databases string `json:"databases,omitempty"`
 	// Origin identifies the storage, such as a bucket, that holds the zips this node does not keep.
 	Origin string `json:"origin,omitempty"`

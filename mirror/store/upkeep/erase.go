@@ -121,8 +121,8 @@ func (e *Eraser) Run(ctx context.Context) {
 	}
 }
 
-// erase deletes the zips that were dropped at or after the given sequence number. It returns where
-// the next pass must start, and whether all of them were deleted.
+// erase deletes the zips that were evicted or removed from the catalog at seq from or later. It
+// returns the seq at which the next call must start, and whether all these zips were deleted.
 func (e *Eraser) erase(ctx context.Context, from int64) (next int64, done bool, err error) {
 	config := e.collector.config
 	if next, err = config.Names.Next(ctx); err != nil {
@@ -162,7 +162,8 @@ func (e *Eraser) isOnDisk(z artifact.DroppedZip) bool {
 }
 
 // eraseOne deletes a zip from the disk. It keeps the zip if the catalog no longer marks it for
-// deletion, if it is reserved, or if another manifest refers to it.
+// deletion, if another operation has reserved the blob in the store, or if another manifest refers
+// to it.
 func (e *Eraser) eraseOne(ctx context.Context, p *pass, z artifact.DroppedZip) (err error) {
 	config := e.collector.config
 	if p.referenced == nil {
@@ -191,7 +192,8 @@ func (e *Eraser) BackupStarts(seq int64) {
 	e.backupAt = e.collector.config.Clock()
 }
 
-// BackupReads records that the backup is still running.
+// BackupReads records that the backup announced by [Eraser.BackupStarts] has made another request.
+// After backupIdleTimeout without such a call, evicted zips are no longer kept for it.
 func (e *Eraser) BackupReads() {
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -175,8 +175,9 @@ func (p *pages) isParentOfRepos(modulePath string, status int, login credential.
 	return false
 }
 
-// errBadPath represents the 400 that some hosts return for the parent paths of a repository, which
-// "go get" also requests.
+// errBadPath represents a 400 response to the request for a go-import page. It counts as "not
+// found": "go get host/team/app" also asks for host/team, and some hosts answer 400 for such a
+// parent path.
 var errBadPath = notFound("the host answers 400 Bad Request for its page")
 
 // fetch downloads the go-import page for a module path and returns the repository location in it.

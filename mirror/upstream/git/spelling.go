@@ -21,7 +21,7 @@ import (
 //
 //	go.mod says            request            answer
 //	host/acme/app          host/acme/App      404, which names the right spelling
-//	host/acme/app          host/acme/app.git  served, unless the go command refuses it on this host
+//	host/acme/app          host/acme/app.git  served, except on hostsWithoutGitSuffix
 //	another path, or none  host/acme/Fork     served in lower case and in two other spellings
 //
 // The ".git" suffix is allowed because `replace M => M.git` is the usual way to use GitLab
@@ -32,8 +32,9 @@ const gitSuffix = ".git"
 // hostsWithoutGitSuffix lists the hosts for which the go command rejects a ".git" suffix.
 var hostsWithoutGitSuffix = []string{"github.com", "bitbucket.org", "hub.jazz.net"}
 
-// maxSpellings limits the mixed-case spellings of a repository whose go.mod does not declare its
-// path. It is more than 1 so that a single typo cannot lock out the correct spelling.
+// maxSpellings limits how many mixed-case spellings of one repository, such as host/acme/App and
+// host/Acme/app, are served if its go.mod does not say which is right. It is more than 1 so that a
+// single typo cannot lock out the correct spelling.
 const maxSpellings = 2
 
 // declaredRoot returns the repository root as it is spelled in the module path declared by go.mod.
@@ -89,9 +90,11 @@ func (m *mod) checkSpelling(ctx context.Context, declared, version string) error
 	return m.claimSpelling(version)
 }
 
-// hasWrongSuffix reports whether m.root has a form that is accepted only if the go.mod declares it.
-// That is a doubled ".git" suffix, a suffix that the go command rejects on this host, or, for a
-// source with a single repository, a name or suffix that differs from the configured pattern.
+// hasWrongSuffix reports whether the requested repository root has a doubled ".git" suffix, as in
+// example.com/app.git.git, or has that suffix where the go command forbids it, as in
+// github.com/acme/app.git. If the source is one fixed repository, it instead reports whether the
+// name or suffix differs from the configured pattern. [mod.checkSpelling] refuses new versions
+// under such a root, unless their go.mod declares exactly that root.
 func (m *mod) hasWrongSuffix() bool {
 	plain, has := strings.CutSuffix(m.root, gitSuffix)
 	host, _, _ := strings.Cut(m.root, "/")
@@ -104,7 +107,8 @@ func (m *mod) hasWrongSuffix() bool {
 }
 
 // claimSpelling registers the requested spelling of the repository root, and fails if maxSpellings
-// others are already in use. The list is stored outside the clone.
+// others are already in use. The spellings in use are kept in a file outside the clone, so that
+// deleting the clone does not reset them.
 func (m *mod) claimSpelling(version string) error {
 	root := strings.TrimSuffix(m.root, gitSuffix)
 	if root == strings.ToLower(root) || root == m.repo.source.rule.match {

@@ -228,7 +228,8 @@ func (c *treeCounter) Write(p []byte) (int, error) {
 }
 
 // checkAttributes returns errDamaged if the clone's info/attributes file is missing or modified.
-// Archives could then differ from the go command's.
+// That file affects the output of git archive, so the module zip could then differ from the one
+// that the go command builds.
 func (r *repo) checkAttributes() error {
 	b, err := os.ReadFile(filepath.Join(r.dir, "info", "attributes"))
 	if err != nil || string(b) != attributes {

@@ -35,9 +35,10 @@ func firstNumber(ctx context.Context, store bucket.Store) (int64, error) {
 	return 0, nil
 }
 
-// lastNumber returns the highest segment number found in the listing or the marker object, or 0 if
-// there is none. That segment may no longer exist. It also returns the contents of the marker
-// object, or a zero mark if that object is missing or damaged.
+// lastNumber returns the highest segment number known to the bucket, or 0 if there is none. It
+// reads the marker object, which names a recent segment, and then lists the later segments. If the
+// number comes from the marker, that segment may no longer exist. It also returns the contents of
+// the marker object, or a zero [mark] if that object is missing or damaged.
 func lastNumber(ctx context.Context, store bucket.Store) (last int64, m mark, err error) {
 	if _, err := readSealed(ctx, store, markName, &m); isLost(err) {
 		m = mark{}
@@ -55,7 +56,8 @@ func lastNumber(ctx context.Context, store bucket.Store) (last int64, m mark, er
 	return last, m, nil
 }
 
-// maxSkipped is the number of consecutive lost segments after which a search gives up.
+// maxSkipped is the number of consecutive missing or damaged segments that [newestIntact] skips
+// before it gives up.
 const maxSkipped = 100
 
 // newestIntact returns the newest intact segment with a number from first to last, or nil.
@@ -91,7 +93,7 @@ func segmentAt(ctx context.Context, store bucket.Store, first, last int64, at ti
 type chain struct {
 	store       bucket.Store
 	first, last int64
-	markedOwner string   // the owning cluster's ID, according to the marker object
+	markedOwner string   // ID of the cluster that writes the backup, according to the [mark]
 	newest      *segment // the newest intact segment
 }
 

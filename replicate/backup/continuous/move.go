@@ -42,8 +42,8 @@ func (m Moving) Get(ctx context.Context, name string) (io.ReadCloser, bucket.Obj
 	return nil, o, err
 }
 
-// previousAddresses returns the addresses that the cluster used before the current one, the newest
-// first.
+// previousAddresses returns the bucket addresses that the cluster used before the current one, the
+// newest first.
 func (c Cluster) previousAddresses(ctx context.Context, current string) (all []string) {
 	add := func(address string) {
 		isOther := address != "" && address != current
@@ -65,8 +65,9 @@ func (c Cluster) previousAddresses(ctx context.Context, current string) (all []s
 }
 
 // catchUpFromOldAddress is like [Writer.catchUpReadOnly], but reads the address that was used
-// before --bucket changed. Otherwise, starting from old data with a new, empty bucket would bring
-// revoked tokens back.
+// before --bucket changed. If the cluster starts from an outdated data directory with a new, empty
+// bucket, only the old bucket has the later revocations. Without them, revoked tokens would be
+// valid again.
 func (w *Writer) catchUpFromOldAddress(ctx context.Context, timeout time.Duration) error {
 	c := w.config
 	last, err := c.Replica.Catalog.BucketAddress(ctx)

@@ -21,8 +21,8 @@ import (
 type signedRules struct {
 	Body   []byte `json:"body"`
 	Signed []byte `json:"signed"`
-	// Partial counts the modules that could not be fully evaluated because their source did not
-	// respond.
+	// Partial counts the modules whose findings in Body are incomplete, because their upstream did
+	// not answer all lookups.
 	Partial int `json:"partial,omitzero"`
 }
 

@@ -128,8 +128,8 @@ func markRetryable(ctx context.Context, cause, err error) error {
 	return retry.MarkStatus(err, resp.StatusCode, nil)
 }
 
-// isIncompatible reports whether a listing failed because the server is not compatible with
-// Amazon's format.
+// isIncompatible reports whether a request to list objects failed because the server does not use
+// Amazon's request or response format.
 func isIncompatible(err error) bool {
 	switch resp := responseOf(err); resp.StatusCode {
 	case noStatus:
