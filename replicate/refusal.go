@@ -16,11 +16,11 @@ import (
 // refusal records that the cluster has rejected this node. The node then shuts raft down, but still
 // serves reads.
 //
-// A data directory that was rejected as a copy must stay rejected, because it lacks the votes and
-// acks of the original. Each restart increments the copy's start count, so nodes that were down in
-// the meantime would mistake it for the newer of the two and accept it. Those nodes and the copy
-// could then elect a leader that lacks committed entries. The rejection is therefore saved in a
-// file until [Reset] is called:
+// A data directory that was rejected as a copy of another one must stay rejected, because it lacks
+// the votes and acks of the original. Each restart increments the copy's start count, so nodes that
+// were down in the meantime would mistake it for the newer of the two and accept it. Those nodes
+// and the copy could then elect a leader that lacks committed entries. The rejection is therefore
+// saved in a file until [Reset] is called:
 //
 //	refused.json   {"node":"…","cluster":"…","reason":"…"}
 //
@@ -74,7 +74,8 @@ func (r *refusal) err() error {
 }
 
 // save writes refused.json, without retrying. If the write fails, peers still refuse this node
-// whenever they recognize it as a copy.
+// after a restart, but only those that can tell that its data directory was copied from another
+// node's or restored from an old image.
 func (r *refusal) save(reason error) {
 	note := refusalRecord{
 		Node:    r.dir.id.Node,

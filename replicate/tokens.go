@@ -41,8 +41,8 @@ func (ts Tokens) Issue(ctx context.Context, c catalog.IssueCommand) error {
 	return ts.proposer.commit(ctx, c)
 }
 
-// RevokeOwned removes an owner's token with the given id, or all of the owner's tokens if id is
-// empty.
+// RevokeOwned removes the token with the given id from those whose [catalog.Token.Owner] is owner.
+// If id is empty, it removes all of them.
 func (ts Tokens) RevokeOwned(ctx context.Context, owner, id, by string) error {
 	c := catalog.RevokeOwnedCommand{Owner: owner, ID: id, At: time.Now().UTC().Round(0), By: by}
 	return ts.proposer.commit(ctx, c)

@@ -15,7 +15,8 @@ const (
 	cacheTime = 5 * time.Minute
 
 	// sessionCacheTime is the cache lifetime for browser sessions. It is short because creating a
-	// session can delete an older session without advancing [Config.Changes].
+	// session can delete an older session without advancing [Config.Changes], the counter that
+	// invalidates this cache. The deleted session then works until its entry expires.
 	sessionCacheTime = 500 * time.Millisecond
 )
 

@@ -49,7 +49,8 @@ type Draft struct {
 }
 
 // Write appends p. After one failure, all later writes fail. The error matches
-// [artifact.ErrRefused] above the limit, and [artifact.ErrUnavailable] for a full or faulty disk.
+// [artifact.ErrRefused] if the draft would exceed its size limit, and [artifact.ErrUnavailable] for
+// a full or faulty disk.
 func (d *Draft) Write(p []byte) (int, error) {
 	if d.f == nil {
 		return 0, d.closedError("write")

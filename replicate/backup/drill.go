@@ -161,7 +161,8 @@ func (d *drill) get(ctx context.Context, path string, limit int64) ([]byte, erro
 	return b, err
 }
 
-// drillSample is the number of versions that a drill requests. The restore has checked the rest.
+// drillSample is the number of versions that [Drill] requests from the restored mirror. A sample is
+// enough, because the restore has already checked the other versions on disk.
 const drillSample = 25
 
 // verifySample requests module versions and verifies them, as a client with an empty cache does.

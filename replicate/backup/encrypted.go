@@ -28,9 +28,9 @@ const (
 	encryptedSuffix   = ".tar.age"
 )
 
-// packSize is the total blob size at which a pack is closed. It is a variable for tests. Later
-// releases must not lower it, because a rebuilt pack has to cover the same versions as the
-// original.
+// packSize is the total blob size at which a backup finishes one [pack] and starts the next. It is
+// a variable for tests. Later releases must not lower it, because a rebuilt pack has to cover the
+// same versions as the original.
 var packSize int64 = 1 << 30
 
 // encryptedIndex is the content of index.json. The file itself is not encrypted, because the next
@@ -103,7 +103,8 @@ func (s *encryptedDir) prepare(ctx context.Context) (err error) {
 	return s.sweep(ctx)
 }
 
-// archives returns the names of all packs and generations, whether or not the index lists them.
+// archives returns the file names of all packs (archives of blobs and tiles) and generations (saved
+// catalogs), whether or not the index lists them.
 func (s *encryptedDir) archives(ctx context.Context) (all []string, err error) {
 	for _, dir := range []string{packsDir, generationsDir} {
 		names, err := s.entries(ctx, dir)
@@ -163,7 +164,7 @@ func readIndex(ctx context.Context, d files) (index encryptedIndex, err error) {
 	return index, nil
 }
 
-// maxIndex limits the size of index.json. A pack or a generation takes about 400 bytes.
+// maxIndex limits the size of index.json. The entry for each encrypted file takes about 400 bytes.
 const maxIndex = 64 << 20
 
 // save writes index.json. A file becomes part of the backup only once it is listed there.
@@ -191,8 +192,8 @@ func (s *encryptedDir) saveAndSweep(ctx context.Context) error {
 // backup.
 var beforeChange = func() error { return nil }
 
-// toEncryptedDir adds a generation to an encrypted directory. Plain text goes only to the system's
-// temporary directory, never below path.
+// toEncryptedDir adds a backup to the encrypted directory at path. Unencrypted data goes only to
+// the system's temporary directory, never below path.
 func (m *maker) toEncryptedDir(ctx context.Context, path string, keep int, to *Recipients) (err error) {
 	d, lock, err := openBackupDir(ctx, path, encryptedMarkText)
 	if err != nil {
@@ -209,8 +210,8 @@ func (m *maker) toEncryptedDir(ctx context.Context, path string, keep int, to *R
 	return m.writeEncrypted(ctx, d, work, keep, to)
 }
 
-// writeEncrypted adds a generation to a locked directory. Unencrypted data goes to a local work
-// directory, which is removed afterwards.
+// writeEncrypted adds an encrypted backup to d, which the caller must have locked. Unencrypted data
+// goes to a local work directory, which is removed afterwards.
 func (m *maker) writeEncrypted(ctx context.Context, d files, work string, keep int, to *Recipients) error {
 	s := &encryptedDir{files: d, recipients: to}
 	if err := s.prepare(ctx); err != nil {
@@ -301,7 +302,8 @@ func (s *encryptedDir) createTar(ctx context.Context, name string, m Manifest, f
 	})
 }
 
-// prune removes the oldest generations until only the given number remain. It never deletes packs.
+// prune removes the oldest generations (saved catalogs) until only keep remain. If keep is 0, it
+// removes none. It never deletes packs, which hold the blobs and tiles.
 func (s *encryptedDir) prune(ctx context.Context, keep int) (removed []string, err error) {
 	if keep == 0 || len(s.index.Generations) <= keep {
 		return nil, nil

@@ -13,7 +13,8 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// The checks in this file need no state. They run before a proposal, in Apply, and in fsck.
+// The checks in this file do not depend on the catalog's state. They run before a command is
+// proposed to Raft, when it is applied, and in fsck.
 
 func checkManifest(m artifact.Manifest) error {
 	if err := m.Validate(); err != nil {

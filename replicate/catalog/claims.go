@@ -14,7 +14,8 @@ func (c IssueCommand) kind() byte {
 }
 
 // appendClaims appends t.Claims, which is the last field of an encoded token. Empty claims are
-// omitted, so that nodes whose feature level is only peopleLevel can still decode the token.
+// omitted, so that nodes of older releases, which know personal tokens ([peopleLevel]) but not
+// claims, can still decode the token.
 func appendClaims(b []byte, t Token) []byte {
 	if t.Claims == "" {
 		return b
@@ -28,9 +29,9 @@ func decodeSignIn(d *artifact.Decoder) IssueCommand {
 	return c
 }
 
-// renewClaims copies the claims from a new sign-in to the owner's existing tokens. If the owner has
-// moved to another group, the tokens then keep working after the sign-in rule for the old group is
-// deleted.
+// renewClaims copies the identity provider's claims, such as group memberships, from a new sign-in
+// to the same person's existing tokens. If the person has moved to another group, the tokens then
+// keep working after the sign-in rule for the old group is deleted.
 func (s ownedTokens) renewClaims(signIn Token) error {
 	all, err := s.byOwner(signIn.Owner)
 	if err != nil || signIn.Claims == "" {

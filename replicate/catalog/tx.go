@@ -60,8 +60,8 @@ func withPrefix(b *bbolt.Bucket, prefix []byte) iter.Seq2[[]byte, []byte] {
 	}
 }
 
-// maxKey is the maximum length of a key in the catalog. bbolt refuses keys above 32 KiB, and that
-// must never happen in Apply.
+// maxKey is the maximum length of a key in the catalog. bbolt refuses keys above 32 KiB, and a
+// write must never fail for that reason while a committed Raft entry is being applied.
 const maxKey = 2 << 10
 
 func moduleKey(m module.Version) []byte { return []byte(m.Path + "@" + m.Version) }
@@ -199,8 +199,9 @@ func (tx Tx) putInline(d artifact.Digest, seq int64, data []byte) error {
 	return tx.bucket(bucketInline).Put(d[:], append(binary.AppendUvarint([]byte{0}, uint64(seq)), data...))
 }
 
-// HealInline replaces the damaged .info or go.mod file that has digest d. If the row's seq is
-// damaged too, it is taken from m's manifest, which must refer to d.
+// HealInline replaces the damaged .info or go.mod file that has digest d. The file's row also
+// stores the seq of the change that added it. If that seq is damaged too, it is taken from m's
+// manifest, which must refer to d.
 func (tx Tx) HealInline(d artifact.Digest, m module.Version, data []byte) error {
 	old, err := parseInlineRow(tx.bucket(bucketInline).Get(d[:]))
 	if err != nil || tx.bucket(bucketLeaves).Get(bigEndian(old.seq)) == nil {

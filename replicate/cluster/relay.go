@@ -223,8 +223,9 @@ func (p *Puller) awaitArrival(ctx context.Context, ref artifact.Ref, background 
 	return nil
 }
 
-// pullForPeer pulls a blob into the zone on a peer's behalf. The applied argument is the value of
-// the request's appliedHeader.
+// pullForPeer pulls a blob into the zone on a peer's behalf. It first waits until this node has
+// applied the Raft log as far as the peer has. That log index is passed as applied; see
+// [appliedHeader].
 func (s *server) pullForPeer(ctx context.Context, applied string, w artifact.Want) error {
 	// Fail early if this node cannot store the blob, so that the peer asks another node.
 	if err := s.puller.writable(); err != nil {

@@ -72,8 +72,8 @@ func (s *Spreader) Spread(ctx context.Context, man artifact.Manifest, k artifact
 		return noopSpreading{err}
 	}
 
-	// If the zip was evicted earlier, cancel its pending deletion. The acks must identify that
-	// eviction, to show that they were given after it.
+	// If the zip was evicted earlier, cancel its pending deletion. The acks must carry the seq of
+	// that eviction, to show that they refer to the new copies and not to the evicted ones.
 	var lastEviction int64
 	if k == artifact.Zip {
 		lastEviction, err = s.raft.Replica.Retention.Reclaim(ctx, man.Module)

@@ -11,8 +11,9 @@ import (
 	"time"
 )
 
-// serverSuffix is appended to the client's Credentials.Name to form the TLS server name (SNI). This
-// lets the server report a token mismatch even if the client aborts the handshake.
+// serverSuffix is appended to the client's Credentials.Name to form the TLS server name (SNI). The
+// name arrives in the first handshake message, so the server can report that the client has a
+// different cluster token even if the client then aborts the handshake.
 const serverSuffix = ".modmirror.internal"
 
 // dialTLS connects to addr and performs a TLS handshake for the given ALPN protocol.

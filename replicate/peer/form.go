@@ -54,8 +54,9 @@ type Formation struct {
 	Ask []Member
 }
 
-// maxFailedSends is how many times a proposal is sent to an unresponsive node before it is
-// withdrawn. Right after startup, when retries are fastest, that takes about 10 s.
+// maxFailedSends is how many times this node sends its proposal for a new cluster to an
+// unresponsive node before it withdraws the proposal. Right after startup, when retries are
+// fastest, that takes about 10 s.
 const maxFailedSends = 18
 
 // Form blocks until this node has created a cluster together with others or has discovered an
@@ -241,7 +242,8 @@ func (n *bootstrapper) resumeProposal(ctx context.Context, accepted record,
 	return n.sendProposal(ctx, p)
 }
 
-// sendProposal asks all founders to accept this node's proposal.
+// sendProposal asks the other initial members of the proposed cluster to accept p. It returns a nil
+// Formation unless all of them do.
 func (n *bootstrapper) sendProposal(ctx context.Context, p Proposal) (*Formation, error) {
 	errs := n.broadcast(ctx, p, "/v1/form/propose")
 	var noAnswerErr error
@@ -274,7 +276,8 @@ func isRejection(err error) bool {
 	return ClassOf(err) != "" && ClassOf(err) != Busy
 }
 
-// broadcast posts p to the other founders, and returns their errors in the order of p.Servers.
+// broadcast posts p to the other initial members of the proposed cluster, and returns their errors
+// in the order of p.Servers.
 func (n *bootstrapper) broadcast(ctx context.Context, p Proposal, path string) []error {
 	body, _ := json.Marshal(p) // cannot fail: p contains only strings and numbers
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
@@ -292,9 +295,9 @@ func (n *bootstrapper) broadcast(ctx context.Context, p Proposal, path string) [
 	return errs
 }
 
-// withdraw cancels this node's proposal. It first deletes the local copy, so that the cluster can
-// never be formed, and then notifies the other founders. A node that misses the message finds out
-// on its next poll.
+// withdraw cancels this node's proposal for a new cluster. It first deletes the local copy, so that
+// the cluster can never be formed, and then notifies the other founders. A node that misses the
+// message finds out on its next poll.
 func (n *bootstrapper) withdraw(ctx context.Context, p Proposal, why string) error {
 	n.config.Log.Info("withdrawing the proposal to found a cluster", "cluster", p.Cluster, "err", why)
 	if err := n.release(p.Cluster, p.proposer().ID, "aborted"); err != nil {

@@ -81,7 +81,8 @@ func (r *Refusal) Permanent() bool {
 	return true
 }
 
-// Starting reports whether the refusal may only be due to a node that is still starting up.
+// Starting reports whether the refusal may simply mean that one of the two nodes is still starting
+// up.
 func (r *Refusal) Starting() bool { return r.Class == Starting || r.Class == Fresh }
 
 // check validates a refusal received from another node, and replaces an unknown class with Refused.
@@ -112,7 +113,8 @@ func RefuseRemoved(h Hello) *Refusal {
 }
 
 // RefuseClone returns the refusal for a node that runs on a copy or an old image of a data
-// directory. The second argument is the last hello from the original.
+// directory. The second argument is the last [Hello] from the node that runs on the original
+// directory.
 func RefuseClone(h, known Hello) *Refusal {
 	return Refuse(Clone, "%v runs on a copy or an old image of a data directory that was started later (start %d, known is start %d, last at %s): its votes and log are out of date. Stop it, run modmirror cluster reset --keep-blobs, and start it with --join",
 		h, h.Starts, known.Starts, known.Address)

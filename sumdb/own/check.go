@@ -49,8 +49,8 @@ func (db *DB) CheckKeys(ctx context.Context, keys []*Key, witnesses []witness.Sp
 	return nil
 }
 
-// check returns the error with which s would refuse to sign its next head, if any. It may be called
-// while s is running.
+// check returns the error with which s would refuse to sign its next tree head, if any. It may be
+// called while s is running.
 func (s *signer) check(ctx context.Context, witnesses []string) error {
 	row, err := s.catalogRow(ctx)
 	if err != nil {
@@ -99,8 +99,9 @@ func (s *signer) checkNewName(ctx context.Context, st artifact.OwnState) error {
 		return errNoCluster
 	}
 
-	// In a restored cluster, the database may have been created after the backup was taken. It can
-	// still be taken over if the bucket has its segments.
+	// In a restored cluster, the database may have been created after the backup was taken. The
+	// catalog then does not know it, but the cluster can still resume signing for it if the bucket
+	// has its segments.
 	if s.UseBucket && !st.Refounded.IsZero() {
 		newest, err := s.chain().newest(ctx, 0, segment{})
 		if err != nil || newest.state == chainOpen {

@@ -18,8 +18,8 @@ import (
 // requests are forwarded to a node that is ahead. The response is neither verified nor cached here,
 // because the client verifies it against the signed head.
 
-// relayAfter is how long a request waits for the local log before it is also forwarded to another
-// node.
+// relayAfter is how long a request for a record or tile waits for this node's copy of the own log
+// before it is also forwarded to another node.
 const relayAfter = time.Second
 
 // Relayed handles a request that another node has made through [Config.Relay]. It uses only the

@@ -35,7 +35,8 @@ func (t *Target) usesPeer() bool {
 	return t.Node.Peer != "" && t.Server.URL == ""
 }
 
-// UsesServer reports whether [Target.Call] goes to the client port. It sets Server.URL if so.
+// UsesServer reports whether [Target.Call] goes to the client port. If so, it sets t.Server.URL.
+// Otherwise Call uses a node's internal port.
 func (t *Target) UsesServer() (bool, error) {
 	node, server := t.Node, t.Server
 	switch {

@@ -48,8 +48,9 @@ const (
 	maxSignInPacket = 256 << 10
 )
 
-// askPeers sends m to all other nodes at once, and returns an answer that is not null. If there is
-// none, it returns the errors of the nodes that failed. It implements [account.Config.Ask].
+// askPeers sends m to all other nodes at once, and returns any one of their answers other than JSON
+// null. If there is none, it returns the errors of the nodes that failed. It implements
+// [account.Config.Ask].
 func (a *accounts) askPeers(ctx context.Context, m account.PeerMessage) (json.RawMessage, error) {
 	body, err := json.Marshal(m)
 	if err != nil {

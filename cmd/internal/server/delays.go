@@ -15,7 +15,8 @@ type delay struct {
 	gracePeriod time.Duration
 }
 
-// delays remembers when each delay began. The zero value is ready to use.
+// delays tracks which background work is behind schedule (see [delay]), and since when. The zero
+// value is ready to use.
 type delays struct {
 	refreshed time.Time // used only by refresh
 
@@ -28,7 +29,8 @@ const (
 	delaysEvery = 10 * time.Second // the time between two refreshes
 	// maxLag is how many catalog changes a node may trail the leader by before it counts as behind.
 	maxLag = 1000
-	// maxHeadAge is how long a tree head may go unconfirmed. Nodes normally check it every hour.
+	// maxHeadAge is how long the cluster may go without successfully checking a checksum database
+	// for its latest tree head. Nodes normally check every hour.
 	maxHeadAge = 2 * time.Hour
 )
 

@@ -144,7 +144,7 @@ func (e *entry) compare(o *entry, path names.Path) int {
 	)
 }
 
-// The levels of strictness, from lowest to highest.
+// These levels rank how strictly an entry limits access to its modules, from least to most strict.
 const (
 	levelPublic = iota
 	levelAnyone

@@ -64,8 +64,8 @@ func (r rules) heldVersions(ctx context.Context) ([]string, error) {
 		return nil, err
 	}
 
-	// IsDenied reads the catalog, so it cannot be passed to Held as a callback: the reads would
-	// nest.
+	// IsDenied reads the catalog, so it cannot be passed to Held as a callback: it would start a
+	// catalog read inside Held's own.
 	allowed := filterVersions(all, func(v string) bool { return !r.IsDenied(ctx, v) })
 	if ctx.Err() == nil {
 		r.allowedHeld.put(in, allowed, len(all)*versionCost, len(all))
@@ -133,8 +133,8 @@ func (r rules) latest(ctx context.Context, a *resolve.Answer, cachedOnly bool) (
 	}
 	defer cancel()
 
-	// If we substitute another version, it must pass the rules for both the alias and the module's
-	// own path.
+	// If we substitute another version, it must pass the rules for both the module path and its
+	// alias, the path of the repository that hosts it.
 	if r.alias != "" {
 		own := *c
 		if own.rules, err = r.rulesOf(ctx, r.path, guard.Alias{}); err != nil {
@@ -249,8 +249,9 @@ func platformRank(version string) int {
 	return 0
 }
 
-// choose filters out the versions that are refused, or that a refused version retracts. During an
-// outage it also omits versions of unknown age, so that go commands continue with stored versions.
+// choose filters out the versions that are refused, or that are retracted in the go.mod of a
+// refused version. During an outage it also omits versions of unknown age, so that go commands
+// continue with stored versions.
 func (c *choice) choose(ctx context.Context, versions []string) ([]string, error) {
 	if c.ownPath != nil {
 		var err error

@@ -23,7 +23,8 @@ type absence string
 func (a absence) Error() string { return string(a) }
 func (a absence) Unwrap() error { return fs.ErrNotExist }
 
-// CacheableError is a "not found" that a client may cache for the rest of MaxNegativeTTL.
+// CacheableError is a "not found" that a client may cache. The time in this mirror's cache and in
+// the client's together must not exceed [MaxNegativeTTL].
 type CacheableError struct{ error }
 
 func (e *CacheableError) Unwrap() error { return e.error }

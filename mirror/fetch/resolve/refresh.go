@@ -53,8 +53,9 @@ func (p *pathCache) awaitRefresh(ctx context.Context, path string, old *entry) (
 	return e.answer, outcome, nil
 }
 
-// waitingSince returns the earlier of start and the time at which the running refresh began.
-// StaleWait is measured from then, so that a hanging refresh delays only the first few clients.
+// waitingSince returns the earlier of start and the time at which the running refresh began. A
+// client waits until [Settings.StaleWait] after that time, and then gets the stale answer. A
+// hanging refresh therefore does not delay clients that arrive later.
 func (p *pathCache) waitingSince(path string, start time.Time) time.Time {
 	if began, ok := p.refreshing.Load(path); ok && began.(time.Time).Before(start) {
 		return began.(time.Time)
@@ -95,8 +96,8 @@ func (p *pathCache) refresh(ctx context.Context, path string) (*entry, error) {
 	return p.install(ctx, path, e, epoch, privateEpoch)
 }
 
-// askOrFallBack returns the upstream's answer. If the upstream fails, it returns the older answer,
-// marked as failed.
+// askOrFallBack returns the upstream's answer. If the upstream fails, it returns the previous
+// answer, with failedAt set to the time of the failure.
 func (p *pathCache) askOrFallBack(ctx context.Context, path string) (*entry, error) {
 	if p.IsOffline() {
 		return p.readOrNotFound(ctx, path, p.readCatalog, artifact.ErrOffline)
@@ -133,7 +134,7 @@ func (p *pathCache) askOrFallBack(ctx context.Context, path string) (*entry, err
 }
 
 // olderAnswer is the fallback for a refresh that failed with err. It returns a copy of the previous
-// answer, taken from memory or from the catalog, and marked as failed.
+// answer, taken from memory or from the catalog, with failedAt set to the current time.
 func (p *pathCache) olderAnswer(ctx context.Context, path string, err error) (*entry, error) {
 	old, _ := p.memory.Get(path)
 	if old == nil {
@@ -150,8 +151,9 @@ func (p *pathCache) olderAnswer(ctx context.Context, path string, err error) (*e
 	return &failed, nil
 }
 
-// unpublish removes the catalog's answer after the upstream responded with "not found". Otherwise
-// the old answer would be served again during an outage.
+// unpublish removes the version list or @latest answer for path from the catalog, after the
+// upstream responded with "not found". Otherwise the old answer would be served again during an
+// outage.
 func (p *pathCache) unpublish(ctx context.Context, path string) {
 	known, err := p.Index.Listing(ctx, path)
 	latestIsRemoved := p.op == artifact.OpLatest && !known.LatestAt.IsZero() && known.Latest == nil

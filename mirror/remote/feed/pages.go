@@ -120,8 +120,8 @@ func (s *Pages) await(ctx context.Context, wake <-chan struct{}, deadline time.T
 	return false
 }
 
-// build returns the current page for q. It reads the clock first, so the page is complete up to
-// that time despite concurrent publications.
+// build returns the current page for q. It reads [Catalog.Clock] before the changes, so the page
+// cannot claim to be complete up to a time that includes a concurrent publication it has missed.
 func (s *Pages) build(ctx context.Context, q Query, mayRead func(modulePath string) bool) (p Page, err error) {
 	if !s.building.Acquire(ctx) {
 		return p, context.Cause(ctx)
@@ -147,7 +147,7 @@ func (s *Pages) build(ctx context.Context, q Query, mayRead func(modulePath stri
 
 // fill adds entries to p, starting at fromSeq. endSeq is the seq after the newest change, and is
 // used to count the changes that do not fit. fill stops at a damaged catalog row rather than
-// skipping it, because a follower would otherwise never learn of that version.
+// skipping it, because a mirror that copies the feed would otherwise never learn of that version.
 func (s *Pages) fill(ctx context.Context, p *Page, q Query, mayRead func(string) bool, fromSeq, endSeq int64) error {
 	var last time.Time
 	for c, err := range s.catalog.Changes(ctx, fromSeq) {

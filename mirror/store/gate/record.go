@@ -51,8 +51,9 @@ func (g *Gate) getRecord(ctx context.Context, mv module.Version, current artifac
 	return withoutArtifacts(current), nil
 }
 
-// fetchRecord looks up the record of mv. If the lookup fails, the upstream's response to the early
-// fetch decides the outcome, as the table at the top of this file shows.
+// fetchRecord looks up the record of mv. If the lookup fails, the outcome depends on the upstream's
+// response to early, a concurrent request for the same version. See the table at the top of this
+// file.
 func (g *Gate) fetchRecord(ctx context.Context, mv module.Version, early *earlyFetch,
 	requestID string) (artifact.Manifest, error) {
 	man, lookupErr := g.lookUp(early.lookupCtx, mv, requestID)

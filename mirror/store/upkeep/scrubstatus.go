@@ -92,8 +92,8 @@ func (s *Scrubber) Status() ScrubStatus {
 	return status
 }
 
-// estimate fills in the remaining work, speed and ETA of a running round, given its progress from 0
-// to 1.
+// estimate fills in the remaining work, speed and ETA of the scrub's current pass over the store,
+// given its progress from 0 to 1.
 func (s *ScrubStatus) estimate(r *scrubRound, progress float64, now time.Time) {
 	if s.Blobs == 0 && progress > 0 { // no totals from an earlier round, so extrapolate
 		s.Blobs = int64(math.Ceil(float64(r.Blobs) / progress))

@@ -20,12 +20,13 @@ const (
 	unprovenSettle   = 30 * time.Second // how long to wait for the catalog to catch up
 )
 
-// Unproven checks the files that an older release left in unproven/ ([store.Store.Unproven]). Blobs
-// to which the catalog refers are verified and stored. The rest are deleted.
+// Unproven checks the unverified blobs that an older release left in the directory unproven/
+// ([store.Store.Unproven]). Blobs to which the catalog refers are verified and stored. The rest are
+// deleted.
 type Unproven struct{ config SyncerConfig }
 
-// Run repeats Check until no files are left or ctx is cancelled. It retries after errors, because a
-// full or hanging disk may recover.
+// Run repeats Check until the directory unproven/ is empty or ctx is cancelled. It retries after
+// errors, because a full or hanging disk may recover.
 func (u *Unproven) Run(ctx context.Context) {
 	// Do not wait for the catalog to catch up before the first pass. During such a wait, the node
 	// would needlessly pull the same blobs from its peers.
@@ -54,9 +55,9 @@ func (u *Unproven) Settled(ctx context.Context) bool {
 	return u.config.Settle(ctx) == nil
 }
 
-// Check runs one pass, and reports whether no files are left. It deletes unreferenced blobs only if
-// settled is true, meaning that the catalog is up to date. This matters because a new node that
-// reuses an old node's directory starts with an empty catalog.
+// Check processes each file in the directory unproven/ once, and reports whether no files are left.
+// It deletes unreferenced blobs only if settled is true, meaning that the catalog is up to date.
+// This matters because a new node that reuses an old node's directory starts with an empty catalog.
 func (u *Unproven) Check(ctx context.Context, settled bool) (done bool) {
 	done, err := u.pass(ctx, settled)
 	if err != nil && ctx.Err() == nil {
@@ -65,8 +66,8 @@ func (u *Unproven) Check(ctx context.Context, settled bool) (done bool) {
 	return done && err == nil
 }
 
-// pass processes each file once. It returns the first error, other than a blob failing
-// verification. It stops early after an error that would affect all blobs.
+// pass processes each file in the directory unproven/ once. It returns the first error, other than
+// a blob failing verification. It stops early after an error that would affect all blobs.
 func (u *Unproven) pass(ctx context.Context, settled bool) (done bool, err error) {
 	files, err := u.config.Store.Unproven()
 	if len(files) == 0 {

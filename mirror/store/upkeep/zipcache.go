@@ -24,7 +24,8 @@ import (
 // which zips to evict, and asks the Origin whether that is safe.
 type Origin interface {
 	// Has reports whether ref is the published zip of mv, and the origin is known to have it. It
-	// must not use the network, and must not reserve a blob.
+	// must not use the network, and must not call [store.Store.Reserve], because eviction calls Has
+	// while the blob is locked.
 	Has(ctx context.Context, mv module.Version, ref artifact.Ref) bool
 	// Ready returns nil if the origin can currently be relied on. It is called once per batch of
 	// zips.
@@ -185,7 +186,7 @@ var (
 )
 
 // chooseVictims returns the zips to evict. If they do not free enough space, it also returns how
-// many others had to be kept because they are not confirmed in the origin.
+// many others had to be kept because the [Origin] is not known to have a copy of them.
 func (c *ZipCache) chooseVictims(ctx context.Context) (victims []zipSnapshot, unconfirmed int) {
 	limit := c.config.Limit
 	all := c.zips.all()
@@ -272,8 +273,8 @@ func (c *ZipCache) evictAll(ctx context.Context, victims []zipSnapshot) (kept in
 	return kept, err
 }
 
-// evict deletes a zip after verifying the origin's copy, unless the zip is reserved or has been used
-// in the meantime.
+// evict deletes a zip after verifying the origin's copy, unless the zip is protected by
+// [store.Store.Reserve] or has been used in the meantime.
 func (c *ZipCache) evict(ctx context.Context, z zipSnapshot) error {
 	if !c.config.Store.Has(z.ref) {
 		c.zips.remove(z.cachedZip)

@@ -31,7 +31,8 @@ import (
 	"modmirror/mirror/web/browse"
 )
 
-// Viewer is the interface of [mirror.Viewer]. It exists so that tests can substitute a fake.
+// Viewer lists the methods of [mirror.Viewer] that the web pages use. It exists so that tests can
+// substitute a fake.
 type Viewer interface {
 	MayRead(r *http.Request, path string) error
 	Shows(r *http.Request, mv module.Version) bool

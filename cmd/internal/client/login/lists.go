@@ -38,8 +38,8 @@ func covers(patterns []string, pattern string) bool {
 }
 
 // envOmits reports whether the value of an environment variable such as GONOPROXY is non-empty and
-// does not cover the pattern. A login cannot add the pattern in that case, because the environment
-// overrides go env -w.
+// does not cover the pattern. "modmirror login" cannot add the pattern in that case, because the
+// environment overrides go env -w.
 func envOmits(variable, pattern string) bool {
 	return variable != "" && !covers(patternsOf(variable), pattern)
 }

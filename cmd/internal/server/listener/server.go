@@ -22,8 +22,8 @@ const (
 	// firstRequestWait is how long shutdown waits for a new connection to complete its first
 	// request.
 	firstRequestWait = 1500 * time.Millisecond
-	// queueTime is the minimum time for which HandOver accepts queued connections before it pauses
-	// again.
+	// queueTime applies if running requests outlast pauseTime. [Server.HandOver] then resumes
+	// accepting for at least this long, to serve the connections that have queued up.
 	queueTime = 500 * time.Millisecond
 )
 

@@ -76,7 +76,8 @@ func (h *Host) Close() {
 	}
 }
 
-// Reached records that the host has responded. Callers need it only for requests that do not go
+// Reached records that the host has responded. Until it has, [Host.Do] retries only briefly,
+// because the address may be mistyped. Callers need Reached only for requests that do not go
 // through Do.
 func (h *Host) Reached() {
 	if h == nil {
@@ -228,7 +229,8 @@ func statusOf(err error) int {
 	return 0
 }
 
-// MarkStatus is like [retry.MarkStatus], but also records the status for [Host.Do].
+// MarkStatus is like [retry.MarkStatus], but also stores the HTTP status in the error. [Host.Do]
+// retries only briefly if it has recently given up on a request with the same status.
 func MarkStatus(err error, status int, h http.Header) error {
 	if err == nil {
 		return nil

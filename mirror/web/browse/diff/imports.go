@@ -13,9 +13,9 @@ import (
 // version. It is also "known", which is less alarming, if the old version already had it elsewhere
 // in the package or module.
 //
-// An attacker could prepare for this by first adding the import where it looks harmless, such as in
-// a generator tagged "ignore" or in a command (package main). Imports in such files therefore never
-// make an import known for library code.
+// An attacker could try to soften the warning by first adding the import where it looks harmless,
+// such as in a generator tagged "ignore" or in a command (package main). Imports in such files
+// therefore never make an import known for library code.
 
 const (
 	maxImports     = 5000 // maximum number of imports listed in a report
@@ -68,8 +68,8 @@ func (r *Report) compareImports(ctx context.Context, from, to *browse.Module) er
 			continue
 		}
 
-		// If the old header cannot be read completely, we report too many imports as new. That errs
-		// on the safe side.
+		// If the imports of the old file cannot be read completely, we report too many imports as
+		// new. That errs on the safe side.
 		oldHeader := readHeader(ctx, from, f.Name)
 		dir := dirOf(f.Name)
 		for _, imp := range newHeader.imports {

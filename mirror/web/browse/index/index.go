@@ -149,8 +149,8 @@ type entry struct {
 	// zips counts the versions of a public module whose zip was stored, as a measure of popularity.
 	zips atomic.Int32
 
-	// newestGoMod is the newest version with a real go.mod, which determines the module's
-	// retractions.
+	// newestGoMod is the newest version whose go.mod was not synthesized. That file determines the
+	// module's retractions.
 	newestGoMod *version
 	// recheck is true if the module must be reindexed periodically. The newest version that clients
 	// can download may change without a change in the catalog, for example when it becomes old
