@@ -78,7 +78,8 @@ func (k *fileChecker) checkLog(c *Catalog) error {
 	return k.report("raft log: %w", err)
 }
 
-// checkLogContent checks a log that is safe to read. tx and store are two views of the same file.
+// checkLogContent checks a raft log that has passed [catalog.CheckPages], and so is safe to read.
+// tx and store are two views of the same file.
 func (k *fileChecker) checkLogContent(c *Catalog, tx *bbolt.Tx, store *sealedLog) error {
 	logs := tx.Bucket([]byte("logs"))
 	if logs == nil || tx.Bucket([]byte("conf")) == nil {

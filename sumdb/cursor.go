@@ -31,7 +31,8 @@ type cursor struct {
 
 const (
 	// cursorFile begins with a dot so that it cannot collide with the directory of a nested
-	// database. No element of a database name may begin with a dot.
+	// database, such as example.com/db inside that of example.com. No element of a database name
+	// may begin with a dot.
 	cursorFile  = ".cursor"
 	cursorTitle = "modmirror tiles 1"
 )

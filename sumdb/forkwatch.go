@@ -10,16 +10,19 @@ import (
 	"modmirror/mirror/base/lru"
 )
 
-// An anchor is an older head whose rightmost tiles have since filled up: on the lowest two tile
-// levels, or on three for a deep anchor. A head qualifies if its size, shifted right by one of
-// these constants, is less than the current tree's size shifted by the same amount.
+// An anchor is an older tree head whose rightmost tiles have since filled up. Lookups prefer
+// anchors, because full tiles also suit clients that know a newer tree. A head qualifies once the
+// tree has reached the next multiple of 1<<anchorBits records, which fills the tiles on the lowest
+// two levels. For example, a head of size 70,000 qualifies at 131,072 records. A "deep" anchor uses
+// deepBits instead, so its tiles are full on three levels.
 const (
 	anchorBits = 2 * tileHeight
 	deepBits   = 3 * tileHeight
 )
 
 // forkWatch checks, in the background, the signed heads that sources have returned but that are not
-// committed. Such a head may reveal a fork, or make a better anchor.
+// committed. Such a head may reveal a fork, or make a better anchor: an older head that lookups
+// prefer to the newest one (see [anchorBits]).
 type forkWatch struct {
 	*shared
 	trees   *trees
@@ -145,7 +148,7 @@ func outcomeOf(err error) string {
 }
 
 // isBetterAnchor reports whether h qualifies as an anchor or a deep anchor of the newest head, and
-// is newer than the existing anchor of that kind.
+// is newer than the existing anchor of that kind. See [anchorBits] for both terms.
 func (w *forkWatch) isBetterAnchor(ctx context.Context, h, current head) (bool, error) {
 	for _, bits := range []uint{anchorBits, deepBits} {
 		if h.N>>bits >= current.N>>bits {

@@ -84,7 +84,8 @@ func firstName(head []byte) (name []byte, ok bool) {
 	return name[:min(len(name), nameLen)], true
 }
 
-// checkWholeZip handles the rare zips that CheckZipHead cannot decide.
+// checkWholeZip handles the rare zips whose first bytes do not tell [CheckZipHead] which version
+// they belong to. It hashes the whole zip, and compares the sum with the manifest's.
 func checkWholeZip(ctx context.Context, f ZipFile, man Manifest) error {
 	sums, err := CheckZip(ctx, f, man.Zip.Size, man.Module)
 	if err == nil && sums.H1 != man.ZipSum {

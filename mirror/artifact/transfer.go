@@ -104,7 +104,8 @@ type Ack struct {
 
 	// Drop is the sequence number of the catalog change that last evicted or removed the blob
 	// before this ack, or 0 if there was none. Only the node that publishes the blob reads this
-	// field.
+	// field. It discards acks from before the latest such change, because those copies may have
+	// been deleted since.
 	Drop int64
 }
 

@@ -98,9 +98,9 @@ func (f *Fetcher) OpenZip(ctx context.Context, man artifact.Manifest) (*os.File,
 	return a.File, err
 }
 
-// refill fetches a blob for the syncer. It falls back on the upstream only if every peer reports
-// that it lacks the blob, or if this node has lost its copy. This keeps nodes that are merely
-// catching up from all downloading from the upstream.
+// refill fetches a published blob that [upkeep.Syncer] has found missing from this node. It falls
+// back on the upstream only if every peer reports that it lacks the blob, or if this node has lost
+// its copy. This keeps nodes that are merely catching up from all downloading from the upstream.
 func (f *Fetcher) refill(ctx context.Context, man artifact.Manifest, k artifact.Kind, lost bool) error {
 	ctx, cancel := f.puller.RefillContext(ctx, man.Ref(k).Size)
 	defer cancel()

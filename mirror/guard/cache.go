@@ -42,9 +42,10 @@ func newModuleCache[V any]() moduleCache[V] {
 	return moduleCache[V]{lru.New[string, moduleValue[V]](32 << 20)}
 }
 
-// get returns the value for path, which must be one of the module's paths. It calls read only if
-// the cached value is missing or older than the snapshot m. A request thus reads the versions only
-// once, even while an import keeps adding more.
+// get returns the value for path, which is m.path or another name for the same module. It calls
+// read only if no value is cached, or if the value was already stale when the request took its
+// snapshot m. A request thus reads the module's versions only once, even while "modmirror import"
+// keeps adding more.
 func (c moduleCache[V]) get(m Module, path string, read func() (v V, versions int, err error)) (V, error) {
 	const versionCost = 128 // estimated memory per version, in bytes
 
@@ -66,7 +67,9 @@ func (c moduleCache[V]) get(m Module, path string, read func() (v V, versions in
 	return v, nil
 }
 
-// cachedResult records that a search found no reason to refuse a version.
+// cachedResult records that a search of a module's other versions found no reason to refuse a
+// version. The search looks either for a refused version with the same commit, or for a version
+// that fixes a vulnerability.
 type cachedResult struct {
 	epoch uint64 // the result of Guard.Epoch when the search began
 	// expires is when the cached result expires, or zero if it does not.
@@ -76,7 +79,8 @@ type cachedResult struct {
 	coversZip bool
 }
 
-// covers reports whether the cached result is still valid for q. The caller must check the epoch.
+// covers reports whether the cached result is still valid for q. The caller must also compare
+// c.epoch with [Guard.Epoch], in case the rules have changed.
 func (c cachedResult) covers(q Question) bool {
 	if c.expires.IsZero() {
 		return true

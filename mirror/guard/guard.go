@@ -64,8 +64,8 @@ type Catalog interface {
 	// ModuleEpoch returns a counter that increases whenever a module's stored versions or version
 	// list change. It must not block.
 	ModuleEpoch(path string) uint64
-	// IsUnlisted reports whether a module is private even though this node's private module
-	// configuration does not cover it.
+	// IsUnlisted reports whether a module was stored as private, but is missing from this node's
+	// list of private modules.
 	IsUnlisted(path string) bool
 }
 

@@ -39,7 +39,7 @@ func listGenerations(ctx context.Context, d files) (all []generation, err error)
 	return all, nil
 }
 
-// readGeneration reads the manifest of a generation.
+// readGeneration reads the [Manifest] file that describes a generation.
 func readGeneration(ctx context.Context, d files, name string) (generation, error) {
 	b, err := readAll(ctx, d, generationFile(name, manifestName), maxManifest)
 	if err != nil {

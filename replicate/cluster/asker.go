@@ -126,7 +126,8 @@ func parseQueryAnswer(from peer.Member, b []byte) (artifact.Answer, error) {
 	return artifact.Answer{Body: answer.Body, Age: answer.Age, From: "node " + from.Name}, nil
 }
 
-// askOwners sends the request to each node that ranks ahead of this one, until a node answers it.
+// askOwners sends the request to each node that ranks ahead of this one as the owner of q.key,
+// until one of them answers.
 func askOwners[T any](ctx context.Context, a *Asker, q ownerCall[T], ranking Ranking) reply[T] {
 	q.body.Private = a.isPrivate != nil && a.isPrivate(q.body.Module)
 	if q.body.Private {
@@ -155,8 +156,9 @@ func askOwners[T any](ctx context.Context, a *Asker, q ownerCall[T], ranking Ran
 // repeat a forbidden request many times.
 const maxNodeSpecificErrors = 2
 
-// joinNodeSpecific merges the errors from several nodes into one error, which the caller returns
-// without trying further nodes.
+// joinNodeSpecific merges the node-specific errors (see [artifact.IsNodeSpecific]) of several nodes
+// into one final error. It does not wrap them, so that the result does not cause further nodes to
+// be tried.
 func joinNodeSpecific(errs []error) error {
 	class := artifact.ErrPolicy
 	if lastErr := errs[len(errs)-1]; !errors.Is(lastErr, class) {

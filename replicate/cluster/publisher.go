@@ -117,8 +117,9 @@ func (s *Spreader) sendTiles(ctx context.Context, man artifact.Manifest, tiles f
 }
 
 // sendTilesTo asks a voter to store the tiles that prove an encoded manifest's record, and waits
-// until it has. Each tile included in the request saves the voter a round trip. Older releases lack
-// the route that accepts tiles, so they get only the manifest and fetch the tiles themselves.
+// until it has. Each tile included in the request saves the voter a round trip to fetch it. Older
+// releases lack the route that accepts tiles, so they get only the manifest and fetch the tiles
+// themselves.
 func (s *Spreader) sendTilesTo(ctx context.Context, m peer.Member, manifest, tiles []byte) error {
 	post := func(path string, body []byte) error {
 		_, err := s.raft.call(ctx, m, peer.Request{Method: http.MethodPost, Path: path, Body: bytes.NewReader(body)})

@@ -92,9 +92,9 @@ func (p *pull) run(ctx context.Context, r Route) error {
 	steps := []pullStep{p.fromSiblings, p.fromRelays, p.fromOtherZones}
 	switch p.want.Reach {
 	case artifact.ZonePeers:
-		// The caller allows only copies that are already in this zone, so the relay step is
-		// skipped. The first relay may have such a copy, but r.Siblings excludes that node, so add
-		// it.
+		// The caller allows only copies that are already in this zone, so do not ask a relay to
+		// fetch the blob from another zone. The first relay may already have a copy, though, and
+		// r.Siblings excludes that node, so add it.
 		if len(r.Relays) > 0 && !p.want.Relayed {
 			r.Siblings = append(r.Siblings, r.Relays[0])
 		}
@@ -142,8 +142,8 @@ func (p *pull) recordError(err error) {
 func (p *pull) fromSiblings(ctx context.Context, r Route) (done bool, err error) {
 	siblings := r.Siblings
 	if p.want.Relayed && len(r.Relays) > 0 {
-		// A peer has chosen this node as the blob's relay, but in this node's own ranking the relay
-		// is r.Relays[0]. That node may already have the blob, so try it first.
+		// A peer has chosen this node to fetch the blob into the zone, but this node would have
+		// chosen r.Relays[0]. That node may already have the blob, so try it first.
 		siblings = append([]peer.Member{r.Relays[0]}, siblings...)
 	}
 
@@ -163,7 +163,7 @@ func (p *pull) fromSiblings(ctx context.Context, r Route) (done bool, err error)
 // fromRelays asks another node in this zone to download the blob from a remote zone, and then pulls
 // it from that node.
 func (p *pull) fromRelays(ctx context.Context, r Route) (done bool, err error) {
-	// If this node is itself acting as a relay, it must not pass the job on.
+	// If this node is itself downloading the blob on behalf of a peer, it must not pass the job on.
 	if p.want.Relayed {
 		return false, nil
 	}

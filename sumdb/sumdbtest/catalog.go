@@ -226,8 +226,8 @@ func (c *Catalog) CommitFork(ctx context.Context, f artifact.Fork) error {
 	return nil
 }
 
-// acknowledged reports whether one head of f is committed and the other acknowledged. The caller
-// holds mu.
+// acknowledged reports whether an operator has already acknowledged the fork f: one of its tree
+// heads is committed, and [Catalog.AckFork] has recorded the other. The caller holds mu.
 func (c *Catalog) acknowledged(v note.Verifier, f artifact.Fork) bool {
 	committed, acked := false, false
 	for _, tree := range trees(v, f) {

@@ -116,8 +116,8 @@ func describeRefusal(r *http.Request, err error) (m module.Version, rule, reason
 }
 
 // refusalOfCentre checks whether err is a refusal that this edge relayed from its centre, and if so
-// returns the version and the reason. The edge must record such refusals, because the centre does
-// not.
+// returns the version and the reason. The edge must record such refusals, because the centre leaves
+// requests from edges out of its ledger.
 func refusalOfCentre(r *http.Request, err error) (m module.Version, reason string) {
 	e, ok := errors.AsType[*upstream.Error](err)
 	if !ok || e.Verbatim() == "" {

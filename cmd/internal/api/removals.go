@@ -24,8 +24,8 @@ type Removal struct {
 	Module  string `json:"module"`
 	Version string `json:"version"`
 	Reason  string `json:"reason"`
-	// By names the person responsible, for the audit log. On the client port, the token's name is
-	// used instead.
+	// By names the person responsible, for the audit log. If the request arrives on the client
+	// port, the name of the caller's token is used instead.
 	By   string    `json:"by"`
 	Time time.Time `json:"time,omitzero"` // set by the node
 	// Undo requests that an earlier removal be reverted.
@@ -216,8 +216,8 @@ func (s Rules) Removals(r Request) (any, error) {
 	return out, err
 }
 
-// undo reverts the removal of a version and of all its aliases. If one of those removals remained,
-// it would keep blocking the code under every name.
+// undo reverts the removal of a version and of all its aliases, the other names for the same code.
+// If one of those removals remained, it would keep blocking the code under every name.
 func (q *Removal) undo(ctx context.Context, retention replicate.Retention, site *sites.Site, r artifact.Removal,
 	found equivalents) error {
 	all, err := retention.Removals(ctx)

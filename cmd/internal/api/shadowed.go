@@ -21,7 +21,8 @@ type Decision struct {
 	// bring back code that was disowned.
 	Match     string `json:"match"`
 	Ownership string `json:"ownership"` // "adopted" or "disowned"
-	// By is the name for the audit log. On the client port, the token's name is used instead.
+	// By is the name for the audit log. If the request arrives on the client port, the name of the
+	// caller's token is used instead.
 	By string `json:"by"`
 }
 
@@ -34,7 +35,7 @@ type Shadowed struct {
 }
 
 // ShadowedReport is the response body of /v1/shadowed. For a POST, it lists only the versions that
-// the decision applied to.
+// the posted [Decision] applied to.
 type ShadowedReport struct {
 	Versions []Shadowed `json:"versions"`
 	// Warnings explains to the user why Versions may be incomplete.
@@ -129,9 +130,9 @@ func (s *Blocks) decide(ctx context.Context, q Decision, all []shadow.Version) (
 	return chosen, s.Shadowed.Count(ctx)
 }
 
-// checkNotBlocked returns an error if one of the versions is blocked as malware. An adopted version
-// counts as private, and blocks do not apply to private modules, so the mirror would serve it
-// again.
+// checkNotBlocked returns an error if one of the versions is blocked as malware. Such a version
+// must not be adopted as the company's own code (see [Decision]). It would then count as private,
+// and since blocks do not apply to private modules, the mirror would serve it again.
 func (s *Blocks) checkNotBlocked(ctx context.Context, versions []shadow.Version) error {
 	blocks, err := s.All(ctx)
 	for _, b := range blocks {

@@ -36,7 +36,7 @@ func (x Index) Find(name string) (Entry, bool) {
 	return parseEntry(name, value), true
 }
 
-// Entries yields the entries between two positions of the table.
+// Entries yields the entries that were added between two positions, as returned by [Table.End].
 func (x Index) Entries(from, to int64) iter.Seq[Entry] {
 	return func(yield func(Entry) bool) {
 		for name, value := range x.Range(from, to) {

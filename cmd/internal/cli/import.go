@@ -245,8 +245,8 @@ func checkJobs(jobs int) error {
 	return nil
 }
 
-// noLookupPatterns returns the patterns that the go command or Athens would not look up in a
-// checksum database, according to the environment.
+// noLookupPatterns returns comma-separated patterns for the modules that the go command or Athens
+// would not look up in a checksum database, according to the environment.
 func noLookupPatterns() string {
 	if patterns := cmp.Or(goEnv("GONOSUMDB"), goEnv("GOPRIVATE")); patterns != "none" {
 		return patterns + "," + os.Getenv("ATHENS_GONOSUM_PATTERNS")

@@ -56,8 +56,8 @@ func inspectSurvivor(ctx context.Context, dir string, survivor *replicate.Surviv
 	}
 	defer blobs.Close()
 
-	// Count the blobs in the unproven/ directory as present, because the node moves them into the
-	// store when it next starts.
+	// Count the blobs that an earlier release left in the unproven/ directory as present, because
+	// the node moves them into the store when it next starts.
 	unproven, err := blobs.Unproven()
 	if err != nil {
 		return report, err

@@ -27,7 +27,7 @@ const (
 	closeWait = 10 * time.Second
 )
 
-// diskWatch reports a disk that fails or hangs, and lets the process exit in spite of it.
+// diskWatch reports a disk that fails or hangs, and keeps such a disk from blocking shutdown.
 type diskWatch struct {
 	dataDir  string
 	health   *disk.Health
@@ -85,8 +85,8 @@ func (d diskWatch) watchDataFiles(ctx context.Context) {
 	}
 }
 
-// awaitFault waits for a disk fault and the transfer of the leadership, and returns the fault. If
-// ctx is done before a fault occurs, it returns nil.
+// awaitFault waits for a disk fault and returns it, after giving this node up to handOverWait to
+// hand over Raft leadership. If ctx is done before a fault occurs, it returns nil.
 func (d diskWatch) awaitFault(ctx context.Context, replica *replicate.Node) error {
 	select {
 	case <-d.health.Done():

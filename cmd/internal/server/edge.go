@@ -142,9 +142,9 @@ func (o *edgeFeature) run(context.Context) error { return nil }
 // starts serving with the rules saved on disk.
 const firstAnswerWait = 700 * time.Millisecond
 
-// start launches the connection to the centre and the cache, and blocks until the edge has the
-// centre's rules. Both keep running until the node is closed, so that even the last downloads are
-// reported to the centre.
+// start connects to the centre, blocks until the edge has the centre's rules, and then starts the
+// cache. The connection and the cache keep running until the node is closed, so that even the last
+// downloads are reported to the centre.
 func (o *edgeFeature) start(ctx context.Context) error {
 	n := o.n
 	n.centreRules.Obey(sites.Link{OpenFeed: o.link.OpenFeed, Changed: o.rights.adopt})

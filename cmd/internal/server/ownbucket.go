@@ -17,7 +17,8 @@ const (
 	ownBucketFlag = "own-sumdb-bucket"
 
 	// bucketProbeTimeout limits how long an unresponsive bucket can delay startup. Giving up is
-	// safe, because the signer tests the bucket again before it writes.
+	// safe, because the cluster's own checksum database tests the bucket again before writing to
+	// it.
 	bucketProbeTimeout = 3 * time.Second
 )
 

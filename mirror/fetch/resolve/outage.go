@@ -134,8 +134,10 @@ func (r *Resolver) fallback(ctx context.Context, mv module.Version, err error) (
 	return nil, err
 }
 
-// isKnownAbsent reports whether the upstream last responded that mv does not exist, and the go
-// command may request mv while it searches for a package of a stored module.
+// isKnownAbsent reports whether this node may answer "not found" for mv while the upstream is down.
+// The upstream must have given that answer last time, and mv must be one that the go command may
+// try while it searches for a package of a stored module. For example, to find the package
+// example.com/m/sub, the go command also asks for a module with that path.
 //
 // The upstream's 404 is required even if the path is a plain directory in a stored zip. The zip of
 // hashicorp/consul@v1.1.0 contains api/ without a go.mod, yet consul/api@v1.1.0 exists.
@@ -156,8 +158,8 @@ func (r *Resolver) isKnownAbsent(ctx context.Context, mv module.Version) bool {
 }
 
 // IsDown reports whether a module's source is unreachable. Call it after List or Latest has
-// returned a stale answer to req. It waits for the refresh to finish, for up to
-// [Settings.StaleWait] measured from start.
+// returned a stale answer to req. It waits for the background refresh of that answer to finish, for
+// up to [Settings.StaleWait] measured from start.
 func (r *Resolver) IsDown(ctx context.Context, req artifact.Request, start time.Time) bool {
 	path := req.Module.Path
 	cache := r.cacheOf(req.Op)
@@ -180,8 +182,8 @@ func (r *Resolver) IsDown(ctx context.Context, req artifact.Request, start time.
 	return err != nil || !e.failedAt.IsZero()
 }
 
-// IsPaused reports whether the refresh for req has failed only once, and was not retried because
-// the source sent a Retry-After header.
+// IsPaused reports whether the refresh of the version list or @latest that req asks for has failed
+// only once, and was not retried because the source sent a Retry-After header.
 func (r *Resolver) IsPaused(req artifact.Request) bool {
 	e, _ := r.cacheOf(req.Op).memory.Get(req.Module.Path)
 	return e != nil && !e.failedAt.IsZero() && e.paused

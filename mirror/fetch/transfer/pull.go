@@ -48,9 +48,9 @@ type Peers interface {
 	Fetch(ctx context.Context, w artifact.Want, accept func(body io.Reader, size int64, source string) error) error
 }
 
-// Slowed is a body from [Peers] that arrives over a shared network link. After reading n bytes, the
-// reader calls Pace, which blocks until it may read more. This delay does not count towards the
-// sender's timeout.
+// Slowed is a body from [Peers] that is rate limited, because it arrives over a shared network
+// link. After reading n bytes, the reader calls Pace, which blocks until it may read more. This
+// delay does not count towards the sender's timeout.
 type Slowed interface {
 	Pace(ctx context.Context, n int) error
 	// Background returns the transfer's priority, which is raised when a client starts waiting for
@@ -140,8 +140,8 @@ func (p *Puller) Pull(ctx context.Context, man artifact.Manifest, k artifact.Kin
 	return contents, err
 }
 
-// pull downloads a blob from the nearest source, verifies it and stores it. The pacer is nil if a
-// client is waiting.
+// pull downloads a blob from the nearest source, verifies it and stores it. The pace function
+// throttles a background download, and is nil if a client is waiting.
 func (p *Puller) pull(ctx context.Context, man artifact.Manifest, w artifact.Want, pace gate.Pacer) error {
 	if err := p.config.CheckSpace(w.Ref.Size); err != nil {
 		return err

@@ -38,7 +38,8 @@ func (e *forgedError) Error() string {
 }
 func (e *forgedError) Unwrap() error { return artifact.ErrRefused }
 
-// IsForged reports whether err indicates that a blob is forged. No source can repair such a blob.
+// IsForged reports whether err indicates that a blob is forged. Such a blob matches the committed
+// digest but does not belong to its version, so downloading it again cannot help.
 func IsForged(err error) bool {
 	var f *forgedError
 	return errors.As(err, &f)
@@ -109,7 +110,8 @@ func (g *Gate) CheckGenuine(ctx context.Context, man artifact.Manifest, k artifa
 	return err
 }
 
-// Open opens the manifest's blob of kind k. It fails if the blob is forged.
+// Open opens the manifest's blob of kind k. It fails if the blob is forged, that is, if it does not
+// belong to the manifest's version.
 func (g *Gate) Open(ctx context.Context, man artifact.Manifest, k artifact.Kind) (*os.File, error) {
 	if err := g.forgeries.lookup(man, k); err != nil {
 		return nil, err

@@ -245,7 +245,8 @@ func (c *Cache) Expect(mv module.Version) {
 	}
 }
 
-// Run repacks expected zips one at a time, and frees disk space when needed, until ctx is done.
+// Run repacks the zips queued by [Cache.Expect] one at a time, and frees disk space when needed,
+// until ctx is done.
 func (c *Cache) Run(ctx context.Context) {
 	var g sync.WaitGroup
 	defer g.Wait()

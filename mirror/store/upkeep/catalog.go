@@ -18,8 +18,8 @@ type Changes interface {
 // Catalog is the part of the catalog that a [Syncer] needs.
 type Catalog interface {
 	Changes
-	// SeqOf returns the sequence number of a version's change, or an error that matches
-	// [io/fs.ErrNotExist].
+	// SeqOf returns the sequence number of the catalog change that holds the manifest of mv, or an
+	// error that matches [io/fs.ErrNotExist].
 	SeqOf(ctx context.Context, mv module.Version) (int64, error)
 	// Wake returns a channel that becomes ready when the catalog next applies an entry.
 	Wake() <-chan struct{}

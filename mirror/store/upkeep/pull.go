@@ -59,8 +59,8 @@ type puller struct {
 	syncer *Syncer
 
 	nextSeq int64 // the seq of the first unread change
-	// rehash is true if stored blobs must be verified because another node wrote them. It is set
-	// only at startup.
+	// rehash is true if stored blobs must be verified because the data directory came from another
+	// node. It is set only at startup.
 	rehash bool
 	// scanPlacement is the [Placement] that was used for the changes read so far. Comparing it with
 	// a new one shows which skipped zips are now needed.
@@ -95,7 +95,8 @@ func (p *puller) scanPosition() int64 {
 	return p.progress.Looked
 }
 
-// isMissing reports whether the blob with digest d is queued as missing. Forged blobs do not count.
+// isMissing reports whether the blob with digest d is queued as missing. Forged blobs, which are
+// stored but do not belong to their version, do not count.
 func (p *puller) isMissing(d artifact.Digest) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -248,7 +249,8 @@ func (p *puller) queueMissing(ctx context.Context, c artifact.Change) error {
 	return nil
 }
 
-// checkStored returns nil if a blob is stored durably, and is not forged.
+// checkStored returns nil if a blob is stored durably, and really belongs to the manifest's
+// version.
 func (p *puller) checkStored(ctx context.Context, man artifact.Manifest, k artifact.Kind) error {
 	var err error
 	if p.rehash {
@@ -336,7 +338,8 @@ func (p *puller) pull(ctx context.Context, b *missingBlob, lost bool) (err error
 // missing blob.
 func (p *puller) watermark() int64 {
 	if b := p.queue.first(); b != nil {
-		// A new placement may have rewound the scan to a change before the first queued blob.
+		// The scan may be behind the first queued blob, because it is rewound when a new
+		// [Placement] requires zips that were skipped earlier.
 		return min(b.seq, p.nextSeq)
 	}
 	return p.nextSeq

@@ -66,9 +66,10 @@ func (p *pass) isRemoved(ctx context.Context, d artifact.Digest) bool {
 	return slices.ContainsFunc(removed, func(r artifact.Removal) bool { return names.Key(r.Module) == key })
 }
 
-// eraseRemoved deletes a zip if it is still unreferenced and its version is still removed. The
-// usual 24-hour delay for acknowledged blobs is not needed, because the catalog refuses to publish
-// such a zip. The caller must have called [pass.settle].
+// eraseRemoved deletes a zip if it is still unreferenced and its version is still removed. A blob
+// that this node has acknowledged is normally kept for 24 hours, in case it is yet to be published.
+// That is not needed here, because the catalog refuses to publish the zip of a removed version. The
+// caller must have brought the catalog up to date with [pass.settle].
 func (p *pass) eraseRemoved(ctx context.Context, d artifact.Digest) (gone bool, err error) {
 	s := p.collector.config.Store
 	err = s.Erase(d, func() bool { return p.stillUnreferenced(ctx, d) && p.isRemoved(ctx, d) })

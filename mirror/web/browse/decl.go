@@ -38,7 +38,8 @@ func format(fset *token.FileSet, node any) string {
 	return p.String()
 }
 
-// anchorsOf returns the anchors inside a declaration: its constants, variables, fields and methods.
+// anchorsOf returns the HTML anchor names, such as "Client.Timeout", for the exported constants,
+// variables, fields and methods in a declaration.
 func anchorsOf(decl ast.Decl) map[*ast.Ident]string {
 	anchors := map[*ast.Ident]string{}
 	define := func(prefix string, names ...*ast.Ident) {

@@ -147,7 +147,7 @@ func (e *Exports) addScope(p *parsedPackage) {
 	}
 }
 
-// ownImports returns a file's imports from its own module, as a map from package name to
+// ownImports returns the packages of this module that a file imports, as a map from package name to
 // directories. Only dot imports can have more than one directory under the same name.
 func (e *Exports) ownImports(file *ast.File) map[string][]string {
 	imports := map[string][]string{}

@@ -215,7 +215,8 @@ func (d *Difference) addTokens(ctx context.Context, ours, theirs *catalog.Reader
 }
 
 // isRotatedOrRestricted reports whether the bucket's catalog has rotated the token or reduced its
-// rights. No command can replay such a change, so the caller revokes the token instead.
+// rights. No Raft command can copy such a change to our catalog, so the caller revokes the token
+// instead.
 func isRotatedOrRestricted(ours, theirs catalog.Token) bool {
 	rotated := ours.Kind == catalog.CI && theirs.Kind == catalog.Rotated
 	return rotated || ours.Admin && !theirs.Admin || !slices.Equal(ours.Read, theirs.Read)

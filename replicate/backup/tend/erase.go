@@ -129,7 +129,8 @@ func (e *eraser) eraseDue(ctx context.Context) error {
 
 	progress, err := c.Replica.Bucket.Progress(ctx, c.Bucket.String())
 	// The second pass waits for a previous leader's uploads to time out, and for this leader's
-	// uploads to get past the drops.
+	// uploads to reach the catalog changes that dropped the zips. After that, no upload can
+	// recreate them.
 	isSecondPassDue := !e.secondPassAt.IsZero() && !time.Now().Before(e.secondPassAt) && progress.Seq >= e.secondPassEnd
 	if err == nil && isSecondPassDue {
 		if _, err := e.eraseRange(ctx, e.state.Erased, e.secondPassEnd); err != nil {

@@ -48,7 +48,8 @@ func (mt *Maintainer) AskScrub(start bool) {
 func (mt *Maintainer) runScrubs(ctx context.Context) {
 	due := schedule{at: time.Now().Add(firstScrub)}
 	probe := schedule{at: time.Now().Add(probeEvery)}
-	// early is set when a probe finds a blob missing, and stays set until a scrub succeeds.
+	// early is set when the spot check by [Maintainer.probe] finds a blob missing, and stays set
+	// until a scrub succeeds.
 	early := false
 
 	for artifact.Sleep(ctx, tick) {
@@ -91,7 +92,8 @@ func (mt *Maintainer) runManualScrub(ctx context.Context) {
 }
 
 // probe picks a random blob that the catalog records as uploaded, and reports whether the bucket
-// has lost it. One blob is enough, because a wrong lifecycle rule or command usually deletes many.
+// has lost it. One blob is enough, because an accident, such as a misconfigured S3 lifecycle rule,
+// usually deletes many at once.
 func (mt *Maintainer) probe(ctx context.Context) (lost bool) {
 	c := mt.config
 	progress, err := c.Replica.Bucket.Progress(ctx, c.Bucket.String())

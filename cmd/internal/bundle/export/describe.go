@@ -234,8 +234,8 @@ func (s *Server) readVersions(ctx context.Context, w want, op artifact.Op) ([]by
 	return io.ReadAll(c)
 }
 
-// readInfo returns the stored .info file of mv, or nil. It omits a synthesized one, because the
-// importing mirror can synthesize its own.
+// readInfo returns the stored .info file of mv, or nil. It omits an .info file that the mirror
+// generated for lack of a stored one, because the importing mirror can generate its own.
 func (s *Server) readInfo(ctx context.Context, mv module.Version) ([]byte, error) {
 	c, err := s.Mirror.Open(ctx, auth.OperatorRequest(ctx), mv, artifact.Info)
 	if artifact.IsFailure(err) {

@@ -9,9 +9,9 @@ import (
 	"modmirror/mirror/upstream"
 )
 
-// addIfProxyError reports whether err was caused by the outbound HTTP proxy. If so, it records a
-// finding about the proxy. The caller should then omit its own advice about the target host or its
-// credentials, which would be misleading.
+// addIfProxyError reports whether err was caused by the outbound HTTP proxy. If so, it adds the
+// proxy problem to the report. The caller should then omit its own advice about the target host or
+// its credentials, which would be misleading.
 func (c *checker) addIfProxyError(s Status, check string, err error) bool {
 	proxyErr := egress.Of(err)
 	switch {
@@ -26,7 +26,7 @@ func (c *checker) addIfProxyError(s Status, check string, err error) bool {
 }
 
 // isBlocked reports whether the HTTP proxy blocks access to a source of private modules. If so, it
-// records a finding.
+// adds a failed check to the report.
 func (c *checker) isBlocked(ctx context.Context, source *upstream.Private) bool {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()

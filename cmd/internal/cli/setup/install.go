@@ -156,7 +156,7 @@ func (m *Machine) checkOtherFiles(ctx context.Context, d *directory) error {
 	return nil
 }
 
-// start starts the node and the timers.
+// start starts the node and the setup directory's systemd timers.
 func (m *Machine) start(ctx context.Context, d *directory, isFirst bool) error {
 	err := m.Start(ctx)
 	// Start the timers even after an error, because a slow node may still join the cluster later.

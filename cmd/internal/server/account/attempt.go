@@ -16,8 +16,9 @@ import (
 )
 
 // attempt is an OIDC sign-in in progress. It is stored only in a browser cookie, so any node can
-// finish it. A sign-in fails if the person's access was revoked after it began, so a [Seal] keeps
-// the user from altering the start time. Other edits to the cookie can only break that sign-in.
+// finish it. A sign-in fails if the person's access was revoked after it began. A [Seal] keeps the
+// user from evading that check by altering the start time. Other edits to the cookie can only break
+// that sign-in.
 type attempt struct {
 	oidc.Attempt
 	Issuer string
@@ -45,9 +46,9 @@ func (p *Pages) macOf(s Seal) []byte {
 
 func (p *Pages) hasSealed(s Seal) bool { return hmac.Equal(s.MAC, p.macOf(s)) }
 
-// startTimeOf returns the start time of a sign-in. If no node can verify its seal, for example
-// after a restart, it returns a time that precedes all revocations. The sign-in then fails only if
-// the person's access was revoked recently.
+// startTimeOf returns the start time of a sign-in. If no node can verify its [Seal], for example
+// because the node that started it has restarted, it returns a time that precedes all revocations.
+// The sign-in then fails only if the person's access was revoked recently.
 func (p *Pages) startTimeOf(ctx context.Context, a attempt) time.Time {
 	if p.hasSealed(a.seal()) || p.peerConfirms(ctx, PeerMessage{Seal: new(a.seal())}) {
 		return a.Began
@@ -98,7 +99,7 @@ type finishedStates struct {
 	at map[string]time.Time // guarded by mu
 }
 
-// add records a state value, and reports whether it is new.
+// add records the OAuth state value of a finished sign-in, and reports whether it is new.
 func (f *finishedStates) add(state string) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -133,8 +133,9 @@ func (t *loginTable) decide(m deviceMessage) *deviceAnswer {
 		return nil
 	}
 
-	// If the login was approved by link, but the browser has not delivered the proof, the person
-	// may fall back to typing the code.
+	// After an approval by link, the browser must pass a secret (e.proof) to the waiting "modmirror
+	// login" command. Until the command presents that secret, the person may still fall back to
+	// typing the code.
 	fallsBackToCode := e.state == Approved && e.proof != "" && !byLink
 	if e.state != Pending && !fallsBackToCode {
 		return &deviceAnswer{}
