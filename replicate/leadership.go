@@ -36,7 +36,7 @@ func (n *Node) Leaderless() error {
 	return errLeaderless
 }
 
-var errLeaderless = fmt.Errorf("no leader reaches this node: %w", artifact.ErrNoQuorum)
+var errLeaderless = fmt.Errorf("this node has no contact with a leader: %w", artifact.ErrNoQuorum)
 
 // CutOff returns an error if this node has lost its leader and cannot expect a new leader soon.
 // Unlike [Node.Leaderless], it returns nil while an election may still succeed. Once it returns an

@@ -91,7 +91,7 @@ func (s *logStore) DeleteRange(min, max uint64) error {
 		return err
 	}
 
-	err = s.guard.write("cut the raft log", func() error { return s.logBackend.DeleteRange(min, max) })
+	err = s.guard.write("truncate the raft log", func() error { return s.logBackend.DeleteRange(min, max) })
 	if err == nil && max >= last {
 		s.truncated.Store(true)
 	}

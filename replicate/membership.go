@@ -260,7 +260,7 @@ func (m *Membership) checkCanLeave(ctx context.Context, what, id string, all nod
 		return err
 	}
 	if id == m.core.id {
-		return fmt.Errorf("%s: it leads; transfer the leadership first: %w", what, artifact.ErrUnavailable)
+		return fmt.Errorf("%s: it is the leader; transfer the leadership first: %w", what, artifact.ErrUnavailable)
 	}
 
 	var rest []string

@@ -96,7 +96,7 @@ func (q *proposalQueue) submit(p *proposal) (catalog.Result, error) {
 	case <-writing.Done():
 		return catalog.Result{}, cmp.Or(guard.Failed(), context.Cause(writing))
 	case <-p.ctx.Done():
-		return catalog.Result{}, fmt.Errorf("wait for the full queue of proposals: %w", p.ctx.Err())
+		return catalog.Result{}, fmt.Errorf("wait for space in the proposal queue: %w", p.ctx.Err())
 	}
 
 	paused := writing.Done()

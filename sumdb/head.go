@@ -61,7 +61,7 @@ func (adv *advancer) headForRecord(ctx context.Context, id int64, h head) (head,
 			return current, err
 		}
 	}
-	return head{}, fmt.Errorf("tree head of %s moves too fast: %w", adv.name, artifact.ErrUnavailable)
+	return head{}, fmt.Errorf("tree head of %s is changing too quickly: %w", adv.name, artifact.ErrUnavailable)
 }
 
 // ensureHead returns the newest committed head. If there is none yet, it fetches and commits one.
@@ -213,5 +213,5 @@ func (adv *advancer) advance(ctx context.Context, h head) error {
 		adv.trees.storedEdges.Put(sizePair{older: current.N, newer: h.N}, true, noCost, noExpiry)
 		return nil
 	}
-	return fmt.Errorf("tree head of %s moves too fast: %w", adv.name, artifact.ErrUnavailable)
+	return fmt.Errorf("tree head of %s is changing too quickly: %w", adv.name, artifact.ErrUnavailable)
 }

@@ -34,7 +34,7 @@ func parseLookup(msg []byte) (lookupResponse, error) {
 
 	id, text, rest, err := tlog.ParseRecord(msg)
 	if err != nil {
-		return lookupResponse{}, fmt.Errorf("lookup response is no record: %v: %w", err, artifact.ErrMalformed)
+		return lookupResponse{}, fmt.Errorf("lookup response is not a record: %v: %w", err, artifact.ErrMalformed)
 	}
 
 	line, _, _ := bytes.Cut(msg, []byte("\n"))

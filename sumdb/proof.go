@@ -214,7 +214,7 @@ func (p Proof) checkNoOtherSignatures(key note.Verifier) error {
 		return err
 	}
 	if len(n.UnverifiedSigs) > 0 {
-		return fmt.Errorf("the tree head has signatures by others than %s", key.Name())
+		return fmt.Errorf("the tree head is signed by keys other than %s", key.Name())
 	}
 	return nil
 }

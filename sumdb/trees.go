@@ -89,7 +89,7 @@ func checkRecords(tree tlog.Tree, hr tlog.HashReader, records []artifact.Record,
 }
 
 // errNotPrefix means that a tree is not a prefix of the committed one.
-var errNotPrefix = fmt.Errorf("is no prefix of the committed tree: %w", artifact.ErrRefused)
+var errNotPrefix = fmt.Errorf("is not a prefix of the committed tree: %w", artifact.ErrRefused)
 
 // ensureEdge ensures that the store has the tiles that prove the older tree to be a prefix of the
 // newer tree. A client that knows the newer tree requests these tiles to verify the older head. If

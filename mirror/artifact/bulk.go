@@ -111,7 +111,7 @@ func ReadBulk(r io.Reader, refs []Ref, take func(i int, body io.Reader, absentEr
 	}
 
 	if n, _ := io.ReadFull(r, make([]byte, 1)); n > 0 {
-		return fmt.Errorf("there is more after the last of %d parts: %w: %w", len(refs), ErrMalformed, ErrUnavailable)
+		return fmt.Errorf("trailing data after the last of %d parts: %w: %w", len(refs), ErrMalformed, ErrUnavailable)
 	}
 	return nil
 }

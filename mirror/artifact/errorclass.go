@@ -57,8 +57,8 @@ const silentClass = "silent"
 // These errors wrap ErrPolicy and ErrMalformed for failures that another node might not have, such
 // as missing credentials or a captive portal. See [IsNodeSpecific].
 var (
-	errNodeDenied    = fmt.Errorf("%w, of one node perhaps", ErrPolicy)
-	errNodeMalformed = fmt.Errorf("%w, to one node perhaps", ErrMalformed)
+	errNodeDenied    = fmt.Errorf("%w, possibly on one node only", ErrPolicy)
+	errNodeMalformed = fmt.Errorf("%w, possibly for one node only", ErrMalformed)
 )
 
 // IsNodeSpecific reports whether another node may get a better answer from the upstream, for

@@ -148,7 +148,7 @@ func parseObject(b []byte, names ...string) (map[string]json.RawMessage, error) 
 				continue
 			}
 			if _, ok := fields[name]; ok {
-				return nil, fmt.Errorf("field %s is there twice", name)
+				return nil, fmt.Errorf("duplicate field %s", name)
 			}
 			fields[name] = value
 		}

@@ -139,7 +139,7 @@ func (d *directSource) open(ctx context.Context, q request) (*response, error) {
 		return nil, absent("no proxy has it, and the search for its repository failed (bad upstream): " + err.Error())
 	case errors.Is(err, errInnerAddress):
 		return nil, &Error{Source: d.name, URL: d.name, Status: http.StatusForbidden,
-			Reason: "the module is at an address of an inner network; the mirror's operator can add a private entry for it"}
+			Reason: "the module is at an internal network address; the mirror's operator can add a private entry for it"}
 	case errors.As(err, &dns) && dns.IsNotFound && strings.HasPrefix(q.path, "/"+dns.Name+"/"):
 		return nil, absent("there is no host " + dns.Name)
 	}

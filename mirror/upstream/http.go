@@ -246,7 +246,7 @@ func (s *httpSource) sendOnce(ctx context.Context, q request, login credential.L
 
 	idle := s.idleTimeout(q)
 	watch := bounded.NewWatchdog(idle, 1, func() {
-		cancel(fmt.Errorf("no byte for %v: %w", idle.Round(time.Millisecond), context.DeadlineExceeded))
+		cancel(fmt.Errorf("no data for %v: %w", idle.Round(time.Millisecond), context.DeadlineExceeded))
 	})
 	b := &idleBody{ReadCloser: resp.Body, watch: watch, ctx: reqCtx, done: func() { cancel(nil) }}
 

@@ -80,7 +80,7 @@ func refusePublicHost(host string) error {
 
 var errPlainHTTP = errors.New("http to a public address would send the names of private modules unencrypted: use https")
 
-var errInnerAddress error = git.NoRoute("leads to an address of an inner network")
+var errInnerAddress error = git.NoRoute("resolves to an internal network address")
 
 // dialControl is called with a socket before it is connected.
 type dialControl = func(ctx context.Context, network, address string, c syscall.RawConn) error

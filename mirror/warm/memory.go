@@ -25,7 +25,7 @@ const (
 var (
 	errTooLarge = fmt.Errorf("the input needs more than %d MiB of the mirror's memory; split it, or use modmirror warm: %w",
 		maxRequestMemory>>20, artifact.ErrBadRequest)
-	errBusy = fmt.Errorf("other calls of %s use the memory for it; try again: %w", Path, artifact.ErrUnavailable)
+	errBusy = fmt.Errorf("other calls to %s are using the available memory; try again: %w", Path, artifact.ErrUnavailable)
 )
 
 // memoryAccount tracks the estimated memory use of one request. A nil account has no limit.

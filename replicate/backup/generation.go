@@ -84,7 +84,7 @@ func chooseGeneration(ctx context.Context, d files, name string) (generation, er
 
 	all, err := listGenerations(ctx, d)
 	if err != nil {
-		return generation{}, fmt.Errorf("%w; --generation takes another one", err)
+		return generation{}, fmt.Errorf("%w; choose another one with --generation", err)
 	}
 	if len(all) == 0 {
 		return generation{}, errNoGeneration

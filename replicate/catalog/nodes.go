@@ -278,7 +278,7 @@ func (s nodeTable) Rebalancing() string { return string(s.bucket(bucketConfig).G
 func (s nodeTable) applyRebalance(to string) (Result, error) {
 	b := s.bucket(bucketConfig)
 	if s.Level() < clockLevel {
-		return refused("to move votes between zones needs feature level %d", clockLevel), nil
+		return refused("moving votes between zones needs feature level %d", clockLevel), nil
 	}
 	if to == "" {
 		return Result{}, b.Delete(keyRebalance)

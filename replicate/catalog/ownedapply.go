@@ -155,7 +155,7 @@ func (s ownedTokens) applyIssue(c IssueCommand) (res Result, err error) {
 		var ok bool
 		t, ok, err = s.derive(t, c)
 		if err != nil || !ok {
-			return denied("the token or session that asks was revoked, or has expired; sign in again"), err
+			return denied("the requesting token or session was revoked or has expired; sign in again"), err
 		}
 	} else if !c.Began.After(s.revokedAt(t.Owner)) {
 		return denied("the tokens of %.200s were revoked during this sign-in; sign in again", t.Owner), nil

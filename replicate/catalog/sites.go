@@ -115,7 +115,7 @@ func (k SigningKey) check() error {
 	signer, signerErr := note.NewSigner(k.Signer)
 	verifier, verifierErr := note.NewVerifier(k.Verifier)
 	if signerErr != nil || verifierErr != nil || signer.KeyHash() != verifier.KeyHash() {
-		return errors.New("the two parts of the signing key are no pair")
+		return errors.New("the public and private parts of the signing key do not match")
 	}
 	return nil
 }

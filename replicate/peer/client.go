@@ -168,7 +168,7 @@ func (l *Link) checkResponse(resp *http.Response, q Request) (Hello, error) {
 
 	h, err := l.parseHello(resp.Header.Get(helloHeader))
 	if err != nil {
-		return h, Refuse(WrongProtocol, "the node at %s sent no valid hello (%v): the two nodes run versions that are too different",
+		return h, Refuse(WrongProtocol, "the node at %s sent no valid hello (%v): the two nodes run incompatible versions",
 			q.Addr, err)
 	}
 

@@ -68,7 +68,7 @@ func (h Hello) check() error {
 	case h.Address != "" && !isAddress(h.Address):
 		return fmt.Errorf("%.80q is not an address of the form host:port", h.Address)
 	case h.Role != "" && h.Role != "voter" && h.Role != "replica":
-		return fmt.Errorf("%.80q is not a role: there are voter and replica", h.Role)
+		return fmt.Errorf("%.80q is not a role: want voter or replica", h.Role)
 	case h.Level < 0:
 		return fmt.Errorf("%d is not a feature level", h.Level)
 	case !isText(h.Name) || !isText(h.Zone) || !isText(h.Version):

@@ -130,7 +130,7 @@ func (l *Link) admitRequest(r *http.Request, c *conn) *Refusal {
 
 	h, err := l.parseHello(r.Header.Get(helloHeader))
 	if err != nil {
-		return Refuse(WrongProtocol, "%v: the two nodes run versions that are too different", err)
+		return Refuse(WrongProtocol, "%v: the two nodes run incompatible versions", err)
 	}
 	to := r.Header.Get(toHeader)
 	if to != "" && !isID(to) {

@@ -30,7 +30,7 @@ func (l *Link) acceptRaft(ctx context.Context, c *conn, tc *tls.Conn, busy bool)
 		tc.Close() // the connection is broken, so no refusal can be sent
 		return
 	case err != nil:
-		refusal = Refuse(WrongProtocol, "%v: the two nodes run versions that are too different", err)
+		refusal = Refuse(WrongProtocol, "%v: the two nodes run incompatible versions", err)
 	case busy:
 		refusal = refuseBusy()
 	default:

@@ -134,7 +134,7 @@ func dialRefusal(err error, addr string, leaf *x509.Certificate, now time.Time) 
 		r = Refuse(ForeignCertificate, "it does not accept this node's certificate (%v), its log says why: %s",
 			err, sameTokenAdvice)
 	case isAlert(err, alertNoCertificate):
-		r = Refuse(NoCertificate, "it wants a certificate, and this node has shown none")
+		r = Refuse(NoCertificate, "it requires a certificate, but this node did not present one")
 	case isAlert(err, alertProtocolVersion):
 		r = Refuse(OldTLS, "it does not speak TLS 1.3: is this the address of another node's --peer-listen?")
 	case isAlert(err, alertNoProtocol, alertHandshakeFailure):

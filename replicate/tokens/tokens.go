@@ -259,7 +259,7 @@ func (s *Tokens) Revoke(ctx context.Context, r *auth.Reader, id string) (catalog
 	case i >= 0:
 		return all[i], s.revoke(ctx, r.Name, id, r.Name)
 	case id == r.Token:
-		return catalog.Token{}, refuse("%s is no personal token, so only an admin can end it", r.Name)
+		return catalog.Token{}, refuse("%s is not a personal token, so only an admin can revoke it", r.Name)
 	}
 	return catalog.Token{}, refuse("%s has no token %.100q; see modmirror token list", r.Name, id)
 }

@@ -42,7 +42,7 @@ func CheckChain(ctx context.Context, b Bucket, n artifact.OwnName, size int64, h
 	case segments[0].state == chainRetired:
 		return nil
 	case segments[0].state != chainOpen:
-		return cannotContinue("its later records have not gone there")
+		return cannotContinue("its later records were not written there")
 	}
 
 	// Check that the segments, which are sorted newest first, are contiguous.

@@ -102,7 +102,7 @@ func (k *Key) openSegment(data []byte) (seg segment, err error) {
 
 	lines := strings.Split(strings.TrimSuffix(signed.Text, "\n"), "\n")
 	if len(lines) < 4 {
-		return seg, errors.New("it is no segment")
+		return seg, errors.New("it is not a segment")
 	}
 
 	// Parse errors are ignored here, because the round-trip check at the end catches them.
@@ -120,7 +120,7 @@ func (k *Key) openSegment(data []byte) (seg segment, err error) {
 	}
 
 	if seg.text() != signed.Text || seg.from.N < 0 || seg.from.N+int64(len(seg.records)) != seg.to.N {
-		return segment{}, errors.New("it is no segment in a format that this version knows")
+		return segment{}, errors.New("it is not a segment in a format that this version supports")
 	}
 	return seg, nil
 }

@@ -31,7 +31,7 @@ func parseTile(path string) (tile, error) {
 	shift := min(max(t.L, 0), 64) * tileHeight
 	maxEntries := int64(artifact.MaxTreeSize) >> shift
 	if t.H != tileHeight || t.N < 0 || t.N >= maxEntries>>tileHeight {
-		return tile{}, fmt.Errorf("%.100s: tiles have the height 8, and lie within the log: %w", path, fs.ErrNotExist)
+		return tile{}, fmt.Errorf("%.100s: tiles must have height 8 and lie within the log: %w", path, fs.ErrNotExist)
 	}
 	return tile{Tile: t, size: (t.N<<tileHeight + int64(t.W)) << shift}, nil
 }

@@ -103,7 +103,7 @@ func (c *logCopy) fetchAnswer(ctx context.Context, m module.Version, record arti
 func (c *logCopy) verifyAnswer(ctx context.Context, m module.Version, msg []byte, from origin) (answer, error) {
 	id, text, signed, err := tlog.ParseRecord(msg)
 	if err != nil {
-		return answer{}, fmt.Errorf("the answer of %s is no record: %v: %w", c.name, err, artifact.ErrMalformed)
+		return answer{}, fmt.Errorf("the response from %s is not a record: %v: %w", c.name, err, artifact.ErrMalformed)
 	}
 
 	h, err := c.openHead(signed)

@@ -30,7 +30,7 @@ func parseTile(path string) (t tlog.Tile, size int64, err error) {
 	// level 0. The upper bound keeps the multiplication from overflowing.
 	shift := min(max(t.L, 0), 64) * tileHeight
 	if t.H != tileHeight || t.N < 0 || t.N >= int64(artifact.MaxTreeSize)>>shift>>tileHeight {
-		return t, 0, fmt.Errorf("%.100s: tiles have the height 8, and lie within the log: %w", path, fs.ErrNotExist)
+		return t, 0, fmt.Errorf("%.100s: tiles must have height 8 and lie within the log: %w", path, fs.ErrNotExist)
 	}
 	return t, (t.N<<tileHeight + int64(t.W)) << shift, nil
 }

@@ -31,7 +31,7 @@ func plaintext(f *os.File, keys []age.Identity) (_ *bufio.Reader, encrypted bool
 	}
 	plain, err := age.Decrypt(in, keys...)
 	if _, ok := errors.AsType[*age.NoIdentityMatchError](err); ok {
-		return nil, true, fmt.Errorf("the keys of --identity do not fit; %w", ErrKey)
+		return nil, true, fmt.Errorf("the keys in --identity do not match; %w", ErrKey)
 	}
 	return bufio.NewReader(plain), true, err
 }

@@ -103,7 +103,7 @@ func (p Place) maxSize() int64 {
 	return 0
 }
 
-var errName = errors.New("a bundle has no file with such a name")
+var errName = errors.New("invalid file name for a bundle")
 
 // ParseName is the inverse of [Place.Name]. databases lists the bundle's checksum databases.
 func ParseName(name string, databases []Database) (Place, error) {

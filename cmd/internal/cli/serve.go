@@ -50,7 +50,7 @@ func runServe(ctx context.Context, cmd *cobra.Command, c *config.Node) error {
 	defer c.Origin.Log.Close()
 
 	if fault.Enabled {
-		log.Warn("this build is for tests: a file can tell it to die, to hang and to fail",
+		log.Warn("this is a test build: a file can inject crashes, hangs and errors",
 			"file", os.Getenv("MODMIRROR_FAULTS"))
 	}
 	for _, name := range UnknownVariables(cmd.Root(), os.Environ()) {

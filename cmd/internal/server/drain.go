@@ -52,7 +52,7 @@ func drain(ctx context.Context, c config.Node, n *Node, srv clientServer, handOv
 	var g errgroup.Group
 	g.Go(func() error {
 		if err := n.mirror.Close(fetchCtx); err != nil {
-			log.Warn("fetches in flight were cut", "after", time.Since(began).Round(100*time.Millisecond))
+			log.Warn("in-flight fetches were aborted", "after", time.Since(began).Round(100*time.Millisecond))
 		}
 		return nil
 	})

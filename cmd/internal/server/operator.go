@@ -130,7 +130,7 @@ func (o operator) collectGarbage(r api.Request) (any, error) {
 		return nil, fmt.Errorf("%v: %w", err, artifact.ErrBadRequest)
 	}
 	if !q.DryRun {
-		o.n.log.Info("an operator has garbage collected", "from", r.RemoteAddr, "by", r.Caller.Name)
+		o.n.log.Info("an operator requested garbage collection", "from", r.RemoteAddr, "by", r.Caller.Name)
 	}
 	return o.n.mirror.Fetcher().Garbage.Collect(r.Context(), q.DryRun)
 }
@@ -144,7 +144,7 @@ func (o operator) scrub(r api.Request) (any, error) {
 		return nil, fmt.Errorf("the speed of a scrub cannot be negative (%d): %w", req.Speed, artifact.ErrBadRequest)
 	}
 
-	o.n.log.Info("an operator asks for a scrub",
+	o.n.log.Info("an operator requested a scrub",
 		"speed", req.Speed, "stop", req.Stop, "from", r.RemoteAddr, "by", r.Caller.Name)
 	if o.n.backup.writes() {
 		o.n.backup.maintainer.AskScrub(!req.Stop)

@@ -83,7 +83,7 @@ func checkPattern(s string) error {
 	case err == nil:
 		return nil
 	case s == "":
-		return errors.New("it is empty; is there a comma too many?")
+		return errors.New("it is empty; check for an extra comma")
 	case strings.Contains(s, "://") || strings.HasPrefix(s, "git@"):
 		return errors.New("it is a URL")
 	case strings.Contains(s, "@"):
@@ -128,7 +128,7 @@ func checkElement(elem string, isHost bool) error {
 
 	switch {
 	case elem == "":
-		return errors.New("it has a slash too many")
+		return errors.New("it has an extra slash")
 	case isHost && (elem[0] == '-' || !strings.ContainsAny(elem, ".*?[")):
 		return errors.New("a module path begins with a host, such as github.com")
 	case !isGlob(elem) && module.CheckImportPath("a.b/"+elem) != nil:

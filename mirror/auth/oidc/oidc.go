@@ -216,7 +216,7 @@ func (i *issuer) validate(standard jwt.Claims, audience string, now time.Time) e
 	standard.Issuer = CanonicalIssuer(standard.Issuer)
 	want := jwt.Expected{Issuer: i.URL, AnyAudience: jwt.Audience{audience}, Time: now}
 	if err := standard.ValidateWithLeeway(want, leeway); err != nil {
-		return fmt.Errorf("the JWT is not valid: %s; want the audience %q and a time that is now",
+		return fmt.Errorf("the JWT is not valid: %s; want the audience %q and a validity period that includes the current time",
 			strings.TrimPrefix(err.Error(), "go-jose/go-jose/jwt: "), audience)
 	}
 	return nil

@@ -41,7 +41,7 @@ type Rule struct {
 func (r *Rule) check(needsOwner bool) error {
 	switch {
 	case len(r.Read) == 0 && !r.Admin:
-		return errors.New("a rule says what its readers may read: add patterns of private modules")
+		return errors.New("a rule must say which modules it gives access to: add patterns of private modules")
 	case r.Admin && len(r.Claims) == 0:
 		return errors.New("a rule would make every account an admin: add claims, such as a group")
 	}

@@ -78,7 +78,7 @@ func Reserve(ctx context.Context, size int64) error {
 		t.keepSlot()
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("wait for other large files to leave the memory: %w", context.Cause(ctx))
+		return fmt.Errorf("wait for memory held by other large files: %w", context.Cause(ctx))
 	}
 }
 

@@ -59,7 +59,7 @@ func (c *Client) sendLedger(ctx context.Context) {
 			failures++
 		}
 		if failures == 2 && ctx.Err() == nil { // an isolated failure is not worth a warning
-			c.config.Log.Warn("cannot send the ledger to the centre; the rows wait", "err", err)
+			c.config.Log.Warn("cannot send the ledger to the centre; the rows stay queued", "err", err)
 		}
 
 		c.updateLink(func(s *linkState) {

@@ -104,7 +104,7 @@ func (c *Client) verifyAtCentre(ctx context.Context, cred Credential) (Reader, e
 
 	release, err := c.verifySlots.Take(ctx)
 	if err != nil {
-		return Reader{}, unavailable("too many unknown credentials wait for the centre")
+		return Reader{}, unavailable("too many unknown credentials are waiting for the centre to verify them")
 	}
 	defer release()
 
@@ -164,7 +164,7 @@ func (c *Client) lookUpReaders(ctx context.Context, list []Credential) (resp Rea
 	case resp.Mark.Before(req.Mark):
 		return resp, errStaleResponse
 	case len(resp.List) != len(list):
-		return resp, unavailable("the centre answers about %d of %d credentials", len(resp.List), len(list))
+		return resp, unavailable("the centre returned results for %d of %d credentials", len(resp.List), len(list))
 	}
 	return resp, nil
 }

@@ -141,7 +141,7 @@ func (c *Cache) Open(ctx context.Context, mv module.Version, original artifact.D
 	}
 	if errors.Is(err, errBadChecksum) {
 		c.count("damaged")
-		c.config.Log.Warn("a repacked zip was damaged on disk, and is made again", "digest", original, "err", err)
+		c.config.Log.Warn("a repacked zip was damaged on disk and will be rebuilt", "digest", original, "err", err)
 	}
 
 	err = c.repackOnce(ctx, mv, original, c.slots)

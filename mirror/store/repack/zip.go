@@ -22,7 +22,7 @@ import (
 
 // ErrUnchanged means that a zip is served as it is, because repacking would gain nothing or exceed
 // the go command's size limit. The decision depends only on the zip, so all nodes agree.
-var ErrUnchanged = errors.New("the zip is better as it is")
+var ErrUnchanged = errors.New("the zip does not benefit from repacking")
 
 // Sizes of the zip format's records, excluding file names (PKWARE APPNOTE.TXT, 4.3.7 to 4.3.16).
 const (

@@ -199,7 +199,7 @@ func (c *EdgeCache) awaitSpace(ctx context.Context, size int64) error {
 	select {
 	case <-c.listed:
 	case <-ctx.Done():
-		return fmt.Errorf("this edge still lists its cache: %w", artifact.ErrUnavailable)
+		return fmt.Errorf("this edge is still scanning its cache: %w", artifact.ErrUnavailable)
 	}
 
 	if !c.queue.Acquire(ctx) {

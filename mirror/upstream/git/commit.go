@@ -164,7 +164,7 @@ func (r *repo) timeOf(ctx context.Context, hash string) (time.Time, error) {
 	gotHash, seconds, _ := strings.Cut(strings.TrimSpace(string(out)), " ")
 	n, err := strconv.ParseInt(seconds, 10, 64)
 	if gotHash != hash || err != nil {
-		return at, fmt.Errorf("git log says %.100q of commit %s: %w", out, hash, errDamaged)
+		return at, fmt.Errorf("unexpected git log output %.100q for commit %s: %w", out, hash, errDamaged)
 	}
 
 	at = time.Unix(n, 0).UTC()

@@ -79,7 +79,7 @@ func (m *meter) add(n int) error {
 	}
 
 	if !m.largeSlots.Acquire(m.ctx) {
-		return fmt.Errorf("wait for other large inputs to leave the memory: %w", context.Cause(m.ctx))
+		return fmt.Errorf("wait for memory held by other large inputs: %w", context.Cause(m.ctx))
 	}
 	m.held = true
 	return nil

@@ -46,7 +46,7 @@ func (r *repo) removeDamaged(ctx context.Context, generation int, cause error) e
 		return nil
 	}
 
-	r.clones.config.Log.Warn("a clone is damaged and is made again", "repository", r.name, "err", cause)
+	r.clones.config.Log.Warn("a clone is damaged and will be recreated", "repository", r.name, "err", cause)
 	return r.remove()
 }
 

@@ -119,7 +119,7 @@ func (w *Writer) recordMove(ctx context.Context) error {
 		err = writeNote(ctx, old, movedName(t.number), c.Bucket.String())
 	}
 	if err != nil {
-		c.Log.Warn("the old prefix does not show that it is outdated", "old", oldAddress, "err", err)
+		c.Log.Warn("cannot mark the old prefix as outdated", "old", oldAddress, "err", err)
 	}
 	return nil
 }

@@ -216,7 +216,7 @@ const takeOverTries = 3
 
 // ErrOwned means that a takeover is unnecessary, because this cluster can already write its backup
 // to the bucket.
-var ErrOwned = errors.New("no other history is in the way of this cluster's backup")
+var ErrOwned = errors.New("no other history conflicts with this cluster's backup")
 
 // TakeOver makes this cluster the owner of the bucket prefix, that is, the cluster that writes its
 // backup there. It acts on behalf of the named operator, and works on any node. It returns the

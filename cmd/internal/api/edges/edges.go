@@ -120,7 +120,7 @@ func (r request) name() string { return strings.TrimPrefix(r.edge.Name, "token "
 
 func (r request) decode(v any) error {
 	if err := json.Unmarshal(r.body, v); err != nil {
-		return artifact.BadRequest("the question of the edge: %.200s", err.Error())
+		return artifact.BadRequest("edge request: %.200s", err.Error())
 	}
 	return nil
 }
@@ -191,7 +191,7 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) error {
 		defer cancel()
 		release, err := s.batchSlots.Take(ctx)
 		if err != nil {
-			return fmt.Errorf("too many edges send their ledgers now: %w", artifact.ErrUnavailable)
+			return fmt.Errorf("too many edges are sending their ledgers: %w", artifact.ErrUnavailable)
 		}
 		defer release()
 		handle = s.handleLedger
@@ -199,7 +199,7 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) error {
 	}
 
 	if req.body, err = io.ReadAll(http.MaxBytesReader(w, r.Body, limit)); err != nil {
-		return artifact.BadRequest("the question of the edge is cut short, or longer than %d bytes", limit)
+		return artifact.BadRequest("the edge's request is truncated or longer than %d bytes", limit)
 	}
 	deadlines := http.NewResponseController(w)
 	// The body is read. Clear the deadline, whose expiry would cancel the request's context.

@@ -46,7 +46,7 @@ func (s *Server) handleReaders(r request) (any, error) {
 		} else if isSingle {
 			a.List[i], err = s.jwtReader(ctx, c.JWT)
 		} else {
-			err = artifact.BadRequest("a JWT needs a question of its own")
+			err = artifact.BadRequest("a JWT must be sent in a separate request")
 		}
 		if err != nil {
 			return nil, artifact.NotAbsent(err)

@@ -88,6 +88,6 @@ func (b *watchedBody) Read(p []byte) (int, error) {
 	if b.ctx.Err() != nil {
 		err = context.Cause(b.ctx)
 	}
-	err = fmt.Errorf("the answer broke off: %v: %w", err, artifact.ErrUnavailable)
+	err = fmt.Errorf("the response was interrupted: %v: %w", err, artifact.ErrUnavailable)
 	return n, retry.Mark(&statusError{error: err, status: http.StatusOK})
 }

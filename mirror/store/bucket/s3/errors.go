@@ -160,7 +160,7 @@ func (s *Store) advice(operation string, resp minio.ErrorResponse, err error) st
 	case resp.Code == "RequestTimeTooSkewed":
 		return "; check the clock of this machine"
 	case resp.Code == minio.AccessDenied && readsObject(operation):
-		return "; the keys are from " + s.keys.source.name + "; without s3:ListBucket, a missing object has this answer, too"
+		return "; the keys are from " + s.keys.source.name + "; without s3:ListBucket, a missing object also causes this error"
 	case isAuthError(resp):
 		return "; the keys are from " + s.keys.source.name
 	}

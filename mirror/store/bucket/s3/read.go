@@ -178,7 +178,7 @@ func (s *Store) Versions(ctx context.Context, name string) (n int, err error) {
 		return ctx.Err()
 	})
 	if incompatible {
-		return 0, fmt.Errorf("%s lists object versions in a form of its own: %w", s, errors.ErrUnsupported)
+		return 0, fmt.Errorf("%s lists object versions in a nonstandard format: %w", s, errors.ErrUnsupported)
 	}
 	if responseOf(err).StatusCode != http.StatusNotImplemented {
 		return n, err

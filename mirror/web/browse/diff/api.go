@@ -81,7 +81,7 @@ func (r *Report) compareAPI(ctx context.Context, from, to *browse.Module) error 
 			}
 		}
 		if len(changedDirs) > 0 && ctx.Err() != nil {
-			r.Limits = append(r.Limits, "The time did not suffice to follow changed constants into other packages.")
+			r.Limits = append(r.Limits, "Timed out while tracing changed constants into other packages.")
 			break
 		}
 	}

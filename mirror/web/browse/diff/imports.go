@@ -92,7 +92,7 @@ func (r *Report) compareImports(ctx context.Context, from, to *browse.Module) er
 	r.markGenerated(ctx, from, to)
 	if ctx.Err() != nil && len(r.Imports) > 0 {
 		r.Limits = append(r.Limits,
-			"The time did not suffice to sort the new imports. The module may have had some before.")
+			"Timed out while classifying the new imports. The module may already have used some of them.")
 	}
 	return nil
 }
