@@ -197,12 +197,12 @@ func TestSteadiness(t *testing.T) {
 	s, now := voteChange{action: actionSetMoveTarget, node: "b", delayed: true}, time.Now()
 	for i := range 60 { // it comes and goes every 10 s
 		if i/10%2 == 1 {
-			even.isStable(voteChange{}, now.Add(time.Duration(i)*time.Second), 10*time.Second)
-		} else if even.isStable(s, now.Add(time.Duration(i)*time.Second), 10*time.Second) {
+			even.observe(voteChange{}, now.Add(time.Duration(i)*time.Second), 10*time.Second)
+		} else if even.observe(s, now.Add(time.Duration(i)*time.Second), 10*time.Second) {
 			t.Fatalf("a vote moves after %d s to a node that comes and goes", i)
 		}
 	}
-	if !even.isStable(s, now.Add(time.Hour), 0) {
+	if !even.observe(s, now.Add(time.Hour), 0) {
 		t.Error("no vote moves to a node that stays")
 	}
 }

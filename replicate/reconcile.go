@@ -51,9 +51,9 @@ type debouncer struct {
 	since  time.Time
 }
 
-// isStable records the change that was just chosen, and reports whether the choice has stayed the
+// observe records the change that was just chosen, and reports whether the choice has stayed the
 // same for at least d.
-func (s *debouncer) isStable(change voteChange, now time.Time, d time.Duration) bool {
+func (s *debouncer) observe(change voteChange, now time.Time, d time.Duration) bool {
 	if s.change != change || s.since.IsZero() {
 		s.change = change
 		s.since = now
@@ -83,7 +83,7 @@ func (r *reconciler) step(ctx context.Context) error {
 		return err
 	}
 	change := nextChange(view)
-	isStable := r.debouncer.isStable(change, time.Now(), r.stablePeriod)
+	isStable := r.debouncer.observe(change, time.Now(), r.stablePeriod)
 	if change.action == actionNone || (change.delayed && !isStable) {
 		return nil
 	}

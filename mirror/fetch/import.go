@@ -137,7 +137,7 @@ func (im *Importer) privateSuffix(path string) string {
 // it can be done before the files are uploaded.
 func (im *Importer) Prepare(ctx context.Context, mv module.Version) error {
 	return im.runInSlot(ctx, func(ctx context.Context) error {
-		current, err := im.admit(ctx, Upload{Offer: gate.Offer{Module: mv}})
+		current, err := im.checkUpload(ctx, Upload{Offer: gate.Offer{Module: mv}})
 		if err == nil {
 			_, err = im.fetcher.gate.ImportRecord(ctx, current)
 		}
@@ -175,11 +175,14 @@ func (im *Importer) ImportOne(ctx context.Context, u Upload) error {
 // begin checks that the upload is allowed, and restores any of its blobs that are missing locally.
 // It returns the manifest to which the uploaded files will be added.
 func (im *Importer) begin(ctx context.Context, u Upload) (artifact.Manifest, error) {
-	current, err := im.admit(ctx, u)
+	current, err := im.checkUpload(ctx, u)
 	if err != nil {
 		return current, err
 	}
-	if u.Prove == nil || !current.Record.IsZero() {
+
+	// An upload from a bundle brings its own proof, which is needed only for a new version.
+	needsProof := u.Prove != nil && current.Record.IsZero()
+	if !needsProof {
 		return current, im.restore(ctx, current, u.Offer)
 	}
 
@@ -190,9 +193,9 @@ func (im *Importer) begin(ctx context.Context, u Upload) (artifact.Manifest, err
 	return artifact.NewManifest(u.Module, r)
 }
 
-// admit checks that the rules allow the upload and that the disk can store it. It returns the
+// checkUpload checks that the rules allow the upload and that the disk can store it. It returns the
 // version's manifest.
-func (im *Importer) admit(ctx context.Context, u Upload) (artifact.Manifest, error) {
+func (im *Importer) checkUpload(ctx context.Context, u Upload) (artifact.Manifest, error) {
 	c := &im.fetcher.config
 	mv := u.Module
 	if err := im.checkName(mv); err != nil {
@@ -203,10 +206,10 @@ func (im *Importer) admit(ctx context.Context, u Upload) (artifact.Manifest, err
 	}
 
 	switch {
-	case u.ZipSum != "":
-		return im.admitGoMod(ctx, u.Offer)
+	case u.ZipSum != "": // a private version that comes without its zip
+		return im.checkGoModUpload(ctx, u.Offer)
 	case u.Prove != nil:
-		return im.admitProven(ctx, u.Offer)
+		return im.checkProvenUpload(ctx, u.Offer)
 	}
 
 	current, err := im.manifestUnlessRemoved(ctx, mv)

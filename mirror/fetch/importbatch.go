@@ -113,6 +113,6 @@ func (im *Importer) readmit(ctx context.Context, b *batchItem) error {
 	if im.IsPrivate(b.Module.Path) != b.private {
 		return errPrivacyChanged
 	}
-	_, err := im.admit(ctx, b.Upload)
+	_, err := im.checkUpload(ctx, b.Upload)
 	return importFailure(err)
 }

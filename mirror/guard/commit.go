@@ -26,14 +26,14 @@ import (
 //
 // A search determines the commit of the requested version, and compares it with the commits of the
 // refused versions. It reads stored .info files first, and then asks the upstream (the [Source]).
-// If it cannot ask the upstream, the search is "partial". A stored artifact is then still served,
-// and the search is repeated later.
+// If it cannot ask the upstream, or runs out of lookups, the search is "partial". A stored artifact
+// is then still served, and the search is repeated later.
 
 const (
 	// maxTagLookups limits how many tags a single check resolves through the upstream.
 	maxTagLookups = 32
-	// retryAfter is how long to wait before repeating a check that could not reach the upstream.
-	// Stored artifacts are served in the meantime.
+	// retryAfter is how long to wait before repeating a partial search. Stored artifacts are served
+	// in the meantime.
 	retryAfter = time.Minute
 )
 

@@ -43,9 +43,9 @@ type Damaged struct {
 	Reason string    `json:"reason"`
 	Digest string    `json:"digest"` // the expected digest, which is also the file name
 	Size   int64     `json:"size"`   // the size of the damaged file; -1 if unknown
-	// Unnamed is true if this node no longer needs the blob, so it will not be repaired; see
+	// Unneeded is true if this node no longer needs the blob, so it will not be repaired; see
 	// [Store.MarkUnneeded].
-	Unnamed bool `json:"unnamed,omitempty"`
+	Unneeded bool `json:"unnamed,omitempty"`
 
 	// Replaced is true if the store has an intact copy of the blob again.
 	Replaced bool `json:"-"`
@@ -139,11 +139,11 @@ func (s *Store) MarkUnneeded(d artifact.Digest) error {
 	s.damaged.mu.Lock()
 	defer s.damaged.mu.Unlock()
 	meta, err := readMetadata[Damaged](&s.damaged.holdingArea, d.String())
-	if err != nil || meta.Unnamed {
+	if err != nil || meta.Unneeded {
 		return err
 	}
 
-	meta.Unnamed = true
+	meta.Unneeded = true
 	if err := s.damaged.writeMetadata(meta.Digest, meta); err != nil {
 		return err
 	}
@@ -216,7 +216,7 @@ func (area *damagedArea) trim() error {
 		return fmt.Errorf("list damaged blobs: %v: %w", err, artifact.ErrUnavailable)
 	}
 
-	files = slices.DeleteFunc(files, func(d Damaged) bool { return !d.Replaced && !d.Unnamed })
+	files = slices.DeleteFunc(files, func(d Damaged) bool { return !d.Replaced && !d.Unneeded })
 	size := int64(0)
 	for _, d := range files {
 		size += max(d.Size, 0)

@@ -25,7 +25,7 @@ func (c centreFindings) Findings(path string) (*guard.Findings, error) {
 
 // edgeSite connects the [edge.Client], which talks to the centre, to this node. It lists the
 // modules that the edge stores, and passes the centre's report on each module (a "briefing") to the
-// mirror. It implements [edge.Site].
+// mirror. It implements [edge.LocalMirror].
 //
 // It is created before the mirror is opened, but its methods are called only afterwards.
 type edgeSite struct {

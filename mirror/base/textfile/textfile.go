@@ -44,6 +44,8 @@ func Decode(data []byte) (string, error) {
 // DecodeUTF16 decodes data as UTF-16, or returns false if data is in another encoding. It
 // recognizes UTF-16 by a byte-order mark, or by the zero byte of the first character (YAML 1.2,
 // section 5.2). It keeps the mark, and ignores a leftover byte at the end.
+//
+// The decoder of golang.org/x/text is not used, because it cannot detect UTF-16 without a mark.
 func DecodeUTF16(data []byte) (text string, ok bool) {
 	var order binary.ByteOrder
 	switch {

@@ -15,9 +15,9 @@ import (
 	"modmirror/mirror/base/task"
 )
 
-// Site is the edge's local mirror. The briefer uses it to list the stored modules and to save the
+// LocalMirror is the edge's local mirror. The briefer uses it to list the stored modules and to save the
 // centre's information about each one (a [Briefing]).
-type Site interface {
+type LocalMirror interface {
 	// Modules returns the stored module paths that begin with prefix.
 	Modules(ctx context.Context, prefix string) ([]string, error)
 	// Grown returns the modules for which a new file has been stored since the last call.
@@ -86,7 +86,7 @@ type reportedChanges struct {
 
 // rulesState identifies the rules in effect. It is only compared, to detect that they have changed.
 type rulesState struct {
-	epoch  uint64 // epoch and policy are the results of [Site.Rules]
+	epoch  uint64 // epoch and policy are the results of [LocalMirror.Rules]
 	policy int64
 	stamp  string // see [News.Stamp]
 }

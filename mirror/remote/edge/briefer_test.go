@@ -13,7 +13,7 @@ import (
 	"modmirror/mirror/guard"
 )
 
-// twoModules is a Site with the modules a.test/m and b.test/m.
+// twoModules is a LocalMirror with the modules a.test/m and b.test/m.
 type twoModules struct{ full atomic.Bool }
 
 func (*twoModules) Modules(_ context.Context, prefix string) ([]string, error) {

@@ -48,7 +48,7 @@ type Config struct {
 
 	// Site is the local mirror, which receives a [Briefing] from the centre for each module that it
 	// stores. If Site is nil, no briefings are requested.
-	Site Site
+	Site LocalMirror
 	// CopiesAhead means that the edge copies new files from the centre before clients ask for them.
 	// It then polls the centre more often, so that a new version appears in the edge's version
 	// lists soon after its files have arrived.

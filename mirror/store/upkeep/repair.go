@@ -222,7 +222,7 @@ func (sy *Syncer) queueRepair(ctx context.Context, c artifact.Change, k artifact
 func (sy *Syncer) reportLoss(d artifact.Digest, l *loss) {
 	sy.losses.count(l)
 	if l.by == ByScrub {
-		sy.scrub.Found()
+		sy.scrub.CountDamage()
 	}
 
 	sy.losses.mu.Lock()
@@ -278,7 +278,7 @@ func (sy *Syncer) resumeRepairs() {
 
 	for _, meta := range list {
 		d, err := artifact.ParseDigest(meta.Digest)
-		if err != nil || meta.Replaced || meta.Unnamed {
+		if err != nil || meta.Replaced || meta.Unneeded {
 			continue
 		}
 

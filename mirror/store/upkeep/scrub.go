@@ -28,7 +28,7 @@ type ScrubCheck struct {
 	Run  func(ctx context.Context) error
 }
 
-// ScrubberConfig configures a [Scrubber]. Store, Changes, Named and Damaged are required.
+// ScrubberConfig configures a [Scrubber]. Store, Changes, CheckChange and Quarantine are required.
 type ScrubberConfig struct {
 	Store   *store.Store
 	Changes Changes // the catalog
@@ -40,11 +40,11 @@ type ScrubberConfig struct {
 	Limit  int64        // read rate in bytes per second, or 0 for no limit
 	Checks []ScrubCheck // additional checks to run once per scrub
 
-	// Named checks that the blobs to which a catalog change refers are stored. If it returns an
+	// CheckChange checks that the blobs to which a catalog change refers are stored. If it returns an
 	// error, the scrub stops walking the catalog.
-	Named func(ctx context.Context, c artifact.Change) error
-	// Damaged quarantines a damaged blob. The error argument describes the damage.
-	Damaged func(ctx context.Context, d artifact.Digest, why error) error
+	CheckChange func(ctx context.Context, c artifact.Change) error
+	// Quarantine quarantines a damaged blob. The error argument describes the damage.
+	Quarantine func(ctx context.Context, d artifact.Digest, why error) error
 	// Busy reports whether clients are being served, so that the scrub can yield to them. It may be
 	// nil.
 	Busy func() bool
@@ -298,7 +298,7 @@ func (s *Scrubber) scrubBlob(ctx context.Context, ref artifact.Ref) error {
 	case !errors.Is(err, artifact.ErrDamaged):
 		return err
 	}
-	return s.config.Damaged(ctx, ref.Digest, err)
+	return s.config.Quarantine(ctx, ref.Digest, err)
 }
 
 // rehash reads a blob in a separate goroutine, so that a hanging disk cannot block shutdown.
@@ -347,7 +347,7 @@ func (s *Scrubber) pace(ctx context.Context, n int) error {
 	return s.limiter.WaitN(ctx, min(n, scrubChunkSize))
 }
 
-// walkCatalog calls config.Named for each change, resuming at the given decimal sequence number.
+// walkCatalog calls CheckChange for each change, resuming at the given decimal sequence number.
 func (s *Scrubber) walkCatalog(ctx context.Context, r *scrubRound, after string) error {
 	from, _ := strconv.ParseInt(after, 10, 64) // an empty string yields 0
 	begin := time.Now()
@@ -359,7 +359,7 @@ func (s *Scrubber) walkCatalog(ctx context.Context, r *scrubRound, after string)
 			lastErr = err
 			continue
 		}
-		if err := s.config.Named(ctx, c); err != nil {
+		if err := s.config.CheckChange(ctx, c); err != nil {
 			return err
 		}
 
@@ -383,10 +383,10 @@ func (s *Scrubber) walkCatalog(ctx context.Context, r *scrubRound, after string)
 	return nil
 }
 
-// Found increments the number of damaged blobs found by the scrub that [Scrubber.Start] began, if
-// one is running. The Named and Damaged callbacks call it for each blob that they newly find to be
-// damaged or missing.
-func (s *Scrubber) Found() {
+// CountDamage counts one damaged blob for the scrub that [Scrubber.Start] began, if one is running.
+// The CheckChange and Quarantine callbacks call it for each blob that they newly find to be damaged
+// or missing.
+func (s *Scrubber) CountDamage() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.state.OnDemand != nil {

@@ -100,8 +100,8 @@ func (s *shelf) open(options ...func(*ScrubberConfig)) {
 		s.t.Fatal(err)
 	}
 	c := ScrubberConfig{Store: store, Changes: s, Every: s.every, Limit: s.limit, Busy: s.busy.Load, Log: slog.New(slog.NewTextHandler(s, nil)),
-		Named: func(_ context.Context, c artifact.Change) error { return store.CheckEntry(c.Manifest.Zip) },
-		Damaged: func(_ context.Context, d artifact.Digest, why error) error {
+		CheckChange: func(_ context.Context, c artifact.Change) error { return store.CheckEntry(c.Manifest.Zip) },
+		Quarantine: func(_ context.Context, d artifact.Digest, why error) error {
 			s.t.Errorf("%v is damaged: %v", d, why)
 			return nil
 		}}
@@ -371,12 +371,12 @@ func TestScrubHandsOver(t *testing.T) {
 		}
 		var found []artifact.Digest
 		s.open(func(c *ScrubberConfig) {
-			c.Damaged = func(_ context.Context, d artifact.Digest, why error) error {
+			c.Quarantine = func(_ context.Context, d artifact.Digest, why error) error {
 				if !errors.Is(why, artifact.ErrDamaged) {
 					t.Errorf("damaged because of %v", why)
 				}
 				found = append(found, d)
-				s.Found()
+				s.CountDamage()
 				return nil
 			}
 		})

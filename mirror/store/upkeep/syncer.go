@@ -76,8 +76,8 @@ func NewSyncer(c SyncerConfig) (*Syncer, error) {
 	s.Node = c.Node
 	s.Log = c.Log
 	s.Metrics = c.Metrics
-	s.Named = sy.checkChange
-	s.Damaged = sy.condemnScrubbed
+	s.CheckChange = sy.checkChange
+	s.Quarantine = sy.condemnScrubbed
 
 	var err error
 	if sy.scrub, err = NewScrubber(s); err != nil {

@@ -231,7 +231,7 @@ func TestDroppedZipStaysRepaired(t *testing.T) {
 		}
 		r.add("abcd", 1000)
 		r.want("bcd", "")
-		if list, err := r.store.Damaged(); err != nil || len(list) != 1 || !list[0].Unnamed {
+		if list, err := r.store.Damaged(); err != nil || len(list) != 1 || !list[0].Unneeded {
 			r.t.Errorf("Damaged = %+v, %v; want one blob that needs no repair", list, err)
 		}
 	})

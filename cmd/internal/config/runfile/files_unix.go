@@ -16,7 +16,8 @@ func IsOwn(info fs.FileInfo) bool {
 	return ok && int(st.Uid) == os.Geteuid()
 }
 
-// isTrustedFile reports whether the file could have been written only by root or the current user.
+// isTrustedFile reports whether the file belongs to root or the current user, and is not
+// world-writable. It may be writable by its group.
 func isTrustedFile(info fs.FileInfo) bool {
 	st, ok := info.Sys().(*syscall.Stat_t)
 	return ok && (st.Uid == 0 || int(st.Uid) == os.Geteuid()) && info.Mode().Perm()&0o002 == 0
