@@ -240,8 +240,8 @@ func (f *tileFollower) advanceTree(ctx context.Context) error {
 	return nil
 }
 
-// storeHeadTiles stores the tiles needed to verify each head committed between f.tree and the newest
-// one, because another node may have served any of them to a client. A head whose tiles are
+// storeHeadTiles stores the tiles needed to verify each head committed between f.tree and the
+// newest one, because another node may have served any of them to a client. A head whose tiles are
 // unavailable is added to f.headGaps for a retry.
 func (f *tileFollower) storeHeadTiles(ctx context.Context, current head) {
 	// After this many consecutive failures, the remaining heads are deferred without an attempt.

@@ -28,9 +28,10 @@ func isPlausibleTile(t tlog.Tile, n int64) bool {
 	return tileInTree(t, 2*n+1<<20)
 }
 
-// headForTile returns a verified head whose tree contains t. If necessary, it looks for a newer head
-// in the catalog, then asks the peers, then the sources. This is needed because a client that has
-// seen a newer head on another node requests that tree's tiles to verify this node's older heads.
+// headForTile returns a verified head whose tree contains t. If necessary, it looks for a newer
+// head in the catalog, then asks the peers, then the sources. This is needed because a client that
+// has seen a newer head on another node requests that tree's tiles to verify this node's older
+// heads.
 func (adv *advancer) headForTile(ctx context.Context, t tlog.Tile, current head) (head, error) {
 	// The first attempt is a no-op that only rechecks the local heads, because a pending head
 	// (verified, but not yet committed) may already cover t.

@@ -70,8 +70,8 @@ func (db *DB) withSource(s *source) *advancer {
 // in the same call or an earlier one.
 //
 // If the head is newer and the tiles do not connect it to the committed one, the error matches
-// [ErrGap], and the tiles are still stored as far as possible. If the head contradicts the committed
-// head, OfferTiles reports a fork.
+// [ErrGap], and the tiles are still stored as far as possible. If the head contradicts the
+// committed head, OfferTiles reports a fork.
 func (db *DB) OfferTiles(ctx context.Context, signed []byte, tiles map[tlog.Tile][]byte) error {
 	offered := &offeredTiles{tiles: make(map[tileKey][]byte, len(tiles))}
 	for t, b := range tiles {

@@ -66,8 +66,8 @@ func (s *shared) catchPanic(what string, f func() error) (err error) {
 }
 
 // doShared runs f once for all concurrent callers with the same key. The context passed to f
-// expires after timeout or when the DB is closed. It is independent of the callers' contexts, so one
-// caller cannot cancel the work for the others.
+// expires after timeout or when the DB is closed. It is independent of the callers' contexts, so
+// one caller cannot cancel the work for the others.
 func (s *shared) doShared(ctx context.Context, key string, timeout time.Duration,
 	f func(context.Context) (any, error)) (any, error) {
 	if err := ctx.Err(); err != nil {

@@ -250,8 +250,8 @@ func (srcs *sources) fetchTile(ctx context.Context, t tlog.Tile, how attempt) ([
 	return nil, notFoundAsUnavailable(err)
 }
 
-// tileFrom asks s for t. If s does not have that partial tile, it falls back to the full one, as the
-// go command does. Peers need no fallback, because they truncate wider tiles themselves.
+// tileFrom asks s for t. If s does not have that partial tile, it falls back to the full one, as
+// the go command does. Peers need no fallback, because they truncate wider tiles themselves.
 func (srcs *sources) tileFrom(ctx context.Context, s *source, t tlog.Tile) ([]byte, error) {
 	size := t.W * tlog.HashSize
 	b, err := srcs.getShared(ctx, s, "/"+t.Path(), int64(size))

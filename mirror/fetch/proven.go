@@ -13,9 +13,10 @@ import (
 	"modmirror/mirror/store/gate"
 )
 
-// checkProvenUpload is the part of [Importer.checkUpload] for a public version that is uploaded with its
-// record. If the upload has no zip, it is accepted even if the rules refuse the version. The go
-// command may need that go.mod to load a module graph in which it then selects another version.
+// checkProvenUpload is the part of [Importer.checkUpload] for a public version that is uploaded
+// with its record. If the upload has no zip, it is accepted even if the rules refuse the version.
+// The go command may need that go.mod to load a module graph in which it then selects another
+// version.
 func (im *Importer) checkProvenUpload(ctx context.Context, o gate.Offer) (man artifact.Manifest, _ error) {
 	if im.IsPrivate(o.Module.Path) {
 		return man, fmt.Errorf("it is private in this mirror, and public in the source: %w", artifact.ErrPolicy)
@@ -28,9 +29,9 @@ func (im *Importer) checkProvenUpload(ctx context.Context, o gate.Offer) (man ar
 	return im.fetcher.catalog.Manifest(ctx, o.Module)
 }
 
-// checkGoModUpload is the part of [Importer.checkUpload] for a private version that is uploaded without its
-// zip. It accepts even a version that is refused or removed. The record takes the zip's hash from
-// o.ZipSum, so that the zip can be imported later.
+// checkGoModUpload is the part of [Importer.checkUpload] for a private version that is uploaded
+// without its zip. It accepts even a version that is refused or removed. The record takes the zip's
+// hash from o.ZipSum, so that the zip can be imported later.
 func (im *Importer) checkGoModUpload(ctx context.Context, o gate.Offer) (man artifact.Manifest, _ error) {
 	mv := o.Module
 	if o.Mod == nil || o.Zip != nil {

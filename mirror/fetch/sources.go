@@ -31,8 +31,8 @@ type Upstream interface {
 // access, the mirror's credentials are at fault rather than the client's. The client therefore gets
 // a 502, which is not cached, and the operator is alerted.
 type Sources struct {
-	// CallerRetries indicates that the caller retries failed requests, in which case an isolated failure
-	// raises no alarm. Set it before the first use.
+	// CallerRetries indicates that the caller retries failed requests, in which case an isolated
+	// failure raises no alarm. Set it before the first use.
 	CallerRetries bool
 
 	upstream Upstream

@@ -207,8 +207,8 @@ func (q Question) isStoredIn(man artifact.Manifest) bool {
 }
 
 // Check returns nil if clients may download a version. If q.LookUp is false, it may return
-// [ErrAgeUnknown]. If cacheable is false, the decision can change even while [Guard.Epoch] stays the
-// same, so it must not be cached.
+// [ErrAgeUnknown]. If cacheable is false, the decision can change even while [Guard.Epoch] stays
+// the same, so it must not be cached.
 func (m Module) Check(ctx context.Context, q Question) (cacheable bool, err error) {
 	ruling := m.Rule(q.Version)
 	if ruling.Refusal != nil {

@@ -8,9 +8,10 @@ import (
 	"modmirror/mirror/web/layout"
 )
 
-// RedirectToDocs redirects browsers from pkg.go.dev-style URLs, such as /IMPORT/PATH, to the equivalent
-// page on this site. All other requests go to next, so the GOPROXY protocol is unaffected. It does
-// not consult the catalog, so a redirect does not reveal whether a module exists.
+// RedirectToDocs redirects browsers from pkg.go.dev-style URLs, such as /IMPORT/PATH, to the
+// equivalent page on this site. All other requests go to next, so the GOPROXY protocol is
+// unaffected. It does not consult the catalog, so a redirect does not reveal whether a module
+// exists.
 func RedirectToDocs(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		isRead := r.Method == http.MethodGet || r.Method == http.MethodHead

@@ -127,8 +127,8 @@ func catalogOptions(readOnly bool) *bbolt.Options {
 // InspectBolt opens a bbolt file read-only, and passes a transaction to the check function. This is
 // safe even if the file is damaged, because a read-only open relies on the meta pages alone.
 //
-// Call InspectBolt before every open for writing. In that mode, bbolt turns an empty file into a new
-// database, and crashes on a truncated file.
+// Call InspectBolt before every open for writing. In that mode, bbolt turns an empty file into a
+// new database, and crashes on a truncated file.
 func InspectBolt(path string, opt bbolt.Options, check func(tx *bbolt.Tx) error) error {
 	opt.ReadOnly = true
 	opt.InitialMmapSize = 0

@@ -145,8 +145,8 @@ func (db *DB) Run(ctx context.Context) {
 	g.Wait()
 }
 
-// batchDelay is how long newly published versions are accumulated, so that they can share one commit
-// and one signed head.
+// batchDelay is how long newly published versions are accumulated, so that they can share one
+// commit and one signed head.
 const batchDelay = time.Second
 
 // appendPublished keeps appending newly published versions to the own log, so that later lookups of

@@ -60,8 +60,8 @@ func (s *signer) checkMark(ctx context.Context, tree tlog.Tree) (same bool, err 
 	return false, err
 }
 
-// checkNoRollback detects a rollback. It returns an error if any node has seen a signed head that is
-// not a prefix of the log at the given size.
+// checkNoRollback detects a rollback. It returns an error if any node has seen a signed head that
+// is not a prefix of the log at the given size.
 func (s *signer) checkNoRollback(ctx context.Context, size int64) error {
 	tree, err := s.tree(ctx, size)
 	if err == nil {
@@ -112,8 +112,9 @@ func (s *signer) writeMark(ctx context.Context, tree tlog.Tree) error {
 	return nil
 }
 
-// logContains reports whether tree is a prefix of the log. If the catalog cannot be read, it returns
-// true, because a read error is no evidence of a rollback. The catalog reports such errors itself.
+// logContains reports whether tree is a prefix of the log. If the catalog cannot be read, it
+// returns true, because a read error is no evidence of a rollback. The catalog reports such errors
+// itself.
 func (s *signer) logContains(ctx context.Context, tree tlog.Tree) bool {
 	st, err := s.Catalog.State(ctx)
 	if err != nil {

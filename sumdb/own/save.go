@@ -361,8 +361,8 @@ func (s *signer) release(ctx context.Context, row *artifact.OwnName, segment int
 	return rereadOnSuccess(err)
 }
 
-// rereadOnSuccess converts the nil result of a catalog command into [errChanged], so that the signer
-// rereads the catalog.
+// rereadOnSuccess converts the nil result of a catalog command into [errChanged], so that the
+// signer rereads the catalog.
 func rereadOnSuccess(err error) error {
 	if err == nil {
 		return errChanged

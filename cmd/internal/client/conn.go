@@ -84,8 +84,8 @@ func (c *Client) Dial(ctx context.Context) (*Conn, error) {
 	return &Conn{Link: link, Node: m}, nil
 }
 
-// DialWithRetries is like Dial, but sets up retries for a long-running command, which must survive a
-// node restart or a leader election.
+// DialWithRetries is like Dial, but sets up retries for a long-running command, which must survive
+// a node restart or a leader election.
 func (c *Client) DialWithRetries(ctx context.Context, retries outlast.Config) (*Conn, error) {
 	conn, err := c.Dial(ctx)
 	if err != nil {

@@ -10,9 +10,9 @@ import (
 	"modmirror/mirror/base/units"
 )
 
-// WrapValues wraps the duration, number, path and list flags in fs so that they accept values such as 7d
-// or ~/data. It also adds the old names of renamed flags. It can be called again after more flags
-// are declared.
+// WrapValues wraps the duration, number, path and list flags in fs so that they accept values such
+// as 7d or ~/data. It also adds the old names of renamed flags. It can be called again after more
+// flags are declared.
 func WrapValues(fs *pflag.FlagSet) {
 	fs.VisitAll(func(f *pflag.Flag) {
 		switch v := f.Value.(type) {

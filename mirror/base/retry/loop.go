@@ -42,8 +42,8 @@ type Loop struct {
 	// The default is [Of].
 	Judge func(error) *Fault
 
-	// BeforePause, if not nil, is called before each pause, with the error and the number of attempts so
-	// far.
+	// BeforePause, if not nil, is called before each pause, with the error and the number of
+	// attempts so far.
 	BeforePause func(err error, attempts int)
 }
 

@@ -25,8 +25,8 @@ type NearMatch struct {
 	Text     string
 }
 
-// NearMatches returns the advisories that may concern versions in use even though [Index.Match] does not
-// report them. The used map lists the versions in use, keyed by canonical module path.
+// NearMatches returns the advisories that may concern versions in use even though [Index.Match]
+// does not report them. The used map lists the versions in use, keyed by canonical module path.
 //
 // For example, an advisory for example.com/m/sub may mean a package in example.com/m or a separate
 // module. Only the module's files could settle that. Guessing could refuse unaffected modules, so

@@ -37,8 +37,8 @@ var knownSizes = []treeSize{
 // lets a new mirror infer that a version is old even if [knownSizes] is out of date.
 const maxRecordsPerDay = 500_000
 
-// RecordTime returns the latest time at which a record can have been added to its checksum database.
-// It returns the zero time if no tree head with a timestamp contains the record.
+// RecordTime returns the latest time at which a record can have been added to its checksum
+// database. It returns the zero time if no tree head with a timestamp contains the record.
 func (e *Enforcer) RecordTime(ctx context.Context, r artifact.Record) (time.Time, error) {
 	size, at, err := e.Catalog.DatedHead(ctx, r.Database, r.ID)
 

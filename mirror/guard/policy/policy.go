@@ -145,7 +145,8 @@ func (p *Policy) NextEnd(now time.Time) (next time.Time) {
 // Contact returns the value of the policy's top-level "contact" field.
 func (p *Policy) Contact() string { return p.contact }
 
-// DeniedVersions returns the versions of a module that deny rules list individually rather than by range.
+// DeniedVersions returns the versions of a module that deny rules list individually rather than by
+// range.
 func (p *Policy) DeniedVersions(modulePath string) (pinned []string) {
 	var buf [8]ruleEntry
 	for _, e := range p.byVersion.find(buf[:0], names.Fold(modulePath)) {

@@ -15,8 +15,8 @@ import (
 	"modmirror/mirror/base/task"
 )
 
-// LocalMirror is the edge's local mirror. The briefer uses it to list the stored modules and to save the
-// centre's information about each one (a [Briefing]).
+// LocalMirror is the edge's local mirror. The briefer uses it to list the stored modules and to
+// save the centre's information about each one (a [Briefing]).
 type LocalMirror interface {
 	// Modules returns the stored module paths that begin with prefix.
 	Modules(ctx context.Context, prefix string) ([]string, error)

@@ -235,8 +235,8 @@ func (c *ZipCache) chooseVictims(ctx context.Context) (victims []zipSnapshot, un
 	return victims, unconfirmed + oversizedUnconfirmed
 }
 
-// evictAll evicts zips, and returns how many it kept because the origin has no intact copy. It stops
-// as soon as the origin is unavailable.
+// evictAll evicts zips, and returns how many it kept because the origin has no intact copy. It
+// stops as soon as the origin is unavailable.
 func (c *ZipCache) evictAll(ctx context.Context, victims []zipSnapshot) (kept int, err error) {
 	if len(victims) == 0 {
 		return 0, nil

@@ -43,10 +43,10 @@ func newRenderLimiter(s *Site) *renderLimiter {
 	return c
 }
 
-// AcquireSlot waits for a rendering slot, which a handler needs in order to read a zip, parse code or
-// search. The work must stop when the returned context is done. The caller must call done exactly
-// once, before sending the page, so that a slow client cannot hold the slot. A caller that holds a
-// slot must not request a second one.
+// AcquireSlot waits for a rendering slot, which a handler needs in order to read a zip, parse code
+// or search. The work must stop when the returned context is done. The caller must call done
+// exactly once, before sending the page, so that a slow client cannot hold the slot. A caller that
+// holds a slot must not request a second one.
 //
 // There is one slot per four CPUs, with a minimum of one and a maximum of four. While clients are
 // downloading modules, each slot is kept idle 90% of the time.
@@ -79,8 +79,8 @@ func (s *Site) AcquireSlot(r *http.Request) (ctx context.Context, done func(), e
 	return ctx, done, nil
 }
 
-// SlotAcquirer returns a function that acquires a rendering slot like [Site.AcquireSlot], but ignores the
-// cancellation of r. Use it for work whose result other requests may be waiting for.
+// SlotAcquirer returns a function that acquires a rendering slot like [Site.AcquireSlot], but
+// ignores the cancellation of r. Use it for work whose result other requests may be waiting for.
 func (s *Site) SlotAcquirer(r *http.Request) func() (done func(), err error) {
 	return func() (func(), error) {
 		_, done, err := s.AcquireSlot(r.WithContext(context.WithoutCancel(r.Context())))

@@ -31,8 +31,8 @@ func findImage(m *browse.Module, name string) (f browse.File, contentType string
 
 // serveImage serves an image from a zip. The Content-Type is always a raster format, so a browser
 // will not execute the file, whatever it contains. A README may have many images, and there are few
-// rendering slots (see [layout.Site.AcquireSlot]). So a slot is held only to read the zip's directory,
-// not to send the image.
+// rendering slots (see [layout.Site.AcquireSlot]). So a slot is held only to read the zip's
+// directory, not to send the image.
 func (s *overviewHandler) serveImage(w http.ResponseWriter, r *http.Request, mv module.Version, name string) error {
 	if mv.Version == "" || imageTypes[strings.ToLower(path.Ext(name))] == "" {
 		layout.Redirect(w, r, layout.SourceURL(mv.Path, cmp.Or(mv.Version, "latest"), name))

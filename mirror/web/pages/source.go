@@ -164,8 +164,8 @@ func (s *sourcePage) loadDirectory(zip *stored.Zip, mv module.Version, pageNumbe
 	return nil
 }
 
-// serveRaw serves a file's raw contents. It holds a rendering slot (see [layout.Site.AcquireSlot]) only
-// while it decompresses each chunk, so that a slow client cannot block other pages.
+// serveRaw serves a file's raw contents. It holds a rendering slot (see [layout.Site.AcquireSlot])
+// only while it decompresses each chunk, so that a slow client cannot block other pages.
 func (p *codeHandler) serveRaw(w http.ResponseWriter, r *http.Request) error {
 	_, zip, name, err := p.openTarget(r, "/raw/")
 	if err != nil {

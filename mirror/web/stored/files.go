@@ -37,9 +37,9 @@ type Zip struct {
 // Zip opens the stored zip of a version. If the zip is refused or missing, the error is a
 // [layout.Error] with a link to a page that explains the refusal or offers to fetch it.
 //
-// The caller must not hold a rendering slot (see [layout.Site.AcquireSlot]). Zip calls acquireSlot to
-// get one if it has to read the zip's directory. Later operations on the zip do the same if their
-// results are not cached.
+// The caller must not hold a rendering slot (see [layout.Site.AcquireSlot]). Zip calls acquireSlot
+// to get one if it has to read the zip's directory. Later operations on the zip do the same if
+// their results are not cached.
 func (s *Modules) Zip(r *http.Request, mv module.Version, acquireSlot browse.Turn) (*Zip, error) {
 	content, err := s.Open(r, mv, artifact.Zip)
 	if guard.IsRefusal(err) {

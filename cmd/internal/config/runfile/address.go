@@ -8,7 +8,8 @@ import (
 	"strings"
 )
 
-// DialAddress converts a listen address into one to dial locally, such as ":3000" to "localhost:3000".
+// DialAddress converts a listen address into one to dial locally, such as ":3000" to
+// "localhost:3000".
 func DialAddress(addr string) string {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {

@@ -76,7 +76,8 @@ func CheckAddressFree(dir string, hasAddress func(Node) bool) error {
 	return nil
 }
 
-// ChoiceMessage returns a message that lists the running nodes and tells the operator how to choose one.
+// ChoiceMessage returns a message that lists the running nodes and tells the operator how to choose
+// one.
 func ChoiceMessage(all []Node) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%d mirrors run on this machine; choose one with --data-dir:", len(all))
@@ -86,9 +87,9 @@ func ChoiceMessage(all []Node) string {
 	return b.String()
 }
 
-// OtherUsersHint lists the mirrors that other users run, as a suffix for an error message. It returns
-// "" unless called by root. Another user's mirror is never selected automatically, because any user
-// can forge a run file.
+// OtherUsersHint lists the mirrors that other users run, as a suffix for an error message. It
+// returns "" unless called by root. Another user's mirror is never selected automatically, because
+// any user can forge a run file.
 func OtherUsersHint() string {
 	if os.Geteuid() != 0 {
 		return ""
