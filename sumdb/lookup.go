@@ -201,8 +201,8 @@ func (recs *records) verify(ctx context.Context, from *source, m module.Version,
 
 	v := recs.trees.view(ctx, proofHead.Tree)
 	// If the record came from outside the cluster, the peers probably lack its tiles too, so ask
-	// them last. The exception is when Config.Owner is nil: the sources may then be other nodes
-	// themselves, and further away than the peers.
+	// them last. The exception is when Config.Owner is nil. This node may then have no upstream
+	// access, and reach the database only through a distant node, so nearby peers are faster.
 	v.firstAttempt.peersLast = !from.peer && recs.Owner != nil
 	return v.prove(r)
 }

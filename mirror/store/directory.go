@@ -31,7 +31,7 @@ type directory struct {
 	onAdd atomic.Pointer[func(artifact.Digest)] // see [Store.OnAdd]
 
 	mu       sync.Mutex
-	lastFull time.Time // guarded by mu; see Full
+	lastFull time.Time // when a write last failed for lack of space; guarded by mu
 }
 
 // Dir returns the data directory.

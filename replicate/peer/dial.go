@@ -82,7 +82,7 @@ func (l *Link) clientTLS(proto string) *tls.Config {
 				return r
 			}
 			if s.NegotiatedProtocol != proto {
-				return Refuse(WrongProtocol, "the node there does not speak %s: it runs a version that is too different", proto)
+				return Refuse(WrongProtocol, "the node there does not speak %s: it runs an incompatible version", proto)
 			}
 			return nil
 		},

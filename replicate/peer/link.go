@@ -50,7 +50,7 @@ type Config struct {
 	// The remaining fields are set only by tests.
 	now              func() time.Time
 	handshakeTimeout time.Duration
-	maxRetryDelay    time.Duration      // maximum average delay between attempts to form or join a cluster
+	maxRetryDelay    time.Duration      // cap on the backoff, before jitter, when forming or joining a cluster
 	afterStep        func(string) error // test hook, called after each step of Form is saved to disk
 }
 

@@ -65,7 +65,7 @@ func (db *DB) Tile(ctx context.Context, name, path string) (data []byte, signed 
 
 	if !cached {
 		var relayed bool
-		const private = false // this argument matters only for lookups
+		const private = false // whether a relayed lookup may return a private record; unused for tiles
 		t.data, relayed, err = db.localOrRelayed(ctx, name, path, private, func(ctx context.Context) ([]byte, error) {
 			return db.awaitTile(ctx, t.Tile)
 		})

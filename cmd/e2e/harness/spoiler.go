@@ -43,10 +43,9 @@ const (
 	LateTile        Fault = "tile 404 for a second" // affects only checksum database tiles
 )
 
-const (
-	noFault         Fault = ""
-	unlimitedFaults       = -1 // a value of Spoiler.faultsLeft
-)
+const noFault Fault = ""
+
+const unlimitedFaults = -1 // a value of Spoiler.faultsLeft
 
 // QuickFaults lists the faults that apply to any kind of server and that a client detects without a
 // timeout.
