@@ -99,8 +99,8 @@ func (s *bucketSource) fill(ctx context.Context, to *copier, store *store.Store,
 	if err != nil {
 		return s.manifest, err
 	}
-	isAvailable := func(b listedBlob) bool { return sizes[b.index] == b.ref.Size || store.Has(b.ref) }
-	if err := c.requireBlobs(isAvailable); err != nil {
+	inBackup := func(b listedBlob) (bool, error) { return sizes[b.index] == b.ref.Size, nil }
+	if err := c.requireBlobs(store, inBackup); err != nil {
 		return s.manifest, err
 	}
 

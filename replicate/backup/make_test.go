@@ -366,3 +366,27 @@ func TestResumedRestoreChecksStoredZips(t *testing.T) {
 		}
 	}
 }
+
+// An operator who is told that a file is missing may discard a backup that is only unreadable.
+func TestRestoreTellsUnreadableFromMissing(t *testing.T) {
+	s := newStopped(t, 1, "package m\n", "package m\n")
+	from := filepath.Join(t.TempDir(), "backup")
+	s.backup(from, func(c *replicate.Catalog) (*Source, error) { return FromStopped(t.Context(), s.dir, c) })
+
+	zips, err := filepath.Glob(filepath.Join(from, "blobs/sha256/*/*"))
+	must(t, err)
+	shard := filepath.Dir(zips[0])
+
+	must(t, os.RemoveAll(shard))
+	_, err = s.restore(from, t.TempDir())
+	if !errors.Is(err, artifact.ErrRefused) || !strings.Contains(err.Error(), "is missing") {
+		t.Errorf("restore without a zip: %v, want a missing file", err)
+	}
+
+	// Unlike a lack of permissions, a link to itself also stops root.
+	must(t, os.Symlink(filepath.Base(shard), shard))
+	_, err = s.restore(from, t.TempDir())
+	if !errors.Is(err, artifact.ErrUnavailable) || !strings.Contains(err.Error(), "symbolic links") {
+		t.Errorf("restore of an unreadable zip: %v, want the system's error", err)
+	}
+}
