@@ -55,7 +55,7 @@ func (n Node) ReadStarted() (*Started, error) {
 	return full.Started, nil
 }
 
-// IsTrusted reports whether a file could have been written only by root or the current user.
+// IsTrusted reports whether a file belongs to root or the current user, and is not world-writable.
 func IsTrusted(path string) bool {
 	info, err := os.Stat(path)
 	return err == nil && isTrustedFile(info)
