@@ -23,10 +23,36 @@ func Either(err error, others ...error) error {
 		}
 	}
 
-	if err == nil || best == own {
+	if err == nil || best == nil {
 		return err
 	}
-	return best.withErr(err)
+	if best == own && best.suspectedSince.IsZero() {
+		return err
+	}
+
+	combined := best.withErr(err)
+	combined.suspectedSince = commonOutageStart(append([]error{err}, others...))
+	return combined
+}
+
+// commonOutageStart returns since when all the sources of errs seem to have been failing. It
+// returns the zero time if one of them has only had an isolated failure.
+func commonOutageStart(errs []error) (latest time.Time) {
+	for _, err := range errs {
+		f, ok := errors.AsType[*Fault](err)
+		if !ok {
+			continue
+		}
+
+		start := f.outageStart()
+		if start.IsZero() {
+			return time.Time{}
+		}
+		if start.After(latest) {
+			latest = start
+		}
+	}
+	return latest
 }
 
 // windowUsed ranks faults for [Either]; lower is better. It returns how much of the retry window

@@ -25,6 +25,7 @@
 package retry
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -45,6 +46,10 @@ type Fault struct {
 	Since time.Time
 	// NotBefore is the earliest time to retry according to the host's Retry-After header, or zero.
 	NotBefore time.Time
+
+	// suspectedSince is when the host's failures began, if Since is zero only because the host may
+	// have recovered while no request was sent; see streak.unconfirmed.
+	suspectedSince time.Time
 
 	status int // the HTTP status; 0 if there was no response
 	// counted is true if a [Host] on this or another node has already recorded the failure, so that
@@ -134,6 +139,10 @@ func MarkStatus(err error, status int, h http.Header) error {
 	}
 	return f
 }
+
+// outageStart returns when the host's outage began, even if that outage is only suspected. It
+// returns the zero time for an isolated failure.
+func (f *Fault) outageStart() time.Time { return cmp.Or(f.Since, f.suspectedSince) }
 
 // withErr returns a copy of f that wraps err.
 func (f *Fault) withErr(err error) *Fault {

@@ -67,11 +67,18 @@ func (l Loop) Do(ctx context.Context, f func(context.Context) error) error {
 		defer cancel()
 	}
 
-	firstFailure := time.Now()
+	firstFailure, attemptBegan := time.Now(), start
 	for attempts := 1; err != nil; attempts++ {
 		fault := l.judge(err)
 		if fault == nil {
 			break
+		}
+
+		// Confirming a suspected outage takes another attempt. That is not worth the client's time
+		// if attempts are slow, for example because another source stalls.
+		if time.Since(attemptBegan) > freshFor {
+			fault = fault.withErr(err)
+			fault.Since = fault.outageStart()
 		}
 
 		wait, ok := l.pause(fault, firstFailure, attempts)
@@ -85,6 +92,8 @@ func (l Loop) Do(ctx context.Context, f func(context.Context) error) error {
 		if !artifact.Sleep(ctx, wait) {
 			return finalError(err, fault, firstFailure)
 		}
+
+		attemptBegan = time.Now()
 		err = f(ctx)
 	}
 	return err

@@ -91,6 +91,10 @@ func (h *Host) noteFailure(key string, f *Fault) error {
 	h.endTrial()
 
 	f.Since = h.failingSince(file, now)
+	if f.Since.IsZero() && h.hostStreak.unconfirmed {
+		f.suspectedSince = h.hostStreak.since
+	}
+
 	f.counted = true
 	// Clear the status in case f is passed to Note again. A fault that is both counted and has an
 	// HTTP status normally comes from another mirror, which is reporting that its own upstream is

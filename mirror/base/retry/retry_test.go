@@ -594,3 +594,47 @@ func TestHostWhoseBodiesAllBreakOffIsDown(t *testing.T) {
 		}
 	})
 }
+
+// While the first source stalls, the second is asked so seldom that its outage is never confirmed.
+// That must neither prolong the first source's retries nor cut them short.
+func TestStalledSourceWithFallbackThatIsDown(t *testing.T) {
+	for _, c := range []struct {
+		name         string
+		stalledFor   time.Duration // 0 for an isolated failure
+		wantAttempts int
+	}{
+		{"one stall", 0, 2},
+		{"a new outage", time.Second, 2},
+		{"a long outage", time.Hour, 1},
+	} {
+		for _, fallbackFirst := range []bool{false, true} {
+			synctest.Test(t, func(t *testing.T) {
+				fallback := newServer(t, during(time.Hour, func() (time.Duration, error) { return 0, status(503) }))
+				fallback.getAll("earlier", failingAfter)
+
+				var since time.Time
+				if c.stalledFor > 0 {
+					since = time.Now().Add(-c.stalledFor)
+				}
+
+				attempts := 0
+				_ = Loop{Window: DefaultWindow}.Do(t.Context(), func(ctx context.Context) error {
+					attempts++
+					if attempts > 1 {
+						return nil
+					}
+
+					time.Sleep(15 * time.Second)
+					stalled, down := MarkSince(status(504), since), fallback.once(ctx, "file")
+					if fallbackFirst {
+						return Either(down, stalled)
+					}
+					return Either(stalled, down)
+				})
+				if attempts != c.wantAttempts {
+					t.Errorf("%s, fallback first %v: %d attempts, want %d", c.name, fallbackFirst, attempts, c.wantAttempts)
+				}
+			})
+		}
+	}
+}
