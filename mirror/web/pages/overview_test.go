@@ -186,6 +186,10 @@ func TestRefusedZip(t *testing.T) {
 	s.Add("example.com/m@v1.1.0", files).Refusal = &artifact.RemovedError{}
 	s.login = "reader"
 	s.wants("example.com/m@v1.0.0/a.png", 403)
+	if n := s.Reviews.Load(); n > 0 {
+		t.Errorf("a reader has made the mirror open a refused zip %d times", n)
+	}
+
 	s.login = "admin"
 	s.wants("example.com/m@v1.1.0/a.png", 403)
 	s.wants("example.com/m@v1.0.0", 200)

@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -32,6 +33,8 @@ var Released = time.Date(2026, 11, 26, 11, 0, 0, 0, time.UTC)
 
 // Fake implements [stored.Viewer].
 type Fake struct {
+	Reviews atomic.Int32 // counts the calls of OpenRefused
+
 	mu       sync.Mutex // guards the fields below
 	versions map[module.Version]*Version
 	audit    []string
@@ -195,6 +198,7 @@ func (f *Fake) Open(r *http.Request, mv module.Version, k artifact.Kind) (*mirro
 
 // OpenRefused implements [stored.Viewer].
 func (f *Fake) OpenRefused(r *http.Request, mv module.Version) (*mirror.Content, error) {
+	f.Reviews.Add(1)
 	return f.open(r, mv, f.lookup(mv).Zip)
 }
 
