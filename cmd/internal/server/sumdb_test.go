@@ -31,6 +31,7 @@ func idleNodes(s *harness.Cluster) (out []*Node) {
 			s.T.Fatal(err)
 		}
 		c.Listen = cn.Listen
+		c.Limits.RetryFor = 0 // a node that lacks a tile must fail at once
 		wg.Go(func() {
 			n, err := Open(s.T.Context(), c, slog.New(slog.DiscardHandler))
 			if err != nil {
