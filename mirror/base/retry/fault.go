@@ -47,8 +47,8 @@ type Fault struct {
 	// NotBefore is the earliest time to retry according to the host's Retry-After header, or zero.
 	NotBefore time.Time
 
-	// suspectedSince is when the host's failures began, if Since is zero only because the host may
-	// have recovered while no request was sent; see streak.unconfirmed.
+	// suspectedSince is when the host's failures began. It is set instead of Since if they span a
+	// whole retry window, but the host may have recovered in between; see streak.unconfirmed.
 	suspectedSince time.Time
 
 	status int // the HTTP status; 0 if there was no response

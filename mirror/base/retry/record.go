@@ -91,7 +91,8 @@ func (h *Host) noteFailure(key string, f *Fault) error {
 	h.endTrial()
 
 	f.Since = h.failingSince(file, now)
-	if f.Since.IsZero() && h.hostStreak.unconfirmed {
+	seemsDown := h.hostStreak.unconfirmed && now.Sub(h.hostStreak.since) >= h.window
+	if f.Since.IsZero() && seemsDown {
 		f.suspectedSince = h.hostStreak.since
 	}
 

@@ -638,3 +638,26 @@ func TestStalledSourceWithFallbackThatIsDown(t *testing.T) {
 		}
 	}
 }
+
+// A source can recover from a short outage while the attempt waits for a slow fallback.
+func TestSlowFallbackDoesNotHideRecovery(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newServer(t, during(28*time.Second, func() (time.Duration, error) { return 0, status(503) }))
+		for i := range 8 {
+			_ = s.once(t.Context(), fmt.Sprint("earlier", i))
+			time.Sleep(2 * time.Second)
+		}
+		time.Sleep(freshFor)
+
+		err := Loop{Window: DefaultWindow}.Do(t.Context(), func(ctx context.Context) error {
+			err := s.once(ctx, "file")
+			if err != nil {
+				time.Sleep(12 * time.Second) // the fallback
+			}
+			return err
+		})
+		if err != nil {
+			t.Errorf("an outage of 28s fails a request: %v", err)
+		}
+	})
+}
