@@ -171,11 +171,17 @@ func TestFollowerIsKilled(t *testing.T) {
 			ms = append(ms, s.AddRandom(r, fmt.Sprintf("example.com/r%d/m%d", round, i)))
 		}
 		p := c.start()
+		follows := func() bool { return strings.Contains(p.Output(), "following a feed") }
+		mustFollow := round%4 == 0 // on a slow machine, most other kills come during the start
+		if mustFollow && !harness.Poll(time.Minute, follows) {
+			t.Fatalf("the process does not begin to follow\n%s", p.Output())
+		}
+
 		c.fill(source, ms[max(0, len(ms)-9):], r)
 		wait := time.NewTimer(time.Duration(r.Int64N(int64(600 * time.Millisecond))))
 		<-wait.C // a random delay, not a wait for a condition
 		p.Kill()
-		if strings.Contains(p.Output(), "following a feed") {
+		if follows() {
 			begun++
 		}
 	}

@@ -93,8 +93,11 @@ func TestSpoilerFaults(t *testing.T) {
 
 			s.SpoilOne(1, c.fault)
 			got := get(ctx, "/tile/1")
-			if c.fault == BrokenBody && c.http2 { // the kernel resets a closed connection that has unread frames
-				got = strings.Replace(got, "bo reset", "bo EOF", 1)
+			if c.fault == BrokenBody && c.http2 {
+				// The kernel resets a closed connection that has unread frames. And the server writes
+				// frames in the background, so the close can come before the half of the body.
+				got = strings.Replace(got, "reset", "EOF", 1)
+				got = strings.Replace(got, "200 EOF", "200 bo EOF", 1)
 			}
 			if got != c.want {
 				t.Errorf("the first answer is %q, want %q", got, c.want)

@@ -122,7 +122,10 @@ type mutantRunner struct {
 
 // green runs tests without a mutant. Each must exist, run and pass.
 func (h *mutantRunner) green(ctx context.Context, pkg string, tests []string) error {
-	out, err := h.test(ctx, mutant{pkg: pkg, tests: tests})
+	together := *h
+	together.limit *= 5 // this run has the tests of all mutants in the package
+
+	out, err := together.test(ctx, mutant{pkg: pkg, tests: tests})
 	if err != nil {
 		return err
 	}
