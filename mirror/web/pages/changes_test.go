@@ -5,6 +5,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/web/layout"
@@ -85,12 +86,16 @@ func TestChangesHaveLimits(t *testing.T) {
 	f := storedtest.New()
 	f.Add("a.org/m@v1.0.0", nil)
 	f.Add("a.org/m@v1.1.0", files)
-	ask := asker(t, f)
-	ask("", "/diff/a.org/m", 200, "<code>cgo</code>", "Not checked for new imports", "Too large to compare here",
-		"More changes are not shown", "file=f090", "page=2")
-	ask("", "/diff/a.org/m?page=2", 200, "f099", "!page=3")
-	ask("", "/diff/a.org/m?file=0line", 200, "more bytes are not shown")
-	ask("", "/diff/a.org/m?file=0lines", 200, "<td>1000</td>")
+
+	// Simulated time stands still during the work, so a slow machine reaches no time limit first.
+	synctest.Test(t, func(t *testing.T) {
+		ask := asker(t, f)
+		ask("", "/diff/a.org/m", 200, "<code>cgo</code>", "Not checked for new imports", "Too large to compare here",
+			"More changes are not shown", "file=f090", "page=2")
+		ask("", "/diff/a.org/m?page=2", 200, "f099", "!page=3")
+		ask("", "/diff/a.org/m?file=0line", 200, "more bytes are not shown")
+		ask("", "/diff/a.org/m?file=0lines", 200, "<td>1000</td>")
+	})
 }
 
 func TestImportsAreBoundedInBytes(t *testing.T) {
