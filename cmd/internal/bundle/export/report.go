@@ -3,6 +3,7 @@ package export
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"golang.org/x/mod/module"
@@ -51,6 +52,9 @@ func (r Report) Print(w io.Writer) error {
 	var b strings.Builder
 	for _, p := range r.Problems {
 		fmt.Fprintf(&b, "left out %s: %s\n", module.Version{Path: p.Module, Version: p.Version}, p.Reason)
+	}
+	if slices.ContainsFunc(r.Problems, func(p warm.Problem) bool { return p.Module == toolchain }) {
+		b.WriteString("if your builds do not download their Go toolchain, export with --platform none\n")
 	}
 
 	fmt.Fprintf(&b, "wrote %s (%s) in %.1f s\n", strings.Join(r.Files, ", "), disk.Size(r.Bytes), r.Seconds)
