@@ -394,8 +394,8 @@ func TestBackupOfDamagedNode(t *testing.T) {
 	wantFailure(s, "is not available", "backup", dest, "--data-dir", s.Data)
 }
 
-// A backup contains no secret of the cluster, and other users cannot read it.
-func TestBackupHasNoSecrets(t *testing.T) {
+// A backup does not contain the cluster token, and other users cannot read it.
+func TestBackupIsPrivate(t *testing.T) {
 	t.Parallel()
 	r := rand.New(rand.NewPCG(27, 28))
 	s, _ := stockedSite(t, r, 2)
