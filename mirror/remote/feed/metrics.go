@@ -30,9 +30,9 @@ func newMetrics(r prometheus.Registerer, f *Follower) *metrics {
 	var set metric.Set
 	m := &metrics{
 		entries: set.CounterVec("modmirror_feed_entries_total",
-			"Entries of the followed feed, by outcome. Retries count too.", "outcome"),
+			"Entries of the followed index, by outcome. Retries count too.", "outcome"),
 		failures: set.Counter("modmirror_feed_failures_total",
-			"Attempts in which the feed was unreadable or all its versions failed."),
+			"Attempts in which the index was unreadable or all its versions failed."),
 	}
 	// Create each series now, so that it is exported as 0 before its first increment.
 	for _, o := range []string{outcomeDone, outcomeSkipped, outcomeRefused, outcomeFailed} {
@@ -50,13 +50,13 @@ func newMetrics(r prometheus.Registerer, f *Follower) *metrics {
 			}
 			return float64(s.Through.UnixMicro()) / 1e6
 		})
-	status.Flag("modmirror_feed_leading", "1 if this node follows the feed for its cluster.",
+	status.Flag("modmirror_feed_leading", "1 if this node follows the index for its cluster.",
 		func(s Status) bool { return s.State != StateWaiting })
-	status.Flag("modmirror_feed_failing", "1 if this node's last attempt to follow the feed failed.",
+	status.Flag("modmirror_feed_failing", "1 if this node's last attempt to follow the index failed.",
 		func(Status) bool { return f.isFailing() })
-	status.Gauge("modmirror_feed_refused", "Versions of the feed that failed verification and will be retried.",
+	status.Gauge("modmirror_feed_refused", "Versions of the index that failed verification and will be retried.",
 		func(s Status) float64 { return float64(s.Refused) })
-	status.Gauge("modmirror_feed_failed", "Versions of the feed that could not be fetched, and are tried again.",
+	status.Gauge("modmirror_feed_failed", "Versions of the index that could not be fetched, and are tried again.",
 		func(s Status) float64 { return float64(s.Failed) })
 
 	set.MustRegister(r)
