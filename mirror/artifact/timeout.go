@@ -32,6 +32,11 @@ func ExplainTimeout(ctx context.Context, log *slog.Logger, source string, err er
 
 // Sleep waits for d. It returns false if ctx is done first.
 func Sleep(ctx context.Context, d time.Duration) bool {
+	// In tests with simulated time, timers that are already due can crash Go's race detector.
+	if d <= 0 {
+		return ctx.Err() == nil
+	}
+
 	select {
 	case <-time.After(d):
 		return true
