@@ -110,6 +110,9 @@ func TestForgedCommit(t *testing.T) {
 	n.lose(ref) // a forged blob can still be restored after its loss
 	n.want(forgedPath, 403, "the cluster has committed")
 	n.servesGenuine()
+
+	// Wait for the first repair, or it could heal the second damage too.
+	n.until(func(p upkeep.Progress) bool { return p.Missing == 1 && n.Health().Healed == 1 })
 	n.spoil("flip", ref)
 	n.store.ForgetVerified(ref.Digest)
 	if _, err := n.OpenBlob(t.Context(), ref); !errors.Is(err, fs.ErrNotExist) { // it reports the damage
