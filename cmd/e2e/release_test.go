@@ -15,11 +15,22 @@ import (
 // The files release*_test.go have the real binary of a release write something, and this tree read
 // it. Keep them on their release when a newer one comes, because its files stay in use.
 
-// releaseSite returns a copy of s that runs the nodes and commands of the third release.
-func releaseSite(t *testing.T, s *harness.Site) *harness.Site {
+// forRecentReleases runs a parallel subtest for each release that has a bucket, bundles, edges and
+// logins. The subtest is named after the release's commit.
+func forRecentReleases(t *testing.T, test func(t *testing.T, commit string)) {
+	for _, commit := range []string{harness.ThirdRelease, harness.FourthRelease} {
+		t.Run(commit, func(t *testing.T) {
+			t.Parallel()
+			test(t, commit)
+		})
+	}
+}
+
+// releaseSite returns a copy of s that runs the nodes and commands of a release.
+func releaseSite(t *testing.T, s *harness.Site, commit string) *harness.Site {
 	t.Helper()
 	old := *s
-	old.Bin = harness.Release(t, harness.ThirdRelease).Bin
+	old.Bin = harness.Release(t, commit).Bin
 	return &old
 }
 

@@ -12,7 +12,7 @@ import (
 )
 
 // releaseBucket is a bucket with the continuous backup, the zips and the own checksum database of a
-// stopped node of the third release.
+// stopped node of a release.
 type releaseBucket struct {
 	*harness.Company
 	modules ruledModules
@@ -21,10 +21,10 @@ type releaseBucket struct {
 	serve   []string // the node's flags
 }
 
-func newReleaseBucket(t *testing.T) *releaseBucket {
+func newReleaseBucket(t *testing.T, commit string) *releaseBucket {
 	t.Helper()
 	s := harness.NewCompany(t, 0)
-	old := releaseSite(t, s.Site)
+	old := releaseSite(t, s.Site, commit)
 	b := &releaseBucket{Company: s, modules: addRuledModules(s)}
 	_, b.reach = servedBucket(t)
 	b.serve = append([]string{s.KeyFlag(), s.PrivateFlag(), "--bucket", "s3://test", "--own-sumdb-bucket"}, b.reach...)
@@ -63,9 +63,13 @@ func (b *releaseBucket) checkOwnSumDB(p *harness.Process, records int64) {
 // The bucket of a release serves a restore by this tree, and a node of this tree goes on with it.
 func TestBucketOfRelease(t *testing.T) {
 	t.Parallel()
+	forRecentReleases(t, testBucketOfRelease)
+}
+
+func testBucketOfRelease(t *testing.T, commit string) {
 	t.Run("restore", func(t *testing.T) {
 		t.Parallel()
-		b := newReleaseBucket(t)
+		b := newReleaseBucket(t, commit)
 
 		fetched := b.Vault.Count(zipAt(b.modules.private))
 		p := b.restore()
@@ -77,7 +81,7 @@ func TestBucketOfRelease(t *testing.T) {
 	})
 	t.Run("upgrade", func(t *testing.T) {
 		t.Parallel()
-		b := newReleaseBucket(t)
+		b := newReleaseBucket(t, commit)
 
 		p, later := b.Start(b.serve...), b.AddPublic("later")
 		zip := b.Want(p, zipAt(later), http.StatusOK)

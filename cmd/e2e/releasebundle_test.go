@@ -20,8 +20,12 @@ import (
 // rules, and the next one, which is split and encrypted.
 func TestBundlesOfRelease(t *testing.T) {
 	t.Parallel()
+	forRecentReleases(t, testBundlesOfRelease)
+}
+
+func testBundlesOfRelease(t *testing.T, commit string) {
 	g := newAirGap(t)
-	old, modules, entries := releaseSite(t, g.Site), addRuledModules(g.Company), g.PrivateFlag()
+	old, modules, entries := releaseSite(t, g.Site, commit), addRuledModules(g.Company), g.PrivateFlag()
 	identity, err := age.GenerateX25519Identity()
 	if err != nil {
 		t.Fatal(err)

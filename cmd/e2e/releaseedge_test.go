@@ -44,18 +44,22 @@ func (o *branchOffice) awaitLedger(version, token string) {
 	}, func() string { return out })
 }
 
-// releaseBinaries returns modmirror of the third release, and of this tree.
-func releaseBinaries(t *testing.T) (old, current string) {
+// releaseBinaries returns modmirror of a release, and of this tree.
+func releaseBinaries(t *testing.T, commit string) (old, current string) {
 	t.Helper()
 	s := harness.NewSite(t)
-	return releaseSite(t, s).Bin, s.Bin
+	return releaseSite(t, s, commit).Bin, s.Bin
 }
 
 // An edge is upgraded while its centre is away. It has the files, rules and tokens of the old edge,
 // and later sends the ledger rows that the old edge could not send.
 func TestEdgeDirectoryOfRelease(t *testing.T) {
 	t.Parallel()
-	old, current := releaseBinaries(t)
+	forRecentReleases(t, testEdgeDirectoryOfRelease)
+}
+
+func testEdgeDirectoryOfRelease(t *testing.T, commit string) {
+	old, current := releaseBinaries(t, commit)
 	o := newOfficeOf(t, old)
 	modules := addRuledModules(o.Company)
 	token, unsent := o.Reader("builder", harness.CompanyHost), o.Reader("latecomer", harness.CompanyHost)
@@ -66,7 +70,8 @@ func TestEdgeDirectoryOfRelease(t *testing.T) {
 	o.Want(harness.CompanyLogin(edge, unsent), modAt(modules.private), http.StatusOK)
 	modules.refuse(o.Site)
 	o.Becomes(edge, zipAt(modules.removed), http.StatusForbidden)
-	o.Await("removal in the edge's catalog", func() bool { // that release loses rules that are only in memory when it stops
+	// The third release loses rules that are only in memory when it stops.
+	o.Await("removal in the edge's catalog", func() bool {
 		return strings.Contains(harness.ReadFile(t, filepath.Join(o.dir, catalog.Name)), "licence")
 	}, edge.Output)
 	o.cut()
@@ -86,7 +91,11 @@ func TestEdgeDirectoryOfRelease(t *testing.T) {
 // Edges and centres may be upgraded in any order. Rights, rules and the ledger cross the link.
 func TestEdgeLinkWithRelease(t *testing.T) {
 	t.Parallel()
-	old, current := releaseBinaries(t)
+	forRecentReleases(t, testEdgeLinkWithRelease)
+}
+
+func testEdgeLinkWithRelease(t *testing.T, commit string) {
+	old, current := releaseBinaries(t, commit)
 	for _, tt := range []struct{ name, centre, edge string }{
 		{"old edge", current, old},
 		{"old centre", old, current},

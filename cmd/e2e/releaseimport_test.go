@@ -6,13 +6,18 @@ import (
 	"testing"
 )
 
-// The command of this tree imports into a node of a release, which has no batches, and the reverse.
+// The command of this tree imports into a node of a release, and the reverse. The third release has
+// no batches.
 func TestImportWithRelease(t *testing.T) {
 	t.Parallel()
+	forRecentReleases(t, testImportWithRelease)
+}
+
+func testImportWithRelease(t *testing.T, commit string) {
 	for _, oldNode := range []bool{true, false} {
 		s := newMoveSite(t)
 		all := stockVersions(s, "example.com/m", 40)
-		node, command := s.Site, releaseSite(t, s.Site)
+		node, command := s.Site, releaseSite(t, s.Site, commit)
 		if oldNode {
 			node, command = command, node
 		}

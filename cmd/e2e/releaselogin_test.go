@@ -23,8 +23,12 @@ import (
 // token, and logout revokes it and restores the settings.
 func TestLoginOfRelease(t *testing.T) {
 	t.Parallel()
+	forRecentReleases(t, testLoginOfRelease)
+}
+
+func testLoginOfRelease(t *testing.T, commit string) {
 	s := harness.NewCompany(t, 0)
-	old := releaseSite(t, s.Site)
+	old := releaseSite(t, s.Site, commit)
 	p := s.Start(s.KeyFlag(), s.PrivateFlag())
 	s.Signed(p)
 	pasted := s.Reader("dev", harness.CompanyHost)

@@ -105,9 +105,8 @@ func TestRollingUpgrade(t *testing.T) {
 		})
 		data.checkOldBackup()
 	})
-	t.Run(harness.ThirdRelease, func(t *testing.T) {
-		t.Parallel()
-		data := startCompany(t, harness.ThirdRelease)
+	forRecentReleases(t, func(t *testing.T, commit string) {
+		data := startCompany(t, commit)
 		people := seedPeople(data)
 		upgrade(data.Cluster, data.release, func(step string) {
 			data.check(step)

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -32,6 +33,7 @@ import (
 	"modmirror/mirror/remote/edge"
 	"modmirror/mirror/remote/feed"
 	"modmirror/mirror/remote/rules"
+	"modmirror/mirror/store/bucket/buckettest"
 	"modmirror/mirror/store/upkeep"
 	"modmirror/mirror/warm"
 	"modmirror/mirror/web/browse/diff"
@@ -62,6 +64,7 @@ func TestReleasedJSON(t *testing.T) {
 
 	d.End(d.node.Process)
 	d.addStopped()
+	d.addBucket()
 	d.addMembership()
 	d.addTypes()
 
@@ -309,6 +312,23 @@ func (d *documents) addOffline(dir string) {
 	d.End(p)
 }
 
+// addBucket adds the commands that need a node with a bucket.
+func (d *documents) addBucket() {
+	bucket := httptest.NewServer(&buckettest.Handler{Memory: &buckettest.Memory{}})
+	defer bucket.Close()
+
+	key, there := d.Write("bucket-key", "test-key"), "--data-dir="+filepath.Join(d.Dir, "with-bucket")
+	p := d.Start(there, "--bucket=s3://test", "--bucket-endpoint", bucket.URL,
+		"--bucket-access-key-file", key, "--bucket-secret-key-file", key)
+	d.Does("signing-key", there) // waits until the feature level has risen
+
+	d.command("bucket take-over", api.TakeOver{}, "--yes", there)
+	d.command("sumdb unbind", struct {
+		Names []api.Unbound `json:"names"`
+	}{}, "--yes", there)
+	d.End(p)
+}
+
 // addMembership adds the commands that change the members of a cluster.
 func (d *documents) addMembership() {
 	s := harness.PolicySite{Cluster: harness.NewCluster(d.T, 3)}
@@ -363,6 +383,7 @@ func (d *documents) addTypes() {
 		"body of POST /v1/device/poll":     account.DevicePoll{},
 		"body of POST /v1/edge/poll":       edge.Poll{},
 		"body of POST /v1/edge/readers":    edge.Credentials{},
+		"body of POST /v1/edge/modules":    edge.Modules{},
 		"body of POST /v1/edge/feed":       edge.Feed{},
 		"body of POST /v1/edge/ledger":     edge.Batch{},
 
@@ -372,6 +393,7 @@ func (d *documents) addTypes() {
 		"POST /v1/edge/poll":    edge.News{},
 		"POST /v1/edge/readers": edge.Readers{},
 		"POST /v1/edge/sums":    edge.Sums{},
+		"POST /v1/edge/modules": edge.Briefings{},
 
 		"message to --refusals-to":     downloads.Refusal{},
 		"rules of an edge or a bundle": rules.Rules{},

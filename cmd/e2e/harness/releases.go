@@ -19,6 +19,7 @@ const (
 	FirstRelease  = "5844b85"
 	SecondRelease = "2bacdab"  // adds private modules, tokens, the policy and the own checksum database
 	ThirdRelease  = "3ce9d491" // adds the bucket, bundles, edges, logins and waivers
+	FourthRelease = "7a5baca7" // adds feature level 12, edge protocol 2 and imports in batches
 )
 
 // OldRelease is modmirror as it was at a commit.
