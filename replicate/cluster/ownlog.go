@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"math"
 	"net/http"
 	"slices"
 	"time"
@@ -41,40 +42,40 @@ func (l *RaftLog) HandleOwn(answer func(ctx context.Context, name, path string, 
 	}))
 }
 
-// AskOwn gets a tile or a lookup for the cluster's own checksum database from a member that has
-// applied more of the Raft log than this node. If no member can answer, the error matches
-// [artifact.ErrUnavailable].
+// AskOwn gets a tile or a lookup for the cluster's own checksum database from another member. If no
+// member can answer, the error matches [artifact.ErrUnavailable].
 func (l *RaftLog) AskOwn(ctx context.Context, name, path string, private bool) ([]byte, error) {
 	body, err := json.Marshal(ownLogRequest{Name: name, Path: path, Private: private})
 	if err != nil {
 		return nil, err
 	}
-	ownIndex, err := l.Replica.Catalog.Applied(ctx)
-	if err != nil {
-		return nil, err
-	}
-
-	var ahead []peer.Member
-	applied := map[string]uint64{}
-	for _, m := range l.Members.Nearest() {
-		s, seen, ok := l.Members.LastStatus(m.ID)
-		// Always consider the leader. It may be ahead even if its last status, which can be seconds
-		// old, does not show that.
-		mayBeAhead := s.Applied > ownIndex || s.ActiveLeader
-		if ok && seen.Healthy && mayBeAhead {
-			ahead = append(ahead, m)
-			applied[m.ID] = s.Applied
-		}
-	}
-	slices.SortStableFunc(ahead, func(a, b peer.Member) int { return cmp.Compare(applied[b.ID], applied[a.ID]) })
 
 	const maxAttempts = 2
-	for _, m := range ahead[:min(len(ahead), maxAttempts)] {
+	members := l.Members.mostCurrent()
+	for _, m := range members[:min(len(members), maxAttempts)] {
 		if b, err := l.askOwn(ctx, m, body); err == nil {
 			return b, nil
 		}
 	}
 	return nil, fmt.Errorf("no other node has the answer: %w", artifact.ErrUnavailable)
+}
+
+// mostCurrent returns the other members that are not known to be unreachable: first the leader, and
+// then the others by how much of the Raft log they have applied. A polled status can be seconds old,
+// so a member that seems to be no further than this node is included too.
+func (m *Members) mostCurrent() []peer.Member {
+	leader, _ := m.Leader()
+	members := slices.DeleteFunc(m.Nearest(), func(o peer.Member) bool { return m.Silent(o.ID) })
+
+	applied := map[string]uint64{}
+	for _, o := range members {
+		status, _, _ := m.LastStatus(o.ID)
+		applied[o.ID] = status.Applied
+	}
+	applied[leader.ID] = math.MaxUint64
+
+	slices.SortStableFunc(members, func(a, b peer.Member) int { return cmp.Compare(applied[b.ID], applied[a.ID]) })
+	return members
 }
 
 func (l *RaftLog) askOwn(ctx context.Context, m peer.Member, question []byte) ([]byte, error) {
