@@ -219,8 +219,13 @@ func TestCachesKeepUnconfirmedZips(t *testing.T) {
 	}
 
 	withCaches(t, func(t *testing.T, c caches) {
-		_, refs := c.fill("m", 2*cacheFits)
+		n := c.nodes[1].serving().n
+		mods, refs := c.fill("m", 2*cacheFits)
 		c.awaitFit(refs)
+		for _, m := range mods {
+			c.awaits(m.String()+" is confirmed", func() bool { return n.backup.isConfirmed(t.Context(), m) })
+		}
+
 		c.bucket.SetFault(func(_ context.Context, op buckettest.Op, name string) error {
 			if strings.HasPrefix(name, bucket.Blobs) && op == buckettest.Put {
 				return buckettest.ErrDenied
@@ -228,7 +233,6 @@ func TestCachesKeepUnconfirmedZips(t *testing.T) {
 			return nil
 		})
 		// An ack for a publication that is not committed yet leaves such a zip.
-		n := c.nodes[1].serving().n
 		unpublished := c.add("acked", 1, cachedZipSize)[0]
 		zip := append([]byte("PK\x03\x04"+strings.Repeat("\x00", 26)+unpublished.String()+"/"), make([]byte, 1000)...)
 		d, err := n.store.Create(int64(len(zip)))
