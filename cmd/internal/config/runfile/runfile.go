@@ -172,7 +172,8 @@ func read(path string, trusted bool) (node Node, err error) {
 	if err != nil {
 		return node, err
 	}
-	trustsFile := isTrustedFile(info) || trusted && sameOwner(info, dir)
+	isWorldWritable := info.Mode().Perm()&0o002 != 0
+	trustsFile := isTrustedFile(info) || trusted && sameOwner(info, dir) && !isWorldWritable
 	trustsDir := trusted || isTrustedFile(dir)
 	if !info.Mode().IsRegular() || !trustsFile || !trustsDir {
 		return node, fmt.Errorf("%s belongs to another user", path)

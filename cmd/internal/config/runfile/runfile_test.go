@@ -28,6 +28,17 @@ func TestPlantedRunningFile(t *testing.T) {
 	if r, err := read(path, false); err != nil || r.DataDir != "/x" {
 		t.Fatalf("an own file: %+v, %v", r, err)
 	}
+
+	if err := os.Chmod(path, 0o666); err != nil {
+		t.Fatal(err)
+	}
+	if r, err := read(path, trustDirOwner); err == nil {
+		t.Errorf("read(a world-writable file of the directory's owner) = %+v, want an error", r)
+	}
+	if err := os.Chmod(path, 0o644); err != nil {
+		t.Fatal(err)
+	}
+
 	plant := func(path string) error { return os.Chmod(path, 0o777) }
 	if os.Getuid() == 0 {
 		plant = func(path string) error { return os.Chown(path, 4321, -1) }
