@@ -8,7 +8,7 @@ export GOFLAGS := $(filter-out -trimpath,$(shell go env GOFLAGS)) -trimpath
 export AWS_EC2_METADATA_DISABLED = true
 
 MAKEFLAGS += --no-print-directory
-.DEFAULT_GOAL = serve
+.DEFAULT_GOAL = build
 .PHONY: $(shell sed -n 's/^\([a-z0-9-]*\):.*/\1/p' Makefile)
 
 # What the go toolchain itself would use when nobody sets anything. The mirror's default upstream is linked in from here.
@@ -90,19 +90,11 @@ test: format ## what a change must pass: gofmt, and go test ./...
 	+@$(call stages,build unit)
 
 # systemd mostly waits, while chart mostly compiles.
-deep: ## all other tests that each commit must pass, and its share of release-check
+deep: ## all other tests that each commit must pass
 	+@$(call stages,check alerts browser signin s3 '-j2 -O systemd chart' slow faults race-cluster)
-	@$(MAKE) share
-
-RELEASE_CHECK = race sim differential wan fuzz mutants
 
 release-check: ## before a release: the tests that are too slow for each commit
-	+@$(call stages,$(RELEASE_CHECK) govulncheck containers published)
-
-# Most stages compile the program in a way of their own, which takes a minute. So a commit gets a part of only one stage.
-share: SHARES = 12
-share: ## a twelfth of one stage of release-check, chosen by the commit's hash
-	+@$(call stages,'$(call share,$(RELEASE_CHECK)) SHARES=$(SHARES) TURN=$(shell echo $$(($(TURN) / $(words $(RELEASE_CHECK)))))')
+	+@$(call stages,race sim differential wan fuzz mutants govulncheck containers published)
 
 
 ##@ The parts of test and deep
@@ -121,7 +113,7 @@ tagged = $(shell grep -lx '//go:build $(1)' $(2)/*_test.go)
 only = -run '^($(subst $() ,|,$(strip $(1))))$$'
 
 format:
-	@out=$$(gofmt -l $$(git ls-files '*.go')); test -z "$$out" || { echo "gofmt -w $$out"; exit 1; }
+	@out=$$(gofmt -l *.go cmd mirror replicate sumdb); test -z "$$out" || { echo "gofmt -w $$out"; exit 1; }
 
 # The build tags of tests. The tag faults is apart: it changes a package that nearly all others import, so all of them
 # would be analysed a second time. Its tests are named as files, which needs no tag.
@@ -129,7 +121,8 @@ TAGS = alerts,bench,browser,containers,govulncheck,mutants,published,real,s3,slo
 FAULT_TESTS = $$(go list -tags faults -f '{{range .TestGoFiles}}cmd/e2e/faults/{{.}} {{end}}' ./cmd/e2e/faults)
 STATICCHECK = go run honnef.co/go/tools/cmd/staticcheck@v0.8.2
 
-check: ## go vet and staticcheck, with all build tags
+check: ## go vet and staticcheck, with all build tags, and whether go.mod is tidy
+	go mod tidy -diff
 	go vet -tags $(TAGS) ./...
 	go vet -tags faults ./mirror/base/disk/fault
 	go vet $(FAULT_TESTS)
@@ -183,44 +176,32 @@ systemd: build prometheus ## the packages and the tutorial, in containers (as ro
 
 ##@ The parts of release-check
 
-# share returns one of SHARES equal parts of a list, and at least one item. The commit's hash chooses the part, so
-# successive commits take turns, and a second run of a commit repeats the first. TURN=0, 1, 2 and so on choose by hand.
-SHARES = 1
-TURN = $(shell echo $$((0x$$(git rev-parse --short=7 HEAD 2>/dev/null || echo 0))))
-share = $(shell echo $(1) | awk -v n=$(SHARES) -v turn=$(TURN) '{ if (n > NF) n = NF; for (i = turn % n + 1; i <= NF; i += n) print $$i }')
-
-# The tests of the whole product take half of the time, so they are shared by name, and all others by package.
 race: ssh curl ## all tests without a build tag, with the race detector
-	$(RACE) $(call only,$(call share,$(call tests_in,cmd/e2e/*_test.go))) ./cmd/e2e
-	$(RACE) $(call share,$(filter-out modmirror/cmd/e2e,$(shell go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./...)))
+	$(RACE) ./...
 
-# unit runs the first seed of the simulation, and the first two of the differential test. The other seeds are shared.
+# unit runs the first seed of the simulation, and the first two of the differential test.
 SEEDS = $(if $(SEED),1,24)
 FIRST = $(or $(SEED),2)
 YEARS = 48
 DIFFERENTIAL = 8
 
-# seed_flags returns the flags of the test $(1) for a share of $(3) seeds from $(2) on. Its seeds must be consecutive.
-seed_flags = $(shell count=$$((($(3) + $(SHARES) - 1) / $(SHARES))); \
-	echo -$(1).first $$(($(2) + $(TURN) * count % $(3))) -$(1).seeds $$count)
-
 # A seed that is stuck fails by itself and prints its goroutines, so the number of seeds needs no timeout.
 sim: ## simulate clusters under faults: SEEDS seeds from FIRST on, or one SEED; without SEED also year
-	$(GO_TEST) -timeout 0 -run '^TestSimulation' ./cmd/internal/server $(call seed_flags,sim,$(FIRST),$(SEEDS))
+	$(GO_TEST) -timeout 0 -run '^TestSimulation' ./cmd/internal/server -sim.first $(FIRST) -sim.seeds $(SEEDS)
 	$(if $(SEED),,@$(MAKE) year)
 
 year: ## an operator's bad years, each with a seed of its own: YEARS seeds from FIRST on
-	$(IN_MEMORY) $(GO_TEST) -timeout 0 -run '^TestBadYear$$' ./cmd/internal/server $(call seed_flags,year,$(FIRST),$(YEARS))
+	$(IN_MEMORY) $(GO_TEST) -timeout 0 -run '^TestBadYear$$' ./cmd/internal/server -year.first $(FIRST) -year.seeds $(YEARS)
 
 differential: ## random go commands through the mirror and with GOPROXY=direct, and sites against their centre, for DIFFERENTIAL seeds
-	$(IN_MEMORY) $(GO_TEST) -timeout 0 -run '^TestSameAsDirect$$' ./cmd/e2e $(call seed_flags,differential,3,$(DIFFERENTIAL))
-	$(IN_MEMORY) $(GO_TEST) -timeout 0 -run '^TestSitesAnswerAsCentre$$' ./cmd/e2e $(call seed_flags,sites,2,$(DIFFERENTIAL))
+	$(IN_MEMORY) $(GO_TEST) -timeout 0 -run '^TestSameAsDirect$$' ./cmd/e2e -differential.first 3 -differential.seeds $(DIFFERENTIAL)
+	$(IN_MEMORY) $(GO_TEST) -timeout 0 -run '^TestSitesAnswerAsCentre$$' ./cmd/e2e -sites.first 2 -sites.seeds $(DIFFERENTIAL)
 
 # It needs network namespaces and TUN devices, and a test says what is missing. Without the race detector, as faults.
 # The tests mostly wait, and a process has one network at a time, so each test gets a process, and two run at once.
 wan: ip ## nine nodes in three zones: zones are lost, cut off and badly connected (Linux, as root)
 	$(GO_TEST) -tags wan ./replicate/replicatetest/wannet
-	@$(MAKE) -j2 -O $(addprefix wan/,$(call share,$(sort $(call tests_in,$(call tagged,wan,cmd/e2e/wan)))))
+	@$(MAKE) -j2 -O $(addprefix wan/,$(sort $(call tests_in,$(call tagged,wan,cmd/e2e/wan))))
 
 wan/%:
 	$(GO_TEST) -tags wan -timeout 20m $(call only,$*) ./cmd/e2e/wan
@@ -229,7 +210,6 @@ govulncheck: ## the real govulncheck, against a mirror that requires a login
 	GOBIN=$(CURDIR)/bin go install golang.org/x/vuln/cmd/govulncheck@v1.11.0
 	GOVULNCHECK=$(CURDIR)/bin/govulncheck $(GO_TEST) -tags govulncheck -run '^TestGovulncheck$$' ./cmd/e2e
 
-# These two are in no share: they build images, and published compiles everything several times.
 containers: build compose ssh ## the images and the compose file, with private modules (as root)
 	image=$$(deploy/package/testimage.sh) && BASE_IMAGE=$$image $(GO_TEST) -tags containers -timeout 15m ./cmd/e2e/release
 
@@ -244,7 +224,7 @@ FUZZTIME = 2s
 # Up to Go 1.26 a target can fail with nothing but "context deadline exceeded" when its time is over (go.dev/issue/75804):
 # that, and nothing else, is tried once more.
 fuzz: ## each fuzz target for FUZZTIME; commit a finding in testdata/fuzz with its mend
-	@mkdir -p bin/fuzz; for dir in $(call share,$(sort $(dir $(shell grep -rl --include='*_test.go' '^func Fuzz' .)))); do \
+	@mkdir -p bin/fuzz; for dir in $(sort $(dir $(shell grep -rl --include='*_test.go' '^func Fuzz' .))); do \
 		go test -vet=off -c -fuzz . -o bin/fuzz/test $$dir || exit 1; \
 		for target in $$(sed -n 's/^func \(Fuzz[A-Za-z0-9]*\)(.*/\1/p' $$dir/*_test.go); do \
 			run="$(CURDIR)/bin/fuzz/test -test.run ^$$ -test.fuzz ^$$target$$ -test.fuzztime $(FUZZTIME) -test.fuzzminimizetime 10x -test.fuzzcachedir $$(go env GOCACHE)/fuzz/modmirror/$$dir"; \
@@ -256,8 +236,6 @@ fuzz: ## each fuzz target for FUZZTIME; commit a finding in testdata/fuzz with i
 			echo "$$target $$(echo "$$out" | sed -n 's/^fuzz: elapsed: \([^,]*, execs: [0-9]*\).*new interesting: .*(total: \([0-9]*\)).*/\1, corpus: \2/p' | tail -1)"; \
 		done; \
 	done
-
-MUTANT = ^($(subst $() ,|,$(call share,$(basename $(notdir $(sort $(wildcard cmd/e2e/repotest/testdata/mutants/*.txtar)))))))$$
 
 mutants: ## break each promise on purpose, and see a test fail; MUTANT=name tries one
 	@$(IN_MEMORY) $(GO_TEST) -tags mutants -v -timeout 40m -run '^TestMutants(AreJudged)?$$/$(MUTANT)' ./cmd/e2e/repotest

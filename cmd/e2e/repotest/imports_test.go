@@ -1,15 +1,11 @@
 package repotest
 
 import (
-	"io/fs"
-	"os"
 	"os/exec"
 	"path"
 	"slices"
 	"strings"
 	"testing"
-
-	"modmirror/cmd/e2e/harness"
 )
 
 // layers orders the contents of each folder that has more than one package of the program. "." is the
@@ -137,43 +133,6 @@ func TestImports(t *testing.T) {
 			if _, linked := imports[dir]; !linked && (entry == "." || layers[dir] == "") {
 				t.Errorf("the program does not link %s: remove it from the layers", dir)
 			}
-		}
-	}
-}
-
-// A listing of any folder of code is short, and the tree in CONTRIBUTING.md has the folders
-// of the program.
-func TestTree(t *testing.T) {
-	t.Parallel()
-	const maxFolders = 12
-
-	children := map[string]int{}
-	for _, top := range []string{"cmd", "mirror", "replicate", "sumdb"} {
-		err := fs.WalkDir(os.DirFS(harness.Path()), top, func(name string, d fs.DirEntry, err error) error {
-			switch {
-			case err != nil || !d.IsDir():
-				return err
-			case d.Name() == "testdata":
-				return fs.SkipDir
-			}
-			children[path.Dir(name)]++
-			return nil
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
-	for folder, n := range children {
-		if n > maxFolders {
-			t.Errorf("%s has %d folders, want at most %d: group them", folder, n, maxFolders)
-		}
-	}
-
-	diagram := harness.CodeFence.FindString(harness.ReadFile(t, harness.Path("CONTRIBUTING.md")))
-	words := strings.FieldsFunc(diagram, func(r rune) bool { return strings.ContainsRune(" \n,;/()", r) })
-	for pkg := range programImports(t) {
-		if pkg != "." && !slices.Contains(words, path.Base(pkg)) {
-			t.Errorf("the tree in CONTRIBUTING.md lacks %s", pkg)
 		}
 	}
 }

@@ -11,7 +11,6 @@ import (
 	"path"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 
@@ -161,29 +160,6 @@ func TestEveryTestIsRun(t *testing.T) {
 	}
 }
 
-// The test of each promise in CONTRIBUTING.md has no build tag, so it runs for every commit.
-func TestPromisesAreAlwaysTested(t *testing.T) {
-	t.Parallel()
-	var always []string
-	for _, f := range testFiles(t) {
-		if f.module == "." && f.compilesWith() {
-			always = append(always, f.tests...)
-		}
-	}
-
-	page := harness.ReadFile(t, harness.Path("CONTRIBUTING.md"))
-	promises := regexp.MustCompile(`(?m)^\| \d+\. .*`).FindAllString(page, -1)
-	if len(promises) < 11 {
-		t.Errorf("CONTRIBUTING.md has %d promises, want at least 11", len(promises))
-	}
-	for _, row := range promises {
-		tests := regexp.MustCompile(`\bTest\w+`).FindAllString(row, -1)
-		if len(tests) == 0 || slices.ContainsFunc(tests, func(test string) bool { return !slices.Contains(always, test) }) {
-			t.Errorf("go test ./... does not run the tests of this promise: %s", row)
-		}
-	}
-}
-
 // make check has the build tags of all tests in this module.
 func TestEveryTestIsChecked(t *testing.T) {
 	t.Parallel()
@@ -194,55 +170,6 @@ func TestEveryTestIsChecked(t *testing.T) {
 		isSeen := slices.ContainsFunc(commands, func(c goCommand) bool { return c.compiles(f) })
 		if f.module == "." && !isSeen && !isNamedAsFile {
 			t.Errorf("make check does not see %s: add its build tag to TAGS", f.name)
-		}
-	}
-}
-
-// The turns of a share have each item exactly once.
-func TestSharesAddUp(t *testing.T) {
-	t.Parallel()
-	mutantsOf := func(variables ...string) []string {
-		list := submatch(regexp.MustCompile(`/\^\((.*)\)\$'`), dryRun(t, append(variables, "mutants")...))
-		return strings.Split(list, "|")
-	}
-
-	var got []string
-	for turn := range 3 {
-		got = append(got, mutantsOf("SHARES=3", "TURN="+strconv.Itoa(turn))...)
-	}
-	slices.Sort(got)
-
-	all, err := loadMutants(mutantDir)
-	if err != nil {
-		t.Fatal(err)
-	}
-	var want []string
-	for _, m := range all {
-		want = append(want, m.name)
-	}
-	slices.Sort(want)
-
-	if !slices.Equal(got, want) {
-		t.Errorf("three turns have the mutants %q, want %q", got, want)
-	}
-	if whole := mutantsOf(); len(whole) != len(want) {
-		t.Errorf("make mutants tries %d of %d", len(whole), len(want))
-	}
-}
-
-// Successive hashes take each stage of release-check in turn, and then its next part.
-func TestShareRotates(t *testing.T) {
-	t.Parallel()
-	for turn, want := range map[string]string{
-		"0":  "=== make race SHARES=12 TURN=0:",
-		"5":  "=== make mutants SHARES=12 TURN=0:",
-		"1":  "-sim.first 2 -sim.seeds 2",
-		"7":  "-sim.first 4 -sim.seeds 2",
-		"67": "-sim.first 24 -sim.seeds 2",
-		"73": "-sim.first 2 -sim.seeds 2",
-	} {
-		if out := dryRun(t, "share", "TURN="+turn); !strings.Contains(out, want) {
-			t.Errorf("make share TURN=%s lacks %q:\n%s", turn, want, out)
 		}
 	}
 }

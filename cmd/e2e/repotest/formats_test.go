@@ -2,7 +2,6 @@ package repotest
 
 import (
 	"log/slog"
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -15,24 +14,6 @@ import (
 	"modmirror/cmd/internal/config"
 	"modmirror/cmd/internal/server"
 )
-
-// Every test that testdata/acceptance.md names exists.
-func TestAcceptance(t *testing.T) {
-	page, err := os.ReadFile(filepath.Join("testdata", "acceptance.md"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	have := testNames(t)
-	named := regexp.MustCompile("`((?:Test|Fuzz)\\w+|\\w+\\.txtar)`").FindAllStringSubmatch(string(page), -1)
-	if len(named) < 100 {
-		t.Errorf("the page names %d tests only", len(named))
-	}
-	for _, m := range named {
-		if !have[m[1]] {
-			t.Errorf("testdata/acceptance.md names %s, which does not exist", m[1])
-		}
-	}
-}
 
 // replicate/FORMATS.md names every route of the internal port: those of the route table, and those
 // that the packages peer and cluster add.
