@@ -84,14 +84,15 @@ stages = for stage in $(1); do start=$$(date +%s); $(MAKE) $$stage || exit 1; \
 	echo "=== make $$stage: $$(($$(date +%s) - start)) s" | tee -a $(STAGE_TIMES); done
 
 quick: format ## before a commit: go test -short ./...
-	$(IN_MEMORY) go test -short -p 3 ./...
+	$(IN_MEMORY) $(QUICK_BUILD) go test -vet=off -short -p 4 ./...
 
+# Tests of clusters mostly wait, so more of them run at a time than a small machine has cores.
 test: format ## what a change must pass: gofmt, and go test ./...
-	+@$(call stages,build unit)
+	$(IN_MEMORY) $(QUICK_BUILD) go test -vet=off -p 4 -parallel 4 ./...
 
 # systemd mostly waits, while chart mostly compiles.
 deep: ## all other tests that each commit must pass
-	+@$(call stages,check alerts browser signin s3 '-j2 -O systemd chart' slow faults race-cluster)
+	+@$(call stages,unprivileged check long alerts browser signin s3 '-j2 -O systemd chart' slow faults race-cluster)
 
 release-check: ## before a release: the tests that are too slow for each commit
 	+@$(call stages,race sim differential wan fuzz mutants govulncheck containers published)
@@ -103,6 +104,10 @@ release-check: ## before a release: the tests that are too slow for each commit
 # election then waits for the fsync of another test. slow, faults, wan and systemd use the real disk.
 IN_MEMORY = $(shell test "$$(df -Pk /dev/shm 2>/dev/null | awk 'NR == 2 { print $$4 }')" -gt 4194304 2>/dev/null && \
 	! grep -qs ' /dev/shm .*noexec' /proc/mounts && echo TMPDIR=/dev/shm)
+
+# Most of the time of a first make test goes into compiling. Without inlining and debug information, our packages compile
+# a third faster. The flag is in GOFLAGS, so that the go commands of tests find these packages in the cache.
+QUICK_BUILD = GOFLAGS="$(GOFLAGS) '-gcflags=modmirror/...=-l -dwarf=false'"
 
 GO_TEST = go test -vet=off -count=1
 
@@ -117,7 +122,7 @@ format:
 
 # The build tags of tests. The tag faults is apart: it changes a package that nearly all others import, so all of them
 # would be analysed a second time. Its tests are named as files, which needs no tag.
-TAGS = alerts,bench,browser,containers,govulncheck,mutants,published,real,s3,slow,soak,systemd,wan
+TAGS = alerts,bench,browser,containers,govulncheck,long,mutants,published,real,s3,slow,soak,systemd,wan
 FAULT_TESTS = $$(go list -tags faults -f '{{range .TestGoFiles}}cmd/e2e/faults/{{.}} {{end}}' ./cmd/e2e/faults)
 STATICCHECK = go run honnef.co/go/tools/cmd/staticcheck@v0.8.2
 
@@ -130,15 +135,19 @@ check: ## go vet and staticcheck, with all build tags, and whether go.mod is tid
 	$(STATICCHECK) -tags faults ./mirror/base/disk/fault
 	$(STATICCHECK) $(FAULT_TESTS)
 
-# Tests of clusters mostly wait, so more of them run at a time than a small machine has processors.
-unit: ssh curl ## go test ./...
-	$(IN_MEMORY) go test -vet=off -p 3 -parallel 4 -timeout 20m ./...
+unprivileged: ## the quick tests as an ordinary user, without .git and with 64 MB of /dev/shm (as root)
+	$(QUICK_BUILD) .ci/unprivileged
+
+LONG_FILES = $(shell grep -rlx --include='*_test.go' '//go:build long' cmd mirror replicate sumdb)
+
+long: ssh curl ## the long scenarios: backups, recovery, edges, bundles, full disks, git hosts
+	@$(IN_MEMORY) $(GO_TEST) -tags long -p 2 -parallel 4 -timeout 20m $(call only,$(call tests_in,$(LONG_FILES))) $(sort $(addprefix ./,$(dir $(LONG_FILES))))
 
 slow: balancers squid ## upgrades from older commits, which it compiles; the limits of memory; HAProxy, nginx and squid; the blob store on the real disk
-	$(GO_TEST) -tags slow -timeout 20m $(call only,$(call tests_in,$(call tagged,slow,cmd/e2e))) ./cmd/e2e
+	$(GO_TEST) -tags long,slow -timeout 20m $(call only,$(call tests_in,$(call tagged,slow,cmd/e2e))) ./cmd/e2e
 	$(GO_TEST) ./mirror/store ./mirror/base/disk
 
-RACE = $(IN_MEMORY) CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 go test -race -vet=off -parallel 3 -timeout 40m
+RACE = $(IN_MEMORY) CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 go test -race -tags long -vet=off -parallel 3 -timeout 40m
 
 race-cluster: ## the race detector on the cluster's code, with the quick tests
 	$(RACE) -short ./cmd/internal/server ./mirror ./mirror/fetch/... ./mirror/store/... ./replicate/... ./sumdb/...
@@ -176,10 +185,10 @@ systemd: build prometheus ## the packages and the tutorial, in containers (as ro
 
 ##@ The parts of release-check
 
-race: ssh curl ## all tests without a build tag, with the race detector
+race: ssh curl ## the tests of test and long, with the race detector
 	$(RACE) ./...
 
-# unit runs the first seed of the simulation, and the first two of the differential test.
+# CI runs the first seed of the simulation, and the first two of the differential test.
 SEEDS = $(if $(SEED),1,24)
 FIRST = $(or $(SEED),2)
 YEARS = 48
@@ -187,15 +196,15 @@ DIFFERENTIAL = 8
 
 # A seed that is stuck fails by itself and prints its goroutines, so the number of seeds needs no timeout.
 sim: ## simulate clusters under faults: SEEDS seeds from FIRST on, or one SEED; without SEED also year
-	$(GO_TEST) -timeout 0 -run '^TestSimulation' ./cmd/internal/server -sim.first $(FIRST) -sim.seeds $(SEEDS)
+	$(GO_TEST) -tags long -timeout 0 -run '^TestSimulation' ./cmd/internal/server -sim.first $(FIRST) -sim.seeds $(SEEDS)
 	$(if $(SEED),,@$(MAKE) year)
 
 year: ## an operator's bad years, each with a seed of its own: YEARS seeds from FIRST on
-	$(IN_MEMORY) $(GO_TEST) -timeout 0 -run '^TestBadYear$$' ./cmd/internal/server -year.first $(FIRST) -year.seeds $(YEARS)
+	$(IN_MEMORY) $(GO_TEST) -tags long -timeout 0 -run '^TestBadYear$$' ./cmd/internal/server -year.first $(FIRST) -year.seeds $(YEARS)
 
 differential: ## random go commands through the mirror and with GOPROXY=direct, and sites against their centre, for DIFFERENTIAL seeds
-	$(IN_MEMORY) $(GO_TEST) -timeout 0 -run '^TestSameAsDirect$$' ./cmd/e2e -differential.first 3 -differential.seeds $(DIFFERENTIAL)
-	$(IN_MEMORY) $(GO_TEST) -timeout 0 -run '^TestSitesAnswerAsCentre$$' ./cmd/e2e -sites.first 2 -sites.seeds $(DIFFERENTIAL)
+	$(IN_MEMORY) $(GO_TEST) -tags long -timeout 0 -run '^TestSameAsDirect$$' ./cmd/e2e -differential.first 3 -differential.seeds $(DIFFERENTIAL)
+	$(IN_MEMORY) $(GO_TEST) -tags long -timeout 0 -run '^TestSitesAnswerAsCentre$$' ./cmd/e2e -sites.first 2 -sites.seeds $(DIFFERENTIAL)
 
 # It needs network namespaces and TUN devices, and a test says what is missing. Without the race detector, as faults.
 # The tests mostly wait, and a process has one network at a time, so each test gets a process, and two run at once.
@@ -208,7 +217,7 @@ wan/%:
 
 govulncheck: ## the real govulncheck, against a mirror that requires a login
 	GOBIN=$(CURDIR)/bin go install golang.org/x/vuln/cmd/govulncheck@v1.11.0
-	GOVULNCHECK=$(CURDIR)/bin/govulncheck $(GO_TEST) -tags govulncheck -run '^TestGovulncheck$$' ./cmd/e2e
+	GOVULNCHECK=$(CURDIR)/bin/govulncheck $(GO_TEST) -tags long,govulncheck -run '^TestGovulncheck$$' ./cmd/e2e
 
 containers: build compose ssh ## the images and the compose file, with private modules (as root)
 	image=$$(deploy/package/testimage.sh) && BASE_IMAGE=$$image $(GO_TEST) -tags containers -timeout 15m ./cmd/e2e/release

@@ -1,3 +1,5 @@
+//go:build long
+
 package e2e
 
 import (
@@ -18,15 +20,6 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/replicate/backup"
 )
-
-// wantFailure runs a modmirror command that must fail with the given text.
-func wantFailure(s *harness.Site, says string, args ...string) {
-	s.T.Helper()
-	out, errs, err := s.Modmirror(args...)
-	if err == nil || !strings.Contains(errs, says) {
-		s.T.Errorf("modmirror %q: %v, want a refusal with %q\n%s%s", args, err, says, out, errs)
-	}
-}
 
 // backUp makes a backup to dest, from the source that args select.
 func backUp(s *harness.Site, dest string, args ...string) (r backup.Report) {

@@ -1,3 +1,5 @@
+//go:build long
+
 package e2e
 
 import (
@@ -20,13 +22,6 @@ func wantAbsent(s harness.PolicySite, out, part string) {
 	if strings.Contains(out, part) {
 		s.T.Errorf("want no %q in:\n%s", part, out)
 	}
-}
-
-// wantOnPage waits until a page of p contains text.
-func wantOnPage(s harness.PolicySite, p *harness.Process, path, text string) {
-	s.T.Helper()
-	var body string
-	s.Await(text+" in "+path, func() bool { _, body = s.Get(p, path); return strings.Contains(body, text) }, func() string { return body })
 }
 
 func TestMalwareBlockInCluster(t *testing.T) {

@@ -1,8 +1,8 @@
+//go:build long
+
 package e2e
 
 import (
-	"io"
-	"net/http"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -15,31 +15,6 @@ import (
 func certificateFlags(a *harness.Authority, name string) []string {
 	at := func(file string) string { return filepath.Join(a.Dir, file) }
 	return []string{"--tls-ca", at("ca.pem"), "--tls-cert", at(name + ".pem"), "--tls-key", at(name + ".key")}
-}
-
-// ownArgs returns the command line of a node that authenticates with the flags in trust.
-func ownArgs(s *harness.Cluster, n *harness.Node, trust []string, join string) []string {
-	args := []string{"--data-dir", n.Dir, "--node-id", n.Name, "--peer-listen", n.Peer, "--drain-delay", "0s", "--upstream", s.Upstream.URL(), "--sumdb", s.DB.Key()}
-	if join != "" {
-		args = append(args, "--join", join)
-	}
-	return append(args, trust...)
-}
-
-// wantUnready waits until n says with 503 why it is not ready.
-func wantUnready(s *harness.Cluster, n *harness.Node, want string) {
-	s.T.Helper()
-	code, last := 0, ""
-	s.Await("a 503 of "+n.Name+" that says "+want, func() bool {
-		resp, err := http.Get(n.URL + "/readyz")
-		if err != nil {
-			return false
-		}
-		defer resp.Body.Close()
-		b, err := io.ReadAll(resp.Body)
-		code, last = resp.StatusCode, string(b)
-		return err == nil && code == 503 && strings.Contains(last, want)
-	}, func() string { return last })
 }
 
 // Nodes with the operator's certificates form a cluster. A node with an expired certificate is

@@ -1,4 +1,5 @@
-// Package e2e tests the whole product, with real processes and the real go command.
+// Package e2e tests the whole product, with real processes and the real go command. Most
+// scenarios have the build tag "long", and are run by "make long".
 //
 // Two subpackages need only Go:
 //

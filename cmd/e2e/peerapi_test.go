@@ -92,3 +92,12 @@ func TestInternalPort(t *testing.T) {
 		t.Errorf("after all that: %v", err)
 	}
 }
+
+// ownArgs returns the command line of a node that authenticates with the flags in trust.
+func ownArgs(s *harness.Cluster, n *harness.Node, trust []string, join string) []string {
+	args := []string{"--data-dir", n.Dir, "--node-id", n.Name, "--peer-listen", n.Peer, "--drain-delay", "0s", "--upstream", s.Upstream.URL(), "--sumdb", s.DB.Key()}
+	if join != "" {
+		args = append(args, "--join", join)
+	}
+	return append(args, trust...)
+}

@@ -287,14 +287,6 @@ func zip64(b []byte) []byte {
 
 func TestCheckZipEqualsDirhash(t *testing.T) { compareWithDirhash(t, honestZips()) }
 
-func TestCheckZipOfManyEntries(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes seconds")
-	}
-
-	compareWithDirhash(t, map[string][]byte{"200,001 entries": mirrortest.ManyEntries(hello, 200_001)})
-}
-
 func compareWithDirhash(t *testing.T, list map[string][]byte) {
 	t.Helper()
 	for name, b := range list {

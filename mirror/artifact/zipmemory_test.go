@@ -1,3 +1,5 @@
+//go:build long
+
 package artifact_test
 
 import (
@@ -11,6 +13,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/mirrortest"
 )
 
 func zipOfNames(n int, format string) *bytes.Reader {
@@ -50,4 +53,12 @@ func TestZipMemory(t *testing.T) {
 		cancel()
 		release()
 	}
+}
+
+func TestCheckZipOfManyEntries(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
+	compareWithDirhash(t, map[string][]byte{"200,001 entries": mirrortest.ManyEntries(hello, 200_001)})
 }

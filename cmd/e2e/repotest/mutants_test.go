@@ -244,7 +244,7 @@ func (h *mutantRunner) test(ctx context.Context, m mutant, flags ...string) (*ou
 	}
 	ctx, cancel := context.WithTimeout(ctx, h.limit+2*time.Minute) // plus time for the build
 	defer cancel()
-	args := slices.Concat([]string{"test", "-json", "-count=1", "-vet=off", quickBuild, "-overlay", overlay,
+	args := slices.Concat([]string{"test", "-json", "-count=1", "-vet=off", "-tags=long", quickBuild, "-overlay", overlay,
 		"-timeout", h.limit.String(), "-run", "^(" + strings.Join(m.tests, "|") + ")$"}, flags, []string{m.pkg})
 	cmd := exec.CommandContext(ctx, "go", args...)
 	cmd.Dir = h.root

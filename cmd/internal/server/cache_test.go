@@ -1,3 +1,5 @@
+//go:build long
+
 package server
 
 import (
@@ -40,13 +42,6 @@ func withCachesIn(t *testing.T, eachZone int, test func(t *testing.T, c caches))
 		}
 		n.extra = append(n.extra, "--bucket", n.sim.bucket.String(), cacheFlag)
 	}, func(z *zones) { test(z.t, caches{z}) })
-}
-
-// mayDrop reports whether a node has a cache, and the bucket has the right bytes of a blob.
-func (n *simNode) mayDrop(d artifact.Digest) bool {
-	l := n.life.Load()
-	hasCache := l != nil && l.n.later.mirror.Load() != nil && l.n.config.Bucket.CacheSize > 0
-	return hasCache && artifact.RefOf(n.sim.bucket.Bytes(bucket.BlobName(d))).Digest == d
 }
 
 // fill publishes zips through the first node.

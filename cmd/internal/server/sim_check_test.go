@@ -21,6 +21,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/mirrortest"
+	"modmirror/mirror/store/bucket"
 	"modmirror/sumdb/sumdbtest"
 )
 
@@ -585,4 +586,11 @@ func (n *simNode) id() string {
 		return *id
 	}
 	return ""
+}
+
+// mayDrop reports whether a node has a cache, and the bucket has the right bytes of a blob.
+func (n *simNode) mayDrop(d artifact.Digest) bool {
+	l := n.life.Load()
+	hasCache := l != nil && l.n.later.mirror.Load() != nil && l.n.config.Bucket.CacheSize > 0
+	return hasCache && artifact.RefOf(n.sim.bucket.Bytes(bucket.BlobName(d))).Digest == d
 }

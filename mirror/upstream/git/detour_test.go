@@ -1,8 +1,9 @@
+//go:build long
+
 package git
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -24,15 +25,6 @@ func release(root string, dirs ...string) gittest.Commit {
 		c.Files[dir+"/go.mod"], c.Tags = "module "+root+"/"+dir+"\n", append(c.Tags, dir+"/v1.0.0")
 	}
 	return c
-}
-
-func originOfInfo(t *testing.T, b []byte, err error) origin {
-	t.Helper()
-	var i info
-	if err != nil || json.Unmarshal(b, &i) != nil {
-		t.Fatalf("info: %s, %v", b, err)
-	}
-	return *i.Origin
 }
 
 // An info names the repository that a page leads to, however the page spells its URL.

@@ -1,3 +1,5 @@
+//go:build long
+
 package git
 
 import (
@@ -17,17 +19,9 @@ import (
 	"testing"
 	"time"
 
-	"golang.org/x/mod/module"
-
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/credential"
 )
-
-// fetch asks for a version and returns the go.sum hash of its zip.
-func (s *Source) fetch(t *testing.T, path, version string) (string, error) {
-	t.Helper()
-	return s.questions(t, module.Version{Path: "github.com/acme/" + path, Version: version})["zip"]()
-}
 
 // A tag that was moved is reported with both commits, once, and also if that happened while the mirror was stopped.
 func TestMovedTag(t *testing.T) {

@@ -1,12 +1,12 @@
+//go:build long
+
 package git
 
 import (
 	"errors"
-	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync/atomic"
@@ -165,15 +165,6 @@ func TestServerWithoutShallowFetch(t *testing.T) {
 			t.Errorf("%s: %s, %v", query, b, err)
 		}
 	}
-}
-
-// wrapGit returns a program that runs a line of shell, and then git.
-func wrapGit(t *testing.T, line string) string {
-	t.Helper()
-	program, _ := exec.LookPath("git")
-	name := filepath.Join(t.TempDir(), "git")
-	writeProgram(t, name, fmt.Sprintf("#!/bin/sh\n%s\nexec %s \"$@\"\n", line, program))
-	return name
 }
 
 func TestOtherDefaultHash(t *testing.T) {

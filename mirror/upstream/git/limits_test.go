@@ -1,3 +1,5 @@
+//go:build long
+
 package git
 
 import (
@@ -5,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -17,24 +18,6 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/upstream/git/gittest"
 )
-
-// hosted returns a Source of the modules git.example.test/*/* that fetches them from base.
-func hosted(t *testing.T, h *gittest.Host, base string, ssh SSH, change ...func(*Config)) *Source {
-	t.Helper()
-	rule, err := ParseRule("git.example.test/*/*", base+"/{path}")
-	if err != nil {
-		t.Fatal(err)
-	}
-	return newRig(t).source(append(change, func(c *Config) { c.Env = h.Env() })...).clones.Source("hosted", rule, nil, ssh)
-}
-
-// releases returns n commits with the tags v1.0.0, v1.1.0 and so on.
-func releases(n int) (commits []gittest.Commit) {
-	for i := range n {
-		commits = append(commits, gittest.Commit{Files: map[string]string{"a.go": fmt.Sprint("package a // ", i)}, Tags: []string{fmt.Sprintf("v1.%d.0", i)}})
-	}
-	return commits
-}
 
 // The history of a repository with 100,000 tags needs no file for each tag. Commits that only a tag leads to are part of it.
 func TestManyTags(t *testing.T) {
@@ -90,24 +73,6 @@ func TestRepack(t *testing.T) {
 		t.Fatal(err)
 	}
 	get("v1.0.0")
-}
-
-// onFetch has s run a shell command before each git fetch whose arguments contain word.
-func (s *Source) onFetch(t *testing.T, word, command string) {
-	t.Helper()
-	script := fmt.Sprintf("#!/bin/sh\ncase \"$*\" in fetch*%s*) %s;; esac\nexec %s \"$@\"\n", word, command, s.clones.program)
-	s.clones.program = filepath.Join(t.TempDir(), "git")
-	writeProgram(t, s.clones.program, script)
-}
-
-// fifo returns the name of a new named pipe. Opening it waits for the other side.
-func fifo(t *testing.T) string {
-	t.Helper()
-	name := filepath.Join(t.TempDir(), "fifo")
-	if err := exec.Command("mkfifo", name).Run(); err != nil {
-		t.Fatal(err)
-	}
-	return name
 }
 
 // While long history fetches fill their lane, other repositories of the host are still served.

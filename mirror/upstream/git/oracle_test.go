@@ -1,17 +1,15 @@
+//go:build long
+
 package git
 
 import (
 	"errors"
-	"io"
 	"io/fs"
 	"os"
 	"strings"
 	"testing"
 
 	"golang.org/x/mod/module"
-	"golang.org/x/mod/sumdb/dirhash"
-
-	"modmirror/mirror/artifact"
 )
 
 // Each version has the same go.sum hashes, info or error as with GOPROXY=direct.
@@ -109,31 +107,6 @@ func TestVersionsAreThoseOfTheGoCommand(t *testing.T) {
 func cause(text string) string {
 	parts := strings.Split(text, ": ")
 	return parts[len(parts)-1]
-}
-
-// questions returns functions that get a version's info, and the go.sum hashes of its go.mod and
-// zip.
-func (s *Source) questions(t *testing.T, mv module.Version) map[string]func() (string, error) {
-	return map[string]func() (string, error){
-		"info": func() (string, error) { b, err := s.Info(t.Context(), mv); return string(b), err },
-		"mod":  func() (string, error) { b, err := s.GoMod(t.Context(), mv); return artifact.ModSum(b), err },
-		"zip": func() (string, error) {
-			f, err := s.Zip(t.Context(), mv)
-			if err != nil {
-				return "", err
-			}
-			defer f.Close()
-			name := t.TempDir() + "/zip"
-			b, err := io.ReadAll(f)
-			if err == nil {
-				err = os.WriteFile(name, b, 0o600)
-			}
-			if err != nil {
-				return "", err
-			}
-			return dirhash.HashZip(name, dirhash.Hash1)
-		},
-	}
 }
 
 // Lists, and the meanings of branches, commits and "latest", are the same as with GOPROXY=direct.

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -11,6 +12,10 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/mod/module"
+	"golang.org/x/mod/sumdb/dirhash"
+
+	"modmirror/mirror/artifact"
 	"modmirror/mirror/upstream/git/gittest"
 )
 
@@ -148,4 +153,89 @@ func (r *rig) direct(v any, args ...string) error {
 		return fmt.Errorf("go %s: %w: %s", strings.Join(args, " "), err, stderr.Bytes())
 	}
 	return nil
+}
+
+func originOfInfo(t *testing.T, b []byte, err error) origin {
+	t.Helper()
+	var i info
+	if err != nil || json.Unmarshal(b, &i) != nil {
+		t.Fatalf("info: %s, %v", b, err)
+	}
+	return *i.Origin
+}
+
+// fetch asks for a version and returns the go.sum hash of its zip.
+func (s *Source) fetch(t *testing.T, path, version string) (string, error) {
+	t.Helper()
+	return s.questions(t, module.Version{Path: "github.com/acme/" + path, Version: version})["zip"]()
+}
+
+// wrapGit returns a program that runs a line of shell, and then git.
+func wrapGit(t *testing.T, line string) string {
+	t.Helper()
+	program, _ := exec.LookPath("git")
+	name := filepath.Join(t.TempDir(), "git")
+	writeProgram(t, name, fmt.Sprintf("#!/bin/sh\n%s\nexec %s \"$@\"\n", line, program))
+	return name
+}
+
+// hosted returns a Source of the modules git.example.test/*/* that fetches them from base.
+func hosted(t *testing.T, h *gittest.Host, base string, ssh SSH, change ...func(*Config)) *Source {
+	t.Helper()
+	rule, err := ParseRule("git.example.test/*/*", base+"/{path}")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return newRig(t).source(append(change, func(c *Config) { c.Env = h.Env() })...).clones.Source("hosted", rule, nil, ssh)
+}
+
+// releases returns n commits with the tags v1.0.0, v1.1.0 and so on.
+func releases(n int) (commits []gittest.Commit) {
+	for i := range n {
+		commits = append(commits, gittest.Commit{Files: map[string]string{"a.go": fmt.Sprint("package a // ", i)}, Tags: []string{fmt.Sprintf("v1.%d.0", i)}})
+	}
+	return commits
+}
+
+// onFetch has s run a shell command before each git fetch whose arguments contain word.
+func (s *Source) onFetch(t *testing.T, word, command string) {
+	t.Helper()
+	script := fmt.Sprintf("#!/bin/sh\ncase \"$*\" in fetch*%s*) %s;; esac\nexec %s \"$@\"\n", word, command, s.clones.program)
+	s.clones.program = filepath.Join(t.TempDir(), "git")
+	writeProgram(t, s.clones.program, script)
+}
+
+// fifo returns the name of a new named pipe. Opening it waits for the other side.
+func fifo(t *testing.T) string {
+	t.Helper()
+	name := filepath.Join(t.TempDir(), "fifo")
+	if err := exec.Command("mkfifo", name).Run(); err != nil {
+		t.Fatal(err)
+	}
+	return name
+}
+
+// questions returns functions that get a version's info, and the go.sum hashes of its go.mod and
+// zip.
+func (s *Source) questions(t *testing.T, mv module.Version) map[string]func() (string, error) {
+	return map[string]func() (string, error){
+		"info": func() (string, error) { b, err := s.Info(t.Context(), mv); return string(b), err },
+		"mod":  func() (string, error) { b, err := s.GoMod(t.Context(), mv); return artifact.ModSum(b), err },
+		"zip": func() (string, error) {
+			f, err := s.Zip(t.Context(), mv)
+			if err != nil {
+				return "", err
+			}
+			defer f.Close()
+			name := t.TempDir() + "/zip"
+			b, err := io.ReadAll(f)
+			if err == nil {
+				err = os.WriteFile(name, b, 0o600)
+			}
+			if err != nil {
+				return "", err
+			}
+			return dirhash.HashZip(name, dirhash.Hash1)
+		},
+	}
 }

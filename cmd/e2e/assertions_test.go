@@ -1,0 +1,41 @@
+package e2e
+
+import (
+	"io"
+	"net/http"
+	"strings"
+
+	"modmirror/cmd/e2e/harness"
+)
+
+// wantFailure runs a modmirror command that must fail with the given text.
+func wantFailure(s *harness.Site, says string, args ...string) {
+	s.T.Helper()
+	out, errs, err := s.Modmirror(args...)
+	if err == nil || !strings.Contains(errs, says) {
+		s.T.Errorf("modmirror %q: %v, want a refusal with %q\n%s%s", args, err, says, out, errs)
+	}
+}
+
+// wantOnPage waits until a page of p contains text.
+func wantOnPage(s harness.PolicySite, p *harness.Process, path, text string) {
+	s.T.Helper()
+	var body string
+	s.Await(text+" in "+path, func() bool { _, body = s.Get(p, path); return strings.Contains(body, text) }, func() string { return body })
+}
+
+// wantUnready waits until n says with 503 why it is not ready.
+func wantUnready(s *harness.Cluster, n *harness.Node, want string) {
+	s.T.Helper()
+	code, last := 0, ""
+	s.Await("a 503 of "+n.Name+" that says "+want, func() bool {
+		resp, err := http.Get(n.URL + "/readyz")
+		if err != nil {
+			return false
+		}
+		defer resp.Body.Close()
+		b, err := io.ReadAll(resp.Body)
+		code, last = resp.StatusCode, string(b)
+		return err == nil && code == 503 && strings.Contains(last, want)
+	}, func() string { return last })
+}
