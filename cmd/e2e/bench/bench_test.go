@@ -67,6 +67,7 @@ func TestBench(t *testing.T) {
 	t.Run("versions", b.versions)
 	t.Run("morning", b.morning)
 	t.Run("ahead", b.ahead)
+	t.Run("zones", b.zones)
 	t.Run("docs", b.docs)
 	t.Run("crawler", b.crawler)
 	t.Run("ledger-size", b.ledgerSize)

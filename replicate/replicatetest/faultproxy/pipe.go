@@ -12,7 +12,7 @@ import (
 const (
 	retransmitDelay   = 200 * time.Millisecond // delay of a retransmission
 	maxChunkBytes     = 16 << 10               // maximum number of bytes forwarded as one unit
-	maxChunksInFlight = 64                     // limit of chunks in flight on a connection
+	maxChunksInFlight = 256                    // 4 MiB, the largest send buffer that Linux uses by default
 )
 
 // pipe is a proxied TCP connection between two nodes of the simulated network.
