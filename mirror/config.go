@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/mod/module"
@@ -77,6 +78,9 @@ type Config struct {
 	// even for the Raft log, or because it has no contact with a leader ([artifact.ErrNoQuorum]).
 	// It may be nil.
 	Starved func() error
+	// QuorumLost returns when this node lost contact with the quorum, or the zero time if it has
+	// contact. It may be nil.
+	QuorumLost func() time.Time
 
 	// All of these may be nil. The functions must not block.
 	Ledger    Ledger

@@ -48,7 +48,8 @@ func (m *Mirror) recordInLedger(w *response, r *http.Request, at time.Time) {
 // logRequest logs failures and refusals at Info, and other requests at Debug.
 func (m *Mirror) logRequest(w *response, r *http.Request, took time.Duration) {
 	level := slog.LevelDebug
-	if w.status >= http.StatusInternalServerError || w.status == http.StatusForbidden {
+	isProbe := r.URL.Path == "/readyz" // load balancers send several a second
+	if w.status >= http.StatusInternalServerError && !isProbe || w.status == http.StatusForbidden {
 		level = slog.LevelInfo
 	}
 	if !m.config.Log.Enabled(r.Context(), level) {

@@ -38,6 +38,8 @@ type response struct {
 	http.ResponseWriter
 	reader
 
+	quorumLost func() time.Time // see [Config.QuorumLost]
+
 	// These fields are reported in the log, the metrics and the ledger.
 	status  int // 0 until the header is written
 	sent    int64
@@ -174,6 +176,14 @@ func (w *response) WriteHeader(status int) {
 	if w.inServeContent && status == http.StatusPreconditionFailed {
 		w.preconditionFailed = true
 		return
+	}
+
+	// Another node may well succeed where one without a quorum fails. Load balancers retry a 503,
+	// but most of them pass a 504 on.
+	isOutage := status == http.StatusServiceUnavailable || status == http.StatusGatewayTimeout
+	if isOutage && w.quorumLost != nil && !w.quorumLost().IsZero() {
+		status = http.StatusServiceUnavailable
+		w.Header().Set("Modmirror-Quorum", "false")
 	}
 
 	if w.status == 0 && status >= http.StatusOK {

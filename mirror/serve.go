@@ -42,7 +42,7 @@ const (
 func (m *Mirror) serve(out http.ResponseWriter, r *http.Request, o Options,
 	handle func(*response, *http.Request) error) {
 	start := time.Now()
-	w := &response{ResponseWriter: out}
+	w := &response{ResponseWriter: out, quorumLost: m.config.QuorumLost}
 	w.request = r
 	w.id = m.ids.forRequest(r)
 	w.stopper = w

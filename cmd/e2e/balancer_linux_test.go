@@ -33,6 +33,9 @@ func TestBalancers(t *testing.T) {
 		tests[program+" slow fetch"] = func(t *testing.T) { testSlowFetch(t, program) }
 		tests[program+" early 503"] = func(t *testing.T) { testEarly503(t, program) }
 		tests[program+" late 503"] = func(t *testing.T) { testLate503(t, program) }
+		tests[program+" partitioned node"] = func(t *testing.T) { testPartitionedNode(t, program) }
+		tests[program+" partitioned site"] = func(t *testing.T) { testPartitionedSite(t, program) }
+		tests[program+" partitioned balancer"] = func(t *testing.T) { testPartitionedBalancer(t, program) }
 	}
 	atOnce(t, tests)
 }
@@ -203,4 +206,84 @@ func testLate503(t *testing.T, program string) {
 	if got := statusAndBody(ctx, http.DefaultClient, url+balancedZip); !strings.HasPrefix(got, "503 the reason") {
 		t.Error(got)
 	}
+}
+
+// partitionedNode returns the address of a node that loses its quorum with the first request for a
+// module. It holds all requests until the given time has passed, and then sends the status.
+func partitionedNode(t *testing.T, wait time.Duration, status int) string {
+	var partitioned atomic.Bool
+	end := sync.OnceValue(func() time.Time {
+		partitioned.Store(true)
+		return time.Now().Add(wait)
+	})
+
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case r.URL.Path != "/readyz":
+			waitUntil(r, end())
+			w.Header().Set("Modmirror-Quorum", "false")
+			w.WriteHeader(status)
+		case r.URL.RawQuery == "writes" && partitioned.Load():
+			w.WriteHeader(http.StatusServiceUnavailable)
+		}
+	}))
+	t.Cleanup(server.Close)
+	return server.Listener.Addr().String()
+}
+
+// wantAllServed sends the requests of 30 clients, spread over 15 seconds.
+func wantAllServed(t *testing.T, url string) {
+	var g sync.WaitGroup
+	pace := time.Tick(500 * time.Millisecond)
+	for i := range 30 {
+		g.Go(func() {
+			if got := statusAndBody(t.Context(), clientAt(i), url+balancedZip); got != "200 " {
+				t.Errorf("client %d got %q, want 200", i, got)
+			}
+		})
+		<-pace
+	}
+	g.Wait()
+}
+
+// In a lasting partition, the requests that have waited at the partitioned node reach another one.
+// The node gives up before or after the balancer's timeout.
+func testPartitionedNode(t *testing.T, program string) {
+	var g sync.WaitGroup
+	for _, wait := range []time.Duration{35 * time.Second, 45 * time.Second} {
+		nodes := fakeNodes(t, func(int, http.ResponseWriter, *http.Request) {})
+		nodes[0] = partitionedNode(t, wait, http.StatusServiceUnavailable)
+		url := startBalancer(t, program, nodes, nil)
+		g.Go(func() { wantAllServed(t, url) })
+	}
+	g.Wait()
+}
+
+// A site's balancer reaches only the site's node, which waits for the end of the partition.
+func testPartitionedSite(t *testing.T, program string) {
+	far := fakeNodes(t, func(int, http.ResponseWriter, *http.Request) {})
+	b, c := newCable(t, far[1]), newCable(t, far[2])
+	local := partitionedNode(t, 30*time.Second, http.StatusOK)
+	url := startBalancer(t, program, []string{local, b.ln.Addr().String(), c.ln.Addr().String()}, nil)
+
+	b.pull(t)
+	c.pull(t)
+	wantAllServed(t, url)
+}
+
+// A balancer reaches no node for 30 s.
+func testPartitionedBalancer(t *testing.T, program string) {
+	var cables []*cable
+	var addrs []string
+	for _, node := range fakeNodes(t, func(int, http.ResponseWriter, *http.Request) {}) {
+		c := newCable(t, node)
+		cables, addrs = append(cables, c), append(addrs, c.ln.Addr().String())
+	}
+	url := startBalancer(t, program, addrs, nil)
+
+	for _, c := range cables {
+		c.pull(t)
+		defer time.AfterFunc(30*time.Second, func() { c.plugIn(t) }).Stop()
+	}
+	wantAllServed(t, url)
 }

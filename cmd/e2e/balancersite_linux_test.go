@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"math"
 	"net"
 	"net/http"
 	"os"
@@ -141,21 +142,27 @@ func carry(conn net.Conn, to string) {
 }
 
 // pull makes the kernel drop every packet for the cable, as if its machine had lost power.
-func (c *cable) pull(t *testing.T) {
-	dropAll := &unix.SockFprog{Len: 1, Filter: &unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K}}
-	drop := func(conn syscall.Conn) {
+func (c *cable) pull(t *testing.T) { c.filter(t, 0) }
+
+// plugIn undoes pull.
+func (c *cable) plugIn(t *testing.T) { c.filter(t, math.MaxUint32) }
+
+// filter makes the kernel keep at most the given number of bytes of each packet.
+func (c *cable) filter(t *testing.T, keep uint32) {
+	program := &unix.SockFprog{Len: 1, Filter: &unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K, K: keep}}
+	attach := func(conn syscall.Conn) {
 		raw, _ := conn.SyscallConn()
 		_ = raw.Control(func(fd uintptr) { // it fails for a closed connection
-			if err := unix.SetsockoptSockFprog(int(fd), unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, dropAll); err != nil {
+			if err := unix.SetsockoptSockFprog(int(fd), unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, program); err != nil {
 				t.Error(err)
 			}
 		})
 	}
 
-	drop(c.ln)
+	attach(c.ln)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, conn := range c.conns {
-		drop(conn)
+		attach(conn)
 	}
 }

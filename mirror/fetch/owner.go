@@ -186,7 +186,7 @@ func (f *Fetcher) awaitCommit(ctx context.Context, mv module.Version, k artifact
 		case <-time.After(catalogPoll):
 		case <-timeout:
 			return fetchResult{}, fmt.Errorf("another node has committed it, and it has not arrived here within %v: %w",
-				catalogWait, artifact.ErrUnavailable)
+				catalogWait, artifact.ErrNoQuorum)
 		case <-ctx.Done():
 			return fetchResult{}, context.Cause(ctx)
 		}

@@ -15,7 +15,7 @@
 //   - [Members.SpreadTargets]: the voters that get a blob before it is published.
 //   - [Holders]: the members that hold a module version.
 //   - [WANLimit]: the rate of background pulls from other zones.
-//   - [QuorumLoss]: how long this node has been unable to commit, and whether the others can.
+//   - [Cluster.QuorumLost]: how long this node has been unable to commit.
 //   - [Observer]: a [View] of the whole cluster and its problems, for operators.
 //
 // # Requests between nodes

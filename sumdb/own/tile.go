@@ -92,13 +92,10 @@ func (db *DB) awaitTile(ctx context.Context, t tlog.Tile) ([]byte, error) {
 			return data, err
 		}
 
-		// Give up if this node cannot catch up. A client requests only tiles of a head that it has
-		// seen, so the node that served that head should have this tile. Avoid
-		// artifact.ErrNoQuorum here: the server might hold the request and retry it on this node,
-		// whereas failing at once lets the client try another node.
+		// Give up if this node cannot catch up.
 		if waitCtx.Err() != nil || db.config.CutOff() != nil {
 			return nil, fmt.Errorf("%s has not reached this node, which cannot ask a leader: %w",
-				t.Path(), artifact.ErrUnavailable)
+				t.Path(), artifact.ErrNoQuorum)
 		}
 
 		synced = db.config.Sync(waitCtx) == nil

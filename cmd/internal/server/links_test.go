@@ -73,8 +73,8 @@ func TestCutOffNodeWaitsForNothing(t *testing.T) {
 				z.sleep(time.Minute)
 
 				node := cut.serving().n
-				if loss := node.cluster.QuorumLoss(); loss.Since.IsZero() || !loss.Own {
-					t.Errorf("QuorumLoss = %+v", loss)
+				if node.cluster.QuorumLost().IsZero() {
+					t.Error("the node has not noticed that it lost the quorum")
 				}
 
 				atOnce := func(what string, do func()) {

@@ -80,7 +80,7 @@ func (o operator) forward(r *http.Request, body []byte) (answer any, done bool, 
 		}
 
 		// An election would not help if this node itself is cut off from the cluster.
-		isolated := o.n.replica.CutOff() != nil || o.n.cluster.QuorumLoss().Own
+		isolated := o.n.replica.CutOff() != nil || o.n.members.OneWay(notLeader.Leader.ID)
 		if isolated || !artifact.Sleep(ctx, 250*time.Millisecond) {
 			return nil, true, err
 		}

@@ -126,6 +126,7 @@ func mirrorConfig(n *mirrorLayer) mirror.Config {
 		Uncompressed: repackSettings(n.storeLayer),
 		CheckSpace:   n.disk.Err,
 		Starved:      func() error { return cmp.Or(n.replica.WritesPaused(), n.replica.Leaderless()) },
+		QuorumLost:   n.cluster.QuorumLost,
 		Ledger:       n.recorder,
 		Requested:    n.markRequested,
 		Answered:     accessNote(n.config.AccessLog),

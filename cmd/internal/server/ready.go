@@ -85,7 +85,7 @@ func (n *mirrorLayer) readyToWrite(ctx context.Context, st replicate.Status) err
 	if err := checkCanCommit(st); err != nil {
 		return err
 	}
-	if !n.cluster.QuorumLoss().Since.IsZero() {
+	if !n.cluster.QuorumLost().IsZero() {
 		return errors.New("this node cannot reach the leader, or a majority of the voters: it can commit nothing new")
 	}
 	if n.edge != nil {

@@ -46,6 +46,9 @@ type Fault struct {
 	Since time.Time
 	// NotBefore is the earliest time to retry according to the host's Retry-After header, or zero.
 	NotBefore time.Time
+	// Grace extends the retry window by the time that recovery takes once the cause has ended, such
+	// as the election after a partition.
+	Grace time.Duration
 
 	// suspectedSince is when the host's failures began. It is set instead of Since if they span a
 	// whole retry window, but the host may have recovered in between; see streak.unconfirmed.

@@ -120,7 +120,7 @@ func (l Loop) pause(f *Fault, firstFailure time.Time, attempts int) (wait time.D
 		end = down
 	}
 
-	remaining := time.Until(end)
+	remaining := time.Until(end.Add(f.Grace))
 	retryAfter := f.RetryIn()
 	return min(retryAfter+backoff(attempts), remaining), retryAfter < remaining
 }
