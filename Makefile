@@ -92,10 +92,10 @@ test: format ## what a change must pass: gofmt, and go test ./...
 
 # systemd mostly waits, while chart mostly compiles.
 deep: ## all other tests that each commit must pass
-	+@$(call stages,unprivileged check long alerts browser signin s3 '-j2 -O systemd chart' slow faults race-cluster)
+	+@$(call stages,unprivileged check long alerts browser signin s3 '-j2 -O systemd chart' slow faults 'failover BUILDS=100' race-cluster)
 
 release-check: ## before a release: the tests that are too slow for each commit
-	+@$(call stages,race sim differential wan fuzz mutants govulncheck containers published)
+	+@$(call stages,race sim differential wan failover fuzz mutants govulncheck containers published)
 
 
 ##@ The parts of test and deep
@@ -214,6 +214,10 @@ wan: ip ## nine nodes in three zones: zones are lost, cut off and badly connecte
 
 wan/%:
 	$(GO_TEST) -tags wan -timeout 20m $(call only,$*) ./cmd/e2e/wan
+
+failover: ip balancers ## builds during one short failure after the other (Linux, as root); SEED, KINDS and BUILDS select them
+	$(GO_TEST) -tags wan -v -timeout 50m ./cmd/e2e/failover \
+		-failover.seed=$(or $(SEED),1) -failover.kinds='$(KINDS)' -failover.builds=$(or $(BUILDS),1000)
 
 govulncheck: ## the real govulncheck, against a mirror that requires a login
 	GOBIN=$(CURDIR)/bin go install golang.org/x/vuln/cmd/govulncheck@v1.11.0

@@ -29,7 +29,7 @@ func TestBalancers(t *testing.T) {
 			tests[scheme+" node "+fault] = func(t *testing.T) { testDeadNode(t, fault, scheme) }
 		}
 	}
-	for program := range balancerFiles {
+	for program := range harness.BalancerFiles {
 		tests[program+" slow fetch"] = func(t *testing.T) { testSlowFetch(t, program) }
 		tests[program+" early 503"] = func(t *testing.T) { testEarly503(t, program) }
 		tests[program+" late 503"] = func(t *testing.T) { testLate503(t, program) }

@@ -9,11 +9,7 @@ import (
 	"math"
 	"net"
 	"net/http"
-	"os"
 	"os/exec"
-	"path/filepath"
-	"regexp"
-	"strings"
 	"sync"
 	"syscall"
 	"testing"
@@ -24,8 +20,6 @@ import (
 	"modmirror/cmd/e2e/harness"
 )
 
-var balancerFiles = map[string]string{"haproxy": "haproxy.cfg", "nginx": "nginx.conf"}
-
 // atOnce runs subtests that mostly wait, all at the same time.
 func atOnce(t *testing.T, tests map[string]func(*testing.T)) {
 	var g sync.WaitGroup
@@ -35,39 +29,11 @@ func atOnce(t *testing.T, tests map[string]func(*testing.T)) {
 	g.Wait()
 }
 
-// startBalancer runs a program with its file of deploy/balancer in front of three nodes, and returns
-// its URL. With an authority, it follows the file's advice for TLS on the nodes. edits has further
-// pairs of old and new text.
+// startBalancer runs [harness.BalancerCommand] on loopback, and returns its URL.
 func startBalancer(t *testing.T, program string, nodes []string, ca *harness.Authority, edits ...string) string {
 	t.Helper()
-	dir, addr := t.TempDir(), freeAddress(t)
-	text := harness.ReadDeploy(t, "balancer/"+balancerFiles[program])
-	edits = append(edits, "a.example.com:3000", nodes[0], "b.example.com:3000", nodes[1], "c.example.com:3000", nodes[2],
-		"bind :80", "bind "+addr, "listen 80", "listen "+addr, "abns@modmirror", "abns@"+strings.ReplaceAll(addr, ":", "-"))
-	if ca != nil {
-		text = regexp.MustCompile(`#(default-server ssl|proxy_ssl_)`).ReplaceAllString(text, "$1")
-		edits = append(edits, "proxy_pass http://", "proxy_pass https://", "goproxy.example.com", "localhost",
-			"/etc/"+program+"/ca.pem", filepath.Join(ca.Dir, "ca.pem"))
-	}
-	text = strings.NewReplacer(edits...).Replace(text)
-
-	file := filepath.Join(dir, "config")
-	args := []string{"-db", "-f", file}
-	if program == "nginx" {
-		args = []string{"-p", dir, "-c", file}
-		for _, kind := range []string{"client_body", "proxy", "fastcgi", "uwsgi", "scgi"} {
-			text += kind + "_temp_path " + kind + ";\n"
-		}
-		text = "daemon off; master_process off; pid pid; error_log stderr; events {}\nhttp {\naccess_log off;\n" + text + "}\n"
-	}
-	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
-
-	path, err := exec.LookPath(program)
-	if err != nil {
-		path = "/usr/sbin/" + program // not in the PATH of most users
-	}
+	addr := freeAddress(t)
+	path, args := harness.BalancerCommand(t, program, addr, nodes, ca, edits...)
 	cmd := exec.Command(path, args...)
 	cmd.Stderr = t.Output()
 	p := startCommand(t, cmd, "http://"+addr)

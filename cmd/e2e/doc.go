@@ -10,6 +10,7 @@
 //
 //	faults   kills, stops and cuts off processes that are built with failpoints
 //	wan      nine nodes in three zones, in network namespaces
+//	failover builds in three zones and at an edge, during one short failure after the other
 //	browser  the pages in Chromium; browser/signin signs in with another project's OIDC provider
 //	s3       the bucket, with the S3 server that s3/versitygw pins
 //	systemd  the packages, in containers

@@ -51,7 +51,7 @@ func (s *SpoiledSite) NewProject() *Project {
 	if s.config.Private {
 		newRepo := fmt.Sprint("team/once", s.projects)
 		reusedRepo := fmt.Sprint("team/again", s.projects%reuseAfter)
-		require = append(require, s.addTag(newRepo, version), s.addTag(reusedRepo, version))
+		require = append(require, AddTag(s.git, newRepo, version), AddTag(s.git, reusedRepo, version))
 
 		// With an edge, give each project a new token. The edge must then check the token with its
 		// centre, which exposes that request to faults too.
@@ -91,12 +91,11 @@ func (s *SpoiledSite) addTree(i int, version string) module.Version {
 	return m
 }
 
-// addTag tags a new commit in a repository on the git host, creating the repository if necessary.
-func (s *SpoiledSite) addTag(repo, version string) module.Version {
-	s.T.Helper()
-	m := module.Version{Path: gitHost + "/" + repo, Version: version}
-	if _, err := os.Stat(filepath.Join(s.git.Dir, repo)); err != nil {
-		s.git.Create(repo, gittest.Commit{Files: sourceFiles(m.Path, nil), Tags: []string{version}})
+// AddTag tags a new commit in a repository on the git host, creating the repository if necessary.
+func AddTag(git *gittest.Host, repo, version string) module.Version {
+	m := module.Version{Path: GitHost + "/" + repo, Version: version}
+	if _, err := os.Stat(filepath.Join(git.Dir, repo)); err != nil {
+		git.Create(repo, gittest.Commit{Files: sourceFiles(m.Path, nil), Tags: []string{version}})
 		return m
 	}
 
@@ -104,9 +103,9 @@ func (s *SpoiledSite) addTag(repo, version string) module.Version {
 	const stream = "commit refs/heads/main\nmark :1\ncommitter a <a@example.com> %d +0000\n" +
 		"data 0\nfrom refs/heads/main^0\n" +
 		"M 644 inline VERSION\ndata %d\n%s\nreset refs/tags/%[3]s\nfrom :1\n"
-	commitTime := 1_700_000_000 + s.projects
+	const commitTime = 1_700_000_001
 	input := fmt.Sprintf(stream, commitTime, len(version), version)
-	s.git.Git(repo, strings.NewReader(input), "fast-import", "--quiet")
+	git.Git(repo, strings.NewReader(input), "fast-import", "--quiet")
 	return m
 }
 

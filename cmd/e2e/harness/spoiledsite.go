@@ -20,8 +20,8 @@ import (
 	"modmirror/mirror/upstream/git/gittest"
 )
 
-// gitHost is the host name of the git server in a [SpoiledSite].
-const gitHost = "git.example.test"
+// GitHost is the host name in the paths of the modules that [AddTag] publishes.
+const GitHost = "git.example.test"
 
 // SpoiledConfig describes a [SpoiledSite].
 type SpoiledConfig struct {
@@ -79,7 +79,7 @@ func NewSpoiledSite(t *testing.T, c SpoiledConfig) *SpoiledSite {
 	}}
 	t.Cleanup(s.client.CloseIdleConnections)
 
-	certificate := ca.Server("server", gitHost)
+	certificate := ca.Server("server", GitHost)
 	spoiler := func(next http.Handler) *Spoiler {
 		return NewSpoiler(t, SpoilerConfig{
 			Next:        next,
@@ -103,12 +103,12 @@ func (s *SpoiledSite) startNodes() {
 	s.T.Helper()
 	flags := []string{"--upstream", s.ToUpstream.URL}
 	if s.config.Private {
-		entry := "{match: " + gitHost + ", user: mirror, password-file: " + s.Write("password", gittest.Password) + "}"
+		entry := "{match: " + GitHost + ", user: mirror, password-file: " + s.Write("password", gittest.Password) + "}"
 		flags = append(flags, s.KeyFlag(), "--config", s.Write("modmirror.yaml", "private: ["+entry+"]\n"))
 	}
 
 	s.Source = nil
-	proxy := "HTTPS_PROXY=" + s.ToGit.Tunnel(gitHost)
+	proxy := "HTTPS_PROXY=" + s.ToGit.Tunnel(GitHost)
 	for _, n := range s.Nodes {
 		n.Env = []string{proxy, gittest.NoFsync}
 		if len(s.Nodes) == 1 {
@@ -185,7 +185,7 @@ func (s *SpoiledSite) centre() http.Handler {
 // addToken returns a new token that may read the private modules.
 func (s *SpoiledSite) addToken(name string, flags ...string) string {
 	s.T.Helper()
-	args := append([]string{"token", "add", name, "--read", gitHost}, flags...)
+	args := append([]string{"token", "add", name, "--read", GitHost}, flags...)
 	if len(s.Nodes) == 1 {
 		return strings.TrimSpace(s.Does(append(args, "--data-dir", s.Nodes[0].Dir)...))
 	}

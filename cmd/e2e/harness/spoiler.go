@@ -58,6 +58,10 @@ type SpoilerConfig struct {
 	Certificate tls.Certificate
 	Seed        uint64
 	Latency     time.Duration // delay before each response
+
+	// Listen, if not nil, opens the HTTPS port in place of one on loopback. It must use the same
+	// address each time.
+	Listen func() (net.Listener, error)
 }
 
 // Spoiler is an HTTPS server on loopback that injects faults into ("spoils") the responses of
@@ -96,7 +100,7 @@ func NewSpoiler(t testing.TB, c SpoilerConfig) *Spoiler {
 		}
 		return &tls.Config{Certificates: []tls.Certificate{c.Certificate}, NextProtos: protocols}, nil
 	}}
-	s.URL = "https://" + s.addPort(http.HandlerFunc(s.serve), tlsConfig)
+	s.URL = "https://" + s.addPort(http.HandlerFunc(s.serve), tlsConfig, c.Listen)
 	return s
 }
 
@@ -110,7 +114,7 @@ func (s *Spoiler) Tunnel(host string) string {
 			return
 		}
 		tunnel(w, strings.TrimPrefix(s.URL, "https://"))
-	}), nil)
+	}), nil, nil)
 }
 
 func tunnel(w http.ResponseWriter, addr string) {
@@ -283,7 +287,8 @@ type connKey struct{}
 
 // port is a server that can be closed and opened again at the same address.
 type port struct {
-	addr      string
+	listen    func() (net.Listener, error)
+	addr      string // set by open
 	handler   http.Handler
 	tlsConfig *tls.Config // nil: plain HTTP
 
@@ -291,14 +296,18 @@ type port struct {
 	serving sync.WaitGroup
 }
 
-func (s *Spoiler) addPort(handler http.Handler, tlsConfig *tls.Config) (addr string) {
+// addPort starts a server, and returns its address. If listen is nil, it uses a loopback port.
+func (s *Spoiler) addPort(handler http.Handler, tlsConfig *tls.Config, listen func() (net.Listener, error)) string {
 	s.t.Helper()
-	addr, err := FreeAddress()
-	if err != nil {
-		s.t.Fatal(err)
+	if listen == nil {
+		addr, err := FreeAddress()
+		if err != nil {
+			s.t.Fatal(err)
+		}
+		listen = func() (net.Listener, error) { return net.Listen("tcp", addr) }
 	}
 
-	p := &port{addr: addr, handler: handler, tlsConfig: tlsConfig}
+	p := &port{listen: listen, handler: handler, tlsConfig: tlsConfig}
 	if err := p.open(); err != nil {
 		s.t.Fatal(err)
 	}
@@ -306,7 +315,7 @@ func (s *Spoiler) addPort(handler http.Handler, tlsConfig *tls.Config) (addr str
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.ports = append(s.ports, p)
-	return addr
+	return p.addr
 }
 
 func (p *port) open() error {
@@ -314,10 +323,11 @@ func (p *port) open() error {
 		return nil
 	}
 
-	l, err := net.Listen("tcp", p.addr)
+	l, err := p.listen()
 	if err != nil {
 		return err
 	}
+	p.addr = l.Addr().String()
 	if p.tlsConfig != nil {
 		l = tls.NewListener(l, p.tlsConfig)
 	}

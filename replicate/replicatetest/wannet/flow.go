@@ -7,6 +7,8 @@ type flow struct {
 	from, to string // the names of the two hosts
 	link     atomic.Pointer[link]
 	deliver  func([]byte) error // writes to the other host's device
+	reply    func([]byte) error // writes to the sender's device
+	firewall firewall
 
 	sent      counter              // all packets, including those still in flight
 	byOutcome [numOutcomes]counter // the packets that have been delivered or dropped
@@ -57,7 +59,17 @@ func payloadSize(b []byte) int {
 // afterwards.
 func (f *flow) send(b []byte) {
 	f.sent.add(b)
-	result := f.link.Load().send(f, b)
+	if !f.firewall.admits(b) {
+		f.byOutcome[blocked].add(b)
+		return
+	}
+
+	l := f.link.Load()
+	result := l.send(f, b)
+	if result == blocked && l.currentPolicy().Reject {
+		f.reject(b)
+	}
+
 	switch result {
 	case queued:
 		return // the link calls f.arrive when the packet is due

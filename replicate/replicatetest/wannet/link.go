@@ -35,7 +35,7 @@ const (
 	arrived                  // ready for delivery
 	lost                     // dropped because of Policy.Loss
 	queueFull                // dropped because the queue was full
-	blocked                  // dropped because of Policy.Block
+	blocked                  // dropped because of Policy.Block, Policy.Reject or [Net.Forget]
 
 	numOutcomes
 )
@@ -80,7 +80,7 @@ func (l *link) send(f *flow, b []byte) outcome {
 	now := time.Now()
 	size := int64(len(b))
 	loss, jitter := l.random.Float64(), l.random.Float64()
-	if p.Block {
+	if p.Block || p.Reject {
 		return blocked
 	}
 

@@ -95,7 +95,7 @@ func (n *Net) connect(h *Host) {
 // addFlow routes the packets from one host to another over the link between their zones. The caller
 // must hold n.mu.
 func (n *Net) addFlow(from, to *Host) {
-	f := &flow{from: from.name, to: to.name, deliver: to.deliver}
+	f := &flow{from: from.name, to: to.name, deliver: to.deliver, reply: from.deliver}
 	f.link.Store(n.linkOf([2]string{from.zone, to.zone}))
 	from.flows[to.addr] = f
 }
@@ -164,6 +164,23 @@ func (n *Net) Unset(from, to string) {
 	a.flows[b.addr].link.Store(n.linkOf([2]string{a.zone, b.zone}))
 }
 
+// Forget drops all further packets of the open TCP connections between two zones or hosts, as a
+// firewall does after it has lost its state. New connections work.
+func (n *Net) Forget(a, b string) {
+	n.mu.RLock()
+	defer n.mu.RUnlock()
+	for _, from := range n.hosts {
+		for _, f := range from.flows {
+			if to := n.hosts[f.to]; from.matches(a) && to.matches(b) || from.matches(b) && to.matches(a) {
+				f.firewall.forget()
+			}
+		}
+	}
+}
+
+// matches reports whether name is that of the host or its zone.
+func (h *Host) matches(name string) bool { return name == h.name || name == h.zone }
+
 // Policy returns the policy in effect from one zone or host to another.
 func (n *Net) Policy(from, to string) Policy {
 	n.mu.Lock()
@@ -194,10 +211,9 @@ func (n *Net) Between(from, to string) (t Traffic) {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
 
-	matches := func(h *Host, name string) bool { return name == h.name || name == h.zone }
 	for _, a := range n.hosts {
 		for _, f := range a.flows {
-			if matches(a, from) && matches(n.hosts[f.to], to) {
+			if a.matches(from) && n.hosts[f.to].matches(to) {
 				t.Add(f.traffic())
 			}
 		}

@@ -5,6 +5,7 @@ package wannet
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
 	"math"
@@ -13,6 +14,7 @@ import (
 	"os/exec"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 )
@@ -243,4 +245,39 @@ func TestLeftovers(t *testing.T) {
 	if _, err := os.Stat(netnsDir + "/" + others); err != nil {
 		t.Errorf("a running process's namespace: %v", err)
 	}
+}
+
+func TestRejectResetsConnections(t *testing.T) {
+	n, h := pair(t)
+	near, far := connect(t, h["a1"], h["b1"])
+	n.Both("a", "b", Policy{Reject: true})
+
+	if err := sendAndReceive(near, near, 10*time.Second); !errors.Is(err, syscall.ECONNRESET) {
+		t.Errorf("an open connection: %v, want a reset", err)
+	}
+	if _, err := h["a1"].Dial(t.Context(), "tcp", far.LocalAddr().String()); !errors.Is(err, syscall.ECONNREFUSED) {
+		t.Errorf("a new connection: %v, want a refusal", err)
+	}
+}
+
+func TestForgetDropsOnlyOpenConnections(t *testing.T) {
+	n, h := pair(t)
+	near, far := connect(t, h["a1"], h["b1"])
+	n.Forget("b", "a")
+
+	if err := sendAndReceive(near, far, 300*time.Millisecond); !errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Errorf("an open connection: %v, want a timeout", err)
+	}
+	near, far = connect(t, h["a1"], h["b1"])
+	if err := sendAndReceive(near, far, 10*time.Second); err != nil {
+		t.Errorf("a new connection: %v", err)
+	}
+}
+
+// sendAndReceive writes one byte, and reads one.
+func sendAndReceive(w, r net.Conn, limit time.Duration) error {
+	deadlineErr := r.SetReadDeadline(time.Now().Add(limit))
+	_, writeErr := w.Write([]byte{1})
+	_, readErr := r.Read(make([]byte, 1))
+	return errors.Join(deadlineErr, writeErr, readErr)
 }

@@ -9,6 +9,7 @@ import (
 // immediately.
 type Policy struct {
 	Block  bool          // drop all packets silently
+	Reject bool          // drop all packets, and answer TCP segments with a reset
 	Delay  time.Duration // one-way delay of each packet
 	Jitter time.Duration // maximum extra delay, uniformly random per packet; can reorder packets
 	Loss   float64       // probability of dropping a packet, from 0 to 1
@@ -51,7 +52,7 @@ type Traffic struct {
 	Delivered Count
 	Lost      Count // dropped because of Policy.Loss
 	Full      Count // dropped by a full queue
-	Blocked   Count // dropped because of Policy.Block
+	Blocked   Count // dropped because of Policy.Block, Policy.Reject or [Net.Forget]
 }
 
 func (c *Count) add(o Count) {
