@@ -18,6 +18,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/retry"
 )
 
@@ -222,7 +223,7 @@ func TestRedirectToHTTP(t *testing.T) {
 func trust(l *List, srv *httptest.Server) {
 	roots := srv.Client().Transport.(*http.Transport).TLSClientConfig.RootCAs
 	for _, rt := range append(l.network.restricted[:], l.network.standard) {
-		rt.(*http.Transport).TLSClientConfig.RootCAs = roots
+		rt.(*egress.Transport).TLSClientConfig.RootCAs = roots
 	}
 }
 

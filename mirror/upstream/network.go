@@ -2,17 +2,13 @@ package upstream
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
-	"net"
 	"net/http"
 	"net/http/httptrace"
 	"net/netip"
-	"net/url"
 	"sync"
 	"syscall"
-	"time"
 
 	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/fairshare"
@@ -33,16 +29,16 @@ type network struct {
 
 // newNetwork creates the transports for c. If control is not nil, it is called to check the address
 // before each connection that the standard transport opens.
-func newNetwork(c Config, control dialControl) *network {
+func newNetwork(c Config, control egress.DialCheck) *network {
 	n := &network{slots: make(map[string]*slots)}
 	if c.Transport != nil {
 		n.standard, n.custom = c.Transport, true
 		return n
 	}
 
-	n.standard = newTransport(c, egress.Proxy, control)
+	n.standard = newTransport(c, egress.Options{DialCheck: control})
 	for ceiling := publicAddr; ceiling < forbiddenAddr; ceiling++ {
-		n.restricted[ceiling] = newTransport(c, nil, within(ceiling))
+		n.restricted[ceiling] = newTransport(c, egress.Options{Direct: true, DialCheck: within(ceiling)})
 	}
 	return n
 }
@@ -50,7 +46,7 @@ func newNetwork(c Config, control dialControl) *network {
 // within returns a dial check that rejects addresses more internal than ceiling, in the order
 // public, private, loopback (see [addrClass]). It runs after name resolution, so DNS rebinding
 // cannot bypass it.
-func within(ceiling addrClass) dialControl {
+func within(ceiling addrClass) egress.DialCheck {
 	return func(_ context.Context, _, address string, _ syscall.RawConn) error {
 		ap, err := netip.ParseAddrPort(address)
 		if err != nil || classifyAddr(ap.Addr()) > ceiling {
@@ -82,24 +78,11 @@ var errPlainHTTP = errors.New("http to a public address would send the names of 
 
 var errInnerAddress error = git.NoRoute("resolves to an internal network address")
 
-// dialControl is called with a socket before it is connected.
-type dialControl = func(ctx context.Context, network, address string, c syscall.RawConn) error
-
-func newTransport(c Config, proxy func(*http.Request) (*url.URL, error), control dialControl) *http.Transport {
-	d := &net.Dialer{Timeout: 15 * time.Second, KeepAlive: 15 * time.Second, ControlContext: withUserTimeout(control)}
-	return &http.Transport{
-		Proxy:                  proxy,
-		OnProxyConnectResponse: egress.CheckTunnel,
-		DialContext:            d.DialContext,
-		ForceAttemptHTTP2:      true,
-		TLSClientConfig:        &tls.Config{MinVersion: tls.VersionTLS12},
-		TLSHandshakeTimeout:    10 * time.Second,
-		MaxResponseHeaderBytes: maxHeader,
-		MaxIdleConnsPerHost:    min(c.MaxPerHost, 16),
-		IdleConnTimeout:        time.Minute,
-		DisableCompression:     true,
-		HTTP2:                  &http.HTTP2Config{SendPingTimeout: 10 * time.Second, PingTimeout: 10 * time.Second},
-	}
+func newTransport(c Config, o egress.Options) *egress.Transport {
+	o.IdleConns = min(c.MaxPerHost, 16)
+	t := egress.NewTransport(o)
+	t.DisableCompression = true
+	return t
 }
 
 // roundTrip sends req to a configured upstream. It also returns the upstream's address class
@@ -151,7 +134,7 @@ func (n *network) roundTripRestricted(req *http.Request, ceiling addrClass) (*ht
 // close closes the idle connections.
 func (n *network) close() {
 	for _, rt := range append(n.restricted[:], n.standard) {
-		if t, ok := rt.(*http.Transport); ok && !n.custom {
+		if t, ok := rt.(*egress.Transport); ok && !n.custom {
 			t.CloseIdleConnections()
 		}
 	}

@@ -19,6 +19,7 @@ import (
 	"testing"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/egress"
 )
 
 func TestReachOf(t *testing.T) {
@@ -252,12 +253,13 @@ func TestNameThatChangesItsAddress(t *testing.T) {
 		resolveTo(t, func() (a [4]byte) { a, answers = answers[0], answers[1:]; return a })
 		n := newNetwork(Config{MaxPerHost: 1}, nil)
 		defer n.close()
-		n.restricted[publicAddr] = newTransport(Config{MaxPerHost: 1}, nil, func(ctx context.Context, network, address string, c syscall.RawConn) error {
+		check := func(ctx context.Context, network, address string, c syscall.RawConn) error {
 			if err := within(publicAddr)(ctx, network, address, c); err != nil {
 				return err
 			}
 			return fmt.Errorf("%s: %w", address, passed)
-		})
+		}
+		n.restricted[publicAddr] = egress.NewTransport(egress.Options{Direct: true, DialCheck: check})
 		for i, want := range []error{passed, errInnerAddress, passed} {
 			r, err := http.NewRequestWithContext(t.Context(), "GET", "https://modules.example.:8443", nil)
 			if err != nil {

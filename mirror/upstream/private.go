@@ -90,7 +90,7 @@ func OpenPrivate(match, rawURL string, login credential.Files, c Config) (*Priva
 		return nil, errors.New("the upstream is not a URL")
 	}
 
-	var control dialControl
+	var control egress.DialCheck
 	switch {
 	case u.User != nil:
 		return nil, errors.New("the upstream has a user or password in its URL: write them as user and password-file")

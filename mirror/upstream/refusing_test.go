@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/retry"
 )
 
@@ -83,7 +84,8 @@ func TestProxyRefusesTheTunnel(t *testing.T) {
 		w.WriteHeader(http.StatusProxyAuthRequired)
 	}))
 	defer httpProxy.Close()
-	transport := newTransport(Config{}, func(*http.Request) (*url.URL, error) { return url.Parse(httpProxy.URL) }, nil)
+	transport := egress.NewTransport(egress.Options{})
+	transport.Proxy = func(*http.Request) (*url.URL, error) { return url.Parse(httpProxy.URL) }
 	l := parse(t, "https://a.example", Config{Transport: transport, RetryFor: retry.DefaultWindow})
 
 	for i := range refusingAfter {

@@ -91,8 +91,7 @@ type Config struct {
 }
 
 const (
-	maxList      = 2 << 20  // the size limit for /@v/list; the largest known lists are about 100 KiB
-	maxHeader    = 64 << 10 // the size limit for response headers
+	maxList      = 2 << 20 // the size limit for /@v/list; the largest known lists are about 100 KiB
 	maxRedirects = 5
 
 	// A body counts as stalled if it delivers less than minRate bytes a second for rateTime.

@@ -18,6 +18,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/egress"
 )
 
 // Start starts a mirror on a data directory, without upstream or peers. It returns the mirror's
@@ -123,7 +124,7 @@ func (d *drill) run(ctx context.Context, src restoreSource, temp string, start S
 	d.url, stop, err = start(ctx, d.restore.Dir)
 	if err == nil {
 		defer func() { err = errors.Join(err, stop()) }()
-		d.client = &http.Client{Timeout: time.Minute, Transport: &http.Transport{Proxy: nil}}
+		d.client = &http.Client{Timeout: time.Minute, Transport: egress.NewTransport(egress.Options{Direct: true})}
 		defer d.client.CloseIdleConnections()
 		_, err = d.get(ctx, "/readyz", maxDrillResponse)
 	}

@@ -6,9 +6,10 @@ import (
 	"crypto/x509"
 	"errors"
 	"net"
-	"net/http"
 	"syscall"
 	"time"
+
+	"modmirror/mirror/base/egress"
 )
 
 // serverSuffix is appended to the client's Credentials.Name to form the TLS server name (SNI). The
@@ -99,39 +100,20 @@ func (l *Link) explainDialError(err error, addr string) error {
 	return dialRefusal(err, addr, leaf, l.config.now())
 }
 
-func (l *Link) newTransports() (control, bulk *http.Transport) {
-	var h2, h1 http.Protocols
-	h2.SetHTTP2(true)
-	h1.SetHTTP1(true)
+func (l *Link) newTransports() (control, bulk *egress.Transport) {
+	control = egress.NewTransport(egress.Options{Direct: true})
+	control.Protocols.SetHTTP1(false)
+	control.DialTLSContext = l.dialFunc(protoH2, noStallTimeout)
+	control.HTTP2.WriteByteTimeout = stallTimeout
+	control.MaxConnsPerHost = 2 // without a limit, each request of a burst would start its own handshake
+	control.DisableCompression = true
 
-	// Use short ping timeouts to replace stalled connections quickly. After a network partition,
-	// TCP's retransmission backoff can stall an old connection for many seconds, while a new one
-	// works at once.
-	pings := http2Config()
-	pings.SendPingTimeout = 5 * time.Second
-	pings.PingTimeout = 5 * time.Second
-
-	control = &http.Transport{
-		Protocols:              &h2,
-		DialTLSContext:         l.dialFunc(protoH2, noStallTimeout),
-		HTTP2:                  pings,
-		MaxConnsPerHost:        2, // without a limit, each request of a burst would start its own handshake
-		IdleConnTimeout:        idleTimeout,
-		DisableCompression:     true,
-		MaxResponseHeaderBytes: 64 << 10,
-	}
-	bulk = &http.Transport{
-		Protocols:              &h1,
-		DialTLSContext:         l.dialFunc(protoHTTP, stallTimeout),
-		MaxConnsPerHost:        16,
-		MaxIdleConnsPerHost:    4,
-		MaxIdleConns:           64,
-		IdleConnTimeout:        stallTimeout / 2,
-		DisableCompression:     true,
-		MaxResponseHeaderBytes: 64 << 10,
-		WriteBufferSize:        64 << 10,
-		ReadBufferSize:         64 << 10,
-	}
+	bulk = egress.NewTransport(egress.Options{Direct: true, HTTP1: true, IdleConns: 4})
+	bulk.DialTLSContext = l.dialFunc(protoHTTP, stallTimeout)
+	bulk.MaxConnsPerHost = 16
+	bulk.IdleConnTimeout = stallTimeout / 2
+	bulk.DisableCompression = true
+	bulk.WriteBufferSize, bulk.ReadBufferSize = 64<<10, 64<<10
 	return control, bulk
 }
 
@@ -157,9 +139,12 @@ type Network interface {
 // tcp is the real network.
 type tcp struct{}
 
-func (tcp) Listen(addr string) (net.Listener, error) { return net.Listen("tcp", addr) }
+// Listen probes accepted connections too, because dead ones count towards maxPerPeer.
+func (tcp) Listen(addr string) (net.Listener, error) {
+	config := net.ListenConfig{KeepAliveConfig: egress.KeepAlive()}
+	return config.Listen(context.Background(), "tcp", addr)
+}
 
 func (tcp) Dial(ctx context.Context, addr string) (net.Conn, error) {
-	var d net.Dialer
-	return d.DialContext(ctx, "tcp", addr)
+	return egress.NewDialer(nil).DialContext(ctx, "tcp", addr)
 }

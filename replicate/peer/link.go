@@ -13,6 +13,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/singleflight"
+
+	"modmirror/mirror/base/egress"
 )
 
 // DefaultPort is used for an address without a port.
@@ -86,8 +88,8 @@ type Link struct {
 	server       *http.Server
 	mux          *http.ServeMux
 
-	control *http.Transport    // sends small requests over HTTP/2
-	bulk    *http.Transport    // transfers large bodies over HTTP/1.1
+	control *egress.Transport  // sends small requests over HTTP/2
+	bulk    *egress.Transport  // transfers large bodies over HTTP/1.1
 	probes  singleflight.Group // merges concurrent checks for a duplicate node id
 
 	logLimit logLimiter // rate limits repeated warnings

@@ -28,12 +28,10 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"net"
 	"net/http"
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/mod/sumdb/note"
@@ -55,7 +53,7 @@ type Config struct {
 // Group is a fixed set of witnesses. It is safe for concurrent use.
 type Group struct {
 	members   []member // sorted by key
-	client    http.Client
+	client    *http.Client
 	closeIdle func()
 	userAgent string
 	log       *slog.Logger
@@ -79,8 +77,8 @@ type member struct {
 // [ParseSpecs] to validate the keys first.
 func New(cfg Config) *Group {
 	g := &Group{
-		client: http.Client{
-			Transport:     cfg.Transport,
+		client: &http.Client{
+			Transport:     egress.Checked(cfg.Transport),
 			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 		},
 		closeIdle: func() {},
@@ -93,15 +91,8 @@ func New(cfg Config) *Group {
 	if cfg.Transport == nil {
 		// Use HTTP/1.1, which closes the connection when a request times out. A dead connection is
 		// then never reused.
-		transport := &http.Transport{
-			Protocols:              new(http.Protocols),
-			DialContext:            (&net.Dialer{Timeout: timeout}).DialContext,
-			TLSHandshakeTimeout:    timeout,
-			IdleConnTimeout:        time.Minute,
-			MaxResponseHeaderBytes: maxResponseSize,
-		}
-		transport.Protocols.SetHTTP1(true)
-		g.client.Transport = egress.Checked(egress.Configure(transport))
+		transport := egress.NewTransport(egress.Options{HTTP1: true})
+		g.client.Transport = egress.Checked(transport)
 		g.closeIdle = transport.CloseIdleConnections
 	}
 

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"net/http"
 	"os"
 	"os/signal"
 	"path/filepath"
@@ -22,7 +21,6 @@ import (
 	"modmirror/cmd/internal/config"
 	"modmirror/cmd/internal/config/runfile"
 	"modmirror/cmd/internal/server"
-	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/report/logqueue"
 	"modmirror/replicate/backup"
 )
@@ -30,8 +28,6 @@ import (
 // Main runs the command given in os.Args and exits the process. The version and the default
 // upstream are set at link time.
 func Main(version, defaultUpstream string) {
-	egress.Configure(http.DefaultTransport.(*http.Transport))
-
 	build := config.Build{Version: version, DefaultUpstream: defaultUpstream, CloudMetadata: true, OwnsProcess: true}
 	os.Exit(Run(build, os.Args[1:], os.Stdout, os.Stderr))
 }

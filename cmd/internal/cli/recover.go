@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"strings"
 	"sync"
 	"time"
@@ -15,6 +14,7 @@ import (
 	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/egress"
 	"modmirror/replicate"
 	"modmirror/replicate/backup"
 	"modmirror/replicate/catalog"
@@ -145,8 +145,7 @@ func listeningNodes(ctx context.Context, nodes []catalog.Peer) (listening []stri
 	var wg sync.WaitGroup
 	for _, p := range nodes {
 		wg.Go(func() {
-			var d net.Dialer
-			conn, err := d.DialContext(ctx, "tcp", p.Address)
+			conn, err := egress.NewDialer(nil).DialContext(ctx, "tcp", p.Address)
 			if err != nil {
 				return
 			}

@@ -23,6 +23,7 @@ import (
 	"modmirror/cmd/internal/client/login"
 	"modmirror/cmd/internal/config"
 	"modmirror/cmd/internal/config/runfile"
+	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/retry"
 )
 
@@ -158,7 +159,7 @@ var errUnauthorized = errors.New("401 Unauthorized")
 func (s *Server) Do(ctx context.Context, method, path string, header http.Header,
 	body []byte) (*http.Response, error) {
 	server := s.base()
-	client := *http.DefaultClient
+	client := http.Client{Transport: egress.Checked(nil)}
 	if s.isLocal {
 		client = *runfile.Client
 	}

@@ -10,6 +10,8 @@ import (
 	"net/http/httputil"
 	"net/url"
 	"time"
+
+	"modmirror/mirror/base/egress"
 )
 
 // loginRoutes are the routes of modmirror login, logout and whoami. An edge forwards them to its
@@ -51,7 +53,7 @@ func (o *edgeFeature) forwardLogin(w http.ResponseWriter, r *http.Request) {
 
 	centre, _ := url.Parse(o.centreURL) // cannot fail: openCentre has validated the URL
 	proxy := httputil.ReverseProxy{
-		Transport: o.n.env.upstream,
+		Transport: egress.Checked(o.n.env.upstream),
 		ErrorLog:  slog.NewLogLogger(o.n.log.Handler(), slog.LevelDebug),
 		Rewrite: func(p *httputil.ProxyRequest) {
 			p.SetURL(centre)

@@ -75,9 +75,9 @@ func BlockHint(rawURL string) string {
 	return "; if the credential is valid, the HTTP proxy may block the host"
 }
 
-// CheckTunnel implements [http.Transport.OnProxyConnectResponse]. It attributes any failure to the
+// checkTunnel implements [http.Transport.OnProxyConnectResponse]. It attributes any failure to the
 // proxy, because a CONNECT request never reaches the target host.
-func CheckTunnel(_ context.Context, _ *url.URL, connect *http.Request, resp *http.Response) error {
+func checkTunnel(_ context.Context, _ *url.URL, connect *http.Request, resp *http.Response) error {
 	if resp.StatusCode == http.StatusOK {
 		return nil
 	}
@@ -85,9 +85,9 @@ func CheckTunnel(_ context.Context, _ *url.URL, connect *http.Request, resp *htt
 }
 
 // Checked wraps a transport so that it returns an [*Error] if the proxy is unreachable or responds
-// with its own error page. If next is nil, it uses [http.DefaultTransport].
+// with its own error page. If next is nil, it uses a [Transport] that the process shares.
 func Checked(next http.RoundTripper) http.RoundTripper {
-	return checkedTransport{cmp.Or(next, http.DefaultTransport)}
+	return checkedTransport{cmp.Or(next, shared)}
 }
 
 type checkedTransport struct{ next http.RoundTripper }

@@ -1,5 +1,16 @@
-// Package egress sends outgoing requests through a company's HTTP proxy. It chooses the proxy for a
-// URL, for this program and for git, and distinguishes the proxy's answers from those of the host.
+// Package egress opens the program's outgoing connections. Every HTTP client uses a [Transport], and
+// other lasting connections use [NewDialer].
+//
+// # Dead connections
+//
+// A firewall, NAT or VPN that fails over forgets its connections, and drops their packets silently.
+// TCP keep-alives, the TCP user timeout and HTTP/2 pings each close such a connection after 10
+// seconds. A host that is only slow to respond still answers all three.
+//
+// # HTTP proxies
+//
+// The package chooses the proxy for a URL, for this program and for git, and distinguishes the
+// proxy's answers from those of the host.
 //
 //	HTTPS_PROXY=http://user:password@proxy.example.com:3128    for https URLs
 //	HTTP_PROXY=http://proxy.example.com:3128                   for http URLs
@@ -10,8 +21,8 @@
 // bypassing the proxy apply too: both NO_PROXY and no_proxy are read, spaces separate entries, and
 // .example.com also matches example.com.
 //
-// To use the proxy, pass an HTTP transport through [Configure] and [Checked]. Errors from this
-// package never contain the proxy's password.
+// To recognize the proxy's answers, wrap a transport with [Checked]. Errors from this package never
+// contain the proxy's password.
 package egress
 
 import (
@@ -121,12 +132,4 @@ func CheckVariables() error {
 		}
 	}
 	return nil
-}
-
-// Configure makes t use [Proxy], and return an [*Error] if the proxy refuses a CONNECT request. It
-// returns t.
-func Configure(t *http.Transport) *http.Transport {
-	t.Proxy = Proxy
-	t.OnProxyConnectResponse = CheckTunnel
-	return t
 }

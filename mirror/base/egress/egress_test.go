@@ -103,7 +103,7 @@ func TestWhoAnswers(t *testing.T) {
 			if c.status == 0 {
 				via.Host = "127.0.0.1:1"
 			}
-			transport := Configure(&http.Transport{})
+			transport := NewTransport(Options{})
 			useProxy(t, via.String())
 
 			resp, err := (&http.Client{Transport: Checked(transport)}).Get(c.scheme + "://host.test/")

@@ -214,10 +214,11 @@ func (n *Notifier) post(ctx context.Context, client *http.Client, body []byte) e
 func (n *Notifier) syslog(ctx context.Context, at time.Time, body []byte) error {
 	message := fmt.Sprintf("<28>1 %s - modmirror - refusal - %s", at.UTC().Format(time.RFC3339), body)
 	network := "udp"
-	dial := new(net.Dialer).DialContext
+	dialer := egress.NewDialer(nil)
+	dial := dialer.DialContext
 	switch n.target.Scheme {
 	case "syslog+tls":
-		dial = (&tls.Dialer{Config: n.tls}).DialContext
+		dial = (&tls.Dialer{NetDialer: dialer, Config: n.tls}).DialContext
 		fallthrough
 	case "syslog+tcp":
 		network = "tcp"

@@ -93,7 +93,7 @@ func New(c Config) (*Client, error) {
 	c.URL = strings.TrimRight(c.URL, "/")
 	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
 	if c.Transport == nil {
-		c.Transport = newTransport()
+		c.Transport = egress.NewTransport(egress.Options{})
 	}
 	if c.Counters == nil {
 		c.Counters = func() (int64, int64) { return 0, 0 }
@@ -117,17 +117,6 @@ func New(c Config) (*Client, error) {
 	client.briefer = newBriefer(client)
 	client.health = retry.NewHost(c.RetryFor, client.probe)
 	return client, nil
-}
-
-func newTransport() *http.Transport {
-	return &http.Transport{
-		Proxy:                  egress.Proxy,
-		OnProxyConnectResponse: egress.CheckTunnel,
-		ForceAttemptHTTP2:      true,
-		MaxIdleConnsPerHost:    8,
-		IdleConnTimeout:        time.Minute,
-		TLSHandshakeTimeout:    10 * time.Second,
-	}
 }
 
 // loadInstance returns the id of this edge, creating one if necessary. The id must persist as long
@@ -166,9 +155,11 @@ func (c *Client) Run(ctx context.Context) {
 	c.health.Close()
 	c.jwts.close()
 	c.shutdown(context.WithoutCancel(ctx))
-	if t, ok := c.config.Transport.(*http.Transport); ok {
-		t.CloseIdleConnections()
-	}
+	c.closeIdleConnections()
+}
+
+func (c *Client) closeIdleConnections() {
+	(&http.Client{Transport: egress.Checked(c.config.Transport)}).CloseIdleConnections()
 }
 
 // sumsTimeout limits a request made by [Client.Sums]. It is long, because the centre may have to

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
-	"net/http"
 	"time"
 
 	"modmirror/mirror/artifact"
@@ -54,10 +53,10 @@ func (c *Client) runPolls(ctx context.Context) {
 		pause = min(2*pause, maxPause)
 		if err == nil {
 			pause = minPause
-		} else if t, ok := c.config.Transport.(*http.Transport); ok {
+		} else {
 			// Reconnect after a failure, because a new connection may reach a different node of the
 			// centre.
-			t.CloseIdleConnections()
+			c.closeIdleConnections()
 		}
 
 		// Add jitter, so that the edges do not all reconnect at once after an outage.

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/retry"
 )
 
@@ -80,7 +81,7 @@ func (s *Source) probe(ctx context.Context, origin string) error {
 	}
 
 	if u.Scheme == "ssh" {
-		conn, err := new(net.Dialer).DialContext(ctx, "tcp", net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), "22")))
+		conn, err := egress.NewDialer(nil).DialContext(ctx, "tcp", net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), "22")))
 		if err != nil {
 			return err
 		}
@@ -94,7 +95,7 @@ func (s *Source) probe(ctx context.Context, origin string) error {
 	if err != nil {
 		return err
 	}
-	resp, err := cmp.Or(s.clones.config.Transport, http.DefaultTransport).RoundTrip(req)
+	resp, err := egress.Checked(s.clones.config.Transport).RoundTrip(req)
 	if err == nil {
 		resp.Body.Close()
 	}

@@ -125,7 +125,7 @@ func (a *auth) probe(ctx context.Context, via http.RoundTripper, url string,
 	req.Header.Set("User-Agent", "git/modmirror") // some servers send web pages to non-git clients
 	req.Header.Set("Git-Protocol", "version=2")   // saves the server from listing all refs
 
-	client := &http.Client{Transport: via, Timeout: 30 * time.Second, CheckRedirect: noRedirects}
+	client := &http.Client{Transport: egress.Checked(via), Timeout: 30 * time.Second, CheckRedirect: noRedirects}
 	const anonymousOK = false
 	resp, login, err := a.send(client, req, login, anonymousOK)
 	if err == nil {

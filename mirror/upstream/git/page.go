@@ -15,6 +15,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/names"
 	"modmirror/mirror/base/credential"
+	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/retry"
 )
 
@@ -64,7 +65,7 @@ func (s *Source) newPages(transport http.RoundTripper) *pages {
 		return nil
 	}
 
-	client := &http.Client{Transport: transport, Timeout: 30 * time.Second, CheckRedirect: checkRedirect}
+	client := &http.Client{Transport: egress.Checked(transport), Timeout: 30 * time.Second, CheckRedirect: checkRedirect}
 	return &pages{source: s, client: client, input: s.clones.inputs.pages, public: public, cache: map[string]page{}}
 }
 

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/egress"
 )
 
 // This file is a fast path for fetching a single commit. "git fetch" would start four processes,
@@ -194,7 +195,7 @@ func (r *repo) requestPack(ctx context.Context, c call, body []byte) (io.ReadClo
 		req.Header.Set("Authorization", header)
 	}
 
-	client := &http.Client{Transport: r.clones.config.Transport, CheckRedirect: noRedirects}
+	client := &http.Client{Transport: egress.Checked(r.clones.config.Transport), CheckRedirect: noRedirects}
 	resp, err := client.Do(req)
 	if err != nil {
 		return nil, err

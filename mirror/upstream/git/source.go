@@ -12,7 +12,6 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/base/egress"
 )
 
 // Source serves modules from git, either for one private entry in the configuration or for all
@@ -48,7 +47,7 @@ func (s *Clones) Source(entry string, rule Rule, login Login, ssh SSH) *Source {
 
 	s.serial++
 	source := &Source{clones: s, entry: entry, serial: s.serial, rule: rule, login: auth{read: login}, ssh: ssh}
-	source.pages = source.newPages(egress.Checked(s.config.Transport))
+	source.pages = source.newPages(s.config.Transport)
 	s.sources = append(s.sources, source)
 	return source
 }

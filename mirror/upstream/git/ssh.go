@@ -37,14 +37,15 @@ func (s SSH) Check() error {
 }
 
 // command returns the value for GIT_SSH_COMMAND, or "" if there is no key. With this value, ssh
-// reads no configuration, never prompts, and accepts only known hosts.
+// reads no configuration, never prompts, and accepts only known hosts. It ends a dead connection
+// after 15 seconds.
 func (s SSH) command() string {
 	if s.Key == "" {
 		return ""
 	}
 
 	c := "ssh -F /dev/null -o BatchMode=yes -o StrictHostKeyChecking=yes -o IdentitiesOnly=yes" +
-		" -o IdentityAgent=none -o ConnectTimeout=30 -o ServerAliveInterval=10 -i " + s.Key
+		" -o IdentityAgent=none -o ConnectTimeout=30 -o ServerAliveInterval=5 -o ServerAliveCountMax=2 -i " + s.Key
 	if s.KnownHosts != "" {
 		c += " -o GlobalKnownHostsFile=/dev/null -o UserKnownHostsFile=" + s.KnownHosts
 	}

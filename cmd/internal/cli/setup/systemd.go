@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"net/http"
 	"os"
 	"os/exec"
@@ -17,6 +16,7 @@ import (
 	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/egress"
 )
 
 const (
@@ -138,7 +138,8 @@ func queryClusterOnce(ctx context.Context) (c Cluster, err error) {
 }
 
 func isPortOpen(ctx context.Context, address string) bool {
-	dialer := net.Dialer{Timeout: dialTimeout}
+	dialer := egress.NewDialer(nil)
+	dialer.Timeout = dialTimeout
 	conn, err := dialer.DialContext(ctx, "tcp", address)
 	if err != nil {
 		return false

@@ -12,6 +12,8 @@ import (
 	"strings"
 	"time"
 	"unicode"
+
+	"modmirror/mirror/base/egress"
 )
 
 // StatusError is returned when the mirror responds with a status other than 200.
@@ -35,6 +37,7 @@ func Status(err error) int {
 
 // client does not follow redirects, so that a token is only ever sent to its own mirror.
 var client = &http.Client{
+	Transport:     egress.Checked(nil),
 	Timeout:       45 * time.Second,
 	CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 }

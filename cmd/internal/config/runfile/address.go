@@ -6,6 +6,8 @@ import (
 	"net/http"
 	"net/netip"
 	"strings"
+
+	"modmirror/mirror/base/egress"
 )
 
 // DialAddress converts a listen address into one to dial locally, such as ":3000" to
@@ -54,7 +56,7 @@ func IsLoopback(addr string) bool {
 // because the certificate is issued for the mirror's public name, not for localhost. That is safe
 // because the port comes from the mirror's own process or run file, so no other program listens
 // there.
-var Client = &http.Client{Transport: &http.Transport{
-	TLSClientConfig:   &tls.Config{InsecureSkipVerify: true},
-	ForceAttemptHTTP2: true,
-}}
+var Client = &http.Client{Transport: egress.NewTransport(egress.Options{
+	Direct: true,
+	TLS:    &tls.Config{InsecureSkipVerify: true},
+})}

@@ -67,8 +67,7 @@ func OpenProxy(ctx context.Context, c ProxyConfig) (Source, error) {
 		return nil, fmt.Errorf("the credential would go to %s unencrypted; use https", u.Host)
 	}
 
-	transport := http.DefaultTransport.(*http.Transport).Clone()
-	transport.MaxIdleConnsPerHost = fetch.MaxImports
+	transport := egress.NewTransport(egress.Options{IdleConns: fetch.MaxImports})
 	p := &proxy{
 		config:  c,
 		baseURL: strings.TrimRight(u.String(), "/"),

@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"modmirror/mirror/base/egress"
 )
 
 // This file gets keys from the IAM role of a container or an EC2 instance. minio-go's provider is
@@ -71,7 +73,7 @@ func instanceRole(base string) keySource {
 // agentClient bypasses any HTTP proxy. A proxy would see the keys, or return the keys of the
 // machine on which it runs.
 var agentClient = &http.Client{
-	Transport:     &http.Transport{DisableKeepAlives: true},
+	Transport:     egress.NewTransport(egress.Options{Direct: true, IdleConns: -1}),
 	Timeout:       5 * time.Second,
 	CheckRedirect: noRedirect,
 }

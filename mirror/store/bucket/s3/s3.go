@@ -76,8 +76,9 @@ func Open(address Address, c Config) (*Store, error) {
 		return nil, fmt.Errorf("%v", err)
 	}
 
-	network := egress.Checked(newHTTPTransport(roots))
-	source, err := c.chooseKeySource(profile, region, &http.Client{Transport: network, CheckRedirect: noRedirect})
+	network := newHTTPTransport(roots)
+	keyClient := &http.Client{Transport: egress.Checked(network), CheckRedirect: noRedirect}
+	source, err := c.chooseKeySource(profile, region, keyClient)
 	if err != nil {
 		return nil, fmt.Errorf("%v", err)
 	}
@@ -98,7 +99,7 @@ func Open(address Address, c Config) (*Store, error) {
 		Secure:       endpoint.Scheme == "https",
 		Region:       region,
 		BucketLookup: lookup,
-		Transport:    &transport{next: network, stall: cmp.Or(c.Stall, 30*time.Second), requests: requests},
+		Transport:    &transport{next: egress.Checked(network), stall: cmp.Or(c.Stall, 30*time.Second), requests: requests},
 		// Disable retries in minio-go, because Create needs to know how many attempts were made.
 		MaxRetries: 1,
 	})

@@ -7,7 +7,6 @@ import (
 	"crypto/x509"
 	"errors"
 	"io"
-	"net"
 	"net/http"
 	"strings"
 	"time"
@@ -28,18 +27,11 @@ const (
 	maxDocument = 16 << 20 // size limit for responses other than object data
 )
 
-func newHTTPTransport(roots *x509.CertPool) *http.Transport {
-	return &http.Transport{
-		Proxy:                  egress.Proxy,
-		OnProxyConnectResponse: egress.CheckTunnel,
-		DialContext:            (&net.Dialer{Timeout: 10 * time.Second}).DialContext,
-		TLSClientConfig:        &tls.Config{RootCAs: roots},
-		TLSHandshakeTimeout:    10 * time.Second,
-		MaxIdleConnsPerHost:    64,
-		IdleConnTimeout:        15 * time.Second, // Amazon closes idle connections after about 20 s
-		MaxResponseHeaderBytes: 64 << 10,
-		DisableCompression:     true, // never decompress an object stored with a Content-Encoding
-	}
+func newHTTPTransport(roots *x509.CertPool) *egress.Transport {
+	t := egress.NewTransport(egress.Options{HTTP1: true, TLS: &tls.Config{RootCAs: roots}, IdleConns: 64})
+	t.IdleConnTimeout = 15 * time.Second // Amazon closes idle connections after about 20 s
+	t.DisableCompression = true          // never decompress an object stored with a Content-Encoding
+	return t
 }
 
 // transport counts requests, aborts stalled ones, and limits the size of responses.

@@ -1,0 +1,90 @@
+package egress
+
+import (
+	"cmp"
+	"crypto/tls"
+	"net"
+	"net/http"
+	"net/http/httptrace"
+	"sync/atomic"
+	"time"
+)
+
+// Options configures a [Transport]. The zero value suits most callers.
+type Options struct {
+	Direct    bool        // never use an HTTP proxy
+	HTTP1     bool        // never use HTTP/2, so that each transfer has its own connection
+	TLS       *tls.Config // nil means the defaults, with the system's certificate authorities
+	DialCheck DialCheck   // may be nil
+	IdleConns int         // idle connections that are kept for each host; default 8, negative for none
+}
+
+// Transport is an HTTP transport that follows the proxy rules and replaces dead connections. A
+// caller may adjust the limits of the embedded transport before the first request.
+type Transport struct{ *http.Transport }
+
+const maxHeader = 64 << 10 // the size limit for response headers
+
+// NewTransport returns a transport with its own pool of connections.
+func NewTransport(o Options) *Transport {
+	t := &http.Transport{
+		OnProxyConnectResponse: checkTunnel,
+		DialContext:            NewDialer(o.DialCheck).DialContext,
+		TLSClientConfig:        cmp.Or(o.TLS, &tls.Config{}),
+		TLSHandshakeTimeout:    deadAfter,
+		Protocols:              new(http.Protocols),
+		HTTP2:                  &http.HTTP2Config{SendPingTimeout: probeAfter, PingTimeout: deadAfter - probeAfter},
+		MaxIdleConns:           256,
+		MaxIdleConnsPerHost:    cmp.Or(o.IdleConns, 8),
+		IdleConnTimeout:        time.Minute,
+		MaxResponseHeaderBytes: maxHeader,
+	}
+	t.Protocols.SetHTTP1(true)
+	t.Protocols.SetHTTP2(!o.HTTP1)
+	if !o.Direct {
+		t.Proxy = Proxy
+	}
+	return &Transport{t}
+}
+
+// shared serves the callers of [Checked] that need no pool of their own.
+var shared http.RoundTripper = NewTransport(Options{})
+
+const (
+	// stalledAfter is the wait for a response after which idle connections are distrusted. It is
+	// longer than an edge's long poll, and ends before package retry sends a duplicate request.
+	stalledAfter = 8 * time.Second
+	// slowFailure separates a request that timed out from one that the host refused.
+	slowFailure = time.Second
+)
+
+// RoundTrip implements [http.RoundTripper]. If a request stalls or times out on a pooled HTTP/1.1
+// connection, it closes the idle ones. HTTP/1.1 has no pings, and a proxy answers TCP keep-alives
+// even if its own link to the host is dead. Each retry would otherwise wait on the next dead
+// connection in the pool.
+func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
+	var isPooledHTTP1 atomic.Bool
+	trace := &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) {
+		isPooledHTTP1.Store(info.Reused && !isHTTP2(info.Conn))
+	}}
+	distrustPool := func() {
+		if isPooledHTTP1.Load() {
+			t.CloseIdleConnections()
+		}
+	}
+
+	began := time.Now()
+	stalled := time.AfterFunc(stalledAfter, distrustPool)
+	defer stalled.Stop()
+
+	resp, err := t.Transport.RoundTrip(req.WithContext(httptrace.WithClientTrace(req.Context(), trace)))
+	if err != nil && time.Since(began) >= slowFailure {
+		distrustPool()
+	}
+	return resp, err
+}
+
+func isHTTP2(c net.Conn) bool {
+	secure, ok := c.(*tls.Conn)
+	return ok && secure.ConnectionState().NegotiatedProtocol == "h2"
+}
