@@ -335,7 +335,7 @@ func (h *Handover) endHang() {
 	h.log.Info("the disk no longer hangs: writes resume")
 }
 
-// stepDown hands over the leadership after a disk fault, so that the cluster need not wait for an
+// stepDown hands over the leadership after a failed write, so that the cluster need not wait for an
 // election timeout. raft steps down by itself when a log write fails, but does not notify the
 // peers. stepDown gives up after one heartbeat timeout, because by then the peers start an election
 // anyway.

@@ -25,11 +25,13 @@ type logBackend interface {
 //
 // A full disk is not a fault, because the failed write has changed nothing. raft gets the error and
 // handles it as usual, so a leader steps down. If that leader is the only voter, it keeps being
-// reelected until there is space for the first entry of its term.
+// reelected until there is space for the first entry of its term. Otherwise see [candidacy].
 type logStore struct {
 	logBackend
 	guard    *diskGuard
 	shutdown <-chan struct{} // closed once raft has been told to shut down; may be nil
+	// onAppend, if set, is told after each append whether the disk had room.
+	onAppend func(hadRoom bool)
 
 	running atomic.Bool // raft has started
 	// truncated is true if entries were deleted from the end of the log and none have been appended
@@ -81,6 +83,10 @@ func (s *logStore) StoreLogs(ls []*raft.Log) error {
 		return s.guard.Failed()
 	case errors.Is(err, errFull):
 		s.guard.Pause(opAppend, err)
+	}
+
+	if s.onAppend != nil && s.guard.Failed() == nil {
+		s.onAppend(err == nil)
 	}
 	return err
 }

@@ -197,7 +197,7 @@ func (n *Node) startRaft(leading chan<- bool, onFork func()) (err error) {
 	if n.config.wrapLog != nil {
 		backend = n.config.wrapLog(backend)
 	}
-	store := &logStore{logBackend: backend, guard: core.guard, shutdown: core.shutdown}
+	store := &logStore{logBackend: backend, guard: core.guard, shutdown: core.shutdown, onAppend: n.noteAppend}
 
 	machine := &fsm{
 		catalog:   n.dir.catalog,

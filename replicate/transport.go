@@ -130,6 +130,7 @@ func (l streamLayer) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) {
 type netTransport struct {
 	*raft.NetworkTransport
 	inbox       *inbox
+	candidacy   candidacy
 	sendTimeout time.Duration
 
 	mu        sync.Mutex
