@@ -26,7 +26,7 @@ const wanFactor = 5
 // back slowly, because long timeouts only delay a failover.
 const (
 	wanThreshold   = 30 * time.Millisecond // switch to wan if any voter's round trip exceeds this
-	lanThreshold   = 15 * time.Millisecond // switch to lan if no voter's round trip exceeds this
+	lanThreshold   = 25 * time.Millisecond // switch to lan if no voter's round trip exceeds this
 	wanSwitchDelay = 5 * time.Second       // how long round trips must stay long before switching to wan
 	lanSwitchDelay = time.Minute           // how long round trips must stay short before switching to lan
 )
@@ -136,7 +136,7 @@ func (c *Config) heartbeatOf(profile string) time.Duration {
 // long a leader may go without hearing from a quorum before it steps down. It is normally half the
 // heartbeat timeout. raft sends heartbeats at intervals of 10% to 20% of that timeout.
 //
-// The lease cannot change while raft is running (see [timing]). A node that may later switch from
+// The lease cannot grow while raft is running (see [timing]). A node that may later switch from
 // lan to wan therefore gets the longest lease that raft allows, a whole heartbeat timeout. This is
 // long enough for round trips of half a second. It is also short enough that a disconnected leader
 // steps down by the time the other voters replace it.
@@ -148,21 +148,20 @@ func (c *Config) leaseOf(profile string) time.Duration {
 	return lease / 2
 }
 
-// timing is the node's current Raft profile. raft cannot change the leader's lease while it runs,
-// and the lease must not exceed the heartbeat timeout. So a change of profile is only partial
-// until the node restarts:
+// timing is the node's current Raft profile. The leader's lease must not exceed the heartbeat
+// timeout. It also never exceeds its value at startup, on which callers of [Node.Lease] rely.
 //
 //   - From lan to wan: a follower uses the longer timeout at once, which avoids needless elections.
 //     A leader keeps sending heartbeats at the lan rate. At the wan rate, one every 0.5 to 1 s, its
 //     short lease would expire.
-//   - From wan to lan: the heartbeat timeout falls only to the lease, which is half its old value.
+//   - From wan to lan: the lease falls with the heartbeat timeout; see [setLease].
 //
 // Nodes may have different profiles, because raft is safe with any timing. A follower with a
 // shorter timeout cannot depose a working leader either. It must win a pre-vote before it starts an
 // election, and nodes that are in contact with the leader reject pre-votes.
 type timing struct {
 	lanTimeout time.Duration // the heartbeat timeout under the lan profile
-	lease      time.Duration // the leader lease, which is fixed at startup
+	lease      time.Duration // the leader lease at startup, and its upper bound
 
 	timeout atomic.Int64 // the heartbeat timeout, as a time.Duration
 	wan     atomic.Bool

@@ -63,7 +63,8 @@ func (t *tuner) setProfile(profile string) {
 
 	timing := t.core.timing
 	timing.wan.Store(profile == ProfileWAN)
-	timing.timeout.Store(int64(max(t.config.heartbeatOf(profile), timing.lease)))
+	timing.timeout.Store(int64(t.config.heartbeatOf(profile)))
+	setLease(t.core.raft, min(timing.lease, timing.heartbeatTimeout()))
 	t.updateTimeouts()
 }
 
@@ -80,7 +81,7 @@ func (t *tuner) updateTimeouts() {
 	heartbeat := election
 	// raft derives the interval between a leader's heartbeats from the heartbeat timeout. After a
 	// switch from lan to wan, that interval would be too long to renew the leader's lease, whose
-	// length cannot change until the node restarts.
+	// length cannot grow until the node restarts.
 	if lease := t.core.timing.lease; t.isLeader && lease < heartbeat/2 {
 		heartbeat = lease
 	}

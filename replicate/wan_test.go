@@ -304,9 +304,9 @@ func TestChooser(t *testing.T) {
 		{"far for too short", false, looksOf(5, 31*ms), false},
 		{"far, and not for one look", false, append(append(looksOf(5, 31*ms), 30*ms), looksOf(5, 31*ms)...), false},
 		{"neither", false, looksOf(100, 30*ms), false},
-		{"far, and near again", true, looksOf(61, 15*ms), false},
-		{"near for too short", true, looksOf(60, 15*ms), true},
-		{"near, and not for one look", true, append(append(looksOf(60, 15*ms), 16*ms), looksOf(60, 15*ms)...), true},
+		{"far, and near again", true, looksOf(61, 25*ms), false},
+		{"near for too short", true, looksOf(60, 25*ms), true},
+		{"near, and not for one look", true, append(append(looksOf(60, 25*ms), 26*ms), looksOf(60, 25*ms)...), true},
 		{"far, and not so far", true, looksOf(200, 29*ms), true},
 		{"silent", true, looksOf(200, 0), true},
 		{"silent and near before", false, looksOf(200, 0), false},
@@ -347,7 +347,7 @@ func TestPace(t *testing.T) {
 				for _, leads := range []bool{false, true} {
 					n.tuner.setLeader(leads)
 					want := map[string]time.Duration{"lan lan false": 1000, "lan lan true": 1000, "lan wan false": 5000, "lan wan true": 1000,
-						"wan wan false": 5000, "wan wan true": 5000, "wan lan false": 2500, "wan lan true": 2500}[fmt.Sprint(begin, " ", then, " ", leads)]
+						"wan wan false": 5000, "wan wan true": 5000, "wan lan false": 1000, "wan lan true": 1000}[fmt.Sprint(begin, " ", then, " ", leads)]
 					if got := n.core.raft.ReloadableConfig(); got.HeartbeatTimeout != want*time.Millisecond+timeoutPadding || got.ElectionTimeout != n.core.timing.heartbeatTimeout()+timeoutPadding {
 						t.Errorf("from %s to %s, leader %v: heartbeat %v, election %v, want heartbeat %v", begin, then, leads, got.HeartbeatTimeout, got.ElectionTimeout, want*time.Millisecond)
 					}
@@ -414,4 +414,27 @@ func TestInitialProfile(t *testing.T) {
 	if got, err := readProfile(t.TempDir()); got != "" || err != nil {
 		t.Errorf("readProfile of nothing = %q, %v", got, err)
 	}
+}
+
+// Nodes that start in a slow moment return to the timeouts of lan without a restart or an election.
+func TestSlowStartLeavesNoLongTimeouts(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		c := &cluster{t: t, net: newNetwork(t)}
+		c.config = func(_ int, conf *Config) {
+			conf.Profile, conf.FirstTrip = ProfileAuto, time.Second
+			conf.Monitor = fakeMonitor{trip: func(string) (time.Duration, bool) { return 20 * time.Millisecond, true }}
+			conf.HeartbeatTimeout, conf.CommitTimeout = time.Second, 250*time.Millisecond
+			conf.reconcileInterval = time.Second
+		}
+		c.grow(3)
+
+		if n := c.elections(lanSwitchDelay + 10*time.Second); n > 0 {
+			t.Errorf("got %d elections, want none", n)
+		}
+		for i, n := range c.nodes {
+			if got, want := n.core.raft.ReloadableConfig().HeartbeatTimeout, time.Second+timeoutPadding; got != want {
+				t.Errorf("node %d has the heartbeat timeout %v, want %v", i, got, want)
+			}
+		}
+	})
 }

@@ -160,6 +160,7 @@ func (t *Table) poll(ctx context.Context, m Member) {
 		return // the member was removed during the poll
 	}
 	r.polling = false
+	r.postponed = false
 	r.Asked = true
 
 	if err != nil {

@@ -81,6 +81,7 @@ type Table struct {
 type row struct {
 	Seen
 	polling      bool      // a poll to the member is in progress
+	postponed    bool      // a poll from the member has delayed the next poll to it
 	lastIncoming time.Time // when the member last sent its status with a poll
 	failures     int       // consecutive failed polls to the member
 	// incomingPolls counts the polls received from the member while it was considered unhealthy.
@@ -211,7 +212,13 @@ func (t *Table) Heard(id string, status json.RawMessage) {
 	// The time at which the member sent its status is unknown, so assume the earliest possible
 	// time. No poll can be in transit for longer than the longest poll timeout.
 	r.Sent = now.Add(-farPollTimeout)
-	r.nextPoll = now.Add(t.interval(r))
+
+	// Postpone this node's poll only once. A member with a shorter interval would otherwise prevent
+	// it forever, and the round trip would never be measured again.
+	if !r.postponed {
+		r.postponed = true
+		r.nextPoll = now.Add(t.interval(r))
+	}
 }
 
 // All returns the state of each other member, sorted by id.

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -309,4 +310,20 @@ func TestUnreachableMember(t *testing.T) {
 	if err := call(); err != nil {
 		t.Errorf("a request to a member that is back: %v", err)
 	}
+}
+
+// A member that seems distant is polled half as often. Its own polls must not prevent that.
+func TestIncomingPollsDoNotStopMeasurements(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		table := NewTable(TableConfig{Link: new(Link)})
+		table.rows["b"] = &row{Seen: Seen{Healthy: true, Trip: 2 * farRTT}}
+		for range 3 {
+			table.Heard("b", json.RawMessage("{}"))
+			time.Sleep(defaultPollInterval)
+		}
+
+		if wait := table.untilNext(time.Now()); wait != 0 {
+			t.Errorf("after three polls from the member, the poll to it is due in %v, want now", wait)
+		}
+	})
 }
