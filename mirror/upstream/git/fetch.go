@@ -237,20 +237,22 @@ func (r *repo) missingTags(ctx context.Context, refs *refs) (refspecs []string, 
 // fetch runs git fetch. The caller holds r.fetching.
 func (r *repo) fetch(ctx context.Context, l lane, options []string, refspecs ...string) error {
 	return r.contactHost(ctx, l, func(c call) error {
-		config := &r.clones.config
-		limits := watchLimits{size: config.MaxClone, firstByte: config.MaxStall, stall: config.MaxStall}
+		limits := watchLimits{size: r.clones.config.MaxClone}
 		if l == prefetchLane {
 			limits.size = min(limits.size, maxPrefetchBytes)
 		}
 
-		// Detect stalled fetches. Over HTTP, git can do that itself, and counts the keepalives that
-		// a server sends while preparing a pack. Over ssh, our only sign of progress is that the
-		// clone grows on disk.
 		timeout := r.stallTimeout()
-		c.env = append(c.env, "GIT_HTTP_LOW_SPEED_LIMIT=1",
-			fmt.Sprintf("GIT_HTTP_LOW_SPEED_TIME=%.0f", max(1, timeout.Seconds())))
+		isRemote := r.origin != ""
+		if isRemote {
+			limits.silence = &silenceLimit{timeout: timeout}
+			c.trace = &packetTrace{limit: limits.silence, liftAt: tracePackEnd}
+			c.env = append(c.env, "GIT_HTTP_LOW_SPEED_LIMIT=0")
+		}
+		// ssh detects a dead connection itself, so only a server that never begins needs the limit.
 		if r.scheme == "ssh" {
-			limits.firstByte = min(2*timeout, config.MaxStall)
+			limits.silence.timeout *= 2
+			c.trace.liftAt = tracePackBegin
 		}
 
 		watched, stop := r.watch(ctx, limits)
@@ -265,7 +267,6 @@ func (r *repo) fetch(ctx context.Context, l lane, options []string, refspecs ...
 		if err == nil && time.Since(start) < firstStallTimeout {
 			r.stalls = 0
 		}
-		isRemote := r.origin != ""
 		if isRemote && (gitFailed(err) || errors.Is(err, errStalled)) {
 			err = retry.Mark(err)
 			if time.Since(start) >= timeout {

@@ -66,8 +66,8 @@ func (r *repo) quickFetch(ctx context.Context, commit string, shallow bool) bool
 	}
 
 	err := r.contactHost(ctx, commitLane, func(c call) error {
-		timeout := r.stallTimeout()
-		ctx, stop := r.watch(ctx, watchLimits{size: r.clones.config.MaxClone, firstByte: timeout, stall: timeout})
+		silence := &silenceLimit{timeout: r.stallTimeout()}
+		ctx, stop := r.watch(ctx, watchLimits{size: r.clones.config.MaxClone, silence: silence})
 		defer stop()
 
 		body, err := r.requestPack(ctx, c, fetchRequest(commit, haves, shallow))
@@ -76,7 +76,7 @@ func (r *repo) quickFetch(ctx context.Context, commit string, shallow bool) bool
 		}
 		defer body.Close()
 
-		pack := &packReader{lines: bufio.NewReaderSize(body, 64<<10)}
+		pack := &packReader{lines: bufio.NewReaderSize(heardReader{body, silence}, 64<<10)}
 		if err := pack.skipToPack(); err != nil {
 			return err
 		}

@@ -60,7 +60,8 @@ type call struct {
 	// read.
 	config map[string]string
 	env    []string
-	memory uint64 // the process's memory limit in bytes, or 0 for no limit
+	memory uint64       // the process's memory limit in bytes, or 0 for no limit
+	trace  *packetTrace // observes the packets that git exchanges; may be nil
 }
 
 // run runs git and returns its output. The error is a *runError, unless ctx is done.
@@ -91,6 +92,10 @@ func (r *repo) runTo(ctx context.Context, w io.Writer, c call, args ...string) e
 	stderr := &tailWriter{max: maxError}
 	out := &errorRecorder{w: w}
 	cmd.Stdout, cmd.Stderr = out, stderr
+	if c.trace != nil {
+		cmd.Env = append(cmd.Env, "GIT_TRACE_PACKET=2", "GIT_TRACE_BARE=1")
+		cmd.Stderr, c.trace.messages = c.trace, stderr
+	}
 
 	// The signal set up by endWithParent is sent when the thread that started git exits. Keep this
 	// thread alive until git is done.

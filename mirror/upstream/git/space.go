@@ -190,7 +190,7 @@ func (r *repo) repack(ctx context.Context) {
 
 	// The old packs stay until the new one is complete, so allow twice the size.
 	config := &r.clones.config
-	limits := watchLimits{size: 2 * config.MaxClone, firstByte: config.MaxStall, stall: config.MaxStall}
+	limits := watchLimits{size: 2 * config.MaxClone}
 	ctx, stop := r.watch(ctx, limits)
 	defer stop()
 
@@ -208,9 +208,8 @@ func (r *repo) repack(ctx context.Context) {
 
 // watchLimits are the limits of a git process that writes to the clone.
 type watchLimits struct {
-	size      int64         // the maximum size of the clone, in bytes
-	firstByte time.Duration // how long to wait for the first data to be written to disk
-	stall     time.Duration // how long to wait for more data after that
+	size    int64         // the maximum size of the clone, in bytes
+	silence *silenceLimit // nil if no server is involved
 }
 
 // watch returns a context for a git process that writes to the clone. The context is cancelled if
@@ -219,14 +218,18 @@ func (r *repo) watch(ctx context.Context, limits watchLimits) (_ context.Context
 	ctx, cancel := context.WithCancelCause(ctx)
 	objects := filepath.Join(r.dir, "objects")
 	size, changed := sizeOf(objects), time.Now()
-	timeout := limits.firstByte
+	heard := changed
+	maxStall, silence := r.clones.config.MaxStall, limits.silence
 
 	var g sync.WaitGroup
 	g.Go(func() {
 		for artifact.Sleep(ctx, time.Second) {
 			if newSize := sizeOf(objects); newSize != size {
 				size, changed = newSize, time.Now()
-				timeout = limits.stall
+				heard = changed
+			}
+			if silence != nil && (silence.heard.Swap(false) || silence.lifted.Load()) {
+				heard = time.Now()
 			}
 
 			err := r.clones.makeSpace(r)
@@ -235,8 +238,10 @@ func (r *repo) watch(ctx context.Context, limits watchLimits) (_ context.Context
 				cancel(err)
 			case size > limits.size:
 				cancel(fmt.Errorf("%w: the limit is %d MiB", errTooLarge, limits.size>>20))
-			case time.Since(changed) > timeout:
-				cancel(fmt.Errorf("%w for %v", errStalled, timeout))
+			case time.Since(changed) > maxStall:
+				cancel(fmt.Errorf("%w for %v", errStalled, maxStall))
+			case silence != nil && time.Since(heard) > silence.timeout:
+				cancel(fmt.Errorf("%w for %v", errStalled, silence.timeout))
 			}
 		}
 	})
