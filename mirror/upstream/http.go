@@ -20,7 +20,8 @@ import (
 type httpSource struct {
 	base *url.URL // the upstream's URL, without user name and password
 	// login returns the credential to send to the origin of base. It is nil if there is none.
-	login func() credential.Login
+	login   func() credential.Login
+	backoff credential.Backoff
 	// private is true if the source serves private modules. Redirects that would reveal their paths
 	// to another proxy are then rejected.
 	private bool
@@ -166,11 +167,11 @@ func (e throttledError) Unwrap() error { return e.error }
 // retries once with the new one.
 func (s *httpSource) send(ctx context.Context, q request) (*response, error) {
 	login := s.credential()
-	resp, err := s.sendOnce(ctx, q, login)
+	resp, err := s.sendWithBackoff(ctx, q, login)
 
 	if e, ok := errors.AsType[*Error](err); ok && ctx.Err() == nil && e.refusesLogin() {
 		if current := s.credential(); current != login {
-			return s.sendOnce(ctx, q, current)
+			return s.sendWithBackoff(ctx, q, current)
 		}
 	}
 	return resp, err

@@ -1,6 +1,7 @@
 package credential
 
 import (
+	"cmp"
 	"context"
 	"crypto/rsa"
 	"crypto/x509"
@@ -12,6 +13,7 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/go-jose/go-jose/v4"
@@ -35,6 +37,9 @@ type App struct {
 	// Health is an optional circuit breaker that holds back requests during a GitHub outage. Set it
 	// before the App is first used.
 	Health *retry.Host
+
+	backoff Backoff                // for the private key
+	revoked atomic.Pointer[string] // the last token that the git host has stopped accepting
 
 	// lock guards the fields below. It stays held while a new token is requested from GitHub.
 	lock    task.Semaphore
@@ -96,6 +101,9 @@ func (a *App) Login(ctx context.Context) (Login, error) {
 	defer a.lock.Release()
 
 	now := time.Now()
+	if a.login.isRevoked() {
+		a.expires = now
+	}
 	postponed := now.Before(a.expires) && now.Before(a.retryAt)
 	if a.expires.Sub(now) > renewalMargin || postponed {
 		return a.login, nil
@@ -105,7 +113,7 @@ func (a *App) Login(ctx context.Context) (Login, error) {
 	var expires time.Time
 	err := a.Health.Admit(ctx, a.ID)
 	if err == nil {
-		login, expires, err = a.renew(ctx)
+		login, expires, err = a.renewWithBackoff(ctx)
 		err = a.Health.Note(a.ID, err)
 	}
 
@@ -121,6 +129,36 @@ func (a *App) Login(ctx context.Context) (Login, error) {
 		return Login{}, fmt.Errorf("GitHub App %s with the key in %s: %w", a.ID, a.Key, err)
 	}
 	return login, nil
+}
+
+// isRevoked reports whether l is the token of an app that is about to replace it.
+func (l Login) isRevoked() bool {
+	if l.issuer == nil {
+		return false
+	}
+	revoked := l.issuer.revoked.Load()
+	return revoked != nil && *revoked == l.secret
+}
+
+// renewWithBackoff calls renew, unless GitHub is known to reject the private key.
+func (a *App) renewWithBackoff(ctx context.Context) (Login, time.Time, error) {
+	text, err := readText(a.Key)
+	if err != nil {
+		return Login{}, time.Time{}, err
+	}
+
+	key := Bearer(text)
+	if a.backoff.Admit(ctx, key, a.Owner) {
+		login, expires, err := a.renew(ctx)
+		if err == nil {
+			a.backoff.Accepted(key, nil)
+		}
+		if !errors.Is(err, errUnknownKey) {
+			return login, expires, err
+		}
+		a.backoff.Rejected(key, a.Owner)
+	}
+	return Login{}, time.Time{}, cmp.Or(a.backoff.Transient(key), errUnknownKey)
 }
 
 // renew asks GitHub for a new token, and returns it with its expiry.
@@ -154,8 +192,11 @@ func (a *App) renew(ctx context.Context) (Login, time.Time, error) {
 		return Login{}, time.Time{}, errors.New("GitHub answers without a token")
 	}
 
-	return Bearer(token.Token), token.Expires, nil
+	return Login{secret: token.Token, bearer: true, issuer: a}, token.Expires, nil
 }
+
+var errUnknownKey = errors.New("GitHub does not know this id with this key (401 Unauthorized): " +
+	"compare both with the settings of the app, and the clock of this machine")
 
 var errNotInstalled = errors.New("it is not installed there (404 Not Found): install it for the organisation, with the permission to read contents")
 
@@ -182,7 +223,7 @@ func (a *App) callAPI(ctx context.Context, method, path, appJWT string, v any) e
 	case http.StatusNotFound:
 		return errNotInstalled
 	case http.StatusUnauthorized:
-		return errors.New("GitHub does not know this id with this key (401 Unauthorized): compare both with the settings of the app, and the clock of this machine")
+		return errUnknownKey
 	default:
 		err := fmt.Errorf("%s %s: %d %s", method, a.api+path, resp.StatusCode, http.StatusText(resp.StatusCode))
 		return retry.MarkStatus(err, retry.StatusOf(resp), resp.Header)

@@ -9,6 +9,7 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"encoding/pem"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -70,7 +71,7 @@ func TestApp(t *testing.T) {
 	}
 	want := func(token string) {
 		t.Helper()
-		if got, err := a.Login(t.Context()); got != Bearer(token) || err != nil {
+		if got, err := a.Login(t.Context()); got.Authorization() != "Bearer "+token || err != nil {
 			t.Errorf("not the login with %s: %v; asked %q", token, err, asked)
 		}
 	}
@@ -93,6 +94,21 @@ func TestApp(t *testing.T) {
 		t.Errorf("the request of a client is not repeated after %v", err)
 	}
 	down = false
+	want("ghs_3")
+	a.revoked.Store(new("ghs_3"))
+	want("ghs_4")
+	want("ghs_4")
+
+	a.ID, a.expires, asked = "deleted", time.Now(), nil
+	for range 20 {
+		if _, err := a.Login(t.Context()); !errors.Is(err, errUnknownKey) {
+			t.Errorf("a rejected key: got %v, want %v", err, errUnknownKey)
+		}
+	}
+	if len(asked) > 3 {
+		t.Errorf("a rejected key was sent %d times, want at most 3", len(asked))
+	}
+
 	for id, say := range map[string]string{"1": "does not know this id", "1234": "not installed"} {
 		other, err := OpenApp(id, name, repository, "other", github)
 		if err != nil {

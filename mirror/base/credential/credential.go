@@ -8,7 +8,7 @@
 //
 // Each request to a source reads the file again, which takes microseconds. So a new credential
 // needs no restart. If the file is missing, empty or half written, the last credential stays in
-// use.
+// use. While a source rejects a credential, a [Backoff] limits how often it is sent.
 //
 // A [Login] prints as "(secret)" with every verb, so it cannot leak into a log or an error.
 package credential
@@ -28,6 +28,7 @@ type Login struct {
 	bearer       bool
 	// swapped makes ForGit send the token as a bearer token instead of a password, or vice versa.
 	swapped bool
+	issuer  *App // the app that this token is from, or nil
 }
 
 // Basic returns a Login that authenticates with a user name and password.

@@ -82,8 +82,7 @@ func (r *repo) ensureCommit(ctx context.Context, refs *refs, ref, commit string)
 // lacksShallow reports whether err is git's complaint that the server does not support shallow
 // fetches.
 func lacksShallow(err error) bool {
-	e, ok := errors.AsType[*runError](err)
-	return ok && strings.Contains(e.raw, "does not support shallow")
+	return gitSays(err, "does not support shallow")
 }
 
 // commitFetch describes a commit to fetch, and the outcome. While the fetch is running, only its

@@ -323,6 +323,7 @@ func (s *Clones) tagsDir() string { return filepath.Join(s.config.Dir, "tags") }
 type lane string
 
 const (
+	pagesLane    lane = "read pages"
 	refsLane     lane = "list tags"
 	commitLane   lane = "fetch commits"
 	historyLane  lane = "fetch histories"
@@ -342,7 +343,7 @@ func (s *Clones) acquireSlot(ctx context.Context, host string, l lane) (release 
 	s.mu.Unlock()
 
 	if !slots.Acquire(ctx) {
-		return nil, fmt.Errorf("wait for one of %d git processes that %s of %s: %w: %w",
+		return nil, fmt.Errorf("wait for one of %d requests that %s of %s: %w: %w",
 			cap(slots), l, host, context.Cause(ctx), artifact.ErrUnavailable)
 	}
 	return slots.Release, nil

@@ -26,6 +26,9 @@ type auth struct {
 	// authentication. The choice is kept when the token is renewed.
 	swapped  atomic.Bool
 	accepted atomic.Pointer[acceptance] // the last successful authentication, or nil
+
+	backoff credential.Backoff
+	doubted atomic.Bool // git has got a 401 since its last success
 }
 
 // acceptance records that the repository at a URL has accepted a credential.

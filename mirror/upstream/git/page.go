@@ -88,7 +88,7 @@ func (p *pages) place(ctx context.Context, modulePath string, a *auth, since tim
 	name, _, _ := strings.Cut(modulePath, "/")
 	host := p.source.host("https://" + strings.ToLower(name))
 	found, err := retry.Ask(ctx, host, modulePath, func(ctx context.Context) (Place, error) {
-		found, err := p.fetch(ctx, modulePath, a, login)
+		found, err := p.fetchWithBackoff(ctx, modulePath, a, login)
 		return found, p.outageIfKnown(ctx, modulePath, cached.URL != "", err)
 	}, nil)
 	if err != nil && !artifact.IsAbsent(err) {

@@ -203,7 +203,7 @@ func (r *repo) requestPack(ctx context.Context, c call, body []byte) (io.ReadClo
 
 	if resp.StatusCode != http.StatusOK {
 		resp.Body.Close()
-		if isOutage(resp.StatusCode) {
+		if isOutage(resp.StatusCode) || resp.StatusCode == http.StatusUnauthorized {
 			return nil, fmt.Errorf("status %d", resp.StatusCode)
 		}
 		return nil, fmt.Errorf("status %d: %w", resp.StatusCode, errNoPack)

@@ -242,7 +242,7 @@ func (r *repo) contactHost(ctx context.Context, l lane, f func(c call) error) er
 		failed := fmt.Errorf("the repository of %s: %w: %w", r.name, err, artifact.ErrUnavailable)
 		return r.source.markTransport(failed, err)
 	}
-	return f(c)
+	return r.withBackoff(ctx, c, f)
 }
 
 // hasCommit reports whether the clone contains the given commit.

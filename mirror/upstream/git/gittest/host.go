@@ -39,7 +39,7 @@ type Host struct {
 	// "vanity.example.test/".
 	Mux *http.ServeMux
 
-	Connections atomic.Int32 // counts the connections that the TLS server has accepted
+	Connections atomic.Int32 // counts the connections that the TLS and ssh servers have accepted
 
 	t     testing.TB
 	roots *x509.CertPool

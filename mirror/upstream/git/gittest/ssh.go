@@ -62,6 +62,7 @@ func (h *Host) ServeSSH() SSH {
 			if err != nil {
 				return
 			}
+			h.Connections.Add(1)
 			g.Go(func() { h.serveSSH(ctx, conn, config) })
 		}
 	})

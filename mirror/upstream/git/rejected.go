@@ -1,0 +1,145 @@
+package git
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"strings"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/credential"
+)
+
+// This file passes each use of a source's credential through its [credential.Backoff]. The outcome
+// is recorded while the request still holds its slot at the host. So when a credential expires,
+// only the requests that are already running fail at the host.
+
+// withBackoff calls f, unless the host is known to reject the credential.
+func (r *repo) withBackoff(ctx context.Context, c call, f func(c call) error) error {
+	switch {
+	case r.scheme == "ssh":
+		return r.withKeyBackoff(ctx, c, f)
+	case c.login.IsZero():
+		return f(c)
+	}
+
+	a, via := &r.source.login, r.source.pages.client.Transport
+	if a.backoff.Admit(ctx, c.login, r.name) {
+		err := f(c)
+		if err == nil {
+			a.doubted.Store(false)
+			a.backoff.Accepted(c.login, func(ctx context.Context, login credential.Login) bool {
+				resp, _, err := a.probe(ctx, via, c.url, login)
+				return err == nil && resp.StatusCode == http.StatusOK
+			})
+		}
+		if !r.isRejection(ctx, c, err) {
+			return err
+		}
+		a.backoff.Rejected(c.login, r.name)
+	}
+	return answeredError{r.source.rejection(c.login, &Refused{Repository: r.name, Status: http.StatusUnauthorized})}
+}
+
+// isRejection reports whether git failed with a 401 that a retry would get too.
+func (r *repo) isRejection(ctx context.Context, c call, gitErr error) bool {
+	// After a 401, git tries to prompt for a login. A redirect may be outdated.
+	if !gitSays(gitErr, "could not read Username") || c.url != r.url {
+		return false
+	}
+	a, via := &r.source.login, r.source.pages.client.Transport
+	if current, err := a.get(ctx); err != nil || current != c.login {
+		return false
+	}
+
+	// The first 401 may be a fluke, so the probe repeats git's request. For later ones it tries
+	// only the other authentication scheme, which halves the failed logins.
+	if a.doubted.Swap(true) {
+		via = knownRejection{header: c.login.ForGit(), next: via}
+	}
+	resp, _, err := a.probe(ctx, via, c.url, c.login)
+	return err == nil && resp.StatusCode == http.StatusUnauthorized
+}
+
+// knownRejection answers requests with a certain Authorization header itself, with 401.
+type knownRejection struct {
+	header string
+	next   http.RoundTripper
+}
+
+func (k knownRejection) RoundTrip(req *http.Request) (*http.Response, error) {
+	if req.Header.Get("Authorization") == k.header {
+		return &http.Response{StatusCode: http.StatusUnauthorized, Body: http.NoBody}, nil
+	}
+	return k.next.RoundTrip(req)
+}
+
+// withKeyBackoff implements withBackoff for ssh. A host checks the key before it learns the
+// repository, so a rejection applies to the whole host.
+func (r *repo) withKeyBackoff(ctx context.Context, c call, f func(c call) error) error {
+	s := r.source
+	text, err := os.ReadFile(s.ssh.Key)
+	if err != nil {
+		return f(c) // ssh explains the problem
+	}
+
+	key, backoff := credential.Bearer(string(text)), &s.login.backoff
+	if backoff.Admit(ctx, key, r.origin) {
+		err := f(c)
+		if err == nil {
+			backoff.Accepted(key, nil)
+		}
+		// If ssh cannot load the key, the host has not seen it.
+		if !gitSays(err, "Permission denied (") || gitSays(err, "Load key") {
+			return err
+		}
+		backoff.Rejected(key, r.origin)
+	}
+
+	return s.rejection(key, fmt.Errorf("%s: the host rejects the ssh key (Permission denied): "+
+		"add the key at the host, or write another one into the entry's ssh-key-file: %w", r.name, artifact.ErrUnavailable))
+}
+
+// fetchWithBackoff calls [pages.fetch], unless the host is known to reject the credential. A page
+// does not count as an accepted request, because GitLab may also serve one for an expired token.
+func (p *pages) fetchWithBackoff(ctx context.Context, modulePath string, a *auth, login credential.Login) (Place, error) {
+	if login.IsZero() {
+		return p.fetch(ctx, modulePath, a, login)
+	}
+
+	host, _, _ := strings.Cut(modulePath, "/")
+	leave, err := p.source.clones.acquireSlot(ctx, host, pagesLane)
+	if err != nil {
+		return Place{}, err
+	}
+	defer leave()
+
+	if a.backoff.Admit(ctx, login, modulePath) {
+		found, err := p.fetch(ctx, modulePath, a, login)
+		if refused, ok := errors.AsType[*Refused](err); !ok || refused.Status != http.StatusUnauthorized {
+			if err == nil || artifact.IsAbsent(err) {
+				a.backoff.Inconclusive(modulePath)
+			}
+			return found, err
+		}
+		a.backoff.Rejected(login, modulePath)
+	}
+	return Place{}, p.source.rejection(login, &Refused{Repository: modulePath, Status: http.StatusUnauthorized})
+}
+
+// rejection returns the error for a rejected credential: a transient one if it is worth waiting for
+// the host to accept it, and otherwise final.
+func (s *Source) rejection(login credential.Login, final error) error {
+	if err := s.login.backoff.Transient(login); err != nil && s.clones.config.RetryFor > 0 {
+		return err
+	}
+	return final
+}
+
+// gitSays reports whether err is the failure of a git process whose messages contain text.
+func gitSays(err error, text string) bool {
+	e, ok := errors.AsType[*runError](err)
+	return ok && strings.Contains(e.raw, text)
+}

@@ -1,0 +1,51 @@
+package upstream
+
+import (
+	"context"
+	"errors"
+	"net/http"
+
+	"modmirror/mirror/base/credential"
+)
+
+// sendWithBackoff sends one request, unless the proxy is known to reject the credential; see
+// [credential.Backoff]. An edge's token is exempt, because the edge learns its state from its polls.
+func (s *httpSource) sendWithBackoff(ctx context.Context, q request, login credential.Login) (*response, error) {
+	if login.IsZero() || s.centre {
+		return s.sendOnce(ctx, q, login)
+	}
+
+	rejection := &Error{Source: s.String(), URL: s.url(q).String(), Status: http.StatusUnauthorized}
+	if s.backoff.Admit(ctx, login, q.module.Path) {
+		resp, err := s.sendOnce(ctx, q, login)
+		if err == nil {
+			s.backoff.Accepted(login, s.recheckOf(q))
+			return resp, nil
+		}
+
+		e, ok := errors.AsType[*Error](err)
+		if !ok || e.otherHost || e.Status != http.StatusUnauthorized {
+			if isDefiniteNotFound(err) {
+				s.backoff.Inconclusive(q.module.Path)
+			}
+			return nil, err
+		}
+		s.backoff.Rejected(login, q.module.Path)
+		rejection = e
+	}
+
+	if err := s.backoff.Transient(login); err != nil && s.config.RetryFor > 0 {
+		return nil, &Error{Source: rejection.Source, URL: rejection.URL, Status: http.StatusOK, Err: err}
+	}
+	return nil, rejection
+}
+
+func (s *httpSource) recheckOf(q request) credential.Recheck {
+	return func(ctx context.Context, login credential.Login) bool {
+		resp, err := s.sendOnce(ctx, request{kind: q.kind, path: q.path}, login)
+		if err == nil {
+			resp.body.Close()
+		}
+		return err == nil
+	}
+}
