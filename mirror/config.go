@@ -53,6 +53,8 @@ type Config struct {
 
 	// Retry configures how client requests are retried. New sets its Limit to ClientWait.
 	Retry retry.Loop
+	// Health returns the health of a module's source; see [resolve.Config]. It may be nil.
+	Health func(path string, waited time.Duration) retry.Health
 
 	RequireLogin bool // all requests need a login, except those of routes with Options.NoLogin
 	// CentreRequiresLogin has the effect of RequireLogin while it reports true. It may be nil.

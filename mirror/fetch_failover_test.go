@@ -32,6 +32,7 @@ func TestSecondUpstreamWhenTheFirstHangs(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+			defer list.Close()
 			store, err := store.Open(t.TempDir())
 			if err != nil {
 				t.Fatal(err)

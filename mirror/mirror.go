@@ -217,6 +217,7 @@ func newResolver(c *Config, flights *flight.Group, events *gate.Reporter,
 		Events:          events,
 		Log:             c.Log,
 		Metrics:         c.Metrics,
+		Health:          c.Health,
 		OpenZip:         openZip,
 		SumDBIsReadOnly: func(ctx context.Context) bool { return c.gosumdb(ctx) != "" && c.Starved() != nil },
 	})

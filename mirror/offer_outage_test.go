@@ -37,21 +37,19 @@ func newOutageBench(t *testing.T, options ...func(*setup)) *bench {
 
 func TestLatestWhileUpstreamIsDown(t *testing.T) {
 	for name, c := range map[string]struct {
-		err        error
-		delay, age time.Duration
-		restart    bool
+		err     error
+		age     time.Duration
+		restart bool
 	}{
 		"fails":                   {err: artifact.ErrUnavailable, age: time.Hour},
 		"fails in the second TTL": {err: artifact.ErrUnavailable, age: 61 * time.Second},
-		"hangs":                   {err: artifact.ErrUnavailable, delay: 20 * time.Second, age: time.Hour},
-		"hangs in the second TTL": {err: artifact.ErrUnavailable, delay: 20 * time.Second, age: 61 * time.Second},
 		"refuses the mirror":      {err: artifact.ErrPolicy, age: time.Hour},
 		"fails after a restart":   {err: artifact.ErrUnavailable, age: time.Hour, restart: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				b := newOutageBench(t)
-				b.set("", "", c.err, c.delay)
+				b.set("", "", c.err, 0)
 				time.Sleep(c.age)
 				if c.restart {
 					b = newBench(t, b.up, b.index)
@@ -65,7 +63,7 @@ func TestLatestWhileUpstreamIsDown(t *testing.T) {
 				if d := time.Since(start); d > 2*b.resolver.Settings().StaleWait+time.Second {
 					t.Errorf("two requests took %v", d)
 				}
-				time.Sleep(c.delay + resolve.RetryWait)
+				time.Sleep(resolve.RetryWait)
 				b.set(fourVersions, newestInfo, nil, 0)
 				b.want(listOf, 200, fourVersions)
 				b.want(latestOf, 200, newestInfo)
@@ -103,17 +101,6 @@ func TestVersionsOfferedInOutage(t *testing.T) {
 	}
 }
 
-// An upstream that answers other requests is slow, not down.
-func TestSlowListHidesNothing(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		b := newOutageBench(t)
-		b.set(fourVersions, newestInfo, nil, 10*time.Second)
-		time.Sleep(time.Hour)
-		time.AfterFunc(time.Second, func() { b.resolver.NoteAnswer(nil) })
-		b.want(listOf, 200, fourVersions)
-	})
-}
-
 // A failed download shows an outage while the list is fresh, or while only zips fail. The
 // retractions of the hidden version still count.
 func TestLatestAfterFailedFetch(t *testing.T) {
@@ -134,8 +121,6 @@ func TestLatestAfterFailedFetch(t *testing.T) {
 		const list, whole = helloPath + "list", "v1.0.0\nv1.0.1\nv1.1.0\n"
 		b.want(list, 200, whole)
 		g.up.Status(helloPath+"v", 503, "")
-		b.want(helloPath+"v1.9.0.zip", 503, "")
-		b.want(list, 200, whole)
 		b.want(helloPath+"v1.1.0.zip", 503, "")
 		b.want(list, 200, "v1.0.0\n")
 		time.Sleep(resolve.RetryWait)

@@ -160,7 +160,7 @@ func (m *Mirror) openOnce(ctx context.Context, rd *reader, req artifact.Request)
 
 	if req.Op == artifact.OpArtifact {
 		c, err = m.openArtifact(ctx, rd, req)
-		m.filter.NoteFetch(req, err)
+		m.resolver.NoteFetch(req, err)
 	} else {
 		c, err = m.openVersions(ctx, rd, req)
 	}

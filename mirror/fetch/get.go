@@ -237,7 +237,6 @@ func (f *Fetcher) fetchOnce(ctx context.Context, current artifact.Manifest, k ar
 		got, outcome, err = f.fetchUpstream(ctx, mv, k, id)
 	}
 
-	f.config.Resolver.NoteAnswer(err)
 	if err != nil {
 		err = fmt.Errorf("%s %s: %w", mv, k, err)
 	}

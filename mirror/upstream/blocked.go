@@ -112,7 +112,7 @@ func (r *Router) Blocked(match string) error {
 	for p := r.entry(match); p != nil; p = p.old {
 		source := p.entries[0].src
 		proxyErr, allBlocked := source.blockage.last()
-		if allBlocked && (egress.IsRefusal(proxyErr) || source.silent() != nil) {
+		if allBlocked && (egress.IsRefusal(proxyErr) || source.health("", 0).Err() != nil) {
 			return withoutAddresses(proxyErr)
 		}
 	}

@@ -21,15 +21,35 @@ import (
 type dirSource struct {
 	dir, name  string
 	needsFiles bool // treat an empty directory as an unmounted volume
+	host       *retry.Host
+}
+
+func newDirSource(dir, name string) *dirSource {
+	f := &dirSource{dir: dir, name: name}
+	f.host = retry.NewHost(0, f.probe)
+	return f
 }
 
 func (f *dirSource) String() string { return f.name }
 
-func (*dirSource) hostFor(request) *retry.Host { return nil }
+func (f *dirSource) hostFor(request) *retry.Host { return f.host }
 
-func (*dirSource) silentSince() time.Time { return time.Time{} }
+func (f *dirSource) health(_ string, waited time.Duration) retry.Health { return f.host.Health(waited) }
 
+// close does not wait for a probe, because a read from a hung volume cannot be interrupted.
 func (*dirSource) close() {}
+
+// probe checks that the directory is mounted, by looking for a file that belongs to no module.
+func (f *dirSource) probe(ctx context.Context) error {
+	resp, err := f.open(ctx, request{path: "/@probe"})
+	if err == nil {
+		resp.body.Close()
+	}
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
+}
 
 func (f *dirSource) open(ctx context.Context, q request) (*response, error) {
 	name := strings.TrimSuffix(f.name, "/") + q.path

@@ -112,7 +112,7 @@ func (d *directSource) open(ctx context.Context, q request) (*response, error) {
 	absent := func(reason string) error {
 		return &Error{Source: d.name, URL: d.name, Status: http.StatusNotFound, Reason: reason}
 	}
-	if q.kind == "sumdb" || q.kind == "probe" {
+	if q.kind == "sumdb" {
 		return nil, absent("git repositories have modules only")
 	}
 

@@ -100,12 +100,12 @@ func TestDirect(t *testing.T) {
 		t.Errorf("%d connections to the local address", n)
 	}
 	for _, l := range []*List{alone, second} {
-		for range silentAfter {
+		for range failuresBeforeProbe {
 			if err := l.Fetch(t.Context(), module.Version{Path: "go.example.test/broken", Version: "v1.0.0"}, artifact.Zip, nil); !errors.Is(err, artifact.ErrUnavailable) {
 				t.Errorf("%v: a zip: %v", l, err)
 			}
 		}
-		if err := l.Silent(); err != nil {
+		if err := l.Health("", 0).Err(); err != nil {
 			t.Errorf("one host makes %v silent: %v", l, err)
 		}
 	}

@@ -45,9 +45,6 @@ type Error struct {
 	malware   bool   // the upstream refuses the module as malware
 	portal    bool   // the response looks like that of a captive portal
 	otherHost bool   // the response is from another host, after a redirect
-	// sentAt is when the request was actually sent, after waiting for the host's concurrency limit.
-	// It is zero if the source has no such limit.
-	sentAt time.Time
 }
 
 // Error returns a single-line message that contains no credentials.

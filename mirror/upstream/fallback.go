@@ -37,12 +37,16 @@ func (l *List) tryEntries(ctx context.Context, req request, verified bool,
 	var bestErr error // the error with the highest rank so far
 	bestRank := rankNotFound
 	var allErrs []error
+	var notFound error // the last "not found" of an entry next to a "|"
 
 	// Only one error is returned, but its retry timing must come from the entry that is most likely
 	// to recover. Otherwise a permanently failing entry would stop the retries for the others.
 	defer func() {
 		if err == bestErr && bestRank == rankFailed {
 			err = retry.Either(err, allErrs...)
+		}
+		if bestRank != rankNotFound && bestRank != rankRefused && notFound != nil && errors.Is(err, bestErr) {
+			err = l.settleSearch(ctx, req, err, notFound)
 		}
 	}()
 
@@ -69,6 +73,12 @@ func (l *List) tryEntries(ctx context.Context, req request, verified bool,
 			return callerErr
 		}
 		allErrs = append(allErrs, err)
+		switch {
+		case rank == rankNotFound && (e.fallback || i > 0 && l.entries[i-1].fallback):
+			notFound = err
+		case errors.Is(err, artifact.ErrPolicy) && !e.fallback: // a refusal is final
+			notFound = nil
+		}
 		if rank >= rankMalformed {
 			l.log.Warn("upstream answered wrongly",
 				"upstream", e.String(), "kind", req.kind, "err", unwrapCallback(err))

@@ -152,21 +152,17 @@ type gitSource struct {
 	name string
 }
 
-func (r *gitSource) String() string         { return r.name }
-func (*gitSource) close()                   {}
-func (r *gitSource) silentSince() time.Time { return r.git.Silent() }
+func (r *gitSource) String() string { return r.name }
+func (*gitSource) close()           {}
+
+func (r *gitSource) health(modulePath string, waited time.Duration) retry.Health {
+	return r.git.Health(modulePath, waited)
+}
 
 // hostFor implements source. It returns nil because package git tracks host health itself.
 func (*gitSource) hostFor(request) *retry.Host { return nil }
 
 func (r *gitSource) open(ctx context.Context, q request) (*response, error) {
-	if q.kind == "probe" {
-		if err := r.git.Check(ctx); err != nil {
-			return nil, r.convertError(ctx, err)
-		}
-		return &response{url: r.name, body: http.NoBody}, nil
-	}
-
 	body, size, err := r.read(ctx, q)
 	if err != nil {
 		return nil, r.convertError(ctx, err)
@@ -241,8 +237,7 @@ func (r *gitSource) convertError(ctx context.Context, err error) *Error {
 
 	e := transportError(ctx, r.name, r.name, err)
 	if git.Answered(err) && !errors.Is(ctx.Err(), context.Canceled) {
-		// The host responded. Set a status, so that one broken repository does not cause the whole
-		// source to be marked as unreachable.
+		// The host responded. The status shows that no HTTP proxy blocks it.
 		e.Status = http.StatusOK
 	}
 	return e

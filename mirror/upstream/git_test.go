@@ -16,32 +16,41 @@ func TestSilentGitHost(t *testing.T) {
 	if _, err := exec.LookPath("git"); err != nil {
 		t.Fatal("git is not installed; on Debian: apt-get install git")
 	}
-	host := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		http.Error(w, "this repository is broken", http.StatusInternalServerError)
+	host := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path != "/" {
+			http.Error(w, "this repository is broken", http.StatusInternalServerError)
+		}
 	}))
 	defer host.Close()
 	clones, err := git.Open(git.Config{Dir: t.TempDir(), Env: []string{"PATH=" + os.Getenv("PATH")}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	p, err := OpenGit(Repositories{Match: "corp.example/*", URL: host.URL + "/{path}"}, clones, Config{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer p.Close()
-	for _, down := range []bool{false, true} {
-		if down {
-			host.Close()
+	defer clones.Close()
+
+	failRequests := func(url string) *Private {
+		p, err := OpenGit(Repositories{Match: "corp.example/*", URL: url + "/{path}"}, clones, Config{})
+		if err != nil {
+			t.Fatal(err)
 		}
-		for range silentAfter {
+		t.Cleanup(p.Discard)
+
+		for range failuresBeforeProbe {
 			if _, err := p.Versions(t.Context(), "corp.example/app"); err == nil || artifact.IsAbsent(err) {
-				t.Errorf("host is down: %v: %v", down, err)
+				t.Errorf("Versions at %s = %v, want a failure", url, err)
 			}
 		}
-		if err := p.List.Silent(); (err != nil) != down {
-			t.Errorf("host is down: %v, silent: %v", down, err)
-		}
+		return p
 	}
+
+	brokenRepo := failRequests(host.URL)
+	waitForOutage(t, failRequests("file://"+t.TempDir()+"/unmounted"))
+	if err := brokenRepo.Health("", 0).Err(); err != nil {
+		t.Errorf("one broken repository is an outage: %v", err)
+	}
+
+	host.Close()
+	waitForOutage(t, failRequests(host.URL))
 }
 
 func TestPlainHTTPNeedsConsent(t *testing.T) {

@@ -60,13 +60,12 @@ func (s *httpSource) close() {
 	s.network.close()
 }
 
-// hostFor implements source. It returns nil for three kinds of request, which are excluded from
-// health tracking. An "index" request may be slow by design. A "probe" tests whether an
-// unresponsive upstream is back, and a "recheck" whether an earlier refusal still applies; both
-// have their own schedules.
+// hostFor implements source. It returns nil for two kinds of request, which are excluded from
+// health tracking. An "index" request may be slow by design. A "recheck" tests whether an earlier
+// refusal still applies, and has its own schedule.
 func (s *httpSource) hostFor(q request) *retry.Host {
 	switch q.kind {
-	case "index", "probe", "recheck":
+	case "index", "recheck":
 		return nil
 	case "sumdb":
 		return s.sumdbHealth
@@ -74,11 +73,12 @@ func (s *httpSource) hostFor(q request) *retry.Host {
 	return s.moduleHealth
 }
 
-// silentSince implements source.
-func (s *httpSource) silentSince() time.Time { return s.moduleHealth.Silent() }
+func (s *httpSource) health(_ string, waited time.Duration) retry.Health {
+	return s.moduleHealth.Health(waited)
+}
 
-// probe checks that the server responds, with any status, to a cheap request for the base URL. It
-// bypasses the concurrency limit, because hung requests may occupy every slot.
+// probe checks that the server works, with a cheap request for the base URL. It bypasses the
+// concurrency limit, because hung requests may occupy every slot.
 func (s *httpSource) probe(ctx context.Context) error {
 	header := http.Header{"User-Agent": {s.config.UserAgent}}
 	req := &http.Request{Method: http.MethodGet, URL: s.url(request{path: "/"}), Header: header}
@@ -90,10 +90,10 @@ func (s *httpSource) probe(ctx context.Context) error {
 	}
 
 	resp, _, err := s.network.roundTrip(req.WithContext(ctx))
-	if err == nil {
-		resp.Body.Close()
+	if s.isFiltered(err) {
+		return nil
 	}
-	return err
+	return retry.ProbeResult(resp, err)
 }
 
 func (s *httpSource) credential() credential.Login {
@@ -131,7 +131,6 @@ func (s *httpSource) open(ctx context.Context, q request) (*response, error) {
 		return nil, err
 	}
 
-	sentAt := time.Now()
 	send := func(ctx context.Context) (*response, error) { return s.send(ctx, q) }
 	resp, release, err := retry.Send(ctx, host, q.path, send, func(late *response) { late.body.Close() })
 	if err == nil {
@@ -140,8 +139,7 @@ func (s *httpSource) open(ctx context.Context, q request) (*response, error) {
 	}
 
 	leave()
-	if e, ok := errors.AsType[*Error](err); ok {
-		e.sentAt = sentAt
+	if errors.As(err, new(*Error)) {
 		return nil, err
 	}
 	return nil, s.markThrottled(q, err)
@@ -323,7 +321,7 @@ func markTransport(e *Error) error {
 func (s *httpSource) idleTimeout(q request) time.Duration {
 	idle := s.config.IdleTimeout
 	// Give up sooner on the first attempt, since it can be retried. A retry gets the full timeout.
-	if host := s.hostFor(q); host != nil && !host.HasFailed(q.path) {
+	if host := s.hostFor(q); host != nil && s.config.RetryFor > 0 && !host.HasFailed(q.path) {
 		idle /= 2
 	}
 

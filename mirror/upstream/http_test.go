@@ -321,7 +321,9 @@ func hang(header bool, asked *[]time.Time) http.RoundTripper {
 	var mu sync.Mutex
 	return roundTrip(func(r *http.Request) (*http.Response, error) {
 		mu.Lock()
-		*asked = append(*asked, time.Now())
+		if r.URL.Path != "/" { // not a probe
+			*asked = append(*asked, time.Now())
+		}
 		mu.Unlock()
 		if header {
 			return &http.Response{StatusCode: 200, ContentLength: -1, Body: hanging{r.Context()}}, nil
@@ -359,10 +361,7 @@ func TestTimeouts(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var asked []time.Time
-				l, err := Parse(tt.goproxy, Config{Transport: hang(tt.header, &asked)})
-				if err != nil {
-					t.Fatal(err)
-				}
+				l := parse(t, tt.goproxy, Config{Transport: hang(tt.header, &asked)})
 				ctx := t.Context()
 				if tt.deadline > 0 {
 					var cancel context.CancelFunc
@@ -370,7 +369,7 @@ func TestTimeouts(t *testing.T) {
 					defer cancel()
 				}
 				begin := time.Now()
-				_, err = l.Query(ctx, anyModule.Path, "main")
+				_, err := l.Query(ctx, anyModule.Path, "main")
 				checkMatches(t, tt.name, err, "unavailable", "deadline")
 				if took := time.Since(begin); took != tt.want || len(asked) != tt.asked {
 					t.Errorf("took %v and asked %d, want %v and %d", took, len(asked), tt.want, tt.asked)
@@ -489,6 +488,9 @@ func TestConcurrencyIsBounded(t *testing.T) {
 		}
 		release := make(chan struct{})
 		l, err := Parse("https://a.example/x|https://A.example:443/y", Config{MaxPerHost: 4, Transport: roundTrip(func(r *http.Request) (*http.Response, error) {
+			if strings.HasSuffix(r.URL.Path, "/") { // a probe needs no slot
+				return &http.Response{StatusCode: 404, Body: http.NoBody}, nil
+			}
 			mu.Lock()
 			now++
 			most = max(most, now)

@@ -7,10 +7,12 @@ import (
 	"io"
 	"io/fs"
 	"log/slog"
+	"net/http"
 	pathpkg "path"
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"golang.org/x/mod/module"
 
@@ -31,6 +33,9 @@ type List struct {
 	// hosts tracks which git hosts this node can connect to. It is nil unless "direct" follows a
 	// proxy in the list.
 	hosts *checkedHosts
+
+	catalog  Catalog       // may be nil; see [List.UseCatalog]
+	retryFor time.Duration // see [Config.RetryFor]
 
 	// onMalware is called when an upstream reports malware; see [List.HeedMalware]. If it is nil,
 	// such a response is treated like any other 403.
@@ -54,7 +59,7 @@ type Entry struct {
 // URL may contain a password.
 func Parse(goproxy string, c Config) (*List, error) {
 	c = c.withDefaults()
-	l := &List{log: c.Log, metrics: newMetrics(c.Metrics), network: newNetwork(c, nil)}
+	l := &List{log: c.Log, metrics: newMetrics(c.Metrics), network: newNetwork(c, nil), retryFor: c.RetryFor}
 
 	direct := false
 	for i, rest := 1, goproxy; rest != "" && !direct && !l.off; i++ {
@@ -110,7 +115,7 @@ func Parse(goproxy string, c Config) (*List, error) {
 	var set metric.Set
 	set.GaugeFunc("modmirror_upstream_silent",
 		"1 while this node gets no answer from its upstream, so that other nodes fetch in its place if they can.",
-		func() float64 { return metric.Bool(l.Silent() != nil) })
+		func() float64 { return metric.Bool(l.Health("", 0).Err() != nil) })
 	metric.Share(c.Metrics, &set)
 	return l, nil
 }
@@ -131,6 +136,9 @@ func (l *List) Close() {
 	}
 	if l.hosts != nil {
 		l.hosts.close()
+	}
+	for _, e := range l.entries {
+		e.src.close()
 	}
 	l.network.close()
 }
@@ -222,11 +230,18 @@ func (l *List) read(ctx context.Context, kind, path, file string, limit int64) (
 	}
 
 	q := request{kind: kind, path: "/" + p + file, limit: limit, rejectHTML: true, module: module.Version{Path: path}}
+	q.header = new(http.Header)
 	const verified = false
 	err = l.tryEntries(ctx, q, verified, func(_ *Entry, body io.Reader, _ int64) (err error) {
 		b, err = fairshare.ReadAll(ctx, body)
 		return err
 	})
+
+	// Another mirror has left out versions because of an outage. Such an answer must expire at
+	// once, or the versions would stay hidden here after that outage.
+	if q.header.Get("Modmirror-Outage") == "true" {
+		artifact.NoteAge(ctx, time.Now().Add(-24*time.Hour))
+	}
 	return b, err
 }
 

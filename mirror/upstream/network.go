@@ -172,3 +172,6 @@ func (s *slots) acquire(ctx context.Context, large bool) (leave func(), err erro
 	}
 	return sync.OnceFunc(func() { free(); freeLarge() }), nil
 }
+
+// errBusy means that a request was not sent because the host's concurrency limit was reached.
+var errBusy = errors.New("too many requests")

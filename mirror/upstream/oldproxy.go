@@ -2,7 +2,6 @@ package upstream
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -187,13 +186,4 @@ func (p *Private) gitFirst(ask func(*List) ([]byte, error)) ([]byte, error) {
 		return nil, err
 	}
 	return b, artifact.NotAbsent(oldErr)
-}
-
-// Silent returns an error if the source is unresponsive. If a proxy was added with
-// [Private.AddOldProxy], it must respond too, since fetching a new version needs both.
-func (p *Private) Silent() error {
-	if p.old == nil {
-		return p.List.Silent()
-	}
-	return cmp.Or(p.old.Silent(), p.List.Silent())
 }

@@ -140,7 +140,7 @@ func (p *Private) open(src source, c Config, n *network) {
 	p.gauge = &metric.Set{Labels: prometheus.Labels{"match": p.match}}
 	p.gauge.GaugeFunc("modmirror_private_upstream_silent",
 		"1 while this node gets no answer from the upstream of a private entry, by its pattern.",
-		func() float64 { return metric.Bool(p.Silent() != nil) })
+		func() float64 { return metric.Bool(p.Health("", 0).Err() != nil) })
 }
 
 func (p *Private) register() { metric.Share(p.registry, p.gauge) }

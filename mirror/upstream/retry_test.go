@@ -36,7 +36,7 @@ func TestSilentUpstreamEndsTheWait(t *testing.T) {
 		if took, err := repeat(t, l, "example.com/first"); !errors.Is(err, artifact.ErrSilent) || took > 36*time.Second {
 			t.Fatalf("after %v: %v", took, err)
 		}
-		if l.Silent() == nil {
+		if l.Health("", 0).Err() == nil {
 			t.Error("the list is not silent, so this node stays the owner of fetches")
 		}
 		if took, err := repeat(t, l, "example.com/second"); !errors.Is(err, artifact.ErrSilent) || took > 3*time.Second {

@@ -129,19 +129,7 @@ func (r *Router) Pushed(root string) {
 	}
 }
 
-// Silent returns an error if the private source with the given pattern is unresponsive. An empty
-// pattern selects the public list. See [List.Silent].
-func (r *Router) Silent(match string) error {
-	if r == nil {
-		return nil
-	}
-	if p := r.entry(match); p != nil {
-		return p.Silent()
-	}
-	return r.public.Silent()
-}
-
-// Private reports whether each private source is unresponsive, keyed by pattern. Patterns that have
+// Private reports whether each private source has an outage, keyed by pattern. Patterns that have
 // no source configured are omitted.
 func (r *Router) Private() map[string]bool {
 	if len(r.sources()) == 0 {
@@ -150,7 +138,7 @@ func (r *Router) Private() map[string]bool {
 
 	silent := map[string]bool{}
 	for _, p := range r.sources() {
-		silent[p.match] = p.Silent() != nil
+		silent[p.match] = p.Health("", 0).Err() != nil
 	}
 	return silent
 }

@@ -89,26 +89,28 @@ func TestRouterKnowsSilentSources(t *testing.T) {
 	defer corp.Close()
 	r := startRouter(t, public, map[string]string{"corp.example": corp.URL()})
 	corp.Down(true)
-	for range silentAfter {
+	for range failuresBeforeProbe {
 		r.Versions(t.Context(), "corp.example/m")
 		r.Versions(t.Context(), "example.com/m")
 	}
-	if r.Silent("corp.example") == nil || !r.Private()["corp.example"] {
+	waitForOutage(t, r.entry("corp.example"))
+	if r.Outage("corp.example") == nil || !r.Private()["corp.example"] {
 		t.Errorf("the private source is down: %v", r.Private())
 	}
-	if err := r.Silent(""); err != nil {
+	if err := r.Outage(""); err != nil {
 		t.Errorf("the public one answers: %v", err)
 	}
 	corp.Down(false)
 	public.Down(true)
-	for range silentAfter {
+	for range failuresBeforeProbe {
 		r.Versions(t.Context(), "corp.example/m")
 		r.Versions(t.Context(), "example.com/m")
 	}
-	if r.Silent("corp.example") != nil || r.Private()["corp.example"] || r.Silent("") == nil {
-		t.Errorf("the public source is down: %v, %v", r.Silent("corp.example"), r.Silent(""))
+	waitForOutage(t, r.public)
+	if r.Outage("corp.example") != nil || r.Private()["corp.example"] || r.Outage("") == nil {
+		t.Errorf("the public source is down: %v, %v", r.Outage("corp.example"), r.Outage(""))
 	}
-	if none := (*Router)(nil); none.Silent("") != nil || none.Private() != nil {
+	if none := (*Router)(nil); none.Outage("") != nil || none.Private() != nil {
 		t.Error("a node without an upstream has sources")
 	}
 }

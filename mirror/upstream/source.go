@@ -59,8 +59,8 @@ type source interface {
 	open(ctx context.Context, q request) (*response, error)
 	// hostFor returns the health tracker to which the request's result must be reported, or nil.
 	hostFor(q request) *retry.Host
-	// silentSince returns when the source stopped answering module requests, or the zero time.
-	silentSince() time.Time
+	// health returns the health of the hosts that a module needs; see [List.Health].
+	health(modulePath string, waited time.Duration) retry.Health
 	String() string // the URL without secrets
 	close()
 }
@@ -155,7 +155,7 @@ func newSource(raw string, c Config, n *network) (source, error) {
 		if *u != (url.URL{Scheme: u.Scheme, Path: u.Path, RawPath: u.RawPath}) || u.Path == "" {
 			return nil, fmt.Errorf("is a file:// URL with more than a path, such as file:///srv/modules")
 		}
-		return &dirSource{dir: filepath.FromSlash(u.Path), name: u.String()}, nil
+		return newDirSource(filepath.FromSlash(u.Path), u.String()), nil
 	case u.Scheme != "http" && u.Scheme != "https":
 		return nil, errors.New("must be an https://, http:// or file:// URL")
 	case u.Hostname() == "":

@@ -47,6 +47,7 @@ type SpoiledSite struct {
 	*Company
 	ToUpstream, ToGit *Spoiler
 	ToCentre          *Spoiler // nil without an edge
+	Edge              *Node    // nil without an edge
 
 	config     SpoiledConfig
 	git        *gittest.Host
@@ -139,6 +140,7 @@ func (s *SpoiledSite) startEdge() {
 	edge := &Node{Name: "edge", Listen: addr, Dir: filepath.Join(s.Dir, "edge")}
 	token := s.Write("edge-token", s.addToken("office", "--edge"))
 	s.launch(edge, "--edge", s.ToCentre.URL, "--edge-token-file", token, "--cache-size", "1GB", "--data-dir", edge.Dir)
+	s.Edge = edge
 	s.awaitReady(edge)
 	if s.config.Private {
 		s.Signed(edge.Process)

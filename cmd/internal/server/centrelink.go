@@ -59,6 +59,7 @@ func openEdges(n *mirrorLayer, centre *sites.Centre) (*edges.Server, error) {
 		Members:   &n.members,
 		Link:      n.membership.link,
 		Requested: n.markRequested,
+		HasOutage: n.hasOutage,
 		Log:       n.log,
 	})
 

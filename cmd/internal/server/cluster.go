@@ -66,22 +66,25 @@ func newCluster(n *clusterLayer) *cluster.Cluster {
 	writable := func() error { return n.later.store.Load().checkWritable() }
 
 	return cluster.New(cluster.Config{
-		Members:      &n.members,
-		Link:         n.membership.link,
-		Replica:      n.replica,
-		Log:          n.log,
-		Voters:       n.config.Cluster.Voters,
-		NoUpstream:   n.config.Cluster.NoUpstream,
-		WANLimit:     n.config.Cluster.WANLimitAt,
-		Status:       func(ctx context.Context) cluster.Status { return n.later.reporter.Load().selfStatus(ctx) },
-		OnStatus:     n.agreement.record,
+		Members:    &n.members,
+		Link:       n.membership.link,
+		Replica:    n.replica,
+		Log:        n.log,
+		Voters:     n.config.Cluster.Voters,
+		NoUpstream: n.config.Cluster.NoUpstream,
+		WANLimit:   n.config.Cluster.WANLimitAt,
+		Status:     func(ctx context.Context) cluster.Status { return n.later.reporter.Load().selfStatus(ctx) },
+		OnStatus: func(s *cluster.Status) {
+			n.agreement.record(s)
+			n.probeReportedOutages(s)
+		},
 		Draining:     func() bool { return n.later.mirror.Load().Draining() },
 		Writable:     writable,
 		SlowestWrite: func() time.Duration { return n.later.store.Load().slowestWrite() },
 		// A node counts as able to fetch even while its upstream is down. Silent reports such
 		// outages separately.
 		Fetches:    func() bool { return n.upstream != nil && writable() == nil },
-		Silent:     n.sources.Silent,
+		Silent:     n.sources.Outage,
 		IsPrivate:  n.privateModules.IsPrivate,
 		Entry:      n.entryOf,
 		Repository: n.repository,

@@ -118,6 +118,7 @@ func mirrorConfig(n *mirrorLayer) mirror.Config {
 		Shadowed: n.blocks.Shadowed,
 
 		Retry:        n.retry,
+		Health:       n.sourceHealth,
 		RequireLogin: n.config.Access.RequireLogin,
 		LoginAdvice:  layout.LoginAdvice,
 		OnQuorumLoss: n.config.Cluster.OnLoss,
@@ -138,6 +139,7 @@ func mirrorConfig(n *mirrorLayer) mirror.Config {
 
 	if n.sources != nil {
 		c.Upstream = n.sources
+		n.upstream.UseCatalog(c.Index)
 	} else if n.config.Cluster.NoUpstream {
 		c.Upstream = cluster.NoUpstream{}
 	}

@@ -81,7 +81,7 @@ func (r *reporter) describeFetching(s *cluster.Status) {
 	s.Fetches = n.upstream != nil && s.NoBlobs == ""
 	s.Private = n.sources.Private()
 
-	if err := n.upstream.Silent(); err != nil && s.Fetches {
+	if err := n.sources.Outage(""); err != nil && s.Fetches {
 		s.Fetches = false
 		s.Silent = artifact.Truncate(err.Error(), artifact.MaxPlainText)
 	}

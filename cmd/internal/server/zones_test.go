@@ -190,7 +190,7 @@ func TestUpstreamFallsSilent(t *testing.T) {
 		quick("it is still silent", b1, mods[5], 2*time.Second)
 		z.net.setCut(a1.ip, simUpstream, false)
 		z.awaits("all know that a1 fetches again", func() bool {
-			return a1.serving().n.upstream.Silent() == nil && owns(mods[6]) && !slices.ContainsFunc(z.nodes, func(n *simNode) bool {
+			return a1.serving().n.sources.Outage("") == nil && owns(mods[6]) && !slices.ContainsFunc(z.nodes, func(n *simNode) bool {
 				h, _, ok := n.serving().n.members.LastStatus(a1.serving().n.replica.ID())
 				return n != a1 && !(ok && h.Fetches)
 			})

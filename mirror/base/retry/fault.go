@@ -4,7 +4,7 @@
 //
 //	Mark, MarkTransport, MarkStatus   mark an error as transient, by wrapping it in a Fault
 //	Loop                              repeats a client's whole request while its error is marked
-//	Host                              tracks one host's failures, and limits requests while it fails
+//	Host                              holds one host's Health, and limits requests while it fails
 //	Send                              sends a duplicate request if the response is slow to arrive
 //
 // Only the outermost caller retries: the handler of a client's request, or a command. That way no
@@ -21,7 +21,7 @@
 //	HTTP/1.1 503 Service Unavailable
 //	Modmirror-Fault-Age: 12
 //
-// A window of 0 turns everything off: each request is sent once.
+// A window of 0 turns retries off: each request is sent once. Health is still tracked.
 package retry
 
 import (

@@ -21,28 +21,26 @@ const (
 	maxFiles = 1024 // the number of failing files that a Host remembers
 )
 
-// Host is a circuit breaker for one remote host. It is safe for concurrent use. A nil Host admits
-// every request.
+// Host holds the health of one remote host, and acts as its circuit breaker. It is safe for
+// concurrent use. A nil Host admits every request.
 //
 // Call Admit before each request, and Note with its result. Their key argument identifies the
-// requested file, so that one failing file does not block requests for others. A host is in one of
-// these states:
+// requested file. What is admitted depends on the host's [State]:
 //
-//	healthy   every request is admitted
-//	failing   3 failures in a row: one request at a time is admitted, and the others are refused
-//	silent    not even a probe is answered (silence.go): requests are refused; probing continues
-//	limited   the host has answered 429 with Retry-After: requests are refused until then
+//	Up, Suspect   every request, except frequent retries of files that keep failing
+//	Down          one request at a time
+//	Silent        hardly any request; probing continues
 //
-// A refused request fails with a [Fault], which makes a [Loop] wait for the host to recover. Any
-// complete response makes the host healthy again.
+// After a 429 with Retry-After, nothing is admitted until that time. A refused request fails with a
+// [Fault], which makes a [Loop] wait for the host to recover. Any complete response means Up.
 type Host struct {
 	window time.Duration
 
 	mu         sync.Mutex // guards the fields below
-	hostStreak streak     // the host's consecutive failures, across all files
-	// firstKey identifies the file that started the current run of failures. Repeated failures of
-	// this file alone do not mark the whole host as failing.
-	firstKey     string
+	hostStreak streak     // the host's consecutive transient failures, across all files
+	onlyKey    string     // the only file that has failed in hostStreak, or "" if several have
+	// failures counts consecutive failures of any kind, such as an invalid certificate.
+	failures     int
 	files        map[string]*streak // the failures of each file, by key
 	limitedUntil time.Time          // when the Retry-After of a 429 response expires
 	// cause describes why the last request failed. Any client may see it, so it must not contain a
@@ -57,20 +55,35 @@ type Host struct {
 	trial      chan struct{}
 	trialBegan time.Time
 
-	silence
+	prober
 }
 
 // NewHost returns a Host with the given retry window, which is how long failed requests are
-// retried. It returns nil if the window is 0.
+// retried. With a window of 0, the Host only tracks health: it never refuses or repeats a request.
 //
-// The probe function checks whether the host is reachable. It must send a request that a working
-// host answers immediately, and return any transport error. If probe is nil, the host is never
-// considered unresponsive. Otherwise the caller must call Close.
+// The probe function must send a request that a working host answers immediately; see
+// [ProbeResult]. The caller must call Close. If probe is nil, the host is always Up, and failures
+// of different files alone limit the requests. With neither a window nor a probe, the Host is nil.
 func NewHost(window time.Duration, probe func(context.Context) error) *Host {
-	if window <= 0 {
+	if window <= 0 && probe == nil {
 		return nil
 	}
-	return &Host{window: window, files: map[string]*streak{}, silence: silence{probe: probe}}
+	return &Host{window: window, files: map[string]*streak{}, prober: prober{probe: probe}}
+}
+
+// sharesOutage reports whether the failures of other files apply to a file. That needs evidence
+// from a probe or from the file itself, so broken modules never affect a working one. The caller
+// holds h.mu.
+func (h *Host) sharesOutage(file *streak, now time.Time) bool {
+	switch {
+	case !h.hostStreak.isFailing():
+		return false
+	case h.probe == nil:
+		return h.onlyKey == ""
+	case h.probeErr != nil:
+		return true
+	}
+	return file != nil && file.failures > 1 && now.Sub(file.last) <= freshFor
 }
 
 // fileStreak returns the consecutive failures recorded for a file, or nil. It first discards
@@ -91,25 +104,38 @@ func (h *Host) fileStreak(key string, now time.Time) (file *streak) {
 // Admit returns nil if a request may be sent now. Otherwise it returns a [Fault] that matches
 // [artifact.ErrUnavailable].
 func (h *Host) Admit(ctx context.Context, key string) error {
-	if h == nil {
+	if h == nil || h.window <= 0 {
 		return nil
 	}
 
 	h.mu.Lock()
 	defer h.mu.Unlock()
 
-	if trial := h.trial; trial != nil {
-		wait := h.trialWaitTime()
-		h.mu.Unlock()
-		select {
-		case <-trial:
-		case <-ctx.Done():
-		case <-time.After(wait):
-		}
-		h.mu.Lock()
+	// A retry waits for a running probe, which may show that the whole host is down.
+	if h.files[key] != nil && h.hostStreak.isFailing() && h.probeErr == nil {
+		h.await(ctx, h.probeDone, trialWait-time.Since(h.lastProbeAt))
+	}
+	if h.isSilent() || h.sharesOutage(h.files[key], time.Now()) {
+		h.await(ctx, h.trial, h.trialWaitTime())
 	}
 
 	return h.admit(key)
+}
+
+// await waits for a limited time until done is closed, unless it is nil. The caller holds h.mu,
+// which is released meanwhile.
+func (h *Host) await(ctx context.Context, done <-chan struct{}, limit time.Duration) {
+	if done == nil {
+		return
+	}
+
+	h.mu.Unlock()
+	defer h.mu.Lock()
+	select {
+	case <-done:
+	case <-ctx.Done():
+	case <-time.After(limit):
+	}
 }
 
 // trialWaitTime returns how long a request should wait for the outcome of the running trial
@@ -142,11 +168,11 @@ func (h *Host) admit(key string) error {
 	file := h.fileStreak(key, now)
 
 	switch {
-	case now.Before(h.notBefore(file)):
+	case now.Before(h.notBefore(file, now)):
 		return h.rejectionError(file, now)
-	case h.isSilent():
+	case h.isSilent() && now.Sub(h.silentSince) >= ConfirmAfter:
 		return h.admitSilent(now)
-	case h.hostStreak.isFailing():
+	case h.sharesOutage(file, now):
 		if h.isTrialRunning(now) || !h.hostStreak.trials.AllowN(now, 1) {
 			return h.rejectionError(file, now)
 		}
@@ -173,12 +199,12 @@ func (h *Host) HasFailed(key string) bool {
 
 // notBefore returns the earliest time at which the host's Retry-After headers allow a file to be
 // requested again. The caller holds h.mu.
-func (h *Host) notBefore(file *streak) time.Time {
+func (h *Host) notBefore(file *streak, now time.Time) time.Time {
 	t := h.limitedUntil
 	if file != nil && file.notBefore.After(t) {
 		t = file.notBefore
 	}
-	if h.hostStreak.isFailing() && h.hostStreak.notBefore.After(t) {
+	if h.sharesOutage(file, now) && h.hostStreak.notBefore.After(t) {
 		t = h.hostStreak.notBefore
 	}
 	return t
@@ -187,10 +213,11 @@ func (h *Host) notBefore(file *streak) time.Time {
 // failingSince returns when the failures of the host or the file began. It returns the zero time if
 // neither is currently known to be failing. The caller holds h.mu.
 func (h *Host) failingSince(file *streak, now time.Time) (since time.Time) {
-	for _, s := range []*streak{&h.hostStreak, file} {
-		if s.isOngoing(now) && (since.IsZero() || s.since.Before(since)) {
-			since = s.since
-		}
+	if h.sharesOutage(file, now) && h.hostStreak.isOngoing(now) {
+		since = h.hostStreak.since
+	}
+	if file.isOngoing(now) && (since.IsZero() || file.since.Before(since)) {
+		since = file.since
 	}
 	return since
 }
@@ -204,7 +231,7 @@ func (h *Host) rejectionError(file *streak, now time.Time) error {
 	return &Fault{
 		Err:       err,
 		Since:     h.failingSince(file, now),
-		NotBefore: h.notBefore(file),
+		NotBefore: h.notBefore(file, now),
 		counted:   true,
 		unsent:    true,
 	}

@@ -27,7 +27,12 @@ func (h *Host) Note(key string, err error) error {
 
 	f := Of(err)
 	if f != nil && !f.counted {
-		return h.noteFailure(key, f.withErr(err))
+		annotated := h.noteFailure(key, f.withErr(err))
+		h.countFailure()
+		if h.window <= 0 {
+			return err
+		}
+		return annotated
 	}
 	if f != nil && f.status == 0 {
 		// There is nothing to record. Either Admit rejected the request before it was sent, or Send
@@ -44,14 +49,25 @@ func (h *Host) Note(key string, err error) error {
 		return err
 	}
 
-	// The request was canceled, or failed on this node. That says nothing about the host, so forget
-	// that the request was sent.
+	// The request was canceled, or failed in a way that no retry can fix. Only a probe can tell
+	// whether the host is at fault, so forget that the request was sent.
+	if errors.Is(err, artifact.ErrUnavailable) && !errors.Is(err, context.Canceled) {
+		h.countFailure()
+	}
 	h.hostStreak.retriedAt = time.Time{}
 	if file := h.files[key]; file != nil {
 		file.retriedAt = time.Time{}
 	}
 	h.endTrial()
 	return err
+}
+
+// countFailure starts a probe if several requests in a row have failed. The caller holds h.mu.
+func (h *Host) countFailure() {
+	h.failures++
+	if h.failures >= failingAfter {
+		h.startProbe(time.Now())
+	}
 }
 
 // noteFailure records a failure against both the file and the host. It sets f.Since and returns f.
@@ -69,18 +85,13 @@ func (h *Host) noteFailure(key string, f *Fault) error {
 	file.add(f, now)
 
 	if h.hostStreak.failures == 0 {
-		h.firstKey = key
+		h.onlyKey = key
+	} else if key != h.onlyKey {
+		h.onlyKey = ""
 	}
 	h.hostStreak.add(f, now)
 
-	// One broken file must not mark the whole host as failing, so the host's count stays at 1 until
-	// a different file fails too. A 429 response always counts, because a rate limit applies to all
-	// files.
 	rateLimited := f.status == http.StatusTooManyRequests
-	if key == h.firstKey && h.hostStreak.failures == 2 && !rateLimited {
-		h.hostStreak.failures = 1
-	}
-
 	if rateLimited && file.notBefore.After(h.limitedUntil) {
 		h.limitedUntil = file.notBefore
 	}
@@ -91,7 +102,7 @@ func (h *Host) noteFailure(key string, f *Fault) error {
 	h.endTrial()
 
 	f.Since = h.failingSince(file, now)
-	seemsDown := h.hostStreak.unconfirmed && now.Sub(h.hostStreak.since) >= h.window
+	seemsDown := h.hostStreak.isFailing() && now.Sub(h.hostStreak.since) >= h.window
 	if f.Since.IsZero() && seemsDown {
 		f.suspectedSince = h.hostStreak.since
 	}
@@ -126,7 +137,7 @@ func (h *Host) noteHeader() {
 	defer h.mu.Unlock()
 
 	if !h.bodyPending {
-		h.hostStreak = streak{}
+		h.noteWorking()
 	}
 	h.bodyPending = true
 	h.noteAlive(time.Now())
@@ -136,10 +147,15 @@ func (h *Host) noteHeader() {
 // noteAnswer records a complete response, which resets the host's failure count. The caller holds
 // h.mu.
 func (h *Host) noteAnswer() {
-	h.hostStreak = streak{}
+	h.noteWorking()
 	h.bodyPending = false
 	h.noteAlive(time.Now())
 	h.endTrial()
+}
+
+// noteWorking forgets the host's failures. The caller holds h.mu.
+func (h *Host) noteWorking() {
+	h.hostStreak, h.failures, h.probeErr = streak{}, 0, nil
 }
 
 // causeOf returns a short description of a failure that reveals neither a module nor an address.

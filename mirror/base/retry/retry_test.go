@@ -30,7 +30,7 @@ type server struct {
 	mu            sync.Mutex
 	requests      map[string]int
 	total         int // without probes
-	open, maxOpen int
+	open, maxOpen int // without probes
 }
 
 const never = 24 * time.Hour
@@ -48,8 +48,8 @@ func (s *server) serve(ctx context.Context, key string) error {
 	took, err := s.answer(key, s.requests[key], time.Since(s.start))
 	if key != "/" {
 		s.total++
+		s.open++
 	}
-	s.open++
 	s.maxOpen = max(s.maxOpen, s.open)
 	s.mu.Unlock()
 
@@ -59,7 +59,9 @@ func (s *server) serve(ctx context.Context, key string) error {
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.open--
+	if key != "/" {
+		s.open--
+	}
 	return err
 }
 
@@ -255,6 +257,30 @@ func TestBadFileHoldsBackNoOther(t *testing.T) {
 			t.Errorf("the bad file takes %v again: %v", took, err)
 		}
 	})
+}
+
+func TestBrokenFilesShortenNoOtherWindow(t *testing.T) {
+	for name, fails := range map[string]func(n int, at time.Duration) bool{
+		"one failure":       func(n int, at time.Duration) bool { return n == 1 && at >= time.Minute },
+		"an outage of 20 s": func(_ int, at time.Duration) bool { return at >= time.Minute && at < 80*time.Second },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := newServer(t, func(key string, n int, at time.Duration) (time.Duration, error) {
+					if strings.HasPrefix(key, "bad") || fails(n, at) {
+						return time.Millisecond, status(500)
+					}
+					return time.Millisecond, nil
+				})
+				s.getAll("bad", 5)
+				time.Sleep(time.Minute - time.Since(s.start))
+
+				if took, err := s.get("good"); err != nil {
+					t.Errorf("a working file fails after %v: %v", took, err)
+				}
+			})
+		})
+	}
 }
 
 func TestRefusalNamesNoOtherModule(t *testing.T) {

@@ -80,7 +80,7 @@ func Send[T any](ctx context.Context, h *Host, key string, send func(context.Con
 			var none T
 			return none, nil, err
 		}
-		if time.Since(began) >= nextDuplicate && ctx.Err() == nil && h.admitNow(key) == nil {
+		if h.window > 0 && time.Since(began) >= nextDuplicate && ctx.Err() == nil && h.admitNow(key) == nil {
 			calls.start(ctx)
 			nextDuplicate = 2*time.Since(began) + duplicateAfter
 		}

@@ -58,11 +58,10 @@ type Config struct {
 // Filter removes refused versions from a node's responses to clients. It is safe for concurrent
 // use.
 type Filter struct {
-	config        Config
-	staleWait     time.Duration
-	failedFetches *lru.Cache[string, failedFetch]       // by module path
-	retractions   *lru.Cache[string, gomod.Retractions] // by path@version
-	parsing       task.Semaphore                        // one slot; held while a go.mod is read and parsed
+	config      Config
+	staleWait   time.Duration
+	retractions *lru.Cache[string, gomod.Retractions] // by path@version
+	parsing     task.Semaphore                        // one slot; held while a go.mod is read and parsed
 	// longLists limits how many long version lists are filtered concurrently.
 	longLists *fairshare.Large
 
@@ -77,12 +76,11 @@ type Filter struct {
 func New(c Config) *Filter {
 	const cacheBytes = 4 << 20
 	return &Filter{
-		config:        c,
-		staleWait:     c.Resolver.Settings().StaleWait,
-		failedFetches: lru.New[string, failedFetch](cacheBytes),
-		retractions:   lru.New[string, gomod.Retractions](cacheBytes),
-		parsing:       make(task.Semaphore, 1),
-		longLists:     fairshare.NewLarge(2),
+		config:      c,
+		staleWait:   c.Resolver.Settings().StaleWait,
+		retractions: lru.New[string, gomod.Retractions](cacheBytes),
+		parsing:     make(task.Semaphore, 1),
+		longLists:   fairshare.NewLarge(2),
 
 		allowedLists:  newResultCache[*resolve.Answer](),
 		allowedHeld:   newResultCache[[]string](),

@@ -31,7 +31,7 @@ import (
 // prefer to a stored version. New versions are unavailable if:
 //
 //   - the module's source does not respond to the request for the list or @latest,
-//   - the last fetch of a listed version failed because of an outage, and a retry fails too,
+//   - there are signs of an outage, and a test download of the newest missing version fails,
 //   - this node cannot commit, and is not allowed to serve the module uncommitted, or
 //   - the cluster's checksum database cannot sign new records. In this case, clients can use only
 //     the versions that are already signed.
@@ -108,29 +108,31 @@ func (f *Filter) usableVersions(ctx context.Context, req artifact.Request, a *re
 	cannotSign := hasOwnSumDB && cannotCommit
 
 	// Normally there is no sign of an outage, and the expensive steps below are skipped.
-	if !stale && !cannotCommit && !f.hasFailedFetch(ctx, path, a) {
+	inDoubt := stale || f.config.Resolver.MayBeUnavailable(path)
+	if !inDoubt && !cannotCommit {
 		if !hasOwnSumDB || f.canSignNewest(ctx, req, a) {
 			return nil, nil
 		}
 		cannotSign = true
 	}
 
-	offered, held := f.offeredAndHeld(ctx, req, a, stale)
+	offered, held := f.offeredAndHeld(ctx, req, a, inDoubt)
 	if len(held) == 0 || len(offered) == 0 {
 		return nil, nil
 	}
 
-	// Can clients download the offered versions that are not stored?
-	slices.Sort(held)
-	isHeld := func(v string) bool {
-		_, found := slices.BinarySearch(held, v)
-		return found
-	}
-	missing := filterVersions(offered, func(v string) bool { return !isHeld(v) })
+	// Can clients download the offered versions that they may prefer to a stored one?
+	isHeld, oldest := setOf(held), slices.MinFunc(held, resolve.CompareLatest)
+	missing := filterVersions(offered, func(v string) bool {
+		return !isHeld[v] && (req.Op == artifact.OpLatest || resolve.CompareLatest(v, oldest) > 0)
+	})
 	cannotFetch := cannotCommit
 	if !cannotFetch && len(missing) > 0 {
-		sourceIsDown := stale && f.listFails(ctx, req, missing, start)
-		cannotFetch = sourceIsDown || f.fetchesFail(ctx, path, offered, isHeld)
+		var staleSince time.Time
+		if stale {
+			staleSince = start
+		}
+		cannotFetch = !f.canFetch(ctx, req, resolve.Newest(path, missing), staleSince)
 	}
 
 	downloadable := held
@@ -157,7 +159,7 @@ func (f *Filter) usableVersions(ctx context.Context, req artifact.Request, a *re
 // versions that clients could use instead if those cannot be fetched. If either result is empty,
 // the answer must be sent unchanged.
 func (f *Filter) offeredAndHeld(ctx context.Context, req artifact.Request, a *resolve.Answer,
-	stale bool) (offered, held []string) {
+	inDoubt bool) (offered, held []string) {
 	path := req.Module.Path
 	held, err := f.config.Resolver.Held(ctx, path, nil)
 	if err != nil {
@@ -169,7 +171,7 @@ func (f *Filter) offeredAndHeld(ctx context.Context, req artifact.Request, a *re
 
 	// Do not fall back on refused versions. Clients cannot download their zips, and other sites do
 	// not have them.
-	if stale && len(held) > 0 && len(offered) > 0 {
+	if inDoubt && len(held) > 0 && len(offered) > 0 {
 		return f.onlyAllowed(ctx, req, offered, held)
 	}
 	return offered, held

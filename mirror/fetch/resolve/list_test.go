@@ -99,8 +99,8 @@ func TestListStale(t *testing.T) {
 	}{
 		"fails":     {err: artifact.ErrUnavailable},
 		"malformed": {err: artifact.ErrMalformed},
-		"hangs":     {delay: time.Hour, took: 3 * time.Second},
-		"slow":      {err: artifact.ErrUnavailable, delay: 10 * time.Second, took: 3 * time.Second},
+		"hangs":     {delay: time.Hour, took: (12 + 3) * time.Second}, // only the first request waits long
+		"slow":      {err: artifact.ErrUnavailable, delay: 10 * time.Second, took: (10 + 3) * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -115,8 +115,8 @@ func TestListStale(t *testing.T) {
 					start := time.Now()
 					b.want(listOf, 200, "v1.0.0\n")
 					b.want(latestOf, 200, `{"Version":"v1.0.0"}`)
-					if d := time.Since(start); d != 2*c.took {
-						t.Errorf("took %v, want %v", d, 2*c.took)
+					if d := time.Since(start); d != c.took {
+						t.Errorf("took %v, want %v", d, c.took)
 					}
 					time.Sleep(30 * time.Second) // until the failure is known
 					b.want(listOf, 200, "v1.0.0\n")

@@ -44,9 +44,9 @@ func (b retryingUpstream) Pushed(root string) {
 }
 
 // WithFallback calls ask, which must request the info for req, and returns its result. If the
-// upstream fails or does not respond within [Settings.StaleWait], it returns the catalog's answer
-// if there is one: either a fallback info or a "not found" error. Further requests for the version
-// then get the catalog's answer without ask being called, until RetryWait has passed.
+// upstream fails or takes too long, it returns the catalog's answer if there is one: either a
+// fallback info or a "not found" error. Further requests for the version then get the catalog's
+// answer without ask being called, until RetryWait has passed.
 func WithFallback[T any](ctx context.Context, r *Resolver, req artifact.Request,
 	ask func(context.Context) (T, error)) (result T, fallback *Answer, err error) {
 	mv := req.Module
@@ -58,34 +58,36 @@ func WithFallback[T any](ctx context.Context, r *Resolver, req artifact.Request,
 		}
 	}
 
-	// The first attempt has a short timeout. If it expires and the catalog has no fallback, a
-	// second attempt waits for the remaining time.
 	totalWait := r.config.Flights.ClientWait
-	firstWait := min(r.config.StaleWait, totalWait)
-	for _, wait := range []time.Duration{firstWait, totalWait} {
-		timeoutErr := &flight.WaitError{Wait: wait}
-		askCtx, cancel := context.WithTimeoutCause(ctx, wait-time.Since(start), timeoutErr)
+	totalCtx, stop := context.WithTimeoutCause(ctx, totalWait, &flight.WaitError{Wait: totalWait})
+	defer stop()
+
+	// After a brief wait, the catalog's answer decides how much longer the client waits.
+	p := briefly
+	for {
+		askCtx, cancel := r.withPatience(totalCtx, mv.Path, start, p)
 		result, err = retry.Briefly(askCtx, r.config.Retry, ask)
+		canWaitLonger := p == briefly && askCtx.Err() != nil && totalCtx.Err() == nil && artifact.IsFailure(err)
 		cancel()
 		if err == nil || ctx.Err() != nil {
 			return result, nil, err
 		}
 
 		info, catalogErr := r.fallback(ctx, mv, err)
-		canWaitLonger := errors.Is(err, timeoutErr) && wait == firstWait
-
-		// A slow upstream may be fetching a new module, so an old "not found" could be wrong.
-		isOnlySlow := canWaitLonger && r.hasRespondedSince(start)
-		useOldNotFound := artifact.IsAbsent(catalogErr) && !artifact.IsAbsent(err) && !isOnlySlow
-		if info != nil || useOldNotFound {
+		wasAbsent := artifact.IsAbsent(catalogErr) && !artifact.IsAbsent(err)
+		if info != nil || wasAbsent && !canWaitLonger {
 			if !req.CachedOnly { // a cached-only request says nothing about the upstream
 				r.failedInfos.Put(mv.String(), true, 0, RetryWait)
 			}
 			return result, info, catalogErr
 		}
-
 		if !canWaitLonger {
 			break
+		}
+
+		p = toTheEnd
+		if wasAbsent { // a slow upstream may be fetching a new module, so that answer could be wrong
+			p = whileUp
 		}
 	}
 
@@ -96,27 +98,11 @@ func WithFallback[T any](ctx context.Context, r *Resolver, req artifact.Request,
 	return result, nil, err
 }
 
-// NoteAnswer records when the upstream last responded. It must be called with the result of each
-// request to the upstream, including those that a peer makes on behalf of this node.
-func (r *Resolver) NoteAnswer(err error) {
-	if !artifact.IsFailure(err) {
-		r.lastResponse.Store(new(time.Now()))
-	}
-}
-
-// hasRespondedSince reports whether the upstream has answered any request since start, which means
-// that it is slow rather than down. An upstream can take several seconds to fetch a new module, and
-// falling back on an old "no such module" would then be wrong.
-func (r *Resolver) hasRespondedSince(start time.Time) bool {
-	last := r.lastResponse.Load()
-	return last != nil && last.After(start)
-}
-
 // fallback answers from the catalog after a request for the info of mv has failed with err. It
 // returns an info if the version's go.mod and zip are both stored. If the upstream is down, it is
 // enough that one of the two is stored.
 func (r *Resolver) fallback(ctx context.Context, mv module.Version, err error) (*Answer, error) {
-	down := artifact.IsFailure(err) || r.IsOffline()
+	down := artifact.IsFailure(err) || artifact.SearchFailed(err) || r.IsOffline()
 	man, manifestErr := r.Manifest(ctx, r.resolveLocally(ctx, mv))
 	hasContent := !man.Mod.IsZero() || !man.Zip.IsZero()
 	exists := manifestErr == nil && (man.IsHeld() || down && hasContent)
@@ -155,36 +141,4 @@ func (r *Resolver) isKnownAbsent(ctx context.Context, mv module.Version) bool {
 
 	gotNotFound := r.noModules.has(mv) || r.noModules.has(module.Version{Path: mv.Path})
 	return (gotNotFound || isNoModule(l)) && r.noModules.dirs.isOnSearchPath(ctx, mv)
-}
-
-// IsDown reports whether a module's source is unreachable. Call it after List or Latest has
-// returned a stale answer to req. It waits for the background refresh of that answer to finish, for
-// up to [Settings.StaleWait] measured from start.
-func (r *Resolver) IsDown(ctx context.Context, req artifact.Request, start time.Time) bool {
-	path := req.Module.Path
-	cache := r.cacheOf(req.Op)
-	e, _ := cache.memory.Get(path)
-	failed := e != nil && !e.failedAt.IsZero()
-	switch {
-	case failed && e.hasJustFailed():
-		return true
-	case e != nil && !failed && time.Since(e.validAt) < r.config.ListTTL: // the refresh has since succeeded
-		return false
-	}
-
-	start = cache.waitingSince(path, start)
-	e, _, err := cache.refreshWithin(ctx, path, max(0, r.config.StaleWait-time.Since(start)))
-	// The refresh is still running. If the upstream has answered other requests, it is only slow.
-	// That does not apply to a private module, which comes from a different host.
-	if flight.IsWaitError(err) {
-		return failed || r.config.Private.IsServed(path) || !r.hasRespondedSince(start)
-	}
-	return err != nil || !e.failedAt.IsZero()
-}
-
-// IsPaused reports whether the refresh of the version list or @latest that req asks for has failed
-// only once, and was not retried because the source sent a Retry-After header.
-func (r *Resolver) IsPaused(req artifact.Request) bool {
-	e, _ := r.cacheOf(req.Op).memory.Get(req.Module.Path)
-	return e != nil && !e.failedAt.IsZero() && e.paused
 }

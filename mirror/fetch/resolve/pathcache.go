@@ -19,7 +19,7 @@ import (
 //
 //	age < TTL                 answered from memory
 //	age < 2 TTL               answered from memory and refreshed in the background; not for git
-//	older, or not in memory   refreshed; if there is an older answer, the client waits for StaleWait only
+//	older, or not in memory   refreshed; an older answer is sent if that takes too long (health.go)
 //	the upstream is down      the older answer at any age, from memory or from the catalog
 //	offline, cached-only      the answer saved in the catalog
 //

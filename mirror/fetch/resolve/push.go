@@ -89,7 +89,7 @@ func (r *Resolver) forgetRepository(ctx context.Context, root string) {
 		for _, path := range p.memory.Keys(isAffected) {
 			if p.expire(path) && r.config.Peers != nil {
 				refreshes = append(refreshes, func() error {
-					_, _, err := p.refreshWithin(ctx, path, r.config.StaleWait)
+					_, _, err := p.joinRefresh(ctx, path, time.Now(), briefly)
 					return err
 				})
 			}

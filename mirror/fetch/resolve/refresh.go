@@ -12,31 +12,26 @@ import (
 	"modmirror/mirror/base/retry"
 )
 
-// awaitRefresh refreshes the answer for path. It waits up to StaleWait if there is a stale answer
-// to fall back on, and otherwise up to ClientWait. If the refresh fails, the client gets the stale
-// answer. A refusal is passed on to the client.
+// awaitRefresh refreshes the answer for path. If the refresh fails or takes too long, the client
+// gets the stale answer, if there is one. A refusal is passed on to the client.
 func (p *pathCache) awaitRefresh(ctx context.Context, path string, old *entry) (*Answer, artifact.Outcome, error) {
-	totalWait := p.config.Flights.ClientWait
-	start := p.waitingSince(path, time.Now())
-	firstWait := min(max(0, p.config.StaleWait-time.Since(start)), totalWait)
-	e, outcome, err := p.refreshWithin(ctx, path, firstWait)
+	start := time.Now()
+	e, outcome, err := p.joinRefresh(ctx, path, start, briefly)
 
 	if ctx.Err() == nil && artifact.IsFailure(err) {
 		if old == nil {
 			old, _ = p.fromCatalog(ctx, path)
 		}
 
-		// If the refresh is still running while the upstream responds to other requests, the
-		// upstream is probably busy fetching this module. An older "not found" would then be wrong,
-		// so keep waiting instead.
-		isRunning := flight.IsWaitError(err)
-		isOnlySlow := isRunning && p.hasRespondedSince(start)
-		if old != nil && (old.notFoundErr == nil || !isOnlySlow) {
-			return p.serveStale(old)
+		wait := toTheEnd
+		if old != nil {
+			wait = whileUp
 		}
-
-		if isRunning {
-			e, outcome, err = p.refreshWithin(ctx, path, totalWait-firstWait)
+		if flight.IsWaitError(err) {
+			e, outcome, err = p.joinRefresh(ctx, path, start, wait)
+		}
+		if old != nil && artifact.IsFailure(err) {
+			return p.serveStale(old)
 		}
 	}
 
@@ -53,14 +48,15 @@ func (p *pathCache) awaitRefresh(ctx context.Context, path string, old *entry) (
 	return e.answer, outcome, nil
 }
 
-// waitingSince returns the earlier of start and the time at which the running refresh began. A
-// client waits until [Settings.StaleWait] after that time, and then gets the stale answer. A
-// hanging refresh therefore does not delay clients that arrive later.
-func (p *pathCache) waitingSince(path string, start time.Time) time.Time {
-	if began, ok := p.refreshing.Load(path); ok && began.(time.Time).Before(start) {
-		return began.(time.Time)
+// lastRefresh returns the result of the refresh that began when a client got a stale answer. The
+// client has been waiting since start.
+func (p *pathCache) lastRefresh(ctx context.Context, path string, start time.Time) (*entry, error) {
+	if e, ok := p.memory.Get(path); ok && (e.hasJustFailed() || time.Since(e.validAt) < p.config.ListTTL) {
+		return e, nil
 	}
-	return start
+
+	e, _, err := p.joinRefresh(ctx, path, start, untilConfirmed)
+	return e, err
 }
 
 // refreshJob returns the job under which a refresh runs. Its timeout is the upstream timeout, plus
@@ -69,12 +65,20 @@ func (p *pathCache) refreshJob(path string) flight.Job {
 	return p.config.Flights.Job(p.key(path), p.config.listBudget(path)+10*time.Second, p.refreshSlots())
 }
 
-// refreshWithin starts or joins a refresh, and waits for its result. If the wait times out, the
-// refresh continues in the background.
-func (p *pathCache) refreshWithin(ctx context.Context, path string,
-	wait time.Duration) (*entry, artifact.Outcome, error) {
+// joinRefresh starts or joins a refresh for a client that has been waiting since start. If the
+// client's patience ends, the refresh continues in the background.
+func (p *pathCache) joinRefresh(ctx context.Context, path string, start time.Time,
+	wait patience) (*entry, artifact.Outcome, error) {
 	job := p.refreshJob(path)
-	job.Wait = wait
+	job.Wait -= time.Since(start).Round(healthPoll)
+
+	// Count from the start of a running refresh, so that a hanging one does not delay later clients.
+	if began, ok := p.refreshing.Load(path); ok && began.(time.Time).Before(start) {
+		start = began.(time.Time)
+	}
+	ctx, cancel := p.withPatience(ctx, path, start, wait)
+	defer cancel()
+
 	return flight.Do(ctx, job, func(ctx context.Context) (*entry, error) { return p.refresh(ctx, path) })
 }
 
@@ -112,12 +116,17 @@ func (p *pathCache) askOrFallBack(ctx context.Context, path string) (*entry, err
 		}
 	}
 
-	budget := p.config.listBudget(path)
+	start, budget := time.Now(), p.config.listBudget(path)
 	askCtx, cancel := context.WithTimeoutCause(ctx, budget, &artifact.BudgetError{Budget: budget})
 	e, err := p.ask(askCtx, path)
 	err = artifact.ExplainTimeout(askCtx, p.config.Log, "the upstream", err)
 	cancel()
-	p.NoteAnswer(err)
+
+	if !artifact.IsFailure(err) {
+		p.updateSymptoms(path, func(s *symptom) { s.stalledAt = time.Time{} })
+	} else if time.Since(start) > p.config.StaleWait {
+		p.noteStall(path)
+	}
 
 	if err == nil {
 		return e, nil

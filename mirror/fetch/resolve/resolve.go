@@ -5,7 +5,8 @@
 //   - A list contains the upstream's versions and the held ones, whose go.mod and zip are stored.
 //   - While the upstream is up, a list or @latest is younger than twice [Settings.ListTTL].
 //     While it is down, the last answer is served at any age (pathcache.go). A single failure is
-//     not an outage: the request is retried immediately (outage.go).
+//     not an outage: the request is retried immediately (outage.go). Neither is a slow response
+//     (health.go).
 //   - The owner of a module path asks the upstream for the whole cluster. Lists and @latest go
 //     through the Raft log, so all nodes agree once they have applied it.
 //   - A held version can be installed in an outage. It always has an info (outage.go), and the
@@ -24,7 +25,7 @@ import (
 	"log/slog"
 	"os"
 	"strconv"
-	"sync/atomic"
+	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -54,7 +55,7 @@ type Upstream interface {
 type Settings struct {
 	ListTTL     time.Duration // age at which a list, @latest or query is refreshed; default 1m
 	ListBudget  time.Duration // time limit for the upstream, which may search for a minute; default 75s
-	StaleWait   time.Duration // how long a client waits if there is an older answer; default 3s
+	StaleWait   time.Duration // the wait for a failing source if there is an older answer; default 3s
 	NegativeTTL time.Duration // how long "not found" is cached; default 30s, at most MaxNegativeTTL
 	// ListBytes is the size limit of each of the three caches: lists, @latest and queries. The
 	// default is 32 MiB.
@@ -72,6 +73,9 @@ type Config struct {
 	Flights  *flight.Group
 	Retry    retry.Loop // used only with [retry.Briefly]; longer retries are up to the caller
 
+	// Health returns the health of a module's source; see [retry.Host.Health]. It must not block.
+	// If it is nil, all sources count as up.
+	Health func(path string, waited time.Duration) retry.Health
 	// OpenZip opens the zip of a held version. The file is nil if this node has no disk space for
 	// it.
 	OpenZip func(context.Context, artifact.Manifest) (*os.File, error)
@@ -95,8 +99,10 @@ type Resolver struct {
 	queries      epochCache[*resolvedQuery] // by queryKey
 	absent       epochCache[absence]        // "not found" errors, including for artifacts, by flight key
 	noModules    *noModules
-	failedInfos  *lru.Cache[string, bool]  // versions whose info the upstream recently failed to send
-	lastResponse atomic.Pointer[time.Time] // when the upstream last answered any request
+	failedInfos  *lru.Cache[string, bool] // versions whose info the upstream recently failed to send
+
+	symptoms   *lru.Cache[string, symptom] // by [Resolver.symptomKeys]
+	symptomsMu sync.Mutex                  // held while symptoms are updated
 }
 
 // New returns a Resolver.
@@ -106,6 +112,9 @@ func New(c Config) *Resolver {
 	c.StaleWait = cmp.Or(max(c.StaleWait, 0), 3*time.Second)
 	c.NegativeTTL = min(cmp.Or(max(c.NegativeTTL, 0), 30*time.Second), MaxNegativeTTL)
 	c.ListBytes = cmp.Or(max(c.ListBytes, 0), 32<<20)
+	if c.Health == nil {
+		c.Health = func(string, time.Duration) retry.Health { return retry.Health{} }
+	}
 	if c.Upstream != nil {
 		c.Upstream = retryingUpstream{c.Upstream, c.Retry}
 	}
@@ -123,6 +132,7 @@ func New(c Config) *Resolver {
 		queries:      newEpochCache[*resolvedQuery](c.Private, c.ListBytes),
 		absent:       newEpochCache[absence](c.Private, negativeBytes),
 		failedInfos:  lru.New[string, bool](negativeBytes),
+		symptoms:     lru.New[string, symptom](negativeBytes),
 		staleAnswers: stale,
 	}
 	r.list = newPathCache(r, artifact.OpList, "list", listSource{r})
@@ -188,6 +198,7 @@ func (r *Resolver) cacheOf(op artifact.Op) *pathCache {
 
 // Published must be called after an artifact of mv was published in this node's catalog.
 func (r *Resolver) Published(ctx context.Context, mv module.Version) {
+	r.noteDelivered(ctx, mv)
 	r.list.notePublished(ctx, mv)
 	r.latest.notePublished(ctx, mv)
 	// Stop here for a private version whose module is missing from this node's configuration. The

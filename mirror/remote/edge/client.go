@@ -184,11 +184,7 @@ func (c *Client) probe(ctx context.Context) error {
 		return err
 	}
 
-	resp, err := c.config.Transport.RoundTrip(req)
-	if err == nil {
-		resp.Body.Close()
-	}
-	return err
+	return retry.ProbeResult(c.config.Transport.RoundTrip(req))
 }
 
 // OpenFeed downloads an advisory feed from the centre. The caller must verify its digest and limit

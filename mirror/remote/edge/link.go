@@ -1,9 +1,11 @@
 package edge
 
 import (
+	"slices"
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/retry"
 	"modmirror/mirror/remote/rules"
 )
 
@@ -37,6 +39,7 @@ type linkState struct {
 	rulesPendingSince time.Time
 	adoptErr          error // the result of the last call to Config.Adopt
 
+	outages      []string  // see [News.Outages]
 	backlogSince time.Time // when sending the ledger began to fail; zero while it works
 }
 
@@ -136,3 +139,17 @@ func secondsSince(t time.Time) int64 {
 	}
 	return int64(time.Since(t) / time.Second)
 }
+
+// SourceHealth returns what the polls tell about a source behind the centre. The pattern selects a
+// private source, or the public upstream if it is empty.
+func (c *Client) SourceHealth(pattern string) retry.Health {
+	switch s := c.state(); {
+	case retry.Of(s.err) != nil && time.Since(s.failingSince) > maxPause:
+		return retry.Health{State: retry.Down, Since: s.failingSince, Cause: s.err}
+	case slices.Contains(s.outages, pattern):
+		return retry.Health{State: retry.Down, Since: s.lastContact.Add(-retry.ConfirmAfter), Cause: errSourceDown}
+	}
+	return retry.Health{}
+}
+
+var errSourceDown = unavailable("the centre cannot reach the source")

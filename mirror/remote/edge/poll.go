@@ -137,7 +137,7 @@ func (c *Client) poll(ctx context.Context) error {
 	if link.mark.Cluster != "" && link.mark.Cluster != news.Mark.Cluster {
 		c.config.Log.Warn("the centre has a new cluster id, so it was restored", "cluster", news.Mark.Cluster)
 	}
-	c.updateLink(func(s *linkState) { s.mark = news.Mark })
+	c.updateLink(func(s *linkState) { s.mark, s.outages = news.Mark, news.Outages })
 	c.noteProtocol(&news, began)
 
 	if news.Rules != nil {

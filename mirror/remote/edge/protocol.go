@@ -131,6 +131,10 @@ type News struct {
 	// and below each path.
 	Changed    []string `json:"changed,omitempty"`
 	AllChanged bool     `json:"allChanged,omitempty"` // the centre cannot list the paths, so any may have changed
+
+	// Outages lists the sources that are down: patterns of private entries, and "" for the public
+	// upstream.
+	Outages []string `json:"outages,omitempty"`
 }
 
 // Issuers lets an edge verify JWTs while the centre is unreachable.

@@ -131,7 +131,7 @@ func (c *Client) verifyAtCentre(ctx context.Context, cred Credential) (Reader, e
 		if err == nil { // the cache has rejected the response as outdated
 			err = errStaleResponse
 		}
-		callerRetries := c.health != nil && retry.Of(err) != nil
+		callerRetries := c.config.RetryFor > 0 && retry.Of(err) != nil
 		if !c.state().isUp() || callerRetries {
 			break
 		}

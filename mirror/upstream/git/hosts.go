@@ -8,8 +8,10 @@ import (
 	"net/http"
 	"net/url"
 	"sync"
+	"sync/atomic"
 	"time"
 
+	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/retry"
 )
@@ -19,19 +21,31 @@ import (
 type hosts struct {
 	mu    sync.Mutex
 	known map[string]*retry.Host // keyed by scheme, host and port; guarded by mu
+
+	last atomic.Pointer[contact]
 }
+
+// contact is an attempt to list the refs of a repository.
+type contact struct {
+	repo          *repo
+	misconfigured bool
+}
+
+// isMisconfigured reports whether git could not reach a repository for a reason that no retry can
+// fix, such as an unknown host key or a directory that is not mounted.
+func isMisconfigured(err error) bool {
+	return errors.Is(err, artifact.ErrUnavailable) && !Answered(err) && retry.Of(err) == nil
+}
+
+var errMisconfigured = errors.New("git cannot read the repositories; see the node's log")
 
 // maxHosts limits how many hosts are tracked, since clients can request public modules from
 // arbitrarily many.
 const maxHosts = 1000
 
 // host returns the health tracker for an origin (scheme, host and port), creating it if necessary.
-// It returns nil if origin is empty, as it is for a local repository.
+// The origin of local repositories is empty.
 func (s *Source) host(origin string) *retry.Host {
-	if origin == "" {
-		return nil
-	}
-
 	s.hosts.mu.Lock()
 	defer s.hosts.mu.Unlock()
 	if h, ok := s.hosts.known[origin]; ok {
@@ -41,13 +55,11 @@ func (s *Source) host(origin string) *retry.Host {
 		s.hosts.known = map[string]*retry.Host{}
 	}
 
-	var probe func(context.Context) error
-	// Probe only the hosts of private modules. Public hosts are chosen by clients, not by the
-	// operator.
-	if s.public == nil {
-		probe = func(ctx context.Context) error { return s.probe(ctx, origin) }
+	window := s.clones.config.RetryFor
+	if origin == "" {
+		window = 0
 	}
-	h := retry.NewHost(s.clones.config.RetryFor, probe)
+	h := retry.NewHost(window, func(ctx context.Context) error { return s.probe(ctx, origin) })
 	s.hosts.known[origin] = h
 	return h
 }
@@ -61,20 +73,46 @@ func (h *hosts) all() (list []*retry.Host) {
 	return list
 }
 
-// Silent detects an outage of all hosts that the source has contacted. If none of them responds, it
-// returns when an arbitrary one of them stopped responding. Otherwise it returns the zero time.
-func (s *Source) Silent() (since time.Time) {
-	for _, h := range s.hosts.all() {
-		since = h.Silent()
-		if since.IsZero() {
-			break
+// Health returns the health of the hosts that a private module needs: the configured one, and the
+// one that its go-import page names. An empty path stands for the module that was listed last. For
+// waited, see [retry.Host.Health].
+func (s *Source) Health(modulePath string, waited time.Duration) (health retry.Health) {
+	s.pages.mu.Lock()
+	repoURL := s.pages.cache[modulePath].URL
+	s.pages.mu.Unlock()
+	if last := s.hosts.last.Load(); modulePath == "" && last != nil {
+		repoURL = last.repo.url
+	}
+
+	for _, raw := range []string{s.rule.URL(), repoURL} {
+		if u, err := url.Parse(raw); raw != "" && err == nil {
+			health = health.And(s.host(originOf(u)).Health(waited))
 		}
 	}
-	return since
+	return health
 }
 
-// probe checks that a host responds, by waiting for its ssh banner or the HTTP headers for "/".
+// probe checks that a host works, by waiting for its ssh banner or the HTTP headers for "/".
 func (s *Source) probe(ctx context.Context, origin string) error {
+	// Public hosts are chosen by clients, not by the operator, so they get no extra requests.
+	if s.public != nil {
+		return nil
+	}
+
+	// Only git itself can tell whether such a problem has been fixed.
+	if last := s.hosts.last.Load(); last != nil && last.misconfigured && last.repo.origin == origin {
+		out, err := last.repo.listRefsOnce(ctx)
+		if err == nil {
+			out.done()
+		}
+		if isMisconfigured(err) {
+			return errMisconfigured
+		}
+	}
+	if origin == "" {
+		return nil
+	}
+
 	u, err := url.Parse(origin)
 	if err != nil {
 		return err
@@ -96,10 +134,10 @@ func (s *Source) probe(ctx context.Context, origin string) error {
 		return err
 	}
 	resp, err := egress.Checked(s.clones.config.Transport).RoundTrip(req)
-	if err == nil {
-		resp.Body.Close()
+	if proxyErr := egress.Of(err); proxyErr != nil && proxyErr.Page && egress.IsRefusal(err) {
+		return nil // a web filter may allow only the repositories
 	}
-	return err
+	return retry.ProbeResult(resp, err)
 }
 
 // NoRoute is the error that a [Network] returns to reject a host. The request is not retried.

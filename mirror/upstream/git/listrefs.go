@@ -108,16 +108,23 @@ func (r *repo) storeListing(commits map[string]string, begin time.Time) *refs {
 // listRefsWithRetry lists the refs of the remote repository. On success, the caller must call the
 // result's done method.
 func (r *repo) listRefsWithRetry(ctx context.Context) (*refsWriter, error) {
-	list := func(ctx context.Context) (*refsWriter, error) {
-		out := &refsWriter{meter: r.clones.inputs.refs.meter(ctx)}
-		if err := r.listRefs(ctx, out); err != nil {
-			out.done()
-			return nil, err
-		}
-		return out, nil
-	}
 	discard := func(unused *refsWriter) { unused.done() }
-	return retry.Ask(ctx, r.source.host(r.origin), r.url, list, discard)
+	return retry.Ask(ctx, r.source.host(r.origin), r.url, r.listRefsOnce, discard)
+}
+
+// listRefsOnce makes one attempt for [repo.listRefsWithRetry].
+func (r *repo) listRefsOnce(ctx context.Context) (*refsWriter, error) {
+	out := &refsWriter{meter: r.clones.inputs.refs.meter(ctx)}
+	err := r.listRefs(ctx, out)
+	if ctx.Err() == nil {
+		r.source.hosts.last.Store(&contact{repo: r, misconfigured: isMisconfigured(err)})
+	}
+
+	if err != nil {
+		out.done()
+		return nil, err
+	}
+	return out, nil
 }
 
 // listRefs writes the output of "git ls-remote" to out. If the host redirects to another of its own

@@ -39,7 +39,6 @@ func (s *Source) locate(ctx context.Context, modulePath string, since time.Time)
 		if listErr == nil {
 			return r, p, nil
 		}
-		s.noteFailure(r, listErr)
 		r.release()
 
 		// Keep the first error, but prefer a failure to "not found".

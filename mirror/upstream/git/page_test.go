@@ -44,7 +44,9 @@ func TestPages(t *testing.T) {
 			if strings.HasSuffix(q.URL.Path, "/app.git/info/refs") && password == "t0ken" {
 				return htmlPage(http.StatusOK, "")
 			}
-			asked.Add(1)
+			if q.URL.RawQuery != "" { // not a probe
+				asked.Add(1)
+			}
 			switch path := q.URL.Host + q.URL.Path; {
 			case q.URL.Scheme != "https" || q.URL.RawQuery != "go-get=1" || password != "t0ken":
 				return htmlPage(http.StatusUnauthorized, "")

@@ -31,8 +31,7 @@ type Source struct {
 	pages *pages
 	// public restricts the hosts that may be contacted for public modules. It is nil for a source
 	// of private modules.
-	public     Network
-	lastFailed atomic.Pointer[repo] // the repository that was most recently unavailable, or nil
+	public Network
 
 	hosts hosts
 	// lastListedAt is when the refs of any repository of this source were last listed successfully.
@@ -122,16 +121,7 @@ func (s *Source) withModuleSince(ctx context.Context, modulePath string, since t
 		}
 	}
 
-	s.noteFailure(r, err)
 	return err
-}
-
-// noteFailure records that a repository is unavailable, so that [Source.Check] can retry it. Other
-// errors are ignored.
-func (s *Source) noteFailure(r *repo, err error) {
-	if errors.Is(err, artifact.ErrUnavailable) {
-		s.lastFailed.Store(r)
-	}
 }
 
 // resolve resolves a version to a commit. Calls that share an [artifact.WithPin] context get the
@@ -247,15 +237,4 @@ func (s *Source) Latest(ctx context.Context, modulePath string) (b []byte, err e
 		return err
 	})
 	return b, err
-}
-
-// Check retries the repository that was most recently unavailable, and returns nil if its refs can
-// now be listed.
-func (s *Source) Check(ctx context.Context) error {
-	r := s.lastFailed.Load()
-	if r == nil {
-		return nil
-	}
-	_, err := r.freshRefs(ctx)
-	return err
 }

@@ -64,6 +64,8 @@ type Config struct {
 
 	// Requested is called for each stored zip that a client has recently downloaded from an edge.
 	Requested func(module.Version)
+	// HasOutage reports whether a source is down for the whole cluster; see [edge.News.Outages].
+	HasOutage func(pattern string) bool
 }
 
 // Recorder receives the downloads and refusals that edges report.

@@ -176,6 +176,7 @@ func (s *Server) handlePoll(r request) (any, error) {
 	if q.Report.Protocol >= 2 {
 		news.Stamp = fmt.Sprintf("%.4x", s.rulesNow(ctx).rules)
 		s.addChanges(r, since, &news)
+		news.Outages = s.outages(current.Rules.Private)
 		issuers := issuersFor(s.config.Issuers.Delegations(), r.edge.Read, current.Rules.RequireLogin)
 		if issuers.Digest != q.Issuers {
 			news.Issuers = &issuers
@@ -188,6 +189,19 @@ func (s *Server) handlePoll(r request) (any, error) {
 		news.Signed, err = s.config.Centre.SignRules(ctx, current, r.binding())
 	}
 	return news, artifact.NotAbsent(err)
+}
+
+// outages returns [edge.News.Outages] for an edge that may know the given private entries.
+func (s *Server) outages(entries []private.Entry) (patterns []string) {
+	if s.config.HasOutage("") {
+		patterns = append(patterns, "")
+	}
+	for _, e := range entries {
+		if e.Served && s.config.HasOutage(e.Match) {
+			patterns = append(patterns, e.Match)
+		}
+	}
+	return patterns
 }
 
 // awaitChange blocks until the rules or tokens change, or the timeout requested by the edge

@@ -21,7 +21,22 @@ func (s *Server) handleSums(r request) (any, error) {
 	}
 
 	ctx := r.Context()
-	mod, err := s.config.Mirror.Open(ctx, r.Request, mv, artifact.Mod)
+
+	// The info comes first, as it does for the go command. In an outage, only a request for the
+	// info gets the stored "not found" for a package's directory. The info also tells the edge what
+	// repository the version came from.
+	info, infoErr := s.config.Mirror.Open(ctx, r.Request, mv, artifact.Info)
+	if infoErr == nil {
+		info.Close()
+	}
+
+	// That request has fetched the go.mod too, unless the rules refused it.
+	failed := artifact.IsAbsent(infoErr) || artifact.IsFailure(infoErr)
+	modRequest := artifact.Request{Op: artifact.OpArtifact, Module: mv, Kind: artifact.Mod, CachedOnly: failed}
+	mod, err := s.config.Mirror.Get(ctx, r.Request, modRequest)
+	if failed && artifact.IsAbsent(err) {
+		err = infoErr
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -30,13 +45,6 @@ func (s *Server) handleSums(r request) (any, error) {
 	man := mod.Manifest
 	if mod.Uncommitted || man.Record.IsZero() {
 		return nil, fmt.Errorf("%s is not committed: %w", mv, artifact.ErrNoQuorum)
-	}
-	if man.Info.IsZero() {
-		// Try to fetch the info, which tells the edge what repository the version came from.
-		if info, err := s.config.Mirror.Open(ctx, r.Request, mv, artifact.Info); err == nil {
-			info.Close()
-			man.Info = info.Manifest.Info
-		}
 	}
 
 	a := edge.Sums{Module: mv, Zip: man.ZipSum, Mod: man.ModSum}

@@ -45,7 +45,7 @@ func (h *Host) downloadOnce(ctx context.Context, key string, open func(context.C
 	defer cancel(nil)
 
 	silenceTimer := time.AfterFunc(silenceCheck, func() {
-		if !health.Silent().IsZero() {
+		if health.Health(0).State == retry.Silent {
 			h.notifyUser("it answers no request")
 		}
 	})

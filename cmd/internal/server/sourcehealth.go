@@ -1,0 +1,49 @@
+package server
+
+import (
+	"time"
+
+	"modmirror/mirror/base/retry"
+	"modmirror/replicate/cluster"
+)
+
+// sourceHealth returns the health of a module's source. It implements resolve.Config.Health.
+func (n *mirrorLayer) sourceHealth(path string, waited time.Duration) retry.Health {
+	return n.entryHealth(n.entryOf(path), path, waited)
+}
+
+// hasOutage reports whether a private source, or the public upstream for "", is confirmed to be
+// down for the whole cluster.
+func (n *mirrorLayer) hasOutage(match string) bool {
+	return n.entryHealth(match, "", 0).IsConfirmed()
+}
+
+// entryHealth combines this node's view of a source with that of its peers or its centre.
+func (n *mirrorLayer) entryHealth(match, path string, waited time.Duration) retry.Health {
+	if n.config.Offline {
+		return retry.Health{}
+	}
+
+	// A node without upstream access has never reached the source, and depends on its peers.
+	own := retry.Health{State: retry.Down, Since: time.Unix(0, 0), Cause: cluster.ErrNoFetcher}
+	if n.sources != nil {
+		own = n.sources.Health(match, path, waited)
+	}
+	if n.edge != nil {
+		return own.And(n.edge.link.SourceHealth(match))
+	}
+	return n.cluster.Owners.SourceHealth(match, own)
+}
+
+// probeReportedOutages checks the sources that a peer reports as down. This node then knows of an
+// outage before one of its own clients meets it.
+func (n *sourceLayer) probeReportedOutages(peer *cluster.Status) {
+	if peer.Silent != "" {
+		n.sources.Probe("")
+	}
+	for match, isDown := range peer.Private {
+		if isDown {
+			n.sources.Probe(match)
+		}
+	}
+}
