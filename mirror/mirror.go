@@ -86,6 +86,7 @@ type Mirror struct {
 	fetcher              *fetch.Fetcher
 	prefetcher           *prefetch.Prefetcher
 	repacked             *repack.Cache
+	events               *gate.Reporter
 
 	stopErr  atomic.Pointer[error] // see StopServing
 	draining context.Context       // cancelled by Drain
@@ -185,6 +186,7 @@ func New(c Config) (*Mirror, error) {
 		resolver:             resolver,
 		fetcher:              fetcher,
 		prefetcher:           prefetcher,
+		events:               events,
 	}
 	m.draining, m.drain = context.WithCancel(context.Background())
 	m.repacked = newRepacked(&c, resolver, fetcher)
@@ -287,6 +289,7 @@ func (m *Mirror) Draining() bool { return m.draining.Err() != nil }
 func (m *Mirror) Close(ctx context.Context) error {
 	m.Drain()
 	m.prefetcher.Stop()
+	defer m.events.Flush()
 	defer m.prefetcher.Wait()
 	defer m.repacked.Close()
 

@@ -11,6 +11,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/flight"
 	"modmirror/mirror/fetch/transfer"
+	"modmirror/mirror/store/gate"
 )
 
 // MinAcquireLimit is the minimum [Upkeep.AcquireLimit]. Upstreams disconnect slower clients.
@@ -54,11 +55,11 @@ func (f *Fetcher) Acquire(ctx context.Context, mv module.Version, k artifact.Kin
 
 	got, _, err := flight.Do(ctx, job, func(ctx context.Context) (fetchResult, error) {
 		if f.acquireLimit == nil {
-			return f.ingest(ctx, mv, k, "follow", nil)
+			return f.ingest(ctx, mv, k, gate.FollowID, nil)
 		}
 		b, end := f.priorities.begin(key)
 		defer end()
-		return f.ingest(ctx, mv, k, "follow", transfer.UntilPromoted(b, f.acquireLimit.WaitN))
+		return f.ingest(ctx, mv, k, gate.FollowID, transfer.UntilPromoted(b, f.acquireLimit.WaitN))
 	})
 	if err == nil && got.man.Ref(k).IsZero() {
 		err = artifact.ErrUnavailable

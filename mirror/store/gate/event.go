@@ -73,6 +73,8 @@ type Reporter struct {
 	// OnEvent is called for each event, and must not block. It may be nil.
 	OnEvent  func(Event)
 	Failures *prometheus.CounterVec // counts verification failures by reason
+
+	imports importTotals
 }
 
 // maxReason is the maximum length in bytes of an event's Reason and Source.

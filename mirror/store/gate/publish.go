@@ -125,6 +125,7 @@ func (in *intake) commit(ctx context.Context, p artifact.Publication, start time
 	fault.Point(fault.PublishDone)
 	in.gate.stages.observe(stagePublish, start)
 	in.gate.stepDone("publish")
+	in.logCommitted(published)
 	return published, nil
 }
 
