@@ -95,6 +95,16 @@ func levelOf(l hclog.Level, msg string, args []any) slog.Level {
 	}
 
 	switch msg {
+	case "heartbeat timeout reached, starting election":
+		// The last leader's id is empty after a start. Otherwise the node has lost its leader.
+		if slices.Contains(args, any(raft.ServerID(""))) {
+			return slog.LevelDebug
+		}
+	case "no known peers, aborting election", "appendEntries rejected, sending older logs",
+		"rejecting pre-vote request since our last term is greater",
+		"rejecting pre-vote request since our last index is greater":
+		// These are the normal steps of a node that joins, or that is behind after a restart.
+		return slog.LevelDebug
 	case "failed to get previous log":
 		// The previous entry is often missing for a harmless reason: requests arrived out of order,
 		// or this node was offline.

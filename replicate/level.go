@@ -78,9 +78,10 @@ func AwaitLevel(ctx context.Context, need int, level func(context.Context) (Leve
 
 // raise commits the highest level that all nodes support. Only the leader calls it.
 func (f *Levels) raise(ctx context.Context, p *Proposer) error {
-	target := int64(0)
+	target, current := int64(0), 0
 	err := f.catalog.View(func(s catalog.Tx) error {
-		for level := f.supported; level > s.Level(); level-- {
+		current = s.Level()
+		for level := f.supported; level > current; level-- {
 			waits, err := s.LevelWaits(level, f.self)
 			if err != nil {
 				return err
@@ -106,7 +107,11 @@ func (f *Levels) raise(ctx context.Context, p *Proposer) error {
 		return err
 	}
 
-	f.log.Info("the feature level of the cluster is raised: all nodes support it", "featureLevel", target)
+	log := f.log.Info
+	if current == 1 {
+		log = f.log.Debug // every new cluster begins at level 1, so this is not an upgrade
+	}
+	log("the feature level of the cluster is raised: all nodes support it", "featureLevel", target)
 	return nil
 }
 

@@ -63,6 +63,26 @@ func TestRaftLogOfConnections(t *testing.T) {
 	}
 }
 
+// The steps of a normal start are logged at Debug. A lost leader or quorum stays visible.
+func TestRaftLogOfElections(t *testing.T) {
+	const election = "heartbeat timeout reached, starting election"
+	for _, tt := range []struct {
+		msg  string
+		args []any
+		want slog.Level
+	}{
+		{election, []any{"last-leader-id", raft.ServerID("")}, slog.LevelDebug},
+		{"no known peers, aborting election", nil, slog.LevelDebug},
+		{election, []any{"last-leader-id", raft.ServerID("a")}, slog.LevelInfo},
+		{"Election timeout reached, restarting election", nil, slog.LevelInfo},
+		{"failed to contact quorum of nodes, stepping down", nil, slog.LevelInfo},
+	} {
+		if got := levelOf(hclog.Warn, tt.msg, tt.args); got != tt.want {
+			t.Errorf("levelOf(%q, %v) = %v, want %v", tt.msg, tt.args, got, tt.want)
+		}
+	}
+}
+
 // A follower counts as silent from a failed heartbeat until a successful one. If that report is
 // lost, the silence expires.
 func TestPulseForgetsSilence(t *testing.T) {

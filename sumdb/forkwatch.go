@@ -118,7 +118,7 @@ func (w *forkWatch) check(ctx context.Context, h head) (outcome string, err erro
 		// The committed head may have moved. We will check h again when a source next returns it.
 		return "failed", err
 	}
-	w.Log.Info("older tree head kept as an anchor", "size", h.N, "newest", current.N)
+	w.Log.Debug("older tree head kept as an anchor", "size", h.N, "newest", current.N)
 	return "anchor", nil
 }
 

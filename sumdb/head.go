@@ -207,7 +207,7 @@ func (adv *advancer) advance(ctx context.Context, h head) error {
 			return fmt.Errorf("commit tree head of %d records: %w", h.N, err)
 		}
 
-		adv.Log.Info("tree head moved", "from", current.N, "to", h.N, "root", h.Hash.String())
+		adv.Log.Debug("tree head moved", "from", current.N, "to", h.N, "root", h.Hash.String())
 		adv.metrics.advances.Inc()
 		adv.metrics.size.Set(float64(h.N))
 		adv.trees.storedEdges.Put(sizePair{older: current.N, newer: h.N}, true, noCost, noExpiry)

@@ -102,6 +102,7 @@ type bootstrapper struct {
 	// not respond.
 	failedSends int
 	logLimit    logLimiter
+	started     time.Time
 }
 
 func newBootstrapper(c FormConfig) (*bootstrapper, error) {
@@ -135,7 +136,7 @@ func newBootstrapper(c FormConfig) (*bootstrapper, error) {
 		f.expect = 0 // a replica does not vote, so it cannot be a founder
 	}
 	c.Link.bootstrap.Store(f)
-	return &bootstrapper{bootstrapState: f, config: c, seeds: seeds}, nil
+	return &bootstrapper{bootstrapState: f, config: c, seeds: seeds, started: time.Now()}, nil
 }
 
 // round polls all nodes once and acts on their states. It returns a nil Formation if there is no
@@ -165,7 +166,7 @@ func (n *bootstrapper) round(ctx context.Context) (*Formation, error) {
 		return nil, err
 	}
 	n.failedSends = 0
-	n.config.Log.Info("proposing to found a cluster", "cluster", p.Cluster, "nodes", names(p.Servers))
+	n.config.Log.Debug("proposing to found a cluster", "cluster", p.Cluster, "nodes", names(p.Servers))
 	return n.sendProposal(ctx, p)
 }
 
@@ -229,7 +230,7 @@ func (n *bootstrapper) resumeProposal(ctx context.Context, accepted record,
 		if ok && (withdrawn || inOtherCluster) {
 			return nil, n.release(p.Cluster, proposer.ID, "released")
 		}
-		n.warn("waiting for the node that proposed the cluster; if it is lost for good: stop this node, remove "+n.file+", and start it again",
+		n.warnIfLate("waiting for the node that proposed the cluster; if it is lost for good: stop this node, remove "+n.file+", and start it again",
 			"node", short(proposer.ID), "address", proposer.Address)
 		return nil, nil
 	}
@@ -314,7 +315,12 @@ func (n *bootstrapper) finish(p Proposal) (*Formation, error) {
 	if !ok || err != nil {
 		return nil, err
 	}
-	n.config.Log.Info("a cluster was founded", "cluster", p.Cluster, "nodes", names(p.Servers))
+
+	log := n.config.Log.Debug
+	if p.proposer().ID == n.link.Self().Node {
+		log = n.config.Log.Info
+	}
+	log("a cluster was founded", "cluster", p.Cluster, "nodes", names(p.Servers))
 	return formationOf(p), nil
 }
 
@@ -328,4 +334,16 @@ func (n *bootstrapper) warn(msg string, args ...any) {
 	if n.logLimit.allow(key, time.Now()) {
 		n.config.Log.Warn(msg, args...)
 	}
+}
+
+// startGrace is how long nodes that are started together may wait for each other without a warning.
+const startGrace = 5 * time.Second
+
+// warnIfLate is like warn, but logs at the debug level during startGrace.
+func (n *bootstrapper) warnIfLate(msg string, args ...any) {
+	if time.Since(n.started) < startGrace {
+		n.config.Log.Debug(msg, args...)
+		return
+	}
+	n.warn(msg, args...)
 }

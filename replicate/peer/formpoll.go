@@ -75,11 +75,11 @@ func (n *bootstrapper) pollAll(ctx context.Context, addrs []string) map[string]f
 }
 
 func (n *bootstrapper) warnNoState(addr string, err error) {
-	msg := "a node in --join does not answer, trying again"
 	if n.link.reportRefusal(err) {
-		msg = "the handshake with a node in --join was refused, trying again"
+		n.warn("the handshake with a node in --join was refused, trying again", "address", addr, "err", err)
+		return
 	}
-	n.warn(msg, "address", addr, "err", err)
+	n.warnIfLate("a node in --join does not answer, trying again", "address", addr, "err", err)
 }
 
 // possibleNodes returns an upper bound on the number of nodes that could take part in founding a

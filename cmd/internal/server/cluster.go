@@ -128,16 +128,21 @@ func (n *clusterLayer) onListChanged(path string) {
 	n.changedModules.Note(path)
 }
 
-// watchLeader records each leader change in the activity feed until ctx is cancelled.
+// watchLeader records each leader change in the activity feed until ctx is cancelled. It logs each
+// leader after the first, which shows the end of a failover.
 func (n *clusterLayer) watchLeader(ctx context.Context) error {
 	last := ""
 	for {
-		id, _, leaderChanged := n.replica.Leader()
+		id, changes, leaderChanged := n.replica.Leader()
 		if id != last {
 			text := "no leader is known: nothing new can be committed"
 			if id != "" {
 				leader := n.members.Find(func(p catalog.Peer) bool { return p.ID == id })
-				text = cmp.Or(leader.Name, cluster.ShortID(id)) + " leads"
+				name := cmp.Or(leader.Name, cluster.ShortID(id))
+				text = name + " leads"
+				if changes > 0 {
+					n.log.Info("the cluster has a new leader", "node", name)
+				}
 			}
 			n.activity.Add(web.Event{Label: "leader", State: layout.Note, Reason: text})
 		}

@@ -138,8 +138,13 @@ func (p *pathCache) askOrFallBack(ctx context.Context, path string) (*entry, err
 		return p.readOrNotFound(ctx, path, p.source.fromHeld, err)
 	}
 
-	p.config.Log.Info("no newer answer from upstream", "module", path, "class", p.name, "err", err)
-	return p.olderAnswer(ctx, path, err)
+	older, olderErr := p.olderAnswer(ctx, path, err)
+	log := p.config.Log.Info
+	if artifact.IsAbsent(err) && (older == nil || older.notFoundErr != nil) {
+		log = p.config.Log.Debug // go get probes each prefix of a package path, and expects 404s
+	}
+	log("no newer answer from upstream", "module", path, "class", p.name, "err", err)
+	return older, olderErr
 }
 
 // olderAnswer is the fallback for a refresh that failed with err. It returns a copy of the previous
