@@ -55,7 +55,7 @@ func (l *lockedBuffer) String() string {
 func startLocal(s *harness.Cluster, port int, extra ...string) *localRun {
 	s.T.Helper()
 	r := &localRun{s: s, out: &lockedBuffer{}, port: port, done: make(chan struct{})}
-	r.cmd = exec.Command(s.Bin, "cluster", "local", "--dir", filepath.Join(s.Dir, "local"), "--port", strconv.Itoa(port),
+	r.cmd = exec.Command(s.Bin, "cluster", "local", "--dir", "local", "--port", strconv.Itoa(port),
 		"--", "--upstream", s.Upstream.URL(), "--sumdb", s.DB.Key(), "--drain-delay", "0s")
 	r.cmd.Args = append(r.cmd.Args, extra...)
 	r.cmd.Env, r.cmd.Dir, r.cmd.Stdout, r.cmd.Stderr = s.Env(), s.Dir, r.out, r.out
@@ -80,20 +80,36 @@ func startLocal(s *harness.Cluster, port int, extra ...string) *localRun {
 var localNode = regexp.MustCompile(`(?m)^  node(\d)  (http://\S+)  process (\d+)$`)
 
 // up waits for the introduction, and returns the nodes that it lists.
-func (r *localRun) up() (urls []string, pids []int) {
+func (r *localRun) up() (urls []string) {
 	r.s.T.Helper()
 	r.s.Await("introduction of the cluster", func() bool { return strings.Contains(r.out.String(), "An interrupt (Ctrl-C)") }, r.out.String)
 	for _, m := range localNode.FindAllStringSubmatch(r.out.String(), -1) {
-		pid, err := strconv.Atoi(m[3])
-		if err != nil {
-			r.s.T.Fatal(err)
-		}
-		urls, pids = append(urls, m[2]), append(pids, pid)
+		urls = append(urls, m[2])
 	}
 	if len(urls) != 3 || !strings.Contains(r.out.String(), "GOPROXY='"+strings.Join(urls, "|")+"'") {
 		r.s.T.Fatalf("the introduction does not name three nodes and the clients' line:\n%s", r.out)
 	}
-	return urls, pids
+	return urls
+}
+
+// followDemonstration runs the printed commands: kill a node, check the status, download again.
+func (r *localRun) followDemonstration() {
+	t := r.s.T
+	t.Helper()
+	printed := func(part string) string { return lineWith(t, r.out.String(), part) }
+	if out, err := pasteInShell(r.s, printed("kill -9")); err != nil {
+		t.Fatalf("kill a node: %v\n%s", err, out)
+	}
+
+	var status string
+	r.s.Await("status with a dead node", func() bool {
+		status, _ = pasteInShell(r.s, printed("cluster status --peer")) // a problem exits with 1
+		return strings.Contains(status, "3 voters, 2 alive")
+	}, func() string { return status })
+
+	if out, err := pasteInShell(r.s, printed("export GOPROXY=")+printed("go mod download")); err != nil {
+		t.Errorf("download again: %v\n%s", err, out)
+	}
 }
 
 // ended waits until the command exits, and returns its exit code. No node may be left.
@@ -136,7 +152,7 @@ func TestClusterLocal(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := startLocal(s, port)
-	urls, pids := r.up()
+	urls := r.up()
 	var sums []string
 	for _, url := range urls {
 		sum, err := s.Download(url, harness.App)
@@ -149,9 +165,15 @@ func TestClusterLocal(t *testing.T) {
 		t.Errorf("go.sum of three downloads: %q", sums)
 	}
 
-	if err := syscall.Kill(pids[0], syscall.SIGKILL); err != nil {
-		t.Fatal(err)
+	// A busy machine can cause real elections and delays, so the test names the routine messages.
+	for _, noise := range []string{`last-leader-id=""`, "aborting election", "appendEntries rejected", "path=/readyz",
+		"proposing to found", "feature level", "tree head moved", "modmirror is ready"} {
+		if strings.Contains(r.out.String(), noise) {
+			t.Errorf("the output has %q, want no routine messages", noise)
+		}
 	}
+
+	r.followDemonstration()
 	s.Await("word that node1 has ended", func() bool { return strings.Contains(r.out.String(), "node1 has ended: signal: killed") }, r.out.String)
 	newer := strings.Replace(harness.App, "v1.0.0", "v1.1.0", 1)
 	sum, err := s.Download(strings.Join(urls, "|"), newer)
@@ -165,7 +187,7 @@ func TestClusterLocal(t *testing.T) {
 
 	s.Upstream.Down(true)
 	r = startLocal(s, port)
-	urls, _ = r.up()
+	urls = r.up()
 	s.Token = filepath.Join(s.Dir, "local", "cluster-token")
 	s.Agree(&harness.Node{Name: "node1", Peer: fmt.Sprintf("localhost:%d", port+100)}) // node1 has to catch up
 	for _, url := range urls {

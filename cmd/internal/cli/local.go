@@ -40,6 +40,11 @@ to see that the others keep serving. Ctrl-C stops all nodes. The next run uses t
 				args = append([]string{"--config", file}, args...)
 			}
 
+			// The printed commands must work in any directory.
+			var err error
+			if trial.Dir, err = filepath.Abs(trial.Dir); err != nil {
+				return fmt.Errorf("--dir: %w", err)
+			}
 			if err := os.MkdirAll(trial.Dir, 0o750); err != nil {
 				return fmt.Errorf("--dir: %w", err)
 			}
@@ -93,7 +98,8 @@ type localCluster struct {
 
 	GOSUMDB string // verifier key of the mirror's own checksum database, if any
 
-	out *lineWriter
+	executable string // absolute path of this binary
+	out        *lineWriter
 }
 
 func (l *localCluster) name(i int) string       { return fmt.Sprintf("node%d", i+1) }
@@ -129,10 +135,9 @@ func (l *localCluster) serveArgs(i int) []string {
 // Run starts the nodes and waits until all have exited. It stops them on an interrupt or when ctx
 // is cancelled. If a node exits during startup, the others are stopped too, so that their output
 // does not hide its error. If a node exits after startup, the others keep running.
-func (l *localCluster) Run(ctx context.Context) error {
+func (l *localCluster) Run(ctx context.Context) (err error) {
 	l.out = &lineWriter{w: l.Out}
-	executable, err := os.Executable()
-	if err != nil {
+	if l.executable, err = os.Executable(); err != nil {
 		return err
 	}
 
@@ -145,7 +150,7 @@ func (l *localCluster) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	pids := make([]int, l.Nodes)
 	for i := range l.Nodes {
-		cmd := l.command(running, stop.immediate, executable, i)
+		cmd := l.command(running, stop.immediate, i)
 		if err := cmd.Start(); err != nil {
 			cancel(fmt.Errorf("start %s: %w", l.name(i), err))
 			break
@@ -182,10 +187,10 @@ func (l *localCluster) Run(ctx context.Context) error {
 	return cmp.Or(context.Cause(running), errors.New("all nodes have ended"))
 }
 
-// command returns the command that runs node i, using the executable at the path self. Cancelling
-// ctx sends SIGTERM to the process. If the kill context is cancelled as well, SIGKILL follows.
-func (l *localCluster) command(ctx, kill context.Context, self string, i int) *exec.Cmd {
-	cmd := exec.CommandContext(ctx, self, l.serveArgs(i)...)
+// command returns the command that runs node i. Cancelling ctx sends SIGTERM to the process. If the
+// kill context is cancelled as well, SIGKILL follows.
+func (l *localCluster) command(ctx, kill context.Context, i int) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, l.executable, l.serveArgs(i)...)
 	cmd.Cancel = func() error {
 		context.AfterFunc(kill, func() { _ = cmd.Process.Kill() }) // the process may have exited
 		return cmd.Process.Signal(syscall.SIGTERM)
@@ -210,8 +215,8 @@ func (l *localCluster) wait(ctx context.Context, cmd *exec.Cmd, i int) error {
 		return nil
 	}
 
-	l.out.print(fmt.Sprintf("\n%s has ended: %v. To start it again:\n  %s %s\n",
-		l.name(i), cmd.ProcessState, os.Args[0], runfile.Quote(cmd.Args[1:])))
+	l.out.print(fmt.Sprintf("\n%s has ended: %v. To start it again:\n  %s\n",
+		l.name(i), cmd.ProcessState, runfile.Quote(cmd.Args)))
 	return fmt.Errorf("%s has ended, see above: %w", l.name(i), cmp.Or(err, errors.New("unexpected exit")))
 }
 
@@ -238,21 +243,33 @@ func (l *localCluster) waitReady(ctx context.Context, ended <-chan struct{}) boo
 func (l *localCluster) printUsage(pids []int) {
 	var b strings.Builder
 	var urls []string
-	fmt.Fprintf(&b, "\nThe cluster is up:\n")
+	fmt.Fprintf(&b, "\nThe cluster is ready:\n")
 	for i, pid := range pids {
 		urls = append(urls, l.url(i))
 		fmt.Fprintf(&b, "  %s  %s  process %d\n", l.name(i), urls[i], pid)
 	}
 
-	fmt.Fprintf(&b, "Clients:\n  export GOPROXY='%s'\n", strings.Join(urls, "|"))
+	fmt.Fprintf(&b, "Download through it, in another terminal and in any Go module:\n  export GOPROXY='%s'\n", strings.Join(urls, "|"))
 	// Exporting "none" overrides values saved with "go env -w", for the current shell only.
 	if l.GOSUMDB != "" {
 		fmt.Fprintf(&b, "  export GOSUMDB=%s GONOPROXY=none GONOSUMDB=none\n", runfile.Quote([]string{l.GOSUMDB}))
 	}
 
-	fmt.Fprintf(&b, "Show its status:\n  %s cluster status --peer %s --cluster-token-file %s\n",
-		os.Args[0], l.peerAddr(0), l.Token)
-	fmt.Fprintf(&b, "Kill a node, and see that the others keep serving:\n  kill -9 %d\n", pids[0])
+	// The empty module cache makes each download reach the mirror.
+	const download = "GOMODCACHE=$(mktemp -d) go mod download -modcacherw"
+	fmt.Fprintf(&b, "  %s\n", download)
+
+	// The status comes from the last node, because the user kills the first.
+	status := runfile.Quote([]string{l.executable, "cluster", "status",
+		"--peer", l.peerAddr(len(pids) - 1), "--cluster-token-file", l.Token})
+	if len(pids) == 1 {
+		fmt.Fprintf(&b, "Check the status:\n  %s\n", status)
+	} else {
+		fmt.Fprintf(&b, "Kill a node:\n  kill -9 %d\n", pids[0])
+		fmt.Fprintf(&b, "Check the status, which shows the failure after a few seconds:\n  %s\n", status)
+		fmt.Fprintf(&b, "Download again, from the other nodes:\n  %s\n", download)
+	}
+
 	fmt.Fprintf(&b, "An interrupt (Ctrl-C) stops all; their data stays in %s.\n", l.Dir)
 	l.out.print(b.String())
 }

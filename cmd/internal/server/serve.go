@@ -79,6 +79,12 @@ func Serve(ctx context.Context, c config.Node, log *slog.Logger) (err error) {
 	socket.Keep(n.isAlone())
 
 	g.Go(func() error { return n.parts.run(workCtx) })
+	if wantsGreeting(&c) {
+		g.Go(func() error {
+			n.greet(workCtx)
+			return nil
+		})
+	}
 	if c.ExitOnFault {
 		g.Go(func() error { return n.diskWatch.awaitFault(workCtx, n.replica) })
 	}
@@ -115,12 +121,13 @@ func announceServing(n *Node, log *slog.Logger) {
 	if c.ScrubEvery == 0 {
 		log.Warn("the background scrub is off (--scrub-every 0): damage is found only by a client's request or by modmirror scrub")
 	}
-	if !c.IsCache() {
-		log.Info("other nodes can join", "peers", n.membership.link.Self().Address)
-	}
 
 	url := c.Scheme() + "://" + n.port.addr.String()
-	log.Info("serving", "url", url, "data", c.DataDir, "offline", c.Offline, "version", c.Build.Version)
+	attrs := []any{"url", url, "data", c.DataDir, "offline", c.Offline, "version", c.Build.Version}
+	if !c.IsCache() {
+		attrs = append(attrs, "peers", n.membership.link.Self().Address)
+	}
+	log.Info("serving", attrs...)
 	runfile.NotifyStarted("serving on " + c.Listen)
 }
 
