@@ -48,6 +48,10 @@ func (a *announcer) announce(index uint64) {
 
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	if a.latest != nil && a.latest.LeaderCommitIndex > index {
+		return
+	}
+
 	a.latest = req
 	for _, s := range others {
 		if !a.sending[s.ID] {
@@ -63,11 +67,7 @@ func (a *announcer) send(to raft.Server, req *raft.AppendEntriesRequest) {
 	const maxTries = 5
 
 	for try := 0; ; try++ {
-		// The response only decides whether to retry. If the follower is far behind or in a later
-		// term, raft's own replication deals with that.
-		var resp raft.AppendEntriesResponse
-		err := a.core.transport.AppendEntries(to.ID, to.Address, req, &resp)
-		lacksEntry := err == nil && !resp.Success && resp.Term <= req.Term
+		lacksEntry, err := a.sendOnce(to, req)
 		if lacksEntry && try < maxTries {
 			select {
 			case <-time.After(backoff(try)):
@@ -86,6 +86,22 @@ func (a *announcer) send(to raft.Server, req *raft.AppendEntriesRequest) {
 			return
 		}
 	}
+}
+
+// sendOnce sends req to a follower. It prefers raft's pipeline, where req cannot overtake its entry
+// and the next announcement need not wait for a response.
+func (a *announcer) sendOnce(to raft.Server, req *raft.AppendEntriesRequest) (lacksEntry bool, err error) {
+	if t, ok := a.core.transport.(*netTransport); ok {
+		if p := t.pipelineTo(to.ID); p != nil && p.announce(req) {
+			return false, nil
+		}
+	}
+
+	// The response only decides whether to retry. If the follower is far behind or in a later term,
+	// raft's own replication deals with that.
+	var resp raft.AppendEntriesResponse
+	err = a.core.transport.AppendEntries(to.ID, to.Address, req, &resp)
+	return err == nil && !resp.Success && resp.Term <= req.Term, err
 }
 
 // nextRequest returns the next announcement for a follower, given the previous announcement and the

@@ -60,7 +60,7 @@ func (n *Node) initProposer(boot *boot) {
 		core:      n.core,
 		catalog:   db,
 		progress:  n.Progress,
-		queue:     newProposalQueue(n.core, db, n.metrics, n.config.now),
+		queue:     newProposalQueue(n.core, db, n.metrics, n.config),
 		levels:    n.Levels,
 		databases: databases,
 		acks:      ackChecker{catalog: db, core: n.core, boot: boot},

@@ -160,7 +160,7 @@ func (c *raftCore) checkLeader() error {
 
 // followerCommit returns the commit index on a follower, and 0 on the leader. [recentLog] uses the
 // index to delay appends while too many committed entries are waiting to be applied. The leader
-// needs no such delay, because it applies each entry before it proposes the next.
+// needs no such delay, because it has at most maxInFlight entries that it has not applied.
 func (c *raftCore) followerCommit() uint64 {
 	r := c.started.Load()
 	if r == nil || r.State() == raft.Leader {

@@ -23,6 +23,14 @@
 //     voter confirms that with an ack. The leader checks the acks against the latest
 //     configuration and the node table. They are not part of the entry.
 //
+// # Round trips
+//
+// With three voters, a publication takes one round trip on each voter. The leader and one follower
+// are a quorum, so a follower applies an entry as soon as it has stored it (pipeline.go). It does
+// not wait for a distant leader's response either (distance.go). A follower's catalog can thus be
+// ahead of the leader's. A nonvoter, or a follower among five voters, needs two round trips. If
+// voters are distant, several entries are in flight at once (queue.go).
+//
 // # Nodes
 //
 // A node's id is created with its data directory. Each run of the node, from Open to Close, is

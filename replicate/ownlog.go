@@ -18,7 +18,10 @@ type Own struct {
 // Append appends the record of a public version. The tree head that the record's proof refers to
 // must already be committed.
 func (o Own) Append(ctx context.Context, m artifact.Manifest) error {
-	return o.proposer.commit(ctx, catalog.AppendRecordCommand{Manifest: m})
+	return o.proposer.commitUntil(ctx, catalog.AppendRecordCommand{Manifest: m}, func() bool {
+		_, err := o.Find(ctx, m.Module)
+		return err == nil
+	})
 }
 
 // CatchUp appends the next batch of already published versions to the cluster's own checksum

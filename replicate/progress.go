@@ -151,7 +151,9 @@ func (p *Progress) CommittedIndex(ctx context.Context) (uint64, error) {
 		return p.SettledIndex(ctx)
 	}
 
-	commit := p.core.raft.CommitIndex()
+	// A follower may have applied any entry of the log, even if this node has not learned of the
+	// commit yet; see [commitOnArrival].
+	last := p.core.raft.LastIndex()
 	if err := p.core.wait(ctx, p.core.raft.VerifyLeader); err != nil {
 		return 0, fmt.Errorf("verify the leadership: %w: %w", err, artifact.ErrUnavailable)
 	}
@@ -160,7 +162,12 @@ func (p *Progress) CommittedIndex(ctx context.Context) (uint64, error) {
 	if err != nil {
 		return 0, err
 	}
-	return p.lastCatalogEntry(applied, commit)
+
+	index, err := p.lastCatalogEntry(applied, last)
+	if err == nil && index > p.core.raft.CommitIndex() {
+		err = p.AwaitApplied(ctx, index)
+	}
+	return index, err
 }
 
 // SettledIndex is like [Progress.CommittedIndex], but also accounts for entries that are still

@@ -47,18 +47,8 @@ func (p *Proposer) commit(ctx context.Context, c catalog.Command) error {
 // propose commits a command and waits until this node has applied it. While the leader is unknown
 // or changing, it retries for as long as an election may take.
 func (p *Proposer) propose(ctx context.Context, c catalog.Command, acks ...artifact.Ack) (catalog.Result, error) {
-	cmd, err := catalog.AppendCommand(nil, c)
+	cmd, err := p.encode(ctx, c)
 	if err != nil {
-		return catalog.Result{}, err
-	}
-	if len(cmd) > maxCommandBytes {
-		return catalog.Result{}, fmt.Errorf("a command of %d bytes is too large for the log (%d): %w",
-			len(cmd), maxCommandBytes, artifact.ErrRefused)
-	}
-
-	// The leader checks the feature level too. But a leader that runs an older release could only
-	// report an unknown command, so check here for a clearer error.
-	if err := p.levels.awaitAllowed(ctx, c); err != nil {
 		return catalog.Result{}, err
 	}
 
@@ -89,6 +79,45 @@ func (p *Proposer) propose(ctx context.Context, c catalog.Command, acks ...artif
 			return catalog.Result{}, fmt.Errorf("%w: %w: %w", ctx.Err(), err, artifact.ErrNoQuorum)
 		}
 	}
+}
+
+// encode returns the encoded form of a command, or an error if the log cannot accept it.
+func (p *Proposer) encode(ctx context.Context, c catalog.Command) ([]byte, error) {
+	cmd, err := catalog.AppendCommand(nil, c)
+	if err != nil {
+		return nil, err
+	}
+	if len(cmd) > maxCommandBytes {
+		return nil, fmt.Errorf("a command of %d bytes is too large for the log (%d): %w",
+			len(cmd), maxCommandBytes, artifact.ErrRefused)
+	}
+
+	// The leader checks the feature level too. But a leader that runs an older release could only
+	// report an unknown command, so check here for a clearer error.
+	return cmd, p.levels.awaitAllowed(ctx, c)
+}
+
+// proposeVia makes one attempt to commit a command through forward; see [Publisher.PublishVia].
+func (p *Proposer) proposeVia(ctx context.Context, c catalog.Command, acks []artifact.Ack,
+	forward func(context.Context, []byte) ([]byte, error)) (catalog.Result, error) {
+	cmd, err := p.encode(ctx, c)
+	if err := cmp.Or(err, p.core.guard.Err(), p.core.refusal.err()); err != nil {
+		return catalog.Result{}, err
+	}
+
+	data, err := forward(ctx, appendRequest(nil, forwardRequest{acks: acks, cmd: cmd}))
+	if err != nil {
+		return catalog.Result{}, fmt.Errorf("ask the leader: %v: %w", err, errLeaderChanged)
+	}
+
+	resp, err := parseResponse(data)
+	switch {
+	case err != nil:
+		return catalog.Result{}, fmt.Errorf("answer of the leader: %w: %w", err, artifact.ErrMalformed)
+	case resp.redirect:
+		return catalog.Result{}, errLeaderChanged
+	}
+	return p.awaitLocalResult(ctx, c, resp.Result)
 }
 
 // shouldStopWaiting reports whether a call that began at the given time should stop waiting for a

@@ -33,6 +33,21 @@ type Publisher struct {
 //   - [artifact.ErrUnavailable] if Raft cannot commit p now, or a fork has frozen p's checksum
 //     database. [artifact.ErrNoQuorum] and [ErrTooFewAcks] are special cases.
 func (m Publisher) Publish(ctx context.Context, p artifact.Publication) (artifact.Manifest, error) {
+	return m.publish(ctx, p, m.proposer.propose)
+}
+
+// PublishVia is like [Publisher.Publish], but makes a single attempt, and leaves the request to the
+// caller. forward must pass body to [Proposer.Accept] on the leader, and return the response. If it
+// fails or reaches another node, the error matches [artifact.ErrUnavailable].
+func (m Publisher) PublishVia(ctx context.Context, p artifact.Publication,
+	forward func(ctx context.Context, body []byte) ([]byte, error)) (artifact.Manifest, error) {
+	return m.publish(ctx, p, func(ctx context.Context, c catalog.Command, acks ...artifact.Ack) (catalog.Result, error) {
+		return m.proposer.proposeVia(ctx, c, acks, forward)
+	})
+}
+
+func (m Publisher) publish(ctx context.Context, p artifact.Publication,
+	propose func(context.Context, catalog.Command, ...artifact.Ack) (catalog.Result, error)) (artifact.Manifest, error) {
 	committed, known, err := m.db.Knows(ctx, p)
 	if err != nil {
 		return artifact.Manifest{}, err
@@ -49,7 +64,19 @@ func (m Publisher) Publish(ctx context.Context, p artifact.Publication) (artifac
 		return artifact.Manifest{}, err
 	}
 
-	r, err := m.proposer.propose(ctx, c, acks...)
+	isApplied := func() bool {
+		committed, known, _ = m.db.Knows(ctx, p)
+		return known
+	}
+	var r catalog.Result
+	err = m.proposer.untilApplied(ctx, isApplied, func(ctx context.Context) (err error) {
+		r, err = propose(ctx, c, acks...)
+		return err
+	})
+
+	if known {
+		return committed, nil
+	}
 	return r.Manifest, err
 }
 
@@ -81,7 +108,11 @@ func (m Publisher) PublishListing(ctx context.Context, l artifact.Listing) error
 	if known, err := m.db.KnowsListing(ctx, l); err != nil || known {
 		return err
 	}
-	return m.proposer.commit(ctx, catalog.ListingCommand{Listing: l})
+
+	return m.proposer.commitUntil(ctx, catalog.ListingCommand{Listing: l}, func() bool {
+		known, err := m.db.KnowsListing(ctx, l)
+		return known && err == nil
+	})
 }
 
 // repairInline uses a publication to repair a .info or go.mod whose inline copy in the catalog is

@@ -6,17 +6,26 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk/fault"
+	"modmirror/mirror/base/task"
 	"modmirror/replicate/catalog"
 )
 
 // maxQueue is the capacity of the proposal queue. Callers block while it is full.
 const maxQueue = 1024
+
+// If voters are distant, the leader starts up to entriesPerTrip entries per round trip. At most
+// maxInFlight entries are uncommitted or unapplied, which leaves some time for the fsyncs.
+const (
+	entriesPerTrip = 8
+	maxInFlight    = entriesPerTrip + 2
+)
 
 // Size limits for a log entry. raft recommends at most 512 KiB (SuggestedMaxDataSize), and sends up
 // to 64 entries in one RPC.
@@ -56,23 +65,25 @@ func (p *proposal) resultOr(err error) (catalog.Result, error) {
 var errClosed = fmt.Errorf("node is closed: %w", artifact.ErrUnavailable)
 
 // proposalQueue batches the leader's proposals into log entries. Callers add proposals with submit.
-// A single goroutine, [proposalQueue.run], commits them and sends each caller its result.
+// A single goroutine, [proposalQueue.run], appends them to the log in order.
 type proposalQueue struct {
 	core      *raftCore
 	catalog   *catalog.DB
 	metrics   *metrics
+	monitor   Monitor
 	now       func() time.Time
 	announcer announcer
 	waiting   chan *proposal
 	done      chan struct{} // closed when run returns
 }
 
-func newProposalQueue(core *raftCore, db *catalog.DB, m *metrics, now func() time.Time) *proposalQueue {
+func newProposalQueue(core *raftCore, db *catalog.DB, m *metrics, c *Config) *proposalQueue {
 	return &proposalQueue{
 		core:      core,
 		catalog:   db,
 		metrics:   m,
-		now:       now,
+		monitor:   c.Monitor,
+		now:       c.now,
 		announcer: announcer{core: core, sending: map[raft.ServerID]bool{}},
 		waiting:   make(chan *proposal, maxQueue),
 		done:      make(chan struct{}),
@@ -120,10 +131,14 @@ func (q *proposalQueue) submit(p *proposal) (catalog.Result, error) {
 	}
 }
 
-// run submits log entries to raft, one at a time. Proposals that arrive in the meantime are batched
-// into the next entry, because an entry costs one fsync no matter how many commands it contains.
+// run submits log entries to raft. Proposals that arrive between two entries are batched, because
+// an entry costs one fsync no matter how many commands it contains.
 func (q *proposalQueue) run() {
 	defer close(q.done)
+
+	var inFlight sync.WaitGroup
+	defer inFlight.Wait()
+	slots := make(task.Semaphore, maxInFlight)
 
 	var next *proposal
 	for {
@@ -135,11 +150,36 @@ func (q *proposalQueue) run() {
 			}
 		}
 
+		slots <- struct{}{}
 		var batch []*proposal
 		batch, next = q.nextBatch(next)
-		if len(batch) > 0 {
-			q.flush(batch)
+		if len(batch) == 0 {
+			slots.Release()
+			continue
 		}
+
+		entry := q.appendBatch(batch)
+		finished := make(chan struct{})
+		inFlight.Go(func() {
+			defer close(finished)
+			defer slots.Release()
+			q.finish(entry)
+		})
+		q.pause(finished)
+	}
+}
+
+// pause blocks until the next entry may start. With nearby voters, that is when the previous entry
+// has finished. With distant voters, a proposal waits only for a fraction of the round trip.
+func (q *proposalQueue) pause(previous <-chan struct{}) {
+	var due <-chan time.Time
+	if trip := q.core.longestTrip(q.monitor); trip > DistantTrip {
+		due = time.After(trip / entriesPerTrip)
+	}
+
+	select {
+	case <-previous:
+	case <-due:
 	}
 }
 
@@ -177,11 +217,38 @@ func (q *proposalQueue) recheck(p *proposal) error {
 	return p.checkAcks()
 }
 
-// flush commits the batch as one log entry, and delivers a result to each of its proposals.
-func (q *proposalQueue) flush(batch []*proposal) {
-	results, index, err := q.commitBatch(batch)
+// pendingEntry is a batch of proposals whose outcome is not known yet.
+type pendingEntry struct {
+	batch    []*proposal
+	hasClock bool  // a clock command precedes the batch
+	err      error // why the entry was not passed to raft; if set, the fields below are nil
+
+	future raft.ApplyFuture
+	answer <-chan error // receives the future's error
+}
+
+// appendBatch encodes the batch as one log entry, and passes it to raft.
+func (q *proposalQueue) appendBatch(batch []*proposal) pendingEntry {
+	clock, err := q.clockCommand(batch)
+	data := append([]byte{catalog.EntryFormat}, clock...)
+	for _, p := range batch {
+		data = append(data, p.cmd...)
+	}
+	q.metrics.observeEntry(len(batch), len(data)) // failed batches are counted too
 	if err != nil {
-		for _, p := range batch {
+		return pendingEntry{batch: batch, err: err}
+	}
+
+	fault.Point(fault.ProposeBegin)
+	future, answer := track(&q.core.futures, func() raft.ApplyFuture { return q.core.raft.Apply(data, noTimeout) })
+	return pendingEntry{batch: batch, hasClock: len(clock) > 0, future: future, answer: answer}
+}
+
+// finish waits for the outcome of an entry, and delivers a result to each of its proposals.
+func (q *proposalQueue) finish(e pendingEntry) {
+	results, err := q.awaitResults(e)
+	if err != nil {
+		for _, p := range e.batch {
 			p.finish(catalog.Result{Err: err})
 		}
 		return
@@ -189,64 +256,49 @@ func (q *proposalQueue) flush(batch []*proposal) {
 
 	// Tell the followers about the commit. That is unnecessary if more proposals are waiting,
 	// because the next entry carries the commit index.
+	index := e.future.Index()
 	if len(q.waiting) == 0 {
 		q.announcer.announce(index)
 	}
-	for i, p := range batch {
+	for i, p := range e.batch {
 		results[i].Index = index
 		p.finish(results[i])
 	}
 }
 
-// commitBatch encodes the batch as one log entry and commits it. It returns one result for each
-// proposal, and the index of the entry.
-func (q *proposalQueue) commitBatch(batch []*proposal) ([]catalog.Result, uint64, error) {
-	clock, clockErr := q.clockCommand(batch)
-	entry := append([]byte{catalog.EntryFormat}, clock...)
-	for _, p := range batch {
-		entry = append(entry, p.cmd...)
-	}
-	q.metrics.observeEntry(len(batch), len(entry)) // failed batches are counted too
-	if clockErr != nil {
-		return nil, 0, clockErr
+// awaitResults waits until an entry is applied or raft shuts down. It returns one result for each
+// proposal.
+func (q *proposalQueue) awaitResults(e pendingEntry) ([]catalog.Result, error) {
+	if e.err != nil {
+		return nil, e.err
 	}
 
-	fault.Point(fault.ProposeBegin)
-	results, index, err := q.commit(entry)
-	if err != nil {
-		return nil, 0, err
+	select {
+	case err := <-e.answer:
+		if err != nil {
+			q.core.notifyIfTransferBlocks(err)
+			return nil, q.proposalError(err)
+		}
+	case <-q.core.shutdown:
+		return nil, q.proposalError(raft.ErrRaftShutdown)
+	}
+
+	if err, failed := e.future.Response().(error); failed {
+		return nil, err
+	}
+	results, ok := e.future.Response().([]catalog.Result)
+	if !ok {
+		return nil, fmt.Errorf("entry was not applied: %w", artifact.ErrUnavailable)
 	}
 	fault.Point(fault.ProposeDone)
 
-	if len(clock) > 0 && len(results) > 0 {
-		results = results[1:] // the first result belongs to the clock command
+	if e.hasClock && len(results) > 0 {
+		results = results[1:]
 	}
-	if len(results) != len(batch) {
-		return nil, 0, fmt.Errorf("%d results for %d commands: %w", len(results), len(batch), artifact.ErrUnavailable)
+	if len(results) != len(e.batch) {
+		return nil, fmt.Errorf("%d results for %d commands: %w", len(results), len(e.batch), artifact.ErrUnavailable)
 	}
-	return results, index, nil
-}
-
-// commit appends an entry to the log, and waits until the entry is applied or raft shuts down.
-func (q *proposalQueue) commit(entry []byte) ([]catalog.Result, uint64, error) {
-	future, answer := track(&q.core.futures, func() raft.ApplyFuture { return q.core.raft.Apply(entry, noTimeout) })
-	select {
-	case err := <-answer:
-		if err != nil {
-			q.core.notifyIfTransferBlocks(err)
-			return nil, 0, q.proposalError(err)
-		}
-	case <-q.core.shutdown:
-		return nil, 0, q.proposalError(raft.ErrRaftShutdown)
-	}
-
-	switch r := future.Response().(type) {
-	case []catalog.Result:
-		return r, future.Index(), nil
-	case error:
-		return nil, 0, r
-	}
-	return nil, 0, fmt.Errorf("entry was not applied: %w", artifact.ErrUnavailable)
+	return results, nil
 }
 
 // proposalError converts a raft error into the error that a proposal returns. The result matches

@@ -60,26 +60,34 @@ func (d SumDBs) TrustDatabase(ctx context.Context, key string) error {
 //     size is committed. The latter is a fork: both notes are kept as evidence, and db is frozen.
 //   - [artifact.ErrUnavailable] while db is frozen or nothing can be committed.
 func (d SumDBs) CommitTreeHead(ctx context.Context, db string, msg []byte, base int64, proof tlog.TreeProof) error {
-	var invalidErr error
-	known := false
-	err := d.db.Read(ctx, func(s catalog.Tx) (err error) {
-		known, invalidErr, err = s.KnowsHead(db, msg)
+	if known, err := d.knowsHead(ctx, db, msg); err != nil || known {
 		return err
-	})
-	if err != nil || invalidErr != nil || known {
-		return errors.Join(err, invalidErr)
 	}
 	if base < 0 {
 		return fmt.Errorf("tree head of %s builds on %d records: %w", db, base, artifact.ErrStale)
 	}
 
 	fault.Point(fault.HeadCommit)
-	err = d.proposer.commit(ctx, catalog.HeadCommand{Database: db, Note: msg, Base: base, Proof: proof})
+	c := catalog.HeadCommand{Database: db, Note: msg, Base: base, Proof: proof}
+	err := d.proposer.commitUntil(ctx, c, func() bool {
+		known, err := d.knowsHead(ctx, db, msg)
+		return known && err == nil
+	})
 	if err != nil {
 		return err
 	}
 	fault.Point(fault.HeadCommitted)
 	return nil
+}
+
+// knowsHead reports whether the signed tree head msg is committed. It fails if msg is invalid.
+func (d SumDBs) knowsHead(ctx context.Context, db string, msg []byte) (known bool, err error) {
+	var invalidErr error
+	err = d.db.Read(ctx, func(s catalog.Tx) (err error) {
+		known, invalidErr, err = s.KnowsHead(db, msg)
+		return err
+	})
+	return known, errors.Join(err, invalidErr)
 }
 
 // CommitFork commits the proof that a checksum database signed two histories. The database is then

@@ -14,6 +14,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"modmirror/mirror/base/task"
 	"modmirror/replicate/catalog"
 )
 
@@ -58,6 +59,7 @@ func newTransport(peers Network, id, addr string, book *addressBook, conns *conn
 		Stream:                layer,
 		ServerAddressProvider: layer,
 		MaxPool:               idleConns,
+		MaxRPCsInFlight:       maxPipelined,
 		Timeout:               rpcTimeout,
 		Logger:                newRaftLogger(log),
 	}))
@@ -124,7 +126,7 @@ func (l streamLayer) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) {
 //
 // A pipeline is a connection on which the leader sends entries in one goroutine and reads the
 // responses in another. raft 1.7.3 stops reading if a follower refuses a request or has a newer
-// term. Unread responses are not buffered, so the sending goroutine may then block forever. That
+// term. Few unread responses are buffered, so the sending goroutine may then block forever. That
 // would stop replication to the follower and prevent raft from shutting down. netTransport closes
 // the pipeline if a send blocks for too long, and raft treats that as a broken connection.
 type netTransport struct {
@@ -189,7 +191,7 @@ func (t *netTransport) AppendEntriesPipeline(id raft.ServerID, target raft.Serve
 		return nil, err
 	}
 
-	p := &pipeline{AppendPipeline: inner, transport: t}
+	p := &pipeline{AppendPipeline: inner, transport: t, follower: id, lock: make(task.Semaphore, 1)}
 	t.mu.Lock()
 	ended := t.stopped
 	t.pipelines[p] = true
@@ -216,24 +218,15 @@ func (t *netTransport) stop() {
 	}
 }
 
-// pipeline is a raft.AppendPipeline that closes itself if a send blocks for too long.
-type pipeline struct {
-	raft.AppendPipeline
-	transport *netTransport
-}
+// pipelineTo returns an open pipeline to a follower, or nil if there is none.
+func (t *netTransport) pipelineTo(id raft.ServerID) *pipeline {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 
-func (p *pipeline) AppendEntries(
-	req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
-) (raft.AppendFuture, error) {
-	stalled := time.AfterFunc(p.transport.sendTimeout, func() { _ = p.Close() })
-	defer stalled.Stop()
-	return p.AppendPipeline.AppendEntries(req, resp)
-}
-
-// Close implements raft.AppendPipeline. It is idempotent and safe for concurrent use.
-func (p *pipeline) Close() error {
-	p.transport.mu.Lock()
-	delete(p.transport.pipelines, p)
-	p.transport.mu.Unlock()
-	return p.AppendPipeline.Close()
+	for p := range t.pipelines {
+		if p.follower == id {
+			return p
+		}
+	}
+	return nil
 }

@@ -1,0 +1,70 @@
+package replicate
+
+import (
+	"context"
+	"time"
+
+	"modmirror/replicate/catalog"
+)
+
+// DistantTrip is the round-trip time above which a node counts as distant. Beyond it, a write
+// spends more time on the network than on disks, and extra work that saves a round trip pays off.
+const DistantTrip = 10 * time.Millisecond
+
+// longestTrip returns the round-trip time to the farthest reachable voter, or 0 if none is known.
+func (c *raftCore) longestTrip(m Monitor) (longest time.Duration) {
+	for _, id := range c.voters() {
+		if trip, ok := m.Trip(id); ok && id != c.id {
+			longest = max(longest, trip)
+		}
+	}
+	return longest
+}
+
+// Until returns a context that is canceled once done returns true. It calls done at the start, and
+// whenever entries have been applied. The caller must call stop.
+func (r Reader) Until(ctx context.Context, done func() bool) (_ context.Context, stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	stopped := make(chan struct{})
+
+	go func() {
+		defer close(stopped)
+		defer cancel()
+
+		for applied := r.Wake(); !done(); applied = r.Wake() {
+			select {
+			case <-applied:
+			case <-ctx.Done():
+				return
+			}
+		}
+	}()
+
+	return ctx, func() {
+		cancel()
+		<-stopped
+	}
+}
+
+// untilApplied calls write, which commits a command. If the leader is distant, it succeeds as soon
+// as isApplied finds the command's effect in this node's catalog. That can be a whole round trip
+// before the leader's response arrives; see [commitOnArrival].
+func (p *Proposer) untilApplied(ctx context.Context, isApplied func() bool, write func(context.Context) error) error {
+	if trip, ok := p.monitor.Trip(p.leader().ID); !ok || trip <= DistantTrip {
+		return write(ctx)
+	}
+
+	ctx, stop := p.progress.catalog.Until(ctx, isApplied)
+	err := write(ctx)
+	stop()
+
+	if err != nil && isApplied() {
+		return nil
+	}
+	return err
+}
+
+// commitUntil is like [Proposer.commit], but can return sooner; see [Proposer.untilApplied].
+func (p *Proposer) commitUntil(ctx context.Context, c catalog.Command, isApplied func() bool) error {
+	return p.untilApplied(ctx, isApplied, func(ctx context.Context) error { return p.commit(ctx, c) })
+}
