@@ -136,7 +136,11 @@ func (e *earlyFetch) awaitError(timeout <-chan time.Time) error {
 // fetch the artifact again. This also happens if the body fails verification, so that the second
 // fetch reports the failure and tries the next source.
 func (e *earlyFetch) deliver(ctx context.Context, in *intake) (done bool, err error) {
-	if e == nil || e.kind == artifact.Zip {
+	if e == nil {
+		return false, nil
+	}
+	if e.kind == artifact.Zip {
+		e.cancel() // the record is known, so a probe would only request the zip twice
 		return false, nil
 	}
 
