@@ -73,9 +73,9 @@
 // contradict it. [DB.Run] commits pending heads, smallest first, once there is a quorum. A restart
 // forgets them, and their records are looked up again.
 //
-// One node looks a version up for the whole cluster ([Config.Owner]). If that node fails, each node
-// does its own lookup. Peers are verified like any other source. A 404 from a peer is trusted only
-// if that peer is the owner.
+// One node looks a version up for its zone or the whole cluster ([Config.Owner]). If that node
+// fails, each node does its own lookup. Peers are verified like any other source. A 404 from a peer
+// is trusted only if that peer is the owner.
 //
 // # Without a source
 //

@@ -163,6 +163,12 @@ func (adv *advancer) fetchLatest(ctx context.Context, s *source) (head, error) {
 // the old head. If h contradicts the committed head, it reports a fork. Without a quorum or disk
 // space, h is kept in memory until it can be committed; see pending.go.
 func (adv *advancer) advance(ctx context.Context, h head) error {
+	return adv.advanceUntil(ctx, h, h.N)
+}
+
+// advanceUntil is like [advancer.advance], but also stops if another commit brings the committed
+// tree to the given size.
+func (adv *advancer) advanceUntil(ctx context.Context, h head, size int64) error {
 	if err := adv.history.checkFrozen(ctx); err != nil {
 		return err
 	}
@@ -176,7 +182,7 @@ func (adv *advancer) advance(ctx context.Context, h head) error {
 		if err != nil {
 			return err
 		}
-		if h.N <= current.N {
+		if min(size, h.N) <= current.N {
 			return nil
 		}
 
@@ -193,6 +199,9 @@ func (adv *advancer) advance(ctx context.Context, h head) error {
 		if errors.Is(err, artifact.ErrStale) {
 			// Another commit came first. Catch up, or the next attempt may read the same stale
 			// head.
+			if newer, err := adv.history.committed(ctx); err == nil && newer.N > current.N {
+				continue
+			}
 			if err := adv.history.sync(ctx); err != nil {
 				adv.Log.Debug("catalog has not caught up", "err", err)
 			}

@@ -44,6 +44,9 @@ type head struct {
 	tlog.Tree
 	note []byte // the note to serve: only the signed text and the verified signature
 	from string // the source that sent it; empty if it was read from the catalog
+
+	// peersLast is set if the peers probably lack the tiles that go with this head.
+	peersLast bool
 }
 
 // openHead verifies the signature on msg and rebuilds the note in canonical form. It drops

@@ -176,6 +176,10 @@ func (recs *records) verify(ctx context.Context, from *source, m module.Version,
 		return r, err
 	}
 	h.from = from.String()
+	// If the record came from outside the cluster, the peers probably lack its tiles too, so ask
+	// them last. The exception is when Config.Owner is nil. This node may then have no upstream
+	// access, and reach the database only through a distant node, so nearby peers are faster.
+	h.peersLast = !from.peer && recs.Owner != nil
 
 	var proofHead head // the head that r is proven against
 	defer func() {
@@ -200,10 +204,7 @@ func (recs *records) verify(ctx context.Context, from *source, m module.Version,
 	}
 
 	v := recs.trees.view(ctx, proofHead.Tree)
-	// If the record came from outside the cluster, the peers probably lack its tiles too, so ask
-	// them last. The exception is when Config.Owner is nil. This node may then have no upstream
-	// access, and reach the database only through a distant node, so nearby peers are faster.
-	v.firstAttempt.peersLast = !from.peer && recs.Owner != nil
+	v.firstAttempt.peersLast = h.peersLast
 	return v.prove(r)
 }
 

@@ -147,7 +147,7 @@ func (adv *advancer) advanceToCover(ctx context.Context, id int64, h head) (head
 		h = waiting
 	}
 
-	err := adv.advance(ctx, h)
+	err := adv.advanceUntil(ctx, h, id+1)
 	if err == nil {
 		return adv.history.committed(ctx)
 	}

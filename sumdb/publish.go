@@ -12,8 +12,13 @@ import (
 
 // sentTiles returns the tiles to include when asking a peer to call [DB.Hold] for a record: the
 // full tiles on levels 0 and 1. The peer usually has the rest, because many records share them.
+// A recent record may just have moved the head, so for it the tree's right edge follows.
 func sentTiles(size, id int64) []tlog.Tile {
-	return slices.DeleteFunc(PathTiles(size, id), func(t tlog.Tile) bool { return t.L > 1 })
+	tiles := slices.DeleteFunc(PathTiles(size, id), func(t tlog.Tile) bool { return t.L > 1 })
+	if isRecent := len(tiles) < 2; isRecent {
+		tiles = append(tiles, EdgeTiles(size)...)
+	}
+	return tiles
 }
 
 // TilesToSend returns the concatenated tiles that another node should pass to [DB.Hold] for r. It
@@ -48,10 +53,10 @@ func (db *DB) Hold(ctx context.Context, r artifact.Record, sent []byte) error {
 	v := db.trees.view(ctx, current.Tree)
 	v.firstAttempt.sent = make(map[tlog.Tile][]byte)
 	for _, t := range sentTiles(min(r.TreeSize, current.N), r.ID) {
-		if len(sent) >= tileBytes {
+		if size := t.W * tlog.HashSize; len(sent) >= size {
 			// Copy the tile, so that the cache does not retain the whole request.
-			v.firstAttempt.sent[t] = slices.Clone(sent[:tileBytes])
-			sent = sent[tileBytes:]
+			v.firstAttempt.sent[t] = slices.Clone(sent[:size])
+			sent = sent[size:]
 		}
 	}
 

@@ -47,6 +47,8 @@ func (trees *trees) stagingView(ctx context.Context, h head) *view {
 		tree:   h.Tree,
 		mode:   mayFetch,
 		staged: make(map[tlog.Tile][]byte),
+
+		firstAttempt: attempt{peersLast: h.peersLast},
 	}
 }
 
