@@ -28,6 +28,7 @@ type Asker struct {
 	owners     *Owners
 	link       *peer.Link
 	replica    Replica
+	catalog    replicate.Reader
 	level      func(context.Context) (replicate.Level, error)
 	noUpstream bool
 	// markUnhealthy is called when a peer fails to respond.
@@ -95,14 +96,35 @@ func (a *Asker) Resolve(ctx context.Context, mv module.Version,
 		body:  request{Module: mv.Path, Version: mv.Version, Kind: uint8(k)},
 		parse: parse,
 	}
-	r := askOwners(ctx, a, q, a.owners.Of(q.key))
+	rankOwners := a.owners.Local
+	if k == artifact.Zip {
+		rankOwners = a.owners.NearLeader
+	}
+	ranking := rankOwners(q.key)
+
+	if len(ranking.Ahead) == 0 || !a.owners.members.Distant() {
+		r := askOwners(ctx, a, q, ranking)
+		return r.value, r.final, r.err
+	}
+
+	// The commit can reach this node a round trip before the response of a distant owner.
+	askCtx, stop := a.catalog.Until(ctx, func() bool {
+		man, _ = a.catalog.Manifest(ctx, mv)
+		return !man.Ref(k).IsZero()
+	})
+	r := askOwners(askCtx, a, q, ranking)
+	stop()
+
+	if !man.Ref(k).IsZero() {
+		return man, true, nil
+	}
 	return r.value, r.final, r.err
 }
 
 // Ask asks the module's owner node for a version list, @latest or the result of a version query. If
 // ok is false, the caller must ask the upstream itself.
 func (a *Asker) Ask(ctx context.Context, op artifact.Op, path, query string) (t artifact.Answer, ok bool, err error) {
-	r := askOwners(ctx, a, newQueryCall(op, path, query), a.owners.Of(path))
+	r := askOwners(ctx, a, newQueryCall(op, path, query), a.owners.Local(path))
 	return r.value, r.final, r.err
 }
 

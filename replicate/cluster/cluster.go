@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"modmirror/mirror/artifact"
 	"modmirror/replicate"
 	"modmirror/replicate/peer"
 )
@@ -52,6 +53,7 @@ type Cluster struct {
 	Raft      *RaftLog
 	Table     *peer.Table // polls the peers for their status
 	Owners    *Owners
+	Listings  *Listings
 	Speed     *Speed
 	Freshness *Freshness
 	Observer  *Observer
@@ -93,6 +95,12 @@ func New(cfg Config) *Cluster {
 		privatePattern: cfg.Entry,
 		repository:     cfg.Repository,
 	}
+	c.Listings = &Listings{
+		members:    m,
+		publisher:  replica.Publisher,
+		log:        cfg.Log,
+		background: make(chan artifact.Listing),
+	}
 	c.status = &ownStatus{self: cfg.Status, isDraining: cfg.Draining, currentRules: c.Freshness.Rules}
 
 	c.Raft.handle()
@@ -131,6 +139,7 @@ func (c *Cluster) NewPeers(store Store) Peers {
 			owners:        c.Owners,
 			link:          cfg.Link,
 			replica:       cfg.Replica,
+			catalog:       cfg.Replica.Catalog,
 			level:         cfg.Replica.Levels.Level,
 			noUpstream:    cfg.NoUpstream,
 			markUnhealthy: c.Table.Missed,
@@ -176,6 +185,7 @@ func (c *Cluster) Run(ctx context.Context) error {
 	defer g.Wait()
 	g.Go(func() { c.catchUp(ctx) })
 	g.Go(func() { c.yieldWhenUnfit(ctx) })
+	g.Go(func() { c.Listings.run(ctx) })
 	return c.Table.Run(ctx)
 }
 

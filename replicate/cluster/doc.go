@@ -11,6 +11,7 @@
 // # Decisions based on statuses
 //
 //   - [Owners]: one node fetches from the upstream, and the others send their requests to it.
+//     Distant zones each have their own owner for small files.
 //   - [Route]: one node of a zone pulls a blob from another zone, and its neighbours pull from it.
 //   - [Members.SpreadTargets]: the voters that get a blob before it is published.
 //   - [Holders]: the members that hold a module version.

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"modmirror/replicate"
 	"modmirror/replicate/catalog"
 	"modmirror/replicate/peer"
 )
@@ -224,6 +225,25 @@ func (m *Members) OneWay(id string) bool {
 func (m *Members) Trip(id string) (time.Duration, bool) {
 	s, ok := m.Seen(id)
 	return s.Trip, ok && s.Trip > 0 && s.Healthy
+}
+
+// Distant reports whether the cluster spans datacenters: whether a member in another zone was
+// more than [replicate.DistantTrip] away when it last responded.
+func (m *Members) Distant() bool { return slices.ContainsFunc(m.all(), m.isDistant) }
+
+func (m *Members) isDistant(s peer.Seen) bool {
+	return s.Zone != m.Zone && s.Trip > replicate.DistantTrip
+}
+
+// voters returns the set of the voters' IDs.
+func (m *Members) voters() map[string]bool {
+	voters := make(map[string]bool)
+	for _, p := range m.peers() {
+		if p.Voter {
+			voters[p.ID] = true
+		}
+	}
+	return voters
 }
 
 // Refused returns an error if most other members refuse this node's identity, for example because

@@ -19,8 +19,9 @@ type Ranking struct {
 
 type candidate struct {
 	peer.Member
-	fetches    bool // the node's upstream responds, and it accepts new artifacts
-	lastResort bool // the node is slow, or its upstream is not responding
+	fetches    bool  // the node's upstream responds, and it accepts new artifacts
+	lastResort bool  // the node is slow, or its upstream is not responding
+	tier       int64 // candidates of a lower tier come first
 }
 
 // Owners chooses the owner of a key, such as a module version. Only the owner asks the upstream or
@@ -36,9 +37,13 @@ type candidate struct {
 // matters while a configuration change is being rolled out, because a node that lacks the setting
 // would treat the module as public.
 //
-// Owners are chosen across all zones. This costs one small cross-zone request per node and key.
-// With one owner per zone, every zone would fetch everything, and nodes would temporarily disagree
-// on version lists.
+// If the zones are close together, owners are chosen across all of them. If they are distant, the
+// place of the owner decides how many round trips a client waits:
+//
+//   - Lists, lookups, .info and go.mod files have an owner in each zone ([Owners.Local]).
+//   - A zip has one owner, in the leader's zone ([Owners.NearLeader]).
+//   - A private module has one owner in any zone, so that its repository is cloned once and does
+//     not move with the leadership.
 type Owners struct {
 	members    *Members
 	checkSpeed func() error // returns an error if this node is slow
@@ -50,7 +55,40 @@ type Owners struct {
 }
 
 // Of ranks the nodes that could contact the upstream for key, such as a module version.
-func (o *Owners) Of(key string) Ranking {
+// All nodes get the same order.
+func (o *Owners) Of(key string) Ranking { return o.ranking(key, nil) }
+
+// Local is like [Owners.Of], but prefers this node's zone if the zones are distant.
+func (o *Owners) Local(key string) Ranking {
+	if !o.members.Distant() {
+		return o.Of(key)
+	}
+	return o.ranking(key, o.preferZone(o.members.Zone))
+}
+
+// NearLeader is like [Owners.Of], but prefers the leader's zone if the zones are distant. A request
+// to that zone costs no extra time, because the proposal must travel there anyway. With an owner in
+// each zone instead, several of them would send the same blob to one voter.
+func (o *Owners) NearLeader(key string) Ranking {
+	if !o.members.Distant() {
+		return o.Of(key)
+	}
+	if lead, ok := o.members.Leader(); ok {
+		return o.ranking(key, o.preferZone(lead.Zone))
+	}
+	return o.Local(key)
+}
+
+// preferZone returns a sort key that puts the nodes of a zone first. Voters come before replicas,
+// because their own copy counts towards the quorum and they learn of a commit sooner.
+func (o *Owners) preferZone(zone string) func(peer.Member) int64 {
+	voters := o.members.voters()
+	return func(m peer.Member) int64 { return 2*lastIf(m.Zone != zone) + lastIf(!voters[m.ID]) }
+}
+
+// ranking orders the candidates for key. If tierOf is not nil and the module is public, it
+// takes precedence over the hash.
+func (o *Owners) ranking(key string, tierOf func(peer.Member) int64) Ranking {
 	pattern := "" // the pattern that makes the module private, if any
 	if o.privatePattern != nil {
 		modulePath, _, _ := strings.Cut(key, "@")
@@ -81,13 +119,22 @@ func (o *Owners) Of(key string) Ranking {
 			})
 		}
 	}
+
+	if tierOf != nil && pattern == "" {
+		self.tier = tierOf(self.Member)
+		for i, c := range others {
+			others[i].tier = tierOf(c.Member)
+		}
+	}
 	return rank(key, self, others)
 }
 
 // rank orders the candidates for [Owners.Of]. The caller must pass only reachable nodes.
 func rank(key string, self candidate, others []candidate) Ranking {
 	var fetchers, lastResorts []peer.Member
+	tiers := make(map[string]int64)
 	for _, c := range append([]candidate{self}, others...) {
+		tiers[c.ID] = c.tier
 		switch {
 		case c.fetches:
 			fetchers = append(fetchers, c.Member)
@@ -100,6 +147,7 @@ func rank(key string, self candidate, others []candidate) Ranking {
 	}
 
 	order := peer.Owner(key, fetchers)
+	slices.SortStableFunc(order, func(a, b peer.Member) int { return cmp.Compare(tiers[a.ID], tiers[b.ID]) })
 	if i := slices.IndexFunc(order, func(m peer.Member) bool { return m.ID == self.ID }); i >= 0 {
 		return Ranking{Ahead: order[:i], Eligible: true}
 	}

@@ -17,7 +17,11 @@ import (
 func candidates(list ...string) (out []candidate) {
 	for _, id := range list {
 		silent := strings.HasSuffix(id, "s")
-		out = append(out, candidate{peer.Member{ID: id, Zone: id[:1]}, !silent && !strings.HasSuffix(id, "x"), silent})
+		out = append(out, candidate{
+			Member:     peer.Member{ID: id, Zone: id[:1]},
+			fetches:    !silent && !strings.HasSuffix(id, "x"),
+			lastResort: silent,
+		})
 	}
 	return out
 }

@@ -23,13 +23,11 @@ import (
 type Publisher struct {
 	replicate.Publisher
 	Spreader *Spreader
+	Listings *Listings
 
 	// Commit ensures that the Raft log contains the signed tree head against which the record was
 	// verified.
 	Commit func(ctx context.Context, record artifact.Record) (artifact.Record, error)
-	// Tiles returns the encoded tiles to send along with a record. Peers pass them to
-	// [SumDBs.Hold].
-	Tiles func(record artifact.Record) []byte
 }
 
 // Publish copies the tiles to a quorum and then publishes the version. Records in the cluster's own
@@ -47,23 +45,88 @@ func (p Publisher) Publish(ctx context.Context, pub artifact.Publication) (artif
 	}
 	pub.Manifest.Record = r
 
-	if err := p.Spreader.spreadTiles(ctx, pub.Manifest, p.Tiles); err != nil {
+	if lead, ok := p.Spreader.distantLeaderSuffices(); ok && !p.Spreader.isProven(ctx, pub.Manifest) {
+		man, err := p.publishWithTiles(ctx, pub, lead)
+		// The leader may have changed, or run an older release. The steps below work in any case.
+		if !errors.Is(err, artifact.ErrUnavailable) {
+			return man, err
+		}
+	}
+
+	if err := p.Spreader.spreadTiles(ctx, pub.Manifest); err != nil {
 		return artifact.Manifest{}, err
 	}
 	fault.Point(fault.TilesSpread)
 	return p.Publisher.Publish(ctx, pub)
 }
 
-// spreadTiles blocks until a quorum has stored the tiles that prove the manifest's record.
-func (s *Spreader) spreadTiles(ctx context.Context, man artifact.Manifest, tiles func(artifact.Record) []byte) error {
-	s.mu.Lock()
-	alreadySpread := s.proven[man.Module]
-	s.mu.Unlock()
-	if alreadySpread {
-		return nil
+// PublishListing commits a version list or @latest; see [Listings].
+func (p Publisher) PublishListing(ctx context.Context, l artifact.Listing) error {
+	return p.Listings.publish(ctx, l)
+}
+
+// distantLeaderSuffices returns the leader if it is distant, and forms a quorum with this node.
+func (s *Spreader) distantLeaderSuffices() (lead peer.Member, ok bool) {
+	members := s.raft.Members
+	if !members.Distant() {
+		return lead, false
 	}
 
-	if err := s.sendTiles(ctx, man, tiles); err != nil {
+	lead, _ = members.Leader()
+	seen, _ := members.Seen(lead.ID)
+	targets, need := members.SpreadTargets()
+	return lead, seen.Healthy && members.isDistant(seen) && need == 1 && slices.Contains(targets, lead)
+}
+
+// publishWithTiles sends the tiles and the proposal to the leader in one request, which saves a
+// round trip. The leader stores the tiles before it appends the proposal to the log. The body is:
+//
+//	string tiles, string manifest, proposal
+func (p Publisher) publishWithTiles(ctx context.Context, pub artifact.Publication,
+	lead peer.Member) (artifact.Manifest, error) {
+	s := p.Spreader
+	manifest, err := pub.Manifest.AppendBinary(nil)
+	if err != nil {
+		return artifact.Manifest{}, err
+	}
+	tiles := s.TilesToSend(pub.Manifest.Record)
+
+	ctx, cancel := s.raft.Members.WhileLeader(ctx, lead.ID)
+	defer cancel()
+
+	// The quorum does not need the other voters, but the client's lookup may reach them next.
+	targets, _ := s.raft.Members.SpreadTargets()
+	for _, m := range targets {
+		if m.ID != lead.ID {
+			go func() { _ = s.sendTilesTo(ctx, m, manifest, tiles) }()
+		}
+	}
+
+	return p.PublishVia(ctx, pub, func(ctx context.Context, proposal []byte) ([]byte, error) {
+		body := slices.Concat(artifact.AppendString(nil, tiles), artifact.AppendString(nil, manifest), proposal)
+		q := peer.Request{Method: http.MethodPost, Path: "/v1/publish", Body: bytes.NewReader(body)}
+		return s.raft.call(ctx, lead, q)
+	})
+}
+
+// isProven reports whether a quorum has stored the tiles that prove the manifest's record. That is
+// so if this node has sent them, or if any node has published the record.
+func (s *Spreader) isProven(ctx context.Context, man artifact.Manifest) bool {
+	if _, err := s.raft.Replica.Catalog.Record(ctx, man.Record.Database, man.Module); err == nil {
+		return true
+	}
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.proven[man.Module]
+}
+
+// spreadTiles blocks until a quorum has stored the tiles that prove the manifest's record.
+func (s *Spreader) spreadTiles(ctx context.Context, man artifact.Manifest) error {
+	if s.isProven(ctx, man) {
+		return nil
+	}
+	if err := s.sendTiles(ctx, man); err != nil {
 		return err
 	}
 
@@ -76,7 +139,7 @@ func (s *Spreader) spreadTiles(ctx context.Context, man artifact.Manifest, tiles
 	return nil
 }
 
-func (s *Spreader) sendTiles(ctx context.Context, man artifact.Manifest, tiles func(artifact.Record) []byte) error {
+func (s *Spreader) sendTiles(ctx context.Context, man artifact.Manifest) error {
 	targets, need := s.raft.Members.SpreadTargets()
 	if need == 0 {
 		return nil
@@ -85,12 +148,12 @@ func (s *Spreader) sendTiles(ctx context.Context, man artifact.Manifest, tiles f
 	if err != nil {
 		return err
 	}
-	encodedTiles := tiles(man.Record)
+	encodedTiles := s.TilesToSend(man.Record)
 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	outcomes := make(chan error, len(targets))
-	// A request is small, with at most two tiles. So send it to all voters at once, and wait only
+	// A request is small, with only a few tiles. So send it to all voters at once, and wait only
 	// for the fastest.
 	for _, m := range targets {
 		go func() { outcomes <- s.sendTilesTo(ctx, m, encodedManifest, encodedTiles) }()

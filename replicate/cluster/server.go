@@ -67,6 +67,7 @@ type SumDBs interface {
 //	POST /v1/holds          report which of the given blobs this node stores
 //	POST /v1/hold           store the tiles that prove a record
 //	POST /v1/hold/<size>    the same; the body begins with that many bytes of tiles
+//	POST /v1/publish        store such tiles, and then commit a proposal
 //	GET  /sumdb/<name>/…    send a tile
 //
 // [RaftLog] adds the routes for the Raft log.
@@ -88,6 +89,7 @@ func (s *server) handle(l *peer.Link) {
 	l.Handle("POST /v1/holds", Answering(func(r *http.Request) (any, error) { return answerHolds(r, s.puller.store) }))
 	l.Handle("POST /v1/hold", Answering(s.storeTiles))
 	l.Handle("POST /v1/hold/{size}", Answering(s.storeTiles))
+	l.Handle("POST /v1/publish", Answering(s.publish))
 	l.Handle("GET /v1/blob/{digest}", http.HandlerFunc(s.sendBlob))
 	l.Handle("POST "+bulkPath, http.HandlerFunc(s.sendBulk))
 	l.Handle("PUT /v1/blob/{digest}", Answering(s.receiveBlob))
@@ -184,7 +186,7 @@ func (s *server) lookUp(r *http.Request) (any, error) {
 }
 
 // maxSentTiles is the size in bytes allowed for the tiles in a POST /v1/hold request.
-const maxSentTiles = 16 << 10
+const maxSentTiles = 48 << 10
 
 // storeTiles handles the requests that [Spreader.sendTilesTo] sends.
 func (s *server) storeTiles(r *http.Request) (any, error) {
@@ -197,18 +199,41 @@ func (s *server) storeTiles(r *http.Request) (any, error) {
 		return nil, fmt.Errorf("%.20q bytes of tiles in a body of %d: %w",
 			r.PathValue("size"), len(b), artifact.ErrMalformed)
 	}
-	tiles, encodedManifest := b[:size], b[size:]
+	return []byte("held\n"), s.holdTiles(r, b[:size], b[size:])
+}
+
+// publish handles the requests that [Publisher.publishWithTiles] sends.
+func (s *server) publish(r *http.Request) (any, error) {
+	b, err := ReadBody(r, maxSentTiles+maxManifest+maxProposal)
+	if err != nil {
+		return nil, err
+	}
+
+	d := artifact.Decoder{Rest: b}
+	tiles, manifest := d.Bytes(), d.Bytes()
+	if d.Err != nil {
+		return nil, fmt.Errorf("%w: %w", d.Err, artifact.ErrMalformed)
+	}
+
+	if err := s.holdTiles(r, tiles, manifest); err != nil {
+		return nil, err
+	}
+	return s.puller.raft.Replica.Proposer.Accept(r.Context(), d.Rest)
+}
+
+// holdTiles blocks until the tiles that prove an encoded manifest's record are durable.
+func (s *server) holdTiles(r *http.Request, tiles, encodedManifest []byte) error {
 	var man artifact.Manifest
 	if err := man.UnmarshalBinary(encodedManifest); err != nil {
-		return nil, fmt.Errorf("%w: %w", err, artifact.ErrMalformed)
+		return fmt.Errorf("%w: %w", err, artifact.ErrMalformed)
 	}
 
 	if err := s.puller.raft.awaitApplied(r.Context(), r.Header.Get(appliedHeader)); err != nil {
-		return nil, err
+		return err
 	}
 	if err := s.sumDBs.Hold(r.Context(), man.Record, tiles); err != nil {
-		return nil, err
+		return err
 	}
 	fault.Point(fault.TilesHeld)
-	return []byte("held\n"), nil
+	return nil
 }

@@ -19,16 +19,11 @@ import (
 
 // SpreadTargets returns the other voters in the order in which to send them a blob, and how many
 // must store it for a quorum. This node counts towards the quorum if it is a voter. The arguments
-// are the IDs of nodes where a client is waiting for the blob. Those nodes are preferred, since
-// they would pull it anyway.
+// are the IDs of nodes where a client is waiting for the blob. Those nodes and their zones are
+// preferred, since they would pull it anyway.
 func (m *Members) SpreadTargets(waiting ...string) (targets []peer.Member, need int) {
 	self := m.self().ID
-	voters := make(map[string]bool)
-	for _, p := range m.peers() {
-		if p.Voter {
-			voters[p.ID] = true
-		}
-	}
+	voters := m.voters()
 
 	// If the catalog cannot be read, no voters are known. The result then asks for one ack but
 	// offers no target, so the publication safely fails.
@@ -37,15 +32,35 @@ func (m *Members) SpreadTargets(waiting ...string) (targets []peer.Member, need 
 		need--
 	}
 
+	waitingZones := make(map[string]bool)
+	for _, id := range waiting {
+		if s, ok := m.Seen(id); ok {
+			waitingZones[s.Zone] = true
+		}
+	}
+
 	others := slices.DeleteFunc(m.neighbours(), func(o neighbour) bool { return !voters[o.ID] })
 	isWaiting := func(o neighbour) bool { return slices.Contains(waiting, o.ID) }
 	slices.SortStableFunc(others, func(a, b neighbour) int {
 		return cmp.Or(
 			cmp.Compare(lastIf(a.Zone != m.Zone), lastIf(b.Zone != m.Zone)),
 			cmp.Compare(lastIf(!isWaiting(a)), lastIf(!isWaiting(b))),
+			cmp.Compare(lastIf(!waitingZones[a.Zone]), lastIf(!waitingZones[b.Zone])),
 		)
 	})
 	return spreadOrder(m.Zone, others), need
+}
+
+// quorumIsDistant reports whether every quorum includes a voter in a distant zone.
+func (m *Members) quorumIsDistant() bool {
+	voters := m.voters()
+	distant := 0
+	for id := range voters {
+		if s, ok := m.Seen(id); ok && m.isDistant(s) {
+			distant++
+		}
+	}
+	return 2*distant >= len(voters)
 }
 
 // spreadOrder sorts the voters that may receive a blob, nearest first. Each remote zone gets one
@@ -95,7 +110,7 @@ const (
 
 // maxCrossZonePush is a blob size in bytes. [Members.Spread] prefers to send a blob to a voter
 // whose client is waiting for it. Above this size, the preference does not apply to voters in other
-// zones, because the longer transfer would delay the commit.
+// zones if a quorum is nearby, because the longer transfer would delay the commit.
 const maxCrossZonePush = 1 << 20
 
 // sendFunc sends a blob to one voter, and returns its ack.
@@ -105,7 +120,7 @@ type sendFunc func(context.Context, peer.Member) (artifact.Ack, error)
 // whenever a send fails or is slow. waiting lists the IDs of the nodes where a client is waiting
 // for the blob; see [Members.SpreadTargets].
 func (m *Members) Spread(ctx context.Context, ref artifact.Ref, waiting []string, send sendFunc) *Spreading {
-	if ref.Size > maxCrossZonePush {
+	if ref.Size > maxCrossZonePush && !m.quorumIsDistant() {
 		waiting = slices.DeleteFunc(waiting, func(id string) bool {
 			s, ok := m.Seen(id)
 			return !ok || s.Zone != m.Zone

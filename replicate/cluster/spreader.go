@@ -21,6 +21,10 @@ import (
 
 // Spreader copies blobs, and the tiles that prove their records, to a quorum before publication.
 type Spreader struct {
+	// TilesToSend returns the encoded tiles to send along with a record. Peers pass them to
+	// [SumDBs.Hold]. It must be set before the first use.
+	TilesToSend func(record artifact.Record) []byte
+
 	raft *RaftLog
 
 	mu sync.Mutex
@@ -89,11 +93,47 @@ func (s *Spreader) Spread(ctx context.Context, man artifact.Manifest, k artifact
 	s.mu.Lock()
 	waiting := slices.Clone(s.waiting[awaitedArtifact{Version: man.Module, Kind: k}])
 	s.mu.Unlock()
-	return s.raft.Members.Spread(ctx, ref, waiting, func(ctx context.Context, m peer.Member) (artifact.Ack, error) {
+	blob := s.raft.Members.Spread(ctx, ref, waiting, func(ctx context.Context, m peer.Member) (artifact.Ack, error) {
 		ack, err := s.send(ctx, m, head, ref, body)
 		ack.Drop = lastEviction
 		return ack, err
 	})
+	if man.Record.IsOwn() || !s.raft.Members.Distant() {
+		return blob
+	}
+
+	// Save a round trip by sending the tiles now. After a failure, Publish sends them again.
+	ctx, cancel := context.WithCancel(ctx)
+	go func() {
+		defer cancel()
+		_ = s.spreadTiles(ctx, man)
+	}()
+	return spreadingWithTiles{blob: blob, tilesDone: ctx.Done(), cancelTiles: cancel}
+}
+
+// spreadingWithTiles is an [artifact.Spreading] of a blob and the tiles that prove its record.
+type spreadingWithTiles struct {
+	blob        *Spreading
+	tilesDone   <-chan struct{}
+	cancelTiles context.CancelFunc
+}
+
+func (s spreadingWithTiles) Wait(ctx context.Context) ([]artifact.Ack, error) {
+	defer s.cancelTiles()
+
+	acks, err := s.blob.Wait(ctx)
+	if err == nil {
+		select {
+		case <-s.tilesDone:
+		case <-ctx.Done():
+		}
+	}
+	return acks, err
+}
+
+func (s spreadingWithTiles) Cancel() {
+	s.cancelTiles()
+	s.blob.Cancel()
 }
 
 // noopSpreading is a no-op [artifact.Spreading], used when a blob is not sent to any voter.

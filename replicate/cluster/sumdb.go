@@ -30,7 +30,7 @@ func (a *Asker) SumDB(database string) SumDB { return SumDB{asker: a, database: 
 // SumOwner returns a client that looks up m in the named checksum database through the version's
 // owner. ok is false if this node should do the lookup itself.
 func (a *Asker) SumOwner(database string, m module.Version) (s SumDB, ok bool) {
-	ranking := a.owners.Of(m.String())
+	ranking := a.owners.Local(m.String())
 	if len(ranking.Ahead) == 0 {
 		return SumDB{}, false
 	}
@@ -49,7 +49,7 @@ func (s SumDB) String() string {
 // [Owners].
 func (s SumDB) Get(ctx context.Context, path string, limit int64) ([]byte, error) {
 	q := newSumDBCall(s.database, path)
-	r := askOwners(ctx, s.asker, q, s.asker.owners.Of(q.key))
+	r := askOwners(ctx, s.asker, q, s.asker.owners.Local(q.key))
 	switch {
 	case !r.final && r.err != nil:
 		return nil, fmt.Errorf("%s: %s: all of them failed: %w", s, path, r.err)

@@ -226,6 +226,18 @@ func (db *DB) record(ctx context.Context, m module.Version) (record, error) {
 	return r, nil
 }
 
+// Append adds the verified record of a public version to the log, if a database is active. A later
+// lookup of the version then waits for no commit, or only for that of the signed head.
+func (db *DB) Append(ctx context.Context, m module.Version, r artifact.Record) error {
+	if db.GOSUMDB(ctx) == "" {
+		return nil
+	}
+	if _, err := db.record(ctx, m); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return db.append(ctx, m, func(context.Context) (artifact.Record, error) { return r, nil })
+}
+
 // append adds m to the log. A private version is added as a side effect of the prove callback, so
 // only public versions are appended here.
 func (db *DB) append(ctx context.Context, m module.Version,

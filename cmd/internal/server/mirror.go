@@ -83,7 +83,7 @@ func mirrorConfig(n *mirrorLayer) mirror.Config {
 		Publisher: n.replica.Publisher,
 		Spreader:  n.peers.Spreader,
 		Commit:    n.sumDBs.Commit,
-		Tiles:     n.sumDBs.TilesToSend,
+		Listings:  n.cluster.Listings,
 	}
 
 	c := mirror.Config{
@@ -102,7 +102,7 @@ func mirrorConfig(n *mirrorLayer) mirror.Config {
 		},
 		Upkeep: upkeepConfig(n.storeLayer),
 
-		Index:     resumingPublisher{Publisher: publisher, db: n.ownSumDB.db},
+		Index:     ownLogPublisher{Publisher: publisher, db: n.ownSumDB.db, members: &n.members},
 		Store:     n.store,
 		Checksums: n.sumDBs,
 		Peers:     n.peers,

@@ -6,10 +6,8 @@ import (
 	"time"
 
 	"modmirror/cmd/internal/config"
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/store/bucket"
 	"modmirror/replicate/backup/continuous"
-	"modmirror/replicate/cluster"
 	"modmirror/sumdb/own"
 )
 
@@ -92,20 +90,4 @@ func (n *clusterLayer) peersUseOwnBucket() bool {
 		}
 	}
 	return false
-}
-
-// resumingPublisher delays the publication of new private versions until the cluster's own checksum
-// database has finished recovering its records from the bucket.
-type resumingPublisher struct {
-	cluster.Publisher
-	db *own.DB
-}
-
-func (p resumingPublisher) Publish(ctx context.Context, pub artifact.Publication) (artifact.Manifest, error) {
-	if r := pub.Manifest.Record; r.IsOwn() && r.TreeSize == 0 {
-		if err := p.db.AwaitResumed(ctx); err != nil {
-			return artifact.Manifest{}, err
-		}
-	}
-	return p.Publisher.Publish(ctx, pub)
 }

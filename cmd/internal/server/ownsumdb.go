@@ -151,3 +151,36 @@ func (o *ownSumDBFeature) signingNames(ctx context.Context) (names []string) {
 	}
 	return names
 }
+
+// ownLogPublisher coordinates publications with the cluster's own checksum database.
+type ownLogPublisher struct {
+	cluster.Publisher
+	db      *own.DB
+	members *cluster.Members
+}
+
+func (p ownLogPublisher) Publish(ctx context.Context, pub artifact.Publication) (artifact.Manifest, error) {
+	man := pub.Manifest
+
+	// A new private version must wait until the database has recovered its records from the bucket.
+	if man.Record.IsOwn() && man.Record.TreeSize == 0 {
+		if err := p.db.AwaitResumed(ctx); err != nil {
+			return artifact.Manifest{}, err
+		}
+	}
+
+	// A client looks a version up after it has downloaded the go.mod or the zip. Between distant
+	// zones, append the record during the same round trip. If that fails, the lookup appends it. An
+	// import publishes both files together, and no lookup follows.
+	lookupFollows := man.Mod.IsZero() != man.Zip.IsZero()
+	if lookupFollows && !man.Record.IsOwn() && p.members.Distant() {
+		var appending sync.WaitGroup
+		defer appending.Wait()
+
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		appending.Go(func() { _ = p.db.Append(ctx, man.Module, man.Record) })
+	}
+
+	return p.Publisher.Publish(ctx, pub)
+}

@@ -35,6 +35,7 @@ type simNet struct {
 	dark      map[string]bool   // hosts without power
 	conns     map[*simConn]bool
 	ports     int
+	trip      time.Duration // see setTrip
 }
 
 // way is a direction between two hosts.
@@ -149,13 +150,24 @@ func (n *simNet) isCut(w way) bool {
 	return n.cut[w]
 }
 
+// setTrip sets the round-trip time between zones, and puts the upstream next to every node.
+func (n *simNet) setTrip(trip time.Duration) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.trip = trip
+}
+
 // latency returns the travel time of a packet.
 func (n *simNet) latency(w way) time.Duration {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	d := 500*time.Microsecond + time.Duration(n.rng.Int64N(int64(time.Millisecond)))
-	if n.zones[w.from] != n.zones[w.to] {
+	switch {
+	case n.zones[w.from] == n.zones[w.to]:
+	case n.trip == 0:
 		d += 10*time.Millisecond + time.Duration(n.rng.Int64N(int64(5*time.Millisecond)))
+	case w.from != simUpstream && w.to != simUpstream:
+		d += n.trip / 2
 	}
 	for p := n.slow[w]; p > 0 && n.rng.Float64() < p; {
 		d += 200*time.Millisecond + time.Duration(n.rng.Int64N(int64(400*time.Millisecond)))

@@ -20,7 +20,7 @@ func TestSlowDiskHoldsUpNobody(t *testing.T) {
 		t.Skip("takes seconds")
 	}
 
-	inZones(t, 2, nil, func(z *zones) {
+	inZones(t, 2, closeTogether, func(z *zones) {
 		b1 := z.named("b1")
 		slow := z.named("a2") // it does not vote
 		owns := func(m module.Version) bool {

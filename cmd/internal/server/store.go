@@ -55,6 +55,7 @@ func openStoreLayer(ctx context.Context, cluster *clusterLayer) (_ *storeLayer, 
 	if n.sumDBs, err = sumdb.NewSet(n.databases...); err != nil {
 		return nil, err
 	}
+	n.peers.TilesToSend = n.sumDBs.TilesToSend
 
 	n.later.store.Store(n)
 	return n, nil

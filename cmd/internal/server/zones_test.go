@@ -28,6 +28,9 @@ func (z *zones) fromAfar(zone string) (n int64) {
 	return n
 }
 
+// closeTogether puts the zones in one datacenter, so that each key has one owner in the cluster.
+func closeTogether(n *simNode) { n.sim.net.setTrip(100 * time.Microsecond) }
+
 // Each blob enters each zone once, whether clients ask all nodes at once or only one.
 func TestOneTransferAZone(t *testing.T) {
 	if testing.Short() {
@@ -51,7 +54,8 @@ func TestOneTransferAZone(t *testing.T) {
 		for _, zone := range []string{"a", "b", "c"} {
 			n := z.fromAfar(zone)
 			total += n
-			if n == 0 || n > int64(len(mods)) {
+			fetchesZips := zone == z.lead().node.zone
+			if (n == 0) != fetchesZips || n > int64(len(mods)) {
 				t.Errorf("%d blobs came to zone %s out of others", n, zone)
 			}
 		}
@@ -69,7 +73,7 @@ func TestOneFetchACluster(t *testing.T) {
 		t.Skip("takes seconds")
 	}
 
-	inZones(t, 3, nil, func(z *zones) {
+	inZones(t, 3, closeTogether, func(z *zones) {
 		var paths []string
 		for _, m := range z.add("m", 4, 1000) {
 			z.source.up.Alias(m.Path, "main", m.Version)
@@ -99,7 +103,7 @@ func TestOneLookupACluster(t *testing.T) {
 		t.Skip("takes seconds")
 	}
 
-	inZones(t, 3, nil, func(z *zones) {
+	inZones(t, 3, closeTogether, func(z *zones) {
 		lookup := func(m module.Version) string { return "/sumdb/" + simDatabase + "/lookup/" + m.Path + "@" + m.Version }
 		first, rest, last := z.add("first", 1, 1000)[0], z.add("m", 4, 1000), z.add("last", 1, 1000)[0]
 		z.source.countPaths()
@@ -159,7 +163,7 @@ func TestUpstreamFallsSilent(t *testing.T) {
 		t.Skip("takes seconds")
 	}
 
-	inZones(t, 2, nil, func(z *zones) {
+	inZones(t, 2, closeTogether, func(z *zones) {
 		a1, b1 := z.named("a1"), z.named("b1")
 		owns := func(m module.Version) bool {
 			t := b1.serving().n.cluster.Owners.Of(m.String())
@@ -211,7 +215,7 @@ func TestZoneBehindAPortal(t *testing.T) {
 	}
 
 	for _, status := range []int{http.StatusOK, http.StatusForbidden} {
-		inZones(t, 1, nil, func(z *zones) {
+		inZones(t, 1, closeTogether, func(z *zones) {
 			z.source.set(func() { z.source.portal[z.named("a1").ip] = status })
 			for _, m := range z.add("m", 12, 100) {
 				z.all("bc", "/"+m.Path+"/@v/list")
@@ -379,7 +383,10 @@ func TestZonesHeldToWANLimit(t *testing.T) {
 		t.Skip("takes seconds")
 	}
 
-	limit := func(n *simNode) { n.extra = append(n.extra, "--wan-limit", "64KiB") }
+	limit := func(n *simNode) {
+		closeTogether(n)
+		n.extra = append(n.extra, "--wan-limit", "64KiB")
+	}
 	inZones(t, 2, limit, func(z *zones) {
 		const size = 500_000
 		b1 := z.named("b1").serving().n
@@ -463,7 +470,7 @@ func TestNewBlobGoesWhereItIsWanted(t *testing.T) {
 		t.Skip("takes seconds")
 	}
 
-	inZones(t, 2, nil, func(z *zones) {
+	inZones(t, 2, closeTogether, func(z *zones) {
 		b1 := z.named("b1").serving().n
 		mods := z.addOwned(4, 100_000, func(m module.Version) bool { return len(b1.cluster.Owners.Of(m.String()).Ahead) == 0 })
 		for i, m := range mods {
