@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"runtime"
 	"strings"
+	"sync"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -18,15 +20,12 @@ import (
 // MaxImports is how many versions a node imports at a time.
 const MaxImports = 64
 
-// Importing a version uses several milliseconds of CPU time, which delays client requests on a busy
-// node. Imports therefore pause while clients are active.
+// Importing a version uses CPU time, which delays client requests on a busy node. While clients are
+// active, versions therefore take turns, on a quarter of the CPU cores.
 const (
-	importPause = 20 * time.Millisecond // length of one pause
-	importQuiet = 2 * time.Second       // idle time after which imports run at full speed
-	// If at least busyRequests requests are answered during a pause, imports pause again.
-	busyRequests = 20
-	// maxImportPauses limits the pauses per version, so that imports finish under any load.
-	maxImportPauses = 12
+	importQuiet = 2 * time.Second // idle time after which imports run at full speed
+	// maxImportTurn keeps a version that waits for the network from holding up the others.
+	maxImportTurn = 50 * time.Millisecond
 )
 
 // Importer stores versions that no client has requested, such as versions copied from another
@@ -34,9 +33,10 @@ const (
 type Importer struct {
 	fetcher *Fetcher
 	slots   task.Semaphore
+	turns   task.Semaphore // limits concurrent imports while clients are active
 
-	lock task.Semaphore // one slot; guards the fields below
-	// requests is the number of client requests that had been answered when imports last paused.
+	mu sync.Mutex // guards the fields below
+	// requests is the number of client requests that had been answered at the last check.
 	requests uint64
 	// quietAt is when imports may return to full speed. New client requests postpone it.
 	quietAt time.Time
@@ -44,7 +44,11 @@ type Importer struct {
 
 // NewImporter returns an Importer that verifies and stores versions through f.
 func NewImporter(f *Fetcher) *Importer {
-	return &Importer{fetcher: f, slots: make(task.Semaphore, MaxImports), lock: make(task.Semaphore, 1)}
+	return &Importer{
+		fetcher: f,
+		slots:   make(task.Semaphore, MaxImports),
+		turns:   make(task.Semaphore, max(1, runtime.GOMAXPROCS(0)/4)),
+	}
 }
 
 // IsPrivate reports whether the mirror serves a module as private. The checksums of such a module
@@ -157,7 +161,9 @@ type Upload struct {
 // ImportOne verifies and stores an uploaded version using [gate.Gate.Import]. It returns nil once
 // the version is committed.
 func (im *Importer) ImportOne(ctx context.Context, u Upload) error {
-	defer im.yieldToClients(ctx)
+	endTurn := im.yieldToClients(ctx)
+	defer endTurn()
+
 	return im.runInSlot(ctx, func(ctx context.Context) error {
 		current, err := im.begin(ctx, u)
 		if err != nil {
@@ -245,30 +251,32 @@ func importFailure(err error) error {
 	return artifact.NotAbsent(err)
 }
 
-// yieldToClients briefly pauses all imports if a client request was answered recently. It pauses
-// for longer while the node is busy.
-func (im *Importer) yieldToClients(ctx context.Context) {
-	unlock, err := im.lock.Take(ctx)
+// yieldToClients waits for a turn if clients are active. The caller must call endTurn after its work.
+func (im *Importer) yieldToClients(ctx context.Context) (endTurn func()) {
+	if !im.clientsAreActive() {
+		return func() {}
+	}
+	release, err := im.turns.Take(ctx)
 	if err != nil {
-		return
+		return func() {}
 	}
-	defer unlock()
 
-	for pauses := range maxImportPauses {
-		n := im.fetcher.config.Load.Answered()
-		if n != im.requests {
-			im.quietAt = time.Now().Add(importQuiet)
+	timeout := time.AfterFunc(maxImportTurn, release)
+	return func() {
+		if timeout.Stop() {
+			release()
 		}
+	}
+}
 
-		isQuiet := !time.Now().Before(im.quietAt)
-		hasPausedEnough := pauses > 0 && n-im.requests < busyRequests
-		if isQuiet || hasPausedEnough {
-			return
-		}
+// clientsAreActive reports whether a request was answered in about the last importQuiet.
+func (im *Importer) clientsAreActive() bool {
+	im.mu.Lock()
+	defer im.mu.Unlock()
 
+	if n := im.fetcher.config.Load.Answered(); n != im.requests {
 		im.requests = n
-		if !artifact.Sleep(ctx, importPause) {
-			return
-		}
+		im.quietAt = time.Now().Add(importQuiet)
 	}
+	return time.Now().Before(im.quietAt)
 }

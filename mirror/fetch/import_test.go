@@ -5,6 +5,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"modmirror/mirror/base/fairshare"
 )
 
 type load struct{ answered atomic.Uint64 }
@@ -13,33 +15,34 @@ func (l *load) Busy() bool       { return false }
 func (l *load) Answered() uint64 { return l.answered.Load() }
 
 func TestImportYieldsToClients(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		counts := new(load)
-		im := NewImporter(&Fetcher{config: Config{Load: counts}})
-		for requests, want := range map[uint64]time.Duration{0: 0, 1: importQuiet} {
-			start := time.Now()
-			counts.answered.Add(requests)
-			for range 1000 {
-				im.yieldToClients(t.Context())
-			}
-			if got := time.Since(start); got != want {
-				t.Errorf("after %d requests, imports paused for %v, want %v", requests, got, want)
-			}
-		}
-		for requests, want := range map[uint64]time.Duration{1: importPause, busyRequests: maxImportPauses * importPause} {
-			took, start := make(chan time.Duration, 1), time.Now()
-			counts.answered.Add(1)
-			go func() {
-				im.yieldToClients(t.Context())
-				took <- time.Since(start)
-			}()
-			for len(took) == 0 {
-				counts.answered.Add(requests)
-				<-time.After(importPause / 4)
-			}
-			if got := <-took; got != want {
-				t.Errorf("with %d requests in a pause, an import paused for %v, want %v", 4*requests, got, want)
-			}
-		}
-	})
+	const rounds = 10
+	for _, tt := range []struct {
+		name            string
+		requests        uint64
+		ago, work, want time.Duration
+	}{
+		{"without clients, all run at once", 0, 0, time.Millisecond, time.Millisecond},
+		{"after the last client, all run at once", 1, importQuiet, time.Millisecond, time.Millisecond},
+		{"beside clients, they take turns without a pause", 1e6, 0, time.Millisecond, rounds * time.Millisecond},
+		{"a stalled version loses its turn", 1e6, 0, time.Minute, (rounds-1)*maxImportTurn + time.Minute},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				counts := new(load)
+				im := NewImporter(&Fetcher{config: Config{Load: counts}})
+				counts.answered.Add(tt.requests)
+				im.yieldToClients(t.Context())()
+				time.Sleep(tt.ago)
+
+				start, versions := time.Now(), rounds*cap(im.turns)
+				fairshare.Each(versions, versions, func(int) {
+					defer im.yieldToClients(t.Context())()
+					time.Sleep(tt.work)
+				})
+				if got := time.Since(start); got != tt.want {
+					t.Errorf("%d versions took %v, want %v", versions, got, tt.want)
+				}
+			})
+		})
+	}
 }

@@ -45,7 +45,8 @@ func (im *Importer) ImportBatch(ctx context.Context, uploads []Upload, jobs int)
 		b.Upload = uploads[i]
 		b.err = errBatchTimeout // replaced below if there is still time to stage the version
 
-		im.yieldToClients(batchCtx)
+		endTurn := im.yieldToClients(batchCtx)
+		defer endTurn()
 		if batchCtx.Err() == nil {
 			b.err = im.runInSlot(ctx, func(ctx context.Context) error { return im.stage(ctx, b) })
 		}

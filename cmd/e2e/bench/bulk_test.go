@@ -117,7 +117,7 @@ func (s *bulk) launch(cmd *exec.Cmd) <-chan error {
 
 // downloadsDuring measures clients in alternating rounds, without and with an import. The node p
 // must have the first version.
-func (s *bulk) downloadsDuring(p *harness.Process, args ...string) {
+func (s *bulk) downloadsDuring(p *harness.Process, unloaded costs, args ...string) {
 	file, err := s.bench.listFile("import", []string{"/example.com/org0/m0/@v/v1.0.0.zip"})
 	report(s.T, err)
 	p99 := func(d time.Duration) float64 {
@@ -154,5 +154,6 @@ func (s *bulk) downloadsDuring(p *harness.Process, args ...string) {
 
 	s.End(p)
 	s.row(".zip during the import, p99 ms (peer: without)", without, during, ratioAtMost(2))
-	s.row("under that load, versions/s", nil, rate, harness.Aim{})
+	fullRate := harness.Samples{float64(s.count) / unloaded.seconds.Median()}
+	s.row("under that load, versions/s (peer: without)", fullRate, rate, ratioAtLeast(0.1))
 }

@@ -17,16 +17,16 @@ func (b *bench) bundle(t *testing.T) {
 	count := numberOf(t, "BUNDLE", 10_000)
 	t.Run("small", func(t *testing.T) {
 		s := b.newBulk(t, "bundle", count, numberOf(t, "IMPORT_FILES", 4))
-		args := s.bundleRows(ratioAtMost(2.5))
-		s.downloadsDuring(s.startOffline("tenth"), args...)
+		args, imported := s.bundleRows(ratioAtMost(2.5))
+		s.downloadsDuring(s.startOffline("tenth"), imported, args...)
 	})
 	t.Run("large", func(t *testing.T) {
 		b.newBulk(t, "bundle", max(count/20, 1), 300).bundleRows(ratioAtMost(2))
 	})
 }
 
-// bundleRows returns the arguments that import the whole bundle.
-func (s *bulk) bundleRows(aim harness.Aim) (args []string) {
+// bundleRows returns the arguments that import the whole bundle, and the costs of that import.
+func (s *bulk) bundleRows(aim harness.Aim) (args []string, imported costs) {
 	var tenth, all transfer
 	s.fillOuter(0, s.tenth())
 	s.carry("tenth", &tenth)
@@ -41,7 +41,7 @@ func (s *bulk) bundleRows(aim harness.Aim) (args []string) {
 	s.row("import, processor time for each, ms (peer: import --dry-run)", all.checked.cpu, all.imported.cpu, harness.Aim{})
 	s.memoryRows("export, ", tenth.exported, all.exported)
 	s.memoryRows("import, ", tenth.imported, all.imported)
-	return args
+	return args, all.imported
 }
 
 // transfer has the costs of the steps over an air gap.

@@ -41,7 +41,7 @@ func (b *bench) importStore(t *testing.T) {
 	s.row("processor time for each, ms (peer: cp -r and sync)", copied.cpu, imported.cpu, harness.Aim{})
 	s.row("second run, s", nil, repeated.seconds, harness.Aim{})
 	s.memoryRows("", tenth, imported)
-	s.downloadsDuring(s.startIn("tenth"), "store")
+	s.downloadsDuring(s.startIn("tenth"), imported, "store")
 }
 
 // stockMany writes versions to the store and the checksum database, and keeps none in memory.
