@@ -67,8 +67,9 @@ type Config struct {
 	// "passthrough", they are verified and sent without being committed. With "fail" or "", the
 	// client gets a 503.
 	OnQuorumLoss string
-	NoLookAhead  bool  // fetch an artifact only when a client asks for it
-	HotBytes     int64 // memory for infos, go.mod files and small zips; default 64 MiB
+	AsyncCommit  func(module.Version) bool // see [fetch.Config]
+	NoLookAhead  bool                      // fetch an artifact only when a client asks for it
+	HotBytes     int64                     // memory for infos, go.mod files and small zips; default 64 MiB
 
 	Uncompressed repack.Settings // configures the cache behind /uncompressed
 

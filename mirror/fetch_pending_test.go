@@ -42,7 +42,7 @@ func (n *node) settle() {
 }
 
 // intents returns the number of pending artifacts.
-func (n *node) intents() int { return len(n.fetcher.Pending()) }
+func (n *node) intents() int { return n.fetcher.Backlog().Files }
 
 // Without a quorum, every node serves verified artifacts and marks them. With a quorum again, they
 // are committed once.

@@ -139,6 +139,7 @@ func New(c Config) (*Mirror, error) {
 		Load:        metrics,
 		RetryFor:    c.Retry.Window,
 		PassThrough: c.OnQuorumLoss == passThrough,
+		AsyncCommit: c.AsyncCommit,
 		CheckSpace:  c.CheckSpace,
 		Starved:     c.Starved,
 		Events:      events,

@@ -311,7 +311,7 @@ func (m *Mirror) getAndPrefetch(ctx context.Context, req artifact.Request, id st
 	}
 
 	a, err := m.fetcher.Get(ctx, req, man, id)
-	if err == nil && req.Kind == artifact.Mod && !a.Uncommitted {
+	if err == nil && req.Kind == artifact.Mod && (!a.Uncommitted || a.Deferred) {
 		m.prefetcher.Served(run, req.Module, a.Bytes)
 	}
 	return a, err

@@ -162,6 +162,7 @@ func (m *Mirror) serveModule(w *response, r *http.Request) error {
 	}
 	req.CachedOnly = req.CachedOnly || fetchDisabled(r)
 	req.Tagged = req.Op == artifact.OpLatest && r.Header.Get(TaggedHeader) != ""
+	req.Async = r.Header[TaggedHeader] == nil // every release of "modmirror warm" sends it, and needs the commit
 	w.class = classOf(req)
 
 	if err := m.mayRead(&w.reader, req.Module.Path); err != nil {
@@ -275,7 +276,9 @@ func (m *Mirror) sendArtifact(w *response, req artifact.Request, path string, c 
 // be cached, because a peer may still commit a different file with the same go.sum hash.
 func (m *Mirror) sendUncommitted(w *response, contentType []string, a fetch.Artifact) {
 	w.Header().Set("Modmirror-Committed", "false")
-	m.metrics.uncommitted.Inc()
+	if !a.Deferred {
+		m.metrics.uncommitted.Inc()
+	}
 	w.sendUncacheable(contentType, a)
 }
 

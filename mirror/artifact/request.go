@@ -30,6 +30,7 @@ type Request struct {
 	Kind       Kind           // the requested artifact, if Op is OpArtifact
 	CachedOnly bool           // answer from stored data, never fetch
 	Tagged     bool           // answer OpLatest with the highest tag, even for a module from git
+	Async      bool           // the caller needs only the bytes, so a node may commit them later
 }
 
 // Answer is the upstream's answer to a list, @latest or query, as one node passes it to another.

@@ -37,7 +37,7 @@ func (f *Fetcher) Acquire(ctx context.Context, mv module.Version, k artifact.Kin
 		return err
 	case f.config.Upstream == nil:
 		return fmt.Errorf("%s %s: %w", mv, k, artifact.ErrOffline)
-	case f.pending.get(k, mv) != nil:
+	case f.pending.errorOf(k, mv) != nil:
 		return fmt.Errorf("%s %s is verified, and not committed yet: %w", mv, k, artifact.ErrNoQuorum)
 	}
 

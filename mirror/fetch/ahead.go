@@ -41,18 +41,26 @@ func (f *Fetcher) FetchAhead(a PrefetchRequest) (goMod []byte, _ artifact.Outcom
 	}
 
 	job := flights.Job(flight.Key(k, mv), flights.Budget(k), a.Slots)
-	if f.config.Peers != nil {
-		job = f.askJob(mv, k, a.Slots)
+	fetch := func(ctx context.Context, mv module.Version, k artifact.Kind, id string) (fetchResult, error) {
+		return f.ingest(ctx, mv, k, id, nil)
+	}
+	switch {
+	case f.commitsLater(mv, k):
+		job, fetch = f.backlogJob(mv, k, a.Slots), f.fetchToBacklog
+	case f.config.Peers != nil:
+		job, fetch = f.askJob(mv, k, a.Slots), f.askOwnerOrUpstream
 	}
 
 	got, outcome, err := flight.Do(ctx, job, func(ctx context.Context) (fetchResult, error) {
-		return f.fetchUntilStopped(ctx, a)
+		return a.untilStopped(ctx, fetch)
 	})
 	return got.bytes, outcome, err
 }
 
-// fetchUntilStopped performs a prefetch. It returns [flight.ErrClosing] if a.Stop aborts the fetch.
-func (f *Fetcher) fetchUntilStopped(ctx context.Context, a PrefetchRequest) (got fetchResult, err error) {
+type fetchFunc func(ctx context.Context, mv module.Version, k artifact.Kind, requestID string) (fetchResult, error)
+
+// untilStopped performs a prefetch. It returns [flight.ErrClosing] if a.Stop aborts the fetch.
+func (a PrefetchRequest) untilStopped(ctx context.Context, fetch fetchFunc) (fetchResult, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 
@@ -63,12 +71,7 @@ func (f *Fetcher) fetchUntilStopped(ctx context.Context, a PrefetchRequest) (got
 	})
 	defer unregister()
 
-	const requestID = "look-ahead"
-	if f.config.Peers != nil {
-		got, err = f.askOwnerOrUpstream(ctx, a.Module, a.Kind, requestID)
-	} else {
-		got, err = f.ingest(ctx, a.Module, a.Kind, requestID, nil)
-	}
+	got, err := fetch(ctx, a.Module, a.Kind, "look-ahead")
 	if err != nil && context.Cause(ctx) == flight.ErrClosing {
 		return got, flight.ErrClosing
 	}

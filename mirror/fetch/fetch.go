@@ -18,6 +18,7 @@
 //   - A published artifact is never "not found". If its bytes are lost, it is reported as
 //     temporarily unavailable.
 //   - Without a quorum, new artifacts are unavailable, or pending with [Config.PassThrough].
+//   - With [Config.AsyncCommit], a new public artifact is pending until its background commit.
 //   - A node without disk space stores no more blobs. Its peers fetch for its clients, and it
 //     passes the verified bytes on.
 //
@@ -33,6 +34,7 @@ package fetch
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"time"
 
@@ -114,6 +116,10 @@ type Config struct {
 	CheckSpace  func(need int64) error // see [gate.Config]
 	Starved     func() error           // returns an error while this node cannot receive commits
 
+	// AsyncCommit reports whether this node fetches a public version itself, and serves it before the
+	// commit; see [artifact.Request.Async]. It may be nil, and needs PassThrough.
+	AsyncCommit func(module.Version) bool
+
 	Events  *gate.Reporter
 	Log     *slog.Logger
 	Metrics prometheus.Registerer // may be nil
@@ -143,7 +149,7 @@ func New(c Config) (_ *Fetcher, err error) {
 	f := &Fetcher{
 		config:       c,
 		catalog:      resolve.Catalog{Index: c.Index},
-		pending:      newPendingQueue(c.Log),
+		pending:      newPendingQueue(c.Store.Dir(), c.Log),
 		priorities:   newPriorities(),
 		acquireLimit: transfer.NewLimiter(c.AcquireLimit),
 		inspections:  make(task.Semaphore, maxInspections),
@@ -182,7 +188,10 @@ func New(c Config) (_ *Fetcher, err error) {
 	}
 
 	removePendingFiles(c.Store, c.Log)
-	return f, nil
+	if err := f.pending.load(); err != nil {
+		return nil, fmt.Errorf("read the backlog of uncommitted files: %w", err)
+	}
+	return f, f.registerBacklog(c.Metrics)
 }
 
 // gateConfig returns the gate's configuration. The callbacks reach f.Syncer through closures,

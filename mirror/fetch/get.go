@@ -38,7 +38,8 @@ type Artifact struct {
 	Bytes       []byte   // the contents, if File is nil
 	File        *os.File // the open file, if the artifact is stored as a blob
 	Outcome     artifact.Outcome
-	Uncommitted bool // not published, for lack of a quorum; see [Config.PassThrough]
+	Uncommitted bool // not published yet; see [Config.PassThrough]
+	Deferred    bool // uncommitted by choice, and not for lack of a quorum; see [Config.AsyncCommit]
 }
 
 // Close closes the file, if there is one.
@@ -69,8 +70,9 @@ func (a *Artifact) Load(limit int64) error {
 // fetchResult is the result of a fetch. It holds the updated manifest, and the artifact's contents
 // if they are in memory.
 type fetchResult struct {
-	man   artifact.Manifest
-	bytes []byte
+	man     artifact.Manifest
+	bytes   []byte
+	pending *gate.Verified // set in place of man if the artifact is in the backlog
 }
 
 // Lookup returns the manifest to pass to [Fetcher.Get]. It reports "not found" for a private
@@ -107,11 +109,20 @@ func (f *Fetcher) Get(ctx context.Context, req artifact.Request, man artifact.Ma
 		return a, openErr
 	}
 
-	if v := f.pending.get(k, mv); v != nil {
-		return f.openUncommitted(v)
+	if u, ok := errors.AsType[*gate.UncommittedError](f.pending.errorOf(k, mv)); ok && f.ServesUncommitted(mv.Path) {
+		return f.openUncommitted(u.Verified)
 	}
 	if isNew {
 		if err := f.knownAbsent(man, k); err != nil {
+			return a, err
+		}
+	}
+
+	if isNew && req.Async && f.commitsLater(mv, k) {
+		a, err := f.getUncommitted(ctx, mv, k, id)
+		// A peer may be able to fetch what this node cannot.
+		peerMayHelp := errors.Is(err, artifact.ErrUnavailable) || artifact.IsNodeSpecific(err) || disk.IsFull(err)
+		if !peerMayHelp || errors.Is(err, artifact.ErrUnrecorded) {
 			return a, err
 		}
 	}
@@ -228,7 +239,7 @@ func (f *Fetcher) fetchOnce(ctx context.Context, current artifact.Manifest, k ar
 	switch {
 	case err != nil:
 		// The store cannot write, so skip the fetch and report its error below.
-	case f.config.Peers != nil && current.Ref(k).IsZero():
+	case f.config.Peers != nil && current.Ref(k).IsZero() && f.pending.get(k, mv) == nil:
 		job := f.askJob(mv, k, f.config.Flights.PeerRequests)
 		got, outcome, err = flight.Do(ctx, job, func(ctx context.Context) (fetchResult, error) {
 			return f.askOwnerOrUpstream(ctx, mv, k, id)
@@ -257,17 +268,44 @@ func (f *Fetcher) fetchUpstream(ctx context.Context, mv module.Version, k artifa
 	return flight.Do(ctx, job, func(ctx context.Context) (fetchResult, error) {
 		// This node may have fetched the artifact for a peer in the meantime, and been unable to
 		// publish it for lack of a quorum. If so, do not download it again.
-		if err := f.pending.errorOf(k, mv); err != nil {
+		if err := f.pending.errorOf(k, mv); err != nil && f.ServesUncommitted(mv.Path) {
 			return fetchResult{}, err
 		}
 		return f.ingest(ctx, mv, k, id, nil)
 	})
 }
 
-// ingest downloads, verifies and publishes an artifact, unless it was stored in the meantime. It
-// caches a "not found" error. A nil pace means no rate limit.
+// ingest downloads, verifies and publishes an artifact, unless it was stored in the meantime. A nil
+// pace means no rate limit.
 func (f *Fetcher) ingest(ctx context.Context, mv module.Version, k artifact.Kind, id string,
-	pace gate.Pacer) (_ fetchResult, err error) {
+	pace gate.Pacer) (fetchResult, error) {
+	if item := f.pending.get(k, mv); item != nil {
+		got, err := f.commitItem(ctx, item)
+		if discarded := err != nil && f.pending.get(k, mv) != item; !discarded {
+			return got, err
+		}
+	}
+
+	return f.ifAllowed(ctx, mv, k, func(current artifact.Manifest) (fetchResult, error) {
+		man, b, err := f.ingestOrReplace(ctx, current, k, id, pace)
+		if errors.Is(err, artifact.ErrConflict) && current.Record.IsZero() && f.config.Private.IsServed(mv.Path) {
+			return f.awaitCommit(ctx, mv, k) // a peer committed first, so its artifact is served
+		}
+		if err != nil {
+			return fetchResult{}, f.keepUncommitted(err)
+		}
+
+		if current.Ref(k).IsZero() {
+			f.notePublished(ctx, mv)
+		}
+		return fetchResult{man: man, bytes: b}, nil
+	})
+}
+
+// ifAllowed calls fetch with the version's manifest if the artifact is still missing, and the rules
+// allow storing it. It caches a "not found" error.
+func (f *Fetcher) ifAllowed(ctx context.Context, mv module.Version, k artifact.Kind,
+	fetch func(current artifact.Manifest) (fetchResult, error)) (_ fetchResult, err error) {
 	defer func() { err = f.config.Resolver.NoteAbsent(flight.Key(k, mv), mv.Path, err) }()
 
 	current, err := f.catalog.Manifest(ctx, mv)
@@ -290,19 +328,7 @@ func (f *Fetcher) ingest(ctx context.Context, mv module.Version, k artifact.Kind
 		return fetchResult{}, fmt.Errorf("%s %s: it is private, and no entry of this node's configuration says "+
 			"where it comes from; give all nodes the same entries: %w", mv, k, artifact.ErrUnavailable)
 	}
-
-	man, b, err := f.ingestOrReplace(ctx, current, k, id, pace)
-	if errors.Is(err, artifact.ErrConflict) && current.Record.IsZero() && f.config.Private.IsServed(mv.Path) {
-		return f.awaitCommit(ctx, mv, k) // a peer committed first, so its artifact is served
-	}
-	if err != nil {
-		return fetchResult{}, f.keepUncommitted(err)
-	}
-
-	if current.Ref(k).IsZero() {
-		f.notePublished(ctx, mv)
-	}
-	return fetchResult{man: man, bytes: b}, nil
+	return fetch(current)
 }
 
 // notePublished is called after an artifact of mv has reached this node's catalog. It updates the

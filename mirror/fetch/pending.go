@@ -8,45 +8,32 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"slices"
-	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/base/task"
+	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/flight"
 	"modmirror/mirror/store"
 	"modmirror/mirror/store/gate"
 )
 
+// A pending artifact is verified and stored on this node, but not committed. It is served with a
+// mark, and waits in the backlog until CommitPending commits it. There are two ways into the backlog:
+// a commit has failed for lack of a quorum ([Config.PassThrough]), or the client does not wait for
+// the commit ([Config.AsyncCommit]). Only the second kind survives a restart.
+
 const (
-	// maxPending limits how many artifacts may wait for a quorum. Further ones are still served,
-	// but are not queued for a commit.
-	maxPending      = 1024
-	maxPendingBytes = 64 << 20
+	// maxBacklogCommits is below the number of blobs that a peer admits at a time, so that the peer
+	// still accepts those that clients wait for.
+	maxBacklogCommits = 32
 
 	// The delay between attempts to commit doubles from the minimum up to the maximum.
 	minCommitDelay = time.Second
 	maxCommitDelay = 30 * time.Second
 )
-
-// pendingQueue holds the verified artifacts that are waiting for a quorum. The list is kept only in
-// memory, because anything read back from disk would have to be verified again. After a restart,
-// the next request refetches the artifact. Until then no manifest refers to its blob, which may be
-// garbage collected.
-type pendingQueue struct {
-	log  *slog.Logger
-	wake task.Signal // makes CommitPending try again now
-
-	mu    sync.Mutex       // guards the fields below
-	items []*gate.Verified // oldest first
-	bytes int64
-}
-
-func newPendingQueue(log *slog.Logger) *pendingQueue {
-	return &pendingQueue{log: log, wake: task.NewSignal()}
-}
 
 // removePendingFiles removes the files in which earlier releases kept the pending artifacts.
 func removePendingFiles(s *store.Store, log *slog.Logger) {
@@ -57,74 +44,14 @@ func removePendingFiles(s *store.Store, log *slog.Logger) {
 	}
 }
 
-// cost returns the approximate memory use of v, in bytes.
-func cost(v *gate.Verified) int64 { return int64(len(v.Small)+len(v.Manifest.Record.Text)) + 1<<10 }
-
-func (p *pendingQueue) add(v *gate.Verified) {
-	mv := v.Manifest.Module
-	p.mu.Lock()
-	known := p.find(v.Kind, mv) != nil
-	full := len(p.items) >= maxPending || p.bytes+cost(v) > maxPendingBytes
-	if !known && !full {
-		p.items = append(p.items, v)
-		p.bytes += cost(v)
-	}
-	p.mu.Unlock()
-
-	if known {
-		return
-	}
-	if full {
-		p.logOf(v).Warn("served uncommitted and not kept: too many files are waiting for a quorum")
-		return
-	}
-
-	p.wake.Notify()
-	p.logOf(v).Info("served uncommitted, and kept until there is a quorum", "digest", v.Ref.Digest)
-}
-
-func (p *pendingQueue) logOf(v *gate.Verified) *slog.Logger {
-	return p.log.With("module", v.Manifest.Module.Path, "version", v.Manifest.Module.Version, "kind", v.Kind)
-}
-
-// find is like get, but the caller must hold p.mu.
-func (p *pendingQueue) find(k artifact.Kind, mv module.Version) *gate.Verified {
-	for _, v := range p.items {
-		if v.Kind == k && v.Manifest.Module == mv {
-			return v
-		}
-	}
-	return nil
-}
-
-func (p *pendingQueue) get(k artifact.Kind, mv module.Version) *gate.Verified {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.find(k, mv)
-}
-
 // errorOf returns a [gate.UncommittedError] if the artifact is in the queue, waiting for a quorum,
 // and nil otherwise.
 func (p *pendingQueue) errorOf(k artifact.Kind, mv module.Version) error {
-	if v := p.get(k, mv); v != nil {
-		return &gate.UncommittedError{Verified: v, Err: fmt.Errorf("%s %s: %w", mv, k, artifact.ErrNoQuorum)}
+	if item := p.get(k, mv); item != nil && item.noQuorum.Load() {
+		err := fmt.Errorf("%s %s: %w", mv, k, artifact.ErrNoQuorum)
+		return &gate.UncommittedError{Verified: item.checked.Load(), Err: err}
 	}
 	return nil
-}
-
-func (p *pendingQueue) hasBlob(d artifact.Digest) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return slices.ContainsFunc(p.items, func(v *gate.Verified) bool { return v.Small == nil && v.Ref.Digest == d })
-}
-
-func (p *pendingQueue) drop(v *gate.Verified) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if i := slices.Index(p.items, v); i >= 0 {
-		p.items = slices.Delete(p.items, i, i+1)
-		p.bytes -= cost(v)
-	}
 }
 
 // ServesUncommitted reports whether a module's artifacts may be served before they are committed.
@@ -138,13 +65,115 @@ func (f *Fetcher) ServesUncommitted(modulePath string) bool {
 // serving uncommitted artifacts is disabled ([Config.PassThrough]), it returns only the underlying
 // error, so that the artifact is not served.
 func (f *Fetcher) keepUncommitted(err error) error {
-	if u, ok := errors.AsType[*gate.UncommittedError](err); ok {
-		if !f.config.PassThrough {
-			return u.Err
-		}
-		f.pending.add(u.Verified)
+	u, ok := errors.AsType[*gate.UncommittedError](err)
+	if !ok {
+		return err
+	}
+	if !f.config.PassThrough {
+		return u.Err
+	}
+
+	item := newPendingItem(u.Verified)
+	item.noQuorum.Store(true)
+	if f.pending.add(item) {
+		f.pending.logOf(item).Info("served uncommitted, and kept until there is a quorum", "digest", item.Ref.Digest)
+	} else {
+		f.pending.logOf(item).Warn("served uncommitted and not kept: too many files are waiting for a quorum")
 	}
 	return err
+}
+
+// commitsLater reports whether a go command gets a new artifact before its commit.
+func (f *Fetcher) commitsLater(mv module.Version, k artifact.Kind) bool {
+	if f.config.AsyncCommit == nil || !f.ServesUncommitted(mv.Path) {
+		return false
+	}
+	return f.pending.get(k, mv) != nil || f.config.AsyncCommit(mv)
+}
+
+// getUncommitted fetches and opens a new artifact on this node, without waiting for another one.
+func (f *Fetcher) getUncommitted(ctx context.Context, mv module.Version, k artifact.Kind,
+	id string) (a Artifact, _ error) {
+	ctx, cancel := f.gate.WhileWriting(ctx)
+	defer cancel()
+
+	job := f.backlogJob(mv, k, f.config.Flights.Slots(k))
+	got, outcome, err := flight.Do(ctx, job, func(ctx context.Context) (fetchResult, error) {
+		return f.fetchToBacklog(ctx, mv, k, id)
+	})
+	if u, ok := errors.AsType[*gate.UncommittedError](err); ok {
+		return f.openUncommitted(u.Verified)
+	}
+
+	switch {
+	case err != nil:
+		return a, fmt.Errorf("%s %s: %w", mv, k, err)
+	case got.pending != nil:
+		a, err = f.openUncommitted(got.pending)
+		a.Deferred = f.config.Starved() == nil
+	default:
+		a, err = f.openPublished(ctx, got.man, k)
+	}
+	a.Outcome = outcome
+	return a, artifact.NotAbsent(err)
+}
+
+// backlogJob returns the job under which fetchToBacklog runs. It has its own key, because a caller
+// that needs a commit must not join it.
+func (f *Fetcher) backlogJob(mv module.Version, k artifact.Kind, slots fairshare.Taker) flight.Job {
+	return f.config.Flights.Job("backlog "+flight.Key(k, mv), f.config.Flights.Budget(k), slots)
+}
+
+// fetchToBacklog is like ingest, but leaves the commit to CommitPending if the backlog has room.
+func (f *Fetcher) fetchToBacklog(ctx context.Context, mv module.Version, k artifact.Kind,
+	id string) (fetchResult, error) {
+	if item := f.pending.get(k, mv); item != nil {
+		if v, err := f.check(ctx, item); err == nil {
+			return fetchResult{pending: v, bytes: v.Small}, nil
+		}
+	}
+
+	return f.ifAllowed(ctx, mv, k, func(current artifact.Manifest) (fetchResult, error) {
+		if !current.Ref(k).IsZero() || !f.ServesUncommitted(mv.Path) { // either has changed since the request
+			return f.ingest(ctx, mv, k, id, nil)
+		}
+		v, err := f.gate.Verify(ctx, current, k, id)
+		if err != nil {
+			return fetchResult{}, err
+		}
+
+		item := newPendingItem(v)
+		if err := f.pending.save(item); err != nil {
+			f.pending.logOf(item).Info("the client waits for the commit", "err", err)
+			return f.commitItem(ctx, item)
+		}
+		return fetchResult{pending: v, bytes: v.Small}, nil
+	})
+}
+
+// check returns the artifact of an item. If the item was read from disk, check verifies it first,
+// and drops it if it is invalid.
+func (f *Fetcher) check(ctx context.Context, item *pendingItem) (*gate.Verified, error) {
+	if v := item.checked.Load(); v != nil {
+		return v, nil
+	}
+
+	v, err := f.gate.Recheck(ctx, item.Verified)
+	if err != nil {
+		f.dropIfPermanent(item, err)
+		return nil, err
+	}
+	item.checked.Store(v)
+	return v, nil
+}
+
+// dropIfPermanent removes an item from the backlog if err means that it can never be committed.
+func (f *Fetcher) dropIfPermanent(item *pendingItem, err error) {
+	isPermanent := artifact.IsRefusal(err) || errors.Is(err, artifact.ErrPolicy) || errors.Is(err, gate.ErrLost)
+	if isPermanent && f.pending.get(item.Kind, item.Manifest.Module) == item {
+		f.pending.drop(item)
+		f.pending.logOf(item).Info("discarded an uncommitted file", "err", err)
+	}
 }
 
 func (f *Fetcher) openUncommitted(v *gate.Verified) (a Artifact, err error) {
@@ -154,20 +183,14 @@ func (f *Fetcher) openUncommitted(v *gate.Verified) (a Artifact, err error) {
 	}
 
 	if a.File, err = f.config.Store.Open(v.Ref); err != nil {
-		if artifact.IsAbsent(err) || errors.Is(err, artifact.ErrDamaged) {
+		isLost := artifact.IsAbsent(err) || errors.Is(err, artifact.ErrDamaged)
+		if item := f.pending.get(v.Kind, v.Manifest.Module); item != nil && isLost {
 			// The blob is unusable. Forget it, so that the next request fetches it again.
-			f.pending.drop(v)
+			f.pending.drop(item)
 		}
 		return Artifact{}, artifact.NotAbsent(fmt.Errorf("%s %s: %w", v.Manifest.Module, v.Kind, err))
 	}
 	return a, nil
-}
-
-// Pending returns the artifacts that are waiting for a quorum, oldest first.
-func (f *Fetcher) Pending() []*gate.Verified {
-	f.pending.mu.Lock()
-	defer f.pending.mu.Unlock()
-	return slices.Clone(f.pending.items)
 }
 
 // CommitPending commits the pending artifacts whenever there is a quorum, until ctx is done. An
@@ -193,27 +216,70 @@ func (f *Fetcher) CommitPending(ctx context.Context) {
 // CommitOnce tries to commit each pending artifact, and stops early if there is no quorum. It
 // reports whether every artifact was either committed or dropped after a permanent error.
 func (f *Fetcher) CommitOnce(ctx context.Context) bool {
-	needsRetry := false
-	for _, v := range f.Pending() {
-		commitCtx, cancel := context.WithTimeout(ctx, f.config.Flights.Budget(v.Kind))
-		man, err := f.gate.Publish(commitCtx, v)
-		cancel()
-		if err == nil {
-			f.pending.logOf(v).Info("committed a file that was served uncommitted", "first", man.Ref(v.Kind) == v.Ref)
-			f.config.Resolver.UpdateLists(ctx, v.Manifest.Module.Path)
+	var needsRetry, noQuorum atomic.Bool
+	items := f.pending.all()
+	fairshare.Each(len(items), maxBacklogCommits, func(i int) {
+		item := items[i]
+		if !noQuorum.Load() && ctx.Err() == nil {
+			ctx, cancel := context.WithTimeout(ctx, f.config.Flights.Budget(item.Kind))
+			defer cancel()
+
+			if _, err := f.commitItem(ctx, item); errors.Is(err, artifact.ErrNoQuorum) {
+				noQuorum.Store(true)
+			} else if err != nil {
+				f.pending.logOf(item).Info("cannot commit a served file", "err", err)
+			}
 		}
 
-		isPermanent := artifact.IsRefusal(err) || errors.Is(err, artifact.ErrPolicy) || errors.Is(err, gate.ErrLost)
-		if err == nil || isPermanent {
-			f.pending.drop(v)
-			continue
+		if f.pending.get(item.Kind, item.Manifest.Module) == item {
+			needsRetry.Store(true)
 		}
+	})
+	return !needsRetry.Load()
+}
 
-		needsRetry = true
-		if errors.Is(err, artifact.ErrNoQuorum) || ctx.Err() != nil {
-			break
-		}
-		f.pending.logOf(v).Info("cannot commit a served file yet", "err", err)
+// commitItem commits a pending artifact, and removes it from the backlog.
+func (f *Fetcher) commitItem(ctx context.Context, item *pendingItem) (fetchResult, error) {
+	unlock, err := item.committing.Take(ctx)
+	if err != nil {
+		return fetchResult{}, err
 	}
-	return !needsRetry
+	defer unlock()
+
+	man, err := f.publishItem(ctx, item)
+	if v := item.checked.Load(); v != nil && errors.Is(err, artifact.ErrNoQuorum) && f.config.PassThrough {
+		item.noQuorum.Store(true)
+		return fetchResult{}, &gate.UncommittedError{Verified: v, Err: err}
+	}
+	if err != nil {
+		f.dropIfPermanent(item, err)
+		return fetchResult{}, err
+	}
+
+	if item.noQuorum.Load() {
+		f.pending.logOf(item).Info("committed a file that was served uncommitted", "first", man.Ref(item.Kind) == item.Ref)
+	}
+	f.config.Resolver.Published(ctx, man.Module)
+	f.pending.drop(item)
+	return fetchResult{man: man}, nil
+}
+
+// publishItem publishes a pending artifact, unless the rules have come to refuse it.
+func (f *Fetcher) publishItem(ctx context.Context, item *pendingItem) (artifact.Manifest, error) {
+	current, err := f.catalog.Manifest(ctx, item.Manifest.Module)
+	if err != nil || current.Ref(item.Kind) == item.Ref {
+		return current, err
+	}
+	if f.config.Private.IsPrivate(current.Module.Path) {
+		return current, fmt.Errorf("the module has become private: %w", artifact.ErrPolicy)
+	}
+	if err := f.config.Guard.MayStore(ctx, current, item.Kind); err != nil {
+		return current, err
+	}
+
+	v, err := f.check(ctx, item)
+	if err != nil {
+		return current, err
+	}
+	return f.gate.Publish(ctx, v)
 }

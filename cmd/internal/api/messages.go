@@ -12,6 +12,7 @@ import (
 
 	"modmirror/cmd/internal/api/edges"
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/fetch"
 	"modmirror/mirror/remote/edge"
 	"modmirror/mirror/remote/feed"
 	"modmirror/mirror/store/upkeep"
@@ -142,6 +143,8 @@ type Status struct {
 	Garbage   Garbage          `json:"garbage"`
 	Databases []Database       `json:"databases"`
 	OwnSumDB  *own.Status      `json:"ownSumDB,omitempty"`
+
+	Backlog fetch.Backlog `json:"backlog"` // files that this node has yet to commit
 
 	Scrub  upkeep.ScrubReport  `json:"scrub"`
 	Cache  *upkeep.CacheStatus `json:"cache,omitempty"`  // nil unless --cache-size is set

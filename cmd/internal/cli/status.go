@@ -82,6 +82,10 @@ func printStatus(w io.Writer, s api.Status) error {
 	row("modmirror", "%s, up %s", s.Version, time.Since(s.Started).Round(time.Second))
 	row("ready", "%s", s.Ready)
 	row("writes", "%s", s.Writes)
+	if b := s.Backlog; b.Files > 0 {
+		row("backlog", "%s (%s) not committed, the oldest for %v",
+			artifact.Count(b.Files, "file"), disk.Size(b.Bytes), b.Age().Round(time.Second))
+	}
 	for _, p := range s.Problems {
 		row("PROBLEM", "%s", p)
 	}

@@ -58,6 +58,8 @@ type Cluster struct {
 	OnLoss     string // behaviour without a quorum: LossPassThrough or LossFail
 	PullLimit  Rate
 	NoUpstream bool
+	// AsyncCommit serves new public versions before their commit.
+	AsyncCommit bool
 
 	WANLimit    Bandwidth
 	WANSchedule Schedule
@@ -107,6 +109,8 @@ func (c *Cluster) zoneFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&c.Profile, "raft-profile", replicate.ProfileAuto,
 		"`auto|lan|wan`: Raft timeouts; auto chooses by the round-trip time between voters")
 	fs.BoolVar(&c.NoUpstream, "no-upstream", false, "this node has no upstream access; other nodes fetch for it")
+	fs.BoolVar(&c.AsyncCommit, "async-commit", false,
+		"serve a new public version once it is verified and on this node's disk, and commit it in the background")
 	fs.Var(&c.WANLimit, "wan-limit",
 		"`bandwidth` for background copies from other zones, such as 20MB or 200mbit per second (default: no limit)")
 	fs.Var(&c.WANSchedule, "wan-schedule",
@@ -180,6 +184,10 @@ func (c *Cluster) validate() error {
 		return Errorf("--no-upstream: no other node can fetch for this one; set --join, or --offline to serve stored modules only")
 	case c.OnLoss != LossPassThrough && c.OnLoss != LossFail:
 		return Errorf("--on-quorum-loss %q: want %s or %s", c.OnLoss, LossPassThrough, LossFail)
+	case c.AsyncCommit && c.OnLoss == LossFail:
+		return Errorf("--async-commit serves uncommitted versions, which --on-quorum-loss fail forbids; remove one of them")
+	case c.AsyncCommit && c.NoUpstream:
+		return Errorf("--async-commit needs upstream access, which --no-upstream rules out; remove one of them")
 	}
 
 	if _, err := peer.ParseSeeds(c.Join); err != nil {

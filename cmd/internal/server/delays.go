@@ -87,6 +87,11 @@ func (r *reporter) findDelays(ctx context.Context) (all []delay) {
 			"writes to the disk have been slow for 5 minutes, so other nodes fetch in its place; check the disk")
 	}
 
+	if n.mirror.Fetcher().Backlog().Age() > 10*time.Minute {
+		reportAfter(0, "behind", "served files have been uncommitted for 10 minutes, and may exist only on this node; "+
+			"check the quorum, the links to the voters, and the node's log")
+	}
+
 	others := n.members.Reachable()
 	for _, db := range n.databases {
 		st, err := db.Status(ctx)

@@ -144,6 +144,11 @@ func mirrorConfig(n *mirrorLayer) mirror.Config {
 		c.Upstream = cluster.NoUpstream{}
 	}
 
+	if n.config.Cluster.AsyncCommit && n.edge == nil {
+		// A node with a full disk or an unreachable upstream leaves the fetch to its peers.
+		c.AsyncCommit = func(mv module.Version) bool { return n.cluster.Owners.Of(mv.String()).Eligible }
+	}
+
 	if n.backup != nil {
 		n.backup.configureMirror(&c)
 	}

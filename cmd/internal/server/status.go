@@ -83,6 +83,7 @@ func (r *reporter) status(ctx context.Context) api.Status {
 	}
 
 	s.Disk = r.n.disk.Status()
+	s.Backlog = r.n.mirror.Fetcher().Backlog()
 	s.Garbage = r.garbageStatus()
 	s.Scrub = r.n.mirror.Fetcher().Syncer.Report()
 	s.Edges = r.n.edges.List(ctx)

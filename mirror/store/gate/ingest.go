@@ -54,26 +54,8 @@ func (g *Gate) Ingest(ctx context.Context, current artifact.Manifest, k artifact
 	}
 	defer in.endSpread()
 	defer in.unreserve()
-	early := g.newEarlyFetch(ctx, mv, k, current)
-	defer early.stop()
-
-	var err error
-	if in.man, err = g.getRecord(ctx, mv, current, early, requestID); err != nil {
+	if err := in.fetchWithRecord(ctx, current); err != nil {
 		return current, nil, err
-	}
-	fault.Point(fault.RecordKnown)
-
-	done, err := early.deliver(ctx, in)
-	if !done {
-		err = g.config.Upstream.Fetch(ctx, mv, k, func(body io.Reader, size int64, source string) error {
-			return in.accept(ctx, body, size, source)
-		})
-	}
-	if err != nil {
-		return current, nil, artifact.ExplainTimeout(ctx, g.log, "the upstream", err)
-	}
-	if in.ref.IsZero() {
-		return current, nil, fmt.Errorf("no upstream returned this file: %w", artifact.ErrUnavailable)
 	}
 
 	if in.want == in.ref {
@@ -102,4 +84,31 @@ func (g *Gate) Ingest(ctx context.Context, current artifact.Manifest, k artifact
 	}
 	in.reportStored(start)
 	return published, in.data, nil
+}
+
+// fetchWithRecord takes an artifact from the upstream through steps 1 to 4.
+func (in *intake) fetchWithRecord(ctx context.Context, current artifact.Manifest) error {
+	g, mv, k := in.gate, current.Module, in.kind
+	early := g.newEarlyFetch(ctx, mv, k, current)
+	defer early.stop()
+
+	var err error
+	if in.man, err = g.getRecord(ctx, mv, current, early, in.requestID); err != nil {
+		return err
+	}
+	fault.Point(fault.RecordKnown)
+
+	done, err := early.deliver(ctx, in)
+	if !done {
+		err = g.config.Upstream.Fetch(ctx, mv, k, func(body io.Reader, size int64, source string) error {
+			return in.accept(ctx, body, size, source)
+		})
+	}
+	if err != nil {
+		return artifact.ExplainTimeout(ctx, g.log, "the upstream", err)
+	}
+	if in.ref.IsZero() {
+		return fmt.Errorf("no upstream returned this file: %w", artifact.ErrUnavailable)
+	}
+	return nil
 }

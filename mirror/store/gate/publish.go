@@ -17,7 +17,8 @@ type Verified struct {
 	Manifest artifact.Manifest // holds only the record and its sums
 	Ref      artifact.Ref
 	// Small holds the artifact's contents. It is nil for a blob, which must be read from the store.
-	Small []byte
+	Small  []byte
+	Source string // where the artifact came from; may be empty
 }
 
 // UncommittedError means that a verified artifact is not committed, because there is no quorum.
@@ -30,7 +31,7 @@ func (e *UncommittedError) Error() string { return e.Err.Error() }
 func (e *UncommittedError) Unwrap() error { return e.Err }
 
 func (in *intake) verified() *Verified {
-	v := &Verified{Kind: in.kind, Manifest: in.man, Ref: in.ref, Small: in.data}
+	v := &Verified{Kind: in.kind, Manifest: in.man, Ref: in.ref, Small: in.data, Source: in.source}
 	if in.kind.IsBlob(in.ref.Size) {
 		v.Small = nil
 	}
@@ -48,6 +49,7 @@ func (g *Gate) Publish(ctx context.Context, v *Verified) (artifact.Manifest, err
 		man:       v.Manifest,
 		ref:       v.Ref,
 		data:      v.Small,
+		source:    v.Source,
 		requestID: "pending",
 	}
 	defer in.endSpread()
@@ -66,7 +68,12 @@ func (g *Gate) Publish(ctx context.Context, v *Verified) (artifact.Manifest, err
 		}
 	}
 
-	return in.publish(ctx)
+	start := time.Now()
+	published, err := in.publish(ctx)
+	if err == nil && published.Ref(v.Kind) == v.Ref {
+		in.reportStored(start)
+	}
+	return published, err
 }
 
 // publish waits for the peers to acknowledge their copies, and then commits the artifact.
