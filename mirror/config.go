@@ -11,6 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/mod/module"
 
+	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/flight"
 	"modmirror/mirror/base/retry"
@@ -87,6 +88,7 @@ type Config struct {
 
 	// All of these may be nil. The functions must not block.
 	Ledger    Ledger
+	ShareHint func(artifact.Hint)                              // calls [Mirror.Hinted] on the peers
 	Requested func(module.Version)                             // called for each zip served to a client
 	Answered  func(r *http.Request, id, class, outcome string) // called after each request
 	// RefusalLink returns the URL of the web page that explains why a version is refused, as the

@@ -122,6 +122,15 @@ func New(c Config) (*Mirror, error) {
 	}
 	resolver := newResolver(&c, flights, events, openZip)
 
+	prefetcher := prefetch.New(prefetch.Config{
+		Fetch:   func(r fetch.PrefetchRequest) ([]byte, artifact.Outcome, error) { return fetcher.FetchAhead(r) },
+		Share:   c.ShareHint,
+		Flights: flights,
+		Private: c.Private,
+		Metrics: c.Metrics,
+		Off:     c.Upstream == nil || c.NoLookAhead,
+	})
+
 	guard := newGuard(&c, resolver)
 	fetcher, err = fetch.New(fetch.Config{
 		Upkeep:      c.Upkeep,
@@ -139,6 +148,7 @@ func New(c Config) (*Mirror, error) {
 		Load:        metrics,
 		RetryFor:    c.Retry.Window,
 		PassThrough: c.OnQuorumLoss == passThrough,
+		Verified:    prefetcher.Verified,
 		AsyncCommit: c.AsyncCommit,
 		CheckSpace:  c.CheckSpace,
 		Starved:     c.Starved,
@@ -160,13 +170,6 @@ func New(c Config) (*Mirror, error) {
 		Starved:    c.Starved,
 		ClientWait: flights.ClientWait,
 		Retry:      c.Retry,
-	})
-	prefetcher := prefetch.New(prefetch.Config{
-		Fetch:   fetcher.FetchAhead,
-		Flights: flights,
-		Private: c.Private,
-		Metrics: c.Metrics,
-		Off:     c.Upstream == nil || c.NoLookAhead,
 	})
 
 	m := &Mirror{
@@ -263,6 +266,9 @@ func (m *Mirror) Sources() *fetch.Sources { return m.sources }
 func (m *Mirror) FetchForPeer(ctx context.Context, mv module.Version, k artifact.Kind) (artifact.Manifest, error) {
 	return m.fetcher.FetchForPeer(ctx, mv, k)
 }
+
+// Hinted calls [prefetch.Prefetcher.Hinted].
+func (m *Mirror) Hinted(h artifact.Hint) { m.prefetcher.Hinted(h) }
 
 // QueryForPeer calls [resolve.Resolver.QueryForPeer], refusing modules that are not served here.
 func (m *Mirror) QueryForPeer(ctx context.Context, op artifact.Op, path, query string) (artifact.Answer, error) {

@@ -165,6 +165,10 @@ func (m *Mirror) openOnce(ctx context.Context, rd *reader, req artifact.Request)
 		c, err = m.openVersions(ctx, rd, req)
 	}
 
+	if artifact.IsAbsent(err) {
+		m.prefetcher.NotFound(ctx, req)
+	}
+
 	// A fetch can take minutes, so check that the credential is still valid.
 	if err == nil && c.Outcome != artifact.OutcomeHit {
 		err = rd.watch.Check()
@@ -306,13 +310,14 @@ func (m *Mirror) getAndPrefetch(ctx context.Context, req artifact.Request, id st
 	}
 
 	var run *prefetch.Run
+	file := prefetch.File{Module: req.Module, Kind: req.Kind}
 	if !req.CachedOnly {
-		run = m.prefetcher.Asked(ctx, prefetch.File{Module: req.Module, Kind: req.Kind}, !man.Ref(req.Kind).IsZero())
+		run = m.prefetcher.Asked(ctx, file, !man.Ref(req.Kind).IsZero())
 	}
 
 	a, err := m.fetcher.Get(ctx, req, man, id)
-	if err == nil && req.Kind == artifact.Mod && (!a.Uncommitted || a.Deferred) {
-		m.prefetcher.Served(run, req.Module, a.Bytes)
+	if err == nil && (!a.Uncommitted || a.Deferred) {
+		m.prefetcher.Served(run, file, a.Bytes)
 	}
 	return a, err
 }

@@ -2,10 +2,12 @@ package mirror
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/mod/module"
 
@@ -55,22 +57,23 @@ func TestLookAheadFollowsVersionSelection(t *testing.T) {
 	g := newRig(t)
 	g.graph("old 1.16: b", "b 1.16: c", "c: d", "d 1.21: x", "x:", "new 1.17: e", "e 1.16: f", "f:")
 	g.want(modPath("old"), 200, "")
-	g.await("b", "c", "d") // follows only go.mod files older than go 1.17
+	g.await("b", "c", "d", "x") // below a go.mod older than go 1.17, nothing is pruned
 	g.want(modPath("new"), 200, "")
 	g.settle()
-	for _, name := range []string{"e", "f", "x"} {
+	for _, name := range []string{"e", "f"} {
 		if n := g.up.Count(modPath(name)); n != 0 {
 			t.Errorf("%s was fetched %d times; the go command does not read it", name, n)
 		}
 	}
 	g.want(modPath("b"), 200, "example.com/b")
 	g.want(modPath("c"), 200, "example.com/c")
+	g.await("e") // a client that loads a graph probably has it in its own go.mod
 	for _, name := range []string{"old", "b", "c", "d", "new"} {
 		if n := g.up.Count(modPath(name)); n != 1 {
 			t.Errorf("%s was fetched %d times, want once", name, n)
 		}
 	}
-	for end, want := range map[string]float64{"fetched": 3, "useful": 2, "useless": 0, "failed": 0, "dropped": 0} {
+	for end, want := range map[string]float64{"fetched": 5, "useful": 2, "useless": 0, "failed": 0, "dropped": 0} {
 		if got := g.metric("look_ahead_total", end); got != want {
 			t.Errorf("look-aheads that were %s: %v, want %v", end, got, want)
 		}
@@ -250,7 +253,61 @@ func (g *rig) mayPrefetch(mv module.Version) (fetched bool) {
 			return nil, artifact.OutcomeFetched, nil
 		}})
 	defer p.Stop()
-	p.Served(p.Asked(g.t.Context(), modFile(helloV), false), helloV, fmt.Appendf(nil, "module m\nrequire %s %s\n", mv.Path, mv.Version))
+	p.Served(p.Asked(g.t.Context(), modFile(helloV), false), modFile(helloV), fmt.Appendf(nil, "module m\nrequire %s %s\n", mv.Path, mv.Version))
 	p.Wait()
 	return fetched
+}
+
+func TestLookAheadDoesNotWaitForCommits(t *testing.T) {
+	c := newCluster(t, 1)
+	n := c.nodes[0]
+	n.graph("a 1.16: b", "b 1.16: c", "c:")
+
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	c.set(func() {
+		c.before = func(int, artifact.Publication) {
+			if err := c.up.Await(ctx, modPath("c"), 1); err != nil {
+				t.Errorf("the last go.mod was not fetched before the first commit: %v", err)
+			}
+		}
+	})
+	n.want(modPath("a"), 200, "")
+	n.prefetcher.Wait()
+}
+
+func TestLookAheadRecognizesCommands(t *testing.T) {
+	for _, tt := range []struct{ name, requests, want string }{
+		{"a single info", "a.info", ""},
+		{"a single zip", "a.zip", ""},
+		{"go get", "search a.info", "a.mod a.zip b.mod"},
+		{"go get checks retractions", "search a.info c.info", "a.mod a.zip b.mod c.mod"},
+		{"go build", "a.zip a.mod", "b.mod"},
+		{"go build, next import", "a.zip a.mod b.zip", "b.mod c.mod"},
+		{"go build, at the end", "a.zip a.mod b.zip a.info", "b.info b.mod c.mod"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			g := newRig(t)
+			g.graph("a 1.21: b", "b 1.21: c", "c 1.21:")
+			path := func(file string) string { return "/example.com/" + file[:1] + "/@v/v1.0.0" + file[1:] }
+			for file := range strings.FieldsSeq(tt.requests) {
+				if file == "search" {
+					g.want("/example.com/@v/list", 404, "")
+				} else {
+					g.want(path(file), 200, "")
+				}
+				g.settle()
+			}
+
+			var got []string
+			for file := range strings.FieldsSeq("a.info a.mod a.zip b.info b.mod b.zip c.info c.mod c.zip") {
+				if g.up.Count(path(file)) > 0 && !strings.Contains(tt.requests, file) {
+					got = append(got, file)
+				}
+			}
+			if strings.Join(got, " ") != tt.want {
+				t.Errorf("prefetched %q, want %q", got, tt.want)
+			}
+		})
+	}
 }

@@ -44,6 +44,12 @@ type Answer struct {
 	From string // the name of the peer, for messages; QueryForPeer leaves it empty
 }
 
+// Hint tells a peer about a client's request for a public module, so that the peer can prefetch.
+type Hint struct {
+	Client string `json:"client"`
+	Path   string `json:"path"` // see [Request.Path]
+}
+
 // maxPath is the maximum length of a request path in bytes.
 const maxPath = 2 << 10
 

@@ -119,6 +119,7 @@ type Config struct {
 	// AsyncCommit reports whether this node fetches a public version itself, and serves it before the
 	// commit; see [artifact.Request.Async]. It may be nil, and needs PassThrough.
 	AsyncCommit func(module.Version) bool
+	Verified    func(module.Version, artifact.Kind, []byte) // see [gate.Config]
 
 	Events  *gate.Reporter
 	Log     *slog.Logger
@@ -214,6 +215,7 @@ func (f *Fetcher) gateConfig() gate.Config {
 		Condemn: func(ctx context.Context, d artifact.Digest, why error) {
 			_, _ = f.Syncer.Condemn(ctx, d, upkeep.ByPeer, why)
 		},
+		Verified:   c.Verified,
 		Forged:     f.reportForged,
 		Admissions: c.Flights.MaxZipFetches,
 		Checks:     c.Flights.Checks,

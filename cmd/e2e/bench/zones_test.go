@@ -22,7 +22,8 @@ const (
 	zoneRoundTrip     = 80 * time.Millisecond
 
 	// zonesRoots lead to about 60 modules.
-	zonesRoots = "github.com/gin-gonic/gin@v1.10.0,github.com/spf13/cobra@v1.10.2,github.com/spf13/viper@v1.21.0"
+	zonesRoots = "github.com/spf13/cobra@v1.10.2,github.com/spf13/viper@v1.21.0,go.uber.org/zap@v1.27.0," +
+		"github.com/labstack/echo/v4@v4.13.3,github.com/jackc/pgx/v5@v5.7.2,github.com/redis/go-redis/v9@v9.7.0"
 
 	asyncFlag = "--async-commit"
 )

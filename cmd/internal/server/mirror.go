@@ -32,12 +32,13 @@ type mirrorLayer struct {
 	edge     *edgeFeature // nil unless this node is an edge
 
 	mirror  *mirror.Mirror
+	hints   *cluster.Hints
 	evictor *upkeep.Evictor
 	eraser  *upkeep.Eraser
 }
 
 func openMirrorLayer(rules *ruleLayer) (_ *mirrorLayer, err error) {
-	n := &mirrorLayer{ruleLayer: rules}
+	n := &mirrorLayer{ruleLayer: rules, hints: rules.cluster.NewHints()}
 
 	if n.backup, err = openBucketFeature(n.storeLayer); err != nil {
 		return nil, err
@@ -72,7 +73,8 @@ func openMirrorLayer(rules *ruleLayer) (_ *mirrorLayer, err error) {
 
 	f := m.Fetcher()
 	n.parts.add(part{run: f.Garbage.Run}, part{run: f.Syncer.Run}, part{run: f.Syncer.Scrubber().Run})
-	n.parts.onRun(n.evictor.Run, n.eraser.Run, m.Repacked().Run, f.CommitPending)
+	n.parts.onRun(n.evictor.Run, n.eraser.Run, m.Repacked().Run, f.CommitPending, n.hints.Run)
+	n.hints.Handle(m.Hinted)
 
 	return n, nil
 }
@@ -129,6 +131,7 @@ func mirrorConfig(n *mirrorLayer) mirror.Config {
 		Starved:      func() error { return cmp.Or(n.replica.WritesPaused(), n.replica.Leaderless()) },
 		QuorumLost:   n.cluster.QuorumLost,
 		Ledger:       n.recorder,
+		ShareHint:    n.hints.Send,
 		Requested:    n.markRequested,
 		Answered:     accessNote(n.config.AccessLog),
 		RefusalLink:  refusalLink,

@@ -20,6 +20,7 @@ const (
 	maxRunBytes = 1 << 20
 
 	versionBytes          = 200 // memory use per version, excluding its strings
+	requirementBytes      = 16  // memory use per requirement
 	minMatches            = 3   // number of matching requests needed to recognize a pattern
 	predictionsPerRequest = 4   // number of entries to predict per entry already requested
 )
@@ -29,6 +30,10 @@ type File struct {
 	Module module.Version
 	Kind   artifact.Kind
 }
+
+// isHostProbe reports whether f stands for a request in which the module path is only a host, such
+// as github.com/@v/list. The go command sends one when it searches for the module of a package.
+func (f File) isHostProbe() bool { return f.Kind == 0 }
 
 // Run tracks the recent requests of one client, and predicts which artifacts it will request next.
 //
@@ -40,15 +45,22 @@ type File struct {
 //	go mod download      go.mod files of the graph       infos of its own requirements  zips, in the same order
 //	go list -m all       go.mod files of the graph       infos of the build list
 //	go build             zips, each with its go.mod      infos, in the same order
+//	go mod tidy          zips, each with its go.mod      go.mod files of the graph
+//	go get, go install   each prefix of the package      the module's info, go.mod, zip  like go build
 //
 // A request does not reveal which command sent it. So a Run works like the read-ahead of a file
 // system: it predicts the next entries of a list only after the client has begun to walk that list.
-// It never predicts a zip for a client that has asked for none. If a client stops partway through a
-// list, at most maxPredictions predictions are wasted.
+// If a client stops partway through a list, at most maxPredictions predictions are wasted.
+//
+// The client's own go.mod is unknown, but it probably lists the highest version of each module that
+// its dependencies require. A Run predicts the go.mod files of these versions. They are small, and
+// bring the checksum record for which a zip would otherwise wait.
 //
 // A Run does no I/O and reads no clock. The zero value is ready to use, and safe for concurrent
 // use.
 type Run struct {
+	sharing sharing
+
 	mu       sync.Mutex // guards the fields below
 	versions map[module.Version]*runVersion
 	bytes    int
@@ -61,8 +73,11 @@ type Run struct {
 
 	// listsAll is true if the client seems to be walking the whole build list. We assume so once it
 	// requests the info of a dependency whose go.mod it has not loaded.
-	listsAll     bool
-	modsAfterZip int // number of go.mod files that were requested after their zip
+	listsAll  bool
+	building  bool // whether the client has requested a go.mod after its zip
+	resolving bool // whether the client has searched for the module of a package
+	// probedHost is the host of that package, until the module's zip is requested or predicted.
+	probedHost string
 }
 
 // runVersion is the state of a module version in a Run.
@@ -70,7 +85,11 @@ type runVersion struct {
 	module.Version
 	requested, predicted kindSet
 
-	loaded   bool // whether the version is in Run.graph
+	read     bool // whether the go.mod has been read into the next two fields
+	pruned   bool
+	requires []*runVersion
+
+	loaded   bool // whether the client reads the go.mod to load its module graph
 	selected bool // whether the version is in Run.build
 	// transitive is true if the version is required through a go.mod without graph pruning. The
 	// main module's go.mod need not list such a version.
@@ -88,6 +107,11 @@ func (s *kindSet) add(k artifact.Kind)     { *s |= 1 << k }
 func (r *Run) Asked(f File) []File {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
+	if f.isHostProbe() {
+		r.resolving, r.probedHost = true, strings.Clone(f.Module.Path)
+		return nil
+	}
 
 	v := r.version(f.Module)
 	if v == nil || v.requested.has(f.Kind) {
@@ -109,15 +133,14 @@ func (r *Run) Asked(f File) []File {
 func (r *Run) afterMod(v *runVersion) []File {
 	switch {
 	case v.requested.has(artifact.Zip):
-		r.modsAfterZip++
-	case v.requested.has(artifact.Info):
+		r.building = true
+	case v.requested.has(artifact.Info) && !r.resolving:
 		return predictNext(r.build, v, artifact.Mod)
-	default:
+	case !v.requested.has(artifact.Info):
 		v.loaded = true
 		r.graph = append(r.graph, v)
-		r.addToBuild(v)
 	}
-	return nil
+	return append(r.follow(v), r.guessMods()...)
 }
 
 // afterInfo predicts the infos that follow the info of v. The client requests infos in the order of
@@ -125,9 +148,29 @@ func (r *Run) afterMod(v *runVersion) []File {
 // its main module.
 func (r *Run) afterInfo(v *runVersion) []File {
 	if v.requested.has(artifact.Zip) {
-		return predictNext(r.zips, v, artifact.Info)
+		return r.afterBuildInfo(v)
 	}
+	return append(r.afterListedInfo(v), r.afterResolvedInfo(v)...)
+}
 
+// afterBuildInfo predicts the infos of the zips. The go command requests most of them one at a time.
+func (r *Run) afterBuildInfo(v *runVersion) []File {
+	if r.building {
+		return markPredicted(r.zips, artifact.Info)
+	}
+	return predictNext(r.zips, v, artifact.Info)
+}
+
+// afterResolvedInfo predicts the go.mod in which "go get" looks for retractions. During the search
+// for a module, most infos do not exist, so [Run.Exists] predicts instead.
+func (r *Run) afterResolvedInfo(v *runVersion) []File {
+	if !r.resolving || r.probedHost != "" {
+		return nil
+	}
+	return markPredicted([]*runVersion{v}, artifact.Mod)
+}
+
+func (r *Run) afterListedInfo(v *runVersion) []File {
 	r.infos = append(r.infos, v)
 	r.listsAll = r.listsAll || v.selected && !v.loaded
 	if r.listsAll {
@@ -142,42 +185,100 @@ func (r *Run) afterInfo(v *runVersion) []File {
 // it is probably "go mod download", which continues with the next zips. Otherwise it is probably
 // "go build", which continues with the go.mod of v.
 func (r *Run) afterZip(v *runVersion) []File {
+	r.probedHost = ""
 	if v.requested.has(artifact.Info) {
 		return predictNext(r.infos, v, artifact.Zip)
 	}
 
 	r.zips = append(r.zips, v)
-	if r.modsAfterZip < minMatches {
+	return append(r.follow(v), r.guessMods()...)
+}
+
+// needs reports whether the arrival of f may lead to predictions.
+func (r *Run) needs(f File) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	v := r.versions[f.Module]
+	if v == nil || !(v.requested | v.predicted).has(f.Kind) {
+		return false
+	}
+	return f.Kind == artifact.Mod && !v.read || f.Kind == artifact.Info && r.probedHost != ""
+}
+
+// Exists records that the info of mv has been found. If the client is searching for a package, it
+// will load that version, so Exists predicts its other files.
+func (r *Run) Exists(mv module.Version) []File {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	v := r.versions[mv]
+	if v == nil || !strings.HasPrefix(mv.Path, r.probedHost+"/") {
 		return nil
 	}
-	return markPredicted([]*runVersion{v}, artifact.Mod)
+
+	r.probedHost = ""
+	v.loaded = true
+	found := []*runVersion{v}
+	return append(markPredicted(found, artifact.Zip), markPredicted(found, artifact.Mod)...)
 }
 
 // Requires records the requirements in the go.mod of mv, and whether that file enables graph
-// pruning (go.dev/ref/mod#graph-pruning). It reports whether the client is likely to load the
-// requirements. A client that is listing or building modules does not: it reads only the go
-// directive.
-func (r *Run) Requires(mv module.Version, list []module.Version, pruned bool) bool {
+// pruning (go.dev/ref/mod#graph-pruning). It returns the go.mod files that will probably follow.
+func (r *Run) Requires(mv module.Version, list []module.Version, pruned bool) []File {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
 	parent := r.versions[mv]
-	if parent == nil {
-		return true
+	if parent == nil || parent.read {
+		return nil
 	}
-	if !parent.loaded {
-		isListing := r.listsAll && parent.selected
-		isBuilding := r.modsAfterZip >= minMatches
-		return !isListing && !isBuilding
+	if !parent.isUsed() && r.bytes > maxRunBytes/2 {
+		return nil // leave room for the versions that the client does use
 	}
 
+	parent.read, parent.pruned = true, pruned
 	for _, required := range list {
-		if v := r.version(required); v != nil {
-			v.transitive = v.transitive || parent.transitive || !pruned
-			r.addToBuild(v)
+		if v := r.version(required); v != nil && r.bytes < maxRunBytes {
+			parent.requires = append(parent.requires, v)
+			r.bytes += requirementBytes
 		}
 	}
-	return true
+	return append(r.follow(parent), r.guessMods()...)
+}
+
+// isUsed reports whether the client loads the graph below v, or builds packages of v. A client that
+// lists modules does neither: it reads only the go directive.
+func (v *runVersion) isUsed() bool {
+	return v.loaded || v.transitive || v.requested.has(artifact.Zip) && !v.requested.has(artifact.Info)
+}
+
+// follow adds a used version and its requirements to the build list. It returns the go.mod files
+// that the client must load: all that can be reached through a go.mod without graph pruning.
+func (r *Run) follow(parent *runVersion) (files []File) {
+	if !parent.isUsed() {
+		return nil
+	}
+
+	r.addToBuild(parent)
+	loadsAll := parent.transitive || parent.loaded && !parent.pruned
+	for _, v := range parent.requires {
+		r.addToBuild(v)
+		if loadsAll && !v.transitive {
+			v.transitive = true
+			files = append(files, markPredicted([]*runVersion{v}, artifact.Mod)...)
+			files = append(files, r.follow(v)...)
+		}
+	}
+	return files
+}
+
+// guessMods predicts the go.mod files of the build list, once the client behaves like a go command.
+func (r *Run) guessMods() []File {
+	if !r.building && !r.resolving && len(r.graph) < minMatches {
+		return nil
+	}
+	return markPredicted(r.build, artifact.Mod)
 }
 
 // version returns the entry for mv, creating it if necessary. It returns nil if mv is new and the

@@ -5,10 +5,8 @@
 // fetches them concurrently. Infos, zips and further go.mod files are fetched when a [Run] finds a
 // pattern in a client's requests.
 //
-// Prefetching respects graph pruning (go.dev/ref/mod#graph-pruning). If a go.mod declares go 1.17
-// or later, the go command does not load its requirements, so they are not prefetched. The
-// exception is a newer go.mod that is reached through an older one. That is rare (1 of 27 in a
-// measured graph) and is left to the client.
+// A commit can take much longer than a download. So a go.mod is read before its commit, and a file
+// that only waits for its commit does not count as a running fetch.
 //
 // Prefetching does not delay clients. It has its own small concurrency limit, pauses while many
 // client fetches are running, and drops its queue when requests stop. Prefetched files are verified
@@ -18,6 +16,7 @@ package prefetch
 
 import (
 	"context"
+	"strings"
 	"sync"
 	"time"
 
@@ -37,6 +36,7 @@ import (
 
 const (
 	maxFetches    = 16               // maximum number of concurrent fetches
+	maxInFlight   = 64               // the same, including the files that wait for their commit
 	maxQueued     = 2048             // maximum number of queued files; more are dropped
 	idleAfter     = 10 * time.Second // the queue is dropped after this time without a client's request
 	keyCacheBytes = 3 << 20          // size limit of the caches Prefetcher.seen and demand.requested
@@ -52,6 +52,7 @@ type Config struct {
 	Flights *flight.Group
 	Private *private.List         // if nil, all modules are public
 	Metrics prometheus.Registerer // may be nil
+	Share   func(artifact.Hint)   // sends a hint to the peers without blocking; may be nil
 	Off     bool                  // fetch nothing
 }
 
@@ -72,10 +73,11 @@ type Prefetcher struct {
 	// parseMu is held while a go.mod is parsed, so that parsing uses at most one CPU core.
 	parseMu sync.Mutex
 
-	mu      sync.Mutex // guards queue, active and running.Add
-	queue   []queuedFile
-	active  int // running fetches
-	running sync.WaitGroup
+	mu       sync.Mutex // guards the fields below, and running.Add
+	queue    []queuedFile
+	active   int           // files in flight
+	fetching map[File]bool // the files in flight that are not verified yet
+	running  sync.WaitGroup
 
 	stopCtx context.Context // cancelled by Stop
 	stop    context.CancelFunc
@@ -83,8 +85,7 @@ type Prefetcher struct {
 
 type queuedFile struct {
 	File
-	// inGraph is true if the file is a go.mod whose requirements the client will load too.
-	inGraph bool
+	run *Run // the run that predicted the file
 }
 
 // New returns a Prefetcher. The caller must call Stop and then Wait.
@@ -98,11 +99,15 @@ func New(c Config) *Prefetcher {
 	}
 	metrics.MustRegister(c.Metrics)
 
+	if c.Share == nil {
+		c.Share = func(artifact.Hint) {}
+	}
 	p := &Prefetcher{
 		config:     c,
 		demand:     newDemand(results),
 		results:    results,
-		slots:      make(task.Semaphore, maxFetches),
+		slots:      make(task.Semaphore, maxInFlight),
+		fetching:   map[File]bool{},
 		parseSlots: make(task.Semaphore, maxParses),
 		seen:       lru.New[string, bool](keyCacheBytes),
 		runs:       lru.New[string, *Run](maxRuns * maxRunBytes),
@@ -133,16 +138,21 @@ func (p *Prefetcher) Asked(ctx context.Context, f File, published bool) *Run {
 		return nil
 	}
 
-	var files []queuedFile
-	for _, next := range run.Asked(f) {
-		if p.isNew(next) {
-			files = append(files, queuedFile{File: next})
-		}
+	if p.isPublic(f.Module.Path) {
+		p.share(fairshare.Client(ctx), run.sharing.requestedHere(f))
 	}
-
-	p.enqueue(files)
+	p.enqueue(run, run.Asked(f))
 	p.dispatch()
 	return run
+}
+
+// NotFound records a request that got 404, if it shows that the client is searching for the module
+// of a package.
+func (p *Prefetcher) NotFound(ctx context.Context, req artifact.Request) {
+	isSearch := req.Op != artifact.OpArtifact || req.Kind == artifact.Info
+	if isSearch && !req.CachedOnly && !strings.Contains(req.Module.Path, "/") {
+		p.Asked(ctx, File{Module: module.Version{Path: req.Module.Path}}, false)
+	}
 }
 
 // runOf returns the [Run] of a client, or nil. If renew is true, it creates the Run if necessary
@@ -164,8 +174,11 @@ func (p *Prefetcher) runOf(client string, renew bool) *Run {
 // mayFetch reports whether mv is public and valid. A go.mod can require versions that would be
 // invalid in a request.
 func (p *Prefetcher) mayFetch(mv module.Version) bool {
-	return module.Check(mv.Path, mv.Version) == nil && artifact.IsCanonical(mv) &&
-		artifact.HasPublicHost(mv.Path) && !p.config.Private.IsHidden(mv.Path)
+	return module.Check(mv.Path, mv.Version) == nil && artifact.IsCanonical(mv) && p.isPublic(mv.Path)
+}
+
+func (p *Prefetcher) isPublic(path string) bool {
+	return artifact.HasPublicHost(path) && !p.config.Private.IsHidden(path)
 }
 
 // isNew reports whether f may be fetched and was not queued recently.
@@ -174,11 +187,25 @@ func (p *Prefetcher) isNew(f File) bool {
 	return !seen && p.mayFetch(f.Module)
 }
 
-// Served queues the requirements of a go.mod that is being sent to a client. It does not block. It
-// skips the go.mod of a private module. That file may require internal modules that are not
-// configured as private, and fetching them would reveal their paths to a public upstream.
-func (p *Prefetcher) Served(run *Run, mv module.Version, goMod []byte) {
-	if run == nil || !p.mayFetch(mv) {
+// Verified is called when this node has verified a file from the upstream, before the commit. It
+// does not block.
+func (p *Prefetcher) Verified(mv module.Version, k artifact.Kind, content []byte) {
+	f := File{Module: mv, Kind: k}
+	for _, client := range p.runs.Keys(func(string) bool { return true }) {
+		p.Served(p.runOf(client, false), f, content)
+	}
+
+	p.mu.Lock()
+	delete(p.fetching, f)
+	p.mu.Unlock()
+	p.dispatch()
+}
+
+// Served queues the files that follow from a verified info or go.mod. It does not block. It skips
+// the go.mod of a private module. That file may require internal modules that are not configured as
+// private, and fetching them would reveal their paths to a public upstream.
+func (p *Prefetcher) Served(run *Run, f File, content []byte) {
+	if run == nil || content == nil || !run.needs(f) || !p.mayFetch(f.Module) {
 		return
 	}
 
@@ -193,61 +220,46 @@ func (p *Prefetcher) Served(run *Run, mv module.Version, goMod []byte) {
 	}
 
 	p.running.Go(func() {
-		p.queueRequirements(run, mv, goMod)
+		p.enqueue(run, p.read(run, f, content))
 		p.parseSlots.Release()
 		p.dispatch()
 	})
 }
 
-// queueRequirements queues the go.mod files that the go command will read after goMod, the go.mod
-// of mv. If run is not nil, it also passes the requirements to [Run.Requires], so that run can
-// predict the client's later requests.
-func (p *Prefetcher) queueRequirements(run *Run, mv module.Version, goMod []byte) {
-	if len(goMod) > gomod.MaxRead {
-		return
+// read passes an info or a go.mod to run, and returns its predictions.
+func (p *Prefetcher) read(run *Run, f File, content []byte) []File {
+	if f.Kind == artifact.Info {
+		return run.Exists(f.Module)
+	}
+	if len(content) > gomod.MaxRead {
+		return nil
 	}
 
 	p.parseMu.Lock()
 	defer p.parseMu.Unlock()
-	f, err := gomod.Parse(goMod)
+	goMod, err := gomod.Parse(content)
 	if err != nil {
-		return
+		return nil
 	}
-
-	clientWillLoad := run == nil || run.Requires(mv, f.Require, f.Pruned())
-	if !clientWillLoad || f.Pruned() {
-		return
-	}
-
-	var files []queuedFile
-	for i, r := range f.Require {
-		if len(files) == maxQueued {
-			p.countDropped(len(f.Require) - i)
-			break
-		}
-		if file := (File{Module: r, Kind: artifact.Mod}); p.isNew(file) {
-			files = append(files, queuedFile{File: file, inGraph: true})
-		}
-	}
-	p.enqueue(files)
+	return run.Requires(f.Module, goMod.Require, goMod.Pruned())
 }
 
 func (p *Prefetcher) countDropped(n int) { p.results.WithLabelValues("dropped").Add(float64(n)) }
 
-func (p *Prefetcher) enqueue(files []queuedFile) {
+func (p *Prefetcher) enqueue(run *Run, files []File) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	n := min(len(files), maxQueued-len(p.queue))
-	if p.stopCtx.Err() != nil {
-		n = 0
+	for _, f := range files {
+		switch {
+		case !p.isNew(f):
+		case len(p.queue) >= maxQueued || p.stopCtx.Err() != nil:
+			p.countDropped(1)
+		default:
+			p.seen.Put(keyOf(f), true, 0, usefulFor)
+			p.queue = append(p.queue, queuedFile{File: f, run: run})
+		}
 	}
-	p.countDropped(len(files) - n)
-
-	for _, f := range files[:n] {
-		p.seen.Put(keyOf(f.File), true, 0, usefulFor)
-	}
-	p.queue = append(p.queue, files[:n]...)
 }
 
 // dispatch starts queued fetches, up to maxFetches at a time, unless the mirror is busy fetching
@@ -261,20 +273,25 @@ func (p *Prefetcher) dispatch() {
 		p.queue = nil
 	}
 
-	for p.stopCtx.Err() == nil && len(p.queue) > 0 && p.active < maxFetches && !p.clientsAreBusy() {
+	for p.stopCtx.Err() == nil && len(p.queue) > 0 && p.hasRoom() && !p.clientsAreBusy() {
 		f := p.queue[0]
 		p.queue = p.queue[1:]
 		p.active++
+		p.fetching[f.File] = true
 
 		p.running.Go(func() {
 			p.fetch(f)
 			p.mu.Lock()
 			p.active--
+			delete(p.fetching, f.File)
 			p.mu.Unlock()
 			p.dispatch()
 		})
 	}
 }
+
+// hasRoom reports whether another fetch may start. The caller must hold mu.
+func (p *Prefetcher) hasRoom() bool { return len(p.fetching) < maxFetches && p.active < maxInFlight }
 
 // clientsAreBusy reports whether more than half of the slots for zips or for small fetches are in
 // use.
@@ -284,7 +301,7 @@ func (p *Prefetcher) clientsAreBusy() bool {
 }
 
 func (p *Prefetcher) fetch(f queuedFile) {
-	goMod, outcome, err := p.config.Fetch(fetch.PrefetchRequest{
+	content, outcome, err := p.config.Fetch(fetch.PrefetchRequest{
 		Module: f.Module,
 		Kind:   f.Kind,
 		Slots:  p.slots,
@@ -303,9 +320,7 @@ func (p *Prefetcher) fetch(f queuedFile) {
 		p.results.WithLabelValues("held").Inc()
 	}
 
-	if goMod != nil && f.inGraph {
-		p.queueRequirements(nil, f.Module, goMod)
-	}
+	p.Served(f.run, f.File, content)
 }
 
 // Stop drops the queue, and cancels the fetches that no client waits for.

@@ -13,6 +13,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/gomod"
+	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/flight"
 	"modmirror/mirror/fetch"
 )
@@ -42,6 +43,13 @@ func newBench(t *testing.T) *bench {
 	return b
 }
 
+// queueRequirements queues what follows from a go.mod that a new client has requested.
+func (b *bench) queueRequirements(goMod []byte) {
+	run := new(Run)
+	run.Asked(modFile(helloV))
+	b.enqueue(run, b.read(run, modFile(helloV), goMod))
+}
+
 // count returns how many files had that result.
 func (b *bench) count(result string) float64 {
 	families, err := b.reg.Gather()
@@ -60,7 +68,7 @@ func (b *bench) count(result string) float64 {
 func TestLookAheadEndsWithTheBurst(t *testing.T) {
 	a := newBench(t)
 	a.demand.lastRequest = time.Now().Add(-2 * idleAfter)
-	a.queueRequirements(nil, helloV, requiring(2))
+	a.queueRequirements(requiring(2))
 	a.dispatch()
 	a.Wait()
 	if n, dropped := a.fetches.Load(), a.count("dropped"); n != 0 || dropped != 2 {
@@ -73,7 +81,7 @@ func TestLookAheadParsesBesideTheClient(t *testing.T) {
 	a := newBench(t)
 	a.parseMu.Lock() // as for a go.mod that takes long
 	for range maxParses + 1 {
-		a.Served(a.Asked(t.Context(), modFile(helloV), false), helloV, requiring(1))
+		a.Served(a.Asked(t.Context(), modFile(helloV), false), modFile(helloV), requiring(1))
 	}
 	if n, dropped := len(a.parseSlots), a.count("dropped"); n != maxParses || dropped != 1 {
 		t.Errorf("%d wait, %v were dropped", n, dropped)
@@ -88,7 +96,7 @@ func TestLookAheadParsesBesideTheClient(t *testing.T) {
 func TestLookAheadGivesWay(t *testing.T) {
 	a := newBench(t)
 	a.demand.noteRequest(modFile(helloV))
-	a.queueRequirements(nil, helloV, requiring(1))
+	a.queueRequirements(requiring(1))
 	var leave func()
 	for range 3 {
 		leave, _ = a.config.Flights.Small.Try(t.Context())
@@ -115,21 +123,21 @@ func requiring(n int) []byte {
 
 func TestLookAheadIsBounded(t *testing.T) {
 	a := newBench(t)
-	a.queueRequirements(nil, helloV, append(requiring(10), "//"+strings.Repeat("x", gomod.MaxRead)...))
+	a.queueRequirements(append(requiring(10), "//"+strings.Repeat("x", gomod.MaxRead)...))
 	if len(a.queue) != 0 {
 		t.Errorf("%d requirements of a huge go.mod are pending", len(a.queue))
 	}
-	a.queueRequirements(nil, helloV, requiring(maxQueued-10))
-	a.queueRequirements(nil, helloV, requiring(maxQueued+100)) // only ten of these fit into the queue
+	a.queueRequirements(requiring(maxQueued-10))
+	a.queueRequirements(requiring(maxQueued+100)) // only ten of these fit into the queue
 	if dropped := a.count("dropped"); len(a.queue) != maxQueued || dropped != 100 {
 		t.Errorf("%d are pending, %v were dropped; want %d, 100", len(a.queue), dropped, maxQueued)
 	}
 	a.queue = nil
-	a.queueRequirements(nil, helloV, requiring(maxQueued-9))
+	a.queueRequirements(requiring(maxQueued-9))
 	if len(a.queue) != 0 {
 		t.Errorf("%d are pending that were looked ahead for already", len(a.queue))
 	}
-	a.queueRequirements(nil, helloV, []byte(strings.ReplaceAll(string(requiring(3*maxQueued)), "/m", "/n")))
+	a.queueRequirements([]byte(strings.ReplaceAll(string(requiring(3*maxQueued)), "/m", "/n")))
 	if len(a.queue) != maxQueued {
 		t.Errorf("%d are pending", len(a.queue))
 	}
@@ -159,4 +167,70 @@ func TestLookAheadIsUseless(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestFileThatWaitsForCommitFreesItsSlot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, committed := newBench(t), make(chan struct{})
+		defer close(committed)
+		a.config.Fetch = func(r fetch.PrefetchRequest) ([]byte, artifact.Outcome, error) {
+			a.fetches.Add(1)
+			a.Verified(r.Module, r.Kind, nil)
+			<-committed
+			return nil, artifact.OutcomeFetched, nil
+		}
+
+		a.Served(a.Asked(t.Context(), modFile(helloV), false), modFile(helloV), requiring(2*maxInFlight))
+		synctest.Wait()
+		if got := a.fetches.Load(); got != maxInFlight {
+			t.Errorf("%d files are in flight, want %d", got, maxInFlight)
+		}
+	})
+}
+
+func TestNodesShareRequestsOnlyOfSpreadClients(t *testing.T) {
+	for _, tt := range []struct {
+		name        string
+		used, hints int
+		private     string
+		prefetches  bool
+	}{
+		{"one node", 1, 1, "other.example", true},
+		{"round robin", 3, 13, "other.example", true},
+		{"private modules", 3, 0, "example.com", false},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			nodes, hints := []*bench{newBench(t), newBench(t), newBench(t)}, 0
+			for _, from := range nodes {
+				from.config.Private = private.Refused(tt.private)
+				from.config.Share = func(h artifact.Hint) {
+					hints++
+					for _, to := range nodes {
+						if to != from {
+							to.Hinted(h)
+						}
+					}
+				}
+			}
+
+			// In a round robin, no node gets enough zip requests to see a pattern.
+			list := every(10, "v1.0.0")
+			for i, mv := range list {
+				nodes[i%tt.used].Asked(t.Context(), File{mv, info}, false)
+			}
+			for i, mv := range list[:minMatches] {
+				nodes[i%tt.used].Asked(t.Context(), File{mv, zip}, false)
+			}
+
+			if hints != tt.hints {
+				t.Errorf("%d hints, want %d", hints, tt.hints)
+			}
+			for i, n := range nodes {
+				n.Wait()
+				if got, want := n.fetches.Load() > 0, tt.prefetches && i < tt.used; got != want {
+					t.Errorf("node %d prefetches: %v, want %v", i, got, want)
+				}
+			}
+		})
+	}
 }

@@ -115,6 +115,9 @@ type Config struct {
 	Reserve func(d artifact.Digest) (release func(), err error)
 	// Stored is called for each stored blob.
 	Stored func(d artifact.Digest, fromUpstream bool)
+	// Verified is called between steps 4 and 6 of a fetch, with the contents of an info or go.mod. It
+	// must not block, and may be nil.
+	Verified func(mv module.Version, k artifact.Kind, contents []byte)
 	// Condemn moves a damaged blob into quarantine.
 	Condemn func(ctx context.Context, d artifact.Digest, why error)
 	// Forged is called for each blob that has the committed digest but does not belong to its

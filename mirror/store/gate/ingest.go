@@ -110,5 +110,9 @@ func (in *intake) fetchWithRecord(ctx context.Context, current artifact.Manifest
 	if in.ref.IsZero() {
 		return fmt.Errorf("no upstream returned this file: %w", artifact.ErrUnavailable)
 	}
+
+	if g.config.Verified != nil {
+		g.config.Verified(mv, k, in.data)
+	}
 	return nil
 }

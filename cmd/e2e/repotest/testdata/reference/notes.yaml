@@ -25,7 +25,7 @@ settings:
   oidc: See [OIDC](access.md#oidc).
   trusted-proxies: See [load balancers](clients-and-balancers.md#behind-a-balancer).
   not-found-ttl: The time is [shorter for git](private-modules.md#release-a-version).
-  no-look-ahead: This *look-ahead* can predict `.info` and zip files only if all requests of a client reach the same node.
+  no-look-ahead: Metrics call this *look-ahead*.
   bootstrap-expect: With `0`, the node runs alone, or joins a cluster with `--join`.
   join: "`dns:` uses all addresses of the name. The node tries until one answers."
   cluster-token-file: Its flag `--new` creates one. The file needs the mode 0600.
