@@ -103,6 +103,8 @@ func newOrigin(t *testing.T, p project) *origin {
 		return err
 	}))
 
+	o.db.Grow(1 << 16) // most records that a build needs are older than a few days
+
 	var growing sync.WaitGroup
 	growing.Go(func() {
 		for artifact.Sleep(t.Context(), 100*time.Millisecond) {

@@ -38,7 +38,7 @@ func (g *Gate) Recheck(ctx context.Context, saved Verified) (*Verified, error) {
 	}
 	saved.Manifest = man
 
-	v, err := g.Reprove(ctx, saved)
+	v, err := g.reprove(ctx, saved)
 	if err != nil {
 		return nil, err
 	}
@@ -65,9 +65,9 @@ func (g *Gate) recheckBytes(ctx context.Context, v *Verified) error {
 	return nil
 }
 
-// Reprove returns v with a proven record. It looks the record up again unless a committed tree head
+// reprove returns v with a proven record. It looks the record up again unless a committed tree head
 // includes it.
-func (g *Gate) Reprove(ctx context.Context, v Verified) (*Verified, error) {
+func (g *Gate) reprove(ctx context.Context, v Verified) (*Verified, error) {
 	if g.proveRecord(ctx, v.Manifest) == nil {
 		return &v, nil
 	}
