@@ -87,7 +87,13 @@ func (l *Link) roundTrip(ctx context.Context, q Request) (*http.Response, error)
 	var usedConn *conn // the connection that the request was sent on
 	var connKind kind
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
-		GotConn: func(g httptrace.GotConnInfo) { usedConn, connKind = connOf(g.Conn) },
+		GotConn: func(g httptrace.GotConnInfo) {
+			usedConn, connKind = connOf(g.Conn)
+			if q.Bulk {
+				usedConn.transfers.Add(1)
+			}
+		},
+		PutIdleConn: func(error) { usedConn.transfers.Add(-1) }, // not called for HTTP/2
 	})
 
 	r, err := http.NewRequestWithContext(ctx, q.Method, "https://"+q.Addr+q.Path, q.Body)

@@ -1,8 +1,10 @@
 package peer
 
 import (
+	"errors"
 	"maps"
 	"net"
+	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -14,6 +16,7 @@ type conn struct {
 	net.Conn
 	link         *Link
 	stallTimeout time.Duration // how long a bulk transfer may make no progress; 0 means no limit
+	transfers    atomic.Int32  // bulk requests that use the connection; 0 while it is in the pool
 	once         sync.Once
 
 	// uncounted is the number of bytes received before the sender's zone was known.
@@ -38,12 +41,19 @@ func (c *conn) Close() error {
 // Read extends both the read and the write deadline of a bulk transfer, and so does Write.
 // Otherwise the read that waits for the response would time out during a long upload.
 func (c *conn) Read(b []byte) (int, error) {
-	if c.stallTimeout > 0 {
-		c.SetDeadline(time.Now().Add(c.stallTimeout))
+	for {
+		if c.stallTimeout > 0 {
+			c.SetDeadline(time.Now().Add(c.stallTimeout))
+		}
+		n, err := c.Conn.Read(b)
+		c.countReceived(n)
+
+		// net/http also reads from the connections in its pool, where silence is no stall.
+		isPooled := c.stallTimeout > 0 && c.transfers.Load() == 0
+		if n > 0 || !isPooled || !errors.Is(err, os.ErrDeadlineExceeded) {
+			return n, err
+		}
 	}
-	n, err := c.Conn.Read(b)
-	c.countReceived(n)
-	return n, err
 }
 
 func (c *conn) Write(b []byte) (int, error) {

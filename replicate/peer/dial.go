@@ -4,9 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
-	"errors"
 	"net"
-	"syscall"
 	"time"
 
 	"modmirror/mirror/base/egress"
@@ -22,7 +20,7 @@ func (l *Link) dialTLS(ctx context.Context, addr, proto string, stall time.Durat
 	ctx, cancel := context.WithTimeout(ctx, l.config.handshakeTimeout)
 	defer cancel()
 
-	nc, err := l.dial(ctx, addr)
+	nc, err := l.config.Network.Dial(ctx, addr)
 	if err != nil {
 		return nil, err
 	}
@@ -42,27 +40,6 @@ func (l *Link) dialTLS(ctx context.Context, addr, proto string, stall time.Durat
 
 	c.stallTimeout = stall
 	return tc, nil
-}
-
-// noRouteAfter is how long a host may take to accept or refuse a connection before it is considered
-// unreachable.
-const noRouteAfter = 2 * time.Second
-
-// dial connects to addr, and records in l.noRoute whether the host responded at all. This
-// distinguishes network failures from process failures: a reachable host accepts or refuses the
-// connection even if its node has stopped or hangs.
-func (l *Link) dial(ctx context.Context, addr string) (net.Conn, error) {
-	timer := time.AfterFunc(noRouteAfter, func() { l.noRoute.Store(addr, true) })
-	nc, err := l.config.Network.Dial(ctx, addr)
-	timer.Stop()
-
-	switch {
-	case errors.Is(err, syscall.ENETUNREACH), errors.Is(err, syscall.EHOSTUNREACH):
-		l.noRoute.Store(addr, true)
-	case err == nil, errors.Is(err, syscall.ECONNREFUSED):
-		l.noRoute.Delete(addr)
-	}
-	return nc, err
 }
 
 func (l *Link) clientTLS(proto string) *tls.Config {
@@ -108,10 +85,10 @@ func (l *Link) newTransports() (control, bulk *egress.Transport) {
 	control.MaxConnsPerHost = 2 // without a limit, each request of a burst would start its own handshake
 	control.DisableCompression = true
 
-	bulk = egress.NewTransport(egress.Options{Direct: true, HTTP1: true, IdleConns: 4})
+	bulk = egress.NewTransport(egress.Options{Direct: true, HTTP1: true, IdleConns: maxBulkConns})
 	bulk.DialTLSContext = l.dialFunc(protoHTTP, stallTimeout)
-	bulk.MaxConnsPerHost = 16
-	bulk.IdleConnTimeout = stallTimeout / 2
+	bulk.MaxConnsPerHost = maxBulkConns
+	bulk.IdleConnTimeout = idleTimeout - 10*time.Second // before the other node closes the connection
 	bulk.DisableCompression = true
 	bulk.WriteBufferSize, bulk.ReadBufferSize = 64<<10, 64<<10
 	return control, bulk

@@ -257,7 +257,7 @@ func TestTooManyConnections(t *testing.T) {
 		}
 		conns = append(conns, c)
 	}
-	everyWay(t, a, "b", b, Busy, "more than 64 connections")
+	everyWay(t, a, "b", b, Busy, "more than 256 connections")
 	other := start(t, "other", nil)
 	if c, err := other.DialRaft(t.Context(), "b", b.addr()); err != nil {
 		t.Errorf("another node is kept out as well: %v", err)

@@ -59,7 +59,8 @@ type Config struct {
 // Limits of a link. A node needs only a few connections to each peer.
 const (
 	maxHandshakes           = 64   // concurrent handshakes; beyond this, the oldest is aborted
-	maxPerPeer              = 64   // connections per certificate name and remote host
+	maxBulkConns            = 16   // connections for large bodies to one node
+	maxPerPeer              = 256  // connections per certificate name and remote host
 	maxConns                = 1024 // connections in total
 	maxLastHellos           = 4096 // entries in Link.lastHellos
 	maxCachedHellos         = 256  // entries in Link.helloCache
@@ -104,7 +105,6 @@ type Link struct {
 	// loaded it from disk.
 	bootstrap atomic.Pointer[bootstrapState]
 	table     atomic.Pointer[Table] // nil until NewTable
-	noRoute   sync.Map              // set of addresses whose hosts are unreachable; see [Link.dial]
 
 	ctx    context.Context // cancelled by Close
 	cancel context.CancelFunc

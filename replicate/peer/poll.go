@@ -168,7 +168,6 @@ func (t *Table) poll(ctx context.Context, m Member) {
 		// Count only the incoming polls that arrived before this poll began. A later incoming poll
 		// may just mean that the member has come back in the meantime.
 		r.OneWay = min(incomingBefore, r.incomingPolls) >= oneWayPolls
-		_, r.NoRoute = t.config.Link.noRoute.Load(m.Address)
 
 		// Mark the member as unreachable only if the polls are timing out. Requests that fail
 		// quickly delay no client, and letting them through means that a restarted member is used
@@ -213,7 +212,6 @@ func (t *Table) recordSuccess(r *row, begin, now time.Time) {
 	r.failures = 0
 	r.incomingPolls = 0
 	r.OneWay = false
-	r.NoRoute = false
 	r.Sent, r.At = begin, now
 	r.addDuration(now.Sub(begin))
 

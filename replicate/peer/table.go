@@ -44,9 +44,6 @@ type Seen struct {
 	// has finished.
 	Since  time.Time
 	OneWay bool // the member's polls reach this node, but this node's polls fail
-	// NoRoute is true if polls are failing and the member's host does not respond to connection
-	// attempts at all.
-	NoRoute bool
 }
 
 // Table is the failure detector. It polls each other member with GET /v1/status every second or
