@@ -70,6 +70,11 @@ func OpenGit(r Repositories, clones *git.Clones, c Config) (*Private, error) {
 		git:    clones.Source(r.Match, rule, login, r.SSH),
 		clones: clones,
 	}
+	// A netrc file and an app can give each entry another credential.
+	if r.Login.Netrc == "" && r.App.Key == "" {
+		p.git.ShareBackoff(fmt.Sprintf("%q", []string{origin(u), u.User.Username(), r.Login.User, p.file}))
+	}
+
 	p.open(&gitSource{git: p.git, name: rule.URL()}, c, newNetwork(c, nil))
 	return p, nil
 }

@@ -17,6 +17,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/credential"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/upstream/git"
 )
 
 func TestProxyGetsFewFailedLogins(t *testing.T) {
@@ -74,4 +75,40 @@ func TestProxyGetsFewFailedLogins(t *testing.T) {
 			t.Errorf("got %d failed logins, want at most 12", got)
 		}
 	})
+}
+
+func TestEntriesWithOneTokenBackOffTogether(t *testing.T) {
+	var failures atomic.Int32
+	host := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if _, _, ok := r.BasicAuth(); ok {
+			failures.Add(1)
+		}
+		w.WriteHeader(http.StatusUnauthorized)
+	}))
+	defer host.Close()
+
+	files := credential.Files{Token: filepath.Join(t.TempDir(), "token")}
+	if err := os.WriteFile(files.Token, []byte("expired"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	clones, err := git.Open(git.Config{Dir: t.TempDir(), Env: []string{"PATH=" + os.Getenv("PATH")}})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for i := range 20 {
+		path := fmt.Sprint("a.test/r", i)
+		p, err := OpenGit(Repositories{Match: path, URL: host.URL + "/{path}", Login: files}, clones, Config{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(p.Close)
+
+		if _, err := p.Versions(t.Context(), path); !errors.Is(err, artifact.ErrPolicy) {
+			t.Errorf("%s: got %v, want a refusal", path, err)
+		}
+	}
+	if got := failures.Load(); got > 10 {
+		t.Errorf("got %d failed logins, want at most 10", got)
+	}
 }

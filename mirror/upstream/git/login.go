@@ -27,8 +27,9 @@ type auth struct {
 	swapped  atomic.Bool
 	accepted atomic.Pointer[acceptance] // the last successful authentication, or nil
 
-	backoff credential.Backoff
-	doubted atomic.Bool // git has got a 401 since its last success
+	backoff     *credential.Backoff
+	backoffName string      // see [Source.ShareBackoff]; guarded by Clones.mu
+	doubted     atomic.Bool // git has got a 401 since its last success
 }
 
 // acceptance records that the repository at a URL has accepted a credential.

@@ -16,6 +16,20 @@ import (
 // is recorded while the request still holds its slot at the host. So when a credential expires,
 // only the requests that are already running fail at the host.
 
+// ShareBackoff makes all sources with the same name count their rejections together. They must use
+// the same credential at the same host. Call it before the first request.
+func (s *Source) ShareBackoff(name string) {
+	s.clones.mu.Lock()
+	defer s.clones.mu.Unlock()
+
+	for _, other := range s.clones.sources {
+		if other.login.backoffName == name {
+			s.login.backoff = other.login.backoff
+		}
+	}
+	s.login.backoffName = name
+}
+
 // withBackoff calls f, unless the host is known to reject the credential.
 func (r *repo) withBackoff(ctx context.Context, c call, f func(c call) error) error {
 	switch {
@@ -85,7 +99,7 @@ func (r *repo) withKeyBackoff(ctx context.Context, c call, f func(c call) error)
 		return f(c) // ssh explains the problem
 	}
 
-	key, backoff := credential.Bearer(string(text)), &s.login.backoff
+	key, backoff := credential.Bearer(string(text)), s.login.backoff
 	if backoff.Admit(ctx, key, r.origin) {
 		err := f(c)
 		if err == nil {

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/credential"
 )
 
 // Source serves modules from git, either for one private entry in the configuration or for all
@@ -46,6 +47,7 @@ func (s *Clones) Source(entry string, rule Rule, login Login, ssh SSH) *Source {
 
 	s.serial++
 	source := &Source{clones: s, entry: entry, serial: s.serial, rule: rule, login: auth{read: login}, ssh: ssh}
+	source.login.backoff = new(credential.Backoff)
 	source.pages = source.newPages(s.config.Transport)
 	s.sources = append(s.sources, source)
 	return source
