@@ -176,12 +176,13 @@ func TestOtherDefaultHash(t *testing.T) {
 	wantFrom(t, s, "a/lib", "lib")
 }
 
+// The speed limit of git is off for a fetch, because keep-alives are slower than any limit.
 func TestQuietServer(t *testing.T) {
 	t.Parallel()
 	h := gittest.New(t)
 	h.Create("a/lib", signed("lib", "", "a/lib"))
-	s := hosted(t, h, "file://"+h.Dir, SSH{})
-	s.clones.program = wrapGit(t, `[ "$1" != fetch ] || [ "$GIT_HTTP_LOW_SPEED_TIME" = 600 ] || exit 1`)
+	s := hosted(t, h, "https://git.example.test", SSH{})
+	s.clones.program = wrapGit(t, `[ "$1" != fetch ] || [ "$GIT_HTTP_LOW_SPEED_LIMIT" = 0 ] || exit 1`)
 	wantFrom(t, s, "a/lib", "lib")
 }
 
