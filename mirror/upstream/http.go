@@ -319,12 +319,7 @@ func markTransport(e *Error) error {
 
 // idleTimeout returns how long to wait for the next byte.
 func (s *httpSource) idleTimeout(q request) time.Duration {
-	idle := s.config.IdleTimeout
-	// Give up sooner on the first attempt, since it can be retried. A retry gets the full timeout.
-	if host := s.hostFor(q); host != nil && s.config.RetryFor > 0 && !host.HasFailed(q.path) {
-		idle /= 2
-	}
-
+	idle := s.hostFor(q).StallTimeout(q.path, s.config.IdleTimeout)
 	if q.lastResort || q.timeShare <= 0 {
 		return idle
 	}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/http"
+	"strings"
 	"sync"
 	"time"
 
@@ -145,7 +146,8 @@ func (p *simPassing) during(name string, lasts time.Duration, through []*simNode
 	clients.Wait()
 }
 
-// askForStored checks for some time that stored answers do not wait.
+// askForStored checks for some time that stored answers do not wait. A source that stalls may only
+// be slow, so one list at each node may wait for it.
 func (p *simPassing) askForStored(fault string, lasts time.Duration, through []*simNode) {
 	limits := map[string]time.Duration{
 		simKey{p.stored, artifact.Zip}.path():                    simAtOnce,
@@ -154,10 +156,17 @@ func (p *simPassing) askForStored(fault string, lasts time.Duration, through []*
 		"/" + p.stored.Path + "/@v/list":                         simListWait,
 	}
 
+	stalls := strings.Contains(fault, string(simStalledHeader)) || strings.Contains(fault, string(simStalledBody))
+	hasWaited := map[string]bool{}
+
 	for i, end := 0, time.Now().Add(lasts); p.pause(3*time.Second, nil) && time.Now().Before(end); i++ {
 		l := through[i%len(through)].serving()
 		for path, limit := range limits {
-			if _, took, err := p.get(l, path); err != nil || took > limit {
+			_, took, err := p.get(l, path)
+			if took > limit && limit == simListWait && stalls && !hasWaited[l.name] {
+				hasWaited[l.name], limit = true, 14*time.Second
+			}
+			if err != nil || took > limit {
 				p.check.violated("I18: during %s, the stored %s takes %v through %s: %v", fault, path, took, l.name, err)
 			}
 		}

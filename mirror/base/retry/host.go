@@ -186,15 +186,25 @@ func (h *Host) admit(key string) error {
 	return nil
 }
 
-// HasFailed reports whether the last request for a file has failed.
-func (h *Host) HasFailed(key string) bool {
-	if h == nil {
-		return false
+// StallTimeout returns how long a request for a file should wait for the next byte, up to limit. A
+// first attempt waits half as long, since it can be retried. A retry ends early if that leaves time
+// for another one within the retry window.
+func (h *Host) StallTimeout(key string, limit time.Duration) time.Duration {
+	if h == nil || h.window <= 0 {
+		return limit
 	}
 
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.fileStreak(key, time.Now()) != nil
+
+	now := time.Now()
+	if h.fileStreak(key, now) == nil {
+		return limit / 2
+	}
+	if left := h.hostStreak.since.Add(h.window - longestPause).Sub(now); left >= limit/2 {
+		return min(left, limit)
+	}
+	return limit
 }
 
 // notBefore returns the earliest time at which the host's Retry-After headers allow a file to be

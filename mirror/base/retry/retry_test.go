@@ -283,6 +283,34 @@ func TestBrokenFilesShortenNoOtherWindow(t *testing.T) {
 	}
 }
 
+// All bodies stall for 30 s. Those that began to stall in that time never continue.
+func TestLateStallIsRetriedWithinTheWindow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var s *server
+		s = newServer(t, func(key string, _ int, at time.Duration) (time.Duration, error) {
+			if key == "/" || at >= 30*time.Second {
+				return 0, nil
+			}
+			return s.host.StallTimeout(key, 30*time.Second), Mark(io.ErrUnexpectedEOF)
+		})
+		attempt := func(key string) error { return s.host.Note(key, s.serve(t.Context(), key)) }
+		for i := range failingAfter {
+			go attempt(fmt.Sprint("early", i))
+		}
+
+		time.Sleep(13 * time.Second)
+		err := Loop{Window: DefaultWindow}.Do(t.Context(), func(ctx context.Context) error {
+			if err := s.host.Admit(ctx, "late"); err != nil {
+				return err
+			}
+			return attempt("late")
+		})
+		if err != nil {
+			t.Errorf("the request fails after %v: %v", time.Since(s.start), err)
+		}
+	})
+}
+
 func TestRefusalNamesNoOtherModule(t *testing.T) {
 	h := NewHost(DefaultWindow, nil)
 	_ = h.Note("secret", MarkStatus(errors.New("secret: 429"), 429, http.Header{"Retry-After": {"60"}}))
