@@ -87,10 +87,11 @@ type Config struct {
 	QuorumLost func() time.Time
 
 	// All of these may be nil. The functions must not block.
-	Ledger    Ledger
-	ShareHint func(artifact.Hint)                              // calls [Mirror.Hinted] on the peers
-	Requested func(module.Version)                             // called for each zip served to a client
-	Answered  func(r *http.Request, id, class, outcome string) // called after each request
+	Ledger      Ledger
+	SlowCommits func() bool                                      // whether clients wait for commits between distant zones
+	ShareHint   func(artifact.Hint)                              // calls [Mirror.Hinted] on the peers
+	Requested   func(module.Version)                             // called for each zip served to a client
+	Answered    func(r *http.Request, id, class, outcome string) // called after each request
 	// RefusalLink returns the URL of the web page that explains why a version is refused, as the
 	// requesting client should see it.
 	RefusalLink func(r *http.Request, mv module.Version) string

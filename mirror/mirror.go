@@ -129,6 +129,11 @@ func New(c Config) (*Mirror, error) {
 		Private: c.Private,
 		Metrics: c.Metrics,
 		Off:     c.Upstream == nil || c.NoLookAhead,
+
+		SlowCommits: c.SlowCommits,
+		OpenZip: func(ctx context.Context, mv module.Version) (fetch.Artifact, error) {
+			return fetcher.OpenLocalZip(ctx, mv)
+		},
 	})
 
 	guard := newGuard(&c, resolver)

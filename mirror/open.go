@@ -316,7 +316,8 @@ func (m *Mirror) getAndPrefetch(ctx context.Context, req artifact.Request, id st
 	}
 
 	a, err := m.fetcher.Get(ctx, req, man, id)
-	if err == nil && (!a.Uncommitted || a.Deferred) {
+	isOldZip := req.Kind == artifact.Zip && !man.Zip.IsZero() // its imports are probably stored too
+	if err == nil && !isOldZip && (!a.Uncommitted || a.Deferred) {
 		m.prefetcher.Served(run, file, a.Bytes)
 	}
 	return a, err

@@ -3,8 +3,10 @@ package mirror
 import (
 	"bytes"
 	"context"
+	"crypto/rand"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -307,6 +309,62 @@ func TestLookAheadRecognizesCommands(t *testing.T) {
 			}
 			if strings.Join(got, " ") != tt.want {
 				t.Errorf("prefetched %q, want %q", got, tt.want)
+			}
+		})
+	}
+}
+
+func TestLookAheadFollowsImports(t *testing.T) {
+	const all = "built deep windows test1 test2 test3 unused secret"
+	for _, tt := range []struct {
+		name           string
+		slowCommits    bool
+		builtBytes     int
+		requests, want string
+	}{
+		{"go build", true, 0, "", "built deep"},
+		{"one test dependency proves nothing", true, 0, "test1", "built deep test1"},
+		{"go mod tidy", true, 0, "test1 test2", "built deep windows test1 test2 test3"},
+		{"a large unrequested zip stops the guesses", true, 3 << 20, "", "built"},
+		{"its request resumes them", true, 3 << 20, "built", "built deep"},
+		{"fast commits", false, 0, "", ""},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			g := newRig(t, func(c *setup) {
+				c.SlowCommits = func() bool { return tt.slowCommits }
+				c.Private = private.Refused("example.com/secret")
+			})
+			source := func(file, imports string) string {
+				text := "-- " + file + " --\npackage x\n"
+				for name := range strings.FieldsSeq(imports) {
+					text += "import _ \"example.com/" + name + "\"\n"
+				}
+				return text
+			}
+
+			app := "example.com/app@v1.0.0\n-- go.mod --\nmodule example.com/app\ngo 1.21\n"
+			for name := range strings.FieldsSeq(all) {
+				app += "require example.com/" + name + " v1.0.0\n"
+				if name != "built" {
+					g.graph(name + " 1.21:")
+				}
+			}
+			g.add(app + source("a.go", "app/inner secret") + source("inner/a.go", "built/sub") + source("other/a.go", "unused") +
+				source("a_windows.go", "windows") + source("a_test.go", "test1 test2 test3") + "-- empty.go --\n-- bad.go --\n(\n")
+			filler := make([]byte, tt.builtBytes)
+			rand.Read(filler)
+			g.add("example.com/built@v1.0.0\n" + source("sub/a.go", "deep") + source("a.go", "unused") + "-- data --\n" + string(filler))
+
+			zipOf := func(name string) string { return "/example.com/" + name + "/@v/v1.0.0.zip" }
+			for name := range strings.FieldsSeq("app " + tt.requests) {
+				g.want(zipOf(name), 200, "")
+				g.want(modPath(name), 200, "")
+				g.settle()
+			}
+
+			got := slices.DeleteFunc(strings.Fields(all), func(name string) bool { return g.up.Count(zipOf(name)) == 0 })
+			if strings.Join(got, " ") != tt.want {
+				t.Errorf("fetched the zips of %q, want %q", got, tt.want)
 			}
 		})
 	}

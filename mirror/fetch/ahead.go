@@ -77,3 +77,12 @@ func (a PrefetchRequest) untilStopped(ctx context.Context, fetch fetchFunc) (fet
 	}
 	return got, err
 }
+
+// OpenLocalZip opens a published zip if it is on this node's disk.
+func (f *Fetcher) OpenLocalZip(ctx context.Context, mv module.Version) (Artifact, error) {
+	man, err := f.catalog.Manifest(ctx, mv)
+	if err != nil {
+		return Artifact{}, err
+	}
+	return f.openStored(ctx, man, artifact.Zip)
+}

@@ -150,6 +150,8 @@ func mirrorConfig(n *mirrorLayer) mirror.Config {
 	if n.config.Cluster.AsyncCommit && n.edge == nil {
 		// A node with a full disk or an unreachable upstream leaves the fetch to its peers.
 		c.AsyncCommit = func(mv module.Version) bool { return n.cluster.Owners.Of(mv.String()).Eligible }
+	} else {
+		c.SlowCommits = n.members.Distant
 	}
 
 	if n.backup != nil {

@@ -64,6 +64,7 @@ type Run struct {
 	mu       sync.Mutex // guards the fields below
 	versions map[module.Version]*runVersion
 	bytes    int
+	walk     *packageWalk // nil if the Run does not follow imports
 
 	// The first three lists are in the order of the client's requests.
 	graph []*runVersion // versions whose go.mod was requested before their other files
@@ -88,6 +89,7 @@ type runVersion struct {
 	read     bool // whether the go.mod has been read into the next two fields
 	pruned   bool
 	requires []*runVersion
+	zipSize  int64 // set when a new zip has arrived, if the Run follows imports
 
 	loaded   bool // whether the client reads the go.mod to load its module graph
 	selected bool // whether the version is in Run.build
@@ -140,7 +142,7 @@ func (r *Run) afterMod(v *runVersion) []File {
 		v.loaded = true
 		r.graph = append(r.graph, v)
 	}
-	return append(r.follow(v), r.guessMods()...)
+	return append(r.follow(v), r.guess()...)
 }
 
 // afterInfo predicts the infos that follow the info of v. The client requests infos in the order of
@@ -191,7 +193,8 @@ func (r *Run) afterZip(v *runVersion) []File {
 	}
 
 	r.zips = append(r.zips, v)
-	return append(r.follow(v), r.guessMods()...)
+	r.explainZip(v)
+	return append(r.follow(v), r.guess()...)
 }
 
 // needs reports whether the arrival of f may lead to predictions.
@@ -203,7 +206,14 @@ func (r *Run) needs(f File) bool {
 	if v == nil || !(v.requested | v.predicted).has(f.Kind) {
 		return false
 	}
-	return f.Kind == artifact.Mod && !v.read || f.Kind == artifact.Info && r.probedHost != ""
+
+	switch f.Kind {
+	case artifact.Mod:
+		return !v.read
+	case artifact.Info:
+		return r.probedHost != ""
+	}
+	return r.walk != nil && len(r.walk.needed) > 0 && v.zipSize == 0
 }
 
 // Exists records that the info of mv has been found. If the client is searching for a package, it
@@ -219,6 +229,11 @@ func (r *Run) Exists(mv module.Version) []File {
 
 	r.probedHost = ""
 	v.loaded = true
+	if r.walk != nil {
+		r.walk.scope = max(r.walk.scope, scopeTags)
+		r.needPackage(v.Path, scopeBuild)
+	}
+
 	found := []*runVersion{v}
 	return append(markPredicted(found, artifact.Zip), markPredicted(found, artifact.Mod)...)
 }
@@ -244,13 +259,14 @@ func (r *Run) Requires(mv module.Version, list []module.Version, pruned bool) []
 			r.bytes += requirementBytes
 		}
 	}
-	return append(r.follow(parent), r.guessMods()...)
+	return append(r.follow(parent), r.guess()...)
 }
 
 // isUsed reports whether the client loads the graph below v, or builds packages of v. A client that
 // lists modules does neither: it reads only the go directive.
 func (v *runVersion) isUsed() bool {
-	return v.loaded || v.transitive || v.requested.has(artifact.Zip) && !v.requested.has(artifact.Info)
+	isBuilt := (v.requested | v.predicted).has(artifact.Zip) && !v.requested.has(artifact.Info)
+	return v.loaded || v.transitive || isBuilt
 }
 
 // follow adds a used version and its requirements to the build list. It returns the go.mod files
@@ -273,12 +289,14 @@ func (r *Run) follow(parent *runVersion) (files []File) {
 	return files
 }
 
-// guessMods predicts the go.mod files of the build list, once the client behaves like a go command.
-func (r *Run) guessMods() []File {
-	if !r.building && !r.resolving && len(r.graph) < minMatches {
+// guess predicts imported zips and the go.mod files of the build list, once the client behaves like
+// a go command.
+func (r *Run) guess() []File {
+	loadsPackages := r.building || r.resolving || r.walk != nil && len(r.zips) >= minMatches
+	if !loadsPackages && len(r.graph) < minMatches {
 		return nil
 	}
-	return markPredicted(r.build, artifact.Mod)
+	return append(r.guessZips(), markPredicted(r.build, artifact.Mod)...)
 }
 
 // version returns the entry for mv, creating it if necessary. It returns nil if mv is new and the
@@ -299,11 +317,16 @@ func (r *Run) version(mv module.Version) *runVersion {
 	return r.versions[mv]
 }
 
+func (r *Run) findInBuild(path string) (i int, found bool) {
+	return slices.BinarySearchFunc(r.build, path, func(v *runVersion, path string) int {
+		return strings.Compare(v.Path, path)
+	})
+}
+
 // addToBuild adds v to the build list, unless the list already contains a higher version of the
 // same module.
 func (r *Run) addToBuild(v *runVersion) {
-	byPath := func(a, b *runVersion) int { return strings.Compare(a.Path, b.Path) }
-	i, found := slices.BinarySearchFunc(r.build, v, byPath)
+	i, found := r.findInBuild(v.Path)
 	switch {
 	case !found:
 		r.build = slices.Insert(r.build, i, v)

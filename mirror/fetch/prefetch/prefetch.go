@@ -54,6 +54,10 @@ type Config struct {
 	Metrics prometheus.Registerer // may be nil
 	Share   func(artifact.Hint)   // sends a hint to the peers without blocking; may be nil
 	Off     bool                  // fetch nothing
+
+	// SlowCommits reports whether a commit takes long enough to risk guessing zips. It may be nil.
+	SlowCommits func() bool
+	OpenZip     func(context.Context, module.Version) (fetch.Artifact, error) // [fetch.Fetcher.OpenLocalZip]
 }
 
 // Prefetcher watches client requests and fetches the files that are likely to be requested next. It
@@ -72,6 +76,8 @@ type Prefetcher struct {
 	parseSlots task.Semaphore
 	// parseMu is held while a go.mod is parsed, so that parsing uses at most one CPU core.
 	parseMu sync.Mutex
+	// scanMu is the same for the imports in zips.
+	scanMu sync.Mutex
 
 	mu       sync.Mutex // guards the fields below, and running.Add
 	queue    []queuedFile
@@ -164,11 +170,18 @@ func (p *Prefetcher) runOf(client string, renew bool) *Run {
 	run, ok := p.runs.Get(client)
 	if renew {
 		if !ok {
-			run = new(Run)
+			run = p.newRun()
 		}
 		p.runs.Put(client, run, maxRunBytes, idleAfter)
 	}
 	return run
+}
+
+func (p *Prefetcher) newRun() *Run {
+	if p.config.SlowCommits != nil && p.config.SlowCommits() {
+		return &Run{walk: newPackageWalk()}
+	}
+	return new(Run)
 }
 
 // mayFetch reports whether mv is public and valid. A go.mod can require versions that would be
@@ -201,11 +214,12 @@ func (p *Prefetcher) Verified(mv module.Version, k artifact.Kind, content []byte
 	p.dispatch()
 }
 
-// Served queues the files that follow from a verified info or go.mod. It does not block. It skips
-// the go.mod of a private module. That file may require internal modules that are not configured as
+// Served queues the files that follow from a verified file. It does not block. It skips the
+// files of a private module. They may require internal modules that are not configured as
 // private, and fetching them would reveal their paths to a public upstream.
 func (p *Prefetcher) Served(run *Run, f File, content []byte) {
-	if run == nil || content == nil || !run.needs(f) || !p.mayFetch(f.Module) {
+	isReadable := content != nil || f.Kind == artifact.Zip
+	if run == nil || !isReadable || !run.needs(f) || !p.mayFetch(f.Module) {
 		return
 	}
 
@@ -221,15 +235,24 @@ func (p *Prefetcher) Served(run *Run, f File, content []byte) {
 
 	p.running.Go(func() {
 		p.enqueue(run, p.read(run, f, content))
-		p.parseSlots.Release()
 		p.dispatch()
+		p.followImports(run)
+		p.parseSlots.Release()
 	})
 }
 
-// read passes an info or a go.mod to run, and returns its predictions.
+// read passes a file to run, and returns its predictions.
 func (p *Prefetcher) read(run *Run, f File, content []byte) []File {
 	if f.Kind == artifact.Info {
 		return run.Exists(f.Module)
+	}
+	if f.Kind == artifact.Zip {
+		a, err := p.config.OpenZip(p.stopCtx, f.Module)
+		if err != nil {
+			return nil
+		}
+		a.Close()
+		return run.zipArrived(f.Module, a.Ref.Size)
 	}
 	if len(content) > gomod.MaxRead {
 		return nil

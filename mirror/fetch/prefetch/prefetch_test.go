@@ -127,13 +127,13 @@ func TestLookAheadIsBounded(t *testing.T) {
 	if len(a.queue) != 0 {
 		t.Errorf("%d requirements of a huge go.mod are pending", len(a.queue))
 	}
-	a.queueRequirements(requiring(maxQueued-10))
-	a.queueRequirements(requiring(maxQueued+100)) // only ten of these fit into the queue
+	a.queueRequirements(requiring(maxQueued - 10))
+	a.queueRequirements(requiring(maxQueued + 100)) // only ten of these fit into the queue
 	if dropped := a.count("dropped"); len(a.queue) != maxQueued || dropped != 100 {
 		t.Errorf("%d are pending, %v were dropped; want %d, 100", len(a.queue), dropped, maxQueued)
 	}
 	a.queue = nil
-	a.queueRequirements(requiring(maxQueued-9))
+	a.queueRequirements(requiring(maxQueued - 9))
 	if len(a.queue) != 0 {
 		t.Errorf("%d are pending that were looked ahead for already", len(a.queue))
 	}
