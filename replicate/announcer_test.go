@@ -12,7 +12,7 @@ import (
 // A follower learns at once that its proposal is committed, without waiting for CommitTimeout.
 func TestFollowerHearsOfCommitAtOnce(t *testing.T) {
 	simulate(t, func(t *testing.T) {
-		c := newCluster(t, 5) // with three voters, an entry carries its own commit
+		c := newCluster(t, 5)    // with three voters, an entry carries its own commit
 		for i := range c.nodes { // from now on, CommitTimeout is longer than the test
 			c.close(i)
 		}
