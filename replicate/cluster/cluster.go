@@ -186,6 +186,7 @@ func (c *Cluster) Run(ctx context.Context) error {
 	g.Go(func() { c.catchUp(ctx) })
 	g.Go(func() { c.yieldWhenUnfit(ctx) })
 	g.Go(func() { c.Listings.run(ctx) })
+	g.Go(func() { c.keepWarm(ctx) })
 	return c.Table.Run(ctx)
 }
 

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -60,6 +61,8 @@ func TestRoundTripsOfColdRequests(t *testing.T) {
 	}
 
 	inZones(t, 2, farApart, func(z *zones) {
+		time.Sleep(150 * time.Second) // unused connections are closed by now
+
 		for _, test := range []struct {
 			name                   string
 			node                   *simNode
@@ -73,11 +76,9 @@ func TestRoundTripsOfColdRequests(t *testing.T) {
 				z.wantTrips(most, test.name+": "+what, test.node, http.StatusOK, path)
 			}
 
-			// The first zips commit a tree head that covers all versions, and open the connections.
+			// The lookup commits a tree head that covers all versions.
 			mods := z.add(test.name, 11, 1000)
-			for _, m := range z.add(test.name+"-warm", 2, 1000) {
-				z.get(test.node, harness.ArtifactPath(m, artifact.Zip))
-			}
+			z.get(test.node, lookupPath(simDatabase, z.add(test.name+"-last", 1, 1000)[0]))
 			z.awaitAll()
 
 			check(0, "list", "/"+mods[0].Path+"/@v/list")
@@ -209,5 +210,23 @@ func TestVersionSurvivesFollowerThatServedItFirst(t *testing.T) {
 			a, _ := third.serving().ask(lookupPath(simDatabase, m))
 			return a.status == http.StatusOK
 		})
+	})
+}
+
+func TestDistantLeaderOfOlderRelease(t *testing.T) {
+	inZones(t, 1, farApart, func(z *zones) {
+		// A pattern with a host takes precedence over the node's own handler.
+		var refused atomic.Bool
+		lead := z.lead()
+		lead.n.cluster.Raft.Link.Handle("POST "+lead.node.ip+"/v1/publish",
+			http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				refused.Store(true)
+				http.NotFound(w, r)
+			}))
+
+		z.get(z.outsideLeaderZone(config.RoleVoter), harness.ArtifactPath(z.add("m", 1, 1000)[0], artifact.Mod))
+		if !refused.Load() {
+			t.Error("the follower did not request the route that older releases lack")
+		}
 	})
 }
