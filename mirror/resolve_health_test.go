@@ -28,7 +28,8 @@ type sourceFault struct {
 // of example.com/lib, and has listed v1.1.0 too.
 type healthBench struct {
 	*bench
-	rig *rig
+	rig    *rig
+	window time.Duration
 
 	mu     sync.Mutex
 	faults []sourceFault // guarded by mu
@@ -45,7 +46,7 @@ const (
 func runHealthTest(t *testing.T, name, goproxy string, scenario func(*testing.T, *healthBench)) {
 	for _, window := range []time.Duration{0, retry.DefaultWindow} {
 		t.Run(fmt.Sprint(name, ", window ", window), func(t *testing.T) {
-			b := &healthBench{rig: newRig(t)}
+			b := &healthBench{rig: newRig(t), window: window}
 			b.release("lib", "v1.0.0")
 			b.release("lib", "v1.1.0")
 			b.release("new", "v1.0.0")
@@ -250,7 +251,44 @@ func TestPackageSearchWithOneFailingUpstream(t *testing.T) {
 func TestModuleOfFailingUpstreamIsNo404(t *testing.T) {
 	runHealthTest(t, "503 and 404", "https://a.example|https://b.example", func(t *testing.T, b *healthBench) {
 		b.setFaults(sourceFault{match: "//a.", status: 503}, sourceFault{match: "//b.", status: 404})
+		b.wantStatus("/example.com/lib/@v/v1.1.0.info", 503)
+	})
+	runHealthTest(t, "404 and 503", "https://a.example|https://b.example", func(t *testing.T, b *healthBench) {
+		b.setFaults(sourceFault{match: "//a.", status: 404}, sourceFault{match: "//b.", status: 503})
 		b.wantStatus("/example.com/new/@v/v1.0.0.info", 503)
 		b.wantStatus("/example.com/lib/@v/v1.1.0.info", 503)
 	})
+}
+
+func TestLastUpstreamDecidesInLongOutage(t *testing.T) {
+	runHealthTest(t, "503 and 404", "https://a.example|https://b.example", func(t *testing.T, b *healthBench) {
+		files := []string{"@v/list", "@latest", "@v/v1.0.0.info", "@v/v1.0.0.mod", "@v/v1.0.0.zip"}
+		b.setFaults(sourceFault{match: "//a.", status: 503}, sourceFault{match: "//b.", status: 404})
+		for _, file := range files {
+			b.wantStatus("/example.com/new/"+file, 404)
+		}
+
+		// The 404s are not remembered.
+		b.setFaults(sourceFault{match: "//a.", status: 503})
+		for _, file := range files {
+			b.wantStatus("/example.com/new/"+file, 200)
+		}
+	})
+}
+
+func TestModuleOfFirstUpstreamOutlastsShortOutage(t *testing.T) {
+	for name, version := range map[string]string{"other": "v1.0.0", "lib/v2": "v2.0.0"} {
+		runHealthTest(t, name, "https://a.example|https://b.example", func(t *testing.T, b *healthBench) {
+			b.release(name, version)
+			lacksAll := sourceFault{match: "//b.", status: 404}
+			b.setFaults(sourceFault{match: "//a.", status: 503}, lacksAll)
+			defer time.AfterFunc(30*time.Second, func() { b.setFaults(lacksAll) }).Stop()
+
+			want := 200
+			if b.window == 0 {
+				want = 404
+			}
+			b.wantStatus("/example.com/"+name+"/@v/"+version+".info", want)
+		})
+	}
 }

@@ -2,9 +2,12 @@ package upstream
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"path"
 	"time"
+
+	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/retry"
@@ -15,6 +18,10 @@ import (
 // prefix of its path, and fails unless those that are no modules get a 404. If it had the list in
 // its own GOPROXY, it would repeat the whole search on B. So B's 404 counts for the paths above and
 // below a module that the mirror has. The same applies to the 404 of A while B fails.
+//
+// The go command also needs a 404 for paths that the mirror knows nothing about. The module may be
+// in the client's cache, be replaced by a directory, or come from the client's next proxy. So once
+// A is no longer worth waiting for, B's 404 counts for every path but that of a stored module.
 
 // Catalog tells which modules have a stored artifact.
 type Catalog interface {
@@ -35,18 +42,27 @@ const (
 )
 
 // settleSearch returns the result of a request for which one entry failed, and another answered
-// "not found".
-func (l *List) settleSearch(ctx context.Context, req request, failure, notFound error) error {
-	if l.catalog == nil || req.kind == "mod" || req.kind == "zip" {
+// "not found". endsList is true if that was the last entry, and a module proxy.
+func (l *List) settleSearch(ctx context.Context, req request, failure, notFound error, endsList bool) error {
+	if l.catalog == nil {
 		return failure
 	}
 
-	// While the failing entry may still recover, a known module is worth waiting for.
-	fault := retry.Of(failure)
-	isRetried := fault != nil && fault.RetryIn() < l.retryFor &&
-		(fault.Since.IsZero() || time.Since(fault.Since)+fault.RetryIn() < l.retryFor)
+	// The text matches artifact.SearchFailed, so no node or edge remembers this answer.
+	notFound = fmt.Errorf("one entry of the upstream list failed (bad upstream), and another has no such file: %w",
+		notFound)
+
+	isRetried := l.mayRecoverInTime(failure)
 	isModule := l.isStored(ctx, req.module.Path)
-	if isRetried && (isModule || retry.IsIsolated(failure) && fault.RetryIn() == 0) {
+	_, major, _ := module.SplitPathVersion(req.module.Path)
+	switch {
+	case endsList && !isRetried && !isModule && errors.Is(failure, artifact.ErrUnavailable):
+		return notFound
+	case req.kind == "mod" || req.kind == "zip":
+		return failure
+	case isRetried && (isModule || major != ""): // a likely module is worth waiting for
+		return failure
+	case isRetried && retry.IsIsolated(failure) && retry.Of(failure).RetryIn() == 0:
 		return failure
 	}
 
@@ -55,10 +71,23 @@ func (l *List) settleSearch(ctx context.Context, req request, failure, notFound 
 			return failure
 		}
 	}
+	return notFound
+}
 
-	// The text matches artifact.SearchFailed, so no node or edge remembers this answer.
-	return fmt.Errorf("one entry of the upstream list failed (bad upstream), and another has no such file: %w",
-		notFound)
+// mayRecoverInTime reports whether the client's request will be retried after a failure.
+func (l *List) mayRecoverInTime(failure error) bool {
+	fault := retry.Of(failure)
+	if fault == nil {
+		return false
+	}
+
+	// A peer and an edge each round the fault's age up to a second, so their retries end earlier.
+	const rounding = 2 * time.Second
+	used := fault.RetryIn()
+	if !fault.Since.IsZero() {
+		used += time.Since(fault.Since) + rounding
+	}
+	return used < l.retryFor
 }
 
 func (l *List) isStored(ctx context.Context, modulePath string) bool {
