@@ -119,6 +119,12 @@ type prober struct {
 
 func (p *prober) isSilent() bool { return !p.silentSince.IsZero() }
 
+// probeGotStatus reports whether the last probe failed with an HTTP status.
+func (p *prober) probeGotStatus() bool {
+	f := Of(p.probeErr)
+	return f != nil && f.status != 0
+}
+
 // noteAlive records that data has arrived from the host, which is therefore not silent.
 func (p *prober) noteAlive(now time.Time) {
 	p.lastDataAt = now
@@ -154,8 +160,7 @@ func (h *Host) health(now time.Time) Health {
 	// Some working hosts answer every probe with a 5xx. So a status counts only as long as the
 	// failures of requests are remembered. Otherwise a node that gets no requests would never see
 	// such a host recover.
-	f := Of(h.probeErr)
-	outdated := f != nil && f.status != 0 && h.hostStreak.isExpired(now, h.window)
+	outdated := h.probeGotStatus() && h.hostStreak.isExpired(now, h.window)
 
 	switch {
 	case h.isSilent():

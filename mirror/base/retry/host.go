@@ -173,7 +173,7 @@ func (h *Host) admit(key string) error {
 	case h.isSilent() && now.Sub(h.silentSince) >= ConfirmAfter:
 		return h.admitSilent(now)
 	case h.sharesOutage(file, now):
-		if h.isTrialRunning(now) || !h.hostStreak.trials.AllowN(now, 1) {
+		if h.isTrialRunning(now) || !h.hostStreak.trials.AllowN(now, 1) && !h.takeSpareTrial(file, now) {
 			return h.rejectionError(file, now)
 		}
 		h.beginTrial(now)
@@ -184,6 +184,17 @@ func (h *Host) admit(key string) error {
 	h.hostStreak.noteRequest(now)
 	file.noteRequest(now)
 	return nil
+}
+
+// takeSpareTrial occasionally allows an extra trial for a file that has not failed. Some working
+// hosts answer every probe with a 5xx. The retries of one broken module would then use up all
+// trials, and no other module could show that the host works. The caller holds h.mu.
+func (h *Host) takeSpareTrial(file *streak, now time.Time) bool {
+	if file != nil || !h.probeGotStatus() || now.Sub(h.hostStreak.spareTrialAt) < freshFor {
+		return false
+	}
+	h.hostStreak.spareTrialAt = now
+	return true
 }
 
 // StallTimeout returns how long a request for a file should wait for the next byte, up to limit. A

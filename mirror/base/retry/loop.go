@@ -156,8 +156,8 @@ func (l Loop) IsPaused(err error) (paused, sent bool) {
 	return f.RetryIn() > 0 && f.RetryIn() < l.Window, !f.unsent
 }
 
-// briefWait is the time limit for [Briefly], which stops retrying once this much time has passed.
-// It also does not wait for a Retry-After that is longer than this.
+// briefWait is the time limit for the repeated retries of [Briefly]. It also does not wait for a
+// Retry-After that is longer than this.
 const briefWait = 2 * time.Second
 
 // Briefly is like [Loop.Do], but for a caller that can fall back on an older answer. It retries
@@ -170,7 +170,12 @@ func Briefly[T any](ctx context.Context, l Loop, f func(context.Context) (T, err
 		if l.Window <= 0 || !IsIsolated(err) {
 			return v, err
 		}
-		if attempts > failingAfter || time.Since(start) > briefWait {
+
+		limit := briefWait
+		if attempts == 1 && !isTimeout(err) {
+			limit = freshFor // a slow host gets one retry too
+		}
+		if attempts > failingAfter || time.Since(start) > limit {
 			return v, err
 		}
 

@@ -259,6 +259,38 @@ func TestBadFileHoldsBackNoOther(t *testing.T) {
 	})
 }
 
+func TestBadFileHoldsBackNoOtherIfProbesAlwaysFail(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newServer(t, func(key string, _ int, _ time.Duration) (time.Duration, error) {
+			if key == "bad" || key == "/" {
+				return 0, status(500)
+			}
+			return 0, nil
+		})
+		for range 10 {
+			_, _ = s.get("bad")
+		}
+
+		if took, err := s.get("good"); err != nil || took > 0 {
+			t.Errorf("a working file takes %v: %v", took, err)
+		}
+	})
+}
+
+func TestBrieflyRetriesSlowHostOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		attempts := 0
+		_, _ = Briefly(t.Context(), Loop{Window: DefaultWindow}, func(context.Context) (int, error) {
+			attempts++
+			time.Sleep(4 * time.Second)
+			return 0, status(502)
+		})
+		if attempts != 2 {
+			t.Errorf("got %d attempts, want 2", attempts)
+		}
+	})
+}
+
 func TestBrokenFilesShortenNoOtherWindow(t *testing.T) {
 	for name, fails := range map[string]func(n int, at time.Duration) bool{
 		"one failure":       func(n int, at time.Duration) bool { return n == 1 && at >= time.Minute },

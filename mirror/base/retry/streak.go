@@ -40,8 +40,9 @@ type streak struct {
 	// may have recovered in between, so the failures do not prove one continuous outage.
 	unconfirmed bool
 	// trials limits the rate of requests while the host or file is failing.
-	trials  *rate.Limiter
-	lastErr error // the last failure
+	trials       *rate.Limiter
+	spareTrialAt time.Time // see [Host.takeSpareTrial]
+	lastErr      error     // the last failure
 }
 
 func (s *streak) isFailing() bool { return s != nil && s.failures >= failingAfter }
