@@ -39,6 +39,7 @@ type Backoff struct {
 	login    Login     // the credential that the other fields describe
 	newSince time.Time // when login replaced another one or was issued; otherwise zero
 	accepted bool      // whether the host has ever accepted login
+	overdue  bool      // whether the host has rejected login although it had time to propagate
 
 	rejections map[string]int // by target, since the last accepted request
 	pause      time.Duration
@@ -100,10 +101,16 @@ func (b *Backoff) Rejected(login Login, target string) {
 	if len(b.rejections) < maxTargets {
 		b.rejections[target]++
 	}
+
+	propagated := b.newSince.Add(propagation)
+	b.overdue = !time.Now().Before(propagated)
 	if b.trial != nil && !b.mayBePropagating() {
 		b.pause = min(2*b.pause, longestPause)
 	}
 	b.trial, b.nextTrial = nil, time.Now().Add(b.pause)
+	if b.mayBePropagating() && propagated.Before(b.nextTrial) {
+		b.nextTrial = propagated // the deciding trial must come while clients still wait
+	}
 
 	// An app can replace a token that was revoked. The minimum age prevents a loop of renewals.
 	if login.issuer != nil && b.accepted && time.Since(b.newSince) > longestPause {
@@ -143,10 +150,10 @@ func (b *Backoff) switchTo(login Login) {
 	if !b.login.IsZero() || login.issuer != nil {
 		b.newSince = time.Now()
 	}
-	b.login, b.accepted, b.rejections = login.Swapped(false), false, nil
+	b.login, b.accepted, b.overdue, b.rejections = login.Swapped(false), false, false, nil
 }
 
-func (b *Backoff) mayBePropagating() bool { return !b.accepted && time.Since(b.newSince) < propagation }
+func (b *Backoff) mayBePropagating() bool { return !b.accepted && !b.overdue && !b.newSince.IsZero() }
 
 func (b *Backoff) holdsBack(target string) bool {
 	// The go command asks for every prefix of a package path, so count only the longest paths.

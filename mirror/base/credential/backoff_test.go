@@ -101,6 +101,18 @@ func TestBackoff(t *testing.T) {
 			time.Sleep(firstPause)
 			h.want(t, second, "a", "served")
 		},
+		"a new token may propagate during the last pause": func(t *testing.T, h *strictHost) {
+			h.want(t, first, "a", "served")
+			h.want(t, second, "a", "retry")
+			time.Sleep(propagation - 2*time.Second)
+			h.want(t, second, "a", "retry")
+
+			time.Sleep(2 * time.Second)
+			if !h.Admit(t.Context(), second, "a") {
+				t.Fatal("no trial at the end of the propagation time")
+			}
+			h.want(t, second, "a", "retry") // while that trial runs
+		},
 		"a wrong new token is refused in the end": func(t *testing.T, h *strictHost) {
 			h.want(t, first, "a", "served")
 			h.want(t, second, "a", "retry")
