@@ -132,6 +132,9 @@ func (c *Config) complete() error {
 	if c.Starved == nil {
 		c.Starved = func() error { return nil }
 	}
+	if c.QuorumLost == nil {
+		c.QuorumLost = func() time.Time { return time.Time{} }
+	}
 	if c.Requested == nil {
 		c.Requested = func(module.Version) {}
 	}

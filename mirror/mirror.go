@@ -120,7 +120,8 @@ func New(c Config) (*Mirror, error) {
 	openZip := func(ctx context.Context, man artifact.Manifest) (*os.File, error) {
 		return fetcher.OpenZip(ctx, man)
 	}
-	resolver := newResolver(&c, flights, events, openZip)
+	blocked := &blockage{config: &c}
+	resolver := newResolver(&c, flights, events, blocked, openZip)
 
 	prefetcher := prefetch.New(prefetch.Config{
 		Fetch:   func(r fetch.PrefetchRequest) ([]byte, artifact.Outcome, error) { return fetcher.FetchAhead(r) },
@@ -167,14 +168,15 @@ func New(c Config) (*Mirror, error) {
 	}
 
 	filter := offer.New(offer.Config{
-		Guard:      guard,
-		Resolver:   resolver,
-		Fetcher:    fetcher,
-		Private:    c.Private,
-		OwnSumDB:   c.OwnSumDB,
-		Starved:    c.Starved,
-		ClientWait: flights.ClientWait,
-		Retry:      c.Retry,
+		Guard:        guard,
+		Resolver:     resolver,
+		Fetcher:      fetcher,
+		Private:      c.Private,
+		OwnSumDB:     c.OwnSumDB,
+		Starved:      c.Starved,
+		BlockedSince: blocked.since,
+		ClientWait:   flights.ClientWait,
+		Retry:        c.Retry,
 	})
 
 	m := &Mirror{
@@ -214,23 +216,26 @@ func newReporter(c *Config, m *metrics) *gate.Reporter {
 	}
 }
 
-func newResolver(c *Config, flights *flight.Group, events *gate.Reporter,
+func newResolver(c *Config, flights *flight.Group, events *gate.Reporter, blocked *blockage,
 	openZip func(context.Context, artifact.Manifest) (*os.File, error)) *resolve.Resolver {
 	return resolve.New(resolve.Config{
-		Settings:        c.Settings,
-		Index:           c.Index,
-		Upstream:        c.Upstream,
-		Peers:           c.Peers,
-		Private:         c.Private,
-		Shadowed:        c.Shadowed,
-		Flights:         flights,
-		Retry:           c.Retry,
-		Events:          events,
-		Log:             c.Log,
-		Metrics:         c.Metrics,
-		Health:          c.Health,
-		OpenZip:         openZip,
-		SumDBIsReadOnly: func(ctx context.Context) bool { return c.gosumdb(ctx) != "" && c.Starved() != nil },
+		Settings: c.Settings,
+		Index:    c.Index,
+		Upstream: c.Upstream,
+		Peers:    c.Peers,
+		Private:  c.Private,
+		Shadowed: c.Shadowed,
+		Flights:  flights,
+		Retry:    c.Retry,
+		Events:   events,
+		Log:      c.Log,
+		Metrics:  c.Metrics,
+		Health:   c.Health,
+		IsEdge:   c.Sums != nil,
+		OpenZip:  openZip,
+		SumDBIsReadOnly: func(ctx context.Context) bool {
+			return blocked.isLasting() && c.gosumdb(ctx) != "" && c.Starved() != nil
+		},
 	})
 }
 

@@ -163,6 +163,35 @@ func TestLatestWithoutQuorum(t *testing.T) {
 	}
 }
 
+func TestOnlyLastingBlockageHidesVersions(t *testing.T) {
+	for _, cause := range []error{artifact.ErrNoQuorum, artifact.ErrNoSpace} {
+		synctest.Test(t, func(t *testing.T) {
+			var blocked atomic.Bool
+			b := newOutageBench(t, func(config *setup) {
+				config.Retry.Window = 35 * time.Second
+				config.ListTTL = 20 * time.Second // the list expires during the wait
+				config.Starved = func() error { return map[bool]error{true: cause}[blocked.Load()] }
+				config.OwnSumDB = &signedVersions{signed: []string{"v1.0.0", "v1.1.0"}}
+			})
+
+			time.Sleep(time.Hour) // the list expires
+			blocked.Store(true)
+			time.AfterFunc(30*time.Second, func() { blocked.Store(false) })
+			b.want(listOf, 200, fourVersions)
+
+			time.Sleep(time.Hour)
+			blocked.Store(true)
+			for _, want := range []time.Duration{35 * time.Second, 0} {
+				begin := time.Now()
+				b.want(listOf, 200, upToHeld)
+				if got := time.Since(begin).Round(time.Second); got != want {
+					t.Errorf("%v: the reduced list takes %v, want %v", cause, got, want)
+				}
+			}
+		})
+	}
+}
+
 func TestPrivateVersionsNeedQuorum(t *testing.T) {
 	list, err := private.New(private.Entry{Match: "corp.example.com", Served: true})
 	if err != nil {
@@ -187,8 +216,11 @@ func (s *signedVersions) IsSigned(_ context.Context, m module.Version) bool {
 	return slices.Contains(s.signed, m.Version)
 }
 
-func (s *signedVersions) Signs(context.Context, module.Version, time.Duration, func(context.Context) (artifact.Record, error)) bool {
-	return !s.stalled
+func (s *signedVersions) CheckSigning(context.Context, module.Version, time.Duration, func(context.Context) (artifact.Record, error)) error {
+	if s.stalled {
+		return artifact.ErrUnavailable
+	}
+	return nil
 }
 
 func TestLatestWithoutSigner(t *testing.T) {

@@ -181,7 +181,7 @@ func (w *response) WriteHeader(status int) {
 	// Another node may well succeed where one without a quorum fails. Load balancers retry a 503,
 	// but most of them pass a 504 on.
 	isOutage := status == http.StatusServiceUnavailable || status == http.StatusGatewayTimeout
-	if isOutage && w.quorumLost != nil && !w.quorumLost().IsZero() {
+	if isOutage && !w.quorumLost().IsZero() {
 		status = http.StatusServiceUnavailable
 		w.Header().Set("Modmirror-Quorum", "false")
 	}

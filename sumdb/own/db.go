@@ -106,8 +106,8 @@ type DB struct {
 	signing atomic.Pointer[signerSet]
 
 	cachedNames atomic.Pointer[names]
-	// stalledHead is the head that was current when [DB.Signs] last timed out waiting for a newer
-	// one. Until the head changes, Signs returns false without waiting again.
+	// stalledHead is the head that was current when [DB.CheckSigning] last timed out waiting for a
+	// newer one. Until the head changes, it fails without waiting again.
 	stalledHead atomic.Pointer[artifact.OwnName]
 	waitStart   atomic.Pointer[headWaitStart]
 	records     *lru.Cache[module.Version, record]

@@ -1,6 +1,7 @@
 package own
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io/fs"
@@ -9,6 +10,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/retry"
 )
 
 // IsSigned reports whether m is already covered by the newest tree head signed under the log's
@@ -22,25 +24,26 @@ func (db *DB) IsSigned(ctx context.Context, m module.Version) bool {
 	return err == nil && r.id < all.current().Tree.N
 }
 
-// Signs tests whether new records get signed, by adding m to the log if necessary and waiting for a
-// signed tree head that covers it. This is needed because a missing key or witness only becomes
-// apparent when a record needs signing. The prove callback is the same as for [DB.Lookup].
+// CheckSigning tests whether new records get signed, by adding m to the log if necessary and waiting
+// for a signed tree head that covers it. This is needed because a missing key or witness only
+// becomes apparent when a record needs signing. The prove callback is the same as for [DB.Lookup].
 //
 // The timeout applies once to getting the record, and again to waiting for the head. If no head
-// arrives, later calls return false immediately until there is a new one. If the record does not
-// exist or takes too long to get, signing cannot be tested and Signs returns true. It returns
-// false, however, if the record's source is down.
-func (db *DB) Signs(ctx context.Context, m module.Version, timeout time.Duration,
+// arrives, the error matches [artifact.ErrNoQuorum], and later calls fail immediately until there
+// is a new head. If the record does not exist or takes too long to get, signing cannot be tested
+// and the result is nil. It is an error, however, if the record's source is down.
+func (db *DB) CheckSigning(ctx context.Context, m module.Version, timeout time.Duration,
 	prove func(context.Context) (artifact.Record, error),
-) bool {
+) error {
 	all, err := db.names(ctx)
 	if err != nil || all.current() == nil {
-		return false
+		return cmp.Or(err, artifact.ErrUnavailable)
 	}
 
-	head := all.current()
+	head, start := all.current(), time.Now()
+	noHead := func() error { return retry.MarkSince(artifact.ErrNoQuorum, db.awaitedSince(ctx, head.Name, start)) }
 	if stalled := db.stalledHead.Load(); stalled != nil && stalled.Name == head.Name && stalled.Tree == head.Tree {
-		return false
+		return noHead()
 	}
 
 	r, err := db.record(ctx, m)
@@ -49,18 +52,21 @@ func (db *DB) Signs(ctx context.Context, m module.Version, timeout time.Duration
 		defer cancel()
 		appendErr := db.append(proveCtx, m, prove)
 		if r, err = db.record(ctx, m); err != nil {
-			return proveCtx.Err() != nil || !errors.Is(appendErr, artifact.ErrUnavailable)
+			if proveCtx.Err() != nil || !errors.Is(appendErr, artifact.ErrUnavailable) {
+				return nil
+			}
+			return appendErr
 		}
 	}
 	if err != nil {
-		return false
+		return err
 	}
 
 	signCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	_, err = db.awaitHead(signCtx, head.Name, r.id+1)
-	if err != nil && ctx.Err() == nil {
-		db.stalledHead.Store(head)
+	if _, err = db.awaitHead(signCtx, head.Name, r.id+1); err == nil || ctx.Err() != nil {
+		return err
 	}
-	return err == nil
+	db.stalledHead.Store(head)
+	return noHead()
 }

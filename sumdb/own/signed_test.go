@@ -19,7 +19,7 @@ func TestSigns(t *testing.T) {
 		try := func(version string, source error, want, signed bool, wait time.Duration) {
 			t.Helper()
 			m, begin := module.Version{Path: "corp.example.com/p", Version: version}, time.Now()
-			got := db.Signs(t.Context(), m, patience, func(ctx context.Context) (artifact.Record, error) {
+			got := db.CheckSigning(t.Context(), m, patience, func(ctx context.Context) (artifact.Record, error) {
 				if source == context.DeadlineExceeded {
 					<-ctx.Done()
 				}
@@ -28,9 +28,9 @@ func TestSigns(t *testing.T) {
 				}
 				man, err := s.node.Publisher.Publish(ctx, replicatetest.Private(t, m.Path, m.Version, "module corp.example.com/p\n"))
 				return man.Record, err
-			})
+			}) == nil
 			if took := time.Since(begin).Truncate(time.Second); got != want || db.IsSigned(t.Context(), m) != signed || took != wait {
-				t.Errorf("Signs(%s) = %t after %v, want %t after %v, and signed: %t", version, got, took, want, wait, signed)
+				t.Errorf("CheckSigning(%s) passes: %t after %v, want %t after %v, and signed: %t", version, got, took, want, wait, signed)
 			}
 		}
 		try("v1.0.0", nil, true, true, 0)

@@ -264,12 +264,15 @@ func (db *DB) IsSigned(ctx context.Context, m module.Version) bool {
 	return ok
 }
 
-// Signs reports whether clients can expect signed records for new versions. That is so if the
-// centre has an active database, unless the last attempt to fetch its tree head failed. Signs need
-// not look up the version, because the centre lists only versions that it can sign.
-func (db *DB) Signs(ctx context.Context, _ module.Version, _ time.Duration,
+// CheckSigning returns nil if clients can expect signed records for new versions. That is so if the
+// centre has an active database, unless the last attempt to fetch its tree head failed. It need not
+// look up the version, because the centre lists only versions that it can sign.
+func (db *DB) CheckSigning(ctx context.Context, _ module.Version, _ time.Duration,
 	_ func(context.Context) (artifact.Record, error),
-) bool {
+) error {
 	c, err := db.copyOf(db.GOSUMDB(ctx))
-	return err == nil && !c.stalled.Load()
+	if err == nil && c.stalled.Load() {
+		return fmt.Errorf("the centre sends no tree head: %w", artifact.ErrUnavailable)
+	}
+	return err
 }

@@ -239,8 +239,8 @@ func TestRunKeepsTheRecordsOfStoredVersions(t *testing.T) {
 		}
 		delete(s.answers, path)
 		run(time.Minute)
-		if !s.Signs(t.Context(), last, 0, nil) {
-			t.Error("Signs = false with the centre")
+		if s.CheckSigning(t.Context(), last, 0, nil) != nil {
+			t.Error("CheckSigning fails with the centre")
 		}
 		s.restart()
 		asked := s.log.Count("lookup") + s.log.Count("tile")
@@ -252,8 +252,8 @@ func TestRunKeepsTheRecordsOfStoredVersions(t *testing.T) {
 		s.restart()
 		run(time.Minute)
 		s.client(s.log, s.log.Head(3)).verify(late, last)
-		if s.Signs(t.Context(), last, 0, nil) || s.problems() != nil {
-			t.Errorf("without the centre: Signs must be false, and the problems are %q", s.problems())
+		if s.CheckSigning(t.Context(), last, 0, nil) == nil || s.problems() != nil {
+			t.Errorf("without the centre: CheckSigning must fail, and the problems are %q", s.problems())
 		}
 	})
 }

@@ -95,13 +95,13 @@ type episode struct {
 // seed, the kind, and how often the kind has run before. So a kind can be repeated by itself.
 func (s *site) plan(round int, f failure, repetition int) *episode {
 	random := rand.New(rand.NewPCG(*seed, uint64(crc32.ChecksumIEEE([]byte(f.name)))+uint64(repetition)))
-	e := &episode{site: s, failure: f, end: s.healNetwork, lasts: 2 * time.Second}
+	e := &episode{site: s, failure: f, end: s.healNetwork, lasts: 5 * time.Second}
 	for i := range buildsPerFailure {
 		e.builds = append(e.builds, &build{want: s.publish(round, i)})
 	}
 
 	if round > 0 {
-		e.lasts = min(time.Duration(5+random.IntN(30))*time.Second, longestFailure)
+		e.lasts = min(time.Duration(15+random.IntN(15))*time.Second, longestFailure)
 		artifact.Sleep(s.T.Context(), cacheTime)
 	}
 	s.waitForWrites(append(slices.Clone(s.Nodes), s.edge)...)

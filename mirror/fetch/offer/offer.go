@@ -37,10 +37,10 @@ type Signer interface {
 	GOSUMDB(ctx context.Context) string
 	// IsSigned reports whether an existing signed tree head already covers the version.
 	IsSigned(ctx context.Context, m module.Version) bool
-	// Signs reports whether the database can currently sign new records. To find out, it may try to
-	// sign the record of m, as a lookup would.
-	Signs(ctx context.Context, m module.Version, wait time.Duration,
-		prove func(context.Context) (artifact.Record, error)) bool
+	// CheckSigning returns an error if the database cannot currently sign new records. To find out,
+	// it may try to sign the record of m, as a lookup would.
+	CheckSigning(ctx context.Context, m module.Version, wait time.Duration,
+		prove func(context.Context) (artifact.Record, error)) error
 }
 
 // Config configures a Filter. All fields are required, except Private and OwnSumDB.
@@ -52,7 +52,10 @@ type Config struct {
 	OwnSumDB   Signer        // nil if the cluster runs no checksum database
 	Starved    func() error  // returns an error while this node cannot receive commits
 	ClientWait time.Duration
-	Retry      retry.Loop // used only with [retry.Briefly]
+	Retry      retry.Loop
+
+	// BlockedSince returns when this node lost its quorum or ran out of disk space, or the zero time.
+	BlockedSince func() time.Time
 }
 
 // Filter removes refused versions from a node's responses to clients. It is safe for concurrent

@@ -2,7 +2,9 @@ package offer
 
 import (
 	"bytes"
+	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"strings"
 	"time"
@@ -10,6 +12,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/retry"
 	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/guard"
 )
@@ -36,10 +39,50 @@ import (
 //   - the cluster's checksum database cannot sign new records. In this case, clients can use only
 //     the versions that are already signed.
 //
+// If the source works and the cluster is the obstacle, Deliverable first waits for the retry window.
+// A short partition must not give a build an older version than a single node would.
+//
 // If no version can be delivered, the answer is left unchanged, and the client sees the error on
 // its next request. The caches and the catalog always keep the complete answer.
 func (f *Filter) Deliverable(ctx context.Context,
 	req artifact.Request) (a *resolve.Answer, outcome artifact.Outcome, reduced bool, err error) {
+	// The loop's error only says why the last answer is reduced.
+	_ = f.config.Retry.Do(ctx, func(ctx context.Context) error {
+		start := time.Now()
+		var obstacle error
+		a, outcome, obstacle, err = f.deliverableNow(ctx, req)
+		reduced = obstacle != nil
+		if !reduced {
+			return nil
+		}
+
+		transient := f.ofCluster(obstacle)
+		if transient != nil && outcome == artifact.OutcomeStale && !f.isRefreshed(ctx, req, start) {
+			return nil
+		}
+		return transient
+	})
+
+	if reduced {
+		outcome = artifact.OutcomeStale
+	}
+	return a, outcome, reduced, err
+}
+
+// ofCluster returns an error to retry if the obstacle lies in the cluster, and otherwise nil.
+func (f *Filter) ofCluster(obstacle error) error {
+	if since := f.config.BlockedSince(); !since.IsZero() {
+		return retry.MarkSince(obstacle, since)
+	}
+	if errors.Is(obstacle, artifact.ErrNoQuorum) {
+		return obstacle
+	}
+	return nil
+}
+
+// deliverableNow is one attempt of [Filter.Deliverable]. If it omits versions, obstacle says why.
+func (f *Filter) deliverableNow(ctx context.Context,
+	req artifact.Request) (a *resolve.Answer, outcome artifact.Outcome, obstacle, err error) {
 	resolver := f.config.Resolver
 	start := time.Now()
 	if req.Op == artifact.OpList {
@@ -48,7 +91,7 @@ func (f *Filter) Deliverable(ctx context.Context,
 		a, outcome, err = resolver.Latest(ctx, req.Module.Path, req.CachedOnly)
 	}
 	if err != nil || req.CachedOnly || resolver.IsOffline() {
-		return a, outcome, false, err
+		return a, outcome, nil, err
 	}
 
 	stale := outcome == artifact.OutcomeStale
@@ -57,16 +100,16 @@ func (f *Filter) Deliverable(ctx context.Context,
 		a = f.newestCommit(ctx, req.Module.Path, a)
 	}
 
-	offered, usable := f.usableVersions(ctx, req, a, stale, start)
+	offered, usable, obstacle := f.usableVersions(ctx, req, a, stale, start)
 	if len(usable) == 0 {
-		return a, outcome, false, nil
+		return a, outcome, nil, nil
 	}
 
 	shortened := f.reduce(ctx, req, a, offered, usable)
 	if bytes.Equal(shortened.Body, a.Body) {
-		return a, outcome, false, nil
+		return a, outcome, nil, nil
 	}
-	return shortened, artifact.OutcomeStale, true, nil
+	return shortened, outcome, obstacle, nil
 }
 
 // newestCommit returns the info of HEAD, which is what @latest means when the go command uses git
@@ -95,30 +138,36 @@ func (f *Filter) newestCommit(ctx context.Context, path string, tagged *resolve.
 // new versions. If there is one, it returns the versions in a, the answer to a list or @latest
 // request, and the versions that clients can still download and verify. If usable is empty, a can
 // be sent unchanged. The stale argument means that a is an old answer that could not be refreshed
-// in time, and start is when that refresh began.
+// in time, and start is when that refresh began. obstacle describes the outage.
 func (f *Filter) usableVersions(ctx context.Context, req artifact.Request, a *resolve.Answer, stale bool,
-	start time.Time) (offered, usable []string) {
+	start time.Time) (offered, usable []string, obstacle error) {
 	path := req.Module.Path
 	ownSumDB := f.config.OwnSumDB
 
 	// If the cluster runs its own checksum database, clients can verify only committed versions.
 	hasOwnSumDB := ownSumDB != nil && ownSumDB.GOSUMDB(ctx) != ""
-	needsCommit := hasOwnSumDB || !f.config.Fetcher.ServesUncommitted(path)
-	cannotCommit := needsCommit && f.config.Starved() != nil
-	cannotSign := hasOwnSumDB && cannotCommit
+	var commitErr, signErr error
+	if hasOwnSumDB || !f.config.Fetcher.ServesUncommitted(path) {
+		commitErr = f.config.Starved()
+	}
+	if hasOwnSumDB {
+		signErr = commitErr
+	}
 
 	// Normally there is no sign of an outage, and the expensive steps below are skipped.
 	inDoubt := stale || f.config.Resolver.MayBeUnavailable(path)
-	if !inDoubt && !cannotCommit {
-		if !hasOwnSumDB || f.canSignNewest(ctx, req, a) {
-			return nil, nil
+	if !inDoubt && commitErr == nil {
+		if hasOwnSumDB {
+			signErr = f.checkSignNewest(ctx, req, a)
 		}
-		cannotSign = true
+		if signErr == nil {
+			return nil, nil, nil
+		}
 	}
 
 	offered, held := f.offeredAndHeld(ctx, req, a, inDoubt)
 	if len(held) == 0 || len(offered) == 0 {
-		return nil, nil
+		return nil, nil, nil
 	}
 
 	// Can clients download the offered versions that they may prefer to a stored one?
@@ -126,33 +175,33 @@ func (f *Filter) usableVersions(ctx context.Context, req artifact.Request, a *re
 	missing := filterVersions(offered, func(v string) bool {
 		return !isHeld[v] && (req.Op == artifact.OpLatest || resolve.CompareLatest(v, oldest) > 0)
 	})
-	cannotFetch := cannotCommit
-	if !cannotFetch && len(missing) > 0 {
+	fetchErr := commitErr
+	if fetchErr == nil && len(missing) > 0 {
 		var staleSince time.Time
 		if stale {
 			staleSince = start
 		}
-		cannotFetch = !f.canFetch(ctx, req, resolve.Newest(path, missing), staleSince)
+		fetchErr = f.checkFetch(ctx, req, resolve.Newest(path, missing), staleSince)
 	}
 
 	downloadable := held
-	if !cannotFetch {
+	if fetchErr == nil {
 		downloadable = slices.Concat(offered, held)
 	}
 
 	// Can clients verify the versions that they download?
-	if hasOwnSumDB && !cannotSign {
-		cannotSign = !f.canSign(ctx, resolve.Newest(path, downloadable))
+	if hasOwnSumDB && signErr == nil {
+		signErr = f.checkSign(ctx, resolve.Newest(path, downloadable))
 	}
 
 	switch {
-	case cannotSign:
+	case signErr != nil:
 		isSigned := func(v string) bool { return ownSumDB.IsSigned(ctx, module.Version{Path: path, Version: v}) }
-		return offered, filterVersions(downloadable, isSigned)
-	case cannotFetch:
-		return offered, held
+		return offered, filterVersions(downloadable, isSigned), cmp.Or(fetchErr, signErr)
+	case fetchErr != nil:
+		return offered, held, fetchErr
 	}
-	return offered, nil
+	return offered, nil, nil
 }
 
 // offeredAndHeld returns the versions in the answer to a list or @latest request, and the stored

@@ -1,6 +1,7 @@
 package offer
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -18,28 +19,42 @@ import (
 // noRequestID is the request id of a fetch that the Filter makes to test for an outage.
 const noRequestID = ""
 
-// canFetch reports whether clients can download a listed version that is not held. For the other
-// arguments, see [resolve.Resolver.IsAvailable].
-func (f *Filter) canFetch(ctx context.Context, req artifact.Request, missing module.Version, staleSince time.Time) bool {
-	return f.config.Resolver.IsAvailable(ctx, req, staleSince, func(ctx context.Context, k artifact.Kind) error {
+// checkFetch returns an error if clients cannot download a listed version that is not held. For the
+// other arguments, see [resolve.Resolver.IsAvailable].
+func (f *Filter) checkFetch(ctx context.Context, req artifact.Request, missing module.Version,
+	staleSince time.Time) error {
+	var err error
+	fetch := func(ctx context.Context, k artifact.Kind) error {
 		test := artifact.Request{Op: artifact.OpArtifact, Module: missing, Kind: k}
-		if _, err := f.CheckRequest(ctx, test, guard.Alias{}, noRequestID); err != nil {
-			return err
+		if _, err = f.CheckRequest(ctx, test, guard.Alias{}, noRequestID); err == nil {
+			err = f.config.Fetcher.Ensure(ctx, test, noRequestID)
 		}
-		return f.config.Fetcher.Ensure(ctx, test, noRequestID)
-	})
+		return err
+	}
+
+	if f.config.Resolver.IsAvailable(ctx, req, staleSince, fetch) {
+		return nil
+	}
+	return cmp.Or(err, artifact.ErrUnavailable)
 }
 
-// canSignNewest calls [Filter.canSign] for the newest version that is offered or stored. It reports
-// true if there is no stored version to fall back on.
-func (f *Filter) canSignNewest(ctx context.Context, req artifact.Request, a *resolve.Answer) bool {
+// isRefreshed reports whether the source has responded after a client got a stale answer. An answer
+// that has just expired is stale, too, while its refresh runs in the background.
+func (f *Filter) isRefreshed(ctx context.Context, req artifact.Request, staleSince time.Time) bool {
+	noDownload := func(context.Context, artifact.Kind) error { return nil }
+	return f.config.Resolver.IsAvailable(ctx, req, staleSince, noDownload)
+}
+
+// checkSignNewest calls [Filter.checkSign] for the newest version that is offered or stored. It
+// returns nil if there is no stored version to fall back on.
+func (f *Filter) checkSignNewest(ctx context.Context, req artifact.Request, a *resolve.Answer) error {
 	path := req.Module.Path
 	in := inputs{key: fmt.Sprintln(path, req.Op), state: f.stateOf(path), answer: a.Body}
 	newest, ok := f.newestKnown.get(in)
 	if !ok {
 		held, err := f.config.Resolver.Held(ctx, path, nil)
 		if err != nil {
-			return true
+			return nil
 		}
 
 		offered := versionsIn(req.Op, a)
@@ -51,17 +66,21 @@ func (f *Filter) canSignNewest(ctx context.Context, req artifact.Request, a *res
 			f.newestKnown.put(in, newest, len(newest), len(offered)+len(held))
 		}
 	}
-	return newest == "" || f.canSign(ctx, module.Version{Path: path, Version: newest})
+
+	if newest == "" {
+		return nil
+	}
+	return f.checkSign(ctx, module.Version{Path: path, Version: newest})
 }
 
-// canSign reports whether the cluster's checksum database can currently sign new records. It tests
-// this with the newest version, which the go command is about to look up anyway to read its
-// retractions.
-func (f *Filter) canSign(ctx context.Context, newest module.Version) bool {
+// checkSign returns an error if the cluster's checksum database cannot currently sign new records.
+// It tests this with the newest version, which the go command is about to look up anyway to read
+// its retractions.
+func (f *Filter) checkSign(ctx context.Context, newest module.Version) error {
 	record := func(ctx context.Context) (artifact.Record, error) {
 		return f.config.Fetcher.Record(ctx, newest, resolve.AllowNetwork, noRequestID)
 	}
-	return f.config.OwnSumDB.Signs(ctx, newest, f.staleWait, func(ctx context.Context) (artifact.Record, error) {
+	return f.config.OwnSumDB.CheckSigning(ctx, newest, f.staleWait, func(ctx context.Context) (artifact.Record, error) {
 		return retry.Briefly(ctx, f.config.Retry, record)
 	})
 }

@@ -173,6 +173,10 @@ func (r *Resolver) keepsWaiting(ctx context.Context, path string, waited time.Du
 		return false
 	}
 
+	if r.config.IsEdge {
+		limit += r.config.Retry.Window // the centre may be waiting for its quorum
+	}
+
 	problemSince := r.symptomOf(path).stalledAt
 	if health.State != retry.Up {
 		problemSince = health.Since

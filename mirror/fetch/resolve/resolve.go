@@ -72,6 +72,7 @@ type Config struct {
 	Shadowed *shadow.Finder // finds stored public versions of private paths; may be nil
 	Flights  *flight.Group
 	Retry    retry.Loop // used only with [retry.Briefly]; longer retries are up to the caller
+	IsEdge   bool       // the upstream is a centre
 
 	// Health returns the health of a module's source; see [retry.Host.Health]. It must not block.
 	// If it is nil, all sources count as up.
