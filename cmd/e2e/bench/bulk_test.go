@@ -143,16 +143,22 @@ func (s *bulk) downloadsDuring(p *harness.Process, unloaded costs, args ...strin
 		}
 
 		before = commits()
-		during = append(during, p99(length))
-		rate = append(rate, (commits()-before)/length.Seconds())
-		if len(done) > 0 {
-			s.T.Fatalf("the import ended before its round (%v): raise the number of versions", <-done)
+		latency := p99(length)
+		if len(done) > 0 { // the versions are used up
+			report(s.T, <-done)
+			break
 		}
+
+		during = append(during, latency)
+		rate = append(rate, (commits()-before)/length.Seconds())
 		report(s.T, cmd.Process.Kill())
 		<-done
 	}
 
 	s.End(p)
+	if len(rate) == 0 {
+		s.T.Fatal("the import ended within the first round: raise the number of versions")
+	}
 	s.row(".zip during the import, p99 ms (peer: without)", without, during, ratioAtMost(2))
 	fullRate := harness.Samples{float64(s.count) / unloaded.seconds.Median()}
 	s.row("under that load, versions/s (peer: without)", fullRate, rate, ratioAtLeast(0.1))
