@@ -88,7 +88,7 @@ func (r *reporter) findDelays(ctx context.Context) (all []delay) {
 	}
 
 	if n.mirror.Fetcher().Backlog().Age() > 10*time.Minute {
-		reportAfter(0, "behind", "served files have been uncommitted for 10 minutes, and may exist only on this node; "+
+		reportAfter(0, "backlog", "served files have been uncommitted for 10 minutes, and may exist only on this node; "+
 			"check the quorum, the links to the voters, and the node's log")
 	}
 
