@@ -155,6 +155,18 @@ func TestSlowSourceListsNewVersion(t *testing.T) {
 	}
 }
 
+func TestBrokenModuleOfSlowSourceAffectsNoOther(t *testing.T) {
+	runHealthTest(t, "2 s for a round trip", "https://a.example", func(t *testing.T, b *healthBench) {
+		b.release("lib", "v1.2.0")
+		time.Sleep(time.Hour)
+
+		b.setFaults(sourceFault{delay: 2 * time.Second}, sourceFault{match: "/list", delay: 4 * time.Second},
+			sourceFault{match: "/bad", status: 500})
+		b.wantStatus("/example.com/bad/@v/list", 503)
+		b.want(libList, 200, libWhole+"v1.2.0\n")
+	})
+}
+
 func TestSlowListHidesNothing(t *testing.T) {
 	for name, fault := range map[string]sourceFault{
 		"slower than the wait": {match: "/list", delay: 18 * time.Second},

@@ -177,6 +177,11 @@ func (r *Resolver) keepsWaiting(ctx context.Context, path string, waited time.Du
 		limit += r.config.Retry.Window // the centre may be waiting for its quorum
 	}
 
+	// A stall may be that of another module, so a slow source still gets time for its round trips.
+	if health.State == retry.Up && waited < r.config.StaleWait+6*health.Latency {
+		return true
+	}
+
 	problemSince := r.symptomOf(path).stalledAt
 	if health.State != retry.Up {
 		problemSince = health.Since
