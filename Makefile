@@ -205,6 +205,7 @@ year: ## an operator's bad years, each with a seed of its own: YEARS seeds from 
 differential: ## random go commands through the mirror and with GOPROXY=direct, and sites against their centre, for DIFFERENTIAL seeds
 	$(IN_MEMORY) $(GO_TEST) -tags long -timeout 0 -run '^TestSameAsDirect$$' ./cmd/e2e -differential.first 3 -differential.seeds $(DIFFERENTIAL)
 	$(IN_MEMORY) $(GO_TEST) -tags long -timeout 0 -run '^TestSitesAnswerAsCentre$$' ./cmd/e2e -sites.first 2 -sites.seeds $(DIFFERENTIAL)
+	$(IN_MEMORY) $(GO_TEST) -tags long -timeout 0 -run '^TestProjectsBuildOffline$$' ./cmd/e2e -offline.first 3 -offline.seeds $(DIFFERENTIAL)
 
 # It needs network namespaces and TUN devices, and a test says what is missing. Without the race detector, as faults.
 # The tests mostly wait, and a process has one network at a time, so each test gets a process, and two run at once.

@@ -3,169 +3,242 @@ package warm
 import (
 	"context"
 	"fmt"
+	"slices"
 
-	"golang.org/x/mod/modfile"
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/semver"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/gomod"
+	"modmirror/mirror/warm/modlist"
 )
 
-// summary is the part of a go.mod that the module graph needs.
-type summary struct {
-	require []module.Version
-	pruned  bool // the go.mod lists all modules that its packages need (go.dev/ref/mod#graph-pruning)
+// graph is the module graph of one build. It reads the same go.mod files as the go command
+// (go.dev/ref/mod#minimal-version-selection, go.dev/ref/mod#graph-pruning).
+type graph struct {
+	run     *run
+	build   *modlist.Build
+	mains   map[string]bool
+	visited map[visit]bool
+
+	selected  map[string]string // the highest version of each path, except the main modules
+	roots     map[string]bool   // the paths that the main module lists
+	onlyRoots bool              // whether only the roots provide packages
+	minimumGo string            // the highest Go version in the graph
 }
 
-// summarize extracts a summary from the main module's go.mod.
-func summarize(f *modfile.File) *summary {
-	s := &summary{pruned: f.Go != nil && (&gomod.File{Go: f.Go.Version}).Pruned()}
-	for _, r := range f.Require {
-		s.require = append(s.require, r.Mod)
-	}
-	return s
+// visit is a step through the graph that reads one go.mod.
+type visit struct {
+	mv module.Version
+	// pruned is true if all modules on the way here support pruning. If this one does too, its
+	// requirements count, but their go.mod files are not read.
+	pruned bool
 }
 
-// mainModule is the module being built. The replace and exclude directives of all other modules are
-// ignored.
-type mainModule struct {
-	*summary
-	path    string
-	replace map[module.Version]module.Version
-	exclude map[module.Version]bool
+func newGraph(r *run, b *modlist.Build) *graph {
+	g := &graph{
+		run:       r,
+		build:     b,
+		mains:     map[string]bool{},
+		visited:   map[visit]bool{},
+		selected:  map[string]string{},
+		roots:     map[string]bool{},
+		minimumGo: b.Go,
+	}
+	for _, main := range b.Mains {
+		g.mains[main.Module] = true
+	}
+	return g
 }
 
-func newMainModule(f *modfile.File) mainModule {
-	m := mainModule{
-		summary: summarize(f),
-		replace: map[module.Version]module.Version{},
-		exclude: map[module.Version]bool{},
-	}
-	if f.Module != nil {
-		m.path = f.Module.Mod.Path
-	}
-
-	for _, r := range f.Replace {
-		m.replace[r.Old] = r.New
-	}
-	for _, e := range f.Exclude {
-		m.exclude[e.Mod] = true
-	}
-	return m
-}
-
-// replacement returns the version whose files the build uses for mv. If mv is excluded or replaced
-// by a directory, ok is false.
-func (m mainModule) replacement(mv module.Version) (_ module.Version, ok bool) {
-	to, ok := m.replace[mv]
-	if !ok {
-		to, ok = m.replace[module.Version{Path: mv.Path}]
-	}
-	if !ok {
-		to = mv
-	}
-	return to, to.Version != "" && !m.exclude[mv]
-}
-
-// addBuild adds the files that "go mod download" fetches for m: the go.mod files of the module
-// graph, and the zips of the selected versions. With graph pruning, only the modules listed in m's
-// go.mod provide packages. For the others, the .info file is fetched instead of the zip.
-func (r *run) addBuild(ctx context.Context, m mainModule) error {
-	selected, err := r.selectVersions(ctx, m)
-	if err != nil {
+func (g *graph) load(ctx context.Context) error {
+	mains := g.build.Mains
+	if err := g.expand(ctx, mains); err != nil {
 		return err
 	}
 
-	listed := map[string]bool{}
-	for _, mv := range m.require {
-		listed[mv.Path] = true
+	switch g.build.Kind {
+	case modlist.Pasted:
+		return nil
+	case modlist.Workspace:
+		return g.expandUpgrades(ctx)
+	case modlist.Tool:
+		tools := g.files(mains[0].Require)
+		if err := g.expand(ctx, tools); err != nil {
+			return err
+		}
+		mains = slices.Concat(mains, tools)
 	}
 
-	for path, v := range selected {
-		mv, ok := m.replacement(module.Version{Path: path, Version: v})
-		if !ok || path == m.path {
-			continue
+	g.onlyRoots = true
+	for _, main := range mains {
+		g.onlyRoots = g.onlyRoots && main.Pruned()
+		for _, mv := range main.Require {
+			g.roots[mv.Path] = true
 		}
-		if listed[path] || !m.pruned {
-			r.item(mv).needsZip = true
-		}
-		r.selected[mv] = true
 	}
+	return g.upgradeRoots(ctx)
+}
 
-	if len(r.selected) > maxVersions {
-		return errTooManyVersions
+// expand reads the graph below the go.mod files of main modules.
+func (g *graph) expand(ctx context.Context, mains []*gomod.File) error {
+	var level []visit
+	for _, f := range mains {
+		for _, mv := range g.require(f) {
+			level = append(level, visit{mv: mv, pruned: f.Pruned()})
+		}
+	}
+	return g.walk(ctx, level)
+}
+
+// upgradeRoots reads the selected version of each root. That is another version than the listed one
+// if the go.mod is not tidy.
+func (g *graph) upgradeRoots(ctx context.Context) error {
+	for {
+		var level []visit
+		for path := range g.roots {
+			v := visit{mv: g.selection(path), pruned: true}
+			if v.mv.Version != "" && !g.visited[v] {
+				level = append(level, v)
+			}
+		}
+
+		if err := g.walk(ctx, level); err != nil || len(level) == 0 {
+			return err
+		}
+	}
+}
+
+// expandUpgrades completes the graph of a workspace. One module there can upgrade a dependency of
+// another, and then no main go.mod lists all that the new version needs. The go command therefore
+// treats each upgraded dependency like a main module.
+func (g *graph) expandUpgrades(ctx context.Context) error {
+	expanded := map[string]string{} // the version of each upgraded path that was expanded last
+	for {
+		var current, upgraded []module.Version
+		for path, v := range expanded {
+			if mv := g.selection(path); mv.Version == v {
+				current = append(current, mv)
+			} else {
+				upgraded = append(upgraded, mv)
+			}
+		}
+
+		for _, f := range slices.Concat(g.build.Mains, g.files(current)) {
+			for _, required := range g.require(f) {
+				if mv := g.selection(required.Path); mv != required && mv.Version != expanded[mv.Path] {
+					upgraded = append(upgraded, mv)
+				}
+			}
+		}
+		if len(upgraded) == 0 {
+			return nil
+		}
+
+		for _, mv := range upgraded {
+			expanded[mv.Path] = mv.Version
+		}
+		if err := g.read(ctx, upgraded); err != nil {
+			return err
+		}
+		if err := g.expand(ctx, g.files(upgraded)); err != nil {
+			return err
+		}
+	}
+}
+
+// walk reads the graph level by level.
+func (g *graph) walk(ctx context.Context, level []visit) error {
+	for len(level) > 0 {
+		var versions []module.Version
+		for _, v := range level {
+			versions = append(versions, v.mv)
+		}
+		if err := g.read(ctx, versions); err != nil {
+			return err
+		}
+
+		var next []visit
+		for _, v := range level {
+			next = append(next, g.step(v)...)
+		}
+		level = next
 	}
 	return nil
 }
 
-// addSelected adds the .info files of the versions that "go list -m all" prints. A go.sum does not
-// mark the selected versions, so we take the highest version of each module.
-func (r *run) addSelected() {
-	highest := map[string]string{}
-	for mv := range r.List.Versions {
-		if semver.Compare(mv.Version, highest[mv.Path]) > 0 {
-			highest[mv.Path] = mv.Version
-		}
+// step adds the requirements of a version that has been read, and returns the visits that follow.
+func (g *graph) step(v visit) (next []visit) {
+	if g.visited[v] {
+		return nil
 	}
-	for path, version := range highest {
-		r.selected[module.Version{Path: path, Version: version}] = true
+	g.visited[v] = true
+
+	f := g.file(v.mv)
+	if f == nil {
+		return nil
 	}
 
-	for mv := range r.selected {
-		if r.items[mv] == nil {
-			r.item(mv).onlyInfo = true
-		}
-		r.items[mv].selected = true
+	required := g.require(f)
+	if v.pruned && f.Pruned() {
+		return nil
 	}
+	for _, mv := range required {
+		next = append(next, visit{mv: mv})
+	}
+	return next
 }
 
-// selectVersions reads the module graph level by level, and returns the highest version of each
-// path (go.dev/ref/mod#minimal-version-selection).
-func (r *run) selectVersions(ctx context.Context, m mainModule) (map[string]string, error) {
-	selected := map[string]string{}
-	expanded := map[module.Version]bool{} // versions whose requirements have been queued
+// require selects each version that f requires, unless a higher one is already selected. It returns
+// the requirements that are not excluded.
+func (g *graph) require(f *gomod.File) (required []module.Version) {
+	g.minimumGo = modlist.NewerGo(g.minimumGo, "go"+f.Go)
 
-	// require selects each version that s requires, unless a higher one is already selected. It
-	// returns the required versions with replacements applied.
-	require := func(s *summary) (next []module.Version) {
-		for _, mv := range s.require {
-			if !m.exclude[mv] && semver.Compare(mv.Version, selected[mv.Path]) > 0 {
-				selected[mv.Path] = mv.Version
-			}
-			if mv, ok := m.replacement(mv); ok {
-				next = append(next, mv)
-			}
+	for _, mv := range f.Require {
+		if g.build.Exclude[mv] {
+			continue
 		}
-		return next
+		if !g.mains[mv.Path] && semver.Compare(mv.Version, g.selected[mv.Path]) > 0 {
+			g.selected[mv.Path] = mv.Version
+		}
+		required = append(required, mv)
 	}
+	return required
+}
 
-	// Graph pruning applies only to the first level. If both the main module and a direct
-	// dependency support pruning, that dependency's requirements count, but their go.mod files are
-	// not read.
-	prune := m.pruned
-	level := require(m.summary)
-	for len(level) > 0 {
-		if err := r.forEach(ctx, level, r.readMod); err != nil {
-			return nil, err
-		}
+func (g *graph) selection(path string) module.Version {
+	return module.Version{Path: path, Version: g.selected[path]}
+}
 
-		var next []module.Version
-		for _, mv := range level {
-			s := r.items[mv].summary
-			if s == nil || expanded[mv] {
-				continue
-			}
-			required := require(s)
-			if !prune || !s.pruned {
-				expanded[mv] = true
-				next = append(next, required...)
-			}
+// read fetches the go.mod files of versions, or of their replacements.
+func (g *graph) read(ctx context.Context, versions []module.Version) error {
+	var remote []module.Version
+	for _, mv := range versions {
+		if to := g.build.Replacement(mv); to.Version != "" {
+			remote = append(remote, to)
+		} else if g.build.Dirs[to.Path] == nil {
+			g.run.reportUnreadDir(g.build, mv)
 		}
-		level = next
-		prune = false
 	}
-	return selected, nil
+	return g.run.forEach(ctx, remote, g.run.readMod)
+}
+
+// file returns the go.mod that the build uses for mv, or nil if it has not been read.
+func (g *graph) file(mv module.Version) *gomod.File {
+	to := g.build.Replacement(mv)
+	if it := g.run.items[to]; it != nil {
+		return it.summary
+	}
+	return g.build.Dirs[to.Path]
+}
+
+func (g *graph) files(versions []module.Version) (files []*gomod.File) {
+	for _, mv := range versions {
+		if f := g.file(mv); f != nil {
+			files = append(files, f)
+		}
+	}
+	return files
 }
 
 func (r *run) readMod(ctx context.Context, mv module.Version, it *item) error {
@@ -195,7 +268,7 @@ func (r *run) readMod(ctx context.Context, mv module.Version, it *item) error {
 	if err != nil {
 		return &versionError{text: err.Error()}
 	}
-	it.summary = &summary{require: f.Require, pruned: f.Pruned()}
+	it.summary = &gomod.File{Go: f.Go, Require: f.Require}
 
 	cost := 0
 	for _, mv := range f.Require {

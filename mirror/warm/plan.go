@@ -20,10 +20,10 @@ type Need struct {
 
 // Plan returns the versions that [Run] would fetch, in order. It fetches only the go.mod files that
 // it must read.
-func Plan(ctx context.Context, c Config) ([]Need, error) {
-	r := &run{Config: c, items: map[module.Version]*item{}, selected: map[module.Version]bool{}}
+func Plan(ctx context.Context, c Config) ([]Need, Skipped, error) {
+	r := newRun(c)
 	if err := r.plan(ctx); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 
 	all := slices.Collect(maps.Keys(r.items))
@@ -40,33 +40,30 @@ func Plan(ctx context.Context, c Config) ([]Need, error) {
 			Err:      it.err,
 		}
 	}
-	return needs, nil
+	return needs, r.allSkipped(), nil
 }
 
 // plan fills r.items with all versions that the input needs.
 func (r *run) plan(ctx context.Context) error {
-	if len(r.List.Toolchains)*len(r.Platforms) > maxVersions {
-		return errTooManyVersions
-	}
-
 	for mv, e := range r.List.Versions {
 		r.item(mv).needsZip = e.Zip
 	}
-	for _, name := range r.List.Toolchains {
-		for _, p := range r.Platforms {
-			r.item(module.Version{Path: toolchainModule, Version: toolchainVersion + name + "." + p}).needsZip = true
-		}
-	}
 
-	for _, f := range r.List.Mains {
-		if err := r.addBuild(ctx, newMainModule(f)); err != nil {
+	for _, b := range r.List.Builds {
+		if b.Optional {
+			continue
+		}
+		if err := r.addBuild(ctx, b); err != nil {
 			return err
 		}
 	}
 	if err := r.addRoots(ctx); err != nil {
 		return err
 	}
+	if err := r.addOptionalBuilds(ctx); err != nil {
+		return err
+	}
 
 	r.addSelected()
-	return nil
+	return r.addToolchains(ctx)
 }

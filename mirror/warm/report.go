@@ -4,10 +4,15 @@ import (
 	"bufio"
 	"fmt"
 	"io"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
 	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/toolchain"
 )
 
 // Report summarizes a run that warms the mirror by fetching module versions in advance.
@@ -19,6 +24,26 @@ type Report struct {
 	Toolchains []string  `json:"toolchains"`
 	Problems   []Problem `json:"problems"`
 	Seconds    float64   `json:"seconds"`
+	Skipped    Skipped   `json:"skipped,omitempty"`
+}
+
+// Skipped names the parts of the input for which nothing was fetched, each with its reason.
+type Skipped []string
+
+// String returns a line for each part and one with their number, or "" if there are none.
+func (s Skipped) String() string {
+	if len(s) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("skipped %s\nskipped: %s of the input\n",
+		strings.Join(s, "\nskipped "), artifact.Count(len(s), "part"))
+}
+
+func (r *run) allSkipped() (all Skipped) {
+	for _, text := range slices.Concat(r.List.Skipped, slices.Sorted(maps.Keys(r.skipped))) {
+		all = append(all, artifact.PlainText(text))
+	}
+	return all
 }
 
 // Problem describes a version that a build would fail to download.
@@ -31,6 +56,7 @@ type Problem struct {
 // Print writes the report in human-readable form.
 func (r Report) Print(w io.Writer) error {
 	b := bufio.NewWriter(w)
+	fmt.Fprint(b, r.Skipped)
 	for _, p := range r.Problems {
 		fmt.Fprintf(b, "failed %s@%s: %s\n", p.Module, p.Version, p.Reason)
 	}
@@ -45,6 +71,8 @@ func (r Report) Print(w io.Writer) error {
 
 func (r *run) report(all []module.Version, took time.Duration) Report {
 	report := Report{Versions: len(all), Toolchains: []string{}, Problems: []Problem{}, Seconds: took.Seconds()}
+	report.Skipped = r.allSkipped()
+
 	for _, mv := range all {
 		it := r.items[mv]
 		switch {
@@ -60,8 +88,8 @@ func (r *run) report(all []module.Version, took time.Duration) Report {
 			report.Stored++
 		}
 
-		if mv.Path == toolchainModule {
-			report.Toolchains = append(report.Toolchains, strings.TrimPrefix(mv.Version, toolchainVersion))
+		if t, ok := toolchain.Parse(mv.Version); ok && mv.Path == toolchain.Path {
+			report.Toolchains = append(report.Toolchains, t.String())
 		}
 	}
 	return report

@@ -64,7 +64,7 @@ func (r *run) addRoots(ctx context.Context) error {
 	for _, mv := range roots {
 		if it := r.items[mv]; it.summary != nil {
 			it.needsZip = true
-			if err := r.addBuild(ctx, mainModule{summary: it.summary, path: mv.Path}); err != nil {
+			if err := r.addBuild(ctx, modlist.ToolBuild(mv)); err != nil {
 				return err
 			}
 		}

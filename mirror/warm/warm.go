@@ -27,6 +27,7 @@ import (
 	"golang.org/x/mod/module"
 	"golang.org/x/sync/errgroup"
 
+	"modmirror/mirror/artifact/gomod"
 	"modmirror/mirror/warm/modlist"
 )
 
@@ -66,9 +67,6 @@ func ParsePlatforms(values []string) (platforms []string, err error) {
 	return platforms, nil
 }
 
-// Go toolchains are distributed as versions of this module, such as v0.0.1-go1.26.1.linux-amd64.
-const toolchainModule, toolchainVersion = "golang.org/toolchain", "v0.0.1-"
-
 // item is the state of one version. Only one goroutine at a time works on it.
 type item struct {
 	needsZip bool // the build needs the zip
@@ -78,7 +76,7 @@ type item struct {
 	// fetched is true if the mirror did not already have all of the version's files.
 	fetched bool
 	err     error
-	summary *summary // the parsed go.mod, or nil if it has not been read
+	summary *gomod.File // the go line and requirements, or nil if the go.mod has not been read
 }
 
 // run is the state of one call of [Run] or [Plan].
@@ -88,17 +86,29 @@ type run struct {
 	// callbacks.
 	items map[module.Version]*item
 
-	selected map[module.Version]bool // the build lists of all main modules
+	selected  map[module.Version]bool // the build lists of all main modules
+	minimumGo map[string]bool         // the Go versions that tools and dependencies require
+	skipped   map[string]bool         // see [Report.Skipped]
 
 	chargedItems int        // number of items already charged to the memory account
 	largeFileMu  sync.Mutex // held while a large go.mod or a zip is in memory
+}
+
+func newRun(c Config) *run {
+	return &run{
+		Config:    c,
+		items:     map[module.Version]*item{},
+		selected:  map[module.Version]bool{},
+		minimumGo: map[string]bool{},
+		skipped:   map[string]bool{},
+	}
 }
 
 // Run makes the mirror fetch all the versions that c.List needs. Failures of individual versions
 // are listed in the report. Run returns an error only if it had to stop early.
 func Run(ctx context.Context, c Config) (Report, error) {
 	start := time.Now()
-	r := &run{Config: c, items: map[module.Version]*item{}, selected: map[module.Version]bool{}}
+	r := newRun(c)
 	if err := r.plan(ctx); err != nil {
 		return Report{}, err
 	}

@@ -18,7 +18,7 @@ import (
 	"modmirror/mirror/warm/modlist"
 )
 
-func warmFrom(t *testing.T, h http.Handler, input string) Report {
+func warmFrom(t *testing.T, h http.Handler, input string, platforms ...string) Report {
 	l := &modlist.List{}
 	if err := l.Parse("input", []byte(input)); err != nil {
 		t.Fatal(err)
@@ -30,7 +30,7 @@ func warmFrom(t *testing.T, h http.Handler, input string) Report {
 		return w.Result(), nil
 	}
 	host := outlast.Config{Window: retry.DefaultWindow}.Host("the mirror", nil)
-	report, err := Run(t.Context(), Config{List: l, Jobs: 4, Source: Remote{send, host}})
+	report, err := Run(t.Context(), Config{List: l, Jobs: 4, Platforms: platforms, Source: Remote{send, host}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -187,5 +187,44 @@ func TestWhichAnswersAreRepeated(t *testing.T) {
 				t.Errorf("%s: %+v", name, report)
 			}
 		})
+	}
+}
+
+func TestToolchainsAreChosenInGoOrder(t *testing.T) {
+	up := mirrortest.New()
+	defer up.Close()
+	for _, v := range []string{"1.9rc2", "1.24.1", "1.25.9", "1.25.10", "1.26rc1", "1.26.0", "1.26.1", "1.27rc1"} {
+		up.AddToolchain("go" + v)
+	}
+	up.Add("golang.org/toolchain@v0.0.1-go1.26.2.windows-arm64\n-- VERSION --\n")
+	for name, rest := range map[string]string{
+		"old": "go 1.21", "mid": "go 1.22", "new": "go 1.26.0", "next": "go 1.27",
+		"via": "require x.example/new v1.0.0",
+	} {
+		up.Add("x.example/" + name + "@v1.0.0\n-- go.mod --\nmodule x.example/" + name + "\n" + rest + "\n")
+	}
+
+	for input, want := range map[string]string{
+		"golang.org/toolchain/...@latest": "go1.26.1",
+		"go@1.25":                         "go1.25.10",
+		"go@1.24.1":                       "go1.24.1",
+		"x.example/old@v1.0.0":            "",
+		"x.example/mid@v1.0.0":            "go1.25.10",
+		"x.example/new@v1.0.0":            "go1.26.1",
+		"x.example/via@v1.0.0":            "go1.26.1",
+		"x.example/next@v1.0.0":           "go1.27rc1",
+	} {
+		report := warmFrom(t, up, input, "linux-amd64")
+		got := strings.TrimSuffix(strings.Join(report.Toolchains, " "), ".linux-amd64")
+		if got != want || len(report.Problems) > 0 {
+			t.Errorf("%s: got %q, %v; want %q", input, got, report.Problems, want)
+		}
+	}
+}
+
+func TestUnreadReplacementFailsWithoutGoSum(t *testing.T) {
+	report := warmFrom(t, http.NotFoundHandler(), "module app\nrequire x.example v1.0.0\nreplace x.example => ../x\n")
+	if len(report.Problems) != 1 || !strings.Contains(report.Problems[0].Reason, "../x") {
+		t.Errorf("got %+v, want a failure that names the directory", report)
 	}
 }

@@ -43,7 +43,7 @@ var layers = map[string]string{
 	"mirror/base/retry":   "outlast > .",
 	"mirror/base/report":  "logqueue metric progress",
 	"mirror/base/disk":    ". > fault",
-	"mirror/artifact":     ". names gomod",
+	"mirror/artifact":     ". names gomod toolchain",
 }
 
 // layerOf returns the number of an entry's layer in a folder, or -1 if it has none.

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"errors"
-	"fmt"
 	"runtime"
 
 	"github.com/spf13/cobra"
@@ -11,7 +10,6 @@ import (
 	"modmirror/cmd/internal/bundle/export"
 	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/config"
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/names"
 	"modmirror/mirror/base/report/progress"
 	"modmirror/mirror/base/units"
@@ -181,9 +179,6 @@ func (c *exportRun) run(cmd *cobra.Command, args []string) error {
 	c.Progress = bar.Versions
 	report, err := export.Run(cmd.Context(), c.Config)
 	bar.Done()
-	for _, err := range skipped {
-		fmt.Fprintln(cmd.ErrOrStderr(), "skipped", artifact.PlainText(err.Error()))
-	}
 	if err != nil {
 		return err
 	}

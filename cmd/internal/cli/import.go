@@ -111,7 +111,7 @@ func (c *importRun) check(cmd *cobra.Command, from string) error {
 		if err := c.Sums.Load(path, cmd.InOrStdin(), modlist.SumFiles); err != nil {
 			return config.Errorf("--go-sum: %v", err)
 		}
-		if len(c.Sums.Mains)+len(c.Sums.Roots) > 0 {
+		if len(c.Sums.Builds)+len(c.Sums.Roots) > 0 {
 			return config.Errorf("--go-sum: %s is not a go.sum", path)
 		}
 	}

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"fmt"
 	"net/http"
 	"os"
 	"runtime"
@@ -12,7 +11,6 @@ import (
 
 	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/config"
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/report/progress"
 	"modmirror/mirror/warm"
 	"modmirror/mirror/warm/modlist"
@@ -23,11 +21,12 @@ func warmCommand() *cobra.Command {
 		Use:   "warm [FILE|DIR|MODULE@VERSION]...",
 		Short: "Have a mirror fetch everything that a build needs",
 		Long: `Warm has a mirror fetch the modules and the toolchain of a build, and compares them with its go.sum.
-A file is a go.sum, a go.mod or a list of versions. A directory stands for all go.mod and go.sum
-files below it. Without an argument, or with -, warm reads the standard input.
+A file is a go.sum, go.mod, go.work, vendor/modules.txt, or the output of go list -m all or go mod
+graph. A directory stands for all modules, workspaces and -modfile files below it. go@1.26.1 names
+a toolchain. Without an argument, or with -, warm reads the standard input.
 
 It needs only the client port, and a token for private modules. The exit code is 1 if a version
-is not stored, a hash differs, or a file was skipped because it cannot be read.`,
+is not stored, a hash differs, or a file or line was skipped because it cannot be read.`,
 		Example: `  modmirror warm go.sum
   modmirror warm ~/src --platform linux/amd64,darwin/arm64
   go list -m all | modmirror warm --server https://goproxy.example.com --token-file ci.token`,
@@ -65,9 +64,6 @@ is not stored, a hash differs, or a file was skipped because it cannot be read.`
 
 		report, err := warm.Run(cmd.Context(), cfg)
 		bar.Done()
-		for _, err := range skipped {
-			fmt.Fprintln(cmd.ErrOrStderr(), "skipped", artifact.PlainText(err.Error()))
-		}
 		if err != nil {
 			return err
 		}
@@ -112,12 +108,14 @@ func loadBuilds(cmd *cobra.Command, args []string) (list *modlist.List, skipped 
 		args = []string{"-"}
 	}
 
-	list = &modlist.List{Skip: func(err error) { skipped = append(skipped, err) }}
+	list = new(modlist.List)
 	for _, arg := range args {
 		_, err := os.Stat(arg)
 		if err != nil && strings.Contains(arg, "@") {
+			list.Skip = nil // a malformed argument is a usage error
 			err = list.Parse("argument", []byte(arg))
 		} else {
+			list.Skip = func(err error) { skipped = append(skipped, err) }
 			err = list.Load(arg, cmd.InOrStdin(), modlist.BuildFiles)
 		}
 		if err != nil {
@@ -126,7 +124,7 @@ func loadBuilds(cmd *cobra.Command, args []string) (list *modlist.List, skipped 
 	}
 
 	switch {
-	case len(list.Versions)+len(list.Mains)+len(list.Roots)+len(list.Toolchains) > 0:
+	case len(list.Versions)+len(list.Builds)+len(list.Roots)+len(list.Toolchains) > 0:
 		return list, skipped, nil
 	case len(skipped) > 0:
 		return nil, nil, config.Errorf("%v", skipped[0])

@@ -3,13 +3,15 @@ package modlist
 import (
 	"bytes"
 	"errors"
-	"go/version"
+	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
 
 	"golang.org/x/mod/modfile"
 
 	"modmirror/mirror/artifact/gomod"
+	"modmirror/mirror/artifact/toolchain"
 )
 
 // parseWith runs a parser from package modfile with bounded memory, and returns only its first
@@ -43,48 +45,96 @@ func parseWith[F any](l *List, parse func(string, []byte, modfile.VersionFixer) 
 
 	f, err = parse(name, bytes.Join(lines, []byte("\n")), nil)
 	if err == nil {
-		l.Skip(&errs[0])
+		for _, e := range errs {
+			l.skip(&e)
+		}
 	}
 	return f, err
 }
 
-func (l *List) addMod(name string, data []byte) error {
+func (l *List) addMod(name, dir string, data []byte, hasSums bool) error {
 	f, err := parseWith(l, modfile.Parse, name, data)
 	if err != nil {
 		return err
 	}
-	l.Mains = append(l.Mains, f)
-	l.addToolchain(f.Go, f.Toolchain)
+
+	b := newBuild(name, Module)
+	b.HasSums = hasSums
+	if dir != noDir {
+		b.HasSums = hasSums || isFile(strings.TrimSuffix(name, ".mod")+".sum")
+		// The paths in a file for -modfile are relative to the module's root.
+		if root, ok := findAbove(dir, "go.mod"); ok {
+			dir = root
+		}
+	}
+
+	b.addMain(f, dir)
+	if b.Mains[0].Module == "_" { // bingo writes such a file, and removes its indirect requirements
+		b.Kind = Tool
+	}
+	l.addBuild(b, f.Go, f.Toolchain)
 	return nil
 }
 
-func (l *List) addWork(name string, data []byte) error {
+func (l *List) addWork(name, dir string, data []byte) error {
 	f, err := parseWith(l, modfile.ParseWork, name, data)
 	if err != nil {
 		return err
 	}
-	l.addToolchain(f.Go, f.Toolchain)
+
+	b := newBuild(name, Workspace)
+	b.addReplacements(f.Replace, dir)
+	l.addBuild(b, f.Go, f.Toolchain)
+
+	for _, use := range f.Use {
+		where := fmt.Sprintf("%s:%d", name, use.Syntax.Start.Line)
+		if dir == noDir {
+			l.skip(fmt.Errorf("%s: the module in %s cannot be read; name the workspace's directory", where, use.Path))
+		} else if err := l.skipLine(where, l.addMember(b, resolveDir(dir, use.Path))); err != nil {
+			return err
+		}
+	}
 	return nil
 }
 
-// addToolchain adds the toolchain that an older go command would download, given the go and
-// toolchain directives of a go.mod or go.work file (go.dev/doc/toolchain).
-func (l *List) addToolchain(goLine *modfile.Go, toolchain *modfile.Toolchain) {
-	name := ""
-	if goLine != nil {
-		name = "go" + goLine.Version
-		if version.Lang(name) == name { // "go 1.22" means the release go1.22.0
-			name += ".0"
-		}
+// addMember adds the module in dir to a workspace.
+func (l *List) addMember(b *Build, dir string) error {
+	name := filepath.Join(dir, "go.mod")
+	data, err := readText(name)
+	if err != nil {
+		return err
 	}
-	if toolchain != nil && (toolchain.Name == "default" || version.Compare(toolchain.Name, name) > 0) {
-		name = toolchain.Name
+	f, err := parseWith(l, modfile.Parse, name, data)
+	if err != nil {
+		return err
 	}
 
-	// The go command switches only to a newer toolchain, and Go 1.21.0 was the first release that
-	// can switch. So only later releases are downloaded. A name with a suffix is a custom build.
-	isDownloadable := version.Compare(name, "go1.21.0") > 0 && !strings.Contains(name, "-")
-	if isDownloadable && !slices.Contains(l.Toolchains, name) {
-		l.Toolchains = append(l.Toolchains, name)
+	b.addMain(f, dir)
+	put(&l.members, name, true)
+	return nil
+}
+
+// addBuild adds b, and the toolchain that its go and toolchain lines select (go.dev/doc/toolchain).
+func (l *List) addBuild(b *Build, goLine *modfile.Go, toolchainLine *modfile.Toolchain) {
+	if goLine != nil {
+		b.Go = toolchain.First("go" + goLine.Version)
+	}
+	if toolchainLine != nil {
+		b.Go = NewerGo(b.Go, toolchain.First(toolchainLine.Name))
+	}
+
+	l.Builds = append(l.Builds, b)
+	if toolchainLine == nil || toolchainLine.Name != "default" {
+		l.addToolchain(b.Name, b.Go)
+	}
+}
+
+// addToolchain adds the release that a file selects, if an older go command would download it.
+func (l *List) addToolchain(file, release string) {
+	switch {
+	case strings.Contains(release, "-"):
+		l.note("%s: the toolchain %s is a custom build", file, release)
+	case toolchain.MaySwitchTo(release) && !slices.Contains(l.Toolchains, release):
+		l.Toolchains = append(l.Toolchains, release)
 	}
 }

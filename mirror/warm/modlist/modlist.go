@@ -7,6 +7,10 @@
 //	example.com/a v1.0.0 h1:…         go.sum: the zip
 //	example.com/a v1.0.0/go.mod h1:…  go.sum: the go.mod
 //	example.com/a v1.0.0              a list from "go list -m all", also with "=> replacement"
+//	example.com/a v1.0.0 [v1.1.0]     "go list -m -u all"; the upgrade is ignored
+//	app example.com/a@v1.0.0          "go mod graph"
+//	# example.com/a v1.0.0            vendor/modules.txt
+//	go@1.26.1                         a list: a toolchain; also go@1.26 and go@latest
 //	example.com/tool@latest           a list: a module with its dependencies
 //	example.com/m/cmd/x/...@latest    a list: the module of a package, with its dependencies
 //
@@ -19,7 +23,6 @@ import (
 	"maps"
 	"slices"
 
-	"golang.org/x/mod/modfile"
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
@@ -28,13 +31,38 @@ import (
 // List collects the module versions found in one or more input files. The zero List is empty.
 type List struct {
 	Versions   map[module.Version]*Entry
-	Mains      []*modfile.File  // go.mod files
+	Builds     []*Build
 	Roots      []module.Version // modules listed as path@query, such as example.com/tool@latest
-	Toolchains []string         // such as go1.26.1
+	Toolchains []string         // releases such as go1.26.1, series such as go1.26, or [LatestGo]
 
 	// Skip is called with the error for each unreadable file or line, after which reading
 	// continues. If Skip is nil, reading stops at the first error.
 	Skip func(error)
+	// Skipped describes those errors, and the valid input for which there is nothing to fetch.
+	Skipped []string
+
+	noted   map[string]bool     // the elements of Skipped
+	loaded  map[string][]*Build // the files that were read, by absolute path
+	members map[string]bool     // the absolute paths of the go.mod files that a workspace uses
+}
+
+// LatestGo stands for the newest stable release in [List.Toolchains].
+const LatestGo = "latest"
+
+// note adds a text to l.Skipped, unless it is there already.
+func (l *List) note(format string, args ...any) {
+	if text := fmt.Sprintf(format, args...); !l.noted[text] {
+		put(&l.noted, text, true)
+		l.Skipped = append(l.Skipped, text)
+	}
+}
+
+// put sets a key of a map that may be nil.
+func put[K comparable, V any](m *map[K]V, key K, value V) {
+	if *m == nil {
+		*m = map[K]V{}
+	}
+	(*m)[key] = value
 }
 
 // Package is the suffix that marks a path in [List.Roots] as a package path, not a module path.
@@ -89,21 +117,15 @@ func (e *Entry) Has(k artifact.Kind, sum string) bool {
 	return e != nil && slices.ContainsFunc(e.Pins, func(p Pin) bool { return p.Kind == k && p.Sum == sum })
 }
 
-func (l *List) add(mv module.Version, zip bool) (*Entry, error) {
+func (l *List) add(mv module.Version) (*Entry, error) {
 	if err := Check(mv); err != nil {
 		return nil, err
 	}
 
-	if l.Versions == nil {
-		l.Versions = map[module.Version]*Entry{}
+	if l.Versions[mv] == nil {
+		put(&l.Versions, mv, &Entry{})
 	}
-	e := l.Versions[mv]
-	if e == nil {
-		e = &Entry{}
-		l.Versions[mv] = e
-	}
-	e.Zip = e.Zip || zip
-	return e, nil
+	return l.Versions[mv], nil
 }
 
 // Check returns an error unless mv is a valid module path with a canonical version.

@@ -39,7 +39,16 @@ var valid = map[string]struct{ in, want string }{
 	"before toolchains":   {"module m\ngo 1.19\n", ""},
 	"go.work":             {"go 1.24.1\nuse ./a\n", "go1.24.1"},
 	"go list -m all":      {"app\na.example v1.0.0 => b.example v1.1.0\nc.example v1.0.0 => ../c\n", "b.example@v1.1.0 zip"},
-	"queries":             {"# tools\n a.example@latest # linter\n", "root a.example@latest"},
+	"go list -m -u all": {"app\na.example v1.0.0 (retracted) [v1.2.0] (deprecated)\nc.example v1.0.0 [v1.1.0] => " +
+		"b.example v1.1.0 [v1.3.0]\n", "a.example@v1.0.0 zip b.example@v1.1.0 zip"},
+	"go mod graph": {"app a.example@v1.9.0\napp go@1.22\na.example@v1.9.0 a.example@v1.10.0\ngo@1.22 toolchain@go1.22\n",
+		"a.example@v1.9.0 a.example@v1.10.0 zip go1.22.0"},
+	"modules.txt": {"# a.example v1.0.0\n## explicit; go 1.21\na.example/p\n# c.example v1.0.0 => ./c\n# c.example => ./c\n",
+		"a.example@v1.0.0 zip"},
+	"old modules.txt": {"# a.example v1.0.0\na.example/p\n", "a.example@v1.0.0 zip"},
+	"commented out":   {"# a.example v1.0.0\nb.example v1.0.0\n", "b.example@v1.0.0 zip"},
+	"Go itself":       {"go@1.26\ntoolchain@go1.25.1\ngolang.org/toolchain/...@latest\n", "go1.26 go1.25.1 latest"},
+	"queries":         {"# tools\n a.example@latest # linter\n", "root a.example@latest"},
 }
 
 func TestParse(t *testing.T) {

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 
-	"golang.org/x/mod/modfile"
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
@@ -32,8 +31,13 @@ const (
 )
 
 // Parse adds the modules named in a go.sum, go.mod, go.work or plain list file to l. Errors are
-// prefixed with the file name and line number.
-func (l *List) Parse(name string, data []byte) error {
+// prefixed with the file name and line number. It reads no files, so data may be untrusted.
+func (l *List) Parse(name string, data []byte) error { return l.parse(name, noDir, data) }
+
+// noDir is the directory of input that is not a file. The paths in such input are not followed.
+const noDir = ""
+
+func (l *List) parse(name, dir string, data []byte) error {
 	text, err := textfile.Decode(data)
 	if err != nil {
 		return fmt.Errorf("%s:%w", name, err)
@@ -46,7 +50,7 @@ func (l *List) Parse(name string, data []byte) error {
 
 	sides := splitConflicts(lines)
 	for _, lines := range sides {
-		if err := l.parseLines(name, lines); err != nil {
+		if err := l.parseLines(name, dir, lines); err != nil {
 			return errors.New(artifact.Truncate(err.Error(), 600))
 		}
 	}
@@ -90,13 +94,15 @@ func splitConflicts(lines []string) [][]string {
 
 // parseLines first adds the go.sum lines, and blanks them. It then reads the remaining lines as a
 // go.mod, a go.work or a list, depending on their content.
-func (l *List) parseLines(name string, lines []string) error {
+func (l *List) parseLines(name, dir string, lines []string) error {
+	hasSums := false
 	for i, line := range lines {
 		if fields := words(line); len(fields) >= 3 && hashWord.MatchString(fields[2]) {
 			where := fmt.Sprintf("%s:%d", name, i+1)
-			if err := l.addSumLine(fields, where); err != nil {
-				return fmt.Errorf("%s: %w", where, err)
+			if err := l.skipLine(where, l.addSumLine(fields, where)); err != nil {
+				return err
 			}
+			hasSums = true
 			lines[i] = ""
 		}
 	}
@@ -104,30 +110,19 @@ func (l *List) parseLines(name string, lines []string) error {
 	rest := []byte(strings.Join(lines, "\n"))
 	switch {
 	case moduleLine.Match(rest):
-		return l.addMod(name, rest)
+		return l.addMod(name, dir, rest, hasSums)
 	case workLine.Match(rest):
-		return l.addWork(name, rest)
+		return l.addWork(name, dir, rest)
 	}
 	return l.addList(name, lines)
 }
 
-// addList adds a list with one module on each line.
-func (l *List) addList(name string, lines []string) error {
-	// The output of "go list -m all" begins with the main modules, which have no version.
-	mayBeMain := slices.ContainsFunc(lines, func(line string) bool { return len(words(line)) > 1 })
-	for i, line := range lines {
-		fields := words(line)
-		isMain := mayBeMain && len(fields) == 1 && module.CheckImportPath(fields[0]) == nil
-		if len(fields) == 0 || isMain {
-			continue
-		}
-
-		mayBeMain = false
-		if err := l.addListLine(fields); err != nil {
-			return fmt.Errorf("%s:%d: %w", name, i+1, err)
-		}
+// skipLine is [List.skipOrFail] for the error, if any, of the line at where.
+func (l *List) skipLine(where string, err error) error {
+	if err == nil {
+		return nil
 	}
-	return nil
+	return l.skipOrFail(fmt.Errorf("%s: %w", where, err))
 }
 
 // words splits a line into fields, ignoring a trailing comment.
@@ -145,10 +140,11 @@ func (l *List) addSumLine(fields []string, where string) error {
 	}
 
 	version, isMod := strings.CutSuffix(fields[1], "/go.mod")
-	e, err := l.add(module.Version{Path: fields[0], Version: version}, !isMod)
+	e, err := l.add(module.Version{Path: fields[0], Version: version})
 	if err != nil {
 		return err
 	}
+	e.Zip = e.Zip || !isMod
 
 	hash, isH1 := strings.CutPrefix(fields[2], "h1:")
 	if !isH1 {
@@ -168,36 +164,5 @@ func (l *List) addSumLine(fields []string, where string) error {
 	if len(e.Pins) > maxPins {
 		return fmt.Errorf("%s@%s has more than %d different hashes", fields[0], version, maxPins)
 	}
-	return nil
-}
-
-// addListLine adds a line of the form "MODULE VERSION" or "MODULE@QUERY". If the line has a
-// replacement after "=>", only the replacement is added, unless it is a local directory.
-func (l *List) addListLine(fields []string) error {
-	if i := slices.Index(fields, "=>"); i >= 0 && i+1 < len(fields) {
-		fields = fields[i+1:]
-		if modfile.IsDirectoryPath(fields[0]) {
-			return nil
-		}
-	}
-
-	path, query, _ := strings.Cut(fields[0], "@")
-	switch {
-	case len(fields) == 2:
-		const needsZip = true
-		_, err := l.add(module.Version{Path: fields[0], Version: fields[1]}, needsZip)
-		return err
-	case len(fields) != 1 || query == "":
-		return fmt.Errorf("%.80q is not a go.sum line, MODULE VERSION or MODULE@VERSION", strings.Join(fields, " "))
-	}
-
-	if _, err := module.EscapeVersion(query); err != nil {
-		return err
-	}
-	if err := module.CheckPath(strings.TrimSuffix(path, Package)); err != nil {
-		return err
-	}
-
-	l.Roots = append(l.Roots, module.Version{Path: path, Version: query})
 	return nil
 }

@@ -31,6 +31,7 @@ type Report struct {
 	Bytes      int64          `json:"bytes"`
 	Seconds    float64        `json:"seconds"`
 	Problems   []warm.Problem `json:"problems"`
+	Skipped    warm.Skipped   `json:"skipped,omitempty"`
 }
 
 // count adds an exported version to the report's totals.
@@ -50,6 +51,7 @@ func (r *Report) count(v version) {
 // Print writes the report in human-readable form.
 func (r Report) Print(w io.Writer) error {
 	var b strings.Builder
+	b.WriteString(r.Skipped.String())
 	for _, p := range r.Problems {
 		fmt.Fprintf(&b, "left out %s: %s\n", module.Version{Path: p.Module, Version: p.Version}, p.Reason)
 	}

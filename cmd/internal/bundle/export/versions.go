@@ -33,7 +33,7 @@ type request struct {
 // addBuilds adds to the bundle the versions needed by r.Builds, which holds the modules that the
 // operator listed in files or on the command line.
 func (r *run) addBuilds(ctx context.Context) error {
-	needs, err := warm.Plan(ctx, warm.Config{
+	needs, skipped, err := warm.Plan(ctx, warm.Config{
 		Source:    warm.Remote{Send: r.node.get, Host: r.Conn.Host},
 		List:      r.Builds,
 		Platforms: r.Platforms,
@@ -42,6 +42,7 @@ func (r *run) addBuilds(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	r.report.Skipped = skipped
 
 	var requests []request
 	for _, n := range needs {

@@ -1,0 +1,100 @@
+package warm
+
+import (
+	"context"
+	"fmt"
+
+	"golang.org/x/mod/module"
+	"golang.org/x/mod/semver"
+
+	"modmirror/mirror/artifact/toolchain"
+	"modmirror/mirror/warm/modlist"
+)
+
+// addBuild adds the files that "go mod download" fetches for b: the go.mod files of the module
+// graph, and the zips of the selected versions. With graph pruning, only the modules listed in the
+// main go.mod provide packages. For the others, the .info file is fetched instead of the zip.
+func (r *run) addBuild(ctx context.Context, b *modlist.Build) error {
+	g := newGraph(r, b)
+	if err := g.load(ctx); err != nil || b.Kind == modlist.Pasted {
+		return err
+	}
+
+	for path, v := range g.selected {
+		mv := b.Replacement(module.Version{Path: path, Version: v})
+		if mv.Version == "" {
+			continue
+		}
+		if g.roots[path] || !g.onlyRoots {
+			r.item(mv).needsZip = true
+		}
+		r.selected[mv] = true
+	}
+	if len(r.selected) > maxVersions {
+		return errTooManyVersions
+	}
+
+	if g.minimumGo != b.Go && toolchain.MaySwitchTo(g.minimumGo) {
+		r.minimumGo[g.minimumGo] = true
+	}
+	return nil
+}
+
+// addOptionalBuilds adds the builds that may name versions which do not exist. It must run after
+// the other builds, because such a version is a failure if one of those needs it.
+func (r *run) addOptionalBuilds(ctx context.Context) error {
+	required := map[module.Version]bool{}
+	for mv := range r.items {
+		required[mv] = true
+	}
+
+	for _, b := range r.List.Builds {
+		if !b.Optional {
+			continue
+		}
+		if err := r.addBuild(ctx, b); err != nil {
+			return err
+		}
+	}
+
+	for mv, it := range r.items {
+		if !required[mv] && (isNotFound(it.err) || modlist.Check(mv) != nil) {
+			r.skipped[fmt.Sprintf("%s: it does not exist, and the workspace or list does not select it", mv)] = true
+			delete(r.items, mv)
+			delete(r.selected, mv)
+		}
+	}
+	return nil
+}
+
+// reportUnreadDir reports that the requirements of mv are unknown, because b replaces it by a
+// directory that was not read. That is no failure if the input has a go.sum, which lists them too.
+func (r *run) reportUnreadDir(b *modlist.Build, mv module.Version) {
+	text := fmt.Sprintf("%s replaces it by %s, whose go.mod cannot be read", b.Name, b.Replacement(mv).Path)
+	if b.Optional || b.HasSums {
+		r.skipped[mv.Path+": "+text] = true
+		return
+	}
+	r.item(mv).err = &versionError{text: text + "; name the whole checkout, or add its go.sum"}
+}
+
+// addSelected adds the .info files of the versions that "go list -m all" prints. A go.sum does not
+// mark the selected versions, so we take the highest version of each module.
+func (r *run) addSelected() {
+	highest := map[string]string{}
+	for mv := range r.List.Versions {
+		if semver.Compare(mv.Version, highest[mv.Path]) > 0 {
+			highest[mv.Path] = mv.Version
+		}
+	}
+	for path, version := range highest {
+		r.selected[module.Version{Path: path, Version: version}] = true
+	}
+
+	for mv := range r.selected {
+		if r.items[mv] == nil {
+			r.item(mv).onlyInfo = true
+		}
+		r.items[mv].selected = true
+	}
+}
