@@ -9,6 +9,8 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/toolchain"
+	"modmirror/mirror/store/dl"
 )
 
 // Need is the kind of data that a client requested and an offline mirror could not supply.
@@ -52,6 +54,12 @@ func needOf(r *http.Request) (mv module.Version, need Need, ok bool) {
 		_, rest := cutSumDBPath(path)
 		mv, err := parseLookup(rest)
 		return mv, NeedMod, err == nil && strings.HasPrefix(rest, "lookup/")
+	}
+
+	if name, isDownload := strings.CutPrefix(r.URL.Path, downloadsPrefix); isDownload {
+		t, ok := dl.ParseName(name)
+		t.Release = toolchain.First(t.Release)
+		return t.Module(), NeedZip, ok
 	}
 
 	req, err := artifact.ParseRequest(escaped)

@@ -230,6 +230,10 @@ func guardRows() map[string][]guardRow {
 			guardRow{url: "/uncompressed/cached-only/{path}/@v/{version}.zip", want: wantAllowed},
 			guardRow{url: "/uncompressed/cached-only" + harness.CompanyDB + "/lookup/{path}@{version}", want: wantRight},
 			guardRow{url: "/uncompressed/metrics", want: wantAlways(http.StatusNotFound)}),
+		"/dl/": { // TestGoDownloadIsTheToolchainModule has the rules for toolchains
+			{url: "/dl/?mode=json&include=all", want: ok},
+			{url: "/dl/{path}/@v/{version}.zip", want: wantAlways(http.StatusNotFound)},
+		},
 		"/prove/": {{url: "/prove/{path}@{version}", want: wantRight}},
 		"/modules/": {
 			{url: "/modules/{path}", want: wantLatest},
@@ -508,7 +512,7 @@ func TestGuardOnEveryRoute(t *testing.T) {
 	rows := guardRows()
 	var routes []string
 	for _, route := range routesOf(t, server.ClientPort) {
-		if p := route.Path(); p != "/" && p[0] == '/' {
+		if p := route.Path(); p != "/" && p != "/dl/" && p[0] == '/' {
 			if _, err := config.ParsePrefixes([]string{p}); err == nil {
 				t.Errorf("--path-prefix can hide the route %s: add it to the endpoints in package config", p)
 			}

@@ -34,7 +34,7 @@ var layers = map[string]string{
 	"mirror/warm":         ". webhook > modlist",
 	"mirror/fetch":        "offer prefetch > . > resolve transfer",
 	"mirror/remote":       "edge feed > rules",
-	"mirror/store":        "upkeep repack > gate > . bucket",
+	"mirror/store":        "upkeep repack dl > gate > . bucket",
 	"mirror/store/bucket": "s3 > .",
 	"mirror/guard":        ". > policy shadow malware ledger > advisory",
 	"mirror/upstream":     ". > git",

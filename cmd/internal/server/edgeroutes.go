@@ -22,7 +22,7 @@ var edgeRoutes = []string{
 	"/vulndb", "/vulndb/", "/v1/setup", "GET /v1/policy", "GET /v1/removals", "GET /v1/blocks",
 	"GET /v1/cluster", "GET /v1/audit", "GET /v1/scrub", "POST /v1/scrub", "POST /v1/gc", "POST /v1/ack-fork",
 	"GET /v1/node/status", "GET /v1/node/prove/{version...}", "GET /v1/current", "POST /v1/node/reload",
-	"GET /v1/debug/{part}", "/v1/program/",
+	"GET /v1/debug/{part}", "/v1/program/", "/dl/",
 }
 
 // centrePaths lists the URL prefixes that even an edge with --keep-all does not handle itself. They

@@ -97,6 +97,7 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 
 		// Other machine-readable endpoints.
 		{"/index", ClientPort, anyClient, rawHandler(m.Feed(feedCatalog{n.replica.Catalog, n.ruleLayer}))},
+		{"/dl/", ClientPort, anyClient, rawHandler(m.Downloads())},
 		{"/prove/", ClientPort, anyClient, rawHandler(m.Proofs(n.prove))},
 		{"/vulndb", ClientPort, anyone, get(mirror.Options{}, n.serveVulnDB)},
 		{"/vulndb/", ClientPort, anyone, get(mirror.Options{}, n.serveVulnDB)},

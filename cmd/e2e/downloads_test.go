@@ -1,0 +1,125 @@
+//go:build long
+
+package e2e
+
+import (
+	"encoding/json"
+	"io"
+	"net/http"
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+
+	"modmirror/cmd/e2e/harness"
+	"modmirror/mirror/store/dl"
+)
+
+const goArchive = "/dl/go1.99.10.linux-amd64.tar.gz"
+
+func publishToolchains(s *harness.Site) {
+	for _, release := range []string{"go1.9rc2", "go1.99.9", "go1.99.10", "go1.100rc1"} {
+		mv := s.Upstream.AddToolchain(release)
+		zip, mod := s.Upstream.Sums(mv)
+		s.DB.Add(mv, zip, mod)
+	}
+}
+
+// getWithHeader returns the body of a response that must have the given status.
+func getWithHeader(t *testing.T, url, header, value string, status int) string {
+	t.Helper()
+	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	req.Header.Set(header, value)
+
+	resp, err := http.DefaultClient.Do(req)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+
+	body, err := io.ReadAll(resp.Body)
+	if err != nil || resp.StatusCode != status {
+		t.Fatalf("GET %s: %d %.300q, %v; want %d", url, resp.StatusCode, body, err, status)
+	}
+	return string(body)
+}
+
+func wantReleases(s *harness.Site, p *harness.Process, query string, want ...string) {
+	s.T.Helper()
+	var index []dl.Release
+	err := json.Unmarshal([]byte(s.Want(p, "/dl/?mode=json"+query, http.StatusOK)), &index)
+	if err != nil || !slices.EqualFunc(index, want, func(r dl.Release, v string) bool { return r.Version == v }) {
+		s.T.Errorf("the index is %v, %v; want %v", index, err, want)
+	}
+}
+
+func TestGoDownloadIsTheToolchainModule(t *testing.T) {
+	t.Parallel()
+	o := newBranchOffice(t, "*")
+	publishToolchains(o.Site)
+	wantReleases(o.Site, o.centre, "&include=all", "go1.100rc1", "go1.99.10", "go1.99.9", "go1.99.0", "go1.9rc2")
+	wantReleases(o.Site, o.centre, "", "go1.99.10")
+
+	archive := o.Want(o.centre, goArchive, http.StatusOK)
+	unpack := exec.CommandContext(t.Context(), "sh", "-c", "tar -xzf - && go/bin/go version && cat go/src/go.mod")
+	unpack.Dir, unpack.Stdin = t.TempDir(), strings.NewReader(archive)
+	out, _ := unpack.CombinedOutput()
+	o.Has(string(out), "go version go1.99.10", "module std")
+	o.Await("the download in the ledger", func() bool {
+		return strings.Contains(o.atCentre("who", "golang.org/toolchain"), "go1.99.10")
+	}, o.centre.Output)
+
+	// An offline mirror lists the missing toolchain, and then serves it from a bundle.
+	g := airGap{o.Company}
+	inner, importBundle := g.inner("inner")
+	o.Want(inner, goArchive, http.StatusNotFound)
+	g.export(0, "bundle", o.Write("wanted", o.Does("wanted", "--data-dir", g.file("inner"))))
+	importBundle(0, g.file("bundle"), g.keyFlag())
+	wantReleases(o.Site, inner, "&include=all", "go1.99.10")
+
+	edge := o.startEdge()
+	for name, p := range map[string]*harness.Process{"edge": edge, "offline mirror": inner} {
+		if o.Want(p, "/dl/go1.99.linux-amd64.tar.gz", http.StatusOK) != archive {
+			t.Errorf("the %s sends other bytes for go1.99 than the centre for go1.99.10", name)
+		}
+	}
+
+	o.atCentre("policy", "apply", o.Write("policy.yaml", "rules: [{deny: golang.org/toolchain, versions: v1.99.10}]"))
+	o.Says(o.centre, goArchive, http.StatusForbidden, "rule: deny")
+	o.Becomes(edge, goArchive, http.StatusForbidden)
+	wantReleases(o.Site, o.centre, "", "go1.99.9")
+
+	forged := o.Upstream.AddToolchain("go1.98.0")
+	_, modSum := o.Upstream.Sums(forged)
+	o.DB.Add(forged, modSum, modSum)
+	if status, body := o.Get(o.centre, "/dl/go1.98.0.linux-amd64.tar.gz"); !strings.Contains(body, "mismatch") {
+		t.Errorf("a forged toolchain: %d %.200q, want a checksum mismatch", status, body)
+	}
+}
+
+func TestGoDownloadIgnoresGitHubToken(t *testing.T) {
+	t.Parallel()
+	const secret = "ghs_ofTheJob"
+	s := harness.NewSite(t)
+	publishToolchains(s)
+
+	for flag, status := range map[string]int{"--require-login=false": 200, "--require-login": 401} {
+		p := s.Start(flag, "--log-level=debug")
+		token := strings.TrimSpace(s.Does("token", "add", "ci-"+strings.ToLower(http.StatusText(status)),
+			"--read", "corp.example", "--data-dir", s.Data))
+		getWithHeader(t, p.URL+goArchive, "Authorization", "token "+token, http.StatusOK)
+
+		var bodies string
+		for range 30 { // if a verifier saw the token, the limit on wrong guesses would cause a 429
+			bodies += getWithHeader(t, p.URL+goArchive, "Authorization", "token "+secret, status)
+		}
+
+		s.End(p)
+		if strings.Contains(bodies+p.Output(), secret) {
+			t.Errorf("%s: the GitHub token is in a response or the log", flag)
+		}
+	}
+}

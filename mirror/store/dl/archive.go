@@ -1,0 +1,226 @@
+package dl
+
+import (
+	"archive/tar"
+	"archive/zip"
+	"bufio"
+	"cmp"
+	"compress/gzip"
+	"context"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"io/fs"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/klauspost/compress/flate"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/toolchain"
+	"modmirror/mirror/base/task"
+)
+
+// Archive is a toolchain module in the form of a download.
+type Archive struct {
+	Size        int64
+	ContentType string
+
+	module  io.ReaderAt
+	isZip   bool
+	entries []entry // sorted by name
+}
+
+// entry is a file or directory of an archive. It is much smaller than a [zip.File], which matters
+// because each download keeps 12,000 of them.
+type entry struct {
+	name                     string // ends with a slash for a directory
+	offset, packedSize, size int64
+	crc                      uint32
+	deflated                 bool
+}
+
+// modified is the time of all entries. The times in a module zip are not covered by its hash.
+var modified = time.Date(2000, time.January, 1, 0, 0, 0, 0, time.UTC)
+
+// opening limits how many whole zip directories are in memory.
+var opening = make(task.Semaphore, 4)
+
+// Open prepares the archive of t from its verified module zip. If the zip cannot be read, the error
+// matches [artifact.ErrDamaged].
+func Open(ctx context.Context, t toolchain.Toolchain, module io.ReaderAt, size int64) (*Archive, error) {
+	if !opening.Acquire(ctx) {
+		return nil, context.Cause(ctx)
+	}
+	defer opening.Release()
+
+	entries, err := readEntries(module, size, t.Module().String())
+	if err != nil {
+		return nil, fmt.Errorf("%s: %v: %w", t, err, artifact.ErrDamaged)
+	}
+	a := &Archive{ContentType: "application/gzip", module: module, isZip: isZip(t), entries: entries}
+	if a.isZip {
+		a.ContentType = "application/zip"
+	}
+
+	// Without compression, the size does not depend on the contents, so a dry run finds it.
+	var total counter
+	err = a.write(&total, writeZeros)
+	a.Size = int64(total)
+	return a, err
+}
+
+func readEntries(module io.ReaderAt, size int64, prefix string) (entries []entry, err error) {
+	z, err := zip.NewReader(module, size)
+	if err != nil {
+		return nil, err
+	}
+
+	hasDir := map[string]bool{".": true}
+	for _, f := range z.File {
+		dir, base := path.Split("go" + strings.TrimPrefix(f.Name, prefix))
+		if base == "" {
+			continue
+		}
+		if base == "_go.mod" { // a module zip cannot contain other modules, so Go renames their files
+			base = "go.mod"
+		}
+
+		offset, err := f.DataOffset()
+		if err != nil {
+			return nil, err
+		}
+		entries = append(entries, entry{name: dir + base, offset: offset, packedSize: int64(f.CompressedSize64),
+			size: int64(f.UncompressedSize64), crc: f.CRC32, deflated: f.Method == zip.Deflate})
+
+		for dir = path.Clean(dir); !hasDir[dir]; dir = path.Dir(dir) {
+			hasDir[dir] = true
+			entries = append(entries, entry{name: dir + "/"})
+		}
+	}
+
+	slices.SortFunc(entries, func(a, b entry) int { return strings.Compare(a.name, b.name) })
+	return entries, nil
+}
+
+// mode derives the permissions from the name, because the module's hash does not cover them.
+func (e entry) mode() fs.FileMode {
+	isBinary := strings.HasPrefix(e.name, "go/bin/") || strings.HasPrefix(e.name, "go/pkg/tool/")
+	isScript := slices.Contains([]string{".bash", ".sh", ".pl", ".rc"}, path.Ext(e.name))
+	switch {
+	case strings.HasSuffix(e.name, "/"):
+		return fs.ModeDir | 0o755
+	case isBinary, isScript, strings.HasSuffix(e.name, "_exec"):
+		return 0o755
+	}
+	return 0o644
+}
+
+// Send writes the archive to w. After an error, it has written fewer than a.Size bytes. If the zip
+// cannot be read, the error matches [artifact.ErrDamaged].
+func (a *Archive) Send(w io.Writer) error {
+	packed := bufio.NewReaderSize(nil, bufferSize)
+	u := &unpacker{module: a.module, packed: packed, inflate: flate.NewReader(packed)}
+
+	out := bufio.NewWriterSize(w, bufferSize)
+	if err := a.write(out, u.unpack); err != nil {
+		return err
+	}
+	return out.Flush()
+}
+
+func (a *Archive) write(w io.Writer, content func(io.Writer, entry) error) error {
+	if a.isZip {
+		return a.writeZip(w, content)
+	}
+	return a.writeTar(w, content)
+}
+
+func (a *Archive) writeTar(w io.Writer, content func(io.Writer, entry) error) error {
+	gz, _ := gzip.NewWriterLevel(w, gzip.NoCompression) // the level is valid
+	tw := tar.NewWriter(gz)
+
+	for _, e := range a.entries {
+		h := &tar.Header{Name: e.name, Size: e.size, Mode: int64(e.mode().Perm()), ModTime: modified}
+		if err := tw.WriteHeader(h); err != nil {
+			return err
+		}
+		if err := content(tw, e); err != nil {
+			return err
+		}
+	}
+	return cmp.Or(tw.Close(), gz.Close())
+}
+
+func (a *Archive) writeZip(w io.Writer, content func(io.Writer, entry) error) error {
+	zw := zip.NewWriter(w)
+	for _, e := range a.entries {
+		h := &zip.FileHeader{Name: e.name, Method: zip.Store, Modified: modified}
+		h.SetMode(e.mode())
+
+		file, err := zw.CreateHeader(h)
+		if err != nil {
+			return err
+		}
+		if err := content(file, e); err != nil {
+			return err
+		}
+	}
+	return zw.Close()
+}
+
+const bufferSize = 64 << 10
+
+// unpacker reads the files of a module zip, with the same buffers for all of them.
+type unpacker struct {
+	module  io.ReaderAt
+	packed  *bufio.Reader
+	inflate io.ReadCloser
+	chunk   [bufferSize]byte
+}
+
+func (u *unpacker) unpack(w io.Writer, e entry) error {
+	u.packed.Reset(io.NewSectionReader(u.module, e.offset, e.packedSize))
+	r := io.Reader(u.packed)
+	if e.deflated {
+		_ = u.inflate.(flate.Resetter).Reset(u.packed, nil) // it never fails
+		r = u.inflate
+	}
+
+	var crc uint32
+	for left := e.size; left > 0; left -= bufferSize {
+		chunk := u.chunk[:min(left, bufferSize)]
+		if _, err := io.ReadFull(r, chunk); err != nil {
+			return fmt.Errorf("%s: %v: %w", e.name, err, artifact.ErrDamaged)
+		}
+
+		crc = crc32.Update(crc, crc32.IEEETable, chunk)
+		if _, err := w.Write(chunk); err != nil {
+			return err
+		}
+	}
+
+	if e.crc != 0 && crc != e.crc { // package zip also accepts an entry without a CRC
+		return fmt.Errorf("%s: %v: %w", e.name, zip.ErrChecksum, artifact.ErrDamaged)
+	}
+	return nil
+}
+
+var zeros [bufferSize]byte
+
+func writeZeros(w io.Writer, e entry) (err error) {
+	for left := e.size; left > 0 && err == nil; left -= bufferSize {
+		_, err = w.Write(zeros[:min(left, bufferSize)])
+	}
+	return err
+}
+
+// counter is a writer that counts bytes.
+type counter int64
+
+func (c *counter) Write(p []byte) (int, error) {
+	*c += counter(len(p))
+	return len(p), nil
+}

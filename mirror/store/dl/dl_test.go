@@ -1,0 +1,113 @@
+package dl
+
+import (
+	"archive/zip"
+	"bytes"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"runtime"
+	"strings"
+	"testing"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/toolchain"
+)
+
+// archiveOf returns an archive, and the module zip behind it. Each file repeats its name n times.
+func archiveOf(t *testing.T, platform string, method uint16, n int, names ...string) (*Archive, []byte) {
+	t.Helper()
+	tc := toolchain.Toolchain{Release: "go1.26.1", Platform: platform}
+
+	var b bytes.Buffer
+	z := zip.NewWriter(&b)
+	for _, name := range names {
+		h := &zip.FileHeader{Name: tc.Module().String() + "/" + name, Method: method, Modified: time.Now()}
+		w, _ := z.CreateHeader(h)
+		io.WriteString(w, strings.Repeat(name, n))
+	}
+	z.Close()
+
+	a, err := Open(t.Context(), tc, bytes.NewReader(b.Bytes()), int64(b.Len()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return a, b.Bytes()
+}
+
+func bytesOf(t *testing.T, a *Archive) []byte {
+	t.Helper()
+	var b bytes.Buffer
+	if err := a.Send(&b); err != nil || int64(b.Len()) != a.Size {
+		t.Fatalf("Send wrote %d bytes, %v; want %d", b.Len(), err, a.Size)
+	}
+	return b.Bytes()
+}
+
+// Users pin the hash of an archive, so it must not change with a release either.
+func TestBytesDependOnlyOnTheFiles(t *testing.T) {
+	long := "src/Þ" + strings.Repeat("x", 120)
+	for platform, want := range map[string]string{"linux-amd64": "6948986e0fa55702", "windows-amd64": "9bbf1fc4c9d9e6de"} {
+		deflated, _ := archiveOf(t, platform, zip.Deflate, 2000, "bin/go", "src/_go.mod", long)
+		stored, _ := archiveOf(t, platform, zip.Store, 2000, long, "src/_go.mod", "bin/go")
+
+		for _, a := range []*Archive{deflated, stored} {
+			if got := fmt.Sprintf("%.8x", sha256.Sum256(bytesOf(t, a))); got != want {
+				t.Errorf("%s: the SHA-256 begins with %s, want %s", platform, got, want)
+			}
+		}
+	}
+}
+
+func TestWindowsGetsAZip(t *testing.T) {
+	a, _ := archiveOf(t, "windows-arm64", zip.Deflate, 1, "src/_go.mod")
+	z, err := zip.NewReader(bytes.NewReader(bytesOf(t, a)), a.Size)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	if got, err := fs.ReadFile(z, "go/src/go.mod"); string(got) != "src/_go.mod" {
+		t.Errorf("go/src/go.mod = %q, %v; want the content of src/_go.mod", got, err)
+	}
+}
+
+func TestDamageTruncatesTheArchive(t *testing.T) {
+	a, module := archiveOf(t, "linux-amd64", zip.Store, 100_000, "bin/go")
+	module[len(module)/2] ^= 1
+
+	var sent counter
+	if err := a.Send(&sent); !errors.Is(err, artifact.ErrDamaged) || int64(sent) >= a.Size {
+		t.Errorf("Send wrote %d of %d bytes, %v; want fewer, and ErrDamaged", sent, a.Size, err)
+	}
+}
+
+func TestLargeFileIsStreamed(t *testing.T) {
+	a, _ := archiveOf(t, "linux-amd64", zip.Deflate, 3<<20, "bin/go")
+
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	err := a.Send(io.Discard)
+	runtime.ReadMemStats(&after)
+
+	if got := after.TotalAlloc - before.TotalAlloc; err != nil || got > 3<<20 {
+		t.Errorf("sending 18 MiB allocated %d bytes, %v; want at most 3 MiB", got, err)
+	}
+}
+
+func TestParseName(t *testing.T) {
+	for name, want := range map[string]string{
+		"go1.26.1.linux-armv6l.tar.gz":   "go1.26.1.linux-arm",
+		"go1.27rc1.windows-386.zip":      "go1.27rc1.windows-386",
+		"go1.26.1.linux-amd64.zip":       "",
+		"go1.26.1.linux-amd64":           "",
+		"go1.26.1.src.tar.gz":            "",
+		"../go1.26.1.linux-amd64.tar.gz": "",
+	} {
+		if got, ok := ParseName(name); ok != (want != "") || ok && got.String() != want {
+			t.Errorf("ParseName(%q) = %v, %v; want %q", name, got, ok, want)
+		}
+	}
+}
