@@ -182,6 +182,11 @@ func (m *Mirror) serveModule(w *response, r *http.Request) error {
 		}
 	}
 
+	if w.audience != guard.Public {
+		req = m.adaptForRenovate(r, req)
+		w.class = classOf(req)
+	}
+
 	w.fromGit = w.audience != guard.Public && m.config.Private.IsFromGit(req.Module.Path)
 	c, err := m.open(r.Context(), &w.reader, req)
 	if err != nil {

@@ -53,6 +53,10 @@ func OpenCentre(rawURL string, bearer func() string, modules *private.List, c Co
 // separately if a client needs it.
 const taggedHeader = "Modmirror-Tagged"
 
+// QueryHeader asks a mirror to resolve the version in a request for a private .info file without
+// storing it. An edge sends it with queries, whose answers it does not store either.
+const QueryHeader = "Modmirror-Query"
+
 // requestIDLine is the prefix of the last line in every error response from a mirror.
 const requestIDLine = "request id: "
 

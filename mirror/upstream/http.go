@@ -233,7 +233,7 @@ func (s *httpSource) sendOnce(ctx context.Context, q request, login credential.L
 	timer := time.AfterFunc(timeout, func() {
 		cancel(fmt.Errorf("no answer for %v: %w", timeout.Round(time.Millisecond), context.DeadlineExceeded))
 	})
-	resp, err := s.follow(reqCtx, target, login)
+	resp, err := s.follow(reqCtx, q, target, login)
 	timer.Stop()
 	if err != nil {
 		if cause := context.Cause(reqCtx); cause != nil {

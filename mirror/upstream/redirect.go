@@ -14,7 +14,8 @@ import (
 // follow sends a request to target, and follows redirects. No header is carried over from one hop
 // to the next. Once a redirect has left the upstream's origin, login is no longer sent, even if a
 // later redirect leads back.
-func (s *httpSource) follow(ctx context.Context, target *url.URL, login credential.Login) (*http.Response, error) {
+func (s *httpSource) follow(ctx context.Context, q request, target *url.URL,
+	login credential.Login) (*http.Response, error) {
 	filePath := strings.TrimPrefix(target.Path, strings.TrimSuffix(s.base.Path, "/"))
 	// A redirect must not lead to an address that is more internal than the upstream's own, for
 	// example from a public address to a loopback address.
@@ -29,6 +30,9 @@ func (s *httpSource) follow(ctx context.Context, target *url.URL, login credenti
 		req.Header.Set("Accept-Encoding", "identity")
 		if s.centre && strings.HasSuffix(filePath, "/@latest") {
 			req.Header.Set(taggedHeader, "true")
+		}
+		if s.centre && q.kind == "query" {
+			req.Header.Set(QueryHeader, "true")
 		}
 
 		var resp *http.Response

@@ -1,0 +1,53 @@
+//go:build long
+
+package e2e
+
+import (
+	"net/http"
+	"testing"
+
+	"modmirror/cmd/e2e/harness"
+	"modmirror/mirror/upstream/git/gittest"
+)
+
+const gitLib = "git.example.test/team/lib"
+
+// gitLibConfig returns the flag for a mirror that reads gitLib from the repository team/lib.git.
+func gitLibConfig(s *harness.Company, h *gittest.Host) string {
+	return "--config=" + s.Write("git.yaml",
+		"private: [{match: git.example.test/*/*, git: 'file://"+h.Dir+"/{path}.git', read: anyone}]")
+}
+
+func TestRenovateSeesAllTagsAndStoresNoZip(t *testing.T) {
+	t.Parallel()
+	o, h := newBranchOffice(t, "*"), gittest.New(t)
+	h.Create("team/lib.git",
+		gittest.Commit{Files: map[string]string{"go.mod": "module " + gitLib + "\n"}, Tags: []string{"v1.0.0"}},
+		gittest.Commit{Tags: []string{"v1.1.0"}},
+		gittest.Commit{Tags: []string{"v1.1.1"}})
+	h.Git("team/lib.git", nil, "update-ref", "refs/heads/main", "v1.1.0") // the fix is not on main
+
+	o.End(o.centre)
+	o.centre = o.Start(gitLibConfig(o.Company, h))
+	o.connect()
+	o.atCentre("policy", "apply", o.Write("policy.yaml", "rules: [{deny: "+gitLib+", versions: v1.0.0}]"))
+
+	for agent, p := range map[string]*harness.Process{"Renovate/43.0.0": o.centre, "RenovateBot/39.0.0": o.startEdge()} {
+		get := func(file string, status int) string {
+			return getWithHeader(t, p.URL+"/"+gitLib+file, "User-Agent", agent, status)
+		}
+		o.Has(get("/@v/list", http.StatusOK), "v1.1.0\nv1.1.1\n")
+		o.Has(get("/@latest", http.StatusOK), `"v1.1.1"`)
+		o.Has(get("/@v/v1.1.0.info", http.StatusOK), "2023-11-14T22:13:21Z")
+		get("/@v/v1.0.0.info", http.StatusForbidden)
+
+		if blobs := harness.StoredBlobs(t, o.Data); len(blobs) > 0 {
+			t.Fatalf("after %s, the centre stores %v; want nothing", agent, blobs)
+		}
+	}
+
+	// The go command still gets the default branch, and pins what it requests.
+	o.Says(o.centre, "/"+gitLib+"/@latest", http.StatusOK, `"v1.1.0"`)
+	o.Want(o.centre, "/"+gitLib+"/@v/v1.1.0.info", http.StatusOK)
+	o.Want(o.centre, "/cached-only/"+gitLib+"/@v/v1.1.0.zip", http.StatusOK)
+}
