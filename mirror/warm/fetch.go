@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"net/http"
-	"strings"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -103,7 +102,9 @@ func (r *run) compareSums(ctx context.Context, mv module.Version, e *modlist.Ent
 	}
 
 	if differences, _ := e.Compare("the mirror", s.ModSum, s.ZipSum); differences != nil {
-		return &versionError{text: strings.Join(differences, "; ")}
+		r.largeFileMu.Lock()
+		defer r.largeFileMu.Unlock()
+		return &versionError{text: ExplainMismatch(ctx, r.Source, mv, differences)}
 	}
 	return nil
 }

@@ -41,7 +41,7 @@ func privateCheckCommand(build config.Build) *cobra.Command {
 		Short: "Show the source of a private module and test access to it",
 		Long: `Check asks the source of a private module, with the settings of the node on this
 machine, or with those of --config. It prints the entry, the credential, the
-repository or module proxy, and the versions.
+repository or module proxy, and the versions. It warns if the latest version uses Git LFS.
 If a step fails, it says what to do.
 
 It stores nothing and needs no running mirror. Run it as root or as the mirror's
@@ -143,12 +143,12 @@ func checkPrivate(ctx context.Context, build config.Build, account *config.Accou
 	source := sources[0]
 	defer source.Close()
 
-	return checkPrivateSource(ctx, source, path, row)
+	return checkPrivateSource(ctx, source, path, entries.Modules().IsFromGit(path), row)
 }
 
 // checkPrivateSource asks source for the location of the module at path, its versions, and the
 // go.mod of its latest version. It calls row with each result.
-func checkPrivateSource(ctx context.Context, source *upstream.Private, path string, row rowFunc) error {
+func checkPrivateSource(ctx context.Context, source *upstream.Private, path string, fromGit bool, row rowFunc) error {
 	row("credential", "%s", cmp.Or(source.Credential(), "none"))
 	if old := source.OldProxy(); old != "" {
 		row("old-proxy", "%s, which is asked first", old)
@@ -182,7 +182,8 @@ func checkPrivateSource(ctx context.Context, source *upstream.Private, path stri
 	}
 	row("latest", "%s of %s", latest.Version, latest.Time.Format(time.DateOnly))
 
-	err = source.Fetch(ctx, module.Version{Path: path, Version: latest.Version}, artifact.Mod,
+	mv := module.Version{Path: path, Version: latest.Version}
+	err = source.Fetch(ctx, mv, artifact.Mod,
 		func(body io.Reader, _ int64, _ string) error {
 			_, err := io.Copy(io.Discard, body)
 			return err
@@ -191,8 +192,38 @@ func checkPrivateSource(ctx context.Context, source *upstream.Private, path stri
 		return explainSource(path, err)
 	}
 
+	if fromGit {
+		warnOfLFS(ctx, source, mv, row)
+	}
 	row("result", "clients can get the module")
 	return nil
+}
+
+// warnOfLFS adds a warning if the zip of mv shows that its repository uses Git LFS.
+func warnOfLFS(ctx context.Context, source *upstream.Private, mv module.Version, row rowFunc) {
+	var use artifact.LFSUse
+	err := source.Fetch(ctx, mv, artifact.Zip, func(body io.Reader, _ int64, _ string) error {
+		f, err := os.CreateTemp("", "modmirror-check-")
+		if err != nil {
+			return err
+		}
+		defer os.Remove(f.Name())
+		defer f.Close()
+
+		size, err := io.Copy(f, body)
+		if err == nil {
+			use, err = artifact.FindLFS(f, size)
+		}
+		return err
+	})
+
+	if err != nil {
+		row("warning", "the zip of %s cannot be checked: %v", mv.Version, err)
+	} else if file := cmp.Or(use.Pointer, use.Attributes); file != "" {
+		row("warning", "%s uses Git LFS (%s). From git, the mirror stores pointers permanently, and go.sum files "+
+			"written with git-lfs or Athens do not match those. Import the existing versions before any client "+
+			"requests them; see docs/migrate.md#git-lfs", mv.Version, file)
+	}
 }
 
 // explainSource adds troubleshooting advice to an error from fetching a private module.

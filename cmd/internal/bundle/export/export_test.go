@@ -10,7 +10,7 @@ import (
 
 func TestRefusalIsPrintedOnOneLine(t *testing.T) {
 	var r run
-	r.accept(request{explicit: true}, answer{Status: http.StatusForbidden, Reason: "denied\n\task \x1bsecurity\n"})
+	r.accept(t.Context(), request{explicit: true}, answer{Status: http.StatusForbidden, Reason: "denied\n\task \x1bsecurity\n"})
 
 	var out strings.Builder
 	if err := r.report.Print(&out); err != nil {

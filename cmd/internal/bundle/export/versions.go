@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
-	"strings"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -30,11 +29,13 @@ type request struct {
 	explicit bool
 }
 
+func (r *run) source() warm.Source { return warm.Remote{Send: r.node.get, Host: r.Conn.Host} }
+
 // addBuilds adds to the bundle the versions needed by r.Builds, which holds the modules that the
 // operator listed in files or on the command line.
 func (r *run) addBuilds(ctx context.Context) error {
 	needs, skipped, err := warm.Plan(ctx, warm.Config{
-		Source:    warm.Remote{Send: r.node.get, Host: r.Conn.Host},
+		Source:    r.source(),
 		List:      r.Builds,
 		Platforms: r.Platforms,
 		Jobs:      r.Jobs,
@@ -111,7 +112,7 @@ func (r *run) addVersions(ctx context.Context, requests []request) error {
 	return r.describe(ctx, requests, func(req request, a answer) error {
 		r.selection.markDescribed(req.want)
 		r.Progress(r.selection.describedCount, total)
-		if !r.accept(req, a) {
+		if !r.accept(ctx, req, a) {
 			return nil
 		}
 		return r.add(req.want, a)
@@ -120,7 +121,7 @@ func (r *run) addVersions(ctx context.Context, requests []request) error {
 
 // accept reports whether the version in the node's answer should be exported. It also records in
 // the report why any files were left out.
-func (r *run) accept(req request, a answer) bool {
+func (r *run) accept(ctx context.Context, req request, a answer) bool {
 	failed := a.Status != 0
 	withheld := a.Private && !failed && a.Mod == nil
 	switch {
@@ -139,7 +140,7 @@ func (r *run) accept(req request, a answer) bool {
 	}
 	differences, usable := r.Builds.Versions[req.Module].Compare("the mirror", a.ModSum, a.ZipSum)
 	if differences != nil {
-		r.addProblem(req.Module, strings.Join(differences, "; "))
+		r.addProblem(req.Module, warm.ExplainMismatch(ctx, r.source(), req.Module, differences))
 	}
 	return usable
 }

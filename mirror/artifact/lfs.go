@@ -1,0 +1,62 @@
+package artifact
+
+import (
+	"archive/zip"
+	"io"
+	"path"
+	"regexp"
+	"strings"
+)
+
+var (
+	lfsPointer   = regexp.MustCompile(`^version https://git-lfs\.github\.com/spec/v1\r?\n(ext-.*\n)*oid sha256:`)
+	lfsAttribute = regexp.MustCompile(`(?m)^[^#\n]*\sfilter=lfs\b`)
+)
+
+// LFSUse describes the traces of Git LFS in a module zip. Where git-lfs is installed, the go command
+// zips the content of such files. The mirror zips their pointers, and so gets another hash.
+type LFSUse struct {
+	Pointer    string // the first file that is a pointer, if any
+	Attributes string // a .gitattributes file that turns LFS on, if there is no pointer before it
+}
+
+// FindLFS searches a module zip for traces of Git LFS.
+func FindLFS(r io.ReaderAt, size int64) (use LFSUse, err error) {
+	const minPointer, maxPointer, maxAttributes = 120, 1024, 1 << 20 // bytes
+
+	z, err := zip.NewReader(r, size)
+	if err != nil {
+		return use, err
+	}
+
+	for _, f := range z.File {
+		_, name, _ := strings.Cut(f.Name, "@")
+		_, name, _ = strings.Cut(name, "/")
+		isAttributes := path.Base(name) == ".gitattributes"
+		mayBePointer := minPointer <= f.UncompressedSize64 && f.UncompressedSize64 <= maxPointer
+		if !isAttributes && !mayBePointer {
+			continue
+		}
+
+		text, err := readStart(f, maxAttributes)
+		switch {
+		case err != nil:
+			return use, err
+		case isAttributes && lfsAttribute.Match(text):
+			use.Attributes = name
+		case lfsPointer.Match(text):
+			use.Pointer = name
+			return use, nil
+		}
+	}
+	return use, nil
+}
+
+func readStart(f *zip.File, limit int64) ([]byte, error) {
+	r, err := f.Open()
+	if err != nil {
+		return nil, err
+	}
+	defer r.Close()
+	return io.ReadAll(io.LimitReader(r, limit))
+}
