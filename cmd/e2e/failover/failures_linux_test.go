@@ -44,7 +44,7 @@ var failures = []failure{
 	{name: "forget-edge", begin: func(e *episode) { e.net.Forget(branch, "z1") }, lacksSource: usesEdge},
 
 	{name: "node-killed", begin: (*episode).kill, needsBalancer: true},
-	{name: "node-frozen", begin: (*episode).freeze},
+	{name: "node-frozen", begin: (*episode).freeze, needsBalancer: true},
 	{name: "disk-full", begin: (*episode).fillDisk, needsBalancer: true},
 	{name: "disk-slow", begin: (*episode).slowDisk},
 
