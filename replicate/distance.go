@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"modmirror/mirror/base/disk/fault"
 	"modmirror/replicate/catalog"
 )
 
@@ -59,6 +60,7 @@ func (p *Proposer) untilApplied(ctx context.Context, isApplied func() bool, writ
 	stop()
 
 	if err != nil && isApplied() {
+		fault.Point(fault.LeaderSaid)
 		return nil
 	}
 	return err

@@ -109,6 +109,7 @@ func (p *Proposer) proposeVia(ctx context.Context, c catalog.Command, acks []art
 	if err != nil {
 		return catalog.Result{}, fmt.Errorf("ask the leader: %v: %w", err, errLeaderChanged)
 	}
+	fault.Point(fault.LeaderSaid)
 
 	resp, err := parseResponse(data)
 	switch {

@@ -120,7 +120,7 @@ var Points = []Description{
 	{Name: ApplyWritten, Where: "the transaction that applies the entry is about to commit"},
 	{Name: ApplyDone, Where: "the entry is applied on this node; waiters are not yet notified"},
 	{Name: ProposeDone, Where: "the leader has applied a command, but has not yet answered the proposer"},
-	{Name: LeaderSaid, Where: "the leader has answered; this node has not yet applied the entry"},
+	{Name: LeaderSaid, Where: "a follower has learned of its commit; it may not have applied the entry yet"},
 	{Name: PublishDone, Where: "the fetching node has applied the entry, but has not yet answered the client"},
 	{Name: VoteStore, Errors: true, Where: "before a voter writes its vote to disk"},
 	{Name: VoteStored, Where: "the vote is durable, but not yet sent"},
