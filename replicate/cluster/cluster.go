@@ -33,8 +33,8 @@ type Config struct {
 
 	// Fetches reports whether this node has upstream access and accepts new artifacts.
 	Fetches func() bool
-	// Silent returns an error if an upstream is not responding. The argument is the pattern of a
-	// configured group of private modules, or "" for the public upstream.
+	// Silent returns an error if an upstream is not responding, or refuses this node. The argument
+	// is the pattern of a configured group of private modules, or "" for the public upstream.
 	Silent func(entry string) error
 
 	IsPrivate func(modulePath string) bool

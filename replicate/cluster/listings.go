@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"sync"
 	"time"
@@ -73,7 +74,11 @@ func (ls *Listings) commit(ctx context.Context, l artifact.Listing) {
 	ctx, cancel := context.WithTimeout(ctx, listingTimeout)
 	defer cancel()
 
-	if err := ls.publisher.PublishListing(ctx, l); err != nil {
+	// Stop retrying once another zone has committed its listing, which may be newer.
+	whileFirst, stop := ls.publisher.Until(ctx, func() bool { return !ls.isFirst(ctx, l) })
+	defer stop()
+
+	if err := ls.publisher.PublishListing(whileFirst, l); err != nil && !errors.Is(err, context.Canceled) {
 		// The message omits the module, which may be private. The next refresh commits it again.
 		ls.log.Debug("cannot store a list in the catalog", "err", err)
 	}

@@ -131,7 +131,7 @@ func slowReason(status Status, seen peer.Seen) string {
 }
 
 // whileOwner is like [Members.WhileAlive], but also cancels the context if m becomes so slow that
-// [Owners.Of] no longer chooses it for the work that key identifies. The cause is then a
+// it is no longer a candidate for the work that key identifies. The cause is then a
 // *slowError.
 func (o *Owners) whileOwner(ctx context.Context, m peer.Member, key string) (context.Context, context.CancelFunc) {
 	alive, cancelAlive := o.members.WhileAlive(ctx, m)
@@ -141,7 +141,10 @@ func (o *Owners) whileOwner(ctx context.Context, m peer.Member, key string) (con
 		if why == "" {
 			return nil
 		}
-		if slices.Contains(o.Of(key).Ahead, m) {
+
+		// Rank m first, so that only its health decides, whichever order has chosen it.
+		mFirst := func(c peer.Member) int64 { return lastIf(c.ID != m.ID) }
+		if slices.Contains(o.ranking(key, mFirst).Ahead, m) {
 			return nil // all candidates are slow, so keep waiting for this one
 		}
 		return &slowError{why: why}

@@ -84,11 +84,20 @@ func newCluster(n *clusterLayer) *cluster.Cluster {
 		// A node counts as able to fetch even while its upstream is down. Silent reports such
 		// outages separately.
 		Fetches:    func() bool { return n.upstream != nil && writable() == nil },
-		Silent:     n.sources.Outage,
+		Silent:     n.checkSource,
 		IsPrivate:  n.privateModules.IsPrivate,
 		Entry:      n.entryOf,
 		Repository: n.repository,
 	})
+}
+
+// checkSource returns an error if other nodes should fetch from a source in this node's place. The
+// pattern selects a private source, or the public upstream if it is empty.
+func (n *clusterLayer) checkSource(pattern string) error {
+	if err := n.sources.Outage(pattern); err != nil || pattern != "" {
+		return err
+	}
+	return n.upstream.Refusing()
 }
 
 func openCatalog(ctx context.Context, n *clusterLayer, c replicate.Config) (*replicate.Node, error) {

@@ -230,3 +230,41 @@ func TestDistantLeaderOfOlderRelease(t *testing.T) {
 		}
 	})
 }
+
+// The leader's zone fetches all zips. If it cannot, the other zones do, also for its own clients.
+func TestDistantZonesFetchForFailingLeaderZone(t *testing.T) {
+	portal := func(status int) func(*zones, *simNode) {
+		return func(z *zones, n *simNode) { z.source.set(func() { z.source.portal[n.ip] = status }) }
+	}
+
+	for name, fail := range map[string]func(*zones, *simNode){
+		"login page":           portal(http.StatusOK),
+		"forbidden":            portal(http.StatusForbidden),
+		"unreachable upstream": func(z *zones, n *simNode) { z.net.setCut(n.ip, simUpstream, true) },
+		"slow disk":            func(_ *zones, n *simNode) { n.disk.setSlow(20 * time.Second) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			inZones(t, 1, farApart, func(z *zones) {
+				lead, follower := z.lead().node, z.outsideLeaderZone(config.RoleVoter)
+				fail(z, lead)
+				defer lead.disk.setSlow(0)
+
+				for _, m := range z.add("first", 4, 1000) {
+					z.get(follower, harness.ArtifactPath(m, artifact.Zip))
+				}
+				if name == "login page" {
+					return // a node does not detect this as an outage, so its own clients get the error
+				}
+
+				z.awaits("the leader gives up its fetches", func() bool {
+					return len(lead.serving().n.cluster.Owners.Local("any key").Ahead) > 0
+				})
+
+				mods := z.add("later", 2, 1000)
+				z.wantTrips(20, "zip", follower, http.StatusOK, harness.ArtifactPath(mods[0], artifact.Zip))
+				z.wantTrips(20, "the failing zone's client", lead, http.StatusOK,
+					"/"+mods[1].Path+"/@v/list", harness.ArtifactPath(mods[1], artifact.Mod))
+			})
+		})
+	}
+}
