@@ -129,9 +129,11 @@ func (b *bench) measureCold(t *testing.T, o *origin, c coldCommand, columns []la
 		for _, l := range columns {
 			sites = append(sites, b.launchSite(t, l, o)) // the elections run side by side
 		}
+		for _, s := range sites {
+			s.waitReady() // before any measurement, which starting nodes would slow
+		}
 
 		for _, s := range sites {
-			s.waitReady()
 			for range runsPerSite {
 				args := c.args
 				if c.newOn != "" {
