@@ -58,13 +58,22 @@ func (r *run) addOptionalBuilds(ctx context.Context) error {
 	}
 
 	for mv, it := range r.items {
-		if !required[mv] && (isNotFound(it.err) || modlist.Check(mv) != nil) {
-			r.skipped[fmt.Sprintf("%s: it does not exist, and the workspace or list does not select it", mv)] = true
-			delete(r.items, mv)
-			delete(r.selected, mv)
+		switch {
+		case required[mv]:
+		case isNotFound(it.err) || modlist.Check(mv) != nil:
+			r.skip(mv, "it does not exist, and the workspace or list does not select it")
+		case isForbidden(it.err) && !it.needsZip:
+			r.skip(mv, "the workspace or list does not select it, and the mirror refuses it: "+it.err.Error())
 		}
 	}
 	return nil
+}
+
+// skip removes a version from the run, and names it in the report.
+func (r *run) skip(mv module.Version, reason string) {
+	r.skipped[mv.String()+": "+reason] = true
+	delete(r.items, mv)
+	delete(r.selected, mv)
 }
 
 // reportUnreadDir reports that the requirements of mv are unknown, because b replaces it by a

@@ -59,7 +59,7 @@ func (g *graph) load(ctx context.Context) error {
 
 	switch g.build.Kind {
 	case modlist.Pasted:
-		return nil
+		return g.expandUnpruned(ctx)
 	case modlist.Workspace:
 		return g.expandUpgrades(ctx)
 	case modlist.Tool:
@@ -89,6 +89,17 @@ func (g *graph) expand(ctx context.Context, mains []*gomod.File) error {
 		}
 	}
 	return g.walk(ctx, level)
+}
+
+// expandUnpruned reads the whole graph below a pasted list, unless the list is known to be pruned.
+// A list does not show its go line, but an unpruned one has every module that its members require.
+func (g *graph) expandUnpruned(ctx context.Context) error {
+	for path := range g.selected {
+		if !g.build.Listed[path] {
+			return nil
+		}
+	}
+	return g.expand(ctx, []*gomod.File{{Require: g.build.Mains[0].Require}})
 }
 
 // upgradeRoots reads the selected version of each root. That is another version than the listed one

@@ -19,7 +19,7 @@ type Need struct {
 }
 
 // Plan returns the versions that [Run] would fetch, in order. It fetches only the go.mod files that
-// it must read.
+// it must read, and toolchains that the mirror does not list.
 func Plan(ctx context.Context, c Config) ([]Need, Skipped, error) {
 	r := newRun(c)
 	if err := r.plan(ctx); err != nil {

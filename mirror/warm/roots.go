@@ -189,3 +189,8 @@ func isNotFound(err error) bool {
 	f, ok := errors.AsType[*versionError](err)
 	return ok && (f.status == http.StatusNotFound || f.status == http.StatusGone)
 }
+
+func isForbidden(err error) bool {
+	f, ok := errors.AsType[*versionError](err)
+	return ok && f.status == http.StatusForbidden
+}

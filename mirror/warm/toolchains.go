@@ -26,8 +26,8 @@ func (r *run) addToolchains(ctx context.Context) (err error) {
 
 	var listed []toolchain.Toolchain
 	isQuery := func(name string) bool { return name == modlist.LatestGo || toolchain.IsSeries(name) }
-	if len(r.minimumGo) > 0 || slices.ContainsFunc(r.List.Toolchains, isQuery) {
-		if listed, err = r.listToolchains(ctx); err != nil {
+	if hasQuery := slices.ContainsFunc(r.List.Toolchains, isQuery); hasQuery || len(r.minimumGo) > 0 {
+		if listed, err = r.listToolchains(ctx, hasQuery); err != nil {
 			return err
 		}
 	}
@@ -43,13 +43,43 @@ func (r *run) addToolchains(ctx context.Context) (err error) {
 		}
 		r.addRelease(name)
 	}
+
+	if len(listed) == 0 {
+		return r.addUnlistedToolchains(ctx)
+	}
 	for name := range r.minimumGo {
 		r.addRelease(cmp.Or(toolchain.Switch(complete, name), toolchain.Switch(all, name), toolchain.First(name)))
 	}
 	return nil
 }
 
-func (r *run) listToolchains(ctx context.Context) (listed []toolchain.Toolchain, err error) {
+// addUnlistedToolchains adds the toolchains that dependencies require, on a mirror that lists none.
+// If its policy or its upstream rules them out, clients bring their own Go, so that is no failure.
+func (r *run) addUnlistedToolchains(ctx context.Context) error {
+	var added []module.Version
+	for name := range r.minimumGo {
+		for _, p := range r.Platforms {
+			mv := toolchain.Toolchain{Release: toolchain.First(name), Platform: p}.Module()
+			if r.items[mv] == nil {
+				added = append(added, mv)
+			}
+			r.item(mv).needsZip = true
+		}
+	}
+	if err := r.forEach(ctx, added, r.fetch); err != nil {
+		return err
+	}
+
+	for _, mv := range added {
+		if err := r.items[mv].err; isNotFound(err) || isForbidden(err) {
+			r.skip(mv, "the mirror offers no toolchains, so install this Go or a newer one yourself: "+err.Error())
+		}
+	}
+	return nil
+}
+
+// listToolchains returns the mirror's toolchains. A refusal is a failure only if required is true.
+func (r *run) listToolchains(ctx context.Context, required bool) (listed []toolchain.Toolchain, err error) {
 	err = r.forEach(ctx, []module.Version{latestToolchain}, func(ctx context.Context, _ module.Version, _ *item) error {
 		req := artifact.Request{Op: artifact.OpList, Module: module.Version{Path: toolchain.Path}}
 		list, err := r.Source.get(ctx, req, maxSearchedList)
@@ -57,7 +87,8 @@ func (r *run) listToolchains(ctx context.Context) (listed []toolchain.Toolchain,
 		return err
 	})
 
-	if listErr := r.item(latestToolchain).err; listErr == nil || isNotFound(listErr) {
+	listErr := r.item(latestToolchain).err
+	if listErr == nil || isNotFound(listErr) || isForbidden(listErr) && !required {
 		delete(r.items, latestToolchain)
 	}
 	return listed, err

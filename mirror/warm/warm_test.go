@@ -228,3 +228,68 @@ func TestUnreadReplacementFailsWithoutGoSum(t *testing.T) {
 		t.Errorf("got %+v, want a failure that names the directory", report)
 	}
 }
+
+// failing returns a handler that responds with status to the paths below prefix.
+func failing(h http.Handler, prefix string, status int) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasPrefix(r.URL.Path, prefix) {
+			w.WriteHeader(status)
+			return
+		}
+		h.ServeHTTP(w, r)
+	})
+}
+
+func TestToolOnAMirrorWithoutToolchains(t *testing.T) {
+	const tool = "x.example/tool@v1.0.0"
+	up := mirrortest.New()
+	defer up.Close()
+	up.Add(tool + "\n-- go.mod --\nmodule x.example/tool\ngo 1.22\n")
+
+	for _, status := range []int{http.StatusForbidden, http.StatusNotFound} {
+		h := failing(up, "/golang.org/toolchain/", status)
+		r := warmFrom(t, h, tool, "linux-amd64")
+		if len(r.Problems) > 0 || !strings.Contains(r.Skipped.String(), "go1.22.0") {
+			t.Errorf("%d: got %+v, want success and a skipped toolchain", status, r)
+		}
+		if r := warmFrom(t, h, tool+"\ngo@1.22.0", "linux-amd64"); len(r.Problems) != 1 {
+			t.Errorf("%d: got %+v, want a failure for the named toolchain", status, r)
+		}
+	}
+
+	up.AddToolchain("go1.21.5")
+	if r := warmFrom(t, up, tool, "linux-amd64"); len(r.Problems) != 1 {
+		t.Errorf("only an older toolchain: got %+v, want a failure", r)
+	}
+
+	up.AddToolchain("go1.22.0")
+	unlisted := failing(up, "/golang.org/toolchain/@v/list", http.StatusNotFound)
+	if r := warmFrom(t, unlisted, tool, "linux-amd64"); len(r.Toolchains) != 1 || len(r.Problems) > 0 {
+		t.Errorf("an unlisted toolchain: got %+v, want it to be fetched", r)
+	}
+}
+
+func TestGraphOfAPastedList(t *testing.T) {
+	up := mirrortest.New()
+	defer up.Close()
+	up.Add("x.example/a@v1.0.0\n-- go.mod --\nmodule x.example/a\ngo 1.17\nrequire x.example/b v1.0.0\n")
+	up.Add("x.example/b@v1.0.0\n-- go.mod --\nmodule x.example/b\n")
+	up.Add("x.example/b@v1.1.0\n-- go.mod --\nmodule x.example/b\n")
+
+	const pruned, oldMod = "app\nx.example/a v1.0.0\n", "/x.example/b/@v/v1.0.0.mod"
+	const unpruned = pruned + "x.example/b v1.1.0\n"
+	for list, want := range map[string]bool{pruned: false, unpruned: true} {
+		warmFrom(t, up, list)
+		if got := slices.Contains(requested(up), oldMod); got != want {
+			t.Errorf("%q: requested %s: %v, want %v", list, oldMod, got, want)
+		}
+	}
+
+	r := warmFrom(t, failing(up, oldMod, http.StatusForbidden), unpruned)
+	if len(r.Problems) > 0 || !strings.Contains(r.Skipped.String(), "b@v1.0.0") {
+		t.Errorf("a refused version outside the list: got %+v, want it to be skipped", r)
+	}
+	if r := warmFrom(t, up, "app x.example/a@v1.0.0"); !strings.Contains(r.Skipped.String(), "replacements") {
+		t.Errorf("go mod graph: got %+v, want a note about replacements", r)
+	}
+}

@@ -33,6 +33,7 @@ type Build struct {
 	HasSums  bool // whether the input includes its go.sum
 	Exclude  map[module.Version]bool
 	Dirs     map[string]*gomod.File // the go.mod files of the readable replacement directories
+	Listed   map[string]bool        // all module paths in a pasted list
 
 	replace []map[module.Version]module.Version // one for each file; the first match decides
 }

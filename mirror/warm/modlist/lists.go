@@ -3,6 +3,7 @@ package modlist
 import (
 	"fmt"
 	"go/version"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -65,11 +66,24 @@ func (l *List) addList(name string, lines []string) error {
 	if len(r.require) > 0 && (isVendor || len(r.mains) > 0) {
 		b := newBuild(name, Pasted)
 		b.Optional = true // a list does not show exclusions
+		b.Listed = r.paths()
 		b.Mains = append(b.Mains, prunedMain(r.require...))
 		b.addReplacements(r.replace, noDir)
 		l.Builds = append(l.Builds, b)
 	}
 	return nil
+}
+
+// paths returns the module paths that the list names, except the targets of replacements.
+func (r *listReader) paths() map[string]bool {
+	paths := maps.Clone(r.mains)
+	for _, mv := range r.require {
+		paths[mv.Path] = true
+	}
+	for _, replace := range r.replace {
+		paths[replace.Old.Path] = true
+	}
+	return paths
 }
 
 func isBarePath(fields []string) bool {
@@ -172,6 +186,10 @@ func (r *listReader) addEdge(from, to string) error {
 
 // addGraph adds the zips and the toolchain that the lines of "go mod graph" select.
 func (r *listReader) addGraph(name string) {
+	if len(r.highest) > 0 {
+		r.list.note("%s: any replacements, because go mod graph does not show them; to get them, name the go.mod", name)
+	}
+
 	for path, v := range r.highest {
 		if !r.mains[path] {
 			r.list.Versions[module.Version{Path: path, Version: v}].Zip = true
