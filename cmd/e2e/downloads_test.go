@@ -123,3 +123,19 @@ func TestGoDownloadIgnoresGitHubToken(t *testing.T) {
 		}
 	}
 }
+
+func TestGoDownloadOnEveryNode(t *testing.T) {
+	t.Parallel()
+	s := harness.NewCompany(t, 3)
+	publishToolchains(s.Site)
+	s.Run()
+	s.Voters(3)
+
+	archive := s.Want(s.Nodes[0].Process, goArchive, http.StatusOK)
+	for _, n := range s.Nodes {
+		wantReleases(s.Site, n.Process, "", "go1.99.10")
+		if s.Want(n.Process, goArchive, http.StatusOK) != archive {
+			t.Errorf("%s sends other bytes than the first download had", n.Name)
+		}
+	}
+}

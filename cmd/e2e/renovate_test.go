@@ -18,14 +18,20 @@ func gitLibConfig(s *harness.Company, h *gittest.Host) string {
 		"private: [{match: git.example.test/*/*, git: 'file://"+h.Dir+"/{path}.git', read: anyone}]")
 }
 
-func TestRenovateSeesAllTagsAndStoresNoZip(t *testing.T) {
-	t.Parallel()
-	o, h := newBranchOffice(t, "*"), gittest.New(t)
+// hostWithReleaseBranch returns a host of gitLib whose highest tag is not on the default branch.
+func hostWithReleaseBranch(t *testing.T) *gittest.Host {
+	h := gittest.New(t)
 	h.Create("team/lib.git",
 		gittest.Commit{Files: map[string]string{"go.mod": "module " + gitLib + "\n"}, Tags: []string{"v1.0.0"}},
 		gittest.Commit{Tags: []string{"v1.1.0"}},
 		gittest.Commit{Tags: []string{"v1.1.1"}})
 	h.Git("team/lib.git", nil, "update-ref", "refs/heads/main", "v1.1.0") // the fix is not on main
+	return h
+}
+
+func TestRenovateSeesAllTagsAndStoresNoZip(t *testing.T) {
+	t.Parallel()
+	o, h := newBranchOffice(t, "*"), hostWithReleaseBranch(t)
 
 	o.End(o.centre)
 	o.centre = o.Start(gitLibConfig(o.Company, h))
@@ -50,4 +56,24 @@ func TestRenovateSeesAllTagsAndStoresNoZip(t *testing.T) {
 	o.Says(o.centre, "/"+gitLib+"/@latest", http.StatusOK, `"v1.1.0"`)
 	o.Want(o.centre, "/"+gitLib+"/@v/v1.1.0.info", http.StatusOK)
 	o.Want(o.centre, "/cached-only/"+gitLib+"/@v/v1.1.0.zip", http.StatusOK)
+}
+
+// Only one node has the repository's clone, so the other two must ask it.
+func TestRenovateOnEveryNode(t *testing.T) {
+	t.Parallel()
+	s := harness.NewCompany(t, 3)
+	s.Source = append(s.Source, gitLibConfig(s, hostWithReleaseBranch(t)))
+	s.Run()
+	s.Voters(3)
+
+	for _, n := range s.Nodes {
+		for file, want := range map[string]string{"/@latest": `"v1.1.1"`, "/@v/v1.1.0.info": "2023-11-14T22:13:21Z"} {
+			s.Has(getWithHeader(t, n.URL+"/"+gitLib+file, "User-Agent", "Renovate/43.0.0", http.StatusOK), want)
+		}
+	}
+	for _, n := range s.Nodes {
+		if blobs := harness.StoredBlobs(t, n.Dir); len(blobs) > 0 {
+			t.Errorf("%s stores %v; want nothing", n.Name, blobs)
+		}
+	}
 }
