@@ -19,6 +19,7 @@ import (
 	"modmirror/cmd/e2e/harness"
 	"modmirror/mirror/artifact"
 	"modmirror/replicate/backup"
+	"modmirror/replicate/cluster"
 )
 
 // backUp makes a backup to dest, from the source that args select.
@@ -163,6 +164,6 @@ func TestBackupOfCluster(t *testing.T) {
 	s.Launch(ghost)
 	fresh.Await("refusal of a node of the old cluster", func() bool {
 		code, _ := harness.HTTPStatus(t.Context(), "http://"+ghost.Listen+"/readyz")
-		return code != http.StatusOK && strings.Contains(ghost.Output(), old.Cluster)
+		return code != http.StatusOK && strings.Contains(ghost.Output(), "belongs to cluster "+cluster.ShortID(old.Cluster))
 	}, ghost.Output)
 }

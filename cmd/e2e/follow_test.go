@@ -145,6 +145,9 @@ func (c *copyOf) same(source, p *harness.Process) {
 	}
 }
 
+// noPrefetch keeps a source from storing more files while a test compares it with its copy.
+const noPrefetch = "--no-look-ahead"
+
 // fill makes p fetch modules: some completely, others only the artifact that a client needs first.
 func (c *copyOf) fill(p *harness.Process, ms []module.Version, r *rand.Rand) {
 	c.T.Helper()
@@ -164,7 +167,7 @@ func TestFollowerIsKilled(t *testing.T) {
 	r := rand.New(rand.NewPCG(seed, 1))
 	s := harness.NewSite(t)
 	s.Load()
-	source := s.Start()
+	source := s.Start(noPrefetch)
 	c := newCopy(s, source.URL)
 	var ms []module.Version
 	begun := 0
@@ -263,7 +266,7 @@ func TestFollowLyingSource(t *testing.T) {
 	r := rand.New(rand.NewPCG(7, 8))
 	s := harness.NewSite(t)
 	s.Load()
-	source := s.Start()
+	source := s.Start(noPrefetch)
 	l, front := newLyingFront(t, source.URL)
 	c := newCopy(s, front)
 	var ms []module.Version
@@ -318,7 +321,7 @@ func TestFollowSourceIsAway(t *testing.T) {
 	r := rand.New(rand.NewPCG(9, 10))
 	s := harness.NewSite(t)
 	s.Load()
-	source := s.Start()
+	source := s.Start(noPrefetch)
 	l, front := newLyingFront(t, source.URL)
 	c := newCopy(s, front)
 	c.fill(source, []module.Version{s.AddRandom(r, "example.com/early")}, r)
@@ -345,7 +348,7 @@ func TestFollowForbiddingSource(t *testing.T) {
 	r := rand.New(rand.NewPCG(11, 12))
 	s := harness.NewSite(t)
 	s.Load()
-	source := s.Start()
+	source := s.Start(noPrefetch)
 	l, front := newLyingFront(t, source.URL)
 	c := newCopy(s, front)
 	m := s.AddRandom(r, "example.com/mine")
@@ -388,7 +391,7 @@ func TestClusterFollows(t *testing.T) {
 	r := rand.New(rand.NewPCG(11, 12))
 	s := harness.NewCluster(t, 3)
 	s.Load()
-	source := s.Site.Start()
+	source := s.Site.Start(noPrefetch)
 	c := &copyOf{Site: s.Site}
 	s.Source = []string{"--follow", source.URL, "--sumdb", s.DB.Key()}
 	count := 0
@@ -469,7 +472,7 @@ func TestImportIntoAnAirGap(t *testing.T) {
 	r := rand.New(rand.NewPCG(13, 14))
 	s := harness.NewSite(t)
 	s.Load()
-	source := s.Start()
+	source := s.Start(noPrefetch)
 	c := newCopy(s, source.URL)
 	medium := filepath.Join(t.TempDir(), "medium")
 	command := func(args ...string) {

@@ -21,7 +21,7 @@ func TestFollowerWithDrops(t *testing.T) {
 	t.Parallel()
 	s := harness.NewSite(t)
 	kept, dropped := addRoomVersion(s, "v1.0.0"), addRoomVersion(s, "v1.1.0")
-	source := s.Start()
+	source := s.Start(noPrefetch)
 	s.Want(source, harness.ArtifactPath(kept, artifact.Zip), 200)
 	s.Want(source, harness.ArtifactPath(dropped, artifact.Zip), 200)
 	c := newCopy(s, source.URL)
@@ -52,7 +52,7 @@ func TestFollowerForgetsRemovedVersion(t *testing.T) {
 	t.Parallel()
 	s := harness.NewSite(t)
 	bad := addRoomVersion(s, "v1.0.0")
-	source := s.Start()
+	source := s.Start(noPrefetch)
 	s.Want(source, harness.ArtifactPath(bad, artifact.Zip), 200)
 	target, err := url.Parse(source.URL)
 	if err != nil {

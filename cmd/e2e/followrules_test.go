@@ -19,7 +19,7 @@ func TestFollowerGetsVersionsAllowedAgain(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCompany(t, 0)
 	denied, waived, unwanted, removed := s.AddPublic("denied"), s.AddPublic("waived"), s.AddPublic("unwanted"), s.AddPublic("removed")
-	source := s.Start()
+	source := s.Start(noPrefetch)
 	for _, m := range []module.Version{denied, waived, unwanted, removed} {
 		for _, kind := range []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip} { // fetch all now, so that no feed entry moves later
 			s.Want(source, harness.ArtifactPath(m, kind), http.StatusOK)

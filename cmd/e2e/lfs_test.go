@@ -5,6 +5,7 @@ package e2e
 import (
 	"fmt"
 	"maps"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -63,6 +64,11 @@ func TestLFSIsNamedAndItsRemediesWork(t *testing.T) {
 		if out := g.run(0, "private", "check", gitLib, gitLibConfig(g.Company, h)); strings.Contains(out, "Git LFS") {
 			t.Errorf("private check still warns:\n%s", out)
 		}
+		harness.Soon(t, "the mirror to see the new tag", func() bool {
+			status, _ := harness.HTTPStatus(t.Context(), url+"/"+gitLib+"/@v/v1.0.1.info")
+			return status == http.StatusOK
+		})
+
 		for _, command := range []string{"mod edit -require=" + gitLib + "@v1.0.1", "mod download", "mod tidy"} {
 			if err := laptop.Run(command, ""); err != nil {
 				t.Error(err)
