@@ -2,6 +2,7 @@ package mirror
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -82,6 +83,8 @@ type Config struct {
 	// even for the Raft log, or because it has no contact with a leader ([artifact.ErrNoQuorum]).
 	// It may be nil.
 	Starved func() error
+	// Frozen returns an error while a fork has frozen a checksum database. It may be nil.
+	Frozen func(context.Context) error
 	// QuorumLost returns when this node lost contact with the quorum, or the zero time if it has
 	// contact. It may be nil.
 	QuorumLost func() time.Time
@@ -128,6 +131,9 @@ func (c *Config) complete() error {
 	}
 	if c.CentreRequiresLogin == nil {
 		c.CentreRequiresLogin = func() bool { return false }
+	}
+	if c.Frozen == nil {
+		c.Frozen = func(context.Context) error { return nil }
 	}
 	if c.Starved == nil {
 		c.Starved = func() error { return nil }

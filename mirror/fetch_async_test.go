@@ -1,16 +1,24 @@
 package mirror
 
 import (
+	"context"
+	"errors"
+	"fmt"
 	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/task"
+	"modmirror/mirror/fetch"
 	"modmirror/mirror/mirrortest"
 )
 
@@ -108,6 +116,10 @@ func TestCallerThatNeedsCommitTakesFileFromBacklog(t *testing.T) {
 			n.wantCommitted(zipPath, func(r *http.Request) { r.Header.Set(TaggedHeader, "true") })
 			return nil
 		},
+		"edge or following mirror": func(n *node) error {
+			n.wantCommitted(zipPath, func(r *http.Request) { r.Header.Set("User-Agent", "modmirror/v1.0.0") })
+			return nil
+		},
 		"peer": func(n *node) error {
 			_, err := n.FetchForPeer(n.t.Context(), helloV, artifact.Zip)
 			return err
@@ -126,6 +138,78 @@ func TestCallerThatNeedsCommitTakesFileFromBacklog(t *testing.T) {
 			c.nodes[2].wantCommitted(zipPath)
 		})
 	}
+}
+
+func TestForkStopsAsyncCommit(t *testing.T) {
+	errFork := fmt.Errorf("frozen by a fork: %w", artifact.ErrUnavailable)
+	var frozen atomic.Bool
+	c := newCluster(t, 3, async, func(cf *setup) {
+		cf.Frozen = func(context.Context) error { return map[bool]error{true: errFork}[frozen.Load()] }
+	})
+
+	n := c.nodes[1]
+	n.uncommittedAnswer(helloFile(artifact.Mod), "")
+	n.settle() // the catalog has the record now, so the zip needs no lookup
+	n.uncommittedAnswer(zipPath, "PK")
+
+	frozen.Store(true)
+	c.set(func() { c.refuse = errFork })
+	c.nodes[0].want(zipPath, 503, "frozen")
+	c.nodes[0].wantBacklog(0)
+
+	c.set(func() {
+		c.before = func(int, artifact.Publication) { t.Error("the backlog is copied and proposed during a fork") }
+	})
+	n.want(zipPath, 503, "frozen")
+	n.fetcher.CommitOnce(t.Context())
+	n.wantBacklog(1)
+
+	frozen.Store(false)
+	c.set(func() { c.refuse, c.before = nil, nil })
+	n.settle()
+	n.wantCommitted(zipPath)
+}
+
+func TestSlowCommitDoesNotDelayLaterOnes(t *testing.T) {
+	c := newCluster(t, 3, async)
+	n := c.nodes[1]
+	var running sync.WaitGroup
+	defer running.Wait()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+
+	stalled := task.NewSignal()
+	c.before = func(_ int, p artifact.Publication) {
+		if !p.Manifest.Zip.IsZero() {
+			stalled.Notify()
+			<-ctx.Done()
+		}
+	}
+	running.Go(func() { n.fetcher.CommitPending(ctx) })
+	n.uncommittedAnswer(zipPath, "PK")
+	<-stalled
+
+	committed := n.Wake()
+	n.uncommittedAnswer(helloFile(artifact.Mod), "")
+	select {
+	case <-committed:
+		n.wantCommitted("/cached-only" + helloFile(artifact.Mod))
+	case <-ctx.Done():
+		t.Error("the commit of the go.mod waits for that of the zip")
+	}
+}
+
+func TestNoPrefetchWithoutQuorum(t *testing.T) {
+	c := newCluster(t, 3, async, func(cf *setup) { cf.Starved = func() error { return artifact.ErrNoQuorum } })
+	n := c.nodes[1]
+
+	_, _, err := n.fetcher.FetchAhead(fetch.PrefetchRequest{
+		Module: helloV, Kind: artifact.Zip, Slots: make(task.Semaphore, 1), Stop: t.Context(),
+	})
+	if fetches := c.up.Count(zipPath); !errors.Is(err, artifact.ErrNoQuorum) || fetches != 0 {
+		t.Errorf("FetchAhead = %v after %d fetches, want ErrNoQuorum after none", err, fetches)
+	}
+	n.wantBacklog(0)
 }
 
 func TestRulesApplyToBacklog(t *testing.T) {

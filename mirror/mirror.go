@@ -131,6 +131,7 @@ func New(c Config) (*Mirror, error) {
 		Metrics: c.Metrics,
 		Off:     c.Upstream == nil || c.NoLookAhead,
 
+		AsyncCommit: c.AsyncCommit != nil,
 		SlowCommits: c.SlowCommits,
 		OpenZip: func(ctx context.Context, mv module.Version) (fetch.Artifact, error) {
 			return fetcher.OpenLocalZip(ctx, mv)
@@ -156,6 +157,7 @@ func New(c Config) (*Mirror, error) {
 		PassThrough: c.OnQuorumLoss == passThrough,
 		Verified:    prefetcher.Verified,
 		AsyncCommit: c.AsyncCommit,
+		Frozen:      c.Frozen,
 		CheckSpace:  c.CheckSpace,
 		Starved:     c.Starved,
 		Events:      events,

@@ -144,6 +144,13 @@ func (m *Mirror) admit(rd *reader, o Options) error {
 	return nil
 }
 
+// needsCommit reports whether a request comes from "modmirror warm" or from another mirror, such as
+// an edge. A mirror keeps the bytes permanently, so it must get those that win the commit. Every
+// release sends these headers.
+func needsCommit(r *http.Request) bool {
+	return r.Header[TaggedHeader] != nil || strings.HasPrefix(r.UserAgent(), "modmirror/")
+}
+
 // serveModule answers a GOPROXY request. It tries the in-memory cache of small artifacts (m.hot)
 // first, and otherwise opens or fetches the content.
 func (m *Mirror) serveModule(w *response, r *http.Request) error {
@@ -162,7 +169,7 @@ func (m *Mirror) serveModule(w *response, r *http.Request) error {
 	}
 	req.CachedOnly = req.CachedOnly || fetchDisabled(r)
 	req.Tagged = req.Op == artifact.OpLatest && r.Header.Get(TaggedHeader) != ""
-	req.Async = r.Header[TaggedHeader] == nil // every release of "modmirror warm" sends it, and needs the commit
+	req.Async = !needsCommit(r)
 	w.class = classOf(req)
 
 	if err := m.mayRead(&w.reader, req.Module.Path); err != nil {

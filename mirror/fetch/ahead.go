@@ -40,12 +40,17 @@ func (f *Fetcher) FetchAhead(a PrefetchRequest) (goMod []byte, _ artifact.Outcom
 		return stored.Bytes, artifact.OutcomeHit, nil
 	}
 
+	// Without commits, guesses would take the room in the backlog that served files need.
+	if err := f.config.Starved(); err != nil {
+		return nil, artifact.OutcomeHit, err
+	}
+
 	job := flights.Job(flight.Key(k, mv), flights.Budget(k), a.Slots)
 	fetch := func(ctx context.Context, mv module.Version, k artifact.Kind, id string) (fetchResult, error) {
 		return f.ingest(ctx, mv, k, id, nil)
 	}
 	switch {
-	case f.commitsLater(mv, k):
+	case f.commitsLater(ctx, mv, k):
 		job, fetch = f.backlogJob(mv, k, a.Slots), f.fetchToBacklog
 	case f.config.Peers != nil:
 		job, fetch = f.askJob(mv, k, a.Slots), f.askOwnerOrUpstream

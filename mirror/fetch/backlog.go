@@ -54,6 +54,7 @@ type pendingItem struct {
 
 	committing task.Semaphore                // lock; held during a commit
 	checked    atomic.Pointer[gate.Verified] // nil until this process has verified the artifact
+	claimed    atomic.Bool                   // whether a call of CommitOnce is about to commit it, or is doing so
 	noQuorum   atomic.Bool                   // whether a commit has failed for lack of a quorum
 }
 
@@ -76,6 +77,8 @@ type pendingQueue struct {
 	log  *slog.Logger
 	wake task.Signal // makes CommitPending try again now
 
+	commitSlots task.Semaphore // limits the background commits
+
 	mu            sync.Mutex              // guards the fields below
 	items         map[string]*pendingItem // by flight key
 	memory, bytes int64
@@ -87,6 +90,8 @@ func newPendingQueue(dataDir string, log *slog.Logger) *pendingQueue {
 		log:   log,
 		wake:  task.NewSignal(),
 		items: map[string]*pendingItem{},
+
+		commitSlots: make(task.Semaphore, maxBacklogCommits),
 	}
 }
 
@@ -124,6 +129,22 @@ func (p *pendingQueue) all() []*pendingItem {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return slices.SortedFunc(maps.Values(p.items), func(a, b *pendingItem) int { return a.since.Compare(b.since) })
+}
+
+// claim claims the unclaimed items and returns them, oldest first.
+func (p *pendingQueue) claim() (items []*pendingItem) {
+	for _, item := range p.all() {
+		if item.claimed.CompareAndSwap(false, true) {
+			items = append(items, item)
+		}
+	}
+	return items
+}
+
+func (p *pendingQueue) isEmpty() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return len(p.items) == 0
 }
 
 func (p *pendingQueue) hasBlob(d artifact.Digest) bool {

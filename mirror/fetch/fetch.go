@@ -116,6 +116,9 @@ type Config struct {
 	CheckSpace  func(need int64) error // see [gate.Config]
 	Starved     func() error           // returns an error while this node cannot receive commits
 
+	// Frozen returns an error while a fork has frozen a checksum database.
+	Frozen func(context.Context) error
+
 	// AsyncCommit reports whether this node fetches a public version itself, and serves it before the
 	// commit; see [artifact.Request.Async]. It may be nil, and needs PassThrough.
 	AsyncCommit func(module.Version) bool

@@ -118,7 +118,7 @@ func (f *Fetcher) Get(ctx context.Context, req artifact.Request, man artifact.Ma
 		}
 	}
 
-	if isNew && req.Async && f.commitsLater(mv, k) {
+	if isNew && req.Async && f.commitsLater(ctx, mv, k) {
 		a, err := f.getUncommitted(ctx, mv, k, id)
 		// A peer may be able to fetch what this node cannot.
 		peerMayHelp := errors.Is(err, artifact.ErrUnavailable) || artifact.IsNodeSpecific(err) || disk.IsFull(err)

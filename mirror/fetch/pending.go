@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -84,8 +85,8 @@ func (f *Fetcher) keepUncommitted(err error) error {
 }
 
 // commitsLater reports whether a go command gets a new artifact before its commit.
-func (f *Fetcher) commitsLater(mv module.Version, k artifact.Kind) bool {
-	if f.config.AsyncCommit == nil || !f.ServesUncommitted(mv.Path) {
+func (f *Fetcher) commitsLater(ctx context.Context, mv module.Version, k artifact.Kind) bool {
+	if f.config.AsyncCommit == nil || !f.ServesUncommitted(mv.Path) || f.config.Frozen(ctx) != nil {
 		return false
 	}
 	return f.pending.get(k, mv) != nil || f.config.AsyncCommit(mv)
@@ -196,46 +197,53 @@ func (f *Fetcher) openUncommitted(v *gate.Verified) (a Artifact, err error) {
 // CommitPending commits the pending artifacts whenever there is a quorum, until ctx is done. An
 // artifact that conflicts with a peer's commit raises an alarm and is dropped.
 func (f *Fetcher) CommitPending(ctx context.Context) {
+	var rounds sync.WaitGroup
+	defer rounds.Wait()
+
 	for wait := minCommitDelay; ctx.Err() == nil; {
 		var retryTimer <-chan time.Time
-		if f.CommitOnce(ctx) {
-			wait = minCommitDelay
-		} else {
+		if !f.pending.isEmpty() {
+			// Rounds overlap, so that a slow copy delays neither later artifacts nor retries.
+			rounds.Go(func() { f.CommitOnce(ctx) })
 			retryTimer = time.After(wait)
-			wait = min(2*wait, maxCommitDelay)
 		}
 
 		select {
 		case <-ctx.Done():
 		case <-f.pending.wake:
+			wait = minCommitDelay
 		case <-retryTimer:
+			wait = min(2*wait, maxCommitDelay)
 		}
 	}
 }
 
-// CommitOnce tries to commit each pending artifact, and stops early if there is no quorum. It
-// reports whether every artifact was either committed or dropped after a permanent error.
+// CommitOnce tries to commit each pending artifact that no concurrent call has claimed, and stops
+// early if there is no quorum. It reports whether the backlog is empty afterwards.
 func (f *Fetcher) CommitOnce(ctx context.Context) bool {
-	var needsRetry, noQuorum atomic.Bool
-	items := f.pending.all()
+	var noQuorum atomic.Bool
+	items := f.pending.claim()
 	fairshare.Each(len(items), maxBacklogCommits, func(i int) {
 		item := items[i]
-		if !noQuorum.Load() && ctx.Err() == nil {
-			ctx, cancel := context.WithTimeout(ctx, f.config.Flights.Budget(item.Kind))
-			defer cancel()
+		defer item.claimed.Store(false)
 
-			if _, err := f.commitItem(ctx, item); errors.Is(err, artifact.ErrNoQuorum) {
-				noQuorum.Store(true)
-			} else if err != nil {
-				f.pending.logOf(item).Info("cannot commit a served file", "err", err)
-			}
+		if !f.pending.commitSlots.Acquire(ctx) {
+			return
+		}
+		defer f.pending.commitSlots.Release()
+		if noQuorum.Load() || ctx.Err() != nil || f.pending.get(item.Kind, item.Manifest.Module) != item {
+			return
 		}
 
-		if f.pending.get(item.Kind, item.Manifest.Module) == item {
-			needsRetry.Store(true)
+		ctx, cancel := context.WithTimeout(ctx, f.config.Flights.Budget(item.Kind))
+		defer cancel()
+		if _, err := f.commitItem(ctx, item); errors.Is(err, artifact.ErrNoQuorum) {
+			noQuorum.Store(true)
+		} else if err != nil {
+			f.pending.logOf(item).Info("cannot commit a served file", "err", err)
 		}
 	})
-	return !needsRetry.Load()
+	return f.pending.isEmpty()
 }
 
 // commitItem commits a pending artifact, and removes it from the backlog.
@@ -274,6 +282,9 @@ func (f *Fetcher) publishItem(ctx context.Context, item *pendingItem) (artifact.
 		return current, fmt.Errorf("the module has become private: %w", artifact.ErrPolicy)
 	}
 	if err := f.config.Guard.MayStore(ctx, current, item.Kind); err != nil {
+		return current, err
+	}
+	if err := f.config.Frozen(ctx); err != nil { // the commit would fail, but only after the copies
 		return current, err
 	}
 

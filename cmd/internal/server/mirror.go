@@ -129,6 +129,7 @@ func mirrorConfig(n *mirrorLayer) mirror.Config {
 		Uncompressed: repackSettings(n.storeLayer),
 		CheckSpace:   n.disk.Err,
 		Starved:      func() error { return cmp.Or(n.replica.WritesPaused(), n.replica.Leaderless()) },
+		Frozen:       n.frozen,
 		QuorumLost:   n.cluster.QuorumLost,
 		Ledger:       n.recorder,
 		ShareHint:    n.hints.Send,

@@ -71,12 +71,8 @@ func (n *mirrorLayer) readyToWrite(ctx context.Context, st replicate.Status) err
 			return fmt.Errorf("tiles: %w", err)
 		}
 	}
-	for _, db := range n.databases {
-		// Ask the database itself, because st.Frozen omits forks that are not yet committed to the
-		// catalog.
-		if err := db.Frozen(ctx); err != nil {
-			return err
-		}
+	if err := n.frozen(ctx); err != nil {
+		return err
 	}
 	if err := n.disk.Err(0); err != nil {
 		return fmt.Errorf("%w; stored modules are served", err)
@@ -120,6 +116,17 @@ func checkCanCommit(st replicate.Status) error {
 		return errors.New("the cluster has no leader: nothing new can be committed")
 	case len(st.Frozen) > 0:
 		return fmt.Errorf("%s signed two histories: new versions from it are refused", strings.Join(st.Frozen, ", "))
+	}
+	return nil
+}
+
+// frozen returns an error while a fork has frozen a checksum database. It asks the databases,
+// because the replica's status omits forks that are not yet committed to the catalog.
+func (n *ruleLayer) frozen(ctx context.Context) error {
+	for _, db := range n.databases {
+		if err := db.Frozen(ctx); err != nil {
+			return err
+		}
 	}
 	return nil
 }

@@ -55,6 +55,9 @@ type Config struct {
 	Share   func(artifact.Hint)   // sends a hint to the peers without blocking; may be nil
 	Off     bool                  // fetch nothing
 
+	// AsyncCommit is set if this node downloads new files itself, instead of asking their owners.
+	AsyncCommit bool
+
 	// SlowCommits reports whether a commit takes long enough to risk guessing zips. It may be nil.
 	SlowCommits func() bool
 	OpenZip     func(context.Context, module.Version) (fetch.Artifact, error) // [fetch.Fetcher.OpenLocalZip]
@@ -276,6 +279,8 @@ func (p *Prefetcher) enqueue(run *Run, files []File) {
 	for _, f := range files {
 		switch {
 		case !p.isNew(f):
+		case f.Kind == artifact.Zip && p.config.AsyncCommit && run.sharing.usesPeers():
+			// All the client's nodes predict this zip. Each would download it and copy it to the voters.
 		case len(p.queue) >= maxQueued || p.stopCtx.Err() != nil:
 			p.countDropped(1)
 		default:

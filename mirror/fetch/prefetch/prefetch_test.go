@@ -193,16 +193,20 @@ func TestNodesShareRequestsOnlyOfSpreadClients(t *testing.T) {
 		name        string
 		used, hints int
 		private     string
+		async       bool
 		prefetches  bool
 	}{
-		{"one node", 1, 1, "other.example", true},
-		{"round robin", 3, 13, "other.example", true},
-		{"private modules", 3, 0, "example.com", false},
+		{"one node", 1, 1, "other.example", false, true},
+		{"round robin", 3, 13, "other.example", false, true},
+		{"private modules", 3, 0, "example.com", false, false},
+		{"one node with async commits", 1, 1, "other.example", true, true},
+		{"round robin with async commits", 3, 13, "other.example", true, false},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			nodes, hints := []*bench{newBench(t), newBench(t), newBench(t)}, 0
 			for _, from := range nodes {
 				from.config.Private = private.Refused(tt.private)
+				from.config.AsyncCommit = tt.async
 				from.config.Share = func(h artifact.Hint) {
 					hints++
 					for _, to := range nodes {

@@ -46,6 +46,13 @@ func (s *sharing) requestedElsewhere() (send []File, here bool) {
 	return send, s.here
 }
 
+// usesPeers reports whether the client has sent a request to a peer.
+func (s *sharing) usesPeers() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.elsewhere
+}
+
 func (p *Prefetcher) share(client string, files []File) {
 	for _, f := range files {
 		req := artifact.Request{Op: artifact.OpArtifact, Module: f.Module, Kind: f.Kind}
