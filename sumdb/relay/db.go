@@ -265,13 +265,13 @@ func (db *DB) IsSigned(ctx context.Context, m module.Version) bool {
 }
 
 // CheckSigning returns nil if clients can expect signed records for new versions. That is so if the
-// centre has an active database, unless the last attempt to fetch its tree head failed. It need not
-// look up the version, because the centre lists only versions that it can sign.
+// centre has an active database, unless the last two attempts to fetch its tree head failed. It need
+// not look up the version, because the centre lists only versions that it can sign.
 func (db *DB) CheckSigning(ctx context.Context, _ module.Version, _ time.Duration,
 	_ func(context.Context) (artifact.Record, error),
 ) error {
 	c, err := db.copyOf(db.GOSUMDB(ctx))
-	if err == nil && c.stalled.Load() {
+	if err == nil && c.headFailures.Load() > 1 {
 		return fmt.Errorf("the centre sends no tree head: %w", artifact.ErrUnavailable)
 	}
 	return err

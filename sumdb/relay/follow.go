@@ -73,7 +73,6 @@ func (db *DB) updateAll(ctx context.Context) (more bool) {
 			continue // DB.Problems reports this error
 		}
 
-		wasStalled := c.stalled.Load()
 		full, err := c.update(ctx, db.config.Stored)
 		faulty := err != nil && !isOutage(err) && !errors.Is(err, errFork)
 		wasFaulty := c.faulty.Swap(faulty)
@@ -83,7 +82,7 @@ func (db *DB) updateAll(ctx context.Context) (more bool) {
 
 		// A first failure may be just one lost request, so retry soon instead of waiting for the
 		// next poll.
-		firstFailure := !wasStalled && c.stalled.Load()
+		firstFailure := c.headFailures.Load() == 1
 		if full && err == nil || firstFailure {
 			more = true
 		}

@@ -38,8 +38,8 @@ type logCopy struct {
 	// caller gets the lock first advances directly to that head.
 	newestWaiting atomic.Pointer[head]
 
-	fork    atomic.Pointer[artifact.Fork] // fork evidence waiting to be written to disk, or nil
-	stalled atomic.Bool                   // whether the last attempt to fetch the centre's head failed
+	fork         atomic.Pointer[artifact.Fork] // fork evidence waiting to be written to disk, or nil
+	headFailures atomic.Int64                  // consecutive failed attempts to fetch the centre's head
 
 	progress
 }
@@ -128,8 +128,10 @@ func (c *logCopy) withLock(ctx context.Context, f func() error) error {
 // newer.
 func (c *logCopy) refresh(ctx context.Context) (err error) {
 	defer func() {
-		if !errors.Is(err, context.Canceled) {
-			c.stalled.Store(err != nil)
+		if err == nil {
+			c.headFailures.Store(0)
+		} else if !errors.Is(err, context.Canceled) {
+			c.headFailures.Add(1)
 		}
 	}()
 

@@ -242,6 +242,13 @@ func TestRunKeepsTheRecordsOfStoredVersions(t *testing.T) {
 		if s.CheckSigning(t.Context(), last, 0, nil) != nil {
 			t.Error("CheckSigning fails with the centre")
 		}
+
+		s.cut = true
+		s.updateAll(t.Context())
+		if err := s.CheckSigning(t.Context(), last, 0, nil); err != nil {
+			t.Errorf("CheckSigning after one failed request: %v", err)
+		}
+		s.cut = false
 		s.restart()
 		asked := s.log.Count("lookup") + s.log.Count("tile")
 		run(time.Minute)
