@@ -132,9 +132,12 @@ func (h *Host) Alive() {
 // that other requests are admitted without waiting for a long download to finish. After one such
 // reset, a response must complete before headers can reset the count again. Otherwise a host that
 // sends headers but truncates every body would never be marked as failing.
-func (h *Host) noteHeader() {
+func (h *Host) noteHeader(took time.Duration) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
+	// A probe that waited for the end of a partition must not make the host seem slow for good.
+	h.latency = min(h.latency, max(took, time.Nanosecond))
 
 	if !h.bodyPending {
 		h.noteWorking()

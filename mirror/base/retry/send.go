@@ -70,7 +70,7 @@ func Send[T any](ctx context.Context, h *Host, key string, send func(context.Con
 			if r.err != nil {
 				release()
 			} else {
-				h.noteHeader()
+				h.noteHeader(time.Since(began))
 			}
 			return r.value, release, r.err
 		case <-tick.C:
