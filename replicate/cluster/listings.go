@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"sync"
 	"time"
@@ -14,6 +15,10 @@ import (
 const (
 	listingWorkers = 16               // concurrent commits in the background
 	listingTimeout = 30 * time.Second // timeout of each
+
+	// listingWait is how long a client waits for a commit. If a partition could hold it for longer,
+	// the source would seem to stall, and the client would get the older list.
+	listingWait = 2 * time.Second
 )
 
 // Listings commits version lists and @latest. The catalog keeps them for outages, and a client gets
@@ -36,7 +41,22 @@ func (ls *Listings) publish(ctx context.Context, l artifact.Listing) error {
 		default:
 		}
 	}
-	return ls.publisher.PublishListing(ctx, l)
+
+	done := make(chan error, 1)
+	go func() { // ends at the latest when the replica closes
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), listingTimeout)
+		defer cancel()
+		done <- ls.publisher.PublishListing(ctx, l)
+	}()
+
+	select {
+	case err := <-done:
+		return err
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	case <-time.After(listingWait):
+		return fmt.Errorf("the commit is still running after %v: %w", listingWait, artifact.ErrUnavailable)
+	}
 }
 
 // isFirst reports whether l has a list or an @latest, and replaces nothing in the catalog.

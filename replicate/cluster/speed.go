@@ -144,7 +144,11 @@ func (o *Owners) whileOwner(ctx context.Context, m peer.Member, key string) (con
 
 		// Rank m first, so that only its health decides, whichever order has chosen it.
 		mFirst := func(c peer.Member) int64 { return lastIf(c.ID != m.ID) }
-		if slices.Contains(o.ranking(key, mFirst).Ahead, m) {
+		ranking := o.ranking(key, mFirst)
+
+		// In a partition this node counts as slow too, but unlike m it can still do the work.
+		seemsPartitioned := time.Since(seen.At) >= slowStatusAge && ranking.Eligible
+		if slices.Contains(ranking.Ahead, m) && !seemsPartitioned {
 			return nil // all candidates are slow, so keep waiting for this one
 		}
 		return &slowError{why: why}

@@ -2,6 +2,7 @@ package server
 
 import (
 	"net/http"
+	"strings"
 	"sync"
 	"testing"
 
@@ -50,6 +51,40 @@ const seedWithOwnSumDB = 7
 // Promise 16, for public and private modules and the private checksum database.
 func TestShortPartitionFailsNoBuild(t *testing.T) {
 	simulate(t, seedWithOwnSumDB, func(s *sim) { outlastPartitions(s, replicate.ProfileWAN, siteOfFollower, allNodes) })
+}
+
+// The sources work, so no node may fall back on its older list.
+func TestPartitionHidesNoVersion(t *testing.T) {
+	simulate(t, seedWithOwnSumDB, func(s *sim) {
+		p := startForPartitions(s, replicate.ProfileWAN)
+		defer p.end()
+
+		var paths []string
+		for range 4 {
+			path := p.newVersion().Path
+			if err := p.nodes[0].serving().goGet(path, p.databases); err != nil {
+				p.check.violated("before the partition: %v", err)
+			}
+			p.publish(p.rng, path, "v1.1.0")
+			paths = append(paths, "/"+path+"/@v/list")
+		}
+		p.sleep(3 * simPassingTTL)
+
+		p.partition(allNodes)
+		var clients sync.WaitGroup
+		for _, n := range p.nodes {
+			for _, path := range paths {
+				clients.Go(func() {
+					if list, _, err := p.get(n.serving(), path); !strings.Contains(string(list), "v1.1.0") {
+						p.check.violated("%s at %s = %q, %v, want v1.1.0 in it", path, n.name, list, err)
+					}
+				})
+			}
+		}
+		p.sleep(simShortFault / 2)
+		p.net.heal()
+		clients.Wait()
+	})
 }
 
 // A load balancer needs a 503 from a partitioned node, although its requests time out.
