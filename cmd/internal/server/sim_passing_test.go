@@ -201,6 +201,13 @@ func (p *simPassing) longOutage() {
 	var clients sync.WaitGroup
 	for delay := time.Second; delay < simLongFault-10*time.Second; delay += 4 * time.Second {
 		m, l := p.newVersion(), p.anyNode().serving()
+		if how == simLimitedFor {
+			// Peers do not pass a Retry-After on, so a node knows of this outage only while it has clients.
+			l = p.nodes[int(delay/(4*time.Second))%len(p.nodes)].serving()
+			for isSimSecret(m) {
+				m = p.newVersion()
+			}
+		}
 		if isSimSecret(m) { // that source is asked too seldom for a node to know its state
 			continue
 		}
