@@ -92,7 +92,7 @@ test: format ## what a change must pass: gofmt, and go test ./...
 
 # systemd mostly waits, while chart mostly compiles.
 deep: ## all other tests that each commit must pass
-	+@$(call stages,unprivileged check long alerts browser signin s3 '-j2 -O systemd chart' slow faults 'failover BUILDS=100' race-cluster)
+	+@$(call stages,unprivileged check long alerts browser signin s3 '-j2 -O systemd chart' slow faults 'failover SEED=2 BUILDS=100' race-cluster)
 
 release-check: ## before a release: the tests that are too slow for each commit
 	+@$(call stages,race sim differential wan failover fuzz mutants govulncheck containers published)
