@@ -182,6 +182,7 @@ func TestVersionSurvivesFollowerThatServedItFirst(t *testing.T) {
 
 	inZones(t, 1, farApart, func(z *zones) {
 		lead, follower := z.lead().node, z.outsideLeaderZone(config.RoleVoter)
+		z.source.main.Grow(600)
 		m := z.add("m", 1, 1000)[0]
 		z.source.main.Grow(600) // no other record shares the version's tile
 		z.get(follower, harness.ArtifactPath(z.add("warm", 1, 1000)[0], artifact.Mod))
