@@ -40,8 +40,8 @@ var failures = []failure{
 	{name: "partition-edge", begin: func(e *episode) { e.separate(branch, "z1") }, lacksSource: usesEdge},
 
 	{name: "forget-zones", begin: (*episode).forgetZones},
-	{name: "forget-sources", begin: (*episode).forgetSources, lacksSource: always},
-	{name: "forget-edge", begin: func(e *episode) { e.net.Forget(branch, "z1") }, lacksSource: usesEdge},
+	{name: "forget-sources", begin: (*episode).forgetSources},
+	{name: "forget-edge", begin: func(e *episode) { e.net.Forget(branch, "z1") }},
 
 	{name: "node-killed", begin: (*episode).kill, needsBalancer: true},
 	{name: "node-frozen", begin: (*episode).freeze, needsBalancer: true},

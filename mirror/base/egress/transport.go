@@ -2,11 +2,15 @@ package egress
 
 import (
 	"cmp"
+	"context"
 	"crypto/tls"
+	"errors"
 	"net"
 	"net/http"
 	"net/http/httptrace"
+	"strings"
 	"sync/atomic"
+	"syscall"
 	"time"
 )
 
@@ -58,11 +62,32 @@ const (
 	slowFailure = time.Second
 )
 
+type newConnectionKey struct{}
+
+// WithNewConnection returns a context whose requests bypass the pool of a [Transport].
+func WithNewConnection(ctx context.Context) context.Context {
+	return context.WithValue(ctx, newConnectionKey{}, true)
+}
+
+// IsDeadConnection reports whether a request failed because its connection acknowledged nothing for
+// 10 seconds. Package http does not export the error for an unanswered ping.
+func IsDeadConnection(err error) bool {
+	return errors.Is(err, syscall.ETIMEDOUT) ||
+		err != nil && strings.Contains(err.Error(), "http2: client connection lost")
+}
+
 // RoundTrip implements [http.RoundTripper]. If a request stalls or times out on a pooled HTTP/1.1
 // connection, it closes the idle ones. HTTP/1.1 has no pings, and a proxy answers TCP keep-alives
 // even if its own link to the host is dead. Each retry would otherwise wait on the next dead
 // connection in the pool.
 func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
+	if req.Context().Value(newConnectionKey{}) != nil {
+		single := t.Clone()
+		single.DisableKeepAlives = true
+		defer single.CloseIdleConnections() // also ends the dial of a canceled request
+		return single.RoundTrip(req)
+	}
+
 	var isPooledHTTP1 atomic.Bool
 	trace := &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) {
 		isPooledHTTP1.Store(info.Reused && !isHTTP2(info.Conn))

@@ -5,6 +5,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -109,13 +110,35 @@ func TestPingsEndDeadConnection(t *testing.T) {
 
 		began := time.Now()
 		err := getWithin(time.Hour, transport, relayURL+"?1m")
-		if took := time.Since(began); err == nil || took > 10*time.Second {
-			t.Errorf("a long poll ended after %v with %v, want an error within 10s", took, err)
+		if took := time.Since(began); !IsDeadConnection(err) || took > 10*time.Second {
+			t.Errorf("a long poll ended after %v with %v, want a dead connection within 10s", took, err)
 		}
 		if err := getWithin(time.Second, transport, relayURL); err != nil {
 			t.Errorf("the next request: %v, want a response on a new connection", err)
 		}
 	})
+}
+
+func TestNewConnectionBypassesDeadPool(t *testing.T) {
+	for _, protocol := range []string{"HTTP1", "HTTP2"} {
+		t.Run(protocol, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				transport, relay := throughRelay(t, protocol)
+				fillPool(t, transport, relayURL)
+				ctx, cancel := context.WithTimeout(WithNewConnection(t.Context()), time.Second)
+				defer cancel()
+
+				for range 2 {
+					relay.forget()
+					resp, err := transport.RoundTrip(httptest.NewRequestWithContext(ctx, http.MethodGet, relayURL, nil))
+					if err != nil {
+						t.Fatalf("got %v, want a response on a new connection", err)
+					}
+					resp.Body.Close()
+				}
+			})
+		})
+	}
 }
 
 func TestDeadPoolCostsOneRequest(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/egress"
 )
 
 // Requests alone never show that a host is down. A failed one may concern a broken module, and a
@@ -230,7 +231,7 @@ func (h *Host) startProbe(now time.Time) {
 		defer close(done)
 		defer cancel()
 		silenceTimer := time.AfterFunc(patience, func() { h.noteUnanswered(now) })
-		err := h.probe(ctx)
+		err := h.probe(egress.WithNewConnection(ctx)) // a firewall may have forgotten the open ones
 		silenceTimer.Stop()
 
 		// Any result but a timeout counts as a response, even a refused connection.
@@ -305,6 +306,18 @@ func (h *Host) checkWaiting(began time.Time) error {
 	}
 	h.endTrial()
 	return f
+}
+
+// lostOnlyConnection reports whether err is due to a dead connection, while the host responds on
+// others. Data within [ConfirmAfter] shows that, because a dead connection has been silent longer.
+func (h *Host) lostOnlyConnection(err error) bool {
+	if f := Of(err); f == nil || f.status != 0 || !egress.IsDeadConnection(err) {
+		return false
+	}
+
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.probeErr == nil && !h.isSilent() && time.Since(h.lastDataAt) < ConfirmAfter
 }
 
 // Close cancels the running probes and waits for them to return. The Host stays usable.

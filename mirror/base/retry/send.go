@@ -34,7 +34,7 @@ func Ask[T any](ctx context.Context, h *Host, key string, send func(context.Cont
 // Send starts duplicate calls at growing intervals. It returns the first result, and passes later
 // ones to discard, which may be nil. A transient error from a duplicate is not returned, because
 // the original call may still succeed. Send fails if the host answers nothing at all for the whole
-// retry window.
+// retry window. If the original call's connection dies while the host works, Send repeats it once.
 //
 // The send function must be safe for concurrent use, and must return soon after its context is
 // cancelled. After a success the caller must call release, which cancels the winning call's
@@ -50,6 +50,9 @@ func Send[T any](ctx context.Context, h *Host, key string, send func(context.Con
 	defer calls.end(discard)
 	calls.start(ctx)
 
+	original := 0 // the call whose error is returned
+	maySendAgain := func() bool { return h.window > 0 && ctx.Err() == nil && h.admitNow(key) == nil }
+
 	began := time.Now()
 	nextDuplicate := duplicateAfter
 	tick := time.NewTicker(checkEvery)
@@ -59,7 +62,14 @@ func Send[T any](ctx context.Context, h *Host, key string, send func(context.Con
 		select {
 		case r := <-calls.results:
 			release = calls.take(r)
-			isDuplicate := r.call > 0
+			if r.call == 0 && h.lostOnlyConnection(r.err) && maySendAgain() {
+				release()
+				original = len(calls.cancels)
+				calls.start(ctx)
+				continue
+			}
+
+			isDuplicate := r.call != original
 			if isDuplicate && Of(r.err) != nil {
 				release()
 				_ = h.Note(key, r.err)
@@ -80,7 +90,7 @@ func Send[T any](ctx context.Context, h *Host, key string, send func(context.Con
 			var none T
 			return none, nil, err
 		}
-		if h.window > 0 && time.Since(began) >= nextDuplicate && ctx.Err() == nil && h.admitNow(key) == nil {
+		if time.Since(began) >= nextDuplicate && maySendAgain() {
 			calls.start(ctx)
 			nextDuplicate = 2*time.Since(began) + duplicateAfter
 		}
