@@ -104,10 +104,11 @@ func (m *Mirror) sendReleases(w *response, r *http.Request) error {
 
 func (m *Mirror) sendToolchain(w *response, r *http.Request, t toolchain.Toolchain) error {
 	c, err := m.openToolchain(w, r, artifact.Request{Op: artifact.OpArtifact, Module: t.Module(), Kind: artifact.Zip})
-	defer c.Close() // the file may be open even though there is an error
 	if err != nil {
+		c.Close() // the file may be open even though there is an error
 		return err
 	}
+	defer c.Close()
 
 	zip := io.ReaderAt(bytes.NewReader(c.Bytes))
 	if c.File != nil {
