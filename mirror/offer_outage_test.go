@@ -192,6 +192,39 @@ func TestOnlyLastingBlockageHidesVersions(t *testing.T) {
 	}
 }
 
+// lateSigner cannot sign until a given time.
+type lateSigner struct {
+	signedVersions
+	ready time.Time
+}
+
+func (s *lateSigner) CheckSigning(context.Context, module.Version, time.Duration,
+	func(context.Context) (artifact.Record, error)) error {
+	if time.Now().Before(s.ready) {
+		return artifact.ErrUnavailable
+	}
+	return nil
+}
+
+func TestFailedCommitAfterElectionHidesNoVersion(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var leaderless atomic.Bool
+		signer := &lateSigner{signedVersions: signedVersions{signed: []string{"v1.0.0"}}}
+		b := newOutageBench(t, func(config *setup) {
+			config.Retry.Window = 35 * time.Second
+			config.Starved = func() error { return map[bool]error{true: artifact.ErrNoQuorum}[leaderless.Load()] }
+			config.OwnSumDB = signer
+		})
+
+		time.Sleep(time.Hour) // the list expires
+		leaderless.Store(true)
+		time.AfterFunc(15*time.Second, func() { leaderless.Store(false) })
+		signer.ready = time.Now().Add(20 * time.Second)
+
+		b.want(listOf, 200, fourVersions)
+	})
+}
+
 func TestPrivateVersionsNeedQuorum(t *testing.T) {
 	list, err := private.New(private.Entry{Match: "corp.example.com", Served: true})
 	if err != nil {

@@ -46,6 +46,10 @@ import (
 // its next request. The caches and the catalog always keep the complete answer.
 func (f *Filter) Deliverable(ctx context.Context,
 	req artifact.Request) (a *resolve.Answer, outcome artifact.Outcome, reduced bool, err error) {
+	// The first commits after an election can still fail. So a request that has met a blockage keeps
+	// its retry window, even if the blockage ends.
+	var blockedSince time.Time
+
 	// The loop's error only says why the last answer is reduced.
 	_ = f.config.Retry.Do(ctx, func(ctx context.Context) error {
 		start := time.Now()
@@ -56,7 +60,8 @@ func (f *Filter) Deliverable(ctx context.Context,
 			return nil
 		}
 
-		transient := f.ofCluster(obstacle)
+		blockedSince = cmp.Or(f.config.BlockedSince(), blockedSince)
+		transient := ofCluster(obstacle, blockedSince)
 		if transient != nil && outcome == artifact.OutcomeStale && !f.isRefreshed(ctx, req, start) {
 			return nil
 		}
@@ -70,9 +75,9 @@ func (f *Filter) Deliverable(ctx context.Context,
 }
 
 // ofCluster returns an error to retry if the obstacle lies in the cluster, and otherwise nil.
-func (f *Filter) ofCluster(obstacle error) error {
-	if since := f.config.BlockedSince(); !since.IsZero() {
-		return retry.MarkSince(obstacle, since)
+func ofCluster(obstacle error, blockedSince time.Time) error {
+	if !blockedSince.IsZero() {
+		return retry.MarkSince(obstacle, blockedSince)
 	}
 	if errors.Is(obstacle, artifact.ErrNoQuorum) {
 		return obstacle
