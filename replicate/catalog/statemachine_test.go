@@ -19,6 +19,7 @@ import (
 	"pgregory.net/rapid"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/mirrortest/memdir"
 	"modmirror/mirror/mirrortest/property"
 )
 
@@ -30,7 +31,7 @@ func TestStateMachine(t *testing.T) {
 	}
 
 	t.Parallel()
-	w, dir := newWorld(t), inMemory(t)
+	w, dir := newWorld(t), memdir.New(t)
 	property.Check(t, func(rt *rapid.T) {
 		r := &run{t: t, rt: rt, dir: dir, model: newModel(w)}
 		r.straight, r.crooked = r.machine(), r.machine()
@@ -93,17 +94,6 @@ func (r *run) machine() *machine {
 		os.RemoveAll(dir)
 	})
 	return m
-}
-
-// inMemory returns a directory in memory, if the system has one. Otherwise fsyncs would dominate.
-func inMemory(t *testing.T) string {
-	t.Helper()
-	dir, err := os.MkdirTemp("/dev/shm", "modmirror-test-")
-	if err != nil {
-		return t.TempDir()
-	}
-	t.Cleanup(func() { os.RemoveAll(dir) })
-	return dir
 }
 
 // enter appends an entry and lets the straight machine and the model apply it.

@@ -12,6 +12,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"modmirror/mirror/mirrortest/memdir"
 	"modmirror/mirror/mirrortest/property"
 )
 
@@ -244,7 +245,7 @@ func TestFoundingRule(t *testing.T) {
 		t.Skip("takes seconds")
 	}
 
-	all := inMemory(t)
+	all := memdir.New(t)
 	property.Check(t, func(rt *rapid.T) {
 		f := &founding{t: t, expect: 3}
 		f.nodes = make([]*foundingNode, rapid.IntRange(3, 5).Draw(rt, "nodes"))
@@ -261,18 +262,6 @@ func TestFoundingRule(t *testing.T) {
 			})
 		}
 	})
-}
-
-// inMemory returns a directory in memory if the system has one. The test is about logic, and
-// fsyncs would take most of its time.
-func inMemory(t *testing.T) string {
-	t.Helper()
-	dir, err := os.MkdirTemp("/dev/shm", "modmirror-test-")
-	if err != nil {
-		return t.TempDir()
-	}
-	t.Cleanup(func() { os.RemoveAll(dir) })
-	return dir
 }
 
 // Nodes that start together agree soon. After a long wait, a node asks about once a second.

@@ -18,6 +18,7 @@ import (
 	"modmirror/cmd/e2e/harness"
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/mirrortest/memdir"
 	"modmirror/replicate"
 	"modmirror/replicate/backup"
 	"modmirror/replicate/catalog"
@@ -50,7 +51,7 @@ func forkScenario(t *testing.T, parts ...func(f *forkSite)) {
 }
 
 func runForkSite(t *testing.T, witnessed bool, parts ...func(f *forkSite)) {
-	f := &forkSite{dir: simDir(t), witnessed: witnessed}
+	f := &forkSite{dir: memdir.New(t), witnessed: witnessed}
 	for _, part := range parts {
 		simBubble(t, f.dir, func(t *testing.T, trace *simTrace) {
 			f.t, f.clusters = t, nil

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/mod/sumdb/note"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/mirrortest/memdir"
 	"modmirror/mirror/store/bucket"
 	"modmirror/mirror/store/bucket/buckettest"
 	"modmirror/replicate"
@@ -171,7 +172,7 @@ func TestBucketOfACluster(t *testing.T) {
 		t.Skip("takes seconds")
 	}
 
-	dir := simDir(t)
+	dir := memdir.New(t)
 	simBubble(t, dir, func(t *testing.T, trace *simTrace) {
 		s, err := newSim(1, dir, trace)
 		if err != nil {

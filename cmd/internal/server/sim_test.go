@@ -4,7 +4,6 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"runtime/debug"
 	"strings"
 	"testing"
@@ -14,6 +13,7 @@ import (
 	"golang.org/x/mod/sumdb/note"
 
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/mirrortest/memdir"
 )
 
 // Simulation of whole clusters. testdata/simulation.md lists the faults and the invariants.
@@ -62,7 +62,7 @@ func simulateSeeds(t *testing.T, scenario func(*sim)) {
 // simulate runs one seed.
 func simulate(t *testing.T, seed uint64, scenario func(*sim)) {
 	begin := time.Now()
-	dir := simDir(t)
+	dir := memdir.New(t)
 	simBubble(t, dir, func(t *testing.T, trace *simTrace) {
 		s, err := newSim(seed, dir, trace)
 		if err != nil {
@@ -97,17 +97,6 @@ func simulate(t *testing.T, seed uint64, scenario func(*sim)) {
 			seed, strings.Join(broken, "\n"), trace.tail(60), file, seed)
 	})
 	t.Logf("took %v", time.Since(begin).Round(time.Millisecond))
-}
-
-// simDir creates a directory for one simulation, in memory if possible.
-func simDir(t *testing.T) string {
-	t.Helper()
-	dir, err := os.MkdirTemp("/dev/shm", "modmirror-sim-")
-	if err != nil {
-		return t.TempDir()
-	}
-	t.Cleanup(func() { os.RemoveAll(dir) })
-	return dir
 }
 
 // run is the simulation.

@@ -14,6 +14,7 @@ import (
 
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/config"
+	"modmirror/mirror/mirrortest/memdir"
 	"modmirror/replicate/cluster"
 )
 
@@ -24,7 +25,7 @@ func TestVotersAndLeaderOfZones(t *testing.T) {
 		t.Skip("takes seconds")
 	}
 
-	dir := simDir(t)
+	dir := memdir.New(t)
 	simBubble(t, dir, func(t *testing.T, trace *simTrace) {
 		s, err := newSim(7, dir, trace)
 		if err != nil {

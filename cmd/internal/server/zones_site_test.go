@@ -12,6 +12,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/internal/config"
+	"modmirror/mirror/mirrortest/memdir"
 )
 
 // zones is a simulated cluster (sim_test.go) of three zones, without random faults.
@@ -24,7 +25,7 @@ type zones struct {
 // The first node of each zone votes. edit, if set, changes a node before it starts.
 func inZones(t *testing.T, each int, edit func(n *simNode), test func(z *zones)) {
 	t.Helper()
-	dir := simDir(t)
+	dir := memdir.New(t)
 	simBubble(t, dir, func(t *testing.T, trace *simTrace) {
 		s, err := newSim(1, dir, trace)
 		if err != nil {
