@@ -71,7 +71,7 @@ version: ## copy the number in cmd/modmirror/VERSION into the Helm chart
 	sed -i 's/^version: .*/version: $(NUMBER)/; s/^appVersion: .*/appVersion: $(NUMBER)/' deploy/helm/Chart.yaml
 
 reference: ## generate docs/reference*.md from the code and cmd/e2e/repotest/testdata/reference
-	$(GO_TEST) -run '^TestReferenceIsCurrent$$' ./cmd/e2e/repotest -reference.write
+	$(GO_TEST) -tags long -run '^TestReferenceIsCurrent$$' ./cmd/e2e/repotest -reference.write
 
 screenshots: chromium ## take the pictures in docs/images with Chromium
 	$(GO_TEST) -tags browser -run '^TestBrowserScreenshots$$' ./cmd/e2e/browser -screenshots
@@ -105,9 +105,9 @@ release-check: ## before a release: the tests that are too slow for each commit
 IN_MEMORY = $(shell test "$$(df -Pk /dev/shm 2>/dev/null | awk 'NR == 2 { print $$4 }')" -gt 4194304 2>/dev/null && \
 	! grep -qs ' /dev/shm .*noexec' /proc/mounts && echo TMPDIR=/dev/shm)
 
-# Most of the time of a first make test goes into compiling. Without inlining and debug information, our packages compile
-# a third faster. The flag is in GOFLAGS, so that the go commands of tests find these packages in the cache.
-QUICK_BUILD = GOFLAGS="$(GOFLAGS) '-gcflags=modmirror/...=-l -dwarf=false'"
+# Most of the time of a first make test goes into compiling. Without inlining and debug information, packages compile a
+# third faster. The standard library is compiled as usual, because the programs that tests build share it.
+QUICK_BUILD = GOFLAGS="$(GOFLAGS) '-gcflags=all=-l -dwarf=false' -gcflags=std="
 
 GO_TEST = go test -vet=off -count=1
 

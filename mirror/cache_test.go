@@ -1,10 +1,11 @@
+//go:build long
+
 package mirror
 
 import (
 	"fmt"
 	"os"
 	"os/exec"
-	"runtime"
 	"strings"
 	"testing"
 
@@ -67,13 +68,4 @@ func TestCachesTakeWhatTheySay(t *testing.T) {
 		}
 		t.Logf("%s: %d entries of %d bytes; it says %d", name, count, took/int64(count), says/int64(count))
 	}
-}
-
-// heap returns the bytes that are in use.
-func heap() int64 {
-	runtime.GC()
-	runtime.GC()
-	var s runtime.MemStats
-	runtime.ReadMemStats(&s)
-	return int64(s.HeapAlloc)
 }

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/mod/module"
+
 	"modmirror/cmd/e2e/harness"
 	"modmirror/mirror/artifact"
 )
@@ -212,4 +214,8 @@ func TestAddressOfLostMember(t *testing.T) {
 	if err := fresh.WaitReady(time.Minute); err != nil {
 		t.Error(err)
 	}
+}
+
+func lookupPath(m module.Version) string {
+	return "/sumdb/" + harness.DatabaseName + "/lookup/" + m.Path + "@" + m.Version
 }

@@ -1,3 +1,5 @@
+//go:build long
+
 package e2e
 
 import (
@@ -79,10 +81,6 @@ func TestKilledAtAnyMoment(t *testing.T) {
 	w.check(s, p, "", all, truth)
 	s.End(p)
 	s.WantClean()
-}
-
-func lookupPath(m module.Version) string {
-	return "/sumdb/" + harness.DatabaseName + "/lookup/" + m.Path + "@" + m.Version
 }
 
 // run requests all artifacts of ms. After the given number of answers and a delay, it kills the

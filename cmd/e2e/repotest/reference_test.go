@@ -1,3 +1,5 @@
+//go:build long
+
 package repotest
 
 import (
@@ -29,10 +31,6 @@ var writeReference = flag.Bool("reference.write", false, "write the generated pa
 const referenceDir = "cmd/e2e/repotest/testdata/reference"
 
 func TestReferenceIsCurrent(t *testing.T) {
-	if testing.Short() {
-		t.Skip("checks the types of all packages")
-	}
-
 	t.Parallel()
 	templates, err := template.New("").Funcs(referenceFuncs(t)).ParseGlob(harness.Path(referenceDir, "*.md"))
 	if err != nil {
