@@ -303,11 +303,26 @@ func (p *Proposer) submit(ctx context.Context, c catalog.Command, req forwardReq
 	queued := &proposal{ctx: ctx, cmd: req.cmd, result: make(chan catalog.Result, 1), members: p.core.servers()}
 	if pub, ok := catalog.PublicationOf(c); ok {
 		queued.checkAcks = func() error { return p.acks.check(ctx, pub, req.acks) }
-		if err := queued.checkAcks(); err != nil {
+		err := queued.checkAcks()
+
+		// A restarted follower can apply its registration before the leader does; see [commitOnArrival].
+		if errors.Is(err, ErrTooFewAcks) && p.catchUp(ctx) == nil {
+			err = queued.checkAcks()
+		}
+		if err != nil {
 			return catalog.Result{}, err
 		}
 	}
 	return p.queue.submit(queued)
+}
+
+// catchUp waits until the leader has applied every entry that a follower may have applied.
+func (p *Proposer) catchUp(ctx context.Context) error {
+	index, err := p.progress.CommittedIndex(ctx)
+	if err != nil {
+		return err
+	}
+	return p.progress.AwaitApplied(ctx, index)
 }
 
 // checkNotRunning refuses to register a node if the previously registered process with the same
