@@ -14,14 +14,16 @@ const minFree = 2 << 30
 // or small.
 func New(t *testing.T) string {
 	t.Helper()
+	parent := "/dev/shm"
 	var shm syscall.Statfs_t
-	if err := syscall.Statfs("/dev/shm", &shm); err != nil || shm.Bavail*uint64(shm.Bsize) < minFree {
-		return t.TempDir()
+	if err := syscall.Statfs(parent, &shm); err != nil || shm.Bavail*uint64(shm.Bsize) < minFree {
+		parent = os.TempDir()
 	}
 
-	dir, err := os.MkdirTemp("/dev/shm", "modmirror-test-")
+	// The path of t.TempDir contains the test's name, whose commas would split a flag that lists files.
+	dir, err := os.MkdirTemp(parent, "modmirror-test-")
 	if err != nil {
-		return t.TempDir()
+		t.Fatal(err)
 	}
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	return dir
