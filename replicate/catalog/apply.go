@@ -91,64 +91,11 @@ func (tx Tx) applyEntry(data []byte) ([]Result, error) {
 // apply applies one command, deterministically. An error means that this node's catalog could not
 // be read or written. If the command is refused, the reason is in Result.Err.
 func (tx Tx) apply(c Command) (Result, error) {
-	switch c := c.(type) {
-	case PublishCommand:
-		return tx.applyPublish(c.Publication, neverDropped)
-	case LoggedCommand:
-		return tx.ownDB().applyLogged(c.Publication)
-	case ListingCommand:
-		return tx.applyListing(c.Listing)
-	case TrustCommand:
-		return tx.checksums().applyTrust(c.Key)
-	case HeadCommand:
-		return tx.checksums().applyHead(c)
-	case ForkCommand:
-		return tx.checksums().applyFork(c.Fork)
-	case AckForkCommand:
-		return tx.checksums().applyAckFork(c.Database)
-	case ClusterCommand:
-		return tx.applyCluster(c.ID)
-	case RegisterCommand:
-		return tx.applyRegister(c.Peer)
-	case ForgetCommand:
-		return tx.applyForget(c.ID)
-	case HoldCommand:
-		return tx.applyHold(c)
-	case AuditCommand:
-		return tx.applyAudit(c.Audit)
-	case LevelCommand:
-		return tx.applyLevel(c)
-	case ClockCommand:
-		return tx.applyClock(c)
-	case RebalanceCommand:
-		return tx.applyRebalance(c.To)
-	case TokenCommand:
-		return tokens{tx}.applyToken(c.Token)
-	case RevokeCommand:
-		return tokens{tx}.applyRevoke(c)
-	case UsedCommand:
-		return tokens{tx}.applyUsed(c)
-	case IssueCommand, RevokeOwnedCommand, RotateCommand, SweepCommand:
-		return ownedTokens{tx}.apply(c)
-	case AppendRecordCommand, CatchUpCommand, OwnHeadCommand, RetireCommand,
-		OwnBindCommand, OwnReleaseCommand, AdoptCommand:
-		return tx.ownDB().apply(c)
-	case AskCommand:
-		return waivers{tx}.applyAsk(c)
-	case DecideCommand:
-		return waivers{tx}.applyDecide(c)
-	case BucketCommand:
-		return tx.applyBucket(c)
-	case SigningKeyCommand:
-		return sites{tx}.applyKey(c)
-	case AdoptRulesCommand:
-		return sites{tx}.applyRules(c)
-	case BlockCommand:
-		return blocks{tx}.apply(c)
-	case OwnershipCommand:
-		return blocks{tx}.applyOwnership(c)
+	spec := kinds[c.kind()]
+	if tx.Level() < spec.level && !spec.has(appliesAtAnyLevel) {
+		return refused("a command of kind %d needs feature level %d", c.kind(), spec.level), nil
 	}
-	return tx.retention().apply(c)
+	return c.apply(tx)
 }
 
 // Result is the outcome of one command, which is returned to the node that proposed it. Every node

@@ -197,7 +197,11 @@ type AuditCommand struct{ Audit }
 
 func (AuditCommand) kind() byte { return kindAudit }
 
+func (c AuditCommand) apply(tx Tx) (Result, error) { return tx.applyAudit(c.Audit) }
+
 func (c AuditCommand) encode(b []byte) ([]byte, error) { return appendAudit(b, c.Audit) }
+
+func decodeAuditCommand(d *artifact.Decoder) Command { return AuditCommand{decodeAudit(d)} }
 
 // Audits returns the last 1000 entries of the audit log, oldest first.
 func (c *Reader) Audits(ctx context.Context) (all []Audit, err error) {

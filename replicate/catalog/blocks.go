@@ -24,11 +24,17 @@ type BlockCommand struct {
 
 func (BlockCommand) kind() byte { return kindBlock }
 
+func (c BlockCommand) apply(tx Tx) (Result, error) { return blocks{tx}.apply(c) }
+
 func (c BlockCommand) encode(b []byte) ([]byte, error) {
 	if !isEncodable(c.Time) {
 		return nil, errors.New("time of a block out of range")
 	}
 	return appendFlag(appendBlock(b, c.Block), c.Lift), nil
+}
+
+func decodeBlockCommand(d *artifact.Decoder) Command {
+	return BlockCommand{Block: decodeBlock(d), Lift: d.Flag()}
 }
 
 func appendBlock(b []byte, k artifact.Block) []byte {
@@ -79,9 +85,6 @@ func checkBlock(b artifact.Block) error {
 type blocks struct{ tx Tx }
 
 func (s blocks) apply(c BlockCommand) (Result, error) {
-	if s.tx.Level() < blockLevel {
-		return refused("malware blocks need feature level %d", blockLevel), nil
-	}
 	if err := checkBlock(c.Block); err != nil {
 		return refused("block: %v", err), nil
 	}

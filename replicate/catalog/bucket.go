@@ -131,10 +131,7 @@ func decodeBucket(d *artifact.Decoder) BucketCommand {
 	}
 }
 
-func (tx Tx) applyBucket(c BucketCommand) (Result, error) {
-	if tx.Level() < bucketLevel {
-		return refused("a bucket needs feature level %d", bucketLevel), nil
-	}
+func (c BucketCommand) apply(tx Tx) (Result, error) {
 	tree, err := tx.merkle()
 	if err != nil {
 		return Result{}, err

@@ -10,6 +10,8 @@ import (
 	"math"
 	"sort"
 	"time"
+
+	"modmirror/mirror/artifact"
 )
 
 // Every change has a time that is the same on all nodes, and later than that of the previous
@@ -40,10 +42,9 @@ func (c ClockCommand) encode(b []byte) ([]byte, error) {
 	return binary.AppendUvarint(b, uint64(c.At)), nil
 }
 
-func (tx Tx) applyClock(c ClockCommand) (Result, error) {
-	if tx.Level() < clockLevel {
-		return refused("the time of a change needs feature level %d", clockLevel), nil
-	}
+func decodeClockCommand(d *artifact.Decoder) Command { return ClockCommand{At: d.Int()} }
+
+func (c ClockCommand) apply(tx Tx) (Result, error) {
 	if c.At > maxClock {
 		return refused("the leader's clock shows %s", time.UnixMicro(c.At).UTC().Format(time.RFC3339)), nil
 	}
@@ -58,11 +59,7 @@ func (tx Tx) applyClock(c ClockCommand) (Result, error) {
 // NeedsClock reports whether the encoded command must be preceded by a [ClockCommand] in its Raft
 // entry. This includes [LevelCommand], because the tree heads that follow it may need timestamps.
 func (tx Tx) NeedsClock(cmd []byte) bool {
-	switch cmd[0] {
-	case kindLevel, kindRemoval, kindDrop, kindRequested, kindPolicy, kindOwnHead, kindRetire, kindDecide:
-		return true
-	}
-	return IsPublication(cmd) || cmd[0] == kindHead && tx.Level() >= privateLevel
+	return kinds[cmd[0]].has(needsClock) || cmd[0] == kindHead && tx.Level() >= privateLevel
 }
 
 // EncodeClock returns an encoded ClockCommand for the given time. It returns nil if the feature

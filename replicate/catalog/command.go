@@ -23,59 +23,15 @@ import (
 // an entry stops rather than skip it.
 const EntryFormat = 1
 
-// Kinds of commands. The meaning of a number never changes.
-const (
-	kindPublish byte = iota + 1
-	kindListing
-	kindTrust
-	kindHead
-	kindFork
-	kindAckFork
-	kindCluster
-	kindRegister
-	kindForget
-	kindHold
-	kindAudit
-	kindLevel
-	kindClock
-	kindRebalance
-	kindLogged
-	kindToken
-	kindRevoke
-	kindUsed
-	kindRemoval
-	kindDrop
-	kindReclaim
-	kindRepublish
-	kindRequested
-	kindPolicy
-	kindAppendRecord
-	kindCatchUp
-	kindOwnHead
-	kindRetire
-	kindBlock
-	kindOwnership
-	kindIssue
-	kindRevokeOwned
-	kindRotate
-	kindSweep
-	kindAsk
-	kindDecide
-	kindBucket
-	kindOwnBucket
-	kindEdgeToken
-	kindSigningKey
-	kindAdoptRules
-	kindSignIn
-
-	newestKind = kindSignIn // the highest kind that ParseCommand supports
-)
-
 // Command is a change to the catalog, as carried by a Raft log entry. Each command has exactly one
 // valid encoding.
 type Command interface {
+	// kind returns the number of the command's row in kinds.go.
 	kind() byte
+	// encode appends the body of the command to b.
 	encode(b []byte) ([]byte, error)
+	// apply makes the change. It must read only the catalog, so that all nodes get the same result.
+	apply(tx Tx) (Result, error)
 }
 
 type (
@@ -137,13 +93,36 @@ func (RegisterCommand) kind() byte { return kindRegister }
 func (ForgetCommand) kind() byte   { return kindForget }
 func (HoldCommand) kind() byte     { return kindHold }
 
+func (c PublishCommand) apply(tx Tx) (Result, error) {
+	return tx.applyPublish(c.Publication, neverDropped)
+}
+
+func (c LoggedCommand) apply(tx Tx) (Result, error)   { return tx.ownDB().applyLogged(c.Publication) }
+func (c ListingCommand) apply(tx Tx) (Result, error)  { return tx.applyListing(c.Listing) }
+func (c TrustCommand) apply(tx Tx) (Result, error)    { return tx.checksums().applyTrust(c.Key) }
+func (c HeadCommand) apply(tx Tx) (Result, error)     { return tx.checksums().applyHead(c) }
+func (c ForkCommand) apply(tx Tx) (Result, error)     { return tx.checksums().applyFork(c.Fork) }
+func (c AckForkCommand) apply(tx Tx) (Result, error)  { return tx.checksums().applyAckFork(c.Database) }
+func (c ClusterCommand) apply(tx Tx) (Result, error)  { return tx.applyCluster(c.ID) }
+func (c RegisterCommand) apply(tx Tx) (Result, error) { return tx.applyRegister(c.Peer) }
+func (c ForgetCommand) apply(tx Tx) (Result, error)   { return tx.applyForget(c.ID) }
+func (c HoldCommand) apply(tx Tx) (Result, error)     { return tx.applyHold(c) }
+
 func (c PublishCommand) encode(b []byte) ([]byte, error) { return appendPublication(b, c.Publication) }
+
+func decodePublishCommand(d *artifact.Decoder) Command { return PublishCommand{decodePublication(d)} }
 
 func (c LoggedCommand) encode(b []byte) ([]byte, error) { return appendPublication(b, c.Publication) }
 
+func decodeLoggedCommand(d *artifact.Decoder) Command { return LoggedCommand{decodePublication(d)} }
+
 func (c ListingCommand) encode(b []byte) ([]byte, error) { return appendListing(b, c.Listing) }
 
+func decodeListingCommand(d *artifact.Decoder) Command { return ListingCommand{decodeListing(d)} }
+
 func (c TrustCommand) encode(b []byte) ([]byte, error) { return artifact.AppendString(b, c.Key), nil }
+
+func decodeTrustCommand(d *artifact.Decoder) Command { return TrustCommand{Key: d.Text()} }
 
 func (c HeadCommand) encode(b []byte) ([]byte, error) {
 	if c.Base < 0 || len(c.Proof) > maxHashes {
@@ -156,13 +135,23 @@ func (c HeadCommand) encode(b []byte) ([]byte, error) {
 	return appendHashes(b, c.Proof), nil
 }
 
+func decodeHeadCommand(d *artifact.Decoder) Command {
+	return HeadCommand{Database: d.Text(), Note: bytes.Clone(d.Bytes()), Base: d.Int(), Proof: decodeHashes(d)}
+}
+
 func (c ForkCommand) encode(b []byte) ([]byte, error) { return appendFork(b, c.Fork) }
+
+func decodeForkCommand(d *artifact.Decoder) Command { return ForkCommand{decodeFork(d)} }
 
 func (c AckForkCommand) encode(b []byte) ([]byte, error) {
 	return artifact.AppendString(b, c.Database), nil
 }
 
+func decodeAckForkCommand(d *artifact.Decoder) Command { return AckForkCommand{Database: d.Text()} }
+
 func (c ClusterCommand) encode(b []byte) ([]byte, error) { return artifact.AppendString(b, c.ID), nil }
+
+func decodeClusterCommand(d *artifact.Decoder) Command { return ClusterCommand{ID: d.Text()} }
 
 func (c RegisterCommand) encode(b []byte) ([]byte, error) {
 	if c.Held || c.Starts > 1<<62 {
@@ -171,11 +160,19 @@ func (c RegisterCommand) encode(b []byte) ([]byte, error) {
 	return appendPeer(artifact.AppendString(b, c.ID), c.Peer), nil
 }
 
+func decodeRegisterCommand(d *artifact.Decoder) Command {
+	return RegisterCommand{decodePeer(d, d.Text())}
+}
+
 func (c ForgetCommand) encode(b []byte) ([]byte, error) { return artifact.AppendString(b, c.ID), nil }
+
+func decodeForgetCommand(d *artifact.Decoder) Command { return ForgetCommand{ID: d.Text()} }
 
 func (c HoldCommand) encode(b []byte) ([]byte, error) {
 	return appendFlag(artifact.AppendString(b, c.ID), c.Held), nil
 }
+
+func decodeHoldCommand(d *artifact.Decoder) Command { return HoldCommand{ID: d.Text(), Held: d.Flag()} }
 
 func appendPublication(b []byte, p artifact.Publication) ([]byte, error) {
 	m, err := p.Manifest.AppendBinary(nil)
@@ -275,11 +272,6 @@ func AppendCommand(b []byte, c Command) ([]byte, error) {
 	return artifact.AppendString(append(b, c.kind()), body), nil
 }
 
-// IsPublication reports whether the encoded command cmd is a publication.
-func IsPublication(cmd []byte) bool {
-	return cmd[0] == kindPublish || cmd[0] == kindLogged || cmd[0] == kindRepublish
-}
-
 // ParseEntry decodes a Raft log entry. It rejects any encoding other than the canonical one.
 func ParseEntry(data []byte) ([]Command, error) {
 	d := artifact.Decoder{Rest: data}
@@ -317,94 +309,13 @@ func ParseEntry(data []byte) ([]Command, error) {
 }
 
 // ParseCommand decodes the body of a command.
-func ParseCommand(kind byte, body []byte) (c Command, err error) {
-	d := artifact.Decoder{Rest: body}
-	switch kind {
-	case kindPublish:
-		c = PublishCommand{decodePublication(&d)}
-	case kindLogged:
-		c = LoggedCommand{decodePublication(&d)}
-	case kindListing:
-		c = ListingCommand{decodeListing(&d)}
-	case kindTrust:
-		c = TrustCommand{Key: d.Text()}
-	case kindHead:
-		c = HeadCommand{Database: d.Text(), Note: bytes.Clone(d.Bytes()), Base: d.Int(), Proof: decodeHashes(&d)}
-	case kindFork:
-		c = ForkCommand{decodeFork(&d)}
-	case kindAckFork:
-		c = AckForkCommand{Database: d.Text()}
-	case kindCluster:
-		c = ClusterCommand{ID: d.Text()}
-	case kindRegister:
-		id := d.Text()
-		c = RegisterCommand{decodePeer(&d, id)}
-	case kindForget:
-		c = ForgetCommand{ID: d.Text()}
-	case kindHold:
-		c = HoldCommand{ID: d.Text(), Held: d.Flag()}
-	case kindAudit:
-		c = AuditCommand{decodeAudit(&d)}
-	case kindLevel:
-		c = LevelCommand{Level: d.Int(), By: d.Text()}
-	case kindClock:
-		c = ClockCommand{At: d.Int()}
-	case kindRebalance:
-		c = RebalanceCommand{To: d.Text()}
-	case kindToken, kindEdgeToken:
-		c = TokenCommand{decodeToken(&d)}
-	case kindRevoke:
-		c = decodeRevoke(&d)
-	case kindUsed:
-		c = decodeUsed(&d)
-	case kindRemoval:
-		c = RemovalCommand{Removal: decodeRemoval(&d), Undo: d.Flag()}
-	case kindDrop:
-		c = DropCommand{Module: decodeModule(&d), Used: d.Int()}
-	case kindReclaim:
-		c = ReclaimCommand{decodeModule(&d)}
-	case kindRepublish:
-		c = RepublishCommand{Drop: d.Int(), Publication: decodePublication(&d)}
-	case kindRequested:
-		c = decodeRequested(&d)
-	case kindPolicy:
-		c = decodePolicy(&d)
-	case kindAppendRecord:
-		c = decodeAppendRecord(&d)
-	case kindCatchUp:
-		c = CatchUpCommand{To: d.Int()}
-	case kindOwnHead:
-		c = OwnHeadCommand{decodeOwnHead(&d)}
-	case kindRetire:
-		c = RetireCommand{Name: d.Text(), By: d.Text()}
-	case kindBlock:
-		c = BlockCommand{Block: decodeBlock(&d), Lift: d.Flag()}
-	case kindOwnership:
-		c = decodeOwnership(&d)
-	case kindIssue:
-		c = decodeIssue(&d)
-	case kindSignIn:
-		c = decodeSignIn(&d)
-	case kindRevokeOwned:
-		c = decodeRevokeOwned(&d)
-	case kindRotate:
-		c = decodeRotate(&d)
-	case kindSweep:
-		c = SweepCommand{At: d.Int()}
-	case kindAsk:
-		c = AskCommand{decodeRequest(&d)}
-	case kindDecide:
-		c = DecideCommand{ID: d.Text(), Decision: decodeDecision(&d), Policy: decodePolicy(&d)}
-	case kindOwnBucket:
-		c = decodeOwnBucket(&d)
-	case kindBucket:
-		c = decodeBucket(&d)
-	case kindSigningKey:
-		c = decodeSigningKey(&d)
-	case kindAdoptRules:
-		c = decodeAdoptRules(&d)
-	default:
+func ParseCommand(kind byte, body []byte) (Command, error) {
+	spec, ok := kinds[kind]
+	if !ok {
 		return nil, Newer("it is of kind", uint64(kind), uint64(newestKind))
 	}
+
+	d := artifact.Decoder{Rest: body}
+	c := spec.decode(&d)
 	return c, d.End()
 }

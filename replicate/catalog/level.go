@@ -13,27 +13,20 @@ import (
 
 // The feature level selects the rules by which all nodes apply entries. It is stored in the
 // catalog, begins at 1, and only rises, by a command in the log. Every addition to Apply belongs
-// to a level, and its commands are not proposed below that level:
+// to a level, and its commands are not proposed below that level (kinds.go):
 //
-//	1   Command kinds up to kindHold, and kindLevel. A new cluster stays at this level until all
-//	    founders have registered.
-//	4   Up to kindRebalance. A change has a time, which is part of its Merkle tree leaf.
-//	5   Up to kindUsed. The cluster has its own log for private modules, and tokens for readers.
-//	    Their buckets are made when the level rises. A tree head has a time.
-//	6   Up to kindPolicy. Versions can be removed, and zips dropped (retention.go). The cluster
-//	    has a policy (policy.go).
-//	7   Up to kindRetire. The own log can be signed (ownnames.go), and can contain public
-//	    versions (ownpublic.go).
-//	8   Up to kindOwnership. Malware can be blocked (blocks.go), and public versions adopted or
-//	    disowned (ownership.go).
-//	9   Up to kindDecide. People have personal tokens and sessions (owned.go), and tokens can be
-//	    rotated and swept. People can ask for waivers (waivers.go), and a waiver in the policy can
-//	    have the key "except".
-//	10  Up to kindOwnBucket. The catalog records which blobs are in a bucket, and the cluster's
-//	    predecessors (bucket.go).
-//	11  Up to kindAdoptRules. The cluster can have a signing key, tokens for edges, and the rules
-//	    of another cluster (sites.go).
-//	12  All kinds. The tokens of a person have the claims of the last sign-in (claims.go).
+//	1   A new cluster stays at this level until all founders have registered.
+//	4   A change has a time, which is part of its Merkle tree leaf.
+//	5   The cluster has its own log for private modules, and tokens for readers. Their buckets are
+//	    made when the level rises. A tree head has a time.
+//	6   Versions can be removed, and zips dropped (retention.go). There is a policy (policy.go).
+//	7   The own log can be signed (ownnames.go), and can contain public versions (ownpublic.go).
+//	8   Malware can be blocked (blocks.go), and public versions adopted or disowned (ownership.go).
+//	9   People have personal tokens and sessions (owned.go), and tokens can be rotated and swept.
+//	    People can ask for waivers (waivers.go), and a policy's waiver can have the key "except".
+//	10  The catalog records which blobs are in a bucket, and the cluster's predecessors (bucket.go).
+//	11  The cluster can have a signing key, tokens for edges, and another cluster's rules (sites.go).
+//	12  The tokens of a person have the claims of the last sign-in (claims.go).
 //
 // Each node registers the highest level that it supports. The leader proposes the highest level
 // that all members and registered nodes support, reachable or not, and Apply repeats that check.
@@ -81,30 +74,7 @@ func UnknownFormat(what string, have, known byte) error {
 }
 
 // NeededLevel returns the lowest feature level at which c may be proposed.
-func NeededLevel(c Command) int {
-	kind := c.kind()
-	switch {
-	case kind <= kindHold || kind == kindLevel:
-		return firstLevel
-	case kind <= kindRebalance:
-		return clockLevel
-	case kind <= kindUsed:
-		return privateLevel
-	case kind <= kindPolicy:
-		return retentionLevel
-	case kind <= kindRetire:
-		return signedLevel
-	case kind <= kindOwnership:
-		return blockLevel
-	case kind <= kindDecide:
-		return peopleLevel
-	case kind <= kindOwnBucket:
-		return bucketLevel
-	case kind <= kindAdoptRules:
-		return siteLevel
-	}
-	return claimsLevel
-}
+func NeededLevel(c Command) int { return kinds[c.kind()].level }
 
 // LevelCommand raises the level of the cluster.
 type LevelCommand struct {
@@ -116,11 +86,17 @@ type LevelCommand struct {
 
 func (LevelCommand) kind() byte { return kindLevel }
 
+func (c LevelCommand) apply(tx Tx) (Result, error) { return tx.applyLevel(c) }
+
 func (c LevelCommand) encode(b []byte) ([]byte, error) {
 	if c.Level < 0 {
 		return nil, errors.New("level out of range")
 	}
 	return artifact.AppendString(binary.AppendUvarint(b, uint64(c.Level)), c.By), nil
+}
+
+func decodeLevelCommand(d *artifact.Decoder) Command {
+	return LevelCommand{Level: d.Int(), By: d.Text()}
 }
 
 // Level returns the feature level of the cluster.

@@ -267,9 +267,13 @@ type RebalanceCommand struct{ To string }
 
 func (RebalanceCommand) kind() byte { return kindRebalance }
 
+func (c RebalanceCommand) apply(tx Tx) (Result, error) { return tx.applyRebalance(c.To) }
+
 func (c RebalanceCommand) encode(b []byte) ([]byte, error) {
 	return artifact.AppendString(b, c.To), nil
 }
+
+func decodeRebalanceCommand(d *artifact.Decoder) Command { return RebalanceCommand{To: d.Text()} }
 
 // Rebalancing returns the ID of the node that is to become a voter while voters are rebalanced
 // across zones, or "" if no rebalancing is in progress.
@@ -277,9 +281,6 @@ func (s nodeTable) Rebalancing() string { return string(s.bucket(bucketConfig).G
 
 func (s nodeTable) applyRebalance(to string) (Result, error) {
 	b := s.bucket(bucketConfig)
-	if s.Level() < clockLevel {
-		return refused("moving votes between zones needs feature level %d", clockLevel), nil
-	}
 	if to == "" {
 		return Result{}, b.Delete(keyRebalance)
 	}

@@ -53,6 +53,10 @@ func (OwnBindCommand) kind() byte    { return kindOwnBucket }
 func (OwnReleaseCommand) kind() byte { return kindOwnBucket }
 func (AdoptCommand) kind() byte      { return kindOwnBucket }
 
+func (c OwnBindCommand) apply(tx Tx) (Result, error)    { return tx.ownDB().applyBind(c) }
+func (c OwnReleaseCommand) apply(tx Tx) (Result, error) { return tx.ownDB().applyRelease(c) }
+func (c AdoptCommand) apply(tx Tx) (Result, error)      { return tx.ownDB().applyAdopt(c) }
+
 func (c OwnBindCommand) encode(b []byte) ([]byte, error) {
 	return appendBinding(artifact.AppendString(append(b, opBind), c.Name), c.Bucket, c.Segment)
 }

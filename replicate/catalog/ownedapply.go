@@ -75,6 +75,14 @@ func (RevokeOwnedCommand) kind() byte { return kindRevokeOwned }
 func (RotateCommand) kind() byte      { return kindRotate }
 func (SweepCommand) kind() byte       { return kindSweep }
 
+func (c IssueCommand) apply(tx Tx) (Result, error)       { return ownedTokens{tx}.applyIssue(c) }
+func (c RevokeOwnedCommand) apply(tx Tx) (Result, error) { return ownedTokens{tx}.applyRevoke(c) }
+func (c RotateCommand) apply(tx Tx) (Result, error)      { return ownedTokens{tx}.applyRotate(c) }
+
+func (c SweepCommand) apply(tx Tx) (Result, error) {
+	return Result{}, ownedTokens{tx}.sweep(time.Unix(c.At, 0))
+}
+
 func (c IssueCommand) encode(b []byte) ([]byte, error) {
 	if !isEncodable(c.Began) {
 		return nil, errors.New("beginning of a sign-in out of range")
@@ -127,27 +135,9 @@ func (c SweepCommand) encode(b []byte) ([]byte, error) {
 	return appendInts(b, c.At), nil
 }
 
-func (s ownedTokens) apply(c Command) (Result, error) {
-	if s.tx.Level() < peopleLevel {
-		return refused("personal tokens, sessions and rotation need feature level %d", peopleLevel), nil
-	}
-
-	switch c := c.(type) {
-	case IssueCommand:
-		return s.applyIssue(c)
-	case RevokeOwnedCommand:
-		return s.applyRevoke(c)
-	case RotateCommand:
-		return s.applyRotate(c)
-	}
-	return Result{}, s.sweep(time.Unix(c.(SweepCommand).At, 0))
-}
+func decodeSweepCommand(d *artifact.Decoder) Command { return SweepCommand{At: d.Int()} }
 
 func (s ownedTokens) applyIssue(c IssueCommand) (res Result, err error) {
-	if c.Token.Claims != "" && s.tx.Level() < claimsLevel {
-		return refused("the claims of a sign-in need feature level %d", claimsLevel), nil
-	}
-
 	t := c.Token
 	t.Used = time.Time{}
 	t.Parent = ""

@@ -30,6 +30,8 @@ const MaxOwnership = 250
 
 func (OwnershipCommand) kind() byte { return kindOwnership }
 
+func (c OwnershipCommand) apply(tx Tx) (Result, error) { return blocks{tx}.applyOwnership(c) }
+
 func (c OwnershipCommand) encode(b []byte) ([]byte, error) {
 	if len(c.Versions) > MaxOwnership || !isEncodable(c.Time) {
 		return nil, errors.New("too many versions, or time out of range")
@@ -51,9 +53,6 @@ func decodeOwnership(d *artifact.Decoder) OwnershipCommand {
 }
 
 func (s blocks) applyOwnership(c OwnershipCommand) (Result, error) {
-	if s.tx.Level() < blockLevel {
-		return refused("adopting and disowning versions needs feature level %d", blockLevel), nil
-	}
 	action := map[artifact.Ownership]string{artifact.Adopted: "adopt", artifact.Disowned: "disown"}[c.Ownership]
 	if action == "" || len(c.Versions) == 0 {
 		return refused("no version is adopted or disowned"), nil

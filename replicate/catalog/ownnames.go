@@ -51,6 +51,9 @@ func (c OwnHeadCommand) kind() byte {
 	return kindOwnHead
 }
 
+func (c RetireCommand) apply(tx Tx) (Result, error)  { return tx.ownDB().applyRetire(c) }
+func (c OwnHeadCommand) apply(tx Tx) (Result, error) { return tx.ownDB().applyOwnHead(c.OwnHead) }
+
 func (c OwnHeadCommand) encode(b []byte) ([]byte, error) {
 	if c.Bucket == "" {
 		return appendOwnHead(b, c.OwnHead)
@@ -62,6 +65,8 @@ func (c OwnHeadCommand) encode(b []byte) ([]byte, error) {
 	}
 	return appendBinding(b, c.Bucket, c.Segment)
 }
+
+func decodeOwnHeadCommand(d *artifact.Decoder) Command { return OwnHeadCommand{decodeOwnHead(d)} }
 
 // appendOwnHead encodes a head, except for its Bucket and Segment fields.
 func appendOwnHead(b []byte, c artifact.OwnHead) ([]byte, error) {
@@ -90,6 +95,10 @@ func decodeOwnHead(d *artifact.Decoder) artifact.OwnHead {
 func (c RetireCommand) encode(b []byte) ([]byte, error) {
 	b = artifact.AppendString(b, c.Name)
 	return artifact.AppendString(b, c.By), nil
+}
+
+func decodeRetireCommand(d *artifact.Decoder) Command {
+	return RetireCommand{Name: d.Text(), By: d.Text()}
 }
 
 // names returns the checksum database names under which the log has been signed, oldest first.

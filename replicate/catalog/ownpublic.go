@@ -3,7 +3,6 @@ package catalog
 import (
 	"cmp"
 	"errors"
-	"fmt"
 
 	"golang.org/x/mod/module"
 
@@ -31,6 +30,9 @@ type (
 func (AppendRecordCommand) kind() byte { return kindAppendRecord }
 func (CatchUpCommand) kind() byte      { return kindCatchUp }
 
+func (c AppendRecordCommand) apply(tx Tx) (Result, error) { return tx.ownDB().applyRecord(c.Manifest) }
+func (c CatchUpCommand) apply(tx Tx) (Result, error)      { return tx.ownDB().applyCatchUp(c.To) }
+
 func (c AppendRecordCommand) encode(b []byte) ([]byte, error) { return c.Manifest.AppendBinary(b) }
 
 func (c CatchUpCommand) encode(b []byte) ([]byte, error) {
@@ -40,33 +42,11 @@ func (c CatchUpCommand) encode(b []byte) ([]byte, error) {
 	return appendInts(b, c.To), nil
 }
 
+func decodeCatchUpCommand(d *artifact.Decoder) Command { return CatchUpCommand{To: d.Int()} }
+
 func decodeAppendRecord(d *artifact.Decoder) (c AppendRecordCommand) {
 	d.Err = c.Manifest.UnmarshalBinary(d.Take(len(d.Rest)))
 	return c
-}
-
-func (s ownDB) apply(c Command) (Result, error) {
-	if need := NeededLevel(c); s.tx.Level() < need {
-		return refused("an own checksum database needs feature level %d", need), nil
-	}
-
-	switch c := c.(type) {
-	case AppendRecordCommand:
-		return s.applyRecord(c.Manifest)
-	case CatchUpCommand:
-		return s.applyCatchUp(c.To)
-	case OwnBindCommand:
-		return s.applyBind(c)
-	case OwnReleaseCommand:
-		return s.applyRelease(c)
-	case AdoptCommand:
-		return s.applyAdopt(c)
-	case OwnHeadCommand:
-		return s.applyOwnHead(c.OwnHead)
-	case RetireCommand:
-		return s.applyRetire(c)
-	}
-	panic(fmt.Sprintf("catalog: command of unknown type %T", c))
 }
 
 func (s ownDB) applyRecord(m artifact.Manifest) (Result, error) {

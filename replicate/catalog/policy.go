@@ -34,6 +34,8 @@ type PolicyCommand struct {
 
 func (PolicyCommand) kind() byte { return kindPolicy }
 
+func (c PolicyCommand) apply(tx Tx) (Result, error) { return tx.retention().applyPolicy(c) }
+
 func (c PolicyCommand) encode(b []byte) ([]byte, error) {
 	if c.Version < 0 || len(c.Keys) > artifact.MaxPolicyRules {
 		return nil, errors.New("version or number of rules out of range")

@@ -30,29 +30,6 @@ import (
 // because their acks may be older than an erasure. A removed version cannot be reclaimed.
 type retention struct{ tx Tx }
 
-// apply dispatches the commands about removals, dropped zips and the policy.
-func (s retention) apply(c Command) (Result, error) {
-	if s.tx.Level() < retentionLevel {
-		return refused("removals, drops and policies need feature level %d", retentionLevel), nil
-	}
-
-	switch c := c.(type) {
-	case RemovalCommand:
-		return s.applyRemoval(c)
-	case DropCommand:
-		return s.applyDrop(c)
-	case ReclaimCommand:
-		return s.applyReclaim(c.Module)
-	case RepublishCommand:
-		return s.tx.applyPublish(c.Publication, c.Drop)
-	case PolicyCommand:
-		return s.applyPolicy(c)
-	case RequestedCommand:
-		return s.applyRequested(c.Modules)
-	}
-	panic(fmt.Sprintf("replicate: command of unknown type %T", c))
-}
-
 // CheckRemoval returns an error that matches [artifact.ErrPolicy] if r is malformed.
 func CheckRemoval(r artifact.Removal) error {
 	m := r.Module

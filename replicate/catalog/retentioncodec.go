@@ -53,11 +53,24 @@ func (ReclaimCommand) kind() byte   { return kindReclaim }
 func (RepublishCommand) kind() byte { return kindRepublish }
 func (RequestedCommand) kind() byte { return kindRequested }
 
+func (c RemovalCommand) apply(tx Tx) (Result, error)   { return tx.retention().applyRemoval(c) }
+func (c DropCommand) apply(tx Tx) (Result, error)      { return tx.retention().applyDrop(c) }
+func (c ReclaimCommand) apply(tx Tx) (Result, error)   { return tx.retention().applyReclaim(c.Module) }
+func (c RepublishCommand) apply(tx Tx) (Result, error) { return tx.applyPublish(c.Publication, c.Drop) }
+
+func (c RequestedCommand) apply(tx Tx) (Result, error) {
+	return tx.retention().applyRequested(c.Modules)
+}
+
 func (c RemovalCommand) encode(b []byte) ([]byte, error) {
 	if !isEncodable(c.Time) {
 		return nil, errors.New("time of a removal out of range")
 	}
 	return appendFlag(appendRemoval(b, c.Removal), c.Undo), nil
+}
+
+func decodeRemovalCommand(d *artifact.Decoder) Command {
+	return RemovalCommand{Removal: decodeRemoval(d), Undo: d.Flag()}
 }
 
 func (c DropCommand) encode(b []byte) ([]byte, error) {
@@ -67,13 +80,23 @@ func (c DropCommand) encode(b []byte) ([]byte, error) {
 	return binary.AppendUvarint(appendModule(b, c.Module), uint64(c.Used)), nil
 }
 
+func decodeDropCommand(d *artifact.Decoder) Command {
+	return DropCommand{Module: decodeModule(d), Used: d.Int()}
+}
+
 func (c ReclaimCommand) encode(b []byte) ([]byte, error) { return appendModule(b, c.Module), nil }
+
+func decodeReclaimCommand(d *artifact.Decoder) Command { return ReclaimCommand{decodeModule(d)} }
 
 func (c RepublishCommand) encode(b []byte) ([]byte, error) {
 	if c.Drop < 0 {
 		return nil, errors.New("number of a change out of range")
 	}
 	return appendPublication(binary.AppendUvarint(b, uint64(c.Drop)), c.Publication)
+}
+
+func decodeRepublishCommand(d *artifact.Decoder) Command {
+	return RepublishCommand{Drop: d.Int(), Publication: decodePublication(d)}
 }
 
 func (c RequestedCommand) encode(b []byte) ([]byte, error) {

@@ -73,6 +73,9 @@ type (
 func (SigningKeyCommand) kind() byte { return kindSigningKey }
 func (AdoptRulesCommand) kind() byte { return kindAdoptRules }
 
+func (c SigningKeyCommand) apply(tx Tx) (Result, error) { return sites{tx}.applyKey(c) }
+func (c AdoptRulesCommand) apply(tx Tx) (Result, error) { return sites{tx}.applyRules(c) }
+
 func (c SigningKeyCommand) encode(b []byte) ([]byte, error) {
 	if !isEncodable(c.Time) {
 		return nil, errors.New("time of a signing key out of range")
@@ -131,9 +134,6 @@ func (a Adopted) check() error {
 type sites struct{ tx Tx }
 
 func (s sites) applyKey(c SigningKeyCommand) (Result, error) {
-	if s.tx.Level() < siteLevel {
-		return refused("a signing key needs feature level %d", siteLevel), nil
-	}
 	if err := c.check(); err != nil {
 		return refused("%v", err), nil
 	}
@@ -158,9 +158,6 @@ func (s sites) applyKey(c SigningKeyCommand) (Result, error) {
 }
 
 func (s sites) applyRules(c AdoptRulesCommand) (Result, error) {
-	if s.tx.Level() < siteLevel {
-		return refused("the rules of another cluster need feature level %d", siteLevel), nil
-	}
 	if err := c.check(); err != nil {
 		return refused("%v", err), nil
 	}

@@ -37,7 +37,13 @@ func (c TokenCommand) kind() byte {
 	return kindToken
 }
 
+func (c RevokeCommand) apply(tx Tx) (Result, error) { return tokens{tx}.applyRevoke(c) }
+func (c UsedCommand) apply(tx Tx) (Result, error)   { return tokens{tx}.applyUsed(c) }
+func (c TokenCommand) apply(tx Tx) (Result, error)  { return tokens{tx}.applyToken(c.Token) }
+
 func (c TokenCommand) encode(b []byte) ([]byte, error) { return appendToken(b, c.Token) }
+
+func decodeTokenCommand(d *artifact.Decoder) Command { return TokenCommand{decodeToken(d)} }
 
 func (c RevokeCommand) encode(b []byte) ([]byte, error) {
 	if !isEncodable(c.At) {
@@ -74,12 +80,6 @@ func (s tokens) applyToken(t Token) (Result, error) {
 	if err := t.Check(); err != nil {
 		return Result{Err: err}, nil
 	}
-	if s.tx.Level() < privateLevel {
-		return refused("tokens need feature level %d", privateLevel), nil
-	}
-	if t.Edge && s.tx.Level() < siteLevel {
-		return refused("tokens for edges need feature level %d", siteLevel), nil
-	}
 
 	t.Used = time.Time{}
 	old, ok, err := s.token(t.ID())
@@ -111,10 +111,6 @@ func (s tokens) applyToken(t Token) (Result, error) {
 
 // applyRevoke removes a token. It recognizes a retried command by its entry in the audit log.
 func (s tokens) applyRevoke(c RevokeCommand) (Result, error) {
-	if s.tx.Level() < privateLevel {
-		return refused("tokens need feature level %d", privateLevel), nil
-	}
-
 	t, ok, err := s.token(c.ID)
 	if err != nil {
 		return Result{}, err

@@ -107,6 +107,9 @@ type DecideCommand struct {
 func (AskCommand) kind() byte    { return kindAsk }
 func (DecideCommand) kind() byte { return kindDecide }
 
+func (c AskCommand) apply(tx Tx) (Result, error)    { return waivers{tx}.applyAsk(c) }
+func (c DecideCommand) apply(tx Tx) (Result, error) { return waivers{tx}.applyDecide(c) }
+
 func (c AskCommand) encode(b []byte) ([]byte, error) {
 	if len(c.Rules) > MaxWaiverRules {
 		return nil, errors.New("too many rules")
@@ -114,8 +117,14 @@ func (c AskCommand) encode(b []byte) ([]byte, error) {
 	return appendRequest(b, c.Waiver), nil
 }
 
+func decodeAskCommand(d *artifact.Decoder) Command { return AskCommand{decodeRequest(d)} }
+
 func (c DecideCommand) encode(b []byte) ([]byte, error) {
 	return c.Policy.encode(appendDecision(artifact.AppendString(b, c.ID), c.Decision))
+}
+
+func decodeDecideCommand(d *artifact.Decoder) Command {
+	return DecideCommand{ID: d.Text(), Decision: decodeDecision(d), Policy: decodePolicy(d)}
 }
 
 func appendRequest(b []byte, w Waiver) []byte {
@@ -213,9 +222,6 @@ func (s waivers) put(w Waiver) error {
 }
 
 func (s waivers) applyAsk(c AskCommand) (Result, error) {
-	if s.tx.Level() < peopleLevel {
-		return refused("requests for waivers need feature level %d", peopleLevel), nil
-	}
 	if err := c.Check(); err != nil {
 		return refused("request for a waiver: %v", err), nil
 	}
