@@ -180,7 +180,7 @@ func TestRightToTheRepositoryReallyRead(t *testing.T) {
 		"allowed as requested": {`"ReadAs":"other.example.com/payroll","Vanity":true`, "default: deny\nrules: [{allow: example.com/plans}]", 200, 200},
 	} {
 		t.Run(name, func(t *testing.T) {
-			entries, err := private.New(private.Entry{Match: "example.com/plans", Served: true, Anyone: true, Git: true},
+			entries, err := private.New(private.Entry{Match: "example.com/plans", Served: true, Anyone: true, Kind: private.FromGit},
 				private.Entry{Match: "example.com/team", Served: true}, private.Entry{Match: "hr.example.com", Served: true},
 				private.Entry{Match: "example.com/keys"})
 			if err != nil {

@@ -89,7 +89,7 @@ func TestPrivateFromTwoGitMirrors(t *testing.T) {
 func newGitCluster(t *testing.T, h *gittest.Host) *cluster {
 	c := newPrivateCluster(t)
 	c.owner = func(module.Version, int) int { return 0 }
-	entries, err := private.New(private.Entry{Match: "corp.example/team", Served: true, Anyone: true, Git: true})
+	entries, err := private.New(private.Entry{Match: "corp.example/team", Served: true, Anyone: true, Kind: private.FromGit})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -174,7 +174,7 @@ func (s *agedSource) Latest(context.Context, string) ([]byte, error) {
 func TestAgeOfListFromGit(t *testing.T) {
 	t.Parallel()
 	g := newRig(t, func(c *setup) {
-		c.Private, _ = private.New(private.Entry{Match: "corp.example/team", Served: true, Anyone: true, Git: true})
+		c.Private, _ = private.New(private.Entry{Match: "corp.example/team", Served: true, Anyone: true, Kind: private.FromGit})
 		c.Upstream, c.ListTTL, c.StaleWait = &agedSource{Upstream: c.Upstream, age: time.Hour}, time.Hour, time.Minute
 	})
 	g.want(secretPath+"list", 200, "v1.1.0")

@@ -20,8 +20,8 @@ func (c oneInfo) Info(context.Context, module.Version) ([]byte, error) { return 
 
 // A version that an older release has read through a page gets its alias from the URL.
 func TestAliasOfAnOlderInfo(t *testing.T) {
-	list, err := private.New(private.Entry{Match: "git.test", Served: true, Git: true, Pages: true},
-		private.Entry{Match: "git.test/mapped", Served: true, Git: true})
+	list, err := private.New(private.Entry{Match: "git.test", Served: true, Kind: private.FromGit, Pages: true},
+		private.Entry{Match: "git.test/mapped", Served: true, Kind: private.FromGit})
 	if err != nil {
 		t.Fatal(err)
 	}

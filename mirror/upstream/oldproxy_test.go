@@ -59,7 +59,7 @@ func newMovingRouter(t *testing.T, c Config) (r *Router, use func(dir, oldProxy 
 		if err != nil {
 			t.Fatal(err)
 		}
-		entries, _ := private.New(private.Entry{Match: p.match, Served: true, Git: true})
+		entries, _ := private.New(private.Entry{Match: p.match, Served: true, Kind: private.FromGit})
 		r.Replace(entries, p)
 	}
 }

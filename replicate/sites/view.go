@@ -157,7 +157,7 @@ func (v view) entriesOf(unfiltered allRules) (entries []private.Entry) {
 				Public: e.Public,
 				Served: e.Served,
 				Anyone: e.Anyone,
-				Git:    e.Git,
+				Kind:   e.Kind,
 				Pages:  e.Pages,
 			})
 		}

@@ -182,7 +182,7 @@ func (p Private) Modules() *private.List {
 // module does not come from git. match is the pattern of the module's entry.
 func (p Private) Repository(match, modulePath string) string {
 	for _, e := range p {
-		if e.Match == match && e.UsesGit() {
+		if e.Match == match && e.Kind == private.FromGit {
 			if rule, err := git.ParseRule(e.Match, e.git); err == nil {
 				return rule.Repository(modulePath)
 			}

@@ -64,14 +64,24 @@ func (e *privateEntry) read(n *yaml.Node) error {
 	reader = strings.ToLower(reader)
 	e.Served = !e.Public
 	e.Anyone = reader == "anyone"
-	e.Git = e.Served && e.upstream == ""
-	e.Pages = e.Git && e.git == ""
+	if e.Served {
+		e.Kind = e.sourceKind()
+	}
+	e.Pages = e.Kind == private.FromGit && e.git == ""
 	_ = e.normalizeMatch() // Validate reports the error
 
 	if reason := e.findMistake(reader); reason != "" {
 		return errorAt(n, "private: %s: %s", cmp.Or(e.Match, "an entry"), reason)
 	}
 	return nil
+}
+
+// sourceKind returns the kind of source that the entry's keys select. The default is git.
+func (e *privateEntry) sourceKind() private.SourceKind {
+	if e.upstream != "" {
+		return private.FromProxy
+	}
+	return private.FromGit
 }
 
 // findMistake looks for missing or conflicting keys in an entry, and says how to correct the first
@@ -90,7 +100,7 @@ func (e *privateEntry) findMistake(reader string) string {
 		return "plain-http needs `git:` with an http:// URL: add that, or leave plain-http out"
 	case e.Public && (hasSource || hasCredential):
 		return "public modules come from --upstream: leave out upstream, git and the credential, or `public: true`"
-	case e.oldProxy.url != "" && (e.Public || e.upstream != ""):
+	case e.oldProxy.url != "" && e.Kind != private.FromGit:
 		return "old-proxy is asked before git, so it needs an entry with git repositories: leave out upstream and public"
 	case e.Public && reader != "":
 		return "public modules need no login: leave out read"
@@ -106,11 +116,11 @@ func (e *privateEntry) findMistake(reader string) string {
 		return "user and password-file belong together"
 	case (e.app.ID != "") != (e.app.Key != ""):
 		return "github-app needs both id and key-file"
-	case e.upstream != "" && e.app.ID != "":
+	case e.Kind == private.FromProxy && e.app.ID != "":
 		return "a module proxy cannot use a GitHub App: leave out github-app"
-	case e.upstream != "" && e.ssh != git.SSH{}:
+	case e.Kind == private.FromProxy && e.ssh != git.SSH{}:
 		return "a module proxy does not use ssh: leave out ssh-key-file and known-hosts-file"
-	case e.upstream != "":
+	case e.Kind != private.FromGit:
 		return ""
 	}
 
@@ -124,14 +134,17 @@ func (e *privateEntry) findMistake(reader string) string {
 	return ""
 }
 
-// UsesGit reports whether the modules of the entry come from git repositories.
-func (e privateEntry) UsesGit() bool { return e.Served && e.upstream == "" }
-
 func (e privateEntry) open(c upstream.Config, clones func() (*git.Clones, error)) (*upstream.Private, error) {
-	if e.upstream != "" {
+	switch e.Kind {
+	case private.FromProxy:
 		return upstream.OpenPrivate(e.Match, e.upstream, e.credential, c)
+	case private.FromGit:
+		return e.openGit(c, clones)
 	}
+	return nil, fmt.Errorf("unknown kind of source %d", e.Kind)
+}
 
+func (e privateEntry) openGit(c upstream.Config, clones func() (*git.Clones, error)) (*upstream.Private, error) {
 	shared, err := clones()
 	if err != nil {
 		return nil, err

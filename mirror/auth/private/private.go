@@ -25,8 +25,8 @@ type Entry struct {
 	// Served reports whether the mirror serves the matching modules. If it is false, requests for
 	// them are refused, and the pattern is never revealed to clients.
 	Served bool
-	Anyone bool // reading the modules needs no login
-	Git    bool // the modules come from git repositories
+	Anyone bool       // reading the modules needs no login
+	Kind   SourceKind // where the modules come from, if Served is set
 	// Pages is set if no repository URL is configured. Repositories are then discovered through
 	// go-import pages.
 	Pages  bool
@@ -34,6 +34,15 @@ type Entry struct {
 
 	Location Location `json:"-"` // where the repositories are; zero if the entry has no URL
 }
+
+// SourceKind is the kind of source from which the modules of an entry come.
+type SourceKind uint8
+
+// The kinds of sources.
+const (
+	FromProxy SourceKind = iota // another module proxy
+	FromGit                     // git repositories
+)
 
 // All is the pattern that matches every module.
 const All = "*"
@@ -285,7 +294,7 @@ func (l *List) IsServed(modulePath string) bool {
 // IsFromGit reports whether the module is configured to be fetched from a git repository.
 func (l *List) IsFromGit(modulePath string) bool {
 	e := l.Of(modulePath)
-	return e != nil && e.Git
+	return e != nil && e.Kind == FromGit
 }
 
 // Serves reports whether p can match private modules that clients can read.

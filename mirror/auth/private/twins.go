@@ -59,7 +59,7 @@ func (l *List) Twins(modulePath string) (twins []string) {
 	}
 
 	own := s.of(modulePath)
-	if own == nil || !own.Git {
+	if own == nil || own.Kind != FromGit {
 		return nil
 	}
 	prefix, major := splitMajor(names.Canonical(modulePath))
@@ -67,7 +67,7 @@ func (l *List) Twins(modulePath string) (twins []string) {
 
 	for i := range s.entries {
 		e := &s.entries[i].Entry
-		if e == own || !e.Git {
+		if e == own || e.Kind != FromGit {
 			continue
 		}
 

@@ -7,7 +7,7 @@ import (
 
 func TestTwins(t *testing.T) {
 	git := func(match, url, dir string) Entry {
-		return Entry{Match: match, Served: true, Git: true, Location: NewLocation(url, dir)}
+		return Entry{Match: match, Served: true, Kind: FromGit, Location: NewLocation(url, dir)}
 	}
 	l, err := New(
 		git("git.test/*/*", "https://git.test/scm/{path}.git", ""),

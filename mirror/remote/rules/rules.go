@@ -118,6 +118,13 @@ type privateEntry struct {
 	Pages  bool   `json:"pages,omitzero"`
 }
 
+func (e privateEntry) kind() private.SourceKind {
+	if e.Git {
+		return private.FromGit
+	}
+	return private.FromProxy
+}
+
 // Encode returns the rules as indented JSON. Lists are sorted so that equal rules encode
 // identically, except for Databases, OwnDatabases and Private, which keep their order.
 func (r Rules) Encode() ([]byte, error) {
@@ -133,7 +140,7 @@ func (r Rules) Encode() ([]byte, error) {
 			Public: e.Public,
 			Served: e.Served,
 			Anyone: e.Anyone,
-			Git:    e.Git,
+			Git:    e.Kind == private.FromGit,
 			Pages:  e.Pages,
 		})
 	}
@@ -173,7 +180,7 @@ func Decode(body []byte) (Rules, error) {
 			Public: e.Public,
 			Served: e.Served,
 			Anyone: e.Anyone,
-			Git:    e.Git,
+			Kind:   e.kind(),
 			Pages:  e.Pages,
 		})
 	}

@@ -97,7 +97,7 @@ func TestEqualRulesHaveEqualBytes(t *testing.T) {
 		Removals:  []Refusal{{"a.io/m", "v1.0.0", noon, "leak"}, {"b.io/m", "v1.0.0", noon, "<licence>"}},
 		Blocks:    []Refusal{{"c.io/m", "v1.0.0", noon, "malware"}},
 		Shadowed:  []Decision{{"a.io/m", "v0.1.0", true}, {"a.io/m", "v0.2.0", false}},
-		Private:   []private.Entry{{Match: "a.io", Served: true, Git: true}, {Match: "a.io/oss", Public: true}},
+		Private:   []private.Entry{{Match: "a.io", Served: true, Kind: private.FromGit}, {Match: "a.io/oss", Public: true}},
 		Databases: []string{"k1"}, OwnDatabases: []OwnDatabase{{"k2", true}},
 		Feeds: map[string]string{"signed:/a": "00", "signed:/b": ""},
 	}

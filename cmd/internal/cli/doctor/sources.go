@@ -15,6 +15,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/egress"
 	"modmirror/mirror/upstream"
 	"modmirror/mirror/upstream/git"
@@ -176,7 +177,7 @@ func (c *checker) checkPrivateSources(ctx context.Context) {
 	needsGit := c.Direct
 	for _, entry := range c.Private {
 		sources, err := c.Private.Only(entry.Match).Open(c.Network)
-		usesGit := entry.UsesGit()
+		usesGit := entry.Kind == private.FromGit
 		needsGit = needsGit || usesGit
 		switch {
 		case usesGit && gitErr != nil:
