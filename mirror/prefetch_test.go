@@ -327,7 +327,8 @@ func TestLookAheadFollowsImports(t *testing.T) {
 		{"go mod tidy", true, 0, "test1 test2", "built deep windows test1 test2 test3"},
 		{"a large unrequested zip stops the guesses", true, 3 << 20, "", "built"},
 		{"its request resumes them", true, 3 << 20, "built", "built deep"},
-		{"fast commits", false, 0, "", ""},
+		{"a small build with fast commits", false, 0, "own1 own2 own3", ""},
+		{"a large build with fast commits", false, 0, "own1 own2 own3 own4", "built deep"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			g := newRig(t, func(c *setup) {
@@ -342,6 +343,7 @@ func TestLookAheadFollowsImports(t *testing.T) {
 				return text
 			}
 
+			g.graph("own1 1.21:", "own2 1.21:", "own3 1.21:", "own4 1.21:")
 			app := "example.com/app@v1.0.0\n-- go.mod --\nmodule example.com/app\ngo 1.21\n"
 			for name := range strings.FieldsSeq(all) {
 				app += "require example.com/" + name + " v1.0.0\n"

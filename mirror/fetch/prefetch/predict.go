@@ -292,7 +292,9 @@ func (r *Run) follow(parent *runVersion) (files []File) {
 // guess predicts imported zips and the go.mod files of the build list, once the client behaves like
 // a go command.
 func (r *Run) guess() []File {
-	loadsPackages := r.building || r.resolving || r.walk != nil && len(r.zips) >= minMatches
+	// Scanners and other mirrors request only zips, so zips alone count only if commits are slow.
+	zipsSuffice := r.walk != nil && r.walk.slowCommits && len(r.zips) >= minMatches
+	loadsPackages := r.building || r.resolving || zipsSuffice
 	if !loadsPackages && len(r.graph) < minMatches {
 		return nil
 	}

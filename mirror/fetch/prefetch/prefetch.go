@@ -58,7 +58,8 @@ type Config struct {
 	// AsyncCommit is set if this node downloads new files itself, instead of asking their owners.
 	AsyncCommit bool
 
-	// SlowCommits reports whether a commit takes long enough to risk guessing zips. It may be nil.
+	// SlowCommits reports whether a commit takes long enough to guess the zips of small builds too.
+	// It may be nil.
 	SlowCommits func() bool
 	OpenZip     func(context.Context, module.Version) (fetch.Artifact, error) // [fetch.Fetcher.OpenLocalZip]
 }
@@ -181,10 +182,8 @@ func (p *Prefetcher) runOf(client string, renew bool) *Run {
 }
 
 func (p *Prefetcher) newRun() *Run {
-	if p.config.SlowCommits != nil && p.config.SlowCommits() {
-		return &Run{walk: newPackageWalk()}
-	}
-	return new(Run)
+	slowCommits := p.config.SlowCommits != nil && p.config.SlowCommits()
+	return &Run{walk: newPackageWalk(slowCommits)}
 }
 
 // mayFetch reports whether mv is public and valid. A go.mod can require versions that would be
