@@ -3,6 +3,7 @@ package upstream
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"modmirror/mirror/base/retry"
@@ -48,6 +49,26 @@ func (l *List) Health(path string, waited time.Duration) (best retry.Health) {
 		}
 	}
 	return best
+}
+
+// PartialOutages returns an error for each proxy that is down while the list as a whole works. The
+// messages reveal no module paths or addresses. A nil List returns nil.
+func (l *List) PartialOutages() (errs []error) {
+	if l == nil || l.Health("", 0).Err() != nil {
+		return nil
+	}
+
+	for i, e := range l.entries {
+		if e.direct {
+			break
+		}
+		if health := e.src.health("", 0); health.IsConfirmed() {
+			errs = append(errs, fmt.Errorf("entry %d of the upstream list has been down since %s, "+
+				"so only the other entries supply new modules; run modmirror doctor on this node",
+				i+1, health.Since.UTC().Format(time.RFC3339)))
+		}
+	}
+	return errs
 }
 
 // Health is like [List.Health]. If a proxy was added with [Private.AddOldProxy], it must work too,

@@ -103,6 +103,43 @@ func TestHealthOfList(t *testing.T) {
 	}
 }
 
+func TestOutageOfOneEntryIsReported(t *testing.T) {
+	for name, test := range map[string]struct {
+		separator string
+		a, b      int
+		want      string
+	}{
+		"the first":                {"|", 503, 404, "[entry 1 "},
+		"the second":               {"|", 404, 503, "[entry 2 "},
+		"the second after a comma": {",", 404, 503, "[entry 2 "},
+		"the whole list":           {"|", 503, 503, "[]"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				h := &hosts{says: map[string]any{"a.example": test.a, "b.example": test.b}}
+				l := parse(t, "https://a.example"+test.separator+"https://b.example",
+					Config{Transport: h, RetryFor: retry.DefaultWindow})
+				for range failuresBeforeProbe {
+					l.Latest(t.Context(), "example.com/m")
+				}
+				synctest.Wait()
+				if got := fmt.Sprint(l.PartialOutages()); !strings.HasPrefix(got, test.want) {
+					t.Errorf("PartialOutages = %s, want the prefix %q", got, test.want)
+				}
+
+				h.set("a.example", 404)
+				h.set("b.example", 404)
+				time.Sleep(6 * time.Second)
+				l.PartialOutages() // starts a probe
+				synctest.Wait()
+				if got := l.PartialOutages(); got != nil {
+					t.Errorf("after the outage: PartialOutages = %v, want none", got)
+				}
+			})
+		})
+	}
+}
+
 func TestTimeoutsOfRequestsAreNoOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		onlyProbes := roundTrip(func(r *http.Request) (*http.Response, error) {

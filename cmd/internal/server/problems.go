@@ -87,6 +87,9 @@ func (r *reporter) checkSources(_ context.Context, l *problemList) {
 	if err := r.n.upstream.Refusing(); err != nil {
 		l.add("upstream", "%v", err)
 	}
+	for _, err := range r.n.upstream.PartialOutages() {
+		l.add("upstream-entry", "%v", err)
+	}
 
 	unresponsive := r.n.sources.Private()
 	for _, match := range slices.Sorted(maps.Keys(unresponsive)) {
