@@ -267,7 +267,8 @@ func TestModuleOfFailingUpstreamIsNo404(t *testing.T) {
 	})
 	runHealthTest(t, "404 and 503", "https://a.example|https://b.example", func(t *testing.T, b *healthBench) {
 		b.setFaults(sourceFault{match: "//a.", status: 404}, sourceFault{match: "//b.", status: 503})
-		b.wantStatus("/example.com/new/@v/v1.0.0.info", 503)
+		b.wantStatus("/example.com/new/@v/v1.0.0.mod", 503)
+		b.wantStatus("/example.com/new/@v/v1.0.0.zip", 503)
 		b.wantStatus("/example.com/lib/@v/v1.1.0.info", 503)
 	})
 }
@@ -282,6 +283,28 @@ func TestLastUpstreamDecidesInLongOutage(t *testing.T) {
 
 		// The 404s are not remembered.
 		b.setFaults(sourceFault{match: "//a.", status: 503})
+		for _, file := range files {
+			b.wantStatus("/example.com/new/"+file, 200)
+		}
+	})
+}
+
+// The client may have the module in its own cache, and request only the paths around it.
+func TestFirstUpstreamEndsSearchInLongOutage(t *testing.T) {
+	runHealthTest(t, "404 and 503", "https://a.example|https://b.example", func(t *testing.T, b *healthBench) {
+		files := []string{"@v/list", "@latest", "@v/v1.0.0.info"}
+		b.setFaults(sourceFault{match: "//a.", status: 404}, sourceFault{match: "//b.", status: 503})
+
+		start := time.Now()
+		for _, file := range files {
+			b.wantStatus("/example.com/new/"+file, 404)
+			if took := time.Since(start); b.window > 0 && took < 30*time.Second {
+				t.Errorf("the 404 came after %v, want a wait of 30s for the second upstream", took)
+			}
+		}
+
+		// The 404s are not remembered.
+		b.setFaults(sourceFault{match: "//b.", status: 503})
 		for _, file := range files {
 			b.wantStatus("/example.com/new/"+file, 200)
 		}

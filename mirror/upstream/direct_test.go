@@ -137,6 +137,28 @@ func (*firewall) Route(ctx context.Context, _ *url.URL) (*url.URL, []netip.Addr,
 	return nil, nil, ctx.Err()
 }
 
+// emptyCatalog is the [Catalog] of a mirror that stores nothing.
+type emptyCatalog struct{}
+
+func (emptyCatalog) FirstVersion(context.Context, string) (string, error) { return "", nil }
+
+func (emptyCatalog) Modules(context.Context, string, string, int) ([]string, error) { return nil, nil }
+
+func TestDirectEndsSearchWhileProxyIsDown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &firewall{}
+		f.open.Store(true)
+		l := parse(t, "file://"+t.TempDir()+"/unmounted|direct",
+			Config{Direct: true, Transport: f, Git: git.Config{Dir: t.TempDir()}})
+		l.hosts.Network = f
+		l.UseCatalog(emptyCatalog{})
+
+		if _, err := l.Versions(t.Context(), "go.example.test/none"); !artifact.SearchFailed(err) {
+			t.Errorf("Versions: %v, want a 404 that is not remembered", err)
+		}
+	})
+}
+
 // Behind a firewall, "direct" after a proxy costs one short wait. Then the answers are those of the proxy alone.
 func TestDirectBehindFirewall(t *testing.T) {
 	t.Parallel()

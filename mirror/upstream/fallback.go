@@ -38,7 +38,7 @@ func (l *List) tryEntries(ctx context.Context, req request, verified bool,
 	bestRank := rankNotFound
 	var allErrs []error
 	var notFound error // the last "not found" of an entry next to a "|"
-	endsList := false  // the last entry is a proxy, and answered "not found"
+	endsList := false  // the last entry answered "not found"
 
 	// Only one error is returned, but its retry timing must come from the entry that is most likely
 	// to recover. Otherwise a permanently failing entry would stop the retries for the others.
@@ -74,7 +74,7 @@ func (l *List) tryEntries(ctx context.Context, req request, verified bool,
 			return callerErr
 		}
 		allErrs = append(allErrs, err)
-		endsList = rank == rankNotFound && i == len(l.entries)-1 && !e.direct
+		endsList = rank == rankNotFound && i == len(l.entries)-1
 		switch {
 		case rank == rankNotFound && (e.fallback || i > 0 && l.entries[i-1].fallback):
 			notFound = err

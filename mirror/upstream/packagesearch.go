@@ -21,7 +21,8 @@ import (
 //
 // The go command also needs a 404 for paths that the mirror knows nothing about. The module may be
 // in the client's cache, be replaced by a directory, or come from the client's next proxy. So once
-// A is no longer worth waiting for, B's 404 counts for every path but that of a stored module.
+// the failing entry is no longer worth waiting for, the other's 404 counts for every path but that
+// of a stored module. A search never needs a 404 for a go.mod or zip, so only B's counts for those.
 
 // Catalog tells which modules have a stored artifact.
 type Catalog interface {
@@ -42,7 +43,7 @@ const (
 )
 
 // settleSearch returns the result of a request for which one entry failed, and another answered
-// "not found". endsList is true if that was the last entry, and a module proxy.
+// "not found". endsList is true if that was the last entry.
 func (l *List) settleSearch(ctx context.Context, req request, failure, notFound error, endsList bool) error {
 	if l.catalog == nil {
 		return failure
@@ -55,10 +56,15 @@ func (l *List) settleSearch(ctx context.Context, req request, failure, notFound 
 	isRetried := l.mayRecoverInTime(failure)
 	isModule := l.isStored(ctx, req.module.Path)
 	_, major, _ := module.SplitPathVersion(req.module.Path)
+	isLasting := !isRetried && ctx.Err() == nil && errors.Is(failure, artifact.ErrUnavailable)
+	wantsContent := req.kind == "mod" || req.kind == "zip"
+
 	switch {
-	case endsList && !isRetried && !isModule && errors.Is(failure, artifact.ErrUnavailable):
+	case wantsContent && !endsList:
+		return failure
+	case isLasting && !isModule:
 		return notFound
-	case req.kind == "mod" || req.kind == "zip":
+	case wantsContent:
 		return failure
 	case isRetried && (isModule || major != ""): // a likely module is worth waiting for
 		return failure
