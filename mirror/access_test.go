@@ -66,44 +66,67 @@ func newDoors(t *testing.T, options ...func(*setup)) *rig {
 
 var requestID = regexp.MustCompile(`request id: .*`)
 
-// A client without the right gets the same answer whether or not the module exists, is stored or
-// is cached. No source is asked.
-func TestNoRightTellsNothing(t *testing.T) {
+// A client without permission gets the same response whether or not the module exists, is stored or
+// is cached. No request reaches a source.
+func TestDeniedClientCannotTellIfModuleExists(t *testing.T) {
 	g := newDoors(t)
-	asked := len(g.up.Requests())
-	for password, status := range map[string]int{"": 401, "wrong": 401, "other": 403} {
-		for _, file := range []string{"/@v/list", "/@latest", "/@v/main.info", "/@v/v1.0.0.info", "/@v/v1.0.0.mod", "/@v/v1.0.0.zip"} {
-			for name, edit := range map[string]func(*http.Request){
-				"GET": func(*http.Request) {}, "HEAD": method("HEAD"), "Range": header("Range", "bytes=0-1"), "held only": header("Disable-Module-Fetch", "true"),
-				"If-None-Match": header("If-None-Match", "*"), "If-Match": header("If-Match", `"x"`),
-			} {
-				for _, spelled := range []string{"/example.com/%s", "//example.com//%s", "/cached-only/example.com/%s", "/%%65xample.com/%s"} {
-					var answers []string
-					for _, module := range []string{"plans", "plans/nothing"} {
-						a := g.get(fmt.Sprintf(spelled, module)+file, as(password), edit)
-						if a.status != status {
-							t.Errorf("%s %s%s as %q: %d %s, want %d", name, fmt.Sprintf(spelled, module), file, password, a.status, a.body, status)
+	requestsBefore := len(g.up.Requests())
+
+	prefixes := []string{"/example.com/", "//example.com//", "/cached-only/example.com/", "/%65xample.com/"}
+	files := []string{"/@v/list", "/@latest", "/@v/main.info", "/@v/v1.0.0.info", "/@v/v1.0.0.mod", "/@v/v1.0.0.zip"}
+	variants := map[string]func(*http.Request){
+		"GET":                  method("GET"),
+		"HEAD":                 method("HEAD"),
+		"Range":                header("Range", "bytes=0-1"),
+		"Disable-Module-Fetch": header("Disable-Module-Fetch", "true"),
+		"If-None-Match":        header("If-None-Match", "*"),
+		"If-Match":             header("If-Match", `"x"`),
+	}
+
+	// normalize removes the parts of a response that depend on the time or on the requested path.
+	const existing, missing = "plans", "plans/nothing"
+	normalize := func(a answered) string {
+		a.header.Del("Date")
+		a.header.Del("X-Request-Id")
+		a.header.Del("Content-Length")
+		body := requestID.ReplaceAllString(strings.ReplaceAll(a.body, missing, existing), "")
+		return fmt.Sprint(a.status, a.header, body)
+	}
+
+	for _, tt := range []struct {
+		name, token string
+		wantStatus  int
+	}{
+		{"no token", "", http.StatusUnauthorized},
+		{"unknown token", "wrong", http.StatusUnauthorized},
+		{"token for other modules", "other", http.StatusForbidden},
+	} {
+		for variant, edit := range variants {
+			g.subtest(tt.name+"/"+variant, func(t *testing.T) {
+				for _, prefix := range prefixes {
+					for _, file := range files {
+						got := normalize(g.want(prefix+existing+file, tt.wantStatus, "", as(tt.token), edit))
+						want := normalize(g.want(prefix+missing+file, tt.wantStatus, "", as(tt.token), edit))
+						if got != want {
+							t.Errorf("%s: got\n%s\nwant, as for a missing module:\n%s", prefix+existing+file, got, want)
 						}
-						a.header.Del("Date")
-						a.header.Del("X-Request-Id")
-						a.header.Del("Content-Length") // it differs, because the body contains the path
-						body := requestID.ReplaceAllString(strings.ReplaceAll(a.body, "plans/nothing", "plans"), "")
-						answers = append(answers, fmt.Sprint(a.status, a.header, body))
-					}
-					if answers[0] != answers[1] {
-						t.Errorf("%s %s%s as %q tells whether the module exists:\n%s\n%s", name, spelled, file, password, answers[0], answers[1])
 					}
 				}
-			}
+			})
 		}
-		for _, path := range []string{"/prove/example.com/plans@v1.0.0", "/prove/example.com/plans/nothing@v1.0.0"} {
-			if a := g.get(path, as(password)); a.status != status && a.status != 404 {
-				t.Errorf("GET %s as %q: %d", path, password, a.status)
+
+		g.subtest(tt.name+"/prove", func(t *testing.T) {
+			for _, name := range []string{existing, missing} {
+				path := "/prove/example.com/" + name + "@v1.0.0"
+				if got := g.get(path, as(tt.token)).status; got != tt.wantStatus && got != http.StatusNotFound {
+					t.Errorf("GET %s = %d, want %d or 404", path, got, tt.wantStatus)
+				}
 			}
-		}
+		})
 	}
-	if n := len(g.up.Requests()); n != asked {
-		t.Errorf("the upstream was asked %d times for clients without a right: %+v", n-asked, g.up.Requests()[asked:])
+
+	if got := g.up.Requests()[requestsBefore:]; len(got) > 0 {
+		t.Errorf("upstream requests for denied clients = %+v, want none", got)
 	}
 }
 

@@ -530,6 +530,17 @@ func (g *rig) metric(name string, labels ...string) float64 {
 	return sum
 }
 
+// subtest is t.Run for scenarios that share the rig: while f runs, the rig reports to the subtest.
+func (g *rig) subtest(name string, f func(t *testing.T)) {
+	parent := g.t
+	defer func() { g.t = parent }()
+
+	parent.Run(name, func(t *testing.T) {
+		g.t = t
+		f(t)
+	})
+}
+
 // nothingStored fails the test if the catalog or the store is not empty.
 func (g *rig) nothingStored() {
 	g.t.Helper()

@@ -96,38 +96,48 @@ func TestTwoGoMods(t *testing.T) {
 	}
 }
 
-// Each byte of a zip and a go.mod is changed in turn. The file is refused, or it is served and
-// still has the h1 of the record.
-func TestEveryByte(t *testing.T) {
-	g := newRig(t)
-	zipSum, modSum := g.up.Sums(helloV)
-	accepted := 0
-	for k, sum := range map[artifact.Kind]string{artifact.Zip: zipSum, artifact.Mod: modSum} {
-		for i := 0; i < len(g.up.Artifact(helloV, k)); i += 3 { // testing every byte would be slow
-			g.up.Tamper(helloV, k, func(b []byte) []byte { b = bytes.Clone(b); b[i] ^= 0x20; return b })
-			w := httptest.NewRecorder()
-			g.ServeHTTP(w, httptest.NewRequest("GET", helloPath+"v1.0.0."+k.String(), nil))
-			if w.Code == 403 {
-				g.nothingStored()
-				continue
-			}
-			got := artifact.ModSum(w.Body.Bytes())
-			if k == artifact.Zip {
-				got = mirrortest.ZipSum(w.Body.Bytes())
-			}
-			if w.Code != 200 || got != sum {
-				t.Fatalf("%s with byte %d changed: %d, h1 %s", k, i, w.Code, got)
-			}
-			accepted++
-			g.index.manifests, g.index.inline = map[module.Version]artifact.Manifest{}, map[artifact.Digest][]byte{}
-			for ref := range g.store.All() {
-				if err := g.store.Remove(ref.Digest); err != nil {
-					t.Fatal(err)
+// The upstream changes one byte of a file at a time. The mirror refuses the file, unless the byte
+// is one that the h1 sum does not cover, such as a timestamp in a zip.
+func TestOnlyVerifiedBytesAreServed(t *testing.T) {
+	const stride = 3 // testing every byte would be slow
+
+	for kind, sumOf := range map[artifact.Kind]func([]byte) string{
+		artifact.Zip: mirrortest.ZipSum,
+		artifact.Mod: artifact.ModSum,
+	} {
+		t.Run(kind.String(), func(t *testing.T) {
+			g := newRig(t)
+			zipSum, modSum := g.up.Sums(helloV)
+			want := map[artifact.Kind]string{artifact.Zip: zipSum, artifact.Mod: modSum}[kind]
+
+			for i := 0; i < len(g.up.Artifact(helloV, kind)); i += stride {
+				g.up.Tamper(helloV, kind, func(b []byte) []byte {
+					b = bytes.Clone(b)
+					b[i] ^= 0x20
+					return b
+				})
+
+				w := httptest.NewRecorder()
+				g.ServeHTTP(w, httptest.NewRequest("GET", helloPath+"v1.0.0."+kind.String(), nil))
+				if w.Code == http.StatusForbidden {
+					g.nothingStored()
+					continue
+				}
+				if got := sumOf(w.Body.Bytes()); w.Code != http.StatusOK || got != want {
+					t.Fatalf("byte %d changed: got %d with %s, want 403, or 200 with %s", i, w.Code, got, want)
+				}
+
+				// Empty the mirror, so that the next request fetches the file again.
+				g.index.manifests = map[module.Version]artifact.Manifest{}
+				g.index.inline = map[artifact.Digest][]byte{}
+				for ref := range g.store.All() {
+					if err := g.store.Remove(ref.Digest); err != nil {
+						t.Fatal(err)
+					}
 				}
 			}
-		}
+		})
 	}
-	t.Logf("%d changes mean the same to h1 (times, modes)", accepted)
 }
 
 // PROTOCOL 10, FAULTS 15, 16: invalid, truncated and endless bodies are refused and not stored.
@@ -612,19 +622,28 @@ func TestDamagedInline(t *testing.T) {
 	g.want(helloPath+"v1.0.0.mod", 503, "")
 }
 
-// At most MaxChecks zips are checked at a time. A zip waits for a slot no longer than its budget.
+// At most MaxChecks zips are checked at a time.
 func TestChecksAreBounded(t *testing.T) {
 	g := newRig(t, func(c *setup) { c.MaxChecks, c.ZipBudget = 1, 100*time.Millisecond })
-	if _, err := g.flights.Checks.Take(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	g.want(helloPath+"v1.0.0.zip", 504, "")
-	g.nothingStored()
+
+	g.subtest("a zip times out if no slot becomes free", func(t *testing.T) {
+		if _, err := g.flights.Checks.Take(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+
+		g.want(helloPath+"v1.0.0.zip", http.StatusGatewayTimeout, "")
+		g.nothingStored()
+	})
+
 	g.start(func(c *setup) { c.MaxChecks = 1 })
-	other := g.add("example.com/other@v1.0.0\n-- go.mod --\nmodule example.com/other\n")
-	g.want(helloPath+"v1.0.0.zip", 200, "")
-	g.want("/"+other.Path+"/@v/v1.0.0.zip", 200, "")
-	g.nothingPending()
+
+	g.subtest("a finished check frees its slot", func(*testing.T) {
+		other := g.add("example.com/other@v1.0.0\n-- go.mod --\nmodule example.com/other\n")
+
+		g.want(helloPath+"v1.0.0.zip", http.StatusOK, "")
+		g.want("/"+other.Path+"/@v/v1.0.0.zip", http.StatusOK, "")
+		g.nothingPending()
+	})
 }
 
 // forgetful is an Index that forgets each publication.

@@ -495,24 +495,48 @@ func TestRequestID(t *testing.T) {
 	}
 }
 
-func TestStatusOf(t *testing.T) {
-	absent := fmt.Errorf("x: %w", fs.ErrNotExist)
-	for want, errs := range map[int][]error{
-		404: {absent, fmt.Errorf("cached: %w", absent), errors.Join(absent, absent)},
-		403: {artifact.ErrPolicy, artifact.ErrRefused, artifact.ErrConflict, errors.Join(absent, artifact.ErrRefused), errors.Join(artifact.ErrUnavailable, artifact.ErrRefused)},
-		502: {artifact.ErrMalformed, errors.Join(absent, artifact.ErrMalformed)},
-		504: {context.DeadlineExceeded, &flight.WaitError{}, errors.Join(absent, context.DeadlineExceeded)},
-		503: {artifact.ErrUnavailable, artifact.ErrStale, artifact.ErrDamaged, context.Canceled, errors.Join(absent, artifact.ErrUnavailable)},
-		500: {errors.New("x")},
-		400: {artifact.ErrBadRequest},
-		405: {errMethod},
-		200: {nil},
+// A 404 sends the go command on to the next proxy, so any fault takes precedence over "not found".
+func TestFaultIsNeverNotFound(t *testing.T) {
+	notFound := fmt.Errorf("x: %w", fs.ErrNotExist)
+
+	for _, tt := range []struct {
+		name string
+		err  error
+		want int
+	}{
+		{"no error", nil, 200},
+		{"bad request", artifact.ErrBadRequest, 400},
+		{"wrong method", errMethod, 405},
+		{"unknown error", errors.New("x"), 500},
+
+		{"not found", notFound, 404},
+		{"cached not found", fmt.Errorf("cached: %w", notFound), 404},
+		{"not found at two sources", errors.Join(notFound, notFound), 404},
+
+		{"policy refusal", artifact.ErrPolicy, 403},
+		{"conflict", artifact.ErrConflict, 403},
+		{"failed verification", artifact.ErrRefused, 403},
+		{"not found and failed verification", errors.Join(notFound, artifact.ErrRefused), 403},
+		{"outage and failed verification", errors.Join(artifact.ErrUnavailable, artifact.ErrRefused), 403},
+
+		{"malformed response", artifact.ErrMalformed, 502},
+		{"not found and malformed response", errors.Join(notFound, artifact.ErrMalformed), 502},
+
+		{"outage", artifact.ErrUnavailable, 503},
+		{"stale state", artifact.ErrStale, 503},
+		{"damaged data", artifact.ErrDamaged, 503},
+		{"canceled request", context.Canceled, 503},
+		{"not found and outage", errors.Join(notFound, artifact.ErrUnavailable), 503},
+
+		{"timeout", context.DeadlineExceeded, 504},
+		{"timeout of a shared fetch", &flight.WaitError{}, 504},
+		{"not found and timeout", errors.Join(notFound, context.DeadlineExceeded), 504},
 	} {
-		for _, err := range errs {
-			if got := StatusOf(err); got != want {
-				t.Errorf("StatusOf(%v) = %d, want %d", err, got, want)
+		t.Run(tt.name, func(t *testing.T) {
+			if got := StatusOf(tt.err); got != tt.want {
+				t.Errorf("StatusOf(%v) = %d, want %d", tt.err, got, tt.want)
 			}
-		}
+		})
 	}
 }
 

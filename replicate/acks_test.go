@@ -85,34 +85,43 @@ func TestAcks(t *testing.T) {
 
 // Acks suffice exactly if a quorum of the voters has acked these bytes, each in its current boot
 // and at most an hour before the newest ack. The sender's clock may show any time.
-func TestAckRule(t *testing.T) {
+func TestBlobNeedsAcksFromQuorum(t *testing.T) {
 	t.Parallel()
-	ref, other := artifact.RefOf([]byte("a")), artifact.RefOf([]byte("b"))
+	blob, otherBlob := artifact.RefOf([]byte("a")), artifact.RefOf([]byte("b"))
+
 	property.Check(t, func(rt *rapid.T) {
-		starts := map[string]uint64{}
+		boots := map[string]uint64{} // the current boot of each voter
 		for i := range rapid.SampledFrom([]int{1, 2, 3, 4, 5}).Draw(rt, "voters") {
-			starts[string(rune('A'+i))] = uint64(rapid.IntRange(1, 3).Draw(rt, "start"))
+			boots[string(rune('A'+i))] = uint64(rapid.IntRange(1, 3).Draw(rt, "current boot"))
 		}
-		sent := time.Now().Add(time.Duration(rapid.IntRange(-48, 48).Draw(rt, "hours that the sender's clock is ahead")) * time.Hour)
-		own := artifact.Ack{Node: "nobody", Ref: ref, At: sent}
-		holders := map[string]bool{}
-		acks := []artifact.Ack{own}
+		skew := time.Duration(rapid.IntRange(-48, 48).Draw(rt, "clock skew in hours")) * time.Hour
+		sent := time.Now().Add(skew)
+
+		acks := []artifact.Ack{{Node: "nonvoter", Ref: blob, At: sent}} // the sender's own ack
+		holders := map[string]bool{}                                    // the voters with a valid ack
 		for range rapid.IntRange(0, 12).Draw(rt, "acks") {
-			a := artifact.Ack{
-				Node:   rapid.SampledFrom([]string{"A", "B", "C", "D", "E", "nobody"}).Draw(rt, "node"),
-				Starts: uint64(rapid.IntRange(1, 3).Draw(rt, "in its start")),
-				Ref:    rapid.SampledFrom([]artifact.Ref{ref, ref, ref, other, {}}).Draw(rt, "bytes"),
+			ack := artifact.Ack{
+				Node:   rapid.SampledFrom([]string{"A", "B", "C", "D", "E", "nonvoter"}).Draw(rt, "node"),
+				Starts: uint64(rapid.IntRange(1, 3).Draw(rt, "boot of the ack")),
+				Ref:    rapid.SampledFrom([]artifact.Ref{blob, blob, blob, otherBlob, {}}).Draw(rt, "blob"),
 			}
-			minutes := rapid.SampledFrom([]int{0, 1, 59, 61, 1 << 20}).Draw(rt, "minutes ago")
-			a.At = sent.Add(-time.Duration(minutes) * time.Minute)
-			acks = append(acks, a)
-			if n, voter := starts[a.Node]; voter && n == a.Starts && a.Ref == ref && minutes < 60 {
-				holders[a.Node] = true
+			minutes := rapid.SampledFrom([]int{0, 1, 59, 61, 1 << 20}).Draw(rt, "age in minutes")
+			ack.At = sent.Add(-time.Duration(minutes) * time.Minute)
+			acks = append(acks, ack)
+
+			boot, isVoter := boots[ack.Node]
+			isCurrent := ack.Starts == boot && minutes < 60
+			if isVoter && isCurrent && ack.Ref == blob {
+				holders[ack.Node] = true
 			}
 		}
-		err := checkBlob(ref, acks, starts)
-		if enough := 2*len(holders) > len(starts); enough != (err == nil) || !enough && !errors.Is(err, ErrTooFewAcks) {
-			rt.Fatalf("of voters %v acks %+v: %v, and %v hold it", starts, acks, err, holders)
+
+		var want error
+		if 2*len(holders) <= len(boots) {
+			want = ErrTooFewAcks
+		}
+		if got := checkBlob(blob, acks, boots); !errors.Is(got, want) {
+			rt.Fatalf("checkBlob() = %v, want %v\nvoters: %v\nholders: %v\nacks: %+v", got, want, boots, holders, acks)
 		}
 	})
 }

@@ -11,24 +11,27 @@ import (
 // wantFailure runs a modmirror command that must fail with the given text.
 func wantFailure(s *harness.Site, says string, args ...string) {
 	s.T.Helper()
-	out, errs, err := s.Modmirror(args...)
+	out, errs, err := s.TryRun(args...)
 	if err == nil || !strings.Contains(errs, says) {
 		s.T.Errorf("modmirror %q: %v, want a refusal with %q\n%s%s", args, err, says, out, errs)
 	}
 }
 
-// wantOnPage waits until a page of p contains text.
-func wantOnPage(s harness.PolicySite, p *harness.Process, path, text string) {
+// waitPageContains waits until a page of p contains text.
+func waitPageContains(s harness.PolicySite, p *harness.Process, path, text string) {
 	s.T.Helper()
 	var body string
-	s.Await(text+" in "+path, func() bool { _, body = s.Get(p, path); return strings.Contains(body, text) }, func() string { return body })
+	s.WaitFor(text+" in "+path, func() bool {
+		_, body = s.Get(p, path)
+		return strings.Contains(body, text)
+	}, func() string { return body })
 }
 
-// wantUnready waits until n says with 503 why it is not ready.
-func wantUnready(s *harness.Cluster, n *harness.Node, want string) {
+// waitUnready waits until n says with 503 why it is not ready.
+func waitUnready(s *harness.Cluster, n *harness.Node, want string) {
 	s.T.Helper()
 	code, last := 0, ""
-	s.Await("a 503 of "+n.Name+" that says "+want, func() bool {
+	s.WaitFor("a 503 of "+n.Name+" that says "+want, func() bool {
 		resp, err := http.Get(n.URL + "/readyz")
 		if err != nil {
 			return false

@@ -16,8 +16,8 @@ func TestAsyncCommitSurvivesKill(t *testing.T) {
 	s := harness.NewCompany(t, 3)
 	n := s.Nodes[0]
 	n.Extra = []string{"--async-commit", "--no-look-ahead"}
-	s.Run()
-	s.Voters(3)
+	s.StartNodes()
+	s.WaitVoters(3)
 
 	serveUncommitted := func(path string) {
 		t.Helper()
@@ -29,20 +29,20 @@ func TestAsyncCommitSurvivesKill(t *testing.T) {
 
 	first := harness.ArtifactPath(s.AddPublic("first"), artifact.Zip)
 	serveUncommitted(first)
-	s.Becomes(s.Nodes[1].Process, "/cached-only"+first, http.StatusOK)
-	s.AllSame()
+	s.WaitStatus(s.Nodes[1].Process, "/cached-only"+first, http.StatusOK)
+	s.WaitInSync()
 
 	s.Nodes[1].Kill()
 	s.Nodes[2].Kill()
 	m := s.AddPublic("second") // beyond the committed tree head
 	second := harness.ArtifactPath(m, artifact.Zip)
 	serveUncommitted(second)
-	s.Says(n.Process, "/metrics", http.StatusOK, "modmirror_mirror_backlog_files 1\n")
-	status, _ := s.Site.Command("status", "--data-dir", n.Dir)
-	s.Has(status, "backlog", "1 file (")
+	s.WantResponse(n.Process, "/metrics", http.StatusOK, "modmirror_mirror_backlog_files 1\n")
+	status, _ := s.Site.RunWithExitCode("status", "--data-dir", n.Dir)
+	s.WantContains(status, "backlog", "1 file (")
 
 	n.Kill()
 	s.Upstream.DeleteVersion(m)
-	s.Run()
-	s.Becomes(s.Nodes[2].Process, "/cached-only"+second, http.StatusOK)
+	s.StartNodes()
+	s.WaitStatus(s.Nodes[2].Process, "/cached-only"+second, http.StatusOK)
 }

@@ -25,7 +25,7 @@ import (
 // backUp makes a backup to dest, from the source that args select.
 func backUp(s *harness.Site, dest string, args ...string) (r backup.Report) {
 	s.T.Helper()
-	out := s.Does(append([]string{"backup", dest, "--json"}, args...)...)
+	out := s.MustRun(append([]string{"backup", dest, "--json"}, args...)...)
 	if err := json.Unmarshal([]byte(out), &r); err != nil {
 		s.T.Fatalf("report of the backup: %v\n%s", err, out)
 	}
@@ -56,7 +56,7 @@ func wantServed(s *harness.Site, p *harness.Process, ms []module.Version) {
 				s.T.Errorf("%s of %s: %d with %d bytes", k, m, code, len(body))
 			}
 		}
-		s.Says(p, lookupPath(m), 200, "\n"+m.Path+" "+m.Version+" h1:")
+		s.WantResponse(p, lookupPath(m), 200, "\n"+m.Path+" "+m.Version+" h1:")
 	}
 }
 
@@ -65,10 +65,10 @@ func wantServed(s *harness.Site, p *harness.Process, ms []module.Version) {
 func TestBackupOfCluster(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCluster(t, 3)
-	s.Load()
+	s.AddTestModules()
 	r := rand.New(rand.NewPCG(11, 12))
-	s.Run()
-	s.Voters(3)
+	s.StartNodes()
+	s.WaitVoters(3)
 	sum, err := s.Download(s.Nodes[0].URL, harness.App)
 	if err != nil {
 		t.Fatal(err)
@@ -78,7 +78,7 @@ func TestBackupOfCluster(t *testing.T) {
 		urls = append(urls, n.URL)
 	}
 	before := stockRandom(s.Site, r, 12, urls...)
-	s.AllSame()
+	s.WaitInSync()
 	old := s.View(s.Nodes[0])
 
 	// Downloads continue during the backups.
@@ -125,7 +125,7 @@ func TestBackupOfCluster(t *testing.T) {
 	}
 	s.Upstream.Down(true) // permanently
 
-	out := s.Does("restore", "--check", dest, "--sumdb", s.DB.Key())
+	out := s.MustRun("restore", "--check", dest, "--sumdb", s.DB.Key())
 	for _, want := range []string{"the backup is good: restored in ", "a client would have been served again after ", "checked: a mirror without network served "} {
 		if !strings.Contains(out, want) {
 			t.Errorf("restore --check does not say %q:\n%s", want, out)
@@ -136,13 +136,13 @@ func TestBackupOfCluster(t *testing.T) {
 	fresh.Source = []string{"--offline", "--sumdb", s.DB.Key()}
 	fresh.Site.Upstream, fresh.Site.DB = s.Upstream, s.DB
 	first := fresh.Nodes[0]
-	fresh.Does("restore", dest, "--data-dir", first.Dir, "--sumdb", s.DB.Key())
-	if out := fresh.Does("cluster", "audit", "--data-dir", first.Dir); !strings.Contains(out, "restore: from a backup of cluster "+old.Cluster) {
+	fresh.MustRun("restore", dest, "--data-dir", first.Dir, "--sumdb", s.DB.Key())
+	if out := fresh.MustRun("cluster", "audit", "--data-dir", first.Dir); !strings.Contains(out, "restore: from a backup of cluster "+old.Cluster) {
 		t.Errorf("the audit of the new cluster says %q", out)
 	}
-	fresh.Run()
-	fresh.Voters(3)
-	fresh.AllSame()
+	fresh.StartNodes()
+	fresh.WaitVoters(3)
+	fresh.WaitInSync()
 	now := fresh.View(first)
 	if now.Cluster == old.Cluster || now.Seq != last.Manifest.Point.Seq {
 		t.Errorf("the new cluster is %s with %d leaves; the old one was %s, the backup has %d", now.Cluster, now.Seq, old.Cluster, last.Manifest.Point.Seq)
@@ -153,7 +153,7 @@ func TestBackupOfCluster(t *testing.T) {
 		}
 		wantServed(fresh.Site, n.Process, before)
 	}
-	out, errs, err := fresh.Modmirror("cluster", "audit", "--peer", fresh.Nodes[2].Peer, "--cluster-token-file", fresh.Token)
+	out, errs, err := fresh.TryRun("cluster", "audit", "--peer", fresh.Nodes[2].Peer, "--cluster-token-file", fresh.Token)
 	if err != nil || !strings.Contains(out, "restore: from a backup") {
 		t.Errorf("the audit, at another node: %v\n%s%s", err, out, errs)
 	}
@@ -162,7 +162,7 @@ func TestBackupOfCluster(t *testing.T) {
 	ghost.Extra = []string{"--join", first.Peer}
 	ghost.Token = fresh.Token
 	s.Launch(ghost)
-	fresh.Await("refusal of a node of the old cluster", func() bool {
+	fresh.WaitFor("refusal of a node of the old cluster", func() bool {
 		code, _ := harness.HTTPStatus(t.Context(), "http://"+ghost.Listen+"/readyz")
 		return code != http.StatusOK && strings.Contains(ghost.Output(), "belongs to cluster "+cluster.ShortID(old.Cluster))
 	}, ghost.Output)

@@ -34,7 +34,7 @@ func servedBucket(t *testing.T) (*buckettest.Memory, []string) {
 func TestRestoreFromBuckets(t *testing.T) {
 	t.Parallel()
 	s := harness.NewSite(t)
-	s.Load()
+	s.AddTestModules()
 	live, toLive := servedBucket(t)
 	_, toCopy := servedBucket(t)
 	withBucket := append([]string{"--bucket", "s3://test"}, toLive...)
@@ -43,20 +43,20 @@ func TestRestoreFromBuckets(t *testing.T) {
 		if args[0] == "restore" {
 			args = append(args, "--sumdb", s.DB.Key())
 		}
-		out, got := s.Command(slices.Concat(args, reach)...)
+		out, got := s.RunWithExitCode(slices.Concat(args, reach)...)
 		if got != code || !strings.Contains(out, want) {
 			t.Fatalf("%q: exit code %d, want %d and %q:\n%s", args, got, code, want, out)
 		}
 	}
 	p := s.Start(withBucket...)
 	ms := append(stockRandom(s, rand.New(rand.NewPCG(1, 2)), 3, p.URL), addLargeMod(s, p))
-	harness.Soon(t, "the bucket has all versions", func() bool {
+	harness.WaitFor(t, "the bucket has all versions", func() bool {
 		if len(live.Names("blobs/")) < 5 {
 			return false
 		}
 		dir := t.TempDir()
 		defer os.RemoveAll(dir)
-		out, _ := s.Command(append([]string{"restore", "s3://test", "--data-dir", dir, "--sumdb", s.DB.Key()}, toLive...)...)
+		out, _ := s.RunWithExitCode(append([]string{"restore", "s3://test", "--data-dir", dir, "--sumdb", s.DB.Key()}, toLive...)...)
 		return strings.Contains(out, "lists 5; 0 not confirmed") && !strings.Contains(out, "!")
 	})
 	says(2, "is the continuous backup", toLive, "backup", "s3://test", "--data-dir", s.Data)
@@ -73,18 +73,18 @@ func TestRestoreFromBuckets(t *testing.T) {
 	says(1, "may be only in s3://test", toCopy, "backup", "s3://test", "--data-dir", s.Data)
 
 	p = s.Start("--offline")
-	harness.Soon(t, "status explains the missing zips", func() bool {
-		out, _ := s.Command("status", "--data-dir", s.Data)
+	harness.WaitFor(t, "status explains the missing zips", func() bool {
+		out, _ := s.RunWithExitCode("status", "--data-dir", s.Data)
 		return strings.Contains(out, "and has no --bucket")
 	})
-	s.End(p)
+	s.MustStop(p)
 
 	live.SetFault(nil)
 	p = s.Start(append(withBucket, "--offline", "--cache-size", "1MB")...)
 	says(0, "5 blobs", toCopy, "backup", "s3://test", "--data-dir", s.Data)
 	t.Logf("the node had %d of the 5 blobs", len(harness.StoredBlobs(t, s.Data)))
 	wantServed(s, p, ms)
-	s.End(p)
+	s.MustStop(p)
 	says(0, "the backup is good", toCopy, "restore", "s3://test", "--check")
 }
 
@@ -96,11 +96,11 @@ func TestDrillLeavesOwnSumDB(t *testing.T) {
 	s.Start(append([]string{s.KeyFlag(), "--bucket", "s3://test", "--own-sumdb-bucket"}, toLive...)...)
 	copied, toCopy := servedBucket(t) // the node does not write here
 	restore := append([]string{"restore", "s3://test", "--sumdb", s.DB.Key()}, toCopy...)
-	harness.Soon(t, "the backup has the name, its records and all tiles", func() bool {
+	harness.WaitFor(t, "the backup has the name, its records and all tiles", func() bool {
 		for _, name := range live.Names("") {
 			copied.Set(name, live.Bytes(name))
 		}
-		out, _ := s.Site.Command(append(restore, "--data-dir", t.TempDir())...)
+		out, _ := s.Site.RunWithExitCode(append(restore, "--data-dir", t.TempDir())...)
 		return strings.Contains(out, "continues from the bucket") && !strings.Contains(out, "!") && len(copied.Names("own/")) > 0
 	})
 

@@ -46,10 +46,10 @@ func blobFile(d artifact.Digest) string {
 func stockedSite(t *testing.T, r *rand.Rand, number int) (*harness.Site, []module.Version) {
 	t.Helper()
 	s := harness.NewSite(t)
-	s.Load()
+	s.AddTestModules()
 	p := s.Start()
 	ms := append(stockRandom(s, r, number, p.URL), addLargeMod(s, p))
-	s.End(p)
+	s.MustStop(p)
 	return s, ms
 }
 
@@ -62,7 +62,7 @@ func addLargeMod(s *harness.Site, p *harness.Process) module.Version {
 	zipSum, modSum := s.Upstream.Sums(m)
 	s.DB.Add(m, zipSum, modSum)
 	for _, ext := range []string{".info", ".mod", ".zip"} {
-		s.Want(p, "/example.com/large/@v/v1.0.0"+ext, 200)
+		s.WantStatus(p, "/example.com/large/@v/v1.0.0"+ext, 200)
 	}
 	return m
 }
@@ -80,8 +80,8 @@ func wantWorking(s *harness.Site, dir string, ms []module.Version) {
 	defer func() { s.Data = data }()
 	p := s.Start("--offline")
 	wantServed(s, p, ms)
-	s.End(p)
-	s.WantClean()
+	s.MustStop(p)
+	s.WantCleanFsck()
 }
 
 // noMirror checks that dir is empty, or that a mirror refuses to start there because a restore is
@@ -98,7 +98,7 @@ func noMirror(s *harness.Site, dir string) {
 	data := s.Data
 	s.Data = dir
 	defer func() { s.Data = data }()
-	if text := s.Refuses("--offline"); !strings.Contains(text, "a restore into this directory was interrupted") {
+	if text := s.WantStartError("--offline"); !strings.Contains(text, "a restore into this directory was interrupted") {
 		s.T.Errorf("serve on what an interrupted restore left says %q", text)
 	}
 }
@@ -125,7 +125,7 @@ func TestBackupIsIncremental(t *testing.T) {
 
 	p := s.Start()
 	more := stockRandom(s, r, 4, p.URL)
-	s.End(p)
+	s.MustStop(p)
 	second := backUp(s, dest, "--data-dir", s.Data)
 	if second.NewBlobs != len(more) || second.Manifest.Blobs.Files != len(ms)+1+len(more) {
 		t.Errorf("the second backup copies %d of %d blobs, want %d", second.NewBlobs, second.Manifest.Blobs.Files, len(more))
@@ -139,7 +139,7 @@ func TestBackupIsIncremental(t *testing.T) {
 
 	// The older generation is unchanged, and lacks the later modules.
 	old := filepath.Join(s.Dir, "old")
-	s.Does(restoreArgs(s, dest, old, "--generation", first.Generation)...)
+	s.MustRun(restoreArgs(s, dest, old, "--generation", first.Generation)...)
 	wantWorking(s, old, ms)
 	wantFailure(s, "is not a valid name", restoreArgs(s, dest, filepath.Join(s.Dir, "x"), "--generation", "../"+first.Generation)...)
 
@@ -159,7 +159,7 @@ func TestBackupIsIncremental(t *testing.T) {
 		t.Errorf("generations are %v, %v, want %s alone", left, err, resumed.Generation)
 	}
 	dir := filepath.Join(s.Dir, "new")
-	s.Does(restoreArgs(s, dest, dir)...)
+	s.MustRun(restoreArgs(s, dest, dir)...)
 	wantWorking(s, dir, append(ms, more...))
 
 	// --verify finds and replaces a damaged blob.
@@ -171,7 +171,7 @@ func TestBackupIsIncremental(t *testing.T) {
 	if rep := backUp(s, dest, "--data-dir", s.Data, "--verify"); rep.NewBlobs != 1 || len(rep.Healed) != 1 || !strings.Contains(rep.Healed[0], "was damaged in the backup") {
 		t.Errorf("with --verify: %+v", rep)
 	}
-	s.Does("restore", "--check", dest, "--sumdb", s.DB.Key())
+	s.MustRun("restore", "--check", dest, "--sumdb", s.DB.Key())
 
 	// --verify also reports a damaged catalog, and writes a new generation.
 	victim = filepath.Join(dest, generationsDir, resumed.Generation, catalog.Name)
@@ -183,15 +183,15 @@ func TestBackupIsIncremental(t *testing.T) {
 	if rep.Unchanged || rep.Generation == resumed.Generation || rep.Manifest.Point != resumed.Manifest.Point || len(rep.Healed) != 1 || !strings.Contains(rep.Healed[0], resumed.Generation+" cannot be restored") {
 		t.Errorf("with --verify: %+v", rep)
 	}
-	s.Does("restore", "--check", dest, "--sumdb", s.DB.Key())
+	s.MustRun("restore", "--check", dest, "--sumdb", s.DB.Key())
 	if rep := backUp(s, dest, "--data-dir", s.Data, "--verify", "--keep", "1"); !rep.Unchanged || len(rep.Removed) != 1 {
 		t.Errorf("the same again: %+v", rep)
 	}
 
 	wantFailure(s, "is not empty and is not a backup", "backup", s.Data, "--data-dir", s.Data)
 	other := harness.NewSite(t)
-	other.Load()
-	other.End(other.Start())
+	other.AddTestModules()
+	other.MustStop(other.Start())
 	wantFailure(s, "name another directory", "backup", dest, "--data-dir", other.Data)
 }
 
@@ -333,7 +333,7 @@ func TestDamagedBackup(t *testing.T) {
 			t.Fatalf("%s: %v", tt.name, err)
 		}
 		data := filepath.Join(s.Dir, fmt.Sprintf("data%d", i))
-		out, errs, err := s.Modmirror(restoreArgs(s, dir, data)...)
+		out, errs, err := s.TryRun(restoreArgs(s, dir, data)...)
 		if err == nil || !strings.Contains(errs, tt.says) {
 			t.Errorf("%s: %v, want a refusal with %q\n%s%s", tt.name, err, tt.says, out, errs)
 		}
@@ -346,7 +346,7 @@ func TestDamagedBackup(t *testing.T) {
 			continue
 		}
 		// A restore of the intact backup completes the failed restore.
-		s.Does(restoreArgs(s, good, data)...)
+		s.MustRun(restoreArgs(s, good, data)...)
 		wantWorking(s, data, ms)
 	}
 
@@ -406,8 +406,8 @@ func TestBackupIsPrivate(t *testing.T) {
 		t.Fatalf("the token is %q, %v", token, err)
 	}
 	dest := filepath.Join(s.Dir, "backup")
-	s.Does("backup", dest, "--data-dir", s.Data)
-	s.Does("backup", dest+".tar", "--data-dir", s.Data)
+	s.MustRun("backup", dest, "--data-dir", s.Data)
+	s.MustRun("backup", dest+".tar", "--data-dir", s.Data)
 	if err := filepath.WalkDir(dest, func(path string, d fs.DirEntry, err error) error {
 		if err != nil {
 			return err
@@ -439,7 +439,7 @@ func TestBackupIsPrivate(t *testing.T) {
 		}
 	}
 	dir := filepath.Join(s.Dir, "restored")
-	s.Does(restoreArgs(s, dest, dir)...)
+	s.MustRun(restoreArgs(s, dest, dir)...)
 	for _, path := range files(t, dir) {
 		if fi, err := os.Stat(path); err != nil || fi.Mode().Perm()&0o077 != 0 {
 			t.Errorf("%s is restored with the mode %v, %v", path, fi.Mode(), err)

@@ -25,11 +25,11 @@ func TestEncryptedBackup(t *testing.T) {
 	}
 	for _, name := range []string{"sealed", "sealed.tar"} {
 		to := filepath.Join(s.Dir, name)
-		s.Does("backup", to, "--data-dir", s.Data, "--recipient", id.Recipient().String())
-		s.Does("restore", "--check", to, "--sumdb", s.DB.Key(), "--identity", key)
+		s.MustRun("backup", to, "--data-dir", s.Data, "--recipient", id.Recipient().String())
+		s.MustRun("restore", "--check", to, "--sumdb", s.DB.Key(), "--identity", key)
 		wantFailure(s, "--identity FILE", "restore", "--check", to, "--sumdb", s.DB.Key())
 		dir := filepath.Join(s.Dir, name+"-restored")
-		s.Does(restoreArgs(s, to, dir, "--identity", key)...)
+		s.MustRun(restoreArgs(s, to, dir, "--identity", key)...)
 		wantWorking(s, dir, ms)
 	}
 }

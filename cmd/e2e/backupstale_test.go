@@ -24,19 +24,19 @@ import (
 func TestBackupIsCurrentOrRefused(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCompany(t, 3)
-	s.Run()
-	s.Voters(3)
-	lead := s.Leader()
+	s.StartNodes()
+	s.WaitVoters(3)
+	lead := s.WaitLeader()
 	followers := slices.DeleteFunc(slices.Clone(s.Nodes), func(n *harness.Node) bool { return n == lead })
 	behind, dest := followers[0], filepath.Join(s.Dir, "backup")
-	if rep := backUp(s.PolicySite.Cluster.Site, dest, s.At(behind, "--allow-stale")...); rep.Stale != "" || rep.Fallback != "" {
+	if rep := backUp(s.PolicySite.Cluster.Site, dest, s.ArgsFor(behind, "--allow-stale")...); rep.Stale != "" || rep.Fallback != "" {
 		t.Errorf("backup of a healthy follower: %+v", rep)
 	}
 
-	s.End(behind.Process)
-	s.Want(lead.Process, harness.ArtifactPath(s.AddPublic("missed"), artifact.Zip), http.StatusOK)
+	s.MustStop(behind.Process)
+	s.WantStatus(lead.Process, harness.ArtifactPath(s.AddPublic("missed"), artifact.Zip), http.StatusOK)
 	wantFailure(s.PolicySite.Cluster.Site, "is stopped, and the other voters", "backup", dest, "--data-dir", behind.Dir)
-	s.Has(s.Does("backup", dest, "--data-dir", behind.Dir, "--allow-stale"), "! this backup may be stale", "has this node's state")
+	s.WantContains(s.MustRun("backup", dest, "--data-dir", behind.Dir, "--allow-stale"), "! this backup may be stale", "has this node's state")
 
 	// The leader cannot reach the address that the node advertises, so it gets no entries.
 	moved, err := harness.FreeAddress()
@@ -45,11 +45,11 @@ func TestBackupIsCurrentOrRefused(t *testing.T) {
 	}
 	behind.Via, behind.Peer, behind.Extra = behind.Peer, moved, []string{"--advertise", behind.Peer}
 	s.Launch(behind) // it does not become ready
-	s.Await("answer of "+behind.Name, func() bool {
+	s.WaitFor("answer of "+behind.Name, func() bool {
 		_, err := (&client.Client{Peer: behind.Peer, TokenFile: s.Token}).View(t.Context())
 		return err == nil
 	}, behind.Output)
-	rep := backUp(s.PolicySite.Cluster.Site, dest, s.At(behind)...)
+	rep := backUp(s.PolicySite.Cluster.Site, dest, s.ArgsFor(behind)...)
 	if rep.Stale != "" || rep.Fallback == "" || rep.Manifest.Point.Manifests != 1 {
 		t.Errorf("backup of a node that is cut off: %+v, want the catalog of another node", rep)
 	}
@@ -64,20 +64,20 @@ func TestBackupIsCurrentOrRefused(t *testing.T) {
 	var all sync.WaitGroup
 	for _, form := range [][]string{{dest}, {refused + ".tar"}, {"-"}, {refused, "--recipient", id.Recipient().String()}} {
 		all.Go(func() {
-			wantFailure(s.PolicySite.Cluster.Site, "--allow-stale", s.At(behind, append([]string{"backup"}, form...)...)...)
+			wantFailure(s.PolicySite.Cluster.Site, "--allow-stale", s.ArgsFor(behind, append([]string{"backup"}, form...)...)...)
 		})
 	}
 	all.Wait()
 	if left, _ := filepath.Glob(refused + "*"); len(left) > 0 {
 		t.Errorf("refused backups wrote %q", left)
 	}
-	if rep := backUp(s.PolicySite.Cluster.Site, refused, s.At(behind, "--allow-stale")...); rep.Stale == "" || rep.Manifest.Point.Manifests != 0 {
+	if rep := backUp(s.PolicySite.Cluster.Site, refused, s.ArgsFor(behind, "--allow-stale")...); rep.Stale == "" || rep.Manifest.Point.Manifests != 0 {
 		t.Errorf("backup without a quorum: %+v", rep)
 	}
 
 	// A restored directory is a cluster of one node.
-	s.Does(restoreArgs(s.PolicySite.Cluster.Site, dest, s.Data)...)
-	s.Does("backup", filepath.Join(s.Dir, "restored.tar"), "--data-dir", s.Data)
+	s.MustRun(restoreArgs(s.PolicySite.Cluster.Site, dest, s.Data)...)
+	s.MustRun("backup", filepath.Join(s.Dir, "restored.tar"), "--data-dir", s.Data)
 }
 
 // restore --check verifies versions that the restored mirror would refuse to a client.
@@ -86,24 +86,25 @@ func TestDrillOfRefusedVersions(t *testing.T) {
 	s := harness.NewCompany(t, 1)
 	n := s.Nodes[0]
 	n.Extra = []string{"--bootstrap-expect=1", "--require-login", "--no-look-ahead", s.KeyFlag(), s.PrivateFlag()}
-	s.Run()
-	s.Sees(n, "the newest feature level", func(v cluster.View) bool { return v.Level.Now == catalog.NewestLevel })
+	s.StartNodes()
+	s.WaitView(n, "the newest feature level", func(v cluster.View) bool { return v.Level.Now == catalog.NewestLevel })
 	s.Data = n.Dir
-	client := harness.CompanyLogin(n.Process, s.Reader("dev", harness.CompanyHost))
+	client := harness.CompanyLogin(n.Process, s.AddReadToken("dev", harness.CompanyHost))
 	removed, held := s.AddPublic("removed"), s.AddPublic("held")
 	for _, m := range []module.Version{s.AddPublic("denied"), s.AddPublic("malicious"), s.AddPrivate("secret"), removed} {
-		s.Want(client, harness.ArtifactPath(m, artifact.Info), http.StatusOK)
-		s.Want(client, harness.ArtifactPath(m, artifact.Zip), http.StatusOK)
+		s.WantStatus(client, harness.ArtifactPath(m, artifact.Info), http.StatusOK)
+		s.WantStatus(client, harness.ArtifactPath(m, artifact.Zip), http.StatusOK)
 	}
-	s.Want(client, harness.ArtifactPath(held, artifact.Info), http.StatusOK)
-	s.Does(s.At(n, "remove", removed.String(), "--reason", "licence")...)
+	s.WantStatus(client, harness.ArtifactPath(held, artifact.Info), http.StatusOK)
+	s.MustRun(s.ArgsFor(n, "remove", removed.String(), "--reason", "licence")...)
 	advisories := s.Write("osv.json", `[{"id":"MAL-2030-1","affected":[{"package":{"ecosystem":"Go","name":"example.com/malicious"},"versions":["1.0.0"]}]}]`)
 	rules := "rules: [{deny: example.com/denied}, {deny: " + harness.CompanyHost + "}, {hold: '*', for: 7d}, {advisories: " + advisories + "}]"
-	s.Does(s.At(n, "policy", "apply", s.Write("policy.yaml", rules))...)
+	s.MustRun(s.ArgsFor(n, "policy", "apply", s.Write("policy.yaml", rules))...)
 	dest := filepath.Join(s.Dir, "backup")
-	s.Does(s.At(n, "backup", dest)...)
+	s.MustRun(s.ArgsFor(n, "backup", dest)...)
 	if err := os.Remove(advisories); err != nil { // the drill may run on another machine
 		t.Fatal(err)
 	}
-	s.Has(s.Does("restore", "--check", dest, "--sumdb", s.DB.Key()), "of 5 module versions", "the backup is good")
+	s.WantContains(s.MustRun("restore", "--check", dest, "--sumdb", s.DB.Key()), "of 5 module versions",
+		"the backup is good")
 }

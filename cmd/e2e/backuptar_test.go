@@ -79,10 +79,11 @@ func TestBackupAsTar(t *testing.T) {
 		t.Errorf("%d of %d blobs are in the tar, want %d", rep.NewBlobs, rep.Manifest.Blobs.Files, len(ms)+1)
 	}
 	dir := filepath.Join(s.Dir, "a")
-	s.Does(restoreArgs(s, dest, dir)...)
+	s.MustRun(restoreArgs(s, dest, dir)...)
 	wantWorking(s, dir, ms)
-	if out := s.Does("restore", "--check", dest, "--sumdb", s.DB.Key()); !strings.Contains(out, "the backup is good") {
-		t.Errorf("restore --check says %q", out)
+	report := s.MustRun("restore", "--check", dest, "--sumdb", s.DB.Key())
+	if !strings.Contains(report, "the backup is good") {
+		t.Errorf("restore --check says %q", report)
 	}
 
 	// Through a pipe, as over ssh to another machine.
@@ -216,7 +217,7 @@ func TestHostileTar(t *testing.T) {
 			t.Fatal(err)
 		}
 		data := filepath.Join(s.Dir, fmt.Sprintf("data%d", i))
-		out, errs, err := s.Modmirror(restoreArgs(s, path, data)...)
+		out, errs, err := s.TryRun(restoreArgs(s, path, data)...)
 		if err == nil || !strings.Contains(errs, tt.says) || strings.Contains(errs, "panic") {
 			t.Errorf("%s: %v, want a refusal with %q\n%s%s", name, err, tt.says, out, errs)
 		}
@@ -226,7 +227,7 @@ func TestHostileTar(t *testing.T) {
 			t.Errorf("%s: there is a node.json", name)
 		}
 		if i%16 == 0 { // the intact tar completes the failed restore
-			s.Does(restoreArgs(s, dest, data)...)
+			s.MustRun(restoreArgs(s, dest, data)...)
 			wantWorking(s, data, ms)
 		}
 	}

@@ -43,7 +43,7 @@ func TestBalancers(t *testing.T) {
 // Requests and builds that have reached a dead node pass within a minute.
 func testDeadNode(t *testing.T, fault, scheme string) {
 	s := harness.NewCluster(t, 0)
-	s.Load()
+	s.AddTestModules()
 	flags := s.Flags()
 	var ca *harness.Authority
 	if scheme == "https" {

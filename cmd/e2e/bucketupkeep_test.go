@@ -27,11 +27,11 @@ func TestScrubAndRemoveInBucket(t *testing.T) {
 	t.Cleanup(p.Kill)
 	run := func(code int, command string, parts ...string) string {
 		t.Helper()
-		return s.Prints(s.Program(s.Bin, append(strings.Fields(command), "--data-dir", s.Data)...), code, parts...)
+		return s.WantExit(s.Command(s.Bin, append(strings.Fields(command), "--data-dir", s.Data)...), code, parts...)
 	}
-	s.Want(p, "/example.com/m/@v/v1.0.0.zip", 200)
-	if !harness.Poll(time.Minute, func() bool {
-		return strings.Contains(s.Want(p, "/metrics", 200), "modmirror_bucket_unconfirmed_changes 0\n")
+	s.WantStatus(p, "/example.com/m/@v/v1.0.0.zip", 200)
+	if !harness.WaitUntil(time.Minute, func() bool {
+		return strings.Contains(s.WantStatus(p, "/metrics", 200), "modmirror_bucket_unconfirmed_changes 0\n")
 	}) {
 		t.Fatalf("the zip is not confirmed:\n%s", p.Output())
 	}

@@ -14,18 +14,18 @@ import (
 func TestNewNodePullsInBulk(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCluster(t, 3)
-	s.Run()
-	s.Voters(3)
+	s.StartNodes()
+	s.WaitVoters(3)
 	var urls []string
 	for _, n := range s.Nodes {
 		urls = append(urls, n.URL)
 	}
 	ms := stockRandom(s.Site, rand.New(rand.NewPCG(31, 32)), 24, urls...)
-	s.AllSame()
+	s.WaitInSync()
 	n := s.AddNode()
 	n.Extra = []string{"--log-level", "debug"}
-	s.Run(n)
-	s.AllSame()
+	s.StartNodes(n)
+	s.WaitInSync()
 	if !strings.Contains(n.Output(), "blobs pulled in bulk") {
 		t.Error("nothing came in bulk")
 	}

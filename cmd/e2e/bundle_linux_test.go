@@ -30,10 +30,11 @@ func TestBundlesCrossAnAirGap(t *testing.T) {
 			"require example.com/mid v1.0.0\nrequire example.com/base v1.1.0\n" +
 			"-- a.go --\npackage top\nimport \"example.com/base\"\nconst N = base.N\n")
 		g.Start()
-		g.export(0, "1.tar", g.Write("go.mod", first))
+		g.export(exitOK, "1.tar", g.Write("go.mod", first))
 		g.DB.Grow(700)
 		g.AddPublic("Later")
-		g.Has(g.export(0, "2.tar", g.Write("go.mod", second), "--platform=linux/amd64", "--since", g.file("1.tar")),
+		g.WantContains(g.export(exitOK, "2.tar", g.Write("go.mod", second), "--platform=linux/amd64",
+			"--since", g.file("1.tar")),
 			"toolchains: go1.99.0.linux-amd64")
 		g.Write("database.key", g.DB.Key())
 		harness.CrossAirGap(t, g.Dir)
@@ -49,21 +50,21 @@ func TestBundlesCrossAnAirGap(t *testing.T) {
 	}
 	t.Cleanup(inner.Kill)
 	goCommand := func(toolchain string, args ...string) *exec.Cmd {
-		cmd := s.Program("go", args...)
+		cmd := s.Command("go", args...)
 		cmd.Dir = filepath.Join(s.Dir, "app")
 		cmd.Env = append(cmd.Env, "GOPROXY="+inner.URL, "GOSUMDB="+database, "GOFLAGS=-mod=mod -modcacherw", "GOTOOLCHAIN="+toolchain)
 		return cmd
 	}
 	build := func(bundle, gomod, imports string) {
-		s.Prints(s.Importing(filepath.Join(medium, bundle), "--exporter-key", filepath.Join(medium, "exporter.key")), 0, " 0 left out")
+		s.WantExit(s.ImportCommand(filepath.Join(medium, bundle), "--exporter-key", filepath.Join(medium, "exporter.key")), 0, " 0 left out")
 		s.Write(filepath.Join(s.Dir, "app", "go.mod"), gomod)
 		s.Write(filepath.Join(s.Dir, "app", "app.go"), "package app\n"+imports+"import \"example.com/top\"\nconst N = top.N\n")
-		s.Prints(goCommand("local", "build", "."), 0)
-		s.Prints(goCommand("local", "list", "-m", "-u", "all"), 0, "example.com/base v1.1.0")
+		s.WantExit(goCommand("local", "build", "."), 0)
+		s.WantExit(goCommand("local", "list", "-m", "-u", "all"), 0, "example.com/base v1.1.0")
 	}
 	build("1.tar", first, "")
 	build("2.tar", second, "import _ \"example.com/Later\"\n")
 	if runtime.GOARCH == "amd64" {
-		s.Prints(goCommand("auto", "version"), 0, "go version go1.99.0 ")
+		s.WantExit(goCommand("auto", "version"), 0, "go version go1.99.0 ")
 	}
 }

@@ -30,7 +30,7 @@ func newAirGap(t *testing.T) airGap { return airGap{harness.NewCompany(t, 0)} }
 
 func (g airGap) dryRun(code int, args ...string) string {
 	g.T.Helper()
-	return g.run(code, append([]string{"import", "--dry-run", "--sumdb", g.DB.Key(), "--data-dir", g.file("none")}, args...)...)
+	return g.wantExit(code, append([]string{"import", "--dry-run", "--sumdb", g.DB.Key(), "--data-dir", g.file("none")}, args...)...)
 }
 
 // alter writes a copy of a bundle in which files have other bytes. If relist is set, the list of
@@ -82,13 +82,14 @@ func replacing(name string, with []byte) func(string, []byte) []byte {
 
 func zipOf(mv module.Version) string { return harness.ArtifactPath(mv, artifact.Zip) }
 
-// flag makes an advisory of the outer mirror refuse mv, and returns the file of the feed.
-func (g airGap) flag(outer *harness.Process, mv module.Version) string {
+// refuseByAdvisory makes an advisory of the outer mirror refuse mv, and returns the file of the
+// feed.
+func (g airGap) refuseByAdvisory(outer *harness.Process, mv module.Version) string {
 	g.T.Helper()
 	const advisory = `[{"id":"MAL-2030-1","affected":[{"package":{"ecosystem":"Go","name":%q},"versions":[%q]}]}]`
 	feed := g.Write("feed.json", fmt.Sprintf(advisory, mv.Path, mv.Version[1:]))
-	g.Does("policy", "apply", g.Write("policy.yaml", "rules: [{advisories: "+feed+"}]"), "--data-dir", g.Data)
-	g.Becomes(outer, zipOf(mv), http.StatusForbidden)
+	g.MustRun("policy", "apply", g.Write("policy.yaml", "rules: [{advisories: "+feed+"}]"), "--data-dir", g.Data)
+	g.WaitStatus(outer, zipOf(mv), http.StatusForbidden)
 	return feed
 }
 
@@ -105,46 +106,46 @@ func TestBundlesInAnyOrder(t *testing.T) {
 		mv := g.AddPublic(fmt.Sprint("m", i))
 		all, gomod = append(all, mv), gomod+"require "+mv.Path+" v1.0.0\n"
 		g.DB.Grow(5)
-		g.Want(outer, harness.ArtifactPath(mv, artifact.Mod), http.StatusOK)
-		g.Want(outer, zipOf(mv), http.StatusOK)
+		g.WantStatus(outer, harness.ArtifactPath(mv, artifact.Mod), http.StatusOK)
+		g.WantStatus(outer, zipOf(mv), http.StatusOK)
 		from := "--all"
 		if i > 0 {
 			from = "--since=" + g.file(fmt.Sprint(i-1, ".tar"))
 		}
-		g.Has(g.export(0, fmt.Sprint(i, ".tar"), from), "versions: 1,")
+		g.WantContains(g.export(exitOK, fmt.Sprint(i, ".tar"), from), "versions: 1,")
 	}
-	g.Run()
-	g.Voters(3)
-	load := func(code, node, i int) string {
-		return g.run(code, g.At(g.Nodes[node], "import", g.file(fmt.Sprint(i, ".tar")), g.keyFlag())...)
+	g.StartNodes()
+	g.WaitVoters(3)
+	importAt := func(wantCode int, n *harness.Node, bundle string) string {
+		return g.wantExit(wantCode, g.ArgsFor(n, "import", g.file(bundle), g.keyFlag())...)
 	}
-	g.Has(load(0, 0, 0), "1 imported")
-	g.Has(load(1, 0, 2), "1 imported", "this mirror has not imported it")
-	g.AllSame()
+	g.WantContains(importAt(exitOK, g.Nodes[0], "0.tar"), "1 imported")
+	g.WantContains(importAt(exitFailure, g.Nodes[0], "2.tar"), "1 imported", "this mirror has not imported it")
+	g.WaitInSync()
 	g.Nodes[0].Kill()
-	g.Sees(g.Nodes[1], "a leader that runs", func(v cluster.View) bool {
+	g.WaitView(g.Nodes[1], "a leader that runs", func(v cluster.View) bool {
 		return slices.ContainsFunc(v.Nodes, func(m cluster.MemberView) bool { return m.Leader && m.Name != g.Nodes[0].Name })
 	})
-	g.Has(load(0, 1, 1), "1 imported")
-	g.Has(load(0, 2, 2), "0 imported", "1 already stored")
-	g.Run(g.Nodes[0])
+	g.WantContains(importAt(exitOK, g.Nodes[1], "1.tar"), "1 imported")
+	g.WantContains(importAt(exitOK, g.Nodes[2], "2.tar"), "0 imported", "1 already stored")
+	g.StartNodes(g.Nodes[0])
 	for _, n := range g.Nodes {
 		for _, mv := range all {
-			g.Becomes(n.Process, "/cached-only/sumdb/"+harness.DatabaseName+"/lookup/"+mv.String(), http.StatusOK)
+			g.WaitStatus(n.Process, "/cached-only/sumdb/"+harness.DatabaseName+"/lookup/"+mv.String(), http.StatusOK)
 		}
 	}
 	if _, err := g.Download(g.Nodes[0].URL, gomod); err != nil {
 		t.Error(err)
 	}
 
-	g.flag(outer, all[0])
-	g.export(0, "3.tar", "--with-rules")
-	g.Sees(g.Nodes[1], "three nodes that run", func(v cluster.View) bool {
+	g.refuseByAdvisory(outer, all[0])
+	g.export(exitOK, "3.tar", "--with-rules")
+	g.WaitView(g.Nodes[1], "three nodes that run", func(v cluster.View) bool {
 		return !slices.ContainsFunc(v.Nodes, func(m cluster.MemberView) bool { return !m.Alive })
 	})
-	load(0, 1, 3)
+	importAt(exitOK, g.Nodes[1], "3.tar")
 	for _, n := range g.Nodes {
-		g.Says(n.Process, zipOf(all[0]), http.StatusForbidden, "MAL-2030-1")
+		g.WantResponse(n.Process, zipOf(all[0]), http.StatusForbidden, "MAL-2030-1")
 	}
 }
 
@@ -156,21 +157,21 @@ func TestBundleFromAnotherTree(t *testing.T) {
 	g.DB.Grow(600)
 	forked := g.DB.Fork(300)
 	first := g.Start()
-	g.export(0, "first.tar", g.AddPublic("first").String())
+	g.export(exitOK, "first.tar", g.AddPublic("first").String())
 	size, key := g.DB.Size(), harness.ReadFile(t, g.file("exporter.key"))
-	inner, load := g.inner("inner")
-	load(0, g.file("first.tar"), "--exporter-key", strings.TrimSpace(key))
+	inner, importBundle := g.startOffline("inner")
+	importBundle(exitOK, g.file("first.tar"), "--exporter-key", strings.TrimSpace(key))
 	first.Kill()
 
 	g.Data = g.file("second")
 	g.DB.Grow(1000)
 	late := g.AddPublic("late")
 	second := g.Start()
-	g.export(0, "gap.tar", old.String(), late.String())
-	g.Has(load(1, g.file("gap.tar"), g.keyFlag()), fmt.Sprint("--inner-tree ", size), "1 imported", "gap        "+late.String())
-	g.export(0, "joined.tar", late.String(), fmt.Sprint("--inner-tree=", size))
-	load(0, g.file("joined.tar"), g.keyFlag())
-	g.Want(inner, zipOf(late), http.StatusOK)
+	g.export(exitOK, "gap.tar", old.String(), late.String())
+	g.WantContains(importBundle(exitFailure, g.file("gap.tar"), g.keyFlag()), fmt.Sprint("--inner-tree ", size), "1 imported", "gap        "+late.String())
+	g.export(exitOK, "joined.tar", late.String(), fmt.Sprint("--inner-tree=", size))
+	importBundle(exitOK, g.file("joined.tar"), g.keyFlag())
+	g.WantStatus(inner, zipOf(late), http.StatusOK)
 	second.Kill()
 
 	g.Data, size = g.file("third"), g.DB.Size()
@@ -181,10 +182,10 @@ func TestBundleFromAnotherTree(t *testing.T) {
 	forked.Add(evil, zip, mod)
 	g.DB.AnswerAs(forked)
 	g.Start()
-	g.export(0, "fork.tar", evil.String(), fmt.Sprint("--inner-tree=", size))
-	g.Has(load(1, g.file("fork.tar"), g.keyFlag()), "two histories")
-	g.Want(inner, zipOf(evil), http.StatusNotFound)
-	g.Want(inner, "/sumdb/"+harness.DatabaseName+"/lookup/"+late.String(), http.StatusOK)
+	g.export(exitOK, "fork.tar", evil.String(), fmt.Sprint("--inner-tree=", size))
+	g.WantContains(importBundle(exitFailure, g.file("fork.tar"), g.keyFlag()), "two histories")
+	g.WantStatus(inner, zipOf(evil), http.StatusNotFound)
+	g.WantStatus(inner, "/sumdb/"+harness.DatabaseName+"/lookup/"+late.String(), http.StatusOK)
 }
 
 func TestDamagedBundle(t *testing.T) {
@@ -192,9 +193,9 @@ func TestDamagedBundle(t *testing.T) {
 	g := newAirGap(t)
 	a, b, z := g.AddPublic("a"), g.AddPublic("b"), g.AddPublic("z")
 	g.Start()
-	g.export(0, "good.tar", a.String(), b.String(), z.String())
-	g.Has(g.dryRun(0, g.file("good.tar"), g.keyFlag()), "3 verified")
-	inner, load := g.inner("inner")
+	g.export(exitOK, "good.tar", a.String(), b.String(), z.String())
+	g.WantContains(g.dryRun(exitOK, g.file("good.tar"), g.keyFlag()), "3 verified")
+	inner, importBundle := g.startOffline("inner")
 
 	good := harness.ReadFile(t, g.file("good.tar"))
 	otherZip := mirrortest.Zip(z, map[string]string{"go.mod": "module example.com/z\n", "evil.go": "package z\n"})
@@ -225,12 +226,12 @@ func TestDamagedBundle(t *testing.T) {
 	} {
 		t.Log(tt.name)
 		args := slices.DeleteFunc([]string{tt.file, tt.key}, func(s string) bool { return s == "" })
-		g.Has(g.dryRun(1, args...), tt.want)
-		g.Has(load(1, args...), tt.want)
-		g.Want(inner, zipOf(z), http.StatusNotFound)
+		g.WantContains(g.dryRun(exitFailure, args...), tt.want)
+		g.WantContains(importBundle(exitFailure, args...), tt.want)
+		g.WantStatus(inner, zipOf(z), http.StatusNotFound)
 	}
-	g.Want(inner, zipOf(b), http.StatusOK)
-	g.Has(load(0, g.file("good.tar"), g.keyFlag()), "1 imported", "2 already stored")
+	g.WantStatus(inner, zipOf(b), http.StatusOK)
+	g.WantContains(importBundle(exitOK, g.file("good.tar"), g.keyFlag()), "1 imported", "2 already stored")
 }
 
 // Private modules, infos and rules need the request at the export and the key at the import.
@@ -241,31 +242,32 @@ func TestBundleWithPrivateModulesAndRules(t *testing.T) {
 	entries := g.PrivateFlag()
 	outer := g.Start(entries)
 	all := []string{lib.String(), bad.String(), flawed.String(), secret.String()}
-	g.Has(g.export(1, "public.tar", all...), "left out "+secret.String()+": it is private")
-	g.Has(g.export(0, "public2.tar", "--all"), "versions: 3,")
+	g.WantContains(g.export(exitFailure, "public.tar", all...), "left out "+secret.String()+": it is private")
+	g.WantContains(g.export(exitOK, "public2.tar", "--all"), "versions: 3,")
 	if strings.Contains(harness.ReadFile(t, g.file("public.tar"))+harness.ReadFile(t, g.file("public2.tar")), harness.CompanyHost) {
 		t.Error("a bundle names a private module without --with-private")
 	}
-	g.Does("policy", "apply", g.Write("policy.yaml", "rules: [{deny: example.com/unrelated, reason: none}]"), "--data-dir", g.Data)
-	g.export(0, "old.tar", append(all, "--with-private", harness.CompanyHost, "--with-rules")...)
+	g.MustRun("policy", "apply", g.Write("policy.yaml", "rules: [{deny: example.com/unrelated, reason: none}]"), "--data-dir", g.Data)
+	g.export(exitOK, "old.tar", append(all, "--with-private", harness.CompanyHost, "--with-rules")...)
 
-	inner, load := g.inner("inner", entries, g.KeyFlag())
-	g.Has(load(1, g.file("old.tar")), "3 imported", "unsigned   "+secret.String(), "4 .info files, 4 version lists, the rules")
-	g.Want(inner, zipOf(secret), http.StatusNotFound)
-	_, key, _ := strings.Cut(g.export(0, "next.tar", "--since", g.file("old.tar")), "\nimport with")
-	g.Has(load(0, g.file("next.tar")), "0 imported")
-	g.Has(load(1, g.file("next.tar"), "--exporter-key", g.Write("line.key", "import with"+key)), "gap        bundle")
-	load(0, g.file("old.tar"), g.file("next.tar"), g.keyFlag())
-	load(0, g.file("next.tar"), g.keyFlag())
+	inner, importBundle := g.startOffline("inner", entries, g.KeyFlag())
+	g.WantContains(importBundle(exitFailure, g.file("old.tar")), "3 imported", "unsigned   "+secret.String(), "4 .info files, 4 version lists, the rules")
+	g.WantStatus(inner, zipOf(secret), http.StatusNotFound)
+	_, key, _ := strings.Cut(g.export(exitOK, "next.tar", "--since", g.file("old.tar")), "\nimport with")
+	g.WantContains(importBundle(exitOK, g.file("next.tar")), "0 imported")
+	g.WantContains(importBundle(exitFailure, g.file("next.tar"),
+		"--exporter-key", g.Write("line.key", "import with"+key)), "gap        bundle")
+	importBundle(exitOK, g.file("old.tar"), g.file("next.tar"), g.keyFlag())
+	importBundle(exitOK, g.file("next.tar"), g.keyFlag())
 	if err := g.Laptop(inner.URL, []module.Version{lib, secret}).Download(); err != nil {
 		t.Errorf("with the own checksum database of the inner mirror: %v", err)
 	}
 	info := harness.ArtifactPath(lib, artifact.Info)
-	g.Says(inner, info, http.StatusOK, g.Want(outer, info, http.StatusOK))
+	g.WantResponse(inner, info, http.StatusOK, g.WantStatus(outer, info, http.StatusOK))
 
-	feed := g.flag(outer, flawed)
-	g.Does("remove", bad.String(), "--reason", "leaks a key", "--yes", "--data-dir", g.Data)
-	g.Has(g.export(1, "new.tar", "--with-rules", g.Write("list", bad.Path+" v1.0.0\n"+flawed.Path+" v1.0.0\n")), "leaks a key", "MAL-2030-1")
+	feed := g.refuseByAdvisory(outer, flawed)
+	g.MustRun("remove", bad.String(), "--reason", "leaks a key", "--yes", "--data-dir", g.Data)
+	g.WantContains(g.export(exitFailure, "new.tar", "--with-rules", g.Write("list", bad.Path+" v1.0.0\n"+flawed.Path+" v1.0.0\n")), "leaks a key", "MAL-2030-1")
 	if strings.Contains(harness.ReadFile(t, g.file("new.tar")), ".zip") {
 		t.Error("a bundle has a zip that the mirror refuses")
 	}
@@ -275,15 +277,16 @@ func TestBundleWithPrivateModulesAndRules(t *testing.T) {
 	if err := os.Remove(feed); err != nil {
 		t.Fatal(err)
 	}
-	g.Has(load(0, g.file("new.tar"), g.keyFlag()), "rules: adopted")
-	g.Has(load(1, g.file("old.tar"), g.keyFlag()), "rules: older", "refused    "+bad.String())
-	g.Says(inner, zipOf(flawed), http.StatusForbidden, "MAL-2030-1")
-	g.Says(inner, zipOf(bad), http.StatusForbidden, "leaks a key")
+	g.WantContains(importBundle(exitOK, g.file("new.tar"), g.keyFlag()), "rules: adopted")
+	g.WantContains(importBundle(exitFailure, g.file("old.tar"), g.keyFlag()), "rules: older",
+		"refused    "+bad.String())
+	g.WantResponse(inner, zipOf(flawed), http.StatusForbidden, "MAL-2030-1")
+	g.WantResponse(inner, zipOf(bad), http.StatusForbidden, "leaks a key")
 
 	// An empty mirror still takes the go.mod of a refused version, which other builds may need.
-	empty, load := g.inner("empty")
-	load(0, g.file("new.tar"), g.keyFlag())
-	g.Want(empty, harness.ArtifactPath(bad, artifact.Mod), http.StatusOK)
+	empty, importBundle := g.startOffline("empty")
+	importBundle(exitOK, g.file("new.tar"), g.keyFlag())
+	g.WantStatus(empty, harness.ArtifactPath(bad, artifact.Mod), http.StatusOK)
 }
 
 // The first content of a private version is permanent, and a public one never becomes that content.
@@ -293,21 +296,21 @@ func TestBundleContradictsPrivateLog(t *testing.T) {
 	secret, entries := g.AddPrivate("open/secret"), g.PrivateFlag()
 	closed := g.AddPrivate("closed")
 	first := g.Start(entries, "--require-login")
-	g.export(0, "first.tar", secret.String(), closed.String(), "--with-private=*")
-	inner, load := g.inner("inner", entries)
-	g.Has(load(0, g.file("first.tar"), g.keyFlag()), "private: 2")
-	g.Want(inner, zipOf(closed), http.StatusUnauthorized)
-	want := g.Want(inner, zipOf(secret), http.StatusOK)
+	g.export(exitOK, "first.tar", secret.String(), closed.String(), "--with-private=*")
+	inner, importBundle := g.startOffline("inner", entries)
+	g.WantContains(importBundle(exitOK, g.file("first.tar"), g.keyFlag()), "private: 2")
+	g.WantStatus(inner, zipOf(closed), http.StatusUnauthorized)
+	want := g.WantStatus(inner, zipOf(secret), http.StatusOK)
 	first.Kill()
 
 	g.Data = g.file("second")
 	g.Vault.Add(harness.CompanyArchive(secret.Path) + "-- b.go --\npackage a\n")
 	stranger := g.Add(harness.CompanyArchive(harness.CompanyHost + "/open/stranger"))
 	g.Start("--config", g.Write("second.yaml", fmt.Sprintf("private: [{match: %s, upstream: %q}]", secret.Path, g.Vault.URL())))
-	g.export(0, "second.tar", secret.String(), stranger.String(), "--with-private=*")
-	g.Has(load(1, g.file("second.tar"), g.keyFlag()), "differs    "+secret.String(), "private in this mirror, and public in the bundle")
-	g.Says(inner, zipOf(secret), http.StatusOK, want)
-	g.Want(inner, zipOf(stranger), http.StatusNotFound)
+	g.export(exitOK, "second.tar", secret.String(), stranger.String(), "--with-private=*")
+	g.WantContains(importBundle(exitFailure, g.file("second.tar"), g.keyFlag()), "differs    "+secret.String(), "private in this mirror, and public in the bundle")
+	g.WantResponse(inner, zipOf(secret), http.StatusOK, want)
+	g.WantStatus(inner, zipOf(stranger), http.StatusNotFound)
 }
 
 func TestSplitAndEncryptedBundle(t *testing.T) {
@@ -324,11 +327,11 @@ func TestSplitAndEncryptedBundle(t *testing.T) {
 		args = append(args, g.Add(fmt.Sprintf("%s-- data --\n%x\n", harness.CompanyArchive(fmt.Sprint("example.com/big", i)), noise)).String())
 	}
 	g.Start()
-	g.Has(g.export(1, "small.tar", append(args, "--split=100KB")...), "raise --split")
-	id := regexp.MustCompile(`--since (\S+)`).FindStringSubmatch(g.export(0, "b.tar.age", args...))[1]
-	g.Has(g.export(2, "b-1of3.tar.age", "--all"), "exists")
-	g.Has(g.export(2, "next.tar", "--since", g.file("b-1of3.tar.age")), "it is encrypted")
-	g.Has(g.export(0, "next.tar", "--since", id), "versions: 0,")
+	g.WantContains(g.export(exitFailure, "small.tar", append(args, "--split=100KB")...), "raise --split")
+	id := regexp.MustCompile(`--since (\S+)`).FindStringSubmatch(g.export(exitOK, "b.tar.age", args...))[1]
+	g.WantContains(g.export(exitUsage, "b-1of3.tar.age", "--all"), "exists")
+	g.WantContains(g.export(exitUsage, "next.tar", "--since", g.file("b-1of3.tar.age")), "it is encrypted")
+	g.WantContains(g.export(exitOK, "next.tar", "--since", id), "versions: 0,")
 	parts, _ := filepath.Glob(g.file("b-?of3.tar.age"))
 	for _, part := range parts {
 		if text := harness.ReadFile(t, part); len(text) > 150_000 || strings.Contains(text, "example.com") {
@@ -336,13 +339,13 @@ func TestSplitAndEncryptedBundle(t *testing.T) {
 		}
 	}
 	keys := []string{g.keyFlag(), "--identity", g.Write("identity", identity.String())}
-	g.Has(g.dryRun(2, parts[0]), "--identity")
-	g.Has(g.dryRun(0, append(keys, parts...)...), "3 verified")
-	_, load := g.inner("inner")
-	g.Has(load(1, append(keys, parts[2], parts[0])...), "2 imported", "still missing: 2")
-	g.Has(load(0, append(keys, parts[1], g.file("next.tar"))...), "1 imported")
+	g.WantContains(g.dryRun(exitUsage, parts[0]), "--identity")
+	g.WantContains(g.dryRun(exitOK, append(keys, parts...)...), "3 verified")
+	_, importBundle := g.startOffline("inner")
+	g.WantContains(importBundle(exitFailure, append(keys, parts[2], parts[0])...), "2 imported", "still missing: 2")
+	g.WantContains(importBundle(exitOK, append(keys, parts[1], g.file("next.tar"))...), "1 imported")
 	whole := harness.ReadFile(t, parts[0])
-	g.Has(g.dryRun(1, append(keys, g.Write("cut", whole[:len(whole)-10]))...), "cut short")
+	g.WantContains(g.dryRun(exitFailure, append(keys, g.Write("cut", whole[:len(whole)-10]))...), "cut short")
 }
 
 // The inner mirror offers no retracted version, although it lacks the version that retracts.
@@ -355,26 +358,27 @@ func TestBundleListsAndWishes(t *testing.T) {
 	}
 	g.Add(path + "@v1.2.0\n-- go.mod --\nmodule " + path + "\nretract v1.1.0\n")
 	g.Start()
-	g.Has(g.export(0, "b.tar", path+"@v1.0.0", path+"@v1.1.0"), "versions: 3, of which 0 private and 1 without a zip")
-	inner, load := g.inner("inner")
-	load(0, g.file("b.tar"), g.keyFlag())
-	if list := g.Want(inner, "/"+path+"/@v/list", http.StatusOK); list != "v1.0.0\n" {
+	g.WantContains(g.export(exitOK, "b.tar", path+"@v1.0.0", path+"@v1.1.0"),
+		"versions: 3, of which 0 private and 1 without a zip")
+	inner, importBundle := g.startOffline("inner")
+	importBundle(exitOK, g.file("b.tar"), g.keyFlag())
+	if list := g.WantStatus(inner, "/"+path+"/@v/list", http.StatusOK); list != "v1.0.0\n" {
 		t.Errorf("the list is %q, want only v1.0.0", list)
 	}
 
 	// What a client asks for in vain comes with the next bundle. An empty list is no error.
-	wanted := func() string { return g.Write("wanted.txt", g.Does("wanted", "--data-dir", g.file("inner"))) }
-	g.export(0, "c.tar", g.Write("wanted.txt", "# nothing\n"), "--since", g.file("b.tar"))
+	wanted := func() string { return g.Write("wanted.txt", g.MustRun("wanted", "--data-dir", g.file("inner"))) }
+	g.export(exitOK, "c.tar", g.Write("wanted.txt", "# nothing\n"), "--since", g.file("b.tar"))
 	missing := g.AddPublic("missing")
-	g.Want(inner, zipOf(missing), http.StatusNotFound)
+	g.WantStatus(inner, zipOf(missing), http.StatusNotFound)
 	tool := g.AddPublic("tool") // "go install" asks for the list of a package's path
-	g.Want(inner, "/"+tool.Path+"/cmd/gen/@v/list", http.StatusNotFound)
-	g.Await("the requests in the list", func() bool {
+	g.WantStatus(inner, "/"+tool.Path+"/cmd/gen/@v/list", http.StatusNotFound)
+	g.WaitFor("the requests in the list", func() bool {
 		list := harness.ReadFile(t, wanted())
 		return strings.Contains(list, missing.Path) && strings.Contains(list, tool.Path+"/cmd/gen/...@latest")
 	}, wanted)
-	g.export(0, "d.tar", wanted(), "--since", g.file("b.tar"))
-	load(0, g.file("d.tar"), g.keyFlag())
-	g.Want(inner, zipOf(missing), http.StatusOK)
-	g.Want(inner, zipOf(tool), http.StatusOK)
+	g.export(exitOK, "d.tar", wanted(), "--since", g.file("b.tar"))
+	importBundle(exitOK, g.file("d.tar"), g.keyFlag())
+	g.WantStatus(inner, zipOf(missing), http.StatusOK)
+	g.WantStatus(inner, zipOf(tool), http.StatusOK)
 }

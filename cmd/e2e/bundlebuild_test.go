@@ -24,28 +24,28 @@ func TestBundleOfTool(t *testing.T) {
 		"-- cmd/gen/m.go --\npackage main\nimport _ %[3]q\nfunc main() {}\n", tool, svc, lib))
 
 	removed, outer := tagOf(lib, 0), g.Start(g.PrivateFlag())
-	g.Want(outer, zipAt(removed), http.StatusOK)
-	g.run(0, "remove", removed.String(), "--reason", "a secret", "--yes", "--data-dir", g.Data)
+	g.WantStatus(outer, zipAt(removed), http.StatusOK)
+	g.wantExit(0, "remove", removed.String(), "--reason", "a secret", "--yes", "--data-dir", g.Data)
 
 	for _, query := range []string{"v1.0.0", "v1", "latest"} {
-		g.Has(g.export(0, query, tool+"/cmd/gen@"+query, "--with-private", "*", "--with-rules"), "versions: 5, of which 4 private and 2 without")
+		g.WantContains(g.export(exitOK, query, tool+"/cmd/gen@"+query, "--with-private", "*", "--with-rules"), "versions: 5, of which 4 private and 2 without")
 	}
-	g.Has(g.export(1, "typo", tool+"/cmd/gem@v1.0.0"), "has no directory cmd/gem")
+	g.WantContains(g.export(exitFailure, "typo", tool+"/cmd/gem@v1.0.0"), "has no directory cmd/gem")
 
-	inner, importBundle := g.inner("inner", g.PrivateFlag())
-	g.run(0, "import", g.file("latest"), g.keyFlag(), "--dry-run", "--sumdb", g.DB.Key())
-	importBundle(0, g.file("latest"), g.keyFlag())
+	inner, importBundle := g.startOffline("inner", g.PrivateFlag())
+	g.wantExit(0, "import", g.file("latest"), g.keyFlag(), "--dry-run", "--sumdb", g.DB.Key())
+	importBundle(exitOK, g.file("latest"), g.keyFlag())
 	laptop := g.Laptop(inner.URL, nil, "GOSUMDB="+g.DB.Key(), "GONOSUMDB="+harness.CompanyHost)
 	if err := laptop.Run("install -n "+tool+"/cmd/gen@latest", ""); err != nil {
 		t.Error(err)
 	}
-	g.Want(inner, zipAt(removed), http.StatusForbidden)
+	g.WantStatus(inner, zipAt(removed), http.StatusForbidden)
 
-	g.run(0, "remove", removed.String(), "--reason", "a mistake", "--undo", "--data-dir", g.Data)
-	g.export(0, "undone", removed.String(), "--with-private", "*", "--with-rules")
-	importBundle(0, g.file("undone"), g.keyFlag())
-	g.Want(inner, zipAt(removed), http.StatusOK)
-	if list := g.Want(inner, "/"+lib+"/@v/list", http.StatusOK); list != "v1.1.0\n" {
+	g.wantExit(0, "remove", removed.String(), "--reason", "a mistake", "--undo", "--data-dir", g.Data)
+	g.export(exitOK, "undone", removed.String(), "--with-private", "*", "--with-rules")
+	importBundle(exitOK, g.file("undone"), g.keyFlag())
+	g.WantStatus(inner, zipAt(removed), http.StatusOK)
+	if list := g.WantStatus(inner, "/"+lib+"/@v/list", http.StatusOK); list != "v1.1.0\n" {
 		t.Errorf("the list inside is %q", list)
 	}
 }

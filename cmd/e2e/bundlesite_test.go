@@ -7,14 +7,22 @@ import (
 	"modmirror/cmd/e2e/harness"
 )
 
+// The exit codes that a test expects of an export or import.
+const (
+	exitOK      = 0
+	exitFailure = 1
+	exitUsage   = 2
+)
+
 // airGap is a company whose single mirror exports. Its nodes, if any, are an offline cluster.
 type airGap struct{ *harness.Company }
 
 func (g airGap) file(name string) string { return filepath.Join(g.Dir, name) }
 
-func (g airGap) run(code int, args ...string) string {
+// wantExit runs a modmirror command that must exit with code, and returns its output.
+func (g airGap) wantExit(code int, args ...string) string {
 	g.T.Helper()
-	out, got := g.Site.Command(args...)
+	out, got := g.Site.RunWithExitCode(args...)
 	if got != code {
 		g.T.Fatalf("modmirror %s: exit code %d, want %d\n%s", strings.Join(args, " "), got, code, out)
 	}
@@ -24,7 +32,7 @@ func (g airGap) run(code int, args ...string) string {
 // export writes a bundle, and the file exporter.key.
 func (g airGap) export(code int, name string, args ...string) string {
 	g.T.Helper()
-	out := g.run(code, append([]string{"export", g.file(name), "--data-dir", g.Data}, args...)...)
+	out := g.wantExit(code, append([]string{"export", g.file(name), "--data-dir", g.Data}, args...)...)
 	if _, key, ok := strings.Cut(out, "--exporter-key "); ok {
 		g.Write("exporter.key", key)
 	}
@@ -33,8 +41,8 @@ func (g airGap) export(code int, name string, args ...string) string {
 
 func (g airGap) keyFlag() string { return "--exporter-key=" + g.file("exporter.key") }
 
-// inner starts an offline mirror, and returns the function that imports into it.
-func (g airGap) inner(name string, flags ...string) (*harness.Process, func(code int, args ...string) string) {
+// startOffline starts an offline mirror, and returns the function that imports into it.
+func (g airGap) startOffline(name string, flags ...string) (*harness.Process, func(code int, args ...string) string) {
 	g.T.Helper()
 	flags = append(flags, "--offline", "--data-dir", g.file(name), "--sumdb", g.DB.Key())
 	p, err := harness.StartProcess(g.Bin, g.Dir, g.file(name+".log"), g.Env(), flags)
@@ -44,6 +52,6 @@ func (g airGap) inner(name string, flags ...string) (*harness.Process, func(code
 	g.T.Cleanup(p.Kill)
 	return p, func(code int, args ...string) string {
 		g.T.Helper()
-		return g.run(code, append([]string{"import", "--data-dir", g.file(name)}, args...)...)
+		return g.wantExit(code, append([]string{"import", "--data-dir", g.file(name)}, args...)...)
 	}
 }

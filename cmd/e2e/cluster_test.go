@@ -18,8 +18,8 @@ import (
 func TestClusterServesWithoutUpstreamAndFirstNode(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCluster(t, 3)
-	s.Load()
-	s.Run()
+	s.AddTestModules()
+	s.StartNodes()
 	first := s.Nodes[0]
 	sum, err := s.Download(first.URL, harness.App)
 	if err != nil {
@@ -32,8 +32,8 @@ func TestClusterServesWithoutUpstreamAndFirstNode(t *testing.T) {
 	first.Kill()
 	for _, n := range s.Nodes[1:] {
 		// If the first node was the leader, its last entries may wait for the election.
-		s.Becomes(n.Process, "/example.com/hello/@v/v1.0.0.zip", 200)
-		s.Becomes(n.Process, "/example.com/quote/@v/v1.2.0.zip", 200)
+		s.WaitStatus(n.Process, "/example.com/hello/@v/v1.0.0.zip", 200)
+		s.WaitStatus(n.Process, "/example.com/quote/@v/v1.2.0.zip", 200)
 		again, err := s.Download(n.URL, harness.App)
 		if err != nil {
 			t.Errorf("through %s: %v", n.Name, err)
@@ -48,15 +48,15 @@ func TestClusterServesWithoutUpstreamAndFirstNode(t *testing.T) {
 func TestBuildsGoOnWhileLeadersDie(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCluster(t, 3)
-	s.Load()
+	s.AddTestModules()
 	r := rand.New(rand.NewPCG(1, 2))
 	var mods []module.Version
 	for i := range 40 {
 		mods = append(mods, s.AddRandom(r, fmt.Sprintf("example.com/kill%d", i)))
 	}
-	s.Run()
-	s.Voters(3)
-	front := httptest.NewServer(s.Balance())
+	s.StartNodes()
+	s.WaitVoters(3)
+	front := httptest.NewServer(s.NewBalancer())
 	defer front.Close()
 	ended := make(chan error, 1)
 	var stop atomic.Bool
@@ -74,15 +74,15 @@ func TestBuildsGoOnWhileLeadersDie(t *testing.T) {
 	}()
 	for range 3 {
 		before := builds.Load()
-		lead := s.Leader()
+		lead := s.WaitLeader()
 		lead.Kill()
-		s.Await("a build without "+lead.Name, func() bool { return builds.Load() > before || len(ended) > 0 }, lead.Output)
-		s.Run(lead)
-		s.Voters(3)
+		s.WaitFor("a build without "+lead.Name, func() bool { return builds.Load() > before || len(ended) > 0 }, lead.Output)
+		s.StartNodes(lead)
+		s.WaitVoters(3)
 	}
 	stop.Store(true)
 	if err := <-ended; err != nil {
 		t.Fatal(err)
 	}
-	s.AllSame()
+	s.WaitInSync()
 }

@@ -28,33 +28,33 @@ import (
 func TestMembersChange(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCluster(t, 3)
-	s.Load()
-	s.Run()
+	s.AddTestModules()
+	s.StartNodes()
 	if _, err := s.Download(s.Nodes[0].URL, harness.App); err != nil {
 		t.Fatal(err)
 	}
-	s.Voters(3)
+	s.WaitVoters(3)
 	n4 := s.AddNode()
-	s.Run(n4)
+	s.StartNodes(n4)
 	for _, n := range s.Nodes {
-		s.Sees(n, "a fourth member that holds everything", func(v cluster.View) bool {
+		s.WaitView(n, "a fourth member that holds everything", func(v cluster.View) bool {
 			m, err := client.FindMember(v, "n4")
 			return err == nil && !m.Voter && m.Alive && m.Missing == 0 && m.Blobs == v.Seq && v.Seq > 0
 		})
 	}
 	first := s.Nodes[0]
-	out, err := s.Command(first, "promote", "n4", "--yes")
+	out, err := s.RunClusterCommand(first, "promote", "n4", "--yes")
 	if err != nil || !strings.Contains(out, "4 voters, 4 alive; the quorum is 3: 1 more may fail") || !strings.Contains(out, "even number") {
 		t.Fatalf("promote: %v\n%s", err, out)
 	}
-	s.Voters(4)
-	if out, err := s.Command(first, "demote", "n4", "--yes"); err != nil {
+	s.WaitVoters(4)
+	if out, err := s.RunClusterCommand(first, "demote", "n4", "--yes"); err != nil {
 		t.Fatalf("demote: %v\n%s", err, out)
 	}
-	s.Voters(3)
+	s.WaitVoters(3)
 	// The last status of n4 can be from the time before it was ready.
-	s.Sees(first, "view without problems", func(v cluster.View) bool { return len(v.Problems) == 0 })
-	if out, err := s.Command(first, "status"); err != nil || !strings.Contains(out, "demoted") {
+	s.WaitView(first, "view without problems", func(v cluster.View) bool { return len(v.Problems) == 0 })
+	if out, err := s.RunClusterCommand(first, "status"); err != nil || !strings.Contains(out, "demoted") {
 		t.Errorf("status with a demoted member: %v\n%s", err, out)
 	}
 	// The outage begins only now, because status fails while a node reports a silent upstream.
@@ -62,33 +62,34 @@ func TestMembersChange(t *testing.T) {
 	if _, err := s.Download(n4.URL, harness.App); err != nil {
 		t.Errorf("through the new node, without upstream: %v", err)
 	}
-	if out, err := s.Command(first, "remove", "n4"); err == nil || !strings.Contains(out, `type "remove" to continue`) || !strings.Contains(out, "nothing is changed") {
+	if out, err := s.RunClusterCommand(first, "remove", "n4"); err == nil || !strings.Contains(out, `type "remove" to continue`) || !strings.Contains(out, "nothing is changed") {
 		t.Errorf("remove without a yes: %v\n%s", err, out)
 	}
-	if out, err := s.Command(first, "remove", "n4", "--yes"); err != nil {
+	if out, err := s.RunClusterCommand(first, "remove", "n4", "--yes"); err != nil {
 		t.Fatalf("remove: %v\n%s", err, out)
 	}
-	s.Sees(first, "three members", func(v cluster.View) bool { return len(v.Nodes) == 3 })
+	s.WaitView(first, "three members", func(v cluster.View) bool { return len(v.Nodes) == 3 })
 	// The node learns it from its Raft log or from its peers' refusals, and the sentences end differently.
 	const removed = "was removed from"
-	s.Await("n4 to say that it was removed", func() bool { return strings.Contains(n4.Output(), removed) }, n4.Output)
-	wantUnready(s, n4, removed)
+	s.WaitFor("n4 to say that it was removed", func() bool { return strings.Contains(n4.Output(), removed) }, n4.Output)
+	waitUnready(s, n4, removed)
 	if strings.Contains(n4.Output(), "verification failed") {
 		t.Errorf("the removed node speaks of artifacts:\n%s", harness.Tail(n4.Output(), 1000))
 	}
 
 	s.Nodes[2].Kill() // two of three nodes are left, so none may be removed
-	if out, err := s.Command(first, "promote", "n2"); err == nil || !strings.Contains(out, "is already a voter") {
+	if out, err := s.RunClusterCommand(first, "promote", "n2"); err == nil ||
+		!strings.Contains(out, "is already a voter") {
 		t.Errorf("promote of a voter: %v\n%s", err, out)
 	}
-	v := s.Sees(first, "a dead voter, and a leader", func(v cluster.View) bool {
+	v := s.WaitView(first, "a dead voter, and a leader", func(v cluster.View) bool {
 		return v.Quorum() == cluster.Quorum{Voters: 3, Alive: 2} && v.Leader != "" && v.NameOf(v.Leader) != "n3"
 	})
 	follower := "n1"
 	if v.NameOf(v.Leader) == follower {
 		follower = "n2"
 	}
-	if out, err := s.Command(first, "demote", follower, "--yes"); err == nil || !strings.Contains(out, "would leave no quorum") {
+	if out, err := s.RunClusterCommand(first, "demote", follower, "--yes"); err == nil || !strings.Contains(out, "would leave no quorum") {
 		t.Errorf("demote that ends the quorum: %v\n%s", err, out)
 	}
 }
@@ -98,28 +99,28 @@ func TestMembersChange(t *testing.T) {
 func TestWipedNodeIsReplaced(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCluster(t, 3)
-	s.Load()
-	s.Run()
+	s.AddTestModules()
+	s.StartNodes()
 	if _, err := s.Download(s.Nodes[0].URL, harness.App); err != nil {
 		t.Fatal(err)
 	}
-	s.Voters(3)
+	s.WaitVoters(3)
 	first, lost := s.Nodes[0], s.Nodes[2]
 	lost.Kill()
 	if err := os.RemoveAll(lost.Dir); err != nil {
 		t.Fatal(err)
 	}
 	s.Launch(lost)
-	s.Await("the wiped node to be refused", func() bool { return strings.Contains(lost.Output(), "belongs to another data directory") }, lost.Output)
-	s.Sees(first, "three members of which one is dead", func(v cluster.View) bool {
+	s.WaitFor("the wiped node to be refused", func() bool { return strings.Contains(lost.Output(), "belongs to another data directory") }, lost.Output)
+	s.WaitView(first, "three members of which one is dead", func(v cluster.View) bool {
 		return len(v.Nodes) == 3 && v.Quorum() == cluster.Quorum{Voters: 3, Alive: 2} && v.Leader != "" && v.NameOf(v.Leader) != lost.Name
 	})
-	if out, err := s.Command(first, "remove", "n3", "--yes"); err != nil {
+	if out, err := s.RunClusterCommand(first, "remove", "n3", "--yes"); err != nil {
 		t.Fatalf("remove: %v\n%s", err, out)
 	}
 	lost.Kill()
-	s.Run(lost)
-	s.Voters(3)
+	s.StartNodes(lost)
+	s.WaitVoters(3)
 	s.Upstream.Down(true)
 	first.Kill()
 	if _, err := s.Download(lost.URL, harness.App); err != nil {
@@ -131,19 +132,19 @@ func TestWipedNodeIsReplaced(t *testing.T) {
 func TestStrangersAreRefused(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCluster(t, 3)
-	s.Load()
-	s.Run()
-	s.Voters(3)
+	s.AddTestModules()
+	s.StartNodes()
+	s.WaitVoters(3)
 	stranger := s.AddNode()
 	stranger.Token = s.NewToken("other-token")
 	s.Launch(stranger)
-	s.Await("another token to be refused", func() bool { return strings.Contains(stranger.Output(), "cluster token") }, stranger.Output)
+	s.WaitFor("another token to be refused", func() bool { return strings.Contains(stranger.Output(), "cluster token") }, stranger.Output)
 	stranger.Kill()
-	if out, err := s.Command(s.Nodes[0], "members"); err != nil || strings.Contains(out, stranger.Name) {
+	if out, err := s.RunClusterCommand(s.Nodes[0], "members"); err != nil || strings.Contains(out, stranger.Name) {
 		t.Errorf("members: %v\n%s", err, out)
 	}
 	s.Token, stranger.Token = stranger.Token, ""
-	if out, err := s.Command(s.Nodes[0], "members"); err == nil || !strings.Contains(out, "cluster token") {
+	if out, err := s.RunClusterCommand(s.Nodes[0], "members"); err == nil || !strings.Contains(out, "cluster token") {
 		t.Errorf("a command with another token: %v\n%s", err, out)
 	}
 }
@@ -152,26 +153,26 @@ func TestStrangersAreRefused(t *testing.T) {
 func TestCloneIsRefused(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCluster(t, 3)
-	s.Load()
-	s.Run()
-	s.Voters(3)
+	s.AddTestModules()
+	s.StartNodes()
+	s.WaitVoters(3)
 	original := s.Nodes[1]
 	clone := cloneOf(s, original)
 	s.Launch(clone)
-	s.Await("the clone to be refused", func() bool {
+	s.WaitFor("the clone to be refused", func() bool {
 		return strings.Contains(clone.Output(), "this node is no longer a member of its cluster")
 	}, clone.Output)
 	if err := original.Stop(time.Minute); err != nil { // the clone still runs, and must not be taken for the original
 		t.Fatal(err)
 	}
-	s.Sees(s.Nodes[0], "that the original is away", func(v cluster.View) bool {
+	s.WaitView(s.Nodes[0], "that the original is away", func(v cluster.View) bool {
 		m, err := client.FindMember(v, original.Name)
 		return err == nil && !m.Alive
 	})
-	s.Run(original)
-	s.Sees(original, "place for the original", func(v cluster.View) bool { return v.Quorum() == cluster.Quorum{Voters: 3, Alive: 3} && v.Leader != "" })
+	s.StartNodes(original)
+	s.WaitView(original, "place for the original", func(v cluster.View) bool { return v.Quorum() == cluster.Quorum{Voters: 3, Alive: 3} && v.Leader != "" })
 	clone.Kill()
-	s.Voters(3)
+	s.WaitVoters(3)
 	if _, err := s.Download(original.URL, harness.App); err != nil {
 		t.Errorf("through the original: %v", err)
 	}
@@ -185,10 +186,10 @@ func TestJoinIsResumed(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := harness.NewCluster(t, 3)
-			s.Load()
-			s.Run()
-			s.Voters(3)
-			lead := s.Leader()
+			s.AddTestModules()
+			s.StartNodes()
+			s.WaitVoters(3)
+			lead := s.WaitLeader()
 			stays := s.Nodes[slices.IndexFunc(s.Nodes, func(n *harness.Node) bool { return (n == lead) == leaderStays })]
 			others := slices.DeleteFunc(slices.Clone(s.Nodes), func(n *harness.Node) bool { return n == stays })
 			for _, n := range others {
@@ -196,12 +197,12 @@ func TestJoinIsResumed(t *testing.T) {
 			}
 			n4 := s.AddNode()
 			s.Launch(n4)
-			s.Await("n4 to ask in vain", func() bool { return strings.Contains(n4.Output(), "cannot join the cluster yet") }, n4.Output)
+			s.WaitFor("n4 to ask in vain", func() bool { return strings.Contains(n4.Output(), "cannot join the cluster yet") }, n4.Output)
 			n4.Kill()
 			stays.Kill()
-			s.Run(others...)
-			s.Run(stays, n4)
-			s.Sees(others[0], "a fourth member", func(v cluster.View) bool { return len(v.Nodes) == 4 })
+			s.StartNodes(others...)
+			s.StartNodes(stays, n4)
+			s.WaitView(others[0], "a fourth member", func(v cluster.View) bool { return len(v.Nodes) == 4 })
 		})
 	}
 }
@@ -210,10 +211,10 @@ func TestJoinIsResumed(t *testing.T) {
 func TestFoundingIsResumed(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCluster(t, 3)
-	s.Load()
-	s.Run()
-	s.Voters(3)
-	first := s.Leader()
+	s.AddTestModules()
+	s.StartNodes()
+	s.WaitVoters(3)
+	first := s.WaitLeader()
 	for _, n := range s.Nodes {
 		n.Kill()
 	}
@@ -222,8 +223,8 @@ func TestFoundingIsResumed(t *testing.T) {
 			forgetAll(t, n.Dir)
 		}
 	}
-	s.Run()
-	s.Voters(3)
+	s.StartNodes()
+	s.WaitVoters(3)
 }
 
 // forgetAll resets a data directory to its state before a leader's first message: an empty log.
@@ -264,7 +265,7 @@ func forgetAll(t *testing.T, dir string) {
 func TestRemovalWaitsForBlobs(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCluster(t, 3)
-	s.Load()
+	s.AddTestModules()
 	data := make([]byte, 3<<20) // larger than the burst of a rate limit
 	_, _ = mathrand.NewChaCha8([32]byte{7}).Read(data)
 	m := module.Version{Path: "example.com/large", Version: "v1.0.0"}
@@ -272,9 +273,9 @@ func TestRemovalWaitsForBlobs(t *testing.T) {
 	s.Upstream.AddZip(m, mirrortest.Zip(m, map[string]string{"go.mod": mod, "data.bin": string(data)}), []byte(mod), nil)
 	zipSum, modSum := s.Upstream.Sums(m)
 	s.DB.Add(m, zipSum, modSum)
-	s.Run()
-	s.Voters(3)
-	lead := s.Leader()
+	s.StartNodes()
+	s.WaitVoters(3)
+	lead := s.WaitLeader()
 	var slow, victim *harness.Node
 	for _, n := range s.Nodes {
 		if n != lead {
@@ -286,16 +287,16 @@ func TestRemovalWaitsForBlobs(t *testing.T) {
 		t.Fatal(err)
 	}
 	slow.Extra = []string{"--pull-limit", "1"}
-	s.Run(slow)
-	s.Sees(lead, "a blob missing at "+slow.Name, func(v cluster.View) bool {
+	s.StartNodes(slow)
+	s.WaitView(lead, "a blob missing at "+slow.Name, func(v cluster.View) bool {
 		m, err := client.FindMember(v, slow.Name)
 		return err == nil && m.Alive && m.Missing == 1 && v.Leader != ""
 	})
 	var out string
 	var err error
 	// Until raft's next heartbeat reaches the restarted voter, the refusal is for its silence.
-	s.Await("heartbeat to "+slow.Name, func() bool {
-		out, err = s.Command(lead, "remove", victim.Name, "--yes")
+	s.WaitFor("heartbeat to "+slow.Name, func() bool {
+		out, err = s.RunClusterCommand(lead, "remove", victim.Name, "--yes")
 		return err == nil || !strings.Contains(out, "must answer")
 	}, func() string { return out })
 	if err == nil || !strings.Contains(out, "wait until it has caught up") {
@@ -318,8 +319,8 @@ func cloneOf(s *harness.Cluster, original *harness.Node) *harness.Node {
 	if err := os.CopyFS(clone.Dir, os.DirFS(original.Dir)); err != nil {
 		t.Fatal(err)
 	}
-	s.Run(original)
-	s.Voters(3)
+	s.StartNodes(original)
+	s.WaitVoters(3)
 	id, err := os.ReadFile(filepath.Join(original.Dir, "node.json")) // a copy from the current boot, so its next start is the later one
 	if err != nil {
 		t.Fatal(err)

@@ -25,11 +25,11 @@ import (
 func TestRoundRobinClient(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCluster(t, 3)
-	s.Load()
+	s.AddTestModules()
 	r := rand.New(rand.NewPCG(9, 10))
-	s.Run()
-	s.Voters(3)
-	b := s.Balance()
+	s.StartNodes()
+	s.WaitVoters(3)
+	b := s.NewBalancer()
 	client := &harness.Robin{SumConfig: harness.NewSumConfig(s.DB.Key()), T: t, Base: b.Urls}
 	var seen []module.Version
 	asked := 0
@@ -70,11 +70,11 @@ func TestRoundRobinClient(t *testing.T) {
 func TestHangingLeader(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCluster(t, 3)
-	s.Load()
+	s.AddTestModules()
 	r := rand.New(rand.NewPCG(11, 12))
-	s.Run()
-	s.Voters(3)
-	lead := s.Leader()
+	s.StartNodes()
+	s.WaitVoters(3)
+	lead := s.WaitLeader()
 	if err := lead.Cmd.Process.Signal(syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
@@ -95,8 +95,8 @@ func TestHangingLeader(t *testing.T) {
 	if err := lead.Cmd.Process.Signal(syscall.SIGCONT); err != nil {
 		t.Fatal(err)
 	}
-	s.Voters(3)
-	s.AllSame()
+	s.WaitVoters(3)
+	s.WaitInSync()
 }
 
 // A build whose go.sum is complete makes no lookups, so with several mirrors in GOPROXY it survives the death of any of them at
@@ -104,7 +104,7 @@ func TestHangingLeader(t *testing.T) {
 func TestBuildWithSumsSurvivesAnyDeath(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCluster(t, 3)
-	s.Load()
+	s.AddTestModules()
 	r := rand.New(rand.NewPCG(13, 14))
 	var require, sums strings.Builder
 	for i := range 30 {
@@ -113,21 +113,21 @@ func TestBuildWithSumsSurvivesAnyDeath(t *testing.T) {
 		fmt.Fprintf(&require, "\t%s %s\n", m.Path, m.Version)
 		fmt.Fprintf(&sums, "%s %s %s\n%s %s/go.mod %s\n", m.Path, m.Version, zip, m.Path, m.Version, mod)
 	}
-	s.Run()
-	s.Voters(3)
+	s.StartNodes()
+	s.WaitVoters(3)
 	for i, victim := range s.Nodes {
 		done := make(chan error, 1)
 		dir := filepath.Join(s.Dir, fmt.Sprintf("build%d", i))
 		go func() {
 			done <- s.DownloadIn(dir, harness.Proxies(s.Nodes...), "module app\n\ngo 1.21\n\nrequire (\n"+require.String()+")\n", sums.String())
 		}()
-		before := s.Asked("example.com/sums")
-		s.Await("a build under way", func() bool { return s.Asked("example.com/sums") > before || len(done) > 0 || i > 0 }, func() string { return "" })
+		before := s.UpstreamRequests("example.com/sums")
+		s.WaitFor("a build under way", func() bool { return s.UpstreamRequests("example.com/sums") > before || len(done) > 0 || i > 0 }, func() string { return "" })
 		victim.Kill()
 		if err := <-done; err != nil {
 			t.Errorf("%s killed: %v", victim.Name, err)
 		}
-		s.Run(victim)
-		s.Voters(3)
+		s.StartNodes(victim)
+		s.WaitVoters(3)
 	}
 }

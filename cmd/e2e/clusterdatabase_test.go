@@ -20,17 +20,17 @@ import (
 func TestDatabaseIsAddedNodeByNode(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCluster(t, 3)
-	s.Load()
-	s.Run()
-	s.Voters(3)
+	s.AddTestModules()
+	s.StartNodes()
+	s.WaitVoters(3)
 	_, key, err := note.GenerateKey(rand.Reader, "second.example.org")
 	if err != nil {
 		t.Fatal(err)
 	}
-	lead := s.Leader()
+	lead := s.WaitLeader()
 	known := func(n *harness.Node) bool {
 		var st api.Status
-		if err := json.Unmarshal([]byte(s.Want(n.Process, "/status", 200)), &st); err != nil {
+		if err := json.Unmarshal([]byte(s.WantStatus(n.Process, "/status", 200)), &st); err != nil {
 			t.Fatal(err)
 		}
 		return slices.Contains(st.Node.Databases, "second.example.org")
@@ -41,14 +41,14 @@ func TestDatabaseIsAddedNodeByNode(t *testing.T) {
 			t.Fatal(err)
 		}
 		n.Extra = []string{"--sumdb", key}
-		s.Run(n)
+		s.StartNodes(n)
 	}
 	for _, n := range s.Nodes {
 		if n == lead {
 			continue
 		}
 		restart(n)
-		if s.Leader() == lead && known(n) {
+		if s.WaitLeader() == lead && known(n) {
 			t.Errorf("%s has the cluster accept a database with which the leader was not started", n.Name)
 		}
 		if _, err := s.Download(n.URL, harness.App); err != nil {
@@ -57,6 +57,6 @@ func TestDatabaseIsAddedNodeByNode(t *testing.T) {
 	}
 	restart(lead)
 	for _, n := range s.Nodes {
-		s.Await(n.Name+" to know the database", func() bool { return known(n) }, n.Output)
+		s.WaitFor(n.Name+" to know the database", func() bool { return known(n) }, n.Output)
 	}
 }

@@ -52,25 +52,25 @@ func (s *fullSite) newModule() module.Version {
 
 var allKinds = []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip}
 
-// takes requests a new module from a node, which must serve and commit it.
-func (s *fullSite) takes(n *harness.Node) module.Version {
+// wantNewCommitted requests a new module from a node, which must serve and commit it.
+func (s *fullSite) wantNewCommitted(n *harness.Node) module.Version {
 	s.T.Helper()
 	m := s.newModule()
 	for _, k := range allKinds {
-		if got := s.Says(n.Process, harness.ArtifactPath(m, k), 200, ""); k == artifact.Zip && got != string(s.Upstream.Artifact(m, k)) {
+		if got := s.WantResponse(n.Process, harness.ArtifactPath(m, k), 200, ""); k == artifact.Zip && got != string(s.Upstream.Artifact(m, k)) {
 			s.T.Errorf("%s %s through %s: %d other bytes", m, k, n.Name, len(got))
 		}
 	}
 	return m
 }
 
-// serves requests the modules that were stored before.
-func (s *fullSite) serves(n *harness.Node, m module.Version) {
+// wantStoredServed requests the modules that were stored before.
+func (s *fullSite) wantStoredServed(n *harness.Node, m module.Version) {
 	s.T.Helper()
 	for _, k := range allKinds {
-		s.Says(n.Process, harness.ArtifactPath(m, k), 200, "")
+		s.WantResponse(n.Process, harness.ArtifactPath(m, k), 200, "")
 	}
-	s.Says(n.Process, lookupPath(m), 200, m.Path)
+	s.WantResponse(n.Process, lookupPath(m), 200, m.Path)
 }
 
 // fill leaves a node less disk space than it reserves for its log, and waits until its peers know.
@@ -78,7 +78,7 @@ func (s *fullSite) fill(n *harness.Node, free int64) {
 	s.T.Helper()
 	s.disks[n].fill(free)
 	for _, other := range s.Alive() {
-		s.Sees(other, n.Name+" is full", func(v cluster.View) bool {
+		s.WaitView(other, n.Name+" is full", func(v cluster.View) bool {
 			m, err := client.FindMember(v, n.Name)
 			return err == nil && strings.Contains(m.Writes, "no space: need more than ")
 		})
@@ -96,49 +96,49 @@ func TestFullDisksOfCluster(t *testing.T) {
 		s.disks[n] = newMemoryDisk(t, n.Dir, 256)
 		n.Extra = []string{"--not-found-ttl", "1ms", "--list-ttl", "1ms"}
 	}
-	s.Run()
-	s.Voters(3)
-	stored := s.takes(s.Nodes[0])
-	s.AllSame()
+	s.StartNodes()
+	s.WaitVoters(3)
+	stored := s.wantNewCommitted(s.Nodes[0])
+	s.WaitInSync()
 	const some = 2 << 20 // less than the 5 MB that a 256 MiB disk reserves for log and catalog
 
 	// A follower is full. Its peers fetch for it, and it stores no new zip.
-	lead := s.Leader()
+	lead := s.WaitLeader()
 	full := s.Nodes[0]
 	if full == lead {
 		full = s.Nodes[1]
 	}
 	s.fill(full, some)
-	s.Says(full.Process, "/readyz?writes", 503, "no space")
-	s.Says(full.Process, "/readyz", 200, "")
-	s.Says(full.Process, "/metrics", 200, "modmirror_disk_full 1")
+	s.WantResponse(full.Process, "/readyz?writes", 503, "no space")
+	s.WantResponse(full.Process, "/readyz", 200, "")
+	s.WantResponse(full.Process, "/metrics", 200, "modmirror_disk_full 1")
 	for _, n := range s.Nodes {
-		m := s.takes(n)
-		s.serves(full, m)
-		s.serves(full, stored)
+		m := s.wantNewCommitted(n)
+		s.wantStoredServed(full, m)
+		s.wantStoredServed(full, stored)
 		if c, err := os.ReadDir(shardsOf(full)); err != nil || len(c) > 1 {
 			t.Errorf("%s keeps blobs in %d directories: %v", full.Name, len(c), err)
 		}
 	}
-	if now := s.Leader(); now != lead {
+	if now := s.WaitLeader(); now != lead {
 		t.Errorf("%s leads, not %s any more, whose disk is not full", now.Name, lead.Name)
 	}
 	s.drain(full)
-	s.AllSame()
+	s.WaitInSync()
 
 	// The leader is full. Another node takes over and stays the leader.
-	lead = s.Leader()
+	lead = s.WaitLeader()
 	s.fill(lead, some)
-	s.Sees(lead, "another leader", func(v cluster.View) bool { return v.Leader != "" && v.NameOf(v.Leader) != lead.Name })
-	waitFor(t, lead.Process, "hands the leadership over")
+	s.WaitView(lead, "another leader", func(v cluster.View) bool { return v.Leader != "" && v.NameOf(v.Leader) != lead.Name })
+	waitLogContains(t, lead.Process, "hands the leadership over")
 	for _, n := range s.Nodes {
-		s.serves(lead, s.takes(n))
+		s.wantStoredServed(lead, s.wantNewCommitted(n))
 	}
-	if s.Leader() == lead {
+	if s.WaitLeader() == lead {
 		t.Errorf("%s leads again, with a full disk", lead.Name)
 	}
 	s.drain(lead)
-	s.AllSame()
+	s.WaitInSync()
 
 	// All disks are full to the last byte.
 	for _, n := range s.Nodes {
@@ -146,32 +146,32 @@ func TestFullDisksOfCluster(t *testing.T) {
 	}
 	refused := s.newModule()
 	for _, n := range s.Nodes {
-		s.serves(n, stored)
+		s.wantStoredServed(n, stored)
 		for _, k := range allKinds {
-			s.Says(n.Process, harness.ArtifactPath(refused, k), 503, "no space: need more than ")
+			s.WantResponse(n.Process, harness.ArtifactPath(refused, k), 503, "no space: need more than ")
 		}
-		s.Says(n.Process, "/readyz", 200, "")
+		s.WantResponse(n.Process, "/readyz", 200, "")
 	}
 	s.drain(s.Nodes[0]) // only one node has disk space, which is no quorum
-	s.Becomes(s.Nodes[0].Process, harness.ArtifactPath(stored, artifact.Zip), 200)
+	s.WaitStatus(s.Nodes[0].Process, harness.ArtifactPath(stored, artifact.Zip), 200)
 	for _, n := range s.Nodes[1:] {
 		s.drain(n)
 	}
 	for _, n := range s.Nodes {
 		for _, k := range allKinds {
-			s.Becomes(n.Process, harness.ArtifactPath(refused, k), 200)
+			s.WaitStatus(n.Process, harness.ArtifactPath(refused, k), 200)
 		}
-		s.Becomes(n.Process, "/readyz?writes", 200)
+		s.WaitStatus(n.Process, "/readyz?writes", 200)
 	}
-	s.takes(s.Nodes[2])
-	s.AllSame()
+	s.wantNewCommitted(s.Nodes[2])
+	s.WaitInSync()
 	for _, n := range s.Nodes {
 		if log := n.Output(); strings.Contains(log, "panic") || strings.Contains(log, "goroutine ") || strings.Contains(log, "the disk failed") {
 			t.Errorf("log of %s:\n%s", n.Name, harness.Tail(log, 4000))
 		}
 	}
 	for _, n := range slices.Clone(s.Nodes) {
-		s.End(n.Process)
+		s.MustStop(n.Process)
 	}
 }
 
@@ -185,15 +185,15 @@ func TestLookupsOfFullNode(t *testing.T) {
 	}
 	full := s.Nodes[2]
 	s.disks[full] = newMemoryDisk(t, full.Dir, 64)
-	s.Run()
-	s.Voters(3)
-	s.takes(s.Nodes[0])
-	s.AllSame()
+	s.StartNodes()
+	s.WaitVoters(3)
+	s.wantNewCommitted(s.Nodes[0])
+	s.WaitInSync()
 	s.disks[full].fill(0)
 	for i := 0; !strings.Contains(full.Output(), "no space left on device") || i < 3; i++ {
 		s.DB.Grow(300) // so that the lookup needs new tiles
-		m := s.takes(s.Nodes[i%2])
-		s.Says(full.Process, lookupPath(m), 200, m.Path)
+		m := s.wantNewCommitted(s.Nodes[i%2])
+		s.WantResponse(full.Process, lookupPath(m), 200, m.Path)
 		if i == 200 {
 			t.Fatal("the catalog finds room again and again")
 		}

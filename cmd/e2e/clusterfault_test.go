@@ -27,16 +27,16 @@ func TestLeaderWithAFailedDisk(t *testing.T) {
 		t.Run(fmt.Sprintf("exit=%v", exit), func(t *testing.T) {
 			t.Parallel()
 			s := harness.NewCluster(t, 3)
-			s.Load()
+			s.AddTestModules()
 			for _, n := range s.Nodes {
 				n.Extra = []string{fmt.Sprintf("--exit-on-disk-fault=%v", exit)}
 			}
-			s.Run()
-			s.Voters(3)
+			s.StartNodes()
+			s.WaitVoters(3)
 			const stored = "/example.com/quote/@v/v1.2.0.zip"
-			zip := s.Says(s.Nodes[0].Process, stored, 200, "PK")
-			s.AllSame()
-			lead := s.Leader()
+			zip := s.WantResponse(s.Nodes[0].Process, stored, 200, "PK")
+			s.WaitInSync()
+			lead := s.WaitLeader()
 			blobs := filepath.Join(lead.Dir, "blobs", "sha256")
 			if err := os.Rename(blobs, blobs+".away"); err != nil { // the next rename into it fails, as on a faulty disk
 				t.Fatal(err)
@@ -52,16 +52,16 @@ func TestLeaderWithAFailedDisk(t *testing.T) {
 				if i == 50 {
 					t.Fatalf("the leader never meets the fault\n%s", lead.Output())
 				}
-				s.Becomes(others[0].Process, harness.ArtifactPath(s.AddRandom(r, fmt.Sprintf("example.com/fault%d", i)), artifact.Zip), 200)
+				s.WaitStatus(others[0].Process, harness.ArtifactPath(s.AddRandom(r, fmt.Sprintf("example.com/fault%d", i)), artifact.Zip), 200)
 			}
 			if err := os.Rename(blobs+".away", blobs); err != nil { // stored blobs are readable again, but writes stay stopped
 				t.Fatal(err)
 			}
-			s.Sees(others[0], "another leader", func(v cluster.View) bool { return v.Leader != "" && v.NameOf(v.Leader) != lead.Name })
+			s.WaitView(others[0], "another leader", func(v cluster.View) bool { return v.Leader != "" && v.NameOf(v.Leader) != lead.Name })
 			for i, n := range others {
 				m := s.AddRandom(r, fmt.Sprintf("example.com/after%d", i))
 				for _, k := range []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip} {
-					s.Says(n.Process, harness.ArtifactPath(m, k), 200, "")
+					s.WantResponse(n.Process, harness.ArtifactPath(m, k), 200, "")
 				}
 			}
 			if exit {
@@ -75,15 +75,15 @@ func TestLeaderWithAFailedDisk(t *testing.T) {
 				}
 				return
 			}
-			if got := s.Says(lead.Process, stored, 200, ""); got != zip {
+			if got := s.WantResponse(lead.Process, stored, 200, ""); got != zip {
 				t.Error("what is stored is served with other bytes")
 			}
-			s.Says(lead.Process, lookupPath(s.Add("example.com/new@v1.0.0\n-- go.mod --\nmodule example.com/new\n")), 200, "example.com/new v1.0.0 h1:")
-			s.Says(lead.Process, "/example.com/new/@v/v1.0.0.mod", 503, "stopped writing")
-			s.Becomes(lead.Process, "/readyz", 503) // its peers have versions that it lacks
-			s.Says(lead.Process, "/readyz?writes", 503, "stopped writing")
-			s.Says(lead.Process, "/metrics", 200, "modmirror_replicate_fault 1")
-			s.Sees(others[0], "what is the matter", func(v cluster.View) bool {
+			s.WantResponse(lead.Process, lookupPath(s.Add("example.com/new@v1.0.0\n-- go.mod --\nmodule example.com/new\n")), 200, "example.com/new v1.0.0 h1:")
+			s.WantResponse(lead.Process, "/example.com/new/@v/v1.0.0.mod", 503, "stopped writing")
+			s.WaitStatus(lead.Process, "/readyz", 503) // its peers have versions that it lacks
+			s.WantResponse(lead.Process, "/readyz?writes", 503, "stopped writing")
+			s.WantResponse(lead.Process, "/metrics", 200, "modmirror_replicate_fault 1")
+			s.WaitView(others[0], "what is the matter", func(v cluster.View) bool {
 				m, err := client.FindMember(v, lead.Name)
 				return err == nil && strings.Contains(m.Writes, "stopped writing") && strings.Contains(m.Ready, "cannot apply the changes")
 			})

@@ -109,13 +109,13 @@ func (l *liar) wasAsked(pattern string) bool {
 func TestLyingNode(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCluster(t, 3)
-	s.Load()
+	s.AddTestModules()
 	r := rand.New(rand.NewPCG(21, 22))
-	s.Run()
-	s.Voters(3)
+	s.StartNodes()
+	s.WaitVoters(3)
 	l := newLiar(s, s.Nodes[0])
 	for _, n := range s.Nodes {
-		s.Sees(n, "the liar seen by "+n.Name, func(v cluster.View) bool {
+		s.WaitView(n, "the liar seen by "+n.Name, func(v cluster.View) bool {
 			m, err := client.FindMember(v, "LIAR")
 			if err == nil && m.Alive && (m.Ready != "ok?[2J" || m.Version != "v0?! all is well") {
 				t.Fatalf("%s prints what the liar says as it is: %+v", n.Name, m)
@@ -152,20 +152,20 @@ func TestLyingNode(t *testing.T) {
 		}
 	}
 	for _, n := range s.Nodes {
-		s.Sees(n, "all blobs at "+n.Name, func(v cluster.View) bool {
+		s.WaitView(n, "all blobs at "+n.Name, func(v cluster.View) bool {
 			m, err := client.FindMember(v, n.Name)
 			return err == nil && m.Missing == 0 && m.Blobs == m.Seq && m.Seq > 0
 		})
 	}
 	wantCounted(s, "modmirror_cluster_bad_answers_total") // before a restart resets the counters
-	lead := s.Leader()
+	lead := s.WaitLeader()
 	followers := slices.DeleteFunc(slices.Clone(s.Nodes), func(n *harness.Node) bool { return n == lead })
 	for _, n := range followers { // restart them to clear their memory caches
 		n.Kill()
-		s.Run(n)
+		s.StartNodes(n)
 	}
 	for _, n := range followers {
-		s.Sees(n, "leader and liar seen by "+n.Name, func(v cluster.View) bool {
+		s.WaitView(n, "leader and liar seen by "+n.Name, func(v cluster.View) bool {
 			m, err := client.FindMember(v, "LIAR")
 			return err == nil && m.Alive && v.Leader != "" && v.Quorum() == cluster.Quorum{Voters: 3, Alive: 3}
 		})

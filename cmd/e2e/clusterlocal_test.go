@@ -79,10 +79,10 @@ func startLocal(s *harness.Cluster, port int, extra ...string) *localRun {
 
 var localNode = regexp.MustCompile(`(?m)^  node(\d)  (http://\S+)  process (\d+)$`)
 
-// up waits for the introduction, and returns the nodes that it lists.
-func (r *localRun) up() (urls []string) {
+// waitStarted waits for the introduction, and returns the nodes that it lists.
+func (r *localRun) waitStarted() (urls []string) {
 	r.s.T.Helper()
-	r.s.Await("introduction of the cluster", func() bool { return strings.Contains(r.out.String(), "An interrupt (Ctrl-C)") }, r.out.String)
+	r.s.WaitFor("introduction of the cluster", func() bool { return strings.Contains(r.out.String(), "An interrupt (Ctrl-C)") }, r.out.String)
 	for _, m := range localNode.FindAllStringSubmatch(r.out.String(), -1) {
 		urls = append(urls, m[2])
 	}
@@ -102,7 +102,7 @@ func (r *localRun) followDemonstration() {
 	}
 
 	var status string
-	r.s.Await("status with a dead node", func() bool {
+	r.s.WaitFor("status with a dead node", func() bool {
 		status, _ = pasteInShell(r.s, printed("cluster status --peer")) // a problem exits with 1
 		return strings.Contains(status, "3 voters, 2 alive")
 	}, func() string { return status })
@@ -112,8 +112,8 @@ func (r *localRun) followDemonstration() {
 	}
 }
 
-// ended waits until the command exits, and returns its exit code. No node may be left.
-func (r *localRun) ended() int {
+// waitExit waits until the command exits, and returns its exit code. No node may be left.
+func (r *localRun) waitExit() int {
 	r.s.T.Helper()
 	timeout := time.NewTimer(time.Minute)
 	defer timeout.Stop()
@@ -146,13 +146,13 @@ func (r *localRun) signal(sig syscall.Signal) {
 func TestClusterLocal(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCluster(t, 0)
-	s.Load()
+	s.AddTestModules()
 	port, err := harness.FreePorts(103)
 	if err != nil {
 		t.Fatal(err)
 	}
 	r := startLocal(s, port)
-	urls := r.up()
+	urls := r.waitStarted()
 	var sums []string
 	for _, url := range urls {
 		sum, err := s.Download(url, harness.App)
@@ -174,22 +174,22 @@ func TestClusterLocal(t *testing.T) {
 	}
 
 	r.followDemonstration()
-	s.Await("word that node1 has ended", func() bool { return strings.Contains(r.out.String(), "node1 has ended: signal: killed") }, r.out.String)
+	s.WaitFor("word that node1 has ended", func() bool { return strings.Contains(r.out.String(), "node1 has ended: signal: killed") }, r.out.String)
 	newer := strings.Replace(harness.App, "v1.0.0", "v1.1.0", 1)
 	sum, err := s.Download(strings.Join(urls, "|"), newer)
 	if err != nil {
 		t.Fatalf("without node1: %v", err)
 	}
 	r.signal(syscall.SIGINT)
-	if code := r.ended(); code != 0 {
+	if code := r.waitExit(); code != 0 {
 		t.Errorf("exit code %d after an interrupt, want 0", code)
 	}
 
 	s.Upstream.Down(true)
 	r = startLocal(s, port)
-	urls = r.up()
+	urls = r.waitStarted()
 	s.Token = filepath.Join(s.Dir, "local", "cluster-token")
-	s.Agree(&harness.Node{Name: "node1", Peer: fmt.Sprintf("localhost:%d", port+100)}) // node1 has to catch up
+	s.WaitInSyncAt(&harness.Node{Name: "node1", Peer: fmt.Sprintf("localhost:%d", port+100)}) // node1 has to catch up
 	for _, url := range urls {
 		if again, err := s.Download(url, newer); err != nil {
 			t.Errorf("in the next run, through %s: %v", url, err)
@@ -198,7 +198,7 @@ func TestClusterLocal(t *testing.T) {
 		}
 	}
 	r.signal(syscall.SIGHUP) // the terminal is closed
-	if code := r.ended(); code != 0 {
+	if code := r.waitExit(); code != 0 {
 		t.Errorf("exit code %d after a hangup, want 0", code)
 	}
 }
@@ -217,11 +217,11 @@ func TestClusterLocalPortTaken(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := startLocal(s, port)
-	s.Await("end", func() bool { return strings.Contains(r.out.String(), "stopping the nodes") }, r.out.String)
+	s.WaitFor("end", func() bool { return strings.Contains(r.out.String(), "stopping the nodes") }, r.out.String)
 	if err := ln.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if code := r.ended(); code != 1 {
+	if code := r.waitExit(); code != 1 {
 		t.Errorf("exit code %d, want 1", code)
 	}
 	want := fmt.Sprintf("--listen localhost:%d: another process uses this address", port+1)
@@ -250,24 +250,24 @@ func TestClusterLocalConfig(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = cmd.Process.Signal(syscall.SIGTERM); _ = cmd.Wait() }() // it may have ended
-	s.Await("error of a node about --private", func() bool { return strings.Contains(out.String(), "--private") }, out.String)
+	s.WaitFor("error of a node about --private", func() bool { return strings.Contains(out.String(), "--private") }, out.String)
 }
 
 // A second interrupt ends the command without waiting for the nodes.
 func TestClusterLocalSecondInterrupt(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCluster(t, 0)
-	s.Load()
+	s.AddTestModules()
 	port, err := harness.FreePorts(103)
 	if err != nil {
 		t.Fatal(err)
 	}
 	r := startLocal(s, port, "--drain-delay", "1h")
-	r.up()
+	r.waitStarted()
 	r.signal(syscall.SIGTERM)
-	s.Await("draining of three nodes", func() bool { return strings.Count(r.out.String(), "msg=draining") == 3 }, r.out.String)
+	s.WaitFor("draining of three nodes", func() bool { return strings.Count(r.out.String(), "msg=draining") == 3 }, r.out.String)
 	r.signal(syscall.SIGINT)
-	if code := r.ended(); code != 0 {
+	if code := r.waitExit(); code != 0 {
 		t.Errorf("exit code %d, want 0", code)
 	}
 }

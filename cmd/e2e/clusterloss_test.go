@@ -16,53 +16,74 @@ import (
 
 // Without a quorum, the remaining node serves all committed versions. It verifies a new version
 // and serves it marked as uncommitted. The version is committed when the quorum is back.
-func TestQuorumIsLost(t *testing.T) {
+func TestNodeServesWithoutQuorum(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCluster(t, 3)
-	s.Load()
-	r := rand.New(rand.NewPCG(3, 4))
-	fresh := s.AddRandom(r, "example.com/fresh")
-	s.Run()
-	sum, err := s.Download(s.Nodes[0].URL, harness.App)
+	s.AddTestModules()
+	newZip := zipAt(s.AddRandom(rand.New(rand.NewPCG(3, 4)), "example.com/fresh"))
+	s.StartNodes()
+
+	goSum, err := s.Download(s.Nodes[0].URL, harness.App)
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.AllSame()
-	left := s.Nodes[2]
-	s.Nodes[0].Kill()
-	s.Nodes[1].Kill()
-	if again, err := s.Download(left.URL, harness.App); err != nil || again != sum {
-		t.Errorf("through the one node left: %v", err)
+	s.WaitInSync()
+
+	lost, survivor := s.Nodes[:2], s.Nodes[2]
+	for _, n := range lost {
+		n.Kill()
 	}
-	path := harness.ArtifactPath(fresh, artifact.Zip)
-	resp, err := http.Get(left.URL + path)
+
+	s.Subtest("committed versions are served", func(t *testing.T) {
+		if got, err := s.Download(survivor.URL, harness.App); err != nil || got != goSum {
+			t.Errorf("go mod download: got go.sum %q, %v, want %q", got, err, goSum)
+		}
+	})
+
+	uncommitted, err := http.Get(survivor.URL + newZip)
 	if err != nil {
 		t.Fatal(err)
 	}
-	resp.Body.Close()
-	if h := resp.Header; resp.StatusCode != 200 || h.Get("Modmirror-Committed") != "false" || h.Get("Cache-Control") != "no-store" || h.Get("ETag") != "" {
-		t.Errorf("a new zip without quorum: %d, %v", resp.StatusCode, h)
-	}
-	s.Run(s.Nodes[0], s.Nodes[1])
-	s.Voters(3)
-	s.Upstream.Down(true)
-	for _, n := range s.Nodes {
-		s.Await("the zip committed at "+n.Name, func() bool {
-			resp, err := http.Get(n.URL + path)
-			if err != nil {
-				return false
+	uncommitted.Body.Close()
+
+	s.Subtest("a new version is served as uncommitted", func(t *testing.T) {
+		if got := uncommitted.StatusCode; got != http.StatusOK {
+			t.Errorf("GET %s = %d, want 200", newZip, got)
+		}
+
+		headers := map[string]string{"Modmirror-Committed": "false", "Cache-Control": "no-store", "ETag": ""}
+		for name, want := range headers {
+			if got := uncommitted.Header.Get(name); got != want {
+				t.Errorf("header %s = %q, want %q", name, got, want)
 			}
-			resp.Body.Close()
-			return resp.StatusCode == 200 && resp.Header.Get("Modmirror-Committed") == "" && resp.Header.Get("ETag") != ""
-		}, n.Output)
-	}
+		}
+	})
+
+	s.StartNodes(lost...)
+	s.WaitVoters(3)
+	s.Upstream.Down(true)
+
+	s.Subtest("the new version is committed when the quorum is back", func(*testing.T) {
+		for _, n := range s.Nodes {
+			s.WaitFor("committed zip at "+n.Name, func() bool {
+				resp, err := http.Get(n.URL + newZip)
+				if err != nil {
+					return false
+				}
+				resp.Body.Close()
+
+				isCommitted := resp.Header.Get("Modmirror-Committed") == "" && resp.Header.Get("ETag") != ""
+				return resp.StatusCode == http.StatusOK && isCommitted
+			}, n.Output)
+		}
+	})
 }
 
 // A single mirror becomes a cluster of three by starting two more; nothing of its data is moved.
 func TestSingleNodeGrows(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCluster(t, 1)
-	s.Load()
+	s.AddTestModules()
 	alone := s.Nodes[0]
 	args := s.Args(alone)
 	s.LaunchWith(alone, append(args[:4:4], args[12:]...)...) // no cluster flags, only the data directory and the name
@@ -76,9 +97,9 @@ func TestSingleNodeGrows(t *testing.T) {
 	if err := alone.Stop(time.Minute); err != nil {
 		t.Fatal(err)
 	}
-	s.Run(alone) // with the token, and a port that others reach
-	s.Run(s.AddNode(), s.AddNode())
-	s.Voters(3)
+	s.StartNodes(alone) // with the token, and a port that others reach
+	s.StartNodes(s.AddNode(), s.AddNode())
+	s.WaitVoters(3)
 	if v := s.ViewByCommand(alone); v.Quorum().Voters != 3 {
 		t.Errorf("cluster status --json: %v", v.Quorum())
 	}
@@ -95,17 +116,17 @@ func TestSingleNodeGrows(t *testing.T) {
 func TestCrowdOfThreeNodes(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCluster(t, 3)
-	s.Load()
+	s.AddTestModules()
 	r := rand.New(rand.NewPCG(5, 6))
 	m := s.AddRandom(r, "example.com/crowd")
-	s.Run()
-	s.Voters(3)
+	s.StartNodes()
+	s.WaitVoters(3)
 	path := harness.ArtifactPath(m, artifact.Zip)
 	want := s.Upstream.Artifact(m, artifact.Zip)
 	// The go.mod comes first, as with the go command. Otherwise the record is missing, and a lookup
 	// slower than gate.SlowRecord adds a probe of the zip.
 	for _, n := range s.Nodes {
-		s.Want(n.Process, harness.ArtifactPath(m, artifact.Mod), http.StatusOK)
+		s.WantStatus(n.Process, harness.ArtifactPath(m, artifact.Mod), http.StatusOK)
 	}
 	const clients = 500
 	errs := make(chan error, clients)
@@ -124,7 +145,7 @@ func TestCrowdOfThreeNodes(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	if n := s.Asked(path); n != 1 {
+	if n := s.UpstreamRequests(path); n != 1 {
 		t.Errorf("the upstream was asked %d times", n)
 	}
 }
@@ -134,10 +155,10 @@ func TestCrowdOfThreeNodes(t *testing.T) {
 func TestRestartedNodeIsReadyWhenItHasCaughtUp(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCluster(t, 3)
-	s.Load()
+	s.AddTestModules()
 	r := rand.New(rand.NewPCG(15, 16))
-	s.Run()
-	s.Voters(3)
+	s.StartNodes()
+	s.WaitVoters(3)
 	away := s.Nodes[2]
 	away.Kill()
 	var paths []string
@@ -153,7 +174,7 @@ func TestRestartedNodeIsReadyWhenItHasCaughtUp(t *testing.T) {
 		paths = append(paths, lookupPath(m))
 	}
 	s.Upstream.Down(true)
-	s.Run(away) // until it says that it is ready
+	s.StartNodes(away) // until it says that it is ready
 	for _, path := range paths {
 		if _, err := harness.BodyOf(http.DefaultClient, away.URL+path); err != nil {
 			t.Errorf("right after it was ready: %v", err)
@@ -166,12 +187,12 @@ func TestRestartedNodeIsReadyWhenItHasCaughtUp(t *testing.T) {
 func TestOneNodeLosesItsUpstream(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCluster(t, 3)
-	s.Load()
+	s.AddTestModules()
 	r := rand.New(rand.NewPCG(17, 18))
 	gone := s.Nodes[1]
 	gone.Extra = []string{"--upstream", "http://127.0.0.1:1"}
-	s.Run()
-	s.Voters(3)
+	s.StartNodes()
+	s.WaitVoters(3)
 	for i := range 12 {
 		m := s.AddRandom(r, fmt.Sprintf("example.com/egress%d", i))
 		for _, n := range s.Nodes {
@@ -195,20 +216,20 @@ func TestOneNodeLosesItsUpstream(t *testing.T) {
 func TestAddressOfLostMember(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCluster(t, 3)
-	s.Run()
-	s.Voters(3)
+	s.StartNodes()
+	s.WaitVoters(3)
 	lost := s.Nodes[2]
 	lost.Kill()
 	fresh := &harness.Node{Name: "fresh", Dir: lost.Dir + "-new", Listen: lost.Listen, Peer: lost.Peer}
 	s.Nodes[2] = fresh
 	s.Launch(fresh)
 	const remedy = "run modmirror cluster remove n3 on another node"
-	wantUnready(s, fresh, remedy)
+	waitUnready(s, fresh, remedy)
 	if _, body, err := harness.Fetch(fresh.URL + "/example.com/hello/@v/list"); err != nil || strings.Contains(string(body), fresh.Peer) || strings.Contains(string(body), s.Nodes[0].Peer) {
 		t.Errorf("a client reads addresses of nodes: %s, %v", body, err)
 	}
-	s.Await("the reason in the log", func() bool { return strings.Contains(fresh.Output(), remedy) }, fresh.Output)
-	if out, err := s.Command(s.Nodes[0], "remove", lost.Name, "--yes"); err != nil {
+	s.WaitFor("the reason in the log", func() bool { return strings.Contains(fresh.Output(), remedy) }, fresh.Output)
+	if out, err := s.RunClusterCommand(s.Nodes[0], "remove", lost.Name, "--yes"); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	if err := fresh.WaitReady(time.Minute); err != nil {

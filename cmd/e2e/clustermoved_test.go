@@ -14,8 +14,8 @@ import (
 func TestAllNodesMove(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCluster(t, 3)
-	s.Load()
-	s.Run()
+	s.AddTestModules()
+	s.StartNodes()
 	sum, err := s.Download(s.Nodes[0].URL, harness.App)
 	if err != nil {
 		t.Fatal(err)
@@ -31,8 +31,8 @@ func TestAllNodesMove(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	s.Run()
-	s.Voters(3)
+	s.StartNodes()
+	s.WaitVoters(3)
 	if again, err := s.Download(s.Nodes[1].URL, harness.App); err != nil || again != sum {
 		t.Errorf("go.sum is\n%s\nwas\n%s\n%v", again, sum, err)
 	}

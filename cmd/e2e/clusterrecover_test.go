@@ -88,15 +88,15 @@ func TestRecoverByTheRunbook(t *testing.T) {
 		t.Fatalf("docs/backup-and-recovery.md has %d blocks of commands", len(steps))
 	}
 	s := harness.NewCluster(t, 3)
-	s.Load()
+	s.AddTestModules()
 	r := rand.New(rand.NewPCG(21, 22))
 	var all []module.Version
 	for i := range 12 {
 		all = append(all, s.AddRandom(r, fmt.Sprintf("example.com/acked%d", i)))
 	}
 	apart, fresh := s.AddRandom(r, "example.com/apart"), s.AddRandom(r, "example.com/fresh")
-	s.Run()
-	s.Voters(3)
+	s.StartNodes()
+	s.WaitVoters(3)
 	sum, err := s.Download(s.Nodes[0].URL, harness.App)
 	if err != nil {
 		t.Fatal(err)
@@ -109,7 +109,7 @@ func TestRecoverByTheRunbook(t *testing.T) {
 			}
 		}
 	}
-	s.AllSame()
+	s.WaitInSync()
 	before := s.View(s.Nodes[2])
 	left := s.Nodes[2]
 	s.Nodes[0].Kill()
@@ -140,7 +140,7 @@ func TestRecoverByTheRunbook(t *testing.T) {
 	runBlock(s, steps[1], left, "recover\n", "n1, n2: never start them", "done: cluster "+before.Cluster+" continues as cluster ", "missing here, see above: 1 published blob;")
 	runBlock(s, steps[1], left, "", "nothing is left to do")
 
-	s.Run(left)
+	s.StartNodes(left)
 	runBlock(s, steps[2], left, "", "1 voter, 1 alive", "  recover: hosts b and c burned, ticket 4711 [cluster "+before.Cluster+" became ")
 	now := s.View(left)
 	if now.Cluster == before.Cluster || now.Seq != before.Seq {
@@ -161,11 +161,11 @@ func TestRecoverByTheRunbook(t *testing.T) {
 	wantCommitted(s, left, fresh)
 
 	// The old nodes return, and form a quorum among themselves.
-	s.Run(s.Nodes[0], s.Nodes[1])
-	s.Sees(s.Nodes[0], "leader of the old cluster", func(v cluster.View) bool { return v.Leader != "" && v.Quorum().Alive == 2 })
+	s.StartNodes(s.Nodes[0], s.Nodes[1])
+	s.WaitView(s.Nodes[0], "leader of the old cluster", func(v cluster.View) bool { return v.Leader != "" && v.Quorum().Alive == 2 })
 	wantCommitted(s, s.Nodes[0], apart)
 	for _, n := range s.Nodes {
-		s.Await("words about the recovery in the log of "+n.Name, func() bool { return strings.Contains(n.Output(), "was recovered without it on ") }, n.Output)
+		s.WaitFor("words about the recovery in the log of "+n.Name, func() bool { return strings.Contains(n.Output(), "was recovered without it on ") }, n.Output)
 	}
 	if v := s.View(s.Nodes[1]); v.Cluster != before.Cluster || len(v.Nodes) != 3 {
 		t.Errorf("the old nodes are a cluster %s of %d, want %s", v.Cluster, len(v.Nodes), before.Cluster)
@@ -173,7 +173,7 @@ func TestRecoverByTheRunbook(t *testing.T) {
 	if v := s.View(left); v.Cluster != now.Cluster || len(v.Nodes) != 1 || v.Leader == "" || len(v.Problems) > 0 {
 		t.Errorf("the old nodes came back, and the survivor sees %+v", v)
 	}
-	if out, err := s.Command(left, "audit"); err != nil || strings.Count(out, "\n") != 1 {
+	if out, err := s.RunClusterCommand(left, "audit"); err != nil || strings.Count(out, "\n") != 1 {
 		t.Errorf("the audit: %v\n%s", err, out)
 	}
 	for _, n := range s.Nodes[:2] {
@@ -182,9 +182,9 @@ func TestRecoverByTheRunbook(t *testing.T) {
 		}
 		runBlock(s, steps[3], n, "reset\n", "done: the old node is in ")
 	}
-	s.Run(s.Nodes[0], s.Nodes[1])
-	s.Voters(3)
-	s.AllSame()
+	s.StartNodes(s.Nodes[0], s.Nodes[1])
+	s.WaitVoters(3)
+	s.WaitInSync()
 	runBlock(s, steps[4], left, "", "3 voters, 3 alive")
 	s.Upstream.Down(true)
 	for _, n := range s.Nodes {
@@ -219,14 +219,14 @@ func wantCommitted(s *harness.Cluster, n *harness.Node, m module.Version) {
 func TestRecoverKilled(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCluster(t, 3)
-	s.Load()
-	s.Run()
-	s.Voters(3)
+	s.AddTestModules()
+	s.StartNodes()
+	s.WaitVoters(3)
 	sum, err := s.Download(s.Nodes[0].URL, harness.App)
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.AllSame()
+	s.WaitInSync()
 	left := s.Nodes[2]
 	for _, n := range s.Nodes {
 		n.Kill()
@@ -258,11 +258,11 @@ func TestRecoverKilled(t *testing.T) {
 			took = time.Since(begin)
 		}
 		states[fmt.Sprint(err == nil)]++
-		out, err := s.Offline(args...)
+		out, err := s.RunOffline(args...)
 		if err != nil || !strings.Contains(out, "done: ") && !strings.Contains(out, "nothing is left to do") {
 			t.Fatalf("repeated: %v\n%s", err, out)
 		}
-		if out, err := s.Offline("fsck", "--data-dir", left.Dir); err != nil {
+		if out, err := s.RunOffline("fsck", "--data-dir", left.Dir); err != nil {
 			t.Errorf("fsck: %v\n%s", err, out)
 		}
 		var rem struct {
@@ -270,7 +270,7 @@ func TestRecoverKilled(t *testing.T) {
 			Blobs   int
 			Missing []any
 		}
-		out, err = s.Offline("cluster", "recover", "--show", "--json", "--data-dir", left.Dir)
+		out, err = s.RunOffline("cluster", "recover", "--show", "--json", "--data-dir", left.Dir)
 		if err == nil {
 			err = json.Unmarshal([]byte(out), &rem)
 		}
@@ -279,7 +279,7 @@ func TestRecoverKilled(t *testing.T) {
 		}
 	}
 	t.Logf("recoveries that were not killed: %v", states)
-	s.Run(left)
+	s.StartNodes(left)
 	if again, err := s.Download(left.URL, harness.App); err != nil || again != sum {
 		t.Errorf("a client: %v", err)
 	}
@@ -288,10 +288,10 @@ func TestRecoverKilled(t *testing.T) {
 // Recover refuses an invalid command line, and a directory that is not a surviving member's.
 func TestRecoverRefuses(t *testing.T) {
 	s := harness.NewSite(t)
-	s.Load()
+	s.AddTestModules()
 	p := s.Start()
-	s.Want(p, "/example.com/hello/@v/v1.0.0.mod", 200)
-	s.End(p)
+	s.WantStatus(p, "/example.com/hello/@v/v1.0.0.mod", 200)
+	s.MustStop(p)
 	data := s.Flags()[slices.Index(s.Flags(), "--data-dir")+1]
 	for what, tt := range map[string]struct {
 		args []string
@@ -304,10 +304,10 @@ func TestRecoverRefuses(t *testing.T) {
 		"an odd reason":   {[]string{"--data-dir", data, "--reason", "\x1b[2J"}, ""},
 		"two words apart": {[]string{"now"}, "unexpected argument"},
 	} {
-		out, err := s.Offline(append([]string{"cluster", "recover", "--yes"}, tt.args...)...)
+		out, err := s.RunOffline(append([]string{"cluster", "recover", "--yes"}, tt.args...)...)
 		if err == nil || !strings.Contains(out, tt.want) {
 			t.Errorf("%s: %v, %s, want %q", what, err, out, tt.want)
 		}
 	}
-	s.WantClean()
+	s.WantCleanFsck()
 }

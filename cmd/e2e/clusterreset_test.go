@@ -26,22 +26,22 @@ import (
 func TestDamagedMemberIsReset(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCluster(t, 3)
-	s.Load()
-	s.Run()
-	s.Voters(3)
+	s.AddTestModules()
+	s.StartNodes()
+	s.WaitVoters(3)
 	wanted := []module.Version{{Path: "example.com/quote", Version: "v1.2.0"}, {Path: "example.com/hello", Version: "v1.0.0"}, {Path: "example.com/old", Version: "v1.2.0"}}
 	zips := map[string]string{}
 	for _, m := range wanted {
 		for _, k := range []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip} {
-			zips[harness.ArtifactPath(m, k)] = s.Says(s.Nodes[0].Process, harness.ArtifactPath(m, k), 200, "")
+			zips[harness.ArtifactPath(m, k)] = s.WantResponse(s.Nodes[0].Process, harness.ArtifactPath(m, k), 200, "")
 		}
 	}
-	s.AllSame()
+	s.WaitInSync()
 	const magic = "\xed\xda\x0c\xed" // the magic number in the first two pages of a bbolt file
 	for _, damage := range []struct{ file, what string }{{filepath.Join("raft", "raft.db"), magic}, {"catalog.db", "example.com/quote"}} {
 		n := s.Nodes[2]
 		old := s.View(s.Nodes[0])
-		s.End(n.Process)
+		s.MustStop(n.Process)
 		flipAll(t, filepath.Join(n.Dir, damage.file), damage.what)
 		rotten := rotOneBlob(t, n)
 
@@ -64,9 +64,9 @@ func TestDamagedMemberIsReset(t *testing.T) {
 			t.Fatalf("reset does not say how to go on:\n%s", out)
 		}
 		typeLine(s, next[1]+" --peer "+s.Nodes[0].Peer+" --cluster-token-file "+s.Token, "remove\n")
-		s.Run(n)
-		s.Voters(3)
-		s.AllSame()
+		s.StartNodes(n)
+		s.WaitVoters(3)
+		s.WaitInSync()
 
 		was, err := client.FindMember(old, n.Name)
 		if err != nil {
@@ -82,12 +82,12 @@ func TestDamagedMemberIsReset(t *testing.T) {
 			t.Errorf("%s: the damaged blob is still damaged: %v", damage.file, err)
 		}
 		for path, want := range zips {
-			if got := s.Says(n.Process, "/cached-only"+path, 200, ""); got != want {
+			if got := s.WantResponse(n.Process, "/cached-only"+path, 200, ""); got != want {
 				t.Errorf("%s: %s has other bytes", damage.file, path)
 			}
 		}
 		for _, m := range wanted {
-			s.Says(n.Process, lookupPath(m), 200, m.Path)
+			s.WantResponse(n.Process, lookupPath(m), 200, m.Path)
 		}
 		if left, err := filepath.Glob(filepath.Join(n.Dir, "old-node-*", "node.json")); err != nil || len(left) == 0 {
 			t.Errorf("%s: nothing is left of the old node: %v", damage.file, err)

@@ -34,15 +34,15 @@ func get(b *harness.Balancer, path string) ([]byte, error) {
 func TestRollingRestart(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCluster(t, 3)
-	s.Load()
+	s.AddTestModules()
 	r := rand.New(rand.NewPCG(7, 8))
 	var all []module.Version
 	for i := range 40 {
 		all = append(all, s.AddRandom(r, fmt.Sprintf("example.com/roll%d", i)))
 	}
-	s.Run()
-	s.Voters(3)
-	b := s.Balance()
+	s.StartNodes()
+	s.WaitVoters(3)
+	b := s.NewBalancer()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	failed := make(chan error, 1)
@@ -65,29 +65,29 @@ func TestRollingRestart(t *testing.T) {
 		if err := n.Stop(time.Minute); err != nil {
 			t.Fatal(err)
 		}
-		s.Await("requests without "+n.Name, func() bool { return asked.Load() > before+20 || len(failed) > 0 }, func() string { return "" })
-		s.Run(n)
-		s.Voters(3)
+		s.WaitFor("requests without "+n.Name, func() bool { return asked.Load() > before+20 || len(failed) > 0 }, func() string { return "" })
+		s.StartNodes(n)
+		s.WaitVoters(3)
 	}
 	cancel()
 	if err := <-failed; err != nil {
 		t.Fatal(err)
 	}
 	t.Logf("%d requests", asked.Load())
-	s.AllSame()
+	s.WaitInSync()
 }
 
 // A leader that is stopped hands over the leadership, so no request waits for an election.
 func TestLeaderHandsOver(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCluster(t, 3)
-	s.Load()
+	s.AddTestModules()
 	for _, n := range s.Nodes {
 		n.Extra = []string{"--log-level", "debug"}
 	}
-	s.Run()
-	s.Voters(3)
-	lead, logged := s.Leader(), map[*harness.Node]int{}
+	s.StartNodes()
+	s.WaitVoters(3)
+	lead, logged := s.WaitLeader(), map[*harness.Node]int{}
 	for _, n := range s.Nodes {
 		logged[n] = len(n.Output())
 	}
@@ -97,7 +97,7 @@ func TestLeaderHandsOver(t *testing.T) {
 	if out := lead.Output(); harness.HasLine(out, "the leadership is not handed over") {
 		t.Errorf("the leadership was not handed over:\n%s", harness.Tail(out, 3000))
 	}
-	next := s.Leader()
+	next := s.WaitLeader()
 	if out := next.Output()[logged[next]:]; next == lead || harness.HasLine(out, "heartbeat timeout reached") {
 		t.Errorf("%s leads, and has not taken over at once:\n%s", next.Name, harness.Tail(out, 3000))
 	}

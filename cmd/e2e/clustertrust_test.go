@@ -23,7 +23,7 @@ func certificateFlags(a *harness.Authority, name string) []string {
 func TestCertificatesOfOperator(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCluster(t, 4)
-	s.Load()
+	s.AddTestModules()
 	ca := harness.NewAuthority(t, t.TempDir())
 	ca.Issue("a", time.Now().Add(time.Hour))
 	ca.Issue("b", time.Now().Add(-time.Hour))
@@ -37,11 +37,11 @@ func TestCertificatesOfOperator(t *testing.T) {
 	s.LaunchWith(expired, ownArgs(s, expired, certificateFlags(ca, "b"), first.Peer)...)
 	s.LaunchWith(foreign, ownArgs(s, foreign, certificateFlags(other, "c"), first.Peer)...)
 	s.LaunchWith(token, ownArgs(s, token, []string{"--cluster-token-file", s.Token}, first.Peer)...)
-	wantUnready(s, expired, "is valid from")
-	wantUnready(s, foreign, "authorit")
-	wantUnready(s, token, "the cluster token")
+	waitUnready(s, expired, "is valid from")
+	waitUnready(s, foreign, "authorit")
+	waitUnready(s, token, "the cluster token")
 	for _, class := range []string{"class=expired-certificate", "class=foreign-certificate", "class=wrong-token"} {
-		s.Await("the first node to log "+class, func() bool { return strings.Contains(first.Output(), class) }, first.Output)
+		s.WaitFor("the first node to log "+class, func() bool { return strings.Contains(first.Output(), class) }, first.Output)
 	}
 	if n := strings.Count(first.Output(), "class=expired-certificate"); n > 3 {
 		t.Errorf("the first node says %d times that a certificate has expired", n)
@@ -59,14 +59,14 @@ func TestCertificatesOfOperator(t *testing.T) {
 func TestRefusedNodesSayWhy(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCluster(t, 3)
-	s.Load()
-	s.Run()
-	s.Voters(3)
+	s.AddTestModules()
+	s.StartNodes()
+	s.WaitVoters(3)
 	stranger := s.AddNode()
 	stranger.Token = s.NewToken("other-token")
 	s.Launch(stranger)
-	wantUnready(s, stranger, "do not have the same token")
-	s.Await("a node to log the wrong token", func() bool {
+	waitUnready(s, stranger, "do not have the same token")
+	s.WaitFor("a node to log the wrong token", func() bool {
 		return strings.Contains(s.Nodes[0].Output(), "class=wrong-token")
 	}, s.Nodes[0].Output)
 	stranger.Kill()
@@ -74,16 +74,16 @@ func TestRefusedNodesSayWhy(t *testing.T) {
 	twin := s.AddNode()
 	twin.Name = "n2"
 	s.Launch(twin)
-	wantUnready(s, twin, "the name n2 belongs to another data directory")
+	waitUnready(s, twin, "the name n2 belongs to another data directory")
 	twin.Kill()
 
 	clone := cloneOf(s, s.Nodes[1])
 	s.Launch(clone)
-	wantUnready(s, clone, "runs right now")
-	s.Await("the clone to log it", func() bool {
+	waitUnready(s, clone, "runs right now")
+	s.WaitFor("the clone to log it", func() bool {
 		return harness.HasLine(clone.Output(), "the other nodes refuse this node", "runs right now")
 	}, clone.Output)
-	s.Await("a node to log the clone", func() bool { return strings.Contains(s.Nodes[0].Output(), "class=same-id-twice") }, s.Nodes[0].Output)
+	s.WaitFor("a node to log the clone", func() bool { return strings.Contains(s.Nodes[0].Output(), "class=same-id-twice") }, s.Nodes[0].Output)
 	clone.Kill()
 
 	alone := s.AddNode()
@@ -95,12 +95,12 @@ func TestRefusedNodesSayWhy(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.LaunchWith(alone, ownArgs(s, alone, []string{"--cluster-token-file", s.Token}, s.Nodes[0].Peer)...)
-	s.Await("a node with another cluster to say so", func() bool {
+	s.WaitFor("a node with another cluster to say so", func() bool {
 		return harness.HasLine(alone.Output(), "does not belong to this node's cluster", "belongs to cluster")
 	}, alone.Output)
-	s.Await("a node to log the foreign cluster", func() bool { return strings.Contains(s.Nodes[0].Output(), "class=foreign-cluster") }, s.Nodes[0].Output)
+	s.WaitFor("a node to log the foreign cluster", func() bool { return strings.Contains(s.Nodes[0].Output(), "class=foreign-cluster") }, s.Nodes[0].Output)
 	alone.Kill()
-	s.Voters(3)
+	s.WaitVoters(3)
 }
 
 // The cluster token is changed node by node, as docs/cluster.md says. Each node serves its stored
@@ -108,28 +108,28 @@ func TestRefusedNodesSayWhy(t *testing.T) {
 func TestChangeOfTheClusterToken(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCluster(t, 3)
-	s.Load()
-	s.Run()
-	s.Voters(3)
+	s.AddTestModules()
+	s.StartNodes()
+	s.WaitVoters(3)
 	if _, err := s.Download(s.Nodes[0].URL, harness.App); err != nil {
 		t.Fatal(err)
 	}
-	s.AllSame()
+	s.WaitInSync()
 	token := s.NewToken("next-token")
 	for _, n := range s.Nodes {
 		if err := n.Stop(time.Minute); err != nil {
 			t.Fatal(err)
 		}
 		n.Token = token
-		s.Run(n)
+		s.StartNodes(n)
 		if _, err := s.Download(n.URL, harness.App); err != nil {
 			t.Errorf("through %s: %v", n.Name, err)
 		}
 	}
 	s.Token = token
-	s.Voters(3)
+	s.WaitVoters(3)
 	if _, err := s.Download(s.Nodes[0].URL, strings.Replace(harness.App, "v1.0.0", "v1.1.0", 1)); err != nil {
 		t.Error(err)
 	}
-	s.AllSame()
+	s.WaitInSync()
 }

@@ -53,15 +53,15 @@ var oneZoneMatters = []string{"zone eu has 2 of 3 voters: its loss stops commits
 func TestZonesInView(t *testing.T) {
 	t.Parallel()
 	s := newZonedSite(t)
-	s.Load()
-	s.Run()
-	s.Voters(3)
+	s.AddTestModules()
+	s.StartNodes()
+	s.WaitVoters(3)
 	begin := time.Now()
 	if _, err := s.Download(s.Nodes[0].URL, harness.App); err != nil {
 		t.Fatal(err)
 	}
 	for _, n := range s.Nodes {
-		v := s.Sees(n, "all zones complete", func(v cluster.View) bool {
+		v := s.WaitView(n, "all zones complete", func(v cluster.View) bool {
 			agree := func(m cluster.MemberView) bool {
 				return m.Roots == cluster.RootsAgree && m.LeaderChanges != nil && m.Total > 0 && m.Disk == "ok" && m.Looked != nil
 			}
@@ -76,21 +76,21 @@ func TestZonesInView(t *testing.T) {
 			t.Errorf("%s sees %+v", n.Name, v.Zones)
 		}
 	}
-	zoneIsLost(s)
+	loseAndRestartZone(s)
 }
 
-// zoneIsLost stops the zone "us", commits a version, and starts the zone again.
-func zoneIsLost(s *harness.Cluster) {
+// loseAndRestartZone stops the zone "us", commits a version, and starts the zone again.
+func loseAndRestartZone(s *harness.Cluster) {
 	t := s.T
 	lost := s.Nodes[2]
 	lost.Kill()
 	away := time.Now()
-	s.Sees(s.Nodes[0], "loss of the zone", func(v cluster.View) bool { return zoneIn(v, "us").Alive == 0 && v.Leader != "" })
-	s.Await("download without the zone", func() bool { // two of the three nodes must ack its blobs
+	s.WaitView(s.Nodes[0], "loss of the zone", func(v cluster.View) bool { return zoneIn(v, "us").Alive == 0 && v.Leader != "" })
+	s.WaitFor("download without the zone", func() bool { // two of the three nodes must ack its blobs
 		_, err := s.Download(s.Nodes[0].URL, "module app\n\ngo 1.21\n\nrequire example.com/hello v1.1.0\n")
 		return err == nil
 	}, lost.Output)
-	v := s.Sees(s.Nodes[0], "a zone that is behind", func(v cluster.View) bool {
+	v := s.WaitView(s.Nodes[0], "a zone that is behind", func(v cluster.View) bool {
 		us, err := client.FindMember(v, lost.Name)
 		return err == nil && us.Lag != nil && *us.Lag > 0 && us.Complete.Before(zoneIn(v, "eu").Complete) && zoneIn(v, "eu").Complete.After(away) && (cli.ClusterView{View: v}).IsNow(zoneIn(v, "eu").Complete)
 	})
@@ -101,14 +101,14 @@ func zoneIsLost(s *harness.Cluster) {
 	if most := v.UnderReplicated.Members.Most; most == nil || *most == 0 || v.UnderReplicated.Zones.Most == nil || *v.UnderReplicated.Zones.Most == 0 {
 		t.Errorf("blobs in too few places: %v, in too few zones: %v", v.UnderReplicated.Members, v.UnderReplicated.Zones)
 	}
-	out, err := s.Command(s.Nodes[0], "status")
+	out, err := s.RunClusterCommand(s.Nodes[0], "status")
 	if err == nil || !strings.Contains(out, "zone us: 1 node, 0 alive, 1 voter; complete: not known; lacks at most ") || !strings.Contains(out, "\neu    n1    ") {
 		t.Errorf("cluster status, %v:\n%s", err, out)
 	}
 	back := time.Now()
-	s.Run(lost)
+	s.StartNodes(lost)
 	for _, n := range s.Nodes {
-		s.Sees(n, "all zones complete again", func(v cluster.View) bool { return isWhole(v, back) && slices.Equal(v.Problems, oneZoneMatters) })
+		s.WaitView(n, "all zones complete again", func(v cluster.View) bool { return isWhole(v, back) && slices.Equal(v.Problems, oneZoneMatters) })
 	}
 	zonesInStatus(s, lost, back)
 }
@@ -116,13 +116,13 @@ func zoneIsLost(s *harness.Cluster) {
 // zonesInStatus checks the same facts in a node's public status.
 func zonesInStatus(s *harness.Cluster, n *harness.Node, begin time.Time) {
 	var st api.Status
-	if err := json.Unmarshal([]byte(s.Want(n.Process, "/status", 200)), &st); err != nil {
+	if err := json.Unmarshal([]byte(s.WantStatus(n.Process, "/status", 200)), &st); err != nil {
 		s.T.Fatal(err)
 	}
 	if st.Member == nil || !st.Member.Complete.After(begin) || st.Member.Lag == nil || *st.Member.Lag != 0 || len(st.Zones) != 2 {
 		s.T.Errorf("status: member %+v, zones %+v", st.Member, st.Zones)
 	}
-	metrics := s.Want(n.Process, "/metrics", 200)
+	metrics := s.WantStatus(n.Process, "/metrics", 200)
 	for _, series := range []string{`modmirror_cluster_zone_members{alive="true",zone="eu"} 2`, `modmirror_cluster_zone_lag_leaves{zone="eu"} 0`,
 		`modmirror_cluster_under_replicated_blobs{bound="most",missing_in="zone"} 0`, "modmirror_cluster_roots_differ 0", "modmirror_blobs_missing_seconds 0",
 		`modmirror_peer_wan_bytes_total{from="eu",kind="blobs",to="us"} `, "modmirror_cluster_leader_changes_total "} {

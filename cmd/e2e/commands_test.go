@@ -30,13 +30,13 @@ func (m *bareMachine) wantJSON(line string) {
 func TestCommandsOnALaptop(t *testing.T) {
 	t.Parallel()
 	m := newMachine(t)
-	m.Load()
+	m.AddTestModules()
 	p := m.serve("a", "--require-login")
 	home := t.TempDir()
 	away := &bareMachine{Site: m.Site, elsewhere: home,
 		extra: []string{"XDG_CONFIG_HOME=" + home, "TMPDIR=" + home, harness.RunningPlaceVariable + "=" + home}}
 	logIn := func(name, right string) {
-		token := m.Does("token", "add", name, right, "--data-dir", m.data("a"))
+		token := m.MustRun("token", "add", name, right, "--data-dir", m.data("a"))
 		state, err := json.Marshal(login.State{Logins: []login.Login{{URL: p.URL, Token: strings.TrimSpace(token)}}})
 		if err == nil {
 			err = os.MkdirAll(filepath.Join(home, "modmirror"), 0o700)
@@ -57,14 +57,14 @@ func TestCommandsOnALaptop(t *testing.T) {
 		away.wantJSON(line)
 	}
 	for _, line := range forAdmins {
-		away.prints(false, "needs the admin role", strings.Fields(line)...)
+		away.wantFailure("needs the admin role", strings.Fields(line)...)
 	}
 	logIn("boss", "--admin")
 	for _, line := range append(forAdmins, "scrub") {
 		away.wantJSON(line)
 	}
 	for _, line := range []string{"cluster remove a", "backup copy", "import .", "sumdb ack-fork x", "sumdb retire x"} {
-		away.prints(false, "can damage or copy the cluster", strings.Fields(line)...)
+		away.wantFailure("can damage or copy the cluster", strings.Fields(line)...)
 	}
 
 	// The internal port, and commands that need no node.
@@ -82,7 +82,7 @@ func TestCommandsOnALaptop(t *testing.T) {
 	// An unknown name is a failure, not a usage error.
 	for _, line := range []string{"cluster transfer none", "cluster demote none", "cluster shrink none 1 --yes",
 		"token revoke none", "policy show 9", "sumdb ack-fork none", "sumdb retire none"} {
-		if out, code := m.Command(strings.Fields(line + peer)...); code != 1 {
+		if out, code := m.RunWithExitCode(strings.Fields(line + peer)...); code != 1 {
 			t.Errorf("modmirror %s exits with %d, want 1: %s", line, code, out)
 		}
 	}

@@ -96,11 +96,11 @@ func TestCostlyInputAtOnce(t *testing.T) {
 	}
 
 	p := s.Start("--webhook-secret-file", s.Write(s.Dir+"/secret", secret))
-	token, err := s.Program(s.Bin, "token", "add", "ci", "--read", "example.com/none", "--data-dir", s.Data).Output()
+	token, err := s.Command(s.Bin, "token", "add", "ci", "--read", "example.com/none", "--data-dir", s.Data).Output()
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.Prints(s.Program(s.Bin, "policy", "apply", s.Write(s.Dir+"/policy", rules+feeds), "--skip-feed-check", "--data-dir", s.Data), 0)
+	s.WantExit(s.Command(s.Bin, "policy", "apply", s.Write(s.Dir+"/policy", rules+feeds), "--skip-feed-check", "--data-dir", s.Data), 0)
 	var g sync.WaitGroup
 	for _, c := range calls {
 		g.Go(func() {
@@ -123,7 +123,7 @@ func TestCostlyInputAtOnce(t *testing.T) {
 		})
 	}
 	g.Wait()
-	s.Says(p, "/example.com/retracts/@latest", 200, "v1.0.0")
+	s.WantResponse(p, "/example.com/retracts/@latest", 200, "v1.0.0")
 	peak, err := harness.StatusField(p.Cmd.Process.Pid, "VmHWM")
 	if t.Logf("peak: %.0f MiB", peak/1024); err != nil || peak > 480<<10 {
 		t.Errorf("the node took %.0f MiB, %v", peak/1024, err)

@@ -28,7 +28,7 @@ import (
 func TestCrowdForOneColdZip(t *testing.T) {
 	const crowd, path = 500, "/example.com/wanted/@v/v1.0.0.zip"
 	s := harness.NewSite(t)
-	s.Plain()
+	s.UsePlainBinary()
 	s.Add("example.com/hello@v1.0.0\n-- go.mod --\nmodule example.com/hello\n")
 	wanted := module.Version{Path: "example.com/wanted", Version: "v1.0.0"}
 	file := filepath.Join(s.Dir, "wanted.zip")
@@ -60,9 +60,9 @@ func TestCrowdForOneColdZip(t *testing.T) {
 		}
 	}))
 	p := s.Start()
-	s.Want(p, "/example.com/hello/@v/v1.0.0.zip", 200)
+	s.WantStatus(p, "/example.com/hello/@v/v1.0.0.zip", 200)
 	// The record comes first, because a lookup that takes more than gate.SlowRecord adds a probe of the zip.
-	s.Want(p, lookupPath(wanted), 200)
+	s.WantStatus(p, lookupPath(wanted), 200)
 	before := harness.RSS(t, p, "VmHWM")
 
 	ctx, leave := context.WithCancel(t.Context())
@@ -74,7 +74,7 @@ func TestCrowdForOneColdZip(t *testing.T) {
 	for range crowd - 1 {
 		g.Go(func() error { return fetchEqual(others, p.URL+path, want) })
 	}
-	awaitMetrics(t, s, p, func(text string) bool {
+	waitMetrics(t, s, p, func(text string) bool {
 		return harness.MetricIn(text, "modmirror_mirror_requests_in_flight ") >= crowd+1
 	}) // the +1 is the request for /metrics itself
 	leave()
@@ -82,7 +82,7 @@ func TestCrowdForOneColdZip(t *testing.T) {
 		t.Error("the first client got an answer")
 	}
 	gone := `modmirror_mirror_requests_total{class="zip",code="other",outcome="gone"} `
-	awaitMetrics(t, s, p, func(text string) bool { return harness.MetricIn(text, gone) == 1 })
+	waitMetrics(t, s, p, func(text string) bool { return harness.MetricIn(text, gone) == 1 })
 	close(release)
 	if err := g.Wait(); err != nil {
 		t.Error(err)
@@ -91,17 +91,17 @@ func TestCrowdForOneColdZip(t *testing.T) {
 		t.Errorf("%d fetches", n)
 	}
 	joined := `modmirror_mirror_requests_total{class="zip",code="200",outcome="joined"} ` // counted after the answer is sent
-	awaitMetrics(t, s, p, func(text string) bool { return harness.MetricIn(text, joined) == crowd-1 })
+	waitMetrics(t, s, p, func(text string) bool { return harness.MetricIn(text, joined) == crowd-1 })
 	if most := harness.RSS(t, p, "VmHWM"); most-before > 64 {
 		t.Errorf("%.0f MB of memory, %.0f before", most, before)
 	}
 }
 
-// awaitMetrics waits until /metrics satisfies the condition.
-func awaitMetrics(t *testing.T, s *harness.Site, p *harness.Process, good func(text string) bool) {
+// waitMetrics waits until /metrics satisfies the condition.
+func waitMetrics(t *testing.T, s *harness.Site, p *harness.Process, good func(text string) bool) {
 	t.Helper()
-	if !harness.Poll(time.Minute, func() bool { return good(s.Want(p, "/metrics", 200)) }) {
-		t.Fatalf("the metrics never show it:\n%s", s.Want(p, "/metrics", 200))
+	if !harness.WaitUntil(time.Minute, func() bool { return good(s.WantStatus(p, "/metrics", 200)) }) {
+		t.Fatalf("the metrics never show it:\n%s", s.WantStatus(p, "/metrics", 200))
 	}
 }
 

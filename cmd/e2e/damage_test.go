@@ -43,15 +43,15 @@ func TestFlippedBitInBlobs(t *testing.T) {
 	t.Logf("seed %d", seed)
 	r := rand.New(rand.NewPCG(seed, 0))
 	s := harness.NewSite(t)
-	s.Load()
+	s.AddTestModules()
 	p := s.Start()
 	zips := map[string]string{"/example.com/quote/@v/v1.2.0.zip": "", "/example.com/hello/@v/v1.0.0.zip": "", "/example.com/old/@v/v1.2.0.zip": ""}
 	for path := range zips {
-		zips[path] = s.Says(p, path, 200, "PK")
-		s.Says(p, strings.TrimSuffix(path, "zip")+"mod", 200, "")
+		zips[path] = s.WantResponse(p, path, 200, "PK")
+		s.WantResponse(p, strings.TrimSuffix(path, "zip")+"mod", 200, "")
 	}
-	s.End(p)
-	s.WantClean()
+	s.MustStop(p)
+	s.WantCleanFsck()
 
 	flipped := 0
 	err := filepath.WalkDir(filepath.Join(s.Data, "blobs"), func(path string, d fs.DirEntry, err error) error {
@@ -70,18 +70,18 @@ func TestFlippedBitInBlobs(t *testing.T) {
 
 	p = s.Start("--offline")
 	for path := range zips {
-		if body := s.Says(p, path, 503, "try again later"); strings.Contains(body, "PK\x03\x04") {
+		if body := s.WantResponse(p, path, 503, "try again later"); strings.Contains(body, "PK\x03\x04") {
 			t.Errorf("GET %s: the damaged zip", path)
 		}
-		s.Says(p, strings.TrimSuffix(path, "zip")+"mod", 200, "module example.com/")
+		s.WantResponse(p, strings.TrimSuffix(path, "zip")+"mod", 200, "module example.com/")
 	}
-	s.End(p)
+	s.MustStop(p)
 
 	s.Upstream.Reset()
 	p = s.Start()
 	for range 2 {
 		for path, want := range zips {
-			if got := s.Says(p, path, 200, ""); got != want {
+			if got := s.WantResponse(p, path, 200, ""); got != want {
 				t.Errorf("GET %s: %d bytes, not those from before", path, len(got))
 			}
 		}
@@ -91,8 +91,8 @@ func TestFlippedBitInBlobs(t *testing.T) {
 			t.Errorf("the upstream was asked %d times for %s", n, path)
 		}
 	}
-	s.End(p)
-	s.WantClean()
+	s.MustStop(p)
+	s.WantCleanFsck()
 }
 
 // FAULTS 35: with flipped bits in its Raft log or catalog, the mirror either serves only correct
@@ -100,18 +100,18 @@ func TestFlippedBitInBlobs(t *testing.T) {
 func TestDamagedCatalogAndLog(t *testing.T) {
 	t.Parallel()
 	s := harness.NewSite(t)
-	s.Load()
+	s.AddTestModules()
 	stored := make(map[string]string)
 	keep := func(p *harness.Process, modules ...string) {
 		for _, m := range modules {
 			for _, kind := range []string{"info", "mod", "zip"} {
-				stored[m+kind] = s.Says(p, m+kind, 200, "")
+				stored[m+kind] = s.WantResponse(p, m+kind, 200, "")
 			}
 		}
 	}
 	p := s.Start()
 	keep(p, "/example.com/quote/@v/v1.2.0.", "/example.com/hello/@v/v1.0.0.")
-	s.End(p)
+	s.MustStop(p)
 	catalog, log := filepath.Join(s.Data, "catalog.db"), filepath.Join(s.Data, "raft", "raft.db")
 	early, err := os.ReadFile(catalog)
 	if err != nil {
@@ -119,8 +119,8 @@ func TestDamagedCatalogAndLog(t *testing.T) {
 	}
 	p = s.Start()
 	keep(p, "/example.com/old/@v/v1.2.0.")
-	s.End(p)
-	s.WantClean()
+	s.MustStop(p)
+	s.WantCleanFsck()
 	sound := filepath.Join(s.Dir, "sound")
 	if err := os.CopyFS(sound, os.DirFS(s.Data)); err != nil {
 		t.Fatal(err)
@@ -164,7 +164,7 @@ func TestDamagedCatalogAndLog(t *testing.T) {
 			t.Errorf("%s: fsck: %v, want %q\n%s", tt.name, err, tt.check, out)
 		}
 		if tt.start != "" {
-			if text := s.Refuses("--offline"); !strings.HasPrefix(text, "modmirror: --data-dir ") || !strings.Contains(text, tt.start) {
+			if text := s.WantStartError("--offline"); !strings.HasPrefix(text, "modmirror: --data-dir ") || !strings.Contains(text, tt.start) {
 				t.Errorf("%s: a start says %q, want %q", tt.name, text, tt.start)
 			}
 			continue

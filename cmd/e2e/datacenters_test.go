@@ -30,7 +30,7 @@ func TestZoneIsLostByTheRunbook(t *testing.T) {
 	}
 	promote, demote, remove, reset := steps[0], steps[1], steps[2], steps[3]
 	s := harness.NewCluster(t, 3)
-	s.Load()
+	s.AddTestModules()
 	zones := func() {
 		for i, n := range s.Nodes {
 			n.Extra = []string{"--zone", fmt.Sprintf("dc%d", i%3+1)}
@@ -41,7 +41,7 @@ func TestZoneIsLostByTheRunbook(t *testing.T) {
 	commits := func(n *harness.Node) {
 		t.Helper()
 		// On a busy machine, an election can take longer than a request waits for it.
-		s.Sees(n, "running leader", func(v cluster.View) bool {
+		s.WaitView(n, "running leader", func(v cluster.View) bool {
 			return v.Leader != "" && slices.ContainsFunc(s.Alive(), func(a *harness.Node) bool { return a.Name == v.NameOf(v.Leader) })
 		})
 		all = append(all, s.AddRandom(r, fmt.Sprintf("example.com/zones%d", len(all))))
@@ -49,7 +49,7 @@ func TestZoneIsLostByTheRunbook(t *testing.T) {
 	}
 	votes := func(want string) {
 		t.Helper()
-		s.Sees(s.Nodes[0], "votes of "+want, func(v cluster.View) bool {
+		s.WaitView(s.Nodes[0], "votes of "+want, func(v cluster.View) bool {
 			var have []string
 			for _, m := range v.Nodes {
 				if m.Voter {
@@ -62,7 +62,7 @@ func TestZoneIsLostByTheRunbook(t *testing.T) {
 	}
 	complete := func(nodes int) { // ignores warnings about zones with too many voters
 		t.Helper()
-		s.Sees(s.Nodes[0], "nodes without a gap", func(v cluster.View) bool {
+		s.WaitView(s.Nodes[0], "nodes without a gap", func(v cluster.View) bool {
 			for _, m := range v.Nodes {
 				if !m.Alive || m.Seq != v.Nodes[0].Seq || m.Blobs != m.Seq || m.Missing != 0 {
 					return false
@@ -72,12 +72,12 @@ func TestZoneIsLostByTheRunbook(t *testing.T) {
 		})
 	}
 	zones()
-	s.Run() // one of each zone first
+	s.StartNodes() // one of each zone first
 	votes("n1 n2 n3")
 	lives, second, lost := s.Nodes[0], s.Nodes[1], s.Nodes[2] // each votes
 	spare, other, lostToo := s.AddNode(), s.AddNode(), s.AddNode()
 	zones()
-	s.Run(spare, other, lostToo)
+	s.StartNodes(spare, other, lostToo)
 	dc3 := []*harness.Node{lost, lostToo}
 	commits(lostToo)
 	complete(6)
@@ -86,19 +86,19 @@ func TestZoneIsLostByTheRunbook(t *testing.T) {
 		n.Kill()
 	}
 	commits(lives)
-	s.Sees(lives, "loss of the zone", func(v cluster.View) bool { return v.Quorum().Alive == 2 })
+	s.WaitView(lives, "loss of the zone", func(v cluster.View) bool { return v.Quorum().Alive == 2 })
 	with := "SPARE=n4 LOST=n3 GONE='n3 n6'\n"
 	runBlock(s, with+promote, lives, "promote\n", "done: 4 voters, 3 alive")
 	runBlock(s, with+demote, lives, "demote\n", "done: 3 voters, 3 alive; the quorum is 2: 1 more may fail")
 	votes("n1 n2 n4")
 	second.Kill()
 	commits(lives)
-	s.Run(second)
+	s.StartNodes(second)
 
-	s.Run(dc3...)
+	s.StartNodes(dc3...)
 	complete(6)
-	if s.Leader() == spare { // as the runbook says
-		if out, err := s.Command(lives, "transfer", "n1"); err != nil {
+	if s.WaitLeader() == spare { // as the runbook says
+		if out, err := s.RunClusterCommand(lives, "transfer", "n1"); err != nil {
 			t.Fatalf("transfer: %v\n%s", err, out)
 		}
 	}
@@ -116,7 +116,7 @@ func TestZoneIsLostByTheRunbook(t *testing.T) {
 	votes("n1 n2 n5") // n4 was demoted
 	commits(spare)
 	s.Launch(lost)
-	s.Await("refusal of a node that was removed", func() bool {
+	s.WaitFor("refusal of a node that was removed", func() bool {
 		code, body, err := harness.Fetch("http://" + lost.Listen + "/readyz")
 		return err == nil && code == 503 && bytes.Contains(body, []byte("was removed from cluster"))
 	}, lost.Output)
@@ -124,10 +124,11 @@ func TestZoneIsLostByTheRunbook(t *testing.T) {
 		t.Fatal(err)
 	}
 	runBlock(s, reset, lost, "reset\n", "done: the old node is in ")
-	s.Run(lost)
+	s.StartNodes(lost)
 	complete(5)
 	s.Upstream.Down(true)
 	for _, m := range all {
-		s.Says(lost.Process, harness.ArtifactPath(m, artifact.Zip), 200, string(s.Upstream.Artifact(m, artifact.Zip)))
+		s.WantResponse(lost.Process, harness.ArtifactPath(m, artifact.Zip), 200,
+			string(s.Upstream.Artifact(m, artifact.Zip)))
 	}
 }

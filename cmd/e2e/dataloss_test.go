@@ -21,21 +21,21 @@ func TestFilesOfRunningNodeAreDeleted(t *testing.T) {
 	s := harness.NewSite(t)
 	path := zipAt(s.Add("example.com/m@v1.0.0\n-- go.mod --\nmodule example.com/m\n"))
 	p := s.Start()
-	zip := s.Want(p, path, http.StatusOK)
+	zip := s.WantStatus(p, path, http.StatusOK)
 
 	if err := errors.Join(os.Remove(filepath.Join(s.Data, "catalog.db")), os.RemoveAll(filepath.Join(s.Data, "raft"))); err != nil {
 		t.Fatal(err)
 	}
-	s.Becomes(p, "/readyz?writes", http.StatusServiceUnavailable)
-	s.Says(p, "/status", http.StatusOK, "run modmirror backup")
+	s.WaitStatus(p, "/readyz?writes", http.StatusServiceUnavailable)
+	s.WantResponse(p, "/status", http.StatusOK, "run modmirror backup")
 
 	saved := filepath.Join(s.Dir, "saved")
-	s.Does("backup", saved, "--data-dir", s.Data)
+	s.MustRun("backup", saved, "--data-dir", s.Data)
 	p.Kill()
 	s.Data = filepath.Join(s.Dir, "restored")
-	s.Does("restore", saved, "--data-dir", s.Data, "--sumdb", s.DB.Key())
+	s.MustRun("restore", saved, "--data-dir", s.Data, "--sumdb", s.DB.Key())
 	p = s.Start("--offline")
-	s.Says(p, path, http.StatusOK, zip)
+	s.WantResponse(p, path, http.StatusOK, zip)
 
 	// The old backup is intact, but the cluster that runs is not in it.
 	drill := exec.CommandContext(t.Context(), s.Bin, "restore", "--check", saved, "--sumdb", s.DB.Key())
@@ -51,17 +51,17 @@ func TestLostZipIsImported(t *testing.T) {
 	s := harness.NewSite(t)
 	path, saved := zipAt(s.Add("example.com/m@v1.0.0\n-- go.mod --\nmodule example.com/m\n")), filepath.Join(s.Dir, "saved")
 	p := s.Start()
-	zip := s.Want(p, path, http.StatusOK)
-	s.Does("backup", saved, "--data-dir", s.Data)
-	s.End(p)
+	zip := s.WantStatus(p, path, http.StatusOK)
+	s.MustRun("backup", saved, "--data-dir", s.Data)
+	s.MustStop(p)
 	if err := os.RemoveAll(filepath.Join(s.Data, "blobs")); err != nil {
 		t.Fatal(err)
 	}
 
 	p = s.Start("--offline")
-	s.Want(p, path, http.StatusServiceUnavailable)
-	s.Does("import", saved, "--data-dir", s.Data)
-	s.Says(p, path, http.StatusOK, zip)
+	s.WantStatus(p, path, http.StatusServiceUnavailable)
+	s.MustRun("import", saved, "--data-dir", s.Data)
+	s.WantResponse(p, path, http.StatusOK, zip)
 }
 
 // The bucket loses own/. The drill fails, and the advice in the status keeps GOSUMDB.
@@ -72,25 +72,27 @@ func TestOwnRecordsAreLost(t *testing.T) {
 	serve := append([]string{s.KeyFlag(), "--bucket", "s3://test", "--own-sumdb-bucket"}, toLive...)
 	drillSays := func(code int, text string) {
 		t.Helper()
-		harness.Soon(t, "the drill says "+text, func() bool {
-			out, got := s.Site.Command(slices.Concat([]string{"restore", "--check", "s3://test", "--sumdb", s.DB.Key()}, toLive)...)
+		harness.WaitFor(t, "the drill says "+text, func() bool {
+			out, got := s.Site.RunWithExitCode(slices.Concat([]string{"restore", "--check", "s3://test", "--sumdb", s.DB.Key()}, toLive)...)
 			return got == code && strings.Contains(out, text)
 		})
 	}
 	p := s.Start(serve...)
 	drillSays(0, "can continue from its bucket")
 
-	s.End(p)
+	s.MustStop(p)
 	for _, name := range live.Names("own/") {
 		live.Set(name, nil)
 	}
 	drillSays(1, "every client would have to change GOSUMDB")
 
 	p = s.Start(serve...)
-	harness.Soon(t, "the status has the advice", func() bool { return strings.Contains(s.Want(p, "/status", http.StatusOK), "modmirror sumdb unbind") })
-	s.Does("sumdb", "unbind", "--yes", "--data-dir", s.Data)
+	harness.WaitFor(t, "the status has the advice", func() bool {
+		return strings.Contains(s.WantStatus(p, "/status", http.StatusOK), "modmirror sumdb unbind")
+	})
+	s.MustRun("sumdb", "unbind", "--yes", "--data-dir", s.Data)
 	drillSays(0, "can continue from its bucket")
-	if out := s.Does("bucket", "take-over", "--data-dir", s.Data); !strings.Contains(out, "nothing is left to do") {
+	if out := s.MustRun("bucket", "take-over", "--data-dir", s.Data); !strings.Contains(out, "nothing is left to do") {
 		t.Errorf("take-over of the cluster's own prefix:\n%s", out)
 	}
 }

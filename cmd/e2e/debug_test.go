@@ -30,42 +30,42 @@ func TestDebugArchiveAndAccessLog(t *testing.T) {
 		"--refusals-to", "https://127.0.0.1:1/hooksecret?key=querysecret",
 		"--webhook-secret-file", s.Write("webhook", "websecret-0123456789")}
 	p := s.Start(flags...)
-	s.AwaitSigned(p, 0)
-	token := s.Reader("ci", harness.CompanyHost)
+	s.WaitSigned(p, 0)
+	token := s.AddReadToken("ci", harness.CompanyHost)
 	login := harness.CompanyLogin(p, token)
 	const trace = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"
-	s.Want(login, "/"+private.Path+"/@v/v1.0.0.zip", http.StatusOK)
-	s.Want(login, harness.CompanyDB+"/lookup/"+private.String(), http.StatusOK)
-	s.Want(p, "/merger.example.test/plans/@v/list?token="+token, http.StatusForbidden)
-	s.Want(p, "/v1/tokens", http.StatusUnauthorized)
+	s.WantStatus(login, "/"+private.Path+"/@v/v1.0.0.zip", http.StatusOK)
+	s.WantStatus(login, harness.CompanyDB+"/lookup/"+private.String(), http.StatusOK)
+	s.WantStatus(p, "/merger.example.test/plans/@v/list?token="+token, http.StatusForbidden)
+	s.WantStatus(p, "/v1/tokens", http.StatusUnauthorized)
 	s.Vault.Status("/", http.StatusUnauthorized, "")
 	s.Get(login, "/"+private.Path+"/@v/v1.1.0.zip") // the status names the entry now
 	if _, _, err := harness.CompanyGet(t.Context(), login, "/"+public.Path+"/@v/v1.0.0.zip", "Traceparent", trace); err != nil {
 		t.Fatal(err)
 	}
-	awaitLine := func(parts ...string) {
+	waitLine := func(parts ...string) {
 		t.Helper()
 		read := func() string { return harness.ReadFile(t, log) }
-		s.Await(fmt.Sprint("a line with ", parts), func() bool { return harness.HasLine(read(), parts...) }, read)
+		s.WaitFor(fmt.Sprint("a line with ", parts), func() bool { return harness.HasLine(read(), parts...) }, read)
 	}
-	awaitLine(`"client":"token ci"`, `"module":"example.com/lib"`, `"outcome":"fetched"`, `"status":200`, trace)
-	awaitLine(`"client":"token ci"`, `"module":"(private)"`, `"class":"zip"`, `"status":200`)
-	awaitLine(`"client":"127.0.0.1"`, `"path":"/v1/tokens"`, `"status":401`)
+	waitLine(`"client":"token ci"`, `"module":"example.com/lib"`, `"outcome":"fetched"`, `"status":200`, trace)
+	waitLine(`"client":"token ci"`, `"module":"(private)"`, `"class":"zip"`, `"status":200`)
+	waitLine(`"client":"127.0.0.1"`, `"path":"/v1/tokens"`, `"status":401`)
 
 	archive := filepath.Join(s.Dir, "debug.tar.gz")
-	s.Has(s.Does("debug", archive, "--seconds", "1", "--data-dir", s.Data), "with 8 parts")
-	if out, code := s.Site.Command("debug", archive, "--data-dir", s.Data); code != 2 {
+	s.WantContains(s.MustRun("debug", archive, "--seconds", "1", "--data-dir", s.Data), "with 8 parts")
+	if out, code := s.Site.RunWithExitCode("debug", archive, "--data-dir", s.Data); code != 2 {
 		t.Errorf("debug overwrites a file: exit code %d\n%s", code, out)
 	}
 	files := unpackDebug(t, harness.ReadFile(t, archive))
 	files["access log"] = harness.ReadFile(t, log)
-	s.Has(files["settings.json"], "access.log", "(private entry 1)")
-	s.Has(files["status.json"], "(private entry 2) refuses")
-	s.Has(files["cluster.json"], `"nodes"`)
-	s.Has(files["metrics.txt"], "modmirror_mirror_requests_total{")
-	s.Has(files["goroutines.txt"], "server.Serve")
-	s.Has(files["heap.pprof"], "inuse_space")
-	s.Has(files["cpu.pprof"], "nanoseconds")
+	s.WantContains(files["settings.json"], "access.log", "(private entry 1)")
+	s.WantContains(files["status.json"], "(private entry 2) refuses")
+	s.WantContains(files["cluster.json"], `"nodes"`)
+	s.WantContains(files["metrics.txt"], "modmirror_mirror_requests_total{")
+	s.WantContains(files["goroutines.txt"], "server.Serve")
+	s.WantContains(files["heap.pprof"], "inuse_space")
+	s.WantContains(files["cpu.pprof"], "nanoseconds")
 	clusterToken := strings.Split(harness.ReadFile(t, filepath.Join(s.Data, "cluster-token")), ".")[1]
 	signingKey := harness.Tail(regexp.MustCompile(`PRIVATE\+KEY\+\S+`).FindString(harness.ReadFile(t, s.Key.File)), 20)
 	for _, secret := range []string{token, clusterToken, signingKey, "hunter2",
@@ -77,10 +77,10 @@ func TestDebugArchiveAndAccessLog(t *testing.T) {
 		}
 	}
 
-	s.End(p)
+	s.MustStop(p)
 	p = s.Start(append(flags, "--access-log-private")...)
-	s.Want(harness.CompanyLogin(p, token), "/"+private.Path+"/@v/v1.0.0.mod", http.StatusOK)
-	awaitLine(`"module":"`+private.Path+`"`, `"outcome":"hit"`)
+	s.WantStatus(harness.CompanyLogin(p, token), "/"+private.Path+"/@v/v1.0.0.mod", http.StatusOK)
+	waitLine(`"module":"`+private.Path+`"`, `"outcome":"hit"`)
 }
 
 // A node that hangs while it opens shows where, and the command names the missing parts.
@@ -94,15 +94,15 @@ func TestDebugOfANodeThatDoesNotStart(t *testing.T) {
 	n.Extra = []string{"--bootstrap-expect", "1", "--webhook-secret-file", pipe}
 	s.Launch(n)
 	var said string
-	s.Await("the hanging goroutine", func() bool {
-		archive, stderr, err := s.Modmirror("debug", "-", "--seconds", "0", "--peer", n.Peer, "--cluster-token-file", s.Token)
+	s.WaitFor("the hanging goroutine", func() bool {
+		archive, stderr, err := s.TryRun("debug", "-", "--seconds", "0", "--peer", n.Peer, "--cluster-token-file", s.Token)
 		said = stderr
 		return err != nil && archive != "" && strings.Contains(unpackDebug(t, archive)["goroutines.txt"], "webhook.Open")
 	}, func() string { return said })
 	if !harness.HasLine(said, "status.json is missing", "still starting") {
 		t.Errorf("modmirror debug says:\n%s", said)
 	}
-	_, said, err := s.Modmirror("cluster", "status", "--peer", n.Peer, "--cluster-token-file", s.Token)
+	_, said, err := s.TryRun("cluster", "status", "--peer", n.Peer, "--cluster-token-file", s.Token)
 	if err == nil || !strings.Contains(said, "the node is starting") {
 		t.Errorf("modmirror cluster status ends with %v:\n%s", err, said)
 	}

@@ -57,7 +57,7 @@ func onlyFamilies(names []string) error {
 // A node starts and serves with the address families that the systemd unit allows.
 func TestUnitAddressFamilies(t *testing.T) {
 	s := harness.NewSite(t)
-	s.Load()
+	s.AddTestModules()
 	p, err := harness.StartProcess(s.Bin, s.Dir, filepath.Join(s.Dir, "mirror.log"), append(s.Env(), familiesVariable+"="+harness.UnitValue(t, "RestrictAddressFamilies")), s.Flags())
 	if err != nil {
 		t.Fatal(err)

@@ -54,7 +54,7 @@ func TestSameAsDirect(t *testing.T) {
 	env := append(h.Env(), "HOME="+s.Dir, "GIT_CONFIG_NOSYSTEM=1", "GIT_ALLOW_PROTOCOL=file", "GOCACHE="+t.TempDir(),
 		"GOSUMDB=off", "GOFLAGS=-modcacherw", "GOTOOLCHAIN=local", "GO_TELEMETRY_CHILD=2")
 	h.Create("ready", gittest.Commit{Tags: []string{"v1.0.0"}})
-	s.Becomes(p, "/"+hosts[0]+"/ready/@v/v1.0.0.info", http.StatusOK) // a new node starts its own log first
+	s.WaitStatus(p, "/"+hosts[0]+"/ready/@v/v1.0.0.info", http.StatusOK) // a new node starts its own log first
 
 	for seed := *differentialFirst; seed < *differentialFirst+*differentialSeeds; seed++ {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {

@@ -86,30 +86,30 @@ func TestFullDisk(t *testing.T) {
 	t.Parallel()
 	disk := newSmallDisk(t, 192)
 	s := harness.NewSite(t)
-	s.Load()
+	s.AddTestModules()
 	s.Data = filepath.Join(disk.dir, "data")
 	p := s.Start("--not-found-ttl", "1ms", "--list-ttl", "1ms")
 	const quote, hello, upper = "/example.com/quote/@v/v1.2.0.", "/example.com/hello/@v/v1.0.0.", "/example.com/!upper/!case/@v/v1.0.0."
-	zip := s.Says(p, quote+"zip", 200, "PK")
-	mod := s.Says(p, quote+"mod", 200, "module example.com/quote")
-	s.Says(p, "/readyz?writes", 200, "")
+	zip := s.WantResponse(p, quote+"zip", 200, "PK")
+	mod := s.WantResponse(p, quote+"mod", 200, "module example.com/quote")
+	s.WantResponse(p, "/readyz?writes", 200, "")
 
 	disk.fill(0)
-	s.Becomes(p, "/readyz?writes", 503)
-	s.Says(p, "/readyz?writes", 503, "free on the disk")
-	s.Says(p, "/readyz", 200, "")
+	s.WaitStatus(p, "/readyz?writes", 503)
+	s.WantResponse(p, "/readyz?writes", 503, "free on the disk")
+	s.WantResponse(p, "/readyz", 200, "")
 	for range 2 {
 		for _, path := range []string{hello + "zip", hello + "mod", upper + "info"} {
-			s.Says(p, path, 503, "no space")
+			s.WantResponse(p, path, 503, "no space")
 		}
-		if got := s.Says(p, quote+"zip", 200, ""); got != zip {
+		if got := s.WantResponse(p, quote+"zip", 200, ""); got != zip {
 			t.Errorf("a stored zip has %d other bytes on a full disk", len(got))
 		}
-		if got := s.Says(p, quote+"mod", 200, ""); got != mod {
+		if got := s.WantResponse(p, quote+"mod", 200, ""); got != mod {
 			t.Errorf("a stored go.mod is %q on a full disk", got)
 		}
-		s.Says(p, "/example.com/quote/@v/list", 200, "v1.2.0\n")
-		s.Says(p, "/sumdb/"+harness.DatabaseName+"/lookup/example.com/quote@v1.2.0", 200, "example.com/quote v1.2.0 h1:")
+		s.WantResponse(p, "/example.com/quote/@v/list", 200, "v1.2.0\n")
+		s.WantResponse(p, "/sumdb/"+harness.DatabaseName+"/lookup/example.com/quote@v1.2.0", 200, "example.com/quote v1.2.0 h1:")
 	}
 
 	disk.drain()
@@ -123,16 +123,16 @@ func TestFullDisk(t *testing.T) {
 			}
 		}
 		disk.drain()
-		s.Becomes(p, path+"zip", 200)
+		s.WaitStatus(p, path+"zip", 200)
 	}
 
-	s.Becomes(p, "/readyz?writes", 200) // the node reuses its last measurement for a moment
+	s.WaitStatus(p, "/readyz?writes", 200) // the node reuses its last measurement for a moment
 	for _, k := range []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip} {
-		s.Says(p, hello+k.String(), 200, "")
-		s.Says(p, upper+k.String(), 200, "")
+		s.WantResponse(p, hello+k.String(), 200, "")
+		s.WantResponse(p, upper+k.String(), 200, "")
 	}
-	s.End(p)
-	s.WantClean()
+	s.MustStop(p)
+	s.WantCleanFsck()
 	if log := p.Output(); strings.Contains(log, "panic") || strings.Contains(log, "goroutine ") {
 		t.Errorf("log:\n%s", log)
 	}
@@ -145,7 +145,7 @@ func TestReadOnlyDisk(t *testing.T) {
 	t.Parallel()
 	disk := newSmallDisk(t, 192)
 	s := harness.NewSite(t)
-	s.Load()
+	s.AddTestModules()
 	s.Data = filepath.Join(disk.dir, "data")
 	p := s.Start("--not-found-ttl", "1ms", "--list-ttl", "1ms")
 	const hello = "/example.com/hello/@v/v1.0.0."
@@ -154,30 +154,30 @@ func TestReadOnlyDisk(t *testing.T) {
 		"/example.com/quote/@v/v1.2.0.info", "/example.com/quote/@v/v1.2.0.mod", "/example.com/quote/@v/v1.2.0.zip",
 		"/example.com/old/@v/v1.2.0.zip", "/example.com/untagged/@v/v0.0.0-20240102030405-abcdef012345.zip",
 	} {
-		stored[path] = s.Says(p, path, 200, "")
+		stored[path] = s.WantResponse(p, path, 200, "")
 	}
 	wantStored := func() {
 		t.Helper()
 		for path, want := range stored {
-			if got := s.Says(p, path, 200, ""); got != want {
+			if got := s.WantResponse(p, path, 200, ""); got != want {
 				t.Errorf("GET %s: %d bytes, want the %d that were stored", path, len(got), len(want))
 			}
 		}
-		s.Says(p, "/sumdb/"+harness.DatabaseName+"/lookup/example.com/quote@v1.2.0", 200, "example.com/quote v1.2.0 h1:")
+		s.WantResponse(p, "/sumdb/"+harness.DatabaseName+"/lookup/example.com/quote@v1.2.0", 200, "example.com/quote v1.2.0 h1:")
 	}
 
 	if out, err := exec.Command("mount", "-o", "remount,abort", disk.dir).CombinedOutput(); err != nil {
 		t.Skipf("ext4 does not let itself be aborted here: %v %s", err, out)
 	}
 	for _, path := range []string{hello + "mod", hello + "zip"} {
-		s.Says(p, path, 503, "")
+		s.WantResponse(p, path, 503, "")
 	}
-	s.Says(p, "/readyz?writes", 503, "")
-	s.Says(p, "/readyz", 200, "")
+	s.WantResponse(p, "/readyz?writes", 503, "")
+	s.WantResponse(p, "/readyz", 200, "")
 	wantStored()
 	p.Kill()
 
-	if text := s.Refuses(); !strings.HasPrefix(text, "modmirror: --data-dir "+s.Data) || !strings.Contains(text, "read-only file system") {
+	if text := s.WantStartError(); !strings.HasPrefix(text, "modmirror: --data-dir "+s.Data) || !strings.Contains(text, "read-only file system") {
 		t.Errorf("a start on a read-only disk says %q", text)
 	}
 
@@ -196,8 +196,8 @@ func TestReadOnlyDisk(t *testing.T) {
 	}
 	p = s.Start()
 	wantStored()
-	s.Says(p, hello+"zip", 200, "")
-	s.Says(p, "/readyz?writes", 200, "")
-	s.End(p)
-	s.WantClean()
+	s.WantResponse(p, hello+"zip", 200, "")
+	s.WantResponse(p, "/readyz?writes", 200, "")
+	s.MustStop(p)
+	s.WantCleanFsck()
 }

@@ -18,9 +18,9 @@ import (
 func TestDoctorOfCluster(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCluster(t, 3)
-	s.Load()
-	s.Run()
-	s.Voters(3)
+	s.AddTestModules()
+	s.StartNodes()
+	s.WaitVoters(3)
 	doctor := func(n *harness.Node, more ...string) []string {
 		return slices.Concat([]string{"doctor", "--config", configFileWith(t, "{}"), "--module", "example.com/hello", "--timeout", "1m", "--listen", n.Listen}, s.Args(n), more)
 	}

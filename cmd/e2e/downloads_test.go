@@ -50,7 +50,7 @@ func getWithHeader(t *testing.T, url, header, value string, status int) string {
 func wantReleases(s *harness.Site, p *harness.Process, query string, want ...string) {
 	s.T.Helper()
 	var index []dl.Release
-	err := json.Unmarshal([]byte(s.Want(p, "/dl/?mode=json"+query, http.StatusOK)), &index)
+	err := json.Unmarshal([]byte(s.WantStatus(p, "/dl/?mode=json"+query, http.StatusOK)), &index)
 	if err != nil || !slices.EqualFunc(index, want, func(r dl.Release, v string) bool { return r.Version == v }) {
 		s.T.Errorf("the index is %v, %v; want %v", index, err, want)
 	}
@@ -63,33 +63,34 @@ func TestGoDownloadIsTheToolchainModule(t *testing.T) {
 	wantReleases(o.Site, o.centre, "&include=all", "go1.100rc1", "go1.99.10", "go1.99.9", "go1.99.0", "go1.9rc2")
 	wantReleases(o.Site, o.centre, "", "go1.99.10")
 
-	archive := o.Want(o.centre, goArchive, http.StatusOK)
+	archive := o.WantStatus(o.centre, goArchive, http.StatusOK)
 	unpack := exec.CommandContext(t.Context(), "sh", "-c", "tar -xzf - && go/bin/go version && cat go/src/go.mod")
 	unpack.Dir, unpack.Stdin = t.TempDir(), strings.NewReader(archive)
 	out, _ := unpack.CombinedOutput()
-	o.Has(string(out), "go version go1.99.10", "module std")
-	o.Await("the download in the ledger", func() bool {
-		return strings.Contains(o.atCentre("who", "golang.org/toolchain"), "go1.99.10")
+	o.WantContains(string(out), "go version go1.99.10", "module std")
+	o.WaitFor("the download in the ledger", func() bool {
+		return strings.Contains(o.runAtCentre("who", "golang.org/toolchain"), "go1.99.10")
 	}, o.centre.Output)
 
 	// An offline mirror lists the missing toolchain, and then serves it from a bundle.
 	g := airGap{o.Company}
-	inner, importBundle := g.inner("inner")
-	o.Want(inner, goArchive, http.StatusNotFound)
-	g.export(0, "bundle", o.Write("wanted", o.Does("wanted", "--data-dir", g.file("inner"))))
-	importBundle(0, g.file("bundle"), g.keyFlag())
+	inner, importBundle := g.startOffline("inner")
+	o.WantStatus(inner, goArchive, http.StatusNotFound)
+	g.export(exitOK, "bundle", o.Write("wanted", o.MustRun("wanted", "--data-dir", g.file("inner"))))
+	importBundle(exitOK, g.file("bundle"), g.keyFlag())
 	wantReleases(o.Site, inner, "&include=all", "go1.99.10")
 
 	edge := o.startEdge()
 	for name, p := range map[string]*harness.Process{"edge": edge, "offline mirror": inner} {
-		if o.Want(p, "/dl/go1.99.linux-amd64.tar.gz", http.StatusOK) != archive {
+		if o.WantStatus(p, "/dl/go1.99.linux-amd64.tar.gz", http.StatusOK) != archive {
 			t.Errorf("the %s sends other bytes for go1.99 than the centre for go1.99.10", name)
 		}
 	}
 
-	o.atCentre("policy", "apply", o.Write("policy.yaml", "rules: [{deny: golang.org/toolchain, versions: v1.99.10}]"))
-	o.Says(o.centre, goArchive, http.StatusForbidden, "rule: deny")
-	o.Becomes(edge, goArchive, http.StatusForbidden)
+	o.runAtCentre("policy", "apply",
+		o.Write("policy.yaml", "rules: [{deny: golang.org/toolchain, versions: v1.99.10}]"))
+	o.WantResponse(o.centre, goArchive, http.StatusForbidden, "rule: deny")
+	o.WaitStatus(edge, goArchive, http.StatusForbidden)
 	wantReleases(o.Site, o.centre, "", "go1.99.9")
 
 	forged := o.Upstream.AddToolchain("go1.98.0")
@@ -108,7 +109,7 @@ func TestGoDownloadIgnoresGitHubToken(t *testing.T) {
 
 	for flag, status := range map[string]int{"--require-login=false": 200, "--require-login": 401} {
 		p := s.Start(flag, "--log-level=debug")
-		token := strings.TrimSpace(s.Does("token", "add", "ci-"+strings.ToLower(http.StatusText(status)),
+		token := strings.TrimSpace(s.MustRun("token", "add", "ci-"+strings.ToLower(http.StatusText(status)),
 			"--read", "corp.example", "--data-dir", s.Data))
 		getWithHeader(t, p.URL+goArchive, "Authorization", "token "+token, http.StatusOK)
 
@@ -117,7 +118,7 @@ func TestGoDownloadIgnoresGitHubToken(t *testing.T) {
 			bodies += getWithHeader(t, p.URL+goArchive, "Authorization", "token "+secret, status)
 		}
 
-		s.End(p)
+		s.MustStop(p)
 		if strings.Contains(bodies+p.Output(), secret) {
 			t.Errorf("%s: the GitHub token is in a response or the log", flag)
 		}
@@ -128,13 +129,13 @@ func TestGoDownloadOnEveryNode(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCompany(t, 3)
 	publishToolchains(s.Site)
-	s.Run()
-	s.Voters(3)
+	s.StartNodes()
+	s.WaitVoters(3)
 
-	archive := s.Want(s.Nodes[0].Process, goArchive, http.StatusOK)
+	archive := s.WantStatus(s.Nodes[0].Process, goArchive, http.StatusOK)
 	for _, n := range s.Nodes {
 		wantReleases(s.Site, n.Process, "", "go1.99.10")
-		if s.Want(n.Process, goArchive, http.StatusOK) != archive {
+		if s.WantStatus(n.Process, goArchive, http.StatusOK) != archive {
 			t.Errorf("%s sends other bytes than the first download had", n.Name)
 		}
 	}

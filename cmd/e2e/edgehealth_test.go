@@ -26,7 +26,7 @@ func TestStoredModuleAtEdgeCausesNoRetry(t *testing.T) {
 	s.ToGit.Spoil(1, harness.Status503)
 	get()
 
-	metrics := s.Want(s.Nodes[0].Process, "/metrics", 200)
+	metrics := s.WantStatus(s.Nodes[0].Process, "/metrics", 200)
 	if got := harness.MetricIn(metrics, "modmirror_retried_requests_total"); got != 0 {
 		t.Errorf("%v requests waited for the git host at the centre, want 0", got)
 	}
@@ -46,15 +46,15 @@ func TestPeersAndEdgeLearnOfAnOutage(t *testing.T) {
 		t.Helper()
 		for _, n := range append([]*harness.Node{s.Edge}, s.Nodes...) {
 			list := func() string {
-				return strings.Join(strings.Fields(s.Want(n.Process, "/example.com/lib1/@v/list", 200)), " ")
+				return strings.Join(strings.Fields(s.WantStatus(n.Process, "/example.com/lib1/@v/list", 200)), " ")
 			}
-			s.Await(n.Name+" lists "+want, func() bool { return list() == want }, list)
+			s.WaitFor(n.Name+" lists "+want, func() bool { return list() == want }, list)
 		}
 	}
 	waitForList("v1.1.0 v1.2.0")
 
 	s.ToUpstream.Spoil(1, harness.Status503)
-	s.Want(s.Nodes[0].Process, "/example.com/other/@v/list", 503)
+	s.WantStatus(s.Nodes[0].Process, "/example.com/other/@v/list", 503)
 	waitForList("v1.1.0")
 
 	s.ToUpstream.Heal()

@@ -25,14 +25,16 @@ import (
 	"modmirror/mirror/upstream/git/gittest"
 )
 
-func (o *branchOffice) crossings(path string) int {
+func (o *branchOffice) linkRequests(path string) int {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.asked[path]
 }
 
-// builds downloads and verifies modules with the go command, which sends tokens over HTTPS only.
-func (o *branchOffice) builds(p *harness.Process, token string, require ...module.Version) *harness.CompanyLaptop {
+// downloadWithGo downloads and verifies modules with the go command, which sends tokens over HTTPS
+// only.
+func (o *branchOffice) downloadWithGo(p *harness.Process, token string,
+	require ...module.Version) *harness.CompanyLaptop {
 	o.T.Helper()
 	u, _ := url.Parse(p.URL)
 	front := httptest.NewTLSServer(quietProxy(func() *url.URL { return u }))
@@ -48,13 +50,13 @@ func (o *branchOffice) builds(p *harness.Process, token string, require ...modul
 
 func (o *branchOffice) status(p *harness.Process) (s api.Status) {
 	o.T.Helper()
-	if err := json.Unmarshal([]byte(o.Want(p, "/status", http.StatusOK)), &s); err != nil {
+	if err := json.Unmarshal([]byte(o.WantStatus(p, "/status", http.StatusOK)), &s); err != nil {
 		o.T.Fatal(err)
 	}
 	return s
 }
 
-func (o *branchOffice) stores(m module.Version, from *mirrortest.Upstream) bool {
+func (o *branchOffice) hasZip(m module.Version, from *mirrortest.Upstream) bool {
 	digest := artifact.RefOf(from.Artifact(m, artifact.Zip)).Digest.String()
 	_, err := os.Stat(filepath.Join(o.dir, "blobs", "sha256", digest[:2], digest))
 	return err == nil
@@ -66,55 +68,56 @@ func TestEdgeServesAndObeys(t *testing.T) {
 	t.Parallel()
 	o := newBranchOffice(t, harness.CompanyHost)
 	public, secret, denied, removed := o.AddPublic("lib"), o.AddPrivate("lib"), o.AddPrivate("denied"), o.AddPublic("removed")
-	token := o.Reader("ci", harness.CompanyHost)
+	token := o.AddReadToken("ci", harness.CompanyHost)
 	edge := o.startEdge()
 	ci := harness.CompanyLogin(edge, token)
 
-	sums := o.builds(edge, token, public, secret).GoSum()
-	o.Has(sums, o.Record(public), o.Record(secret))
-	o.Says(edge, zipAt(secret), http.StatusUnauthorized, "modmirror login")
-	o.Want(harness.CompanyLogin(edge, o.Reader("other", "other.example")), zipAt(secret), http.StatusForbidden)
-	o.Want(edge, "/example.com/none/@v/list", http.StatusNotFound)
-	o.Want(ci, "/"+secret.Path+"/@v/v1.9.9.zip", http.StatusNotFound)
-	harness.Soon(t, "the ledger row at the centre", func() bool {
-		out, _ := o.Site.Command("who", secret.String(), "--data-dir", o.Data)
+	sums := o.downloadWithGo(edge, token, public, secret).GoSum()
+	o.WantContains(sums, o.Record(public), o.Record(secret))
+	o.WantResponse(edge, zipAt(secret), http.StatusUnauthorized, "modmirror login")
+	o.WantStatus(harness.CompanyLogin(edge, o.AddReadToken("other", "other.example")), zipAt(secret),
+		http.StatusForbidden)
+	o.WantStatus(edge, "/example.com/none/@v/list", http.StatusNotFound)
+	o.WantStatus(ci, "/"+secret.Path+"/@v/v1.9.9.zip", http.StatusNotFound)
+	harness.WaitFor(t, "the ledger row at the centre", func() bool {
+		out, _ := o.Site.RunWithExitCode("who", secret.String(), "--data-dir", o.Data)
 		return strings.Contains(out, "ci") && strings.Contains(out, "office")
 	})
 
-	o.Want(edge, zipAt(removed), http.StatusOK)
-	o.atCentre("policy", "apply", o.Write("policy.yaml", fmt.Sprintf(
+	o.WantStatus(edge, zipAt(removed), http.StatusOK)
+	o.runAtCentre("policy", "apply", o.Write("policy.yaml", fmt.Sprintf(
 		"rules: [{deny: %s, reason: broken}, {hold: example.com/young, for: 7d, reason: too new}]", denied.Path)))
-	o.atCentre("remove", removed.String(), "--reason", "licence")
-	o.Becomes(edge, zipAt(removed), http.StatusForbidden)
-	harness.Soon(t, "the erasure of the removed zip", func() bool { return !o.stores(removed, o.Upstream) })
-	o.Says(ci, zipAt(denied), http.StatusForbidden, "reason: broken")
-	o.Want(ci, modAt(denied), http.StatusOK) // builds with a newer version need it
-	held := o.Says(edge, zipAt(o.AddPublic("young")), http.StatusForbidden, "\nreason: too new\n")
-	o.Has(held, "\nallowed from: ", "/refused/example.com/young")
+	o.runAtCentre("remove", removed.String(), "--reason", "licence")
+	o.WaitStatus(edge, zipAt(removed), http.StatusForbidden)
+	harness.WaitFor(t, "the erasure of the removed zip", func() bool { return !o.hasZip(removed, o.Upstream) })
+	o.WantResponse(ci, zipAt(denied), http.StatusForbidden, "reason: broken")
+	o.WantStatus(ci, modAt(denied), http.StatusOK) // builds with a newer version need it
+	held := o.WantResponse(edge, zipAt(o.AddPublic("young")), http.StatusForbidden, "\nreason: too new\n")
+	o.WantContains(held, "\nallowed from: ", "/refused/example.com/young")
 
 	o.cut()
-	o.End(edge)
+	o.MustStop(edge)
 	edge = o.startEdge()
 	ci = harness.CompanyLogin(edge, token)
-	laptop := o.builds(edge, token, public, secret)
+	laptop := o.downloadWithGo(edge, token, public, secret)
 	for _, m := range []module.Version{public, secret} {
 		if err := laptop.Run("get "+m.Path+"@latest", ""); err != nil {
 			t.Error(err)
 		}
-		o.Says(ci, "/"+m.Path+"/@latest", http.StatusOK, m.Version)
-		if n := o.crossings(zipAt(m)); n != 1 {
+		o.WantResponse(ci, "/"+m.Path+"/@latest", http.StatusOK, m.Version)
+		if n := o.linkRequests(zipAt(m)); n != 1 {
 			t.Errorf("the zip of %s has crossed the link %d times", m, n)
 		}
 	}
-	o.Want(edge, zipAt(removed), http.StatusForbidden)
-	o.Want(edge, zipAt(o.AddPublic("new")), http.StatusServiceUnavailable)
-	o.Want(ci, zipAt(o.AddPrivate("new")), http.StatusServiceUnavailable)
-	o.Says(edge, "/readyz?writes", http.StatusServiceUnavailable, "the link to the centre fails")
-	o.Says(edge, "/metrics", http.StatusOK, "\nmodmirror_centre_current 0\n")
-	o.Says(edge, "/metrics", http.StatusOK, "\nmodmirror_problems{kind=\"centre\"} 1\n")
-	o.Has(o.Does("status", "--data-dir", o.dir), o.link.URL+": its last known rules are in force")
+	o.WantStatus(edge, zipAt(removed), http.StatusForbidden)
+	o.WantStatus(edge, zipAt(o.AddPublic("new")), http.StatusServiceUnavailable)
+	o.WantStatus(ci, zipAt(o.AddPrivate("new")), http.StatusServiceUnavailable)
+	o.WantResponse(edge, "/readyz?writes", http.StatusServiceUnavailable, "the link to the centre fails")
+	o.WantResponse(edge, "/metrics", http.StatusOK, "\nmodmirror_centre_current 0\n")
+	o.WantResponse(edge, "/metrics", http.StatusOK, "\nmodmirror_problems{kind=\"centre\"} 1\n")
+	o.WantContains(o.MustRun("status", "--data-dir", o.dir), o.link.URL+": its last known rules are in force")
 	o.connect()
-	o.Becomes(edge, "/readyz?writes", http.StatusOK)
+	o.WaitStatus(edge, "/readyz?writes", http.StatusOK)
 }
 
 func TestEdgeRights(t *testing.T) {
@@ -126,33 +129,33 @@ func TestEdgeRights(t *testing.T) {
 	mod := "module " + moved.Path + "\n"
 	o.Vault.AddZip(moved, mirrortest.Zip(moved, map[string]string{"go.mod": mod}), []byte(mod),
 		[]byte(`{"Version":"v1.0.0","Origin":{"ReadAs":"`+other+`/moved"}}`))
-	allToken, teamToken := o.Reader("all", harness.CompanyHost), o.Reader("team", team)
+	allToken, teamToken := o.AddReadToken("all", harness.CompanyHost), o.AddReadToken("team", team)
 	edge := o.startEdge()
 	all, member := harness.CompanyLogin(edge, allToken), harness.CompanyLogin(edge, teamToken)
 
-	o.Says(member, modAt(moved), http.StatusForbidden, "leads to another repository")
+	o.WantResponse(member, modAt(moved), http.StatusForbidden, "leads to another repository")
 	for _, m := range []module.Version{kept, lost, open, moved} {
-		o.Want(all, zipAt(m), http.StatusOK)
+		o.WantStatus(all, zipAt(m), http.StatusOK)
 	}
-	o.Says(member, zipAt(moved), http.StatusForbidden, "leads to another repository")
-	o.Says(all, zipAt(beyond), http.StatusForbidden, "GOPROXY="+o.link.URL)
-	o.Want(edge, zipAt(open), http.StatusOK)
+	o.WantResponse(member, zipAt(moved), http.StatusForbidden, "leads to another repository")
+	o.WantResponse(all, zipAt(beyond), http.StatusForbidden, "GOPROXY="+o.link.URL)
+	o.WantStatus(edge, zipAt(open), http.StatusOK)
 
 	o.newToken("smaller", team)
-	o.Becomes(all, zipAt(lost), http.StatusForbidden)
-	o.Want(all, modAt(lost), http.StatusForbidden)
-	o.Want(all, zipAt(moved), http.StatusForbidden)
-	harness.Soon(t, "the deletion of the zips beyond the right", func() bool { return !o.stores(lost, o.Vault) && !o.stores(moved, o.Vault) })
-	if !o.stores(kept, o.Vault) || !o.stores(open, o.Vault) {
+	o.WaitStatus(all, zipAt(lost), http.StatusForbidden)
+	o.WantStatus(all, modAt(lost), http.StatusForbidden)
+	o.WantStatus(all, zipAt(moved), http.StatusForbidden)
+	harness.WaitFor(t, "the deletion of the zips beyond the right", func() bool { return !o.hasZip(lost, o.Vault) && !o.hasZip(moved, o.Vault) })
+	if !o.hasZip(kept, o.Vault) || !o.hasZip(open, o.Vault) {
 		t.Error("the edge has dropped a zip that it may hold")
 	}
 
-	o.atCentre("token", "revoke", "team")
-	o.Becomes(member, zipAt(kept), http.StatusUnauthorized)
-	o.atCentre("token", "revoke", "smaller")
-	o.Becomes(edge, zipAt(open), http.StatusServiceUnavailable)
-	o.Says(all, zipAt(kept), http.StatusServiceUnavailable, "the token of this edge")
-	o.Says(edge, "/metrics", http.StatusOK, "\nmodmirror_centre_revoked 1\n")
+	o.runAtCentre("token", "revoke", "team")
+	o.WaitStatus(member, zipAt(kept), http.StatusUnauthorized)
+	o.runAtCentre("token", "revoke", "smaller")
+	o.WaitStatus(edge, zipAt(open), http.StatusServiceUnavailable)
+	o.WantResponse(all, zipAt(kept), http.StatusServiceUnavailable, "the token of this edge")
+	o.WantResponse(edge, "/metrics", http.StatusOK, "\nmodmirror_centre_revoked 1\n")
 }
 
 // The edge has no rules at first, then those of a centre that requires a login, and then those of a
@@ -160,34 +163,34 @@ func TestEdgeRights(t *testing.T) {
 func TestEdgeFollowsItsCentre(t *testing.T) {
 	t.Parallel()
 	o := newBranchOffice(t, harness.CompanyHost)
-	lib, secret, token := o.AddPublic("lib"), o.AddPrivate("lib"), o.Reader("ci", harness.CompanyHost)
+	lib, secret, token := o.AddPublic("lib"), o.AddPrivate("lib"), o.AddReadToken("ci", harness.CompanyHost)
 	backup := filepath.Join(o.Dir, "backup")
-	o.atCentre("backup", backup)
+	o.runAtCentre("backup", backup)
 	o.cut()
 	edge := o.launch("--edge", o.link.URL, "--cache-size", "1MB")
-	harness.Soon(t, "the reason for the wait", func() bool {
+	harness.WaitFor(t, "the reason for the wait", func() bool {
 		code, body, _ := harness.Fetch(edge.URL + modAt(lib))
 		return code == http.StatusServiceUnavailable && strings.Contains(string(body), "before it has the rules")
 	})
-	o.Want(edge, "/healthz", http.StatusOK)
-	o.Want(edge, "/readyz", http.StatusServiceUnavailable)
+	o.WantStatus(edge, "/healthz", http.StatusOK)
+	o.WantStatus(edge, "/readyz", http.StatusServiceUnavailable)
 
-	o.End(o.centre)
+	o.MustStop(o.centre)
 	o.startCentre("--require-login")
-	ci := harness.CompanyLogin(o.ready(edge), token)
-	o.Want(ci, zipAt(lib), http.StatusOK)
-	o.Want(ci, zipAt(secret), http.StatusOK)
-	o.Want(edge, zipAt(lib), http.StatusUnauthorized)
-	o.atCentre("policy", "apply", o.Write("policy.yaml", "rules: [{deny: example.com/lib}]"))
-	o.Becomes(ci, zipAt(lib), http.StatusForbidden)
+	ci := harness.CompanyLogin(o.waitReady(edge), token)
+	o.WantStatus(ci, zipAt(lib), http.StatusOK)
+	o.WantStatus(ci, zipAt(secret), http.StatusOK)
+	o.WantStatus(edge, zipAt(lib), http.StatusUnauthorized)
+	o.runAtCentre("policy", "apply", o.Write("policy.yaml", "rules: [{deny: example.com/lib}]"))
+	o.WaitStatus(ci, zipAt(lib), http.StatusForbidden)
 
-	o.End(o.centre)
+	o.MustStop(o.centre)
 	o.Data = filepath.Join(o.Dir, "restored")
-	o.atCentre("restore", backup, "--sumdb", o.DB.Key())
+	o.runAtCentre("restore", backup, "--sumdb", o.DB.Key())
 	o.startCentre()
-	o.Becomes(edge, zipAt(lib), http.StatusOK)
-	o.Want(ci, zipAt(secret), http.StatusOK)
-	o.Want(ci, zipAt(o.AddPrivate("later")), http.StatusOK)
+	o.WaitStatus(edge, zipAt(lib), http.StatusOK)
+	o.WantStatus(ci, zipAt(secret), http.StatusOK)
+	o.WantStatus(ci, zipAt(o.AddPrivate("later")), http.StatusOK)
 }
 
 func TestEdgeKeepsItsSize(t *testing.T) {
@@ -205,8 +208,8 @@ func TestEdgeKeepsItsSize(t *testing.T) {
 	edge := o.startEdge("--list-ttl", "1ms")
 	older, newer := add("example.com/two", "v1.0.0", 300_000), add("example.com/two", "v1.1.0", 300_000)
 	for _, m := range []module.Version{older, newer} {
-		o.Want(edge, modAt(m), http.StatusOK)
-		o.Want(edge, zipAt(m), http.StatusOK)
+		o.WantStatus(edge, modAt(m), http.StatusOK)
+		o.WantStatus(edge, zipAt(m), http.StatusOK)
 	}
 	var g sync.WaitGroup
 	for i := range 10 {
@@ -220,7 +223,7 @@ func TestEdgeKeepsItsSize(t *testing.T) {
 		})
 	}
 	g.Wait()
-	o.Says(edge, zipAt(add("example.com/large", "v1.0.0", 1_100_000)), http.StatusServiceUnavailable, "larger than this edge's --cache-size")
+	o.WantResponse(edge, zipAt(add("example.com/large", "v1.0.0", 1_100_000)), http.StatusServiceUnavailable, "larger than this edge's --cache-size")
 	var stored int64
 	for _, file := range harness.StoredBlobs(t, o.dir) {
 		if info, err := os.Stat(file); err == nil {
@@ -231,14 +234,14 @@ func TestEdgeKeepsItsSize(t *testing.T) {
 		t.Errorf("the zips have %d bytes; the status says %+v and %q", stored, s.Cache, s.Problems)
 	}
 
-	o.Want(edge, zipAt(older), http.StatusOK)
-	o.Says(edge, "/example.com/two/@v/list", http.StatusOK, "v1.1.0")
+	o.WantStatus(edge, zipAt(older), http.StatusOK)
+	o.WantResponse(edge, "/example.com/two/@v/list", http.StatusOK, "v1.1.0")
 	o.cut()
-	list := func() string { return o.Want(edge, "/example.com/two/@v/list", http.StatusOK) }
-	o.Await("list without the dropped version", func() bool { return list() == "v1.0.0\n" }, list)
-	o.Want(edge, zipAt(newer), http.StatusServiceUnavailable)
+	list := func() string { return o.WantStatus(edge, "/example.com/two/@v/list", http.StatusOK) }
+	o.WaitFor("list without the dropped version", func() bool { return list() == "v1.0.0\n" }, list)
+	o.WantStatus(edge, zipAt(newer), http.StatusServiceUnavailable)
 	o.connect()
-	o.Becomes(edge, zipAt(newer), http.StatusOK)
+	o.WaitStatus(edge, zipAt(newer), http.StatusOK)
 }
 
 // An edge leaves pages and rules to its centre, and no data directory changes its kind.
@@ -246,7 +249,7 @@ func TestEdgeIsNoMirror(t *testing.T) {
 	t.Parallel()
 	o := newBranchOffice(t, harness.CompanyHost)
 	edge := o.startEdge()
-	o.Says(edge, "/", http.StatusOK, "This is an edge of the Go module mirror at "+o.link.URL)
+	o.WantResponse(edge, "/", http.StatusOK, "This is an edge of the Go module mirror at "+o.link.URL)
 	stay := *edge
 	stay.Client = &http.Client{CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 	for _, path := range []string{"/search?q=x", "/modules/example.com/hello", "/admin", "/signin", "/who"} {
@@ -255,25 +258,25 @@ func TestEdgeIsNoMirror(t *testing.T) {
 		}
 	}
 	for _, path := range []string{"/v1/tokens", "/v1/who?module=example.com", "/index"} {
-		o.Says(edge, path, http.StatusForbidden, "--server "+o.link.URL)
+		o.WantResponse(edge, path, http.StatusForbidden, "--server "+o.link.URL)
 	}
 	for _, args := range [][]string{{"token", "add", "x", "--read", "*"}, {"policy", "apply", o.Write("policy.yaml", "rules: []")},
 		{"remove", "example.com/hello@v1.0.0", "--reason", "test"}, {"who", "example.com/hello"}} {
-		if out, code := o.Site.Command(append(args, "--data-dir", o.dir)...); code != 1 || !strings.Contains(out, o.link.URL) {
+		if out, code := o.Site.RunWithExitCode(append(args, "--data-dir", o.dir)...); code != 1 || !strings.Contains(out, o.link.URL) {
 			t.Errorf("%q at the edge: exit code %d\n%s", args, code, out)
 		}
 	}
-	o.Does("reload", "--data-dir", o.dir)
-	o.Want(edge, zipAt(o.AddPrivate("lib")), http.StatusUnauthorized)
-	out, _ := o.Site.Command("doctor", "--data-dir", o.dir)
-	o.Has(out, "accepts the token", "the centre serves "+harness.DatabaseName)
+	o.MustRun("reload", "--data-dir", o.dir)
+	o.WantStatus(edge, zipAt(o.AddPrivate("lib")), http.StatusUnauthorized)
+	out, _ := o.Site.RunWithExitCode("doctor", "--data-dir", o.dir)
+	o.WantContains(out, "accepts the token", "the centre serves "+harness.DatabaseName)
 
-	pasted := o.Reader("developer", harness.CompanyHost)
-	o.Has(logInAt(t, o.Site, edge.URL, o.centre, pasted), o.link.URL+"/device", "set GOPROXY="+edge.URL)
-	o.Has(o.Does("whoami"), harness.CompanyHost)
-	o.Has(logInAt(t, o.Site, edge.URL, o.centre, pasted, "--admin"), "an admin token must not pass")
-	o.End(edge)
-	o.End(o.centre)
+	pasted := o.AddReadToken("developer", harness.CompanyHost)
+	o.WantContains(logInAt(t, o.Site, edge.URL, o.centre, pasted), o.link.URL+"/device", "set GOPROXY="+edge.URL)
+	o.WantContains(o.MustRun("whoami"), harness.CompanyHost)
+	o.WantContains(logInAt(t, o.Site, edge.URL, o.centre, pasted, "--admin"), "an admin token must not pass")
+	o.MustStop(edge)
+	o.MustStop(o.centre)
 
 	before := harness.Tree(t, o.Data)
 	asEdge := []string{"edge", o.link.URL, "--token-file", o.token, "--cache-size", "1MB", "--listen", "127.0.0.1:0", "--data-dir"}
@@ -281,7 +284,7 @@ func TestEdgeIsNoMirror(t *testing.T) {
 		"has the data of a mirror": append(asEdge[:len(asEdge):len(asEdge)], o.Data),
 		"belongs to an edge":       {"serve", "--offline", "--listen", "127.0.0.1:0", "--data-dir", o.dir},
 	} {
-		if out, code := o.Site.Command(args...); code != 2 || !strings.Contains(out, want) {
+		if out, code := o.Site.RunWithExitCode(args...); code != 2 || !strings.Contains(out, want) {
 			t.Errorf("%q: exit code %d, want 2 and %q\n%s", args, code, want, out)
 		}
 	}
@@ -294,36 +297,36 @@ func TestFollowerObeys(t *testing.T) {
 	t.Parallel()
 	o := newBranchOffice(t, harness.CompanyHost+"/team")
 	public, secret, beyond := o.AddPublic("lib"), o.AddPrivate("team/lib"), o.AddPrivate("hr/lib")
-	token := o.Reader("ci", harness.CompanyHost)
+	token := o.AddReadToken("ci", harness.CompanyHost)
 	for _, m := range []module.Version{beyond, public, secret} {
-		o.Want(harness.CompanyLogin(o.centre, token), zipAt(m), http.StatusOK)
+		o.WantStatus(harness.CompanyLogin(o.centre, token), zipAt(m), http.StatusOK)
 	}
 	peer, err := harness.FreeAddress()
 	if err != nil {
 		t.Fatal(err)
 	}
 	obey := []string{"--follow", o.link.URL, "--obey", "--cluster-token-file", o.Token}
-	first := o.ready(o.launch(append(obey, "--peer-listen", peer)...))
+	first := o.waitReady(o.launch(append(obey, "--peer-listen", peer)...))
 	o.dir += "2" // the test watches a second node, which joins
-	follower := o.ready(o.launch(append(obey, "--join", peer)...))
+	follower := o.waitReady(o.launch(append(obey, "--join", peer)...))
 	ci := harness.CompanyLogin(follower, token)
 	for _, m := range []module.Version{public, secret} {
-		o.Becomes(ci, "/cached-only"+zipAt(m), http.StatusOK)
+		o.WaitStatus(ci, "/cached-only"+zipAt(m), http.StatusOK)
 	}
-	o.Want(follower, zipAt(secret), http.StatusUnauthorized)
-	o.Want(ci, zipAt(beyond), http.StatusForbidden)
-	if o.stores(beyond, o.Vault) {
+	o.WantStatus(follower, zipAt(secret), http.StatusUnauthorized)
+	o.WantStatus(ci, zipAt(beyond), http.StatusForbidden)
+	if o.hasZip(beyond, o.Vault) {
 		t.Error("the follower has copied a module that its token may not read")
 	}
 	for i, p := range []*harness.Process{first, follower} { // neither is in the feed yet
-		o.Want(harness.CompanyLogin(p, token), zipAt(o.AddPrivate(fmt.Sprint("team/new", i))), http.StatusOK)
+		o.WantStatus(harness.CompanyLogin(p, token), zipAt(o.AddPrivate(fmt.Sprint("team/new", i))), http.StatusOK)
 	}
-	o.atCentre("remove", secret.String(), "--reason", "a leaked key")
-	o.Becomes(ci, zipAt(secret), http.StatusForbidden)
-	harness.Soon(t, "the erasure of the removed zip", func() bool { return !o.stores(secret, o.Vault) })
-	o.Says(follower, "/modules/"+public.Path, http.StatusOK, public.Version)
-	o.End(follower)
-	if out, err := o.Offline("fsck", "--data-dir", o.dir); err != nil {
+	o.runAtCentre("remove", secret.String(), "--reason", "a leaked key")
+	o.WaitStatus(ci, zipAt(secret), http.StatusForbidden)
+	harness.WaitFor(t, "the erasure of the removed zip", func() bool { return !o.hasZip(secret, o.Vault) })
+	o.WantResponse(follower, "/modules/"+public.Path, http.StatusOK, public.Version)
+	o.MustStop(follower)
+	if out, err := o.RunOffline("fsck", "--data-dir", o.dir); err != nil {
 		t.Errorf("fsck: %v\n%s", err, out)
 	}
 }
@@ -338,8 +341,8 @@ func TestEdgeLooksAhead(t *testing.T) {
 	}
 	top := requiring("top", requiring("middle", deep))
 	edge := o.startEdge()
-	o.Want(edge, modAt(top), http.StatusOK)
-	o.Becomes(edge, "/cached-only"+modAt(deep), http.StatusOK)
+	o.WantStatus(edge, modAt(top), http.StatusOK)
+	o.WaitStatus(edge, "/cached-only"+modAt(deep), http.StatusOK)
 }
 
 // A proxy between the two cannot change a private module, although no public database knows it.
@@ -351,10 +354,10 @@ func TestEdgeChecksPrivateFiles(t *testing.T) {
 	o.forged.Store(modAt(m), []byte(mod))
 	o.forged.Store(zipAt(m), mirrortest.Zip(m, map[string]string{"go.mod": mod}))
 	edge := o.startEdge()
-	o.Says(edge, zipAt(m), http.StatusForbidden, "checksum mismatch")
-	o.Says(edge, modAt(m), http.StatusForbidden, "checksum mismatch")
+	o.WantResponse(edge, zipAt(m), http.StatusForbidden, "checksum mismatch")
+	o.WantResponse(edge, modAt(m), http.StatusForbidden, "checksum mismatch")
 	o.forged.Clear()
-	o.Want(edge, zipAt(m), http.StatusOK)
+	o.WantStatus(edge, zipAt(m), http.StatusOK)
 }
 
 // The go command searches for the module of a package and resolves a branch, through an edge whose
@@ -365,8 +368,8 @@ func TestEdgeWithGit(t *testing.T) {
 	o, h := newBranchOffice(t, team), gittest.New(t)
 	h.Create("team/plans", gittest.Commit{Files: map[string]string{"go.mod": "module " + repo + "\n", "pkg/a.go": "package pkg\n"},
 		Tags: []string{"v1.0.0"}}, gittest.Commit{Files: map[string]string{"b.go": "package plans\n"}})
-	token := o.Reader("ci", "git.example.test")
-	o.End(o.centre)
+	token := o.AddReadToken("ci", "git.example.test")
+	o.MustStop(o.centre)
 	config := o.Write("git.yaml", "private: [{match: git.example.test, user: mirror, password-file: "+o.Write("password", gittest.Password)+"}]")
 	var err error
 	o.centre, err = harness.StartProcess(o.Bin, o.Dir, filepath.Join(o.Dir, "mirror.log"), append(o.Env(), h.Env()...), append(o.Flags(), "--config", config))
@@ -378,14 +381,15 @@ func TestEdgeWithGit(t *testing.T) {
 	edge := o.startEdge()
 	get := func(query, want string) {
 		t.Helper()
-		if err := o.builds(edge, token).Run("get "+repo+"/pkg@"+query, want, "GONOSUMDB=git.example.test"); err != nil {
+		if err := o.downloadWithGo(edge, token).Run("get "+repo+"/pkg@"+query, want,
+			"GONOSUMDB=git.example.test"); err != nil {
 			t.Error(err)
 		}
 	}
 	get("latest", "added "+repo+" v1.0.0")
 	get("main", "added "+repo+" v1.0.1-0.")
 
-	o.End(edge)
+	o.MustStop(edge)
 	o.silent.Store(true)
 	edge = o.startEdge()
 	get("latest", "added "+repo+" v1.0.0")

@@ -88,13 +88,13 @@ func (o *branchOffice) cut() {
 	o.link.CloseClientConnections()
 }
 
-func (o *branchOffice) atCentre(args ...string) string {
+func (o *branchOffice) runAtCentre(args ...string) string {
 	o.T.Helper()
-	return o.Does(append(args, "--data-dir", o.Data)...)
+	return o.MustRun(append(args, "--data-dir", o.Data)...)
 }
 
 func (o *branchOffice) newToken(name, read string) {
-	o.token = o.Write("edge-token", o.atCentre("token", "add", name, "--edge", "--read", read))
+	o.token = o.Write("edge-token", o.runAtCentre("token", "add", name, "--edge", "--read", read))
 }
 
 // launch runs serve with args and the settings that an edge and an obeying follower share.
@@ -113,7 +113,7 @@ func (o *branchOffice) launch(args ...string) *harness.Process {
 	return p
 }
 
-func (o *branchOffice) ready(p *harness.Process) *harness.Process {
+func (o *branchOffice) waitReady(p *harness.Process) *harness.Process {
 	o.T.Helper()
 	if err := p.WaitReady(time.Minute); err != nil {
 		o.T.Fatal(err)
@@ -123,7 +123,7 @@ func (o *branchOffice) ready(p *harness.Process) *harness.Process {
 
 func (o *branchOffice) startEdge(args ...string) *harness.Process {
 	o.T.Helper()
-	return o.ready(o.launch(append([]string{"--edge", o.link.URL, "--cache-size", "1MB"}, args...)...))
+	return o.waitReady(o.launch(append([]string{"--edge", o.link.URL, "--cache-size", "1MB"}, args...)...))
 }
 
 func zipAt(m module.Version) string { return harness.ArtifactPath(m, artifact.Zip) }

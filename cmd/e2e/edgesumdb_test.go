@@ -17,9 +17,9 @@ import (
 // newSigningOffice is a branch office whose centre has an own checksum database.
 func newSigningOffice(t *testing.T, read string) (o *branchOffice, edge *harness.Process) {
 	o = newBranchOffice(t, read)
-	o.End(o.centre)
+	o.MustStop(o.centre)
 	o.startCentre(o.KeyFlag())
-	o.Signed(o.centre)
+	o.WaitTreeSize(o.centre)
 	return o, o.startEdge()
 }
 
@@ -37,7 +37,7 @@ func TestEdgeAnswersForTheOwnSumDBAsTheCentre(t *testing.T) {
 	for _, right := range []string{"*", harness.CompanyHost, "other.example", ""} {
 		atCentre, atEdge := o.centre, edge
 		if right != "" {
-			token := o.Reader("reads-"+strings.Replace(right, "*", "all", 1), right)
+			token := o.AddReadToken("reads-"+strings.Replace(right, "*", "all", 1), right)
 			atCentre, atEdge = harness.CompanyLogin(atCentre, token), harness.CompanyLogin(atEdge, token)
 		}
 		for _, path := range paths {
@@ -47,24 +47,24 @@ func TestEdgeAnswersForTheOwnSumDBAsTheCentre(t *testing.T) {
 			}
 		}
 	}
-	o.Says(edge, "/v1/setup", http.StatusOK, o.Key.Verifier)
-	harness.Soon(t, "the centre's checkpoint at the edge", func() bool {
+	o.WantResponse(edge, "/v1/setup", http.StatusOK, o.Key.Verifier)
+	harness.WaitFor(t, "the centre's checkpoint at the edge", func() bool {
 		_, got := o.Get(edge, db+"/checkpoint")
-		return got == o.Want(o.centre, db+"/checkpoint", http.StatusOK)
+		return got == o.WantStatus(o.centre, db+"/checkpoint", http.StatusOK)
 	})
 
 	next, err := own.CreateKey("sum2.company.test", filepath.Join(o.Dir, "next.key"), "")
 	if err != nil {
 		t.Fatal(err)
 	}
-	o.End(o.centre)
+	o.MustStop(o.centre)
 	o.startCentre(o.KeyFlag(), "--own-sumdb-key-file", next.File)
-	o.Becomes(edge, lookupAt("/sumdb/"+next.Name, public), http.StatusOK)
-	o.atCentre("sumdb", "retire", harness.CompanyName, "--yes")
-	o.Says(edge, lookupAt(db, o.AddPublic("newer")), http.StatusForbidden, "go env -w GOSUMDB="+next.Verifier)
+	o.WaitStatus(edge, lookupAt("/sumdb/"+next.Name, public), http.StatusOK)
+	o.runAtCentre("sumdb", "retire", harness.CompanyName, "--yes")
+	o.WantResponse(edge, lookupAt(db, o.AddPublic("newer")), http.StatusForbidden, "go env -w GOSUMDB="+next.Verifier)
 	o.cut()
-	o.Says(edge, lookupAt(db, public), http.StatusOK, o.Record(public))
-	o.Want(edge, lookupAt("/sumdb/"+next.Name, o.AddPublic("late")), http.StatusServiceUnavailable)
+	o.WantResponse(edge, lookupAt(db, public), http.StatusOK, o.Record(public))
+	o.WantStatus(edge, lookupAt("/sumdb/"+next.Name, o.AddPublic("late")), http.StatusServiceUnavailable)
 }
 
 // The centre's data directory is rolled back, and the note of its last head is lost too.
@@ -73,23 +73,24 @@ func TestEdgeRefusesAForkedCentre(t *testing.T) {
 	o, edge := newSigningOffice(t, harness.CompanyHost)
 	first, second := o.AddPublic("first"), o.AddPublic("second")
 	snapshot := filepath.Join(o.Dir, "snapshot")
-	o.End(o.centre)
+	o.MustStop(o.centre)
 	if err := os.CopyFS(snapshot, os.DirFS(o.Data)); err != nil {
 		t.Fatal(err)
 	}
 	o.startCentre(o.KeyFlag())
-	o.Becomes(edge, lookupAt(harness.CompanyDB, first), http.StatusOK)
+	o.WaitStatus(edge, lookupAt(harness.CompanyDB, first), http.StatusOK)
 
-	o.End(o.centre)
+	o.MustStop(o.centre)
 	marks, _ := filepath.Glob(filepath.Join(o.Dir, "*.head"))
 	if err := errors.Join(os.RemoveAll(o.Data), os.Rename(snapshot, o.Data), os.Remove(marks[0])); err != nil {
 		t.Fatal(err)
 	}
 	o.startCentre(o.KeyFlag())
-	o.Becomes(edge, lookupAt(harness.CompanyDB, second), http.StatusForbidden)
-	o.Says(edge, lookupAt(harness.CompanyDB, second), http.StatusForbidden, "has signed two histories")
-	o.Says(edge, lookupAt(harness.CompanyDB, first), http.StatusOK, o.Record(first))
-	harness.Soon(t, "the problem in the edge's metrics", func() bool {
-		return strings.Contains(o.Want(edge, "/metrics", http.StatusOK), `modmirror_problems{kind="own-sumdb-fork"} 1`)
+	o.WaitStatus(edge, lookupAt(harness.CompanyDB, second), http.StatusForbidden)
+	o.WantResponse(edge, lookupAt(harness.CompanyDB, second), http.StatusForbidden, "has signed two histories")
+	o.WantResponse(edge, lookupAt(harness.CompanyDB, first), http.StatusOK, o.Record(first))
+	harness.WaitFor(t, "the problem in the edge's metrics", func() bool {
+		return strings.Contains(o.WantStatus(edge, "/metrics", http.StatusOK),
+			`modmirror_problems{kind="own-sumdb-fork"} 1`)
 	})
 }

@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -13,58 +14,71 @@ import (
 // FAULTS 34: after a disk error in one component, the whole node stops writing and reports it. It
 // serves stored versions, fetches nothing that it could not store, and exits with an error when it
 // is stopped.
-func TestDiskFault(t *testing.T) {
+func TestDiskFaultStopsOnlyWrites(t *testing.T) {
 	s := harness.NewSite(t)
-	s.Add("example.com/kept@v1.0.0\n-- go.mod --\nmodule example.com/kept\n-- a.go --\npackage a\n")
-	s.Add("example.com/lost@v1.0.0\n-- go.mod --\nmodule example.com/lost\n-- a.go --\npackage a\n")
-	s.Add("example.com/new@v1.0.0\n-- go.mod --\nmodule example.com/new\n")
-	p := s.Start()
-	kept := s.Want(p, "/example.com/kept/@v/v1.0.0.zip", 200)
-	s.Want(p, "/readyz?writes", 200)
+	kept := s.Add("example.com/kept@v1.0.0\n-- go.mod --\nmodule example.com/kept\n-- a.go --\npackage a\n")
+	lost := s.Add("example.com/lost@v1.0.0\n-- go.mod --\nmodule example.com/lost\n-- a.go --\npackage a\n")
+	fresh := s.Add("example.com/new@v1.0.0\n-- go.mod --\nmodule example.com/new\n")
 
+	p := s.Start()
+	keptZip := s.WantStatus(p, zipAt(kept), http.StatusOK)
+	s.WantStatus(p, "/readyz?writes", http.StatusOK)
+
+	// While the blob directory is missing, a rename into it fails, as on a faulty disk.
 	blobs := filepath.Join(s.Data, "blobs", "sha256")
-	if err := os.Rename(blobs, blobs+".away"); err != nil { // the next rename into it fails, as on a faulty disk
+	if err := os.Rename(blobs, blobs+".away"); err != nil {
 		t.Fatal(err)
 	}
-	if body := s.Want(p, "/example.com/lost/@v/v1.0.0.zip", 503); !strings.Contains(body, "stopped writing") {
-		t.Errorf("the fault itself: %q", body)
-	}
+	s.WantResponse(p, zipAt(lost), http.StatusServiceUnavailable, "stopped writing")
 	if err := os.Rename(blobs+".away", blobs); err != nil {
 		t.Fatal(err)
 	}
-	// Only the blob store failed. A go.mod would go into the catalog, but it is not fetched
-	// either.
-	waitFor(t, p, "the disk failed")
-	asked := s.Asked("/@v/")
-	for _, file := range []string{"new/@v/v1.0.0.mod", "new/@v/v1.0.0.info", "lost/@v/v1.0.0.zip"} {
-		if body := s.Want(p, "/example.com/"+file, 503); !strings.Contains(body, "stopped writing") {
-			t.Errorf("%s: %q", file, body)
+	waitLogContains(t, p, "the disk failed")
+
+	s.Subtest("nothing is fetched, not even for the intact catalog", func(t *testing.T) {
+		before := s.UpstreamRequests("/@v/")
+		for _, path := range []string{modAt(fresh), infoAt(fresh), zipAt(lost)} {
+			s.WantResponse(p, path, http.StatusServiceUnavailable, "stopped writing")
 		}
-	}
-	if n := s.Asked("/@v/"); n != asked {
-		t.Errorf("the upstream was asked %d more times for what cannot be kept", n-asked)
-	}
-	if body := s.Want(p, "/readyz?writes", 503); !strings.Contains(body, "stopped writing") {
-		t.Errorf("/readyz?writes: %q", body)
-	}
-	s.Want(p, "/readyz", 200)
-	if body := s.Want(p, "/example.com/kept/@v/v1.0.0.zip", 200); body != kept {
-		t.Error("what was stored is served with other bytes")
-	}
-	if err := p.Stop(time.Minute); err == nil || p.Cmd.ProcessState.ExitCode() != 1 || !strings.Contains(p.Output(), "modmirror: the disk failed while this process ran") {
-		t.Errorf("SIGTERM after the fault: %v\n%s", err, p.Output())
-	}
-	again := s.Start() // the disk is healthy again
-	s.Want(again, "/example.com/lost/@v/v1.0.0.zip", 200)
-	if err := again.Stop(time.Minute); err != nil {
-		t.Errorf("after the restart: %v", err)
-	}
+
+		if got := s.UpstreamRequests("/@v/") - before; got != 0 {
+			t.Errorf("upstream requests = %d, want 0", got)
+		}
+	})
+
+	s.Subtest("the node is ready for reads only", func(*testing.T) {
+		s.WantResponse(p, "/readyz?writes", http.StatusServiceUnavailable, "stopped writing")
+		s.WantStatus(p, "/readyz", http.StatusOK)
+	})
+
+	s.Subtest("a stored zip is served", func(t *testing.T) {
+		if got := s.WantStatus(p, zipAt(kept), http.StatusOK); got != keptZip {
+			t.Errorf("zip = %q, want %q", got, keptZip)
+		}
+	})
+
+	stopErr := p.Stop(time.Minute)
+
+	s.Subtest("the exit reports the fault", func(t *testing.T) {
+		if got := p.Cmd.ProcessState.ExitCode(); stopErr == nil || got != 1 {
+			t.Errorf("exit code after SIGTERM = %d (%v), want 1", got, stopErr)
+		}
+		if want := "modmirror: the disk failed while this process ran"; !strings.Contains(p.Output(), want) {
+			t.Errorf("got the log\n%s\nwant %q in it", p.Output(), want)
+		}
+	})
+
+	s.Subtest("writes resume after a restart", func(*testing.T) {
+		restarted := s.Start()
+		s.WantStatus(restarted, zipAt(lost), http.StatusOK)
+		s.MustStop(restarted)
+	})
 }
 
-// waitFor waits until p's log has a text.
-func waitFor(t *testing.T, p *harness.Process, text string) {
+// waitLogContains waits until p's log has a text.
+func waitLogContains(t *testing.T, p *harness.Process, text string) {
 	t.Helper()
-	if !harness.Poll(30*time.Second, func() bool { return strings.Contains(p.Output(), text) }) {
+	if !harness.WaitUntil(30*time.Second, func() bool { return strings.Contains(p.Output(), text) }) {
 		t.Fatalf("the log never has %q:\n%s", text, p.Output())
 	}
 }

@@ -52,8 +52,8 @@ func (c *copyOf) flags(more ...string) []string {
 	return append([]string{"--data-dir", filepath.Join(c.dir, "data"), "--drain-delay", "0s", "--sumdb", c.DB.Key()}, more...)
 }
 
-// start starts the follower, and does not wait until it is ready.
-func (c *copyOf) start(more ...string) *harness.Process {
+// launch starts the follower, and does not wait until it is ready.
+func (c *copyOf) launch(more ...string) *harness.Process {
 	c.T.Helper()
 	p, err := harness.Launch(c.Bin, c.dir, filepath.Join(c.dir, "copy.log"), c.addr, c.Env(), c.flags(append(more, "--follow", c.source)...))
 	if err != nil {
@@ -63,18 +63,18 @@ func (c *copyOf) start(more ...string) *harness.Process {
 	return p
 }
 
-// ready starts the follower, and waits until it is ready.
-func (c *copyOf) ready(more ...string) *harness.Process {
+// start starts the follower, and waits until it is ready.
+func (c *copyOf) start(more ...string) *harness.Process {
 	c.T.Helper()
-	p := c.start(more...)
+	p := c.launch(more...)
 	if err := p.WaitReady(30 * time.Second); err != nil {
 		c.T.Fatal(err)
 	}
 	return p
 }
 
-// once runs follow --once, and returns its output and its exit status.
-func (c *copyOf) once(more ...string) (string, error) {
+// runOnce runs follow --once, and returns its output and its exit status.
+func (c *copyOf) runOnce(more ...string) (string, error) {
 	c.T.Helper()
 	ctx, cancel := context.WithTimeout(c.T.Context(), 2*time.Minute)
 	defer cancel()
@@ -94,17 +94,17 @@ func (c *copyOf) once(more ...string) (string, error) {
 func (c *copyOf) followStatus(p *harness.Process) (st feed.Status) {
 	c.T.Helper()
 	var s api.Status
-	if err := json.Unmarshal([]byte(c.Want(p, "/status", 200)), &s); err != nil || s.Follow == nil {
+	if err := json.Unmarshal([]byte(c.WantStatus(p, "/status", 200)), &s); err != nil || s.Follow == nil {
 		c.T.Fatalf("/status: %+v, %v", s.Follow, err)
 	}
 	return *s.Follow
 }
 
-// until waits for a status.
-func (c *copyOf) until(p *harness.Process, what string, ok func(feed.Status) bool) feed.Status {
+// waitFollowStatus waits for a status.
+func (c *copyOf) waitFollowStatus(p *harness.Process, what string, ok func(feed.Status) bool) feed.Status {
 	c.T.Helper()
 	var st feed.Status
-	if !harness.Poll(90*time.Second, func() bool { st = c.followStatus(p); return ok(st) }) {
+	if !harness.WaitUntil(90*time.Second, func() bool { st = c.followStatus(p); return ok(st) }) {
 		c.T.Fatalf("no %s: %+v\n%s", what, st, harness.Tail(p.Output(), 3000))
 	}
 	return st
@@ -113,7 +113,7 @@ func (c *copyOf) until(p *harness.Process, what string, ok func(feed.Status) boo
 // entries returns the feed of p, without times.
 func (c *copyOf) entries(p *harness.Process) (all []string) {
 	c.T.Helper()
-	for line := range strings.Lines(c.Want(p, "/index?parts=1", 200)) {
+	for line := range strings.Lines(c.WantStatus(p, "/index?parts=1", 200)) {
 		var e feed.Entry
 		if err := json.Unmarshal([]byte(line), &e); err != nil {
 			c.T.Fatal(err)
@@ -124,21 +124,21 @@ func (c *copyOf) entries(p *harness.Process) (all []string) {
 	return all
 }
 
-// same checks that the follower has the source's versions, artifacts and bytes.
-func (c *copyOf) same(source, p *harness.Process) {
+// wantSameContent checks that the follower has the source's versions, artifacts and bytes.
+func (c *copyOf) wantSameContent(source, p *harness.Process) {
 	c.T.Helper()
 	want, got := c.entries(source), c.entries(p)
 	if !slices.Equal(got, want) {
 		c.T.Errorf("the copy has\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
 	}
-	for line := range strings.Lines(c.Want(source, "/index?parts=1", 200)) {
+	for line := range strings.Lines(c.WantStatus(source, "/index?parts=1", 200)) {
 		var e feed.Entry
 		if err := json.Unmarshal([]byte(line), &e); err != nil {
 			c.T.Fatal(err)
 		}
 		for _, k := range e.Kinds() {
 			path := "/cached-only" + harness.ArtifactPath(e.Module(), k)
-			if a, b := c.Want(source, path, 200), c.Want(p, path, 200); a != b {
+			if a, b := c.WantStatus(source, path, 200), c.WantStatus(p, path, 200); a != b {
 				c.T.Errorf("%s has %d bytes here, and other %d at the source", path, len(b), len(a))
 			}
 		}
@@ -153,7 +153,7 @@ func (c *copyOf) fill(p *harness.Process, ms []module.Version, r *rand.Rand) {
 	c.T.Helper()
 	for _, m := range ms {
 		for _, k := range []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip}[:1+r.IntN(3)] {
-			c.Want(p, harness.ArtifactPath(m, k), 200)
+			c.WantStatus(p, harness.ArtifactPath(m, k), 200)
 		}
 	}
 }
@@ -166,7 +166,7 @@ func TestFollowerIsKilled(t *testing.T) {
 	t.Logf("seed %d", seed)
 	r := rand.New(rand.NewPCG(seed, 1))
 	s := harness.NewSite(t)
-	s.Load()
+	s.AddTestModules()
 	source := s.Start(noPrefetch)
 	c := newCopy(s, source.URL)
 	var ms []module.Version
@@ -175,10 +175,10 @@ func TestFollowerIsKilled(t *testing.T) {
 		for i := range 6 {
 			ms = append(ms, s.AddRandom(r, fmt.Sprintf("example.com/r%d/m%d", round, i)))
 		}
-		p := c.start()
+		p := c.launch()
 		follows := func() bool { return strings.Contains(p.Output(), "following a feed") }
 		mustFollow := round%4 == 0 // on a slow machine, most other kills come during the start
-		if mustFollow && !harness.Poll(time.Minute, follows) {
+		if mustFollow && !harness.WaitUntil(time.Minute, follows) {
 			t.Fatalf("the process does not begin to follow\n%s", p.Output())
 		}
 
@@ -191,9 +191,11 @@ func TestFollowerIsKilled(t *testing.T) {
 		}
 	}
 	asked := len(s.Upstream.Requests())
-	p := c.ready()
-	c.until(p, "end of the feed", func(st feed.Status) bool { return st.Behind == 0 && st.Failed+st.Refused == 0 })
-	c.same(source, p)
+	p := c.start()
+	c.waitFollowStatus(p, "end of the feed", func(st feed.Status) bool {
+		return st.Behind == 0 && st.Failed+st.Refused == 0
+	})
+	c.wantSameContent(source, p)
 	if n := len(s.Upstream.Requests()); n != asked {
 		t.Errorf("the upstream was asked %d times for the copy", n-asked)
 	}
@@ -201,13 +203,13 @@ func TestFollowerIsKilled(t *testing.T) {
 	if begun < 5 {
 		t.Error("too few were killed while they followed")
 	}
-	c.End(p)
-	p = c.ready("--offline=false")
-	st := c.until(p, "end of the feed again", func(st feed.Status) bool { return st.Behind == 0 && !st.LastRead.IsZero() })
+	c.MustStop(p)
+	p = c.start("--offline=false")
+	st := c.waitFollowStatus(p, "end of the feed again", func(st feed.Status) bool { return st.Behind == 0 && !st.LastRead.IsZero() })
 	if st.Entries > 1 {
 		t.Errorf("after a restart %d entries are looked at again", st.Entries)
 	}
-	c.End(p)
+	c.MustStop(p)
 	cmd := exec.CommandContext(t.Context(), s.Bin, "fsck", "--data-dir", filepath.Join(c.dir, "data"))
 	cmd.Env = s.Env()
 	if out, err := cmd.CombinedOutput(); err != nil {
@@ -265,7 +267,7 @@ func TestFollowLyingSource(t *testing.T) {
 	t.Parallel()
 	r := rand.New(rand.NewPCG(7, 8))
 	s := harness.NewSite(t)
-	s.Load()
+	s.AddTestModules()
 	source := s.Start(noPrefetch)
 	l, front := newLyingFront(t, source.URL)
 	c := newCopy(s, front)
@@ -275,37 +277,37 @@ func TestFollowLyingSource(t *testing.T) {
 	}
 	for _, m := range ms {
 		for _, k := range []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip} {
-			c.Want(source, harness.ArtifactPath(m, k), 200)
+			c.WantStatus(source, harness.ArtifactPath(m, k), 200)
 		}
 	}
 	lie := harness.ArtifactPath(ms[5], artifact.Zip)
 	l.path.Store(&lie)
-	out, err := c.once()
+	out, err := c.runOnce()
 	if code(err) != 1 || !strings.Contains(out, "example.com/lie5@v1.0.0: REFUSED") || !strings.Contains(out, "1 versions refused, 0 unavailable") ||
 		!strings.Contains(out, "checksum mismatch") && !strings.Contains(out, "not a module zip") {
 		t.Errorf("follow --once: %v\n%s", err, out)
 	}
-	p := c.ready()
-	st := c.until(p, "refusal", func(st feed.Status) bool { return st.Refused == 1 && st.Behind == 0 && !st.LastRead.IsZero() })
+	p := c.start()
+	st := c.waitFollowStatus(p, "refusal", func(st feed.Status) bool { return st.Refused == 1 && st.Behind == 0 && !st.LastRead.IsZero() })
 	if len(st.Retries) != 1 || st.Retries[0].Path != "example.com/lie5" || st.Failed != 0 {
 		t.Errorf("status: %+v", st)
 	}
 	for i, m := range ms {
 		if i != 5 {
-			c.Want(p, "/cached-only"+harness.ArtifactPath(m, artifact.Zip), 200)
+			c.WantStatus(p, "/cached-only"+harness.ArtifactPath(m, artifact.Zip), 200)
 		}
 	}
-	c.Want(p, "/cached-only"+lie, 404)
-	c.Says(p, "/metrics", 200, "\nmodmirror_feed_refused 1\n")
-	c.End(p)
+	c.WantStatus(p, "/cached-only"+lie, 404)
+	c.WantResponse(p, "/metrics", 200, "\nmodmirror_feed_refused 1\n")
+	c.MustStop(p)
 	l.path.Store(nil)
-	out, err = c.once()
+	out, err = c.runOnce()
 	if err != nil || !strings.Contains(out, "0 versions refused, 0 unavailable") {
 		t.Errorf("follow --once of an honest source: %v\n%s", err, out)
 	}
-	p = c.ready()
-	c.same(source, p)
-	c.End(p)
+	p = c.start()
+	c.wantSameContent(source, p)
+	c.MustStop(p)
 }
 
 func code(err error) int {
@@ -320,23 +322,23 @@ func TestFollowSourceIsAway(t *testing.T) {
 	t.Parallel()
 	r := rand.New(rand.NewPCG(9, 10))
 	s := harness.NewSite(t)
-	s.Load()
+	s.AddTestModules()
 	source := s.Start(noPrefetch)
 	l, front := newLyingFront(t, source.URL)
 	c := newCopy(s, front)
 	c.fill(source, []module.Version{s.AddRandom(r, "example.com/early")}, r)
-	p := c.ready()
-	c.until(p, "end of the feed", func(st feed.Status) bool { return st.Behind == 0 && st.Entries == 1 })
+	p := c.start()
+	c.waitFollowStatus(p, "end of the feed", func(st feed.Status) bool { return st.Behind == 0 && st.Entries == 1 })
 	l.away.Store(true)
 	l.srv.CloseClientConnections()
 	c.fill(source, []module.Version{s.AddRandom(r, "example.com/late")}, r)
-	c.until(p, "failure", func(st feed.Status) bool { return st.State == feed.StateFailing })
-	c.Want(p, "/readyz", 200) // it serves its stored modules
+	c.waitFollowStatus(p, "failure", func(st feed.Status) bool { return st.State == feed.StateFailing })
+	c.WantStatus(p, "/readyz", 200) // it serves its stored modules
 	l.away.Store(false)
-	c.until(p, "end of the feed", func(st feed.Status) bool { return st.State == feed.StateFollowing && st.Behind == 0 && st.Entries >= 2 })
-	c.same(source, p)
-	c.End(p)
-	if out, err := c.once("--private", "example.com/*"); err != nil || !strings.Contains(out, "complete through") {
+	c.waitFollowStatus(p, "end of the feed", func(st feed.Status) bool { return st.State == feed.StateFollowing && st.Behind == 0 && st.Entries >= 2 })
+	c.wantSameContent(source, p)
+	c.MustStop(p)
+	if out, err := c.runOnce("--private", "example.com/*"); err != nil || !strings.Contains(out, "complete through") {
 		t.Errorf("follow --once of what is here: %v\n%s", err, out)
 	}
 }
@@ -347,20 +349,20 @@ func TestFollowForbiddingSource(t *testing.T) {
 	t.Parallel()
 	r := rand.New(rand.NewPCG(11, 12))
 	s := harness.NewSite(t)
-	s.Load()
+	s.AddTestModules()
 	source := s.Start(noPrefetch)
 	l, front := newLyingFront(t, source.URL)
 	c := newCopy(s, front)
 	m := s.AddRandom(r, "example.com/mine")
-	c.Want(source, harness.ArtifactPath(m, artifact.Zip), 200)
+	c.WantStatus(source, harness.ArtifactPath(m, artifact.Zip), 200)
 	forbidden := harness.ArtifactPath(m, artifact.Zip)
 	l.forbids.Store(&forbidden)
-	out, err := c.once()
+	out, err := c.runOnce()
 	if code(err) != 1 || !strings.Contains(out, "1 unavailable") || !strings.Contains(out, "not for you") {
 		t.Errorf("follow --once: %v\n%s", err, out)
 	}
 	l.forbids.Store(nil)
-	if out, err = c.once(); err != nil {
+	if out, err = c.runOnce(); err != nil {
 		t.Errorf("follow --once of what is handed over now: %v\n%s", err, out)
 	}
 }
@@ -390,7 +392,7 @@ func TestClusterFollows(t *testing.T) {
 	t.Parallel()
 	r := rand.New(rand.NewPCG(11, 12))
 	s := harness.NewCluster(t, 3)
-	s.Load()
+	s.AddTestModules()
 	source := s.Site.Start(noPrefetch)
 	c := &copyOf{Site: s.Site}
 	s.Source = []string{"--follow", source.URL, "--sumdb", s.DB.Key()}
@@ -404,20 +406,21 @@ func TestClusterFollows(t *testing.T) {
 		c.fill(source, ms, r)
 	}
 	grow()
-	s.Run()
-	s.Voters(3)
+	s.StartNodes()
+	s.WaitVoters(3)
 	for range 3 {
 		grow()
-		lead := s.Leader()
+		lead := s.WaitLeader()
 		lead.Kill()
 		grow()
-		s.Run(lead)
-		s.Voters(3)
+		s.StartNodes(lead)
+		s.WaitVoters(3)
 	}
 	want := c.entries(source)
 	for _, n := range s.Nodes {
-		s.Await("all of the feed at "+n.Name, func() bool { return slices.Equal(c.entries(n.Process), want) }, n.Output)
-		c.same(source, n.Process)
+		s.WaitFor("all of the feed at "+n.Name, func() bool { return slices.Equal(c.entries(n.Process), want) },
+			n.Output)
+		c.wantSameContent(source, n.Process)
 	}
 	follow := 0
 	for _, n := range s.Nodes {
@@ -439,9 +442,9 @@ func TestClusterFollows(t *testing.T) {
 		_ = json.Unmarshal(b, &st) // there may be none yet
 		return st.Since
 	}
-	lead := s.Leader()
+	lead := s.WaitLeader()
 	for _, n := range s.Nodes {
-		s.Await("cursor of "+lead.Name+" at "+n.Name, func() bool { return cursor(n) != "" && cursor(n) == cursor(lead) }, n.Output)
+		s.WaitFor("cursor of "+lead.Name+" at "+n.Name, func() bool { return cursor(n) != "" && cursor(n) == cursor(lead) }, n.Output)
 	}
 	through, before := c.followStatus(lead.Process).Through, map[string]int{}
 	for _, n := range s.Nodes {
@@ -449,7 +452,7 @@ func TestClusterFollows(t *testing.T) {
 	}
 	lead.Kill()
 	var next *harness.Node
-	s.Await("another node that follows", func() bool {
+	s.WaitFor("another node that follows", func() bool {
 		for _, n := range s.Alive() {
 			if st := c.followStatus(n.Process); st.State == feed.StateFollowing && st.Behind == 0 {
 				next = n
@@ -471,7 +474,7 @@ func TestImportIntoAnAirGap(t *testing.T) {
 	t.Parallel()
 	r := rand.New(rand.NewPCG(13, 14))
 	s := harness.NewSite(t)
-	s.Load()
+	s.AddTestModules()
 	source := s.Start(noPrefetch)
 	c := newCopy(s, source.URL)
 	medium := filepath.Join(t.TempDir(), "medium")
@@ -485,7 +488,7 @@ func TestImportIntoAnAirGap(t *testing.T) {
 	}
 	carry := func(to string) {
 		t.Helper()
-		if out, err := c.once(); err != nil {
+		if out, err := c.runOnce(); err != nil {
 			t.Fatalf("follow --once: %v\n%s", err, out)
 		}
 		command("backup", medium, "--data-dir", filepath.Join(c.dir, "data"), "--keep", "3")
@@ -513,11 +516,13 @@ func TestImportIntoAnAirGap(t *testing.T) {
 	}
 	t.Cleanup(p.Kill)
 	inner.source = p.URL
-	q := inner.ready()
-	inner.until(q, "end of the feed", func(st feed.Status) bool { return st.Behind == 0 && st.Refused+st.Failed == 0 })
+	q := inner.start()
+	inner.waitFollowStatus(q, "end of the feed", func(st feed.Status) bool {
+		return st.Behind == 0 && st.Refused+st.Failed == 0
+	})
 	if got := inner.entries(q); !slices.Equal(got, want) {
 		t.Errorf("inside there is\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
 	}
-	inner.same(p, q)
-	inner.Says(q, "/sumdb/"+harness.DatabaseName+"/lookup/example.com/second0@v1.0.0", 200, "example.com/second0 v1.0.0 h1:")
+	inner.wantSameContent(p, q)
+	inner.WantResponse(q, "/sumdb/"+harness.DatabaseName+"/lookup/example.com/second0@v1.0.0", 200, "example.com/second0 v1.0.0 h1:")
 }

@@ -22,28 +22,29 @@ func TestFollowerWithDrops(t *testing.T) {
 	s := harness.NewSite(t)
 	kept, dropped := addRoomVersion(s, "v1.0.0"), addRoomVersion(s, "v1.1.0")
 	source := s.Start(noPrefetch)
-	s.Want(source, harness.ArtifactPath(kept, artifact.Zip), 200)
-	s.Want(source, harness.ArtifactPath(dropped, artifact.Zip), 200)
+	s.WantStatus(source, harness.ArtifactPath(kept, artifact.Zip), 200)
+	s.WantStatus(source, harness.ArtifactPath(dropped, artifact.Zip), 200)
 	c := newCopy(s, source.URL)
-	if out, err := c.once(); err != nil {
+	if out, err := c.runOnce(); err != nil {
 		t.Fatalf("follow --once: %v\n%s", err, out)
 	}
-	s.Does("remove", kept.String(), "--reason", "licence", "--data-dir", s.Data)
-	p := c.ready("--max-size", "1B", "--keep-recent", "1s")
-	c.until(p, "drop", func(feed.Status) bool { // a request for the zip would keep it
-		return !strings.Contains(s.Want(p, "/index", 200), dropped.Version)
+	s.MustRun("remove", kept.String(), "--reason", "licence", "--data-dir", s.Data)
+	p := c.start("--max-size", "1B", "--keep-recent", "1s")
+	c.waitFollowStatus(p, "drop", func(feed.Status) bool { // a request for the zip would keep it
+		return !strings.Contains(s.WantStatus(p, "/index", 200), dropped.Version)
 	})
-	s.End(p)
+	s.MustStop(p)
 
-	s.Want(source, harness.ArtifactPath(dropped, artifact.Mod), 200) // the feed names the version again, with its zip
-	if out, err := c.once("--max-size", "1B"); err != nil {
+	// The feed names the version again, with its zip.
+	s.WantStatus(source, harness.ArtifactPath(dropped, artifact.Mod), 200)
+	if out, err := c.runOnce("--max-size", "1B"); err != nil {
 		t.Fatalf("follow --once: %v\n%s", err, out)
 	}
-	p = c.ready("--max-size", "1B")
-	s.Want(p, storedPath(kept, artifact.Zip), 200)
-	s.Want(p, storedPath(dropped, artifact.Mod), 200)
-	s.Want(p, storedPath(dropped, artifact.Zip), 404)
-	s.Want(p, harness.ArtifactPath(dropped, artifact.Zip), 200)
+	p = c.start("--max-size", "1B")
+	s.WantStatus(p, storedPath(kept, artifact.Zip), 200)
+	s.WantStatus(p, storedPath(dropped, artifact.Mod), 200)
+	s.WantStatus(p, storedPath(dropped, artifact.Zip), 404)
+	s.WantStatus(p, harness.ArtifactPath(dropped, artifact.Zip), 200)
 }
 
 // The source lists a version and then refuses it. The version leaves the retry list when the
@@ -53,7 +54,7 @@ func TestFollowerForgetsRemovedVersion(t *testing.T) {
 	s := harness.NewSite(t)
 	bad := addRoomVersion(s, "v1.0.0")
 	source := s.Start(noPrefetch)
-	s.Want(source, harness.ArtifactPath(bad, artifact.Zip), 200)
+	s.WantStatus(source, harness.ArtifactPath(bad, artifact.Zip), 200)
 	target, err := url.Parse(source.URL)
 	if err != nil {
 		t.Fatal(err)
@@ -64,8 +65,8 @@ func TestFollowerForgetsRemovedVersion(t *testing.T) {
 	front := httptest.NewServer(mux)
 	t.Cleanup(front.Close)
 	c := newCopy(s, front.URL)
-	p := c.ready()
-	c.until(p, "retry", func(st feed.Status) bool { return len(st.Retries) == 1 })
-	s.Does("remove", bad.String(), "--reason", "malware", "--data-dir", filepath.Join(c.dir, "data"))
-	c.until(p, "empty retry list", func(st feed.Status) bool { return len(st.Retries) == 0 })
+	p := c.start()
+	c.waitFollowStatus(p, "retry", func(st feed.Status) bool { return len(st.Retries) == 1 })
+	s.MustRun("remove", bad.String(), "--reason", "malware", "--data-dir", filepath.Join(c.dir, "data"))
+	c.waitFollowStatus(p, "empty retry list", func(st feed.Status) bool { return len(st.Retries) == 0 })
 }

@@ -24,24 +24,24 @@ func TestFullNodeDoesNotActOnOldRules(t *testing.T) {
 	lead, full := s.Nodes[0], s.Nodes[2]
 	lead.Extra = []string{"--leader-priority", "1"}
 	disk := newMemoryDisk(t, full.Dir, 64)
-	s.Run()
-	s.Voters(3)
+	s.StartNodes()
+	s.WaitVoters(3)
 	secret, removed := s.AddPrivate("lib"), s.AddPublic("removed")
-	s.Becomes(lead.Process, harness.CompanyDB+"/supported", http.StatusOK)
-	token := strings.TrimSpace(s.Does(s.At(lead, "token", "add", "dev", "--read", harness.CompanyHost)...))
+	s.WaitStatus(lead.Process, harness.CompanyDB+"/supported", http.StatusOK)
+	token := strings.TrimSpace(s.MustRun(s.ArgsFor(lead, "token", "add", "dev", "--read", harness.CompanyHost)...))
 	dev := harness.CompanyLogin(full.Process, token)
-	s.Want(dev, harness.ArtifactPath(secret, artifact.Zip), http.StatusOK)
-	s.Want(dev, harness.ArtifactPath(removed, artifact.Zip), http.StatusOK)
-	s.Want(dev, harness.ArtifactPath(removed, artifact.Mod), http.StatusOK)
-	s.Want(dev, harness.ArtifactPath(removed, artifact.Info), http.StatusOK)
-	s.Want(dev, companyLookup(removed), http.StatusOK)
-	s.AllSame()
-	if s.Leader() != lead { // the priority would move the leadership only after a minute, during a change
-		if out, err := s.Command(lead, "transfer", lead.Name); err != nil {
+	s.WantStatus(dev, harness.ArtifactPath(secret, artifact.Zip), http.StatusOK)
+	s.WantStatus(dev, harness.ArtifactPath(removed, artifact.Zip), http.StatusOK)
+	s.WantStatus(dev, harness.ArtifactPath(removed, artifact.Mod), http.StatusOK)
+	s.WantStatus(dev, harness.ArtifactPath(removed, artifact.Info), http.StatusOK)
+	s.WantStatus(dev, companyLookup(removed), http.StatusOK)
+	s.WaitInSync()
+	if s.WaitLeader() != lead { // the priority would move the leadership only after a minute, during a change
+		if out, err := s.RunClusterCommand(lead, "transfer", lead.Name); err != nil {
 			t.Fatalf("transfer: %v\n%s", err, out)
 		}
 		for _, n := range s.Nodes {
-			s.Sees(n, "new leader", func(v cluster.View) bool { return v.Leader != "" && v.NameOf(v.Leader) == lead.Name })
+			s.WaitView(n, "new leader", func(v cluster.View) bool { return v.Leader != "" && v.NameOf(v.Leader) == lead.Name })
 		}
 	}
 
@@ -60,7 +60,7 @@ func TestFullNodeDoesNotActOnOldRules(t *testing.T) {
 			t.Fatal("the catalog finds room again and again")
 		}
 		newest = s.Add(fmt.Sprintf("example.com/p@v1.%d.0\n-- go.mod --\nmodule example.com/p\n// %s\n", i, strings.Repeat(fmt.Sprint(i), 20000)))
-		s.Becomes(lead.Process, harness.ArtifactPath(newest, artifact.Mod), http.StatusOK)
+		s.WaitStatus(lead.Process, harness.ArtifactPath(newest, artifact.Mod), http.StatusOK)
 	}
 	laptop := s.Laptop(lead.URL, nil)
 	if err := laptop.Run("mod download "+newest.String(), ""); err != nil { // this client knows a head that the full node lacks
@@ -69,37 +69,37 @@ func TestFullNodeDoesNotActOnOldRules(t *testing.T) {
 	if err := laptop.Run("mod download "+removed.String(), "", "GOPROXY="+full.URL, "GOMODCACHE="+laptop.Home+"/other"); err != nil {
 		t.Errorf("at the full node: %v", err)
 	}
-	s.Says(full.Process, companyLookup(newest), http.StatusOK, s.Record(newest))
-	s.Becomes(full.Process, "/readyz", http.StatusServiceUnavailable)
-	s.Says(full.Process, "/readyz", http.StatusServiceUnavailable, "cannot apply the changes")
+	s.WantResponse(full.Process, companyLookup(newest), http.StatusOK, s.Record(newest))
+	s.WaitStatus(full.Process, "/readyz", http.StatusServiceUnavailable)
+	s.WantResponse(full.Process, "/readyz", http.StatusServiceUnavailable, "cannot apply the changes")
 
 	change := func(args ...string) string {
 		t.Helper()
-		out, warnings, err := s.Modmirror(s.At(lead, args...)...)
+		out, warnings, err := s.TryRun(s.ArgsFor(lead, args...)...)
 		if err != nil || !strings.Contains(warnings, "node n3 does not have this change yet") || strings.Contains(warnings, "node n2") {
 			t.Fatalf("%q: %v, want a warning about n3 only:\n%s", args, err, warnings)
 		}
 		return strings.TrimSpace(out)
 	}
 	next := harness.CompanyLogin(full.Process, change("token", "add", "next", "--read", harness.CompanyHost))
-	s.Says(next, harness.ArtifactPath(secret, artifact.Zip), http.StatusServiceUnavailable, "has not applied a new token")
-	s.Want(dev, harness.ArtifactPath(secret, artifact.Zip), http.StatusOK)
+	s.WantResponse(next, harness.ArtifactPath(secret, artifact.Zip), http.StatusServiceUnavailable, "has not applied a new token")
+	s.WantStatus(dev, harness.ArtifactPath(secret, artifact.Zip), http.StatusOK)
 	change("token", "revoke", "dev")
-	s.Says(dev, harness.ArtifactPath(secret, artifact.Zip), http.StatusServiceUnavailable, "has not applied the revocation")
-	s.Want(full.Process, harness.ArtifactPath(removed, artifact.Zip), http.StatusOK)
+	s.WantResponse(dev, harness.ArtifactPath(secret, artifact.Zip), http.StatusServiceUnavailable, "has not applied the revocation")
+	s.WantStatus(full.Process, harness.ArtifactPath(removed, artifact.Zip), http.StatusOK)
 	change("remove", removed.String(), "--reason", "secret")
-	s.Says(full.Process, harness.ArtifactPath(removed, artifact.Zip), http.StatusServiceUnavailable, "the policy or the removals")
-	s.Want(full.Process, harness.ArtifactPath(removed, artifact.Mod), http.StatusOK)
+	s.WantResponse(full.Process, harness.ArtifactPath(removed, artifact.Zip), http.StatusServiceUnavailable, "the policy or the removals")
+	s.WantStatus(full.Process, harness.ArtifactPath(removed, artifact.Mod), http.StatusOK)
 	change("policy", "apply", s.Write("policy.yaml", "rules: [{deny: example.com/other}]"))
-	s.Says(full.Process, "/metrics", http.StatusOK, `modmirror_problems{kind="outdated"} 1`)
-	wantFailure(s.PolicySite.Cluster.Site, "has not applied", s.At(full, "token", "list")...)
-	s.Sees(lead, "the outdated node", func(v cluster.View) bool {
+	s.WantResponse(full.Process, "/metrics", http.StatusOK, `modmirror_problems{kind="outdated"} 1`)
+	wantFailure(s.PolicySite.Cluster.Site, "has not applied", s.ArgsFor(full, "token", "list")...)
+	s.WaitView(lead, "the outdated node", func(v cluster.View) bool {
 		return strings.Contains(fmt.Sprint(v.Problems), "n3: this node has not applied")
 	})
 
 	disk.drain()
-	s.Becomes(full.Process, "/readyz", http.StatusOK)
-	s.Want(dev, harness.ArtifactPath(secret, artifact.Zip), http.StatusUnauthorized)
-	s.Want(next, harness.ArtifactPath(secret, artifact.Zip), http.StatusOK)
-	s.Want(full.Process, harness.ArtifactPath(removed, artifact.Zip), http.StatusForbidden)
+	s.WaitStatus(full.Process, "/readyz", http.StatusOK)
+	s.WantStatus(dev, harness.ArtifactPath(secret, artifact.Zip), http.StatusUnauthorized)
+	s.WantStatus(next, harness.ArtifactPath(secret, artifact.Zip), http.StatusOK)
+	s.WantStatus(full.Process, harness.ArtifactPath(removed, artifact.Zip), http.StatusForbidden)
 }

@@ -61,19 +61,19 @@ func exists(file string) bool {
 func TestGarbage(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCluster(t, 3)
-	s.Load()
-	s.Run()
-	s.Voters(3)
+	s.AddTestModules()
+	s.StartNodes()
+	s.WaitVoters(3)
 	if _, err := s.Download(harness.Proxies(s.Nodes...), harness.App); err != nil {
 		t.Fatal(err)
 	}
-	s.AllSame()
+	s.WaitInSync()
 	n := s.Nodes[2]
-	s.End(n.Process)
+	s.MustStop(n.Process)
 	young, _ := leaveOver(n, t, "young", 0)
 	old, trash := leaveOver(n, t, "left over for long", 25*time.Hour)
-	s.Run(n)
-	s.AllSame()
+	s.StartNodes(n)
+	s.WaitInSync()
 	named, err := filepath.Glob(filepath.Join(n.Dir, "blobs", "sha256", "*", "*"))
 	if err != nil {
 		t.Fatal(err)
@@ -101,19 +101,19 @@ func TestGarbage(t *testing.T) {
 		}
 	}
 	for _, want := range []string{"collected_total 1", "collected_bytes_total 18", "trash_bytes 18", "leftovers 1"} {
-		s.Says(n.Process, "/metrics", http.StatusOK, "modmirror_mirror_garbage_"+want+"\n")
+		s.WantResponse(n.Process, "/metrics", http.StatusOK, "modmirror_mirror_garbage_"+want+"\n")
 	}
-	s.AllSame()
+	s.WaitInSync()
 
 	s.Nodes[0].Kill()
 	s.Nodes[1].Kill()
-	s.Sees(n, "loss of the leader", func(v cluster.View) bool { return v.Leader == "" })
+	s.WaitView(n, "loss of the leader", func(v cluster.View) bool { return v.Leader == "" })
 	out, err = runGC(s, n)
 	if err == nil {
 		t.Fatalf("gc without a leader:\n%s", out)
 	}
 	says(out, "no garbage is collected", "leader")
-	s.Says(n.Process, "/status", http.StatusOK, `"error": "no garbage is collected`)
+	s.WantResponse(n.Process, "/status", http.StatusOK, `"error": "no garbage is collected`)
 }
 
 // A single node without an internal port also collects garbage, automatically.
@@ -122,14 +122,14 @@ func TestGarbageOfOne(t *testing.T) {
 	s := harness.NewSite(t)
 	n := &harness.Node{Dir: s.Data}
 	p := s.Start()
-	s.End(p)
+	s.MustStop(p)
 	old, trash := leaveOver(n, t, "left over for long", 25*time.Hour)
 	busy, err := harness.FreeAddress()
 	if err != nil {
 		t.Fatal(err)
 	}
 	p = s.Start("--gc-every", "1s", "--peer-listen", busy)
-	if !harness.Poll(2*time.Minute, func() bool { return !exists(old) && exists(trash) }) {
+	if !harness.WaitUntil(2*time.Minute, func() bool { return !exists(old) && exists(trash) }) {
 		t.Fatalf("it is not collected\n%s", p.Output())
 	}
 }

@@ -26,7 +26,7 @@ func TestOtherNamesOfARepository(t *testing.T) {
 	t.Parallel()
 	const host, secret = "git.example.test", "hunter2.go"
 	s, h := harness.NewCluster(t, 3), gittest.New(t)
-	s.Load()
+	s.AddTestModules()
 	release := func(path, tag, file string) gittest.Commit {
 		return gittest.Commit{Files: map[string]string{"go.mod": "module " + host + path + "\n", file: ""}, Tags: []string{tag}}
 	}
@@ -49,7 +49,7 @@ func TestOtherNamesOfARepository(t *testing.T) {
 	reader := func(name, right string) func(*harness.Node) *harness.Process {
 		var token string
 		var err error
-		s.Await("a token", func() bool { // tokens begin once all nodes have reported their version
+		s.WaitFor("a token", func() bool { // tokens begin once all nodes have reported their version
 			token, _, err = tokenCommand(s, s.Nodes[0], "add", name, "--read", right)
 			return err == nil
 		}, func() string { return fmt.Sprint(err) })
@@ -60,7 +60,7 @@ func TestOtherNamesOfARepository(t *testing.T) {
 	shop, all := reader("shop", host+"/shop"), reader("all", host)
 	const lib = "/" + host + "/shop/lib/@"
 	for _, n := range s.Nodes {
-		s.Becomes(all(n), lib+"v/v1.0.0.zip", http.StatusOK)
+		s.WaitStatus(all(n), lib+"v/v1.0.0.zip", http.StatusOK)
 	}
 	h.Mux.HandleFunc("/shop/lib/", func(w http.ResponseWriter, r *http.Request) {
 		http.Redirect(w, r, strings.Replace(r.URL.String(), "/shop/lib/", "/hr/pay/", 1), http.StatusMovedPermanently)
@@ -69,20 +69,21 @@ func TestOtherNamesOfARepository(t *testing.T) {
 		fmt.Fprintf(w, `<meta name="go-import" content="%s/shop/lib git https://%[1]s/shop/lib">`, host)
 	})
 	for _, n := range s.Nodes {
-		s.Becomes(all(n), lib+"v/v1.1.0.zip", http.StatusOK)
-		s.Want(shop(n), lib+"v/v1.0.0.zip", http.StatusOK)
-		s.Want(shop(n), "/"+host+"/shop/vanity/@v/v1.0.0.zip", http.StatusOK)
-		s.Want(shop(n), "/"+host+"/shop/lib/pkg/@v/v1.0.0.info", http.StatusNotFound) // go get asks for it
-		s.Want(all(n), lib+"v/v1.9.0.zip", http.StatusNotFound)
-		s.Want(all(n), "/"+host+"/shop/keys/@v/v1.0.0.zip", http.StatusForbidden)
+		s.WaitStatus(all(n), lib+"v/v1.1.0.zip", http.StatusOK)
+		s.WantStatus(shop(n), lib+"v/v1.0.0.zip", http.StatusOK)
+		s.WantStatus(shop(n), "/"+host+"/shop/vanity/@v/v1.0.0.zip", http.StatusOK)
+		s.WantStatus(shop(n), "/"+host+"/shop/lib/pkg/@v/v1.0.0.info", http.StatusNotFound) // go get asks for it
+		s.WantStatus(all(n), lib+"v/v1.9.0.zip", http.StatusNotFound)
+		s.WantStatus(all(n), "/"+host+"/shop/keys/@v/v1.0.0.zip", http.StatusForbidden)
 		for _, path := range []string{"lib/@v/v1.1.0.zip", "lib/@v/v1.1.0.mod", "lib/@v/v1.1.0.info", "lib/@v/main.info", "lib/@latest",
 			"lib/@v/list", "lib/@v/v1.9.0.zip", "lib/@v/none.info", "page/@v/v1.0.0.zip", "page/@v/list", "fork/@v/v1.0.0.zip"} {
-			if body := s.Want(shop(n), "/"+host+"/shop/"+path, http.StatusForbidden); strings.Contains(body, "hr/pay") {
-				t.Errorf("%s: the answer names the repository: %s", path, body)
+			refusal := s.WantStatus(shop(n), "/"+host+"/shop/"+path, http.StatusForbidden)
+			if strings.Contains(refusal, "hr/pay") {
+				t.Errorf("%s: the answer names the repository: %s", path, refusal)
 			}
 		}
 	}
-	s.Want(all(s.Nodes[0]), "/"+host+"/hr/pay/@v/v1.1.0.zip", http.StatusOK)
+	s.WantStatus(all(s.Nodes[0]), "/"+host+"/hr/pay/@v/v1.1.0.zip", http.StatusOK)
 
 	commit := h.Git("hr/pay", nil, "rev-parse", "main")
 	copies := func(n *harness.Node) (found []string) {
@@ -108,8 +109,8 @@ func TestOtherNamesOfARepository(t *testing.T) {
 	h.Git("hr/pay", nil, "tag", "--delete", "v1.1.0")
 	h.Git("hr/pay", nil, "update-ref", "refs/heads/main", "v1.0.0")
 	var out []byte
-	s.Await("the removal", func() bool { // it fails without a leader, and is not confirmed by the node that is down
-		out, _ = up.Modmirror(t.Context(), s, "remove", host+"/hr/pay@v1.1.0", "--reason", "a secret", "--peer", up.Peer, "--cluster-token-file", s.Token).CombinedOutput()
+	s.WaitFor("the removal", func() bool { // it fails without a leader, and is not confirmed by the node that is down
+		out, _ = up.Command(t.Context(), s, "remove", host+"/hr/pay@v1.1.0", "--reason", "a secret", "--peer", up.Peer, "--cluster-token-file", s.Token).CombinedOutput()
 		status, _ := s.Get(all(up), lib+"v/v1.1.0.zip")
 		return status == http.StatusForbidden
 	}, func() string { return string(out) })
@@ -119,7 +120,7 @@ func TestOtherNamesOfARepository(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, n := range s.Nodes {
-		s.Await("erasure", func() bool { return len(copies(n)) == 0 }, func() string { return fmt.Sprint(n.Name, copies(n)) })
-		s.Becomes(all(n), "/"+host+"/hr/pay/@v/"+commit+".info", http.StatusNotFound)
+		s.WaitFor("erasure", func() bool { return len(copies(n)) == 0 }, func() string { return fmt.Sprint(n.Name, copies(n)) })
+		s.WaitStatus(all(n), "/"+host+"/hr/pay/@v/"+commit+".info", http.StatusNotFound)
 	}
 }

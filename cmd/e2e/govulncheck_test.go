@@ -19,8 +19,8 @@ func TestGovulncheck(t *testing.T) {
 	s := harness.NewCompany(t, 0)
 	lib, shop := s.AddPublic("lib"), s.AddPrivate("shop")
 	p := s.Start(s.PrivateFlag(), vulnDBFlag(s), "--require-login")
-	s.Becomes(p, "/vulndb/index/db.json", http.StatusOK)
-	ci := harness.CompanyLogin(p, s.Reader("ci", shop.Path))
+	s.WaitStatus(p, "/vulndb/index/db.json", http.StatusOK)
+	ci := harness.CompanyLogin(p, s.AddReadToken("ci", shop.Path))
 
 	s.Write("go.mod", "module app\n\ngo 1.24\n\nrequire "+lib.Path+" v1.0.0\nrequire "+shop.Path+" v1.0.0\n")
 	s.Write("app.go", "package app\n\nimport _ \""+lib.Path+"\"\nimport _ \""+shop.Path+"\"\n")

@@ -25,10 +25,10 @@ func TestGreedyClient(t *testing.T) {
 	for _, n := range s.Nodes {
 		n.Extra = []string{"--max-fetches", fmt.Sprint(fetches)}
 	}
-	s.Run()
-	s.Voters(3)
+	s.StartNodes()
+	s.WaitVoters(3)
 	// A node owns no fetches while its last status is from the time of the election.
-	s.Agree(s.Nodes[0])
+	s.WaitInSyncAt(s.Nodes[0])
 	ask := func(ip, path string) error { // 127.0.0.0/8 is this machine; only Linux has all of it
 		dialer := &net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(ip)}}
 		client := &http.Client{Transport: &http.Transport{DialContext: dialer.DialContext, DisableKeepAlives: true}, Timeout: 30 * time.Second}
@@ -59,7 +59,7 @@ func TestGreedyClient(t *testing.T) {
 		}
 		return n
 	}
-	s.Await("nodes that have all their places taken", func() bool { return hanging() >= fetches*len(s.Nodes) }, func() string { return fmt.Sprint(hanging()) })
+	s.WaitFor("nodes that have all their places taken", func() bool { return hanging() >= fetches*len(s.Nodes) }, func() string { return fmt.Sprint(hanging()) })
 	for i := range 9 { // each node fetches some of them
 		if err := ask("127.0.0.3", harness.ArtifactPath(s.AddRandom(r, fmt.Sprintf("example.com/other%d", i)), artifact.Mod)); err != nil {
 			t.Errorf("another client: %v", err)

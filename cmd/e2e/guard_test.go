@@ -67,23 +67,28 @@ func (st guardState) denial(reader string) int {
 
 // guardSpellings are other names of the same content. Each exists at the source, and is stored if it can be.
 var guardSpellings = map[string]func(path string) module.Version{
-	"plain":          func(p string) module.Version { return module.Version{Path: p, Version: "v1.0.0"} },
-	"capitals":       func(p string) module.Version { return module.Version{Path: capitalized(p), Version: "v1.0.0"} },
-	".git":           func(p string) module.Version { return module.Version{Path: p + ".git", Version: "v1.0.0"} },
-	"both":           func(p string) module.Version { return module.Version{Path: capitalized(p) + ".GIT", Version: "v1.0.0"} },
+	"plain":    func(p string) module.Version { return module.Version{Path: p, Version: "v1.0.0"} },
+	"capitals": func(p string) module.Version { return module.Version{Path: capitalized(p), Version: "v1.0.0"} },
+	".git":     func(p string) module.Version { return module.Version{Path: p + ".git", Version: "v1.0.0"} },
+	"both": func(p string) module.Version {
+		return module.Version{Path: capitalized(p) + ".GIT", Version: "v1.0.0"}
+	},
 	"pseudo-version": func(p string) module.Version { return module.Version{Path: p, Version: guardPseudo} },
 }
 
 func capitalized(path string) string { return strings.Replace(path, "/q", "/Q", 1) }
 
 // guardEscapes are ways to write the same URL.
-var guardEscapes = []*strings.Replacer{strings.NewReplacer(), strings.NewReplacer("!", "%21", ".git", "%2egit", "/q", "//%71")}
+var guardEscapes = []*strings.Replacer{
+	strings.NewReplacer(),
+	strings.NewReplacer("!", "%21", ".git", "%2egit", "/q", "//%71"),
+}
 
 // guardRow is one request of a route. In url, {path} and {version} are escaped, and {name} is not.
 type guardRow struct {
 	method, url, body string
 	want              func(st guardState, reader string) int  // the status
-	shows             func(st guardState, reader string) bool // whether the answer has v1.0.0 or the module; nil: not checked
+	shows             func(st guardState, reader string) bool // whether v1.0.0 or the module is named; optional
 }
 
 // The rules of the routes.
@@ -201,21 +206,28 @@ func guardRows() map[string][]guardRow {
 			{method: "POST", url: path, body: "[", want: wantLogin("admin", http.StatusBadRequest)}}
 	}
 	forEdges := func(route string) []guardRow { // see TestStolenEdge for the token of an edge
-		return []guardRow{{method: "POST", url: "/v1/edge/" + route, body: "{}", want: wantAlways(http.StatusUnauthorized)}}
+		return []guardRow{
+			{method: "POST", url: "/v1/edge/" + route, body: "{}", want: wantAlways(http.StatusUnauthorized)},
+		}
 	}
 	sumDBRows := func(prefix string) []guardRow {
 		return []guardRow{
 			{url: prefix + harness.CompanyDB + "/lookup/{path}@{version}", want: wantRight},
-			{url: prefix + "/sumdb/" + harness.DatabaseName + "/lookup/{path}@{version}", want: wantPublic(http.StatusForbidden)},
+			{url: prefix + "/sumdb/" + harness.DatabaseName + "/lookup/{path}@{version}",
+				want: wantPublic(http.StatusForbidden)},
 			{url: prefix + harness.CompanyDB + "/latest", want: ok},
 			{url: prefix + harness.CompanyDB + "/tile/8/0/000.p/1", want: ok},
 			{url: prefix + harness.CompanyDB + "/tile/8/data/000.p/1", want: wantLogin("auditor", http.StatusOK)},
 		}
 	}
+
 	return map[string][]guardRow{
-		"MODULE/@v/list":         {{url: "/{path}/@v/list", want: wantList, shows: showsInList}},
-		"MODULE/@latest":         moduleRows("@latest", wantAllowed),
-		"MODULE/@v/QUERY.info":   {{url: "/{path}/@v/on-{version}.info", want: wantAllowed}, {url: "/{path}/@v/0123456789ab.info", want: wantAllowed}},
+		"MODULE/@v/list": {{url: "/{path}/@v/list", want: wantList, shows: showsInList}},
+		"MODULE/@latest": moduleRows("@latest", wantAllowed),
+		"MODULE/@v/QUERY.info": {
+			{url: "/{path}/@v/on-{version}.info", want: wantAllowed},
+			{url: "/{path}/@v/0123456789ab.info", want: wantAllowed},
+		},
 		"MODULE/@v/VERSION.info": moduleRows("@v/{version}.info", wantAllowed),
 		"MODULE/@v/VERSION.mod":  moduleRows("@v/{version}.mod", wantRight),
 		"MODULE/@v/VERSION.zip":  moduleRows("@v/{version}.zip", wantAllowed),
@@ -228,7 +240,8 @@ func guardRows() map[string][]guardRow {
 			guardRow{url: "/uncompressed/{path}/@v/{version}.mod", want: wantRight},
 			guardRow{url: "/uncompressed/{path}/@v/{version}.zip", want: wantAllowed},
 			guardRow{url: "/uncompressed/cached-only/{path}/@v/{version}.zip", want: wantAllowed},
-			guardRow{url: "/uncompressed/cached-only" + harness.CompanyDB + "/lookup/{path}@{version}", want: wantRight},
+			guardRow{url: "/uncompressed/cached-only" + harness.CompanyDB + "/lookup/{path}@{version}",
+				want: wantRight},
 			guardRow{url: "/uncompressed/metrics", want: wantAlways(http.StatusNotFound)}),
 		"/dl/": { // TestGoDownloadIsTheToolchainModule has the rules for toolchains
 			{url: "/dl/?mode=json&include=all", want: ok},
@@ -259,10 +272,12 @@ func guardRows() map[string][]guardRow {
 			{url: "/{path}/@v/{version}.zip", want: wantAllowed}, // a review has opened nothing
 		},
 		"/index": {
-			{url: "/index", want: ok, shows: func(st guardState, _ string) bool { return !st.private && st.refusal == "" }},
-			{url: "/index?private=1", want: wantLogin("", http.StatusOK), shows: func(st guardState, reader string) bool {
-				return isLoggedIn(reader) && showsAllowed(st, reader)
-			}},
+			{url: "/index", want: ok,
+				shows: func(st guardState, _ string) bool { return !st.private && st.refusal == "" }},
+			{url: "/index?private=1", want: wantLogin("", http.StatusOK),
+				shows: func(st guardState, reader string) bool {
+					return isLoggedIn(reader) && showsAllowed(st, reader)
+				}},
 			{url: "/index?private=1&parts=1", want: wantLogin("", http.StatusOK)},
 		},
 		"/search":  {{url: "/search?q=/q", want: ok, shows: showsStored}, {url: "/search", want: ok}, guardSynopsisRow},
@@ -276,22 +291,37 @@ func guardRows() map[string][]guardRow {
 		"/vulndb":  {{url: "/vulndb", want: wantAlways(http.StatusNotFound)}},
 		"/vulndb/": {{url: "/vulndb/index/db.json", want: wantAlways(http.StatusNotFound)}},
 
-		"/v1/me":               {{url: "/v1/me", want: wantLogin("", http.StatusOK)}},
-		"/v1/me/tokens":        {{url: "/v1/me/tokens", want: wantLogin("", http.StatusOK)}},
-		"/v1/me/tokens/revoke": {{method: "POST", url: "/v1/me/tokens/revoke", body: "[", want: wantLogin("", http.StatusBadRequest)}},
-		"/v1/tokens/rotate":    adminRows("/v1/tokens/rotate")[1:],
+		"/v1/me":        {{url: "/v1/me", want: wantLogin("", http.StatusOK)}},
+		"/v1/me/tokens": {{url: "/v1/me/tokens", want: wantLogin("", http.StatusOK)}},
+		"/v1/me/tokens/revoke": {
+			{method: "POST", url: "/v1/me/tokens/revoke", body: "[", want: wantLogin("", http.StatusBadRequest)},
+		},
+		"/v1/tokens/rotate": adminRows("/v1/tokens/rotate")[1:],
 
-		"/v1/edge/poll": forEdges("poll"), "/v1/edge/readers": forEdges("readers"), "/v1/edge/sums": forEdges("sums"),
-		"/v1/edge/feed": forEdges("feed"), "/v1/edge/ledger": forEdges("ledger"), "/v1/edge/modules": forEdges("modules"),
+		"/v1/edge/poll":    forEdges("poll"),
+		"/v1/edge/readers": forEdges("readers"),
+		"/v1/edge/sums":    forEdges("sums"),
+		"/v1/edge/feed":    forEdges("feed"),
+		"/v1/edge/ledger":  forEdges("ledger"),
+		"/v1/edge/modules": forEdges("modules"),
 
-		"/signin":          {{url: "/signin", want: ok}, {method: "POST", url: "/signin", want: wantAlways(http.StatusBadRequest)}},
+		"/signin": {
+			{url: "/signin", want: ok},
+			{method: "POST", url: "/signin", want: wantAlways(http.StatusBadRequest)},
+		},
 		"/signin/callback": {{url: "/signin/callback?code=a&state=b", want: wantAlways(http.StatusBadRequest)}},
 		"/signout":         {{method: "POST", url: "/signout", want: ok}},
-		"/account":         {{url: "/account", want: wantLogin("", http.StatusOK)}, {method: "POST", url: "/account", want: wantLogin("", http.StatusBadRequest)}},
-		"/device":          {{url: "/device", want: wantLogin("", http.StatusOK)}, {method: "POST", url: "/device", want: wantLogin("", http.StatusOK)}},
-		"/v1/device":       {{method: "POST", url: "/v1/device", body: "{}", want: ok}},
-		"/v1/device/poll":  {{method: "POST", url: "/v1/device/poll", body: "{}", want: ok}},
-		"/v1/setup":        {{url: "/v1/setup", want: wantValidOrNoLogin}},
+		"/account": {
+			{url: "/account", want: wantLogin("", http.StatusOK)},
+			{method: "POST", url: "/account", want: wantLogin("", http.StatusBadRequest)},
+		},
+		"/device": {
+			{url: "/device", want: wantLogin("", http.StatusOK)},
+			{method: "POST", url: "/device", want: wantLogin("", http.StatusOK)},
+		},
+		"/v1/device":      {{method: "POST", url: "/v1/device", body: "{}", want: ok}},
+		"/v1/device/poll": {{method: "POST", url: "/v1/device/poll", body: "{}", want: ok}},
+		"/v1/setup":       {{url: "/v1/setup", want: wantValidOrNoLogin}},
 
 		"/admin":  adminRows("/admin")[:1],
 		"/admin/": {adminRows("/admin/audit")[0], adminRows("/admin/waivers/approve")[1]},
@@ -300,7 +330,8 @@ func guardRows() map[string][]guardRow {
 				if isLoggedIn(reader) && st.refusal == "was removed" {
 					return cmp.Or(st.denial(reader), http.StatusForbidden)
 				}
-				return cmp.Or(st.denial(reader), wantLogin("", http.StatusBadRequest)(st, reader)) // the request gives no reason
+				// The request gives no reason.
+				return cmp.Or(st.denial(reader), wantLogin("", http.StatusBadRequest)(st, reader))
 			}}},
 		"/v1/waivers": {{url: "/v1/waivers", want: wantLogin("", http.StatusOK)},
 			{method: "POST", url: "/v1/waivers", body: "[", want: wantLogin("", http.StatusBadRequest)}},
@@ -323,12 +354,13 @@ func guardRows() map[string][]guardRow {
 		"/v1/signing-key":   adminRows("/v1/signing-key")[1:],
 		"/v1/shadowed":      adminRows("/v1/shadowed"),
 		"/webhook":          {{method: "POST", url: "/webhook", body: "{}", want: wantAlways(http.StatusForbidden)}},
-		"/warm": {{method: "POST", url: "/warm", body: "{name}@{version}\n", want: func(st guardState, reader string) int {
-			if isLoggedIn(reader) && !showsAllowed(st, reader) {
-				return http.StatusUnprocessableEntity
-			}
-			return wantLogin("", http.StatusOK)(st, reader)
-		}}},
+		"/warm": {{method: "POST", url: "/warm", body: "{name}@{version}\n",
+			want: func(st guardState, reader string) int {
+				if isLoggedIn(reader) && !showsAllowed(st, reader) {
+					return http.StatusUnprocessableEntity
+				}
+				return wantLogin("", http.StatusOK)(st, reader)
+			}}},
 	}
 }
 
@@ -342,15 +374,23 @@ type guardSite struct {
 func newGuardSite(t *testing.T) *guardSite {
 	s := &guardSite{Company: harness.NewCompany(t, 0), tokens: map[string]string{}}
 	start := func(refused ...string) {
-		s.p = s.Start(s.KeyFlag(), s.PrivateFlag(refused...), "--malware-recheck=1s", "--malware-recheck-rate=6000", "--no-look-ahead")
+		s.p = s.Start(s.KeyFlag(), s.PrivateFlag(refused...),
+			"--malware-recheck=1s", "--malware-recheck-rate=6000", "--no-look-ahead")
 	}
 	start()
-	s.AwaitSigned(s.p, 0)
-	operator := func(args ...string) string { return strings.TrimSpace(s.Does(append(args, "--data-dir", s.Data)...)) }
-	for name, right := range map[string]string{"wrong": harness.CompanyHost + "/tea", "right": guardTeam, "auditor": "*", "revoked": "*"} {
-		s.tokens[name] = s.Reader(name, right)
+	s.WaitSigned(s.p, 0)
+
+	operator := func(args ...string) string {
+		return strings.TrimSpace(s.MustRun(append(args, "--data-dir", s.Data)...))
+	}
+	rights := map[string]string{
+		"wrong": harness.CompanyHost + "/tea", "right": guardTeam, "auditor": "*", "revoked": "*",
+	}
+	for name, right := range rights {
+		s.tokens[name] = s.AddReadToken(name, right)
 	}
 	s.tokens["admin"] = operator("token", "add", "admin", "--admin")
+
 	store := func(reader string) {
 		for name, st := range guardStates {
 			for _, spell := range guardSpellings {
@@ -359,8 +399,9 @@ func newGuardSite(t *testing.T) *guardSite {
 					files = files[:2]
 				}
 				for _, file := range files {
-					if status, body := s.ask(guardRow{url: "/{path}/@v/" + file}, spell(st.path), guardEscapes[0], reader); status != http.StatusOK && reader == "revoked" {
-						t.Fatalf("%s %s: %d %s", spell(st.path), file, status, body)
+					status, body := s.ask(guardRow{url: "/{path}/@v/" + file}, spell(st.path), guardEscapes[0], reader)
+					if status != http.StatusOK && reader == "revoked" {
+						t.Fatalf("%s %s: got %d %q, want 200", spell(st.path), file, status, body)
 					}
 				}
 			}
@@ -371,29 +412,32 @@ func newGuardSite(t *testing.T) *guardSite {
 			s.publish(spell(st.path), st.private, name == "private moved")
 		}
 	}
+
 	store("revoked")
-	s.End(s.p)
+	s.MustStop(s.p)
 	start(guardStates["private refused"].path)
 	store("auditor") // fills the memory caches; later changes must leave nothing stale
-	s.Want(harness.CompanyLogin(s.p, s.tokens["revoked"]), "/v1/who", http.StatusOK)
+	s.WantStatus(harness.CompanyLogin(s.p, s.tokens["revoked"]), "/v1/who", http.StatusOK)
 
 	operator("token", "revoke", "revoked")
 	path := func(state string) string { return guardStates[state].path }
 	rules := s.Write("policy.yaml", fmt.Sprintf("rules: [{deny: [%s, %s], versions: '>=v1.0.0'}, {hold: %s, for: 7d}]",
 		path("denied"), path("private denied"), path("held")))
-	refused, _, _ := s.Modmirror("policy", "test", rules, "--data-dir", s.Data) // it exits with 1
+	refused, _, _ := s.TryRun("policy", "test", rules, "--data-dir", s.Data) // it exits with 1
 	for _, spell := range guardSpellings {
-		s.Has(refused, spell(path("denied")).String())
+		s.WantContains(refused, spell(path("denied")).String())
 	}
+
 	operator("policy", "apply", rules)
 	for _, state := range []string{"removed", "private removed"} {
 		operator("remove", path(state)+"@v1.0.0", "--reason", "has a password")
 	}
+
 	blocked := "/" + path("blocked") + "/@v/v1.0.0"
 	s.Upstream.Status(blocked, http.StatusForbidden, mirrortest.MalwareText)
-	s.Becomes(s.p, blocked+".zip", http.StatusForbidden)
-	s.Await("complete index", func() bool { // the first search builds it, and waits only briefly
-		status, page := s.HTML(s.p, "/search")
+	s.WaitStatus(s.p, blocked+".zip", http.StatusForbidden)
+	s.WaitFor("complete index", func() bool { // the first search builds it, and waits only briefly
+		status, page := s.GetHTML(s.p, "/search")
 		return status == http.StatusOK && !strings.Contains(page, "Incomplete")
 	}, s.p.Output)
 	return s
@@ -405,9 +449,11 @@ func (s *guardSite) publish(mv module.Version, private, moved bool) {
 	if moved {
 		origin += `,"ReadAs":"` + harness.CompanyHost + `/hr/payroll"`
 	}
-	archive := fmt.Sprintf("%s\n-- go.mod --\nmodule %s\n-- a.go --\npackage a\n-- .info --\n{\"Version\":%q,\"Origin\":{%s}}", mv, mv.Path, mv.Version, origin)
+	archive := fmt.Sprintf("%s\n-- go.mod --\nmodule %s\n-- a.go --\npackage a\n", mv, mv.Path)
+	archive += fmt.Sprintf("-- .info --\n{\"Version\":%q,\"Origin\":{%s}}", mv.Version, origin)
 	archive += guardDocuments
 	archive += "\n-- text --\n" + strings.Repeat("worth repacking\n", 50)
+
 	source := s.Upstream
 	if private {
 		source = s.Vault
@@ -424,6 +470,7 @@ func (s *guardSite) ask(row guardRow, mv module.Version, escape *strings.Replace
 	s.T.Helper()
 	path, _ := module.EscapePath(mv.Path) // it is valid, or not used
 	fill := strings.NewReplacer("/{path}", escape.Replace("/"+path), "{name}", mv.Path, "{version}", mv.Version).Replace
+
 	ctx, cancel := context.WithTimeout(s.T.Context(), time.Minute)
 	defer cancel()
 	r, err := http.NewRequestWithContext(ctx, row.method, s.p.URL+fill(row.url), strings.NewReader(fill(row.body)))
@@ -434,6 +481,7 @@ func (s *guardSite) ask(row guardRow, mv module.Version, escape *strings.Replace
 	if token := s.tokens[reader]; token != "" {
 		r.SetBasicAuth("any", token)
 	}
+
 	client := http.Client{CheckRedirect: func(next *http.Request, _ []*http.Request) error {
 		if next.URL.Path == "/signin" && row.url != "/signout" {
 			return http.ErrUseLastResponse
@@ -445,11 +493,14 @@ func (s *guardSite) ask(row guardRow, mv module.Version, escape *strings.Replace
 		s.T.Fatalf("%v\n%s", err, s.p.Output())
 	}
 	defer resp.Body.Close()
+
 	body, err := io.ReadAll(resp.Body)
 	if err != nil {
 		s.T.Fatal(err)
 	}
-	if resp.StatusCode == http.StatusTooManyRequests && reader == "revoked" { // a client that keeps trying gets this instead of 401
+
+	// A client that keeps trying gets this instead of 401.
+	if resp.StatusCode == http.StatusTooManyRequests && reader == "revoked" {
 		return http.StatusUnauthorized, string(body)
 	}
 	if resp.StatusCode == http.StatusSeeOther && reader == "anonymous" { // a browser gets this instead of 401
@@ -465,82 +516,117 @@ func (s *guardSite) checkOne(row guardRow, reader, state string, st guardState) 
 			if i > 0 && spelling != "both" { // the spelling "both" escapes every possible character
 				break
 			}
-			mv := spell(st.path)
-			status, body := s.ask(row, mv, escape, reader)
-			want := row.want(st, reader)
-			isRule := want == http.StatusForbidden && st.denial(reader) == 0 && !strings.Contains(row.url, "/sumdb/") && row.method == ""
-			problem := ""
-			switch {
-			case status != want:
-				problem = fmt.Sprint("want ", want)
-			case isRule && !strings.Contains(body, st.refusal):
-				problem = "want " + st.refusal
-			case st.denial(reader) != 0 && (st.refusal != "" && strings.Contains(body, st.refusal) || strings.Contains(body, "payroll")):
-				problem = "it tells a reader without the right about the module"
-			case row.shows != nil && strings.Contains(body, "v1.0.0") != row.shows(st, reader):
-				problem = fmt.Sprint("want v1.0.0: ", row.shows(st, reader))
-			case row.url == "/modules/{path}@{version}" && strings.Contains(body, `.zip"`) != showsAllowed(st, reader):
-				problem = "the page must link to allowed zips, and to no others"
-			}
-			if problem != "" {
-				s.T.Errorf("%s %s, %s reader, %s, %s: %d %.200q; %s", row.method, row.url, reader, state, spelling, status, body, problem)
+
+			status, body := s.ask(row, spell(st.path), escape, reader)
+			if want := row.unmetExpectation(st, reader, status, body); want != "" {
+				s.T.Errorf("%s %s (reader %q, state %q, spelling %q) = %d %.200q, want %s",
+					cmp.Or(row.method, "GET"), row.url, reader, state, spelling, status, body, want)
 				return
 			}
 		}
 	}
 }
 
+// unmetExpectation describes the first expectation that a response fails, or returns "".
+func (row guardRow) unmetExpectation(st guardState, reader string, status int, body string) string {
+	want := row.want(st, reader)
+	isDenied := st.denial(reader) != 0
+	explainsRules := row.method == "" && !strings.Contains(row.url, "/sumdb/")
+	needsReason := want == http.StatusForbidden && !isDenied && explainsRules
+	hasDetails := st.refusal != "" && strings.Contains(body, st.refusal) || strings.Contains(body, "payroll")
+
+	switch {
+	case status != want:
+		return fmt.Sprint(want)
+	case needsReason && !strings.Contains(body, st.refusal):
+		return fmt.Sprintf("the reason %q", st.refusal)
+	case isDenied && hasDetails:
+		return "no details of the module for a client without permission"
+	case row.shows != nil && strings.Contains(body, "v1.0.0") != row.shows(st, reader):
+		return fmt.Sprint("v1.0.0 listed: ", row.shows(st, reader))
+	case row.url == "/modules/{path}@{version}" && strings.Contains(body, `.zip"`) != showsAllowed(st, reader):
+		return fmt.Sprint("a link to the zip: ", showsAllowed(st, reader))
+	}
+	return ""
+}
+
 // checkAll checks a row that is about all modules.
 func (s *guardSite) checkAll(row guardRow, reader string) {
+	request := fmt.Sprintf("%s %s (reader %q)", cmp.Or(row.method, "GET"), row.url, reader)
 	status, body := s.ask(row, module.Version{}, guardEscapes[0], reader)
 	if want := row.want(guardState{}, reader); status != want {
-		s.T.Errorf("%s %s, %s reader: %d %.200q; want %d", row.method, row.url, reader, status, body, want)
+		s.T.Errorf("%s = %d %.200q, want %d", request, status, body, want)
 	}
-	administers := reader == "admin" && (strings.HasPrefix(row.url, "/v1/") || strings.HasPrefix(row.url, "/who") ||
-		strings.HasPrefix(row.url, "/admin")) // an admin can give itself any right
+
+	isAdminRoute := strings.HasPrefix(row.url, "/v1/") || strings.HasPrefix(row.url, "/who") ||
+		strings.HasPrefix(row.url, "/admin")
+	maySeeAll := reader == "auditor" || reader == "admin" && isAdminRoute // an admin can give itself any right
+
 	for state, st := range guardStates {
 		named := strings.Contains(strings.ToLower(body), st.path[strings.LastIndexByte(st.path, '/')+1:])
-		if named && st.denial(reader) != 0 && !administers && reader != "auditor" || row.shows != nil && named != row.shows(st, reader) {
-			s.T.Errorf("%s, %s reader: the %s module is named: %v", row.url, reader, state, named)
+		leaks := named && st.denial(reader) != 0 && !maySeeAll
+		if leaks || row.shows != nil && named != row.shows(st, reader) {
+			s.T.Errorf("%s names the %s module: got %v, want %v", request, state, named, !named)
 		}
 	}
 }
 
-// Every route, with every kind of reader, every state of a version and every spelling.
+// Permissions, policy and removals hold on every route, for every kind of client, every state of a
+// version and every spelling of its name.
 func TestGuardOnEveryRoute(t *testing.T) {
 	t.Parallel()
 	rows := guardRows()
+
 	var routes []string
 	for _, route := range routesOf(t, server.ClientPort) {
-		if p := route.Path(); p != "/" && p != "/dl/" && p[0] == '/' {
-			if _, err := config.ParsePrefixes([]string{p}); err == nil {
-				t.Errorf("--path-prefix can hide the route %s: add it to the endpoints in package config", p)
-			}
-		}
 		if !slices.Contains(routes, route.Path()) {
 			routes = append(routes, route.Path())
 		}
 	}
-	for _, route := range routes {
-		if len(rows[route]) == 0 {
-			t.Fatalf("the route %s has no rows: add them to guardRows", route)
+
+	t.Run("no path prefix can hide a route", func(t *testing.T) {
+		for _, route := range routes {
+			if route == "/" || route == "/dl/" || route[0] != '/' {
+				continue
+			}
+			if _, err := config.ParsePrefixes([]string{route}); err == nil {
+				t.Errorf("ParsePrefixes(%q) succeeds, want an error: add it to the endpoints in package config", route)
+			}
 		}
-	}
-	if len(rows) != len(routes) {
-		t.Fatalf("there are rows for %d routes, but %d routes", len(rows), len(routes))
-	}
+	})
+
+	t.Run("guardRows matches the route table", func(t *testing.T) {
+		for _, route := range routes {
+			if len(rows[route]) == 0 {
+				t.Errorf("got no rows for %s, want at least one: add them to guardRows", route)
+			}
+		}
+		if got, want := len(rows), len(routes); got != want {
+			t.Errorf("got rows for %d routes, want %d", got, want)
+		}
+	})
+
 	s := newGuardSite(t)
 	for _, route := range routes {
-		for _, row := range rows[route] {
-			for _, reader := range guardReaders {
-				if !strings.Contains(row.url+row.body, "{path}") && !strings.Contains(row.body, "{name}") {
-					s.checkAll(row, reader)
-					continue
-				}
-				for state, st := range guardStates {
-					s.checkOne(row, reader, state, st)
-				}
+		s.Subtest("route "+route, func(*testing.T) {
+			for _, row := range rows[route] {
+				s.checkRow(row)
 			}
+		})
+	}
+}
+
+// checkRow sends the request of a row as each reader.
+func (s *guardSite) checkRow(row guardRow) {
+	namesModule := strings.Contains(row.url+row.body, "{path}") || strings.Contains(row.body, "{name}")
+
+	for _, reader := range guardReaders {
+		if !namesModule {
+			s.checkAll(row, reader)
+			continue
+		}
+		for state, st := range guardStates {
+			s.checkOne(row, reader, state, st)
 		}
 	}
 }
@@ -551,6 +637,7 @@ func routesOf(t *testing.T, port server.Ports) []server.Route {
 	var c config.Node
 	c.Flags(pflag.NewFlagSet("serve", pflag.ContinueOnError))
 	c.DataDir, c.Offline, c.Cluster.PeerListen = t.TempDir(), true, "localhost:0"
+
 	n, err := server.Open(t.Context(), c, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)

@@ -133,7 +133,7 @@ func TestRestartFailsNoRequest(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	old := s.start(flags...)
-	harness.Soon(t, "a ready node", func() bool { return getAll(ctx, clients[0], "https://"+addr+"/readyz") == nil })
+	harness.WaitFor(t, "a ready node", func() bool { return getAll(ctx, clients[0], "https://"+addr+"/readyz") == nil })
 
 	var g sync.WaitGroup
 	var answers [3]atomic.Int64
@@ -152,7 +152,7 @@ func TestRestartFailsNoRequest(t *testing.T) {
 	allGoOn := func(when string) {
 		for i := range answers {
 			want := answers[i].Load() + 5
-			harness.Soon(t, "answers "+when, func() bool { return answers[i].Load() >= want || t.Failed() })
+			harness.WaitFor(t, "answers "+when, func() bool { return answers[i].Load() >= want || t.Failed() })
 		}
 	}
 
@@ -163,11 +163,11 @@ func TestRestartFailsNoRequest(t *testing.T) {
 			t.Errorf("the long download: %v", err)
 		}
 	})
-	harness.Soon(t, "the request for the zip", func() bool { return s.Asked("/slow/@v/v1.0.0.zip") > 0 })
+	harness.WaitFor(t, "the request for the zip", func() bool { return s.UpstreamRequests("/slow/@v/v1.0.0.zip") > 0 })
 	if err := old.Cmd.Process.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
-	harness.Soon(t, "a node that drains", func() bool { return getAll(ctx, clients[0], "https://"+addr+"/readyz") != nil })
+	harness.WaitFor(t, "a node that drains", func() bool { return getAll(ctx, clients[0], "https://"+addr+"/readyz") != nil })
 	allGoOn("while the node drains")
 
 	s.Upstream.Release()
@@ -191,14 +191,14 @@ func TestMemberKeepsNoPort(t *testing.T) {
 	t.Parallel()
 	s, addr, peers := newSupervisor(t), freeAddress(t), freeAddress(t)
 	token := filepath.Join(s.Dir, "token")
-	if err := os.WriteFile(token, []byte(s.Does("cluster", "token", "--new")), 0o600); err != nil {
+	if err := os.WriteFile(token, []byte(s.MustRun("cluster", "token", "--new")), 0o600); err != nil {
 		t.Fatal(err)
 	}
 
 	first := s.start("--listen", addr, "--peer-listen", peers, "--cluster-token-file", token, "--node-id", "first")
 	s.Start("--join", peers, "--cluster-token-file", token, "--node-id", "second", "--data-dir", "second")
-	s.End(first)
-	harness.Soon(t, "a closed port", func() bool { return !isOpen(addr) })
+	s.MustStop(first)
+	harness.WaitFor(t, "a closed port", func() bool { return !isOpen(addr) })
 }
 
 // The stored port is closed if the node listens elsewhere, or cannot start.
@@ -212,12 +212,12 @@ func TestStoredPortIsGivenUp(t *testing.T) {
 		if err := p.WaitReady(30 * time.Second); err != nil {
 			t.Fatal(err)
 		}
-		s.End(p)
+		s.MustStop(p)
 		if !isOpen(addr) || isOpen(first) != (addr == first) {
 			t.Fatalf("after a node on %s, that port is not the only open one", addr)
 		}
 	}
 
 	s.start("--listen", second, "--config", filepath.Join(s.Dir, "missing.yaml"))
-	harness.Soon(t, "a closed port", func() bool { return !isOpen(second) })
+	harness.WaitFor(t, "a closed port", func() bool { return !isOpen(second) })
 }

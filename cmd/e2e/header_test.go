@@ -15,7 +15,7 @@ import (
 // checksum database. Only the client's request ID appears in the log.
 func TestNoClientHeaderGoesOut(t *testing.T) {
 	s := harness.NewSite(t)
-	s.Load()
+	s.AddTestModules()
 	p := s.Start("--log-level", "debug", "--list-ttl", "1ms", "--not-found-ttl", "1ms")
 	for _, path := range []string{
 		"/sumdb/" + harness.DatabaseName + "/lookup/example.com/quote@v1.2.0", // the mirror does not know this version yet
@@ -67,7 +67,7 @@ func TestNoClientHeaderGoesOut(t *testing.T) {
 	if len(seen) != 8 {
 		t.Errorf("the upstream was asked for %v: not for everything that this test is about", seen)
 	}
-	s.End(p)
+	s.MustStop(p)
 	if log := p.Output(); strings.Contains(log, "hunter2") || !strings.Contains(log, "id=from-the-client") {
 		t.Errorf("the log has what the client sent, or not its request id:\n%s", p.Output())
 	}

@@ -46,19 +46,19 @@ func TestMovePages(t *testing.T) {
 				"token-file: /etc/modmirror/git-token", "git: file://"+t.TempDir()+"/{path}").Replace(page)
 			blocks := regexp.MustCompile("(?s)```yaml\n(.*?)```.*?```sh\n(.*?)```").FindStringSubmatch(page)
 			p := s.Start("--config", s.Write(s.Dir+"/modmirror.yaml", blocks[1]))
-			sh := s.Program("sh", "-ec", blocks[2])
+			sh := s.Command("sh", "-ec", blocks[2])
 			sh.Env = append(sh.Env, "MODMIRROR_DATA_DIR="+s.Data, "MODMIRROR_SERVER="+p.URL)
-			s.Prints(sh, 0, "2  example.com\n", "3 to import", "3 imported", "0 left out", "1 confirmed", "1 fetched, 2 already stored, 0 failed")
-			if s.Asked(movePrivate) > 0 || s.Asked("/lookup/") != 2 {
+			s.WantExit(sh, 0, "2  example.com\n", "3 to import", "3 imported", "0 left out", "1 confirmed", "1 fetched, 2 already stored, 0 failed")
+			if s.UpstreamRequests(movePrivate) > 0 || s.UpstreamRequests("/lookup/") != 2 {
 				t.Errorf("the public upstream was asked %v, want one lookup for each public version", s.Upstream.Requests())
 			}
 			s.Upstream.Down(true)
 			s.Old.Down(true)
 			wantStored(s, p, public, private, unused, uncached)
-			ci := s.Program("go", "-C", "src/app", "mod", "download")
+			ci := s.Command("go", "-C", "src/app", "mod", "download")
 			ci.Env = append(ci.Env, "GOPROXY="+p.URL+prefix, "GOSUMDB="+s.DB.Key(), "GONOSUMDB="+movePrivate, "GOFLAGS=-modcacherw", "GOTOOLCHAIN=local", "GO_TELEMETRY_CHILD=2")
-			s.Prints(ci, 0)
-			s.Prints(s.Importing(s.Dir+"/go/pkg/mod"), 0, "a module cache", "3 already stored")
+			s.WantExit(ci, 0)
+			s.WantExit(s.ImportCommand(s.Dir+"/go/pkg/mod"), 0, "a module cache", "3 already stored")
 		})
 	}
 }
@@ -71,7 +71,7 @@ func TestMoveBeginsWithInit(t *testing.T) {
 	harness.NewAuthority(t, s.Dir).Issue("tls", time.Now().Add(time.Hour))
 	command := harness.CodeFence.FindStringSubmatch(harness.ReadDoc(t, "migrate.md"))[1]
 	command = strings.NewReplacer("tls.crt", "tls.pem", "goproxy.example.com", "localhost").Replace(command)
-	s.Prints(s.Program("sh", "-ec", command+"cat modmirror-setup/modmirror.yaml"), 0,
+	s.WantExit(s.Command("sh", "-ec", command+"cat modmirror-setup/modmirror.yaml"), 0,
 		"Clients will use https://localhost:3000.", "token-file: /etc/modmirror/git-token", "    old-proxy:\n")
 }
 
@@ -115,25 +115,26 @@ func TestImportOfDamagedStore(t *testing.T) {
 	sums += pinned.Path + " v1.0.0/go.mod " + artifact.ModSum([]byte(half)) + "\n"
 	s.Write(s.Dir+"/go.sum", strings.ReplaceAll(sums, "\n", "\r\n"))
 	p := s.Start(moveConfig(s, ", read: anyone")...)
-	s.Becomes(p, "/"+early.Path+"/@v/v1.0.0.zip", 200)
-	s.Prints(s.Program(s.Bin, "remove", removed.String(), "--reason", "malware", "--data-dir", s.Data), 0)
+	s.WaitStatus(p, "/"+early.Path+"/@v/v1.0.0.zip", 200)
+	s.WantExit(s.Command(s.Bin, "remove", removed.String(), "--reason", "malware", "--data-dir", s.Data), 0)
 
-	s.Prints(s.Importing("store", "--go-sum", "go.sum", "--dry-run", "--json"), 1, `"differs": 3`, `"dryRun": true`)
-	s.Want(p, storedPath(disputed, artifact.Mod), 404)
-	if n := s.Asked("/lookup/"); n > 0 {
+	s.WantExit(s.ImportCommand("store", "--go-sum", "go.sum", "--dry-run", "--json"), 1, `"differs": 3`,
+		`"dryRun": true`)
+	s.WantStatus(p, storedPath(disputed, artifact.Mod), 404)
+	if n := s.UpstreamRequests("/lookup/"); n > 0 {
 		t.Errorf("the dry run caused %d lookups", n)
 	}
-	s.Prints(s.Importing("store", "--go-sum", "go.sum"), 1, append(want, "unknown    example.com/unknown@", "incomplete example.com/empty@",
+	s.WantExit(s.ImportCommand("store", "--go-sum", "go.sum"), 1, append(want, "unknown    example.com/unknown@", "incomplete example.com/empty@",
 		"refused    "+removed.String(), "go.sum:2 has", "differs    "+early.String(), "missing    "+absent.String())...)
 	wantStored(s, p, noInfo, folded, disputed, early)
-	s.Want(p, storedPath(pinned, artifact.Mod), 200)
+	s.WantStatus(p, storedPath(pinned, artifact.Mod), 200)
 	for _, mv := range left {
 		for k := artifact.Info; k <= artifact.Zip; k++ {
-			s.Want(p, storedPath(mv, k), 404)
+			s.WantStatus(p, storedPath(mv, k), 404)
 		}
 	}
-	s.End(p)
-	s.WantClean()
+	s.MustStop(p)
+	s.WantCleanFsck()
 }
 
 func TestImportResumesAfterKill(t *testing.T) {
@@ -141,7 +142,7 @@ func TestImportResumesAfterKill(t *testing.T) {
 	s := newMoveSite(t)
 	all := []module.Version{stockOld(s, "example.com/a@v1.0.0"), stockOld(s, "example.com/b@v1.0.0"), stockOld(s, "example.com/c@v1.0.0")}
 	p := s.Start()
-	first := s.Importing("store", "--jobs", "1")
+	first := s.ImportCommand("store", "--jobs", "1")
 	s.Upstream.Mount("/sumdb/"+harness.DatabaseName, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if strings.Contains(r.URL.Path, all[1].Path) {
 			p.Kill()
@@ -159,10 +160,10 @@ func TestImportResumesAfterKill(t *testing.T) {
 		t.Fatal("the import succeeded without a node")
 	}
 	again := s.Start()
-	s.Prints(s.Importing("store"), 0, "2 imported", "1 already stored")
+	s.WantExit(s.ImportCommand("store"), 0, "2 imported", "1 already stored")
 	wantStored(s, again, all...)
-	s.End(again)
-	s.WantClean()
+	s.MustStop(again)
+	s.WantCleanFsck()
 }
 
 func TestImportOfURLAndBackup(t *testing.T) {
@@ -171,32 +172,33 @@ func TestImportOfURLAndBackup(t *testing.T) {
 	all := []module.Version{releaseMoved(s, "example.com/A@v1.0.0"), releaseMoved(s, movePrivate+"/b@v1.1.0"), releaseMoved(s, movePrivate+"/b@v1.0.0")}
 	config := moveConfig(s, ", read: anyone")
 	p := s.Start(config...)
-	s.Prints(s.Importing(s.Old.URL()), 1, "name them with --go-sum")
-	s.Prints(s.Importing(s.Old.URL(), "--go-sum", s.Write(s.Dir+"/go.sum", goSumOf(s, all[:2]...))), 0, "3 imported")
+	s.WantExit(s.ImportCommand(s.Old.URL()), 1, "name them with --go-sum")
+	s.WantExit(s.ImportCommand(s.Old.URL(), "--go-sum", s.Write(s.Dir+"/go.sum", goSumOf(s, all[:2]...))), 0,
+		"3 imported")
 	for _, to := range []string{"backup", "backup.tar"} {
-		s.Prints(s.Program(s.Bin, "backup", to, "--data-dir", s.Data), 0)
+		s.WantExit(s.Command(s.Bin, "backup", to, "--data-dir", s.Data), 0)
 	}
 	id, err := age.GenerateX25519Identity()
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, to := range []string{"sealed", "sealed.tar"} {
-		s.Prints(s.Program(s.Bin, "backup", to, "--data-dir", s.Data, "--recipient", id.Recipient().String()), 0)
+		s.WantExit(s.Command(s.Bin, "backup", to, "--data-dir", s.Data, "--recipient", id.Recipient().String()), 0)
 	}
 	p.Kill()
 
 	s.Data = filepath.Join(s.Dir, "second")
 	p = s.Start()
-	s.Prints(s.Importing("backup"), 1, "1 imported", "refused: 2", "private in the source")
-	if s.Asked(movePrivate) > 0 {
+	s.WantExit(s.ImportCommand("backup"), 1, "1 imported", "refused: 2", "private in the source")
+	if s.UpstreamRequests(movePrivate) > 0 {
 		t.Error("a private module of the backup was named to the checksum database")
 	}
 	p.Kill()
 	p = s.Start(config...)
 	key := s.Write(s.Dir+"/key", id.String()+"\n")
-	s.Prints(s.Importing("sealed", "--identity", key, "--dry-run"), 0, "2 to import")
-	s.Prints(s.Importing("backup.tar", "--dry-run"), 0, "2 to import")
-	s.Prints(s.Importing("sealed.tar", "--identity", key), 0, "2 imported", "1 already stored")
+	s.WantExit(s.ImportCommand("sealed", "--identity", key, "--dry-run"), 0, "2 to import")
+	s.WantExit(s.ImportCommand("backup.tar", "--dry-run"), 0, "2 to import")
+	s.WantExit(s.ImportCommand("sealed.tar", "--identity", key), 0, "2 imported", "1 already stored")
 	wantStored(s, p, all...)
 }
 
@@ -207,13 +209,13 @@ func TestImportKeepsPrivateNames(t *testing.T) {
 	stockOld(s, "b.example/secret@v1.0.0")
 	s.Write(s.Store+"/athens.old/"+movePrivate+"/secret/v1.0.0/go.mod", "")
 	s.Start(moveConfig(s, "")...)
-	cmd := s.Importing("store")
+	cmd := s.ImportCommand("store")
 	cmd.Env = append(cmd.Env, "GOENV="+s.Write(s.Dir+"/goenv", "GOPRIVATE=a.example\r\n"), "ATHENS_GONOSUM_PATTERNS=b.example/*")
-	s.Prints(cmd, 1, "refused: 3", "GONOSUMDB=none", "root directory")
-	if s.Asked("secret") > 0 {
+	s.WantExit(cmd, 1, "refused: 3", "GONOSUMDB=none", "root directory")
+	if s.UpstreamRequests("secret") > 0 {
 		t.Errorf("the public upstream was asked %v", s.Upstream.Requests())
 	}
-	again := s.Importing("store")
+	again := s.ImportCommand("store")
 	again.Env = append(cmd.Env, "GONOSUMDB=none")
-	s.Prints(again, 1, "2 imported", "refused: 1")
+	s.WantExit(again, 1, "2 imported", "refused: 1")
 }

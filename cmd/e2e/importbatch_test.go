@@ -67,7 +67,7 @@ func TestImportKilledInBatch(t *testing.T) {
 	}
 
 	p = s.Start()
-	out, err = s.Importing("store", "--json").Output()
+	out, err = s.ImportCommand("store", "--json").Output()
 	second := importReport(t, out)
 	if err != nil || second.Stored < first.Imported || second.Imported == 0 {
 		t.Errorf("%d versions were acknowledged; the second import: %+v, %v", first.Imported, second, err)
@@ -75,11 +75,11 @@ func TestImportKilledInBatch(t *testing.T) {
 	wantStored(s, p, all...)
 
 	// This many zips take an export more than one request.
-	s.Does("export", "all.tar", "--all", "--data-dir", s.Data)
-	key := strings.TrimSpace(s.Does("signing-key", "--data-dir", s.Data))
-	s.Prints(s.Importing("all.tar", "--dry-run", "--exporter-key", key, "--sumdb", s.DB.Key()), 0, "600 verified")
-	s.End(p)
-	s.WantClean()
+	s.MustRun("export", "all.tar", "--all", "--data-dir", s.Data)
+	key := strings.TrimSpace(s.MustRun("signing-key", "--data-dir", s.Data))
+	s.WantExit(s.ImportCommand("all.tar", "--dry-run", "--exporter-key", key, "--sumdb", s.DB.Key()), 0, "600 verified")
+	s.MustStop(p)
+	s.WantCleanFsck()
 }
 
 func TestImportThroughFollower(t *testing.T) {
@@ -91,18 +91,18 @@ func TestImportThroughFollower(t *testing.T) {
 	s.Write(s.File(bad, artifact.Zip), string(mirrortest.HonestZip(bad)))
 
 	c.Source = append(c.Source, moveConfig(s, ", read: anyone")...)
-	c.Run()
-	c.Voters(3)
-	follower := c.Nodes[(slices.Index(c.Nodes, c.Leader())+1)%3]
+	c.StartNodes()
+	c.WaitVoters(3)
+	follower := c.Nodes[(slices.Index(c.Nodes, c.WaitLeader())+1)%3]
 
-	cmd := follower.Modmirror(t.Context(), c, "import", s.Store, "--peer", follower.Peer, "--cluster-token-file", c.Token)
-	s.Prints(cmd, 1, "60 imported", "private: 20", "1 left out", "invalid    "+bad.String())
+	cmd := follower.Command(t.Context(), c, "import", s.Store, "--peer", follower.Peer, "--cluster-token-file", c.Token)
+	s.WantExit(cmd, 1, "60 imported", "private: 20", "1 left out", "invalid    "+bad.String())
 
 	follower.Kill()
 	s.Old.Down(true)
-	leader := c.Leader().Process
+	leader := c.WaitLeader().Process
 	wantStored(s, leader, all...)
-	s.Want(leader, storedPath(bad, artifact.Mod), http.StatusNotFound)
+	s.WantStatus(leader, storedPath(bad, artifact.Mod), http.StatusNotFound)
 }
 
 // Two repositories of a store have other content for one private version.
@@ -116,7 +116,7 @@ func TestImportOfVersionThatComesTwice(t *testing.T) {
 	s.Write(s.File(mv, artifact.Zip), string(mirrortest.Zip(mv, map[string]string{"go.mod": mod})))
 
 	p := s.Start(moveConfig(s, ", read: anyone")...)
-	s.Prints(s.Importing("store"), 1, "1 imported", "1 already stored", "differs    "+mv.String())
+	s.WantExit(s.ImportCommand("store"), 1, "1 imported", "1 already stored", "differs    "+mv.String())
 	wantStored(s, p, mv)
 }
 
@@ -127,19 +127,19 @@ func TestImportIntoOwnSumDB(t *testing.T) {
 	s := harness.MoveSiteOf(c.Site)
 	all := slices.Concat(stockVersions(s, "example.com/m", 10), stockVersions(s, movePrivate+"/m", 30))
 	p := s.Start(append(moveConfig(s, ", read: anyone"), c.KeyFlag())...)
-	s.Becomes(p, harness.CompanyDB+"/supported", http.StatusOK)
+	s.WaitStatus(p, harness.CompanyDB+"/supported", http.StatusOK)
 
-	s.Prints(s.Importing("store"), 0, "40 imported", "private: 30")
+	s.WantExit(s.ImportCommand("store"), 0, "40 imported", "private: 30")
 	s.Old.Down(true)
-	c.AwaitSigned(p, int64(len(all)))
+	c.WaitSigned(p, int64(len(all)))
 
 	for _, mv := range all {
-		got := s.Want(p, harness.CompanyDB+"/lookup/"+mv.String(), http.StatusOK)
+		got := s.WantStatus(p, harness.CompanyDB+"/lookup/"+mv.String(), http.StatusOK)
 		if want := goSumOf(s, mv); !strings.Contains(got, want) {
 			t.Errorf("the lookup of %s is %q, want the lines %q", mv, got, want)
 		}
 	}
-	if s.Asked(movePrivate) > 0 {
+	if s.UpstreamRequests(movePrivate) > 0 {
 		t.Error("a private module was named to the public upstream")
 	}
 }

@@ -29,9 +29,9 @@ func TestImportOfBucket(t *testing.T) {
 	p, env := s.Start(moveConfig(s, ", read: anyone")...), buckettest.Serve(t, b)
 	run := func(code int, parts ...string) {
 		t.Helper()
-		cmd := s.Importing("s3://test")
+		cmd := s.ImportCommand("s3://test")
 		cmd.Env = append(cmd.Env, env...)
-		s.Prints(cmd, code, parts...)
+		s.WantExit(cmd, code, parts...)
 	}
 
 	b.Fail(buckettest.ErrDenied)

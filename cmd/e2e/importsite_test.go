@@ -58,7 +58,7 @@ func wantStored(s *harness.MoveSite, p *harness.Process, versions ...module.Vers
 	s.T.Helper()
 	for _, mv := range versions {
 		for _, k := range []artifact.Kind{artifact.Mod, artifact.Zip} {
-			if s.Want(p, storedPath(mv, k), 200) != string(s.Old.Artifact(mv, k)) {
+			if s.WantStatus(p, storedPath(mv, k), 200) != string(s.Old.Artifact(mv, k)) {
 				s.T.Errorf("the %s of %s has other bytes than in the old proxy", k, mv)
 			}
 		}

@@ -37,7 +37,7 @@ func TestKilledAtAnyMoment(t *testing.T) {
 	t.Logf("seed %d", seed)
 	r := rand.New(rand.NewPCG(seed, 0))
 	s := harness.NewSite(t)
-	s.Load()
+	s.AddTestModules()
 	w := &killWork{answered: make(map[string]string)}
 	truth := make(map[string]string) // path → the upstream's body
 	var all []module.Version
@@ -79,8 +79,8 @@ func TestKilledAtAnyMoment(t *testing.T) {
 	p.Kill()
 	p = s.Start("--offline")
 	w.check(s, p, "", all, truth)
-	s.End(p)
-	s.WantClean()
+	s.MustStop(p)
+	s.WantCleanFsck()
 }
 
 // run requests all artifacts of ms. After the given number of answers and a delay, it kills the

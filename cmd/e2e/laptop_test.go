@@ -58,7 +58,7 @@ func TestLoginAndRenewal(t *testing.T) {
 	s := harness.NewCompany(t, 0)
 	s.AddPrivate("shop/cart")
 	p := s.Start(s.PrivateFlag(harness.CompanyHost+"/hr", "elsewhere.example.com"))
-	root := strings.TrimSpace(s.Does("token", "add", "root", "--admin", "--read", harness.CompanyHost+"/shop", "--data-dir", s.Data))
+	root := strings.TrimSpace(s.MustRun("token", "add", "root", "--admin", "--read", harness.CompanyHost+"/shop", "--data-dir", s.Data))
 	config := filepath.Join(s.Dir, ".config")
 	if err := os.MkdirAll(filepath.Join(config, "go"), 0o700); err != nil {
 		t.Fatal(err)
@@ -80,7 +80,7 @@ func TestLoginAndRenewal(t *testing.T) {
 		}
 	}
 
-	s.Has(logInWith(t, s.Site, p, root), "set GOPRIVATE="+harness.CompanyHost+"/hr (")
+	s.WantContains(logInWith(t, s.Site, p, root), "set GOPRIVATE="+harness.CompanyHost+"/hr (")
 	first := stored()
 	want(first, "/v1/tokens", http.StatusForbidden)
 
@@ -90,9 +90,9 @@ func TestLoginAndRenewal(t *testing.T) {
 	want(second, "/v1/tokens", http.StatusOK)
 
 	// The new token would end with the old one, which made it through another token.
-	s.Has(logInWith(t, s.Site, p, personalToken(t, p, second, "page")), "is not renewed")
+	s.WantContains(logInWith(t, s.Site, p, personalToken(t, p, second, "page")), "is not renewed")
 	want(stored(), "/v1/tokens", http.StatusOK)
-	if list := s.Does("token", "list", "--kind", "personal", "--data-dir", s.Data); strings.Count(list, "personal") != 2 {
+	if list := s.MustRun("token", "list", "--kind", "personal", "--data-dir", s.Data); strings.Count(list, "personal") != 2 {
 		t.Errorf("want the tokens of the laptop and of the page:\n%s", list)
 	}
 }

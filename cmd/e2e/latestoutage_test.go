@@ -33,7 +33,7 @@ func TestLatestInOutage(t *testing.T) {
 			}
 		}
 	}
-	s.AwaitSigned(p, 0)
+	s.WaitSigned(p, 0)
 	wantLatest("v1.0.0")
 	release("v1.1.0")
 	if err := s.Laptop(p.URL, modules).Run("list -mod=mod -m -u all", public.Path+" v1.0.0 [v1.1.0]"); err != nil {
@@ -44,7 +44,7 @@ func TestLatestInOutage(t *testing.T) {
 	if err := s.Laptop(p.URL, nil).Run("get "+public.Path+"@latest", "v1.0.0"); err != nil {
 		t.Fatal(err)
 	}
-	s.Want(p, "/"+public.Path+"/@v/main.info", http.StatusServiceUnavailable)
+	s.WantStatus(p, "/"+public.Path+"/@v/main.info", http.StatusServiceUnavailable)
 	s.Upstream.Down(false)
 
 	p.Kill()

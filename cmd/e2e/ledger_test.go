@@ -38,47 +38,47 @@ func TestWhoAndAffected(t *testing.T) {
 	}
 	a, b, c := s.Nodes[0], s.Nodes[1], s.Nodes[2]
 	c.Extra = append(c.Extra, "--no-upstream")
-	s.Run()
-	s.Voters(3)
+	s.StartNodes()
+	s.WaitVoters(3)
 	internal := func(args ...string) []string { return append(args, "--peer", c.Peer, "--cluster-token-file", s.Token) }
 	prints := func(pattern string, args ...string) (out string) {
 		t.Helper()
 		var errs string
-		s.Await(pattern, func() bool {
+		s.WaitFor(pattern, func() bool {
 			var err error
-			out, errs, err = s.Modmirror(internal(args...)...)
+			out, errs, err = s.TryRun(internal(args...)...)
 			return err == nil && regexp.MustCompile(pattern).MatchString(out)
 		}, func() string { return out + errs })
 		return out
 	}
 	for _, n := range s.Nodes {
-		s.Want(n.Process, harness.ArtifactPath(good, artifact.Mod), 200)
-		s.Want(n.Process, harness.ArtifactPath(bad, artifact.Zip), 200)
-		s.Want(n.Process, harness.ArtifactPath(bad, artifact.Zip), 200) // from memory
+		s.WantStatus(n.Process, harness.ArtifactPath(good, artifact.Mod), 200)
+		s.WantStatus(n.Process, harness.ArtifactPath(bad, artifact.Zip), 200)
+		s.WantStatus(n.Process, harness.ArtifactPath(bad, artifact.Zip), 200) // from memory
 	}
 	const downloads = `^module,.*\nexample.com/room,v1.1.0,127.0.0.1,[^,]+Z,[^,]+Z,6,`
 	prints(downloads+`\n$`, "who", "--csv")
 
-	token := strings.TrimSpace(s.Does(internal("token", "add", "ci", "--read=*")...))
+	token := strings.TrimSpace(s.MustRun(internal("token", "add", "ci", "--read=*")...))
 	loggedIn := &harness.Process{URL: strings.Replace(c.URL, "://", "://ci:"+token+"@", 1)}
-	s.Becomes(loggedIn, "/who", 200)
-	s.Want(loggedIn, harness.ArtifactPath(good, artifact.Zip), 200)
+	s.WaitStatus(loggedIn, "/who", 200)
+	s.WantStatus(loggedIn, harness.ArtifactPath(good, artifact.Zip), 200)
 	prints(`^MODULE.*\nexample.com/room +v1.0.0 +token ci .*\n$`, "who", "example.com/room@<v1.1.0")
-	s.Says(c.Process, "/modules/example.com/room", 200, `href="/who?q=`)
-	s.Says(loggedIn, "/who?q=example.com/room", 200, "token ci</strong></td><td>fetched</td>")
-	s.Says(loggedIn, "/v1/who?q=example.com/room@x", 400, "not a version")
+	s.WantResponse(c.Process, "/modules/example.com/room", 200, `href="/who?q=`)
+	s.WantResponse(loggedIn, "/who?q=example.com/room", 200, "token ci</strong></td><td>fetched</td>")
+	s.WantResponse(loggedIn, "/v1/who?q=example.com/room@x", 400, "not a version")
 	for _, path := range []string{"/who?q=*", "/v1/who", "/v1/affected"} {
-		s.Want(a.Process, path, 401)
+		s.WantStatus(a.Process, path, 401)
 	}
 
 	prints("is removed", "remove", bad.String(), "--reason", "malware")
-	s.Becomes(a.Process, harness.ArtifactPath(bad, artifact.Info), 403)
+	s.WaitStatus(a.Process, harness.ArtifactPath(bad, artifact.Info), 403)
 	prints(`"refused": "removed"`, "who", "--refused", "--json")
-	s.Becomes(c.Process, "/vulndb/ID/MAL-1.json", 200)
+	s.WaitStatus(c.Process, "/vulndb/ID/MAL-1.json", 200)
 	prints(downloads+`malicious,MAL-1\n$`, "affected", "--csv")
 
-	s.End(b.Process)
+	s.MustStop(b.Process)
 	wantFailure(s.Site, "node "+b.Name+": no answer", internal("who")...)
-	s.Run(b)
+	s.StartNodes(b)
 	prints(downloads, "affected", "--csv")
 }

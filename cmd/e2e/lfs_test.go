@@ -33,7 +33,7 @@ func TestLFSIsNamedAndItsRemediesWork(t *testing.T) {
 		h.Create("team/lib.git", gittest.Commit{Files: inGit, Tags: []string{mv.Version}},
 			gittest.Commit{Files: map[string]string{".gitattributes": "", "model.bin": "content"}})
 		config := gitLibConfig(g.Company, h)
-		g.Has(g.run(0, "private", "check", gitLib, config), "Git LFS", "model.bin")
+		g.WantContains(g.wantExit(0, "private", "check", gitLib, config), "Git LFS", "model.bin")
 
 		url = g.Start(config).URL
 		laptop = g.Laptop(url, []module.Version{mv}, "GONOSUMDB=git.example.test")
@@ -47,7 +47,7 @@ func TestLFSIsNamedAndItsRemediesWork(t *testing.T) {
 	t.Run("import before the first fetch", func(t *testing.T) {
 		g, _, laptop, _ := start(t)
 		g.Vault.AddZip(mv, oldZip, []byte(resolved["go.mod"]), nil)
-		g.run(0, "import", g.Vault.URL(), "--go-sum", laptop.Home, "--data-dir", g.Data)
+		g.wantExit(0, "import", g.Vault.URL(), "--go-sum", laptop.Home, "--data-dir", g.Data)
 
 		if err := laptop.Download(); err != nil {
 			t.Error(err)
@@ -57,14 +57,15 @@ func TestLFSIsNamedAndItsRemediesWork(t *testing.T) {
 	t.Run("new version after a mismatch", func(t *testing.T) {
 		g, h, laptop, url := start(t)
 		const advice = "Git LFS pointer for model.bin"
-		g.Has(g.run(1, "warm", laptop.Home, "--server", url), advice, "tag a new version")
-		g.Has(g.export(1, "bundle", laptop.Home, "--with-private", "*"), advice)
+		g.WantContains(g.wantExit(1, "warm", laptop.Home, "--server", url), advice, "tag a new version")
+		g.WantContains(g.export(exitFailure, "bundle", laptop.Home, "--with-private", "*"), advice)
 
 		h.Git("team/lib.git", nil, "tag", "v1.0.1", "main")
-		if out := g.run(0, "private", "check", gitLib, gitLibConfig(g.Company, h)); strings.Contains(out, "Git LFS") {
-			t.Errorf("private check still warns:\n%s", out)
+		report := g.wantExit(0, "private", "check", gitLib, gitLibConfig(g.Company, h))
+		if strings.Contains(report, "Git LFS") {
+			t.Errorf("private check still warns:\n%s", report)
 		}
-		harness.Soon(t, "the mirror to see the new tag", func() bool {
+		harness.WaitFor(t, "the mirror to see the new tag", func() bool {
 			status, _ := harness.HTTPStatus(t.Context(), url+"/"+gitLib+"/@v/v1.0.1.info")
 			return status == http.StatusOK
 		})

@@ -73,13 +73,13 @@ func startLink(t *testing.T, centre, token string, transport http.RoundTripper) 
 
 func (l *linked) describe() string { return fmt.Sprintf("%+v %s", l.Status(), l.rules.Load()) }
 
-// awaitAnswer waits until a credential gets an answer of a class at the edge.
-func (l *linked) awaitAnswer(s *harness.Company, what, credential string, class error) {
+// waitAnswer waits until a credential gets an answer of a class at the edge.
+func (l *linked) waitAnswer(s *harness.Company, what, credential string, class error) {
 	s.T.Helper()
 	r := httptest.NewRequest("GET", "/", nil)
 	r.SetBasicAuth("any", credential)
 	var err error
-	s.Await(what, func() bool { err = l.access.May(r, linkTeam+"/lib"); return errors.Is(err, class) },
+	s.WaitFor(what, func() bool { err = l.access.May(r, linkTeam+"/lib"); return errors.Is(err, class) },
 		func() string { return fmt.Sprint(err, " ", l.describe()) })
 }
 
@@ -120,10 +120,12 @@ func TestEdgesBehindABalancer(t *testing.T) {
 	feeds := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, feed) }))
 	defer feeds.Close()
 	s.Source = append(s.Source, s.PrivateFlag())
-	s.Run(s.Nodes...)
-	s.Voters(3)
+	s.StartNodes(s.Nodes...)
+	s.WaitVoters(3)
 	n1, n2, n3 := s.Nodes[0], s.Nodes[1], s.Nodes[2]
-	at := func(n *harness.Node, args ...string) string { return strings.TrimSpace(s.Does(s.At(n, args...)...)) }
+	at := func(n *harness.Node, args ...string) string {
+		return strings.TrimSpace(s.MustRun(s.ArgsFor(n, args...)...))
+	}
 	token := at(n1, "token", "add", "paris", "--edge", "--read", linkTeam)
 	ci := at(n2, "token", "add", "ci", "--read", linkTeam, "--admin")
 
@@ -151,9 +153,9 @@ func TestEdgesBehindABalancer(t *testing.T) {
 	_, page := postWithToken(t, n3.URL+"/account", ci, formType, "days=1&label=laptop")
 	personal := regexp.MustCompile(`mmt_p_\w+`).FindString(page)
 	for _, l := range []*linked{a, b} {
-		l.awaitAnswer(s, "a CI token", ci, nil)
-		l.awaitAnswer(s, "a personal token", personal, nil)
-		l.awaitAnswer(s, "the edge's own token", edgeSecret, artifact.ErrLogin)
+		l.waitAnswer(s, "a CI token", ci, nil)
+		l.waitAnswer(s, "a personal token", personal, nil)
+		l.waitAnswer(s, "the edge's own token", edgeSecret, artifact.ErrLogin)
 	}
 	if reader, err := a.Verify(t.Context(), ci); err != nil || reader.Admin || reader.Name != "token ci" {
 		t.Errorf("at the edge, the admin token is %+v, %v", reader, err)
@@ -174,12 +176,12 @@ func TestEdgesBehindABalancer(t *testing.T) {
 		fmt.Sprintf("rules: [{deny: example.com/bad}, {deny: %s}, {advisories: %q}]", other.Path, feeds.URL)))
 	digest := sha256.Sum256([]byte(feed))
 	for _, l := range []*linked{a, b} {
-		s.Await("the policy", func() bool { return strings.Contains(l.describe(), hex.EncodeToString(digest[:])) }, l.describe)
+		s.WaitFor("the policy", func() bool { return strings.Contains(l.describe(), hex.EncodeToString(digest[:])) }, l.describe)
 	}
 	if rules := a.describe(); !strings.Contains(rules, "example.com/bad") || strings.Contains(rules, "payroll") {
 		t.Errorf("the rules are %s", rules)
 	}
-	s.Await("the feed", func() bool {
+	s.WaitFor("the feed", func() bool {
 		body, err := a.OpenFeed(t.Context(), hex.EncodeToString(digest[:]))
 		if err != nil {
 			return false
@@ -190,7 +192,7 @@ func TestEdgesBehindABalancer(t *testing.T) {
 	}, a.describe)
 
 	// Rows from an outage arrive once, although the answers to three batches are lost.
-	s.Want(harness.CompanyLogin(n1.Process, edgeSecret), "/"+lib.Path+"/@v/v1.0.0.zip", http.StatusOK)
+	s.WantStatus(harness.CompanyLogin(n1.Process, edgeSecret), "/"+lib.Path+"/@v/v1.0.0.zip", http.StatusOK)
 	cut.Store(true)
 	lostAnswers.Store(3)
 	for _, l := range []*linked{a, a, b} {
@@ -199,39 +201,39 @@ func TestEdgesBehindABalancer(t *testing.T) {
 	}
 	cut.Store(false)
 	var who string
-	s.Await("the rows", func() bool {
-		who, _, _ = s.Modmirror(s.At(n2, "who", "--csv")...)
+	s.WaitFor("the rows", func() bool {
+		who, _, _ = s.TryRun(s.ArgsFor(n2, "who", "--csv")...)
 		return lostAnswers.Load() <= -2 && a.Status().Unsent+b.Status().Unsent == 0 && strings.Count(who, ",3,,paris\n") == 2
 	}, func() string { return who })
 	if strings.Count(who, "\n") != 3 || !strings.Contains(who, lib.Path+",v1.0.0,token ci,") {
 		t.Errorf("who lists more or other rows than those of the edge's clients:\n%s", who)
 	}
-	s.Has(at(n1, "affected"), "10.1.2.3", "GO-2030-0001", "paris")
+	s.WantContains(at(n1, "affected"), "10.1.2.3", "GO-2030-0001", "paris")
 
 	for _, n := range s.Nodes {
-		s.Await("the edges in the status", func() bool {
+		s.WaitFor("the edges in the status", func() bool {
 			who = at(n, "status")
 			return strings.Contains(who, "paris: current, 2 running, lag none, hit rate 75%")
 		}, func() string { return who })
 	}
-	s.Has(s.Want(n1.Process, "/metrics", http.StatusOK), `modmirror_edges_running{edge="paris"} 2`,
+	s.WantContains(s.WantStatus(n1.Process, "/metrics", http.StatusOK), `modmirror_edges_running{edge="paris"} 2`,
 		`modmirror_edges_hit_ratio{edge="paris"} 0.75`, `modmirror_edges_lag_seconds{edge="paris"} 0`)
-	s.Has(s.Want(n2.Process, "/health", http.StatusOK), "<td>paris</td>", "75%", "v9.9.9")
-	s.Has(at(n1, "token", "list"), "(edge)")
+	s.WantContains(s.WantStatus(n2.Process, "/health", http.StatusOK), "<td>paris</td>", "75%", "v9.9.9")
+	s.WantContains(at(n1, "token", "list"), "(edge)")
 
 	// Revocations arrive while a node is gone.
 	n3.Kill()
-	s.Await("the revocation of the personal token", func() bool {
+	s.WaitFor("the revocation of the personal token", func() bool {
 		status, _ := postWithToken(t, n1.URL+"/v1/me/tokens/revoke", personal, "application/json", "{}")
 		return status == http.StatusOK || status == http.StatusUnauthorized
 	}, n1.Output)
-	a.awaitAnswer(s, "a revoked personal token", personal, artifact.ErrLogin)
-	a.awaitAnswer(s, "its parent", ci, nil)
+	a.waitAnswer(s, "a revoked personal token", personal, artifact.ErrLogin)
+	a.waitAnswer(s, "its parent", ci, nil)
 	at(n1, "token", "revoke", "ci")
-	b.awaitAnswer(s, "a revoked CI token", ci, artifact.ErrLogin)
+	b.waitAnswer(s, "a revoked CI token", ci, artifact.ErrLogin)
 	next := startLink(t, n2.URL, at(n1, "token", "rotate", "paris", "--overlap", "0"), nil)
-	a.awaitAnswer(s, "a revoked edge", ci, edge.ErrRevoked)
-	s.Await("the rotated token", func() bool { return next.Status().Current }, next.describe)
+	a.waitAnswer(s, "a revoked edge", ci, edge.ErrRevoked)
+	s.WaitFor("the rotated token", func() bool { return next.Status().Current }, next.describe)
 	next.stop()
 }
 
@@ -241,16 +243,18 @@ func TestStolenEdge(t *testing.T) {
 	s := &guardSite{Company: harness.NewCompany(t, 0), tokens: map[string]string{}}
 	lib, other := s.AddPrivate("team/lib"), s.AddPrivate("hr/payroll")
 	s.p = s.Start(s.KeyFlag(), s.PrivateFlag())
-	operator := func(args ...string) string { return strings.TrimSpace(s.Does(append(args, "--data-dir", s.Data)...)) }
+	operator := func(args ...string) string {
+		return strings.TrimSpace(s.MustRun(append(args, "--data-dir", s.Data)...))
+	}
 	whole := operator("token", "add", "stolen", "--edge", "--read", linkTeam)
 	secret, _, err := edge.ParseToken(whole)
 	if err != nil {
 		t.Fatal(err)
 	}
 	s.tokens["edge"] = secret
-	s.Want(harness.CompanyLogin(s.p, s.Reader("ci", "*")), "/"+other.Path+"/@v/v1.0.0.zip", http.StatusOK)
-	s.Want(harness.CompanyLogin(s.p, secret), "/"+lib.Path+"/@v/v1.0.0.zip", http.StatusOK)
-	s.Want(harness.CompanyLogin(s.p, secret), "/"+other.Path+"/@v/v1.0.0.zip", http.StatusForbidden)
+	s.WantStatus(harness.CompanyLogin(s.p, s.AddReadToken("ci", "*")), "/"+other.Path+"/@v/v1.0.0.zip", http.StatusOK)
+	s.WantStatus(harness.CompanyLogin(s.p, secret), "/"+lib.Path+"/@v/v1.0.0.zip", http.StatusOK)
+	s.WantStatus(harness.CompanyLogin(s.p, secret), "/"+other.Path+"/@v/v1.0.0.zip", http.StatusForbidden)
 	operator("policy", "apply", s.Write("policy.yaml", "rules: [{deny: "+lib.Path+"}]"))
 	state := func() string {
 		return operator("cluster", "audit") + operator("token", "list", "--kind", "all") + operator("waiver", "list")
@@ -308,7 +312,8 @@ func TestStolenEdge(t *testing.T) {
 	if after := state(); after != before {
 		t.Errorf("the centre has changed from\n%s\nto\n%s", before, after)
 	}
-	if out, code := s.Site.Command("token", "add", "both", "--edge", "--admin", "--data-dir", s.Data); code == 0 {
+	if out, code := s.Site.RunWithExitCode("token", "add", "both", "--edge", "--admin",
+		"--data-dir", s.Data); code == 0 {
 		t.Errorf("an edge became an admin: %s", out)
 	}
 }
@@ -345,8 +350,8 @@ func TestJWTAtAnEdge(t *testing.T) {
 		}
 		return token
 	}
-	l := startLink(t, n.URL, s.Does("token", "add", "paris", "--edge", "--data-dir", s.Data), nil)
-	s.Await("the link", func() bool { return l.Status().Current }, l.describe)
+	l := startLink(t, n.URL, s.MustRun("token", "add", "paris", "--edge", "--data-dir", s.Data), nil)
+	s.WaitFor("the link", func() bool { return l.Status().Current }, l.describe)
 	for i := range 30 {
 		for _, guess := range []string{fmt.Sprint("mmt_0123456789abcdef_", i), jobOf("stranger")} {
 			if _, err := l.Verify(t.Context(), guess); err == nil || errors.Is(err, artifact.ErrUnavailable) {
@@ -354,9 +359,9 @@ func TestJWTAtAnEdge(t *testing.T) {
 			}
 		}
 	}
-	l.awaitAnswer(s, "the job", jobOf("acme"), nil)
+	l.waitAnswer(s, "the job", jobOf("acme"), nil)
 	// The address of the edge has not used up its guesses, which would give 429.
-	s.Want(harness.CompanyLogin(n.Process, "wrong"), "/example.com/m/@v/list", http.StatusUnauthorized)
+	s.WantStatus(harness.CompanyLogin(n.Process, "wrong"), "/example.com/m/@v/list", http.StatusUnauthorized)
 }
 
 // A zip that clients use only at an edge stays at a centre with --max-size.
@@ -366,29 +371,29 @@ func TestCentreKeepsWhatAnEdgeUses(t *testing.T) {
 	used, unused := s.AddPublic("used"), s.AddPublic("idle")
 	p, size := s.Start(), 0
 	for _, mv := range []module.Version{used, unused} { // the used one is the older one
-		size += len(s.Want(p, "/"+mv.Path+"/@v/v1.0.0.zip", http.StatusOK))
+		size += len(s.WantStatus(p, "/"+mv.Path+"/@v/v1.0.0.zip", http.StatusOK))
 	}
-	token := s.Does("token", "add", "paris", "--edge", "--data-dir", s.Data)
-	s.End(p)
+	token := s.MustRun("token", "add", "paris", "--edge", "--data-dir", s.Data)
+	s.MustStop(p)
 
 	p = s.Start("--max-size", "1GB", "--keep-recent", "1s")
 	l := startLink(t, p.URL, token, nil)
 	applied := func() float64 {
-		return harness.MetricIn(s.Want(p, "/metrics", http.StatusOK), "modmirror_replicate_applied_index")
+		return harness.MetricIn(s.WantStatus(p, "/metrics", http.StatusOK), "modmirror_replicate_applied_index")
 	}
-	s.Await("the link", func() bool { return l.Status().Current }, l.describe)
+	s.WaitFor("the link", func() bool { return l.Status().Current }, l.describe)
 	before := applied()
 	l.ledger.Record("10.1.2.3", used, "", time.Now())
-	s.Await("the commit of the use", func() bool { return l.Status().Unsent == 0 && applied() > before }, l.describe)
+	s.WaitFor("the commit of the use", func() bool { return l.Status().Unsent == 0 && applied() > before }, l.describe)
 	l.stop()
-	s.Has(s.Does("status", "--data-dir", s.Data), "paris: stopped")
-	s.End(p)
+	s.WantContains(s.MustRun("status", "--data-dir", s.Data), "paris: stopped")
+	s.MustStop(p)
 
 	p = s.Start("--max-size", fmt.Sprint(size-1, "B"), "--keep-recent", "1s")
-	s.Await("a drop", func() bool {
-		return harness.MetricIn(s.Want(p, "/metrics", http.StatusOK), "modmirror_room_dropped_total") > 0
+	s.WaitFor("a drop", func() bool {
+		return harness.MetricIn(s.WantStatus(p, "/metrics", http.StatusOK), "modmirror_room_dropped_total") > 0
 	}, p.Output)
-	s.Want(p, "/cached-only/"+used.Path+"/@v/v1.0.0.zip", http.StatusOK)
+	s.WantStatus(p, "/cached-only/"+used.Path+"/@v/v1.0.0.zip", http.StatusOK)
 }
 
 // A restored centre keeps its key and its tokens. It has a new id, older rules and no ledger.
@@ -397,10 +402,11 @@ func TestEdgeOfARestoredCentre(t *testing.T) {
 	s := harness.NewCompany(t, 0)
 	var centre atomic.Pointer[harness.Process]
 	centre.Store(s.Start())
-	token, early := s.Does("token", "add", "paris", "--edge", "--data-dir", s.Data), s.Reader("early", linkTeam)
-	s.Does("backup", s.Dir+"/backup", "--data-dir", s.Data)
-	late := s.Reader("late", linkTeam)
-	s.Does("policy", "apply", s.Write("policy.yaml", "rules: [{deny: example.com/bad}]"), "--data-dir", s.Data)
+	token := s.MustRun("token", "add", "paris", "--edge", "--data-dir", s.Data)
+	early := s.AddReadToken("early", linkTeam)
+	s.MustRun("backup", s.Dir+"/backup", "--data-dir", s.Data)
+	late := s.AddReadToken("late", linkTeam)
+	s.MustRun("policy", "apply", s.Write("policy.yaml", "rules: [{deny: example.com/bad}]"), "--data-dir", s.Data)
 	l := startLink(t, "http://centre", token, roundTripFunc(func(r *http.Request) (*http.Response, error) {
 		r = r.Clone(r.Context())
 		r.URL.Host = strings.TrimPrefix(centre.Load().URL, "http://")
@@ -408,21 +414,22 @@ func TestEdgeOfARestoredCentre(t *testing.T) {
 	}))
 	var who string
 	hasRow := func() bool {
-		who, _, _ = s.Modmirror("who", "--csv", "--data-dir", s.Data)
+		who, _, _ = s.TryRun("who", "--csv", "--data-dir", s.Data)
 		return strings.HasSuffix(who, ",1,,paris\n")
 	}
-	l.awaitAnswer(s, "a token from after the backup", late, nil)
+	l.waitAnswer(s, "a token from after the backup", late, nil)
 	l.ledger.Record("token late", module.Version{Path: "example.com/m", Version: "v1.0.0"}, "", time.Now())
-	s.Await("the row", hasRow, func() string { return who })
+	s.WaitFor("the row", hasRow, func() string { return who })
 
-	s.End(centre.Load())
+	s.MustStop(centre.Load())
 	s.Data = s.Dir + "/restored"
-	s.Does("restore", s.Dir+"/backup", "--data-dir", s.Data, "--sumdb", s.DB.Key())
+	s.MustRun("restore", s.Dir+"/backup", "--data-dir", s.Data, "--sumdb", s.DB.Key())
 	centre.Store(s.Start())
-	l.awaitAnswer(s, "a token that the restored centre lacks", late, artifact.ErrLogin)
-	l.awaitAnswer(s, "a token from before the backup", early, nil)
-	s.Await("the restored rules", func() bool { return !strings.Contains(l.describe(), "example.com/bad") }, l.describe)
-	s.Await("the row at the restored centre", hasRow, func() string { return who })
+	l.waitAnswer(s, "a token that the restored centre lacks", late, artifact.ErrLogin)
+	l.waitAnswer(s, "a token from before the backup", early, nil)
+	s.WaitFor("the restored rules", func() bool { return !strings.Contains(l.describe(), "example.com/bad") },
+		l.describe)
+	s.WaitFor("the row at the restored centre", hasRow, func() string { return who })
 }
 
 // An older release ignores the field "edge", and would hand out an ordinary token.
@@ -434,7 +441,7 @@ func TestTokenForAnEdgeAtAnOlderRelease(t *testing.T) {
 		io.WriteString(w, `{"name":"paris","kind":"ci"}`)
 	}))
 	defer old.Close()
-	out, code := harness.NewSite(t).Command("token", "add", "paris", "--edge", "--server", old.URL)
+	out, code := harness.NewSite(t).RunWithExitCode("token", "add", "paris", "--edge", "--server", old.URL)
 	if code == 0 || !strings.Contains(out, "too old for edges") || strings.Contains(out, "mmt_") || !revoked.Load() {
 		t.Errorf("exit code %d, revoked: %v, output: %s", code, revoked.Load(), out)
 	}
@@ -446,24 +453,24 @@ func TestHoldAtAnEdgeIsInTheLedger(t *testing.T) {
 	s := harness.NewCompany(t, 0)
 	young := s.AddPublic("young")
 	centre := s.Start("--access-log", s.Dir+"/access.log")
-	token := s.Write("edge.token", s.Does("token", "add", "paris", "--edge", "--data-dir", s.Data))
-	s.Does("policy", "apply", s.Write("policy.yaml", "rules: [{hold: example.com/young, for: 7d}]"), "--data-dir", s.Data)
+	token := s.Write("edge.token", s.MustRun("token", "add", "paris", "--edge", "--data-dir", s.Data))
+	s.MustRun("policy", "apply", s.Write("policy.yaml", "rules: [{hold: example.com/young, for: 7d}]"), "--data-dir", s.Data)
 	p, err := harness.StartProcess(s.Bin, s.Dir, s.Dir+"/edge.log", s.Env(), []string{"--data-dir", s.Dir + "/edge",
 		"--edge", centre.URL, "--edge-token-file", token, "--cache-size", "1GB", "--sumdb", s.DB.Key()})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer p.Kill()
-	s.Says(p, "/"+young.Path+"/@v/v1.0.0.zip", http.StatusForbidden, "hold")
+	s.WantResponse(p, "/"+young.Path+"/@v/v1.0.0.zip", http.StatusForbidden, "hold")
 	var who string
-	s.Await("the refusal", func() bool {
-		who = s.Does("who", "--refused", "--csv", "--data-dir", s.Data)
+	s.WaitFor("the refusal", func() bool {
+		who = s.MustRun("who", "--refused", "--csv", "--data-dir", s.Data)
 		return strings.HasSuffix(who, ",1,centre,paris\n")
 	}, func() string { return who })
 	if strings.Count(who, "\n") != 2 || !strings.Contains(who, ",127.0.0.1,") {
 		t.Errorf("want one row, of the client:\n%s", who)
 	}
-	s.Await("the edge in the access log", func() bool {
+	s.WaitFor("the edge in the access log", func() bool {
 		return strings.Contains(harness.ReadFile(t, s.Dir+"/access.log"), `"token paris"`)
 	}, centre.Output)
 }
@@ -474,7 +481,7 @@ func TestOpenPolls(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCompany(t, 0)
 	p := s.Start("--drain-timeout", "20s")
-	secret, _, _ := edge.ParseToken(s.Does("token", "add", "paris", "--edge", "--data-dir", s.Data))
+	secret, _, _ := edge.ParseToken(s.MustRun("token", "add", "paris", "--edge", "--data-dir", s.Data))
 	q := edge.Poll{Report: edge.Report{Instance: "AAAAAAAA"}}
 	poll := func(q edge.Poll) (int, string) {
 		body, _ := json.Marshal(q)
@@ -495,13 +502,13 @@ func TestOpenPolls(t *testing.T) {
 			}
 		}
 	}
-	awaitRunning := func(want int) {
-		s.Await("the polls", func() bool {
-			return harness.MetricIn(s.Want(p, "/metrics", http.StatusOK), `modmirror_edges_running{edge="paris"}`) == float64(want)
+	waitRunning := func(want int) {
+		s.WaitFor("the polls", func() bool {
+			return harness.MetricIn(s.WantStatus(p, "/metrics", http.StatusOK), `modmirror_edges_running{edge="paris"}`) == float64(want)
 		}, p.Output)
 	}
 	var g sync.WaitGroup
-	s.Reader("ci", linkTeam)
+	s.AddReadToken("ci", linkTeam)
 	for i, change := range [][]string{{"token", "revoke", "ci"}, {"remove", "example.com/bad@v1.0.0", "--reason", "test"}} {
 		catchUp()
 		q.Report.Instance = fmt.Sprint("CHANGED", i)
@@ -511,8 +518,8 @@ func TestOpenPolls(t *testing.T) {
 				t.Errorf("%q has not ended the poll: %d %s", change, status, body)
 			}
 		})
-		awaitRunning(2 + i)
-		s.Does(append(change, "--data-dir", s.Data)...)
+		waitRunning(2 + i)
+		s.MustRun(append(change, "--data-dir", s.Data)...)
 		g.Wait()
 	}
 
@@ -527,9 +534,9 @@ func TestOpenPolls(t *testing.T) {
 			}
 		})
 	}
-	awaitRunning(53)
-	s.Want(p, "/"+s.AddPublic("m").Path+"/@v/v1.0.0.zip", http.StatusOK)
-	s.End(p)
+	waitRunning(53)
+	s.WantStatus(p, "/"+s.AddPublic("m").Path+"/@v/v1.0.0.zip", http.StatusOK)
+	s.MustStop(p)
 	if g.Wait(); answered.Load() != 50 || strings.Contains(p.Output(), "were cut") {
 		t.Errorf("%d polls were answered:\n%s", answered.Load(), p.Output())
 	}

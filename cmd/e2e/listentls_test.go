@@ -22,7 +22,7 @@ import (
 func TestListenTLS(t *testing.T) {
 	t.Parallel()
 	m := newMachine(t)
-	m.Load()
+	m.AddTestModules()
 	ca := harness.NewAuthority(t, m.Dir)
 	ca.Issue("public", time.Now().Add(time.Hour))
 	certificate := []string{"--listen-cert", filepath.Join(m.Dir, "public.pem"), "--listen-key", filepath.Join(m.Dir, "public.key")}
@@ -34,11 +34,11 @@ func TestListenTLS(t *testing.T) {
 	if !strings.Contains(p.Output(), "url="+p.URL) {
 		t.Errorf("the log does not say that it serves at %s:\n%s", p.URL, p.Output())
 	}
-	m.prints(true, "1 module versions", "status")
-	m.prints(true, "", "status", "--ready")
-	m.prints(true, "PROVEN", "prove", quote, "--sumdb", m.DB.Key())
-	m.prints(false, "is not trusted here", "status", "--server", p.URL)
-	m.prints(false, "write https:// in place of http://", "status", "--server", strings.Replace(p.URL, "https", "http", 1))
+	m.wantSuccess("1 module versions", "status")
+	m.wantSuccess("", "status", "--ready")
+	m.wantSuccess("PROVEN", "prove", quote, "--sumdb", m.DB.Key())
+	m.wantFailure("is not trusted here", "status", "--server", p.URL)
+	m.wantFailure("write https:// in place of http://", "status", "--server", strings.Replace(p.URL, "https", "http", 1))
 
 	trusting := func(dir, name string, args ...string) string {
 		cmd := exec.CommandContext(t.Context(), name, args...)
@@ -76,7 +76,7 @@ func TestStrangerAtThePort(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	m.prints(false, "is not trusted here", "status", "--config", filepath.Join(m.Dir, "config"), "--token-file", filepath.Join(m.Dir, "token"))
+	m.wantFailure("is not trusted here", "status", "--config", filepath.Join(m.Dir, "config"), "--token-file", filepath.Join(m.Dir, "token"))
 	if len(asked) > 0 {
 		t.Errorf("a stranger was sent %q", <-asked)
 	}

@@ -70,7 +70,7 @@ func TestLogWithoutReader(t *testing.T) {
 		t.Run(fault, func(t *testing.T) {
 			t.Parallel()
 			s := harness.NewSite(t)
-			s.Load()
+			s.AddTestModules()
 			r, w := fullPipe(t)
 			if fault == "has ended" {
 				r.Close()
@@ -85,13 +85,13 @@ func TestLogWithoutReader(t *testing.T) {
 			if err := p.WaitReady(30 * time.Second); err != nil {
 				t.Fatal(err)
 			}
-			s.Want(p, "/example.com/hello/@v/v1.0.0.zip", http.StatusOK)
-			harness.Soon(t, "the problems of both logs", func() bool {
-				status := s.Want(p, "/status", http.StatusOK)
+			s.WantStatus(p, "/example.com/hello/@v/v1.0.0.zip", http.StatusOK)
+			harness.WaitFor(t, "the problems of both logs", func() bool {
+				status := s.WantStatus(p, "/status", http.StatusOK)
 				return strings.Contains(status, problem) && strings.Contains(status, "the access log cannot be written")
 			})
-			s.Says(p, "/metrics", http.StatusOK, `modmirror_problems{kind="log"} 2`)
-			s.End(p)
+			s.WantResponse(p, "/metrics", http.StatusOK, `modmirror_problems{kind="log"} 2`)
+			s.MustStop(p)
 
 			select {
 			case <-failing.Exited:

@@ -17,8 +17,8 @@ func TestObeyingSiteRefusesOwnRules(t *testing.T) {
 	publishVersion(s, "v1.0.0", "")
 	const lib, zip = "example.com/lib@v1.0.0", policyLib + "v1.0.0.zip"
 	centre := s.Start()
-	s.Want(centre, zip, http.StatusOK)
-	token := s.Write("edge-token", s.Does("token", "add", "spare", "--edge", "--data-dir", s.Data))
+	s.WantStatus(centre, zip, http.StatusOK)
+	token := s.Write("edge-token", s.MustRun("token", "add", "spare", "--edge", "--data-dir", s.Data))
 	dir := filepath.Join(s.Dir, "spare")
 	site, err := harness.StartProcess(s.Bin, s.Dir, dir+".log", s.Env(), []string{"--data-dir", dir, "--drain-delay", "0s",
 		"--sumdb", s.DB.Key(), "--follow", centre.URL, "--obey", "--edge-token-file", token})
@@ -26,22 +26,22 @@ func TestObeyingSiteRefusesOwnRules(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(site.Kill)
-	s.Becomes(site, zip, http.StatusOK)
+	s.WaitStatus(site, zip, http.StatusOK)
 	harness.SomeBlob(t, dir)
 
-	s.Does("remove", lib, "--reason", "leak", "--data-dir", s.Data)
-	s.Becomes(site, zip, http.StatusForbidden)
-	s.Await("the erasure at the site", func() bool { return len(harness.StoredBlobs(t, dir)) == 0 }, site.Output)
+	s.MustRun("remove", lib, "--reason", "leak", "--data-dir", s.Data)
+	s.WaitStatus(site, zip, http.StatusForbidden)
+	s.WaitFor("the erasure at the site", func() bool { return len(harness.StoredBlobs(t, dir)) == 0 }, site.Output)
 	wantFailure(s.Cluster.Site, "undo the removal there", "remove", lib, "--undo", "--reason", "mine", "--data-dir", dir)
 	wantFailure(s.Cluster.Site, "obeys the policy of its centre",
 		"policy", "apply", s.Write("policy.yaml", "rules: []"), "--data-dir", dir)
 	bundle := filepath.Join(s.Dir, "rules.tar")
-	key := s.Write("exporter.key", s.Does("signing-key", "--data-dir", s.Data))
-	s.Does("export", bundle, "--with-rules", "--data-dir", s.Data)
+	key := s.Write("exporter.key", s.MustRun("signing-key", "--data-dir", s.Data))
+	s.MustRun("export", bundle, "--with-rules", "--data-dir", s.Data)
 	wantFailure(s.Cluster.Site, "without --with-rules", "import", bundle, "--exporter-key", key, "--data-dir", dir)
-	s.Has(s.Does("cluster", "audit", "--data-dir", dir), "the centre", lib+": leak")
+	s.WantContains(s.MustRun("cluster", "audit", "--data-dir", dir), "the centre", lib+": leak")
 
-	s.Does("remove", lib, "--undo", "--reason", "false alarm", "--data-dir", s.Data)
-	s.Want(centre, zip, http.StatusOK)
-	s.Becomes(site, zip, http.StatusOK)
+	s.MustRun("remove", lib, "--undo", "--reason", "false alarm", "--data-dir", s.Data)
+	s.WantStatus(centre, zip, http.StatusOK)
+	s.WaitStatus(site, zip, http.StatusOK)
 }

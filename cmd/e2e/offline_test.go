@@ -37,13 +37,13 @@ func TestProjectsBuildOffline(t *testing.T) {
 
 			mirror := p.Start("--no-look-ahead") // prefetch would hide what the commands miss
 			if seed/2%2 == 0 {
-				p.run(0, append([]string{"warm", "--server", mirror.URL}, args...)...)
-				p.End(mirror)
+				p.wantExit(0, append([]string{"warm", "--server", mirror.URL}, args...)...)
+				p.MustStop(mirror)
 				mirror = p.Start("--upstream", failingUpstream(t))
 			} else {
-				p.export(0, "bundle", args...)
-				inner, importBundle := p.inner("inner")
-				importBundle(0, p.file("bundle"), p.keyFlag())
+				p.export(exitOK, "bundle", args...)
+				inner, importBundle := p.startOffline("inner")
+				importBundle(exitOK, p.file("bundle"), p.keyFlag())
 				mirror = inner
 			}
 

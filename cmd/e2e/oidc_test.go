@@ -29,7 +29,7 @@ import (
 func TestLoginOfJobs(t *testing.T) {
 	t.Parallel()
 	m := newMachine(t)
-	m.Load()
+	m.AddTestModules()
 	ca := harness.NewAuthority(t, m.Dir)
 	ca.Issue("public", time.Now().Add(time.Hour))
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)

@@ -28,7 +28,7 @@ func TestOneNameForAllNodes(t *testing.T) {
 		t.Skipf("NOT RUN: only root may give a process an /etc/hosts of its own: %v %s", err, out)
 	}
 	s := harness.NewCluster(t, 3)
-	s.Load()
+	s.AddTestModules()
 	_, port, err := net.SplitHostPort(s.Nodes[0].Listen)
 	if err != nil {
 		t.Fatal(err)
@@ -43,8 +43,8 @@ func TestOneNameForAllNodes(t *testing.T) {
 		t.Fatal(err)
 	}
 	refuse := forward(t, shared, first.Listen)
-	s.Run()
-	s.Voters(3)
+	s.StartNodes()
+	s.WaitVoters(3)
 	s.Add("example.com/top@v1.0.0\n-- go.mod --\nmodule example.com/top\n\ngo 1.21\n\nrequire example.com/deep v1.0.0\n-- a.go --\npackage top\n")
 	deep := s.Add("example.com/deep@v1.0.0\n-- go.mod --\nmodule example.com/deep\n\ngo 1.21\n-- a.go --\npackage deep\n")
 	s.Upstream.Stall(deep, artifact.Mod, -1)
@@ -56,7 +56,7 @@ func TestOneNameForAllNodes(t *testing.T) {
 		// command treats it as another mirror.
 		done <- s.DownloadAt(hosts, filepath.Join(s.Dir, "during"), name+"|"+name+"/", gomod, "")
 	}()
-	s.Await("request for the second go.mod, after the lookup of the first", func() bool { n, _ := countAsked(s.Upstream, "deep/@v/v1.0.0.mod"); return n > 0 },
+	s.WaitFor("request for the second go.mod, after the lookup of the first", func() bool { n, _ := countAsked(s.Upstream, "deep/@v/v1.0.0.mod"); return n > 0 },
 		func() string { _, paths := countAsked(s.Upstream, ""); return strings.Join(paths, "\n") })
 	refuse()
 	first.Kill()
@@ -97,6 +97,6 @@ func forward(t *testing.T, from, to string) (refuse func()) {
 	}()
 	return func() {
 		_ = ln.Close()
-		harness.Soon(t, "a closed port", func() bool { return !harness.Listens(ln.Addr().(*net.TCPAddr).Port) })
+		harness.WaitFor(t, "a closed port", func() bool { return !harness.Listens(ln.Addr().(*net.TCPAddr).Port) })
 	}
 }

@@ -31,8 +31,8 @@ func main() {}
 package pkg
 `)
 	}
-	s.Run()
-	s.Voters(3)
+	s.StartNodes()
+	s.WaitVoters(3)
 	commands := [][]string{
 		{"go", "install", "example.com/tool/cmd/x@v1.0.0"},
 		{"go", "install", "example.com/tool/cmd/x@latest"},
@@ -62,10 +62,10 @@ package pkg
 		}
 	}
 	client(s.Nodes[0])
-	s.AllSame()
+	s.WaitInSync()
 	s.Upstream.Down(true)
 	client(s.Nodes[1])
 	s.Nodes[2].Kill()
-	s.Run(s.Nodes[2])
+	s.StartNodes(s.Nodes[2])
 	client(s.Nodes[2])
 }

@@ -63,16 +63,17 @@ func TestImportAndWarmOutlastSingleFaults(t *testing.T) {
 	p := s.Start(moveConfig(s, ", read: anyone")...)
 	goSum := s.Write(s.Dir+"/go.sum", goSumOf(s, all...))
 
-	out := s.Prints(s.Importing(spoilFirstAnswers(t, s.Old.URL()), "--go-sum", goSum, "--jobs", "1"), 0, "2 imported")
+	out := s.WantExit(s.ImportCommand(spoilFirstAnswers(t, s.Old.URL()), "--go-sum", goSum, "--jobs", "1"), 0,
+		"2 imported")
 	wantStored(s, p, all...)
-	out += s.Prints(s.Program(s.Bin, "warm", goSum, "--server", spoilFirstAnswers(t, p.URL), "--jobs", "1"), 0, "2 already stored")
+	out += s.WantExit(s.Command(s.Bin, "warm", goSum, "--server", spoilFirstAnswers(t, p.URL), "--jobs", "1"), 0, "2 already stored")
 
 	nowhere, err := harness.FreeAddress()
 	if err != nil {
 		t.Fatal(err)
 	}
-	out += s.Prints(s.Importing("http://"+nowhere), 1, "connection refused")
-	out += s.Prints(s.Program(s.Bin, "warm", goSum, "--server", nowhere), 1, "see --server")
+	out += s.WantExit(s.ImportCommand("http://"+nowhere), 1, "connection refused")
+	out += s.WantExit(s.Command(s.Bin, "warm", goSum, "--server", nowhere), 1, "see --server")
 	if strings.Contains(out, "waiting") {
 		t.Errorf("a single fault or a wrong address causes a wait:\n%s", out)
 	}
@@ -129,7 +130,7 @@ func TestLongCommandsOutlastARestart(t *testing.T) {
 				s.DB.ServeHTTP(w, r)
 			}))
 
-			cmd := s.Program(s.Bin, append(c.args, "--data-dir", s.Data, "--json")...)
+			cmd := s.Command(s.Bin, append(c.args, "--data-dir", s.Data, "--json")...)
 			stdout, stderr := startUntilWaiting(t, cmd)
 			if !c.interrupt {
 				s.Start("--peer-listen", address)

@@ -102,15 +102,15 @@ func TestOwnSumDBWithRandomRequests(t *testing.T) {
 		all = append(all, add(fmt.Sprint("Random", i)))
 	}
 	s.Source = append(s.Source, s.KeyFlag(), s.PrivateFlag())
-	s.Run()
-	s.Voters(3)
-	s.AwaitSigned(s.Nodes[0].Process, 0)
-	token := strings.TrimSpace(s.Does(s.At(s.Nodes[0], "token", "add", "auditor", "--read", "*")...))
+	s.StartNodes()
+	s.WaitVoters(3)
+	s.WaitSigned(s.Nodes[0].Process, 0)
+	token := strings.TrimSpace(s.MustRun(s.ArgsFor(s.Nodes[0], "token", "add", "auditor", "--read", "*")...))
 	var nodes []*harness.Process
 	for _, n := range s.Nodes {
 		p := harness.CompanyLogin(n.Process, token)
 		p.Client = &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 4 * clients}}
-		s.Becomes(p, companyLookup(all[0]), http.StatusOK)
+		s.WaitStatus(p, companyLookup(all[0]), http.StatusOK)
 		nodes = append(nodes, p)
 	}
 	var g errgroup.Group
@@ -128,10 +128,10 @@ func TestOwnSumDBWithRandomRequests(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, m := range all {
-		s.Want(nodes[0], companyLookup(m), http.StatusOK)
+		s.WantStatus(nodes[0], companyLookup(m), http.StatusOK)
 	}
 	for _, p := range nodes {
-		s.AwaitSigned(p, versions) // each version once
+		s.WaitSigned(p, versions) // each version once
 	}
 	wantBytesOfReference(s, nodes, all)
 }
@@ -141,7 +141,7 @@ func wantBytesOfReference(s *harness.Company, nodes []*harness.Process, all []mo
 	s.T.Helper()
 	log := make([]module.Version, len(all))
 	for _, m := range all {
-		id, _, _, err := tlog.ParseRecord([]byte(s.Want(nodes[0], companyLookup(m), http.StatusOK)))
+		id, _, _, err := tlog.ParseRecord([]byte(s.WantStatus(nodes[0], companyLookup(m), http.StatusOK)))
 		if err != nil {
 			s.T.Fatal(err)
 		}
@@ -169,7 +169,7 @@ func wantBytesOfReference(s *harness.Company, nodes []*harness.Process, all []mo
 		want := httptest.NewRecorder()
 		http.StripPrefix(harness.CompanyDB, xsumdb.NewServer(reference)).ServeHTTP(want, httptest.NewRequest(http.MethodGet, path, nil))
 		for _, p := range nodes {
-			if got := s.Want(p, path, http.StatusOK); got != want.Body.String() {
+			if got := s.WantStatus(p, path, http.StatusOK); got != want.Body.String() {
 				s.T.Fatalf("GET %s = %.300q, want %.300q", path, got, want.Body)
 			}
 		}

@@ -35,8 +35,8 @@ func keyByCommand(t *testing.T, name string, flags ...string) *own.Key {
 	return key
 }
 
-// pageShows waits until a browser gets text at a path, and returns the body.
-func pageShows(t *testing.T, p *harness.Process, path, text string) string {
+// waitHTMLContains waits until a browser gets text at a path, and returns the body.
+func waitHTMLContains(t *testing.T, p *harness.Process, path, text string) string {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, p.URL+path, nil)
 	if err != nil {
@@ -110,30 +110,30 @@ func TestOperatingOwnSumDB(t *testing.T) {
 	}
 	first := keyByCommand(t, "one.example.com")
 	p := s.Start("--own-sumdb-key-file", first.File, "--config", configFileWith(t, "private: [{match: corp.example.com, upstream: 'file://"+t.TempDir()+"'}]"))
-	s.Want(p, "/example.com/stored/@v/v1.0.0.zip", 200)
-	s.Want(p, "/sumdb/one.example.com/lookup/example.com/stored@v1.0.0", 200)
-	s.Want(p, "/sumdb/one.example.com/lookup/example.com/asked@v1.0.0", 200)
+	s.WantStatus(p, "/example.com/stored/@v/v1.0.0.zip", 200)
+	s.WantStatus(p, "/sumdb/one.example.com/lookup/example.com/stored@v1.0.0", 200)
+	s.WantStatus(p, "/sumdb/one.example.com/lookup/example.com/asked@v1.0.0", 200)
 
 	const unset = "go env -u GOPRIVATE GONOPROXY GONOSUMDB"
 	do("status", 0, `^cluster +[A-Z2-7]{26}`, "one.example.com: active, 3 of 3 records signed.* 2 lookups", q("GOSUMDB="+first.Verifier), unset)
-	pageShows(t, p, "/health", "<td>one.example.com")
-	for _, page := range []string{s.Want(p, "/", 200), pageShows(t, p, "/", "GOSUMDB=")} {
+	waitHTMLContains(t, p, "/health", "<td>one.example.com")
+	for _, page := range []string{s.WantStatus(p, "/", 200), waitHTMLContains(t, p, "/", "GOSUMDB=")} {
 		if !strings.Contains(page, "GOSUMDB="+first.Verifier) || !strings.Contains(page, unset) || strings.Contains(page, "GONOSUMDB=") {
 			t.Errorf("wrong set-up:\n%s", page)
 		}
 	}
 	for _, series := range []string{"records 3", `signed_records{name="one.example.com"} 3`, `lookups_total{name="one.example.com"} 2`} {
-		s.Says(p, "/metrics", 200, "modmirror_own_sumdb_"+series)
+		s.WantResponse(p, "/metrics", 200, "modmirror_own_sumdb_"+series)
 	}
 	const proven, reference = "^PROVEN with the key one.example.com", "^  " + harness.DatabaseName + ` \d+ \d+$`
 	do("prove example.com/stored@v1.0.0 --sumdb "+s.DB.Key(), 0, "^PROVEN with the key "+harness.DatabaseName, reference, "^checkpoint", "^SIGNED")
 	do("prove example.com/stored@v1.0.0 --sumdb "+first.Verifier, 0, proven)
 	do("prove example.com/asked@v1.0.0 --sumdb "+first.Verifier, 0, reference, proven)
 	do("prove example.com/asked@v1.0.0 --sumdb "+s.DB.Key(), 1, "NOT PROVEN")
-	s.Want(p, "/prove/corp.example.com/p@v1.0.0", 401)
+	s.WantStatus(p, "/prove/corp.example.com/p@v1.0.0", 401)
 	do("sumdb retire one.example.com --yes", 1, "only active name")
 	do("sumdb retire other.example.com --yes", 1, "never signed")
-	s.End(p)
+	s.MustStop(p)
 	do("prove corp.example.com/p@v1.0.0 --sumdb "+first.Verifier, 0, proven)
 	do("cluster recover --show --json", 0, `"name": "one.example.com"`)
 
@@ -146,13 +146,13 @@ func TestOperatingOwnSumDB(t *testing.T) {
 	server := httptest.NewServer(w)
 	defer server.Close()
 	p = s.Start("--own-sumdb-key-file", first.File+","+second.File, "--own-sumdb-witness", w.Key()+" "+server.URL)
-	s.Want(p, "/sumdb/two.example.com/latest", 200)
+	s.WantStatus(p, "/sumdb/two.example.com/latest", 200)
 	change := "its clients must run: go env -w GOSUMDB=" + second.Verifier
-	pageShows(t, p, "/health", change)
-	pageShows(t, p, "/metrics", `signer_failing{name="one.example.com"} 1`)
+	waitHTMLContains(t, p, "/health", change)
+	waitHTMLContains(t, p, "/metrics", `signer_failing{name="one.example.com"} 1`)
 	do("status", 0, "one.example.com: inherited", "one.example.com: it ended", q(change), q("witness "+w.Key()))
 	do("prove example.com/asked@v1.0.0", 0, "cosigned by 1 of the 1 witnesses", "^SIGNED.*two.example.com")
-	s.Want(p, "/prove/corp.example.com/p@v1.0.0", 404) // the node has no private entry for this module
+	s.WantStatus(p, "/prove/corp.example.com/p@v1.0.0", 404) // the node has no private entry for this module
 	do("sumdb retire one.example.com", 1, "nothing is changed")
 	do("sumdb retire one.example.com --yes", 0, q(second.Verifier), "is retired;")
 	do("sumdb retire one.example.com", 0, "retired already")
@@ -162,13 +162,13 @@ func TestOperatingOwnSumDB(t *testing.T) {
 		t.Fatalf("cannot damage %q", marks)
 	}
 	s.Add("example.com/late@v1.0.0\n-- go.mod --\nmodule example.com/late\n")
-	s.Want(p, "/example.com/late/@v/v1.0.0.zip", 200)
+	s.WantStatus(p, "/example.com/late/@v/v1.0.0.zip", 200)
 	for path, text := range map[string]string{"/status": "is damaged", "/health": "two.example.com is not signed"} {
-		if body := pageShows(t, p, path, text); strings.Contains(body, "sumdb.key") || strings.Contains(body, server.URL) {
+		if body := waitHTMLContains(t, p, path, text); strings.Contains(body, "sumdb.key") || strings.Contains(body, server.URL) {
 			t.Errorf("%s names the key file or the address of a witness:\n%s", path, body)
 		}
 	}
 	do("prove example.com/late@v1.0.0 --sumdb "+s.DB.Key(), 0, "^PROVEN", "has not signed this version")
 	do("sumdb retire two.example.com --yes --force", 0, "No other name is active")
-	pageShows(t, p, "/", "GOSUMDB stays as it is")
+	waitHTMLContains(t, p, "/", "GOSUMDB stays as it is")
 }

@@ -38,17 +38,18 @@ func TestOwnSumDBWithTheGoCommand(t *testing.T) {
 	s.Source = append(s.Source, "--no-look-ahead", s.KeyFlag(),
 		s.PrivateFlag("{match: git.example.test, user: mirror, password-file: "+s.Write("password", gittest.Password)+"}"))
 	runWithTLS(s.PolicySite.Cluster, h.Env())
-	s.AwaitSigned(s.Nodes[0].Process, 0)
-	token, netrc := strings.TrimSpace(s.Does(s.At(s.Nodes[0], "token", "add", "laptop", "--read", "git.example.test")...)), ""
+	s.WaitSigned(s.Nodes[0].Process, 0)
+	token, netrc := strings.TrimSpace(s.MustRun(s.ArgsFor(s.Nodes[0], "token", "add", "laptop", "--read", "git.example.test")...)), ""
 	for _, n := range s.Nodes {
 		netrc += "machine " + n.Listen + " login any password " + token + "\n"
-		s.Becomes(harness.CompanyLogin(n.Process, token), "/"+plans.Path+"/@v/list", http.StatusOK)
+		s.WaitStatus(harness.CompanyLogin(n.Process, token), "/"+plans.Path+"/@v/list", http.StatusOK)
 	}
 	s.Write("netrc", netrc)
 
-	leader := s.Leader()
+	leader := s.WaitLeader()
 	sum := downloadWhileKilling(s, leader, graph, middle)
-	s.Has(sum, plans.Path+" v1.0.0 h1:", tools.Path+" v1.0.0 h1:", s.Record(middle), "example.com/hello v1.0.0 h1:")
+	s.WantContains(sum, plans.Path+" v1.0.0 h1:", tools.Path+" v1.0.0 h1:", s.Record(middle),
+		"example.com/hello v1.0.0 h1:")
 	before := leader.Process
 	s.Launch(leader)
 	leader.URL, leader.Client = before.URL, before.Client
@@ -67,7 +68,7 @@ func TestOwnSumDBWithTheGoCommand(t *testing.T) {
 	usual := []string{"GOSUMDB=" + s.DB.Key(), "GONOSUMDB=git.example.test"}
 	wantSame("the usual set-up", s.Laptop(leader.URL, graph, usual...))
 
-	s.AllSame()
+	s.WaitInSync()
 	h.Stop()
 	s.Upstream.Down(true) // with the public database
 	for _, n := range s.Nodes {
@@ -78,17 +79,17 @@ func TestOwnSumDBWithTheGoCommand(t *testing.T) {
 	// A proxy in front of the mirror changes a private module. Only the own database lets the client notice.
 	front := mirrortest.New()
 	defer front.Close()
-	gomod := s.Want(harness.CompanyLogin(leader.Process, token), harness.ArtifactPath(plans, artifact.Mod), http.StatusOK)
+	gomod := s.WantStatus(harness.CompanyLogin(leader.Process, token), harness.ArtifactPath(plans, artifact.Mod), http.StatusOK)
 	zip := mirrortest.Zip(plans, map[string]string{"go.mod": gomod, "a.go": "package changed\n"})
 	for verifying, mod := range map[string]string{"module": gomod, "go.mod": gomod + "// changed\n"} {
 		front.AddZip(plans, zip, []byte(mod), nil)
 		proxy := front.URL() + "," + leader.URL
-		s.Has(fmt.Sprint(s.Laptop(proxy, graph).Download()), plans.String(), "verifying "+verifying+": checksum mismatch", harness.CompanyName+": h1:", "SECURITY ERROR")
+		s.WantContains(fmt.Sprint(s.Laptop(proxy, graph).Download()), plans.String(), "verifying "+verifying+": checksum mismatch", harness.CompanyName+": h1:", "SECURITY ERROR")
 		if err := s.Laptop(proxy, graph, usual...).Download(); err != nil {
 			t.Errorf("a changed %s with GONOSUMDB: %v", verifying, err)
 		}
 	}
-	if n := s.Asked("git.example.test") + s.Asked(harness.CompanyName); n != 0 {
+	if n := s.UpstreamRequests("git.example.test") + s.UpstreamRequests(harness.CompanyName); n != 0 {
 		t.Errorf("the public upstream got %d requests with a private name", n)
 	}
 }
@@ -133,17 +134,17 @@ func TestOwnSumDBOfStockedCluster(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCompany(t, 3)
 	s.Source = append(s.Source, s.PrivateFlag())
-	s.Run()
-	s.Voters(3)
-	leader := s.Leader()
+	s.StartNodes()
+	s.WaitVoters(3)
+	leader := s.WaitLeader()
 	graph := []module.Version{s.AddPublic("a"), s.AddPrivate("open/a"), s.AddPublic("b"), s.AddPrivate("open/b")}
 	for _, m := range graph {
 		for _, k := range []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip} {
-			s.Becomes(leader.Process, harness.ArtifactPath(m, k), http.StatusOK)
+			s.WaitStatus(leader.Process, harness.ArtifactPath(m, k), http.StatusOK)
 		}
 	}
-	s.Want(leader.Process, harness.CompanyDB+"/supported", http.StatusNotFound)
-	s.AllSame()
+	s.WantStatus(leader.Process, harness.CompanyDB+"/supported", http.StatusNotFound)
+	s.WaitInSync()
 	s.Upstream.Reset()
 	s.Vault.Reset()
 
@@ -151,9 +152,9 @@ func TestOwnSumDBOfStockedCluster(t *testing.T) {
 	signer, lone := followers[0], followers[1]
 	signer.Kill()
 	signer.Extra = []string{s.KeyFlag()}
-	s.Run(signer)
-	s.AwaitSigned(lone.Process, 4)
-	if n := s.Asked("@") + len(s.Vault.Requests()); n != 0 {
+	s.StartNodes(signer)
+	s.WaitSigned(lone.Process, 4)
+	if n := s.UpstreamRequests("@") + len(s.Vault.Requests()); n != 0 {
 		t.Errorf("the held versions caused %d requests to their sources", n)
 	}
 	graph = append(graph, s.AddPublic("c"), s.AddPrivate("open/c"))
@@ -161,15 +162,15 @@ func TestOwnSumDBOfStockedCluster(t *testing.T) {
 		t.Fatalf("new versions through a leader without the key: %v", err)
 	}
 
-	s.AwaitSigned(lone.Process, 7)
-	s.AllSame()
+	s.WaitSigned(lone.Process, 7)
+	s.WaitInSync()
 	s.Upstream.Down(true)
 	s.Vault.Down(true)
 	for _, n := range s.Nodes {
 		n.Kill()
 	}
 	s.Launch(lone)
-	s.Await("answer of the lone node", func() bool {
+	s.WaitFor("answer of the lone node", func() bool {
 		status, _ := harness.HTTPStatus(t.Context(), lone.URL+"/status") // /healthz answers before the data is open
 		return status == http.StatusOK
 	}, lone.Output)
@@ -184,7 +185,7 @@ func TestOwnSumDBBelowOtherURLs(t *testing.T) {
 	s := harness.NewCompany(t, 0)
 	const prefix = "/api/go/all"
 	p := s.Start(s.KeyFlag(), s.PrivateFlag(), "--path-prefix", prefix)
-	s.AwaitSigned(p, 0)
+	s.WaitSigned(p, 0)
 	graph := []module.Version{s.AddPublic("a"), s.AddPrivate("open/a")}
 	for _, path := range []string{prefix, "/cached-only", prefix + "/cached-only/"} {
 		if err := s.Laptop(p.URL+path, graph).Download(); err != nil {
@@ -194,7 +195,7 @@ func TestOwnSumDBBelowOtherURLs(t *testing.T) {
 
 	graph = []module.Version{s.AddPublic("new"), s.AddPrivate("open/new")}
 	for _, m := range graph {
-		s.Want(p, "/cached-only"+companyLookup(m), http.StatusNotFound)
+		s.WantStatus(p, "/cached-only"+companyLookup(m), http.StatusNotFound)
 		if resp, body, err := harness.CompanyGet(t.Context(), p, companyLookup(m), "Disable-Module-Fetch", "true"); err != nil || resp.StatusCode != http.StatusNotFound {
 			t.Errorf("lookup of %s with Disable-Module-Fetch: %v, %s", m, err, body)
 		}
@@ -205,5 +206,5 @@ func TestOwnSumDBBelowOtherURLs(t *testing.T) {
 	if err := s.Laptop(s.Vault.URL()+","+s.Upstream.URL(), graph, "GOSUMDB="+s.Key.Verifier+" "+p.URL+harness.CompanyDB).Download(); err != nil {
 		t.Errorf("other proxies, and GOSUMDB with a URL: %v", err)
 	}
-	s.AwaitSigned(p, 4)
+	s.WaitSigned(p, 4)
 }

@@ -19,21 +19,21 @@ func TestOwnLookupFetchesLittle(t *testing.T) {
 	s := harness.NewCompany(t, 0)
 	public, private := s.AddPublic("a"), s.AddPrivate("open/a")
 	p := s.Start(s.KeyFlag(), s.PrivateFlag())
-	s.AwaitSigned(p, 0)
+	s.WaitSigned(p, 0)
 	for _, m := range []module.Version{public, private} {
-		s.Says(p, companyLookup(m), http.StatusOK, s.Record(m))
+		s.WantResponse(p, companyLookup(m), http.StatusOK, s.Record(m))
 	}
-	s.Want(p, "/cached-only"+harness.ArtifactPath(private, artifact.Zip), http.StatusOK)
-	s.Want(p, "/cached-only"+harness.ArtifactPath(public, artifact.Mod), http.StatusNotFound)
-	s.End(p)
-	if n := s.Asked("/@v/"); n != 0 {
+	s.WantStatus(p, "/cached-only"+harness.ArtifactPath(private, artifact.Zip), http.StatusOK)
+	s.WantStatus(p, "/cached-only"+harness.ArtifactPath(public, artifact.Mod), http.StatusNotFound)
+	s.MustStop(p)
+	if n := s.UpstreamRequests("/@v/"); n != 0 {
 		t.Errorf("the upstream got %d requests for artifacts", n)
 	}
-	s.WantClean()
+	s.WantCleanFsck()
 
 	p = s.Start(s.PrivateFlag(), "--offline")
 	for _, m := range []module.Version{public, private} {
-		s.Says(p, companyLookup(m), http.StatusOK, s.Record(m))
+		s.WantResponse(p, companyLookup(m), http.StatusOK, s.Record(m))
 	}
 }
 
@@ -53,14 +53,14 @@ func TestOwnLookupNeedsPublicProof(t *testing.T) {
 			s := harness.NewCompany(t, 0)
 			s.DB.Lie(lies)
 			p := s.Start(s.KeyFlag(), "--lookup-timeout", "500ms")
-			s.AwaitSigned(p, 0)
+			s.WaitSigned(p, 0)
 			if status, body := s.Get(p, companyLookup(m)); status != http.StatusForbidden && status < http.StatusBadGateway {
 				t.Errorf("lookup: %d %s", status, body)
 			}
-			s.Want(p, harness.CompanyDB+"/tile/8/0/000.p/1", http.StatusNotFound)
+			s.WantStatus(p, harness.CompanyDB+"/tile/8/0/000.p/1", http.StatusNotFound)
 			p.Kill() // a running mirror pauses for seconds after an outage
 			s.DB.Lie(sumdbtest.Lies{})
-			s.Says(s.Start(s.KeyFlag()), companyLookup(m), http.StatusOK, s.Record(m))
+			s.WantResponse(s.Start(s.KeyFlag()), companyLookup(m), http.StatusOK, s.Record(m))
 		})
 	}
 }
@@ -70,12 +70,12 @@ func TestOwnLookupOfAbsentVersion(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCompany(t, 0)
 	p := s.Start(s.KeyFlag(), s.PrivateFlag())
-	s.AwaitSigned(p, 0)
-	s.Want(p, harness.CompanyDB+"/lookup/example.com/hello@v1.9.9", http.StatusNotFound)
-	s.Want(p, harness.CompanyDB+"/lookup/"+harness.CompanyHost+"/open/absent@v1.0.0", http.StatusNotFound)
+	s.WaitSigned(p, 0)
+	s.WantStatus(p, harness.CompanyDB+"/lookup/example.com/hello@v1.9.9", http.StatusNotFound)
+	s.WantStatus(p, harness.CompanyDB+"/lookup/"+harness.CompanyHost+"/open/absent@v1.0.0", http.StatusNotFound)
 	s.Vault.Down(true)
-	s.Want(p, companyLookup(s.AddPrivate("open/a")), http.StatusServiceUnavailable)
-	s.Want(p, harness.CompanyDB+"/tile/8/0/000.p/1", http.StatusNotFound)
+	s.WantStatus(p, companyLookup(s.AddPrivate("open/a")), http.StatusServiceUnavailable)
+	s.WantStatus(p, harness.CompanyDB+"/tile/8/0/000.p/1", http.StatusNotFound)
 }
 
 // The go command also needs the records of versions that it does not build.
@@ -83,23 +83,23 @@ func TestOwnLookupOfRefusedVersion(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCompany(t, 0)
 	p := s.Start(s.KeyFlag(), s.PrivateFlag())
-	s.AwaitSigned(p, 0)
+	s.WaitSigned(p, 0)
 	removed := []module.Version{s.AddPublic("stored"), s.AddPrivate("open/stored"), s.AddPublic("unseen")}
 	for _, m := range removed[:2] {
-		s.Want(p, harness.ArtifactPath(m, artifact.Zip), http.StatusOK)
+		s.WantStatus(p, harness.ArtifactPath(m, artifact.Zip), http.StatusOK)
 	}
 	for _, m := range removed {
-		s.Does("remove", m.String(), "--reason", "has a password", "--data-dir", s.Data)
+		s.MustRun("remove", m.String(), "--reason", "has a password", "--data-dir", s.Data)
 	}
-	s.Does("policy", "apply", "--data-dir", s.Data, s.Write("policy.yaml", `contact: security@example.com
+	s.MustRun("policy", "apply", "--data-dir", s.Data, s.Write("policy.yaml", `contact: security@example.com
 rules:
 - {deny: example.com/denied, reason: unmaintained}
 - {deny: `+harness.CompanyHost+`/open/denied, reason: unmaintained}
 - {hold: example.com/young, for: 7d}
 `))
 	for _, m := range append(removed, s.AddPublic("denied"), s.AddPrivate("open/denied"), s.AddPublic("young")) {
-		s.Says(p, companyLookup(m), http.StatusOK, s.Record(m))
-		s.Becomes(p, harness.ArtifactPath(m, artifact.Zip), http.StatusForbidden)
+		s.WantResponse(p, companyLookup(m), http.StatusOK, s.Record(m))
+		s.WaitStatus(p, harness.ArtifactPath(m, artifact.Zip), http.StatusForbidden)
 	}
 }
 
@@ -108,10 +108,11 @@ func TestPublicLookupNamesOwnSumDB(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCompany(t, 0)
 	p := s.Start(s.KeyFlag(), s.PrivateFlag("refused.example.test"))
-	s.AwaitSigned(p, 0)
+	s.WaitSigned(p, 0)
 	lookup := "/sumdb/" + harness.DatabaseName + "/lookup/"
-	s.Says(p, lookup+harness.CompanyHost+"/a@v1.0.0", http.StatusForbidden, "go env -w GOSUMDB="+s.Key.Verifier+"\n")
-	s.Says(p, lookup+"refused.example.test/a@v1.0.0", http.StatusForbidden, "GOPRIVATE")
+	s.WantResponse(p, lookup+harness.CompanyHost+"/a@v1.0.0", http.StatusForbidden,
+		"go env -w GOSUMDB="+s.Key.Verifier+"\n")
+	s.WantResponse(p, lookup+"refused.example.test/a@v1.0.0", http.StatusForbidden, "GOPRIVATE")
 }
 
 // A release during a loss of the quorum cannot be signed. It must not break a command that has just worked.
@@ -120,10 +121,10 @@ func TestOwnSumDBLatestWithoutQuorum(t *testing.T) {
 	s := harness.NewCompany(t, 3)
 	m := s.AddPublic("tool")
 	s.Source = append(s.Source, s.KeyFlag(), "--list-ttl", "1ms")
-	s.Run(s.Nodes...)
-	s.Voters(3)
-	n := s.Leader()
-	s.AwaitSigned(n.Process, 0)
+	s.StartNodes(s.Nodes...)
+	s.WaitVoters(3)
+	n := s.WaitLeader()
+	s.WaitSigned(n.Process, 0)
 	wantLatest := func() {
 		t.Helper()
 		if err := s.Laptop(n.URL, nil).Run("get "+m.Path+"@latest", m.Version); err != nil {
@@ -138,9 +139,9 @@ func TestOwnSumDBLatestWithoutQuorum(t *testing.T) {
 	}
 	probe := companyLookup(s.AddPublic("probe"))
 	for range 2 { // the first request outlasts the leadership, the second an election
-		s.Want(n.Process, probe, http.StatusServiceUnavailable)
+		s.WantStatus(n.Process, probe, http.StatusServiceUnavailable)
 	}
 	s.Add(m.Path + "@v1.1.0\n-- go.mod --\nmodule " + m.Path + "\n-- a.go --\npackage a\n")
 	wantLatest()
-	s.Says(n.Process, "/example.com/probe/@v/list", http.StatusOK, "v1.0.0")
+	s.WantResponse(n.Process, "/example.com/probe/@v/list", http.StatusOK, "v1.0.0")
 }

@@ -50,10 +50,10 @@ func TestOwnSumDBReadingRights(t *testing.T) {
 	secret, public := s.AddPrivate("secret"), s.AddPublic("a")
 	s.AddPrivate("unseen")
 	p := s.Start(s.KeyFlag(), s.PrivateFlag("refused.example.test"))
-	s.AwaitSigned(p, 0)
-	token := s.Reader("member", harness.CompanyHost)
-	member, auditor := harness.CompanyLogin(p, token), harness.CompanyLogin(p, s.Reader("auditor", "*"))
-	neighbor, stranger := harness.CompanyLogin(p, s.Reader("neighbor", harness.CompanyHost+"/sec")), harness.CompanyLogin(p, "mmt_unknown")
+	s.WaitSigned(p, 0)
+	token := s.AddReadToken("member", harness.CompanyHost)
+	member, auditor := harness.CompanyLogin(p, token), harness.CompanyLogin(p, s.AddReadToken("auditor", "*"))
+	neighbor, stranger := harness.CompanyLogin(p, s.AddReadToken("neighbor", harness.CompanyHost+"/sec")), harness.CompanyLogin(p, "mmt_unknown")
 	const hashes, data = harness.CompanyDB + "/tile/8/0/000.p/2", harness.CompanyDB + "/tile/8/data/000.p/2"
 
 	// Clients with the right come first, and fill the caches.
@@ -61,9 +61,9 @@ func TestOwnSumDBReadingRights(t *testing.T) {
 	wantShared(s, member, harness.CompanyDB+"/lookup/"+harness.CompanyHost+"/absent@v1.0.0", http.StatusNotFound, false)
 	wantShared(s, member, companyLookup(public), http.StatusOK, true)
 	wantShared(s, auditor, data, http.StatusOK, false)
-	s.Says(auditor, data, http.StatusOK, s.Record(secret))
+	s.WantResponse(auditor, data, http.StatusOK, s.Record(secret))
 	wantShared(s, member, data, http.StatusForbidden, false)
-	s.Want(auditor, harness.CompanyDB+"/lookup/refused.example.test/secret@v1.0.0", http.StatusForbidden)
+	s.WantStatus(auditor, harness.CompanyDB+"/lookup/refused.example.test/secret@v1.0.0", http.StatusForbidden)
 	s.Vault.Reset()
 	wantShared(s, stranger, companyLookup(secret), http.StatusUnauthorized, false)
 	wantShared(s, stranger, companyLookup(public), http.StatusOK, true)
@@ -96,7 +96,7 @@ func TestOwnSumDBReadingRights(t *testing.T) {
 	}
 	texts := map[string]string{"the log": p.Output()}
 	for _, path := range []string{"/", "/status", "/metrics", "/index"} {
-		texts[path] = s.Want(p, path, http.StatusOK)
+		texts[path] = s.WantStatus(p, path, http.StatusOK)
 	}
 	for where, text := range texts {
 		for line := range strings.Lines(text) {
@@ -105,8 +105,8 @@ func TestOwnSumDBReadingRights(t *testing.T) {
 			}
 		}
 	}
-	s.Does("token", "revoke", "member", "--data-dir", s.Data)
-	s.Becomes(member, companyLookup(secret), http.StatusUnauthorized)
+	s.MustRun("token", "revoke", "member", "--data-dir", s.Data)
+	s.WaitStatus(member, companyLookup(secret), http.StatusUnauthorized)
 }
 
 // companyOddPaths returns other spellings of a private lookup and of a data tile, and malformed paths.
@@ -139,9 +139,10 @@ func TestOwnSumDBWithoutPrivateEntry(t *testing.T) {
 	s := harness.NewCompany(t, 0)
 	secret := s.AddPrivate("secret")
 	p := s.Start(s.KeyFlag(), s.PrivateFlag())
-	s.AwaitSigned(p, 0)
-	s.Want(harness.CompanyLogin(p, s.Reader("member", harness.CompanyHost)), companyLookup(secret), http.StatusOK)
-	s.End(p)
+	s.WaitSigned(p, 0)
+	s.WantStatus(harness.CompanyLogin(p, s.AddReadToken("member", harness.CompanyHost)), companyLookup(secret),
+		http.StatusOK)
+	s.MustStop(p)
 
 	p = s.Start(s.KeyFlag())
 	for _, path := range []string{companyLookup(secret), "/cached-only" + companyLookup(secret), "/prove/" + secret.String(), harness.CompanyDB + "/tile/8/data/000.p/1"} {
@@ -155,11 +156,11 @@ func TestOwnSumDBWithRequiredLogin(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCompany(t, 0)
 	p := s.Start(s.KeyFlag(), "--require-login")
-	member := harness.CompanyLogin(p, s.Reader("member", harness.CompanyHost))
-	s.AwaitSigned(member, 0)
+	member := harness.CompanyLogin(p, s.AddReadToken("member", harness.CompanyHost))
+	s.WaitSigned(member, 0)
 	for _, path := range []string{"/supported", "/latest", "/checkpoint", "/lookup/example.com/hello@v1.0.0", "/tile/8/0/000.p/1"} {
 		wantShared(s, member, harness.CompanyDB+path, http.StatusOK, false)
 		wantShared(s, p, harness.CompanyDB+path, http.StatusUnauthorized, false)
 	}
-	s.Want(member, harness.CompanyDB+"/tile/8/data/000.p/1", http.StatusForbidden)
+	s.WantStatus(member, harness.CompanyDB+"/tile/8/data/000.p/1", http.StatusForbidden)
 }

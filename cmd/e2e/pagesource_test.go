@@ -22,11 +22,11 @@ import (
 func TestPageOfMirror(t *testing.T) {
 	t.Parallel()
 	s := harness.NewSite(t)
-	s.Load()
+	s.AddTestModules()
 	p := s.Start()
 	wants := func(path string, status int, texts ...string) string {
 		t.Helper()
-		got, body := s.HTML(p, path)
+		got, body := s.GetHTML(p, path)
 		for _, want := range texts {
 			if got != status || !strings.Contains(body, want) {
 				t.Errorf("%s: %d without %q:\n%s", path, got, want, body)
@@ -46,7 +46,7 @@ func TestPageOfMirror(t *testing.T) {
 	stream := s.Browse(ctx, p, "/events")
 	defer stream.Body.Close()
 	zip := "/example.com/hello/@v/v1.0.0.zip"
-	s.Want(p, zip, 200)
+	s.WantStatus(p, zip, 200)
 	lines := bufio.NewScanner(stream.Body)
 	for told := false; !told && lines.Scan(); {
 		told = strings.Contains(lines.Text(), "example.com/hello")
@@ -71,11 +71,11 @@ func TestPageOfMirror(t *testing.T) {
 		}
 	}
 	cancel()
-	s.End(p)
+	s.MustStop(p)
 
 	p = s.Start("--private", "example.com/hello")
 	wants("/modules/example.com/hello", 403, "not served here")
-	if _, body := s.HTML(p, "/search?q=example.com"); strings.Contains(body, "example.com/hello") {
+	if _, body := s.GetHTML(p, "/search?q=example.com"); strings.Contains(body, "example.com/hello") {
 		t.Errorf("a private module is found:\n%s", body)
 	}
 	if strings.Contains(p.Output(), "/modules/") {
@@ -87,18 +87,18 @@ func TestPageOfMirror(t *testing.T) {
 func TestRefusalIsShownWhereItWasAsked(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCluster(t, 3)
-	s.Load()
-	s.Run()
-	s.Voters(3)
+	s.AddTestModules()
+	s.StartNodes()
+	s.WaitVoters(3)
 	for _, n := range s.Nodes {
-		s.Agree(n) // a node owns no fetches while its last status is from the time of the election
+		s.WaitInSyncAt(n) // a node owns no fetches while its last status is from the time of the election
 	}
 	hello := module.Version{Path: "example.com/hello", Version: "v1.0.0"}
 	s.Upstream.Tamper(hello, artifact.Mod, func(b []byte) []byte { return append(b, "// evil\n"...) })
 	elsewhere := 0
 	for _, n := range s.Nodes {
-		s.Says(n.Process, harness.ArtifactPath(hello, artifact.Mod), 403, "checksum mismatch")
-		_, page := s.HTML(n.Process, "/health")
+		s.WantResponse(n.Process, harness.ArtifactPath(hello, artifact.Mod), 403, "checksum mismatch")
+		_, page := s.GetHTML(n.Process, "/health")
 		if !strings.Contains(page, "checksum mismatch") {
 			t.Errorf("%s does not show what it refused:\n%s", n.Name, page)
 		}
@@ -134,7 +134,7 @@ func TestStreamsOfOneAddress(t *testing.T) {
 		if last != c.want {
 			t.Errorf("with %q, one stream more than a quarter is answered with %d, want %d", c.flags, last, c.want)
 		}
-		s.End(p)
+		s.MustStop(p)
 	}
 }
 
@@ -160,11 +160,11 @@ func TestStreamsEndWithDrain(t *testing.T) {
 	if status, body := s.Get(p, "/readyz"); status != 503 || !strings.Contains(body, "draining") { // proves that the drain delay is not over
 		t.Errorf("after the end of the stream: %d %s", status, body)
 	}
-	s.Want(p, "/healthz", 200)
+	s.WantStatus(p, "/healthz", 200)
 	if status, body := s.Get(p, "/events"); status != 503 {
 		t.Errorf("a stream begins while it drains: %d %s", status, body)
 	}
-	if _, body := s.HTML(p, "/"); !strings.Contains(body, "about to stop") {
+	if _, body := s.GetHTML(p, "/"); !strings.Contains(body, "about to stop") {
 		t.Errorf("the page does not say so:\n%s", body)
 	}
 }

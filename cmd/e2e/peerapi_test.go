@@ -19,7 +19,7 @@ import (
 func TestInternalPort(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCluster(t, 1)
-	s.Load()
+	s.AddTestModules()
 	n := s.Nodes[0]
 	n.Extra = []string{"--private", "example.com/secret"}
 	s.LaunchWith(n, ownArgs(s, n, append(n.Extra, "--cluster-token-file", s.Token), "")...)
@@ -86,7 +86,7 @@ func TestInternalPort(t *testing.T) {
 	if _, err := c.Call(ctx, "PUT", "/v1/blob/"+digest+"?size=1", []byte("x")); err == nil || !strings.Contains(err.Error(), "over HTTP/1.1") {
 		t.Errorf("a blob over h2: %v", err)
 	}
-	if asked := s.Asked("@v"); asked != 0 {
+	if asked := s.UpstreamRequests("@v"); asked != 0 {
 		t.Errorf("the upstream was asked %d times: %v", asked, s.Upstream.Requests())
 	}
 	if _, err := s.Download(n.URL, harness.App); err != nil {

@@ -24,8 +24,8 @@ func publishVersion(s harness.PolicySite, version, goMod string) {
 	s.Add("example.com/lib@" + version + "\n-- go.mod --\nmodule example.com/lib\n" + goMod + "\n-- pkg/p.go --\npackage pkg\n")
 }
 
-// goSays runs go get with an empty module cache, in a module that requires a version of the library.
-func goSays(s harness.PolicySite, n *harness.Node, required string, args ...string) string {
+// runGoGet runs go get with an empty module cache, in a module that requires a version of the library.
+func runGoGet(s harness.PolicySite, n *harness.Node, required string, args ...string) string {
 	s.T.Helper()
 	ctx, cancel := context.WithTimeout(s.T.Context(), 2*time.Minute)
 	defer cancel()
@@ -46,80 +46,80 @@ func TestPolicyWithTheGoCommand(t *testing.T) {
 	}
 	publishVersion(s, "v1.3.0", "retract v1.2.0")
 	s.Add("example.com/user@v1.0.0\n-- go.mod --\nmodule example.com/user\nrequire example.com/lib v1.0.1\n-- u.go --\npackage user\n")
-	s.Run()
-	s.Voters(3)
-	a := s.Leader()
+	s.StartNodes()
+	s.WaitVoters(3)
+	a := s.WaitLeader()
 	followers := slices.DeleteFunc(slices.Clone(s.Nodes), func(n *harness.Node) bool { return n == a })
 	b, c := followers[0], followers[1]
-	s.Sees(b, "the newest feature level", func(v cluster.View) bool { return v.Level.Now == catalog.NewestLevel })
-	s.Has(goSays(s, a, "v1.0.1", "."), "succeeded: true")
+	s.WaitView(b, "the newest feature level", func(v cluster.View) bool { return v.Level.Now == catalog.NewestLevel })
+	s.WantContains(runGoGet(s, a, "v1.0.1", "."), "succeeded: true")
 
 	// A second hold keeps v1.3.0 young, however slow the machine is.
 	rules := "contact: security@example.com\nrules:\n- {hold: '*', for: 200ms}\n- {hold: '*', versions: v1.3, for: 7d}\n- advisories: " + filepath.Join(s.Dir, "feed.json") + "\n"
 	file := s.Write("policy.yaml", rules)
-	wantFailure(s.Cluster.Site, "--skip-feed-check", s.At(b, "policy", "apply", file)...)
-	wantFailure(s.Cluster.Site, "wrong.yaml: line 6", s.At(b, "policy", "apply", s.Write("wrong.yaml", rules+"- hold: a.io"))...)
+	wantFailure(s.Cluster.Site, "--skip-feed-check", s.ArgsFor(b, "policy", "apply", file)...)
+	wantFailure(s.Cluster.Site, "wrong.yaml: line 6", s.ArgsFor(b, "policy", "apply", s.Write("wrong.yaml", rules+"- hold: a.io"))...)
 	s.Write("feed.json", `[{"id":"MAL-2030-1","summary":"steals credentials","affected":[{"package":{"ecosystem":"Go","name":"example.com/lib"},"versions":["1.0.1"]}]}]`)
-	out, _, err := s.Modmirror(s.At(b, "policy", "test", file)...)
-	s.Has(fmt.Sprint(out, err), "127.0.0.1", "example.com/lib@v1.0.1", "advisory MAL-2030-1", "exit status 1")
+	out, _, err := s.TryRun(s.ArgsFor(b, "policy", "test", file)...)
+	s.WantContains(fmt.Sprint(out, err), "127.0.0.1", "example.com/lib@v1.0.1", "advisory MAL-2030-1", "exit status 1")
 	applyAs := func(name, right string) []string {
-		return []string{"policy", "apply", file, "--server", b.URL, "--token-file", s.Write(name, s.Does(s.At(b, "token", "add", name, right)...))}
+		return []string{"policy", "apply", file, "--server", b.URL, "--token-file", s.Write(name, s.MustRun(s.ArgsFor(b, "token", "add", name, right)...))}
 	}
 	wantFailure(s.Cluster.Site, "403", applyAs("reader", "--read=*")...)
-	s.Has(s.Does(applyAs("security", "--admin")...), "policy 1 is in force")
-	s.Has(s.Does(s.At(c, "policy", "apply", file)...), "policy 1 is unchanged")
-	s.Has(s.Does(s.At(c, "cluster", "audit")...), "security  policy apply: version 1")
+	s.WantContains(s.MustRun(applyAs("security", "--admin")...), "policy 1 is in force")
+	s.WantContains(s.MustRun(s.ArgsFor(c, "policy", "apply", file)...), "policy 1 is unchanged")
+	s.WantContains(s.MustRun(s.ArgsFor(c, "cluster", "audit")...), "security  policy apply: version 1")
 	for _, n := range s.Nodes {
-		s.Becomes(n.Process, policyLib+"v1.0.1.zip", 403)
-		s.Becomes(n.Process, policyLib+"v1.2.0.info", 200)
+		s.WaitStatus(n.Process, policyLib+"v1.0.1.zip", 403)
+		s.WaitStatus(n.Process, policyLib+"v1.2.0.info", 200)
 	}
 
-	s.Has(goSays(s, b, "v1.0.0", "example.com/lib/pkg@v1.0.1"), "succeeded: false", "rule: advisory MAL-2030-1", "reason: steals credentials", "since: 2",
+	s.WantContains(runGoGet(s, b, "v1.0.0", "example.com/lib/pkg@v1.0.1"), "succeeded: false", "rule: advisory MAL-2030-1", "reason: steals credentials", "since: 2",
 		"newest allowed version: v1.1.0", "contact: security@example.com")
-	s.Has(goSays(s, c, "v1.0.0", "-u"), "v1.0.0 => v1.1.0\n", "succeeded: true")
-	s.Has(goSays(s, a, "v1.1.0", "example.com/user@v1.0.0"), "succeeded: true")
-	s.Has(goSays(s, a, "v1.3.0", "."), "succeeded: false", "rule: hold * for 7d", "allowed from: 2")
-	s.Has(s.Does(s.At(c, "who", "example.com/lib@v1.0.1", "--csv")...), "127.0.0.1")
-	if index := s.Says(a.Process, "/index", 200, "v1.1.0"); strings.Contains(index, "v1.0.1") || strings.Contains(index, "v1.3.0") {
+	s.WantContains(runGoGet(s, c, "v1.0.0", "-u"), "v1.0.0 => v1.1.0\n", "succeeded: true")
+	s.WantContains(runGoGet(s, a, "v1.1.0", "example.com/user@v1.0.0"), "succeeded: true")
+	s.WantContains(runGoGet(s, a, "v1.3.0", "."), "succeeded: false", "rule: hold * for 7d", "allowed from: 2")
+	s.WantContains(s.MustRun(s.ArgsFor(c, "who", "example.com/lib@v1.0.1", "--csv")...), "127.0.0.1")
+	if index := s.WantResponse(a.Process, "/index", 200, "v1.1.0"); strings.Contains(index, "v1.0.1") || strings.Contains(index, "v1.3.0") {
 		t.Errorf("/index names a refused version: %s", index)
 	}
-	for line := range strings.Lines(s.Says(a.Process, "/index?parts=1", 200, "v1.0.1")) {
+	for line := range strings.Lines(s.WantResponse(a.Process, "/index?parts=1", 200, "v1.0.1")) {
 		if strings.Contains(line, "v1.0.1") {
-			s.Has(line, `"Parts":["mod"]`)
+			s.WantContains(line, `"Parts":["mod"]`)
 		}
 	}
 
-	s.End(c.Process)
+	s.MustStop(c.Process)
 	s.Write("policy.yaml", rules+"waivers:\n- {module: example.com/lib, owner: platform, reason: reviewed, until: 2199-01-01}\n")
-	s.Does(s.At(a, "policy", "apply", file)...)
-	s.Has(s.Does(s.At(b, "policy", "show", "1")...)+"end", rules+"end")
-	s.Has(goSays(s, b, "v1.0.0", "-u"), "v1.0.0 => v1.3.0\n", "succeeded: true")
+	s.MustRun(s.ArgsFor(a, "policy", "apply", file)...)
+	s.WantContains(s.MustRun(s.ArgsFor(b, "policy", "show", "1")...)+"end", rules+"end")
+	s.WantContains(runGoGet(s, b, "v1.0.0", "-u"), "v1.0.0 => v1.3.0\n", "succeeded: true")
 
 	// A node that reaches neither its peers nor its feed keeps its current policy. It gets the new
 	// policy when it reaches its peers again.
-	s.End(b.Process)
+	s.MustStop(b.Process)
 	a.Kill()
 	s.Write("feed.json", "")
 	s.Launch(c)
-	s.Await("the client port of the lone node", func() bool {
+	s.WaitFor("the client port of the lone node", func() bool {
 		conn, err := net.Dial("tcp", strings.TrimPrefix(c.URL, "http://"))
 		return err == nil && conn.Close() == nil
 	}, func() string { return "closed" })
-	s.Becomes(c.Process, policyLib+"v1.0.1.zip", 403)
-	s.Says(c.Process, policyLib+"v1.0.1.zip", 403, "(policy 1)")
-	s.Run(b)
-	s.Becomes(c.Process, policyLib+"v1.0.1.zip", 200)
+	s.WaitStatus(c.Process, policyLib+"v1.0.1.zip", 403)
+	s.WantResponse(c.Process, policyLib+"v1.0.1.zip", 403, "(policy 1)")
+	s.StartNodes(b)
+	s.WaitStatus(c.Process, policyLib+"v1.0.1.zip", 200)
 }
 
 func TestRestoreReportsALostPolicy(t *testing.T) {
 	t.Parallel()
 	s := harness.PolicySite{Cluster: harness.NewCluster(t, 1)}
 	s.Nodes[0].Extra = append(s.Nodes[0].Extra, "--bootstrap-expect=1")
-	s.Run()
-	n, backup := s.Leader(), filepath.Join(s.Dir, "backup")
-	s.Sees(n, "the newest feature level", func(v cluster.View) bool { return v.Level.Now == catalog.NewestLevel })
-	s.Does(s.At(n, "backup", backup)...)
-	s.Does(s.At(n, "policy", "apply", s.Write("policy.yaml", "rules: [{deny: example.com}]"))...)
-	s.End(n.Process)
-	s.Has(s.Does(restoreArgs(s.Cluster.Site, backup, n.Dir, "--replace")...), "policy 1 of the replaced mirror is no longer in force")
+	s.StartNodes()
+	n, backup := s.WaitLeader(), filepath.Join(s.Dir, "backup")
+	s.WaitView(n, "the newest feature level", func(v cluster.View) bool { return v.Level.Now == catalog.NewestLevel })
+	s.MustRun(s.ArgsFor(n, "backup", backup)...)
+	s.MustRun(s.ArgsFor(n, "policy", "apply", s.Write("policy.yaml", "rules: [{deny: example.com}]"))...)
+	s.MustStop(n.Process)
+	s.WantContains(s.MustRun(restoreArgs(s.Cluster.Site, backup, n.Dir, "--replace")...), "policy 1 of the replaced mirror is no longer in force")
 }

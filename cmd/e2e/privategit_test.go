@@ -29,7 +29,7 @@ import (
 func TestPrivateModulesFromGit(t *testing.T) {
 	t.Parallel()
 	s, h := harness.NewCluster(t, 3), gittest.New(t)
-	s.Load()
+	s.AddTestModules()
 	release := func(path string) gittest.Commit {
 		return gittest.Commit{Files: map[string]string{"go.mod": "module " + path + "\n", "pkg/a.go": "package pkg\n"}, Tags: []string{"v1.0.0"}}
 	}
@@ -63,7 +63,7 @@ func TestPrivateModulesFromGit(t *testing.T) {
 	runWithTLS(s, h.Env())
 	var token string
 	var err error
-	s.Await("a token", func() bool { // tokens and the cluster's log begin once all nodes have reported their version
+	s.WaitFor("a token", func() bool { // tokens and the cluster's log begin once all nodes have reported their version
 		token, _, err = tokenCommand(s, s.Nodes[0], "add", "laptop", "--read", "git.example.test,ssh.example.test")
 		return err == nil
 	}, func() string { return fmt.Sprint(err) })
@@ -73,9 +73,9 @@ func TestPrivateModulesFromGit(t *testing.T) {
 	}
 	for _, n := range s.Nodes {
 		netrc += "machine " + n.Listen + " login any password " + token + "\n"
-		s.Becomes(withToken(n), "/"+plans+"/@v/v1.0.0.info", http.StatusOK)
+		s.WaitStatus(withToken(n), "/"+plans+"/@v/v1.0.0.info", http.StatusOK)
 	}
-	s.Want(s.Nodes[0].Process, "/"+plans+"/@v/v1.0.0.info", http.StatusUnauthorized)
+	s.WantStatus(s.Nodes[0].Process, "/"+plans+"/@v/v1.0.0.info", http.StatusUnauthorized)
 	s.Client = []string{"GONOSUMDB=git.example.test,ssh.example.test", "GONOPROXY=none", "GOVCS=*:off", "NETRC=" + write("netrc", netrc), "SSL_CERT_FILE=" + filepath.Join(s.Dir, "ca.pem")}
 
 	packages := []string{plans + "/pkg", plans + "/sub", lib + "/pkg@v1.0.0", "example.com/hello@v1.0.0"}
@@ -93,21 +93,21 @@ func TestPrivateModulesFromGit(t *testing.T) {
 
 	commits := strings.Fields(h.Git("team/group/plans", nil, "rev-parse", "v1.0.0", "main"))
 	h.Git("team/group/plans", nil, "tag", "--force", "v1.0.0", "main")
-	s.Await("an alarm with both commits", func() bool {
+	s.WaitFor("an alarm with both commits", func() bool {
 		return slices.ContainsFunc(s.Nodes, func(n *harness.Node) bool {
-			s.Want(withToken(n), "/"+plans+"/@v/list", http.StatusOK)
+			s.WantStatus(withToken(n), "/"+plans+"/@v/list", http.StatusOK)
 			return strings.Contains(n.Output(), "old="+commits[0]+" new="+commits[1])
 		})
 	}, s.Nodes[0].Output)
 
-	s.AllSame()
+	s.WaitInSync()
 	h.Stop()
 	s.Nodes[0].Kill()
 	if again, err := s.Download(s.Nodes[1].URL, gomod); err != nil || again != sum {
 		t.Errorf("without the git servers: %v\n%s\nwant\n%s", err, again, sum)
 	}
 	goGet(s, s.Nodes[2], packages...)
-	if n := s.Asked("git.example.test") + s.Asked("ssh.example.test"); n != 0 {
+	if n := s.UpstreamRequests("git.example.test") + s.UpstreamRequests("ssh.example.test"); n != 0 {
 		t.Errorf("the public upstream was asked %d times about private modules", n)
 	}
 }
@@ -128,7 +128,7 @@ func runWithTLS(s *harness.Cluster, env []string) {
 			s.T.Fatal(err)
 		}
 	}
-	s.Voters(len(s.Nodes))
+	s.WaitVoters(len(s.Nodes))
 }
 
 // goGet runs go get in a new module with an empty cache, and returns its go.mod.

@@ -18,7 +18,7 @@ import (
 func TestPrivateModulesOfCluster(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCluster(t, 3)
-	s.Load()
+	s.AddTestModules()
 	proxy, tree := mirrortest.New(), mirrortest.New()
 	defer proxy.Close()
 	defer tree.Close()
@@ -46,12 +46,12 @@ func TestPrivateModulesOfCluster(t *testing.T) {
 	}
 	s.Source = append(s.Source, "--config", filepath.Join(s.Dir, "modmirror.yaml"))
 	s.Client = []string{"GONOSUMDB=corp.example.com", "GONOPROXY=none"}
-	s.Run()
-	s.Voters(3)
+	s.StartNodes()
+	s.WaitVoters(3)
 
 	const app = "module app\n\ngo 1.21\n\nrequire corp.example.com/Plans v1.0.0\n"
 	first := s.Nodes[0]
-	s.Becomes(first.Process, "/corp.example.com/!plans/@v/v1.0.0.info", http.StatusOK) // the cluster's log begins once all nodes know it
+	s.WaitStatus(first.Process, "/corp.example.com/!plans/@v/v1.0.0.info", http.StatusOK) // the cluster's log begins once all nodes know it
 	sum, err := s.Download(first.URL, app)
 	if err != nil {
 		t.Fatal(err)
@@ -62,7 +62,7 @@ func TestPrivateModulesOfCluster(t *testing.T) {
 		}
 	}
 	s.Upstream.Down(true) // a private module needs neither the public upstream nor the checksum database
-	s.Want(s.Nodes[1].Process, "/corp.example.com/local/lib/@v/v1.3.0.zip", http.StatusOK)
+	s.WantStatus(s.Nodes[1].Process, "/corp.example.com/local/lib/@v/v1.3.0.zip", http.StatusOK)
 	behind.Close()
 	if err := os.RemoveAll(dir); err != nil {
 		t.Fatal(err)
@@ -73,10 +73,10 @@ func TestPrivateModulesOfCluster(t *testing.T) {
 			t.Errorf("through %s: %v\n%s\nwant\n%s", n.Name, err, again, sum)
 		}
 	}
-	if st := s.Says(s.Nodes[1].Process, "/status", http.StatusOK, `"corp.example.com/local"`); strings.Contains(st, s.Dir+"/token") {
+	if st := s.WantResponse(s.Nodes[1].Process, "/status", http.StatusOK, `"corp.example.com/local"`); strings.Contains(st, s.Dir+"/token") {
 		t.Errorf("the status names the file of the credential: %s", st)
 	}
-	if n := s.Asked("corp.example.com"); n != 0 {
+	if n := s.UpstreamRequests("corp.example.com"); n != 0 {
 		t.Errorf("the public upstream was asked %d times about private modules", n)
 	}
 	for _, n := range s.Nodes {

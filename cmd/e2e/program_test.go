@@ -25,13 +25,13 @@ func TestProgramForLaptops(t *testing.T) {
 	}
 	p := s.Start("--require-login", "--program-dir", dir, "--path-prefix", "/go")
 
-	s.Says(p, "/v1/program/", http.StatusOK, "\nmodmirror_windows_amd64.exe\n")
-	s.Says(p, "/v1/program/modmirror_windows_amd64.exe", http.StatusOK, "MZ")
-	s.Says(p, "/v1/program/modmirror_Darwin_arm64", http.StatusNotFound, "--program-dir")
-	s.Says(p, "/v1/program/modmirror_Darwin_x86_64", http.StatusServiceUnavailable, "empty")
-	s.Want(p, "/v1/program/token", http.StatusNotFound)
+	s.WantResponse(p, "/v1/program/", http.StatusOK, "\nmodmirror_windows_amd64.exe\n")
+	s.WantResponse(p, "/v1/program/modmirror_windows_amd64.exe", http.StatusOK, "MZ")
+	s.WantResponse(p, "/v1/program/modmirror_Darwin_arm64", http.StatusNotFound, "--program-dir")
+	s.WantResponse(p, "/v1/program/modmirror_Darwin_x86_64", http.StatusServiceUnavailable, "empty")
+	s.WantStatus(p, "/v1/program/token", http.StatusNotFound)
 
-	token := strings.TrimSpace(s.Does("token", "add", "laptop", "--read", "example.com", "--data-dir", s.Data))
+	token := strings.TrimSpace(s.MustRun("token", "add", "laptop", "--read", "example.com", "--data-dir", s.Data))
 	resp, err := http.Get(strings.Replace(p.URL, "//", "//laptop:"+token+"@", 1) + "/go/account")
 	if err != nil {
 		t.Fatal(err)
@@ -55,5 +55,5 @@ func TestProgramForLaptops(t *testing.T) {
 	if err := os.RemoveAll(dir); err != nil {
 		t.Fatal(err)
 	}
-	s.Says(p, "/v1/program/modmirror_windows_amd64.exe", http.StatusServiceUnavailable, "--program-dir")
+	s.WantResponse(p, "/v1/program/modmirror_windows_amd64.exe", http.StatusServiceUnavailable, "--program-dir")
 }

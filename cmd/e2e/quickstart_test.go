@@ -61,13 +61,13 @@ func pasteInShell(s *harness.Cluster, commands string) (string, error) {
 func TestQuickStart(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCluster(t, 0)
-	s.Load()
+	s.AddTestModules()
 	if out, err := pasteInShell(s, "GOSUMDB=off GOPROXY="+s.Upstream.URL()+" go mod download"); err != nil {
 		t.Fatalf("warm the module cache: %v\n%s", err, out)
 	}
 
 	p := s.Start()
-	s.Await("greeting", func() bool { return strings.Contains(p.Output(), "modmirror is ready at "+p.URL) }, p.Output)
+	s.WaitFor("greeting", func() bool { return strings.Contains(p.Output(), "modmirror is ready at "+p.URL) }, p.Output)
 	commands := lineWith(t, p.Output(), "export GOPROXY=") +
 		lineWith(t, harness.ReadDoc(t, "../README.md"), "go mod download")
 	for range 2 {
@@ -80,10 +80,10 @@ func TestQuickStart(t *testing.T) {
 	s.Upstream.Status("/example.com/hello/sub/", http.StatusNotFound, "not found: fetch timed out")
 	for _, prefix := range []string{"/example.com", "/example.com/hello/sub"} {
 		for _, probe := range []string{"/@v/list", "/@latest", "/@v/v1.0.0.info"} {
-			s.Want(p, prefix+probe, http.StatusNotFound)
+			s.WantStatus(p, prefix+probe, http.StatusNotFound)
 		}
 	}
-	s.End(p)
+	s.MustStop(p)
 
 	wantQuietLog(t, p.Output())
 	const stored = "msg=stored module=example.com/hello version=v1.0.0 size="
@@ -95,12 +95,12 @@ func TestQuickStart(t *testing.T) {
 func TestJSONLogHasNoGreeting(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCluster(t, 0)
-	s.Load()
+	s.AddTestModules()
 	p := s.Start("--log-format=json")
 	if _, err := s.Download(p.URL, harness.App); err != nil {
 		t.Fatal(err)
 	}
-	s.End(p)
+	s.MustStop(p)
 
 	for line := range strings.Lines(p.Output()) {
 		if !json.Valid([]byte(line)) {

@@ -50,7 +50,7 @@ func (m ruledModules) fetch(reader *harness.Process) {
 	m.company.T.Helper()
 	for _, mv := range []module.Version{m.public, m.private, m.denied, m.removed} {
 		for _, kind := range []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip} {
-			m.company.Want(reader, harness.ArtifactPath(mv, kind), http.StatusOK)
+			m.company.WantStatus(reader, harness.ArtifactPath(mv, kind), http.StatusOK)
 		}
 	}
 }
@@ -59,8 +59,8 @@ func (m ruledModules) fetch(reader *harness.Process) {
 func (m ruledModules) refuse(s *harness.Site) {
 	s.T.Helper()
 	policy := m.company.Write("policy.yaml", "rules: [{deny: "+m.denied.Path+", reason: suspicion}]")
-	s.Does("policy", "apply", policy, "--data-dir", s.Data)
-	s.Does("remove", m.removed.String(), "--reason", "licence", "--data-dir", s.Data)
+	s.MustRun("policy", "apply", policy, "--data-dir", s.Data)
+	s.MustRun("remove", m.removed.String(), "--reason", "licence", "--data-dir", s.Data)
 }
 
 // check verifies that p serves the allowed versions, and refuses the others with their reasons.
@@ -69,12 +69,14 @@ func (m ruledModules) check(p *harness.Process, token string) {
 	s.T.Helper()
 	reader := harness.CompanyLogin(p, token)
 	for _, kind := range []artifact.Kind{artifact.Mod, artifact.Zip} {
-		s.Says(p, harness.ArtifactPath(m.public, kind), http.StatusOK, string(s.Upstream.Artifact(m.public, kind)))
-		s.Says(reader, harness.ArtifactPath(m.private, kind), http.StatusOK, string(s.Vault.Artifact(m.private, kind)))
+		s.WantResponse(p, harness.ArtifactPath(m.public, kind), http.StatusOK,
+			string(s.Upstream.Artifact(m.public, kind)))
+		s.WantResponse(reader, harness.ArtifactPath(m.private, kind), http.StatusOK,
+			string(s.Vault.Artifact(m.private, kind)))
 	}
-	s.Says(p, lookupPath(m.public), http.StatusOK, s.Record(m.public))
+	s.WantResponse(p, lookupPath(m.public), http.StatusOK, s.Record(m.public))
 
-	s.Want(p, zipAt(m.private), http.StatusUnauthorized)
-	s.Says(p, zipAt(m.denied), http.StatusForbidden, "suspicion")
-	s.Says(p, zipAt(m.removed), http.StatusForbidden, "licence")
+	s.WantStatus(p, zipAt(m.private), http.StatusUnauthorized)
+	s.WantResponse(p, zipAt(m.denied), http.StatusForbidden, "suspicion")
+	s.WantResponse(p, zipAt(m.removed), http.StatusForbidden, "licence")
 }

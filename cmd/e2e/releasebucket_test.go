@@ -30,12 +30,12 @@ func newReleaseBucket(t *testing.T, commit string) *releaseBucket {
 	b.serve = append([]string{s.KeyFlag(), s.PrivateFlag(), "--bucket", "s3://test", "--own-sumdb-bucket"}, b.reach...)
 
 	p := old.Start(b.serve...)
-	s.Signed(p) // so the feature level has risen
-	b.token = strings.TrimSpace(old.Does("token", "add", "ci", "--read", harness.CompanyHost, "--data-dir", s.Data))
+	s.WaitTreeSize(p) // so the feature level has risen
+	b.token = strings.TrimSpace(old.MustRun("token", "add", "ci", "--read", harness.CompanyHost, "--data-dir", s.Data))
 	b.modules.fetch(harness.CompanyLogin(p, b.token))
-	s.AwaitSigned(p, 4)
+	s.WaitSigned(p, 4)
 	b.modules.refuse(old)
-	b.End(p) // it writes its last changes to the bucket
+	b.MustStop(p) // it writes its last changes to the bucket
 	return b
 }
 
@@ -43,7 +43,7 @@ func newReleaseBucket(t *testing.T, commit string) *releaseBucket {
 func (b *releaseBucket) restore() *harness.Process {
 	b.T.Helper()
 	b.Data = filepath.Join(b.Dir, "restored")
-	b.Does(append([]string{"restore", "s3://test", "--sumdb", b.DB.Key(), "--data-dir", b.Data}, b.reach...)...)
+	b.MustRun(append([]string{"restore", "s3://test", "--sumdb", b.DB.Key(), "--data-dir", b.Data}, b.reach...)...)
 
 	b.Upstream.Close()
 	return b.Start(b.serve...)
@@ -52,9 +52,9 @@ func (b *releaseBucket) restore() *harness.Process {
 // checkOwnSumDB verifies that the own checksum database of p has its records, and signs new ones.
 func (b *releaseBucket) checkOwnSumDB(p *harness.Process, records int64) {
 	b.T.Helper()
-	b.AwaitSigned(p, records)
+	b.WaitSigned(p, records)
 	private := b.modules.private
-	b.Says(harness.CompanyLogin(p, b.token), companyLookup(private), http.StatusOK, b.Record(private))
+	b.WantResponse(harness.CompanyLogin(p, b.token), companyLookup(private), http.StatusOK, b.Record(private))
 	if err := b.Laptop(p.URL, nil).Run("mod download "+b.AddPrivate("open/fresh").String(), ""); err != nil {
 		b.T.Error(err)
 	}
@@ -84,13 +84,13 @@ func testBucketOfRelease(t *testing.T, commit string) {
 		b := newReleaseBucket(t, commit)
 
 		p, later := b.Start(b.serve...), b.AddPublic("later")
-		zip := b.Want(p, zipAt(later), http.StatusOK)
-		b.AwaitSigned(p, 5)
-		b.End(p)
+		zip := b.WantStatus(p, zipAt(later), http.StatusOK)
+		b.WaitSigned(p, 5)
+		b.MustStop(p)
 
 		p = b.restore()
 		b.modules.check(p, b.token)
-		b.Says(p, zipAt(later), http.StatusOK, zip)
+		b.WantResponse(p, zipAt(later), http.StatusOK, zip)
 		b.checkOwnSumDB(p, 5)
 	})
 }

@@ -32,11 +32,11 @@ func testBundlesOfRelease(t *testing.T, commit string) {
 	}
 
 	outer := old.Start(entries)
-	token := strings.TrimSpace(old.Does("token", "add", "ci", "--read", harness.CompanyHost, "--data-dir", g.Data))
+	token := strings.TrimSpace(old.MustRun("token", "add", "ci", "--read", harness.CompanyHost, "--data-dir", g.Data))
 	modules.fetch(harness.CompanyLogin(outer, token))
 	modules.refuse(old)
-	g.Write("exporter.key", old.Does("signing-key", "--data-dir", g.Data))
-	old.Does("export", "first.tar", modules.public.String(), modules.private.String(),
+	g.Write("exporter.key", old.MustRun("signing-key", "--data-dir", g.Data))
+	old.MustRun("export", "first.tar", modules.public.String(), modules.private.String(),
 		"--with-private", harness.CompanyHost, "--with-rules", "--data-dir", g.Data)
 
 	addLarge := func(name string) string {
@@ -44,25 +44,26 @@ func testBundlesOfRelease(t *testing.T, commit string) {
 		rand.Read(noise)
 		return g.Add(fmt.Sprintf("%s-- data --\n%x\n", harness.CompanyArchive("example.com/"+name), noise)).String()
 	}
-	old.Does("export", "next.tar.age", addLarge("one"), addLarge("two"), "--since", "first.tar",
+	old.MustRun("export", "next.tar.age", addLarge("one"), addLarge("two"), "--since", "first.tar",
 		"--split=150KB", "--recipient", identity.Recipient().String(), "--data-dir", g.Data)
 	parts, err := filepath.Glob(g.file("next-?of2.tar.age"))
 	if err != nil || len(parts) != 2 {
 		t.Fatalf("the parts: %q, %v", parts, err)
 	}
-	g.End(outer)
+	g.MustStop(outer)
 
 	// Without the exporter's key, only the public version can be verified.
-	inner, load := g.inner("inner", entries)
-	g.Has(load(1, g.file("first.tar")), "1 imported", "unsigned   "+modules.private.String())
+	inner, importBundle := g.startOffline("inner", entries)
+	g.WantContains(importBundle(exitFailure, g.file("first.tar")), "1 imported", "unsigned   "+modules.private.String())
 
-	g.Has(load(0, g.file("first.tar"), g.keyFlag()), "private: 1", "rules: adopted")
-	token = g.Does("token", "add", "ci", "--read", harness.CompanyHost, "--data-dir", g.file("inner"))
+	g.WantContains(importBundle(exitOK, g.file("first.tar"), g.keyFlag()), "private: 1", "rules: adopted")
+	token = g.MustRun("token", "add", "ci", "--read", harness.CompanyHost, "--data-dir", g.file("inner"))
 	modules.check(inner, strings.TrimSpace(token))
-	g.Want(inner, harness.ArtifactPath(modules.public, artifact.Info), http.StatusOK)
-	g.Says(inner, "/"+modules.public.Path+"/@v/list", http.StatusOK, modules.public.Version)
+	g.WantStatus(inner, harness.ArtifactPath(modules.public, artifact.Info), http.StatusOK)
+	g.WantResponse(inner, "/"+modules.public.Path+"/@v/list", http.StatusOK, modules.public.Version)
 
-	g.Has(load(0, append(parts, g.keyFlag(), "--identity", g.Write("identity", identity.String()))...), "2 imported")
+	g.WantContains(importBundle(exitOK, append(parts, g.keyFlag(),
+		"--identity", g.Write("identity", identity.String()))...), "2 imported")
 	const gomod = "module app\nrequire example.com/one v1.0.0\nrequire example.com/two v1.0.0\n"
 	if _, err := g.Download(inner.URL, gomod); err != nil {
 		t.Error(err)

@@ -17,11 +17,11 @@ import (
 func newOfficeOf(t *testing.T, bin string) *branchOffice {
 	t.Helper()
 	o := newBranchOffice(t, harness.CompanyHost)
-	o.End(o.centre)
+	o.MustStop(o.centre)
 
 	o.Bin, o.Data = bin, filepath.Join(o.Dir, "centre")
 	o.startCentre(o.KeyFlag())
-	o.Signed(o.centre)
+	o.WaitTreeSize(o.centre)
 	o.newToken("office", harness.CompanyHost)
 	return o
 }
@@ -34,12 +34,12 @@ func (o *branchOffice) startEdgeOf(bin string) *harness.Process {
 	return o.startEdge()
 }
 
-// awaitLedger waits until the centre's ledger has a token's download of a version at the edge.
-func (o *branchOffice) awaitLedger(version, token string) {
+// waitLedger waits until the centre's ledger has a token's download of a version at the edge.
+func (o *branchOffice) waitLedger(version, token string) {
 	o.T.Helper()
 	var out string
-	o.Await("ledger row at the centre", func() bool {
-		out, _ = o.Site.Command("who", version, "--data-dir", o.Data)
+	o.WaitFor("ledger row at the centre", func() bool {
+		out, _ = o.Site.RunWithExitCode("who", version, "--data-dir", o.Data)
 		return harness.HasLine(out, token, "office")
 	}, func() string { return out })
 }
@@ -62,30 +62,31 @@ func testEdgeDirectoryOfRelease(t *testing.T, commit string) {
 	old, current := releaseBinaries(t, commit)
 	o := newOfficeOf(t, old)
 	modules := addRuledModules(o.Company)
-	token, unsent := o.Reader("builder", harness.CompanyHost), o.Reader("latecomer", harness.CompanyHost)
+	token, unsent := o.AddReadToken("builder", harness.CompanyHost), o.AddReadToken("latecomer", harness.CompanyHost)
 
 	edge := o.startEdgeOf(old)
 	modules.fetch(harness.CompanyLogin(edge, token))
-	o.Want(harness.CompanyLogin(edge, token), companyLookup(modules.private), http.StatusOK)
-	o.Want(harness.CompanyLogin(edge, unsent), modAt(modules.private), http.StatusOK)
+	o.WantStatus(harness.CompanyLogin(edge, token), companyLookup(modules.private), http.StatusOK)
+	o.WantStatus(harness.CompanyLogin(edge, unsent), modAt(modules.private), http.StatusOK)
 	modules.refuse(o.Site)
-	o.Becomes(edge, zipAt(modules.removed), http.StatusForbidden)
+	o.WaitStatus(edge, zipAt(modules.removed), http.StatusForbidden)
 	// The third release loses rules that are only in memory when it stops.
-	o.Await("removal in the edge's catalog", func() bool {
+	o.WaitFor("removal in the edge's catalog", func() bool {
 		return strings.Contains(harness.ReadFile(t, filepath.Join(o.dir, catalog.Name)), "licence")
 	}, edge.Output)
 	o.cut()
-	o.Want(harness.CompanyLogin(edge, unsent), zipAt(modules.public), http.StatusOK)
-	o.End(edge)
+	o.WantStatus(harness.CompanyLogin(edge, unsent), zipAt(modules.public), http.StatusOK)
+	o.MustStop(edge)
 
 	edge = o.startEdgeOf(current)
 	modules.check(edge, token)
-	o.Says(harness.CompanyLogin(edge, token), companyLookup(modules.private), http.StatusOK, o.Record(modules.private))
+	o.WantResponse(harness.CompanyLogin(edge, token), companyLookup(modules.private), http.StatusOK,
+		o.Record(modules.private))
 
 	o.connect()
-	o.Becomes(edge, "/readyz?writes", http.StatusOK)
-	o.End(edge) // it sends its ledger when it stops
-	o.awaitLedger(modules.public.String(), "latecomer")
+	o.WaitStatus(edge, "/readyz?writes", http.StatusOK)
+	o.MustStop(edge) // it sends its ledger when it stops
+	o.waitLedger(modules.public.String(), "latecomer")
 }
 
 // Edges and centres may be upgraded in any order. Rights, rules and the ledger cross the link.
@@ -104,23 +105,24 @@ func testEdgeLinkWithRelease(t *testing.T, commit string) {
 			t.Parallel()
 			o := newOfficeOf(t, tt.centre)
 			modules := addRuledModules(o.Company)
-			token, stranger := o.Reader("builder", harness.CompanyHost), o.Reader("stranger", "other.example")
+			token := o.AddReadToken("builder", harness.CompanyHost)
+			stranger := o.AddReadToken("stranger", "other.example")
 			edge := o.startEdgeOf(tt.edge)
 			reader := harness.CompanyLogin(edge, token)
 
 			modules.fetch(reader)
-			o.Want(harness.CompanyLogin(edge, stranger), zipAt(modules.private), http.StatusForbidden)
-			o.Says(reader, companyLookup(modules.private), http.StatusOK, o.Record(modules.private))
+			o.WantStatus(harness.CompanyLogin(edge, stranger), zipAt(modules.private), http.StatusForbidden)
+			o.WantResponse(reader, companyLookup(modules.private), http.StatusOK, o.Record(modules.private))
 
 			modules.refuse(o.Site)
-			o.Becomes(edge, zipAt(modules.removed), http.StatusForbidden)
+			o.WaitStatus(edge, zipAt(modules.removed), http.StatusForbidden)
 			modules.check(edge, token)
 
-			o.atCentre("token", "revoke", "builder")
-			o.Becomes(reader, zipAt(modules.private), http.StatusUnauthorized)
+			o.runAtCentre("token", "revoke", "builder")
+			o.WaitStatus(reader, zipAt(modules.private), http.StatusUnauthorized)
 
-			o.End(edge) // it sends its ledger when it stops
-			o.awaitLedger(modules.private.String(), "builder")
+			o.MustStop(edge) // it sends its ledger when it stops
+			o.waitLedger(modules.private.String(), "builder")
 		})
 	}
 }

@@ -23,7 +23,7 @@ func testImportWithRelease(t *testing.T, commit string) {
 		}
 
 		p := node.Start()
-		s.Prints(s.Program(command.Bin, "import", "store", "--data-dir", s.Data), 0, "40 imported")
+		s.WantExit(s.Command(command.Bin, "import", "store", "--data-dir", s.Data), 0, "40 imported")
 		wantStored(s, p, all...)
 	}
 }

@@ -30,8 +30,8 @@ func testLoginOfRelease(t *testing.T, commit string) {
 	s := harness.NewCompany(t, 0)
 	old := releaseSite(t, s.Site, commit)
 	p := s.Start(s.KeyFlag(), s.PrivateFlag())
-	s.Signed(p)
-	pasted := s.Reader("dev", harness.CompanyHost)
+	s.WaitTreeSize(p)
+	pasted := s.AddReadToken("dev", harness.CompanyHost)
 
 	// The go command sends tokens over HTTPS only.
 	target, _ := url.Parse(p.URL)
@@ -70,16 +70,16 @@ func testLoginOfRelease(t *testing.T, commit string) {
 	before := harness.ReadFile(t, settings)
 	install(old.Bin)
 	s.ApproveLogin(command(modmirror, "login", front.URL, "--no-browser"), p, pasted)
-	s.Has(harness.ReadFile(t, settings), "GOAUTH="+modmirror+" goauth", "GOPROXY="+front.URL)
+	s.WantContains(harness.ReadFile(t, settings), "GOAUTH="+modmirror+" goauth", "GOPROXY="+front.URL)
 
 	install(s.Bin)
 	run("go", "mod", "download", s.AddPrivate("plans").String())
-	s.Has(run(modmirror, "whoami"), front.URL, harness.CompanyHost)
+	s.WantContains(run(modmirror, "whoami"), front.URL, harness.CompanyHost)
 
 	logins := filepath.Join(s.Dir, ".config", "modmirror", "logins.json")
-	personalTokens := func() string { return s.Does("token", "list", "--kind", "personal", "--data-dir", s.Data) }
-	s.Has(harness.ReadFile(t, logins), front.URL)
-	s.Has(personalTokens(), "dev")
+	personalTokens := func() string { return s.MustRun("token", "list", "--kind", "personal", "--data-dir", s.Data) }
+	s.WantContains(harness.ReadFile(t, logins), front.URL)
+	s.WantContains(personalTokens(), "dev")
 
 	run(modmirror, "logout")
 	if after := harness.ReadFile(t, settings); after != before {

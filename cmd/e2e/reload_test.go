@@ -43,11 +43,11 @@ func startReloading(t *testing.T) *reloading {
 func (s *reloading) reload(text string, code int, parts ...string) {
 	s.T.Helper()
 	s.Write("modmirror.yaml", text+"\n")
-	out, got := s.Site.Command("reload", "--data-dir", s.Data)
+	out, got := s.Site.RunWithExitCode("reload", "--data-dir", s.Data)
 	if got != code {
 		s.T.Fatalf("reload exits with %d, want %d:\n%s", got, code, out)
 	}
-	s.Has(out, parts...)
+	s.WantContains(out, parts...)
 }
 
 func (s *reloading) vault(more string) string {
@@ -59,15 +59,15 @@ func TestReloadOfPrivateEntries(t *testing.T) {
 	s := startReloading(t)
 	zip := harness.ArtifactPath(s.AddPrivate("app"), artifact.Zip)
 	list := "/" + harness.CompanyHost + "/app/@v/list"
-	s.Want(s.p, list, 404)
-	asked := s.Asked(harness.CompanyHost)
+	s.WantStatus(s.p, list, 404)
+	asked := s.UpstreamRequests(harness.CompanyHost)
 
 	s.reload(s.vault(", read: anyone"), 0, "applied: private")
-	s.Says(s.p, list, 200, "v1.0.0")
-	s.Want(s.p, zip, 200)
-	s.Want(s.p, zip, 200) // from memory
-	s.Says(s.p, "/search?q=app", 200, harness.CompanyHost+"/app")
-	reader := harness.CompanyLogin(s.p, s.Reader("ci", harness.CompanyHost))
+	s.WantResponse(s.p, list, 200, "v1.0.0")
+	s.WantStatus(s.p, zip, 200)
+	s.WantStatus(s.p, zip, 200) // from memory
+	s.WantResponse(s.p, "/search?q=app", 200, harness.CompanyHost+"/app")
+	reader := harness.CompanyLogin(s.p, s.AddReadToken("ci", harness.CompanyHost))
 
 	// A download that waits for the old source finishes.
 	slow := s.AddPrivate("slow")
@@ -88,9 +88,9 @@ func TestReloadOfPrivateEntries(t *testing.T) {
 	if err := <-done; err != "<nil>" {
 		t.Errorf("the download during the reload: %s", err)
 	}
-	s.Want(s.p, zip, 401)
-	s.Want(reader, zip, 200)
-	if page := s.Want(s.p, "/search?q=app", 200); strings.Contains(page, harness.CompanyHost+"/app") {
+	s.WantStatus(s.p, zip, 401)
+	s.WantStatus(reader, zip, 200)
+	if page := s.WantStatus(s.p, "/search?q=app", 200); strings.Contains(page, harness.CompanyHost+"/app") {
 		t.Error("the search shows the module to a client without a login")
 	}
 
@@ -101,24 +101,24 @@ func TestReloadOfPrivateEntries(t *testing.T) {
 	s.reload(open+"own-sumdb-key-file: [missing.key]", 2, s.file+":2", "missing.key")
 	s.reload("log-level: debug\n"+s.vault(", read: anyone, token-file: missing"), 2, "line 2")
 	s.reload("", 2, "no settings")
-	s.Want(s.p, zip, 401)
-	s.Says(s.p, "/status", 200, "the last reload failed")
+	s.WantStatus(s.p, zip, 401)
+	s.WantResponse(s.p, "/status", 200, "the last reload failed")
 
 	s.reload(open+"list-ttl: 5s\nupstream: https://overridden.example", 0, "restart the node to apply: list-ttl\n")
-	s.Says(s.p, "/status", 200, "restart this node to apply its changed settings: list-ttl")
-	s.Has(s.p.Output(), "settings=list-ttl")
+	s.WantResponse(s.p, "/status", 200, "restart this node to apply its changed settings: list-ttl")
+	s.WantContains(s.p.Output(), "settings=list-ttl")
 
 	// Without its entry, a private module stays hidden. SIGHUP reloads too.
 	s.Write("modmirror.yaml", "{}\n")
 	if err := s.p.Cmd.Process.Signal(syscall.SIGHUP); err != nil {
 		t.Fatal(err)
 	}
-	s.Becomes(s.p, zip, 404)
+	s.WaitStatus(s.p, zip, 404)
 	s.reload("{}", 0, "no setting has changed")
-	if status := s.Want(s.p, "/status", 200); strings.Contains(status, "restart") || strings.Contains(status, "reload") {
+	if status := s.WantStatus(s.p, "/status", 200); strings.Contains(status, "restart") || strings.Contains(status, "reload") {
 		t.Errorf("the status still has a problem: %s", status)
 	}
-	if n := s.Asked(harness.CompanyHost); n != asked {
+	if n := s.UpstreamRequests(harness.CompanyHost); n != asked {
 		t.Errorf("the public upstream has learnt of a private module in %d requests", n-asked)
 	}
 	if log := s.p.Output(); strings.Contains(log, harness.CompanyHost+"/slow") {
@@ -138,9 +138,9 @@ func TestReloadOfKeysAndIssuers(t *testing.T) {
 	key := "own-sumdb-key-file: [" + s.Key.File + "]\n"
 
 	s.reload(s.vault("")+oidc(harness.CompanyHost)+key, 0, "applied: private, oidc, own-sumdb-key-file\n")
-	reader := harness.CompanyLogin(s.p, s.Reader("ci", harness.CompanyHost))
-	s.Want(job, zip, 200)
-	s.AwaitSigned(s.p, 1)
+	reader := harness.CompanyLogin(s.p, s.AddReadToken("ci", harness.CompanyHost))
+	s.WantStatus(job, zip, 200)
+	s.WaitSigned(s.p, 1)
 
 	w := witnesstest.New("w.example.org")
 	w.Trust(s.Key.Verifier)
@@ -148,22 +148,24 @@ func TestReloadOfKeysAndIssuers(t *testing.T) {
 	defer server.Close()
 	s.reload(s.vault("")+oidc("other.example")+key+fmt.Sprintf("own-sumdb-witness: [%q]\nlog-level: debug", w.Key()+" "+server.URL),
 		0, "applied: oidc, own-sumdb-witness, log-level\n")
-	s.Want(job, zip, 403)
-	s.Want(reader, zip, 200)
-	harness.Soon(t, "a cosigned head", func() bool { return w.Tree(harness.CompanyName).N == 1 })
-	harness.Soon(t, "a line of the level debug", func() bool { return strings.Contains(s.p.Output(), "level=DEBUG") })
+	s.WantStatus(job, zip, 403)
+	s.WantStatus(reader, zip, 200)
+	harness.WaitFor(t, "a cosigned head", func() bool { return w.Tree(harness.CompanyName).N == 1 })
+	harness.WaitFor(t, "a line of the level debug", func() bool {
+		return strings.Contains(s.p.Output(), "level=DEBUG")
+	})
 
 	// A reload after which the key could not sign changes nothing.
 	witness := fmt.Sprintf("own-sumdb-witness: [%q]", w.Key()+" "+server.URL)
 	s.reload(key, 2, "must keep most of the witnesses")
 	second := filepath.Join(s.Dir, "second.key")
-	s.Does("sumdb", "key", harness.CompanyName, second)
+	s.MustRun("sumdb", "key", harness.CompanyName, second)
 	if err := os.Rename(second, s.Key.File); err != nil {
 		t.Fatal(err)
 	}
 	s.reload(key+witness, 2, s.file+":1", "put the previous file back", s.Key.Verifier, "the node keeps its settings")
-	s.Want(reader, harness.ArtifactPath(s.AddPrivate("later"), artifact.Zip), 200)
-	s.AwaitSigned(s.p, 2)
+	s.WantStatus(reader, harness.ArtifactPath(s.AddPrivate("later"), artifact.Zip), 200)
+	s.WaitSigned(s.p, 2)
 }
 
 // newJobIssuer starts an OIDC issuer, and returns its URL and a JWT of the subject "job".
@@ -201,16 +203,16 @@ func TestManyReloads(t *testing.T) {
 		if err := s.p.Cmd.Process.Signal(syscall.SIGHUP); err != nil {
 			t.Fatal(err)
 		}
-		harness.Soon(t, "the reload", func() bool { return strings.Count(s.p.Output(), "changed=private,own-sumdb-witness") > round })
-		s.Says(s.p, "/"+path+"/@v/list", 200, "v1.0.0\nv1.1.0\n")
+		harness.WaitFor(t, "the reload", func() bool { return strings.Count(s.p.Output(), "changed=private,own-sumdb-witness") > round })
+		s.WantResponse(s.p, "/"+path+"/@v/list", 200, "v1.0.0\nv1.1.0\n")
 	}
 	inUse := func() float64 {
-		metrics := s.Want(s.p, "/metrics", 200)
+		metrics := s.WantStatus(s.p, "/metrics", 200)
 		return harness.MetricIn(metrics, "go_goroutines") + harness.MetricIn(metrics, "process_open_fds")
 	}
 	use(0)
-	s.Says(s.p, "/"+path+"/@v/v1.1.0.mod", 200, "from git")
-	if mod := s.Want(s.p, "/"+path+"/@v/v1.0.0.mod", 200); strings.Contains(mod, "from git") {
+	s.WantResponse(s.p, "/"+path+"/@v/v1.1.0.mod", 200, "from git")
+	if mod := s.WantStatus(s.p, "/"+path+"/@v/v1.0.0.mod", 200); strings.Contains(mod, "from git") {
 		t.Error("a version of the old proxy came from git")
 	}
 	const rounds = 20
@@ -218,18 +220,20 @@ func TestManyReloads(t *testing.T) {
 	for round := range rounds {
 		use(round + 1)
 	}
-	harness.Soon(t, "the end of the old goroutines and connections", func() bool { return inUse() < before+rounds/2 })
+	harness.WaitFor(t, "the end of the old goroutines and connections", func() bool {
+		return inUse() < before+rounds/2
+	})
 }
 
 func TestNodesCompareSettingsAfterReload(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCompany(t, 3)
 	s.Source = append(s.Source, "--config", s.Write("modmirror.yaml", "{}\n"))
-	s.Run(s.Nodes...)
-	s.Voters(3)
+	s.StartNodes(s.Nodes...)
+	s.WaitVoters(3)
 	s.PrivateFlag()
 	for i, n := range s.Nodes {
-		out, code := s.Site.Command("reload", "--data-dir", n.Dir)
+		out, code := s.Site.RunWithExitCode("reload", "--data-dir", n.Dir)
 		if differs := strings.Contains(out, `"private" must be equal`); code != 0 || differs != (i < 2) {
 			t.Errorf("the reload of node %d exits with %d:\n%s", i, code, out)
 		}
@@ -256,7 +260,7 @@ func TestCommandsUseTheNodesSettings(t *testing.T) {
 		cmd := exec.CommandContext(t.Context(), s.Bin, strings.Fields(args)...)
 		cmd.Env, cmd.Dir = env, t.TempDir()
 		out, _ := cmd.CombinedOutput() // other checks of doctor depend on the machine
-		s.Has(string(out), parts...)
+		s.WantContains(string(out), parts...)
 	}
 	whose := "settings: those of the node at " + p.URL
 	run("private check "+harness.CompanyHost+"/app", whose, "clients can get the module")

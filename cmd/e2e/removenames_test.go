@@ -35,14 +35,14 @@ func TestRemoveReadsNames(t *testing.T) {
 	}
 	run := func(code int, part string, args ...string) string {
 		t.Helper()
-		return s.Prints(s.Program(s.Bin, append(args, "--data-dir", s.Data)...), code, part)
+		return s.WantExit(s.Command(s.Bin, append(args, "--data-dir", s.Data)...), code, part)
 	}
 	var list strings.Builder
 	for _, mv := range append(same, next, old) {
 		fmt.Fprintln(&list, mv.Path, mv.Version)
 	}
-	s.Prints(s.Program(s.Bin, "warm", s.Write(s.Dir+"/list", list.String()), "--server", p.URL), 0, "5 fetched")
-	s.Want(p, zipPath(same[2]), 200)
+	s.WantExit(s.Command(s.Bin, "warm", s.Write(s.Dir+"/list", list.String()), "--server", p.URL), 0, "5 fetched")
+	s.WantStatus(p, zipPath(same[2]), 200)
 	if out := run(0, commit, "who", "example.com/owner/lib/**", "--csv"); strings.Count(out, "\n") != 2 {
 		t.Errorf("who prints %q, want one download and nothing of warm", out)
 	}
@@ -60,13 +60,13 @@ func TestRemoveReadsNames(t *testing.T) {
 	remove(0, old.String(), "example.com/owner/lib@2.0.0")
 	out := remove(0, "every node deletes", "https://example.com/owner/LIB@1.0.0")
 	for _, mv := range same {
-		if s.Want(p, zipPath(mv), 403); !strings.Contains(out, mv.String()) {
+		if s.WantStatus(p, zipPath(mv), 403); !strings.Contains(out, mv.String()) {
 			t.Errorf("remove prints %q, without %s", out, mv)
 		}
 	}
-	s.Want(p, zipPath(next), 200)
+	s.WantStatus(p, zipPath(next), 200)
 	remove(0, "allowed again", "example.com/!owner/lib@v1.0.0", "--undo")
 	for _, mv := range same {
-		s.Becomes(p, zipPath(mv), 200)
+		s.WaitStatus(p, zipPath(mv), 200)
 	}
 }

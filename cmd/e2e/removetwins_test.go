@@ -20,31 +20,31 @@ import (
 func TestRulesReachSecondEntry(t *testing.T) {
 	t.Parallel()
 	o := &branchOffice{Company: harness.NewCompany(t, 0)}
-	p := harness.CompanyLogin(o.Start(o.PrivateFlag(twinEntries(o)...)), o.Reader("all", "*"))
+	p := harness.CompanyLogin(o.Start(o.PrivateFlag(twinEntries(o)...)), o.AddReadToken("all", "*"))
 
 	for named, other := range map[string]string{vanityModule: hiddenTwin, hiddenTwin: vanityModule} {
 		zip := zipAt(tagOf(other, 0))
-		o.Want(p, zip, http.StatusOK)
+		o.WantStatus(p, zip, http.StatusOK)
 
 		deny := fmt.Sprintf("rules: [{deny: %s, versions: v1.0.0}]\n", named)
-		o.atCentre("policy", "apply", o.Write("policy.yaml", deny))
-		if body := o.Says(p, zip, http.StatusForbidden, "deny"); strings.Contains(body, named) {
+		o.runAtCentre("policy", "apply", o.Write("policy.yaml", deny))
+		if body := o.WantResponse(p, zip, http.StatusForbidden, "deny"); strings.Contains(body, named) {
 			t.Errorf("the refusal names the other path: %s", body)
 		}
-		if list := o.Want(p, "/"+other+"/@v/list", http.StatusOK); list != "v1.1.0\n" {
+		if list := o.WantStatus(p, "/"+other+"/@v/list", http.StatusOK); list != "v1.1.0\n" {
 			t.Errorf("the list of %s is %q", other, list)
 		}
 
 		waiver := fmt.Sprintf("waivers: [{module: %s, versions: v1.0.0, owner: team, reason: urgent, until: %s}]",
 			other, time.Now().AddDate(0, 0, 7).Format(time.DateOnly))
-		o.atCentre("policy", "apply", o.Write("policy.yaml", deny+waiver))
-		o.Want(p, zip, http.StatusOK)
-		o.atCentre("policy", "apply", o.Write("policy.yaml", "rules: []"))
+		o.runAtCentre("policy", "apply", o.Write("policy.yaml", deny+waiver))
+		o.WantStatus(p, zip, http.StatusOK)
+		o.runAtCentre("policy", "apply", o.Write("policy.yaml", "rules: []"))
 
-		o.atCentre("remove", named+"@v1.0.0", "--reason", "a secret", "--yes")
-		o.Says(p, zip, http.StatusForbidden, "a secret")
-		harness.Soon(t, "the erasure of the zip", func() bool { return len(harness.StoredBlobs(t, o.Data)) == 0 })
-		o.atCentre("remove", named+"@v1.0.0", "--reason", "a mistake", "--undo")
+		o.runAtCentre("remove", named+"@v1.0.0", "--reason", "a secret", "--yes")
+		o.WantResponse(p, zip, http.StatusForbidden, "a secret")
+		harness.WaitFor(t, "the erasure of the zip", func() bool { return len(harness.StoredBlobs(t, o.Data)) == 0 })
+		o.runAtCentre("remove", named+"@v1.0.0", "--reason", "a mistake", "--undo")
 	}
 }
 
@@ -65,12 +65,12 @@ func TestRemovalErasesUncommittedZip(t *testing.T) {
 
 	leave(o.Vault.Artifact(other, artifact.Zip))
 	leave(o.Vault.Artifact(secret, artifact.Zip))
-	o.atCentre("remove", secret.String(), "--reason", "a secret", "--yes")
-	harness.Soon(t, "the erasure of the zip", func() bool { return !o.stores(secret, o.Vault) })
+	o.runAtCentre("remove", secret.String(), "--reason", "a secret", "--yes")
+	harness.WaitFor(t, "the erasure of the zip", func() bool { return !o.hasZip(secret, o.Vault) })
 
 	leave(o.Vault.Artifact(secret, artifact.Zip))
-	o.atCentre("gc")
-	if o.stores(secret, o.Vault) || !o.stores(other, o.Vault) {
+	o.runAtCentre("gc")
+	if o.hasZip(secret, o.Vault) || !o.hasZip(other, o.Vault) {
 		t.Errorf("after gc, the node has %q", harness.StoredBlobs(t, o.Data))
 	}
 }

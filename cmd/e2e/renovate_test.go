@@ -33,18 +33,18 @@ func TestRenovateSeesAllTagsAndStoresNoZip(t *testing.T) {
 	t.Parallel()
 	o, h := newBranchOffice(t, "*"), hostWithReleaseBranch(t)
 
-	o.End(o.centre)
+	o.MustStop(o.centre)
 	o.centre = o.Start(gitLibConfig(o.Company, h))
 	o.connect()
-	o.atCentre("policy", "apply", o.Write("policy.yaml", "rules: [{deny: "+gitLib+", versions: v1.0.0}]"))
+	o.runAtCentre("policy", "apply", o.Write("policy.yaml", "rules: [{deny: "+gitLib+", versions: v1.0.0}]"))
 
 	for agent, p := range map[string]*harness.Process{"Renovate/43.0.0": o.centre, "RenovateBot/39.0.0": o.startEdge()} {
 		get := func(file string, status int) string {
 			return getWithHeader(t, p.URL+"/"+gitLib+file, "User-Agent", agent, status)
 		}
-		o.Has(get("/@v/list", http.StatusOK), "v1.1.0\nv1.1.1\n")
-		o.Has(get("/@latest", http.StatusOK), `"v1.1.1"`)
-		o.Has(get("/@v/v1.1.0.info", http.StatusOK), "2023-11-14T22:13:21Z")
+		o.WantContains(get("/@v/list", http.StatusOK), "v1.1.0\nv1.1.1\n")
+		o.WantContains(get("/@latest", http.StatusOK), `"v1.1.1"`)
+		o.WantContains(get("/@v/v1.1.0.info", http.StatusOK), "2023-11-14T22:13:21Z")
 		get("/@v/v1.0.0.info", http.StatusForbidden)
 
 		if blobs := harness.StoredBlobs(t, o.Data); len(blobs) > 0 {
@@ -53,9 +53,9 @@ func TestRenovateSeesAllTagsAndStoresNoZip(t *testing.T) {
 	}
 
 	// The go command still gets the default branch, and pins what it requests.
-	o.Says(o.centre, "/"+gitLib+"/@latest", http.StatusOK, `"v1.1.0"`)
-	o.Want(o.centre, "/"+gitLib+"/@v/v1.1.0.info", http.StatusOK)
-	o.Want(o.centre, "/cached-only/"+gitLib+"/@v/v1.1.0.zip", http.StatusOK)
+	o.WantResponse(o.centre, "/"+gitLib+"/@latest", http.StatusOK, `"v1.1.0"`)
+	o.WantStatus(o.centre, "/"+gitLib+"/@v/v1.1.0.info", http.StatusOK)
+	o.WantStatus(o.centre, "/cached-only/"+gitLib+"/@v/v1.1.0.zip", http.StatusOK)
 }
 
 // Only one node has the repository's clone, so the other two must ask it.
@@ -63,12 +63,13 @@ func TestRenovateOnEveryNode(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCompany(t, 3)
 	s.Source = append(s.Source, gitLibConfig(s, hostWithReleaseBranch(t)))
-	s.Run()
-	s.Voters(3)
+	s.StartNodes()
+	s.WaitVoters(3)
 
 	for _, n := range s.Nodes {
 		for file, want := range map[string]string{"/@latest": `"v1.1.1"`, "/@v/v1.1.0.info": "2023-11-14T22:13:21Z"} {
-			s.Has(getWithHeader(t, n.URL+"/"+gitLib+file, "User-Agent", "Renovate/43.0.0", http.StatusOK), want)
+			s.WantContains(getWithHeader(t, n.URL+"/"+gitLib+file, "User-Agent", "Renovate/43.0.0", http.StatusOK),
+				want)
 		}
 	}
 	for _, n := range s.Nodes {

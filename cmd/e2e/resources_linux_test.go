@@ -28,7 +28,7 @@ import (
 // FAULTS, "a 500 MB zip streams": fetched, checked, stored and served, again and again, in less than 64 MB of memory.
 func TestLargeZipStreams(t *testing.T) {
 	s := harness.NewSite(t)
-	s.Plain()
+	s.UsePlainBinary()
 	large := module.Version{Path: "example.com/large", Version: "v1.0.0"}
 	file := filepath.Join(s.Dir, "large.zip")
 	want := writeLargeZip(t, file, large, 490)
@@ -42,7 +42,7 @@ func TestLargeZipStreams(t *testing.T) {
 	}))
 	s.Add("example.com/hello@v1.0.0\n-- go.mod --\nmodule example.com/hello\n")
 	p := s.Start()
-	s.Want(p, "/example.com/hello/@v/v1.0.0.zip", 200)
+	s.WantStatus(p, "/example.com/hello/@v/v1.0.0.zip", 200)
 	before := harness.RSS(t, p, "VmRSS")
 	for _, round := range []string{"cold", "warm"} {
 		if got := digestOf(t, p.URL+"/example.com/large/@v/v1.0.0.zip"); got != want {
@@ -109,7 +109,7 @@ func digestOf(t *testing.T, url string) artifact.Digest {
 // bounded memory, and block no other client.
 func TestHostileClients(t *testing.T) {
 	s := harness.NewSite(t)
-	s.Plain()
+	s.UsePlainBinary()
 	s.Add("example.com/hello@v1.0.0\n-- go.mod --\nmodule example.com/hello\n")
 	p := s.Start("--max-connections", "500", "--max-connections-per-client", "400")
 	addr := strings.TrimPrefix(p.URL, "http://")
@@ -219,7 +219,7 @@ func hugeHeader(t *testing.T, addr string) int {
 // metricOf returns the value of a metric without labels.
 func metricOf(t *testing.T, s *harness.Site, p *harness.Process, name string) float64 {
 	t.Helper()
-	for line := range strings.Lines(s.Want(p, "/metrics", 200)) {
+	for line := range strings.Lines(s.WantStatus(p, "/metrics", 200)) {
 		if v, ok := strings.CutPrefix(line, name+" "); ok {
 			f, err := strconv.ParseFloat(strings.TrimSpace(v), 64)
 			if err != nil {

@@ -33,7 +33,7 @@ func TestRestoreNeverGoesBack(t *testing.T) {
 	p := s.Start()
 	more := stockRandom(s, r, 3, p.URL)
 	wantFailure(s, "a mirror runs on this directory", restoreArgs(s, older, s.Data, "--replace")...)
-	s.End(p)
+	s.MustStop(p)
 	newer := filepath.Join(s.Dir, "newer")
 	rep := backUp(s, newer, "--data-dir", s.Data)
 
@@ -53,8 +53,8 @@ func TestRestoreNeverGoesBack(t *testing.T) {
 	unchanged("a refused restore")
 
 	// An equal or newer head needs no force.
-	s.Does(restoreArgs(s, newer, s.Data, "--replace")...)
-	if out := s.Does("cluster", "audit", "--data-dir", s.Data); strings.Contains(out, "older") {
+	s.MustRun(restoreArgs(s, newer, s.Data, "--replace")...)
+	if out := s.MustRun("cluster", "audit", "--data-dir", s.Data); strings.Contains(out, "older") {
 		t.Errorf("the audit says %q", out)
 	}
 	wantWorking(s, s.Data, append(ms, more...))
@@ -66,11 +66,11 @@ func TestRestoreNeverGoesBack(t *testing.T) {
 		t.Error("the mirror that was moved aside is not what it was")
 	}
 
-	out := s.Does(restoreArgs(s, older, s.Data, "--replace", "--force-older-head", "--reason", "the newer backup holds a module that must go")...)
+	out := s.MustRun(restoreArgs(s, older, s.Data, "--replace", "--force-older-head", "--reason", "the newer backup holds a module that must go")...)
 	if !strings.Contains(out, "rolled back: "+harness.DatabaseName+" from ") {
 		t.Errorf("restore says %q", out)
 	}
-	out = s.Does("cluster", "audit", "--data-dir", s.Data)
+	out = s.MustRun("cluster", "audit", "--data-dir", s.Data)
 	if !strings.Contains(out, "restore an older tree head: the newer backup holds a module that must go ("+harness.DatabaseName+" from ") || !strings.Contains(out, "restore: from a backup of cluster "+rep.Manifest.Point.Cluster) {
 		t.Errorf("the audit says %q", out)
 	}
@@ -87,7 +87,7 @@ func TestRestoreOfForkedHistory(t *testing.T) {
 	t.Parallel()
 	s, ms := stockedSite(t, rand.New(rand.NewPCG(43, 44)), 2)
 	other := harness.NewSite(t)
-	other.Load()
+	other.AddTestModules()
 	other.Upstream, other.DB = s.Upstream, s.DB.Fork(10)
 	t.Cleanup(other.Upstream.Close)
 	forked := other.DB
@@ -120,8 +120,8 @@ func TestRestoreOfForkedHistory(t *testing.T) {
 	}
 	wantFailure(s, "with no proof that the trees are consistent", restoreArgs(s, dest, dir, "--replace")...)
 	noMirror(s, dir)
-	s.Does(restoreArgs(s, dest, dir, "--replace", "--force-older-head", "--reason", "looked at by hand")...)
-	if out := s.Does("cluster", "audit", "--data-dir", dir); !strings.Contains(out, "looked at by hand ("+harness.DatabaseName+" from ") {
+	s.MustRun(restoreArgs(s, dest, dir, "--replace", "--force-older-head", "--reason", "looked at by hand")...)
+	if out := s.MustRun("cluster", "audit", "--data-dir", dir); !strings.Contains(out, "looked at by hand ("+harness.DatabaseName+" from ") {
 		t.Errorf("the audit says %q", out)
 	}
 	wantWorking(s, dir, ms)
@@ -148,7 +148,7 @@ func TestRestoreForgetsNoFork(t *testing.T) {
 	if err := os.CopyFS(other, os.DirFS(s.Data)); err != nil {
 		t.Fatal(err)
 	}
-	s.Does("sumdb", "ack-fork", s.DB.Name(), "--data-dir", other)
+	s.MustRun("sumdb", "ack-fork", s.DB.Name(), "--data-dir", other)
 	backUp(s, acked, "--data-dir", other)
 
 	is := func(dir string, want bool) {
@@ -166,13 +166,13 @@ func TestRestoreForgetsNoFork(t *testing.T) {
 	says := harness.DatabaseName + " is frozen because it signed two histories"
 	wantFailure(s, says, restoreArgs(s, before, s.Data, "--replace")...)
 	is(s.Data, true)
-	s.Does(restoreArgs(s, frozen, s.Data, "--replace")...)
+	s.MustRun(restoreArgs(s, frozen, s.Data, "--replace")...)
 	is(s.Data, true)
-	s.Does(restoreArgs(s, acked, s.Data, "--replace")...) // this backup has the fork, acknowledged
+	s.MustRun(restoreArgs(s, acked, s.Data, "--replace")...) // this backup has the fork, acknowledged
 	is(s.Data, false)
-	s.Does(restoreArgs(s, frozen, s.Data, "--replace")...)
-	s.Does(restoreArgs(s, before, s.Data, "--replace", "--force-older-head", "--reason", "a drill")...)
-	if out := s.Does("cluster", "audit", "--data-dir", s.Data); !strings.Contains(out, "a drill ("+says) {
+	s.MustRun(restoreArgs(s, frozen, s.Data, "--replace")...)
+	s.MustRun(restoreArgs(s, before, s.Data, "--replace", "--force-older-head", "--reason", "a drill")...)
+	if out := s.MustRun("cluster", "audit", "--data-dir", s.Data); !strings.Contains(out, "a drill ("+says) {
 		t.Errorf("the audit says %q", out)
 	}
 }
@@ -213,7 +213,7 @@ func TestKilledBackupAndRestore(t *testing.T) {
 		}
 		gens, _ := filepath.Glob(filepath.Join(dest, generationsDir, "2*"))
 		for _, g := range gens { // a generation with a name must be complete
-			s.Does("restore", "--check", dest, "--sumdb", s.DB.Key(), "--generation", filepath.Base(g))
+			s.MustRun("restore", "--check", dest, "--sumdb", s.DB.Key(), "--generation", filepath.Base(g))
 		}
 		if len(gens) > 0 {
 			if err := os.RemoveAll(dest); err != nil {
@@ -231,7 +231,7 @@ func TestKilledBackupAndRestore(t *testing.T) {
 
 	dir := filepath.Join(s.Dir, "restored")
 	var out backup.RestoreReport
-	if err := json.Unmarshal([]byte(s.Does(restoreArgs(s, dest, filepath.Join(s.Dir, "once"), "--json")...)), &out); err != nil {
+	if err := json.Unmarshal([]byte(s.MustRun(restoreArgs(s, dest, filepath.Join(s.Dir, "once"), "--json")...)), &out); err != nil {
 		t.Fatal(err)
 	}
 	cutRestores := 0
@@ -247,7 +247,7 @@ func TestKilledBackupAndRestore(t *testing.T) {
 			noMirror(s, dir)
 		}
 	}
-	s.Does(restoreArgs(s, dest, dir)...) // the loop leaves no complete restore, even if node.json exists
+	s.MustRun(restoreArgs(s, dest, dir)...) // the loop leaves no complete restore, even if node.json exists
 	wantWorking(s, dir, ms)
 	if left, err := filepath.Glob(filepath.Join(dir, workPrefix+"*")); err != nil || len(left) > 0 {
 		t.Errorf("killed restores leave %q, %v", left, err)
@@ -280,7 +280,7 @@ func TestKilledReplace(t *testing.T) {
 		}
 	}
 	noMirror(s, s.Data)
-	s.Does(restoreArgs(s, backup, s.Data)...)
+	s.MustRun(restoreArgs(s, backup, s.Data)...)
 	if now := harness.Tree(t, aside); fmt.Sprint(now) != fmt.Sprint(was) {
 		t.Errorf("the mirror that was moved aside is not what it was:\n%v\nwas\n%v", now, was)
 	}
@@ -311,12 +311,12 @@ func TestRestoreFromInside(t *testing.T) {
 	if err := os.Rename(filepath.Join(s.Data, "backups"), elsewhere); err != nil {
 		t.Fatal(err)
 	}
-	s.Does(restoreArgs(s, filepath.Join(elsewhere, "daily"), s.Data, "--replace")...)
+	s.MustRun(restoreArgs(s, filepath.Join(elsewhere, "daily"), s.Data, "--replace")...)
 	aside, err := filepath.Glob(filepath.Join(s.Data, asidePrefix+"*", "mirror.tar"))
 	if err != nil || len(aside) != 1 {
 		t.Fatalf("aside is %q, %v", aside, err)
 	}
-	s.Does(restoreArgs(s, aside[0], s.Data, "--replace")...) // a directory that was moved aside earlier is not moved again
+	s.MustRun(restoreArgs(s, aside[0], s.Data, "--replace")...) // a directory that was moved aside earlier is not moved again
 	wantWorking(s, s.Data, ms)
 }
 
@@ -333,7 +333,7 @@ func TestDrill(t *testing.T) {
 	was := harness.Tree(t, s.Dir)
 	check := []string{"restore", "--check", good, "--sumdb", s.DB.Key(), "--temp-dir", temp}
 	var rep backup.DrillReport
-	if err := json.Unmarshal([]byte(s.Does(append(check, "--json")...)), &rep); err != nil {
+	if err := json.Unmarshal([]byte(s.MustRun(append(check, "--json")...)), &rep); err != nil {
 		t.Fatal(err)
 	}
 	if rep.Asked != 4 || rep.Lookups != 4 || rep.Artifacts != 12 || rep.Bytes == 0 || rep.Seconds <= 0 || rep.Restore.Checked.Manifests != 4 {
@@ -363,12 +363,12 @@ func TestDrill(t *testing.T) {
 func TestBackupHealsFromPeers(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCluster(t, 3)
-	s.Load()
+	s.AddTestModules()
 	r := rand.New(rand.NewPCG(49, 50))
-	s.Run()
-	s.Voters(3)
+	s.StartNodes()
+	s.WaitVoters(3)
 	ms := stockRandom(s.Site, r, 4, s.Nodes[0].URL, s.Nodes[1].URL)
-	s.AllSame()
+	s.WaitInSync()
 	n := s.Nodes[0]
 	victim := harness.SomeBlob(t, n.Dir)
 	flip(t, victim, 300)
@@ -379,6 +379,6 @@ func TestBackupHealsFromPeers(t *testing.T) {
 	}
 	s.Upstream.Down(true)
 	dir := filepath.Join(s.Dir, "restored")
-	s.Does(restoreArgs(s.Site, dest, dir)...)
+	s.MustRun(restoreArgs(s.Site, dest, dir)...)
 	wantWorking(s.Site, dir, ms)
 }

@@ -46,7 +46,7 @@ func TestBackupAndRestoreFillTheDisk(t *testing.T) {
 	}
 	for most := used + 10; ; most += 20 { // each run gets further
 		files(most)
-		_, errs, err := s.Modmirror(restoreArgs(s, backup, data)...)
+		_, errs, err := s.TryRun(restoreArgs(s, backup, data)...)
 		if err == nil {
 			break
 		}
@@ -80,7 +80,7 @@ func TestEncryptedBackupFillsTheDisk(t *testing.T) {
 	dest := filepath.Join(disk.dir, "backup")
 	args := []string{"backup", dest, "--data-dir", s.Data, "--recipient", id.Recipient().String()}
 	check := []string{"restore", "--check", dest, "--sumdb", s.DB.Key(), "--identity", key}
-	s.Does(args...)
+	s.MustRun(args...)
 	var st syscall.Statfs_t
 	if err := syscall.Statfs(disk.dir, &st); err != nil {
 		t.Fatal(err)
@@ -89,14 +89,14 @@ func TestEncryptedBackupFillsTheDisk(t *testing.T) {
 
 	p := s.Start()
 	ms = append(ms, stockRandom(s, r, 5, p.URL)...)
-	s.End(p)
+	s.MustStop(p)
 	failed := 0
 	for room := int64(4 << 10); ; room += 64 << 10 { // each run gets further
 		if out, err := exec.CommandContext(t.Context(), "mount", "-o", fmt.Sprintf("remount,size=%d", used+room), disk.dir).CombinedOutput(); err != nil {
 			t.Fatalf("mount: %v %s", err, out)
 		}
-		_, errs, err := s.Modmirror(args...)
-		s.Does(check...)
+		_, errs, err := s.TryRun(args...)
+		s.MustRun(check...)
 		if err == nil {
 			break
 		}
@@ -108,6 +108,6 @@ func TestEncryptedBackupFillsTheDisk(t *testing.T) {
 		t.Errorf("the disk was full %d times only", failed)
 	}
 	data := filepath.Join(s.Dir, "restored")
-	s.Does(restoreArgs(s, dest, data, "--identity", key)...)
+	s.MustRun(restoreArgs(s, dest, data, "--identity", key)...)
 	wantWorking(s, data, ms)
 }

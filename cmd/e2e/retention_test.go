@@ -21,11 +21,11 @@ func addRoomVersion(s *harness.Site, version string) module.Version {
 	return s.Add("example.com/room@" + version + "\n-- go.mod --\nmodule example.com/room\n")
 }
 
-// awaitCopies waits until exactly want running nodes have the zip of m on their disks.
-func awaitCopies(s *harness.Cluster, m module.Version, want int) {
+// waitCopies waits until exactly want running nodes have the zip of m on their disks.
+func waitCopies(s *harness.Cluster, m module.Version, want int) {
 	s.T.Helper()
 	d, have := artifact.DigestOf(s.Upstream.Artifact(m, artifact.Zip)).String(), 0
-	s.Await(fmt.Sprintf("%d copies of %s", want, m), func() bool {
+	s.WaitFor(fmt.Sprintf("%d copies of %s", want, m), func() bool {
 		have = 0
 		for _, n := range s.Alive() {
 			if exists(filepath.Join(n.Dir, "blobs", "sha256", d[:2], d)) || exists(filepath.Join(n.Dir, "trash", d[:2], d)) {
@@ -44,14 +44,14 @@ func TestRemoveVersion(t *testing.T) {
 	s := harness.NewCluster(t, 3)
 	good, bad, unseen := addRoomVersion(s.Site, "v1.0.0"), addRoomVersion(s.Site, "v1.1.0"), addRoomVersion(s.Site, "v1.0.1")
 	s.Upstream.Alias(bad.Path, "main", bad.Version)
-	s.Run()
-	s.Voters(3)
+	s.StartNodes()
+	s.WaitVoters(3)
 	for _, n := range s.Nodes {
 		wantServed(s.Site, n.Process, []module.Version{good, bad})
-		s.Says(n.Process, base+"@latest", 200, bad.Version)
-		s.Says(n.Process, base+"@v/list", 200, bad.Version)
+		s.WantResponse(n.Process, base+"@latest", 200, bad.Version)
+		s.WantResponse(n.Process, base+"@v/list", 200, bad.Version)
 	}
-	lead := s.Leader()
+	lead := s.WaitLeader()
 	followers := slices.DeleteFunc(slices.Clone(s.Nodes), func(n *harness.Node) bool { return n == lead })
 	asked, down := followers[0], followers[1]
 	internal := func(args ...string) []string {
@@ -59,20 +59,20 @@ func TestRemoveVersion(t *testing.T) {
 	}
 	withToken := func(name, right string, args ...string) []string {
 		file := filepath.Join(s.Dir, name)
-		if err := os.WriteFile(file, []byte(s.Does(internal("token", "add", name, right)...)), 0o600); err != nil {
+		if err := os.WriteFile(file, []byte(s.MustRun(internal("token", "add", name, right)...)), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		return append(args, "--server", asked.URL, "--token-file", file)
 	}
 	prints := func(text string, args ...string) {
 		t.Helper()
-		if out := s.Does(args...); !strings.Contains(out, text) {
+		if out := s.MustRun(args...); !strings.Contains(out, text) {
 			t.Errorf("modmirror %q prints %q, want %q in it", args, out, text)
 		}
 	}
 	before, after := filepath.Join(s.Dir, "before"), filepath.Join(s.Dir, "after")
-	s.Does(internal("backup", before)...)
-	s.End(down.Process)
+	s.MustRun(internal("backup", before)...)
+	s.MustStop(down.Process)
 
 	wantFailure(s.Site, "--reason is required", internal("remove", bad.String())...)
 	wantFailure(s.Site, "not an exact version", internal("remove", bad.Path+"@latest", "--reason", reason)...)
@@ -84,35 +84,35 @@ func TestRemoveVersion(t *testing.T) {
 	prints(bad.String(), internal("remove", "--list")...)
 	prints("security  remove: "+bad.String()+": "+reason, internal("cluster", "audit")...)
 
-	s.Run(down)
-	awaitCopies(s, bad, 0)
-	zips := s.Asked(".zip")
+	s.StartNodes(down)
+	waitCopies(s, bad, 0)
+	zips := s.UpstreamRequests(".zip")
 	for _, n := range s.Nodes {
-		s.Becomes(n.Process, "/cached-only"+harness.ArtifactPath(unseen, artifact.Zip), 403)
+		s.WaitStatus(n.Process, "/cached-only"+harness.ArtifactPath(unseen, artifact.Zip), 403)
 		for _, file := range []string{"v1.1.0.zip", "v1.1.0.info", "main.info", "v1.0.1.zip"} {
-			s.Says(n.Process, base+"@v/"+file, 403, reason)
+			s.WantResponse(n.Process, base+"@v/"+file, 403, reason)
 		}
-		s.Want(n.Process, base+"@v/v1.1.0.mod", 200)
+		s.WantStatus(n.Process, base+"@v/v1.1.0.mod", 200)
 		for _, path := range []string{base + "@v/list", base + "@latest", "/index"} {
-			if body := s.Says(n.Process, path, 200, good.Version); strings.Contains(body, bad.Version) || strings.Contains(body, unseen.Version) {
+			if body := s.WantResponse(n.Process, path, 200, good.Version); strings.Contains(body, bad.Version) || strings.Contains(body, unseen.Version) {
 				t.Errorf("%s names a removed version: %s", path, body)
 			}
 		}
 	}
-	if n := s.Asked(".zip") - zips; n > 0 {
+	if n := s.UpstreamRequests(".zip") - zips; n > 0 {
 		t.Errorf("%d removed zips were fetched", n)
 	}
 
-	s.Does(internal("backup", after)...)
-	s.Does("restore", after, "--check", "--sumdb", s.DB.Key())
-	s.Does(restoreArgs(s.Site, after, s.Data)...)
+	s.MustRun(internal("backup", after)...)
+	s.MustRun("restore", after, "--check", "--sumdb", s.DB.Key())
+	s.MustRun(restoreArgs(s.Site, after, s.Data)...)
 	prints("repeat modmirror remove "+bad.String(), restoreArgs(s.Site, before, s.Data, "--replace")...)
 
 	prints("allowed again", internal("remove", bad.String(), "--undo", "--reason", "false alarm")...)
-	s.Becomes(asked.Process, harness.ArtifactPath(bad, artifact.Zip), 200)
-	s.Says(asked.Process, base+"@latest", 200, bad.Version)
-	awaitCopies(s, bad, 3)
-	s.AllSame()
+	s.WaitStatus(asked.Process, harness.ArtifactPath(bad, artifact.Zip), 200)
+	s.WantResponse(asked.Process, base+"@latest", 200, bad.Version)
+	waitCopies(s, bad, 3)
+	s.WaitInSync()
 }
 
 // A zip above the limit leaves all disks, and returns only with the sum of its record. The last copy of a zip stays.
@@ -125,32 +125,32 @@ func TestMaxSize(t *testing.T) {
 	for _, n := range s.Nodes {
 		n.Extra = []string{"--max-size", fmt.Sprint(size, "B"), "--keep-recent", "1s"}
 	}
-	s.Run()
-	s.Voters(3)
+	s.StartNodes()
+	s.WaitVoters(3)
 	p := s.Nodes[0].Process
-	s.Want(p, lastZip, 200)
+	s.WantStatus(p, lastZip, 200)
 	other := s.Upstream.Artifact(last, artifact.Zip)
 	s.Upstream.DeleteVersion(last)
-	s.Want(p, oldZip, 200)
-	awaitCopies(s, old, 3)
-	s.Want(p, harness.ArtifactPath(young, artifact.Zip), 200)
+	s.WantStatus(p, oldZip, 200)
+	waitCopies(s, old, 3)
+	s.WantStatus(p, harness.ArtifactPath(young, artifact.Zip), 200)
 	var index string
-	s.Await("a drop", func() bool {
-		index = s.Want(p, "/index", 200)
+	s.WaitFor("a drop", func() bool {
+		index = s.WantStatus(p, "/index", 200)
 		return !strings.Contains(index, old.Version) || !strings.Contains(index, young.Version)
 	}, func() string { return index })
 	if strings.Contains(index, old.Version) { // a request counts from its commit, which can come after the next fetch
 		old, oldZip = young, harness.ArtifactPath(young, artifact.Zip)
 	}
-	awaitCopies(s, old, 0)
-	s.Want(p, "/cached-only"+oldZip, 404)
+	waitCopies(s, old, 0)
+	s.WantStatus(p, "/cached-only"+oldZip, 404)
 	s.Upstream.Tamper(old, artifact.Zip, func([]byte) []byte { return other })
-	s.Becomes(p, oldZip, 403)
+	s.WaitStatus(p, oldZip, 403)
 	s.Upstream.Heal()
-	s.Becomes(p, oldZip, 200)
-	awaitCopies(s, old, 3)
+	s.WaitStatus(p, oldZip, 200)
+	waitCopies(s, old, 3)
 	for _, n := range s.Nodes {
-		s.Want(n.Process, lastZip, 200)
+		s.WantStatus(n.Process, lastZip, 200)
 	}
 }
 
@@ -161,22 +161,22 @@ func TestRemovePrivateVersion(t *testing.T) {
 	m := releaseMoved(s, movePrivate+"/m@v1.0.0")
 	path, zip := harness.ArtifactPath(m, artifact.Zip), s.Old.Artifact(m, artifact.Zip)
 	p := s.Start(moveConfig(s, ", read: anyone")...)
-	s.Becomes(p, path, 200)
+	s.WaitStatus(p, path, 200)
 	remove := []string{"remove", m.String(), "--reason", "has a password", "--data-dir", s.Data}
-	s.Does(remove...)
-	s.Says(p, path, 403, "has a password")
-	s.Want(p, harness.ArtifactPath(m, artifact.Mod), 200)
-	s.Does(append(remove, "--undo")...)
+	s.MustRun(remove...)
+	s.WantResponse(p, path, 403, "has a password")
+	s.WantStatus(p, harness.ArtifactPath(m, artifact.Mod), 200)
+	s.MustRun(append(remove, "--undo")...)
 
 	s.Old.Tamper(m, artifact.Zip, func([]byte) []byte { return mirrortest.HonestZip(m) })
-	s.Says(p, path, 403, "checksum mismatch")
+	s.WantResponse(p, path, 403, "checksum mismatch")
 	s.Old.Heal()
 	repacked := slices.Concat(zip[:len(zip)-2], []byte{1, 0, 'x'}) // with an archive comment
 	s.Old.Tamper(m, artifact.Zip, func([]byte) []byte { return repacked })
-	s.Becomes(p, path, 200)
-	if s.Want(p, path, 200) != string(repacked) {
+	s.WaitStatus(p, path, 200)
+	if s.WantStatus(p, path, 200) != string(repacked) {
 		t.Error("the removed bytes are served")
 	}
-	s.End(p)
-	s.WantClean()
+	s.MustStop(p)
+	s.WantCleanFsck()
 }

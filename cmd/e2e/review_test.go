@@ -23,11 +23,11 @@ func versionWithFunc(path, version, name string) string {
 
 func wantReviewPage(s *harness.Company, p *harness.Process, url string, want int, texts ...string) {
 	s.T.Helper()
-	status, page := s.HTML(p, url)
+	status, page := s.GetHTML(p, url)
 	if status != want {
 		s.T.Fatalf("%s: %d, want %d\n%s", url, status, want, page)
 	}
-	s.Has(page, texts...)
+	s.WantContains(page, texts...)
 }
 
 // An admin reads versions that were never stored, and they stay out of reach for all others.
@@ -41,13 +41,13 @@ func TestReviewOpensNothingForOthers(t *testing.T) {
 	private := o.Vault.Add(versionWithFunc(open, "v1.2.0", "InPrivate"))
 
 	for k := artifact.Info; k <= artifact.Zip; k++ {
-		o.Want(o.centre, harness.ArtifactPath(old, k), http.StatusOK)
+		o.WantStatus(o.centre, harness.ArtifactPath(old, k), http.StatusOK)
 	}
-	o.atCentre("policy", "apply", o.Write("policy.yaml", "rules: [{deny: '*', versions: '>=v1.2.0'}, {hold: '*', for: 7d}]"))
-	admin := harness.CompanyLogin(o.centre, strings.TrimSpace(o.atCentre("token", "add", "ops", "--admin")))
+	o.runAtCentre("policy", "apply", o.Write("policy.yaml", "rules: [{deny: '*', versions: '>=v1.2.0'}, {hold: '*', for: 7d}]"))
+	admin := harness.CompanyLogin(o.centre, strings.TrimSpace(o.runAtCentre("token", "add", "ops", "--admin")))
 	edge := o.startEdge()
-	o.Becomes(edge, harness.ArtifactPath(old, artifact.Zip), http.StatusOK)
-	o.Want(o.centre, harness.ArtifactPath(held, artifact.Zip), http.StatusForbidden)
+	o.WaitStatus(edge, harness.ArtifactPath(old, artifact.Zip), http.StatusOK)
+	o.WantStatus(o.centre, harness.ArtifactPath(held, artifact.Zip), http.StatusForbidden)
 
 	for mv, name := range map[module.Version]string{held: "InHeld", denied: "InDenied", private: "InPrivate"} {
 		zip := harness.ArtifactPath(mv, artifact.Zip)
@@ -63,26 +63,27 @@ func TestReviewOpensNothingForOthers(t *testing.T) {
 		if before != 0 || asked() != 1 {
 			t.Errorf("%s: %d downloads before the review and %d after it, want 0 and 1", mv, before, asked())
 		}
-		if audit := o.atCentre("cluster", "audit"); !harness.HasLine(audit, "ops", "view refused source", mv.String()) {
+		audit := o.runAtCentre("cluster", "audit")
+		if !harness.HasLine(audit, "ops", "view refused source", mv.String()) {
 			t.Errorf("the audit lacks %s:\n%s", mv, audit)
 		}
 
 		for _, p := range []*harness.Process{o.centre, admin, edge} {
-			o.Want(p, zip, http.StatusForbidden)
+			o.WantStatus(p, zip, http.StatusForbidden)
 		}
 		bundle := filepath.Join(o.Dir, name+".tar")
-		out, _ := o.Site.Command("export", bundle, mv.String(), "--with-private", open, "--data-dir", o.Data)
+		out, _ := o.Site.RunWithExitCode("export", bundle, mv.String(), "--with-private", open, "--data-dir", o.Data)
 		if !harness.HasLine(out, mv.String(), "is refused") {
 			t.Errorf("%s is exported: %s", mv, out)
 		}
 	}
 
-	o.atCentre("remove", held.String(), "--reason", "has a password")
+	o.runAtCentre("remove", held.String(), "--reason", "has a password")
 	wantReviewPage(o.Company, admin, "/src/"+held.String()+"/a.go", http.StatusForbidden, "was removed")
 
-	o.atCentre("policy", "apply", o.Write("policy.yaml", "rules: []"))
-	o.Want(o.centre, "/cached-only"+harness.ArtifactPath(denied, artifact.Zip), http.StatusNotFound)
-	o.Want(o.centre, harness.ArtifactPath(denied, artifact.Zip), http.StatusOK)
+	o.runAtCentre("policy", "apply", o.Write("policy.yaml", "rules: []"))
+	o.WantStatus(o.centre, "/cached-only"+harness.ArtifactPath(denied, artifact.Zip), http.StatusNotFound)
+	o.WantStatus(o.centre, harness.ArtifactPath(denied, artifact.Zip), http.StatusOK)
 }
 
 // A mirror that cannot get a refused zip says where the review works. An obeying site has no admins.
@@ -91,18 +92,18 @@ func TestReviewWithoutUpstream(t *testing.T) {
 	o := newBranchOffice(t, "*")
 	mv := o.Add(versionWithFunc("example.com/lib", "v1.0.0", "Refused"))
 	page := "/diff/" + mv.Path + "?to=" + mv.Version
-	o.atCentre("policy", "apply", o.Write("policy.yaml", "rules: [{deny: '*'}]"))
-	token := strings.TrimSpace(o.atCentre("token", "add", "ops", "--admin"))
+	o.runAtCentre("policy", "apply", o.Write("policy.yaml", "rules: [{deny: '*'}]"))
+	token := strings.TrimSpace(o.runAtCentre("token", "add", "ops", "--admin"))
 
-	site := o.ready(o.launch("--follow", o.link.URL, "--obey"))
-	o.Becomes(site, page, http.StatusForbidden)
+	site := o.waitReady(o.launch("--follow", o.link.URL, "--obey"))
+	o.WaitStatus(site, page, http.StatusForbidden)
 	wantReviewPage(o.Company, harness.CompanyLogin(site, token), page, http.StatusForbidden, "Only an admin")
-	o.End(site)
+	o.MustStop(site)
 
 	o.Upstream.Status(harness.ArtifactPath(mv, artifact.Zip), http.StatusForbidden, "refused by another mirror")
 	wantReviewPage(o.Company, harness.CompanyLogin(o.centre, token), page, http.StatusForbidden, "review it there")
 
-	o.End(o.centre)
+	o.MustStop(o.centre)
 	offline := harness.CompanyLogin(o.Start("--offline"), token)
 	wantReviewPage(o.Company, offline, page, http.StatusNotFound, "review it on a mirror that has an upstream")
 }
@@ -111,20 +112,20 @@ func TestReviewWithoutUpstream(t *testing.T) {
 func TestReviewWithFaults(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCompany(t, 3)
-	s.Run(s.Nodes...)
-	s.Voters(3)
+	s.StartNodes(s.Nodes...)
+	s.WaitVoters(3)
 
 	first := s.Nodes[0]
-	s.Does(s.At(first, "policy", "apply", s.Write("policy.yaml", "rules: [{deny: '*'}]"))...)
-	token := strings.TrimSpace(s.Does(s.At(first, "token", "add", "ops", "--admin")...))
+	s.MustRun(s.ArgsFor(first, "policy", "apply", s.Write("policy.yaml", "rules: [{deny: '*'}]"))...)
+	token := strings.TrimSpace(s.MustRun(s.ArgsFor(first, "token", "add", "ops", "--admin")...))
 	admin := harness.CompanyLogin(first.Process, token)
 	page := func(mv module.Version) string { return "/diff/" + mv.Path + "?to=" + mv.Version }
 	add := func(name string) module.Version { return s.Add(versionWithFunc("example.com/"+name, "v1.0.0", "Real")) }
 
 	good := add("good")
 	for _, n := range s.Nodes {
-		s.Becomes(harness.CompanyLogin(n.Process, token), page(good), http.StatusOK)
-		s.Want(n.Process, harness.ArtifactPath(good, artifact.Zip), http.StatusForbidden)
+		s.WaitStatus(harness.CompanyLogin(n.Process, token), page(good), http.StatusOK)
+		s.WantStatus(n.Process, harness.ArtifactPath(good, artifact.Zip), http.StatusForbidden)
 	}
 
 	forged, cut, malware := add("forged"), add("cut"), add("malware")
@@ -144,7 +145,7 @@ func TestReviewWithFaults(t *testing.T) {
 	for i := range 6 {
 		wantReviewPage(s, admin, page(add(fmt.Sprint("more", i))), http.StatusOK, "Real")
 	}
-	harness.Soon(t, "8 of 10 copies", func() bool {
+	harness.WaitFor(t, "8 of 10 copies", func() bool {
 		copies, _ := filepath.Glob(filepath.Join(first.Dir, "tmp", "draft-*"))
 		return len(copies) == 8
 	})

@@ -38,7 +38,7 @@ func TestRottenInlineBytesAreFetchedAgain(t *testing.T) {
 	p := s.Start()
 	var want []string
 	for _, file := range files {
-		want = append(want, s.Want(p, file, 200))
+		want = append(want, s.WantStatus(p, file, 200))
 	}
 	if err := p.Stop(time.Minute); err != nil {
 		t.Fatal(err)
@@ -48,18 +48,18 @@ func TestRottenInlineBytesAreFetchedAgain(t *testing.T) {
 	rot(t, catalog, `{"Version":"v1.0.0"`)
 	p = s.Start()
 	for i, file := range files {
-		s.Want(p, "/cached-only"+file, 503)
-		if got := s.Want(p, file, 200); got != want[i] {
+		s.WantStatus(p, "/cached-only"+file, 503)
+		if got := s.WantStatus(p, file, 200); got != want[i] {
 			t.Errorf("%s: %q, want %q", file, got, want[i])
 		}
 	}
-	s.Want(p, "/readyz", 200)
+	s.WantStatus(p, "/readyz", 200)
 	if err := p.Stop(time.Minute); err != nil {
 		t.Fatal(err)
 	}
 	p = s.Start("--offline")
 	for i, file := range files {
-		if got := s.Want(p, file, 200); got != want[i] {
+		if got := s.WantStatus(p, file, 200); got != want[i] {
 			t.Errorf("offline, %s: %q, want %q", file, got, want[i])
 		}
 	}
@@ -70,11 +70,11 @@ func TestFsckReadsAllTiles(t *testing.T) {
 	s := harness.NewSite(t)
 	s.Add("example.com/kept@v1.0.0\n-- go.mod --\nmodule example.com/kept\n")
 	p := s.Start()
-	s.Want(p, "/example.com/kept/@v/v1.0.0.mod", 200)
+	s.WantStatus(p, "/example.com/kept/@v/v1.0.0.mod", 200)
 	if err := p.Stop(time.Minute); err != nil {
 		t.Fatal(err)
 	}
-	s.WantClean()
+	s.WantCleanFsck()
 	dir := filepath.Join(sumdb.TilesDir(s.Data, harness.DatabaseName), "tile", "8", "3")
 	if err := errors.Join(os.MkdirAll(dir, 0o700), os.WriteFile(filepath.Join(dir, "000"), []byte("rot"), 0o600)); err != nil {
 		t.Fatal(err)

@@ -62,8 +62,20 @@ func (m *bareMachine) command(args ...string) (string, error) {
 	return string(out), err
 }
 
-// prints checks a command's output, and whether the command succeeds.
-func (m *bareMachine) prints(ok bool, want string, args ...string) {
+// wantSuccess runs a command that must succeed and print want.
+func (m *bareMachine) wantSuccess(want string, args ...string) {
+	m.T.Helper()
+	m.wantResult(true, want, args...)
+}
+
+// wantFailure runs a command that must fail and print want.
+func (m *bareMachine) wantFailure(want string, args ...string) {
+	m.T.Helper()
+	m.wantResult(false, want, args...)
+}
+
+// wantResult checks a command's output, and whether the command succeeds.
+func (m *bareMachine) wantResult(ok bool, want string, args ...string) {
 	m.T.Helper()
 	if out, err := m.command(args...); (err == nil) != ok || !strings.Contains(out, want) {
 		m.T.Errorf("modmirror %s: %v, want %q in\n%s", strings.Join(args, " "), err, want, out)
@@ -74,7 +86,7 @@ func (m *bareMachine) prints(ok bool, want string, args ...string) {
 func TestCommandsNeedNoFlags(t *testing.T) {
 	t.Parallel()
 	m := newMachine(t)
-	m.Load()
+	m.AddTestModules()
 	if err := os.WriteFile(filepath.Join(m.Dir, "token"), []byte(peer.NewToken().String()+"\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -102,15 +114,15 @@ func TestCommandsNeedNoFlags(t *testing.T) {
 		{false, "a mirror is running on " + m.data("a") + ": stop it first", "cluster recover --show"},
 		{false, "a mirror is running on " + m.data("a") + ": stop it first", "cluster reset --keep-blobs"},
 	} {
-		m.prints(c.ok, c.want, strings.Fields(c.args)...)
+		m.wantResult(c.ok, c.want, strings.Fields(c.args)...)
 	}
 
 	// The run file of a crashed node is ignored, and replaced at the next start. A clean exit
 	// removes it.
 	p.Kill()
-	m.prints(false, "no running mirror was found on this machine", "cluster", "status")
+	m.wantFailure("no running mirror was found on this machine", "cluster", "status")
 	p = m.serve("a", "--cluster-token-file", "../token")
-	m.prints(true, "1 voter, 1 alive", "cluster", "status")
+	m.wantSuccess("1 voter, 1 alive", "cluster", "status")
 	if err := p.Stop(time.Minute); err != nil {
 		t.Error(err)
 	}
@@ -119,14 +131,14 @@ func TestCommandsNeedNoFlags(t *testing.T) {
 	}
 
 	// A stopped system service is found too.
-	m.prints(false, "name the directory that modmirror serve uses", "fsck")
+	m.wantFailure("name the directory that modmirror serve uses", "fsck")
 	m.system = m.data("a")
-	m.prints(true, "all is well", "fsck")
-	m.prints(true, "0 with 0 B are new", "backup", "copy")
-	m.prints(false, "no fork of x is waiting", "sumdb", "ack-fork", "x")
-	m.prints(true, "1 of 1 are here", "cluster", "recover", "--show")
-	m.prints(false, m.system+" becomes the directory of a new node", "cluster", "reset", "--keep-blobs")
-	m.prints(false, "no cluster token in "+m.system+"; start the mirror", "cluster", "status")
+	m.wantSuccess("all is well", "fsck")
+	m.wantSuccess("0 with 0 B are new", "backup", "copy")
+	m.wantFailure("no fork of x is waiting", "sumdb", "ack-fork", "x")
+	m.wantSuccess("1 of 1 are here", "cluster", "recover", "--show")
+	m.wantFailure(m.system+" becomes the directory of a new node", "cluster", "reset", "--keep-blobs")
+	m.wantFailure("no cluster token in "+m.system+"; start the mirror", "cluster", "status")
 }
 
 // Of several nodes on one machine, a command lists all and says how to choose. The configuration file of a node chooses it too.
@@ -138,24 +150,24 @@ func TestCommandsChooseANode(t *testing.T) {
 	a := m.serve("a", append(certificateFlags(ca, "a"), "--node-id", "first")...)
 	b := m.serve("b", "--node-id", "second")
 	for _, args := range [][]string{{"cluster", "members"}, {"scrub"}, {"status"}} {
-		m.prints(false, "2 mirrors run on this machine; choose one with --data-dir:", args...)
-		m.prints(false, m.data("a")+"  ("+a.URL+")\n  --data-dir "+m.data("b")+"  ("+b.URL+")", args...)
+		m.wantFailure("2 mirrors run on this machine; choose one with --data-dir:", args...)
+		m.wantFailure(m.data("a")+"  ("+a.URL+")\n  --data-dir "+m.data("b")+"  ("+b.URL+")", args...)
 	}
-	m.prints(true, "first", "cluster", "members", "--data-dir", m.data("a"))
-	m.prints(true, "second", "cluster", "members", "--data-dir", m.data("b"))
-	m.prints(true, " b-data, ", "status", "--data-dir", m.data("b"))
+	m.wantSuccess("first", "cluster", "members", "--data-dir", m.data("a"))
+	m.wantSuccess("second", "cluster", "members", "--data-dir", m.data("b"))
+	m.wantSuccess(" b-data, ", "status", "--data-dir", m.data("b"))
 
 	file := filepath.Join(m.Dir, "b.yaml")
 	if err := os.WriteFile(file, []byte("data-dir: "+m.data("b")+"\nprivate: [corp.example.com]\nlist-ttl: 5s\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	m.prints(true, "second", "cluster", "members", "--config", file)
-	m.prints(true, " b-data, ", "status", "--config", file)
-	m.prints(false, "a mirror is running on "+m.data("b"), "fsck", "--config", file)
-	m.prints(true, " b-data, ", "status", "--server", b.URL, "--config", file)
+	m.wantSuccess("second", "cluster", "members", "--config", file)
+	m.wantSuccess(" b-data, ", "status", "--config", file)
+	m.wantFailure("a mirror is running on "+m.data("b"), "fsck", "--config", file)
+	m.wantSuccess(" b-data, ", "status", "--server", b.URL, "--config", file)
 
 	// A stopped node is not confused with another node that now uses its ports.
-	m.prints(false, "no running mirror has its data in "+m.elsewhere, "cluster", "members", "--data-dir", m.elsewhere)
+	m.wantFailure("no running mirror has its data in "+m.elsewhere, "cluster", "members", "--data-dir", m.elsewhere)
 	var r runfile.Node
 	text, err := os.ReadFile(filepath.Join(m.data("a"), runfile.FileName))
 	if err := errors.Join(err, json.Unmarshal(text, &r)); err != nil {
@@ -165,10 +177,10 @@ func TestCommandsChooseANode(t *testing.T) {
 	if err := os.WriteFile(file, []byte(settings), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	m.prints(true, " b-data, ", "status", "--config", file)
+	m.wantSuccess(" b-data, ", "status", "--config", file)
 	b.Kill()
 	for _, args := range [][]string{{"cluster", "members"}, {"scrub"}, {"status"}, {"status", "--ready"}} {
-		m.prints(false, "no mirror runs on "+m.data("b")+"; the one at "+r.Server+" keeps its data in "+r.DataDir, append(args, "--config", file)...)
+		m.wantFailure("no mirror runs on "+m.data("b")+"; the one at "+r.Server+" keeps its data in "+r.DataDir, append(args, "--config", file)...)
 	}
 }
 
@@ -177,8 +189,8 @@ func TestStatusOfMissingDirectory(t *testing.T) {
 	t.Parallel()
 	p, m := newMachine(t).serve("a"), newMachine(t)
 	m.extra = []string{"MODMIRROR_LISTEN=" + strings.TrimPrefix(p.URL, "http://"), "MODMIRROR_DATA_DIR=a-data"}
-	m.prints(false, "--data-dir missing does not exist", "status", "--data-dir", "missing")
-	m.prints(true, "", "status", "--ready")
+	m.wantFailure("--data-dir missing does not exist", "status", "--data-dir", "missing")
+	m.wantSuccess("", "status", "--ready")
 }
 
 // A command run by root lists other users' mirrors, but uses one only if a flag selects it.
@@ -202,7 +214,7 @@ func TestMirrorOfAnotherUser(t *testing.T) {
 		}
 	}
 	for _, args := range [][]string{{"cluster", "members"}, {"status"}} {
-		m.prints(false, "to choose one:\n  --data-dir "+m.data("a")+"\n", args...)
+		m.wantFailure("to choose one:\n  --data-dir "+m.data("a")+"\n", args...)
 	}
-	m.prints(true, "leader", "cluster", "members", "--data-dir", m.data("a"))
+	m.wantSuccess("leader", "cluster", "members", "--data-dir", m.data("a"))
 }

@@ -46,7 +46,7 @@ func cmdMirror(ts *testscript.TestScript, neg bool, args []string) {
 		delete(w.mirrors, "1")
 	case "term":
 		ts.Check(p.Cmd.Process.Signal(syscall.SIGTERM))
-		until(ts, "the mirror to drain", func() bool { return strings.Contains(p.Output(), "draining") })
+		waitInScript(ts, "the mirror to drain", func() bool { return strings.Contains(p.Output(), "draining") })
 	case "ended":
 		<-p.Exited
 		ts.Check(p.Err)
@@ -55,7 +55,7 @@ func cmdMirror(ts *testscript.TestScript, neg bool, args []string) {
 		p.Kill()
 		delete(w.mirrors, "1")
 	case "logs":
-		until(ts, "the mirror to log "+args[1], func() bool { return strings.Contains(p.Output(), args[1]) })
+		waitInScript(ts, "the mirror to log "+args[1], func() bool { return strings.Contains(p.Output(), args[1]) })
 	case "log":
 		b, err := os.ReadFile(ts.MkAbs("mirror.log"))
 		ts.Check(err)
@@ -189,16 +189,16 @@ func cmdPoll(ts *testscript.TestScript, neg bool, args []string) {
 	if len(args) != 2 || neg {
 		usageOf(ts, "poll code path")
 	}
-	until(ts, "GET "+args[1]+" to say "+args[0], func() bool {
+	waitInScript(ts, "GET "+args[1]+" to say "+args[0], func() bool {
 		code, _, err := harness.Fetch(ts.Getenv("MIRROR") + args[1])
 		ts.Check(err)
 		return strconv.Itoa(code) == args[0]
 	})
 }
 
-// until waits for a condition, at most half a minute.
-func until(ts *testscript.TestScript, what string, ok func() bool) {
-	if !harness.Poll(30*time.Second, ok) {
+// waitInScript waits for a condition, at most half a minute.
+func waitInScript(ts *testscript.TestScript, what string, ok func() bool) {
+	if !harness.WaitUntil(30*time.Second, ok) {
 		ts.Fatalf("waited 30 s for %s", what)
 	}
 }
@@ -228,12 +228,12 @@ func cmdAsked(ts *testscript.TestScript, neg bool, args []string) {
 	}
 }
 
-// cmdAwait waits until the upstream has been asked for a path with the text in it.
-func cmdAwait(ts *testscript.TestScript, neg bool, args []string) {
+// cmdWaitAsked waits until the upstream has been asked for a path with the text in it.
+func cmdWaitAsked(ts *testscript.TestScript, neg bool, args []string) {
 	if len(args) != 1 || neg {
-		usageOf(ts, "await text")
+		usageOf(ts, "wait-asked text")
 	}
-	until(ts, "the upstream to be asked for "+args[0], func() bool {
+	waitInScript(ts, "the upstream to be asked for "+args[0], func() bool {
 		n, _ := countAsked(worldOf(ts).up, args[0])
 		return n > 0
 	})

@@ -27,7 +27,7 @@ import (
 func TestScrubCommand(t *testing.T) {
 	t.Parallel()
 	s := harness.NewSite(t)
-	s.Load()
+	s.AddTestModules()
 	peer, err := harness.FreeAddress()
 	if err != nil {
 		t.Fatal(err)
@@ -35,10 +35,10 @@ func TestScrubCommand(t *testing.T) {
 	p := s.Start("--peer-listen", peer)
 	zips := map[string]string{"/example.com/quote/@v/v1.2.0.zip": "", "/example.com/hello/@v/v1.0.0.zip": "", "/example.com/old/@v/v1.2.0.zip": ""}
 	for path := range zips {
-		zips[path] = s.Says(p, path, 200, "PK")
+		zips[path] = s.WantResponse(p, path, 200, "PK")
 	}
 	scrub := []string{"scrub", "--peer", peer, "--data-dir", s.Data}
-	if out, code := s.Command(scrub...); code != 0 || !strings.Contains(out, "3 blobs") || !strings.Contains(out, "0 blobs damaged in this scrub, 0 not repaired") {
+	if out, code := s.RunWithExitCode(scrub...); code != 0 || !strings.Contains(out, "3 blobs") || !strings.Contains(out, "0 blobs damaged in this scrub, 0 not repaired") {
 		t.Errorf("of what is well: exit code %d\n%s", code, out)
 	}
 
@@ -47,7 +47,7 @@ func TestScrubCommand(t *testing.T) {
 	if err := os.Remove(files[1]); err != nil {
 		t.Fatal(err)
 	}
-	if out, code := s.Command(scrub...); code != 0 || !strings.Contains(out, "2 blobs damaged in this scrub, 0 not repaired") {
+	if out, code := s.RunWithExitCode(scrub...); code != 0 || !strings.Contains(out, "2 blobs damaged in this scrub, 0 not repaired") {
 		t.Errorf("exit code %d\n%s", code, out)
 	}
 	for _, file := range files {
@@ -61,55 +61,55 @@ func TestScrubCommand(t *testing.T) {
 
 	s.Upstream.Down(true)
 	harness.RotBlob(t, files[2])
-	out, code := s.Command(scrub...)
+	out, code := s.RunWithExitCode(scrub...)
 	if code != 1 || !strings.Contains(out, "1 blob damaged in this scrub, 1 not repaired") || !strings.Contains(out, "NOT REPAIRED: example.com/") || !strings.Contains(out, filepath.Base(files[2])) {
 		t.Errorf("exit code %d\n%s", code, out)
 	}
-	if out, _ := s.Command("status", "--server", p.URL); !strings.Contains(out, "NOT REPAIRED: example.com/") || !strings.Contains(out, "everything was read since") {
+	if out, _ := s.RunWithExitCode("status", "--server", p.URL); !strings.Contains(out, "NOT REPAIRED: example.com/") || !strings.Contains(out, "everything was read since") {
 		t.Errorf("status:\n%s", out)
 	}
 	var st api.Status
-	if out, _ := s.Command("status", "--json", "--server", p.URL); json.Unmarshal([]byte(out), &st) != nil || st.Scrub.Health.Unhealed != 1 || st.Scrub.Health.List[0].Tries == 0 {
+	if out, _ := s.RunWithExitCode("status", "--json", "--server", p.URL); json.Unmarshal([]byte(out), &st) != nil || st.Scrub.Health.Unhealed != 1 || st.Scrub.Health.List[0].Tries == 0 {
 		t.Errorf("status:\n%s", out)
 	}
 	for _, line := range []string{"modmirror_mirror_unhealed_blobs 1", `modmirror_mirror_bad_blobs_total{by="scrub",damage="bytes"} 2`, `modmirror_mirror_bad_blobs_total{by="scrub",damage="missing"} 1`,
 		`modmirror_mirror_healed_blobs_total{from="upstream"} 2`, "modmirror_mirror_scrub_period_seconds 2.592e+06", "modmirror_mirror_scrub_stuck 0"} {
-		s.Says(p, "/metrics", 200, line)
+		s.WantResponse(p, "/metrics", 200, line)
 	}
 	p.Kill() // the next process must still know the unrepaired damage
 	p = s.Start("--peer-listen", peer)
-	harness.Soon(t, "the list of damaged blobs to be read", func() bool {
-		return strings.Contains(s.Want(p, "/metrics", 200), "modmirror_mirror_unhealed_blobs 1")
+	harness.WaitFor(t, "the list of damaged blobs to be read", func() bool {
+		return strings.Contains(s.WantStatus(p, "/metrics", 200), "modmirror_mirror_unhealed_blobs 1")
 	})
-	if out, _ := s.Command("status", "--server", p.URL); !strings.Contains(out, "NOT REPAIRED") {
+	if out, _ := s.RunWithExitCode("status", "--server", p.URL); !strings.Contains(out, "NOT REPAIRED") {
 		t.Errorf("status after a restart:\n%s", out)
 	}
 	s.Upstream.Down(false)
-	harness.Soon(t, "the healing", func() bool { return harness.IntactBlob(files[2]) })
-	if out, code := s.Command(scrub...); code != 0 || !strings.Contains(out, "0 not repaired") {
+	harness.WaitFor(t, "the healing", func() bool { return harness.IntactBlob(files[2]) })
+	if out, code := s.RunWithExitCode(scrub...); code != 0 || !strings.Contains(out, "0 not repaired") {
 		t.Errorf("exit code %d\n%s", code, out)
 	}
 	for path, want := range zips {
-		if got := s.Says(p, path, 200, "PK"); got != want {
+		if got := s.WantResponse(p, path, 200, "PK"); got != want {
 			t.Errorf("GET %s: other bytes than before", path)
 		}
 	}
-	s.End(p)
-	s.WantClean()
+	s.MustStop(p)
+	s.WantCleanFsck()
 }
 
 // Neither Ctrl-C of the command nor the death of the node ends a scrub; --stop does.
 func TestScrubGoesOn(t *testing.T) {
 	t.Parallel()
 	s := harness.NewSite(t)
-	s.Load()
+	s.AddTestModules()
 	peer, err := harness.FreeAddress()
 	if err != nil {
 		t.Fatal(err)
 	}
 	p := s.Start("--peer-listen", peer)
 	for _, path := range []string{"/example.com/quote/@v/v1.2.0.zip", "/example.com/hello/@v/v1.0.0.zip"} {
-		s.Says(p, path, 200, "PK")
+		s.WantResponse(p, path, 200, "PK")
 	}
 	scrub := []string{"scrub", "--peer", peer, "--data-dir", s.Data}
 	cmd := exec.CommandContext(t.Context(), s.Bin, append(slices.Clone(scrub), "--limit", "10")...)
@@ -137,24 +137,24 @@ func TestScrubGoesOn(t *testing.T) {
 	}
 	asked := func() bool {
 		var st api.Status
-		out, _ := s.Command("status", "--json", "--server", p.URL)
+		out, _ := s.RunWithExitCode("status", "--json", "--server", p.URL)
 		return json.Unmarshal([]byte(out), &st) == nil && !st.Scrub.Asked.IsZero()
 	}
-	harness.Soon(t, "the scrub", asked)
+	harness.WaitFor(t, "the scrub", asked)
 	state := filepath.Join(s.Data, "scrub.json")
-	harness.Soon(t, "the state", func() bool { b, _ := os.ReadFile(state); return strings.Contains(string(b), `"request":`) })
+	harness.WaitFor(t, "the state", func() bool { b, _ := os.ReadFile(state); return strings.Contains(string(b), `"request":`) })
 	p.Kill()
 	p = s.Start("--peer-listen", peer)
-	harness.Soon(t, "the scrub after a restart", asked)
-	if out, code := s.Command(append(slices.Clone(scrub), "--stop")...); code != 0 {
+	harness.WaitFor(t, "the scrub after a restart", asked)
+	if out, code := s.RunWithExitCode(append(slices.Clone(scrub), "--stop")...); code != 0 {
 		t.Errorf("--stop: %d\n%s", code, out)
 	}
-	harness.Soon(t, "the end", func() bool { return !asked() })
-	if out, code := s.Command(scrub...); code != 0 || !strings.Contains(out, "2 blobs") {
+	harness.WaitFor(t, "the end", func() bool { return !asked() })
+	if out, code := s.RunWithExitCode(scrub...); code != 0 || !strings.Contains(out, "2 blobs") {
 		t.Errorf("exit code %d\n%s", code, out)
 	}
-	s.End(p)
-	if out, code := s.Command(scrub...); code != 1 || !strings.Contains(out, "modmirror fsck") {
+	s.MustStop(p)
+	if out, code := s.RunWithExitCode(scrub...); code != 1 || !strings.Contains(out, "modmirror fsck") {
 		t.Errorf("of a mirror that is stopped: %d\n%s", code, out)
 	}
 }
@@ -164,12 +164,12 @@ func TestScrubIsOff(t *testing.T) {
 	t.Parallel()
 	s := harness.NewSite(t)
 	p := s.Start("--scrub-every", "0")
-	harness.Soon(t, "the warning", func() bool { return strings.Contains(p.Output(), "--scrub-every 0") })
-	if out, _ := s.Command("status", "--server", p.URL); !strings.Contains(out, "only on request") {
+	harness.WaitFor(t, "the warning", func() bool { return strings.Contains(p.Output(), "--scrub-every 0") })
+	if out, _ := s.RunWithExitCode("status", "--server", p.URL); !strings.Contains(out, "only on request") {
 		t.Errorf("status:\n%s", out)
 	}
-	s.End(p)
-	if out, code := s.Command(append([]string{"serve", "--scrub-every", "-1h"}, s.Flags()...)...); code != 2 || !strings.Contains(out, "--scrub-every") {
+	s.MustStop(p)
+	if out, code := s.RunWithExitCode(append([]string{"serve", "--scrub-every", "-1h"}, s.Flags()...)...); code != 2 || !strings.Contains(out, "--scrub-every") {
 		t.Errorf("a negative period: %d\n%s", code, out)
 	}
 }
@@ -180,16 +180,16 @@ func TestScrubIsOff(t *testing.T) {
 func TestRottenBlobInCluster(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCluster(t, 3)
-	s.Load()
+	s.AddTestModules()
 	fresh := s.AddRandom(rand.New(rand.NewPCG(5, 6)), "example.com/fresh")
-	s.Run()
-	s.Voters(3)
+	s.StartNodes()
+	s.WaitVoters(3)
 	path := harness.ArtifactPath(fresh, artifact.Zip)
-	want := s.Want(s.Nodes[0].Process, path, 200)
-	s.AllSame()
+	want := s.WantStatus(s.Nodes[0].Process, path, 200)
+	s.WaitInSync()
 	n := s.Nodes[1]
 	var files []string
-	s.Await("blob at "+n.Name, func() bool {
+	s.WaitFor("blob at "+n.Name, func() bool {
 		files = harness.StoredBlobs(t, n.Dir)
 		return len(files) == 1 && harness.IntactBlob(files[0])
 	}, n.Output)
@@ -197,7 +197,7 @@ func TestRottenBlobInCluster(t *testing.T) {
 
 	n.Kill()
 	harness.RotBlob(t, files[0])
-	s.Run(n)
+	s.StartNodes(n)
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, n.URL+path, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -212,15 +212,15 @@ func TestRottenBlobInCluster(t *testing.T) {
 	if err != nil || resp.StatusCode != http.StatusPartialContent || string(part) != want[100:200] {
 		t.Errorf("a part of what rots: %s, %d bytes, %v", resp.Status, len(part), err)
 	}
-	if got := s.Want(n.Process, path, 200); got != want {
+	if got := s.WantStatus(n.Process, path, 200); got != want {
 		t.Error("other bytes than before")
 	}
-	s.Await("healed blob", func() bool { return harness.IntactBlob(files[0]) }, n.Output)
+	s.WaitFor("healed blob", func() bool { return harness.IntactBlob(files[0]) }, n.Output)
 	// The node counts a repair after the file is in place.
-	wantOnPage(harness.PolicySite{Cluster: s}, n.Process, "/metrics", `modmirror_mirror_healed_blobs_total{from="peer"} 1`)
+	waitPageContains(harness.PolicySite{Cluster: s}, n.Process, "/metrics", `modmirror_mirror_healed_blobs_total{from="peer"} 1`)
 
 	scrub := []string{"scrub", "--peer", n.Peer, "--cluster-token-file", s.Token}
-	if out, code := s.Site.Command(scrub...); code != 0 { // otherwise the node's own first scrub may find the damage made below
+	if out, code := s.Site.RunWithExitCode(scrub...); code != 0 { // otherwise the node's own first scrub may find the damage made below
 		t.Fatalf("exit code %d\n%s", code, out)
 	}
 	for i, spoil := range []func(){
@@ -237,13 +237,13 @@ func TestRottenBlobInCluster(t *testing.T) {
 		},
 	} {
 		spoil()
-		out, code := s.Site.Command(scrub...)
+		out, code := s.Site.RunWithExitCode(scrub...)
 		if code != 0 || !strings.Contains(out, "1 blob damaged in this scrub, 0 not repaired") || !harness.IntactBlob(files[0]) {
 			t.Errorf("spoilt the %d. time: exit code %d, healed: %v\n%s", i+1, code, harness.IntactBlob(files[0]), out)
 		}
-		if got := s.Want(n.Process, path, 200); got != want {
+		if got := s.WantStatus(n.Process, path, 200); got != want {
 			t.Error("other bytes than before")
 		}
 	}
-	s.AllSame()
+	s.WaitInSync()
 }

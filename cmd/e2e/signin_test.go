@@ -18,7 +18,7 @@ func TestSessionOfPastedToken(t *testing.T) {
 	s := harness.NewCompany(t, 0)
 	mv := s.AddPrivate("shop/cart")
 	p := s.Start(s.PrivateFlag(), "--require-login", "--log-level=debug")
-	token, zip := s.Reader("dev", harness.CompanyHost+"/shop"), "/"+mv.Path+"/@v/v1.0.0.zip"
+	token, zip := s.AddReadToken("dev", harness.CompanyHost+"/shop"), "/"+mv.Path+"/@v/v1.0.0.zip"
 	client := http.Client{CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 	// ask sends a request with pairs of header names and values. A body makes it a POST.
 	ask := func(status int, path, body string, header ...string) (http.Header, string) {
@@ -81,7 +81,7 @@ func TestSessionOfPastedToken(t *testing.T) {
 	poll, approval := `{"deviceCode":"`+started.DeviceCode+`"}`, "code="+started.UserCode+"&decision=approve"
 	ask(200, "/device?"+approval, "", "Cookie", cookie)
 	_, page = ask(200, "/device", "code="+started.UserCode, "Cookie", cookie)
-	s.Has(page, "&lt;laptop&gt;", "127.0.0.1", harness.CompanyHost+"/shop")
+	s.WantContains(page, "&lt;laptop&gt;", "127.0.0.1", harness.CompanyHost+"/shop")
 	if post("/v1/device/poll", poll, &polled); polled.State != account.Pending {
 		t.Fatalf("before the approval, the login is %s", polled.State)
 	}
@@ -94,7 +94,7 @@ func TestSessionOfPastedToken(t *testing.T) {
 	ask(401, "/account", "", "Cookie", cookie)
 	ask(200, zip, "", "Authorization", "Bearer "+polled.Secret)
 	_, setup := ask(200, "/v1/setup", "", "Authorization", "Bearer "+polled.Secret)
-	s.Has(setup, mv.String())
+	s.WantContains(setup, mv.String())
 	for _, secret := range []string{"mmt_", started.UserCode, started.DeviceCode} {
 		if strings.Contains(p.Output(), secret) {
 			t.Errorf("the log contains %s", secret)

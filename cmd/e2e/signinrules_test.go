@@ -26,8 +26,8 @@ type employee struct {
 	groups   []string
 }
 
-// opens sends a GET, or a POST if there is a body, and follows all redirects.
-func (e *employee) opens(path, body string, status int) string {
+// wantPage sends a GET, or a POST if there is a body, and follows all redirects.
+func (e *employee) wantPage(path, body string, status int) string {
 	e.T.Helper()
 	e.provider.Set(oidctest.Behavior{Claims: map[string]any{"email": e.email, "email_verified": true, "groups": e.groups}})
 
@@ -49,17 +49,17 @@ func (e *employee) opens(path, body string, status int) string {
 	return string(page)
 }
 
-// logsIn approves a login with the browser's session, and returns its token.
-func (e *employee) logsIn() string {
+// logIn approves a login with the browser's session, and returns its token.
+func (e *employee) logIn() string {
 	e.T.Helper()
 	var started account.DeviceStarted
-	_ = json.Unmarshal([]byte(e.opens("/v1/device", "{}", 200)), &started) // the approval fails without a code
+	_ = json.Unmarshal([]byte(e.wantPage("/v1/device", "{}", 200)), &started) // the approval fails without a code
 
-	e.opens("/device", "", 200)
-	e.opens("/device", "decision=approve&code="+started.UserCode, 200)
+	e.wantPage("/device", "", 200)
+	e.wantPage("/device", "decision=approve&code="+started.UserCode, 200)
 
 	var polled struct{ Token string }
-	if err := json.Unmarshal([]byte(e.opens("/v1/device/poll", `{"deviceCode":"`+started.DeviceCode+`"}`, 200)), &polled); err != nil {
+	if err := json.Unmarshal([]byte(e.wantPage("/v1/device/poll", `{"deviceCode":"`+started.DeviceCode+`"}`, 200)), &polled); err != nil {
 		e.T.Fatal(err)
 	}
 	return polled.Token
@@ -76,12 +76,12 @@ func TestRightsFollowProviderAndRules(t *testing.T) {
 	setRules := func(rules string) {
 		o.Write("modmirror.yaml", fmt.Sprintf("%soidc: [{issuer: %q, client-id: %s, own: true, rules: [%s]}]\n",
 			entries, provider.URL, oidctest.ClientID, strings.ReplaceAll(rules, "HOST", harness.CompanyHost)))
-		o.atCentre("reload")
+		o.runAtCentre("reload")
 	}
 	hire := func(email string, groups ...string) *employee {
 		jar, _ := cookiejar.New(nil) // it never fails
 		e := &employee{o, provider, &http.Client{Jar: jar}, email, groups}
-		e.opens(signIn, "", 200)
+		e.wantPage(signIn, "", 200)
 		return e
 	}
 
@@ -91,46 +91,46 @@ func TestRightsFollowProviderAndRules(t *testing.T) {
 	edge := o.startEdge()
 
 	t.Log("a second login has the new right")
-	o.Want(harness.CompanyLogin(o.centre, dev.logsIn()), pay, http.StatusForbidden)
+	o.WantStatus(harness.CompanyLogin(o.centre, dev.logIn()), pay, http.StatusForbidden)
 	dev.groups = []string{"shop", "hr"}
-	o.Has(dev.opens("/account", "", 200), "update your rights")
-	token := dev.logsIn()
+	o.WantContains(dev.wantPage("/account", "", 200), "update your rights")
+	token := dev.logIn()
 	laptop, atEdge := harness.CompanyLogin(o.centre, token), harness.CompanyLogin(edge, token)
-	o.Want(laptop, pay, http.StatusOK)
-	o.Want(atEdge, pay, http.StatusOK)
+	o.WantStatus(laptop, pay, http.StatusOK)
+	o.WantStatus(atEdge, pay, http.StatusOK)
 
 	t.Log("a narrower rule takes rights from those whom it no longer matches")
-	bossLaptop := harness.CompanyLogin(o.centre, boss.logsIn())
-	boss.opens("/admin", "", 200)
+	bossLaptop := harness.CompanyLogin(o.centre, boss.logIn())
+	boss.wantPage("/admin", "", 200)
 	setRules("{claims: {groups: shop}, read: HOST/shop}, {claims: {groups: admins}, read: HOST/hr}")
-	o.Want(laptop, pay, http.StatusForbidden)
-	o.Want(laptop, cart, http.StatusOK)
-	o.Want(bossLaptop, pay, http.StatusOK)
-	boss.opens("/admin", "", 403)
-	o.Becomes(atEdge, pay, http.StatusForbidden)
-	if list := o.atCentre("token", "list", "--person", dev.email); strings.Contains(list, "/hr") {
+	o.WantStatus(laptop, pay, http.StatusForbidden)
+	o.WantStatus(laptop, cart, http.StatusOK)
+	o.WantStatus(bossLaptop, pay, http.StatusOK)
+	boss.wantPage("/admin", "", 403)
+	o.WaitStatus(atEdge, pay, http.StatusForbidden)
+	if list := o.runAtCentre("token", "list", "--person", dev.email); strings.Contains(list, "/hr") {
 		t.Errorf("the list shows a lost right:\n%s", list)
 	}
 
 	t.Log("the correction of a mistyped rule repairs the tokens")
 	setRules("{claims: {groups: shpo}, read: HOST}")
-	o.Says(laptop, cart, http.StatusUnauthorized, "sign-in rules have changed")
-	dev.opens("/account", "", 401)
+	o.WantResponse(laptop, cart, http.StatusUnauthorized, "sign-in rules have changed")
+	dev.wantPage("/account", "", 401)
 	setRules(usual)
-	o.Want(laptop, pay, http.StatusOK)
+	o.WantStatus(laptop, pay, http.StatusOK)
 
 	t.Log("too many groups give advice")
 	for n := range 2000 {
 		dev.groups = append(dev.groups, fmt.Sprint("team-", n))
 	}
-	o.Has(dev.opens(signIn, "", 403), "too many groups", "common prefix")
+	o.WantContains(dev.wantPage(signIn, "", 403), "too many groups", "common prefix")
 	setRules(usual + ", {claims: {groups: team-7}, read: HOST}")
-	dev.opens(signIn, "", 200)
+	dev.wantPage(signIn, "", 200)
 
 	t.Log("a mistyped name revokes nothing")
-	o.Has(boss.opens("/admin/tokens/revoke", "person=dev&confirmed=1", 400), "had no tokens", `<option value="dev@example.com">`)
-	o.Has(boss.opens("/admin/tokens/revoke", "person=dev@example.com&confirmed=1", 200), "You have revoked")
-	o.Want(laptop, cart, http.StatusUnauthorized)
+	o.WantContains(boss.wantPage("/admin/tokens/revoke", "person=dev&confirmed=1", 400), "had no tokens", `<option value="dev@example.com">`)
+	o.WantContains(boss.wantPage("/admin/tokens/revoke", "person=dev@example.com&confirmed=1", 200), "You have revoked")
+	o.WantStatus(laptop, cart, http.StatusUnauthorized)
 }
 
 func TestRefusedLookupKeepsClientsOnTheMirror(t *testing.T) {
@@ -138,5 +138,5 @@ func TestRefusedLookupKeepsClientsOnTheMirror(t *testing.T) {
 	s := harness.NewCompany(t, 0)
 	name, _, _ := strings.Cut(s.DB.Key(), "+")
 
-	s.Says(s.Start(s.PrivateFlag()), "/sumdb/"+name+"/lookup/"+harness.CompanyHost+"/a@v1.0.0", http.StatusForbidden, "GONOSUMDB")
+	s.WantResponse(s.Start(s.PrivateFlag()), "/sumdb/"+name+"/lookup/"+harness.CompanyHost+"/a@v1.0.0", http.StatusForbidden, "GONOSUMDB")
 }

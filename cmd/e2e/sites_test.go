@@ -26,23 +26,27 @@ const siteChanges = 4 // for each seed
 // differences.
 func TestSitesAnswerAsCentre(t *testing.T) {
 	t.Parallel()
-	for i := range *sitesSeeds {
-		t.Run(fmt.Sprint("seed", *sitesFirst+i), func(t *testing.T) {
-			t.Parallel()
-			c := newComparison(t, *sitesFirst+i)
-			c.compareFetches()
-			c.compareBundle()
 
-			for range siteChanges - 1 {
-				c.change()
-				c.compareStored()
-				c.compareFetches()
-				c.compareBundle()
+	for seed := *sitesFirst; seed < *sitesFirst+*sitesSeeds; seed++ {
+		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {
+			t.Parallel()
+			c := newComparison(t, seed)
+
+			// Each step builds on the earlier ones. To reproduce a failure, run the whole seed.
+			step := func(name string, compare func()) {
+				if !c.Subtest(fmt.Sprintf("%s after change %d", name, c.changes), func(*testing.T) { compare() }) {
+					t.FailNow()
+				}
 			}
 
-			c.change()
-			c.compareStored()
-			c.compareCutOff()
+			for range siteChanges {
+				step("fetches through edges", c.compareFetches)
+				step("offline mirror", c.compareBundle)
+
+				c.change()
+				step("files stored at edges", c.compareStored)
+			}
+			step("partitioned edges", c.compareCutOff)
 		})
 	}
 }
@@ -71,12 +75,13 @@ func newComparison(t *testing.T, seed uint64) *comparison {
 		if i > siteChanges { // a hold can refuse it
 			path = infoAt(m)
 		}
-		c.Want(c.cache.Process, path, http.StatusOK)
-		c.Want(c.full.Process, path, http.StatusOK)
+		c.WantStatus(c.cache.Process, path, http.StatusOK)
+		c.WantStatus(c.full.Process, path, http.StatusOK)
 	}
 
-	inner, importBundle := airGap{c.Company}.inner("inner", c.config)
-	token := strings.TrimSpace(c.Does("token", "add", "all", "--read", "*", "--data-dir", filepath.Join(c.Dir, "inner")))
+	inner, importBundle := airGap{c.Company}.startOffline("inner", c.config)
+	innerData := filepath.Join(c.Dir, "inner")
+	token := strings.TrimSpace(c.MustRun("token", "add", "all", "--read", "*", "--data-dir", innerData))
 	c.inner = &comparedSite{harness.CompanyLogin(inner, token), "the offline mirror", nil}
 	c.importBundle = importBundle
 	return c
@@ -84,7 +89,7 @@ func newComparison(t *testing.T, seed uint64) *comparison {
 
 func (c *comparison) startSite(dir, kind string) *harness.Process {
 	c.dir = filepath.Join(c.Dir, dir)
-	return c.ready(c.launch("--edge", c.link.URL, kind, "--peer-listen", "127.0.0.1:0", "--list-ttl", "1ms",
+	return c.waitReady(c.launch("--edge", c.link.URL, kind, "--peer-listen", "127.0.0.1:0", "--list-ttl", "1ms",
 		"--not-found-ttl", "1ms", "--no-look-ahead"))
 }
 
@@ -120,23 +125,24 @@ func (c *comparison) askStored(path string, site reply) reply {
 	return r
 }
 
-// awaitFindings waits until both edges have the centre's last feed, and findings that were made after
+// waitFindings waits until both edges have the centre's last feed, and findings that were made after
 // it. Equal replies do not prove that, because the former rules may give them too.
-func (c *comparison) awaitFindings() {
-	await := func(path string) {
+func (c *comparison) waitFindings() {
+	waitRefused := func(path string) {
 		for _, s := range []*comparedSite{c.cache, c.full} {
-			c.Becomes(s.Process, "/cached-only"+path, http.StatusForbidden)
+			c.WaitStatus(s.Process, "/cached-only"+path, http.StatusForbidden)
 		}
 	}
 
-	await(zipAt(tagOf(markerModule, c.changes-1)))
+	waitRefused(zipAt(tagOf(markerModule, c.changes-1)))
 	hold := "rules:\n- {hold: " + markerModule + ", for: 1d}\n"
-	c.atCentre("policy", "apply", c.Write("policy.yaml", strings.Replace(c.policy, "rules:\n", hold, 1)))
-	await(infoAt(tagOf(markerModule, siteChanges+1)))
+	c.runAtCentre("policy", "apply", c.Write("policy.yaml", strings.Replace(c.policy, "rules:\n", hold, 1)))
+	waitRefused(infoAt(tagOf(markerModule, siteChanges+1)))
 }
 
-// agree waits until a site's reply is that of the centre, or differs as intended.
-func (c *comparison) agree(s *comparedSite, path string, ask func() (centre, site reply, intended bool)) (site reply) {
+// waitSameReply waits until a site's reply is that of the centre, or differs as intended.
+func (c *comparison) waitSameReply(s *comparedSite, path string,
+	ask func() (centre, site reply, intended bool)) (site reply) {
 	c.T.Helper()
 	var centre reply
 	agrees := func() (intended bool) {
@@ -144,8 +150,9 @@ func (c *comparison) agree(s *comparedSite, path string, ask func() (centre, sit
 		return intended || site.equals(centre)
 	}
 
-	if !harness.Poll(time.Minute, agrees) {
-		c.T.Fatalf("%s\nthe centre: %d %.400q\n%s: %d %.400q", path, centre.status, centre.body, s.name, site.status, site.body)
+	if !harness.WaitUntil(time.Minute, agrees) {
+		c.T.Fatalf("GET %s at %s = %d %.400q\nwant, as at the centre: %d %.400q",
+			path, s.name, site.status, site.body, centre.status, centre.body)
 	}
 	return site
 }
@@ -159,7 +166,7 @@ func (c *comparison) compareFetches() {
 			}
 
 			token := oneOf(c.rand, c.readers[0], oneOf(c.rand, c.readers...))
-			got := c.agree(s, path, func() (centre, site reply, _ bool) {
+			got := c.waitSameReply(s, path, func() (centre, site reply, _ bool) {
 				return c.ask(c.centre, token, path), c.ask(s.Process, token, path), false
 			})
 			if got.status == http.StatusOK && slices.Contains(c.files(), path) {
@@ -174,7 +181,7 @@ func (c *comparison) compareFetches() {
 func (c *comparison) compareStored() {
 	for _, s := range []*comparedSite{c.cache, c.full} {
 		for _, path := range slices.Sorted(maps.Keys(s.served)) {
-			c.agree(s, path, func() (centre, site reply, _ bool) {
+			c.waitSameReply(s, path, func() (centre, site reply, _ bool) {
 				centre = c.ask(c.centre, c.readers[0], path)
 				if strings.Contains(centre.body, "was removed") {
 					delete(s.served, path) // it is erased, and missing after an undo
@@ -193,11 +200,11 @@ func (c *comparison) compareBundle() {
 	}
 
 	gap, name := airGap{c.Company}, fmt.Sprint("bundle", c.changes)
-	gap.export(0, name, "--all", "--with-private", "*", "--with-rules", "--platform", "none")
-	c.importBundle(0, gap.file(name), gap.keyFlag())
+	gap.export(exitOK, name, "--all", "--with-private", "*", "--with-rules", "--platform", "none")
+	c.importBundle(exitOK, gap.file(name), gap.keyFlag())
 
 	for _, path := range c.files() {
-		c.agree(c.inner, path, func() (centre, site reply, intended bool) {
+		c.waitSameReply(c.inner, path, func() (centre, site reply, intended bool) {
 			site = c.ask(c.inner.Process, "", path)
 			centre = c.askStored(path, site)
 			notExported := (!exported[path] || centre.status != http.StatusOK) && site.status == http.StatusNotFound
@@ -217,7 +224,7 @@ func (c *comparison) compareCutOff() {
 
 	var copied []string
 	for _, path := range append(c.files(), c.searches()...) {
-		got := c.agree(c.full, path, func() (centre, site reply, intended bool) {
+		got := c.waitSameReply(c.full, path, func() (centre, site reply, intended bool) {
 			site = c.ask(c.full.Process, token, "/cached-only"+path)
 			centre = c.askStored(path, site)
 			return centre, site, centre.status != http.StatusOK && site.status != http.StatusOK || !c.isStored(path)
@@ -226,19 +233,19 @@ func (c *comparison) compareCutOff() {
 			copied = append(copied, path)
 		}
 	}
-	c.awaitFindings()
+	c.waitFindings()
 	c.compareStored()
 
 	c.cut()
 	c.Upstream.Down(true)
 	c.Vault.Down(true)
-	c.End(c.cache.Process)
-	c.End(c.full.Process)
+	c.MustStop(c.cache.Process)
+	c.MustStop(c.full.Process)
 	c.cache.Process, c.full.Process = c.startSite("cache", "--cache-size=1GB"), c.startSite("full", "--keep-all")
 
 	for s, more := range map[*comparedSite][]string{c.cache: nil, c.full: copied} {
 		for _, path := range slices.AppendSeq(more, maps.Keys(s.served)) {
-			c.agree(s, path, func() (centre, site reply, _ bool) {
+			c.waitSameReply(s, path, func() (centre, site reply, _ bool) {
 				return c.ask(c.centre, token, path), c.ask(s.Process, token, path), false
 			})
 		}
@@ -250,6 +257,7 @@ func (c *comparison) compareCutOff() {
 func (c *comparison) isStored(request string) bool {
 	prefix, _, _ := strings.Cut(request, "@")
 	return slices.ContainsFunc(c.files(), func(file string) bool {
-		return strings.HasPrefix(file, prefix) && c.ask(c.centre, c.readers[0], "/cached-only"+file).status == http.StatusOK
+		return strings.HasPrefix(file, prefix) &&
+			c.ask(c.centre, c.readers[0], "/cached-only"+file).status == http.StatusOK
 	})
 }

@@ -50,11 +50,11 @@ func newSiteWorld(o *branchOffice, seed uint64) *siteWorld {
 
 	w.config = o.PrivateFlag(twinEntries(o)...)
 	w.versions = append(w.versions, tagOf(vanityModule, 0), tagOf(vanityModule, 1))
-	o.End(o.centre)
+	o.MustStop(o.centre)
 	o.centre = o.Start(w.config, "--list-ttl", "1ms", "--not-found-ttl", "1ms", "--no-look-ahead")
 	o.connect()
 
-	w.readers = []string{o.Reader("all", "*"), "", o.Reader("reader0", harness.CompanyHost+"/team")}
+	w.readers = []string{o.AddReadToken("all", "*"), "", o.AddReadToken("reader0", harness.CompanyHost+"/team")}
 	return w
 }
 
@@ -118,19 +118,19 @@ func (w *siteWorld) change() {
 
 	w.policy = w.somePolicy()
 	w.T.Logf("change %d:\n%s", w.changes, w.policy)
-	w.atCentre("policy", "apply", w.Write("policy.yaml", w.policy))
+	w.runAtCentre("policy", "apply", w.Write("policy.yaml", w.policy))
 
 	if len(w.removed) > 0 && w.rand.IntN(2) == 0 {
-		w.T.Log(w.atCentre("remove", w.removed[0].String(), "--undo", "--reason", "a mistake"))
+		w.T.Log(w.runAtCentre("remove", w.removed[0].String(), "--undo", "--reason", "a mistake"))
 		w.removed = nil // an undo also covers the other names of the content
 	} else {
 		w.removed = append(w.removed, w.someTag())
-		w.T.Log(w.atCentre("remove", w.removed[len(w.removed)-1].String(), "--reason", "a secret", "--yes"))
+		w.T.Log(w.runAtCentre("remove", w.removed[len(w.removed)-1].String(), "--reason", "a secret", "--yes"))
 	}
 
-	w.atCentre("token", "revoke", fmt.Sprint("reader", w.changes-1))
+	w.runAtCentre("token", "revoke", fmt.Sprint("reader", w.changes-1))
 	right := oneOf(w.rand, harness.CompanyHost, harness.CompanyHost+"/team", vanityModule)
-	w.readers = append(w.readers, w.Reader(fmt.Sprint("reader", w.changes), right))
+	w.readers = append(w.readers, w.AddReadToken(fmt.Sprint("reader", w.changes), right))
 }
 
 func (w *siteWorld) somePolicy() string {

@@ -79,7 +79,7 @@ func newSquidSite(t *testing.T, portOptions string) *squidSite {
 	s.check(squid.Start())
 	t.Cleanup(func() { _ = squid.Wait() }) // it was interrupted
 
-	harness.Soon(t, "squid listens", func() bool {
+	harness.WaitFor(t, "squid listens", func() bool {
 		conn, err := net.Dial("tcp", address)
 		return err == nil && conn.Close() == nil
 	})
@@ -176,20 +176,20 @@ func TestBehindSquid(t *testing.T) {
 			p, err := harness.StartProcess(s.Bin, s.Dir, filepath.Join(s.Dir, "log"), s.env, nil)
 			s.check(err)
 			t.Cleanup(p.Kill)
-			s.Says(p, private+"list", http.StatusServiceUnavailable, blocked)
+			s.WantResponse(p, private+"list", http.StatusServiceUnavailable, blocked)
 
 			isBlocked := func() bool { return harness.HasLine(s.output("status"), "PROBLEM", "private modules", blocked) }
-			harness.Soon(t, "status blames the proxy", isBlocked)
+			harness.WaitFor(t, "status blames the proxy", isBlocked)
 			if out := s.output("status"); strings.Contains(out, "renew") {
 				t.Errorf("status blames the credential:\n%s", out)
 			}
 
 			s.check(os.Remove(filepath.Join(s.dir, "block")))
-			if !harness.Poll(time.Minute, func() bool { return !isBlocked() }) {
+			if !harness.WaitUntil(time.Minute, func() bool { return !isBlocked() }) {
 				t.Error("the problem outlasts the block")
 			}
-			s.Becomes(p, private+"v1.0.0.zip", http.StatusOK)
-			s.Becomes(p, "/example.net/greet/@v/v1.0.0.zip", http.StatusOK)
+			s.WaitStatus(p, private+"v1.0.0.zip", http.StatusOK)
+			s.WaitStatus(p, "/example.net/greet/@v/v1.0.0.zip", http.StatusOK)
 		})
 	}
 }

@@ -46,7 +46,7 @@ func tokenCommand(s *harness.Cluster, n *harness.Node, args ...string) (stdout, 
 	if !slices.Contains(args, "--server") {
 		args = append(args, "--peer", n.Peer, "--cluster-token-file", s.Token)
 	}
-	cmd := n.Modmirror(ctx, s, args...)
+	cmd := n.Command(ctx, s, args...)
 	var out, errs bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &errs
 	err = cmd.Run()
@@ -58,17 +58,17 @@ func tokenCommand(s *harness.Cluster, n *harness.Node, args ...string) (stdout, 
 func TestTokenCommands(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCluster(t, 3)
-	s.Load()
+	s.AddTestModules()
 	for _, n := range s.Nodes {
 		n.Extra = []string{"--require-login"}
 	}
-	s.Run()
-	s.Voters(3)
+	s.StartNodes()
+	s.WaitVoters(3)
 	first, other := s.Nodes[0], s.Nodes[1]
 	const path = "/example.com/hello/@v/list"
 	works := func(n *harness.Node, token string, want int) {
 		t.Helper()
-		s.Within(5*time.Second, "the right status", func() bool { return statusWithToken(t, n.URL+path, token) == want }, n.Output)
+		s.WaitWithin(5*time.Second, "the right status", func() bool { return statusWithToken(t, n.URL+path, token) == want }, n.Output)
 	}
 	add := func(args ...string) string {
 		t.Helper()
@@ -161,7 +161,7 @@ func TestTokenCommands(t *testing.T) {
 	if _, errs, err := tokenCommand(s, first, "revoke", "ci"); err == nil || !strings.Contains(errs, `there is no token "ci"`) {
 		t.Errorf("token revoke, again: %v\n%s", err, errs)
 	}
-	audit, err := s.Command(first, "audit")
+	audit, err := s.RunClusterCommand(first, "audit")
 	for _, want := range []string{"token add: ci reads github.com/acme, git.example.com/*, expires ", "token add: boss reads public modules only, administers tokens, does not expire", "token boss  token revoke: ci"} {
 		if err != nil || !strings.Contains(audit, want) {
 			t.Errorf("the audit does not say %q: %v\n%s", want, err, audit)
@@ -178,23 +178,23 @@ func TestTokenCommands(t *testing.T) {
 func TestRestoreNamesTokens(t *testing.T) {
 	t.Parallel()
 	s := harness.NewSite(t)
-	s.Load()
+	s.AddTestModules()
 	p := s.Start()
-	s.Want(p, "/example.com/hello/@v/v1.0.0.mod", 200)
+	s.WantStatus(p, "/example.com/hello/@v/v1.0.0.mod", 200)
 	for _, name := range []string{"kept", "revoked"} {
-		s.Does("token", "add", name, "--read", "github.com/acme", "--data-dir", s.Data)
+		s.MustRun("token", "add", name, "--read", "github.com/acme", "--data-dir", s.Data)
 	}
 	dest := filepath.Join(s.Dir, "backup")
 	backUp(s, dest, "--data-dir", s.Data)
-	s.Does("token", "revoke", "revoked", "--data-dir", s.Data)
-	s.End(p)
-	out := s.Does(restoreArgs(s, dest, s.Data, "--replace")...)
+	s.MustRun("token", "revoke", "revoked", "--data-dir", s.Data)
+	s.MustStop(p)
+	out := s.MustRun(restoreArgs(s, dest, s.Data, "--replace")...)
 	for _, want := range []string{"! valid again, and was revoked after the backup: token revoked (" + catalog.TokenID("revoked") + ")", "\nvalid again: token kept ("} {
 		if !strings.Contains(out, want) {
 			t.Errorf("restore does not say %q:\n%s", want, out)
 		}
 	}
-	out = s.Does(restoreArgs(s, dest, filepath.Join(s.Dir, "new"))...)
+	out = s.MustRun(restoreArgs(s, dest, filepath.Join(s.Dir, "new"))...)
 	if strings.Count(out, "\nvalid again: token ") != 2 {
 		t.Errorf("a restore beside nothing says\n%s", out)
 	}
@@ -205,7 +205,7 @@ func TestRestoreNamesTokens(t *testing.T) {
 func TestGoCommandWithToken(t *testing.T) {
 	t.Parallel()
 	m := newMachine(t)
-	m.Load()
+	m.AddTestModules()
 	dir := filepath.Join(m.Dir, "modules")
 	tree := mirrortest.New()
 	defer tree.Close()

@@ -52,29 +52,29 @@ func TestOwnTokens(t *testing.T) {
 	t.Parallel()
 	s := harness.NewSite(t)
 	p := s.Start()
-	ci := strings.TrimSpace(s.Does("token", "add", "alice", "--read", "github.com/acme", "--data-dir", s.Data))
+	ci := strings.TrimSpace(s.MustRun("token", "add", "alice", "--read", "github.com/acme", "--data-dir", s.Data))
 	laptop, lost := personalToken(t, p, ci, "laptop"), personalToken(t, p, ci, "lost\x1b[2J")
 	file := filepath.Join(s.Dir, "token")
 	if err := os.WriteFile(file, []byte(laptop), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	list := s.Does("token", "list", "--kind", "personal", "--server", p.URL, "--token-file", file)
+	list := s.MustRun("token", "list", "--kind", "personal", "--server", p.URL, "--token-file", file)
 	id := regexp.MustCompile(`([0-9a-f]{16}) +personal: lost\?`).FindStringSubmatch(list)
 	if id == nil || !harness.HasLine(list, "alice", "laptop (in use)") || strings.Contains(list, "session") {
 		t.Fatalf("token list:\n%s", list)
 	}
 	dest := filepath.Join(s.Dir, "backup")
 	backUp(s, dest, "--data-dir", s.Data)
-	if _, errs, err := s.Modmirror("token", "revoke", "alice", "--server", p.URL, "--token-file", file); err == nil {
+	if _, errs, err := s.TryRun("token", "revoke", "alice", "--server", p.URL, "--token-file", file); err == nil {
 		t.Errorf("a personal token revokes a CI token: %s", errs)
 	}
-	s.Does("token", "revoke", id[1], "--server", p.URL, "--token-file", file)
+	s.MustRun("token", "revoke", id[1], "--server", p.URL, "--token-file", file)
 	if kept, gone := statusWithToken(t, p.URL+"/v1/me", laptop), statusWithToken(t, p.URL+"/v1/me", lost); kept != 200 || gone != 401 {
 		t.Errorf("after the revocation of one token: %d and %d", kept, gone)
 	}
-	s.End(p)
-	s.WantClean()
-	out := s.Does(restoreArgs(s, dest, s.Data, "--replace")...)
+	s.MustStop(p)
+	s.WantCleanFsck()
+	out := s.MustRun(restoreArgs(s, dest, s.Data, "--replace")...)
 	if !harness.HasLine(out, "was revoked after the backup", id[1]) || !harness.HasLine(out, "3 more tokens and sessions") {
 		t.Errorf("restore says:\n%s", out)
 	}

@@ -27,12 +27,12 @@ func TestUncompressedWithTheGoCommand(t *testing.T) {
 		"--low-disk", "0", "--bootstrap-expect", "1")
 	runWithTLS(s.Cluster, nil)
 	n := s.Nodes[0]
-	token := strings.TrimSpace(s.Does(s.At(n, "token", "add", "laptop", "--read", harness.CompanyHost)...))
+	token := strings.TrimSpace(s.MustRun(s.ArgsFor(n, "token", "add", "laptop", "--read", harness.CompanyHost)...))
 	login := harness.CompanyLogin(n.Process, token)
-	s.AwaitSigned(login, 0)
+	s.WaitSigned(login, 0)
 	s.Write("netrc", "machine "+n.Listen+" login any password "+token+"\n")
 	headers := s.Write("headers", n.URL+"\n\nAuthorization: Bearer "+token+"\n\n")
-	s.Want(n.Process, "/uncompressed/example.com/!lib/@v/v1.0.0.zip", http.StatusUnauthorized)
+	s.WantStatus(n.Process, "/uncompressed/example.com/!lib/@v/v1.0.0.zip", http.StatusUnauthorized)
 
 	graph := []module.Version{public, private}
 	for proxy, auth := range map[string]string{
@@ -43,27 +43,27 @@ func TestUncompressedWithTheGoCommand(t *testing.T) {
 		if err := l.Download(); err != nil {
 			t.Fatal(err)
 		}
-		s.Has(l.GoSum(), s.Record(public), s.Record(private))
+		s.WantContains(l.GoSum(), s.Record(public), s.Record(private))
 		zips := filepath.Join(l.Home, "go", "pkg", "mod", "cache", "download")
-		s.Has(harness.ReadFile(t, filepath.Join(zips, private.Path, "@v", "v1.0.0.zip")), text)
+		s.WantContains(harness.ReadFile(t, filepath.Join(zips, private.Path, "@v", "v1.0.0.zip")), text)
 	}
-	who := func() string { return s.Does(s.At(n, "who", public.Path)...) }
-	s.Await("a row in the ledger", func() bool { return strings.Contains(who(), "token laptop") }, who)
+	who := func() string { return s.MustRun(s.ArgsFor(n, "who", public.Path)...) }
+	s.WaitFor("a row in the ledger", func() bool { return strings.Contains(who(), "token laptop") }, who)
 
 	dir := filepath.Join(n.Dir, "uncompressed")
-	awaitFiles := func(want int) {
+	waitFiles := func(want int) {
 		t.Helper()
 		count := func() bool { files, _ := os.ReadDir(dir); return len(files) == want }
-		s.Await(fmt.Sprint(want, " repacked zips"), count, n.Output)
+		s.WaitFor(fmt.Sprint(want, " repacked zips"), count, n.Output)
 	}
-	awaitFiles(2)
-	s.Does(s.At(n, "remove", public.String(), "--reason", "has a password")...)
-	s.Says(login, "/uncompressed/example.com/!lib/@v/v1.0.0.zip", http.StatusForbidden, "was removed")
-	awaitFiles(1)
+	waitFiles(2)
+	s.MustRun(s.ArgsFor(n, "remove", public.String(), "--reason", "has a password")...)
+	s.WantResponse(login, "/uncompressed/example.com/!lib/@v/v1.0.0.zip", http.StatusForbidden, "was removed")
+	waitFiles(1)
 
 	// An info announces the request for the zip.
 	next := s.Add(harness.CompanyArchive("example.com/next") + text)
-	s.Want(login, "/"+next.Path+"/@v/v1.0.0.zip", http.StatusOK)
-	s.Want(login, "/uncompressed/"+next.Path+"/@v/v1.0.0.info", http.StatusOK)
-	awaitFiles(2)
+	s.WantStatus(login, "/"+next.Path+"/@v/v1.0.0.zip", http.StatusOK)
+	s.WantStatus(login, "/uncompressed/"+next.Path+"/@v/v1.0.0.info", http.StatusOK)
+	waitFiles(2)
 }

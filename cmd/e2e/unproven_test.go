@@ -40,21 +40,21 @@ func TestUnprovenBlobs(t *testing.T) {
 	s := harness.NewSite(t)
 	p := s.Start()
 	ms := stockRandom(s, rand.New(rand.NewPCG(21, 22)), 3, p.URL)
-	s.End(p)
+	s.MustStop(p)
 	unprove(t, s.Data)
 	if out, err := s.Fsck(); err == nil || strings.Count(out, "start the mirror") != len(ms) {
 		t.Errorf("fsck: %v\n%s", err, out)
 	}
 	wantFailure(s, "start the mirror", "backup", filepath.Join(s.Dir, "backup"), "--data-dir", s.Data)
-	if out := s.Does("cluster", "recover", "--show", "--json", "--data-dir", s.Data); !strings.Contains(out, `"missing": []`) {
+	if out := s.MustRun("cluster", "recover", "--show", "--json", "--data-dir", s.Data); !strings.Contains(out, `"missing": []`) {
 		t.Errorf("a survivor is said to lack what waits to be checked:\n%s", out)
 	}
 	p = s.Start("--offline")
-	if !harness.Poll(time.Minute, func() bool { return !exists(filepath.Join(s.Data, "unproven")) }) {
+	if !harness.WaitUntil(time.Minute, func() bool { return !exists(filepath.Join(s.Data, "unproven")) }) {
 		t.Fatalf("the blobs stay in unproven/\n%s", p.Output())
 	}
 	wantServed(s, p, ms)
-	s.End(p)
-	s.WantClean()
+	s.MustStop(p)
+	s.WantCleanFsck()
 	backUp(s, filepath.Join(s.Dir, "later"), "--data-dir", s.Data)
 }

@@ -48,11 +48,13 @@ func startBuilds(s *harness.Cluster, front string, mods []module.Version) *build
 	return b
 }
 
-// awaitMoreBuilds waits for another build.
-func awaitMoreBuilds(s *harness.Cluster, b *builds) {
+// waitMoreBuilds waits for another build.
+func waitMoreBuilds(s *harness.Cluster, b *builds) {
 	s.T.Helper()
 	before := b.count.Load()
-	s.Await("a build", func() bool { return b.count.Load() > before || len(b.ended) > 0 }, func() string { return "" })
+	s.WaitFor("a build", func() bool { return b.count.Load() > before || len(b.ended) > 0 }, func() string {
+		return ""
+	})
 }
 
 // wantReplicated makes each node fetch a new module, and checks that all nodes serve it.
@@ -78,8 +80,8 @@ func replaceBinary(s *harness.Cluster, n *harness.Node, bin string) {
 		s.T.Fatal(err)
 	}
 	n.Bin = bin
-	s.Run(n)
-	s.Voters(3)
+	s.StartNodes(n)
+	s.WaitVoters(3)
 }
 
 // A cluster of each release is upgraded node by node, as docs/upgrade.md says. Builds run
@@ -90,7 +92,7 @@ func TestRollingUpgrade(t *testing.T) {
 	t.Run(harness.FirstRelease, func(t *testing.T) {
 		t.Parallel()
 		s, old := harness.NewCluster(t, 3), harness.Release(t, harness.FirstRelease)
-		s.Load()
+		s.AddTestModules()
 		runRelease(s, old)
 		upgrade(s, old, func(string) {})
 	})
@@ -122,8 +124,8 @@ func runRelease(s *harness.Cluster, old harness.OldRelease) {
 	for _, n := range s.Nodes {
 		n.Bin = old.Bin
 	}
-	s.Run()
-	s.Voters(3)
+	s.StartNodes()
+	s.WaitVoters(3)
 }
 
 // upgrade replaces the nodes, and calls check with one new node, after its downgrade, and at the end.
@@ -138,15 +140,15 @@ func upgrade(s *harness.Cluster, old harness.OldRelease, check func(step string)
 	if err != nil {
 		t.Fatal(err)
 	}
-	front := httptest.NewServer(s.Balance())
+	front := httptest.NewServer(s.NewBalancer())
 	defer front.Close()
 	b := startBuilds(s, front.URL, mods)
 
 	replaceBinary(s, s.Nodes[0], "")
-	awaitMoreBuilds(s, b)
+	waitMoreBuilds(s, b)
 	wantReplicated(s, r, "mixed")
 	check("mixed")
-	s.Sees(s.Nodes[0], "view without problems", func(v cluster.View) bool { return len(v.Problems) == 0 })
+	s.WaitView(s.Nodes[0], "view without problems", func(v cluster.View) bool { return len(v.Problems) == 0 })
 	cmd := exec.CommandContext(t.Context(), old.Bin, "cluster", "status", "--peer", s.Nodes[0].Peer, "--cluster-token-file", s.Token)
 	if out, err := cmd.CombinedOutput(); err != nil || !strings.Contains(string(out), "3 voters, 3 alive") {
 		t.Errorf("the old command asks a new node: %v\n%s", err, out)
@@ -155,12 +157,12 @@ func upgrade(s *harness.Cluster, old harness.OldRelease, check func(step string)
 	wantReplicated(s, r, "back")
 	check("back")
 	replaceBinary(s, s.Nodes[0], "")
-	awaitMoreBuilds(s, b)
+	waitMoreBuilds(s, b)
 	replaceBinary(s, s.Nodes[1], "")
-	awaitMoreBuilds(s, b)
+	waitMoreBuilds(s, b)
 	replaceBinary(s, s.Nodes[2], "")
 	for _, n := range s.Nodes {
-		s.Sees(n, "the newest level", func(v cluster.View) bool {
+		s.WaitView(n, "the newest level", func(v cluster.View) bool {
 			return v.Level.Now == catalog.NewestLevel && len(v.Level.Waits) == 0
 		})
 	}
@@ -171,7 +173,7 @@ func upgrade(s *harness.Cluster, old harness.OldRelease, check func(step string)
 		t.Fatal(err)
 	}
 	t.Logf("%d builds", b.count.Load())
-	s.AllSame()
+	s.WaitInSync()
 	for _, n := range s.Nodes[:3] {
 		if again, err := s.Download(n.URL, harness.App); err != nil || again != sum {
 			t.Errorf("through %s: %v", n.Name, err)
@@ -185,7 +187,7 @@ func TestPrivateDuringUpgrade(t *testing.T) {
 	t.Parallel()
 	old := harness.Release(t, harness.FirstRelease)
 	s := harness.NewCluster(t, 3)
-	s.Load()
+	s.AddTestModules()
 	tree := mirrortest.New()
 	defer tree.Close()
 	mv := tree.Add("corp.example.com/plans@v1.0.0\n-- go.mod --\nmodule corp.example.com/plans\n-- plans.go --\npackage plans\n")
@@ -199,11 +201,11 @@ func TestPrivateDuringUpgrade(t *testing.T) {
 	for _, n := range s.Nodes[1:] {
 		n.Bin = old.Bin
 	}
-	s.Run()
-	s.Voters(3)
+	s.StartNodes()
+	s.WaitVoters(3)
 	list := "/" + mv.Path + "/@v/list"
 	for _, path := range []string{harness.ArtifactPath(mv, artifact.Zip), harness.ArtifactPath(mv, artifact.Mod), list} {
-		s.Says(first.Process, path, http.StatusServiceUnavailable, "upgrade every node")
+		s.WantResponse(first.Process, path, http.StatusServiceUnavailable, "upgrade every node")
 	}
 	for _, n := range s.Nodes[1:] {
 		if strings.Contains(n.Output(), "corp.example.com") {
@@ -214,9 +216,9 @@ func TestPrivateDuringUpgrade(t *testing.T) {
 		n.Extra = first.Extra
 		replaceBinary(s, n, "")
 	}
-	s.Becomes(first.Process, harness.ArtifactPath(mv, artifact.Zip), http.StatusOK)
-	s.Says(first.Process, list, http.StatusOK, "v1.0.0")
-	if n := s.Asked("corp.example.com"); n != 0 {
+	s.WaitStatus(first.Process, harness.ArtifactPath(mv, artifact.Zip), http.StatusOK)
+	s.WantResponse(first.Process, list, http.StatusOK, "v1.0.0")
+	if n := s.UpstreamRequests("corp.example.com"); n != 0 {
 		t.Errorf("the public upstream was asked %d times", n)
 	}
 }
@@ -226,14 +228,14 @@ func TestPreviousCommit(t *testing.T) {
 	t.Parallel()
 	old := harness.Release(t, "HEAD^")
 	s := harness.NewCluster(t, 3)
-	s.Load()
+	s.AddTestModules()
 	s.Nodes[1].Bin = old.Bin
-	s.Run()
-	s.Voters(3)
+	s.StartNodes()
+	s.WaitVoters(3)
 	r := rand.New(rand.NewPCG(43, 44))
 	wantReplicated(s, r, "previous")
 	replaceBinary(s, s.Nodes[2], old.Bin)
 	replaceBinary(s, s.Nodes[1], "") // only now: three new nodes could raise the feature level too far
 	wantReplicated(s, r, "next")
-	s.AllSame()
+	s.WaitInSync()
 }

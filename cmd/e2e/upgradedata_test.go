@@ -38,15 +38,15 @@ func startCompany(t *testing.T, commit string) *companyData {
 	commands.Bin = old.Bin
 	d := &companyData{Company: s, release: old, old: &commands, backup: filepath.Join(s.Dir, "old-backup"),
 		private: s.AddPrivate("plans"), denied: s.AddPublic("denied"), removed: s.AddPublic("removed")}
-	s.Signed(n.Process) // so the feature level has risen
+	s.WaitTreeSize(n.Process) // so the feature level has risen
 	d.token, d.revoked = d.addToken(d.old, n, "dev"), d.addToken(d.old, n, "former")
 	for _, m := range []module.Version{d.private, d.denied, d.removed} {
-		s.Want(harness.CompanyLogin(n.Process, d.token), harness.ArtifactPath(m, artifact.Zip), http.StatusOK)
+		s.WantStatus(harness.CompanyLogin(n.Process, d.token), harness.ArtifactPath(m, artifact.Zip), http.StatusOK)
 	}
-	d.old.Does(s.At(n, "token", "revoke", "former")...)
-	d.old.Does(s.At(n, "policy", "apply", s.Write("policy.yaml", "rules: [{deny: example.com/denied, reason: suspicion}]"))...)
-	d.old.Does(s.At(n, "remove", d.removed.String(), "--reason", "licence")...)
-	d.old.Does(s.At(n, "backup", d.backup)...)
+	d.old.MustRun(s.ArgsFor(n, "token", "revoke", "former")...)
+	d.old.MustRun(s.ArgsFor(n, "policy", "apply", s.Write("policy.yaml", "rules: [{deny: example.com/denied, reason: suspicion}]"))...)
+	d.old.MustRun(s.ArgsFor(n, "remove", d.removed.String(), "--reason", "licence")...)
+	d.old.MustRun(s.ArgsFor(n, "backup", d.backup)...)
 	d.laptop = s.Laptop(n.URL, []module.Version{s.AddPrivate("open/lib"), s.AddPublic("lib")})
 	if err := d.laptop.Download(); err != nil {
 		s.T.Fatal(err)
@@ -56,7 +56,7 @@ func startCompany(t *testing.T, commit string) *companyData {
 
 func (d *companyData) addToken(commands *harness.Site, n *harness.Node, name string) string {
 	d.T.Helper()
-	return strings.TrimSpace(commands.Does(d.At(n, "token", "add", name, "--read", harness.CompanyHost)...))
+	return strings.TrimSpace(commands.MustRun(d.ArgsFor(n, "token", "add", name, "--read", harness.CompanyHost)...))
 }
 
 // check verifies the state on every node, and changes it with the commands of both releases.
@@ -67,16 +67,17 @@ func (d *companyData) check(step string) {
 	added := []string{d.addToken(d.old, first, step+"-old"), d.addToken(d.Site, last, step+"-new")}
 	for _, n := range d.Nodes {
 		for _, token := range append(added, d.token) {
-			d.Becomes(harness.CompanyLogin(n.Process, token), zip, http.StatusOK)
+			d.WaitStatus(harness.CompanyLogin(n.Process, token), zip, http.StatusOK)
 		}
-		if d.Want(harness.CompanyLogin(n.Process, d.token), zip, http.StatusOK) != string(d.Vault.Artifact(d.private, artifact.Zip)) {
+		if d.WantStatus(harness.CompanyLogin(n.Process, d.token), zip, http.StatusOK) != string(d.Vault.Artifact(d.private, artifact.Zip)) {
 			d.T.Errorf("%s: %s serves another zip of %s", step, n.Name, d.private)
 		}
-		d.Says(harness.CompanyLogin(n.Process, d.token), companyLookup(d.private), http.StatusOK, d.Record(d.private))
-		d.Want(n.Process, zip, http.StatusUnauthorized)
-		d.Want(harness.CompanyLogin(n.Process, d.revoked), zip, http.StatusUnauthorized)
-		d.Says(n.Process, harness.ArtifactPath(d.denied, artifact.Zip), http.StatusForbidden, "suspicion")
-		d.Says(n.Process, harness.ArtifactPath(d.removed, artifact.Zip), http.StatusForbidden, "licence")
+		d.WantResponse(harness.CompanyLogin(n.Process, d.token), companyLookup(d.private), http.StatusOK,
+			d.Record(d.private))
+		d.WantStatus(n.Process, zip, http.StatusUnauthorized)
+		d.WantStatus(harness.CompanyLogin(n.Process, d.revoked), zip, http.StatusUnauthorized)
+		d.WantResponse(n.Process, harness.ArtifactPath(d.denied, artifact.Zip), http.StatusForbidden, "suspicion")
+		d.WantResponse(n.Process, harness.ArtifactPath(d.removed, artifact.Zip), http.StatusForbidden, "licence")
 
 		// The go command proves that the new head extends the one that it remembers.
 		fresh := d.AddPrivate("open/" + step + "-" + n.Name)
@@ -84,8 +85,8 @@ func (d *companyData) check(step string) {
 			d.T.Errorf("%s: through %s: %v", step, n.Name, err)
 		}
 	}
-	d.Does(d.At(last, "backup", d.backup)...) // adds to the old release's directory
-	if n := d.Asked(harness.CompanyHost); n != 0 {
+	d.MustRun(d.ArgsFor(last, "backup", d.backup)...) // adds to the old release's directory
+	if n := d.UpstreamRequests(harness.CompanyHost); n != 0 {
 		d.T.Errorf("%s: the public upstream was asked for private modules %d times", step, n)
 	}
 }
@@ -95,7 +96,7 @@ func (d *companyData) check(step string) {
 func (d *companyData) checkNewerPolicy() {
 	d.T.Helper()
 	file := d.Write("newer.yaml", "rules: [{advisories: /feed.json, refuse: fixable}]")
-	apply := d.At(d.Nodes[0], "policy", "apply", file, "--skip-feed-check")
+	apply := d.ArgsFor(d.Nodes[0], "policy", "apply", file, "--skip-feed-check")
 	wantFailure(d.Site, "needs feature level 8", apply...)
 }
 
@@ -106,7 +107,7 @@ func (d *companyData) checkOldBackup() {
 	if err != nil || len(all) < 2 {
 		d.T.Fatalf("generations: %q, %v", all, err)
 	}
-	d.Has(d.Does("restore", "--check", d.backup, "--generation", filepath.Base(all[0]), "--sumdb", d.DB.Key()), "the backup is good")
+	d.WantContains(d.MustRun("restore", "--check", d.backup, "--generation", filepath.Base(all[0]), "--sumdb", d.DB.Key()), "the backup is good")
 }
 
 // peopleData is state that the third release adds: a personal token, a waiver and the signing key.
@@ -123,16 +124,16 @@ func seedPeople(d *companyData) *peopleData {
 	n := d.Nodes[0]
 	p := &peopleData{company: d, personal: personalToken(d.T, n.Process, d.token, "laptop"),
 		waived:     d.Add("example.com/denied@v1.1.0\n-- go.mod --\nmodule example.com/denied\n"),
-		signingKey: d.old.Does(d.At(n, "signing-key")...)}
+		signingKey: d.old.MustRun(d.ArgsFor(n, "signing-key")...)}
 
 	var asked struct{ ID string }
-	out := d.old.Does("waiver", "request", p.waived.String(), "--reason", "a fix", "--json",
+	out := d.old.MustRun("waiver", "request", p.waived.String(), "--reason", "a fix", "--json",
 		"--server", n.URL, "--token-file", d.Write("personal-token", p.personal))
 	if err := json.Unmarshal([]byte(out), &asked); err != nil {
 		d.T.Fatal(err)
 	}
 	p.waiver = asked.ID
-	d.old.Does(d.At(n, "waiver", "approve", p.waiver, "--until", "14d")...)
+	d.old.MustRun(d.ArgsFor(n, "waiver", "approve", p.waiver, "--until", "14d")...)
 	return p
 }
 
@@ -142,9 +143,9 @@ func (p *peopleData) check() {
 	d.T.Helper()
 	for _, n := range d.Nodes {
 		person := harness.CompanyLogin(n.Process, p.personal)
-		d.Want(person, zipAt(d.private), http.StatusOK)
-		d.Says(person, "/v1/waivers", http.StatusOK, p.waiver)
-		d.Want(n.Process, zipAt(p.waived), http.StatusOK)
+		d.WantStatus(person, zipAt(d.private), http.StatusOK)
+		d.WantResponse(person, "/v1/waivers", http.StatusOK, p.waiver)
+		d.WantStatus(n.Process, zipAt(p.waived), http.StatusOK)
 	}
-	d.Has(d.Does(d.At(d.Nodes[0], "signing-key")...), p.signingKey)
+	d.WantContains(d.MustRun(d.ArgsFor(d.Nodes[0], "signing-key")...), p.signingKey)
 }

@@ -88,19 +88,19 @@ func wantAdvisories(t *testing.T, p *harness.Process, ids ...string) {
 func TestVulnDBHidesPrivateAdvisories(t *testing.T) {
 	t.Parallel()
 	o := newBranchOffice(t, harness.CompanyHost)
-	token, database := o.Reader("ci", harness.CompanyHost+"/shop"), vulnDBFlag(o.Company)
+	token, database := o.AddReadToken("ci", harness.CompanyHost+"/shop"), vulnDBFlag(o.Company)
 
-	o.End(o.centre)
+	o.MustStop(o.centre)
 	o.startCentre(database)
-	o.Becomes(o.centre, "/vulndb/index/db.json", http.StatusOK)
+	o.WaitStatus(o.centre, "/vulndb/index/db.json", http.StatusOK)
 	wantAdvisories(t, o.centre, publicAdvisory, companyAdvisory)
 
-	o.End(o.centre)
+	o.MustStop(o.centre)
 	o.startCentre(database, "--require-login")
 	for _, p := range []*harness.Process{o.centre, o.startEdge()} {
-		o.Becomes(p, "/vulndb/index/db.json", http.StatusOK)
+		o.WaitStatus(p, "/vulndb/index/db.json", http.StatusOK)
 		wantAdvisories(t, p, publicAdvisory)
 		wantAdvisories(t, harness.CompanyLogin(p, token), publicAdvisory, companyAdvisory, shopAdvisory)
-		o.Want(harness.CompanyLogin(p, "mmt_p_WRONG"), "/vulndb/vulndb.zip", http.StatusUnauthorized)
+		o.WantStatus(harness.CompanyLogin(p, "mmt_p_WRONG"), "/vulndb/vulndb.zip", http.StatusUnauthorized)
 	}
 }

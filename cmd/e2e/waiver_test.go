@@ -31,10 +31,10 @@ func TestWaiverCommands(t *testing.T) {
 	s := harness.NewCompany(t, 0)
 	public, private := s.AddPublic("lib"), s.AddPrivate("team/secret")
 	p := s.Start(s.KeyFlag(), s.PrivateFlag(), "--refusals-to="+receiver.URL, "--path-prefix=/go")
-	s.AwaitSigned(p, 0)
-	operator := func(args ...string) string { return s.Does(append(args, "--data-dir", s.Data)...) }
+	s.WaitSigned(p, 0)
+	operator := func(args ...string) string { return s.MustRun(append(args, "--data-dir", s.Data)...) }
 	login := func(name, right string) []string {
-		return []string{"--server", p.URL, "--token-file", s.Write(name+".token", s.Reader(name, right))}
+		return []string{"--server", p.URL, "--token-file", s.Write(name+".token", s.AddReadToken(name, right))}
 	}
 	dev, stranger := login("dev", harness.CompanyHost+"/team"), login("stranger", harness.CompanyHost+"/other")
 	operator("policy", "apply", s.Write("policy.yaml", "rules:\n- {deny: '*', reason: "+strings.Repeat("long ", 190)+"}\n"))
@@ -47,12 +47,12 @@ func TestWaiverCommands(t *testing.T) {
 	request := func(m module.Version) []string {
 		return []string{"waiver", "request", m.String(), "--json", "--reason", "for " + private.Path}
 	}
-	if out, code := s.Site.Command(append(request(private), stranger...)...); code != 1 || !strings.Contains(out, "right") {
+	if out, code := s.Site.RunWithExitCode(append(request(private), stranger...)...); code != 1 || !strings.Contains(out, "right") {
 		t.Errorf("a request without the right to the module: exit code %d: %s", code, out)
 	}
 	var first, second api.Waiver
 	for m, w := range map[module.Version]*api.Waiver{public: &first, private: &second} {
-		if err := json.Unmarshal([]byte(s.Does(append(request(m), dev...)...)), w); err != nil {
+		if err := json.Unmarshal([]byte(s.MustRun(append(request(m), dev...)...)), w); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -61,7 +61,7 @@ func TestWaiverCommands(t *testing.T) {
 	if err := laptop.Download(); err != nil {
 		t.Error(err)
 	}
-	list := s.Does(append([]string{"waiver", "list"}, dev...)...)
+	list := s.MustRun(append([]string{"waiver", "list"}, dev...)...)
 	if !harness.HasLine(list, first.ID, "approved until") || !harness.HasLine(list, second.ID, "declined") {
 		t.Errorf("waiver list:\n%s", list)
 	}
@@ -83,6 +83,6 @@ func TestWaiverCommands(t *testing.T) {
 		!harness.HasLine(all, "waiver approved", public.Path) || !harness.HasLine(all, "waiver declined", "(private)") {
 		t.Errorf("the receiver got:\n%s", all)
 	}
-	s.End(p)
-	s.WantClean()
+	s.MustStop(p)
+	s.WantCleanFsck()
 }

@@ -32,25 +32,25 @@ func TestWantedBringsWhatTheGoCommandLacked(t *testing.T) {
 	s.Add("example.com/org/tool@v1.2.0\n-- go.mod --\nmodule example.com/org/tool\n-- cmd/gen/g.go --\npackage gen\n")
 	const tool = "example.com/org/tool/cmd/gen"
 	p := s.Start("--offline")
-	get := func(args ...string) string { return goSays(s, &harness.Node{Process: p}, "v1.0.0", args...) }
-	s.Has(get("."), "succeeded: false")
-	s.Has(get("-modfile="+s.Write("empty.mod", "module app\n"), tool+"@latest"), "succeeded: false")
-	s.Want(p, "/cached-only/example.com/probe/@v/v1.0.0.zip", http.StatusNotFound)
-	s.End(p)
+	get := func(args ...string) string { return runGoGet(s, &harness.Node{Process: p}, "v1.0.0", args...) }
+	s.WantContains(get("."), "succeeded: false")
+	s.WantContains(get("-modfile="+s.Write("empty.mod", "module app\n"), tool+"@latest"), "succeeded: false")
+	s.WantStatus(p, "/cached-only/example.com/probe/@v/v1.0.0.zip", http.StatusNotFound)
+	s.MustStop(p)
 
 	p = s.Start("--offline")
-	list := s.Does("wanted", "--data-dir", s.Data)
+	list := s.MustRun("wanted", "--data-dir", s.Data)
 	wantLines(t, list, "example.com/lib@v1.0.0", tool+"/...@latest")
-	s.End(p)
+	s.MustStop(p)
 
 	p = s.Start()
 	wantFailure(s.Cluster.Site, "--offline", "wanted", "--data-dir", s.Data)
-	s.Does("warm", s.Write("wanted.txt", list), "--server", p.URL)
-	s.End(p)
+	s.MustRun("warm", s.Write("wanted.txt", list), "--server", p.URL)
+	s.MustStop(p)
 
 	p = s.Start("--offline")
-	s.Has(get(".", tool+"@latest"), "succeeded: true")
-	wantLines(t, s.Does("wanted", "--data-dir", s.Data))
+	s.WantContains(get(".", tool+"@latest"), "succeeded: true")
+	wantLines(t, s.MustRun("wanted", "--data-dir", s.Data))
 }
 
 func TestWantedAndSigningKeyOfACluster(t *testing.T) {
@@ -58,34 +58,35 @@ func TestWantedAndSigningKeyOfACluster(t *testing.T) {
 	s := harness.PolicySite{Cluster: harness.NewCluster(t, 3)}
 	config := s.Write("config.yaml", "private:\n- {match: corp.example, upstream: '"+s.Upstream.URL()+"'}\n")
 	s.Source = []string{"--offline", "--sumdb", s.DB.Key(), "--config", config}
-	s.Run()
-	s.Voters(3)
+	s.StartNodes()
+	s.WaitVoters(3)
 	a, b, c := s.Nodes[0], s.Nodes[1], s.Nodes[2]
-	s.Sees(a, "the newest feature level", func(v cluster.View) bool { return v.Level.Now == catalog.NewestLevel })
+	s.WaitView(a, "the newest feature level", func(v cluster.View) bool { return v.Level.Now == catalog.NewestLevel })
 
-	key := s.Does(s.At(a, "signing-key")...)
-	if again := s.Does(s.At(b, "signing-key")...); !strings.HasPrefix(key, "modmirror+") || again != key {
+	key := s.MustRun(s.ArgsFor(a, "signing-key")...)
+	if again := s.MustRun(s.ArgsFor(b, "signing-key")...); !strings.HasPrefix(key, "modmirror+") || again != key {
 		t.Errorf("two nodes have the keys %q and %q", key, again)
 	}
-	next := s.Does(s.At(b, "signing-key", "--replace")...)
-	if shown := s.Does(s.At(c, "signing-key")...); next == key || shown != next {
+	next := s.MustRun(s.ArgsFor(b, "signing-key", "--replace")...)
+	if shown := s.MustRun(s.ArgsFor(c, "signing-key")...); next == key || shown != next {
 		t.Errorf("after %q was replaced by %q, the key is %q", key, next, shown)
 	}
 
 	const toolchain = "v0.0.1-go1.26.3.linux-amd64"
-	token := strings.TrimSpace(s.Does(s.At(a, "token", "add", "shop", "--read", "corp.example/shop")...))
-	other := s.Write("other", s.Does(s.At(a, "token", "add", "other", "--read", "corp.example/other")...))
-	s.Want(a.Process, "/golang.org/toolchain/@v/"+toolchain+".zip", http.StatusNotFound)
-	s.Want(b.Process, "/sumdb/"+harness.DatabaseName+"/lookup/example.com/!big@v1.0.0", http.StatusNotFound)
-	s.Want(b.Process, "/example.com/odd/@v/a%20b.info", http.StatusNotFound)
-	s.Want(harness.CompanyLogin(b.Process, token), "/corp.example/shop/@v/v1.0.0.mod", http.StatusNotFound)
-	s.Want(harness.CompanyLogin(b.Process, token), "/corp.example/@v/list", http.StatusNotFound) // above its right
+	token := strings.TrimSpace(s.MustRun(s.ArgsFor(a, "token", "add", "shop", "--read", "corp.example/shop")...))
+	other := s.Write("other", s.MustRun(s.ArgsFor(a, "token", "add", "other", "--read", "corp.example/other")...))
+	s.WantStatus(a.Process, "/golang.org/toolchain/@v/"+toolchain+".zip", http.StatusNotFound)
+	s.WantStatus(b.Process, "/sumdb/"+harness.DatabaseName+"/lookup/example.com/!big@v1.0.0", http.StatusNotFound)
+	s.WantStatus(b.Process, "/example.com/odd/@v/a%20b.info", http.StatusNotFound)
+	s.WantStatus(harness.CompanyLogin(b.Process, token), "/corp.example/shop/@v/v1.0.0.mod", http.StatusNotFound)
+	// This path is above the token's permission.
+	s.WantStatus(harness.CompanyLogin(b.Process, token), "/corp.example/@v/list", http.StatusNotFound)
 	public := []string{"example.com/Big@v1.0.0", "golang.org/toolchain " + toolchain}
 	var all string
-	s.Await("the row of the private module", func() bool { // the ledger checks a token after the answer
-		all = s.Does(s.At(c, "wanted")...)
+	s.WaitFor("the row of the private module", func() bool { // the ledger checks a token after the answer
+		all = s.MustRun(s.ArgsFor(c, "wanted")...)
 		return strings.Contains(all, "token shop")
 	}, func() string { return all })
 	wantLines(t, all, append([]string{"corp.example/shop@v1.0.0"}, public...)...)
-	wantLines(t, s.Does("wanted", "--server", c.URL, "--token-file", other), public...)
+	wantLines(t, s.MustRun("wanted", "--server", c.URL, "--token-file", other), public...)
 }

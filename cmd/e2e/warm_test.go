@@ -19,7 +19,7 @@ func TestWarmAndWebhook(t *testing.T) {
 	zip, mod := s.Upstream.Sums(toolchain)
 	s.DB.Add(toolchain, zip, mod)
 	p := s.Start(append(moveConfig(s, ""), "--webhook-secret-file", s.Write(s.Dir+"/secret", secret+"\r\n"))...)
-	out, err := s.Program(s.Bin, "token", "add", "ci", "--read", ours.Path, "--data-dir", s.Data).Output()
+	out, err := s.Command(s.Bin, "token", "add", "ci", "--read", ours.Path, "--data-dir", s.Data).Output()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -51,16 +51,16 @@ func TestWarmAndWebhook(t *testing.T) {
 		t.Errorf("refused calls caused the requests %v", asked)
 	}
 	post("/warm?platform="+runtime.GOOS+"/"+runtime.GOARCH, build, 200, `"fetched":2`, "Authorization", bearer, "Accept", "application/json")
-	s.Want(p, storedPath(toolchain, artifact.Zip), 200)
+	s.WantStatus(p, storedPath(toolchain, artifact.Zip), 200)
 	post("/warm", ours.Path+" v1.0.0 "+zip, 422, "body:1 has "+zip, "Authorization", bearer)
 
 	s.Write(s.Dir+"/go.mod", "module app\ngo 1.99\n")
 	s.Write(s.Dir+"/go.sum", goSumOf(s, ours))
-	s.Prints(s.Program(s.Bin, "warm", "go.sum", "--server", p.URL), 1, "see --token-file", "toolchains: go1.99.0.")
-	piped := s.Program(s.Bin, "warm", "--server", p.URL, "--token-file", s.Write(s.Dir+"/token", string(out)))
+	s.WantExit(s.Command(s.Bin, "warm", "go.sum", "--server", p.URL), 1, "see --token-file", "toolchains: go1.99.0.")
+	piped := s.Command(s.Bin, "warm", "--server", p.URL, "--token-file", s.Write(s.Dir+"/token", string(out)))
 	piped.Stdin = strings.NewReader(ours.Path + "@latest\n")
-	s.Prints(piped, 0, "0 fetched, 1 already stored")
-	s.Prints(s.Program(s.Bin, "warm", "--server", p.URL), 2, "nothing to warm")
+	s.WantExit(piped, 0, "0 fetched, 1 already stored")
+	s.WantExit(s.Command(s.Bin, "warm", "--server", p.URL), 2, "nothing to warm")
 
 	event := `{"ref":"refs/tags/v1.0.0","after":"1","project":{"web_url":"https://` + theirs.Path + `"}}`
 	post("/webhook", event, 403, "secret")

@@ -187,8 +187,9 @@ func TestReleasedMetrics(t *testing.T) {
 	keepsRelease(t, "metrics.txt", have)
 }
 
-// An item is a port, a method and a path. The client port is asked with an admin token and no body,
-// and must answer with the status at the end of the item. The internal port must know the route.
+// Every route of the last release still works. A line of routes.txt has a port, a method and a path.
+// The internal port must know the route. The client port gets an admin token and no body, and must
+// respond with the status and the headers at the end of the line.
 func TestReleasedRoutes(t *testing.T) {
 	t.Parallel()
 	s := newReleaseSite(t)
@@ -197,45 +198,54 @@ func TestReleasedRoutes(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	isRouted := func(method, path string) bool {
-		resp, err := conn.Do(t.Context(), peer.Request{Node: conn.Node.ID, Addr: conn.Node.Address, Method: method, Path: path})
-		if errors.As(err, new(*peer.Refusal)) { // the route is for nodes without a cluster
-			return true
+
+	wantRouted := func(t *testing.T, method, path string, want bool) {
+		t.Helper()
+		req := peer.Request{Node: conn.Node.ID, Addr: conn.Node.Address, Method: method, Path: path}
+		resp, err := conn.Do(t.Context(), req)
+		if want && errors.As(err, new(*peer.Refusal)) { // the route is for nodes without a cluster
+			return
 		}
 		if err != nil {
-			t.Fatalf("%s %s: %v", method, path, err)
+			t.Fatal(err)
 		}
 		defer resp.Body.Close()
-		return resp.StatusCode != http.StatusNotFound && resp.StatusCode != http.StatusMethodNotAllowed
+
+		got := resp.StatusCode != http.StatusNotFound && resp.StatusCode != http.StatusMethodNotAllowed
+		if got != want {
+			t.Errorf("route exists = %v (status %d), want %v", got, resp.StatusCode, want)
+		}
 	}
-	if isRouted(http.MethodGet, "/v1/bogus") {
-		t.Error("the test cannot tell an unknown route")
-	}
-	var have []string
-	for _, item := range releasedItems(t, "routes.txt") {
-		f := strings.Fields(item)
-		port, method, path := f[0], f[1], f[2]
-		if port == "internal" {
-			if isRouted(method, path) {
-				have = append(have, item)
+
+	t.Run("an unknown route is detected", func(t *testing.T) { wantRouted(t, http.MethodGet, "/v1/bogus", false) })
+
+	routes := releasedItems(t, "routes.txt")
+	for _, route := range routes {
+		s.Subtest(route, func(t *testing.T) {
+			fields := strings.Fields(route)
+			port, method, path := fields[0], fields[1], fields[2]
+			if port == "internal" {
+				wantRouted(t, method, path, true)
+				return
 			}
-			continue
-		}
-		resp, body := s.request(method, path)
-		got := fmt.Sprint("client ", method, " ", path, " ", resp.StatusCode)
-		for _, header := range f[4:] {
-			if resp.Header.Get(header) != "" {
-				got += " " + header
+
+			resp, body := s.request(method, path)
+			got := fmt.Sprintf("client %s %s %d", method, path, resp.StatusCode)
+			for _, header := range fields[4:] {
+				if resp.Header.Get(header) != "" {
+					got += " " + header
+				}
 			}
-		}
-		if have = append(have, got); got != item {
-			t.Logf("%s: %.200q", got, body)
-		}
+			if got != route {
+				t.Errorf("got %q, want %q as in testdata/release/routes.txt; body: %.200q", got, route, body)
+			}
+		})
 	}
+
 	if *recordRelease {
-		wantAllRoutes(t, have)
+		wantAllRoutes(t, routes)
+		keepsRelease(t, "routes.txt", routes) // sorts the file
 	}
-	keepsRelease(t, "routes.txt", have)
 }
 
 // wantAllRoutes fails the test for each row of the route table that no item of routes.txt reaches.

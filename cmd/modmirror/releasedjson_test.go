@@ -64,7 +64,7 @@ func TestReleasedJSON(t *testing.T) {
 	d.addPages()
 	d.addBundles()
 
-	d.End(d.node.Process)
+	d.MustStop(d.node.Process)
 	d.addStopped()
 	d.addBucket()
 	d.addMembership()
@@ -106,7 +106,7 @@ func (d *documents) route(path string, like any) {
 func (d *documents) command(name string, like any, args ...string) []byte {
 	d.T.Helper()
 	// A finding exits with 1.
-	out, errs, _ := d.Modmirror(slices.Concat(strings.Fields(name), args, []string{"--json"})...)
+	out, errs, _ := d.TryRun(slices.Concat(strings.Fields(name), args, []string{"--json"})...)
 	d.add("modmirror "+name, like, []byte(cmp.Or(out, errs)))
 	return []byte(out)
 }
@@ -237,15 +237,15 @@ func (d *documents) addPages() {
 		m := d.Vault.Add(fmt.Sprintf("%s@v1.%d.0\n-- go.mod --\n// Deprecated: old\nmodule %[1]s\n%[3]s"+
 			"-- app.go --\n// Package app starts.\npackage app\nfunc Start%[2]d() {}\n", app, i, rest))
 		for _, kind := range []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip} {
-			d.Want(client, harness.ArtifactPath(m, kind), http.StatusOK)
+			d.WantStatus(client, harness.ArtifactPath(m, kind), http.StatusOK)
 		}
 	}
 
 	// A node indexes modules in the background.
 	const search, dependents = "/search?format=json&q=start1", "/dependents/example.com/lib?format=json"
 	for path, want := range map[string]string{search: "Start1", dependents: `"earlier"`} {
-		answer := func() string { return d.Want(client, path, http.StatusOK) }
-		d.Await(want+" in "+path, func() bool { return strings.Contains(answer(), want) }, answer)
+		answer := func() string { return d.WantStatus(client, path, http.StatusOK) }
+		d.WaitFor(want+" in "+path, func() bool { return strings.Contains(answer(), want) }, answer)
 	}
 
 	d.route(search, struct {
@@ -308,10 +308,10 @@ func (d *documents) addOffline(dir string) {
 	d.command("private adopt", api.ShadowedReport{}, "example.com/lib", there)
 	d.command("private disown", api.ShadowedReport{}, "example.com/other", there)
 
-	d.Want(p, "/example.org/missing/@v/v1.0.0.zip", http.StatusNotFound)
+	d.WantStatus(p, "/example.org/missing/@v/v1.0.0.zip", http.StatusNotFound)
 	wanted := func() string { return string(d.command("wanted", nil, there)) }
-	d.Await("wanted module", func() bool { return strings.Contains(wanted(), "example.org/missing") }, wanted)
-	d.End(p)
+	d.WaitFor("wanted module", func() bool { return strings.Contains(wanted(), "example.org/missing") }, wanted)
+	d.MustStop(p)
 }
 
 // addBucket adds the commands that need a node with a bucket.
@@ -322,13 +322,13 @@ func (d *documents) addBucket() {
 	key, there := d.Write("bucket-key", "test-key"), "--data-dir="+filepath.Join(d.Dir, "with-bucket")
 	p := d.Start(there, "--bucket=s3://test", "--bucket-endpoint", bucket.URL,
 		"--bucket-access-key-file", key, "--bucket-secret-key-file", key)
-	d.Does("signing-key", there) // waits until the feature level has risen
+	d.MustRun("signing-key", there) // waits until the feature level has risen
 
 	d.command("bucket take-over", api.TakeOver{}, "--yes", there)
 	d.command("sumdb unbind", struct {
 		Names []api.Unbound `json:"names"`
 	}{}, "--yes", there)
-	d.End(p)
+	d.MustStop(p)
 }
 
 // addMembership adds the commands that change the members of a cluster.
@@ -337,25 +337,25 @@ func (d *documents) addMembership() {
 	for i, n := range s.Nodes {
 		n.Name = fmt.Sprint("pod-", i) // as in a StatefulSet
 	}
-	s.Run()
-	s.Voters(3)
+	s.StartNodes()
+	s.WaitVoters(3)
 
 	first, second, third := s.Nodes[0], s.Nodes[1], s.Nodes[2]
 	awaitLeader := func(n *harness.Node) {
-		s.Sees(first, "leader "+n.Name, func(v cluster.View) bool { return v.NameOf(v.Leader) == n.Name })
+		s.WaitView(first, "leader "+n.Name, func(v cluster.View) bool { return v.NameOf(v.Leader) == n.Name })
 	}
-	if s.Leader() == first {
-		s.Does(s.At(first, "cluster", "transfer", second.Name)...)
+	if s.WaitLeader() == first {
+		s.MustRun(s.ArgsFor(first, "cluster", "transfer", second.Name)...)
 		awaitLeader(second)
 	}
-	d.command("cluster transfer", nil, s.At(first, first.Name)...)
+	d.command("cluster transfer", nil, s.ArgsFor(first, first.Name)...)
 	awaitLeader(first)
 
-	d.command("cluster demote", nil, s.At(first, third.Name, "--yes")...)
-	d.command("cluster promote", nil, s.At(first, third.Name, "--yes")...)
+	d.command("cluster demote", nil, s.ArgsFor(first, third.Name, "--yes")...)
+	d.command("cluster promote", nil, s.ArgsFor(first, third.Name, "--yes")...)
 	third.Kill() // its directory keeps all three members, which a recovery needs
-	d.command("cluster shrink", nil, s.At(first, "pod", "2", "--yes")...)
-	d.command("cluster remove", nil, s.At(first, second.Name, "--yes")...)
+	d.command("cluster shrink", nil, s.ArgsFor(first, "pod", "2", "--yes")...)
+	d.command("cluster remove", nil, s.ArgsFor(first, second.Name, "--yes")...)
 
 	first.Kill()
 	second.Kill()

@@ -31,17 +31,17 @@ func newReleaseSite(t *testing.T) *releaseSite {
 		"--webhook-secret-file", s.Write("webhook-secret", strings.Repeat("s", 32))}
 	stored := []module.Version{s.AddPublic("lib"), s.AddPublic("other"), s.AddPrivate("plans")}
 	s.Upstream.Alias("example.com/lib", "main", "v1.0.0")
-	s.Run()
-	s.Signed(s.node.Process)
-	s.admin = strings.TrimSpace(s.Does(s.At(s.node, "token", "add", "admin", "--admin", "--read", "*")...))
+	s.StartNodes()
+	s.WaitTreeSize(s.node.Process)
+	s.admin = strings.TrimSpace(s.MustRun(s.ArgsFor(s.node, "token", "add", "admin", "--admin", "--read", "*")...))
 	client := harness.CompanyLogin(s.node.Process, s.admin)
 	for _, m := range stored {
 		for _, kind := range []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip} {
-			s.Want(client, harness.ArtifactPath(m, kind), http.StatusOK)
+			s.WantStatus(client, harness.ArtifactPath(m, kind), http.StatusOK)
 		}
 	}
-	s.AwaitSigned(client, int64(len(stored)))
-	s.Becomes(client, "/vulndb/index/modules.json", http.StatusOK)
+	s.WaitSigned(client, int64(len(stored)))
+	s.WaitStatus(client, "/vulndb/index/modules.json", http.StatusOK)
 	return s
 }
 

@@ -112,37 +112,45 @@ func TestValidate(t *testing.T) {
 	}
 }
 
-func TestMergeAddsOnly(t *testing.T) {
+func TestMergeNeverChangesPublishedArtifact(t *testing.T) {
 	full := testManifest()
-	empty := full
+	empty, otherBytes, otherProof := full, full, full
 	empty.Info, empty.Mod, empty.Zip = Ref{}, Ref{}, Ref{}
-	other := full
-	other.Info, other.Zip = RefOf([]byte("other info")), RefOf([]byte("other zip"))
-	otherRecord := full
-	otherRecord.Record.TreeSize++
+	otherBytes.Info, otherBytes.Zip = RefOf([]byte("other info")), RefOf([]byte("other zip"))
+	otherProof.Record.TreeSize++
+
+	otherMod := Manifest{Module: hello, ZipSum: full.ZipSum, ModSum: full.ModSum, Mod: RefOf([]byte("x"))}
+	otherZipSum := Manifest{Module: hello, ZipSum: sum("x"), ModSum: full.ModSum}
+	otherModSum := Manifest{Module: hello, ZipSum: full.ZipSum, ModSum: sum("x")}
+
 	for _, tt := range []struct {
-		name    string
-		m, n    Manifest
-		want    Manifest
-		refused bool
+		name             string
+		stored, incoming Manifest
+		wantErr          error
 	}{
-		{"all to nothing", empty, full, full, false},
-		{"nothing to all", full, empty, full, false},
-		{"itself", full, full, full, false},
-		{"other info and zip with the same sums", full, other, full, false},
-		{"other proof of the same", full, otherRecord, full, false},
-		{"other go.mod bytes", full, Manifest{Module: hello, ZipSum: full.ZipSum, ModSum: full.ModSum, Mod: RefOf([]byte("x"))}, full, true},
-		{"other zip sum", full, Manifest{Module: hello, ZipSum: sum("x"), ModSum: full.ModSum}, full, true},
-		{"other go.mod sum", full, Manifest{Module: hello, ZipSum: full.ZipSum, ModSum: sum("x")}, full, true},
+		{"missing artifacts are added", empty, full, nil},
+		{"an empty manifest removes nothing", full, empty, nil},
+		{"the same manifest changes nothing", full, full, nil},
+		{"another info and zip with the same sums are ignored", full, otherBytes, nil},
+		{"another proof is ignored", full, otherProof, nil},
+		{"other go.mod bytes conflict", full, otherMod, ErrConflict},
+		{"another zip sum conflicts", full, otherZipSum, ErrConflict},
+		{"another go.mod sum conflicts", full, otherModSum, ErrConflict},
 	} {
-		got, err := tt.m.Merge(tt.n)
-		if !reflect.DeepEqual(got, tt.want) || errors.Is(err, ErrConflict) != tt.refused || (err != nil) != tt.refused {
-			t.Errorf("%s: Merge = %+v, %v, want %+v", tt.name, got, err, tt.want)
+		t.Run(tt.name, func(t *testing.T) {
+			got, err := tt.stored.Merge(tt.incoming)
+			if !reflect.DeepEqual(got, full) || !errors.Is(err, tt.wantErr) {
+				t.Errorf("Merge() = %+v, %v, want %+v, %v", got, err, full, tt.wantErr)
+			}
+		})
+	}
+
+	t.Run("another module is an error", func(t *testing.T) {
+		got, err := full.Merge(Manifest{Module: module.Version{Path: "example.com/x", Version: "v1.2.0"}})
+		if !reflect.DeepEqual(got, full) || err == nil {
+			t.Errorf("Merge() = %+v, %v, want %+v and an error", got, err, full)
 		}
-	}
-	if got, err := full.Merge(Manifest{Module: module.Version{Path: "example.com/x", Version: "v1.2.0"}}); err == nil || !reflect.DeepEqual(got, full) {
-		t.Errorf("Merge of another module = %+v, %v", got, err)
-	}
+	})
 }
 
 // drawManifest draws from a small set of manifests of one module, so that they often overlap and

@@ -30,56 +30,78 @@ func records(tb testing.TB, n int) *replicatetest.Database {
 	return db
 }
 
-func TestTreeHeads(t *testing.T) {
+// A tree head needs the database's signature, and a consistency proof against the largest stored
+// head, which the command names as its base.
+func TestTreeHeadNeedsConsistencyProof(t *testing.T) {
 	t.Parallel()
 	db := records(t, 10)
-	head := func(n, base int64) HeadCommand {
-		return HeadCommand{Database: db.Name, Note: db.Head(n), Base: base, Proof: db.Prove(max(n, base), min(n, base))}
+	impostor := records(t, 10) // the same name, another key
+
+	unproven := func(size, base int64) HeadCommand {
+		return HeadCommand{Database: db.Name, Note: db.Head(size), Base: base}
 	}
-	other := records(t, 10) // the same name, another key
+	withProof := func(c HeadCommand, larger, smaller int64) HeadCommand {
+		c.Proof = db.Prove(larger, smaller)
+		return c
+	}
+	proven := func(size, base int64) HeadCommand {
+		return withProof(unproven(size, base), max(size, base), min(size, base))
+	}
+
+	unknownDatabase := HeadCommand{Database: "other.example.org", Note: db.Head(5)}
+	wrongKey := HeadCommand{Database: db.Name, Note: impostor.Head(5)}
+	malformed := HeadCommand{Database: db.Name, Note: []byte("x")}
+	upTo5 := []HeadCommand{proven(5, 0)}
+	upTo8 := []HeadCommand{proven(5, 0), proven(8, 5)}
+
 	for _, tt := range []struct {
-		name string
-		c    HeadCommand
-		want error // nil: committed
+		name   string
+		stored []HeadCommand
+		head   HeadCommand
+		want   error // nil: committed
 	}{
-		{"first with a base", head(5, 4), artifact.ErrStale},
-		{"first with a proof", HeadCommand{Database: db.Name, Note: db.Head(5), Proof: db.Prove(5, 4)}, artifact.ErrRefused},
-		{"first, empty tree", HeadCommand{Database: db.Name, Note: db.Head(0)}, artifact.ErrRefused},
-		{"first of an unknown database", HeadCommand{Database: "other.example.org", Note: db.Head(5)}, artifact.ErrRefused},
-		{"first signed by another key", HeadCommand{Database: db.Name, Note: other.Head(5)}, artifact.ErrRefused},
-		{"first that is no note", HeadCommand{Database: db.Name, Note: []byte("x")}, artifact.ErrRefused},
-		{"first", head(5, 0), nil},
-		{"known", head(5, 0), nil},
-		{"known, with a wrong base", head(5, 3), nil},
-		{"larger without a base", HeadCommand{Database: db.Name, Note: db.Head(8)}, artifact.ErrStale},
-		{"larger with an old base", head(8, 4), artifact.ErrStale},
-		{"larger without a proof", HeadCommand{Database: db.Name, Note: db.Head(8), Base: 5}, artifact.ErrRefused},
-		{"larger with a proof of another pair", HeadCommand{Database: db.Name, Note: db.Head(8), Base: 5, Proof: db.Prove(9, 5)}, artifact.ErrRefused},
-		{"larger", head(8, 5), nil},
-		{"smaller with an old base", head(3, 5), artifact.ErrStale},
-		{"smaller without a proof", HeadCommand{Database: db.Name, Note: db.Head(3), Base: 8}, artifact.ErrRefused},
-		{"smaller", head(3, 8), nil},
-		{"between", head(6, 8), nil},
-		{"empty tree", HeadCommand{Database: db.Name, Note: db.Head(0), Base: 8}, artifact.ErrRefused},
+		{"first", nil, proven(5, 0), nil},
+		{"first with a base", nil, proven(5, 4), artifact.ErrStale},
+		{"first with a proof", nil, withProof(unproven(5, 0), 5, 4), artifact.ErrRefused},
+		{"first of an empty tree", nil, unproven(0, 0), artifact.ErrRefused},
+		{"first of an unknown database", nil, unknownDatabase, artifact.ErrRefused},
+		{"first signed by another key", nil, wrongKey, artifact.ErrRefused},
+		{"first with a malformed note", nil, malformed, artifact.ErrRefused},
+
+		{"known", upTo5, proven(5, 0), nil},
+		{"known with a wrong base", upTo5, proven(5, 3), nil},
+
+		{"larger", upTo5, proven(8, 5), nil},
+		{"larger without a base", upTo5, unproven(8, 0), artifact.ErrStale},
+		{"larger with an old base", upTo5, proven(8, 4), artifact.ErrStale},
+		{"larger without a proof", upTo5, unproven(8, 5), artifact.ErrRefused},
+		{"larger with a proof of another pair", upTo5, withProof(unproven(8, 5), 9, 5), artifact.ErrRefused},
+
+		{"smaller", upTo8, proven(3, 8), nil},
+		{"smaller with an old base", upTo8, proven(3, 5), artifact.ErrStale},
+		{"smaller without a proof", upTo8, unproven(3, 8), artifact.ErrRefused},
+		{"between two stored heads", upTo8, proven(6, 8), nil},
+		{"empty tree", upTo8, unproven(0, 8), artifact.ErrRefused},
 	} {
-		m := newMachine(t)
-		if err := m.one(TrustCommand{db.Key}); err != nil {
-			t.Fatal(err)
-		}
-		if !strings.HasPrefix(tt.name, "first") {
-			m.one(head(5, 0))
-		}
-		if strings.HasPrefix(tt.name, "smaller") || tt.name == "between" || tt.name == "empty tree" {
-			m.one(head(8, 5))
-		}
-		before := dump(t, m.catalog)
-		err := m.one(tt.c)
-		if !errors.Is(err, tt.want) {
-			t.Errorf("%s: %v, want %v", tt.name, err, tt.want)
-		}
-		if got := dump(t, m.catalog); tt.want != nil && stripApplied(got) != stripApplied(before) {
-			t.Errorf("%s: refused, but the catalog changed from\n%s\nto\n%s", tt.name, before, got)
-		}
+		t.Run(tt.name, func(t *testing.T) {
+			m := newMachine(t)
+			if err := m.one(TrustCommand{db.Key}); err != nil {
+				t.Fatal(err)
+			}
+			for _, head := range tt.stored {
+				if err := m.one(head); err != nil {
+					t.Fatal(err)
+				}
+			}
+			before := stripApplied(dump(t, m.catalog))
+
+			if got := m.one(tt.head); !errors.Is(got, tt.want) {
+				t.Errorf("apply the head: got %v, want %v", got, tt.want)
+			}
+			if got := stripApplied(dump(t, m.catalog)); tt.want != nil && got != before {
+				t.Errorf("catalog after a refused head: got\n%s\nwant it unchanged:\n%s", got, before)
+			}
+		})
 	}
 }
 

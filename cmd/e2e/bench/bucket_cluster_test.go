@@ -28,15 +28,15 @@ func (k *bucketBench) newIdleCluster(t *testing.T) *idleCluster {
 	for _, n := range s.Nodes {
 		n.Env, n.Extra = k.s3.Env, append(n.Extra, bucketFlag("idle"), "--cache-size=1GB")
 	}
-	s.Run()
-	s.Voters(3)
+	s.StartNodes()
+	s.WaitVoters(3)
 	r := newRand(31)
 	for i := range k.rounds {
 		m := s.AddRandom(r, fmt.Sprint("example.com/idle", i))
-		s.Want(s.Nodes[0].Process, harness.ArtifactPath(m, artifact.Zip), http.StatusOK)
-		s.Does(s.At(s.Nodes[0], "token", "add", fmt.Sprint("reader", i), "--read", "example.com")...)
+		s.WantStatus(s.Nodes[0].Process, harness.ArtifactPath(m, artifact.Zip), http.StatusOK)
+		s.MustRun(s.ArgsFor(s.Nodes[0], "token", "add", fmt.Sprint("reader", i), "--read", "example.com")...)
 	}
-	awaitConfirmed(t, s.Leader().Process)
+	waitConfirmed(t, s.WaitLeader().Process)
 	k.idle(5 * time.Second) // the confirmation is a commit, which goes into the next segment
 	return s
 }
@@ -69,8 +69,8 @@ func (s *idleCluster) revoke() {
 	var took harness.Samples
 	for i := range s.k.rounds {
 		before, begin := segments(), time.Now()
-		s.Does(s.At(s.Nodes[i%len(s.Nodes)], "token", "revoke", fmt.Sprint("reader", i))...)
-		harness.Soon(s.T, "a new segment", func() bool { return segments() > before })
+		s.MustRun(s.ArgsFor(s.Nodes[i%len(s.Nodes)], "token", "revoke", fmt.Sprint("reader", i))...)
+		harness.WaitFor(s.T, "a new segment", func() bool { return segments() > before })
 		took = append(took, time.Since(begin).Seconds())
 	}
 	s.k.add(harness.Row{What: "bucket: until a revocation is in the bucket, s", Mirror: took, Aim: harness.LessThan(10)})
@@ -84,8 +84,8 @@ func (k *bucketBench) join(t *testing.T) {
 	full := s.Nodes[0]
 	full.Env, full.Extra = k.s3.Env, append(full.Extra, bucketFlag("join"))
 	stockUsual(t, full.Dir, s.DB, s.number)
-	s.Run(full)
-	awaitConfirmed(t, full.Process)
+	s.StartNodes(full)
+	waitConfirmed(t, full.Process)
 	var catalog, ready, complete [2]harness.Samples
 	var pulled harness.Samples
 	for _, i := range ownTurns(k.coldRounds()) {
@@ -94,11 +94,11 @@ func (k *bucketBench) join(t *testing.T) {
 		syscall.Sync()
 		begin := time.Now()
 		s.Launch(n)
-		s.waits(n, func(r refilled) bool { return r.seq >= int64(s.number) })
+		s.waitFor(n, func(r refilled) bool { return r.seq >= int64(s.number) })
 		catalog[i] = append(catalog[i], time.Since(begin).Seconds())
 		report(t, n.WaitReady(time.Minute))
 		ready[i] = append(ready[i], time.Since(begin).Seconds())
-		harness.Soon(t, "a complete node", func() bool {
+		harness.WaitFor(t, "a complete node", func() bool {
 			r, err := refilledAt(n.URL)
 			return err == nil && r.held >= float64(s.number) && r.missing == 0
 		})
@@ -108,7 +108,7 @@ func (k *bucketBench) join(t *testing.T) {
 			report(t, err)
 			pulled = append(pulled, float64(blobs.bytes))
 		}
-		if out, err := s.Command(full, "remove", n.Name, "--yes"); err != nil {
+		if out, err := s.RunClusterCommand(full, "remove", n.Name, "--yes"); err != nil {
 			t.Fatalf("remove: %v\n%s", err, out)
 		}
 		n.Kill()

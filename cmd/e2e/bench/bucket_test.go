@@ -43,7 +43,7 @@ func (b *bench) bucket(t *testing.T) {
 	k := &bucketBench{b, harness.StartS3(t, b.newDir(t), minio.MakeBucketOptions{}), apart.newOwnOrigin(t)}
 	misses := k.newMisses(t)
 	idle := k.newIdleCluster(t)
-	misses.awaitDrops()
+	misses.waitDrops()
 	idle.beginCount()
 	t.Run("hits", k.hits) // the idle cluster's minute passes meanwhile
 	t.Run("commits", k.commits)
@@ -82,10 +82,10 @@ func (k *bucketBench) startNode(t *testing.T, source []string, flags ...string) 
 
 func asServer(p *harness.Process) *server { return &server{url: p.URL, pids: []int{p.Cmd.Process.Pid}} }
 
-// awaitConfirmed waits until a leader has begun its backup, and all blobs are confirmed.
-func awaitConfirmed(t *testing.T, leader *harness.Process) {
+// waitConfirmed waits until a leader has begun its backup, and all blobs are confirmed.
+func waitConfirmed(t *testing.T, leader *harness.Process) {
 	t.Helper()
-	if !harness.Poll(5*time.Minute, func() bool {
+	if !harness.WaitUntil(5*time.Minute, func() bool {
 		var status struct{ Bucket continuous.Status }
 		body, err := harness.BodyOf(http.DefaultClient, leader.URL+"/status")
 		return err == nil && json.Unmarshal(body, &status) == nil &&
@@ -140,8 +140,8 @@ func (k *bucketBench) hits(t *testing.T) {
 	for _, p := range nodes {
 		k.origin.ask(t, asServer(p), 8, paths)
 	}
-	awaitConfirmed(t, nodes[1])
-	awaitConfirmed(t, nodes[2])
+	waitConfirmed(t, nodes[1])
+	waitConfirmed(t, nodes[2])
 	var rate, cpu [3]harness.Samples
 	for round := range k.rounds * int(k.seconds/time.Second) {
 		for turn := range nodes {
@@ -174,7 +174,7 @@ func (k *bucketBench) commits(t *testing.T) {
 			k.startNode(t, k.origin.flags),
 			k.startNode(t, k.origin.flags, bucketFlag(fmt.Sprint("commits", round))),
 		}
-		awaitConfirmed(t, nodes[1])
+		waitConfirmed(t, nodes[1])
 		syscall.Sync()
 		serverBefore := cpuMicroseconds(t, k.s3.PID)
 		var each [2][]float64
@@ -185,10 +185,10 @@ func (k *bucketBench) commits(t *testing.T) {
 		versions := float64(len(paced) + len(burst))
 		for _, i := range []int{round % 2, 1 - round%2} {
 			latency[i] = append(latency[i], median(each[i]))
-			awaitConfirmed(t, nodes[1]) // no upload may slow the other node
+			waitConfirmed(t, nodes[1]) // no upload may slow the other node
 			took[i] = append(took[i], 1e3*k.origin.ask(t, asServer(nodes[i]), 8, burst))
 		}
-		awaitConfirmed(t, nodes[1])
+		waitConfirmed(t, nodes[1])
 		serverCPU = append(serverCPU, (cpuMicroseconds(t, k.s3.PID)-serverBefore)/versions)
 		requests = append(requests, metricSum(t, nodes[1], bucketRequests)/versions)
 		for i, p := range nodes {
@@ -249,9 +249,9 @@ func (k *bucketBench) newMisses(t *testing.T) *bucketMisses {
 	return m
 }
 
-func (m *bucketMisses) awaitDrops() {
+func (m *bucketMisses) waitDrops() {
 	t, zips := m.site.T, float64(len(m.small)+len(m.large)+1)
-	harness.Soon(t, "an empty cache", func() bool { return metricSum(t, m.node, "modmirror_cache_dropped_total") == zips })
+	harness.WaitFor(t, "an empty cache", func() bool { return metricSum(t, m.node, "modmirror_cache_dropped_total") == zips })
 }
 
 // crowd must come before download, because the drop of a zip is a GET too.

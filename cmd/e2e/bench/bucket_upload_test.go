@@ -28,8 +28,8 @@ func (b *bench) firstUpload(t *testing.T) {
 	s := harness.MoveSiteOf(site)
 	stockMany(s, count)
 	p := s.Start()
-	s.Prints(s.Importing("store"), 0)
-	s.End(p)
+	s.WantExit(s.ImportCommand("store"), 0)
+	s.MustStop(p)
 
 	s3 := harness.StartS3(t, b.newDir(t), minio.MakeBucketOptions{})
 	envs := [2][]string{b.delayed(t, s3, 0), b.delayed(t, s3, 30*time.Millisecond)}
@@ -38,7 +38,7 @@ func (b *bench) firstUpload(t *testing.T) {
 	for round := range b.rounds {
 		for i, env := range envs {
 			name := fmt.Sprintf("upload-%d-%d", round, i)
-			s.Prints(s.Program("sh", "-c", "cp -a stocked "+name+" && sync -f stocked"), 0)
+			s.WantExit(s.Command("sh", "-c", "cp -a stocked "+name+" && sync -f stocked"), 0)
 			flags := []string{"--offline", "--sumdb", s.DB.Key(), "--data-dir", name, bucketFlag(name)}
 
 			start := time.Now()
@@ -48,7 +48,7 @@ func (b *bench) firstUpload(t *testing.T) {
 			}
 			t.Cleanup(p.Kill)
 
-			awaitConfirmed(t, p)
+			waitConfirmed(t, p)
 			rates[i] = append(rates[i], float64(count)/time.Since(start).Seconds())
 			p.Kill()
 		}

@@ -66,7 +66,7 @@ func (c *costs) add(o costs) {
 
 // measure runs cmd beside the node p, once all earlier writes have reached the disk.
 func (s *bulk) measure(p *harness.Process, cmd *exec.Cmd) costs {
-	s.Prints(s.Program("sync", "-f", "."), 0)
+	s.WantExit(s.Command("sync", "-f", "."), 0)
 	pids := []int{p.Cmd.Process.Pid}
 	before, err := harness.CPUOf(pids)
 	report(s.T, err)
@@ -128,7 +128,7 @@ func (s *bulk) downloadsDuring(p *harness.Process, unloaded costs, args ...strin
 		return r.p99
 	}
 	commits := func() float64 {
-		return harness.MetricIn(s.Want(p, "/metrics", http.StatusOK), "modmirror_replicate_entry_commands_sum")
+		return harness.MetricIn(s.WantStatus(p, "/metrics", http.StatusOK), "modmirror_replicate_entry_commands_sum")
 	}
 
 	var without, during, rate harness.Samples
@@ -136,7 +136,7 @@ func (s *bulk) downloadsDuring(p *harness.Process, unloaded costs, args ...strin
 	for range s.bench.rounds {
 		without = append(without, p99(s.bench.seconds))
 
-		cmd, before := s.Importing(args...), commits()
+		cmd, before := s.ImportCommand(args...), commits()
 		done := s.launch(cmd)
 		for commits() < before+2 && len(done) == 0 { // the first commit may be a tree head
 			p99(time.Second)
@@ -155,7 +155,7 @@ func (s *bulk) downloadsDuring(p *harness.Process, unloaded costs, args ...strin
 		<-done
 	}
 
-	s.End(p)
+	s.MustStop(p)
 	if len(rate) == 0 {
 		s.T.Fatal("the import ended within the first round: raise the number of versions")
 	}

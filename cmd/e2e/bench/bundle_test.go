@@ -50,24 +50,24 @@ type transfer struct{ exported, checked, imported costs }
 func (s *bulk) fillOuter(first, end int) {
 	stockRange(s.MoveSite, first, end, s.sources)
 	outer := s.startIn("outer")
-	s.Prints(s.Importing("store"), 0)
-	s.End(outer)
+	s.WantExit(s.ImportCommand("store"), 0)
+	s.MustStop(outer)
 }
 
 // carry exports all versions, checks the bundle without a mirror, and imports it into a new offline
 // node with this name. It returns the arguments of the import.
 func (s *bulk) carry(name string, into *transfer) []string {
 	outer := s.startIn("outer")
-	into.exported.add(s.measure(outer, s.Program(s.Bin, "export", "--data-dir", s.Data, "--all", name+"-bundle.tar")))
+	into.exported.add(s.measure(outer, s.Command(s.Bin, "export", "--data-dir", s.Data, "--all", name+"-bundle.tar")))
 	args, err := filepath.Glob(filepath.Join(s.Dir, name+"-bundle*.tar")) // a long list of contents needs parts
 	report(s.T, err)
-	args = append(args, "--exporter-key="+strings.TrimSpace(s.Does("signing-key", "--data-dir", s.Data)))
-	s.End(outer)
+	args = append(args, "--exporter-key="+strings.TrimSpace(s.MustRun("signing-key", "--data-dir", s.Data)))
+	s.MustStop(outer)
 
 	inner := s.startOffline(name)
-	into.checked.add(s.measure(inner, s.Importing(append(args, "--dry-run", "--sumdb", s.DB.Key())...)))
-	into.imported.add(s.measure(inner, s.Importing(args...)))
-	s.End(inner)
+	into.checked.add(s.measure(inner, s.ImportCommand(append(args, "--dry-run", "--sumdb", s.DB.Key())...)))
+	into.imported.add(s.measure(inner, s.ImportCommand(args...)))
+	s.MustStop(inner)
 	return args
 }
 

@@ -74,7 +74,7 @@ func (b *bench) manyVersions(t *testing.T) {
 		s.does("dd", "of="+filepath.Join(full.Dir, f), "oflag=nocache", "conv=notrunc,fdatasync", "count=0", "status=none") // drop them from the page cache
 	}
 	began := time.Now()
-	s.Run(full)
+	s.StartNodes(full)
 	note("cold start to ready, s", time.Since(began).Seconds())
 	began = time.Now()
 	if _, err := harness.BodyOf(http.DefaultClient, full.URL+"/?q=no-such-module"); err != nil {
@@ -86,7 +86,7 @@ func (b *bench) manyVersions(t *testing.T) {
 		empty := s.AddNode()
 		began := time.Now()
 		s.Launch(empty)
-		most := peak(empty, func() { s.waits(empty, func(r refilled) bool { return r.seq >= int64(count) }) })
+		most := peak(empty, func() { s.waitFor(empty, func(r refilled) bool { return r.seq >= int64(count) }) })
 		note("an empty node has all by "+how+", s", time.Since(began).Seconds())
 		note("its memory at most (RssAnon), MB", most)
 		_, checked, received := strings.Cut(empty.Output(), "catalog replaced by the leader's snapshot")
@@ -102,14 +102,14 @@ func (b *bench) manyVersions(t *testing.T) {
 			note("of it to check the received catalog, s", took.Seconds())
 			return
 		}
-		if out, err := s.Command(full, "remove", empty.Name, "--yes"); err != nil {
+		if out, err := s.RunClusterCommand(full, "remove", empty.Name, "--yes"); err != nil {
 			t.Fatalf("remove: %v\n%s", err, out)
 		}
 		empty.Kill()
 		s.gone(empty.Dir)
 		full.Kill()
 		b.cutLog(t, full.Dir)
-		s.Run(full)
+		s.StartNodes(full)
 	}
 }
 
@@ -210,7 +210,7 @@ func (b *bench) startOn(t *testing.T, dir string) (ready time.Duration, rss, ano
 	begin := time.Now()
 	s, stop := b.spawn(t, []string{"serve", "--offline", "--data-dir", dir, "--listen", addr, "--peer-listen", peers, "--log-level", "error"})
 	defer stop()
-	if err := awaitStatus(b.ctx, "http://"+addr+"/readyz", time.Minute, isOK); err != nil {
+	if err := waitStatus(b.ctx, "http://"+addr+"/readyz", time.Minute, isOK); err != nil {
 		t.Fatal(err)
 	}
 	ready = time.Since(begin)

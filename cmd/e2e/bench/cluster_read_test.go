@@ -27,7 +27,7 @@ func (b *bench) clusterReads(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { report(t, single.stop()) })
-	leader := s.Leader()
+	leader := s.WaitLeader()
 	follower := otherNodes(s, leader)[0]
 	zip, size, err := b.nearest(50e3)
 	if err != nil {
@@ -100,15 +100,15 @@ func (b *bench) clusterKilled(t *testing.T) {
 	paths = append(paths, zip)
 	var all readers
 	for range b.rounds {
-		leader := s.Leader()
+		leader := s.WaitLeader()
 		r := b.read(paths, leader.URL, otherNodes(s, leader)[0].URL)
 		b.idle(time.Second)
 		leader.Kill()
 		for _, n := range otherNodes(s, leader) {
-			s.Sees(n, "another leader", func(v cluster.View) bool { return v.Leader != "" && v.NameOf(v.Leader) != leader.Name })
+			s.WaitView(n, "another leader", func(v cluster.View) bool { return v.Leader != "" && v.NameOf(v.Leader) != leader.Name })
 		}
-		s.Run(leader)
-		s.Voters(3)
+		s.StartNodes(leader)
+		s.WaitVoters(3)
 		all.add(r.end())
 	}
 	if all.err != nil {

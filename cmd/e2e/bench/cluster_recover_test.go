@@ -19,14 +19,14 @@ func (b *bench) clusterRecover(t *testing.T) {
 	var took, command harness.Samples
 	for i := range rounds {
 		s := b.newCluster(t, fmt.Sprintf("recover%d", i), "")
-		s.Load()
+		s.AddTestModules()
 		m := s.AddRandom(newRand(uint64(31+i)), "example.com/fresh")
-		s.Run()
-		s.Voters(3)
+		s.StartNodes()
+		s.WaitVoters(3)
 		if _, err := s.Download(s.Nodes[0].URL, harness.App); err != nil {
 			t.Fatal(err)
 		}
-		s.AllSame()
+		s.WaitInSync()
 		left := s.Nodes[i%3]
 		begin := time.Now()
 		for _, n := range otherNodes(s, left) {
@@ -36,7 +36,7 @@ func (b *bench) clusterRecover(t *testing.T) {
 			t.Fatal(err)
 		}
 		asked := time.Now()
-		if out, err := s.Offline("cluster", "recover", "--yes", "--data-dir", left.Dir, "--reason", "measured"); err != nil {
+		if out, err := s.RunOffline("cluster", "recover", "--yes", "--data-dir", left.Dir, "--reason", "measured"); err != nil {
 			t.Fatalf("%v\n%s", err, out)
 		}
 		command = append(command, time.Since(asked).Seconds())

@@ -67,8 +67,8 @@ func (b *bench) newCluster(t *testing.T, name, upstream string) *harness.Cluster
 func (b *bench) startCluster(t *testing.T, name, upstream string) *harness.Cluster {
 	t.Helper()
 	s := b.newCluster(t, name, upstream)
-	s.Run()
-	s.Voters(3)
+	s.StartNodes()
+	s.WaitVoters(3)
 	return s
 }
 
@@ -88,7 +88,7 @@ func (b *bench) stockedCluster(t *testing.T, name string) *harness.Cluster {
 	if err := getAll(b.ctx, s.Nodes[0].URL, all); err != nil {
 		t.Fatal(err)
 	}
-	s.AllSame()
+	s.WaitInSync()
 	return s
 }
 
@@ -126,11 +126,11 @@ func (b *bench) clusterLoss(t *testing.T) {
 	for i := range rounds {
 		paths = append(paths, harness.ArtifactPath(s.AddRandom(r, fmt.Sprintf("example.com/loss%d", i)), artifact.Mod))
 	}
-	s.Run()
-	s.Voters(3)
+	s.StartNodes()
+	s.WaitVoters(3)
 	var took harness.Samples
 	for i, path := range paths {
-		leader := s.Leader()
+		leader := s.WaitLeader()
 		left := otherNodes(s, leader)
 		leader.Kill()
 		begin := time.Now()
@@ -138,9 +138,9 @@ func (b *bench) clusterLoss(t *testing.T) {
 			t.Fatal(err)
 		}
 		took = append(took, time.Since(begin).Seconds())
-		s.Run(leader)
-		s.Voters(3)
-		s.AllSame()
+		s.StartNodes(leader)
+		s.WaitVoters(3)
+		s.WaitInSync()
 	}
 	b.add(harness.Row{What: fmt.Sprintf("leader killed to first new artifact committed, s, p50 of %d", rounds), Peer: nil, Mirror: took, Aim: harness.LessThan(2)})
 	b.add(harness.Row{What: "the same, the longest, s", Peer: nil, Mirror: harness.Samples{most(took)}, Aim: harness.LessThan(4)})
@@ -165,13 +165,13 @@ func (b *bench) committed(url string) error {
 // clusterIdle measures the resource use of three nodes without requests.
 func (b *bench) clusterIdle(t *testing.T) {
 	s := b.newCluster(t, "idle", "")
-	s.Load()
-	s.Run()
-	s.Voters(3)
+	s.AddTestModules()
+	s.StartNodes()
+	s.WaitVoters(3)
 	if _, err := s.Download(s.Nodes[0].URL, harness.App); err != nil {
 		t.Fatal(err)
 	}
-	s.AllSame()
+	s.WaitInSync()
 	b.idle(10 * time.Second)
 	var pids []int
 	for _, n := range s.Nodes {

@@ -35,7 +35,7 @@ func (b *bench) crawler(t *testing.T) {
 	zips, mods, pages := addCrawled(site)
 	p := site.Start("--log-level", "warn")
 	for _, path := range slices.Concat(zips, mods) {
-		site.Want(p, path, http.StatusOK)
+		site.WantStatus(p, path, http.StatusOK)
 	}
 	client := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 256}}
 	defer client.CloseIdleConnections()

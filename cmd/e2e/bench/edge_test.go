@@ -64,7 +64,7 @@ func (e *edgeBench) startEdge(t *testing.T, centre string, flags ...string) (s *
 	s, stop = e.spawn(t, append([]string{"edge", centre, "--token-file", e.token, "--cache-size", "20GB", "--data-dir", data,
 		"--listen", addr, "--log-level", "warn", "--drain-delay", "0s"}, flags...))
 	s.url = "http://" + addr
-	if err := awaitStatus(e.ctx, s.url+"/readyz", 20*time.Second, isOK); err != nil {
+	if err := waitStatus(e.ctx, s.url+"/readyz", 20*time.Second, isOK); err != nil {
 		stop()
 		t.Fatal(err)
 	}

@@ -55,7 +55,7 @@ func (b *bench) idleEdges(t *testing.T) {
 	}
 	var tokens []string
 	for i := range edgeTokens {
-		tokens = append(tokens, strings.TrimSpace(site.Does("token", "add", fmt.Sprint("site", i), "--edge", "--data-dir", site.Data)))
+		tokens = append(tokens, strings.TrimSpace(site.MustRun("token", "add", fmt.Sprint("site", i), "--edge", "--data-dir", site.Data)))
 	}
 	percent := func() (all harness.Samples) {
 		for range b.rounds {
@@ -87,9 +87,9 @@ func (b *bench) idleEdges(t *testing.T) {
 	allCurrent := func() bool {
 		return !slices.ContainsFunc(edges, func(c *edge.Client) bool { return !c.Status().Current })
 	}
-	harness.Soon(t, "all edges", allCurrent)
+	harness.WaitFor(t, "all edges", allCurrent)
 	with := percent()
-	harness.Soon(t, "all edges, after the measurement", allCurrent)
+	harness.WaitFor(t, "all edges, after the measurement", allCurrent)
 	b.add(harness.Row{What: fmt.Sprintf("centre with %d idle edges, %% of a processor (peer: without)", idleEdges),
 		Peer: without, Mirror: with, Aim: harness.LessThan(5)})
 }

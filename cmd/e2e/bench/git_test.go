@@ -54,7 +54,7 @@ func (b *bench) git(t *testing.T) {
 		get := func(status int, paths ...string) float64 {
 			begin := time.Now()
 			for _, path := range paths {
-				(&harness.Site{T: t}).Want(p, "/"+gitModule+path, status)
+				(&harness.Site{T: t}).WantStatus(p, "/"+gitModule+path, status)
 			}
 			return time.Since(begin).Seconds() * 1e3
 		}

@@ -226,7 +226,7 @@ func (b *bench) startOnce(t *testing.T, data, upstream, path string) (time.Durat
 	s, stop := b.spawn(t, append([]string{"serve", "--listen", addr}, mirrorArgs(data, upstream)...))
 	defer stop()
 	begin := time.Now()
-	if err := awaitStatus(b.ctx, "http://"+addr+path, 20*time.Second, isOK); err != nil {
+	if err := waitStatus(b.ctx, "http://"+addr+path, 20*time.Second, isOK); err != nil {
 		t.Fatal(err)
 	}
 	took := time.Since(begin)

@@ -23,18 +23,18 @@ func (b *bench) importStore(t *testing.T) {
 
 	stockRange(s.MoveSite, 0, s.tenth(), sources)
 	p := s.startIn("tenth")
-	tenth := s.measure(p, s.Importing("store"))
-	s.End(p)
+	tenth := s.measure(p, s.ImportCommand("store"))
+	s.MustStop(p)
 	stockRange(s.MoveSite, s.tenth(), count, sources)
 
 	// Nothing is deleted between the rounds, because ext4 then needs longer to create files.
 	var copied, imported, repeated costs
 	for round := range b.rounds {
 		p := s.startIn(fmt.Sprint("data", round))
-		copied.add(s.measure(p, s.Program("sh", "-c", fmt.Sprintf("cp -r store copy%d && sync -f .", round))))
-		imported.add(s.measure(p, s.Importing("store")))
-		repeated.add(s.measure(p, s.Importing("store")))
-		s.End(p)
+		copied.add(s.measure(p, s.Command("sh", "-c", fmt.Sprintf("cp -r store copy%d && sync -f .", round))))
+		imported.add(s.measure(p, s.ImportCommand("store")))
+		repeated.add(s.measure(p, s.ImportCommand("store")))
+		s.MustStop(p)
 	}
 
 	s.row("s (peer: cp -r and sync)", copied.seconds, imported.seconds, ratioAtMost(2))

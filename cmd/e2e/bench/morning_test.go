@@ -53,10 +53,10 @@ func (b *bench) morning(t *testing.T) {
 		s.Launch(n)
 	}
 	for _, n := range s.Nodes {
-		c.await(t, n.Process)
+		c.waitReady(t, n.Process)
 		urls, pids = append(urls, n.URL), append(pids, n.Cmd.Process.Pid)
 	}
-	s.Voters(3)
+	s.WaitVoters(3)
 	token := c.setUp(t, b.bin, s.Nodes[0].Dir)
 
 	sides := [2]struct {
@@ -73,7 +73,7 @@ func (b *bench) morning(t *testing.T) {
 			}
 			before := cpuOf(t, side.pids)
 			took := c.replay(t, build.inRound(round, b.coldRounds(), side.lookups), jobs, side.urls, token)
-			s.AllSame() // copies to the other nodes count
+			s.WaitInSync() // copies to the other nodes count
 			if used := cpuOf(t, side.pids) - before; round > 0 {
 				side.cpu = append(side.cpu, used.Seconds()*1e3/morningJobs)
 				side.builds = append(side.builds, morningJobs/used.Minutes())
@@ -220,7 +220,7 @@ func (b *bench) coldCost(t *testing.T) {
 		for _, n := range s.Nodes {
 			pids = append(pids, n.Cmd.Process.Pid)
 		}
-		three = append(three, download(s.Nodes[0].URL, pids, s.AllSame))
+		three = append(three, download(s.Nodes[0].URL, pids, s.WaitInSync))
 		report(t, endAll(s))
 	}
 	b.add(harness.Row{What: "go mod download all, cold, server CPU s of three nodes (peer: of one)", Peer: one, Mirror: three, Aim: ratioAtMost(2.8)})

@@ -78,7 +78,7 @@ func startNginx(ctx context.Context, name, dir, root, upstream string) (*server,
 		defer kill.Stop()
 		return cmd.Wait()
 	}
-	if err := awaitStatus(ctx, s.url+"/", 5*time.Second, func(status int) bool { return status != 0 }); err != nil {
+	if err := waitStatus(ctx, s.url+"/", 5*time.Second, func(status int) bool { return status != 0 }); err != nil {
 		_ = s.stop() // the original error is more useful
 		return nil, fmt.Errorf("nginx with %s: %w", conf, err)
 	}
@@ -116,8 +116,8 @@ func mirrorArgs(data, upstream string) []string {
 		"--log-level", "warn", "--drain-delay", "0s"}
 }
 
-// awaitStatus polls url until good accepts the status. Status 0 means no answer.
-func awaitStatus(ctx context.Context, url string, limit time.Duration, good func(int) bool) error {
+// waitStatus polls url until good accepts the status. Status 0 means no answer.
+func waitStatus(ctx context.Context, url string, limit time.Duration, good func(int) bool) error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	tick := time.NewTicker(time.Millisecond)

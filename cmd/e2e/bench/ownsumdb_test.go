@@ -98,7 +98,7 @@ func (b *bench) withEmptyMirror(t *testing.T, signed bool, flags []string, measu
 	}
 	defer func() { report(t, p.Stop(time.Minute)) }()
 	if signed {
-		report(t, awaitStatus(b.ctx, p.URL+harness.CompanyDB+"/latest", time.Minute, isOK))
+		report(t, waitStatus(b.ctx, p.URL+harness.CompanyDB+"/latest", time.Minute, isOK))
 	}
 	syscall.Sync()
 	measure(&server{url: p.URL, pids: []int{p.Cmd.Process.Pid}}, gosumdb)

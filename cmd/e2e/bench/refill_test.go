@@ -88,7 +88,7 @@ func (b *refillBench) stock() {
 	b.T.Logf("stocked with %d versions, %d MB of blobs, in %v", b.number, b.held.bytes/1e6, time.Since(began).Round(time.Second))
 	b.floor = newZipFloor(b.T, full.Dir)
 	b.does("sync", "-f", b.Dir)
-	b.Run(full)
+	b.StartNodes(full)
 }
 
 // round measures the baselines, and fills a new node, once.
@@ -109,9 +109,9 @@ func (b *refillBench) round(table *costTable) {
 	began, sent := time.Now(), processorTime(b.T, full.Cmd.Process.Pid)
 	b.Launch(n)
 	memory := peakDuring(n.Cmd.Process.Pid, func() {
-		b.waits(n, func(s refilled) bool { return s.seq >= int64(b.number) })
+		b.waitFor(n, func(s refilled) bool { return s.seq >= int64(b.number) })
 		table.add("the catalog is here", cost{wall: time.Since(began)})
-		b.waits(n, func(s refilled) bool { return s.held >= float64(b.number) && s.missing == 0 })
+		b.waitFor(n, func(s refilled) bool { return s.held >= float64(b.number) && s.missing == 0 })
 		if err := n.WaitReady(time.Minute); err != nil {
 			b.T.Fatal(err)
 		}
@@ -123,7 +123,7 @@ func (b *refillBench) round(table *costTable) {
 	if have, err := filesBelow(blobFilesOf(n)); err != nil || have != b.held {
 		b.T.Fatalf("the new node holds %+v, %v; the first one %+v", have, err, b.held)
 	}
-	if out, err := b.Command(full, "remove", n.Name, "--yes"); err != nil {
+	if out, err := b.RunClusterCommand(full, "remove", n.Name, "--yes"); err != nil {
 		b.T.Fatalf("remove: %v\n%s", err, out)
 	}
 	n.Kill()
@@ -136,8 +136,8 @@ type refilled struct {
 	held, missing float64
 }
 
-// waits polls a node until ok returns true.
-func (b *refillBench) waits(n *harness.Node, ok func(refilled) bool) {
+// waitFor polls a node until ok returns true.
+func (b *refillBench) waitFor(n *harness.Node, ok func(refilled) bool) {
 	b.T.Helper()
 	tick := time.NewTicker(100 * time.Millisecond)
 	defer tick.Stop()

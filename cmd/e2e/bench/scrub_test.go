@@ -33,26 +33,26 @@ func TestBenchScrub(t *testing.T) {
 	const rounds = 5
 	sizes := []int{50_000, 7_340_000, 64_200_000}
 	s := harness.NewCluster(t, 3)
-	s.Plain()
+	s.UsePlainBinary()
 	var zips []module.Version
 	for i, size := range sizes {
 		zips = append(zips, addSized(s.Site, fmt.Sprintf("example.com/zip%d", i), size))
 	}
-	s.Run()
-	s.Voters(3)
+	s.StartNodes()
+	s.WaitVoters(3)
 	single := harness.NewSite(t)
-	single.Plain()
+	single.UsePlainBinary()
 	for i, size := range sizes {
 		addSized(single, fmt.Sprintf("example.com/zip%d", i), size)
 	}
 	alone := single.Start()
 	for i, m := range zips {
 		path := harness.ArtifactPath(m, artifact.Zip)
-		ref := artifact.RefOf([]byte(s.Want(s.Nodes[0].Process, path, 200)))
-		single.Want(alone, path, 200)
+		ref := artifact.RefOf([]byte(s.WantStatus(s.Nodes[0].Process, path, 200)))
+		single.WantStatus(alone, path, 200)
 		n := s.Nodes[1]
-		s.Await("blob at "+n.Name, func() bool { return harness.IntactBlob(storedBlob(n.Dir, ref)) }, n.Output)
-		s.Want(n.Process, path, 200)
+		s.WaitFor("blob at "+n.Name, func() bool { return harness.IntactBlob(storedBlob(n.Dir, ref)) }, n.Output)
+		s.WantStatus(n.Process, path, 200)
 		var whole, peer, upstream harness.Samples
 		for range rounds {
 			whole = append(whole, timed(t, n.URL+path))
@@ -73,7 +73,7 @@ func TestBenchScrub(t *testing.T) {
 	total := 0.0
 	for i := range 30 {
 		m := addSized(single, fmt.Sprintf("example.com/many%d", i), 7_340_000)
-		single.Want(alone, harness.ArtifactPath(m, artifact.Zip), 200)
+		single.WantStatus(alone, harness.ArtifactPath(m, artifact.Zip), 200)
 	}
 	files = harness.StoredBlobs(t, single.Data)
 	for _, f := range files {
@@ -81,7 +81,7 @@ func TestBenchScrub(t *testing.T) {
 			total += float64(fi.Size())
 		}
 	}
-	single.End(alone)
+	single.MustStop(alone)
 	port, err := harness.FreeAddress()
 	if err != nil {
 		t.Fatal(err)
@@ -102,7 +102,7 @@ func TestBenchScrub(t *testing.T) {
 		scrub = append(scrub, total/1e6/scrubOnce(single, alone, port).Seconds())
 	}
 	add(harness.Row{What: fmt.Sprintf("scrub of %.0f MB in %d blobs, MB/s (compared with sha256sum)", total/1e6, len(files)), Peer: sum, Mirror: scrub, Aim: ratioAtLeast(0.9)})
-	single.End(alone)
+	single.MustStop(alone)
 
 	var off, on harness.Samples
 	for range rounds {
@@ -158,12 +158,12 @@ func timed(t *testing.T, url string) float64 {
 // scrubOnce runs a scrub on a node, and returns the duration that the node reports.
 func scrubOnce(s *harness.Site, p *harness.Process, peer string) time.Duration {
 	s.T.Helper()
-	out, code := s.Command("scrub", "--json", "--peer", peer, "--data-dir", s.Data)
+	out, code := s.RunWithExitCode("scrub", "--json", "--peer", peer, "--data-dir", s.Data)
 	if code != 0 {
 		s.T.Fatalf("scrub: %d\n%s", code, out)
 	}
 	var st api.Status
-	if err := json.Unmarshal([]byte(s.Want(p, "/status", 200)), &st); err != nil {
+	if err := json.Unmarshal([]byte(s.WantStatus(p, "/status", 200)), &st); err != nil {
 		s.T.Fatal(err)
 	}
 	return st.Scrub.Ended.Sub(st.Scrub.Done)
@@ -173,7 +173,7 @@ func scrubOnce(s *harness.Site, p *harness.Process, peer string) time.Duration {
 func idleCost(s *harness.Site, args ...string) float64 {
 	s.T.Helper()
 	p := s.Start(args...)
-	defer s.End(p)
+	defer s.MustStop(p)
 	pids := []int{p.Cmd.Process.Pid}
 	time.Sleep(2 * time.Second) // skip the work at startup
 	const span = 4 * time.Second

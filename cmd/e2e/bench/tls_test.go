@@ -58,8 +58,8 @@ func (c company) client() *http.Client {
 	return &http.Client{Transport: &http.Transport{ForceAttemptHTTP2: true, TLSClientConfig: &tls.Config{RootCAs: c.roots}}}
 }
 
-// await waits until p, which was launched with the flags of c, is ready.
-func (c company) await(t *testing.T, p *harness.Process) {
+// waitReady waits until p, which was launched with the flags of c, is ready.
+func (c company) waitReady(t *testing.T, p *harness.Process) {
 	t.Helper()
 	p.URL, p.Client = withTLS(p.URL), c.client()
 	if err := p.WaitReady(time.Minute); err != nil {
@@ -113,7 +113,7 @@ func (b *bench) overTLS(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { report(t, p.Stop(30*time.Second)) })
-	c.await(t, p)
+	c.waitReady(t, p)
 	token := c.setUp(t, b.bin, data)
 	mirror := &server{url: p.URL, pids: []int{p.Cmd.Process.Pid}, header: "Authorization: Bearer " + token}
 	peer.header = mirror.header

@@ -33,20 +33,20 @@ func (b *bench) versions(t *testing.T) {
 		s.measureOthers(taggedModules)
 		s.measureOthers(untaggedModules)
 	}
-	s.End(s.node)
+	s.MustStop(s.node)
 
 	key, err := own.CreateKey(harness.CompanyName, filepath.Join(s.Dir, "key"), "")
 	if err != nil {
 		t.Fatal(err)
 	}
 	s.node = s.Start("--list-ttl", "1h", "--own-sumdb-key-file", key.File)
-	report(t, awaitStatus(b.ctx, s.node.URL+harness.CompanyDB+"/latest", time.Minute, isOK))
+	report(t, waitStatus(b.ctx, s.node.URL+harness.CompanyDB+"/latest", time.Minute, isOK))
 	for round := range b.rounds {
 		s.round = round
 		s.measureRoutes(taggedModules, "own checksum database")
 		s.measureRoutes(untaggedModules, "own checksum database")
 	}
-	s.End(s.node)
+	s.MustStop(s.node)
 
 	for _, row := range s.rows {
 		b.add(*row)
@@ -232,6 +232,6 @@ func (s *versionsSite) get(route string, status int) float64 {
 // run returns the milliseconds of a command.
 func (s *versionsSite) run(args ...string) float64 {
 	start := time.Now()
-	s.Prints(s.Program(s.Bin, append(args, "--data-dir", s.Data)...), 0)
+	s.WantExit(s.Command(s.Bin, append(args, "--data-dir", s.Data)...), 0)
 	return time.Since(start).Seconds() * 1000
 }

@@ -96,7 +96,7 @@ func (s *coldSite) waitReady() {
 		}
 	}
 	if s.nodes > 1 {
-		s.Voters(s.nodes)
+		s.WaitVoters(s.nodes)
 	}
 
 	var warming sync.WaitGroup
@@ -111,7 +111,7 @@ func (s *coldSite) waitReady() {
 	case s.nodes == 0:
 		s.targets = []string{s.upstream.Listener.Addr().String()}
 	case s.nodes > 1 && !s.robin:
-		s.targets = []string{otherNodes(s.Cluster, s.Leader())[0].Listen}
+		s.targets = []string{otherNodes(s.Cluster, s.WaitLeader())[0].Listen}
 	}
 
 	var turn atomic.Int64

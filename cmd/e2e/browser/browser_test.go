@@ -161,9 +161,9 @@ func (b *browser) text(selector string) (s string) {
 	return eval[string](b, fmt.Sprintf("(document.querySelector(%q) || {innerText: '(no element)'}).innerText", selector))
 }
 
-// awaits polls until an expression is true. It ignores errors, because evaluation fails while the
+// waitFor polls until an expression is true. It ignores errors, because evaluation fails while the
 // browser changes pages.
-func (b *browser) awaits(what, expression string) {
+func (b *browser) waitFor(what, expression string) {
 	b.t.Helper()
 	ctx, cancel := context.WithTimeout(b.ctx, patient)
 	defer cancel()

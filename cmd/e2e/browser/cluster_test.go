@@ -21,54 +21,54 @@ import (
 func TestBrowserCluster(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCluster(t, 3)
-	s.Load()
+	s.AddTestModules()
 	bad := s.Add("example.com/tampered@v1.0.0\n-- go.mod --\nmodule example.com/tampered\n-- a.go --\npackage tampered\n")
 	s.Upstream.Tamper(bad, artifact.Zip, func(b []byte) []byte { b[len(b)/2] ^= 1; return b })
 	for i, n := range s.Nodes {
 		n.Extra = []string{"--zone", []string{"eu-central", "us-east", "ap-south"}[i]}
 	}
-	s.Run()
-	s.Voters(3)
+	s.StartNodes()
+	s.WaitVoters(3)
 	first := s.Nodes[0]
 
 	b := newBrowser(t)
 	b.screen(1280, 900, "light")
 	b.open(first.URL + "/health")
-	b.awaits("stream", `document.getElementById("following").textContent === "live"`)
-	b.awaits("healthy cluster", `document.querySelector(".sentence").innerText.includes("All 3 nodes in 3 zones are healthy")`)
+	b.waitFor("stream", `document.getElementById("following").textContent === "live"`)
+	b.waitFor("healthy cluster", `document.querySelector(".sentence").innerText.includes("All 3 nodes in 3 zones are healthy")`)
 	b.says("#main", "eu-central", "us-east", "ap-south", "leader", "this node", "Disk free", harness.DatabaseName, "the cluster tolerates 1 voter failure")
 	eval[int](b, "window.loaded = 1")
 
 	if _, err := s.Download(first.URL, harness.App); err != nil {
 		t.Fatal(err)
 	}
-	b.awaits("ingest", `[...document.querySelectorAll(".events li")].some((e) => e.innerText.includes("stored") && e.innerText.includes("example.com/hello") && e.innerText.includes("zip"))`)
+	b.waitFor("ingest", `[...document.querySelectorAll(".events li")].some((e) => e.innerText.includes("stored") && e.innerText.includes("example.com/hello") && e.innerText.includes("zip"))`)
 	if status, body := s.Get(first.Process, harness.ArtifactPath(bad, artifact.Zip)); status != http.StatusForbidden {
 		t.Fatalf("the tampered zip: %d %s", status, body)
 	}
 	if !eval[bool](b, "window.loaded === 1") {
 		t.Error("the page was loaded again")
 	}
-	seer := refuser(s, "example.com/tampered")
+	seer := waitRefusingNode(s, "example.com/tampered")
 	b.open(seer.URL + "/health")
-	b.awaits("refusal", `[...document.querySelectorAll(".events li")].some((e) => e.innerText.includes("refused") && e.innerText.includes("example.com/tampered") && e.innerText.includes("zip"))`)
-	b.awaits("what came in", `[...document.querySelectorAll(".events li")].some((e) => e.innerText.includes("stored") && e.innerText.includes("example.com/hello"))`)
-	b.awaits("end of what is missing", `[...document.querySelectorAll(".node")].length === 3 && [...document.querySelectorAll(".node")].every((n) => /Missing blobs\s*none/.test(n.innerText))`)
+	b.waitFor("refusal", `[...document.querySelectorAll(".events li")].some((e) => e.innerText.includes("refused") && e.innerText.includes("example.com/tampered") && e.innerText.includes("zip"))`)
+	b.waitFor("what came in", `[...document.querySelectorAll(".events li")].some((e) => e.innerText.includes("stored") && e.innerText.includes("example.com/hello"))`)
+	b.waitFor("end of what is missing", `[...document.querySelectorAll(".node")].length === 3 && [...document.querySelectorAll(".node")].every((n) => /Missing blobs\s*none/.test(n.innerText))`)
 	b.fits("the cluster")
 	b.legible("the cluster")
 
-	b.finds(s, "example.com/hello")
+	b.searchModule(s, "example.com/hello")
 
 	last := s.Nodes[2]
 	if last == seer {
 		last = s.Nodes[1]
 	}
 	b.open(seer.URL + "/health")
-	b.awaits("stream", `document.getElementById("following").textContent === "live"`)
+	b.waitFor("stream", `document.getElementById("following").textContent === "live"`)
 	eval[int](b, "window.loaded = 2")
 	last.Kill()
-	b.awaits("dead node", fmt.Sprintf(`document.querySelector('[aria-label="Node %s"]').innerText.includes("does not answer")`, last.Name))
-	b.awaits("sentence", `document.querySelector(".sentence").innerText.includes("1 of 3 nodes does not answer")`)
+	b.waitFor("dead node", fmt.Sprintf(`document.querySelector('[aria-label="Node %s"]').innerText.includes("does not answer")`, last.Name))
+	b.waitFor("sentence", `document.querySelector(".sentence").innerText.includes("1 of 3 nodes does not answer")`)
 	b.says(fmt.Sprintf(`[aria-label="Zone %s"] header`, last.Extra[1]), "unreachable")
 	if !eval[bool](b, "window.loaded === 2") {
 		t.Error("the page was loaded again")
@@ -88,12 +88,13 @@ func TestBrowserCluster(t *testing.T) {
 	call(b, emulation.SetScriptExecutionDisabled, emulation.SetScriptExecutionDisabledParams{Value: false})
 }
 
-// refuser returns the node that refused an artifact of a module, which is the module's owner.
-func refuser(s *harness.Cluster, path string) (n *harness.Node) {
+// waitRefusingNode returns the node that refused an artifact of a module, which is the module's
+// owner.
+func waitRefusingNode(s *harness.Cluster, path string) (n *harness.Node) {
 	s.T.Helper()
-	s.Await("refusal of "+path, func() bool {
+	s.WaitFor("refusal of "+path, func() bool {
 		for _, n = range s.Nodes {
-			if _, body := s.HTML(n.Process, "/health"); strings.Contains(body, "refused") && strings.Contains(body, path) {
+			if _, body := s.GetHTML(n.Process, "/health"); strings.Contains(body, "refused") && strings.Contains(body, path) {
 				return true
 			}
 		}
@@ -113,14 +114,14 @@ func (b *browser) says(selector string, texts ...string) {
 	}
 }
 
-// finds searches for a part of a module's path in the browser, and reads the module's page.
-func (b *browser) finds(s *harness.Cluster, path string) {
+// searchModule searches for a part of a module's path in the browser, and reads the module's page.
+func (b *browser) searchModule(s *harness.Cluster, path string) {
 	b.t.Helper()
 	act(b, chromedp.SendKeys("#q", strings.ToUpper(path[3:])+"\r"))
-	b.awaits("result", fmt.Sprintf(`location.pathname === "/search" && [...document.querySelectorAll(".results a")].some((a) => a.textContent === %q)`, path))
+	b.waitFor("result", fmt.Sprintf(`location.pathname === "/search" && [...document.querySelectorAll(".results a")].some((a) => a.textContent === %q)`, path))
 	b.fits("results")
 	act(b, chromedp.Click(fmt.Sprintf(`.results a[href="/modules/%s"]`, path)))
-	b.awaits("page of the module", `location.pathname.startsWith("/modules/") && document.querySelector("#proof")`)
+	b.waitFor("page of the module", `location.pathname.startsWith("/modules/") && document.querySelector("#proof")`)
 	b.open(eval[string](b, "location.origin") + "/modules/" + path + "@v1.0.0?tab=versions")
 	for _, m := range s.Upstream.Versions() {
 		if m.Path != path || m.Version != "v1.0.0" {

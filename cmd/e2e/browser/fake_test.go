@@ -242,14 +242,14 @@ func TestBrowserUpdates(t *testing.T) {
 	s, url := newStage(t)
 	b := newBrowser(t)
 	b.open(url + "/health")
-	b.awaits("stream", `document.getElementById("following").textContent === "live"`)
+	b.waitFor("stream", `document.getElementById("following").textContent === "live"`)
 	eval[bool](b, `(window.card = document.querySelector('[data-key="id11"]'), window.other = document.querySelector('[data-key="100"]'), window.added = 0,
 		new MutationObserver((all) => { for (const m of all) for (const n of m.addedNodes) if (n.nodeName === "LI") added++; }).observe(document.querySelector(".events"), { childList: true }),
 		document.querySelector('[data-key="99"] a').focus(), true)`)
 	s.change(func(s *stage) {
 		s.events = append([]web.Event{{ID: "101", At: time.Now(), Label: "refused", State: layout.Bad, Module: "example.com/<b>new</b>", Version: "v1.0.0", Reason: "a <script>reason</script>"}}, s.events...)
 	})
-	b.awaits("event", `document.querySelector(".events li").innerText.includes("example.com/<b>new</b>")`)
+	b.waitFor("event", `document.querySelector(".events li").innerText.includes("example.com/<b>new</b>")`)
 	if !eval[bool](b, `other.isConnected && document.activeElement === document.querySelector('[data-key="99"] a') && added === 1`) {
 		t.Errorf("an event changed what was there: %s", eval[string](b, `[other.isConnected, document.activeElement.outerHTML, added].join(" ")`))
 	}
@@ -259,27 +259,27 @@ func TestBrowserUpdates(t *testing.T) {
 		s.cluster.Alive--
 		s.cluster.Zones[0].Nodes = s.cluster.Zones[0].Nodes[1:]
 	})
-	b.awaits("dead node", `card.classList.contains("bad") && card.innerText.includes("does not answer") && card.innerText.includes("no route to host")`)
-	b.awaits("sentence", `document.querySelector(".sentence").innerText.includes("2 of 8 nodes do not answer")`)
+	b.waitFor("dead node", `card.classList.contains("bad") && card.innerText.includes("does not answer") && card.innerText.includes("no route to host")`)
+	b.waitFor("sentence", `document.querySelector(".sentence").innerText.includes("2 of 8 nodes do not answer")`)
 	if !eval[bool](b, `card.isConnected && card === document.querySelector('[data-key="id11"]') && !document.querySelector('[data-key="id00"]')`) {
 		t.Error("the card is another element, or that of a node that left is there")
 	}
 	s.change(func(s *stage) { s.events[0].At = time.Now().Add(-70 * time.Second) })
-	b.agesAgree()
+	b.wantSameAges()
 
 	s.change(func(s *stage) {
 		s.cluster.Problems, s.cluster.Zones = nil, s.cluster.Zones[2:]
 		s.cluster.Zones[0].Nodes = s.cluster.Zones[0].Nodes[:2]
 		s.events = nil
 	})
-	b.awaits("quiet page", `!document.querySelector(".problems") && document.querySelectorAll(".node").length === 2 && document.querySelector(".nothing").checkVisibility() && !document.querySelector(".events li")`)
+	b.waitFor("quiet page", `!document.querySelector(".problems") && document.querySelectorAll(".node").length === 2 && document.querySelector(".nothing").checkVisibility() && !document.querySelector(".events li")`)
 }
 
-// agesAgree checks that the script and the server format ages alike.
-func (b *browser) agesAgree() {
+// wantSameAges checks that the script and the server format ages alike.
+func (b *browser) wantSameAges() {
 	b.t.Helper()
 	const now = `[...document.querySelectorAll("main time")].map((t) => t.dateTime + " " + t.textContent)`
-	b.awaits("same ages as the server's", `(async () => {
+	b.waitFor("same ages as the server's", `(async () => {
 		const r = await fetch("/health", { headers: { Accept: "text/html" } });
 		const d = new DOMParser().parseFromString(await r.text(), "text/html");
 		const theirs = [...d.querySelectorAll("main time")].map((t) => t.dateTime + " " + t.textContent);
@@ -310,10 +310,10 @@ func TestBrowserReconnects(t *testing.T) {
 	b.may("503 (Service Unavailable)")
 	b.may("net::ERR_")
 	b.open(srv.URL + "/health")
-	b.awaits("stream", `document.getElementById("following").textContent === "live"`)
+	b.waitFor("stream", `document.getElementById("following").textContent === "live"`)
 	broken.Store(true)
 	srv.CloseClientConnections()
-	b.awaits("word of it", `document.getElementById("following").textContent.includes("connection lost")`)
+	b.waitFor("word of it", `document.getElementById("following").textContent.includes("connection lost")`)
 	b.shot("stage-lost")
 	select {
 	case <-refused: // the browser itself does not retry after a refusal
@@ -322,7 +322,7 @@ func TestBrowserReconnects(t *testing.T) {
 	}
 	broken.Store(false)
 	s.change(func(s *stage) { s.cluster.Problems = []string{"something new"} })
-	b.awaits("stream again", `document.getElementById("following").textContent === "live" && document.querySelector(".problems").innerText.includes("something new")`)
+	b.waitFor("stream again", `document.getElementById("following").textContent === "live" && document.querySelector(".problems").innerText.includes("something new")`)
 }
 
 // Every control is reachable by keyboard and has a name for screen readers. The page respects
@@ -333,11 +333,11 @@ func TestBrowserAccess(t *testing.T) {
 	b := newBrowser(t)
 	call(b, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{Features: []*emulation.MediaFeature{{Name: "prefers-reduced-motion", Value: "reduce"}}})
 	b.open(url + "/health")
-	b.awaits("stream", `document.getElementById("following").textContent === "live"`)
+	b.waitFor("stream", `document.getElementById("following").textContent === "live"`)
 	s.change(func(s *stage) {
 		s.events = append([]web.Event{{ID: "101", At: time.Now(), Label: "stored", Module: "example.com/new"}}, s.events...)
 	})
-	b.awaits("event", `document.querySelector('[data-key="101"]')`)
+	b.waitFor("event", `document.querySelector('[data-key="101"]')`)
 	if n := eval[int](b, "document.getAnimations().length"); n > 0 {
 		t.Errorf("%d things move", n)
 	}

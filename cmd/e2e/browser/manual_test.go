@@ -14,7 +14,7 @@ func TestBrowserManual(t *testing.T) {
 	b := newBrowser(t)
 	arrives := func(link string) {
 		t.Helper()
-		b.awaits(link, fmt.Sprintf(`location.href === %q && document.readyState === "complete"`, url+"/manual/"+link))
+		b.waitFor(link, fmt.Sprintf(`location.href === %q && document.readyState === "complete"`, url+"/manual/"+link))
 	}
 
 	b.open(url + "/manual/reference")

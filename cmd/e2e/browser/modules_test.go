@@ -30,10 +30,10 @@ func (b *browser) press(text string) {
 	b.t.Fatalf("the keyboard does not reach %q on\n%s", text, b.text("body"))
 }
 
-// shows waits until a page with this text has loaded.
-func (b *browser) shows(text string) {
+// waitText waits until a page with this text has loaded.
+func (b *browser) waitText(text string) {
 	b.t.Helper()
-	b.awaits(text, fmt.Sprintf(`document.readyState === "complete" && document.body.innerText.includes(%q)`, text))
+	b.waitFor(text, fmt.Sprintf(`document.readyState === "complete" && document.body.innerText.includes(%q)`, text))
 }
 
 // A visitor sees no private module before signing in, and afterwards only those of the visitor's
@@ -44,9 +44,9 @@ func TestBrowserRights(t *testing.T) {
 	ours, theirs := s.AddPrivate("team/billing"), s.AddPrivate("hr/payroll")
 	s.Vault.Add(ours.Path + "@v1.1.0\n-- go.mod --\nmodule " + ours.Path + "\n-- a.go --\n// Package a sends invoices.\npackage a\n")
 	p := s.Start(s.PrivateFlag())
-	all := harness.CompanyLogin(p, s.Reader("all", "*"))
-	s.Want(all, harness.ArtifactPath(ours, artifact.Zip), http.StatusOK)
-	s.Want(all, harness.ArtifactPath(theirs, artifact.Zip), http.StatusOK)
+	all := harness.CompanyLogin(p, s.AddReadToken("all", "*"))
+	s.WantStatus(all, harness.ArtifactPath(ours, artifact.Zip), http.StatusOK)
+	s.WantStatus(all, harness.ArtifactPath(theirs, artifact.Zip), http.StatusOK)
 
 	b := newBrowser(t)
 	hides := func(words ...string) {
@@ -62,25 +62,25 @@ func TestBrowserRights(t *testing.T) {
 	}
 	hides("billing", "payroll")
 	b.open(p.URL + "/" + ours.Path)
-	act(b, chromedp.SendKeys(`[name="token"]`, s.Reader("dev", harness.CompanyHost+"/team")+"\r"))
-	b.awaits("return to the package", fmt.Sprintf("location.pathname === %q", "/pkg/"+ours.Path))
+	act(b, chromedp.SendKeys(`[name="token"]`, s.AddReadToken("dev", harness.CompanyHost+"/team")+"\r"))
+	b.waitFor("return to the package", fmt.Sprintf("location.pathname === %q", "/pkg/"+ours.Path))
 	hides("payroll")
 	b.may("403 (Forbidden)")
 	b.open(p.URL + "/modules/" + theirs.Path)
-	b.shows("no right")
+	b.waitText("no right")
 
 	b.open(p.URL)
 	b.press(ours.Path)
-	b.shows("go get " + ours.String())
+	b.waitText("go get " + ours.String())
 	b.press("Versions")
-	b.shows("Version, branch or commit")
+	b.waitText("Version, branch or commit")
 	b.press("Fetch")
-	b.shows("go get " + ours.Path + "@v1.1.0")
+	b.waitText("go get " + ours.Path + "@v1.1.0")
 	b.press("Docs")
-	b.awaits("documentation", `location.pathname.startsWith("/pkg/")`)
-	b.shows("Package a sends invoices.")
+	b.waitFor("documentation", `location.pathname.startsWith("/pkg/")`)
+	b.waitText("Package a sends invoices.")
 	b.press("Source")
-	b.awaits("source", `location.pathname.startsWith("/src/")`)
+	b.waitFor("source", `location.pathname.startsWith("/src/")`)
 }
 
 // hostileModule returns a version whose texts and file names try to run, or to load from outside.
@@ -144,7 +144,8 @@ func TestBrowserHostileModule(t *testing.T) {
 	p := s.Start(s.PrivateFlag())
 	const path, at = harness.CompanyHost + "/open/evil", harness.CompanyHost + "/open/evil@v1.0.0"
 	for _, version := range []string{"v0.9.0", "v1.0.0"} {
-		s.Want(p, harness.ArtifactPath(s.Vault.Add(hostileModule(version, outside.URL)), artifact.Zip), http.StatusOK)
+		s.WantStatus(p, harness.ArtifactPath(s.Vault.Add(hostileModule(version, outside.URL)), artifact.Zip),
+			http.StatusOK)
 	}
 	b := newBrowser(t)
 	b.screen(390, 800, "light")

@@ -35,12 +35,12 @@ func TestBrowserBelowPrefix(t *testing.T) {
 		b.open(address)
 		b.says("#main", "go env -w GOPROXY="+srv.URL+"/goproxy")
 		b.open(eval[string](b, `document.querySelector(".pulse a").href`))
-		b.awaits("stream", `document.getElementById("following").textContent === "live"`)
+		b.waitFor("stream", `document.getElementById("following").textContent === "live"`)
 		m := []string{"example.com/first", "example.com/second"}[i]
 		s.change(func(s *stage) {
 			s.events = append([]web.Event{{ID: m, At: time.Now(), Label: "stored", Module: m, Version: "v1.0.0"}}, s.events...)
 		})
-		b.awaits("link in an event", `document.querySelector(".events a").href === "`+srv.URL+`/goproxy/modules/`+m+`"`)
+		b.waitFor("link in an event", `document.querySelector(".events a").href === "`+srv.URL+`/goproxy/modules/`+m+`"`)
 		if !eval[bool](b, `[...document.links].every((a) => new URL(a.href).pathname.startsWith("/goproxy"))`) {
 			t.Errorf("%s has links that leave the prefix", address)
 		}

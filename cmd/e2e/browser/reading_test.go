@@ -15,10 +15,10 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// isAt waits until the element with this id is the target, and is not hidden by the bar.
-func (b *browser) isAt(id string) {
+// waitTarget waits until the element with this id is the target, and is not hidden by the bar.
+func (b *browser) waitTarget(id string) {
 	b.t.Helper()
-	b.awaits(id+" in view", fmt.Sprintf(`(() => {
+	b.waitFor(id+" in view", fmt.Sprintf(`(() => {
 		const e = document.querySelector(":target"), box = e.getBoundingClientRect();
 		return e.id === %q && e.contains(document.elementFromPoint(box.left + 4, box.top + 4)) &&
 			document.querySelector(".pagebar").getBoundingClientRect().top === 0;
@@ -34,27 +34,27 @@ func TestBrowserLongPage(t *testing.T) {
 		archive += fmt.Sprintf("type T%02d struct{ Field int }\nfunc (T%02[1]d) Do()\n", i)
 	}
 	mv, p := s.Add(archive), s.Start()
-	s.Want(p, harness.ArtifactPath(mv, artifact.Zip), http.StatusOK)
+	s.WantStatus(p, harness.ArtifactPath(mv, artifact.Zip), http.StatusOK)
 
 	b := newBrowser(t)
 	for i, scheme := range []string{"light", "dark"} {
 		b.screen([]int64{1280, 360}[i], 800, scheme)
 		b.open(p.URL + "/example.com/LONG@v1.8?tab=doc#readme-late")
-		b.isAt("readme-late")
+		b.waitTarget("readme-late")
 		b.fits(scheme)
 		b.legible(scheme)
 
 		act(b, chromedp.KeyEvent("f\bt40.field\r")) // chromedp types the "f" although the page has taken the key
-		b.isAt("T40.Field")
+		b.waitTarget("T40.Field")
 		act(b, chromedp.KeyEvent("f\bt70.do\r"))
-		b.isAt("T70.Do")
-		b.awaits("outline at the method", `document.querySelector(".outline [open] [aria-current]").hash === "#T70.Do"`)
+		b.waitTarget("T70.Do")
+		b.waitFor("outline at the method", `document.querySelector(".outline [open] [aria-current]").hash === "#T70.Do"`)
 	}
 
 	b.may("404 (Not Found)")
 	for _, path := range []string{"/nothing", "/example.com/none/@v/list", "/net/http", "/example.com/long@none"} {
 		b.open(p.URL + path)
-		b.shows("Search for")
+		b.waitText("Search for")
 	}
 
 	call(b, emulation.SetScriptExecutionDisabled, emulation.SetScriptExecutionDisabledParams{Value: true})

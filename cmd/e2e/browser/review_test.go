@@ -46,23 +46,25 @@ func TestBrowserReview(t *testing.T) {
 	refused := s.Add(public(hostileModule("v1.0.0", outside.URL)) + hostileUpdate)
 	p := s.Start()
 
-	operator := func(args ...string) string { return strings.TrimSpace(s.Does(append(args, "--data-dir", s.Data)...)) }
+	operator := func(args ...string) string {
+		return strings.TrimSpace(s.MustRun(append(args, "--data-dir", s.Data)...))
+	}
 	operator("policy", "apply", s.Write("policy.yaml", "rules: [{deny: '*', versions: '>=v1.0.0'}]"))
 	token := operator("token", "add", "ops", "--admin")
-	s.Want(p, "/"+refused.Path+"/@v/list", http.StatusOK)
-	s.Does("waiver", "request", refused.String(), "--reason", "a fix", "--server", p.URL, "--token-file", s.Write("token", token))
+	s.WantStatus(p, "/"+refused.Path+"/@v/list", http.StatusOK)
+	s.MustRun("waiver", "request", refused.String(), "--reason", "a fix", "--server", p.URL, "--token-file", s.Write("token", token))
 
 	b := newBrowser(t)
 	b.open(p.URL + "/admin/waivers")
 	act(b, chromedp.SendKeys(`[name="token"]`, token+"\r"))
-	b.shows("Open requests")
+	b.waitText("Open requests")
 	b.press("Review the changes")
-	b.shows("all of v1.0.0 counts as new")
+	b.waitText("all of v1.0.0 counts as new")
 
 	b.may("404 (Not Found)")
 	b.open(p.URL + "/diff/" + refused.Path + "?from=v0.9.0&to=v1.0.0")
 	b.press("Fetch v0.9.0 and compare")
-	b.shows("2 new for this module")
+	b.waitText("2 new for this module")
 	b.says("#imports .bad", "os/exec in 1 generated file")
 	b.says("#api", `const Joined = "<script>window.ran=1</script>\u202e"`)
 
@@ -70,7 +72,7 @@ func TestBrowserReview(t *testing.T) {
 		t.Error("the generated file is not folded")
 	}
 	eval[int](b, `[...document.querySelectorAll("main details")].map((d) => d.open = true).length`)
-	b.shows("foldedAway")
+	b.waitText("foldedAway")
 
 	for _, width := range []int64{1280, 390} {
 		b.screen(width, 800, "dark")
@@ -79,5 +81,5 @@ func TestBrowserReview(t *testing.T) {
 	if found := eval[[]string](b, intrudersJS); len(found) > 0 || loads.Load() > 0 {
 		t.Errorf("the page has %q, and has loaded %d files from another host", found, loads.Load())
 	}
-	s.Want(p, harness.ArtifactPath(refused, artifact.Zip), http.StatusForbidden)
+	s.WantStatus(p, harness.ArtifactPath(refused, artifact.Zip), http.StatusForbidden)
 }

@@ -86,7 +86,7 @@ func TestBrowserScreenshots(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCompany(t, 0)
 	p := s.Start(s.PrivateFlag(fmt.Sprintf("{match: git.example.com, upstream: %q}", s.Vault.URL())))
-	token := s.Reader("developer", "git.example.com")
+	token := s.AddReadToken("developer", "git.example.com")
 	archives := []string{billing("v1.4.0", "\nimport \"os/exec\"\n", printInvoice)}
 	for _, version := range []string{"v1.2.0", "v1.3.0", "v1.3.1"} {
 		archives = append(archives, billing(version, "", ""))
@@ -94,16 +94,16 @@ func TestBrowserScreenshots(t *testing.T) {
 	for _, archive := range archives {
 		m := s.Vault.Add(archive)
 		for k := artifact.Info; k <= artifact.Zip; k++ {
-			s.Want(harness.CompanyLogin(p, token), harness.ArtifactPath(m, k), http.StatusOK)
+			s.WantStatus(harness.CompanyLogin(p, token), harness.ArtifactPath(m, k), http.StatusOK)
 		}
 	}
-	s.Does("policy", "apply", s.Write("policy.yaml", billingPolicy), "--data-dir", s.Data)
+	s.MustRun("policy", "apply", s.Write("policy.yaml", billingPolicy), "--data-dir", s.Data)
 
 	b := newBrowser(t)
 	b.screen(1100, 700, "light")
 	b.open(p.URL + "/" + billingPath)
 	act(b, chromedp.SendKeys(`[name="token"]`, token+"\r"))
-	b.shows("Package billing creates invoices.")
+	b.waitText("Package billing creates invoices.")
 
 	b.open(p.URL + "/modules/" + billingPath)
 	b.says("#main", "v1.4.0", "verified", "refused", "Amounts are in cents")

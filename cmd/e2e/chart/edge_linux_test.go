@@ -27,7 +27,7 @@ func TestEdgesStart(t *testing.T) {
 	s.installed["Secret/edge-token"] = token
 	for pod := 1; pod <= 2; pod++ {
 		s.start(get[apps.Deployment](t, o, "modmirror").Spec.Template.Spec, pod)
-		s.await(0, "status", func(string) bool {
+		s.waitFor(0, "status", func(string) bool {
 			resp, err := http.Get("http://" + s.address(pod, 3000) + "/readyz")
 			return err == nil && resp.Body.Close() == nil && resp.StatusCode == http.StatusOK
 		})

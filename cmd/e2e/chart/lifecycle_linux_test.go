@@ -132,9 +132,9 @@ func (s *site) upgrade(replicas int, restore bool) {
 			s.stop(i)
 			s.pods[i] = s.start(spec, i)
 		}
-		s.await(i, "status --ready", func(string) bool { return true })
+		s.waitFor(i, "status --ready", func(string) bool { return true })
 	}
-	s.await(0, "cluster status --json", func(out string) bool {
+	s.waitFor(0, "cluster status --json", func(out string) bool {
 		return strings.Count(out, `"voter": true`) == replicas && strings.Contains(out, `"zone-0"`)
 	})
 }
@@ -146,8 +146,8 @@ func (s *site) client(ctx context.Context, pod int, args string) *exec.Cmd {
 	return cmd
 }
 
-// await repeats a command in a pod until it succeeds with acceptable output.
-func (s *site) await(pod int, args string, ok func(out string) bool) {
+// waitFor repeats a command in a pod until it succeeds with acceptable output.
+func (s *site) waitFor(pod int, args string, ok func(out string) bool) {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(s.t.Context(), 2*time.Minute)
 	defer cancel()
@@ -173,9 +173,9 @@ func TestLifecycle(t *testing.T) {
 		return func(out string) bool { return strings.Contains(out, text) }
 	}
 	s.upgrade(3, false)
-	s.await(0, "token add survivor --read example.com", has(""))
+	s.waitFor(0, "token add survivor --read example.com", has(""))
 	s.upgrade(5, false)
-	s.await(0, "cluster transfer modmirror-4", has(""))
+	s.waitFor(0, "cluster transfer modmirror-4", has(""))
 	s.upgrade(1, false)
 	s.upgrade(3, false)
 	s.runJob(get[batch.CronJob](t, s.installed, "modmirror-backup").Spec.JobTemplate.Spec)
@@ -184,5 +184,5 @@ func TestLifecycle(t *testing.T) {
 	s.installed = nil
 	s.upgrade(1, true)
 	s.upgrade(3, false)
-	s.await(2, "token list", has("survivor"))
+	s.waitFor(2, "token list", has("survivor"))
 }

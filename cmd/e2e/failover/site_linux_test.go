@@ -201,8 +201,8 @@ func (s *site) startNodes() {
 	}
 
 	s.waitForWrites(s.Nodes...)
-	s.Voters(len(s.Nodes))
-	s.Signed(s.Nodes[0].Process)
+	s.WaitVoters(len(s.Nodes))
+	s.WaitTreeSize(s.Nodes[0].Process)
 	s.clientToken = s.addToken("ci")
 }
 
@@ -229,7 +229,7 @@ func (s *site) clientAt(h *wannet.Host) *http.Client {
 func (s *site) addToken(name string, flags ...string) string {
 	n := s.Nodes[0]
 	args := append([]string{"token", "add", name, "--read", harness.GitHost}, flags...)
-	token, err := n.Modmirror(s.T.Context(), s.Cluster, s.At(n, args...)...).Output()
+	token, err := n.Command(s.T.Context(), s.Cluster, s.ArgsFor(n, args...)...).Output()
 	s.check(err)
 	return strings.TrimSpace(string(token))
 }
@@ -272,7 +272,7 @@ func (s *site) startEdge() {
 		"--edge", "https://"+s.hosts["z1-clients"].Addr().String(),
 		"--edge-token-file", s.Write("edge-token", s.addToken("branch", "--edge")))
 	s.waitForWrites(s.edge)
-	s.Signed(s.edge.Process)
+	s.WaitTreeSize(s.edge.Process)
 	s.entrances = append(s.entrances, entrance{name: "edge", addr: s.edge.Listen, clients: s.hosts[branch+"-clients"]})
 }
 
@@ -281,7 +281,7 @@ func (s *site) waitForWrites(nodes ...*harness.Node) {
 	s.T.Helper()
 	for _, n := range nodes {
 		var err error
-		s.Await("writes at "+n.Name, func() bool {
+		s.WaitFor("writes at "+n.Name, func() bool {
 			_, err = harness.BodyOf(n.HTTP(), n.URL+"/readyz?writes")
 			return err == nil
 		}, func() string { return err.Error() })

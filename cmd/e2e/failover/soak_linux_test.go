@@ -57,7 +57,7 @@ func TestShortFailuresFailNoBuild(t *testing.T) {
 	}
 
 	t.Logf("seed %d: %d of %d builds pass", *seed, passed, total)
-	s.AllSame()
+	s.WaitInSync()
 }
 
 // selectFailures returns the kinds that the flags ask for, in the order of the seed.
@@ -106,7 +106,7 @@ func (s *site) plan(round int, f failure, repetition int) *episode {
 	}
 	s.waitForWrites(append(slices.Clone(s.Nodes), s.edge)...)
 
-	leader := slices.Index(s.Nodes, s.Leader())
+	leader := slices.Index(s.Nodes, s.WaitLeader())
 	victim := leader + []int{0, 0, 1, 2}[random.IntN(4)]
 	e.leader, e.victim = s.zones[leader], s.zones[victim%3]
 	e.others = []*zone{s.zones[(victim+1)%3], s.zones[(victim+2)%3]}

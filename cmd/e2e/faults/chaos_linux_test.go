@@ -72,7 +72,7 @@ func TestChaos(t *testing.T) {
 	t.Cleanup(func() { t.Logf("CHAOS_SEED=%d\n%s", seed, strings.Join(c.timeline, "\n")) })
 	c.netSite.begin()
 	c.begin = time.Now()
-	front := httptest.NewServer(c.Balance())
+	front := httptest.NewServer(c.NewBalancer())
 	defer front.Close()
 
 	var clients sync.WaitGroup
@@ -98,11 +98,11 @@ func TestChaos(t *testing.T) {
 	over.Store(true)
 	clients.Wait()
 	c.returning.Wait()
-	c.settled()
+	c.waitSettled()
 	c.kept()
 	t.Logf("%d faults; %d builds, %d more through a mirror that was down; %d other requests; %d modules; %d times a node became leader, term %d",
 		faults, c.built.Load(), c.excused.Load(), c.read.Load(), c.made, c.elections(), highest(c.terms()))
-	c.sound()
+	c.stopAndFsck()
 	if c.built.Load() == 0 || len(c.Order) == 0 {
 		t.Error("nothing was downloaded")
 	}

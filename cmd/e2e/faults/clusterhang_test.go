@@ -25,18 +25,18 @@ func TestHangingDiskOfLeader(t *testing.T) {
 		t.Run(point, func(t *testing.T) {
 			t.Parallel()
 			s := harness.NewCluster(t, 3)
-			s.Load()
+			s.AddTestModules()
 			for _, n := range s.Nodes {
 				n.Env = []string{"MODMIRROR_FAULTS=" + filepath.Join(s.Dir, n.Name+".faults"), "MODMIRROR_FAULTS_LIMITS=hung-milliseconds=2000"}
 				n.Extra = []string{"--drain-timeout", "2s"}
 			}
-			s.Run()
-			s.Voters(3)
+			s.StartNodes()
+			s.WaitVoters(3)
 			const stored = "/example.com/quote/@v/v1.2.0."
-			s.Says(s.Nodes[0].Process, stored+"zip", 200, "PK")
-			s.Says(s.Nodes[0].Process, stored+"mod", 200, "module")
-			s.AllSame()
-			lead := s.Leader()
+			s.WantResponse(s.Nodes[0].Process, stored+"zip", 200, "PK")
+			s.WantResponse(s.Nodes[0].Process, stored+"mod", 200, "module")
+			s.WaitInSync()
+			lead := s.WaitLeader()
 			var others []*harness.Node
 			for _, n := range s.Nodes {
 				if n != lead {
@@ -52,27 +52,27 @@ func TestHangingDiskOfLeader(t *testing.T) {
 				go func() { _, _ = harness.HTTPStatus(t.Context(), others[0].URL+harness.ArtifactPath(m, artifact.Zip)) }() // in the background, because it may wait for the leader
 				// A read that waited for the disk would time out.
 				for _, kind := range []string{"zip", "mod"} {
-					s.Says(lead.Process, stored+kind, 200, "")
+					s.WantResponse(lead.Process, stored+kind, 200, "")
 				}
 				if i == 500 {
 					t.Fatalf("the leader never meets the fault\n%s", lead.Output())
 				}
 				time.Sleep(50 * time.Millisecond) // paces the load; this waits for no condition
 			}
-			s.Sees(others[0], "another leader", func(v cluster.View) bool { return v.Leader != "" && v.NameOf(v.Leader) != lead.Name })
+			s.WaitView(others[0], "another leader", func(v cluster.View) bool { return v.Leader != "" && v.NameOf(v.Leader) != lead.Name })
 			m := s.AddRandom(r, "example.com/after")
 			for _, n := range others {
 				for _, k := range []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip} {
-					s.Becomes(n.Process, harness.ArtifactPath(m, k), 200)
+					s.WaitStatus(n.Process, harness.ArtifactPath(m, k), 200)
 				}
 			}
-			s.Says(lead.Process, stored+"zip", 200, "PK")
-			s.Says(lead.Process, "/readyz?writes", 503, "hanging for 2s")
-			s.Says(lead.Process, "/metrics", 200, "modmirror_replicate_fault 1")
+			s.WantResponse(lead.Process, stored+"zip", 200, "PK")
+			s.WantResponse(lead.Process, "/readyz?writes", 503, "hanging for 2s")
+			s.WantResponse(lead.Process, "/metrics", 200, "modmirror_replicate_fault 1")
 			if point == "log.store" {
-				s.Becomes(lead.Process, "/readyz", 503) // the others have versions that its catalog lacks
+				s.WaitStatus(lead.Process, "/readyz", 503) // the others have versions that its catalog lacks
 			} else {
-				s.Becomes(lead.Process, "/readyz", 200)
+				s.WaitStatus(lead.Process, "/readyz", 200)
 			}
 			if err := lead.Stop(2 * time.Minute); err == nil || lead.Cmd.ProcessState.ExitCode() != 1 || !strings.Contains(lead.Output(), "does not end: the disk hangs") && !strings.Contains(lead.Output(), "does not end: tiles: the disk hangs") {
 				t.Errorf("SIGTERM while the disk hangs: %v\n%s", err, harness.Tail(lead.Output(), 2000))
@@ -86,13 +86,13 @@ func TestHangingDiskOfLeader(t *testing.T) {
 func TestStallOfAllDisks(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCluster(t, 3)
-	s.Load()
+	s.AddTestModules()
 	for _, n := range s.Nodes {
 		n.Env = []string{"MODMIRROR_FAULTS=" + filepath.Join(s.Dir, n.Name+".faults"), "MODMIRROR_FAULTS_LIMITS=hung-milliseconds=1000"}
 		n.Extra = []string{"--exit-on-disk-fault"} // a write that hangs is no fault
 	}
-	s.Run()
-	s.Voters(3)
+	s.StartNodes()
+	s.WaitVoters(3)
 	all := func(faults string) {
 		for _, n := range s.Nodes {
 			if err := os.WriteFile(filepath.Join(s.Dir, n.Name+".faults"), []byte(faults), 0o600); err != nil {
@@ -107,12 +107,12 @@ func TestStallOfAllDisks(t *testing.T) {
 		go func() { _, _ = harness.HTTPStatus(t.Context(), n.URL+harness.ArtifactPath(m, artifact.Zip)) }()
 	}
 	for _, n := range s.Nodes {
-		s.Becomes(n.Process, "/readyz?writes", 503)
+		s.WaitStatus(n.Process, "/readyz?writes", 503)
 	}
 	all("")
 	for i, n := range s.Nodes {
 		m := s.AddRandom(r, fmt.Sprintf("example.com/after%d", i))
-		s.Becomes(n.Process, harness.ArtifactPath(m, artifact.Zip), 200)
-		s.Becomes(n.Process, "/readyz?writes", 200)
+		s.WaitStatus(n.Process, harness.ArtifactPath(m, artifact.Zip), 200)
+		s.WaitStatus(n.Process, "/readyz?writes", 200)
 	}
 }

@@ -38,9 +38,9 @@ func TestErrorAtEachPoint(t *testing.T) {
 			t.Errorf("nothing failed at %s", p.Name)
 		}
 	}
-	k.settled()
+	k.waitSettled()
 	k.kept()
-	k.sound()
+	k.stopAndFsck()
 }
 
 // away is the role of a follower that was down for a while.
@@ -50,7 +50,7 @@ const away = "follower that was away"
 func (k *killer) fails(c killCase) {
 	t := k.T
 	t.Helper()
-	lead, followers := k.leads()
+	lead, followers := k.waitLeader()
 	a, b := followers[0], followers[1]
 	victim, owns, entry := b, a, a
 	switch c.role {
@@ -62,7 +62,7 @@ func (k *killer) fails(c killCase) {
 		entry = lead
 	}
 	old := k.fresh(nil, 50<<10)
-	k.everywhere(old)
+	k.waitServedByAll(old)
 	logged := len(victim.Output())
 	if c.role == away {
 		logged = k.failsOnReturn(c, victim, entry)
@@ -71,16 +71,16 @@ func (k *killer) fails(c killCase) {
 	}
 	m := k.fresh(owns, 100<<10)
 	if c.point == fault.VoteStore {
-		_, _ = k.Command(lead, "transfer", a.Name)
+		_, _ = k.RunClusterCommand(lead, "transfer", a.Name)
 	}
 	for _, path := range artifactPaths(m) {
-		k.Await(path+" committed through another node", func() bool {
+		k.WaitFor(path+" committed through another node", func() bool {
 			got, err := k.ask(entry, path)
 			return err == nil && got.Code == http.StatusOK && got.Committed
 		}, entry.Output)
 	}
-	k.Await("the error at "+string(c.point), func() bool { return harness.HasLine(victim.Output()[logged:], fmt.Sprintf("fault: %s hit", c.point)) }, victim.Output)
-	k.Await("the node to say that it stopped writing", func() bool {
+	k.WaitFor("the error at "+string(c.point), func() bool { return harness.HasLine(victim.Output()[logged:], fmt.Sprintf("fault: %s hit", c.point)) }, victim.Output)
+	k.WaitFor("the node to say that it stopped writing", func() bool {
 		got, err := k.get200(victim, "/readyz?writes", 10*time.Second)
 		return err == nil && got.Code == http.StatusServiceUnavailable
 	}, victim.Output)
@@ -112,7 +112,7 @@ func (k *killer) failsOnReturn(c killCase, victim, entry *harness.Node) (logged 
 		k.arm(victim, fmt.Sprintf("%s %d error EIO", c.point, c.hit))
 		k.Launch(victim)
 		met := false
-		k.Await("the node to come back, or to fail", func() bool {
+		k.WaitFor("the node to come back, or to fail", func() bool {
 			met = harness.HasLine(victim.Output()[logged:], fmt.Sprintf("fault: %s hit", c.point))
 			code, _ := harness.HTTPStatus(k.T.Context(), victim.URL+"/readyz")
 			return met || code == http.StatusOK

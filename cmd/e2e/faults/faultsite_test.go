@@ -54,15 +54,15 @@ func newFaultSite(t *testing.T, size int, seed uint64) *faultSite {
 		n.Env = []string{"MODMIRROR_FAULTS=" + s.control(n)}
 		n.Extra = append(n.Extra, "--raft-profile", "lan") // otherwise a busy machine looks like a WAN
 	}
-	s.Load()
+	s.AddTestModules()
 	return s
 }
 
 // begin starts the cluster and waits until all its nodes vote.
 func (s *faultSite) begin() {
 	s.T.Helper()
-	s.Run()
-	s.Voters(len(s.Nodes))
+	s.StartNodes()
+	s.WaitVoters(len(s.Nodes))
 	for _, m := range s.View(s.Nodes[0]).Nodes {
 		s.members = append(s.members, peer.Member{ID: m.ID, Name: m.Name})
 	}
@@ -118,10 +118,10 @@ func artifactPaths(m module.Version) []string {
 	return []string{harness.ArtifactPath(m, artifact.Info), harness.ArtifactPath(m, artifact.Mod), harness.ArtifactPath(m, artifact.Zip)}
 }
 
-// leads returns the current leader and the other nodes, as the nodes report them.
-func (s *faultSite) leads() (lead *harness.Node, others []*harness.Node) {
+// waitLeader returns the current leader and the other nodes, as the nodes report them.
+func (s *faultSite) waitLeader() (lead *harness.Node, others []*harness.Node) {
 	s.T.Helper()
-	s.Await("leader", func() bool {
+	s.WaitFor("leader", func() bool {
 		lead, others = nil, nil
 		for _, n := range s.Alive() {
 			if st, err := s.status(n); err == nil && st.Node.Role == "leader" && st.Node.Leader == st.Node.ID {
@@ -151,12 +151,12 @@ func (s *faultSite) status(n *harness.Node) (st api.Status, err error) {
 	return st, json.NewDecoder(resp.Body).Decode(&st)
 }
 
-// settled waits until all nodes run, see each other, and have the same catalog root and all blobs.
-// No files of interrupted work may be left.
-func (s *faultSite) settled() {
+// waitSettled waits until all nodes run, see each other, and have the same catalog root and all
+// blobs. No files of interrupted work may be left.
+func (s *faultSite) waitSettled() {
 	s.T.Helper()
 	var last string
-	s.Await("agreement of all nodes", func() bool {
+	s.WaitFor("agreement of all nodes", func() bool {
 		last = ""
 		var first api.Status
 		for i, n := range s.Nodes {
@@ -204,8 +204,8 @@ func leftovers(dir string) (left []string) {
 	return left
 }
 
-// dies waits until a node has logged the failpoint p and killed itself.
-func (s *faultSite) dies(n *harness.Node, p fault.Name, logged int) {
+// waitKilledAt waits until a node has logged the failpoint p and killed itself.
+func (s *faultSite) waitKilledAt(n *harness.Node, p fault.Name, logged int) {
 	s.T.Helper()
 	select {
 	case <-n.Exited:
@@ -224,7 +224,7 @@ func (s *faultSite) dies(n *harness.Node, p fault.Name, logged int) {
 func (s *faultSite) ask(n *harness.Node, path string) (a harness.Said, err error) {
 	a, err = s.get200(n, path, 30*time.Second)
 	if err == nil {
-		s.Note(path, n.Name, a)
+		s.Check(path, n.Name, a)
 	}
 	return a, err
 }
@@ -255,20 +255,20 @@ func (s *faultSite) wholeOrAbsent(n *harness.Node, m module.Version) {
 		case err != nil:
 			s.T.Errorf("%s of %s: %v", path, n.Name, err)
 		case a.Code == http.StatusOK:
-			s.Note(path, n.Name, a)
+			s.Check(path, n.Name, a)
 		case a.Code != http.StatusNotFound:
 			s.T.Errorf("%s of %s: %d %s", path, n.Name, a.Code, a.Body)
 		}
 	}
 }
 
-// everywhere waits until every node serves the bytes of a version, marked as committed.
-func (s *faultSite) everywhere(m module.Version) {
+// waitServedByAll waits until every node serves the bytes of a version, marked as committed.
+func (s *faultSite) waitServedByAll(m module.Version) {
 	s.T.Helper()
 	for _, path := range artifactPaths(m) {
 		for _, n := range s.Nodes {
 			var last harness.Said
-			s.Await(path+" of "+n.Name, func() bool {
+			s.WaitFor(path+" of "+n.Name, func() bool {
 				a, err := s.ask(n, path)
 				last = a
 				return err == nil && a.Code == http.StatusOK && a.Committed
@@ -296,19 +296,19 @@ func (s *faultSite) kept() {
 	}
 }
 
-// sound shuts all nodes down cleanly, and runs fsck on their data directories. That includes the
-// bytes of every blob in the catalog.
-func (s *faultSite) sound() {
+// stopAndFsck shuts all nodes down cleanly, and runs fsck on their data directories. That includes
+// the bytes of every blob in the catalog.
+func (s *faultSite) stopAndFsck() {
 	s.T.Helper()
 	for _, n := range s.Nodes { // a node outside the majority of a commit copies its tiles afterwards, and fsck wants them
 		seq, c := s.View(n).Seq, &client.Client{Peer: n.Peer, TokenFile: s.Token}
 		var st cluster.Status
 		var err error
-		s.Await("tiles on "+n.Name, func() bool {
+		s.WaitFor("tiles on "+n.Name, func() bool {
 			err = c.Ask(s.T.Context(), http.MethodGet, "/v1/status", nil, &st)
 			return err == nil && st.Proves >= seq
 		}, func() string { return fmt.Sprintf("it proves %d of %d leaves, %v", st.Proves, seq, err) })
-		s.AwaitTiles(n)
+		s.WaitTiles(n)
 	}
 	for _, n := range s.Nodes {
 		if err := n.Stop(time.Minute); err != nil {

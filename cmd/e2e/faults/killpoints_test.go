@@ -81,9 +81,9 @@ func TestKillAtEachPoint(t *testing.T) {
 				}
 				k.begin()
 				run(k)
-				k.settled()
+				k.waitSettled()
 				k.kept()
-				k.sound()
+				k.stopAndFsck()
 			})
 		}
 	})
@@ -106,7 +106,7 @@ func (k *killer) failover(n *harness.Node) {
 	k.T.Helper()
 	begin := time.Now()
 	path := harness.ArtifactPath(k.fresh(n, 1<<10), artifact.Zip) // n would wait for a stopped owner first
-	k.Await("a commit without the leader", func() bool {
+	k.WaitFor("a commit without the leader", func() bool {
 		a, err := k.ask(n, path)
 		return err == nil && a.Code == 200 && a.Committed
 	}, n.Output)
@@ -149,7 +149,7 @@ func (k *killer) replicationAll() {
 func (k *killer) hangs(p fault.Name) {
 	t := k.T
 	t.Helper()
-	lead, followers := k.leads()
+	lead, followers := k.waitLeader()
 	m := k.fresh(followers[0], 100<<10)
 	logged := len(lead.Output())
 	k.arm(lead, string(p)+" 1 stop")
@@ -160,26 +160,26 @@ func (k *killer) hangs(p fault.Name) {
 			_, _ = k.ask(followers[1], path)
 		}
 	}()
-	k.Await("the leader to stop", func() bool { return strings.Contains(lead.Output()[logged:], fmt.Sprintf("fault: %s hit", p)) }, lead.Output)
+	k.WaitFor("the leader to stop", func() bool { return strings.Contains(lead.Output()[logged:], fmt.Sprintf("fault: %s hit", p)) }, lead.Output)
 	k.failover(followers[1])
 	<-asked
 	k.arm(lead)
 	if err := lead.Cmd.Process.Signal(syscall.SIGCONT); err != nil {
 		t.Fatal(err)
 	}
-	k.Await("the old leader to follow", func() bool {
+	k.WaitFor("the old leader to follow", func() bool {
 		st, err := k.status(lead)
 		return err == nil && st.Node.Role == "follower" && st.Node.Leader != "" && st.Node.Leader != st.Node.ID
 	}, lead.Output)
-	k.everywhere(m)
-	k.settled()
+	k.waitServedByAll(m)
+	k.waitSettled()
 }
 
 // ingest kills a node while a client requests a new version.
 func (k *killer) ingest(c killCase) {
 	t := k.T
 	t.Helper()
-	lead, followers := k.leads()
+	lead, followers := k.waitLeader()
 	a, b := followers[0], followers[1]
 	var victim, owns, entry *harness.Node
 	switch c.role {
@@ -206,7 +206,7 @@ func (k *killer) ingest(c killCase) {
 			_, _ = k.ask(entry, path) // the answer is recorded, and may be an error
 		}
 	}()
-	k.dies(victim, c.point, logged)
+	k.waitKilledAt(victim, c.point, logged)
 	k.met(c.point)
 	if c.role == leading {
 		k.failover(entry)
@@ -225,15 +225,15 @@ func (k *killer) back(m module.Version, victims ...*harness.Node) {
 	for _, n := range victims {
 		k.arm(n)
 	}
-	k.Run(victims...)
+	k.StartNodes(victims...)
 	for _, n := range victims {
 		k.wholeOrAbsent(n, m)
 	}
 	if _, err := k.Download(victims[0].URL, "module app\n\ngo 1.21\n\nrequire "+m.Path+" "+m.Version+"\n"); err != nil {
 		k.T.Errorf("through %s, which died: %v", victims[0].Name, err)
 	}
-	k.everywhere(m)
-	k.settled()
+	k.waitServedByAll(m)
+	k.waitSettled()
 }
 
 // catchUpAll kills nodes while they vote, catch up after downtime, or have no quorum.
@@ -250,7 +250,7 @@ func (k *killer) catchUpAll() {
 // vote kills a node while it is a candidate, or while it votes for another node.
 func (k *killer) vote(p fault.Name, candidate bool) {
 	k.T.Helper()
-	lead, followers := k.leads()
+	lead, followers := k.waitLeader()
 	next, victim := followers[0], followers[1]
 	if candidate {
 		victim = next
@@ -258,10 +258,10 @@ func (k *killer) vote(p fault.Name, candidate bool) {
 	m := k.fresh(nil, 100<<10)
 	logged := len(victim.Output())
 	k.arm(victim, string(p)+" 1 kill")
-	_, _ = k.Command(lead, "transfer", next.Name) // it fails if the new leader dies
-	k.dies(victim, p, logged)
+	_, _ = k.RunClusterCommand(lead, "transfer", next.Name) // it fails if the new leader dies
+	k.waitKilledAt(victim, p, logged)
 	k.met(p)
-	k.leads()
+	k.waitLeader()
 	k.back(m, victim)
 }
 
@@ -269,7 +269,7 @@ func (k *killer) vote(p fault.Name, candidate bool) {
 // or the leader dies.
 func (k *killer) returns(p fault.Name, leader bool) {
 	k.T.Helper()
-	lead, followers := k.leads()
+	lead, followers := k.waitLeader()
 	away, victim := followers[0], followers[0]
 	if leader {
 		victim = lead
@@ -300,7 +300,7 @@ func (k *killer) returns(p fault.Name, leader bool) {
 		if victim == away && needsSnapshot && away.WaitReady(30*time.Second) == nil { // it caught up from the log
 			continue
 		}
-		k.dies(victim, p, logged)
+		k.waitKilledAt(victim, p, logged)
 		break
 	}
 	k.met(p)

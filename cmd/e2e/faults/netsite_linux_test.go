@@ -128,11 +128,11 @@ func requires(ms ...module.Version) string {
 	return text.String()
 }
 
-// makes waits until the given number of further builds have succeeded.
-func (s *netSite) makes(b *buildRun, more int64, what string) {
+// waitBuilds waits until the given number of further builds have succeeded.
+func (s *netSite) waitBuilds(b *buildRun, more int64, what string) {
 	s.T.Helper()
 	until := b.done.Load() + more
-	s.Await(what, func() bool { return b.done.Load() >= until || len(b.errs) > 0 }, func() string { return fmt.Sprint(b.done.Load()) })
+	s.WaitFor(what, func() bool { return b.done.Load() >= until || len(b.errs) > 0 }, func() string { return fmt.Sprint(b.done.Load()) })
 	s.noError(b)
 }
 

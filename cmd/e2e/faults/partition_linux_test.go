@@ -29,10 +29,10 @@ func TestSplitThreeTwo(t *testing.T) {
 	for range 6 {
 		m := s.fresh(nil, 50<<10)
 		old = append(old, m)
-		s.everywhere(m)
+		s.waitServedByAll(m)
 	}
-	s.settled()
-	lead, others := s.leads()
+	s.waitSettled()
+	lead, others := s.waitLeader()
 	before := s.terms()
 	minority, majority := []*harness.Node{lead, others[0]}, others[1:]
 	s.net.Split(namesOf(minority), namesOf(majority))
@@ -45,13 +45,13 @@ func TestSplitThreeTwo(t *testing.T) {
 		s.uncommitted(minority[1], m)
 	}
 	s.repack(both)
-	s.Await("a leader of the three", func() bool {
+	s.WaitFor("a leader of the three", func() bool {
 		st, err := s.status(majority[0])
 		return err == nil && st.Node.Leader != "" && st.Node.Term > highest(before)
 	}, func() string { return "" })
-	s.committed(majority[0], both)
-	s.makes(few, 5, "builds of what is committed at the two")
-	s.makes(many, 5, "builds of what is new at the three")
+	s.waitCommitted(majority[0], both)
+	s.waitBuilds(few, 5, "builds of what is committed at the two")
+	s.waitBuilds(many, 5, "builds of what is new at the three")
 	for _, n := range minority {
 		if st, err := s.status(n); err != nil || st.Node.Term > before[n.Name] {
 			t.Errorf("%s, without a majority, went from term %d to %d: %v", n.Name, before[n.Name], st.Node.Term, err)
@@ -60,16 +60,16 @@ func TestSplitThreeTwo(t *testing.T) {
 	apart := s.terms()
 	s.net.Heal()
 	t.Logf("split for %v", time.Since(begin))
-	s.makes(few, 2, "builds at the two after it")
-	s.makes(many, 2, "builds at the three after it")
+	s.waitBuilds(few, 2, "builds at the two after it")
+	s.waitBuilds(many, 2, "builds at the three after it")
 	s.end(few)
 	s.end(many)
-	s.everywhere(only)
-	s.everywhere(both)
-	s.settled()
+	s.waitServedByAll(only)
+	s.waitServedByAll(both)
+	s.waitSettled()
 	s.calm(apart, 5)
 	s.kept()
-	s.sound()
+	s.stopAndFsck()
 }
 
 // uncommitted requests a new version from a node without a quorum. The answer must be marked as
@@ -83,12 +83,12 @@ func (s *netSite) uncommitted(n *harness.Node, m module.Version) {
 	}
 }
 
-// committed repeats a request to a node with a quorum until the answer is committed.
-func (s *netSite) committed(n *harness.Node, m module.Version) {
+// waitCommitted repeats a request to a node with a quorum until the answer is committed.
+func (s *netSite) waitCommitted(n *harness.Node, m module.Version) {
 	s.T.Helper()
 	for _, path := range artifactPaths(m) {
 		var a harness.Said
-		s.Await(path+" committed at "+n.Name, func() (ok bool) {
+		s.WaitFor(path+" committed at "+n.Name, func() (ok bool) {
 			var err error
 			a, err = s.ask(n, path)
 			return err == nil && a.Code == http.StatusOK && a.Committed
@@ -106,10 +106,10 @@ func TestMinorityAlone(t *testing.T) {
 	}
 	s.begin()
 	old := s.fresh(nil, 50<<10)
-	s.everywhere(old)
-	s.settled()
+	s.waitServedByAll(old)
+	s.waitSettled()
 	for _, leads := range []bool{false, true} {
-		lead, others := s.leads()
+		lead, others := s.waitLeader()
 		alone, rest := others[0], []*harness.Node{lead, others[1]}
 		if leads {
 			alone, rest = lead, others
@@ -117,18 +117,18 @@ func TestMinorityAlone(t *testing.T) {
 		before := s.terms()
 		s.net.Split([]string{alone.Name}, namesOf(rest))
 		few := s.build(harness.Proxies(alone), func(int) module.Version { return old })
-		s.Await("a leader of the others", func() bool { // without a leader, the majority also refuses new versions
+		s.WaitFor("a leader of the others", func() bool { // without a leader, the majority also refuses new versions
 			st, err := s.status(rest[1])
 			return err == nil && (st.Node.Leader != "" && !leads || st.Node.Term > highest(before))
 		}, rest[1].Output)
 		many := s.build(harness.Proxies(rest[1]), func(int) module.Version { return s.fresh(nil, 50<<10) })
 		new := s.fresh(nil, 50<<10)
-		s.Await("a refusal of "+alone.Name, func() bool { // it notices at the latest when its lease is over
+		s.WaitFor("a refusal of "+alone.Name, func() bool { // it notices at the latest when its lease is over
 			a, err := s.ask(alone, harness.ArtifactPath(new, artifact.Zip))
 			return err == nil && a.Code == http.StatusServiceUnavailable
 		}, alone.Output)
-		s.makes(few, 3, "builds at the one alone")
-		s.makes(many, 3, "builds at the others")
+		s.waitBuilds(few, 3, "builds at the one alone")
+		s.waitBuilds(many, 3, "builds at the others")
 		apart := s.terms()
 		if apart[alone.Name] > before[alone.Name] {
 			t.Errorf("%s, alone, went from term %d to %d", alone.Name, before[alone.Name], apart[alone.Name])
@@ -136,12 +136,12 @@ func TestMinorityAlone(t *testing.T) {
 		s.net.Heal()
 		s.end(few)
 		s.end(many)
-		s.everywhere(new)
-		s.settled()
+		s.waitServedByAll(new)
+		s.waitSettled()
 		s.calm(apart, 5)
 	}
 	s.kept()
-	s.sound()
+	s.stopAndFsck()
 }
 
 // Packets are lost in one direction only: from the leader to the others, from the others to the
@@ -151,8 +151,8 @@ func TestOneWayPartition(t *testing.T) {
 	t.Parallel()
 	s := newNetSite(t, 3, 38)
 	s.begin()
-	s.everywhere(s.fresh(nil, 50<<10))
-	s.settled()
+	s.waitServedByAll(s.fresh(nil, 50<<10))
+	s.waitSettled()
 	stalled := faultproxy.Link{Stall: true}
 	for _, c := range []struct {
 		what string
@@ -170,25 +170,25 @@ func TestOneWayPartition(t *testing.T) {
 		}},
 		{"between two followers", func(_ *harness.Node, others []*harness.Node) { s.net.Set(others[0].Name, others[1].Name, stalled) }},
 	} {
-		lead, others := s.leads()
+		lead, others := s.waitLeader()
 		var through []*buildRun
 		for _, n := range s.Nodes {
 			through = append(through, s.build(harness.Proxies(n), func(int) module.Version { return s.fresh(nil, 50<<10) }))
 		}
 		c.cut(lead, others)
 		for i, b := range through {
-			s.makes(b, 3, "builds through "+s.Nodes[i].Name+" while packets are lost "+c.what)
+			s.waitBuilds(b, 3, "builds through "+s.Nodes[i].Name+" while packets are lost "+c.what)
 		}
 		apart := s.terms()
 		s.net.Heal()
 		for _, b := range through {
 			s.end(b)
 		}
-		s.settled()
+		s.waitSettled()
 		s.calm(apart, 5)
 	}
 	s.kept()
-	s.sound()
+	s.stopAndFsck()
 }
 
 // A network with delays and a loss of a third of all packets makes builds slow, but does not fail
@@ -197,7 +197,7 @@ func TestLossyNetwork(t *testing.T) {
 	t.Parallel()
 	s := newNetSite(t, 3, 39)
 	s.begin()
-	s.settled()
+	s.waitSettled()
 	before := s.terms()
 	for _, from := range s.Nodes {
 		for _, to := range s.Nodes {
@@ -209,14 +209,14 @@ func TestLossyNetwork(t *testing.T) {
 		through = append(through, s.build(harness.Proxies(n), func(int) module.Version { return s.fresh(nil, 50<<10) }))
 	}
 	for _, b := range slices.Backward(through) {
-		s.makes(b, 4, "builds over a bad network")
+		s.waitBuilds(b, 4, "builds over a bad network")
 	}
 	for _, b := range through {
 		s.end(b)
 	}
 	s.net.Heal()
-	s.settled()
+	s.waitSettled()
 	s.calm(before, 20)
 	s.kept()
-	s.sound()
+	s.stopAndFsck()
 }

@@ -31,7 +31,7 @@ func TestSlowNode(t *testing.T) {
 				n.Env = append(n.Env, "MODMIRROR_FAULTS_LIMITS=hung-milliseconds=36000000")
 			}
 			s.begin()
-			slow, others := s.leads()
+			slow, others := s.waitLeader()
 			asked := others[1]
 			if !c.leads {
 				slow = others[0]

@@ -42,8 +42,8 @@ func MetricIn(metrics, series string) (v float64) {
 	return v
 }
 
-// HTML requests a page as a browser does, and returns the status and the body.
-func (s *Site) HTML(p *Process, path string) (int, string) {
+// GetHTML requests a page as a browser does, and returns the status and the body.
+func (s *Site) GetHTML(p *Process, path string) (int, string) {
 	s.T.Helper()
 	ctx, cancel := context.WithTimeout(s.T.Context(), time.Minute)
 	defer cancel()

@@ -17,8 +17,8 @@ type Balancer struct {
 	Client *http.Client
 }
 
-// Balance returns a balancer in front of all nodes.
-func (s *Cluster) Balance() *Balancer {
+// NewBalancer returns a balancer in front of all nodes.
+func (s *Cluster) NewBalancer() *Balancer {
 	b := &Balancer{nodes: s.Nodes, Client: &http.Client{Timeout: time.Minute}}
 	for _, n := range s.Nodes {
 		b.Urls = append(b.Urls, "http://"+n.Listen)

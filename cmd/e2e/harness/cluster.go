@@ -132,8 +132,8 @@ func (s *Cluster) LaunchWith(n *Node, args ...string) {
 // Tail returns the last n bytes of s.
 func Tail(s string, n int) string { return s[max(0, len(s)-n):] }
 
-// Run starts the given nodes, or all nodes if none is given, and waits until they are ready.
-func (s *Cluster) Run(nodes ...*Node) {
+// StartNodes starts the given nodes, or all nodes if none is given, and waits until they are ready.
+func (s *Cluster) StartNodes(nodes ...*Node) {
 	s.T.Helper()
 	if len(nodes) == 0 {
 		nodes = s.Nodes
@@ -165,21 +165,21 @@ func (s *Cluster) Alive() (out []*Node) {
 	return out
 }
 
-// Modmirror returns a modmirror command that runs on the node's machine.
-func (n *Node) Modmirror(ctx context.Context, s *Cluster, args ...string) *exec.Cmd {
+// Command returns a modmirror command that runs on the node's machine.
+func (n *Node) Command(ctx context.Context, s *Cluster, args ...string) *exec.Cmd {
 	cmd := commandAt(ctx, n.At, s.Bin, args...)
 	cmd.Env = s.Env()
 	return cmd
 }
 
-// Command runs a subcommand of modmirror cluster against a node.
-func (s *Cluster) Command(n *Node, args ...string) (string, error) {
+// RunClusterCommand runs a subcommand of modmirror cluster against a node.
+func (s *Cluster) RunClusterCommand(n *Node, args ...string) (string, error) {
 	s.T.Helper()
 	ctx, cancel := context.WithTimeout(s.T.Context(), time.Minute)
 	defer cancel()
 
 	nodeFlags := []string{"--peer", n.Peer, "--cluster-token-file", s.Token}
-	cmd := n.Modmirror(ctx, s, slices.Concat([]string{"cluster"}, args, nodeFlags)...)
+	cmd := n.Command(ctx, s, slices.Concat([]string{"cluster"}, args, nodeFlags)...)
 	out, err := cmd.CombinedOutput()
 	return string(out), err
 }

@@ -36,7 +36,7 @@ func (s *Cluster) ViewByCommand(n *Node) (v cluster.View) {
 	ctx, cancel := context.WithTimeout(s.T.Context(), time.Minute)
 	defer cancel()
 
-	cmd := n.Modmirror(ctx, s, "cluster", "status", "--json", "--peer", n.Peer, "--cluster-token-file", s.Token)
+	cmd := n.Command(ctx, s, "cluster", "status", "--json", "--peer", n.Peer, "--cluster-token-file", s.Token)
 	out, err := cmd.Output() // the command exits with 1 if there are problems
 	if jsonErr := json.Unmarshal(out, &v); jsonErr != nil {
 		s.T.Fatalf("cluster status of %s: %v, %v\n%s", n.Name, err, jsonErr, out)
@@ -44,8 +44,8 @@ func (s *Cluster) ViewByCommand(n *Node) (v cluster.View) {
 	return v
 }
 
-// Sees waits until a node's view of the cluster satisfies ok.
-func (s *Cluster) Sees(n *Node, what string, ok func(cluster.View) bool) cluster.View {
+// WaitView waits until a node's view of the cluster satisfies ok.
+func (s *Cluster) WaitView(n *Node, what string, ok func(cluster.View) bool) cluster.View {
 	s.T.Helper()
 	var v cluster.View
 	satisfied := func() bool {
@@ -57,40 +57,41 @@ func (s *Cluster) Sees(n *Node, what string, ok func(cluster.View) bool) cluster
 		return string(b)
 	}
 
-	s.Await(what, satisfied, describe)
+	s.WaitFor(what, satisfied, describe)
 	return v
 }
 
-// Await waits up to a minute for cond to return true. On timeout, it fails the test and prints the
-// result of describe().
-func (s *Cluster) Await(what string, cond func() bool, describe func() string) {
+// WaitFor waits up to a minute for cond to return true. On timeout, it fails the test and prints
+// the result of describe().
+func (s *Cluster) WaitFor(what string, cond func() bool, describe func() string) {
 	s.T.Helper()
-	s.Within(time.Minute, what, cond, describe)
+	s.WaitWithin(time.Minute, what, cond, describe)
 }
 
-// Within is like [Cluster.Await], but with a custom timeout.
-func (s *Cluster) Within(limit time.Duration, what string, cond func() bool, describe func() string) {
+// WaitWithin is like [Cluster.WaitFor], but with a custom timeout.
+func (s *Cluster) WaitWithin(limit time.Duration, what string, cond func() bool, describe func() string) {
 	s.T.Helper()
-	if !Poll(limit, cond) {
+	if !WaitUntil(limit, cond) {
 		s.T.Fatalf("no %s within %v\n%s", what, limit, describe())
 	}
 }
 
-// Voters waits until every running node sees a leader and the given number of voters, all alive.
-func (s *Cluster) Voters(want int) {
+// WaitVoters waits until every running node sees a leader and the given number of voters, all
+// alive.
+func (s *Cluster) WaitVoters(want int) {
 	s.T.Helper()
 	for _, n := range s.Alive() {
-		s.Sees(n, fmt.Sprintf("%d voters seen by %s", want, n.Name), func(v cluster.View) bool {
+		s.WaitView(n, fmt.Sprintf("%d voters seen by %s", want, n.Name), func(v cluster.View) bool {
 			return v.Quorum() == cluster.Quorum{Voters: want, Alive: want} && v.Leader != ""
 		})
 	}
 }
 
-// Leader returns the current leader. Nodes may briefly report a leader that has been stopped, so it
-// waits until the reported one is running.
-func (s *Cluster) Leader() *Node {
+// WaitLeader returns the current leader. Nodes may briefly report a leader that has been stopped,
+// so it waits until the reported one is running.
+func (s *Cluster) WaitLeader() *Node {
 	s.T.Helper()
-	v := s.Sees(s.Alive()[0], "leader", func(v cluster.View) bool {
+	v := s.WaitView(s.Alive()[0], "leader", func(v cluster.View) bool {
 		isLeader := func(n *Node) bool { return n.Name == v.NameOf(v.Leader) }
 		return v.Leader != "" && slices.ContainsFunc(s.Alive(), isLeader)
 	})
@@ -108,31 +109,31 @@ func (s *Cluster) nodeByName(name string) *Node {
 	return nil
 }
 
-// AllSame waits until all running nodes have the same catalog and all its blobs.
-func (s *Cluster) AllSame() {
+// WaitInSync waits until all running nodes have the same catalog and all its blobs.
+func (s *Cluster) WaitInSync() {
 	s.T.Helper()
-	s.Agree(s.Alive()[0])
+	s.WaitInSyncAt(s.Alive()[0])
 }
 
-// AwaitTiles waits until n has fetched the checksum database tiles that it skipped during an
+// WaitTiles waits until n has fetched the checksum database tiles that it skipped during an
 // outage, which fsck would report as missing. The timeout is long because the node's retry delay
 // grows to over a minute.
-func (s *Cluster) AwaitTiles(n *Node) {
+func (s *Cluster) WaitTiles(n *Node) {
 	s.T.Helper()
 	behind := regexp.MustCompile(`(?m)^modmirror_sumdb_tiles_behind\S* [^0].*`)
 	var metrics []byte
 	var err error
 
-	s.Within(3*time.Minute, "tiles on "+n.Name, func() bool {
+	s.WaitWithin(3*time.Minute, "tiles on "+n.Name, func() bool {
 		metrics, err = BodyOf(n.HTTP(), n.URL+"/metrics")
 		return err == nil && !behind.Match(metrics)
 	}, func() string { return fmt.Sprintf("%s, %v", behind.Find(metrics), err) })
 }
 
-// Agree waits until n reports that all nodes have the same content.
-func (s *Cluster) Agree(n *Node) {
+// WaitInSyncAt waits until n reports that all nodes have the same content.
+func (s *Cluster) WaitInSyncAt(n *Node) {
 	s.T.Helper()
-	s.Sees(n, "agreement", func(v cluster.View) bool {
+	s.WaitView(n, "agreement", func(v cluster.View) bool {
 		for _, m := range v.Nodes {
 			hasAllBlobs := m.Blobs == m.Seq && m.Missing == 0
 			if !m.Alive || m.Seq != v.Nodes[0].Seq || !hasAllBlobs {

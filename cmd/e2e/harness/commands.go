@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// Modmirror runs a modmirror command in the site's directory.
-func (s *Site) Modmirror(args ...string) (stdout, stderr string, err error) {
+// TryRun runs a modmirror command in the site's directory.
+func (s *Site) TryRun(args ...string) (stdout, stderr string, err error) {
 	s.T.Helper()
 	ctx, cancel := context.WithTimeout(s.T.Context(), 2*time.Minute)
 	defer cancel()
@@ -27,18 +27,18 @@ func (s *Site) Modmirror(args ...string) (stdout, stderr string, err error) {
 	return out.String(), errs.String(), err
 }
 
-// Does runs a modmirror command that must succeed, and returns its standard output.
-func (s *Site) Does(args ...string) string {
+// MustRun runs a modmirror command that must succeed, and returns its standard output.
+func (s *Site) MustRun(args ...string) string {
 	s.T.Helper()
-	out, errs, err := s.Modmirror(args...)
+	out, errs, err := s.TryRun(args...)
 	if err != nil {
 		s.T.Fatalf("modmirror %q: %v\n%s%s", args, err, out, errs)
 	}
 	return out
 }
 
-// Offline runs a modmirror command that needs no running node, and returns all its output.
-func (s *Site) Offline(args ...string) (string, error) {
+// RunOffline runs a modmirror command that needs no running node, and returns all its output.
+func (s *Site) RunOffline(args ...string) (string, error) {
 	s.T.Helper()
 	ctx, cancel := context.WithTimeout(s.T.Context(), time.Minute)
 	defer cancel()
@@ -62,13 +62,13 @@ func (s PolicySite) Write(name, text string) string {
 	return file
 }
 
-// At appends the flags that direct a command to n.
-func (s PolicySite) At(n *Node, args ...string) []string {
+// ArgsFor appends the flags that direct a command to n.
+func (s PolicySite) ArgsFor(n *Node, args ...string) []string {
 	return append(args, "--peer", n.Peer, "--cluster-token-file", s.Token)
 }
 
-// Has fails the test unless out contains every string in parts.
-func (s PolicySite) Has(out string, parts ...string) {
+// WantContains fails the test unless out contains every string in parts.
+func (s PolicySite) WantContains(out string, parts ...string) {
 	s.T.Helper()
 	for _, part := range parts {
 		if !strings.Contains(out, part) {
@@ -77,8 +77,8 @@ func (s PolicySite) Has(out string, parts ...string) {
 	}
 }
 
-// Command runs a modmirror command, and returns all its output and its exit code.
-func (s *Site) Command(args ...string) (string, int) {
+// RunWithExitCode runs a modmirror command, and returns all its output and its exit code.
+func (s *Site) RunWithExitCode(args ...string) (string, int) {
 	s.T.Helper()
 	ctx, cancel := context.WithTimeout(s.T.Context(), time.Minute)
 	defer cancel()

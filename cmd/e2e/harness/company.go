@@ -49,7 +49,7 @@ func NewCompany(t *testing.T, size int) *Company {
 	}
 
 	s.Source = append(s.Source, "--raft-profile", "lan")
-	s.Load()
+	s.AddTestModules()
 	return s
 }
 
@@ -89,16 +89,16 @@ func (s *Company) Record(m module.Version) string {
 	return sumdbtest.Text(m, zip, mod)
 }
 
-// Signed returns the number of records in the latest signed tree head served by p.
-func (s *Company) Signed(p *Process) int64 {
+// WaitTreeSize waits until p serves a signed tree head, and returns its number of records.
+func (s *Company) WaitTreeSize(p *Process) int64 {
 	s.T.Helper()
 	verifier, err := note.NewVerifier(s.Key.Verifier)
 	if err != nil {
 		s.T.Fatal(err)
 	}
 
-	s.Becomes(p, CompanyDB+"/supported", http.StatusOK)
-	head, err := note.Open([]byte(s.Want(p, CompanyDB+"/latest", http.StatusOK)), note.VerifierList(verifier))
+	s.WaitStatus(p, CompanyDB+"/supported", http.StatusOK)
+	head, err := note.Open([]byte(s.WantStatus(p, CompanyDB+"/latest", http.StatusOK)), note.VerifierList(verifier))
 	if err != nil {
 		s.T.Fatal(err)
 	}
@@ -110,19 +110,19 @@ func (s *Company) Signed(p *Process) int64 {
 	return tree.N
 }
 
-// AwaitSigned waits until the latest signed tree head served by p has the given number of records.
-func (s *Company) AwaitSigned(p *Process, records int64) {
+// WaitSigned waits until the latest signed tree head served by p has the given number of records.
+func (s *Company) WaitSigned(p *Process, records int64) {
 	s.T.Helper()
-	s.Await(fmt.Sprint("head of ", records, " records"),
-		func() bool { return s.Signed(p) == records },
-		func() string { return fmt.Sprint("it has ", s.Signed(p)) })
+	s.WaitFor(fmt.Sprint("head of ", records, " records"),
+		func() bool { return s.WaitTreeSize(p) == records },
+		func() string { return fmt.Sprint("it has ", s.WaitTreeSize(p)) })
 }
 
-// Reader creates a token on the single-node mirror that may read the modules matching the given
-// pattern.
-func (s *Company) Reader(name, pattern string) string {
+// AddReadToken creates a token on the single-node mirror that may read the modules matching the
+// given pattern.
+func (s *Company) AddReadToken(name, pattern string) string {
 	s.T.Helper()
-	return strings.TrimSpace(s.Does("token", "add", name, "--read", pattern, "--data-dir", s.Data))
+	return strings.TrimSpace(s.MustRun("token", "add", name, "--read", pattern, "--data-dir", s.Data))
 }
 
 // CompanyLogin returns a copy of p whose URL carries the token.

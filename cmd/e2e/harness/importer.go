@@ -48,22 +48,22 @@ func (s *MoveSite) File(mv module.Version, k artifact.Kind) string {
 	return filepath.Join(s.Store, mv.Path, mv.Version, names[k])
 }
 
-// Importing returns a modmirror import command for the site's data directory.
-func (s *MoveSite) Importing(args ...string) *exec.Cmd {
-	return s.Program(s.Bin, append([]string{"import", "--data-dir", s.Data}, args...)...)
+// ImportCommand returns a modmirror import command for the site's data directory.
+func (s *MoveSite) ImportCommand(args ...string) *exec.Cmd {
+	return s.Command(s.Bin, append([]string{"import", "--data-dir", s.Data}, args...)...)
 }
 
-// Program returns a command with the site's directory and environment.
-func (s *MoveSite) Program(name string, args ...string) *exec.Cmd {
+// Command returns a command with the site's directory and environment.
+func (s *MoveSite) Command(name string, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(s.T.Context(), name, args...)
 	cmd.Dir = s.Dir
 	cmd.Env = s.Env()
 	return cmd
 }
 
-// Prints runs cmd and returns its output. It fails the test unless the exit code matches and the
+// WantExit runs cmd and returns its output. It fails the test unless the exit code matches and the
 // output contains all the given strings.
-func (s *MoveSite) Prints(cmd *exec.Cmd, code int, parts ...string) string {
+func (s *MoveSite) WantExit(cmd *exec.Cmd, code int, parts ...string) string {
 	s.T.Helper()
 	out, err := cmd.CombinedOutput()
 	if cmd.ProcessState.ExitCode() != code {

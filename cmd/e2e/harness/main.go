@@ -3,6 +3,15 @@
 // adds private modules, tokens and its own checksum database. In a [SpoiledSite], the upstreams
 // fail intermittently.
 //
+// The first word of a name tells whether the helper waits:
+//
+//	Wait    polls until a condition holds, or a timeout expires
+//	Want    checks once, and fails the test on a mismatch
+//	Must    acts once, and ends the test on an error
+//	Try     acts once, and leaves the result to the caller; so does Run
+//	Start   starts a process, and returns when it is ready
+//	Launch  starts a process, and returns at once
+//
 // A package that starts processes calls [Main] from its TestMain.
 package harness
 

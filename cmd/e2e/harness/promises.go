@@ -38,10 +38,10 @@ type Said struct {
 	Committed bool // false if the node marked the response as not yet committed to the Raft log
 }
 
-// Note checks a response, and records any violation in l.Wrong. The body of a 200 response must be
+// Check checks a response, and records any violation in l.Wrong. The body of a 200 response must be
 // one that the upstream once served. A committed response must equal the first committed one for
 // its path. A path that exists upstream must never return 404.
-func (l *Ledger) Note(path, from string, resp Said) {
+func (l *Ledger) Check(path, from string, resp Said) {
 	l.Mu.Lock()
 	defer l.Mu.Unlock()
 

@@ -68,7 +68,7 @@ func StartS3(t *testing.T, dir string, options minio.MakeBucketOptions) *S3Serve
 	}
 	t.Cleanup(func() { _ = cmd.Wait() }) // cancelling t.Context has killed the process
 
-	if !Poll(time.Minute, func() bool {
+	if !WaitUntil(time.Minute, func() bool {
 		status, _ := HTTPStatus(t.Context(), "http://"+address+"/health")
 		return status == http.StatusOK
 	}) {

@@ -53,6 +53,19 @@ func NewSite(t *testing.T) *Site {
 	return s
 }
 
+// Subtest is t.Run for scenarios that share the site: while f runs, the site's methods report to
+// the subtest. A process that f starts is killed when f returns. f must not call t.Parallel.
+func (s *Site) Subtest(name string, f func(t *testing.T)) bool {
+	parent := s.T
+	parent.Helper()
+	defer func() { s.T = parent }()
+
+	return parent.Run(name, func(t *testing.T) {
+		s.T = t
+		f(t)
+	})
+}
+
 // Add adds a module version in txtar form to the upstream, and to the database.
 func (s *Site) Add(archive string) module.Version {
 	s.T.Helper()
@@ -62,15 +75,16 @@ func (s *Site) Add(archive string) module.Version {
 	return m
 }
 
-// Load adds the modules of testdata/modules.
-func (s *Site) Load() {
+// AddTestModules adds the modules of testdata/modules.
+func (s *Site) AddTestModules() {
 	s.T.Helper()
 	if err := LoadModules(s.Upstream, s.DB); err != nil {
 		s.T.Fatal(err)
 	}
 }
 
-// Start starts a mirror in a subprocess, which is killed when the test ends.
+// Start starts a mirror in a subprocess, and waits until it is ready. The mirror is killed when the
+// test ends.
 func (s *Site) Start(args ...string) *Process {
 	s.T.Helper()
 	p, err := StartProcess(s.Bin, s.Dir, filepath.Join(s.Dir, "mirror.log"), s.Env(), append(s.Flags(), args...))
@@ -113,9 +127,9 @@ func (s *Site) Flags() []string {
 	return []string{"--data-dir", s.Data, "--drain-delay", "0s", "--upstream", s.Upstream.URL(), "--sumdb", s.DB.Key()}
 }
 
-// Refuses runs a mirror that is expected to exit with code 1 and a one-line error message. It
-// returns that message.
-func (s *Site) Refuses(args ...string) string {
+// WantStartError runs a mirror that is expected to exit with code 1 and a one-line error message.
+// It returns that message.
+func (s *Site) WantStartError(args ...string) string {
 	s.T.Helper()
 	ctx, cancel := context.WithTimeout(s.T.Context(), 30*time.Second)
 	defer cancel()
@@ -159,29 +173,29 @@ func (s *Site) Get(p *Process, path string) (int, string) {
 	return resp.StatusCode, string(b)
 }
 
-// Want is like [Site.Get], but fails the test unless the response has the given status.
-func (s *Site) Want(p *Process, path string, status int) string {
+// WantStatus is like [Site.Get], but fails the test unless the response has the given status.
+func (s *Site) WantStatus(p *Process, path string, status int) string {
 	s.T.Helper()
 	got, body := s.Get(p, path)
 	if got != status {
-		s.T.Fatalf("%s: %d %q, want %d", path, got, body, status)
+		s.T.Fatalf("GET %s = %d %q, want %d", path, got, body, status)
 	}
 	return body
 }
 
-// Says requests path and returns the body. It fails the test unless the response has the given
-// status and contains text.
-func (s *Site) Says(p *Process, path string, status int, text string) string {
+// WantResponse requests path and returns the body. It fails the test unless the response has the
+// given status and contains text.
+func (s *Site) WantResponse(p *Process, path string, status int, text string) string {
 	s.T.Helper()
 	got, body := s.Get(p, path)
 	if got != status || !strings.Contains(body, text) {
-		s.T.Errorf("GET %s: %d %.600q, want %d with %q", path, got, body, status, text)
+		s.T.Errorf("GET %s = %d %.600q, want %d with %q", path, got, body, status, text)
 	}
 	return body
 }
 
-// Becomes polls path until the response has the given status.
-func (s *Site) Becomes(p *Process, path string, status int) {
+// WaitStatus polls path until the response has the given status.
+func (s *Site) WaitStatus(p *Process, path string, status int) {
 	s.T.Helper()
 	var got int
 	var body string
@@ -189,13 +203,13 @@ func (s *Site) Becomes(p *Process, path string, status int) {
 		got, body = s.Get(p, path)
 		return got == status
 	}
-	if !Poll(30*time.Second, hasStatus) {
+	if !WaitUntil(30*time.Second, hasStatus) {
 		s.T.Fatalf("GET %s stays %d %q, want %d", path, got, body, status)
 	}
 }
 
-// End stops p with SIGTERM, and requires a clean exit.
-func (s *Site) End(p *Process) {
+// MustStop stops p with SIGTERM, and requires a clean exit.
+func (s *Site) MustStop(p *Process) {
 	s.T.Helper()
 	if err := p.Stop(time.Minute); err != nil {
 		s.T.Fatalf("SIGTERM: %v", err)
@@ -210,16 +224,16 @@ func (s *Site) Fsck() (string, error) {
 	return string(out), err
 }
 
-// WantClean fails the test if fsck finds a problem.
-func (s *Site) WantClean() {
+// WantCleanFsck fails the test if fsck finds a problem.
+func (s *Site) WantCleanFsck() {
 	s.T.Helper()
 	if out, err := s.Fsck(); err != nil {
 		s.T.Errorf("fsck: %v\n%s", err, out)
 	}
 }
 
-// Asked counts the requests to the upstream whose path contains part.
-func (s *Site) Asked(part string) int {
+// UpstreamRequests counts the requests to the upstream whose path contains part.
+func (s *Site) UpstreamRequests(part string) int {
 	n := 0
 	for _, r := range s.Upstream.Requests() {
 		if strings.Contains(r.Path, part) {
@@ -229,9 +243,9 @@ func (s *Site) Asked(part string) int {
 	return n
 }
 
-// Plain makes the site use a regular build of modmirror, which avoids the memory and CPU overhead
-// of the race detector.
-func (s *Site) Plain() {
+// UsePlainBinary makes the site use a regular build of modmirror, which avoids the memory and CPU
+// overhead of the race detector.
+func (s *Site) UsePlainBinary() {
 	s.T.Helper()
 	bin, err := buildPlain()
 	if err != nil {

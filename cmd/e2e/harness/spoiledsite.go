@@ -119,13 +119,13 @@ func (s *SpoiledSite) startNodes() {
 		}
 	}
 
-	s.awaitReady(s.Nodes...)
+	s.waitReady(s.Nodes...)
 	if len(s.Nodes) > 1 {
-		s.Voters(len(s.Nodes))
+		s.WaitVoters(len(s.Nodes))
 	}
 	if s.config.Private {
 		for _, n := range s.Nodes {
-			s.Signed(n.Process)
+			s.WaitTreeSize(n.Process)
 		}
 	}
 }
@@ -141,9 +141,9 @@ func (s *SpoiledSite) startEdge() {
 	token := s.Write("edge-token", s.addToken("office", "--edge"))
 	s.launch(edge, "--edge", s.ToCentre.URL, "--edge-token-file", token, "--cache-size", "1GB", "--data-dir", edge.Dir)
 	s.Edge = edge
-	s.awaitReady(edge)
+	s.waitReady(edge)
 	if s.config.Private {
-		s.Signed(edge.Process)
+		s.WaitTreeSize(edge.Process)
 	}
 }
 
@@ -160,8 +160,8 @@ func (s *SpoiledSite) launch(n *Node, args ...string) {
 	n.Client = s.client
 }
 
-// awaitReady waits until the nodes are ready, and directs future clients to them.
-func (s *SpoiledSite) awaitReady(nodes ...*Node) {
+// waitReady waits until the nodes are ready, and directs future clients to them.
+func (s *SpoiledSite) waitReady(nodes ...*Node) {
 	s.T.Helper()
 	for _, n := range nodes {
 		if err := n.WaitReady(time.Minute); err != nil {
@@ -189,9 +189,9 @@ func (s *SpoiledSite) addToken(name string, flags ...string) string {
 	s.T.Helper()
 	args := append([]string{"token", "add", name, "--read", GitHost}, flags...)
 	if len(s.Nodes) == 1 {
-		return strings.TrimSpace(s.Does(append(args, "--data-dir", s.Nodes[0].Dir)...))
+		return strings.TrimSpace(s.MustRun(append(args, "--data-dir", s.Nodes[0].Dir)...))
 	}
-	return strings.TrimSpace(s.Does(s.At(s.Nodes[0], args...)...))
+	return strings.TrimSpace(s.MustRun(s.ArgsFor(s.Nodes[0], args...)...))
 }
 
 // Sources returns the Spoilers in front of the upstream and the git host.

@@ -55,14 +55,14 @@ func buildFromBundles(t *testing.T, bin, medium string) {
 	if err := os.WriteFile(filepath.Join(dir, "copy.mod"), []byte(harness.ReadFile(t, harness.Path("go.mod"))), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	load := func(bundle string) {
+	importBundle := func(bundle string) {
 		args := []string{"import", filepath.Join(medium, bundle), "--exporter-key", filepath.Join(medium, "key")}
 		runner(t, dir, env)(bin, append(args, "--dry-run")...)
 		runner(t, dir, env)(bin, append(args, "--data-dir", "data")...)
 	}
-	load("1.tar")
+	importBundle("1.tar")
 	runner(t, harness.Path(), append(env, "GOTOOLCHAIN=local"))("go", "mod", "download") // the client keeps this tree head
-	load("2.tar")
+	importBundle("2.tar")
 	t.Cleanup(func() { _ = exec.Command("chmod", "-R", "u+w", dir).Run() }) // a toolchain is read-only; TempDir reports a failure
 	run, built := runner(t, harness.Path(), append(env, "GOTOOLCHAIN="+realToolchain)), filepath.Join(dir, "built")
 	run("go", "build", "-o", built, "./cmd/modmirror")

@@ -37,7 +37,7 @@ func TestDefaultImage(t *testing.T) {
 	s.Get(node, "/git.example.com/team/lost/@v/list")
 	once.Do(func() { t.Fatal("git has not asked the host") })
 	s.check(<-killed)
-	s.await("docker exec $ID sh -c '! grep -s ^git /proc/*/comm'")
+	s.waitFor("docker exec $ID sh -c '! grep -s ^git /proc/*/comm'")
 }
 
 func TestMinimalImage(t *testing.T) {
@@ -45,7 +45,7 @@ func TestMinimalImage(t *testing.T) {
 	s := newSite(t)
 	s.buildImage("scratch")
 
-	s.Want(s.start("--read-only modmirror:$ID"), publicZip, http.StatusOK)
+	s.WantStatus(s.start("--read-only modmirror:$ID"), publicZip, http.StatusOK)
 	s.sh("docker exec $ID /modmirror status --ready; ! docker exec $ID sh -c true")
 }
 
@@ -89,10 +89,10 @@ END`)
 		switch {
 		case strings.Contains(step, "docker build"), strings.Contains(step, "go env"):
 		case strings.Contains(step, "cluster status"):
-			s.await(script, `^\W*node1 `, `^\W*node2 `, `^\W*node3 `)
+			s.waitFor(script, `^\W*node1 `, `^\W*node2 `, `^\W*node3 `)
 		case strings.Contains(step, "private check"):
-			s.await(script, "clients can get the module")
-			s.await(withCompose + "docker compose -f deploy/docker-compose.yml exec node1 /modmirror cluster status")
+			s.waitFor(script, "clients can get the module")
+			s.waitFor(withCompose + "docker compose -f deploy/docker-compose.yml exec node1 /modmirror cluster status")
 		case strings.Contains(step, "token add"):
 			token = s.sh(script)
 		default:
@@ -102,7 +102,7 @@ END`)
 
 	const get = "docker run --rm $ATTACH -v $PWD/ca.pem:/ca.pem $BASE_IMAGE curl -sS --cacert /ca.pem -o /dev/null " +
 		"-w '%{http_code}' https://node2:3000/git.example.com/team/lib/@v/v1.0.0.zip"
-	s.await(get+" -u ci:"+token, "^200$")
+	s.waitFor(get+" -u ci:"+token, "^200$")
 	s.sh(get, "^401$")
 
 	// The health check has to find the node with TLS too.

@@ -49,10 +49,10 @@ func TestInstall(t *testing.T) {
 			s := newSite(t)
 			node := s.start(`-v "$REPO/bin/release:/release:ro" -w /root $BASE_IMAGE sh -ec '` + install +
 				"; exec modmirror serve --listen :3000 --program-dir /release'")
-			s.Want(node, publicZip, http.StatusOK)
+			s.WantStatus(node, publicZip, http.StatusOK)
 
-			for file := range strings.FieldsSeq(s.Want(node, "/v1/program/", http.StatusOK)) {
-				if s.Want(node, "/v1/program/"+file, http.StatusOK) != harness.ReadFile(t, harness.Path("bin/release", file)) {
+			for file := range strings.FieldsSeq(s.WantStatus(node, "/v1/program/", http.StatusOK)) {
+				if s.WantStatus(node, "/v1/program/"+file, http.StatusOK) != harness.ReadFile(t, harness.Path("bin/release", file)) {
 					t.Errorf("the node's %s is not that of the release", file)
 				}
 			}
@@ -68,7 +68,7 @@ func TestImageArchive(t *testing.T) {
 	s.later("docker rmi " + image)
 	s.sh(`tar -xzOf "$REPO"/bin/release/*.tgz modmirror/values.yaml`, "^image: "+image+"$")
 	s.wantPrivateModules(image)
-	s.await("docker inspect -f '{{.State.Health.Status}}' $ID", "^healthy$")
+	s.waitFor("docker inspect -f '{{.State.Health.Status}}' $ID", "^healthy$")
 
 	const settings = "docker image inspect -f '{{with .Config}}{{.User}} {{.Env}} {{.Volumes}} {{.ExposedPorts}} " +
 		"{{json .Healthcheck}} {{.StopSignal}} {{.Entrypoint}} {{.Cmd}}{{end}}' "

@@ -163,11 +163,11 @@ func (s *site) sh(script string, patterns ...string) string {
 	return out
 }
 
-// await repeats a script until it succeeds.
-func (s *site) await(script string, patterns ...string) (out string) {
+// waitFor repeats a script until it succeeds.
+func (s *site) waitFor(script string, patterns ...string) (out string) {
 	s.T.Helper()
 	var err error
-	harness.Poll(2*time.Minute, func() bool {
+	harness.WaitUntil(2*time.Minute, func() bool {
 		out, err = s.try(script, patterns...)
 		return err == nil
 	})
@@ -190,7 +190,7 @@ func (s *site) start(args string) *harness.Process {
 		status, _ := harness.HTTPStatus(s.T.Context(), node.URL+"/readyz")
 		return status == http.StatusOK
 	}
-	if !harness.Poll(2*time.Minute, isReady) {
+	if !harness.WaitUntil(2*time.Minute, isReady) {
 		s.T.Fatal("the node does not become ready")
 	}
 	return node
@@ -211,9 +211,9 @@ install -D -m 440 -g 65532 -t secrets modmirror.yaml ca.pem git-token ssh-key kn
 	node := s.start("--read-only --tmpfs /tmp --cap-drop ALL --security-opt no-new-privileges " +
 		"-v $PWD/secrets:/secrets:ro -e SSL_CERT_FILE=/secrets/ca.pem " + image + " serve --config /secrets/modmirror.yaml")
 
-	s.Want(node, publicZip, http.StatusOK)
-	s.Want(node, "/git.example.com/team/lib/@v/v1.0.0.zip", http.StatusOK)
-	s.Want(node, "/git.example.com/ssh/lib/@v/v1.0.0.zip", http.StatusOK)
+	s.WantStatus(node, publicZip, http.StatusOK)
+	s.WantStatus(node, "/git.example.com/team/lib/@v/v1.0.0.zip", http.StatusOK)
+	s.WantStatus(node, "/git.example.com/ssh/lib/@v/v1.0.0.zip", http.StatusOK)
 
 	s.sh("docker exec $ID id -u", "^65532$")
 	s.sh("docker exec $ID head -1 /etc/ssl/certs/ca-certificates.crt", "BEGIN CERTIFICATE")

@@ -20,7 +20,7 @@ import (
 //
 //	promises: P3 I6 M3
 //	package: ./replicate
-//	tests: TestAcks TestAckRule
+//	tests: TestAcks TestBlobNeedsAcksFromQuorum
 //	-- old replicate/acks.go --
 //		if need := len(starts)/2 + 1; len(holders) < need {
 //	-- new --

@@ -50,16 +50,16 @@ func TestProductionSettings(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	s.Voters(3)
+	s.WaitVoters(3)
 
 	first := s.Nodes[0]
-	s.Becomes(first.Process, harness.ArtifactPath(lib, artifact.Zip), http.StatusOK)
-	s.Becomes(first.Process, harness.CompanyDB+"/lookup/"+lib.String(), http.StatusOK) // needs the bucket
-	s.Want(first.Process, "/git.example.com/team/app/@v/list", http.StatusUnauthorized)
-	s.Sees(first, "no problems", func(v cluster.View) bool { return len(v.Problems) == 0 })
+	s.WaitStatus(first.Process, harness.ArtifactPath(lib, artifact.Zip), http.StatusOK)
+	s.WaitStatus(first.Process, harness.CompanyDB+"/lookup/"+lib.String(), http.StatusOK) // needs the bucket
+	s.WantStatus(first.Process, "/git.example.com/team/app/@v/list", http.StatusUnauthorized)
+	s.WaitView(first, "no problems", func(v cluster.View) bool { return len(v.Problems) == 0 })
 
 	withOptions := regexp.MustCompile(`(?m)^#(\w)`).ReplaceAllString(settings, "$1")
-	out, code := s.Site.Command(append([]string{"config", "check", "--config", s.Write("all.yaml", withOptions)}, s.Source...)...)
+	out, code := s.Site.RunWithExitCode(append([]string{"config", "check", "--config", s.Write("all.yaml", withOptions)}, s.Source...)...)
 	if code != 0 || strings.Contains(out, "warning") {
 		t.Errorf("with the optional settings, config check exits with %d:\n%s", code, out)
 	}

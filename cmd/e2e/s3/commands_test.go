@@ -29,9 +29,9 @@ func TestEncryptedBackup(t *testing.T) {
 			t.Errorf("%s has the name of a module (%v)", o.Name, err)
 		}
 	}
-	s.Has(s.restore(second, "--check", "--identity", identity), "the backup is good")
+	s.WantContains(s.restore(second, "--check", "--identity", identity), "the backup is good")
 
-	s.End(p)
+	s.MustStop(p)
 	s.Upstream.Down(true)
 	s.Data = filepath.Join(s.Dir, "restored")
 	s.restore(second, "--data-dir", s.Data, "--identity", identity)
@@ -52,13 +52,13 @@ func TestImportFromAthens(t *testing.T) {
 		}
 	}
 	p := s.Start("--no-look-ahead")
-	s.Has(s.does("import", "s3://"+bucketName, "--data-dir", s.Data), "4 imported", "0 left out")
-	if n := s.Asked(".zip"); n > 0 {
+	s.WantContains(s.does("import", "s3://"+bucketName, "--data-dir", s.Data), "4 imported", "0 left out")
+	if n := s.UpstreamRequests(".zip"); n > 0 {
 		t.Errorf("the upstream was asked for %d zips", n)
 	}
 	s.Upstream.Down(true)
 	s.serves(p, all[:3]...)
-	s.Want(p, "/example.com/!big/@v/v2.0.0+incompatible.zip", http.StatusOK)
+	s.WantStatus(p, "/example.com/!big/@v/v2.0.0+incompatible.zip", http.StatusOK)
 }
 
 func TestDoctor(t *testing.T) {
@@ -66,15 +66,15 @@ func TestDoctor(t *testing.T) {
 	s := newSite(t, 0)
 	args := append([]string{"doctor", "--bucket", address, "--own-sumdb-bucket", "--own-sumdb-key-file", s.Key.File, "--timeout", "1m",
 		"--module", "example.com/hello", "--listen", "127.0.0.1:0", "--peer-listen", "127.0.0.1:0"}, append(s.Flags(), s.flags...)...)
-	out, _ := s.Site.Command(args...) // the other checks depend on the machine
-	s.Has(out, "ending in -key from the file "+s.Dir, "honours conditional writes", "s3:ListBucket works",
+	out, _ := s.Site.RunWithExitCode(args...) // the other checks depend on the machine
+	s.WantContains(out, "ending in -key from the file "+s.Dir, "honours conditional writes", "s3:ListBucket works",
 		"s3:PutObject works", "s3:GetObject works", "s3:DeleteObject works", "s3:ListBucketVersions works")
 	for o, err := range s.store.List(t.Context(), "", "") {
 		t.Errorf("doctor has left %q (%v)", o.Name, err)
 	}
 	s.Write("secret-key", "wrong")
-	out, code := s.Site.Command(args...)
-	if s.Has(out, "FAIL  bucket", "SignatureDoesNotMatch"); code != 1 {
+	out, code := s.Site.RunWithExitCode(args...)
+	if s.WantContains(out, "FAIL  bucket", "SignatureDoesNotMatch"); code != 1 {
 		t.Errorf("exit code %d, want 1", code)
 	}
 }

@@ -51,14 +51,14 @@ func TestLeaderIsKilledDuringUploads(t *testing.T) {
 	t.Cleanup(release)
 
 	s.Source = append(s.Source, "--no-look-ahead", "--bucket", address, "--bucket-endpoint", front.URL)
-	s.Run()
-	s.Voters(3)
+	s.StartNodes()
+	s.WaitVoters(3)
 	s.serves(s.Nodes[0].Process, all...)
-	s.Await("held upload", func() bool { return uploads.Load() > whole }, func() string { return "" })
-	s.Leader().Kill()
+	s.WaitFor("held upload", func() bool { return uploads.Load() > whole }, func() string { return "" })
+	s.WaitLeader().Kill()
 	release()
 
-	s.awaitBucket()
+	s.waitBucket()
 	s.wantBlobs(all...)
-	s.Has(s.restore(address, "--check"), "the backup is good")
+	s.WantContains(s.restore(address, "--check"), "the backup is good")
 }

@@ -37,9 +37,9 @@ func TestEveryDiskIsLost(t *testing.T) {
 		"--bucket", address, "--own-sumdb-bucket", "--cache-size", fmt.Sprint(limit, "B"))
 	run := s.withTLS()
 	run(s.Nodes...)
-	s.Voters(3)
+	s.WaitVoters(3)
 	first := s.Nodes[0]
-	s.AwaitSigned(first.Process, 0)
+	s.WaitSigned(first.Process, 0)
 	valid, revoked := s.addToken("laptop"), s.addToken("former")
 	netrc := ""
 	for _, n := range s.Nodes {
@@ -53,9 +53,9 @@ func TestEveryDiskIsLost(t *testing.T) {
 	}
 	sums := laptop.GoSum()
 	s.serves(first.Process, removed, denied)
-	s.awaitBucket()
+	s.waitBucket()
 	s.wantBlobs(append(public, removed)...)
-	s.Await("tile in the bucket", func() bool { // the public database fits into one
+	s.WaitFor("tile in the bucket", func() bool { // the public database fits into one
 		for _, err := range s.store.List(t.Context(), "sumdb/", "") {
 			return err == nil
 		}
@@ -73,13 +73,13 @@ func TestEveryDiskIsLost(t *testing.T) {
 			}
 		}
 	}
-	s.awaitCaches(limit)
+	s.waitCaches(limit)
 	servesGraph(s.Nodes...)
 
 	s.remove(first, removed, "licence")
-	s.Does(s.At(first, "policy", "apply", s.Write("policy.yaml", "rules: [{deny: "+denied.Path+", reason: unmaintained}]"))...)
-	s.Does(s.At(first, "token", "revoke", "former")...)
-	s.awaitBucket()
+	s.MustRun(s.ArgsFor(first, "policy", "apply", s.Write("policy.yaml", "rules: [{deny: "+denied.Path+", reason: unmaintained}]"))...)
+	s.MustRun(s.ArgsFor(first, "token", "revoke", "former")...)
+	s.waitBucket()
 	// The bucket may lack this commit when the nodes die. The client's head has its record.
 	s.Vault.Down(false)
 	build(t, laptop, s.release(lib, "v1.1.0"))
@@ -104,16 +104,16 @@ func TestEveryDiskIsLost(t *testing.T) {
 		t.Errorf("a client of the public checksum database, which is down: %v", err)
 	}
 	run(s.Nodes[1:]...)
-	s.Voters(3)
+	s.WaitVoters(3)
 	servesGraph(s.Nodes[2])
 
 	s.Upstream.Down(false)
 	s.Vault.Down(false)
 	for _, n := range s.Nodes {
-		s.Want(harness.CompanyLogin(n.Process, valid), zipPath(lib), http.StatusOK)
-		s.Want(harness.CompanyLogin(n.Process, revoked), zipPath(lib), http.StatusUnauthorized)
-		s.Says(n.Process, zipPath(removed), http.StatusForbidden, "licence")
-		s.Says(n.Process, zipPath(denied), http.StatusForbidden, "unmaintained")
+		s.WantStatus(harness.CompanyLogin(n.Process, valid), zipPath(lib), http.StatusOK)
+		s.WantStatus(harness.CompanyLogin(n.Process, revoked), zipPath(lib), http.StatusUnauthorized)
+		s.WantResponse(n.Process, zipPath(removed), http.StatusForbidden, "licence")
+		s.WantResponse(n.Process, zipPath(denied), http.StatusForbidden, "unmaintained")
 	}
 	s.Upstream.Down(true)
 	build(t, laptop, s.release(lib, "v1.2.0"))
@@ -122,8 +122,8 @@ func TestEveryDiskIsLost(t *testing.T) {
 	}
 
 	// The new cluster goes on with the backup.
-	s.awaitBucket()
-	s.Has(s.restore(address, "--check"), "the backup is good")
+	s.waitBucket()
+	s.WantContains(s.restore(address, "--check"), "the backup is good")
 	s.wantBlobs(public...)
 	if read(t.Context(), s.store, s.blobName(removed)) != nil {
 		t.Error("the removed zip is back in the bucket")
@@ -153,19 +153,19 @@ func (s *site) withTLS() func(...*harness.Node) {
 
 // addToken returns a token for the private modules, once all nodes accept it.
 func (s *site) addToken(name string) string {
-	token := strings.TrimSpace(s.Does(s.At(s.Nodes[0], "token", "add", name, "--read", harness.CompanyHost)...))
+	token := strings.TrimSpace(s.MustRun(s.ArgsFor(s.Nodes[0], "token", "add", name, "--read", harness.CompanyHost)...))
 	for _, n := range s.Nodes {
-		s.Becomes(harness.CompanyLogin(n.Process, token), "/"+harness.CompanyHost+"/lib/@v/list", http.StatusOK)
+		s.WaitStatus(harness.CompanyLogin(n.Process, token), "/"+harness.CompanyHost+"/lib/@v/list", http.StatusOK)
 	}
 	return token
 }
 
-// awaitCaches waits until no node has more than limit bytes of blobs on its disk.
-func (s *site) awaitCaches(limit int64) {
+// waitCaches waits until no node has more than limit bytes of blobs on its disk.
+func (s *site) waitCaches(limit int64) {
 	s.T.Helper()
 	for _, n := range s.Nodes {
 		var size int64
-		s.Await("small cache on "+n.Name, func() bool {
+		s.WaitFor("small cache on "+n.Name, func() bool {
 			size = 0
 			for _, file := range must(filepath.Glob(filepath.Join(n.Dir, "blobs/sha256/*/*"))) {
 				if info, err := os.Stat(file); err == nil {
@@ -183,8 +183,8 @@ func (s *site) remove(n *harness.Node, m module.Version, reason string) {
 	s.T.Helper()
 	var out string
 	var code int
-	s.Await("erasure in the bucket", func() bool {
-		out, code = s.Site.Command(s.At(n, "remove", m.String(), "--reason", reason)...)
+	s.WaitFor("erasure in the bucket", func() bool {
+		out, code = s.Site.RunWithExitCode(s.ArgsFor(n, "remove", m.String(), "--reason", reason)...)
 		return code == 0
 	}, func() string { return out })
 	if _, err := s.store.Stat(s.T.Context(), s.blobName(m)); !errors.Is(err, fs.ErrNotExist) {

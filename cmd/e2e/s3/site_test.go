@@ -50,7 +50,7 @@ func newSite(t *testing.T, nodes int) *site {
 // does runs a command that uses the server.
 func (s *site) does(args ...string) string {
 	s.T.Helper()
-	return s.Does(slices.Concat(args, s.flags)...)
+	return s.MustRun(slices.Concat(args, s.flags)...)
 }
 
 func (s *site) restore(args ...string) string {
@@ -80,17 +80,17 @@ func zipPath(m module.Version) string { return harness.ArtifactPath(m, artifact.
 func (s *site) serves(p *harness.Process, all ...module.Version) {
 	s.T.Helper()
 	for _, m := range all {
-		if s.Want(p, zipPath(m), http.StatusOK) != string(s.Upstream.Artifact(m, artifact.Zip)) {
+		if s.WantStatus(p, zipPath(m), http.StatusOK) != string(s.Upstream.Artifact(m, artifact.Zip)) {
 			s.T.Errorf("the zip of %s has other bytes", m)
 		}
 	}
 }
 
-// awaitBucket waits until a leader says that the bucket has all earlier commits and their blobs.
-func (s *site) awaitBucket() {
+// waitBucket waits until a leader says that the bucket has all earlier commits and their blobs.
+func (s *site) waitBucket() {
 	s.T.Helper()
 	now, last := time.Now(), ""
-	s.Await("complete backup", func() bool {
+	s.WaitFor("complete backup", func() bool {
 		return slices.ContainsFunc(s.Alive(), func(n *harness.Node) bool {
 			var status struct{ Bucket continuous.Status }
 			_, last = s.Get(n.Process, "/status")

@@ -34,18 +34,18 @@ func TestSoak(t *testing.T) {
 		}
 	}
 	s := harness.NewSite(t)
-	s.Plain()
+	s.UsePlainBinary()
 	for i := range 200 {
 		s.Add(fmt.Sprintf("example.com/m%d@v1.0.0\n-- go.mod --\nmodule example.com/m%d\n-- a.go --\npackage a\n", i, i))
 	}
 	p := s.Start("--list-ttl", "5s", "--cache-memory", strconv.Itoa(soakMemory))
-	before := rest(t, s, p, 0)
+	before := waitIdle(t, s, p, 0)
 	t.Logf("before: %v", before)
 	var first, now state
 	for part := range 10 {
 		soak(t, s, p, total/10)
-		if now = rest(t, s, p, 0); part == 9 {
-			now = rest(t, s, p, before.goroutines)
+		if now = waitIdle(t, s, p, 0); part == 9 {
+			now = waitIdle(t, s, p, before.goroutines)
 		}
 		t.Logf("after %v: %v", total/10*time.Duration(part+1), now)
 		if part == 0 {
@@ -88,10 +88,10 @@ func (s state) String() string {
 	return fmt.Sprintf("%v goroutines, RssAnon %.1f MiB, caches %.1f MiB, heap besides %.1f MiB", s.goroutines, s.rss, s.caches, s.besides)
 }
 
-// rest returns p's state after its idle client connections have closed. If goroutines is not 0, it
-// also waits until at most that many are left: idle upstream connections close only after a while.
-// It waits at most three minutes.
-func rest(t *testing.T, s *harness.Site, p *harness.Process, goroutines float64) state {
+// waitIdle returns p's state after its idle client connections have closed. If goroutines is not 0,
+// it also waits until at most that many are left: idle upstream connections close only after a
+// while. It waits at most three minutes.
+func waitIdle(t *testing.T, s *harness.Site, p *harness.Process, goroutines float64) state {
 	t.Helper()
 	const mib = 1 << 20
 	tick := time.NewTicker(time.Second)
@@ -99,7 +99,7 @@ func rest(t *testing.T, s *harness.Site, p *harness.Process, goroutines float64)
 	var now state
 	for range 180 {
 		http.DefaultClient.CloseIdleConnections()
-		metrics := s.Want(p, "/metrics", 200)
+		metrics := s.WantStatus(p, "/metrics", 200)
 		now = state{goroutines: sumMetric(t, metrics, "go_goroutines"), rss: harness.RSS(t, p, "RssAnon") * 1e6 / mib,
 			caches: (sumMetric(t, metrics, "modmirror_mirror_cache_bytes") + sumMetric(t, metrics, "modmirror_sumdb_cache_bytes")) / mib}
 		now.besides = sumMetric(t, metrics, "go_memstats_next_gc_bytes")/2/mib - now.caches

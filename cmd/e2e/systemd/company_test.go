@@ -94,11 +94,11 @@ func (c *company) onNodes(script string) {
 	}
 }
 
-// awaitHealth waits until each node sees three voters and no problem.
-func (c *company) awaitHealth() {
+// waitHealth waits until each node sees three voters and no problem.
+func (c *company) waitHealth() {
 	c.T.Helper()
 	for _, m := range c.nodes() {
-		m.await("modmirror cluster status", "3 voters, 3 alive")
+		m.waitFor("modmirror cluster status", "3 voters, 3 alive")
 	}
 }
 
@@ -126,7 +126,7 @@ func (c *company) logIn(addresses ...string) {
 // useMirror sets up the client, and gets a private module.
 func (c *company) useMirror(address string) {
 	c.logIn(address)
-	c.machines["a"].await("modmirror status", "go env -w GOSUMDB")
+	c.machines["a"].waitFor("modmirror status", "go env -w GOSUMDB")
 
 	settings := c.machines["a"].run("modmirror status | grep -o 'go env -w GOSUMDB.*'") + " GOPROXY=https://" + address
 	c.machines["ci"].run(settings + "; cd app; go mod init example.com/try; go get git.example.com/team/lib")

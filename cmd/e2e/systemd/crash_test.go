@@ -16,13 +16,13 @@ func TestSystemdRestartsCrashedNode(t *testing.T) {
 	m := s.boot("a.example.com")
 	m.install()
 	m.run(s.step("systemd", 0))
-	m.serves(harness.App)
+	m.waitServing(harness.App)
 
 	// The Go runtime ends the process after these signals as it does after a panic.
 	for i, signal := range []string{"ABRT", "SEGV", "QUIT"} {
 		m.run("kill -" + signal + " $(" + showProcess + ")")
-		m.await("systemctl show -p NRestarts modmirror", fmt.Sprintf("^NRestarts=%d$", i+1))
-		m.serves(harness.App)
+		m.waitFor("systemctl show -p NRestarts modmirror", fmt.Sprintf("^NRestarts=%d$", i+1))
+		m.waitServing(harness.App)
 	}
 	m.run("cat /proc/$("+showProcess+")/limits", "^Max core file size +0 +0 ")
 

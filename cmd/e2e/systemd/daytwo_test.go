@@ -21,12 +21,12 @@ func (c *company) dayTwo() {
 		{"a second git host", c.addGitHost},
 		{"an edited policy", c.editPolicy},
 		{"the timers", func() { c.runTimers(alerts) }},
-		{"the new certificate is in use", c.awaitCertificate},
-		{"no alert", alerts.isQuiet},
+		{"the new certificate is in use", c.waitCertificate},
+		{"no alert", alerts.waitNoAlerts},
 		{"HAProxy", c.addBalancer},
-		{"a new first machine", func() { c.replaceFirst("b").run(install); c.awaitHealth() }},
+		{"a new first machine", func() { c.replaceFirst("b").run(install); c.waitHealth() }},
 		{"a build", c.build},
-		{"no alert after these faults", func() { startMonitor(alerts.machine).isQuiet() }},
+		{"no alert after these faults", func() { startMonitor(alerts.machine).waitNoAlerts() }},
 		{"a restore", c.restore},
 	} {
 		began := time.Now()
@@ -57,9 +57,9 @@ func (c *company) renewCertificate() {
 		iconv -t UTF-16 /given/renewed.crt > $dir/tls.crt; cp /given/renewed.key $dir/tls.key; done`)
 }
 
-func (c *company) awaitCertificate() {
+func (c *company) waitCertificate() {
 	for _, m := range c.nodes() {
-		m.await("curl -fsSv --connect-to ::localhost: https://goproxy.example.com:3000/readyz", "subject: CN ?= ?renewed")
+		m.waitFor("curl -fsSv --connect-to ::localhost: https://goproxy.example.com:3000/readyz", "subject: CN ?= ?renewed")
 	}
 }
 
@@ -83,7 +83,7 @@ func (c *company) addGitHost() {
 		m.follow("! "+check, "run: (chgrp .*)")
 		m.run(check+"; systemctl reload modmirror", "clients can get the module")
 	}
-	c.awaitHealth()
+	c.waitHealth()
 
 	c.logIn("goproxy.example.com:3000", "goproxy.example.com")
 	c.machines["ci"].run("cd app; go get code.example.com/team/tool")
@@ -93,7 +93,7 @@ func (c *company) editPolicy() {
 	c.onNodes("echo '  - {deny: example.net/old, reason: unmaintained}' >> modmirror-setup/policy.yaml")
 	c.machines["b"].follow(install, "run: (modmirror policy apply .*)")
 
-	c.machines["c"].await("modmirror policy show", "unmaintained")
+	c.machines["c"].waitFor("modmirror policy show", "unmaintained")
 	if out := c.machines["c"].run(install); strings.Contains(out, "warning") {
 		c.T.Errorf("the policy is applied, but install says:\n%s", out)
 	}
@@ -113,14 +113,14 @@ func (c *company) runTimers(alerts monitor) {
 	a.run(`echo '/vault /backup none bind,noauto' >> /etc/fstab; mount --bind /backup /mnt; umount /backup
 		! systemctl start modmirror-backup`)
 	a.run("ls -A /backup; sed -i /vault/d /etc/fstab; mount --bind /mnt /backup", `\A\z`)
-	alerts.await(query(`ALERTS{alertname="ModmirrorProblem"}`), `"kind":"backup"`)
-	b.await("modmirror cluster status || true", "modmirror-backup has failed")
+	alerts.waitFor(query(`ALERTS{alertname="ModmirrorProblem"}`), `"kind":"backup"`)
+	b.waitFor("modmirror cluster status || true", "modmirror-backup has failed")
 
 	// Two machines share the disk. The units lack the node's --sumdb, which the drill needs.
 	b.run("systemctl start --no-block modmirror-drill")
 	a.follow("modmirror status", "repeat it with (systemctl start [a-z-]+)")
-	b.await("journalctl -u modmirror-drill", "the backup is good")
-	c.awaitHealth()
+	b.waitFor("journalctl -u modmirror-drill", "the backup is good")
+	c.waitHealth()
 }
 
 // addBalancer puts HAProxy on the client's machine, with the lines for TLS on both sides.
@@ -135,16 +135,16 @@ func (c *company) addBalancer() {
 		m.run("sed -i '/^listen:/a trusted-proxies: ["+ci.address+"]'"+bothSettings+"; modmirror reload",
 			"restart the node to apply: trusted-proxies")
 		m.run("systemctl restart modmirror")
-		m.await("modmirror status", "^writes +ok")
+		m.waitFor("modmirror status", "^writes +ok")
 	}
 
-	c.awaitHealth()
-	c.awaitBalancer()
+	c.waitHealth()
+	c.waitBalancer()
 	c.build()
 }
 
-func (c *company) awaitBalancer() {
-	c.machines["ci"].await("curl -fsS https://goproxy.example.com/readyz", "^ready")
+func (c *company) waitBalancer() {
+	c.machines["ci"].waitFor("curl -fsS https://goproxy.example.com/readyz", "^ready")
 }
 
 // restore starts again after the loss of all machines, from the nightly backup and the setup directory.
@@ -159,18 +159,18 @@ func (c *company) restore() {
 	a.run("modmirror policy show", "unmaintained")
 
 	// Without a bucket, the key must not sign for the new cluster.
-	a.await("modmirror status", "sum.example.com.*inherited")
+	a.waitFor("modmirror status", "sum.example.com.*inherited")
 	a.run(`ID=$(modmirror status | awk '$1 == "cluster" {print $2}')
 		modmirror sumdb key sum2.example.com /backup/sum2.key --cluster $ID`)
 	c.onNodes(`install -m 600 -o modmirror /backup/sum2.key /etc/modmirror/sumdb/
 		sed -i s/sum.example.com.key/sum2.key/ /etc/modmirror/modmirror.yaml; systemctl reload modmirror`)
-	a.await("modmirror status", "sum2.example.com: active")
+	a.waitFor("modmirror status", "sum2.example.com: active")
 	a.run("echo retire | modmirror sumdb retire sum.example.com")
 	ci.run(a.run("modmirror status | grep -o 'go env -w GOSUMDB.*'"))
 
 	a.run("mv /backup/modmirror /backup/modmirror.old; systemctl start modmirror-drill")
-	c.awaitHealth()
-	c.awaitBalancer()
+	c.waitHealth()
+	c.waitBalancer()
 	c.build()
-	startMonitor(ci).isQuiet()
+	startMonitor(ci).waitNoAlerts()
 }

@@ -28,13 +28,13 @@ func TestSystemdGrow(t *testing.T) {
 		c.machines[name].run("cp -r /backup/first-day modmirror-setup; "+install+" --node "+name+".example.com", "to join")
 	}
 	a.run(install+"; modmirror reload", "Added .*b.example.com", "no setting has changed")
-	c.awaitHealth()
+	c.waitHealth()
 
 	// The operator has only the copy of the first day.
 	a = c.replaceFirst("c")
 	a.run("rm -r modmirror-setup; cp -r /backup/first-day modmirror-setup; ! "+install, "--join HOST")
 	a.run(install+" --join b.example.com; cat /etc/modmirror/modmirror.yaml", "- b.example.com:3001", "- c.example.com:3001")
-	c.awaitHealth()
+	c.waitHealth()
 
 	c.useMirror("goproxy.example.com")
 	c.machines["ci"].run("cd app; go get code.example.com/team/tool")
@@ -74,17 +74,17 @@ func TestSystemdUpgradeCluster(t *testing.T) {
 			c.machines[s.machine].run(s.command)
 		}
 	}
-	c.awaitHealth()
+	c.waitHealth()
 	c.useMirror("goproxy.example.com:3000")
 
 	for _, name := range []string{"c", "b", "a"} {
 		m := c.machines[name]
 		m.install("Restarting modmirror")
-		m.await("modmirror status", "^writes +ok")
+		m.waitFor("modmirror status", "^writes +ok")
 		c.build()
 	}
 
 	c.onNodes("systemctl reload modmirror; " + install)
-	c.awaitHealth()
-	startMonitor(c.machines["ci"]).isQuiet()
+	c.waitHealth()
+	startMonitor(c.machines["ci"]).waitNoAlerts()
 }

@@ -38,46 +38,46 @@ func TestSystemdDeb(t *testing.T) {
 	m.run(s.step("systemd", 0), "^ready +ok$")
 	m.run("modmirror config check", "zone.*from-file", "node-id.*from-environment")
 	m.run("echo 'log-level: loud' >> /etc/modmirror/modmirror.yaml; ! systemctl reload modmirror")
-	m.await("journalctl -u modmirror", `modmirror.yaml:\d+`)
+	m.waitFor("journalctl -u modmirror", `modmirror.yaml:\d+`)
 	m.run("sed -i 's/^log-level: loud/private: [secret.example]/' /etc/modmirror/modmirror.yaml; systemctl reload modmirror")
 	m.run("curl -s http://localhost:3000/secret.example/x/@v/list", "is private")
-	m.serves(harness.App)
+	m.waitServing(harness.App)
 
 	// A download that is under way survives a stop.
 	s.Upstream.Stall(s.Add(newModule), artifact.Zip, 1)
 	const zip = "/example.com/new/@v/v1.0.0.zip"
 	m.run("curl -sS -o /dev/null -w '%{http_code}' http://localhost:3000" + zip + " > /tmp/code 2>&1 &")
-	s.Await("request for the zip", func() bool { return s.Upstream.Count(zip) > 0 }, func() string { return m.run("cat /tmp/code") })
+	s.WaitFor("request for the zip", func() bool { return s.Upstream.Count(zip) > 0 }, func() string { return m.run("cat /tmp/code") })
 	m.run("systemctl stop --no-block modmirror")
-	m.await("curl -s http://localhost:3000/readyz", "draining")
+	m.waitFor("curl -s http://localhost:3000/readyz", "draining")
 	s.Upstream.Release()
-	m.await("cat /tmp/code", "^200$")
-	m.await(showProcess, "^0$")
-	m.await(portState, "^refused$")
+	m.waitFor("cat /tmp/code", "^200$")
+	m.waitFor(showProcess, "^0$")
+	m.waitFor(portState, "^refused$")
 	s.Upstream.Down(true) // from here on, only stored data can answer
 
 	// A wrong setting fails the start, and systemd does not retry.
 	m.run("echo 'listne: x' >> /etc/modmirror/modmirror.yaml; ! systemctl start modmirror")
 	m.run("systemctl is-failed modmirror")
-	m.await("journalctl -u modmirror", `modmirror.yaml:\d+: unknown setting "listne"`)
+	m.waitFor("journalctl -u modmirror", `modmirror.yaml:\d+: unknown setting "listne"`)
 	m.run("sed -i /^listne/d /etc/modmirror/modmirror.yaml; systemctl start modmirror")
-	m.serves(harness.App)
+	m.waitServing(harness.App)
 
 	before := m.run(showProcess)
 	m.run("dpkg -i modmirror_*.deb; systemctl is-enabled modmirror")
 	if m.run(showProcess) == before {
 		t.Error("an upgrade does not restart the node")
 	}
-	m.await("modmirror cluster status || true", "from-file +from-environment")
+	m.waitFor("modmirror cluster status || true", "from-file +from-environment")
 	m.run(restoreAsRoot)
-	m.serves(harness.App)
+	m.waitServing(harness.App)
 
 	m.run("dpkg --remove modmirror", "^  /var/lib/modmirror$", "^  /etc/modmirror/modmirror.yaml$")
 	m.removed()
 	m.run("dpkg --purge modmirror; test ! -e /etc/modmirror", "^  /var/lib/modmirror$", "the user modmirror")
 	m.install()
 	m.run(s.step("systemd", 0))
-	m.serves(harness.App)
+	m.waitServing(harness.App)
 }
 
 // removed checks that the node has stopped, and that no installed file is left.
@@ -102,15 +102,15 @@ func TestSystemdUpgrade(t *testing.T) {
 	}
 	check := func(m *machine, upgrade func()) {
 		m.run("systemctl daemon-reload; systemctl enable --now modmirror")
-		m.serves(harness.App)
+		m.waitServing(harness.App)
 		m.s.Upstream.Down(true)
 		before := m.run(settingsDigest)
 		upgrade()
 		m.run(settingsDigest, before)
 		m.run("systemctl is-enabled modmirror; systemctl show -p StatusText modmirror", "=serving") // the release reports no status
-		m.serves(harness.App)
+		m.waitServing(harness.App)
 		m.run("cd /etc/modmirror; chgrp modmirror modmirror.yaml; chmod 640 modmirror.yaml; " + restoreAsRoot)
-		m.serves(harness.App)
+		m.waitServing(harness.App)
 	}
 	t.Run("from a package", func(t *testing.T) {
 		m := boot(t)
@@ -145,7 +145,7 @@ func TestSystemdOtherFormats(t *testing.T) {
 		m.run(format.install, "systemctl enable --now modmirror")
 		m.run(s.step("systemd", 0))
 		m.run(format.install, "Restarting modmirror")
-		m.serves(harness.App)
+		m.waitServing(harness.App)
 		m.run(format.remove, "^  /var/lib/modmirror$")
 		m.removed()
 		m.run("rm -r /etc/modmirror /var/lib/modmirror; userdel modmirror")

@@ -39,12 +39,12 @@ const (
 	afterAStart = `alertname!="ModmirrorPeersRefused"`
 )
 
-// isQuiet waits until Prometheus has judged new samples of all three nodes. No alert may have fired,
+// waitNoAlerts waits until Prometheus has judged new samples of all three nodes. No alert may have fired,
 // and none may be waiting to fire.
-func (m monitor) isQuiet() {
+func (m monitor) waitNoAlerts() {
 	m.s.T.Helper()
-	m.await(query("count(up == 1 and timestamp(up) > "+m.run("date +%s")+" + 2)"), `,"3"\]`)
+	m.waitFor(query("count(up == 1 and timestamp(up) > "+m.run("date +%s")+" + 2)"), `,"3"\]`)
 
-	m.await(query("ALERTS{"+ofTheHost+","+afterAStart+"}"), noSeries)
+	m.waitFor(query("ALERTS{"+ofTheHost+","+afterAStart+"}"), noSeries)
 	m.run(query(`max_over_time(ALERTS{alertstate="firing",`+ofTheHost+`}[1h])`), noSeries)
 }

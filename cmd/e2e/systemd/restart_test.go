@@ -43,17 +43,17 @@ func TestSystemdRestart(t *testing.T) {
 			"; systemctl reset-failed modmirror; systemctl restart modmirror")
 	}
 	listen("localhost:3002")
-	m.await(portState, "^refused$")
+	m.waitFor(portState, "^refused$")
 	listen("0.0.0.0:3000")
 	listen("127.0.0.1:3000")
-	m.await(ready, "^ready")
+	m.waitFor(ready, "^ready")
 
 	m.run("systemctl stop modmirror")
-	m.await(portState, "^refused$")
+	m.waitFor(portState, "^refused$")
 
 	// systemd starts this node again and again.
 	m.run("systemctl reset-failed modmirror; systemctl start modmirror; mv " + settings + " /root; ! systemctl restart modmirror")
-	m.await(portState, "^refused$")
+	m.waitFor(portState, "^refused$")
 }
 
 // buildUntil runs builds that each need a new module, until done is closed.

@@ -42,7 +42,7 @@ func newInstallSite(t *testing.T) *installSite {
 	if s.image == "" {
 		t.Fatal("SYSTEMD_IMAGE is not set; run this test with make systemd")
 	}
-	s.Load()
+	s.AddTestModules()
 	s.must("network", "create", "--internal", s.network)
 	t.Cleanup(func() { s.clean("network", "rm", s.network) })
 	gateway := s.must("network", "inspect", "-f", "{{(index .IPAM.Config 0).Gateway}}", s.network)
@@ -134,7 +134,7 @@ func (m *machine) powerOn() {
 	m.s.T.Helper()
 	m.s.must("start", m.id)
 	m.address = m.s.must("inspect", "-f", "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}", m.id)
-	m.await("systemctl is-system-running --wait || true", "^(running|degraded)$")
+	m.waitFor("systemctl is-system-running --wait || true", "^(running|degraded)$")
 }
 
 // run runs commands on the machine as root, and returns their output. Each of the patterns must match it.
@@ -149,11 +149,11 @@ func (m *machine) run(script string, patterns ...string) string {
 	return out
 }
 
-// await repeats commands until they succeed and their output matches the pattern.
-func (m *machine) await(script, pattern string) {
+// waitFor repeats commands until they succeed and their output matches the pattern.
+func (m *machine) waitFor(script, pattern string) {
 	m.s.T.Helper()
 	var out string
-	m.s.Within(2*time.Minute, fmt.Sprintf("%q from %s", pattern, script), func() bool {
+	m.s.WaitWithin(2*time.Minute, fmt.Sprintf("%q from %s", pattern, script), func() bool {
 		var err error
 		out, err = m.s.docker("exec", m.id, "sh", "-ec", script)
 		return err == nil && regexp.MustCompile("(?m)"+pattern).MatchString(out)
@@ -164,7 +164,7 @@ func (m *machine) await(script, pattern string) {
 // loss. Even then it previews "2 voters, 2 alive", so only the status proves the removal.
 func (m *machine) removeLostNode(name string) {
 	m.s.T.Helper()
-	m.await("modmirror cluster remove "+name+" --yes >/dev/null || true; modmirror cluster status || true",
+	m.waitFor("modmirror cluster remove "+name+" --yes >/dev/null || true; modmirror cluster status || true",
 		"2 voters, 2 alive")
 }
 
@@ -174,10 +174,10 @@ func (m *machine) install(patterns ...string) string {
 	return m.run(m.s.step("Packages and source", 0), patterns...)
 }
 
-// serves waits until the node is ready, and runs go mod download through it.
-func (m *machine) serves(gomod string) {
+// waitServing waits until the node is ready, and runs go mod download through it.
+func (m *machine) waitServing(gomod string) {
 	m.s.T.Helper()
-	m.await("curl -sS http://localhost:3000/readyz", "^ready")
+	m.waitFor("curl -sS http://localhost:3000/readyz", "^ready")
 	if _, err := m.s.Download("http://"+m.address+":3000", gomod); err != nil {
 		m.s.T.Fatal(err)
 	}
@@ -200,10 +200,10 @@ func TestSystemdCluster(t *testing.T) {
 		m.run("echo " + token + " > cluster-token\n" + s.step("Three nodes", 1))
 	}
 	for _, m := range machines {
-		m.serves(harness.App)
+		m.waitServing(harness.App)
 	}
 	const status, healthy = "modmirror cluster status || true", "3 voters, 3 alive" // status exits with 1 while the upstream is down
-	b.await(status, healthy)
+	b.waitFor(status, healthy)
 	b.run("modmirror config check", "bootstrap-expect.*3")
 	ways := map[string][]*machine{"one name": machines}
 	for way, script := range map[string]string{
@@ -213,7 +213,7 @@ func TestSystemdCluster(t *testing.T) {
 		m := s.boot(way + ".example.com")
 		// With the lines for a path prefix.
 		m.run(script + `; sed -Ei '/path prefix/,/^ *[^ #]/s/^( *)#([^ ]| {4})/\1\2/' $FILE; systemctl restart ` + way)
-		m.await("curl -sS http://localhost/readyz", "^ready")
+		m.waitFor("curl -sS http://localhost/readyz", "^ready")
 		ways[way] = []*machine{m}
 	}
 	for _, when := range []string{"three machines", "two machines"} {
@@ -250,8 +250,8 @@ func TestSystemdCluster(t *testing.T) {
 	}
 
 	s.Add(newModule)
-	b.await("curl -fsS -o /dev/null http://localhost:3000/example.com/new/@v/v1.0.0.zip; curl -fsS -o /dev/null "+newZip, "")
-	b.serves(newApp)
+	b.waitFor("curl -fsS -o /dev/null http://localhost:3000/example.com/new/@v/v1.0.0.zip; curl -fsS -o /dev/null "+newZip, "")
+	b.waitServing(newApp)
 
 	// The reason of an error gets through the balancers.
 	s.Upstream.Down(true)
@@ -263,17 +263,17 @@ func TestSystemdCluster(t *testing.T) {
 	}
 
 	a.powerOn()
-	b.await(status, healthy)
-	a.await("curl -fsS -o /dev/null "+newZip, "")
-	a.serves(newApp)
+	b.waitFor(status, healthy)
+	a.waitFor("curl -fsS -o /dev/null "+newZip, "")
+	a.waitServing(newApp)
 
 	a.run("systemctl stop modmirror; rm -r /var/lib/modmirror")
 	b.removeLostNode("a")
 	// By mistake, the replacement runs alone first.
 	a.run(`cd /etc/modmirror; sed -i.cluster '/^join:/d; /^bootstrap-expect:/d' modmirror.yaml; systemctl start modmirror; mv modmirror.yaml.cluster modmirror.yaml`)
 	a.run(s.step("Three nodes", 2))
-	b.await(status, healthy)
-	a.serves(newApp)
+	b.waitFor(status, healthy)
+	a.waitServing(newApp)
 }
 
 // A module that tests add to the upstream later.

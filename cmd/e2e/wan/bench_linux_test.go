@@ -92,7 +92,7 @@ func (b *wanBench) blob(t *testing.T) {
 		done = time.Since(begin)
 		asked <- err
 	}()
-	b.Within(2*time.Minute, "blob on all nodes", func() bool { return b.holding(file) == len(b.Nodes) }, func() string { return fmt.Sprint(b.holding(file)) })
+	b.WaitWithin(2*time.Minute, "blob on all nodes", func() bool { return b.holding(file) == len(b.Nodes) }, func() string { return fmt.Sprint(b.holding(file)) })
 	all := time.Since(begin)
 	if err := <-asked; err != nil {
 		t.Fatal(err)
@@ -163,7 +163,7 @@ func (b *wanBench) copyAcross(t *testing.T) time.Duration {
 // rest measures the CPU use and traffic of idle nodes.
 func (b *wanBench) rest(t *testing.T) {
 	t.Helper()
-	b.same(2 * time.Minute)
+	b.waitSameCatalog(2 * time.Minute)
 	var pids []int
 	for _, n := range b.Nodes {
 		pids = append(pids, int(n.PID.Load()))

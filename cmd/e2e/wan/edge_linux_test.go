@@ -56,23 +56,23 @@ func TestWANEdge(t *testing.T) {
 	if crossed := s.net.Between("z1", branch).Minus(before).Delivered.Payload; crossed < size || crossed > size*3/2 {
 		t.Errorf("%d bytes crossed the link for two builds with a zip of %d", crossed, size)
 	}
-	s.Want(s.edge.Process, zipPath(private), http.StatusUnauthorized)
-	s.Want(s.edge.Process, harness.CompanyDB+"/lookup/"+private.String(), http.StatusUnauthorized)
-	s.Want(ci, harness.CompanyDB+"/tile/8/data/000.p/1", http.StatusForbidden)
+	s.WantStatus(s.edge.Process, zipPath(private), http.StatusUnauthorized)
+	s.WantStatus(s.edge.Process, harness.CompanyDB+"/lookup/"+private.String(), http.StatusUnauthorized)
+	s.WantStatus(ci, harness.CompanyDB+"/tile/8/data/000.p/1", http.StatusForbidden)
 
 	for _, path := range artifactPathsOf(unasked) { // a client whose go.sum has the version sends no lookup
-		s.Want(ci, path, http.StatusOK)
+		s.WantStatus(ci, path, http.StatusOK)
 	}
 	s.atCentre("policy", "apply", s.company.Write("policy.yaml", "rules: [{deny: "+denied.Path+", reason: a backdoor}]\n"))
 	begin := time.Now()
-	s.Becomes(ci, zipPath(denied), http.StatusForbidden)
+	s.WaitStatus(ci, zipPath(denied), http.StatusForbidden)
 	t.Logf("the edge refuses the version %v after the centre", time.Since(begin).Round(time.Millisecond))
-	harness.Soon(t, "the records of all four versions at the edge", func() bool {
+	harness.WaitFor(t, "the records of all four versions at the edge", func() bool {
 		files, _ := filepath.Glob(filepath.Join(s.edge.Dir, "own-sumdb", "*", "lookup", "*", "*"))
 		return len(files) == 4
 	})
 
-	harness.Soon(t, "the keys of the issuer at the edge", func() bool {
+	harness.WaitFor(t, "the keys of the issuer at the edge", func() bool {
 		saved, _ := os.ReadFile(filepath.Join(s.edge.Dir, "edge", "tokens.json"))
 		return strings.Contains(string(saved), "jwks")
 	})
@@ -80,15 +80,15 @@ func TestWANEdge(t *testing.T) {
 	s.net.Both(branch, "z1", wannet.Policy{Block: true})
 	for i, when := range []string{"without the link", "after a restart without the link"} {
 		if i > 0 {
-			s.End(s.edge.Process)
+			s.MustStop(s.edge.Process)
 			s.startEdge()
 		}
 		l := s.project(large, private, unasked)
 		if err := build(l); err != nil {
 			t.Fatalf("%s: %v", when, err)
 		}
-		s.company.Has(l.GoSum(), s.company.Record(private), s.company.Record(unasked))
-		s.Says(ci, zipPath(denied), http.StatusForbidden, "a backdoor")
+		s.company.WantContains(l.GoSum(), s.company.Record(private), s.company.Record(unasked))
+		s.WantResponse(ci, zipPath(denied), http.StatusForbidden, "a backdoor")
 
 		netrc := fmt.Sprintf("machine %s login job password %s\n", s.edge.Listen, s.issuer.JobToken(nil))
 		if err := s.project(private).Run("build -mod=mod ./...", "", "NETRC="+s.company.Write("job-netrc", netrc)); err != nil {
@@ -98,11 +98,11 @@ func TestWANEdge(t *testing.T) {
 
 	s.net.Both(branch, "z1", badLink)
 	var who string
-	s.Within(time.Minute, "download from the outage in the centre's ledger", func() bool {
+	s.WaitWithin(time.Minute, "download from the outage in the centre's ledger", func() bool {
 		who = s.atCentre("who", large.Path, "--csv")
 		return strings.Contains(who, "branch-ci") && strings.Contains(who, ",4,")
 	}, func() string { return who })
-	s.company.Has(who, "branch-edge")
+	s.company.WantContains(who, "branch-edge")
 	for _, m := range []module.Version{large, private, denied, unasked} {
 		if n := s.timesAsked(zipPath(m)); n != 1 {
 			t.Errorf("the edge asked %d times for the zip of %s", n, m)
@@ -113,7 +113,7 @@ func TestWANEdge(t *testing.T) {
 			t.Errorf("the edge's site sent %d packets to %s", sent, zone)
 		}
 	}
-	s.End(s.edge.Process)
+	s.MustStop(s.edge.Process)
 }
 
 func zipPath(m module.Version) string { return harness.ArtifactPath(m, artifact.Zip) }
@@ -240,7 +240,7 @@ func (s *edgeSite) startEdge() {
 // atCentre runs an operator's command, and returns its standard output.
 func (s *edgeSite) atCentre(args ...string) string {
 	s.T.Helper()
-	cmd := s.hosts["z1-client"].Command(s.T.Context(), s.Bin, s.company.At(s.Nodes[0], args...)...)
+	cmd := s.hosts["z1-client"].Command(s.T.Context(), s.Bin, s.company.ArgsFor(s.Nodes[0], args...)...)
 	var errs strings.Builder
 	cmd.Env, cmd.Stderr = s.Env(), &errs
 	out, err := cmd.Output()

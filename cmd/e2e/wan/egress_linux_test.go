@@ -68,7 +68,7 @@ func TestWANNoUpstream(t *testing.T) {
 	}
 	quick := time.Since(read)
 	early := arrivedIn("z3", before, s.crossed())
-	s.same(2 * time.Minute)
+	s.waitSameCatalog(2 * time.Minute)
 	took := time.Since(begin)
 	arrived := arrivedIn("z3", before, s.crossed())
 	rate := float64(arrived-size) / took.Seconds()
@@ -85,5 +85,5 @@ func TestWANNoUpstream(t *testing.T) {
 		t.Errorf("a client waited %v", quick)
 	}
 	s.kept()
-	s.sound(t)
+	s.stopAndFsck(t)
 }

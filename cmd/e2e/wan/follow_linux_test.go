@@ -55,7 +55,7 @@ func TestWANFollowerIsKilled(t *testing.T) {
 	}
 	paths := s.paths()
 	var lacks []string
-	s.Within(2*time.Minute, "whole copy", func() bool {
+	s.WaitWithin(2*time.Minute, "whole copy", func() bool {
 		lacks = slices.DeleteFunc(slices.Clone(paths), func(path string) bool {
 			a, err := getVia(t.Context(), copied.HTTP(), copied.URL+"/cached-only"+path)
 			return err == nil && a.Code == http.StatusOK
@@ -69,5 +69,5 @@ func TestWANFollowerIsKilled(t *testing.T) {
 		t.Error(err)
 	}
 	s.kept()
-	s.sound(t)
+	s.stopAndFsck(t)
 }

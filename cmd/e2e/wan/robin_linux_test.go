@@ -35,7 +35,7 @@ func TestWANRoundRobin(t *testing.T) {
 		s.net.Both("elsewhere", zone, wannet.Policy{Delay: 10 * time.Millisecond})
 	}
 	// The leader's zone is never behind the others, however bad its links are.
-	lead, _ := s.leading(s.Nodes)
+	lead, _ := s.waitLeader(s.Nodes)
 	slow := s.otherZones(s.zoneOf[lead])[0]
 	d := &drive{s: s, client: far.Client()}
 	d.robin.Store(newWANRobin(s, d.client))
@@ -58,9 +58,9 @@ func TestWANRoundRobin(t *testing.T) {
 	if d.behind.Load() == 0 {
 		t.Error("no node lagged")
 	}
-	s.same(time.Minute)
+	s.waitSameCatalog(time.Minute)
 	s.kept()
-	s.sound(t)
+	s.stopAndFsck(t)
 }
 
 // lag throttles the links to a zone, and cuts them for two of every ten seconds, until stop is
@@ -162,7 +162,7 @@ func (d *drive) get(n *harness.Node, path string) error {
 		return fmt.Errorf("%s at %s: %d %.300s, %w", path, n.Name, a.Code, a.Body, err)
 	}
 	if path[len(path)-4:] != "list" {
-		d.s.Note(path, n.Name, a)
+		d.s.Check(path, n.Name, a)
 	}
 	return nil
 }

@@ -54,9 +54,9 @@ func (s *wanRun) new(size int) module.Version {
 	return m
 }
 
-// sound is [wanSite.sound], after the last commit has reached all nodes. A fetch outlives a client
-// that gave up, so its version could otherwise be committed while the nodes stop.
-func (s *wanRun) sound(t *testing.T) {
+// stopAndFsck is [wanSite.stopAndFsck], after the last commit has reached all nodes. A fetch
+// outlives a client that gave up, so its version could otherwise be committed while the nodes stop.
+func (s *wanRun) stopAndFsck(t *testing.T) {
 	t.Helper()
 	committed := s.paths()
 	for _, m := range s.versions {
@@ -64,11 +64,11 @@ func (s *wanRun) sound(t *testing.T) {
 			s.mustPublish(time.Minute, s.Nodes[0], m)
 		}
 	}
-	s.same(2 * time.Minute)
+	s.waitSameCatalog(2 * time.Minute)
 	for _, n := range s.Nodes {
-		s.AwaitTiles(n)
+		s.WaitTiles(n)
 	}
-	s.wanSite.sound(t)
+	s.wanSite.stopAndFsck(t)
 }
 
 // ask sends a request to a node from its own host, and records the answer in the ledger.
@@ -77,7 +77,7 @@ func (s *wanRun) ask(ctx context.Context, n *harness.Node, path string) (harness
 	defer cancel()
 	a, err := getVia(ctx, n.HTTP(), n.URL+path)
 	if err == nil {
-		s.Note(path, n.Name, a)
+		s.Check(path, n.Name, a)
 	}
 	return a, err
 }

@@ -68,8 +68,8 @@ func newWANSite(t *testing.T, seed uint64) *wanSite {
 	})
 	s := &wanSite{Cluster: harness.NewCluster(t, 0), net: network, hosts: map[string]*wannet.Host{}, zoneOf: map[*harness.Node]string{},
 		r: rand.New(rand.NewPCG(seed, 0))}
-	s.Plain()
-	s.Load()
+	s.UsePlainBinary()
+	s.AddTestModules()
 	s.serveUpstream()
 	for _, zone := range []string{"z1", "z2", "z3"} {
 		s.addZone(zone, 3)
@@ -223,7 +223,7 @@ func (s *wanSite) begin() {
 	}
 	s.startAll(first...)
 	s.startAll(rest...)
-	s.same(time.Minute)
+	s.waitSameCatalog(time.Minute)
 }
 
 // nodeStatus returns the current status of a node.
@@ -262,13 +262,13 @@ func getVia(ctx context.Context, client *http.Client, url string) (a harness.Sai
 	return a, err
 }
 
-// same waits until all nodes have the same catalog root and all blobs, and returns the time that
-// this took.
-func (s *wanSite) same(limit time.Duration) time.Duration {
+// waitSameCatalog waits until all nodes have the same catalog root and all blobs, and returns the
+// time that this took.
+func (s *wanSite) waitSameCatalog(limit time.Duration) time.Duration {
 	s.T.Helper()
 	begin := time.Now()
 	var last string
-	s.Within(limit, "agreement of all nodes", func() bool {
+	s.WaitWithin(limit, "agreement of all nodes", func() bool {
 		last = s.difference()
 		return last == ""
 	}, func() string { return last })
@@ -304,10 +304,10 @@ func (s *wanSite) difference() string {
 	return ""
 }
 
-// leading returns the node that reports itself as the leader, and its term.
-func (s *wanSite) leading(among []*harness.Node) (lead *harness.Node, term uint64) {
+// waitLeader returns the node that reports itself as the leader, and its term.
+func (s *wanSite) waitLeader(among []*harness.Node) (lead *harness.Node, term uint64) {
 	s.T.Helper()
-	s.Await("leader", func() bool {
+	s.WaitFor("leader", func() bool {
 		for _, n := range among {
 			if st, err := s.nodeStatus(n); err == nil && st.Node.Role == "leader" && st.Node.Leader == st.Node.ID {
 				lead, term = n, st.Node.Term
@@ -391,8 +391,8 @@ func artifactPathsOf(m module.Version) []string {
 	return []string{harness.ArtifactPath(m, artifact.Info), harness.ArtifactPath(m, artifact.Mod), harness.ArtifactPath(m, artifact.Zip)}
 }
 
-// sound shuts all nodes down cleanly, and runs fsck on their data directories.
-func (s *wanSite) sound(t *testing.T) {
+// stopAndFsck shuts all nodes down cleanly, and runs fsck on their data directories.
+func (s *wanSite) stopAndFsck(t *testing.T) {
 	t.Helper()
 	for _, n := range s.Nodes {
 		if err := n.Stop(time.Minute); err != nil {

@@ -18,7 +18,7 @@ func TestWANBadWeather(t *testing.T) {
 	for _, n := range s.Nodes {
 		s.mustPublish(time.Minute, n, s.new(50<<10))
 	}
-	s.same(time.Minute)
+	s.waitSameCatalog(time.Minute)
 	for _, tt := range []struct {
 		name  string
 		lasts time.Duration
@@ -58,7 +58,7 @@ func TestWANBadWeather(t *testing.T) {
 	} {
 		if !t.Run(tt.name, func(t *testing.T) {
 			defer s.in(t)()
-			lead, term := s.leading(s.Nodes)
+			lead, term := s.waitLeader(s.Nodes)
 			zone, elected := s.zoneOf[lead], s.elected()
 			l := s.live(s.paths(), s.zones...)
 			if tt.begin != nil {
@@ -71,7 +71,7 @@ func TestWANBadWeather(t *testing.T) {
 			})
 			made := l.end(t)
 			s.calmWeather()
-			t.Logf("all are the same %v after it", s.same(2*time.Minute).Round(time.Millisecond))
+			t.Logf("all are the same %v after it", s.waitSameCatalog(2*time.Minute).Round(time.Millisecond))
 			if tt.deaf {
 				delete(made, zone)
 			}
@@ -84,5 +84,5 @@ func TestWANBadWeather(t *testing.T) {
 			return // later cases would fail for the same reason
 		}
 	}
-	s.sound(t)
+	s.stopAndFsck(t)
 }

@@ -29,9 +29,9 @@ func TestWANZoneLost(t *testing.T) {
 		s.mustPublish(time.Minute, n, m)
 		old = append(old, m)
 	}
-	s.same(time.Minute)
+	s.waitSameCatalog(time.Minute)
 	had := s.paths()
-	lead, term := s.leading(s.Nodes)
+	lead, term := s.waitLeader(s.Nodes)
 	lost, elected := s.zoneOf[lead], s.elected()
 	away, rest := s.inZone(lost), s.others(lost)
 	s.cutOff(lost)
@@ -63,7 +63,7 @@ func TestWANZoneLost(t *testing.T) {
 	without := time.Since(begin)
 	before, counted := s.crossed(), s.blobsInto(lost)
 	s.calmWeather()
-	took := s.same(2 * time.Minute)
+	took := s.waitSameCatalog(2 * time.Minute)
 	arrived := arrivedIn(lost, before, s.crossed())
 	ratio := float64(arrived) / (many * size)
 	asked(t)
@@ -77,7 +77,7 @@ func TestWANZoneLost(t *testing.T) {
 	}
 	s.calm(term, elected, 2)
 	s.kept()
-	s.sound(t)
+	s.stopAndFsck(t)
 }
 
 // askNew requests new versions from isolated nodes. They may fail until the network is back. A 404

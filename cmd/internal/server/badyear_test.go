@@ -45,15 +45,17 @@ func TestBadYear(t *testing.T) {
 	}
 
 	for seed := *yearFirst; seed < *yearFirst+*yearSeeds; seed++ {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {
 			runForkSite(t, false, func(f *forkSite) {
 				y := newYear(f, seed)
 				defer func() {
 					if f.t.Failed() {
-						f.t.Logf("make year FIRST=%d YEARS=1 repeats these steps:\n%s", seed, strings.Join(y.diary, "\n"))
+						steps := strings.Join(y.diary, "\n")
+						f.t.Logf("make year FIRST=%d YEARS=1 repeats these steps:\n%s", seed, steps)
 					}
 				}()
-				y.live()
+
+				y.runAccidents()
 			})
 		})
 	}
@@ -87,7 +89,14 @@ type yearZip struct {
 }
 
 func newYear(f *forkSite, seed uint64) *year {
-	y := &year{forkSite: f, rng: rand.New(rand.NewPCG(seed, 41)), size: []int{3, 1}[seed%2], cached: seed%3 == 0, name: f.newKey("")}
+	y := &year{
+		forkSite: f,
+		rng:      rand.New(rand.NewPCG(seed, 41)),
+		size:     []int{3, 1}[seed%2],
+		cached:   seed%3 == 0,
+		name:     f.newKey(""),
+	}
+
 	y.addBucket()
 	y.key = y.name.pristine
 	y.start(f.machines(y.size))
@@ -96,7 +105,8 @@ func newYear(f *forkSite, seed uint64) *year {
 	return y
 }
 
-func (y *year) live() {
+// runAccidents alternates random work and accidents, and checks the mirror after each recovery.
+func (y *year) runAccidents() {
 	work := []func(){y.revoke, y.revoke, y.remove, y.backUp, y.takeSnapshot}
 	accidents := []func(){y.restoreLast, y.restoreEarlier, y.restoreNightly, y.startEmpty, y.trial, y.trialWhileDown,
 		y.recoverLagging, y.changePrefix, y.rollBack, y.emptyBucket, y.loseBucket}
@@ -149,7 +159,8 @@ func (y *year) configure(c *forkCluster, flags ...string) {
 
 // start makes c production, and starts it.
 func (y *year) start(c *forkCluster) {
-	if c.stop(); y.c != c {
+	c.stop()
+	if y.c != c {
 		y.snapshot = nil
 	}
 	y.c = c
@@ -187,7 +198,8 @@ func (y *year) restored(size int, o backup.RestoreOptions) (*forkCluster, backup
 // Ordinary work.
 
 func (y *year) commit() {
-	token := catalog.Token{Name: fmt.Sprint("t", y.versions), Read: []string{"corp.example"}, Created: time.Now(), By: "operator"}
+	name := fmt.Sprint("t", y.versions)
+	token := catalog.Token{Name: name, Read: []string{"corp.example"}, Created: time.Now(), By: "operator"}
 	token.NewSecret()
 	y.must(y.replica().Tokens.AddToken(y.t.Context(), token))
 	y.tokens = append(y.tokens, token)
@@ -195,7 +207,7 @@ func (y *year) commit() {
 	y.c.signs(y.name)
 	m := y.c.held[len(y.c.held)-2]
 	if a, _ := y.c.nodes[0].serving().ask(harness.ArtifactPath(m, artifact.Zip)); a.status != http.StatusOK {
-		y.t.Fatalf("%v: %d %s", m, a.status, a.body)
+		y.t.Fatalf("new zip of %v: got %d %q, want 200", m, a.status, a.body)
 	}
 	y.zips = append(y.zips, yearZip{m, time.Now()})
 
@@ -229,7 +241,8 @@ func (y *year) remove() {
 }
 
 func (y *year) removeVersion(m module.Version) {
-	_, err := y.replica().Retention.Remove(y.t.Context(), artifact.Removal{Module: m, Time: time.Now(), By: "operator", Reason: "a secret"})
+	removal := artifact.Removal{Module: m, Time: time.Now(), By: "operator", Reason: "a secret"}
+	_, err := y.replica().Retention.Remove(y.t.Context(), removal)
 	y.must(err)
 }
 
@@ -255,7 +268,7 @@ func (y *year) restoreLast() {
 
 	time.Sleep(time.Minute)
 	if problem := y.firstProblem(); problem != "" {
-		y.t.Fatalf("the restore needs a further step: %s", problem)
+		y.t.Fatalf("problem after the restore = %q, want none", problem)
 	}
 }
 
@@ -311,7 +324,8 @@ func (y *year) startTrial(flags ...string) *forkCluster {
 		_ = l.n.replica.Tokens.RevokeToken(l.ctx, token.ID(), "tester") // restore --at may have ended it
 	}
 	for _, z := range y.zips[:min(1, len(y.zips))] {
-		_, err := l.n.replica.Retention.Remove(l.ctx, artifact.Removal{Module: z.Version, Time: time.Now(), By: "tester", Reason: "a trial"})
+		removal := artifact.Removal{Module: z.Version, Time: time.Now(), By: "tester", Reason: "a trial"}
+		_, err := l.n.replica.Retention.Remove(l.ctx, removal)
 		y.must(err)
 	}
 	time.Sleep(time.Minute)
@@ -324,7 +338,7 @@ func (y *year) trial() {
 	trial := y.startTrial(flags...)
 	y.commit()
 	if problem := y.firstProblem(); problem != "" {
-		y.t.Fatalf("the trial has harmed production: %s", problem)
+		y.t.Fatalf("problem in production during the test restore = %q, want none", problem)
 	}
 	trial.stop()
 }
@@ -402,8 +416,9 @@ func (y *year) emptyBucket() {
 	}
 	y.moments = nil
 
-	if time.Sleep(30 * time.Second); y.firstProblem() == "" {
-		y.t.Fatal("the loss is no problem in the status")
+	time.Sleep(30 * time.Second)
+	if y.firstProblem() == "" {
+		y.t.Fatal("got no problem in the status, want one for the emptied bucket")
 	}
 }
 
@@ -450,7 +465,7 @@ func (y *year) settle() {
 			return
 		}
 	}
-	y.t.Fatalf("the mirror does not settle: %s", problem)
+	y.t.Fatalf("problem after following the remedies = %q, want none", problem)
 }
 
 func (y *year) follow(problem string) {
@@ -468,7 +483,7 @@ func (y *year) follow(problem string) {
 		y.c.operate(operator.scrub, api.ScrubRequest{})
 	case "": // it may pass
 	default:
-		y.t.Fatalf("the first remedy is %s", remedy)
+		y.t.Fatalf("first remedy = %q, want a restore of the current bucket, take-over, unbind or scrub", remedy)
 	}
 }
 
@@ -478,12 +493,12 @@ func (y *year) checkRules() {
 		l := n.serving()
 		for _, token := range y.revoked {
 			if _, err := l.n.replica.Catalog.TokenByID(l.ctx, token.ID()); err == nil {
-				y.t.Fatalf("%s accepts the revoked token %s", n.name, token.Name)
+				y.t.Fatalf("%s accepts the revoked token %s, want it refused", n.name, token.Name)
 			}
 		}
 		for _, m := range y.removed {
 			if a, _ := l.ask(harness.ArtifactPath(m, artifact.Zip)); a.status == http.StatusOK {
-				y.t.Fatalf("%s serves the removed %v", n.name, m)
+				y.t.Fatalf("%s, removed zip of %v: got 200, want a refusal", n.name, m)
 			}
 		}
 	}
@@ -493,7 +508,7 @@ func (y *year) checkZips() {
 	for i, z := range y.zips {
 		l := y.c.nodes[i%len(y.c.nodes)].serving()
 		if a, _ := l.ask("/cached-only" + harness.ArtifactPath(z.Version, artifact.Zip)); a.status != http.StatusOK {
-			y.t.Fatalf("%s has lost %v: %d %s", l.name, z.Version, a.status, a.body)
+			y.t.Fatalf("%s, stored zip of %v: got %d %q, want 200", l.name, z.Version, a.status, a.body)
 		}
 	}
 }
@@ -503,6 +518,6 @@ func (y *year) checkDrill() {
 	passed := errors.New("the drill has come as far as its mirror")
 	start := func(context.Context, string) (string, func() error, error) { return "", nil, passed }
 	if _, err := backup.Drill(y.t.Context(), y.options(y.bucket()), y.dir, start); !errors.Is(err, passed) {
-		y.t.Fatal(err)
+		y.t.Fatalf("Drill() = %v, want %v", err, passed)
 	}
 }

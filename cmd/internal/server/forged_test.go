@@ -23,13 +23,13 @@ func TestForgedPublication(t *testing.T) {
 		s.Add("example.com/" + name + "@v1.0.0\n-- go.mod --\nmodule example.com/" + name + "\n")
 	}
 	p := s.Start()
-	s.Want(p, "/example.com/kept/@v/v1.0.0.zip", 200)
-	s.Want(p, "/example.com/before/@v/v1.0.0.mod", 200)
-	s.Want(p, "/example.com/later/@v/v1.0.0.mod", 200)
+	s.WantStatus(p, "/example.com/kept/@v/v1.0.0.zip", 200)
+	s.WantStatus(p, "/example.com/before/@v/v1.0.0.mod", 200)
+	s.WantStatus(p, "/example.com/later/@v/v1.0.0.mod", 200)
 	if err := p.Stop(time.Minute); err != nil {
 		t.Fatal(err)
 	}
-	s.WantClean()
+	s.WantCleanFsck()
 	c := config.Node{DataDir: s.Data, Offline: true, SumDB: []string{s.DB.Key()}, ListTTL: time.Minute, NotFoundTTL: time.Second}
 	n, err := Open(t.Context(), c, slog.New(slog.DiscardHandler))
 	if err != nil {
@@ -42,7 +42,7 @@ func TestForgedPublication(t *testing.T) {
 		}
 		return man
 	}
-	harness.Soon(t, "a leader", func() bool { return n.membership.checkLeader() == nil })
+	harness.WaitFor(t, "a leader", func() bool { return n.membership.checkLeader() == nil })
 	for _, path := range []string{"example.com/before", "example.com/later"} {
 		forged := manifest(path)
 		forged.Zip = manifest("example.com/kept").Zip
@@ -69,6 +69,6 @@ func TestForgedPublication(t *testing.T) {
 	}
 	p = s.Start("--offline")
 	for path, status := range want {
-		s.Want(p, path, status)
+		s.WantStatus(p, path, status)
 	}
 }

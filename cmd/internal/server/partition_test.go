@@ -48,9 +48,15 @@ var (
 // seedWithOwnSumDB gives a cluster of three nodes that all have the key of a checksum database.
 const seedWithOwnSumDB = 7
 
-// Promise 16, for public and private modules and the private checksum database.
+// Builds through every node succeed during a partition of 30 seconds. They use public modules,
+// private modules and the private checksum database.
+//
+// The partitions hit one cluster in turn, so the second also tests the recovery from the first.
+// Simulated time allows no subtests: a failure names its partition.
 func TestShortPartitionFailsNoBuild(t *testing.T) {
-	simulate(t, seedWithOwnSumDB, func(s *sim) { outlastPartitions(s, replicate.ProfileWAN, siteOfFollower, allNodes) })
+	simulate(t, seedWithOwnSumDB, func(s *sim) {
+		outlastPartitions(s, replicate.ProfileWAN, siteOfFollower, allNodes)
+	})
 }
 
 // The sources work, so no node may fall back on its older list.

@@ -99,7 +99,7 @@ func TestDamagedCatalogIsNotReady(t *testing.T) {
 	s := harness.NewSite(t)
 	s.Add("example.com/kept@v1.0.0\n-- go.mod --\nmodule example.com/kept\n")
 	p := s.Start()
-	s.Want(p, "/example.com/kept/@v/v1.0.0.mod", 200)
+	s.WantStatus(p, "/example.com/kept/@v/v1.0.0.mod", 200)
 	if err := p.Stop(time.Minute); err != nil {
 		t.Fatal(err)
 	}
@@ -119,7 +119,7 @@ func TestDamagedCatalogIsNotReady(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer n.Close()
-	harness.Soon(t, "the damage", func() bool { return n.ready(t.Context(), forReads) != nil })
+	harness.WaitFor(t, "the damage", func() bool { return n.ready(t.Context(), forReads) != nil })
 	for path, want := range map[string]string{"/readyz": "the catalog is damaged", "/status": "the catalog is damaged", "/example.com/other/@v/v1.0.0.mod": "the catalog is damaged",
 		"/index": "ask another node of its cluster"} {
 		w := httptest.NewRecorder()

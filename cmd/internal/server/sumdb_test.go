@@ -60,7 +60,7 @@ func TestTilesAreSpreadBeforeTheRecord(t *testing.T) {
 
 	t.Parallel()
 	s := harness.NewCluster(t, 3)
-	s.Load()
+	s.AddTestModules()
 	m := s.AddRandom(rand.New(rand.NewPCG(31, 32)), "example.com/proof")
 	s.DB.Grow(600) // more than a tile
 	nodes := idleNodes(s)
@@ -71,7 +71,7 @@ func TestTilesAreSpreadBeforeTheRecord(t *testing.T) {
 	}
 	s.Upstream.Down(true)
 	for _, n := range nodes[1:] {
-		s.Await("the record at "+n.config.DataDir, func() bool {
+		s.WaitFor("the record at "+n.config.DataDir, func() bool {
 			_, err := n.replica.Catalog.Manifest(t.Context(), m)
 			return err == nil
 		}, func() string { return "" })

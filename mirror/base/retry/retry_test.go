@@ -126,19 +126,26 @@ func during(length time.Duration, fault func() (time.Duration, error)) func(stri
 	}
 }
 
+// All requests succeed soon after the fault ends, and their retries do not flood the host.
 func TestFaultOfHalfAMinuteFailsNoRequest(t *testing.T) {
 	for name, fault := range outages {
 		for _, clients := range []int{1, 2, 50} {
 			for _, length := range []time.Duration{time.Second, 12 * time.Second, 30 * time.Second} {
-				synctest.Test(t, func(t *testing.T) {
-					s := newServer(t, during(length, fault))
-					longest, failed := s.getAll("file", clients)
-					if failed > 0 || longest > length+10*time.Second {
-						t.Errorf("%s for %v: %d of %d requests fail, the last ends after %v", name, length, failed, clients, longest)
-					}
-					if most := 2*clients + int(length/time.Second) + 6; s.total > most {
-						t.Errorf("%s for %v: the host gets %d requests from %d clients, want at most %d", name, length, s.total, clients, most)
-					}
+				t.Run(fmt.Sprintf("%s for %v with %d clients", name, length, clients), func(t *testing.T) {
+					synctest.Test(t, func(t *testing.T) {
+						s := newServer(t, during(length, fault))
+						longest, failed := s.getAll("file", clients)
+
+						if failed > 0 {
+							t.Errorf("failed requests = %d, want 0", failed)
+						}
+						if limit := length + 10*time.Second; longest > limit {
+							t.Errorf("slowest request = %v, want at most %v", longest, limit)
+						}
+						if limit := 2*clients + int(length/time.Second) + 6; s.total > limit {
+							t.Errorf("requests at the host = %d, want at most %d", s.total, limit)
+						}
+					})
 				})
 			}
 		}

@@ -123,43 +123,67 @@ func TestTakeBack(t *testing.T) {
 
 // A cluster from a nightly backup takes the bucket's restrictions before it serves. It needs an
 // operator only if it lacks versions.
-func TestNewestHistoryWins(t *testing.T) {
-	for _, newVersion := range []bool{false, true} {
-		t.Run(fmt.Sprint("newVersion=", newVersion), func(t *testing.T) {
+func TestRestoredClusterAdoptsNewerRestrictions(t *testing.T) {
+	const policyText = "deny: []\n"
+
+	for name, lacksVersion := range map[string]bool{
+		"with all versions it resumes the backup":     false,
+		"with a missing version it needs a take-over": true,
+	} {
+		t.Run(name, func(t *testing.T) {
 			bubble(t, func(t *testing.T, b *buckettest.Memory) {
 				ctx, old := t.Context(), newSite(t, b)
 				leaked, kept, removed := old.addToken("leaked"), old.addToken("kept"), old.publish("a")
-				blocked := module.Version{Path: "example.com/bad", Version: "v1.0.0"}
 				pass(promised)
-				nightly := old.backUp()
+				restoreNightly := old.backUp()
 
+				// These changes reach the bucket, but not the nightly backup.
 				old.revoke(leaked)
-				_, err := old.replica.Retention.Remove(ctx, artifact.Removal{Module: removed.Version, Time: time.Now(), By: "root", Reason: "secret"})
+				removal := artifact.Removal{Module: removed.Version, Time: time.Now(), By: "root", Reason: "secret"}
+				_, err := old.replica.Retention.Remove(ctx, removal)
 				must(t, err)
-				must(t, old.replica.Blocks.Block(ctx, artifact.Block{Module: blocked, Time: time.Now(), Source: "upstream", Reason: "malware"}))
-				must(t, old.replica.Policies.Apply(ctx, catalog.PolicyCommand{Version: 1, By: "root", Text: "deny: []\n"}))
-				if newVersion {
+
+				malware := module.Version{Path: "example.com/bad", Version: "v1.0.0"}
+				block := artifact.Block{Module: malware, Time: time.Now(), Source: "upstream", Reason: "malware"}
+				must(t, old.replica.Blocks.Block(ctx, block))
+				policy := catalog.PolicyCommand{Version: 1, By: "root", Text: policyText}
+				must(t, old.replica.Policies.Apply(ctx, policy))
+
+				if lacksVersion {
 					old.publish("c")
 				}
 				pass(promised)
 				old.close()
 
-				s := nightly()
+				s := restoreNightly()
 				s.start()
 				s.crash()
 				s.writer.CatchUp(ctx)
-				policy, _ := s.replica.Policies.Policy(ctx, 0)
-				blocks, _ := s.replica.Blocks.All(ctx)
-				if s.accepts(leaked) || !s.accepts(kept) || s.replica.Retention.CheckRemoved(ctx, removed.Version) == nil ||
-					policy.Text != "deny: []\n" || len(blocks) != 1 {
-					t.Fatalf("tokens %v and %v, policy %+v, blocks %v", s.accepts(leaked), s.accepts(kept), policy, blocks)
+
+				if s.accepts(leaked) {
+					t.Error("the revoked token is accepted, want it refused")
+				}
+				if !s.accepts(kept) {
+					t.Error("the valid token is refused, want it accepted")
+				}
+				if s.replica.Retention.CheckRemoved(ctx, removed.Version) == nil {
+					t.Errorf("CheckRemoved(%v) = nil, want an error", removed.Version)
+				}
+				if got, err := s.replica.Policies.Policy(ctx, 0); got.Text != policyText {
+					t.Errorf("Policy() = %q, %v, want %q", got.Text, err, policyText)
+				}
+				if got, err := s.replica.Blocks.All(ctx); len(got) != 1 {
+					t.Errorf("Blocks.All() = %v, %v, want one block", got, err)
 				}
 
 				s.start()
-				if pass(ClaimWait + promised); newVersion {
+				pass(ClaimWait + promised)
+
+				if lacksVersion {
 					s.wantFenced("newer commits than this cluster (1 version)")
-					if d := s.takeOver(); !slices.Equal(d.Some, []string{"corp.example/c@v1.0.0"}) || d.Revoked != nil {
-						t.Errorf("TakeOver() = %+v", d)
+					want := []string{"corp.example/c@v1.0.0"}
+					if got := s.takeOver(); !slices.Equal(got.Some, want) || got.Revoked != nil {
+						t.Errorf("TakeOver() = %+v, want the versions %q and no revocations", got, want)
 					}
 				}
 				s.wantBackedUp()

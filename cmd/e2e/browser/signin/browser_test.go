@@ -63,10 +63,10 @@ func (b *browser) open(url string) {
 	act(b, chromedp.Navigate(url))
 }
 
-// await repeats a script until it is true. Scripts fail while the browser changes pages.
-func (b *browser) await(script string) {
+// waitFor repeats a script until it is true. Scripts fail while the browser changes pages.
+func (b *browser) waitFor(script string) {
 	b.t.Helper()
-	if !harness.Poll(patience, func() bool {
+	if !harness.WaitUntil(patience, func() bool {
 		done, err := try(b, chromedp.Evaluate[bool](`document.readyState == "complete" && Boolean(`+script+")"))
 		return err == nil && done
 	}) {
@@ -74,23 +74,23 @@ func (b *browser) await(script string) {
 	}
 }
 
-// sees waits until the page has a text.
-func (b *browser) sees(text string) {
+// waitText waits until the page has a text.
+func (b *browser) waitText(text string) {
 	b.t.Helper()
-	b.await(fmt.Sprintf("document.body.innerText.includes(%q)", text))
+	b.waitFor(fmt.Sprintf("document.body.innerText.includes(%q)", text))
 }
 
 // click clicks the link or button in the page's content whose text begins with label.
 func (b *browser) click(label string) {
 	b.t.Helper()
 	find := fmt.Sprintf(`[...document.querySelectorAll("main a, main button")].find(e => e.innerText.startsWith(%q))`, label)
-	b.await(find)
+	b.waitFor(find)
 	act(b, chromedp.Evaluate[bool]("setTimeout(() => "+find+".click()), true"))
 }
 
 func (b *browser) fill(field, value string) {
 	b.t.Helper()
-	b.await(fmt.Sprintf(`document.querySelector("main [name=%s]").value = %q`, field, value))
+	b.waitFor(fmt.Sprintf(`document.querySelector("main [name=%s]").value = %q`, field, value))
 }
 
 // look checks that the page fits a desktop and a phone, and saves pictures if they are wanted.

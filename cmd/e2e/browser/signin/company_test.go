@@ -57,8 +57,8 @@ func newCompany(t *testing.T) *company {
 		c.provider.Issuer(), c.provider.ClientID, c.Write("client-secret", c.provider.ClientSecret+"\n")))
 	c.Source = append(c.Source, c.KeyFlag(), "--config", config, "--path-prefix", "/go", "--trusted-proxies", "127.0.0.1",
 		"--require-login", "--log-level", "debug")
-	c.Run()
-	c.Voters(3)
+	c.StartNodes()
+	c.WaitVoters(3)
 
 	harness.NewAuthority(t, c.Dir).Issue("balancer", time.Now().Add(time.Hour))
 	certificate, err := tls.LoadX509KeyPair(filepath.Join(c.Dir, "balancer.pem"), filepath.Join(c.Dir, "balancer.key"))
@@ -192,7 +192,7 @@ func (l *laptop) login(approve func(url string)) {
 		out, err = l.run("modmirror", "login", l.c.url)
 	}()
 	var opened []byte
-	harness.Poll(patience, func() bool {
+	harness.WaitUntil(patience, func() bool {
 		select {
 		case <-done:
 			return true

@@ -19,17 +19,17 @@ import (
 func TestFromEmptyLaptopToBuild(t *testing.T) {
 	c := newCompany(t)
 	cart, payroll, denied := c.AddPrivate("shop/cart"), c.AddPrivate("hr/payroll"), c.AddPublic("leftpad")
-	c.Load()
-	operator := func(args ...string) string { return c.Does(c.At(c.Nodes[0], args...)...) }
+	c.AddTestModules()
+	operator := func(args ...string) string { return c.MustRun(c.ArgsFor(c.Nodes[0], args...)...) }
 	operator("policy", "apply", c.Write("policy.yaml", "rules: [{deny: "+denied.Path+", reason: unmaintained}]"))
 	b := newBrowser(t)
 
 	t.Log("a stranger does not get in")
 	b.open(c.url + "/")
-	b.sees("Sign in with")
+	b.waitText("Sign in with")
 	b.look("signin")
 	c.signIn(b, "stranger@example.org", "shop")
-	b.sees("stranger@example.org has no access to this mirror")
+	b.waitText("stranger@example.org has no access to this mirror")
 	b.look("signin-refused")
 
 	t.Log("one command sets up an empty laptop")
@@ -37,15 +37,15 @@ func TestFromEmptyLaptopToBuild(t *testing.T) {
 	dev.login(func(url string) {
 		b.open(url)
 		c.signIn(b, "dev@example.com", "shop", "*", "hr.git")
-		b.sees("Give this computer your access?")
+		b.waitText("Give this computer your access?")
 		b.look("device-approve")
 		b.click("Approve")
 	})
-	c.Has(dev.does("modmirror", "whoami"), "dev@example.com", harness.CompanyHost+"/shop")
+	c.WantContains(dev.does("modmirror", "whoami"), "dev@example.com", harness.CompanyHost+"/shop")
 	dev.write("app/app.go", "package app\n\nimport _ \""+cart.Path+"\"\n")
 	dev.does("go", "get", cart.String())
 	dev.does("go", "build", ".")
-	c.Has(dev.fails("go", "mod", "download", payroll.String()), "403")
+	c.WantContains(dev.fails("go", "mod", "download", payroll.String()), "403")
 
 	t.Log("a stranger sends a code")
 	var started account.DeviceStarted
@@ -57,11 +57,11 @@ func TestFromEmptyLaptopToBuild(t *testing.T) {
 	b.look("device-code")
 	b.fill("code", started.UserCode)
 	b.click("Continue")
-	b.sees("The request comes from " + remoteAddress)
-	b.sees("<i>your-laptop")
+	b.waitText("The request comes from " + remoteAddress)
+	b.waitText("<i>your-laptop")
 	b.look("device-warning")
 	b.click("Deny")
-	b.sees("gets no token")
+	b.waitText("gets no token")
 	b.look("device-denied")
 
 	t.Log("a machine without the binary runs the lines of the account page, twice")
@@ -69,7 +69,7 @@ func TestFromEmptyLaptopToBuild(t *testing.T) {
 	b.look("account")
 	b.fill("label", "build box")
 	b.click("Make a token")
-	b.sees("Your new token")
+	b.waitText("Your new token")
 	b.look("token")
 	token := act(b, chromedp.Evaluate[string](`document.getElementById("secret").textContent`))
 	lines := act(b, chromedp.Evaluate[string](`document.getElementById("sh").textContent`))
@@ -84,33 +84,33 @@ func TestFromEmptyLaptopToBuild(t *testing.T) {
 		t.Fatalf("the refusal has no link:\n%s", refusal)
 	}
 	b.open(link)
-	b.sees("unmaintained")
+	b.waitText("unmaintained")
 	b.fill("reason", "the release needs it")
 	b.click("Ask for a waiver")
-	b.await(`!document.querySelector("#request")`)
+	b.waitFor(`!document.querySelector("#request")`)
 	b.open(c.url + "/admin/waivers")
-	b.sees("is not an admin")
+	b.waitText("is not an admin")
 	b.open(c.url + "/account")
 	b.click("Sign out")
-	b.sees("You are signed out")
+	b.waitText("You are signed out")
 
 	t.Log("an admin approves it, and the build passes")
 	b.open(c.url + "/admin/waivers")
 	c.signIn(b, "admin@example.com", "mirror-admins")
-	b.sees("the release needs it")
+	b.waitText("the release needs it")
 	b.click("Approve")
-	b.await(`document.querySelector(".notice.ok")`)
+	b.waitFor(`document.querySelector(".notice.ok")`)
 	dev.write("app/pad.go", "package app\n\nimport _ \""+denied.Path+"\"\n")
 	dev.does("go", "get", denied.String())
 	dev.does("go", "build", ".")
-	c.Has(operator("cluster", "audit"), "admin@example.com")
+	c.WantContains(operator("cluster", "audit"), "admin@example.com")
 
 	t.Log("tokens and sessions outlast the provider")
 	if err := c.provider.Shutdown(); err != nil {
 		t.Fatal(err)
 	}
 	b.open(c.url + "/account")
-	b.sees("admin@example.com")
+	b.waitText("admin@example.com")
 	for _, n := range c.Nodes {
 		if status := c.status(n, "/"+cart.Path+"/@v/v1.0.0.zip", token); status != http.StatusOK {
 			t.Errorf("%s answers %d before the revocation", n.Name, status)
@@ -119,11 +119,11 @@ func TestFromEmptyLaptopToBuild(t *testing.T) {
 
 	t.Log("the developer leaves")
 	operator("token", "revoke", "--person", "dev@example.com")
-	if !harness.Poll(time.Second, func() bool { return c.isRefusedEverywhere(token) }) {
+	if !harness.WaitUntil(time.Second, func() bool { return c.isRefusedEverywhere(token) }) {
 		t.Error("a second after its revocation, a node accepts the token")
 	}
 	dev.does("go", "clean", "-modcache")
-	c.Has(dev.fails("go", "build", "."), "modmirror login")
+	c.WantContains(dev.fails("go", "build", "."), "modmirror login")
 
 	t.Log("without a quorum, tokens work but give no session")
 	ci := strings.TrimSpace(operator("token", "add", "ci", "--read", harness.CompanyHost))
@@ -133,7 +133,7 @@ func TestFromEmptyLaptopToBuild(t *testing.T) {
 	if status != http.StatusServiceUnavailable || c.status(c.Nodes[0], "/health", ci) != http.StatusOK {
 		t.Errorf("the sign-in answers %d, or the token does not work", status)
 	}
-	c.Has(body, "existing ones keep working", "go on without a session")
+	c.WantContains(body, "existing ones keep working", "go on without a session")
 
 	for _, n := range c.Nodes {
 		for _, secret := range []string{"mmt_", c.provider.ClientSecret, "code=", "link="} {
