@@ -258,7 +258,7 @@ func (n *node) Proven(_ context.Context, man artifact.Manifest) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("record %d is not in the tree: %w", man.Record.ID, artifact.ErrRefused)
+	return fmt.Errorf("record %d is not in the tree: %w", man.Record.ID, artifact.ErrVerification)
 }
 
 func name(id int) string { return fmt.Sprintf("node%d", id) }

@@ -38,7 +38,8 @@ func StatusOf(err error) int {
 		return http.StatusTooManyRequests
 	case errors.Is(err, artifact.ErrLogin):
 		return http.StatusUnauthorized
-	case errors.Is(err, artifact.ErrPolicy), errors.Is(err, artifact.ErrRefused), errors.Is(err, artifact.ErrConflict):
+	case errors.Is(err, artifact.ErrPolicy),
+		errors.Is(err, artifact.ErrVerification), errors.Is(err, artifact.ErrConflict):
 		return http.StatusForbidden
 	case errors.Is(err, artifact.ErrMalformed):
 		return http.StatusBadGateway
@@ -56,7 +57,7 @@ func StatusOf(err error) int {
 // Reason returns the error message to send to a client. For an internal error (500) it omits the
 // details, which appear only in the log.
 func Reason(err error) string {
-	if refusal, ok := errors.AsType[*artifact.RefusedError](err); ok {
+	if refusal, ok := errors.AsType[*artifact.PolicyError](err); ok {
 		return refusal.Explain()
 	}
 	if removed, ok := errors.AsType[*artifact.RemovedError](err); ok {
@@ -94,7 +95,7 @@ var advice = map[int]string{
 // hasOwnAdvice reports whether the text of err already tells the client what to do.
 func hasOwnAdvice(err error) bool {
 	return errors.Is(err, guard.ErrPrivate) || errors.As(err, new(*guard.AccessError)) ||
-		errors.As(err, new(*artifact.RefusedError)) || centreMessage(err) != ""
+		errors.As(err, new(*artifact.PolicyError)) || centreMessage(err) != ""
 }
 
 // absentCacheControl returns the Cache-Control header for a 404 that this mirror caches for ttl.
@@ -128,7 +129,7 @@ func (m *Mirror) reasonWithLink(r *http.Request, err error) string {
 		return text
 	}
 
-	if e, ok := errors.AsType[*artifact.RefusedError](err); ok && artifact.IsCanonical(e.Module) {
+	if e, ok := errors.AsType[*artifact.PolicyError](err); ok && artifact.IsCanonical(e.Module) {
 		return e.ExplainWith("details and waiver: " + link(r, e.Module))
 	}
 	if e, ok := errors.AsType[*artifact.RemovedError](err); ok {

@@ -284,7 +284,7 @@ func (p *proxies) do(ctx context.Context, path string, accept func(io.Reader, in
 			return err
 		}
 		errs = append(errs, err)
-		if !artifact.IsAbsent(err) && !errors.Is(err, artifact.ErrRefused) && !errors.Is(err, artifact.ErrMalformed) {
+		if !artifact.IsAbsent(err) && !errors.Is(err, artifact.ErrVerification) && !errors.Is(err, artifact.ErrMalformed) {
 			break
 		}
 	}

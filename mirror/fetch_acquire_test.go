@@ -37,7 +37,7 @@ func TestAcquire(t *testing.T) {
 		mv   module.Version
 		want error
 	}{
-		"tampered":  {bad, artifact.ErrRefused},
+		"tampered":  {bad, artifact.ErrVerification},
 		"private":   {module.Version{Path: "corp.example/x", Version: "v1.0.0"}, artifact.ErrPolicy},
 		"no module": {module.Version{Path: "127.0.0.1/x", Version: "v1.0.0"}, artifact.ErrBadRequest},
 	} {

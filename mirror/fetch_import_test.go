@@ -23,7 +23,7 @@ func TestImportIntoCluster(t *testing.T) {
 	c := newPrivateCluster(t)
 	c.up.Down(true)
 	im := fetch.NewImporter(c.nodes[0].fetcher)
-	if err := im.ImportOne(t.Context(), fetch.Upload{Offer: offerOf(c.up, helloV, mirrortest.HonestZip(helloV))}); !errors.Is(err, artifact.ErrRefused) {
+	if err := im.ImportOne(t.Context(), fetch.Upload{Offer: offerOf(c.up, helloV, mirrortest.HonestZip(helloV))}); !errors.Is(err, artifact.ErrVerification) {
 		t.Errorf("Import of another zip = %v, want a refusal", err)
 	}
 	for _, n := range c.nodes {
@@ -75,7 +75,7 @@ func TestBadVersionOfBatchFailsAlone(t *testing.T) {
 	}
 
 	errs := fetch.NewImporter(c.nodes[0].fetcher).ImportBatch(t.Context(), uploads, 2)
-	if !errors.Is(errs[0], artifact.ErrRefused) || errors.Join(errs[1:]...) != nil {
+	if !errors.Is(errs[0], artifact.ErrVerification) || errors.Join(errs[1:]...) != nil {
 		t.Fatalf("ImportBatch = %v, want a refusal of the first version only", errs)
 	}
 	for _, mv := range good {
@@ -95,7 +95,7 @@ func TestNewRuleHoldsForVersionThatWaitsInBatch(t *testing.T) {
 	}}
 
 	errs := fetch.NewImporter(g.fetcher).ImportBatch(t.Context(), []fetch.Upload{first, second}, 1)
-	if !errors.As(errs[0], new(*artifact.RefusedError)) {
+	if !errors.As(errs[0], new(*artifact.PolicyError)) {
 		t.Errorf("ImportBatch = %v, want a refusal by the rule", errs)
 	}
 }

@@ -85,7 +85,7 @@ func TestAdmitLargeMod(t *testing.T) {
 	}
 	other := strings.Replace(mod, "much", "more", 1)
 	err := n.Admit(t.Context(), man, artifact.Mod, artifact.RefOf([]byte(other)), strings.NewReader(other), "node9")
-	if !errors.Is(err, artifact.ErrRefused) {
+	if !errors.Is(err, artifact.ErrVerification) {
 		t.Errorf("other bytes: %v", err)
 	}
 }
@@ -102,42 +102,42 @@ func TestAdmitLies(t *testing.T) {
 		"wrong bytes": {func(_ *cluster, _ *artifact.Manifest, _ *artifact.Kind, _ *artifact.Ref, body *[]byte) {
 			*body = bytes.Clone(*body)
 			(*body)[40] ^= 1
-		}, true, artifact.ErrRefused, "not sha256:"},
+		}, true, artifact.ErrVerification, "not sha256:"},
 		"more bytes": {func(_ *cluster, _ *artifact.Manifest, _ *artifact.Kind, _ *artifact.Ref, body *[]byte) {
 			*body = append(bytes.Clone(*body), 'x')
-		}, true, artifact.ErrRefused, "not sha256:"},
+		}, true, artifact.ErrVerification, "not sha256:"},
 		"another zip under its own digest": {func(_ *cluster, _ *artifact.Manifest, _ *artifact.Kind, ref *artifact.Ref, body *[]byte) {
 			*body = evil(map[string]string{"go.mod": "module example.com/hello\n", "hello.go": "package evil\n"})
 			*ref = artifact.RefOf(*body)
-		}, true, artifact.ErrRefused, "checksum mismatch"},
+		}, true, artifact.ErrVerification, "checksum mismatch"},
 		"no zip under its own digest": {func(_ *cluster, _ *artifact.Manifest, _ *artifact.Kind, ref *artifact.Ref, body *[]byte) {
 			*body = []byte("PK\x03\x04 no zip")
 			*ref = artifact.RefOf(*body)
-		}, true, artifact.ErrRefused, "not a module zip"},
+		}, true, artifact.ErrVerification, "not a module zip"},
 		"sums that the record does not have": {func(_ *cluster, man *artifact.Manifest, _ *artifact.Kind, ref *artifact.Ref, body *[]byte) {
 			*body = evil(map[string]string{"go.mod": "module example.com/hello\n"})
 			*ref, man.ZipSum = artifact.RefOf(*body), mirrortest.ZipSum(*body)
-		}, false, artifact.ErrRefused, "manifest"},
+		}, false, artifact.ErrVerification, "manifest"},
 		"a record that is in no tree": {func(_ *cluster, man *artifact.Manifest, _ *artifact.Kind, ref *artifact.Ref, body *[]byte) {
 			*body = evil(map[string]string{"go.mod": "module example.com/hello\n"})
 			*ref = artifact.RefOf(*body)
 			man.Record.Text = bytes.ReplaceAll(man.Record.Text, []byte(man.ZipSum), []byte(mirrortest.ZipSum(*body)))
 			man.ZipSum = mirrortest.ZipSum(*body)
-		}, false, artifact.ErrRefused, "not in the tree"},
+		}, false, artifact.ErrVerification, "not in the tree"},
 		"the record of another module": {func(c *cluster, man *artifact.Manifest, _ *artifact.Kind, _ *artifact.Ref, _ *[]byte) {
 			other := c.up.Add("example.com/other@v1.0.0\n-- go.mod --\nmodule example.com/other\n")
 			c.sums.set(other, man.ZipSum, man.ModSum)
 			man.Record = c.manifestOf(other).Record
-		}, false, artifact.ErrRefused, "lacks the line"},
+		}, false, artifact.ErrVerification, "lacks the line"},
 		"an info": {func(_ *cluster, _ *artifact.Manifest, k *artifact.Kind, _ *artifact.Ref, _ *[]byte) {
 			*k = artifact.Info
-		}, false, artifact.ErrRefused, "is no blob"},
+		}, false, artifact.ErrVerification, "is no blob"},
 		"a small go.mod": {func(_ *cluster, _ *artifact.Manifest, k *artifact.Kind, _ *artifact.Ref, _ *[]byte) {
 			*k = artifact.Mod
-		}, false, artifact.ErrRefused, "is no blob"},
+		}, false, artifact.ErrVerification, "is no blob"},
 		"more than there can be": {func(_ *cluster, _ *artifact.Manifest, _ *artifact.Kind, ref *artifact.Ref, _ *[]byte) {
 			ref.Size = artifact.MaxZip + 1
-		}, false, artifact.ErrRefused, "is no blob"},
+		}, false, artifact.ErrVerification, "is no blob"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := newCluster(t, 1)
@@ -170,7 +170,7 @@ func TestAdmitOutage(t *testing.T) {
 	admit := func(body io.Reader) error { return n.Admit(t.Context(), man, artifact.Zip, ref, body, "node9") }
 	expect := func(what string, err error) {
 		t.Helper()
-		if !errors.Is(err, artifact.ErrUnavailable) || artifact.IsRefusal(err) || artifact.IsAbsent(err) {
+		if !errors.Is(err, artifact.ErrUnavailable) || artifact.IsBadData(err) || artifact.IsAbsent(err) {
 			t.Errorf("%s: %v", what, err)
 		}
 		n.nothingStored()
@@ -200,7 +200,7 @@ func TestAdmitAgainstCatalog(t *testing.T) {
 	man := c.manifestOf(helloV)
 	again := mirrortest.Repack(c.up.Artifact(helloV, artifact.Zip))
 	err := n.Admit(t.Context(), man, artifact.Zip, artifact.RefOf(again), bytes.NewReader(again), "node9")
-	if !errors.Is(err, artifact.ErrStale) || artifact.IsRefusal(err) {
+	if !errors.Is(err, artifact.ErrStale) || artifact.IsBadData(err) {
 		t.Errorf("other bytes of the same sum: %v", err)
 	}
 	evil := mirrortest.Zip(helloV, map[string]string{"go.mod": "module example.com/hello\n"})
@@ -227,7 +227,7 @@ func TestAdmitHangs(t *testing.T) {
 		defer end.Close()
 		start := time.Now()
 		err := n.Admit(t.Context(), man, artifact.Zip, artifact.Ref{Size: 100}, body, "node9")
-		if took := time.Since(start); took != gate.TransferStall || !errors.Is(err, artifact.ErrUnavailable) || artifact.IsRefusal(err) {
+		if took := time.Since(start); took != gate.TransferStall || !errors.Is(err, artifact.ErrUnavailable) || artifact.IsBadData(err) {
 			t.Errorf("%v after %v", err, took)
 		}
 	})
@@ -238,14 +238,14 @@ func TestAdmitHangs(t *testing.T) {
 func TestErrorsTravel(t *testing.T) {
 	for _, err := range []error{
 		artifact.NotExist("no such version"), artifact.BadRequest("what"), guard.ErrPrivate, &flight.WaitError{Wait: time.Second},
-		fmt.Errorf("sum: %w", artifact.ErrRefused), fmt.Errorf("sum: %w", artifact.ErrConflict), fmt.Errorf("html: %w", artifact.ErrMalformed),
+		fmt.Errorf("sum: %w", artifact.ErrVerification), fmt.Errorf("sum: %w", artifact.ErrConflict), fmt.Errorf("html: %w", artifact.ErrMalformed),
 		fmt.Errorf("down: %w", artifact.ErrUnavailable), fmt.Errorf("rot: %w", artifact.ErrDamaged), fmt.Errorf("late: %w", artifact.ErrStale),
 		fmt.Errorf("alone: %w", artifact.ErrNoQuorum), context.Canceled,
 		fmt.Errorf("both: %w: %w", artifact.ErrUnavailable, artifact.NotExist("x")),
 	} {
 		got := travel(err)
 		if StatusOf(got) != StatusOf(err) || got.Error() != err.Error() || errors.Is(got, artifact.ErrNoQuorum) != errors.Is(err, artifact.ErrNoQuorum) ||
-			artifact.IsRefusal(got) != artifact.IsRefusal(err) {
+			artifact.IsBadData(got) != artifact.IsBadData(err) {
 			t.Errorf("%v (%d) becomes %v (%d)", err, StatusOf(err), got, StatusOf(got))
 		}
 	}
@@ -261,7 +261,7 @@ func TestErrorsTravel(t *testing.T) {
 				t.Errorf("what an upstream answers one node becomes %v (%d)", err, StatusOf(err))
 			}
 		}
-		if err := travel(fmt.Errorf("%w: %w", err, artifact.ErrRefused)); artifact.IsNodeSpecific(err) {
+		if err := travel(fmt.Errorf("%w: %w", err, artifact.ErrVerification)); artifact.IsNodeSpecific(err) {
 			t.Errorf("a failed check may be one node's: %v", err)
 		}
 	}
@@ -303,7 +303,7 @@ func TestAdmitBytesOfAnotherModule(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := n.Admit(t.Context(), man, artifact.Zip, refs[0], strings.NewReader("not read"), "a liar"); !errors.Is(err, artifact.ErrRefused) {
+	if err := n.Admit(t.Context(), man, artifact.Zip, refs[0], strings.NewReader("not read"), "a liar"); !errors.Is(err, artifact.ErrVerification) {
 		t.Errorf("Admit = %v", err)
 	}
 	if err := n.store.Verify(t.Context(), refs[0]); err != nil {

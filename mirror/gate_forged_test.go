@@ -240,7 +240,7 @@ func TestForgedEmptyZip(t *testing.T) {
 	for _, want := range []struct {
 		sum string
 		err error
-	}{{sums.H1, nil}, {"h1:" + strings.Repeat("A", 43) + "=", artifact.ErrRefused}} {
+	}{{sums.H1, nil}, {"h1:" + strings.Repeat("A", 43) + "=", artifact.ErrVerification}} {
 		man := artifact.Manifest{Module: module.Version{Path: "example.com/empty", Version: "v1.0.0"}, ZipSum: want.sum, Zip: ref}
 		if err := g.CheckGenuine(t.Context(), man, artifact.Zip); !errors.Is(err, want.err) {
 			t.Errorf("with the sum %s: %v", want.sum, err)

@@ -79,7 +79,7 @@ func TestWhoseWordCounts(t *testing.T) {
 		"absent, unknown":           {artifact.NotExist("no such version"), unknown, 404, "said by the upstream", 0},
 		"absent, down":              {artifact.NotExist("no such version"), down, 404, "said by the upstream", 0},
 		"absent, hangs":             {artifact.NotExist("no such version"), hangs, 404, "said by the upstream", gate.SlowRecord},
-		"absent, a check fails":     {artifact.NotExist("no such version"), says(artifact.ErrRefused), 404, "said by the upstream", 0},
+		"absent, a check fails":     {artifact.NotExist("no such version"), says(artifact.ErrVerification), 404, "said by the upstream", 0},
 		"its search timed out":      {timedOut, unknown, 404, "fetch timed out", 0},
 		"refuses, unknown":          {artifact.ErrPolicy, unknown, 403, "said by the upstream", 0},
 		"refuses, hangs":            {artifact.ErrPolicy, hangs, 403, "said by the upstream", gate.SlowRecord},
@@ -87,8 +87,8 @@ func TestWhoseWordCounts(t *testing.T) {
 		"is late, unknown":          {context.DeadlineExceeded, unknown, 504, "said by the upstream", 0},
 		"has it, unknown":           {nil, unknown, 503, artifact.ErrUnrecorded.Error(), 2 * time.Minute},
 		"has it, down":              {nil, down, 503, "said by the database", 0},
-		"has it, a check fails":     {nil, says(artifact.ErrRefused), 403, "said by the database", 0},
-		"fails, and a check failed": {artifact.ErrUnavailable, says(artifact.ErrRefused), 403, "said by the database", 0},
+		"has it, a check fails":     {nil, says(artifact.ErrVerification), 403, "said by the database", 0},
+		"fails, and a check failed": {artifact.ErrUnavailable, says(artifact.ErrVerification), 403, "said by the database", 0},
 	} {
 		for _, k := range kinds {
 			t.Run(what+", "+k.String(), func(t *testing.T) {

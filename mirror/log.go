@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 )
 
 // Ledger records the downloads and refusals of clients. Its methods must not block.
@@ -56,10 +56,10 @@ func (m *Mirror) logRequest(w *response, r *http.Request, took time.Duration) {
 		return
 	}
 
-	path := artifact.Truncate(r.URL.Path, 512)
+	path := printable.Truncate(r.URL.Path, 512)
 	reason := ""
 	if w.err != nil {
-		reason = artifact.Truncate(w.err.Error(), 2<<10)
+		reason = printable.Truncate(w.err.Error(), 2<<10)
 	}
 	// A malformed path may also contain the name of a private module, if any are configured.
 	if w.hidePath || w.class == classBad && !m.config.Private.IsEmpty() {
@@ -68,7 +68,7 @@ func (m *Mirror) logRequest(w *response, r *http.Request, took time.Duration) {
 	}
 
 	m.config.Log.LogAttrs(r.Context(), level, "request", slog.String("id", w.id),
-		slog.String("method", artifact.Truncate(r.Method, 20)), slog.String("path", path), slog.Int("status", w.status),
+		slog.String("method", printable.Truncate(r.Method, 20)), slog.String("path", path), slog.Int("status", w.status),
 		slog.String("class", w.class.String()), slog.String("outcome", w.outcome.String()),
 		slog.Int64("bytes", w.sent), slog.Duration("took", took), slog.String("err", reason))
 }

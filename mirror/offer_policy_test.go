@@ -148,7 +148,7 @@ func TestRefusedZipIsNotStored(t *testing.T) {
 		_, forPeer := g.FetchForPeer(t.Context(), helloV, artifact.Zip)
 		forImport := fetch.NewImporter(g.fetcher).ImportOne(t.Context(), fetch.Upload{Offer: gate.Offer{Module: helloV}})
 		for i, err := range []error{forAhead, forPeer, forImport, g.fetcher.Acquire(t.Context(), helloV, artifact.Zip)} {
-			if !errors.As(err, new(*artifact.RefusedError)) {
+			if !errors.As(err, new(*artifact.PolicyError)) {
 				t.Errorf("%s: way %d: %v", rules, i, err)
 			}
 		}

@@ -11,8 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/upstream"
 )
 
@@ -91,7 +91,7 @@ func (b *healthBench) RoundTrip(r *http.Request) (*http.Response, error) {
 	for _, f := range faults {
 		switch {
 		case !strings.Contains(r.URL.String(), f.match):
-		case !artifact.Sleep(r.Context(), f.delay):
+		case !task.Sleep(r.Context(), f.delay):
 			return nil, r.Context().Err()
 		case f.err != nil:
 			return nil, f.err

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/fetch"
 	"modmirror/mirror/guard"
@@ -122,7 +123,7 @@ func checkMethod(r *http.Request, o Options) error {
 	}
 
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
-		return fmt.Errorf("%s: %w, use GET or HEAD", artifact.Truncate(r.Method, 20), errMethod)
+		return fmt.Errorf("%s: %w, use GET or HEAD", printable.Truncate(r.Method, 20), errMethod)
 	}
 	if r.ContentLength != 0 {
 		return artifact.BadRequest("this server takes no request bodies")

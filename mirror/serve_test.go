@@ -515,9 +515,9 @@ func TestFaultIsNeverNotFound(t *testing.T) {
 
 		{"policy refusal", artifact.ErrPolicy, 403},
 		{"conflict", artifact.ErrConflict, 403},
-		{"failed verification", artifact.ErrRefused, 403},
-		{"not found and failed verification", errors.Join(notFound, artifact.ErrRefused), 403},
-		{"outage and failed verification", errors.Join(artifact.ErrUnavailable, artifact.ErrRefused), 403},
+		{"failed verification", artifact.ErrVerification, 403},
+		{"not found and failed verification", errors.Join(notFound, artifact.ErrVerification), 403},
+		{"outage and failed verification", errors.Join(artifact.ErrUnavailable, artifact.ErrVerification), 403},
 
 		{"malformed response", artifact.ErrMalformed, 502},
 		{"not found and malformed response", errors.Join(notFound, artifact.ErrMalformed), 502},

@@ -538,7 +538,7 @@ func TestAuditInCluster(t *testing.T) {
 		}
 		bad := someAudit()
 		bad.Reason = ""
-		if err := c.nodes[0].Proposer.Audit(t.Context(), bad); !errors.Is(err, artifact.ErrRefused) {
+		if err := c.nodes[0].Proposer.Audit(t.Context(), bad); !errors.Is(err, artifact.ErrVerification) {
 			t.Errorf("an audit without a reason: %v", err)
 		}
 		c.same()

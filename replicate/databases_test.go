@@ -33,8 +33,8 @@ func TestForwardedTrustIsRefused(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if a, err := parseResponse(b); err != nil || !errors.Is(a.Err, artifact.ErrRefused) {
-			t.Errorf("%T of another node: %v, %v; want ErrRefused", c, a.Err, err)
+		if a, err := parseResponse(b); err != nil || !errors.Is(a.Err, artifact.ErrVerification) {
+			t.Errorf("%T of another node: %v, %v; want ErrVerification", c, a.Err, err)
 		}
 	}
 	if _, err := n.Catalog.Manifest(t.Context(), forged.Version); !errors.Is(err, fs.ErrNotExist) {
@@ -130,12 +130,12 @@ func TestDatabasesOfBefore(t *testing.T) {
 	}
 	n = openNode(t, Config{Dir: dir, Databases: []string{other.Key}})
 	err := n.SumDBs.TrustDatabase(t.Context(), replicatetest.NewDatabase(t, "third.example.org").Key)
-	if !errors.Is(err, artifact.ErrRefused) || !errors.Is(err, artifact.ErrUnavailable) {
-		t.Errorf("TrustDatabase() = %v, want ErrRefused and ErrUnavailable", err)
+	if !errors.Is(err, artifact.ErrVerification) || !errors.Is(err, artifact.ErrUnavailable) {
+		t.Errorf("TrustDatabase() = %v, want ErrVerification and ErrUnavailable", err)
 	}
 	renewed := replicatetest.NewDatabase(t, db.Name)
-	if err := n.SumDBs.TrustDatabase(t.Context(), renewed.Key); !errors.Is(err, artifact.ErrRefused) || errors.Is(err, artifact.ErrUnavailable) {
-		t.Errorf("TrustDatabase() with another key = %v, want ErrRefused for good", err)
+	if err := n.SumDBs.TrustDatabase(t.Context(), renewed.Key); !errors.Is(err, artifact.ErrVerification) || errors.Is(err, artifact.ErrUnavailable) {
+		t.Errorf("TrustDatabase() with another key = %v, want ErrVerification for good", err)
 	}
 	n.Close()
 	if err := os.WriteFile(filepath.Join(dir, databasesName), []byte(`{"format":2}`), 0o600); err != nil {

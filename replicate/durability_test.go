@@ -55,7 +55,7 @@ func TestAloneLeadsAtOnce(t *testing.T) {
 	dir := t.TempDir()
 	for range 2 {
 		n := openNode(t, Config{Dir: dir, HeartbeatTimeout: time.Hour}) // openNode does not wait for this timeout
-		if err := n.SumDBs.TrustDatabase(t.Context(), replicatetest.NewDatabase(t, "sum.example.org").Key); err != nil && !errors.Is(err, artifact.ErrRefused) {
+		if err := n.SumDBs.TrustDatabase(t.Context(), replicatetest.NewDatabase(t, "sum.example.org").Key); err != nil && !errors.Is(err, artifact.ErrVerification) {
 			t.Error(err)
 		}
 		n.Close()
@@ -538,8 +538,8 @@ func TestTooLarge(t *testing.T) {
 	for i := range 60000 {
 		l.Versions = append(l.Versions, fmt.Sprintf("v1.0.%d", i))
 	}
-	if err := n.Publisher.PublishListing(t.Context(), l); !errors.Is(err, artifact.ErrRefused) {
-		t.Errorf("PublishListing of 600 KB: %v, want ErrRefused", err)
+	if err := n.Publisher.PublishListing(t.Context(), l); !errors.Is(err, artifact.ErrVerification) {
+		t.Errorf("PublishListing of 600 KB: %v, want ErrVerification", err)
 	}
 	l.Versions = l.Versions[:30000] // larger than a batch, so it gets its own entry
 	if err := n.Publisher.PublishListing(t.Context(), l); err != nil {

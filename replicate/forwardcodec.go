@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/codec"
 	"modmirror/replicate/catalog"
 )
 
@@ -65,7 +66,7 @@ func appendRequest(b []byte, r forwardRequest) []byte {
 	b = append(b, forwardFormat)
 	b = binary.AppendUvarint(b, uint64(len(r.acks)))
 	for _, a := range r.acks {
-		b = artifact.AppendString(b, a.Node)
+		b = codec.AppendString(b, a.Node)
 		b = binary.AppendUvarint(b, a.Starts)
 		b = append(b, a.Ref.Digest[:]...)
 		b = binary.AppendUvarint(b, uint64(max(a.Ref.Size, 0)))
@@ -75,7 +76,7 @@ func appendRequest(b []byte, r forwardRequest) []byte {
 }
 
 func parseRequest(data []byte) (r forwardRequest, c catalog.Command, err error) {
-	d := artifact.Decoder{Rest: data}
+	d := codec.Decoder{Rest: data}
 	if f := d.Byte(); f != forwardFormat {
 		return r, nil, catalog.UnknownFormat("a forwarded proposal", f, forwardFormat)
 	}
@@ -126,7 +127,7 @@ type forwardResponse struct {
 // is sent as a mask with one bit per sentinel, topped by a bit that is always set. A new sentinel
 // moves that top bit, so an older node would reject every error response as malformed.
 var sentinels = []error{
-	artifact.ErrRefused, artifact.ErrConflict, artifact.ErrMalformed, artifact.ErrUnavailable, artifact.ErrNoQuorum,
+	artifact.ErrVerification, artifact.ErrConflict, artifact.ErrMalformed, artifact.ErrUnavailable, artifact.ErrNoQuorum,
 	artifact.ErrPolicy, artifact.ErrDamaged, artifact.ErrStale, fs.ErrNotExist, ErrTooFewAcks,
 	catalog.ErrRemoved, catalog.ErrClone, catalog.ErrNameTaken,
 }
@@ -142,7 +143,7 @@ func (e *remoteError) Unwrap() []error { return e.sentinels }
 
 func appendError(b []byte, err error) []byte {
 	if err == nil {
-		return artifact.AppendString(append(b, 0), "")
+		return codec.AppendString(append(b, 0), "")
 	}
 
 	mask := uint64(1) << len(sentinels)
@@ -151,11 +152,11 @@ func appendError(b []byte, err error) []byte {
 			mask |= 1 << i
 		}
 	}
-	return artifact.AppendString(binary.AppendUvarint(b, mask), err.Error())
+	return codec.AppendString(binary.AppendUvarint(b, mask), err.Error())
 }
 
 // decodeError returns the error that the peer sent, or nil. Malformed input is reported in d.Err.
-func decodeError(d *artifact.Decoder) error {
+func decodeError(d *codec.Decoder) error {
 	mask := uint64(d.Int())
 	text := d.Text()
 	if mask == 0 && text == "" {
@@ -179,8 +180,8 @@ func appendResponse(b []byte, a forwardResponse) ([]byte, error) {
 	b = append(b, forwardFormat)
 	if a.redirect {
 		b = append(b, responseRedirect)
-		b = artifact.AppendString(b, a.leader.ID)
-		return artifact.AppendString(b, a.leader.Address), nil
+		b = codec.AppendString(b, a.leader.ID)
+		return codec.AppendString(b, a.leader.Address), nil
 	}
 
 	b = append(b, responseResult, byte(toInt(a.Forked)))
@@ -188,17 +189,17 @@ func appendResponse(b []byte, a forwardResponse) ([]byte, error) {
 	b = appendError(b, a.Err)
 
 	if a.Manifest.Module.Path == "" {
-		return artifact.AppendOptional(b, nil), nil
+		return codec.AppendOptional(b, nil), nil
 	}
 	m, err := a.Manifest.AppendBinary(nil)
 	if err != nil {
 		return nil, err
 	}
-	return artifact.AppendOptional(b, m), nil
+	return codec.AppendOptional(b, m), nil
 }
 
 func parseResponse(data []byte) (a forwardResponse, err error) {
-	d := artifact.Decoder{Rest: data}
+	d := codec.Decoder{Rest: data}
 	if f := d.Byte(); f != forwardFormat {
 		return a, catalog.UnknownFormat("an answer", f, forwardFormat)
 	}

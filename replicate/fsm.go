@@ -120,7 +120,7 @@ func (f *fsm) handleResults(response any) (peersChanged bool) {
 		case errors.Is(r.Err, artifact.ErrConflict):
 			f.log.Error("conflict: the committed version stays, the evidence is kept",
 				"module", r.Manifest.Module.Path, "version", r.Manifest.Module.Version, "err", r.Err)
-		case errors.Is(r.Err, artifact.ErrRefused):
+		case errors.Is(r.Err, artifact.ErrVerification):
 			f.log.Error("a committed command failed its checks and has no effect", "err", r.Err)
 		}
 	}

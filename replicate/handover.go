@@ -207,7 +207,7 @@ func (h *Handover) probeUntilAccepted(ctx context.Context, s raft.Server, probe 
 			return raft.ErrNotLeader
 		}
 
-		if !artifact.Sleep(ctx, backoff(min(try, 1))) {
+		if !task.Sleep(ctx, backoff(min(try, 1))) {
 			return ctx.Err()
 		}
 	}
@@ -264,7 +264,7 @@ func (h *Handover) requestElection(ctx context.Context) error {
 // timeouts.
 func (h *Handover) transferIsStuck(ctx context.Context) bool {
 	for range 3 {
-		if !artifact.Sleep(ctx, h.core.timing.heartbeatTimeout()) {
+		if !task.Sleep(ctx, h.core.timing.heartbeatTimeout()) {
 			return false
 		}
 		if !errors.Is(h.core.barrier(ctx), raft.ErrLeadershipTransferInProgress) {

@@ -78,7 +78,7 @@ func TestLostInlineBytesHeal(t *testing.T) {
 		}
 		other := p
 		other.Mod = []byte("module example.com/b\n")
-		if _, err := n.Publisher.Publish(t.Context(), other); err != nil && !errors.Is(err, artifact.ErrRefused) {
+		if _, err := n.Publisher.Publish(t.Context(), other); err != nil && !errors.Is(err, artifact.ErrVerification) {
 			t.Errorf("%s: Publish(other bytes) = %v", name, err)
 		}
 		if _, err := n.Publisher.Publish(t.Context(), p); err != nil {

@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 )
 
 // Leader returns the id of the known leader, or "". It also returns the number of leader changes
@@ -97,7 +98,7 @@ func (n *Node) lead(ctx context.Context) {
 
 		n.beginTermErr.Store(&err)
 		n.log.Warn("the new leader cannot begin its term yet", "err", err)
-		if !artifact.Sleep(ctx, time.Second) {
+		if !task.Sleep(ctx, time.Second) {
 			return
 		}
 	}

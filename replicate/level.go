@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 	"modmirror/replicate/catalog"
 )
 
@@ -70,7 +71,7 @@ func AwaitLevel(ctx context.Context, need int, level func(context.Context) (Leve
 		if err != nil || !worthWaiting {
 			return l, err
 		}
-		if !artifact.Sleep(ctx, 50*time.Millisecond) {
+		if !task.Sleep(ctx, 50*time.Millisecond) {
 			return l, nil
 		}
 	}
@@ -98,7 +99,7 @@ func (f *Levels) raise(ctx context.Context, p *Proposer) error {
 	}
 
 	err = p.proposeAsLeader(ctx, catalog.LevelCommand{Level: target, By: f.self})
-	if errors.Is(err, artifact.ErrRefused) {
+	if errors.Is(err, artifact.ErrVerification) {
 		// A node that does not support the level has registered since the check above. The next
 		// call will take that node into account.
 		return nil

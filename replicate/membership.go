@@ -303,7 +303,7 @@ func (m *Membership) awaitComplete(ctx context.Context, what string, ids []strin
 		if try >= maxRetries || !incompleteErr.Known {
 			return incompleteErr
 		}
-		if !artifact.Sleep(ctx, m.interval) {
+		if !task.Sleep(ctx, m.interval) {
 			return ctx.Err()
 		}
 	}

@@ -249,11 +249,11 @@ func TestForkAtNode(t *testing.T) {
 	if err := n.SumDBs.CommitTreeHead(ctx, db.Name, db.Head(1), -1, nil); !errors.Is(err, artifact.ErrStale) {
 		t.Errorf("CommitTreeHead(negative base) = %v, want ErrStale", err)
 	}
-	if err := n.SumDBs.CommitTreeHead(ctx, db.Name, []byte("x"), 2, nil); !errors.Is(err, artifact.ErrRefused) {
-		t.Errorf("CommitTreeHead(no note) = %v, want ErrRefused", err)
+	if err := n.SumDBs.CommitTreeHead(ctx, db.Name, []byte("x"), 2, nil); !errors.Is(err, artifact.ErrVerification) {
+		t.Errorf("CommitTreeHead(no note) = %v, want ErrVerification", err)
 	}
-	if err := n.SumDBs.CommitTreeHead(ctx, db.Name, fork.Head(2), 2, nil); !errors.Is(err, artifact.ErrRefused) {
-		t.Errorf("CommitTreeHead(other history) = %v, want ErrRefused", err)
+	if err := n.SumDBs.CommitTreeHead(ctx, db.Name, fork.Head(2), 2, nil); !errors.Is(err, artifact.ErrVerification) {
+		t.Errorf("CommitTreeHead(other history) = %v, want ErrVerification", err)
 	}
 	f, err := n.Catalog.Fork(ctx, db.Name)
 	if err != nil || f.Check(verifierOf(t, db)) != nil {

@@ -88,7 +88,7 @@ func TestOwnLogNeedsAllNodes(t *testing.T) {
 	n := openNode(t, Config{Dir: t.TempDir(), level: 4})
 	defer n.Close()
 	p := replicatetest.Private(t, "corp.example.com/p", "v1.0.0", "module corp.example.com/p\n")
-	if _, err := n.Publisher.Publish(t.Context(), p); !errors.Is(err, artifact.ErrUnavailable) || errors.Is(err, artifact.ErrRefused) {
+	if _, err := n.Publisher.Publish(t.Context(), p); !errors.Is(err, artifact.ErrUnavailable) || errors.Is(err, artifact.ErrVerification) {
 		t.Errorf("Publish = %v", err)
 	}
 }

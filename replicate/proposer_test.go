@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/codec"
 	"modmirror/replicate/catalog"
 	"modmirror/replicate/replicatetest"
 )
@@ -47,8 +48,8 @@ func someAnswers(tb testing.TB) []forwardResponse {
 	return []forwardResponse{
 		{Result: catalog.Result{Index: 7}},
 		{Result: catalog.Result{Index: 300, Manifest: man}},
-		{Result: catalog.Result{Index: 8, Manifest: man, Err: &remoteError{"conflict", []error{artifact.ErrRefused, artifact.ErrConflict}}}},
-		{Result: catalog.Result{Index: 9, Forked: true, Err: &remoteError{"fork", []error{artifact.ErrRefused}}}},
+		{Result: catalog.Result{Index: 8, Manifest: man, Err: &remoteError{"conflict", []error{artifact.ErrVerification, artifact.ErrConflict}}}},
+		{Result: catalog.Result{Index: 9, Forked: true, Err: &remoteError{"fork", []error{artifact.ErrVerification}}}},
 		{Result: catalog.Result{Err: &remoteError{"", nil}}},
 		{redirect: true},
 		{redirect: true, leader: Member{ID: "N1", Address: "host:1", Voter: true}},
@@ -79,7 +80,7 @@ func TestForwardedErrors(t *testing.T) {
 	t.Parallel()
 	for i, s := range sentinels {
 		want := fmt.Errorf("what it is: %w", s)
-		d := artifact.Decoder{Rest: appendError(nil, want)}
+		d := codec.Decoder{Rest: appendError(nil, want)}
 		got := decodeError(&d)
 		if err := d.End(); err != nil || got == nil || got.Error() != want.Error() {
 			t.Fatalf("%v becomes %v (%v)", want, got, err)
@@ -90,7 +91,7 @@ func TestForwardedErrors(t *testing.T) {
 			}
 		}
 	}
-	d := artifact.Decoder{Rest: appendError(nil, errors.New("plain"))}
+	d := codec.Decoder{Rest: appendError(nil, errors.New("plain"))}
 	if got := decodeError(&d); got == nil || got.Error() != "plain" || errors.Is(got, artifact.ErrUnavailable) || errors.Is(got, fs.ErrNotExist) {
 		t.Errorf("a plain error becomes %v", got)
 	}
@@ -192,7 +193,7 @@ func TestWriteAtFollower(t *testing.T) {
 		}
 		p.Acks = c.acks(p)
 		p.Manifest.Record.Proof[0][0] ^= 1
-		if _, err := n.Publisher.Publish(t.Context(), p); !errors.Is(err, artifact.ErrRefused) {
+		if _, err := n.Publisher.Publish(t.Context(), p); !errors.Is(err, artifact.ErrVerification) {
 			t.Errorf("a bad proof at a follower: %v", err)
 		}
 		l := artifact.Listing{Path: "example.com/a", Versions: []string{"v1.0.0"}, Listed: time.Unix(1_700_000_000, 0).UTC()}
@@ -209,7 +210,7 @@ func TestWriteAtFollower(t *testing.T) {
 		fork.Add("x v1.0.0 y\n")
 		c.db.Add("z v1.0.0 y\n")
 		advance(t, n, c.db)
-		if err := n.SumDBs.CommitTreeHead(t.Context(), c.db.Name, fork.Head(fork.Size()), 0, nil); !errors.Is(err, artifact.ErrRefused) {
+		if err := n.SumDBs.CommitTreeHead(t.Context(), c.db.Name, fork.Head(fork.Size()), 0, nil); !errors.Is(err, artifact.ErrVerification) {
 			t.Errorf("a forked head at a follower: %v", err)
 		}
 		if _, err := n.Catalog.Fork(t.Context(), c.db.Name); err != nil {

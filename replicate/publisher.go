@@ -29,7 +29,7 @@ type Publisher struct {
 //
 //   - [artifact.ErrConflict] if different content is committed. The committed manifest is
 //     returned, and the rejected manifest is kept as evidence.
-//   - [artifact.ErrRefused] if the proof in p is invalid.
+//   - [artifact.ErrVerification] if the proof in p is invalid.
 //   - [artifact.ErrUnavailable] if Raft cannot commit p now, or a fork has frozen p's checksum
 //     database. [artifact.ErrNoQuorum] and [ErrTooFewAcks] are special cases.
 func (m Publisher) Publish(ctx context.Context, p artifact.Publication) (artifact.Manifest, error) {

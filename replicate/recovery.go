@@ -12,6 +12,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/printable"
 	"modmirror/replicate/catalog"
 )
 
@@ -181,7 +182,7 @@ func (r Remains) auditReason(why, cluster string) string {
 		why, r.Cluster, cluster, r.Node.Name, r.Node.ID, r.Index+1, r.Term, strings.Join(names, ", "))
 
 	const suffixReserve = 8 // bytes kept free for the closing bracket
-	return artifact.Truncate(text, catalog.MaxAuditReason-suffixReserve) + "]"
+	return printable.Truncate(text, catalog.MaxAuditReason-suffixReserve) + "]"
 }
 
 // applyRemaining applies the Raft log entries after index to the catalog.

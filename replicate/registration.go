@@ -49,7 +49,7 @@ func (r *Registration) run(ctx context.Context) {
 		if err == nil || ctx.Err() != nil {
 			return
 		}
-		if errors.Is(err, artifact.ErrRefused) {
+		if errors.Is(err, artifact.ErrVerification) {
 			r.core.refusal.refuse(err)
 			return
 		}

@@ -191,7 +191,7 @@ func TestRefoundRefused(t *testing.T) {
 	if err := NoteRestore(dir, nil); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Refound(dir, path); !errors.Is(err, artifact.ErrRefused) {
+	if _, err := Refound(dir, path); !errors.Is(err, artifact.ErrVerification) {
 		t.Errorf("Refound() of an empty catalog = %v", err)
 	}
 	if _, err := os.Stat(filepath.Join(dir, "node.json")); !errors.Is(err, fs.ErrNotExist) {

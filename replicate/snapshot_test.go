@@ -117,8 +117,8 @@ func TestDamagedSnapshot(t *testing.T) {
 	before := dump(t, m.catalog)
 	refuse := func(what string, sent []byte) {
 		t.Helper()
-		if _, err := receive(m, bytes.NewReader(sent)); !errors.Is(err, artifact.ErrRefused) && len(sent) > 0 {
-			t.Errorf("%s: %v, want ErrRefused", what, err)
+		if _, err := receive(m, bytes.NewReader(sent)); !errors.Is(err, artifact.ErrVerification) && len(sent) > 0 {
+			t.Errorf("%s: %v, want ErrVerification", what, err)
 		}
 		if _, _, err := m.store.Open(receivedID); err == nil {
 			t.Errorf("%s: there is a snapshot to restore", what)
@@ -141,7 +141,7 @@ func TestDamagedSnapshot(t *testing.T) {
 	refuse("not sealed", sent[1:len(sent)-sealLen+1])
 	next := append([]byte{2}, sent[1:len(sent)-sha256.Size]...)
 	sum := sha256.Sum256(next)
-	if _, err := receive(m, bytes.NewReader(append(next, sum[:]...))); !errors.Is(err, artifact.ErrRefused) || !strings.Contains(err.Error(), "format 2") {
+	if _, err := receive(m, bytes.NewReader(append(next, sum[:]...))); !errors.Is(err, artifact.ErrVerification) || !strings.Contains(err.Error(), "format 2") {
 		t.Errorf("of a later version: %v", err)
 	}
 	if got := dump(t, m.catalog); got != before {

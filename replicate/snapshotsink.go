@@ -81,7 +81,8 @@ func (k *snapshotSink) Close() error {
 	}
 
 	if err := k.unsealer.Check(); err != nil {
-		return errors.Join(fmt.Errorf("installed snapshot is refused: %w: %w", err, artifact.ErrRefused), k.Cancel())
+		return errors.Join(fmt.Errorf("installed snapshot is refused: %w: %w",
+			err, artifact.ErrVerification), k.Cancel())
 	}
 	if err := k.sync(); err != nil {
 		return errors.Join(err, k.Cancel())

@@ -23,8 +23,9 @@ type SumDBs struct {
 // [Config.Databases].
 //
 // If the cluster already has a different key for that database name, the error matches
-// [artifact.ErrRefused]. If an error also matches [artifact.ErrUnavailable], a retry may succeed:
-// either the leader is not configured for the database, or the cluster has rejected this node.
+// [artifact.ErrVerification]. If an error also matches [artifact.ErrUnavailable], a retry may
+// succeed: either the leader is not configured for the database, or the cluster has rejected this
+// node.
 func (d SumDBs) TrustDatabase(ctx context.Context, key string) error {
 	name, err := catalog.DatabaseOf(key)
 	if err != nil {
@@ -42,7 +43,7 @@ func (d SumDBs) TrustDatabase(ctx context.Context, key string) error {
 	if committedKey != "" {
 		return fmt.Errorf("this cluster knows the checksum database %s by the key %s, which cannot change: "+
 			"start with that key and have the database sign with both keys, or give the database a new name: %w",
-			name, committedKey, artifact.ErrRefused)
+			name, committedKey, artifact.ErrVerification)
 	}
 
 	return d.proposer.commit(ctx, catalog.TrustCommand{Key: key})
@@ -56,7 +57,7 @@ func (d SumDBs) TrustDatabase(ctx context.Context, key string) error {
 // The error matches:
 //
 //   - [artifact.ErrStale] if base is no longer the newest size.
-//   - [artifact.ErrRefused] if the signature or proof is invalid, or a different root of the same
+//   - [artifact.ErrVerification] if the signature or proof is invalid, or a different root of the same
 //     size is committed. The latter is a fork: both notes are kept as evidence, and db is frozen.
 //   - [artifact.ErrUnavailable] while db is frozen or nothing can be committed.
 func (d SumDBs) CommitTreeHead(ctx context.Context, db string, msg []byte, base int64, proof tlog.TreeProof) error {
@@ -92,7 +93,7 @@ func (d SumDBs) knowsHead(ctx context.Context, db string, msg []byte) (known boo
 
 // CommitFork commits the proof that a checksum database signed two histories. The database is then
 // frozen until AckFork is called: existing records and heads are kept, but no new ones are
-// committed. The error matches [artifact.ErrRefused] if f does not prove a fork.
+// committed. The error matches [artifact.ErrVerification] if f does not prove a fork.
 func (d SumDBs) CommitFork(ctx context.Context, f artifact.Fork) error {
 	return d.proposer.commit(ctx, catalog.ForkCommand{Fork: f})
 }

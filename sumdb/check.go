@@ -92,12 +92,12 @@ func (s *TileStore) checkFile(name string) error {
 }
 
 // CheckOffline checks that store has valid copies of all tiles that a new client needs to verify r
-// under head. An error that matches [artifact.ErrRefused] or [artifact.ErrDamaged] means that
+// under head. An error that matches [artifact.ErrVerification] or [artifact.ErrDamaged] means that
 // stored data is wrong.
 func CheckOffline(store *TileStore, head tlog.Tree, r artifact.Record) error {
 	if r.ID < 0 || r.ID >= head.N {
 		return fmt.Errorf("record id %d of %s is not in the tree of %d records: %w",
-			r.ID, r.Database, head.N, artifact.ErrRefused)
+			r.ID, r.Database, head.N, artifact.ErrVerification)
 	}
 
 	v := &storeReader{store: store}
@@ -106,9 +106,9 @@ func CheckOffline(store *TileStore, head tlog.Tree, r artifact.Record) error {
 	switch {
 	case v.err != nil:
 		return fmt.Errorf("record %d of %s: %w", r.ID, r.Database, v.err)
-	case err != nil && !errors.Is(err, artifact.ErrRefused):
+	case err != nil && !errors.Is(err, artifact.ErrVerification):
 		return fmt.Errorf("record %d of %s: tiles do not lead to the signed root of %d records: %v: %w",
-			r.ID, r.Database, head.N, err, artifact.ErrRefused)
+			r.ID, r.Database, head.N, err, artifact.ErrVerification)
 	case err != nil:
 		return err
 	}
@@ -170,7 +170,7 @@ func (c *Checker) Record(m module.Version, lookup []byte) (artifact.Record, erro
 	}
 
 	read := func(indexes []int64) ([]tlog.Hash, error) { return c.hasher.read(c.tree, tileFunc(c.tile), indexes) }
-	err = checkRecords(c.tree, tlog.HashReaderFunc(read), []artifact.Record{r}, artifact.ErrRefused)
+	err = checkRecords(c.tree, tlog.HashReaderFunc(read), []artifact.Record{r}, artifact.ErrVerification)
 	if errors.Is(err, errInconsistent) {
 		err = fmt.Errorf("%w: %v", errBadTiles, err)
 	}

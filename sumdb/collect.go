@@ -22,11 +22,11 @@ type Collector struct {
 	From []Source
 }
 
-// Records collects the tiles that verify records. An error matches [artifact.ErrRefused] if the
-// tree does not contain a record. If a tile is missing or wrong, the error names the tile and the
-// source.
+// Records collects the tiles that verify records. An error matches [artifact.ErrVerification] if
+// the tree does not contain a record. If a tile is missing or wrong, the error names the tile and
+// the source.
 func (c *Collector) Records(ctx context.Context, records []artifact.Record) error {
-	return checkRecords(c.Head, c.reader(ctx), records, artifact.ErrRefused)
+	return checkRecords(c.Head, c.reader(ctx), records, artifact.ErrVerification)
 }
 
 func (c *Collector) reader(ctx context.Context) tlog.HashReaderFunc {
@@ -34,12 +34,12 @@ func (c *Collector) reader(ctx context.Context) tlog.HashReaderFunc {
 }
 
 // Edge collects the tiles that prove an older tree to be a prefix of Head. The error matches
-// [artifact.ErrRefused] if older is not a prefix.
+// [artifact.ErrVerification] if older is not a prefix.
 func (c *Collector) Edge(ctx context.Context, older tlog.Tree) error {
 	root, err := tlog.TreeHash(older.N, c.reader(ctx))
 	if err == nil && root != older.Hash {
 		err = fmt.Errorf("the tree of %d records has the root %v in that of %d records, and its signed head says %v: %w",
-			older.N, root, c.Head.N, older.Hash, artifact.ErrRefused)
+			older.N, root, c.Head.N, older.Hash, artifact.ErrVerification)
 	}
 	return err
 }

@@ -91,16 +91,16 @@ func TestCollector(t *testing.T) {
 	c := &Collector{Head: now.Tree, Store: openTiles(t, t.TempDir()), From: []Source{l.src}}
 	other := second
 	other.Text = bytes.Replace(second.Text, []byte("second"), []byte("sacond"), 1)
-	if err := c.Records(t.Context(), []artifact.Record{other}); !errors.Is(err, artifact.ErrRefused) {
+	if err := c.Records(t.Context(), []artifact.Record{other}); !errors.Is(err, artifact.ErrVerification) {
 		t.Errorf("another record: %v", err)
 	}
 	other.ID = now.N
-	if err := c.Records(t.Context(), []artifact.Record{other}); !errors.Is(err, artifact.ErrRefused) {
+	if err := c.Records(t.Context(), []artifact.Record{other}); !errors.Is(err, artifact.ErrVerification) {
 		t.Errorf("a record beyond the tree: %v", err)
 	}
 	wrong := anchor.Tree
 	wrong.Hash[3] ^= 1
-	if err := c.Edge(t.Context(), wrong); !errors.Is(err, artifact.ErrRefused) {
+	if err := c.Edge(t.Context(), wrong); !errors.Is(err, artifact.ErrVerification) {
 		t.Errorf("the head of another history: %v", err)
 	}
 }
@@ -159,7 +159,7 @@ func TestParseTileFile(t *testing.T) {
 		t.Fatalf("ParseTileFile() = %v, %x, %v", tile, b, err)
 	}
 	for _, bad := range []string{"", "tile", "tile/8/0/x001/234.p/5", "tile/8/data/001", "tile/7/0/001", "../" + name, "/" + name, "tile/8/0/../0/001", "tile/8/99/001", "x/" + name} {
-		if _, _, err := ParseTileFile(bad, good); !errors.Is(err, artifact.ErrRefused) {
+		if _, _, err := ParseTileFile(bad, good); !errors.Is(err, artifact.ErrVerification) {
 			t.Errorf("ParseTileFile(%q) = %v", bad, err)
 		}
 	}

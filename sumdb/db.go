@@ -36,9 +36,9 @@ type Catalog interface {
 	//   - If n < N, it must pass tlog.CheckTree(proof, N, newestRoot, n, root). The head becomes
 	//     an anchor: an older head that lookups can be served against.
 	//
-	// An error matches [artifact.ErrStale] if base is outdated, [artifact.ErrRefused] if the head
-	// or the proof is bad, and [artifact.ErrUnavailable] after a fork or without a quorum. Only in
-	// the last case does it also match [artifact.ErrNoQuorum].
+	// An error matches [artifact.ErrStale] if base is outdated, [artifact.ErrVerification] if the
+	// head or the proof is bad, and [artifact.ErrUnavailable] after a fork or without a quorum.
+	// Only in the last case does it also match [artifact.ErrNoQuorum].
 	CommitTreeHead(ctx context.Context, db string, note []byte, base int64, proof tlog.TreeProof) error
 
 	// CommitFork commits the evidence of a fork. This freezes the database, so that no new records
@@ -254,7 +254,7 @@ func (db *DB) Close() error {
 // An error matches
 //   - [fs.ErrNotExist] if the database has no record of m,
 //   - [artifact.ErrPolicy] if m is private or not a valid module version,
-//   - [artifact.ErrRefused] if a check failed,
+//   - [artifact.ErrVerification] if a check failed,
 //   - [artifact.ErrMalformed] if a source's answer does not parse,
 //   - [artifact.ErrUnavailable] if no source answers or a fork froze the database,
 //   - [context.DeadlineExceeded] after [Config.LookupBudget].

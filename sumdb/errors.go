@@ -30,7 +30,7 @@ func statusOf(err error) int {
 	switch {
 	case errors.As(err, &se):
 		return se.status
-	case errors.Is(err, artifact.ErrPolicy), errors.Is(err, artifact.ErrRefused):
+	case errors.Is(err, artifact.ErrPolicy), errors.Is(err, artifact.ErrVerification):
 		return http.StatusForbidden
 	case errors.Is(err, artifact.ErrMalformed):
 		return http.StatusBadGateway
@@ -109,7 +109,7 @@ func logError(log *slog.Logger, status int, id string, err error) {
 
 // isInvalid reports whether err means that a response was malformed or failed verification.
 func isInvalid(err error) bool {
-	return errors.Is(err, artifact.ErrRefused) || errors.Is(err, artifact.ErrMalformed)
+	return errors.Is(err, artifact.ErrVerification) || errors.Is(err, artifact.ErrMalformed)
 }
 
 // notFoundAsUnavailable converts [fs.ErrNotExist] to [artifact.ErrUnavailable]. Clients take a 404
@@ -125,7 +125,7 @@ func notFoundAsUnavailable(err error) error {
 // isClassified reports whether err already matches one of the errors that callers test for.
 func isClassified(err error) bool {
 	return slices.ContainsFunc([]error{
-		fs.ErrNotExist, artifact.ErrMalformed, artifact.ErrRefused, artifact.ErrPolicy, artifact.ErrUnavailable,
+		fs.ErrNotExist, artifact.ErrMalformed, artifact.ErrVerification, artifact.ErrPolicy, artifact.ErrUnavailable,
 		context.DeadlineExceeded, context.Canceled,
 	}, func(e error) bool { return errors.Is(err, e) })
 }
@@ -142,7 +142,9 @@ func worseError(a, b error) error {
 
 // severity ranks an error for comparison in [worseError]. A higher number is more serious.
 func severity(err error) int {
-	worstFirst := []error{artifact.ErrRefused, artifact.ErrMalformed, context.DeadlineExceeded, artifact.ErrUnavailable}
+	worstFirst := []error{
+		artifact.ErrVerification, artifact.ErrMalformed, context.DeadlineExceeded, artifact.ErrUnavailable,
+	}
 	for i, e := range worstFirst {
 		if errors.Is(err, e) {
 			return 10 - i

@@ -40,7 +40,7 @@ func TestReasons(t *testing.T) {
 		"unavailable": {fmt.Errorf("%w: %w", cause, artifact.ErrUnavailable), 503, public + "; try again later", true},
 		"time-out":    {fmt.Errorf("%w: %w", cause, context.DeadlineExceeded), 504, "; try again later", true},
 		"malformed":   {fmt.Errorf("%w: %w", cause, artifact.ErrMalformed), 502, public + "; try again, or contact the operator of this mirror", true},
-		"refused":     {fmt.Errorf("%w: %w", cause, artifact.ErrRefused), 403, "; not served by this mirror; contact its operator", true},
+		"refused":     {fmt.Errorf("%w: %w", cause, artifact.ErrVerification), 403, "; not served by this mirror; contact its operator", true},
 		"absent":      {fmt.Errorf("no such module: %w", fs.ErrNotExist), 404, "", false},
 	} {
 		t.Run(name, func(t *testing.T) {

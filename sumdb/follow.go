@@ -13,6 +13,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 )
 
 // Records are replicated through the catalog, but tiles are not. To serve any committed record
@@ -98,7 +99,7 @@ func (db *DB) runFollower(ctx context.Context) {
 			backoff = time.Second
 		}
 
-		artifact.Sleep(ctx, pause)
+		task.Sleep(ctx, pause)
 		select {
 		case <-ctx.Done():
 		case <-wake:

@@ -99,7 +99,7 @@ func FuzzOpenHead(f *testing.F) {
 	f.Fuzz(func(t *testing.T, msg []byte) {
 		h, err := l.openHead(msg)
 		if err != nil {
-			if !errors.Is(err, artifact.ErrRefused) {
+			if !errors.Is(err, artifact.ErrVerification) {
 				t.Errorf("%v", err)
 			}
 			return

@@ -277,8 +277,8 @@ func TestForkByLookup(t *testing.T) {
 		lies sumdbtest.Lies
 		want error
 	}{
-		"record of the fork":     {hello, sumdbtest.Lies{}, artifact.ErrRefused},
-		"lines of another":       {unlike, sumdbtest.Lies{}, artifact.ErrRefused},
+		"record of the fork":     {hello, sumdbtest.Lies{}, artifact.ErrVerification},
+		"lines of another":       {unlike, sumdbtest.Lies{}, artifact.ErrVerification},
 		"id outside of the tree": {hello, sumdbtest.Lies{IDs: map[module.Version]string{hello: "1000000"}}, artifact.ErrMalformed},
 		"record of both":         {mv("example.com/before@v1.0.0"), sumdbtest.Lies{}, nil},
 	} {
@@ -561,7 +561,7 @@ func TestKeyChanged(t *testing.T) {
 	other := sumdbtest.New(l.src.Name())
 	db := open(t, Config{Key: other.Key(), Catalog: l.cat, Tiles: l.tiles, Direct: other})
 	add(other, hello)
-	if _, err := db.Record(t.Context(), hello); !errors.Is(err, artifact.ErrRefused) || !strings.Contains(err.Error(), "not signed by") {
+	if _, err := db.Record(t.Context(), hello); !errors.Is(err, artifact.ErrVerification) || !strings.Contains(err.Error(), "not signed by") {
 		t.Errorf("Record: %v", err)
 	}
 }

@@ -62,7 +62,7 @@ func (hist *history) openHead(msg []byte) (head, error) {
 	}
 	n, err := note.Open(msg, note.VerifierList(hist.verifier))
 	if err != nil {
-		return head{}, fmt.Errorf("tree head: %v: %w", err, artifact.ErrRefused)
+		return head{}, fmt.Errorf("tree head: %v: %w", err, artifact.ErrVerification)
 	}
 	if bytes.Count([]byte(n.Text), []byte("\n")) > 3 {
 		hist.metrics.extraLines.Inc()
@@ -73,7 +73,7 @@ func (hist *history) openHead(msg []byte) (head, error) {
 	for _, sig := range n.Sigs {
 		raw, err := base64.StdEncoding.DecodeString(sig.Base64)
 		if err != nil {
-			return head{}, fmt.Errorf("tree head: %v: %w", err, artifact.ErrRefused)
+			return head{}, fmt.Errorf("tree head: %v: %w", err, artifact.ErrVerification)
 		}
 		h.note = fmt.Appendf(h.note, "— %s %s\n", sig.Name, base64.StdEncoding.EncodeToString(raw))
 	}
@@ -157,7 +157,7 @@ func (hist *history) proveConsistent(ctx context.Context, trusted, h head, v *vi
 	}
 	if err := tlog.CheckTree(proof, larger.N, larger.Hash, smaller.N, derived); err != nil {
 		return nil, fmt.Errorf("consistency of %d and %d records of %s: %v: %w",
-			smaller.N, larger.N, hist.name, err, artifact.ErrRefused)
+			smaller.N, larger.N, hist.name, err, artifact.ErrVerification)
 	}
 
 	if derived != smaller.Hash {
@@ -178,7 +178,7 @@ var errFrozen = fmt.Errorf("frozen by a fork: %w", artifact.ErrUnavailable)
 
 // errAcknowledgedFork means that a tree head belongs to the other branch of a fork that an operator
 // has already acknowledged.
-var errAcknowledgedFork = fmt.Errorf("which an operator has acknowledged: %w", artifact.ErrRefused)
+var errAcknowledgedFork = fmt.Errorf("which an operator has acknowledged: %w", artifact.ErrVerification)
 
 // checkFrozen is like [history.Frozen], but first tries again to commit any fork evidence whose
 // commit failed earlier.

@@ -141,7 +141,7 @@ func TestTreeSizeIsBounded(t *testing.T) {
 			t.Fatal(err)
 		}
 		h, err := db.openHead(msg)
-		if good && (err != nil || h.N != n || !bytes.Equal(h.note, msg)) || !good && !errors.Is(err, artifact.ErrRefused) {
+		if good && (err != nil || h.N != n || !bytes.Equal(h.note, msg)) || !good && !errors.Is(err, artifact.ErrVerification) {
 			t.Errorf("tree of %d records: %v", n, err)
 		}
 	}

@@ -126,7 +126,7 @@ func outcome(err error) string {
 		word string
 	}{
 		{artifact.ErrPolicy, "policy"},
-		{artifact.ErrRefused, "refused"},
+		{artifact.ErrVerification, "refused"},
 		{artifact.ErrMalformed, "malformed"},
 		{context.DeadlineExceeded, "timeout"},
 		{context.Canceled, "canceled"},

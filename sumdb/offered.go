@@ -210,7 +210,7 @@ func (db *DB) OfferRecord(ctx context.Context, m module.Version, lookup []byte) 
 func offeredRecord(database string, m module.Version, lookup []byte) (artifact.Record, error) {
 	a, err := parseLookup(lookup)
 	if err != nil {
-		return artifact.Record{}, fmt.Errorf("%v: %w", err, artifact.ErrRefused)
+		return artifact.Record{}, fmt.Errorf("%v: %w", err, artifact.ErrVerification)
 	}
 	r := artifact.Record{Database: database, ID: a.id, Text: a.text}
 	_, _, err = r.Sums(m)

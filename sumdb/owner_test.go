@@ -109,7 +109,7 @@ func TestOwnerIsNotBelieved(t *testing.T) {
 		{"another key's word", saying(lookup, nil), http.StatusForbidden},
 		{"it cannot say", saying(nil, artifact.ErrUnavailable), http.StatusNotFound},
 		{"it fails", saying(nil, errors.New("what is this")), http.StatusNotFound},
-		{"a check of its own failed", saying(nil, artifact.ErrRefused), http.StatusForbidden},
+		{"a check of its own failed", saying(nil, artifact.ErrVerification), http.StatusForbidden},
 		{"it panics", func(context.Context) ([]byte, error) { panic("no") }, http.StatusNotFound},
 	} {
 		l, o := newOwned(t)

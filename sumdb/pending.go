@@ -182,7 +182,7 @@ func (adv *advancer) runPending(ctx context.Context) {
 				break
 			}
 			adv.Log.Debug("tree head waits to be committed", "err", err)
-			artifact.Sleep(ctx, jitter(wait))
+			task.Sleep(ctx, jitter(wait))
 		}
 	}
 }

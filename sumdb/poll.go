@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 )
 
 // Each node periodically asks all sources (proxies and the database) for their newest tree heads.
@@ -31,7 +32,7 @@ func (adv *advancer) poll(ctx context.Context) {
 		} else {
 			backoff = time.Second
 		}
-		artifact.Sleep(ctx, wait)
+		task.Sleep(ctx, wait)
 	}
 }
 

@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/mod/sumdb/note"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 )
 
 // Print writes the proof as text. The caller must already have verified it with [Proof.Check] and
@@ -71,7 +71,8 @@ func (v Verdict) Print(w io.Writer) (err error) {
 	if v.pinned != nil {
 		return printProven(w, v.pinned)
 	}
-	_, err = fmt.Fprintf(w, "SIGNED with the key that the mirror names: %s\nTo check it with your own copy of the key, add --sumdb \"$(go env GOSUMDB)\".\n", artifact.PlainText(v.head.Key))
+	_, err = fmt.Fprintf(w, "SIGNED with the key that the mirror names: %s\nTo check it with your own copy of the key, add --sumdb \"$(go env GOSUMDB)\".\n",
+		printable.Text(v.head.Key))
 	return err
 }
 
@@ -92,9 +93,9 @@ func (p Proof) printRecord(w io.Writer) {
 // printLines writes a title followed by indented text. It sanitizes both, because they may come
 // from a dishonest mirror.
 func printLines(w io.Writer, title, text string) {
-	fmt.Fprintln(w, artifact.PlainText(title))
+	fmt.Fprintln(w, printable.Text(title))
 	for line := range strings.Lines(text) {
-		fmt.Fprintf(w, "  %s\n", artifact.PlainText(strings.TrimSuffix(line, "\n")))
+		fmt.Fprintf(w, "  %s\n", printable.Text(strings.TrimSuffix(line, "\n")))
 	}
 }
 

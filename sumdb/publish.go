@@ -40,7 +40,7 @@ func (db *DB) TilesToSend(r artifact.Record) (sent []byte) {
 // fetches any tiles that are still missing.
 //
 // An error matches [artifact.ErrUnavailable] if this node's catalog is behind or a tile is
-// unavailable, and [artifact.ErrRefused] if r is not in the tree.
+// unavailable, and [artifact.ErrVerification] if r is not in the tree.
 func (db *DB) Hold(ctx context.Context, r artifact.Record, sent []byte) error {
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()

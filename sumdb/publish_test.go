@@ -25,7 +25,7 @@ func TestHold(t *testing.T) {
 	}
 	wrong := r
 	wrong.Text = append([]byte("x"), r.Text...)
-	if err := second.Hold(t.Context(), wrong, nil); !errors.Is(err, artifact.ErrRefused) {
+	if err := second.Hold(t.Context(), wrong, nil); !errors.Is(err, artifact.ErrVerification) {
 		t.Errorf("Hold of a record with another text: %v, want a refusal", err)
 	}
 	beyond := r

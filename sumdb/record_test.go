@@ -47,7 +47,7 @@ func TestCVE_2026_42501_RecordWithoutTheLine(t *testing.T) {
 			l.src.AddText(hello, text)
 			for range 2 {
 				r, err := l.Record(t.Context(), hello)
-				if !errors.Is(err, artifact.ErrRefused) || errors.Is(err, fs.ErrNotExist) {
+				if !errors.Is(err, artifact.ErrVerification) || errors.Is(err, fs.ErrNotExist) {
 					t.Fatalf("Record = %+v, %v", r, err)
 				}
 			}
@@ -73,13 +73,13 @@ func TestLookupResponseIsStrict(t *testing.T) {
 		"id of 20 digits":     {sumdbtest.Lies{IDs: map[module.Version]string{hello: "12345678901234567890"}}, artifact.ErrMalformed},
 		"NUL in the id":       {sumdbtest.Lies{IDs: map[module.Version]string{hello: "3\x00"}}, artifact.ErrMalformed},
 		"id beyond the tree":  {sumdbtest.Lies{IDs: map[module.Version]string{hello: "6"}}, artifact.ErrMalformed},
-		"id of another":       {sumdbtest.Lies{IDs: map[module.Version]string{hello: "2"}}, artifact.ErrRefused},
-		"forged text":         {sumdbtest.Lies{Records: map[module.Version]string{hello: sumdbtest.Text(hello, sumdbtest.Sum("x"), sumdbtest.Sum("y"))}}, artifact.ErrRefused},
+		"id of another":       {sumdbtest.Lies{IDs: map[module.Version]string{hello: "2"}}, artifact.ErrVerification},
+		"forged text":         {sumdbtest.Lies{Records: map[module.Version]string{hello: sumdbtest.Text(hello, sumdbtest.Sum("x"), sumdbtest.Sum("y"))}}, artifact.ErrVerification},
 		"NUL in the text":     {sumdbtest.Lies{Records: map[module.Version]string{hello: "a\x00b\n"}}, artifact.ErrMalformed},
 		"no tree head":        {sumdbtest.Lies{NoHead: true}, artifact.ErrMalformed},
-		"unknown key":         {sumdbtest.Lies{WrongKey: true}, artifact.ErrRefused},
-		"lines in between":    {sumdbtest.Lies{Between: "example.com/hello v1.0.0 h1:evil\n\n"}, artifact.ErrRefused},
-		"junk at the end":     {sumdbtest.Lies{Junk: "example.com/hello v1.0.0 h1:evil\n"}, artifact.ErrRefused},
+		"unknown key":         {sumdbtest.Lies{WrongKey: true}, artifact.ErrVerification},
+		"lines in between":    {sumdbtest.Lies{Between: "example.com/hello v1.0.0 h1:evil\n\n"}, artifact.ErrVerification},
+		"junk at the end":     {sumdbtest.Lies{Junk: "example.com/hello v1.0.0 h1:evil\n"}, artifact.ErrVerification},
 		"huge":                {sumdbtest.Lies{HugeBody: true}, artifact.ErrMalformed},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -125,7 +125,7 @@ func TestCVE_2026_56864_LinesInTheTreeHead(t *testing.T) {
 func wantNotStored(t *testing.T, l *lab, forged map[string][]byte) {
 	t.Helper()
 	before := testutil.ToFloat64(l.metrics.badTiles)
-	if r, err := l.Record(t.Context(), hello); !errors.Is(err, artifact.ErrRefused) {
+	if r, err := l.Record(t.Context(), hello); !errors.Is(err, artifact.ErrVerification) {
 		t.Fatalf("Record = %+v, %v", r, err)
 	}
 	if n := testutil.ToFloat64(l.metrics.badTiles) - before; n == 0 {
@@ -305,7 +305,7 @@ func TestEditedAnswers(t *testing.T) {
 		"tile cut":              {of("tile", cut), artifact.ErrMalformed, "tile/8/0/"},
 		"tile in gzip":          {of("tile", zipped), artifact.ErrMalformed, "tile/8/0/"},
 		"lookup in gzip":        {of("lookup", zipped), artifact.ErrMalformed, "lookup response"},
-		"signature of a lookup": {of("lookup", signature), artifact.ErrRefused, "not signed by sum.example.com+"},
+		"signature of a lookup": {of("lookup", signature), artifact.ErrVerification, "not signed by sum.example.com+"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := newLab(t, 3, nil)
@@ -588,7 +588,7 @@ func TestRecordOfNonsense(t *testing.T) {
 // The most serious error of several sources is returned, in any order of sources.
 func TestWorstErrorCounts(t *testing.T) {
 	t.Parallel()
-	errs := []error{fs.ErrNotExist, errors.New("other"), artifact.ErrUnavailable, context.DeadlineExceeded, artifact.ErrMalformed, artifact.ErrRefused}
+	errs := []error{fs.ErrNotExist, errors.New("other"), artifact.ErrUnavailable, context.DeadlineExceeded, artifact.ErrMalformed, artifact.ErrVerification}
 	for i, a := range errs {
 		if worseError(nil, a) != a {
 			t.Errorf("worse(nil, %v) = %v", a, worseError(nil, a))

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 )
 
 // To limit CPU and disk load, Scrub sleeps three times as long as it spends reading.
@@ -31,7 +32,7 @@ func (db *DB) Scrub(ctx context.Context) error {
 
 		n++
 		if n%scrubTiles == 0 {
-			artifact.Sleep(ctx, scrubPauseFactor*time.Since(begin))
+			task.Sleep(ctx, scrubPauseFactor*time.Since(begin))
 			begin = time.Now()
 		}
 		return ctx.Err() == nil

@@ -84,7 +84,7 @@ func errorOfStatus(status int) error {
 	case http.StatusNotFound:
 		return fs.ErrNotExist
 	case http.StatusForbidden:
-		return artifact.ErrRefused
+		return artifact.ErrVerification
 	case http.StatusBadRequest:
 		return artifact.ErrMalformed
 	case http.StatusGatewayTimeout:

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/singleflight"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 )
 
 // shared is the state that all parts of a DB use.
@@ -108,7 +109,7 @@ func (s *shared) doFresh(ctx context.Context, key string, timeout time.Duration,
 	called := time.Now()
 	for {
 		v, err := s.doShared(ctx, key, timeout+freshPause, func(ctx context.Context) (any, error) {
-			artifact.Sleep(ctx, freshPause)
+			task.Sleep(ctx, freshPause)
 			begun := time.Now()
 			err := f(ctx)
 			return begun, err

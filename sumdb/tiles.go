@@ -275,12 +275,12 @@ func (s *TileStore) Share(f *disk.Health) { s.latch.Share(f) }
 // MaxTileFile is the size limit of a file in a [TileStore], in bytes.
 const MaxTileFile = tileBytes + 64
 
-// ParseTileFile parses a file from a [TileStore]. The error matches [artifact.ErrRefused] if name
-// is not a tile path, and [artifact.ErrDamaged] if the content is corrupt.
+// ParseTileFile parses a file from a [TileStore]. The error matches [artifact.ErrVerification] if
+// name is not a tile path, and [artifact.ErrDamaged] if the content is corrupt.
 func ParseTileFile(name string, file []byte) (tlog.Tile, []byte, error) {
 	t, err := tlog.ParseTilePath(name)
 	if err != nil || checkTile(t) != nil || keyOf(t).path() != name {
-		return t, nil, fmt.Errorf("%q is no tile: %w", name, artifact.ErrRefused)
+		return t, nil, fmt.Errorf("%q is no tile: %w", name, artifact.ErrVerification)
 	}
 
 	b, err := parseTileFile(file)

@@ -84,14 +84,14 @@ func checkRecords(tree tlog.Tree, hr tlog.HashReader, records []artifact.Record,
 	for i, r := range records {
 		if hashes[i] != tlog.RecordHash(r.Text) {
 			return fmt.Errorf("record %d of %s has another hash in the tree of %d records; text %.300q: %w",
-				r.ID, r.Database, tree.N, r.Text, artifact.ErrRefused)
+				r.ID, r.Database, tree.N, r.Text, artifact.ErrVerification)
 		}
 	}
 	return nil
 }
 
 // errNotPrefix means that a tree is not a prefix of the committed one.
-var errNotPrefix = fmt.Errorf("is not a prefix of the committed tree: %w", artifact.ErrRefused)
+var errNotPrefix = fmt.Errorf("is not a prefix of the committed tree: %w", artifact.ErrVerification)
 
 // ensureEdge ensures that the store has the tiles that prove the older tree to be a prefix of the
 // newer tree. A client that knows the newer tree requests these tiles to verify the older head. If
@@ -125,7 +125,7 @@ func (trees *trees) prove(ctx context.Context, h head, r artifact.Record, mode f
 func (v *view) prove(r artifact.Record) (artifact.Record, error) {
 	if r.ID >= v.tree.N {
 		return r, fmt.Errorf("record id %d is not in the tree of %d records of %s: %w",
-			r.ID, v.tree.N, v.trees.name, artifact.ErrRefused)
+			r.ID, v.tree.N, v.trees.name, artifact.ErrVerification)
 	}
 
 	var err error
@@ -158,7 +158,7 @@ func proveRecord(tree tlog.Tree, r artifact.Record, hr tlog.HashReader) (tlog.Re
 
 	if want := tlog.RecordHash(r.Text); leaf[0] != want {
 		return nil, fmt.Errorf("record %d of %s has the hash %v, its signed tree of %d records has %v there; text %.300q: %w",
-			r.ID, r.Database, want, tree.N, leaf[0], r.Text, artifact.ErrRefused)
+			r.ID, r.Database, want, tree.N, leaf[0], r.Text, artifact.ErrVerification)
 	}
 	return proof, nil
 }

@@ -36,13 +36,13 @@ const maxStaged = 8 * maxLevel
 // appended to the tile's path.
 var errTileMissing = fmt.Errorf("is not held: %w", artifact.ErrUnavailable)
 
-var errBadTiles = fmt.Errorf("tiles do not lead to the signed root: %w", artifact.ErrRefused)
+var errBadTiles = fmt.Errorf("tiles do not lead to the signed root: %w", artifact.ErrVerification)
 
 // ReadHashes returns the hashes at indexes. If the tiles fail verification, it retries with each
 // source on its own.
 func (v *view) ReadHashes(indexes []int64) ([]tlog.Hash, error) {
 	if v.tree.N <= 0 || v.tree.N > maxTree {
-		return nil, fmt.Errorf("tree of %d records: %w", v.tree.N, artifact.ErrRefused)
+		return nil, fmt.Errorf("tree of %d records: %w", v.tree.N, artifact.ErrVerification)
 	}
 
 	hashes, err := v.read(indexes, v.firstAttempt)

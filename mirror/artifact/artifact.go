@@ -13,7 +13,7 @@
 // [CanonicalInfo] and [ParseList] normalize an upstream's answers. Only [CheckOf] compares a sum
 // with a record.
 //
-// The package imports no other package of the module, uses no network and writes no file.
+// The package imports only the lowest packages of base, uses no network and writes no file.
 //
 // Subpackage names parses paths, patterns and ranges of versions, and subpackage gomod reads
 // go.mod files.

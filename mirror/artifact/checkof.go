@@ -20,13 +20,13 @@ import (
 //	        A zip without entries has no names, so its sum is compared with the manifest's.
 
 // CheckOf checks that the already verified blob f belongs to the manifest's module version, and
-// returns [ErrRefused] if it does not. It reads as little as possible, so it does not detect
+// returns [ErrVerification] if it does not. It reads as little as possible, so it does not detect
 // corruption; see Store.CheckOf.
 func CheckOf(ctx context.Context, f ZipFile, man Manifest, k Kind) error {
 	switch k {
 	case Mod:
 		if sum := ModSumOf(man.Mod.Digest); sum != man.ModSum {
-			return fmt.Errorf("the go.mod's sum is %s, that of the record is %s: %w", sum, man.ModSum, ErrRefused)
+			return fmt.Errorf("the go.mod's sum is %s, that of the record is %s: %w", sum, man.ModSum, ErrVerification)
 		}
 	case Zip:
 		return checkZipOf(ctx, f, man)
@@ -67,7 +67,7 @@ func CheckZipHead(head []byte, man Manifest) (decided bool, err error) {
 		return false, nil
 	case !bytes.HasPrefix(name, []byte(prefix)):
 		return true, fmt.Errorf("a zip with the entry %s does not belong to %s: %w",
-			quote(string(name)), man.Module, ErrRefused)
+			quote(string(name)), man.Module, ErrVerification)
 	}
 	return true, nil
 }
@@ -89,7 +89,7 @@ func firstName(head []byte) (name []byte, ok bool) {
 func checkWholeZip(ctx context.Context, f ZipFile, man Manifest) error {
 	sums, err := CheckZip(ctx, f, man.Zip.Size, man.Module)
 	if err == nil && sums.H1 != man.ZipSum {
-		err = fmt.Errorf("the zip's sum is %s, that of the record is %s: %w", sums.H1, man.ZipSum, ErrRefused)
+		err = fmt.Errorf("the zip's sum is %s, that of the record is %s: %w", sums.H1, man.ZipSum, ErrVerification)
 	}
 	return err
 }

@@ -35,7 +35,7 @@ func TestCheckOfZips(t *testing.T) {
 			if err := of("example.com/other", "v1.0.0", sums.H1); err != nil {
 				t.Errorf("%s, of another module: %v", what, err)
 			}
-			if err := of(hello.Path, hello.Version, "h1:other"); !errors.Is(err, artifact.ErrRefused) {
+			if err := of(hello.Path, hello.Version, "h1:other"); !errors.Is(err, artifact.ErrVerification) {
 				t.Errorf("%s, with another sum: %v", what, err)
 			}
 			continue
@@ -44,14 +44,14 @@ func TestCheckOfZips(t *testing.T) {
 			{Path: hello.Path, Version: "v1.0.1"}, {Path: hello.Path, Version: "v1.0.0-pre"}, {Path: hello.Path, Version: "v1.0"},
 			{Path: "example.com/hell", Version: "v1.0.0"}, {Path: "xample.com/hello", Version: "v1.0.0"},
 			{Path: strings.Repeat("long/", 100), Version: "v1.0.0"}} {
-			if err := of(v.Path, v.Version, sums.H1); !errors.Is(err, artifact.ErrRefused) {
+			if err := of(v.Path, v.Version, sums.H1); !errors.Is(err, artifact.ErrVerification) {
 				t.Errorf("%s, of %s: %v", what, v, err)
 			}
 		}
 	}
 	b := []byte("no zip at all, which no gate lets in, and which is none of any version")
 	man := artifact.Manifest{Module: hello, Zip: artifact.RefOf(b)}
-	if err := artifact.CheckOf(t.Context(), open(t, b), man, artifact.Zip); !errors.Is(err, artifact.ErrRefused) {
+	if err := artifact.CheckOf(t.Context(), open(t, b), man, artifact.Zip); !errors.Is(err, artifact.ErrVerification) {
 		t.Errorf("no zip: %v", err)
 	}
 	if err := artifact.CheckOf(t.Context(), broken{open(t, mirrortest.HonestZip(hello))}, man, artifact.Zip); !errors.Is(err, artifact.ErrUnavailable) {
@@ -72,7 +72,7 @@ func TestCheckOfGoMods(t *testing.T) {
 		t.Error(err)
 	}
 	man.Mod = artifact.RefOf([]byte("module example.com/other\n"))
-	if err := artifact.CheckOf(t.Context(), nil, man, artifact.Mod); !errors.Is(err, artifact.ErrRefused) {
+	if err := artifact.CheckOf(t.Context(), nil, man, artifact.Mod); !errors.Is(err, artifact.ErrVerification) {
 		t.Errorf("another go.mod: %v", err)
 	}
 }

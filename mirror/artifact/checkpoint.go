@@ -14,6 +14,8 @@ import (
 
 	"golang.org/x/mod/sumdb/note"
 	"golang.org/x/mod/sumdb/tlog"
+
+	"modmirror/mirror/base/printable"
 )
 
 // MaxWitnesses is the maximum number of witnesses for a transparency log. A witness is an
@@ -34,23 +36,23 @@ func FormatCheckpoint(name string, t tlog.Tree) string {
 
 // OpenCheckpoint verifies the log's signature on a checkpoint, and returns its tree. It accepts
 // only the text that [FormatCheckpoint] returns for the log's name, and ignores cosignatures. An
-// error matches [ErrRefused].
+// error matches [ErrVerification].
 func OpenCheckpoint(verifier note.Verifier, msg []byte) (tlog.Tree, error) {
 	if len(msg) > maxCheckpoint {
 		return tlog.Tree{}, fmt.Errorf("checkpoint of %d bytes is larger than %d: %w",
-			len(msg), maxCheckpoint, ErrRefused)
+			len(msg), maxCheckpoint, ErrVerification)
 	}
 
 	n, err := note.Open(msg, note.VerifierList(verifier))
 	if err != nil {
 		return tlog.Tree{}, fmt.Errorf("checkpoint is not signed by %s+%08x: %v: %w",
-			verifier.Name(), verifier.KeyHash(), err, ErrRefused)
+			verifier.Name(), verifier.KeyHash(), err, ErrVerification)
 	}
 
 	tree, ok := parseCheckpoint(verifier.Name(), n.Text)
 	if !ok {
 		return tlog.Tree{}, fmt.Errorf("signed note %q is not a checkpoint of %s: %w",
-			Truncate(n.Text, 200), verifier.Name(), ErrRefused)
+			printable.Truncate(n.Text, 200), verifier.Name(), ErrVerification)
 	}
 	return tree, nil
 }

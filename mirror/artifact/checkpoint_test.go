@@ -67,8 +67,8 @@ func TestOpenCheckpoint(t *testing.T) {
 		"extension line": with("=", "=\nmore"),
 		"too long":       fmt.Appendf(sign(t, vectorText, s), "— x %s\n", strings.Repeat("A", maxCheckpoint)),
 	} {
-		if _, err := OpenCheckpoint(v, msg); !errors.Is(err, ErrRefused) {
-			t.Errorf("%s: OpenCheckpoint = %v, want ErrRefused", name, err)
+		if _, err := OpenCheckpoint(v, msg); !errors.Is(err, ErrVerification) {
+			t.Errorf("%s: OpenCheckpoint = %v, want ErrVerification", name, err)
 		}
 	}
 }

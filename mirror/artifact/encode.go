@@ -8,6 +8,8 @@ import (
 
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/sumdb/tlog"
+
+	"modmirror/mirror/base/codec"
 )
 
 // All nodes must encode a manifest to the same bytes, because their hash is a leaf of the
@@ -45,20 +47,20 @@ func (m Manifest) AppendBinary(b []byte) ([]byte, error) {
 	b = slices.Grow(b, texts+len(m.Record.Proof)*tlog.HashSize+rest)
 
 	b = append(b, manifestFormat)
-	b = AppendString(b, m.Module.Path)
-	b = AppendString(b, m.Module.Version)
+	b = codec.AppendString(b, m.Module.Path)
+	b = codec.AppendString(b, m.Module.Version)
 
-	b = AppendString(b, m.Record.Database)
+	b = codec.AppendString(b, m.Record.Database)
 	b = binary.AppendUvarint(b, uint64(m.Record.ID))
-	b = AppendString(b, m.Record.Text)
+	b = codec.AppendString(b, m.Record.Text)
 	b = binary.AppendUvarint(b, uint64(m.Record.TreeSize))
 	b = binary.AppendUvarint(b, uint64(len(m.Record.Proof)))
 	for _, h := range m.Record.Proof {
 		b = append(b, h[:]...)
 	}
 
-	b = AppendString(b, m.ModSum)
-	b = AppendString(b, m.ZipSum)
+	b = codec.AppendString(b, m.ModSum)
+	b = codec.AppendString(b, m.ZipSum)
 	for _, r := range []Ref{m.Info, m.Mod, m.Zip} {
 		if r.Size < 0 {
 			return b, fmt.Errorf("encode manifest of %s: negative size", m.Module)
@@ -78,7 +80,7 @@ func (m Manifest) AppendBinary(b []byte) ([]byte, error) {
 // UnmarshalBinary decodes a manifest. It accepts only the canonical encoding that
 // [Manifest.AppendBinary] produces.
 func (m *Manifest) UnmarshalBinary(data []byte) error {
-	d := Decoder{Rest: data}
+	d := codec.Decoder{Rest: data}
 	if f := d.Byte(); d.Err == nil && f != manifestFormat {
 		return fmt.Errorf("decode manifest: it has format %d, and this version of modmirror knows format %d: a later version may have written it",
 			f, manifestFormat)
@@ -125,7 +127,7 @@ func (m *Manifest) UnmarshalBinary(data []byte) error {
 // IsHeld is like [Manifest.IsHeld], but takes an encoded manifest. For speed it skips the fields
 // that it does not need, since a module may have 10,000 versions.
 func IsHeld(manifest []byte) bool {
-	d := Decoder{Rest: manifest}
+	d := codec.Decoder{Rest: manifest}
 	d.Take(1) // format
 	path := d.Bytes()
 	d.Bytes()                                 // version
@@ -138,9 +140,9 @@ func IsHeld(manifest []byte) bool {
 	d.Bytes() // go.mod sum
 	d.Bytes() // zip sum
 
-	d.skipRef() // info
-	hasMod := d.skipRef()
-	hasZip := d.skipRef()
+	skipRef(&d) // info
+	hasMod := skipRef(&d)
+	hasZip := skipRef(&d)
 	if d.Err != nil {
 		return false
 	}
@@ -148,7 +150,7 @@ func IsHeld(manifest []byte) bool {
 }
 
 // skipRef skips an encoded [Ref], and reports whether its artifact is published.
-func (d *Decoder) skipRef() bool {
+func skipRef(d *codec.Decoder) bool {
 	if d.Byte() != refPresent {
 		return false
 	}

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+
+	"modmirror/mirror/base/printable"
 )
 
 // An error is sent to another node as two strings: its message, and the name of its class, such as
@@ -33,7 +35,7 @@ var classes = []struct {
 	{"bad request", ErrBadRequest},
 	{"policy", ErrPolicy},
 	{"conflict", ErrConflict},
-	{"refused", ErrRefused},
+	{"refused", ErrVerification},
 	{"malformed", ErrMalformed},
 	{"no quorum", ErrNoQuorum},
 	{"no space", ErrNoSpace},
@@ -66,7 +68,7 @@ var (
 // is never node-specific.
 func IsNodeSpecific(err error) bool {
 	switch {
-	case errors.Is(err, ErrRefused), errors.Is(err, ErrConflict):
+	case errors.Is(err, ErrVerification), errors.Is(err, ErrConflict):
 		return false
 	case errors.Is(err, errNodeDenied), errors.Is(err, errNodeMalformed):
 		return true
@@ -85,7 +87,7 @@ const maxWireError = 2 << 10
 
 // ErrorClass returns the wire form of err: the name of its class, and its text.
 func ErrorClass(err error) (class, text string) {
-	return classOf(err), Truncate(err.Error(), maxWireError)
+	return classOf(err), printable.Truncate(err.Error(), maxWireError)
 }
 
 // classOf returns err's class name, or "internal" if it has none.
@@ -115,7 +117,7 @@ func classOf(err error) string {
 // ClassError rebuilds an error from the class name and message that [ErrorClass] returned. The
 // class name alone determines which sentinel error the result matches.
 func ClassError(class, text string) error {
-	text = Truncate(text, maxWireError)
+	text = printable.Truncate(text, maxWireError)
 
 	if err := nodeSpecificClasses[class]; err != nil {
 		return &classError{text: text, class: err}

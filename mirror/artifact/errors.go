@@ -11,9 +11,9 @@ import (
 // These sentinel errors classify failures. All packages wrap them, so that mirror.StatusOf can map
 // any error to an HTTP status. Only an error that matches [io/fs.ErrNotExist] may become a 404.
 var (
-	// ErrRefused means that bytes, a record or a tree failed a check. The wrapping error holds the
-	// evidence, such as both hashes.
-	ErrRefused = errors.New("verification failed")
+	// ErrVerification means that bytes, a record or a tree failed a check. The wrapping error holds
+	// the evidence, such as both hashes.
+	ErrVerification = errors.New("verification failed")
 
 	// ErrConflict means that different content is already committed for this version. The committed
 	// content is kept.
@@ -59,10 +59,10 @@ type classError struct {
 func (e *classError) Error() string { return e.text }
 func (e *classError) Unwrap() error { return e.class }
 
-// IsRefusal reports whether err means that data was rejected because it failed verification,
+// IsBadData reports whether err means that data was rejected because it failed verification,
 // conflicts with committed data, or is malformed. Such errors must be reported to the operator.
-func IsRefusal(err error) bool {
-	return errors.Is(err, ErrRefused) || errors.Is(err, ErrConflict) || errors.Is(err, ErrMalformed)
+func IsBadData(err error) bool {
+	return errors.Is(err, ErrVerification) || errors.Is(err, ErrConflict) || errors.Is(err, ErrMalformed)
 }
 
 // IsAbsent reports whether err means "not found" and matches none of the other sentinel errors,

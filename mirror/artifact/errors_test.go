@@ -5,9 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"log/slog"
 	"testing"
-	"time"
 )
 
 func TestSearchFailed(t *testing.T) {
@@ -53,7 +51,7 @@ func TestAbsentAndRefused(t *testing.T) {
 	}{
 		{"no error", nil, false, false, false},
 		{"absent", absent, true, false, false},
-		{"absent, and a failed check", errors.Join(absent, ErrRefused), false, true, false},
+		{"absent, and a failed check", errors.Join(absent, ErrVerification), false, true, false},
 		{"absent, and an outage", errors.Join(absent, ErrUnavailable), false, false, false},
 		{"absent, and a timeout", errors.Join(absent, context.DeadlineExceeded), false, false, false},
 		{"conflict", ErrConflict, false, true, false},
@@ -61,30 +59,11 @@ func TestAbsentAndRefused(t *testing.T) {
 		{"policy", ErrPolicy, false, false, false},
 		{"a bug", errors.New("index out of range"), false, false, true},
 	} {
-		if a, r, u := IsAbsent(tt.err), IsRefusal(tt.err), IsUnknown(tt.err); a != tt.absent || r != tt.refused || u != tt.unknown {
+		if a, r, u := IsAbsent(tt.err), IsBadData(tt.err), IsUnknown(tt.err); a != tt.absent || r != tt.refused || u != tt.unknown {
 			t.Errorf("%s: absent %v, refused %v, unknown %v", tt.name, a, r, u)
 		}
 		if not := NotAbsent(tt.err); IsAbsent(not) || tt.absent != errors.Is(not, ErrUnavailable) && !errors.Is(tt.err, ErrUnavailable) {
 			t.Errorf("%s: NotAbsent = %v", tt.name, not)
 		}
-	}
-}
-
-func TestInTime(t *testing.T) {
-	log := slog.New(slog.DiscardHandler)
-	late, cancel := context.WithTimeoutCause(t.Context(), 0, &BudgetError{time.Minute})
-	defer cancel()
-	cut := fmt.Errorf("dial 192.0.2.1: %w", context.DeadlineExceeded)
-	if err := ExplainTimeout(late, log, "the upstream", cut); err.Error() != "the upstream did not answer within 1m0s: context deadline exceeded" || !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("after the budget: %v", err)
-	}
-	refused := errors.Join(ErrRefused, context.DeadlineExceeded)
-	for _, err := range []error{nil, ErrUnavailable, refused} {
-		if got := ExplainTimeout(late, log, "the upstream", err); got != err {
-			t.Errorf("%v became %v", err, got)
-		}
-	}
-	if got := ExplainTimeout(t.Context(), log, "the upstream", cut); got != cut {
-		t.Errorf("within the budget: %v", got)
 	}
 }

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"modmirror/mirror/base/printable"
 )
 
 // These regular expressions match the parts of an error message that clients should not see.
@@ -66,54 +68,13 @@ func PublicText(err error, limit int) string {
 			return -1
 		}
 		return r
-	}, Truncate(err.Error(), 4*limit))
+	}, printable.Truncate(err.Error(), 4*limit))
 
 	for _, r := range redactions {
 		s = r.pattern.ReplaceAllString(s, r.replacement)
 	}
-	return Truncate(s, limit)
+	return printable.Truncate(s, limit)
 }
-
-// MaxPlainText bounds the result of [PlainText], in bytes.
-const MaxPlainText = 1 << 10
-
-// PlainText makes untrusted text safe to print on one line of a terminal. It replaces unprintable
-// characters with '?' and truncates the result.
-func PlainText(s string) string {
-	return Truncate(strings.Map(func(r rune) rune {
-		if unicode.IsPrint(r) {
-			return r
-		}
-		return '?'
-	}, s), MaxPlainText)
-}
-
-// Truncate returns at most n bytes of s, without splitting a character. If s is cut, the result
-// ends with an ellipsis.
-func Truncate(s string, n int) string {
-	if len(s) <= n {
-		return s
-	}
-	n -= len("…")
-	for n > 0 && !utf8.RuneStart(s[n]) {
-		n--
-	}
-	return s[:n] + "…"
-}
-
-// Count returns a number with its noun, such as "1 node", "2 nodes" or "3 entries".
-func Count[N int | int64 | uint64](n N, noun string) string {
-	if n == 1 {
-		return "1 " + noun
-	}
-	if stem, ok := strings.CutSuffix(noun, "ry"); ok {
-		return fmt.Sprintf("%d %sries", n, stem)
-	}
-	return fmt.Sprintf("%d %ss", n, noun)
-}
-
-// PlainLine is like [PlainText], but first joins multiple lines with spaces.
-func PlainLine(s string) string { return PlainText(strings.Join(strings.Fields(s), " ")) }
 
 // quote truncates and quotes an untrusted name for use in an error message.
 func quote(s string) string {
@@ -121,21 +82,4 @@ func quote(s string) string {
 		return fmt.Sprintf("%+q…", s[:200])
 	}
 	return fmt.Sprintf("%+q", s)
-}
-
-// Clip prepares untrusted text for use in an error message. It replaces control characters with
-// spaces and truncates the text after n bytes.
-func Clip(s string, n int) string {
-	s = strings.Map(func(r rune) rune {
-		isControl := r < ' ' || r == 0x7f
-		if isControl || r == '\u2028' || r == '\u2029' {
-			return ' '
-		}
-		return r
-	}, s)
-
-	if len(s) > n {
-		s = strings.ToValidUTF8(s[:n], "") + "…"
-	}
-	return s
 }

@@ -70,13 +70,3 @@ func FuzzPublicText(f *testing.F) {
 		}
 	})
 }
-
-// A peer's text cannot move the cursor of an operator's terminal, or add lines.
-func TestPlainText(t *testing.T) {
-	if got, want := PlainText("ok\x1b[2J\n! fine é"), "ok?[2J?! fine é"; got != want {
-		t.Errorf("got %q, want %q", got, want)
-	}
-	if n := len(PlainText(strings.Repeat("x", 1<<20))); n > MaxPlainText {
-		t.Errorf("%d bytes", n)
-	}
-}

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"golang.org/x/mod/module"
+
+	"modmirror/mirror/base/printable"
 )
 
 // RevInfo is the content of a .info file: a source's unverified description of one module version.
@@ -80,7 +82,7 @@ func parseInfo(b []byte) (info RevInfo, err error) {
 		Time    time.Time
 	}
 	if err := json.Unmarshal(b, &decoded); err != nil {
-		return info, errors.New(Clip(err.Error(), 200))
+		return info, errors.New(printable.Clip(err.Error(), 200))
 	}
 
 	info.Version = decoded.Version

@@ -39,7 +39,7 @@ func (m Manifest) IsHeld() bool {
 	return !m.Zip.IsZero() && (!m.Mod.IsZero() || m.Module.Path == toolchain)
 }
 
-// NewManifest returns a manifest of mv without artifacts. An error matches [ErrRefused].
+// NewManifest returns a manifest of mv without artifacts. An error matches [ErrVerification].
 func NewManifest(mv module.Version, r Record) (Manifest, error) {
 	zip, mod, err := r.Sums(mv)
 	if err != nil {
@@ -75,7 +75,7 @@ func (m Manifest) Validate() error {
 	}
 	if zip != m.ZipSum || mod != m.ModSum {
 		return fmt.Errorf("manifest of %s has sums %s and %s, its record %s and %s: %w",
-			m.Module, m.ZipSum, m.ModSum, zip, mod, ErrRefused)
+			m.Module, m.ZipSum, m.ModSum, zip, mod, ErrVerification)
 	}
 
 	return nil

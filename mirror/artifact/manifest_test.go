@@ -81,8 +81,8 @@ func TestNewManifest(t *testing.T) {
 	if err := m.Validate(); err != nil {
 		t.Error(err)
 	}
-	if _, err := NewManifest(module.Version{Path: hello.Path, Version: "v1.2.1"}, want.Record); !errors.Is(err, ErrRefused) {
-		t.Errorf("NewManifest of a version that the record lacks: %v, want ErrRefused", err)
+	if _, err := NewManifest(module.Version{Path: hello.Path, Version: "v1.2.1"}, want.Record); !errors.Is(err, ErrVerification) {
+		t.Errorf("NewManifest of a version that the record lacks: %v, want ErrVerification", err)
 	}
 }
 

@@ -40,7 +40,7 @@ func IsFailure(err error) bool {
 		return false
 	}
 	rejectedRequest := errors.Is(err, ErrBadRequest) || errors.Is(err, ErrPolicy)
-	rejectedContent := errors.Is(err, ErrRefused) || errors.Is(err, ErrConflict)
+	rejectedContent := errors.Is(err, ErrVerification) || errors.Is(err, ErrConflict)
 	return !rejectedRequest && !rejectedContent
 }
 

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"golang.org/x/mod/module"
+
+	"modmirror/mirror/base/printable"
 )
 
 // Policy is one version of the cluster's rule file. Package policy interprets it.
@@ -29,8 +31,8 @@ const (
 	MaxPolicyRules = 10000
 )
 
-// RefusedError reports that a policy rule refuses a module version. It matches [ErrPolicy].
-type RefusedError struct {
+// PolicyError reports that a policy rule refuses a module version. It matches [ErrPolicy].
+type PolicyError struct {
 	Module module.Version
 	Policy int64  // the version of the policy; 0 if none is in force
 	Rule   string // the rule, such as "deny example.com/m <v1.2.0" or "advisory MAL-2026-1"
@@ -44,20 +46,20 @@ type RefusedError struct {
 	Newest  string    // the newest allowed version; empty if unknown
 }
 
-func (e *RefusedError) Error() string {
-	return Truncate(e.Module.String(), 300) + " is refused by the rule " + e.Rule + ": " + e.Reason
+func (e *PolicyError) Error() string {
+	return printable.Truncate(e.Module.String(), 300) + " is refused by the rule " + e.Rule + ": " + e.Reason
 }
 
-func (e *RefusedError) Unwrap() error { return ErrPolicy }
+func (e *PolicyError) Unwrap() error { return ErrPolicy }
 
 // Explain returns a multi-line explanation for developers, without a trailing newline. The go
 // command shows at most 8 lines and 648 bytes, so a long reason is truncated to keep the other
 // lines visible. A downstream mirror forwards only the first line.
-func (e *RefusedError) Explain() string { return e.ExplainWith("") }
+func (e *PolicyError) Explain() string { return e.ExplainWith("") }
 
 // ExplainWith is like Explain, but appends the given line if that leaves enough room for the
 // reason.
-func (e *RefusedError) ExplainWith(line string) string {
+func (e *PolicyError) ExplainWith(line string) string {
 	const (
 		layout    = "2006-01-02 15:04 UTC"
 		maxLen    = 600 // maximum length of the explanation in bytes
@@ -72,14 +74,15 @@ func (e *RefusedError) ExplainWith(line string) string {
 		roundedUp := e.Until.Add(time.Minute - 1) // the layout omits the seconds
 		footer += "\nallowed from: " + roundedUp.UTC().Format(layout)
 	}
-	footer += "\nnewest allowed version: " + Truncate(cmp.Or(e.Newest, "none found"), 60)
-	footer += "\ncontact: " + Truncate(cmp.Or(e.Contact, "the operator of this mirror"), 100)
+	footer += "\nnewest allowed version: " + printable.Truncate(cmp.Or(e.Newest, "none found"), 60)
+	footer += "\ncontact: " + printable.Truncate(cmp.Or(e.Contact, "the operator of this mirror"), 100)
 
-	header := Truncate(e.Module.Version, 60) + " is refused by the rule: " + Truncate(e.Rule, 120) + "\nreason: "
+	header := printable.Truncate(e.Module.Version, 60) + " is refused by the rule: " +
+		printable.Truncate(e.Rule, 120) + "\nreason: "
 	if line != "" && len(header)+len(footer)+len(line) < maxLen-minReason {
 		footer += "\n" + line
 	}
 
-	reason := PlainLine(e.Reason)
-	return header + Truncate(reason, maxLen-len(header)-len(footer)) + footer
+	reason := printable.Line(e.Reason)
+	return header + printable.Truncate(reason, maxLen-len(header)-len(footer)) + footer
 }

@@ -26,13 +26,13 @@ type Record struct {
 // IsZero reports whether r is empty.
 func (r Record) IsZero() bool { return r.Database == "" && r.Text == nil }
 
-// Sums returns the go.sum hashes of m's zip and go.mod. It returns [ErrRefused] if either line is
-// missing, malformed or contradicted by another. Accepting a record without the expected line would
-// bypass verification (CVE-2026-42501). Like the go command, Sums ignores all other lines.
+// Sums returns the go.sum hashes of m's zip and go.mod. It returns [ErrVerification] if either line
+// is missing, malformed or contradicted by another. Accepting a record without the expected line
+// would bypass verification (CVE-2026-42501). Like the go command, Sums ignores all other lines.
 func (r Record) Sums(m module.Version) (zip, mod string, err error) {
 	text := string(r.Text)
 	if err := checkText(text); err != nil {
-		return "", "", fmt.Errorf("record %d of %s: %v: %w", r.ID, r.Database, err, ErrRefused)
+		return "", "", fmt.Errorf("record %d of %s: %v: %w", r.ID, r.Database, err, ErrVerification)
 	}
 
 	for line := range strings.Lines(text) {
@@ -53,7 +53,7 @@ func (r Record) Sums(m module.Version) (zip, mod string, err error) {
 
 		if len(fields) != 3 || !strings.Contains(fields[2], ":") {
 			return "", "", fmt.Errorf("record %d of %s has the malformed line %q: %w",
-				r.ID, r.Database, line, ErrRefused)
+				r.ID, r.Database, line, ErrVerification)
 		}
 		sum := fields[2]
 		if !strings.HasPrefix(sum, "h1:") {
@@ -62,40 +62,41 @@ func (r Record) Sums(m module.Version) (zip, mod string, err error) {
 		conflicts := *dst != "" && *dst != sum
 		if !validH1(sum) || conflicts {
 			return "", "", fmt.Errorf("record %d of %s has conflicting or malformed h1 lines for %s: %q: %w",
-				r.ID, r.Database, m, text, ErrRefused)
+				r.ID, r.Database, m, text, ErrVerification)
 		}
 		*dst = sum
 	}
 
 	if zip == "" {
 		return "", "", fmt.Errorf("record %d of %s lacks the line %q: %w",
-			r.ID, r.Database, m.Path+" "+m.Version+" h1:…", ErrRefused)
+			r.ID, r.Database, m.Path+" "+m.Version+" h1:…", ErrVerification)
 	}
 	if mod == "" {
 		return "", "", fmt.Errorf("record %d of %s lacks the line %q: %w",
-			r.ID, r.Database, m.Path+" "+m.Version+"/go.mod h1:…", ErrRefused)
+			r.ID, r.Database, m.Path+" "+m.Version+"/go.mod h1:…", ErrVerification)
 	}
 	return zip, mod, nil
 }
 
 // Check verifies that r is included in the tree of r.TreeSize records that has this root hash. A
-// failure matches [ErrRefused]. The result depends only on r and root, because every node repeats
-// the check when it applies a manifest.
+// failure matches [ErrVerification]. The result depends only on r and root, because every node
+// repeats the check when it applies a manifest.
 func (r Record) Check(root tlog.Hash) error {
 	if err := checkText(string(r.Text)); err != nil {
-		return fmt.Errorf("record %d of %s: %v: %w", r.ID, r.Database, err, ErrRefused)
+		return fmt.Errorf("record %d of %s: %v: %w", r.ID, r.Database, err, ErrVerification)
 	}
 	if r.TreeSize > MaxTreeSize {
-		return fmt.Errorf("record %d of %s claims a tree of %d records: %w", r.ID, r.Database, r.TreeSize, ErrRefused)
+		return fmt.Errorf("record %d of %s claims a tree of %d records: %w",
+			r.ID, r.Database, r.TreeSize, ErrVerification)
 	}
 	if r.ID < 0 || r.ID >= r.TreeSize {
 		return fmt.Errorf("record id %d is outside of the tree of %d records of %s: %w",
-			r.ID, r.TreeSize, r.Database, ErrRefused)
+			r.ID, r.TreeSize, r.Database, ErrVerification)
 	}
 
 	if err := tlog.CheckRecord(r.Proof, r.TreeSize, root, r.ID, tlog.RecordHash(r.Text)); err != nil {
 		return fmt.Errorf("record %d of %s is not in its signed tree of %d records: %v: %w",
-			r.ID, r.Database, r.TreeSize, err, ErrRefused)
+			r.ID, r.Database, r.TreeSize, err, ErrVerification)
 	}
 	return nil
 }

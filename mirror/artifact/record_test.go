@@ -48,8 +48,8 @@ func TestRecordSums(t *testing.T) {
 		if tt.ok && (err != nil || gotZip != zip || gotMod != mod) {
 			t.Errorf("%s: Sums = %s, %s, %v, want %s, %s", tt.name, gotZip, gotMod, err, zip, mod)
 		}
-		if !tt.ok && (!errors.Is(err, ErrRefused) || gotZip != "" || gotMod != "") {
-			t.Errorf("%s: Sums = %s, %s, %v, want ErrRefused", tt.name, gotZip, gotMod, err)
+		if !tt.ok && (!errors.Is(err, ErrVerification) || gotZip != "" || gotMod != "") {
+			t.Errorf("%s: Sums = %s, %s, %v, want ErrVerification", tt.name, gotZip, gotMod, err)
 		}
 	}
 }
@@ -60,8 +60,8 @@ func FuzzRecordSums(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text []byte) {
 		zip, mod, err := Record{Text: text}.Sums(hello)
 		if err != nil {
-			if !errors.Is(err, ErrRefused) || zip != "" || mod != "" {
-				t.Errorf("Sums = %q, %q, %v, want ErrRefused", zip, mod, err)
+			if !errors.Is(err, ErrVerification) || zip != "" || mod != "" {
+				t.Errorf("Sums = %q, %q, %v, want ErrVerification", zip, mod, err)
 			}
 			return
 		}
@@ -128,8 +128,8 @@ func TestRecordCheck(t *testing.T) {
 	}
 	refuse := func(name string, r Record, root tlog.Hash) {
 		t.Helper()
-		if err := r.Check(root); !errors.Is(err, ErrRefused) {
-			t.Errorf("%s: Check = %v, want ErrRefused", name, err)
+		if err := r.Check(root); !errors.Is(err, ErrVerification) {
+			t.Errorf("%s: Check = %v, want ErrVerification", name, err)
 		}
 	}
 	// A larger TreeSize may pass, because RFC 6962 proofs have the same shape in many trees.
@@ -207,8 +207,8 @@ func FuzzRecordCheck(f *testing.F) {
 		r := Record{Database: "sum.golang.org", ID: id, Text: text, TreeSize: size, Proof: hashesOf(proof)}
 		err := r.Check(root)
 		switch {
-		case err != nil && !errors.Is(err, ErrRefused):
-			t.Errorf("Check = %v, want ErrRefused", err)
+		case err != nil && !errors.Is(err, ErrVerification):
+			t.Errorf("Check = %v, want ErrVerification", err)
 		case err != nil && size == 9 && id >= 0 && id < 9 && string(text) == texts[id] && slices.Equal(r.Proof, proofs[id]):
 			t.Errorf("the true proof of record %d: %v", id, err)
 		case err == nil && !slices.Contains(texts, string(text)):

@@ -10,6 +10,8 @@ import (
 	"unicode/utf8"
 
 	"golang.org/x/mod/module"
+
+	"modmirror/mirror/base/hostname"
 )
 
 // Op is the type of a [Request].
@@ -259,7 +261,7 @@ func ParseModulePath(p string) (string, error) {
 // name.
 func HasPublicHost(path string) bool {
 	host, _, _ := strings.Cut(path, "/")
-	return IsPublicName(host)
+	return hostname.IsPublic(host)
 }
 
 // IsCanonical reports whether m.Version is canonical and agrees with the major version suffix of

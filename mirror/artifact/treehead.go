@@ -15,25 +15,26 @@ const MaxTreeHead = 8 << 10
 const MaxTreeSize = 1 << 52
 
 // OpenTreeHead verifies v's signature on the note msg (c2sp.org/tlog-checkpoint), and returns its
-// tree. An error matches [ErrRefused].
+// tree. An error matches [ErrVerification].
 func OpenTreeHead(v note.Verifier, msg []byte) (tlog.Tree, error) {
 	if len(msg) > MaxTreeHead {
-		return tlog.Tree{}, fmt.Errorf("tree head of %d bytes is larger than %d: %w", len(msg), MaxTreeHead, ErrRefused)
+		return tlog.Tree{}, fmt.Errorf("tree head of %d bytes is larger than %d: %w",
+			len(msg), MaxTreeHead, ErrVerification)
 	}
 
 	n, err := note.Open(msg, note.VerifierList(v))
 	if err != nil {
 		return tlog.Tree{}, fmt.Errorf("tree head is not signed by %s+%08x: %v: %w",
-			v.Name(), v.KeyHash(), err, ErrRefused)
+			v.Name(), v.KeyHash(), err, ErrVerification)
 	}
 
 	tree, err := tlog.ParseTree([]byte(n.Text))
 	if err != nil {
-		return tlog.Tree{}, fmt.Errorf("signed note of %s is not a tree head: %v: %w", v.Name(), err, ErrRefused)
+		return tlog.Tree{}, fmt.Errorf("signed note of %s is not a tree head: %v: %w", v.Name(), err, ErrVerification)
 	}
 	if tree.N > MaxTreeSize {
 		return tlog.Tree{}, fmt.Errorf("tree head of %s has %d records, more than %d: %w",
-			v.Name(), tree.N, int64(MaxTreeSize), ErrRefused)
+			v.Name(), tree.N, int64(MaxTreeSize), ErrVerification)
 	}
 	return tree, nil
 }
@@ -47,7 +48,7 @@ type Fork struct {
 	Proof    tlog.TreeProof // consistency proof for Derived; empty if the sizes are equal
 }
 
-// Check returns nil if f proves a fork, and otherwise an error matching [ErrRefused].
+// Check returns nil if f proves a fork, and otherwise an error matching [ErrVerification].
 func (f Fork) Check(v note.Verifier) error {
 	a, err := OpenTreeHead(v, f.A)
 	if err != nil {
@@ -60,18 +61,18 @@ func (f Fork) Check(v note.Verifier) error {
 
 	if a.N == b.N {
 		if a.Hash == b.Hash {
-			return fmt.Errorf("the tree heads of %s at %d are the same: %w", f.Database, a.N, ErrRefused)
+			return fmt.Errorf("the tree heads of %s at %d are the same: %w", f.Database, a.N, ErrVerification)
 		}
 		return nil
 	}
 
 	if err := tlog.CheckTree(f.Proof, b.N, b.Hash, a.N, f.Derived); err != nil {
 		return fmt.Errorf("evidence of a fork of %s between %d and %d records: %v: %w",
-			f.Database, a.N, b.N, err, ErrRefused)
+			f.Database, a.N, b.N, err, ErrVerification)
 	}
 	if f.Derived == a.Hash {
 		return fmt.Errorf("the tree heads of %s at %d and %d records are consistent: %w",
-			f.Database, a.N, b.N, ErrRefused)
+			f.Database, a.N, b.N, ErrVerification)
 	}
 	return nil
 }

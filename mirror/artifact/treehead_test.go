@@ -68,8 +68,8 @@ func TestOpenTreeHead(t *testing.T) {
 		"bytes behind":   append(bytes.Clone(good), "x\n"...),
 		"size of others": bytes.Replace(good, []byte("\n7\n"), []byte("\n8\n"), 1),
 	} {
-		if tree, err := OpenTreeHead(v, msg); !errors.Is(err, ErrRefused) || tree != (tlog.Tree{}) {
-			t.Errorf("%s: OpenTreeHead = %v, %v, want ErrRefused", name, tree, err)
+		if tree, err := OpenTreeHead(v, msg); !errors.Is(err, ErrVerification) || tree != (tlog.Tree{}) {
+			t.Errorf("%s: OpenTreeHead = %v, %v, want ErrVerification", name, tree, err)
 		}
 	}
 	if tree, err := OpenTreeHead(v, head(t, s, MaxTreeSize, tlog.Hash{})); err != nil || tree.N != MaxTreeSize {
@@ -80,8 +80,8 @@ func TestOpenTreeHead(t *testing.T) {
 		b[i] ^= 1
 		// The last base64 digit of a signature has two unused bits. Flipping them does not change
 		// the signature.
-		if tree, err := OpenTreeHead(v, b); !errors.Is(err, ErrRefused) && (err != nil || i < len(good)-4 || tree.N != 7) {
-			t.Errorf("byte %d of %d flipped: %v, %v, want ErrRefused", i, len(good), tree, err)
+		if tree, err := OpenTreeHead(v, b); !errors.Is(err, ErrVerification) && (err != nil || i < len(good)-4 || tree.N != 7) {
+			t.Errorf("byte %d of %d flipped: %v, %v, want ErrVerification", i, len(good), tree, err)
 		}
 	}
 }
@@ -131,8 +131,8 @@ func TestForkCheck(t *testing.T) {
 	} {
 		f := other
 		change(&f)
-		if err := f.Check(v); !errors.Is(err, ErrRefused) {
-			t.Errorf("%s: Check = %v, want ErrRefused", name, err)
+		if err := f.Check(v); !errors.Is(err, ErrVerification) {
+			t.Errorf("%s: Check = %v, want ErrVerification", name, err)
 		}
 	}
 }
@@ -155,8 +155,8 @@ func FuzzForkCheck(f *testing.F) {
 	f.Fuzz(func(t *testing.T, derived, proof []byte) {
 		fork := Fork{Database: "sum.example", A: a, B: b, Proof: hashesOf(proof)}
 		copy(fork.Derived[:], derived)
-		if err := fork.Check(v); !errors.Is(err, ErrRefused) {
-			t.Errorf("derived %x, proof %x: %v, want ErrRefused", derived, proof, err)
+		if err := fork.Check(v); !errors.Is(err, ErrVerification) {
+			t.Errorf("derived %x, proof %x: %v, want ErrVerification", derived, proof, err)
 		}
 		if err := tlog.CheckTree(fork.Proof, 6, log.root(t, 6), 4, fork.Derived); err == nil && fork.Derived != root {
 			t.Errorf("proof %x shows the root %x at 4 records", proof, derived)

@@ -18,6 +18,8 @@ import (
 
 	"golang.org/x/mod/module"
 	modzip "golang.org/x/mod/zip"
+
+	"modmirror/mirror/base/printable"
 )
 
 // These limits apply in addition to the limits in golang.org/x/mod/zip. They bound the memory and
@@ -69,9 +71,9 @@ type ZipSums struct {
 // CVE-2025-54368). Comments, modes, times and other extra fields are accepted. Steps 2 and 3 run
 // concurrently; if both fail, the error from step 2 is returned.
 //
-// For a bad zip the error matches [ErrRefused] and names the first bad entry. For a failed read it
-// matches [ErrUnavailable]. If ctx is done, the error wraps the context's cause. Errors do not
-// mention the module version.
+// For a bad zip the error matches [ErrVerification] and names the first bad entry. For a failed
+// read it matches [ErrUnavailable]. If ctx is done, the error wraps the context's cause. Errors do
+// not mention the module version.
 //
 // CheckZip uses all processors, and needs about 140 KB of memory per processor and 800 bytes per
 // entry. It waits while other checks hold too much memory (see [CheckZipMemory]). The caller must
@@ -90,7 +92,7 @@ func CheckZip(ctx context.Context, f ZipFile, size int64, m module.Version) (Zip
 	case errors.Is(err, ErrUnavailable):
 		return ZipSums{}, fmt.Errorf("check the zip: %w", err)
 	}
-	return ZipSums{}, fmt.Errorf("%s: %w", Clip(err.Error(), 1000), ErrRefused)
+	return ZipSums{}, fmt.Errorf("%s: %w", printable.Clip(err.Error(), 1000), ErrVerification)
 }
 
 // checkZip runs the four steps that [CheckZip] describes.
@@ -180,7 +182,8 @@ func checkModuleZip(m module.Version, path string) (names [sha256.Size]byte, err
 	case result.SizeError != nil:
 		return names, result.SizeError
 	case len(result.Invalid) > 0:
-		return names, fmt.Errorf("entry %s: %s", quote(result.Invalid[0].Path), Clip(result.Invalid[0].Err.Error(), 500))
+		return names, fmt.Errorf("entry %s: %s",
+			quote(result.Invalid[0].Path), printable.Clip(result.Invalid[0].Err.Error(), 500))
 	}
 	return names, err
 }

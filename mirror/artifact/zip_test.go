@@ -323,8 +323,8 @@ func TestCheckZipRefusesHostileZips(t *testing.T) {
 // refused reports whether a check ended in a refusal whose text is safe to show.
 func refused(t *testing.T, what string, sums artifact.ZipSums, err error, want string) {
 	t.Helper()
-	if !errors.Is(err, artifact.ErrRefused) || errors.Is(err, fs.ErrNotExist) || sums.H1 != "" {
-		t.Errorf("%s: CheckZip = %v, %v, want ErrRefused", what, sums, err)
+	if !errors.Is(err, artifact.ErrVerification) || errors.Is(err, fs.ErrNotExist) || sums.H1 != "" {
+		t.Errorf("%s: CheckZip = %v, %v, want ErrVerification", what, sums, err)
 		return
 	}
 	msg := err.Error()
@@ -496,8 +496,8 @@ func TestCheckZipUnderFlippedBytes(t *testing.T) {
 				}
 				got, err := artifact.CheckZip(t.Context(), f, int64(len(b)), hello)
 				if err != nil {
-					if !errors.Is(err, artifact.ErrRefused) {
-						t.Errorf("%s: byte %d ^ %#x: %v, want ErrRefused", name, i, mask, err)
+					if !errors.Is(err, artifact.ErrVerification) {
+						t.Errorf("%s: byte %d ^ %#x: %v, want ErrVerification", name, i, mask, err)
 					}
 					refusals++
 					continue
@@ -593,7 +593,7 @@ func TestCheckZipEndsWithItsContext(t *testing.T) {
 			return nil
 		}}
 		_, err := artifact.CheckZip(ctx, f, int64(len(b)), hello)
-		if !errors.Is(err, context.Canceled) || errors.Is(err, artifact.ErrRefused) {
+		if !errors.Is(err, context.Canceled) || errors.Is(err, artifact.ErrVerification) {
 			t.Errorf("cancelled at read %d of %d: %v, want context.Canceled", at, f.reads.Load(), err)
 		}
 		cancel()
@@ -618,7 +618,7 @@ func TestCheckZipTellsReadFaultsFromRefusals(t *testing.T) {
 			}
 			break
 		}
-		if !errors.Is(err, artifact.ErrUnavailable) || errors.Is(err, artifact.ErrRefused) {
+		if !errors.Is(err, artifact.ErrUnavailable) || errors.Is(err, artifact.ErrVerification) {
 			t.Errorf("fault at read %d: %v, want ErrUnavailable", at, err)
 		}
 	}
@@ -627,7 +627,7 @@ func TestCheckZipTellsReadFaultsFromRefusals(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err := artifact.CheckZip(t.Context(), f, int64(len(b)), hello)
-	if !errors.Is(err, artifact.ErrUnavailable) || errors.Is(err, fs.ErrNotExist) || errors.Is(err, artifact.ErrRefused) {
+	if !errors.Is(err, artifact.ErrUnavailable) || errors.Is(err, fs.ErrNotExist) || errors.Is(err, artifact.ErrVerification) {
 		t.Errorf("without the file: %v, want ErrUnavailable", err)
 	}
 }
@@ -656,8 +656,8 @@ func TestCheckZipSurvivesPanics(t *testing.T) {
 			}
 			return nil
 		}}
-		if _, err := artifact.CheckZip(t.Context(), f, int64(len(b)), hello); !errors.Is(err, artifact.ErrRefused) {
-			t.Errorf("panic at read %d: %v, want ErrRefused", at, err)
+		if _, err := artifact.CheckZip(t.Context(), f, int64(len(b)), hello); !errors.Is(err, artifact.ErrVerification) {
+			t.Errorf("panic at read %d: %v, want ErrVerification", at, err)
 		}
 	}
 }
@@ -670,8 +670,8 @@ func TestCheckZipOfAnotherVersion(t *testing.T) {
 		{Path: "example.com/hello", Version: "v1.0"},
 		{Path: "example.com/hello/v2", Version: "v1.0.0"},
 	} {
-		if _, err := artifact.CheckZip(t.Context(), open(t, b), int64(len(b)), m); !errors.Is(err, artifact.ErrRefused) {
-			t.Errorf("as %s: %v, want ErrRefused", m, err)
+		if _, err := artifact.CheckZip(t.Context(), open(t, b), int64(len(b)), m); !errors.Is(err, artifact.ErrVerification) {
+			t.Errorf("as %s: %v, want ErrVerification", m, err)
 		}
 	}
 }
@@ -698,8 +698,8 @@ func FuzzCheckZip(f *testing.F) {
 		file := open(t, b)
 		got, err := artifact.CheckZip(t.Context(), file, int64(len(b)), hello)
 		if err != nil {
-			if !errors.Is(err, artifact.ErrRefused) {
-				t.Errorf("CheckZip: %v, want ErrRefused", err)
+			if !errors.Is(err, artifact.ErrVerification) {
+				t.Errorf("CheckZip: %v, want ErrVerification", err)
 			}
 			return
 		}

@@ -49,7 +49,7 @@ func ReserveZip(ctx context.Context, r io.ReaderAt, size int64) (release func(),
 func CheckZipMemory(r io.ReaderAt, size int64) error {
 	if d, err := readDirectory(r, size); err == nil && d.memory > maxZipMemory {
 		return fmt.Errorf("the zip has too many files or folders: its %d entries need %d MiB of memory, more than the limit of %d: %w",
-			len(d.offsets), d.memory>>20, maxZipMemory>>20, ErrRefused)
+			len(d.offsets), d.memory>>20, maxZipMemory>>20, ErrVerification)
 	}
 	return nil
 }

@@ -39,7 +39,7 @@ func TestZipMemory(t *testing.T) {
 		"many files":   zipOfNames(250_000, "%d"),
 		"many folders": zipOfNames(500, "%d/"+strings.Repeat("A/", 600)+"x"),
 	} {
-		if err := artifact.CheckZipMemory(z, z.Size()); !errors.Is(err, artifact.ErrRefused) {
+		if err := artifact.CheckZipMemory(z, z.Size()); !errors.Is(err, artifact.ErrVerification) {
 			t.Errorf("%s: %v, want a refusal", name, err)
 		}
 		release, err := artifact.ReserveZip(t.Context(), z, z.Size())

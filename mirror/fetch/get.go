@@ -128,7 +128,7 @@ func (f *Fetcher) Get(ctx context.Context, req artifact.Request, man artifact.Ma
 	}
 
 	a, err := f.fetchMissing(ctx, man, k, id)
-	if isLost && (artifact.IsAbsent(err) || artifact.IsRefusal(err)) {
+	if isLost && (artifact.IsAbsent(err) || artifact.IsBadData(err)) {
 		// The artifact was published, so it exists. If the upstream now answers "not found", or
 		// sends different bytes with the same sum, report an outage by not wrapping that error.
 		err = fmt.Errorf("%w; the upstream: %v", openErr, err)

@@ -11,7 +11,9 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/flight"
+	"modmirror/mirror/base/printable"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/store/gate"
 )
 
@@ -122,9 +124,9 @@ func (f *Fetcher) askOwner(ctx context.Context, mv module.Version,
 	}
 
 	budget := f.config.Flights.Budget(k)
-	askCtx, cancel := context.WithTimeoutCause(ctx, budget, &artifact.BudgetError{Budget: budget})
+	askCtx, cancel := context.WithTimeoutCause(ctx, budget, &task.BudgetError{Budget: budget})
 	man, ok, err := f.config.Peers.Resolve(askCtx, mv, k)
-	err = artifact.ExplainTimeout(askCtx, f.config.Log, "another node", err)
+	err = retry.ExplainTimeout(askCtx, f.config.Log, "another node", err)
 	cancel()
 
 	switch {
@@ -134,7 +136,7 @@ func (f *Fetcher) askOwner(ctx context.Context, mv module.Version,
 		f.reportRefusal(mv, k, err)
 	case man.Module != mv || man.Ref(k).IsZero():
 		err = fmt.Errorf("another node answers with the manifest of %s: %w",
-			artifact.Truncate(man.Module.String(), 200), artifact.ErrUnavailable)
+			printable.Truncate(man.Module.String(), 200), artifact.ErrUnavailable)
 	default:
 		got, err = f.awaitCommit(ctx, mv, k)
 	}
@@ -149,7 +151,7 @@ func (f *Fetcher) askOwner(ctx context.Context, mv module.Version,
 // modules, because their events would contain no details.
 func (f *Fetcher) reportRefusal(mv module.Version, k artifact.Kind, err error) {
 	peer, ok := errors.AsType[*artifact.PeerError](err)
-	if ok && artifact.IsRefusal(err) && !f.config.Private.IsPrivate(mv.Path) {
+	if ok && artifact.IsBadData(err) && !f.config.Private.IsPrivate(mv.Path) {
 		event := gate.Event{What: gate.Refused, Module: mv, Kind: k}
 		f.config.Events.Emit(event, fmt.Errorf("%s refused it: %w", peer.Node, err))
 	}
@@ -159,7 +161,7 @@ func (f *Fetcher) reportRefusal(mv module.Version, k artifact.Kind, err error) {
 // local catalog, not the peer's response, determines which bytes clients receive.
 func (f *Fetcher) awaitCommit(ctx context.Context, mv module.Version, k artifact.Kind) (fetchResult, error) {
 	budget := f.config.Flights.Budget(k) + catalogWait
-	ctx, cancel := context.WithTimeoutCause(ctx, budget, &artifact.BudgetError{Budget: catalogWait})
+	ctx, cancel := context.WithTimeoutCause(ctx, budget, &task.BudgetError{Budget: catalogWait})
 	defer cancel()
 
 	timeout := time.After(catalogWait)

@@ -134,7 +134,7 @@ func (m Module) checkCentreVerdict(version string) error {
 		removal := artifact.Removal{Module: m.At(version), Time: verdict.Since, Reason: verdict.Reason}
 		return &artifact.RemovedError{Removal: removal}
 	}
-	return &artifact.RefusedError{
+	return &artifact.PolicyError{
 		Module:  m.At(version),
 		Policy:  enforcer.Version(),
 		Rule:    verdict.Rule,

@@ -170,6 +170,6 @@ func (g *Guard) RulesEpoch() uint64 {
 // IsRefusal reports whether err means that a version was refused, as opposed to a failure that
 // prevented a decision.
 func IsRefusal(err error) bool {
-	return errors.As(err, new(*artifact.RefusedError)) || errors.As(err, new(*artifact.RemovedError)) ||
+	return errors.As(err, new(*artifact.PolicyError)) || errors.As(err, new(*artifact.RemovedError)) ||
 		errors.As(err, new(*shadow.Error))
 }

@@ -11,6 +11,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/names"
+	"modmirror/mirror/base/printable"
 	"modmirror/mirror/guard/policy"
 	"modmirror/mirror/guard/shadow"
 )
@@ -180,8 +181,8 @@ func (m Module) rule(version, requested string) Ruling {
 // usesAlias reports whether the rules are matched against an alias instead of the requested path.
 func (m Module) usesAlias() bool { return m.rulePath != m.path }
 
-func (m Module) blockRefusal(b *Block, version string) *artifact.RefusedError {
-	e := &artifact.RefusedError{Module: m.At(version), Rule: policy.BlockRule, Reason: b.Reason, Since: b.Since}
+func (m Module) blockRefusal(b *Block, version string) *artifact.PolicyError {
+	e := &artifact.PolicyError{Module: m.At(version), Rule: policy.BlockRule, Reason: b.Reason, Since: b.Since}
 	if m.rules != nil {
 		e.Policy = m.guard.config.Policy.Version()
 		e.Contact = m.rules.Contact()
@@ -303,7 +304,7 @@ func (g *Guard) Refusal(ctx context.Context, mv module.Version) (string, error) 
 	}
 
 	if IsRefusal(err) {
-		return artifact.PlainText(err.Error()), nil
+		return printable.Text(err.Error()), nil
 	}
 	return "", err
 }

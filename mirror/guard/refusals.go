@@ -21,13 +21,13 @@ const maxRefusals = 50
 //
 // If lookUp is false, only local data is used. If the version's age is then unknown, the result
 // includes the hold rule that may apply, and the error is [ErrAgeUnknown].
-func (g *Guard) Refusals(ctx context.Context, mv module.Version, lookUp bool) ([]*artifact.RefusedError, error) {
+func (g *Guard) Refusals(ctx context.Context, mv module.Version, lookUp bool) ([]*artifact.PolicyError, error) {
 	alias, err := g.AliasOf(ctx, mv)
 	if err != nil {
 		return nil, err
 	}
 
-	var all []*artifact.RefusedError
+	var all []*artifact.PolicyError
 	var undatedErr error
 	var waivedKeys []string
 	for _, name := range pathAndAlias(mv.Path, alias) {
@@ -50,7 +50,7 @@ func (g *Guard) Refusals(ctx context.Context, mv module.Version, lookUp bool) ([
 				break
 			}
 
-			refusal, isRefusal := errors.AsType[*artifact.RefusedError](err)
+			refusal, isRefusal := errors.AsType[*artifact.PolicyError](err)
 			if errors.Is(err, ErrAgeUnknown) {
 				// The age is unknown, so assume that the version is too new.
 				hold := m.Rule(mv.Version).hold

@@ -151,7 +151,7 @@ func (s *Survey) Refuse(version string, err error) error {
 		s.Refused = map[string]Verdict{}
 	}
 
-	if e, ok := errors.AsType[*artifact.RefusedError](err); ok {
+	if e, ok := errors.AsType[*artifact.PolicyError](err); ok {
 		s.Refused[version] = Verdict{
 			Rule:    cmp.Or(e.Rule, "policy"), // an empty Rule would mean that the version was removed
 			Reason:  e.Reason,
@@ -175,7 +175,7 @@ func (s *Survey) noteFix(version string, ageErr error) {
 		return
 	}
 
-	if held, ok := errors.AsType[*artifact.RefusedError](ageErr); ok && !held.Until.IsZero() {
+	if held, ok := errors.AsType[*artifact.PolicyError](ageErr); ok && !held.Until.IsZero() {
 		s.Fixes[version] = held.Until.UTC()
 	} else if ageErr == nil {
 		s.Fixes[version] = time.Time{}
@@ -199,7 +199,7 @@ func (s *Survey) notePartial(partial bool) {
 // because the module's version list changes then. The end of the hold is unknown until the leader
 // has timestamped a tree head containing the version's record. Until then, s expires after a
 // minute.
-func (s *Survey) noteHold(e *artifact.RefusedError) {
+func (s *Survey) noteHold(e *artifact.PolicyError) {
 	if s != nil {
 		s.ExpireBy(cmp.Or(e.Until, time.Now().Add(time.Minute)))
 	}

@@ -30,7 +30,7 @@ func (t Trial) Rule(ctx context.Context, mv module.Version, lookUp bool) (string
 		}
 	}
 
-	if refusal, ok := err.(*artifact.RefusedError); ok {
+	if refusal, ok := err.(*artifact.PolicyError); ok {
 		return refusal.Rule, nil
 	}
 	return "", err

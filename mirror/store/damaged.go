@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 )
 
 // Limits on how many damaged files are kept after they have been replaced or are no longer needed.
@@ -75,7 +76,7 @@ func (s *Store) Condemn(ctx context.Context, d artifact.Digest, reason string) (
 	meta := Damaged{
 		Time:   time.Now().UTC(),
 		Damage: damage,
-		Reason: artifact.Clip(reason, maxReason),
+		Reason: printable.Clip(reason, maxReason),
 		Digest: d.String(),
 		Size:   id.size,
 	}

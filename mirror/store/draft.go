@@ -49,8 +49,8 @@ type Draft struct {
 }
 
 // Write appends p. After one failure, all later writes fail. The error matches
-// [artifact.ErrRefused] if the draft would exceed its size limit, and [artifact.ErrUnavailable] for
-// a full or faulty disk.
+// [artifact.ErrVerification] if the draft would exceed its size limit, and
+// [artifact.ErrUnavailable] for a full or faulty disk.
 func (d *Draft) Write(p []byte) (int, error) {
 	if d.f == nil {
 		return 0, d.closedError("write")
@@ -59,7 +59,7 @@ func (d *Draft) Write(p []byte) (int, error) {
 		return 0, d.err
 	}
 	if int64(len(p)) > d.limit-d.size {
-		d.err = fmt.Errorf("more than the limit of %d bytes: %w", d.limit, artifact.ErrRefused)
+		d.err = fmt.Errorf("more than the limit of %d bytes: %w", d.limit, artifact.ErrVerification)
 		return 0, d.err
 	}
 

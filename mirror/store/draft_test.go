@@ -240,7 +240,7 @@ func TestReadFrom(t *testing.T) {
 		"small reads":        {iotest.HalfReader(first(limit)), limit, nil},
 		"bytes with the end": {iotest.DataErrReader(first(limit)), limit, nil},
 		"cut short":          {io.MultiReader(first(9), iotest.ErrReader(io.ErrUnexpectedEOF)), 9, io.ErrUnexpectedEOF},
-		"one byte too many":  {io.MultiReader(first(limit+1), beyond), 2 * len(buffer{}), artifact.ErrRefused},
+		"one byte too many":  {io.MultiReader(first(limit+1), beyond), 2 * len(buffer{}), artifact.ErrVerification},
 	} {
 		d, err := s.Create(int64(limit))
 		if err != nil {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 )
 
 // Limits on the quarantine, which keeps rejected downloads. To stay within them, the oldest files
@@ -84,7 +85,7 @@ func (area *quarantineArea) add(d *Draft, reason string) error {
 	}
 	meta := Quarantined{
 		Time:   time.Now().UTC(),
-		Reason: artifact.Clip(reason, maxReason),
+		Reason: printable.Clip(reason, maxReason),
 		Digest: ref.Digest.String(),
 		Size:   ref.Size,
 	}

@@ -309,17 +309,17 @@ func TestDraftEnforcesItsLimit(t *testing.T) {
 	if n, err := d.Write(make([]byte, 10)); n != 10 || err != nil {
 		t.Errorf("Write of the limit = %d, %v", n, err)
 	}
-	if _, err := d.Write([]byte{1}); !errors.Is(err, artifact.ErrRefused) || !strings.Contains(err.Error(), "10 bytes") {
-		t.Errorf("Write of one byte more = %v, want ErrRefused with the limit", err)
+	if _, err := d.Write([]byte{1}); !errors.Is(err, artifact.ErrVerification) || !strings.Contains(err.Error(), "10 bytes") {
+		t.Errorf("Write of one byte more = %v, want ErrVerification with the limit", err)
 	}
-	if _, err := d.Write(nil); !errors.Is(err, artifact.ErrRefused) {
+	if _, err := d.Write(nil); !errors.Is(err, artifact.ErrVerification) {
 		t.Errorf("Write afterwards = %v, want the same", err)
 	}
 	if d.Size() != 10 {
 		t.Errorf("Size = %d, want 10", d.Size())
 	}
-	if _, err := d.Commit(); !errors.Is(err, artifact.ErrRefused) {
-		t.Errorf("Commit = %v, want ErrRefused", err)
+	if _, err := d.Commit(); !errors.Is(err, artifact.ErrVerification) {
+		t.Errorf("Commit = %v, want ErrVerification", err)
 	}
 	if s.Err() != nil || s.Has(artifact.RefOf(make([]byte, 10))) {
 		t.Errorf("store fault %v, or the start of the bytes is stored", s.Err())

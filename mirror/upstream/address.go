@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/hostname"
 )
 
 // addrClass classifies an IP address, from public to most internal.
@@ -81,7 +81,7 @@ func classifyHost(host string) addrClass {
 	}
 
 	switch {
-	case artifact.IsNumeric(host):
+	case hostname.IsNumeric(host):
 		return forbiddenAddr // a shorthand such as 127.1, which resolvers accept but netip does not
 	case isLoopbackHost(host):
 		return loopbackAddr

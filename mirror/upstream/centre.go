@@ -12,6 +12,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/credential"
+	"modmirror/mirror/base/printable"
 )
 
 // OpenCentre configures an edge to fetch all modules, public and private, from the central mirror
@@ -83,11 +84,11 @@ func centreError(source, url string, resp *http.Response, body io.Reader, login 
 	case class == artifact.ErrPolicy && e.Reason != "" && !login.AppearsIn(text):
 		var lines []string
 		for line := range strings.Lines(text) {
-			lines = append(lines, artifact.PlainText(strings.TrimSpace(line)))
+			lines = append(lines, printable.Text(strings.TrimSpace(line)))
 		}
 		e.class = artifact.ErrWithheld
 		e.verbatim = strings.Join(lines, "\n")
-		e.Reason = artifact.Truncate(strings.Join(lines, "; "), artifact.MaxReason)
+		e.Reason = printable.Truncate(strings.Join(lines, "; "), artifact.MaxReason)
 	}
 
 	return e

@@ -157,7 +157,7 @@ func rankOf(err error) (rank int, callerErr error) {
 	gotBody := fromCallback || fromSource && sourceErr.Status == http.StatusOK
 
 	switch {
-	case errors.Is(err, artifact.ErrRefused):
+	case errors.Is(err, artifact.ErrVerification):
 		return rankRefused, nil
 	case errors.Is(err, artifact.ErrMalformed) && gotBody:
 		return rankMalformed, nil

@@ -247,7 +247,7 @@ func TestBrokenBodies(t *testing.T) {
 		if !strings.HasPrefix(name, "no answer") {
 			err = parse(t, bad.URL(), Config{}).Fetch(t.Context(), m, artifact.Zip, func(body io.Reader, _ int64, _ string) error {
 				io.Copy(io.Discard, body)
-				return artifact.ErrRefused
+				return artifact.ErrVerification
 			})
 			checkMatches(t, name+", refused by the reader", err, "unavailable")
 		}
@@ -617,7 +617,7 @@ func TestSlotsComeBack(t *testing.T) {
 			u.Heal()
 			set()
 			fetch(t, l, m, artifact.Zip)
-			l.Fetch(t.Context(), m, artifact.Zip, func(io.Reader, int64, string) error { return artifact.ErrRefused })
+			l.Fetch(t.Context(), m, artifact.Zip, func(io.Reader, int64, string) error { return artifact.ErrVerification })
 		}
 	}
 	u.Heal()

@@ -172,7 +172,7 @@ func (l *List) Entries() []*Entry { return slices.Clone(l.entries) }
 // accept reads and checks the body. size is the declared size, or -1. source is the entry's URL
 // without credentials. If accept fails:
 //   - after a failed read of the body, the entry counts as unavailable;
-//   - with [artifact.ErrRefused] or [artifact.ErrMalformed], the content is invalid. The next entry
+//   - with [artifact.ErrVerification] or [artifact.ErrMalformed], the content is invalid. The next entry
 //     is tried, even after ",". If none has valid content, Fetch returns that error;
 //   - with any other error, Fetch returns it at once.
 func (l *List) Fetch(ctx context.Context, m module.Version, k artifact.Kind,

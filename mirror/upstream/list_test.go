@@ -60,7 +60,7 @@ func fetch(t *testing.T, l *List, m module.Version, k artifact.Kind) (b []byte, 
 // all lists the sentinels that an error may match. Each error must match exactly the expected ones.
 var all = map[string]error{
 	"notexist": fs.ErrNotExist, "policy": artifact.ErrPolicy, "malformed": artifact.ErrMalformed, "unavailable": artifact.ErrUnavailable,
-	"refused": artifact.ErrRefused, "deadline": context.DeadlineExceeded, "canceled": context.Canceled,
+	"refused": artifact.ErrVerification, "deadline": context.DeadlineExceeded, "canceled": context.Canceled,
 }
 
 func checkMatches(t *testing.T, what string, err error, want ...string) {
@@ -223,7 +223,7 @@ func TestRefusalGoesOnAndIsTheResult(t *testing.T) {
 	second, _ := start(t)
 	liar.Tamper(m, artifact.Mod, func([]byte) []byte { return []byte("evil") })
 	want := second.Artifact(m, artifact.Mod)
-	for _, verdict := range []error{artifact.ErrRefused, artifact.ErrMalformed} {
+	for _, verdict := range []error{artifact.ErrVerification, artifact.ErrMalformed} {
 		check := func(body io.Reader, _ int64, source string) error {
 			b, err := io.ReadAll(body)
 			if err == nil && !bytes.Equal(b, want) {
@@ -243,7 +243,7 @@ func TestRefusalGoesOnAndIsTheResult(t *testing.T) {
 			for _, status := range []int{404, 503, 403} {
 				second.Status("/", status, "", "Retry-After", "1")
 				err := l.Fetch(t.Context(), m, artifact.Mod, check)
-				checkMatches(t, fmt.Sprintf("%d after a refusal", status), err, map[error]string{artifact.ErrRefused: "refused", artifact.ErrMalformed: "malformed"}[verdict])
+				checkMatches(t, fmt.Sprintf("%d after a refusal", status), err, map[error]string{artifact.ErrVerification: "refused", artifact.ErrMalformed: "malformed"}[verdict])
 				if err != nil && !strings.Contains(err.Error(), "from "+liar.URL()) {
 					t.Errorf("the evidence is lost: %v", err)
 				}
@@ -253,13 +253,13 @@ func TestRefusalGoesOnAndIsTheResult(t *testing.T) {
 	}
 	second.Tamper(m, artifact.Mod, func([]byte) []byte { return []byte("evil, too") })
 	err := parse(t, liar.URL()+","+second.URL(), Config{}).Fetch(t.Context(), m, artifact.Mod, func(_ io.Reader, _ int64, source string) error {
-		return fmt.Errorf("from %s: %w", source, artifact.ErrRefused)
+		return fmt.Errorf("from %s: %w", source, artifact.ErrVerification)
 	})
 	if err == nil || !strings.Contains(err.Error(), "from "+liar.URL()) {
 		t.Errorf("of two refusals the first is lost: %v", err)
 	}
 	second.Status("/", 404, "")
-	err = parse(t, second.URL()+","+liar.URL()+",off", Config{}).Fetch(t.Context(), m, artifact.Mod, func(io.Reader, int64, string) error { return artifact.ErrRefused })
+	err = parse(t, second.URL()+","+liar.URL()+",off", Config{}).Fetch(t.Context(), m, artifact.Mod, func(io.Reader, int64, string) error { return artifact.ErrVerification })
 	checkMatches(t, "refused between 404 and off", err, "refused")
 }
 

@@ -66,7 +66,7 @@ func outcome(err error) string {
 	switch {
 	case err == nil:
 		return "ok"
-	case errors.Is(err, artifact.ErrRefused):
+	case errors.Is(err, artifact.ErrVerification):
 		return "refused"
 	case errors.Is(err, artifact.ErrMalformed):
 		return "malformed"

@@ -11,6 +11,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/base/task"
 )
 
 // With the list "A|B", A may fail while B answers "not found". The module may exist on A, so that
@@ -73,7 +74,7 @@ func (l *List) settleSearch(ctx context.Context, req request, failure, notFound 
 	}
 
 	for start := time.Now(); !l.isNearStored(ctx, req.module.Path); {
-		if isRetried || isModule || time.Since(start) >= searchWait || !artifact.Sleep(ctx, searchPoll) {
+		if isRetried || isModule || time.Since(start) >= searchWait || !task.Sleep(ctx, searchPoll) {
 			return failure
 		}
 	}

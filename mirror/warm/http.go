@@ -14,6 +14,7 @@ import (
 
 	"modmirror/mirror"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/warm/modlist"
 )
 
@@ -116,7 +117,7 @@ func (h *Handler) warm(rc *http.ResponseController, r *http.Request, memory *mem
 	_ = rc.SetReadDeadline(time.Time{}) // an expired deadline would cancel the request
 
 	config.Source = localSource{handler: h, caller: r}
-	ctx, cancel := context.WithTimeoutCause(r.Context(), callTimeout, &artifact.BudgetError{Budget: callTimeout})
+	ctx, cancel := context.WithTimeoutCause(r.Context(), callTimeout, &task.BudgetError{Budget: callTimeout})
 	defer cancel()
 	report, err := Run(ctx, config)
 

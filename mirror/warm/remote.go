@@ -14,6 +14,7 @@ import (
 
 	"modmirror/mirror"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/base/retry/outlast"
 )
@@ -50,7 +51,7 @@ func (m Remote) read(ctx context.Context, path string, limit int) (b []byte, err
 
 	open := func(ctx context.Context) (io.ReadCloser, error) { return m.open(ctx, path, limit) }
 	err = m.Host.Download(ctx, path, open, func(body io.Reader) (err error) {
-		if b, err = io.ReadAll(io.LimitReader(body, int64(max(limit, artifact.MaxPlainText)))); err != nil {
+		if b, err = io.ReadAll(io.LimitReader(body, int64(max(limit, printable.MaxText)))); err != nil {
 			return bodyReadError{err}
 		}
 		return nil
@@ -83,7 +84,7 @@ func (m Remote) open(ctx context.Context, path string, limit int) (io.ReadCloser
 	defer resp.Body.Close()
 
 	text, _ := io.ReadAll(io.LimitReader(resp.Body, 4<<10)) // if this fails, we still report the status
-	reason := string(text[:min(len(text), artifact.MaxPlainText)])
+	reason := string(text[:min(len(text), printable.MaxText)])
 	respErr := checkResponse(resp, reason)
 	switch {
 	case resp.StatusCode < http.StatusMultipleChoices: // checkDegraded rejected it; retry as for a 503

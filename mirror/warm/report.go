@@ -11,8 +11,9 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/toolchain"
+	"modmirror/mirror/base/printable"
+	"modmirror/mirror/base/units"
 )
 
 // Report summarizes a run that warms the mirror by fetching module versions in advance.
@@ -36,12 +37,12 @@ func (s Skipped) String() string {
 		return ""
 	}
 	return fmt.Sprintf("skipped %s\nskipped: %s of the input\n",
-		strings.Join(s, "\nskipped "), artifact.Count(len(s), "part"))
+		strings.Join(s, "\nskipped "), units.Count(len(s), "part"))
 }
 
 func (r *run) allSkipped() (all Skipped) {
 	for _, text := range slices.Concat(r.List.Skipped, slices.Sorted(maps.Keys(r.skipped))) {
-		all = append(all, artifact.PlainText(text))
+		all = append(all, printable.Text(text))
 	}
 	return all
 }

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 )
 
 // Source is the mirror that is being warmed. If a method returns a [versionError], only that
@@ -28,7 +29,7 @@ type versionError struct {
 	text   string
 }
 
-func (f *versionError) Error() string { return artifact.PlainText(f.text) }
+func (f *versionError) Error() string { return printable.Text(f.text) }
 
 // checkStatus returns a [versionError] unless the mirror has responded with status 200 or 206.
 func checkStatus(status int, reason string) error {

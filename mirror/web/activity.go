@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 	"modmirror/mirror/web/layout"
 )
 
@@ -28,8 +29,8 @@ type Activity struct {
 
 // Add records e, and sets its ID and At. If the Activity is full, it drops the oldest event.
 func (a *Activity) Add(e Event) {
-	e.Module = artifact.Truncate(artifact.PlainText(e.Module), maxName)
-	e.Version = artifact.Truncate(artifact.PlainText(e.Version), maxName)
+	e.Module = printable.Truncate(printable.Text(e.Module), maxName)
+	e.Version = printable.Truncate(printable.Text(e.Version), maxName)
 	e.From = artifact.PublicText(errors.New(e.From), maxText)
 	e.Reason = artifact.PublicText(errors.New(e.Reason), maxText)
 

@@ -26,7 +26,7 @@ func TestFrontPage(t *testing.T) {
 	f.store("example.com/ancient@v1.0.0").Age = recentFor
 	f.store(storedtest.Private + "team/gone@v1.0.0").Refusal = &artifact.RemovedError{}
 	f.store("example.com/open@v1.0.0")
-	f.store("example.com/denied@v1.0.0").Refusal = &artifact.RefusedError{}
+	f.store("example.com/denied@v1.0.0").Refusal = &artifact.PolicyError{}
 	f.store("example.com/open@v0.1.0") // an old version is no release
 	before := parsed(t, ask(p, "/", as("other"))).text
 	for i := range privateRows + 1 {

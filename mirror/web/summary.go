@@ -3,7 +3,7 @@ package web
 import (
 	"fmt"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/units"
 	"modmirror/mirror/web/layout"
 )
 
@@ -18,25 +18,25 @@ func (c Cluster) summary() (layout.State, string) {
 		return layout.Bad, "This node is not ready: " + c.NotReady + "."
 	case c.Voters > 0 && c.Alive < quorum:
 		return layout.Bad, fmt.Sprintf("Stored modules are served, but new versions are not committed: %d of %s answer, "+
-			"and %d are needed.", c.Alive, artifact.Count(c.Voters, "voter"), quorum)
+			"and %d are needed.", c.Alive, units.Count(c.Voters, "voter"), quorum)
 	case c.Leader == "":
 		return layout.Bad, "Stored modules are served, but new versions are not committed: the cluster has no leader."
 	case c.WriteError != "":
 		return layout.Warn, "Stored modules are served, but this node cannot store new versions: " + c.WriteError + "."
 	case unreachable > 0:
 		return layout.Warn, fmt.Sprintf("%d of %s %s not answer. Stored modules are served%s, and %s.",
-			unreachable, artifact.Count(c.nodeCount(), "node"), plural(unreachable, "does", "do"),
+			unreachable, units.Count(c.nodeCount(), "node"), plural(unreachable, "does", "do"),
 			c.fetchClause(), c.toleranceClause())
 	case unhealthy > 0:
 		return layout.Warn, fmt.Sprintf("%d of %s %s attention. Stored modules are served%s.",
-			unhealthy, artifact.Count(c.nodeCount(), "node"), plural(unhealthy, "needs", "need"), c.fetchClause())
+			unhealthy, units.Count(c.nodeCount(), "node"), plural(unhealthy, "needs", "need"), c.fetchClause())
 	case len(c.Problems) > 0:
 		return layout.Warn, "Stored modules are served" + c.fetchClause() + ", but there are problems."
 	case c.nodeCount() <= 1:
 		return layout.OK, "This mirror is healthy: stored modules are served" + c.fetchClause() + "."
 	}
 	return layout.OK, fmt.Sprintf("All %s%s are healthy: stored modules are served%s, and %s.",
-		artifact.Count(c.nodeCount(), "node"), c.zonesClause(), c.fetchClause(), c.toleranceClause())
+		units.Count(c.nodeCount(), "node"), c.zonesClause(), c.fetchClause(), c.toleranceClause())
 }
 
 // countUnhealthy counts the unreachable nodes, and the reachable ones that are not healthy.
@@ -76,9 +76,9 @@ func (c Cluster) toleranceClause() string {
 	case spare == 0:
 		return "one voter failure would lose the quorum"
 	case c.Alive < c.Voters:
-		return "the cluster tolerates " + artifact.Count(spare, "more voter failure")
+		return "the cluster tolerates " + units.Count(spare, "more voter failure")
 	default:
-		return "the cluster tolerates " + artifact.Count(spare, "voter failure")
+		return "the cluster tolerates " + units.Count(spare, "voter failure")
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"net/http"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 	"modmirror/mirror/guard/ledger"
 	"modmirror/mirror/web/layout"
 )
@@ -28,7 +29,7 @@ func (p *Page) serveWho(w http.ResponseWriter, r *http.Request) error {
 		return layout.Errorf(http.StatusUnauthorized, "the ledger names clients, so it needs a login: "+
 			"enter any user name, and a token from modmirror token add as the password")
 	case errors.Is(err, artifact.ErrBadRequest):
-		return layout.BadRequest("%s", artifact.Truncate(err.Error(), maxReason))
+		return layout.BadRequest("%s", printable.Truncate(err.Error(), maxReason))
 	case errors.Is(err, artifact.ErrUnavailable):
 		return layout.Errorf(http.StatusServiceUnavailable, "%s", artifact.PublicText(err, maxReason))
 	case err != nil:

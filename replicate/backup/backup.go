@@ -96,9 +96,9 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
 	"modmirror/mirror/base/report/progress"
+	"modmirror/mirror/base/units"
 	"modmirror/mirror/store/bucket"
 	"modmirror/replicate/catalog"
 )
@@ -258,9 +258,9 @@ func (r Report) Print(w io.Writer) error {
 
 	fmt.Fprintf(w, "backup %s %s: cluster %s at entry %d\n", name, what, m.Point.Cluster, m.Point.Index)
 	fmt.Fprintf(w, "%s, root %d:%s\n",
-		artifact.Count(int(m.Point.Manifests), "module version"), m.Point.Seq, m.Point.Root)
+		units.Count(int(m.Point.Manifests), "module version"), m.Point.Seq, m.Point.Root)
 	fmt.Fprintf(w, "catalog %s; %s, %s, of which %d with %s are new\n",
-		disk.Size(m.Catalog.Bytes), artifact.Count(m.Blobs.Files, "blob"), disk.Size(m.Blobs.Bytes),
+		disk.Size(m.Catalog.Bytes), units.Count(m.Blobs.Files, "blob"), disk.Size(m.Blobs.Bytes),
 		r.NewBlobs, disk.Size(r.NewBytes))
 	for _, d := range m.Databases {
 		fmt.Fprintf(w, "%s at %d records\n", d.Name, d.Size)

@@ -99,7 +99,7 @@ func (l *blobList) Close() error {
 func (l *blobList) add(m artifact.Manifest) error {
 	for _, u := range blobsOf(m) {
 		if u.ref.Size > artifact.MaxZip {
-			return fmt.Errorf("%s has %d bytes: %w", u, u.ref.Size, artifact.ErrRefused)
+			return fmt.Errorf("%s has %d bytes: %w", u, u.ref.Size, artifact.ErrVerification)
 		}
 
 		n, err := fmt.Fprintln(l.out, u.ref.Digest, u.ref.Size, int(u.kind), u.module.Path, u.module.Version, u.sum)

@@ -38,7 +38,7 @@ func isPlainName(name string) bool {
 
 func checkName(name string) error {
 	if !isPlainName(name) {
-		return fmt.Errorf("%q is not the name of a file in a backup: %w", name, artifact.ErrRefused)
+		return fmt.Errorf("%q is not the name of a file in a backup: %w", name, artifact.ErrVerification)
 	}
 	return nil
 }

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/store/bucket"
 )
 
@@ -117,7 +117,7 @@ func (l *bucketLock) renew(ctx context.Context, cancel context.CancelCauseFunc) 
 	giveUp := time.AfterFunc(lockGiveUp, func() { cancel(errLockLost) })
 	defer giveUp.Stop()
 
-	for artifact.Sleep(ctx, lockRenew) {
+	for task.Sleep(ctx, lockRenew) {
 		err := l.check(ctx)
 		switch {
 		case errors.Is(err, errLockLost):

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/units"
 	"modmirror/replicate/backup/continuous"
 	"modmirror/replicate/catalog"
 )
@@ -42,11 +43,11 @@ type ContinuousReport struct {
 func (r *ContinuousReport) incomplete() string {
 	switch {
 	case len(r.Missing) > 0:
-		return fmt.Sprintf("it lacks %s, the first is the %s", artifact.Count(len(r.Missing), "blob"), r.Missing[0])
+		return fmt.Sprintf("it lacks %s, the first is the %s", units.Count(len(r.Missing), "blob"), r.Missing[0])
 	case len(r.NoHead) > 0:
 		return "it lacks tiles of the newest tree head of " + r.NoHead[0]
 	case r.Untiled > 0:
-		return "it lacks the tiles of " + artifact.Count(r.Untiled, "record")
+		return "it lacks the tiles of " + units.Count(r.Untiled, "record")
 	}
 	return ""
 }
@@ -68,19 +69,19 @@ func (r *ContinuousReport) printMoment(w io.Writer, p catalog.Point) {
 // printGaps prints how many blobs the bucket holds, and which objects are missing.
 func (r *ContinuousReport) printGaps(w io.Writer, blobs Sum) {
 	fmt.Fprintf(w, "the catalog names %s, of which the bucket lists %d; %d not confirmed by the old cluster\n",
-		artifact.Count(blobs.Files, "blob"), blobs.Files-r.Rescued-len(r.absent), r.Unconfirmed)
+		units.Count(blobs.Files, "blob"), blobs.Files-r.Rescued-len(r.absent), r.Unconfirmed)
 	if r.Trashed > 0 {
-		fmt.Fprintf(w, "in the bucket's trash: %s, which the node moves back\n", artifact.Count(r.Trashed, "blob"))
+		fmt.Fprintf(w, "in the bucket's trash: %s, which the node moves back\n", units.Count(r.Trashed, "blob"))
 	}
 	if r.Rescued > 0 {
-		fmt.Fprintf(w, "copied from the old data: %s that the bucket lacks\n", artifact.Count(r.Rescued, "blob"))
+		fmt.Fprintf(w, "copied from the old data: %s that the bucket lacks\n", units.Count(r.Rescued, "blob"))
 	}
 
 	printSome(w, "! not in the bucket, so it must come from its upstream again", r.Missing)
 	printSome(w, "! erased after this moment, so it must come from its upstream again", r.Erased)
 	if r.Untiled > 0 || len(r.NoHead) > 0 {
 		fmt.Fprintf(w, "! the bucket lacks tiles: the node fetches them, and until then the lookups of %s can fail\n",
-			artifact.Count(r.Untiled, "record"))
+			units.Count(r.Untiled, "record"))
 	}
 	if r.Unread != "" {
 		fmt.Fprintf(w, "! repeat the removals and policy changes made after this moment, which cannot be listed: %s\n",

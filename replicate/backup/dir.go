@@ -112,7 +112,7 @@ func openRegular(dir, name string) (*os.File, error) {
 		hasRightType := isLast && fi.Mode().IsRegular() || !isLast && fi.IsDir()
 		if !hasRightType {
 			return nil, fmt.Errorf("%q has the type %v, which a backup cannot have there: %w",
-				at, fi.Mode().Type(), artifact.ErrRefused)
+				at, fi.Mode().Type(), artifact.ErrVerification)
 		}
 	}
 

@@ -19,6 +19,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
 	"modmirror/mirror/base/egress"
+	"modmirror/mirror/base/units"
 )
 
 // Start starts a mirror on a data directory, without upstream or peers. It returns the mirror's
@@ -84,8 +85,8 @@ func (d DrillReport) Print(w io.Writer) error {
 		"and %s that the go command's own code verified with nothing cached\n"+
 		"the backup is good: restored in %s (copied in %s, checked in %s), ready after %s: "+
 		"a client would have been served again after %s\n",
-		artifact.Count(d.Artifacts, "artifact"), artifact.Count(d.Asked, "module version"), disk.Size(d.Bytes),
-		artifact.Count(d.Lookups, "lookup"),
+		units.Count(d.Artifacts, "artifact"), units.Count(d.Asked, "module version"), disk.Size(d.Bytes),
+		units.Count(d.Lookups, "lookup"),
 		seconds(d.Restore.Seconds), seconds(d.Restore.Copy), seconds(d.Restore.Verify),
 		seconds(d.Ready), seconds(d.Seconds))
 	return err

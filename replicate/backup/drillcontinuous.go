@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/store"
 )
 
@@ -30,7 +31,7 @@ const maxSilence = 48 * time.Hour
 func (r *restore) awaitComplete(ctx context.Context, s *continuousSource, store *store.Store, c *checkedCatalog) error {
 	if s.at.IsZero() && time.Since(s.span.Last) > maxSilence {
 		return fmt.Errorf("the backup has stopped: its last moment is %s; see modmirror status on the leader, "+
-			"or check that moment with --at: %w", formatMoment(s.span.Last), artifact.ErrRefused)
+			"or check that moment with --at: %w", formatMoment(s.span.Last), artifact.ErrVerification)
 	}
 
 	for attempt := 1; ; attempt++ {
@@ -40,10 +41,10 @@ func (r *restore) awaitComplete(ctx context.Context, s *continuousSource, store 
 		}
 		if attempt == drillAttempts {
 			return fmt.Errorf("the backup is incomplete: %s; see modmirror status on the leader: %w",
-				why, artifact.ErrRefused)
+				why, artifact.ErrVerification)
 		}
 
-		if !artifact.Sleep(ctx, drillPause) {
+		if !task.Sleep(ctx, drillPause) {
 			return context.Cause(ctx)
 		}
 		if err := r.fillContinuous(ctx, s, store, c); err != nil {
@@ -83,7 +84,7 @@ func (d *drill) fetchSample(ctx context.Context, s *continuousSource, sample []a
 	defer f.close()
 	f.checkBlobs(ctx, sample)
 	if len(f.report.Problems) > 0 {
-		return fmt.Errorf("%s: %w", f.report.Problems[0], artifact.ErrRefused)
+		return fmt.Errorf("%s: %w", f.report.Problems[0], artifact.ErrVerification)
 	}
 
 	checked := &d.report.Restore.Checked

@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
+	"modmirror/mirror/base/units"
 	"modmirror/mirror/guard/policy"
 	"modmirror/mirror/store/bucket"
 	"modmirror/replicate/backup/continuous"
@@ -68,7 +70,7 @@ func (d *drill) checkCurrent(ctx context.Context, src restoreSource) error {
 		}
 		if running[i].Fenced || !sameBucket {
 			return fmt.Errorf("cluster %s runs, but no longer writes this backup; see modmirror status: %w",
-				cluster, artifact.ErrRefused)
+				cluster, artifact.ErrVerification)
 		}
 		return nil
 	}
@@ -91,7 +93,7 @@ func (d *drill) checkCurrent(ctx context.Context, src restoreSource) error {
 
 func notCurrent(backedUp, running, advice string) error {
 	return fmt.Errorf("it is the backup of cluster %s, and not of the running cluster %s; %s: %w",
-		backedUp, running, advice, artifact.ErrRefused)
+		backedUp, running, advice, artifact.ErrVerification)
 }
 
 // checkOwnSumDB checks whether a restored cluster could keep operating its own checksum database,
@@ -152,7 +154,7 @@ func (d *drill) bucketAt(src restoreSource, address string) (bucket.Store, error
 }
 
 func (d *drill) warn(format string, args ...any) {
-	d.report.Warnings = append(d.report.Warnings, artifact.PlainText(fmt.Sprintf(format, args...)))
+	d.report.Warnings = append(d.report.Warnings, printable.Text(fmt.Sprintf(format, args...)))
 }
 
 // Rules summarizes the tokens, removals and policy in a backup.
@@ -202,7 +204,7 @@ func (d DrillReport) printCatalog(w io.Writer) {
 		policy = fmt.Sprint("policy ", d.Rules.Policy)
 	}
 	fmt.Fprintf(w, "checked: %s, %s, %s\n",
-		artifact.Count(d.Rules.Tokens, "token"), artifact.Count(d.Rules.Removals, "removal"), policy)
+		units.Count(d.Rules.Tokens, "token"), units.Count(d.Rules.Removals, "removal"), policy)
 
 	for _, name := range d.Continues {
 		fmt.Fprintf(w, "checked: the own checksum database %s can continue from its bucket, if you have its key file\n",

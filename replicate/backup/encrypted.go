@@ -155,11 +155,11 @@ func readIndex(ctx context.Context, d files) (index encryptedIndex, err error) {
 	}
 
 	if err := json.Unmarshal(b, &index); err != nil {
-		return index, fmt.Errorf("%s is damaged: %w: %w", indexName, err, artifact.ErrRefused)
+		return index, fmt.Errorf("%s is damaged: %w: %w", indexName, err, artifact.ErrVerification)
 	}
 	if index.Format != manifestFormat {
 		return index, fmt.Errorf("%s has format %d, this version of modmirror reads %d: %w",
-			indexName, index.Format, manifestFormat, artifact.ErrRefused)
+			indexName, index.Format, manifestFormat, artifact.ErrVerification)
 	}
 	return index, nil
 }

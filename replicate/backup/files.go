@@ -94,5 +94,5 @@ func checkMark(ctx context.Context, d files, mark string) error {
 			"name another directory, or use --recipient as before", d)
 	}
 	return fmt.Errorf("%s/%s is in the format %.100q, which this version of modmirror does not know: %w",
-		d, backupMark, b, artifact.ErrRefused)
+		d, backupMark, b, artifact.ErrVerification)
 }

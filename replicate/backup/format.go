@@ -79,25 +79,26 @@ func (m Manifest) encode() ([]byte, error) {
 // parseManifest parses a manifest. It accepts only the exact output of [Manifest.encode].
 func parseManifest(b []byte) (m Manifest, err error) {
 	if len(b) > maxManifest {
-		return m, fmt.Errorf("%s has more than %d bytes: %w", manifestName, maxManifest, artifact.ErrRefused)
+		return m, fmt.Errorf("%s has more than %d bytes: %w", manifestName, maxManifest, artifact.ErrVerification)
 	}
 	body, _, ok := bytes.Cut(b, []byte("\nsha256 "))
 	if !ok {
-		return m, fmt.Errorf("%s is cut short: it does not end in its checksum: %w", manifestName, artifact.ErrRefused)
+		return m, fmt.Errorf("%s is cut short: it does not end in its checksum: %w",
+			manifestName, artifact.ErrVerification)
 	}
 
 	d := json.NewDecoder(bytes.NewReader(body))
 	d.DisallowUnknownFields()
 	if err := d.Decode(&m); err != nil {
-		return m, fmt.Errorf("%s is damaged: %v: %w", manifestName, err, artifact.ErrRefused)
+		return m, fmt.Errorf("%s is damaged: %v: %w", manifestName, err, artifact.ErrVerification)
 	}
 
 	if m.Format != manifestFormat {
 		return m, fmt.Errorf("%s has format %d, this version of modmirror reads %d: %w",
-			manifestName, m.Format, manifestFormat, artifact.ErrRefused)
+			manifestName, m.Format, manifestFormat, artifact.ErrVerification)
 	}
 	if again, err := m.encode(); err != nil || !bytes.Equal(again, b) {
-		return m, fmt.Errorf("%s is damaged: its checksum does not match: %w", manifestName, artifact.ErrRefused)
+		return m, fmt.Errorf("%s is damaged: its checksum does not match: %w", manifestName, artifact.ErrVerification)
 	}
 	return m, nil
 }
@@ -114,7 +115,7 @@ func blobFile(d artifact.Digest) string {
 func parseBlobFile(name string) (artifact.Digest, error) {
 	d, err := artifact.ParseDigest(path.Base(name))
 	if err != nil || blobFile(d) != name {
-		return d, fmt.Errorf("%q is not the name of a blob: %w", name, artifact.ErrRefused)
+		return d, fmt.Errorf("%q is not the name of a blob: %w", name, artifact.ErrVerification)
 	}
 	return d, nil
 }

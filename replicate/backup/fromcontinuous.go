@@ -45,7 +45,7 @@ func (s *continuousSource) catalog(ctx context.Context, path string) (err error)
 	}
 	if newAddress != "" && s.at.IsZero() {
 		return fmt.Errorf("this backup ended at %s, and went on in %s: restore that one; if it is lost, add --at %[1]s: %[3]w",
-			formatMoment(s.span.Last), newAddress, artifact.ErrRefused)
+			formatMoment(s.span.Last), newAddress, artifact.ErrVerification)
 	}
 
 	// The earliest restore point is printed without fractional seconds. Accept that value for --at,
@@ -80,7 +80,7 @@ func (s *continuousSource) catalog(ctx context.Context, path string) (err error)
 func (s *continuousSource) matches(m Manifest) error {
 	if m.Point != s.moment.Point {
 		return fmt.Errorf("the catalog is at entry %d, and the replay ended at %d: %w",
-			m.Point.Index, s.moment.Point.Index, artifact.ErrRefused)
+			m.Point.Index, s.moment.Point.Index, artifact.ErrVerification)
 	}
 	return nil
 }

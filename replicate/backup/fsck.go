@@ -16,6 +16,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/report/progress"
+	"modmirror/mirror/base/units"
 	"modmirror/mirror/store"
 	"modmirror/replicate"
 	"modmirror/sumdb"
@@ -40,12 +41,12 @@ func (r FsckReport) Print(w io.Writer) error {
 		fmt.Fprintln(w, p)
 	}
 	if r.InBucket > 0 {
-		fmt.Fprintf(w, "not checked, because of --cache-size: %s in the bucket only\n", artifact.Count(r.InBucket, "zip"))
+		fmt.Fprintf(w, "not checked, because of --cache-size: %s in the bucket only\n", units.Count(r.InBucket, "zip"))
 	}
 
 	verdict := "all is well"
 	if n := len(r.Problems); n > 0 {
-		verdict = artifact.Count(n, "problem")
+		verdict = units.Count(n, "problem")
 	}
 	_, err := fmt.Fprintf(w, "%s: %d module versions, %d records, %d blobs of %d bytes, root %s\n",
 		verdict, r.Manifests, r.Records, r.Blobs, r.Bytes, r.Root)

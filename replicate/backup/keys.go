@@ -136,7 +136,7 @@ func (ids Identities) decrypt(r io.Reader) (io.Reader, error) {
 		return nil, err
 	}
 	if err != nil {
-		return nil, fmt.Errorf("it is damaged, or not encrypted by age: %w: %w", err, artifact.ErrRefused)
+		return nil, fmt.Errorf("it is damaged, or not encrypted by age: %w: %w", err, artifact.ErrVerification)
 	}
 	return plain, nil
 }

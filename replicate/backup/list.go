@@ -5,7 +5,8 @@ import (
 	"fmt"
 	"io"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
+	"modmirror/mirror/base/units"
 	"modmirror/replicate/backup/continuous"
 	"modmirror/replicate/catalog"
 )
@@ -76,9 +77,9 @@ func (l Listing) Print(w io.Writer) error {
 	}
 
 	for _, g := range l.Generations {
-		fmt.Fprintf(w, "%s  cluster %s at entry %d, %s\n", artifact.PlainText(g.Name),
-			artifact.PlainText(g.Point.Cluster), g.Point.Index, artifact.Count(int(g.Point.Manifests), "module version"))
+		fmt.Fprintf(w, "%s  cluster %s at entry %d, %s\n", printable.Text(g.Name),
+			printable.Text(g.Point.Cluster), g.Point.Index, units.Count(int(g.Point.Manifests), "module version"))
 	}
-	_, err := fmt.Fprintf(w, "%s; --generation takes a name\n", artifact.Count(len(l.Generations), "generation"))
+	_, err := fmt.Fprintf(w, "%s; --generation takes a name\n", units.Count(len(l.Generations), "generation"))
 	return err
 }

@@ -379,7 +379,7 @@ func TestRestoreTellsUnreadableFromMissing(t *testing.T) {
 
 	must(t, os.RemoveAll(shard))
 	_, err = s.restore(from, t.TempDir())
-	if !errors.Is(err, artifact.ErrRefused) || !strings.Contains(err.Error(), "is missing") {
+	if !errors.Is(err, artifact.ErrVerification) || !strings.Contains(err.Error(), "is missing") {
 		t.Errorf("restore without a zip: %v, want a missing file", err)
 	}
 

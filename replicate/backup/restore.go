@@ -13,6 +13,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
 	"modmirror/mirror/base/report/progress"
+	"modmirror/mirror/base/units"
 	"modmirror/mirror/store"
 	"modmirror/mirror/store/bucket"
 	"modmirror/replicate"
@@ -199,7 +200,7 @@ func (r *restore) checkKeys(c *checkedCatalog) error {
 	for _, db := range c.manifest.Databases {
 		if !slices.ContainsFunc(r.Databases, func(s sumdb.Spec) bool { return s.Name == db.Name && s.Key == db.Key }) {
 			return fmt.Errorf("the backup trusts the checksum database %s by the key %s, and --sumdb does not: "+
-				"if you trust this key, add it to --sumdb: %w", db.Name, db.Key, artifact.ErrRefused)
+				"if you trust this key, add it to --sumdb: %w", db.Name, db.Key, artifact.ErrVerification)
 		}
 	}
 	return nil
@@ -310,7 +311,7 @@ func (r *restore) verify(ctx context.Context, f *checker, c *checkedCatalog) err
 			fmt.Fprintln(r.Log, p)
 		}
 		return fmt.Errorf("the backup has %s, see above; the first: %s: %w",
-			artifact.Count(n, "problem"), f.report.Problems[0], artifact.ErrRefused)
+			units.Count(n, "problem"), f.report.Problems[0], artifact.ErrVerification)
 	}
 	return nil
 }

@@ -79,7 +79,8 @@ func (s *encryptedSource) catalog(ctx context.Context, path string) (err error) 
 
 	h, err := t.next()
 	if err != nil || h.Name != manifestName {
-		return fmt.Errorf("%s: want %s after the catalog: %w", t, manifestName, errors.Join(err, artifact.ErrRefused))
+		return fmt.Errorf("%s: want %s after the catalog: %w",
+			t, manifestName, errors.Join(err, artifact.ErrVerification))
 	}
 	b, err := io.ReadAll(io.LimitReader(t.tar, maxManifest+1))
 	if err == nil {
@@ -108,7 +109,7 @@ func (s *encryptedSource) fill(ctx context.Context, to *copier, store *store.Sto
 func (s *encryptedSource) read(p pack, in *packUnpacker) (err error) {
 	t, err := s.open(in.ctx, p.file())
 	if errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("%s is missing: %w", p.file(), artifact.ErrRefused)
+		return fmt.Errorf("%s is missing: %w", p.file(), artifact.ErrVerification)
 	}
 	if err != nil {
 		return err
@@ -181,7 +182,8 @@ func (in *packUnpacker) reuseStored() error {
 		case in.unpacked[b.index]:
 			continue
 		case !in.store.Has(b.ref):
-			return fmt.Errorf("%s (%s) is missing in all packs: %w", blobFile(b.ref.Digest), b, artifact.ErrRefused)
+			return fmt.Errorf("%s (%s) is missing in all packs: %w",
+				blobFile(b.ref.Digest), b, artifact.ErrVerification)
 		}
 
 		in.commits.Go(func() error {

@@ -6,8 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/printable"
+	"modmirror/mirror/base/units"
 	"modmirror/replicate/catalog"
 )
 
@@ -78,7 +79,7 @@ func PrintLiveBucket(w io.Writer, address string) {
 	if address != "" {
 		fmt.Fprintf(w, "! the continuous backup in %s may be newer, or older: start the node with that --bucket, and read modmirror status\n"+
 			"  the node takes later revocations, removals and policy from there, and says if modmirror restore %[1]s loses less\n",
-			artifact.PlainText(address))
+			printable.Text(address))
 	}
 }
 
@@ -94,10 +95,10 @@ func (r RestoreReport) printChecked(w io.Writer) {
 
 	fmt.Fprintf(w, "checked: catalog of %s, root %d:%s; %s, %s",
 		disk.Size(m.Catalog.Bytes), m.Point.Seq, m.Point.Root,
-		artifact.Count(r.Checked.Manifests, "module version"), artifact.Count(r.Checked.Records, "proven record"))
+		units.Count(r.Checked.Manifests, "module version"), units.Count(r.Checked.Records, "proven record"))
 	if r.Continuous == nil || r.Checked.Blobs > 0 {
 		fmt.Fprintf(w, "; %s of %s by SHA-256 and go.sum hash",
-			artifact.Count(r.Checked.Blobs, "blob"), disk.Size(r.Checked.Bytes))
+			units.Count(r.Checked.Blobs, "blob"), disk.Size(r.Checked.Bytes))
 	}
 	fmt.Fprintln(w)
 

@@ -105,7 +105,8 @@ func (d backupDir) checkEntries(dir string, known []string) error {
 	}
 	for _, e := range entries {
 		if !slices.Contains(known, e.Name()) || !e.IsDir() && !e.Type().IsRegular() {
-			return fmt.Errorf("%q does not belong in a backup: %w", filepath.Join(dir, e.Name()), artifact.ErrRefused)
+			return fmt.Errorf("%q does not belong in a backup: %w",
+				filepath.Join(dir, e.Name()), artifact.ErrVerification)
 		}
 	}
 	return nil
@@ -134,7 +135,7 @@ func (g generation) copyCatalog(ctx context.Context, d files, path string) error
 	}
 	if got := hexOf(h); n != want.Bytes || got != want.SHA256 {
 		return fmt.Errorf("%s is damaged: it has %d bytes or more with the SHA-256 %s, and %s says %d with %s: %w",
-			name, n, got, manifestName, want.Bytes, want.SHA256, artifact.ErrRefused)
+			name, n, got, manifestName, want.Bytes, want.SHA256, artifact.ErrVerification)
 	}
 	return nil
 }
@@ -176,14 +177,14 @@ func (m Manifest) checkAgainst(computed Manifest) error {
 	got, want := computed.Catalog, m.Catalog
 	if got != want && computed.Point == m.Point && computed.Blobs == m.Blobs {
 		return fmt.Errorf("%s is damaged: it has %d bytes with the SHA-256 %s, and %s says %d with %s: %w",
-			catalog.Name, got.Bytes, got.SHA256, manifestName, want.Bytes, want.SHA256, artifact.ErrRefused)
+			catalog.Name, got.Bytes, got.SHA256, manifestName, want.Bytes, want.SHA256, artifact.ErrVerification)
 	}
 	if !bytes.Equal(a, b) {
 		return fmt.Errorf("%s does not match the catalog: it says entry %d, root %d:%s, %d blobs of %d bytes; "+
 			"the catalog has entry %d, root %d:%s, %d blobs of %d bytes: %w", manifestName,
 			m.Point.Index, m.Point.Seq, m.Point.Root, m.Blobs.Files, m.Blobs.Bytes,
 			computed.Point.Index, computed.Point.Seq, computed.Point.Root, computed.Blobs.Files, computed.Blobs.Bytes,
-			artifact.ErrRefused)
+			artifact.ErrVerification)
 	}
 	return nil
 }
@@ -232,7 +233,7 @@ func (c *checkedCatalog) requireBlobs(restored *store.Store, inBackup func(liste
 			return fmt.Errorf("%s cannot be read; remove the cause and run the same command again: %w", b, err)
 		default:
 			return fmt.Errorf("%s (%s) is missing, or has another size than %d bytes: %w",
-				blobFile(b.ref.Digest), b, b.ref.Size, artifact.ErrRefused)
+				blobFile(b.ref.Digest), b, b.ref.Size, artifact.ErrVerification)
 		}
 	}
 	return nil

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/units"
 	"modmirror/mirror/store"
 	"modmirror/replicate/catalog"
 	"modmirror/sumdb"
@@ -47,7 +48,7 @@ func (s *tarSource) Close() error { return s.close() }
 func (s *tarSource) next() (*tar.Header, error) {
 	h, err := s.tar.Next()
 	if err == io.EOF {
-		return nil, fmt.Errorf("it is cut short: there is no %s at the end: %w", manifestName, artifact.ErrRefused)
+		return nil, fmt.Errorf("it is cut short: there is no %s at the end: %w", manifestName, artifact.ErrVerification)
 	}
 	return requireRegularFile(h, err)
 }
@@ -59,15 +60,15 @@ func requireRegularFile(h *tar.Header, err error) (*tar.Header, error) {
 		return nil, err
 	}
 	if err != nil {
-		return nil, fmt.Errorf("it is damaged or cut short: %w: %w", err, artifact.ErrRefused)
+		return nil, fmt.Errorf("it is damaged or cut short: %w: %w", err, artifact.ErrVerification)
 	}
 
 	if h.Typeflag != tar.TypeReg || h.Linkname != "" {
-		return nil, fmt.Errorf("%q is not a regular file (type %q): %w", h.Name, h.Typeflag, artifact.ErrRefused)
+		return nil, fmt.Errorf("%q is not a regular file (type %q): %w", h.Name, h.Typeflag, artifact.ErrVerification)
 	}
 	for key := range h.PAXRecords { // a tiny sparse entry can fill any disk
 		if strings.HasPrefix(key, "GNU.sparse.") {
-			return nil, fmt.Errorf("%q is a sparse file, which no backup has: %w", h.Name, artifact.ErrRefused)
+			return nil, fmt.Errorf("%q is a sparse file, which no backup has: %w", h.Name, artifact.ErrVerification)
 		}
 	}
 	return h, nil
@@ -75,7 +76,7 @@ func requireRegularFile(h *tar.Header, err error) (*tar.Header, error) {
 
 func (s *tarSource) readError(name string, err error) error {
 	if errors.Is(err, io.ErrUnexpectedEOF) {
-		return fmt.Errorf("it is cut short in %s: %w", name, artifact.ErrRefused)
+		return fmt.Errorf("it is cut short in %s: %w", name, artifact.ErrVerification)
 	}
 	return fmt.Errorf("%s: %w", name, err)
 }
@@ -87,7 +88,7 @@ func (s *tarSource) catalog(ctx context.Context, path string) error {
 		return err
 	}
 	if h.Name != catalog.Name {
-		return fmt.Errorf("it begins with %q, a backup with %s: %w", h.Name, catalog.Name, artifact.ErrRefused)
+		return fmt.Errorf("it begins with %q, a backup with %s: %w", h.Name, catalog.Name, artifact.ErrVerification)
 	}
 
 	if _, err := writeCatalog(path, h.Size, s.tar); err != nil {
@@ -190,9 +191,10 @@ func (in *tarUnpacker) unpackBlob(h *tar.Header) error {
 		return err
 	case !found:
 		return fmt.Errorf("%q does not belong in this backup: no module version in it has such a file: %w",
-			h.Name, artifact.ErrRefused)
+			h.Name, artifact.ErrVerification)
 	case b.index != in.nextIndex:
-		return fmt.Errorf("%s (%s) is out of order, or an earlier file is missing: %w", h.Name, b, artifact.ErrRefused)
+		return fmt.Errorf("%s (%s) is out of order, or an earlier file is missing: %w",
+			h.Name, b, artifact.ErrVerification)
 	}
 
 	in.blobCount++
@@ -213,7 +215,7 @@ func (in *tarUnpacker) findBlob(h *tar.Header) (b listedBlob, found bool, err er
 // commit reads the current tar entry, verifies it against b's digest, and adds it to the blob store
 // in the background.
 func (in *tarUnpacker) commit(h *tar.Header, b listedBlob) error {
-	draft, err := newDraft(in.store, b.ref, in.tar, artifact.ErrRefused)
+	draft, err := newDraft(in.store, b.ref, in.tar, artifact.ErrVerification)
 	if err != nil {
 		return in.readError(fmt.Sprintf("%s (%s)", h.Name, b), err)
 	}
@@ -238,7 +240,7 @@ func (in *tarUnpacker) unpackTile(h *tar.Header) error {
 	store := in.tileStores[prefix]
 	isOutOfOrder := h.Name <= in.prevName && strings.HasPrefix(in.prevName, prefix)
 	if prefix == "" || store == nil || isOutOfOrder {
-		return fmt.Errorf("%q does not belong in this backup, or is out of order: %w", h.Name, artifact.ErrRefused)
+		return fmt.Errorf("%q does not belong in this backup, or is out of order: %w", h.Name, artifact.ErrVerification)
 	}
 
 	b, err := io.ReadAll(io.LimitReader(in.tar, sumdb.MaxTileFile+1))
@@ -268,16 +270,16 @@ func (in *tarUnpacker) readManifest(h *tar.Header) (m Manifest, err error) {
 		}
 		if !in.unpacked[b.index] {
 			return m, fmt.Errorf("%s missing; the first is %s (%s): %w",
-				artifact.Count(in.checkedCatalog.blobs.sum.Files-in.blobCount, "blob"),
-				blobFile(b.ref.Digest), b, artifact.ErrRefused)
+				units.Count(in.checkedCatalog.blobs.sum.Files-in.blobCount, "blob"),
+				blobFile(b.ref.Digest), b, artifact.ErrVerification)
 		}
 	}
 
 	if h, err := in.tar.Next(); err == nil {
 		return m, fmt.Errorf("%q does not belong in this backup: %s is the last: %w",
-			h.Name, manifestName, artifact.ErrRefused)
+			h.Name, manifestName, artifact.ErrVerification)
 	} else if err != io.EOF {
-		return m, fmt.Errorf("it is damaged after its last file: %w: %w", err, artifact.ErrRefused)
+		return m, fmt.Errorf("it is damaged after its last file: %w: %w", err, artifact.ErrVerification)
 	}
 	return m, in.checkEnd()
 }
@@ -288,7 +290,7 @@ func (in *tarUnpacker) checkEnd() error {
 	for {
 		n, err := in.stream.Read(buf)
 		if len(bytes.Trim(buf[:n], "\x00")) > 0 {
-			return fmt.Errorf("there is data after its end: %w", artifact.ErrRefused)
+			return fmt.Errorf("there is data after its end: %w", artifact.ErrVerification)
 		}
 		if err == io.EOF {
 			return nil

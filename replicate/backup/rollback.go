@@ -42,7 +42,8 @@ func (r *restore) refuseRollback(ctx context.Context, c *checkedCatalog, note re
 	}
 	if r.Reason == "" {
 		return fmt.Errorf("the backup is older than this mirror: a tree head would go back (%s). Use a newer backup, "+
-			"or override with --force-older-head --reason TEXT: %w", strings.Join(rollbacks, "; "), artifact.ErrRefused)
+			"or override with --force-older-head --reason TEXT: %w",
+			strings.Join(rollbacks, "; "), artifact.ErrVerification)
 	}
 
 	r.report.Older = rollbacks
@@ -81,7 +82,7 @@ func (c *checkedCatalog) whyBehind(ctx context.Context, old Database) (why strin
 		return "", fmt.Errorf("%s has signed two trees of %d records, "+
 			"with the root %s in the existing mirror and %s in the backup: "+
 			"the history has forked: %w",
-			old.Name, old.Size, old.Root, atOldSize.Hash, artifact.ErrRefused)
+			old.Name, old.Size, old.Root, atOldSize.Hash, artifact.ErrVerification)
 	}
 	return "", nil
 }

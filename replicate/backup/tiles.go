@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 	"modmirror/replicate"
 	"modmirror/sumdb"
 )
@@ -72,10 +73,10 @@ func collectDatabase(ctx context.Context, dir string, c *replicate.Catalog, name
 	collect := func(batch []artifact.Record) error {
 		for {
 			err := col.Records(ctx, batch)
-			if err == nil || time.Now().After(deadline) || errors.Is(err, artifact.ErrRefused) {
+			if err == nil || time.Now().After(deadline) || errors.Is(err, artifact.ErrVerification) {
 				return err
 			}
-			if !artifact.Sleep(ctx, time.Second) {
+			if !task.Sleep(ctx, time.Second) {
 				return context.Cause(ctx)
 			}
 		}
@@ -117,7 +118,7 @@ func collectEdges(ctx context.Context, c *replicate.Catalog, name string, col *s
 		if err == nil {
 			err = col.Edge(ctx, a)
 		}
-		isFinal := ctx.Err() != nil || errors.Is(err, artifact.ErrRefused) || errors.Is(err, artifact.ErrDamaged)
+		isFinal := ctx.Err() != nil || errors.Is(err, artifact.ErrVerification) || errors.Is(err, artifact.ErrDamaged)
 		if err != nil && isFinal {
 			return err
 		}
@@ -136,7 +137,7 @@ func collectAvailable(ctx context.Context, dir string, c *replicate.Catalog, nam
 	// isFinal reports whether an error should abort the copy. Any other error indicates a missing
 	// or damaged tile, which is tolerated.
 	isFinal := func(err error) bool {
-		return ctx.Err() != nil || errors.Is(err, artifact.ErrUnavailable) || errors.Is(err, artifact.ErrRefused)
+		return ctx.Err() != nil || errors.Is(err, artifact.ErrUnavailable) || errors.Is(err, artifact.ErrVerification)
 	}
 
 	from := []sumdb.Source{source}

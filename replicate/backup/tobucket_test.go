@@ -352,7 +352,7 @@ func TestOutageDuringRestore(t *testing.T) {
 		v.backup(Options{})
 		o := v.options()
 		v.SetFault(failBelow("sumdb/", "packs/"))
-		if _, err := Restore(t.Context(), o); !errors.Is(err, artifact.ErrUnavailable) || errors.Is(err, artifact.ErrRefused) {
+		if _, err := Restore(t.Context(), o); !errors.Is(err, artifact.ErrUnavailable) || errors.Is(err, artifact.ErrVerification) {
 			t.Errorf("restore in an outage: %v", err)
 		}
 		v.SetFault(failBelow("blobs/sha256/")) // the first attempt has copied these

@@ -8,7 +8,7 @@ import (
 	"io"
 	"time"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 	"modmirror/replicate"
 	"modmirror/replicate/catalog"
 )
@@ -113,7 +113,7 @@ func (r RestoreReport) printTokens(w io.Writer) {
 			if !isCI {
 				what = t.Kind + " token of " + t.Name
 			}
-			fmt.Fprintf(w, "%s: %s (%s), %s\n", state, what, t.ID, artifact.Truncate(t.Rights, maxRightsLen))
+			fmt.Fprintf(w, "%s: %s (%s), %s\n", state, what, t.ID, printable.Truncate(t.Rights, maxRightsLen))
 		}
 	}
 

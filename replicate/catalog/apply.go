@@ -120,7 +120,7 @@ type Result struct {
 
 // refused returns the Result for a command that is invalid.
 func refused(format string, args ...any) Result {
-	return Result{Err: fmt.Errorf(format+": %w", append(args, artifact.ErrRefused)...)}
+	return Result{Err: fmt.Errorf(format+": %w", append(args, artifact.ErrVerification)...)}
 }
 
 // stale returns the Result for a command that was based on an outdated state of the catalog.

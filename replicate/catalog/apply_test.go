@@ -62,11 +62,11 @@ func TestTreeHeadNeedsConsistencyProof(t *testing.T) {
 	}{
 		{"first", nil, proven(5, 0), nil},
 		{"first with a base", nil, proven(5, 4), artifact.ErrStale},
-		{"first with a proof", nil, withProof(unproven(5, 0), 5, 4), artifact.ErrRefused},
-		{"first of an empty tree", nil, unproven(0, 0), artifact.ErrRefused},
-		{"first of an unknown database", nil, unknownDatabase, artifact.ErrRefused},
-		{"first signed by another key", nil, wrongKey, artifact.ErrRefused},
-		{"first with a malformed note", nil, malformed, artifact.ErrRefused},
+		{"first with a proof", nil, withProof(unproven(5, 0), 5, 4), artifact.ErrVerification},
+		{"first of an empty tree", nil, unproven(0, 0), artifact.ErrVerification},
+		{"first of an unknown database", nil, unknownDatabase, artifact.ErrVerification},
+		{"first signed by another key", nil, wrongKey, artifact.ErrVerification},
+		{"first with a malformed note", nil, malformed, artifact.ErrVerification},
 
 		{"known", upTo5, proven(5, 0), nil},
 		{"known with a wrong base", upTo5, proven(5, 3), nil},
@@ -74,14 +74,14 @@ func TestTreeHeadNeedsConsistencyProof(t *testing.T) {
 		{"larger", upTo5, proven(8, 5), nil},
 		{"larger without a base", upTo5, unproven(8, 0), artifact.ErrStale},
 		{"larger with an old base", upTo5, proven(8, 4), artifact.ErrStale},
-		{"larger without a proof", upTo5, unproven(8, 5), artifact.ErrRefused},
-		{"larger with a proof of another pair", upTo5, withProof(unproven(8, 5), 9, 5), artifact.ErrRefused},
+		{"larger without a proof", upTo5, unproven(8, 5), artifact.ErrVerification},
+		{"larger with a proof of another pair", upTo5, withProof(unproven(8, 5), 9, 5), artifact.ErrVerification},
 
 		{"smaller", upTo8, proven(3, 8), nil},
 		{"smaller with an old base", upTo8, proven(3, 5), artifact.ErrStale},
-		{"smaller without a proof", upTo8, unproven(3, 8), artifact.ErrRefused},
+		{"smaller without a proof", upTo8, unproven(3, 8), artifact.ErrVerification},
 		{"between two stored heads", upTo8, proven(6, 8), nil},
-		{"empty tree", upTo8, unproven(0, 8), artifact.ErrRefused},
+		{"empty tree", upTo8, unproven(0, 8), artifact.ErrVerification},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			m := newMachine(t)
@@ -117,8 +117,8 @@ func TestTreeHeadsOfAbsurdSize(t *testing.T) {
 		"head":     HeadCommand{Database: db.Name, Note: huge, Base: 4, Proof: db.Prove(4, 3)},
 		"evidence": ForkCommand{artifact.Fork{Database: db.Name, A: db.Head(4), B: huge, Derived: tlog.Hash{1}, Proof: db.Prove(4, 3)}},
 	} {
-		if err := m.one(c); !errors.Is(err, artifact.ErrRefused) {
-			t.Errorf("%s: %v, want ErrRefused", what, err)
+		if err := m.one(c); !errors.Is(err, artifact.ErrVerification) {
+			t.Errorf("%s: %v, want ErrVerification", what, err)
 		}
 	}
 }
@@ -178,8 +178,8 @@ func TestForkFreezes(t *testing.T) {
 		"evidence of two sizes": func(m *machine) error { return m.one(ForkCommand{otherSizes}) },
 		"a head of known size": func(m *machine) error {
 			m.one(HeadCommand{Database: db.Name, Note: db.Head(7), Base: 6, Proof: db.Prove(7, 6)})
-			if err := m.one(HeadCommand{Database: db.Name, Note: f.Head(7), Base: 7}); !errors.Is(err, artifact.ErrRefused) || !strings.Contains(err.Error(), "SECURITY ERROR") {
-				return fmt.Errorf("head of another history: %v, want ErrRefused with the evidence", err)
+			if err := m.one(HeadCommand{Database: db.Name, Note: f.Head(7), Base: 7}); !errors.Is(err, artifact.ErrVerification) || !strings.Contains(err.Error(), "SECURITY ERROR") {
+				return fmt.Errorf("head of another history: %v, want ErrVerification with the evidence", err)
 			}
 			return nil
 		},
@@ -288,8 +288,8 @@ func TestForkWithoutProof(t *testing.T) {
 		"made-up derived root":     {Database: db.Name, A: db.Head(3), B: db.Head(4), Derived: tlog.Hash{1}, Proof: db.Prove(4, 3)},
 		"of an untrusted database": {Database: "other.example.org", A: db.Head(4), B: db.Head(4)},
 	} {
-		if err := m.one(ForkCommand{f}); !errors.Is(err, artifact.ErrRefused) {
-			t.Errorf("%s: %v, want ErrRefused", name, err)
+		if err := m.one(ForkCommand{f}); !errors.Is(err, artifact.ErrVerification) {
+			t.Errorf("%s: %v, want ErrVerification", name, err)
 		}
 	}
 	if _, err := m.catalog.Fork(t.Context(), db.Name); !errors.Is(err, fs.ErrNotExist) {
@@ -307,8 +307,8 @@ func TestTrust(t *testing.T) {
 		}
 	}
 	for name, key := range map[string]string{"another key": b.Key, "no key": "x", "empty": "", "control character": strings.Replace(a.Key, "sum", "s\x01m", 1)} {
-		if err := m.one(TrustCommand{key}); !errors.Is(err, artifact.ErrRefused) {
-			t.Errorf("%s: %v, want ErrRefused", name, err)
+		if err := m.one(TrustCommand{key}); !errors.Is(err, artifact.ErrVerification) {
+			t.Errorf("%s: %v, want ErrVerification", name, err)
 		}
 	}
 	if key, err := m.catalog.DatabaseKey(t.Context(), a.Name); err != nil || key != a.Key {
@@ -364,8 +364,8 @@ func TestPublicationRefused(t *testing.T) {
 	} {
 		p := db.Publication(mod, 3)
 		spoil(&p)
-		if err := m.one(PublishCommand{p}); !errors.Is(err, artifact.ErrRefused) {
-			t.Errorf("%s: %v, want ErrRefused", name, err)
+		if err := m.one(PublishCommand{p}); !errors.Is(err, artifact.ErrVerification) {
+			t.Errorf("%s: %v, want ErrVerification", name, err)
 		}
 		if after := stripApplied(dump(t, m.catalog)); after != before {
 			t.Fatalf("%s: refused, but the catalog changed from\n%s\nto\n%s", name, before, after)

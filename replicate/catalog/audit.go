@@ -12,6 +12,7 @@ import (
 	"unicode/utf8"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/codec"
 )
 
 // Audit is an entry in the audit log. It records an action, such as a recovery or a removal, along
@@ -50,12 +51,12 @@ func appendAudit(b []byte, a Audit) ([]byte, error) {
 	}
 	b = binary.AppendUvarint(append(b, rowFormat), uint64(a.Time.UnixNano()))
 	for _, f := range []string{a.Actor, a.Action, a.Reason} {
-		b = artifact.AppendString(b, f)
+		b = codec.AppendString(b, f)
 	}
 	return b, nil
 }
 
-func decodeAudit(d *artifact.Decoder) (a Audit) {
+func decodeAudit(d *codec.Decoder) (a Audit) {
 	if f := d.Byte(); f != rowFormat {
 		d.Fail("format %d of an audit is not known to this version of modmirror", f)
 	}
@@ -80,7 +81,7 @@ func (a Audit) Check() error {
 	for _, f := range fields {
 		if f.text == "" || len(f.text) > f.most || !isPlain(f.text) {
 			return fmt.Errorf("the %s %.100q of an audit is empty, has more than %d bytes, or cannot be printed in one line: %w",
-				f.name, f.text, f.most, artifact.ErrRefused)
+				f.name, f.text, f.most, artifact.ErrVerification)
 		}
 	}
 	return nil
@@ -112,7 +113,7 @@ func parseAudit(k, v []byte) (Audit, error) {
 		return Audit{}, errors.New("malformed number")
 	}
 
-	d := artifact.Decoder{Rest: v}
+	d := codec.Decoder{Rest: v}
 	a := decodeAudit(&d)
 	if err := d.End(); err != nil {
 		return Audit{}, err
@@ -138,7 +139,7 @@ func (tx Tx) applyAudit(a Audit) (Result, error) {
 	}
 	v, err := appendAudit(nil, a)
 	if err != nil {
-		return Result{Err: fmt.Errorf("%w: %w", err, artifact.ErrRefused)}, nil
+		return Result{Err: fmt.Errorf("%w: %w", err, artifact.ErrVerification)}, nil
 	}
 
 	all, err := tx.audits()
@@ -201,7 +202,7 @@ func (c AuditCommand) apply(tx Tx) (Result, error) { return tx.applyAudit(c.Audi
 
 func (c AuditCommand) encode(b []byte) ([]byte, error) { return appendAudit(b, c.Audit) }
 
-func decodeAuditCommand(d *artifact.Decoder) Command { return AuditCommand{decodeAudit(d)} }
+func decodeAuditCommand(d *codec.Decoder) Command { return AuditCommand{decodeAudit(d)} }
 
 // Audits returns the last 1000 entries of the audit log, oldest first.
 func (c *Reader) Audits(ctx context.Context) (all []Audit, err error) {

@@ -64,11 +64,11 @@ func Receive(path string, r io.Reader, limit int64) (err error) {
 	case err != nil:
 		return err
 	case n > limit+streamSealLen:
-		return fmt.Errorf("a catalog of more than %d bytes: %w", limit, artifact.ErrRefused)
+		return fmt.Errorf("a catalog of more than %d bytes: %w", limit, artifact.ErrVerification)
 	}
 
 	if err := in.Check(); err != nil {
-		return fmt.Errorf("the catalog is refused: %w: %w", err, artifact.ErrRefused)
+		return fmt.Errorf("the catalog is refused: %w: %w", err, artifact.ErrVerification)
 	}
 	return f.Sync()
 }

@@ -54,7 +54,7 @@ func TestReceiveCatalog(t *testing.T) {
 		}
 	}
 	path := filepath.Join(t.TempDir(), "c")
-	if err := Receive(path, bytes.NewReader(good), size-1); !errors.Is(err, artifact.ErrRefused) {
+	if err := Receive(path, bytes.NewReader(good), size-1); !errors.Is(err, artifact.ErrVerification) {
 		t.Errorf("more than the limit: %v", err)
 	}
 	if err := Receive(path, bytes.NewReader(good), size); err != nil {

@@ -12,6 +12,8 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/codec"
+	"modmirror/mirror/base/printable"
 )
 
 // BlockCommand records that an upstream refuses a version as malware, or lifts that block. A block
@@ -33,17 +35,17 @@ func (c BlockCommand) encode(b []byte) ([]byte, error) {
 	return appendFlag(appendBlock(b, c.Block), c.Lift), nil
 }
 
-func decodeBlockCommand(d *artifact.Decoder) Command {
+func decodeBlockCommand(d *codec.Decoder) Command {
 	return BlockCommand{Block: decodeBlock(d), Lift: d.Flag()}
 }
 
 func appendBlock(b []byte, k artifact.Block) []byte {
 	b = binary.AppendUvarint(appendModule(b, k.Module), uint64(k.Time.UnixNano()))
-	b = artifact.AppendString(b, k.Source)
-	return artifact.AppendString(b, k.Reason)
+	b = codec.AppendString(b, k.Source)
+	return codec.AppendString(b, k.Reason)
 }
 
-func decodeBlock(d *artifact.Decoder) artifact.Block {
+func decodeBlock(d *codec.Decoder) artifact.Block {
 	return artifact.Block{
 		Module: decodeModule(d),
 		Time:   time.Unix(0, d.Int()).UTC(),
@@ -55,7 +57,7 @@ func decodeBlock(d *artifact.Decoder) artifact.Block {
 // parseBlock parses a row of bucketBlocks. The value repeats the key, so that a damaged key cannot
 // lift a block unnoticed.
 func parseBlock(key, value []byte) (artifact.Block, error) {
-	d := artifact.Decoder{Rest: value}
+	d := codec.Decoder{Rest: value}
 	b := decodeBlock(&d)
 	if !bytes.Equal(moduleKey(b.Module), key) {
 		d.Fail("it belongs to %q", b.Module)
@@ -109,7 +111,7 @@ func (s blocks) apply(c BlockCommand) (Result, error) {
 	// by requesting malware, and could then push older entries out of the audit log.
 	if s.hadZip(key, row) {
 		entry := Audit{Time: c.Time, Actor: "upstream", Action: "block"}
-		entry.Reason = artifact.Truncate(c.Module.String()+": "+c.Reason, MaxAuditReason)
+		entry.Reason = printable.Truncate(c.Module.String()+": "+c.Reason, MaxAuditReason)
 		if c.Lift {
 			entry.Action = "lift block"
 		}

@@ -6,7 +6,7 @@ import (
 	"errors"
 	"slices"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/codec"
 )
 
 // With --bucket, the leader uploads blobs to an object store in the order of the catalog's changes.
@@ -48,13 +48,13 @@ func (p BucketProgress) Confirmed(seq int64) bool {
 }
 
 func (p BucketProgress) encode() []byte {
-	b := artifact.AppendString([]byte{rowFormat}, p.Address)
+	b := codec.AppendString([]byte{rowFormat}, p.Address)
 	b = binary.AppendUvarint(b, uint64(p.Seq))
 	return appendSeqs(b, p.Missing)
 }
 
 func parseBucketProgress(v []byte) (BucketProgress, error) {
-	d := artifact.Decoder{Rest: v}
+	d := codec.Decoder{Rest: v}
 	if f := d.Byte(); f != rowFormat {
 		return BucketProgress{}, UnknownFormat("the progress of the bucket", f, rowFormat)
 	}
@@ -79,7 +79,7 @@ func appendSeqs(b []byte, seqs []int64) []byte {
 	return b
 }
 
-func decodeSeqs(d *artifact.Decoder) (seqs []int64) {
+func decodeSeqs(d *codec.Decoder) (seqs []int64) {
 	n := d.Int()
 	if n > MaxBucketMissing {
 		d.Fail("%d exceptions", n)
@@ -113,14 +113,14 @@ func (c BucketCommand) encode(b []byte) ([]byte, error) {
 		return nil, errors.New("progress of the bucket out of range")
 	}
 
-	b = artifact.AppendString(b, c.Address)
+	b = codec.AppendString(b, c.Address)
 	b = appendFlag(b, c.Begin)
 	b = appendInts(b, c.From, c.To)
 	b = appendSeqs(b, c.Missing)
 	return appendSeqs(b, c.Found), nil
 }
 
-func decodeBucket(d *artifact.Decoder) BucketCommand {
+func decodeBucket(d *codec.Decoder) BucketCommand {
 	return BucketCommand{
 		Address: d.Text(),
 		Begin:   d.Flag(),

@@ -18,17 +18,17 @@ import (
 
 func checkManifest(m artifact.Manifest) error {
 	if err := m.Validate(); err != nil {
-		if errors.Is(err, artifact.ErrRefused) {
+		if errors.Is(err, artifact.ErrVerification) {
 			return err
 		}
-		return fmt.Errorf("%w: %w", err, artifact.ErrRefused)
+		return fmt.Errorf("%w: %w", err, artifact.ErrVerification)
 	}
 
 	if n := len(moduleKey(m.Module)); n > maxKey-64 {
-		return fmt.Errorf("module path and version of %d bytes: %w", n, artifact.ErrRefused)
+		return fmt.Errorf("module path and version of %d bytes: %w", n, artifact.ErrVerification)
 	}
 	if m.Info.IsZero() && m.Mod.IsZero() && m.Zip.IsZero() {
-		return fmt.Errorf("manifest of %s has no artifact: %w", m.Module, artifact.ErrRefused)
+		return fmt.Errorf("manifest of %s has no artifact: %w", m.Module, artifact.ErrVerification)
 	}
 	return nil
 }
@@ -58,7 +58,7 @@ func checkParts(p artifact.Publication, lookup func(artifact.Digest) ([]byte, bo
 			}
 			if !ok {
 				return fmt.Errorf("%s of %s comes without its bytes: %w",
-					part.kind, p.Manifest.Module, artifact.ErrRefused), nil
+					part.kind, p.Manifest.Module, artifact.ErrVerification), nil
 			}
 			data = stored
 		}
@@ -75,16 +75,16 @@ func checkParts(p artifact.Publication, lookup func(artifact.Digest) ([]byte, bo
 func checkPart(m artifact.Manifest, k artifact.Kind, ref artifact.Ref, data []byte) error {
 	if len(data) > artifact.MaxInline {
 		return fmt.Errorf("%s of %s: %d bytes exceed the limit for inline bytes: %w",
-			k, m.Module, len(data), artifact.ErrRefused)
+			k, m.Module, len(data), artifact.ErrVerification)
 	}
 	if have := artifact.RefOf(data); have != ref {
-		return fmt.Errorf("%s of %s is %v, its manifest says %v: %w", k, m.Module, have, ref, artifact.ErrRefused)
+		return fmt.Errorf("%s of %s is %v, its manifest says %v: %w", k, m.Module, have, ref, artifact.ErrVerification)
 	}
 
 	if k == artifact.Mod {
 		if sum := artifact.ModSum(data); sum != m.ModSum {
 			return fmt.Errorf("go.mod of %s has the sum %s, the checksum database says %s: %w",
-				m.Module, sum, m.ModSum, artifact.ErrRefused)
+				m.Module, sum, m.ModSum, artifact.ErrVerification)
 		}
 		return nil
 	}
@@ -94,7 +94,7 @@ func checkPart(m artifact.Manifest, k artifact.Kind, ref artifact.Ref, data []by
 		err = fmt.Errorf("it is of version %s", version)
 	}
 	if err != nil {
-		return fmt.Errorf("info of %s: %v: %w", m.Module, err, artifact.ErrRefused)
+		return fmt.Errorf("info of %s: %v: %w", m.Module, err, artifact.ErrVerification)
 	}
 	return nil
 }
@@ -184,7 +184,7 @@ func compareVersions(a, b string) int {
 func DatabaseOf(key string) (name string, err error) {
 	verifier, err := note.NewVerifier(key)
 	if err != nil || !validName(verifier.Name()) {
-		return "", fmt.Errorf("%q is not the key of a checksum database: %v: %w", key, err, artifact.ErrRefused)
+		return "", fmt.Errorf("%q is not the key of a checksum database: %v: %w", key, err, artifact.ErrVerification)
 	}
 	return verifier.Name(), nil
 }

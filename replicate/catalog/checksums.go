@@ -12,6 +12,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/codec"
 )
 
 // checksums provides access to the stored state of the checksum databases: their keys, signed tree
@@ -175,7 +176,7 @@ type forkRow struct {
 func (r forkRow) encode() ([]byte, error) { return appendFork(appendFlag(nil, r.acked), r.Fork) }
 
 func parseForkRow(v []byte) (row forkRow, err error) {
-	d := artifact.Decoder{Rest: v}
+	d := codec.Decoder{Rest: v}
 	row = forkRow{acked: d.Flag(), Fork: decodeFork(&d)}
 	return row, d.End()
 }

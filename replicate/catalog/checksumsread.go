@@ -121,9 +121,9 @@ func (c *Reader) Forks(ctx context.Context, acked bool) (all []artifact.Fork, er
 }
 
 // Proven returns nil if a committed tree head or the own log includes the manifest's record. An
-// error matches [artifact.ErrRefused] if the proof is wrong or the database is not trusted, and
-// [artifact.ErrUnavailable] if this node lacks the head. A private record that is not in the own
-// log yet has no proof. Proven accepts it, unless the version is published with different sums.
+// error matches [artifact.ErrVerification] if the proof is wrong or the database is not trusted,
+// and [artifact.ErrUnavailable] if this node lacks the head. A private record that is not in the
+// own log yet has no proof. Proven accepts it, unless the version is published with different sums.
 func (c *Reader) Proven(ctx context.Context, manifest artifact.Manifest) error {
 	r := manifest.Record
 	return c.Read(ctx, func(tx Tx) error {

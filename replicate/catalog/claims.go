@@ -1,6 +1,6 @@
 package catalog
 
-import "modmirror/mirror/artifact"
+import "modmirror/mirror/base/codec"
 
 // MaxClaims bounds [Token.Claims], in bytes. The catalog does not interpret claims. Each node
 // applies its own sign-in rules to them, because the rules are in its configuration.
@@ -20,10 +20,10 @@ func appendClaims(b []byte, t Token) []byte {
 	if t.Claims == "" {
 		return b
 	}
-	return artifact.AppendString(b, t.Claims)
+	return codec.AppendString(b, t.Claims)
 }
 
-func decodeSignIn(d *artifact.Decoder) IssueCommand {
+func decodeSignIn(d *codec.Decoder) IssueCommand {
 	c := decodeIssue(d)
 	c.Token.Claims = d.Text()
 	return c

@@ -40,6 +40,6 @@ func TestClaimsNeedTheirLevel(t *testing.T) {
 	o.apply(ClusterCommand{"C"}, LevelCommand{siteLevel, "N"})
 
 	c, _ := o.signInCommand("claims")
-	o.want(artifact.ErrRefused, c)
+	o.want(artifact.ErrVerification, c)
 	o.commit(o.signInCommand(""))
 }

@@ -11,7 +11,7 @@ import (
 	"sort"
 	"time"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/codec"
 )
 
 // Every change has a time that is the same on all nodes, and later than that of the previous
@@ -42,7 +42,7 @@ func (c ClockCommand) encode(b []byte) ([]byte, error) {
 	return binary.AppendUvarint(b, uint64(c.At)), nil
 }
 
-func decodeClockCommand(d *artifact.Decoder) Command { return ClockCommand{At: d.Int()} }
+func decodeClockCommand(d *codec.Decoder) Command { return ClockCommand{At: d.Int()} }
 
 func (c ClockCommand) apply(tx Tx) (Result, error) {
 	if c.At > maxClock {

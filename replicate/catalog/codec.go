@@ -9,7 +9,7 @@ import (
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/sumdb/tlog"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/codec"
 )
 
 // The catalog and the log are built from uvarints, strings (uvarint length, bytes) and raw 32-byte
@@ -18,7 +18,7 @@ import (
 func appendStrings(b []byte, list []string) []byte {
 	b = binary.AppendUvarint(b, uint64(len(list)))
 	for _, s := range list {
-		b = artifact.AppendString(b, s)
+		b = codec.AppendString(b, s)
 	}
 	return b
 }
@@ -40,7 +40,7 @@ const maxHashes = 128
 
 // decodeStrings decodes a list encoded by appendStrings. It fails if there are more than limit
 // elements. The what argument names the elements in that error.
-func decodeStrings(d *artifact.Decoder, limit int64, what string) (list []string) {
+func decodeStrings(d *codec.Decoder, limit int64, what string) (list []string) {
 	n := d.Int()
 	if n > limit {
 		d.Fail("%d %s", n, what)
@@ -51,12 +51,12 @@ func decodeStrings(d *artifact.Decoder, limit int64, what string) (list []string
 	return list
 }
 
-func decodeHash(d *artifact.Decoder) (h tlog.Hash) {
+func decodeHash(d *codec.Decoder) (h tlog.Hash) {
 	copy(h[:], d.Take(tlog.HashSize))
 	return h
 }
 
-func decodeHashes(d *artifact.Decoder) []tlog.Hash {
+func decodeHashes(d *codec.Decoder) []tlog.Hash {
 	n := d.Int()
 	if n > maxHashes {
 		d.Fail("%d hashes", n)
@@ -85,11 +85,11 @@ func appendFlag(b []byte, set bool) []byte {
 }
 
 func appendModule(b []byte, m module.Version) []byte {
-	b = artifact.AppendString(b, m.Path)
-	return artifact.AppendString(b, m.Version)
+	b = codec.AppendString(b, m.Path)
+	return codec.AppendString(b, m.Version)
 }
 
-func decodeModule(d *artifact.Decoder) module.Version {
+func decodeModule(d *codec.Decoder) module.Version {
 	return module.Version{Path: d.Text(), Version: d.Text()}
 }
 
@@ -113,10 +113,10 @@ func checksum(a, b []byte) uint32 {
 
 // verifyChecksum verifies and strips the checksum added by appendChecksum, and returns a decoder
 // for the rest of the value.
-func verifyChecksum(key, value []byte) artifact.Decoder {
+func verifyChecksum(key, value []byte) codec.Decoder {
 	n := len(value) - crc32.Size
 	if n < 0 || binary.BigEndian.Uint32(value[n:]) != checksum(key, value[:n]) {
-		return artifact.Decoder{Err: errors.New("the row is missing, or its checksum is wrong")}
+		return codec.Decoder{Err: errors.New("the row is missing, or its checksum is wrong")}
 	}
-	return artifact.Decoder{Rest: value[:n]}
+	return codec.Decoder{Rest: value[:n]}
 }

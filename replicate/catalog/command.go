@@ -11,6 +11,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/codec"
 )
 
 // EntryFormat is the first byte of every Raft log entry. An entry carries one or more commands:
@@ -110,69 +111,69 @@ func (c HoldCommand) apply(tx Tx) (Result, error)     { return tx.applyHold(c) }
 
 func (c PublishCommand) encode(b []byte) ([]byte, error) { return appendPublication(b, c.Publication) }
 
-func decodePublishCommand(d *artifact.Decoder) Command { return PublishCommand{decodePublication(d)} }
+func decodePublishCommand(d *codec.Decoder) Command { return PublishCommand{decodePublication(d)} }
 
 func (c LoggedCommand) encode(b []byte) ([]byte, error) { return appendPublication(b, c.Publication) }
 
-func decodeLoggedCommand(d *artifact.Decoder) Command { return LoggedCommand{decodePublication(d)} }
+func decodeLoggedCommand(d *codec.Decoder) Command { return LoggedCommand{decodePublication(d)} }
 
 func (c ListingCommand) encode(b []byte) ([]byte, error) { return appendListing(b, c.Listing) }
 
-func decodeListingCommand(d *artifact.Decoder) Command { return ListingCommand{decodeListing(d)} }
+func decodeListingCommand(d *codec.Decoder) Command { return ListingCommand{decodeListing(d)} }
 
-func (c TrustCommand) encode(b []byte) ([]byte, error) { return artifact.AppendString(b, c.Key), nil }
+func (c TrustCommand) encode(b []byte) ([]byte, error) { return codec.AppendString(b, c.Key), nil }
 
-func decodeTrustCommand(d *artifact.Decoder) Command { return TrustCommand{Key: d.Text()} }
+func decodeTrustCommand(d *codec.Decoder) Command { return TrustCommand{Key: d.Text()} }
 
 func (c HeadCommand) encode(b []byte) ([]byte, error) {
 	if c.Base < 0 || len(c.Proof) > maxHashes {
 		return nil, errors.New("tree head out of range")
 	}
 
-	b = artifact.AppendString(b, c.Database)
-	b = artifact.AppendString(b, c.Note)
+	b = codec.AppendString(b, c.Database)
+	b = codec.AppendString(b, c.Note)
 	b = binary.AppendUvarint(b, uint64(c.Base))
 	return appendHashes(b, c.Proof), nil
 }
 
-func decodeHeadCommand(d *artifact.Decoder) Command {
+func decodeHeadCommand(d *codec.Decoder) Command {
 	return HeadCommand{Database: d.Text(), Note: bytes.Clone(d.Bytes()), Base: d.Int(), Proof: decodeHashes(d)}
 }
 
 func (c ForkCommand) encode(b []byte) ([]byte, error) { return appendFork(b, c.Fork) }
 
-func decodeForkCommand(d *artifact.Decoder) Command { return ForkCommand{decodeFork(d)} }
+func decodeForkCommand(d *codec.Decoder) Command { return ForkCommand{decodeFork(d)} }
 
 func (c AckForkCommand) encode(b []byte) ([]byte, error) {
-	return artifact.AppendString(b, c.Database), nil
+	return codec.AppendString(b, c.Database), nil
 }
 
-func decodeAckForkCommand(d *artifact.Decoder) Command { return AckForkCommand{Database: d.Text()} }
+func decodeAckForkCommand(d *codec.Decoder) Command { return AckForkCommand{Database: d.Text()} }
 
-func (c ClusterCommand) encode(b []byte) ([]byte, error) { return artifact.AppendString(b, c.ID), nil }
+func (c ClusterCommand) encode(b []byte) ([]byte, error) { return codec.AppendString(b, c.ID), nil }
 
-func decodeClusterCommand(d *artifact.Decoder) Command { return ClusterCommand{ID: d.Text()} }
+func decodeClusterCommand(d *codec.Decoder) Command { return ClusterCommand{ID: d.Text()} }
 
 func (c RegisterCommand) encode(b []byte) ([]byte, error) {
 	if c.Held || c.Starts > 1<<62 {
 		return nil, errors.New("a registration cannot be held, or have more than 2^62 starts")
 	}
-	return appendPeer(artifact.AppendString(b, c.ID), c.Peer), nil
+	return appendPeer(codec.AppendString(b, c.ID), c.Peer), nil
 }
 
-func decodeRegisterCommand(d *artifact.Decoder) Command {
+func decodeRegisterCommand(d *codec.Decoder) Command {
 	return RegisterCommand{decodePeer(d, d.Text())}
 }
 
-func (c ForgetCommand) encode(b []byte) ([]byte, error) { return artifact.AppendString(b, c.ID), nil }
+func (c ForgetCommand) encode(b []byte) ([]byte, error) { return codec.AppendString(b, c.ID), nil }
 
-func decodeForgetCommand(d *artifact.Decoder) Command { return ForgetCommand{ID: d.Text()} }
+func decodeForgetCommand(d *codec.Decoder) Command { return ForgetCommand{ID: d.Text()} }
 
 func (c HoldCommand) encode(b []byte) ([]byte, error) {
-	return appendFlag(artifact.AppendString(b, c.ID), c.Held), nil
+	return appendFlag(codec.AppendString(b, c.ID), c.Held), nil
 }
 
-func decodeHoldCommand(d *artifact.Decoder) Command { return HoldCommand{ID: d.Text(), Held: d.Flag()} }
+func decodeHoldCommand(d *codec.Decoder) Command { return HoldCommand{ID: d.Text(), Held: d.Flag()} }
 
 func appendPublication(b []byte, p artifact.Publication) ([]byte, error) {
 	m, err := p.Manifest.AppendBinary(nil)
@@ -180,12 +181,12 @@ func appendPublication(b []byte, p artifact.Publication) ([]byte, error) {
 		return nil, err
 	}
 
-	b = artifact.AppendString(b, m)
-	b = artifact.AppendOptional(b, p.Info)
-	return artifact.AppendOptional(b, p.Mod), nil
+	b = codec.AppendString(b, m)
+	b = codec.AppendOptional(b, p.Info)
+	return codec.AppendOptional(b, p.Mod), nil
 }
 
-func decodePublication(d *artifact.Decoder) (p artifact.Publication) {
+func decodePublication(d *codec.Decoder) (p artifact.Publication) {
 	m := d.Bytes()
 	p.Info, p.Mod = bytes.Clone(d.Optional()), bytes.Clone(d.Optional())
 	if d.Err == nil {
@@ -217,7 +218,7 @@ func PublicationOf(c Command) (p artifact.Publication, ok bool) {
 
 // appendListing appends the canonical encoding of l, which is also what the catalog stores.
 func appendListing(b []byte, l artifact.Listing) ([]byte, error) {
-	b = artifact.AppendString(b, l.Path)
+	b = codec.AppendString(b, l.Path)
 	for _, t := range []time.Time{l.Listed, l.LatestAt} {
 		var s int64
 		if !t.IsZero() {
@@ -228,10 +229,10 @@ func appendListing(b []byte, l artifact.Listing) ([]byte, error) {
 		}
 		b = binary.AppendUvarint(b, uint64(s))
 	}
-	return artifact.AppendOptional(appendStrings(b, l.Versions), l.Latest), nil
+	return codec.AppendOptional(appendStrings(b, l.Versions), l.Latest), nil
 }
 
-func decodeListing(d *artifact.Decoder) (l artifact.Listing) {
+func decodeListing(d *codec.Decoder) (l artifact.Listing) {
 	l.Path = d.Text()
 	for _, t := range []*time.Time{&l.Listed, &l.LatestAt} {
 		if s := d.Int(); s != 0 {
@@ -248,14 +249,14 @@ func appendFork(b []byte, f artifact.Fork) ([]byte, error) {
 	if len(f.Proof) > maxHashes {
 		return nil, fmt.Errorf("fork of %s: proof of %d hashes", f.Database, len(f.Proof))
 	}
-	b = artifact.AppendString(b, f.Database)
-	b = artifact.AppendString(b, f.A)
-	b = artifact.AppendString(b, f.B)
+	b = codec.AppendString(b, f.Database)
+	b = codec.AppendString(b, f.A)
+	b = codec.AppendString(b, f.B)
 	b = append(b, f.Derived[:]...)
 	return appendHashes(b, f.Proof), nil
 }
 
-func decodeFork(d *artifact.Decoder) (f artifact.Fork) {
+func decodeFork(d *codec.Decoder) (f artifact.Fork) {
 	f.Database = d.Text()
 	f.A, f.B = bytes.Clone(d.Bytes()), bytes.Clone(d.Bytes())
 	f.Derived = decodeHash(d)
@@ -269,12 +270,12 @@ func AppendCommand(b []byte, c Command) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return artifact.AppendString(append(b, c.kind()), body), nil
+	return codec.AppendString(append(b, c.kind()), body), nil
 }
 
 // ParseEntry decodes a Raft log entry. It rejects any encoding other than the canonical one.
 func ParseEntry(data []byte) ([]Command, error) {
-	d := artifact.Decoder{Rest: data}
+	d := codec.Decoder{Rest: data}
 	if f := d.Byte(); f != EntryFormat {
 		return nil, UnknownFormat("the entry", f, EntryFormat)
 	}
@@ -315,7 +316,7 @@ func ParseCommand(kind byte, body []byte) (Command, error) {
 		return nil, Newer("it is of kind", uint64(kind), uint64(newestKind))
 	}
 
-	d := artifact.Decoder{Rest: body}
+	d := codec.Decoder{Rest: body}
 	c := spec.decode(&d)
 	return c, d.End()
 }

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/codec"
 	"modmirror/mirror/base/disk"
 	"modmirror/replicate/replicatetest"
 )
@@ -127,9 +128,9 @@ func TestCheckFindsDamage(t *testing.T) {
 		"count of conflicts":            {func(s Tx) error { return s.increment(keyConflicts) }, "counts 2 conflicts, and holds 1"},
 		"conflict cut short":            {change(bucketConflicts, nil, func(v []byte) []byte { return v[:len(v)-1] }), "conflict"},
 		"conflict of equals": {change(bucketConflicts, nil, func(v []byte) []byte {
-			d := artifact.Decoder{Rest: v}
+			d := codec.Decoder{Rest: v}
 			a := d.Bytes()
-			return artifact.AppendString(artifact.AppendString(nil, a), a)
+			return codec.AppendString(codec.AppendString(nil, a), a)
 		}), "do not contradict"},
 		"evidence turned":       {change(bucketForks, nil, func(v []byte) []byte { v[80] ^= 1; return v }), "evidence of a fork"},
 		"evidence cut short":    {change(bucketForks, nil, func(v []byte) []byte { return v[:9] }), "evidence of a fork"},

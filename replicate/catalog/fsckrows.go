@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/codec"
 )
 
 // checkKeyRow checks that a row of bucketKeys holds a verifier key of the named checksum database.
@@ -160,7 +161,7 @@ func (k *checker) checkInlineRow(key, value []byte) error {
 // checkConflictRow checks that a row of bucketConflicts holds two manifests that contradict each
 // other.
 func (k *checker) checkConflictRow(key, value []byte) error {
-	d := artifact.Decoder{Rest: value}
+	d := codec.Decoder{Rest: value}
 	a, b := d.Bytes(), d.Bytes()
 	var committed, refused artifact.Manifest
 	if err := errors.Join(d.End(), committed.UnmarshalBinary(a), refused.UnmarshalBinary(b)); err != nil {

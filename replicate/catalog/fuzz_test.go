@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/codec"
 )
 
 // FuzzSnapshot receives arbitrary bytes, or a real snapshot with a flipped bit. The snapshot is
@@ -109,7 +109,7 @@ func rewritten(t *testing.T, bucket, k, v []byte) (again []byte, ok bool) {
 			again, encErr = appendFork([]byte{map[bool]byte{true: 1}[row.acked]}, row.Fork)
 		}
 	case string(bucketListings):
-		d := artifact.Decoder{Rest: v}
+		d := codec.Decoder{Rest: v}
 		l := decodeListing(&d)
 		if err = d.End(); err == nil {
 			again, encErr = appendListing(nil, l)

@@ -58,7 +58,7 @@ func (s checksums) applyHead(c HeadCommand) (Result, error) {
 	}
 	if ok { // two heads of the same size have different roots
 		f := artifact.Fork{Database: c.Database, A: bytes.Clone(sameSize.note), B: c.Note}
-		res := Result{Err: fmt.Errorf("%v: %w", f, artifact.ErrRefused), Forked: true}
+		res := Result{Err: fmt.Errorf("%v: %w", f, artifact.ErrVerification), Forked: true}
 		return res, s.putFork(f, sameSize.Tree, tree)
 	}
 
@@ -83,7 +83,7 @@ func (s checksums) applyHead(c HeadCommand) (Result, error) {
 // checkConsistency returns an error unless the new tree is consistent with last, the newest head.
 func checkConsistency(c HeadCommand, tree tlog.Tree, last headRow, hasLast bool) error {
 	if tree.N == 0 {
-		return fmt.Errorf("tree head of %s without any record: %w", c.Database, artifact.ErrRefused)
+		return fmt.Errorf("tree head of %s without any record: %w", c.Database, artifact.ErrVerification)
 	}
 
 	if !hasLast {
@@ -93,7 +93,7 @@ func checkConsistency(c HeadCommand, tree tlog.Tree, last headRow, hasLast bool)
 		}
 		if len(c.Proof) != 0 {
 			return fmt.Errorf("first tree head of %s must not have a consistency proof: %w",
-				c.Database, artifact.ErrRefused)
+				c.Database, artifact.ErrVerification)
 		}
 		return nil
 	}
@@ -108,7 +108,7 @@ func checkConsistency(c HeadCommand, tree tlog.Tree, last headRow, hasLast bool)
 	}
 	if err := tlog.CheckTree(c.Proof, newer.N, newer.Hash, older.N, older.Hash); err != nil {
 		return fmt.Errorf("tree head of %s with %d records and root %v is not proven consistent with the committed one with %d records and root %v: %v: %w",
-			c.Database, tree.N, tree.Hash, last.N, last.Hash, err, artifact.ErrRefused)
+			c.Database, tree.N, tree.Hash, last.N, last.Hash, err, artifact.ErrVerification)
 	}
 	return nil
 }

@@ -3,7 +3,7 @@ package catalog
 import (
 	"slices"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/codec"
 )
 
 // The kinds of commands, each with its number in the log, its feature level, its decoder and its
@@ -62,7 +62,7 @@ var (
 // kindSpec is one row of the table of kinds.
 type kindSpec struct {
 	level   int
-	decode  func(*artifact.Decoder) Command
+	decode  func(*codec.Decoder) Command
 	options []kindOption
 }
 
@@ -78,8 +78,8 @@ const (
 func (s kindSpec) has(option kindOption) bool { return slices.Contains(s.options, option) }
 
 // defineKind adds a row to the table of kinds, and returns its number.
-func defineKind[C Command](number byte, level int, decode func(*artifact.Decoder) C, options ...kindOption) byte {
-	decodeCommand := func(d *artifact.Decoder) Command { return decode(d) }
+func defineKind[C Command](number byte, level int, decode func(*codec.Decoder) C, options ...kindOption) byte {
+	decodeCommand := func(d *codec.Decoder) Command { return decode(d) }
 	kinds[number] = kindSpec{level: level, decode: decodeCommand, options: options}
 	newestKind = max(newestKind, number)
 	return number

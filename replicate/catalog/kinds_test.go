@@ -31,8 +31,8 @@ func TestCommandsAreRefusedBelowTheirLevel(t *testing.T) {
 	m := newMachine(t)
 
 	for _, c := range []Command{ClockCommand{At: 1}, RebalanceCommand{}, CatchUpCommand{}, SweepCommand{At: 1}} {
-		if err := m.apply(c)[0].Err; !errors.Is(err, artifact.ErrRefused) {
-			t.Errorf("%T at level 1: got %v, want %v", c, err, artifact.ErrRefused)
+		if err := m.apply(c)[0].Err; !errors.Is(err, artifact.ErrVerification) {
+			t.Errorf("%T at level 1: got %v, want %v", c, err, artifact.ErrVerification)
 		}
 	}
 }

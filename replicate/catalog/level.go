@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/codec"
 )
 
 // The feature level selects the rules by which all nodes apply entries. It is stored in the
@@ -52,7 +52,7 @@ const (
 const NewestLevel = newestLevel
 
 // ErrTooOld means that a node does not support its cluster's level. It matches
-// [artifact.ErrRefused].
+// [artifact.ErrVerification].
 var ErrTooOld error = permanentRefusal("its version is older than the feature level of the cluster")
 
 // ErrNewer means that a later release wrote data that this one cannot read. The data is not
@@ -92,10 +92,10 @@ func (c LevelCommand) encode(b []byte) ([]byte, error) {
 	if c.Level < 0 {
 		return nil, errors.New("level out of range")
 	}
-	return artifact.AppendString(binary.AppendUvarint(b, uint64(c.Level)), c.By), nil
+	return codec.AppendString(binary.AppendUvarint(b, uint64(c.Level)), c.By), nil
 }
 
-func decodeLevelCommand(d *artifact.Decoder) Command {
+func decodeLevelCommand(d *codec.Decoder) Command {
 	return LevelCommand{Level: d.Int(), By: d.Text()}
 }
 

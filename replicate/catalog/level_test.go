@@ -54,7 +54,7 @@ func TestLevel(t *testing.T) {
 		{"a later one comes", peer("ID3", 9), "", 2},
 	} {
 		err := m.one(tt.c)
-		if (err == nil) != (tt.want == "") || err != nil && (!strings.Contains(err.Error(), tt.want) || !errors.Is(err, artifact.ErrRefused)) {
+		if (err == nil) != (tt.want == "") || err != nil && (!strings.Contains(err.Error(), tt.want) || !errors.Is(err, artifact.ErrVerification)) {
 			t.Errorf("%s: %v, want %q", tt.name, err, tt.want)
 		}
 		if now := levelIn(t, m.catalog); now != tt.now {

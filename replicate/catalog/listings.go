@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/codec"
 )
 
 // Listing returns the version list and @latest that the upstream last reported for a module path.
@@ -75,7 +76,7 @@ func (tx Tx) listing(path string) (l artifact.Listing, ok bool, err error) {
 		return l, false, nil
 	}
 
-	d := artifact.Decoder{Rest: v}
+	d := codec.Decoder{Rest: v}
 	l = decodeListing(&d)
 	if err := d.End(); err != nil {
 		return l, false, damaged(err, "listing of %s", path)

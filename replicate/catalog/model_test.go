@@ -71,7 +71,7 @@ type verdict struct {
 }
 
 // classes are the errors that a refusal may match, the most specific first.
-var classes = []error{ErrTooOld, ErrRemoved, ErrClone, ErrNameTaken, artifact.ErrConflict, artifact.ErrStale, fs.ErrNotExist, artifact.ErrMalformed, artifact.ErrUnavailable, artifact.ErrRefused}
+var classes = []error{ErrTooOld, ErrRemoved, ErrClone, ErrNameTaken, artifact.ErrConflict, artifact.ErrStale, fs.ErrNotExist, artifact.ErrMalformed, artifact.ErrUnavailable, artifact.ErrVerification}
 
 func classOf(err error) error {
 	for _, c := range classes {
@@ -106,7 +106,7 @@ func encoded(m artifact.Manifest) []byte {
 	return b
 }
 
-var refusal = verdict{err: artifact.ErrRefused}
+var refusal = verdict{err: artifact.ErrVerification}
 
 func (m *model) trust(name, key string) verdict {
 	if have, ok := m.keys[name]; ok && have != key {
@@ -137,7 +137,7 @@ func (m *model) head(t tree, base int64, proof tlog.TreeProof, whole bool) verdi
 		return verdict{}
 	} else if ok {
 		m.keepFork(db, known, t)
-		return verdict{err: artifact.ErrRefused, forked: true}
+		return verdict{err: artifact.ErrVerification, forked: true}
 	}
 	last, any := m.last(db)
 	switch {

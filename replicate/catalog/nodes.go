@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/codec"
 )
 
 // Peer describes a node that has registered with the cluster.
@@ -46,19 +47,20 @@ const (
 )
 
 // These errors, like [ErrTooOld], mean that the cluster permanently rejects a node. Each matches
-// [artifact.ErrRefused].
+// [artifact.ErrVerification].
 var (
 	ErrRemoved   error = permanentRefusal("the node was removed from the cluster")
 	ErrClone     error = permanentRefusal("the data directory is a copy or an old image of one that started later")
 	ErrNameTaken error = permanentRefusal("the name belongs to another data directory")
 )
 
-// permanentRefusal is an error that matches [artifact.ErrRefused] without including that error's
-// message. The message talks about artifacts, which would be confusing when a node is rejected.
+// permanentRefusal is an error that matches [artifact.ErrVerification] without including that
+// error's message. The message talks about artifacts, which would be confusing when a node is
+// rejected.
 type permanentRefusal string
 
 func (e permanentRefusal) Error() string { return string(e) }
-func (e permanentRefusal) Unwrap() error { return artifact.ErrRefused }
+func (e permanentRefusal) Unwrap() error { return artifact.ErrVerification }
 
 // Rows of the node table in bucketConfig:
 //
@@ -75,12 +77,12 @@ func appendPeer(b []byte, p Peer) []byte {
 	b = binary.AppendUvarint(b, p.Starts)
 	b = appendFlag(b, p.Held)
 	for _, f := range []string{p.Name, p.Address, p.Zone, p.Role, p.versionWithLevel(), p.Boot} {
-		b = artifact.AppendString(b, f)
+		b = codec.AppendString(b, f)
 	}
 	return b
 }
 
-func decodePeer(d *artifact.Decoder, id string) (p Peer) {
+func decodePeer(d *codec.Decoder, id string) (p Peer) {
 	if f := d.Byte(); f != rowFormat {
 		d.Err = cmp.Or(d.Err, UnknownFormat("a row of the node table", f, rowFormat))
 	}
@@ -96,7 +98,7 @@ func decodePeer(d *artifact.Decoder, id string) (p Peer) {
 }
 
 func parsePeer(k, v []byte) (Peer, error) {
-	d := artifact.Decoder{Rest: v}
+	d := codec.Decoder{Rest: v}
 	p := decodePeer(&d, strings.TrimPrefix(string(k), nodePrefix))
 	if err := d.End(); err != nil {
 		return Peer{}, err
@@ -110,21 +112,21 @@ func parsePeer(k, v []byte) (Peer, error) {
 // Check returns an error if p is malformed.
 func (p Peer) Check() error {
 	if !validName(p.ID) || strings.ContainsAny(p.ID, "@/") {
-		return fmt.Errorf("malformed id %.100q of a node: %w", p.ID, artifact.ErrRefused)
+		return fmt.Errorf("malformed id %.100q of a node: %w", p.ID, artifact.ErrVerification)
 	}
 	validStarts := p.Starts > 0 && p.Starts <= 1<<62
 	if !validName(p.Name) || !validName(p.Boot) || !validStarts {
 		return fmt.Errorf("node %s has the malformed name %.100q, boot %.100q or starts %d: %w",
-			p.ID, p.Name, p.Boot, p.Starts, artifact.ErrRefused)
+			p.ID, p.Name, p.Boot, p.Starts, artifact.ErrVerification)
 	}
 	if p.Role != RoleVoter && p.Role != RoleReplica {
-		return fmt.Errorf("node %s has the unknown role %.100q: %w", p.ID, p.Role, artifact.ErrRefused)
+		return fmt.Errorf("node %s has the unknown role %.100q: %w", p.ID, p.Role, artifact.ErrVerification)
 	}
 
 	for _, f := range []string{p.Address, p.Zone, p.versionWithLevel()} {
 		if f != "" && !validName(f) || strings.Contains(p.Version, levelSeparator) {
 			return fmt.Errorf("node %s has the malformed address, zone or version %.100q: %w",
-				p.ID, f, artifact.ErrRefused)
+				p.ID, f, artifact.ErrVerification)
 		}
 	}
 	return nil
@@ -270,10 +272,10 @@ func (RebalanceCommand) kind() byte { return kindRebalance }
 func (c RebalanceCommand) apply(tx Tx) (Result, error) { return tx.applyRebalance(c.To) }
 
 func (c RebalanceCommand) encode(b []byte) ([]byte, error) {
-	return artifact.AppendString(b, c.To), nil
+	return codec.AppendString(b, c.To), nil
 }
 
-func decodeRebalanceCommand(d *artifact.Decoder) Command { return RebalanceCommand{To: d.Text()} }
+func decodeRebalanceCommand(d *codec.Decoder) Command { return RebalanceCommand{To: d.Text()} }
 
 // Rebalancing returns the ID of the node that is to become a voter while voters are rebalanced
 // across zones, or "" if no rebalancing is in progress.

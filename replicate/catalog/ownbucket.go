@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/codec"
 )
 
 // The cluster signs its own log under one or more checksum database names (see ownnames.go). A name
@@ -58,18 +59,18 @@ func (c OwnReleaseCommand) apply(tx Tx) (Result, error) { return tx.ownDB().appl
 func (c AdoptCommand) apply(tx Tx) (Result, error)      { return tx.ownDB().applyAdopt(c) }
 
 func (c OwnBindCommand) encode(b []byte) ([]byte, error) {
-	return appendBinding(artifact.AppendString(append(b, opBind), c.Name), c.Bucket, c.Segment)
+	return appendBinding(codec.AppendString(append(b, opBind), c.Name), c.Bucket, c.Segment)
 }
 
 func (c OwnReleaseCommand) encode(b []byte) ([]byte, error) {
-	return appendBinding(artifact.AppendString(append(b, opRelease), c.Name), c.Bucket, c.Segment)
+	return appendBinding(codec.AppendString(append(b, opRelease), c.Name), c.Bucket, c.Segment)
 }
 
 func appendBinding(b []byte, bucket string, segment int64) ([]byte, error) {
 	if bucket == "" || len(bucket) > maxKey || segment < 0 {
 		return nil, errors.New("bucket or segment out of range")
 	}
-	return appendInts(artifact.AppendString(b, bucket), segment), nil
+	return appendInts(codec.AppendString(b, bucket), segment), nil
 }
 
 func (c AdoptCommand) encode(b []byte) ([]byte, error) {
@@ -79,14 +80,14 @@ func (c AdoptCommand) encode(b []byte) ([]byte, error) {
 			return nil, errors.New("record out of range")
 		}
 		for _, text := range []string{l.Module.Path, l.Module.Version, l.ZipSum, l.ModSum, l.Source.Database} {
-			b = artifact.AppendString(b, text)
+			b = codec.AppendString(b, text)
 		}
 		b = appendInts(b, l.Source.ID, l.Source.TreeSize, l.ID)
 	}
 	return b, nil
 }
 
-func decodeOwnBucket(d *artifact.Decoder) Command {
+func decodeOwnBucket(d *codec.Decoder) Command {
 	switch op := d.Byte(); op {
 	case opBind:
 		return OwnBindCommand{Name: d.Text(), Bucket: d.Text(), Segment: d.Int()}

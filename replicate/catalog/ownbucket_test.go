@@ -19,7 +19,7 @@ func (f *ownFixture) savedHead(size, segment int64) OwnHeadCommand {
 func newBoundFixture(t *testing.T) *ownFixture {
 	f := newOwnFixture(t, 3)
 	f.log("v1.0.0")
-	f.expect(artifact.ErrRefused, OwnBindCommand{"own.example.com", testBucket, 0})
+	f.expect(artifact.ErrVerification, OwnBindCommand{"own.example.com", testBucket, 0})
 	f.expect(nil, LevelCommand{bucketLevel, "ID1"}, f.head(1, ""))
 	f.expect(artifact.ErrStale, f.savedHead(1, 1), OwnBindCommand{"other.example.com", testBucket, 0})
 	f.expect(nil, OwnBindCommand{"own.example.com", testBucket, 0}, f.savedHead(1, 1))
@@ -56,7 +56,7 @@ func TestRestoredLogAdoptsFirst(t *testing.T) {
 	f.restore()
 	f.expect(artifact.ErrUnavailable, private("v1.0.0", ""), f.lookUp(1), CatchUpCommand{9})
 	f.expect(nil, PublishCommand{f.public[2]})
-	f.expect(artifact.ErrRefused, f.head(1, ""))
+	f.expect(artifact.ErrVerification, f.head(1, ""))
 
 	for _, change := range []func(*artifact.Logged){
 		func(l *artifact.Logged) { l.ZipSum = "h1:short" },
@@ -66,7 +66,7 @@ func TestRestoredLogAdoptsFirst(t *testing.T) {
 	} {
 		l := records[0]
 		change(&l)
-		f.expect(artifact.ErrRefused, AdoptCommand{[]artifact.Logged{l}})
+		f.expect(artifact.ErrVerification, AdoptCommand{[]artifact.Logged{l}})
 	}
 	f.expect(artifact.ErrStale, AdoptCommand{records[1:]})
 	f.expect(nil, AdoptCommand{records})
@@ -77,7 +77,7 @@ func TestRestoredLogAdoptsFirst(t *testing.T) {
 	}
 
 	f.expect(nil, f.savedHead(3, 3))
-	f.expect(artifact.ErrRefused, private("v1.0.0", "// moved\n"))
+	f.expect(artifact.ErrVerification, private("v1.0.0", "// moved\n"))
 	f.expect(nil, private("v1.0.0", ""), f.lookUp(0), private("v1.1.0", ""))
 	man, err := f.catalog.Manifest(t.Context(), records[0].Module)
 	if err != nil || man.Record.ID != 1 || f.state().Size != 4 {

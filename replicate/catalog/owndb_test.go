@@ -169,12 +169,12 @@ func TestOwnRecordNeedsItsProof(t *testing.T) {
 	} {
 		m := f.public[0].Manifest
 		change(&m)
-		f.expect(artifact.ErrRefused, AppendRecordCommand{m})
+		f.expect(artifact.ErrVerification, AppendRecordCommand{m})
 	}
 	if _, err := f.catalog.Own().Find(t.Context(), f.public[0].Manifest.Module); !errors.Is(err, fs.ErrNotExist) || f.state().Size != 0 {
 		t.Errorf("Find = %v, state %+v", err, f.state())
 	}
-	if err := newPrivateMachine(t, "one").one(CatchUpCommand{1}); !errors.Is(err, artifact.ErrRefused) {
+	if err := newPrivateMachine(t, "one").one(CatchUpCommand{1}); !errors.Is(err, artifact.ErrVerification) {
 		t.Errorf("below the level: %v", err)
 	}
 }
@@ -187,7 +187,7 @@ func TestOwnLogHasOneSumPerVersion(t *testing.T) {
 		return LoggedCommand{replicatetest.Private(t, "example.com/m", version, "module example.com/m // private\n")}
 	}
 	f.expect(nil, f.lookUp(0), private("v1.0.1"), f.lookUp(1))
-	f.expect(artifact.ErrRefused, private("v1.0.0"))
+	f.expect(artifact.ErrVerification, private("v1.0.0"))
 	if l, err := f.catalog.Own().Find(t.Context(), f.public[1].Manifest.Module); err != nil || !l.IsPrivate() || f.state().Size != 2 {
 		t.Errorf("Find = %+v, %v, state %+v", l, err, f.state())
 	}
@@ -202,7 +202,7 @@ func TestOwnHeads(t *testing.T) {
 	f.expect(artifact.ErrStale, f.head(1, ""))
 	foreign, mixed, unsigned, otherKey := f.head(3, ""), f.head(3, ""), f.head(3, ""), f.withKey("own.example.com").head(3, "")
 	foreign.Cluster, mixed.Checkpoint, unsigned.Note = "two", f.head(2, "").Checkpoint, otherKey.Note
-	f.expect(artifact.ErrRefused, foreign, mixed, unsigned, otherKey, f.sign(tlog.Tree{N: 3}, ""), f.sign(tlog.Tree{N: 4}, ""),
+	f.expect(artifact.ErrVerification, foreign, mixed, unsigned, otherKey, f.sign(tlog.Tree{N: 3}, ""), f.sign(tlog.Tree{N: 4}, ""),
 		f.withKey("sum.example.org").head(3, ""), TrustCommand{f.key})
 
 	second := f.withKey("own.example.com/2")
@@ -211,7 +211,7 @@ func TestOwnHeads(t *testing.T) {
 	f.expect(fs.ErrNotExist, RetireCommand{"unknown.example.com", "root"})
 
 	f.restore()
-	f.expect(artifact.ErrRefused, f.head(2, ""), f.head(3, ""), f.head(2, "A"))
+	f.expect(artifact.ErrVerification, f.head(2, ""), f.head(3, ""), f.head(2, "A"))
 	f.expect(nil, f.withKey("own.example.com/3").head(3, ""))
 	names, err := f.catalog.Own().Names(t.Context())
 	f.check(err)
@@ -228,13 +228,13 @@ func TestOwnHeadsNeedWitnesses(t *testing.T) {
 	t.Parallel()
 	f := newOwnFixture(t, 0)
 	f.log("v1.0.0", "v1.1.0", "v1.2.0")
-	f.expect(artifact.ErrRefused, f.head(1, "Abc"), f.head(1, "Ab"))
+	f.expect(artifact.ErrVerification, f.head(1, "Abc"), f.head(1, "Ab"))
 	f.expect(nil, f.head(1, ""), f.head(1, "ABc"))
-	f.expect(artifact.ErrRefused, f.head(2, ""), f.head(2, "Abc-D"), f.head(2, "AbD"), f.head(2, "Ade-B"))
+	f.expect(artifact.ErrVerification, f.head(2, ""), f.head(2, "Abc-D"), f.head(2, "AbD"), f.head(2, "Ade-B"))
 	f.expect(artifact.ErrStale, f.head(1, "ABD"))
 	f.expect(nil, f.head(2, "ABd"))
 	f.restore()
-	f.expect(artifact.ErrRefused, f.head(3, "ABD"), f.head(2, "Abd"))
+	f.expect(artifact.ErrVerification, f.head(3, "ABD"), f.head(2, "Abd"))
 	f.expect(nil, f.head(2, "AbD"), f.head(3, "aBD"))
 }
 

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/codec"
 )
 
 // TokenKind identifies how a token was created. Tokens of every kind except CI are called owned
@@ -186,12 +187,12 @@ func (t Token) checkOwned() error {
 func appendOwned(b []byte, t Token) ([]byte, error) {
 	b, err := appendToken(b, t)
 	b = append(b, byte(t.Kind))
-	b = artifact.AppendString(b, t.Owner)
-	b = artifact.AppendString(b, t.Label)
-	return artifact.AppendString(b, t.Parent), err
+	b = codec.AppendString(b, t.Owner)
+	b = codec.AppendString(b, t.Label)
+	return codec.AppendString(b, t.Parent), err
 }
 
-func decodeOwned(d *artifact.Decoder) Token {
+func decodeOwned(d *codec.Decoder) Token {
 	t := decodeToken(d)
 	if kind := TokenKind(d.Byte()); kind <= Rotated {
 		t.Kind = kind
@@ -205,7 +206,7 @@ func decodeOwned(d *artifact.Decoder) Token {
 }
 
 func parseOwned(id, row []byte) (Token, error) {
-	d := artifact.Decoder{Rest: row}
+	d := codec.Decoder{Rest: row}
 	t := decodeOwned(&d)
 	if len(d.Rest) > 0 {
 		t.Claims = d.Text()

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/codec"
 )
 
 // This file applies the commands for owned tokens: personal tokens, browser sessions, and the
@@ -89,13 +89,13 @@ func (c IssueCommand) encode(b []byte) ([]byte, error) {
 	}
 	c.Token.Edge = false // releases without edge tokens must be able to parse this command
 	b, err := appendOwned(b, c.Token)
-	b = artifact.AppendString(b, c.From)
+	b = codec.AppendString(b, c.From)
 	b = append(b, c.FromHash[:]...)
 	b = appendInts(b, c.Began.UnixNano())
 	return appendClaims(b, c.Token), err
 }
 
-func decodeIssue(d *artifact.Decoder) IssueCommand {
+func decodeIssue(d *codec.Decoder) IssueCommand {
 	return IssueCommand{
 		Token:    decodeOwned(d),
 		From:     d.Text(),
@@ -105,10 +105,10 @@ func decodeIssue(d *artifact.Decoder) IssueCommand {
 }
 
 func (c RevokeOwnedCommand) encode(b []byte) ([]byte, error) {
-	return RevokeCommand{ID: c.ID, At: c.At, By: c.By}.encode(artifact.AppendString(b, c.Owner))
+	return RevokeCommand{ID: c.ID, At: c.At, By: c.By}.encode(codec.AppendString(b, c.Owner))
 }
 
-func decodeRevokeOwned(d *artifact.Decoder) RevokeOwnedCommand {
+func decodeRevokeOwned(d *codec.Decoder) RevokeOwnedCommand {
 	owner := d.Text()
 	c := decodeRevoke(d)
 	return RevokeOwnedCommand{Owner: owner, ID: c.ID, At: c.At, By: c.By}
@@ -124,7 +124,7 @@ func (c RotateCommand) encode(b []byte) ([]byte, error) {
 	return appendToken(appendInts(b, c.Overlap), c.Token)
 }
 
-func decodeRotate(d *artifact.Decoder) RotateCommand {
+func decodeRotate(d *codec.Decoder) RotateCommand {
 	return RotateCommand{Overlap: d.Int(), Token: decodeToken(d)}
 }
 
@@ -135,7 +135,7 @@ func (c SweepCommand) encode(b []byte) ([]byte, error) {
 	return appendInts(b, c.At), nil
 }
 
-func decodeSweepCommand(d *artifact.Decoder) Command { return SweepCommand{At: d.Int()} }
+func decodeSweepCommand(d *codec.Decoder) Command { return SweepCommand{At: d.Int()} }
 
 func (s ownedTokens) applyIssue(c IssueCommand) (res Result, err error) {
 	t := c.Token

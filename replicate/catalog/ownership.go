@@ -11,6 +11,8 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/codec"
+	"modmirror/mirror/base/printable"
 )
 
 // OwnershipCommand applies to a module whose path used to be public and is now private. It records
@@ -37,12 +39,12 @@ func (c OwnershipCommand) encode(b []byte) ([]byte, error) {
 		return nil, errors.New("too many versions, or time out of range")
 	}
 
-	b = append(artifact.AppendString(b, c.Path), byte(c.Ownership))
-	b = artifact.AppendString(binary.AppendUvarint(b, uint64(c.Time.UnixNano())), c.By)
+	b = append(codec.AppendString(b, c.Path), byte(c.Ownership))
+	b = codec.AppendString(binary.AppendUvarint(b, uint64(c.Time.UnixNano())), c.By)
 	return appendStrings(b, c.Versions), nil
 }
 
-func decodeOwnership(d *artifact.Decoder) OwnershipCommand {
+func decodeOwnership(d *codec.Decoder) OwnershipCommand {
 	return OwnershipCommand{
 		Path:      d.Text(),
 		Ownership: artifact.Ownership(d.Byte()),
@@ -76,7 +78,7 @@ func (s blocks) applyOwnership(c OwnershipCommand) (Result, error) {
 		subject += " " + v
 	}
 
-	entry := Audit{Time: c.Time, Actor: c.By, Action: action, Reason: artifact.Truncate(subject, MaxAuditReason)}
+	entry := Audit{Time: c.Time, Actor: c.By, Action: action, Reason: printable.Truncate(subject, MaxAuditReason)}
 	if res, err := s.tx.applyAudit(entry); err != nil || res.Err != nil {
 		return res, err
 	}

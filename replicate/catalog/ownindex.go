@@ -9,6 +9,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/codec"
 )
 
 // bucketIndex maps public versions to their record IDs in the cluster's own log. Private versions
@@ -36,7 +37,7 @@ func indexLink(key, next []byte) []byte {
 
 // indexID extracts the record ID from an index key. It returns -1 if the key is malformed.
 func indexID(key []byte) int64 {
-	d := artifact.Decoder{Rest: key}
+	d := codec.Decoder{Rest: key}
 	d.Take(indexHashLen)
 	if id := d.Int(); d.End() == nil {
 		return id

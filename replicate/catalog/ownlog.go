@@ -98,7 +98,7 @@ func checkNewOwn(m artifact.Manifest) error {
 	hasPosition := r.ID != 0 || r.TreeSize != 0 || len(r.Proof) > 0
 	if hasPosition || r.Database != want.Database || !bytes.Equal(r.Text, want.Text) {
 		return fmt.Errorf("the record of %s is not a valid new record of the cluster's own log: %w",
-			m.Module, artifact.ErrRefused)
+			m.Module, artifact.ErrVerification)
 	}
 	return nil
 }

@@ -102,14 +102,14 @@ func TestOwnLogRefuses(t *testing.T) {
 		change func(m *artifact.Manifest)
 		want   error
 	}{
-		"of another log": {func(m *artifact.Manifest) { m.Record.Database = "cluster+one" }, artifact.ErrRefused},
-		"with an id":     {func(m *artifact.Manifest) { m.Record.ID = 1 }, artifact.ErrRefused},
-		"with a proof":   {func(m *artifact.Manifest) { m.Record.Proof = tlog.RecordProof{{}} }, artifact.ErrRefused},
+		"of another log": {func(m *artifact.Manifest) { m.Record.Database = "cluster+one" }, artifact.ErrVerification},
+		"with an id":     {func(m *artifact.Manifest) { m.Record.ID = 1 }, artifact.ErrVerification},
+		"with a proof":   {func(m *artifact.Manifest) { m.Record.Proof = tlog.RecordProof{{}} }, artifact.ErrVerification},
 		"with another line": {func(m *artifact.Manifest) {
 			m.Record.Text = append(m.Record.Text, "corp.example.com/q v1.0.0 h1:x\n"...)
-		}, artifact.ErrRefused},
-		"with other sums":    {func(m *artifact.Manifest) { m.ZipSum = m.ModSum }, artifact.ErrRefused},
-		"of another version": {func(m *artifact.Manifest) { m.Module.Version = "v1.0.1" }, artifact.ErrRefused},
+		}, artifact.ErrVerification},
+		"with other sums":    {func(m *artifact.Manifest) { m.ZipSum = m.ModSum }, artifact.ErrVerification},
+		"of another version": {func(m *artifact.Manifest) { m.Module.Version = "v1.0.1" }, artifact.ErrVerification},
 	} {
 		m := newPrivateMachine(t, "one")
 		before := dump(t, m.catalog)
@@ -153,7 +153,7 @@ func TestOwnRecordIsProven(t *testing.T) {
 		},
 	} {
 		p := part(change)
-		if err := m.one(PublishCommand{p}); !errors.Is(err, artifact.ErrRefused) {
+		if err := m.one(PublishCommand{p}); !errors.Is(err, artifact.ErrVerification) {
 			t.Errorf("%s: %v", name, err)
 		}
 		if err := m.catalog.Proven(t.Context(), p.Manifest); err == nil {
@@ -288,7 +288,7 @@ func TestTurnedLogIsDamage(t *testing.T) {
 				}
 				if err := s.ownDB().verifyRecord(last); err != nil {
 					found++
-					if !errors.Is(err, artifact.ErrDamaged) || errors.Is(err, artifact.ErrRefused) {
+					if !errors.Is(err, artifact.ErrDamaged) || errors.Is(err, artifact.ErrVerification) {
 						t.Errorf("row %q, byte %d: %v", k, at, err)
 					}
 				}

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/codec"
 )
 
 // The cluster's own log is a single Merkle tree, but it can be signed under several checksum
@@ -66,22 +67,22 @@ func (c OwnHeadCommand) encode(b []byte) ([]byte, error) {
 	return appendBinding(b, c.Bucket, c.Segment)
 }
 
-func decodeOwnHeadCommand(d *artifact.Decoder) Command { return OwnHeadCommand{decodeOwnHead(d)} }
+func decodeOwnHeadCommand(d *codec.Decoder) Command { return OwnHeadCommand{decodeOwnHead(d)} }
 
 // appendOwnHead encodes a head, except for its Bucket and Segment fields.
 func appendOwnHead(b []byte, c artifact.OwnHead) ([]byte, error) {
 	if len(c.Witnesses) > artifact.MaxWitnesses {
 		return nil, errors.New("too many witnesses")
 	}
-	b = artifact.AppendString(b, c.Key)
-	b = artifact.AppendString(b, c.Cluster)
-	b = artifact.AppendString(b, c.By)
-	b = artifact.AppendString(b, c.Note)
-	b = artifact.AppendString(b, c.Checkpoint)
+	b = codec.AppendString(b, c.Key)
+	b = codec.AppendString(b, c.Cluster)
+	b = codec.AppendString(b, c.By)
+	b = codec.AppendString(b, c.Note)
+	b = codec.AppendString(b, c.Checkpoint)
 	return appendStrings(b, c.Witnesses), nil
 }
 
-func decodeOwnHead(d *artifact.Decoder) artifact.OwnHead {
+func decodeOwnHead(d *codec.Decoder) artifact.OwnHead {
 	return artifact.OwnHead{
 		Key:        d.Text(),
 		Cluster:    d.Text(),
@@ -93,11 +94,11 @@ func decodeOwnHead(d *artifact.Decoder) artifact.OwnHead {
 }
 
 func (c RetireCommand) encode(b []byte) ([]byte, error) {
-	b = artifact.AppendString(b, c.Name)
-	return artifact.AppendString(b, c.By), nil
+	b = codec.AppendString(b, c.Name)
+	return codec.AppendString(b, c.By), nil
 }
 
-func decodeRetireCommand(d *artifact.Decoder) Command {
+func decodeRetireCommand(d *codec.Decoder) Command {
 	return RetireCommand{Name: d.Text(), By: d.Text()}
 }
 

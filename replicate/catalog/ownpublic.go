@@ -7,6 +7,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/codec"
 )
 
 // A client can use only one GOSUMDB, so the cluster's own checksum database must include public
@@ -42,9 +43,9 @@ func (c CatchUpCommand) encode(b []byte) ([]byte, error) {
 	return appendInts(b, c.To), nil
 }
 
-func decodeCatchUpCommand(d *artifact.Decoder) Command { return CatchUpCommand{To: d.Int()} }
+func decodeCatchUpCommand(d *codec.Decoder) Command { return CatchUpCommand{To: d.Int()} }
 
-func decodeAppendRecord(d *artifact.Decoder) (c AppendRecordCommand) {
+func decodeAppendRecord(d *codec.Decoder) (c AppendRecordCommand) {
 	d.Err = c.Manifest.UnmarshalBinary(d.Take(len(d.Rest)))
 	return c
 }

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/codec"
 )
 
 // ownTree is the Merkle tree of the cluster's own log (RFC 6962 §2.1), stored in bucketLog. Each
@@ -87,9 +88,9 @@ func (r logRow) encode() (b []byte, err error) {
 		}
 	}
 
-	b = artifact.AppendString(b, r.Module.Path)
-	b = artifact.AppendString(b, r.Module.Version)
-	b = artifact.AppendString(b, r.Source.Database)
+	b = codec.AppendString(b, r.Module.Path)
+	b = codec.AppendString(b, r.Module.Version)
+	b = codec.AppendString(b, r.Source.Database)
 	b = appendInts(b, r.Source.ID, r.Source.TreeSize)
 	if r.adopted {
 		b = appendFlag(b, r.adopted)

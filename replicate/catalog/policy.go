@@ -13,6 +13,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/codec"
 )
 
 // keptPolicies is how many versions of the policy the catalog keeps.
@@ -41,12 +42,12 @@ func (c PolicyCommand) encode(b []byte) ([]byte, error) {
 		return nil, errors.New("version or number of rules out of range")
 	}
 	b = appendInts(b, c.Version)
-	b = artifact.AppendString(b, c.By)
-	b = artifact.AppendString(b, c.Text)
+	b = codec.AppendString(b, c.By)
+	b = codec.AppendString(b, c.Text)
 	return appendStrings(b, c.Keys), nil
 }
 
-func decodePolicy(d *artifact.Decoder) PolicyCommand {
+func decodePolicy(d *codec.Decoder) PolicyCommand {
 	return PolicyCommand{
 		Version: d.Int(),
 		By:      d.Text(),
@@ -115,7 +116,7 @@ func (s retention) policy(version int64) (artifact.Policy, error) {
 // parsePolicy parses a row of bucketPolicies. The row starts with a SHA-256 checksum. Without it, a
 // corrupted pattern would still parse, and would silently disable its rule.
 func parsePolicy(key, value []byte) (artifact.Policy, error) {
-	d := artifact.Decoder{Rest: value}
+	d := codec.Decoder{Rest: value}
 	want := d.Take(sha256.Size)
 	sum := sha256.Sum256(d.Rest)
 

@@ -24,7 +24,7 @@ func (tx Tx) addPredecessor(cluster string) error {
 		return nil
 	}
 	if len(cluster) > maxClusterID {
-		return fmt.Errorf("a cluster id of %d bytes: %w", len(cluster), artifact.ErrRefused)
+		return fmt.Errorf("a cluster id of %d bytes: %w", len(cluster), artifact.ErrVerification)
 	}
 	return tx.bucket(bucketConfig).Put([]byte(predecessorPrefix+cluster), []byte{rowFormat})
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/codec"
 )
 
 // neverDropped is the dropSeq argument of [Tx.applyPublish] for an ordinary publication, as opposed
@@ -141,8 +142,8 @@ func (tx Tx) putConflict(key []byte, committed, refused artifact.Manifest) error
 		return nil
 	}
 
-	value := artifact.AppendString(nil, committedData)
-	value = artifact.AppendString(value, refusedData)
+	value := codec.AppendString(nil, committedData)
+	value = codec.AppendString(value, refusedData)
 	if err := tx.bucket(bucketConflicts).Put(id, value); err != nil {
 		return err
 	}

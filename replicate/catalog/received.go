@@ -50,7 +50,7 @@ func (c *DB) checkReplacement(incoming Tx, wantIndex uint64) error {
 			return fmt.Errorf("it ends at index %d, and %d is applied here", wantIndex, index)
 		}
 		if a, b := local.Cluster(), incoming.Cluster(); a != "" && b != "" && a != b {
-			return fmt.Errorf("it is of cluster %s, this node is of cluster %s: %w", b, a, artifact.ErrRefused)
+			return fmt.Errorf("it is of cluster %s, this node is of cluster %s: %w", b, a, artifact.ErrVerification)
 		}
 		return checkContains(incoming, local)
 	})
@@ -184,7 +184,7 @@ func notContained(format string, args ...any) error {
 	const advice = "see modmirror cluster status; " +
 		"if this node is the one that is wrong: modmirror cluster reset --keep-blobs"
 	return fmt.Errorf("it does not contain what this node knows: %s: %s: %w",
-		fmt.Sprintf(format, args...), advice, artifact.ErrRefused)
+		fmt.Sprintf(format, args...), advice, artifact.ErrVerification)
 }
 
 // checkContainsRows checks that the received catalog includes all of this node's keys, tree

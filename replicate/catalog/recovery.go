@@ -14,6 +14,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/codec"
 )
 
 // A recovery or a restore gives a catalog a new cluster ID. It drops the old members, and keeps
@@ -38,7 +39,7 @@ func (former formerCluster) encode() []byte {
 }
 
 func parseFormerCluster(k, v []byte) (formerCluster, error) {
-	d := artifact.Decoder{Rest: v}
+	d := codec.Decoder{Rest: v}
 	if f := d.Byte(); f != rowFormat {
 		d.Err = cmp.Or(d.Err, UnknownFormat("a row of an earlier cluster", f, rowFormat))
 	}
@@ -179,7 +180,7 @@ func Refound(path, node, cluster string, audit []Audit) (index, term uint64, err
 	err = c.Update(func(tx Tx) error {
 		index, term = tx.Applied()
 		if index == 0 {
-			return fmt.Errorf("nothing was ever committed to this catalog: %w", artifact.ErrRefused)
+			return fmt.Errorf("nothing was ever committed to this catalog: %w", artifact.ErrVerification)
 		}
 
 		if err := tx.addPredecessor(tx.Cluster()); err != nil {

@@ -88,7 +88,7 @@ func TestDropRacesFetch(t *testing.T) {
 
 func TestDropRefusals(t *testing.T) {
 	m := newRetentionMachine(t)
-	m.want(artifact.ErrRefused, m.dropOf(m.log("v1.0.0")[0].Module))
+	m.want(artifact.ErrVerification, m.dropOf(m.log("v1.0.0")[0].Module))
 
 	m.want(nil, PublishCommand{m.p})
 	drop := m.dropOf(m.mv)
@@ -97,11 +97,11 @@ func TestDropRefusals(t *testing.T) {
 
 	forked := m.db.Tree(1)
 	forked.Hash[0]++
-	m.want(artifact.ErrRefused, HeadCommand{Database: m.db.Name, Note: m.db.Sign(forked)})
+	m.want(artifact.ErrVerification, HeadCommand{Database: m.db.Name, Note: m.db.Sign(forked)})
 	m.want(artifact.ErrUnavailable, m.dropOf(m.mv))
 
 	old := retentionMachine{machine: newPrivateMachine(t, "C")}
-	old.want(artifact.ErrRefused, drop, removing(m.mv, false), ReclaimCommand{m.mv}, RepublishCommand{m.p, 1}, RequestedCommand{})
+	old.want(artifact.ErrVerification, drop, removing(m.mv, false), ReclaimCommand{m.mv}, RepublishCommand{m.p, 1}, RequestedCommand{})
 	if all, err := old.catalog.Retention().Removals(t.Context()); len(all) > 0 || err != nil {
 		t.Errorf("Removals below the level = %v, %v", all, err)
 	}

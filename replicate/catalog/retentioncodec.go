@@ -9,6 +9,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/codec"
 )
 
 type (
@@ -69,7 +70,7 @@ func (c RemovalCommand) encode(b []byte) ([]byte, error) {
 	return appendFlag(appendRemoval(b, c.Removal), c.Undo), nil
 }
 
-func decodeRemovalCommand(d *artifact.Decoder) Command {
+func decodeRemovalCommand(d *codec.Decoder) Command {
 	return RemovalCommand{Removal: decodeRemoval(d), Undo: d.Flag()}
 }
 
@@ -80,13 +81,13 @@ func (c DropCommand) encode(b []byte) ([]byte, error) {
 	return binary.AppendUvarint(appendModule(b, c.Module), uint64(c.Used)), nil
 }
 
-func decodeDropCommand(d *artifact.Decoder) Command {
+func decodeDropCommand(d *codec.Decoder) Command {
 	return DropCommand{Module: decodeModule(d), Used: d.Int()}
 }
 
 func (c ReclaimCommand) encode(b []byte) ([]byte, error) { return appendModule(b, c.Module), nil }
 
-func decodeReclaimCommand(d *artifact.Decoder) Command { return ReclaimCommand{decodeModule(d)} }
+func decodeReclaimCommand(d *codec.Decoder) Command { return ReclaimCommand{decodeModule(d)} }
 
 func (c RepublishCommand) encode(b []byte) ([]byte, error) {
 	if c.Drop < 0 {
@@ -95,7 +96,7 @@ func (c RepublishCommand) encode(b []byte) ([]byte, error) {
 	return appendPublication(binary.AppendUvarint(b, uint64(c.Drop)), c.Publication)
 }
 
-func decodeRepublishCommand(d *artifact.Decoder) Command {
+func decodeRepublishCommand(d *codec.Decoder) Command {
 	return RepublishCommand{Drop: d.Int(), Publication: decodePublication(d)}
 }
 
@@ -111,7 +112,7 @@ func (c RequestedCommand) encode(b []byte) ([]byte, error) {
 	return b, nil
 }
 
-func decodeRequested(d *artifact.Decoder) (c RequestedCommand) {
+func decodeRequested(d *codec.Decoder) (c RequestedCommand) {
 	n := d.Int()
 	if n > MaxRequested {
 		d.Fail("%d requested versions", n)
@@ -124,18 +125,18 @@ func decodeRequested(d *artifact.Decoder) (c RequestedCommand) {
 
 func appendRemoval(b []byte, r artifact.Removal) []byte {
 	b = binary.AppendUvarint(appendModule(b, r.Module), uint64(r.Time.UnixNano()))
-	b = artifact.AppendString(b, r.By)
-	return artifact.AppendString(b, r.Reason)
+	b = codec.AppendString(b, r.By)
+	return codec.AppendString(b, r.Reason)
 }
 
-func decodeRemoval(d *artifact.Decoder) artifact.Removal {
+func decodeRemoval(d *codec.Decoder) artifact.Removal {
 	return artifact.Removal{Module: decodeModule(d), Time: time.Unix(0, d.Int()).UTC(), By: d.Text(), Reason: d.Text()}
 }
 
 // parseRemoval parses a row of bucketRemovals. The value includes a copy of the key, so that a
 // corrupt key is detected instead of silently making a removed version available again.
 func parseRemoval(key, value []byte) (artifact.Removal, error) {
-	d := artifact.Decoder{Rest: value}
+	d := codec.Decoder{Rest: value}
 	r := decodeRemoval(&d)
 	if !bytes.Equal(moduleKey(r.Module), key) {
 		d.Fail("it belongs to %q", r.Module)
@@ -160,7 +161,7 @@ func (r dropRow) encode() []byte {
 }
 
 func parseDropRow(key, value []byte) (r dropRow, err error) {
-	d := artifact.Decoder{Rest: value}
+	d := codec.Decoder{Rest: value}
 	r.seq = d.Int()
 	if r.seq == 0 {
 		d.Fail("no change")

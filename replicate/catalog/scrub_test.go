@@ -97,7 +97,7 @@ func TestTurnedRowsAreDamage(t *testing.T) {
 			}); err != nil {
 				t.Fatal(err)
 			}
-			if err := tt.read(m.catalog); err != nil && (!errors.Is(err, artifact.ErrDamaged) || errors.Is(err, artifact.ErrRefused)) {
+			if err := tt.read(m.catalog); err != nil && (!errors.Is(err, artifact.ErrDamaged) || errors.Is(err, artifact.ErrVerification)) {
 				t.Errorf("%s, byte %d of 39ths: %v", name, at, err)
 			} else if err == nil && name != "listing" && name != "Merkle row" {
 				t.Errorf("%s, byte %d of 39ths: not noticed", name, at)

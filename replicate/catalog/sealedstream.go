@@ -51,7 +51,7 @@ func (u *Unsealer) Write(p []byte) (int, error) {
 	if u.sum == nil && n > 0 {
 		if p[0] != streamFormat {
 			return 0, fmt.Errorf("snapshot in format %d, this node reads format %d: run the same version of modmirror on all nodes: %w",
-				p[0], streamFormat, artifact.ErrRefused)
+				p[0], streamFormat, artifact.ErrVerification)
 		}
 		u.sum = sha256.New()
 		u.sum.Write(p[:1])

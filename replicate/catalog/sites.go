@@ -14,6 +14,7 @@ import (
 	"golang.org/x/mod/sumdb/note"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/codec"
 )
 
 // A cluster can pass its rules, such as the policy and the removed versions, to other mirrors,
@@ -80,11 +81,11 @@ func (c SigningKeyCommand) encode(b []byte) ([]byte, error) {
 	if !isEncodable(c.Time) {
 		return nil, errors.New("time of a signing key out of range")
 	}
-	b = artifact.AppendString(c.SigningKey.append(b), c.Replaces)
-	return artifact.AppendString(binary.AppendUvarint(b, uint64(c.Time.UnixNano())), c.By), nil
+	b = codec.AppendString(c.SigningKey.append(b), c.Replaces)
+	return codec.AppendString(binary.AppendUvarint(b, uint64(c.Time.UnixNano())), c.By), nil
 }
 
-func decodeSigningKey(d *artifact.Decoder) SigningKeyCommand {
+func decodeSigningKey(d *codec.Decoder) SigningKeyCommand {
 	return SigningKeyCommand{
 		SigningKey: SigningKey{Signer: d.Text(), Verifier: d.Text()},
 		Replaces:   d.Text(),
@@ -97,20 +98,20 @@ func (c AdoptRulesCommand) encode(b []byte) ([]byte, error) {
 	return append(c.Adopted.append(b), c.Replaces[:]...), nil
 }
 
-func decodeAdoptRules(d *artifact.Decoder) AdoptRulesCommand {
+func decodeAdoptRules(d *codec.Decoder) AdoptRulesCommand {
 	return AdoptRulesCommand{Adopted: decodeAdopted(d), Replaces: decodeHash(d)}
 }
 
 func (k SigningKey) append(b []byte) []byte {
-	b = artifact.AppendString(b, k.Signer)
-	return artifact.AppendString(b, k.Verifier)
+	b = codec.AppendString(b, k.Signer)
+	return codec.AppendString(b, k.Verifier)
 }
 
 func (a Adopted) append(b []byte) []byte {
-	return artifact.AppendString(artifact.AppendString(b, a.Statement), a.Body)
+	return codec.AppendString(codec.AppendString(b, a.Statement), a.Body)
 }
 
-func decodeAdopted(d *artifact.Decoder) Adopted {
+func decodeAdopted(d *codec.Decoder) Adopted {
 	return Adopted{Statement: bytes.Clone(d.Bytes()), Body: bytes.Clone(d.Bytes())}
 }
 

@@ -21,6 +21,7 @@ import (
 	"pgregory.net/rapid"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/codec"
 	"modmirror/mirror/mirrortest/memdir"
 	"modmirror/mirror/mirrortest/property"
 )
@@ -417,7 +418,7 @@ func (r *run) conflicts() map[module.Version]map[string]bool {
 	all := map[module.Version]map[string]bool{}
 	r.View(func(s Tx) error {
 		return s.bucket(bucketConflicts).ForEach(func(_, v []byte) error {
-			d := artifact.Decoder{Rest: v}
+			d := codec.Decoder{Rest: v}
 			var committed, refused artifact.Manifest
 			if err := errors.Join(committed.UnmarshalBinary(d.Bytes()), refused.UnmarshalBinary(d.Bytes()), d.End()); err != nil {
 				return err

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/codec"
 )
 
 // Token is a credential that lets a client read private modules. The catalog stores only a hash of
@@ -158,18 +159,18 @@ func appendToken(b []byte, t Token) ([]byte, error) {
 		return nil, fmt.Errorf("token %q: time out of range", t.Name)
 	}
 
-	b = artifact.AppendString(append(b, rowFormat), t.Name)
+	b = codec.AppendString(append(b, rowFormat), t.Name)
 	b = append(b, t.Hash[:]...)
 	b = appendStrings(b, t.Read)
 	b = append(b, t.role())
 	b = appendInts(b, t.Created.UnixNano(), expires)
-	b = artifact.AppendString(b, t.By)
+	b = codec.AppendString(b, t.By)
 	return appendInts(b, used), nil
 }
 
 const secondsPerDay = 24 * 60 * 60
 
-func decodeToken(d *artifact.Decoder) (t Token) {
+func decodeToken(d *codec.Decoder) (t Token) {
 	if f := d.Byte(); f != rowFormat {
 		d.Fail("format %d of a token is not known to this version of modmirror", f)
 	}
@@ -196,7 +197,7 @@ func decodeToken(d *artifact.Decoder) (t Token) {
 }
 
 func parseToken(id, row []byte) (Token, error) {
-	d := artifact.Decoder{Rest: row}
+	d := codec.Decoder{Rest: row}
 	t := decodeToken(&d)
 	if err := d.End(); err != nil {
 		return Token{}, err

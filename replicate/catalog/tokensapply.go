@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/codec"
 )
 
 type (
@@ -43,15 +44,15 @@ func (c TokenCommand) apply(tx Tx) (Result, error)  { return tokens{tx}.applyTok
 
 func (c TokenCommand) encode(b []byte) ([]byte, error) { return appendToken(b, c.Token) }
 
-func decodeTokenCommand(d *artifact.Decoder) Command { return TokenCommand{decodeToken(d)} }
+func decodeTokenCommand(d *codec.Decoder) Command { return TokenCommand{decodeToken(d)} }
 
 func (c RevokeCommand) encode(b []byte) ([]byte, error) {
 	if !isEncodable(c.At) {
 		return nil, fmt.Errorf("revocation of %q: time out of range", c.ID)
 	}
-	b = artifact.AppendString(b, c.ID)
+	b = codec.AppendString(b, c.ID)
 	b = appendInts(b, c.At.UnixNano())
-	return artifact.AppendString(b, c.By), nil
+	return codec.AppendString(b, c.By), nil
 }
 
 // NewUsed returns a command to record that the given tokens were used at the given time. There must
@@ -67,11 +68,11 @@ func (c UsedCommand) encode(b []byte) ([]byte, error) {
 	return appendStrings(appendInts(b, c.Day), c.IDs), nil
 }
 
-func decodeRevoke(d *artifact.Decoder) RevokeCommand {
+func decodeRevoke(d *codec.Decoder) RevokeCommand {
 	return RevokeCommand{ID: d.Text(), At: time.Unix(0, d.Int()).UTC(), By: d.Text()}
 }
 
-func decodeUsed(d *artifact.Decoder) UsedCommand {
+func decodeUsed(d *codec.Decoder) UsedCommand {
 	return UsedCommand{Day: d.Int(), IDs: decodeStrings(d, MaxUsed, "tokens")}
 }
 
@@ -99,7 +100,7 @@ func (s tokens) applyToken(t Token) (Result, error) {
 	}
 	row, err := appendToken(nil, t)
 	if err != nil {
-		return Result{Err: fmt.Errorf("%w: %w", err, artifact.ErrRefused)}, nil
+		return Result{Err: fmt.Errorf("%w: %w", err, artifact.ErrVerification)}, nil
 	}
 	if err := s.tx.bucket(bucketTokens).Put([]byte(t.ID()), row); err != nil {
 		return Result{}, err

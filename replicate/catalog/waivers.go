@@ -14,7 +14,8 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/codec"
+	"modmirror/mirror/base/printable"
 )
 
 // Limits on waiver requests.
@@ -117,24 +118,24 @@ func (c AskCommand) encode(b []byte) ([]byte, error) {
 	return appendRequest(b, c.Waiver), nil
 }
 
-func decodeAskCommand(d *artifact.Decoder) Command { return AskCommand{decodeRequest(d)} }
+func decodeAskCommand(d *codec.Decoder) Command { return AskCommand{decodeRequest(d)} }
 
 func (c DecideCommand) encode(b []byte) ([]byte, error) {
-	return c.Policy.encode(appendDecision(artifact.AppendString(b, c.ID), c.Decision))
+	return c.Policy.encode(appendDecision(codec.AppendString(b, c.ID), c.Decision))
 }
 
-func decodeDecideCommand(d *artifact.Decoder) Command {
+func decodeDecideCommand(d *codec.Decoder) Command {
 	return DecideCommand{ID: d.Text(), Decision: decodeDecision(d), Policy: decodePolicy(d)}
 }
 
 func appendRequest(b []byte, w Waiver) []byte {
-	b = appendStrings(appendModule(artifact.AppendString(b, w.ID), w.Module), w.Rules)
-	b = artifact.AppendString(b, w.Owner)
-	b = artifact.AppendString(b, w.Reason)
+	b = appendStrings(appendModule(codec.AppendString(b, w.ID), w.Module), w.Rules)
+	b = codec.AppendString(b, w.Owner)
+	b = codec.AppendString(b, w.Reason)
 	return appendSeconds(b, w.Asked)
 }
 
-func decodeRequest(d *artifact.Decoder) Waiver {
+func decodeRequest(d *codec.Decoder) Waiver {
 	return Waiver{
 		ID:     d.Text(),
 		Module: decodeModule(d),
@@ -146,13 +147,13 @@ func decodeRequest(d *artifact.Decoder) Waiver {
 }
 
 func appendDecision(b []byte, c Decision) []byte {
-	b = artifact.AppendString(b, c.By)
-	b = artifact.AppendString(b, c.Answer)
+	b = codec.AppendString(b, c.By)
+	b = codec.AppendString(b, c.Answer)
 	b = appendSeconds(b, c.Decided)
 	return appendSeconds(b, c.Until)
 }
 
-func decodeDecision(d *artifact.Decoder) Decision {
+func decodeDecision(d *codec.Decoder) Decision {
 	return Decision{By: d.Text(), Answer: d.Text(), Decided: decodeSeconds(d), Until: decodeSeconds(d)}
 }
 
@@ -161,7 +162,7 @@ func appendSeconds(b []byte, t time.Time) []byte {
 	return binary.AppendUvarint(b, uint64(max(t.Unix(), 0)))
 }
 
-func decodeSeconds(d *artifact.Decoder) time.Time {
+func decodeSeconds(d *codec.Decoder) time.Time {
 	s := d.Int()
 	if s > maxClock/1e6 {
 		d.Fail("time out of range")
@@ -175,7 +176,7 @@ func decodeSeconds(d *artifact.Decoder) time.Time {
 // parseWaiver parses a row of bucketWaivers. The row includes a hash, so that an admin cannot end
 // up approving a corrupted module path.
 func parseWaiver(key, value []byte) (Waiver, error) {
-	d := artifact.Decoder{Rest: value}
+	d := codec.Decoder{Rest: value}
 	want := d.Take(sha256.Size)
 	sum := sha256.Sum256(d.Rest)
 	w := decodeRequest(&d)
@@ -292,7 +293,7 @@ func (s waivers) applyDecide(c DecideCommand) (res Result, err error) {
 		entry.Action = "waiver approve"
 		entry.Reason += fmt.Sprintf(" until %s, policy %d", c.Until.UTC().Format(time.RFC3339), c.Policy.Version)
 	}
-	entry.Reason = artifact.Truncate(entry.Reason+": "+cmp.Or(c.Answer, w.Reason), MaxAuditReason)
+	entry.Reason = printable.Truncate(entry.Reason+": "+cmp.Or(c.Answer, w.Reason), MaxAuditReason)
 	if err := cmp.Or(w.Check(), entry.Check()); err != nil || w.IsOpen() {
 		return refused("decision on a waiver: %v", cmp.Or(err, errors.New("it has no time"))), nil
 	}

@@ -144,7 +144,7 @@ func fromUpstream(t *testing.T, status int, contentType string) error {
 func TestUpstreamAnswersOneNodeStrangely(t *testing.T) {
 	g := newOwnerRig(t)
 	next, absent := g.owner("NEXT", saying("next")), g.owner("ABSENT", refusing(fs.ErrNotExist))
-	refused := g.owner("REFUSED", refusing(fmt.Errorf("other bytes: %w", artifact.ErrRefused)))
+	refused := g.owner("REFUSED", refusing(fmt.Errorf("other bytes: %w", artifact.ErrVerification)))
 	for _, test := range []struct {
 		status      int
 		contentType string
@@ -161,7 +161,7 @@ func TestUpstreamAnswersOneNodeStrangely(t *testing.T) {
 		if _, said, err := g.tell(Ranking{Ahead: []peer.Member{one, absent}}); !said || !errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("%d, then 404: %v, %v", test.status, said, err)
 		}
-		if _, said, err := g.tell(Ranking{Ahead: []peer.Member{one, refused, next}}); !said || !errors.Is(err, artifact.ErrRefused) {
+		if _, said, err := g.tell(Ranking{Ahead: []peer.Member{one, refused, next}}); !said || !errors.Is(err, artifact.ErrVerification) {
 			t.Errorf("%d, then a failed check: %v, %v", test.status, said, err)
 		}
 		if _, said, err := g.tell(Ranking{Ahead: []peer.Member{one}, Eligible: true}); said || err == nil || !strings.Contains(err.Error(), one.Name) {

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 )
 
 // catchUpWait is how long a starting node waits for a leader before it gives up and serves the
@@ -51,7 +51,7 @@ func (l *RaftLog) awaitCatchUp(ctx context.Context) bool {
 	defer cancel()
 
 	for l.Sync(ctx) != nil || !l.Members.allAsked() {
-		if !artifact.Sleep(ctx, 50*time.Millisecond) {
+		if !task.Sleep(ctx, 50*time.Millisecond) {
 			return false
 		}
 	}

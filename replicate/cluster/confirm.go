@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 	"modmirror/replicate/peer"
 )
 
@@ -64,7 +64,7 @@ func (l *RaftLog) awaitMember(ctx context.Context, m peer.Member, index uint64,
 		if max(s.Applied, s.Covered) >= index {
 			return true, true
 		}
-		if !artifact.Sleep(ctx, pause) {
+		if !task.Sleep(ctx, pause) {
 			return false, true
 		}
 	}

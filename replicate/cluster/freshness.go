@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 	"modmirror/replicate/catalog"
 )
 
@@ -241,7 +242,7 @@ func (f *Freshness) behindSince(kind Rule) (since time.Time, behind bool) {
 // serve requests under rules that changed while it was down.
 func (f *Freshness) awaitFirstPoll(ctx context.Context) error {
 	for !f.isFirstPollDone() {
-		if !artifact.Sleep(ctx, 10*time.Millisecond) {
+		if !task.Sleep(ctx, 10*time.Millisecond) {
 			return ctx.Err()
 		}
 	}

@@ -74,7 +74,7 @@ func (h *Hints) Run(ctx context.Context) {
 				})
 			}
 		}
-		artifact.Sleep(ctx, hintPause)
+		task.Sleep(ctx, hintPause)
 	}
 }
 

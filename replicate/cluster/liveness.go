@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 	"modmirror/replicate/peer"
 )
 
@@ -19,7 +20,7 @@ const watchInterval = 250 * time.Millisecond
 func cancelWhen(ctx context.Context, reason func() error) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	go func() {
-		for artifact.Sleep(ctx, watchInterval) {
+		for task.Sleep(ctx, watchInterval) {
 			if err := reason(); err != nil {
 				cancel(err)
 				return

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 	"modmirror/replicate"
 	"modmirror/replicate/catalog"
 )
@@ -149,7 +149,7 @@ func (o *Observer) viewOf(ctx context.Context, p catalog.Peer) MemberView {
 		m.Roots = o.rootsOf(p.ID)
 	}
 	if entry.Err != nil {
-		m.Error = artifact.PlainText(entry.Err.Error())
+		m.Error = printable.Text(entry.Err.Error())
 	}
 
 	m.ID = p.ID

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/units"
 )
 
 // Problem is a persistent fault that a node has detected. It is visible to all clients.
@@ -60,7 +60,7 @@ func zoneRisks(v View) (out []string) {
 	for _, zone := range slices.Sorted(maps.Keys(voters)) {
 		if q.Voters-voters[zone] < q.needed() {
 			out = append(out, fmt.Sprintf("zone %s has %d of %s: its loss stops commits",
-				cmp.Or(zone, "(none)"), voters[zone], artifact.Count(q.Voters, "voter")))
+				cmp.Or(zone, "(none)"), voters[zone], units.Count(q.Voters, "voter")))
 		}
 	}
 	return out
@@ -110,7 +110,7 @@ func problems(v View) (out []string) {
 		}
 		if m.Alive && m.MissingFor != nil && *m.MissingFor > lagWarningAge {
 			out = append(out, fmt.Sprintf("%s lacks %s since %s",
-				m.Name, artifact.Count(m.Missing, "blob"), Roughly(*m.MissingFor)))
+				m.Name, units.Count(m.Missing, "blob"), Roughly(*m.MissingFor)))
 		}
 	}
 	out = append(out, reportedProblems(v)...)

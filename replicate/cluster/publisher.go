@@ -12,6 +12,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/codec"
 	"modmirror/mirror/base/disk/fault"
 	"modmirror/replicate"
 	"modmirror/replicate/peer"
@@ -103,7 +104,7 @@ func (p Publisher) publishWithTiles(ctx context.Context, pub artifact.Publicatio
 	}
 
 	return p.PublishVia(ctx, pub, func(ctx context.Context, proposal []byte) ([]byte, error) {
-		body := slices.Concat(artifact.AppendString(nil, tiles), artifact.AppendString(nil, manifest), proposal)
+		body := slices.Concat(codec.AppendString(nil, tiles), codec.AppendString(nil, manifest), proposal)
 		q := peer.Request{Method: http.MethodPost, Path: "/v1/publish", Body: bytes.NewReader(body)}
 		return s.raft.call(ctx, lead, q)
 	})

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/codec"
 	"modmirror/mirror/base/disk/fault"
 	"modmirror/mirror/base/fairshare"
 	"modmirror/replicate/peer"
@@ -209,7 +210,7 @@ func (s *server) publish(r *http.Request) (any, error) {
 		return nil, err
 	}
 
-	d := artifact.Decoder{Rest: b}
+	d := codec.Decoder{Rest: b}
 	tiles, manifest := d.Bytes(), d.Bytes()
 	if d.Err != nil {
 		return nil, fmt.Errorf("%w: %w", d.Err, artifact.ErrMalformed)

@@ -41,7 +41,7 @@ func TestSpreadGoesOn(t *testing.T) {
 				asked.Add(1)
 				switch m.ID {
 				case "no":
-					return artifact.Ack{}, artifact.ErrRefused
+					return artifact.Ack{}, artifact.ErrVerification
 				case "hangs":
 					<-ctx.Done()
 					return artifact.Ack{}, ctx.Err()

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/mod/sumdb/tlog"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 )
 
 // Status is the report that a node sends to its peers every second or two.
@@ -107,16 +107,16 @@ func ParseStatus(b json.RawMessage) any {
 	}
 
 	for _, text := range []*string{&s.Version, &s.Profile, &s.Ready, &s.Writes, &s.Disk, &s.Silent, &s.Slow} {
-		*text = artifact.PlainText(*text)
+		*text = printable.Text(*text)
 	}
 	for i := range s.WAN {
-		s.WAN[i].From = artifact.PlainText(s.WAN[i].From)
+		s.WAN[i].From = printable.Text(s.WAN[i].From)
 	}
 	for i, p := range s.Problems {
-		s.Problems[i] = Problem{Kind: artifact.PlainText(p.Kind), Text: artifact.PlainText(p.Text)}
+		s.Problems[i] = Problem{Kind: printable.Text(p.Kind), Text: printable.Text(p.Text)}
 	}
 	for i := range s.Heads {
-		s.Heads[i].Database = artifact.PlainText(s.Heads[i].Database)
+		s.Heads[i].Database = printable.Text(s.Heads[i].Database)
 	}
 	return &s
 }

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/units"
 	"modmirror/replicate"
 	"modmirror/replicate/catalog"
 )
@@ -113,7 +113,7 @@ func (q Quorum) needed() int { return q.Voters/2 + 1 }
 func (q Quorum) Spare() int { return q.Alive - q.needed() }
 
 func (q Quorum) String() string {
-	s := fmt.Sprintf("%s, %d alive; the quorum is %d", artifact.Count(q.Voters, "voter"), q.Alive, q.needed())
+	s := fmt.Sprintf("%s, %d alive; the quorum is %d", units.Count(q.Voters, "voter"), q.Alive, q.needed())
 	spare := q.Spare()
 	switch {
 	case q.Voters == 0:

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 )
 
 // WANLimit is a token bucket that limits background pulls from other zones (--wan-limit,
@@ -103,7 +104,7 @@ func (l *WANLimit) refill(now time.Time) bool {
 // read more or ctx is done.
 func (l *WANLimit) Wait(ctx context.Context, n int) error {
 	for wait := l.take(time.Now(), n); wait > 0; wait = l.take(time.Now(), 0) {
-		if !artifact.Sleep(ctx, min(wait, wanRecheck)) {
+		if !task.Sleep(ctx, min(wait, wanRecheck)) {
 			return context.Cause(ctx)
 		}
 	}

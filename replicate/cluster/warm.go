@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 	"modmirror/replicate/peer"
 )
 
@@ -20,7 +20,7 @@ const (
 func (c *Cluster) keepWarm(ctx context.Context) {
 	var due map[string]time.Time // by node ID; a node that was unreachable is due at once
 
-	for artifact.Sleep(ctx, time.Second) {
+	for task.Sleep(ctx, time.Second) {
 		next := make(map[string]time.Time)
 		var requests sync.WaitGroup
 

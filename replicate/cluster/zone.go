@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/units"
 )
 
 // ZoneView summarizes the members of one zone.
@@ -47,13 +47,13 @@ func (b Bound) String() string {
 	case b.Most == nil && b.Least == 0:
 		return "an unknown number of blobs"
 	case b.Most == nil:
-		return fmt.Sprintf("at least %s", artifact.Count(int(b.Least), "blob"))
+		return fmt.Sprintf("at least %s", units.Count(int(b.Least), "blob"))
 	case b.Least == *b.Most:
-		return artifact.Count(int(b.Least), "blob")
+		return units.Count(int(b.Least), "blob")
 	case b.Least == 0:
-		return fmt.Sprintf("at most %s", artifact.Count(int(*b.Most), "blob"))
+		return fmt.Sprintf("at most %s", units.Count(int(*b.Most), "blob"))
 	}
-	return fmt.Sprintf("%d to %s", b.Least, artifact.Count(int(*b.Most), "blob"))
+	return fmt.Sprintf("%d to %s", b.Least, units.Count(int(*b.Most), "blob"))
 }
 
 // UnderReplicated counts blobs with too few copies. For unreachable members, the last known status

@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 )
 
 // The ALPN protocol names (RFC 7301) that the internal port supports.
@@ -39,7 +39,7 @@ func (l *Link) acceptAll() {
 			if l.logLimit.allow("accept", time.Now()) {
 				l.log.Warn("cannot accept a connection from another node", "err", err)
 			}
-			if !artifact.Sleep(l.ctx, wait) {
+			if !task.Sleep(l.ctx, wait) {
 				return
 			}
 			wait = min(2*wait, time.Second)

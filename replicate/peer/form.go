@@ -15,7 +15,7 @@ import (
 	"sync"
 	"time"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 )
 
 // This file drives the bootstrap protocol, in which new nodes agree to create ("found") exactly one
@@ -76,7 +76,7 @@ func Form(ctx context.Context, c FormConfig) (Formation, error) {
 		if got != nil {
 			return *got, nil
 		}
-		if !artifact.Sleep(ctx, retryDelay(round, c.Link.config.maxRetryDelay)) {
+		if !task.Sleep(ctx, retryDelay(round, c.Link.config.maxRetryDelay)) {
 			return Formation{}, fmt.Errorf("form a cluster: %w", ctx.Err())
 		}
 	}

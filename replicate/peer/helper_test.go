@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 )
 
 // longEnough is the timeout for events that must happen. A busy machine can stall for seconds.
@@ -116,7 +116,7 @@ func until(t testing.TB, what string, ok func() bool) {
 	ctx, cancel := context.WithTimeout(t.Context(), longEnough)
 	defer cancel()
 	for !ok() {
-		if !artifact.Sleep(ctx, 5*time.Millisecond) {
+		if !task.Sleep(ctx, 5*time.Millisecond) {
 			t.Fatalf("waited too long: %s", what)
 		}
 	}

@@ -10,7 +10,7 @@ import (
 	"net/url"
 	"time"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 )
 
 // Joiner adds nodes to the cluster.
@@ -91,7 +91,7 @@ func (l *Link) Join(ctx context.Context, cluster string, members []Member) error
 			l.log.Warn("cannot join the cluster yet, trying again", "address", m.Address, "err", err)
 		}
 
-		if !artifact.Sleep(ctx, retryDelay(i, l.config.maxRetryDelay)) {
+		if !task.Sleep(ctx, retryDelay(i, l.config.maxRetryDelay)) {
 			return fmt.Errorf("join cluster %s: %w, last: %w", short(cluster), ctx.Err(), err)
 		}
 	}

@@ -229,14 +229,14 @@ func (s *Site) Run(ctx context.Context) {
 		epoch := replica.Sites.Epoch()
 		if firstRun || epoch != lastEpoch || s.pending.Load() {
 			if err := s.reconcile(ctx); err != nil {
-				artifact.Sleep(ctx, retryAfter)
+				task.Sleep(ctx, retryAfter)
 				continue
 			}
 
 			firstRun = false
 			lastEpoch = epoch
 			if s.current.Load() != nil {
-				artifact.Sleep(ctx, reconcilePause)
+				task.Sleep(ctx, reconcilePause)
 			}
 		}
 

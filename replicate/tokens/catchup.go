@@ -59,7 +59,7 @@ func (r *syncer) await(ctx context.Context) error {
 	if r.started.Load() > before {
 		return r.err
 	}
-	if !artifact.Sleep(ctx, syncPause-min(time.Since(r.finishedAt), syncPause)) {
+	if !task.Sleep(ctx, syncPause-min(time.Since(r.finishedAt), syncPause)) {
 		return ctx.Err()
 	}
 

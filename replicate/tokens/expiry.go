@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/report/metric"
+	"modmirror/mirror/base/task"
 	"modmirror/replicate/catalog"
 )
 
@@ -59,7 +59,7 @@ func NewExpiry(c AllTokens, usedHere func(id string) bool, log *slog.Logger) *Ex
 
 // Run removes expired tokens every hour, until ctx is done.
 func (e *Expiry) Run(ctx context.Context) {
-	for artifact.Sleep(ctx, sweepInterval) {
+	for task.Sleep(ctx, sweepInterval) {
 		if err := e.catalog.Sweep(ctx, time.Now()); err != nil {
 			e.log.Debug("expired tokens are not removed yet", "err", err)
 		}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 )
 
 // A database (a "name") can be bound to a bucket, where its records are saved as a chain of
@@ -56,7 +57,7 @@ func (s *signer) awaitOwner(ctx context.Context) error {
 			return err
 		}
 
-		if s.ownerWaitExpired || time.Now().After(end) || !artifact.Sleep(ctx, ownerEvery) {
+		if s.ownerWaitExpired || time.Now().After(end) || !task.Sleep(ctx, ownerEvery) {
 			s.ownerWaitExpired = true
 			return errNotOwner
 		}

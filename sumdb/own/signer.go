@@ -92,7 +92,7 @@ func (s *signer) run(ctx context.Context) {
 		// Transient failures, such as elections and races between signers, resolve before the
 		// backoff reaches its maximum. Raise an alarm only once it has, or if the error is
 		// permanent.
-		if errors.Is(err, errRefusal) || errors.Is(err, artifact.ErrRefused) || backoff == maxBackoff {
+		if errors.Is(err, errRefusal) || errors.Is(err, artifact.ErrVerification) || backoff == maxBackoff {
 			s.problem.Store(&err)
 			if !alarmed {
 				s.Log.Error("the own checksum database is not signed",

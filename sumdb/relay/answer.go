@@ -91,7 +91,7 @@ func (c *logCopy) fetchAnswer(ctx context.Context, m module.Version, record arti
 	}
 	if a.zip != zip || a.mod != mod {
 		return answer{}, fmt.Errorf("%s has the sums %s and %s for %s, but this mirror has verified %s and %s: %w",
-			c.name, a.zip, a.mod, m, zip, mod, artifact.ErrRefused)
+			c.name, a.zip, a.mod, m, zip, mod, artifact.ErrVerification)
 	}
 
 	c.cacheAnswer(m, a)
@@ -125,7 +125,7 @@ func (c *logCopy) verifyAnswer(ctx context.Context, m module.Version, msg []byte
 	}
 	if hashes[0] != tlog.RecordHash(text) {
 		return answer{}, fmt.Errorf("record %d of %s has another hash in the signed tree: %w",
-			id, c.name, artifact.ErrRefused)
+			id, c.name, artifact.ErrVerification)
 	}
 
 	// A private record has only the two go.sum lines. A public one has a third line that identifies

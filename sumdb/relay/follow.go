@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 )
 
 const (
@@ -50,7 +51,7 @@ func (db *DB) Run(ctx context.Context) {
 	for ctx.Err() == nil {
 		changed := db.config.Stored.Wake()
 		more := db.updateAll(ctx)
-		if !artifact.Sleep(ctx, updatePause) || more {
+		if !task.Sleep(ctx, updatePause) || more {
 			continue
 		}
 

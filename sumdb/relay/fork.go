@@ -13,7 +13,7 @@ import (
 )
 
 var errFork = fmt.Errorf("has signed two histories that contradict each other, so its new records are refused: %w",
-	artifact.ErrRefused)
+	artifact.ErrVerification)
 
 // refuseFork records the evidence of a fork, and returns the error for clients. Only the first
 // evidence is kept: a forked log keeps growing, and saving each new head would fill the disk.

@@ -100,7 +100,7 @@ func (r *reader) ReadHashes(indexes []int64) ([]tlog.Hash, error) {
 	}
 	if badTiles {
 		return nil, fmt.Errorf("tiles of %s do not lead to the signed root of %d records: %v: %w",
-			r.copy.name, r.tree.N, err, artifact.ErrRefused)
+			r.copy.name, r.tree.N, err, artifact.ErrVerification)
 	}
 	return hashes, err
 }

@@ -99,7 +99,7 @@ func (c *Catalog) Publish(m module.Version, r artifact.Record) error {
 	h, ok := c.heads[r.Database][r.TreeSize]
 	if !ok {
 		return fmt.Errorf("no committed tree head of %s has %d records: %w",
-			r.Database, r.TreeSize, artifact.ErrRefused)
+			r.Database, r.TreeSize, artifact.ErrVerification)
 	}
 	if _, _, err := r.Sums(m); err != nil {
 		return err
@@ -183,7 +183,7 @@ func (c *Catalog) CommitTreeHead(ctx context.Context, db string, msg []byte, bas
 	switch {
 	case !hasHead:
 		if len(proof) > 0 {
-			return fmt.Errorf("first head with a proof: %w", artifact.ErrRefused)
+			return fmt.Errorf("first head with a proof: %w", artifact.ErrVerification)
 		}
 	case tree.N > newest:
 		err = tlog.CheckTree(proof, tree.N, tree.Hash, newest, root)
@@ -191,7 +191,7 @@ func (c *Catalog) CommitTreeHead(ctx context.Context, db string, msg []byte, bas
 		err = tlog.CheckTree(proof, newest, root, tree.N, tree.Hash)
 	}
 	if err != nil {
-		return fmt.Errorf("%v: %w", err, artifact.ErrRefused)
+		return fmt.Errorf("%v: %w", err, artifact.ErrVerification)
 	}
 
 	msg = slices.Clone(msg)

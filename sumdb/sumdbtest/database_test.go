@@ -68,14 +68,14 @@ func TestCatalogRules(t *testing.T) {
 		base int64
 		want error
 	}{
-		{"unsigned", []byte("go.sum database tree\n1\nx\n"), 0, artifact.ErrRefused},
+		{"unsigned", []byte("go.sum database tree\n1\nx\n"), 0, artifact.ErrVerification},
 		{"first with a base", d.Head(100), 5, artifact.ErrStale},
 		{"first", d.Head(100), 0, nil},
 		{"again", d.Head(100), 0, nil},
 		{"base is not the newest", d.Head(200), 0, artifact.ErrStale},
-		{"larger without proof", d.Head(200), 100, artifact.ErrRefused},
-		{"smaller without proof", d.Head(50), 100, artifact.ErrRefused},
-		{"same size, other root", other.Head(100), 100, artifact.ErrRefused},
+		{"larger without proof", d.Head(200), 100, artifact.ErrVerification},
+		{"smaller without proof", d.Head(50), 100, artifact.ErrVerification},
+		{"same size, other root", other.Head(100), 100, artifact.ErrVerification},
 	} {
 		if err := c.CommitTreeHead(ctx, d.Name(), step.msg, step.base, nil); !errors.Is(err, step.want) {
 			t.Errorf("%s: %v, want %v", step.what, err, step.want)

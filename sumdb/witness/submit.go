@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/mod/sumdb/note"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 )
 
 const (
@@ -107,7 +107,7 @@ func (g *Group) attempt(m member, req Request, oldSize int64) answer {
 		err = e.Err // strip the URL, whose user name or path may contain a token
 	}
 	return failure(unavailable, "is not reachable: %s (check its URL and that it runs)",
-		artifact.Truncate(artifact.PlainText(err.Error()), 200))
+		printable.Truncate(printable.Text(err.Error()), 200))
 }
 
 // post sends a POST request, and returns the response's status code and body. It reads at most

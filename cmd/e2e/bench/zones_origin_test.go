@@ -18,6 +18,7 @@ import (
 
 	"modmirror/cmd/e2e/harness"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/mirrortest"
 	"modmirror/sumdb/sumdbtest"
 )
@@ -107,7 +108,7 @@ func newOrigin(t *testing.T, p project) *origin {
 
 	var growing sync.WaitGroup
 	growing.Go(func() {
-		for artifact.Sleep(t.Context(), 100*time.Millisecond) {
+		for task.Sleep(t.Context(), 100*time.Millisecond) {
 			o.db.Grow(1)
 		}
 	})
@@ -116,7 +117,7 @@ func newOrigin(t *testing.T, p project) *origin {
 }
 
 func (o *origin) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	artifact.Sleep(r.Context(), upstreamRoundTrip)
+	task.Sleep(r.Context(), upstreamRoundTrip)
 	if o.size(r.URL.Path) > 0 {
 		http.ServeFile(w, r, filepath.Join(o.files, r.URL.Path))
 		return

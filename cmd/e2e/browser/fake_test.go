@@ -134,7 +134,7 @@ func newPages(t *testing.T) (*stage, http.Handler) {
 	s := &stage{cluster: crowded(), events: busy(), more: make(chan struct{}), stored: storedtest.New()}
 	files := map[string]string{"README.md": "# text\n\n|a|b|\n|-|-|\n|[c](a.go)|`d`|\n", "a.go": "// Package text is fine.\npackage text\n"}
 	s.stored.Add("golang.org/x/text@v0.3.0", files).Advisories = []stored.Advisory{{Advisory: advisory.Advisory{ID: "GO-2026-1"}, Fixed: "v0.3.2"}}
-	s.stored.Add("golang.org/x/text@v0.3.1-0.20261126170000-0123456789ab", files).Refusal = &artifact.RefusedError{Rule: "deny", Reason: "it is broken"}
+	s.stored.Add("golang.org/x/text@v0.3.1-0.20261126170000-0123456789ab", files).Refusal = &artifact.PolicyError{Rule: "deny", Reason: "it is broken"}
 	site, modules := layout.New(layout.Config{Version: "v1.4.2-18-g828a59e"}), s.stored.Modules()
 	p, err := web.New(web.Config{Source: s, Site: site, Modules: modules, Who: who})
 	if err != nil {

@@ -20,8 +20,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/upstream/git/gittest"
 	"modmirror/replicate/replicatetest/wannet"
 )
@@ -174,7 +174,7 @@ func (s *site) startSources(seed uint64) {
 			Next: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				if strings.Contains(r.URL.Path, "/broken") {
 					http.Error(w, "this module is broken", http.StatusInternalServerError)
-				} else if artifact.Sleep(r.Context(), time.Duration(src.delay.Load())) {
+				} else if task.Sleep(r.Context(), time.Duration(src.delay.Load())) {
 					next.ServeHTTP(w, r)
 				}
 			}),

@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 	"modmirror/replicate/replicatetest/wannet"
 )
 
@@ -102,7 +102,7 @@ func (s *site) plan(round int, f failure, repetition int) *episode {
 
 	if round > 0 {
 		e.lasts = min(time.Duration(15+random.IntN(15))*time.Second, longestFailure)
-		artifact.Sleep(s.T.Context(), cacheTime)
+		task.Sleep(s.T.Context(), cacheTime)
 	}
 	s.waitForWrites(append(slices.Clone(s.Nodes), s.edge)...)
 
@@ -131,17 +131,17 @@ func (e *episode) run() (passed int) {
 	var builds sync.WaitGroup
 	for _, b := range e.builds {
 		builds.Go(func() {
-			artifact.Sleep(ctx, margin+b.start)
+			task.Sleep(ctx, margin+b.start)
 			begin := time.Now()
 			b.isOlder, b.err = e.goGet(b)
 			b.took = time.Since(begin)
 		})
 	}
 
-	artifact.Sleep(ctx, margin)
+	task.Sleep(ctx, margin)
 	e.T.Logf("%s %v", time.Now().Format(time.TimeOnly), e)
 	e.begin(e)
-	artifact.Sleep(ctx, e.lasts)
+	task.Sleep(ctx, e.lasts)
 	e.end()
 
 	builds.Wait()

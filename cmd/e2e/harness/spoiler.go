@@ -20,7 +20,7 @@ import (
 	"testing"
 	"time"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 )
 
 // Fault is a kind of failure that a [Spoiler] can inject into a response.
@@ -223,7 +223,7 @@ func (s *Spoiler) chooseFault(r *http.Request) Fault {
 
 func (s *Spoiler) serve(w http.ResponseWriter, r *http.Request) {
 	f := s.chooseFault(r)
-	if !artifact.Sleep(r.Context(), s.config.Latency) {
+	if !task.Sleep(r.Context(), s.config.Latency) {
 		return
 	}
 

@@ -8,6 +8,14 @@ import (
 	"testing"
 )
 
+// leaves lists the packages of mirror/base that import no package of ours. Every package may import
+// them, even mirror/artifact.
+const leaves = "codec hostname printable"
+
+func isLeaf(pkg string) bool {
+	return path.Dir(pkg) == "mirror/base" && slices.Contains(strings.Fields(leaves), path.Base(pkg))
+}
+
 // layers orders the contents of each folder that has more than one package of the program. "." is the
 // folder's own package. An entry, and all below it, may import only the entries after the next ">".
 var layers = map[string]string{
@@ -39,7 +47,7 @@ var layers = map[string]string{
 	"mirror/guard":        ". > policy shadow malware ledger > advisory",
 	"mirror/upstream":     ". > git",
 	"mirror/auth":         "oidc > . > private",
-	"mirror/base":         "flight credential > retry > disk egress fairshare > report > task bounded lru textfile units",
+	"mirror/base":         "flight credential > retry > disk egress fairshare > report > task bounded lru textfile units > " + leaves,
 	"mirror/base/retry":   "outlast > .",
 	"mirror/base/report":  "logqueue metric progress",
 	"mirror/base/disk":    ". > fault",
@@ -114,7 +122,10 @@ func TestImports(t *testing.T) {
 			}
 
 			dir, ours := ownDir(imported)
-			if !ours {
+			if ours && isLeaf(pkg) {
+				t.Errorf("%s imports %s, but must import no package of ours", pkg, dir)
+			}
+			if !ours || isLeaf(dir) {
 				continue
 			}
 			folder, from, to := fork(pkg, dir)

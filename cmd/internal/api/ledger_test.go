@@ -112,7 +112,7 @@ func TestRefusalsNameNoPrivateModule(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, w := open(t)
 		for _, m := range []module.Version{public, secret} {
-			s.Refused(request("ci", ""), &artifact.RefusedError{Module: m, Rule: "deny " + m.Path, Reason: m.Path}, time.Now())
+			s.Refused(request("ci", ""), &artifact.PolicyError{Module: m, Rule: "deny " + m.Path, Reason: m.Path}, time.Now())
 			if post := <-w.posts; strings.Contains(post, m.Path) != (m == public) || !strings.Contains(post, "token ci") {
 				t.Errorf("%s: the webhook got %s", m, post)
 			}

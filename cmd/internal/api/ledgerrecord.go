@@ -103,7 +103,7 @@ const notRefused = ""
 // describeRefusal returns the version that err refuses, the name of the rule, and the reason. If
 // err is not a refusal, the rule is notRefused.
 func describeRefusal(r *http.Request, err error) (m module.Version, rule, reason string) {
-	if refusal, ok := errors.AsType[*artifact.RefusedError](err); ok {
+	if refusal, ok := errors.AsType[*artifact.PolicyError](err); ok {
 		return refusal.Module, cmp.Or(refusal.Rule, "policy"), refusal.Reason
 	}
 	if removal, ok := errors.AsType[*artifact.RemovedError](err); ok {

@@ -76,9 +76,9 @@ func (r *review) notes(ctx context.Context) []string {
 
 // readStored returns a refusal for each module whose stored zips are all refused. If the policy has
 // feeds, it also returns the stored versions by canonical path.
-func (r *review) readStored(ctx context.Context) (refused map[string]*artifact.RefusedError,
+func (r *review) readStored(ctx context.Context) (refused map[string]*artifact.PolicyError,
 	versions map[string][]string, err error) {
-	refused, versions = map[string]*artifact.RefusedError{}, map[string][]string{}
+	refused, versions = map[string]*artifact.PolicyError{}, map[string][]string{}
 	usablePath := "" // the last module with an allowed version; the versions of a module are adjacent
 	for z, err := range r.retention.Stored(ctx) {
 		if err != nil {
@@ -107,7 +107,7 @@ func (r *review) readStored(ctx context.Context) (refused map[string]*artifact.R
 // unusableModuleNotes returns a note for each module in refused that has no allowed version, not
 // even among the versions whose zips are not stored.
 func (r *review) unusableModuleNotes(ctx context.Context,
-	refused map[string]*artifact.RefusedError) (notes []string, err error) {
+	refused map[string]*artifact.PolicyError) (notes []string, err error) {
 	for _, path := range slices.Sorted(maps.Keys(refused)) {
 		// If the rules treat all versions of the module alike, there is no need to look for one
 		// that is allowed.

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"modmirror/cmd/internal/client"
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 	"modmirror/replicate/catalog"
 )
 
@@ -70,7 +70,7 @@ func printAudits(w io.Writer, all []catalog.Audit) error {
 
 	for _, a := range all {
 		if _, err := fmt.Fprintf(w, "%d  %s  %s  %s: %s\n", a.Number, a.Time.UTC().Format(time.RFC3339),
-			artifact.PlainText(a.Actor), artifact.PlainText(a.Action), artifact.PlainText(a.Reason)); err != nil {
+			printable.Text(a.Actor), printable.Text(a.Action), printable.Text(a.Reason)); err != nil {
 			return err
 		}
 	}

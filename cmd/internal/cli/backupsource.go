@@ -11,6 +11,7 @@ import (
 
 	"modmirror/cmd/internal/client"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 	"modmirror/replicate"
 	"modmirror/replicate/backup"
 	"modmirror/replicate/cluster"
@@ -142,7 +143,7 @@ func findCurrent(ctx context.Context, preferred sourceNode,
 		if found || time.Now().After(deadline) {
 			return n, found, confirmErr
 		}
-		if !artifact.Sleep(ctx, confirmPause) {
+		if !task.Sleep(ctx, confirmPause) {
 			return n, false, context.Cause(ctx)
 		}
 	}

@@ -12,7 +12,7 @@ import (
 
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/config"
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 )
 
 func blocksCommand() *cobra.Command {
@@ -81,8 +81,8 @@ func printBlocks(out io.Writer, report api.BlocksReport) error {
 		if b.Stored {
 			stored = "yes"
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", artifact.PlainText(b.Module+"@"+b.Version), artifact.PlainText(b.State),
-			b.Time.Format(time.RFC3339), stored, artifact.PlainText(b.Reason))
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", printable.Text(b.Module+"@"+b.Version), printable.Text(b.State),
+			b.Time.Format(time.RFC3339), stored, printable.Text(b.Reason))
 	}
 	return w.Flush()
 }
@@ -93,5 +93,5 @@ func incompleteError(warnings []string) error {
 	if len(warnings) == 0 {
 		return nil
 	}
-	return errors.New(artifact.PlainText(strings.Join(warnings, "; ")))
+	return errors.New(printable.Text(strings.Join(warnings, "; ")))
 }

@@ -11,7 +11,8 @@ import (
 
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/client"
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
+	"modmirror/mirror/base/units"
 	"modmirror/replicate/backup/continuous"
 )
 
@@ -85,17 +86,17 @@ still bring them back.`,
 // take-over would undo them.
 func printDifference(w io.Writer, diff continuous.Difference) {
 	if diff.Unknown != "" {
-		fmt.Fprintf(w, "! the changes in %s cannot be listed: %s\n", diff.Bucket, artifact.PlainText(diff.Unknown))
+		fmt.Fprintf(w, "! the changes in %s cannot be listed: %s\n", diff.Bucket, printable.Text(diff.Unknown))
 		return
 	}
 
 	fmt.Fprintf(w, "%s has the backup of cluster %s, as of %s\n",
-		diff.Bucket, artifact.PlainText(diff.Owner), diff.Moment.Format(time.RFC3339))
+		diff.Bucket, printable.Text(diff.Owner), diff.Moment.Format(time.RFC3339))
 	lines := 0
 	printUndone := func(action string, subjects ...string) {
 		for _, subject := range subjects {
 			lines++
-			fmt.Fprintf(w, "! undone: %s %s\n", action, artifact.PlainText(subject))
+			fmt.Fprintf(w, "! undone: %s %s\n", action, printable.Text(subject))
 		}
 	}
 	printUndone("the revocation of the token of", diff.Revoked...)
@@ -107,7 +108,7 @@ func printDifference(w io.Writer, diff continuous.Difference) {
 	printUndone("the creation of the token", diff.Tokens...)
 	printUndone("the publication of", diff.Some...)
 	if more := diff.Versions - len(diff.Some); more > 0 {
-		printUndone("the publication of", artifact.Count(more, "more version"))
+		printUndone("the publication of", units.Count(more, "more version"))
 	}
 
 	switch {

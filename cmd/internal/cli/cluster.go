@@ -9,7 +9,7 @@ import (
 
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/client"
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/units"
 	"modmirror/replicate/cluster"
 	"modmirror/replicate/peer"
 )
@@ -62,7 +62,7 @@ there is a problem, such as an unreachable member.`,
 
 		err = printResult(out, v, func(w io.Writer, v cluster.View) error { return ClusterView{v}.Print(w) })
 		if err == nil && len(v.Problems) > 0 {
-			return fmt.Errorf("the cluster has %s", artifact.Count(len(v.Problems), "problem"))
+			return fmt.Errorf("the cluster has %s", units.Count(len(v.Problems), "problem"))
 		}
 		return err
 	}

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/units"
 	"modmirror/replicate/cluster"
 )
 
@@ -52,7 +52,7 @@ func printMembers(w io.Writer, members []cluster.MemberView) error {
 func (v ClusterView) printZones(w io.Writer) {
 	for _, z := range v.Zones {
 		line := fmt.Sprintf("zone %s: %s, %d alive, %s",
-			cmp.Or(z.Zone, unknown), artifact.Count(z.Nodes, "node"), z.Alive, artifact.Count(z.Voters, "voter"))
+			cmp.Or(z.Zone, unknown), units.Count(z.Nodes, "node"), z.Alive, units.Count(z.Voters, "voter"))
 		if z.Leads {
 			line += ", leads"
 		}
@@ -175,7 +175,7 @@ func (ClusterView) state(m cluster.MemberView) string {
 	case m.Silent != "":
 		return "serves; does not fetch, its upstream is silent"
 	case len(m.Problems) > 0:
-		return "serves; " + artifact.Count(len(m.Problems), "problem")
+		return "serves; " + units.Count(len(m.Problems), "problem")
 	}
 	return "ok"
 }

@@ -15,7 +15,7 @@ import (
 	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/config"
 	"modmirror/cmd/internal/server/debug"
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/units"
 )
 
 func debugCommand() *cobra.Command {
@@ -65,10 +65,10 @@ command names it, writes the others, and exits with 1.`,
 
 		if file != "-" {
 			result := object{"file": file, "parts": archive.Parts, "failed": archive.Failed}
-			err = out.result(result, "wrote %s with %s\n", file, artifact.Count(len(archive.Parts), "part"))
+			err = out.result(result, "wrote %s with %s\n", file, units.Count(len(archive.Parts), "part"))
 		}
 		if err == nil && len(archive.Failed) > 0 {
-			err = fmt.Errorf("the archive lacks %s", artifact.Count(len(archive.Failed), "part"))
+			err = fmt.Errorf("the archive lacks %s", units.Count(len(archive.Failed), "part"))
 		}
 		return err
 	}

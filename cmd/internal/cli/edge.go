@@ -7,7 +7,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"modmirror/cmd/internal/config"
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
+	"modmirror/mirror/base/units"
 	"modmirror/mirror/remote/edge"
 )
 
@@ -83,11 +84,11 @@ func printCentre(st *edge.Status, row rowFunc) {
 		contact = "answered " + time.Since(st.Contact).Round(time.Second).String() + " ago"
 	}
 
-	row("centre", "%s: %s; %s", artifact.PlainText(st.Centre), state, contact)
+	row("centre", "%s: %s; %s", printable.Text(st.Centre), state, contact)
 	if st.Name != "" {
-		row("", "as %s, with %s to send", artifact.PlainText(st.Name), artifact.Count(st.Unsent, "ledger row"))
+		row("", "as %s, with %s to send", printable.Text(st.Name), units.Count(st.Unsent, "ledger row"))
 	}
 	if st.Error != "" {
-		row("", "%s", artifact.PlainText(st.Error))
+		row("", "%s", printable.Text(st.Error))
 	}
 }

@@ -11,7 +11,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"modmirror/cmd/internal/config"
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
+	"modmirror/mirror/base/units"
 	"modmirror/mirror/remote/feed"
 )
 
@@ -96,7 +97,7 @@ func printFollowFailures(st feed.Status, line func(format string, args ...any)) 
 			what = "REFUSED"
 		}
 		line("%s@%s: %s, %d tries: %s",
-			artifact.PlainText(o.Path), artifact.PlainText(o.Version), what, o.Tries, artifact.PlainText(o.Reason))
+			printable.Text(o.Path), printable.Text(o.Version), what, o.Tries, printable.Text(o.Reason))
 	}
 	if more := st.Refused + st.Failed - len(st.Retries); more > 0 {
 		line("and %d more, see feed.json in the data directory", more)
@@ -110,12 +111,12 @@ func printFollowStatus(st *feed.Status, row rowFunc) {
 	}
 
 	text := fmt.Sprintf("%s: %s, complete through %s",
-		artifact.PlainText(st.Source), artifact.PlainText(st.State), feed.DisplayTime(st.Through))
+		printable.Text(st.Source), printable.Text(st.State), feed.DisplayTime(st.Through))
 	if st.Rechecking {
 		text = fmt.Sprintf("%s: %s, rechecking all versions against the current rules",
-			artifact.PlainText(st.Source), artifact.PlainText(st.State))
+			printable.Text(st.Source), printable.Text(st.State))
 	} else if st.Behind >= 0 {
-		text += fmt.Sprintf(", %s behind", artifact.Count(st.Behind, "change"))
+		text += fmt.Sprintf(", %s behind", units.Count(st.Behind, "change"))
 	}
 	if !st.LastRead.IsZero() {
 		text += fmt.Sprintf(", read %s ago", time.Since(st.LastRead).Round(time.Second))
@@ -123,10 +124,10 @@ func printFollowStatus(st *feed.Status, row rowFunc) {
 	row("follows", "%s", text)
 
 	if st.Error != "" {
-		row("", "%s", artifact.PlainText(st.Error))
+		row("", "%s", printable.Text(st.Error))
 	}
 	if st.Changed != "" {
-		row("", "! %s", artifact.PlainText(st.Changed))
+		row("", "! %s", printable.Text(st.Changed))
 	}
 	printFollowFailures(*st, func(format string, args ...any) { row("", format, args...) })
 }

@@ -12,8 +12,8 @@ import (
 
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/client"
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/units"
 	"modmirror/mirror/store/upkeep"
 )
 
@@ -64,7 +64,7 @@ func garbageLine(s api.Garbage) string {
 	}
 
 	if s.Restored > 0 {
-		parts = append(parts, fmt.Sprintf("%s restored from the trash", artifact.Count(s.Restored, "blob")))
+		parts = append(parts, fmt.Sprintf("%s restored from the trash", units.Count(s.Restored, "blob")))
 	}
 	if s.Error != "" {
 		parts = append(parts, fmt.Sprintf("%s: %s", s.ErrorAt.Format(time.RFC3339), s.Error))
@@ -73,7 +73,7 @@ func garbageLine(s api.Garbage) string {
 }
 
 func formatAmount(a upkeep.Amount) string {
-	return fmt.Sprintf("%s (%s)", artifact.Count(a.Blobs, "blob"), disk.Size(a.Bytes))
+	return fmt.Sprintf("%s (%s)", units.Count(a.Blobs, "blob"), disk.Size(a.Bytes))
 }
 
 func printGarbage(w io.Writer, g upkeep.Garbage) error {
@@ -86,7 +86,7 @@ func printGarbage(w io.Writer, g upkeep.Garbage) error {
 		early = ", some early because the disk is low"
 	}
 
-	fmt.Fprintf(w, "looked at:          %s\n", artifact.Count(g.Blobs, "blob"))
+	fmt.Fprintf(w, "looked at:          %s\n", units.Count(g.Blobs, "blob"))
 	fmt.Fprintf(w, "left over, kept:    %s, the oldest for %s\n",
 		formatAmount(g.Leftovers), time.Duration(g.Oldest)*time.Second)
 	fmt.Fprintf(w, "%-20s%s\n", prefix+"collected:", formatAmount(g.Collected))

@@ -15,6 +15,7 @@ import (
 	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 	"modmirror/mirror/guard/policy"
 )
 
@@ -111,7 +112,7 @@ version, its author and the state of its feeds go to standard error.`,
 // printPolicy writes the text of a policy to w, and its metadata and warnings to standard error.
 func printPolicy(cmd *cobra.Command, w io.Writer, v api.Policy) error {
 	about := fmt.Sprintf("policy %d, applied %s by %s",
-		v.Version, v.Time.Format(time.RFC3339), artifact.PlainText(v.By))
+		v.Version, v.Time.Format(time.RFC3339), printable.Text(v.By))
 	if v.Version == 0 {
 		about = "no policy was applied"
 		v.Text = "rules: []\n"
@@ -119,7 +120,7 @@ func printPolicy(cmd *cobra.Command, w io.Writer, v api.Policy) error {
 	fmt.Fprintln(cmd.ErrOrStderr(), about)
 
 	for _, f := range v.Feeds {
-		fmt.Fprintf(cmd.ErrOrStderr(), "feed %s: %d advisories\n", artifact.PlainText(f.Source), f.Advisories)
+		fmt.Fprintf(cmd.ErrOrStderr(), "feed %s: %d advisories\n", printable.Text(f.Source), f.Advisories)
 		if f.Error != "" {
 			v.Warnings = append(v.Warnings, f.Source+": "+f.Error)
 		}
@@ -161,7 +162,7 @@ func printPolicyHistory(w io.Writer, all []api.Policy) error {
 	t := newTable(w)
 	fmt.Fprintln(t, "VERSION\tAPPLIED\tBY")
 	for _, p := range all {
-		fmt.Fprintf(t, "%d\t%s\t%s\n", p.Version, p.Time.UTC().Format(time.RFC3339), artifact.PlainText(p.By))
+		fmt.Fprintf(t, "%d\t%s\t%s\n", p.Version, p.Time.UTC().Format(time.RFC3339), printable.Text(p.By))
 	}
 	return t.Flush()
 }
@@ -215,9 +216,9 @@ func printPolicyReport(out io.Writer, r api.PolicyReport) error {
 	}
 
 	for _, row := range r.Refused {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%s\n", artifact.PlainText(row.Client),
-			artifact.PlainText(row.Module+"@"+row.Version), row.Last.UTC().Format(time.RFC3339),
-			row.Count, artifact.PlainText(row.Refused))
+		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%s\n", printable.Text(row.Client),
+			printable.Text(row.Module+"@"+row.Version), row.Last.UTC().Format(time.RFC3339),
+			row.Count, printable.Text(row.Refused))
 	}
 	return w.Flush()
 }

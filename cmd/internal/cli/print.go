@@ -15,7 +15,7 @@ import (
 	"golang.org/x/term"
 
 	"modmirror/cmd/internal/config"
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 	"modmirror/mirror/base/report/progress"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/base/retry/outlast"
@@ -110,7 +110,7 @@ func printUnconfirmed(w io.Writer, nodes []cluster.Unconfirmed) {
 		if n.Answers {
 			why = "it is behind in the log; see modmirror cluster status"
 		}
-		fmt.Fprintf(w, "warning: node %s does not have this change yet: %s\n", artifact.PlainText(n.Name), why)
+		fmt.Fprintf(w, "warning: node %s does not have this change yet: %s\n", printable.Text(n.Name), why)
 	}
 }
 
@@ -125,7 +125,7 @@ func printWarnings(cmd *cobra.Command, warnings []string) {
 // escape sequences to the terminal.
 func printNodeWarnings(cmd *cobra.Command, warnings []string) {
 	for _, text := range warnings {
-		fmt.Fprintln(cmd.ErrOrStderr(), "warning:", artifact.PlainText(text))
+		fmt.Fprintln(cmd.ErrOrStderr(), "warning:", printable.Text(text))
 	}
 }
 

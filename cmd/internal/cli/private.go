@@ -18,6 +18,7 @@ import (
 	"modmirror/cmd/internal/config/runfile"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/egress"
+	"modmirror/mirror/base/printable"
 	"modmirror/mirror/upstream"
 )
 
@@ -82,7 +83,7 @@ user. As root, it fails if the node's user cannot read a credential file.
 		defer cancel()
 		steps := map[string]string{"module": args[0]}
 		row := func(name, format string, args ...any) {
-			steps[name] = artifact.PlainText(fmt.Sprintf(format, args...))
+			steps[name] = printable.Text(fmt.Sprintf(format, args...))
 			if !out.asJSON {
 				fmt.Fprintf(cmd.OutOrStdout(), "%-12s%s\n", name, steps[name])
 			}

@@ -13,8 +13,8 @@ import (
 
 	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/config"
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/egress"
+	"modmirror/mirror/base/units"
 	"modmirror/replicate"
 	"modmirror/replicate/backup"
 	"modmirror/replicate/catalog"
@@ -131,7 +131,7 @@ func (r recovery) recover(ctx context.Context, survivor *replicate.Survivor, rep
 	report.OwnSumDB.Print(out)
 	if len(report.Missing) > 0 {
 		fmt.Fprintf(out, "missing here, see above: %s; after its start, the node fetches them from the upstream and verifies them\n",
-			artifact.Count(len(report.Missing), "published blob"))
+			units.Count(len(report.Missing), "published blob"))
 	}
 	return out.result(object{"cluster": newCluster, "survivor": report}, "")
 }

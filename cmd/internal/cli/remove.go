@@ -15,6 +15,8 @@ import (
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/names"
+	"modmirror/mirror/base/printable"
+	"modmirror/mirror/base/units"
 	"modmirror/replicate/backup/tend"
 )
 
@@ -77,7 +79,7 @@ After --undo, the next request fetches the zip again. Both acts are in modmirror
 		if err := printResult(out, removal, printRemoval); err != nil || removal.Warning == "" {
 			return err
 		}
-		return errors.New(artifact.PlainText(removal.Warning))
+		return errors.New(printable.Text(removal.Warning))
 	}
 	return cmd
 }
@@ -114,7 +116,7 @@ func printRemoval(w io.Writer, removal api.Removal) error {
 	}
 
 	for _, other := range removal.Also {
-		result += "\nso is " + artifact.PlainText(other) + ", which has the same content"
+		result += "\nso is " + printable.Text(other) + ", which has the same content"
 	}
 	if removal.Bucket != nil && removal.Bucket.Erased {
 		result += "\n" + describeErasure(removal.Bucket)
@@ -125,20 +127,20 @@ func printRemoval(w io.Writer, removal api.Removal) error {
 }
 
 func describeErasure(e *tend.Erasure) string {
-	at := artifact.PlainText(e.Bucket)
+	at := printable.Text(e.Bucket)
 	s := at + " has no current copy of the zip; the leader also erases an upload that ends later"
 	if len(e.Trash) > 0 {
 		s = fmt.Sprintf("the zip is erased in %s; its trash keeps a copy until %s (--trash-keep): %s",
-			at, e.Until.Format(time.RFC3339), artifact.PlainText(strings.Join(e.Trash, ", ")))
+			at, e.Until.Format(time.RFC3339), printable.Text(strings.Join(e.Trash, ", ")))
 	}
 
 	if e.Unknown {
 		s += fmt.Sprintf("\nthis server's object versions cannot be counted; if the bucket has versioning, delete the old versions of %s, "+
-			"and of its copy in trash/", artifact.PlainText(strings.Join(e.Objects, ", ")))
+			"and of its copy in trash/", printable.Text(strings.Join(e.Objects, ", ")))
 	}
 	if e.Versions > 0 {
 		s += fmt.Sprintf("\nthe server still keeps %s of the zip; delete the old versions of %s, and of its copy in trash/, with the server's tools",
-			artifact.Count(e.Versions, "object version"), artifact.PlainText(strings.Join(e.Objects, ", ")))
+			units.Count(e.Versions, "object version"), printable.Text(strings.Join(e.Objects, ", ")))
 	}
 	return s
 }
@@ -190,8 +192,8 @@ func printRemovals(out io.Writer, all []api.Removal) error {
 	w := newTable(out)
 	fmt.Fprintln(w, "VERSION\tREMOVED\tBY\tREASON")
 	for _, r := range all {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", artifact.PlainText(r.Module+"@"+r.Version),
-			r.Time.Format(time.RFC3339), artifact.PlainText(r.By), artifact.PlainText(r.Reason))
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", printable.Text(r.Module+"@"+r.Version),
+			r.Time.Format(time.RFC3339), printable.Text(r.By), printable.Text(r.Reason))
 	}
 	return w.Flush()
 }

@@ -10,7 +10,7 @@ import (
 	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/config"
 	"modmirror/cmd/internal/server"
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 	"modmirror/mirror/store/bucket"
 	"modmirror/replicate/backup"
 	"modmirror/replicate/catalog"
@@ -159,7 +159,7 @@ func (r *restoreRun) completeOptions(cmd *cobra.Command, source string) (err err
 	r.opts.In = cmd.InOrStdin()
 	r.opts.Log = cmd.ErrOrStderr()
 	r.opts.Audit = func(action, reason string) catalog.Audit {
-		return client.AuditNow(action, artifact.PlainText(reason))
+		return client.AuditNow(action, printable.Text(reason))
 	}
 	return nil
 }

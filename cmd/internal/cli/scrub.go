@@ -14,8 +14,9 @@ import (
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/config"
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/task"
+	"modmirror/mirror/base/units"
 	"modmirror/mirror/store/upkeep"
 )
 
@@ -127,7 +128,7 @@ func watchScrub(ctx context.Context, target *client.Target, w io.Writer,
 			}
 		}
 
-		if !artifact.Sleep(ctx, scrubPoll) {
+		if !task.Sleep(ctx, scrubPoll) {
 			return st, errors.New("the scrub continues on the node: run the command again to watch it, or with --stop to end it")
 		}
 	}
@@ -182,7 +183,7 @@ func printScrubSummary(w io.Writer, st upkeep.ScrubReport) error {
 	}
 
 	printLine("%s, %s read; %s damaged in this scrub, %d not repaired",
-		artifact.Count(st.Blobs, "blob"), disk.Size(st.Bytes), artifact.Count(st.Found, "blob"), st.Health.Unhealed)
+		units.Count(st.Blobs, "blob"), disk.Size(st.Bytes), units.Count(st.Found, "blob"), st.Health.Unhealed)
 	printUnrepaired(st.Health, func(_, format string, args ...any) { printLine(format, args...) })
 	return err
 }
@@ -219,7 +220,7 @@ func printUnrepaired(h upkeep.Health, row rowFunc) {
 			what = fmt.Sprintf("%s@%s %s (sha256:%s)", u.Module, u.Version, u.Kind, u.Digest)
 		}
 		row("", "NOT REPAIRED: %s: %s, found %s, tried %s: %s",
-			what, u.Damage, u.Found.Local().Format(time.DateTime), artifact.Count(u.Tries, "time"), u.Error)
+			what, u.Damage, u.Found.Local().Format(time.DateTime), units.Count(u.Tries, "time"), u.Error)
 	}
 	if more := h.Unhealed - len(h.List); more > 0 {
 		row("", "and %d more", more)

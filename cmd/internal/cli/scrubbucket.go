@@ -11,7 +11,9 @@ import (
 
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/client"
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
+	"modmirror/mirror/base/task"
+	"modmirror/mirror/base/units"
 	"modmirror/replicate/backup/tend"
 )
 
@@ -45,7 +47,7 @@ func watchBucketScrub(ctx context.Context, c *client.Target, w io.Writer) (*tend
 			lastLine = time.Now()
 			fmt.Fprintln(w, "bucket:", bucketScrubLine(st))
 		}
-		if !artifact.Sleep(ctx, scrubPoll) {
+		if !task.Sleep(ctx, scrubPoll) {
 			return nil, errors.New("the scrub of the bucket continues on the node: run the command with --stop to end it")
 		}
 	}
@@ -53,7 +55,7 @@ func watchBucketScrub(ctx context.Context, c *client.Target, w io.Writer) (*tend
 
 func bucketScrubLine(st *tend.Status) string {
 	return fmt.Sprintf("%s listed, %d read; %s lost or damaged, %d not repaired",
-		artifact.Count(st.Listed, "blob"), st.Read, artifact.Count(st.Found, "version"), st.Unrepaired)
+		units.Count(st.Listed, "blob"), st.Read, units.Count(st.Found, "version"), st.Unrepaired)
 }
 
 func printScrubReport(w io.Writer, r api.ScrubReport) error {
@@ -63,7 +65,7 @@ func printScrubReport(w io.Writer, r api.ScrubReport) error {
 
 	line := bucketScrubLine(r.Bucket)
 	if !r.Bucket.Complete {
-		reason := artifact.PlainText(cmp.Or(r.Bucket.Error, "the node has restarted"))
+		reason := printable.Text(cmp.Or(r.Bucket.Error, "the node has restarted"))
 		line += "\nthe scrub of the bucket is INCOMPLETE: " + reason + "; run the command again"
 	} else if r.Bucket.Unrepaired > 0 {
 		line += "\nthe leader keeps trying to upload them; see modmirror cluster status"

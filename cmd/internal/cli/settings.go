@@ -14,7 +14,7 @@ import (
 
 	"modmirror/cmd/internal/cli/help"
 	"modmirror/cmd/internal/config"
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/hostname"
 	"modmirror/mirror/upstream"
 )
 
@@ -38,7 +38,7 @@ For private modules, it shows which entry overrides which, and warns of an entry
 			}
 
 			var entries []privateEntry
-			for _, e := range node.Private.Modules().Review(artifact.IsPublicName) {
+			for _, e := range node.Private.Modules().Review(hostname.IsPublic) {
 				entries = append(entries, privateEntry(e))
 				if e.Warning != "" {
 					fmt.Fprintf(cmd.ErrOrStderr(), "warning: the private entry %s has no effect: %s\n",

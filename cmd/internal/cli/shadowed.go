@@ -13,6 +13,7 @@ import (
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/names"
+	"modmirror/mirror/base/printable"
 )
 
 // shadowedCommands returns the commands that manage shadowed versions. A version is shadowed if the
@@ -88,7 +89,7 @@ func printShadowed(out io.Writer, report api.ShadowedReport) error {
 	}
 
 	for _, v := range report.Versions {
-		fmt.Fprintf(w, "%s\t%s\n", artifact.PlainText(v.Module+"@"+v.Version), artifact.PlainText(v.Ownership))
+		fmt.Fprintf(w, "%s\t%s\n", printable.Text(v.Module+"@"+v.Version), printable.Text(v.Ownership))
 	}
 	return w.Flush()
 }

@@ -17,7 +17,7 @@ import (
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/config"
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 	"modmirror/replicate/cluster"
 )
 
@@ -100,7 +100,7 @@ func (c *shrinker) shrink(ctx context.Context, set statefulSet, out io.Writer) e
 
 		// Wait even after a successful change, because the queried node may not have applied it
 		// yet.
-		if !artifact.Sleep(ctx, time.Second) {
+		if !task.Sleep(ctx, time.Second) {
 			return fmt.Errorf("not finished, so do not scale down yet; check modmirror cluster status: %w",
 				errors.Join(err, ctx.Err()))
 		}

@@ -8,7 +8,7 @@ import (
 
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/client"
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 )
 
 func signingKeyCommand() *cobra.Command {
@@ -48,7 +48,7 @@ a new token from modmirror token rotate. Mirrors that import bundles need the ne
 			return err
 		}
 		defer printUnconfirmed(cmd.ErrOrStderr(), answer.Unconfirmed)
-		return out.result(answer, "%s\n", artifact.PlainText(answer.Key))
+		return out.result(answer, "%s\n", printable.Text(answer.Key))
 	}
 	return cmd
 }

@@ -15,8 +15,9 @@ import (
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/config/runfile"
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/printable"
+	"modmirror/mirror/base/units"
 	"modmirror/replicate/cluster"
 	"modmirror/sumdb/own"
 )
@@ -68,7 +69,7 @@ The exit code is 0 if the node answers, even if it reports problems. For a check
 			err = printResult(out, status, printStatus)
 		}
 		if err == nil && ready && status.Ready != "ok" {
-			return fmt.Errorf("the mirror is not ready: %s", artifact.PlainText(status.Ready))
+			return fmt.Errorf("the mirror is not ready: %s", printable.Text(status.Ready))
 		}
 		return err
 	}
@@ -84,7 +85,7 @@ func printStatus(w io.Writer, s api.Status) error {
 	row("writes", "%s", s.Writes)
 	if b := s.Backlog; b.Files > 0 {
 		row("backlog", "%s (%s) not committed, the oldest for %v",
-			artifact.Count(b.Files, "file"), disk.Size(b.Bytes), b.Age().Round(time.Second))
+			units.Count(b.Files, "file"), disk.Size(b.Bytes), b.Age().Round(time.Second))
 	}
 	for _, p := range s.Problems {
 		row("PROBLEM", "%s", p)
@@ -115,7 +116,7 @@ func printStatus(w io.Writer, s api.Status) error {
 
 	printDisk(s.Disk, row)
 	if c := s.Cache; c != nil {
-		text := fmt.Sprintf("%s in %s, limit %s", disk.Size(c.Bytes), artifact.Count(c.Zips, "zip"), disk.Size(c.Limit))
+		text := fmt.Sprintf("%s in %s, limit %s", disk.Size(c.Bytes), units.Count(c.Zips, "zip"), disk.Size(c.Limit))
 		if c.Over != "" {
 			text += ": OVER, because " + c.Over
 		}
@@ -134,7 +135,7 @@ func printStatus(w io.Writer, s api.Status) error {
 	}
 
 	if b := s.Bucket; b != nil {
-		row("bucket", "%s, %s with unconfirmed blobs", b.Address, artifact.Count(b.Unconfirmed, "change"))
+		row("bucket", "%s, %s with unconfirmed blobs", b.Address, units.Count(b.Unconfirmed, "change"))
 		if !b.Current.IsZero() {
 			row("", "it has the catalog as of %s", b.Current.Format(time.RFC3339))
 		}
@@ -143,14 +144,14 @@ func printStatus(w io.Writer, s api.Status) error {
 
 	printProgress(s, row)
 	for _, e := range s.Edges {
-		row("edge", "%s: %s", artifact.PlainText(e.Name), artifact.PlainText(e.String()))
+		row("edge", "%s: %s", printable.Text(e.Name), printable.Text(e.String()))
 	}
 
 	for _, db := range s.Databases {
 		printDatabase(db, row)
 	}
 	if l := s.Node.OwnLog; l != nil {
-		records := artifact.Count(l.Size, "record")
+		records := units.Count(l.Size, "record")
 		if s.OwnSumDB == nil {
 			records += " of private modules"
 		}
@@ -225,9 +226,9 @@ func printOwnSumDB(st *own.Status, row rowFunc) {
 		if n.HasKey {
 			key = "the key"
 		}
-		signed := fmt.Sprintf("%d of %s signed", n.Signed, artifact.Count(st.Records, "record"))
+		signed := fmt.Sprintf("%d of %s signed", n.Signed, units.Count(st.Records, "record"))
 		row("own sumdb", "%s: %s, %s; this node has %s, and got %s",
-			n.Name, n.State, signed, key, artifact.Count(n.Lookups, "lookup"))
+			n.Name, n.State, signed, key, units.Count(n.Lookups, "lookup"))
 		if n.InBucket {
 			row("", "its records go to the bucket before they are signed")
 		}
@@ -241,7 +242,7 @@ func printOwnSumDB(st *own.Status, row rowFunc) {
 		return
 	}
 	if st.Behind > 0 {
-		row("", "%s of the catalog still to append", artifact.Count(st.Behind, "change"))
+		row("", "%s of the catalog still to append", units.Count(st.Behind, "change"))
 	}
 	row("clients", "go env -w GOSUMDB=%s", runfile.Quote([]string{st.GOSUMDB}))
 	row("", "go env -u GOPRIVATE GONOPROXY GONOSUMDB")

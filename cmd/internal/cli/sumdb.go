@@ -13,6 +13,7 @@ import (
 	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/units"
 	"modmirror/replicate"
 	"modmirror/sumdb/own"
 )
@@ -189,7 +190,7 @@ the lookups of each name. Then run this command on any one running node.`,
 		}
 
 		fmt.Fprintf(out, "%s ends permanently at %s. This node has answered %s for it since its start.\n",
-			req.Name, artifact.Count(plan.Name.Signed, "record"), artifact.Count(plan.Name.Lookups, "lookup"))
+			req.Name, units.Count(plan.Name.Signed, "record"), units.Count(plan.Name.Lookups, "lookup"))
 		if plan.Next != "" {
 			fmt.Fprintf(out, "For newer versions, its clients must run: go env -w GOSUMDB=%s\n", plan.Next)
 		} else {

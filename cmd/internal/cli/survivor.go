@@ -9,6 +9,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/units"
 	"modmirror/mirror/store"
 	"modmirror/replicate"
 	"modmirror/replicate/backup"
@@ -113,15 +114,15 @@ func (r survivorReport) print(w io.Writer) error {
 	fmt.Fprintf(w, "  cluster     %s\n", r.Cluster)
 	fmt.Fprintf(w, "  last entry  term %d, index %d\n", r.Term, r.Index)
 	fmt.Fprintf(w, "  catalog     up to index %d, with %s, root %v\n",
-		r.Applied, artifact.Count(r.Seq, "change"), r.Root)
+		r.Applied, units.Count(r.Seq, "change"), r.Root)
 	if n := r.Index - r.Applied; n > 0 {
 		fmt.Fprintf(w, "  behind it   %s with %s: they may be uncommitted; recovery keeps them\n",
-			artifact.Count(n, "entry"), artifact.Count(len(r.Tail), "publication"))
+			units.Count(n, "entry"), units.Count(len(r.Tail), "publication"))
 	}
 
 	fmt.Fprintf(w, "  blobs       %d of %d are here\n", r.Blobs-len(r.Missing)-r.InBucket, r.Blobs)
 	if r.InBucket > 0 {
-		fmt.Fprintf(w, "    in the bucket only: %s; keep --bucket\n", artifact.Count(r.InBucket, "zip"))
+		fmt.Fprintf(w, "    in the bucket only: %s; keep --bucket\n", units.Count(r.InBucket, "zip"))
 	}
 	for i, b := range r.Missing {
 		if i == maxListedBlobs {

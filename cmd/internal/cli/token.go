@@ -14,6 +14,7 @@ import (
 	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 	"modmirror/mirror/base/units"
 	"modmirror/replicate/catalog"
 )
@@ -204,7 +205,7 @@ It lists the CI tokens that the person has made or rotated. They stay valid, bec
 		}
 
 		fmt.Fprintf(cmd.ErrOrStderr(), "token %s (%s) is revoked\n",
-			artifact.PlainText(revoked.Name), artifact.PlainText(revoked.ID))
+			printable.Text(revoked.Name), printable.Text(revoked.ID))
 		printUnconfirmed(cmd.ErrOrStderr(), revoked.Unconfirmed)
 		return out.result(revoked, "")
 	}
@@ -222,14 +223,14 @@ func revokePerson(cmd *cobra.Command, a *adminClient, q api.Revocation, out *out
 		return err
 	}
 
-	w, name := cmd.ErrOrStderr(), artifact.PlainText(result.Person)
+	w, name := cmd.ErrOrStderr(), printable.Text(result.Person)
 	printUnconfirmed(w, result.Unconfirmed)
 	if len(result.Made) > 0 {
 		fmt.Fprintf(w, "warning: %s may have the secrets of CI tokens that stay valid; rotate or revoke each:\n", name)
 	}
 	for _, token := range result.Made {
 		fmt.Fprintf(w, "  modmirror token rotate %[1]s --overlap 0   # or: modmirror token revoke %[1]s\n",
-			artifact.PlainText(token))
+			printable.Text(token))
 	}
 
 	if len(result.Revoked) == 0 {

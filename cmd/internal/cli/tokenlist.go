@@ -14,7 +14,7 @@ import (
 
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/config"
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 )
 
 func tokenListCommand() *cobra.Command {
@@ -113,7 +113,7 @@ func printTokens(w io.Writer, all []api.Token) error {
 
 		cells := []string{token.Name, cmp.Or(strings.Join(reads, ","), "-"), expires, date(token.Used, "-"), token.By, token.ID, kind}
 		for i, cell := range cells {
-			cells[i] = artifact.PlainText(cell)
+			cells[i] = printable.Text(cell)
 		}
 		fmt.Fprintln(table, strings.Join(cells, "\t"))
 	}

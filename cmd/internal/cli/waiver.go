@@ -13,8 +13,8 @@ import (
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/config"
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/names"
+	"modmirror/mirror/base/printable"
 )
 
 func waiverCommand() *cobra.Command {
@@ -111,7 +111,7 @@ func waiverSender(cmd *cobra.Command, path string) func(body any) error {
 		printNodeWarnings(cmd, w.Warnings)
 		text := fmt.Sprintf("request %s for %s@%s (%s) is %s",
 			w.ID, w.Module, w.Version, strings.Join(w.Rules, ", "), waiverState(w))
-		return out.result(w, "%s\n", artifact.PlainText(text))
+		return out.result(w, "%s\n", printable.Text(text))
 	}
 }
 
@@ -151,7 +151,7 @@ func printWaivers(out io.Writer, all []api.Waiver) error {
 		cells := []string{w.ID, waiverState(w), w.Module + "@" + w.Version, strings.Join(w.Rules, ","),
 			w.Owner, w.Reason, strings.TrimSuffix(w.By+": "+w.Answer, ": ")}
 		for i := range cells {
-			cells[i] = artifact.PlainText(cells[i])
+			cells[i] = printable.Text(cells[i])
 		}
 		fmt.Fprintln(table, strings.Join(cells, "\t"))
 	}

@@ -17,7 +17,7 @@ import (
 
 	"modmirror/cmd/internal/api"
 	"modmirror/mirror"
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 	"modmirror/mirror/guard/ledger"
 	"modmirror/mirror/warm/modlist"
 )
@@ -133,7 +133,7 @@ func printWanted(out io.Writer, report wantedReport) error {
 			by += fmt.Sprintf(" and %d more", more)
 		}
 		fmt.Fprintf(w, "%s\t# %s, %s\n",
-			artifact.PlainText(want.Line), want.Last.Format(time.DateOnly), artifact.PlainText(by))
+			printable.Text(want.Line), want.Last.Format(time.DateOnly), printable.Text(by))
 	}
 	return w.Flush()
 }

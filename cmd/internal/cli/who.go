@@ -17,8 +17,8 @@ import (
 
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/config"
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/names"
+	"modmirror/mirror/base/printable"
 	"modmirror/mirror/guard/ledger"
 )
 
@@ -197,7 +197,7 @@ func (q *ledgerQuery) print(answer any, table [][]string, emptyMessage string, w
 
 	text := "the answer may be incomplete:"
 	for _, w := range warnings {
-		text += "\n  " + artifact.PlainText(w)
+		text += "\n  " + printable.Text(w)
 	}
 	return errors.New(text)
 }
@@ -219,7 +219,7 @@ func writeTable(out io.Writer, table [][]string) error {
 	fmt.Fprintln(w, strings.ToUpper(strings.Join(table[0], "\t")))
 	for _, row := range table[1:] {
 		for i, cell := range row {
-			row[i] = cmp.Or(artifact.PlainText(cell), "-")
+			row[i] = cmp.Or(printable.Text(cell), "-")
 		}
 		fmt.Fprintln(w, strings.Join(row, "\t"))
 	}

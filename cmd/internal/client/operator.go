@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 	"modmirror/replicate/catalog"
 	"modmirror/replicate/cluster"
 )
@@ -27,7 +27,7 @@ func Actor() string {
 	if host, err := os.Hostname(); err == nil {
 		name += "@" + host
 	}
-	return artifact.PlainText(name)
+	return printable.Text(name)
 }
 
 // FindMember returns the member with this name, id, or unique id prefix of at least 4 characters.

@@ -98,7 +98,7 @@ func TestWhenRequestsGoAlone(t *testing.T) {
 		final   bool
 		batches int // for two requests
 	}{
-		"a refused version": {[]reply{replyOf(artifact.ErrRefused)}, nil, true, 2},
+		"a refused version": {[]reply{replyOf(artifact.ErrVerification)}, nil, true, 2},
 		"an election":       {[]reply{replyOf(artifact.ErrNoQuorum)}, nil, false, 2},
 		"too few replies":   {[]reply{}, nil, false, 2},
 		"no answer":         {nil, errNoNode, false, 2},

@@ -25,7 +25,7 @@ func (f *versionFiles) open(ctx context.Context, v source.Version) error {
 	if err == nil {
 		f.Info, err = artifact.CanonicalInfo(info, v.Module)
 	}
-	if err != nil && !artifact.IsAbsent(err) && !artifact.IsRefusal(err) {
+	if err != nil && !artifact.IsAbsent(err) && !artifact.IsBadData(err) {
 		return err
 	}
 
@@ -84,7 +84,7 @@ func (f *versionFiles) checkMod() error {
 	case errors.Is(err, gate.ErrModCutShort):
 		return fmt.Errorf("%v: %w", err, errIncomplete)
 	case errors.Is(err, gate.ErrModDiffers):
-		return fmt.Errorf("%v, and no go.sum confirms it: %w", err, artifact.ErrRefused)
+		return fmt.Errorf("%v, and no go.sum confirms it: %w", err, artifact.ErrVerification)
 	}
 	return err
 }

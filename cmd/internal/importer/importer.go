@@ -57,6 +57,7 @@ import (
 	"modmirror/cmd/internal/importer/source"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/printable"
 	"modmirror/mirror/base/task"
 	"modmirror/mirror/store/gate"
 	"modmirror/mirror/warm/modlist"
@@ -257,9 +258,9 @@ func (r *run) reportProblems(kind Kind, mv module.Version, reasons ...string) {
 		r.report.Counts[kind]++
 		r.Problem(Problem{
 			Kind:    kind,
-			Module:  artifact.PlainText(mv.Path),
-			Version: artifact.PlainText(mv.Version),
-			Reason:  artifact.PlainLine(reason),
+			Module:  printable.Text(mv.Path),
+			Version: printable.Text(mv.Version),
+			Reason:  printable.Line(reason),
 		})
 	}
 }

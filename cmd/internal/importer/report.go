@@ -173,7 +173,7 @@ func classify(err error) (Kind, string) {
 
 	text := err.Error()
 	for _, class := range []error{
-		artifact.ErrPolicy, artifact.ErrBadRequest, artifact.ErrRefused, artifact.ErrUnavailable, errIncomplete,
+		artifact.ErrPolicy, artifact.ErrBadRequest, artifact.ErrVerification, artifact.ErrUnavailable, errIncomplete,
 	} {
 		text = strings.TrimSuffix(text, ": "+class.Error())
 	}
@@ -187,7 +187,7 @@ func classify(err error) (Kind, string) {
 		return Refused, text
 	case errors.Is(err, artifact.ErrConflict):
 		return Differs, text
-	case errors.Is(err, artifact.ErrRefused):
+	case errors.Is(err, artifact.ErrVerification):
 		return Invalid, text
 	}
 	return Failed, text

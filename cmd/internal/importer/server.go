@@ -110,7 +110,7 @@ func readLookup(q url.Values, body io.Reader) ([]byte, error) {
 
 	size, err := strconv.Atoi(text)
 	if err != nil || size < 0 || size > MaxLookup {
-		return nil, fmt.Errorf("the record must have 0 to %d bytes: %w", MaxLookup, artifact.ErrRefused)
+		return nil, fmt.Errorf("the record must have 0 to %d bytes: %w", MaxLookup, artifact.ErrVerification)
 	}
 
 	lookup := make([]byte, size)
@@ -135,7 +135,8 @@ func readOffer(ctx context.Context, query url.Values, body io.Reader) (gate.Offe
 
 		size, err := strconv.ParseInt(query.Get(kind.String()), 10, 64)
 		if err != nil || size < 0 || size > kind.Limit() {
-			return offer, fmt.Errorf("the .%s must have 0 to %d bytes: %w", kind, kind.Limit(), artifact.ErrRefused)
+			return offer, fmt.Errorf("the .%s must have 0 to %d bytes: %w",
+				kind, kind.Limit(), artifact.ErrVerification)
 		}
 		if kind != artifact.Zip {
 			if err := fairshare.Reserve(ctx, size); err != nil {

@@ -126,7 +126,7 @@ func (r *run) importPrivate(ctx context.Context, v source.Version, state State) 
 
 	if out.alreadyStored {
 		out.differences, _ = goSum.Compare("the mirror", state.ModSum, state.ZipSum)
-		if errors.Is(err, errIncomplete) || artifact.IsRefusal(err) {
+		if errors.Is(err, errIncomplete) || artifact.IsBadData(err) {
 			// The source's copy is broken, but that does not matter because the mirror already has
 			// the version.
 			return out, nil

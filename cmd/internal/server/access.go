@@ -6,8 +6,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/remote/edge"
 	"modmirror/replicate"
 	"modmirror/replicate/catalog"
@@ -82,7 +82,7 @@ const tokenUseInterval = 5 * time.Minute
 // ctx is done.
 func recordTokenUses(ctx context.Context, a *auth.Access, tokens replicate.Tokens, log *slog.Logger) {
 	commit := func(ids []string) error { return tokens.TokensUsed(ctx, time.Now(), ids) }
-	for artifact.Sleep(ctx, tokenUseInterval) {
+	for task.Sleep(ctx, tokenUseInterval) {
 		var err error
 		for more := true; more && err == nil; {
 			more, err = a.RecordUses(catalog.MaxUsed, commit)

@@ -10,8 +10,8 @@ import (
 	"sync"
 
 	"modmirror/cmd/internal/config"
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
+	"modmirror/mirror/base/printable"
 	"modmirror/replicate/cluster"
 	"modmirror/sumdb/witness"
 )
@@ -137,7 +137,7 @@ func (a *agreement) differences(self string, others []cluster.Status) (all []str
 		names := map[string][]string{digests[flag]: {self}}
 		for _, s := range others {
 			if digest, ok := s.Settings[flag]; ok {
-				names[digest] = append(names[digest], artifact.PlainText(s.Name))
+				names[digest] = append(names[digest], printable.Text(s.Name))
 			}
 		}
 		if len(names) == 1 {

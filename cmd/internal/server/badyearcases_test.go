@@ -99,7 +99,7 @@ func TestOldPrefixIsOutdated(t *testing.T) {
 
 		o := y.options(old)
 		o.Dir = y.t.TempDir()
-		if _, err := backup.Restore(y.t.Context(), o); !errors.Is(err, artifact.ErrRefused) || !strings.Contains(err.Error(), y.bucket().String()) {
+		if _, err := backup.Restore(y.t.Context(), o); !errors.Is(err, artifact.ErrVerification) || !strings.Contains(err.Error(), y.bucket().String()) {
 			y.t.Errorf("Restore() of the old prefix = %v", err)
 		}
 		o.At = time.Now()

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/units"
 	"modmirror/replicate/cluster"
 )
 
@@ -58,7 +58,7 @@ func (r *reporter) checkForgottenBucket(ctx context.Context, l *problemList) {
 	}
 
 	l.add("settings", "this node lacks %s and has no --bucket; after a restore, or with --cache-size, "+
-		"zips are only in the bucket: start it with the --bucket that its log names", artifact.Count(progress.Missing, "blob"))
+		"zips are only in the bucket: start it with the --bucket that its log names", units.Count(progress.Missing, "blob"))
 	r.bucketWarning.Do(func() {
 		n.log.Warn("zips are missing because this node has no --bucket: start it with the bucket of its data",
 			"bucket", address)

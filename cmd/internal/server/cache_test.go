@@ -17,6 +17,7 @@ import (
 
 	"modmirror/cmd/e2e/harness"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/store/bucket"
 	"modmirror/mirror/store/bucket/buckettest"
 	"modmirror/replicate/backup"
@@ -183,7 +184,7 @@ func TestCachesWhileTheBucketHangs(t *testing.T) {
 		old, oldRefs := c.fill("old", 2*cacheFits)
 		c.awaitFit(oldRefs)
 		c.bucket.SetFault(func(ctx context.Context, _ buckettest.Op, _ string) error {
-			artifact.Sleep(ctx, time.Minute)
+			task.Sleep(ctx, time.Minute)
 			return buckettest.ErrDown
 		})
 		mods, refs := c.fill("new", 2*cacheFits)

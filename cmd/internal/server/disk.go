@@ -12,6 +12,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/web"
 	"modmirror/replicate"
 	"modmirror/replicate/catalog"
@@ -46,7 +47,7 @@ func (d diskWatch) onFault(err error) {
 // watchHangs logs a message whenever the disk hangs or recovers. It runs until ctx is done.
 func (d diskWatch) watchHangs(ctx context.Context) {
 	hung := false
-	for artifact.Sleep(ctx, 2*time.Second) {
+	for task.Sleep(ctx, 2*time.Second) {
 		err := d.health.Hanging()
 		switch {
 		case err != nil && !hung:
@@ -67,7 +68,7 @@ const dataFilesEvery = 2 * time.Second
 func (d diskWatch) watchDataFiles(ctx context.Context) {
 	names := []string{catalog.Name, "raft/raft.db", "node.json"}
 	missingBefore := ""
-	for artifact.Sleep(ctx, dataFilesEvery) {
+	for task.Sleep(ctx, dataFilesEvery) {
 		missing := ""
 		for _, name := range names {
 			if _, err := os.Stat(filepath.Join(d.dataDir, name)); errors.Is(err, fs.ErrNotExist) {

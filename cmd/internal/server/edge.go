@@ -11,9 +11,9 @@ import (
 
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror"
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/credential"
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/remote/edge"
 	"modmirror/mirror/store/upkeep"
 	"modmirror/mirror/upstream"
@@ -176,7 +176,7 @@ func (o *edgeFeature) awaitRules(ctx context.Context) error {
 			lastError = status.Error
 			o.n.port.Waiting("it serves nothing before it has the rules of its centre: %s", lastError)
 		}
-		if !artifact.Sleep(ctx, 10*time.Millisecond) {
+		if !task.Sleep(ctx, 10*time.Millisecond) {
 			return ctx.Err()
 		}
 	}

@@ -10,6 +10,7 @@ import (
 
 	"modmirror/mirror"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/store/upkeep"
 )
 
@@ -95,7 +96,7 @@ func (o *edgeFeature) runCache(ctx context.Context) {
 // may store changes, and repeats the call until it succeeds. It runs until ctx is done.
 func (o *edgeFeature) watchRights(ctx context.Context) {
 	var handledEpoch uint64
-	for artifact.Sleep(ctx, 2*time.Second) {
+	for task.Sleep(ctx, 2*time.Second) {
 		epoch := o.rights.epoch.Load()
 		if epoch != handledEpoch && o.eraseRepacked(ctx) {
 			handledEpoch = epoch

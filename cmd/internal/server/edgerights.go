@@ -14,6 +14,8 @@ import (
 	"modmirror/mirror/artifact/names"
 	"modmirror/mirror/auth"
 	"modmirror/mirror/auth/private"
+	"modmirror/mirror/base/printable"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/remote/edge"
 	"modmirror/mirror/remote/rules"
 )
@@ -87,7 +89,7 @@ func (s *edgeRights) replaceEntries(g *grant) {
 // watchRevocation calls replaceEntries once a second, so that private modules become unavailable
 // soon after the edge's token is revoked. It runs until ctx is done.
 func (s *edgeRights) watchRevocation(ctx context.Context) {
-	for artifact.Sleep(ctx, time.Second) {
+	for task.Sleep(ctx, time.Second) {
 		s.mu.Lock()
 		if g := s.current.Load(); g != nil {
 			s.replaceEntries(g)
@@ -149,7 +151,7 @@ func (a edgeAccess) May(r *http.Request, modulePath string) error {
 type edgeDeniedError struct{ modulePath, centre string }
 
 func (e edgeDeniedError) Error() string {
-	return fmt.Sprintf("%s: the token of this edge has no right to read it", artifact.Truncate(e.modulePath, 200))
+	return fmt.Sprintf("%s: the token of this edge has no right to read it", printable.Truncate(e.modulePath, 200))
 }
 
 func (edgeDeniedError) Unwrap() error { return artifact.ErrPolicy }

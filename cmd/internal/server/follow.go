@@ -11,6 +11,7 @@ import (
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/units"
 	"modmirror/mirror/remote/feed"
 	"modmirror/mirror/upstream"
 	"modmirror/replicate"
@@ -91,7 +92,7 @@ func (f *followFeature) problems(_ context.Context, l *problemList) {
 	}
 	if st.Refused+st.Failed > 0 {
 		l.add("follow", "the copy of --follow lacks %s; modmirror status on this node lists them",
-			artifact.Count(st.Refused+st.Failed, "version"))
+			units.Count(st.Refused+st.Failed, "version"))
 	}
 }
 

@@ -8,7 +8,7 @@ import (
 
 	"modmirror/cmd/internal/config"
 	"modmirror/cmd/internal/config/runfile"
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 )
 
 const greeting = `
@@ -32,7 +32,7 @@ func wantsGreeting(c *config.Node) bool {
 // log's queue, because a direct write could block.
 func (n *Node) greet(ctx context.Context) {
 	for n.ready(ctx, forReads) != nil {
-		if !artifact.Sleep(ctx, 100*time.Millisecond) {
+		if !task.Sleep(ctx, 100*time.Millisecond) {
 			return
 		}
 	}

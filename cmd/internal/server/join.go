@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 	"modmirror/replicate"
 	"modmirror/replicate/cluster"
 	"modmirror/replicate/peer"
@@ -137,7 +137,7 @@ func (m *membership) catchUp(ctx context.Context, raft *cluster.RaftLog) error {
 		if try%10 == 0 {
 			m.log.Info("receiving the catalog", "err", err)
 		}
-		if !artifact.Sleep(ctx, 500*time.Millisecond) {
+		if !task.Sleep(ctx, 500*time.Millisecond) {
 			return ctx.Err()
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/client"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 	"modmirror/replicate/cluster"
 	"modmirror/replicate/peer"
 )
@@ -81,7 +82,7 @@ func (o operator) forward(r *http.Request, body []byte) (answer any, done bool, 
 
 		// An election would not help if this node itself is cut off from the cluster.
 		isolated := o.n.replica.CutOff() != nil || o.n.members.OneWay(notLeader.Leader.ID)
-		if isolated || !artifact.Sleep(ctx, 250*time.Millisecond) {
+		if isolated || !task.Sleep(ctx, 250*time.Millisecond) {
 			return nil, true, err
 		}
 	}

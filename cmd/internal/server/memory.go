@@ -8,7 +8,7 @@ import (
 	"runtime/metrics"
 	"time"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 )
 
 // gcInterval is the time between two checks of the heap.
@@ -47,7 +47,7 @@ func tuneGC(ctx context.Context) {
 			debug.FreeOSMemory()
 		}
 
-		if !artifact.Sleep(ctx, gcInterval) {
+		if !task.Sleep(ctx, gcInterval) {
 			return
 		}
 	}

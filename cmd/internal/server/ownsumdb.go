@@ -11,6 +11,7 @@ import (
 
 	"modmirror/cmd/internal/api"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 	"modmirror/replicate/cluster"
 	"modmirror/sumdb/own"
 )
@@ -75,7 +76,7 @@ func (o *ownSumDBFeature) publicStatus(ctx context.Context) (*own.Status, error)
 	if st != nil {
 		for i, name := range st.Names {
 			problem := errors.New(o.signers.hideFiles(name.Problem))
-			st.Names[i].Problem = artifact.PublicText(problem, artifact.MaxPlainText)
+			st.Names[i].Problem = artifact.PublicText(problem, printable.MaxText)
 		}
 	}
 	return st, err

@@ -12,6 +12,7 @@ import (
 
 	"modmirror/cmd/internal/server/listener"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/units"
 	"modmirror/mirror/web"
 	"modmirror/mirror/web/layout"
 	"modmirror/mirror/web/pages"
@@ -190,10 +191,10 @@ func healthOf(m cluster.MemberView) (layout.State, string, string) {
 	case m.Disk == "low":
 		return layout.Warn, "disk low", ""
 	case m.Unhealed != nil && *m.Unhealed > 0:
-		return layout.Warn, "damaged", artifact.Count(*m.Unhealed, "blob") + " damaged and not repaired yet"
+		return layout.Warn, "damaged", units.Count(*m.Unhealed, "blob") + " damaged and not repaired yet"
 	case m.MissingFor != nil && *m.MissingFor > maxBlobWait:
 		return layout.Warn, "behind",
-			"it has waited for blobs for " + artifact.Count(int(m.MissingFor.Minutes()), "minute")
+			"it has waited for blobs for " + units.Count(int(m.MissingFor.Minutes()), "minute")
 	case len(m.Problems) > 0:
 		return layout.Warn, "has problems", m.Problems[0].Text
 	}

@@ -5,7 +5,7 @@ import (
 	"context"
 	"time"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 	"modmirror/replicate/cluster"
 )
 
@@ -83,7 +83,7 @@ func (r *reporter) describeFetching(s *cluster.Status) {
 
 	if err := n.sources.Outage(""); err != nil && s.Fetches {
 		s.Fetches = false
-		s.Silent = artifact.Truncate(err.Error(), artifact.MaxPlainText)
+		s.Silent = printable.Truncate(err.Error(), printable.MaxText)
 	}
 
 	// Peers should avoid a slow node. Older releases ignore the Slow field, so clear Fetches too.

@@ -15,6 +15,8 @@ import (
 	"modmirror/cmd/internal/server/listener"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/egress"
+	"modmirror/mirror/base/printable"
+	"modmirror/mirror/base/units"
 	"modmirror/replicate/cluster"
 )
 
@@ -145,7 +147,7 @@ func (r *reporter) checkDisk(_ context.Context, l *problemList) {
 	scrub := r.n.mirror.Fetcher().Syncer.Report()
 	if scrub.Health.Unhealed > 0 {
 		l.add("damage", "%s damaged and not repaired yet; see modmirror status on this node",
-			artifact.Count(scrub.Health.Unhealed, "blob"))
+			units.Count(scrub.Health.Unhealed, "blob"))
 	}
 	if !scrub.Stuck.IsZero() {
 		l.add("scrub", "the disk does not answer the scrub")
@@ -177,7 +179,7 @@ func publicProblems(v cluster.View) []string {
 		if name, why, ok := strings.Cut(p, " does not answer: "); ok {
 			p = name + " does not answer: " + lastCause(why)
 		}
-		all = append(all, artifact.PublicText(errors.New(p), artifact.MaxPlainText))
+		all = append(all, artifact.PublicText(errors.New(p), printable.MaxText))
 	}
 	return all
 }

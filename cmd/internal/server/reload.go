@@ -13,7 +13,7 @@ import (
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/config"
 	"modmirror/cmd/internal/config/runfile"
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 	"modmirror/replicate/cluster"
 )
 
@@ -90,7 +90,7 @@ func (r *reloader) differences(ctx context.Context) []string {
 	for {
 		current := !slices.ContainsFunc(n.members.Reachable(), isOld)
 		found := n.agreement.differences(n.replica.Registration.Self().Name, n.members.Reachable())
-		if len(found) == 0 || current || !artifact.Sleep(ctx, 50*time.Millisecond) {
+		if len(found) == 0 || current || !task.Sleep(ctx, 50*time.Millisecond) {
 			return found
 		}
 	}

@@ -14,6 +14,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/base/units"
 	"modmirror/replicate"
 )
 
@@ -174,7 +175,7 @@ func (p *simPassing) loseVoters(count int) {
 	}
 
 	lasts, power := p.shortTime(simShortFault-8*time.Second), p.rng.IntN(2) == 0
-	p.during("the loss of "+artifact.Count(count, "voter"), lasts, left, func() {
+	p.during("the loss of "+units.Count(count, "voter"), lasts, left, func() {
 		for _, n := range lost {
 			p.crash(n, power)
 		}

@@ -12,6 +12,7 @@ import (
 
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/upstream"
 	"modmirror/replicate"
@@ -116,7 +117,7 @@ func (n *storeLayer) addSources(c *sumdb.Config, spec sumdb.Spec) error {
 func (n *storeLayer) trustDatabase(ctx context.Context, key string) error {
 	for try := 0; ; try++ {
 		err := n.replica.SumDBs.TrustDatabase(ctx, key)
-		if errors.Is(err, artifact.ErrRefused) && errors.Is(err, artifact.ErrUnavailable) {
+		if errors.Is(err, artifact.ErrVerification) && errors.Is(err, artifact.ErrUnavailable) {
 			n.log.Warn("a checksum database of --sumdb is not in use yet: name it in --sumdb of every node, and restart them one after the other",
 				"err", err)
 			n.activity.Alarm("a checksum database of --sumdb is not in use yet: %v", err)
@@ -132,7 +133,7 @@ func (n *storeLayer) trustDatabase(ctx context.Context, key string) error {
 		if try == 0 {
 			n.log.Info("waiting for a leader of the cluster", "err", err)
 		}
-		if !artifact.Sleep(ctx, time.Second) {
+		if !task.Sleep(ctx, time.Second) {
 			return ctx.Err()
 		}
 	}

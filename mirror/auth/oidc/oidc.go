@@ -33,8 +33,8 @@ import (
 	"github.com/go-jose/go-jose/v4"
 	"github.com/go-jose/go-jose/v4/jwt"
 
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth"
+	"modmirror/mirror/base/printable"
 )
 
 // Issuer configures an OIDC identity provider whose tokens the mirror accepts.
@@ -179,7 +179,7 @@ func (i *issuer) verify(ctx context.Context, token *jwt.JSONWebToken, now time.T
 // displaySubject returns the subject of a token in a short, printable form.
 func displaySubject(c jwt.Claims) string {
 	const maxBytes = 200
-	return artifact.Truncate(artifact.PlainText(c.Subject), maxBytes)
+	return printable.Truncate(printable.Text(c.Subject), maxBytes)
 }
 
 // reader validates a JWT's claims and returns the identity and rights that they grant. The caller

@@ -223,7 +223,7 @@ func (g *Group) Run(client string, budget time.Duration, slots fairshare.Taker,
 	defer leave()
 	defer task.Recover(&err)
 
-	ctx, cancel := context.WithTimeoutCause(ctx, budget, &artifact.BudgetError{Budget: budget})
+	ctx, cancel := context.WithTimeoutCause(ctx, budget, &task.BudgetError{Budget: budget})
 	defer cancel()
 
 	ctx, slot, err := fairshare.Hold(ctx, slots)

@@ -75,7 +75,7 @@ func Of(err error) *Fault {
 	}
 
 	f, ok := errors.AsType[*Fault](err)
-	if !ok || !artifact.IsFailure(err) || artifact.IsRefusal(err) {
+	if !ok || !artifact.IsFailure(err) || artifact.IsBadData(err) {
 		return nil
 	}
 	return f

@@ -5,7 +5,7 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 )
 
 // DefaultWindow is how long a request is retried by default. It covers an outage of 30 seconds,
@@ -63,7 +63,7 @@ func (l Loop) Do(ctx context.Context, f func(context.Context) error) error {
 
 	if l.Limit > 0 {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithDeadlineCause(ctx, start.Add(l.Limit), &artifact.BudgetError{Budget: l.Limit})
+		ctx, cancel = context.WithDeadlineCause(ctx, start.Add(l.Limit), &task.BudgetError{Budget: l.Limit})
 		defer cancel()
 	}
 
@@ -89,7 +89,7 @@ func (l Loop) Do(ctx context.Context, f func(context.Context) error) error {
 		if l.BeforePause != nil && ctx.Err() == nil {
 			l.BeforePause(err, attempts)
 		}
-		if !artifact.Sleep(ctx, wait) {
+		if !task.Sleep(ctx, wait) {
 			return finalError(err, fault, firstFailure)
 		}
 
@@ -180,7 +180,7 @@ func Briefly[T any](ctx context.Context, l Loop, f func(context.Context) (T, err
 		}
 
 		retryAfter := Of(err).RetryIn()
-		if retryAfter > briefWait || !artifact.Sleep(ctx, retryAfter+backoff(attempts)) {
+		if retryAfter > briefWait || !task.Sleep(ctx, retryAfter+backoff(attempts)) {
 			return v, err
 		}
 	}

@@ -43,7 +43,7 @@ func (h *Host) Note(key string, err error) error {
 	// Any remaining fault comes from another mirror, which reports that its own upstream is
 	// failing. Like a success, a "not found" or a refusal, such a report shows that the host itself
 	// works.
-	if f != nil || !artifact.IsFailure(err) || artifact.IsRefusal(err) {
+	if f != nil || !artifact.IsFailure(err) || artifact.IsBadData(err) {
 		h.noteAnswer()
 		delete(h.files, key)
 		return err

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 )
 
 // server is a host with a schedule of faults, and a client of it as the product builds one.
@@ -53,7 +54,7 @@ func (s *server) serve(ctx context.Context, key string) error {
 	s.maxOpen = max(s.maxOpen, s.open)
 	s.mu.Unlock()
 
-	if took > 0 && !artifact.Sleep(ctx, took) {
+	if took > 0 && !task.Sleep(ctx, took) {
 		err = ctx.Err()
 	}
 
@@ -533,7 +534,7 @@ func TestOnlyFaultsAreRepeated(t *testing.T) {
 		"invalid certificate":       {MarkTransport(&tls.CertificateVerificationError{Err: io.EOF}), false},
 		"canceled":                  {MarkTransport(context.Canceled), false},
 		"not found after a fault":   {Either(fs.ErrNotExist, fault), false},
-		"failed check with a fault": {errors.Join(artifact.ErrRefused, fault), false},
+		"failed check with a fault": {errors.Join(artifact.ErrVerification, fault), false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			calls := 0
@@ -551,7 +552,7 @@ func TestLongAttemptIsRepeatedWithinLimit(t *testing.T) {
 			calls, start := 0, time.Now()
 			_ = Loop{Window: DefaultWindow, Limit: limit}.Do(t.Context(), func(ctx context.Context) error {
 				calls++
-				artifact.Sleep(ctx, time.Minute)
+				task.Sleep(ctx, time.Minute)
 				return Mark(io.ErrUnexpectedEOF)
 			})
 			if calls != want || time.Since(start) > limit {
@@ -681,7 +682,7 @@ func TestHostWhoseBodiesAllBreakOffIsDown(t *testing.T) {
 			t.Errorf("four requests took %v, want one window", took)
 		}
 
-		artifact.Sleep(t.Context(), trialEvery)
+		task.Sleep(t.Context(), trialEvery)
 		if err := errors.Join(get("e", nil), get("f", nil), get("g", nil)); err != nil {
 			t.Errorf("after the outage: %v", err)
 		}

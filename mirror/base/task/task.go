@@ -1,4 +1,4 @@
-// Package task provides semaphores, wake-up signals and panic recovery for goroutines.
+// Package task provides semaphores, wake-up signals, waits and panic recovery for goroutines.
 package task
 
 import (

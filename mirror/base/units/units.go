@@ -8,6 +8,8 @@
 // Ambiguous input, such as the duration 1M or the size 1,5GB, is rejected with an error that
 // explains both readings. Errors do not quote the input; the caller adds it along with its
 // location.
+//
+// [Count] formats a number with its noun.
 package units
 
 import (
@@ -140,4 +142,15 @@ func FormatDuration(d time.Duration) string {
 		return fmt.Sprintf("%dd", d/Day)
 	}
 	return d.String()
+}
+
+// Count returns a number with its noun, such as "1 node", "2 nodes" or "3 entries".
+func Count[N int | int64 | uint64](n N, noun string) string {
+	if n == 1 {
+		return "1 " + noun
+	}
+	if stem, ok := strings.CutSuffix(noun, "ry"); ok {
+		return fmt.Sprintf("%d %sries", n, stem)
+	}
+	return fmt.Sprintf("%d %ss", n, noun)
 }

@@ -256,7 +256,7 @@ func (r rules) explain(ctx context.Context, err error, cachedOnly bool) error {
 		return artifact.NotExist("%s: not found", r.path)
 	}
 
-	refusal, ok := errors.AsType[*artifact.RefusedError](err)
+	refusal, ok := errors.AsType[*artifact.PolicyError](err)
 	if !ok || isUnlisted(r.path) {
 		return err
 	}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 )
 
 // negativeBytes is the size limit of the cache of "not found" answers. Clients can request any
@@ -54,6 +55,6 @@ func (r *Resolver) NoteAbsent(key, path string, err error) error {
 func (r *Resolver) ForgetAbsent(key string) { r.absent.Delete(key) }
 
 func (r *Resolver) putAbsent(key string, err error, ttl time.Duration) {
-	text := absence(artifact.Truncate(err.Error(), artifact.MaxReason))
+	text := absence(printable.Truncate(err.Error(), artifact.MaxReason))
 	r.absent.Put(key, text, int64(len(text)), ttl)
 }

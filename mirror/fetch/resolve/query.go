@@ -9,6 +9,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/flight"
+	"modmirror/mirror/base/retry"
 )
 
 // resolvedQuery holds the .info file that a query resolves to, with the time of the upstream's
@@ -91,7 +92,7 @@ func (r *Resolver) queryWithoutPeers(ctx context.Context, mv module.Version) (*r
 func (r *Resolver) queryUpstream(ctx context.Context, mv module.Version) (*resolvedQuery, error) {
 	privateEpoch := r.config.Private.Epoch()
 	body, err := r.config.Upstream.Query(ctx, mv.Path, mv.Version)
-	err = artifact.ExplainTimeout(ctx, r.config.Log, "the upstream", err)
+	err = retry.ExplainTimeout(ctx, r.config.Log, "the upstream", err)
 	if err == nil {
 		body, err = parseResolved(body, mv.Path)
 	}

@@ -10,6 +10,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/flight"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/base/task"
 )
 
 // awaitRefresh refreshes the answer for path. If the refresh fails or takes too long, the client
@@ -117,9 +118,9 @@ func (p *pathCache) askOrFallBack(ctx context.Context, path string) (*entry, err
 	}
 
 	start, budget := time.Now(), p.config.listBudget(path)
-	askCtx, cancel := context.WithTimeoutCause(ctx, budget, &artifact.BudgetError{Budget: budget})
+	askCtx, cancel := context.WithTimeoutCause(ctx, budget, &task.BudgetError{Budget: budget})
 	e, err := p.ask(askCtx, path)
-	err = artifact.ExplainTimeout(askCtx, p.config.Log, "the upstream", err)
+	err = retry.ExplainTimeout(askCtx, p.config.Log, "the upstream", err)
 	cancel()
 
 	if !artifact.IsFailure(err) {
@@ -216,7 +217,7 @@ func (p *pathCache) askUpstream(ctx context.Context, path string) (*entry, error
 	job := p.config.Flights.Job("upstream "+p.key(path), p.config.listBudget(path), p.config.Flights.Small)
 	e, _, err := flight.Do(ctx, job, func(ctx context.Context) (*entry, error) {
 		e, err := p.source.ask(ctx, path)
-		return e, artifact.ExplainTimeout(ctx, p.config.Log, "the upstream", err)
+		return e, retry.ExplainTimeout(ctx, p.config.Log, "the upstream", err)
 	})
 	if err != nil {
 		return nil, err

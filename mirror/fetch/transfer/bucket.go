@@ -119,7 +119,7 @@ func (b *Bucket) noteFailure() {
 }
 
 // Verify reads a blob from the bucket, and returns nil if it has the right digest. If the object is
-// lost or damaged, the error matches [io/fs.ErrNotExist] or [artifact.ErrRefused].
+// lost or damaged, the error matches [io/fs.ErrNotExist] or [artifact.ErrVerification].
 func (b *Bucket) Verify(ctx context.Context, mv module.Version, k artifact.Kind, ref artifact.Ref) error {
 	return b.fetch(ctx, artifact.Want{Module: mv, Kind: k, Ref: ref}, func(body io.Reader, _ string) error {
 		return gate.CheckDigest(ctx, ref, body)
@@ -150,7 +150,7 @@ func (b *Bucket) fetch(ctx context.Context, w artifact.Want, accept func(io.Read
 		b.bytes.Add(float64(w.Ref.Size))
 	case ctx.Err() != nil || gate.IsForged(err) || errors.Is(err, artifact.ErrNoSpace):
 		return err // not the bucket's fault
-	case errors.Is(err, artifact.ErrRefused):
+	case errors.Is(err, artifact.ErrVerification):
 		outcome = "damaged"
 	case artifact.IsAbsent(err) && confirmed:
 		outcome = "lost"
@@ -230,7 +230,7 @@ func (b *Bucket) get(ctx context.Context, confirmed bool, ref artifact.Ref,
 	case err != nil:
 		return err
 	case object.Size >= 0 && object.Size != ref.Size:
-		return fmt.Errorf("the object has %d of %d bytes: %w", object.Size, ref.Size, artifact.ErrRefused)
+		return fmt.Errorf("the object has %d of %d bytes: %w", object.Size, ref.Size, artifact.ErrVerification)
 	}
 	return accept(body, gate.FromBucket)
 }

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/store/bucket"
 	"modmirror/mirror/store/bucket/buckettest"
 )
@@ -27,7 +28,7 @@ func TestHangingBucket(t *testing.T) {
 		read := func(delay, wantWait time.Duration, want error) {
 			t.Helper()
 			m.SetFault(func(ctx context.Context, _ buckettest.Op, _ string) error {
-				artifact.Sleep(ctx, delay)
+				task.Sleep(ctx, delay)
 				return ctx.Err()
 			})
 			start := time.Now()

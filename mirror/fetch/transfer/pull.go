@@ -34,7 +34,7 @@ import (
 type Peers interface {
 	// Fetch calls accept with the bytes of w.Ref from the nearest peer that has them. size is -1
 	// if it is unknown, and source names the peer. The body may be [Slowed]. If the error of
-	// accept matches artifact.ErrRefused, ErrMalformed or ErrUnavailable, Fetch tries the next
+	// accept matches artifact.ErrVerification, ErrMalformed or ErrUnavailable, Fetch tries the next
 	// peer.
 	//
 	// Fetch succeeds when accept does, or when a concurrent Fetch or Admit has accepted the same

@@ -14,6 +14,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk/fault"
 	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/store/gate"
 	"modmirror/mirror/store/upkeep"
 )
@@ -50,7 +51,7 @@ func (p *Puller) paceRefill(ctx context.Context, n int) error {
 // paceBackground pauses a background pull for up to refillYield while any pull that a client is
 // waiting for is in progress. It then waits until the rate limit allows n more bytes.
 func (p *Puller) paceBackground(ctx context.Context, n int) error {
-	err := artifact.GiveWay(ctx, func() bool { return p.clientPulls.Load() > 0 }, refillYield, refillYield/20)
+	err := task.GiveWay(ctx, func() bool { return p.clientPulls.Load() > 0 }, refillYield, refillYield/20)
 	if err != nil || p.limit == nil {
 		return err
 	}

@@ -143,7 +143,7 @@ type yieldingWriter struct {
 }
 
 func (y *yieldingWriter) Write(p []byte) (int, error) {
-	if err := artifact.GiveWay(y.ctx, y.busy, bulkYield, bulkYield/10); err != nil {
+	if err := task.GiveWay(y.ctx, y.busy, bulkYield, bulkYield/10); err != nil {
 		return 0, err
 	}
 	return y.w.Write(p)

@@ -14,8 +14,8 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/names"
+	"modmirror/mirror/base/printable"
 )
 
 // entry is the subset of the OSV schema that the mirror uses.
@@ -175,7 +175,7 @@ func oneLine(s string, limit int) string {
 	s = s[:min(len(s), 16*limit)]
 
 	s = strings.Join(strings.Fields(s), " ")
-	return strings.Clone(artifact.Truncate(artifact.PlainText(s), limit))
+	return strings.Clone(printable.Truncate(printable.Text(s), limit))
 }
 
 // timeOf parses a timestamp or a date. It returns the zero time for malformed input, so that a bad

@@ -16,6 +16,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/printable"
 )
 
 const (
@@ -54,7 +55,7 @@ func (s *Feeds) refreshLoop(ctx context.Context, source string, f *feed) {
 		} else {
 			const maxErrorLen = 400
 			previous := cmp.Or(f.status.Load(), &Status{})
-			status = Status{Checked: previous.Checked, Error: artifact.Truncate(err.Error(), maxErrorLen)}
+			status = Status{Checked: previous.Checked, Error: printable.Truncate(err.Error(), maxErrorLen)}
 			wait = backoff
 			backoff = min(2*backoff, maxBackoff)
 

@@ -16,8 +16,8 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/task"
 )
 
 const (
@@ -68,7 +68,7 @@ func (w *writer) run(ctx context.Context) {
 		if w.failing.Load() {
 			wait = retryAfter
 		}
-		artifact.Sleep(ctx, wait)
+		task.Sleep(ctx, wait)
 
 		select {
 		case <-w.changed:

@@ -18,7 +18,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/task"
 )
@@ -184,7 +183,7 @@ func (n *Notifier) deliver(ctx context.Context, client *http.Client, r Refusal) 
 		if err == nil || attempt == maxAttempts {
 			return err
 		}
-		if !artifact.Sleep(ctx, time.Second<<attempt) {
+		if !task.Sleep(ctx, time.Second<<attempt) {
 			return err
 		}
 	}

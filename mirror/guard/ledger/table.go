@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 )
 
 // This file stores the rows of a ledger compactly. A row counts the requests of one client for one
@@ -177,7 +177,7 @@ func (t *table) entryOf(k key, u usage) entry {
 }
 
 // clean returns a truncated copy of s that is safe to write to the ledger file or a terminal.
-func clean(s string) string { return strings.Clone(artifact.PlainText(artifact.Truncate(s, maxText))) }
+func clean(s string) string { return strings.Clone(printable.Text(printable.Truncate(s, maxText))) }
 
 // weightOf returns the weight of a row, which is the memory used by its [subject]. Weights decide
 // which client's rows are evicted first.

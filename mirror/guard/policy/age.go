@@ -78,7 +78,7 @@ func (h Hold) MinAge() time.Duration {
 
 // Refusal returns a refusal if mv is too young, given the time when it entered the checksum
 // database. If that time is zero, mv is always refused.
-func (h Hold) Refusal(mv module.Version, entered, now time.Time) *artifact.RefusedError {
+func (h Hold) Refusal(mv module.Version, entered, now time.Time) *artifact.PolicyError {
 	until := entered.Add(h.MinAge())
 	if !entered.IsZero() && !now.Before(until) {
 		return nil

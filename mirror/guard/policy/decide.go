@@ -10,6 +10,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/names"
+	"modmirror/mirror/base/printable"
 	"modmirror/mirror/guard/advisory"
 )
 
@@ -33,7 +34,7 @@ type Facts struct {
 type Decision struct {
 	// Refusal is set if the version is refused. Even if it is nil, the version may still be refused
 	// because of Hold or Flaws.
-	Refusal *artifact.RefusedError
+	Refusal *artifact.PolicyError
 	// Named is true if the refusing rule targets exactly this path, as opposed to a wildcard or a
 	// parent. Callers may then assume that the path is a module path, and not just a package path.
 	Named bool
@@ -179,10 +180,10 @@ func (r *rule) permitsExactly(version string) bool {
 	return permits && version != noOtherVersion && slices.Contains(r.versions.Exact(), names.VersionKey(version))
 }
 
-func advisoryName(a *advisory.Advisory) string { return "advisory " + artifact.PlainText(a.ID) }
+func advisoryName(a *advisory.Advisory) string { return "advisory " + printable.Text(a.ID) }
 
-func (p *Policy) refusal(mv module.Version, r *rule, name, defaultReason string) *artifact.RefusedError {
-	return &artifact.RefusedError{
+func (p *Policy) refusal(mv module.Version, r *rule, name, defaultReason string) *artifact.PolicyError {
+	return &artifact.PolicyError{
 		Module:  mv,
 		Policy:  p.version,
 		Rule:    name,
@@ -193,7 +194,7 @@ func (p *Policy) refusal(mv module.Version, r *rule, name, defaultReason string)
 }
 
 // denyRefusal returns the error for a version that matches a deny rule.
-func (p *Policy) denyRefusal(mv module.Version, deny ruleEntry) *artifact.RefusedError {
+func (p *Policy) denyRefusal(mv module.Version, deny ruleEntry) *artifact.PolicyError {
 	name := strings.TrimSpace("deny " + deny.pattern + " " + deny.versions.String())
 	refusal := p.refusal(mv, deny.rule, name, "the policy gives none")
 	refusal.Waiver = exactKey(name, deny.reason)
@@ -202,7 +203,7 @@ func (p *Policy) denyRefusal(mv module.Version, deny ruleEntry) *artifact.Refuse
 
 // advisoryRefusal returns the error for a version that is refused because of an advisory. It does
 // not mention the feed, whose URL may contain a secret.
-func (p *Policy) advisoryRefusal(mv module.Version, r *rule, a *advisory.Advisory) *artifact.RefusedError {
+func (p *Policy) advisoryRefusal(mv module.Version, r *rule, a *advisory.Advisory) *artifact.PolicyError {
 	e := p.refusal(mv, r, advisoryName(a), cmp.Or(a.Summary, "see the advisory"))
 	if r.reason != "" && a.Summary != "" {
 		e.Reason += ": " + a.Summary

@@ -47,7 +47,7 @@ func (f Flaw) IsFixedBy(mv module.Version, other string, facts Facts) bool {
 }
 
 // Refusal returns an error that refuses mv and points the client to the fixed version.
-func (f Flaw) Refusal(mv module.Version, fixed string) *artifact.RefusedError {
+func (f Flaw) Refusal(mv module.Version, fixed string) *artifact.PolicyError {
 	e := f.policy.advisoryRefusal(mv, f.rule, f.Advisory)
 	e.Reason = "fixed in " + fixed + ": " + e.Reason
 	return e

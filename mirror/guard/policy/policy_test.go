@@ -177,7 +177,7 @@ func TestUnreadablePolicyIsAnOutage(t *testing.T) {
 
 func TestRefusalFitsTheTerminal(t *testing.T) {
 	long := strings.Repeat("é", 500)
-	text := (&artifact.RefusedError{Module: module.Version{Version: long}, Rule: long, Reason: "a\n\x1b" + long, Contact: long, Newest: long, Until: today}).Explain()
+	text := (&artifact.PolicyError{Module: module.Version{Version: long}, Rule: long, Reason: "a\n\x1b" + long, Contact: long, Newest: long, Until: today}).Explain()
 	if len(text) > 600 || strings.Count(text, "\n") != 5 || strings.Contains(text, "\x1b") {
 		t.Errorf("%d bytes: %q", len(text), text)
 	}

@@ -14,11 +14,12 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/names"
+	"modmirror/mirror/base/printable"
 	"modmirror/mirror/guard/advisory"
 )
 
 // WaiverKey returns the value that a waiver needs in its "rule" field to override the refusal.
-func WaiverKey(e *artifact.RefusedError) string {
+func WaiverKey(e *artifact.PolicyError) string {
 	kind, id, _ := strings.Cut(e.Rule, " ")
 	switch {
 	case kind != "advisory":
@@ -43,8 +44,8 @@ func isUsableID(id string) bool {
 func exactKey(name, reason string) string {
 	sum := sha256.Sum256([]byte(name + "\n" + reason))
 	suffix := " #" + hex.EncodeToString(sum[:4])
-	oneLine := strings.Join(strings.Fields(artifact.PlainText(name)), " ")
-	return artifact.Truncate(oneLine, maxContact-len(suffix)) + suffix
+	oneLine := strings.Join(strings.Fields(printable.Text(name)), " ")
+	return printable.Truncate(oneLine, maxContact-len(suffix)) + suffix
 }
 
 // noReason is passed to exactKey for an advisory, whose key depends only on its ID.

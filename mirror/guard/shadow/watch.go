@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 )
 
 // minRecountInterval is the minimum interval between recounts in [Finder.Watch].
@@ -42,7 +43,7 @@ func (f *Finder) Watch(ctx context.Context, log *slog.Logger) {
 		}
 
 		// Sleep 20 times as long as the count took, so that counting takes under 5% of the time.
-		if !artifact.Sleep(ctx, max(minRecountInterval, 20*time.Since(start))) {
+		if !task.Sleep(ctx, max(minRecountInterval, 20*time.Since(start))) {
 			return
 		}
 		select {

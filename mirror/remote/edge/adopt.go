@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/mod/sumdb/note"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/remote/rules"
 )
 
@@ -61,7 +61,7 @@ func (c *Client) adoptRules(ctx context.Context) {
 				s.rulesPendingSince = time.Time{}
 			}
 		})
-		if err != nil && artifact.Sleep(ctx, time.Second) {
+		if err != nil && task.Sleep(ctx, time.Second) {
 			// Clear the digest, so that the next poll downloads the rules again and Adopt is
 			// retried.
 			c.updateLink(func(s *linkState) { s.rulesDigest = "" })

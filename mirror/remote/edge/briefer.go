@@ -11,7 +11,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/task"
 )
 
@@ -150,7 +149,7 @@ func (b *briefer) run(ctx context.Context) {
 		}
 
 		err := b.step(ctx)
-		if err != nil && !artifact.Sleep(ctx, minPause) {
+		if err != nil && !task.Sleep(ctx, minPause) {
 			return
 		}
 

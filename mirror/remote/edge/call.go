@@ -19,6 +19,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/egress"
+	"modmirror/mirror/base/printable"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/remote/rules"
 )
@@ -151,7 +152,7 @@ func (b cancelOnClose) Close() error {
 func statusError(resp *http.Response) error {
 	b, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10)) // best effort; the status code decides the error
 	text, _, _ := strings.Cut(string(b), "\n")
-	text = artifact.PlainText(text)
+	text = printable.Text(text)
 
 	status := resp.StatusCode
 	if resp.Header.Get(CentreHeader) == "" {

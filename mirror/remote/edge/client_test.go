@@ -16,6 +16,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 )
 
 var someVersion = module.Version{Path: "corp.example/m", Version: "v1.0.0"}
@@ -192,7 +193,7 @@ func TestSlowCentre(t *testing.T) {
 	simulate(t, func(t *testing.T, centre *fakeCentre, s *site, _ string) {
 		s.want("at first", nil, ciToken, devToken)
 		centre.answerWith(func(r *http.Request) (*http.Response, error) {
-			artifact.Sleep(r.Context(), 15*time.Second)
+			task.Sleep(r.Context(), 15*time.Second)
 			return centre.answer(r)
 		})
 		pass(time.Minute)

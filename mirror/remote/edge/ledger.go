@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/guard/ledger"
 )
 
@@ -35,7 +35,7 @@ func (c *Client) sendLedger(ctx context.Context) {
 
 	failures := 0
 	cluster := ""
-	for artifact.Sleep(ctx, sendEvery) {
+	for task.Sleep(ctx, sendEvery) {
 		link := c.state()
 		if !link.isUp() {
 			continue

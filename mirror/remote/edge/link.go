@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/remote/rules"
 )
@@ -96,7 +97,7 @@ func (c *Client) Status() Status {
 
 	switch {
 	case link.err != nil:
-		s.Error = artifact.PublicText(link.err, artifact.MaxPlainText)
+		s.Error = artifact.PublicText(link.err, printable.MaxText)
 	case link.adoptErr != nil:
 		// The error text could reveal a private module, so it is only logged.
 		s.Error = "the centre's newest rules cannot be adopted; see the log"

@@ -8,7 +8,9 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/remote/rules"
 )
 
@@ -61,7 +63,7 @@ func (c *Client) runPolls(ctx context.Context) {
 
 		// Add jitter, so that the edges do not all reconnect at once after an outage.
 		jittered := pause/2 + rand.N(pause/2)
-		if !artifact.Sleep(ctx, max(jittered-time.Since(began), 0)) {
+		if !task.Sleep(ctx, max(jittered-time.Since(began), 0)) {
 			return
 		}
 	}
@@ -80,7 +82,7 @@ func (c *Client) notePoll(err error) {
 		logged = ""
 	} else if !isFirstTransient {
 		// PublicText omits port numbers, which would make a repeated error look like a new one.
-		logged = artifact.PublicText(err, artifact.MaxPlainText)
+		logged = artifact.PublicText(err, printable.MaxText)
 	}
 
 	c.updateLink(func(s *linkState) {

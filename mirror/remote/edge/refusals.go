@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/guard/ledger"
 )
 
@@ -24,7 +24,7 @@ func (c *Client) Refused(r ledger.Refusal) {
 // sendRefusals periodically sends the queued refusals to the centre until ctx is done.
 func (c *Client) sendRefusals(ctx context.Context) {
 	var unsent []ledger.Refusal
-	for artifact.Sleep(ctx, sendEvery) {
+	for task.Sleep(ctx, sendEvery) {
 		for len(c.refusals) > 0 && len(unsent) < MaxRefusals {
 			unsent = append(unsent, <-c.refusals)
 		}

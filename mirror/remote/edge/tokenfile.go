@@ -6,7 +6,6 @@ import (
 	"path/filepath"
 	"time"
 
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
 	"modmirror/mirror/base/task"
 )
@@ -83,7 +82,7 @@ func (m *tokenCache) keepSaved(ctx context.Context) {
 		}
 		failing = err != nil
 
-		artifact.Sleep(ctx, time.Second)
+		task.Sleep(ctx, time.Second)
 	}
 }
 

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 )
 
 // Claim is a progress report that the node reading the feed sends to its peers. Every entry before
@@ -48,7 +48,7 @@ func (f *Follower) Claim() *Claim {
 	}
 
 	for i := range retries {
-		retries[i].Reason = artifact.Truncate(retries[i].Reason, maxClaimReason)
+		retries[i].Reason = printable.Truncate(retries[i].Reason, maxClaimReason)
 	}
 	c.Retries = retries
 	return &c

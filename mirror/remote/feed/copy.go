@@ -97,7 +97,8 @@ func isPermanent(err error) bool {
 	if errors.Is(err, artifact.ErrUnavailable) {
 		return false
 	}
-	for _, class := range []error{artifact.ErrRefused, artifact.ErrConflict, artifact.ErrMalformed, fs.ErrNotExist} {
+	classes := []error{artifact.ErrVerification, artifact.ErrConflict, artifact.ErrMalformed, fs.ErrNotExist}
+	for _, class := range classes {
 		if errors.Is(err, class) {
 			return true
 		}

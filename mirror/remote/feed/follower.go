@@ -19,7 +19,7 @@ import (
 // Target is the mirror that is kept up to date.
 type Target interface {
 	// Acquire fetches and verifies an artifact. It returns nil once the artifact is durably
-	// published here. The error matches [artifact.ErrRefused], ErrConflict or ErrMalformed for
+	// published here. The error matches [artifact.ErrVerification], ErrConflict or ErrMalformed for
 	// invalid content, [io/fs.ErrNotExist] if the source lacks it, and [artifact.ErrPolicy] if the
 	// target's rules exclude it. Any other error is temporary.
 	Acquire(ctx context.Context, mv module.Version, k artifact.Kind) error
@@ -167,7 +167,7 @@ func (f *Follower) Run(ctx context.Context) (err error) {
 			if f.config.Cluster.ID() != "" {
 				f.saveClaims()
 			}
-			artifact.Sleep(ctx, leaderCheckEvery)
+			task.Sleep(ctx, leaderCheckEvery)
 			continue
 		}
 
@@ -207,7 +207,7 @@ func (f *Follower) followWhileLeader(ctx context.Context) (done bool, err error)
 	var background sync.WaitGroup
 	background.Go(func() {
 		// Stop all work when another node takes over.
-		for f.config.Cluster.ShouldFollow() && artifact.Sleep(ctx, leaderCheckEvery) {
+		for f.config.Cluster.ShouldFollow() && task.Sleep(ctx, leaderCheckEvery) {
 		}
 		cancel()
 	})
@@ -241,7 +241,7 @@ func (f *Follower) copyPages(ctx context.Context) (done bool, err error) {
 					f.maxRetries)
 				f.failing = true
 			})
-			artifact.Sleep(ctx, saveEvery)
+			task.Sleep(ctx, saveEvery)
 			continue
 		}
 
@@ -271,7 +271,7 @@ func (f *Follower) copyPages(ctx context.Context) (done bool, err error) {
 				f.failing = true
 			})
 			f.countFailure(err, failures)
-			artifact.Sleep(ctx, backoff(failures))
+			task.Sleep(ctx, backoff(failures))
 			continue
 		}
 
@@ -288,7 +288,7 @@ func (f *Follower) copyPages(ctx context.Context) (done bool, err error) {
 		// Avoid a busy loop if the source answers at once although it has no new entry.
 		sourceDidNotWait := !p.isFromMirror() || (len(p.entries) == 0 && took < pollEvery)
 		if atEnd && sourceDidNotWait {
-			artifact.Sleep(ctx, pollEvery)
+			task.Sleep(ctx, pollEvery)
 		}
 	}
 	return false, nil

@@ -24,6 +24,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/base/task"
 )
 
 // place is an in-memory source and target. Versions are published one part at a time.
@@ -79,7 +80,7 @@ func (p *place) Ask(ctx context.Context, path, query string, _ int64) ([]byte, h
 	p.asked = append(p.asked, q)
 	for end := time.Now().Add(q.Wait); p.down == nil && p.id != "" && !slices.ContainsFunc(p.entries, func(e Entry) bool { return !e.Timestamp.Before(q.Since) }) && time.Now().Before(end); {
 		p.mu.Unlock()
-		artifact.Sleep(ctx, time.Second)
+		task.Sleep(ctx, time.Second)
 		p.mu.Lock()
 		if ctx.Err() != nil {
 			return nil, nil, ctx.Err()
@@ -119,7 +120,7 @@ func (p *place) Acquire(ctx context.Context, mv module.Version, k artifact.Kind)
 	p.most = max(p.most, p.active)
 	delay := p.delay
 	p.mu.Unlock()
-	artifact.Sleep(ctx, delay)
+	task.Sleep(ctx, delay)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.active--
@@ -254,7 +255,7 @@ func TestFollowsAll(t *testing.T) {
 				case "break":
 					what := oneOf("", "example.com/m1@v1.0.0", "example.com/m2@v1.0.0 zip")
 					p.set(func() {
-						p.broken[what] = []error{artifact.ErrUnavailable, artifact.ErrRefused}[r.IntN(2)]
+						p.broken[what] = []error{artifact.ErrUnavailable, artifact.ErrVerification}[r.IntN(2)]
 					})
 				case "mend":
 					p.set(func() { clear(p.broken) })
@@ -291,7 +292,7 @@ func TestRefusedIsOwed(t *testing.T) {
 		for i := range 10 {
 			p.publish(fmt.Sprintf("example.com/m%d", i), "info", "mod", "zip")
 		}
-		p.broken["example.com/m4@v1.0.0 zip"] = fmt.Errorf("checksum mismatch: %w", artifact.ErrRefused)
+		p.broken["example.com/m4@v1.0.0 zip"] = fmt.Errorf("checksum mismatch: %w", artifact.ErrVerification)
 		p.broken["example.com/m5@v1.0.0"] = artifact.ErrPolicy
 		f := p.follower(func(c *Config) { c.Log = slog.New(slog.NewTextHandler(&logs, nil)) })
 		f.minPause = 10 * time.Minute // the test covers a day
@@ -331,7 +332,7 @@ func TestOwedGrows(t *testing.T) {
 	grown := Entry{Path: "example.com/a", Version: "v1.0.0", Timestamp: time.UnixMicro(2), Parts: []string{"info", "zip"}}
 	for _, end := range []func(){
 		func() { f.recordRetry(old, nil, false) },
-		func() { f.recordRetry(old, artifact.ErrRefused, false) },
+		func() { f.recordRetry(old, artifact.ErrVerification, false) },
 		func() { f.recordResult(old, nil) },
 		func() { f.recordRetry(grown, context.Canceled, true) },
 	} {
@@ -543,7 +544,7 @@ func TestGoesOnFromAClaim(t *testing.T) {
 		for i := range 9 {
 			p.publish(fmt.Sprintf("example.com/m%d", i), "info")
 		}
-		p.broken["example.com/m1@v1.0.0"] = artifact.ErrRefused
+		p.broken["example.com/m1@v1.0.0"] = artifact.ErrVerification
 		first := p.follower(nil)
 		if c := first.Claim(); c != nil {
 			t.Errorf("before it has followed, it claims %+v", c)
@@ -609,7 +610,7 @@ func TestClaimStopsAtTheCursor(t *testing.T) {
 	f := newPlace(t, t.TempDir()).follower(nil)
 	f.leading, f.state.Feed, f.state.Since = true, "C1", time.UnixMicro(1000)
 	for i := range maxClaimRetries + 5 {
-		f.recordResult(Entry{Path: fmt.Sprintf("example.com/m%d", i), Version: "v1.0.0", Timestamp: time.UnixMicro(int64(1001 + i))}, artifact.ErrRefused)
+		f.recordResult(Entry{Path: fmt.Sprintf("example.com/m%d", i), Version: "v1.0.0", Timestamp: time.UnixMicro(int64(1001 + i))}, artifact.ErrVerification)
 	}
 	if c := f.Claim(); !c.Since.Equal(time.UnixMicro(1000)) {
 		t.Errorf("claims all before %v, and has all before 1000", c.Since.UnixMicro())
@@ -622,7 +623,7 @@ func TestHopelessGiveWay(t *testing.T) {
 		t.Skip("takes seconds")
 	}
 
-	for what, broken := range map[string]error{"refused": artifact.ErrRefused, "lost at the source": artifact.ErrUnavailable} {
+	for what, broken := range map[string]error{"refused": artifact.ErrVerification, "lost at the source": artifact.ErrUnavailable} {
 		synctest.Test(t, func(t *testing.T) {
 			p := newPlace(t, t.TempDir())
 			f := p.follower(nil)
@@ -651,7 +652,7 @@ func TestOnceWithoutRoom(t *testing.T) {
 		p := newPlace(t, t.TempDir())
 		p.publish("example.com/m", "zip")
 		f := p.follower(func(c *Config) { c.Once = true })
-		p.broken[""] = artifact.ErrRefused
+		p.broken[""] = artifact.ErrVerification
 		s := state{Format: stateFormat, Source: p.String(), Feed: p.id, Cluster: "D1", Since: p.now().Add(-time.Microsecond)}
 		f.maxRetries = 3
 		for i := range f.maxRetries {
@@ -712,7 +713,7 @@ func TestOnce(t *testing.T) {
 		want   string // "": no error
 	}{
 		"complete": {},
-		"refused":  {breaks: map[string]error{"example.com/m3@v1.0.0 zip": artifact.ErrRefused, "example.com/m4@v1.0.0": artifact.ErrUnavailable}, want: "1 versions were refused, and 1 could not be fetched"},
+		"refused":  {breaks: map[string]error{"example.com/m3@v1.0.0 zip": artifact.ErrVerification, "example.com/m4@v1.0.0": artifact.ErrUnavailable}, want: "1 versions were refused, and 1 could not be fetched"},
 		"down":     {down: errors.New("connection refused"), want: "connection refused"},
 		"unwanted": {breaks: map[string]error{"example.com/m3@v1.0.0": artifact.ErrPolicy}},
 	} {

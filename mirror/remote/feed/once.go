@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/base/task"
 )
 
 // These constants apply only if [Config.Once] is set.
@@ -28,7 +28,7 @@ func (f *Follower) finishOnce(ctx context.Context) (done bool, err error) {
 	if err := f.awaitRecheck(ctx); err != nil {
 		return false, err
 	}
-	for !f.retriesExhausted() && artifact.Sleep(ctx, onceCheckEvery) {
+	for !f.retriesExhausted() && task.Sleep(ctx, onceCheckEvery) {
 	}
 	if ctx.Err() != nil {
 		return false, nil
@@ -54,7 +54,7 @@ func (f *Follower) awaitRecheck(ctx context.Context) error {
 		if r.failures >= onceFailures {
 			return fmt.Errorf("follow %s: %w", f.config.Source, r.err)
 		}
-		if !r.pending() || !artifact.Sleep(ctx, onceCheckEvery) {
+		if !r.pending() || !task.Sleep(ctx, onceCheckEvery) {
 			return nil
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 )
 
 // A version that the cursor has passed can become available without getting a new entry. For
@@ -63,7 +64,7 @@ func (f *Follower) recordSourcePolicy(p sourcePage) {
 // runRechecks rereads the feed periodically and after policy changes, to copy older versions that
 // have since become available. It runs until ctx is done.
 func (f *Follower) runRechecks(ctx context.Context) {
-	for artifact.Sleep(ctx, time.Second) {
+	for task.Sleep(ctx, time.Second) {
 		if f.beginRecheck(f.config.Cluster.PolicyVersion(ctx)) {
 			f.reread(ctx)
 		}
@@ -179,7 +180,7 @@ func (f *Follower) rereadPage(ctx context.Context, since time.Time) (sourcePage,
 		err = fmt.Errorf("reread the feed from %s: %w", DisplayTime(since), err)
 		f.updateStatus(func(*Status) { f.recheck.err, f.recheck.failures = err, failures })
 		f.countFailure(err, failures)
-		artifact.Sleep(ctx, backoff(failures))
+		task.Sleep(ctx, backoff(failures))
 	}
 }
 

@@ -10,6 +10,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
+	"modmirror/mirror/base/task"
 )
 
 // Retry limits. A refused version will probably be refused again, so its backoff has a higher cap.
@@ -37,7 +39,7 @@ func (f *Follower) addRetry(e Entry, err error, refused bool, now time.Time) boo
 		i = len(f.state.Retries) - 1
 		f.log.Warn("a version of the feed could not be fetched; it is retried later",
 			"module", e.Path, "version", e.Version, "refused", refused,
-			"err", artifact.Truncate(err.Error(), maxReason))
+			"err", printable.Truncate(err.Error(), maxReason))
 	}
 
 	failed := &f.state.Retries[i]
@@ -45,7 +47,7 @@ func (f *Follower) addRetry(e Entry, err error, refused bool, now time.Time) boo
 		failed.At, failed.Parts = e.Timestamp, e.Parts
 	}
 	failed.Refused = refused
-	failed.Reason = artifact.Truncate(err.Error(), maxReason)
+	failed.Reason = printable.Truncate(err.Error(), maxReason)
 	failed.Tries++
 	failed.triesSinceStart++
 	failed.inProgress = false
@@ -105,7 +107,7 @@ func (f *Follower) runRetries(ctx context.Context) {
 	var g errgroup.Group
 	g.SetLimit(parallelRetries)
 
-	for artifact.Sleep(ctx, retryEvery) {
+	for task.Sleep(ctx, retryEvery) {
 		for ctx.Err() == nil { // a canceled retry is due again at once, so this loop must check ctx
 			e, ok := f.takeDueRetry()
 			if !ok {

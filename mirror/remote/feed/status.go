@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 )
 
 // States of a follower.
@@ -75,7 +75,7 @@ func (f *Follower) Status() Status {
 		return cmp.Compare(boolToInt(b.Refused), boolToInt(a.Refused))
 	})
 	s.Retries = s.Retries[:min(len(s.Retries), maxShown)]
-	s.Error = artifact.Truncate(s.Error, maxReason)
+	s.Error = printable.Truncate(s.Error, maxReason)
 	return s
 }
 

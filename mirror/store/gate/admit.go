@@ -33,9 +33,10 @@ const FromBucket = "the bucket"
 //
 // Admit publishes nothing. It does not read body if the blob is already stored and intact.
 //
-// After a failed check, it logs the source, quarantines the bytes and returns artifact.ErrRefused.
-// It returns ErrUnavailable if the body is truncated or too slow, or the record cannot be proven
-// yet. It returns ErrStale if the catalog already lists a different digest for this artifact.
+// After a failed check, it logs the source, quarantines the bytes and returns
+// artifact.ErrVerification. It returns ErrUnavailable if the body is truncated or too slow, or the
+// record cannot be proven yet. It returns ErrStale if the catalog already lists a different digest
+// for this artifact.
 func (g *Gate) Admit(ctx context.Context, man artifact.Manifest, k artifact.Kind, ref artifact.Ref,
 	body io.Reader, source string, pace Pacer) error {
 	// Fail early, so that the sender can ask another node.
@@ -195,10 +196,10 @@ func (a *admission) checkStored(ctx context.Context) error {
 func (a *admission) checkManifest(ctx context.Context, man artifact.Manifest) error {
 	isBlob := a.kind == artifact.Zip || a.kind == artifact.Mod && a.ref.Size > artifact.MaxInline
 	if !isBlob || a.ref.Size < 0 || a.ref.Size > a.kind.Limit() {
-		return fmt.Errorf("a %s of %d bytes is no blob: %w", a.kind, a.ref.Size, artifact.ErrRefused)
+		return fmt.Errorf("a %s of %d bytes is no blob: %w", a.kind, a.ref.Size, artifact.ErrVerification)
 	}
 	if err := man.Validate(); err != nil {
-		return fmt.Errorf("manifest: %w: %w", err, artifact.ErrRefused)
+		return fmt.Errorf("manifest: %w: %w", err, artifact.ErrVerification)
 	}
 
 	current, err := a.gate.config.Catalog.Manifest(ctx, man.Module)
@@ -257,7 +258,7 @@ func (a *admission) receive(ctx context.Context, d *store.Draft, body io.Reader)
 		return fmt.Errorf("cut short after %d of %d bytes: %w", d.Size(), a.ref.Size, artifact.ErrUnavailable)
 	}
 	if got := d.Ref(); got != a.ref {
-		return fmt.Errorf("%v, not %v: %w", got, a.ref, artifact.ErrRefused)
+		return fmt.Errorf("%v, not %v: %w", got, a.ref, artifact.ErrVerification)
 	}
 
 	var err error
@@ -266,7 +267,7 @@ func (a *admission) receive(ctx context.Context, d *store.Draft, body io.Reader)
 	} else {
 		_, err = checkMod(d, a.expected)
 	}
-	if a.inCatalog && artifact.IsRefusal(err) {
+	if a.inCatalog && artifact.IsBadData(err) {
 		// The bytes match the committed digest but not the record. So the sender is not at fault:
 		// the cluster has committed the wrong digest.
 		err = &forgedError{ref: a.ref, cause: err}
@@ -288,7 +289,7 @@ func (a *admission) refuse(draft *store.Draft, err error) error {
 	// If two nodes computed different hashes for a private version, the sender is not at fault. The
 	// node whose commit fails reports the conflict.
 	privateConflict := errors.Is(err, artifact.ErrConflict) && a.expected.Record.IsOwn()
-	if !artifact.IsRefusal(err) || privateConflict {
+	if !artifact.IsBadData(err) || privateConflict {
 		return err
 	}
 

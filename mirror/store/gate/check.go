@@ -16,7 +16,7 @@ import (
 // caller must already have verified the manifest's record.
 func (g *Gate) checkZip(ctx context.Context, d *store.Draft, man artifact.Manifest) error {
 	sums, err := g.sumZip(ctx, d, man.Module)
-	if artifact.IsRefusal(err) {
+	if artifact.IsBadData(err) {
 		// An invalid zip has no h1 hash, so report its SHA-256. The hashes come before the cause in
 		// case the message gets truncated.
 		return fmt.Errorf("not a module zip: upstream sha256:%v (%d bytes), %s %s (zip): %w",
@@ -100,9 +100,9 @@ func recordSource(man artifact.Manifest) string {
 
 func (e *mismatchError) Error() string {
 	return fmt.Sprintf("checksum mismatch: upstream %s, %s %s (%s): %v",
-		e.got, e.wantFrom, e.want, e.line, artifact.ErrRefused)
+		e.got, e.wantFrom, e.want, e.line, artifact.ErrVerification)
 }
-func (e *mismatchError) Unwrap() error { return artifact.ErrRefused }
+func (e *mismatchError) Unwrap() error { return artifact.ErrVerification }
 
 // reasonOf returns the metric label for a verification failure: FailSum or FailContent.
 func reasonOf(err error) string {

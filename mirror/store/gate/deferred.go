@@ -30,11 +30,11 @@ func (g *Gate) Verify(ctx context.Context, current artifact.Manifest, k artifact
 }
 
 // Recheck verifies an artifact that was read back from disk, and trusts nothing in it. The error
-// matches [ErrLost] or artifact.ErrRefused if the artifact is permanently unusable.
+// matches [ErrLost] or artifact.ErrVerification if the artifact is permanently unusable.
 func (g *Gate) Recheck(ctx context.Context, saved Verified) (*Verified, error) {
 	man, err := artifact.NewManifest(saved.Manifest.Module, saved.Manifest.Record)
 	if err != nil || man.Record.IsOwn() {
-		return nil, fmt.Errorf("it has no valid public record: %w", artifact.ErrRefused)
+		return nil, fmt.Errorf("it has no valid public record: %w", artifact.ErrVerification)
 	}
 	saved.Manifest = man
 
@@ -60,7 +60,7 @@ func (g *Gate) recheckBytes(ctx context.Context, v *Verified) error {
 		valid = err == nil && bytes.Equal(canonical, v.Small)
 	}
 	if !valid || artifact.RefOf(v.Small) != v.Ref {
-		return fmt.Errorf("its bytes do not match its record: %w", artifact.ErrRefused)
+		return fmt.Errorf("its bytes do not match its record: %w", artifact.ErrVerification)
 	}
 	return nil
 }
@@ -80,7 +80,7 @@ func (g *Gate) reprove(ctx context.Context, v Verified) (*Verified, error) {
 		return nil, artifact.NotAbsent(err)
 	}
 	if man.ZipSum != v.Manifest.ZipSum || man.ModSum != v.Manifest.ModSum {
-		return nil, fmt.Errorf("the checksum database has other hashes for it: %w", artifact.ErrRefused)
+		return nil, fmt.Errorf("the checksum database has other hashes for it: %w", artifact.ErrVerification)
 	}
 	v.Manifest = man
 	return &v, nil

@@ -156,7 +156,7 @@ func (e *earlyFetch) deliver(ctx context.Context, in *intake) (done bool, err er
 	in.quiet = true
 	err = in.accept(ctx, bytes.NewReader(e.body), int64(len(e.body)), e.source)
 	in.quiet = false
-	return !artifact.IsRefusal(err), err
+	return !artifact.IsBadData(err), err
 }
 
 // stop cancels the fetch, if it is running, and waits for it to return.

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 )
 
 // What is the type of an [Event].
@@ -94,7 +95,7 @@ func (r *Reporter) Emit(e Event, err error) {
 		// Omit the size and the source too, because they could identify the module.
 		e = Event{What: e.What, Kind: e.Kind}
 	}
-	e.Source = artifact.Truncate(e.Source, maxReason)
+	e.Source = printable.Truncate(e.Source, maxReason)
 	r.OnEvent(e)
 }
 

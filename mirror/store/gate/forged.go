@@ -36,7 +36,7 @@ type forgedError struct {
 func (e *forgedError) Error() string {
 	return fmt.Sprintf("the cluster has committed %v for it, which is not what its record says: %v", e.ref, e.cause)
 }
-func (e *forgedError) Unwrap() error { return artifact.ErrRefused }
+func (e *forgedError) Unwrap() error { return artifact.ErrVerification }
 
 // IsForged reports whether err indicates that a blob is forged. Such a blob matches the committed
 // digest but does not belong to its version, so downloading it again cannot help.
@@ -97,7 +97,7 @@ func (g *Gate) CheckGenuine(ctx context.Context, man artifact.Manifest, k artifa
 	}
 
 	checkErr := g.config.Store.CheckOf(ctx, man, k)
-	if !errors.Is(checkErr, artifact.ErrRefused) {
+	if !errors.Is(checkErr, artifact.ErrVerification) {
 		return checkErr
 	}
 

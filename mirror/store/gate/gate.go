@@ -52,16 +52,16 @@ type Catalog interface {
 	Manifest(ctx context.Context, m module.Version) (artifact.Manifest, error)
 	// Publish commits p, and returns the merged manifest once this node has applied it. Artifacts
 	// that were published earlier are not replaced. An error matches artifact.ErrConflict,
-	// ErrRefused or ErrUnavailable.
+	// ErrVerification or ErrUnavailable.
 	Publish(ctx context.Context, p artifact.Publication) (artifact.Manifest, error)
 }
 
 // Upstream is where artifacts come from.
 type Upstream interface {
 	// Fetch calls accept with the body of an artifact, its size or -1, and the sender's name. If
-	// accept returns artifact.ErrRefused or ErrMalformed, Fetch tries the next source. Its error
-	// wraps the error from accept, and matches [io/fs.ErrNotExist] only if the upstream has no such
-	// artifact. Fetch must return soon after ctx is done.
+	// accept returns artifact.ErrVerification or ErrMalformed, Fetch tries the next source. Its
+	// error wraps the error from accept, and matches [io/fs.ErrNotExist] only if the upstream has
+	// no such artifact. Fetch must return soon after ctx is done.
 	Fetch(ctx context.Context, m module.Version, k artifact.Kind,
 		accept func(body io.Reader, size int64, source string) error) error
 }
@@ -84,7 +84,7 @@ type Spreader interface {
 // Prover checks manifests against the tree heads that the cluster has committed.
 type Prover interface {
 	// Proven returns nil if a committed tree head includes the record of man. Otherwise the error
-	// matches artifact.ErrRefused, or artifact.ErrUnavailable if this node lacks the head.
+	// matches artifact.ErrVerification, or artifact.ErrUnavailable if this node lacks the head.
 	Proven(ctx context.Context, man artifact.Manifest) error
 }
 

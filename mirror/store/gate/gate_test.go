@@ -99,10 +99,10 @@ func TestOnlyVerifiedZipsAreStored(t *testing.T) {
 		want           error
 	}{
 		{"honest zip", honest, honest, nil, nil},
-		{"wrong sum", other, other, nil, artifact.ErrRefused},
-		{"truncated zip", half, half, nil, artifact.ErrRefused},
+		{"wrong sum", other, other, nil, artifact.ErrVerification},
+		{"truncated zip", half, half, nil, artifact.ErrVerification},
 		{"broken transfer", honest, half, nil, artifact.ErrUnavailable},
-		{"unproven record", honest, honest, artifact.ErrRefused, artifact.ErrRefused},
+		{"unproven record", honest, honest, artifact.ErrVerification, artifact.ErrVerification},
 		{"record cannot be proven now", honest, honest, artifact.ErrUnavailable, artifact.ErrUnavailable},
 	} {
 		for _, source := range []string{"upstream", "peer"} {
@@ -126,7 +126,7 @@ func TestOnlyVerifiedZipsAreStored(t *testing.T) {
 				if want := count[test.want == nil && source == "upstream"]; len(w.published) != want {
 					t.Errorf("%d publications, want %d", len(w.published), want)
 				}
-				if want := count[test.want == artifact.ErrRefused]; w.alarms != want {
+				if want := count[test.want == artifact.ErrVerification]; w.alarms != want {
 					t.Errorf("%d alarms, want %d", w.alarms, want)
 				}
 			})

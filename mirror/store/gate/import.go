@@ -112,7 +112,8 @@ func (g *Gate) Stage(ctx context.Context, current artifact.Manifest, offer Offer
 // importError rewords the error for an imported file, so that it does not blame an upstream.
 func importError(k artifact.Kind, err error) error {
 	if m, ok := errors.AsType[*mismatchError](err); ok {
-		return fmt.Errorf("the %s has %s, and %s has %s: %w", m.line, m.got, m.wantFrom, m.want, artifact.ErrRefused)
+		return fmt.Errorf("the %s has %s, and %s has %s: %w",
+			m.line, m.got, m.wantFrom, m.want, artifact.ErrVerification)
 	}
 	return fmt.Errorf("%s: %w", k, err)
 }

@@ -10,6 +10,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk/fault"
+	"modmirror/mirror/base/retry"
 )
 
 // An ingest brings one artifact, such as the zip of example.com/m@v1.0.0, from an upstream into the
@@ -20,7 +21,7 @@ import (
 
 // ErrOtherBytes means that a zip has the right go.sum hash, but is not byte for byte the zip that
 // was published. See [Config.Replaces].
-var ErrOtherBytes = fmt.Errorf("the zip is packed differently now: %w", artifact.ErrRefused)
+var ErrOtherBytes = fmt.Errorf("the zip is packed differently now: %w", artifact.ErrVerification)
 
 // Ingest fetches, verifies and publishes the artifact of kind k. It takes the version's current
 // manifest, a request ID, and an optional rate limit. It returns the new manifest, and the
@@ -105,7 +106,7 @@ func (in *intake) fetchWithRecord(ctx context.Context, current artifact.Manifest
 		})
 	}
 	if err != nil {
-		return artifact.ExplainTimeout(ctx, g.log, "the upstream", err)
+		return retry.ExplainTimeout(ctx, g.log, "the upstream", err)
 	}
 	if in.ref.IsZero() {
 		return fmt.Errorf("no upstream returned this file: %w", artifact.ErrUnavailable)

@@ -49,8 +49,8 @@ type intake struct {
 	release func()
 }
 
-// accept downloads, verifies and stores a response body. Its error matches artifact.ErrRefused or
-// ErrMalformed if the source is at fault.
+// accept downloads, verifies and stores a response body. Its error matches artifact.ErrVerification
+// or ErrMalformed if the source is at fault.
 func (in *intake) accept(ctx context.Context, body io.Reader, size int64, source string) error {
 	draft, err := in.createDraft(size)
 	if err != nil {
@@ -60,7 +60,7 @@ func (in *intake) accept(ctx context.Context, body io.Reader, size int64, source
 
 	start := time.Now()
 	if err := in.receive(ctx, draft, body, size); err != nil {
-		if artifact.IsRefusal(err) {
+		if artifact.IsBadData(err) {
 			in.reject(draft, FailContent, err, source)
 		}
 		return err
@@ -152,10 +152,10 @@ func (in *intake) verify(ctx context.Context, d *store.Draft, source string) err
 			return ErrOtherBytes
 		}
 		err = fmt.Errorf("the upstream now has other bytes than those that were published, %v, not %v; a published version never changes: %w",
-			in.refOf(d), in.want, artifact.ErrRefused)
+			in.refOf(d), in.want, artifact.ErrVerification)
 	}
 
-	if err != nil && artifact.IsRefusal(err) {
+	if err != nil && artifact.IsBadData(err) {
 		in.reject(d, reasonOf(err), err, source)
 	}
 	return err
@@ -224,7 +224,7 @@ const unknownSize = -1
 // outage rather than a verification failure, because the sender's own copy may be correct.
 func download(d *store.Draft, body io.Reader, size int64, k artifact.Kind) error {
 	if size > k.Limit() {
-		return fmt.Errorf("%d bytes, more than the limit of %d: %w", size, k.Limit(), artifact.ErrRefused)
+		return fmt.Errorf("%d bytes, more than the limit of %d: %w", size, k.Limit(), artifact.ErrVerification)
 	}
 
 	n, err := io.Copy(d, body)

@@ -12,6 +12,8 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/gomod"
+	"modmirror/mirror/base/printable"
+	"modmirror/mirror/base/retry"
 	"modmirror/mirror/base/task"
 	"modmirror/mirror/store"
 )
@@ -58,8 +60,8 @@ func (g *Gate) ingestPrivate(ctx context.Context, mv module.Version, id string, 
 	zip.siblings = []*intake{mod}
 	noZipErr, err := g.fetchPrivate(artifact.WithPin(ctx), zip, mod, info)
 	if err != nil {
-		err = artifact.ExplainTimeout(ctx, g.log, "the source of this module", err)
-		if errors.Is(err, artifact.ErrRefused) {
+		err = retry.ExplainTimeout(ctx, g.log, "the source of this module", err)
+		if errors.Is(err, artifact.ErrVerification) {
 			err = fmt.Errorf("%v: %w", err, artifact.ErrMalformed)
 		}
 		return artifact.Manifest{}, err
@@ -187,7 +189,7 @@ func (in *intake) fetch(ctx, requestCtx context.Context) (err error) {
 func (in *intake) computeRecord(ctx context.Context, d *store.Draft) error {
 	mv := in.man.Module
 	sums, err := in.gate.sumZip(ctx, d, mv)
-	if artifact.IsRefusal(err) {
+	if artifact.IsBadData(err) {
 		return fmt.Errorf("not a module zip: sha256:%v (%d bytes): %w", d.Ref().Digest, d.Size(), err)
 	}
 	if err != nil {
@@ -234,7 +236,7 @@ func (in *intake) checkModNotTruncated(ctx context.Context, d *store.Draft, mod 
 	switch {
 	case errors.Is(err, ErrModCutShort):
 		return fmt.Errorf("%v; repair the version in its source, or import it with a go.sum that confirms it: %w",
-			err, artifact.ErrRefused)
+			err, artifact.ErrVerification)
 	case errors.Is(err, ErrModDiffers):
 		return nil
 	default:
@@ -256,11 +258,12 @@ func checkNewMod(d *store.Draft) ([]byte, error) {
 		err = errors.New("it has no module line")
 	}
 	if errors.Is(err, gomod.ErrTooLarge) {
-		return nil, fmt.Errorf("%v: %w", err, artifact.ErrRefused)
+		return nil, fmt.Errorf("%v: %w", err, artifact.ErrVerification)
 	}
 	if err != nil {
 		const maxErrorLen = 200
-		return nil, fmt.Errorf("not a go.mod: %s: %w", artifact.Truncate(err.Error(), maxErrorLen), artifact.ErrRefused)
+		return nil, fmt.Errorf("not a go.mod: %s: %w",
+			printable.Truncate(err.Error(), maxErrorLen), artifact.ErrVerification)
 	}
 	return b, nil
 }

@@ -123,7 +123,7 @@ func (in *intake) commit(ctx context.Context, p artifact.Publication, start time
 	published, err := in.gate.config.Catalog.Publish(ctx, p)
 	if err != nil {
 		err = fmt.Errorf("publish: %w", err)
-		if artifact.IsRefusal(err) {
+		if artifact.IsBadData(err) {
 			in.reportConflict(err)
 		}
 		return artifact.Manifest{}, artifact.NotAbsent(err)

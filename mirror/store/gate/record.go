@@ -11,6 +11,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/base/task"
 )
 
 // A version's record holds its go.sum hashes, and comes from the checksum database. If the lookup
@@ -69,8 +70,8 @@ func (g *Gate) fetchRecord(ctx context.Context, mv module.Version, early *earlyF
 	upstreamErr := early.awaitError(timeout)
 
 	// A record that failed verification takes precedence over any upstream error but "not found".
-	if artifact.IsAbsent(upstreamErr) || upstreamErr != nil && !artifact.IsRefusal(lookupErr) {
-		return artifact.Manifest{}, artifact.ExplainTimeout(ctx, g.log, "the upstream", upstreamErr)
+	if artifact.IsAbsent(upstreamErr) || upstreamErr != nil && !artifact.IsBadData(lookupErr) {
+		return artifact.Manifest{}, retry.ExplainTimeout(ctx, g.log, "the upstream", upstreamErr)
 	}
 	if noRecord {
 		return g.awaitRecord(ctx, mv, requestID)
@@ -96,11 +97,11 @@ func (g *Gate) lookUp(ctx context.Context, mv module.Version, id string) (man ar
 		return man, nil
 	}
 
-	err = artifact.ExplainTimeout(ctx, g.log, "the checksum database", err)
+	err = retry.ExplainTimeout(ctx, g.log, "the checksum database", err)
 	if !errors.Is(context.Cause(ctx), context.DeadlineExceeded) {
 		err = fmt.Errorf("checksum database: %w", err)
 	}
-	if artifact.IsRefusal(err) {
+	if artifact.IsBadData(err) {
 		g.config.Reporter.Alarm(id, FailRecord, err, Event{Module: mv})
 	}
 	return artifact.Manifest{}, err
@@ -123,7 +124,7 @@ func (g *Gate) awaitRecord(ctx context.Context, mv module.Version, id string) (m
 
 	waitCtx, cancel := context.WithTimeout(ctx, g.config.RecordWait)
 	defer cancel()
-	for wait := minLookupBackoff; artifact.Sleep(waitCtx, wait); wait = min(2*wait, maxLookupBackoff) {
+	for wait := minLookupBackoff; task.Sleep(waitCtx, wait); wait = min(2*wait, maxLookupBackoff) {
 		man, err = g.lookUp(waitCtx, mv, id)
 		switch {
 		case waitCtx.Err() != nil:

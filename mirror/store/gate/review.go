@@ -6,6 +6,7 @@ import (
 	"io"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/retry"
 	"modmirror/mirror/store"
 )
 
@@ -26,7 +27,7 @@ func (g *Gate) Review(ctx context.Context, man artifact.Manifest, requestID stri
 	case d != nil:
 		return Temporary{SectionReader: io.NewSectionReader(d, 0, d.Size()), draft: d}, nil
 	case err != nil:
-		return Temporary{}, artifact.ExplainTimeout(ctx, g.log, "the upstream", err)
+		return Temporary{}, retry.ExplainTimeout(ctx, g.log, "the upstream", err)
 	}
 	return Temporary{}, fmt.Errorf("no upstream returned this file: %w", artifact.ErrUnavailable)
 }
@@ -47,7 +48,7 @@ func (in *intake) downloadAndCheck(ctx context.Context, body io.Reader, size int
 		return d, nil
 	}
 
-	if artifact.IsRefusal(err) {
+	if artifact.IsBadData(err) {
 		in.reject(d, reasonOf(err), err, source)
 	}
 	d.Discard()

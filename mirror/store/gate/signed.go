@@ -8,6 +8,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/retry"
 )
 
 // Sums asks the centre, the main mirror on which this site depends, for the signed go.sum hashes of
@@ -26,7 +27,7 @@ func (g *Gate) ingestSigned(ctx context.Context, mv module.Version, k artifact.K
 	start := time.Now()
 	zipSum, modSum, info, err := g.config.Sums(ctx, mv)
 	if err != nil {
-		return man, nil, artifact.ExplainTimeout(ctx, g.log, "the centre", err)
+		return man, nil, retry.ExplainTimeout(ctx, g.log, "the centre", err)
 	}
 	if man, err = artifact.NewManifest(mv, artifact.NewOwnRecord(mv, zipSum, modSum)); err != nil {
 		return man, nil, err

@@ -7,6 +7,7 @@ import (
 	"os"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/store"
 )
 
@@ -75,7 +76,7 @@ func (in *intake) awaitAcks(ctx context.Context) ([]artifact.Ack, error) {
 	defer pending.body.Close()
 
 	budget := TransferTime(in.ref.Size)
-	waitCtx, cancel := context.WithTimeoutCause(ctx, budget, &artifact.BudgetError{Budget: budget})
+	waitCtx, cancel := context.WithTimeoutCause(ctx, budget, &task.BudgetError{Budget: budget})
 	defer cancel()
 	acks, err := pending.spreading.Wait(waitCtx)
 	switch {
@@ -85,7 +86,7 @@ func (in *intake) awaitAcks(ctx context.Context) ([]artifact.Ack, error) {
 		return acks, nil
 	case ctx.Err() != nil:
 		return nil, context.Cause(ctx)
-	case artifact.IsRefusal(err):
+	case artifact.IsBadData(err):
 		return nil, fmt.Errorf("copy to other nodes: %w", err)
 	}
 	return nil, fmt.Errorf("too few other nodes have a copy: %v: %w", err, artifact.ErrNoQuorum)

@@ -48,7 +48,7 @@ func (g *Gate) Temporary(ctx context.Context, ref artifact.Ref, body io.Reader) 
 }
 
 // CheckDigest reads body within the time limits of a [TimedBody], and verifies it against ref. If
-// the digest differs, the error matches [artifact.ErrRefused].
+// the digest differs, the error matches [artifact.ErrVerification].
 func CheckDigest(ctx context.Context, ref artifact.Ref, body io.Reader) error {
 	return copyChecked(ctx, io.Discard, body, ref)
 }
@@ -64,7 +64,7 @@ func copyChecked(ctx context.Context, to io.Writer, body io.Reader, ref artifact
 	case err != nil || n < ref.Size:
 		return fmt.Errorf("cut short after %d of %d bytes: %v: %w", n, ref.Size, err, artifact.ErrUnavailable)
 	case artifact.Digest(h.Sum(nil)) != ref.Digest:
-		return fmt.Errorf("the object has other bytes than %v: %w", ref, artifact.ErrRefused)
+		return fmt.Errorf("the object has other bytes than %v: %w", ref, artifact.ErrVerification)
 	}
 	return nil
 }

@@ -251,7 +251,7 @@ func (c *Cache) Run(ctx context.Context) {
 	var g sync.WaitGroup
 	defer g.Wait()
 	g.Go(func() {
-		for artifact.Sleep(ctx, trimEvery) {
+		for task.Sleep(ctx, trimEvery) {
 			c.files.trim()
 		}
 	})

@@ -128,7 +128,7 @@ func (p *puller) handleBulkFailure(b *missingBlob, err error) {
 	case errors.Is(err, errors.ErrUnsupported):
 		b.bulkAttempts-- // no peer supports bulk requests, so this attempt does not count
 		p.bulkAt = time.Now().Add(bulkRetry)
-	case errors.Is(err, fs.ErrNotExist) || artifact.IsRefusal(err):
+	case errors.Is(err, fs.ErrNotExist) || artifact.IsBadData(err):
 		b.bulkAttempts = maxBulkAttempts
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/store"
 )
 
@@ -55,7 +56,7 @@ func (p *pass) run(ctx context.Context) error {
 
 		// Let other work use the disk. Pause no longer than the shard took, so that "modmirror gc"
 		// finishes quickly on a small store.
-		if !artifact.Sleep(ctx, min(time.Since(start), p.collector.pause)) {
+		if !task.Sleep(ctx, min(time.Since(start), p.collector.pause)) {
 			return context.Cause(ctx)
 		}
 	}
@@ -68,7 +69,7 @@ func (p *pass) run(ctx context.Context) error {
 
 // pause sleeps briefly, so that other work can use the disk.
 func (p *pass) pause(ctx context.Context) error {
-	artifact.Sleep(ctx, p.collector.pause)
+	task.Sleep(ctx, p.collector.pause)
 	return context.Cause(ctx)
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/names"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/store"
 )
 
@@ -56,7 +57,7 @@ func (c *Copies) pending() int64 {
 
 func (c *Copies) run(ctx context.Context, config CollectorConfig, drops Drops) {
 	var logged time.Time
-	for artifact.Sleep(ctx, eraseTick) {
+	for task.Sleep(ctx, eraseTick) {
 		err := c.erase(ctx, config.Store, drops)
 		if err != nil && ctx.Err() == nil && time.Since(logged) >= eraseRetry {
 			logged = time.Now()

@@ -7,8 +7,8 @@ import (
 	"io/fs"
 	"time"
 
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk/fault"
+	"modmirror/mirror/base/printable"
 	"modmirror/mirror/store"
 )
 
@@ -56,7 +56,7 @@ func (c cursor) validate(node string) error {
 	case c.Next < 0:
 		return fmt.Errorf("next is %d", c.Next)
 	case c.Node != node:
-		return fmt.Errorf("it belongs to node %q", artifact.Truncate(c.Node, maxLoggedNodeID))
+		return fmt.Errorf("it belongs to node %q", printable.Truncate(c.Node, maxLoggedNodeID))
 	}
 	return nil
 }

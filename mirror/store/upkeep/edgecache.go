@@ -214,7 +214,7 @@ func (c *EdgeCache) awaitSpace(ctx context.Context, size int64) error {
 		if c.reserve(size) {
 			return nil
 		}
-		if !artifact.Sleep(ctx, spacePollInterval) {
+		if !task.Sleep(ctx, spacePollInterval) {
 			return errCacheBusy
 		}
 	}
@@ -253,7 +253,7 @@ func (c *EdgeCache) makeDiskSpace(ctx context.Context) {
 	c.mu.Lock()
 	c.shrink(stored - need)
 	c.mu.Unlock()
-	artifact.Sleep(ctx, spaceLag)
+	task.Sleep(ctx, spaceLag)
 }
 
 // shrink evicts the least recently used zips until their total size is at most goal, and reports
@@ -368,7 +368,7 @@ func (c *EdgeCache) Run(ctx context.Context) {
 	epoch := c.config.Epoch()
 	clean := c.sweep()
 
-	for listedAt := time.Now(); artifact.Sleep(ctx, cachePass); {
+	for listedAt := time.Now(); task.Sleep(ctx, cachePass); {
 		// Rescan the store periodically, because other parts of the node also delete blobs.
 		if time.Since(listedAt) >= cacheRelist {
 			c.relist(ctx, nil)

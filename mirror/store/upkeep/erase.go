@@ -13,6 +13,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/report/metric"
+	"modmirror/mirror/base/task"
 )
 
 // Drops is the part of the catalog that an [Eraser] reads. A zip is "dropped" when it leaves the
@@ -92,7 +93,7 @@ func (e *Eraser) Run(ctx context.Context) {
 		fullScanAt time.Time
 		wait       time.Duration // the current retry delay
 	)
-	for artifact.Sleep(ctx, eraseTick) {
+	for task.Sleep(ctx, eraseTick) {
 		start := time.Now()
 		if current := e.drops.Epoch(); current != epoch {
 			epoch = current
@@ -117,7 +118,7 @@ func (e *Eraser) Run(ctx context.Context) {
 			e.collector.config.Log.Info("dropped zips cannot be erased now", "retry", wait, "err", err)
 		}
 		// The search may have read the whole catalog, so pause for as long as it took.
-		artifact.Sleep(ctx, time.Since(start))
+		task.Sleep(ctx, time.Since(start))
 	}
 }
 

@@ -21,6 +21,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/report/metric"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/store/gate"
 )
 
@@ -145,14 +146,14 @@ func (e *Evictor) Run(ctx context.Context) {
 	defer commits.Wait()
 	// Commit last-used times in a separate goroutine, because an eviction pass can take hours.
 	commits.Go(func() {
-		for artifact.Sleep(ctx, min(e.interval, commitEvery)) {
+		for task.Sleep(ctx, min(e.interval, commitEvery)) {
 			if err := e.commitRequests(ctx); err != nil {
 				e.config.Log.Debug("the last requests cannot be committed now", "err", err)
 			}
 		}
 	})
 
-	for wait := e.interval; artifact.Sleep(ctx, wait); {
+	for wait := e.interval; task.Sleep(ctx, wait); {
 		scan, err := e.pass(ctx)
 		if err != nil && !e.IsOver() && ctx.Err() == nil {
 			e.config.Log.Warn("the stored zips stay above --max-size for now", "err", err)
@@ -278,7 +279,7 @@ func (e *Evictor) candidates(ctx context.Context) (total int64, oldest []artifac
 // the catalog. An error indicates an outage.
 func (e *Evictor) drop(ctx context.Context, z artifact.StoredZip) (gone bool, err error) {
 	err = e.probe(ctx, z)
-	if artifact.IsAbsent(err) || errors.Is(err, artifact.ErrRefused) || isMalware(err) {
+	if artifact.IsAbsent(err) || errors.Is(err, artifact.ErrVerification) || isMalware(err) {
 		e.recordFailure(z, probeFailure{at: time.Now(), gone: true}, err)
 		return false, nil
 	}
@@ -331,7 +332,7 @@ func (e *Evictor) probe(ctx context.Context, z artifact.StoredZip) error {
 	return e.config.Upstream.Fetch(ctx, z.Module, artifact.Zip, func(body io.Reader, _ int64, source string) error {
 		if source == "direct" {
 			return fmt.Errorf("it was built from this node's clone, which may have commits that the repository has lost: %w",
-				artifact.ErrRefused)
+				artifact.ErrVerification)
 		}
 
 		h := sha256.New()
@@ -339,7 +340,7 @@ func (e *Evictor) probe(ctx context.Context, z artifact.StoredZip) error {
 			return err
 		}
 		if artifact.Digest(h.Sum(nil)) != z.Ref.Digest {
-			return fmt.Errorf("the upstream has other bytes than %v: %w", z.Ref, artifact.ErrRefused)
+			return fmt.Errorf("the upstream has other bytes than %v: %w", z.Ref, artifact.ErrVerification)
 		}
 		return nil
 	})

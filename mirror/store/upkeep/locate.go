@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 )
 
 // To limit the load, each search of the catalog is followed by a pause. The pause is
@@ -43,7 +44,7 @@ func (sy *Syncer) locate(ctx context.Context) {
 
 		begin := time.Now()
 		sy.locateAll(ctx, wanted)
-		if !artifact.Sleep(ctx, min(locatePauseFactor*time.Since(begin), maxLocatePause)) {
+		if !task.Sleep(ctx, min(locatePauseFactor*time.Since(begin), maxLocatePause)) {
 			return
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 	"modmirror/mirror/base/report/metric"
 	"modmirror/mirror/store"
 )
@@ -211,7 +212,7 @@ func (sy *Syncer) Health() Health {
 			u.Kind = l.kind.String()
 		}
 		if l.err != nil {
-			u.Error = artifact.Truncate(l.err.Error(), maxErrorLen)
+			u.Error = printable.Truncate(l.err.Error(), maxErrorLen)
 			u.Next = l.nextAttempt.UTC().Truncate(time.Second)
 		}
 		h.List = append(h.List, u)

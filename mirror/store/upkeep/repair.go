@@ -11,6 +11,8 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/store"
 	"modmirror/mirror/store/gate"
 )
@@ -97,7 +99,7 @@ const spotCheckInterval = 30 * time.Second
 // This quickly detects the loss of many blobs, as when an operator deletes the wrong directory. The
 // next regular scrub may be weeks away. spotCheck runs until ctx is cancelled.
 func (sy *Syncer) spotCheck(ctx context.Context) {
-	for sy.config.Scrub.Every > 0 && artifact.Sleep(ctx, spotCheckInterval) {
+	for sy.config.Scrub.Every > 0 && task.Sleep(ctx, spotCheckInterval) {
 		watermark := sy.Progress().Watermark
 		if watermark <= 0 || sy.config.Store.Err() != nil {
 			continue
@@ -159,7 +161,7 @@ func (sy *Syncer) wasStored(ctx context.Context, mv module.Version, k artifact.K
 // Condemn rereads a blob after a failed read, and quarantines it if it is damaged. If Condemn
 // returns an error, the file was not moved.
 func (sy *Syncer) Condemn(ctx context.Context, d artifact.Digest, by Finder, readErr error) (store.Damage, error) {
-	damage, err := sy.config.Store.Condemn(ctx, d, artifact.Truncate(readErr.Error(), maxErrorLen))
+	damage, err := sy.config.Store.Condemn(ctx, d, printable.Truncate(readErr.Error(), maxErrorLen))
 	switch {
 	case errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded):
 		return damage, err
@@ -190,7 +192,7 @@ func (sy *Syncer) recordLoss(d artifact.Digest, l *loss) {
 func (sy *Syncer) recordLossAt(ctx context.Context, c artifact.Change, k artifact.Kind, ref artifact.Ref,
 	by Finder) error {
 	for sy.puller.isFull() {
-		if !artifact.Sleep(ctx, scanRetry) {
+		if !task.Sleep(ctx, scanRetry) {
 			return context.Cause(ctx)
 		}
 	}

@@ -341,7 +341,7 @@ func (s *Scrubber) rehash(ctx context.Context, ref artifact.Ref) error {
 
 // pace waits until n more bytes may be read.
 func (s *Scrubber) pace(ctx context.Context, n int) error {
-	if err := artifact.GiveWay(ctx, s.config.Busy, scrubYield, scrubYield/10); err != nil {
+	if err := task.GiveWay(ctx, s.config.Busy, scrubYield, scrubYield/10); err != nil {
 		return err
 	}
 	return s.limiter.WaitN(ctx, min(n, scrubChunkSize))
@@ -367,7 +367,7 @@ func (s *Scrubber) walkCatalog(ctx context.Context, r *scrubRound, after string)
 		if n%changesPerPause == 0 {
 			s.recordProgress(r, catalogPart, strconv.FormatInt(c.Seq+1, 10), artifact.Ref{})
 			s.save(saveIfDue)
-			if !artifact.Sleep(ctx, 3*time.Since(begin)) { // use at most a quarter of a processor
+			if !task.Sleep(ctx, 3*time.Since(begin)) { // use at most a quarter of a processor
 				return context.Cause(ctx)
 			}
 			begin = time.Now()

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 	"modmirror/mirror/store"
 )
 
@@ -84,7 +85,7 @@ func (s *Scrubber) load(now time.Time) {
 	var st scrubState
 	err := s.config.Store.ReadJSON(scrubFile, maxScrub, &st)
 	if err == nil && st.Node != s.config.Node {
-		err = fmt.Errorf("it belongs to node %q", artifact.Truncate(st.Node, maxLoggedNodeID))
+		err = fmt.Errorf("it belongs to node %q", printable.Truncate(st.Node, maxLoggedNodeID))
 	}
 	validRounds := s.canResume(&st.Periodic, now) && (st.OnDemand == nil || s.canResume(st.OnDemand, now))
 	if err == nil && (st.Began.After(now) || !validRounds) {

@@ -5,7 +5,7 @@ import (
 	"math"
 	"time"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 )
 
 // ScrubStatus describes the progress of a [Scrubber]. A round is one complete pass over the store.
@@ -68,7 +68,7 @@ func (s *Scrubber) Status() ScrubStatus {
 	}
 	for _, part := range round.Retry {
 		if l, ok := s.failed[part]; ok && status.Broken == "" {
-			status.Broken = artifact.Truncate(fmt.Sprintf("%s: %v", part, l.err), maxErrorLen)
+			status.Broken = printable.Truncate(fmt.Sprintf("%s: %v", part, l.err), maxErrorLen)
 		}
 	}
 	if s.stuck {

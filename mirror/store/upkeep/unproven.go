@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/store"
 )
 
@@ -37,7 +38,7 @@ func (u *Unproven) Run(ctx context.Context) {
 
 	wait := minUnprovenRetry
 	for !u.Check(ctx, u.Settled(ctx)) {
-		if !artifact.Sleep(ctx, wait) {
+		if !task.Sleep(ctx, wait) {
 			return
 		}
 		wait = min(2*wait, maxUnprovenRetry)
@@ -131,7 +132,7 @@ func (u *Unproven) admit(ctx context.Context, f store.UnprovenFile, references m
 				return u.config.Gate.Admit(ctx, man, w.Kind, ref, body, "unproven/", nil)
 			})
 		}
-		if err != nil && !artifact.IsRefusal(err) && !errors.Is(err, artifact.ErrDamaged) {
+		if err != nil && !artifact.IsBadData(err) && !errors.Is(err, artifact.ErrDamaged) {
 			return false, err
 		}
 	}

@@ -17,6 +17,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/report/metric"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/store"
 )
 
@@ -138,7 +139,7 @@ func (c *ZipCache) Run(ctx context.Context) {
 
 	listedAt := time.Now()
 	wait := cachePass
-	for artifact.Sleep(ctx, wait) {
+	for task.Sleep(ctx, wait) {
 		// Rescan the store periodically, because other parts of the node also delete blobs.
 		if time.Since(listedAt) >= cacheRelist {
 			c.zips.rescan(ctx, nil)
@@ -259,7 +260,7 @@ func (c *ZipCache) evictAll(ctx context.Context, victims []zipSnapshot) (kept in
 				// others.
 				z.retryAt = time.Now().Add(cacheRecheck)
 			}
-			if errors.Is(err, fs.ErrNotExist) || errors.Is(err, artifact.ErrRefused) {
+			if errors.Is(err, fs.ErrNotExist) || errors.Is(err, artifact.ErrVerification) {
 				mu.Lock()
 				defer mu.Unlock()
 				kept++

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 )
 
 // The history of a private repository is prefetched in the background, so that older versions and
@@ -48,7 +48,7 @@ func (r *repo) schedulePrefetch(refs *refs) {
 		defer r.release()
 		defer cancel()
 
-		if !artifact.Sleep(ctx, s.config.FillAfter) {
+		if !task.Sleep(ctx, s.config.FillAfter) {
 			return
 		}
 		if s.prefetching.Acquire(ctx) {

@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 )
 
 // updateSize updates the recorded size of the clone, and evicts other clones if the total is too
@@ -223,7 +223,7 @@ func (r *repo) watch(ctx context.Context, limits watchLimits) (_ context.Context
 
 	var g sync.WaitGroup
 	g.Go(func() {
-		for artifact.Sleep(ctx, time.Second) {
+		for task.Sleep(ctx, time.Second) {
 			if newSize := sizeOf(objects); newSize != size {
 				size, changed = newSize, time.Now()
 				heard = changed

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 	"modmirror/mirror/base/textfile"
 )
 
@@ -51,7 +52,7 @@ func (l *List) parse(name, dir string, data []byte) error {
 	sides := splitConflicts(lines)
 	for _, lines := range sides {
 		if err := l.parseLines(name, dir, lines); err != nil {
-			return errors.New(artifact.Truncate(err.Error(), 600))
+			return errors.New(printable.Truncate(err.Error(), 600))
 		}
 	}
 	return nil

@@ -31,6 +31,8 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
+	"modmirror/mirror/base/task"
 )
 
 const (
@@ -143,7 +145,7 @@ func (h *Handler) handleEvent(r *http.Request) (status int, text string) {
 	root, tags, err := parseEvent(body, r.URL.Query().Get("module"))
 	h.parsing.Unlock()
 	if err != nil {
-		return http.StatusBadRequest, artifact.PlainText(err.Error())
+		return http.StatusBadRequest, printable.Text(err.Error())
 	}
 
 	if root != "" && h.mirror.IsPrivate(root) {
@@ -237,7 +239,7 @@ func (h *Handler) schedule(candidates []module.Version) bool {
 // fetch fetches the first of the candidates that exists, retrying according to fetchDelays.
 func (h *Handler) fetch(candidates []module.Version) (err error) {
 	for _, delay := range fetchDelays {
-		if !artifact.Sleep(h.ctx, delay) {
+		if !task.Sleep(h.ctx, delay) {
 			return h.ctx.Err()
 		}
 

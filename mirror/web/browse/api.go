@@ -11,7 +11,7 @@ import (
 	"strconv"
 	"strings"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 )
 
 const (
@@ -218,7 +218,7 @@ func oneLine(node ast.Node) string {
 
 	text := format(token.NewFileSet(), node) // without positions, the printer ignores the source's line breaks
 	text = strings.Join(strings.Fields(text[:min(len(text), 4*maxDecl)]), " ")
-	return artifact.Clip(strings.ReplaceAll(text, elided, "…"), maxDecl)
+	return printable.Clip(strings.ReplaceAll(text, elided, "…"), maxDecl)
 }
 
 // Imports returns the sorted imports of all non-test Go files in dir, regardless of build
@@ -262,7 +262,7 @@ func scanImports(src []byte, wholeFile bool, seen map[string]bool) bool {
 			return true
 		case token.STRING:
 			if path, err := strconv.Unquote(lit); err == nil {
-				seen[artifact.Clip(path, maxImportPath)] = true
+				seen[printable.Clip(path, maxImportPath)] = true
 			}
 		}
 	}

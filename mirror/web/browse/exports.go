@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"strings"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 )
 
 // constantBudget limits the time and memory spent on evaluating one module's constants. Each syntax
@@ -86,7 +86,7 @@ func (e *Exports) API(dir string) (api *API, err error) {
 			text = literal.Value // keep the spelling: 0o644 and 'a' are clearer than 420 and 97
 		}
 		head := strings.TrimSpace("const " + s.Name + " " + v.typ)
-		api.Symbols[i].Decl = head + " = " + artifact.Clip(text, maxDecl)
+		api.Symbols[i].Decl = head + " = " + printable.Clip(text, maxDecl)
 		api.Symbols[i].Shape = head + " = " + v.text
 	}
 

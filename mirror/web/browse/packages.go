@@ -12,7 +12,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 )
 
 const (
@@ -192,5 +192,5 @@ func parseHeader(src []byte) (*ast.File, []byte) {
 // synopsis returns the first sentence of text, truncated to maxSynopsis.
 func synopsis(text string) string {
 	sentence := new(doc.Package).Synopsis(text[:min(len(text), 4*maxSynopsis)])
-	return strings.Clone(artifact.Clip(sentence, maxSynopsis))
+	return strings.Clone(printable.Clip(sentence, maxSynopsis))
 }

@@ -14,7 +14,7 @@ import (
 	"path"
 	"slices"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 )
 
 // Limits for one package.
@@ -51,7 +51,7 @@ type parsedPackage struct {
 // are more.
 func (p *parsedPackage) addProblem(format string, args ...any) {
 	if len(p.problems) < maxProblems {
-		p.problems = append(p.problems, artifact.Clip(fmt.Sprintf(format, args...), 400))
+		p.problems = append(p.problems, printable.Clip(fmt.Sprintf(format, args...), 400))
 	} else if len(p.problems) == maxProblems {
 		p.problems = append(p.problems, "More files have problems.")
 	}

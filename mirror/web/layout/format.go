@@ -5,8 +5,8 @@ import (
 	"html/template"
 	"time"
 
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/units"
 )
 
 // sharedFuncs are the functions that all templates may call.
@@ -15,7 +15,7 @@ var sharedFuncs = template.FuncMap{
 	"date":          func(t time.Time) string { return t.UTC().Format("2006-01-02") },
 	"size":          disk.Size,
 	"grouped":       groupDigits,
-	"count":         artifact.Count[int],
+	"count":         units.Count[int],
 	"count64":       count64,
 	"state":         func(s State, text string) Badge { return Badge{s, text} },
 	"moduleURL":     ModuleURL,

@@ -6,7 +6,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 )
 
 const maxTarget = 4 << 10 // maximum length in bytes of the argument to SplitTarget
@@ -17,7 +17,7 @@ const maxTarget = 4 << 10 // maximum length in bytes of the argument to SplitTar
 func ParseTarget(r *http.Request, prefix string) (m module.Version, rest string, err error) {
 	m, rest, err = SplitTarget(strings.TrimPrefix(r.URL.Path, prefix))
 	if err == nil && module.CanonicalVersion(m.Version) != m.Version {
-		return m, "", BadRequest("%q is not a version such as v1.2.3", artifact.Truncate(m.Version, 200))
+		return m, "", BadRequest("%q is not a version such as v1.2.3", printable.Truncate(m.Version, 200))
 	}
 	return m, rest, err
 }
@@ -35,14 +35,14 @@ func SplitTarget(target string) (m module.Version, rest string, err error) {
 
 	host, _, _ := strings.Cut(m.Path, "/")
 	if module.CheckImportPath(m.Path) != nil || !strings.Contains(host, ".") {
-		return m, "", BadRequest("%q is not the path of a module or package", artifact.Truncate(path, 200))
+		return m, "", BadRequest("%q is not the path of a module or package", printable.Truncate(path, 200))
 	}
 
 	if m.Version == "latest" {
 		m.Version = ""
 	}
 	if _, err := module.EscapeVersion(m.Version); err != nil && m.Version != "" {
-		return m, "", BadRequest("%q is not a version such as v1.2.3", artifact.Truncate(version, 200))
+		return m, "", BadRequest("%q is not a version such as v1.2.3", printable.Truncate(version, 200))
 	}
 	return m, rest, nil
 }

@@ -57,7 +57,7 @@ func TestChangesPassTheGuard(t *testing.T) {
 	const path = storedtest.Private + "m"
 	f := storedtest.New()
 	f.Add(path+"@v1.0.0", texts{"a": "one"})
-	f.Add(path+"@v1.1.0", texts{"a": "evil"}).Refusal = &artifact.RefusedError{Rule: "deny"}
+	f.Add(path+"@v1.1.0", texts{"a": "evil"}).Refusal = &artifact.PolicyError{Rule: "deny"}
 	f.Add(path+"@v1.2.0", texts{"a": "three"})
 	ask := asker(t, f)
 	ask("admin", "/diff/"+path, 200, "one", "three", "!evil")
@@ -134,7 +134,7 @@ func TestFirstVersionIsReviewedWhole(t *testing.T) {
 	t.Parallel()
 	f := storedtest.New()
 	v := f.Add("a.org/m@v1.0.0", texts{"go.mod": "require a.org/x v1.0.0", "a.go": "package m\nimport \"os/exec\"\n"})
-	v.Refusal = &artifact.RefusedError{Rule: "deny"}
+	v.Refusal = &artifact.PolicyError{Rule: "deny"}
 
 	ask := asker(t, f)
 	ask("admin", "/diff/a.org/m", 200, "all of v1.0.0 counts as new", "<code>os/exec</code>", "1 required module")

@@ -53,7 +53,7 @@ func TestLinksFollowTheReader(t *testing.T) {
 		example.com/other@v1.5.0 example.com/denied@v1.1.0`) {
 		s.Add(name, map[string]string{"a.go": "package a"})
 	}
-	s.Add("example.com/denied@v1.0.0", nil).Refusal = &artifact.RefusedError{Rule: "deny"}
+	s.Add("example.com/denied@v1.0.0", nil).Refusal = &artifact.PolicyError{Rule: "deny"}
 	src, mod := "package m\nimport (\"io\"; \"example.com/m/sub\")\n", "module example.com/m\n"
 	decls := "var A io.Reader\nvar B sub.T\n"
 	for _, path := range strings.Fields("corp.example.com/secret example.com/exact example.com/other example.com/denied example.com/absent") {
@@ -83,7 +83,7 @@ func TestCachedPagesPassTheGuard(t *testing.T) {
 	each("", 401, "!Secret")
 	each("stranger", 403, "!Secret")
 	s.want("stranger", "/pkg/corp.example.com/none", 403)
-	v.Refusal = &artifact.RefusedError{Rule: "deny"}
+	v.Refusal = &artifact.PolicyError{Rule: "deny"}
 	each("reader", 403, "!Secret")
 	each("admin", 200, "Secret")
 	if rows := s.Audit(); len(rows) != 1 {

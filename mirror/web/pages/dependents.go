@@ -13,6 +13,7 @@ import (
 
 	"modmirror/mirror"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/units"
 	"modmirror/mirror/guard/ledger"
 	"modmirror/mirror/web/browse/index"
 	"modmirror/mirror/web/layout"
@@ -106,7 +107,7 @@ func (p *searchHandler) findDependents(r *http.Request, data *dependents) error 
 	page := requestedPage(r)
 	found := p.config.Index.Dependents(indexReader{p.config.Stored, r}, data.Module, data.Only)
 	if found.Unread > 0 {
-		data.Incomplete = append(data.Incomplete, "The requirements of "+artifact.Count(found.Unread, "stored version")+
+		data.Incomplete = append(data.Incomplete, "The requirements of "+units.Count(found.Unread, "stored version")+
 			" are unknown. Their go.mod files have not reached this node, or exceed a limit of the index.")
 	}
 

@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 	"modmirror/mirror/web/browse"
 	"modmirror/mirror/web/layout"
 	"modmirror/mirror/web/stored"
@@ -121,7 +121,7 @@ func parseDocsTarget(r *http.Request) (module.Version, error) {
 	if dir != "" { // a pkg.go.dev-style URL: MODULE@VERSION/DIRECTORY
 		target.Path += "/" + dir
 		if module.CheckImportPath(target.Path) != nil {
-			return module.Version{}, layout.BadRequest("%q is not an import path", artifact.Truncate(target.Path, 200))
+			return module.Version{}, layout.BadRequest("%q is not an import path", printable.Truncate(target.Path, 200))
 		}
 	}
 	return target, nil

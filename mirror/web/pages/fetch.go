@@ -42,7 +42,7 @@ func (s *overviewHandler) fetch(w http.ResponseWriter, r *http.Request, target m
 		e := *layout.ErrorOf(err)
 		e.Link = layout.ModuleURL(mv.Path, mv.Version)
 		e.Label = "Back to the module"
-		if refused, ok := errors.AsType[*artifact.RefusedError](err); ok {
+		if refused, ok := errors.AsType[*artifact.PolicyError](err); ok {
 			e.Link = layout.RefusedURL(mv.Path, refused.Module.Version)
 			e.Label = "What you can do"
 		} else if e.Status == http.StatusNotFound && mv.Version == "" {

@@ -118,9 +118,9 @@ func TestStates(t *testing.T) {
 		{"verified", nil, nil, []string{"pill ok", ".zip"}},
 		{"verified", nil, flaw(advisory.Advisory{ID: "GO-1"}, "v1.9.0"), []string{"vulnerable", "GO-1", `@v1.9.0">v1.9.0`}},
 		{"verified", nil, flaw(advisory.Advisory{ID: "MAL-1", Malicious: true}, ""), []string{"malicious", "no fixed version"}},
-		{"refused", &artifact.RefusedError{Rule: "deny m", Reason: "its licence"}, nil, []string{"deny m", "its licence", "/go/refused/"}},
-		{"held", &artifact.RefusedError{Rule: "hold", Until: until}, nil, []string{"Held until 2027-01-02 03:04 UTC"}},
-		{"blocked", &artifact.RefusedError{Rule: policy.BlockRule}, nil, []string{"Blocked as malware"}},
+		{"refused", &artifact.PolicyError{Rule: "deny m", Reason: "its licence"}, nil, []string{"deny m", "its licence", "/go/refused/"}},
+		{"held", &artifact.PolicyError{Rule: "hold", Until: until}, nil, []string{"Held until 2027-01-02 03:04 UTC"}},
+		{"blocked", &artifact.PolicyError{Rule: policy.BlockRule}, nil, []string{"Blocked as malware"}},
 		{"removed", &artifact.RemovedError{Removal: artifact.Removal{Time: until, By: "root", Reason: "a leak"}}, nil, []string{"2027-01-02", "a leak", "!root@", "!Committed"}},
 	} {
 		at := fmt.Sprintf("example.com/m%d@v1.0.0", i)
@@ -150,7 +150,7 @@ func TestLatest(t *testing.T) {
 	for _, v := range []string{"v1.0.0", "v1.1.0", "v1.3.0-rc.1", "v2.0.0+incompatible"} {
 		s.Add("example.com/m@"+v, nil)
 	}
-	s.Add("example.com/m@v1.0.1", nil).Refusal = &artifact.RefusedError{}
+	s.Add("example.com/m@v1.0.1", nil).Refusal = &artifact.PolicyError{}
 	s.Add("example.com/m@v1.2.0", map[string]string{
 		"go.mod": "// Deprecated: use n.\nmodule example.com/m\nretract [v1.1.0, v1.1.9] // it loses data\n"}).Zip = nil
 	s.wants("example.com/m", 200, "go get example.com/m@v1.0.0", "use n.", "!it loses data")
@@ -182,7 +182,7 @@ func TestRights(t *testing.T) {
 func TestRefusedZip(t *testing.T) {
 	s := newOverviewSite(t)
 	files := map[string]string{"a.png": "a", "b.png": "b"}
-	s.Add("example.com/m@v1.0.0", files).Refusal = &artifact.RefusedError{}
+	s.Add("example.com/m@v1.0.0", files).Refusal = &artifact.PolicyError{}
 	s.Add("example.com/m@v1.1.0", files).Refusal = &artifact.RemovedError{}
 	s.login = "reader"
 	s.wants("example.com/m@v1.0.0/a.png", 403)

@@ -14,7 +14,7 @@ func TestURLsOfPkgGoDev(t *testing.T) {
 	for _, version := range []string{"v1.8.0", "v1.8.1", "v1.80.0"} {
 		s.Add("a.org/M@"+version, files)
 	}
-	s.Add("a.org/M@v1.8.2", files).Refusal = &artifact.RefusedError{}
+	s.Add("a.org/M@v1.8.2", files).Refusal = &artifact.PolicyError{}
 	s.Add("a.org/M@"+pseudo, files).Branch = "main"
 	s.Add("a.org/old@v3.0.0+incompatible", files)
 	s.Add("a.org/Renamed@v1.0.0", nil).Zip = nil

@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/units"
 	"modmirror/mirror/guard/ledger"
 	"modmirror/mirror/web/browse/index"
 	"modmirror/mirror/web/layout"
@@ -186,15 +186,15 @@ func (p *searchHandler) search(r *http.Request, text string, data *searchResults
 
 	if found.Pending > 0 {
 		data.Incomplete = append(data.Incomplete, "The packages of "+
-			artifact.Count(found.Pending, "module")+" are not indexed yet. Reload the page in a moment.")
+			units.Count(found.Pending, "module")+" are not indexed yet. Reload the page in a moment.")
 	}
 	if found.InBucket > 0 && text != "" {
-		data.Incomplete = append(data.Incomplete, "This node has not read "+artifact.Count(found.InBucket, "module")+
+		data.Incomplete = append(data.Incomplete, "This node has not read "+units.Count(found.InBucket, "module")+
 			" from its bucket. To find a package there, add the name of its module, as in testify/assert.")
 	}
 	if found.Cut > 0 {
 		data.Incomplete = append(data.Incomplete, "Some packages of "+
-			artifact.Count(found.Cut, "module")+" exceed the size limit of the index.")
+			units.Count(found.Cut, "module")+" exceed the size limit of the index.")
 	}
 
 	for _, h := range found.Hits {

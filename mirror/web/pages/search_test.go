@@ -114,7 +114,7 @@ func TestSearchHidesRefusedNames(t *testing.T) {
 	n.add(corp+"m@v1.0.0", "a.go", "package a\nvar NameOld int")
 	v := n.add(corp+"m@v1.1.0", "a.go", "// Package a has a name.\npackage a\nvar NameNew int")
 	n.wantHits("reader", "name", "corp/m#NameNew", false)
-	v.Refusal = &artifact.RefusedError{Rule: "deny"} // the index does not know it yet
+	v.Refusal = &artifact.PolicyError{Rule: "deny"} // the index does not know it yet
 	n.wantHits("admin", "name", "", false)
 	n.change(func() { n.refused[parse(corp+"m@v1.1.0")], n.epoch = true, n.epoch+1 })
 	n.wantHits("reader", "name", "corp/m#NameOld", false)

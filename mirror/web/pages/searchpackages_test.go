@@ -97,7 +97,7 @@ func TestSearchHidesRefusedPublicPackages(t *testing.T) {
 	v := n.add("a.org/m@v1.1.0", "subnew/a.go", "package a")
 	n.wantHits("", "sub", "a.org/m/subnew", false)
 
-	v.Refusal = &artifact.RefusedError{Rule: "advisory"}
+	v.Refusal = &artifact.PolicyError{Rule: "advisory"}
 	n.change(func() { n.refused[parse("a.org/m@v1.1.0")] = true }) // without a new epoch
 	n.wantHits("", "sub", "", false)
 	n.wantHits("", "sub", "a.org/m/subold", false)

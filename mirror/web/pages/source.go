@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 	"modmirror/mirror/web/browse"
 	"modmirror/mirror/web/layout"
 	"modmirror/mirror/web/stored"
@@ -63,7 +63,7 @@ func noSuchFile(zip *stored.Zip, name string) error {
 	mv := zip.Version
 	return &layout.Error{
 		Status: http.StatusNotFound,
-		Text:   mv.String() + " has no file " + strconv.Quote(artifact.Truncate(name, 200)),
+		Text:   mv.String() + " has no file " + strconv.Quote(printable.Truncate(name, 200)),
 		Link:   layout.SourceURL(mv.Path, mv.Version, ""),
 		Label:  "See its files",
 	}

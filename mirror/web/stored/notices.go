@@ -12,6 +12,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/gomod"
+	"modmirror/mirror/base/printable"
 	"modmirror/mirror/fetch/resolve"
 )
 
@@ -119,7 +120,7 @@ func parseNotices(data []byte) *Notices {
 		return n
 	}
 
-	message := func(s string) string { return strings.Clone(artifact.Truncate(s, maxMessage)) }
+	message := func(s string) string { return strings.Clone(printable.Truncate(s, maxMessage)) }
 	if full.Module != nil {
 		n.Deprecated = message(full.Module.Deprecated)
 	}

@@ -34,7 +34,7 @@ func (s *Modules) Resolve(r *http.Request, importPath, query string) (string, er
 		}
 
 		version, err := s.resolveIn(r.WithContext(ctx), p, query)
-		if refused, ok := errors.AsType[*artifact.RefusedError](err); ok && artifact.IsCanonical(refused.Module) {
+		if refused, ok := errors.AsType[*artifact.PolicyError](err); ok && artifact.IsCanonical(refused.Module) {
 			return refused.Module.Version, nil // the version's page will show the refusal
 		}
 		if !artifact.IsAbsent(err) {

@@ -66,7 +66,7 @@ func reviewError(mv module.Version, err error) error {
 	switch {
 	case errors.Is(err, artifact.ErrOffline):
 		e.Text += "; review it on a mirror that has an upstream"
-	case errors.Is(err, artifact.ErrRefused):
+	case errors.Is(err, artifact.ErrVerification):
 		e.Text += "; do not approve a waiver for it"
 	case errors.Is(err, artifact.ErrPolicy):
 		e.Text += "; if the upstream is another mirror of yours, review it there"

@@ -41,8 +41,8 @@ const (
 func (v *Version) IsStored() bool { return !v.Record.IsZero() }
 
 // Rule returns the error if the policy or a malware block refuses v, and nil otherwise.
-func (v *Version) Rule() *artifact.RefusedError {
-	e, _ := errors.AsType[*artifact.RefusedError](v.Refusal)
+func (v *Version) Rule() *artifact.PolicyError {
+	e, _ := errors.AsType[*artifact.PolicyError](v.Refusal)
 	return e
 }
 

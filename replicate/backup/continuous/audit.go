@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 	"modmirror/replicate/catalog"
 )
 
@@ -28,7 +28,7 @@ func (c Cluster) audit(ctx context.Context, action, reason string) error {
 		Time:   time.Now(),
 		Actor:  "node " + c.Replica.ID(),
 		Action: action,
-		Reason: artifact.Truncate(artifact.PlainText(reason), catalog.MaxAuditReason/2),
+		Reason: printable.Truncate(printable.Text(reason), catalog.MaxAuditReason/2),
 	})
 }
 

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/store/bucket"
 	"modmirror/mirror/store/bucket/buckettest"
 )
@@ -18,7 +18,7 @@ func TestSmallZipsShareTheirRoundTrips(t *testing.T) {
 		s := newSite(t, b)
 		b.SetFault(func(ctx context.Context, _ buckettest.Op, name string) error {
 			if strings.HasPrefix(name, bucket.Blobs) {
-				artifact.Sleep(ctx, time.Second)
+				task.Sleep(ctx, time.Second)
 			}
 			return ctx.Err()
 		})

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 	"modmirror/replicate/catalog"
 )
 
@@ -52,7 +53,7 @@ func (w *Writer) CatchUp(ctx context.Context) {
 // one that was restored to test a backup. It retries the work of [Writer.CatchUp] until that
 // succeeds or ctx is cancelled.
 func (w *Writer) RunReadOnly(ctx context.Context) {
-	for wait := firstRetry; artifact.Sleep(ctx, wait); {
+	for wait := firstRetry; task.Sleep(ctx, wait); {
 		if !w.config.Replica.IsActiveLeader() {
 			continue
 		}

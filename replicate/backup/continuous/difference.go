@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/units"
 	"modmirror/replicate"
 	"modmirror/replicate/catalog"
 )
@@ -69,10 +70,10 @@ func (d Difference) summary() string {
 		parts = append(parts, "its catalog is damaged, so they cannot be listed")
 	}
 	if d.Versions > 0 {
-		parts = append(parts, artifact.Count(d.Versions, "version"))
+		parts = append(parts, units.Count(d.Versions, "version"))
 	}
 	if len(d.Tokens) > 0 {
-		parts = append(parts, artifact.Count(len(d.Tokens), "new token"))
+		parts = append(parts, units.Count(len(d.Tokens), "new token"))
 	}
 	return strings.Join(parts, ", ")
 }

@@ -10,7 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/store/bucket"
 )
 
@@ -57,7 +58,7 @@ func readNote(ctx context.Context, store bucket.Store, name string) (string, err
 	defer r.Close()
 
 	text, err := io.ReadAll(io.LimitReader(r, maxNote))
-	return artifact.PlainText(strings.TrimSpace(string(text))), err
+	return printable.Text(strings.TrimSpace(string(text))), err
 }
 
 // refuseClaim rejects a cluster's request to take over the backup's bucket prefix (see
@@ -74,7 +75,7 @@ func refuseClaim(ctx context.Context, store bucket.Store, cluster string) error 
 // does this, but after a failure it may back off for longer than a requesting cluster waits for an
 // objection ([ClaimWait]).
 func (w *Writer) watchClaims(ctx context.Context) {
-	for artifact.Sleep(ctx, tipCheckEvery) {
+	for task.Sleep(ctx, tipCheckEvery) {
 		if !w.presumedOwner.Load() || w.confirmedOwner.Load() {
 			continue
 		}
@@ -103,7 +104,7 @@ func InUse(ctx context.Context, store bucket.Store) (bool, error) {
 	if err := writeNote(ctx, store, claimNote+dummyID, text); err != nil {
 		return false, err
 	}
-	if !artifact.Sleep(ctx, ClaimWait) {
+	if !task.Sleep(ctx, ClaimWait) {
 		return false, context.Cause(ctx)
 	}
 
@@ -133,7 +134,7 @@ func Displaced(ctx context.Context, store bucket.Store) (string, error) {
 			return "", err
 		}
 		if time.Since(o.Written) < displacedFor {
-			return artifact.PlainText(strings.TrimPrefix(o.Name, displacedNote)), nil
+			return printable.Text(strings.TrimPrefix(o.Name, displacedNote)), nil
 		}
 	}
 	return "", nil

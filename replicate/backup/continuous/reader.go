@@ -93,7 +93,7 @@ func WriteCatalog(ctx context.Context, store bucket.Store, at time.Time, path st
 			return Moment{}, err
 		}
 		return Moment{}, fmt.Errorf("%s has no catalog of %s: its first moment is %s: %w",
-			store, formatTime(at), formatTime(span.First), artifact.ErrRefused)
+			store, formatTime(at), formatTime(span.First), artifact.ErrVerification)
 	}
 
 	if err := receiveBase(ctx, store, target.Base, path); err != nil {

@@ -43,7 +43,7 @@ func TestEarlierMoments(t *testing.T) {
 				t.Errorf("at %v: %+v, %v; want %+v", at, m, err, want)
 			}
 		}
-		if _, err := readAt(t, b, time.Now().Add(-time.Hour)); !errors.Is(err, artifact.ErrRefused) {
+		if _, err := readAt(t, b, time.Now().Add(-time.Hour)); !errors.Is(err, artifact.ErrVerification) {
 			t.Errorf("before the first moment: %v", err)
 		}
 		if is, err := Exists(t.Context(), b); !is || err != nil || changes(b) != before {

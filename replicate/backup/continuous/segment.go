@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/codec"
 	"modmirror/mirror/store/bucket"
 	"modmirror/replicate/catalog"
 )
@@ -136,7 +137,7 @@ func (s *segment) encode() ([]byte, error) {
 		body = binary.AppendUvarint(body, e.Term)
 		body = append(body, e.Type)
 		body = binary.AppendUvarint(body, uint64(max(e.At.UnixMicro(), 0)))
-		body = artifact.AppendString(body, e.Data)
+		body = codec.AppendString(body, e.Data)
 	}
 	return seal(s, body)
 }
@@ -148,7 +149,7 @@ func readSegment(ctx context.Context, store bucket.Store, number int64) (*segmen
 		return nil, err
 	}
 
-	d := artifact.Decoder{Rest: body}
+	d := codec.Decoder{Rest: body}
 	index := s.Prev
 	for len(d.Rest) > 0 && d.Err == nil {
 		index++

@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/report/metric"
+	"modmirror/mirror/base/units"
 )
 
 // A job identifies one of the leader's background tasks.
@@ -163,7 +163,7 @@ func (w *Writer) Problems(ctx context.Context, add func(kind, format string, arg
 	}
 	if len(p.Missing) > 0 && state.oldestRetry.err != nil && time.Since(state.oldestRetry.since) >= missingLimit {
 		add("bucket-behind", "the bucket lacks the blobs of %s; the oldest: %v; if no node has them, "+
-			"run modmirror import with a backup", artifact.Count(len(p.Missing), "version"), state.oldestRetry.err)
+			"run modmirror import with a backup", units.Count(len(p.Missing), "version"), state.oldestRetry.err)
 	}
 	if next, _, err := replica.Catalog.Change(ctx, p.Seq); err == nil && time.Since(next.At) >= backlogLimit {
 		add("bucket-behind",

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 	"modmirror/replicate/catalog"
 )
 
@@ -176,7 +177,7 @@ func (w *Writer) explainForeign(ctx context.Context, t tip, foreignErr error) er
 		return foreignErr
 	}
 	if state.missed.restoredAfterOwner && !state.wasOwner {
-		return w.missedCommitsError("those of cluster " + artifact.Truncate(t.owner, 64))
+		return w.missedCommitsError("those of cluster " + printable.Truncate(t.owner, 64))
 	}
 
 	if time.Since(state.displacedNoteAt) >= displacedEvery {

@@ -116,7 +116,7 @@ func (w *Writer) lead(ctx context.Context) {
 	g.Go(func() { w.repeat(leaderCtx, jobBlobs, newBlobUploader(w).round) })
 	g.Go(func() { w.repeat(leaderCtx, jobTiles, (&tileUploader{w: w}).round) })
 	g.Go(func() {
-		if artifact.Sleep(leaderCtx, firstPrune) {
+		if task.Sleep(leaderCtx, firstPrune) {
 			w.repeat(leaderCtx, jobPrune, w.prune)
 		}
 	})
@@ -138,7 +138,7 @@ type round func(context.Context) (time.Duration, error)
 // owner is the cluster that wrote the newest segment.
 func (w *Writer) repeat(ctx context.Context, j job, run round) {
 	retry := firstRetry
-	for wait := time.Duration(0); ctx.Err() == nil && artifact.Sleep(ctx, wait); {
+	for wait := time.Duration(0); ctx.Err() == nil && task.Sleep(ctx, wait); {
 		if j != jobCatalog && !w.confirmedOwner.Load() {
 			wait = leaderCheckEvery
 			continue

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/store/bucket"
 	"modmirror/mirror/store/bucket/buckettest"
 	"modmirror/replicate"
@@ -69,7 +70,7 @@ func TestFaults(t *testing.T) {
 			"bucket-behind", "other bytes"},
 		"slow": {func(b *buckettest.Memory) {
 			b.SetFault(func(ctx context.Context, _ buckettest.Op, _ string) error {
-				artifact.Sleep(ctx, 7*time.Minute)
+				task.Sleep(ctx, 7*time.Minute)
 				return ctx.Err()
 			})
 		}, "bucket-behind", "a minute behind"},

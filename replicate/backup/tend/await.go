@@ -12,6 +12,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/store/bucket"
 )
 
@@ -78,7 +79,7 @@ func (mt *Maintainer) awaitGone(ctx context.Context, name string) error {
 		if !found && err == nil {
 			return nil
 		}
-		if !artifact.Sleep(ctx, tick/2) {
+		if !task.Sleep(ctx, tick/2) {
 			return cmp.Or(err, errors.New("the object still exists"))
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/store/bucket"
 )
 
@@ -72,7 +73,7 @@ func (e *eraser) lead(ctx context.Context) {
 			e.recordResult(jobSweep, err)
 		}
 
-		if !artifact.Sleep(ctx, tick) {
+		if !task.Sleep(ctx, tick) {
 			return
 		}
 	}

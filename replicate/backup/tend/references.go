@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 )
 
 // manifestsPerPause is the number of manifests to read between pauses.
@@ -40,7 +41,7 @@ func (r *references) read(ctx context.Context) error {
 
 		count++
 		if count%manifestsPerPause == 0 {
-			artifact.Sleep(ctx, time.Millisecond) // yield the CPU to client requests
+			task.Sleep(ctx, time.Millisecond) // yield the CPU to client requests
 		}
 	}
 

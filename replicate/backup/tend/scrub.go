@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/store/bucket"
 	"modmirror/replicate/backup/continuous"
 )
@@ -52,7 +53,7 @@ func (mt *Maintainer) runScrubs(ctx context.Context) {
 	// until a scrub succeeds.
 	early := false
 
-	for artifact.Sleep(ctx, tick) {
+	for task.Sleep(ctx, tick) {
 		if probe.isDue() && mt.config.ScrubEvery > 0 && mt.config.Replica.IsActiveLeader() {
 			probe.next(probeEvery, nil)
 			if mt.probe(ctx) && !early {
@@ -197,7 +198,7 @@ func (s *scrub) wait(ctx context.Context) error {
 		if left <= 0 {
 			return nil
 		}
-		artifact.Sleep(ctx, min(left, tick))
+		task.Sleep(ctx, min(left, tick))
 	}
 }
 

@@ -49,7 +49,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/mod/module"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/store/bucket"
 	"modmirror/replicate/backup/continuous"
 )
@@ -111,7 +111,7 @@ func (mt *Maintainer) Run(ctx context.Context) {
 	g.Go(func() { mt.commitReports(ctx) })
 	g.Go(func() { mt.runScrubs(ctx) })
 
-	for artifact.Sleep(ctx, tick) {
+	for task.Sleep(ctx, tick) {
 		if mt.config.Replica.IsActiveLeader() {
 			e := &eraser{Maintainer: mt, sweepAll: true}
 			e.lead(ctx)
@@ -132,7 +132,7 @@ func (mt *Maintainer) Report(mv module.Version) {
 // commit fails, for example because there is no quorum, it is retried.
 func (mt *Maintainer) commitReports(ctx context.Context) {
 	var seqs []int64
-	for artifact.Sleep(ctx, tick) {
+	for task.Sleep(ctx, tick) {
 		for len(mt.reports) > 0 && len(seqs) < maxReports {
 			if seq, err := mt.config.Replica.Catalog.SeqOf(ctx, <-mt.reports); err == nil {
 				seqs = append(seqs, seq)

@@ -10,6 +10,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/guard/ledger"
 	"modmirror/mirror/remote/edge"
 	"modmirror/mirror/remote/rules"
@@ -66,7 +67,7 @@ func (s *Server) Run(ctx context.Context) {
 
 	defer m.wakeAll()
 	var seen rulesState
-	for artifact.Sleep(ctx, watchEvery) {
+	for task.Sleep(ctx, watchEvery) {
 		s.updateJournal(ctx)
 		if now := s.rulesNow(ctx); now != seen || s.config.Mirror.Draining() {
 			seen = now
@@ -123,7 +124,7 @@ func (s *Server) mark(ctx context.Context, maxAge time.Duration) (edge.Mark, <-c
 func (s *Server) awaitMark(ctx context.Context, seen edge.Mark) (edge.Mark, <-chan struct{}, error) {
 	mark, changed, err := s.mark(ctx, markAge)
 	for limit := time.Now().Add(markWait); err == nil && mark.Before(seen); {
-		if time.Now().After(limit) || !artifact.Sleep(ctx, watchEvery) {
+		if time.Now().After(limit) || !task.Sleep(ctx, watchEvery) {
 			return mark, nil, fmt.Errorf("this node lacks a change that the edge has seen; if the centre's data was "+
 				"rolled back, restart the edge with an empty data directory: %w", artifact.ErrUnavailable)
 		}

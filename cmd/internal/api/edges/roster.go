@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 	"modmirror/mirror/base/task"
 	"modmirror/mirror/guard/ledger"
 	"modmirror/mirror/remote/edge"
@@ -65,7 +65,7 @@ func (r *roster) init() {
 // update stores the report of an edge instance that uses the named token, unless the roster has a
 // newer report from that instance.
 func (r *roster) update(name string, report edge.Report, at time.Time) {
-	report.Version = artifact.PlainText(artifact.Truncate(report.Version, maxVersionLength))
+	report.Version = printable.Text(printable.Truncate(report.Version, maxVersionLength))
 	for _, n := range []*int64{&report.Hits, &report.Misses} {
 		*n = min(max(*n, 0), maxRequestCount)
 	}

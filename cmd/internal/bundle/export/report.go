@@ -9,8 +9,9 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/internal/bundle"
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/printable"
+	"modmirror/mirror/base/units"
 	"modmirror/mirror/warm"
 )
 
@@ -65,10 +66,10 @@ func (r Report) Print(w io.Writer) error {
 		fmt.Fprintf(&b, "toolchains: %s\n", strings.Join(r.Toolchains, ", "))
 	}
 	if r.Withheld > 0 {
-		fmt.Fprintf(&b, "not included: %s; see --with-private\n", artifact.Count(r.Withheld, "private version"))
+		fmt.Fprintf(&b, "not included: %s; see --with-private\n", units.Count(r.Withheld, "private version"))
 	}
 	if r.Refused > 0 {
-		fmt.Fprintf(&b, "not included: %s that the mirror refuses\n", artifact.Count(r.Refused, "zip"))
+		fmt.Fprintf(&b, "not included: %s that the mirror refuses\n", units.Count(r.Refused, "zip"))
 	}
 
 	fmt.Fprintf(&b, "next export: --since %s\nimport with: --exporter-key %s\n", r.ID, r.Key)
@@ -78,8 +79,8 @@ func (r Report) Print(w io.Writer) error {
 
 func (r *run) addProblem(mv module.Version, reason string) {
 	r.report.Problems = append(r.report.Problems, warm.Problem{
-		Module:  artifact.PlainText(mv.Path),
-		Version: artifact.PlainText(mv.Version),
-		Reason:  artifact.PlainLine(reason),
+		Module:  printable.Text(mv.Path),
+		Version: printable.Text(mv.Version),
+		Reason:  printable.Line(reason),
 	})
 }

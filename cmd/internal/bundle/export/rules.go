@@ -14,6 +14,7 @@ import (
 	"modmirror/cmd/internal/bundle"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
+	"modmirror/mirror/base/units"
 	"modmirror/mirror/remote/rules"
 	"modmirror/replicate/cluster"
 )
@@ -78,7 +79,7 @@ func (r *run) addRules(ctx context.Context) (files, feeds []file, err error) {
 		return nil, nil, err
 	}
 	if s.Partial > 0 {
-		r.addProblem(module.Version{Path: "findings"}, "the sources of "+artifact.Count(s.Partial, "module")+" have not answered all lookups yet, "+
+		r.addProblem(module.Version{Path: "findings"}, "the sources of "+units.Count(s.Partial, "module")+" have not answered all lookups yet, "+
 			"so the inner mirror may serve versions that this one refuses; export the rules again later")
 	}
 

@@ -20,6 +20,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth"
 	"modmirror/mirror/auth/private"
+	"modmirror/mirror/base/printable"
 	"modmirror/mirror/base/retry"
 	"modmirror/replicate/catalog"
 	"modmirror/replicate/cluster"
@@ -149,7 +150,7 @@ func (s *Server) Zips(w http.ResponseWriter, r *http.Request) {
 		if err != nil {
 			var a answer
 			a.setError(err)
-			fmt.Fprintln(w, artifact.PlainLine(a.Reason))
+			fmt.Fprintln(w, printable.Line(a.Reason))
 			// If this write fails, the client has disconnected and cannot be told anything.
 			_ = json.NewEncoder(w).Encode(a)
 			return

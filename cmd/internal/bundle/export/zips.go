@@ -13,7 +13,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/internal/bundle"
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 )
 
 // zipStream reads the response of [Server.Zips]. If the response is interrupted, it requests the
@@ -130,7 +130,7 @@ func (z *zipStream) seekToData() error {
 	}
 	reason = bytes.TrimSpace(reason)
 	if len(reason) > 0 {
-		err := fmt.Errorf("the mirror no longer serves it: %s", artifact.PlainText(string(reason)))
+		err := fmt.Errorf("the mirror no longer serves it: %s", printable.Text(string(reason)))
 		var a answer
 		_ = json.NewDecoder(z.in).Decode(&a) // older releases send only the reason
 		return a.markRetryable(err)

@@ -142,5 +142,5 @@ func (c checkedPart) Import(ctx context.Context, o gate.Offer) error {
 }
 
 func mismatch(file, got, want string, r artifact.Record) error {
-	return fmt.Errorf("the %s has %s, and %s has %s: %w", file, got, r.Database, want, artifact.ErrRefused)
+	return fmt.Errorf("the %s has %s, and %s has %s: %w", file, got, r.Database, want, artifact.ErrVerification)
 }

@@ -125,7 +125,7 @@ func (n *node) importProofs(ctx context.Context, p *part, database string) error
 	}
 	tree, err := tlog.ParseTree(head) // the node checks the signature
 	if err != nil || tree.N > artifact.MaxTreeSize {
-		return fmt.Errorf("its tree head is malformed: %w", artifact.ErrRefused)
+		return fmt.Errorf("its tree head is malformed: %w", artifact.ErrVerification)
 	}
 
 	mirrorTreeSize := st.Trees[database]

@@ -16,6 +16,7 @@ import (
 	"modmirror/cmd/internal/bundle"
 	"modmirror/cmd/internal/importer"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/units"
 	"modmirror/mirror/remote/rules"
 )
 
@@ -142,7 +143,7 @@ func (p *part) reportUnsigned() {
 	var all []string
 	add := func(n int, noun string) {
 		if n > 0 {
-			all = append(all, artifact.Count(n, noun))
+			all = append(all, units.Count(n, noun))
 		}
 	}
 

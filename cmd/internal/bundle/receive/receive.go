@@ -31,7 +31,7 @@ import (
 	"modmirror/cmd/internal/bundle"
 	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/importer"
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 	"modmirror/mirror/warm/modlist"
 	"modmirror/sumdb"
 )
@@ -230,7 +230,7 @@ func missingParts(id bundle.ID, imported []bundle.Part) (missing []string, known
 // reportProblem reports a problem with something other than a version, such as a file or a
 // database.
 func (r *run) reportProblem(kind importer.Kind, subject, reason string) {
-	r.addProblem(importer.Problem{Kind: kind, Module: artifact.PlainText(subject), Reason: artifact.PlainLine(reason)})
+	r.addProblem(importer.Problem{Kind: kind, Module: printable.Text(subject), Reason: printable.Line(reason)})
 }
 
 func (r *run) addProblem(p importer.Problem) {

@@ -95,7 +95,7 @@ func kindOf(err error) importer.Kind {
 	switch {
 	case errors.Is(err, bundle.ErrMissing):
 		return importer.Incomplete
-	case errors.Is(err, bundle.ErrAltered), artifact.IsRefusal(err):
+	case errors.Is(err, bundle.ErrAltered), artifact.IsBadData(err):
 		return importer.Invalid
 	case errors.Is(err, artifact.ErrPolicy):
 		return importer.Refused

@@ -127,7 +127,7 @@ func (s *Server) Tiles(r api.Request) (any, error) {
 		// Retrying will not help while the database is frozen because of a fork, so return a
 		// permanent error.
 		reason := strings.TrimSuffix(err.Error(), ": "+artifact.ErrUnavailable.Error())
-		return nil, fmt.Errorf("%s: %w", reason, artifact.ErrRefused)
+		return nil, fmt.Errorf("%s: %w", reason, artifact.ErrVerification)
 	}
 	return tileAnswer{}, err
 }

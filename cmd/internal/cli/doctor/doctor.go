@@ -21,7 +21,8 @@ import (
 
 	"modmirror/cmd/internal/config"
 	"modmirror/cmd/internal/config/runfile"
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
+	"modmirror/mirror/base/units"
 	"modmirror/mirror/store/bucket/s3"
 	"modmirror/mirror/upstream"
 	"modmirror/sumdb"
@@ -120,7 +121,7 @@ func (r Report) Print(w io.Writer) error {
 	}
 
 	_, err := fmt.Fprintf(w, "\n%s, %s\n",
-		artifact.Count(r.Count(Fail), "failure"), artifact.Count(r.Count(Warn), "warning"))
+		units.Count(r.Count(Fail), "failure"), units.Count(r.Count(Warn), "warning"))
 	return err
 }
 
@@ -187,7 +188,7 @@ func (c *checker) add(s Status, check, advice, format string, args ...any) {
 	c.report = append(c.report, Finding{
 		Check:  check,
 		Status: s,
-		Detail: artifact.PlainText(fmt.Sprintf(format, args...)),
+		Detail: printable.Text(fmt.Sprintf(format, args...)),
 		Advice: advice,
 	})
 }

@@ -16,8 +16,8 @@ import (
 
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/client"
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/egress"
+	"modmirror/mirror/base/units"
 	"modmirror/sumdb/own"
 	"modmirror/sumdb/witness"
 )
@@ -156,7 +156,7 @@ func (c *checker) checkDatabaseNames(ctx context.Context) {
 		if problems := n.Warnings(); len(problems) > 0 {
 			c.add(Fail, "own-sumdb", "see docs/checksum-database.md", "%s: %s", n.Name, problems[0])
 		} else {
-			c.ok("own-sumdb", "%s is %s, with %s", n.Name, n.State, artifact.Count(int(n.Signed), "signed record"))
+			c.ok("own-sumdb", "%s is %s, with %s", n.Name, n.State, units.Count(int(n.Signed), "signed record"))
 		}
 	}
 }

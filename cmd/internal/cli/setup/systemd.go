@@ -15,8 +15,8 @@ import (
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/config"
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/egress"
+	"modmirror/mirror/base/task"
 )
 
 const (
@@ -87,7 +87,7 @@ func startService(ctx context.Context) error {
 		}
 
 		state = cmp.Or(status, active, state)
-		if active == "failed" || !artifact.Sleep(ctx, 100*time.Millisecond) {
+		if active == "failed" || !task.Sleep(ctx, 100*time.Millisecond) {
 			break
 		}
 	}
@@ -115,7 +115,7 @@ func queryCluster(ctx context.Context) (Cluster, error) {
 
 	for {
 		c, err := queryClusterOnce(ctx)
-		if err == nil || !artifact.Sleep(ctx, 500*time.Millisecond) {
+		if err == nil || !task.Sleep(ctx, 500*time.Millisecond) {
 			return c, err
 		}
 	}

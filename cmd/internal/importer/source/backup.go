@@ -82,5 +82,5 @@ func (b backupFiles) OpenZip(ctx context.Context) (*Zip, error) {
 // damagedBackup reports an unreadable file. It deliberately does not wrap err, so that a file lost
 // from the backup is not mistaken for one that never existed.
 func damagedBackup(err error) error {
-	return fmt.Errorf("the backup is damaged: %v: %w", err, artifact.ErrRefused)
+	return fmt.Errorf("the backup is damaged: %v: %w", err, artifact.ErrVerification)
 }

@@ -135,7 +135,7 @@ func (p *proxy) get(ctx context.Context, url string, timeout time.Duration, use 
 	return p.host.Download(ctx, url, open, func(body io.Reader) error {
 		err := use(body)
 		switch {
-		case err == nil, artifact.IsRefusal(err):
+		case err == nil, artifact.IsBadData(err):
 			return err
 		case retry.Of(err) != nil:
 			return fmt.Errorf("download %s: %w", url, err)

@@ -157,7 +157,7 @@ func readSmall(r io.Reader, k artifact.Kind) ([]byte, error) {
 }
 
 func tooLarge(k artifact.Kind) error {
-	return fmt.Errorf("the .%s is larger than %d MiB: %w", k, k.Limit()>>20, artifact.ErrRefused)
+	return fmt.Errorf("the .%s is larger than %d MiB: %w", k, k.Limit()>>20, artifact.ErrVerification)
 }
 
 // unescape undoes URL escaping and "!" escaping. It is safe to call on a name that was never

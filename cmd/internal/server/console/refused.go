@@ -25,7 +25,7 @@ const (
 // refusedPage is the data of the template "refused".
 type refusedPage struct {
 	Module module.Version
-	Rules  []*artifact.RefusedError
+	Rules  []*artifact.PolicyError
 	// Final is the reason for a refusal that no waiver can override. It is empty otherwise.
 	Final string
 	// Undated is true if the version's age is unknown, so a refusal for being too new may no longer
@@ -153,7 +153,7 @@ func (d *refusedPage) findAllowed(v *pageState) error {
 }
 
 // refusals calls [modmirror/mirror/guard.Guard.Refusals] with a timeout.
-func (v *pageState) refusals(mv module.Version, lookUp bool) ([]*artifact.RefusedError, error) {
+func (v *pageState) refusals(mv module.Version, lookUp bool) ([]*artifact.PolicyError, error) {
 	ctx, cancel := context.WithTimeout(v.r.Context(), 30*time.Second)
 	defer cancel()
 	return v.config.Guard.Refusals(ctx, mv, lookUp)

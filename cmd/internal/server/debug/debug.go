@@ -31,6 +31,7 @@ import (
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
+	"modmirror/mirror/base/task"
 	"modmirror/replicate/cluster"
 )
 
@@ -132,7 +133,7 @@ func profileCPU(ctx context.Context, d time.Duration) ([]byte, error) {
 	}
 
 	before := runtime.SetMutexProfileFraction(10)
-	artifact.Sleep(ctx, d)
+	task.Sleep(ctx, d)
 	runtime.SetMutexProfileFraction(before)
 	pprof.StopCPUProfile()
 	return b.Bytes(), ctx.Err()

@@ -14,9 +14,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/credential"
 	"modmirror/mirror/base/report/metric"
+	"modmirror/mirror/base/task"
 )
 
 const reloadEvery = 10 * time.Second
@@ -110,7 +110,7 @@ func Expiry(leaf *x509.Certificate, port string, now time.Time) error {
 
 // Run periodically reloads the certificate and key until ctx is done.
 func (p *Certificate) Run(ctx context.Context) {
-	for artifact.Sleep(ctx, reloadEvery) {
+	for task.Sleep(ctx, reloadEvery) {
 		p.reload()
 	}
 }

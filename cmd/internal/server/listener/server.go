@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 )
 
 const (
@@ -104,7 +104,7 @@ func (g *generation) finish(ctx context.Context) error {
 	// Give new connections time to complete their first request. Shutdown would drop that request,
 	// and clients retry automatically only on a connection that they have used before.
 	for until := time.Now().Add(firstRequestWait); g.hasFresh() && time.Now().Before(until); {
-		if !artifact.Sleep(ctx, 5*time.Millisecond) {
+		if !task.Sleep(ctx, 5*time.Millisecond) {
 			break
 		}
 	}
@@ -146,7 +146,7 @@ func (s *Server) HandOver(ctx context.Context) error {
 		}
 
 		s.Start()
-		artifact.Sleep(ctx, queueTime)
+		task.Sleep(ctx, queueTime)
 		if err := <-finished; err != nil {
 			return err
 		}

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"modmirror/cmd/internal/config/runfile"
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 )
 
 // Socket is the listening socket of the client port. It can stay open while the HTTP server is
@@ -47,7 +47,7 @@ func Listen(ctx context.Context, addr string) (*Socket, error) {
 			return &Socket{tcp: ln.(*net.TCPListener)}, nil
 		case !errors.Is(err, syscall.EADDRINUSE):
 			return nil, fmt.Errorf("--listen %s: %w", addr, err)
-		case time.Now().After(retryUntil) || !artifact.Sleep(ctx, 10*time.Millisecond):
+		case time.Now().After(retryUntil) || !task.Sleep(ctx, 10*time.Millisecond):
 			return nil, fmt.Errorf("--listen %s: another process uses this address; stop it or choose another one",
 				addr)
 		}

@@ -19,7 +19,7 @@ import (
 	"sync"
 	"time"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 	"modmirror/mirror/base/retry"
 )
 
@@ -134,7 +134,7 @@ func (h *Host) notifyUser(reason string) {
 	h.mu.Unlock()
 
 	if due && h.config.Say != nil {
-		h.config.Say(fmt.Sprintf("waiting up to %v for %s: %s", h.config.Window, h.name, artifact.PlainText(reason)))
+		h.config.Say(fmt.Sprintf("waiting up to %v for %s: %s", h.config.Window, h.name, printable.Text(reason)))
 	}
 }
 

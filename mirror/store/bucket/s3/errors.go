@@ -16,6 +16,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/egress"
+	"modmirror/mirror/base/printable"
 	"modmirror/mirror/base/retry"
 )
 
@@ -71,7 +72,7 @@ func (s *Store) wrapError(ctx context.Context, operation, name string, err error
 		if k := s.keys.current.Load(); k != nil {
 			text = redact(text, k.SecretAccessKey, k.SessionToken)
 		}
-		text = artifact.Truncate(artifact.PlainText(text), 400) + s.advice(operation, resp, err)
+		text = printable.Truncate(printable.Text(text), 400) + s.advice(operation, resp, err)
 	}
 
 	return &requestError{
@@ -153,7 +154,7 @@ func (s *Store) advice(operation string, resp minio.ErrorResponse, err error) st
 	case isCertificateError(err):
 		return "; for a private CA, set --bucket-ca-file"
 	case resp.Region != "" && resp.Region != s.region && resp.StatusCode < 500:
-		expected := artifact.Truncate(artifact.PlainText(resp.Region), 40)
+		expected := printable.Truncate(printable.Text(resp.Region), 40)
 		return fmt.Sprintf("; the server expects --bucket-region %s, not %s", expected, s.region)
 	case resp.Code == minio.NoSuchBucket:
 		return "; create the bucket, or check the endpoint"

@@ -28,7 +28,6 @@ import (
 	"github.com/minio/minio-go/v7/pkg/encrypt"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/report/metric"
 	"modmirror/mirror/base/retry"
@@ -186,7 +185,7 @@ func (s *Store) do(ctx context.Context, operation, name string, attempt func(con
 			newKeys, keysErr := s.keys.get(ctx, renewEarly)
 			canRetry = canRetry && keysErr == nil && newKeys != usedKeys
 		} else {
-			canRetry = canRetry && isTemporary(err) && artifact.Sleep(ctx, max(wait, retryDelays[i]))
+			canRetry = canRetry && isTemporary(err) && task.Sleep(ctx, max(wait, retryDelays[i]))
 		}
 		if !canRetry {
 			return markRetryable(ctx, err, s.wrapError(ctx, operation, name, err))

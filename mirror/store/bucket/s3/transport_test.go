@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 )
 
 type roundTrip func(*http.Request) (*http.Response, error)
@@ -28,7 +29,7 @@ func (r *paced) Read(p []byte) (int, error) {
 	if r.moved >= 1<<20 {
 		return 0, io.EOF
 	}
-	if !artifact.Sleep(r.ctx, r.pause) {
+	if !task.Sleep(r.ctx, r.pause) {
 		return 0, r.ctx.Err()
 	}
 	r.moved += min(r.step, len(p))
@@ -43,7 +44,7 @@ func drain(ctx context.Context, r io.Reader, step int, pause time.Duration) erro
 		} else if err != nil {
 			return err
 		}
-		if !artifact.Sleep(ctx, pause) {
+		if !task.Sleep(ctx, pause) {
 			return ctx.Err()
 		}
 	}

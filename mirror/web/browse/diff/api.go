@@ -11,7 +11,7 @@ import (
 	"strings"
 	"sync"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/units"
 	"modmirror/mirror/web/browse"
 )
 
@@ -96,7 +96,7 @@ func (c *apiComparison) comparePackages(ctx context.Context, dirs []string) (cha
 	for i, dir := range dirs {
 		if ctx.Err() != nil || len(c.API) == maxPackages {
 			c.Limits = append(c.Limits, fmt.Sprintf("The API of %s is not compared, from %s on.",
-				artifact.Count(len(dirs)-i, "package"), c.to.ImportPath(dir)))
+				units.Count(len(dirs)-i, "package"), c.to.ImportPath(dir)))
 			return nil, false
 		}
 

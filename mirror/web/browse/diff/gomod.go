@@ -9,8 +9,8 @@ import (
 
 	"golang.org/x/mod/semver"
 
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/gomod"
+	"modmirror/mirror/base/printable"
 	"modmirror/mirror/web/browse"
 )
 
@@ -58,7 +58,7 @@ func (r *Report) compareGoMod(_ context.Context, from, to *browse.Module) error 
 		}
 		if err != nil {
 			r.Limits = append(r.Limits, fmt.Sprintf("The requirements are not compared. In %s: %s.",
-				m.Version.Version, artifact.Clip(err.Error(), 300)))
+				m.Version.Version, printable.Clip(err.Error(), 300)))
 			return nil
 		}
 

@@ -1,10 +1,8 @@
-package artifact
+package task
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"log/slog"
 	"time"
 )
 
@@ -13,22 +11,6 @@ type BudgetError struct{ Budget time.Duration }
 
 func (e *BudgetError) Error() string { return fmt.Sprintf("not done within %v", e.Budget) }
 func (e *BudgetError) Unwrap() error { return context.DeadlineExceeded }
-
-// ExplainTimeout returns a plain message such as "SOURCE did not answer within 30s" if err is a
-// timeout and ctx expired with a [BudgetError]. The original error would not help a developer, so
-// it is only logged. Other errors are returned unchanged.
-func ExplainTimeout(ctx context.Context, log *slog.Logger, source string, err error) error {
-	if err == nil || IsRefusal(err) || !errors.Is(err, context.DeadlineExceeded) {
-		return err
-	}
-	budgetErr, ok := errors.AsType[*BudgetError](context.Cause(ctx))
-	if !ok {
-		return err
-	}
-
-	log.Info("no answer in time", "who", source, "after", budgetErr.Budget, "err", err)
-	return fmt.Errorf("%s did not answer within %v: %w", source, budgetErr.Budget, context.DeadlineExceeded)
-}
 
 // Sleep waits for d. It returns false if ctx is done first.
 func Sleep(ctx context.Context, d time.Duration) bool {

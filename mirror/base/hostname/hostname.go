@@ -1,13 +1,14 @@
-package artifact
+// Package hostname tells public host names from IP addresses and localhost.
+package hostname
 
 import (
 	"net/netip"
 	"strings"
 )
 
-// IsPublicName reports whether host, in lower case, looks like a public host name: it is neither
+// IsPublic reports whether host, in lower case, looks like a public host name: it is neither
 // an IP address in any notation nor localhost. It makes no DNS query.
-func IsPublicName(host string) bool {
+func IsPublic(host string) bool {
 	host = strings.TrimSuffix(host, ".")
 	_, err := netip.ParseAddr(host)
 	last := host[strings.LastIndexByte(host, '.')+1:]

@@ -1,4 +1,5 @@
-package artifact
+// Package codec encodes and decodes the fields of binary formats, such as manifests and commands.
+package codec
 
 import (
 	"encoding/binary"
