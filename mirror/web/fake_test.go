@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/report/problem"
 	"modmirror/mirror/web/layout"
 	"modmirror/mirror/web/stored/storedtest"
 )
@@ -39,7 +40,7 @@ func (f *fake) Cluster(ctx context.Context) Cluster {
 	defer f.mu.Unlock()
 	f.looked++
 	if err := ctx.Err(); err != nil {
-		return Cluster{Problems: []string{err.Error()}}
+		return Cluster{Problems: problem.List{{Cause: err.Error()}}}
 	}
 	return f.show
 }

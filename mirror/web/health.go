@@ -18,7 +18,8 @@ type healthPage struct {
 
 // clusterView is the data for the "live" template: the state of the cluster.
 type clusterView struct {
-	Now time.Time
+	Root string // as in [eventsView]
+	Now  time.Time
 	Cluster
 	Counts bool // whether to show the version counts
 }
@@ -51,6 +52,7 @@ func (p *Page) serveHealth(w http.ResponseWriter, r *http.Request) error {
 		Live:   p.clusterViewOf(f.Now, c),
 		Recent: eventsView{Root: f.Root, Now: f.Now, Events: p.events()},
 	}
+	data.Live.Root = f.Root
 	return templates.Render(w, r, http.StatusOK, "health", data)
 }
 

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"modmirror/mirror/auth/private"
+	"modmirror/mirror/base/report/problem"
 	"modmirror/mirror/web/layout"
 )
 
@@ -115,7 +116,7 @@ const nasty = `</script><script>alert(1)</script><img src=x onerror=alert(2)>"'`
 // Untrusted names and reasons are escaped, in pages and in events.
 func TestHostileTexts(t *testing.T) {
 	f := newFake()
-	f.show = Cluster{ID: nasty, Self: nasty, Leader: nasty, NotReady: nasty, WriteError: nasty, Voters: 1, Alive: 1, Problems: []string{nasty}, Zones: []Zone{{Name: nasty, Complete: day, Nodes: []Node{
+	f.show = Cluster{ID: nasty, Self: nasty, Leader: nasty, NotReady: nasty, WriteError: nasty, Voters: 1, Alive: 1, Problems: problem.List{{Cause: nasty}}, Zones: []Zone{{Name: nasty, Complete: day, Nodes: []Node{
 		{ID: nasty, Name: nasty, Version: nasty, Role: nasty, Label: nasty, Detail: nasty, State: layout.Bad, Unreachable: true, Seen: day, Scrubbed: day, Complete: day, RTT: time.Second,
 			Free: 1, Total: 3, Missing: 2, MissingBytes: 3, Lag: 4, Low: true, Heads: []Head{{nasty, 5, day}}},
 	}}}}
@@ -151,7 +152,7 @@ func TestHostileTexts(t *testing.T) {
 // A text with line ends cannot end an event, or begin another one.
 func TestEventOfManyLines(t *testing.T) {
 	f := newFake()
-	f.show.Problems = []string{"first\n\nevent: recent\ndata: <b>x</b>\r\rid: 7"}
+	f.show.Problems = problem.List{{Cause: "first\n\nevent: recent\ndata: <b>x</b>\r\rid: 7"}}
 	p := newPage(t, f)
 	frame := string(p.renderEvent("live", p.clusterViewOf(day, f.show)))
 	if strings.Count(frame, "event:") != 2 || strings.Contains(frame, "\nevent: recent") || strings.Contains(frame, "\r") || strings.Contains(strings.TrimSuffix(frame, "\n\n"), "\n\n") {
@@ -168,7 +169,7 @@ func TestHealth(t *testing.T) {
 	self := &f.show.Zones[0].Nodes[0]
 	self.Missing, self.MissingBytes, self.Scrubbed, self.Complete = 3, 4e6, day.Add(-72*time.Hour), day.Add(-30*time.Second)
 	self.Heads = []Head{{"sum.golang.org", 44212345, day.Add(-12 * time.Second)}}
-	f.show.Alive, f.show.Problems = 2, []string{"n2 does not answer: no route"}
+	f.show.Alive, f.show.Problems = 2, problem.List{{Cause: "n2 does not answer: no route"}}
 	f.happen(Event{ID: "1", At: day.Add(-time.Minute), Label: "refused", State: layout.Bad, Module: "example.com/bad", Version: "v1.0.0", Kind: "zip", Reason: "checksum mismatch"})
 	p := newPage(t, f)
 	p.now = func() time.Time { return day }
@@ -369,4 +370,12 @@ func entriesOf(t *testing.T, patterns ...string) *private.List {
 		t.Fatal(err)
 	}
 	return l
+}
+
+func TestProblemLinksToItsRemedy(t *testing.T) {
+	c := Cluster{Problems: problem.List{{Kind: problem.Quorum}}}
+	got := string(new(Page).renderEvent("live", clusterView{Root: "/go", Cluster: c}))
+	if want := `href="/go/manual/troubleshooting#no-leader"`; !strings.Contains(got, want) {
+		t.Errorf("got %s, want a link with %s", got, want)
+	}
 }

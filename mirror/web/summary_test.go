@@ -3,6 +3,7 @@ package web
 import (
 	"testing"
 
+	"modmirror/mirror/base/report/problem"
 	"modmirror/mirror/web/layout"
 )
 
@@ -38,7 +39,7 @@ func TestSentence(t *testing.T) {
 		{edit(3, func(c *Cluster) { c.Alive = 1 }), layout.Bad, "Stored modules are served, but new versions are not committed: 1 of 3 voters answer, and 2 are needed."},
 		{edit(3, func(c *Cluster) { c.Leader = "" }), layout.Bad, "Stored modules are served, but new versions are not committed: the cluster has no leader."},
 		{edit(3, func(c *Cluster) { c.Zones[0].Nodes[1].State = layout.Warn }), layout.Warn, "1 of 3 nodes needs attention. Stored modules are served, new versions are fetched."},
-		{edit(3, func(c *Cluster) { c.Problems = []string{"x"} }), layout.Warn, "Stored modules are served, new versions are fetched, but there are problems."},
+		{edit(3, func(c *Cluster) { c.Problems = problem.List{{Cause: "x"}} }), layout.Warn, "Stored modules are served, new versions are fetched, but there are problems."},
 	} {
 		if state, text := c.c.summary(); state != c.state || text != c.text {
 			t.Errorf("%s %q,\nwant %s %q", state, text, c.state, c.text)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/report/problem"
 	"modmirror/mirror/web/layout"
 )
 
@@ -35,7 +36,7 @@ type Cluster struct {
 	Offline    bool   // the operator has turned fetching off
 	NotReady   string // why this node is not ready; empty if it is
 	WriteError string // the error that keeps this node from storing new artifacts, if any
-	Problems   []string
+	Problems   problem.List
 	Zones      []Zone
 	OwnNames   []OwnName
 	Edges      []Edge

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/report/problem"
 	"modmirror/replicate"
 	"modmirror/replicate/peer"
 )
@@ -199,14 +200,10 @@ func (c *Cluster) Poll(ctx context.Context) {
 	c.links.poll(time.Now())
 }
 
-// Problems calls add for each fault that only this node can see, so that its status can report it.
-func (c *Cluster) Problems(ctx context.Context, add func(kind, format string, args ...any)) {
-	if text := c.links.problem(time.Now()); text != "" {
-		add("link", "%s", text)
-	}
+// Problems adds each fault that only this node can see, so that its status can report it.
+func (c *Cluster) Problems(ctx context.Context, l *problem.List) {
+	c.links.check(l, time.Now())
 
 	st, _ := c.config.Replica.Status(ctx) // catalog errors are reported elsewhere
-	if text := clockProblem(st.Clock, time.Now()); text != "" {
-		add("clock", "%s", text)
-	}
+	checkClock(l, st.Clock, time.Now())
 }

@@ -33,7 +33,7 @@ func (s Status) mark(asked time.Time) Mark {
 }
 
 // Measure sorts the members, computes their lag, aggregates them by zone, and appends any problems
-// it finds to v.Problems. The timeAt function must return the commit time of a change, or zero if
+// it finds to v.Found. The timeAt function must return the commit time of a change, or zero if
 // the local catalog does not contain that change.
 func (v *View) Measure(m Mark, timeAt func(seq int64) time.Time) {
 	v.sort()
@@ -60,7 +60,8 @@ func (v *View) Measure(m Mark, timeAt func(seq int64) time.Time) {
 	}
 
 	v.sumZones()
-	v.Problems = append(v.Problems, problems(*v)...)
+	v.Found = append(v.Found, findProblems(*v)...)
+	v.Problems = v.Found.Lines()
 }
 
 // completeSeq returns the number of catalog changes, counting from the first, for which the member

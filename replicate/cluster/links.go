@@ -1,13 +1,13 @@
 package cluster
 
 import (
-	"fmt"
 	"log/slog"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
+	"modmirror/mirror/base/report/problem"
 	"modmirror/replicate/peer"
 )
 
@@ -107,9 +107,8 @@ func (l *linkMonitor) logChanges(all []peer.Seen, now time.Time) {
 	l.logged = logged
 }
 
-// problem returns a message that lists the running members that this node cannot reach, or "" if
-// there are none. The message omits addresses, because any client may read it.
-func (l *linkMonitor) problem(now time.Time) string {
+// check adds a problem if this node cannot reach some running members.
+func (l *linkMonitor) check(found *problem.List, now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
@@ -120,12 +119,12 @@ func (l *linkMonitor) problem(now time.Time) string {
 		}
 	}
 	if len(names) == 0 {
-		return ""
+		return
 	}
 
 	slices.Sort(names)
-	return fmt.Sprintf("this node cannot reach the internal port of a running node (%s); check firewalls, "+
-		"name resolution and --advertise; modmirror cluster status on this node has the error", strings.Join(names, ", "))
+	found.Add(problem.Link, "this node cannot reach the internal port of a running node ("+strings.Join(names, ", ")+")",
+		"check firewalls, name resolution and --advertise; modmirror cluster status on this node has the error")
 }
 
 // unreachedByMost reports whether most other members have been unable to connect to this node for a

@@ -246,6 +246,15 @@ func (m *Members) voters() map[string]bool {
 	return voters
 }
 
+// isAboutIdentity reports whether r rejects a node itself, rather than its credentials.
+func isAboutIdentity(r *peer.Refusal) bool {
+	switch r.Class {
+	case peer.Clone, peer.Twice, peer.Removed, peer.NameTaken, peer.ForeignCluster, peer.TooOld:
+		return true
+	}
+	return false
+}
+
 // Refused returns an error if most other members refuse this node's identity, for example because
 // its data directory is a copy. The node may have missed changes, and should get no requests.
 // Certificate errors do not count: they can affect all nodes at once, and counting them would take
@@ -256,11 +265,7 @@ func (m *Members) Refused() error {
 	var lastErr error
 	for _, s := range all {
 		r, ok := errors.AsType[*peer.Refusal](s.Err)
-		if !ok || r.By == "" {
-			continue
-		}
-		switch r.Class {
-		case peer.Clone, peer.Twice, peer.Removed, peer.NameTaken, peer.ForeignCluster, peer.TooOld:
+		if ok && r.By != "" && isAboutIdentity(r) {
 			refusals++
 			lastErr = r
 		}

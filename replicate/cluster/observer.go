@@ -1,12 +1,14 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
 	"time"
 
 	"modmirror/mirror/base/printable"
+	"modmirror/mirror/base/report/problem"
 	"modmirror/replicate"
 	"modmirror/replicate/catalog"
 )
@@ -89,35 +91,29 @@ func (o *Observer) timeAt(ctx context.Context, seq int64) time.Time {
 // View returns the cluster as this node sees it.
 func (o *Observer) View(ctx context.Context) View {
 	v := View{
-		From:     o.replica.ID(),
-		At:       time.Now().UTC(),
-		Wanted:   o.voters,
-		Problems: []string{},
-		Nodes:    []MemberView{},
-		Zones:    []ZoneView{},
-		WAN:      []Traffic{},
+		From:   o.replica.ID(),
+		At:     time.Now().UTC(),
+		Wanted: o.voters,
+		Nodes:  []MemberView{},
+		Zones:  []ZoneView{},
+		WAN:    []Traffic{},
 	}
 
 	// Read the leader's position before the members' statuses. In the other order, a commit in
 	// between would make up-to-date members appear to lag.
 	mark := o.poll(ctx)
-	st, err := o.replica.Status(ctx)
-	if err != nil {
-		v.Problems = append(v.Problems, err.Error())
+	st, statusErr := o.replica.Status(ctx)
+	level, levelErr := o.level(ctx)
+	all, peersErr := o.nodes.Peers(ctx)
+	if err := cmp.Or(statusErr, levelErr, peersErr); err != nil {
+		v.Found = problem.List{{Kind: problem.Catalog, Cause: err.Error()}}
 	}
+
 	v.Cluster = st.Cluster
 	v.Leader = st.Leader
 	v.Term = st.Term
 	v.Seq = st.Seq
-
-	if v.Level, err = o.level(ctx); err != nil {
-		v.Problems = append(v.Problems, err.Error())
-	}
-
-	all, err := o.nodes.Peers(ctx)
-	if err != nil {
-		v.Problems = append(v.Problems, err.Error())
-	}
+	v.Level = level
 	for _, p := range all {
 		if p.Member {
 			v.Nodes = append(v.Nodes, o.viewOf(ctx, p))
@@ -125,9 +121,6 @@ func (o *Observer) View(ctx context.Context) View {
 	}
 
 	v.Measure(mark, func(seq int64) time.Time { return o.timeAt(ctx, seq) })
-	if st.Diverged != "" {
-		v.Problems = append(v.Problems, st.Diverged)
-	}
 	return v
 }
 
@@ -150,6 +143,7 @@ func (o *Observer) viewOf(ctx context.Context, p catalog.Peer) MemberView {
 	}
 	if entry.Err != nil {
 		m.Error = printable.Text(entry.Err.Error())
+		m.publicError = publicError(entry.Err)
 	}
 
 	m.ID = p.ID

@@ -2,49 +2,157 @@ package cluster
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"maps"
+	"net"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
+	"modmirror/mirror/base/report/problem"
 	"modmirror/mirror/base/units"
+	"modmirror/replicate/peer"
 )
 
-// Problem is a persistent fault that a node has detected. It is visible to all clients.
-type Problem struct {
-	Kind string `json:"kind"` // short identifier, used as a metric label
-	Text string `json:"text"` // what is wrong and how to fix it
+// findProblems returns the problems that the view shows. It omits the mere consequences of a listed
+// problem, so that each cause appears once.
+func findProblems(v View) problem.List {
+	found := slices.Concat(quorumProblems(v), zoneRisks(v))
+	for _, m := range v.Nodes {
+		isExplained := found.Has(m.ReadOnlyFor) || m.Problems.Has(m.ReadOnlyFor)
+		found = append(found, memberProblems(v, m, isExplained)...)
+	}
+	return slices.Concat(found, upstreamProblems(v), reportedProblems(v), laggingZones(v))
+}
+
+// quorumProblems returns a problem if the cluster cannot commit.
+func quorumProblems(v View) problem.List {
+	q := v.Quorum()
+	isLost := q.Voters > 0 && q.Spare() < 0
+
+	switch {
+	case v.Leader == "" && isLost:
+		return problem.List{{Kind: problem.Quorum, Cause: "there is no leader: " + q.String()}}
+	case v.Leader == "":
+		return problem.List{{Kind: problem.Quorum, Cause: "there is no leader: nothing new is committed"}}
+	case isLost:
+		return problem.List{{Kind: problem.Quorum, Cause: q.String()}}
+	}
+	return nil
+}
+
+// memberProblems returns the problems that follow from a member's state. isExplained means that
+// another problem says why the member is read-only.
+func memberProblems(v View, m MemberView, isExplained bool) (found problem.List) {
+	add := func(kind problem.Kind, cause string) {
+		found = append(found, problem.Problem{Kind: kind, Nodes: []string{m.ID}, Cause: cause})
+	}
+
+	health := m.Health()
+	switch {
+	case health == Unreachable:
+		add(problem.Unreachable, m.Name+" does not answer")
+		found[0].Detail = m.Error
+		found[0].PublicDetail = m.publicError
+	case m.Roots == RootsDiffer:
+		add(problem.Diverged, fmt.Sprintf("%s has a different catalog than %s: their roots differ at the same change",
+			m.Name, v.NameOf(v.From)))
+	case health == NotReady:
+		add(problem.NotReady, m.Name+": "+m.Ready)
+	case health == ReadOnly && !isExplained:
+		add(problem.ReadOnly, m.Name+" takes no new artifacts: "+m.Writes)
+	}
+
+	if m.lacksBlobs() {
+		add(problem.MissingBlobs,
+			fmt.Sprintf("%s lacks %s since %s", m.Name, units.Count(m.Missing, "blob"), Roughly(*m.MissingFor)))
+	}
+	return found
+}
+
+func (m MemberView) lacksBlobs() bool {
+	return m.Alive && m.MissingFor != nil && *m.MissingFor > lagWarningAge
+}
+
+// publicError describes a failed request to a member for viewers who may not see the error itself.
+func publicError(err error) string {
+	if r, ok := errors.AsType[*peer.Refusal](err); ok {
+		if isAboutIdentity(r) {
+			// The advice deletes data, so it must stay with the name of the node that it is for.
+			return r.Error()
+		}
+		return fmt.Sprintf("refused (%s); modmirror cluster status has the reason", r.Class)
+	}
+
+	if errno, ok := errors.AsType[syscall.Errno](err); ok {
+		return errno.Error()
+	}
+	if e, ok := errors.AsType[net.Error](err); ok && e.Timeout() {
+		return "timed out"
+	}
+	return "modmirror cluster status has the error"
+}
+
+// upstreamProblems returns one problem for all members whose upstream is down.
+func upstreamProblems(v View) problem.List {
+	var ids []string
+	var reason string
+	for _, m := range v.Nodes {
+		if m.Alive && m.Silent != "" {
+			ids = append(ids, m.ID)
+			reason = cmp.Or(reason, m.Silent)
+		}
+	}
+	if len(ids) == 0 {
+		return nil
+	}
+
+	state := " does not fetch, its upstream is silent: "
+	if len(ids) > 1 {
+		state = " do not fetch, their upstream is silent: "
+	}
+	return problem.List{{Kind: problem.UpstreamDown, Nodes: ids, Cause: v.namesOf(ids) + state + reason}}
 }
 
 // reportedProblems returns the problems that reachable members report. Each distinct problem is
 // listed once, prefixed with the names of the affected members.
-func reportedProblems(v View) (out []string) {
-	names := map[string][]string{}
+func reportedProblems(v View) (found problem.List) {
 	for _, m := range v.Nodes {
 		if !m.Alive {
 			continue
 		}
 		for _, p := range m.Problems {
-			if names[p.Text] == nil && p.Kind == "bucket-owner" {
+			p.Nodes = []string{m.ID}
+			if i := found.Index(p); i >= 0 {
+				found[i].Nodes = append(found[i].Nodes, m.ID)
+			} else if p.Kind == problem.BucketOwner {
 				// List this problem first, because fixing it also resolves others that it causes.
-				out = slices.Insert(out, 0, p.Text)
-			} else if names[p.Text] == nil {
-				out = append(out, p.Text)
+				found = slices.Insert(found, 0, p)
+			} else {
+				found = append(found, p)
 			}
-			names[p.Text] = append(names[p.Text], m.Name)
 		}
 	}
 
-	for i, text := range out {
-		out[i] = strings.Join(names[text], ", ") + ": " + text
+	for i, p := range found {
+		found[i].Cause = v.namesOf(p.Nodes) + ": " + p.Cause
 	}
-	return out
+	return found
+}
+
+func (v View) namesOf(ids []string) string {
+	var names []string
+	for _, id := range ids {
+		names = append(names, v.NameOf(id))
+	}
+	return strings.Join(names, ", ")
 }
 
 // zoneRisks returns a warning for each zone whose loss would cost the cluster its quorum. It
 // returns none for a single-zone cluster, or with --voters 1.
-func zoneRisks(v View) (out []string) {
+func zoneRisks(v View) (out problem.List) {
 	zones, voters := map[string]bool{}, map[string]int{}
 	for _, m := range v.Nodes {
 		zones[m.Zone] = true
@@ -59,8 +167,8 @@ func zoneRisks(v View) (out []string) {
 	q := v.Quorum()
 	for _, zone := range slices.Sorted(maps.Keys(voters)) {
 		if q.Voters-voters[zone] < q.needed() {
-			out = append(out, fmt.Sprintf("zone %s has %d of %s: its loss stops commits",
-				cmp.Or(zone, "(none)"), voters[zone], units.Count(q.Voters, "voter")))
+			out.Add(problem.ZoneRisk, fmt.Sprintf("zone %s has %d of %s: its loss stops commits",
+				cmp.Or(zone, "(none)"), voters[zone], units.Count(q.Voters, "voter")), "")
 		}
 	}
 	return out
@@ -69,60 +177,27 @@ func zoneRisks(v View) (out []string) {
 // maxClockSkew is how far the clocks of nodes may differ before it is a problem.
 const maxClockSkew = time.Minute
 
-// clockProblem returns a message if the newest timestamp in the catalog is more than maxClockSkew
-// ahead of this node's clock. Otherwise it returns "".
-func clockProblem(catalog, now time.Time) string {
-	ahead := catalog.Sub(now).Round(time.Second)
-	if ahead <= maxClockSkew {
-		return ""
+// checkClock adds a problem if the newest timestamp in the catalog is more than maxClockSkew ahead
+// of this node's clock.
+func checkClock(l *problem.List, catalog, now time.Time) {
+	if ahead := catalog.Sub(now).Round(time.Second); ahead > maxClockSkew {
+		l.Add(problem.Clock, fmt.Sprintf("the newest time of the catalog, %s, is %s ahead of this node's clock",
+			catalog.Format(time.RFC3339), ahead), "set the clocks of all nodes")
 	}
-	return fmt.Sprintf("the newest time of the catalog, %s, is %s ahead of this node's clock: set the clocks of all nodes",
-		catalog.Format(time.RFC3339), ahead)
 }
 
-// problems returns a message for the operator about each problem that the view shows.
-func problems(v View) (out []string) {
-	if v.Leader == "" {
-		out = append(out, "there is no leader: nothing new is committed")
-	}
-	q := v.Quorum()
-	if q.Voters > 0 && q.Alive < q.Voters {
-		out = append(out, q.String())
-	}
-	out = append(out, zoneRisks(v)...)
-
-	for _, m := range v.Nodes {
-		health := m.Health()
-		switch {
-		case health == Unreachable:
-			out = append(out, fmt.Sprintf("%s does not answer: %s", m.Name, m.Error))
-		case m.Roots == RootsDiffer:
-			out = append(out, fmt.Sprintf("%s has a different catalog than %s: their roots differ at the same change",
-				m.Name, v.NameOf(v.From)))
-		case health == NotReady:
-			out = append(out, fmt.Sprintf("%s: %s", m.Name, m.Ready))
-		case health == ReadOnly:
-			out = append(out, fmt.Sprintf("%s takes no new artifacts: %s", m.Name, m.Writes))
-		}
-
-		if m.Alive && m.Silent != "" {
-			out = append(out, fmt.Sprintf("%s does not fetch, its upstream is silent: %s", m.Name, m.Silent))
-		}
-		if m.Alive && m.MissingFor != nil && *m.MissingFor > lagWarningAge {
-			out = append(out, fmt.Sprintf("%s lacks %s since %s",
-				m.Name, units.Count(m.Missing, "blob"), Roughly(*m.MissingFor)))
-		}
-	}
-	out = append(out, reportedProblems(v)...)
-
+// laggingZones returns a problem for each zone that is behind, unless a member's missing blobs
+// explain it.
+func laggingZones(v View) (found problem.List) {
 	for _, z := range v.Zones {
 		known := v.Leader != "" && z.Alive > 0 && !z.Complete.IsZero()
-		if known && v.At.Sub(z.Complete) > lagWarningAge {
-			out = append(out, fmt.Sprintf("zone %s is complete only through %s",
-				cmp.Or(z.Zone, "-"), z.Complete.Format(time.RFC3339)))
+		explains := func(m MemberView) bool { return m.Zone == z.Zone && m.lacksBlobs() }
+		if known && v.At.Sub(z.Complete) > lagWarningAge && !slices.ContainsFunc(v.Nodes, explains) {
+			cause := fmt.Sprintf("zone %s is complete only through %s", cmp.Or(z.Zone, "-"), z.Complete.Format(time.RFC3339))
+			found = append(found, problem.Problem{Kind: problem.ZoneBehind, Cause: cause})
 		}
 	}
-	return out
+	return found
 }
 
 // lagWarningAge is how long a blob may be missing before that is reported as a problem. It is

@@ -1,9 +1,17 @@
 package cluster
 
 import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
+
+	"modmirror/mirror/base/report/problem"
+	"modmirror/replicate/peer"
 )
 
 // With several zones, one whose loss would stop commits is a problem.
@@ -30,11 +38,11 @@ func TestZoneRisks(t *testing.T) {
 			}
 			v.Nodes = append(v.Nodes, MemberView{Zone: strings.Trim(zone, "-"), Voter: votes, Alive: true, Ready: "ok", Writes: "ok"})
 		}
-		if got := strings.Join(zoneRisks(v), ", "); got != want {
+		if got := strings.Join(zoneRisks(v).Lines(), ", "); got != want {
 			t.Errorf("%q: %q, want %q", voters, got, want)
 		}
 		v.Leader = "L"
-		if got := strings.Join(problems(v), ", "); got != want {
+		if got := strings.Join(findProblems(v).Lines(), ", "); got != want {
 			t.Errorf("%q: the problems are %q, want %q", voters, got, want)
 		}
 		v.Wanted = 1
@@ -50,10 +58,96 @@ func TestClockProblem(t *testing.T) {
 	for ahead, want := range map[time.Duration]string{
 		-time.Hour:      "",
 		maxClockSkew:    "",
-		2*time.Hour + 1: "the newest time of the catalog, 2026-01-02T05:04:05Z, is 2h0m0s ahead of this node's clock: set the clocks of all nodes",
+		2*time.Hour + 1: "the newest time of the catalog, 2026-01-02T05:04:05Z, is 2h0m0s ahead of this node's clock; set the clocks of all nodes",
 	} {
-		if got := clockProblem(now.Add(ahead), now); got != want {
+		var found problem.List
+		checkClock(&found, now.Add(ahead), now)
+		if got := strings.Join(found.Lines(), ""); got != want {
 			t.Errorf("%v ahead: %q, want %q", ahead, got, want)
 		}
+	}
+}
+
+func TestEachCauseIsOneProblem(t *testing.T) {
+	for name, test := range map[string]struct {
+		edit func(*View, *MemberView)
+		want string
+	}{
+		"a dead voter":       {func(_ *View, m *MemberView) { m.Alive = m.ID != "c" }, "unreachable[c]"},
+		"an upstream outage": {func(_ *View, m *MemberView) { m.Silent = "error of " + m.ID }, "upstream-down[a b c]"},
+		"a shared fault":     {func(_ *View, m *MemberView) { m.Problems.Add(problem.Disk, "low", "") }, "disk[a b c]"},
+		"no leader": {func(v *View, m *MemberView) {
+			v.Leader, m.Writes, m.ReadOnlyFor = "", "no leader", problem.Quorum
+		}, "quorum[]"},
+		"only one member misses the leader": {func(v *View, _ *MemberView) {
+			v.Nodes[1].Writes, v.Nodes[1].ReadOnlyFor = "no leader", problem.Quorum
+		}, "read-only[b]"},
+		"no leader and a full disk": {func(v *View, _ *MemberView) {
+			v.Leader, v.Nodes[1].Writes = "", "disk full"
+		}, "quorum[]read-only[b]"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			v := View{Leader: "a"}
+			for _, id := range []string{"a", "b", "c"} {
+				v.Nodes = append(v.Nodes, MemberView{ID: id, Voter: true, Alive: true})
+			}
+			for i := range v.Nodes {
+				test.edit(&v, &v.Nodes[i])
+			}
+
+			var got string
+			for _, p := range findProblems(v) {
+				got += fmt.Sprint(p.Kind, p.Nodes)
+			}
+			if got != test.want {
+				t.Errorf("problems = %s, want %s", got, test.want)
+			}
+		})
+	}
+}
+
+func TestPublicProblemHidesAddressesAndKeepsAdviceWhole(t *testing.T) {
+	for name, test := range map[string]struct {
+		err  error
+		want string
+	}{
+		"the survivor refuses an old member": {
+			&peer.Refusal{Class: peer.ForeignCluster, By: "10.0.0.1:3001", Text: "n2 was left behind: reset it"},
+			"refused by the node at (address): n2 was left behind: reset it",
+		},
+		"a certificate is refused": {
+			peer.Refuse(peer.ForeignCertificate, "issued for: host.example"),
+			"refused (foreign-certificate); modmirror cluster status has the reason",
+		},
+		"the port is closed": {syscall.ECONNREFUSED, "connection refused"},
+		"a timeout":          {context.DeadlineExceeded, "timed out"},
+		"another error":      {errors.New("host.example"), "modmirror cluster status has the error"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			err := fmt.Errorf("ask 10.0.0.1:3001: %w", test.err)
+			m := MemberView{Name: "n1", Error: err.Error(), publicError: publicError(err)}
+			p := findProblems(View{Leader: "a", Nodes: []MemberView{m}})[0]
+
+			if got, want := p.Public().String(), "n1 does not answer: "+test.want; got != want {
+				t.Errorf("clients read %q, want %q", got, want)
+			}
+			if got, want := p.String(), "n1 does not answer: "+err.Error(); got != want {
+				t.Errorf("operators read %q, want %q", got, want)
+			}
+		})
+	}
+}
+
+func TestPeersExchangeProblemsInReleasedForm(t *testing.T) {
+	var sent Status
+	sent.Problems.Add(problem.Disk, "low", "add space")
+
+	const want = `"problems":[{"kind":"disk","text":"low; add space"}]`
+	data, err := json.Marshal(sent)
+	if err != nil || !strings.Contains(string(data), want) {
+		t.Fatalf("status = %s, %v, want it to contain %s", data, err, want)
+	}
+	if got := ParseStatus(data).(*Status).Problems; got.Index(sent.Problems[0]) != 0 {
+		t.Errorf("received %q, want %q", got, sent.Problems)
 	}
 }

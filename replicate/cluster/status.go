@@ -9,6 +9,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/base/printable"
+	"modmirror/mirror/base/report/problem"
 )
 
 // Status is the report that a node sends to its peers every second or two.
@@ -113,7 +114,8 @@ func ParseStatus(b json.RawMessage) any {
 		s.WAN[i].From = printable.Text(s.WAN[i].From)
 	}
 	for i, p := range s.Problems {
-		s.Problems[i] = Problem{Kind: printable.Text(p.Kind), Text: printable.Text(p.Text)}
+		text := printable.Text(p.Text)
+		s.Problems[i] = problem.Problem{Kind: problem.Kind(printable.Text(string(p.Kind))), Cause: text, Text: text}
 	}
 	for i := range s.Heads {
 		s.Heads[i].Database = printable.Text(s.Heads[i].Database)

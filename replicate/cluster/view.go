@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"modmirror/mirror/base/report/problem"
 	"modmirror/mirror/base/units"
 	"modmirror/replicate"
 	"modmirror/replicate/catalog"
@@ -22,7 +23,8 @@ type View struct {
 	Seq      int64           `json:"seq"`      // number of changes in the observing node's catalog
 	Wanted   int             `json:"voters"`   // target number of voters (--voters)
 	Level    replicate.Level `json:"level"`    // the feature level
-	Problems []string        `json:"problems"` // messages for the operator
+	Problems []string        `json:"problems"` // Found, rendered for the operator
+	Found    problem.List    `json:"-"`        // set only on the node that built the view
 	Nodes    []MemberView    `json:"nodes"`
 
 	Committed       int64            `json:"committed"`       // number of changes known to be committed
@@ -62,7 +64,11 @@ type MemberView struct {
 	Writes   string `json:"writes,omitempty"` // "ok", or the reason the member rejects new artifacts
 	Error    string `json:"error,omitempty"`  // the error from contacting the member, if any
 
-	Problems []Problem `json:"problems,omitempty"` // faults that the member has detected itself
+	publicError string // replaces Error for anonymous viewers
+
+	// ReadOnlyFor is set if Writes is only the consequence of a problem of that kind.
+	ReadOnlyFor problem.Kind `json:"readOnlyFor,omitempty"`
+	Problems    problem.List `json:"problems,omitempty"` // faults that the member has detected itself
 
 	// In the following fields, nil, "" and the zero time mean that no value was reported.
 	MissingBytes *int64         `json:"missingBytes,omitempty"` // size of the missing blobs
@@ -177,8 +183,8 @@ func (v *View) sort() {
 	})
 }
 
-// Health summarizes a member's condition. It is shared by the status table, the web pages and the
-// list of problems, each of which adds its own details.
+// Health summarizes a member's condition. It is shared by the status table and the list of
+// problems, each of which adds its own details.
 type Health int
 
 // The values of Health, from the worst to the best.

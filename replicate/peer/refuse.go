@@ -152,7 +152,7 @@ func refuseForeign(h, self Hello) *Refusal {
 // refuseLeftBehind returns the refusal for a node whose cluster was recovered without it and now
 // has a new id.
 func refuseLeftBehind(h, self Hello, at time.Time) *Refusal {
-	return Refuse(ForeignCluster, "%v belongs to cluster %s, which had lost its majority and was recovered without it on %s, as cluster %s, to which %v belongs: its commits since then are not part of that cluster. Stop it, make it a new node with modmirror cluster reset --keep-blobs, and start it with --join (docs/backup-and-recovery.md)",
+	return Refuse(ForeignCluster, "%v belongs to cluster %s, which had lost its majority and was recovered without it on %s, as cluster %s, to which %v belongs: its commits since then are not part of that cluster. Stop %[1]v, make it a new node with modmirror cluster reset --keep-blobs, and start it with --join (docs/backup-and-recovery.md)",
 		h, short(h.Cluster), at.UTC().Format(time.DateOnly), short(self.Cluster), self)
 }
 

@@ -21,6 +21,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/names"
 	"modmirror/mirror/auth/private"
+	"modmirror/mirror/base/report/problem"
 	"modmirror/mirror/guard"
 	"modmirror/mirror/guard/advisory"
 	"modmirror/mirror/guard/policy"
@@ -222,9 +223,10 @@ func (n *node) applied() uint64 {
 	return index
 }
 
-func (n *node) hasProblem() (has bool) {
-	n.Problems(func(string, string, ...any) { has = true })
-	return has
+func (n *node) hasProblem() bool {
+	var found problem.List
+	n.Problems(&found)
+	return len(found) > 0
 }
 
 func (n *node) Sync(context.Context) error { return nil }

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/mod/sumdb/note"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/report/problem"
 	"modmirror/mirror/base/task"
 	"modmirror/mirror/guard/advisory"
 	"modmirror/mirror/remote/rules"
@@ -284,15 +285,16 @@ func (s *Site) reconcile(ctx context.Context) error {
 	return err
 }
 
-// Problems calls add if the centre's rules cannot be enforced or committed. The messages never
+// Problems adds a problem if the centre's rules cannot be enforced or committed. The messages never
 // contain module paths.
-func (s *Site) Problems(add func(kind, format string, args ...any)) {
+func (s *Site) Problems(l *problem.List) {
 	if err := s.CheckProtocol(); err != nil {
-		add("rules", "no version is served: %v", err)
+		l.Add(problem.Rules, fmt.Sprintf("no version is served: %v", err), "")
 	}
 	if s.lastErr.Load() != nil && s.pending.Load() {
-		add("rules", "the centre's rules are in force in this node's memory only; "+
-			"removed zips are not erased, and a restart can lose the rules; see the node's log")
+		l.Add(problem.Rules,
+			"the centre's rules are in force in this node's memory only; removed zips are not erased, and a restart can lose the rules",
+			"see the node's log")
 	}
 }
 

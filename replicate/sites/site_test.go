@@ -19,6 +19,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
+	"modmirror/mirror/base/report/problem"
 	"modmirror/mirror/guard/advisory"
 	"modmirror/mirror/remote/rules"
 	"modmirror/replicate/catalog"
@@ -341,8 +342,9 @@ func TestRulesOfNewerProtocol(t *testing.T) {
 		}
 
 		must(t, edge.take(m))
-		problems := 0
-		edge.Problems(func(string, string, ...any) { problems++ })
+		var found problem.List
+		edge.Problems(&found)
+		problems := len(found)
 		if edge.CheckProtocol() == nil || problems != 1 {
 			t.Errorf("the edge has %d problems, and the error %v", problems, edge.CheckProtocol())
 		}

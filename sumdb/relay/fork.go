@@ -9,6 +9,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/report/problem"
 	"modmirror/sumdb"
 )
 
@@ -56,20 +57,22 @@ func (c *logCopy) hasEvidence() bool {
 // Problems reports persistent faults in this edge's copies of the centre's checksum databases. The
 // messages never contain module paths. An outage of the centre is not included, because the client
 // that polls the centre reports that.
-func (db *DB) Problems(add func(kind, format string, args ...any)) {
+func (db *DB) Problems(l *problem.List) {
 	names, _ := db.config.Names() // on error, treat the list as empty
 	for _, n := range names {
 		c, err := db.copyOf(n.Key)
 		switch {
 		case err != nil:
-			add("own-sumdb", "%v", err)
+			l.Add(problem.OwnSumDB, err.Error(), "")
 		case c.hasEvidence() && !n.Ended:
-			add("own-sumdb-fork", "checksum database %s: the centre has signed two histories; the evidence is "+
-				"in this node's log and data directory. The operator of the centre must create a key "+
-				"with a new name, and retire this one", c.name)
+			l.Add(problem.OwnSumDBFork,
+				fmt.Sprintf("checksum database %s: the centre has signed two histories; the evidence is in this node's log and data directory",
+					c.name),
+				"the operator of the centre must create a key with a new name, and retire this one")
 		case c.faulty.Load():
-			add("own-sumdb", "checksum database %s: its copy is incomplete, so lookups can fail in an outage; "+
-				"see the node's log", c.name)
+			l.Add(problem.OwnSumDB,
+				fmt.Sprintf("checksum database %s: its copy is incomplete, so lookups can fail in an outage", c.name),
+				"see the node's log")
 		}
 	}
 }

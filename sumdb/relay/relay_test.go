@@ -22,6 +22,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/report/problem"
 	"modmirror/sumdb/sumdbtest"
 )
 
@@ -92,7 +93,11 @@ func (s *site) Changes(_ context.Context, from int64) iter.Seq2[artifact.Change,
 }
 
 func (s *site) problems() (kinds []string) {
-	s.Problems(func(kind, _ string, _ ...any) { kinds = append(kinds, kind) })
+	var found problem.List
+	s.Problems(&found)
+	for _, p := range found {
+		kinds = append(kinds, string(p.Kind))
+	}
 	return kinds
 }
 

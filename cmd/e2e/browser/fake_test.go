@@ -21,6 +21,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/report/problem"
 	"modmirror/mirror/guard/advisory"
 	"modmirror/mirror/guard/ledger"
 	"modmirror/mirror/web"
@@ -87,7 +88,7 @@ func who(*http.Request) (ledger.Answer, error) {
 func crowded() web.Cluster {
 	now := time.Now()
 	c := web.Cluster{Self: "mirror-fra-1", Leader: "mirror-fra-2", Voters: 5, Alive: 4, Versions: 1_284_302,
-		Problems: []string{"5 voters, 4 alive; the quorum is 3: 1 more may fail", "mirror-sgp-3.asia-southeast.mirrors.corp.example.com does not answer: connection refused"}}
+		Problems: problem.List{{Cause: "mirror-sgp-3.asia-southeast.mirrors.corp.example.com does not answer: connection refused"}}}
 	for i, z := range []string{"eu-central-frankfurt-1", "us-east", "ap-southeast"} {
 		zone := web.Zone{Name: z, Current: i != 1, Complete: now.Add(-22 * time.Minute)}
 		for j := range 3 {
@@ -321,7 +322,7 @@ func TestBrowserReconnects(t *testing.T) {
 		t.Fatal("the browser did not come again")
 	}
 	broken.Store(false)
-	s.change(func(s *stage) { s.cluster.Problems = []string{"something new"} })
+	s.change(func(s *stage) { s.cluster.Problems = problem.List{{Cause: "something new"}} })
 	b.waitFor("stream again", `document.getElementById("following").textContent === "live" && document.querySelector(".problems").innerText.includes("something new")`)
 }
 

@@ -49,7 +49,7 @@ var layers = map[string]string{
 	"mirror/auth":         "oidc > . > private",
 	"mirror/base":         "flight credential > retry > disk egress fairshare > report > task bounded lru textfile units > " + leaves,
 	"mirror/base/retry":   "outlast > .",
-	"mirror/base/report":  "logqueue metric progress",
+	"mirror/base/report":  "logqueue metric problem progress",
 	"mirror/base/disk":    ". > fault",
 	"mirror/artifact":     ". names gomod toolchain",
 }

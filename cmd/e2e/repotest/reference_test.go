@@ -82,7 +82,7 @@ func referenceFuncs(t *testing.T) template.FuncMap {
 		"route":      routeCells(t, node, source),
 		"metrics":    metricTable(t, node, notes),
 		"alerts":     func() string { return alertTables(t) },
-		"problem":    problemCell(t, node, source),
+		"problem":    problemCell(t),
 		"size":       source.formatted(sizeText),
 		"count":      source.formatted(countText),
 		"time":       source.formatted(timeText),

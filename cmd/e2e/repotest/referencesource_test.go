@@ -20,8 +20,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"modmirror/cmd/e2e/harness"
 )
 
 // source has the facts that a running node does not tell: its limits, and the problems that it
@@ -144,76 +142,6 @@ func (p *sourcePackage) valuesIn(root ast.Node, path []string) (found []int64) {
 		}
 	}
 	return found
-}
-
-// problemKinds returns the kinds that the code passes to the functions that add a problem.
-func (s *source) problemKinds() map[string]bool {
-	kinds := map[string]bool{}
-	for _, p := range s.packages {
-		namesProblems := func(name string) bool {
-			return strings.Contains(harness.ReadFile(s.t, filepath.Join(p.Dir, name)), "Problems(")
-		}
-		if !slices.ContainsFunc(p.GoFiles, namesProblems) { // checking all packages takes seconds
-			continue
-		}
-
-		s.check(p)
-		for _, file := range p.syntax {
-			for node := range ast.Preorder(file) {
-				for _, kind := range p.stringsOf(p.kindArgument(node), file) {
-					kinds[kind] = true
-				}
-			}
-		}
-	}
-	return kinds
-}
-
-// kindArgument returns the kind in a call that adds a problem, or nil. Such a function has the
-// parameter "kind", followed by "format" or "text".
-func (p *sourcePackage) kindArgument(node ast.Node) ast.Expr {
-	call, ok := node.(*ast.CallExpr)
-	if !ok {
-		return nil
-	}
-	signature, ok := p.info.TypeOf(call.Fun).Underlying().(*types.Signature)
-	if !ok {
-		return nil
-	}
-
-	params := signature.Params()
-	for i := range min(params.Len(), len(call.Args)) - 1 {
-		next := params.At(i + 1).Name()
-		if params.At(i).Name() == "kind" && (next == "format" || next == "text") {
-			return call.Args[i]
-		}
-	}
-	return nil
-}
-
-// stringsOf returns the value of a constant string, or the constants that file assigns to a variable.
-func (p *sourcePackage) stringsOf(e ast.Expr, file *ast.File) (all []string) {
-	add := func(e ast.Expr) {
-		if v := p.info.Types[e].Value; v != nil && v.Kind() == constant.String {
-			all = append(all, constant.StringVal(v))
-		}
-	}
-	add(e)
-
-	variable, ok := e.(*ast.Ident)
-	if !ok {
-		return all
-	}
-	for node := range ast.Preorder(file) {
-		if assign, ok := node.(*ast.AssignStmt); ok {
-			for i, value := range assign.Rhs {
-				if id, ok := assign.Lhs[i].(*ast.Ident); ok && p.info.ObjectOf(id) == p.info.ObjectOf(variable) {
-					add(value)
-				}
-			}
-		}
-	}
-	return all
 }
 
 // formatted returns a function for templates that writes the value of a name.

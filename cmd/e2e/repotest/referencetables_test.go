@@ -4,6 +4,7 @@ package repotest
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"reflect"
 	"regexp"
@@ -19,6 +20,7 @@ import (
 	"modmirror/cmd/internal/cli/help"
 	"modmirror/cmd/internal/config"
 	"modmirror/cmd/internal/server"
+	"modmirror/mirror/base/report/problem"
 )
 
 // commandTables returns a table for each group of commands.
@@ -229,26 +231,18 @@ func alertTables(t *testing.T) string {
 	return "\n### Critical alerts\n\n" + head + rows["critical"] + "\n### Warnings\n\n" + head + rows["warning"]
 }
 
-// problemCell returns the function that begins the row about a kind of problem.
-func problemCell(t *testing.T, node *server.Node, source *source) func(string) string {
-	all := source.problemKinds()
-
-	// The kind "outdated" exists only in the metric.
-	families, err := node.Metrics().Gather()
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, family := range families {
-		if family.GetName() == "modmirror_problems" {
-			for _, series := range family.Metric {
-				all[series.Label[0].GetValue()] = true
-			}
-		}
+// problemCell returns the function that begins the row about a kind of problem. The cell links to
+// the remedy, so the test of the manual's links also covers those of the health page.
+func problemCell(t *testing.T) func(string) string {
+	all := map[string]bool{}
+	for kind := range problem.Sections {
+		all[string(kind)] = true
 	}
 
 	kinds := newChecklist(t, "kind of problem", all)
 	return func(kind string) string {
 		kinds.take(kind)
-		return "`" + kind + "`"
+		page, section, _ := strings.Cut(problem.Kind(kind).Manual(), "#")
+		return fmt.Sprintf("[`%s`](%s)", kind, strings.TrimSuffix(page+".md#"+section, "#"))
 	}
 }

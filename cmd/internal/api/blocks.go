@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"math"
 	"path/filepath"
@@ -16,6 +17,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/report/metric"
+	"modmirror/mirror/base/report/problem"
 	"modmirror/mirror/guard"
 	"modmirror/mirror/guard/ledger"
 	"modmirror/mirror/guard/malware"
@@ -88,11 +90,13 @@ func (s *Blocks) Run(ctx context.Context) {
 // newBlockPeriod is how long a new block of a stored version is reported as a problem.
 const newBlockPeriod = 24 * time.Hour
 
-// Problems calls add for each ongoing problem with malware, or with stored public versions whose
+// Problems adds each ongoing problem with malware, or with stored public versions whose
 // module path is now private ("shadowed" versions). The messages never contain module names.
-func (s *Blocks) Problems(ctx context.Context, add func(kind, format string, args ...any)) {
+func (s *Blocks) Problems(ctx context.Context, l *problem.List) {
 	if n := s.Shadowed.Undecided(); n > 0 {
-		add("shadowed", "public versions under a private entry, which may be a stranger's code: %d; see modmirror private shadowed", n)
+		l.Add(problem.Shadowed,
+			fmt.Sprintf("public versions under a private entry, which may be a stranger's code: %d", n),
+			"see modmirror private shadowed")
 	}
 	if s.blocks == nil {
 		return
@@ -101,19 +105,24 @@ func (s *Blocks) Problems(ctx context.Context, add func(kind, format string, arg
 	// An error means that the catalog is damaged, which is reported as a separate problem.
 	state, _ := s.blocks.State(ctx)
 	if n := countNew(state.Blocks); n > 0 {
-		add("malware", "stored versions that the upstream has blocked as malware within a day: %d; see modmirror blocks and modmirror affected", n)
+		l.Add(problem.Malware,
+			fmt.Sprintf("stored versions that the upstream has blocked as malware within a day: %d", n),
+			"see modmirror blocks and modmirror affected")
 	}
 	if n := len(state.Suspects); n > 0 {
-		add("malware-suspects", "the upstream calls over %d stored modules malicious at once, and versions are still served: %d; see modmirror blocks",
-			malware.MaxModules, n)
+		l.Add(problem.MalwareSuspects,
+			fmt.Sprintf("the upstream calls over %d stored modules malicious at once, and versions are still served: %d",
+				malware.MaxModules, n),
+			"see modmirror blocks")
 	}
 
 	isStuck := func(b artifact.Block) bool { return b.Stored && time.Since(b.Time) > 10*time.Second }
 	if slices.ContainsFunc(state.Pending, isStuck) {
-		add("malware-pending", "other nodes may still serve malware: blocks need a quorum and feature level 8; see modmirror blocks")
+		l.Add(problem.MalwarePending, "other nodes may still serve malware: blocks need a quorum and feature level 8",
+			"see modmirror blocks")
 	}
 	if s.checker != nil && s.checker.Failing() {
-		add("malware-recheck", "all rechecks for malware have failed for an hour; see the log")
+		l.Add(problem.MalwareRecheck, "all rechecks for malware have failed for an hour", "see the log")
 	}
 }
 

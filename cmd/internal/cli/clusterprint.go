@@ -21,17 +21,12 @@ type ClusterView struct{ cluster.View }
 // Print writes the output of modmirror cluster status.
 func (v ClusterView) Print(w io.Writer) error {
 	fmt.Fprintf(w, "cluster %s, term %d, as %s sees it\n", cmp.Or(v.Cluster, "(forming)"), v.Term, v.NameOf(v.From))
-	quorum := v.Quorum().String()
-	fmt.Fprintf(w, "%s\n", quorum)
+	fmt.Fprintln(w, v.Quorum())
 	if l := v.Level; len(l.Waits) > 0 {
 		fmt.Fprintf(w, "feature level %d; %d waits for: %s\n", l.Now, l.Newest, strings.Join(l.Waits, ", "))
 	}
 
 	for _, p := range v.Problems {
-		// Do not repeat the quorum status, which was printed above.
-		if p == quorum {
-			continue
-		}
 		fmt.Fprintf(w, "! %s\n", p)
 	}
 

@@ -3,12 +3,12 @@ package cli
 import (
 	"context"
 	"net/http"
-	"strings"
 	"time"
 
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/config/runfile"
+	"modmirror/mirror/base/report/problem"
 	"modmirror/replicate/backup"
 )
 
@@ -58,10 +58,11 @@ func queryCluster(ctx context.Context, node runfile.Node) (backup.Running, error
 	}
 
 	for _, member := range view.Nodes {
-		for _, problem := range member.Problems {
-			if member.Alive && strings.HasPrefix(problem.Kind, "bucket") {
-				running.Problems = append(running.Problems, problem.Text)
-				running.Fenced = running.Fenced || problem.Kind == "bucket-owner"
+		for _, p := range member.Problems {
+			isAboutBucket := p.Kind == problem.Bucket || p.Kind == problem.BucketBehind || p.Kind == problem.BucketOwner
+			if member.Alive && isAboutBucket {
+				running.Problems = append(running.Problems, p.Text)
+				running.Fenced = running.Fenced || p.Kind == problem.BucketOwner
 			}
 		}
 	}

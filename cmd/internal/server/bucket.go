@@ -10,6 +10,7 @@ import (
 	"modmirror/cmd/internal/api"
 	"modmirror/mirror"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/report/problem"
 	"modmirror/mirror/fetch/transfer"
 	"modmirror/mirror/store/upkeep"
 	"modmirror/replicate/backup/continuous"
@@ -159,16 +160,18 @@ func (b *bucketFeature) describe(ctx context.Context, s *api.Status) {
 }
 
 // problems reports failures to write the backup or to read from the bucket.
-func (b *bucketFeature) problems(ctx context.Context, l *problemList) {
+func (b *bucketFeature) problems(ctx context.Context, l *problem.List) {
 	if b.writes() {
-		b.writer.Problems(ctx, l.add)
-		b.maintainer.Problems(l.add)
+		b.writer.Problems(ctx, l)
+		b.maintainer.Problems(l)
 	} else {
-		l.add("settings", "this node is a trial: with --bucket-read-only, it writes no backup and signs nothing")
+		l.Add(problem.Settings,
+			"this node is a trial: with --bucket-read-only, it writes no backup and signs nothing", "")
 	}
 
 	if b.source.IsFailing() {
-		l.add("bucket", "this node cannot read the bucket, so it may answer 503 for zips that it lacks; run modmirror doctor on it")
+		l.Add(problem.Bucket, "this node cannot read the bucket, so it may answer 503 for zips that it lacks",
+			"run modmirror doctor on it")
 	}
 }
 

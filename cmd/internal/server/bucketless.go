@@ -2,9 +2,11 @@ package server
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
+	"modmirror/mirror/base/report/problem"
 	"modmirror/mirror/base/units"
 	"modmirror/replicate/cluster"
 )
@@ -14,7 +16,7 @@ const lostAfter = 20 * time.Second
 
 // checkLostBlobs reports a problem if this node cannot get some blobs and every other node is
 // missing blobs too. That explains to the operator why a new node is not promoted to voter.
-func (r *reporter) checkLostBlobs(ctx context.Context, l *problemList) {
+func (r *reporter) checkLostBlobs(ctx context.Context, l *problem.List) {
 	n := r.n
 	others := r.n.members.Reachable()
 	progress := n.mirror.Fetcher().Syncer.Progress()
@@ -35,14 +37,15 @@ func (r *reporter) checkLostBlobs(ctx context.Context, l *problemList) {
 		return
 	}
 
-	l.add("damage", "no node, bucket or upstream delivers some published blobs, and until then new nodes get no vote; "+
+	l.Add(problem.Damage,
+		"no node, bucket or upstream delivers some published blobs, and until then new nodes get no vote",
 		"the node's log names the versions: run modmirror import with a backup that has them, or else modmirror remove")
 }
 
 // checkForgottenBucket reports a problem if zips are missing because the node was started without
 // --bucket although its cluster has used one. A node with peers first gets time to copy the zips
 // from them.
-func (r *reporter) checkForgottenBucket(ctx context.Context, l *problemList) {
+func (r *reporter) checkForgottenBucket(ctx context.Context, l *problem.List) {
 	n := r.n
 	alone := len(r.n.members.Reachable()) == 0
 	progress := n.mirror.Fetcher().Syncer.Progress()
@@ -57,8 +60,10 @@ func (r *reporter) checkForgottenBucket(ctx context.Context, l *problemList) {
 		return
 	}
 
-	l.add("settings", "this node lacks %s and has no --bucket; after a restore, or with --cache-size, "+
-		"zips are only in the bucket: start it with the --bucket that its log names", units.Count(progress.Missing, "blob"))
+	l.Add(problem.Settings,
+		fmt.Sprintf("this node lacks %s and has no --bucket; after a restore, or with --cache-size, zips are only in the bucket",
+			units.Count(progress.Missing, "blob")),
+		"start it with the --bucket that its log names")
 	r.bucketWarning.Do(func() {
 		n.log.Warn("zips are missing because this node has no --bucket: start it with the bucket of its data",
 			"bucket", address)

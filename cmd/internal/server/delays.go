@@ -5,14 +5,16 @@ import (
 	"sync"
 	"time"
 
+	"modmirror/mirror/base/report/problem"
 	"modmirror/replicate/cluster"
 )
 
 // delay describes background work that is behind. It is reported as a problem once it has lasted
 // for gracePeriod, which matches the duration in the corresponding alert rule.
 type delay struct {
-	cluster.Problem
-	gracePeriod time.Duration
+	kind          problem.Kind
+	cause, remedy string
+	gracePeriod   time.Duration
 }
 
 // delays tracks which background work is behind schedule (see [delay]), and since when. The zero
@@ -56,39 +58,39 @@ func (d *delays) refresh(find func() []delay) {
 	d.since = since
 }
 
-// overdue returns the delays that have outlasted their grace period.
-func (d *delays) overdue() (all []cluster.Problem) {
+// problems adds the delays that have outlasted their grace period.
+func (d *delays) problems(_ context.Context, l *problem.List) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for _, l := range d.current {
-		if time.Since(d.since[l]) >= l.gracePeriod {
-			all = append(all, l.Problem)
+	for _, late := range d.current {
+		if time.Since(d.since[late]) >= late.gracePeriod {
+			l.Add(late.kind, late.cause, late.remedy)
 		}
 	}
-	return all
 }
 
 // findDelays returns the background work that is currently behind. A delay's text is part of its
 // map key, so the text must stay the same while the delay lasts.
 func (r *reporter) findDelays(ctx context.Context) (all []delay) {
 	n := r.n
-	reportAfter := func(gracePeriod time.Duration, kind, text string) {
-		all = append(all, delay{Problem: cluster.Problem{Kind: kind, Text: text}, gracePeriod: gracePeriod})
+	reportAfter := func(gracePeriod time.Duration, kind problem.Kind, cause, remedy string) {
+		all = append(all, delay{kind: kind, cause: cause, remedy: remedy, gracePeriod: gracePeriod})
 	}
 
 	if leader, ok := n.members.LeaderStatus(); ok {
 		if self, err := n.replica.Status(ctx); err == nil && leader.Seq-self.Seq > maxLag {
-			reportAfter(10*time.Minute, "behind",
-				"the catalog has been far behind the leader's for 10 minutes; check the disk and the network")
+			reportAfter(10*time.Minute, problem.Behind,
+				"the catalog has been far behind the leader's for 10 minutes", "check the disk and the network")
 		}
 	}
 	if max(n.slowestWrite(), n.replica.Slow()) > 0 {
-		reportAfter(5*time.Minute, "slow-disk",
-			"writes to the disk have been slow for 5 minutes, so other nodes fetch in its place; check the disk")
+		reportAfter(5*time.Minute, problem.SlowDisk,
+			"writes to the disk have been slow for 5 minutes, so other nodes fetch in its place", "check the disk")
 	}
 
 	if n.mirror.Fetcher().Backlog().Age() > 10*time.Minute {
-		reportAfter(0, "backlog", "served files have been uncommitted for 10 minutes, and may exist only on this node; "+
+		reportAfter(0, problem.Backlog,
+			"served files have been uncommitted for 10 minutes, and may exist only on this node",
 			"check the quorum, the links to the voters, and the node's log")
 	}
 
@@ -100,32 +102,36 @@ func (r *reporter) findDelays(ctx context.Context) (all []delay) {
 			continue
 		}
 		if st.Follow.Behind > 0 {
-			reportAfter(30*time.Minute, "behind",
-				"tiles of "+st.Name+" have been missing for 30 minutes, so lookups can fail in an outage; see the node's log")
+			reportAfter(30*time.Minute, problem.Behind,
+				"tiles of "+st.Name+" have been missing for 30 minutes, so lookups can fail in an outage",
+				"see the node's log")
 		}
 
 		justStarted := time.Since(n.started) < maxHeadAge
 		confirmed := time.Since(st.Checked) < maxHeadAge || hasRecentHead(others, st.Name)
 		if !st.Offline && !justStarted && !confirmed {
-			reportAfter(5*time.Minute, "sumdb",
-				"no source has confirmed the tree head of "+st.Name+" for 2 hours; modmirror status has the last errors")
+			reportAfter(5*time.Minute, problem.SumDB,
+				"no source has confirmed the tree head of "+st.Name+" for 2 hours",
+				"modmirror status has the last errors")
 		}
 	}
 
 	if _, err := n.mirror.Fetcher().Garbage.Err(); err != nil {
-		reportAfter(6*time.Hour, "room",
-			"garbage collection has failed for 6 hours; modmirror status on this node has the reason")
+		reportAfter(6*time.Hour, problem.Room,
+			"garbage collection has failed for 6 hours", "modmirror status on this node has the reason")
 	}
 	if n.evictor.IsOver() {
-		reportAfter(6*time.Hour, "room", "the zips have exceeded --max-size for 6 hours; see the node's log")
+		reportAfter(6*time.Hour, problem.Room, "the zips have exceeded --max-size for 6 hours",
+			"see the node's log")
 	}
 	if n.backup.hasCache() && n.backup.cache.Status().Over != "" {
-		reportAfter(5*time.Minute, "room",
-			"the zips have exceeded --cache-size for 5 minutes, because they are not safe in the bucket; see modmirror status on this node")
+		reportAfter(5*time.Minute, problem.Room,
+			"the zips have exceeded --cache-size for 5 minutes, because they are not safe in the bucket",
+			"see modmirror status on this node")
 	}
 	if n.eraser.Left() > 0 {
-		reportAfter(12*time.Hour, "room",
-			"removed or dropped zips have not been deleted for 12 hours; see the node's log")
+		reportAfter(12*time.Hour, problem.Room,
+			"removed or dropped zips have not been deleted for 12 hours", "see the node's log")
 	}
 	return all
 }

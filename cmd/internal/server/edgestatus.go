@@ -11,6 +11,7 @@ import (
 	"modmirror/cmd/internal/api"
 	"modmirror/mirror/base/disk"
 	"modmirror/mirror/base/report/metric"
+	"modmirror/mirror/base/report/problem"
 	"modmirror/mirror/remote/edge"
 	"modmirror/sumdb"
 )
@@ -24,30 +25,32 @@ func (o *edgeFeature) describe(_ context.Context, s *api.Status) {
 // checkWritable returns an error if the edge currently cannot fetch or store new artifacts.
 func (o *edgeFeature) checkWritable() error {
 	if st := o.link.Status(); st.Error != "" {
-		return fmt.Errorf("the link to the centre fails; stored modules are served: %s", st.Error)
+		return fmt.Errorf("%w: %s", errNoCentre, st.Error)
 	}
 	return o.cache.Err()
 }
 
 // problems reports any problems with the cache or the connection to the centre.
-func (o *edgeFeature) problems(_ context.Context, l *problemList) {
+func (o *edgeFeature) problems(_ context.Context, l *problem.List) {
 	st := o.link.Status()
 	switch {
 	case st.Revoked:
-		l.add("centre", "nothing is fetched, and no private modules are served: %v", edge.ErrRevoked)
+		l.Add(problem.Centre,
+			fmt.Sprintf("nothing is fetched, and no private modules are served: %v", edge.ErrRevoked), "")
 	case st.Error != "":
-		l.add("centre", "the link to the centre fails, so its last known rules are in force: %s", st.Error)
+		l.Add(problem.Centre, "the link to the centre fails, so its last known rules are in force: "+st.Error, "")
 	}
 
-	o.sumDB.Problems(l.add)
+	o.sumDB.Problems(l)
 	if missing := o.missingDatabases(); len(missing) > 0 {
-		l.add("settings", "the centre also verifies with %s; add its key to --sumdb, as modmirror config check at the centre shows it",
-			strings.Join(missing, " and "))
+		l.Add(problem.Settings, "the centre also verifies with "+strings.Join(missing, " and "),
+			"add its key to --sumdb, as modmirror config check at the centre shows it")
 	}
 
 	if cache := o.cache.Status(); cache != nil && cache.Other > cache.Limit/2 {
-		l.add("room", "the catalog and other files take %s of --cache-size; raise it, or stop this edge and delete its data directory",
-			disk.Size(cache.Other))
+		l.Add(problem.Room,
+			fmt.Sprintf("the catalog and other files take %s of --cache-size", disk.Size(cache.Other)),
+			"raise it, or stop this edge and delete its data directory")
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/report/problem"
 	"modmirror/mirror/base/units"
 	"modmirror/mirror/remote/feed"
 	"modmirror/mirror/upstream"
@@ -84,15 +85,16 @@ func (f *followFeature) run(ctx context.Context) error {
 
 func (f *followFeature) describe(_ context.Context, s *api.Status) { s.Follow = new(f.Status()) }
 
-func (f *followFeature) problems(_ context.Context, l *problemList) {
+func (f *followFeature) problems(_ context.Context, l *problem.List) {
 	st := f.Status()
 	// Leave the error out of this public message, because it may contain a private module's name.
 	if st.State == feed.StateFailing {
-		l.add("follow", "the feed of --follow cannot be followed; modmirror status on this node has the reason")
+		l.Add(problem.Follow, "the feed of --follow cannot be followed",
+			"modmirror status on this node has the reason")
 	}
 	if st.Refused+st.Failed > 0 {
-		l.add("follow", "the copy of --follow lacks %s; modmirror status on this node lists them",
-			units.Count(st.Refused+st.Failed, "version"))
+		l.Add(problem.Follow, "the copy of --follow lacks "+units.Count(st.Refused+st.Failed, "version"),
+			"modmirror status on this node lists them")
 	}
 }
 

@@ -2,12 +2,14 @@ package server
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/base/report/logqueue"
 	"modmirror/mirror/base/report/metric"
+	"modmirror/mirror/base/report/problem"
 )
 
 // logHealth tracks write errors and dropped lines in the node's main log and access log.
@@ -33,11 +35,13 @@ func newLogHealth(c config.Node, metrics prometheus.Registerer) *logHealth {
 	return h
 }
 
-func (h *logHealth) problems(_ context.Context, l *problemList) {
+func (h *logHealth) problems(_ context.Context, l *problem.List) {
 	if err := h.main.Err(); err != nil {
-		l.add("log", "the log %v; check the program that reads the node's standard error, or the disk that it goes to", err)
+		l.Add(problem.Log, fmt.Sprintf("the log %v", err),
+			"check the program that reads the node's standard error, or the disk that it goes to")
 	}
 	if err := h.access.Err(); err != nil {
-		l.add("log", "the access log %v; check the disk of --access-log, or the program that reads it", err)
+		l.Add(problem.Log, fmt.Sprintf("the access log %v", err),
+			"check the disk of --access-log, or the program that reads it")
 	}
 }

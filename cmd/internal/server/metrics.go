@@ -10,6 +10,7 @@ import (
 
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/base/report/metric"
+	"modmirror/mirror/base/report/problem"
 	"modmirror/mirror/store/upkeep"
 )
 
@@ -62,9 +63,9 @@ func missingFor(p upkeep.Progress) time.Duration {
 func countProblems(n *Node) map[string]float64 {
 	// Count outdated rules separately. They are missing from the list of problems, because the
 	// node's status reports them as "not ready" instead.
-	counts := map[string]float64{"outdated": metric.Bool(n.cluster.Freshness.Err() != nil)}
+	counts := map[string]float64{string(problem.Outdated): metric.Bool(n.cluster.Freshness.Err() != nil)}
 	for _, p := range n.reporter.problems(context.Background()) {
-		counts[p.Kind]++
+		counts[string(p.Kind)]++
 	}
 	return counts
 }

@@ -12,6 +12,7 @@ import (
 	"modmirror/cmd/internal/api"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/printable"
+	"modmirror/mirror/base/report/problem"
 	"modmirror/replicate/cluster"
 	"modmirror/sumdb/own"
 )
@@ -105,7 +106,7 @@ func (o *ownSumDBFeature) describe(ctx context.Context, s *api.Status) {
 	}
 }
 
-func (o *ownSumDBFeature) problems(ctx context.Context, l *problemList) {
+func (o *ownSumDBFeature) problems(ctx context.Context, l *problem.List) {
 	// The error is ignored here, because the readiness check reports a damaged catalog.
 	st, _ := o.monitor.Status(ctx)
 	if st == nil || o.n.config.Bucket.ReadOnly {
@@ -114,16 +115,16 @@ func (o *ownSumDBFeature) problems(ctx context.Context, l *problemList) {
 
 	others := o.n.members.Reachable()
 	for _, name := range st.Names {
-		l.addOwnName(name, others)
+		checkOwnName(l, name, others)
 	}
 }
 
-// addOwnName adds any problems with signing the checksum database under the given name. others
+// checkOwnName adds any problems with signing the checksum database under the given name. others
 // holds the statuses of the reachable peers.
-func (l *problemList) addOwnName(name own.NameStatus, others []cluster.Status) {
-	kind := "own-sumdb"
+func checkOwnName(l *problem.List, name own.NameStatus, others []cluster.Status) {
+	kind := problem.OwnSumDB
 	if name.Lost > 0 {
-		kind = "own-sumdb-fork"
+		kind = problem.OwnSumDBFork
 	}
 
 	// Older releases do not report which signing keys they hold, so assume that they have this one.
@@ -132,12 +133,13 @@ func (l *problemList) addOwnName(name own.NameStatus, others []cluster.Status) {
 
 	warnings := name.Warnings()
 	if len(warnings) == 0 && name.State == own.Active && !hasSigner {
-		kind = "own-sumdb-key"
-		warnings = []string{"no node that answers has its key, so new versions cannot be verified; start one with --own-sumdb-key-file"}
+		l.Add(problem.OwnSumDBKey,
+			"checksum database "+name.Name+": no node that answers has its key, so new versions cannot be verified",
+			"start one with --own-sumdb-key-file")
 	}
 
 	for _, warning := range warnings {
-		l.add(kind, "checksum database %s: %s", name.Name, warning)
+		l.Add(kind, "checksum database "+name.Name+": "+warning, "")
 	}
 }
 

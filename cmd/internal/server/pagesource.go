@@ -12,7 +12,7 @@ import (
 
 	"modmirror/cmd/internal/server/listener"
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/base/units"
+	"modmirror/mirror/base/report/problem"
 	"modmirror/mirror/web"
 	"modmirror/mirror/web/layout"
 	"modmirror/mirror/web/pages"
@@ -43,7 +43,7 @@ func (s pageSource) Cluster(ctx context.Context) web.Cluster {
 		c.NotReady = listener.PublicText(err.Error())
 	}
 
-	c.Problems = publicProblems(view)
+	c.Problems = view.Found.Public()
 	c.Edges = edgeRows(s.n.edges.List(ctx))
 	// The error is ignored here, because the readiness check reports a damaged catalog.
 	if st, _ := s.n.ownSumDB.monitor.Status(ctx); st != nil {
@@ -130,7 +130,7 @@ func nodeCard(v cluster.View, member cluster.MemberView) web.Node {
 	}
 
 	card.Complete, card.Current = completeness(time.Now(), member.Complete)
-	card.State, card.Label, card.Detail = healthOf(member)
+	card.State, card.Label, card.Detail = healthOf(v.Found, member)
 	if card.Unreachable {
 		card.Seen = member.Seen
 		// Never show an unreachable node as up to date, because it may have missed recent changes.
@@ -173,45 +173,39 @@ func completeness(now, t time.Time) (through time.Time, current bool) {
 	return t.Truncate(time.Second), false
 }
 
-// maxBlobWait is how long a node may lack a blob before the page warns.
-const maxBlobWait = 15 * time.Minute
+// cardLabels has the label of a node's card for the kinds of problems that have their own.
+var cardLabels = map[problem.Kind]string{
+	problem.Unreachable:  "does not answer",
+	problem.NotReady:     "not ready",
+	problem.Diverged:     "differs",
+	problem.ReadOnly:     "read-only",
+	problem.Quorum:       "read-only",
+	problem.Disk:         "disk low",
+	problem.Damage:       "damaged",
+	problem.MissingBlobs: "behind",
+}
 
-// healthOf returns the state of a member, a short label, and the reason.
-func healthOf(m cluster.MemberView) (layout.State, string, string) {
-	health := m.Health()
-	switch {
-	case health == cluster.Unreachable:
-		return layout.Bad, "does not answer", listener.PublicText(lastCause(m.Error))
-	case health == cluster.NotReady:
-		return layout.Bad, "not ready", listener.PublicText(m.Ready)
-	case m.Roots == cluster.RootsDiffer:
-		return layout.Bad, "differs", "its catalog differs from that of this node"
-	case health == cluster.ReadOnly:
-		return layout.Warn, "read-only", listener.PublicText(m.Writes)
-	case m.Disk == "low":
-		return layout.Warn, "disk low", ""
-	case m.Unhealed != nil && *m.Unhealed > 0:
-		return layout.Warn, "damaged", units.Count(*m.Unhealed, "blob") + " damaged and not repaired yet"
-	case m.MissingFor != nil && *m.MissingFor > maxBlobWait:
-		return layout.Warn, "behind",
-			"it has waited for blobs for " + units.Count(int(m.MissingFor.Minutes()), "minute")
-	case len(m.Problems) > 0:
-		return layout.Warn, "has problems", m.Problems[0].Text
+// healthOf renders the most severe problem of a member as a state, a short label and the reason.
+func healthOf(found problem.List, m cluster.MemberView) (state layout.State, label, reason string) {
+	found = slices.DeleteFunc(slices.Clone(found), func(p problem.Problem) bool {
+		stopsWrites := m.Alive && p.Kind == m.ReadOnlyFor
+		return !stopsWrites && !slices.Contains(p.Nodes, m.ID)
+	})
+	if len(found) == 0 {
+		return layout.OK, "healthy", ""
 	}
-	return layout.OK, "healthy", ""
+
+	worst := slices.MaxFunc(found, func(a, b problem.Problem) int { return cmp.Compare(a.Kind.Severity(), b.Kind.Severity()) })
+	state = layout.Warn
+	if worst.Kind.Severity() == problem.Critical {
+		state = layout.Bad
+	}
+	return state, cmp.Or(cardLabels[worst.Kind], "has problems"), worst.Public().String()
 }
 
 // firstCommitTime is earlier than any real commit time. A timestamp before it belongs to an old
 // change whose time was not recorded.
 var firstCommitTime = time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC)
-
-// lastCause returns the part of an error's text after the last colon, which omits the addresses.
-func lastCause(s string) string {
-	if i := strings.LastIndex(s, ": "); i >= 0 {
-		return s[i+2:]
-	}
-	return s
-}
 
 // truncateDigits truncates n to three significant digits.
 func truncateDigits(n uint64) uint64 {

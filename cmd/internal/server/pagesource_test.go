@@ -9,6 +9,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/report/problem"
 	"modmirror/mirror/store/gate"
 	"modmirror/mirror/web"
 	"modmirror/mirror/web/layout"
@@ -17,8 +18,8 @@ import (
 
 // The labels of a member, from the worst state to the best.
 func TestHealthOfMember(t *testing.T) {
-	one, long := 1, time.Hour
-	well := cluster.MemberView{Alive: true, Ready: "ok", Writes: "ok", Disk: "ok"}
+	short, long := 20*time.Minute, time.Hour
+	well := cluster.MemberView{ID: "a", Name: "n1", Alive: true, Ready: "ok", Writes: "ok", Disk: "ok"}
 	edit := func(f func(*cluster.MemberView)) cluster.MemberView { m := well; f(&m); return m }
 	for _, c := range []struct {
 		m     cluster.MemberView
@@ -30,15 +31,18 @@ func TestHealthOfMember(t *testing.T) {
 		{edit(func(m *cluster.MemberView) { m.Ready, m.Writes = "", "" }), layout.OK, "healthy", ""},
 		{edit(func(m *cluster.MemberView) {
 			m.Alive, m.Error = false, "ask 10.0.0.7:3001 for /v1/status: connection refused"
-		}), layout.Bad, "does not answer", "connection refused"},
-		{edit(func(m *cluster.MemberView) { m.Ready = "about to stop" }), layout.Bad, "not ready", "about to stop"},
-		{edit(func(m *cluster.MemberView) { m.Roots = "no" }), layout.Bad, "differs", "its catalog differs from that of this node"},
-		{edit(func(m *cluster.MemberView) { m.Writes = "disk full, ask 10.0.0.7:3001" }), layout.Warn, "read-only", "disk full, ask (address)"},
-		{edit(func(m *cluster.MemberView) { m.Disk = "low" }), layout.Warn, "disk low", ""},
-		{edit(func(m *cluster.MemberView) { m.Unhealed = &one }), layout.Warn, "damaged", "1 blob damaged and not repaired yet"},
-		{edit(func(m *cluster.MemberView) { m.MissingFor = &long }), layout.Warn, "behind", "it has waited for blobs for 60 minutes"},
+		}), layout.Bad, "does not answer", "n1 does not answer"},
+		{edit(func(m *cluster.MemberView) { m.Ready = "about to stop" }), layout.Bad, "not ready", "n1: about to stop"},
+		{edit(func(m *cluster.MemberView) { m.Roots = "no" }), layout.Bad, "differs", "n1 has a different catalog than n2: their roots differ at the same change"},
+		{edit(func(m *cluster.MemberView) { m.Writes = "disk full, ask 10.0.0.7:3001" }), layout.Warn, "read-only", "n1 takes no new artifacts: disk full, ask (address)"},
+		{edit(func(m *cluster.MemberView) { m.Problems.Add(problem.Disk, "low", "") }), layout.Warn, "disk low", "n1: low"},
+		{edit(func(m *cluster.MemberView) { m.Problems.Add(problem.Damage, "1 blob", "scrub") }), layout.Warn, "damaged", "n1: 1 blob; scrub"},
+		{edit(func(m *cluster.MemberView) { m.Missing, m.MissingFor = 2, &long }), layout.Warn, "behind", "n1 lacks 2 blobs since 60m"},
+		{edit(func(m *cluster.MemberView) { m.MissingFor = &short }), layout.OK, "healthy", ""},
 	} {
-		if state, says, why := healthOf(c.m); state != c.state || says != c.says || why != c.why {
+		v := cluster.View{From: "n2", Leader: "a", Nodes: []cluster.MemberView{c.m}}
+		v.Measure(cluster.Mark{}, func(int64) time.Time { return time.Time{} })
+		if state, says, why := healthOf(v.Found, c.m); state != c.state || says != c.says || why != c.why {
 			t.Errorf("%+v is %v %q %q, want %v %q %q", c.m, state, says, why, c.state, c.says, c.why)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"modmirror/cmd/internal/api"
+	"modmirror/mirror/base/report/problem"
 )
 
 // part holds the functions that run and close one part of a node. Either may be nil.
@@ -26,7 +27,7 @@ type feature interface {
 	// private modules.
 	describe(ctx context.Context, s *api.Status)
 	// problems adds the feature's ongoing problems to l. It must not contact other nodes.
-	problems(ctx context.Context, l *problemList)
+	problems(ctx context.Context, l *problem.List)
 }
 
 // parts lists the parts of a node in the order in which they were opened. Only the goroutine that

@@ -3,9 +3,11 @@ package server
 import (
 	"cmp"
 	"context"
+	"errors"
 	"time"
 
 	"modmirror/mirror/base/printable"
+	"modmirror/mirror/base/report/problem"
 	"modmirror/replicate/cluster"
 )
 
@@ -31,7 +33,15 @@ func (r *reporter) selfStatus(ctx context.Context) cluster.Status {
 	}
 
 	s.Ready = okOrError(r.n.ready(ctx, forReads))
-	s.Writes = okOrError(r.n.ready(ctx, forWrites))
+	writeErr := r.n.ready(ctx, forWrites)
+	s.Writes = okOrError(writeErr)
+	switch {
+	case errors.Is(writeErr, errNoLeader), errors.Is(writeErr, errNoMajority):
+		s.ReadOnlyFor = problem.Quorum
+	case errors.Is(writeErr, errNoCentre):
+		s.ReadOnlyFor = problem.Centre
+	}
+
 	r.describeFetching(&s)
 	if s.Draining {
 		s.Ready = "about to stop"

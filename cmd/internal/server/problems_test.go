@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"modmirror/mirror/base/report/problem"
 	"modmirror/replicate/cluster"
 )
 
@@ -71,14 +72,16 @@ func TestSettingsThatMustBeEqual(t *testing.T) {
 func TestDelayBecomesProblem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var d delays
-		late := []delay{{cluster.Problem{Kind: "room", Text: "late"}, time.Hour}}
+		late := []delay{{kind: problem.Room, cause: "late", gracePeriod: time.Hour}}
 		for i, step := range []struct {
 			late []delay
 			want int
 		}{{late, 0}, {late, 0}, {nil, 0}, {late, 0}, {late, 0}, {late, 1}, {nil, 0}} {
 			d.refresh(func() []delay { return step.late })
-			if got := d.overdue(); len(got) != step.want {
-				t.Errorf("look %d: overdue() = %v, want %d", i, got, step.want)
+			var got problem.List
+			d.problems(t.Context(), &got)
+			if len(got) != step.want {
+				t.Errorf("look %d: problems = %v, want %d", i, got, step.want)
 			}
 			time.Sleep(40 * time.Minute)
 		}

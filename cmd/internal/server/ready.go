@@ -16,6 +16,13 @@ import (
 // row, which may name a private module.
 const damagedCatalog = "the catalog is damaged: see this node's log, check the disk, then run modmirror fsck"
 
+// These reasons for being read-only are consequences of other problems.
+var (
+	errNoLeader   = errors.New("the cluster has no leader: nothing new can be committed")
+	errNoMajority = errors.New("this node cannot reach the leader, or a majority of the voters: it can commit nothing new")
+	errNoCentre   = errors.New("the link to the centre fails; stored modules are served")
+)
+
 // Values for the writes argument of [mirrorLayer.ready].
 const (
 	forReads  = false
@@ -82,7 +89,7 @@ func (n *mirrorLayer) readyToWrite(ctx context.Context, st replicate.Status) err
 		return err
 	}
 	if !n.cluster.QuorumLost().IsZero() {
-		return errors.New("this node cannot reach the leader, or a majority of the voters: it can commit nothing new")
+		return errNoMajority
 	}
 	if n.edge != nil {
 		return n.edge.checkWritable()
@@ -113,7 +120,7 @@ func checkCanCommit(st replicate.Status) error {
 	case st.Fault != "":
 		return errors.New(st.Fault)
 	case st.Leader == "":
-		return errors.New("the cluster has no leader: nothing new can be committed")
+		return errNoLeader
 	case len(st.Frozen) > 0:
 		return fmt.Errorf("%s signed two histories: new versions from it are refused", strings.Join(st.Frozen, ", "))
 	}

@@ -13,6 +13,7 @@ import (
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/config"
 	"modmirror/cmd/internal/config/runfile"
+	"modmirror/mirror/base/report/problem"
 	"modmirror/mirror/base/task"
 	"modmirror/replicate/cluster"
 )
@@ -215,12 +216,13 @@ func (r *reloader) checkKeys(k signingKeys) error {
 }
 
 // problems reports a failed reload, and any changed settings that are waiting for a restart.
-func (r *reloader) problems(_ context.Context, l *problemList) {
+func (r *reloader) problems(_ context.Context, l *problem.List) {
 	// Leave the error out of this public message, because it may contain a private module's name.
 	if r.failed.Load() {
-		l.add("settings", "the last reload failed, so the node runs with its earlier settings; run modmirror reload on it to see why")
+		l.Add(problem.Settings, "the last reload failed, so the node runs with its earlier settings",
+			"run modmirror reload on it to see why")
 	}
 	if restart := *r.needRestart.Load(); len(restart) > 0 {
-		l.add("settings", "restart this node to apply its changed settings: %s", strings.Join(restart, ", "))
+		l.Add(problem.Settings, "restart this node to apply its changed settings: "+strings.Join(restart, ", "), "")
 	}
 }

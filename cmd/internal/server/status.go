@@ -7,13 +7,14 @@ import (
 
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/client"
+	"modmirror/mirror/base/report/problem"
 )
 
 // reporter collects the state of all parts of a node, for operators and for the other nodes.
 type reporter struct {
 	n        *Node
 	features []feature
-	checks   []func(context.Context, *problemList) // ordered by severity, worst first
+	checks   []func(context.Context, *problem.List) // ordered by severity, worst first
 	delays   delays
 
 	bucketWarning sync.Once
@@ -45,7 +46,7 @@ func newReporter(n *Node) *reporter {
 		add(n.follower)
 	}
 	r.checks = append(r.checks, r.checkSources, r.checkLedger, r.checkCertificates, r.checkDisk,
-		r.checkTimers, n.logs.problems, r.checkDelays)
+		r.checkTimers, n.logs.problems, r.delays.problems)
 
 	n.parts.onRun(r.poll)
 	return r
@@ -97,7 +98,7 @@ func (r *reporter) status(ctx context.Context) api.Status {
 
 	v := r.n.cluster.Observer.View(ctx)
 	s.Zones = v.Zones
-	s.Problems = publicProblems(v)
+	s.Problems = v.Found.Public().Lines()
 	if self, err := client.FindMember(v, r.n.replica.ID()); err == nil {
 		s.Member = &self
 	}

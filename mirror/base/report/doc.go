@@ -2,5 +2,6 @@
 //
 //	logqueue  buffered log output, so that a stalled log does not block the program
 //	metric    Prometheus metrics
+//	problem   lasting faults that need an operator
 //	progress  the progress bar of long commands
 package report

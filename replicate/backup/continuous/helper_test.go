@@ -17,6 +17,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/report/problem"
 	"modmirror/mirror/store"
 	"modmirror/mirror/store/bucket"
 	"modmirror/mirror/store/bucket/buckettest"
@@ -168,10 +169,13 @@ func (s *site) confirmed(v version) bool {
 }
 
 func (s *site) problems() string {
+	var found problem.List
+	s.writer.Problems(s.t.Context(), &found)
+
 	var all []string
-	s.writer.Problems(s.t.Context(), func(kind, format string, args ...any) {
-		all = append(all, kind+": "+fmt.Sprintf(format, args...))
-	})
+	for _, p := range found {
+		all = append(all, fmt.Sprintf("%s: %s", p.Kind, p))
+	}
 	return strings.Join(all, "\n")
 }
 

@@ -3,11 +3,13 @@ package continuous
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"sync"
 	"time"
 
 	"modmirror/mirror/base/report/metric"
+	"modmirror/mirror/base/report/problem"
 	"modmirror/mirror/base/units"
 )
 
@@ -127,33 +129,36 @@ func (w *Writer) Status(ctx context.Context) Status {
 	return st
 }
 
-// Problems calls add for each persistent problem with the backup. Only the leader reports any. The
+// Problems adds each persistent problem with the backup. Only the leader reports any. The
 // messages never contain module paths.
-func (w *Writer) Problems(ctx context.Context, add func(kind, format string, args ...any)) {
+func (w *Writer) Problems(ctx context.Context, l *problem.List) {
 	state := w.health.read()
 	if state.leaderSince.IsZero() {
 		return
 	}
 	if err := state.failures[jobCatalog].err; errors.Is(err, ErrForeign) {
-		add("bucket-owner", "there is no backup: %v", err)
+		l.Add(problem.BucketOwner, fmt.Sprintf("there is no backup: %v", err), "")
 		return
 	}
 	if loss, open := w.config.unresolvedLoss(ctx); open {
 		// Deferred, so that this problem is listed last.
-		defer add("bucket", "at %s, the bucket had lost %s; the leader writes again what the cluster still has; "+
-			"find the cause, such as a lifecycle rule, and then run modmirror scrub", formatTime(loss.Time), loss.Reason)
+		defer l.Add(problem.Bucket,
+			fmt.Sprintf("at %s, the bucket had lost %s; the leader writes again what the cluster still has",
+				formatTime(loss.Time), loss.Reason),
+			"find the cause, such as a lifecycle rule, and then run modmirror scrub")
 	}
 
 	for j, f := range state.failures {
 		if f.err != nil && time.Since(f.since) >= failingLimit {
-			add("bucket", "%s: %v", failureMessages[j], f.err)
+			l.Add(problem.Bucket, fmt.Sprintf("%s: %v", failureMessages[j], f.err), "")
 			// Report only this failure. Any other problem is either a consequence of it or will be
 			// reported once it is fixed.
 			return
 		}
 	}
 	if time.Since(state.backedUpTo) >= catalogLimit {
-		add("bucket-behind", "the catalog in the bucket is more than a minute behind; check the bucket and the network")
+		l.Add(problem.BucketBehind, "the catalog in the bucket is more than a minute behind",
+			"check the bucket and the network")
 	}
 
 	replica := w.config.Replica
@@ -162,12 +167,14 @@ func (w *Writer) Problems(ctx context.Context, add func(kind, format string, arg
 		return
 	}
 	if len(p.Missing) > 0 && state.oldestRetry.err != nil && time.Since(state.oldestRetry.since) >= missingLimit {
-		add("bucket-behind", "the bucket lacks the blobs of %s; the oldest: %v; if no node has them, "+
-			"run modmirror import with a backup", units.Count(len(p.Missing), "version"), state.oldestRetry.err)
+		l.Add(problem.BucketBehind,
+			fmt.Sprintf("the bucket lacks the blobs of %s; the oldest: %v",
+				units.Count(len(p.Missing), "version"), state.oldestRetry.err),
+			"if no node has them, run modmirror import with a backup")
 	}
 	if next, _, err := replica.Catalog.Change(ctx, p.Seq); err == nil && time.Since(next.At) >= backlogLimit {
-		add("bucket-behind",
-			"blobs have waited for their upload to the bucket for more than 30 minutes; modmirror status shows the progress")
+		l.Add(problem.BucketBehind, "blobs have waited for their upload to the bucket for more than 30 minutes",
+			"modmirror status shows the progress")
 	}
 }
 

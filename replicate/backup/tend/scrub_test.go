@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"modmirror/mirror/base/report/problem"
 	"modmirror/mirror/store/bucket"
 	"modmirror/mirror/store/bucket/buckettest"
 )
@@ -168,9 +169,10 @@ func TestLossIsFoundAndReported(t *testing.T) {
 		for _, z := range all {
 			s.want(z, "blobs")
 		}
-		reported := func() (found bool) {
-			s.writer.Problems(s.Context(), func(_, format string, _ ...any) { found = strings.Contains(format, "modmirror scrub") })
-			return found
+		reported := func() bool {
+			var found problem.List
+			s.writer.Problems(s.Context(), &found)
+			return len(found) > 0 && strings.Contains(found[len(found)-1].Remedy, "modmirror scrub")
 		}
 		s.restart()
 		if pass(soon); !reported() {

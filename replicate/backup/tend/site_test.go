@@ -3,7 +3,6 @@ package tend
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -17,6 +16,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/report/problem"
 	"modmirror/mirror/store"
 	"modmirror/mirror/store/bucket"
 	"modmirror/mirror/store/bucket/buckettest"
@@ -181,9 +181,10 @@ func (s *site) confirmed(z zip) bool {
 	return s.progress().Confirmed(seq)
 }
 
-func (s *site) problems() (all string) {
-	s.maintainer.Problems(func(_, format string, args ...any) { all += fmt.Sprintf(format, args...) })
-	return all
+func (s *site) problems() string {
+	var found problem.List
+	s.maintainer.Problems(&found)
+	return strings.Join(found.Lines(), "\n")
 }
 
 // on runs f before each request of one kind for one object.

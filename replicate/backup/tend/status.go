@@ -3,12 +3,14 @@ package tend
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/report/metric"
+	"modmirror/mirror/base/report/problem"
 	"modmirror/replicate/backup/continuous"
 )
 
@@ -89,10 +91,10 @@ func (mt *Maintainer) recordResult(j job, err error) {
 	}
 }
 
-// Problems calls add for each job that keeps failing. Only the leader reports problems, and the
+// Problems adds a problem for each job that keeps failing. Only the leader reports any, and the
 // messages never contain module paths. Two problems are left to package continuous to report: that
 // another cluster owns the bucket, and that lost blobs cannot be uploaded again.
-func (mt *Maintainer) Problems(add func(kind, format string, args ...any)) {
+func (mt *Maintainer) Problems(l *problem.List) {
 	mt.mu.Lock()
 	defer mt.mu.Unlock()
 	for j, f := range mt.failures {
@@ -100,9 +102,10 @@ func (mt *Maintainer) Problems(add func(kind, format string, args ...any)) {
 			continue
 		}
 		if errors.Is(f.err, artifact.ErrDamaged) { // the error text may reveal a private module path
-			add("bucket", "%s: the catalog or an object is damaged; see the leader's log", failureMessages[j])
+			l.Add(problem.Bucket, fmt.Sprintf("%s: the catalog or an object is damaged", failureMessages[j]),
+				"see the leader's log")
 		} else {
-			add("bucket", "%s: %v", failureMessages[j], f.err)
+			l.Add(problem.Bucket, fmt.Sprintf("%s: %v", failureMessages[j], f.err), "")
 		}
 	}
 }
