@@ -8,6 +8,7 @@ import (
 	"io"
 	"io/fs"
 	"iter"
+	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -287,7 +288,8 @@ func travel(err error) error {
 	if err == nil {
 		return nil
 	}
-	return artifact.ClassError(artifact.ErrorClass(err))
+	header := http.Header{artifact.CodeHeader: {artifact.CodesOf(err)}}
+	return artifact.WithCodes(artifact.ClassError(artifact.ErrorClass(err)), header)
 }
 
 // turn returns the owner, or the next node that is up. It returns false if that is this node.

@@ -166,5 +166,6 @@ func (m *Mirror) writeError(w http.ResponseWriter, r *http.Request, id string, e
 		retry.SetHeaders(w.Header(), err)
 	}
 
+	w.Header().Set(artifact.CodeHeader, artifact.CodesOf(err))
 	a.write(w, r, status)
 }

@@ -198,3 +198,15 @@ func TestZipIsAskedForOnce(t *testing.T) {
 		})
 	}
 }
+
+func TestErrorCodesSurviveTheCache(t *testing.T) {
+	mv := module.Version{Path: "example.com/new", Version: "v1.0.0"}
+	absent := artifact.Absence{Text: strings.Repeat("x", 1000), Codes: "no-zip"}
+	g := newRig(t)
+	g.resolver.NoteAbsent(flight.Key(artifact.Zip, mv), mv.Path, absent)
+
+	a := g.want("/example.com/new/@v/v1.0.0.zip", 404, "xxx")
+	if got := a.header.Get(artifact.CodeHeader); got != "no-zip" {
+		t.Errorf("got codes %q, want no-zip", got)
+	}
+}

@@ -99,7 +99,7 @@ func (f *Levels) raise(ctx context.Context, p *Proposer) error {
 	}
 
 	err = p.proposeAsLeader(ctx, catalog.LevelCommand{Level: target, By: f.self})
-	if errors.Is(err, artifact.ErrVerification) {
+	if errors.Is(err, catalog.ErrInvalid) {
 		// A node that does not support the level has registered since the check above. The next
 		// call will take that node into account.
 		return nil

@@ -89,7 +89,7 @@ func (p *Proposer) encode(ctx context.Context, c catalog.Command) ([]byte, error
 	}
 	if len(cmd) > maxCommandBytes {
 		return nil, fmt.Errorf("a command of %d bytes is too large for the log (%d): %w",
-			len(cmd), maxCommandBytes, artifact.ErrVerification)
+			len(cmd), maxCommandBytes, catalog.ErrInvalid)
 	}
 
 	// The leader checks the feature level too. But a leader that runs an older release could only
@@ -194,7 +194,7 @@ func (p *Proposer) proposeViaMembers(ctx context.Context, c catalog.Command) err
 		ctx, cancel := context.WithTimeout(ctx, 5*p.core.timing.lanTimeout)
 		_, err := p.forwardTo(ctx, to, c, appendRequest(nil, forwardRequest{cmd: cmd}))
 		cancel()
-		if err == nil || errors.Is(err, artifact.ErrVerification) {
+		if err == nil || errors.Is(err, catalog.ErrInvalid) {
 			return err
 		}
 	}
@@ -349,7 +349,7 @@ func (p *Proposer) checkNotRunning(ctx context.Context, node catalog.Peer) error
 		node.Name, node.ID, node.Starts, catalog.ErrClone, old.Starts, old.Address)
 }
 
-// Audit commits a row to the cluster's audit log. The error matches [artifact.ErrVerification] if a
+// Audit commits a row to the cluster's audit log. The error matches [catalog.ErrInvalid] if a
 // field is empty, too long or unprintable, and [artifact.ErrUnavailable] if the Raft log cannot
 // accept entries at the moment.
 func (p *Proposer) Audit(ctx context.Context, a catalog.Audit) error {

@@ -11,7 +11,6 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"modmirror/mirror/artifact"
 	"modmirror/replicate/catalog"
 )
 
@@ -49,7 +48,7 @@ func (r *Registration) run(ctx context.Context) {
 		if err == nil || ctx.Err() != nil {
 			return
 		}
-		if errors.Is(err, artifact.ErrVerification) {
+		if errors.Is(err, catalog.ErrInvalid) {
 			r.core.refusal.refuse(err)
 			return
 		}

@@ -59,6 +59,12 @@ type classError struct {
 func (e *classError) Error() string { return e.text }
 func (e *classError) Unwrap() error { return e.class }
 
+// Rejected formats the error for a request that cannot be carried out as given, such as one that
+// names an unknown token. It has the class of [ErrPolicy], which all releases treat as final.
+func Rejected(format string, args ...any) error {
+	return fmt.Errorf(format+": %w", append(args, ErrPolicy)...)
+}
+
 // IsBadData reports whether err means that data was rejected because it failed verification,
 // conflicts with committed data, or is malformed. Such errors must be reported to the operator.
 func IsBadData(err error) bool {
@@ -82,19 +88,21 @@ func NotAbsent(err error) error {
 	return err
 }
 
+// ErrSearchFailed marks a "not found" of this mirror for which [SearchFailed] is true.
+var ErrSearchFailed error = &classError{text: "bad upstream", class: fs.ErrNotExist}
+
 // SearchFailed reports whether the upstream answered "not found" only because its own lookup
 // failed, as in "not found: fetch timed out". Clients must still get a 404, or go get fails. But
 // the module may exist, so the answer must not be cached or replicated.
 //
-// SearchFailed inspects the error message, because the upstream marks such an answer in no other
-// way. The message is preserved when other nodes and mirrors relay the error, even if they run an
-// older release.
+// Other proxies mark such an answer only in its text, which all nodes and mirrors relay.
 func SearchFailed(err error) bool {
 	if !errors.Is(err, fs.ErrNotExist) {
 		return false
 	}
 	text := strings.ToLower(err.Error())
-	return slices.ContainsFunc(outagePhrases, func(words string) bool { return strings.Contains(text, words) })
+	return errors.Is(err, ErrSearchFailed) ||
+		slices.ContainsFunc(outagePhrases, func(words string) bool { return strings.Contains(text, words) })
 }
 
 // outagePhrases lists the phrases that indicate an unresponsive or failing host. Each contains a
@@ -113,29 +121,18 @@ var ErrWithheld = fmt.Errorf("not served by this mirror: %w", ErrPolicy)
 
 // ErrAbsentElsewhere means that a private module path redirects to another repository, which lacks
 // the module or version. It matches [fs.ErrNotExist].
-var ErrAbsentElsewhere = fmt.Errorf("%s: %w", absentElsewhere, fs.ErrNotExist)
+var ErrAbsentElsewhere = NotExist("the path leads to another repository, which has no such module or version")
 
-const absentElsewhere = "the path leads to another repository, which has no such module or version"
-
-// IsAbsentElsewhere reports whether err originated as [ErrAbsentElsewhere]. Like [IsNoZip], it
-// inspects the error message.
-func IsAbsentElsewhere(err error) bool {
-	return IsAbsent(err) && strings.Contains(err.Error(), absentElsewhere)
-}
+// IsAbsentElsewhere reports whether err matches [ErrAbsentElsewhere], and is no fault.
+func IsAbsentElsewhere(err error) bool { return IsAbsent(err) && errors.Is(err, ErrAbsentElsewhere) }
 
 // ErrNoZip means that a version exists, but its files break the rules for module zips
 // (go.dev/ref/mod#zip-path-size-constraints). Builds may still need its go.mod. It matches
 // [fs.ErrNotExist].
-var ErrNoZip error = noZipError{}
+var ErrNoZip error = &classError{text: "no module zip can hold the files of this version", class: fs.ErrNotExist}
 
-type noZipError struct{}
-
-func (noZipError) Error() string { return "no module zip can hold the files of this version" }
-func (noZipError) Unwrap() error { return fs.ErrNotExist }
-
-// IsNoZip reports whether err originated as [ErrNoZip]. It inspects the error message, because
-// caches and peers preserve only the text of a "not found" error.
-func IsNoZip(err error) bool { return IsAbsent(err) && strings.Contains(err.Error(), ErrNoZip.Error()) }
+// IsNoZip reports whether err matches [ErrNoZip], and is no fault.
+func IsNoZip(err error) bool { return IsAbsent(err) && errors.Is(err, ErrNoZip) }
 
 // NoZipSum is the checksum recorded for the zip of a version that cannot have one (see [ErrNoZip]).
 // It is the hash of an empty file list.

@@ -76,6 +76,16 @@ func PublicText(err error, limit int) string {
 	return printable.Truncate(s, limit)
 }
 
+// WithoutClass returns a message without the words that wrapping one of the classes added to it.
+// It is for output that shows the class in another way.
+func WithoutClass(message string, classes ...error) string {
+	for _, class := range classes {
+		message = strings.TrimPrefix(message, class.Error()+": ")
+		message = strings.TrimSuffix(message, ": "+class.Error())
+	}
+	return message
+}
+
 // quote truncates and quotes an untrusted name for use in an error message.
 func quote(s string) string {
 	if len(s) > 200 {

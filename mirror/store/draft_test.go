@@ -9,6 +9,8 @@ import (
 	"testing"
 	"testing/iotest"
 
+	"golang.org/x/mod/module"
+
 	"modmirror/mirror/artifact"
 )
 
@@ -56,7 +58,7 @@ func TestHold(t *testing.T) {
 						t.Errorf("Commit = %v, %v, then Open: %d bytes, %v", ref, err, len(got), err2)
 					}
 				case "quarantine":
-					if err := d.Quarantine("bad"); err != nil {
+					if err := d.Quarantine(module.Version{}, "bad"); err != nil {
 						t.Error(err)
 					}
 					if list, err := s.Quarantined(); err != nil || len(list) != 1 || list[0].Size != int64(len(want)) {
@@ -88,7 +90,7 @@ func TestHoldOnFaultyDisk(t *testing.T) {
 		for what, end := range map[string]func(*Draft) error{
 			"write":      func(d *Draft) error { _, err := d.Write(make([]byte, artifact.MaxInline)); return err },
 			"commit":     func(d *Draft) error { _, err := d.Commit(); return err },
-			"quarantine": func(d *Draft) error { return d.Quarantine("bad") },
+			"quarantine": func(d *Draft) error { return d.Quarantine(module.Version{}, "bad") },
 		} {
 			draft, err := s.Hold(artifact.MaxZip)
 			if c.fault && s.Err() != nil {
@@ -169,7 +171,7 @@ func TestFlush(t *testing.T) {
 func TestFlushOfHeld(t *testing.T) {
 	for what, end := range map[string]func(*Draft) error{
 		"commit":     func(d *Draft) error { _, err := d.Commit(); return err },
-		"quarantine": func(d *Draft) error { return d.Quarantine("bad") },
+		"quarantine": func(d *Draft) error { return d.Quarantine(module.Version{}, "bad") },
 	} {
 		s, d := openUnsafe(t, t.TempDir())
 		draft, err := s.Hold(artifact.MaxZip)
@@ -197,7 +199,7 @@ func TestFlushOfHeld(t *testing.T) {
 func TestFailedFlush(t *testing.T) {
 	for what, end := range map[string]func(*Draft) error{
 		"commit":     func(d *Draft) error { _, err := d.Commit(); return err },
-		"quarantine": func(d *Draft) error { return d.Quarantine("bad") },
+		"quarantine": func(d *Draft) error { return d.Quarantine(module.Version{}, "bad") },
 		"write":      func(d *Draft) error { _, err := d.Write([]byte("x")); return err },
 		"discard":    func(d *Draft) error { d.Discard(); return d.store.Err() },
 		"nothing":    func(d *Draft) error { d.flush <- <-d.flush; return d.store.Err() },

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -153,12 +154,10 @@ func (s *Store) versionAt(file string, offset int64) module.Version {
 	return module.Version{Path: path, Version: version}
 }
 
-// versionOf returns the module version to which a quarantined download belongs. It parses the
-// recorded reason, which package gate always starts with "path@version".
+// versionOf returns the module version to which a quarantined download belongs.
 func (area *quarantineArea) versionOf(digest string) module.Version {
 	meta, _ := readMetadata[Quarantined](&area.holdingArea, digest)
-	first, _, _ := strings.Cut(meta.Reason, " ")
-	path, version, _ := strings.Cut(first, "@")
+	path, version, _ := strings.Cut(cmp.Or(meta.Module, artifact.ModuleInOldReason(meta.Reason)), "@")
 	return module.Version{Path: path, Version: version}
 }
 

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/mod/module"
+
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/printable"
 )
@@ -31,6 +33,7 @@ type Quarantined struct {
 	Reason string    `json:"reason"`
 	Digest string    `json:"digest"` // the digest of the bytes; also the name of their file
 	Size   int64     `json:"size"`
+	Module string    `json:"module,omitempty"` // "path@version"
 }
 
 // maxReason is the maximum length of a saved reason, in bytes.
@@ -40,7 +43,7 @@ const maxReason = 4 << 10
 // inspect a rejected download. The data is never served. Identical data is kept only once, with the
 // first reason. A draft that exceeded its limit is kept truncated. The [Quarantined] metadata is
 // written before the data is moved, so that a crash cannot leave a file without metadata.
-func (d *Draft) Quarantine(reason string) error {
+func (d *Draft) Quarantine(mv module.Version, reason string) error {
 	defer d.Discard()
 	if d.f == nil {
 		return d.closedError("quarantine")
@@ -56,7 +59,7 @@ func (d *Draft) Quarantine(reason string) error {
 	if err := d.sync(); err != nil {
 		return err
 	}
-	return d.store.quarantine.add(d, reason)
+	return d.store.quarantine.add(d, mv, reason)
 }
 
 // Quarantined returns the metadata of the quarantined files, oldest first.
@@ -70,7 +73,7 @@ func (s *Store) Quarantined() ([]Quarantined, error) {
 type quarantineArea struct{ holdingArea }
 
 // add moves a draft's file into the quarantine, unless an identical file is already there.
-func (area *quarantineArea) add(d *Draft, reason string) error {
+func (area *quarantineArea) add(d *Draft, mv module.Version, reason string) error {
 	ref := d.Ref()
 	area.mu.Lock()
 	defer area.mu.Unlock()
@@ -88,6 +91,7 @@ func (area *quarantineArea) add(d *Draft, reason string) error {
 		Reason: printable.Clip(reason, maxReason),
 		Digest: ref.Digest.String(),
 		Size:   ref.Size,
+		Module: mv.String(),
 	}
 	if slices.ContainsFunc(files, func(h Quarantined) bool { return h.Digest == meta.Digest }) {
 		return nil

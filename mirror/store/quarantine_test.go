@@ -10,6 +10,8 @@ import (
 	"syscall"
 	"testing"
 
+	"golang.org/x/mod/module"
+
 	"modmirror/mirror/artifact"
 )
 
@@ -23,7 +25,7 @@ func condemn(t *testing.T, s *Store, b []byte, reason string) {
 	if _, err := d.Write(b); err != nil {
 		t.Fatal(err)
 	}
-	if err := d.Quarantine(reason); err != nil {
+	if err := d.Quarantine(module.Version{}, reason); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -82,7 +84,7 @@ func TestQuarantineIsBounded(t *testing.T) {
 
 	d, _ := s.Create(artifact.MaxZip)
 	_, _ = d.Write(make([]byte, 101))
-	if err := d.Quarantine("test"); !errors.Is(err, artifact.ErrUnavailable) {
+	if err := d.Quarantine(module.Version{}, "test"); !errors.Is(err, artifact.ErrUnavailable) {
 		t.Errorf("more bytes than the quarantine may have: %v, want ErrUnavailable", err)
 	}
 	want("after one too large", "bad 9", large)
@@ -108,7 +110,7 @@ func TestQuarantineSurvivesPowerLoss(t *testing.T) {
 				if _, err := d.Write([]byte("bad bytes")); err != nil {
 					return err
 				}
-				return d.Quarantine("test")
+				return d.Quarantine(module.Version{}, "test")
 			}()
 			d.note(func() { over = !d.dead })
 			d.cut(t, undo)
@@ -137,7 +139,7 @@ func TestQuarantineOnFullDisk(t *testing.T) {
 	}
 	_, _ = d.Write([]byte("bad"))
 	disk.note(func() { disk.fail = failing("write", syscall.ENOSPC) })
-	if err := d.Quarantine("test"); !errors.Is(err, artifact.ErrUnavailable) || s.Err() != nil {
+	if err := d.Quarantine(module.Version{}, "test"); !errors.Is(err, artifact.ErrUnavailable) || s.Err() != nil {
 		t.Errorf("Quarantine = %v, fault %v, want ErrUnavailable and none", err, s.Err())
 	}
 	disk.note(func() { disk.fail = nil })
@@ -160,12 +162,35 @@ func TestQuarantineOfBrokenDrafts(t *testing.T) {
 	disk.note(func() { disk.fail = failingOnce("write", syscall.ENOSPC) })
 	_, _ = torn.Write([]byte("torn off"))
 	for d, want := range map[*Draft]string{long: "long", torn: "torn"} {
-		if err := d.Quarantine("test"); err != nil {
+		if err := d.Quarantine(module.Version{}, "test"); err != nil {
 			t.Error(err)
 		}
 		digest := artifact.DigestOf([]byte(want)).String()
 		if b, err := os.ReadFile(filepath.Join(s.dir, quarantineDir, digest)); err != nil || string(b) != want {
 			t.Errorf("quarantine holds %q, %v, want %q", b, err, want)
+		}
+	}
+}
+
+func TestQuarantineKnowsTheVersionToErase(t *testing.T) {
+	want := module.Version{Path: "example.com/m", Version: "v1.0.0"}
+	for reason, field := range map[string]module.Version{
+		"any wording": want,
+		"example.com/m@v1.0.0 zip from a: as older releases write it": {},
+	} {
+		s := openTestStore(t, t.TempDir())
+		d, err := s.Create(artifact.MaxZip)
+		if err != nil {
+			t.Fatal(err)
+		}
+		bad := []byte("bad")
+		_, err = d.Write(bad)
+		if err := errors.Join(err, d.Quarantine(field, reason)); err != nil {
+			t.Fatal(err)
+		}
+
+		if got := s.quarantine.versionOf(artifact.DigestOf(bad).String()); got != want {
+			t.Errorf("%q: got version %v, want %v", reason, got, want)
 		}
 	}
 }

@@ -15,6 +15,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/mod/module"
+
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
 )
@@ -331,7 +333,7 @@ func TestDraftAfterItsEnd(t *testing.T) {
 	for name, end := range map[string]func(*Draft){
 		"Commit":     func(d *Draft) { _, _ = d.Commit() },
 		"Discard":    func(d *Draft) { d.Discard() },
-		"Quarantine": func(d *Draft) { _ = d.Quarantine("test") },
+		"Quarantine": func(d *Draft) { _ = d.Quarantine(module.Version{}, "test") },
 	} {
 		d, err := s.Create(10)
 		if err != nil {
@@ -343,7 +345,7 @@ func TestDraftAfterItsEnd(t *testing.T) {
 		_, werr := d.Write([]byte("x"))
 		_, cerr := d.Commit()
 		_, rerr := d.ReadAt(make([]byte, 1), 0)
-		for _, err := range []error{werr, cerr, rerr, d.Quarantine("again")} {
+		for _, err := range []error{werr, cerr, rerr, d.Quarantine(module.Version{}, "again")} {
 			if !errors.Is(err, fs.ErrClosed) {
 				t.Errorf("after %s: %v, want fs.ErrClosed", name, err)
 			}

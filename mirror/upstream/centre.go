@@ -58,9 +58,6 @@ const taggedHeader = "Modmirror-Tagged"
 // storing it. An edge sends it with queries, whose answers it does not store either.
 const QueryHeader = "Modmirror-Query"
 
-// requestIDLine is the prefix of the last line in every error response from a mirror.
-const requestIDLine = "request id: "
-
 var errNotCentre = errors.New("this answer is not from a modmirror; the centre may be down")
 
 // centreError is like statusError, but for a response from the centre; see [OpenCentre].
@@ -68,8 +65,9 @@ func centreError(source, url string, resp *http.Response, body io.Reader, login 
 	b, _ := io.ReadAll(io.LimitReader(body, 4<<10)) // a truncated reason is still useful
 	e := statusError(source, url, resp, bytes.NewReader(b), login)
 
-	text, _, hasID := strings.Cut(string(b), "\n"+requestIDLine)
-	isMirror := hasID || resp.Header.Get("X-Request-Id") != "" && e.Reason != ""
+	text, hasID := artifact.CutRequestID(string(b))
+	hasCode := resp.Header.Get(artifact.CodeHeader) != ""
+	isMirror := hasCode || hasID || resp.Header.Get("X-Request-Id") != "" && e.Reason != ""
 	class := classOf(e.Status)
 	if class == artifact.ErrUnavailable {
 		return e // an outage, no matter which server reports it

@@ -11,6 +11,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
+	"modmirror/mirror/base/credential"
 )
 
 func TestAnswersOfACentre(t *testing.T) {
@@ -69,5 +70,22 @@ func TestAddressOfACentre(t *testing.T) {
 		if _, _, err := OpenCentre(url, nil, nil, Config{}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("OpenCentre(%q) = %v, want an error with %q", url, err, want)
 		}
+	}
+}
+
+func TestErrorCodesReachEdge(t *testing.T) {
+	for name, c := range map[string]struct{ header, body string }{
+		"by code":             {"no-zip", "any wording"},
+		"from an old release": {"", "m: no module zip can hold the files of this version\nrequest id: 1\n"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			header := http.Header{"Content-Type": {"text/plain"}, artifact.CodeHeader: {c.header}}
+			resp := &http.Response{StatusCode: http.StatusNotFound, Header: header}
+
+			err := centreError("centre", "centre/m", resp, strings.NewReader(c.body), credential.Login{})
+			if !artifact.IsNoZip(err) {
+				t.Errorf("got %v with codes %q, want no-zip", err, artifact.CodesOf(err))
+			}
+		})
 	}
 }

@@ -3,6 +3,7 @@ package upstream
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -14,6 +15,7 @@ import (
 	"sync"
 	"time"
 
+	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/upstream/git"
@@ -135,8 +137,10 @@ func (d *directSource) open(ctx context.Context, q request) (*response, error) {
 		return nil, errSkipped
 	case q.notFoundBefore && !wantsContent && git.Unlocated(err):
 		// go get asks for every prefix of a package path, and fails on a single 5xx. So return the
-		// proxy's 404. The text matches artifact.SearchFailed, so the mirror does not cache it.
-		return nil, absent("no proxy has it, and the search for its repository failed (bad upstream): " + err.Error())
+		// proxy's 404, marked so that the mirror does not cache it.
+		err = fmt.Errorf("no proxy has it, and the search for its repository failed (%w): %v",
+			artifact.ErrSearchFailed, err)
+		return nil, d.convertError(ctx, err)
 	case errors.Is(err, errInnerAddress):
 		return nil, &Error{Source: d.name, URL: d.name, Status: http.StatusForbidden,
 			Reason: "the module is at an internal network address; the mirror's operator can add a private entry for it"}

@@ -152,6 +152,10 @@ func statusError(source, url string, resp *http.Response, body io.Reader, login 
 	if why := malwareReason(resp.StatusCode, b); why != "" {
 		reason, e.malware = why, true
 	}
+	if classOf(e.Status) == fs.ErrNotExist {
+		absent := artifact.WithCodes(artifact.NotExist("%s", reason), resp.Header)
+		e.class = artifact.Absence{Codes: artifact.CodesOf(absent)}
+	}
 
 	if login.AppearsIn(reason) {
 		// Leave out the reason, because the upstream echoed our credential in it.

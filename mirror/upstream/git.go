@@ -237,7 +237,8 @@ func (r *gitSource) convertError(ctx context.Context, err error) *Error {
 	case errors.Is(err, artifact.ErrWithheld):
 		return &Error{Source: r.name, URL: r.name, Status: http.StatusOK, Err: err}
 	case errors.Is(err, fs.ErrNotExist) && !errors.Is(err, artifact.ErrUnavailable):
-		return &Error{Source: r.name, URL: r.name, Status: http.StatusNotFound, Reason: err.Error()}
+		class := artifact.Absence{Codes: artifact.CodesOf(err)}
+		return &Error{Source: r.name, URL: r.name, Status: http.StatusNotFound, Reason: err.Error(), class: class}
 	}
 
 	e := transportError(ctx, r.name, r.name, err)

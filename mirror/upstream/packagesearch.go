@@ -50,9 +50,9 @@ func (l *List) settleSearch(ctx context.Context, req request, failure, notFound 
 		return failure
 	}
 
-	// The text matches artifact.SearchFailed, so no node or edge remembers this answer.
-	notFound = fmt.Errorf("one entry of the upstream list failed (bad upstream), and another has no such file: %w",
-		notFound)
+	// No node or edge may remember this answer.
+	notFound = fmt.Errorf("one entry of the upstream list failed (%w), and another has no such file: %w",
+		artifact.ErrSearchFailed, notFound)
 
 	isRetried := l.mayRecoverInTime(failure)
 	isModule := l.isStored(ctx, req.module.Path)

@@ -1,7 +1,6 @@
 package warm
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -97,11 +96,11 @@ func (m Remote) open(ctx context.Context, path string, limit int) (io.ReadCloser
 
 // isFinal reports whether retrying is pointless, because a node itself sent the error and the error
 // is not temporary. The status alone is ambiguous. From a node, 429 means a wrong token and 502 a
-// failed verification, but from a load balancer both are temporary. We recognize a node's response
-// by the request ID in its body.
+// failed verification, but from a load balancer both are temporary.
 func isFinal(resp *http.Response, text []byte) bool {
-	return resp.StatusCode < http.StatusServiceUnavailable && resp.Header.Get(retry.AgeHeader) == "" &&
-		bytes.Contains(text, []byte("\nrequest id: "))
+	_, hasID := artifact.CutRequestID(string(text))
+	fromNode := resp.Header.Get(artifact.CodeHeader) != "" || hasID
+	return fromNode && resp.StatusCode < http.StatusServiceUnavailable && resp.Header.Get(retry.AgeHeader) == ""
 }
 
 // checkResponse returns a [versionError] if a response has an error status, or if its headers say

@@ -93,7 +93,7 @@ func (tx Tx) applyEntry(data []byte) ([]Result, error) {
 func (tx Tx) apply(c Command) (Result, error) {
 	spec := kinds[c.kind()]
 	if tx.Level() < spec.level && !spec.has(appliesAtAnyLevel) {
-		return refused("a command of kind %d needs feature level %d", c.kind(), spec.level), nil
+		return invalid("a command of kind %d needs feature level %d", c.kind(), spec.level), nil
 	}
 	return c.apply(tx)
 }
@@ -118,9 +118,13 @@ type Result struct {
 	Index uint64
 }
 
-// refused returns the Result for a command that is invalid.
-func refused(format string, args ...any) Result {
-	return Result{Err: fmt.Errorf(format+": %w", append(args, artifact.ErrVerification)...)}
+// ErrInvalid means that the catalog can never apply a command. Between nodes it has the same bit as
+// a failed verification, so the two are one value.
+var ErrInvalid = artifact.ErrVerification
+
+// invalid returns the Result for a command that is invalid.
+func invalid(format string, args ...any) Result {
+	return Result{Err: fmt.Errorf(format+": %w", append(args, ErrInvalid)...)}
 }
 
 // stale returns the Result for a command that was based on an outdated state of the catalog.
@@ -128,9 +132,9 @@ func stale(format string, args ...any) Result {
 	return Result{Err: fmt.Errorf(format+": %w", append(args, artifact.ErrStale)...)}
 }
 
-// denied returns the Result for a command that is not permitted.
-func denied(format string, args ...any) Result {
-	return Result{Err: fmt.Errorf(format+": %w", append(args, artifact.ErrPolicy)...)}
+// rejected returns the Result for a command that cannot be carried out as given.
+func rejected(format string, args ...any) Result {
+	return Result{Err: artifact.Rejected(format, args...)}
 }
 
 // refusedAsFrozen returns the Result for a command that needs a checksum database with an
@@ -147,7 +151,7 @@ func (tx Tx) applyCluster(id string) (Result, error) {
 	have := tx.Cluster()
 	renames := have != "" && have != id
 	if renames || id == "" || len(id) > maxClusterID {
-		return refused("cluster %q cannot become %q", have, id), nil
+		return invalid("cluster %q cannot become %q", have, id), nil
 	}
 	return Result{}, tx.bucket(bucketConfig).Put(keyCluster, []byte(id))
 }

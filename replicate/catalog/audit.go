@@ -11,7 +11,6 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/codec"
 )
 
@@ -81,7 +80,7 @@ func (a Audit) Check() error {
 	for _, f := range fields {
 		if f.text == "" || len(f.text) > f.most || !isPlain(f.text) {
 			return fmt.Errorf("the %s %.100q of an audit is empty, has more than %d bytes, or cannot be printed in one line: %w",
-				f.name, f.text, f.most, artifact.ErrVerification)
+				f.name, f.text, f.most, ErrInvalid)
 		}
 	}
 	return nil
@@ -139,7 +138,7 @@ func (tx Tx) applyAudit(a Audit) (Result, error) {
 	}
 	v, err := appendAudit(nil, a)
 	if err != nil {
-		return Result{Err: fmt.Errorf("%w: %w", err, artifact.ErrVerification)}, nil
+		return Result{Err: fmt.Errorf("%w: %w", err, ErrInvalid)}, nil
 	}
 
 	all, err := tx.audits()

@@ -88,7 +88,7 @@ type blocks struct{ tx Tx }
 
 func (s blocks) apply(c BlockCommand) (Result, error) {
 	if err := checkBlock(c.Block); err != nil {
-		return refused("block: %v", err), nil
+		return invalid("block: %v", err), nil
 	}
 
 	key := moduleKey(c.Module)
@@ -104,7 +104,7 @@ func (s blocks) apply(c BlockCommand) (Result, error) {
 		return Result{}, err
 	}
 	if known && row.Record.IsOwn() && !c.Lift {
-		return refused("a private version cannot be blocked"), nil
+		return invalid("a private version cannot be blocked"), nil
 	}
 
 	// Only audit blocks of versions whose zip was stored. Any client can trigger the other blocks

@@ -137,7 +137,7 @@ func (c BucketCommand) apply(tx Tx) (Result, error) {
 		return Result{}, err
 	}
 	if c.Address == "" || len(c.Address) > maxBucketAddress || c.To > tree.size {
-		return refused("progress of the bucket %.100q up to change %d of %d", c.Address, c.To, tree.size), nil
+		return invalid("progress of the bucket %.100q up to change %d of %d", c.Address, c.To, tree.size), nil
 	}
 
 	progress, err := tx.bucketProgress()

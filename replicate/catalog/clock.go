@@ -46,7 +46,7 @@ func decodeClockCommand(d *codec.Decoder) Command { return ClockCommand{At: d.In
 
 func (c ClockCommand) apply(tx Tx) (Result, error) {
 	if c.At > maxClock {
-		return refused("the leader's clock shows %s", time.UnixMicro(c.At).UTC().Format(time.RFC3339)), nil
+		return invalid("the leader's clock shows %s", time.UnixMicro(c.At).UTC().Format(time.RFC3339)), nil
 	}
 
 	now, err := tx.clock()

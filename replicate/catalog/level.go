@@ -52,8 +52,8 @@ const (
 const NewestLevel = newestLevel
 
 // ErrTooOld means that a node does not support its cluster's level. It matches
-// [artifact.ErrVerification].
-var ErrTooOld error = permanentRefusal("its version is older than the feature level of the cluster")
+// [ErrInvalid].
+var ErrTooOld error = admissionError("its version is older than the feature level of the cluster")
 
 // ErrNewer means that a later release wrote data that this one cannot read. The data is not
 // damaged.
@@ -158,7 +158,7 @@ func (s nodeTable) applyLevel(c LevelCommand) (Result, error) {
 		return Result{}, err
 	}
 	if len(waits) > 0 {
-		return refused("feature level %d: %s", c.Level, strings.Join(waits, ", ")), nil
+		return invalid("feature level %d: %s", c.Level, strings.Join(waits, ", ")), nil
 	}
 	if c.Level > newestLevel { // the other nodes support it, but this one does not
 		return Result{}, Newer("the cluster rises to feature level", uint64(c.Level), newestLevel)

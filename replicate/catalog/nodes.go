@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/codec"
 )
 
@@ -47,20 +46,20 @@ const (
 )
 
 // These errors, like [ErrTooOld], mean that the cluster permanently rejects a node. Each matches
-// [artifact.ErrVerification].
+// [ErrInvalid].
 var (
-	ErrRemoved   error = permanentRefusal("the node was removed from the cluster")
-	ErrClone     error = permanentRefusal("the data directory is a copy or an old image of one that started later")
-	ErrNameTaken error = permanentRefusal("the name belongs to another data directory")
+	ErrRemoved   error = admissionError("the node was removed from the cluster")
+	ErrClone     error = admissionError("the data directory is a copy or an old image of one that started later")
+	ErrNameTaken error = admissionError("the name belongs to another data directory")
 )
 
-// permanentRefusal is an error that matches [artifact.ErrVerification] without including that
+// admissionError is an error that matches [ErrInvalid] without including that
 // error's message. The message talks about artifacts, which would be confusing when a node is
 // rejected.
-type permanentRefusal string
+type admissionError string
 
-func (e permanentRefusal) Error() string { return string(e) }
-func (e permanentRefusal) Unwrap() error { return artifact.ErrVerification }
+func (e admissionError) Error() string { return string(e) }
+func (e admissionError) Unwrap() error { return ErrInvalid }
 
 // Rows of the node table in bucketConfig:
 //
@@ -112,21 +111,21 @@ func parsePeer(k, v []byte) (Peer, error) {
 // Check returns an error if p is malformed.
 func (p Peer) Check() error {
 	if !validName(p.ID) || strings.ContainsAny(p.ID, "@/") {
-		return fmt.Errorf("malformed id %.100q of a node: %w", p.ID, artifact.ErrVerification)
+		return fmt.Errorf("malformed id %.100q of a node: %w", p.ID, ErrInvalid)
 	}
 	validStarts := p.Starts > 0 && p.Starts <= 1<<62
 	if !validName(p.Name) || !validName(p.Boot) || !validStarts {
 		return fmt.Errorf("node %s has the malformed name %.100q, boot %.100q or starts %d: %w",
-			p.ID, p.Name, p.Boot, p.Starts, artifact.ErrVerification)
+			p.ID, p.Name, p.Boot, p.Starts, ErrInvalid)
 	}
 	if p.Role != RoleVoter && p.Role != RoleReplica {
-		return fmt.Errorf("node %s has the unknown role %.100q: %w", p.ID, p.Role, artifact.ErrVerification)
+		return fmt.Errorf("node %s has the unknown role %.100q: %w", p.ID, p.Role, ErrInvalid)
 	}
 
 	for _, f := range []string{p.Address, p.Zone, p.versionWithLevel()} {
 		if f != "" && !validName(f) || strings.Contains(p.Version, levelSeparator) {
 			return fmt.Errorf("node %s has the malformed address, zone or version %.100q: %w",
-				p.ID, f, artifact.ErrVerification)
+				p.ID, f, ErrInvalid)
 		}
 	}
 	return nil
@@ -210,7 +209,7 @@ func (s nodeTable) applyRegister(p Peer) (Result, error) {
 // applyForget frees a node's name, and bans its ID permanently.
 func (s nodeTable) applyForget(id string) (Result, error) {
 	if !validName(id) {
-		return refused("malformed id %.100q of a node", id), nil
+		return invalid("malformed id %.100q of a node", id), nil
 	}
 	b := s.bucket(bucketConfig)
 	return Result{Peers: true}, errors.Join(
@@ -287,7 +286,7 @@ func (s nodeTable) applyRebalance(to string) (Result, error) {
 		return Result{}, b.Delete(keyRebalance)
 	}
 	if _, ok, err := s.Peer(to); err != nil || !ok {
-		return refused("cannot move a vote to the unknown node %.100q", to), err
+		return invalid("cannot move a vote to the unknown node %.100q", to), err
 	}
 	return Result{}, b.Put(keyRebalance, []byte(to))
 }

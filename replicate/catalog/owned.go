@@ -171,7 +171,7 @@ func (t Token) checkOwned() error {
 	default:
 		return nil
 	}
-	return fmt.Errorf("invalid %s token of %.200q: %s: %w", t.Kind, t.Owner, problem, artifact.ErrPolicy)
+	return artifact.Rejected("invalid %s token of %.200q: %s", t.Kind, t.Owner, problem)
 }
 
 // Rows of bucketOwned:

@@ -145,10 +145,10 @@ func (s ownedTokens) applyIssue(c IssueCommand) (res Result, err error) {
 		var ok bool
 		t, ok, err = s.derive(t, c)
 		if err != nil || !ok {
-			return denied("the requesting token or session was revoked or has expired; sign in again"), err
+			return rejected("the requesting token or session was revoked or has expired; sign in again"), err
 		}
 	} else if !c.Began.After(s.revokedAt(t.Owner)) {
-		return denied("the tokens of %.200s were revoked during this sign-in; sign in again", t.Owner), nil
+		return rejected("the tokens of %.200s were revoked during this sign-in; sign in again", t.Owner), nil
 	}
 	if err := t.checkOwned(); err != nil {
 		return Result{Err: err}, nil
@@ -162,7 +162,7 @@ func (s ownedTokens) applyIssue(c IssueCommand) (res Result, err error) {
 	case exists && repeated:
 		return Result{}, nil
 	case exists || t.Kind == Rotated:
-		return denied("this secret cannot be used; begin again with a new one"), nil
+		return rejected("this secret cannot be used; begin again with a new one"), nil
 	}
 
 	res, err = s.enforceLimit(t)
@@ -248,7 +248,7 @@ func (s ownedTokens) enforceLimit(t Token) (Result, error) {
 	if t.Kind == Session {
 		return Result{}, s.delete(all[0])
 	}
-	return denied("%s has %d %s tokens already; revoke one first", t.Owner, len(all), t.Kind), nil
+	return rejected("%s has %d %s tokens already; revoke one first", t.Owner, len(all), t.Kind), nil
 }
 
 // reduceRights removes from the owner's older tokens all rights that the new sign-in lacks.
@@ -332,7 +332,7 @@ func (s ownedTokens) applyRevoke(c RevokeOwnedCommand) (Result, error) {
 		a.Action = actionRevokeOwn
 	}
 	if err := a.Check(); err != nil || !IsHolder(c.Owner) {
-		return denied("invalid revocation of %.200q by %.200q", a.Reason, c.By), nil
+		return rejected("invalid revocation of %.200q by %.200q", a.Reason, c.By), nil
 	}
 
 	audits, err := s.tx.audits()

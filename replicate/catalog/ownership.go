@@ -57,7 +57,7 @@ func decodeOwnership(d *codec.Decoder) OwnershipCommand {
 func (s blocks) applyOwnership(c OwnershipCommand) (Result, error) {
 	action := map[artifact.Ownership]string{artifact.Adopted: "adopt", artifact.Disowned: "disown"}[c.Ownership]
 	if action == "" || len(c.Versions) == 0 {
-		return refused("no version is adopted or disowned"), nil
+		return invalid("no version is adopted or disowned"), nil
 	}
 
 	// Invalidate cached results for this module, such as those of Reader.PublicVersions.
@@ -72,7 +72,7 @@ func (s blocks) applyOwnership(c OwnershipCommand) (Result, error) {
 			return Result{}, err
 		}
 		if !known || row.Record.IsOwn() {
-			return refused("%.200q is not a stored public version", key), nil
+			return invalid("%.200q is not a stored public version", key), nil
 		}
 		keys = append(keys, key)
 		subject += " " + v

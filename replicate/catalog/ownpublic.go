@@ -52,10 +52,10 @@ func decodeAppendRecord(d *codec.Decoder) (c AppendRecordCommand) {
 
 func (s ownDB) applyRecord(m artifact.Manifest) (Result, error) {
 	if err := m.Validate(); err != nil {
-		return refused("%v", err), nil
+		return invalid("%v", err), nil
 	}
 	if m.Record.IsOwn() || len(moduleKey(m.Module)) > maxKey {
-		return refused("%.200s has too long a name, or no record of a public checksum database", m.Module), nil
+		return invalid("%.200s has too long a name, or no record of a public checksum database", m.Module), nil
 	}
 	if res, err := s.checkAppend(); err != nil || res.Err != nil {
 		return res, err
@@ -145,7 +145,7 @@ func (s ownDB) checkFirstPublication(m artifact.Manifest) (Result, error) {
 		return Result{}, err
 	}
 	if ok && !hasSums(l, m.ZipSum, m.ModSum) {
-		return refused("%s has the sums %s and %s, but the cluster's own log has %s and %s from %s",
+		return invalid("%s has the sums %s and %s, but the cluster's own log has %s and %s from %s",
 			m.Module, m.ZipSum, m.ModSum, l.ZipSum, l.ModSum, cmp.Or(l.Source.Database, "before its restore")), nil
 	}
 

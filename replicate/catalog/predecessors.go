@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-
-	"modmirror/mirror/artifact"
 )
 
 // predecessorPrefix is the key prefix in bucketConfig for this cluster's predecessors: the clusters
@@ -24,7 +22,7 @@ func (tx Tx) addPredecessor(cluster string) error {
 		return nil
 	}
 	if len(cluster) > maxClusterID {
-		return fmt.Errorf("a cluster id of %d bytes: %w", len(cluster), artifact.ErrVerification)
+		return fmt.Errorf("a cluster id of %d bytes: %w", len(cluster), ErrInvalid)
 	}
 	return tx.bucket(bucketConfig).Put([]byte(predecessorPrefix+cluster), []byte{rowFormat})
 }

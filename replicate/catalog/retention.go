@@ -48,7 +48,7 @@ func CheckRemoval(r artifact.Removal) error {
 	}
 
 	if err != nil {
-		return fmt.Errorf("%v: %w", err, artifact.ErrPolicy)
+		return artifact.Rejected("%v", err)
 	}
 	return nil
 }
@@ -102,7 +102,7 @@ func (s retention) applyDrop(c DropCommand) (Result, error) {
 		return stale("drop %s: its zip is not stored", c.Module), nil
 	}
 	if row.Record.IsOwn() {
-		return refused("a private version is never dropped"), nil
+		return invalid("a private version is never dropped"), nil
 	}
 	if _, isFrozen, err := s.tx.checksums().unackedFork(row.Record.Database); err != nil || isFrozen {
 		return refusedAsFrozen(row.Record.Database), err

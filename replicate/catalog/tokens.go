@@ -90,24 +90,20 @@ var validTokenName = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9._@+-]*[A-Za-z0-
 
 // Check returns an error that matches [artifact.ErrPolicy] if t is malformed.
 func (t Token) Check() error {
-	refuse := func(format string, args ...any) error {
-		return fmt.Errorf(format+": %w", append(args, artifact.ErrPolicy)...)
-	}
-
 	read := strings.Join(t.Read, ",")
 	switch {
 	case !validTokenName.MatchString(t.Name) || len(t.Name) > maxTokenName:
-		return refuse("a token's name %.100q: want at most %d letters, digits, and . _ @ + - between them",
+		return artifact.Rejected("a token's name %.100q: want at most %d letters, digits, and . _ @ + - between them",
 			t.Name, maxTokenName)
 	case len(read) > maxTokenRead || !arePlainPatterns(t.Read):
-		return refuse("the token %s has the invalid patterns %.100q: want at most %d bytes together",
+		return artifact.Rejected("the token %s has the invalid patterns %.100q: want at most %d bytes together",
 			t.Name, t.Read, maxTokenRead)
 	case !t.Expires.IsZero() && !t.Expires.After(t.Created):
-		return refuse("the token %s expires before it is made", t.Name)
+		return artifact.Rejected("the token %s expires before it is made", t.Name)
 	case t.Edge && t.Admin:
-		return refuse("the token %s is for an edge, which cannot administer the mirror", t.Name)
+		return artifact.Rejected("the token %s is for an edge, which cannot administer the mirror", t.Name)
 	case t.By == "" || len(t.By) > maxAuditField || !isPlain(t.By):
-		return refuse("the token %s has the invalid creator %.100q", t.Name, t.By)
+		return artifact.Rejected("the token %s has the invalid creator %.100q", t.Name, t.By)
 	}
 	return nil
 }

@@ -6,7 +6,6 @@ import (
 	"io/fs"
 	"time"
 
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/codec"
 )
 
@@ -91,7 +90,7 @@ func (s tokens) applyToken(t Token) (Result, error) {
 		// This exact token already exists, so the command is a retry.
 		return Result{}, nil
 	case ok && !old.Expired(t.Created):
-		return denied("there is a token %s already; choose another name, or revoke it first", old.Name), nil
+		return rejected("there is a token %s already; choose another name, or revoke it first", old.Name), nil
 	}
 
 	// Delete any sessions and rotated secrets left over from an earlier token with this name.
@@ -100,7 +99,7 @@ func (s tokens) applyToken(t Token) (Result, error) {
 	}
 	row, err := appendToken(nil, t)
 	if err != nil {
-		return Result{Err: fmt.Errorf("%w: %w", err, artifact.ErrVerification)}, nil
+		return Result{Err: fmt.Errorf("%w: %w", err, ErrInvalid)}, nil
 	}
 	if err := s.tx.bucket(bucketTokens).Put([]byte(t.ID()), row); err != nil {
 		return Result{}, err

@@ -16,7 +16,7 @@ func (s ownedTokens) applyRotate(c RotateCommand) (Result, error) {
 	case err != nil:
 		return Result{}, err
 	case !ok:
-		return denied("there is no token %.100q; see modmirror token list", t.Name), nil
+		return rejected("there is no token %.100q; see modmirror token list", t.Name), nil
 	case old.Hash == t.Hash:
 		// The token already has the new secret, so this command is a retry.
 		return Result{}, nil
@@ -58,7 +58,7 @@ func (s ownedTokens) applyRotate(c RotateCommand) (Result, error) {
 // parent of the tokens that were created with that secret.
 func (s ownedTokens) keepOldSecret(former, t Token) (Result, error) {
 	if _, exists, err := tokens(s).anyToken(former.ID()); err != nil || exists {
-		return denied("the former secret cannot be kept; rotate without an overlap"), err
+		return rejected("the former secret cannot be kept; rotate without an overlap"), err
 	}
 	res, err := s.enforceLimit(Token{Kind: Rotated, Owner: former.Owner, Created: t.Created})
 	if err != nil || res.Err != nil {

@@ -61,6 +61,7 @@ func Answering(f func(r *http.Request) (any, error)) http.Handler {
 func SendError(w http.ResponseWriter, err error) {
 	class, text := artifact.ErrorClass(err)
 	w.Header().Set(classHeader, class)
+	w.Header().Set(artifact.CodeHeader, artifact.CodesOf(err))
 	retry.SetAge(w.Header(), err)
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 
@@ -84,7 +85,8 @@ func ReadAnswer(resp *http.Response) (body []byte, answered bool, err error) {
 		return nil, false, fmt.Errorf("%w: the response is truncated or too long: %v", artifact.ErrUnavailable, err)
 	}
 	if class := resp.Header.Get(classHeader); class != "" {
-		return nil, true, retry.MarkAged(artifact.ClassError(class, string(body)), resp.Header)
+		err := artifact.WithCodes(artifact.ClassError(class, string(body)), resp.Header)
+		return nil, true, retry.MarkAged(err, resp.Header)
 	}
 
 	causeErr := artifact.ErrUnavailable

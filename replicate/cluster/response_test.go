@@ -106,3 +106,14 @@ func TestReadBody(t *testing.T) {
 type failing struct{}
 
 func (*failing) Read([]byte) (int, error) { return 0, fmt.Errorf("cut: %w", io.ErrUnexpectedEOF) }
+
+func TestErrorCodesReachPeer(t *testing.T) {
+	const want = "elsewhere no-zip search-failed"
+	w := httptest.NewRecorder()
+	SendError(w, artifact.Absence{Text: "any wording", Codes: want})
+
+	_, _, err := ReadAnswer(w.Result())
+	if got := artifact.CodesOf(err); got != want {
+		t.Errorf("got codes %q, want %q", got, want)
+	}
+}

@@ -132,7 +132,7 @@ func (s *Tokens) SignIn(ctx context.Context, id Identity, label string) (secret 
 
 	if len(strings.Join(t.Read, ",")) > catalog.MaxOwnedRead || len(t.Claims) > catalog.MaxClaims {
 		s.config.Log.Warn("a person has too many groups to sign in", "owner", t.Owner, "rights", len(t.Read))
-		return "", catalog.Token{}, refuse("%s has too many groups: %d rights do not fit into a token; the operator "+
+		return "", catalog.Token{}, artifact.Rejected("%s has too many groups: %d rights do not fit into a token; the operator "+
 			"can filter the groups at the provider, or add a rule that reads a common prefix", id.Name, len(t.Read))
 	}
 
@@ -189,7 +189,7 @@ func newToken(kind catalog.TokenKind, hash [sha256.Size]byte, label string, life
 // derive issues t, which inherits the owner and rights of the token that r authenticated with.
 func (s *Tokens) derive(ctx context.Context, r *auth.Reader, t catalog.Token) (catalog.Token, error) {
 	if r.Token == "" {
-		return catalog.Token{}, refuse("a JWT cannot sign in or make tokens; use a token of this mirror")
+		return catalog.Token{}, artifact.Rejected("a JWT cannot sign in or make tokens; use a token of this mirror")
 	}
 	t.Admin = r.Admin
 	return s.commit(ctx, catalog.IssueCommand{Token: t, From: r.Token, FromHash: r.Hash, Began: t.Created})
@@ -205,7 +205,7 @@ func (s *Tokens) commit(ctx context.Context, c catalog.IssueCommand) (catalog.To
 
 	t, err := s.config.Catalog.TokenByID(ctx, c.Token.ID())
 	if errors.Is(err, fs.ErrNotExist) {
-		return t, refuse("the new token was revoked at once")
+		return t, artifact.Rejected("the new token was revoked at once")
 	}
 	if err != nil {
 		return t, err
@@ -217,10 +217,6 @@ func (s *Tokens) commit(ctx context.Context, c catalog.IssueCommand) (catalog.To
 	// because the client gets it when it first uses the token.
 	t, _ = s.Current(t)
 	return t, nil
-}
-
-func refuse(format string, args ...any) error {
-	return fmt.Errorf("%s: %w", fmt.Sprintf(format, args...), artifact.ErrPolicy)
 }
 
 // explain prefixes a commit error with a description of what the failure means for the user.
@@ -259,9 +255,9 @@ func (s *Tokens) Revoke(ctx context.Context, r *auth.Reader, id string) (catalog
 	case i >= 0:
 		return all[i], s.revoke(ctx, r.Name, id, r.Name)
 	case id == r.Token:
-		return catalog.Token{}, refuse("%s is not a personal token, so only an admin can revoke it", r.Name)
+		return catalog.Token{}, artifact.Rejected("%s is not a personal token, so only an admin can revoke it", r.Name)
 	}
-	return catalog.Token{}, refuse("%s has no token %.100q; see modmirror token list", r.Name, id)
+	return catalog.Token{}, artifact.Rejected("%s has no token %.100q; see modmirror token list", r.Name, id)
 }
 
 // RevokePerson revokes all of a person's tokens and sessions, and invalidates any sign-in in

@@ -16,13 +16,26 @@ import (
 
 // Only package egress makes transports and dialers, so every connection detects a dead peer.
 func TestOnlyEgressMakesTransports(t *testing.T) {
+	forProductFiles(t, func(name, source string) {
+		if strings.HasPrefix(name, "mirror/base/egress/") {
+			return
+		}
+		for _, finding := range strayTransports(t, name, source) {
+			t.Errorf("%s; use NewTransport, Checked or NewDialer of package egress", finding)
+		}
+	})
+}
+
+// forProductFiles calls check for each Go file that is neither a test nor a helper of tests.
+func forProductFiles(t *testing.T, check func(name, source string)) {
+	t.Helper()
 	checked := 0
 	err := fs.WalkDir(os.DirFS(sourceDir), ".", func(name string, entry fs.DirEntry, err error) error {
 		if err != nil {
 			return err
 		}
 		isForTests := name == "cmd/e2e" || strings.HasSuffix(name, "test") || entry.Name() == "testdata"
-		if entry.IsDir() && (isForTests || name == "bin" || name == "mirror/base/egress") {
+		if entry.IsDir() && (isForTests || name == "bin") {
 			return fs.SkipDir
 		}
 		if path.Ext(name) != ".go" || strings.HasSuffix(name, "_test.go") {
@@ -31,9 +44,7 @@ func TestOnlyEgressMakesTransports(t *testing.T) {
 
 		checked++
 		source, err := os.ReadFile(filepath.Join(sourceDir, name))
-		for _, finding := range strayTransports(t, name, string(source)) {
-			t.Errorf("%s; use NewTransport, Checked or NewDialer of package egress", finding)
-		}
+		check(name, string(source))
 		return err
 	})
 	if err != nil || checked == 0 {

@@ -155,7 +155,7 @@ func (s *Policies) Show(r Request) (any, error) {
 func (s *Policies) view(ctx context.Context, version int64) (Policy, error) {
 	p, err := s.raft.Replica.Policies.Policy(ctx, version)
 	if err == nil && p.Version < version {
-		err = fmt.Errorf("there is no policy %d; the cluster keeps the last 100: %w", version, artifact.ErrPolicy)
+		err = artifact.Rejected("there is no policy %d; the cluster keeps the last 100", version)
 	}
 
 	v := Policy{Version: p.Version, Time: p.Time.Truncate(time.Second), By: p.By, Text: p.Text}

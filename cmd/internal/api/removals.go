@@ -228,7 +228,7 @@ func (q *Removal) undo(ctx context.Context, retention replicate.Retention, site 
 	requested := r.Module
 	all = slices.DeleteFunc(all, func(old artifact.Removal) bool { return !found.has(old.Module) })
 	if len(all) == 0 {
-		return fmt.Errorf("%s is not removed; see modmirror remove --list: %w", requested, artifact.ErrPolicy)
+		return artifact.Rejected("%s is not removed; see modmirror remove --list", requested)
 	}
 	for _, old := range all {
 		if err := site.CheckUndo(old); err != nil {

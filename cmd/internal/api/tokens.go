@@ -292,7 +292,7 @@ func (s Rules) findToken(r Request, nameOrID string) (catalog.Token, error) {
 	if strings.Contains(nameOrID, "@") {
 		hint = "for a person, use --person"
 	}
-	return catalog.Token{}, fmt.Errorf("there is no token %.100q; %s: %w", nameOrID, hint, artifact.ErrPolicy)
+	return catalog.Token{}, artifact.Rejected("there is no token %.100q; %s", nameOrID, hint)
 }
 
 // RevokeToken handles a [Revocation]. It returns the revoked token, or a [PersonRevoked] if the

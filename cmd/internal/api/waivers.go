@@ -284,7 +284,7 @@ func (s Waivers) find(ctx context.Context, match func(catalog.Waiver) bool) (cat
 	if i := slices.IndexFunc(requests, match); i >= 0 {
 		return requests[i], nil
 	}
-	return catalog.Waiver{}, fmt.Errorf("there is no such request; see modmirror waiver list: %w", artifact.ErrPolicy)
+	return catalog.Waiver{}, artifact.Rejected("there is no such request; see modmirror waiver list")
 }
 
 // notify sends a waiver event to the --refusals-to receivers. It omits the free-text reason, which

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"errors"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -22,7 +21,7 @@ func (a *adminClient) ask(cmd *cobra.Command, method, path string, request, resp
 	err := a.Ask(cmd.Context(), method, path, request, response)
 	// Strip the generic ErrPolicy suffix, since the message already gives the specific reason.
 	if errors.Is(err, artifact.ErrPolicy) {
-		return errors.New(strings.TrimSuffix(err.Error(), ": "+artifact.ErrPolicy.Error()))
+		return errors.New(artifact.WithoutClass(err.Error(), artifact.ErrPolicy))
 	}
 	return err
 }

@@ -170,7 +170,7 @@ func completeRemoval(removal *api.Removal, arg string) error {
 
 	removal.By = client.Actor()
 	if err := removal.Check(); err != nil {
-		return config.Errorf("%s", strings.TrimSuffix(err.Error(), ": "+artifact.ErrPolicy.Error()))
+		return config.Errorf("%s", artifact.WithoutClass(err.Error(), artifact.ErrPolicy))
 	}
 	return nil
 }

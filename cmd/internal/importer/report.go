@@ -171,12 +171,8 @@ func classify(err error) (Kind, string) {
 		return e.Kind, e.Reason
 	}
 
-	text := err.Error()
-	for _, class := range []error{
-		artifact.ErrPolicy, artifact.ErrBadRequest, artifact.ErrVerification, artifact.ErrUnavailable, errIncomplete,
-	} {
-		text = strings.TrimSuffix(text, ": "+class.Error())
-	}
+	text := artifact.WithoutClass(err.Error(),
+		artifact.ErrPolicy, artifact.ErrBadRequest, artifact.ErrVerification, artifact.ErrUnavailable, errIncomplete)
 
 	switch {
 	case errors.Is(err, errIncomplete):

@@ -1,7 +1,6 @@
 package resolve
 
 import (
-	"io/fs"
 	"time"
 
 	"modmirror/mirror/artifact"
@@ -16,13 +15,6 @@ const negativeBytes = 4 << 20
 // MaxNegativeTTL is the longest time for which a "not found" may be cached, by this mirror and any
 // downstream caches combined.
 const MaxNegativeTTL = time.Minute
-
-// absence is a cached "not found" error. It keeps only the message, because the original error
-// takes much more memory.
-type absence string
-
-func (a absence) Error() string { return string(a) }
-func (a absence) Unwrap() error { return fs.ErrNotExist }
 
 // CacheableError is a "not found" that a client may cache. The time in this mirror's cache and in
 // the client's together must not exceed [MaxNegativeTTL].
@@ -55,6 +47,7 @@ func (r *Resolver) NoteAbsent(key, path string, err error) error {
 func (r *Resolver) ForgetAbsent(key string) { r.absent.Delete(key) }
 
 func (r *Resolver) putAbsent(key string, err error, ttl time.Duration) {
-	text := absence(printable.Truncate(err.Error(), artifact.MaxReason))
-	r.absent.Put(key, text, int64(len(text)), ttl)
+	// The original error takes much more memory than its message and codes.
+	text := printable.Truncate(err.Error(), artifact.MaxReason)
+	r.absent.Put(key, artifact.Absence{Text: text, Codes: artifact.CodesOf(err)}, int64(len(text)), ttl)
 }

@@ -97,8 +97,8 @@ type Resolver struct {
 	staleAnswers *prometheus.CounterVec // counts the old answers that were served during outages
 
 	list, latest *pathCache
-	queries      epochCache[*resolvedQuery] // by queryKey
-	absent       epochCache[absence]        // "not found" errors, including for artifacts, by flight key
+	queries      epochCache[*resolvedQuery]   // by queryKey
+	absent       epochCache[artifact.Absence] // "not found" errors, including for artifacts, by flight key
 	noModules    *noModules
 	failedInfos  *lru.Cache[string, bool] // versions whose info the upstream recently failed to send
 
@@ -131,7 +131,7 @@ func New(c Config) *Resolver {
 		config:       c,
 		visible:      visible,
 		queries:      newEpochCache[*resolvedQuery](c.Private, c.ListBytes),
-		absent:       newEpochCache[absence](c.Private, negativeBytes),
+		absent:       newEpochCache[artifact.Absence](c.Private, negativeBytes),
 		failedInfos:  lru.New[string, bool](negativeBytes),
 		symptoms:     lru.New[string, symptom](negativeBytes),
 		staleAnswers: stale,

@@ -10,7 +10,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"net/http"
 	"strings"
 	"time"
@@ -170,7 +169,7 @@ func statusError(resp *http.Response) error {
 	case http.StatusUnauthorized, http.StatusTooManyRequests: // the centre sends 429 after repeated 401s
 		return ErrRevoked
 	case http.StatusNotFound:
-		return fmt.Errorf("%s: %w", text, fs.ErrNotExist)
+		return artifact.WithCodes(artifact.NotExist("%s", text), resp.Header)
 	case http.StatusForbidden:
 		return fmt.Errorf("%s: %w", text, artifact.ErrPolicy)
 	}

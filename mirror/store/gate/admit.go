@@ -299,7 +299,7 @@ func (a *admission) refuse(draft *store.Draft, err error) error {
 	if draft == nil || draft.Size() == 0 {
 		return err
 	}
-	if quarantineErr := draft.Quarantine(err.Error()); quarantineErr != nil {
+	if quarantineErr := draft.Quarantine(a.mv, err.Error()); quarantineErr != nil {
 		a.gate.log.Warn("cannot quarantine the bytes from a peer",
 			append(e.attrs(), "digest", a.ref.Digest, "err", quarantineErr)...)
 	}

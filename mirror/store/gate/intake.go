@@ -254,7 +254,8 @@ func (in *intake) reject(d *store.Draft, reason string, err error, source string
 	if d.Size() == 0 {
 		return
 	}
-	if quarantineErr := d.Quarantine(fmt.Sprintf("%s %s from %s: %v", mv, in.kind, source, err)); quarantineErr != nil {
+	evidence := fmt.Sprintf("%s %s from %s: %v", mv, in.kind, source, err)
+	if quarantineErr := d.Quarantine(mv, evidence); quarantineErr != nil {
 		in.gate.log.Warn("cannot quarantine the bytes from an upstream",
 			"module", mv.Path, "version", mv.Version, "kind", in.kind, "err", quarantineErr)
 	}

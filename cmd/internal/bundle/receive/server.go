@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -126,7 +125,7 @@ func (s *Server) Tiles(r api.Request) (any, error) {
 	case errors.Is(err, artifact.ErrUnavailable) && db.Frozen(r.Context()) != nil:
 		// Retrying will not help while the database is frozen because of a fork, so return a
 		// permanent error.
-		reason := strings.TrimSuffix(err.Error(), ": "+artifact.ErrUnavailable.Error())
+		reason := artifact.WithoutClass(err.Error(), artifact.ErrUnavailable)
 		return nil, fmt.Errorf("%s: %w", reason, artifact.ErrVerification)
 	}
 	return tileAnswer{}, err

@@ -9,7 +9,6 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptrace"
-	"strings"
 	"sync/atomic"
 
 	"modmirror/mirror/artifact"
@@ -53,7 +52,6 @@ func (c *checker) addFailedRequest(check, flag string, err error) {
 		return
 	}
 
-	const useProxy = "if this network needs a proxy, set HTTPS_PROXY"
 	var (
 		dnsErr       *net.DNSError
 		authorityErr x509.UnknownAuthorityError
@@ -61,12 +59,17 @@ func (c *checker) addFailedRequest(check, flag string, err error) {
 		upstreamErr  *upstream.Error
 	)
 	answered := errors.As(err, &upstreamErr) && upstreamErr.Status != 0
+	useProxy, viaProxy := "; if this network needs a proxy, set HTTPS_PROXY", ""
+	if upstreamErr != nil && egress.IsProxied(upstreamErr.URL) {
+		useProxy, viaProxy = "", "; the request went through the HTTP proxy, which may be the cause"
+	}
+
 	failedCheck := check
-	advice := "check the URL in " + flag + " and the firewall; " + useProxy
+	advice := "check the URL in " + flag + " and the firewall" + useProxy
 	switch {
 	case errors.As(err, &dnsErr):
 		failedCheck = "dns"
-		advice = "check the host name and /etc/resolv.conf; " + useProxy
+		advice = "check the host name and /etc/resolv.conf" + useProxy
 	case errors.As(err, &authorityErr):
 		failedCheck = "tls"
 		advice = "install the CA certificate (package ca-certificates, or your company's), or set SSL_CERT_FILE"
@@ -82,12 +85,8 @@ func (c *checker) addFailedRequest(check, flag string, err error) {
 	case answered:
 		advice = "the server has a problem; try again later, or contact its operator"
 	}
-	if upstreamErr != nil && egress.IsProxied(upstreamErr.URL) {
-		advice = strings.TrimSuffix(advice, "; "+useProxy)
-		advice += "; the request went through the HTTP proxy, which may be the cause"
-	}
 
-	c.add(Fail, failedCheck, advice, "%v", err)
+	c.add(Fail, failedCheck, advice+viaProxy, "%v", err)
 	if failedCheck != check {
 		c.skip(check, "a host of %s is unreachable; see %s", flag, failedCheck)
 	}

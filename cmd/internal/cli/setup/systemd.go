@@ -15,6 +15,7 @@ import (
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/config"
+	"modmirror/cmd/internal/config/runfile"
 	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/task"
 )
@@ -82,7 +83,7 @@ func startService(ctx context.Context) error {
 	for {
 		active := config.ServiceProperty(ctx, "ActiveState")
 		status := config.ServiceProperty(ctx, "StatusText")
-		if active == "active" && status != "" && !strings.HasPrefix(status, "not ready") {
+		if active == "active" && status != "" && !strings.HasPrefix(status, runfile.NotReady) {
 			return nil
 		}
 

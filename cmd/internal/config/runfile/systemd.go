@@ -20,6 +20,9 @@ func NotifyStarted(status string) {
 	_ = notify("READY=1\nSTATUS="+strings.ReplaceAll(status, "\n", " "), nil)
 }
 
+// NotReady begins the status of a node that does not serve yet. Systemd carries only text.
+const NotReady = "not ready: "
+
 // SystemTokenFile is the path of the cluster token under systemd. The node does not open this file
 // itself: systemd passes it a copy in /run/credentials.
 const SystemTokenFile = "/etc/modmirror/cluster-token"

@@ -56,7 +56,7 @@ func explain(err error) (status int, text string) {
 	e := layout.ErrorOf(err)
 	if e.Status == http.StatusUnauthorized {
 		// Use 403, because a 401 would redirect to an empty sign-in form and lose the message.
-		return http.StatusForbidden, strings.TrimPrefix(e.Text, artifact.ErrLogin.Error()+": ")
+		return http.StatusForbidden, artifact.WithoutClass(e.Text, artifact.ErrLogin)
 	}
 	return e.Status, e.Text
 }

@@ -44,7 +44,7 @@ func (p *Port) IsOpen() bool { return p.handler.Load() != nil }
 // appears in 503 responses and in the systemd status.
 func (p *Port) Waiting(format string, args ...any) {
 	s := fmt.Sprintf(format, args...)
-	runfile.NotifyStarted("not ready: " + s)
+	runfile.NotifyStarted(runfile.NotReady + s)
 	p.waitsFor.Store(&s)
 	p.lastError.Store(nil)
 }

@@ -1,0 +1,60 @@
+package artifact
+
+import (
+	"cmp"
+	"errors"
+	"io/fs"
+	"net/http"
+	"slices"
+	"strings"
+)
+
+// CodeHeader carries the result of [CodesOf] in error responses to nodes, edges and clients.
+const CodeHeader = "Modmirror-Error-Code"
+
+// errorCodes names the kinds of "not found" that a receiver must tell apart. Receivers ignore
+// unknown codes, so a new one needs no feature level.
+var errorCodes = map[string]error{
+	"elsewhere":     ErrAbsentElsewhere,
+	"no-zip":        ErrNoZip,
+	"search-failed": ErrSearchFailed,
+}
+
+// CodesOf returns the codes that err matches, separated by spaces, or "none".
+func CodesOf(err error) string {
+	var codes []string
+	for code, sentinel := range errorCodes {
+		if errors.Is(err, sentinel) {
+			codes = append(codes, code)
+		}
+	}
+
+	slices.Sort(codes)
+	return cmp.Or(strings.Join(codes, " "), "none")
+}
+
+// WithCodes adds the codes in a response's header to the error that was read from that response.
+// A code never turns another error into "not found".
+func WithCodes(err error, header http.Header) error {
+	if !IsAbsent(err) {
+		return err
+	}
+	return Absence{Text: err.Error(), Codes: cmp.Or(header.Get(CodeHeader), codesOfOldPeer(err))}
+}
+
+// Absence is a "not found" error that was received or cached. It matches [fs.ErrNotExist] and the
+// errors that its codes name.
+type Absence struct{ Text, Codes string }
+
+func (a Absence) Error() string { return a.Text }
+func (a Absence) Unwrap() error { return fs.ErrNotExist }
+
+// Is reports whether one of the codes names target.
+func (a Absence) Is(target error) bool {
+	for code := range strings.FieldsSeq(a.Codes) {
+		if errorCodes[code] == target {
+			return true
+		}
+	}
+	return false
+}
