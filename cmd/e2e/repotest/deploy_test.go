@@ -229,9 +229,10 @@ func commandOf(words string) *cobra.Command {
 // unknownFlags returns the flags in text that do not exist. A flag in a command line must belong to
 // that command. Any other flag must belong to serve, or to a command that the same paragraph names.
 func unknownFlags(text string) (unknown []string) {
+	serve := commandOf("serve")
 	text = strings.ReplaceAll(text, "\\\n", " ")
 	for paragraph := range strings.SplitSeq(text, "\n\n") {
-		near := []*cobra.Command{commandOf("serve")}
+		near := []*cobra.Command{serve}
 		rest := commandLine.ReplaceAllStringFunc(paragraph, func(line string) string {
 			cmd := commandOf(strings.TrimPrefix(line, "modmirror "))
 			if !cmd.HasParent() { // the text names the program, not a command
