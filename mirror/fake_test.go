@@ -309,7 +309,7 @@ func (p *proxies) try(ctx context.Context, url, path string, accept func(io.Read
 		}
 		return body.err
 	case 404, 410:
-		return fmt.Errorf("%s%s: %s: %w", url, path, resp.Status, fs.ErrNotExist)
+		return artifact.WithCodes(fmt.Errorf("%s%s: %s: %w", url, path, resp.Status, fs.ErrNotExist), resp.Header)
 	case 403, 451:
 		return fmt.Errorf("%s%s: %s: %w", url, path, resp.Status, artifact.ErrPolicy)
 	}

@@ -258,3 +258,23 @@ func TestPeerTellsTheCommitOfATag(t *testing.T) {
 	}
 	g.nothingStored()
 }
+
+func TestAbsenceInAnotherRepositoryNeedsItsRight(t *testing.T) {
+	entries, err := private.New(
+		private.Entry{Match: "example.com/plans", Served: true, Anyone: true, Kind: private.FromGit},
+		private.Entry{Match: "example.com/team", Served: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	g := newRuled(t, func(c *setup) { c.Private, c.Access = entries, doors{} })
+	g.up.Add(plans + "-- .info --\n" + `{"Version":"v1.0.0","Origin":{"ReadAs":"example.com/team/x"}}`)
+	g.up.Status("/example.com/plans/@v/v1.9.0", 404, "any wording", artifact.CodeHeader, "elsewhere")
+	g.up.Status("/example.com/plans/@v/branch", 404, "any wording", artifact.CodeHeader, "elsewhere")
+
+	for _, file := range []string{"v1.9.0.info", "v1.9.0.mod", "v1.9.0.zip", "branch.info"} {
+		path := "/example.com/plans/@v/" + file
+		g.want(path, 401, "", as(""))
+		g.want(path, 404, "", as("acme"))
+		g.want(path, 401, "", as("")) // from the cache
+	}
+}
