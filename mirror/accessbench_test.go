@@ -14,6 +14,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth"
 	"modmirror/mirror/auth/private"
+	"modmirror/mirror/fetch/fetchtest"
 	"modmirror/mirror/mirrortest"
 	"modmirror/mirror/store"
 )
@@ -34,8 +35,8 @@ func BenchmarkLogin(b *testing.B) {
 			defer up.Close()
 			m := up.Add(hello)
 			zip, mod := up.Sums(m)
-			sums := &checksums{records: map[module.Version]artifact.Record{}}
-			sums.set(m, zip, mod)
+			sums := &fetchtest.Checksums{Records: map[module.Version]artifact.Record{}}
+			sums.Set(m, zip, mod)
 			s, err := store.Open(b.TempDir())
 			if err != nil {
 				b.Fatal(err)
@@ -49,8 +50,8 @@ func BenchmarkLogin(b *testing.B) {
 			if err != nil {
 				b.Fatal(err)
 			}
-			mir, err := New(Config{Index: newMemIndex(), Upstream: &proxies{urls: []string{up.URL()}}, Checksums: sums, Store: s, Private: list,
-				Access: auth.New(auth.Config{Verifiers: []auth.Verifier{anyToken{}}})})
+			mir, err := assemble(setup{Config: fetchtest.Config{Index: fetchtest.NewMemIndex(), Upstream: &fetchtest.Proxies{URLs: []string{up.URL()}}, Checksums: sums, Store: s, Private: list,
+				Access: auth.New(auth.Config{Verifiers: []auth.Verifier{anyToken{}}})}})
 			if err != nil {
 				b.Fatal(err)
 			}

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/fetch/fetchtest"
 	"modmirror/mirror/mirrortest"
 	"modmirror/mirror/store"
 )
@@ -30,13 +31,13 @@ func benchmarkServe(b *testing.B, path string, more ...string) {
 	b.Cleanup(up.Close)
 	m := up.Add(hello + strings.Join(more, ""))
 	zip, mod := up.Sums(m)
-	sums := &checksums{records: map[module.Version]artifact.Record{}}
-	sums.set(m, zip, mod)
+	sums := &fetchtest.Checksums{Records: map[module.Version]artifact.Record{}}
+	sums.Set(m, zip, mod)
 	store, err := store.Open(b.TempDir())
 	if err != nil {
 		b.Fatal(err)
 	}
-	mir, err := New(Config{Index: newMemIndex(), Upstream: &proxies{urls: []string{up.URL()}}, Checksums: sums, Store: store})
+	mir, err := assemble(setup{Config: fetchtest.Config{Index: fetchtest.NewMemIndex(), Upstream: &fetchtest.Proxies{URLs: []string{up.URL()}}, Checksums: sums, Store: store}})
 	if err != nil {
 		b.Fatal(err)
 	}

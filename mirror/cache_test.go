@@ -13,6 +13,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/flight"
+	"modmirror/mirror/fetch/fetchtest"
 )
 
 // Each cache takes about as much memory as it reports, when it is full of small entries.
@@ -32,8 +33,8 @@ func TestCachesTakeWhatTheySay(t *testing.T) {
 	}
 	const limit = 4 << 20
 	info := `{"Version":"v1.0.0","Time":"2020-01-01T00:00:00Z"}`
-	index := newMemIndex()
-	index.publishing = func(artifact.Listing) error { return artifact.ErrNoQuorum } // so only the caches grow
+	index := fetchtest.NewMemIndex()
+	index.Publishing = func(artifact.Listing) error { return artifact.ErrNoQuorum } // so only the caches grow
 	b := newBench(t, &lister{list: "v1.0.0\nv1.1.0\nv1.10.0-rc.1\n", latest: info}, index, func(c *setup) { c.HotBytes, c.ListBytes = limit, limit })
 	sizes := b.resolver.CacheSizes()
 	sizes["hot"], sizes["asked"] = b.hot.Bytes, b.prefetcher.CacheSizes()["asked"]

@@ -20,6 +20,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/fetch/fetchtest"
 	"modmirror/mirror/mirrortest"
 	"modmirror/mirror/store/upkeep"
 )
@@ -28,11 +29,11 @@ import (
 type cluster struct {
 	t     *testing.T
 	up    *mirrortest.Upstream
-	sums  *checksums
+	sums  *fetchtest.Checksums
 	nodes []*node
 
 	mu      sync.Mutex // guards all below, and the catalogs of all nodes while something is committed
-	agreed  *memIndex
+	agreed  *fetchtest.MemIndex
 	log     []entry
 	quorum  bool
 	refuse  error                                     // if set, each commit of a manifest fails with it
@@ -70,7 +71,7 @@ type node struct {
 
 // newCluster starts n mirrors in front of an upstream that has hello.
 func newCluster(t *testing.T, n int, options ...func(*setup)) *cluster {
-	c := &cluster{t: t, up: mirrortest.New(), sums: &checksums{records: map[module.Version]artifact.Record{}}, agreed: newMemIndex(),
+	c := &cluster{t: t, up: mirrortest.New(), sums: &fetchtest.Checksums{Records: map[module.Version]artifact.Record{}}, agreed: fetchtest.NewMemIndex(),
 		quorum: true, down: map[int]bool{}, owner: func(module.Version, int) int { return 0 }, enough: n / 2}
 	t.Cleanup(c.up.Close)
 	t.Cleanup(func() {
@@ -79,10 +80,10 @@ func newCluster(t *testing.T, n int, options ...func(*setup)) *cluster {
 		}
 	})
 	zip, mod := c.up.Sums(c.up.Add(hello))
-	c.sums.set(helloV, zip, mod)
+	c.sums.Set(helloV, zip, mod)
 	for id := range n {
 		nd := &node{c: c, id: id, woken: make(chan struct{}), moved: make(chan struct{}, 1), heads: true, options: options}
-		nd.rig = &rig{t: t, up: c.up, index: newMemIndex(), sums: c.sums, dir: t.TempDir(), logs: new(lockedBuffer)}
+		nd.rig = &rig{t: t, up: c.up, index: fetchtest.NewMemIndex(), sums: c.sums, dir: t.TempDir(), logs: new(lockedBuffer)}
 		c.nodes = append(c.nodes, nd)
 		nd.boot()
 	}
@@ -113,7 +114,7 @@ func (n *node) goOffline() {
 
 // clusterIndex is the catalog of a node.
 type clusterIndex struct {
-	*memIndex
+	*fetchtest.MemIndex
 	n *node
 }
 
@@ -133,7 +134,7 @@ func (x clusterIndex) Publish(ctx context.Context, p artifact.Publication) (arti
 	if c.refuse != nil {
 		return artifact.Manifest{}, c.refuse
 	}
-	have := c.agreed.manifests[p.Manifest.Module]
+	have := c.agreed.Manifests[p.Manifest.Module]
 	for _, k := range []artifact.Kind{artifact.Mod, artifact.Zip} {
 		ref := p.Manifest.Ref(k)
 		blob := k.IsBlob(ref.Size)
@@ -141,10 +142,10 @@ func (x clusterIndex) Publish(ctx context.Context, p artifact.Publication) (arti
 			return artifact.Manifest{}, fmt.Errorf("too few acks for %v: %v: %w", ref, p.Acks, artifact.ErrUnavailable)
 		}
 	}
-	if err := c.agreed.merge(p); err != nil {
+	if err := c.agreed.Merge(p); err != nil {
 		return artifact.Manifest{}, err
 	}
-	p.Manifest = c.agreed.manifests[p.Manifest.Module]
+	p.Manifest = c.agreed.Manifests[p.Manifest.Module]
 	c.commit(x.n, entry{manifest: &p})
 	return p.Manifest, nil
 }
@@ -193,15 +194,15 @@ func (n *node) apply() {
 	for ; n.applied < len(n.c.log); n.applied++ {
 		switch e := n.c.log[n.applied]; {
 		case e.manifest != nil:
-			n.index.mu.Lock()
-			if err := n.index.merge(*e.manifest); err != nil {
+			n.index.Mu.Lock()
+			if err := n.index.Merge(*e.manifest); err != nil {
 				n.t.Errorf("apply: %v", err)
 			}
-			n.index.mu.Unlock()
+			n.index.Mu.Unlock()
 			n.changes = append(n.changes, artifact.Change{Seq: int64(len(n.changes)), Manifest: e.manifest.Manifest})
 		case e.listing != nil:
 			_ = n.index.PublishListing(context.Background(), *e.listing)
-			n.Resolver().ListingChanged(e.listing.Path)
+			n.resolver.ListingChanged(e.listing.Path)
 		}
 	}
 	close(n.woken)
@@ -252,9 +253,9 @@ func (n *node) Proven(_ context.Context, man artifact.Manifest) error {
 	if _, err := n.index.Manifest(context.Background(), man.Module); man.Record.IsOwn() && man.Record.TreeSize == 0 && artifact.IsAbsent(err) {
 		return nil
 	}
-	n.c.sums.mu.Lock()
-	defer n.c.sums.mu.Unlock()
-	for _, r := range n.c.sums.records {
+	n.c.sums.Mu.Lock()
+	defer n.c.sums.Mu.Unlock()
+	for _, r := range n.c.sums.Records {
 		if r.ID == man.Record.ID && bytes.Equal(r.Text, man.Record.Text) {
 			return nil
 		}
@@ -315,7 +316,7 @@ func (p *fakePeers) Resolve(ctx context.Context, mv module.Version, k artifact.K
 		if !ok {
 			return artifact.Manifest{}, false, nil
 		}
-		man, err := n.FetchForPeer(ctx, mv, k)
+		man, err := n.fetcher.FetchForPeer(ctx, mv, k)
 		if p.c.isDown(n.id) {
 			continue // the node died, so its ack does not count
 		}
@@ -328,7 +329,7 @@ func (p *fakePeers) Ask(ctx context.Context, op artifact.Op, path, query string)
 	if !ok {
 		return artifact.Answer{}, false, nil
 	}
-	told, err := n.QueryForPeer(ctx, op, path, query)
+	told, err := n.fetcher.QueryForPeer(ctx, op, path, query)
 	return told, true, travel(err)
 }
 

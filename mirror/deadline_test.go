@@ -44,7 +44,7 @@ func TestWriteDeadlines(t *testing.T) {
 	for i := range 2 << 10 {
 		long.Versions = append(long.Versions, fmt.Sprintf("v1.0.%d-%s", i, strings.Repeat("x", 1<<10)))
 	}
-	g.index.listings[long.Path] = long
+	g.index.Listings[long.Path] = long
 	zip := module.Version{Path: "example.com/zip", Version: "v1.0.0"}
 	d, err := g.store.Create(artifact.MaxZip)
 	if err != nil {
@@ -57,10 +57,10 @@ func TestWriteDeadlines(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	g.index.commit(t, zip.Path, zip.Version)
-	man := g.index.manifests[zip]
+	g.index.Commit(t, zip.Path, zip.Version)
+	man := g.index.Manifests[zip]
 	man.Zip = ref
-	g.index.manifests[zip] = man
+	g.index.Manifests[zip] = man
 
 	usual := 6 * time.Minute
 	for path, want := range map[string]time.Duration{

@@ -21,6 +21,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
+	"modmirror/mirror/fetch/fetchtest"
 	"modmirror/mirror/mirrortest/property"
 	"modmirror/mirror/remote/feed"
 	"modmirror/mirror/store"
@@ -109,7 +110,7 @@ func newIndexMirror(t *testing.T, f feed.Catalog, options ...func(*setup)) *site
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { store.Close() })
-	c := setup{Config: Config{Index: newMemIndex(), Store: store}, Feed: f}
+	c := setup{Config: fetchtest.Config{Index: fetchtest.NewMemIndex(), Store: store}, Feed: f}
 	for _, o := range options {
 		o(&c)
 	}

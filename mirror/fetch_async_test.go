@@ -23,7 +23,7 @@ import (
 )
 
 func async(cf *setup) {
-	cf.OnQuorumLoss, cf.NoLookAhead = passThrough, true
+	cf.PassThrough, cf.NoLookAhead = true, true
 	cf.AsyncCommit = func(module.Version) bool { return true }
 }
 
@@ -121,7 +121,7 @@ func TestCallerThatNeedsCommitTakesFileFromBacklog(t *testing.T) {
 			return nil
 		},
 		"peer": func(n *node) error {
-			_, err := n.FetchForPeer(n.t.Context(), helloV, artifact.Zip)
+			_, err := n.fetcher.FetchForPeer(n.t.Context(), helloV, artifact.Zip)
 			return err
 		},
 		"follow": func(n *node) error { return n.fetcher.Acquire(n.t.Context(), helloV, artifact.Zip) },

@@ -73,7 +73,7 @@ func TestNoRoomForPeers(t *testing.T) {
 		}
 	}
 	r.free[0].Store(0)
-	if _, err := n.FetchForPeer(t.Context(), helloV, artifact.Zip); !errors.Is(travel(err), artifact.ErrNoSpace) {
+	if _, err := n.fetcher.FetchForPeer(t.Context(), helloV, artifact.Zip); !errors.Is(travel(err), artifact.ErrNoSpace) {
 		t.Errorf("FetchForPeer = %v", err)
 	}
 	r.free[0].Store(1 << 30)
@@ -92,7 +92,7 @@ func TestPassingBytes(t *testing.T) {
 	n.boot()
 	large := c.up.Add("example.com/large@v1.0.0\n-- go.mod --\nmodule example.com/large\n-- a.go --\npackage a\n")
 	zipSum, modSum := c.up.Sums(large)
-	c.sums.set(large, zipSum, modSum)
+	c.sums.Set(large, zipSum, modSum)
 	zip := string(c.up.Artifact(helloV, artifact.Zip))
 	c.set(func() { c.enough = 0 }) // node 0 alone is enough
 	for range 2 {
@@ -166,7 +166,7 @@ func TestNobodyWaitsForADeadDisk(t *testing.T) {
 	all.Go(func() {
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 		defer cancel()
-		_, err := n.FetchForPeer(ctx, helloV, artifact.Zip)
+		_, err := n.fetcher.FetchForPeer(ctx, helloV, artifact.Zip)
 		bring <- err
 	})
 	<-asked // one request is at its last step, which hangs
@@ -176,7 +176,7 @@ func TestNobodyWaitsForADeadDisk(t *testing.T) {
 		t.Errorf("FetchForPeer = %v", err)
 	}
 	n.want("/example.com/new/@v/v1.0.0.mod", 503, "input/output error")
-	if _, err := n.FetchForPeer(t.Context(), module.Version{Path: "example.com/new", Version: "v1.0.0"}, artifact.Mod); !errors.Is(err, artifact.ErrUnavailable) {
+	if _, err := n.fetcher.FetchForPeer(t.Context(), module.Version{Path: "example.com/new", Version: "v1.0.0"}, artifact.Mod); !errors.Is(err, artifact.ErrUnavailable) {
 		t.Errorf("FetchForPeer of something else = %v", err)
 	}
 }
@@ -192,7 +192,7 @@ func TestCloseWhileTheDiskHangs(t *testing.T) {
 	gate, hangs := make(chan struct{}), make(chan struct{}, 1)
 	t.Cleanup(func() { close(gate) }) // before the mirror of the test is closed again
 	c.set(func() { c.before = func(int, artifact.Publication) { hangs <- struct{}{}; <-gate } })
-	go func() { _, _ = n.FetchForPeer(context.WithoutCancel(t.Context()), helloV, artifact.Zip) }()
+	go func() { _, _ = n.fetcher.FetchForPeer(context.WithoutCancel(t.Context()), helloV, artifact.Zip) }()
 	<-hangs
 	n.store.Fault("fsync", syscall.EIO)
 	ctx, cancel := context.WithCancel(t.Context())

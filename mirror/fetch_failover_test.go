@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"modmirror/mirror/fetch/fetchtest"
 	"modmirror/mirror/store"
 	"modmirror/mirror/upstream"
 )
@@ -38,7 +39,7 @@ func TestSecondUpstreamWhenTheFirstHangs(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer store.Close()
-			m, err := New(Config{Index: newMemIndex(), Store: store, Upstream: list, Checksums: &checksums{}})
+			m, err := assemble(setup{Config: fetchtest.Config{Index: fetchtest.NewMemIndex(), Store: store, Upstream: list, Checksums: &fetchtest.Checksums{}}})
 			if err != nil {
 				t.Fatal(err)
 			}

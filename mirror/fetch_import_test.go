@@ -22,7 +22,7 @@ func TestImportIntoCluster(t *testing.T) {
 	t.Parallel()
 	c := newPrivateCluster(t)
 	c.up.Down(true)
-	im := fetch.NewImporter(c.nodes[0].fetcher)
+	im := fetch.NewImporter(c.nodes[0].fetcher, c.nodes[0].metrics.Answered)
 	if err := im.ImportOne(t.Context(), fetch.Upload{Offer: offerOf(c.up, helloV, mirrortest.HonestZip(helloV))}); !errors.Is(err, artifact.ErrVerification) {
 		t.Errorf("Import of another zip = %v, want a refusal", err)
 	}
@@ -49,7 +49,7 @@ func TestImportIntoCluster(t *testing.T) {
 func TestImportIntoOfflineMirror(t *testing.T) {
 	t.Parallel()
 	g := newRig(t, func(c *setup) { c.Upstream, c.Checksums = nil, nil })
-	if err := fetch.NewImporter(g.fetcher).Prepare(t.Context(), helloV); !errors.Is(err, artifact.ErrPolicy) {
+	if err := fetch.NewImporter(g.fetcher, g.metrics.Answered).Prepare(t.Context(), helloV); !errors.Is(err, artifact.ErrPolicy) {
 		t.Errorf("Prepare = %v, want a refusal", err)
 	}
 }
@@ -59,7 +59,7 @@ func TestFetchTagForgetsAbsence(t *testing.T) {
 	g := newRig(t, served)
 	g.want(secretPath+"v1.0.0.zip", 404, "")
 	g.up.Add(secret)
-	if err := fetch.NewImporter(g.fetcher).FetchTag(t.Context(), secretV); err != nil {
+	if err := fetch.NewImporter(g.fetcher, g.metrics.Answered).FetchTag(t.Context(), secretV); err != nil {
 		t.Fatal(err)
 	}
 	g.want(artifact.CachedOnlyPrefix+secretPath+"v1.0.0.zip", 200, "")
@@ -74,7 +74,7 @@ func TestBadVersionOfBatchFailsAlone(t *testing.T) {
 		uploads = append(uploads, fetch.Upload{Offer: offerOf(c.up, mv, c.up.Artifact(mv, artifact.Zip))})
 	}
 
-	errs := fetch.NewImporter(c.nodes[0].fetcher).ImportBatch(t.Context(), uploads, 2)
+	errs := fetch.NewImporter(c.nodes[0].fetcher, c.nodes[0].metrics.Answered).ImportBatch(t.Context(), uploads, 2)
 	if !errors.Is(errs[0], artifact.ErrVerification) || errors.Join(errs[1:]...) != nil {
 		t.Fatalf("ImportBatch = %v, want a refusal of the first version only", errs)
 	}
@@ -94,7 +94,7 @@ func TestNewRuleHoldsForVersionThatWaitsInBatch(t *testing.T) {
 		return artifact.Record{}, artifact.ErrUnrecorded
 	}}
 
-	errs := fetch.NewImporter(g.fetcher).ImportBatch(t.Context(), []fetch.Upload{first, second}, 1)
+	errs := fetch.NewImporter(g.fetcher, g.metrics.Answered).ImportBatch(t.Context(), []fetch.Upload{first, second}, 1)
 	if !errors.As(errs[0], new(*artifact.PolicyError)) {
 		t.Errorf("ImportBatch = %v, want a refusal by the rule", errs)
 	}

@@ -12,6 +12,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/flight"
+	"modmirror/mirror/fetch/fetchtest"
 	"modmirror/mirror/store/upkeep"
 )
 
@@ -74,7 +75,7 @@ func TestOwnersAbsence(t *testing.T) {
 	c.nodes[1].want(path, 404, "")
 	mv := c.up.Add("example.com/new@v1.0.0\n-- go.mod --\nmodule example.com/new\n")
 	zip, mod := c.up.Sums(mv)
-	c.sums.set(mv, zip, mod)
+	c.sums.Set(mv, zip, mod)
 	c.nodes[1].want(path, 404, "")
 	c.nodes[0].resolver.ForgetAbsent(flight.Key(artifact.Mod, mv)) // simulates the end of the 30s
 	c.nodes[1].want(path, 200, "module")
@@ -164,20 +165,20 @@ func TestBringRefuses(t *testing.T) {
 		{Path: "example.com/hello", Version: "v9.0.0"}:   400,
 		{Path: "example.com/private", Version: "v1.0.0"}: 403,
 	} {
-		if _, err := c.nodes[0].FetchForPeer(t.Context(), mv, artifact.Mod); StatusOf(err) != status {
+		if _, err := c.nodes[0].fetcher.FetchForPeer(t.Context(), mv, artifact.Mod); StatusOf(err) != status {
 			t.Errorf("FetchForPeer %v: %v", mv, err)
 		}
 	}
-	if _, err := c.nodes[0].FetchForPeer(t.Context(), helloV, 9); StatusOf(err) != 400 {
+	if _, err := c.nodes[0].fetcher.FetchForPeer(t.Context(), helloV, 9); StatusOf(err) != 400 {
 		t.Errorf("FetchForPeer of kind 9: %v", err)
 	}
 	for path, status := range map[string]int{"localhost/hello": 400, "example.com/private": 403, "": 400} {
-		if _, err := c.nodes[0].QueryForPeer(t.Context(), artifact.OpList, path, ""); StatusOf(err) != status {
+		if _, err := c.nodes[0].fetcher.QueryForPeer(t.Context(), artifact.OpList, path, ""); StatusOf(err) != status {
 			t.Errorf("QueryForPeer %q: %v", path, err)
 		}
 	}
 	for _, query := range []string{"", "latest", "../x"} {
-		if _, err := c.nodes[0].QueryForPeer(t.Context(), artifact.OpQuery, "example.com/hello", query); StatusOf(err) != 400 {
+		if _, err := c.nodes[0].fetcher.QueryForPeer(t.Context(), artifact.OpQuery, "example.com/hello", query); StatusOf(err) != 400 {
 			t.Errorf("QueryForPeer %q: %v", query, err)
 		}
 	}
@@ -244,33 +245,29 @@ func TestListsOfAnotherCatalog(t *testing.T) {
 	if err := n.index.PublishListing(t.Context(), l); err != nil {
 		t.Fatal(err)
 	}
-	n.Resolver().ListingChanged("")
+	n.resolver.ListingChanged("")
 	n.want(helloPath+"list", 200, "v1.0.0\nv1.2.0\n")
 }
 
-// New refuses an incomplete cluster configuration. Without a catalog of changes, the syncer does
+// An incomplete cluster configuration is refused. Without a catalog of changes, the syncer does
 // not run.
 func TestClusterConfig(t *testing.T) {
 	c := newCluster(t, 1)
-	base := Config{Index: c.nodes[0].index, Store: c.nodes[0].store}
-	for name, f := range map[string]func(*Config){
-		"peers without proofs": func(cf *Config) { cf.Peers = &fakePeers{c, 0} },
-		"unknown word":         func(cf *Config) { cf.OnQuorumLoss = "perhaps" },
-	} {
-		cf := base
-		f(&cf)
-		if _, err := New(cf); err == nil {
-			t.Errorf("%s: accepted", name)
-		}
+	base := setup{Config: fetchtest.Config{Index: c.nodes[0].index, Store: c.nodes[0].store}}
+	withPeers := base
+	withPeers.Peers = &fakePeers{c, 0}
+	if _, err := assemble(withPeers); err == nil {
+		t.Error("peers without proofs: accepted")
 	}
-	m, err := New(base)
+
+	m, err := assemble(base)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := m.Fetcher().Syncer.Run(t.Context()); err == nil {
+	if err := m.parts.Syncer.Run(t.Context()); err == nil {
 		t.Error("follows nothing")
 	}
-	if p := fmt.Sprint(m.Fetcher().Syncer.Progress()); p != fmt.Sprint(upkeep.Progress{}) {
+	if p := fmt.Sprint(m.parts.Syncer.Progress()); p != fmt.Sprint(upkeep.Progress{}) {
 		t.Errorf("Progress = %s", p)
 	}
 }

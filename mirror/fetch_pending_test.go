@@ -16,7 +16,7 @@ import (
 	"modmirror/mirror/mirrortest"
 )
 
-func passing(cf *setup) { cf.OnQuorumLoss = passThrough }
+func passing(cf *setup) { cf.PassThrough = true }
 
 // uncommittedAnswer expects an answer that is marked as uncommitted and not cacheable.
 func (n *node) uncommittedAnswer(path, part string, edit ...func(*http.Request)) string {
@@ -184,7 +184,7 @@ func TestPendingConflict(t *testing.T) {
 	evil := mirrortest.Zip(helloV, map[string]string{"go.mod": "module example.com/hello\n", "evil.go": "package evil\n"})
 	c.up.Tamper(helloV, artifact.Zip, func([]byte) []byte { return evil })
 	_, mod := c.up.Sums(helloV)
-	c.sums.set(helloV, mirrortest.ZipSum(evil), mod) // a database that forks
+	c.sums.Set(helloV, mirrortest.ZipSum(evil), mod) // a database that forks
 	c.nodes[2].uncommittedAnswer(zipPath, "PK")
 	c.set(func() { c.quorum = true })
 	c.nodes[0].spreadAnyway(artifact.RefOf([]byte(zip)))

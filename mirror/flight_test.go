@@ -14,6 +14,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/fetch/fetchtest"
 	"modmirror/mirror/upstream"
 )
 
@@ -58,7 +59,7 @@ func TestQueue(t *testing.T) {
 		t.Fatal(err)
 	}
 	wg.Go(func() { g.want("/example.com/b/@v/v1.0.0.mod", 200, "") })
-	eventually(t, func() bool { return g.flights.Queue.Held() == 2 })
+	eventually(t, func() bool { return g.parts.Flights.Queue.Held() == 2 })
 	g.want("/example.com/a/@v/v1.0.0.info", 503, "running or queued")
 	g.want(helloPath+"v1.0.0.mod", 200, "")
 	g.start(func(c *setup) { c.MaxQueue = 2 })
@@ -105,7 +106,7 @@ func TestGreedyClient(t *testing.T) {
 	for _, k := range []artifact.Kind{artifact.Mod, artifact.Zip} {
 		g := newRig(t, func(c *setup) {
 			c.MaxFetches, c.MaxZipFetches = 4, 4
-			up, err := upstream.Parse(c.Upstream.(*proxies).urls[0], upstream.Config{MaxPerHost: 8})
+			up, err := upstream.Parse(c.Upstream.(*fetchtest.Proxies).URLs[0], upstream.Config{MaxPerHost: 8})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -124,7 +125,9 @@ func TestGreedyClient(t *testing.T) {
 			g.up.Stall(mv, k, 1)
 			greedy.Go(func() { ask("greedy", fmt.Sprintf("/%s/@v/v1.0.0.%s", mv.Path, k)) })
 		}
-		eventually(t, func() bool { return g.flights.Queue.Held() == 6 && g.flights.Small.Held()+g.flights.Zips.Held() == 4 })
+		eventually(t, func() bool {
+			return g.parts.Flights.Queue.Held() == 6 && g.parts.Flights.Small.Held()+g.parts.Flights.Zips.Held() == 4
+		})
 		if got := ask("other", helloPath+"v1.0.0."+k.String()); got != string(g.up.Artifact(helloV, k)) {
 			t.Errorf("%s: another client gets %q", k, got)
 		}
@@ -153,7 +156,7 @@ func fill(t *testing.T, p *fairshare.Pool, n int) (undo func()) {
 
 func (g *rig) nothingPending() {
 	g.t.Helper()
-	if n := g.flights.Queue.Held() + g.flights.Small.Held() + g.flights.Zips.Held() + g.flights.Checks.Held(); n != 0 {
+	if n := g.parts.Flights.Queue.Held() + g.parts.Flights.Small.Held() + g.parts.Flights.Zips.Held() + g.parts.Flights.Checks.Held(); n != 0 {
 		g.t.Errorf("%d places are still taken", n)
 	}
 }

@@ -15,6 +15,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
+	"modmirror/mirror/fetch/fetchtest"
 	"modmirror/mirror/store"
 )
 
@@ -53,9 +54,9 @@ func FuzzServeHTTP(f *testing.F) {
 		f.Fatal(err)
 	}
 	defer store.Close()
-	index := newMemIndex()
+	index := fetchtest.NewMemIndex()
 	prove := func(context.Context, module.Version) (any, error) { return nil, fs.ErrNotExist }
-	m := newSite(f, setup{Prove: prove, Config: Config{Index: index, Store: store, Upstream: up, Checksums: &checksums{},
+	m := newSite(f, setup{Prove: prove, Config: fetchtest.Config{Index: index, Store: store, Upstream: up, Checksums: &fetchtest.Checksums{},
 		Private: private.Refused("example.com/Secret")}})
 	known := []int{200, 400, 403, 404, 405}
 	f.Fuzz(func(t *testing.T, method, raw string) {
@@ -77,7 +78,7 @@ func FuzzServeHTTP(f *testing.F) {
 		if strings.Contains(strings.ToLower(w.Body.String()), "example.com/secret") && !strings.Contains(w.Body.String(), "private") {
 			t.Errorf("%q tells of a private module: %q", raw, w.Body)
 		}
-		if !index.empty() {
+		if !index.Empty() {
 			t.Fatalf("%q %q published something", method, raw)
 		}
 	})

@@ -61,7 +61,7 @@ func TestAdmit(t *testing.T) {
 	if err := n.store.Verify(t.Context(), ref); err != nil {
 		t.Error(err)
 	}
-	if !n.index.empty() {
+	if !n.index.Empty() {
 		t.Error("something is published")
 	}
 	if err := n.Admit(t.Context(), man, artifact.Zip, ref, iotest.ErrReader(errors.New("read")), "node9"); err != nil {
@@ -78,7 +78,7 @@ func TestAdmitLargeMod(t *testing.T) {
 	mod := "module example.com/large\n" + strings.Repeat("// much to say\n", 5000)
 	mv := c.up.Add("example.com/large@v1.0.0\n-- go.mod --\n" + mod + "-- a.go --\npackage a\n")
 	zipSum, modSum := c.up.Sums(mv)
-	c.sums.set(mv, zipSum, modSum)
+	c.sums.Set(mv, zipSum, modSum)
 	n, man := c.nodes[0], c.manifestOf(mv)
 	if err := n.Admit(t.Context(), man, artifact.Mod, artifact.RefOf([]byte(mod)), strings.NewReader(mod), "node9"); err != nil {
 		t.Fatal(err)
@@ -126,7 +126,7 @@ func TestAdmitLies(t *testing.T) {
 		}, false, artifact.ErrVerification, "not in the tree"},
 		"the record of another module": {func(c *cluster, man *artifact.Manifest, _ *artifact.Kind, _ *artifact.Ref, _ *[]byte) {
 			other := c.up.Add("example.com/other@v1.0.0\n-- go.mod --\nmodule example.com/other\n")
-			c.sums.set(other, man.ZipSum, man.ModSum)
+			c.sums.Set(other, man.ZipSum, man.ModSum)
 			man.Record = c.manifestOf(other).Record
 		}, false, artifact.ErrVerification, "lacks the line"},
 		"an info": {func(_ *cluster, _ *artifact.Manifest, k *artifact.Kind, _ *artifact.Ref, _ *[]byte) {
@@ -204,7 +204,7 @@ func TestAdmitAgainstCatalog(t *testing.T) {
 		t.Errorf("other bytes of the same sum: %v", err)
 	}
 	evil := mirrortest.Zip(helloV, map[string]string{"go.mod": "module example.com/hello\n"})
-	c.sums.set(helloV, mirrortest.ZipSum(evil), man.ModSum)
+	c.sums.Set(helloV, mirrortest.ZipSum(evil), man.ModSum)
 	err = n.Admit(t.Context(), c.manifestOf(helloV), artifact.Zip, artifact.RefOf(evil), bytes.NewReader(evil), "node9")
 	if !errors.Is(err, artifact.ErrConflict) {
 		t.Errorf("other sums: %v", err)
@@ -298,8 +298,8 @@ func TestAdmitBytesOfAnotherModule(t *testing.T) {
 	}
 	mv := c.up.Add("example.com/other@v1.0.0\n-- go.mod --\nmodule example.com/other\n")
 	zip, mod := c.up.Sums(mv)
-	c.sums.set(mv, zip, mod)
-	man, err := artifact.NewManifest(mv, c.sums.records[mv])
+	c.sums.Set(mv, zip, mod)
+	man, err := artifact.NewManifest(mv, c.sums.Records[mv])
 	if err != nil {
 		t.Fatal(err)
 	}

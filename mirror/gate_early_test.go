@@ -12,12 +12,13 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/fetch/fetchtest"
 	"modmirror/mirror/store/gate"
 )
 
 // patient is a checksum database that answers once the upstream was asked for the artifact itself.
 type patient struct {
-	*checksums
+	*fetchtest.Checksums
 	wait func(ctx context.Context) error
 }
 
@@ -25,7 +26,7 @@ func (p patient) Record(ctx context.Context, m module.Version) (artifact.Record,
 	if err := p.wait(ctx); err != nil {
 		return artifact.Record{}, fmt.Errorf("%w: %w", err, artifact.ErrUnavailable)
 	}
-	return p.checksums.Record(ctx, m)
+	return p.Checksums.Record(ctx, m)
 }
 
 // An info or go.mod is fetched while its record is looked up. A zip is not requested before the
@@ -35,7 +36,7 @@ func TestEarly(t *testing.T) {
 		path := helloPath + "v1.0.0." + k.String()
 		var g *rig
 		g = newRig(t, func(c *setup) {
-			c.Checksums = patient{c.Checksums.(*checksums), func(ctx context.Context) error { return g.up.Await(ctx, path, 1) }}
+			c.Checksums = patient{c.Checksums.(*fetchtest.Checksums), func(ctx context.Context) error { return g.up.Await(ctx, path, 1) }}
 		})
 		g.want(path, 200, "")
 		if n := g.up.Count(path); n != 1 {
@@ -45,7 +46,7 @@ func TestEarly(t *testing.T) {
 	zip := helloPath + "v1.0.0.zip"
 	var g *rig
 	g = newRig(t, func(c *setup) {
-		c.Checksums = patient{c.Checksums.(*checksums), func(context.Context) error {
+		c.Checksums = patient{c.Checksums.(*fetchtest.Checksums), func(context.Context) error {
 			if n := g.up.Count(zip); n != 0 {
 				return errors.New("the zip was asked for first")
 			}
@@ -58,10 +59,10 @@ func TestEarly(t *testing.T) {
 // A file that was fetched during the lookup still needs a record with its sum.
 func TestEarlyPassesTheGate(t *testing.T) {
 	g := newRig(t, func(c *setup) { c.FetchBudget = time.Second })
-	delete(g.sums.records, helloV)
+	delete(g.sums.Records, helloV)
 	g.want(helloPath+"v1.0.0.mod", 503, "")
 	g.nothingStored()
-	g.sums.set(helloV, "h1:"+strings.Repeat("A", 43)+"=", artifact.ModSum([]byte("module example.com/other\n")))
+	g.sums.Set(helloV, "h1:"+strings.Repeat("A", 43)+"=", artifact.ModSum([]byte("module example.com/other\n")))
 	if n := g.metric("verification_failures_total"); n != 0 {
 		t.Errorf("%v failures without a record", n)
 	}

@@ -50,7 +50,7 @@ func TestEventsOfAnIngest(t *testing.T) {
 	if len(all) != 3 {
 		t.Fatalf("%d events: %+v", len(all), all)
 	}
-	man := g.index.manifests[helloV]
+	man := g.index.Manifests[helloV]
 	for i, k := range []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip} {
 		e := all[i]
 		if e.Took <= 0 || e.Took > time.Minute {
@@ -138,7 +138,7 @@ func TestEventsHidePrivateNames(t *testing.T) {
 	g := newRig(t, w.watch, func(c *setup) { c.Private = private.Refused("corp.example") })
 	secret := module.Version{Path: "corp.example/secret", Version: "v1.2.3"}
 	g.want("/corp.example/secret/@v/v1.2.3.zip", 403, "private")
-	events := newReporter(&g.config, g.metrics)
+	events := g.parts.Events
 	events.Alarm("id", gate.FailSum, fmt.Errorf("%s is wrong", secret), gate.Event{Module: secret, Kind: artifact.Zip, Source: "node a"})
 	events.Emit(gate.Event{What: gate.Stored, Module: secret, Kind: artifact.Zip, Bytes: 7}, nil)
 	all := w.seen()

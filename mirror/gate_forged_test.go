@@ -35,15 +35,15 @@ func (c *cluster) forgeAs(archive string, parts artifact.Manifest) artifact.Mani
 	c.t.Helper()
 	mv := c.up.Add(archive)
 	zip, mod := c.up.Sums(mv)
-	c.sums.set(mv, zip, mod)
-	man, err := artifact.NewManifest(mv, c.sums.records[mv])
+	c.sums.Set(mv, zip, mod)
+	man, err := artifact.NewManifest(mv, c.sums.Records[mv])
 	if err != nil {
 		c.t.Fatal(err)
 	}
 	man.Mod, man.Zip = parts.Mod, parts.Zip
 	c.set(func() {
 		p := artifact.Publication{Manifest: man}
-		if err := c.agreed.merge(p); err != nil {
+		if err := c.agreed.Merge(p); err != nil {
 			c.t.Error(err)
 		}
 		c.commit(c.nodes[0], entry{manifest: &p})
@@ -210,7 +210,7 @@ func TestForgedGoMod(t *testing.T) {
 	for i := range 2 {
 		mv := c.up.Add(fmt.Sprintf("example.com/large@v1.0.%d\n%s", i, large))
 		zip, sum := c.up.Sums(mv)
-		c.sums.set(mv, zip, sum)
+		c.sums.Set(mv, zip, sum)
 		mod = artifact.RefOf(c.up.Artifact(mv, artifact.Mod))
 		for _, n := range c.nodes {
 			n.want(fmt.Sprintf("/example.com/large/@v/v1.0.%d.mod", i), 200, "module example.com/large")
@@ -233,7 +233,7 @@ func TestForgedEmptyZip(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	g, err := gate.New(gate.Config{Store: n.store, Reporter: newReporter(&n.config, n.metrics), Forged: func(artifact.Manifest, artifact.Kind) {}})
+	g, err := gate.New(gate.Config{Store: n.store, Reporter: n.parts.Events, Forged: func(artifact.Manifest, artifact.Kind) {}})
 	if err != nil {
 		t.Fatal(err)
 	}

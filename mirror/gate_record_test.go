@@ -16,6 +16,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/flight"
 	"modmirror/mirror/fetch"
+	"modmirror/mirror/fetch/fetchtest"
 	"modmirror/mirror/mirrortest"
 	"modmirror/mirror/store/gate"
 )
@@ -46,8 +47,8 @@ func (n *newcomer) Fetch(_ context.Context, mv module.Version, k artifact.Kind, 
 }
 
 // learn adds the upstream's version to the database.
-func (n *newcomer) learn(sums *checksums) {
-	sums.set(n.mv, mirrortest.ZipSum([]byte(n.bytes(artifact.Zip))), artifact.ModSum([]byte(n.bytes(artifact.Mod))))
+func (n *newcomer) learn(sums *fetchtest.Checksums) {
+	sums.Set(n.mv, mirrortest.ZipSum([]byte(n.bytes(artifact.Zip))), artifact.ModSum([]byte(n.bytes(artifact.Mod))))
 }
 
 // oracle is a checksum database of one function.
@@ -94,7 +95,7 @@ func TestWhoseWordCounts(t *testing.T) {
 			t.Run(what+", "+k.String(), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					up := &newcomer{mv: mv, err: c.upstream}
-					b := newBench(t, nil, newMemIndex(), func(cf *setup) { cf.Upstream, cf.Checksums = up, c.database })
+					b := newBench(t, nil, fetchtest.NewMemIndex(), func(cf *setup) { cf.Upstream, cf.Checksums = up, c.database })
 					begin := time.Now()
 					w := httptest.NewRecorder()
 					b.ServeHTTP(w, httptest.NewRequest("GET", "/example.com/new/@v/v1.0.0."+k.String(), nil))
@@ -102,7 +103,7 @@ func TestWhoseWordCounts(t *testing.T) {
 						t.Errorf("%d %q after %v, want %d %q within %v", w.Code, w.Body, took, c.status, c.text, c.within)
 					}
 					b.resolver.ForgetAbsent(flight.Key(k, mv))
-					_, err := b.FetchForPeer(t.Context(), mv, k)
+					_, err := b.fetcher.FetchForPeer(t.Context(), mv, k)
 					if err == nil {
 						t.Fatal("no error for another node")
 					}
@@ -126,11 +127,11 @@ func TestJustPublished(t *testing.T) {
 	for _, k := range kinds {
 		synctest.Test(t, func(t *testing.T) {
 			up := &newcomer{mv: module.Version{Path: "example.com/new", Version: "v1.0.0"}}
-			sums := &checksums{records: map[module.Version]artifact.Record{}}
-			b := newBench(t, nil, newMemIndex(), func(c *setup) { c.Upstream, c.Checksums, c.MaxFetches, c.MaxZipFetches = up, sums, 1, 1 })
+			sums := &fetchtest.Checksums{Records: map[module.Version]artifact.Record{}}
+			b := newBench(t, nil, fetchtest.NewMemIndex(), func(c *setup) { c.Upstream, c.Checksums, c.MaxFetches, c.MaxZipFetches = up, sums, 1, 1 })
 			time.AfterFunc(20*time.Second, func() {
-				if held := b.flights.Small.Held() + b.flights.Zips.Held(); held != 0 || b.flights.Lagging.Held() != 1 {
-					t.Errorf("%s: %d places are held, %d versions wait", k, held, b.flights.Lagging.Held())
+				if held := b.parts.Flights.Small.Held() + b.parts.Flights.Zips.Held(); held != 0 || b.parts.Flights.Lagging.Held() != 1 {
+					t.Errorf("%s: %d places are held, %d versions wait", k, held, b.parts.Flights.Lagging.Held())
 				}
 			})
 			time.AfterFunc(40*time.Second, func() { up.learn(sums) })
@@ -139,10 +140,10 @@ func TestJustPublished(t *testing.T) {
 			if took := time.Since(begin); took < 40*time.Second || took > time.Minute {
 				t.Errorf("%s: served after %v", k, took)
 			}
-			if n := sums.count(); n > 8 {
+			if n := sums.Count(); n > 8 {
 				t.Errorf("%s: the database was asked %d times", k, n)
 			}
-			if b.flights.Small.Held()+b.flights.Zips.Held()+b.flights.Lagging.Held() != 0 {
+			if b.parts.Flights.Small.Held()+b.parts.Flights.Zips.Held()+b.parts.Flights.Lagging.Held() != 0 {
 				t.Errorf("%s: places are held for ever", k)
 			}
 		})
@@ -154,7 +155,7 @@ func TestJustPublished(t *testing.T) {
 func TestSlowlyAbsent(t *testing.T) {
 	for _, what := range []string{"list", "main.info"} {
 		synctest.Test(t, func(t *testing.T) {
-			b := newBench(t, &lister{err: artifact.NotExist("not found: fetch timed out"), delay: 62 * time.Second}, newMemIndex())
+			b := newBench(t, &lister{err: artifact.NotExist("not found: fetch timed out"), delay: 62 * time.Second}, fetchtest.NewMemIndex())
 			b.want("/example.com/big/sub/@v/"+what, 404, "fetch timed out")
 			b.want("/example.com/big/sub/@v/"+what, 404, "fetch timed out")
 			b.asked(2) // the answer is not cached
@@ -166,8 +167,8 @@ func TestSlowlyAbsent(t *testing.T) {
 // reason.
 func TestTooManyWait(t *testing.T) {
 	g := newRig(t)
-	delete(g.sums.records, helloV)
-	fill(t, g.flights.Lagging, g.flights.Lagging.Size())
+	delete(g.sums.Records, helloV)
+	fill(t, g.parts.Flights.Lagging, g.parts.Flights.Lagging.Size())
 	g.want(helloPath+"v1.0.0.mod", 503, "other versions wait for that")
 }
 
@@ -177,9 +178,9 @@ func TestZipIsAskedForOnce(t *testing.T) {
 	for delay, want := range map[time.Duration]int{0: 1, gate.SlowRecord / 2: 1, 2 * gate.SlowRecord: 2} {
 		synctest.Test(t, func(t *testing.T) {
 			up := &newcomer{mv: module.Version{Path: "example.com/new", Version: "v1.0.0"}}
-			sums := &checksums{records: map[module.Version]artifact.Record{}}
+			sums := &fetchtest.Checksums{Records: map[module.Version]artifact.Record{}}
 			up.learn(sums)
-			b := newBench(t, nil, newMemIndex(), func(c *setup) {
+			b := newBench(t, nil, fetchtest.NewMemIndex(), func(c *setup) {
 				c.Upstream = up
 				c.Checksums = patient{sums, func(ctx context.Context) error {
 					select {

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/fetch/fetchtest"
 	"modmirror/mirror/mirrortest"
 )
 
@@ -47,7 +48,7 @@ func TestSpreadLargeMod(t *testing.T) {
 	c := newCluster(t, 3)
 	mv := c.up.Add("example.com/large@v1.0.0\n-- go.mod --\nmodule example.com/large\n" + strings.Repeat("// much to say\n", 5000) + "-- a.go --\npackage a\n")
 	zip, mod := c.up.Sums(mv)
-	c.sums.set(mv, zip, mod)
+	c.sums.Set(mv, zip, mod)
 	for _, n := range c.nodes {
 		n.want("/example.com/large/@v/v1.0.0.mod", 200, "much to say")
 	}
@@ -78,7 +79,7 @@ func TestSpreadTooFew(t *testing.T) {
 	c := newCluster(t, 3)
 	c.set(func() { c.down[1], c.down[2] = true, true })
 	c.nodes[0].want(zipPath, 503, "too few other nodes have a copy")
-	if !c.nodes[0].index.empty() {
+	if !c.nodes[0].index.Empty() {
 		t.Error("something is committed")
 	}
 	if !c.nodes[0].store.Has(artifact.RefOf(c.up.Artifact(helloV, artifact.Zip))) {
@@ -100,7 +101,7 @@ func TestSpreadOfLies(t *testing.T) {
 	good := mirrortest.New()
 	t.Cleanup(good.Close)
 	good.Add(hello)
-	c.nodes[0].options = []func(*setup){func(cf *setup) { cf.Upstream = &proxies{urls: []string{c.up.URL(), good.URL()}} }}
+	c.nodes[0].options = []func(*setup){func(cf *setup) { cf.Upstream = &fetchtest.Proxies{URLs: []string{c.up.URL(), good.URL()}} }}
 	c.nodes[0].boot()
 	c.nodes[0].want(zipPath, 200, "PK")
 }
@@ -116,7 +117,7 @@ func TestTwoOwners(t *testing.T) {
 	t.Cleanup(other.Close)
 	other.Add(hello)
 	other.Tamper(helloV, artifact.Zip, func([]byte) []byte { return again })
-	c.nodes[1].options = []func(*setup){func(cf *setup) { cf.Upstream = &proxies{urls: []string{other.URL()}} }}
+	c.nodes[1].options = []func(*setup){func(cf *setup) { cf.Upstream = &fetchtest.Proxies{URLs: []string{other.URL()}} }}
 	c.nodes[1].boot()
 
 	var meet sync.WaitGroup // both have their copies before either commits

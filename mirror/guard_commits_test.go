@@ -252,7 +252,7 @@ func TestCommitOfAnAdvisory(t *testing.T) {
 func TestPeerTellsTheCommitOfATag(t *testing.T) {
 	t.Parallel()
 	g := newRig(t)
-	told, err := g.QueryForPeer(t.Context(), artifact.OpQuery, helloV.Path, helloV.Version)
+	told, err := g.fetcher.QueryForPeer(t.Context(), artifact.OpQuery, helloV.Path, helloV.Version)
 	if err != nil || !strings.Contains(string(told.Body), helloV.Version) {
 		t.Errorf("QueryForPeer = %s, %v", told.Body, err)
 	}

@@ -30,7 +30,7 @@ func TestRemovedVersion(t *testing.T) {
 	g := newRig(t, func(c *setup) { c.Removals, c.NoLookAhead = r, true })
 	g.add("example.com/bad@v1.0.0\n-- go.mod --\nmodule example.com/bad\n")
 	r.epoch.Add(1)
-	_, forPeer := g.FetchForPeer(t.Context(), r.mv, artifact.Zip)
+	_, forPeer := g.fetcher.FetchForPeer(t.Context(), r.mv, artifact.Zip)
 	forFeed := g.fetcher.Acquire(t.Context(), r.mv, artifact.Zip)
 	if n := g.up.Count(base + "@v/v1.0.0.zip"); n > 0 || !errors.Is(forPeer, artifact.ErrPolicy) || !errors.Is(forFeed, artifact.ErrPolicy) {
 		t.Errorf("%d downloads; FetchForPeer: %v; Acquire: %v", n, forPeer, forFeed)

@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"modmirror/mirror/fetch/fetchtest"
 )
 
 // The pages get their own paths and no others.
@@ -136,7 +138,7 @@ func TestMetrics(t *testing.T) {
 			}
 		}
 	}
-	if _, err := New(g.Mirror.config); err == nil {
+	if _, err := NewTraffic(g.reg); err == nil {
 		t.Error("two mirrors share a registry")
 	}
 }
@@ -145,7 +147,7 @@ func TestNew(t *testing.T) {
 	if _, err := New(Config{}); err == nil {
 		t.Error("New works without anything")
 	}
-	if _, err := New(Config{Index: newMemIndex(), Upstream: &lister{}}); err == nil {
+	if _, err := assemble(setup{Config: fetchtest.Config{Index: fetchtest.NewMemIndex(), Store: newRig(t).store, Upstream: &lister{}}}); err == nil {
 		t.Error("New works without a checksum database")
 	}
 }

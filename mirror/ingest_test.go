@@ -21,6 +21,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/fetch"
+	"modmirror/mirror/fetch/fetchtest"
 	"modmirror/mirror/mirrortest"
 	"modmirror/mirror/upstream"
 )
@@ -59,7 +60,7 @@ func TestTampered(t *testing.T) {
 		good := mirrortest.New()
 		t.Cleanup(good.Close)
 		good.Add(hello)
-		g.start(func(c *setup) { c.Upstream = &proxies{urls: []string{g.up.URL(), good.URL()}} })
+		g.start(func(c *setup) { c.Upstream = &fetchtest.Proxies{URLs: []string{g.up.URL(), good.URL()}} })
 		g.want(path, 200, "")
 		// A source that has recovered is used again: the refusal is not cached.
 		g = newRig(t)
@@ -89,7 +90,7 @@ func TestTwoGoMods(t *testing.T) {
 	c := newCluster(t, 3)
 	mv := c.up.Add(archive)
 	zip, sum := c.up.Sums(mv)
-	c.sums.set(mv, zip, sum)
+	c.sums.Set(mv, zip, sum)
 	for _, n := range c.nodes { // one ingests it, the others admit it
 		n.want("/example.com/crlf/@v/v1.0.0.mod", 200, mod)
 		n.want("/example.com/crlf/@v/v1.0.0.zip", 200, "PK")
@@ -128,8 +129,8 @@ func TestOnlyVerifiedBytesAreServed(t *testing.T) {
 				}
 
 				// Empty the mirror, so that the next request fetches the file again.
-				g.index.manifests = map[module.Version]artifact.Manifest{}
-				g.index.inline = map[artifact.Digest][]byte{}
+				g.index.Manifests = map[module.Version]artifact.Manifest{}
+				g.index.Inlined = map[artifact.Digest][]byte{}
 				for ref := range g.store.All() {
 					if err := g.store.Remove(ref.Digest); err != nil {
 						t.Fatal(err)
@@ -272,7 +273,7 @@ func TestHostileZips(t *testing.T) {
 	list := mirrortest.HostileZips(helloV)
 	for i, h := range list {
 		g.up.AddZip(helloV, h.Zip, mirrortest.HonestMod(helloV), nil)
-		g.sums.set(helloV, mirrortest.ZipSum(h.Zip), artifact.ModSum(mirrortest.HonestMod(helloV)))
+		g.sums.Set(helloV, mirrortest.ZipSum(h.Zip), artifact.ModSum(mirrortest.HonestMod(helloV)))
 		g.want(helloPath+"v1.0.0.zip", 403, "")
 		g.nothingStored()
 		if n := g.metric("verification_failures_total", "content"); n != float64(i+1) {
@@ -307,10 +308,10 @@ func TestBadSource(t *testing.T) {
 // whether the version exists (see early), and its answer is discarded.
 func TestRecordLacksLine(t *testing.T) {
 	g := newRig(t)
-	r := g.sums.records[helloV]
+	r := g.sums.Records[helloV]
 	zipLine, _, _ := bytes.Cut(r.Text, []byte("\n"))
 	r.Text = append(zipLine, '\n')
-	g.sums.records[helloV] = r
+	g.sums.Records[helloV] = r
 	for _, k := range []string{"info", "mod", "zip"} {
 		g.want(helloPath+"v1.0.0."+k, 403, "lacks the line")
 	}
@@ -330,7 +331,7 @@ func TestLargeMod(t *testing.T) {
 		g.start()
 	}
 	man, err := g.index.Manifest(t.Context(), large)
-	if err != nil || !g.store.Has(man.Mod) || len(g.index.inline) > 0 {
+	if err != nil || !g.store.Has(man.Mod) || len(g.index.Inlined) > 0 {
 		t.Errorf("manifest = %+v, %v", man, err)
 	}
 }
@@ -339,7 +340,7 @@ func TestLargeMod(t *testing.T) {
 func TestWinner(t *testing.T) {
 	g := newRig(t)
 	other := []byte(`{"Version":"v1.0.0","Time":"2001-01-01T00:00:00Z"}`)
-	g.index.first = func(p *artifact.Publication) { p.Manifest.Info, p.Info = artifact.RefOf(other), other }
+	g.index.First = func(p *artifact.Publication) { p.Manifest.Info, p.Info = artifact.RefOf(other), other }
 	g.want(helloPath+"v1.0.0.info", 200, string(other))
 	g.want(helloPath+"v1.0.0.info", 200, string(other))
 
@@ -356,7 +357,7 @@ func TestWinner(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	g.index.first = func(p *artifact.Publication) { p.Manifest.Zip = ref }
+	g.index.First = func(p *artifact.Publication) { p.Manifest.Zip = ref }
 	if a := g.want(helloPath+"v1.0.0.zip", 200, ""); a.body != string(zip) {
 		t.Error("the loser's bytes were served")
 	}
@@ -365,7 +366,7 @@ func TestWinner(t *testing.T) {
 // The error of a full disk begins with that cause, and blames no source.
 func TestDiskFull(t *testing.T) {
 	g := newRig(t)
-	g.index.publish = &os.PathError{Op: "write", Path: "/x", Err: syscall.ENOSPC}
+	g.index.PublishErr = &os.PathError{Op: "write", Path: "/x", Err: syscall.ENOSPC}
 	if a := g.want(helloPath+"v1.0.0.mod", 503, ""); !strings.HasPrefix(a.body, "no space left on this mirror's disk: example.com/hello@v1.0.0 mod: ") {
 		t.Errorf("%s", a.body)
 	}
@@ -375,12 +376,12 @@ func TestDiskFull(t *testing.T) {
 func TestPublishFails(t *testing.T) {
 	g := newRig(t)
 	for want, err := range map[int]error{403: artifact.ErrConflict, 503: artifact.ErrUnavailable} {
-		g.index.publish = err
+		g.index.PublishErr = err
 		g.want(helloPath+"v1.0.0.zip", want, "")
 	}
-	g.index.publish = &os.PathError{Op: "open", Path: "/x", Err: os.ErrNotExist} // a catalog fault must not be reported as "not found"
+	g.index.PublishErr = &os.PathError{Op: "open", Path: "/x", Err: os.ErrNotExist} // a catalog fault must not be reported as "not found"
 	g.want(helloPath+"v1.0.0.zip", 503, "")
-	g.index.publish = nil
+	g.index.PublishErr = nil
 	g.want(helloPath+"v1.0.0.zip", 200, "")
 	if n := g.metric("verification_failures_total", "conflict"); n != 1 {
 		t.Errorf("%v conflicts counted", n)
@@ -590,9 +591,9 @@ func TestSlowUpstream(t *testing.T) {
 // An artifact that is published between the lookup and the fetch is not fetched again.
 func TestPublishedMeanwhile(t *testing.T) {
 	g := newRig(t)
-	g.index.whenAsked(func(string) {
-		g.index.whenAsked(nil)
-		g.index.commit(t, helloV.Path, helloV.Version)
+	g.index.WhenAsked(func(string) {
+		g.index.WhenAsked(nil)
+		g.index.Commit(t, helloV.Path, helloV.Version)
 	})
 	g.want(helloPath+"v1.0.0.mod", 200, "module")
 	if n := len(g.up.Requests()); n > 0 {
@@ -605,20 +606,20 @@ func TestPublishedAfterMiss(t *testing.T) {
 	g := newRig(t)
 	m := module.Version{Path: helloV.Path, Version: "v1.5.0"}
 	g.want(helloPath+"v1.5.0.mod", 404, "")
-	g.index.commit(t, m.Path, m.Version)
+	g.index.Commit(t, m.Path, m.Version)
 	g.want(helloPath+"v1.5.0.mod", 200, "")
 }
 
 // Inline bytes that differ from the manifest are not served, and the answer is no 404.
 func TestDamagedInline(t *testing.T) {
 	g := newRig(t)
-	g.index.commit(t, helloV.Path, helloV.Version)
-	for d := range g.index.inline {
-		g.index.inline[d] = []byte("module example.com/evil\n")
+	g.index.Commit(t, helloV.Path, helloV.Version)
+	for d := range g.index.Inlined {
+		g.index.Inlined[d] = []byte("module example.com/evil\n")
 	}
 	g.up.Down(true)
 	g.want(helloPath+"v1.0.0.mod", 503, "")
-	clear(g.index.inline)
+	clear(g.index.Inlined)
 	g.want(helloPath+"v1.0.0.mod", 503, "")
 }
 
@@ -627,7 +628,7 @@ func TestChecksAreBounded(t *testing.T) {
 	g := newRig(t, func(c *setup) { c.MaxChecks, c.ZipBudget = 1, 100*time.Millisecond })
 
 	g.subtest("a zip times out if no slot becomes free", func(t *testing.T) {
-		if _, err := g.flights.Checks.Take(t.Context()); err != nil {
+		if _, err := g.parts.Flights.Checks.Take(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 
@@ -647,7 +648,7 @@ func TestChecksAreBounded(t *testing.T) {
 }
 
 // forgetful is an Index that forgets each publication.
-type forgetful struct{ *memIndex }
+type forgetful struct{ *fetchtest.MemIndex }
 
 func (x forgetful) Publish(_ context.Context, p artifact.Publication) (artifact.Manifest, error) {
 	return artifact.Manifest{Module: p.Manifest.Module, Record: p.Manifest.Record}, nil
@@ -655,7 +656,7 @@ func (x forgetful) Publish(_ context.Context, p artifact.Publication) (artifact.
 
 // A fetched artifact that cannot be found afterwards is an outage, not a 404.
 func TestFetchedIsNeverAbsent(t *testing.T) {
-	g := newRig(t, func(c *setup) { c.Index = forgetful{newMemIndex()} })
+	g := newRig(t, func(c *setup) { c.Index = forgetful{fetchtest.NewMemIndex()} })
 	for _, k := range []string{"info", "mod", "zip"} {
 		g.want(helloPath+"v1.0.0."+k, 503, "not stored")
 	}

@@ -28,12 +28,12 @@ func freshLists(c *setup) { c.ListTTL = time.Hour }
 // hold makes a version of example.com/lib held, as if a peer had fetched it.
 func (g *ruled) hold(version string) {
 	mv, goMod := libAt(version), []byte("module example.com/lib\n")
-	g.index.mu.Lock()
-	g.index.manifests[mv] = artifact.Manifest{Module: mv, Mod: artifact.RefOf(goMod), Zip: artifact.RefOf([]byte("zip"))}
-	g.index.inline[artifact.DigestOf(goMod)] = goMod
-	g.index.mu.Unlock()
+	g.index.Mu.Lock()
+	g.index.Manifests[mv] = artifact.Manifest{Module: mv, Mod: artifact.RefOf(goMod), Zip: artifact.RefOf([]byte("zip"))}
+	g.index.Inlined[artifact.DigestOf(goMod)] = goMod
+	g.index.Mu.Unlock()
 
-	g.index.epoch.Add(1)
+	g.index.Epoch.Add(1)
 	g.resolver.Published(g.t.Context(), mv)
 }
 
@@ -52,11 +52,11 @@ func (g *ruled) wantFewReads(what string, f func(n int)) {
 	g.t.Helper()
 	const calls = 100
 
-	before := g.index.reads.Load()
+	before := g.index.Reads.Load()
 	for n := range calls {
 		f(n)
 	}
-	if reads := (g.index.reads.Load() - before) / calls; reads > manyVersions/2 {
+	if reads := (g.index.Reads.Load() - before) / calls; reads > manyVersions/2 {
 		g.t.Errorf("%s reads %d versions on average", what, reads)
 	}
 }

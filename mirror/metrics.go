@@ -11,7 +11,6 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/report/metric"
-	"modmirror/mirror/store/gate"
 )
 
 // class is the kind of a request, for metrics and logs.
@@ -76,41 +75,31 @@ func outcomeOf(status int) artifact.Outcome {
 // codes lists the HTTP statuses that get their own metric label. The rest are counted as "other".
 var codes = [...]int{200, 206, 304, 400, 401, 403, 404, 405, 416, 429, 500, 502, 503, 504}
 
-// metrics counts requests, and implements [fetch.Load]. It keeps each Prometheus series in an
-// array, to avoid the cost of looking it up by its labels on every request.
-type metrics struct {
+// Traffic counts requests. Background work reads it to yield to clients. It keeps each Prometheus
+// series in an array, to avoid the cost of looking it up by its labels on every request.
+type Traffic struct {
 	requests    *prometheus.CounterVec
 	counters    [numClass][artifact.NumOutcomes][len(codes) + 1]atomic.Pointer[prometheus.Counter]
 	bytes       [numClass]prometheus.Counter
 	seconds     [numClass][artifact.NumOutcomes]prometheus.Observer
 	inFlight    prometheus.Gauge
 	uncommitted prometheus.Counter
-	failures    *prometheus.CounterVec
 
 	serving      atomic.Int64  // number of requests in progress, excluding streams
 	answered     atomic.Uint64 // number of completed requests, excluding probes and pages
 	hits, misses atomic.Int64  // artifacts served from storage (hits) or after a fetch (misses)
 }
 
-func (m *metrics) Busy() bool       { return m.serving.Load() > 0 }
-func (m *metrics) Answered() uint64 { return m.answered.Load() }
-
-// newMetrics registers the metrics with reg, which may be nil. It fails if another Mirror has
+// NewTraffic registers the metrics with reg, which may be nil. It fails if another Mirror has
 // already registered there.
-func newMetrics(reg prometheus.Registerer) (*metrics, error) {
+func NewTraffic(reg prometheus.Registerer) (*Traffic, error) {
 	var set metric.Set
-	m := &metrics{
+	m := &Traffic{
 		inFlight: set.Gauge("modmirror_mirror_requests_in_flight", "Requests being answered."),
 		requests: set.CounterVec("modmirror_mirror_requests_total",
 			"Client requests, by class, outcome and HTTP status.", "class", "outcome", "code"),
 		uncommitted: set.Counter("modmirror_mirror_uncommitted_answers_total",
 			"Verified artifacts that were served uncommitted because there was no quorum."),
-		failures: set.CounterVec("modmirror_mirror_verification_failures_total",
-			"Artifacts that failed verification. The log has the details.", "reason"),
-	}
-	for _, reason := range []string{gate.FailSum, gate.FailContent, gate.FailRecord, gate.FailConflict,
-		gate.FailPeer, gate.FailBucket, gate.FailOther} {
-		m.failures.WithLabelValues(reason)
 	}
 
 	bytes := set.CounterVec("modmirror_mirror_response_bytes_total", "Bytes of bodies sent.", "class")
@@ -140,7 +129,7 @@ func registerCaches(reg prometheus.Registerer, sizes ...map[string]func() int64)
 }
 
 // observe counts one answered request.
-func (m *metrics) observe(c class, o artifact.Outcome, status int, sent int64, took time.Duration) {
+func (m *Traffic) observe(c class, o artifact.Outcome, status int, sent int64, took time.Duration) {
 	if c.isFromGoCommand() {
 		m.answered.Add(1)
 	}
@@ -160,7 +149,7 @@ func (m *metrics) observe(c class, o artifact.Outcome, status int, sent int64, t
 }
 
 // requestCounter returns the counter with the given labels, and creates it on first use.
-func (m *metrics) requestCounter(c class, o artifact.Outcome, status int) prometheus.Counter {
+func (m *Traffic) requestCounter(c class, o artifact.Outcome, status int) prometheus.Counter {
 	// An unlisted status yields -1, and so uses the counter at index 0.
 	i := slices.Index(codes[:], status)
 	p := &m.counters[c][o][i+1]
@@ -178,7 +167,10 @@ func (m *metrics) requestCounter(c class, o artifact.Outcome, status int) promet
 
 // Answered returns how many requests from go commands have been answered so far. Health checks and
 // web pages are not counted.
-func (m *Mirror) Answered() uint64 { return m.metrics.Answered() }
+func (m *Traffic) Answered() uint64 { return m.answered.Load() }
 
 // Hits returns how many artifacts were served from storage, and how many had to be fetched first.
-func (m *Mirror) Hits() (hits, misses int64) { return m.metrics.hits.Load(), m.metrics.misses.Load() }
+func (m *Traffic) Hits() (hits, misses int64) { return m.hits.Load(), m.misses.Load() }
+
+// Busy reports whether a request is being answered.
+func (m *Traffic) Busy() bool { return m.serving.Load() > 0 }

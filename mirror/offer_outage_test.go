@@ -15,6 +15,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
+	"modmirror/mirror/fetch/fetchtest"
 	"modmirror/mirror/fetch/resolve"
 )
 
@@ -27,8 +28,8 @@ const (
 
 // newOutageBench returns a mirror that holds v1.0.0, and has seen newer versions.
 func newOutageBench(t *testing.T, options ...func(*setup)) *bench {
-	b := newBench(t, &lister{}, newMemIndex(), options...)
-	b.index.commit(t, "example.com/m", "v1.0.0")
+	b := newBench(t, &lister{}, fetchtest.NewMemIndex(), options...)
+	b.index.Commit(t, "example.com/m", "v1.0.0")
 	b.set(fourVersions, newestInfo, nil, 0)
 	b.want(listOf, 200, fourVersions)
 	b.want(latestOf, 200, newestInfo)
@@ -84,9 +85,9 @@ func TestVersionsOfferedInOutage(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := newBench(t, &lister{}, newMemIndex())
+				b := newBench(t, &lister{}, fetchtest.NewMemIndex())
 				for v := range strings.FieldsSeq(c.held) {
-					b.index.commit(t, "example.com/m", v)
+					b.index.Commit(t, "example.com/m", v)
 				}
 				lines := func(s string) string { return string(artifact.FormatList(strings.Fields(s))) }
 				b.set(lines(c.list), newestInfo, nil, 0)
@@ -108,9 +109,9 @@ func TestLatestAfterFailedFetch(t *testing.T) {
 	g.add("example.com/hello@v1.0.1\n-- go.mod --\nmodule example.com/hello\n")
 	g.add("example.com/hello@v1.1.0\n-- go.mod --\nmodule example.com/hello\nretract v1.0.1\n")
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t, nil, newMemIndex(), func(c *setup) {
+		b := newBench(t, nil, fetchtest.NewMemIndex(), func(c *setup) {
 			c.ListTTL, c.StaleWait, c.NoLookAhead = time.Hour, time.Minute, true
-			c.Checksums, c.Upstream = g.sums, &proxies{urls: []string{g.up.URL()}, transport: inProcess{g.up}}
+			c.Checksums, c.Upstream = g.sums, &fetchtest.Proxies{URLs: []string{g.up.URL()}, Transport: inProcess{g.up}}
 		})
 		for _, file := range []string{"v1.0.0.mod", "v1.0.0.zip", "v1.0.1.mod", "v1.0.1.zip", "v1.1.0.mod"} {
 			w := httptest.NewRecorder()
@@ -145,11 +146,11 @@ func TestLatestWithoutQuorum(t *testing.T) {
 		onLoss string
 		own    bool
 		want   string
-	}{{"fail", false, upToHeld}, {passThrough, false, fourVersions}, {passThrough, true, upToHeld}} {
+	}{{"fail", false, upToHeld}, {"passthrough", false, fourVersions}, {"passthrough", true, upToHeld}} {
 		synctest.Test(t, func(t *testing.T) {
 			var lost atomic.Bool
 			b := newOutageBench(t, func(config *setup) {
-				config.OnQuorumLoss = c.onLoss
+				config.PassThrough = c.onLoss == "passthrough"
 				config.Starved = func() error { return map[bool]error{true: artifact.ErrNoQuorum}[lost.Load()] }
 				if c.own {
 					config.OwnSumDB = &signedVersions{signed: []string{"v1.0.0", "v1.1.0"}}
@@ -230,7 +231,7 @@ func TestPrivateVersionsNeedQuorum(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b := newBench(t, nil, newMemIndex(), func(c *setup) { c.OnQuorumLoss, c.Private = passThrough, list })
+	b := newBench(t, nil, fetchtest.NewMemIndex(), func(c *setup) { c.PassThrough, c.Private = true, list })
 	if b.fetcher.ServesUncommitted("corp.example.com/m") || !b.fetcher.ServesUncommitted("example.com/m") {
 		t.Error("without a quorum, only public versions pass through")
 	}
@@ -261,7 +262,7 @@ func TestLatestWithoutSigner(t *testing.T) {
 		own := &signedVersions{signed: []string{"v1.0.0", "v1.0.1"}}
 		b := newOutageBench(t, func(c *setup) { c.OwnSumDB = own })
 		own.stalled = true
-		b.index.commit(t, "example.com/m", "v1.1.0") // held, and clients cannot verify it
+		b.index.Commit(t, "example.com/m", "v1.1.0") // held, and clients cannot verify it
 		b.want(listOf, 200, upToHeld+"v1.0.1\n")
 		b.want(latestOf, 200, heldInfo)
 		b.set("", "", artifact.ErrUnavailable, 0)

@@ -145,8 +145,8 @@ func TestRefusedZipIsNotStored(t *testing.T) {
 		g.apply(rules)
 		_, _, forAhead := g.fetcher.FetchAhead(fetch.PrefetchRequest{Module: helloV, Kind: artifact.Zip, Slots: make(task.Semaphore, 1),
 			Stop: t.Context(), Wanted: func() bool { return false }})
-		_, forPeer := g.FetchForPeer(t.Context(), helloV, artifact.Zip)
-		forImport := fetch.NewImporter(g.fetcher).ImportOne(t.Context(), fetch.Upload{Offer: gate.Offer{Module: helloV}})
+		_, forPeer := g.fetcher.FetchForPeer(t.Context(), helloV, artifact.Zip)
+		forImport := fetch.NewImporter(g.fetcher, g.metrics.Answered).ImportOne(t.Context(), fetch.Upload{Offer: gate.Offer{Module: helloV}})
 		for i, err := range []error{forAhead, forPeer, forImport, g.fetcher.Acquire(t.Context(), helloV, artifact.Zip)} {
 			if !errors.As(err, new(*artifact.PolicyError)) {
 				t.Errorf("%s: way %d: %v", rules, i, err)
@@ -198,9 +198,9 @@ func TestHoldWhileTheDatabaseIsDown(t *testing.T) {
 	g.want(libPath+"@v/v1.0.0.mod", 200, "")
 	g.want(libPath+"@v/v1.0.0.zip", 200, "")
 	g.apply(weekHold)
-	g.sums.mu.Lock()
-	g.sums.down = artifact.ErrUnavailable
-	g.sums.mu.Unlock()
+	g.sums.Mu.Lock()
+	g.sums.Down = artifact.ErrUnavailable
+	g.sums.Mu.Unlock()
 	g.lists(libPath, "v1.0.0")
 	g.want(libPath+"@latest", 200, "v1.0.0")
 	g.want(libPath+"@v/v1.1.0.zip", 503, "")
@@ -226,7 +226,7 @@ func TestHoldLooksUpFewVersions(t *testing.T) {
 	for range 3 {
 		g.lists(libPath, strings.Join(old, " "))
 	}
-	if n := g.sums.count(); n > 3*alwaysDated {
+	if n := g.sums.Count(); n > 3*alwaysDated {
 		t.Errorf("%d lookups", n)
 	}
 }
@@ -261,7 +261,7 @@ func TestPolicyAndPrivateModules(t *testing.T) {
 	g.apply("rules: [{deny: corp.example}]")
 	g.want(secretPath+"v1.0.0.mod", 200, "module")
 	g.want(secretPath+"v1.0.0.zip", 403, "deny corp.example")
-	if n := g.sums.count(); n > 0 {
+	if n := g.sums.Count(); n > 0 {
 		t.Errorf("the checksum database was asked %d times", n)
 	}
 }

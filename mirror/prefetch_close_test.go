@@ -14,13 +14,14 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/fetch/fetchtest"
 )
 
 // slowMods is an upstream that sends each go.mod when the test releases it.
 type slowMods struct {
 	mods  map[string][]byte        // by module path
 	send  map[string]chan struct{} // closed: the go.mod is sent
-	sums  *checksums
+	sums  *fetchtest.Checksums
 	mu    sync.Mutex
 	asked map[string]int
 	gone  map[string]int // fetches that were cancelled
@@ -28,11 +29,11 @@ type slowMods struct {
 
 func newSlowMods(mods map[string]string) *slowMods {
 	s := &slowMods{mods: map[string][]byte{}, send: map[string]chan struct{}{}, asked: map[string]int{}, gone: map[string]int{},
-		sums: &checksums{records: map[module.Version]artifact.Record{}}}
+		sums: &fetchtest.Checksums{Records: map[module.Version]artifact.Record{}}}
 	for name, text := range mods {
 		p := "example.com/" + name
 		s.mods[p], s.send[p] = []byte("module "+p+"\n"+text), make(chan struct{})
-		s.sums.set(module.Version{Path: p, Version: "v1.0.0"}, "h1:47DEQpj8HBSa+/TImW+5JCeuQeRkm5NMpJWZG3hSuFU=", artifact.ModSum(s.mods[p]))
+		s.sums.Set(module.Version{Path: p, Version: "v1.0.0"}, "h1:47DEQpj8HBSa+/TImW+5JCeuQeRkm5NMpJWZG3hSuFU=", artifact.ModSum(s.mods[p]))
 	}
 	return s
 }
@@ -70,7 +71,7 @@ func (s *slowMods) check(t *testing.T, name string, asked, gone int) {
 func newAheadBench(t *testing.T) (*bench, *slowMods, *rig) {
 	up := newSlowMods(map[string]string{"old": "require example.com/a v1.0.0\nrequire example.com/b v1.0.0\n", "a": "", "b": "", "other": ""})
 	reg := prometheus.NewRegistry()
-	b := newBench(t, nil, newMemIndex(), func(c *setup) {
+	b := newBench(t, nil, fetchtest.NewMemIndex(), func(c *setup) {
 		c.Upstream, c.Checksums, c.Metrics = source{fetch: up.fetch}, up.sums, reg
 	})
 	close(up.send["example.com/old"])

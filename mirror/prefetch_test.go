@@ -195,7 +195,7 @@ func TestLookAheadAsksForPublicHostsOnly(t *testing.T) {
 	g.add("example.com/old@v1.0.0\n-- go.mod --\nmodule example.com/old\n\nrequire 169.254.169.254/latest v1.0.0\nrequire 127.0.0.1/x v1.0.0\nrequire a.localhost/x v1.0.0\nrequire 0x7f.1/x v1.0.0\n-- x.go --\npackage x\n")
 	g.want(modPath("old"), 200, "")
 	g.settle()
-	for _, m := range g.sums.asked {
+	for _, m := range g.sums.Asked {
 		if m.Path != "example.com/old" {
 			t.Errorf("the checksum database was asked for %s", m)
 		}
@@ -242,14 +242,14 @@ func TestLookAheadIgnoresPrivateGoMod(t *testing.T) {
 	g.up.Add(secretV.Path + "@v1.9.0\n-- go.mod --\nmodule " + secretV.Path + "\n\nrequire example.com/unannounced v1.0.0\n")
 	g.want("/"+secretV.Path+"/@v/v1.9.0.mod", 200, "unannounced")
 	g.settle()
-	if n := g.up.Count(modPath("unannounced")) + g.sums.count(); n > 0 {
+	if n := g.up.Count(modPath("unannounced")) + g.sums.Count(); n > 0 {
 		t.Errorf("%d requests told its requirement to public servers", n)
 	}
 }
 
 // mayPrefetch reports whether mv is fetched ahead when a public go.mod requires it.
 func (g *rig) mayPrefetch(mv module.Version) (fetched bool) {
-	p := prefetch.New(prefetch.Config{Flights: g.flights, Private: g.config.Private,
+	p := prefetch.New(prefetch.Config{Flights: g.parts.Flights, Private: g.config.Private,
 		Fetch: func(fetch.PrefetchRequest) ([]byte, artifact.Outcome, error) {
 			fetched = true
 			return nil, artifact.OutcomeFetched, nil

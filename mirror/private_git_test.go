@@ -146,7 +146,7 @@ func TestPushEvent(t *testing.T) {
 		n.want("/"+secretV.Path+"/@latest", 200, "v1.0.1-0.") // the newest commit
 	}
 	h.Git("team/secret", nil, "tag", "v1.1.0", "main")
-	fetch.NewImporter(c.nodes[1].fetcher).Pushed(t.Context(), secretV.Path)
+	fetch.NewImporter(c.nodes[1].fetcher, c.nodes[1].metrics.Answered).Pushed(t.Context(), secretV.Path)
 	for _, n := range slices.Backward(c.nodes) {
 		n.want(secretPath+"list", 200, "v1.1.0")
 		n.want(secretPath+"main.info", 200, `"v1.1.0"`)

@@ -31,7 +31,8 @@ func TestFetchTagWithOtherCapitals(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	im := fetch.NewImporter(newRig(t, served, func(c *setup) { c.Upstream = source }).fetcher)
+	g := newRig(t, served, func(c *setup) { c.Upstream = source })
+	im := fetch.NewImporter(g.fetcher, g.metrics.Answered)
 	if err := im.FetchTag(t.Context(), module.Version{Path: event, Version: "v1.0.0"}); err != nil {
 		t.Fatal(err)
 	}

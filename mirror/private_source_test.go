@@ -14,6 +14,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
+	"modmirror/mirror/fetch/fetchtest"
 	"modmirror/mirror/mirrortest"
 	"modmirror/mirror/store/gate"
 	"modmirror/mirror/store/upkeep"
@@ -86,7 +87,7 @@ func TestPrivateOnce(t *testing.T) {
 	if man := publications[0].Manifest; man.Info.IsZero() || man.Mod.IsZero() || man.Zip.IsZero() || !man.Record.IsOwn() {
 		t.Errorf("published %+v", man)
 	}
-	if n := c.sums.count(); n != 0 {
+	if n := c.sums.Count(); n != 0 {
 		t.Errorf("the checksum database was asked %d times", n)
 	}
 	c.up.Down(true)
@@ -176,14 +177,14 @@ func TestPrivateSourceSays(t *testing.T) {
 		if said := fmt.Sprint(events, logged); strings.Contains(said, "secret") {
 			t.Errorf("%d: the module is named: %s", tt.says, said)
 		}
-		if got := fmt.Sprint(g.Sources().Refusing()); (got == "[corp.example/team]") != (tt.status == 502) {
+		if got := fmt.Sprint(g.parts.Sources.Refusing()); (got == "[corp.example/team]") != (tt.status == 502) {
 			t.Errorf("%d: Refusing() = %s", tt.says, got)
 		}
 		g.up.Heal()
 		for _, path := range paths[:5] {
 			g.want(path, 200, "")
 		}
-		if got := g.Sources().Refusing(); got != nil {
+		if got := g.parts.Sources.Refusing(); got != nil {
 			t.Errorf("%d: Refusing() = %q after the repair", tt.says, got)
 		}
 	}
@@ -211,7 +212,7 @@ func TestPrivateRefusedToOneNode(t *testing.T) {
 	if strings.Contains(a.body, "verification") {
 		t.Errorf("it is taken for a failed check: %s", a.body)
 	}
-	_, err := c.nodes[0].FetchForPeer(t.Context(), secretV, artifact.Mod)
+	_, err := c.nodes[0].fetcher.FetchForPeer(t.Context(), secretV, artifact.Mod)
 	if class, _ := artifact.ErrorClass(err); class != "astray" {
 		t.Errorf("another node is told %q: %v", class, err)
 	}
@@ -244,8 +245,8 @@ func TestPrivateBrokenBodies(t *testing.T) {
 				c.nodes[1].want(secretPath+"v1.0.0."+k.String(), tt.status, tt.text)
 			}
 			for _, n := range c.nodes {
-				if !n.index.empty() {
-					t.Errorf("published at %s: %+v", name, n.index.manifests)
+				if !n.index.Empty() {
+					t.Errorf("published at %s: %+v", name, n.index.Manifests)
 				}
 			}
 			if got := c.nodes[0].metric("verification_failures_total", gate.FailContent); (got > 0) != (tt.status == 502) {
@@ -308,7 +309,7 @@ func TestPrivateConflict(t *testing.T) {
 			other := mirrortest.New()
 			t.Cleanup(other.Close)
 			other.Add(strings.Replace(secret, "package secret", "package moved", 1))
-			c.nodes[1].options = []func(*setup){served, func(cf *setup) { cf.Upstream = &proxies{urls: []string{other.URL()}} }}
+			c.nodes[1].options = []func(*setup){served, func(cf *setup) { cf.Upstream = &fetchtest.Proxies{URLs: []string{other.URL()}} }}
 			c.nodes[1].boot()
 			var meet sync.WaitGroup
 			meet.Add(2)
@@ -599,7 +600,7 @@ func TestPrivateBecomesPublic(t *testing.T) {
 	zip := c.nodes[0].want(secretPath+"v1.0.0.zip", 200, "PK").body
 	next := c.up.Add(strings.Replace(secret, "v1.0.0", "v1.1.0", 1))
 	zipSum, modSum := c.up.Sums(next)
-	c.sums.set(next, zipSum, modSum)
+	c.sums.Set(next, zipSum, modSum)
 	for _, n := range c.nodes {
 		n.options = []func(*setup){func(cf *setup) {
 			l, err := private.New(private.Entry{Match: "corp.example/team", Public: true})

@@ -44,13 +44,13 @@ func TestPrivateParents(t *testing.T) {
 			t.Fatal(err)
 		}
 		want := map[int]error{403: artifact.ErrPolicy, 404: fs.ErrNotExist}[tt.status]
-		if _, err := g.QueryForPeer(t.Context(), artifact.OpList, mod, ""); !errors.Is(err, want) {
+		if _, err := g.fetcher.QueryForPeer(t.Context(), artifact.OpList, mod, ""); !errors.Is(err, want) {
 			t.Errorf("--private %s, a node asks for %s: %v", tt.private, mod, err)
 		}
 		if g.mayPrefetch(module.Version{Path: mod, Version: "v1.0.0"}) {
 			t.Errorf("--private %s, %s is looked ahead for", tt.private, mod)
 		}
-		if n := len(g.up.Requests()) + g.sums.count(); n > 0 {
+		if n := len(g.up.Requests()) + g.sums.Count(); n > 0 {
 			t.Errorf("--private %s, %s: %d requests went out", tt.private, tt.path, n)
 		}
 	}

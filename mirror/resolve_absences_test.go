@@ -12,6 +12,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/fetch/fetchtest"
 )
 
 // nothing is an upstream and a checksum database that have only the list of example.com/m.
@@ -43,7 +44,7 @@ func TestRandomPathsLeaveMemoryFlat(t *testing.T) {
 		t.Skip("takes seconds")
 	}
 
-	b := newBench(t, nil, newMemIndex(), func(c *setup) {
+	b := newBench(t, nil, fetchtest.NewMemIndex(), func(c *setup) {
 		c.ListTTL, c.ListBytes, c.Upstream, c.Checksums = time.Hour, 64<<10, nothing{}, nothing{}
 	})
 	b.want(listOf, 200, "v1.0.0\n")

@@ -13,6 +13,7 @@ import (
 
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/base/task"
+	"modmirror/mirror/fetch/fetchtest"
 	"modmirror/mirror/upstream"
 )
 
@@ -58,7 +59,7 @@ func runHealthTest(t *testing.T, name, goproxy string, scenario func(*testing.T,
 				}
 				t.Cleanup(list.Close)
 
-				b.bench = newBench(t, nil, newMemIndex(), func(c *setup) {
+				b.bench = newBench(t, nil, fetchtest.NewMemIndex(), func(c *setup) {
 					c.Checksums, c.Upstream, c.Health, c.NoLookAhead = b.rig.sums, list, list.Health, true
 					c.Retry.Window = window
 					list.UseCatalog(c.Index)

@@ -14,6 +14,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/fetch"
+	"modmirror/mirror/fetch/fetchtest"
 	"modmirror/mirror/store"
 )
 
@@ -72,26 +73,26 @@ func (l *lister) Query(ctx context.Context, _, query string) ([]byte, error) {
 
 // bench is a mirror without a network, for tests with a clock of their own.
 type bench struct {
-	*Mirror
+	*assembly
 	t     *testing.T
 	up    *lister
-	index *memIndex
+	index *fetchtest.MemIndex
 }
 
-func newBench(t *testing.T, up *lister, index *memIndex, options ...func(*setup)) *bench {
+func newBench(t *testing.T, up *lister, index *fetchtest.MemIndex, options ...func(*setup)) *bench {
 	store, err := store.Open(t.TempDir())
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { store.Close() })
-	c := setup{Config: Config{Index: index, Store: store, Checksums: &checksums{}}}
+	c := setup{Config: fetchtest.Config{Index: index, Store: store, Checksums: &fetchtest.Checksums{}}}
 	if up != nil {
 		c.Upstream = up
 	}
 	for _, o := range options {
 		o(&c)
 	}
-	m, err := New(c.Config)
+	m, err := assemble(c)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -130,23 +131,6 @@ func (b *bench) set(list, latest string, err error, delay time.Duration) {
 	b.up.list, b.up.latest, b.up.err, b.up.delay = list, latest, err, delay
 }
 
-// commit publishes the go.mod and the zip of a version, without telling the mirror.
-func (x *memIndex) commit(t *testing.T, path, version string) {
-	t.Helper()
-	c := &checksums{records: map[module.Version]artifact.Record{}}
-	m := module.Version{Path: path, Version: version}
-	mod := []byte("module " + path + "\n")
-	c.set(m, "h1:47DEQpj8HBSa+/TImW+5JCeuQeRkm5NMpJWZG3hSuFU=", artifact.ModSum(mod))
-	man, err := artifact.NewManifest(m, c.records[m])
-	if err != nil {
-		t.Fatal(err)
-	}
-	man.Mod, man.Zip = artifact.RefOf(mod), artifact.RefOf([]byte("zip"))
-	if _, err := x.Publish(t.Context(), artifact.Publication{Manifest: man, Mod: mod}); err != nil {
-		t.Fatal(err)
-	}
-}
-
 const (
 	listOf   = "/example.com/m/@v/list"
 	latestOf = "/example.com/m/@latest"
@@ -175,7 +159,7 @@ func TestListAfterPublish(t *testing.T) {
 func TestStaleWithoutRefresh(t *testing.T) {
 	for name, prevent := range map[string]func(b *bench) (undo func()){
 		"queue full": func(b *bench) func() {
-			return fill(b.t, b.flights.Queue, b.flights.Queue.Size())
+			return fill(b.t, b.parts.Flights.Queue, b.parts.Flights.Queue.Size())
 		},
 		"closed": func(b *bench) func() {
 			if err := b.Close(b.t.Context()); err != nil {
@@ -186,7 +170,7 @@ func TestStaleWithoutRefresh(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := newBench(t, &lister{}, newMemIndex())
+				b := newBench(t, &lister{}, fetchtest.NewMemIndex())
 				b.set("v1.0.0\n", `{"Version":"v1.0.0"}`, nil, 0)
 				for range 2 { // the second time, memory is empty
 					b.want(listOf, 200, "v1.0.0\n")
@@ -210,7 +194,7 @@ func TestAbsentCached(t *testing.T) {
 		time.Millisecond: "public, max-age=30", 30 * time.Second: "public, max-age=30", 45 * time.Second: "public, max-age=15",
 		45*time.Second + 1: "public, max-age=14", 59*time.Second + 1: "no-store", time.Hour: "no-store",
 	} {
-		b := newBench(t, &lister{}, newMemIndex(), func(c *setup) { c.NegativeTTL = ttl })
+		b := newBench(t, &lister{}, fetchtest.NewMemIndex(), func(c *setup) { c.NegativeTTL = ttl })
 		b.set("", "", artifact.NotExist("x"), 0)
 		for _, path := range []string{listOf, "/example.com/m/@v/main.info"} {
 			w := httptest.NewRecorder()
@@ -223,7 +207,7 @@ func TestAbsentCached(t *testing.T) {
 }
 
 // brokenIndex is a catalog that cannot answer.
-type brokenIndex struct{ *memIndex }
+type brokenIndex struct{ *fetchtest.MemIndex }
 
 var errBroken = errors.New("disk gone")
 
@@ -242,7 +226,7 @@ func (brokenIndex) Listing(context.Context, string) (artifact.Listing, error) {
 func TestBrokenIndex(t *testing.T) {
 	for _, offline := range []bool{false, true} {
 		g := newRig(t, func(c *setup) {
-			c.Index = brokenIndex{newMemIndex()}
+			c.Index = brokenIndex{fetchtest.NewMemIndex()}
 			if offline {
 				c.Upstream = nil
 			}

@@ -45,9 +45,9 @@ func (g *rig) knowsNoModule(path string) bool {
 // outage takes the upstream and the checksum database down.
 func (g *rig) outage() {
 	g.up.Down(true)
-	g.sums.mu.Lock()
-	defer g.sums.mu.Unlock()
-	g.sums.down = artifact.ErrUnavailable
+	g.sums.Mu.Lock()
+	defer g.sums.Mu.Unlock()
+	g.sums.Down = artifact.ErrUnavailable
 }
 
 // The 404s that a command for a held module needs survive an outage and a restart.
@@ -75,7 +75,7 @@ func TestNoModuleInOutage(t *testing.T) {
 // The first outage may begin before the catalog has these 404s.
 func TestNoModuleFromMemory(t *testing.T) {
 	g := newToolRig(t, func(c *setup) { c.NegativeTTL = time.Millisecond })
-	g.index.publishing = func(artifact.Listing) error { return artifact.ErrNoQuorum }
+	g.index.Publishing = func(artifact.Listing) error { return artifact.ErrNoQuorum }
 	g.install()
 	g.outage()
 	time.Sleep(2 * time.Millisecond) // wait for the TTL to expire
@@ -142,10 +142,10 @@ func TestRandomNamesAreNotKept(t *testing.T) {
 		g.want("/example.com/tool/api/@v/v1.0.0.info", 404, "")
 		return g.knowsNoModule("example.com/tool/api")
 	})
-	g.index.mu.Lock()
-	defer g.index.mu.Unlock()
-	if n := len(g.index.listings); n != 4 || g.index.publishes > 8 {
-		t.Errorf("%d listings are kept, after %d commands", n, g.index.publishes)
+	g.index.Mu.Lock()
+	defer g.index.Mu.Unlock()
+	if n := len(g.index.Listings); n != 4 || g.index.Publishes > 8 {
+		t.Errorf("%d listings are kept, after %d commands", n, g.index.Publishes)
 	}
 
 }
@@ -290,7 +290,7 @@ func TestToolchainsOffline(t *testing.T) {
 	toolchain, other := g.up.AddToolchain("go1.99.0"), g.up.AddToolchain("go1.98.0")
 	for _, m := range []module.Version{toolchain, other} {
 		zip, mod := g.up.Sums(m)
-		g.sums.set(m, zip, mod)
+		g.sums.Set(m, zip, mod)
 	}
 	at := "/" + toolchain.Path + "/@v/"
 	g.want(at+toolchain.Version+".zip", 200, "")

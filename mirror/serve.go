@@ -49,7 +49,7 @@ func (m *Mirror) serve(out http.ResponseWriter, r *http.Request, o Options,
 	w.stopper = w
 	out.Header()["X-Request-Id"] = []string{w.id}
 
-	setWriteTimeout(out, m.flights.ClientWait+sendTime(0)) // a large answer gets more time later
+	setWriteTimeout(out, m.config.Retry.Limit+sendTime(0)) // a large answer gets more time later
 	if o.Form {
 		r.Body = http.MaxBytesReader(out, r.Body, maxForm)
 		_ = http.NewResponseController(out).SetReadDeadline(start.Add(formWait)) // not every writer has deadlines

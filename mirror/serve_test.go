@@ -15,6 +15,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/flight"
+	"modmirror/mirror/fetch/fetchtest"
 )
 
 const helloPath = "/example.com/hello/@v/"
@@ -27,7 +28,7 @@ func TestArtifacts(t *testing.T) {
 		switch round {
 		case "upstream and database down":
 			g.up.Down(true)
-			g.sums.down = artifact.ErrUnavailable
+			g.sums.Down = artifact.ErrUnavailable
 		case "restarted":
 			g.start()
 		}
@@ -72,7 +73,7 @@ func TestArtifacts(t *testing.T) {
 			}
 		}
 	}
-	if n := g.sums.count(); n != 1 {
+	if n := g.sums.Count(); n != 1 {
 		t.Errorf("the checksum database was asked %d times", n)
 	}
 }
@@ -129,7 +130,7 @@ func TestQuery(t *testing.T) {
 	}
 	g.want(helloPath+"master.mod", 404, "not canonical")
 	g.want(helloPath+"master.zip", 404, "not canonical")
-	if !g.index.empty() {
+	if !g.index.Empty() {
 		t.Error("a query was published")
 	}
 	g.want(helloPath+"master.info", 200, "") // from memory
@@ -169,7 +170,7 @@ func TestEscapes(t *testing.T) {
 	g.add("example.com/Up/Case@v1.0.0\n-- go.mod --\nmodule example.com/Up/Case\n")
 	a := g.want("/example.com/!up/!case/@v/v1.0.0.mod", 200, "Up/Case")
 	b := g.want("/example.com/%21up/%21case/@v/v1.0.0.mod", 200, "Up/Case")
-	if a.header.Get("Etag") != b.header.Get("Etag") || g.sums.count() != 1 {
+	if a.header.Get("Etag") != b.header.Get("Etag") || g.sums.Count() != 1 {
 		t.Errorf("two objects: %v %v", a.header, b.header)
 	}
 	g.want("/example.com/Up/Case/@v/v1.0.0.mod", 404, "write !u for U")
@@ -193,7 +194,7 @@ func TestPathTricks(t *testing.T) {
 	for _, p := range []string{"/foo", "/favicon.ico", "/example.com/hello", "/example.com/hello/@v/v1.0.0.ziphash"} {
 		g.want(p, 404, "")
 	}
-	if r := g.up.Requests(); len(r) > 0 || g.sums.count() > 0 {
+	if r := g.up.Requests(); len(r) > 0 || g.sums.Count() > 0 {
 		t.Errorf("something went out: %v", r)
 	}
 }
@@ -230,12 +231,12 @@ func TestUpstreamStatus(t *testing.T) {
 	}
 	g.want("/example.com/hello/@latest", 503, "")
 	g.up.Down(false)
-	g.sums.down = fmt.Errorf("dial tcp 10.1.2.3:443: connect: refused: %w", artifact.ErrUnavailable)
+	g.sums.Down = fmt.Errorf("dial tcp 10.1.2.3:443: connect: refused: %w", artifact.ErrUnavailable)
 	a := g.want(helloPath+"v1.0.0.mod", 503, "checksum database")
 	if strings.Contains(a.body, "10.1.2.3") {
 		t.Errorf("address in %q", a.body)
 	}
-	g.sums.down = nil
+	g.sums.Down = nil
 	g.want(helloPath+"v1.0.0.mod", 200, "") // PROTOCOL 19: an error is not remembered
 }
 
@@ -251,10 +252,10 @@ func TestNegative(t *testing.T) {
 				t.Errorf("%s: %v", p, a.header)
 			}
 		}
-		if up, sums := g.up.Count(p), g.sums.count(); max(up, sums) != 1 {
+		if up, sums := g.up.Count(p), g.sums.Count(); max(up, sums) != 1 {
 			t.Errorf("%s: asked the upstream %d times and the database %d times", p, up, sums)
 		}
-		g.sums.asked = nil
+		g.sums.Asked = nil
 	}
 	g.add(late)
 	g.want("/example.com/late/@v/v1.0.0.zip", 200, "")   // another kind is not affected
@@ -290,7 +291,7 @@ func TestCachedOnly(t *testing.T) {
 			}
 		}
 	}
-	if r := g.up.Requests(); len(r) > 0 || g.sums.count() > 0 {
+	if r := g.up.Requests(); len(r) > 0 || g.sums.Count() > 0 {
 		t.Fatalf("something went out: %v", r)
 	}
 	g.up.Alias("example.com/hello", "master", "v1.0.0")
@@ -375,8 +376,8 @@ func TestPrivate(t *testing.T) {
 			t.Errorf("went upstream: %s", r.Path)
 		}
 	}
-	if g.sums.count() > 0 {
-		t.Errorf("went to the checksum database: %v", g.sums.asked)
+	if g.sums.Count() > 0 {
+		t.Errorf("went to the checksum database: %v", g.sums.Asked)
 	}
 	// A path that cannot be parsed may be private too, so it is not logged.
 	for _, p := range []string{
@@ -461,7 +462,7 @@ func TestTexts(t *testing.T) {
 	if a := g.want(helloPath+"v1.0.0.info", 502, ""); !strings.HasPrefix(a.body, want) {
 		t.Errorf("%q, want %q", a.body, want)
 	}
-	g.index.publish = artifact.ErrConflict
+	g.index.PublishErr = artifact.ErrConflict
 	g.want(helloPath+"v1.0.0.mod", 403, "\nnot served by this mirror; contact its operator\nrequest id: ")
 }
 
@@ -469,7 +470,7 @@ func TestTexts(t *testing.T) {
 func TestRetryAfter(t *testing.T) {
 	for said, want := range map[time.Duration]string{0: "5", -1: "5", 1: "1", 90*time.Second + 1: "91", time.Hour: "3600", 100 * time.Hour: "3600"} {
 		g := newRig(t)
-		g.sums.down = fmt.Errorf("x: %w: %w", patience(said), artifact.ErrUnavailable)
+		g.sums.Down = fmt.Errorf("x: %w: %w", patience(said), artifact.ErrUnavailable)
 		if a := g.want(helloPath+"v1.0.0.mod", 503, ""); a.header.Get("Retry-After") != want {
 			t.Errorf("after %v: Retry-artifact.After = %q, want %s", said, a.header.Get("Retry-After"), want)
 		}
@@ -555,11 +556,11 @@ func TestHotSpellings(t *testing.T) {
 // Missing or unreadable inline bytes are not fetched again, and the answer is no 404.
 func TestUnreadableInline(t *testing.T) {
 	for want, err := range map[int]error{503: artifact.NotExist("no such row"), 500: errBroken} {
-		g := newRig(t, func(c *setup) { c.Index = unreadable{c.Index.(*memIndex), err} })
-		g.index.commit(t, helloV.Path, helloV.Version)
+		g := newRig(t, func(c *setup) { c.Index = unreadable{c.Index.(*fetchtest.MemIndex), err} })
+		g.index.Commit(t, helloV.Path, helloV.Version)
 		g.want(helloPath+"v1.0.0.mod", want, "")
 		g.want("/cached-only"+helloPath+"v1.0.0.mod", want, "")
-		if n := len(g.up.Requests()) + g.sums.count(); n != 0 {
+		if n := len(g.up.Requests()) + g.sums.Count(); n != 0 {
 			t.Errorf("%v: %d requests went out", err, n)
 		}
 	}
@@ -567,7 +568,7 @@ func TestUnreadableInline(t *testing.T) {
 
 // unreadable is a catalog that has lost the bytes of small artifacts.
 type unreadable struct {
-	*memIndex
+	*fetchtest.MemIndex
 	err error
 }
 

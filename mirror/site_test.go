@@ -9,12 +9,26 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/fetch/fetchtest"
+	"modmirror/mirror/fetch/prefetch"
+	"modmirror/mirror/fetch/transfer"
 	"modmirror/mirror/remote/feed"
+	"modmirror/mirror/store/repack"
 )
 
-// setup is a Config with the handlers of a node's other routes. A route without one is 404.
+// setup configures a Mirror, its parts, and the handlers of a node's other routes. A route
+// without one is 404.
 type setup struct {
-	Config
+	fetchtest.Config
+	OwnSumDB     OwnSumDB
+	Ledger       Ledger
+	Uncompressed repack.Settings
+	HotBytes     int64
+	RequireLogin bool
+	NoLookAhead  bool
+	SlowCommits  func() bool
+	Requested    func(module.Version)
+
 	SumDB, Pages, MetricsHandler http.Handler
 
 	Feed   feed.Catalog
@@ -23,9 +37,50 @@ type setup struct {
 	Prove  func(context.Context, module.Version) (any, error)
 }
 
+// assembly is a Mirror with its parts, and the server of blobs for its peers.
+type assembly struct {
+	*Mirror
+	*transfer.Server
+	parts *fetchtest.Parts
+}
+
+func assemble(c setup) (*assembly, error) {
+	traffic, err := NewTraffic(c.Metrics)
+	if err != nil {
+		return nil, err
+	}
+
+	var prefetcher *prefetch.Prefetcher
+	c.Busy, c.Signer = traffic.Busy, c.OwnSumDB
+	c.Verified = func(mv module.Version, k artifact.Kind, b []byte) { prefetcher.Verified(mv, k, b) }
+	p, err := fetchtest.Build(c.Config)
+	if err != nil {
+		return nil, err
+	}
+
+	prefetcher = prefetch.New(prefetch.Config{
+		Fetch: p.Fetcher.FetchAhead, OpenZip: p.Fetcher.OpenLocalZip, Flights: p.Flights, Private: c.Private,
+		Off: c.Upstream == nil || c.NoLookAhead, AsyncCommit: c.AsyncCommit != nil, SlowCommits: c.SlowCommits,
+		Metrics: c.Metrics,
+	})
+	repacked := repack.New(repack.Config{
+		Settings: c.Uncompressed, Manifest: p.Resolver.Manifest, OpenZip: p.Fetcher.OpenZip,
+		Log: p.Config.Log, Metrics: c.Metrics,
+		IsLocal: func(ref artifact.Ref) bool { return c.Store.BlobSize(ref.Digest) > 0 },
+	})
+
+	m, err := New(Config{
+		Guard: p.Guard, Resolver: p.Resolver, Fetcher: p.Fetcher, Filter: p.Filter, Prefetcher: prefetcher,
+		Repacked: repacked, Store: c.Store, Traffic: traffic, OwnSumDB: c.OwnSumDB, Private: c.Private,
+		Retry: p.Config.Retry, HotBytes: c.HotBytes, RequireLogin: c.RequireLogin, Ledger: c.Ledger,
+		Requested: c.Requested, Step: c.Step, Log: c.Log, Metrics: c.Metrics,
+	})
+	return &assembly{m, transfer.NewServer(p.Puller, p.Fetcher.ReportUnreadable, traffic.Busy), p}, err
+}
+
 // site is a Mirror behind a route table like that of a node.
 type site struct {
-	*Mirror
+	*assembly
 	routes map[string]http.Handler // a pattern that ends in "/" matches all paths below it
 	step   func(string)            // Config.Step; may be nil
 }
@@ -39,7 +94,7 @@ func newSite(t testing.TB, c setup) *site {
 		}
 	}
 	var err error
-	if s.Mirror, err = New(c.Config); err != nil {
+	if s.assembly, err = assemble(c); err != nil {
 		t.Fatal(err)
 	}
 	page := func(o Options, h http.Handler) http.Handler {

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/fetch/fetchtest"
 	"modmirror/mirror/fetch/transfer"
 	"modmirror/mirror/store/bucket"
 	"modmirror/mirror/store/bucket/buckettest"
@@ -120,7 +121,7 @@ func TestBucketFaults(t *testing.T) {
 }
 
 // farPeers has all peers in another zone.
-type farPeers struct{ Peers }
+type farPeers struct{ fetchtest.Peers }
 
 func (p farPeers) Fetch(ctx context.Context, w artifact.Want, accept func(io.Reader, int64, string) error) error {
 	if w.Reach == artifact.ZonePeers {

@@ -126,8 +126,8 @@ func (c *cluster) lie() artifact.Manifest {
 	lie := c.up.Artifact(c.up.Add(honest+"-- evil.go --\npackage evil\n"), artifact.Zip) // a valid zip of this version, but with the wrong sum
 	mv := c.up.Add(honest)
 	zip, mod := c.up.Sums(mv)
-	c.sums.set(mv, zip, mod)
-	man, err := artifact.NewManifest(mv, c.sums.records[mv])
+	c.sums.Set(mv, zip, mod)
+	man, err := artifact.NewManifest(mv, c.sums.Records[mv])
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -146,7 +146,7 @@ func (c *cluster) lie() artifact.Manifest {
 	}
 	c.set(func() {
 		p := artifact.Publication{Manifest: man}
-		if err := c.agreed.merge(p); err != nil {
+		if err := c.agreed.Merge(p); err != nil {
 			c.t.Error(err)
 		}
 		c.commit(c.nodes[0], entry{manifest: &p})
@@ -307,7 +307,7 @@ func TestBulkKeepsToTheLimit(t *testing.T) {
 		_, _ = r.Read(noise) // never fails
 		mv := c.up.Add(fmt.Sprintf("example.com/n%d@v1.0.0\n-- go.mod --\nmodule example.com/n%d\n-- a.go --\n%x\n", i, i, noise))
 		zip, mod := c.up.Sums(mv)
-		c.sums.set(mv, zip, mod)
+		c.sums.Set(mv, zip, mod)
 		c.nodes[0].want("/"+mv.Path+"/@v/v1.0.0.zip", 200, "PK")
 		total += len(c.up.Artifact(mv, artifact.Zip))
 	}
@@ -363,7 +363,7 @@ func TestRefillLeavesChecksToClients(t *testing.T) {
 		cf.Store = on
 	})
 	n := c.nodes[2]
-	leave, err := n.flights.Checks.Take(fairshare.For(t.Context(), "refill")) // takes a slot as another bulk pull would
+	leave, err := n.parts.Flights.Checks.Take(fairshare.For(t.Context(), "refill")) // takes a slot as another bulk pull would
 	if err != nil {
 		t.Fatal(err)
 	}

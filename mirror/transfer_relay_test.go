@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/fetch/fetchtest"
 )
 
 // wantZip returns a peer's request for the zip of hello.
@@ -87,7 +88,7 @@ func TestRelayFails(t *testing.T) {
 
 // stuckPeers never answer a pull for a client.
 type stuckPeers struct {
-	Peers
+	fetchtest.Peers
 	asked, release chan struct{}
 }
 

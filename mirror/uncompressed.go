@@ -6,28 +6,11 @@ import (
 	"strings"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/fetch"
-	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/store/repack"
 )
 
 // UncompressedPrefix is the URL prefix under which the GOPROXY protocol serves uncompressed zips.
 const UncompressedPrefix = "/uncompressed"
-
-func newRepacked(c *Config, r *resolve.Resolver, f *fetch.Fetcher) *repack.Cache {
-	return repack.New(repack.Config{
-		Settings: c.Uncompressed,
-		Manifest: r.Manifest,
-		OpenZip:  f.OpenZip,
-		IsLocal:  func(ref artifact.Ref) bool { return c.Store.BlobSize(ref.Digest) > 0 },
-		Log:      c.Log,
-		Metrics:  c.Metrics,
-	})
-}
-
-// Repacked returns the cache of uncompressed zips. The caller is responsible for calling its Run
-// method.
-func (m *Mirror) Repacked() *repack.Cache { return m.repacked }
 
 // Uncompressed returns the handler for /uncompressed/. It serves the GOPROXY protocol, and passes
 // checksum database requests to sumDB, which comes from [Mirror.SumDB]. It offers no other routes,

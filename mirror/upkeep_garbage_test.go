@@ -32,12 +32,12 @@ func (n *node) Next(context.Context) (int64, error) {
 
 func (n *node) Manifests(context.Context) iter.Seq2[artifact.Manifest, error] {
 	return func(yield func(artifact.Manifest, error) bool) {
-		n.index.mu.Lock()
+		n.index.Mu.Lock()
 		var all []artifact.Manifest
-		for _, m := range n.index.manifests {
+		for _, m := range n.index.Manifests {
 			all = append(all, m)
 		}
-		n.index.mu.Unlock()
+		n.index.Mu.Unlock()
 		for _, m := range all {
 			if !yield(m, nil) {
 				return
@@ -90,7 +90,7 @@ func (n *node) pass(after time.Duration) upkeep.Garbage {
 
 func (n *node) tryPass(after time.Duration) (upkeep.Garbage, error) {
 	n.lives(after)
-	return n.Fetcher().Garbage.Collect(n.t.Context(), false)
+	return n.parts.Collector.Collect(n.t.Context(), false)
 }
 
 // lives advances the collector's clock.
@@ -122,7 +122,7 @@ func TestWaitingBlobIsKept(t *testing.T) {
 		t.Skip("takes seconds")
 	}
 
-	c := newCluster(t, 3, func(cf *setup) { cf.OnQuorumLoss = passThrough })
+	c := newCluster(t, 3, func(cf *setup) { cf.PassThrough = true })
 	n := c.nodes[0]
 	c.set(func() { c.quorum = false })
 	n.uncommittedAnswer(zipPath, "PK")
@@ -237,9 +237,9 @@ func TestCommitDuringPass(t *testing.T) {
 					c.nodes[0].want(zipPath, 200, "PK")
 				}
 			}
-			n.config.Garbage.Names.(*meanwhile).f = commit
+			n.parts.Config.Garbage.Names.(*meanwhile).f = commit
 			n.isCollected("committed during a pass", ref, at == 3)
-			n.config.Garbage.Names.(*meanwhile).f = nil
+			n.parts.Config.Garbage.Names.(*meanwhile).f = nil
 			if at == 3 {
 				commit()
 			}

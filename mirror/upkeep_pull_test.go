@@ -23,7 +23,7 @@ func (c *cluster) fill(count int) (refs []artifact.Ref) {
 	for i := range count {
 		mv := c.up.Add(fmt.Sprintf("example.com/m%d@v1.0.0\n-- go.mod --\nmodule example.com/m%d\n-- a.go --\npackage a\n", i, i))
 		zip, mod := c.up.Sums(mv)
-		c.sums.set(mv, zip, mod)
+		c.sums.Set(mv, zip, mod)
 		c.nodes[0].want("/"+mv.Path+"/@v/v1.0.0.zip", 200, "PK")
 		refs = append(refs, artifact.RefOf(c.up.Artifact(mv, artifact.Zip)))
 	}
@@ -278,7 +278,7 @@ func TestFollowLists(t *testing.T) {
 	mv := helloV
 	mv.Version = "v1.9.0"
 	zip, mod := c.up.Sums(mv)
-	c.sums.set(mv, zip, mod)
+	c.sums.Set(mv, zip, mod)
 	c.nodes[0].want(helloPath+"v1.9.0.mod", 200, "")
 	c.nodes[0].want(helloPath+"v1.9.0.zip", 200, "")
 	n.until(func(p upkeep.Progress) bool { return p.Watermark == 2 })

@@ -349,7 +349,7 @@ func TestReadOfShrinkingFile(t *testing.T) {
 		}
 		mv := c.up.Add("example.com/big@v1.0.0\n-- go.mod --\nmodule example.com/big\n-- a.go --\npackage a\n// " + string(body) + "\n")
 		zipSum, mod := c.up.Sums(mv)
-		c.sums.set(mv, zipSum, mod)
+		c.sums.Set(mv, zipSum, mod)
 		const path = "/example.com/big/@v/v1.0.0.zip"
 		zip := string(c.up.Artifact(mv, artifact.Zip))
 		n.want(path, 200, "PK")

@@ -14,7 +14,7 @@ import (
 	"modmirror/mirror/store/gate"
 )
 
-// MinAcquireLimit is the minimum [Upkeep.AcquireLimit]. Upstreams disconnect slower clients.
+// MinAcquireLimit is the minimum [Config.AcquireLimit]. Upstreams disconnect slower clients.
 const MinAcquireLimit = 64 << 10
 
 // Acquire fetches an artifact from the upstream when this mirror follows another one. It returns
@@ -35,7 +35,7 @@ func (f *Fetcher) Acquire(ctx context.Context, mv module.Version, k artifact.Kin
 	switch {
 	case err != nil || !man.Ref(k).IsZero():
 		return err
-	case f.config.Upstream == nil:
+	case f.config.Resolver.IsOffline():
 		return fmt.Errorf("%s %s: %w", mv, k, artifact.ErrOffline)
 	case f.pending.errorOf(k, mv) != nil:
 		return fmt.Errorf("%s %s is verified, and not committed yet: %w", mv, k, artifact.ErrNoQuorum)

@@ -2,6 +2,7 @@ package fetch
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
 	"log/slog"
 	"maps"
@@ -20,6 +21,7 @@ import (
 	"modmirror/mirror/base/flight"
 	"modmirror/mirror/base/report/metric"
 	"modmirror/mirror/base/task"
+	"modmirror/mirror/store"
 	"modmirror/mirror/store/gate"
 )
 
@@ -71,8 +73,8 @@ func (item *pendingItem) memory() int64 {
 	return int64(len(item.Small)+len(item.Manifest.Record.Text)) + 2<<10
 }
 
-// pendingQueue is the backlog. It protects the blobs of its items from garbage collection.
-type pendingQueue struct {
+// PendingQueue is the backlog. It protects the blobs of its items from garbage collection.
+type PendingQueue struct {
 	dir  string // has a file for each saved item
 	log  *slog.Logger
 	wake task.Signal // makes CommitPending try again now
@@ -84,8 +86,19 @@ type pendingQueue struct {
 	memory, bytes int64
 }
 
-func newPendingQueue(dataDir string, log *slog.Logger) *pendingQueue {
-	return &pendingQueue{
+// OpenPendingQueue reads the backlog that an earlier run has saved in the store's directory.
+func OpenPendingQueue(s *store.Store, log *slog.Logger) (*PendingQueue, error) {
+	removePendingFiles(s, log)
+
+	p := newPendingQueue(s.Dir(), log)
+	if err := p.load(); err != nil {
+		return nil, fmt.Errorf("read the backlog of uncommitted files: %w", err)
+	}
+	return p, nil
+}
+
+func newPendingQueue(dataDir string, log *slog.Logger) *PendingQueue {
+	return &PendingQueue{
 		dir:   filepath.Join(dataDir, "backlog"),
 		log:   log,
 		wake:  task.NewSignal(),
@@ -95,12 +108,12 @@ func newPendingQueue(dataDir string, log *slog.Logger) *pendingQueue {
 	}
 }
 
-func (p *pendingQueue) logOf(item *pendingItem) *slog.Logger {
+func (p *PendingQueue) logOf(item *pendingItem) *slog.Logger {
 	return p.log.With("module", item.Manifest.Module.Path, "version", item.Manifest.Module.Version, "kind", item.Kind)
 }
 
 // add queues an item unless its artifact is queued already. It returns false if the queue is full.
-func (p *pendingQueue) add(item *pendingItem) bool {
+func (p *PendingQueue) add(item *pendingItem) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
@@ -118,21 +131,21 @@ func (p *pendingQueue) add(item *pendingItem) bool {
 	return true
 }
 
-func (p *pendingQueue) get(k artifact.Kind, mv module.Version) *pendingItem {
+func (p *PendingQueue) get(k artifact.Kind, mv module.Version) *pendingItem {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.items[flight.Key(k, mv)]
 }
 
 // all returns the items, oldest first.
-func (p *pendingQueue) all() []*pendingItem {
+func (p *PendingQueue) all() []*pendingItem {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return slices.SortedFunc(maps.Values(p.items), func(a, b *pendingItem) int { return a.since.Compare(b.since) })
 }
 
 // claim claims the unclaimed items and returns them, oldest first.
-func (p *pendingQueue) claim() (items []*pendingItem) {
+func (p *PendingQueue) claim() (items []*pendingItem) {
 	for _, item := range p.all() {
 		if item.claimed.CompareAndSwap(false, true) {
 			items = append(items, item)
@@ -141,13 +154,14 @@ func (p *pendingQueue) claim() (items []*pendingItem) {
 	return items
 }
 
-func (p *pendingQueue) isEmpty() bool {
+func (p *PendingQueue) isEmpty() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return len(p.items) == 0
 }
 
-func (p *pendingQueue) hasBlob(d artifact.Digest) bool {
+// HasBlob reports whether a blob is waiting for its commit.
+func (p *PendingQueue) HasBlob(d artifact.Digest) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
@@ -159,7 +173,7 @@ func (p *pendingQueue) hasBlob(d artifact.Digest) bool {
 	return false
 }
 
-func (p *pendingQueue) drop(item *pendingItem) {
+func (p *PendingQueue) drop(item *pendingItem) {
 	if item.saved {
 		_ = os.Remove(p.fileOf(item)) // a leftover file only repeats the commit after a restart
 	}
@@ -208,14 +222,14 @@ type backlogFile struct {
 	Small    []byte    `json:"small"`
 }
 
-func (p *pendingQueue) fileOf(item *pendingItem) string {
+func (p *PendingQueue) fileOf(item *pendingItem) string {
 	return filepath.Join(p.dir, artifact.RefOf([]byte(item.key())).Digest.String()+".json")
 }
 
 var errBacklogFull = errors.New("the backlog is full")
 
 // save makes an item durable, and queues it.
-func (p *pendingQueue) save(item *pendingItem) error {
+func (p *PendingQueue) save(item *pendingItem) error {
 	manifest, err := item.Manifest.AppendBinary(nil)
 	if err != nil {
 		return err
@@ -248,7 +262,7 @@ func (p *pendingQueue) save(item *pendingItem) error {
 }
 
 // load queues the items that the last run has saved. They are verified again before their first use.
-func (p *pendingQueue) load() error {
+func (p *PendingQueue) load() error {
 	entries, err := os.ReadDir(p.dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err

@@ -101,7 +101,7 @@ func (f *Fetcher) Get(ctx context.Context, req artifact.Request, man artifact.Ma
 		return a, openErr // either the artifact is open, or a fetch would not help
 	}
 
-	isOffline := f.config.Upstream == nil
+	isOffline := f.config.Resolver.IsOffline()
 	if isNew && isOffline {
 		return a, fmt.Errorf("%s %s: %w", mv, k, artifact.ErrOffline)
 	}
@@ -296,7 +296,7 @@ func (f *Fetcher) ingest(ctx context.Context, mv module.Version, k artifact.Kind
 		}
 
 		if current.Ref(k).IsZero() {
-			f.notePublished(ctx, mv)
+			f.NotePublished(ctx, mv)
 		}
 		return fetchResult{man: man, bytes: b}, nil
 	})
@@ -331,10 +331,10 @@ func (f *Fetcher) ifAllowed(ctx context.Context, mv module.Version, k artifact.K
 	return fetch(current)
 }
 
-// notePublished is called after an artifact of mv has reached this node's catalog. It updates the
+// NotePublished is called after an artifact of mv has reached this node's catalog. It updates the
 // resolver's caches, and triggers another attempt to publish the artifacts that were fetched while
 // there was no quorum.
-func (f *Fetcher) notePublished(ctx context.Context, mv module.Version) {
+func (f *Fetcher) NotePublished(ctx context.Context, mv module.Version) {
 	f.config.Resolver.Published(ctx, mv)
 	f.pending.wake.Notify() // the commit proves that there is a quorum, so retry pending commits
 }

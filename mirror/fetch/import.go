@@ -31,9 +31,10 @@ const (
 // Importer stores versions that no client has requested, such as versions copied from another
 // module store and newly pushed git tags.
 type Importer struct {
-	fetcher *Fetcher
-	slots   task.Semaphore
-	turns   task.Semaphore // limits concurrent imports while clients are active
+	fetcher  *Fetcher
+	answered func() uint64
+	slots    task.Semaphore
+	turns    task.Semaphore // limits concurrent imports while clients are active
 
 	mu sync.Mutex // guards the fields below
 	// requests is the number of client requests that had been answered at the last check.
@@ -42,12 +43,14 @@ type Importer struct {
 	quietAt time.Time
 }
 
-// NewImporter returns an Importer that verifies and stores versions through f.
-func NewImporter(f *Fetcher) *Importer {
+// NewImporter returns an Importer that verifies and stores versions through f. It slows down while
+// answered, the number of completed client requests, is rising.
+func NewImporter(f *Fetcher, answered func() uint64) *Importer {
 	return &Importer{
-		fetcher: f,
-		slots:   make(task.Semaphore, MaxImports),
-		turns:   make(task.Semaphore, max(1, runtime.GOMAXPROCS(0)/4)),
+		fetcher:  f,
+		answered: answered,
+		slots:    make(task.Semaphore, MaxImports),
+		turns:    make(task.Semaphore, max(1, runtime.GOMAXPROCS(0)/4)),
 	}
 }
 
@@ -83,7 +86,7 @@ func (im *Importer) Lacks(ctx context.Context, man artifact.Manifest, k artifact
 	if ref.IsZero() || !k.IsBlob(ref.Size) || im.fetcher.config.Store.Has(ref) {
 		return false
 	}
-	return im.fetcher.Syncer.Wants(ctx, man.Module, k)
+	return im.fetcher.config.Syncer.Wants(ctx, man.Module, k)
 }
 
 // restore uses the uploaded files to replace published blobs that are missing from this node.
@@ -173,7 +176,7 @@ func (im *Importer) ImportOne(ctx context.Context, u Upload) error {
 			return err
 		}
 
-		im.fetcher.notePublished(ctx, u.Module)
+		im.fetcher.NotePublished(ctx, u.Module)
 		return nil
 	})
 }
@@ -222,7 +225,7 @@ func (im *Importer) checkUpload(ctx context.Context, u Upload) (artifact.Manifes
 	if err != nil {
 		return current, err
 	}
-	if c.Upstream == nil && current.Record.IsZero() && !im.IsPrivate(mv.Path) {
+	if c.Resolver.IsOffline() && current.Record.IsZero() && !im.IsPrivate(mv.Path) {
 		return current, fmt.Errorf("a mirror with --offline cannot verify a new public version; "+
 			"start it without that flag, or import a file from modmirror export: %w", artifact.ErrPolicy)
 	}
@@ -274,7 +277,7 @@ func (im *Importer) clientsAreActive() bool {
 	im.mu.Lock()
 	defer im.mu.Unlock()
 
-	if n := im.fetcher.config.Load.Answered(); n != im.requests {
+	if n := im.answered(); n != im.requests {
 		im.requests = n
 		im.quietAt = time.Now().Add(importQuiet)
 	}

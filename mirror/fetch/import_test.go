@@ -11,7 +11,6 @@ import (
 
 type load struct{ answered atomic.Uint64 }
 
-func (l *load) Busy() bool       { return false }
 func (l *load) Answered() uint64 { return l.answered.Load() }
 
 func TestImportYieldsToClients(t *testing.T) {
@@ -29,7 +28,7 @@ func TestImportYieldsToClients(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				counts := new(load)
-				im := NewImporter(&Fetcher{config: Config{Load: counts}})
+				im := NewImporter(nil, counts.Answered)
 				counts.answered.Add(tt.requests)
 				im.yieldToClients(t.Context())()
 				time.Sleep(tt.ago)

@@ -103,7 +103,7 @@ func (im *Importer) publishBatch(ctx context.Context, batch []batchItem) {
 			b.err = flight.ErrClosing
 		}
 		if b.err == nil {
-			im.fetcher.notePublished(ctx, b.Module)
+			im.fetcher.NotePublished(ctx, b.Module)
 		}
 	}
 }

@@ -35,7 +35,7 @@ func (f *Fetcher) FetchForPeer(ctx context.Context, mv module.Version, k artifac
 		return current, err
 	}
 
-	if f.config.Upstream == nil {
+	if f.config.Resolver.IsOffline() {
 		return current, fmt.Errorf("%s %s: %w", mv, k, artifact.ErrOffline)
 	}
 	if err := f.pending.errorOf(k, mv); err != nil {
@@ -87,7 +87,7 @@ func (f *Fetcher) checkWritable() error {
 	if err := f.config.Store.Err(); err != nil {
 		return err
 	}
-	return f.config.CheckSpace(0)
+	return f.gate.CheckSpace(0)
 }
 
 // askJob returns the job under which askOwnerOrUpstream runs. Its timeout is long enough to try the
@@ -176,7 +176,7 @@ func (f *Fetcher) awaitCommit(ctx context.Context, mv module.Version, k artifact
 			return fetchResult{}, err
 		}
 		if !current.Ref(k).IsZero() {
-			f.notePublished(ctx, mv)
+			f.NotePublished(ctx, mv)
 			return f.loadCommitted(ctx, current, k)
 		}
 
@@ -206,4 +206,13 @@ func (f *Fetcher) loadCommitted(ctx context.Context, man artifact.Manifest, k ar
 	a, err := f.openPublished(ctx, man, k)
 	a.Close() // the waiting clients cannot share one file, so each opens its own
 	return fetchResult{man: man, bytes: a.Bytes}, artifact.NotAbsent(err)
+}
+
+// QueryForPeer calls [resolve.Resolver.QueryForPeer], refusing modules that are not served here.
+func (f *Fetcher) QueryForPeer(ctx context.Context, op artifact.Op, path, query string) (artifact.Answer, error) {
+	mv := module.Version{Path: path, Version: query}
+	return f.config.Resolver.QueryForPeer(ctx, op, mv, func(path string) error {
+		_, err := f.config.Guard.AudienceOf(path)
+		return err
+	})
 }

@@ -47,7 +47,7 @@ func removePendingFiles(s *store.Store, log *slog.Logger) {
 
 // errorOf returns a [gate.UncommittedError] if the artifact is in the queue, waiting for a quorum,
 // and nil otherwise.
-func (p *pendingQueue) errorOf(k artifact.Kind, mv module.Version) error {
+func (p *PendingQueue) errorOf(k artifact.Kind, mv module.Version) error {
 	if item := p.get(k, mv); item != nil && item.noQuorum.Load() {
 		err := fmt.Errorf("%s %s: %w", mv, k, artifact.ErrNoQuorum)
 		return &gate.UncommittedError{Verified: item.checked.Load(), Err: err}

@@ -33,7 +33,7 @@ func (f *Fetcher) Review(ctx context.Context, mv module.Version, id string) (Art
 	switch {
 	case err != nil:
 		return Artifact{}, err
-	case f.config.Upstream == nil:
+	case f.config.Resolver.IsOffline():
 		return Artifact{}, artifact.ErrOffline
 	case man.Record.IsZero():
 		return Artifact{}, fmt.Errorf("its record cannot be stored now: %w", artifact.ErrNoQuorum)

@@ -41,13 +41,13 @@ func (f *Fetcher) ingestOrReplace(ctx context.Context, current artifact.Manifest
 	return f.gate.Ingest(ctx, current, k, id, pace)
 }
 
-// gateUpstream returns the upstream from which the [gate.Gate] downloads artifacts. On an edge, the
-// upstream is wrapped to reserve disk space before each zip download.
-func (c *Config) gateUpstream() gate.Upstream {
-	if c.EdgeCache == nil || c.Upstream == nil {
-		return c.Upstream
+// GateUpstream returns the upstream from which the [gate.Gate] downloads artifacts. On an edge, it
+// wraps up to reserve disk space before each zip download.
+func (c SiteConfig) GateUpstream(up gate.Upstream) gate.Upstream {
+	if c.EdgeCache == nil || up == nil {
+		return up
 	}
-	return edgeUpstream{Upstream: c.Upstream, cache: c.EdgeCache}
+	return edgeUpstream{Upstream: up, cache: c.EdgeCache}
 }
 
 // edgeUpstream is an upstream whose zip downloads stay within the size limit of an edge's cache.

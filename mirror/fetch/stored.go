@@ -28,9 +28,8 @@ func (f *Fetcher) openPublished(ctx context.Context, man artifact.Manifest, k ar
 		return a, nil
 	}
 
-	hasOtherCopies := f.config.Peers != nil || f.config.Bucket != nil
 	isEdge := f.config.EdgeCache != nil // an edge gets missing blobs only from its upstream
-	if !hasOtherCopies || isEdge {
+	if !f.config.Puller.HasSources() || isEdge {
 		return a, err
 	}
 	return f.fetchFromPeer(ctx, man, k, err)
@@ -50,7 +49,7 @@ func (f *Fetcher) openStored(ctx context.Context, man artifact.Manifest, k artif
 	}
 
 	a.File, err = f.gate.Open(ctx, man, k)
-	if errors.Is(err, fs.ErrNotExist) && f.config.Placement != nil && k == artifact.Zip {
+	if errors.Is(err, fs.ErrNotExist) && !f.config.Syncer.KeepsAll() && k == artifact.Zip {
 		err = notCachedError{}
 	} else if errors.Is(err, fs.ErrNotExist) {
 		err = upkeep.ErrMissing
@@ -72,11 +71,11 @@ func (notCachedError) Unwrap() error { return upkeep.ErrMissing }
 // the local copy could not be opened. If no source has the blob, the returned error wraps openErr.
 func (f *Fetcher) fetchFromPeer(ctx context.Context, man artifact.Manifest, k artifact.Kind,
 	openErr error) (Artifact, error) {
-	if f.config.Placement != nil {
+	if !f.config.Syncer.KeepsAll() {
 		defer f.config.Store.Reserve(man.Ref(k).Digest)() // prevent eviction until the blob is open
 	}
 
-	contents, err := f.puller.Pull(ctx, man, k)
+	contents, err := f.config.Puller.Pull(ctx, man, k)
 	switch {
 	case contents != nil:
 		return Artifact{Ref: man.Ref(k), Bytes: contents}, nil
@@ -98,18 +97,18 @@ func (f *Fetcher) OpenZip(ctx context.Context, man artifact.Manifest) (*os.File,
 	return a.File, err
 }
 
-// refill fetches a published blob that [upkeep.Syncer] has found missing from this node. It falls
+// Refill fetches a published blob that [upkeep.Syncer] has found missing from this node. It falls
 // back on the upstream only if every peer reports that it lacks the blob, or if this node has lost
 // its copy. This keeps nodes that are merely catching up from all downloading from the upstream.
-func (f *Fetcher) refill(ctx context.Context, man artifact.Manifest, k artifact.Kind, lost bool) error {
-	ctx, cancel := f.puller.RefillContext(ctx, man.Ref(k).Size)
+func (f *Fetcher) Refill(ctx context.Context, man artifact.Manifest, k artifact.Kind, lost bool) error {
+	ctx, cancel := f.config.Puller.RefillContext(ctx, man.Ref(k).Size)
 	defer cancel()
 
 	err := fmt.Errorf("there is no other node: %w", fs.ErrNotExist)
-	if f.config.Peers != nil || f.config.Bucket != nil {
-		err = f.puller.Refill(ctx, man, k)
+	if f.config.Puller.HasSources() {
+		err = f.config.Puller.Refill(ctx, man, k)
 	}
-	mayAskUpstream := f.config.Upstream != nil && (lost || errors.Is(err, fs.ErrNotExist))
+	mayAskUpstream := !f.config.Resolver.IsOffline() && (lost || errors.Is(err, fs.ErrNotExist))
 	if err == nil || ctx.Err() != nil || !mayAskUpstream {
 		return err
 	}
@@ -128,13 +127,20 @@ func (f *Fetcher) damageJob(d artifact.Digest) flight.Job {
 // Errors are ignored: if the blob cannot be moved, the repair overwrites it.
 func (f *Fetcher) quarantine(ctx context.Context, man artifact.Manifest, k artifact.Kind, readErr error) {
 	_, _, _ = flight.Do(ctx, f.damageJob(man.Ref(k).Digest), func(ctx context.Context) (any, error) {
-		return nil, f.Syncer.HandleReadError(ctx, man, k, readErr)
+		return nil, f.config.Syncer.HandleReadError(ctx, man, k, readErr)
 	})
 }
 
 // reportDamage asks the syncer to check and repair a blob. It does not wait.
 func (f *Fetcher) reportDamage(d artifact.Digest, by upkeep.Finder, cause error) {
-	flight.Start(f.damageJob(d), func(ctx context.Context) (any, error) { return f.Syncer.Condemn(ctx, d, by, cause) })
+	flight.Start(f.damageJob(d), func(ctx context.Context) (any, error) {
+		return f.config.Syncer.Condemn(ctx, d, by, cause)
+	})
+}
+
+// ReportUnreadable requests a check of a blob that could not be sent to a peer. It does not wait.
+func (f *Fetcher) ReportUnreadable(d artifact.Digest, cause error) {
+	f.reportDamage(d, upkeep.ByPeer, cause)
 }
 
 // ReportShortRead requests a check of a blob after a response ended early. It does not wait.
@@ -143,9 +149,9 @@ func (f *Fetcher) ReportShortRead(d artifact.Digest) {
 	f.reportDamage(d, upkeep.ByRead, fmt.Errorf("an answer was cut short: %w", artifact.ErrDamaged))
 }
 
-// reportForged tells the syncer that a published blob does not match its checksum record, so that
+// ReportForged tells the syncer that a published blob does not match its checksum record, so that
 // this node does not count it as stored. It does not wait.
-func (f *Fetcher) reportForged(man artifact.Manifest, k artifact.Kind) {
+func (f *Fetcher) ReportForged(man artifact.Manifest, k artifact.Kind) {
 	job := f.config.Flights.Job("forged "+flight.Key(k, man.Module), f.config.Flights.FetchBudget, f.inspections)
-	flight.Start(job, func(ctx context.Context) (any, error) { return nil, f.Syncer.Forged(ctx, man, k) })
+	flight.Start(job, func(ctx context.Context) (any, error) { return nil, f.config.Syncer.Forged(ctx, man, k) })
 }

@@ -19,7 +19,7 @@ import (
 	"modmirror/replicate/peer"
 )
 
-// Mirror is the part of this node that serves requests from peers. A *mirror.Mirror implements it.
+// Mirror is the part of this node that serves requests from peers.
 type Mirror interface {
 	// FetchForPeer fetches an artifact from the upstream for a peer that chose this node as its
 	// owner.

@@ -3,12 +3,10 @@ package server
 import (
 	"context"
 	"log/slog"
-	"sync/atomic"
 	"time"
 
 	"modmirror/mirror/auth"
 	"modmirror/mirror/base/task"
-	"modmirror/mirror/remote/edge"
 	"modmirror/replicate"
 	"modmirror/replicate/catalog"
 	"modmirror/replicate/tokens"
@@ -22,8 +20,8 @@ type credentials struct {
 	issuers        issuers
 }
 
-func openCredentials(n *clusterLayer) (*credentials, error) {
-	v, err := openIssuers(n.baseLayer, n.config.Access.OIDC)
+func openCredentials(n *Node) (*credentials, error) {
+	v, err := openIssuers(n, n.config.Access.OIDC)
 	if err != nil {
 		return nil, err
 	}
@@ -50,9 +48,9 @@ func openCredentials(n *clusterLayer) (*credentials, error) {
 
 // newAccess returns the Access that authenticates clients. An edge sends credentials to its centre
 // for verification. Any other node checks them against the cluster's tokens and the OIDC issuers.
-func newAccess(n *clusterLayer, people *tokens.Tokens, issuers *issuers) *auth.Access {
+func newAccess(n *Node, people *tokens.Tokens, issuers *issuers) *auth.Access {
 	if n.centreSource != nil {
-		centre := centreVerifier{&n.later.centreLink}
+		centre := centreVerifier{n}
 		return auth.New(auth.Config{Verifiers: []auth.Verifier{centre}, Changes: centre.changes})
 	}
 
@@ -66,13 +64,13 @@ func newAccess(n *clusterLayer, people *tokens.Tokens, issuers *issuers) *auth.A
 
 // centreVerifier asks the centre to verify every credential. The link to the centre is filled in
 // later: it depends on the ledger, which in turn needs this verifier to identify clients.
-type centreVerifier struct{ link *atomic.Pointer[edge.Client] }
+type centreVerifier struct{ n *Node }
 
 func (v centreVerifier) Verify(ctx context.Context, credential string) (auth.Reader, error) {
-	return v.link.Load().Verify(ctx, credential)
+	return v.n.edge.link.Verify(ctx, credential)
 }
 
-func (v centreVerifier) changes() uint64 { return v.link.Load().Changes() }
+func (v centreVerifier) changes() uint64 { return v.n.edge.link.Changes() }
 
 // tokenUseInterval is how often the node records token usage in the catalog. The use of any one
 // token is recorded at most once a day.

@@ -232,7 +232,7 @@ func TestOldDataWithANewPrefix(t *testing.T) {
 func TestDeletedZipsAreNoticed(t *testing.T) {
 	inYear(t, 1, func(y *year) {
 		l := y.c.nodes[0].serving()
-		l.n.mirror.Fetcher().Syncer.Scrubber().Start(0)
+		l.n.upkeep.scrubber.Start(0)
 		time.Sleep(time.Minute)
 		zips, err := filepath.Glob(filepath.Join(l.n.config.DataDir, "blobs/sha256/*/*"))
 		for _, zip := range zips {
@@ -241,7 +241,7 @@ func TestDeletedZipsAreNoticed(t *testing.T) {
 		y.must(err)
 
 		time.Sleep(10 * time.Minute)
-		if bad := l.n.mirror.Fetcher().Syncer.Health().Bad; len(zips) == 0 || int(bad) != len(zips) {
+		if bad := l.n.upkeep.syncer.Health().Bad; len(zips) == 0 || int(bad) != len(zips) {
 			y.t.Errorf("the node has noticed the loss of %d of %d zips", bad, len(zips))
 		}
 	})

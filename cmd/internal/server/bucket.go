@@ -8,7 +8,6 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/internal/api"
-	"modmirror/mirror"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/report/problem"
 	"modmirror/mirror/fetch/transfer"
@@ -20,7 +19,7 @@ import (
 // bucketFeature keeps a continuous backup in the bucket, and reads blobs from it. A node started
 // with --bucket-read-only never writes to the bucket.
 type bucketFeature struct {
-	n          *storeLayer
+	n          *Node
 	writer     *continuous.Writer // nil with --bucket-read-only
 	maintainer *tend.Maintainer   // scrubs and erases objects; nil with --bucket-read-only
 	source     *transfer.Bucket   // reads published blobs
@@ -28,7 +27,7 @@ type bucketFeature struct {
 }
 
 // openBucketFeature sets up the node's use of its bucket. It returns nil if the node has no bucket.
-func openBucketFeature(n *storeLayer) (_ *bucketFeature, err error) {
+func openBucketFeature(n *Node) (_ *bucketFeature, err error) {
 	if n.bucket == nil {
 		return nil, nil
 	}
@@ -66,7 +65,7 @@ func openBucketFeature(n *storeLayer) (_ *bucketFeature, err error) {
 	return b, err
 }
 
-func newBackupWriter(n *storeLayer) *continuous.Writer {
+func newBackupWriter(n *Node) *continuous.Writer {
 	return continuous.NewWriter(continuous.Config{
 		Cluster: n.backupCluster(),
 		Open:    n.buckets.openOther,
@@ -77,16 +76,16 @@ func newBackupWriter(n *storeLayer) *continuous.Writer {
 		Damaged: func(ctx context.Context, m artifact.Manifest, k artifact.Kind, why error) {
 			// The error is ignored, because the next upload attempt will report the damaged blob
 			// again.
-			_ = n.later.mirror.Load().Fetcher().Syncer.HandleReadError(ctx, m, k, why)
+			_ = n.upkeep.syncer.HandleReadError(ctx, m, k, why)
 		},
 		Log: n.log,
 	})
 }
 
-func newMaintainer(n *storeLayer) *tend.Maintainer {
+func newMaintainer(n *Node) *tend.Maintainer {
 	return tend.New(tend.Config{
 		Cluster:    n.backupCluster(),
-		Settle:     garbageCatalog{n.replica.Catalog, n.clusterLayer}.Settle,
+		Settle:     garbageCatalog{n.replica.Catalog, n}.Settle,
 		Bucket:     n.bucket,
 		TempDir:    filepath.Join(n.store.Dir(), "tmp"),
 		ScrubEvery: n.config.ScrubEvery,
@@ -97,7 +96,7 @@ func newMaintainer(n *storeLayer) *tend.Maintainer {
 }
 
 // backupCluster returns this cluster in the form that the continuous backup works with.
-func (n *clusterLayer) backupCluster() continuous.Cluster {
+func (n *Node) backupCluster() continuous.Cluster {
 	return continuous.Cluster{Replica: n.replica, Sync: n.cluster.Raft.Sync}
 }
 
@@ -107,16 +106,6 @@ func (b *bucketFeature) writes() bool { return b != nil && b.writer != nil }
 // hasCache reports whether the node stores only some zips locally, and relies on the bucket for the
 // rest. b may be nil.
 func (b *bucketFeature) hasCache() bool { return b != nil && b.cache != nil }
-
-// configureMirror makes the bucket a source of published blobs. With --cache-size, it also tells
-// the mirror which zips it need not store.
-func (b *bucketFeature) configureMirror(c *mirror.Config) {
-	c.Bucket = b.source
-	if b.hasCache() {
-		c.Placement = bucketOrigin{b}.placement
-		c.Origin = b.n.bucket.String()
-	}
-}
 
 // catchUp applies the revocations and other restrictions that are recorded in the bucket but
 // missing on this node. A read-only node needs them too, and uses a temporary writer to read them.

@@ -25,7 +25,7 @@ const locationFile = "running.txt"
 // still writes to the same bucket. It contacts the bucket only if it finds a [locationFile] that
 // was written on another host, in another directory, or before the machine was rebooted. If the
 // check passes, it records the current location in that file.
-func refuseCopy(ctx context.Context, n *clusterLayer) error {
+func refuseCopy(ctx context.Context, n *Node) error {
 	if n.bucket == nil || n.config.Bucket.ReadOnly {
 		return nil
 	}
@@ -48,7 +48,7 @@ func refuseCopy(ctx context.Context, n *clusterLayer) error {
 
 // originalRuns reports whether another process is writing this cluster's backup. It reports false
 // if the bucket is unreachable, because a node must be able to start during such an outage.
-func originalRuns(ctx context.Context, n *clusterLayer) bool {
+func originalRuns(ctx context.Context, n *Node) bool {
 	probeCtx, cancel := context.WithTimeout(ctx, bucketProbeTimeout)
 	defer cancel()
 	// If the backup belongs to another cluster, this node will not write to it anyway.

@@ -19,7 +19,7 @@ const lostAfter = 20 * time.Second
 func (r *reporter) checkLostBlobs(ctx context.Context, l *problem.List) {
 	n := r.n
 	others := r.n.members.Reachable()
-	progress := n.mirror.Fetcher().Syncer.Progress()
+	progress := n.upkeep.syncer.Progress()
 	if !progress.Failing || time.Since(progress.Since) < lostAfter {
 		return
 	}
@@ -48,7 +48,7 @@ func (r *reporter) checkLostBlobs(ctx context.Context, l *problem.List) {
 func (r *reporter) checkForgottenBucket(ctx context.Context, l *problem.List) {
 	n := r.n
 	alone := len(r.n.members.Reachable()) == 0
-	progress := n.mirror.Fetcher().Syncer.Progress()
+	progress := n.upkeep.syncer.Progress()
 	mayStillCopy := !alone && time.Since(progress.Since) < 10*time.Minute
 	if n.bucket != nil || progress.Missing == 0 || mayStillCopy {
 		return

@@ -18,7 +18,7 @@ func bucketAddress(url string) string {
 // buckets opens the configured bucket, and any that the cluster used previously. Opening makes no
 // network requests, so a node can start while the bucket is down.
 type buckets struct {
-	n      *baseLayer
+	n      *Node
 	others sync.Map // address → bucket.Store
 }
 

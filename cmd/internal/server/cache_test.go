@@ -116,7 +116,7 @@ func TestCachesServeFromTheBucket(t *testing.T) {
 		mods, refs := c.fill("m", 10*cacheFits)
 		c.awaitFit(refs)
 		for _, n := range c.nodes {
-			n.serving().n.mirror.Fetcher().Syncer.Scrubber().Start(1 << 30)
+			n.serving().n.upkeep.scrubber.Start(1 << 30)
 		}
 		c.wantHealthy()
 
@@ -138,7 +138,7 @@ func TestCachesServeFromTheBucket(t *testing.T) {
 		if err != nil || artifact.RefOf(sent) != refs[0] || c.stored(c.nodes[1], refs[:1]) > 0 {
 			t.Errorf("a backup got %d bytes: %v", len(sent), err)
 		}
-		if f, err := (indexCatalog{n: first.mirrorLayer}).OpenInBucket(t.Context(), refs[0]); err != nil || f.Close() != nil {
+		if f, err := (indexCatalog{n: first}).OpenInBucket(t.Context(), refs[0]); err != nil || f.Close() != nil {
 			t.Errorf("the index cannot open a dropped zip: %v", err)
 		}
 
@@ -288,7 +288,7 @@ func TestCachesPullExceptions(t *testing.T) {
 		}
 		time.Sleep(2 * time.Minute)
 		for _, n := range c.nodes {
-			if bad := n.serving().n.mirror.Fetcher().Syncer.Health().Bad; c.stored(n, refs[:1]) != 1 || bad > 0 {
+			if bad := n.serving().n.upkeep.syncer.Health().Bad; c.stored(n, refs[:1]) != 1 || bad > 0 {
 				t.Errorf("%s has %d copies of the zip, and blames its disk for %d blobs", n.name, c.stored(n, refs[:1]), bad)
 			}
 		}

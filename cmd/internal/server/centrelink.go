@@ -14,7 +14,7 @@ import (
 )
 
 // newCentre returns the component that signs this cluster's rules for edges and other mirrors.
-func newCentre(n *mirrorLayer) *sites.Centre {
+func newCentre(n *Node) *sites.Centre {
 	return sites.NewCentre(sites.CentreConfig{
 		Host:         centreHost{n},
 		Replica:      n.replica,
@@ -27,7 +27,7 @@ func newCentre(n *mirrorLayer) *sites.Centre {
 }
 
 // centreHost implements [sites.Host].
-type centreHost struct{ n *mirrorLayer }
+type centreHost struct{ n *Node }
 
 func (h centreHost) Sync(ctx context.Context) error   { return h.n.cluster.Raft.Sync(ctx) }
 func (h centreHost) IsPrivate(modulePath string) bool { return h.n.isPrivate(modulePath) }
@@ -44,7 +44,7 @@ func (h centreHost) AliasOf(ctx context.Context, m module.Version) string {
 }
 
 // openEdges sets up the server that handles requests from this mirror's edges.
-func openEdges(n *mirrorLayer, centre *sites.Centre) (*edges.Server, error) {
+func openEdges(n *Node, centre *sites.Centre) (*edges.Server, error) {
 	s := edges.New(edges.Config{
 		Centre:    centre,
 		Mirror:    n.mirror,

@@ -5,7 +5,6 @@ import (
 	"context"
 	"time"
 
-	"modmirror/cmd/internal/api/edges"
 	"modmirror/mirror/web"
 	"modmirror/mirror/web/layout"
 	"modmirror/replicate"
@@ -13,20 +12,8 @@ import (
 	"modmirror/replicate/cluster"
 )
 
-// clusterLayer holds the replicated catalog and the connections to the other nodes.
-type clusterLayer struct {
-	*sourceLayer
-
-	membership     *membership
-	replica        *replicate.Node
-	cluster        *cluster.Cluster
-	evidence       *forkEvidence
-	changedModules edges.Journal // recently changed modules, which edges must refresh
-}
-
-// openClusterLayer opens the internal port and the catalog, and waits until this node is a member.
-func openClusterLayer(ctx context.Context, sources *sourceLayer) (_ *clusterLayer, err error) {
-	n := &clusterLayer{sourceLayer: sources}
+// openCluster opens the internal port and the catalog, and waits until this node is a member.
+func (n *Node) openCluster(ctx context.Context) (err error) {
 	n.evidence = &forkEvidence{
 		dataDir:  n.config.DataDir,
 		log:      n.log,
@@ -35,36 +22,34 @@ func openClusterLayer(ctx context.Context, sources *sourceLayer) (_ *clusterLaye
 	}
 
 	if err := makeDataDir(n.config.DataDir); err != nil {
-		return nil, err
+		return err
 	}
 	if err := checkKindOfDir(n.config); err != nil {
-		return nil, err
+		return err
 	}
 
-	if n.membership, err = openMembership(ctx, n.baseLayer); err != nil {
-		return nil, err
+	if n.membership, err = openMembership(ctx, n); err != nil {
+		return err
 	}
 	founding, err := n.membership.formCluster(ctx)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	offerDebugEarly(n.baseLayer, n.membership.link)
+	offerDebugEarly(n, n.membership.link)
 
 	if n.replica, err = openCatalog(ctx, n, founding); err != nil {
-		return nil, err
+		return err
 	}
 	n.cluster = newCluster(n)
 	n.parts.add(part{run: n.cluster.Run}, part{run: n.watchLeader})
 
 	if err := n.membership.enter(ctx, n.cluster); err != nil {
-		return nil, err
+		return err
 	}
-	return n, refuseCopy(ctx, n)
+	return refuseCopy(ctx, n)
 }
 
-func newCluster(n *clusterLayer) *cluster.Cluster {
-	writable := func() error { return n.later.store.Load().checkWritable() }
-
+func newCluster(n *Node) *cluster.Cluster {
 	return cluster.New(cluster.Config{
 		Members:    &n.members,
 		Link:       n.membership.link,
@@ -73,17 +58,17 @@ func newCluster(n *clusterLayer) *cluster.Cluster {
 		Voters:     n.config.Cluster.Voters,
 		NoUpstream: n.config.Cluster.NoUpstream,
 		WANLimit:   n.config.Cluster.WANLimitAt,
-		Status:     func(ctx context.Context) cluster.Status { return n.later.reporter.Load().selfStatus(ctx) },
+		Status:     func(ctx context.Context) cluster.Status { return n.reporter.selfStatus(ctx) },
 		OnStatus: func(s *cluster.Status) {
 			n.agreement.record(s)
 			n.probeReportedOutages(s)
 		},
-		Draining:     func() bool { return n.later.mirror.Load().Draining() },
-		Writable:     writable,
-		SlowestWrite: func() time.Duration { return n.later.store.Load().slowestWrite() },
+		Draining:     func() bool { return n.mirror.Draining() },
+		Writable:     n.checkWritable,
+		SlowestWrite: n.slowestWrite,
 		// A node counts as able to fetch even while its upstream is down. Silent reports such
 		// outages separately.
-		Fetches:    func() bool { return n.upstream != nil && writable() == nil },
+		Fetches:    func() bool { return n.upstream != nil && n.checkWritable() == nil },
 		Silent:     n.checkSource,
 		IsPrivate:  n.privateModules.IsPrivate,
 		Entry:      n.entryOf,
@@ -93,14 +78,14 @@ func newCluster(n *clusterLayer) *cluster.Cluster {
 
 // checkSource returns an error if other nodes should fetch from a source in this node's place. The
 // pattern selects a private source, or the public upstream if it is empty.
-func (n *clusterLayer) checkSource(pattern string) error {
+func (n *Node) checkSource(pattern string) error {
 	if err := n.sources.Outage(pattern); err != nil || pattern != "" {
 		return err
 	}
 	return n.upstream.Refusing()
 }
 
-func openCatalog(ctx context.Context, n *clusterLayer, c replicate.Config) (*replicate.Node, error) {
+func openCatalog(ctx context.Context, n *Node, c replicate.Config) (*replicate.Node, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 
@@ -130,16 +115,16 @@ func openCatalog(ctx context.Context, n *clusterLayer, c replicate.Config) (*rep
 
 // onListChanged is called when a module's version list changes in the catalog. It notifies the
 // resolver and the edges.
-func (n *clusterLayer) onListChanged(path string) {
-	if m := n.later.mirror.Load(); m != nil {
-		m.Resolver().ListingChanged(path)
+func (n *Node) onListChanged(path string) {
+	if n.later.mirror.Load() != nil {
+		n.modules.resolver.ListingChanged(path)
 	}
 	n.changedModules.Note(path)
 }
 
 // watchLeader records each leader change in the activity feed until ctx is cancelled. It logs each
 // leader after the first, which shows the end of a failover.
-func (n *clusterLayer) watchLeader(ctx context.Context) error {
+func (n *Node) watchLeader(ctx context.Context) error {
 	last := ""
 	for {
 		id, changes, leaderChanged := n.replica.Leader()

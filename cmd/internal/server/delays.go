@@ -88,7 +88,7 @@ func (r *reporter) findDelays(ctx context.Context) (all []delay) {
 			"writes to the disk have been slow for 5 minutes, so other nodes fetch in its place", "check the disk")
 	}
 
-	if n.mirror.Fetcher().Backlog().Age() > 10*time.Minute {
+	if n.modules.fetcher.Backlog().Age() > 10*time.Minute {
 		reportAfter(0, problem.Backlog,
 			"served files have been uncommitted for 10 minutes, and may exist only on this node",
 			"check the quorum, the links to the voters, and the node's log")
@@ -116,11 +116,11 @@ func (r *reporter) findDelays(ctx context.Context) (all []delay) {
 		}
 	}
 
-	if _, err := n.mirror.Fetcher().Garbage.Err(); err != nil {
+	if _, err := n.upkeep.collector.Err(); err != nil {
 		reportAfter(6*time.Hour, problem.Room,
 			"garbage collection has failed for 6 hours", "modmirror status on this node has the reason")
 	}
-	if n.evictor.IsOver() {
+	if n.upkeep.evictor.IsOver() {
 		reportAfter(6*time.Hour, problem.Room, "the zips have exceeded --max-size for 6 hours",
 			"see the node's log")
 	}
@@ -129,7 +129,7 @@ func (r *reporter) findDelays(ctx context.Context) (all []delay) {
 			"the zips have exceeded --cache-size for 5 minutes, because they are not safe in the bucket",
 			"see modmirror status on this node")
 	}
-	if n.eraser.Left() > 0 {
+	if n.upkeep.eraser.Left() > 0 {
 		reportAfter(12*time.Hour, problem.Room,
 			"removed or dropped zips have not been deleted for 12 hours", "see the node's log")
 	}

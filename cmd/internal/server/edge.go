@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"modmirror/cmd/internal/config"
-	"modmirror/mirror"
 	"modmirror/mirror/base/credential"
 	"modmirror/mirror/base/disk"
 	"modmirror/mirror/base/task"
+	"modmirror/mirror/fetch"
 	"modmirror/mirror/remote/edge"
 	"modmirror/mirror/store/upkeep"
 	"modmirror/mirror/upstream"
@@ -34,7 +34,7 @@ import (
 //	edgestatus.go    reporting problems and metrics
 //	edgesumdb.go     keeping a copy of the centre's own checksum database
 type edgeFeature struct {
-	n         *ruleLayer
+	n         *Node
 	centreURL string // the centre's URL, without a trailing slash
 	link      *edge.Client
 	rights    *edgeRights
@@ -54,7 +54,7 @@ func (c *centreSource) endpoint(path string) *upstream.Endpoint {
 }
 
 // openCentre makes the centre the only upstream of n.
-func (n *sourceLayer) openCentre() error {
+func (n *Node) openCentre() error {
 	token, err := credential.Open(credential.Files{Token: n.config.Edge.TokenFile}, "", n.log)
 	if err != nil {
 		return config.Errorf("the token file %v", err)
@@ -76,13 +76,13 @@ func (n *sourceLayer) openCentre() error {
 
 	// The centre serves public modules even to an edge whose token is revoked, so the edge has to
 	// stop fetching by itself.
-	n.sources.CheckPublic = func(string) error { return n.later.centreLink.Load().Revoked() }
+	n.sources.CheckPublic = func(string) error { return n.edge.link.Revoked() }
 	n.centreSource = &centreSource{upstream: n.upstream, token: token}
 	return nil
 }
 
 // openEdgeFeature sets up the connection to the centre. It returns nil if this node is not an edge.
-func openEdgeFeature(n *ruleLayer) (_ *edgeFeature, err error) {
+func openEdgeFeature(n *Node) (_ *edgeFeature, err error) {
 	if n.centreSource == nil {
 		return nil, nil
 	}
@@ -91,7 +91,6 @@ func openEdgeFeature(n *ruleLayer) (_ *edgeFeature, err error) {
 	if o.link, err = openCentreLink(n, o.centreURL); err != nil {
 		return nil, err
 	}
-	n.later.centreLink.Store(o.link)
 
 	o.rights = &edgeRights{modules: n.privateModules, link: o.link, centreURL: o.centreURL}
 	o.sumDB = o.openSumDB()
@@ -101,7 +100,7 @@ func openEdgeFeature(n *ruleLayer) (_ *edgeFeature, err error) {
 	return o, err
 }
 
-func openCentreLink(n *ruleLayer, url string) (*edge.Client, error) {
+func openCentreLink(n *Node, url string) (*edge.Client, error) {
 	return edge.New(edge.Config{
 		URL:           url,
 		Token:         func() string { return n.centreSource.token.Login().Secret() },
@@ -113,25 +112,23 @@ func openCentreLink(n *ruleLayer, url string) (*edge.Client, error) {
 		Site:          newEdgeSite(n),
 		CopiesAhead:   n.config.KeepsAll(),
 		Ledger:        n.recorder.Own(),
-		Counters:      func() (hits, misses int64) { return n.later.mirror.Load().Hits() },
+		Counters:      n.traffic.Hits,
 		Version:       n.config.Build.Version,
 		Log:           n.log,
 	})
 }
 
-// configureMirror makes the mirror rely on the centre for private checksums and access rights, and
-// applies the cache's size limit.
-func (o *edgeFeature) configureMirror(c *mirror.Config) {
-	c.OwnSumDB = o.sumDB
-	c.Sums = o.link.Sums
-	c.Access = edgeAccess{o.n.access, o.rights}
-	c.CentreRequiresLogin = o.rights.requireLogin
-	c.RefusalLink = o.refusalLink
-	c.Centre = centreFindings{o.link, o.n.centreRules}
-
-	if o.cache != nil {
-		o.configureCache(c)
+// siteConfig makes an edge get private checksums from its centre, and keep within the cache's size
+// limit. o may be nil.
+func (o *edgeFeature) siteConfig() (c fetch.SiteConfig) {
+	if o != nil {
+		c.Sums = o.link.Sums
 	}
+	if o.hasCache() {
+		c.EdgeCache = o.cache
+		c.ForgetZip = o.n.centreRules.ForgetZip
+	}
+	return c
 }
 
 // run does nothing, because [edgeFeature.start] has already launched the edge's background work

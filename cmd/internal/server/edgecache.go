@@ -1,14 +1,11 @@
 package server
 
 import (
-	"cmp"
 	"context"
-	"math"
 	"time"
 
 	"golang.org/x/mod/module"
 
-	"modmirror/mirror"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/task"
 	"modmirror/mirror/store/upkeep"
@@ -41,24 +38,8 @@ func (o *edgeFeature) openCache() (*upkeep.EdgeCache, error) {
 	})
 }
 
-// configureCache makes the mirror treat its zips as a cache. Any zip can be fetched from the centre
-// again, so missing zips are not restored in the background, and evicting a zip leaves its manifest
-// in the catalog.
-func (o *edgeFeature) configureCache(c *mirror.Config) {
-	n := o.n
-	c.EdgeCache = o.cache
-	c.Requested = o.cache.Requested
-	c.Origin = o.centreURL
-	c.ForgetZip = n.centreRules.ForgetZip
-	c.Placement = func(context.Context) (upkeep.Placement, error) {
-		return upkeep.Placement{Elsewhere: math.MaxInt64}, nil
-	}
-
-	c.CheckSpace = func(need int64) error { return cmp.Or(o.cache.Err(), n.disk.Err(need)) }
-	c.Garbage.TrashKeep = 0
-	c.Uncompressed.Limit = o.repackedLimit()
-	c.Uncompressed.Writable = func() error { return cmp.Or(n.checkWritable(), o.cache.SetAside(o.repackedLimit())) }
-}
+// hasCache reports whether this node is an edge that evicts zips. o may be nil.
+func (o *edgeFeature) hasCache() bool { return o != nil && o.cache != nil }
 
 // repackedLimit returns the number of bytes that uncompressed ("repacked") copies of zips may use.
 func (o *edgeFeature) repackedLimit() int64 {
@@ -72,7 +53,7 @@ func (o *edgeFeature) mayStore(mv module.Version) bool {
 		return true
 	}
 
-	guard := o.n.later.mirror.Load().Guard()
+	guard := o.n.modules.guard
 	return o.rights.mayStore(mv.Path) && guard.Shows(context.Background(), mv, o.rights.current.Load().mayRead)
 }
 
@@ -82,7 +63,7 @@ func (o *edgeFeature) runCache(ctx context.Context) {
 	if o.cache == nil {
 		return
 	}
-	if o.n.later.mirror.Load().Repacked().Bytes() > 0 {
+	if o.n.modules.repacked.Bytes() > 0 {
 		// Reserve space for the uncompressed zips that are already on disk. This cannot fail,
 		// because no download has started yet.
 		_ = o.cache.SetAside(o.repackedLimit())
@@ -107,7 +88,7 @@ func (o *edgeFeature) watchRights(ctx context.Context) {
 // eraseRepacked deletes the uncompressed copies of private zips that the edge is no longer allowed
 // to store. It reports whether all of them are gone.
 func (o *edgeFeature) eraseRepacked(ctx context.Context) bool {
-	repacked := o.n.later.mirror.Load().Repacked()
+	repacked := o.n.modules.repacked
 	// A repack that is still running may add a file after this pass, so the caller must try again.
 	idle := repacked.IsIdle()
 	if repacked.Bytes() == 0 {

@@ -29,11 +29,11 @@ func (c centreFindings) Findings(path string) (*guard.Findings, error) {
 //
 // It is created before the mirror is opened, but its methods are called only afterwards.
 type edgeSite struct {
-	n    *ruleLayer
+	n    *Node
 	next int64 // sequence number at which the next call to Grown starts
 }
 
-func newEdgeSite(n *ruleLayer) *edgeSite {
+func newEdgeSite(n *Node) *edgeSite {
 	next, _ := n.replica.Catalog.Root()
 	return &edgeSite{n: n, next: next}
 }
@@ -60,13 +60,13 @@ func (s *edgeSite) Rules() (epoch uint64, policy int64) {
 	if r := s.n.centreRules.Current(); r != nil {
 		policy = r.Policy.Version
 	}
-	return s.n.later.mirror.Load().Guard().RulesEpoch(), policy
+	return s.n.modules.guard.RulesEpoch(), policy
 }
 
 func (s *edgeSite) MayHaveFindings(ctx context.Context, path string) bool {
-	return s.n.later.mirror.Load().Guard().MayHaveFindings(ctx, path)
+	return s.n.modules.guard.MayHaveFindings(ctx, path)
 }
 
 func (s *edgeSite) TakeBriefing(ctx context.Context, path string, b edge.Briefing) error {
-	return s.n.later.mirror.Load().TakeBriefing(ctx, path, b)
+	return s.n.mirror.TakeBriefing(ctx, path, b)
 }

@@ -26,8 +26,8 @@ type followFeature struct {
 
 // openFollower sets up the copying of modules from another mirror. It returns nil if none is
 // configured.
-func openFollower(n *mirrorLayer) (*followFeature, error) {
-	site, err := openFollowed(n.sourceLayer)
+func openFollower(n *Node) (*followFeature, error) {
+	site, err := openFollowed(n)
 	if site == nil {
 		return nil, err
 	}
@@ -36,10 +36,10 @@ func openFollower(n *mirrorLayer) (*followFeature, error) {
 	follower, err := feed.New(feed.Config{
 		Source:   site,
 		Target:   acquirer{n},
-		Cluster:  feedCluster{n.ruleLayer},
+		Cluster:  feedCluster{n},
 		Dir:      n.config.DataDir,
 		Parallel: c.Parallel,
-		Zips:     n.mirror.Fetcher().ZipConcurrency(c.Parallel),
+		Zips:     n.modules.fetcher.ZipConcurrency(c.Parallel),
 		Once:     c.Once != nil,
 		Private:  n.edge != nil,
 		RetryFor: n.config.Limits.RetryFor,
@@ -53,7 +53,7 @@ func openFollower(n *mirrorLayer) (*followFeature, error) {
 }
 
 // openFollowed returns the endpoint of the mirror that this node follows, or nil if there is none.
-func openFollowed(n *sourceLayer) (*upstream.Endpoint, error) {
+func openFollowed(n *Node) (*upstream.Endpoint, error) {
 	switch {
 	case n.config.KeepsAll():
 		return n.centreSource.endpoint(""), nil
@@ -101,7 +101,7 @@ func (f *followFeature) problems(_ context.Context, l *problem.List) {
 // feedCatalog adapts the catalog for the handler that serves /index.
 type feedCatalog struct {
 	replicate.Reader
-	n *ruleLayer
+	n *Node
 }
 
 func (c feedCatalog) Cluster() string { return c.n.replica.Cluster() }
@@ -110,17 +110,17 @@ func (c feedCatalog) PolicyVersion(ctx context.Context) int64 { return c.n.polic
 
 // feedCluster lets the nodes of a cluster choose one of them to copy the other mirror, and share
 // its progress. It implements [feed.Cluster].
-type feedCluster struct{ *ruleLayer }
+type feedCluster struct{ n *Node }
 
-func (o feedCluster) ID() string { return o.replica.Cluster() }
+func (o feedCluster) ID() string { return o.n.replica.Cluster() }
 
-func (o feedCluster) PolicyVersion(ctx context.Context) int64 { return o.policyVersion(ctx) }
+func (o feedCluster) PolicyVersion(ctx context.Context) int64 { return o.n.policyVersion(ctx) }
 
 // ShouldFollow reports whether this node should follow the other mirror. The leader follows if it
 // has --follow. Otherwise, the reachable node with --follow and the lowest id follows. If two nodes
 // follow for a while, they only duplicate work.
 func (o feedCluster) ShouldFollow() bool {
-	st, err := o.replica.Status(context.Background())
+	st, err := o.n.replica.Status(context.Background())
 	if err != nil || st.Leader == "" {
 		return false
 	}
@@ -128,8 +128,8 @@ func (o feedCluster) ShouldFollow() bool {
 		return true
 	}
 
-	for _, m := range o.members.Others() {
-		s, seen, ok := o.members.LastStatus(m.ID)
+	for _, m := range o.n.members.Others() {
+		s, seen, ok := o.n.members.LastStatus(m.ID)
 		reachable := ok && seen.Healthy
 		canFollow := reachable && s.Follows && !s.Draining
 		if canFollow && (m.ID == st.Leader || m.ID < st.ID) {
@@ -141,8 +141,8 @@ func (o feedCluster) ShouldFollow() bool {
 
 // Claims returns the last progress that each other node has reported, even if it is down now.
 func (o feedCluster) Claims() (all []feed.Claim) {
-	for _, m := range o.members.Others() {
-		if s, _, ok := o.members.LastStatus(m.ID); ok {
+	for _, m := range o.n.members.Others() {
+		if s, _, ok := o.n.members.LastStatus(m.ID); ok {
 			if c := parseClaim(s.Feed); c != nil {
 				all = append(all, *c)
 			}
@@ -172,7 +172,7 @@ func parseClaim(b json.RawMessage) (c *feed.Claim) {
 }
 
 // acquirer lets the follower store versions in this node's mirror.
-type acquirer struct{ n *mirrorLayer }
+type acquirer struct{ n *Node }
 
 // Acquire fetches an artifact and translates the error for the follower, which skips a version on
 // ErrPolicy. An invalid version becomes ErrPolicy, since no client could request it. A refusal by
@@ -185,7 +185,7 @@ func (a acquirer) Acquire(ctx context.Context, mv module.Version, k artifact.Kin
 		}
 	}
 
-	err := a.n.mirror.Fetcher().Acquire(ctx, mv, k)
+	err := a.n.modules.fetcher.Acquire(ctx, mv, k)
 	_, fromSource := errors.AsType[*upstream.Error](err)
 	switch {
 	case errors.Is(err, artifact.ErrBadRequest):

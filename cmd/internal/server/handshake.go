@@ -14,8 +14,8 @@ import (
 // includes a random id of the current process (a "boot") and the number of starts so far. With
 // these, the cluster can detect a node that runs on a copy of another node's data directory.
 func (m *membership) hello() peer.Hello {
-	c := m.config.Cluster
-	id := m.later.identity.Load()
+	c := m.n.config.Cluster
+	id := m.n.later.identity.Load()
 	h := peer.Hello{
 		Cluster: id.Cluster,
 		Node:    id.Node,
@@ -23,7 +23,7 @@ func (m *membership) hello() peer.Hello {
 		Boot:    m.boot,
 		Zone:    c.Zone,
 		Role:    c.Role,
-		Version: m.config.Build.Version,
+		Version: m.n.config.Build.Version,
 		Level:   catalog.NewestLevel,
 	}
 
@@ -35,7 +35,7 @@ func (m *membership) hello() peer.Hello {
 		h.Starts = self.Starts
 		h.Earlier = self.EarlierBoots
 	}
-	if r := m.later.replica.Load(); r != nil {
+	if r := m.n.later.replica.Load(); r != nil {
 		self := r.Registration.Self()
 		h.Boot = self.Boot
 		h.Earlier = self.EarlierBoots
@@ -59,7 +59,7 @@ func announcedStarts(starts uint64, counted bool) uint64 {
 // checkPeer returns an error if the connecting node h must be refused according to the catalog, for
 // example because it was removed from the cluster.
 func (m *membership) checkPeer(h peer.Hello) error {
-	r := m.later.replica.Load()
+	r := m.n.later.replica.Load()
 	// There is nothing to check before the catalog is open, or if the caller is a CLI command,
 	// which has no role.
 	if r == nil || h.Role == "" {
@@ -87,9 +87,9 @@ func (m *membership) checkPeer(h peer.Hello) error {
 	case errors.Is(err, catalog.ErrClone) && h.Starts == 0:
 		return peer.RefuseStarting(h)
 	case errors.Is(err, catalog.ErrClone):
-		return peer.RefuseClone(h, m.members.Find(func(o catalog.Peer) bool { return o.ID == h.Node }))
+		return peer.RefuseClone(h, m.n.members.Find(func(o catalog.Peer) bool { return o.ID == h.Node }))
 	case errors.Is(err, catalog.ErrNameTaken):
-		return peer.RefuseName(h, m.members.Find(func(o catalog.Peer) bool { return o.Name == h.Name }))
+		return peer.RefuseName(h, m.n.members.Find(func(o catalog.Peer) bool { return o.Name == h.Name }))
 	}
 	return err
 }
@@ -97,7 +97,7 @@ func (m *membership) checkPeer(h peer.Hello) error {
 // recoveredFrom reports whether and when this cluster was recovered from the data of the cluster
 // with the given id.
 func (m *membership) recoveredFrom(cluster string) (at time.Time, ok bool) {
-	if r := m.later.replica.Load(); r != nil {
+	if r := m.n.later.replica.Load(); r != nil {
 		return r.Catalog.RecoveredFrom(cluster)
 	}
 	return at, false

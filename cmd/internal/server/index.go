@@ -26,7 +26,7 @@ const indexWait = 2 * time.Second
 // openSearch opens the search index, and returns the handler for /search and /dependents/.
 func (n *Node) openSearch() http.Handler {
 	file := filepath.Join(n.config.DataDir, "search.gz")
-	x := index.New(indexCatalog{n.replica.Retention, n.mirrorLayer}, file, n.mirror.Answered)
+	x := index.New(indexCatalog{n.replica.Retention, n}, file, n.traffic.Answered)
 	n.parts.onClose(x.Close)
 	return pages.NewSearch(pages.SearchConfig{
 		Site:   n.site,
@@ -40,7 +40,7 @@ func (n *Node) openSearch() http.Handler {
 // indexCatalog gives the search index access to the stored versions. It implements [index.Catalog].
 type indexCatalog struct {
 	replicate.Retention
-	n *mirrorLayer
+	n *Node
 }
 
 func (c indexCatalog) Len() int64 {
@@ -84,7 +84,7 @@ func (c indexCatalog) Open(ctx context.Context, ref artifact.Ref) (index.File, e
 }
 
 func (c indexCatalog) OpenInBucket(ctx context.Context, ref artifact.Ref) (index.File, error) {
-	return c.n.mirror.OpenInBucket(ctx, ref)
+	return c.n.modules.blobs.OpenInBucket(ctx, ref)
 }
 
 type inlineFile struct{ *bytes.Reader }

@@ -22,7 +22,7 @@ type issuers struct {
 }
 
 // openIssuers returns a verifier for tokens from the listed issuers, without contacting them.
-func openIssuers(n *baseLayer, list config.Issuers) (*oidc.Verifier, error) {
+func openIssuers(n *Node, list config.Issuers) (*oidc.Verifier, error) {
 	dir := filepath.Join(n.config.DataDir, "oidc")
 	v, err := oidc.New(oidc.Config{
 		Issuers:   list,
@@ -84,7 +84,7 @@ const auditTimeout = 5 * time.Second
 // replaceIssuers installs the OIDC issuers after a reload. If people sign in through the old or new
 // issuers, their rights may change, so it writes an audit record. That record also makes edges
 // revalidate their cached tokens.
-func replaceIssuers(n *ruleLayer, v *oidc.Verifier) {
+func replaceIssuers(n *Node, v *oidc.Verifier) {
 	hasSignIn := len(n.issuers.providers())+len(v.Providers()) > 0
 	n.issuers.use(v)
 	if !hasSignIn {

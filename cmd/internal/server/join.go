@@ -19,17 +19,17 @@ import (
 // already belongs to a cluster or runs standalone. It blocks until it succeeds or ctx is done. The
 // result is the configuration with which the catalog must be opened.
 func (m *membership) formCluster(ctx context.Context) (founding replicate.Config, err error) {
-	c := m.config.Cluster
-	id := m.later.identity.Load()
+	c := m.n.config.Cluster
+	id := m.n.later.identity.Load()
 	standalone := c.Expect <= 1 && len(c.Join) == 0
 	if !id.Fresh || standalone {
 		return founding, nil
 	}
 
 	if c.Expect > 1 {
-		m.port.Waiting("it is looking for the %d new nodes of --bootstrap-expect, or for an existing cluster", c.Expect)
+		m.n.port.Waiting("it is looking for the %d new nodes of --bootstrap-expect, or for an existing cluster", c.Expect)
 	} else {
-		m.port.Waiting("it is looking for a node of the cluster in --join")
+		m.n.port.Waiting("it is looking for a node of the cluster in --join")
 	}
 	formation, err := m.findCluster(ctx, c.Expect)
 	if err != nil {
@@ -58,35 +58,35 @@ func (m *membership) formCluster(ctx context.Context) (founding replicate.Config
 // findCluster agrees with other nodes on a new cluster, or finds an existing one. It remembers the
 // cluster id, which the node presents in later handshakes.
 func (m *membership) findCluster(ctx context.Context, expect int) (peer.Formation, error) {
-	c := m.config
+	c := m.n.config
 	f, err := peer.Form(ctx, peer.FormConfig{
 		Expect: expect,
 		Join:   c.Cluster.Join,
 		File:   filepath.Join(c.DataDir, "formed.json"),
 		Link:   m.link,
-		Log:    m.log,
+		Log:    m.n.log,
 	})
 	if err != nil {
 		return f, fmt.Errorf("find the other nodes: %w", err)
 	}
 
-	id := *m.later.identity.Load()
+	id := *m.n.later.identity.Load()
 	id.Cluster = f.Cluster
-	m.later.identity.Store(&id)
+	m.n.later.identity.Store(&id)
 	return f, nil
 }
 
 // enter starts handling join requests from other nodes, and blocks until this node is itself a
 // member of the cluster.
 func (m *membership) enter(ctx context.Context, c *cluster.Cluster) error {
-	m.parts.onRun(m.confirmMembership, m.checkSeeds, func(ctx context.Context) { m.watchRefusals(ctx, c.Table) })
+	m.n.parts.onRun(m.confirmMembership, m.checkSeeds, func(ctx context.Context) { m.watchRefusals(ctx, c.Table) })
 
 	m.link.HandleJoin(m)
 	if err := m.resumeJoin(ctx); err != nil {
 		return err
 	}
-	if seeds, err := peer.ParseSeeds(m.config.Cluster.Join); err == nil && len(m.config.Cluster.Join) > 0 {
-		m.parts.start(ctx, func(ctx context.Context) { c.Raft.FindMoved(ctx, seeds, m.log) })
+	if seeds, err := peer.ParseSeeds(m.n.config.Cluster.Join); err == nil && len(m.n.config.Cluster.Join) > 0 {
+		m.n.parts.start(ctx, func(ctx context.Context) { c.Raft.FindMoved(ctx, seeds, m.n.log) })
 	}
 	return m.join(ctx, c.Raft)
 }
@@ -95,12 +95,12 @@ func (m *membership) enter(ctx context.Context, c *cluster.Cluster) error {
 // still empty. Without this, the node would have no cluster id. The cluster would then refuse the
 // node, although the quorum may need its vote.
 func (m *membership) resumeJoin(ctx context.Context) error {
-	known := cmp.Or(m.later.identity.Load().Cluster, m.later.replica.Load().Cluster())
-	if known != "" || len(m.config.Cluster.Join) == 0 {
+	known := cmp.Or(m.n.later.identity.Load().Cluster, m.n.later.replica.Load().Cluster())
+	if known != "" || len(m.n.config.Cluster.Join) == 0 {
 		return nil
 	}
 
-	m.port.Waiting("it is looking for the cluster that it was about to join when it was stopped")
+	m.n.port.Waiting("it is looking for the cluster that it was about to join when it was stopped")
 	// A node that already has a Raft log must not found a new cluster.
 	const joinOnly = 0
 	f, err := m.findCluster(ctx, joinOnly)
@@ -114,8 +114,8 @@ func (m *membership) join(ctx context.Context, raft *cluster.RaftLog) error {
 		return nil
 	}
 
-	m.port.Waiting("it has found its cluster and asks to become a member")
-	if err := m.link.Join(ctx, m.later.identity.Load().Cluster, m.joinVia); err != nil {
+	m.n.port.Waiting("it has found its cluster and asks to become a member")
+	if err := m.link.Join(ctx, m.n.later.identity.Load().Cluster, m.joinVia); err != nil {
 		return fmt.Errorf("join the cluster: %w", err)
 	}
 	return m.catchUp(ctx, raft)
@@ -124,7 +124,7 @@ func (m *membership) join(ctx context.Context, raft *cluster.RaftLog) error {
 // catchUp waits until a new node has applied all catalog changes committed before it joined. Until
 // then, the node would serve clients from an incomplete catalog.
 func (m *membership) catchUp(ctx context.Context, raft *cluster.RaftLog) error {
-	m.port.Waiting("it has joined the cluster and is receiving the catalog")
+	m.n.port.Waiting("it has joined the cluster and is receiving the catalog")
 	for try := 0; ; try++ {
 		// Limit each attempt, because the leader may change while this node is waiting.
 		syncCtx, cancel := context.WithTimeout(ctx, 10*time.Second)
@@ -135,7 +135,7 @@ func (m *membership) catchUp(ctx context.Context, raft *cluster.RaftLog) error {
 		}
 
 		if try%10 == 0 {
-			m.log.Info("receiving the catalog", "err", err)
+			m.n.log.Info("receiving the catalog", "err", err)
 		}
 		if !task.Sleep(ctx, 500*time.Millisecond) {
 			return ctx.Err()
@@ -148,7 +148,7 @@ func (m *membership) catchUp(ctx context.Context, raft *cluster.RaftLog) error {
 // committed, so the next leader may discard that entry. No leader would then contact the node
 // again.
 func (m *membership) confirmMembership(ctx context.Context) {
-	r := m.later.replica.Load()
+	r := m.n.later.replica.Load()
 	unconfirmed, err := r.Registration.Unconfirmed()
 	if unconfirmed {
 		var peers []peer.Member
@@ -161,7 +161,7 @@ func (m *membership) confirmMembership(ctx context.Context) {
 	}
 
 	if err != nil && ctx.Err() == nil {
-		m.log.Error("cannot confirm that this node is a member; see modmirror cluster status", "err", err)
+		m.n.log.Error("cannot confirm that this node is a member; see modmirror cluster status", "err", err)
 	}
 }
 
@@ -169,7 +169,7 @@ func (m *membership) confirmMembership(ctx context.Context) {
 // member stays in its cluster regardless of --join. Without the warning, an operator who changes
 // the flag to move the node would not notice that it has not moved.
 func (m *membership) checkSeeds(ctx context.Context) {
-	seeds, err := peer.ParseSeeds(m.config.Cluster.Join)
+	seeds, err := peer.ParseSeeds(m.n.config.Cluster.Join)
 	if err != nil {
 		return // unreachable: --join was validated at startup
 	}
@@ -183,7 +183,7 @@ func (m *membership) checkSeeds(ctx context.Context) {
 		case "", peer.Busy, peer.Fresh:
 			continue
 		}
-		m.log.Warn("a node in --join does not belong to this node's cluster; a node that has a cluster stays in it: to join another one, move its data directory away",
+		m.n.log.Warn("a node in --join does not belong to this node's cluster; a node that has a cluster stays in it: to join another one, move its data directory away",
 			"address", addr, "err", err)
 	}
 }
@@ -197,10 +197,10 @@ func (m *membership) Join(ctx context.Context, h peer.Hello) error {
 		return err
 	}
 
-	m.log.Info("a node joins", "node", h.Node, "name", h.Name, "address", h.Address)
-	err := m.later.replica.Load().Membership.Join(ctx, replicate.Member{ID: h.Node, Address: h.Address})
+	m.n.log.Info("a node joins", "node", h.Node, "name", h.Name, "address", h.Address)
+	err := m.n.later.replica.Load().Membership.Join(ctx, replicate.Member{ID: h.Node, Address: h.Address})
 	if err != nil {
-		for _, o := range m.members.Others() {
+		for _, o := range m.n.members.Others() {
 			if o.Address == h.Address && o.ID != h.Node {
 				return peer.RefuseAddress(h, o)
 			}

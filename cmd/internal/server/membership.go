@@ -30,7 +30,7 @@ import (
 //
 // Steps 2 and 4 are in join.go. See handshake.go for how nodes identify themselves to each other.
 type membership struct {
-	*baseLayer
+	n *Node
 
 	boot            string // random id of this process
 	link            *peer.Link
@@ -49,16 +49,16 @@ type membership struct {
 }
 
 // openMembership opens the internal port.
-func openMembership(ctx context.Context, base *baseLayer) (*membership, error) {
-	m := &membership{baseLayer: base, boot: rand.Text()}
-	c := m.config.Cluster
-	listen := m.config.PeerAddress()
+func openMembership(ctx context.Context, n *Node) (*membership, error) {
+	m := &membership{n: n, boot: rand.Text()}
+	c := m.n.config.Cluster
+	listen := m.n.config.PeerAddress()
 
-	id, err := replicate.Identify(m.config.DataDir)
+	id, err := replicate.Identify(m.n.config.DataDir)
 	if err != nil {
-		return nil, dataDirError(m.config.DataDir, err)
+		return nil, dataDirError(m.n.config.DataDir, err)
 	}
-	m.later.identity.Store(&id)
+	m.n.later.identity.Store(&id)
 
 	cred, err := m.credentials(id.Node)
 	if err != nil {
@@ -80,12 +80,12 @@ func openMembership(ctx context.Context, base *baseLayer) (*membership, error) {
 		Self:          m.hello,
 		Check:         m.checkPeer,
 		RecoveredFrom: m.recoveredFrom,
-		Leader:        m.members.Leader,
-		Refused:       func(r *peer.Refusal) { m.port.SetLastError(r) },
-		Network:       m.env.network,
-		Log:           m.log,
-		Metrics:       m.metrics,
-		Starting:      m.port.Starting,
+		Leader:        m.n.members.Leader,
+		Refused:       func(r *peer.Refusal) { m.n.port.SetLastError(r) },
+		Network:       m.n.env.network,
+		Log:           m.n.log,
+		Metrics:       m.n.metrics,
+		Starting:      m.n.port.Starting,
 	}
 	m.link, err = peer.Listen(linkConfig)
 	if errors.Is(err, syscall.EADDRINUSE) && !c.Clustered() {
@@ -98,7 +98,7 @@ func openMembership(ctx context.Context, base *baseLayer) (*membership, error) {
 	if err != nil {
 		return nil, fmt.Errorf("--peer-listen %s: %w", listen, err)
 	}
-	m.parts.add(part{close: m.link.Close})
+	m.n.parts.add(part{close: m.link.Close})
 
 	m.announce()
 	return m, nil
@@ -107,9 +107,9 @@ func openMembership(ctx context.Context, base *baseLayer) (*membership, error) {
 // credentials returns this node's credentials for the internal port: its TLS files if they are
 // configured, and otherwise the cluster token.
 func (m *membership) credentials(node string) (peer.Credentials, error) {
-	c := m.config.Cluster
+	c := m.n.config.Cluster
 	if !c.TLS.IsZero() {
-		cred, err := peer.FromFiles(c.TLS.CA, c.TLS.Cert, c.TLS.Key, m.log)
+		cred, err := peer.FromFiles(c.TLS.CA, c.TLS.Cert, c.TLS.Key, m.n.log)
 		if err != nil {
 			return nil, fmt.Errorf("--peer-ca, --peer-cert, --peer-key: %w; %s", err, config.NotForHTTPS)
 		}
@@ -118,7 +118,7 @@ func (m *membership) credentials(node string) (peer.Credentials, error) {
 
 	file := c.TokenFile
 	if file == "" {
-		file = filepath.Join(m.config.DataDir, config.TokenName)
+		file = filepath.Join(m.n.config.DataDir, config.TokenName)
 		if err := config.EnsureToken(file); err != nil {
 			return nil, err
 		}
@@ -132,40 +132,40 @@ func (m *membership) credentials(node string) (peer.Credentials, error) {
 	// world-readable for the node to read it.
 	const worldReadable = 0o004
 	if info, err := os.Stat(file); err == nil && info.Mode().Perm()&worldReadable != 0 && runfile.IsOwn(info) {
-		m.log.Warn("every user of this machine can read the cluster token; chmod 600 it", "file", file)
+		m.n.log.Warn("every user of this machine can read the cluster token; chmod 600 it", "file", file)
 	}
 	return peer.FromToken(token, node), nil
 }
 
 // announce writes the run files through which CLI commands find this node; see package runfile.
 func (m *membership) announce() {
-	if m.port.addr == nil {
+	if m.n.port.addr == nil {
 		return
 	}
 
 	r, err := m.runfileEntry()
 	if err == nil {
 		var withdraw func()
-		withdraw, err = runfile.Announce(r, m.later.identity.Load().Node)
-		m.parts.onClose(withdraw)
+		withdraw, err = runfile.Announce(r, m.n.later.identity.Load().Node)
+		m.n.parts.onClose(withdraw)
 	}
 	if err != nil {
-		m.log.Debug("commands on this machine may need flags to find this node", "err", err)
+		m.n.log.Debug("commands on this machine may need flags to find this node", "err", err)
 	}
 }
 
 func (m *membership) runfileEntry() (r runfile.Node, err error) {
-	c := m.config.Cluster
-	r.Server = m.config.Scheme() + "://" + runfile.DialAddress(m.port.addr.String())
+	c := m.n.config.Cluster
+	r.Server = m.n.config.Scheme() + "://" + runfile.DialAddress(m.n.port.addr.String())
 	r.Peer = runfile.DialAddress(m.link.Addr().String())
-	r.DataDir = m.config.DataDir
+	r.DataDir = m.n.config.DataDir
 	r.TLS = c.TLS
-	r.Started = m.config.Origin.Started()
+	r.Started = m.n.config.Origin.Started()
 
 	if c.TLS.IsZero() {
 		r.TokenFile = c.TokenFile
 		if r.TokenFile == "" {
-			r.TokenFile = filepath.Join(m.config.DataDir, config.TokenName)
+			r.TokenFile = filepath.Join(m.n.config.DataDir, config.TokenName)
 		}
 	}
 

@@ -17,7 +17,7 @@ func TestHelloWhileOpening(t *testing.T) {
 	dir := t.TempDir()
 	open := func(starts uint64) (*membership, *replicate.Node) {
 		t.Helper()
-		base := newBaseLayer(config.Node{DataDir: dir, Cluster: config.Cluster{PeerListen: "localhost:0", NodeName: "n"}}, slog.New(slog.DiscardHandler))
+		base := newNode(config.Node{DataDir: dir, Cluster: config.Cluster{PeerListen: "localhost:0", NodeName: "n"}}, slog.New(slog.DiscardHandler))
 		t.Cleanup(func() { base.parts.close() })
 		n, err := openMembership(t.Context(), base)
 		if err != nil {
@@ -43,12 +43,12 @@ func TestHelloWhileOpening(t *testing.T) {
 		t.Fatal(err)
 	}
 	n, r := open(2)
-	n.later.replica.Store(r)
-	n.members.Open(r.Table)
+	n.n.later.replica.Store(r)
+	n.n.members.Open(r.Table)
 	deadline := time.After(30 * time.Second)
 	for {
 		wake := r.Catalog.Wake()
-		if n.members.Find(func(p catalog.Peer) bool { return p.Starts == 2 }).Node != "" {
+		if n.n.members.Find(func(p catalog.Peer) bool { return p.Starts == 2 }).Node != "" {
 			break
 		}
 		select {

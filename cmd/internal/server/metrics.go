@@ -28,7 +28,7 @@ func newRegistry(build config.Build) *prometheus.Registry {
 func nodeMetrics(n *Node) *metric.Set {
 	set := new(metric.Set)
 
-	blobs := metric.OnScrape(set, func() (upkeep.Progress, bool) { return n.mirror.Fetcher().Syncer.Progress(), true })
+	blobs := metric.OnScrape(set, func() (upkeep.Progress, bool) { return n.upkeep.syncer.Progress(), true })
 	blobs.Gauge("modmirror_blobs_missing", "Committed blobs that are missing on this node.",
 		func(p upkeep.Progress) float64 { return float64(p.Missing) })
 	blobs.Gauge("modmirror_blobs_missing_bytes", "Bytes of the blobs that are missing on this node.",

@@ -1,16 +1,16 @@
 // Package server opens, runs and closes one node of a mirror. It connects the packages mirror,
 // sumdb and replicate.
 //
-// A node opens in layers. Each layer is a struct that embeds the previous layer and adds some
-// components, called parts. A part can use all earlier parts directly, but later parts only through
-// [lateParts].
+// [Node.open] builds the components of a node, called parts, in the order below. Each part gets the
+// earlier ones that it needs. Raft starts early, and reaches later parts through [lateParts].
 //
 //	base.go      settings, logs, metrics and the state of the disk
 //	upstream.go  the sources: upstreams, git hosts, a centre and the bucket
 //	cluster.go   the internal port, the catalog and the other nodes
 //	store.go     the blobs and the public checksum databases
 //	rules.go     credentials, the policy, malware blocks and the record of downloads
-//	mirror.go    the GOPROXY protocol, and the upkeep of the blobs
+//	modules.go   resolver, guard, gate, fetcher and prefetcher, with the parts in upkeep.go
+//	mirror.go    the handler of the GOPROXY protocol
 //	node.go      the pages, the operator API and the reports
 //
 // Each part adds its run and close functions to one list (parts.go). The optional features
@@ -38,34 +38,82 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"sync/atomic"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/api/edges"
 	"modmirror/cmd/internal/config"
+	"modmirror/mirror"
+	"modmirror/mirror/auth/private"
+	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/retry"
+	"modmirror/mirror/web"
+	"modmirror/replicate"
+	"modmirror/replicate/cluster"
 	"modmirror/replicate/sites"
 )
 
-// Node is one running mirror. While it is opening, only baseLayer is set, which is enough to tell
-// clients why the node is not ready yet.
+// Node is one running mirror. Its fields are in the order of opening. Those that newNode sets are
+// enough to tell clients why the node is not ready yet.
 type Node struct {
-	*baseLayer
-	*mirrorLayer
-	*website
+	config         config.Node                 // the settings at startup
+	currentConfig  atomic.Pointer[config.Node] // the current settings, including reloads
+	privateModules *private.List               // decides which modules are private
+	env            environment
+	started        time.Time
 
-	centre   *sites.Centre // signs this cluster's rules for other sites
-	edges    *edges.Server
-	ledger   *api.Ledger
-	policy   *api.Policies
+	parts parts
+	later lateParts
+
+	log      *slog.Logger
+	logs     *logHealth
+	metrics  *prometheus.Registry
+	activity web.Activity // recent events and alarms, for the pages
+	port     clientPort
+
+	members   cluster.Members // this node's view of the other nodes
+	agreement *agreement      // compares the settings of the nodes
+
+	disk *disk.Space
+	// health tracks disk failures and hangs. It is shared by every component that writes to the
+	// disk.
+	health    *disk.Health
+	diskWatch diskWatch
+
+	sourceParts
+
+	membership     *membership
+	replica        *replicate.Node
+	cluster        *cluster.Cluster
+	evidence       *forkEvidence
+	changedModules edges.Journal // recently changed modules, which edges must refresh
+
+	retry retry.Loop // retries a client's request after a temporary fault
+	storageParts
+	ruleParts
+
+	traffic  *mirror.Traffic
+	backup   *bucketFeature // nil without --bucket
+	ownSumDB *ownSumDBFeature
+	edge     *edgeFeature // nil unless this node is an edge
+	modules  moduleParts
+	upkeep   upkeepParts
+	mirror   *mirror.Mirror
+
+	centre *sites.Centre // signs this cluster's rules for other sites
+	edges  *edges.Server
+	ledger *api.Ledger
+	policy *api.Policies
+	*website
 	follower *followFeature // nil unless following another mirror
 
 	reloader *reloader
 	reporter *reporter
 	router   *router
 }
-
-func newNode(c config.Node, log *slog.Logger) *Node { return &Node{baseLayer: newBaseLayer(c, log)} }
 
 // Open opens a node without a listener for clients, and without background work; see [Serve].
 func Open(ctx context.Context, c config.Node, log *slog.Logger) (*Node, error) {
@@ -77,8 +125,20 @@ func Open(ctx context.Context, c config.Node, log *slog.Logger) (*Node, error) {
 }
 
 // open opens every part in order. The caller must close the node even if open fails.
-func (n *Node) open(ctx context.Context) (err error) {
-	if n.mirrorLayer, err = openLayers(ctx, n.baseLayer); err != nil {
+func (n *Node) open(ctx context.Context) error {
+	if err := n.openSources(ctx); err != nil {
+		return err
+	}
+	if err := n.openCluster(ctx); err != nil {
+		return err
+	}
+	if err := n.openStorage(ctx); err != nil {
+		return err
+	}
+	if err := n.openRules(); err != nil {
+		return err
+	}
+	if err := n.openMirror(); err != nil {
 		return err
 	}
 	if err := n.openServices(); err != nil {
@@ -90,7 +150,8 @@ func (n *Node) open(ctx context.Context) (err error) {
 
 	// Start handling requests from other nodes. Client requests are not served until openRoutes is
 	// called below.
-	n.cluster.Serve(n.peers, n.mirror, n.sumDBs, n.eraser.BackupReads)
+	service := peerService{n.modules.fetcher, n.modules.blobs, n.mirror}
+	n.cluster.Serve(n.peers, service, n.sumDBs, n.upkeep.eraser.BackupReads)
 	n.metrics.MustRegister(n.cluster.Observer.Metrics(), n.peers.Metrics(), nodeMetrics(n), linkMetrics(n.edge))
 
 	if n.edge != nil {
@@ -101,35 +162,10 @@ func (n *Node) open(ctx context.Context) (err error) {
 	return n.openRoutes()
 }
 
-// openLayers opens all layers after the base, and returns the last.
-func openLayers(ctx context.Context, base *baseLayer) (*mirrorLayer, error) {
-	sources, err := openSourceLayer(ctx, base)
-	if err != nil {
-		return nil, err
-	}
-
-	cluster, err := openClusterLayer(ctx, sources)
-	if err != nil {
-		return nil, err
-	}
-
-	store, err := openStoreLayer(ctx, cluster)
-	if err != nil {
-		return nil, err
-	}
-
-	rules, err := openRuleLayer(store)
-	if err != nil {
-		return nil, err
-	}
-
-	return openMirrorLayer(rules)
-}
-
 // openServices opens the parts that use the mirror.
 func (n *Node) openServices() (err error) {
-	n.centre = newCentre(n.mirrorLayer)
-	if n.edges, err = openEdges(n.mirrorLayer, n.centre); err != nil {
+	n.centre = newCentre(n)
+	if n.edges, err = openEdges(n, n.centre); err != nil {
 		return err
 	}
 
@@ -143,16 +179,15 @@ func (n *Node) openServices() (err error) {
 	})
 	n.policy = api.NewPolicies(n.cluster.Raft, n.enforcer, n.mirror.Guard(), n.centreRules, n.ledger)
 
-	if n.website, err = openWebsite(n.mirrorLayer, n.ledger, pageSource{n}); err != nil {
+	if n.website, err = openWebsite(n, n.ledger, pageSource{n}); err != nil {
 		return err
 	}
-	if n.follower, err = openFollower(n.mirrorLayer); err != nil {
+	if n.follower, err = openFollower(n); err != nil {
 		return err
 	}
 
-	n.reloader = newReloader(n.mirrorLayer)
+	n.reloader = newReloader(n)
 	n.reporter = newReporter(n)
-	n.later.reporter.Store(n.reporter)
 	for _, f := range n.reporter.features {
 		n.parts.add(part{run: f.run})
 	}

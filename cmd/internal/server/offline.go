@@ -12,7 +12,6 @@ import (
 	"github.com/spf13/pflag"
 
 	"modmirror/cmd/internal/config"
-	"modmirror/mirror"
 	"modmirror/mirror/auth/private"
 )
 
@@ -30,7 +29,7 @@ func StartOffline(ctx context.Context, build config.Build, dir string,
 	c.Private = config.Private{{Entry: private.Entry{Match: "*", Public: true}}}
 
 	n := newNode(c, slog.New(slog.DiscardHandler))
-	n.env.mirror = withoutRules
+	n.env.withoutRules = true
 	if err := n.open(ctx); err != nil {
 		return "", nil, errors.Join(err, n.Close())
 	}
@@ -53,13 +52,4 @@ func StartOffline(ctx context.Context, build config.Build, dir string,
 		cancel()
 		return errors.Join(err, <-ended, n.Close())
 	}, nil
-}
-
-// withoutRules disables all rules that refuse versions, so that a restore drill can verify every
-// stored version.
-func withoutRules(c *mirror.Config) {
-	c.Policy = nil
-	c.Removals = nil
-	c.Blocks = nil
-	c.Shadowed = nil
 }

@@ -71,7 +71,7 @@ func (o operator) awaitCurrent(r api.Request) (any, error) {
 }
 
 func (o operator) scrubReport(r api.Request) (any, error) {
-	report := api.ScrubReport{ScrubReport: o.n.mirror.Fetcher().Syncer.Report()}
+	report := api.ScrubReport{ScrubReport: o.n.upkeep.syncer.Report()}
 	if o.n.backup.writes() {
 		report.Bucket = o.n.backup.maintainer.Status(r.Context())
 	}
@@ -92,8 +92,8 @@ func (o operator) catalogHandler() http.Handler {
 		defer sending.Release()
 
 		seq, _ := o.n.replica.Catalog.Root()
-		o.n.eraser.BackupStarts(seq)
-		defer o.n.eraser.BackupReads()
+		o.n.upkeep.eraser.BackupStarts(seq)
+		defer o.n.upkeep.eraser.BackupReads()
 
 		out := &countingWriter{ResponseWriter: w}
 		err := o.n.replica.Catalog.Send(r.Context(), out)
@@ -132,7 +132,7 @@ func (o operator) collectGarbage(r api.Request) (any, error) {
 	if !q.DryRun {
 		o.n.log.Info("an operator requested garbage collection", "from", r.RemoteAddr, "by", r.Caller.Name)
 	}
-	return o.n.mirror.Fetcher().Garbage.Collect(r.Context(), q.DryRun)
+	return o.n.upkeep.collector.Collect(r.Context(), q.DryRun)
 }
 
 func (o operator) scrub(r api.Request) (any, error) {
@@ -150,7 +150,7 @@ func (o operator) scrub(r api.Request) (any, error) {
 		o.n.backup.maintainer.AskScrub(!req.Stop)
 	}
 
-	scrubber := o.n.mirror.Fetcher().Syncer.Scrubber()
+	scrubber := o.n.upkeep.scrubber
 	if req.Stop {
 		scrubber.Stop()
 		return api.ScrubStarted{}, nil

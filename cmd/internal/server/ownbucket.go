@@ -37,7 +37,7 @@ func checkOwnBucket(ctx context.Context, c config.Bucket, store bucket.Store) er
 
 // connectOwnBucket gives the cluster's own checksum database access to the bucket. It does so even
 // without --own-sumdb-bucket, because the bucket is needed as long as any node still has that flag.
-func connectOwnBucket(n *clusterLayer, c *own.Config) {
+func connectOwnBucket(n *Node, c *own.Config) {
 	if n.bucket == nil || n.config.Bucket.ReadOnly {
 		return
 	}
@@ -51,7 +51,7 @@ func connectOwnBucket(n *clusterLayer, c *own.Config) {
 
 // openOwnBucket opens the bucket at address for the cluster's own checksum database. If toWrite is
 // set, it returns [own.ErrInUse] while a running cluster writes its backup there.
-func (n *clusterLayer) openOwnBucket(ctx context.Context, address string, toWrite bool) (own.Bucket, error) {
+func (n *Node) openOwnBucket(ctx context.Context, address string, toWrite bool) (own.Bucket, error) {
 	store, err := n.buckets.openOther(address)
 	ownBucket := continuous.OwnBucket{Store: store}
 	if err != nil || !toWrite {
@@ -66,7 +66,7 @@ func (n *clusterLayer) openOwnBucket(ctx context.Context, address string, toWrit
 }
 
 // ownsBucket reports whether the backup in the configured bucket belongs to this cluster.
-func (n *clusterLayer) ownsBucket(ctx context.Context) (bool, error) {
+func (n *Node) ownsBucket(ctx context.Context) (bool, error) {
 	err := continuous.Owner(ctx, n.bucket, n.backupCluster())
 	if errors.Is(err, continuous.ErrForeign) || errors.Is(err, continuous.ErrUnclaimed) {
 		return false, nil
@@ -76,7 +76,7 @@ func (n *clusterLayer) ownsBucket(ctx context.Context) (bool, error) {
 
 // peersUseOwnBucket reports whether another node may be running with --own-sumdb-bucket. It is
 // called only on a node without that flag, so a peer whose setting differs must have the flag.
-func (n *clusterLayer) peersUseOwnBucket() bool {
+func (n *Node) peersUseOwnBucket() bool {
 	digests, _ := n.agreement.local()
 	for _, member := range n.members.Others() {
 		status, _, ok := n.members.LastStatus(member.ID)

@@ -20,20 +20,20 @@ import (
 // ownSumDBFeature runs the cluster's own checksum database. It exists on every node, because even a
 // node without a signing key serves the tree heads that other nodes sign.
 type ownSumDBFeature struct {
-	n       *storeLayer
+	n       *Node
 	db      *own.DB
 	monitor own.Monitor // reports the status and metrics of db
 	signers signers
 }
 
-func openOwnSumDB(n *storeLayer) (*ownSumDBFeature, error) {
+func openOwnSumDB(n *Node) (*ownSumDBFeature, error) {
 	keys, err := readSigningKeys(&n.config)
 	if err != nil {
 		return nil, err
 	}
 
 	o := &ownSumDBFeature{n: n}
-	o.signers.open(n.baseLayer, keys)
+	o.signers.open(n, keys)
 	n.parts.onClose(func() { o.signers.witnesses.Close() })
 
 	c := keys.db
@@ -47,7 +47,7 @@ func openOwnSumDB(n *storeLayer) (*ownSumDBFeature, error) {
 	c.Witnesses = o.signers.witnesses
 	c.Alarm = o.alarm
 	c.Log = n.log
-	connectOwnBucket(n.clusterLayer, &c)
+	connectOwnBucket(n, &c)
 
 	o.db = own.New(c)
 	o.monitor.Read = o.publicStatus
@@ -86,7 +86,7 @@ func (o *ownSumDBFeature) publicStatus(ctx context.Context) (*own.Status, error)
 // replaceKeys makes the database sign with k.
 func (o *ownSumDBFeature) replaceKeys(k signingKeys) {
 	old := o.signers.witnesses
-	o.signers.open(o.n.baseLayer, k)
+	o.signers.open(o.n, k)
 	o.db.Replace(k.db.Keys, o.signers.witnesses)
 	old.Close()
 }

@@ -19,12 +19,12 @@ type website struct {
 	pages  *web.Page
 }
 
-func openWebsite(n *mirrorLayer, ledger *api.Ledger, source web.Source) (*website, error) {
+func openWebsite(n *Node, ledger *api.Ledger, source web.Source) (*website, error) {
 	frame := layout.Config{
 		Version:   n.config.Build.Version,
 		SignIn:    true,
 		Visitor:   n.visitor,
-		Downloads: n.mirror.Answered,
+		Downloads: n.traffic.Answered,
 	}
 	if n.config.Limits.PerAddress() || len(n.config.Access.Trusted) > 0 {
 		frame.Client = clientAddress

@@ -93,7 +93,7 @@ func TestCardOfMember(t *testing.T) {
 
 // An event of the mirror is shown completely, without control characters from other hosts.
 func TestActivityOfMirror(t *testing.T) {
-	n := Node{baseLayer: new(baseLayer)}
+	var n Node
 	n.onEvent(gate.Event{What: gate.Refused, Module: module.Version{Path: "example.com/a", Version: "v1.0.0"}, Kind: artifact.Zip, Bytes: 7, Took: 8,
 		Source: "node b\x1b[1m", Reason: "checksum mismatch"})
 	all, _ := pageSource{&n}.Events()

@@ -106,7 +106,7 @@ func (r *reporter) describeFetching(s *cluster.Status) {
 
 // describeStorage fills in the state of this node's blobs and disk, and its traffic between zones.
 func (r *reporter) describeStorage(m *cluster.MemberView) {
-	p := r.n.mirror.Fetcher().Syncer.Progress()
+	p := r.n.upkeep.syncer.Progress()
 	m.Blobs = p.Watermark
 	m.Missing = p.Missing
 	m.Looked = &p.Looked
@@ -114,7 +114,7 @@ func (r *reporter) describeStorage(m *cluster.MemberView) {
 	m.MissingFor = new(missingFor(p))
 	m.CacheSize = int64(r.n.config.Bucket.CacheSize)
 
-	scrub := r.n.mirror.Fetcher().Syncer.Report()
+	scrub := r.n.upkeep.syncer.Report()
 	m.Scrubbed = scrub.Oldest
 	m.Unhealed = &scrub.Health.Unhealed
 	disk := r.n.disk.Status()

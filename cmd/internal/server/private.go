@@ -12,13 +12,13 @@ import (
 )
 
 // isPrivate reports whether a module's name must be kept secret. The catalog must be open.
-func (n *baseLayer) isPrivate(modulePath string) bool {
-	return resolve.IsPrivate(n.privateModules, n.later.replica.Load().Catalog, modulePath)
+func (n *Node) isPrivate(modulePath string) bool {
+	return resolve.IsPrivate(n.privateModules, n.replica.Catalog, modulePath)
 }
 
 // entryOf returns the configured private pattern that matches a module, or "" if the module is
 // public.
-func (n *baseLayer) entryOf(modulePath string) string {
+func (n *Node) entryOf(modulePath string) string {
 	if e := n.privateModules.Of(modulePath); e != nil && !e.Public {
 		return e.Match
 	}
@@ -27,13 +27,13 @@ func (n *baseLayer) entryOf(modulePath string) string {
 
 // repository returns a key that identifies a private module's git repository, according to the most
 // recently loaded settings. See [config.Private.Repository].
-func (n *baseLayer) repository(match, modulePath string) string {
+func (n *Node) repository(match, modulePath string) string {
 	return n.currentConfig.Load().Private.Repository(match, modulePath)
 }
 
 // checkPublic keeps private module paths from leaking to public hosts. It returns an error if the
 // path is public according to this node's configuration, but private elsewhere in the cluster.
-func (n *baseLayer) checkPublic(path string) error {
+func (n *Node) checkPublic(path string) error {
 	if n.privateModules.IsHidden(path) {
 		return nil
 	}

@@ -178,11 +178,11 @@ func TestStatusOfDamagedPrivateModule(t *testing.T) {
 		if _, ok, err := z.nodes[0].disk.rot(z.nodes[0].data); err != nil || !ok {
 			t.Fatalf("no blob is damaged: %v", err)
 		}
-		if _, err := a1.n.mirror.Fetcher().Syncer.Condemn(t.Context(), man.Zip.Digest, upkeep.ByScrub, errors.New("rotten")); err != nil {
+		if _, err := a1.n.upkeep.syncer.Condemn(t.Context(), man.Zip.Digest, upkeep.ByScrub, errors.New("rotten")); err != nil {
 			t.Fatal(err)
 		}
 		z.awaits("it is known which module is damaged", func() bool {
-			h := a1.n.mirror.Fetcher().Syncer.Health()
+			h := a1.n.upkeep.syncer.Health()
 			return len(h.List) == 1 && h.List[0].Module == mv.Path && h.List[0].Error != ""
 		})
 		if a, _ := a1.ask("/status"); !strings.Contains(string(a.body), man.Zip.Digest.String()) || strings.Contains(string(a.body), mv.Path) {

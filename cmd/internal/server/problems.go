@@ -80,7 +80,7 @@ func (r *reporter) checkSources(_ context.Context, l *problem.List) {
 			l.Add(problem.PrivateSource, fmt.Sprintf("the source of the private modules %s does not answer", match), "")
 		}
 	}
-	for _, match := range r.n.mirror.Sources().Refusing() {
+	for _, match := range r.n.modules.sources.Refusing() {
 		l.Add(problem.PrivateSource,
 			fmt.Sprintf("the source of the private modules %s refuses the mirror's credentials", match),
 			"renew them"+r.n.sources.BlockHint(match))
@@ -120,7 +120,7 @@ func (r *reporter) checkDisk(_ context.Context, l *problem.List) {
 		l.Add(problem.Disk, "free disk space is below --low-disk", "")
 	}
 
-	scrub := r.n.mirror.Fetcher().Syncer.Report()
+	scrub := r.n.upkeep.syncer.Report()
 	if scrub.Health.Unhealed > 0 {
 		l.Add(problem.Damage,
 			fmt.Sprintf("%s damaged and not repaired yet", units.Count(scrub.Health.Unhealed, "blob")),

@@ -15,7 +15,7 @@ import (
 
 // configureCatalog fills in the fields of c that the replicated catalog needs to run in a cluster.
 func (m *membership) configureCatalog(c *replicate.Config) {
-	cl := m.config.Cluster
+	cl := m.n.config.Cluster
 	c.Voters = cl.Voters
 	c.Profile = cl.Profile
 	c.Complete = m.completeSeq
@@ -23,13 +23,13 @@ func (m *membership) configureCatalog(c *replicate.Config) {
 	c.OnRefused = m.onRefused
 	c.OnCounted = func(self catalog.Peer) { m.selfEntry.Store(&self) }
 	c.Network = raftNetwork{m.link.Raft(), m}
-	c.Monitor = &m.members
+	c.Monitor = &m.n.members
 	c.Self = catalog.Peer{
 		Name:    cl.NodeName,
 		Address: m.link.Self().Address,
 		Zone:    cl.Zone,
 		Role:    cl.Role,
-		Version: m.config.Build.Version,
+		Version: m.n.config.Build.Version,
 	}
 }
 
@@ -38,33 +38,32 @@ func (m *membership) configureCatalog(c *replicate.Config) {
 // node that is still copying has a lower number but counts as alive. Tiles that no source could
 // deliver are ignored, or they would block all membership changes.
 func (m *membership) completeSeq(id string) (int64, bool) {
-	if id == m.later.identity.Load().Node {
-		mirror := m.later.mirror.Load()
-		if mirror == nil {
+	if id == m.n.later.identity.Load().Node {
+		if m.n.later.mirror.Load() == nil {
 			return 0, false
 		}
-		blobSeq := mirror.Fetcher().Syncer.Progress().Watermark
-		tileSeq := m.later.store.Load().provenSeq(context.Background())
+		blobSeq := m.n.upkeep.syncer.Progress().Watermark
+		tileSeq := m.n.provenSeq(context.Background())
 		return min(blobSeq, tileSeq), true
 	}
 
-	s, entry, ok := m.members.LastStatus(id)
+	s, entry, ok := m.n.members.LastStatus(id)
 	return s.Holds(), ok && entry.Healthy
 }
 
 // priority returns the --leader-priority of a node. ok is false if the node is not responding.
 func (m *membership) priority(id string) (priority int, ok bool) {
-	if id == m.later.identity.Load().Node {
-		return m.config.Cluster.Priority, true
+	if id == m.n.later.identity.Load().Node {
+		return m.n.config.Cluster.Priority, true
 	}
-	s, entry, ok := m.members.LastStatus(id)
+	s, entry, ok := m.n.members.LastStatus(id)
 	return s.Priority, ok && entry.Healthy
 }
 
 // checkLeader returns a *peer.NotLeader error if this node is not the leader.
 func (m *membership) checkLeader() error {
-	lead, ok := m.members.Leader()
-	if ok && lead.ID == m.later.replica.Load().ID() {
+	lead, ok := m.n.members.Leader()
+	if ok && lead.ID == m.n.later.replica.Load().ID() {
 		return nil
 	}
 	return &peer.NotLeader{Leader: lead}
@@ -77,15 +76,15 @@ func (m *membership) transferLeadership(ctx context.Context) {
 		return
 	}
 	// A single node has no peer to transfer the leadership to.
-	if _, need := m.members.SpreadTargets(); need == 0 {
+	if _, need := m.n.members.SpreadTargets(); need == 0 {
 		return
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	const anyVoter = ""
-	if err := m.later.replica.Load().Handover.Transfer(ctx, anyVoter); err != nil {
-		m.log.Warn("the leadership is not handed over; the others elect a new leader", "err", err)
+	if err := m.n.later.replica.Load().Handover.Transfer(ctx, anyVoter); err != nil {
+		m.n.log.Warn("the leadership is not handed over; the others elect a new leader", "err", err)
 	}
 }
 
@@ -101,7 +100,7 @@ func (m raftNetwork) Dial(ctx context.Context, id, addr string) (net.Conn, error
 
 // Forward sends a proposal to the leader.
 func (m raftNetwork) Forward(ctx context.Context, leader replicate.Member, body []byte) ([]byte, error) {
-	ctx, cancel := m.members.WhileLeader(ctx, leader.ID)
+	ctx, cancel := m.n.members.WhileLeader(ctx, leader.ID)
 	defer cancel()
 
 	resp, err := m.link.Do(ctx, peer.Request{

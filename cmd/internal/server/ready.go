@@ -23,7 +23,7 @@ var (
 	errNoCentre   = errors.New("the link to the centre fails; stored modules are served")
 )
 
-// Values for the writes argument of [mirrorLayer.ready].
+// Values for the writes argument of [Node.ready].
 const (
 	forReads  = false
 	forWrites = true
@@ -32,7 +32,7 @@ const (
 // ready returns an error if this node should not receive requests. If writes is true, the node must
 // also be able to store new artifacts. A running node is ready unless it cannot trust its catalog,
 // or has evidence that other nodes would serve clients better.
-func (n *mirrorLayer) ready(ctx context.Context, writes bool) error {
+func (n *Node) ready(ctx context.Context, writes bool) error {
 	st, err := n.replica.Status(ctx)
 	if err != nil {
 		return err
@@ -69,7 +69,7 @@ func (n *mirrorLayer) ready(ctx context.Context, writes bool) error {
 }
 
 // readyToWrite returns an error if an otherwise ready node cannot store new artifacts.
-func (n *mirrorLayer) readyToWrite(ctx context.Context, st replicate.Status) error {
+func (n *Node) readyToWrite(ctx context.Context, st replicate.Status) error {
 	if err := n.store.Err(); err != nil {
 		return err
 	}
@@ -129,7 +129,7 @@ func checkCanCommit(st replicate.Status) error {
 
 // frozen returns an error while a fork has frozen a checksum database. It asks the databases,
 // because the replica's status omits forks that are not yet committed to the catalog.
-func (n *ruleLayer) frozen(ctx context.Context) error {
+func (n *Node) frozen(ctx context.Context) error {
 	for _, db := range n.databases {
 		if err := db.Frozen(ctx); err != nil {
 			return err

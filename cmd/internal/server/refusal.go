@@ -12,8 +12,8 @@ import (
 
 // onRefused is called when the cluster permanently refuses this node.
 func (m *membership) onRefused(err error) {
-	m.log.Error("this node is no longer a member of its cluster; it serves stored modules only", "err", err)
-	m.activity.Alarm("the cluster no longer accepts this node: %v", err)
+	m.n.log.Error("this node is no longer a member of its cluster; it serves stored modules only", "err", err)
+	m.n.activity.Alarm("the cluster no longer accepts this node: %v", err)
 	if errors.Is(err, catalog.ErrClone) {
 		m.link.Retire()
 	}
@@ -32,7 +32,7 @@ func (m *membership) stopIfDiverged() {
 	err := m.refusalErr
 	m.mu.Unlock()
 
-	if mirror := m.later.mirror.Load(); mirror != nil && errors.Is(err, artifact.ErrDamaged) {
+	if mirror := m.n.later.mirror.Load(); mirror != nil && errors.Is(err, artifact.ErrDamaged) {
 		mirror.StopServing(err)
 	}
 }
@@ -48,7 +48,7 @@ func (m *membership) noteRefusal(err error) {
 		return
 	}
 
-	if replica := m.later.replica.Load(); replica != nil {
+	if replica := m.n.later.replica.Load(); replica != nil {
 		replica.Registration.RefuseCopy(r)
 	}
 }
@@ -70,14 +70,14 @@ func (m *membership) watchRefusals(ctx context.Context, table *peer.Table) {
 			m.noteRefusal(s.Err)
 		}
 
-		err := m.members.Refused()
+		err := m.n.members.Refused()
 		switch {
 		case err != nil && !logged:
-			m.log.Error("the other nodes refuse this node: it serves stored modules only", "err", err)
-			m.activity.Alarm("the other nodes refuse this node: %v", err)
+			m.n.log.Error("the other nodes refuse this node: it serves stored modules only", "err", err)
+			m.n.activity.Alarm("the other nodes refuse this node: %v", err)
 			logged = true
 		case err == nil && logged:
-			m.log.Info("the other nodes accept this node again")
+			m.n.log.Info("the other nodes accept this node again")
 			logged = false
 		}
 	}

@@ -19,12 +19,12 @@ import (
 )
 
 // reloader applies changes to the [config.Reloadable] settings to a running node. It does not
-// modify baseLayer.config, which keeps the values from startup.
+// modify Node.config, which keeps the values from startup.
 //
 // A reload has two steps. The first reads the configuration file and opens everything that it
 // refers to, and can fail. The second switches to the new components, and cannot fail.
 type reloader struct {
-	n           *mirrorLayer
+	n           *Node
 	needRestart atomic.Pointer[[]string] // changed settings that take effect only after a restart
 	failed      atomic.Bool              // whether the last reload failed
 
@@ -32,7 +32,7 @@ type reloader struct {
 	closed bool       // guarded by mu
 }
 
-func newReloader(n *mirrorLayer) *reloader {
+func newReloader(n *Node) *reloader {
 	r := &reloader{n: n}
 	r.needRestart.Store(new([]string))
 	n.parts.onRun(r.run)
@@ -151,7 +151,7 @@ func (r *reloader) apply() (result api.Reloaded, err error) {
 		return result, loaded.Locate(err)
 	}
 
-	verifier, err := openIssuers(n.baseLayer, next.Access.OIDC)
+	verifier, err := openIssuers(n, next.Access.OIDC)
 	if err != nil {
 		return result, loaded.Locate(err)
 	}
@@ -175,7 +175,7 @@ func (r *reloader) apply() (result api.Reloaded, err error) {
 
 	if !reflect.DeepEqual(old.Access.OIDC, next.Access.OIDC) {
 		result.Changed = append(result.Changed, "oidc")
-		replaceIssuers(n.ruleLayer, verifier)
+		replaceIssuers(n, verifier)
 	}
 
 	newKeys := !n.ownSumDB.db.HasKeys(keys.db.Keys)

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 
-	"modmirror/mirror"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/guard"
@@ -15,16 +14,16 @@ import (
 )
 
 // newEraser returns the component that deletes the data of removed versions, including copies in
-// git clones and caches. It must be called before m starts serving.
-func newEraser(n *clusterLayer, m *mirror.Mirror) (*upkeep.Eraser, error) {
+// git clones and caches. It must be called before the mirror starts serving.
+func newEraser(n *Node) (*upkeep.Eraser, error) {
 	git := n.gitConfig()
 	private, direct := n.sources.Erasers(git.Dir)
-	copies := &upkeep.Copies{Removals: git.Removals, Caches: []upkeep.Cache{m.Repacked(), private, direct}}
-	return upkeep.NewEraser(m.Fetcher().Garbage, n.replica.Retention, copies)
+	copies := &upkeep.Copies{Removals: git.Removals, Caches: []upkeep.Cache{n.modules.repacked, private, direct}}
+	return upkeep.NewEraser(n.upkeep.collector, n.replica.Retention, copies)
 }
 
 // newEvictor returns the component that evicts zips to stay within --max-size.
-func newEvictor(n *clusterLayer) (*upkeep.Evictor, error) {
+func newEvictor(n *Node) (*upkeep.Evictor, error) {
 	return upkeep.NewEvictor(upkeep.EvictorConfig{
 		MaxSize:    int64(n.config.Retention.MaxSize),
 		KeepRecent: n.config.Retention.KeepRecent,
@@ -58,7 +57,7 @@ func (s storedOrigins) Twins(path string) []string { return s.entries.Twins(path
 // garbageCatalog adapts the catalog for the garbage collector that deletes unused blobs.
 type garbageCatalog struct {
 	replicate.Reader
-	n *clusterLayer
+	n *Node
 }
 
 func (x garbageCatalog) Next(context.Context) (int64, error) {

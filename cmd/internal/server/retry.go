@@ -23,7 +23,7 @@ import (
 // balancer knows whether they have. It learns of the partition from /readyz?writes, or from the
 // response header Modmirror-Quorum.
 type clientRetries struct {
-	n        *storeLayer
+	n        *Node
 	repeated prometheus.Counter
 
 	mu sync.Mutex // guards the fields below
@@ -35,7 +35,7 @@ type clientRetries struct {
 }
 
 // newRetryLoop returns the loop that retries client requests after temporary failures.
-func newRetryLoop(n *storeLayer) retry.Loop {
+func newRetryLoop(n *Node) retry.Loop {
 	var set metric.Set
 	r := &clientRetries{
 		n: n,

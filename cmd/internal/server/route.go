@@ -89,7 +89,7 @@ func page(o mirror.Options, h http.Handler) handler { return handler{page: h, op
 // rulesAPI is like operatorAPI, for routes that read or change the cluster's rules. A node with
 // outdated rules refuses even reads, since the result would be wrong. The response to a change
 // lists the nodes that have not applied it yet.
-func (n *clusterLayer) rulesAPI(h api.Handler, timeout time.Duration) handler {
+func (n *Node) rulesAPI(h api.Handler, timeout time.Duration) handler {
 	return operatorAPI(func(r api.Request) (any, error) {
 		if err := n.cluster.Freshness.Err(); err != nil {
 			return nil, err

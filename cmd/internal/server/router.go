@@ -34,7 +34,7 @@ func (n *Node) Routes() []Route { return n.router.table }
 // openRoutes starts serving the routes on the client port and the internal port. All other
 // components of the node must already be open.
 func (n *Node) openRoutes() error {
-	importer := fetch.NewImporter(n.mirror.Fetcher())
+	importer := fetch.NewImporter(n.modules.fetcher, n.traffic.Answered)
 	hook, err := webhook.Open(importer, n.config.Access.WebhookSecret, n.log)
 	if err != nil {
 		return config.Errorf("--webhook-secret-file: %v", err)
@@ -146,7 +146,7 @@ func findRoute(routes []pageRoute, path string) http.Handler {
 // offerDebugEarly registers the debug route early, so that modmirror debug can show where a node
 // hangs during startup. The regular route replaces it later, because a pattern with a method takes
 // precedence.
-func offerDebugEarly(n *baseLayer, link *peer.Link) {
+func offerDebugEarly(n *Node, link *peer.Link) {
 	d := debug.Node{Starting: true, Settings: &n.currentConfig, Private: n.privateModules}
 	link.Handle("/v1/debug/{part}", Route{handler: operatorAPI(d.Answer)}.internalHandler())
 }

@@ -96,7 +96,7 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 		{"/uncompressed/", ClientPort, anyClient, uncompressed},
 
 		// Other machine-readable endpoints.
-		{"/index", ClientPort, anyClient, rawHandler(m.Feed(feedCatalog{n.replica.Catalog, n.ruleLayer}))},
+		{"/index", ClientPort, anyClient, rawHandler(m.Feed(feedCatalog{n.replica.Catalog, n}))},
 		{"/dl/", ClientPort, anyClient, rawHandler(m.Downloads())},
 		{"/prove/", ClientPort, anyClient, rawHandler(m.Proofs(n.prove))},
 		{"/vulndb", ClientPort, anyone, get(mirror.Options{}, n.serveVulnDB)},

@@ -12,10 +12,9 @@ import (
 	"modmirror/replicate/sites"
 )
 
-// ruleLayer holds the rules that decide which clients may download a version, and records the
+// ruleParts holds the rules that decide which clients may download a version, and records the
 // outcome.
-type ruleLayer struct {
-	*storeLayer
+type ruleParts struct {
 	*credentials
 
 	recorder    *api.Recorder // records downloads, and maintains the advisory feeds
@@ -24,27 +23,25 @@ type ruleLayer struct {
 	enforcer    *policy.Enforcer
 }
 
-func openRuleLayer(store *storeLayer) (_ *ruleLayer, err error) {
-	n := &ruleLayer{storeLayer: store}
-
-	if n.credentials, err = openCredentials(n.clusterLayer); err != nil {
-		return nil, err
+func (n *Node) openRules() (err error) {
+	if n.credentials, err = openCredentials(n); err != nil {
+		return err
 	}
-	if n.recorder, err = openRecorder(n.clusterLayer, n.access); err != nil {
-		return nil, err
+	if n.recorder, err = openRecorder(n, n.access); err != nil {
+		return err
 	}
 
-	n.blocks = newBlocks(n.clusterLayer, n.recorder)
+	n.blocks = newBlocks(n, n.recorder)
 	n.centreRules = sites.OpenSite(context.Background(),
 		sites.SiteConfig{Replica: n.replica, Feeds: n.recorder.Feeds, Sync: n.cluster.Raft.Sync, Log: n.log})
 	n.enforcer = api.NewEnforcer(n.cluster.Raft, n.recorder.Feeds, n.centreRules, n.metrics)
 
 	n.parts.onRun(n.blocks.Run, n.centreRules.Run, func(ctx context.Context) { n.enforcer.Run(ctx, n.replica.Wake) })
-	return n, nil
+	return nil
 }
 
 // openRecorder opens the ledger of this node, and the advisory feeds.
-func openRecorder(n *clusterLayer, access *auth.Access) (*api.Recorder, error) {
+func openRecorder(n *Node, access *auth.Access) (*api.Recorder, error) {
 	c := api.RecorderConfig{
 		Ledger:     n.config.Ledger,
 		DataDir:    n.config.DataDir,
@@ -62,7 +59,7 @@ func openRecorder(n *clusterLayer, access *auth.Access) (*api.Recorder, error) {
 		Log:        n.log,
 	}
 	if n.centreSource != nil {
-		c.ToCentre = func(r ledger.Refusal) { n.later.centreLink.Load().Refused(r) }
+		c.ToCentre = func(r ledger.Refusal) { n.edge.link.Refused(r) }
 	}
 
 	recorder, err := api.OpenRecorder(c)
@@ -73,7 +70,7 @@ func openRecorder(n *clusterLayer, access *auth.Access) (*api.Recorder, error) {
 	return recorder, recorder.Metrics().Register(n.metrics)
 }
 
-func newBlocks(n *clusterLayer, recorder *api.Recorder) *api.Blocks {
+func newBlocks(n *Node, recorder *api.Recorder) *api.Blocks {
 	malwareSource := n.upstream
 	// An edge gets its malware blocks with the centre's rules, and does not look for malware
 	// itself.
@@ -96,7 +93,7 @@ func newBlocks(n *clusterLayer, recorder *api.Recorder) *api.Blocks {
 
 // policyVersion returns the version number of the latest policy that this node has loaded
 // successfully.
-func (n *ruleLayer) policyVersion(ctx context.Context) int64 {
+func (n *Node) policyVersion(ctx context.Context) int64 {
 	// Load the policy if it has changed. A load error is ignored here, because client requests
 	// report it.
 	_, _ = n.enforcer.Current(ctx)

@@ -37,7 +37,7 @@ func Serve(ctx context.Context, c config.Node, log *slog.Logger) (err error) {
 	// Tune the garbage collector early, so that no collection is needed during startup.
 	n.parts.start(ctx, tuneGC)
 
-	cert, err := openCertificate(n.baseLayer)
+	cert, err := openCertificate(n)
 	if err != nil {
 		return err
 	}
@@ -48,7 +48,7 @@ func Serve(ctx context.Context, c config.Node, log *slog.Logger) (err error) {
 	workCtx, stopWork := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopWork()
 	g, workCtx := errgroup.WithContext(workCtx)
-	srv := newServer(n.baseLayer, socket, cert, log)
+	srv := newServer(n, socket, cert, log)
 	srv.Failed = func(err error) { g.Go(func() error { return fmt.Errorf("serve %s: %w", c.Listen, err) }) }
 
 	// Until startAccepting is called, clients wait in the socket's listen queue.
@@ -133,10 +133,10 @@ func announceServing(n *Node, log *slog.Logger) {
 
 // isAlone reports whether this is the only node of its cluster. Such a node keeps its port open
 // during a restart. In a larger cluster, closing the port makes clients fail over to another node.
-func (n *baseLayer) isAlone() bool { return len(n.members.Others()) == 0 }
+func (n *Node) isAlone() bool { return len(n.members.Others()) == 0 }
 
 // newServer returns the server of the client port. cert is nil for plain HTTP.
-func newServer(n *baseLayer, socket *listener.Socket, cert *listener.Certificate, log *slog.Logger) *listener.Server {
+func newServer(n *Node, socket *listener.Socket, cert *listener.Certificate, log *slog.Logger) *listener.Server {
 	c := n.config
 	ln := mirror.GatherWrites(socket)
 	if cert != nil {
@@ -171,7 +171,7 @@ func newServer(n *baseLayer, socket *listener.Socket, cert *listener.Certificate
 }
 
 // openCertificate reads the certificate of the client port. It returns nil for plain HTTP.
-func openCertificate(n *baseLayer) (*listener.Certificate, error) {
+func openCertificate(n *Node) (*listener.Certificate, error) {
 	if n.config.ListenCert == "" {
 		return nil, nil
 	}

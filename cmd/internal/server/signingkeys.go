@@ -52,7 +52,7 @@ type signers struct {
 
 // open creates the witness clients, without contacting them, and records the key files that
 // hideFiles must redact.
-func (s *signers) open(n *baseLayer, k signingKeys) {
+func (s *signers) open(n *Node, k signingKeys) {
 	s.witnesses = witness.New(witness.Config{
 		Witnesses: k.witnesses,
 		Transport: n.env.upstream,

@@ -8,18 +8,18 @@ import (
 )
 
 // sourceHealth returns the health of a module's source. It implements resolve.Config.Health.
-func (n *mirrorLayer) sourceHealth(path string, waited time.Duration) retry.Health {
+func (n *Node) sourceHealth(path string, waited time.Duration) retry.Health {
 	return n.entryHealth(n.entryOf(path), path, waited)
 }
 
 // hasOutage reports whether a private source, or the public upstream for "", is confirmed to be
 // down for the whole cluster.
-func (n *mirrorLayer) hasOutage(match string) bool {
+func (n *Node) hasOutage(match string) bool {
 	return n.entryHealth(match, "", 0).IsConfirmed()
 }
 
 // entryHealth combines this node's view of a source with that of its peers or its centre.
-func (n *mirrorLayer) entryHealth(match, path string, waited time.Duration) retry.Health {
+func (n *Node) entryHealth(match, path string, waited time.Duration) retry.Health {
 	if n.config.Offline {
 		return retry.Health{}
 	}
@@ -37,7 +37,7 @@ func (n *mirrorLayer) entryHealth(match, path string, waited time.Duration) retr
 
 // probeReportedOutages checks the sources that a peer reports as down. This node then knows of an
 // outage before one of its own clients meets it.
-func (n *sourceLayer) probeReportedOutages(peer *cluster.Status) {
+func (n *Node) probeReportedOutages(peer *cluster.Status) {
 	if peer.Silent != "" {
 		n.sources.Probe("")
 	}

@@ -84,9 +84,9 @@ func (r *reporter) status(ctx context.Context) api.Status {
 	}
 
 	s.Disk = r.n.disk.Status()
-	s.Backlog = r.n.mirror.Fetcher().Backlog()
+	s.Backlog = r.n.modules.fetcher.Backlog()
 	s.Garbage = r.garbageStatus()
-	s.Scrub = r.n.mirror.Fetcher().Syncer.Report()
+	s.Scrub = r.n.upkeep.syncer.Report()
 	s.Edges = r.n.edges.List(ctx)
 	for i := range s.Scrub.Health.List {
 		if u := &s.Scrub.Health.List[i]; r.n.isPrivate(u.Module) {
@@ -150,8 +150,8 @@ func (r *reporter) poll(ctx context.Context) {
 }
 
 func (r *reporter) garbageStatus() api.Garbage {
-	s := api.Garbage{Garbage: r.n.mirror.Fetcher().Garbage.Last(), Restored: r.n.store.Restored()}
-	if at, err := r.n.mirror.Fetcher().Garbage.Err(); err != nil {
+	s := api.Garbage{Garbage: r.n.upkeep.collector.Last(), Restored: r.n.store.Restored()}
+	if at, err := r.n.upkeep.collector.Err(); err != nil {
 		s.Error = err.Error()
 		s.ErrorAt = at
 	}

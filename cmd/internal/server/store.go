@@ -10,20 +10,16 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
-	"modmirror/mirror/base/retry"
 	"modmirror/mirror/store"
 	"modmirror/replicate/cluster"
 	"modmirror/sumdb"
 )
 
-// storeLayer holds the blobs on this disk and on the other nodes, and the public checksum databases
+// storageParts holds the blobs on this disk and on the other nodes, and the public checksum databases
 // that verify them.
-type storeLayer struct {
-	*clusterLayer
-
+type storageParts struct {
 	store *store.Store
 	peers cluster.Peers
-	retry retry.Loop // retries a client's request after a temporary fault
 
 	databases []*sumdb.DB
 	tiles     []*sumdb.TileStore
@@ -32,36 +28,34 @@ type storeLayer struct {
 	unusedDatabases atomic.Int32
 }
 
-func openStoreLayer(ctx context.Context, cluster *clusterLayer) (_ *storeLayer, err error) {
-	n := &storeLayer{clusterLayer: cluster}
+func (n *Node) openStorage(ctx context.Context) (err error) {
 	n.retry = newRetryLoop(n)
 
-	if n.store, err = openStore(n.baseLayer); err != nil {
-		return nil, err
+	if n.store, err = openStore(n); err != nil {
+		return err
 	}
 
 	n.peers = n.cluster.NewPeers(n.store)
 	if n.bucket != nil {
 		n.peers.FromBucket = func(ctx context.Context, ref artifact.Ref) (io.ReadSeekCloser, error) {
-			return n.later.mirror.Load().OpenInBucket(ctx, ref)
+			return n.modules.blobs.OpenInBucket(ctx, ref)
 		}
 	}
 
 	for _, spec := range n.specs {
 		if err := n.openDatabase(ctx, spec); err != nil {
-			return nil, err
+			return err
 		}
 	}
 	if n.sumDBs, err = sumdb.NewSet(n.databases...); err != nil {
-		return nil, err
+		return err
 	}
 	n.peers.TilesToSend = n.sumDBs.TilesToSend
 
-	n.later.store.Store(n)
-	return n, nil
+	return nil
 }
 
-func openStore(n *baseLayer) (*store.Store, error) {
+func openStore(n *Node) (*store.Store, error) {
 	d := n.env.disk
 	if d == nil {
 		d = disk.New
@@ -79,13 +73,13 @@ func openStore(n *baseLayer) (*store.Store, error) {
 	return s, nil
 }
 
-func (n *storeLayer) checkWritable() error {
+func (n *Node) checkWritable() error {
 	return cmp.Or(n.health.Err(), n.health.Hanging(), n.store.Err(), n.disk.Err(0))
 }
 
 // slowestWrite checks how long the blob store and each tile store have recently spent in slow disk
 // operations. It returns the largest of these durations, or 0 if no operation was slow.
-func (n *storeLayer) slowestWrite() time.Duration {
+func (n *Node) slowestWrite() time.Duration {
 	took := n.store.Slow()
 	for _, tiles := range n.tiles {
 		took = max(took, tiles.Slow())
@@ -95,7 +89,7 @@ func (n *storeLayer) slowestWrite() time.Duration {
 
 // provenSeq returns the catalog sequence number up to which this node has fetched the tiles that
 // prove each record, for all checksum databases.
-func (n *storeLayer) provenSeq(ctx context.Context) int64 {
+func (n *Node) provenSeq(ctx context.Context) int64 {
 	least := int64(math.MaxInt64)
 	for _, db := range n.databases {
 		st, err := db.Status(ctx)

@@ -20,7 +20,7 @@ import (
 const libraryBytes = 64 << 20
 
 // storedModules returns the view of the stored modules that the web pages use.
-func storedModules(n *mirrorLayer) *stored.Modules {
+func storedModules(n *Node) *stored.Modules {
 	s := &storedNode{n: n}
 	return stored.New(stored.Config{
 		Viewer:     n.mirror.Viewer(),
@@ -34,7 +34,7 @@ func storedModules(n *mirrorLayer) *stored.Modules {
 
 // storedNode answers the web pages' queries about stored modules. It implements [stored.Node].
 type storedNode struct {
-	n       *mirrorLayer
+	n       *Node
 	removed atomic.Pointer[removedVersions]
 }
 
@@ -91,7 +91,7 @@ func (s *storedNode) StoredAt(ctx context.Context, mv module.Version) time.Time 
 
 func (s *storedNode) FetchInfo(ctx context.Context, mv module.Version) error {
 	req := artifact.Request{Op: artifact.OpArtifact, Module: mv, Kind: artifact.Info}
-	return s.n.mirror.Fetcher().Ensure(ctx, req, "page")
+	return s.n.modules.fetcher.Ensure(ctx, req, "page")
 }
 
 func (s *storedNode) Query(r *http.Request, mv module.Version) (string, error) {

@@ -20,7 +20,7 @@ import (
 )
 
 // openDatabase opens one public checksum database with its tile store, and adds both to n.
-func (n *storeLayer) openDatabase(ctx context.Context, spec sumdb.Spec) error {
+func (n *Node) openDatabase(ctx context.Context, spec sumdb.Spec) error {
 	if err := n.trustDatabase(ctx, spec.Key); err != nil {
 		return err
 	}
@@ -85,7 +85,7 @@ func (n *storeLayer) openDatabase(ctx context.Context, spec sumdb.Spec) error {
 // addSources sets the sources of a checksum database. Like the go command, a node asks the upstream
 // proxies first and then the database itself. If spec has a URL, only that URL is used. A node
 // without upstream access asks other nodes.
-func (n *storeLayer) addSources(c *sumdb.Config, spec sumdb.Spec) error {
+func (n *Node) addSources(c *sumdb.Config, spec sumdb.Spec) error {
 	if n.config.Cluster.NoUpstream {
 		c.Direct = n.peers.SumDB(spec.Name)
 		return nil
@@ -114,7 +114,7 @@ func (n *storeLayer) addSources(c *sumdb.Config, spec sumdb.Spec) error {
 // trustDatabase commits the key of a checksum database, and waits for a leader if necessary. The
 // leader rejects a key that is missing from its own --sumdb setting. This node then starts without
 // the database, and retries in the background.
-func (n *storeLayer) trustDatabase(ctx context.Context, key string) error {
+func (n *Node) trustDatabase(ctx context.Context, key string) error {
 	for try := 0; ; try++ {
 		err := n.replica.SumDBs.TrustDatabase(ctx, key)
 		if errors.Is(err, artifact.ErrVerification) && errors.Is(err, artifact.ErrUnavailable) {
@@ -140,7 +140,7 @@ func (n *storeLayer) trustDatabase(ctx context.Context, key string) error {
 }
 
 // retryTrust proposes the key of a checksum database until the cluster accepts it or ctx is done.
-func (n *storeLayer) retryTrust(ctx context.Context, key string) {
+func (n *Node) retryTrust(ctx context.Context, key string) {
 	tick := time.NewTicker(5 * time.Second)
 	defer tick.Stop()
 
@@ -161,7 +161,7 @@ func (n *storeLayer) retryTrust(ctx context.Context, key string) {
 
 // prove returns the checksum database proof for a stored version. The caller must already have
 // checked that the client may read it.
-func (n *clusterLayer) prove(ctx context.Context, m module.Version) (any, error) {
+func (n *Node) prove(ctx context.Context, m module.Version) (any, error) {
 	if man, err := n.replica.Catalog.Manifest(ctx, m); err == nil && resolve.IsUnlisted(n.privateModules, man) {
 		// Use the same message as for a missing version, so as not to reveal that this one exists.
 		return nil, fmt.Errorf("%s is not stored: %w", m, fs.ErrNotExist)

@@ -41,7 +41,7 @@ func TestSecretThatOthersCanRead(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		m := &membership{baseLayer: &baseLayer{config: config.Node{Cluster: config.Cluster{TokenFile: file}}, log: log}}
+		m := &membership{n: &Node{config: config.Node{Cluster: config.Cluster{TokenFile: file}}, log: log}}
 		if _, err := m.credentials("x"); err != nil {
 			t.Fatal(err)
 		}

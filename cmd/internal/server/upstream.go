@@ -18,10 +18,8 @@ import (
 	"modmirror/sumdb"
 )
 
-// sourceLayer holds the hosts outside the cluster from which a node gets modules.
-type sourceLayer struct {
-	*baseLayer
-
+// sourceParts holds the hosts outside the cluster from which a node gets modules.
+type sourceParts struct {
 	specs        []sumdb.Spec     // the public checksum databases
 	upstream     *upstream.List   // for public modules; nil without upstream access
 	sources      *upstream.Router // for all modules; nil without upstream access
@@ -30,29 +28,29 @@ type sourceLayer struct {
 	buckets      *buckets
 }
 
-// openSourceLayer opens the upstreams and the bucket. It runs before the node joins its cluster, so
+// openSources opens the upstreams and the bucket. It runs before the node joins its cluster, so
 // that invalid settings are reported without waiting for other nodes.
-func openSourceLayer(ctx context.Context, base *baseLayer) (_ *sourceLayer, err error) {
-	n := &sourceLayer{baseLayer: base, buckets: &buckets{n: base}}
+func (n *Node) openSources(ctx context.Context) (err error) {
+	n.buckets = &buckets{n: n}
 
 	if n.specs, err = config.ParseDatabases(n.config.SumDB); err != nil {
-		return nil, err
+		return err
 	}
 	if _, _, err := n.config.OwnSumDB.Read(n.config.SumDB); err != nil {
-		return nil, err
+		return err
 	}
 
 	if err := n.openUpstream(ctx); err != nil {
-		return nil, err
+		return err
 	}
 	if n.sources != nil {
 		n.parts.onRun(n.sources.Watch)
 	}
 
 	if n.bucket, err = n.buckets.openCurrent(); err != nil {
-		return nil, err
+		return err
 	}
-	return n, checkOwnBucket(ctx, n.config.Bucket, n.bucket)
+	return checkOwnBucket(ctx, n.config.Bucket, n.bucket)
 }
 
 // keysOf returns the verifier keys of checksum databases.
@@ -63,7 +61,7 @@ func keysOf(specs []sumdb.Spec) (keys []string) {
 	return keys
 }
 
-func (n *sourceLayer) openUpstream(ctx context.Context) error {
+func (n *Node) openUpstream(ctx context.Context) error {
 	if n.config.Offline || n.config.Cluster.NoUpstream {
 		return nil
 	}
@@ -103,7 +101,7 @@ func (n *sourceLayer) openUpstream(ctx context.Context) error {
 
 // openPrivateSources opens the configured source of each private module pattern. It returns nil if
 // the node has no upstream access.
-func (n *sourceLayer) openPrivateSources(entries config.Private) ([]*upstream.Private, error) {
+func (n *Node) openPrivateSources(entries config.Private) ([]*upstream.Private, error) {
 	if n.sources == nil {
 		return nil, nil
 	}
@@ -113,7 +111,7 @@ func (n *sourceLayer) openPrivateSources(entries config.Private) ([]*upstream.Pr
 
 // usePrivate puts a new list of private module patterns into effect, together with the sources that
 // the caller has opened for them with openPrivateSources.
-func (n *sourceLayer) usePrivate(entries config.Private, sources []*upstream.Private) {
+func (n *Node) usePrivate(entries config.Private, sources []*upstream.Private) {
 	if n.sources == nil {
 		n.privateModules.Replace(entries.Modules())
 		return
@@ -121,7 +119,7 @@ func (n *sourceLayer) usePrivate(entries config.Private, sources []*upstream.Pri
 	n.sources.Replace(entries.Modules(), sources...)
 }
 
-func (n *baseLayer) upstreamConfig() upstream.Config {
+func (n *Node) upstreamConfig() upstream.Config {
 	return upstream.Config{
 		UserAgent: n.config.Build.UserAgent(),
 		Log:       n.log,
@@ -136,7 +134,7 @@ func (n *baseLayer) upstreamConfig() upstream.Config {
 	}
 }
 
-func (n *baseLayer) gitConfig() git.Config {
+func (n *Node) gitConfig() git.Config {
 	c := config.Git(filepath.Join(n.config.DataDir, "git"))
 	c.Log = n.log
 	c.RefsTTL = n.config.ListTTL
@@ -145,19 +143,19 @@ func (n *baseLayer) gitConfig() git.Config {
 	c.CheckSpace = func() error { return n.disk.Err(0) }
 
 	c.Stored = func(ctx context.Context, mv module.Version) []byte {
-		man, err := n.later.replica.Load().Catalog.Manifest(ctx, mv)
+		man, err := n.replica.Catalog.Manifest(ctx, mv)
 		if err != nil {
 			return nil
 		}
 		// The error is ignored, because not every version has a stored .info file.
-		info, _ := n.later.replica.Load().Catalog.Inline(ctx, man.Info.Digest)
+		info, _ := n.replica.Catalog.Inline(ctx, man.Info.Digest)
 		return info
 	}
 	c.Recorded = func(ctx context.Context, modulePath string) ([]string, error) {
-		return n.later.replica.Load().Catalog.Versions(ctx, modulePath)
+		return n.replica.Catalog.Versions(ctx, modulePath)
 	}
 	c.Removals = func(ctx context.Context) ([]artifact.Removal, error) {
-		all, err := n.later.replica.Load().Retention.Removals(ctx)
+		all, err := n.replica.Retention.Removals(ctx)
 		return guard.WithTwins(n.privateModules, all), err
 	}
 

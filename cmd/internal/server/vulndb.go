@@ -12,7 +12,7 @@ import (
 // serveVulnDB serves /vulndb. govulncheck and gopls can send a token only as part of the URL, which
 // they print in their output. So the Go project's advisories about public modules need no login,
 // even with --require-login. Advisories about a private module always require read access to it.
-func (n *mirrorLayer) serveVulnDB(w http.ResponseWriter, r *http.Request) error {
+func (n *Node) serveVulnDB(w http.ResponseWriter, r *http.Request) error {
 	guard := n.mirror.Guard()
 	needsLogin := n.config.Access.RequireLogin || n.edge != nil && n.edge.rights.requireLogin()
 

@@ -42,7 +42,7 @@ func (r rules) newChoice(ctx context.Context, cachedOnly bool) (*choice, context
 		return nil, nil, err
 	}
 
-	wait := min(r.config.Resolver.Settings().ListBudget, r.config.ClientWait)
+	wait := min(r.config.Resolver.Settings().ListBudget, r.config.Retry.Limit)
 	if len(stored) > 0 {
 		wait = min(wait, r.LookupWait())
 	}

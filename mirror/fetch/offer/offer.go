@@ -45,17 +45,13 @@ type Signer interface {
 
 // Config configures a Filter. All fields are required, except Private and OwnSumDB.
 type Config struct {
-	Guard      *guard.Guard
-	Resolver   *resolve.Resolver
-	Fetcher    *fetch.Fetcher
-	Private    *private.List // if nil, all modules are public
-	OwnSumDB   Signer        // nil if the cluster runs no checksum database
-	Starved    func() error  // returns an error while this node cannot receive commits
-	ClientWait time.Duration
-	Retry      retry.Loop
-
-	// BlockedSince returns when this node lost its quorum or ran out of disk space, or the zero time.
-	BlockedSince func() time.Time
+	Guard    *guard.Guard
+	Resolver *resolve.Resolver
+	Fetcher  *fetch.Fetcher
+	Private  *private.List // if nil, all modules are public
+	OwnSumDB Signer        // nil if the cluster runs no checksum database
+	Blockage *Blockage
+	Retry    retry.Loop // its Limit is the time for which a client may wait
 }
 
 // Filter removes refused versions from a node's responses to clients. It is safe for concurrent

@@ -60,7 +60,7 @@ func (f *Filter) Deliverable(ctx context.Context,
 			return nil
 		}
 
-		blockedSince = cmp.Or(f.config.BlockedSince(), blockedSince)
+		blockedSince = cmp.Or(f.config.Blockage.since(), blockedSince)
 		transient := ofCluster(obstacle, blockedSince)
 		if transient != nil && outcome == artifact.OutcomeStale && !f.isRefreshed(ctx, req, start) {
 			return nil
@@ -153,7 +153,7 @@ func (f *Filter) usableVersions(ctx context.Context, req artifact.Request, a *re
 	hasOwnSumDB := ownSumDB != nil && ownSumDB.GOSUMDB(ctx) != ""
 	var commitErr, signErr error
 	if hasOwnSumDB || !f.config.Fetcher.ServesUncommitted(path) {
-		commitErr = f.config.Starved()
+		commitErr = f.config.Blockage.Starved()
 	}
 	if hasOwnSumDB {
 		signErr = commitErr

@@ -60,20 +60,19 @@ type Slowed interface {
 
 // Config configures a Puller. A field is required unless its comment allows nil or 0.
 type Config struct {
-	Peers      Peers   // nil if the node has no peers
-	Bucket     *Bucket // may be nil; if Peers is nil too, only Relay may be called
-	Manifest   func(context.Context, module.Version) (artifact.Manifest, error)
-	Store      *store.Store
-	Gate       *gate.Gate
-	Flights    *flight.Group
-	CheckSpace func(need int64) error // see [gate.Config]
-	RetryFor   time.Duration          // how long failed pulls are retried ([retry.Host]); may be 0
-	Limit      int64                  // total rate limit of background pulls in bytes/s, or 0 for none
+	Peers    Peers   // nil if the node has no peers
+	Bucket   *Bucket // may be nil; if Peers is nil too, only Relay may be called
+	Manifest func(context.Context, module.Version) (artifact.Manifest, error)
+	Store    *store.Store
+	Gate     *gate.Gate
+	Flights  *flight.Group
+	RetryFor time.Duration // how long failed pulls are retried ([retry.Host]); may be 0
+	Limit    int64         // total rate limit of background pulls in bytes/s, or 0 for none
 
 	Events  *gate.Reporter
 	Log     *slog.Logger
 	Metrics prometheus.Registerer // may be nil
-	Step    func(step string)     // called after each step, for tests
+	Step    func(step string)     // called after each step, for tests; may be nil
 }
 
 // Puller pulls blobs from peers. It is safe for concurrent use.
@@ -91,6 +90,10 @@ type Puller struct {
 
 // NewPuller creates a Puller and registers its metrics with c.Metrics.
 func NewPuller(c Config) *Puller {
+	if c.Step == nil {
+		c.Step = func(string) {}
+	}
+
 	var metrics metric.Set
 	pulls := metrics.CounterVec("modmirror_mirror_pulls_total",
 		"Blobs pulled from other nodes or the bucket, by outcome.", "outcome")
@@ -143,7 +146,7 @@ func (p *Puller) Pull(ctx context.Context, man artifact.Manifest, k artifact.Kin
 // pull downloads a blob from the nearest source, verifies it and stores it. The pace function
 // throttles a background download, and is nil if a client is waiting.
 func (p *Puller) pull(ctx context.Context, man artifact.Manifest, w artifact.Want, pace gate.Pacer) error {
-	if err := p.config.CheckSpace(w.Ref.Size); err != nil {
+	if err := p.config.Gate.CheckSpace(w.Ref.Size); err != nil {
 		return err
 	}
 
@@ -258,3 +261,6 @@ func (p *Puller) count(err error) error {
 	}
 	return err
 }
+
+// HasSources reports whether there are peers or a bucket to pull from.
+func (p *Puller) HasSources() bool { return p.config.Peers != nil || p.config.Bucket != nil }

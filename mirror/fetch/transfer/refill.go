@@ -81,7 +81,7 @@ func (p *Puller) RefillZips(ctx context.Context, mans []artifact.Manifest) []err
 		size += man.Zip.Size
 	}
 
-	err := p.config.CheckSpace(size)
+	err := p.config.Gate.CheckSpace(size)
 	if err == nil {
 		ctx, cancel := p.RefillContext(ctx, size)
 		defer cancel()

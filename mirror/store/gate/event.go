@@ -10,6 +10,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/printable"
+	"modmirror/mirror/base/report/metric"
 )
 
 // What is the type of an [Event].
@@ -76,6 +77,17 @@ type Reporter struct {
 	Failures *prometheus.CounterVec // counts verification failures by reason
 
 	imports importTotals
+}
+
+// Register creates r.Failures and registers it with reg, which may be nil.
+func (r *Reporter) Register(reg prometheus.Registerer) error {
+	var set metric.Set
+	r.Failures = set.CounterVec("modmirror_mirror_verification_failures_total",
+		"Artifacts that failed verification. The log has the details.", "reason")
+	for _, reason := range []string{FailSum, FailContent, FailRecord, FailConflict, FailPeer, FailBucket, FailOther} {
+		r.Failures.WithLabelValues(reason)
+	}
+	return set.Register(reg)
 }
 
 // maxReason is the maximum length in bytes of an event's Reason and Source.

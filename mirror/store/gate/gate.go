@@ -31,6 +31,7 @@ package gate
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -108,8 +109,8 @@ type Config struct {
 	// published. Ingest then returns [ErrOtherBytes] instead of reporting a verification failure.
 	Replaces bool
 
-	// CheckSpace returns artifact.ErrNoSpace if the given number of bytes would not fit on the
-	// disk.
+	// CheckSpace returns [artifact.ErrNoSpace] if the given number of bytes would not fit on the
+	// disk. An argument of 0 asks whether the disk is full. It must not block on disk I/O.
 	CheckSpace func(need int64) error
 	// Reserve keeps a blob from being collected until release is called.
 	Reserve func(d artifact.Digest) (release func(), err error)
@@ -156,6 +157,10 @@ type Gate struct {
 
 // New returns a Gate.
 func New(c Config) (*Gate, error) {
+	if c.Upstream != nil && c.Checksums == nil || c.Spreader != nil && c.Prover == nil {
+		return nil, errors.New("gate: an Upstream needs Checksums, and a Spreader needs a Prover")
+	}
+
 	g := &Gate{config: c, log: c.Log, admitSlots: make(task.Semaphore, c.Admissions)}
 	if err := g.registerMetrics(c.Metrics); err != nil {
 		return nil, fmt.Errorf("gate: %w", err)
@@ -168,3 +173,6 @@ func (g *Gate) stepDone(step string) {
 		g.config.Step(step)
 	}
 }
+
+// CheckSpace calls [Config.CheckSpace].
+func (g *Gate) CheckSpace(need int64) error { return g.config.CheckSpace(need) }

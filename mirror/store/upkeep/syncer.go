@@ -51,7 +51,7 @@ type SyncerConfig struct {
 	Reporter *gate.Reporter
 	Log      *slog.Logger
 	Metrics  prometheus.Registerer // may be nil
-	Step     func(step string)     // called after each step, for tests
+	Step     func(step string)     // called after each step, for tests; may be nil
 }
 
 // Syncer pulls missing blobs and repairs damaged ones. It is safe for concurrent use.
@@ -66,6 +66,10 @@ type Syncer struct {
 
 // NewSyncer returns a Syncer. It starts no goroutines.
 func NewSyncer(c SyncerConfig) (*Syncer, error) {
+	if c.Step == nil {
+		c.Step = func(string) {}
+	}
+
 	sy := &Syncer{config: c, log: c.Log, losses: newLosses(), unproven: &Unproven{config: c}}
 	sy.puller.syncer = sy
 	sy.puller.repairs = make(chan *missingBlob)
@@ -124,7 +128,7 @@ func (sy *Syncer) Progress() Progress {
 func (sy *Syncer) Scrubber() *Scrubber { return sy.scrub }
 
 // Unproven returns the checker for the unverified files that an older release left in the unproven/
-// directory. [Syncer.Run] starts the checker. This method is exported for tests.
+// directory. [Syncer.Run] starts the checker. This method is exported for tests; may be nil.
 func (sy *Syncer) Unproven() *Unproven { return sy.unproven }
 
 // ScrubReport combines the state of the scrub and of the repairs.
@@ -137,3 +141,6 @@ type ScrubReport struct {
 func (sy *Syncer) Report() ScrubReport {
 	return ScrubReport{ScrubStatus: sy.scrub.Status(), Health: sy.Health()}
 }
+
+// KeepsAll reports whether this node stores every zip; see [SyncerConfig.Placement].
+func (sy *Syncer) KeepsAll() bool { return sy.config.Placement == nil }

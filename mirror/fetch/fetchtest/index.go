@@ -1,0 +1,238 @@
+package fetchtest
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io/fs"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+)
+
+// MemIndex is an Index in memory: a catalog of one node.
+type MemIndex struct {
+	Mu         sync.Mutex
+	Manifests  map[module.Version]artifact.Manifest
+	Inlined    map[artifact.Digest][]byte
+	Listings   map[string]artifact.Listing
+	logged     int64                        // count of private records, which gives their ids in the own log
+	Publishes  int                          // number of published listings
+	Publishing func(artifact.Listing) error // may refuse a listing
+	PublishErr error
+	First      func(*artifact.Publication) // simulates another node that publishes first
+	asked      func(what string)           // guarded by Mu; called after an answer was found, before it is returned
+
+	Epoch atomic.Uint64 // of all modules
+	Reads atomic.Int64  // versions that were read, as manifests or in listings
+}
+
+// NewMemIndex returns an empty catalog.
+func NewMemIndex() *MemIndex {
+	return &MemIndex{Manifests: map[module.Version]artifact.Manifest{}, Inlined: map[artifact.Digest][]byte{}, Listings: map[string]artifact.Listing{}}
+}
+
+func (x *MemIndex) meanwhile(what string) {
+	x.Mu.Lock()
+	asked := x.asked
+	x.Mu.Unlock()
+	if asked != nil {
+		asked(what)
+	}
+}
+
+// WhenAsked sets the callback in the field asked.
+func (x *MemIndex) WhenAsked(f func(what string)) {
+	x.Mu.Lock()
+	defer x.Mu.Unlock()
+	x.asked = f
+}
+
+func (x *MemIndex) Manifest(_ context.Context, m module.Version) (artifact.Manifest, error) {
+	defer x.meanwhile("manifest")
+	x.Mu.Lock()
+	defer x.Mu.Unlock()
+	x.Reads.Add(1)
+	man, ok := x.Manifests[m]
+	if !ok {
+		return man, fmt.Errorf("manifest of %s: %w", m, fs.ErrNotExist)
+	}
+	return man, nil
+}
+
+func (x *MemIndex) Inline(_ context.Context, d artifact.Digest) ([]byte, error) {
+	x.Mu.Lock()
+	defer x.Mu.Unlock()
+	b, ok := x.Inlined[d]
+	if !ok {
+		return nil, fmt.Errorf("inline %s: %w", d, fs.ErrNotExist)
+	}
+	return b, nil
+}
+
+func (x *MemIndex) ModuleEpoch(string) uint64 { return x.Epoch.Load() }
+
+func (x *MemIndex) Versions(_ context.Context, path string) ([]string, error) {
+	versions := x.versions(path)
+	x.Reads.Add(int64(len(versions)))
+	return versions, nil
+}
+
+func (x *MemIndex) versions(path string) []string {
+	x.Mu.Lock()
+	defer x.Mu.Unlock()
+	var out []string
+	for m := range maps.Keys(x.Manifests) {
+		if m.Path == path {
+			out = append(out, m.Version)
+		}
+	}
+	return out
+}
+
+func (x *MemIndex) FirstVersion(_ context.Context, path string) (string, error) {
+	x.Reads.Add(1)
+	return append(x.versions(path), "")[0], nil
+}
+
+func (x *MemIndex) HasLongListing(_ context.Context, path string) bool {
+	x.Mu.Lock()
+	defer x.Mu.Unlock()
+	return len(x.Listings[path].Versions) > 0
+}
+
+func (x *MemIndex) Held(_ context.Context, path string, skip func(string) bool) ([]string, error) {
+	defer x.meanwhile("versions")
+	x.Mu.Lock()
+	defer x.Mu.Unlock()
+	var out []string
+	for m, man := range x.Manifests {
+		if m.Path == path && man.IsHeld() && (skip == nil || !skip(m.Version)) {
+			out = append(out, m.Version)
+		}
+	}
+	x.Reads.Add(int64(len(out)))
+	return out, nil
+}
+
+func (x *MemIndex) Modules(_ context.Context, prefix, after string, limit int) ([]string, error) {
+	x.Mu.Lock()
+	defer x.Mu.Unlock()
+	var out []string
+	for m := range maps.Keys(x.Manifests) {
+		if strings.HasPrefix(m.Path, prefix) && m.Path > after && !slices.Contains(out, m.Path) {
+			out = append(out, m.Path)
+		}
+	}
+	slices.Sort(out)
+	return out[:min(limit, len(out))], nil
+}
+
+func (x *MemIndex) Publish(_ context.Context, p artifact.Publication) (artifact.Manifest, error) {
+	x.Mu.Lock()
+	defer x.Mu.Unlock()
+	if x.PublishErr != nil {
+		return artifact.Manifest{}, x.PublishErr
+	}
+	if x.First != nil {
+		other := p
+		x.First(&other)
+		if err := x.Merge(other); err != nil {
+			return artifact.Manifest{}, err
+		}
+	}
+	if err := x.Merge(p); err != nil {
+		return artifact.Manifest{}, err
+	}
+	return x.Manifests[p.Manifest.Module], nil
+}
+
+func (x *MemIndex) Merge(p artifact.Publication) error {
+	if err := p.Manifest.Validate(); err != nil {
+		return err
+	}
+	have, ok := x.Manifests[p.Manifest.Module]
+	if !ok {
+		have = p.Manifest
+		if r := &have.Record; r.IsOwn() && r.TreeSize == 0 {
+			r.Database, r.ID, r.TreeSize = artifact.OwnLog+"test", x.logged, x.logged+1
+			x.logged++
+		}
+	}
+	have, err := have.Merge(p.Manifest)
+	if err != nil {
+		return err
+	}
+	x.Manifests[p.Manifest.Module] = have
+	x.Epoch.Add(1)
+	for _, b := range [][]byte{p.Info, p.Mod} {
+		if b != nil {
+			x.Inlined[artifact.DigestOf(b)] = bytes.Clone(b)
+		}
+	}
+	return nil
+}
+
+func (x *MemIndex) Listing(_ context.Context, path string) (artifact.Listing, error) {
+	x.Mu.Lock()
+	defer x.Mu.Unlock()
+	l, ok := x.Listings[path]
+	x.Reads.Add(int64(len(l.Versions)))
+	if !ok {
+		return l, fmt.Errorf("listing of %s: %w", path, fs.ErrNotExist)
+	}
+	return l, nil
+}
+
+func (x *MemIndex) PublishListing(_ context.Context, l artifact.Listing) error {
+	x.Mu.Lock()
+	defer x.Mu.Unlock()
+	if x.Publishing != nil {
+		if err := x.Publishing(l); err != nil {
+			return err
+		}
+	}
+	known := x.Listings[l.Path]
+	known.Path = l.Path
+	if !l.Listed.IsZero() {
+		known.Versions, known.Listed = l.Versions, l.Listed
+	}
+	if !l.LatestAt.IsZero() {
+		known.Latest, known.LatestAt = l.Latest, l.LatestAt
+	}
+	x.Listings[l.Path] = known
+	x.Publishes++
+	x.Epoch.Add(1)
+	return nil
+}
+
+// Empty reports whether nothing was published at all.
+func (x *MemIndex) Empty() bool {
+	x.Mu.Lock()
+	defer x.Mu.Unlock()
+	return len(x.Manifests) == 0 && len(x.Inlined) == 0
+}
+
+// Commit publishes the go.mod and the zip of a version, without telling the mirror.
+func (x *MemIndex) Commit(t *testing.T, path, version string) {
+	t.Helper()
+	c := &Checksums{Records: map[module.Version]artifact.Record{}}
+	m := module.Version{Path: path, Version: version}
+	mod := []byte("module " + path + "\n")
+	c.Set(m, "h1:47DEQpj8HBSa+/TImW+5JCeuQeRkm5NMpJWZG3hSuFU=", artifact.ModSum(mod))
+	man, err := artifact.NewManifest(m, c.Records[m])
+	if err != nil {
+		t.Fatal(err)
+	}
+	man.Mod, man.Zip = artifact.RefOf(mod), artifact.RefOf([]byte("zip"))
+	if _, err := x.Publish(t.Context(), artifact.Publication{Manifest: man, Mod: mod}); err != nil {
+		t.Fatal(err)
+	}
+}

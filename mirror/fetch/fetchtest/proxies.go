@@ -1,0 +1,106 @@
+package fetchtest
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net/http"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+)
+
+// Proxies is a minimal Upstream that asks HTTP proxies in order. As in upstream.List, a body that
+// breaks off is an outage, whatever accept returns.
+type Proxies struct {
+	URLs      []string
+	Transport http.RoundTripper // nil: upstreamTransport
+}
+
+// upstreamTransport is not http.DefaultTransport, whose idle connections every httptest.Server
+// closes when it ends. That breaks the requests of parallel tests.
+var upstreamTransport http.RoundTripper = &http.Transport{IdleConnTimeout: 10 * time.Second}
+
+func (p *Proxies) do(ctx context.Context, path string, accept func(io.Reader, int64, string) error) error {
+	var errs []error
+	for _, url := range p.URLs {
+		err := p.try(ctx, url, path, accept)
+		if err == nil || ctx.Err() != nil {
+			return err
+		}
+		errs = append(errs, err)
+		if !artifact.IsAbsent(err) && !errors.Is(err, artifact.ErrVerification) && !errors.Is(err, artifact.ErrMalformed) {
+			break
+		}
+	}
+	return errors.Join(errs...)
+}
+
+func (p *Proxies) try(ctx context.Context, url, path string, accept func(io.Reader, int64, string) error) error {
+	req, err := http.NewRequestWithContext(ctx, "GET", url+path, nil)
+	if err != nil {
+		return err
+	}
+	resp, err := (&http.Client{Transport: cmp.Or(p.Transport, upstreamTransport)}).Do(req)
+	if err != nil {
+		return fmt.Errorf("%w: %w", err, artifact.ErrUnavailable)
+	}
+	defer resp.Body.Close()
+	switch resp.StatusCode {
+	case 200:
+		body := &breaking{r: resp.Body}
+		if err := accept(body, resp.ContentLength, url); body.err == nil || err == nil {
+			return err
+		}
+		return body.err
+	case 404, 410:
+		return artifact.WithCodes(fmt.Errorf("%s%s: %s: %w", url, path, resp.Status, fs.ErrNotExist), resp.Header)
+	case 403, 451:
+		return fmt.Errorf("%s%s: %s: %w", url, path, resp.Status, artifact.ErrPolicy)
+	}
+	return fmt.Errorf("%s%s: %s: %w", url, path, resp.Status, artifact.ErrUnavailable)
+}
+
+// breaking is a body whose errors say that the source is unavailable.
+type breaking struct {
+	r   io.Reader
+	err error
+}
+
+func (b *breaking) Read(p []byte) (int, error) {
+	n, err := b.r.Read(p)
+	if err != nil && err != io.EOF {
+		b.err = fmt.Errorf("after some bytes: %w: %w", err, artifact.ErrUnavailable)
+		err = b.err
+	}
+	return n, err
+}
+
+func (p *Proxies) read(ctx context.Context, req artifact.Request) (b []byte, err error) {
+	err = p.do(ctx, req.Path(), func(body io.Reader, _ int64, _ string) (err error) {
+		b, err = io.ReadAll(io.LimitReader(body, 1<<20))
+		return err
+	})
+	return b, err
+}
+
+func (p *Proxies) Fetch(ctx context.Context, m module.Version, k artifact.Kind, accept func(io.Reader, int64, string) error) error {
+	return p.do(ctx, artifact.Request{Op: artifact.OpArtifact, Module: m, Kind: k}.Path(), accept)
+}
+
+func (p *Proxies) Versions(ctx context.Context, path string) ([]byte, error) {
+	return p.read(ctx, artifact.Request{Op: artifact.OpList, Module: module.Version{Path: path}})
+}
+
+func (p *Proxies) Latest(ctx context.Context, path string) ([]byte, error) {
+	return p.read(ctx, artifact.Request{Op: artifact.OpLatest, Module: module.Version{Path: path}})
+}
+
+func (p *Proxies) Query(ctx context.Context, path, query string) ([]byte, error) {
+	return p.read(ctx, artifact.Request{Op: artifact.OpQuery, Module: module.Version{Path: path, Version: query}})
+}
