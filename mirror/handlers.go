@@ -143,7 +143,7 @@ func (m *Mirror) serveFeed(w *response, r *http.Request, pages *feed.Pages) erro
 
 // Proofs returns the handler of /prove/MODULE@VERSION, which sends the result of prove as JSON. The
 // prove function must return an error matching [io/fs.ErrNotExist] if the version is not stored.
-func (m *Mirror) Proofs(prove func(context.Context, module.Version) (any, error)) http.Handler {
+func Proofs[P any](m *Mirror, prove func(context.Context, module.Version) (P, error)) http.Handler {
 	return m.handler(Options{}, classPage, func(w *response, r *http.Request) error {
 		// Keep the path out of the log until the access checks have passed.
 		w.hidePath = !m.config.Private.IsEmpty()

@@ -132,7 +132,7 @@ func newSite(t testing.TB, c setup) *site {
 		s.routes["/index"] = s.Feed(c.Feed)
 	}
 	if c.Prove != nil {
-		s.routes["/prove/"] = s.Proofs(c.Prove)
+		s.routes["/prove/"] = Proofs(s.Mirror, c.Prove)
 	}
 	return s
 }

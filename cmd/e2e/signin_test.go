@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/cmd/internal/server/account"
+	"modmirror/cmd/internal/api"
 )
 
 // A pasted token gives a session, which works for pages only, and approves the login of a laptop.
@@ -69,8 +69,8 @@ func TestSessionOfPastedToken(t *testing.T) {
 	ask(403, "/account", "days=1", "Cookie", cookie, "Sec-Fetch-Site", "same-site")
 	ask(403, "/account", "days=1", "Cookie", cookie, "Origin", "https://x.test")
 
-	var started account.DeviceStarted
-	var polled account.DevicePolled
+	var started api.DeviceStarted
+	var polled api.DevicePolled
 	post := func(path, body string, into any) {
 		t.Helper()
 		if _, text := ask(200, path, body); json.Unmarshal([]byte(text), into) != nil {
@@ -82,7 +82,7 @@ func TestSessionOfPastedToken(t *testing.T) {
 	ask(200, "/device?"+approval, "", "Cookie", cookie)
 	_, page = ask(200, "/device", "code="+started.UserCode, "Cookie", cookie)
 	s.WantContains(page, "&lt;laptop&gt;", "127.0.0.1", harness.CompanyHost+"/shop")
-	if post("/v1/device/poll", poll, &polled); polled.State != account.Pending {
+	if post("/v1/device/poll", poll, &polled); polled.State != api.LoginPending {
 		t.Fatalf("before the approval, the login is %s", polled.State)
 	}
 	ask(200, "/device", approval, "Cookie", cookie)

@@ -13,7 +13,7 @@ import (
 	"testing"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/cmd/internal/server/account"
+	"modmirror/cmd/internal/api"
 	"modmirror/mirror/auth/oidc/oidctest"
 )
 
@@ -52,7 +52,7 @@ func (e *employee) wantPage(path, body string, status int) string {
 // logIn approves a login with the browser's session, and returns its token.
 func (e *employee) logIn() string {
 	e.T.Helper()
-	var started account.DeviceStarted
+	var started api.DeviceStarted
 	_ = json.Unmarshal([]byte(e.wantPage("/v1/device", "{}", 200)), &started) // the approval fails without a code
 
 	e.wantPage("/device", "", 200)

@@ -28,7 +28,6 @@ import (
 	"modmirror/cmd/internal/client/login"
 	"modmirror/cmd/internal/config"
 	"modmirror/cmd/internal/importer"
-	"modmirror/cmd/internal/server/account"
 	"modmirror/mirror/artifact"
 	downloads "modmirror/mirror/guard/ledger"
 	"modmirror/mirror/mirrortest"
@@ -182,7 +181,7 @@ func (d *documents) addRoutes() {
 	d.route("/v1/cluster", cluster.View{})
 	d.route("/v1/audit", []catalog.Audit{})
 	d.route("/v1/scrub", api.ScrubReport{})
-	d.route("/v1/setup", account.Setup{})
+	d.route("/v1/setup", api.Setup{})
 	d.route("/v1/me", api.Me{})
 	d.route("/v1/me/tokens", []api.Token{})
 }
@@ -381,8 +380,8 @@ func (d *documents) addTypes() {
 		"body of POST /v1/waivers/decline": api.WaiverDecision{},
 		"body of POST /v1/scrub":           api.ScrubRequest{},
 		"body of POST /v1/gc":              api.GCRequest{},
-		"body of POST /v1/device":          account.DeviceStart{},
-		"body of POST /v1/device/poll":     account.DevicePoll{},
+		"body of POST /v1/device":          api.DeviceStart{},
+		"body of POST /v1/device/poll":     api.DevicePoll{},
 		"body of POST /v1/edge/poll":       edge.Poll{},
 		"body of POST /v1/edge/readers":    edge.Credentials{},
 		"body of POST /v1/edge/modules":    edge.Modules{},
@@ -390,8 +389,8 @@ func (d *documents) addTypes() {
 		"body of POST /v1/edge/ledger":     edge.Batch{},
 
 		"POST /v1/scrub":        api.ScrubStarted{},
-		"POST /v1/device":       account.DeviceStarted{},
-		"POST /v1/device/poll":  account.DevicePolled{},
+		"POST /v1/device":       api.DeviceStarted{},
+		"POST /v1/device/poll":  api.DevicePolled{},
 		"POST /v1/edge/poll":    edge.News{},
 		"POST /v1/edge/readers": edge.Readers{},
 		"POST /v1/edge/sums":    edge.Sums{},

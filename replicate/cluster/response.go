@@ -32,10 +32,10 @@ var errUnknownRoute = fmt.Errorf("%w", artifact.ErrUnavailable)
 
 // Answering returns a handler that responds with the result of f. A []byte is sent unchanged, and
 // any other value as JSON.
-func Answering(f func(r *http.Request) (any, error)) http.Handler {
+func Answering[T any](f func(r *http.Request) (T, error)) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		v, err := f(r)
-		b, isBytes := v.([]byte)
+		b, isBytes := any(v).([]byte)
 		switch {
 		case errors.Is(err, errDraining):
 			// Omit the error class, so that the peer tries another node.
@@ -49,7 +49,7 @@ func Answering(f func(r *http.Request) (any, error)) http.Handler {
 			_ = json.NewEncoder(w).Encode(v) // on failure, the peer detects the truncated response
 		}
 
-		if _, isAck := v.(ack); isAck && fault.Enabled {
+		if _, isAck := any(v).(ack); isAck && fault.Enabled {
 			// Fault injection: flush, so that the ack is really sent before the simulated crash.
 			_ = http.NewResponseController(w).Flush()
 			fault.Point(fault.AckGiven)

@@ -305,7 +305,7 @@ func (s *faultSite) stopAndFsck() {
 		var st cluster.Status
 		var err error
 		s.WaitFor("tiles on "+n.Name, func() bool {
-			err = c.Ask(s.T.Context(), http.MethodGet, "/v1/status", nil, &st)
+			st, err = api.Get[api.None, cluster.Status]("/v1/status", api.ClusterToken).Call(s.T.Context(), c, api.None{})
 			return err == nil && st.Proves >= seq
 		}, func() string { return fmt.Sprintf("it proves %d of %d leaves, %v", st.Proves, seq, err) })
 		s.WaitTiles(n)

@@ -24,11 +24,10 @@ var layers = map[string]string{
 
 	"cmd/internal":          "cli > server > bundle > importer > client > api > config",
 	"cmd/internal/cli":      ". > doctor setup dist > help",
-	"cmd/internal/server":   ". > listener account console debug",
+	"cmd/internal/server":   ". > listener account console debug > admin > edges",
 	"cmd/internal/bundle":   "export receive > .",
 	"cmd/internal/importer": ". > source",
 	"cmd/internal/client":   ". > login",
-	"cmd/internal/api":      ". > edges",
 	"cmd/internal/config":   ". > runfile",
 
 	"replicate":        "backup sites tokens cluster > . > catalog peer",

@@ -17,6 +17,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"modmirror/cmd/e2e/harness"
+	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/cli/help"
 	"modmirror/cmd/internal/config"
 	"modmirror/cmd/internal/server"
@@ -125,17 +126,11 @@ func settingTables(t *testing.T, notes referenceNotes) (tables string) {
 
 // routeCells returns the function that begins a row about some routes of the client port: their
 // patterns, and the credential that they need.
-func routeCells(t *testing.T, node *server.Node, source *source) func(...string) string {
-	words := map[int64]string{
-		source.value("server.anyone"):     "nothing",
-		source.value("server.anyClient"):  "read access",
-		source.value("server.loggedIn"):   "a token",
-		source.value("server.adminToken"): "an admin token",
-	}
+func routeCells(t *testing.T, node *server.Node) func(...string) string {
 	needs := map[string]string{}
 	for _, route := range node.Routes() {
 		if route.Ports&server.ClientPort != 0 {
-			needs[route.Pattern] = words[reflect.ValueOf(route).FieldByName("right").Int()] // it is not exported
+			needs[route.Pattern] = permissionWords[api.Permission(reflect.ValueOf(route).FieldByName("right").Int())] // it is not exported
 		}
 	}
 

@@ -1,16 +1,13 @@
 package api
 
 import (
-	"context"
-	"errors"
-	"fmt"
-	"io/fs"
+	"encoding/json"
 	"slices"
 	"time"
 
 	"golang.org/x/mod/sumdb/tlog"
 
-	"modmirror/cmd/internal/api/edges"
+	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
 	"modmirror/mirror/fetch"
 	"modmirror/mirror/remote/edge"
@@ -50,18 +47,6 @@ type ScrubReport struct {
 // AckForkRequest is the body of POST /v1/ack-fork.
 type AckForkRequest struct {
 	Database string `json:"query"`
-}
-
-// AckFork acknowledges a fork and returns the evidence of it.
-func AckFork(ctx context.Context, n *replicate.Node, database string) (evidence []byte, err error) {
-	f, err := n.Catalog.Fork(ctx, database)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("no fork of %s is waiting to be acknowledged", database)
-	}
-	if err != nil {
-		return nil, err
-	}
-	return []byte(f.String()), n.SumDBs.AckFork(ctx, database)
 }
 
 // RetireRequest is a request to retire one of the names of the cluster's own checksum database.
@@ -156,7 +141,7 @@ type Status struct {
 	BucketScrub *tend.Status `json:"bucketScrub,omitempty"` // nil unless --bucket is set
 
 	// Edges lists all edges of the cluster, whichever node they poll.
-	Edges []edges.Edge `json:"edges,omitempty"`
+	Edges []Edge `json:"edges,omitempty"`
 
 	// Member is this node's replication progress. It is nil if the node is not a member, or its
 	// progress is unknown.
@@ -227,4 +212,73 @@ type Reloaded struct {
 	Changed  []string `json:"changed"` // the settings whose new values are in force
 	Restart  []string `json:"restart"` // changed settings that need a restart
 	Warnings []string `json:"warnings,omitempty"`
+}
+
+// SigningKeyRequest is the body of a request to [ShowSigningKey] or [ReplaceSigningKey].
+type SigningKeyRequest struct {
+	Replace bool `json:"replace,omitzero"`
+	// By names the person responsible, for the audit log. On the client port, the token's name is
+	// used instead.
+	By string `json:"by"`
+}
+
+// SigningKey is the response body of [ShowSigningKey] or [ReplaceSigningKey].
+type SigningKey struct {
+	Key string `json:"key"` // the public key that verifies signatures
+
+	Confirmation
+}
+
+// Confirmation is embedded in the response to a change, and lists the nodes that lack the change.
+type Confirmation struct {
+	Unconfirmed []cluster.Unconfirmed `json:"unconfirmed,omitempty"`
+}
+
+// SetUnconfirmed sets the list.
+func (c *Confirmation) SetUnconfirmed(nodes []cluster.Unconfirmed) { c.Unconfirmed = nodes }
+
+// ImportState describes which files of a version the mirror already stores.
+type ImportState struct {
+	Private bool `json:"private"`
+	Info    bool `json:"info"`
+	Mod     bool `json:"mod"`
+	Zip     bool `json:"zip"`
+	// ModSum and ZipSum are the version's go.sum hashes. They are empty if the mirror has no record
+	// of the version.
+	ModSum string `json:"modSum"`
+	ZipSum string `json:"zipSum"`
+}
+
+// VersionQuery selects a module version.
+type VersionQuery struct {
+	Path    string `url:"module"`
+	Version string `url:"version"`
+}
+
+// ProofQuery selects the version for [Prove].
+type ProofQuery struct {
+	Version string `url:"version"` // the escaped module path, "@", and the escaped version
+}
+
+// DebugQuery selects a file of the debug archive.
+type DebugQuery struct {
+	Part    string `url:"part"`
+	Seconds string `url:"seconds"` // the length of a CPU profile
+}
+
+// BatchReply is the node's response to one request in a batch.
+type BatchReply struct {
+	Body json.RawMessage `json:"body,omitempty"`
+	// Class is the kind of error, as returned by [artifact.ErrorClass]. It is empty if the request
+	// succeeded.
+	Class string `json:"class,omitempty"`
+	Error string `json:"error,omitempty"`
+}
+
+// Err returns the error of the request, or nil.
+func (r BatchReply) Err() error {
+	if r.Class == "" {
+		return nil
+	}
+	return artifact.ClassError(r.Class, r.Error)
 }

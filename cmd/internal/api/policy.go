@@ -1,55 +1,19 @@
 package api
 
 import (
-	"cmp"
-	"context"
-	"errors"
 	"fmt"
-	"slices"
-	"strconv"
-	"sync"
+	"strings"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
-	"modmirror/mirror/artifact"
-	"modmirror/mirror/base/report/metric"
-	"modmirror/mirror/guard"
+	"modmirror/mirror/base/units"
 	"modmirror/mirror/guard/advisory"
+	"modmirror/mirror/guard/ledger"
 	"modmirror/mirror/guard/policy"
-	"modmirror/replicate"
-	"modmirror/replicate/catalog"
-	"modmirror/replicate/cluster"
-	"modmirror/replicate/sites"
 )
 
-// Policies provides the API handlers that show, test and change the cluster's policy.
-type Policies struct {
-	*policy.Enforcer
-
-	guard     *guard.Guard // used to evaluate a policy without applying it
-	site      *sites.Site  // decides whether this mirror may change its own policy
-	raft      *cluster.RaftLog
-	retention replicate.Retention
-	feeds     *advisory.Feeds
-	ledger    *Ledger
-
-	// parseMu allows only one policy to be parsed at a time, because parsing YAML can use many
-	// times more memory than the input.
-	parseMu sync.Mutex
-}
-
-// NewPolicies returns the policy API handlers for a node.
-func NewPolicies(raft *cluster.RaftLog, e *policy.Enforcer, g *guard.Guard, site *sites.Site, l *Ledger) *Policies {
-	return &Policies{
-		Enforcer:  e,
-		guard:     g,
-		site:      site,
-		raft:      raft,
-		retention: raft.Replica.Retention,
-		feeds:     l.Feeds,
-		ledger:    l,
-	}
+// PolicyQuery selects a version of the policy.
+type PolicyQuery struct {
+	Version string `url:"version"` // a number; empty or 0 for the policy in force
 }
 
 // PolicyRequest is the body of POST /v1/policy.
@@ -77,219 +41,86 @@ type Policy struct {
 	Confirmation
 }
 
-// currentPolicy is the version number that selects the policy in force.
-const currentPolicy = 0
-
-// Apply handles a [PolicyRequest], which either applies or tests a policy.
-func (s *Policies) Apply(r Request) (any, error) {
-	ctx := r.Context()
-	var body PolicyRequest
-	// The limit allows for JSON escaping, which turns a character such as "<" into six bytes.
-	if err := r.decode(8*artifact.MaxPolicyText, &body); err != nil {
-		return nil, err
-	}
-
-	s.parseMu.Lock()
-	rules, err := policy.Parse([]byte(body.Text))
-	s.parseMu.Unlock()
-	if err != nil {
-		return nil, badRequest(err)
-	}
-
-	if body.Test {
-		return s.test(ctx, rules)
-	}
-
-	if err := s.site.CheckOwnPolicy(); err != nil {
-		return nil, err
-	}
-	feeds, err := s.feedsOf(ctx, rules, body.SkipFeedCheck)
-	if err != nil {
-		return nil, err
-	}
-
-	result, err := s.commit(ctx, rules, r.actor(body.By), body.Replaces)
-	if err == nil {
-		// Checking the policy for unintended effects to warn about can take seconds. Do it after
-		// the commit, so that it cannot delay an urgent rule.
-		result.Warnings = append(result.Warnings, s.newReview(rules, feeds).notes(ctx)...)
-	}
-	return &result, err
+// PolicyReport is the result of testing a policy without applying it.
+type PolicyReport struct {
+	// Refused lists the recent downloads that the policy would refuse, each with the responsible
+	// rule.
+	Refused []ledger.Row `json:"refused"`
+	// Warnings explains to the user why Refused may be incomplete.
+	Warnings []string `json:"warnings,omitempty"`
+	// Notes points out side effects, such as modules left without an allowed version, and
+	// advisories that may fail to match a stored module.
+	Notes []string `json:"notes,omitempty"`
 }
 
-// Show returns the policy in force on this node, or version N if the request has the parameter
-// ?version=N.
-func (s *Policies) Show(r Request) (any, error) {
-	ctx := r.Context()
-	number := cmp.Or(r.URL.Query().Get("version"), "0")
-	version, err := strconv.ParseInt(number, 10, 64)
-	if err != nil || version < 0 {
-		return Policy{}, fmt.Errorf("%.20q is not the number of a version: %w", number, artifact.ErrBadRequest)
-	}
-
-	behind := syncOrWarn(ctx, s.raft) != nil
-	result, err := s.view(ctx, version)
-	if behind {
-		result.Warnings = append(result.Warnings,
-			"this node cannot reach a leader, so other nodes may have a newer policy")
-	}
-
-	if version == currentPolicy {
-		result.Feeds = s.feeds.Status()
-		// Review the policy again, because its feeds may have changed since it was applied.
-		if rules, _ := s.Current(ctx); rules != nil && len(rules.Feeds()) > 0 {
-			const skipCheck = true
-			feeds, _ := s.feedsOf(ctx, rules, skipCheck) // only the check can fail
-			result.Warnings = append(result.Warnings, s.newReview(rules, feeds).notes(ctx)...)
-		}
-	}
-
-	if _, err := policy.Parse([]byte(result.Text)); err != nil && result.Text != "" {
-		result.Warnings = append(result.Warnings,
-			fmt.Sprintf("this policy has a mistake; correct it and apply it again: %v", err))
-	}
-	return result, err
+// WaiverRequest is the body of POST /v1/waivers.
+type WaiverRequest struct {
+	Module  string `json:"module"`
+	Version string `json:"version"`
+	Reason  string `json:"reason"`
+	// By is the requester's name. On the client port, the token's name is used instead.
+	By string `json:"by"`
 }
 
-// view reads a version of the policy from the catalog, and adds a warning for each expired waiver.
-func (s *Policies) view(ctx context.Context, version int64) (Policy, error) {
-	p, err := s.raft.Replica.Policies.Policy(ctx, version)
-	if err == nil && p.Version < version {
-		err = artifact.Rejected("there is no policy %d; the cluster keeps the last 100", version)
-	}
+// The states of a request for a waiver.
+const (
+	WaiverOpen     = "open"
+	WaiverApproved = "approved"
+	WaiverDeclined = "declined"
+	WaiverEnded    = "ended"
+	// WaiverWithdrawn means that the waiver was approved, but a later policy no longer contains it.
+	WaiverWithdrawn = "withdrawn"
+	// WaiverOverruled means that the waiver was approved, but the version is still refused by
+	// another rule, a malware block or a removal.
+	WaiverOverruled = "overruled"
+)
 
-	v := Policy{Version: p.Version, Time: p.Time.Truncate(time.Second), By: p.By, Text: p.Text}
-	if rules, err := policy.ParseStored(p.Text); err == nil {
-		for _, line := range rules.Ended(s.Now()) {
-			v.Warnings = append(v.Warnings, fmt.Sprintf("the waiver in line %d has ended", line))
-		}
-	}
-	return v, err
+// Waiver is the API representation of a waiver request.
+type Waiver struct {
+	ID      string    `json:"id"`
+	State   string    `json:"state"`
+	Module  string    `json:"module"`
+	Version string    `json:"version"`
+	Rules   []string  `json:"rules"` // the rules that refused the version; an approval waives only these
+	Owner   string    `json:"owner"`
+	Reason  string    `json:"reason"`
+	Asked   time.Time `json:"asked"`
+
+	By      string    `json:"by,omitempty"` // the admin who approved or declined the request
+	Answer  string    `json:"answer,omitempty"`
+	Decided time.Time `json:"decided,omitzero"`
+	Until   time.Time `json:"until,omitzero"`
+	// Policy is the number of the policy version that an approval created. It is set only in the
+	// response to that approval.
+	Policy   int64    `json:"policy,omitzero"`
+	Warnings []string `json:"warnings,omitempty"`
+
+	Confirmation
 }
 
-// feedsOf returns this node's copies of a policy's advisory feeds, by source.
-//
-// Unless skipCheck is set, it downloads the feeds that the current policy does not use, and fails
-// if it cannot. This catches a mistyped source, whose rule would silently refuse nothing. Feeds
-// that are already in use are not downloaded, so that their outage cannot delay an urgent change.
-// The copy of a feed that was not downloaded may be nil.
-func (s *Policies) feedsOf(ctx context.Context, rules *policy.Policy,
-	skipCheck bool) (map[string]*advisory.Index, error) {
-	current, _ := s.Current(ctx) // on error, every feed is treated as new
-	feeds := map[string]*advisory.Index{}
-	for _, source := range rules.Feeds() {
-		feeds[source] = s.feeds.Index(source)
-		if skipCheck || current != nil && slices.Contains(current.Feeds(), source) {
-			continue
-		}
-		var err error
-		if feeds[source], err = s.feeds.Load(ctx, source); err != nil {
-			return nil, fmt.Errorf("the policy is not applied; correct the feed, or use --skip-feed-check: %v: %w",
-				err, artifact.ErrPolicy)
-		}
-	}
-	return feeds, nil
+// WaiverDecision is the body of POST /v1/waivers/approve and /v1/waivers/decline.
+type WaiverDecision struct {
+	ID string `json:"id"`
+	// Until is when an approved waiver expires. It can be a date (the last valid day, in UTC), an
+	// RFC 3339 time, or a duration.
+	Until  string `json:"until,omitempty"`
+	Reason string `json:"reason,omitempty"` // required to decline
+	By     string `json:"by"`
 }
 
-// checkLevel returns an error if the policy uses syntax that is newer than the cluster's feature
-// level. An older node could not parse such a policy, and would then refuse all versions.
-func (s *Policies) checkLevel(ctx context.Context, rules *policy.Policy) error {
-	form, needed := rules.NewSyntax()
-	if form == "" {
-		return nil
+const maxWaiverTime = 366 * 24 * time.Hour
+
+// ParseWaiverEnd parses the field Until of a [WaiverDecision].
+func ParseWaiverEnd(text string, now time.Time) (time.Time, error) {
+	end, err := policy.ParseEnd(strings.TrimSpace(text))
+	if d, durationErr := units.ParseDuration(text); err != nil && durationErr == nil {
+		end, err = now.Add(d), nil
 	}
 
-	level, err := s.raft.Replica.Levels.Level(ctx)
-	if err != nil || level.Now >= needed {
-		return err
+	end = end.UTC().Truncate(time.Second)
+	if err != nil || !end.After(now) || end.Sub(now) > maxWaiverTime+24*time.Hour {
+		return end, fmt.Errorf("the end %.40q is not a date within the next year, such as %s, or a duration such as 14d",
+			text, now.AddDate(0, 0, 14).Format(time.DateOnly))
 	}
-	return fmt.Errorf("%q needs feature level %d of the cluster, which is at %d; upgrade every node, see modmirror cluster status: %w",
-		form, needed, level.Now, artifact.ErrPolicy)
-}
-
-// commit commits rules as the next version of the policy, unless the same text is already in force.
-// If replaces is not nil, it must be the number of the current version.
-func (s *Policies) commit(ctx context.Context, rules *policy.Policy, by string, replaces *int64) (Policy, error) {
-	if err := s.raft.Sync(ctx); err != nil {
-		return Policy{}, err
-	}
-	if err := s.checkLevel(ctx, rules); err != nil {
-		return Policy{}, err
-	}
-
-	current, err := s.view(ctx, currentPolicy)
-	current.Unchanged = current.Text == rules.Text
-	if err != nil || current.Unchanged {
-		return current, err
-	}
-	if replaces != nil && *replaces != current.Version {
-		return Policy{}, fmt.Errorf("the policy has changed meanwhile: version %d is in force, not %d: %w",
-			current.Version, *replaces, artifact.ErrPolicy)
-	}
-
-	dropped := s.droppedWaiverWarnings(ctx, rules)
-	err = s.raft.Replica.Policies.Apply(ctx, catalog.PolicyCommand{
-		Version: current.Version + 1,
-		By:      by,
-		Text:    rules.Text,
-		Keys:    rules.Keys(),
-	})
-	if errors.Is(err, artifact.ErrStale) {
-		// Do not retry: that would silently overwrite the policy that another operator just
-		// applied.
-		return Policy{}, fmt.Errorf("another policy was applied at the same time; see modmirror policy show: %w",
-			artifact.ErrPolicy)
-	}
-	if err != nil {
-		return Policy{}, err
-	}
-	if err := s.raft.Sync(ctx); err != nil {
-		return Policy{}, err
-	}
-
-	v, err := s.view(ctx, current.Version+1)
-	v.Warnings = append(v.Warnings, dropped...)
-	return v, err
-}
-
-// History lists the policy versions that the cluster keeps, newest first, without their texts.
-func (s *Policies) History(r Request) (any, error) {
-	all := []Policy{}
-	for version := int64(currentPolicy); ; {
-		p, err := s.raft.Replica.Policies.Policy(r.Context(), version)
-		if err != nil || p.Version == 0 {
-			return all, err
-		}
-		all = append(all, Policy{Version: p.Version, Time: p.Time.Truncate(time.Second), By: p.By})
-
-		version = p.Version - 1
-		if version == 0 {
-			return all, nil
-		}
-	}
-}
-
-// NewEnforcer returns the enforcer that applies the cluster's policy on this node. If the mirror
-// takes its rules from a centre, it applies the centre's policy. The caller must run the enforcer.
-func NewEnforcer(
-	raft *cluster.RaftLog, feeds *advisory.Feeds, site *sites.Site, metrics prometheus.Registerer,
-) *policy.Enforcer {
-	e := &policy.Enforcer{
-		Facts: policy.Facts{
-			Now:   raft.Members.Now,
-			Match: feeds.Match,
-			Names: feeds.Names,
-			Fixes: feeds.Fixes,
-			IsFix: feeds.IsFix,
-		},
-		Catalog:     site.Policies(raft.Replica.Policies),
-		SetFeeds:    feeds.Set,
-		FeedChanges: feeds.Changes,
-	}
-
-	var set metric.Set
-	set.GaugeFunc("modmirror_policy_version", "Version of the policy in force on this node; 0: none.",
-		func() float64 { return float64(e.Version()) })
-	set.MustRegister(metrics)
-	return e
+	return end, nil
 }

@@ -1,22 +1,16 @@
 package api
 
 import (
-	"context"
-	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
 	"golang.org/x/mod/module"
-	"golang.org/x/mod/semver"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/names"
-	"modmirror/replicate"
 	"modmirror/replicate/backup/tend"
 	"modmirror/replicate/catalog"
-	"modmirror/replicate/sites"
 )
 
 // Removal describes the removal of a module version. It is used for both requests and responses.
@@ -57,15 +51,9 @@ func (q Removal) removal() artifact.Removal {
 	}
 }
 
-// Check returns an error if q is malformed. A client can call it before sending the request.
-func (q Removal) Check() error {
-	_, err := q.parse()
-	return err
-}
-
-// parse validates q and converts it to an [artifact.Removal]. It normalizes the version in the same
+// Parse validates q and converts it to an [artifact.Removal]. It normalizes the version in the same
 // way as the policy does.
-func (q Removal) parse() (artifact.Removal, error) {
+func (q Removal) Parse() (artifact.Removal, error) {
 	r := q.removal()
 	mv, err := names.ParseVersion(q.Module + "@" + q.Version)
 	isGoRelease := err == nil && mv.Path == toolchain && names.Release(mv) == mv.Version
@@ -87,163 +75,72 @@ func (q Removal) parse() (artifact.Removal, error) {
 
 const toolchain = "golang.org/toolchain"
 
-// Remove removes a version, or undoes its removal.
-func (s Rules) Remove(r Request) (any, error) {
-	ctx := r.Context()
-	retention := s.Raft.Replica.Retention
-
-	var body Removal
-	if err := r.decode(maxBody, &body); err != nil {
-		return nil, err
-	}
-	// The request doubles as the response, so drop any response fields that the caller has set.
-	body = Removal{
-		Module:  body.Module,
-		Version: body.Version,
-		Reason:  body.Reason,
-		Undo:    body.Undo,
-		By:      r.actor(body.By),
-		Time:    time.Now().UTC().Round(0),
-	}
-	removal, err := body.parse()
-	if err != nil {
-		return nil, badRequest(err)
-	}
-
-	if err := s.Raft.Sync(ctx); err != nil { // another node may have stored or removed the version a moment ago
-		return nil, err
-	}
-	aliases, err := possibleAliases(ctx, retention, body.Undo)
-	if err != nil {
-		return nil, err
-	}
-	found, err := findEquivalents(ctx, s.Catalog, removal.Module, aliases)
-	if err != nil {
-		return nil, err
-	}
-
-	if body.Undo {
-		err = body.undo(ctx, retention, s.Site, removal, found)
-	} else {
-		err = body.remove(ctx, retention, removal, found)
-	}
-
-	if err == nil && !body.Undo && s.Bucket != nil {
-		erasure, erasureErr := s.Bucket.AwaitErasure(ctx, append(found.stored, removal.Module))
-		body.Bucket = erasure
-		if erasureErr != nil {
-			body.Warning = strings.TrimPrefix(body.Warning+"; "+erasureErr.Error(), "; ")
-		}
-	}
-
-	body.Module, body.Version = removal.Module.Path, removal.Module.Version
-	return &body, err
+// BlocksRequest is the body of POST /v1/blocks. Exactly one field is set.
+type BlocksRequest struct {
+	Recheck string `json:"recheck,omitempty"` // a module path, optionally with "@" and a version
+	Confirm bool   `json:"confirm,omitzero"`
 }
 
-// possibleAliases returns the versions that could hold the same code under an unrelated module
-// path, because they may have been fetched from the same repository. For a removal, these are the
-// stored private versions. For an undo, they are the removed versions.
-func possibleAliases(ctx context.Context, retention replicate.Retention, undo bool) (all []module.Version, err error) {
-	if undo {
-		removals, err := retention.Removals(ctx)
-		for _, r := range removals {
-			all = append(all, r.Module)
-		}
-		return all, err
-	}
+// The states of a [Block].
+const (
+	Blocked = "blocked"
+	// Pending means that this node refuses the version, but has not yet committed the block for the
+	// rest of the cluster.
+	Pending = "pending"
+	// Suspect means that the upstream reports the version as malware, but the node still serves it.
+	// If more than [malware.MaxModules] stored modules are reported at once, the upstream may be at
+	// fault, so an operator must confirm the blocks.
+	Suspect = "suspect"
+)
 
-	for z, err := range retention.Stored(ctx) {
-		if err != nil {
-			return nil, err
-		}
-		if z.Private {
-			all = append(all, z.Module)
-		}
-	}
-	return all, nil
+// Block is a version that the upstream has blocked as malware.
+type Block struct {
+	Module  string    `json:"module"`
+	Version string    `json:"version"`
+	State   string    `json:"state"`
+	Time    time.Time `json:"time"`
+	// Stored is true if the mirror had stored the zip, so clients may already have downloaded it.
+	Stored   bool   `json:"stored"`
+	Upstream string `json:"upstream"`
+	Reason   string `json:"reason"`
 }
 
-// remove removes a version under every name that it is stored as, and fills in the response fields
-// of q. Each name needs its own Raft command to delete its zip.
-func (q *Removal) remove(ctx context.Context, retention replicate.Retention, r artifact.Removal,
-	found equivalents) error {
-	requested := r.Module
-	if semver.Build(requested.Version) != "" && !strings.Contains(q.Version, "+") && len(found.stored) == 0 {
-		return fmt.Errorf("no such version is stored; write %s/%s@%s, or %s if the module has no go.mod: %w",
-			requested.Path, semver.Major(requested.Version), names.VersionKey(requested.Version), requested,
-			artifact.ErrBadRequest)
-	}
-
-	q.Again = errors.Is(retention.CheckRemoved(ctx, requested), artifact.ErrPolicy)
-	others := slices.DeleteFunc(slices.Clone(found.stored), func(mv module.Version) bool { return mv == requested })
-	for _, mv := range append([]module.Version{requested}, others...) {
-		r.Module = mv
-		zip, err := retention.Remove(ctx, r)
-		if err != nil && r.Module != requested {
-			return fmt.Errorf("%s is refused, but its copy %s is not deleted; repeat the command: %w",
-				requested, r.Module, err)
-		}
-		if err != nil {
-			return err
-		}
-
-		q.Bytes += zip.Size
-		if r.Module != requested {
-			q.Also = append(q.Also, r.Module.String())
-		}
-	}
-
-	if !found.moduleStored && found.parent.Path != "" {
-		q.Warning = fmt.Sprintf("no module %s is stored; if it is a package, remove %s, which is still served",
-			requested.Path, found.parent)
-	}
-	return nil
+// BlocksReport is the response body of /v1/blocks.
+type BlocksReport struct {
+	Blocks []Block `json:"blocks"`
+	// Checked is the number of versions that were checked against the upstream for this request.
+	Checked int `json:"checked,omitzero"`
+	// Warnings explains to the user why Blocks may be incomplete.
+	Warnings []string `json:"warnings,omitempty"`
 }
 
-// Removals lists all removed versions.
-func (s Rules) Removals(r Request) (any, error) {
-	all, err := s.Raft.Replica.Retention.Removals(r.Context())
-	out := []Removal{}
-	for _, r := range all {
-		out = append(out, Removal{
-			Module:  r.Module.Path,
-			Version: r.Module.Version,
-			Reason:  r.Reason,
-			By:      r.By,
-			Time:    r.Time.Truncate(time.Second),
-		})
-	}
-	return out, err
+// Decision is the body of POST /v1/shadowed. With it, an operator declares that [Shadowed] versions
+// are the company's own code ("adopted"), or that they are not ("disowned").
+type Decision struct {
+	// Match contains module patterns, optionally followed by "@" and versions. A Decision that
+	// lists no versions never reverses an earlier decision, so adopting a whole organisation cannot
+	// bring back code that was disowned.
+	Match     string `json:"match"`
+	Ownership string `json:"ownership"` // "adopted" or "disowned"
+	// By is the name for the audit log. If the request arrives on the client port, the name of the
+	// caller's token is used instead.
+	By string `json:"by"`
 }
 
-// undo reverts the removal of a version and of all its aliases, the other names for the same code.
-// If one of those removals remained, it would keep blocking the code under every name.
-func (q *Removal) undo(ctx context.Context, retention replicate.Retention, site *sites.Site, r artifact.Removal,
-	found equivalents) error {
-	all, err := retention.Removals(ctx)
-	if err != nil {
-		return err
-	}
+// Shadowed is a version that was stored from a public source, but whose path matches a private
+// module pattern. It may contain a stranger's code.
+type Shadowed struct {
+	Module    string `json:"module"`
+	Version   string `json:"version"`
+	Ownership string `json:"ownership"` // "undecided", "adopted" or "disowned"
+}
 
-	requested := r.Module
-	all = slices.DeleteFunc(all, func(old artifact.Removal) bool { return !found.has(old.Module) })
-	if len(all) == 0 {
-		return artifact.Rejected("%s is not removed; see modmirror remove --list", requested)
-	}
-	for _, old := range all {
-		if err := site.CheckUndo(old); err != nil {
-			return err
-		}
-	}
+// ShadowedReport is the response body of /v1/shadowed. For a POST, it lists only the versions that
+// the posted [Decision] applied to.
+type ShadowedReport struct {
+	Versions []Shadowed `json:"versions"`
+	// Warnings explains to the user why Versions may be incomplete.
+	Warnings []string `json:"warnings,omitempty"`
 
-	for _, old := range all {
-		r.Module = old.Module
-		if err := retention.Undo(ctx, r); err != nil {
-			return err
-		}
-		if old.Module != requested {
-			q.Also = append(q.Also, old.Module.String())
-		}
-	}
-	return nil
+	Confirmation
 }

@@ -4,11 +4,11 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net/http"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/client"
 	"modmirror/mirror/base/printable"
 	"modmirror/replicate/catalog"
@@ -38,7 +38,7 @@ Every node keeps the last 1000 entries. To read a stopped node, set --data-dir.`
 
 // readAudits reads the audit log of a running or stopped node.
 func readAudits(cmd *cobra.Command, target *client.Target) (all []catalog.Audit, err error) {
-	ctx, cancel := context.WithTimeout(cmd.Context(), client.Timeout)
+	ctx, cancel := context.WithTimeout(cmd.Context(), api.Timeout)
 	defer cancel()
 
 	remote, err := target.UsesServer()
@@ -58,8 +58,7 @@ func readAudits(cmd *cobra.Command, target *client.Target) (all []catalog.Audit,
 		}
 	}
 
-	err = target.Ask(ctx, http.MethodGet, "/v1/audit", nil, &all)
-	return all, err
+	return api.ListAudit.Call(ctx, target, api.None{})
 }
 
 func printAudits(w io.Writer, all []catalog.Audit) error {

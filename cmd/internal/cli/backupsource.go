@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/client"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/task"
@@ -186,8 +187,8 @@ func (n sourceNode) String() string { return "node " + n.member.Name + " at " + 
 // errNoRoute means that the node runs an older release, which lacks the requested route.
 var errNoRoute = errors.New("its release lacks the route")
 
-// call is a [client.CallFunc] for requests without a body.
-func (n sourceNode) call(ctx context.Context, method, path string, _ []byte) ([]byte, error) {
+// Call implements [api.Transport] for requests without a body.
+func (n sourceNode) Call(ctx context.Context, method, path string, _ []byte) ([]byte, error) {
 	resp, err := n.Do(ctx, peer.Request{Node: n.member.ID, Addr: n.member.Address, Method: method, Path: path})
 	if err != nil {
 		return nil, err
@@ -201,7 +202,7 @@ func (n sourceNode) call(ctx context.Context, method, path string, _ []byte) ([]
 }
 
 func (n sourceNode) view(ctx context.Context) (v cluster.View, err error) {
-	if err := client.Ask(ctx, n.call, http.MethodGet, "/v1/cluster", nil, &v); err != nil {
+	if v, err = api.ShowCluster.Call(ctx, n, api.None{}); err != nil {
 		return v, fmt.Errorf("ask %s for the members of its cluster: %w", n, err)
 	}
 	return v, nil
@@ -227,10 +228,10 @@ func (n sourceNode) confirm(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, confirmTimeout)
 	defer cancel()
 
-	_, err := n.call(ctx, http.MethodGet, "/v1/current", nil)
+	_, err := api.AwaitCurrent.Call(ctx, n, api.None{})
 	// Older releases lack /v1/current. Fall back to a route that only the leader can answer.
 	if errors.Is(err, errNoRoute) {
-		_, err = n.call(ctx, http.MethodGet, "/v1/settled", nil)
+		_, err = n.Call(ctx, http.MethodGet, "/v1/settled", nil)
 	}
 	if err != nil {
 		return fmt.Errorf("%s cannot confirm that it has all committed changes (%w)", n, err)
@@ -239,7 +240,7 @@ func (n sourceNode) confirm(ctx context.Context) error {
 }
 
 func (n sourceNode) Catalog(ctx context.Context) (io.ReadCloser, error) {
-	return cluster.Download(ctx, n.Link, n.member, "/v1/catalog")
+	return cluster.Download(ctx, n.Link, n.member, api.CopyCatalog.Path)
 }
 
 func (n sourceNode) Blob(ctx context.Context, ref artifact.Ref) (io.ReadCloser, error) {

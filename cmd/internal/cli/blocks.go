@@ -4,13 +4,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/base/printable"
 )
@@ -34,7 +34,7 @@ waiver with "rule: upstream-block" to the policy. modmirror affected lists the c
 		Args: cobra.NoArgs,
 	}
 
-	admin := adminFlags(cmd)
+	admin := client.TargetFlags(cmd)
 	cmd.Flags().StringVar(&req.Recheck, "recheck", "",
 		"first ask the upstream about the stored versions of this `module`, or about MODULE@VERSION")
 	cmd.Flags().BoolVar(&req.Confirm, "confirm", false, "first block the suspects of this node")
@@ -45,15 +45,13 @@ waiver with "rule: upstream-block" to the policy. modmirror affected lists the c
 			return config.Errorf("--recheck and --confirm: set only one")
 		}
 
-		method := http.MethodGet
-		var body any
-		if req != (api.BlocksRequest{}) {
-			method = http.MethodPost
-			body = req
-		}
-
 		var report api.BlocksReport
-		err := admin.ask(cmd, method, "/v1/blocks", body, &report)
+		var err error
+		if req == (api.BlocksRequest{}) {
+			report, err = api.ListBlocks.Call(cmd.Context(), admin, api.None{})
+		} else {
+			report, err = api.ChangeBlocks.Call(cmd.Context(), admin, req)
+		}
 		if err != nil {
 			return err
 		}

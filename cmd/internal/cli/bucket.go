@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net/http"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -56,9 +55,9 @@ still bring them back.`,
 		ctx, cancel := context.WithTimeout(cmd.Context(), takeOverTimeout)
 		defer cancel()
 
-		var result api.TakeOver
 		req := api.TakeOverRequest{By: client.Actor(), DryRun: !yes}
-		if err := node.Ask(ctx, http.MethodPost, "/v1/take-over", req, &result); err != nil {
+		result, err := api.TakeOverBucket.Call(ctx, node, req)
+		if err != nil {
 			return err
 		}
 		if result.Owned {
@@ -72,8 +71,7 @@ still bring them back.`,
 			}
 
 			req.DryRun = false
-			result = api.TakeOver{}
-			if err := node.Ask(ctx, http.MethodPost, "/v1/take-over", req, &result); err != nil {
+			if result, err = api.TakeOverBucket.Call(ctx, node, req); err != nil {
 				return err
 			}
 		}

@@ -3,7 +3,6 @@ package cli
 import (
 	"fmt"
 	"io"
-	"net/http"
 
 	"github.com/spf13/cobra"
 
@@ -50,12 +49,11 @@ there is a problem, such as an unreachable member.`,
 		Args: cobra.NoArgs,
 	}
 
-	a := adminFlags(cmd)
+	a := client.TargetFlags(cmd)
 	out := outputFlag(cmd)
 
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		var v cluster.View
-		err := a.ask(cmd, http.MethodGet, "/v1/cluster", nil, &v)
+		v, err := api.ShowCluster.Call(cmd.Context(), a, api.None{})
 		if err != nil {
 			return err
 		}
@@ -71,12 +69,11 @@ there is a problem, such as an unreachable member.`,
 
 func clusterMembersCommand() *cobra.Command {
 	cmd := &cobra.Command{Use: "members", Short: "List the members with their ids and addresses", Args: cobra.NoArgs}
-	a := adminFlags(cmd)
+	a := client.TargetFlags(cmd)
 	out := outputFlag(cmd)
 
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		var v cluster.View
-		err := a.ask(cmd, http.MethodGet, "/v1/cluster", nil, &v)
+		v, err := api.ShowCluster.Call(cmd.Context(), a, api.None{})
 		if err != nil {
 			return err
 		}
@@ -126,7 +123,7 @@ first four or more characters of an id.`,
 		}
 
 		req := api.MemberChange{Verb: verb, ID: member.ID}
-		if err := node.Ask(cmd.Context(), http.MethodPost, "/v1/members", req, nil); err != nil {
+		if _, err := api.ChangeMembers.Call(cmd.Context(), node, req); err != nil {
 			return err
 		}
 		done := object{"change": verb, "id": member.ID, "name": member.Name, "voters": change.after.Voters, "alive": change.after.Alive}
@@ -166,7 +163,7 @@ next 30 minutes, --leader-priority does not move the leadership.`,
 		}
 
 		req := api.MemberChange{Verb: "transfer", ID: id}
-		if err := node.Ask(cmd.Context(), http.MethodPost, "/v1/members", req, nil); err != nil {
+		if _, err := api.ChangeMembers.Call(cmd.Context(), node, req); err != nil {
 			return err
 		}
 		return out.result(object{"change": "transfer", "id": id}, "done: the leadership is transferred\n")

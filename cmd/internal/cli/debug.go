@@ -1,11 +1,9 @@
 package cli
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"maps"
-	"net/http"
 	"os"
 	"slices"
 	"time"
@@ -97,9 +95,7 @@ func writeDebug(cmd *cobra.Command, conn *client.Conn, seconds int, file,
 	if seconds > 0 {
 		fmt.Fprintf(cmd.ErrOrStderr(), "profiling the node at %s for %ds\n", conn.Node.Address, seconds)
 	}
-	archive = debug.Collect(cmd.Context(), seconds, func(ctx context.Context, path string) ([]byte, error) {
-		return conn.Call(ctx, http.MethodGet, path, nil)
-	})
+	archive = debug.Collect(cmd.Context(), seconds, conn)
 
 	for _, part := range slices.Sorted(maps.Keys(archive.Failed)) {
 		fmt.Fprintf(cmd.ErrOrStderr(), "%s is missing: %s\n", part, archive.Failed[part])

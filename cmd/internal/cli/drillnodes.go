@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"net/http"
 	"time"
 
 	"modmirror/cmd/internal/api"
@@ -44,13 +43,13 @@ func queryCluster(ctx context.Context, node runfile.Node) (backup.Running, error
 	if err != nil {
 		return backup.Running{}, err
 	}
-	var status api.Status
-	if err := c.Ask(ctx, http.MethodGet, api.NodePrefix+"/status", nil, &status); err != nil {
+	status, err := api.ShowStatus.Call(ctx, c, api.None{})
+	if err != nil {
 		return backup.Running{}, err
 	}
 
 	running := backup.Running{Cluster: status.Node.Cluster}
-	if err := c.Ask(ctx, http.MethodGet, "/v1/audit", nil, &running.Audit); err != nil {
+	if running.Audit, err = api.ListAudit.Call(ctx, c, api.None{}); err != nil {
 		return backup.Running{}, err
 	}
 	if status.Bucket != nil {

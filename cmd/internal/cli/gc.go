@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net/http"
 	"strings"
 	"time"
 
@@ -44,8 +43,8 @@ The node refuses if it cannot reach a leader or if its catalog is damaged.`,
 		ctx, cancel := context.WithTimeout(cmd.Context(), gcTimeout)
 		defer cancel()
 
-		var g upkeep.Garbage
-		if err := target.Ask(ctx, http.MethodPost, "/v1/gc", req, &g); err != nil {
+		g, err := api.CollectGarbage.Call(ctx, target, req)
+		if err != nil {
 			return err
 		}
 		return printResult(out, g, printGarbage)

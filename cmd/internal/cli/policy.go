@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"os"
 	"strconv"
 	"time"
@@ -53,14 +52,14 @@ A duration in words, such as "48 hours", is stored as 2d, and the stored policy 
 		Args:    cobra.ExactArgs(1),
 	}
 
-	admin := adminFlags(cmd)
+	admin := client.TargetFlags(cmd)
 	out := outputFlag(cmd)
 	skip := cmd.Flags().Bool("skip-feed-check", false, "apply even if the node cannot read a new advisory feed now")
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		var applied api.Policy
 		req := api.PolicyRequest{By: client.Actor(), SkipFeedCheck: *skip}
-		if err := sendPolicy(cmd, admin, args[0], req, &applied); err != nil {
+		applied, err := sendPolicy(cmd, admin, api.ApplyPolicy, args[0], req)
+		if err != nil {
 			return err
 		}
 		defer printUnconfirmed(cmd.ErrOrStderr(), applied.Unconfirmed)
@@ -87,21 +86,21 @@ version, its author and the state of its feeds go to standard error.`,
 		Args:    cobra.MaximumNArgs(1),
 	}
 
-	admin := adminFlags(cmd)
+	admin := client.TargetFlags(cmd)
 	out := outputFlag(cmd)
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		path := "/v1/policy"
+		var query api.PolicyQuery
 		if len(args) > 0 {
 			if _, err := strconv.ParseUint(args[0], 10, 63); err != nil {
 				return config.Errorf("%q is not the number of a version; to check a file, use modmirror policy test",
 					args[0])
 			}
-			path += "?version=" + args[0]
+			query.Version = args[0]
 		}
 
-		var v api.Policy
-		if err := admin.ask(cmd, http.MethodGet, path, nil, &v); err != nil {
+		v, err := api.ShowPolicy.Call(cmd.Context(), admin, query)
+		if err != nil {
 			return err
 		}
 		return printResult(out, v, func(w io.Writer, v api.Policy) error { return printPolicy(cmd, w, v) })
@@ -140,12 +139,12 @@ func policyHistoryCommand() *cobra.Command {
 		Args:    cobra.NoArgs,
 	}
 
-	a := adminFlags(cmd)
+	a := client.TargetFlags(cmd)
 	out := outputFlag(cmd)
 
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		all := []api.Policy{}
-		if err := a.ask(cmd, http.MethodGet, "/v1/policy/history", nil, &all); err != nil {
+		all, err := api.PolicyHistory.Call(cmd.Context(), a, api.None{})
+		if err != nil {
 			return err
 		}
 		return printResult(out, all, printPolicyHistory)
@@ -178,12 +177,11 @@ Warnings name the stored modules that would have no version left.`,
 		Args:    cobra.ExactArgs(1),
 	}
 
-	admin := adminFlags(cmd)
+	admin := client.TargetFlags(cmd)
 	out := outputFlag(cmd)
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		var report api.PolicyReport
-		err := sendPolicy(cmd, admin, args[0], api.PolicyRequest{Test: true}, &report)
+		report, err := sendPolicy(cmd, admin, api.TestPolicy, args[0], api.PolicyRequest{Test: true})
 		if err != nil {
 			return err
 		}
@@ -225,12 +223,14 @@ func printPolicyReport(out io.Writer, r api.PolicyReport) error {
 
 // sendPolicy reads a policy file and sends it to the mirror as part of req. It parses the file
 // locally first, so that syntax errors are reported even if no node is reachable.
-func sendPolicy(cmd *cobra.Command, admin *adminClient, file string, req api.PolicyRequest, answer any) error {
+func sendPolicy[R any](
+	cmd *cobra.Command, admin *client.Target, e api.Endpoint[api.PolicyRequest, R], file string, req api.PolicyRequest,
+) (response R, _ error) {
 	in, name := cmd.InOrStdin(), "standard input"
 	if file != "-" {
 		f, err := os.Open(file)
 		if err != nil {
-			return config.Errorf("%v", err)
+			return response, config.Errorf("%v", err)
 		}
 		defer f.Close()
 		in, name = f, file
@@ -238,17 +238,17 @@ func sendPolicy(cmd *cobra.Command, admin *adminClient, file string, req api.Pol
 
 	data, err := io.ReadAll(io.LimitReader(in, artifact.MaxPolicyText+1))
 	if err != nil {
-		return config.Errorf("%v", err)
+		return response, config.Errorf("%v", err)
 	}
 
 	rules, err := policy.Parse(data)
 	if err != nil {
-		return config.Errorf("%s: %v", name, err)
+		return response, config.Errorf("%s: %v", name, err)
 	}
 	for _, warning := range rules.Warnings {
 		fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s: %s\n", name, warning)
 	}
 
 	req.Text = rules.Text
-	return admin.ask(cmd, http.MethodPost, "/v1/policy", req, answer)
+	return e.Call(cmd.Context(), admin, req)
 }

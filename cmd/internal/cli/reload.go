@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net/http"
 	"os"
 	"os/signal"
 	"strings"
@@ -38,8 +37,8 @@ and the exit code is 2. In a cluster, reload each node.`,
 	out := outputFlag(cmd)
 
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		var r api.Reloaded
-		if err := c.Ask(cmd.Context(), http.MethodPost, "/v1/node/reload", nil, &r); err != nil {
+		r, err := api.Reload.Call(cmd.Context(), c, api.None{})
+		if err != nil {
 			return err
 		}
 		if r.Error != "" {

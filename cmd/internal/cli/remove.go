@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"strings"
 	"time"
 
@@ -42,7 +41,7 @@ After --undo, the next request fetches the zip again. Both acts are in modmirror
 		Args: cobra.MaximumNArgs(1),
 	}
 
-	admin := adminFlags(cmd)
+	admin := client.TargetFlags(cmd)
 	cmd.Flags().StringVar(&removal.Reason, "reason", "", "the `text` for clients and the audit: one line, at most 300 bytes")
 	cmd.Flags().BoolVar(&removal.Undo, "undo", false, "allow a removed version again")
 	cmd.Flags().BoolVar(&list, "list", false, "list the removed versions")
@@ -68,7 +67,8 @@ After --undo, the next request fetches the zip again. Both acts are in modmirror
 			}
 		}
 
-		if err := admin.ask(cmd, http.MethodPost, "/v1/removals", removal, &removal); err != nil {
+		removal, err := api.Remove.Call(cmd.Context(), admin, removal)
+		if err != nil {
 			return err
 		}
 		defer printUnconfirmed(cmd.ErrOrStderr(), removal.Unconfirmed)
@@ -86,7 +86,7 @@ After --undo, the next request fetches the zip again. Both acts are in modmirror
 
 // confirmRemoval asks the user to confirm a removal. The prompt shows the mirror's address, because
 // the mirror may have been chosen implicitly by an earlier "modmirror login".
-func confirmRemoval(cmd *cobra.Command, a *adminClient, q api.Removal) error {
+func confirmRemoval(cmd *cobra.Command, a *client.Target, q api.Removal) error {
 	remote, err := a.UsesServer()
 	if err == nil && !remote {
 		err = a.Node.Locate()
@@ -169,15 +169,15 @@ func completeRemoval(removal *api.Removal, arg string) error {
 	}
 
 	removal.By = client.Actor()
-	if err := removal.Check(); err != nil {
+	if _, err := removal.Parse(); err != nil {
 		return config.Errorf("%s", artifact.WithoutClass(err.Error(), artifact.ErrPolicy))
 	}
 	return nil
 }
 
-func listRemovals(cmd *cobra.Command, a *adminClient, out *output) error {
-	var all []api.Removal
-	if err := a.ask(cmd, http.MethodGet, "/v1/removals", nil, &all); err != nil {
+func listRemovals(cmd *cobra.Command, a *client.Target, out *output) error {
+	all, err := api.ListRemovals.Call(cmd.Context(), a, api.None{})
+	if err != nil {
 		return err
 	}
 	return printResult(out, all, printRemovals)

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"strings"
 	"time"
 
@@ -45,9 +44,8 @@ URL of one node, not that of a load balancer.`,
 	out := outputFlag(cmd)
 
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		var started api.ScrubStarted
 		req := api.ScrubRequest{Speed: int64(limit), Stop: stop}
-		err := target.Ask(cmd.Context(), http.MethodPost, "/v1/scrub", req, &started)
+		started, err := api.Scrub.Call(cmd.Context(), target, req)
 		if errors.Is(err, client.ErrNoNode) {
 			return fmt.Errorf("%w; to verify a stopped mirror, run modmirror fsck", err)
 		}
@@ -96,8 +94,8 @@ func watchScrub(ctx context.Context, target *client.Target, w io.Writer,
 	var lastPrint, finishedAt time.Time
 
 	for {
-		var st upkeep.ScrubReport
-		err := target.Ask(ctx, http.MethodGet, "/v1/scrub", nil, &st)
+		report, err := api.ShowScrub.Call(ctx, target, api.None{})
+		st := report.ScrubReport
 		interrupted := ctx.Err() != nil // reported by the Sleep below
 		if !interrupted && err != nil && time.Since(lastAnswer) > scrubRestartWait {
 			return st, fmt.Errorf("the scrub continues when the node is back: %w", err)

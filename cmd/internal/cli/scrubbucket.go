@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"time"
 
 	"modmirror/cmd/internal/api"
@@ -27,8 +26,8 @@ func watchBucketScrub(ctx context.Context, c *client.Target, w io.Writer) (*tend
 	lastChange, lastLine := time.Now(), time.Now()
 
 	for {
-		var report api.ScrubReport
-		if err := c.Ask(ctx, http.MethodGet, "/v1/scrub", nil, &report); err != nil || report.Bucket == nil {
+		report, err := api.ShowScrub.Call(ctx, c, api.None{})
+		if err != nil || report.Bucket == nil {
 			return nil, err
 		}
 

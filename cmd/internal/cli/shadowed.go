@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 
 	"github.com/spf13/cobra"
 
@@ -56,22 +55,22 @@ record. modmirror who lists the clients that fetched them.` + patternHelp,
 // before their path became private: to serve them again (adopt) or keep refusing them (disown). If
 // decision is [artifact.Undecided], the command only lists those versions.
 func shadowedCommand(decision artifact.Ownership, cmd *cobra.Command) *cobra.Command {
-	admin := adminFlags(cmd)
+	admin := client.TargetFlags(cmd)
 	out := outputFlag(cmd)
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		method := http.MethodGet
-		var body any
-		if decision != artifact.Undecided {
+		var report api.ShadowedReport
+		var err error
+		if decision == artifact.Undecided {
+			report, err = api.ListShadowed.Call(cmd.Context(), admin, api.None{})
+		} else {
 			if _, err := names.ParseSelector(args[0]); err != nil {
 				return config.Errorf("%v", err)
 			}
-			method = http.MethodPost
-			body = api.Decision{Match: args[0], Ownership: decision.String(), By: client.Actor()}
+			req := api.Decision{Match: args[0], Ownership: decision.String(), By: client.Actor()}
+			report, err = api.DecideShadowed.Call(cmd.Context(), admin, req)
 		}
-
-		var report api.ShadowedReport
-		if err := admin.ask(cmd, method, "/v1/shadowed", body, &report); err != nil {
+		if err != nil {
 			return err
 		}
 		defer printUnconfirmed(cmd.ErrOrStderr(), report.Unconfirmed)

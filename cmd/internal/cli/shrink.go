@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"net/http"
 	"slices"
 	"strconv"
 	"strings"
@@ -44,7 +43,8 @@ func clusterShrinkCommand() *cobra.Command {
 	c := client.Flags(cmd)
 	s.view = c.View
 	s.change = func(ctx context.Context, verb, id string) error {
-		return c.Ask(ctx, http.MethodPost, "/v1/members", api.MemberChange{Verb: verb, ID: id}, nil)
+		_, err := api.ChangeMembers.Call(ctx, c, api.MemberChange{Verb: verb, ID: id})
+		return err
 	}
 	return cmd
 }

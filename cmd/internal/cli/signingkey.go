@@ -2,7 +2,6 @@ package cli
 
 import (
 	"fmt"
-	"net/http"
 
 	"github.com/spf13/cobra"
 
@@ -28,7 +27,7 @@ a new token from modmirror token rotate. Mirrors that import bundles need the ne
 		Args: cobra.NoArgs,
 	}
 
-	admin := adminFlags(cmd)
+	admin := client.TargetFlags(cmd)
 	cmd.Flags().BoolVar(&req.Replace, "replace", false, "make a new key, and stop signing with the old one")
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	out := outputFlag(cmd)
@@ -43,8 +42,12 @@ a new token from modmirror token rotate. Mirrors that import bundles need the ne
 		}
 
 		req.By = client.Actor()
-		var answer api.SigningKey
-		if err := admin.ask(cmd, http.MethodPost, api.SigningKeyPath, req, &answer); err != nil {
+		endpoint := api.ShowSigningKey
+		if req.Replace {
+			endpoint = api.ReplaceSigningKey
+		}
+		answer, err := endpoint.Call(cmd.Context(), admin, req)
+		if err != nil {
 			return err
 		}
 		defer printUnconfirmed(cmd.ErrOrStderr(), answer.Unconfirmed)

@@ -5,13 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"net/http"
 
 	"github.com/spf13/cobra"
 
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/config"
+	"modmirror/cmd/internal/server/admin"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/units"
 	"modmirror/replicate"
@@ -61,7 +61,7 @@ catalog.`,
 		var evidence []byte
 		if cat == nil {
 			q := api.AckForkRequest{Database: args[0]}
-			err = c.Ask(cmd.Context(), http.MethodPost, "/v1/ack-fork", q, &evidence)
+			evidence, err = api.AckFork.Call(cmd.Context(), c, q)
 		} else {
 			if err := cat.Close(); err != nil {
 				return err
@@ -85,7 +85,7 @@ func ackForkIn(ctx context.Context, dir, database string) (evidence []byte, err 
 	if err != nil {
 		return nil, fmt.Errorf("--data-dir %s: %w", dir, err)
 	}
-	evidence, err = api.AckFork(ctx, n, database)
+	evidence, err = admin.AckFork(ctx, n, database)
 	if errors.Is(err, artifact.ErrUnavailable) {
 		err = fmt.Errorf("%w; this node has a cluster with other voters: start it, and run the command again", err)
 	}
@@ -179,8 +179,8 @@ the lookups of each name. Then run this command on any one running node.`,
 		req.Name = args[0]
 		req.By = client.Actor()
 		req.DryRun = true
-		var plan api.Retirement
-		if err := node.Ask(cmd.Context(), http.MethodPost, "/v1/retire", req, &plan); err != nil {
+		plan, err := api.Retire.Call(cmd.Context(), node, req)
+		if err != nil {
 			return err
 		}
 
@@ -203,7 +203,7 @@ the lookups of each name. Then run this command on any one running node.`,
 		}
 
 		req.DryRun = false
-		if err := node.Ask(cmd.Context(), http.MethodPost, "/v1/retire", req, nil); err != nil {
+		if _, err := api.Retire.Call(cmd.Context(), node, req); err != nil {
 			return err
 		}
 		return out.result(result, "%s is retired; remove its key from --own-sumdb-key-file on every node\n", req.Name)
@@ -231,9 +231,9 @@ recovered copy of this cluster runs or has run. Then run the command on any one 
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		var names []api.Unbound
 		req := api.UnbindRequest{By: client.Actor(), DryRun: true}
-		if err := node.Ask(cmd.Context(), http.MethodPost, "/v1/unbind", req, &names); err != nil {
+		names, err := api.Unbind.Call(cmd.Context(), node, req)
+		if err != nil {
 			return err
 		}
 		if len(names) == 0 {
@@ -255,7 +255,7 @@ recovered copy of this cluster runs or has run. Then run the command on any one 
 		}
 
 		req.DryRun = false
-		if err := node.Ask(cmd.Context(), http.MethodPost, "/v1/unbind", req, &names); err != nil {
+		if names, err = api.Unbind.Call(cmd.Context(), node, req); err != nil {
 			return err
 		}
 		return out.result(object{"names": names}, "done; modmirror status shows when signing has resumed\n")

@@ -4,7 +4,6 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"net/http"
 	"strings"
 	"time"
 
@@ -53,7 +52,7 @@ this mirror. They serve public modules, and the private ones of --read.`,
 		Args: cobra.ExactArgs(1),
 	}
 
-	admin := adminFlags(cmd)
+	admin := client.TargetFlags(cmd)
 	cmd.Flags().StringSliceVar(&req.Read, "read", nil,
 		"allow reading private modules that match these `patterns`, as in GOPRIVATE; * matches all")
 	cmd.Flags().StringVar(&expires, "expires", "90d",
@@ -83,13 +82,13 @@ this mirror. They serve public modules, and the private ones of --read.`,
 		}
 		req.Read = token.Read
 
-		var created api.Token
-		if err := admin.ask(cmd, http.MethodPost, "/v1/tokens", req, &created); err != nil {
+		created, err := api.AddToken.Call(cmd.Context(), admin, req)
+		if err != nil {
 			return err
 		}
 		// An older release ignores the Edge field and creates an ordinary token. Revoke that token.
 		if req.Edge && !created.Edge {
-			err := admin.ask(cmd, http.MethodPost, "/v1/tokens/revoke", api.Revocation{Token: req.Name, By: req.By}, &created)
+			_, err := api.RevokeToken.Call(cmd.Context(), admin, api.Revocation{Token: req.Name, By: req.By})
 			return errors.Join(errors.New("this mirror is too old for edges; upgrade all its nodes first"), err)
 		}
 		return printSecret(cmd, out, created, secret)
@@ -125,7 +124,7 @@ works until the overlap ends, or until it expires. If it has leaked, set --overl
 		Args:    cobra.ExactArgs(1),
 	}
 
-	admin := adminFlags(cmd)
+	admin := client.TargetFlags(cmd)
 	out := outputFlag(cmd)
 	overlap := config.Period(24 * time.Hour)
 	cmd.Flags().Var(&overlap, "overlap", "time for which the former secret stays valid")
@@ -148,8 +147,8 @@ works until the overlap ends, or until it expires. If it has leaked, set --overl
 			req.Lifetime = &lifetime
 		}
 
-		var rotated api.Token
-		if err := admin.ask(cmd, http.MethodPost, "/v1/tokens/rotate", req, &rotated); err != nil {
+		rotated, err := api.RotateToken.Call(cmd.Context(), admin, req)
+		if err != nil {
 			return err
 		}
 
@@ -162,9 +161,9 @@ works until the overlap ends, or until it expires. If it has leaked, set --overl
 }
 
 // isNonAdminUser reports whether the command uses a personal token without the admin role.
-func isNonAdminUser(cmd *cobra.Command, a *adminClient) bool {
-	var me api.Me
-	return a.ask(cmd, http.MethodGet, "/v1/me", nil, &me) == nil && me.Kind == catalog.Personal.String() && !me.Admin
+func isNonAdminUser(cmd *cobra.Command, a *client.Target) bool {
+	me, err := api.ShowMe.Call(cmd.Context(), a, api.None{})
+	return err == nil && me.Kind == catalog.Personal.String() && !me.Admin
 }
 
 func tokenRevokeCommand() *cobra.Command {
@@ -182,7 +181,7 @@ It lists the CI tokens that the person has made or rotated. They stay valid, bec
 		Args: cobra.MaximumNArgs(1),
 	}
 
-	admin := adminFlags(cmd)
+	admin := client.TargetFlags(cmd)
 	out := outputFlag(cmd)
 	person := cmd.Flags().String("person", "", "revoke all tokens and sessions of the person with this `name`")
 
@@ -195,10 +194,9 @@ It lists the CI tokens that the person has made or rotated. They stay valid, bec
 			return revokePerson(cmd, admin, req, out)
 		}
 
-		var revoked api.Token
-		err := admin.ask(cmd, http.MethodPost, "/v1/tokens/revoke", req, &revoked)
+		revoked, err := api.RevokeToken.Call(cmd.Context(), admin, req)
 		if err != nil && isNonAdminUser(cmd, admin) {
-			err = admin.ask(cmd, http.MethodPost, "/v1/me/tokens/revoke", req, &revoked)
+			revoked, err = api.RevokeOwnToken.Call(cmd.Context(), admin, req)
 		}
 		if err != nil {
 			return err
@@ -214,9 +212,9 @@ It lists the CI tokens that the person has made or rotated. They stay valid, bec
 
 // revokePerson revokes all tokens of a person. It fails if there are none, because the name may be
 // mistyped.
-func revokePerson(cmd *cobra.Command, a *adminClient, q api.Revocation, out *output) error {
-	var result api.PersonRevoked
-	if err := a.ask(cmd, http.MethodPost, "/v1/tokens/revoke", q, &result); err != nil {
+func revokePerson(cmd *cobra.Command, a *client.Target, q api.Revocation, out *output) error {
+	result, err := api.RevokePerson.Call(cmd.Context(), a, q)
+	if err != nil {
 		return err
 	}
 	if err := out.result(result, ""); err != nil {
@@ -236,7 +234,7 @@ func revokePerson(cmd *cobra.Command, a *adminClient, q api.Revocation, out *out
 	if len(result.Revoked) == 0 {
 		return fmt.Errorf("%s had no tokens or sessions; check the name with modmirror token list --kind all", name)
 	}
-	_, err := fmt.Fprintf(w, "the tokens and sessions of %s are revoked: %d in all\n", name, len(result.Revoked))
+	_, err = fmt.Fprintf(w, "the tokens and sessions of %s are revoked: %d in all\n", name, len(result.Revoked))
 	return err
 }
 

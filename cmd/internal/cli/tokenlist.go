@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"io"
-	"net/http"
-	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -13,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/base/printable"
 )
@@ -28,7 +27,7 @@ tokens and sessions.`,
 		Args: cobra.NoArgs,
 	}
 
-	admin := adminFlags(cmd)
+	admin := client.TargetFlags(cmd)
 	out := outputFlag(cmd)
 	kind := cmd.Flags().String("kind", "",
 		"`kind` of tokens: ci, personal, session or all (default ci, or all with --person)")
@@ -40,17 +39,16 @@ tokens and sessions.`,
 			return config.Errorf("--kind %q: want ci, personal, session or all", *kind)
 		}
 
-		query := url.Values{"kind": {*kind}, "person": {*person}}
+		query := api.TokenQuery{Kind: *kind, Person: *person}
 		if *expiring {
-			query.Set("expiring", "1")
+			query.Expiring = "1"
 		}
 
-		tokens := []api.Token{}
-		err := admin.ask(cmd, http.MethodGet, "/v1/tokens?"+query.Encode(), nil, &tokens)
+		tokens, err := api.ListTokens.Call(cmd.Context(), admin, query)
 		// Only admins may list all tokens. For other users, fall back to listing their own.
 		listOwn := err != nil && *person == "" && !*expiring && isNonAdminUser(cmd, admin)
 		if listOwn {
-			err = admin.ask(cmd, http.MethodGet, "/v1/me/tokens", nil, &tokens)
+			tokens, err = api.ListOwnTokens.Call(cmd.Context(), admin, api.None{})
 			tokens = slices.DeleteFunc(tokens, func(t api.Token) bool {
 				return *kind != "" && *kind != "all" && *kind != t.Kind
 			})

@@ -3,7 +3,6 @@ package cli
 import (
 	"fmt"
 	"io"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -39,7 +38,7 @@ func waiverRequestCommand() *cobra.Command {
 		Args:    cobra.ExactArgs(1),
 	}
 
-	send := waiverSender(cmd, "/v1/waivers")
+	send := waiverSender(cmd, api.RequestWaiver)
 	reason := cmd.Flags().String("reason", "", "`text` that tells the admins why you need this version; required")
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -63,7 +62,7 @@ func waiverApproveCommand() *cobra.Command {
 		Args:    cobra.ExactArgs(1),
 	}
 
-	send := waiverSender(cmd, "/v1/waivers/approve")
+	send := waiverSender(cmd, api.ApproveWaiver)
 	until := cmd.Flags().String("until", "", "last `date` of the waiver in UTC, or a duration such as 14d; required")
 	reason := cmd.Flags().String("reason", "", "`text` for the requester and the audit")
 
@@ -84,7 +83,7 @@ func waiverDeclineCommand() *cobra.Command {
 		Args:    cobra.ExactArgs(1),
 	}
 
-	send := waiverSender(cmd, "/v1/waivers/decline")
+	send := waiverSender(cmd, api.DeclineWaiver)
 	reason := cmd.Flags().String("reason", "", "`text` for the requester and the audit; required")
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -97,13 +96,13 @@ func waiverDeclineCommand() *cobra.Command {
 }
 
 // waiverSender declares the flags that the waiver commands share. It returns a function that posts
-// a request body to path and prints the resulting state of the waiver request.
-func waiverSender(cmd *cobra.Command, path string) func(body any) error {
-	a := adminFlags(cmd)
+// a request body to e and prints the resulting state of the waiver request.
+func waiverSender[Q any](cmd *cobra.Command, e api.Endpoint[Q, api.Waiver]) func(body Q) error {
+	a := client.TargetFlags(cmd)
 	out := outputFlag(cmd)
-	return func(body any) error {
-		var w api.Waiver
-		if err := a.ask(cmd, http.MethodPost, path, body, &w); err != nil {
+	return func(body Q) error {
+		w, err := e.Call(cmd.Context(), a, body)
+		if err != nil {
 			return err
 		}
 
@@ -129,13 +128,13 @@ func waiverListCommand() *cobra.Command {
 		Args:  cobra.NoArgs,
 	}
 
-	a := adminFlags(cmd)
+	a := client.TargetFlags(cmd)
 	out := outputFlag(cmd)
 	open := cmd.Flags().Bool("open", false, "list only the requests that wait for a decision")
 
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		all := []api.Waiver{}
-		if err := a.ask(cmd, http.MethodGet, "/v1/waivers", nil, &all); err != nil {
+		all, err := api.ListWaivers.Call(cmd.Context(), a, api.None{})
+		if err != nil {
 			return err
 		}
 		all = slices.DeleteFunc(all, func(w api.Waiver) bool { return *open && w.State != api.WaiverOpen })

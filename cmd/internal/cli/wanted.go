@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"net/url"
 	"path"
 	"slices"
 	"strings"
@@ -16,6 +15,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/client"
 	"modmirror/mirror"
 	"modmirror/mirror/base/printable"
 	"modmirror/mirror/guard/ledger"
@@ -36,17 +36,17 @@ If the list may be incomplete, such as when a node is down, wanted says why and 
 		Args: cobra.MaximumNArgs(1),
 	}
 
-	q := &ledgerQuery{cmd: cmd, admin: adminFlags(cmd)}
+	q := &ledgerQuery{cmd: cmd, admin: client.TargetFlags(cmd)}
 	cmd.Flags().StringVar(&q.client, "client", "", "only the client with this token `name` or address")
 	cmd.Flags().Var(&q.since, "since", "only requests in this period, such as 7d or 12h")
 	q.out = outputFlag(cmd)
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		var a ledger.Answer
-		if err := q.send(args, api.WhoPath, url.Values{"kind": {string(ledger.Wanted)}}, &a); err != nil {
+		a, err := queryLedger(q, api.Who, args, api.LedgerQuery{Kind: string(ledger.Wanted)})
+		if err != nil {
 			return err
 		}
-		err := printResult(q.out, wantedReport{Wanted: wantedLines(a.Rows), Warnings: a.Warnings}, printWanted)
+		err = printResult(q.out, wantedReport{Wanted: wantedLines(a.Rows), Warnings: a.Warnings}, printWanted)
 		return errors.Join(err, incompleteError(a.Warnings))
 	}
 	return cmd

@@ -6,8 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
-	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/artifact/names"
 	"modmirror/mirror/base/printable"
@@ -42,13 +41,13 @@ If the answer may be incomplete, such as when a node is down, who says why and e
 	refused := cmd.Flags().Bool("refused", false, "list refusals only")
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		params := url.Values{}
+		var params api.LedgerQuery
 		if *refused {
-			params.Set("kind", string(ledger.Refused))
+			params.Kind = string(ledger.Refused)
 		}
 
-		var answer ledger.Answer
-		if err := query.send(args, api.WhoPath, params, &answer); err != nil {
+		answer, err := queryLedger(query, api.Who, args, params)
+		if err != nil {
 			return err
 		}
 
@@ -81,8 +80,9 @@ with 1.`,
 	maliciousOnly := cmd.Flags().Bool("malicious", false, "list malicious versions only")
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		var answer api.Affected
-		if err := query.send(args, api.AffectedPath, url.Values{"malicious": {strconv.FormatBool(*maliciousOnly)}}, &answer); err != nil {
+		params := api.LedgerQuery{Malicious: strconv.FormatBool(*maliciousOnly)}
+		answer, err := queryLedger(query, api.ListAffected, args, params)
+		if err != nil {
 			return err
 		}
 		if ledger.IsAdvisoryID(patternArg(args)) && answer.Selected == "" {
@@ -110,7 +110,7 @@ with 1.`,
 // ledgerQuery holds the flags shared by the "who", "affected" and "wanted" commands.
 type ledgerQuery struct {
 	cmd    *cobra.Command
-	admin  *adminClient
+	admin  *client.Target
 	client string
 	since  config.Period
 	csv    bool
@@ -118,7 +118,7 @@ type ledgerQuery struct {
 }
 
 func ledgerFlags(cmd *cobra.Command) *ledgerQuery {
-	q := &ledgerQuery{cmd: cmd, admin: adminFlags(cmd)}
+	q := &ledgerQuery{cmd: cmd, admin: client.TargetFlags(cmd)}
 	cmd.Flags().StringVar(&q.client, "client", "", "only the client with this token `name` or address")
 	cmd.Flags().Var(&q.since, "since", "only rows with a request in this period, such as 30d or 12h")
 	q.out = outputFlag(cmd)
@@ -126,31 +126,33 @@ func ledgerFlags(cmd *cobra.Command) *ledgerQuery {
 	return q
 }
 
-// send queries the ledger, the record of which client fetched which version. It adds the pattern in
-// args and the shared flags to params, requests path, and decodes the response into answer.
-func (q *ledgerQuery) send(args []string, path string, params url.Values, answer any) error {
+// queryLedger queries the record of which client fetched which version. It adds the pattern in args
+// and the shared flags to params.
+func queryLedger[R any](
+	q *ledgerQuery, e api.Endpoint[api.LedgerQuery, R], args []string, params api.LedgerQuery,
+) (response R, _ error) {
 	if q.out.asJSON && q.csv {
-		return config.Errorf("--json and --csv: set only one")
+		return response, config.Errorf("--json and --csv: set only one")
 	}
 
 	match := patternArg(args)
-	if path != api.AffectedPath || !ledger.IsAdvisoryID(match) {
+	if e.Spec != api.ListAffected.Spec || !ledger.IsAdvisoryID(match) {
 		selector, err := ledger.Query{Match: match}.Selector()
 		if err != nil {
-			return config.Errorf("%v", err)
+			return response, config.Errorf("%v", err)
 		}
 		match = formatSelector(selector)
 	}
 
 	client, err := ledger.ParseClient(q.client)
 	if err != nil {
-		return config.Errorf("--client: %v", err)
+		return response, config.Errorf("--client: %v", err)
 	}
 
-	params.Set("q", match)
-	params.Set("client", client)
-	params.Set("since", q.since.String())
-	return q.admin.ask(q.cmd, http.MethodGet, path+"?"+params.Encode(), nil, answer)
+	params.Match = match
+	params.Client = client
+	params.Since = q.since.String()
+	return e.Call(q.cmd.Context(), q.admin, params)
 }
 
 func patternArg(args []string) string { return strings.TrimSpace(strings.Join(args, "")) }

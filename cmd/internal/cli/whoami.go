@@ -30,7 +30,7 @@ func whoamiCommand() *cobra.Command {
 		}
 
 		me := whoamiReport{URL: l.URL}
-		if err := l.Ask(cmd.Context(), "/v1/me", nil, &me.Me); err != nil {
+		if me.Me, err = api.ShowMe.Call(cmd.Context(), l, api.None{}); err != nil {
 			return err
 		}
 		return out.report(me)

@@ -8,16 +8,14 @@ package client
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
-	"net/http"
-	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/config"
 	"modmirror/cmd/internal/config/runfile"
 	"modmirror/replicate/cluster"
@@ -135,51 +133,10 @@ func (c *Client) Call(ctx context.Context, method, path string, body []byte) ([]
 	return conn.Call(ctx, method, path, body)
 }
 
-// Ask is like Call, but encodes the request and decodes the response as JSON. See [Ask].
-func (c *Client) Ask(ctx context.Context, method, path string, request, response any) error {
-	return Ask(ctx, c.Call, method, path, request, response)
-}
-
-// CallFunc sends one request and returns the response body.
-type CallFunc func(ctx context.Context, method, path string, body []byte) ([]byte, error)
-
-// Ask sends the request as JSON and decodes the reply into response. Either may be nil. If response
-// is a *[]byte, it receives the raw body. If ctx has no deadline, [Timeout] applies.
-func Ask(ctx context.Context, call CallFunc, method, path string, request, response any) (err error) {
-	if _, ok := ctx.Deadline(); !ok {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, Timeout)
-		defer cancel()
-	}
-
-	var body []byte
-	if request != nil {
-		if body, err = json.Marshal(request); err != nil {
-			return err
-		}
-	}
-
-	if body, err = call(ctx, method, path, body); err != nil || response == nil {
-		return err
-	}
-
-	if raw, ok := response.(*[]byte); ok {
-		*raw = body
-	} else if err := json.Unmarshal(body, response); err != nil {
-		return fmt.Errorf("invalid response to %s %s: %w", method, path, err)
-	}
-	return nil
-}
-
 // View returns the cluster as the node sees it.
-func (c *Client) View(ctx context.Context) (v cluster.View, err error) {
-	err = c.Ask(ctx, http.MethodGet, "/v1/cluster", nil, &v)
-	return v, err
+func (c *Client) View(ctx context.Context) (cluster.View, error) {
+	return api.ShowCluster.Call(ctx, c, api.None{})
 }
-
-// Timeout is the default timeout for a command. It is long because a membership change waits for a
-// quorum.
-const Timeout = time.Minute
 
 // ErrReported means that a command has failed, and has already printed why.
 var ErrReported = errors.New("already reported")

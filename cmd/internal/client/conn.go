@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"modmirror/cmd/internal/api"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/base/retry/outlast"
@@ -96,6 +97,18 @@ func (c *Client) DialWithRetries(ctx context.Context, retries outlast.Config) (*
 	conn.Host = retries.Host("the mirror at "+conn.Node.Address, nil)
 	conn.Host.Reached()
 	return conn, nil
+}
+
+// Retry calls an endpoint, and lets host retry after temporary errors. Each attempt has its own
+// timeout.
+func Retry[Q, R any](
+	ctx context.Context, host *outlast.Host, to api.Transport, e api.Endpoint[Q, R], request Q,
+) (response R, err error) {
+	err = host.Do(ctx, e.Path, func(ctx context.Context) error {
+		response, err = e.Call(ctx, to, request)
+		return err
+	})
+	return response, err
 }
 
 // Send sends req to the connected node, without retries. Temporary errors are returned as a

@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"context"
+	"errors"
 	"net/http"
 
 	"github.com/spf13/cobra"
@@ -10,6 +11,7 @@ import (
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/config"
 	"modmirror/cmd/internal/config/runfile"
+	"modmirror/mirror/artifact"
 )
 
 // Target selects the mirror for a command that can use either the client port or the internal port.
@@ -73,12 +75,13 @@ func (t *Target) Call(ctx context.Context, method, path string, body []byte) ([]
 	if remote {
 		return t.Server.Send(ctx, method, path, body)
 	}
-	return t.Node.Call(ctx, method, path, body)
-}
 
-// Ask is like Call, but encodes the request and decodes the response as JSON. See [Ask].
-func (t *Target) Ask(ctx context.Context, method, path string, request, response any) error {
-	return Ask(ctx, t.Call, method, path, request, response)
+	body, err = t.Node.Call(ctx, method, path, body)
+	// Strip the generic ErrPolicy suffix, since the message already gives the specific reason.
+	if errors.Is(err, artifact.ErrPolicy) {
+		return body, errors.New(artifact.WithoutClass(err.Error(), artifact.ErrPolicy))
+	}
+	return body, err
 }
 
 // Locate finds the mirror for [Target.Get]; see [Server.Locate]. The first result reports whether
@@ -93,10 +96,11 @@ func (t *Target) Locate() (peer bool, notice string, err error) {
 
 // Get fetches /status or /prove. For a node on this machine it uses the client port, so that it
 // works for users who cannot read the cluster token. Call Locate first.
-func (t *Target) Get(ctx context.Context, path string) (body []byte, err error) {
+func (t *Target) Get(ctx context.Context, path string) ([]byte, error) {
 	if t.usesPeer() {
-		err = t.Node.Ask(ctx, http.MethodGet, api.NodePrefix+path, nil, &body)
-		return body, err
+		ctx, cancel := context.WithTimeout(ctx, api.Timeout)
+		defer cancel()
+		return t.Node.Call(ctx, http.MethodGet, api.NodePrefix+path, nil)
 	}
 	return t.Server.Get(ctx, path)
 }

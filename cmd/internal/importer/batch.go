@@ -23,32 +23,16 @@ const (
 	maxBatches       = 4 // maximum number of upload batches that a node holds in memory
 )
 
-// reply is the node's response to one request in a batch.
-type reply struct {
-	Body json.RawMessage `json:"body,omitempty"`
-	// Class is the kind of error, as returned by [artifact.ErrorClass]. It is empty if the request
-	// succeeded.
-	Class string `json:"class,omitempty"`
-	Error string `json:"error,omitempty"`
-}
-
-func replyOf(err error) (r reply) {
+func replyOf(err error) (r api.BatchReply) {
 	if err != nil {
 		r.Class, r.Error = artifact.ErrorClass(err)
 	}
 	return r
 }
 
-func (r reply) err() error {
-	if r.Class == "" {
-		return nil
-	}
-	return artifact.ClassError(r.Class, r.Error)
-}
-
 // States is the batch form of [Server.State].
-func (s *Server) States(r api.Request) (any, error) {
-	var replies []reply
+func (s *Server) States(r api.Request, _ api.Stream) ([]api.BatchReply, error) {
+	var replies []api.BatchReply
 	err := readBatch(r.Request, func(q url.Values, _ *bytes.Buffer) error {
 		state, err := s.state(r.Context(), moduleOf(q))
 		answer := replyOf(err)
@@ -60,7 +44,7 @@ func (s *Server) States(r api.Request) (any, error) {
 }
 
 // ImportBatch is the batch form of [Server.Import].
-func (s *Server) ImportBatch(r api.Request) (any, error) {
+func (s *Server) ImportBatch(r api.Request, _ api.Stream) ([]api.BatchReply, error) {
 	// If too many batches are running, fail instead of waiting. Leaving the body unread would block
 	// other requests on the same connection.
 	if !s.batches.TryAcquire() {
@@ -87,7 +71,7 @@ func (s *Server) ImportBatch(r api.Request) (any, error) {
 	}
 
 	jobs, _ := strconv.Atoi(r.URL.Query().Get("jobs")) // a missing or invalid value means one job
-	replies := make([]reply, len(uploads))
+	replies := make([]api.BatchReply, len(uploads))
 	for i, err := range s.mirror.ImportBatch(r.Context(), uploads, jobs) {
 		replies[i] = replyOf(err)
 	}

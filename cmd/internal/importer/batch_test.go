@@ -31,8 +31,8 @@ func TestMalformedBatchIsRefused(t *testing.T) {
 		"module=%\n":                                     "invalid URL escape",
 		"module=m":                                       "EOF",
 	} {
-		r := httptest.NewRequest(http.MethodPost, batchPath, strings.NewReader(body))
-		_, err := NewServer(nil, nil).ImportBatch(api.Request{Request: r})
+		r := httptest.NewRequest(http.MethodPost, api.ImportBatch.Path, strings.NewReader(body))
+		_, err := NewServer(nil, nil).ImportBatch(api.Request{Request: r}, api.Stream{})
 		if !errors.Is(err, artifact.ErrBadRequest) || !strings.Contains(err.Error(), want) {
 			t.Errorf("ImportBatch(%.30q) = %v, want a bad request with %q", body, err, want)
 		}
@@ -78,11 +78,11 @@ func TestRequestsShareBoundedBatches(t *testing.T) {
 
 // echoVersions answers each request of a batch with its version. Each has a body of size bytes.
 func echoVersions(body []byte, size int) ([]byte, error) {
-	var replies []reply
-	r := httptest.NewRequest(http.MethodPost, batchPath, bytes.NewReader(body))
+	var replies []api.BatchReply
+	r := httptest.NewRequest(http.MethodPost, api.ImportBatch.Path, bytes.NewReader(body))
 	err := readBatch(r, func(q url.Values, rest *bytes.Buffer) error {
 		rest.Next(size)
-		replies = append(replies, reply{Body: []byte(q.Get("version"))})
+		replies = append(replies, api.BatchReply{Body: []byte(q.Get("version"))})
 		return nil
 	})
 	if err != nil {
@@ -93,14 +93,14 @@ func echoVersions(body []byte, size int) ([]byte, error) {
 
 func TestWhenRequestsGoAlone(t *testing.T) {
 	for name, c := range map[string]struct {
-		replies []reply
+		replies []api.BatchReply
 		err     error
 		final   bool
 		batches int // for two requests
 	}{
-		"a refused version": {[]reply{replyOf(artifact.ErrVerification)}, nil, true, 2},
-		"an election":       {[]reply{replyOf(artifact.ErrNoQuorum)}, nil, false, 2},
-		"too few replies":   {[]reply{}, nil, false, 2},
+		"a refused version": {[]api.BatchReply{replyOf(artifact.ErrVerification)}, nil, true, 2},
+		"an election":       {[]api.BatchReply{replyOf(artifact.ErrNoQuorum)}, nil, false, 2},
+		"too few replies":   {[]api.BatchReply{}, nil, false, 2},
 		"no answer":         {nil, errNoNode, false, 2},
 		"an older node":     {nil, errOldNode, false, 1},
 	} {
@@ -126,9 +126,9 @@ func TestNodeBoundsBatchesInMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := NewServer(nil, nil)
 		send := func(body io.Reader) error {
-			r := httptest.NewRequest(http.MethodPost, batchPath, body)
+			r := httptest.NewRequest(http.MethodPost, api.ImportBatch.Path, body)
 			r.ContentLength = 1
-			_, err := s.ImportBatch(api.Request{Request: r})
+			_, err := s.ImportBatch(api.Request{Request: r}, api.Stream{})
 			return err
 		}
 

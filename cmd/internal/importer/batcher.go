@@ -10,6 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/client"
 	"modmirror/mirror/base/fairshare"
 )
@@ -44,7 +45,7 @@ type batch struct {
 
 	done chan struct{} // closed when replies is set
 	// replies holds one reply per request, or is nil if the whole batch failed.
-	replies []reply
+	replies []api.BatchReply
 }
 
 // submit sends a request as part of a batch and waits for the reply. Before waiting, it releases
@@ -53,9 +54,9 @@ type batch struct {
 //
 // If ok is false, the caller must send the request individually. That is also the result after a
 // temporary error, because only individual requests are retried.
-func (b *batcher) submit(ctx context.Context, r request) (_ reply, ok bool) {
+func (b *batcher) submit(ctx context.Context, r request) (_ api.BatchReply, ok bool) {
 	if b.unsupported.Load() {
-		return reply{}, false
+		return api.BatchReply{}, false
 	}
 
 	queued, i := b.add(ctx, r)
@@ -63,9 +64,9 @@ func (b *batcher) submit(ctx context.Context, r request) (_ reply, ok bool) {
 	<-queued.done
 
 	if queued.replies == nil {
-		return reply{}, false
+		return api.BatchReply{}, false
 	}
-	return queued.replies[i], !client.IsTemporary(queued.replies[i].err())
+	return queued.replies[i], !client.IsTemporary(queued.replies[i].Err())
 }
 
 // add queues a request. It returns the batch that the request was added to, and its index in that
@@ -124,7 +125,7 @@ func (b *batcher) dispatch() {
 
 // exchange sends a batch and returns its replies, or nil on error. The error can be discarded,
 // because each request is then sent individually and reports its own error.
-func (b *batcher) exchange(queued *batch) (replies []reply) {
+func (b *batcher) exchange(queued *batch) (replies []api.BatchReply) {
 	body := make([]byte, queued.size)
 	if _, err := io.ReadFull(io.MultiReader(queued.parts...), body); err != nil {
 		return nil

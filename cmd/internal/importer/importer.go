@@ -8,7 +8,7 @@
 //	POST /v1/import/prepare?module=M&version=V
 //	POST /v1/import?module=M&version=V&info=50&mod=25&zip=9
 //
-// The first asks which files are already stored, and returns a [State]. The second makes the node
+// The first asks which files are already stored, and returns a [api.ImportState]. The second makes the node
 // look up the version's record in advance, so that a large upload does not have to wait for it. The
 // third uploads the files, concatenated in the order shown, with their sizes in the query.
 //
@@ -53,6 +53,7 @@ import (
 	"golang.org/x/mod/module"
 	"golang.org/x/sync/errgroup"
 
+	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/importer/source"
 	"modmirror/mirror/artifact"
@@ -66,21 +67,9 @@ import (
 // Target is the mirror into which versions are imported. Its methods return the errors documented
 // on [modmirror/mirror/fetch.Importer].
 type Target interface {
-	State(ctx context.Context, mv module.Version) (State, error)
+	State(ctx context.Context, mv module.Version) (api.ImportState, error)
 	Prepare(ctx context.Context, mv module.Version) error
 	Import(ctx context.Context, o gate.Offer) error
-}
-
-// State describes which files of a version the mirror already stores.
-type State struct {
-	Private bool `json:"private"`
-	Info    bool `json:"info"`
-	Mod     bool `json:"mod"`
-	Zip     bool `json:"zip"`
-	// ModSum and ZipSum are the version's go.sum hashes. They are empty if the mirror has no record
-	// of the version.
-	ModSum string `json:"modSum"`
-	ZipSum string `json:"zipSum"`
 }
 
 // Config describes an import. All fields are required. The callbacks are called one at a time.

@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/mod/module"
 
+	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/importer/source"
 	"modmirror/mirror/artifact"
@@ -42,8 +43,8 @@ func (f *fake) Versions(context.Context) iter.Seq2[source.Version, error] {
 	}
 }
 
-func (f *fake) State(ctx context.Context, mv module.Version) (State, error) {
-	return State{Mod: true, Zip: true}, f.host.Do(ctx, mv.Path, func(context.Context) error {
+func (f *fake) State(ctx context.Context, mv module.Version) (api.ImportState, error) {
+	return api.ImportState{Mod: true, Zip: true}, f.host.Do(ctx, mv.Path, func(context.Context) error {
 		if !time.Now().Before(f.until) {
 			return nil
 		}

@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/mod/module"
 
+	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/client"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/fairshare"
@@ -31,8 +32,8 @@ type Remote struct {
 // concurrently.
 func NewRemote(conn *client.Conn, jobs int) *Remote {
 	n := &Remote{conn: conn}
-	n.states = n.newBatcher(statesPath)
-	n.imports = n.newBatcher(batchPath + "?jobs=" + strconv.Itoa(jobs))
+	n.states = n.newBatcher(api.ShowImports.Path)
+	n.imports = n.newBatcher(api.ImportBatch.Path + "?jobs=" + strconv.Itoa(jobs))
 	return n
 }
 
@@ -45,8 +46,8 @@ func (n *Remote) newBatcher(path string) *batcher {
 
 // request describes a call to the node's import API for a single module version.
 type request struct {
-	method, path string
-	query        url.Values
+	endpoint *api.Spec
+	query    url.Values
 	// body returns a fresh reader for each attempt. It is nil if the request has no body.
 	body    func() io.Reader
 	size    int64    // length of the body in bytes
@@ -62,8 +63,8 @@ var errOldNode = errors.New("the node runs a version of modmirror without import
 const callTimeout = 15 * time.Minute
 
 // State implements [Target].
-func (n *Remote) State(ctx context.Context, mv module.Version) (s State, err error) {
-	b, err := n.call(ctx, request{method: http.MethodGet, path: importPath, query: queryOf(mv), batcher: n.states})
+func (n *Remote) State(ctx context.Context, mv module.Version) (s api.ImportState, err error) {
+	b, err := n.call(ctx, request{endpoint: api.ShowImport.Spec, query: queryOf(mv), batcher: n.states})
 	if err == nil {
 		err = json.Unmarshal(b, &s)
 	}
@@ -78,7 +79,7 @@ func (n *Remote) State(ctx context.Context, mv module.Version) (s State, err err
 
 // Prepare implements [Target].
 func (n *Remote) Prepare(ctx context.Context, mv module.Version) error {
-	_, err := n.call(ctx, request{method: http.MethodPost, path: preparePath, query: queryOf(mv)})
+	_, err := n.call(ctx, request{endpoint: api.PrepareImport.Spec, query: queryOf(mv)})
 	return err
 }
 
@@ -109,7 +110,7 @@ func (n *Remote) ImportProven(ctx context.Context, offer gate.Offer, database st
 		query.Set("zip", strconv.FormatInt(offer.ZipSize, 10))
 	}
 
-	r := request{method: http.MethodPost, path: importPath, query: query, size: int64(len(lookup)) + sizeOf(offer)}
+	r := request{endpoint: api.Import.Spec, query: query, size: int64(len(lookup)) + sizeOf(offer)}
 	if sizeOf(offer) <= SmallVersion {
 		r.batcher = n.imports
 	}
@@ -136,7 +137,7 @@ func queryOf(mv module.Version) url.Values {
 func (n *Remote) call(ctx context.Context, req request) (b []byte, err error) {
 	if req.batcher != nil {
 		if answer, ok := req.batcher.submit(ctx, req); ok {
-			return answer.Body, answer.err()
+			return answer.Body, answer.Err()
 		}
 	}
 
@@ -146,7 +147,7 @@ func (n *Remote) call(ctx context.Context, req request) (b []byte, err error) {
 		return nil, err
 	}
 
-	peerReq := peer.Request{Method: req.method, Path: req.path + "?" + req.query.Encode()}
+	peerReq := peer.Request{Method: req.endpoint.Method, Path: req.endpoint.Path + "?" + req.query.Encode()}
 	err = n.conn.Host.Do(ctx, peerReq.Path, func(ctx context.Context) error {
 		if req.body != nil {
 			peerReq.Body = req.body()

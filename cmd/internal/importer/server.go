@@ -17,13 +17,6 @@ import (
 	"modmirror/mirror/store/gate"
 )
 
-const (
-	importPath  = "/v1/import"
-	preparePath = "/v1/import/prepare"
-	statesPath  = "/v1/import/states"
-	batchPath   = "/v1/import/batch"
-)
-
 // Server handles the import requests that arrive on a node's internal port.
 type Server struct {
 	mirror  *fetch.Importer
@@ -48,16 +41,16 @@ func NewServer(m *fetch.Importer, prove Prover) *Server {
 	}
 }
 
-// State returns the [State] of the requested version: which of its files the mirror already stores,
+// State returns the [api.ImportState] of the requested version: which of its files the mirror already stores,
 // and their hashes.
-func (s *Server) State(r api.Request) (any, error) {
-	return s.state(r.Context(), moduleOf(r.URL.Query()))
+func (s *Server) State(r api.Request, q api.VersionQuery) (api.ImportState, error) {
+	return s.state(r.Context(), module.Version(q))
 }
 
-func (s *Server) state(ctx context.Context, mv module.Version) (State, error) {
+func (s *Server) state(ctx context.Context, mv module.Version) (api.ImportState, error) {
 	man, err := s.mirror.Stored(ctx, mv)
 	has := func(k artifact.Kind) bool { return !man.Ref(k).IsZero() && !s.mirror.Lacks(ctx, man, k) }
-	return State{
+	return api.ImportState{
 		Private: s.mirror.IsPrivate(man.Module.Path),
 		Info:    !man.Info.IsZero(),
 		Mod:     has(artifact.Mod),
@@ -68,20 +61,20 @@ func (s *Server) state(ctx context.Context, mv module.Version) (State, error) {
 }
 
 // Prepare looks up a version in the checksum database before its files are uploaded.
-func (s *Server) Prepare(r api.Request) (any, error) {
-	return []byte{}, s.mirror.Prepare(r.Context(), moduleOf(r.URL.Query()))
+func (s *Server) Prepare(r api.Request, q api.VersionQuery) (api.None, error) {
+	return api.None{}, s.mirror.Prepare(r.Context(), module.Version(q))
 }
 
 // Import receives the files of a version.
-func (s *Server) Import(r api.Request) (any, error) {
+func (s *Server) Import(r api.Request, _ api.Stream) (api.None, error) {
 	ctx, end := s.large.Task(r.Context())
 	defer end()
 
 	u, err := s.readUpload(ctx, r.URL.Query(), r.Body)
 	if err != nil {
-		return nil, err
+		return api.None{}, err
 	}
-	return []byte{}, s.mirror.ImportOne(r.Context(), u)
+	return api.None{}, s.mirror.ImportOne(r.Context(), u)
 }
 
 // readUpload reads the upload that q describes. It leaves the zip unread in body.

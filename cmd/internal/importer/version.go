@@ -7,6 +7,7 @@ import (
 
 	"golang.org/x/mod/module"
 
+	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/importer/source"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/warm/modlist"
@@ -56,7 +57,7 @@ func (r *run) importVersion(ctx context.Context, v source.Version) (out outcome,
 	return r.importPublic(ctx, v, state)
 }
 
-func (r *run) importPublic(ctx context.Context, v source.Version, state State) (outcome, error) {
+func (r *run) importPublic(ctx context.Context, v source.Version, state api.ImportState) (outcome, error) {
 	// Read only the files that the mirror lacks.
 	v.Mod = v.Mod && !state.Mod
 	v.Zip = v.Zip && !state.Zip
@@ -107,7 +108,7 @@ func (r *run) openPublic(ctx context.Context, v source.Version, f *versionFiles)
 // importPrivate imports a private version. It reads the source even if the version is already
 // stored: the mirror may have built its copy from git, and the operator must learn if that copy
 // differs from the source's.
-func (r *run) importPrivate(ctx context.Context, v source.Version, state State) (outcome, error) {
+func (r *run) importPrivate(ctx context.Context, v source.Version, state api.ImportState) (outcome, error) {
 	out := outcome{private: true, alreadyStored: state.Mod && state.Zip}
 	goSum := r.Sums.Versions[v.Module]
 
@@ -154,7 +155,7 @@ func (r *run) importPrivate(ctx context.Context, v source.Version, state State) 
 
 // importGoMod imports only the go.mod file of a private version. It is used when the source
 // provides the zip's hash but not the zip itself.
-func (r *run) importGoMod(ctx context.Context, v source.Version, state State) (outcome, error) {
+func (r *run) importGoMod(ctx context.Context, v source.Version, state api.ImportState) (outcome, error) {
 	out := outcome{private: true, alreadyStored: state.Mod}
 	var upload versionFiles
 	if err := upload.open(ctx, v); err != nil {

@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/mod/module"
 
+	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/importer/source"
 	"modmirror/mirror/store/gate"
 	"modmirror/mirror/warm/modlist"
@@ -17,8 +18,10 @@ import (
 // emptyMirror accepts every version, and records the calls of Prepare.
 type emptyMirror struct{ prepared []string }
 
-func (*emptyMirror) State(context.Context, module.Version) (State, error) { return State{}, nil }
-func (*emptyMirror) Import(context.Context, gate.Offer) error             { return nil }
+func (*emptyMirror) State(context.Context, module.Version) (api.ImportState, error) {
+	return api.ImportState{}, nil
+}
+func (*emptyMirror) Import(context.Context, gate.Offer) error { return nil }
 
 func (m *emptyMirror) Prepare(_ context.Context, mv module.Version) error {
 	m.prepared = append(m.prepared, mv.Path)

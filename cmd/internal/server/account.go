@@ -16,7 +16,6 @@ import (
 	"modmirror/cmd/internal/server/account"
 	"modmirror/mirror"
 	"modmirror/mirror/web/stored"
-	"modmirror/replicate/cluster"
 	"modmirror/replicate/peer"
 )
 
@@ -48,6 +47,8 @@ const (
 	maxSignInPacket = 256 << 10
 )
 
+var peerSignIn = api.Post[account.PeerMessage, json.RawMessage]("/v1/signin", api.ClusterToken, maxSignInPacket)
+
 // askPeers sends m to all other nodes at once, and returns any one of their answers other than JSON
 // null. If there is none, it returns the errors of the nodes that failed. It implements
 // [account.Config.Ask].
@@ -66,7 +67,7 @@ func (a *accounts) askPeers(ctx context.Context, m account.PeerMessage) (json.Ra
 	var g sync.WaitGroup
 	for i, other := range others {
 		g.Go(func() {
-			q := peer.Request{Node: other.ID, Addr: other.Address, Method: http.MethodPost, Path: "/v1/signin"}
+			q := peer.Request{Node: other.ID, Addr: other.Address, Method: peerSignIn.Method, Path: peerSignIn.Path}
 			b, err := a.n.membership.link.Call(ctx, q, body, maxSignInPacket)
 			errs[i] = err
 			if err == nil && strings.TrimSpace(string(b)) != "null" {
@@ -84,18 +85,14 @@ func (a *accounts) askPeers(ctx context.Context, m account.PeerMessage) (json.Ra
 	return nil, errors.Join(errs...)
 }
 
-func (a *accounts) answerPeer(r api.Request) (any, error) {
-	var m account.PeerMessage
-	if err := cluster.ReadJSON(r.Request, maxSignInPacket, &m); err != nil {
-		return nil, err
-	}
-	return a.AnswerPeer(r.Context(), m), nil
+func (a *accounts) answerPeer(r api.Request, m account.PeerMessage) (json.RawMessage, error) {
+	return a.AnswerPeer(r.Context(), m)
 }
 
 // setup returns the client settings that modmirror login applies. It does not choose a module for
 // the test download; serveSetup adds that as the Check field.
-func (a *accounts) setup(r *http.Request) account.Setup {
-	return account.Setup{
+func (a *accounts) setup(r *http.Request) api.Setup {
+	return api.Setup{
 		GOSUMDB: a.n.gosumdb(r.Context()),
 		Private: append([]string{}, a.n.privateModules.Served()...),
 		SignIn:  len(a.n.issuers.providers()) > 0,
@@ -112,7 +109,7 @@ func (a *accounts) serveSetup(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	if anonymous && a.n.config.Access.RequireLogin {
-		return mirror.SendJSON(w, r, account.Setup{Private: []string{}, SignIn: len(a.n.issuers.providers()) > 0})
+		return mirror.SendJSON(w, r, api.Setup{Private: []string{}, SignIn: len(a.n.issuers.providers()) > 0})
 	}
 
 	setup := a.setup(r)

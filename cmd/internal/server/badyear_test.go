@@ -478,9 +478,9 @@ func (y *year) follow(problem string) {
 	case "modmirror bucket take-over":
 		y.c.takeOver()
 	case "modmirror sumdb unbind":
-		y.c.operate(operator.unbind, api.UnbindRequest{By: "operator"})
+		operate(y.c, operator.unbind, api.UnbindRequest{By: "operator"})
 	case "modmirror scrub":
-		y.c.operate(operator.scrub, api.ScrubRequest{})
+		operate(y.c, operator.scrub, api.ScrubRequest{})
 	case "": // it may pass
 	default:
 		y.t.Fatalf("first remedy = %q, want a restore of the current bucket, take-over, unbind or scrub", remedy)

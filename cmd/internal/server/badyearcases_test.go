@@ -53,7 +53,7 @@ func TestZipThatIsLostEverywhere(t *testing.T) {
 			return ""
 		})
 		l := c.nodes[0].serving()
-		c.operate(operator.scrub, api.ScrubRequest{})
+		operate(c, operator.scrub, api.ScrubRequest{})
 		y.await(func() string {
 			if all := strings.Join(l.n.reporter.status(l.ctx).Problems, "\n"); !strings.Contains(all, "new nodes get no vote") {
 				return "problems: " + all

@@ -9,18 +9,13 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/replicate/backup/continuous"
 	"modmirror/replicate/catalog"
-	"modmirror/replicate/cluster"
 )
 
 // takeOver lets this cluster write its continuous backup to the --bucket location, in place of the
 // cluster that has been writing there (the location's "owner").
-func (o operator) takeOver(r api.Request) (any, error) {
-	var req api.TakeOverRequest
-	if err := cluster.ReadJSON(r.Request, maxOperatorBody, &req); err != nil {
-		return nil, err
-	}
+func (o operator) takeOver(r api.Request, req api.TakeOverRequest) (api.TakeOver, error) {
 	if !o.n.backup.writes() {
-		return nil, errors.New("this node writes no backup: start it with --bucket, and without --bucket-read-only")
+		return api.TakeOver{}, errors.New("this node writes no backup: start it with --bucket, and without --bucket-read-only")
 	}
 
 	difference, err := o.n.backup.writer.TakeOver(r.Context(), req.By, req.DryRun)
@@ -39,12 +34,7 @@ func (o operator) takeOver(r api.Request) (any, error) {
 
 // unbind detaches the cluster's own checksum database from its bucket, so that signing can continue
 // without the records stored there.
-func (o operator) unbind(r api.Request) (any, error) {
-	var req api.UnbindRequest
-	if err := cluster.ReadJSON(r.Request, maxOperatorBody, &req); err != nil {
-		return nil, err
-	}
-
+func (o operator) unbind(r api.Request, req api.UnbindRequest) ([]api.Unbound, error) {
 	ctx := r.Context()
 	n := o.n
 	if err := n.cluster.Raft.Sync(ctx); err != nil {

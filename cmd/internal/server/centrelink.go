@@ -6,7 +6,8 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"modmirror/cmd/internal/api/edges"
+	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/server/edges"
 	"modmirror/mirror/web"
 	"modmirror/mirror/web/layout"
 	"modmirror/replicate/cluster"
@@ -68,12 +69,12 @@ func openEdges(n *Node, centre *sites.Centre) (*edges.Server, error) {
 }
 
 // edgeRows converts a list of edges to table rows for the health page.
-func edgeRows(list []edges.Edge) (all []web.Edge) {
+func edgeRows(list []api.Edge) (all []web.Edge) {
 	states := map[string]layout.State{
-		edges.Behind:  layout.Warn,
-		edges.Silent:  layout.Warn,
-		edges.Stopped: layout.Note,
-		edges.Unused:  layout.Note,
+		api.EdgeBehind:  layout.Warn,
+		api.EdgeSilent:  layout.Warn,
+		api.EdgeStopped: layout.Note,
+		api.EdgeUnused:  layout.Note,
 	}
 
 	for _, e := range list {

@@ -11,6 +11,7 @@ import (
 	"net/url"
 	"time"
 
+	"modmirror/cmd/internal/api"
 	"modmirror/mirror/base/egress"
 )
 
@@ -18,7 +19,8 @@ import (
 // centre, so that a login at the edge's URL sets up the go command for that URL. The browser's part
 // of a login goes directly to the centre.
 var loginRoutes = []string{
-	"POST /v1/device", "POST /v1/device/poll", "GET /v1/me", "GET /v1/me/tokens", "POST /v1/me/tokens/revoke",
+	api.StartLogin.Pattern(), api.PollLogin.Pattern(),
+	api.ShowMe.Pattern(), api.ListOwnTokens.Pattern(), api.RevokeOwnToken.Pattern(),
 }
 
 // These limits apply to login requests that are forwarded to the centre.

@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/mod/module"
 
+	"modmirror/cmd/internal/api"
 	"modmirror/mirror"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/web/layout"
@@ -19,18 +20,19 @@ import (
 // would either show incomplete data, or make changes that the centre's rules would overwrite.
 var edgeRoutes = []string{
 	"/sumdb/", "/cached-only/sumdb/", "POST /warm", "/healthz", "/readyz", "/metrics", "/status", "/robots.txt",
-	"/vulndb", "/vulndb/", "/v1/setup", "GET /v1/policy", "GET /v1/removals", "GET /v1/blocks",
-	"GET /v1/cluster", "GET /v1/audit", "GET /v1/scrub", "POST /v1/scrub", "POST /v1/gc", "POST /v1/ack-fork",
-	"GET /v1/node/status", "GET /v1/node/prove/{version...}", "GET /v1/current", "POST /v1/node/reload",
-	"GET /v1/debug/{part}", "/v1/program/", "/dl/",
+	"/vulndb", "/vulndb/", api.ShowSetup.Path, api.ShowPolicy.Pattern(), api.ListRemovals.Pattern(),
+	api.ListBlocks.Pattern(), api.ShowCluster.Pattern(), api.ListAudit.Pattern(), api.ShowScrub.Pattern(),
+	api.Scrub.Pattern(), api.CollectGarbage.Pattern(), api.AckFork.Pattern(),
+	api.ShowStatus.Pattern(), api.Prove.Pattern(), api.AwaitCurrent.Pattern(), api.Reload.Pattern(),
+	api.Debug.Pattern(), "/v1/program/", "/dl/",
 }
 
 // centrePaths lists the URL prefixes that even an edge with --keep-all does not handle itself. They
 // concern accounts, tokens, waivers and the ledger, which the centre manages.
 var centrePaths = []string{
 	"/signin", "/signout", "/account", "/device", "/admin", "/refused/", "/who", "/webhook",
-	"/v1/tokens", "/v1/waivers", "/v1/who", "/v1/affected", "/v1/edge",
-	"/v1/signing-key",
+	api.ListTokens.Path, api.ListWaivers.Path, api.Who.Path, api.ListAffected.Path, api.ShowSigningKey.Path,
+	"/v1/edge",
 }
 
 // isLocal reports whether the edge handles a route itself, rather than leaving it to the centre.
@@ -40,7 +42,7 @@ func (o *edgeFeature) isLocal(route Route) bool {
 			slices.Contains(edgeRoutes, route.Pattern)
 	}
 
-	changesRules := route.Pattern == "POST /v1/blocks" || route.Pattern == "POST /v1/shadowed"
+	changesRules := route.Pattern == api.ChangeBlocks.Pattern() || route.Pattern == api.DecideShadowed.Pattern()
 	isForCentre := slices.ContainsFunc(centrePaths, func(p string) bool { return strings.HasPrefix(route.Path(), p) })
 	return !changesRules && !isForCentre
 }
@@ -49,7 +51,7 @@ func (o *edgeFeature) isLocal(route Route) bool {
 // handlers that send the client there.
 func (o *edgeFeature) routes(table []Route) []Route {
 	var adapted []Route
-	add := func(pattern string, ports Ports, needs right, h handler) {
+	add := func(pattern string, ports Ports, needs api.Permission, h handler) {
 		adapted = append(adapted, Route{Pattern: pattern, Ports: ports, right: needs, handler: h})
 	}
 
@@ -66,7 +68,7 @@ func (o *edgeFeature) routes(table []Route) []Route {
 				add(route.Pattern, ClientPort, anyone, rawHandler(http.HandlerFunc(o.pointToCentre)))
 			}
 			if route.Ports&InternalPort != 0 {
-				add(route.Pattern, InternalPort, clusterToken, rawHandler(cluster.Answering(o.refuseCommand)))
+				add(route.Pattern, InternalPort, api.ClusterToken, stream(o.refuseCommand))
 			}
 		}
 	}
@@ -74,8 +76,8 @@ func (o *edgeFeature) routes(table []Route) []Route {
 }
 
 // refuseCommand tells the operator to run a command at the centre instead.
-func (o *edgeFeature) refuseCommand(*http.Request) (any, error) {
-	return nil, fmt.Errorf("%s: %w", o.referralText(), artifact.ErrPolicy)
+func (o *edgeFeature) refuseCommand(w http.ResponseWriter, _ *http.Request) {
+	cluster.SendError(w, fmt.Errorf("%s: %w", o.referralText(), artifact.ErrPolicy))
 }
 
 func (o *edgeFeature) referralText() string {

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"modmirror/cmd/internal/api"
-	"modmirror/cmd/internal/client"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/task"
 	"modmirror/replicate/cluster"
@@ -19,14 +18,10 @@ import (
 
 // changeMembers handles a request to change the cluster's membership. If this node is not the
 // leader, it forwards the request.
-func (o operator) changeMembers(r api.Request) (any, error) {
-	body, err := cluster.ReadBody(r.Request, maxOperatorBody)
+func (o operator) changeMembers(r api.Request, change api.MemberChange) ([]byte, error) {
+	body, err := json.Marshal(change)
 	if err != nil {
 		return nil, err
-	}
-	var change api.MemberChange
-	if err := json.Unmarshal(body, &change); err != nil {
-		return nil, fmt.Errorf("%v: %w", err, artifact.ErrMalformed)
 	}
 
 	ctx := r.Context()
@@ -60,8 +55,8 @@ func (o operator) changeMembers(r api.Request) (any, error) {
 // forward sends a membership change to the leader. If this node is the leader, it returns with done
 // set to false, and the caller must apply the change. If no leader responds, it retries long enough
 // for an election to finish.
-func (o operator) forward(r *http.Request, body []byte) (answer any, done bool, err error) {
-	ctx, cancel := context.WithTimeout(r.Context(), client.Timeout/2)
+func (o operator) forward(r *http.Request, body []byte) (answer []byte, done bool, err error) {
+	ctx, cancel := context.WithTimeout(r.Context(), api.Timeout/2)
 	defer cancel()
 	for {
 		notLeaderErr := o.n.membership.checkLeader()
@@ -92,14 +87,14 @@ func (o operator) forward(r *http.Request, body []byte) (answer any, done bool, 
 const forwardedHeader = "Modmirror-Passed"
 
 // forwardTo sends a change to one node. answered is false if that node did not answer.
-func (o operator) forwardTo(ctx context.Context, m peer.Member, body []byte) (answer any, answered bool, err error) {
+func (o operator) forwardTo(ctx context.Context, m peer.Member, body []byte) (answer []byte, answered bool, err error) {
 	ctx, cancel := o.n.members.WhileLeader(ctx, m.ID)
 	defer cancel()
 	resp, err := o.n.membership.link.Do(ctx, peer.Request{
 		Node:   m.ID,
 		Addr:   m.Address,
-		Method: http.MethodPost,
-		Path:   "/v1/members",
+		Method: api.ChangeMembers.Method,
+		Path:   api.ChangeMembers.Path,
 		Header: http.Header{forwardedHeader: {"1"}},
 		Body:   bytes.NewReader(body),
 		Size:   int64(len(body)),

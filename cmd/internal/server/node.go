@@ -43,9 +43,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"modmirror/cmd/internal/api"
-	"modmirror/cmd/internal/api/edges"
 	"modmirror/cmd/internal/config"
+	"modmirror/cmd/internal/server/admin"
+	"modmirror/cmd/internal/server/edges"
 	"modmirror/mirror"
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/disk"
@@ -105,8 +105,8 @@ type Node struct {
 
 	centre *sites.Centre // signs this cluster's rules for other sites
 	edges  *edges.Server
-	ledger *api.Ledger
-	policy *api.Policies
+	ledger *admin.Ledger
+	policy *admin.Policies
 	*website
 	follower *followFeature // nil unless following another mirror
 
@@ -169,7 +169,7 @@ func (n *Node) openServices() (err error) {
 		return err
 	}
 
-	n.ledger = api.NewLedger(api.LedgerConfig{
+	n.ledger = admin.NewLedger(admin.LedgerConfig{
 		Recorder: n.recorder,
 		Mirror:   n.mirror,
 		Private:  n.privateModules,
@@ -177,7 +177,7 @@ func (n *Node) openServices() (err error) {
 		Blocks:   n.blocks,
 		Edges:    n.edges,
 	})
-	n.policy = api.NewPolicies(n.cluster.Raft, n.enforcer, n.mirror.Guard(), n.centreRules, n.ledger)
+	n.policy = admin.NewPolicies(n.cluster.Raft, n.enforcer, n.mirror.Guard(), n.centreRules, n.ledger)
 
 	if n.website, err = openWebsite(n, n.ledger, pageSource{n}); err != nil {
 		return err

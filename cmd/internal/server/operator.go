@@ -10,22 +10,19 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/server/admin"
 	"modmirror/mirror"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/task"
+	"modmirror/mirror/store/upkeep"
 	"modmirror/replicate/catalog"
 	"modmirror/replicate/cluster"
+	"modmirror/sumdb"
 	"modmirror/sumdb/own"
 )
 
 // operator implements the operator API routes that involve several components of a node.
 type operator struct{ n *Node }
-
-// These constants limit the size of request bodies in the operator API, in bytes.
-const (
-	maxOperatorBody = 4 << 10
-	maxGCBody       = 1 << 10
-)
 
 func serveHealth(w http.ResponseWriter, r *http.Request) error {
 	mirror.SendText(w, r, "ok\n")
@@ -37,40 +34,37 @@ func (o operator) serveStatus(w http.ResponseWriter, r *http.Request) error {
 }
 
 // status serves the same data as /status on the internal port, for local commands that have no
-// login for the client port.
-func (o operator) status(r api.Request) (any, error) {
+// login for the client port. It indents the JSON, which modmirror status --json prints unchanged.
+func (o operator) status(r *http.Request) ([]byte, error) {
 	b, err := json.MarshalIndent(o.n.reporter.status(r.Context()), "", "\t")
 	return append(b, '\n'), err
 }
 
 // prove serves the same data as /prove on the internal port, for local commands.
-func (o operator) prove(r api.Request) (any, error) {
-	escapedPath, escapedVersion, _ := strings.Cut(r.PathValue("version"), "@")
+func (o operator) prove(r api.Request, q api.ProofQuery) (sumdb.Proof, error) {
+	escapedPath, escapedVersion, _ := strings.Cut(q.Version, "@")
 	path, err := module.UnescapePath(escapedPath)
 	if err != nil {
-		return nil, fmt.Errorf("%v: %w", err, artifact.ErrBadRequest)
+		return sumdb.Proof{}, fmt.Errorf("%v: %w", err, artifact.ErrBadRequest)
 	}
 	version, err := module.UnescapeVersion(escapedVersion)
 	if err != nil {
-		return nil, fmt.Errorf("%v: %w", err, artifact.ErrBadRequest)
+		return sumdb.Proof{}, fmt.Errorf("%v: %w", err, artifact.ErrBadRequest)
 	}
 	return o.n.prove(r.Context(), module.Version{Path: path, Version: version})
 }
 
-func (o operator) cluster(r api.Request) (any, error) {
+func (o operator) cluster(r api.Request, _ api.None) (cluster.View, error) {
 	return o.n.cluster.Observer.View(r.Context()), nil
 }
 
-// sightings returns the edges that have polled this node. Other nodes call this route.
-func (o operator) sightings(r api.Request) (any, error) { return o.n.edges.Sightings(r.Context()) }
-
 // awaitCurrent waits until this node's catalog contains all changes that were committed before the
 // request.
-func (o operator) awaitCurrent(r api.Request) (any, error) {
-	return []byte{}, o.n.cluster.Raft.Sync(r.Context())
+func (o operator) awaitCurrent(r api.Request, _ api.None) (api.None, error) {
+	return api.None{}, o.n.cluster.Raft.Sync(r.Context())
 }
 
-func (o operator) scrubReport(r api.Request) (any, error) {
+func (o operator) scrubReport(r api.Request, _ api.None) (api.ScrubReport, error) {
 	report := api.ScrubReport{ScrubReport: o.n.upkeep.syncer.Report()}
 	if o.n.backup.writes() {
 		report.Bucket = o.n.backup.maintainer.Status(r.Context())
@@ -124,24 +118,16 @@ func (c *countingWriter) Write(p []byte) (int, error) {
 	return n, err
 }
 
-func (o operator) collectGarbage(r api.Request) (any, error) {
-	var q api.GCRequest
-	if err := cluster.ReadJSON(r.Request, maxGCBody, &q); err != nil {
-		return nil, fmt.Errorf("%v: %w", err, artifact.ErrBadRequest)
-	}
+func (o operator) collectGarbage(r api.Request, q api.GCRequest) (upkeep.Garbage, error) {
 	if !q.DryRun {
 		o.n.log.Info("an operator requested garbage collection", "from", r.RemoteAddr, "by", r.Caller.Name)
 	}
 	return o.n.upkeep.collector.Collect(r.Context(), q.DryRun)
 }
 
-func (o operator) scrub(r api.Request) (any, error) {
-	var req api.ScrubRequest
-	if err := cluster.ReadJSON(r.Request, maxOperatorBody, &req); err != nil {
-		return nil, fmt.Errorf("%v: %w", err, artifact.ErrBadRequest)
-	}
+func (o operator) scrub(r api.Request, req api.ScrubRequest) (api.ScrubStarted, error) {
 	if req.Speed < 0 {
-		return nil, fmt.Errorf("the speed of a scrub cannot be negative (%d): %w", req.Speed, artifact.ErrBadRequest)
+		return api.ScrubStarted{}, fmt.Errorf("the speed of a scrub cannot be negative (%d): %w", req.Speed, artifact.ErrBadRequest)
 	}
 
 	o.n.log.Info("an operator requested a scrub",
@@ -158,7 +144,7 @@ func (o operator) scrub(r api.Request) (any, error) {
 	return api.ScrubStarted{Asked: scrubber.Start(req.Speed)}, nil
 }
 
-func (o operator) audit(r api.Request) (any, error) {
+func (o operator) audit(r api.Request, _ api.None) ([]catalog.Audit, error) {
 	all, err := o.n.replica.Catalog.Audits(r.Context())
 	if all == nil {
 		all = []catalog.Audit{}
@@ -168,12 +154,8 @@ func (o operator) audit(r api.Request) (any, error) {
 
 // ackFork records the operator's acknowledgement that a checksum database has signed two
 // conflicting histories. It returns the evidence.
-func (o operator) ackFork(r api.Request) (any, error) {
-	var q api.AckForkRequest
-	if err := cluster.ReadJSON(r.Request, maxOperatorBody, &q); err != nil {
-		return nil, err
-	}
-	evidence, err := api.AckFork(r.Context(), o.n.replica, q.Database)
+func (o operator) ackFork(r api.Request, q api.AckForkRequest) ([]byte, error) {
+	evidence, err := admin.AckFork(r.Context(), o.n.replica, q.Database)
 	if err == nil {
 		o.n.log.Info("an operator acknowledged a fork", "database", q.Database, "from", r.RemoteAddr)
 	}
@@ -181,23 +163,18 @@ func (o operator) ackFork(r api.Request) (any, error) {
 }
 
 // retire stops the cluster's own checksum database from signing under one of its names.
-func (o operator) retire(r api.Request) (any, error) {
-	var req api.RetireRequest
-	if err := cluster.ReadJSON(r.Request, maxOperatorBody, &req); err != nil {
-		return nil, err
-	}
-
+func (o operator) retire(r api.Request, req api.RetireRequest) (api.Retirement, error) {
 	ctx := r.Context()
 	// Catch up first: if another name was just retired, this may be the last active one.
 	if err := o.n.cluster.Raft.Sync(ctx); err != nil {
-		return nil, err
+		return api.Retirement{}, err
 	}
 	st, err := o.n.ownSumDB.db.Status(ctx)
 	if err != nil {
-		return nil, err
+		return api.Retirement{}, err
 	}
 	if st == nil {
-		return nil, errors.New("this mirror has no own checksum database")
+		return api.Retirement{}, errors.New("this mirror has no own checksum database")
 	}
 
 	var plan api.Retirement
@@ -211,10 +188,10 @@ func (o operator) retire(r api.Request) (any, error) {
 
 	switch {
 	case plan.Name.Name == "":
-		return nil, fmt.Errorf("the own checksum database was never signed as %.200q; modmirror status lists its names",
+		return api.Retirement{}, fmt.Errorf("the own checksum database was never signed as %.200q; modmirror status lists its names",
 			req.Name)
 	case plan.Name.State == own.Active && plan.Next == "" && !req.Force:
-		return nil, fmt.Errorf("%s is the only active name, so its clients would get no new versions; add another key first (modmirror sumdb key), or use --force",
+		return api.Retirement{}, fmt.Errorf("%s is the only active name, so its clients would get no new versions; add another key first (modmirror sumdb key), or use --force",
 			req.Name)
 	case req.DryRun:
 		return plan, nil

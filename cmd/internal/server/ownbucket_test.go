@@ -1,8 +1,6 @@
 package server
 
 import (
-	"bytes"
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -29,20 +27,16 @@ func (c *forkCluster) useOwnBucket(b *simBucket) *forkCluster {
 }
 
 // operate sends the request of a command to the first node.
-func (c *forkCluster) operate(handler func(operator, api.Request) (any, error), request any) any {
+func operate[Q, R any](c *forkCluster, handler func(operator, api.Request, Q) (R, error), request Q) {
 	c.site.t.Helper()
-	body, err := json.Marshal(request)
-	c.site.must(err)
-
 	l := c.nodes[0].serving()
-	r := httptest.NewRequestWithContext(l.ctx, http.MethodPost, "/", bytes.NewReader(body))
-	answer, err := handler(operator{l.n}, api.Request{Request: r, Caller: &auth.Reader{}})
+	r := httptest.NewRequestWithContext(l.ctx, http.MethodPost, "/", nil)
+	_, err := handler(operator{l.n}, api.Request{Request: r, Caller: &auth.Reader{}}, request)
 	c.site.must(err)
-	return answer
 }
 
 // takeOver does what modmirror bucket take-over does.
-func (c *forkCluster) takeOver() { c.operate(operator.takeOver, api.TakeOverRequest{By: "operator"}) }
+func (c *forkCluster) takeOver() { operate(c, operator.takeOver, api.TakeOverRequest{By: "operator"}) }
 
 // awaitName waits until the status of a name on a node is as wanted.
 func (c *forkCluster) awaitName(k *simName, n *simNode, inBucket bool, problem string) {

@@ -8,6 +8,7 @@ import (
 
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/server/account"
+	"modmirror/cmd/internal/server/admin"
 	"modmirror/mirror"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth"
@@ -45,7 +46,7 @@ func (g pageGuard) handler(route Route) http.Handler {
 
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		r = g.withSession(r)
-		if api.IsConfidential(r, g.proxies) {
+		if admin.IsConfidential(r, g.proxies) {
 			w = account.LeadToSignIn(w, r)
 		}
 		h.ServeHTTP(w, r)
@@ -69,14 +70,14 @@ func (g pageGuard) withSession(r *http.Request) *http.Request {
 
 // check returns an error if r is a cross-site form submission, if it uses plain HTTP for a
 // sensitive page, or if the user lacks the required access right.
-func (g pageGuard) check(r *http.Request, needs right, isForm bool) error {
+func (g pageGuard) check(r *http.Request, needs api.Permission, isForm bool) error {
 	if isForm && crossOrigin.Check(r) != nil {
 		return policyError("this form was sent from another site")
 	}
 
 	sensitive := needs == adminToken || isForm && needs != anyClient // forms open to any client need no HTTPS
-	if sensitive && !api.IsConfidential(r, g.proxies) {
-		return errPlainHTTP
+	if sensitive && !admin.IsConfidential(r, g.proxies) {
+		return admin.ErrPlainHTTP
 	}
 
 	if needs < loggedIn {
@@ -88,7 +89,5 @@ func (g pageGuard) check(r *http.Request, needs right, isForm bool) error {
 	}
 	return err
 }
-
-var errPlainHTTP = policyError("this page works over https only; behind a balancer, the operator must set --trusted-proxies")
 
 func policyError(reason string) error { return fmt.Errorf("%s: %w", reason, artifact.ErrPolicy) }

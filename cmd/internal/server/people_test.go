@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/server/admin"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth"
 	"modmirror/replicate/catalog"
@@ -93,6 +94,7 @@ func TestTokensOfPeople(t *testing.T) {
 		// A personal token can administer, but cannot create an admin token, not even through a
 		// session.
 		hash := `"hash":"` + strings.Repeat("ab", 32) + `"`
+		request := api.TokenRequest{Name: "root", Admin: true, Hash: strings.Repeat("ab", 32)}
 		wantAnswer(z, near, boss, "/v1/tokens", `{"name":"root","admin":true,`+hash+`}`, 403, "cannot make or rotate")
 		n := near.serving().n
 		reader, err := n.access.Verify(t.Context(), boss)
@@ -101,8 +103,8 @@ func TestTokensOfPeople(t *testing.T) {
 			return
 		}
 		_, pasted, err := n.personalTokens.Session(t.Context(), reader, "")
-		r := httptest.NewRequest(http.MethodPost, "/", strings.NewReader(`{"name":"root","admin":true,`+hash+`}`))
-		_, refused := api.Rules{Raft: n.cluster.Raft}.AddToken(api.Request{Request: r, Caller: new(tokens.ReaderOf(pasted))})
+		r := httptest.NewRequest(http.MethodPost, "/", nil)
+		_, refused := admin.Rules{Raft: n.cluster.Raft}.AddToken(api.Request{Request: r, Caller: new(tokens.ReaderOf(pasted))}, request)
 		if err != nil || !errors.Is(refused, artifact.ErrPolicy) {
 			t.Errorf("the session of a personal token makes an admin token: %v, %v", err, refused)
 		}
@@ -126,8 +128,8 @@ func TestTokensOfPeople(t *testing.T) {
 		root := catalog.Token{Name: "root"}
 		rootSecret := root.NewSecret()
 		_, adminSession, _ := n.personalTokens.SignIn(t.Context(), tokens.Identity{Name: "gone@example.com", Admin: true}, "")
-		r = httptest.NewRequest(http.MethodPost, "/", strings.NewReader(fmt.Sprintf(`{"name":"root","admin":true,"hash":"%x"}`, root.Hash)))
-		if _, err := (api.Rules{Raft: n.cluster.Raft}).AddToken(api.Request{Request: r, Caller: new(tokens.ReaderOf(adminSession))}); err != nil {
+		request.Hash = fmt.Sprintf("%x", root.Hash)
+		if _, err := (admin.Rules{Raft: n.cluster.Raft}).AddToken(api.Request{Request: r, Caller: new(tokens.ReaderOf(adminSession))}, request); err != nil {
 			t.Error(err)
 		}
 		wantAnswer(z, near, rootSecret, "/v1/tokens", `{"name":"backdoor","read":["*"],`+hash+`}`, 200, "backdoor")

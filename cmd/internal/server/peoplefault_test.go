@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/cmd/internal/server/account"
+	"modmirror/cmd/internal/api"
 	"modmirror/mirror/artifact"
 	"modmirror/replicate/tokens"
 )
@@ -25,7 +25,7 @@ func (z *zones) browserOf(id tokens.Identity, at *simNode) (browser, laptop visi
 
 // startLogin starts a device flow, and returns the form field with its code, and the body of a poll.
 func (v visitor) startLogin(body string) (code, poll string) {
-	var s account.DeviceStarted
+	var s api.DeviceStarted
 	_ = json.Unmarshal([]byte(v.want(200, "POST /v1/device", body)), &s)
 	return "code=" + s.UserCode, `{"deviceCode":"` + s.DeviceCode + `"}`
 }
@@ -38,7 +38,7 @@ func TestTypedCodeOfAnAdmin(t *testing.T) {
 		dev, _ := z.browserOf(tokens.Identity{Name: "dev@example.com"}, z.nodes[0])
 		near, far := visitor{t: z.t, node: z.nodes[1]}, visitor{t: z.t, node: z.nodes[1], from: "198.51.100.7:1"}
 		gets := func(poll string, status int) {
-			var p account.DevicePolled
+			var p api.DevicePolled
 			if json.Unmarshal([]byte(near.want(200, "POST /v1/device/poll", poll)), &p) != nil || p.DeviceToken == nil {
 				z.t.Errorf("the login is %s", p.State)
 				return

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
-	"strings"
 	"testing"
 	"time"
 
@@ -29,10 +28,9 @@ func TestPolicyDuringAPartition(t *testing.T) {
 		lead, ms := z.lead().node, z.add("m", 2, 1000)
 		cut := z.nodes[(lead.number+1)%3]
 		deny := func(m module.Version) {
-			body := fmt.Sprintf(`{"text":"rules: [{deny: %s, versions: %s}]"}`, m.Path, m.Version)
-			r := httptest.NewRequest(http.MethodPost, "/v1/policy", strings.NewReader(body))
-			r.Header.Set("Content-Type", "application/json")
-			if _, err := lead.serving().n.policy.Apply(api.Request{Request: r, Caller: &auth.Reader{Name: "security"}}); err != nil {
+			body := api.PolicyRequest{Text: fmt.Sprintf("rules: [{deny: %s, versions: %s}]", m.Path, m.Version)}
+			r := httptest.NewRequest(http.MethodPost, "/v1/policy", nil)
+			if _, err := lead.serving().n.policy.Apply(api.Request{Request: r, Caller: &auth.Reader{Name: "security"}}, body); err != nil {
 				t.Errorf("deny %s: %v", m, err)
 			}
 			z.sleep(time.Second)

@@ -67,7 +67,7 @@ func (r *reloader) run(ctx context.Context) {
 const compareTimeout = 5 * time.Second
 
 // serve answers POST /v1/node/reload.
-func (r *reloader) serve(req api.Request) (any, error) {
+func (r *reloader) serve(req api.Request, _ api.None) (api.Reloaded, error) {
 	result := r.reload()
 	if result.Error == "" {
 		result.Warnings = append(result.Warnings, r.differences(req.Context())...)

@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -26,7 +27,7 @@ import (
 type Route struct {
 	Pattern string
 	Ports   Ports
-	right   right
+	right   api.Permission
 	handler handler
 }
 
@@ -44,28 +45,19 @@ const (
 	bothPorts = ClientPort | InternalPort
 )
 
-// right is the credential that a route requires on the client port. The internal port accepts only
-// connections with the cluster token or a node's certificate, and these have all rights.
-type right int
-
+// Short names of the permissions, for the route table.
 const (
-	// anyone requires no login, even if --require-login is set.
-	anyone right = iota
-	// anyClient requires a login only if --require-login is set. Access to private modules is
-	// checked separately.
-	anyClient
-	// loggedIn requires a valid token. The handler must limit its response to the token's rights.
-	loggedIn
-	// adminToken requires an admin token, sent over HTTPS or loopback.
-	adminToken
-	// clusterToken marks a route that is available only on the internal port.
-	clusterToken
+	anyone     = api.Anyone
+	anyClient  = api.AnyClient
+	loggedIn   = api.LoggedIn
+	adminToken = api.Admin
 )
 
-// handler serves a route's requests. Exactly one of raw, api, get and page is set.
+// handler serves a route's requests. At most one of raw, get and page is set. If none is, the
+// handlers in api serve the route.
 type handler struct {
 	raw     http.Handler
-	api     api.Handler
+	api     []api.Binding // the endpoints with this pattern
 	get     func(http.ResponseWriter, *http.Request) error
 	page    http.Handler
 	options mirror.Options // for get and page
@@ -73,9 +65,6 @@ type handler struct {
 
 // rawHandler wraps a handler that checks the HTTP method and the caller's rights by itself.
 func rawHandler(h http.Handler) handler { return handler{raw: h} }
-
-// operatorAPI wraps a handler of the operator API. The router sends its result as JSON.
-func operatorAPI(h api.Handler) handler { return handler{api: h} }
 
 // get wraps a handler for GET and HEAD requests on the client port; see [mirror.Mirror.Wrap].
 func get(o mirror.Options, serve func(http.ResponseWriter, *http.Request) error) handler {
@@ -86,31 +75,98 @@ func get(o mirror.Options, serve func(http.ResponseWriter, *http.Request) error)
 // The handler sends its own error responses.
 func page(o mirror.Options, h http.Handler) handler { return handler{page: h, options: o} }
 
-// rulesAPI is like operatorAPI, for routes that read or change the cluster's rules. A node with
-// outdated rules refuses even reads, since the result would be wrong. The response to a change
-// lists the nodes that have not applied it yet.
-func (n *Node) rulesAPI(h api.Handler, timeout time.Duration) handler {
-	return operatorAPI(func(r api.Request) (any, error) {
-		if err := n.cluster.Freshness.Err(); err != nil {
-			return nil, err
+// Endpoints returns the endpoints of the operator API that the route serves.
+func (r Route) Endpoints() []api.Binding { return r.handler.api }
+
+// handle returns the row for an endpoint of the operator API.
+func handle[Q, R any](e api.Endpoint[Q, R], h api.Handler[Q, R]) Route {
+	route := handleHTTP(e.Spec, handler{})
+	route.handler.api = []api.Binding{e.Bind(h)}
+	return route
+}
+
+// handleHTTP is like handle, for a handler that reads the request and writes the response itself.
+func handleHTTP(e *api.Spec, h handler) Route {
+	h.api = []api.Binding{{Spec: e}}
+	switch {
+	case h.get != nil:
+		return Route{e.Path, ClientPort, e.Needs, h}
+	case e.ClientOnly:
+		return Route{e.Pattern(), ClientPort, e.Needs, h}
+	case e.Needs == api.ClusterToken:
+		return Route{e.Pattern(), InternalPort, e.Needs, h}
+	}
+	return Route{e.Pattern(), bothPorts, e.Needs, h}
+}
+
+func stream(h http.HandlerFunc) handler { return handler{raw: h} }
+
+// or joins the rows of two endpoints with one pattern. other gets the requests that r does not accept.
+func (r Route) or(other Route) Route {
+	r.handler.api = slices.Concat(r.handler.api, other.handler.api)
+	return r
+}
+
+// internalOnly is for an endpoint that has a separate row for the client port.
+func (r Route) internalOnly() Route {
+	r.Ports = InternalPort
+	return r
+}
+
+// useRules is like handle, for an endpoint that depends on the cluster's rules. A node with outdated
+// rules refuses even reads, since the result would be wrong.
+func useRules[Q, R any](c *cluster.Cluster, e api.Endpoint[Q, R], h api.Handler[Q, R], timeout time.Duration) Route {
+	return handle(e, withFreshRules(c, h, timeout))
+}
+
+func withFreshRules[Q, R any](c *cluster.Cluster, h api.Handler[Q, R], timeout time.Duration) api.Handler[Q, R] {
+	return func(r api.Request, request Q) (response R, _ error) {
+		if err := c.Freshness.Err(); err != nil {
+			return response, err
 		}
 
 		ctx, cancel := context.WithTimeout(r.Context(), timeout)
 		defer cancel()
-		answer, err := h(api.Request{Request: r.WithContext(ctx), Caller: r.Caller})
-		if change, ok := answer.(api.Change); ok && err == nil && r.Method == http.MethodPost {
-			change.SetUnconfirmed(n.cluster.Confirm(r.Context()))
+		return h(api.Request{Request: r.WithContext(ctx), Caller: r.Caller}, request)
+	}
+}
+
+// confirmable is a pointer to a response that embeds [api.Confirmation].
+type confirmable[R any] interface {
+	*R
+	SetUnconfirmed([]cluster.Unconfirmed)
+}
+
+// changeRules is like useRules, and the response lists the nodes that have not applied the change.
+func changeRules[Q, R any, P confirmable[R]](
+	c *cluster.Cluster, e api.Endpoint[Q, R], h api.Handler[Q, R], timeout time.Duration,
+) Route {
+	h = withFreshRules(c, h, timeout)
+	return handle(e, func(r api.Request, request Q) (R, error) {
+		response, err := h(r, request)
+		if err == nil {
+			P(&response).SetUnconfirmed(c.Confirm(r.Context()))
 		}
-		return answer, err
+		return response, err
 	})
 }
 
 // internalHandler returns the route's handler for the internal port, where all callers are admins.
 func (r Route) internalHandler() http.Handler {
-	if r.handler.api == nil {
+	if r.handler.raw != nil {
 		return r.handler.raw
 	}
-	return cluster.Answering(func(req *http.Request) (any, error) {
-		return r.handler.api(api.Request{Request: req, Caller: &auth.Reader{Admin: true}})
+
+	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		body, err := api.Serve(r.handler.api, api.Request{Request: req, Caller: &auth.Reader{Admin: true}})
+		if err != nil {
+			cluster.SendError(w, err)
+			return
+		}
+
+		if r.handler.api[0].SendsJSON() {
+			w.Header().Set("Content-Type", "application/json")
+		}
+		_, _ = w.Write(body) // on failure, the client detects the truncated response
 	})
 }

@@ -6,6 +6,7 @@ import (
 
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/config"
+	"modmirror/cmd/internal/server/admin"
 	"modmirror/cmd/internal/server/debug"
 	"modmirror/mirror"
 	"modmirror/mirror/auth"
@@ -16,11 +17,12 @@ import (
 
 // router dispatches the requests that arrive on the client port.
 type router struct {
-	table   []Route
-	byPath  map[string]http.Handler // routes whose pattern specifies an HTTP method
-	pages   []pageRoute
-	forms   []pageRoute // POST handlers for the forms on web pages
-	modules http.Handler
+	table    []Route
+	bindings []api.Binding           // of all routes, for the admin pages
+	byPath   map[string]http.Handler // routes whose pattern specifies an HTTP method
+	pages    []pageRoute
+	forms    []pageRoute // POST handlers for the forms on web pages
+	modules  http.Handler
 }
 
 type pageRoute struct {
@@ -47,9 +49,10 @@ func (n *Node) openRoutes() error {
 	}
 
 	n.router = &router{table: table, byPath: map[string]http.Handler{}}
-	adminPort := &api.ClientPort{Access: n.access, Proxies: n.config.Access.Proxies(), Mirror: n.mirror}
+	adminPort := &admin.ClientPort{Access: n.access, Proxies: n.config.Access.Proxies(), Mirror: n.mirror}
 	pages := pageGuard{mirror: n.mirror, access: n.access, site: n.site, proxies: adminPort.Proxies}
 	for _, route := range n.router.table {
+		n.router.bindings = append(n.router.bindings, route.Endpoints()...)
 		if route.Ports&InternalPort != 0 {
 			n.membership.link.Handle(route.Pattern, route.internalHandler())
 		}
@@ -68,11 +71,11 @@ func (n *Node) openRoutes() error {
 
 // add registers a route on the client port, behind a check for the credential that the route
 // requires. It panics if the check is not supported for the route's kind of handler.
-func (rt *router) add(route Route, m *mirror.Mirror, adminPort *api.ClientPort, pages pageGuard) {
+func (rt *router) add(route Route, m *mirror.Mirror, adminPort *admin.ClientPort, pages pageGuard) {
 	h := route.handler.raw
 	method, path, hasMethod := strings.Cut(route.Pattern, " ")
 	isPage := route.handler.page != nil
-	isAPI := route.handler.api != nil
+	isAPI := h == nil && !isPage && route.handler.get == nil
 
 	switch {
 	case isPage && route.right <= adminToken && method == http.MethodPost:
@@ -80,11 +83,8 @@ func (rt *router) add(route Route, m *mirror.Mirror, adminPort *api.ClientPort, 
 		return
 	case isPage && route.right <= adminToken && !hasMethod:
 		h = pages.handler(route)
-	case isAPI && route.right == adminToken && hasMethod:
-		adminPort.Handle(method, path, route.handler.api)
-		h = adminPort
-	case isAPI && route.right == loggedIn && hasMethod:
-		adminPort.HandleOwn(method, path, route.handler.api)
+	case isAPI && (route.right == adminToken || route.right == loggedIn):
+		adminPort.Bindings = append(adminPort.Bindings, route.Endpoints()...)
 		h = adminPort
 	case isPage || isAPI || route.right >= adminToken:
 		panic("the client port cannot check the right of the route " + route.Pattern)
@@ -148,5 +148,5 @@ func findRoute(routes []pageRoute, path string) http.Handler {
 // precedence.
 func offerDebugEarly(n *Node, link *peer.Link) {
 	d := debug.Node{Starting: true, Settings: &n.currentConfig, Private: n.privateModules}
-	link.Handle("/v1/debug/{part}", Route{handler: operatorAPI(d.Answer)}.internalHandler())
+	link.Handle(api.Debug.Path, handle(api.Debug, d.Answer).internalHandler())
 }

@@ -7,16 +7,20 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/bundle"
 	"modmirror/cmd/internal/bundle/export"
 	"modmirror/cmd/internal/bundle/receive"
 	"modmirror/cmd/internal/importer"
+	"modmirror/cmd/internal/server/admin"
 	"modmirror/cmd/internal/server/debug"
+	"modmirror/cmd/internal/server/edges"
 	"modmirror/mirror"
 	"modmirror/mirror/fetch"
 	"modmirror/mirror/warm"
 	"modmirror/mirror/web"
 	"modmirror/mirror/web/manual"
 	"modmirror/mirror/web/pages"
+	"modmirror/replicate/cluster"
 )
 
 // Timeouts for the routes that manage the cluster's rules. Both are shorter than the CLI's
@@ -33,6 +37,7 @@ const (
 // internal port needs a line in replicate/FORMATS.md. Tests check both.
 func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 	m := n.mirror
+	c := n.cluster
 	modules := rawHandler(web.RedirectToDocs(m))
 	sumDB := rawHandler(m.SumDB(n.sumDBs))
 	uncompressed := rawHandler(m.Uncompressed(sumDB.raw))
@@ -51,8 +56,8 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 	imports := importer.NewServer(versions, bundles.Prove)
 
 	operator := operator{n}
-	waivers := api.Waivers{Policies: n.policy, Mirror: m}
-	rules := api.Rules{
+	waivers := admin.Waivers{Policies: n.policy, Mirror: m}
+	rules := admin.Rules{
 		Raft:    n.cluster.Raft,
 		Catalog: storedOrigins{n.replica.Catalog, n.privateModules},
 		People:  n.personalTokens,
@@ -98,11 +103,11 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 		// Other machine-readable endpoints.
 		{"/index", ClientPort, anyClient, rawHandler(m.Feed(feedCatalog{n.replica.Catalog, n}))},
 		{"/dl/", ClientPort, anyClient, rawHandler(m.Downloads())},
-		{"/prove/", ClientPort, anyClient, rawHandler(m.Proofs(n.prove))},
+		{"/prove/", ClientPort, anyClient, rawHandler(mirror.Proofs(m, n.prove))},
 		{"/vulndb", ClientPort, anyone, get(mirror.Options{}, n.serveVulnDB)},
 		{"/vulndb/", ClientPort, anyone, get(mirror.Options{}, n.serveVulnDB)},
-		{"/v1/who", ClientPort, loggedIn, get(mirror.Options{}, n.ledger.Serve)},
-		{"/v1/affected", ClientPort, loggedIn, get(mirror.Options{}, n.ledger.Serve)},
+		handleHTTP(api.Who.Spec, get(mirror.Options{}, n.ledger.Serve)),
+		handleHTTP(api.ListAffected.Spec, get(mirror.Options{}, n.ledger.Serve)),
 		{"POST /warm", ClientPort, loggedIn, rawHandler(warmer)},
 		{"POST /webhook", ClientPort, anyone, rawHandler(hook)}, // authenticated by the event's signature
 
@@ -113,7 +118,7 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 		{"POST /v1/edge/modules", ClientPort, loggedIn, rawHandler(n.edges)},
 		{"POST /v1/edge/feed", ClientPort, loggedIn, rawHandler(n.edges)},
 		{"POST /v1/edge/ledger", ClientPort, loggedIn, rawHandler(n.edges)},
-		{"GET /v1/edges", InternalPort, clusterToken, operatorAPI(operator.sightings)},
+		handle(edges.PeerSightings, n.edges.Sightings),
 
 		// Monitoring.
 		{"/healthz", ClientPort, anyone, get(alwaysOn, serveHealth)},
@@ -149,11 +154,11 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 		{"POST /account", ClientPort, loggedIn, page(alwaysOn, accounts)},
 		{"/device", ClientPort, loggedIn, page(alwaysOn, accounts)},
 		{"POST /device", ClientPort, loggedIn, page(alwaysOn, accounts)},
-		{"POST /v1/device", ClientPort, anyone, page(alwaysOn, accounts)},
-		{"POST /v1/device/poll", ClientPort, anyone, page(alwaysOn, accounts)},
-		{"/v1/setup", ClientPort, anyone, get(alwaysOn, accounts.serveSetup)},
+		handleHTTP(api.StartLogin.Spec, page(alwaysOn, accounts)),
+		handleHTTP(api.PollLogin.Spec, page(alwaysOn, accounts)),
+		handleHTTP(api.ShowSetup.Spec, get(alwaysOn, accounts.serveSetup)),
 		{"/v1/program/", ClientPort, anyone, get(alwaysOn, accounts.ServeProgram)},
-		{"POST /v1/signin", InternalPort, clusterToken, operatorAPI(accounts.answerPeer)},
+		handle(peerSignIn, accounts.answerPeer),
 
 		// Administration in the browser, refusals and waivers.
 		{"/admin", ClientPort, adminToken, page(alwaysOn, console.Admin())},
@@ -161,76 +166,79 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 		{"POST /admin/", ClientPort, adminToken, page(alwaysOn, console.Admin())},
 		{"/refused/", ClientPort, anyClient, refused},
 		{"POST /refused/", ClientPort, anyClient, refused}, // a request for a waiver needs a login
-		{"GET /v1/waivers", bothPorts, loggedIn, n.rulesAPI(waivers.List, shortTimeout)},
-		{"POST /v1/waivers", bothPorts, loggedIn, n.rulesAPI(waivers.Ask, shortTimeout)},
-		{"POST /v1/waivers/approve", bothPorts, adminToken, n.rulesAPI(waivers.Approve, longTimeout)},
-		{"POST /v1/waivers/decline", bothPorts, adminToken, n.rulesAPI(waivers.Decline, shortTimeout)},
-		{"GET /v1/policy/history", bothPorts, adminToken, n.rulesAPI(n.policy.History, shortTimeout)},
+		useRules(c, api.ListWaivers, waivers.List, shortTimeout),
+		useRules(c, api.RequestWaiver, waivers.Ask, shortTimeout),
+		changeRules(c, api.ApproveWaiver, waivers.Approve, longTimeout),
+		changeRules(c, api.DeclineWaiver, waivers.Decline, shortTimeout),
+		useRules(c, api.PolicyHistory, n.policy.History, shortTimeout),
 
 		// The caller's own tokens.
-		{"GET /v1/me", ClientPort, loggedIn, operatorAPI(rules.Me)},
-		{"GET /v1/me/tokens", ClientPort, loggedIn, operatorAPI(rules.OwnTokens)},
-		{"POST /v1/me/tokens/revoke", ClientPort, loggedIn, n.rulesAPI(rules.RevokeOwn, shortTimeout)},
+		handle(api.ShowMe, rules.Me),
+		handle(api.ListOwnTokens, rules.OwnTokens),
+		changeRules(c, api.RevokeOwnToken, rules.RevokeOwn, shortTimeout),
 
 		// Routes that manage the cluster's rules.
-		{"GET /v1/tokens", bothPorts, adminToken, n.rulesAPI(rules.Tokens, shortTimeout)},
-		{"POST /v1/tokens", bothPorts, adminToken, n.rulesAPI(rules.AddToken, shortTimeout)},
-		{"POST /v1/tokens/rotate", bothPorts, adminToken, n.rulesAPI(rules.RotateToken, shortTimeout)},
-		{"POST /v1/tokens/revoke", bothPorts, adminToken, n.rulesAPI(rules.RevokeToken, shortTimeout)},
-		{"GET /v1/removals", bothPorts, adminToken, n.rulesAPI(rules.Removals, shortTimeout)},
-		{"POST /v1/removals", bothPorts, adminToken, n.rulesAPI(rules.Remove, shortTimeout)},
-		{"GET /v1/policy", bothPorts, adminToken, n.rulesAPI(n.policy.Show, longTimeout)},
-		{"POST /v1/policy", bothPorts, adminToken, n.rulesAPI(n.policy.Apply, longTimeout)},
-		{"GET /v1/blocks", bothPorts, adminToken, n.rulesAPI(n.blocks.List, longTimeout)},
-		{"POST /v1/blocks", bothPorts, adminToken, n.rulesAPI(n.blocks.Change, longTimeout)},
-		{"GET /v1/shadowed", bothPorts, adminToken, n.rulesAPI(n.blocks.ListShadowed, longTimeout)},
-		{"POST /v1/shadowed", bothPorts, adminToken, n.rulesAPI(n.blocks.Decide, longTimeout)},
-		{"POST /v1/signing-key", bothPorts, adminToken, n.rulesAPI(api.SigningKeyHandler(n.centre), shortTimeout)},
+		useRules(c, api.ListTokens, rules.Tokens, shortTimeout),
+		changeRules(c, api.AddToken, rules.AddToken, shortTimeout),
+		changeRules(c, api.RotateToken, rules.RotateToken, shortTimeout),
+		changeRules(c, api.RevokePerson, rules.RevokePerson, shortTimeout).
+			or(changeRules(c, api.RevokeToken, rules.RevokeToken, shortTimeout)),
+		useRules(c, api.ListRemovals, rules.Removals, shortTimeout),
+		changeRules(c, api.Remove, rules.Remove, shortTimeout),
+		useRules(c, api.ShowPolicy, n.policy.Show, longTimeout),
+		useRules(c, api.TestPolicy, n.policy.Test, longTimeout).
+			or(changeRules(c, api.ApplyPolicy, n.policy.Apply, longTimeout)),
+		useRules(c, api.ListBlocks, n.blocks.List, longTimeout),
+		useRules(c, api.ChangeBlocks, n.blocks.Change, longTimeout),
+		useRules(c, api.ListShadowed, n.blocks.ListShadowed, longTimeout),
+		changeRules(c, api.DecideShadowed, n.blocks.Decide, longTimeout),
+		changeRules(c, api.ReplaceSigningKey, rules.ReplaceSigningKey, shortTimeout).
+			or(useRules(c, api.ShowSigningKey, rules.SigningKey, shortTimeout)),
 
 		// Status and maintenance of this node. These routes work even if it cannot reach the rest
 		// of the cluster.
-		{"GET /v1/cluster", bothPorts, adminToken, operatorAPI(operator.cluster)},
-		{"GET /v1/audit", bothPorts, adminToken, operatorAPI(operator.audit)},
-		{"GET /v1/scrub", bothPorts, adminToken, operatorAPI(operator.scrubReport)},
-		{"POST /v1/scrub", bothPorts, adminToken, operatorAPI(operator.scrub)},
-		{"POST /v1/gc", bothPorts, adminToken, operatorAPI(operator.collectGarbage)},
+		handle(api.ShowCluster, operator.cluster),
+		handle(api.ListAudit, operator.audit),
+		handle(api.ShowScrub, operator.scrubReport),
+		handle(api.Scrub, operator.scrub),
+		handle(api.CollectGarbage, operator.collectGarbage),
 
 		// Other operator commands. They are restricted to the internal port, and some can damage
 		// the cluster or copy its data.
-		{"POST /v1/members", InternalPort, clusterToken, operatorAPI(operator.changeMembers)},
-		{"POST /v1/ack-fork", InternalPort, clusterToken, operatorAPI(operator.ackFork)},
-		{"POST /v1/retire", InternalPort, clusterToken, operatorAPI(operator.retire)},
-		{"POST /v1/unbind", InternalPort, clusterToken, operatorAPI(operator.unbind)},
-		{"POST /v1/take-over", InternalPort, clusterToken, operatorAPI(operator.takeOver)},
-		{"GET /v1/node/status", InternalPort, clusterToken, operatorAPI(operator.status)},
-		{"GET /v1/node/prove/{version...}", InternalPort, clusterToken, operatorAPI(operator.prove)},
-		{"POST /v1/node/reload", InternalPort, clusterToken, operatorAPI(n.reloader.serve)},
-		{"GET /v1/current", InternalPort, clusterToken, operatorAPI(operator.awaitCurrent)},
-		{"GET /v1/debug/{part}", InternalPort, clusterToken, operatorAPI(debugParts.Answer)},
-		{"GET /v1/catalog", InternalPort, clusterToken, rawHandler(operator.catalogHandler())},
-		{"GET /v1/import", InternalPort, clusterToken, operatorAPI(imports.State)},
-		{"POST /v1/import/prepare", InternalPort, clusterToken, operatorAPI(imports.Prepare)},
-		{"POST /v1/import", InternalPort, clusterToken, operatorAPI(imports.Import)},
-		{"POST /v1/import/states", InternalPort, clusterToken, operatorAPI(imports.States)},
-		{"POST /v1/import/batch", InternalPort, clusterToken, operatorAPI(imports.ImportBatch)},
-		{"GET /v1/import/bundles", InternalPort, clusterToken, operatorAPI(bundles.State)},
-		{"POST /v1/import/bundles", InternalPort, clusterToken, operatorAPI(bundles.Record)},
-		{"POST /v1/import/tiles", InternalPort, clusterToken, operatorAPI(bundles.Tiles)},
-		{"POST /v1/import/list", InternalPort, clusterToken, operatorAPI(bundles.List)},
-		{"POST /v1/import/rules", InternalPort, clusterToken, operatorAPI(bundles.Rules)},
-		{"POST /v1/import/feed", InternalPort, clusterToken, operatorAPI(bundles.Feed)},
-		{"GET /v1/export", InternalPort, clusterToken, operatorAPI(exports.State)},
-		{"POST /v1/export", InternalPort, clusterToken, operatorAPI(exports.Record)},
-		{"GET /v1/export/changes", InternalPort, clusterToken, operatorAPI(exports.Changes)},
-		{"GET /v1/export/file", InternalPort, clusterToken, rawHandler(http.HandlerFunc(exports.File))},
-		{"POST /v1/export/versions", InternalPort, clusterToken, rawHandler(http.HandlerFunc(exports.Describe))},
-		{"POST /v1/export/zips", InternalPort, clusterToken, rawHandler(http.HandlerFunc(exports.Zips))},
-		{"POST /v1/export/sign", InternalPort, clusterToken, operatorAPI(exports.Sign)},
-		{"GET /v1/export/rules", InternalPort, clusterToken, operatorAPI(exports.Rules)},
-		{"GET /v1/export/feed", InternalPort, clusterToken, rawHandler(http.HandlerFunc(exports.Feed))},
-		{"GET /v1/who", InternalPort, clusterToken, operatorAPI(n.ledger.Query)},
-		{"GET /v1/affected", InternalPort, clusterToken, operatorAPI(n.ledger.Query)},
-		{"POST /v1/ledger", InternalPort, clusterToken, operatorAPI(n.ledger.AnswerPeer)},
-		{"GET /v1/advisories", InternalPort, clusterToken, rawHandler(http.HandlerFunc(n.ledger.SendFeed))},
+		handle(api.ChangeMembers, operator.changeMembers),
+		handle(api.AckFork, operator.ackFork),
+		handle(api.Retire, operator.retire),
+		handle(api.Unbind, operator.unbind),
+		handle(api.TakeOverBucket, operator.takeOver),
+		handleHTTP(api.ShowStatus.Spec, rawHandler(cluster.Answering(operator.status))),
+		handle(api.Prove, operator.prove),
+		handle(api.Reload, n.reloader.serve),
+		handle(api.AwaitCurrent, operator.awaitCurrent),
+		handle(api.Debug, debugParts.Answer),
+		handleHTTP(api.CopyCatalog.Spec, rawHandler(operator.catalogHandler())),
+		handle(api.ShowImport, imports.State),
+		handle(api.PrepareImport, imports.Prepare),
+		handle(api.Import, imports.Import),
+		handle(api.ShowImports, imports.States),
+		handle(api.ImportBatch, imports.ImportBatch),
+		handle(bundle.StartImport, bundles.State),
+		handle(bundle.RecordImport, bundles.Record),
+		handle(bundle.ImportTiles, bundles.Tiles),
+		handle(bundle.ImportList, bundles.List),
+		handle(bundle.ImportRules, bundles.Rules),
+		handle(bundle.ImportFeed, bundles.Feed),
+		handle(bundle.StartExport, exports.State),
+		handle(bundle.RecordExport, exports.Record),
+		handle(bundle.ExportChanges, exports.Changes),
+		handleHTTP(bundle.ExportFile.Spec, stream(exports.File)),
+		handleHTTP(bundle.ExportVersions.Spec, stream(exports.Describe)),
+		handleHTTP(bundle.ExportZips.Spec, stream(exports.Zips)),
+		handle(bundle.SignExport, exports.Sign),
+		handle(bundle.ExportRules, exports.Rules),
+		handleHTTP(bundle.ExportFeed.Spec, stream(exports.Feed)),
+		handle(api.Who, n.ledger.Who).internalOnly(),
+		handle(api.ListAffected, n.ledger.Affected).internalOnly(),
+		handle(admin.PeerLedger, n.ledger.AnswerPeer),
+		handleHTTP(admin.PeerFeed.Spec, stream(n.ledger.SendFeed)),
 	}
 }

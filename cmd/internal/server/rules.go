@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"context"
 
-	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/server/admin"
 	"modmirror/mirror/auth"
 	"modmirror/mirror/guard/ledger"
 	"modmirror/mirror/guard/policy"
@@ -17,8 +17,8 @@ import (
 type ruleParts struct {
 	*credentials
 
-	recorder    *api.Recorder // records downloads, and maintains the advisory feeds
-	blocks      *api.Blocks
+	recorder    *admin.Recorder // records downloads, and maintains the advisory feeds
+	blocks      *admin.Blocks
 	centreRules *sites.Site // applies the rules received from a centre
 	enforcer    *policy.Enforcer
 }
@@ -34,15 +34,15 @@ func (n *Node) openRules() (err error) {
 	n.blocks = newBlocks(n, n.recorder)
 	n.centreRules = sites.OpenSite(context.Background(),
 		sites.SiteConfig{Replica: n.replica, Feeds: n.recorder.Feeds, Sync: n.cluster.Raft.Sync, Log: n.log})
-	n.enforcer = api.NewEnforcer(n.cluster.Raft, n.recorder.Feeds, n.centreRules, n.metrics)
+	n.enforcer = admin.NewEnforcer(n.cluster.Raft, n.recorder.Feeds, n.centreRules, n.metrics)
 
 	n.parts.onRun(n.blocks.Run, n.centreRules.Run, func(ctx context.Context) { n.enforcer.Run(ctx, n.replica.Wake) })
 	return nil
 }
 
 // openRecorder opens the ledger of this node, and the advisory feeds.
-func openRecorder(n *Node, access *auth.Access) (*api.Recorder, error) {
-	c := api.RecorderConfig{
+func openRecorder(n *Node, access *auth.Access) (*admin.Recorder, error) {
+	c := admin.RecorderConfig{
 		Ledger:     n.config.Ledger,
 		DataDir:    n.config.DataDir,
 		Node:       cmp.Or(n.config.Cluster.NodeName, cluster.ShortID(n.replica.ID())),
@@ -62,7 +62,7 @@ func openRecorder(n *Node, access *auth.Access) (*api.Recorder, error) {
 		c.ToCentre = func(r ledger.Refusal) { n.edge.link.Refused(r) }
 	}
 
-	recorder, err := api.OpenRecorder(c)
+	recorder, err := admin.OpenRecorder(c)
 	if err != nil {
 		return nil, err
 	}
@@ -70,7 +70,7 @@ func openRecorder(n *Node, access *auth.Access) (*api.Recorder, error) {
 	return recorder, recorder.Metrics().Register(n.metrics)
 }
 
-func newBlocks(n *Node, recorder *api.Recorder) *api.Blocks {
+func newBlocks(n *Node, recorder *admin.Recorder) *admin.Blocks {
 	malwareSource := n.upstream
 	// An edge gets its malware blocks with the centre's rules, and does not look for malware
 	// itself.
@@ -78,7 +78,7 @@ func newBlocks(n *Node, recorder *api.Recorder) *api.Blocks {
 		malwareSource = nil
 	}
 
-	return api.NewBlocks(api.BlocksConfig{
+	return admin.NewBlocks(admin.BlocksConfig{
 		Malware:  n.config.Malware,
 		DataDir:  n.config.DataDir,
 		Raft:     n.cluster.Raft,

@@ -129,7 +129,7 @@ func (r *simRules) command(l *simLife, what, path string, body any) bool {
 	req.Header.Set("Content-Type", "application/json")
 	r.sim.trace.add("operator", "%s: %s", l.name, what)
 	i := slices.IndexFunc(l.n.Routes(), func(r Route) bool { return r.Pattern == "POST "+path })
-	_, err = l.n.Routes()[i].handler.api(api.Request{Request: req, Caller: &auth.Reader{Name: "operator"}})
+	_, err = api.Serve(l.n.Routes()[i].Endpoints(), api.Request{Request: req, Caller: &auth.Reader{Name: "operator", Admin: true}})
 	r.sim.trace.add("operator", "%s: %s ends with %v", l.name, what, err)
 	return err == nil && !l.dead.Load()
 }

@@ -79,13 +79,12 @@ func TestVotersAndLeaderOfZones(t *testing.T) {
 		if !await("a leader in us1", 5*time.Minute, func(v cluster.View) bool { return zoneOfLeader(v) == "us1" }) {
 			return
 		}
-		body := strings.NewReader(`{"verb":"transfer"}`)
-		r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "/v1/members", body)
+		r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "/v1/members", nil)
 		if err != nil {
 			t.Fatal(err)
 		}
 		n := s.nodes[4].serving().n
-		if _, err := (operator{n}).changeMembers(api.Request{Request: r}); err != nil {
+		if _, err := (operator{n}).changeMembers(api.Request{Request: r}, api.MemberChange{Verb: "transfer"}); err != nil {
 			t.Fatal(err)
 		}
 		await("a leader elsewhere", time.Minute, func(v cluster.View) bool { return zoneOfLeader(v) != "us1" })

@@ -161,10 +161,10 @@ func (n *Node) retryTrust(ctx context.Context, key string) {
 
 // prove returns the checksum database proof for a stored version. The caller must already have
 // checked that the client may read it.
-func (n *Node) prove(ctx context.Context, m module.Version) (any, error) {
+func (n *Node) prove(ctx context.Context, m module.Version) (sumdb.Proof, error) {
 	if man, err := n.replica.Catalog.Manifest(ctx, m); err == nil && resolve.IsUnlisted(n.privateModules, man) {
 		// Use the same message as for a missing version, so as not to reveal that this one exists.
-		return nil, fmt.Errorf("%s is not stored: %w", m, fs.ErrNotExist)
+		return sumdb.Proof{}, fmt.Errorf("%s is not stored: %w", m, fs.ErrNotExist)
 	}
 	return sumdb.FullProofOf(ctx, n.replica.Catalog, n.replica.Own, m)
 }

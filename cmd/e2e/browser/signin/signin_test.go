@@ -13,7 +13,7 @@ import (
 	"github.com/chromedp/chromedp"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/cmd/internal/server/account"
+	"modmirror/cmd/internal/api"
 )
 
 func TestFromEmptyLaptopToBuild(t *testing.T) {
@@ -48,7 +48,7 @@ func TestFromEmptyLaptopToBuild(t *testing.T) {
 	c.WantContains(dev.fails("go", "mod", "download", payroll.String()), "403")
 
 	t.Log("a stranger sends a code")
-	var started account.DeviceStarted
+	var started api.DeviceStarted
 	if status, body := c.post(c.Nodes[0], "/v1/device", `{"label":"<i>your-laptop"}`); json.Unmarshal([]byte(body), &started) != nil {
 		t.Fatal(status, body)
 	}

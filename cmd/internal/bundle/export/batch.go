@@ -10,13 +10,14 @@ import (
 	"net/http"
 	"slices"
 
+	"modmirror/cmd/internal/bundle"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/base/retry/outlast"
 )
 
 // describe asks the node about each item in q.Wants, and calls f once with each answer. The calls
 // are not concurrent.
-func (n node) describe(ctx context.Context, q describeRequest, f func(index int, a answer) error) error {
+func (n node) describe(ctx context.Context, q bundle.DescribeRequest, f func(index int, a answer) error) error {
 	first := 0
 	for wants := range slices.Chunk(q.Wants, batchSize) {
 		d := &describeBatch{node: n, request: q, pending: map[int]*answer{}, deliver: f}
@@ -34,7 +35,7 @@ func (n node) describe(ctx context.Context, q describeRequest, f func(index int,
 // describeBatch tracks one batch of describeRequest.Wants across retries.
 type describeBatch struct {
 	node    node
-	request describeRequest
+	request bundle.DescribeRequest
 	// The keys of pending are the indexes of the items without a final answer. The value is the
 	// latest answer that reported an outage, or nil.
 	pending map[int]*answer
@@ -51,7 +52,7 @@ var errOutage = errors.New("it cannot get a version now")
 func (d *describeBatch) complete(ctx context.Context) error {
 	var err error
 	for err == nil && len(d.pending) > 0 {
-		err = d.node.conn.Host.Do(ctx, "/versions", func(ctx context.Context) error {
+		err = d.node.conn.Host.Do(ctx, bundle.ExportVersions.Path, func(ctx context.Context) error {
 			before := len(d.pending)
 			err := d.askOnce(ctx)
 			if retry.Of(err) != nil && !errors.Is(err, errOutage) && len(d.pending) < before {
@@ -92,7 +93,7 @@ func (d *describeBatch) askOnce(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	r, err := d.node.stream(ctx, http.MethodPost, "/versions", bytes.NewReader(body))
+	r, err := d.node.stream(ctx, http.MethodPost, bundle.ExportVersions.Path, bytes.NewReader(body))
 	if err != nil {
 		return err
 	}

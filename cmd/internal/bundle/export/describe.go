@@ -24,29 +24,9 @@ import (
 )
 
 // Before the export command writes a bundle, it needs the size and hash of every file. It sends the
-// node a [describeRequest] that lists the versions and version lists to export, each as a [want].
+// node a [bundle.DescribeRequest] that lists the versions and version lists to export, each as a [bundle.Want].
 // The node fetches any missing files, and returns one [answer] for each. An answer contains the
 // record, go.mod and info, but only the size and digest of the zip, which is streamed later.
-
-// describeRequest is the request body of [Server.Describe].
-type describeRequest struct {
-	Wants   []want   `json:"wants"`
-	Private []string `json:"private"` // patterns of the private modules that may be exported
-	Jobs    int      `json:"jobs"`
-}
-
-// want requests one module version, or the module's version list if Module.Version is empty. The
-// node fetches any files that it is missing.
-type want struct {
-	Module module.Version `json:"module"`
-	Zip    bool           `json:"zip,omitzero"`
-	// Info makes the node fetch the .info file if it is not stored yet.
-	Info bool `json:"info,omitzero"`
-	// Fresh makes the node refresh the version list from the upstream, if it is reachable.
-	Fresh bool `json:"fresh,omitzero"`
-	// NoZip omits the zip of a private version, which is otherwise included by default.
-	NoZip bool `json:"noZip,omitzero"`
-}
 
 // answer is the node's response to describeRequest.Wants[Index]. It includes the contents of the
 // go.mod, .info file or version list, if the mirror's rules allow them.
@@ -84,12 +64,11 @@ func (a *answer) setError(err error) {
 	a.FaultAge = h.Get(retry.AgeHeader)
 }
 
-// Describe reads a [describeRequest], and streams one line of JSON for each requested item, in any
+// Describe reads a [bundle.DescribeRequest], and streams one line of JSON for each requested item, in any
 // order.
 func (s *Server) Describe(w http.ResponseWriter, r *http.Request) {
-	const maxBody = 4 << 20
-	var q describeRequest
-	if err := cluster.ReadJSON(r, maxBody, &q); err != nil {
+	var q bundle.DescribeRequest
+	if err := cluster.ReadJSON(r, bundle.ExportVersions.MaxBody, &q); err != nil {
 		cluster.SendError(w, err)
 		return
 	}
@@ -117,7 +96,7 @@ func (s *Server) Describe(w http.ResponseWriter, r *http.Request) {
 	_ = g.Wait()
 }
 
-func (s *Server) describe(ctx context.Context, w want, private []names.Pattern) (a answer) {
+func (s *Server) describe(ctx context.Context, w bundle.Want, private []names.Pattern) (a answer) {
 	path := w.Module.Path
 	a.Private = s.Private.IsPrivate(path)
 	if a.Private && !slices.ContainsFunc(private, func(p names.Pattern) bool { return p.Match(path) }) {
@@ -134,7 +113,7 @@ func (s *Server) describe(ctx context.Context, w want, private []names.Pattern) 
 	return a
 }
 
-func (s *Server) describeVersion(ctx context.Context, w want, a *answer) error {
+func (s *Server) describeVersion(ctx context.Context, w bundle.Want, a *answer) error {
 	c, err := s.open(ctx, w.Module, artifact.Mod)
 	if err != nil {
 		return err
@@ -207,7 +186,7 @@ func (s *Server) describeGoMod(ctx context.Context, man artifact.Manifest, a *an
 	return nil
 }
 
-func (s *Server) describeList(ctx context.Context, w want, a *answer) (err error) {
+func (s *Server) describeList(ctx context.Context, w bundle.Want, a *answer) (err error) {
 	a.List, err = s.readVersions(ctx, w, artifact.OpList)
 	if err == nil {
 		a.Info, err = s.readVersions(ctx, w, artifact.OpLatest)
@@ -217,7 +196,7 @@ func (s *Server) describeList(ctx context.Context, w want, a *answer) (err error
 
 // readVersions returns a module's complete version list, or its @latest response. If the upstream
 // is down, it falls back to the copy in the catalog.
-func (s *Server) readVersions(ctx context.Context, w want, op artifact.Op) ([]byte, error) {
+func (s *Server) readVersions(ctx context.Context, w bundle.Want, op artifact.Op) ([]byte, error) {
 	req := artifact.Request{Op: op, Module: w.Module, Tagged: true, CachedOnly: !w.Fresh}
 	c, err := s.Mirror.Get(ctx, auth.OperatorRequest(ctx), req)
 	if err == nil {
@@ -226,7 +205,7 @@ func (s *Server) readVersions(ctx context.Context, w want, op artifact.Op) ([]by
 
 	upstreamDown := artifact.IsFailure(err) || err == nil && c.Outage
 	if w.Fresh && upstreamDown {
-		return s.readVersions(ctx, want{Module: w.Module}, op)
+		return s.readVersions(ctx, bundle.Want{Module: w.Module}, op)
 	}
 	if err != nil {
 		return nil, err

@@ -7,9 +7,10 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/url"
 	"time"
 
+	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/bundle"
 	"modmirror/cmd/internal/client"
 	"modmirror/mirror/base/retry"
 	"modmirror/replicate/peer"
@@ -27,9 +28,6 @@ const (
 
 	batchSize   = 512      // maximum number of items per request
 	maxResponse = 32 << 20 // maximum size of a response that is read into memory
-
-	// rootPath stands for /v1/export itself. All request paths are relative to that route.
-	rootPath = ""
 )
 
 var errOldNode = errors.New("the node runs a version of modmirror without exports; upgrade it")
@@ -47,7 +45,7 @@ func (n node) do(ctx context.Context, method, path string, body io.Reader) (*htt
 		release()
 	}
 
-	resp, err := n.conn.Send(ctx, peer.Request{Method: method, Path: "/v1/export" + path, Body: body})
+	resp, err := n.conn.Send(ctx, peer.Request{Method: method, Path: path, Body: body})
 	if err != nil {
 		end()
 		return nil, fmt.Errorf("the mirror does not answer: %w", err)
@@ -97,36 +95,30 @@ func (n node) stream(ctx context.Context, method, path string, body io.Reader) (
 	}
 
 	_, err = client.ReadAnswer(resp)
-	if resp.StatusCode == http.StatusNotFound && path == rootPath {
+	if resp.StatusCode == http.StatusNotFound && path == bundle.StartExport.Path {
 		return nil, errOldNode
 	}
 	return nil, err
 }
 
-// call sends a request, and retries after a temporary fault.
-func (n node) call(ctx context.Context, method, path string, body []byte) (b []byte, err error) {
+// file reads a GOPROXY or /sumdb/ path, and retries after a temporary fault.
+func (n node) file(ctx context.Context, path string) (b []byte, err error) {
 	err = n.conn.Host.Do(ctx, path, func(ctx context.Context) error {
-		b, err = n.callOnce(ctx, method, path, body)
+		b, err = n.Call(ctx, http.MethodGet, filePath(path), nil)
 		return err
 	})
 	return b, err
 }
 
-// ask is like call, but the request and response are JSON; see [client.Ask].
-func (n node) ask(ctx context.Context, method, path string, request, response any) error {
-	return n.conn.Host.Do(ctx, path, func(ctx context.Context) error {
-		return client.Ask(ctx, n.callOnce, method, path, request, response)
-	})
-}
-
-func (n node) callOnce(ctx context.Context, method, path string, body []byte) ([]byte, error) {
+// Call implements [api.Transport].
+func (n node) Call(ctx context.Context, method, path string, body []byte) ([]byte, error) {
 	return n.exchange(ctx, method, path, bytes.NewReader(body))
 }
 
 // sign asks the node to sign a CONTENTS file, and returns the signature.
 func (n node) sign(ctx context.Context, text *io.SectionReader) (signature []byte, err error) {
-	err = n.conn.Host.Do(ctx, "/sign", func(ctx context.Context) error {
-		signature, err = n.exchange(ctx, http.MethodPost, "/sign", io.NewSectionReader(text, 0, text.Size()))
+	err = n.conn.Host.Do(ctx, bundle.SignExport.Path, func(ctx context.Context) error {
+		signature, err = n.exchange(ctx, http.MethodPost, bundle.SignExport.Path, io.NewSectionReader(text, 0, text.Size()))
 		return err
 	})
 	return signature, err
@@ -141,12 +133,11 @@ func (n node) exchange(ctx context.Context, method, path string, body io.Reader)
 	return io.ReadAll(io.LimitReader(r, maxResponse))
 }
 
-func (n node) state(ctx context.Context) (st state, err error) {
-	err = n.ask(ctx, http.MethodGet, rootPath, nil, &st)
-	return st, err
+func (n node) state(ctx context.Context) (bundle.ExportState, error) {
+	return client.Retry(ctx, n.conn.Host, n, bundle.StartExport, api.None{})
 }
 
-func filePath(path string) string { return "/file?path=" + url.QueryEscape(path) }
+func filePath(path string) string { return bundle.ExportFile.URL(bundle.FileQuery{Path: path}) }
 
 // get requests a GOPROXY path from the node on behalf of [warm.Plan].
 func (n node) get(ctx context.Context, path string, _ http.Header) (*http.Response, error) {

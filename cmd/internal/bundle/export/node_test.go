@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/mod/module"
 
+	"modmirror/cmd/internal/bundle"
 	"modmirror/cmd/internal/client"
 	"modmirror/mirror/base/retry/outlast"
 	"modmirror/replicate/peer"
@@ -87,7 +88,7 @@ func TestZipsGoOnWhereTheyWere(t *testing.T) {
 
 func TestEachWantGetsOneAnswer(t *testing.T) {
 	n := fakeNode(t, func(call int, w http.ResponseWriter, r *http.Request) {
-		var q describeRequest
+		var q bundle.DescribeRequest
 		_ = json.NewDecoder(r.Body).Decode(&q)
 		for i, want := range q.Wants {
 			a := answer{Index: i, Reason: want.Module.Path}
@@ -105,9 +106,9 @@ func TestEachWantGetsOneAnswer(t *testing.T) {
 		}
 	})
 
-	var q describeRequest
+	var q bundle.DescribeRequest
 	for _, path := range []string{"stored", "outage", "election", "malformed"} {
-		q.Wants = append(q.Wants, want{Module: module.Version{Path: path}})
+		q.Wants = append(q.Wants, bundle.Want{Module: module.Version{Path: path}})
 	}
 	var got []string
 	err := n.describe(t.Context(), q, func(i int, a answer) error {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"net/http"
 	"slices"
 	"sync"
 
@@ -67,7 +66,7 @@ func (r *run) addProofs(ctx context.Context, database string, earlier []int64) (
 	p := r.proofs[database]
 	place := bundle.Place{Role: bundle.Head, Database: database}
 	var err error
-	if p.head, err = r.node.call(ctx, http.MethodGet, filePath("/"+place.Name()), nil); err != nil {
+	if p.head, err = r.node.file(ctx, "/"+place.Name()); err != nil {
 		return nil, err
 	}
 	// The signature is not checked here. The importing mirror verifies it.
@@ -136,7 +135,7 @@ func (r *run) addTiles(ctx context.Context, p *proofs, tiles []tlog.Tile) error 
 	for t := range missing {
 		g.Go(func() error {
 			place := p.placeOf(t)
-			data, err := r.node.call(ctx, http.MethodGet, filePath("/"+place.Name()), nil)
+			data, err := r.node.file(ctx, "/"+place.Name())
 			if err != nil {
 				return fmt.Errorf("%s: %w", t.Path(), err)
 			}

@@ -12,6 +12,7 @@ import (
 
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/bundle"
+	"modmirror/cmd/internal/client"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/units"
@@ -19,20 +20,12 @@ import (
 	"modmirror/replicate/cluster"
 )
 
-type signedRules struct {
-	Body   []byte `json:"body"`
-	Signed []byte `json:"signed"`
-	// Partial counts the modules whose findings in Body are incomplete, because their upstream did
-	// not answer all lookups.
-	Partial int `json:"partial,omitzero"`
-}
-
 // Rules returns all rules with their signature. Rules about private modules are always included,
 // because the importing mirror may have received such modules in another bundle.
-func (s *Server) Rules(r api.Request) (any, error) {
+func (s *Server) Rules(r api.Request, _ api.None) (bundle.SignedRules, error) {
 	all, err := s.Centre.Rules(r.Context(), []string{private.All})
 	if err != nil {
-		return nil, err
+		return bundle.SignedRules{}, err
 	}
 
 	// The importing mirror configures its own private patterns and checksum database, so there is
@@ -40,20 +33,20 @@ func (s *Server) Rules(r api.Request) (any, error) {
 	all.Rules.Private, all.Rules.OwnDatabases = nil, nil
 	var partial int
 	if all.Rules.Findings, partial, err = s.findings(r.Context()); err != nil {
-		return nil, err
+		return bundle.SignedRules{}, err
 	}
 
 	if all.Body, err = all.Rules.Encode(); err != nil {
-		return nil, err
+		return bundle.SignedRules{}, err
 	}
 	all.Digest = sha256.Sum256(all.Body)
 	signed, err := s.Centre.SignRules(r.Context(), all, rules.ForBundle)
-	return signedRules{Body: all.Body, Signed: signed, Partial: partial}, err
+	return bundle.SignedRules{Body: all.Body, Signed: signed, Partial: partial}, err
 }
 
 // Feed sends the advisory feed whose SHA-256 is in the parameter "digest".
 func (s *Server) Feed(w http.ResponseWriter, r *http.Request) {
-	body, _, err := s.Centre.OpenFeed(r.URL.Query().Get("digest"))
+	body, _, err := s.Centre.OpenFeed(bundle.ExportFeed.Query(r).Digest)
 	if err != nil {
 		cluster.SendError(w, err)
 		return
@@ -70,8 +63,8 @@ func (r *run) addRules(ctx context.Context) (files, feeds []file, err error) {
 		return nil, nil, nil
 	}
 
-	var s signedRules
-	if err := r.node.ask(ctx, http.MethodGet, "/rules", nil, &s); err != nil {
+	s, err := client.Retry(ctx, r.Conn.Host, r.node, bundle.ExportRules, api.None{})
+	if err != nil {
 		return nil, nil, err
 	}
 	all, err := rules.Decode(s.Body)
@@ -104,7 +97,7 @@ func (r *run) addRules(ctx context.Context) (files, feeds []file, err error) {
 func (r *run) addFeed(ctx context.Context, digest artifact.Digest) (f file, err error) {
 	f.Name = bundle.Place{Role: bundle.Feed, Digest: digest}.Name()
 	f.Digest = digest
-	path := "/feed?digest=" + digest.String()
+	path := bundle.ExportFeed.URL(bundle.FeedQuery{Digest: digest.String()})
 
 	err = r.Conn.Host.Do(ctx, path, func(ctx context.Context) error {
 		body, err := r.node.stream(ctx, http.MethodGet, path, nil)

@@ -63,12 +63,12 @@ func (s *selection) get(key string, v any) bool {
 	return ok
 }
 
-func (s *selection) markDescribed(w want) {
+func (s *selection) markDescribed(w bundle.Want) {
 	s.describedCount++
 	s.put("asked "+w.Module.String(), w)
 }
 
-func (s *selection) wantOf(mv module.Version) (w want, asked bool) {
+func (s *selection) wantOf(mv module.Version) (w bundle.Want, asked bool) {
 	asked = s.get("asked "+mv.String(), &w)
 	return w, asked
 }

@@ -48,59 +48,45 @@ type Server struct {
 	Raft    *cluster.RaftLog
 }
 
-// state is the information that the command needs to start an export.
-type state struct {
-	Key     string       `json:"key"`     // the public key that verifies the bundle's signature
-	Through time.Time    `json:"through"` // the catalog contains every change up to this time
-	Earlier bundle.Trees `json:"earlier"`
-}
-
 // State returns the information that the command needs to start an export. It fails if the cluster
 // has no quorum.
-func (s *Server) State(r api.Request) (any, error) {
+func (s *Server) State(r api.Request, _ api.None) (bundle.ExportState, error) {
 	ctx := r.Context()
 	if err := s.Raft.Sync(ctx); err != nil {
-		return nil, err
+		return bundle.ExportState{}, err
 	}
 	key, err := s.Centre.Key(ctx)
 	if err != nil {
-		return nil, err
+		return bundle.ExportState{}, err
 	}
 
 	through, err := s.Catalog.Clock(ctx)
 	if err != nil {
-		return nil, err
+		return bundle.ExportState{}, err
 	}
 	audit, err := s.Catalog.Audits(ctx)
-	return state{Key: key, Through: through, Earlier: bundle.ExportedTrees(audit)}, err
-}
-
-// changes is a page of the versions that were published after a given time.
-type changes struct {
-	Wants []want    `json:"wants"`
-	Last  time.Time `json:"last"` // publication time of the last version in Wants
+	return bundle.ExportState{Key: key, Through: through, Earlier: bundle.ExportedTrees(audit)}, err
 }
 
 const changesPageSize = 5000
 
-// Changes returns one page of the versions that were published after the time in the "after" query
-// parameter.
-func (s *Server) Changes(r api.Request) (any, error) {
-	after, err := time.Parse(time.RFC3339Nano, r.URL.Query().Get("after"))
+// Changes returns one page of the versions that were published after q.After.
+func (s *Server) Changes(r api.Request, q bundle.ChangesQuery) (bundle.Changes, error) {
+	after, err := time.Parse(time.RFC3339Nano, q.After)
 	if err != nil {
-		return nil, artifact.BadRequest("after: %v", err)
+		return bundle.Changes{}, artifact.BadRequest("after: %v", err)
 	}
 	from, err := s.Catalog.SeqAt(r.Context(), after.Add(time.Nanosecond))
 	if err != nil {
-		return nil, err
+		return bundle.Changes{}, err
 	}
 
-	var page changes
+	var page bundle.Changes
 	for c, err := range s.Catalog.Changes(r.Context(), from) {
 		if err != nil || len(page.Wants) == changesPageSize {
 			return page, err
 		}
-		page.Wants = append(page.Wants, want{Module: c.Manifest.Module, Zip: !c.Manifest.Zip.IsZero()})
+		page.Wants = append(page.Wants, bundle.Want{Module: c.Manifest.Module, Zip: !c.Manifest.Zip.IsZero()})
 		page.Last = c.At
 	}
 	return page, nil
@@ -108,7 +94,7 @@ func (s *Server) Changes(r api.Request) (any, error) {
 
 // File serves the GOPROXY or /sumdb/ path given in the query parameter "path".
 func (s *Server) File(w http.ResponseWriter, r *http.Request) {
-	path := r.URL.Query().Get("path")
+	path := bundle.ExportFile.Query(r).Path
 	if strings.HasPrefix(path, "/sumdb/") {
 		r = r.Clone(r.Context())
 		r.URL.Path = path
@@ -139,7 +125,7 @@ func (s *Server) File(w http.ResponseWriter, r *http.Request) {
 // JSON [answer] that carries the status.
 func (s *Server) Zips(w http.ResponseWriter, r *http.Request) {
 	var versions []module.Version
-	if err := cluster.ReadJSON(r, bundle.MaxContents, &versions); err != nil {
+	if err := cluster.ReadJSON(r, bundle.ExportZips.MaxBody, &versions); err != nil {
 		cluster.SendError(w, err)
 		return
 	}
@@ -168,7 +154,7 @@ func (s *Server) Zips(w http.ResponseWriter, r *http.Request) {
 }
 
 // Sign signs the request body, which is a bundle's table of contents (the file CONTENTS).
-func (s *Server) Sign(r api.Request) (any, error) {
+func (s *Server) Sign(r api.Request, _ api.Stream) ([]byte, error) {
 	sum := sha256.New()
 	n, err := io.Copy(sum, io.LimitReader(r.Body, bundle.MaxContents+1))
 	switch {
@@ -181,12 +167,7 @@ func (s *Server) Sign(r api.Request) (any, error) {
 }
 
 // Record adds an audit entry for the export that the request body describes.
-func (s *Server) Record(r api.Request) (any, error) {
-	var a catalog.Audit
-	if err := cluster.ReadJSON(r.Request, 8<<10, &a); err != nil {
-		return nil, err
-	}
-
+func (s *Server) Record(r api.Request, a catalog.Audit) (api.None, error) {
 	row := catalog.Audit{Time: time.Now(), Actor: a.Actor, Action: bundle.ActionExport, Reason: a.Reason}
-	return []byte{}, s.Raft.Replica.Proposer.Audit(r.Context(), row)
+	return api.None{}, s.Raft.Replica.Proposer.Audit(r.Context(), row)
 }

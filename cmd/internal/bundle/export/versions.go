@@ -6,13 +6,13 @@ import (
 	"context"
 	"fmt"
 	"net/http"
-	"net/url"
 	"slices"
 	"time"
 
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/internal/bundle"
+	"modmirror/cmd/internal/client"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/warm"
@@ -21,9 +21,9 @@ import (
 
 const toolchain = "golang.org/toolchain"
 
-// request is a [want] that also records whether the operator asked for it explicitly.
+// request is a [bundle.Want] that also records whether the operator asked for it explicitly.
 type request struct {
-	want
+	bundle.Want
 	// explicit is true if the operator asked for this version, in which case a refusal is reported
 	// as a problem.
 	explicit bool
@@ -52,8 +52,8 @@ func (r *run) addBuilds(ctx context.Context) error {
 		case n.Err != nil:
 			r.addProblem(n.Module, n.Err.Error())
 		case syntaxErr == nil:
-			w := want{Module: n.Module, Zip: n.Zip, Info: n.Info, Fresh: true}
-			requests = append(requests, request{want: w, explicit: !n.Optional})
+			w := bundle.Want{Module: n.Module, Zip: n.Zip, Info: n.Info, Fresh: true}
+			requests = append(requests, request{Want: w, explicit: !n.Optional})
 		case !n.Optional:
 			r.addProblem(n.Module, syntaxErr.Error())
 		}
@@ -70,9 +70,9 @@ func (r *run) addChanges(ctx context.Context) error {
 
 	after, _ := r.Since.Through() // with All, Since is empty and this is the zero time
 	for {
-		var page changes
-		path := "/changes?after=" + url.QueryEscape(after.Format(time.RFC3339Nano))
-		if err := r.node.ask(ctx, http.MethodGet, path, nil, &page); err != nil {
+		query := bundle.ChangesQuery{After: after.Format(time.RFC3339Nano)}
+		page, err := client.Retry(ctx, r.Conn.Host, r.node, bundle.ExportChanges, query)
+		if err != nil {
 			return err
 		}
 
@@ -81,7 +81,7 @@ func (r *run) addChanges(ctx context.Context) error {
 			known, asked := r.selection.wantOf(w.Module)
 			if !asked || w.Zip && !known.Zip {
 				w.Fresh = known.Fresh
-				requests = append(requests, request{want: w})
+				requests = append(requests, request{Want: w})
 			}
 		}
 		if err := r.addVersions(ctx, requests); err != nil {
@@ -98,9 +98,9 @@ func (r *run) addChanges(ctx context.Context) error {
 // describe asks the node to describe the requested versions or lists, and calls f with each request
 // and its answer.
 func (r *run) describe(ctx context.Context, requests []request, f func(request, answer) error) error {
-	q := describeRequest{Private: r.Private, Jobs: r.Jobs, Wants: make([]want, len(requests))}
+	q := bundle.DescribeRequest{Private: r.Private, Jobs: r.Jobs, Wants: make([]bundle.Want, len(requests))}
 	for i, req := range requests {
-		q.Wants[i] = req.want
+		q.Wants[i] = req.Want
 	}
 	return r.node.describe(ctx, q, func(i int, a answer) error { return f(requests[i], a) })
 }
@@ -110,12 +110,12 @@ func (r *run) describe(ctx context.Context, requests []request, f func(request, 
 func (r *run) addVersions(ctx context.Context, requests []request) error {
 	total := r.selection.describedCount + len(requests)
 	return r.describe(ctx, requests, func(req request, a answer) error {
-		r.selection.markDescribed(req.want)
+		r.selection.markDescribed(req.Want)
 		r.Progress(r.selection.describedCount, total)
 		if !r.accept(ctx, req, a) {
 			return nil
 		}
-		return r.add(req.want, a)
+		return r.add(req.Want, a)
 	})
 }
 
@@ -147,7 +147,7 @@ func (r *run) accept(ctx context.Context, req request, a answer) bool {
 
 // add selects a version for the bundle, and saves its .info and go.mod files in a temporary file,
 // the [spool].
-func (r *run) add(w want, a answer) error {
+func (r *run) add(w bundle.Want, a answer) error {
 	mv := w.Module
 	v := version{Module: mv, Database: a.Database, ID: a.ID, Record: a.Record}
 	place := func(k artifact.Kind) bundle.Place { return bundle.Place{Role: bundle.Artifact, Module: mv, Kind: k} }
@@ -180,8 +180,8 @@ func (r *run) addListsOf(ctx context.Context, paths []string) error {
 	var lists, newest []request
 	for _, path := range paths {
 		if path != toolchain {
-			w := want{Module: module.Version{Path: path}, Fresh: r.selection.modules[path].fresh}
-			lists = append(lists, request{want: w})
+			w := bundle.Want{Module: module.Version{Path: path}, Fresh: r.selection.modules[path].fresh}
+			lists = append(lists, request{Want: w})
 		}
 	}
 
@@ -198,7 +198,7 @@ func (r *run) addListsOf(ctx context.Context, paths []string) error {
 		if listed := artifact.ParseList(a.List, path); len(listed) > 0 {
 			mv := resolve.Newest(path, listed)
 			if _, asked := r.selection.wantOf(mv); !asked {
-				newest = append(newest, request{want: want{Module: mv, Info: req.Fresh, NoZip: true}})
+				newest = append(newest, request{Want: bundle.Want{Module: mv, Info: req.Fresh, NoZip: true}})
 			}
 		}
 		return r.spool.err
@@ -216,6 +216,6 @@ func (r *run) addListsOf(ctx context.Context, paths []string) error {
 			// Export a private go.mod that was not requested only if it may contain retractions.
 			return nil
 		}
-		return r.add(req.want, a)
+		return r.add(req.Want, a)
 	})
 }

@@ -8,7 +8,6 @@ import (
 	"io"
 	"io/fs"
 	"iter"
-	"net/http"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -81,7 +80,7 @@ func (r *run) write(ctx context.Context, l *layout) error {
 	}
 
 	audit := client.AuditNow(bundle.ActionExport, bundle.ExportReason(c.ID, r.report.Versions, l.databases, r.Private))
-	if err := r.node.ask(ctx, http.MethodPost, rootPath, audit, nil); err != nil {
+	if _, err := client.Retry(ctx, r.Conn.Host, r.node, bundle.RecordExport, audit); err != nil {
 		return fmt.Errorf("record the export in the audit: %w", err)
 	}
 

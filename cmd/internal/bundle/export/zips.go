@@ -75,7 +75,7 @@ func (z *zipStream) next() io.Reader {
 }
 
 func (z *zipStream) Read(p []byte) (n int, err error) {
-	err = z.node.conn.Host.Do(z.ctx, "/zips", func(context.Context) error {
+	err = z.node.conn.Host.Do(z.ctx, bundle.ExportZips.Path, func(context.Context) error {
 		if n, err = z.readOnce(p); err != nil {
 			z.close()
 		}
@@ -111,7 +111,7 @@ func (z *zipStream) open() error {
 		return err
 	}
 
-	body, err := z.node.stream(z.ctx, http.MethodPost, "/zips", bytes.NewReader(question))
+	body, err := z.node.stream(z.ctx, http.MethodPost, bundle.ExportZips.Path, bytes.NewReader(question))
 	if err != nil {
 		return err
 	}

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/sumdb/tlog"
 
+	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/bundle"
 	"modmirror/cmd/internal/importer"
 	"modmirror/mirror/artifact"
@@ -28,11 +29,13 @@ type checker struct {
 // tileCacheSize is the size in bytes of the cache for tiles, which many records share.
 const tileCacheSize = 4 << 20
 
-func (c *checker) state(context.Context) (state, error)      { return state{}, nil }
-func (c *checker) record(context.Context, bundle.Part) error { return nil }
-func (c *checker) importList(context.Context, listing) error { return nil }
+func (c *checker) state(context.Context) (bundle.ImportState, error) {
+	return bundle.ImportState{}, nil
+}
+func (c *checker) record(context.Context, bundle.Part) error        { return nil }
+func (c *checker) importList(context.Context, bundle.Listing) error { return nil }
 
-func (c *checker) importRules(_ context.Context, p *part, offer ruleOffer) (string, error) {
+func (c *checker) importRules(_ context.Context, p *part, offer bundle.RuleOffer) (string, error) {
 	all, err := rules.Decode(offer.Body)
 	if err != nil {
 		return "", err
@@ -101,8 +104,8 @@ type checkedPart struct {
 
 func (c checkedPart) Prepare(context.Context, module.Version) error { return nil }
 
-func (c checkedPart) State(_ context.Context, mv module.Version) (importer.State, error) {
-	return importer.State{Private: c.part.isPrivate(mv)}, nil
+func (c checkedPart) State(_ context.Context, mv module.Version) (api.ImportState, error) {
+	return api.ImportState{Private: c.part.isPrivate(mv)}, nil
 }
 
 func (c checkedPart) Import(ctx context.Context, o gate.Offer) error {

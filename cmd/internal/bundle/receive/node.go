@@ -11,12 +11,12 @@ import (
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/sumdb/tlog"
 
+	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/bundle"
 	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/importer"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/store/gate"
-	"modmirror/replicate/cluster"
 	"modmirror/replicate/peer"
 	"modmirror/sumdb"
 )
@@ -29,27 +29,22 @@ const (
 	feedTimeout   = 15 * time.Minute
 )
 
-// ask sends a request to the node and decodes the reply into response, retrying on temporary
-// errors.
-func (n *node) ask(ctx context.Context, method, path string, request, response any) error {
-	return n.conn.Host.Do(ctx, path, func(ctx context.Context) error {
-		return client.Ask(ctx, n.conn.Call, method, path, request, response)
-	})
-}
-
-func (n *node) post(ctx context.Context, path string, request, response any) error {
-	return n.ask(ctx, http.MethodPost, "/v1/import/"+path, request, response)
+// call sends a request to a node, and retries after temporary errors.
+func call[Q, R any](ctx context.Context, n *node, e api.Endpoint[Q, R], request Q) (R, error) {
+	return client.Retry(ctx, n.conn.Host, n.conn, e, request)
 }
 
 // postToEach sends a request to each node in turn, and returns the nodes that accepted it. It
 // modifies nodes in place.
-func postToEach(ctx context.Context, nodes []*node, path string, request any) []*node {
-	return slices.DeleteFunc(nodes, func(n *node) bool { return n.post(ctx, path, request, nil) != nil })
+func postToEach[Q, R any](ctx context.Context, nodes []*node, e api.Endpoint[Q, R], request Q) []*node {
+	return slices.DeleteFunc(nodes, func(n *node) bool {
+		_, err := call(ctx, n, e, request)
+		return err != nil
+	})
 }
 
-func (n *node) state(ctx context.Context) (st state, err error) {
-	err = n.ask(ctx, http.MethodGet, "/v1/import/bundles", nil, &st)
-	return st, err
+func (n *node) state(ctx context.Context) (bundle.ImportState, error) {
+	return call(ctx, n, bundle.StartImport, api.None{})
 }
 
 func (n *node) record(ctx context.Context, p bundle.Part) error {
@@ -57,17 +52,20 @@ func (n *node) record(ctx context.Context, p bundle.Part) error {
 	if err != nil || slices.Contains(st.Parts, p) {
 		return err
 	}
-	return n.post(ctx, "bundles", client.AuditNow(bundle.ActionImport, p.String()), nil)
+	_, err = call(ctx, n, bundle.RecordImport, client.AuditNow(bundle.ActionImport, p.String()))
+	return err
 }
 
-func (n *node) importList(ctx context.Context, l listing) error { return n.post(ctx, "list", l, nil) }
+func (n *node) importList(ctx context.Context, l bundle.Listing) error {
+	_, err := call(ctx, n, bundle.ImportList, l)
+	return err
+}
 
 // importRules sends the rules and advisory feeds to the node. It also sends them to the other
 // nodes, which would otherwise keep serving refused versions until they next copy the feeds. A node
 // that is unreachable now catches up at that time.
-func (n *node) importRules(ctx context.Context, p *part, offer ruleOffer) (string, error) {
-	var a ruleAnswer
-	err := n.post(ctx, "rules", offer, &a)
+func (n *node) importRules(ctx context.Context, p *part, offer bundle.RuleOffer) (string, error) {
+	a, err := call(ctx, n, bundle.ImportRules, offer)
 	switch {
 	case err != nil:
 		return "", err
@@ -77,7 +75,7 @@ func (n *node) importRules(ctx context.Context, p *part, offer ruleOffer) (strin
 		return rulesAdopted, nil
 	}
 
-	others := postToEach(ctx, n.others(ctx), "rules", offer)
+	others := postToEach(ctx, n.others(ctx), bundle.ImportRules, offer)
 	for _, feed := range p.feeds {
 		if err := n.importFeed(ctx, p.bundle, feed); err != nil {
 			p.reportProblem(kindOf(err), feed.Name(), err.Error())
@@ -89,7 +87,7 @@ func (n *node) importRules(ctx context.Context, p *part, offer ruleOffer) (strin
 }
 
 func (n *node) importFeed(ctx context.Context, b *bundle.Bundle, feed bundle.Place) error {
-	path := "/v1/import/feed?digest=" + feed.Digest.String()
+	path := bundle.ImportFeed.URL(bundle.FeedQuery{Digest: feed.Digest.String()})
 	return n.conn.Host.Do(ctx, path, func(ctx context.Context) error {
 		body, _, err := b.Open(feed)
 		if err != nil {
@@ -132,8 +130,8 @@ func (n *node) importProofs(ctx context.Context, p *part, database string) error
 	connecting := slices.Concat(sumdb.EdgeTiles(tree.N), sumdb.PathTiles(tree.N, mirrorTreeSize-1))
 	first, _ := p.readTiles(database, connecting) // the loop below reports unreadable tiles
 	first.Head = head
-	var a tileAnswer
-	if err := n.post(ctx, "tiles", first, &a); err != nil {
+	a, err := call(ctx, n, bundle.ImportTiles, first)
+	if err != nil {
 		return err
 	}
 	if a.Gap {
@@ -148,10 +146,10 @@ func (n *node) importProofs(ctx context.Context, p *part, database string) error
 		for _, err := range readErrs {
 			p.reportProblem(kindOf(err), database, err.Error())
 		}
-		if err := n.post(ctx, "tiles", offer, nil); err != nil {
+		if _, err := call(ctx, n, bundle.ImportTiles, offer); err != nil {
 			return err
 		}
-		others = postToEach(ctx, others, "tiles", offer)
+		others = postToEach(ctx, others, bundle.ImportTiles, offer)
 	}
 	return nil
 }
@@ -161,8 +159,7 @@ func (n *node) importProofs(ctx context.Context, p *part, database string) error
 // the tiles for committed records from its peers. Sending tiles directly only matters for a bundle
 // that is imported out of order.
 func (n *node) others(ctx context.Context) (all []*node) {
-	var view cluster.View
-	_ = client.Ask(ctx, n.conn.Call, http.MethodGet, "/v1/cluster", nil, &view) // an error leaves view empty
+	view, _ := api.ShowCluster.Call(ctx, n.conn, api.None{}) // an error leaves view empty
 	for _, m := range view.Nodes {
 		if m.Alive && m.ID != n.conn.Node.ID {
 			conn := &client.Conn{Link: n.conn.Link, Node: peer.Member{ID: m.ID, Address: m.Address}}
@@ -174,8 +171,8 @@ func (n *node) others(ctx context.Context) (all []*node) {
 
 // readTiles reads tiles from the bundle into a request for the node. It skips unreadable tiles and
 // returns their errors.
-func (p *part) readTiles(database string, tiles []tlog.Tile) (offer tileOffer, readErrs []error) {
-	offer = tileOffer{Database: database, Tiles: map[string][]byte{}}
+func (p *part) readTiles(database string, tiles []tlog.Tile) (offer bundle.TileOffer, readErrs []error) {
+	offer = bundle.TileOffer{Database: database, Tiles: map[string][]byte{}}
 	for _, t := range tiles {
 		if data, err := p.bundle.ReadFile(bundle.Place{Role: bundle.Tile, Database: database, Tile: t}); err != nil {
 			readErrs = append(readErrs, err)
@@ -199,7 +196,7 @@ type target struct {
 
 func (t target) Prepare(context.Context, module.Version) error { return nil }
 
-func (t target) State(ctx context.Context, mv module.Version) (importer.State, error) {
+func (t target) State(ctx context.Context, mv module.Version) (api.ImportState, error) {
 	s, err := t.Remote.State(ctx, mv)
 	switch {
 	case t.part.isPrivate(mv):
@@ -207,7 +204,7 @@ func (t target) State(ctx context.Context, mv module.Version) (importer.State, e
 	case importer.IsRefused(err):
 		// The mirror may accept the go.mod of a refused version, so carry on. Import will report
 		// the refusal.
-		return importer.State{}, nil
+		return api.ImportState{}, nil
 	case s.Private:
 		return s, fmt.Errorf("it is private in this mirror, and public in the bundle: %w", artifact.ErrPolicy)
 	}

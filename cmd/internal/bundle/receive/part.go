@@ -178,7 +178,7 @@ func (p *part) importRules(ctx context.Context) (err error) {
 	if err := st.Check(body); err != nil {
 		return err
 	}
-	p.report.Rules, err = p.dest.importRules(ctx, p, ruleOffer{Key: p.Key, Signed: signed, Body: body})
+	p.report.Rules, err = p.dest.importRules(ctx, p, bundle.RuleOffer{Key: p.Key, Signed: signed, Body: body})
 	return err
 }
 
@@ -227,5 +227,5 @@ func (p *part) importList(ctx context.Context, path string) error {
 	if err != nil {
 		return err
 	}
-	return p.dest.importList(ctx, listing{Path: path, List: list, Latest: latest, At: p.bundle.Created})
+	return p.dest.importList(ctx, bundle.Listing{Path: path, List: list, Latest: latest, At: p.bundle.Created})
 }

@@ -57,16 +57,16 @@ type Config struct {
 type destination interface {
 	// state returns the bundle parts that were already imported, and the size of each checksum
 	// database's tree.
-	state(ctx context.Context) (state, error)
+	state(ctx context.Context) (bundle.ImportState, error)
 	// importRules imports the rules and the part's advisory feeds. It returns a value for
 	// Report.Rules.
-	importRules(ctx context.Context, p *part, offer ruleOffer) (string, error)
+	importRules(ctx context.Context, p *part, offer bundle.RuleOffer) (string, error)
 	// importProofs imports the tree head and tiles of a checksum database. An error aborts the
 	// import.
 	importProofs(ctx context.Context, p *part, database string) error
 	// target returns the [importer.Target] to which the module versions in p are sent.
 	target(p *part) importer.Target
-	importList(ctx context.Context, l listing) error
+	importList(ctx context.Context, l bundle.Listing) error
 	// record marks a part as fully imported.
 	record(ctx context.Context, p bundle.Part) error
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -132,8 +131,7 @@ func queryClusterOnce(ctx context.Context) (c Cluster, err error) {
 		c.Addresses = append(c.Addresses, member.Address)
 	}
 
-	var policy api.Policy
-	err = node.Ask(ctx, http.MethodGet, "/v1/policy", nil, &policy)
+	policy, err := api.ShowPolicy.Call(ctx, node, api.PolicyQuery{})
 	c.Policy = policy.Text
 	return c, err
 }

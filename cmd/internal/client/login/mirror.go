@@ -13,6 +13,7 @@ import (
 	"time"
 	"unicode"
 
+	"modmirror/cmd/internal/api"
 	"modmirror/mirror/base/egress"
 )
 
@@ -47,19 +48,11 @@ const (
 	maxReasonBytes   = 500 // how much of a response body is quoted in an error
 )
 
-// Ask calls the mirror with the login's token, if any, and decodes the JSON response. It sends a
-// GET if request is nil, and otherwise a POST with a JSON body.
-func (l *Login) Ask(ctx context.Context, path string, request, response any) error {
-	method := http.MethodGet
-	var body []byte
-	if request != nil {
-		method = http.MethodPost
-		body, _ = json.Marshal(request) // cannot fail for the simple types that callers pass
-	}
-
+// Call implements [api.Transport]. It sends the login's token, if any.
+func (l *Login) Call(ctx context.Context, method, path string, body []byte) ([]byte, error) {
 	req, err := http.NewRequestWithContext(ctx, method, l.URL+path, bytes.NewReader(body))
 	if err != nil {
-		return err
+		return nil, err
 	}
 	req.Header.Set("Content-Type", "application/json")
 	if l.Token != "" {
@@ -68,16 +61,16 @@ func (l *Login) Ask(ctx context.Context, path string, request, response any) err
 
 	resp, err := client.Do(req)
 	if e, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
-		return fmt.Errorf("the certificate of %s is not trusted: %w; install your company's CA certificate, or set SSL_CERT_FILE",
+		return nil, fmt.Errorf("the certificate of %s is not trusted: %w; install your company's CA certificate, or set SSL_CERT_FILE",
 			l.URL, e.Err)
 	}
 	if err != nil {
-		return fmt.Errorf("no mirror answers at %s: %w", l.URL, err)
+		return nil, fmt.Errorf("no mirror answers at %s: %w", l.URL, err)
 	}
 	defer resp.Body.Close()
 
 	if body, err = io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes)); err != nil {
-		return fmt.Errorf("read the answer of %s: %w", l.URL, err)
+		return nil, fmt.Errorf("read the answer of %s: %w", l.URL, err)
 	}
 
 	if resp.StatusCode != http.StatusOK {
@@ -85,13 +78,13 @@ func (l *Login) Ask(ctx context.Context, path string, request, response any) err
 		if to := resp.Header.Get("Location"); to != "" {
 			reason = "it redirects to " + to
 		}
-		return &StatusError{URL: l.URL, Status: resp.StatusCode, Reason: Printable(reason)}
+		return nil, &StatusError{URL: l.URL, Status: resp.StatusCode, Reason: Printable(reason)}
 	}
 
-	if err := json.Unmarshal(body, response); err != nil {
-		return fmt.Errorf("%s%s is not the answer of a mirror: %w", l.URL, path, err)
+	if err := json.Unmarshal(body, new(json.RawMessage)); err != nil {
+		return nil, fmt.Errorf("%s%s is not the answer of a mirror: %w", l.URL, path, err)
 	}
-	return nil
+	return body, nil
 }
 
 // Printable sanitizes text received from the mirror into one line without control characters.
@@ -102,11 +95,7 @@ func Printable(text string) string {
 // Configure asks the mirror for the settings that its clients need, and stores them in l. It
 // returns a module version that the caller can download to test the login, or "" if there is none.
 func (l *Login) Configure(ctx context.Context) (check string, err error) {
-	var setup struct {
-		GOSUMDB, Check  string
-		Private, Served []string
-	}
-	err = l.Ask(ctx, "/v1/setup", nil, &setup)
+	setup, err := api.ShowSetup.Call(ctx, l, api.None{})
 	l.GOSUMDB = setup.GOSUMDB
 	l.Private = setup.Private
 	l.Served = setup.Served
@@ -116,18 +105,14 @@ func (l *Login) Configure(ctx context.Context) (check string, err error) {
 // IsAncestorOf reports whether the given login's token was created using l's token, directly or
 // indirectly. If so, revoking l's token revokes both.
 func (l *Login) IsAncestorOf(ctx context.Context, next *Login) (bool, error) {
-	var me struct{ ID string }
-	if err := l.Ask(ctx, "/v1/me", nil, &me); Status(err) == http.StatusUnauthorized {
+	me, err := api.ShowMe.Call(ctx, l, api.None{})
+	if Status(err) == http.StatusUnauthorized {
 		return false, nil
 	} else if err != nil {
 		return false, err
 	}
 
-	var tokens []struct {
-		ID, Parent string
-		Current    bool
-	}
-	err := next.Ask(ctx, "/v1/me/tokens", nil, &tokens)
+	tokens, err := api.ListOwnTokens.Call(ctx, next, api.None{})
 
 	parents := map[string]string{}
 	var id string
@@ -151,7 +136,7 @@ func (l *Login) IsAncestorOf(ctx context.Context, next *Login) (bool, error) {
 
 // Revoke revokes the login's token. It is not an error if the token is already invalid.
 func (l *Login) Revoke(ctx context.Context) error {
-	err := l.Ask(ctx, "/v1/me/tokens/revoke", struct{}{}, &struct{}{})
+	_, err := api.RevokeOwnToken.Call(ctx, l, api.Revocation{})
 	if Status(err) == http.StatusUnauthorized {
 		return nil
 	}

@@ -13,6 +13,8 @@ import (
 	"runtime"
 	"strings"
 	"time"
+
+	"modmirror/cmd/internal/api"
 )
 
 // SignIn holds the options for [Login.SignIn].
@@ -32,10 +34,10 @@ type SignIn struct {
 // because the proof is delivered to the victim's machine.
 func (l *Login) SignIn(ctx context.Context, opts SignIn) error {
 	host, _ := os.Hostname()
-	request := map[string]any{
-		"label":    cmp.Or(host, "laptop"),
-		"lifetime": int64(opts.Lifetime / time.Second),
-		"admin":    l.Admin,
+	request := api.DeviceStart{
+		Label:    cmp.Or(host, "laptop"),
+		Lifetime: int64(opts.Lifetime / time.Second),
+		Admin:    l.Admin,
 	}
 
 	proofs := make(chan string, 4)
@@ -44,15 +46,11 @@ func (l *Login) SignIn(ctx context.Context, opts SignIn) error {
 		if ln, err := net.Listen("tcp", "127.0.0.1:0"); err == nil {
 			stop := receiveProofs(ln, proofs)
 			defer stop()
-			request["port"] = ln.Addr().(*net.TCPAddr).Port
+			request.Port = uint16(ln.Addr().(*net.TCPAddr).Port)
 		}
 	}
 
-	var device struct {
-		DeviceCode, UserCode, URL, URLComplete string
-		Interval, ExpiresIn                    int
-	}
-	err := l.Ask(ctx, "/v1/device", request, &device)
+	device, err := api.StartLogin.Call(ctx, l, request)
 	if s := Status(err); s == http.StatusNotFound || s == http.StatusMethodNotAllowed {
 		return fmt.Errorf("%s offers no login: check the address, or ask its operator for a token (%w)", l.URL, err)
 	}
@@ -81,7 +79,7 @@ var errExpired = errors.New("the code has expired: run modmirror login again")
 // keeps trying while the mirror is unavailable.
 func (l *Login) poll(ctx context.Context, code string, interval time.Duration,
 	proofs <-chan string, out io.Writer) error {
-	request := map[string]string{"deviceCode": code}
+	request := api.DevicePoll{DeviceCode: code}
 	lastMessage := "" // the last error that the user has seen
 
 	for {
@@ -89,15 +87,11 @@ func (l *Login) poll(ctx context.Context, code string, interval time.Duration,
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		case proof := <-proofs:
-			request["proof"] = proof
+			request.Proof = proof
 		case <-time.After(interval):
 		}
 
-		var response struct {
-			State, Token string
-			Admin        bool
-		}
-		err := l.Ask(ctx, "/v1/device/poll", request, &response)
+		response, err := api.PollLogin.Call(ctx, l, request)
 		status := Status(err)
 		isPermanentFailure := status >= 300 && status < 500 && status != http.StatusTooManyRequests
 		switch {
@@ -108,8 +102,8 @@ func (l *Login) poll(ctx context.Context, code string, interval time.Duration,
 				lastMessage = err.Error()
 				fmt.Fprintf(out, "Still waiting: %v\n", err)
 			}
-		case response.State == "approved":
-			token := response.Token
+		case response.State == api.LoginApproved:
+			token := cmp.Or(response.DeviceToken, &api.DeviceToken{}).Secret
 			if token == "" || strings.Contains(token, " ") || Printable(token) != token {
 				return fmt.Errorf("%s sent a malformed token", l.URL)
 			}
@@ -119,9 +113,9 @@ func (l *Login) poll(ctx context.Context, code string, interval time.Duration,
 			}
 			l.Token = token
 			return nil
-		case response.State == "denied":
+		case response.State == api.LoginDenied:
 			return errors.New("the login was declined in the browser")
-		case response.State == "expired":
+		case response.State == api.LoginExpired:
 			return errExpired
 		}
 	}

@@ -21,6 +21,7 @@ import (
 	"net/http"
 
 	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/server/admin"
 	"modmirror/mirror/auth"
 	"modmirror/mirror/auth/oidc"
 	"modmirror/mirror/base/fairshare"
@@ -34,7 +35,7 @@ var files embed.FS
 
 var templates = layout.NewTemplates(files, nil)
 
-const maxForm = 32 << 10 // maximum size of a form or JSON body, in bytes
+const maxForm = 32 << 10 // maximum size of a form, in bytes
 
 // These constants limit concurrent sign-in callbacks and, separately, downloads of the binary.
 const (
@@ -50,8 +51,8 @@ type Config struct {
 	Programs  Programs
 	Providers func() []*oidc.Provider // returns the current providers; a reload can change them
 
-	Proxies fairshare.Proxies         // trusted load balancers; may be empty
-	Setup   func(*http.Request) Setup // returns the settings for the sender of the request
+	Proxies fairshare.Proxies             // trusted load balancers; may be empty
+	Setup   func(*http.Request) api.Setup // returns the settings for the sender of the request
 
 	// Ask sends a message to all other nodes, where [Pages.AnswerPeer] handles it. It returns the
 	// first response that is not JSON null.
@@ -90,16 +91,16 @@ func New(c Config) *Pages {
 	})
 
 	p.routes = map[string]func(http.ResponseWriter, *http.Request) error{
-		"GET /signin":          p.showSignIn,
-		"POST /signin":         p.signInWithToken,
-		"GET /signin/callback": p.finishSignIn,
-		"POST /signout":        p.signOut,
-		"GET /account":         p.showAccount,
-		"POST /account":        p.changeAccount,
-		"GET /device":          p.showDevice,
-		"POST /device":         p.decideDevice,
-		"POST /v1/device":      p.startDevice,
-		"POST /v1/device/poll": p.pollDevice,
+		"GET /signin":            p.showSignIn,
+		"POST /signin":           p.signInWithToken,
+		"GET /signin/callback":   p.finishSignIn,
+		"POST /signout":          p.signOut,
+		"GET /account":           p.showAccount,
+		"POST /account":          p.changeAccount,
+		"GET /device":            p.showDevice,
+		"POST /device":           p.decideDevice,
+		api.StartLogin.Pattern(): p.startDevice,
+		api.PollLogin.Pattern():  p.pollDevice,
 	}
 	return p
 }
@@ -121,7 +122,7 @@ func (p *Pages) serve(w http.ResponseWriter, r *http.Request) error {
 	switch {
 	case serve == nil:
 		return layout.NotFound("there is no page here")
-	case !api.IsConfidential(r, p.config.Proxies) || !keepsCookies(r):
+	case !admin.IsConfidential(r, p.config.Proxies) || !keepsCookies(r):
 		return layout.Errorf(http.StatusForbidden, "Sign-in works over https only, or over http on this machine. "+
 			"A balancer must send X-Forwarded-Proto: https, and be listed in --trusted-proxies.")
 	}
@@ -141,18 +142,18 @@ type PeerMessage struct {
 
 // AnswerPeer handles a message from another node. It returns nil if this node has no record of the
 // sign-in or login in question.
-func (p *Pages) AnswerPeer(ctx context.Context, m PeerMessage) any {
+func (p *Pages) AnswerPeer(ctx context.Context, m PeerMessage) (json.RawMessage, error) {
 	if m.Device != nil {
-		return p.logins.Answer(ctx, *m.Device)
+		return json.Marshal(p.logins.Answer(ctx, *m.Device))
 	}
 	if first, ok := p.failures.Get(m.Failed); ok {
-		return first
+		return json.Marshal(first)
 	}
 	if m.Seal != nil && p.hasSealed(*m.Seal) {
-		return true
+		return json.Marshal(true)
 	}
 	if m.State != "" && p.finished.has(m.State) {
-		return true
+		return json.Marshal(true)
 	}
-	return nil
+	return nil, nil
 }

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"modmirror/cmd/internal/api"
 	"modmirror/mirror/auth"
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/web/layout"
@@ -18,8 +19,8 @@ import (
 	"modmirror/replicate/tokens"
 )
 
-func readJSON(w http.ResponseWriter, r *http.Request, v any) error {
-	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxForm)).Decode(v); err != nil {
+func readJSON[Q, R any](w http.ResponseWriter, r *http.Request, e api.Endpoint[Q, R], v *Q) error {
+	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, e.MaxBody)).Decode(v); err != nil {
 		return layout.BadRequest("the body is not the JSON that this route takes: %.200s", err)
 	}
 	return nil
@@ -43,8 +44,8 @@ func (p *Pages) clientOf(r *http.Request) string {
 }
 
 func (p *Pages) startDevice(w http.ResponseWriter, r *http.Request) error {
-	var s DeviceStart
-	if err := readJSON(w, r, &s); err != nil {
+	var s api.DeviceStart
+	if err := readJSON(w, r, api.StartLogin, &s); err != nil {
 		return err
 	}
 	if s.Lifetime < 0 {
@@ -63,8 +64,8 @@ func (p *Pages) startDevice(w http.ResponseWriter, r *http.Request) error {
 }
 
 func (p *Pages) pollDevice(w http.ResponseWriter, r *http.Request) error {
-	var poll DevicePoll
-	if err := readJSON(w, r, &poll); err != nil {
+	var poll api.DevicePoll
+	if err := readJSON(w, r, api.PollLogin, &poll); err != nil {
 		return err
 	}
 	polled, err := p.logins.Poll(r.Context(), poll, p.clientOf(r))
@@ -74,7 +75,7 @@ func (p *Pages) pollDevice(w http.ResponseWriter, r *http.Request) error {
 	return layout.SendJSON(w, r, polled)
 }
 
-func (p *Pages) issueForDevice(ctx context.Context, approver *auth.Reader, s DeviceStart) (*DeviceToken, error) {
+func (p *Pages) issueForDevice(ctx context.Context, approver *auth.Reader, s api.DeviceStart) (*api.DeviceToken, error) {
 	secret, hash := catalog.NewPersonalSecret()
 	q := tokens.Request{Hash: hash, Label: s.Label, Lifetime: time.Duration(s.Lifetime) * time.Second}
 	t, err := p.config.People.Issue(ctx, approver, q)
@@ -82,7 +83,7 @@ func (p *Pages) issueForDevice(ctx context.Context, approver *auth.Reader, s Dev
 		return nil, err
 	}
 
-	return &DeviceToken{
+	return &api.DeviceToken{
 		Secret:  secret,
 		ID:      t.ID(),
 		Name:    t.Holder(),

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"modmirror/cmd/internal/api"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth"
 )
@@ -11,18 +12,18 @@ import (
 // deviceMessage is a request about a device login, for the node on which that login was started.
 // Either Poll or Key is set.
 type deviceMessage struct {
-	Poll     *DevicePoll  `json:"poll,omitempty"`
-	Key      deviceKey    `json:"key,omitzero"`
-	Approver *auth.Reader `json:"approver,omitempty"`
-	Deny     bool         `json:"deny,omitempty"`
+	Poll     *api.DevicePoll `json:"poll,omitempty"`
+	Key      deviceKey       `json:"key,omitzero"`
+	Approver *auth.Reader    `json:"approver,omitempty"`
+	Deny     bool            `json:"deny,omitempty"`
 }
 
 // deviceAnswer is the response to a [deviceMessage] from the node that started the login.
 type deviceAnswer struct {
 	// Request describes the login that the message's Key identifies. It is nil if that login was
 	// already approved or denied.
-	Request *deviceRequest `json:"request,omitempty"`
-	Polled  DevicePolled   `json:"polled,omitzero"`
+	Request *deviceRequest   `json:"request,omitempty"`
+	Polled  api.DevicePolled `json:"polled,omitzero"`
 
 	// Problem is the error message if the token could not be issued.
 	Problem   string `json:"problem,omitempty"`
@@ -59,14 +60,14 @@ func (l *deviceLogins) Answer(ctx context.Context, m deviceMessage) *deviceAnswe
 	switch {
 	case login == nil:
 		return nil
-	case state != Approved:
-		return &deviceAnswer{Polled: DevicePolled{State: state}}
+	case state != api.LoginApproved:
+		return &deviceAnswer{Polled: api.DevicePolled{State: state}}
 	}
 
 	token, err := l.config.Issue(ctx, login.approver, login.DeviceStart)
 	if err == nil {
-		l.table.endDelivery(login, Expired) // each login yields only one token
-		return &deviceAnswer{Polled: DevicePolled{Approved, token}}
+		l.table.endDelivery(login, api.LoginExpired) // each login yields only one token
+		return &deviceAnswer{Polled: api.DevicePolled{api.LoginApproved, token}}
 	}
 
 	a := &deviceAnswer{
@@ -74,9 +75,9 @@ func (l *deviceLogins) Answer(ctx context.Context, m deviceMessage) *deviceAnswe
 		Temporary: !errors.Is(err, artifact.ErrPolicy),
 	}
 	if a.Temporary {
-		l.table.endDelivery(login, Approved) // the next poll tries again
+		l.table.endDelivery(login, api.LoginApproved) // the next poll tries again
 	} else {
-		l.table.endDelivery(login, Denied)
+		l.table.endDelivery(login, api.LoginDenied)
 	}
 	return a
 }

@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"time"
 
+	"modmirror/cmd/internal/api"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth"
 	"modmirror/mirror/base/fairshare"
@@ -18,7 +19,7 @@ const loginLifetime = 10 * time.Minute
 
 // deviceRequest holds the details of a login that are shown on the approval page.
 type deviceRequest struct {
-	DeviceStart
+	api.DeviceStart
 	From netip.Addr `json:"from"`
 	At   time.Time  `json:"at"`
 	// Proof is a one-time secret that the browser must pass to the waiting command. It is set only
@@ -49,7 +50,7 @@ var (
 // loginsConfig configures [deviceLogins].
 type loginsConfig struct {
 	// Issue makes a personal token with the rights of the approver.
-	Issue func(ctx context.Context, approver *auth.Reader, s DeviceStart) (*DeviceToken, error)
+	Issue func(ctx context.Context, approver *auth.Reader, s api.DeviceStart) (*api.DeviceToken, error)
 	// Ask sends a message to [deviceLogins.Answer] on all other nodes, and returns the first answer
 	// that is not null. If there is no such answer and some node failed to respond, it returns an
 	// error.
@@ -92,13 +93,13 @@ func newDeviceLogins(c loginsConfig) *deviceLogins {
 
 // Start begins a login. The page argument is the URL at which the person approves it, and client
 // identifies the caller's network for rate limiting.
-func (l *deviceLogins) Start(s DeviceStart, from netip.Addr, client, page string) (DeviceStarted, error) {
+func (l *deviceLogins) Start(s api.DeviceStart, from netip.Addr, client, page string) (api.DeviceStarted, error) {
 	e := newPendingLogin(deviceRequest{DeviceStart: s, From: from, At: time.Now()}, client)
 	if !l.table.add(e) {
-		return DeviceStarted{}, errTooMany
+		return api.DeviceStarted{}, errTooMany
 	}
 
-	started := DeviceStarted{
+	started := api.DeviceStarted{
 		DeviceCode: e.deviceCode,
 		UserCode:   e.userCode[:4] + "-" + e.userCode[4:],
 		URL:        page,
@@ -147,21 +148,21 @@ func (l *deviceLogins) decide(ctx context.Context, r *auth.Reader, m deviceMessa
 }
 
 // Poll returns the state of a login, and the token if it is approved.
-func (l *deviceLogins) Poll(ctx context.Context, p DevicePoll, client string) (DevicePolled, error) {
+func (l *deviceLogins) Poll(ctx context.Context, p api.DevicePoll, client string) (api.DevicePolled, error) {
 	m := deviceMessage{Poll: &p}
 	a := l.Answer(ctx, m)
 	if a == nil {
 		if _, ok := l.wrongPolls.Take(client, time.Now()); !ok {
-			return DevicePolled{}, errTooMany
+			return api.DevicePolled{}, errTooMany
 		}
 
 		var err error
 		if a, err = l.askOthers(ctx, m); err != nil {
-			return DevicePolled{}, fmt.Errorf("a node that may have this login does not answer; if that lasts, log in again: %w",
+			return api.DevicePolled{}, fmt.Errorf("a node that may have this login does not answer; if that lasts, log in again: %w",
 				artifact.ErrUnavailable)
 		}
 		if a == nil {
-			return DevicePolled{State: Expired}, nil
+			return api.DevicePolled{State: api.LoginExpired}, nil
 		}
 		l.wrongPolls.Refund(client)
 	}

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"modmirror/cmd/internal/api"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth"
 )
@@ -26,8 +27,8 @@ type pair struct {
 
 func newPair(t *testing.T) *pair {
 	p := &pair{t: t, issue: func() error { return nil }}
-	p.home = newDeviceLogins(loginsConfig{Issue: func(_ context.Context, r *auth.Reader, _ DeviceStart) (*DeviceToken, error) {
-		return &DeviceToken{Name: r.Name}, p.issue()
+	p.home = newDeviceLogins(loginsConfig{Issue: func(_ context.Context, r *auth.Reader, _ api.DeviceStart) (*api.DeviceToken, error) {
+		return &api.DeviceToken{Name: r.Name}, p.issue()
 	}})
 	p.other = newDeviceLogins(loginsConfig{Ask: func(ctx context.Context, m deviceMessage) (json.RawMessage, error) {
 		var received deviceMessage
@@ -41,9 +42,9 @@ func newPair(t *testing.T) *pair {
 }
 
 // start returns a new login with its two keys.
-func (p *pair) start() (s DeviceStarted, typed, link deviceKey) {
+func (p *pair) start() (s api.DeviceStarted, typed, link deviceKey) {
 	p.t.Helper()
-	s, err := p.home.Start(DeviceStart{Port: 1}, netip.Addr{}, "office", "")
+	s, err := p.home.Start(api.DeviceStart{Port: 1}, netip.Addr{}, "office", "")
 	if err != nil {
 		p.t.Fatal(err)
 	}
@@ -60,9 +61,9 @@ func (p *pair) approve(r *auth.Reader, key deviceKey) (proof string) {
 }
 
 // polls checks the state of a login, followed by the owner of its token.
-func (p *pair) polls(s DeviceStarted, proof, want string) {
+func (p *pair) polls(s api.DeviceStarted, proof, want string) {
 	p.t.Helper()
-	a, err := p.other.Poll(p.t.Context(), DevicePoll{s.DeviceCode, proof}, "office")
+	a, err := p.other.Poll(p.t.Context(), api.DevicePoll{s.DeviceCode, proof}, "office")
 	got := string(a.State)
 	if a.DeviceToken != nil {
 		got += " " + a.Name
@@ -129,7 +130,7 @@ func TestApprovalOutlastsLostQuorum(t *testing.T) {
 	s, typed, _ := p.start()
 	p.approve(victim, typed)
 	p.issue = func() error { return artifact.ErrNoQuorum }
-	a, err := p.other.Poll(t.Context(), DevicePoll{DeviceCode: s.DeviceCode}, "")
+	a, err := p.other.Poll(t.Context(), api.DevicePoll{DeviceCode: s.DeviceCode}, "")
 	if a.DeviceToken != nil || !errors.Is(err, artifact.ErrUnavailable) || !strings.Contains(err.Error(), "no majority") {
 		t.Errorf("poll = %+v, %v; want the lost quorum", a, err)
 	}
@@ -165,7 +166,7 @@ func TestFloodDisplacesOnlyItself(t *testing.T) {
 	s, _, _ := p.start()
 	for client := range maxLogins/maxPerClient + 4 {
 		for i := range maxPerClient + 1 {
-			if _, err := p.home.Start(DeviceStart{}, netip.Addr{}, fmt.Sprint(client), ""); (err != nil) != (i == maxPerClient) && client == 0 {
+			if _, err := p.home.Start(api.DeviceStart{}, netip.Addr{}, fmt.Sprint(client), ""); (err != nil) != (i == maxPerClient) && client == 0 {
 				t.Fatalf("start %d of one client: %v", i, err)
 			}
 		}

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"modmirror/cmd/internal/api"
 	"modmirror/mirror/auth"
 )
 
@@ -30,7 +31,7 @@ type pendingLogin struct {
 
 	// The fields below are guarded by loginTable.mu. They do not change while the token is being
 	// issued.
-	state    DeviceState
+	state    api.DeviceState
 	approver *auth.Reader
 	// proof, if not empty, is a secret that the polling client must present to receive the token.
 	proof string
@@ -40,7 +41,7 @@ type pendingLogin struct {
 }
 
 func newPendingLogin(q deviceRequest, client string) *pendingLogin {
-	e := &pendingLogin{deviceRequest: q, client: client, deviceCode: rand.Text(), link: rand.Text(), state: Pending}
+	e := &pendingLogin{deviceRequest: q, client: client, deviceCode: rand.Text(), link: rand.Text(), state: api.LoginPending}
 	for len(e.userCode) < 8 {
 		if c := rand.Text()[:1]; strings.Contains(codeLetters, c) {
 			e.userCode += c
@@ -65,7 +66,7 @@ func (t *loginTable) add(e *pendingLogin) bool {
 
 	undecided := 0
 	for _, other := range t.entries {
-		if other.client == e.client && other.state == Pending {
+		if other.client == e.client && other.state == api.LoginPending {
 			undecided++
 		}
 	}
@@ -136,20 +137,20 @@ func (t *loginTable) decide(m deviceMessage) *deviceAnswer {
 	// After an approval by link, the browser must pass a secret (e.proof) to the waiting "modmirror
 	// login" command. Until the command presents that secret, the person may still fall back to
 	// typing the code.
-	fallsBackToCode := e.state == Approved && e.proof != "" && !byLink
-	if e.state != Pending && !fallsBackToCode {
+	fallsBackToCode := e.state == api.LoginApproved && e.proof != "" && !byLink
+	if e.state != api.LoginPending && !fallsBackToCode {
 		return &deviceAnswer{}
 	}
 
 	request := e.deviceRequest
 	switch {
 	case m.Deny:
-		e.state = Denied
+		e.state = api.LoginDenied
 	case m.Approver != nil:
 		if byLink {
 			request.Proof = rand.Text()
 		}
-		e.state = Approved
+		e.state = api.LoginApproved
 		e.approver = m.Approver
 		e.proof = request.Proof
 	}
@@ -158,27 +159,27 @@ func (t *loginTable) decide(m deviceMessage) *deviceAnswer {
 
 // poll returns the login and the state to report to the client. If the state is Approved, the
 // caller must issue the token and then call endDelivery.
-func (t *loginTable) poll(p DevicePoll) (*pendingLogin, DeviceState) {
+func (t *loginTable) poll(p api.DevicePoll) (*pendingLogin, api.DeviceState) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
 	e := t.find(func(e *pendingLogin) bool { return equal(e.deviceCode, p.DeviceCode) })
 	switch {
 	case e == nil:
-		return nil, Expired
-	case e.state != Approved:
+		return nil, api.LoginExpired
+	case e.state != api.LoginApproved:
 		return e, e.state
 	case e.delivering, e.proof != "" && !equal(e.proof, p.Proof):
-		return e, Pending
+		return e, api.LoginPending
 	}
 
 	e.proof = ""
 	e.delivering = true
-	return e, Approved
+	return e, api.LoginApproved
 }
 
 // endDelivery finishes the token delivery that poll started, and moves the login to state next.
-func (t *loginTable) endDelivery(e *pendingLogin, next DeviceState) {
+func (t *loginTable) endDelivery(e *pendingLogin, next api.DeviceState) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	e.state = next

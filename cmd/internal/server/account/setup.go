@@ -4,29 +4,14 @@ import (
 	"regexp"
 	"strings"
 
+	"modmirror/cmd/internal/api"
 	"modmirror/mirror/web/layout"
 )
-
-// Setup is the response to GET /v1/setup: the settings that the go command needs for this mirror.
-type Setup struct {
-	// GOSUMDB is the key of the mirror's own checksum database, or empty if it has none.
-	GOSUMDB string   `json:"gosumdb"`
-	Private []string `json:"private"` // patterns of the private modules that the mirror serves
-	// SignIn is true if an OIDC provider is configured. Otherwise users sign in by pasting a token.
-	SignIn bool `json:"signIn"`
-	// Check is a MODULE@VERSION that the caller can download to test its setup, or empty if none
-	// was found.
-	Check string `json:"check"`
-
-	// Served is like Private, but narrowed so that its patterns match no module that the mirror
-	// refuses to serve. It is sent only to authenticated callers.
-	Served []string `json:"served,omitempty"`
-}
 
 // goEnv returns shell commands that configure the go command. They do not overwrite the user's
 // GOPRIVATE and GONOSUMDB, which may protect modules that this mirror does not serve. The ifUnset
 // argument is a shell template that runs COMMAND only if GONOSUMDB is empty.
-func (s Setup) goEnv(a layout.Address, quote func(string) string, ifUnset string) string {
+func goEnv(s api.Setup, a layout.Address, quote func(string) string, ifUnset string) string {
 	line := "go env -w " + quote("GOPROXY="+a.String())
 	switch {
 	case s.GOSUMDB != "":
@@ -59,17 +44,17 @@ $rest = $rest -replace '(?m)^[ \t]*machine\s+PATTERN(\s+(login|password|account)
 [IO.File]::WriteAllText($f, 'machine HOST login token password SECRET' + [char]10 + $rest)
 `
 
-// sh returns commands for a POSIX shell that store a token and set up the go command. They are
+// shSetup returns commands for a POSIX shell that store a token and set up the go command. They are
 // safe to run twice.
-func (s Setup) sh(a layout.Address, secret string) string {
+func shSetup(s api.Setup, a layout.Address, secret string) string {
 	quote := func(word string) string { return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'" }
-	return fill(shScript, a, secret) + s.goEnv(a, quote, `test -n "$(go env GONOSUMDB)" || COMMAND`)
+	return fill(shScript, a, secret) + goEnv(s, a, quote, `test -n "$(go env GONOSUMDB)" || COMMAND`)
 }
 
-// powerShell is like sh, for Windows.
-func (s Setup) powerShell(a layout.Address, secret string) string {
+// powerShellSetup is like shSetup, for Windows.
+func powerShellSetup(s api.Setup, a layout.Address, secret string) string {
 	quote := func(word string) string { return "'" + strings.ReplaceAll(word, "'", "''") + "'" }
-	return fill(powerShellScript, a, secret) + s.goEnv(a, quote, `if (!(go env GONOSUMDB)) { COMMAND }`)
+	return fill(powerShellScript, a, secret) + goEnv(s, a, quote, `if (!(go env GONOSUMDB)) { COMMAND }`)
 }
 
 func fill(script string, a layout.Address, secret string) string {

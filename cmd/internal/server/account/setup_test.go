@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"modmirror/cmd/internal/api"
 	"modmirror/mirror/web/layout"
 )
 
@@ -16,8 +17,8 @@ func TestShellLinesTwice(t *testing.T) {
 	t.Parallel()
 	const entry = "machine go.example.com:8443 login token password NEW\n"
 	const others = "# mine\nmachine go.example.com login a password b\nmachine git.example.com\n  login c\n  password d\ndefault login e password f\n"
-	setup := Setup{GOSUMDB: "sum.example.com/it's+1234+Ab/c"}
-	lines := setup.sh(layout.Address{Scheme: "https", Host: "go.example.com:8443", Root: "/go"}, "NEW")
+	setup := api.Setup{GOSUMDB: "sum.example.com/it's+1234+Ab/c"}
+	lines := shSetup(setup, layout.Address{Scheme: "https", Host: "go.example.com:8443", Root: "/go"}, "NEW")
 	for before, want := range map[string]string{
 		"": entry + "\n",
 		"machine go.example.com:8443\n login x\n password OLD\n" + others + "machine go.example.com:8443 login x password OLD": entry + others,
@@ -48,9 +49,9 @@ func TestShellLinesTwice(t *testing.T) {
 func TestShellLinesKeepPatterns(t *testing.T) {
 	t.Parallel()
 	const proxy = "GOPROXY=https://go.example.com"
-	own, public := Setup{GOSUMDB: "key", Private: []string{"corp.test"}}, Setup{Private: []string{"corp.test", "*.corp.test"}}
+	own, public := api.Setup{GOSUMDB: "key", Private: []string{"corp.test"}}, api.Setup{Private: []string{"corp.test", "*.corp.test"}}
 	for _, tt := range []struct {
-		setup        Setup
+		setup        api.Setup
 		before, want string
 	}{
 		{own, "GONOSUMDB=b.test GOPRIVATE=a.test", "GONOSUMDB=b.test GOPRIVATE=a.test " + proxy + " GOSUMDB=key"},
@@ -64,7 +65,7 @@ func TestShellLinesKeepPatterns(t *testing.T) {
 			t.Fatal(err)
 		}
 		for run := range 2 {
-			cmd := exec.CommandContext(t.Context(), "sh", "-euc", tt.setup.sh(layout.Address{Scheme: "https", Host: "go.example.com"}, "NEW"))
+			cmd := exec.CommandContext(t.Context(), "sh", "-euc", shSetup(tt.setup, layout.Address{Scheme: "https", Host: "go.example.com"}, "NEW"))
 			cmd.Env = []string{"HOME=" + home, "PATH=" + os.Getenv("PATH"), "GOENV=" + file, "GOTOOLCHAIN=local",
 				"GO_TELEMETRY_CHILD=2"} // the telemetry process would write files after the test
 			cmd.Dir = home

@@ -90,7 +90,7 @@ func newSite(t *testing.T) *site {
 		s.nodes[i] = New(Config{Site: layout.New(layout.Config{SignIn: true}), Access: auth.New(auth.Config{}),
 			People: tokens.New(tokens.Config{Catalog: s.catalog}), Providers: v.Providers,
 			Ask: func(ctx context.Context, m PeerMessage) (json.RawMessage, error) {
-				if answer := s.nodes[1-i].AnswerPeer(ctx, m); answer != nil {
+				if answer, _ := s.nodes[1-i].AnswerPeer(ctx, m); answer != nil {
 					return json.Marshal(answer)
 				}
 				return nil, nil

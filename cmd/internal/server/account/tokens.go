@@ -121,8 +121,8 @@ func (p *Pages) changeAccount(w http.ResponseWriter, r *http.Request) error {
 		Frame:      p.config.Site.Frame(r, "Your new token"),
 		Token:      token,
 		Secret:     secret,
-		Sh:         setup.sh(a, secret),
-		PowerShell: setup.powerShell(a, secret),
+		Sh:         shSetup(setup, a, secret),
+		PowerShell: powerShellSetup(setup, a, secret),
 		PlainHTTP:  a.Scheme == "http",
 	})
 }

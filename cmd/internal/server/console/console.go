@@ -18,6 +18,7 @@ import (
 	"modmirror/cmd/internal/api"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth"
+	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/guard"
 	"modmirror/mirror/web/layout"
 	"modmirror/mirror/web/stored"
@@ -42,11 +43,10 @@ type Config struct {
 	Access    *auth.Access
 	Replica   *replicate.Node
 	Freshness *cluster.Freshness
+	Proxies   fairshare.Proxies
 
-	// Call invokes an operator API route, such as "GET /v1/tokens?kind=all", on behalf of the user
-	// who sent r. It must check that the user is authorized. It marshals body to JSON, and
-	// unmarshals the response into answer.
-	Call func(r *http.Request, route string, body, answer any) error
+	// Bindings returns the operator API. It is a function because the route table contains these pages.
+	Bindings func() []api.Binding
 }
 
 // Console serves the pages. It has no state.

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/server/admin"
 	"modmirror/mirror/web/layout"
 )
 
@@ -60,11 +61,28 @@ func (v *pageState) render(w http.ResponseWriter) error {
 	return templates.Render(w, v.r, v.status, v.template, v)
 }
 
-func (v *pageState) call(route string, body, answer any) error {
-	return v.config.Call(v.r, route, body, answer)
+// call calls an endpoint of the operator API for the visitor.
+func call[Q, R any](v *pageState, e api.Endpoint[Q, R], request Q) (response R, _ error) {
+	// Only a submitted form may change state, because only forms are checked for cross-site request
+	// forgery.
+	changesState := e.Method != http.MethodGet
+	if changesState && v.r.Method != http.MethodPost {
+		return response, fmt.Errorf("a page calls %s in answer to %s", e.Pattern(), v.r.Method)
+	}
+	if changesState && !admin.IsConfidential(v.r, v.config.Proxies) {
+		return response, admin.ErrPlainHTTP
+	}
+
+	caller, err := v.config.Access.Reader(v.r)
+	if err != nil {
+		return response, err
+	}
+	return e.Invoke(v.config.Bindings(), api.Request{Request: v.r, Caller: caller}, request)
 }
 
-func (v *pageState) field(name string) string { return strings.TrimSpace(v.Form.Get(name)) }
+func (v *pageState) field(name string) string {
+	return strings.ToValidUTF8(strings.TrimSpace(v.Form.Get(name)), "\uFFFD")
+}
 
 func (v *pageState) addNotice(s layout.State, format string, args ...any) {
 	if n := (notice{s, fmt.Sprintf(format, args...)}); !slices.Contains(v.Notices, n) {
@@ -135,15 +153,6 @@ func firstRows[T any](v *pageState, rows []T, command string) []T {
 // matches reports whether the texts contain the search term in the form field "q", ignoring case.
 func (v *pageState) matches(texts ...string) bool {
 	return strings.Contains(strings.ToLower(strings.Join(texts, " ")), strings.ToLower(v.field("q")))
-}
-
-// query encodes the named form fields as a URL query string.
-func (v *pageState) query(names ...string) string {
-	q := url.Values{}
-	for _, name := range names {
-		q.Set(name, v.field(name))
-	}
-	return "?" + q.Encode()
 }
 
 // actor returns the user's name as it appears in the audit log, or "" if the user is not signed in.

@@ -53,9 +53,8 @@ func diff(from, to string) (lines []diffLine) {
 func unixLines(text string) string { return strings.ReplaceAll(text, "\r\n", "\n") }
 
 // policy returns the given version of the policy, or the current one if version is 0.
-func (v *pageState) policy(version int64) (p api.Policy, err error) {
-	err = v.call(fmt.Sprint("GET /v1/policy?version=", version), nil, &p)
-	return p, err
+func (v *pageState) policy(version int64) (api.Policy, error) {
+	return call(v, api.ShowPolicy, api.PolicyQuery{Version: fmt.Sprint(version)})
 }
 
 // versionField parses a form field as a policy version number. An empty field yields the given
@@ -97,7 +96,7 @@ func showPolicy(v *pageState) error {
 		v.warn(p.Warnings)
 	}
 
-	if err := v.call("GET /v1/policy/history", nil, &data.History); err != nil {
+	if data.History, err = call(v, api.PolicyHistory, api.None{}); err != nil {
 		return err
 	}
 
@@ -133,7 +132,7 @@ func testPolicy(v *pageState) (err error) {
 			data.Version)
 	}
 
-	if err := v.call("POST /v1/policy", api.PolicyRequest{Text: data.Draft, Test: true}, &data.Report); err != nil {
+	if data.Report, err = call(v, api.TestPolicy, api.PolicyRequest{Text: data.Draft, Test: true}); err != nil {
 		return err
 	}
 	rules, err := policy.Parse([]byte(data.Draft))
@@ -157,9 +156,9 @@ func applyPolicy(v *pageState) error {
 		return err
 	}
 
-	var p api.Policy
 	q := api.PolicyRequest{Text: unixLines(v.Form.Get("text")), Replaces: &replaces}
-	if err := v.call("POST /v1/policy", q, &p); err != nil {
+	p, err := call(v, api.ApplyPolicy, q)
+	if err != nil {
 		return err
 	}
 

@@ -8,31 +8,41 @@ import (
 )
 
 func showLedger(v *pageState) error {
-	return showRows(v, api.WhoPath+v.query("q", "client", "since", "kind"), "who")
+	a, err := call(v, api.Who, v.ledgerQuery())
+	if err == nil {
+		showRows(v, api.Affected{Answer: a}, "who")
+	}
+	return err
 }
 
 func showAffected(v *pageState) error {
-	return showRows(v, api.AffectedPath+v.query("q", "client", "since", "malicious"), "affected")
+	a, err := call(v, api.ListAffected, v.ledgerQuery())
+	if err == nil {
+		showRows(v, a, "affected")
+	}
+	return err
 }
 
-// showRows calls the API at path and shows the resulting ledger rows. command names the equivalent
-// modmirror subcommand, "who" or "affected". Both responses decode into [api.Affected]; a "who"
-// response just contains no advisories.
-func showRows(v *pageState, path, command string) error {
-	var a api.Affected
-	if err := v.call("GET "+path, nil, &a); err != nil {
-		return err
+func (v *pageState) ledgerQuery() api.LedgerQuery {
+	return api.LedgerQuery{
+		Match:     v.field("q"),
+		Client:    v.field("client"),
+		Since:     v.field("since"),
+		Kind:      v.field("kind"),
+		Malicious: v.field("malicious"),
 	}
+}
 
+// showRows shows rows of the ledger. command names the equivalent modmirror subcommand.
+func showRows(v *pageState, a api.Affected, command string) {
 	v.warn(a.Warnings)
 	a.Rows = firstRows(v, a.Rows, command)
 	v.Data = a
-	return nil
 }
 
 func showAudit(v *pageState) error {
-	var all []catalog.Audit
-	if err := v.call("GET /v1/audit", nil, &all); err != nil {
+	all, err := call(v, api.ListAudit, api.None{})
+	if err != nil {
 		return err
 	}
 

@@ -66,7 +66,7 @@ func (c *Console) serveRefused(w http.ResponseWriter, r *http.Request) error {
 	check := r.Method == http.MethodPost && v.Form.Has("check")
 	if r.Method == http.MethodPost && !check {
 		q := api.WaiverRequest{Module: mv.Path, Version: mv.Version, Reason: v.field("reason")}
-		err := v.call("POST /v1/waivers", q, new(api.Waiver))
+		_, err := call(v, api.RequestWaiver, q)
 		if err == nil {
 			layout.Redirect(w, r, layout.RefusedURL(mv.Path, mv.Version))
 			return nil

@@ -9,8 +9,8 @@ import (
 )
 
 func showRemovals(v *pageState) error {
-	var all []api.Removal
-	if err := v.call("GET /v1/removals", nil, &all); err != nil {
+	all, err := call(v, api.ListRemovals, api.None{})
+	if err != nil {
 		return err
 	}
 	slices.SortStableFunc(all, func(a, b api.Removal) int { return b.Time.Compare(a.Time) })
@@ -42,14 +42,15 @@ func changeRemoval(v *pageState) error {
 	valid := removal
 	valid.By = v.actor()
 	valid.Time = v.Now
-	if err := valid.Check(); err != nil { // do not ask the visitor to confirm an invalid request
+	if _, err := valid.Parse(); err != nil { // do not ask the visitor to confirm an invalid request
 		return layout.BadRequest("%v", err)
 	}
 
 	if !v.confirmed(prompt) {
 		return nil
 	}
-	if err := v.call("POST /v1/removals", removal, &removal); err != nil {
+	removal, err := call(v, api.Remove, removal)
+	if err != nil {
 		return err
 	}
 

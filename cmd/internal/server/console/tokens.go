@@ -3,7 +3,6 @@ package console
 import (
 	"cmp"
 	"encoding/hex"
-	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -21,8 +20,8 @@ type tokensPage struct {
 }
 
 func showTokens(v *pageState) error {
-	var all []api.Token
-	if err := v.call("GET /v1/tokens?kind=all", nil, &all); err != nil {
+	all, err := call(v, api.ListTokens, api.TokenQuery{Kind: "all"})
+	if err != nil {
 		return err
 	}
 
@@ -34,8 +33,7 @@ func showTokens(v *pageState) error {
 	}
 
 	if kind := cmp.Or(v.field("kind"), "all"); kind != "all" {
-		all = nil
-		if err := v.call("GET /v1/tokens?kind="+url.QueryEscape(kind), nil, &all); err != nil {
+		if all, err = call(v, api.ListTokens, api.TokenQuery{Kind: kind}); err != nil {
 			return err
 		}
 	}
@@ -83,7 +81,7 @@ func addToken(v *pageState) (err error) {
 
 	secret, hash := newSecret(q.Name)
 	q.Hash = hash
-	return v.showSecret("POST /v1/tokens", q, secret)
+	return showSecret(v, api.AddToken, q, secret)
 }
 
 func rotate(v *pageState) (err error) {
@@ -102,14 +100,14 @@ func rotate(v *pageState) (err error) {
 
 	secret, hash := newSecret(q.Name)
 	q.Hash = hash
-	return v.showSecret("POST /v1/tokens/rotate", q, secret)
+	return showSecret(v, api.RotateToken, q, secret)
 }
 
 // showSecret commits a token and displays its secret. The secret is not stored, so this response is
 // the only chance to see it.
-func (v *pageState) showSecret(route string, body any, secret string) error {
-	var t api.Token
-	if err := v.call(route, body, &t); err != nil {
+func showSecret[Q any](v *pageState, e api.Endpoint[Q, api.Token], request Q, secret string) error {
+	t, err := call(v, e, request)
+	if err != nil {
 		return err
 	}
 
@@ -129,18 +127,22 @@ func revoke(v *pageState) error {
 		return nil
 	}
 
-	// When a single token is revoked, only the Confirmation field of the response is used.
-	var answer api.PersonRevoked
-	if err := v.call("POST /v1/tokens/revoke", q, &answer); err != nil {
+	if q.Person == "" {
+		t, err := call(v, api.RevokeToken, q)
+		if err == nil {
+			v.showSuccess(t.Confirmation, "You have revoked %s.", what)
+		}
 		return err
 	}
 
-	switch {
-	case q.Person == "":
-		v.showSuccess(answer.Confirmation, "You have revoked %s.", what)
-	case len(answer.Revoked) == 0:
+	answer, err := call(v, api.RevokePerson, q)
+	if err != nil {
+		return err
+	}
+
+	if len(answer.Revoked) == 0 {
 		v.showError(layout.BadRequest("%s had no tokens or sessions; choose a name from the list", answer.Person))
-	default:
+	} else {
 		v.showSuccess(answer.Confirmation, "You have revoked all tokens and sessions of %s: %d in all.",
 			answer.Person, len(answer.Revoked))
 	}

@@ -9,15 +9,15 @@ import (
 )
 
 // waivers returns the matching waiver requests that the visitor may see, or none if the call fails.
-func (v *pageState) waivers(match func(api.Waiver) bool) (all []api.Waiver) {
+func (v *pageState) waivers(match func(api.Waiver) bool) []api.Waiver {
 	// The error is ignored, because the page is still useful without the list of waiver requests.
-	_ = v.call("GET /v1/waivers", nil, &all)
+	all, _ := call(v, api.ListWaivers, api.None{})
 	return slices.DeleteFunc(all, func(w api.Waiver) bool { return !match(w) })
 }
 
 func showWaivers(v *pageState) error {
-	var all []api.Waiver
-	if err := v.call("GET /v1/waivers", nil, &all); err != nil {
+	all, err := call(v, api.ListWaivers, api.None{})
+	if err != nil {
 		return err
 	}
 
@@ -43,12 +43,11 @@ func showWaivers(v *pageState) error {
 	return nil
 }
 
-func approve(v *pageState) error { return decide(v, "POST /v1/waivers/approve") }
-func decline(v *pageState) error { return decide(v, "POST /v1/waivers/decline") }
+func approve(v *pageState) error { return decide(v, api.ApproveWaiver) }
+func decline(v *pageState) error { return decide(v, api.DeclineWaiver) }
 
-func decide(v *pageState, route string) error {
-	var w api.Waiver
-	err := v.call(route, api.WaiverDecision{ID: v.field("id"), Until: v.field("until"), Reason: v.field("reason")}, &w)
+func decide(v *pageState, e api.Endpoint[api.WaiverDecision, api.Waiver]) error {
+	w, err := call(v, e, api.WaiverDecision{ID: v.field("id"), Until: v.field("until"), Reason: v.field("reason")})
 	if err != nil {
 		return err
 	}

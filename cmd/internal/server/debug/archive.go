@@ -10,8 +10,11 @@ import (
 	"io"
 	"maps"
 	"slices"
+	"strconv"
 	"sync"
 	"time"
+
+	"modmirror/cmd/internal/api"
 )
 
 // partTimeout is the timeout for collecting one file, not counting the duration of a CPU profile.
@@ -29,9 +32,9 @@ type Archive struct {
 	files map[string][]byte
 }
 
-// Collect gathers all diagnostic files using get, which sends a GET request to a node. If seconds
-// is 0, it omits the CPU and mutex profiles.
-func Collect(ctx context.Context, seconds int, get func(ctx context.Context, path string) ([]byte, error)) *Archive {
+// Collect gathers all diagnostic files from a node. If seconds is 0, it omits
+// the CPU and mutex profiles.
+func Collect(ctx context.Context, seconds int, node api.Transport) *Archive {
 	a := &Archive{
 		Time:    time.Now().UTC().Truncate(time.Second),
 		Seconds: seconds,
@@ -40,10 +43,10 @@ func Collect(ctx context.Context, seconds int, get func(ctx context.Context, pat
 	}
 
 	var mu sync.Mutex
-	ask := func(part, query string, wait time.Duration) {
+	ask := func(part, seconds string, wait time.Duration) {
 		ctx, cancel := context.WithTimeout(ctx, wait)
 		defer cancel()
-		b, err := get(ctx, "/v1/debug/"+part+query)
+		b, err := api.Debug.Call(ctx, node, api.DebugQuery{Part: part, Seconds: seconds})
 
 		mu.Lock()
 		defer mu.Unlock()
@@ -64,7 +67,7 @@ func Collect(ctx context.Context, seconds int, get func(ctx context.Context, pat
 		g.Go(func() { ask(part, "", partTimeout) })
 	}
 	if seconds > 0 {
-		ask(cpuFile, fmt.Sprint("?seconds=", seconds), time.Duration(seconds)*time.Second+partTimeout)
+		ask(cpuFile, strconv.Itoa(seconds), time.Duration(seconds)*time.Second+partTimeout)
 		ask(mutexFile, "", partTimeout)
 	}
 	g.Wait()

@@ -73,9 +73,9 @@ type Node struct {
 }
 
 // Answer handles /v1/debug/{part}, and returns the contents of that file of the archive.
-func (n Node) Answer(r api.Request) (any, error) {
+func (n Node) Answer(r api.Request, q api.DebugQuery) ([]byte, error) {
 	hide := concealer{n.Private}
-	part := r.PathValue("part")
+	part := q.Part
 	needsOpenNode := part == statusFile || part == clusterFile || part == metricsFile
 	if n.Starting && needsOpenNode {
 		return nil, fmt.Errorf("the node is still starting: %w", artifact.ErrUnavailable)
@@ -89,7 +89,7 @@ func (n Node) Answer(r api.Request) (any, error) {
 		err := pprof.Lookup(strings.TrimSuffix(part, ".pprof")).WriteTo(&b, formatProtobuf)
 		return b.Bytes(), err
 	case cpuFile:
-		seconds, err := strconv.Atoi(r.FormValue("seconds"))
+		seconds, err := strconv.Atoi(q.Seconds)
 		if err != nil || seconds < 1 || seconds > MaxSeconds {
 			return nil, artifact.BadRequest("seconds: want 1 to %d", MaxSeconds)
 		}

@@ -42,7 +42,7 @@ func TestStacksHaveNoArguments(t *testing.T) {
 func TestPartsFailAlone(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		a := Collect(t.Context(), 10, func(ctx context.Context, path string) ([]byte, error) {
+		a := Collect(t.Context(), 10, fakeNode(func(ctx context.Context, path string) ([]byte, error) {
 			switch strings.TrimPrefix(path, "/v1/debug/") {
 			case statusFile:
 				<-ctx.Done()
@@ -51,10 +51,16 @@ func TestPartsFailAlone(t *testing.T) {
 				return nil, errors.New("broken")
 			}
 			return []byte("ok"), nil
-		})
+		}))
 		failed := map[string]string{statusFile: "no answer within 20s", goroutinesFile: "broken"}
 		if !maps.Equal(a.Failed, failed) || !slices.Equal(a.Parts, []string{clusterFile, cpuFile, heapFile, metricsFile, mutexFile, settingsFile}) {
 			t.Errorf("the archive has %q, and lacks %q", a.Parts, a.Failed)
 		}
 	})
+}
+
+type fakeNode func(ctx context.Context, path string) ([]byte, error)
+
+func (f fakeNode) Call(ctx context.Context, _, path string, _ []byte) ([]byte, error) {
+	return f(ctx, path)
 }

@@ -1,0 +1,206 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"math"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/mod/module"
+
+	"modmirror/cmd/internal/config"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/auth/private"
+	"modmirror/mirror/base/report/metric"
+	"modmirror/mirror/base/report/problem"
+	"modmirror/mirror/guard"
+	"modmirror/mirror/guard/ledger"
+	"modmirror/mirror/guard/malware"
+	"modmirror/mirror/guard/shadow"
+	"modmirror/mirror/upstream"
+	"modmirror/replicate/cluster"
+)
+
+// Blocks manages the versions that a node blocks as malware. It also tracks [api.Shadowed] versions.
+type Blocks struct {
+	Shadowed *shadow.Finder
+
+	config  BlocksConfig
+	blocks  *malware.Blocks  // nil if malware blocking is disabled
+	checker *malware.Checker // nil if blocking is disabled or there is no upstream access
+}
+
+// BlocksConfig configures [Blocks].
+type BlocksConfig struct {
+	config.Malware
+	DataDir  string
+	Raft     *cluster.RaftLog
+	Owners   *cluster.Owners
+	Upstream *upstream.List // nil if this node has no upstream access
+	Private  *private.List
+	Recorder *Recorder
+	Logger   *slog.Logger
+	Metrics  prometheus.Registerer
+}
+
+// NewBlocks returns the Blocks of a node. Call it before the upstream is used, and then run
+// [Blocks.Run].
+func NewBlocks(c BlocksConfig) *Blocks {
+	s := &Blocks{config: c, Shadowed: shadow.NewFinder(c.Raft.Replica.Catalog, c.Private)}
+	if !c.Off {
+		catalog := blockCatalog{Catalog: c.Raft.Replica.Blocks, entries: c.Private}
+		s.blocks = malware.NewBlocks(catalog, filepath.Join(c.DataDir, "blocks.json"), c.Private.IsHidden, c.Logger)
+	}
+	if !c.Off && c.Upstream != nil {
+		s.checker = malware.NewChecker(malware.Config{
+			Every:     c.Every,
+			PerMinute: c.PerMinute,
+			Blocks:    s.blocks,
+			Upstream:  c.Upstream,
+			Requests:  s.lastRequestTimes,
+			IsOwner:   func() bool { return len(c.Owners.Of("malware").Ahead) == 0 },
+			Nodes:     func() int { return 1 + len(c.Raft.Members.Others()) },
+		})
+		c.Upstream.HeedMalware(s.checker.Report)
+	}
+
+	s.metrics().MustRegister(c.Metrics)
+	return s
+}
+
+// Run keeps the malware blocks up to date until ctx is done. It also watches for shadowed versions:
+// stored public versions whose module path is now configured as private.
+func (s *Blocks) Run(ctx context.Context) {
+	var g sync.WaitGroup
+	g.Go(func() { s.Shadowed.Watch(ctx, s.config.Logger) })
+	if s.blocks != nil {
+		g.Go(func() { s.blocks.Run(ctx) })
+	}
+	if s.checker != nil {
+		g.Go(func() { s.checker.Run(ctx) })
+	}
+	g.Wait()
+}
+
+// newBlockPeriod is how long a new block of a stored version is reported as a problem.
+const newBlockPeriod = 24 * time.Hour
+
+// Problems adds each ongoing problem with malware, or with stored public versions whose
+// module path is now private ("shadowed" versions). The messages never contain module names.
+func (s *Blocks) Problems(ctx context.Context, l *problem.List) {
+	if n := s.Shadowed.Undecided(); n > 0 {
+		l.Add(problem.Shadowed,
+			fmt.Sprintf("public versions under a private entry, which may be a stranger's code: %d", n),
+			"see modmirror private shadowed")
+	}
+	if s.blocks == nil {
+		return
+	}
+
+	// An error means that the catalog is damaged, which is reported as a separate problem.
+	state, _ := s.blocks.State(ctx)
+	if n := countNew(state.Blocks); n > 0 {
+		l.Add(problem.Malware,
+			fmt.Sprintf("stored versions that the upstream has blocked as malware within a day: %d", n),
+			"see modmirror blocks and modmirror affected")
+	}
+	if n := len(state.Suspects); n > 0 {
+		l.Add(problem.MalwareSuspects,
+			fmt.Sprintf("the upstream calls over %d stored modules malicious at once, and versions are still served: %d",
+				malware.MaxModules, n),
+			"see modmirror blocks")
+	}
+
+	isStuck := func(b artifact.Block) bool { return b.Stored && time.Since(b.Time) > 10*time.Second }
+	if slices.ContainsFunc(state.Pending, isStuck) {
+		l.Add(problem.MalwarePending, "other nodes may still serve malware: blocks need a quorum and feature level 8",
+			"see modmirror blocks")
+	}
+	if s.checker != nil && s.checker.Failing() {
+		l.Add(problem.MalwareRecheck, "all rechecks for malware have failed for an hour", "see the log")
+	}
+}
+
+func countNew(blocks []artifact.Block) (n int) {
+	for _, b := range blocks {
+		if b.Stored && time.Since(b.Time) < newBlockPeriod {
+			n++
+		}
+	}
+	return n
+}
+
+func (s *Blocks) metrics() *metric.Set {
+	set := new(metric.Set)
+	gauge := func(name, help string, count func([]artifact.Block) int) {
+		set.GaugeFunc(name, help, func() float64 {
+			all, err := s.All(context.Background())
+			if err != nil {
+				return math.NaN()
+			}
+			return float64(count(all))
+		})
+	}
+
+	gauge("modmirror_malware_blocks", "Versions that are blocked as malware.",
+		func(all []artifact.Block) int { return len(all) })
+	gauge("modmirror_malware_new_blocks", "Stored versions that were blocked as malware within the last day.", countNew)
+	return set
+}
+
+// lastRequestTimes returns the time at which each version was last requested, according to the
+// ledgers of all reachable nodes.
+func (s *Blocks) lastRequestTimes(ctx context.Context, since time.Time) (map[module.Version]time.Time, error) {
+	a, err := s.config.Recorder.queryCluster(ctx, ledger.Query{Since: since}, nil, nil)
+	last := map[module.Version]time.Time{}
+	for _, r := range a.Rows {
+		m := module.Version{Path: r.Module, Version: r.Version}
+		if r.Last.After(last[m]) {
+			last[m] = r.Last
+		}
+	}
+	return last, err
+}
+
+// All returns the blocks that are in force on this node.
+func (s *Blocks) All(ctx context.Context) ([]artifact.Block, error) {
+	if s.blocks == nil {
+		return nil, nil
+	}
+	state, err := s.blocks.State(ctx)
+	return state.Blocks, err
+}
+
+// ForGuard adapts s to [guard.Blocks]. It returns nil if malware blocking is disabled.
+func (s *Blocks) ForGuard() guard.Blocks {
+	if s.blocks == nil {
+		return nil
+	}
+	return guardBlocks{s}
+}
+
+// blockCatalog wraps the catalog of malware blocks so that its change counter, Epoch, also advances
+// when the list of private modules changes. That list determines whether a block applies.
+type blockCatalog struct {
+	malware.Catalog
+	entries *private.List
+}
+
+func (b blockCatalog) Epoch() uint64 { return b.Catalog.Epoch() + b.entries.Epoch() }
+
+type guardBlocks struct{ s *Blocks }
+
+func (g guardBlocks) Epoch() uint64 { return g.s.blocks.Epoch() }
+
+func (g guardBlocks) Blocks(ctx context.Context) (blocks []guard.Block, err error) {
+	all, err := g.s.All(ctx)
+	for _, b := range all {
+		blocks = append(blocks, guard.Block{Module: b.Module, Reason: b.Reason, Since: b.Time})
+	}
+	return blocks, err
+}

@@ -1,0 +1,97 @@
+package admin
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/config/runfile"
+	"modmirror/mirror"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/auth"
+	"modmirror/mirror/base/fairshare"
+)
+
+// ClientPort serves operator routes on the client port. It requires a connection that cannot be
+// eavesdropped on, and a token with the permission of the endpoint.
+type ClientPort struct {
+	Access  *auth.Access
+	Proxies fairshare.Proxies // trusted load balancers
+	Mirror  *mirror.Mirror    // used to write error responses
+
+	Bindings []api.Binding // must not change after the first request
+}
+
+func (p *ClientPort) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	// The error is ignored, because not every ResponseWriter supports deadlines.
+	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(10 * time.Second))
+	answer, err := p.answer(r)
+	if err != nil {
+		p.Mirror.SendError(w, r, err)
+		return
+	}
+
+	w.Header().Set("Cache-Control", "no-store")
+	w.Header().Set("Content-Type", "application/json")
+	var indented bytes.Buffer
+	_ = json.Indent(&indented, answer, "", "  ") // the answer is valid JSON
+	// A write error needs no handling, because the client will detect the truncated JSON.
+	_, _ = indented.WriteTo(w)
+}
+
+func (p *ClientPort) answer(r *http.Request) ([]byte, error) {
+	if err := crossOrigin.Check(r); err != nil {
+		return nil, fmt.Errorf("%v: %w", err, artifact.ErrPolicy)
+	}
+	if !IsConfidential(r, p.Proxies) {
+		return nil, fmt.Errorf("this route works over https only: %w", artifact.ErrPolicy)
+	}
+
+	reader, err := p.Access.Reader(r)
+	if err != nil {
+		return nil, err
+	}
+
+	methods := map[string][]api.Binding{}
+	for _, b := range p.Bindings {
+		if b.Path == r.URL.Path {
+			methods[b.Method] = append(methods[b.Method], b)
+		}
+	}
+	if bindings := methods[r.Method]; bindings != nil {
+		return api.Serve(bindings, api.Request{Request: r, Caller: reader})
+	}
+
+	// A missing permission takes precedence over a wrong method.
+	for _, bindings := range methods {
+		if err := bindings[0].Needs.Check(reader); err != nil {
+			return nil, err
+		}
+	}
+	allowed := strings.Join(slices.Sorted(maps.Keys(methods)), " or ")
+	return nil, fmt.Errorf("%.20s %s: use %s: %w", r.Method, r.URL.Path, allowed, artifact.ErrBadRequest)
+}
+
+// crossOrigin refuses cross-site requests. A browser attaches its user's credentials to them, so
+// another site could otherwise act as that user.
+var crossOrigin = http.NewCrossOriginProtection()
+
+// IsConfidential reports whether the client connects over TLS or from this machine. Behind a
+// trusted proxy, it relies on the X-Forwarded-Proto header. Without that header, as behind a TCP
+// load balancer, it examines the connection to this node.
+func IsConfidential(r *http.Request, proxies fairshare.Proxies) bool {
+	if proto := r.Header.Get("X-Forwarded-Proto"); proto != "" && proxies.TrustsConn(r) {
+		return proto == "https"
+	}
+	return r.TLS != nil || runfile.IsLoopback(r.RemoteAddr)
+}
+
+// ErrPlainHTTP refuses a page that needs a confidential connection.
+var ErrPlainHTTP = fmt.Errorf(
+	"this page works over https only; behind a balancer, the operator must set --trusted-proxies: %w", artifact.ErrPolicy)

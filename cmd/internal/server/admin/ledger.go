@@ -1,0 +1,227 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/config"
+	"modmirror/cmd/internal/server/edges"
+	"modmirror/mirror"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/auth"
+	"modmirror/mirror/auth/private"
+	"modmirror/mirror/base/task"
+	"modmirror/mirror/guard/ledger"
+	"modmirror/replicate/catalog"
+)
+
+// LedgerConfig configures a [Ledger]. Only Recorder is required.
+type LedgerConfig struct {
+	Recorder *Recorder
+	// Mirror checks access to individual private versions. If it is nil, anyone who may read a
+	// module path sees all of its versions. Offline nodes must set it.
+	Mirror *mirror.Mirror
+	// Catalog is used to find a version's aliases, such as a tag for the same commit. If it is nil,
+	// aliases are ignored.
+	Catalog Catalog
+	Private *private.List
+	Blocks  *Blocks
+	Edges   *edges.Server
+}
+
+// Ledger handles queries about which clients downloaded which versions, and which advisories affect
+// those versions.
+//
+// A query is sent to all nodes, and the result lists any that did not respond. On the client port,
+// a query requires a token, and covers only public modules and the private ones that the token may
+// read.
+type Ledger struct {
+	*Recorder
+
+	mirror  *mirror.Mirror
+	catalog Catalog
+	private *private.List
+	blocks  *Blocks
+	edges   *edges.Server
+	// responseSlots limits concurrent responses to non-admins. A slot is held until the response
+	// has been sent.
+	responseSlots task.Semaphore
+}
+
+const maxConcurrentResponses = 2
+
+// NewLedger returns a Ledger.
+func NewLedger(c LedgerConfig) *Ledger {
+	return &Ledger{
+		Recorder:      c.Recorder,
+		mirror:        c.Mirror,
+		catalog:       c.Catalog,
+		private:       c.Private,
+		blocks:        c.Blocks,
+		edges:         c.Edges,
+		responseSlots: make(task.Semaphore, maxConcurrentResponses),
+	}
+}
+
+var errBusy = fmt.Errorf("too many queries of the ledger are running; try again: %w", artifact.ErrUnavailable)
+
+// Serve exposes [Ledger.Who] and [Ledger.Affected] on the client port. If it returns an error, it has
+// not written a response.
+func (s *Ledger) Serve(w http.ResponseWriter, r *http.Request) error {
+	reader, err := s.config.Access.Reader(r)
+	if err != nil {
+		return err
+	}
+
+	if !reader.Admin {
+		// Limit concurrent responses, because a client that stops reading pins up to 30 MB of
+		// memory.
+		waitCtx, cancel := context.WithTimeout(r.Context(), 2*nodeTimeout)
+		defer cancel()
+		release, err := s.responseSlots.Take(waitCtx)
+		if err != nil {
+			return errBusy
+		}
+		defer release()
+	}
+
+	binding := api.Who.Bind(s.Who)
+	if r.URL.Path == api.ListAffected.Path {
+		binding = api.ListAffected.Bind(s.Affected)
+	}
+	body, err := api.Serve([]api.Binding{binding}, api.Request{Request: r, Caller: reader})
+	if err != nil {
+		return err
+	}
+
+	w.Header().Set("Cache-Control", "no-store")
+	w.Header().Set("Content-Type", "application/json")
+	// A write error needs no handling, because the client will detect the truncated JSON.
+	_, _ = w.Write(body)
+	return nil
+}
+
+// Page runs the query for the /who web page. If the request has no module pattern, it only checks
+// the token.
+func (s *Ledger) Page(r *http.Request) (ledger.Answer, error) {
+	reader, err := s.config.Access.Reader(r)
+	if err != nil {
+		return ledger.Answer{}, err
+	}
+	q, err := parseQuery(api.Who.Query(r))
+	if err != nil || q.Match == "" {
+		return ledger.Answer{}, err
+	}
+	return s.visibleRows(r.Context(), reader, q, nil)
+}
+
+func parseQuery(text api.LedgerQuery) (ledger.Query, error) {
+	client, err := ledger.ParseClient(text.Client)
+	q := ledger.Query{
+		Match:  strings.TrimSpace(text.Match),
+		Client: client,
+		Kind:   ledger.Kind(text.Kind),
+	}
+	if err != nil {
+		return q, badRequest(err)
+	}
+
+	var since config.Period
+	if err := since.Set(cmp.Or(text.Since, "0")); err != nil {
+		return q, fmt.Errorf("since: %v: %w", err, artifact.ErrBadRequest)
+	}
+	if since > 0 {
+		q.Since = time.Now().Add(-time.Duration(since))
+	}
+	return q, nil
+}
+
+// Who returns the rows that the query selects, and that the caller may see.
+func (s *Ledger) Who(r api.Request, query api.LedgerQuery) (ledger.Answer, error) {
+	q, err := parseQuery(query)
+	if err != nil {
+		return ledger.Answer{}, err
+	}
+
+	if q.Kind == ledger.Wanted {
+		return s.stillWanted(r.Context(), r.Caller, q)
+	}
+	return s.visibleRows(r.Context(), r.Caller, q, nil)
+}
+
+// maySee reports whether reader may see the ledger rows of a version.
+func (s *Ledger) maySee(ctx context.Context, reader *auth.Reader, m module.Version) bool {
+	if reader.Admin || slices.Contains(reader.Read, "*") || !s.config.Private(m.Path) {
+		return true
+	}
+	return reader.MayRead(m.Path) && (s.mirror == nil || s.mirror.Guard().Shows(ctx, m, reader.MayRead))
+}
+
+// visibleRows returns the ledger rows that match q and that the reader may see. Admins see all
+// rows, since they could grant themselves any right. The optional keep filter is called with each
+// version and all of its aliases.
+func (s *Ledger) visibleRows(ctx context.Context, reader *auth.Reader, q ledger.Query,
+	keep func(module.Version, []module.Version) bool) (ledger.Answer, error) {
+	selector, err := q.Selector()
+	if err != nil {
+		return ledger.Answer{}, badRequest(err)
+	}
+
+	matcher := search{
+		ledger:   s,
+		selector: selector,
+		reader:   reader,
+		paths:    map[string]bool{},
+		origins:  map[string]map[string]Origin{},
+		tags:     map[module.Version][]module.Version{},
+	}
+	// The filter below matches the patterns against all aliases of a version. The nodes must not
+	// apply the patterns themselves, or they would drop rows that match only through an alias.
+	q.Match = ""
+	answer, err := s.queryCluster(ctx, q, func(m module.Version) bool {
+		return s.maySee(ctx, reader, m) && matcher.selects(ctx, m) && (keep == nil || keep(m, matcher.namesOf(ctx, m)))
+	}, s.edges)
+
+	answer.Warnings = append(answer.Warnings, matcher.warnings()...)
+	retention := time.Duration(s.config.Keep)
+	if retention > 0 && !q.Since.IsZero() && time.Since(q.Since) > retention+time.Minute {
+		answer.Warnings = append(answer.Warnings,
+			fmt.Sprintf("rows older than %s are gone (--ledger-keep)", s.config.Keep.String()))
+	}
+	if reader.Admin {
+		return answer, err
+	}
+
+	rows := hideJWTSubjects(answer.Rows, reader, q)
+	return ledger.Merge(ledger.Answer{Rows: rows, Warnings: answer.Warnings}), err
+}
+
+// hideJWTSubjects redacts the JWT subjects of clients other than reader, because a subject often
+// names a private repository. It modifies rows in place.
+func hideJWTSubjects(rows []ledger.Row, reader *auth.Reader, q ledger.Query) []ledger.Row {
+	result := rows[:0]
+	for _, row := range rows {
+		// A client is recorded as an IP address, the holder of a token, or a JWT subject.
+		_, addrErr := netip.ParseAddr(row.Client)
+		isOtherSubject := addrErr != nil && row.Client != reader.Name && !catalog.IsHolder(row.Client)
+		if isOtherSubject {
+			if q.Client != "" {
+				// The query filters by client, so even a redacted row would confirm that the caller
+				// had guessed the JWT subject.
+				continue
+			}
+			row.Client = "(OIDC)"
+		}
+		result = append(result, row)
+	}
+	return result
+}

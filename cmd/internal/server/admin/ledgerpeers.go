@@ -1,0 +1,247 @@
+package admin
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"net/http"
+	"sync"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/server/edges"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/guard/ledger"
+	"modmirror/replicate/cluster"
+	"modmirror/replicate/peer"
+)
+
+// Only nodes call these endpoints.
+var (
+	PeerLedger = api.Post[nodeQuery, nodeAnswer]("/v1/ledger", api.ClusterToken, maxMessage)
+	PeerFeed   = api.Get[api.Stream, api.Stream]("/v1/advisories", api.ClusterToken)
+)
+
+const (
+	nodeTimeout  = 8 * time.Second
+	maxMessage   = 128 << 20 // bytes
+	maxErrorText = 200
+	maxSkew      = time.Minute // smaller differences between the clocks of nodes are ignored
+)
+
+// nodeQuery is a query for the local ledger of a single node.
+type nodeQuery struct {
+	ledger.Query
+	Now      time.Time `json:"now"`                // the sender's clock, to correct Since for skew
+	Versions bool      `json:"versions,omitempty"` // return versions instead of rows
+	// Only restricts the result to these versions. If it is nil, all versions are included.
+	Only []module.Version `json:"only"`
+}
+
+type nodeAnswer struct {
+	ledger.Answer
+	Versions []module.Version `json:"versions,omitempty"`
+}
+
+// queryCluster returns the ledger rows of all nodes that match the query and the optional keep
+// filter. The filter is called once per version, never concurrently. The result warns about nodes
+// that did not respond and, unless edgeServer is nil, about edges whose rows may be missing.
+func (s *Recorder) queryCluster(
+	ctx context.Context, q ledger.Query, keep func(module.Version) bool, edgeServer *edges.Server,
+) (ledger.Answer, error) {
+	if err := q.Check(); err != nil {
+		return ledger.Answer{}, badRequest(err)
+	}
+
+	select {
+	case s.querySlots <- struct{}{}:
+		defer func() { <-s.querySlots }()
+	case <-ctx.Done():
+		return ledger.Answer{}, ctx.Err()
+	case <-time.After(2 * nodeTimeout):
+		return ledger.Answer{}, errBusy
+	}
+
+	if keep != nil {
+		keep = memoize(keep)
+	}
+
+	nodes := append([]peer.Member{{Name: s.config.Node}}, s.config.Members.Others()...)
+	answers := make([]ledger.Answer, len(nodes))
+	var g sync.WaitGroup
+	for i, m := range nodes {
+		g.Go(func() {
+			a, err := s.rowsOf(ctx, m, q, keep)
+			if err != nil {
+				warning := "no answer, so its rows are missing: " + artifact.PublicText(err, maxErrorText)
+				a = ledger.Answer{Warnings: []string{warning}}
+			}
+			for j, w := range a.Warnings {
+				a.Warnings[j] = fmt.Sprintf("node %s: %s", cmp.Or(m.Name, cluster.ShortID(m.ID)), w)
+			}
+			answers[i] = a
+		})
+	}
+
+	var edgeAnswer ledger.Answer
+	if edgeServer != nil {
+		edgeAnswer.Warnings = edgeServer.Warnings(ctx)
+	}
+	g.Wait()
+	return ledger.Merge(append(answers, edgeAnswer)...), ctx.Err()
+}
+
+func memoize(keep func(module.Version) bool) func(module.Version) bool {
+	var mu sync.Mutex
+	verdicts := map[module.Version]bool{}
+	return func(m module.Version) bool {
+		mu.Lock()
+		defer mu.Unlock()
+		if _, ok := verdicts[m]; !ok {
+			verdicts[m] = keep(m)
+		}
+		return verdicts[m]
+	}
+}
+
+// rowsOf returns one node's rows. If keep is set, it first asks the node for its list of versions,
+// which is far shorter than its list of rows. It then requests only the rows of the versions that
+// keep accepts.
+func (s *Recorder) rowsOf(ctx context.Context, m peer.Member, q ledger.Query,
+	keep func(module.Version) bool) (ledger.Answer, error) {
+	if keep == nil {
+		answer, err := s.queryNode(ctx, m, nodeQuery{Query: q})
+		return answer.Answer, err
+	}
+
+	answer, err := s.queryNode(ctx, m, nodeQuery{Query: q, Versions: true})
+	if err != nil {
+		return answer.Answer, err
+	}
+	selected := []module.Version{} // must not be nil, which would select all versions
+	for _, version := range answer.Versions {
+		if ctx.Err() == nil && keep(version) {
+			selected = append(selected, version)
+		}
+	}
+
+	answer, err = s.queryNode(ctx, m, nodeQuery{Query: q, Only: selected})
+	return answer.Answer, err
+}
+
+// queryNode sends q to the node m. If m.ID is empty, it queries this node's ledger directly.
+func (s *Recorder) queryNode(ctx context.Context, m peer.Member, q nodeQuery) (a nodeAnswer, err error) {
+	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
+	defer cancel()
+
+	q.Now = time.Now()
+	if m.ID == "" {
+		return s.queryLocal(ctx, q)
+	}
+
+	b, err := json.Marshal(q)
+	if err != nil {
+		return a, err
+	}
+	body, err := s.send(ctx, m, peer.Request{Method: PeerLedger.Method, Path: PeerLedger.Path, Body: bytes.NewReader(b)})
+	if err != nil {
+		return a, err
+	}
+	defer body.Close()
+
+	err = json.NewDecoder(io.LimitReader(body, maxMessage)).Decode(&a)
+	return a, err
+}
+
+func (s *Recorder) send(ctx context.Context, m peer.Member, req peer.Request) (io.ReadCloser, error) {
+	req.Node = m.ID
+	req.Addr = m.Address
+	req.Bulk = true
+	resp, err := s.config.Link.Do(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+	if resp.StatusCode == http.StatusOK {
+		return resp.Body, nil
+	}
+
+	_, _, err = cluster.ReadAnswer(resp)
+	if resp.StatusCode == http.StatusNotFound {
+		err = errors.New("it is starting, or runs an older release")
+	}
+	return nil, err
+}
+
+// AnswerPeer answers another node's query about the ledger of this node.
+func (s *Recorder) AnswerPeer(r api.Request, q nodeQuery) (nodeAnswer, error) {
+	return s.queryLocal(r.Context(), q)
+}
+
+// queryLocal runs a query against this node's ledger.
+func (s *Recorder) queryLocal(ctx context.Context, q nodeQuery) (answer nodeAnswer, err error) {
+	source, query, why := s.ledgerFor(q.Query)
+	if source == nil {
+		answer.Warnings = []string{why}
+		return answer, nil
+	}
+	q.Query = query
+
+	skew := time.Since(q.Now)
+	if skew.Abs() > maxSkew && !q.Since.IsZero() {
+		q.Since = q.Since.Add(skew)
+	}
+	if q.Versions {
+		answer.Versions, err = source.Versions(ctx, q.Query)
+		return answer, err
+	}
+
+	only := make(map[module.Version]bool, len(q.Only))
+	for _, m := range q.Only {
+		only[m] = true
+	}
+	answer.Answer, err = source.Rows(ctx, q.Query, func(m module.Version) bool { return q.Only == nil || only[m] })
+	if skew.Abs() > maxSkew {
+		answer.Warnings = append(answer.Warnings,
+			fmt.Sprintf("its clock differs by %v, and so do the times of its rows", skew.Round(time.Minute)))
+	}
+	return answer, err
+}
+
+// feedCopies asks the other nodes in turn for their copies of an advisory feed, and yields the
+// response bodies. It implements [advisory.Config.Peers].
+func (s *Recorder) feedCopies(ctx context.Context, key, have string) iter.Seq[io.ReadCloser] {
+	return func(yield func(io.ReadCloser) bool) {
+		for _, m := range s.config.Members.Others() {
+			ctx, cancel := context.WithCancel(ctx)
+			timeout := time.AfterFunc(nodeTimeout, cancel)
+			body, err := s.send(ctx, m, peer.Request{Path: PeerFeed.Path + "?key=" + key + "&have=" + have})
+			timeout.Stop()
+			done := err == nil && !yield(body)
+			cancel()
+			if done {
+				return
+			}
+		}
+	}
+}
+
+// SendFeed sends this node's copy of an advisory feed to another node.
+func (s *Recorder) SendFeed(w http.ResponseWriter, r *http.Request) {
+	body, err := s.Feeds.Copy(r.FormValue("key"), r.FormValue("have"))
+	if err != nil {
+		cluster.SendError(w, err)
+		return
+	}
+	defer body.Close()
+	if _, err := io.Copy(w, body); err != nil {
+		// Abort the response, so that the peer cannot mistake a truncated feed for a whole one.
+		panic(http.ErrAbortHandler)
+	}
+}

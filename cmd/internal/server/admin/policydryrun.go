@@ -1,0 +1,60 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/guard/advisory"
+	"modmirror/mirror/guard/ledger"
+	"modmirror/mirror/guard/policy"
+)
+
+// testPeriod is how far back a test of a policy looks for downloads.
+const testPeriod = 30 * 24 * time.Hour
+
+// test lists the recent downloads that rules would refuse. It ignores hold rules, which refuse a
+// version while it is new. Those rules never apply to a zip that is already stored.
+func (s *Policies) test(ctx context.Context, rules *policy.Policy) (api.PolicyReport, error) {
+	feeds := map[string]*advisory.Index{}
+	for _, source := range rules.Feeds() {
+		var err error
+		if feeds[source], err = s.feeds.Load(ctx, source); err != nil {
+			return api.PolicyReport{}, fmt.Errorf("%v: %w", err, artifact.ErrPolicy)
+		}
+	}
+
+	review := s.newReview(rules, feeds)
+	var ruleErr error
+	refusedBy := map[module.Version]string{}
+	recent := ledger.Query{Since: s.Now().Add(-testPeriod), Kind: ledger.Fetched}
+	isRefused := func(mv module.Version) bool {
+		rule, err := review.trial.Rule(ctx, mv, review.mayAskRemote())
+		ruleErr = cmp.Or(ruleErr, err)
+		if rule != "" {
+			refusedBy[mv] = rule
+		}
+		return rule != ""
+	}
+	answer, err := s.ledger.queryCluster(ctx, recent, isRefused, s.ledger.edges)
+
+	report := api.PolicyReport{Refused: []ledger.Row{}, Warnings: answer.Warnings}
+	if rules.HasFixable() && !review.mayAskRemote() {
+		report.Warnings = append(report.Warnings, "the search for fixes took too long; repeat the command")
+	}
+	report.Notes = append(s.droppedWaiverWarnings(ctx, rules), review.notes(ctx)...)
+	if err := s.checkLevel(ctx, rules); err != nil {
+		report.Notes = append(report.Notes, err.Error())
+	}
+
+	for _, row := range answer.Rows {
+		row.Refused = refusedBy[module.Version{Path: row.Module, Version: row.Version}]
+		report.Refused = append(report.Refused, row)
+	}
+	return report, cmp.Or(err, ruleErr)
+}

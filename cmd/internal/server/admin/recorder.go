@@ -1,0 +1,181 @@
+package admin
+
+import (
+	"context"
+	"log/slog"
+	"net/http"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"modmirror/cmd/internal/config"
+	"modmirror/mirror/auth"
+	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/report/metric"
+	"modmirror/mirror/guard/advisory"
+	"modmirror/mirror/guard/ledger"
+	"modmirror/replicate/peer"
+)
+
+// RecorderConfig configures a [Recorder].
+type RecorderConfig struct {
+	config.Ledger
+	DataDir    string
+	Node       string // name of this node
+	NoUpstream bool
+	Offline    bool              // also record the requests that the node cannot answer
+	Transport  http.RoundTripper // for feeds and webhooks; nil means the default
+	Link       Link
+	Members    Members
+	Access     *auth.Access
+	Proxies    fairshare.Proxies
+	Log        *slog.Logger
+
+	Private func(modulePath string) bool
+	// CheckSpace is called before writing to disk. If it returns an error, nothing is written.
+	CheckSpace func(need int64) error
+	Alarm      func(format string, args ...any)
+	// ToCentre, if set, is called to forward each refusal to the centre. It must not block.
+	ToCentre func(ledger.Refusal)
+}
+
+// Members lists the other nodes of the cluster.
+type Members interface {
+	Others() []peer.Member
+}
+
+// Link sends requests to the internal port of other nodes.
+type Link interface {
+	Do(context.Context, peer.Request) (*http.Response, error)
+}
+
+// Recorder maintains this node's ledger, which records which client downloaded which version. It
+// also keeps the advisory feeds up to date. Ledgers are not replicated through Raft, so [Ledger]
+// asks every node when it answers a query.
+type Recorder struct {
+	Feeds *advisory.Feeds
+
+	config RecorderConfig
+	ledger *ledger.Ledger // nil if the ledger is disabled
+	// wanted records the requests that an offline node could not serve. It is nil on other nodes,
+	// and if the ledger is disabled.
+	wanted     *ledger.Ledger
+	notifiers  []*ledger.Notifier
+	clients    *clientNames
+	querySlots chan struct{} // semaphore for running queries
+	stop       context.CancelFunc
+	workers    sync.WaitGroup
+}
+
+const maxConcurrentQueries = 2
+
+// OpenRecorder opens the ledger and the advisory feeds, and starts their background work.
+func OpenRecorder(c RecorderConfig) (*Recorder, error) {
+	s := &Recorder{
+		config:     c,
+		clients:    newClientNames(c.Access, c.Proxies),
+		querySlots: make(chan struct{}, maxConcurrentQueries),
+	}
+	for _, target := range c.RefusalsTo {
+		n, err := ledger.NewNotifier(target)
+		if err != nil {
+			return nil, err
+		}
+		s.notifiers = append(s.notifiers, n)
+	}
+
+	if c.Keep > 0 {
+		s.ledger = ledger.Open(ledger.Config{
+			Dir:        filepath.Join(c.DataDir, "ledger"),
+			Keep:       time.Duration(c.Keep),
+			Size:       int64(c.Size),
+			CheckSpace: c.CheckSpace,
+			Log:        c.Log,
+		})
+	}
+	s.wanted = openWanted(c)
+	s.Feeds = advisory.Open(advisory.Config{
+		Dir:        filepath.Join(c.DataDir, "advisories"),
+		VulnDB:     c.VulnDB,
+		NoUpstream: c.NoUpstream,
+		Transport:  c.Transport,
+		CheckSpace: c.CheckSpace,
+		Alarm:      c.Alarm,
+		Log:        c.Log,
+		Peers:      s.feedCopies,
+	})
+
+	ctx, stop := context.WithCancel(context.Background())
+	s.stop = stop
+	s.workers.Go(func() { s.Feeds.Run(ctx) })
+	s.workers.Go(func() { s.clients.run(ctx) })
+	for _, n := range s.notifiers {
+		s.workers.Go(func() { n.Run(ctx, c.Transport, c.Log) })
+	}
+	return s, nil
+}
+
+// Close stops the background work and saves the ledger.
+func (s *Recorder) Close() {
+	s.stop()
+	s.workers.Wait()
+	if s.ledger != nil {
+		s.ledger.Close()
+	}
+	if s.wanted != nil {
+		s.wanted.Close()
+	}
+}
+
+// Failing reports whether the ledger file cannot be read or written.
+func (s *Recorder) Failing() bool { return s.ledger != nil && s.ledger.Stats().Failing }
+
+// Own returns the ledger of this node, or nil if the ledger is disabled.
+func (s *Recorder) Own() *ledger.Ledger { return s.ledger }
+
+// recorderStats holds the values that a Recorder exports as metrics.
+type recorderStats struct {
+	ledger.Stats
+	unsent, advisories, failingFeeds int64
+}
+
+func (s *Recorder) stats() (st recorderStats) {
+	if s.ledger != nil {
+		st.Stats = s.ledger.Stats()
+	}
+	for _, n := range s.notifiers {
+		st.unsent += n.Unsent()
+	}
+
+	for _, f := range s.Feeds.Status() {
+		st.advisories += int64(f.Advisories)
+		if f.Error != "" {
+			st.failingFeeds++
+		}
+	}
+	return st
+}
+
+// Metrics returns the metrics of the ledger and the advisory feeds. Anyone can read /metrics, so
+// the metrics must not reveal the sources of the feeds.
+func (s *Recorder) Metrics() *metric.Set {
+	set := new(metric.Set)
+	stats := metric.OnScrape(set, func() (recorderStats, bool) { return s.stats(), true })
+
+	stats.Gauge("modmirror_ledger_rows", "Rows in the ledger of this node.",
+		func(st recorderStats) float64 { return float64(st.Rows) })
+	stats.Gauge("modmirror_ledger_bytes", "Estimated memory of the ledger, at most --ledger-size.",
+		func(st recorderStats) float64 { return float64(st.Bytes) })
+	stats.Flag("modmirror_ledger_failing", "1 while the ledger file cannot be read or written.",
+		func(st recorderStats) bool { return st.Failing })
+	stats.Counter("modmirror_ledger_dropped_total", "Rows dropped because the ledger was full.",
+		func(st recorderStats) float64 { return float64(st.Dropped) })
+	stats.Counter("modmirror_ledger_unsent_total", "Refusals that did not reach a receiver of --refusals-to.",
+		func(st recorderStats) float64 { return float64(st.unsent) })
+
+	stats.Gauge("modmirror_advisory_entries", "Advisories in the feeds that are in force.",
+		func(st recorderStats) float64 { return float64(st.advisories) })
+	stats.Gauge("modmirror_advisory_failing_feeds", "Advisory feeds whose last refresh failed.",
+		func(st recorderStats) float64 { return float64(st.failingFeeds) })
+	return set
+}

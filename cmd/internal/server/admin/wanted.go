@@ -1,0 +1,91 @@
+package admin
+
+import (
+	"context"
+	"net/http"
+	"path/filepath"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror"
+	"modmirror/mirror/auth"
+	"modmirror/mirror/guard/ledger"
+)
+
+// An offline node records the requests that it could not serve in a separate "wanted" ledger, where
+// they cannot evict the records of downloads. Each request is stored as a refusal, with a
+// [mirror.Need] in the field that normally names the refusing rule.
+const (
+	wantedKeep = 30 * 24 * time.Hour
+	// wantedSize is the ledger's size limit in bytes. A ledger allots an eighth of its size to
+	// refusals, so this is enough for about 20,000 versions.
+	wantedSize = 64_000_000
+)
+
+// openWanted opens the ledger in which an offline node records requests for files that it lacks. It
+// returns nil if the node is not offline, or if --ledger-keep is 0.
+func openWanted(c RecorderConfig) *ledger.Ledger {
+	if !c.Offline || c.Keep == 0 {
+		return nil
+	}
+	return ledger.Open(ledger.Config{
+		Dir:        filepath.Join(c.DataDir, "wanted"),
+		Keep:       min(wantedKeep, time.Duration(c.Keep)),
+		Size:       wantedSize,
+		CheckSpace: c.CheckSpace,
+		Log:        c.Log,
+	})
+}
+
+// Missed records a request that an offline mirror could not answer. It does not block.
+func (s *Recorder) Missed(r *http.Request, m module.Version, need mirror.Need, at time.Time) {
+	if s.wanted != nil {
+		s.Identify(r, at, func(client string) { s.wanted.Record(client, m, string(need), at) })
+	}
+}
+
+// ledgerFor returns the ledger that can answer q, and the query to run on it. A query of kind
+// [ledger.Wanted] becomes a query for refusals in s.wanted, because that ledger stores unserved
+// requests as refusals. If this node keeps no such ledger, ledgerFor returns nil and an
+// explanation.
+func (s *Recorder) ledgerFor(q ledger.Query) (_ *ledger.Ledger, _ ledger.Query, why string) {
+	switch {
+	case s.ledger == nil:
+		return nil, q, "records nothing, because --ledger-keep is 0"
+	case q.Kind != ledger.Wanted:
+		return s.ledger, q, ""
+	}
+	q.Kind = ledger.Refused
+	return s.wanted, q, "records no unanswered requests, because it does not run with --offline"
+}
+
+// stillWanted returns the requests that the offline nodes could not serve. It omits requests for
+// files that the mirror has stored since then.
+func (s *Ledger) stillWanted(ctx context.Context, reader *auth.Reader, q ledger.Query) (ledger.Answer, error) {
+	a, err := s.visibleRows(ctx, reader, q, nil)
+	if err != nil || !s.config.Offline {
+		return a, err
+	}
+
+	type want struct {
+		module.Version
+		need mirror.Need
+	}
+	lacks := map[want]bool{} // caches the results of Mirror.Lacks
+	rows := a.Rows[:0]
+	for _, r := range a.Rows {
+		w := want{Version: module.Version{Path: r.Module, Version: r.Version}, need: mirror.Need(r.Refused)}
+		if _, known := lacks[w]; !known {
+			if lacks[w], err = s.mirror.Lacks(ctx, w.Version, w.need); err != nil {
+				return ledger.Answer{}, err
+			}
+		}
+		if lacks[w] {
+			rows = append(rows, r)
+		}
+	}
+
+	a.Rows = rows
+	return a, nil
+}

@@ -1,0 +1,141 @@
+package edges
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/mirror/base/report/metric"
+	"modmirror/mirror/remote/rules"
+	"modmirror/replicate/catalog"
+)
+
+// edgeTokens returns the valid tokens for edges, ordered by name.
+func (s *Server) edgeTokens(ctx context.Context) ([]catalog.Token, error) {
+	all, err := s.config.Replica.Catalog.Tokens(ctx)
+	all = slices.DeleteFunc(all, func(t catalog.Token) bool { return !t.Edge || t.Expired(time.Now()) })
+	slices.SortFunc(all, func(a, b catalog.Token) int { return strings.Compare(a.Name, b.Name) })
+	return all, err
+}
+
+// List returns the state of every edge, whichever node it polls. It waits up to a second for the
+// other nodes.
+func (s *Server) List(ctx context.Context) (all []api.Edge) {
+	// An error means that the catalog is damaged, which is reported as a separate problem.
+	tokens, _ := s.edgeTokens(ctx)
+	if len(tokens) > 0 {
+		s.gather(ctx)
+	}
+	for _, t := range tokens {
+		all = append(all, summarize(t, s.roster.instancesOf(t.Name), time.Since(s.roster.started)))
+	}
+	return all
+}
+
+const (
+	maxVersions = 4
+	// graceSeconds is how many seconds an edge may lag in applying rules or uploading its ledger
+	// before it is reported as behind.
+	graceSeconds = 10
+)
+
+// summarize returns the combined state of all edge instances that use token t. The uptime argument
+// is how long this node has been running.
+func summarize(t catalog.Token, instances []lastPoll, uptime time.Duration) api.Edge {
+	summary := api.Edge{Name: t.Name, State: api.EdgeCurrent, Versions: []string{}}
+	if len(instances) == 0 {
+		summary.State = api.EdgeUnused
+		if !t.Used.IsZero() {
+			// The token was used in the past, but no poll is known since this node started.
+			summary.State = api.EdgeSilent
+			summary.Lag = int64(uptime / time.Second)
+			summary.Backlog = summary.Lag
+		}
+		return summary
+	}
+
+	newest := slices.MaxFunc(instances, func(a, b lastPoll) int { return a.at.Compare(b.at) })
+	summary.Seen = newest.at.UTC().Truncate(time.Second)
+	for _, instance := range instances {
+		summary.Hits += instance.Hits
+		summary.Misses += instance.Misses
+		if instance.Stopped {
+			continue
+		}
+		if instance.Age > silentAfter {
+			summary.Silent++
+			continue
+		}
+
+		summary.Running++
+		summary.Lag = max(summary.Lag, instance.Behind)
+		summary.Backlog = max(summary.Backlog, instance.Backlog)
+		summary.Versions = append(summary.Versions, instance.Version)
+		if instance.Protocol < rules.Protocol {
+			summary.Outdated++
+		}
+	}
+
+	slices.Sort(summary.Versions)
+	summary.Versions = slices.Compact(summary.Versions)
+	summary.Versions = summary.Versions[:min(len(summary.Versions), maxVersions)]
+
+	switch {
+	case summary.Running == 0 && newest.Stopped:
+		summary.State = api.EdgeStopped
+	case summary.Running == 0:
+		age := int64(newest.Age / time.Second)
+		summary.State = api.EdgeSilent
+		summary.Lag = age + newest.Behind
+		summary.Backlog = age + newest.Backlog
+	case max(summary.Lag, summary.Backlog) > graceSeconds:
+		summary.State = api.EdgeBehind
+	}
+	return summary
+}
+
+// Warnings returns a message for each edge whose recent downloads may be missing from the ledger.
+func (s *Server) Warnings(ctx context.Context) []string { return warningsOf(s.List(ctx)) }
+
+func warningsOf(edges []api.Edge) (all []string) {
+	for _, e := range edges {
+		late := time.Duration(e.Backlog) * time.Second
+		if e.State == api.EdgeSilent {
+			all = append(all, fmt.Sprintf("edge %s: silent for at least %v, so its newest rows are missing; "+
+				"if it is gone, revoke its token", e.Name, late))
+		} else if e.Backlog > graceSeconds {
+			all = append(all, fmt.Sprintf("edge %s: its rows have not arrived for %v; see its log", e.Name, late))
+		}
+	}
+	return all
+}
+
+// Metrics returns cluster-wide metrics for each edge, labelled with the name of its token.
+func (s *Server) Metrics() *metric.Set {
+	set := new(metric.Set)
+	edges := metric.OnScrape(set, func() ([]api.Edge, bool) { return s.List(context.Background()), true })
+	gauge := func(name, help string, value func(api.Edge) (v float64, known bool)) {
+		edges.Gauges(name, help, []string{"edge"}, func(all []api.Edge, emit metric.Emit) {
+			for _, e := range all {
+				if v, known := value(e); known {
+					emit(v, e.Name)
+				}
+			}
+		})
+	}
+
+	gauge("modmirror_edges_running", "Edges with this token that have polled within a minute.",
+		func(e api.Edge) (float64, bool) { return float64(e.Running), true })
+	gauge("modmirror_edges_lag_seconds",
+		"Time for which an edge may have lacked newer rules, or its ledger has not arrived.",
+		func(e api.Edge) (float64, bool) { return float64(max(e.Lag, e.Backlog)), true })
+	gauge("modmirror_edges_hit_ratio", "Share of requests that the edges with this token have answered themselves.",
+		func(e api.Edge) (float64, bool) {
+			requests := e.Hits + e.Misses
+			return float64(e.Hits) / float64(requests), requests > 0
+		})
+	return set
+}

@@ -1,0 +1,72 @@
+package edges
+
+import (
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/mirror/remote/edge"
+	"modmirror/mirror/remote/rules"
+	"modmirror/replicate/catalog"
+)
+
+func TestStateOfAnEdge(t *testing.T) {
+	t.Parallel()
+	type poll struct {
+		edge.Report
+		ago time.Duration
+	}
+	for want, polls := range map[string][]poll{
+		"unused": nil,
+		"current, 2 running, lag none, hit rate 90%":                   {{Report: edge.Report{Hits: 9}}, {edge.Report{Misses: 1}, 30 * time.Second}},
+		"current, 1 running, 1 silent, lag none, hit rate none":        {{}, {ago: 5 * time.Minute}, {ago: 2 * time.Hour}},
+		"behind, 2 running, lag 40s, hit rate none":                    {{}, {Report: edge.Report{Behind: 40}}},
+		"behind, 1 running, lag none, ledger 1m0s late, hit rate none": {{Report: edge.Report{Backlog: 60}}},
+		"silent, lag 48h0m0s, hit rate none":                           {{ago: 48 * time.Hour}, {edge.Report{Stopped: true}, 49 * time.Hour}},
+		"stopped, hit rate none":                                       {{edge.Report{Stopped: true}, 48 * time.Hour}},
+		"current, 1 running, lag none, hit rate 100%":                  {{Report: edge.Report{Hits: 1<<63 - 1, Misses: -5, Behind: -1}}},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var r roster
+			r.init()
+			for i, p := range polls {
+				p.Instance, p.Protocol = fmt.Sprint(i), rules.Protocol
+				r.update("paris", p.Report, time.Now().Add(-p.ago))
+				r.update("paris", edge.Report{Instance: p.Instance}, time.Now().Add(-p.ago-time.Second)) // from another node
+			}
+			if got := summarize(catalog.Token{Name: "paris"}, r.instancesOf("paris"), time.Hour).String(); got != want {
+				t.Errorf("got %q, want %q", got, want)
+			}
+		})
+	}
+	if e := summarize(catalog.Token{}, []lastPoll{{}}, time.Hour); e.Outdated != 1 {
+		t.Errorf("an edge that names no protocol: %+v", e)
+	}
+	if e := summarize(catalog.Token{Used: time.Now()}, nil, time.Hour); e.State != api.EdgeSilent || e.Lag != 3600 {
+		t.Errorf("an edge that has not polled since the start of this node: %+v", e)
+	}
+}
+
+func TestWarningsOfTheLedger(t *testing.T) {
+	t.Parallel()
+	got := warningsOf([]api.Edge{{Name: "a", State: api.EdgeCurrent}, {Name: "b", State: api.EdgeSilent, Backlog: 90}, {Name: "c", State: api.EdgeStopped},
+		{Name: "d", State: api.EdgeBehind, Backlog: 60}, {Name: "e", State: api.EdgeUnused}})
+	if len(got) != 2 || got[0][:6] != "edge b" || got[1][:6] != "edge d" {
+		t.Errorf("got %q", got)
+	}
+}
+
+func TestInstancesAreBounded(t *testing.T) {
+	t.Parallel()
+	var r roster
+	r.init()
+	r.update("paris", edge.Report{}, time.Now().Add(-time.Minute))
+	for i := range maxInstances + 10 {
+		r.update("stolen", edge.Report{Instance: fmt.Sprint(i)}, time.Now())
+	}
+	if stolen, paris := len(r.instancesOf("stolen")), len(r.instancesOf("paris")); stolen != maxInstances || paris != 1 {
+		t.Errorf("there are %d and %d instances", stolen, paris)
+	}
+}
