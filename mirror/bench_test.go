@@ -2,9 +2,7 @@ package mirror
 
 import (
 	"bytes"
-	"fmt"
 	"io"
-	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -61,16 +59,7 @@ func BenchmarkServeZip(b *testing.B)  { benchmarkServe(b, helloPath+"v1.0.0.zip"
 func BenchmarkServeZipFile(b *testing.B) { benchmarkServe(b, helloPath+"v1.0.0.zip", noise()) }
 
 // noise returns a file that does not compress well.
-func noise() string { return noiseOf(2 * maxHot) }
-
-func noiseOf(size int) string {
-	var b strings.Builder
-	b.WriteString("-- noise.txt --\n")
-	for r := rand.New(rand.NewPCG(1, 2)); b.Len() < size; {
-		fmt.Fprintf(&b, "%x\n", r.Uint64())
-	}
-	return b.String()
-}
+func noise() string { return fetchtest.Noise(2 * maxHot) }
 
 // readerFrom is a connection that can send files by itself.
 type readerFrom struct {

@@ -19,6 +19,7 @@ import (
 	"modmirror/mirror/base/disk"
 	"modmirror/mirror/base/task"
 	"modmirror/mirror/fetch"
+	"modmirror/mirror/fetch/fetchtest"
 	"modmirror/mirror/mirrortest"
 )
 
@@ -227,8 +228,8 @@ func TestRulesApplyToBacklog(t *testing.T) {
 	}
 
 	t.Run("removal", func(t *testing.T) {
-		r := &oneRemoval{mv: helloV}
-		check(newRig(t, async, func(c *setup) { c.Removals = r }), func() { r.epoch.Add(1) })
+		r := &fetchtest.OneRemoval{Module: helloV}
+		check(newRig(t, async, func(c *setup) { c.Removals = r }), r.Toggle)
 	})
 	t.Run("policy", func(t *testing.T) {
 		g := newRuled(t, async)

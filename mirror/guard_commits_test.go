@@ -11,6 +11,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
+	"modmirror/mirror/fetch/fetchtest"
 	"modmirror/mirror/guard"
 	"modmirror/mirror/guard/advisory"
 )
@@ -66,7 +67,7 @@ func TestRefusedCommitHasNoOtherName(t *testing.T) {
 	} {
 		for _, stored := range []bool{false, true} {
 			t.Run(fmt.Sprint(how, ", stored ", stored), func(t *testing.T) {
-				removal, block := &oneRemoval{mv: bad}, &oneBlock{mv: bad}
+				removal, block := &fetchtest.OneRemoval{Module: bad}, &oneBlock{mv: bad}
 				g := newRuled(t, func(c *setup) { c.Removals, c.Blocks = removal, block })
 				g.commit(goodCommit, "v1.4.0", goodAsV0)
 				g.commit(badCommit, "v1.4.1", "v1.5.0", badAsV0, badAsNext)
@@ -78,7 +79,7 @@ func TestRefusedCommitHasNoOtherName(t *testing.T) {
 				}
 				switch how {
 				case "removal":
-					removal.epoch.Add(1)
+					removal.Toggle()
 				case "block":
 					block.epoch.Add(1)
 				default:
@@ -154,11 +155,13 @@ func TestWaiverOpensABlock(t *testing.T) {
 
 // A version that is removed during its fetch does not reach the client that waits for it.
 func TestRemovedDuringTheFetch(t *testing.T) {
-	removal := &oneRemoval{mv: helloV}
+	removal := &fetchtest.OneRemoval{Module: helloV}
 	g := newRuled(t, func(c *setup) { c.Removals = removal })
 	g.step = func(step string) {
 		if step == "open" {
-			removal.epoch.Store(1)
+			if removal.Epoch() == 0 {
+				removal.Toggle()
+			}
 		}
 	}
 	g.want(helloPath+"v1.0.0.zip", 403, "removed")
@@ -217,12 +220,12 @@ func TestRemovalHoldsForTheRepositoryReallyRead(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	removal := &oneRemoval{mv: module.Version{Path: "example.com/plans", Version: "v1.0.0"}}
+	removal := &fetchtest.OneRemoval{Module: module.Version{Path: "example.com/plans", Version: "v1.0.0"}}
 	g := newRuled(t, func(c *setup) { c.Private, c.Removals = entries, removal })
 	g.up.Add(plans + "-- .info --\n" + `{"Version":"v1.0.0","Origin":{"ReadAs":"example.com/plans/new"}}`)
 	g.up.Add(strings.ReplaceAll(plans, "example.com/plans", "example.com/plans/new"))
 	g.want("/example.com/plans/@v/v1.0.0.zip", 200, "")
-	removal.epoch.Add(1)
+	removal.Toggle()
 	g.want("/example.com/plans/new/@v/v1.0.0.zip", 403, "example.com/plans/new@v1.0.0 was removed")
 }
 

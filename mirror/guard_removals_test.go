@@ -1,7 +1,6 @@
 package mirror
 
 import (
-	"context"
 	"errors"
 	"sync/atomic"
 	"testing"
@@ -9,36 +8,25 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/fetch/fetchtest"
 )
-
-// oneRemoval reports one version as removed in all odd epochs.
-type oneRemoval struct {
-	mv    module.Version
-	epoch atomic.Uint64
-}
-
-func (r *oneRemoval) Epoch() uint64 { return r.epoch.Load() }
-
-func (r *oneRemoval) Removals(context.Context) ([]artifact.Removal, error) {
-	return []artifact.Removal{{Module: r.mv, Reason: "see https://example.com/why"}}[:r.Epoch()%2], nil
-}
 
 func TestRemovedVersion(t *testing.T) {
 	t.Parallel()
 	const base, why = "/example.com/bad/", "was removed from this mirror: see https://example.com/why"
-	r := &oneRemoval{mv: module.Version{Path: "example.com/bad", Version: "v1.0.0"}}
+	r := &fetchtest.OneRemoval{Module: module.Version{Path: "example.com/bad", Version: "v1.0.0"}}
 	g := newRig(t, func(c *setup) { c.Removals, c.NoLookAhead = r, true })
 	g.add("example.com/bad@v1.0.0\n-- go.mod --\nmodule example.com/bad\n")
-	r.epoch.Add(1)
-	_, forPeer := g.fetcher.FetchForPeer(t.Context(), r.mv, artifact.Zip)
-	forFeed := g.fetcher.Acquire(t.Context(), r.mv, artifact.Zip)
+	r.Toggle()
+	_, forPeer := g.fetcher.FetchForPeer(t.Context(), r.Module, artifact.Zip)
+	forFeed := g.fetcher.Acquire(t.Context(), r.Module, artifact.Zip)
 	if n := g.up.Count(base + "@v/v1.0.0.zip"); n > 0 || !errors.Is(forPeer, artifact.ErrPolicy) || !errors.Is(forFeed, artifact.ErrPolicy) {
 		t.Errorf("%d downloads; FetchForPeer: %v; Acquire: %v", n, forPeer, forFeed)
 	}
 	for _, path := range []string{"@v/v1.0.0.zip", "@v/v1.0.0.info", "@latest"} {
-		r.epoch.Add(1)
+		r.Toggle()
 		g.want(base+path, 200, "")
-		r.epoch.Add(1)
+		r.Toggle()
 		g.want(base+path, 403, why)
 		g.want(artifact.CachedOnlyPrefix+base+path, 403, why)
 	}

@@ -11,6 +11,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
+	"modmirror/mirror/fetch/fetchtest"
 )
 
 // manyVersions is enough for package offer to reuse its results.
@@ -66,8 +67,8 @@ func TestRequestsReadFewVersions(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	removal := &oneRemoval{mv: libAt("v1.999.0")}
-	removal.epoch.Add(1)
+	removal := &fetchtest.OneRemoval{Module: libAt("v1.999.0")}
+	removal.Toggle()
 
 	for name, tt := range map[string]struct {
 		policy  string
@@ -138,7 +139,7 @@ func TestOutageLeavesFewReads(t *testing.T) {
 }
 
 func TestReusedAnswersFollowChangesAtOnce(t *testing.T) {
-	removal, block := &oneRemoval{mv: libAt("v1.249.0")}, &oneBlock{mv: libAt("v1.248.0")}
+	removal, block := &fetchtest.OneRemoval{Module: libAt("v1.249.0")}, &oneBlock{mv: libAt("v1.248.0")}
 	g := newRuled(t, freshLists, func(c *setup) { c.Removals, c.Blocks = removal, block })
 	g.holdMany()
 	wantNewest := func(version string) {
@@ -153,7 +154,7 @@ func TestReusedAnswersFollowChangesAtOnce(t *testing.T) {
 
 	g.apply("rules: [{deny: example.com/lib, versions: v1.999.0}]")
 	wantNewest("v1.249.0")
-	removal.epoch.Add(1)
+	removal.Toggle()
 	wantNewest("v1.248.0")
 	block.epoch.Add(1)
 	wantNewest("v1.247.0")

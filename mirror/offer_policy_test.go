@@ -14,6 +14,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/task"
 	"modmirror/mirror/fetch"
+	"modmirror/mirror/fetch/fetchtest"
 	"modmirror/mirror/guard/advisory"
 	"modmirror/mirror/guard/policy"
 	"modmirror/mirror/store/gate"
@@ -159,7 +160,7 @@ func TestRefusedZipIsNotStored(t *testing.T) {
 }
 
 func TestHiddenVersionStillRetracts(t *testing.T) {
-	removal := &oneRemoval{mv: module.Version{Path: "example.com/lib", Version: "v1.2.0"}}
+	removal := &fetchtest.OneRemoval{Module: module.Version{Path: "example.com/lib", Version: "v1.2.0"}}
 	g := newRuled(t, func(c *setup) { c.Removals = removal })
 	g.lib("v1.0.0")
 	g.lib("v1.1.0")
@@ -167,7 +168,7 @@ func TestHiddenVersionStillRetracts(t *testing.T) {
 	g.lib("v1.2.0", "retract v1.1.0")
 	for _, rules := range []string{weekHold, "rules: [{deny: example.com, versions: v1.2.0}]", "rules: []"} {
 		if g.apply(rules); rules == "rules: []" {
-			removal.epoch.Add(1)
+			removal.Toggle()
 		}
 		g.lists(libPath, "v1.0.0")
 		g.want(libPath+"@latest", 200, "v1.0.0")

@@ -23,7 +23,7 @@ type Content struct {
 	Size     int64
 	Manifest artifact.Manifest // lists no artifacts if the version is unpublished
 	// Uncommitted is true if the artifact is verified, but could not be committed for lack of a
-	// quorum; see [Config.OnQuorumLoss].
+	// quorum; see [fetch.Config.PassThrough].
 	Uncommitted bool
 	// Outage is true if newer versions were omitted from a list or @latest because they cannot be
 	// downloaded right now.

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/fetch/fetchtest"
 	"modmirror/mirror/mirrortest"
 	"modmirror/mirror/store/repack"
 )
@@ -108,8 +109,8 @@ func TestUncompressedOnAFullDisk(t *testing.T) {
 
 func TestRemovalDuringRepacking(t *testing.T) {
 	t.Parallel()
-	r := &oneRemoval{mv: module.Version{Path: "example.com/text2000", Version: "v1.0.0"}}
-	g := uncompressedRig(t, func() error { r.epoch.Add(1); return nil }, func(c *setup) { c.Removals = r })
+	r := &fetchtest.OneRemoval{Module: module.Version{Path: "example.com/text2000", Version: "v1.0.0"}}
+	g := uncompressedRig(t, func() error { r.Toggle(); return nil }, func(c *setup) { c.Removals = r })
 	_, path, _ := g.addText(2000)
 	g.want("/uncompressed"+path, 403, "was removed")
 }

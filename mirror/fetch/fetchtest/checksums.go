@@ -33,6 +33,7 @@ func (c *Checksums) Record(_ context.Context, m module.Version) (artifact.Record
 	return r, nil
 }
 
+// Set records the sums of a version.
 func (c *Checksums) Set(m module.Version, zip, mod string) {
 	c.Mu.Lock()
 	defer c.Mu.Unlock()
@@ -40,6 +41,7 @@ func (c *Checksums) Set(m module.Version, zip, mod string) {
 	c.Records[m] = artifact.Record{Database: "sum.example", ID: int64(len(c.Records)), Text: []byte(text), TreeSize: 1000}
 }
 
+// Count returns the number of lookups so far.
 func (c *Checksums) Count() int {
 	c.Mu.Lock()
 	defer c.Mu.Unlock()

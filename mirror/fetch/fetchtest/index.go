@@ -154,6 +154,7 @@ func (x *MemIndex) Publish(_ context.Context, p artifact.Publication) (artifact.
 	return x.Manifests[p.Manifest.Module], nil
 }
 
+// Merge adds a publication. It neither locks Mu nor calls the hooks.
 func (x *MemIndex) Merge(p artifact.Publication) error {
 	if err := p.Manifest.Validate(); err != nil {
 		return err
