@@ -28,10 +28,10 @@ type accounts struct {
 func (n *Node) openAccounts() *accounts {
 	a := &accounts{n: n}
 	a.Pages = account.New(account.Config{
-		Site:      n.site,
-		Access:    n.access,
-		People:    n.personalTokens,
-		Providers: n.issuers.providers,
+		Site:      n.website.site,
+		Access:    n.rules.access,
+		People:    n.rules.personalTokens,
+		Providers: n.rules.issuers.providers,
 		Proxies:   n.config.Access.Proxies(),
 		Setup:     a.setup,
 		Ask:       a.askPeers,
@@ -95,7 +95,7 @@ func (a *accounts) setup(r *http.Request) api.Setup {
 	return api.Setup{
 		GOSUMDB: a.n.gosumdb(r.Context()),
 		Private: append([]string{}, a.n.privateModules.Served()...),
-		SignIn:  len(a.n.issuers.providers()) > 0,
+		SignIn:  len(a.n.rules.issuers.providers()) > 0,
 	}
 }
 
@@ -103,13 +103,13 @@ func (a *accounts) setup(r *http.Request) api.Setup {
 func (a *accounts) serveSetup(w http.ResponseWriter, r *http.Request) error {
 	// Reject an invalid token. Otherwise modmirror login would take the reduced settings for
 	// anonymous clients to be the complete ones.
-	reader, err := a.n.access.Reader(r)
+	reader, err := a.n.rules.access.Reader(r)
 	anonymous := err != nil
 	if anonymous && r.Header.Get("Authorization") != "" {
 		return err
 	}
 	if anonymous && a.n.config.Access.RequireLogin {
-		return mirror.SendJSON(w, r, api.Setup{Private: []string{}, SignIn: len(a.n.issuers.providers()) > 0})
+		return mirror.SendJSON(w, r, api.Setup{Private: []string{}, SignIn: len(a.n.rules.issuers.providers()) > 0})
 	}
 
 	setup := a.setup(r)
@@ -163,13 +163,13 @@ func (a *accounts) smallModule(r *http.Request, prefix string) (found string) {
 	// The error can be ignored: if no module is found, the client skips its test download.
 	paths, _ := a.n.replica.Catalog.Modules(r.Context(), prefix, firstPage, maxSampledModules)
 	for _, path := range paths {
-		held, _ := a.n.stored.Versions(r, path, onlyWithZip) // empty if the client may not read the module
+		held, _ := a.n.website.stored.Versions(r, path, onlyWithZip) // empty if the client may not read the module
 		if len(held) == 0 {
 			continue
 		}
 
 		mv := module.Version{Path: path, Version: slices.MaxFunc(held, stored.Compare)}
-		s, err := a.n.stored.Status(r, mv)
+		s, err := a.n.website.stored.Status(r, mv)
 		servesZip := err == nil && s.Refusal == nil && !s.Zip.IsZero()
 		if servesZip && s.Zip.Size < smallest {
 			found = mv.String()

@@ -28,7 +28,7 @@ type bucketFeature struct {
 
 // openBucketFeature sets up the node's use of its bucket. It returns nil if the node has no bucket.
 func openBucketFeature(n *Node) (_ *bucketFeature, err error) {
-	if n.bucket == nil {
+	if n.sources.bucket == nil {
 		return nil, nil
 	}
 	b := &bucketFeature{n: n}
@@ -43,9 +43,10 @@ func openBucketFeature(n *Node) (_ *bucketFeature, err error) {
 		reportDamage = b.maintainer.Report
 	}
 
+	moving := continuous.Moving{Store: n.sources.bucket, Cluster: n.backupCluster(), Open: n.sources.buckets.openOther}
 	b.source = transfer.NewBucket(transfer.BucketConfig{
-		Store:     n.bucket,
-		Moving:    continuous.Moving{Store: n.bucket, Cluster: n.backupCluster(), Open: n.buckets.openOther},
+		Store:     n.sources.bucket,
+		Moving:    moving,
 		Confirmed: b.isConfirmed,
 		Faulty:    reportDamage,
 		RetryFor:  n.config.Limits.RetryFor,
@@ -55,7 +56,7 @@ func openBucketFeature(n *Node) (_ *bucketFeature, err error) {
 
 	if size := n.config.Bucket.CacheSize; size != 0 {
 		b.cache, err = upkeep.NewZipCache(upkeep.ZipCacheConfig{
-			Store:   n.store,
+			Store:   n.storage.store,
 			Limit:   int64(size),
 			Origin:  bucketOrigin{b},
 			Log:     n.log,
@@ -68,10 +69,10 @@ func openBucketFeature(n *Node) (_ *bucketFeature, err error) {
 func newBackupWriter(n *Node) *continuous.Writer {
 	return continuous.NewWriter(continuous.Config{
 		Cluster: n.backupCluster(),
-		Open:    n.buckets.openOther,
-		Bucket:  n.bucket,
+		Open:    n.sources.buckets.openOther,
+		Bucket:  n.sources.bucket,
 		Keep:    n.config.Bucket.Keep,
-		Blobs:   n.store,
+		Blobs:   n.storage.store,
 		Space:   n.disk,
 		Damaged: func(ctx context.Context, m artifact.Manifest, k artifact.Kind, why error) {
 			// The error is ignored, because the next upload attempt will report the damaged blob
@@ -86,8 +87,8 @@ func newMaintainer(n *Node) *tend.Maintainer {
 	return tend.New(tend.Config{
 		Cluster:    n.backupCluster(),
 		Settle:     garbageCatalog{n.replica.Catalog, n}.Settle,
-		Bucket:     n.bucket,
-		TempDir:    filepath.Join(n.store.Dir(), "tmp"),
+		Bucket:     n.sources.bucket,
+		TempDir:    filepath.Join(n.storage.store.Dir(), "tmp"),
 		ScrubEvery: n.config.ScrubEvery,
 		TrashKeep:  n.config.Garbage.TrashKeep,
 		Log:        n.log,
@@ -173,7 +174,7 @@ func (b *bucketFeature) isConfirmed(ctx context.Context, mv module.Version) bool
 // confirmedAt is like isConfirmed, but also returns the sequence number of the version's last
 // change in the catalog.
 func (b *bucketFeature) confirmedAt(ctx context.Context, mv module.Version) (seq int64, confirmed bool) {
-	p, err := b.n.replica.Bucket.Progress(ctx, b.n.bucket.String())
+	p, err := b.n.replica.Bucket.Progress(ctx, b.n.sources.bucket.String())
 	if err != nil {
 		return 0, false
 	}

@@ -26,7 +26,7 @@ const locationFile = "running.txt"
 // was written on another host, in another directory, or before the machine was rebooted. If the
 // check passes, it records the current location in that file.
 func refuseCopy(ctx context.Context, n *Node) error {
-	if n.bucket == nil || n.config.Bucket.ReadOnly {
+	if n.sources.bucket == nil || n.config.Bucket.ReadOnly {
 		return nil
 	}
 
@@ -36,7 +36,8 @@ func refuseCopy(ctx context.Context, n *Node) error {
 	moved := err == nil && string(before) != here
 	if moved && n.isAlone() && originalRuns(ctx, n) {
 		return config.Errorf("%s is a copy of the data directory of a node that still runs and writes to %s; "+
-			"for a trial, set --bucket-read-only; to replace that node, stop it first", n.config.DataDir, n.bucket)
+			"for a trial, set --bucket-read-only; to replace that node, stop it first",
+			n.config.DataDir, n.sources.bucket)
 	}
 
 	if err := disk.Replace(file, []byte(here)); err != nil { // a full disk must not prevent startup
@@ -52,7 +53,7 @@ func originalRuns(ctx context.Context, n *Node) bool {
 	probeCtx, cancel := context.WithTimeout(ctx, bucketProbeTimeout)
 	defer cancel()
 	// If the backup belongs to another cluster, this node will not write to it anyway.
-	if !continuous.WrittenBy(probeCtx, n.bucket, n.backupCluster()) {
+	if !continuous.WrittenBy(probeCtx, n.sources.bucket, n.backupCluster()) {
 		return false
 	}
 
@@ -60,7 +61,7 @@ func originalRuns(ctx context.Context, n *Node) bool {
 		"asking whether its original still runs", "wait", continuous.ClaimWait)
 	claimCtx, cancel := context.WithTimeout(ctx, continuous.ClaimWait+2*bucketProbeTimeout)
 	defer cancel()
-	inUse, _ := continuous.InUse(claimCtx, n.bucket)
+	inUse, _ := continuous.InUse(claimCtx, n.sources.bucket)
 	return inUse
 }
 

@@ -20,7 +20,7 @@ func (o operator) takeOver(r api.Request, req api.TakeOverRequest) (api.TakeOver
 
 	difference, err := o.n.backup.writer.TakeOver(r.Context(), req.By, req.DryRun)
 	if errors.Is(err, continuous.ErrOwned) {
-		return api.TakeOver{Owned: true, Difference: continuous.Difference{Bucket: o.n.bucket.String()}}, nil
+		return api.TakeOver{Owned: true, Difference: continuous.Difference{Bucket: o.n.sources.bucket.String()}}, nil
 	}
 	if err == nil && !req.DryRun {
 		o.n.log.Warn("an operator has taken the bucket over",
@@ -83,12 +83,12 @@ func (o operator) checkUnbind(r api.Request, name artifact.OwnName) error {
 	if name.Retired {
 		return nil
 	}
-	if name.Inherited && n.bucket != nil && n.bucket.String() == name.Bucket {
+	if name.Inherited && n.sources.bucket != nil && n.sources.bucket.String() == name.Bucket {
 		return fmt.Errorf("%s is from before a restore or recovery, and only the records in %s can continue it; "+
 			"see modmirror status", name.Name, name.Bucket)
 	}
 
-	store, err := n.buckets.openOther(name.Bucket)
+	store, err := n.sources.buckets.openOther(name.Bucket)
 	if err == nil && errors.Is(continuous.Owner(r.Context(), store, n.backupCluster()), continuous.ErrForeign) {
 		return fmt.Errorf("%s has commits of another cluster or history, which may have signed as %s; see modmirror status",
 			name.Bucket, name.Name)

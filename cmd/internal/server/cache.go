@@ -21,7 +21,7 @@ func (o bucketOrigin) placement(ctx context.Context) (upkeep.Placement, error) {
 	if err := o.n.cluster.CheckCaughtUp(); err != nil {
 		return upkeep.Placement{}, err
 	}
-	p, err := o.n.replica.Bucket.Progress(ctx, o.n.bucket.String())
+	p, err := o.n.replica.Bucket.Progress(ctx, o.n.sources.bucket.String())
 	return upkeep.Placement{Elsewhere: p.Seq, Except: p.Missing}, err
 }
 
@@ -59,7 +59,7 @@ func (o bucketOrigin) Ready(ctx context.Context) error {
 
 	ctx, cancel := context.WithTimeout(ctx, o.n.config.Limits.Fetch)
 	defer cancel()
-	return continuous.Owner(ctx, o.n.bucket, o.n.backupCluster())
+	return continuous.Owner(ctx, o.n.sources.bucket, o.n.backupCluster())
 }
 
 // Verify checks the bucket's copy of a zip by reading all of it. Comparing sizes would not detect

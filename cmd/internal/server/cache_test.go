@@ -57,7 +57,7 @@ func (c caches) fill(name string, count int) (mods []module.Version, refs []arti
 
 func (c caches) stored(n *simNode, refs []artifact.Ref) (count int) {
 	for _, ref := range refs {
-		if n.serving().n.store.Has(ref) {
+		if n.serving().n.storage.store.Has(ref) {
 			count++
 		}
 	}
@@ -231,7 +231,7 @@ func TestCachesKeepUnconfirmedZips(t *testing.T) {
 		// An ack for a publication that is not committed yet leaves such a zip.
 		unpublished := c.add("acked", 1, cachedZipSize)[0]
 		zip := append([]byte("PK\x03\x04"+strings.Repeat("\x00", 26)+unpublished.String()+"/"), make([]byte, 1000)...)
-		d, err := n.store.Create(int64(len(zip)))
+		d, err := n.storage.store.Create(int64(len(zip)))
 		if err != nil {
 			t.Error(err)
 			return
@@ -241,8 +241,8 @@ func TestCachesKeepUnconfirmedZips(t *testing.T) {
 		c.bucket.Set(bucket.BlobName(acked.Digest), zip)
 		_, fresh := c.fill("fresh", 2*cacheFits)
 		time.Sleep(time.Minute)
-		if err != nil || !n.store.Has(acked) || c.stored(c.nodes[1], fresh) != len(fresh) || c.stored(c.nodes[1], refs) > 0 {
-			t.Errorf("acked zip: %v, %v; %d unconfirmed and %d confirmed zips", n.store.Has(acked), err,
+		if err != nil || !n.storage.store.Has(acked) || c.stored(c.nodes[1], fresh) != len(fresh) || c.stored(c.nodes[1], refs) > 0 {
+			t.Errorf("acked zip: %v, %v; %d unconfirmed and %d confirmed zips", n.storage.store.Has(acked), err,
 				c.stored(c.nodes[1], fresh), c.stored(c.nodes[1], refs))
 		}
 	})
@@ -380,7 +380,7 @@ func TestCacheWithDiskFaultIsNotReady(t *testing.T) {
 		c.awaitAll()
 		time.Sleep(30 * time.Second)
 		n := c.nodes[0].serving().n
-		_ = n.store.Fault("write a blob", syscall.EIO)
+		_ = n.storage.store.Fault("write a blob", syscall.EIO)
 		if err := n.ready(t.Context(), forReads); err == nil || !strings.Contains(err.Error(), "only the zips in its cache") {
 			t.Errorf("ready = %v", err)
 		}

@@ -19,9 +19,9 @@ func newCentre(n *Node) *sites.Centre {
 	return sites.NewCentre(sites.CentreConfig{
 		Host:         centreHost{n},
 		Replica:      n.replica,
-		Feeds:        n.recorder.Feeds,
+		Feeds:        n.rules.recorder.Feeds,
 		Private:      n.privateModules,
-		Databases:    keysOf(n.specs),
+		Databases:    keysOf(n.sources.specs),
 		RequireLogin: n.config.Access.RequireLogin,
 		NoBlocks:     n.config.Malware.Off,
 	})
@@ -40,7 +40,7 @@ func (h centreHost) CheckCurrent(ctx context.Context) error {
 func (h centreHost) AliasOf(ctx context.Context, m module.Version) string {
 	// Ignore the error, so that one unreadable .info file does not keep all the other rules from
 	// being sent.
-	alias, _ := h.n.mirror.Guard().AliasOf(ctx, m)
+	alias, _ := h.n.modules.guard.AliasOf(ctx, m)
 	return alias.Path
 }
 
@@ -51,10 +51,10 @@ func openEdges(n *Node, centre *sites.Centre) (*edges.Server, error) {
 		Mirror:    n.mirror,
 		Private:   n.privateModules,
 		Journal:   &n.changedModules,
-		Recorder:  n.recorder,
-		Access:    n.access,
-		People:    n.personalTokens,
-		Issuers:   &n.issuers,
+		Recorder:  n.rules.recorder,
+		Access:    n.rules.access,
+		People:    n.rules.personalTokens,
+		Issuers:   &n.rules.issuers,
 		Replica:   n.replica,
 		Freshness: n.cluster.Freshness,
 		Members:   &n.members,

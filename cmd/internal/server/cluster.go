@@ -68,7 +68,7 @@ func newCluster(n *Node) *cluster.Cluster {
 		SlowestWrite: n.slowestWrite,
 		// A node counts as able to fetch even while its upstream is down. Silent reports such
 		// outages separately.
-		Fetches:    func() bool { return n.upstream != nil && n.checkWritable() == nil },
+		Fetches:    func() bool { return n.sources.upstream != nil && n.checkWritable() == nil },
 		Silent:     n.checkSource,
 		IsPrivate:  n.privateModules.IsPrivate,
 		Entry:      n.entryOf,
@@ -79,17 +79,17 @@ func newCluster(n *Node) *cluster.Cluster {
 // checkSource returns an error if other nodes should fetch from a source in this node's place. The
 // pattern selects a private source, or the public upstream if it is empty.
 func (n *Node) checkSource(pattern string) error {
-	if err := n.sources.Outage(pattern); err != nil || pattern != "" {
+	if err := n.sources.router.Outage(pattern); err != nil || pattern != "" {
 		return err
 	}
-	return n.upstream.Refusing()
+	return n.sources.upstream.Refusing()
 }
 
 func openCatalog(ctx context.Context, n *Node, c replicate.Config) (*replicate.Node, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 
-	c.Databases = keysOf(n.specs)
+	c.Databases = keysOf(n.sources.specs)
 	c.Dir = n.config.DataDir
 	c.Log = n.log
 	c.Metrics = n.metrics

@@ -14,12 +14,12 @@ import (
 // version.
 func (n *Node) console() *console.Console {
 	return console.New(console.Config{
-		Site:      n.site,
-		Stored:    n.stored,
+		Site:      n.website.site,
+		Stored:    n.website.stored,
 		Bindings:  func() []api.Binding { return n.router.bindings },
 		Proxies:   n.config.Access.Proxies(),
-		Guard:     n.mirror.Guard(),
-		Access:    n.access,
+		Guard:     n.modules.guard,
+		Access:    n.rules.access,
 		Replica:   n.replica,
 		Freshness: n.cluster.Freshness,
 	})

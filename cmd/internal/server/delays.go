@@ -95,7 +95,7 @@ func (r *reporter) findDelays(ctx context.Context) (all []delay) {
 	}
 
 	others := n.members.Reachable()
-	for _, db := range n.databases {
+	for _, db := range n.storage.databases {
 		st, err := db.Status(ctx)
 		// The error is ignored here, because the readiness check reports a damaged catalog.
 		if err != nil {

@@ -27,7 +27,7 @@ func TestCatalogFaultStopsTheStore(t *testing.T) {
 	if st, err := n.replica.Status(t.Context()); err != nil || !strings.Contains(st.Fault, "input/output error") {
 		t.Errorf("the status of the catalog: %+v, %v", st, err)
 	}
-	for part, err := range map[string]error{"store": n.store.Err(), "tiles": n.tiles[0].Err()} {
+	for part, err := range map[string]error{"store": n.storage.store.Err(), "tiles": n.storage.tiles[0].Err()} {
 		if err == nil {
 			t.Errorf("the %s go on writing", part)
 		}

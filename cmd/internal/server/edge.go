@@ -69,24 +69,25 @@ func (n *Node) openCentre() error {
 		secret, _, _ := edge.ParseToken(token.Login().Secret())
 		return secret
 	}
-	if n.upstream, n.sources, err = upstream.OpenCentre(url, bearer, n.privateModules, n.upstreamConfig()); err != nil {
+	n.sources.upstream, n.sources.router, err = upstream.OpenCentre(url, bearer, n.privateModules, n.upstreamConfig())
+	if err != nil {
 		return config.Errorf("%s: %v", flag, err)
 	}
-	n.parts.onClose(n.sources.Close)
+	n.parts.onClose(n.sources.router.Close)
 
 	// The centre serves public modules even to an edge whose token is revoked, so the edge has to
 	// stop fetching by itself.
-	n.sources.CheckPublic = func(string) error { return n.edge.link.Revoked() }
-	n.centreSource = &centreSource{upstream: n.upstream, token: token}
+	n.sources.router.CheckPublic = func(string) error { return n.edge.link.Revoked() }
+	n.sources.centreSource = &centreSource{upstream: n.sources.upstream, token: token}
 	return nil
 }
 
 // openEdgeFeature sets up the connection to the centre. It returns nil if this node is not an edge.
 func openEdgeFeature(n *Node) (_ *edgeFeature, err error) {
-	if n.centreSource == nil {
+	if n.sources.centreSource == nil {
 		return nil, nil
 	}
-	o := &edgeFeature{n: n, centreURL: strings.TrimRight(n.upstream.String(), "/")}
+	o := &edgeFeature{n: n, centreURL: strings.TrimRight(n.sources.upstream.String(), "/")}
 
 	if o.link, err = openCentreLink(n, o.centreURL); err != nil {
 		return nil, err
@@ -103,15 +104,15 @@ func openEdgeFeature(n *Node) (_ *edgeFeature, err error) {
 func openCentreLink(n *Node, url string) (*edge.Client, error) {
 	return edge.New(edge.Config{
 		URL:           url,
-		Token:         func() string { return n.centreSource.token.Login().Secret() },
+		Token:         func() string { return n.sources.centreSource.token.Login().Secret() },
 		Dir:           filepath.Join(n.config.DataDir, "edge"),
 		Transport:     n.env.upstream,
 		RetryFor:      n.config.Limits.RetryFor,
 		OfflineTokens: time.Duration(n.config.Edge.OfflineTokens),
-		Adopt:         n.centreRules.Adopt,
+		Adopt:         n.rules.centreRules.Adopt,
 		Site:          newEdgeSite(n),
 		CopiesAhead:   n.config.KeepsAll(),
-		Ledger:        n.recorder.Own(),
+		Ledger:        n.rules.recorder.Own(),
 		Counters:      n.traffic.Hits,
 		Version:       n.config.Build.Version,
 		Log:           n.log,
@@ -126,7 +127,7 @@ func (o *edgeFeature) siteConfig() (c fetch.SiteConfig) {
 	}
 	if o.hasCache() {
 		c.EdgeCache = o.cache
-		c.ForgetZip = o.n.centreRules.ForgetZip
+		c.ForgetZip = o.n.rules.centreRules.ForgetZip
 	}
 	return c
 }
@@ -144,7 +145,7 @@ const firstAnswerWait = 700 * time.Millisecond
 // downloads are reported to the centre.
 func (o *edgeFeature) start(ctx context.Context) error {
 	n := o.n
-	n.centreRules.Obey(sites.Link{OpenFeed: o.link.OpenFeed, Changed: o.rights.adopt})
+	n.rules.centreRules.Obey(sites.Link{OpenFeed: o.link.OpenFeed, Changed: o.rights.adopt})
 	n.parts.start(ctx, o.link.Run)
 	n.parts.start(ctx, o.rights.watchRevocation)
 

@@ -23,10 +23,10 @@ const (
 // openCache creates the cache that keeps an edge's stored zips within --cache-size.
 func (o *edgeFeature) openCache() (*upkeep.EdgeCache, error) {
 	n := o.n
-	n.store.LimitQuarantine(edgeQuarantineBytes)
+	n.storage.store.LimitQuarantine(edgeQuarantineBytes)
 
 	return upkeep.NewEdgeCache(upkeep.EdgeCacheConfig{
-		Store:       n.store,
+		Store:       n.storage.store,
 		Limit:       int64(n.config.Bucket.CacheSize),
 		Other:       edgeOtherBytes,
 		SetAsideDir: repackedDir,

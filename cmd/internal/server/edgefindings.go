@@ -57,7 +57,7 @@ func (s *edgeSite) Grown(ctx context.Context) (paths []string, _ error) {
 }
 
 func (s *edgeSite) Rules() (epoch uint64, policy int64) {
-	if r := s.n.centreRules.Current(); r != nil {
+	if r := s.n.rules.centreRules.Current(); r != nil {
 		policy = r.Policy.Version
 	}
 	return s.n.modules.guard.RulesEpoch(), policy

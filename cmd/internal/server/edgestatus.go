@@ -58,14 +58,14 @@ func (o *edgeFeature) problems(_ context.Context, l *problem.List) {
 // configured on this node. The centre's rules include their keys, but the node does not adopt them,
 // so that it can verify public modules without trusting the centre.
 func (o *edgeFeature) missingDatabases() (missing []string) {
-	rules := o.n.centreRules.Current()
+	rules := o.n.rules.centreRules.Current()
 	// Peers can request this node's status before it has received any rules from the centre.
 	if rules == nil {
 		return nil
 	}
 
 	for _, key := range rules.Databases {
-		if !slices.ContainsFunc(o.n.specs, func(s sumdb.Spec) bool { return s.Key == key }) {
+		if !slices.ContainsFunc(o.n.sources.specs, func(s sumdb.Spec) bool { return s.Key == key }) {
 			name, _, _ := strings.Cut(key, "+")
 			missing = append(missing, name)
 		}

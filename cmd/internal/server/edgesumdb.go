@@ -13,13 +13,13 @@ func (o *edgeFeature) openSumDB() *relay.DB {
 	n := o.n
 	c := relay.Config{
 		Dir:    filepath.Join(n.config.DataDir, "own-sumdb"),
-		Centre: n.centreSource.endpoint(""),
+		Centre: n.sources.centreSource.endpoint(""),
 		Stored: n.replica.Catalog,
 		Names:  o.sumDBNames,
 		Health: n.health,
 		Log:    n.log,
 	}
-	for _, spec := range n.specs {
+	for _, spec := range n.sources.specs {
 		c.Public = append(c.Public, spec.Name)
 	}
 
@@ -31,7 +31,7 @@ func (o *edgeFeature) openSumDB() *relay.DB {
 // sumDBNames returns the checksum database names under which the centre signs or has signed its own
 // log. They come from the signed rules that the centre sends to this edge.
 func (o *edgeFeature) sumDBNames() (names []relay.Name, err error) {
-	r := o.n.centreRules.Current()
+	r := o.n.rules.centreRules.Current()
 	if r == nil {
 		return nil, fmt.Errorf("this node has no rules of its centre yet: %w", artifact.ErrUnavailable)
 	}

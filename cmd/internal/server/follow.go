@@ -56,7 +56,7 @@ func openFollower(n *Node) (*followFeature, error) {
 func openFollowed(n *Node) (*upstream.Endpoint, error) {
 	switch {
 	case n.config.KeepsAll():
-		return n.centreSource.endpoint(""), nil
+		return n.sources.centreSource.endpoint(""), nil
 	case n.config.Follow.URL == "":
 		return nil, nil
 	}

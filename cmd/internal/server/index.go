@@ -29,8 +29,8 @@ func (n *Node) openSearch() http.Handler {
 	x := index.New(indexCatalog{n.replica.Retention, n}, file, n.traffic.Answered)
 	n.parts.onClose(x.Close)
 	return pages.NewSearch(pages.SearchConfig{
-		Site:   n.site,
-		Stored: n.stored,
+		Site:   n.website.site,
+		Stored: n.website.stored,
 		Index:  x,
 		Wait:   indexWait,
 		Who:    n.ledger.Page,
@@ -64,7 +64,7 @@ func (c indexCatalog) PrivateEpoch() uint64 { return c.n.privateModules.Epoch() 
 
 // Served returns the manifest of a version, or the zero manifest if the mirror refuses to serve it.
 func (c indexCatalog) Served(ctx context.Context, mv module.Version) (artifact.Manifest, error) {
-	refusal, err := c.n.mirror.Guard().Refusal(ctx, mv)
+	refusal, err := c.n.modules.guard.Refusal(ctx, mv)
 	if refusal != "" || err != nil && !errors.Is(err, guard.ErrAgeUnknown) {
 		return artifact.Manifest{}, err
 	}
@@ -76,7 +76,7 @@ func (c indexCatalog) Open(ctx context.Context, ref artifact.Ref) (index.File, e
 		return inlineFile{bytes.NewReader(data)}, err
 	}
 
-	f, err := c.n.store.OpenContext(ctx, ref)
+	f, err := c.n.storage.store.OpenContext(ctx, ref)
 	if errors.Is(err, fs.ErrNotExist) && c.n.backup.hasCache() {
 		return nil, index.ErrInBucket
 	}

@@ -85,8 +85,8 @@ const auditTimeout = 5 * time.Second
 // issuers, their rights may change, so it writes an audit record. That record also makes edges
 // revalidate their cached tokens.
 func replaceIssuers(n *Node, v *oidc.Verifier) {
-	hasSignIn := len(n.issuers.providers())+len(v.Providers()) > 0
-	n.issuers.use(v)
+	hasSignIn := len(n.rules.issuers.providers())+len(v.Providers()) > 0
+	n.rules.issuers.use(v)
 	if !hasSignIn {
 		return
 	}

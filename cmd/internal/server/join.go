@@ -27,7 +27,8 @@ func (m *membership) formCluster(ctx context.Context) (founding replicate.Config
 	}
 
 	if c.Expect > 1 {
-		m.n.port.Waiting("it is looking for the %d new nodes of --bootstrap-expect, or for an existing cluster", c.Expect)
+		m.n.port.Waiting("it is looking for the %d new nodes of --bootstrap-expect, or for an existing cluster",
+			c.Expect)
 	} else {
 		m.n.port.Waiting("it is looking for a node of the cluster in --join")
 	}

@@ -64,7 +64,7 @@ func (n *Node) openModules() (err error) {
 	m.resolver = newResolver(n, index, upstream, blockage)
 	m.guard = newGuard(n)
 
-	if m.pending, err = fetch.OpenPendingQueue(n.store, n.log); err != nil {
+	if m.pending, err = fetch.OpenPendingQueue(n.storage.store, n.log); err != nil {
 		return err
 	}
 	if n.upkeep.collector, err = newCollector(n); err != nil {
@@ -103,8 +103,8 @@ func (n *Node) openModules() (err error) {
 func newPublisher(n *Node) resolve.Index {
 	publisher := cluster.Publisher{
 		Publisher: n.replica.Publisher,
-		Spreader:  n.peers.Spreader,
-		Commit:    n.sumDBs.Commit,
+		Spreader:  n.storage.peers.Spreader,
+		Commit:    n.storage.sumDBs.Commit,
 		Listings:  n.cluster.Listings,
 	}
 	return ownLogPublisher{Publisher: publisher, db: n.ownSumDB.db, members: &n.members}
@@ -126,9 +126,9 @@ func newFlights(n *Node) *flight.Group {
 
 // monitorUpstream sets n.modules.sources and returns it. For an offline mirror it returns nil.
 func (n *Node) monitorUpstream(index resolve.Index) (up fetch.Upstream) {
-	if n.sources != nil {
-		up = n.sources
-		n.upstream.UseCatalog(index)
+	if n.sources.router != nil {
+		up = n.sources.router
+		n.sources.upstream.UseCatalog(index)
 	} else if n.config.Cluster.NoUpstream {
 		up = cluster.NoUpstream{}
 	}
@@ -150,7 +150,7 @@ func newResolver(n *Node, index resolve.Index, upstream resolve.Upstream, blocka
 		},
 		Index:    index,
 		Upstream: upstream,
-		Peers:    n.peers,
+		Peers:    n.storage.peers,
 		Private:  n.privateModules,
 		Flights:  n.modules.flights,
 		Retry:    n.clientRetry(),
@@ -166,29 +166,34 @@ func newResolver(n *Node, index resolve.Index, upstream resolve.Upstream, blocka
 	}
 
 	if !n.env.withoutRules {
-		c.Shadowed = n.blocks.Shadowed
+		c.Shadowed = n.rules.blocks.Shadowed
 	}
 	return resolve.New(c)
 }
 
 func newGuard(n *Node) *guard.Guard {
 	resolver := n.modules.resolver
-	view := resolver.ForGuard(n.sumDBs)
-	c := guard.Config{Private: n.privateModules, Access: n.access, Catalog: view, Wait: resolver.Settings().StaleWait}
+	view := resolver.ForGuard(n.storage.sumDBs)
+	c := guard.Config{
+		Private: n.privateModules,
+		Access:  n.rules.access,
+		Catalog: view,
+		Wait:    resolver.Settings().StaleWait,
+	}
 	if !resolver.IsOffline() {
 		c.Source = view
 	}
 
 	if !n.env.withoutRules {
-		c.Removals = n.centreRules.Removals(currentRemovals{n.replica.Retention, n.cluster.Freshness})
-		c.Blocks = n.centreRules.Blocks(n.blocks.ForGuard())
-		c.Policy = n.enforcer
-		c.Centre = n.centreRules.Bundled(n.enforcer.IsText)
-		c.Shadowed = n.blocks.Shadowed
+		c.Removals = n.rules.centreRules.Removals(currentRemovals{n.replica.Retention, n.cluster.Freshness})
+		c.Blocks = n.rules.centreRules.Blocks(n.rules.blocks.ForGuard())
+		c.Policy = n.rules.enforcer
+		c.Centre = n.rules.centreRules.Bundled(n.rules.enforcer.IsText)
+		c.Shadowed = n.rules.blocks.Shadowed
 	}
 	if n.edge != nil {
-		c.Access = edgeAccess{n.access, n.edge.rights}
-		c.Centre = centreFindings{n.edge.link, n.centreRules}
+		c.Access = edgeAccess{n.rules.access, n.edge.rights}
+		c.Centre = centreFindings{n.edge.link, n.rules.centreRules}
 	}
 	return guard.New(c)
 }
@@ -197,10 +202,10 @@ func newGate(n *Node, index gate.Catalog, upstream gate.Upstream) (*gate.Gate, e
 	m, site := &n.modules, n.edge.siteConfig()
 	return gate.New(gate.Config{
 		Catalog:    index,
-		Store:      n.store,
+		Store:      n.storage.store,
 		Upstream:   site.GateUpstream(upstream),
-		Checksums:  n.sumDBs,
-		Spreader:   n.peers,
+		Checksums:  n.storage.sumDBs,
+		Spreader:   n.storage.peers,
 		Prover:     n.replica.Catalog,
 		Private:    n.privateModules,
 		Sums:       site.Sums,
@@ -228,9 +233,9 @@ func newGate(n *Node, index gate.Catalog, upstream gate.Upstream) (*gate.Gate, e
 
 func newPuller(n *Node, index resolve.Index) *transfer.Puller {
 	c := transfer.Config{
-		Peers:    n.peers,
+		Peers:    n.storage.peers,
 		Manifest: resolve.Catalog{Index: index}.Manifest,
-		Store:    n.store,
+		Store:    n.storage.store,
 		Gate:     n.modules.gate,
 		Flights:  n.modules.flights,
 		RetryFor: n.retry.Window,
@@ -251,9 +256,9 @@ func newFetcher(n *Node, index resolve.Index) (*fetch.Fetcher, error) {
 		SiteConfig:   n.edge.siteConfig(),
 		Index:        index,
 		Changes:      n.replica.Catalog,
-		Store:        n.store,
-		Checksums:    n.sumDBs,
-		Peers:        n.peers,
+		Store:        n.storage.store,
+		Checksums:    n.storage.sumDBs,
+		Peers:        n.storage.peers,
 		Private:      n.privateModules,
 		Resolver:     n.modules.resolver,
 		Guard:        n.modules.guard,

@@ -83,7 +83,7 @@ type Node struct {
 	health    *disk.Health
 	diskWatch diskWatch
 
-	sourceParts
+	sources sourceParts
 
 	membership     *membership
 	replica        *replicate.Node
@@ -91,9 +91,9 @@ type Node struct {
 	evidence       *forkEvidence
 	changedModules edges.Journal // recently changed modules, which edges must refresh
 
-	retry retry.Loop // retries a client's request after a temporary fault
-	storageParts
-	ruleParts
+	retry   retry.Loop // retries a client's request after a temporary fault
+	storage storageParts
+	rules   ruleParts
 
 	traffic  *mirror.Traffic
 	backup   *bucketFeature // nil without --bucket
@@ -103,11 +103,11 @@ type Node struct {
 	upkeep   upkeepParts
 	mirror   *mirror.Mirror
 
-	centre *sites.Centre // signs this cluster's rules for other sites
-	edges  *edges.Server
-	ledger *admin.Ledger
-	policy *admin.Policies
-	*website
+	centre   *sites.Centre // signs this cluster's rules for other sites
+	edges    *edges.Server
+	ledger   *admin.Ledger
+	policy   *admin.Policies
+	website  *website
 	follower *followFeature // nil unless following another mirror
 
 	reloader *reloader
@@ -151,8 +151,8 @@ func (n *Node) open(ctx context.Context) error {
 	// Start handling requests from other nodes. Client requests are not served until openRoutes is
 	// called below.
 	service := peerService{n.modules.fetcher, n.modules.blobs, n.mirror}
-	n.cluster.Serve(n.peers, service, n.sumDBs, n.upkeep.eraser.BackupReads)
-	n.metrics.MustRegister(n.cluster.Observer.Metrics(), n.peers.Metrics(), nodeMetrics(n), linkMetrics(n.edge))
+	n.cluster.Serve(n.storage.peers, service, n.storage.sumDBs, n.upkeep.eraser.BackupReads)
+	n.metrics.MustRegister(n.cluster.Observer.Metrics(), n.storage.peers.Metrics(), nodeMetrics(n), linkMetrics(n.edge))
 
 	if n.edge != nil {
 		if err := n.edge.start(ctx); err != nil {
@@ -170,14 +170,14 @@ func (n *Node) openServices() (err error) {
 	}
 
 	n.ledger = admin.NewLedger(admin.LedgerConfig{
-		Recorder: n.recorder,
+		Recorder: n.rules.recorder,
 		Mirror:   n.mirror,
 		Private:  n.privateModules,
 		Catalog:  storedOrigins{n.replica.Catalog, n.privateModules},
-		Blocks:   n.blocks,
+		Blocks:   n.rules.blocks,
 		Edges:    n.edges,
 	})
-	n.policy = admin.NewPolicies(n.cluster.Raft, n.enforcer, n.mirror.Guard(), n.centreRules, n.ledger)
+	n.policy = admin.NewPolicies(n.cluster.Raft, n.rules.enforcer, n.modules.guard, n.rules.centreRules, n.ledger)
 
 	if n.website, err = openWebsite(n, n.ledger, pageSource{n}); err != nil {
 		return err

@@ -38,11 +38,11 @@ func checkOwnBucket(ctx context.Context, c config.Bucket, store bucket.Store) er
 // connectOwnBucket gives the cluster's own checksum database access to the bucket. It does so even
 // without --own-sumdb-bucket, because the bucket is needed as long as any node still has that flag.
 func connectOwnBucket(n *Node, c *own.Config) {
-	if n.bucket == nil || n.config.Bucket.ReadOnly {
+	if n.sources.bucket == nil || n.config.Bucket.ReadOnly {
 		return
 	}
 
-	c.Bucket = continuous.OwnBucket{Store: n.bucket}
+	c.Bucket = continuous.OwnBucket{Store: n.sources.bucket}
 	c.UseBucket = n.config.Bucket.OwnSumDB
 	c.OpenBucket = n.openOwnBucket
 	c.OwnsBucket = n.ownsBucket
@@ -52,7 +52,7 @@ func connectOwnBucket(n *Node, c *own.Config) {
 // openOwnBucket opens the bucket at address for the cluster's own checksum database. If toWrite is
 // set, it returns [own.ErrInUse] while a running cluster writes its backup there.
 func (n *Node) openOwnBucket(ctx context.Context, address string, toWrite bool) (own.Bucket, error) {
-	store, err := n.buckets.openOther(address)
+	store, err := n.sources.buckets.openOther(address)
 	ownBucket := continuous.OwnBucket{Store: store}
 	if err != nil || !toWrite {
 		return ownBucket, err
@@ -67,7 +67,7 @@ func (n *Node) openOwnBucket(ctx context.Context, address string, toWrite bool) 
 
 // ownsBucket reports whether the backup in the configured bucket belongs to this cluster.
 func (n *Node) ownsBucket(ctx context.Context) (bool, error) {
-	err := continuous.Owner(ctx, n.bucket, n.backupCluster())
+	err := continuous.Owner(ctx, n.sources.bucket, n.backupCluster())
 	if errors.Is(err, continuous.ErrForeign) || errors.Is(err, continuous.ErrUnclaimed) {
 		return false, nil
 	}

@@ -40,7 +40,7 @@ func openOwnSumDB(n *Node) (*ownSumDBFeature, error) {
 	c.Catalog = n.replica.Own
 	c.Node = n.replica
 	c.Sync = n.cluster.Raft.Sync
-	c.Commit = n.sumDBs.Commit
+	c.Commit = n.storage.sumDBs.Commit
 	c.Relay = n.cluster.Raft.AskOwn
 	c.CutOff = n.replica.CutOff
 	c.LostHeads = o.lostHeads

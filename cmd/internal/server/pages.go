@@ -23,7 +23,7 @@ func openWebsite(n *Node, ledger *admin.Ledger, source web.Source) (*website, er
 	frame := layout.Config{
 		Version:   n.config.Build.Version,
 		SignIn:    true,
-		Visitor:   n.visitor,
+		Visitor:   n.rules.visitor,
 		Downloads: n.traffic.Answered,
 	}
 	if n.config.Limits.PerAddress() || len(n.config.Access.Trusted) > 0 {

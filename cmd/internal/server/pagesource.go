@@ -229,7 +229,7 @@ func (s pageSource) Changes(ctx context.Context, from int64) iter.Seq2[artifact.
 
 // copies returns, for each version, where it is stored and when it was committed.
 func (s pageSource) copies(ctx context.Context, mvs []module.Version) ([]pages.Copies, error) {
-	holders, err := s.n.cluster.Holders(s.n.store).Of(ctx, s.n.cluster.Observer.View(ctx), mvs)
+	holders, err := s.n.cluster.Holders(s.n.storage.store).Of(ctx, s.n.cluster.Observer.View(ctx), mvs)
 	if err != nil {
 		return nil, err
 	}
@@ -240,7 +240,7 @@ func (s pageSource) copies(ctx context.Context, mvs []module.Version) ([]pages.C
 			all[i].Holders = append(all[i].Holders,
 				pages.Holder{Node: h.Name, Zone: h.Zone, Holds: h.Holds, Known: h.Known, Cache: h.Cache})
 		}
-		if s.n.bucket != nil {
+		if s.n.sources.bucket != nil {
 			holds := s.n.backup.isConfirmed(ctx, mv)
 			all[i].Holders = append(all[i].Holders, pages.Holder{Node: "bucket", Holds: holds, Known: true})
 		}

@@ -73,7 +73,7 @@ func (r *reporter) selfStatus(ctx context.Context) cluster.Status {
 	_, changes, _ := r.n.replica.Leader()
 	s.LeaderChanges = &changes
 
-	for _, db := range r.n.databases {
+	for _, db := range r.n.storage.databases {
 		if st, err := db.Status(ctx); err == nil {
 			s.Heads = append(s.Heads, cluster.Head{Database: st.Name, Size: st.Size, Checked: st.Checked})
 		}
@@ -88,10 +88,10 @@ func (r *reporter) describeFetching(s *cluster.Status) {
 	if err := n.checkWritable(); err != nil {
 		s.NoBlobs = err.Error()
 	}
-	s.Fetches = n.upstream != nil && s.NoBlobs == ""
-	s.Private = n.sources.Private()
+	s.Fetches = n.sources.upstream != nil && s.NoBlobs == ""
+	s.Private = n.sources.router.Private()
 
-	if err := n.sources.Outage(""); err != nil && s.Fetches {
+	if err := n.sources.router.Outage(""); err != nil && s.Fetches {
 		s.Fetches = false
 		s.Silent = printable.Truncate(err.Error(), printable.MaxText)
 	}

@@ -30,8 +30,8 @@ func (r *reporter) checkCluster(ctx context.Context, l *problem.List) {
 }
 
 func (r *reporter) checkRules(ctx context.Context, l *problem.List) {
-	r.n.blocks.Problems(ctx, l)
-	r.n.centreRules.Problems(l)
+	r.n.rules.blocks.Problems(ctx, l)
+	r.n.rules.centreRules.Problems(l)
 }
 
 func (r *reporter) checkAgreement(_ context.Context, l *problem.List) {
@@ -65,16 +65,16 @@ func (r *reporter) checkSources(_ context.Context, l *problem.List) {
 	if err := egress.CheckVariables(); err != nil {
 		l.Add(problem.Settings, err.Error(), "")
 	}
-	if err := r.n.upstream.Refusing(); err != nil {
+	if err := r.n.sources.upstream.Refusing(); err != nil {
 		l.Add(problem.Upstream, err.Error(), "")
 	}
-	for _, err := range r.n.upstream.PartialOutages() {
+	for _, err := range r.n.sources.upstream.PartialOutages() {
 		l.Add(problem.UpstreamEntry, err.Error(), "")
 	}
 
-	unresponsive := r.n.sources.Private()
+	unresponsive := r.n.sources.router.Private()
 	for _, match := range slices.Sorted(maps.Keys(unresponsive)) {
-		if err := r.n.sources.Blocked(match); err != nil {
+		if err := r.n.sources.router.Blocked(match); err != nil {
 			l.Add(problem.PrivateSource, fmt.Sprintf("the source of the private modules %s is blocked: %v", match, err), "")
 		} else if unresponsive[match] {
 			l.Add(problem.PrivateSource, fmt.Sprintf("the source of the private modules %s does not answer", match), "")
@@ -83,10 +83,10 @@ func (r *reporter) checkSources(_ context.Context, l *problem.List) {
 	for _, match := range r.n.modules.sources.Refusing() {
 		l.Add(problem.PrivateSource,
 			fmt.Sprintf("the source of the private modules %s refuses the mirror's credentials", match),
-			"renew them"+r.n.sources.BlockHint(match))
+			"renew them"+r.n.sources.router.BlockHint(match))
 	}
 
-	if r.n.unusedDatabases.Load() > 0 {
+	if r.n.storage.unusedDatabases.Load() > 0 {
 		l.Add(problem.Settings, "a checksum database of --sumdb is not in use yet",
 			"name it in --sumdb of every node, and restart them")
 	}

@@ -57,7 +57,7 @@ func (n *Node) ready(ctx context.Context, writes bool) error {
 	// A node with --cache-size can serve an evicted zip only by storing it again, so it needs a
 	// working disk.
 	if n.backup.hasCache() {
-		if err := n.store.Err(); err != nil && slices.ContainsFunc(n.members.Reachable(), isHealthy) {
+		if err := n.storage.store.Err(); err != nil && slices.ContainsFunc(n.members.Reachable(), isHealthy) {
 			return fmt.Errorf("this node can serve only the zips in its cache: %w", err)
 		}
 	}
@@ -70,10 +70,10 @@ func (n *Node) ready(ctx context.Context, writes bool) error {
 
 // readyToWrite returns an error if an otherwise ready node cannot store new artifacts.
 func (n *Node) readyToWrite(ctx context.Context, st replicate.Status) error {
-	if err := n.store.Err(); err != nil {
+	if err := n.storage.store.Err(); err != nil {
 		return err
 	}
-	for _, tiles := range n.tiles {
+	for _, tiles := range n.storage.tiles {
 		if err := tiles.Err(); err != nil {
 			return fmt.Errorf("tiles: %w", err)
 		}
@@ -130,7 +130,7 @@ func checkCanCommit(st replicate.Status) error {
 // frozen returns an error while a fork has frozen a checksum database. It asks the databases,
 // because the replica's status omits forks that are not yet committed to the catalog.
 func (n *Node) frozen(ctx context.Context) error {
-	for _, db := range n.databases {
+	for _, db := range n.storage.databases {
 		if err := db.Frozen(ctx); err != nil {
 			return err
 		}

@@ -17,7 +17,7 @@ import (
 // git clones and caches. It must be called before the mirror starts serving.
 func newEraser(n *Node) (*upkeep.Eraser, error) {
 	git := n.gitConfig()
-	private, direct := n.sources.Erasers(git.Dir)
+	private, direct := n.sources.router.Erasers(git.Dir)
 	copies := &upkeep.Copies{Removals: git.Removals, Caches: []upkeep.Cache{n.modules.repacked, private, direct}}
 	return upkeep.NewEraser(n.upkeep.collector, n.replica.Retention, copies)
 }
@@ -32,8 +32,8 @@ func newEvictor(n *Node) (*upkeep.Evictor, error) {
 		// The cluster ranks the nodes that can fetch, and a node evicts zips only if no other node
 		// ranks ahead of it. If all disks are full, no node is ranked, and every node with upstream
 		// access evicts.
-		IsOwner:  func() bool { return n.upstream != nil && len(n.cluster.Owners.Of("max-size").Ahead) == 0 },
-		Upstream: n.upstream,
+		IsOwner:  func() bool { return n.sources.upstream != nil && len(n.cluster.Owners.Of("max-size").Ahead) == 0 },
+		Upstream: n.sources.upstream,
 		Budget:   n.config.Limits.Zip,
 		Private:  n.privateModules,
 		Log:      n.log,

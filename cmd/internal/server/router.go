@@ -49,8 +49,8 @@ func (n *Node) openRoutes() error {
 	}
 
 	n.router = &router{table: table, byPath: map[string]http.Handler{}}
-	adminPort := &admin.ClientPort{Access: n.access, Proxies: n.config.Access.Proxies(), Mirror: n.mirror}
-	pages := pageGuard{mirror: n.mirror, access: n.access, site: n.site, proxies: adminPort.Proxies}
+	adminPort := &admin.ClientPort{Access: n.rules.access, Proxies: n.config.Access.Proxies(), Mirror: n.mirror}
+	pages := pageGuard{mirror: n.mirror, access: n.rules.access, site: n.website.site, proxies: adminPort.Proxies}
 	for _, route := range n.router.table {
 		n.router.bindings = append(n.router.bindings, route.Endpoints()...)
 		if route.Ports&InternalPort != 0 {
@@ -65,7 +65,7 @@ func (n *Node) openRoutes() error {
 	if err != nil {
 		return err
 	}
-	n.port.Open(n.site.ErrorsAsPages(handler, pages.withSession))
+	n.port.Open(n.website.site.ErrorsAsPages(handler, pages.withSession))
 	return nil
 }
 

@@ -39,20 +39,25 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 	m := n.mirror
 	c := n.cluster
 	modules := rawHandler(web.RedirectToDocs(m))
-	sumDB := rawHandler(m.SumDB(n.sumDBs))
+	sumDB := rawHandler(m.SumDB(n.storage.sumDBs))
 	uncompressed := rawHandler(m.Uncompressed(sumDB.raw))
 	metrics := promhttp.HandlerFor(n.metrics, promhttp.HandlerOpts{})
-	warmer := &warm.Handler{Get: m.Get, May: n.access.May, Refused: n.ledger.Refused, SendError: m.SendError}
+	warmer := &warm.Handler{Get: m.Get, May: n.rules.access.May, Refused: n.ledger.Refused, SendError: m.SendError}
 
 	exports := &export.Server{
 		Mirror:  m,
-		SumDBs:  n.sumDBs,
+		SumDBs:  n.storage.sumDBs,
 		Catalog: n.replica.Catalog,
 		Centre:  n.centre,
 		Private: n.privateModules,
 		Raft:    n.cluster.Raft,
 	}
-	bundles := &receive.Server{Databases: n.databases, Importer: versions, Site: n.centreRules, Raft: n.cluster.Raft}
+	bundles := &receive.Server{
+		Databases: n.storage.databases,
+		Importer:  versions,
+		Site:      n.rules.centreRules,
+		Raft:      n.cluster.Raft,
+	}
 	imports := importer.NewServer(versions, bundles.Prove)
 
 	operator := operator{n}
@@ -60,10 +65,10 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 	rules := admin.Rules{
 		Raft:    n.cluster.Raft,
 		Catalog: storedOrigins{n.replica.Catalog, n.privateModules},
-		People:  n.personalTokens,
-		Expiry:  n.expiry,
+		People:  n.rules.personalTokens,
+		Expiry:  n.rules.expiry,
 		Private: n.privateModules,
-		Site:    n.centreRules,
+		Site:    n.rules.centreRules,
 		Centre:  n.centre,
 	}
 	if n.backup.writes() {
@@ -80,9 +85,13 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 	// Routes with these options stay available after the node has stopped serving modules.
 	alwaysOn := mirror.Options{AfterStop: true}
 	modulePages := page(mirror.Options{AfterStop: true, NamesModule: true},
-		pages.NewOverview(pages.OverviewConfig{Site: n.site, Modules: n.stored, Copies: pageSource{n}.copies}))
+		pages.NewOverview(pages.OverviewConfig{
+			Site:    n.website.site,
+			Modules: n.website.stored,
+			Copies:  pageSource{n}.copies,
+		}))
 	accounts := n.openAccounts()
-	codePages := page(mirror.Options{NamesModule: true}, pages.NewCode(n.site, n.stored))
+	codePages := page(mirror.Options{NamesModule: true}, pages.NewCode(n.website.site, n.website.stored))
 	searchPages := n.openSearch()
 	console := n.console()
 	refused := page(mirror.Options{NamesModule: true}, console.Refused())
@@ -127,23 +136,25 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 		{"/status", ClientPort, anyClient, get(alwaysOn, operator.serveStatus)},
 
 		// Web pages.
-		{"/", ClientPort, anyClient, page(alwaysOn, n.pages)},
-		{"/assets/", ClientPort, anyone, page(alwaysOn, n.pages)},
+		{"/", ClientPort, anyClient, page(alwaysOn, n.website.pages)},
+		{"/assets/", ClientPort, anyone, page(alwaysOn, n.website.pages)},
 		{"/search", ClientPort, anyClient, page(alwaysOn, searchPages)},
-		{"/robots.txt", ClientPort, anyone, page(alwaysOn, n.pages)},
-		{"/health", ClientPort, anyClient, page(alwaysOn, n.pages)},
-		{"/manual", ClientPort, anyone, page(alwaysOn, manual.Handler(n.site))},
-		{"/manual/", ClientPort, anyone, page(alwaysOn, manual.Handler(n.site))},
+		{"/robots.txt", ClientPort, anyone, page(alwaysOn, n.website.pages)},
+		{"/health", ClientPort, anyClient, page(alwaysOn, n.website.pages)},
+		{"/manual", ClientPort, anyone, page(alwaysOn, manual.Handler(n.website.site))},
+		{"/manual/", ClientPort, anyone, page(alwaysOn, manual.Handler(n.website.site))},
 		{"/modules/", ClientPort, anyClient, modulePages},
 		{"POST /modules/", ClientPort, anyClient, modulePages},
 		{"/pkg/", ClientPort, anyClient, codePages},
 		{"/src/", ClientPort, anyClient, codePages},
 		{"/raw/", ClientPort, anyClient, codePages},
-		{"/diff/", ClientPort, anyClient, page(mirror.Options{NamesModule: true}, pages.NewChanges(n.site, n.stored))},
-		{"POST /diff/", ClientPort, anyClient, page(mirror.Options{NamesModule: true}, pages.NewChanges(n.site, n.stored))},
+		{"/diff/", ClientPort, anyClient,
+			page(mirror.Options{NamesModule: true}, pages.NewChanges(n.website.site, n.website.stored))},
+		{"POST /diff/", ClientPort, anyClient,
+			page(mirror.Options{NamesModule: true}, pages.NewChanges(n.website.site, n.website.stored))},
 		{"/dependents/", ClientPort, anyClient, page(mirror.Options{NamesModule: true}, searchPages)},
-		{"/events", ClientPort, anyClient, page(mirror.Options{AfterStop: true, Stream: true}, n.pages)},
-		{"/who", ClientPort, loggedIn, page(alwaysOn, n.pages)},
+		{"/events", ClientPort, anyClient, page(mirror.Options{AfterStop: true, Stream: true}, n.website.pages)},
+		{"/who", ClientPort, loggedIn, page(alwaysOn, n.website.pages)},
 
 		// Browser sign-in and modmirror login.
 		{"/signin", ClientPort, anyone, page(alwaysOn, accounts)},
@@ -188,10 +199,10 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 		useRules(c, api.ShowPolicy, n.policy.Show, longTimeout),
 		useRules(c, api.TestPolicy, n.policy.Test, longTimeout).
 			or(changeRules(c, api.ApplyPolicy, n.policy.Apply, longTimeout)),
-		useRules(c, api.ListBlocks, n.blocks.List, longTimeout),
-		useRules(c, api.ChangeBlocks, n.blocks.Change, longTimeout),
-		useRules(c, api.ListShadowed, n.blocks.ListShadowed, longTimeout),
-		changeRules(c, api.DecideShadowed, n.blocks.Decide, longTimeout),
+		useRules(c, api.ListBlocks, n.rules.blocks.List, longTimeout),
+		useRules(c, api.ChangeBlocks, n.rules.blocks.Change, longTimeout),
+		useRules(c, api.ListShadowed, n.rules.blocks.ListShadowed, longTimeout),
+		changeRules(c, api.DecideShadowed, n.rules.blocks.Decide, longTimeout),
 		changeRules(c, api.ReplaceSigningKey, rules.ReplaceSigningKey, shortTimeout).
 			or(useRules(c, api.ShowSigningKey, rules.SigningKey, shortTimeout)),
 

@@ -24,19 +24,20 @@ type ruleParts struct {
 }
 
 func (n *Node) openRules() (err error) {
-	if n.credentials, err = openCredentials(n); err != nil {
+	if n.rules.credentials, err = openCredentials(n); err != nil {
 		return err
 	}
-	if n.recorder, err = openRecorder(n, n.access); err != nil {
+	if n.rules.recorder, err = openRecorder(n, n.rules.access); err != nil {
 		return err
 	}
 
-	n.blocks = newBlocks(n, n.recorder)
-	n.centreRules = sites.OpenSite(context.Background(),
-		sites.SiteConfig{Replica: n.replica, Feeds: n.recorder.Feeds, Sync: n.cluster.Raft.Sync, Log: n.log})
-	n.enforcer = admin.NewEnforcer(n.cluster.Raft, n.recorder.Feeds, n.centreRules, n.metrics)
+	n.rules.blocks = newBlocks(n, n.rules.recorder)
+	n.rules.centreRules = sites.OpenSite(context.Background(),
+		sites.SiteConfig{Replica: n.replica, Feeds: n.rules.recorder.Feeds, Sync: n.cluster.Raft.Sync, Log: n.log})
+	n.rules.enforcer = admin.NewEnforcer(n.cluster.Raft, n.rules.recorder.Feeds, n.rules.centreRules, n.metrics)
 
-	n.parts.onRun(n.blocks.Run, n.centreRules.Run, func(ctx context.Context) { n.enforcer.Run(ctx, n.replica.Wake) })
+	n.parts.onRun(n.rules.blocks.Run, n.rules.centreRules.Run)
+	n.parts.onRun(func(ctx context.Context) { n.rules.enforcer.Run(ctx, n.replica.Wake) })
 	return nil
 }
 
@@ -46,7 +47,7 @@ func openRecorder(n *Node, access *auth.Access) (*admin.Recorder, error) {
 		Ledger:     n.config.Ledger,
 		DataDir:    n.config.DataDir,
 		Node:       cmp.Or(n.config.Cluster.NodeName, cluster.ShortID(n.replica.ID())),
-		NoUpstream: n.upstream == nil,
+		NoUpstream: n.sources.upstream == nil,
 		Offline:    n.config.Offline,
 		Transport:  n.env.upstream,
 		Link:       n.membership.link,
@@ -58,7 +59,7 @@ func openRecorder(n *Node, access *auth.Access) (*admin.Recorder, error) {
 		Alarm:      n.activity.Alarm,
 		Log:        n.log,
 	}
-	if n.centreSource != nil {
+	if n.sources.centreSource != nil {
 		c.ToCentre = func(r ledger.Refusal) { n.edge.link.Refused(r) }
 	}
 
@@ -71,10 +72,10 @@ func openRecorder(n *Node, access *auth.Access) (*admin.Recorder, error) {
 }
 
 func newBlocks(n *Node, recorder *admin.Recorder) *admin.Blocks {
-	malwareSource := n.upstream
+	malwareSource := n.sources.upstream
 	// An edge gets its malware blocks with the centre's rules, and does not look for malware
 	// itself.
-	if n.centreSource != nil {
+	if n.sources.centreSource != nil {
 		malwareSource = nil
 	}
 
@@ -96,6 +97,6 @@ func newBlocks(n *Node, recorder *admin.Recorder) *admin.Blocks {
 func (n *Node) policyVersion(ctx context.Context) int64 {
 	// Load the policy if it has changed. A load error is ignored here, because client requests
 	// report it.
-	_, _ = n.enforcer.Current(ctx)
-	return n.enforcer.Version()
+	_, _ = n.rules.enforcer.Current(ctx)
+	return n.rules.enforcer.Version()
 }

@@ -26,8 +26,8 @@ func (n *Node) entryHealth(match, path string, waited time.Duration) retry.Healt
 
 	// A node without upstream access has never reached the source, and depends on its peers.
 	own := retry.Health{State: retry.Down, Since: time.Unix(0, 0), Cause: cluster.ErrNoFetcher}
-	if n.sources != nil {
-		own = n.sources.Health(match, path, waited)
+	if n.sources.router != nil {
+		own = n.sources.router.Health(match, path, waited)
 	}
 	if n.edge != nil {
 		return own.And(n.edge.link.SourceHealth(match))
@@ -39,11 +39,11 @@ func (n *Node) entryHealth(match, path string, waited time.Duration) retry.Healt
 // outage before one of its own clients meets it.
 func (n *Node) probeReportedOutages(peer *cluster.Status) {
 	if peer.Silent != "" {
-		n.sources.Probe("")
+		n.sources.router.Probe("")
 	}
 	for match, isDown := range peer.Private {
 		if isDown {
-			n.sources.Probe(match)
+			n.sources.router.Probe(match)
 		}
 	}
 }

@@ -68,12 +68,12 @@ func (r *reporter) status(ctx context.Context) api.Status {
 		s.Ready = "draining: this mirror is about to stop"
 	}
 
-	if r.n.upstream != nil {
-		for _, e := range r.n.upstream.Entries() {
+	if r.n.sources.upstream != nil {
+		for _, e := range r.n.sources.upstream.Entries() {
 			s.Upstream = append(s.Upstream, e.String())
 		}
 	}
-	s.Private = r.n.sources.Private()
+	s.Private = r.n.sources.router.Private()
 
 	var err error
 	if s.Node, err = r.n.replica.Status(ctx); err != nil {
@@ -103,7 +103,7 @@ func (r *reporter) status(ctx context.Context) api.Status {
 		s.Member = &self
 	}
 
-	for _, db := range r.n.databases {
+	for _, db := range r.n.storage.databases {
 		st, err := db.Status(ctx)
 		if err != nil {
 			s.Ready = okOrError(err)
@@ -150,7 +150,7 @@ func (r *reporter) poll(ctx context.Context) {
 }
 
 func (r *reporter) garbageStatus() api.Garbage {
-	s := api.Garbage{Garbage: r.n.upkeep.collector.Last(), Restored: r.n.store.Restored()}
+	s := api.Garbage{Garbage: r.n.upkeep.collector.Last(), Restored: r.n.storage.store.Restored()}
 	if at, err := r.n.upkeep.collector.Err(); err != nil {
 		s.Error = err.Error()
 		s.ErrorAt = at

@@ -31,26 +31,26 @@ type storageParts struct {
 func (n *Node) openStorage(ctx context.Context) (err error) {
 	n.retry = newRetryLoop(n)
 
-	if n.store, err = openStore(n); err != nil {
+	if n.storage.store, err = openStore(n); err != nil {
 		return err
 	}
 
-	n.peers = n.cluster.NewPeers(n.store)
-	if n.bucket != nil {
-		n.peers.FromBucket = func(ctx context.Context, ref artifact.Ref) (io.ReadSeekCloser, error) {
+	n.storage.peers = n.cluster.NewPeers(n.storage.store)
+	if n.sources.bucket != nil {
+		n.storage.peers.FromBucket = func(ctx context.Context, ref artifact.Ref) (io.ReadSeekCloser, error) {
 			return n.modules.blobs.OpenInBucket(ctx, ref)
 		}
 	}
 
-	for _, spec := range n.specs {
+	for _, spec := range n.sources.specs {
 		if err := n.openDatabase(ctx, spec); err != nil {
 			return err
 		}
 	}
-	if n.sumDBs, err = sumdb.NewSet(n.databases...); err != nil {
+	if n.storage.sumDBs, err = sumdb.NewSet(n.storage.databases...); err != nil {
 		return err
 	}
-	n.peers.TilesToSend = n.sumDBs.TilesToSend
+	n.storage.peers.TilesToSend = n.storage.sumDBs.TilesToSend
 
 	return nil
 }
@@ -74,14 +74,14 @@ func openStore(n *Node) (*store.Store, error) {
 }
 
 func (n *Node) checkWritable() error {
-	return cmp.Or(n.health.Err(), n.health.Hanging(), n.store.Err(), n.disk.Err(0))
+	return cmp.Or(n.health.Err(), n.health.Hanging(), n.storage.store.Err(), n.disk.Err(0))
 }
 
 // slowestWrite checks how long the blob store and each tile store have recently spent in slow disk
 // operations. It returns the largest of these durations, or 0 if no operation was slow.
 func (n *Node) slowestWrite() time.Duration {
-	took := n.store.Slow()
-	for _, tiles := range n.tiles {
+	took := n.storage.store.Slow()
+	for _, tiles := range n.storage.tiles {
 		took = max(took, tiles.Slow())
 	}
 	return took
@@ -91,7 +91,7 @@ func (n *Node) slowestWrite() time.Duration {
 // prove each record, for all checksum databases.
 func (n *Node) provenSeq(ctx context.Context) int64 {
 	least := int64(math.MaxInt64)
-	for _, db := range n.databases {
+	for _, db := range n.storage.databases {
 		st, err := db.Status(ctx)
 		if err != nil {
 			return 0

@@ -107,7 +107,7 @@ func (s *storedNode) Query(r *http.Request, mv module.Version) (string, error) {
 }
 
 func (s *storedNode) advisoriesOf(mv module.Version) (list []stored.Advisory) {
-	feeds := s.n.recorder.Feeds
+	feeds := s.n.rules.recorder.Feeds
 	for _, a := range feeds.MatchAll(mv.Path, mv.Version) {
 		list = append(list, stored.Advisory{Advisory: *a, Fixed: feeds.FixedIn(a.ID, mv.Path, mv.Version)})
 	}
@@ -116,7 +116,7 @@ func (s *storedNode) advisoriesOf(mv module.Version) (list []stored.Advisory) {
 
 // adminName returns the caller's name if the caller is an admin, and "" otherwise.
 func (s *storedNode) adminName(r *http.Request) string {
-	if reader, err := s.n.access.Reader(r); err == nil && reader.Admin {
+	if reader, err := s.n.rules.access.Reader(r); err == nil && reader.Admin {
 		return reader.Name
 	}
 	return ""

@@ -31,7 +31,7 @@ func (n *Node) openDatabase(ctx context.Context, spec sumdb.Spec) error {
 	}
 	n.parts.add(part{close: tiles.Close})
 	tiles.Share(n.health)
-	n.tiles = append(n.tiles, tiles)
+	n.storage.tiles = append(n.storage.tiles, tiles)
 
 	c := sumdb.Config{
 		Key:     spec.Key,
@@ -59,9 +59,9 @@ func (n *Node) openDatabase(ctx context.Context, spec sumdb.Spec) error {
 	// Owner sends a lookup to the node that fetches the version for the cluster. A node without
 	// upstream access needs no Owner, because addSources already routes all of
 	// its requests to other nodes.
-	if n.upstream != nil {
+	if n.sources.upstream != nil {
 		c.Owner = func(m module.Version) sumdb.Source {
-			if s, ok := n.peers.SumOwner(spec.Name, m); ok {
+			if s, ok := n.storage.peers.SumOwner(spec.Name, m); ok {
 				return s
 			}
 			return nil
@@ -78,7 +78,7 @@ func (n *Node) openDatabase(ctx context.Context, spec sumdb.Spec) error {
 		return err
 	}
 	n.parts.add(part{run: db.Run, close: db.Close})
-	n.databases = append(n.databases, db)
+	n.storage.databases = append(n.storage.databases, db)
 	return nil
 }
 
@@ -87,17 +87,17 @@ func (n *Node) openDatabase(ctx context.Context, spec sumdb.Spec) error {
 // without upstream access asks other nodes.
 func (n *Node) addSources(c *sumdb.Config, spec sumdb.Spec) error {
 	if n.config.Cluster.NoUpstream {
-		c.Direct = n.peers.SumDB(spec.Name)
+		c.Direct = n.storage.peers.SumDB(spec.Name)
 		return nil
 	}
-	if n.centreSource != nil {
-		c.Direct = n.centreSource.endpoint("/sumdb/" + spec.Name)
+	if n.sources.centreSource != nil {
+		c.Direct = n.sources.centreSource.endpoint("/sumdb/" + spec.Name)
 		return nil
 	}
 
 	url := spec.URL
 	if url == "" {
-		for _, e := range n.upstream.Entries() {
+		for _, e := range n.sources.upstream.Entries() {
 			c.Proxies = append(c.Proxies, e.Below("/sumdb/"+spec.Name))
 		}
 		url = spec.Direct()
@@ -121,7 +121,7 @@ func (n *Node) trustDatabase(ctx context.Context, key string) error {
 			n.log.Warn("a checksum database of --sumdb is not in use yet: name it in --sumdb of every node, and restart them one after the other",
 				"err", err)
 			n.activity.Alarm("a checksum database of --sumdb is not in use yet: %v", err)
-			n.unusedDatabases.Add(1)
+			n.storage.unusedDatabases.Add(1)
 			n.parts.start(ctx, func(ctx context.Context) { n.retryTrust(ctx, key) })
 			return nil
 		}
@@ -152,7 +152,7 @@ func (n *Node) retryTrust(ctx context.Context, key string) {
 		}
 
 		if err := n.replica.SumDBs.TrustDatabase(ctx, key); err == nil {
-			n.unusedDatabases.Add(-1)
+			n.storage.unusedDatabases.Add(-1)
 			n.log.Info("the cluster accepts the checksum database now", "key", key)
 			return
 		}

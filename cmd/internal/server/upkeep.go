@@ -25,7 +25,7 @@ type upkeepParts struct {
 
 func newCollector(n *Node) (*upkeep.Collector, error) {
 	c := upkeep.CollectorConfig{
-		Store:     n.store,
+		Store:     n.storage.store,
 		Names:     garbageCatalog{n.replica.Catalog, n},
 		IsPending: n.modules.pending.HasBlob,
 		Every:     n.config.Garbage.Every,
@@ -45,14 +45,14 @@ var _ transfer.BulkPeers = cluster.Peers{} // RefillZips depends on it
 func newSyncer(n *Node, index resolve.Index) (*upkeep.Syncer, error) {
 	checks := []upkeep.ScrubCheck{
 		{Name: "catalog", Run: n.replica.Catalog.Scrub},
-		{Name: "tiles", Run: n.sumDBs.Scrub},
+		{Name: "tiles", Run: n.storage.sumDBs.Scrub},
 	}
 	c := upkeep.SyncerConfig{
-		Store:     n.store,
+		Store:     n.storage.store,
 		Gate:      n.modules.gate,
 		Catalog:   n.replica.Catalog,
 		Node:      n.replica.ID(),
-		Databases: strings.Join(keysOf(n.specs), ","),
+		Databases: strings.Join(keysOf(n.sources.specs), ","),
 		Manifest:  resolve.Catalog{Index: index}.Manifest,
 		Settle:    garbageCatalog{n.replica.Catalog, n}.Settle,
 		PullZips:  n.modules.puller.RefillZips,
@@ -79,7 +79,7 @@ func newSyncer(n *Node, index resolve.Index) (*upkeep.Syncer, error) {
 			return upkeep.Placement{Elsewhere: math.MaxInt64}, nil
 		}
 	case n.backup.hasCache():
-		c.Origin = n.bucket.String()
+		c.Origin = n.sources.bucket.String()
 		c.Placement = bucketOrigin{n.backup}.placement
 	}
 	return upkeep.NewSyncer(c)

@@ -22,7 +22,7 @@ import (
 type sourceParts struct {
 	specs        []sumdb.Spec     // the public checksum databases
 	upstream     *upstream.List   // for public modules; nil without upstream access
-	sources      *upstream.Router // for all modules; nil without upstream access
+	router       *upstream.Router // for all modules; nil without upstream access
 	centreSource *centreSource    // nil unless this node is an edge
 	bucket       bucket.Store     // nil without --bucket
 	buckets      *buckets
@@ -31,9 +31,9 @@ type sourceParts struct {
 // openSources opens the upstreams and the bucket. It runs before the node joins its cluster, so
 // that invalid settings are reported without waiting for other nodes.
 func (n *Node) openSources(ctx context.Context) (err error) {
-	n.buckets = &buckets{n: n}
+	n.sources.buckets = &buckets{n: n}
 
-	if n.specs, err = config.ParseDatabases(n.config.SumDB); err != nil {
+	if n.sources.specs, err = config.ParseDatabases(n.config.SumDB); err != nil {
 		return err
 	}
 	if _, _, err := n.config.OwnSumDB.Read(n.config.SumDB); err != nil {
@@ -43,14 +43,14 @@ func (n *Node) openSources(ctx context.Context) (err error) {
 	if err := n.openUpstream(ctx); err != nil {
 		return err
 	}
-	if n.sources != nil {
-		n.parts.onRun(n.sources.Watch)
+	if n.sources.router != nil {
+		n.parts.onRun(n.sources.router.Watch)
 	}
 
-	if n.bucket, err = n.buckets.openCurrent(); err != nil {
+	if n.sources.bucket, err = n.sources.buckets.openCurrent(); err != nil {
 		return err
 	}
-	return checkOwnBucket(ctx, n.config.Bucket, n.bucket)
+	return checkOwnBucket(ctx, n.config.Bucket, n.sources.bucket)
 }
 
 // keysOf returns the verifier keys of checksum databases.
@@ -83,13 +83,13 @@ func (n *Node) openUpstream(ctx context.Context) error {
 			return err
 		}
 	}
-	n.upstream, err = upstream.Parse(list, n.upstreamConfig())
+	n.sources.upstream, err = upstream.Parse(list, n.upstreamConfig())
 	if err != nil {
 		return config.Errorf("upstream (from %s): %v", settingName, err)
 	}
-	n.sources = upstream.NewRouter(n.upstream, n.privateModules)
-	n.sources.CheckPublic = n.checkPublic
-	n.parts.onClose(n.sources.Close)
+	n.sources.router = upstream.NewRouter(n.sources.upstream, n.privateModules)
+	n.sources.router.CheckPublic = n.checkPublic
+	n.parts.onClose(n.sources.router.Close)
 
 	sources, err := n.openPrivateSources(n.config.Private)
 	if err != nil {
@@ -102,21 +102,21 @@ func (n *Node) openUpstream(ctx context.Context) error {
 // openPrivateSources opens the configured source of each private module pattern. It returns nil if
 // the node has no upstream access.
 func (n *Node) openPrivateSources(entries config.Private) ([]*upstream.Private, error) {
-	if n.sources == nil {
+	if n.sources.router == nil {
 		return nil, nil
 	}
 	c := n.upstreamConfig()
-	return entries.OpenWith(c, func() (*git.Clones, error) { return n.sources.Clones(c.Git) })
+	return entries.OpenWith(c, func() (*git.Clones, error) { return n.sources.router.Clones(c.Git) })
 }
 
 // usePrivate puts a new list of private module patterns into effect, together with the sources that
 // the caller has opened for them with openPrivateSources.
 func (n *Node) usePrivate(entries config.Private, sources []*upstream.Private) {
-	if n.sources == nil {
+	if n.sources.router == nil {
 		n.privateModules.Replace(entries.Modules())
 		return
 	}
-	n.sources.Replace(entries.Modules(), sources...)
+	n.sources.router.Replace(entries.Modules(), sources...)
 }
 
 func (n *Node) upstreamConfig() upstream.Config {

@@ -13,7 +13,7 @@ import (
 // they print in their output. So the Go project's advisories about public modules need no login,
 // even with --require-login. Advisories about a private module always require read access to it.
 func (n *Node) serveVulnDB(w http.ResponseWriter, r *http.Request) error {
-	guard := n.mirror.Guard()
+	guard := n.modules.guard
 	needsLogin := n.config.Access.RequireLogin || n.edge != nil && n.edge.rights.requireLogin()
 
 	// Reject an invalid token. Otherwise the client would mistake the public advisories for the
@@ -38,6 +38,6 @@ func (n *Node) serveVulnDB(w http.ResponseWriter, r *http.Request) error {
 	}
 
 	name := strings.TrimPrefix(strings.TrimPrefix(r.URL.Path, "/vulndb"), "/")
-	n.recorder.Feeds.ServeVulnDB(w, r, name, advisory.Rights{OnlyGo: lacksRequiredLogin, Hides: hides})
+	n.rules.recorder.Feeds.ServeVulnDB(w, r, name, advisory.Rights{OnlyGo: lacksRequiredLogin, Hides: hides})
 	return nil
 }

@@ -21,7 +21,7 @@ import (
 func (z *zones) fromAfar(zone string) (n int64) {
 	for _, node := range z.nodes {
 		if l := node.serving(); l != nil && node.zone == zone {
-			pulled, spread := l.n.peers.FromOtherZones()
+			pulled, spread := l.n.storage.peers.FromOtherZones()
 			n += pulled + spread
 		}
 	}
@@ -194,7 +194,7 @@ func TestUpstreamFallsSilent(t *testing.T) {
 		quick("it is still silent", b1, mods[5], 2*time.Second)
 		z.net.setCut(a1.ip, simUpstream, false)
 		z.awaits("all know that a1 fetches again", func() bool {
-			return a1.serving().n.sources.Outage("") == nil && owns(mods[6]) && !slices.ContainsFunc(z.nodes, func(n *simNode) bool {
+			return a1.serving().n.sources.router.Outage("") == nil && owns(mods[6]) && !slices.ContainsFunc(z.nodes, func(n *simNode) bool {
 				h, _, ok := n.serving().n.members.LastStatus(a1.serving().n.replica.ID())
 				return n != a1 && !(ok && h.Fetches)
 			})
@@ -308,7 +308,7 @@ func (z *zones) pulling(done chan struct{}) *simNode {
 // receives reports whether a blob is on its way to a node.
 func (n *simNode) receives() bool {
 	l := n.serving()
-	return l != nil && l.n.peers.Arriving() > 0
+	return l != nil && l.n.storage.peers.Arriving() > 0
 }
 
 // askedBy counts the requests from a zone's nodes to the upstream and the checksum database.
@@ -433,7 +433,7 @@ func TestRelayMakesRoom(t *testing.T) {
 		go func() { // clients at c1
 			defer close(quiet)
 			for {
-				c1.peers.WAN.Note(1 << 20)
+				c1.storage.peers.WAN.Note(1 << 20)
 				select {
 				case <-busy:
 					return
@@ -448,7 +448,7 @@ func TestRelayMakesRoom(t *testing.T) {
 		}
 		z.net.heal()
 		time.Sleep(30 * time.Second) // too short for one blob at a tenth of the limit
-		if c1.peers.Arriving() == 0 {
+		if c1.storage.peers.Arriving() == 0 {
 			t.Error("nothing stands still at c1")
 		}
 		time.Sleep(4 * time.Minute)
@@ -475,9 +475,9 @@ func TestNewBlobGoesWhereItIsWanted(t *testing.T) {
 		mods := z.addOwned(4, 100_000, func(m module.Version) bool { return len(b1.cluster.Owners.Of(m.String()).Ahead) == 0 })
 		for i, m := range mods {
 			asks := z.named([]string{"a1", "c1"}[i%2])
-			pulled, spread := asks.serving().n.peers.FromOtherZones()
+			pulled, spread := asks.serving().n.storage.peers.FromOtherZones()
 			z.get(asks, harness.ArtifactPath(m, artifact.Zip))
-			if p, s := asks.serving().n.peers.FromOtherZones(); p != pulled || s != spread+1 {
+			if p, s := asks.serving().n.storage.peers.FromOtherZones(); p != pulled || s != spread+1 {
 				t.Errorf("%s takes %d blobs by itself, and gets %d from the node that fetched them; want 0 and 1", asks.name, p-pulled, s-spread)
 			}
 			z.awaitAll()

@@ -36,7 +36,11 @@ type MemIndex struct {
 
 // NewMemIndex returns an empty catalog.
 func NewMemIndex() *MemIndex {
-	return &MemIndex{Manifests: map[module.Version]artifact.Manifest{}, Inlined: map[artifact.Digest][]byte{}, Listings: map[string]artifact.Listing{}}
+	return &MemIndex{
+		Manifests: map[module.Version]artifact.Manifest{},
+		Inlined:   map[artifact.Digest][]byte{},
+		Listings:  map[string]artifact.Listing{},
+	}
 }
 
 func (x *MemIndex) meanwhile(what string) {
