@@ -64,31 +64,31 @@ func (s *server) sendBlob(w http.ResponseWriter, r *http.Request) {
 }
 
 // receiveBlob stores a blob that a peer is about to publish.
-func (s *server) receiveBlob(r *http.Request) (any, error) {
+func (s *server) receiveBlob(r *http.Request) (ack, error) {
 	ref, err := blobRef(r)
 	if err != nil {
-		return nil, err
+		return ack{}, err
 	}
 	// HTTP/1.1 carries one blob per connection at a time, so the connection limit also caps
 	// concurrent uploads. HTTP/2 would bypass that.
 	if r.ProtoMajor != 1 {
-		return nil, fmt.Errorf("blobs are sent over HTTP/1.1 between nodes, not %s: %w", r.Proto, artifact.ErrMalformed)
+		return ack{}, fmt.Errorf("blobs are sent over HTTP/1.1 between nodes, not %s: %w", r.Proto, artifact.ErrMalformed)
 	}
 	// Refuse before reading the body, so that the sender tries another node at once.
 	if err := s.puller.writable(); err != nil {
-		return nil, err
+		return ack{}, err
 	}
 
 	body := bufio.NewReaderSize(r.Body, 64<<10)
 	man, k, err := readUploadHeader(body)
 	if err != nil {
-		return nil, err
+		return ack{}, err
 	}
 	if err := s.puller.raft.awaitApplied(r.Context(), r.Header.Get(appliedHeader)); err != nil {
-		return nil, err
+		return ack{}, err
 	}
 	if err := s.admit(r, man, k, ref, body); err != nil {
-		return nil, err
+		return ack{}, err
 	}
 	fault.Point(fault.AckDurable)
 
@@ -99,7 +99,7 @@ func (s *server) receiveBlob(r *http.Request) (any, error) {
 	// rejects the ack until that count has been registered in the catalog, so wait for the
 	// registration.
 	if err := replica.Registration.Await(ctx); err != nil {
-		return nil, err
+		return ack{}, err
 	}
 	self := replica.Registration.Self()
 	return ack{Node: self.ID, Starts: self.Starts}, nil

@@ -45,7 +45,7 @@ func (h *Hints) Send(hint artifact.Hint) {
 
 // Handle makes this node call receive for each hint from a peer.
 func (h *Hints) Handle(receive func(artifact.Hint)) {
-	h.link.Handle("POST /v1/hints", Answering(func(r *http.Request) (any, error) {
+	h.link.Handle("POST /v1/hints", Answering(func(r *http.Request) ([]byte, error) {
 		var batch []artifact.Hint
 		if err := ReadJSON(r, maxHintBytes, &batch); err != nil {
 			return nil, err

@@ -197,20 +197,20 @@ type holdsResponse struct {
 
 // answerHolds reports which of the requested blobs this node stores. It checks file names and
 // sizes, but does not verify the contents.
-func answerHolds(r *http.Request, store Store) (any, error) {
+func answerHolds(r *http.Request, store Store) (holdsResponse, error) {
 	var q holdsRequest
 	if err := ReadJSON(r, maxRequestSize, &q); err != nil {
-		return nil, err
+		return holdsResponse{}, err
 	}
 	if len(q.Blobs) > maxBlobsPerQuery {
-		return nil, fmt.Errorf("more than %d blobs: %w", maxBlobsPerQuery, artifact.ErrMalformed)
+		return holdsResponse{}, fmt.Errorf("more than %d blobs: %w", maxBlobsPerQuery, artifact.ErrMalformed)
 	}
 
 	a := holdsResponse{Holds: make([]bool, len(q.Blobs))}
 	for i, name := range q.Blobs {
 		d, err := artifact.ParseDigest(name.Digest)
 		if err != nil {
-			return nil, fmt.Errorf("%v: %w", err, artifact.ErrMalformed)
+			return holdsResponse{}, fmt.Errorf("%v: %w", err, artifact.ErrMalformed)
 		}
 		ref := artifact.Ref{Digest: d, Size: name.Size}
 		a.Holds[i] = store.Has(ref)

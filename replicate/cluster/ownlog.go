@@ -32,7 +32,7 @@ type ownLogRequest struct {
 // HandleOwn registers the function that handles requests from [RaftLog.AskOwn]. The function must
 // not forward them to other nodes.
 func (l *RaftLog) HandleOwn(answer func(ctx context.Context, name, path string, private bool) ([]byte, error)) {
-	l.Link.Handle("POST /v1/own", Answering(func(r *http.Request) (any, error) {
+	l.Link.Handle("POST /v1/own", Answering(func(r *http.Request) ([]byte, error) {
 		var q ownLogRequest
 		const maxBody = 8 << 10
 		if err := ReadJSON(r, maxBody, &q); err != nil {

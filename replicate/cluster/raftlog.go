@@ -25,18 +25,18 @@ type RaftLog struct {
 // handle registers the handlers for forwarded proposals and commit index requests. Other nodes
 // cannot start until the leader answers these, so handle is called as soon as the catalog is open.
 func (l *RaftLog) handle() {
-	l.Link.Handle("POST /v1/propose", Answering(func(r *http.Request) (any, error) {
+	l.Link.Handle("POST /v1/propose", Answering(func(r *http.Request) ([]byte, error) {
 		b, err := ReadBody(r, maxProposal)
 		if err != nil {
 			return nil, err
 		}
 		return l.Replica.Proposer.Accept(r.Context(), b)
 	}))
-	l.Link.Handle("GET /v1/index", Answering(func(r *http.Request) (any, error) {
+	l.Link.Handle("GET /v1/index", Answering(func(r *http.Request) ([]byte, error) {
 		index, err := l.Replica.Progress.CommittedIndex(r.Context())
 		return strconv.AppendUint(nil, index, 10), err
 	}))
-	l.Link.Handle("GET /v1/settled", Answering(func(r *http.Request) (any, error) {
+	l.Link.Handle("GET /v1/settled", Answering(func(r *http.Request) ([]byte, error) {
 		index, err := l.Replica.Progress.SettledIndex(r.Context())
 		return strconv.AppendUint(nil, index, 10), err
 	}))

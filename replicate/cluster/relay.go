@@ -160,14 +160,14 @@ func (p *pull) askRelayOnce(ctx context.Context, m peer.Member, reqBody []byte) 
 }
 
 // relay handles the requests that [pull.askRelay] sends.
-func (s *server) relay(r *http.Request) (any, error) {
+func (s *server) relay(r *http.Request) (relayAnswer, error) {
 	var req relayRequest
 	if err := ReadJSON(r, maxRequestSize, &req); err != nil {
-		return nil, err
+		return relayAnswer{}, err
 	}
 	digest, err := artifact.ParseDigest(req.Digest)
 	if err != nil {
-		return nil, fmt.Errorf("%v: %w", err, artifact.ErrMalformed)
+		return relayAnswer{}, fmt.Errorf("%v: %w", err, artifact.ErrMalformed)
 	}
 	want := artifact.Want{
 		Module: module.Version{Path: req.Module, Version: req.Version},

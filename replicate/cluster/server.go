@@ -83,11 +83,13 @@ type server struct {
 }
 
 func (s *server) handle(l *peer.Link) {
-	l.Handle("POST /v1/resolve", s.longRequest(s.forClient(s.resolve)))
-	l.Handle("POST /v1/ask", s.longRequest(s.forClient(s.answerQuery)))
-	l.Handle("POST /v1/sum", s.longRequest(s.lookUp))
-	l.Handle("POST /v1/relay", s.longRequest(s.relay))
-	l.Handle("POST /v1/holds", Answering(func(r *http.Request) (any, error) { return answerHolds(r, s.puller.store) }))
+	l.Handle("POST /v1/resolve", longRequest(s, forClient(s.resolve)))
+	l.Handle("POST /v1/ask", longRequest(s, forClient(s.answerQuery)))
+	l.Handle("POST /v1/sum", longRequest(s, s.lookUp))
+	l.Handle("POST /v1/relay", longRequest(s, s.relay))
+	l.Handle("POST /v1/holds", Answering(func(r *http.Request) (holdsResponse, error) {
+		return answerHolds(r, s.puller.store)
+	}))
 	l.Handle("POST /v1/hold", Answering(s.storeTiles))
 	l.Handle("POST /v1/hold/{size}", Answering(s.storeTiles))
 	l.Handle("POST /v1/publish", Answering(s.publish))
@@ -103,7 +105,7 @@ const maxStatus = 64 << 10
 // AnswerStatus returns a handler that responds with this node's status. If the request contains the
 // sender's own status, the handler records it in the table. Older releases do not include one.
 func AnswerStatus(t *peer.Table, status func(context.Context) json.RawMessage) http.Handler {
-	return Answering(func(r *http.Request) (any, error) {
+	return Answering(func(r *http.Request) ([]byte, error) {
 		b, err := ReadBody(r, maxStatus)
 		if err != nil {
 			return nil, err
@@ -117,8 +119,8 @@ func AnswerStatus(t *peer.Table, status func(context.Context) json.RawMessage) h
 
 // forClient wraps a handler so that it runs on behalf of the client named in the "client" query
 // parameter.
-func (s *server) forClient(f func(r *http.Request) (any, error)) func(r *http.Request) (any, error) {
-	return func(r *http.Request) (any, error) {
+func forClient[T any](f func(r *http.Request) (T, error)) func(r *http.Request) (T, error) {
+	return func(r *http.Request) (T, error) {
 		return f(r.WithContext(fairshare.For(r.Context(), r.URL.Query().Get("client"))))
 	}
 }
@@ -126,11 +128,11 @@ func (s *server) forClient(f func(r *http.Request) (any, error)) func(r *http.Re
 // longRequest is like [Answering], for slow requests that a shutdown may interrupt. If f fails
 // while this node is shutting down, the original error is not wrapped, so that the peer does not
 // take it as final and tries the next node.
-func (s *server) longRequest(f func(r *http.Request) (any, error)) http.Handler {
-	return Answering(func(r *http.Request) (any, error) {
+func longRequest[T any](s *server, f func(r *http.Request) (T, error)) http.Handler {
+	return Answering(func(r *http.Request) (T, error) {
 		v, err := f(r)
 		if err != nil && s.mirror.Draining() {
-			return nil, fmt.Errorf("%w: %v", errDraining, err)
+			return v, fmt.Errorf("%w: %v", errDraining, err)
 		}
 		return v, err
 	})
@@ -140,7 +142,7 @@ func (s *server) longRequest(f func(r *http.Request) (any, error)) http.Handler 
 const maxRequestSize = 64 << 10
 
 // resolve handles the requests that [Asker.Resolve] sends.
-func (s *server) resolve(r *http.Request) (any, error) {
+func (s *server) resolve(r *http.Request) ([]byte, error) {
 	q, err := s.readRequest(r)
 	if err != nil {
 		return nil, err
@@ -161,21 +163,21 @@ func (s *server) resolve(r *http.Request) (any, error) {
 }
 
 // answerQuery handles the requests that [Asker.Ask] sends.
-func (s *server) answerQuery(r *http.Request) (any, error) {
+func (s *server) answerQuery(r *http.Request) (queryAnswer, error) {
 	q, err := s.readRequest(r)
 	if err != nil {
-		return nil, err
+		return queryAnswer{}, err
 	}
 	answer, err := s.mirror.QueryForPeer(r.Context(), artifact.Op(q.Op), q.Module, q.Query)
 	if err != nil {
-		return nil, err
+		return queryAnswer{}, err
 	}
 	return queryAnswer{Body: answer.Body, Age: answer.Age}, nil
 }
 
 // lookUp handles the requests that [SumDB.Get] sends. A node without upstream access refuses them
 // instead of forwarding them.
-func (s *server) lookUp(r *http.Request) (any, error) {
+func (s *server) lookUp(r *http.Request) ([]byte, error) {
 	var q request
 	if err := ReadJSON(r, maxRequestSize, &q); err != nil {
 		return nil, err
@@ -190,7 +192,7 @@ func (s *server) lookUp(r *http.Request) (any, error) {
 const maxSentTiles = 48 << 10
 
 // storeTiles handles the requests that [Spreader.sendTilesTo] sends.
-func (s *server) storeTiles(r *http.Request) (any, error) {
+func (s *server) storeTiles(r *http.Request) ([]byte, error) {
 	b, err := ReadBody(r, maxSentTiles+maxManifest)
 	if err != nil {
 		return nil, err
@@ -204,7 +206,7 @@ func (s *server) storeTiles(r *http.Request) (any, error) {
 }
 
 // publish handles the requests that [Publisher.publishWithTiles] sends.
-func (s *server) publish(r *http.Request) (any, error) {
+func (s *server) publish(r *http.Request) ([]byte, error) {
 	b, err := ReadBody(r, maxSentTiles+maxManifest+maxProposal)
 	if err != nil {
 		return nil, err
