@@ -133,10 +133,11 @@ func (s *Spec) SendsJSON() bool {
 	return s.Response != reflect.TypeFor[None]() && s.Response != reflect.TypeFor[[]byte]()
 }
 
-// Query decodes the request of a GET. It is the inverse of [Endpoint.URL].
+// Query decodes the request of a GET. It is the inverse of [Endpoint.URL]. If r.Form is set, it
+// replaces the query string.
 func (e Endpoint[Q, R]) Query(r *http.Request) (request Q) {
 	for name, field := range parameters(&request) {
-		field.SetString(cmp.Or(r.PathValue(name), r.URL.Query().Get(name)))
+		field.SetString(cmp.Or(r.PathValue(name), r.FormValue(name)))
 	}
 	return request
 }
