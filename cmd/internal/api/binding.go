@@ -12,8 +12,9 @@ import (
 	"modmirror/replicate/cluster"
 )
 
-// Request is the HTTP request that caused a call. If an admin page makes the call, it is the request
-// for that page. So a handler takes its arguments from the typed request, unless that is a [Stream].
+// Request is the HTTP request that caused a call. If an admin page makes the call, it is the
+// request for that page. So a handler takes its arguments from the typed request, unless that is a
+// [Stream].
 type Request struct {
 	*http.Request
 	// Caller identifies the sender. On the internal port, it is an unnamed admin.

@@ -8,9 +8,10 @@
 //	POST /v1/import/prepare?module=M&version=V
 //	POST /v1/import?module=M&version=V&info=50&mod=25&zip=9
 //
-// The first asks which files are already stored, and returns a [api.ImportState]. The second makes the node
-// look up the version's record in advance, so that a large upload does not have to wait for it. The
-// third uploads the files, concatenated in the order shown, with their sizes in the query.
+// The first asks which files are already stored, and returns an [api.ImportState]. The second makes
+// the node look up the version's record in advance, so that a large upload does not have to wait
+// for it. The third uploads the files, concatenated in the order shown, with their sizes in the
+// query.
 //
 // Uploads from a bundle add "database=NAME&record=400". The body then begins with the checksum
 // database's lookup response, which the node verifies against its stored tiles.

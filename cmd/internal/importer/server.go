@@ -41,8 +41,8 @@ func NewServer(m *fetch.Importer, prove Prover) *Server {
 	}
 }
 
-// State returns the [api.ImportState] of the requested version: which of its files the mirror already stores,
-// and their hashes.
+// State returns the [api.ImportState] of the requested version: which of its files the mirror
+// already stores, and their hashes.
 func (s *Server) State(r api.Request, q api.VersionQuery) (api.ImportState, error) {
 	return s.state(r.Context(), module.Version(q))
 }

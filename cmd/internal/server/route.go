@@ -101,7 +101,8 @@ func handleHTTP(e *api.Spec, h handler) Route {
 
 func stream(h http.HandlerFunc) handler { return handler{raw: h} }
 
-// or joins the rows of two endpoints with one pattern. other gets the requests that r does not accept.
+// or joins the rows of two endpoints with one pattern. other gets the requests that r does not
+// accept.
 func (r Route) or(other Route) Route {
 	r.handler.api = slices.Concat(r.handler.api, other.handler.api)
 	return r
@@ -113,8 +114,8 @@ func (r Route) internalOnly() Route {
 	return r
 }
 
-// useRules is like handle, for an endpoint that depends on the cluster's rules. A node with outdated
-// rules refuses even reads, since the result would be wrong.
+// useRules is like handle, for an endpoint that depends on the cluster's rules. A node with
+// outdated rules refuses even reads, since the result would be wrong.
 func useRules[Q, R any](c *cluster.Cluster, e api.Endpoint[Q, R], h api.Handler[Q, R], timeout time.Duration) Route {
 	return handle(e, withFreshRules(c, h, timeout))
 }

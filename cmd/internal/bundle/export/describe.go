@@ -24,9 +24,10 @@ import (
 )
 
 // Before the export command writes a bundle, it needs the size and hash of every file. It sends the
-// node a [bundle.DescribeRequest] that lists the versions and version lists to export, each as a [bundle.Want].
-// The node fetches any missing files, and returns one [answer] for each. An answer contains the
-// record, go.mod and info, but only the size and digest of the zip, which is streamed later.
+// node a [bundle.DescribeRequest] that lists the versions and version lists to export, each as a
+// [bundle.Want]. The node fetches any missing files, and returns one [answer] for each. An answer
+// contains the record, go.mod and info, but only the size and digest of the zip, which is streamed
+// later.
 
 // answer is the node's response to describeRequest.Wants[Index]. It includes the contents of the
 // go.mod, .info file or version list, if the mirror's rules allow them.
@@ -64,8 +65,8 @@ func (a *answer) setError(err error) {
 	a.FaultAge = h.Get(retry.AgeHeader)
 }
 
-// Describe reads a [bundle.DescribeRequest], and streams one line of JSON for each requested item, in any
-// order.
+// Describe reads a [bundle.DescribeRequest], and streams one line of JSON for each requested item,
+// in any order.
 func (s *Server) Describe(w http.ResponseWriter, r *http.Request) {
 	var q bundle.DescribeRequest
 	if err := cluster.ReadJSON(r, bundle.ExportVersions.MaxBody, &q); err != nil {

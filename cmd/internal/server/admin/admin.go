@@ -1,5 +1,6 @@
-// Package admin has the handlers of the operator API for tokens, removals, the policy, malware blocks
-// and the ledger. Package api declares their endpoints, and [ClientPort] serves them to clients.
+// Package admin has the handlers of the operator API for tokens, removals, the policy, malware
+// blocks and the ledger. Package api declares their endpoints, and [ClientPort] serves them to
+// clients.
 //
 // A policy is one entry of the Raft log, so a crash cannot leave half of it in force.
 package admin

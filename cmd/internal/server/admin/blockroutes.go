@@ -17,7 +17,7 @@ import (
 
 var errBlocksOff = fmt.Errorf("this node runs with --no-malware-blocks: %w", artifact.ErrPolicy)
 
-// List returns a [api.BlocksReport] of the blocked, pending and suspect versions on this node.
+// List returns an [api.BlocksReport] of the blocked, pending and suspect versions on this node.
 func (s *Blocks) List(r api.Request, _ api.None) (api.BlocksReport, error) {
 	if s.blocks == nil {
 		return api.BlocksReport{}, errBlocksOff
@@ -65,7 +65,7 @@ func syncOrWarn(ctx context.Context, raft *cluster.RaftLog) []string {
 	return nil
 }
 
-// Change handles a [api.BlocksRequest] and returns the updated list of blocks.
+// Change handles an [api.BlocksRequest] and returns the updated list of blocks.
 func (s *Blocks) Change(r api.Request, q api.BlocksRequest) (_ api.BlocksReport, err error) {
 	if s.blocks == nil {
 		return api.BlocksReport{}, errBlocksOff

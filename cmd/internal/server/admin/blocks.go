@@ -26,7 +26,8 @@ import (
 	"modmirror/replicate/cluster"
 )
 
-// Blocks manages the versions that a node blocks as malware. It also tracks [api.Shadowed] versions.
+// Blocks manages the versions that a node blocks as malware. It also tracks [api.Shadowed]
+// versions.
 type Blocks struct {
 	Shadowed *shadow.Finder
 

@@ -74,8 +74,8 @@ func NewLedger(c LedgerConfig) *Ledger {
 
 var errBusy = fmt.Errorf("too many queries of the ledger are running; try again: %w", artifact.ErrUnavailable)
 
-// Serve exposes [Ledger.Who] and [Ledger.Affected] on the client port. If it returns an error, it has
-// not written a response.
+// Serve exposes [Ledger.Who] and [Ledger.Affected] on the client port. If it returns an error, it
+// has not written a response.
 func (s *Ledger) Serve(w http.ResponseWriter, r *http.Request) error {
 	reader, err := s.config.Access.Reader(r)
 	if err != nil {

@@ -39,8 +39,8 @@ func (s Rules) OwnTokens(r api.Request, _ api.None) ([]api.Token, error) {
 	return s.tokensOf(r, all), err
 }
 
-// RevokeOwn revokes the caller's personal token or session whose ID is given in a [api.Revocation]. If
-// the ID is empty, it revokes the credential that was used for this request.
+// RevokeOwn revokes the caller's personal token or session whose ID is given in an
+// [api.Revocation]. If the ID is empty, it revokes the credential that was used for this request.
 func (s Rules) RevokeOwn(r api.Request, q api.Revocation) (api.Token, error) {
 	if q.Person != "" {
 		return api.Token{}, artifact.BadRequest("this route revokes one token, not a person")

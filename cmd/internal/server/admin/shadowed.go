@@ -22,7 +22,7 @@ func (s *Blocks) ListShadowed(r api.Request, _ api.None) (api.ShadowedReport, er
 	return shadowedReport(all, warnings), err
 }
 
-// Decide handles a [api.Decision] and returns the versions that it applied to.
+// Decide handles an [api.Decision] and returns the versions that it applied to.
 func (s *Blocks) Decide(r api.Request, q api.Decision) (api.ShadowedReport, error) {
 	ctx := r.Context()
 	warnings := syncOrWarn(ctx, s.config.Raft)
@@ -97,8 +97,8 @@ func (s *Blocks) decide(ctx context.Context, q api.Decision, all []shadow.Versio
 }
 
 // checkNotBlocked returns an error if one of the versions is blocked as malware. Such a version
-// must not be adopted as the company's own code (see [api.Decision]). It would then count as private,
-// and since blocks do not apply to private modules, the mirror would serve it again.
+// must not be adopted as the company's own code (see [api.Decision]). It would then count as
+// private, and since blocks do not apply to private modules, the mirror would serve it again.
 func (s *Blocks) checkNotBlocked(ctx context.Context, versions []shadow.Version) error {
 	blocks, err := s.All(ctx)
 	for _, b := range blocks {

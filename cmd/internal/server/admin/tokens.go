@@ -94,7 +94,7 @@ func personOf(text string) string {
 	return catalog.PersonName(text)
 }
 
-// AddToken creates the token that a [api.TokenRequest] describes.
+// AddToken creates the token that an [api.TokenRequest] describes.
 func (s Rules) AddToken(r api.Request, q api.TokenRequest) (api.Token, error) {
 	q.By = r.Actor(q.By)
 	t, err := q.Token(time.Now())
@@ -145,7 +145,7 @@ func (s Rules) checkCreator(r api.Request, t catalog.Token) error {
 	return err
 }
 
-// RotateToken handles a [api.Rotation] and returns the updated token.
+// RotateToken handles an [api.Rotation] and returns the updated token.
 func (s Rules) RotateToken(r api.Request, q api.Rotation) (api.Token, error) {
 	old, err := s.findToken(r, q.Name)
 	switch {

@@ -16,9 +16,9 @@ import (
 // policy changes.
 const maxApproveAttempts = 10
 
-// Approve grants the waiver request that a [api.WaiverDecision] identifies, by committing a new version
-// of the policy that contains the waiver. Only the rules and advisories named in the request are
-// waived, so rules and advisories that were added later still apply.
+// Approve grants the waiver request that an [api.WaiverDecision] identifies, by committing a new
+// version of the policy that contains the waiver. Only the rules and advisories named in the
+// request are waived, so rules and advisories that were added later still apply.
 func (s Waivers) Approve(r api.Request, q api.WaiverDecision) (api.Waiver, error) {
 	ctx := r.Context()
 	request, err := s.withDecision(r, q, api.WaiverApproved)
@@ -98,7 +98,7 @@ func (s *Policies) approvalOf(ctx context.Context, w catalog.Waiver) (policy.App
 	}, err
 }
 
-// Decline rejects the waiver request that a [api.WaiverDecision] identifies.
+// Decline rejects the waiver request that an [api.WaiverDecision] identifies.
 func (s Waivers) Decline(r api.Request, q api.WaiverDecision) (api.Waiver, error) {
 	request, err := s.withDecision(r, q, api.WaiverDeclined)
 	if err != nil {

@@ -111,8 +111,8 @@ func (s Waivers) view(req catalog.Waiver, rules *policy.Policy) api.Waiver {
 	return waiver
 }
 
-// markIfOverruled sets the state of an approved waiver to [api.WaiverOverruled] if its version is still
-// refused. It uses only local data, and returns an error only if ctx is done.
+// markIfOverruled sets the state of an approved waiver to [api.WaiverOverruled] if its version is
+// still refused. It uses only local data, and returns an error only if ctx is done.
 func (s Waivers) markIfOverruled(ctx context.Context, waiver *api.Waiver) error {
 	if waiver.State != api.WaiverApproved {
 		return nil
@@ -138,8 +138,8 @@ func (s Waivers) markIfOverruled(ctx context.Context, waiver *api.Waiver) error 
 	return ctx.Err()
 }
 
-// Ask handles a [api.WaiverRequest]. If the caller already has an open request for the version, Ask
-// returns the existing request.
+// Ask handles an [api.WaiverRequest]. If the caller already has an open request for the version,
+// Ask returns the existing request.
 func (s Waivers) Ask(r api.Request, body api.WaiverRequest) (api.Waiver, error) {
 	ctx := r.Context()
 	mv, err := names.ParseVersion(body.Module + "@" + body.Version)

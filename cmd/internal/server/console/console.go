@@ -45,7 +45,8 @@ type Config struct {
 	Freshness *cluster.Freshness
 	Proxies   fairshare.Proxies
 
-	// Bindings returns the operator API. It is a function because the route table contains these pages.
+	// Bindings returns the operator API. It is a function because the route table contains these
+	// pages.
 	Bindings func() []api.Binding
 }
 
