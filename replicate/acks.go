@@ -21,16 +21,6 @@ var ErrTooFewAcks = fmt.Errorf("too few voters have stored the blob: %w", artifa
 // acknowledged blob for much longer, so a blob cannot be cleaned up while its ack is valid.
 const maxAckAge = time.Hour
 
-// blobRefs returns the parts of a manifest that are stored outside the catalog.
-func blobRefs(m artifact.Manifest) (refs []artifact.Ref) {
-	for _, k := range []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip} {
-		if r := m.Ref(k); !r.IsZero() && k.IsBlob(r.Size) {
-			refs = append(refs, r)
-		}
-	}
-	return refs
-}
-
 // ackChecker enforces that a blob is published only after a quorum of the voters has stored it.
 //
 // An ack is a node's confirmation that a blob is durable on its disk. The publishing node collects
@@ -46,7 +36,7 @@ type ackChecker struct {
 // acks are valid because the caller of Publish must already have stored the blobs locally.
 func (c ackChecker) withOwnAcks(p artifact.Publication) []artifact.Ack {
 	acks := slices.Clone(p.Acks)
-	for _, ref := range blobRefs(p.Manifest) {
+	for _, ref := range catalog.BlobRefs(p.Manifest) {
 		acks = append(acks, artifact.Ack{Node: c.core.id, Starts: c.boot.starts.Load(), Ref: ref, At: time.Now()})
 	}
 	return acks
@@ -60,8 +50,8 @@ func (c ackChecker) check(ctx context.Context, p artifact.Publication, acks []ar
 		return err
 	}
 
-	committedBlobs := blobRefs(committed)
-	for _, ref := range blobRefs(p.Manifest) {
+	committedBlobs := catalog.BlobRefs(committed)
+	for _, ref := range catalog.BlobRefs(p.Manifest) {
 		if slices.Contains(committedBlobs, ref) {
 			continue
 		}

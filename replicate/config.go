@@ -150,9 +150,7 @@ func (c *Config) setDefaults() {
 	if c.Monitor == nil {
 		c.Monitor = noMonitor{}
 	}
-	if c.Log == nil {
-		c.Log = slog.New(slog.DiscardHandler)
-	}
+	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
 
 	c.HeartbeatTimeout = cmp.Or(c.HeartbeatTimeout, time.Second)
 	c.CommitTimeout = cmp.Or(c.CommitTimeout, 500*time.Millisecond)

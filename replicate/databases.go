@@ -60,10 +60,7 @@ func (f *databaseFilter) load(dir string, configured []string) error {
 	var file databasesFile
 	found, err := disk.ReadJSON(path, &file)
 	if !found {
-		err = f.catalog.View(func(s catalog.Tx) error {
-			file.Keys = s.Trusted()
-			return nil
-		})
+		file.Keys, err = viewValue(f.catalog, catalog.Tx.Trusted)
 	} else if err == nil && file.Format > databasesFormat {
 		err = catalog.Newer(path+" has format", uint64(file.Format), databasesFormat)
 	}
@@ -97,11 +94,7 @@ func (f *databaseFilter) reportForeignKeys() {
 		return
 	}
 
-	var found map[string]string
-	err := f.catalog.View(func(s catalog.Tx) error {
-		found = s.Foreign(f.accepted)
-		return nil
-	})
+	found, err := viewValue(f.catalog, func(s catalog.Tx) map[string]string { return s.Foreign(f.accepted) })
 	if err != nil {
 		return // ordinary reads of the catalog will report this error
 	}

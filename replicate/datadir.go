@@ -226,13 +226,11 @@ func (d *dataDir) beginBoot(b *boot, log *slog.Logger) error {
 	}
 
 	if d.id.Cluster == "" {
-		err := d.catalog.View(func(s catalog.Tx) error {
-			d.id.Cluster = s.Cluster()
-			return nil
-		})
+		id, err := viewValue(d.catalog, catalog.Tx.Cluster)
 		if err != nil {
 			return err
 		}
+		d.id.Cluster = id
 	}
 
 	wasFounded := d.id.State == stateFounded
@@ -253,10 +251,7 @@ func (d *dataDir) clusterID() (id string) {
 		return *known
 	}
 
-	_ = d.catalog.View(func(s catalog.Tx) error {
-		id = s.Cluster()
-		return nil
-	})
+	id, _ = viewValue(d.catalog, catalog.Tx.Cluster)
 	if id != "" {
 		d.cluster.Store(&id)
 	}
@@ -266,11 +261,7 @@ func (d *dataDir) clusterID() (id string) {
 // commitClusterID copies the cluster id from node.json to the replicated catalog, unless the
 // catalog already contains an id.
 func (d *dataDir) commitClusterID(ctx context.Context, commit func(context.Context, catalog.Command) error) error {
-	committedID := ""
-	err := d.catalog.View(func(s catalog.Tx) error {
-		committedID = s.Cluster()
-		return nil
-	})
+	committedID, err := viewValue(d.catalog, catalog.Tx.Cluster)
 	if err != nil || committedID != "" || d.id.Cluster == "" {
 		return err
 	}

@@ -244,12 +244,8 @@ func (m *Membership) states(ctx context.Context) (nodeStates, error) {
 	return all, err
 }
 
-func (m *Membership) isRemoved(id string) (removed bool, err error) {
-	err = m.catalog.View(func(s catalog.Tx) error {
-		removed = s.Gone(id)
-		return nil
-	})
-	return removed, err
+func (m *Membership) isRemoved(id string) (bool, error) {
+	return viewValue(m.catalog, func(s catalog.Tx) bool { return s.Gone(id) })
 }
 
 // checkCanLeave checks that the given voter can safely be demoted or removed. A quorum of the other

@@ -19,6 +19,15 @@ type Reader struct {
 	applied *broadcast
 }
 
+// viewValue returns the value that f reads from the catalog.
+func viewValue[T any](db *catalog.DB, f func(catalog.Tx) T) (v T, err error) {
+	err = db.View(func(s catalog.Tx) error {
+		v = f(s)
+		return nil
+	})
+	return v, err
+}
+
 // Applied returns the index of the last log entry that was applied to the catalog.
 func (r Reader) Applied(ctx context.Context) (index uint64, err error) {
 	err = r.db.Read(ctx, func(s catalog.Tx) error {

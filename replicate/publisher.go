@@ -56,7 +56,7 @@ func (m Publisher) publish(ctx context.Context, p artifact.Publication,
 		return committed, m.repairInline(ctx, committed, p)
 	}
 
-	if len(blobRefs(p.Manifest)) > 0 {
+	if len(catalog.BlobRefs(p.Manifest)) > 0 {
 		m.registration.awaitBriefly(ctx)
 	}
 	c, acks, err := m.command(ctx, p)

@@ -1,6 +1,7 @@
 package sumdb
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -108,7 +109,6 @@ type Config struct {
 	// LookupBudget is the timeout for one lookup, including fetching its tiles and tree head. The
 	// default is two minutes.
 	LookupBudget time.Duration
-	HeadInterval time.Duration // how often to poll for a newer tree head; defaults to an hour
 
 	Log     *slog.Logger          // if nil, nothing is logged
 	Metrics prometheus.Registerer // may be nil
@@ -172,12 +172,7 @@ func Open(c Config) (*DB, error) {
 	if c.LookupBudget <= 0 {
 		c.LookupBudget = 120 * time.Second
 	}
-	if c.HeadInterval <= 0 {
-		c.HeadInterval = time.Hour
-	}
-	if c.Log == nil {
-		c.Log = slog.New(slog.DiscardHandler)
-	}
+	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
 	c.Log = c.Log.With("database", v.Name())
 
 	common := &shared{Config: c, name: v.Name()}

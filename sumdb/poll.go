@@ -16,14 +16,14 @@ import (
 // Each node periodically asks all sources (proxies and the database) for their newest tree heads.
 // This keeps the committed head current, and reveals a fork if two sources disagree.
 
-// poll refreshes the head every HeadInterval until ctx is done.
+// poll refreshes the head about once an hour until ctx is done.
 func (adv *advancer) poll(ctx context.Context) {
 	if len(adv.sources.upstreams) == 0 {
 		return
 	}
 
 	for backoff := time.Second; ctx.Err() == nil; {
-		wait := jitter(adv.HeadInterval)
+		wait := jitter(time.Hour)
 		err := adv.catchPanic("refresh", func() error { return adv.pollOnce(ctx) })
 		if err != nil && ctx.Err() == nil {
 			adv.Log.Warn("tree head not refreshed", "err", err)

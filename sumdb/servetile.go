@@ -8,6 +8,8 @@ import (
 	"net/http"
 	"strings"
 
+	"modmirror/mirror/artifact"
+
 	"golang.org/x/mod/sumdb/tlog"
 )
 
@@ -115,4 +117,20 @@ func (srv *server) tileOf(ctx context.Context, t tlog.Tile, current head) ([]byt
 // tileInTree reports whether a tree of n records contains all the hashes of t.
 func tileInTree(t tlog.Tile, n int64) bool {
 	return t.N<<tileHeight+int64(t.W) <= n>>uint(t.L*tileHeight)
+}
+
+// ParseOwnTile returns the tile of a private checksum database at path, and the size of the
+// smallest tree that contains it.
+func ParseOwnTile(path string) (t tlog.Tile, size int64, err error) {
+	if t, err = tlog.ParseTilePath(path); err != nil {
+		return t, 0, fmt.Errorf("%w: malformed tile path %.100q", artifact.ErrBadRequest, path)
+	}
+
+	// Each entry of the tile covers 1<<shift records. A data tile has the level -1, and counts as
+	// level 0. The upper bound keeps the multiplication from overflowing.
+	shift := min(max(t.L, 0), 64) * tileHeight
+	if t.H != tileHeight || t.N < 0 || t.N >= int64(artifact.MaxTreeSize)>>shift>>tileHeight {
+		return t, 0, fmt.Errorf("%.100s: tiles must have height 8 and lie within the log: %w", path, fs.ErrNotExist)
+	}
+	return t, (t.N<<tileHeight + int64(t.W)) << shift, nil
 }

@@ -31,8 +31,7 @@ type Status struct {
 
 // SourceStatus is the health of one source.
 type SourceStatus struct {
-	Name  string
-	Proxy bool // the source is a module proxy, not the database itself
+	Name string
 	// Usable is false for a proxy that has not recently confirmed, through /supported, that it
 	// serves the database. It is true for all other sources.
 	Usable    bool
@@ -46,7 +45,6 @@ func (s *source) status() SourceStatus {
 	defer s.mu.Unlock()
 	return SourceStatus{
 		Name:      s.String(),
-		Proxy:     s.proxy,
 		Usable:    !s.proxy || s.usable,
 		LastError: s.lastErr,
 		LastAt:    s.lastErrAt,

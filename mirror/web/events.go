@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/web/layout"
 )
 
@@ -178,10 +179,8 @@ func (h *hub) feed() {
 		}
 
 		// After a new event, wait a little, so that a burst of events causes one update.
-		select {
-		case <-h.ctx.Done():
+		if !task.Sleep(h.ctx, minUpdateGap) {
 			return
-		case <-time.After(minUpdateGap):
 		}
 	}
 }

@@ -81,17 +81,6 @@ func removeMatches(pattern string) error {
 
 func (d backupDir) generations() string { return filepath.Join(d.path, generationsDir) }
 
-// readFile reads at most limit+1 bytes of a file below dir, so that the caller can tell if the file
-// exceeds limit. It does not follow symlinks.
-func readFile(dir, name string, limit int64) ([]byte, error) {
-	f, err := openRegular(dir, name)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	return io.ReadAll(io.LimitReader(f, limit+1))
-}
-
 // openRegular opens a regular file below dir. It does not follow symlinks.
 func openRegular(dir, name string) (*os.File, error) {
 	root, err := os.OpenRoot(dir)

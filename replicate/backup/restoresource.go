@@ -48,8 +48,9 @@ func openRestoreSource(ctx context.Context, path, name string, in io.Reader, ids
 		return nil, err
 	}
 	if fi.IsDir() {
-		if mark, err := readFile(path, backupMark, maxManifest); err == nil && string(mark) == encryptedMarkText {
-			return openEncryptedSource(ctx, backupDir{path: path, mark: encryptedMarkText}, name, ids)
+		dir := backupDir{path: path, mark: encryptedMarkText}
+		if mark, err := readAll(ctx, dir, backupMark, maxManifest); err == nil && string(mark) == encryptedMarkText {
+			return openEncryptedSource(ctx, dir, name, ids)
 		}
 		return openDirSource(ctx, path, name)
 	}

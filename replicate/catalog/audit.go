@@ -204,12 +204,8 @@ func (c AuditCommand) encode(b []byte) ([]byte, error) { return appendAudit(b, c
 func decodeAuditCommand(d *codec.Decoder) Command { return AuditCommand{decodeAudit(d)} }
 
 // Audits returns the last 1000 entries of the audit log, oldest first.
-func (c *Reader) Audits(ctx context.Context) (all []Audit, err error) {
-	err = c.Read(ctx, func(tx Tx) error {
-		all, err = tx.audits()
-		return err
-	})
-	return all, err
+func (c *Reader) Audits(ctx context.Context) ([]Audit, error) {
+	return query(ctx, c, Tx.audits)
 }
 
 // PointWithAudits returns the results of [Reader.Point] and [Reader.Audits] from one transaction,

@@ -194,11 +194,8 @@ func (tx Tx) bucketProgress() (BucketProgress, error) {
 
 // BucketProgress returns the upload progress for the bucket at address. It returns the zero value
 // if no progress is recorded for that bucket.
-func (c *Reader) BucketProgress(ctx context.Context, address string) (p BucketProgress, err error) {
-	err = c.Read(ctx, func(tx Tx) error {
-		p, err = tx.bucketProgress()
-		return err
-	})
+func (c *Reader) BucketProgress(ctx context.Context, address string) (BucketProgress, error) {
+	p, err := query(ctx, c, Tx.bucketProgress)
 	if err != nil || p.Address != address {
 		return BucketProgress{}, err
 	}
@@ -206,11 +203,7 @@ func (c *Reader) BucketProgress(ctx context.Context, address string) (p BucketPr
 }
 
 // BucketAddress returns the address of the bucket that the cluster used last, or "".
-func (c *Reader) BucketAddress(ctx context.Context) (address string, err error) {
-	err = c.Read(ctx, func(tx Tx) error {
-		p, err := tx.bucketProgress()
-		address = p.Address
-		return err
-	})
-	return address, err
+func (c *Reader) BucketAddress(ctx context.Context) (string, error) {
+	p, err := query(ctx, c, Tx.bucketProgress)
+	return p.Address, err
 }

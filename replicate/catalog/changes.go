@@ -21,10 +21,8 @@ import (
 func (c *Reader) Changes(ctx context.Context, from int64) iter.Seq2[artifact.Change, error] {
 	return func(yield func(artifact.Change, error) bool) {
 		for {
-			var page changePage
-			err := c.Read(ctx, func(tx Tx) (err error) {
-				page, err = tx.changesFrom(max(from, 0), c.accepted)
-				return err
+			page, err := query(ctx, c, func(tx Tx) (changePage, error) {
+				return tx.changesFrom(max(from, 0), c.accepted)
 			})
 			if err != nil {
 				yield(artifact.Change{Seq: from}, err)
@@ -143,14 +141,12 @@ func (tx Tx) changeAt(seq int64, k, v []byte) (c artifact.Change, ok bool, err e
 
 // SeqOf returns the seq of the latest change to m's manifest. If m has no manifest, the error
 // matches [fs.ErrNotExist].
-func (c *Reader) SeqOf(ctx context.Context, m module.Version) (seq int64, err error) {
-	err = c.Read(ctx, func(tx Tx) error {
+func (c *Reader) SeqOf(ctx context.Context, m module.Version) (int64, error) {
+	return query(ctx, c, func(tx Tx) (int64, error) {
 		row, ok, err := tx.manifest(moduleKey(m))
 		if err == nil && !ok {
 			err = fmt.Errorf("manifest of %s: %w", m, fs.ErrNotExist)
 		}
-		seq = row.seq
-		return err
+		return row.seq, err
 	})
-	return seq, err
 }

@@ -92,16 +92,14 @@ func (c *Reader) DatabaseKey(ctx context.Context, db string) (key string, err er
 // Fork returns a fork of checksum database db that no operator has acknowledged yet. Such a fork
 // freezes the database: the catalog accepts no new records from it. If there is no such fork, the
 // error matches [fs.ErrNotExist].
-func (c *Reader) Fork(ctx context.Context, db string) (f artifact.Fork, err error) {
-	err = c.Read(ctx, func(tx Tx) (err error) {
-		var ok bool
-		f, ok, err = tx.checksums().unackedFork(db)
+func (c *Reader) Fork(ctx context.Context, db string) (artifact.Fork, error) {
+	return query(ctx, c, func(tx Tx) (artifact.Fork, error) {
+		f, ok, err := tx.checksums().unackedFork(db)
 		if err == nil && !ok {
 			err = fmt.Errorf("fork of %s: %w", db, fs.ErrNotExist)
 		}
-		return err
+		return f, err
 	})
-	return f, err
 }
 
 // Forks returns the acknowledged forks if acked is true. Otherwise it returns the unacknowledged

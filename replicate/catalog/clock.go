@@ -149,11 +149,9 @@ func (c *Reader) SeqAt(ctx context.Context, t time.Time) (seq int64, err error) 
 }
 
 // Clock returns the catalog's current time. This node has applied every change up to that time.
-func (c *Reader) Clock(ctx context.Context) (t time.Time, err error) {
-	err = c.Read(ctx, func(tx Tx) error {
+func (c *Reader) Clock(ctx context.Context) (time.Time, error) {
+	return query(ctx, c, func(tx Tx) (time.Time, error) {
 		at, err := tx.clock()
-		t = time.UnixMicro(max(at, 0)).UTC()
-		return err
+		return time.UnixMicro(max(at, 0)).UTC(), err
 	})
-	return t, err
 }

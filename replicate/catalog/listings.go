@@ -15,16 +15,14 @@ import (
 
 // Listing returns the version list and @latest that the upstream last reported for a module path.
 // If the catalog has neither, the error matches [fs.ErrNotExist].
-func (c *Reader) Listing(ctx context.Context, path string) (l artifact.Listing, err error) {
-	err = c.Read(ctx, func(tx Tx) (err error) {
-		var ok bool
-		l, ok, err = tx.listing(path)
+func (c *Reader) Listing(ctx context.Context, path string) (artifact.Listing, error) {
+	return query(ctx, c, func(tx Tx) (artifact.Listing, error) {
+		l, ok, err := tx.listing(path)
 		if err == nil && !ok {
 			err = fmt.Errorf("listing of %s: %w", path, fs.ErrNotExist)
 		}
-		return err
+		return l, err
 	})
-	return l, err
 }
 
 // HasLongListing reports whether the stored listing (version list and @latest) for path takes more

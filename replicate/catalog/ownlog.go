@@ -150,14 +150,12 @@ func (s ownDB) summary() (*OwnLog, error) {
 
 // LogRoot returns the root hash of the cluster's own log at the given size. If the log is shorter
 // than that, the error matches [fs.ErrNotExist].
-func (c *Reader) LogRoot(ctx context.Context, size int64) (root tlog.Hash, err error) {
-	err = c.Read(ctx, func(tx Tx) error {
-		var ok bool
-		root, ok, err = tx.ownTree().root(size)
+func (c *Reader) LogRoot(ctx context.Context, size int64) (tlog.Hash, error) {
+	return query(ctx, c, func(tx Tx) (tlog.Hash, error) {
+		root, ok, err := tx.ownTree().root(size)
 		if err == nil && !ok {
-			return fmt.Errorf("the cluster's own log with %d records: %w", size, fs.ErrNotExist)
+			err = fmt.Errorf("the cluster's own log with %d records: %w", size, fs.ErrNotExist)
 		}
-		return err
+		return root, err
 	})
-	return root, err
 }

@@ -24,12 +24,10 @@ func (c *Reader) Own() Own { return Own{c} }
 func (o Own) Epoch() uint64 { return o.reader.namesEpoch.Load() + o.reader.generation.Load() }
 
 // Names returns the names under which the log is signed, the oldest first.
-func (o Own) Names(ctx context.Context) (all []artifact.OwnName, err error) {
-	err = o.reader.Read(ctx, func(tx Tx) error {
-		all, err = tx.ownDB().names()
-		return err
+func (o Own) Names(ctx context.Context) ([]artifact.OwnName, error) {
+	return query(ctx, o.reader, func(tx Tx) ([]artifact.OwnName, error) {
+		return tx.ownDB().names()
 	})
-	return all, err
 }
 
 // State returns the size of the log, and how far it lags behind the catalog.

@@ -50,8 +50,7 @@ func walkPages(path string, readAllLeaves bool) error {
 
 	w.seen = make([]uint64, w.pageCount/64+1)
 	w.mark(0, metaPageCount)
-	const rootDepth = 0
-	if _, err := w.checkPage(meta.root, rootDepth, keyRange{}); err != nil {
+	if _, err := w.checkPage(meta.root, 0, keyRange{}); err != nil {
 		return err
 	}
 

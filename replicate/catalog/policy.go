@@ -158,12 +158,10 @@ func (r Policies) LastDrop(ctx context.Context, m module.Version) (seq int64, er
 
 // Policy returns the given version of the policy, or the current one if version is 0. It returns
 // the zero Policy if there is no such version.
-func (r Policies) Policy(ctx context.Context, version int64) (p artifact.Policy, err error) {
-	err = r.reader.Read(ctx, func(tx Tx) error {
-		p, err = tx.retention().policy(version)
-		return err
+func (r Policies) Policy(ctx context.Context, version int64) (artifact.Policy, error) {
+	return query(ctx, r.reader, func(tx Tx) (artifact.Policy, error) {
+		return tx.retention().policy(version)
 	})
-	return p, err
 }
 
 // DatedHead returns the size and commit time of the first timestamped tree head of the checksum

@@ -58,10 +58,8 @@ func (c *Reader) lineage(ctx context.Context) (all []string, err error) {
 
 // DescendsFrom reports whether this cluster descends from the given one through one or more
 // restores or recoveries.
-func (c *Reader) DescendsFrom(ctx context.Context, cluster string) (ok bool, err error) {
-	err = c.Read(ctx, func(tx Tx) error {
-		ok = tx.get(bucketConfig, []byte(predecessorPrefix+cluster)) != nil
-		return nil
+func (c *Reader) DescendsFrom(ctx context.Context, cluster string) (bool, error) {
+	return query(ctx, c, func(tx Tx) (bool, error) {
+		return tx.get(bucketConfig, []byte(predecessorPrefix+cluster)) != nil, nil
 	})
-	return ok, err
 }

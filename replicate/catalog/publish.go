@@ -149,3 +149,13 @@ func (tx Tx) putConflict(key []byte, committed, refused artifact.Manifest) error
 	}
 	return tx.increment(keyConflicts)
 }
+
+// BlobRefs returns the parts of a manifest that are stored outside the catalog.
+func BlobRefs(m artifact.Manifest) (refs []artifact.Ref) {
+	for _, k := range []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip} {
+		if r := m.Ref(k); !r.IsZero() && k.IsBlob(r.Size) {
+			refs = append(refs, r)
+		}
+	}
+	return refs
+}

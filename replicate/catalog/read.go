@@ -34,6 +34,15 @@ func (c *Reader) Read(ctx context.Context, f func(tx Tx) error) error {
 	return err
 }
 
+// query is [Reader.Read] for a function that returns a value.
+func query[T any](ctx context.Context, c *Reader, f func(Tx) (T, error)) (v T, err error) {
+	err = c.Read(ctx, func(tx Tx) (err error) {
+		v, err = f(tx)
+		return err
+	})
+	return v, err
+}
+
 // Manifest returns the committed manifest of m. The error matches [fs.ErrNotExist] if there is
 // none, and [ErrForeignDatabase] if its record comes from a checksum database that this node does
 // not accept.

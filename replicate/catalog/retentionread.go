@@ -46,10 +46,8 @@ func (r Retention) CheckRemoved(ctx context.Context, m module.Version) error {
 // LastDrop returns the seq of the change that last dropped m's zip, or 0 if there is none. erase is
 // true if nodes must still erase the zip, that is, if no [ReclaimCommand] has followed.
 func (r Retention) LastDrop(ctx context.Context, m module.Version) (seq int64, erase bool, err error) {
-	var d dropRow
-	err = r.reader.Read(ctx, func(tx Tx) (err error) {
-		d, err = tx.retention().lastDrop(moduleKey(m))
-		return err
+	d, err := query(ctx, r.reader, func(tx Tx) (dropRow, error) {
+		return tx.retention().lastDrop(moduleKey(m))
 	})
 	return d.seq, d.erase, err
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 )
 
 // Scrub checks the catalog of a running node, using at most a quarter of one core. It reports
@@ -131,9 +132,7 @@ func (s *scrub) walkRows(bucket []byte, row func(key, value []byte) error) error
 			return err
 		}
 
-		select {
-		case <-time.After(scrubSleepFactor * time.Since(begin)):
-		case <-s.ctx.Done():
+		if !task.Sleep(s.ctx, scrubSleepFactor*time.Since(begin)) {
 			return s.ctx.Err()
 		}
 	}

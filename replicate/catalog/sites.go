@@ -245,12 +245,10 @@ func (r Sites) SigningKey(ctx context.Context) (k SigningKey, at Position, err e
 
 // Adopted returns the signed rules that this cluster has accepted from its centre, or the zero
 // value if there are none.
-func (r Sites) Adopted(ctx context.Context) (a Adopted, err error) {
-	err = r.reader.Read(ctx, func(tx Tx) error {
-		a, err = sites{tx}.adopted()
-		return err
+func (r Sites) Adopted(ctx context.Context) (Adopted, error) {
+	return query(ctx, r.reader, func(tx Tx) (Adopted, error) {
+		return sites{tx}.adopted()
 	})
-	return a, err
 }
 
 // Position identifies an entry in a cluster's Raft log.

@@ -39,8 +39,7 @@ func (c *Reader) Stream(ended func()) (*raft.SnapshotMeta, io.ReadCloser, error)
 		return nil, nil, errClosed
 	}
 
-	const writable = false
-	tx, err := c.db.Begin(writable)
+	tx, err := c.db.Begin(false)
 	if err != nil {
 		return nil, nil, err
 	}

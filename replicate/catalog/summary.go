@@ -79,10 +79,6 @@ func (tx Tx) Point() (p Point, err error) {
 }
 
 // Point returns the current state of the catalog.
-func (c *Reader) Point(ctx context.Context) (p Point, err error) {
-	err = c.Read(ctx, func(tx Tx) error {
-		p, err = tx.Point()
-		return err
-	})
-	return p, err
+func (c *Reader) Point(ctx context.Context) (Point, error) {
+	return query(ctx, c, Tx.Point)
 }

@@ -39,16 +39,14 @@ func (c *Reader) TokenOf(ctx context.Context, secret string) (t Token, err error
 
 // TokenByID returns the token with the given ID, whatever its kind. If there is none, the error
 // matches [fs.ErrNotExist].
-func (c *Reader) TokenByID(ctx context.Context, id string) (t Token, err error) {
-	err = c.Read(ctx, func(tx Tx) error {
-		var ok bool
-		t, ok, err = tokens{tx}.anyToken(id)
+func (c *Reader) TokenByID(ctx context.Context, id string) (Token, error) {
+	return query(ctx, c, func(tx Tx) (Token, error) {
+		t, ok, err := tokens{tx}.anyToken(id)
 		if err == nil && !ok {
-			return errNoToken
+			err = errNoToken
 		}
-		return err
+		return t, err
 	})
-	return t, err
 }
 
 // Tokens returns all CI tokens, including expired ones, sorted by ID.
@@ -64,26 +62,22 @@ func (c *Reader) EachToken(ctx context.Context, f func(Token)) error {
 }
 
 // OwnedTokens returns the tokens of owner, oldest first.
-func (c *Reader) OwnedTokens(ctx context.Context, owner string) (all []Token, err error) {
-	err = c.Read(ctx, func(tx Tx) error {
-		all, err = ownedTokens{tx}.byOwner(owner)
-		return err
+func (c *Reader) OwnedTokens(ctx context.Context, owner string) ([]Token, error) {
+	return query(ctx, c, func(tx Tx) ([]Token, error) {
+		return ownedTokens{tx}.byOwner(owner)
 	})
-	return all, err
 }
 
 // SweepIsDue reports whether a [SweepCommand] would remove anything, such as an expired session or
 // a token that expired at least 7 days ago.
-func (c *Reader) SweepIsDue(ctx context.Context, now time.Time) (due bool, err error) {
-	err = c.Read(ctx, func(tx Tx) error {
+func (c *Reader) SweepIsDue(ctx context.Context, now time.Time) (bool, error) {
+	return query(ctx, c, func(tx Tx) (bool, error) {
 		if tx.Level() < peopleLevel {
-			return nil
+			return false, nil
 		}
 		expired, revocations, err := ownedTokens{tx}.sweepable(now)
-		due = len(expired)+len(revocations) > 0
-		return err
+		return len(expired)+len(revocations) > 0, err
 	})
-	return due, err
 }
 
 // each calls f for the CI tokens, and then for the tokens of all other kinds.

@@ -2,6 +2,7 @@ package peer
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
@@ -41,9 +42,7 @@ func FromFiles(ca, cert, key string, log *slog.Logger) (Credentials, error) {
 }
 
 func fromFiles(ca, cert, key string, log *slog.Logger, now func() time.Time) (*fileCredentials, error) {
-	if log == nil {
-		log = slog.New(slog.DiscardHandler)
-	}
+	log = cmp.Or(log, slog.New(slog.DiscardHandler))
 	c := &fileCredentials{caFile: ca, certFile: cert, keyFile: key, now: now, log: log}
 	if err := c.load(); err != nil {
 		return nil, err

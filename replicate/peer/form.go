@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/json"
@@ -106,9 +107,7 @@ type bootstrapper struct {
 }
 
 func newBootstrapper(c FormConfig) (*bootstrapper, error) {
-	if c.Log == nil {
-		c.Log = slog.New(slog.DiscardHandler)
-	}
+	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
 	if c.Resolver == nil {
 		c.Resolver = net.DefaultResolver
 	}

@@ -122,12 +122,7 @@ func isText(s string) bool {
 }
 
 func isPrintable(s string) bool {
-	for _, r := range s {
-		if !strconv.IsPrint(r) || r == utf8.RuneError {
-			return false
-		}
-	}
-	return true
+	return !strings.ContainsFunc(s, func(r rune) bool { return !strconv.IsPrint(r) || r == utf8.RuneError })
 }
 
 // header encodes the hello as an HTTP header value.

@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -122,18 +123,12 @@ func Listen(c Config) (*Link, error) {
 		return nil, errors.New("peer.Config needs Credentials and Self")
 	}
 
-	if c.Log == nil {
-		c.Log = slog.New(slog.DiscardHandler)
-	}
+	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
 	if c.now == nil {
 		c.now = time.Now
 	}
-	if c.handshakeTimeout == 0 {
-		c.handshakeTimeout = defaultHandshakeTimeout
-	}
-	if c.maxRetryDelay == 0 {
-		c.maxRetryDelay = time.Second
-	}
+	c.handshakeTimeout = cmp.Or(c.handshakeTimeout, defaultHandshakeTimeout)
+	c.maxRetryDelay = cmp.Or(c.maxRetryDelay, time.Second)
 	if c.Network == nil {
 		c.Network = tcp{}
 	}

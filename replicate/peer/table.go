@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -119,9 +120,7 @@ const (
 
 // NewTable returns an empty table.
 func NewTable(c TableConfig) *Table {
-	if c.Interval == 0 {
-		c.Interval = defaultPollInterval
-	}
+	c.Interval = cmp.Or(c.Interval, defaultPollInterval)
 	t := &Table{
 		config:     c,
 		slots:      make(task.Semaphore, maxPolls),

@@ -102,8 +102,7 @@ func (c *Centre) ensureKey(ctx context.Context) (catalog.SigningKey, catalog.Pos
 		return key, at, err
 	}
 
-	const noPreviousKey = ""
-	_, err = c.makeKey(ctx, noPreviousKey, "modmirror")
+	_, err = c.makeKey(ctx, "", "modmirror")
 	if errors.Is(err, artifact.ErrStale) { // another request has made a key meanwhile
 		err = c.config.Host.Sync(ctx)
 	}

@@ -172,10 +172,9 @@ func (c *Centre) findWithdrawn(ctx context.Context, entries []private.Entry) (fo
 	}
 
 	reader := c.config.Replica.Catalog
-	const anyPrefix = ""
 	after := ""
 	for {
-		page, err := reader.Modules(ctx, anyPrefix, after, catalog.MaxModules)
+		page, err := reader.Modules(ctx, "", after, catalog.MaxModules)
 		if err != nil || len(page) == 0 {
 			return found, err
 		}

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/sumdb"
 )
 
 // This node can fall behind the others, for example because its disk is full. A client that has
@@ -27,11 +28,11 @@ const relayAfter = time.Second
 func (db *DB) Relayed(ctx context.Context, name, path string, private bool) ([]byte, error) {
 	lookup, ok := strings.CutPrefix(path, "lookup/")
 	if !ok {
-		t, err := parseTile(path)
+		t, _, err := sumdb.ParseOwnTile(path)
 		if err != nil {
 			return nil, err
 		}
-		return db.readTile(ctx, t.Tile)
+		return db.readTile(ctx, t)
 	}
 
 	var m module.Version

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/artifact"
+	"modmirror/sumdb"
 )
 
 const tileHeight = 8
@@ -18,22 +19,6 @@ type tile struct {
 	tlog.Tile
 	size int64 // size of the smallest tree that contains the tile
 	data []byte
-}
-
-func parseTile(path string) (tile, error) {
-	t, err := tlog.ParseTilePath(path)
-	if err != nil {
-		return tile{}, fmt.Errorf("%w: malformed tile path %.100q", artifact.ErrBadRequest, path)
-	}
-
-	// Each entry of the tile covers 1<<shift records. A data tile has the level -1, and counts as
-	// level 0. The upper bound keeps the multiplication from overflowing.
-	shift := min(max(t.L, 0), 64) * tileHeight
-	maxEntries := int64(artifact.MaxTreeSize) >> shift
-	if t.H != tileHeight || t.N < 0 || t.N >= maxEntries>>tileHeight {
-		return tile{}, fmt.Errorf("%.100s: tiles must have height 8 and lie within the log: %w", path, fs.ErrNotExist)
-	}
-	return tile{Tile: t, size: (t.N<<tileHeight + int64(t.W)) << shift}, nil
 }
 
 // Tile returns the hashes or records at a path such as tile/8/0/001.p/7. The caller must not change
@@ -45,7 +30,7 @@ func parseTile(path string) (tile, error) {
 func (db *DB) Tile(ctx context.Context, name, path string) (data []byte, signed bool, err error) {
 	t, cached := db.tiles.Get(path)
 	if !cached {
-		if t, err = parseTile(path); err != nil {
+		if t.Tile, t.size, err = sumdb.ParseOwnTile(path); err != nil {
 			return nil, false, err
 		}
 	}

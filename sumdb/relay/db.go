@@ -1,6 +1,7 @@
 package relay
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -71,9 +72,7 @@ const (
 // New returns a DB. It can serve requests immediately; [DB.Run] fills the local copy of the
 // centre's database in the background.
 func New(c Config) *DB {
-	if c.Log == nil {
-		c.Log = slog.New(slog.DiscardHandler)
-	}
+	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
 	return &DB{
 		config:        c,
 		requests:      make(task.Semaphore, maxRequests),
@@ -227,7 +226,7 @@ func (db *DB) Tile(ctx context.Context, name, path string) (data []byte, signed 
 	if err != nil {
 		return nil, false, err
 	}
-	t, size, err := parseTile(path)
+	t, size, err := sumdb.ParseOwnTile(path)
 	if err != nil {
 		return nil, false, err
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 
 	"golang.org/x/mod/sumdb/tlog"
 
@@ -19,21 +18,6 @@ const (
 	// of at most three lines each.
 	maxDataTile = 1 << 20
 )
-
-// parseTile returns the tile at path, and the size of the smallest tree that contains it.
-func parseTile(path string) (t tlog.Tile, size int64, err error) {
-	if t, err = tlog.ParseTilePath(path); err != nil {
-		return t, 0, fmt.Errorf("%w: malformed tile path %.100q", artifact.ErrBadRequest, path)
-	}
-
-	// Each entry of the tile covers 1<<shift records. A data tile has the level -1, and counts as
-	// level 0. The upper bound keeps the multiplication from overflowing.
-	shift := min(max(t.L, 0), 64) * tileHeight
-	if t.H != tileHeight || t.N < 0 || t.N >= int64(artifact.MaxTreeSize)>>shift>>tileHeight {
-		return t, 0, fmt.Errorf("%.100s: tiles must have height 8 and lie within the log: %w", path, fs.ErrNotExist)
-	}
-	return t, (t.N<<tileHeight + int64(t.W)) << shift, nil
-}
 
 func (c *logCopy) getTile(ctx context.Context, t tlog.Tile) ([]byte, error) {
 	size := t.W * tlog.HashSize

@@ -98,12 +98,7 @@ func isPermanent(err error) bool {
 		return false
 	}
 	classes := []error{artifact.ErrVerification, artifact.ErrConflict, artifact.ErrMalformed, fs.ErrNotExist}
-	for _, class := range classes {
-		if errors.Is(err, class) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(classes, func(class error) bool { return errors.Is(err, class) })
 }
 
 // copyEntryLimited waits until fewer than [Config.Parallel] entries are being copied, and then

@@ -1,6 +1,7 @@
 package feed
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -137,9 +138,7 @@ func New(c Config) (*Follower, error) {
 	if c.Zips <= 0 || c.Zips > c.Parallel {
 		c.Zips = c.Parallel
 	}
-	if c.Log == nil {
-		c.Log = slog.New(slog.DiscardHandler)
-	}
+	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
 
 	f := &Follower{
 		config:     c,

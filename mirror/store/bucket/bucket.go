@@ -49,6 +49,16 @@ type Store interface {
 	String() string
 }
 
+// Read returns the first limit bytes of an object, or all of a smaller one.
+func Read(ctx context.Context, s Store, name string, limit int64) ([]byte, error) {
+	r, _, err := s.Get(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	defer r.Close()
+	return io.ReadAll(io.LimitReader(r, limit))
+}
+
 // Object holds the metadata of a stored object.
 type Object struct {
 	Name    string

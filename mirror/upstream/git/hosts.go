@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"net"
 	"net/http"
 	"net/url"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -64,13 +66,10 @@ func (s *Source) host(origin string) *retry.Host {
 	return h
 }
 
-func (h *hosts) all() (list []*retry.Host) {
+func (h *hosts) all() []*retry.Host {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	for _, host := range h.known {
-		list = append(list, host)
-	}
-	return list
+	return slices.Collect(maps.Values(h.known))
 }
 
 // Health returns the health of the hosts that a private module needs: the configured one, and the

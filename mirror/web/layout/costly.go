@@ -5,6 +5,8 @@ import (
 	"net/http"
 	"runtime"
 	"time"
+
+	"modmirror/mirror/base/task"
 )
 
 // Per-node limits for costly pages: those that read a zip, parse code or search.
@@ -53,7 +55,7 @@ func newRenderLimiter(s *Site) *renderLimiter {
 func (s *Site) AcquireSlot(r *http.Request) (ctx context.Context, done func(), err error) {
 	free, err := s.limiter.requests.Take(r)
 	if err != nil {
-		sleep(r.Context(), refusalDelay)
+		task.Sleep(r.Context(), refusalDelay)
 		return nil, nil, err
 	}
 
@@ -96,12 +98,10 @@ func (c *renderLimiter) acquire(ctx context.Context) error {
 
 	select {
 	case readyAt := <-c.freeSlots:
-		select {
-		case <-time.After(time.Until(readyAt)):
+		if task.Sleep(ctx, time.Until(readyAt)) {
 			return nil
-		case <-ctx.Done():
-			c.freeSlots <- readyAt
 		}
+		c.freeSlots <- readyAt
 	case <-ctx.Done():
 	}
 	return Errorf(http.StatusServiceUnavailable, "this node is busy with other pages; try again in a moment")

@@ -1,7 +1,6 @@
 package layout
 
 import (
-	"context"
 	"net/http"
 	"net/netip"
 	"strconv"
@@ -10,6 +9,7 @@ import (
 	"time"
 
 	"modmirror/mirror/base/lru"
+	"modmirror/mirror/base/task"
 )
 
 // This file throttles readers who request many pages while the node is busy with downloads. A
@@ -152,7 +152,7 @@ func (s *Site) pace(r *http.Request) error {
 			return Errorf(http.StatusTooManyRequests, "this node is busy with downloads, and your login or address "+
 				"has asked for many pages; try again in a minute")
 		}
-		sleep(r.Context(), min(wait, time.Second)) // wake up regularly, in case the node is no longer busy
+		task.Sleep(r.Context(), min(wait, time.Second)) // wake up regularly, in case the node is no longer busy
 	}
 	return nil
 }
@@ -177,14 +177,4 @@ func (m *countingWriter) Unwrap() http.ResponseWriter { return m.ResponseWriter 
 func (m *countingWriter) cost() time.Duration {
 	announced, _ := strconv.Atoi(m.Header().Get("Content-Length"))
 	return time.Duration(max(m.written, announced)>>10) * kibCost
-}
-
-// sleep waits for d, or until ctx is done.
-func sleep(ctx context.Context, d time.Duration) {
-	if d > 0 {
-		select {
-		case <-time.After(d):
-		case <-ctx.Done():
-		}
-	}
 }

@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"strings"
 	"time"
@@ -49,15 +48,10 @@ func writeNote(ctx context.Context, store bucket.Store, name, text string) error
 // readNote returns the text of a small message object in the bucket, such as a [claimNote], or ""
 // if the object does not exist.
 func readNote(ctx context.Context, store bucket.Store, name string) (string, error) {
-	r, _, err := store.Get(ctx, name)
+	text, err := bucket.Read(ctx, store, name, maxNote)
 	if errors.Is(err, fs.ErrNotExist) {
 		return "", nil
-	} else if err != nil {
-		return "", err
 	}
-	defer r.Close()
-
-	text, err := io.ReadAll(io.LimitReader(r, maxNote))
 	return printable.Text(strings.TrimSpace(string(text))), err
 }
 

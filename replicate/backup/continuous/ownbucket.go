@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"io"
 	"iter"
 
 	"modmirror/mirror/store/bucket"
@@ -15,12 +14,7 @@ type OwnBucket struct{ bucket.Store }
 
 // Read implements own.Bucket.
 func (b OwnBucket) Read(ctx context.Context, name string, limit int64) ([]byte, error) {
-	r, _, err := b.Get(ctx, name)
-	if err != nil {
-		return nil, err
-	}
-	defer r.Close()
-	return io.ReadAll(io.LimitReader(r, limit))
+	return bucket.Read(ctx, b.Store, name, limit)
 }
 
 // Create implements own.Bucket.

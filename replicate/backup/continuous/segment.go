@@ -8,7 +8,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"strconv"
 	"strings"
@@ -95,12 +94,7 @@ func seal(header any, body []byte) ([]byte, error) {
 
 // readSealed downloads, verifies and decodes an object that was encoded by [seal].
 func readSealed(ctx context.Context, store bucket.Store, name string, header any) (body []byte, err error) {
-	r, _, err := store.Get(ctx, name)
-	if err != nil {
-		return nil, err
-	}
-	defer r.Close()
-	b, err := io.ReadAll(io.LimitReader(r, maxSegment))
+	b, err := bucket.Read(ctx, store, name, maxSegment)
 	if err != nil {
 		return nil, err
 	}

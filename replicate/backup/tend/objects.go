@@ -136,18 +136,13 @@ type state struct {
 // load reads a saved state. It returns the zero state if the object is missing, malformed or from
 // another cluster.
 func (mt *Maintainer) load(ctx context.Context, name string) (s state, err error) {
-	r, _, err := mt.config.Bucket.Get(ctx, name)
+	data, err := bucket.Read(ctx, mt.config.Bucket, name, maxState)
 	if errors.Is(err, fs.ErrNotExist) {
 		return s, nil
 	} else if err != nil {
 		return s, err
 	}
-	defer r.Close()
 
-	data, err := io.ReadAll(io.LimitReader(r, maxState))
-	if err != nil {
-		return state{}, err
-	}
 	if json.Unmarshal(data, &s) != nil || s.Format != stateFormat || s.Cluster != mt.config.Replica.Cluster() {
 		return state{}, nil
 	}

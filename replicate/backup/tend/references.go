@@ -6,6 +6,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/task"
+	"modmirror/replicate/catalog"
 )
 
 // manifestsPerPause is the number of manifests to read between pauses.
@@ -69,7 +70,7 @@ func (r *references) catchUp(ctx context.Context) error {
 }
 
 func (r *references) add(man artifact.Manifest) {
-	for _, ref := range blobsOf(man) {
+	for _, ref := range catalog.BlobRefs(man) {
 		if _, tracked := r.live[ref.Digest]; tracked {
 			r.live[ref.Digest] = true
 		}
@@ -83,14 +84,4 @@ func (r *references) isErasable(ctx context.Context, z artifact.DroppedZip) (boo
 	}
 	_, dropped, err := r.config.Replica.Retention.LastDrop(ctx, z.Module)
 	return err == nil && dropped && !r.live[z.Ref.Digest], err
-}
-
-// blobsOf returns the parts of a manifest that the bucket stores.
-func blobsOf(man artifact.Manifest) (refs []artifact.Ref) {
-	for _, k := range []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip} {
-		if ref := man.Ref(k); !ref.IsZero() && k.IsBlob(ref.Size) {
-			refs = append(refs, ref)
-		}
-	}
-	return refs
 }

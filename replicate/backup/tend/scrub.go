@@ -11,6 +11,7 @@ import (
 	"modmirror/mirror/base/task"
 	"modmirror/mirror/store/bucket"
 	"modmirror/replicate/backup/continuous"
+	"modmirror/replicate/catalog"
 )
 
 // A scrub has two steps. It lists blobs/, and compares names and sizes with the catalog. Then it
@@ -106,7 +107,7 @@ func (mt *Maintainer) probe(ctx context.Context) (lost bool) {
 		if err != nil || change.Seq >= progress.Seq {
 			break
 		}
-		if refs := blobsOf(change.Manifest); len(refs) > 0 && progress.Confirmed(change.Seq) {
+		if refs := catalog.BlobRefs(change.Manifest); len(refs) > 0 && progress.Confirmed(change.Seq) {
 			_, err := c.Bucket.Stat(ctx, bucket.BlobName(refs[0].Digest))
 			return isLost(err)
 		}
@@ -223,7 +224,7 @@ func (s *scrub) comparePart(ctx context.Context) error {
 			return err
 		}
 		lacks := func(ref artifact.Ref) bool { return listed.covers(ref) && !listed.has(ref) }
-		if progress.Confirmed(change.Seq) && slices.ContainsFunc(blobsOf(change.Manifest), lacks) {
+		if progress.Confirmed(change.Seq) && slices.ContainsFunc(catalog.BlobRefs(change.Manifest), lacks) {
 			lost = append(lost, change.Seq)
 		}
 	}
@@ -326,7 +327,7 @@ func (s *scrub) readSample(ctx context.Context) error {
 				continue
 			}
 
-			for _, ref := range blobsOf(change.Manifest) {
+			for _, ref := range catalog.BlobRefs(change.Manifest) {
 				if err := s.readBlob(ctx, change.Seq, ref); err != nil {
 					return err
 				}

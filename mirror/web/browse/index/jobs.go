@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"modmirror/mirror/base/task"
 )
 
 // These constants throttle indexing while clients are downloading. Once a job has worked for
@@ -103,10 +105,7 @@ func (p *throttle) pause(ctx context.Context) error {
 	if worked := time.Since(p.lastCheck); worked >= workSlice {
 		count := p.downloads()
 		if count != p.lastCount {
-			select {
-			case <-time.After(min(pauseFactor*worked, maxPause)):
-			case <-ctx.Done():
-			}
+			task.Sleep(ctx, min(pauseFactor*worked, maxPause))
 		}
 		p.lastCount = count
 		p.lastCheck = time.Now()
