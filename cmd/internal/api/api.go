@@ -98,27 +98,20 @@ func (e Endpoint[Q, R]) clientOnly() Endpoint[Q, R] {
 	return e
 }
 
-// URL returns the path and the query string for a request.
+// URL returns the path and the query string for a request. It omits an empty parameter, unless its
+// field has the tag empty:"send".
 func (e Endpoint[Q, R]) URL(request Q) string {
 	path := strings.Replace(e.Path, "...}", "}", 1)
 	query := url.Values{}
-	for name, field := range parameters(&request) {
+	for field, value := range reflect.ValueOf(request).Fields() {
+		name := field.Tag.Get("url")
 		if wildcard := "{" + name + "}"; strings.Contains(path, wildcard) {
-			path = strings.Replace(path, wildcard, field.String(), 1)
-		} else if field.String() != "" {
-			query.Set(name, field.String())
+			path = strings.Replace(path, wildcard, value.String(), 1)
+		} else if value.String() != "" || field.Tag.Get("empty") == "send" {
+			query.Set(name, value.String())
 		}
 	}
 	return strings.TrimSuffix(path+"?"+query.Encode(), "?")
-}
-
-// parameters returns the fields of the request of a GET, by their names in a URL.
-func parameters[Q any](request *Q) map[string]reflect.Value {
-	fields := map[string]reflect.Value{}
-	for field, value := range reflect.ValueOf(request).Elem().Fields() {
-		fields[field.Tag.Get("url")] = value
-	}
-	return fields
 }
 
 // Transport sends one request to a mirror, and returns the body of a successful response.

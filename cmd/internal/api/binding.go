@@ -100,7 +100,7 @@ func (s *Spec) bodyError(err error) error {
 	if s.Needs == ClusterToken {
 		return err
 	}
-	return fmt.Errorf("%v: %w", err, artifact.ErrBadRequest)
+	return artifact.BadRequest("%v", err)
 }
 
 func (b bound[Q, R]) serve(r Request, body []byte) (_ []byte, accepted bool, _ error) {
@@ -134,11 +134,12 @@ func (s *Spec) SendsJSON() bool {
 	return s.Response != reflect.TypeFor[None]() && s.Response != reflect.TypeFor[[]byte]()
 }
 
-// Query decodes the request of a GET. It is the inverse of [Endpoint.URL]. If r.Form is set, it
-// replaces the query string.
+// Query decodes the request of a GET. It is the inverse of [Endpoint.URL]. It does not read
+// the body, which may be a stream.
 func (e Endpoint[Q, R]) Query(r *http.Request) (request Q) {
-	for name, field := range parameters(&request) {
-		field.SetString(cmp.Or(r.PathValue(name), r.FormValue(name)))
+	for field, value := range reflect.ValueOf(&request).Elem().Fields() {
+		name := field.Tag.Get("url")
+		value.SetString(cmp.Or(r.PathValue(name), r.URL.Query().Get(name)))
 	}
 	return request
 }

@@ -88,3 +88,19 @@ func TestUnreadableBodyIsBadRequest(t *testing.T) {
 		})
 	}
 }
+
+func TestURLKeepsEmptyParametersOfReleases(t *testing.T) {
+	if got, want := ListTokens.URL(TokenQuery{}), "/v1/tokens?kind=&person="; got != want {
+		t.Errorf("URL = %q, want %q", got, want)
+	}
+}
+
+func TestQueryLeavesBodyUnread(t *testing.T) {
+	body := strings.NewReader("module=body")
+	r := httptest.NewRequest(http.MethodPost, "/?module=url", body)
+	r.Header.Set("Content-Type", "application/x-www-form-urlencoded") // the default of curl
+
+	if got := PrepareImport.Query(r); got.Path != "url" || body.Len() == 0 {
+		t.Errorf("Query = %+v with %d bytes left, want the module of the URL and an unread body", got, body.Len())
+	}
+}

@@ -7,8 +7,8 @@ import (
 
 // LedgerQuery selects rows of the ledger. All fields are optional.
 type LedgerQuery struct {
-	Match     string `url:"q"` // module patterns; for [ListAffected] also the ID of an advisory
-	Client    string `url:"client"`
+	Match     string `url:"q" empty:"send"` // module patterns; for [ListAffected] also the ID of an advisory
+	Client    string `url:"client" empty:"send"`
 	Since     string `url:"since"`     // a period, such as 30d
 	Kind      string `url:"kind"`      // a [ledger.Kind]; only for [Who]
 	Malicious string `url:"malicious"` // 1 or 0; only for [ListAffected]

@@ -14,8 +14,8 @@ import (
 // TokenQuery selects tokens. By default it selects the CI tokens, with an extra entry for each
 // secret that was replaced by a rotation.
 type TokenQuery struct {
-	Kind     string `url:"kind"` // ci, personal, session or all
-	Person   string `url:"person"`
+	Kind     string `url:"kind" empty:"send"` // ci, personal, session or all
+	Person   string `url:"person" empty:"send"`
 	Expiring string `url:"expiring"` // if not empty, only tokens that expire soon
 }
 

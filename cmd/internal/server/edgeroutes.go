@@ -77,7 +77,7 @@ func (o *edgeFeature) routes(table []Route) []Route {
 
 // refuseCommand tells the operator to run a command at the centre instead.
 func (o *edgeFeature) refuseCommand(w http.ResponseWriter, _ *http.Request) {
-	cluster.SendError(w, fmt.Errorf("%s: %w", o.referralText(), artifact.ErrPolicy))
+	cluster.SendError(w, artifact.Rejected("%s", o.referralText()))
 }
 
 func (o *edgeFeature) referralText() string {

@@ -33,7 +33,7 @@ func (n *Node) openSearch() http.Handler {
 		Stored: n.website.stored,
 		Index:  x,
 		Wait:   indexWait,
-		Who:    n.ledger.Page,
+		Who:    n.ledger.ClientsOf,
 	})
 }
 

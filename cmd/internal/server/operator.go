@@ -45,11 +45,11 @@ func (o operator) prove(r api.Request, q api.ProofQuery) (sumdb.Proof, error) {
 	escapedPath, escapedVersion, _ := strings.Cut(q.Version, "@")
 	path, err := module.UnescapePath(escapedPath)
 	if err != nil {
-		return sumdb.Proof{}, fmt.Errorf("%v: %w", err, artifact.ErrBadRequest)
+		return sumdb.Proof{}, artifact.BadRequest("%v", err)
 	}
 	version, err := module.UnescapeVersion(escapedVersion)
 	if err != nil {
-		return sumdb.Proof{}, fmt.Errorf("%v: %w", err, artifact.ErrBadRequest)
+		return sumdb.Proof{}, artifact.BadRequest("%v", err)
 	}
 	return o.n.prove(r.Context(), module.Version{Path: path, Version: version})
 }
@@ -127,7 +127,7 @@ func (o operator) collectGarbage(r api.Request, q api.GCRequest) (upkeep.Garbage
 
 func (o operator) scrub(r api.Request, req api.ScrubRequest) (api.ScrubStarted, error) {
 	if req.Speed < 0 {
-		return api.ScrubStarted{}, fmt.Errorf("the speed of a scrub cannot be negative (%d): %w", req.Speed, artifact.ErrBadRequest)
+		return api.ScrubStarted{}, artifact.BadRequest("the speed of a scrub cannot be negative (%d)", req.Speed)
 	}
 
 	o.n.log.Info("an operator requested a scrub",

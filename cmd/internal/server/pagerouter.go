@@ -2,7 +2,6 @@ package server
 
 import (
 	"errors"
-	"fmt"
 	"net/http"
 	"strings"
 
@@ -72,7 +71,7 @@ func (g pageGuard) withSession(r *http.Request) *http.Request {
 // sensitive page, or if the user lacks the required access right.
 func (g pageGuard) check(r *http.Request, needs api.Permission, isForm bool) error {
 	if isForm && crossOrigin.Check(r) != nil {
-		return policyError("this form was sent from another site")
+		return artifact.Rejected("this form was sent from another site")
 	}
 
 	sensitive := needs == adminToken || isForm && needs != anyClient // forms open to any client need no HTTPS
@@ -85,9 +84,7 @@ func (g pageGuard) check(r *http.Request, needs api.Permission, isForm bool) err
 	}
 	reader, err := g.access.Reader(r)
 	if err == nil && needs == adminToken && !reader.Admin {
-		return policyError(reader.Name + " is not an admin of this mirror")
+		return artifact.Rejected("%s is not an admin of this mirror", reader.Name)
 	}
 	return err
 }
-
-func policyError(reason string) error { return fmt.Errorf("%s: %w", reason, artifact.ErrPolicy) }

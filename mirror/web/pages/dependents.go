@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"net/http"
-	"net/url"
 	"slices"
 
 	"golang.org/x/mod/module"
@@ -134,9 +133,7 @@ func (p *searchHandler) findDependents(r *http.Request, data *dependents) error 
 // clientsOf looks up in the ledger which clients have downloaded mv. It returns nil if the user
 // must log in to see that.
 func (p *searchHandler) clientsOf(r *http.Request, mv module.Version) *clients {
-	query := r.Clone(r.Context())
-	query.Form = url.Values{"q": {mv.String()}}
-	answer, err := p.config.Who(query)
+	answer, err := p.config.Who(r, mv)
 	if errors.Is(err, artifact.ErrLogin) {
 		return nil
 	}

@@ -36,9 +36,9 @@ type SearchConfig struct {
 	// Wait is how long a page waits for indexing to finish. After that, the page is shown with a
 	// warning that the results may be incomplete.
 	Wait time.Duration
-	// Who looks up in the ledger which clients have downloaded a module. It accepts the same
-	// requests as the /who page.
-	Who func(*http.Request) (ledger.Answer, error)
+	// Who looks up in the ledger which clients have downloaded a module. It returns only the rows
+	// that the sender of the request may see.
+	Who func(*http.Request, module.Version) (ledger.Answer, error)
 }
 
 type searchHandler struct{ config SearchConfig }

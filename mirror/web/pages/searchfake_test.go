@@ -58,11 +58,11 @@ func (n *node) start() {
 	n.pages = NewSearch(SearchConfig{Site: layout.New(layout.Config{}), Stored: n.stored.Modules(), Index: x, Wait: time.Hour, Who: who})
 }
 
-func who(r *http.Request) (ledger.Answer, error) {
+func who(r *http.Request, mv module.Version) (ledger.Answer, error) {
 	if r.Header.Get("Authorization") == "" {
 		return ledger.Answer{}, artifact.ErrLogin
 	}
-	path := r.FormValue("q")
+	path := mv.String()
 	return ledger.Answer{Rows: []ledger.Row{{Client: "ci", Module: path}, {Client: "other", Module: path + "/sub"}}}, nil
 }
 

@@ -59,8 +59,8 @@ func (s *Server) Record(r api.Request, a catalog.Audit) (api.None, error) {
 func (s *Server) database(name string) (*sumdb.DB, error) {
 	i := slices.IndexFunc(s.Databases, func(db *sumdb.DB) bool { return db.Name() == name })
 	if i < 0 {
-		return nil, fmt.Errorf("the mirror does not trust the checksum database %.200q; see --sumdb: %w",
-			name, artifact.ErrPolicy)
+		return nil, artifact.Rejected("the mirror does not trust the checksum database %.200q; see --sumdb",
+			name)
 	}
 	return s.Databases[i], nil
 }
@@ -116,8 +116,7 @@ func (s *Server) List(r api.Request, l bundle.Listing) (api.None, error) {
 // Rules verifies and applies the signed rules from a bundle. See [sites.Site.Adopt].
 func (s *Server) Rules(r api.Request, offer bundle.RuleOffer) (bundle.RuleAnswer, error) {
 	if s.Site.CheckOwnPolicy() != nil {
-		return bundle.RuleAnswer{}, fmt.Errorf("this mirror takes its rules from its centre; export the bundle without --with-rules: %w",
-			artifact.ErrPolicy)
+		return bundle.RuleAnswer{}, artifact.Rejected("this mirror takes its rules from its centre; export the bundle without --with-rules")
 	}
 
 	key, err := note.NewVerifier(offer.Key)

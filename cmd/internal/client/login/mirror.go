@@ -136,7 +136,7 @@ func (l *Login) IsAncestorOf(ctx context.Context, next *Login) (bool, error) {
 
 // Revoke revokes the login's token. It is not an error if the token is already invalid.
 func (l *Login) Revoke(ctx context.Context) error {
-	_, err := api.RevokeOwnToken.Call(ctx, l, api.Revocation{})
+	_, err := l.Call(ctx, api.RevokeOwnToken.Method, api.RevokeOwnToken.Path, []byte("{}"))
 	if Status(err) == http.StatusUnauthorized {
 		return nil
 	}

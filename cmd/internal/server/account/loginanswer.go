@@ -67,7 +67,7 @@ func (l *deviceLogins) Answer(ctx context.Context, m deviceMessage) *deviceAnswe
 	token, err := l.config.Issue(ctx, login.approver, login.DeviceStart)
 	if err == nil {
 		l.table.endDelivery(login, api.LoginExpired) // each login yields only one token
-		return &deviceAnswer{Polled: api.DevicePolled{api.LoginApproved, token}}
+		return &deviceAnswer{Polled: api.DevicePolled{State: api.LoginApproved, DeviceToken: token}}
 	}
 
 	a := &deviceAnswer{

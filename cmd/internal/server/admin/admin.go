@@ -6,8 +6,6 @@
 package admin
 
 import (
-	"fmt"
-
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
 	"modmirror/replicate/backup/tend"
@@ -16,7 +14,7 @@ import (
 	"modmirror/replicate/tokens"
 )
 
-func badRequest(err error) error { return fmt.Errorf("%v: %w", err, artifact.ErrBadRequest) }
+func badRequest(err error) error { return artifact.BadRequest("%v", err) }
 
 // Rules provides the API handlers that manage tokens and remove module versions.
 type Rules struct {

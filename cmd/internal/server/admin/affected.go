@@ -27,7 +27,7 @@ func (s *Ledger) Affected(r api.Request, q api.LedgerQuery) (api.Affected, error
 	}
 	onlyMalware, err := strconv.ParseBool(cmp.Or(q.Malicious, "0"))
 	if err != nil {
-		return api.Affected{}, fmt.Errorf("malicious: want 1 or 0: %w", artifact.ErrBadRequest)
+		return api.Affected{}, artifact.BadRequest("malicious: want 1 or 0")
 	}
 
 	ctx, reader := r.Context(), r.Caller
@@ -132,8 +132,7 @@ func (s *Ledger) checkFeedsCover(result *api.Affected, feeds []advisory.Status, 
 	}
 	if len(feeds) == 0 && len(result.Rows) == 0 {
 		// Without any feed, an empty result would wrongly suggest that nothing is affected.
-		return fmt.Errorf("no advisory feed is configured; add an advisories rule to the policy, or set --vulndb: %w",
-			artifact.ErrPolicy)
+		return artifact.Rejected("no advisory feed is configured; add an advisories rule to the policy, or set --vulndb")
 	}
 
 	if result.Selected == "" {
@@ -161,16 +160,16 @@ func (s *Ledger) checkFeedsCover(result *api.Affected, feeds []advisory.Status, 
 		return fmt.Errorf("an advisory feed is not loaded, and no other has %.80s; see modmirror policy show: %w",
 			result.Selected, artifact.ErrUnavailable)
 	case len(known) == 0:
-		return fmt.Errorf("no feed of this mirror has the advisory %.80s, or it is withdrawn; ask for its module with modmirror who: %w",
-			result.Selected, artifact.ErrBadRequest)
+		return artifact.BadRequest("no feed of this mirror has the advisory %.80s, or it is withdrawn; ask for its module with modmirror who",
+			result.Selected)
 	case onlyMalware && !slices.ContainsFunc(known, func(adv *advisory.Advisory) bool { return adv.Malicious }):
-		return fmt.Errorf("%s is not about malware; ask without --malicious: %w", result.Selected, artifact.ErrBadRequest)
+		return artifact.BadRequest("%s is not about malware; ask without --malicious", result.Selected)
 	}
 	return nil
 }
 
 // hasBlocks reports whether malware blocks are enabled.
-func (s *Ledger) hasBlocks() bool { return s.blocks != nil && !s.blocks.config.Off }
+func (s *Ledger) hasBlocks() bool { return s.Blocks != nil && !s.Blocks.config.Off }
 
 // blockAdvisory is a synthetic advisory that represents malware blocks in the output of "modmirror
 // affected".
@@ -187,7 +186,7 @@ func (s *Ledger) blockedVersions(ctx context.Context) (map[module.Version]bool, 
 		return nil, nil
 	}
 
-	all, err := s.blocks.All(ctx)
+	all, err := s.Blocks.All(ctx)
 	blocked := map[module.Version]bool{}
 	for _, b := range all {
 		blocked[names.Key(b.Module)] = true

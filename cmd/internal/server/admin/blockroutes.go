@@ -15,7 +15,7 @@ import (
 	"modmirror/replicate/cluster"
 )
 
-var errBlocksOff = fmt.Errorf("this node runs with --no-malware-blocks: %w", artifact.ErrPolicy)
+var errBlocksOff = artifact.Rejected("this node runs with --no-malware-blocks")
 
 // List returns an [api.BlocksReport] of the blocked, pending and suspect versions on this node.
 func (s *Blocks) List(r api.Request, _ api.None) (api.BlocksReport, error) {
@@ -76,7 +76,7 @@ func (s *Blocks) Change(r api.Request, q api.BlocksRequest) (_ api.BlocksReport,
 	checked := 0
 	switch {
 	case q.Confirm == (q.Recheck != ""):
-		return api.BlocksReport{}, fmt.Errorf("want either recheck or confirm: %w", artifact.ErrBadRequest)
+		return api.BlocksReport{}, artifact.BadRequest("want either recheck or confirm")
 	case q.Confirm:
 		err = s.confirm(ctx)
 	default:
@@ -98,8 +98,7 @@ func (s *Blocks) Change(r api.Request, q api.BlocksRequest) (_ api.BlocksReport,
 // confirm blocks the versions that are in the state [api.Suspect] on this node.
 func (s *Blocks) confirm(ctx context.Context) error {
 	if state, err := s.blocks.State(ctx); err == nil && len(state.Suspects) == 0 {
-		return fmt.Errorf("this node has no suspects; modmirror cluster status names the node that has: %w",
-			artifact.ErrPolicy)
+		return artifact.Rejected("this node has no suspects; modmirror cluster status names the node that has")
 	}
 	return s.blocks.Confirm(ctx)
 }
@@ -112,13 +111,13 @@ func (s *Blocks) recheck(ctx context.Context, text string) (int, error) {
 	case err != nil:
 		return 0, badRequest(err)
 	case s.checker == nil:
-		return 0, fmt.Errorf("this node has no upstream access; ask another node: %w", artifact.ErrPolicy)
+		return 0, artifact.Rejected("this node has no upstream access; ask another node")
 	}
 
 	checked, err := s.checker.CheckNow(ctx, m)
 	if err == nil && checked == 0 {
-		err = fmt.Errorf("%s is neither blocked nor stored as a public version; check its spelling, including capitals: %w",
-			m, artifact.ErrPolicy)
+		err = artifact.Rejected("%s is neither blocked nor stored as a public version; check its spelling, including capitals",
+			m)
 	}
 	return checked, err
 }

@@ -3,7 +3,6 @@ package admin
 import (
 	"bytes"
 	"encoding/json"
-	"fmt"
 	"maps"
 	"net/http"
 	"slices"
@@ -47,10 +46,10 @@ func (p *ClientPort) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 func (p *ClientPort) answer(r *http.Request) ([]byte, error) {
 	if err := crossOrigin.Check(r); err != nil {
-		return nil, fmt.Errorf("%v: %w", err, artifact.ErrPolicy)
+		return nil, artifact.Rejected("%v", err)
 	}
 	if !IsConfidential(r, p.Proxies) {
-		return nil, fmt.Errorf("this route works over https only: %w", artifact.ErrPolicy)
+		return nil, artifact.Rejected("this route works over https only")
 	}
 
 	reader, err := p.Access.Reader(r)
@@ -75,7 +74,7 @@ func (p *ClientPort) answer(r *http.Request) ([]byte, error) {
 		}
 	}
 	allowed := strings.Join(slices.Sorted(maps.Keys(methods)), " or ")
-	return nil, fmt.Errorf("%.20s %s: use %s: %w", r.Method, r.URL.Path, allowed, artifact.ErrBadRequest)
+	return nil, artifact.BadRequest("%.20s %s: use %s", r.Method, r.URL.Path, allowed)
 }
 
 // crossOrigin refuses cross-site requests. A browser attaches its user's credentials to them, so
@@ -93,5 +92,5 @@ func IsConfidential(r *http.Request, proxies fairshare.Proxies) bool {
 }
 
 // ErrPlainHTTP refuses a page that needs a confidential connection.
-var ErrPlainHTTP = fmt.Errorf(
-	"this page works over https only; behind a balancer, the operator must set --trusted-proxies: %w", artifact.ErrPolicy)
+var ErrPlainHTTP = artifact.Rejected(
+	"this page works over https only; behind a balancer, the operator must set --trusted-proxies")

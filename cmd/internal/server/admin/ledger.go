@@ -26,7 +26,7 @@ import (
 
 // LedgerConfig configures a [Ledger]. Only Recorder is required.
 type LedgerConfig struct {
-	Recorder *Recorder
+	*Recorder
 	// Mirror checks access to individual private versions. If it is nil, anyone who may read a
 	// module path sees all of its versions. Offline nodes must set it.
 	Mirror *mirror.Mirror
@@ -45,13 +45,8 @@ type LedgerConfig struct {
 // a query requires a token, and covers only public modules and the private ones that the token may
 // read.
 type Ledger struct {
-	*Recorder
+	LedgerConfig
 
-	mirror  *mirror.Mirror
-	catalog Catalog
-	private *private.List
-	blocks  *Blocks
-	edges   *edges.Server
 	// responseSlots limits concurrent responses to non-admins. A slot is held until the response
 	// has been sent.
 	responseSlots task.Semaphore
@@ -62,12 +57,7 @@ const maxConcurrentResponses = 2
 // NewLedger returns a Ledger.
 func NewLedger(c LedgerConfig) *Ledger {
 	return &Ledger{
-		Recorder:      c.Recorder,
-		mirror:        c.Mirror,
-		catalog:       c.Catalog,
-		private:       c.Private,
-		blocks:        c.Blocks,
-		edges:         c.Edges,
+		LedgerConfig:  c,
 		responseSlots: make(task.Semaphore, maxConcurrentResponses),
 	}
 }
@@ -112,12 +102,19 @@ func (s *Ledger) Serve(w http.ResponseWriter, r *http.Request) error {
 
 // Page runs the query for the /who web page. If the request has no module pattern, it only checks
 // the token.
-func (s *Ledger) Page(r *http.Request) (ledger.Answer, error) {
+func (s *Ledger) Page(r *http.Request) (ledger.Answer, error) { return s.rowsFor(r, api.Who.Query(r)) }
+
+// ClientsOf is like [Ledger.Page], for the page of a module or version.
+func (s *Ledger) ClientsOf(r *http.Request, mv module.Version) (ledger.Answer, error) {
+	return s.rowsFor(r, api.LedgerQuery{Match: mv.String()})
+}
+
+func (s *Ledger) rowsFor(r *http.Request, query api.LedgerQuery) (ledger.Answer, error) {
 	reader, err := s.config.Access.Reader(r)
 	if err != nil {
 		return ledger.Answer{}, err
 	}
-	q, err := parseQuery(api.Who.Query(r))
+	q, err := parseQuery(query)
 	if err != nil || q.Match == "" {
 		return ledger.Answer{}, err
 	}
@@ -137,7 +134,7 @@ func parseQuery(text api.LedgerQuery) (ledger.Query, error) {
 
 	var since config.Period
 	if err := since.Set(cmp.Or(text.Since, "0")); err != nil {
-		return q, fmt.Errorf("since: %v: %w", err, artifact.ErrBadRequest)
+		return q, artifact.BadRequest("since: %v", err)
 	}
 	if since > 0 {
 		q.Since = time.Now().Add(-time.Duration(since))
@@ -163,7 +160,7 @@ func (s *Ledger) maySee(ctx context.Context, reader *auth.Reader, m module.Versi
 	if reader.Admin || slices.Contains(reader.Read, "*") || !s.config.Private(m.Path) {
 		return true
 	}
-	return reader.MayRead(m.Path) && (s.mirror == nil || s.mirror.Guard().Shows(ctx, m, reader.MayRead))
+	return reader.MayRead(m.Path) && (s.Mirror == nil || s.Mirror.Guard().Shows(ctx, m, reader.MayRead))
 }
 
 // visibleRows returns the ledger rows that match q and that the reader may see. Admins see all
@@ -189,7 +186,7 @@ func (s *Ledger) visibleRows(ctx context.Context, reader *auth.Reader, q ledger.
 	q.Match = ""
 	answer, err := s.queryCluster(ctx, q, func(m module.Version) bool {
 		return s.maySee(ctx, reader, m) && matcher.selects(ctx, m) && (keep == nil || keep(m, matcher.namesOf(ctx, m)))
-	}, s.edges)
+	}, s.Edges)
 
 	answer.Warnings = append(answer.Warnings, matcher.warnings()...)
 	retention := time.Duration(s.config.Keep)

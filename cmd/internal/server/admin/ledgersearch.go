@@ -48,7 +48,7 @@ func (s *search) selects(ctx context.Context, m module.Version) bool {
 func (s *search) namesOf(ctx context.Context, m module.Version) []module.Version {
 	all := []module.Version{m}
 	pseudo := module.IsPseudoVersion(m.Version)
-	if s.ledger.catalog == nil || !pseudo && !s.ledger.config.Private(m.Path) {
+	if s.ledger.Catalog == nil || !pseudo && !s.ledger.config.Private(m.Path) {
 		return all
 	}
 
@@ -74,7 +74,7 @@ func (s *search) loadOrigins(ctx context.Context, path string) map[string]Origin
 		return origins
 	}
 
-	origins, err := originsOf(ctx, s.ledger.catalog, path)
+	origins, err := originsOf(ctx, s.ledger.Catalog, path)
 	if err != nil {
 		s.failed = true
 	}
@@ -98,7 +98,7 @@ func (s *search) warnings() (all []string) {
 	paths := slices.Sorted(maps.Keys(s.paths))
 	for _, p := range s.selector.Patterns {
 		prefix := p.Prefix()
-		if !s.reader.Admin && s.ledger.private.IsPrivate(prefix) && !s.reader.MayRead(prefix) {
+		if !s.reader.Admin && s.ledger.Private.IsPrivate(prefix) && !s.reader.MayRead(prefix) {
 			all = append(all,
 				fmt.Sprintf("%s is private, and this token may not read all of it; use an admin token", p))
 		} else if suggestion := suggestModule(p, paths); suggestion != "" {

@@ -45,10 +45,10 @@ func TestNoFalseAllClear(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, _ := open(t)
 		var err error
-		if s.private, err = private.New(private.Entry{Match: secret.Path}); err != nil {
+		if s.Private, err = private.New(private.Entry{Match: secret.Path}); err != nil {
 			t.Fatal(err)
 		}
-		s.catalog = origins{
+		s.Catalog = origins{
 			{Path: "example.com/tagged", Version: "v3.0.0"}: `"Hash":"abcdefabcdef"`,
 			secret: `"ReadAs":"corp.example/moved"`,
 		}
@@ -126,7 +126,7 @@ func TestNoFalseAllClear(t *testing.T) {
 func TestTagsOfCommitAreIndexed(t *testing.T) {
 	const pseudo, first, second = "v0.0.0-20260101000000-", "aaaaaaaaaaaa", "bbbbbbbbbbbb"
 	s, _ := open(t)
-	s.catalog = origins{
+	s.Catalog = origins{
 		{Path: "a.io/lib", Version: "v1.0.0"}:        `"Hash":"` + first + `"`,
 		{Path: "a.io/lib", Version: "v1.1.0"}:        `"Hash":"` + second + `"`,
 		{Path: "a.io/lib", Version: "v1.1.1"}:        `"Hash":"` + second + `"`,

@@ -102,7 +102,7 @@ func (s *Policies) Show(r api.Request, q api.PolicyQuery) (api.Policy, error) {
 	number := cmp.Or(q.Version, "0")
 	version, err := strconv.ParseInt(number, 10, 64)
 	if err != nil || version < 0 {
-		return api.Policy{}, fmt.Errorf("%.20q is not the number of a version: %w", number, artifact.ErrBadRequest)
+		return api.Policy{}, artifact.BadRequest("%.20q is not the number of a version", number)
 	}
 
 	behind := syncOrWarn(ctx, s.raft) != nil
@@ -162,8 +162,8 @@ func (s *Policies) feedsOf(ctx context.Context, rules *policy.Policy,
 		}
 		var err error
 		if feeds[source], err = s.feeds.Load(ctx, source); err != nil {
-			return nil, fmt.Errorf("the policy is not applied; correct the feed, or use --skip-feed-check: %v: %w",
-				err, artifact.ErrPolicy)
+			return nil, artifact.Rejected("the policy is not applied; correct the feed, or use --skip-feed-check: %v",
+				err)
 		}
 	}
 	return feeds, nil
@@ -181,8 +181,8 @@ func (s *Policies) checkLevel(ctx context.Context, rules *policy.Policy) error {
 	if err != nil || level.Now >= needed {
 		return err
 	}
-	return fmt.Errorf("%q needs feature level %d of the cluster, which is at %d; upgrade every node, see modmirror cluster status: %w",
-		form, needed, level.Now, artifact.ErrPolicy)
+	return artifact.Rejected("%q needs feature level %d of the cluster, which is at %d; upgrade every node, see modmirror cluster status",
+		form, needed, level.Now)
 }
 
 // commit commits rules as the next version of the policy, unless the same text is already in force.
@@ -201,8 +201,8 @@ func (s *Policies) commit(ctx context.Context, rules *policy.Policy, by string, 
 		return current, err
 	}
 	if replaces != nil && *replaces != current.Version {
-		return api.Policy{}, fmt.Errorf("the policy has changed meanwhile: version %d is in force, not %d: %w",
-			current.Version, *replaces, artifact.ErrPolicy)
+		return api.Policy{}, artifact.Rejected("the policy has changed meanwhile: version %d is in force, not %d",
+			current.Version, *replaces)
 	}
 
 	dropped := s.droppedWaiverWarnings(ctx, rules)
@@ -215,8 +215,7 @@ func (s *Policies) commit(ctx context.Context, rules *policy.Policy, by string, 
 	if errors.Is(err, artifact.ErrStale) {
 		// Do not retry: that would silently overwrite the policy that another operator just
 		// applied.
-		return api.Policy{}, fmt.Errorf("another policy was applied at the same time; see modmirror policy show: %w",
-			artifact.ErrPolicy)
+		return api.Policy{}, artifact.Rejected("another policy was applied at the same time; see modmirror policy show")
 	}
 	if err != nil {
 		return api.Policy{}, err

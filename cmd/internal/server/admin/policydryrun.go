@@ -3,7 +3,6 @@ package admin
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -25,7 +24,7 @@ func (s *Policies) test(ctx context.Context, rules *policy.Policy) (api.PolicyRe
 	for _, source := range rules.Feeds() {
 		var err error
 		if feeds[source], err = s.feeds.Load(ctx, source); err != nil {
-			return api.PolicyReport{}, fmt.Errorf("%v: %w", err, artifact.ErrPolicy)
+			return api.PolicyReport{}, artifact.Rejected("%v", err)
 		}
 	}
 
@@ -41,7 +40,7 @@ func (s *Policies) test(ctx context.Context, rules *policy.Policy) (api.PolicyRe
 		}
 		return rule != ""
 	}
-	answer, err := s.ledger.queryCluster(ctx, recent, isRefused, s.ledger.edges)
+	answer, err := s.ledger.queryCluster(ctx, recent, isRefused, s.ledger.Edges)
 
 	report := api.PolicyReport{Refused: []ledger.Row{}, Warnings: answer.Warnings}
 	if rules.HasFixable() && !review.mayAskRemote() {

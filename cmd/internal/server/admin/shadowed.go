@@ -66,8 +66,8 @@ func (s *Blocks) decide(ctx context.Context, q api.Decision, all []shadow.Versio
 		return !selector.Contains(v.Module) || reversed && strings.TrimSpace(versions) == ""
 	})
 	if len(chosen) == 0 {
-		return nil, fmt.Errorf("no undecided public version under a private entry matches %.200q; see modmirror private shadowed, "+
-			"and name the version to reverse a decision: %w", q.Match, artifact.ErrPolicy)
+		return nil, artifact.Rejected("no undecided public version under a private entry matches %.200q; see modmirror private shadowed, "+
+			"and name the version to reverse a decision", q.Match)
 	}
 	if err := s.checkNotBlocked(ctx, chosen); err != nil && ownership == artifact.Adopted {
 		return nil, err
@@ -103,8 +103,8 @@ func (s *Blocks) checkNotBlocked(ctx context.Context, versions []shadow.Version)
 	blocks, err := s.All(ctx)
 	for _, b := range blocks {
 		if slices.ContainsFunc(versions, func(v shadow.Version) bool { return v.Module == b.Module }) {
-			return fmt.Errorf("nothing is adopted: the upstream has blocked %s as malware; disown it first: %w",
-				b.Module, artifact.ErrPolicy)
+			return artifact.Rejected("nothing is adopted: the upstream has blocked %s as malware; disown it first",
+				b.Module)
 		}
 	}
 	return err

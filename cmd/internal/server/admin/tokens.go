@@ -3,7 +3,6 @@ package admin
 import (
 	"cmp"
 	"errors"
-	"fmt"
 	"io/fs"
 	"maps"
 	"slices"
@@ -139,8 +138,8 @@ func (s Rules) checkCreator(r api.Request, t catalog.Token) error {
 		creator, err = s.Raft.Replica.Catalog.TokenByID(r.Context(), creator.Parent)
 	}
 	if errors.Is(err, fs.ErrNotExist) || creator.Kind == catalog.Personal {
-		return fmt.Errorf("a personal token cannot make or rotate an admin token; "+
-			"sign in to the mirror's page, or run the command on a node: %w", artifact.ErrPolicy)
+		return artifact.Rejected("a personal token cannot make or rotate an admin token; " +
+			"sign in to the mirror's page, or run the command on a node")
 	}
 	return err
 }

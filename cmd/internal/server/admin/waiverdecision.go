@@ -71,7 +71,7 @@ func (s Waivers) commitApproval(ctx context.Context, request catalog.Waiver) (ap
 	rules, err := policy.Approve(current.Text, approval, request.Decided)
 	s.Policies.parseMu.Unlock()
 	if err != nil {
-		return api.Waiver{}, fmt.Errorf("%v: %w", err, artifact.ErrPolicy)
+		return api.Waiver{}, artifact.Rejected("%v", err)
 	}
 
 	waiver := s.view(request, rules)
@@ -134,8 +134,8 @@ func (s Waivers) withDecision(r api.Request, body api.WaiverDecision, newState s
 		return catalog.Waiver{}, err
 	}
 	if !request.IsOpen() {
-		return catalog.Waiver{}, fmt.Errorf("%s has already decided on request %s: %w",
-			request.By, request.ID, artifact.ErrPolicy)
+		return catalog.Waiver{}, artifact.Rejected("%s has already decided on request %s",
+			request.By, request.ID)
 	}
 
 	request.Decision = decision

@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"encoding/hex"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -172,7 +171,7 @@ func (s Waivers) Ask(r api.Request, body api.WaiverRequest) (api.Waiver, error) 
 		return api.Waiver{}, err
 	}
 	if len(newRequest.Rules) == 0 {
-		return api.Waiver{}, fmt.Errorf("no rule refuses %s, so it needs no waiver: %w", mv, artifact.ErrBadRequest)
+		return api.Waiver{}, artifact.BadRequest("no rule refuses %s, so it needs no waiver", mv)
 	}
 	if err := newRequest.Check(); err != nil {
 		return api.Waiver{}, badRequest(err)
@@ -213,7 +212,7 @@ func (s Waivers) now() time.Time { return s.Policies.Now().UTC().Truncate(time.S
 func (s Waivers) refusingRules(ctx context.Context, mv module.Version) (keys []string, err error) {
 	refusals, err := s.Policies.guard.Refusals(ctx, mv, askSource)
 	if guard.IsRefusal(err) {
-		return nil, fmt.Errorf("no waiver can open this version: %v: %w", err, artifact.ErrPolicy)
+		return nil, artifact.Rejected("no waiver can open this version: %v", err)
 	}
 	for _, e := range refusals {
 		keys = append(keys, policy.WaiverKey(e))

@@ -77,7 +77,7 @@ func (s *Ledger) stillWanted(ctx context.Context, reader *auth.Reader, q ledger.
 	for _, r := range a.Rows {
 		w := want{Version: module.Version{Path: r.Module, Version: r.Version}, need: mirror.Need(r.Refused)}
 		if _, known := lacks[w]; !known {
-			if lacks[w], err = s.mirror.Lacks(ctx, w.Version, w.need); err != nil {
+			if lacks[w], err = s.Mirror.Lacks(ctx, w.Version, w.need); err != nil {
 				return ledger.Answer{}, err
 			}
 		}
