@@ -37,7 +37,7 @@ func TestCachesTakeWhatTheySay(t *testing.T) {
 	index.Publishing = func(artifact.Listing) error { return artifact.ErrNoQuorum } // so only the caches grow
 	b := newBench(t, &lister{list: "v1.0.0\nv1.1.0\nv1.10.0-rc.1\n", latest: info}, index, func(c *setup) { c.HotBytes, c.ListBytes = limit, limit })
 	sizes := b.resolver.CacheSizes()
-	sizes["hot"], sizes["asked"] = b.hot.Bytes, b.prefetcher.CacheSizes()["asked"]
+	sizes["hot"], sizes["asked"] = b.hot.Bytes, b.Mirror.config.Prefetcher.CacheSizes()["asked"]
 	for name, fill := range map[string]func(module.Version){
 		"hot": func(mv module.Version) {
 			a := newAnswer([]byte(info), typeJSON, immutable)
@@ -50,7 +50,7 @@ func TestCachesTakeWhatTheySay(t *testing.T) {
 			err := artifact.NotExist("%s: the upstream: http://127.0.0.1:1/%s: 404 Not Found: not found", mv, mv)
 			_ = b.resolver.NoteAbsent(flight.Key(artifact.Mod, mv), mv.Path, err)
 		},
-		"asked": func(mv module.Version) { b.prefetcher.Asked(t.Context(), modFile(mv), true) },
+		"asked": func(mv module.Version) { b.Mirror.config.Prefetcher.Asked(t.Context(), modFile(mv), true) },
 	} {
 		before := heap()
 		n := 0

@@ -46,7 +46,7 @@ type Config struct {
 	// response. It may be nil.
 	LoginAdvice func(*http.Request) string
 	// QuorumLost returns when this node lost contact with the quorum, or the zero time if it has
-	// contact. It may be nil.
+	// contact.
 	QuorumLost func() time.Time
 
 	// All of these may be nil. The functions must not block.
@@ -72,9 +72,6 @@ func (c *Config) complete() error {
 	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
 	if c.CentreRequiresLogin == nil {
 		c.CentreRequiresLogin = func() bool { return false }
-	}
-	if c.QuorumLost == nil {
-		c.QuorumLost = func() time.Time { return time.Time{} }
 	}
 	if c.Requested == nil {
 		c.Requested = func(module.Version) {}

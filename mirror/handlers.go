@@ -90,7 +90,7 @@ func (m *Mirror) Readiness(check func(ctx context.Context, writes bool) error) h
 // this node's catalog. If its files have not reached this node yet, the node gets them from a peer
 // when a client requests them.
 func (m *Mirror) Feed(c feed.Catalog) http.Handler {
-	pages := feed.NewPages(m.filter.Feed(c), m.config.Private.IsPrivate, m.draining.Done())
+	pages := feed.NewPages(m.config.Filter.Feed(c), m.config.Private.IsPrivate, m.draining.Done())
 	return m.handler(Options{}, classIndex, func(w *response, r *http.Request) error {
 		return m.serveFeed(w, r, pages)
 	})

@@ -54,11 +54,8 @@ import (
 
 	"modmirror/mirror/base/lru"
 	"modmirror/mirror/fetch"
-	"modmirror/mirror/fetch/offer"
-	"modmirror/mirror/fetch/prefetch"
 	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/guard"
-	"modmirror/mirror/store/repack"
 )
 
 // Mirror is the [http.Handler] of the GOPROXY protocol.
@@ -69,11 +66,8 @@ type Mirror struct {
 	hot                  hotCache
 	notFoundCacheControl []string // Cache-Control of a cacheable 404
 	guard                *guard.Guard
-	filter               *offer.Filter
 	resolver             *resolve.Resolver
 	fetcher              *fetch.Fetcher
-	prefetcher           *prefetch.Prefetcher
-	repacked             *repack.Cache
 
 	stopErr  atomic.Pointer[error] // see StopServing
 	draining context.Context       // cancelled by Drain
@@ -97,11 +91,8 @@ func New(c Config) (*Mirror, error) {
 		},
 		notFoundCacheControl: absentCacheControl(c.Resolver.Settings().NegativeTTL),
 		guard:                c.Guard,
-		filter:               c.Filter,
 		resolver:             c.Resolver,
 		fetcher:              c.Fetcher,
-		prefetcher:           c.Prefetcher,
-		repacked:             c.Repacked,
 	}
 	m.draining, m.drain = context.WithCancel(context.Background())
 
@@ -130,9 +121,9 @@ func (m *Mirror) Draining() bool { return m.draining.Err() != nil }
 // the fetcher. Stored artifacts are still served after Close.
 func (m *Mirror) Close(ctx context.Context) error {
 	m.Drain()
-	m.prefetcher.Stop()
-	defer m.prefetcher.Wait()
-	defer m.repacked.Close()
+	m.config.Prefetcher.Stop()
+	defer m.config.Prefetcher.Wait()
+	defer m.config.Repacked.Close()
 
 	return m.fetcher.Close(ctx)
 }

@@ -306,11 +306,11 @@ func TestListsWaitLessForASilentDatabase(t *testing.T) {
 	g.lib("v1.1.0")
 	g.apply(weekHold)
 	g.get(libPath + "@v/list")
-	if got := g.filter.LookupWait(); got != time.Minute {
+	if got := g.parts.Filter.LookupWait(); got != time.Minute {
 		t.Errorf("after a timeout, a list waits for %v", got)
 	}
 	g.want(helloPath+"list", 200, "")
-	if got := g.filter.LookupWait(); got != 3*time.Minute {
+	if got := g.parts.Filter.LookupWait(); got != 3*time.Minute {
 		t.Errorf("after an answer, a list waits for %v", got)
 	}
 }

@@ -166,7 +166,7 @@ func (m *Mirror) openOnce(ctx context.Context, rd *reader, req artifact.Request)
 	}
 
 	if artifact.IsAbsent(err) {
-		m.prefetcher.NotFound(ctx, req)
+		m.config.Prefetcher.NotFound(ctx, req)
 	}
 
 	// A fetch can take minutes, so check that the credential is still valid.
@@ -184,7 +184,7 @@ func (m *Mirror) openVersions(ctx context.Context, rd *reader, req artifact.Requ
 	if req.Op == artifact.OpQuery {
 		c, err = m.resolveQuery(ctx, req)
 	} else {
-		c.answer, c.Outcome, c.reduced, err = m.filter.Deliverable(ctx, req)
+		c.answer, c.Outcome, c.reduced, err = m.config.Filter.Deliverable(ctx, req)
 	}
 	if err != nil {
 		return c, err
@@ -196,17 +196,17 @@ func (m *Mirror) openVersions(ctx context.Context, rd *reader, req artifact.Requ
 		return c, err
 	}
 	if rd.audience != guard.Public && m.isListFromProxy(req) {
-		if alias, err = m.filter.NewestAlias(ctx, req.Module.Path); err != nil {
+		if alias, err = m.config.Filter.NewestAlias(ctx, req.Module.Path); err != nil {
 			return c, err
 		}
 	}
 
 	// Apply the rules for the module's own path, and then those for the alias.
-	if c.answer, err = m.filter.Allowed(ctx, req, guard.Alias{}, c.answer); err != nil {
+	if c.answer, err = m.config.Filter.Allowed(ctx, req, guard.Alias{}, c.answer); err != nil {
 		return c, err
 	}
 	if alias.Path != "" {
-		c.answer, err = m.filter.Allowed(ctx, req, alias, c.answer)
+		c.answer, err = m.config.Filter.Allowed(ctx, req, alias, c.answer)
 	}
 	return c, err
 }
@@ -229,10 +229,10 @@ func (m *Mirror) resolveQuery(ctx context.Context, req artifact.Request) (openRe
 // openArtifact returns an info, a go.mod or a zip.
 func (m *Mirror) openArtifact(ctx context.Context, rd *reader, req artifact.Request) (c openResult, err error) {
 	c.epoch = m.guard.Epoch()
-	if err := m.filter.CheckShadowed(ctx, req); err != nil {
+	if err := m.config.Filter.CheckShadowed(ctx, req); err != nil {
 		return c, err
 	}
-	if c.cacheable, err = m.filter.CheckRequest(ctx, req, guard.Alias{}, rd.id); err != nil {
+	if c.cacheable, err = m.config.Filter.CheckRequest(ctx, req, guard.Alias{}, rd.id); err != nil {
 		return c, err
 	}
 
@@ -255,15 +255,15 @@ func (m *Mirror) openArtifact(ctx context.Context, rd *reader, req artifact.Requ
 	if alias.Path != "" {
 		c.cacheable = false
 		if req.Kind == artifact.Info {
-			_, err = m.filter.CheckInfo(ctx, req, alias, c.Bytes)
+			_, err = m.config.Filter.CheckInfo(ctx, req, alias, c.Bytes)
 		} else {
-			_, err = m.filter.CheckRequest(ctx, req, alias, rd.id)
+			_, err = m.config.Filter.CheckRequest(ctx, req, alias, rd.id)
 		}
 	}
 
 	// If the rules changed while we were fetching the zip, check it again.
 	if err == nil && c.epoch != m.guard.Epoch() && req.Kind == artifact.Zip {
-		_, err = m.filter.CheckRequest(ctx, req, guard.Alias{}, rd.id)
+		_, err = m.config.Filter.CheckRequest(ctx, req, guard.Alias{}, rd.id)
 	}
 	return c, err
 }
@@ -278,7 +278,7 @@ func (m *Mirror) openInfo(ctx context.Context, rd *reader, req artifact.Request,
 	}
 
 	if err == nil {
-		c.cacheable, err = m.filter.CheckInfo(ctx, req, guard.Alias{}, c.Bytes)
+		c.cacheable, err = m.config.Filter.CheckInfo(ctx, req, guard.Alias{}, c.Bytes)
 	}
 	return err
 }
@@ -312,13 +312,13 @@ func (m *Mirror) getAndPrefetch(ctx context.Context, req artifact.Request, id st
 	var run *prefetch.Run
 	file := prefetch.File{Module: req.Module, Kind: req.Kind}
 	if !req.CachedOnly {
-		run = m.prefetcher.Asked(ctx, file, !man.Ref(req.Kind).IsZero())
+		run = m.config.Prefetcher.Asked(ctx, file, !man.Ref(req.Kind).IsZero())
 	}
 
 	a, err := m.fetcher.Get(ctx, req, man, id)
 	isOldZip := req.Kind == artifact.Zip && !man.Zip.IsZero() // its imports are probably stored too
 	if err == nil && !isOldZip && (!a.Uncommitted || a.Deferred) {
-		m.prefetcher.Served(run, file, a.Bytes)
+		m.config.Prefetcher.Served(run, file, a.Bytes)
 	}
 	return a, err
 }

@@ -53,7 +53,7 @@ func (g *rig) await(names ...string) {
 }
 
 // settle waits until no prefetch runs.
-func (g *rig) settle() { g.prefetcher.Wait() }
+func (g *rig) settle() { g.Mirror.config.Prefetcher.Wait() }
 
 func TestLookAheadFollowsVersionSelection(t *testing.T) {
 	g := newRig(t)
@@ -275,7 +275,7 @@ func TestLookAheadDoesNotWaitForCommits(t *testing.T) {
 		}
 	})
 	n.want(modPath("a"), 200, "")
-	n.prefetcher.Wait()
+	n.Mirror.config.Prefetcher.Wait()
 }
 
 func TestLookAheadRecognizesCommands(t *testing.T) {

@@ -66,7 +66,7 @@ func TestRandomPathsLeaveMemoryFlat(t *testing.T) {
 		return heap()
 	}
 	for i := range 20_000 { // also fill look-ahead's cache of requested files
-		b.prefetcher.Asked(t.Context(), modFile(module.Version{Path: fmt.Sprintf("example.com/y%d", i), Version: "v1.0.0"}), true)
+		b.Mirror.config.Prefetcher.Asked(t.Context(), modFile(module.Version{Path: fmt.Sprintf("example.com/y%d", i), Version: "v1.0.0"}), true)
 	}
 	before := ask(20_000)
 	if grown := ask(100_000) - before; grown > 1<<20 {

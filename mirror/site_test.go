@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/mod/module"
 
@@ -74,6 +75,7 @@ func assemble(c setup) (*assembly, error) {
 		Repacked: repacked, Store: c.Store, Traffic: traffic, OwnSumDB: c.OwnSumDB, Private: c.Private,
 		Retry: p.Config.Retry, HotBytes: c.HotBytes, RequireLogin: c.RequireLogin, Ledger: c.Ledger,
 		Requested: c.Requested, Step: c.Step, Log: c.Log, Metrics: c.Metrics,
+		QuorumLost: func() time.Time { return time.Time{} },
 	})
 	return &assembly{m, transfer.NewServer(p.Puller, p.Fetcher.ReportUnreadable, traffic.Busy), p}, err
 }

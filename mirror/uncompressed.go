@@ -45,7 +45,7 @@ func (m *Mirror) serveUncompressed(w *response, r *http.Request) error {
 		// versions and then their zips. A go.mod request does not predict a download, because the
 		// go command also reads the go.mod of many versions that it does not select.
 		if req, err := artifact.ParseRequest(r.URL.EscapedPath()); err == nil {
-			m.repacked.Expect(req.Module)
+			m.config.Repacked.Expect(req.Module)
 		}
 	}
 	return err
@@ -64,7 +64,7 @@ func (w *response) hotPath(path string) string {
 // or it cannot be read, it sends the original.
 func (m *Mirror) sendRepacked(w *response, req artifact.Request, path string, original *openResult) error {
 	ctx := w.request.Context()
-	zip, repackErr := m.repacked.Open(ctx, req.Module, original.Ref.Digest)
+	zip, repackErr := m.config.Repacked.Open(ctx, req.Module, original.Ref.Digest)
 	repacked := *original
 	repacked.Bytes = nil
 	repacked.File = zip.File

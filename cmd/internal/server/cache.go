@@ -33,8 +33,7 @@ func (o bucketOrigin) Has(ctx context.Context, mv module.Version, ref artifact.R
 	if !confirmed {
 		return false
 	}
-	syncer := o.n.upkeep.syncer
-	if syncer.Placement().Wants(seq, artifact.Zip) {
+	if o.n.upkeep.syncer.Placement().Wants(seq, artifact.Zip) {
 		return false
 	}
 

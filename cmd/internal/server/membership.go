@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -164,9 +165,7 @@ func (m *membership) runfileEntry() (r runfile.Node, err error) {
 
 	if c.TLS.IsZero() {
 		r.TokenFile = c.TokenFile
-		if r.TokenFile == "" {
-			r.TokenFile = filepath.Join(m.n.config.DataDir, config.TokenName)
-		}
+		r.TokenFile = cmp.Or(r.TokenFile, filepath.Join(m.n.config.DataDir, config.TokenName))
 	}
 
 	for _, path := range []*string{&r.DataDir, &r.TokenFile, &r.TLS.CA, &r.TLS.Cert, &r.TLS.Key} {

@@ -85,6 +85,12 @@ func (c *Config) setDefaults() {
 	if c.Starved == nil {
 		c.Starved = func() error { return nil }
 	}
+	if c.Busy == nil {
+		c.Busy = func() bool { return false }
+	}
+	if c.Garbage.DiskLow == nil {
+		c.Garbage.DiskLow = func() bool { return false }
+	}
 	if c.Frozen == nil {
 		c.Frozen = func(context.Context) error { return nil }
 	}

@@ -58,7 +58,7 @@ func (a *Amount) add(bytes int64) {
 	a.Bytes += bytes
 }
 
-// CollectorConfig configures a [Collector]. Only Store is required.
+// CollectorConfig configures a [Collector]. Store, IsPending, DiskLow and Log are required.
 type CollectorConfig struct {
 	Store     *store.Store
 	Names     Names                      // the catalog; if nil, no garbage is collected
@@ -69,9 +69,9 @@ type CollectorConfig struct {
 	// TrashKeep is how long a blob stays in the trash. If it is 0, the next collection deletes the
 	// blob.
 	TrashKeep time.Duration
-	DiskLow   func() bool           // if it reports true, the trash is emptied early
-	Clock     func() time.Time      // used only to measure durations; default time.Now
-	Log       *slog.Logger          // if nil, nothing is logged
+	DiskLow   func() bool      // if it reports true, the trash is emptied early
+	Clock     func() time.Time // used only to measure durations; default time.Now
+	Log       *slog.Logger
 	Metrics   prometheus.Registerer // may be nil
 }
 
@@ -98,17 +98,8 @@ type Collector struct {
 
 // NewCollector returns a Collector. It starts no goroutines.
 func NewCollector(config CollectorConfig) (*Collector, error) {
-	if config.IsPending == nil {
-		config.IsPending = func(artifact.Digest) bool { return false }
-	}
-	if config.DiskLow == nil {
-		config.DiskLow = func() bool { return false }
-	}
 	if config.Clock == nil {
 		config.Clock = time.Now
-	}
-	if config.Log == nil {
-		config.Log = slog.New(slog.DiscardHandler)
 	}
 
 	c := &Collector{config: config, pause: collectPause}

@@ -87,9 +87,9 @@ func newHome(t *testing.T, zips int) *home {
 			seq, err := h.SeqOf(ctx, mv)
 			return h.manifests[seq], err
 		},
-		Pull: func(context.Context, artifact.Manifest, artifact.Kind, bool) error { return artifact.ErrUnavailable },
-		Read: func(context.Context, module.Version) {},
-		Step: func(string) {},
+		Pull:  func(context.Context, artifact.Manifest, artifact.Kind, bool) error { return artifact.ErrUnavailable },
+		Read:  func(context.Context, module.Version) {},
+		Scrub: ScrubberConfig{Busy: func() bool { return false }},
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -28,7 +28,7 @@ type ScrubCheck struct {
 	Run  func(ctx context.Context) error
 }
 
-// ScrubberConfig configures a [Scrubber]. Store, Changes, CheckChange and Quarantine are required.
+// ScrubberConfig configures a [Scrubber]. Only Checks and Metrics may be nil.
 type ScrubberConfig struct {
 	Store   *store.Store
 	Changes Changes // the catalog
@@ -45,11 +45,10 @@ type ScrubberConfig struct {
 	CheckChange func(ctx context.Context, c artifact.Change) error
 	// Quarantine quarantines a damaged blob. The error argument describes the damage.
 	Quarantine func(ctx context.Context, d artifact.Digest, why error) error
-	// Busy reports whether clients are being served, so that the scrub can yield to them. It may be
-	// nil.
+	// Busy reports whether clients are being served, so that the scrub can yield to them.
 	Busy func() bool
 
-	Log     *slog.Logger          // if nil, nothing is logged
+	Log     *slog.Logger
 	Metrics prometheus.Registerer // may be nil
 }
 
@@ -137,13 +136,6 @@ func (s *Scrubber) Run(ctx context.Context) error {
 
 // NewScrubber returns a Scrubber. It starts no goroutines.
 func NewScrubber(config ScrubberConfig) (*Scrubber, error) {
-	if config.Busy == nil {
-		config.Busy = func() bool { return false }
-	}
-	if config.Log == nil {
-		config.Log = slog.New(slog.DiscardHandler)
-	}
-
 	s := &Scrubber{
 		config:  config,
 		read:    config.Store.Rehash,

@@ -3,6 +3,7 @@ package upkeep
 import (
 	"context"
 	"iter"
+	"log/slog"
 	"testing"
 	"time"
 
@@ -88,6 +89,7 @@ func (s *site) open(dir string) {
 		TrashKeep: trashKeep,
 		DiskLow:   func() bool { return s.low },
 		Clock:     func() time.Time { return time.Now().Add(s.lived) },
+		Log:       slog.New(slog.DiscardHandler),
 		Metrics:   s.reg,
 	})
 	if err != nil {

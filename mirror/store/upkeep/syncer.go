@@ -128,7 +128,7 @@ func (sy *Syncer) Progress() Progress {
 func (sy *Syncer) Scrubber() *Scrubber { return sy.scrub }
 
 // Unproven returns the checker for the unverified files that an older release left in the unproven/
-// directory. [Syncer.Run] starts the checker. This method is exported for tests; may be nil.
+// directory. [Syncer.Run] starts the checker. This method is exported for tests.
 func (sy *Syncer) Unproven() *Unproven { return sy.unproven }
 
 // ScrubReport combines the state of the scrub and of the repairs.
