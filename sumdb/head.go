@@ -78,7 +78,7 @@ func (adv *advancer) ensureHead(ctx context.Context) (head, error) {
 
 // bootstrap commits the first validly signed head that any source returns (trust on first use).
 func (adv *advancer) bootstrap(ctx context.Context) (head, error) {
-	v, err := adv.doShared(ctx, "bootstrap", fetchTimeout, func(ctx context.Context) (any, error) {
+	return doShared(ctx, adv.shared, "bootstrap", fetchTimeout, func(ctx context.Context) (head, error) {
 		var err error
 		for a := range ask(ctx, adv.sources, classLatest, adv.fetchLatest) {
 			h, headErr := a.val, a.err
@@ -97,10 +97,6 @@ func (adv *advancer) bootstrap(ctx context.Context) (head, error) {
 		}
 		return head{}, err
 	})
-	if err != nil {
-		return head{}, err
-	}
-	return v.(head), nil
 }
 
 // commitFirst commits h as the database's first tree head, unless another node has already

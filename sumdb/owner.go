@@ -100,11 +100,10 @@ func (recs *records) forwardShared(ctx context.Context, owner *source, m module.
 	const attempts = 2 // the owner, then the sources
 	timeout := timeShare(ctx, ownerTimeout, attempts)
 
-	v, err := recs.doShared(ctx, "ask the owner for "+m.String(), timeout, func(ctx context.Context) (any, error) {
+	key := "ask the owner for " + m.String()
+	return doShared(ctx, recs.shared, key, timeout, func(ctx context.Context) (artifact.Record, error) {
 		return recs.forward(ctx, owner, m)
 	})
-	record, _ := v.(artifact.Record) // v may be nil after an error
-	return record, err
 }
 
 // forward asks the owner for the record of m, verifies the response and caches the result.

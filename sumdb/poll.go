@@ -55,8 +55,9 @@ func (adv *advancer) refreshIfOld(ctx context.Context) error {
 // and queues the others for a fork check, which detects sources that disagree. Concurrent calls
 // share one run.
 func (adv *advancer) refresh(ctx context.Context) error {
-	_, err := adv.doShared(ctx, "refresh", latestTimeout+fetchTimeout, func(ctx context.Context) (any, error) {
-		return nil, adv.refreshOnce(ctx)
+	timeout := latestTimeout + fetchTimeout
+	_, err := doShared(ctx, adv.shared, "refresh", timeout, func(ctx context.Context) (struct{}, error) {
+		return struct{}{}, adv.refreshOnce(ctx)
 	})
 	return err
 }

@@ -103,13 +103,14 @@ func (recs *records) findUncommitted(ctx context.Context,
 		return r, "", fmt.Errorf("%s: %s does not know it: %w", m, recs.name, fs.ErrNotExist)
 	}
 
-	v, err := recs.doShared(ctx, "lookup "+m.String(), recs.LookupBudget, func(ctx context.Context) (any, error) {
+	key := "lookup " + m.String()
+	v, err := doShared(ctx, recs.shared, key, recs.LookupBudget, func(ctx context.Context) (artifact.Record, error) {
 		return recs.lookup(ctx, m)
 	})
 	if err != nil {
 		return artifact.Record{}, "", fmt.Errorf("look up %s at %s: %w", m, recs.name, err)
 	}
-	return v.(artifact.Record), "source", nil
+	return v, "source", nil
 }
 
 // recentlyNotFound reports whether a source returned 404 for m less than notFoundTTL ago.

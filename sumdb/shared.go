@@ -69,10 +69,10 @@ func (s *shared) catchPanic(what string, f func() error) (err error) {
 // doShared runs f once for all concurrent callers with the same key. The context passed to f
 // expires after timeout or when the DB is closed. It is independent of the callers' contexts, so
 // one caller cannot cancel the work for the others.
-func (s *shared) doShared(ctx context.Context, key string, timeout time.Duration,
-	f func(context.Context) (any, error)) (any, error) {
+func doShared[T any](ctx context.Context, s *shared, key string, timeout time.Duration,
+	f func(context.Context) (T, error)) (result T, _ error) {
 	if err := ctx.Err(); err != nil {
-		return nil, err
+		return result, err
 	}
 
 	ch := s.flights.DoChan(key, func() (any, error) {
@@ -84,7 +84,7 @@ func (s *shared) doShared(ctx context.Context, key string, timeout time.Duration
 		ctx, cancel := context.WithTimeout(s.ctx, timeout)
 		defer cancel()
 
-		var v any
+		var v T
 		err := s.catchPanic(key, func() (err error) {
 			v, err = f(ctx)
 			return err
@@ -95,11 +95,12 @@ func (s *shared) doShared(ctx context.Context, key string, timeout time.Duration
 	select {
 	case r := <-ch:
 		if errors.Is(r.Err, context.Canceled) && s.ctx.Err() != nil {
-			return nil, fmt.Errorf("%s: shutting down: %w", s.name, artifact.ErrUnavailable)
+			return result, fmt.Errorf("%s: shutting down: %w", s.name, artifact.ErrUnavailable)
 		}
-		return r.Val, r.Err
+		result, _ = r.Val.(T)
+		return result, r.Err
 	case <-ctx.Done():
-		return nil, ctx.Err()
+		return result, ctx.Err()
 	}
 }
 
@@ -108,15 +109,14 @@ func (s *shared) doShared(ctx context.Context, key string, timeout time.Duration
 func (s *shared) doFresh(ctx context.Context, key string, timeout time.Duration, f func(context.Context) error) error {
 	called := time.Now()
 	for {
-		v, err := s.doShared(ctx, key, timeout+freshPause, func(ctx context.Context) (any, error) {
+		begun, err := doShared(ctx, s, key, timeout+freshPause, func(ctx context.Context) (time.Time, error) {
 			task.Sleep(ctx, freshPause)
 			begun := time.Now()
 			err := f(ctx)
 			return begun, err
 		})
 
-		begun, ran := v.(time.Time)
-		if err != nil && !ran {
+		if err != nil && begun.IsZero() {
 			return err
 		}
 		if !begun.Before(called) {

@@ -123,7 +123,7 @@ func (srcs *sources) supported(ctx context.Context, s *source) (bool, error) {
 	}
 
 	key := fmt.Sprintf("supported %d %s", s.id, s)
-	_, err := srcs.doShared(ctx, key, supportedTimeout, func(ctx context.Context) (any, error) {
+	_, err := doShared(ctx, srcs.shared, key, supportedTimeout, func(ctx context.Context) ([]byte, error) {
 		_, err := srcs.get(ctx, s, "/supported", maxLookup)
 		s.noteSupport(err)
 		return nil, err
@@ -140,7 +140,7 @@ func (srcs *sources) supported(ctx context.Context, s *source) (bool, error) {
 // getShared is like get, but concurrent callers share one request.
 func (srcs *sources) getShared(ctx context.Context, s *source, path string, limit int64) ([]byte, error) {
 	key := fmt.Sprintf("get %d %s %s %d", s.id, s, path, limit)
-	b, err := srcs.doShared(ctx, key, s.timeout(), func(ctx context.Context) (any, error) {
+	b, err := doShared(ctx, srcs.shared, key, s.timeout(), func(ctx context.Context) ([]byte, error) {
 		return srcs.get(ctx, s, path, limit)
 	})
 	// The caller's deadline may have expired before the shared request's, so allow a retry.
@@ -150,7 +150,7 @@ func (srcs *sources) getShared(ctx context.Context, s *source, path string, limi
 	if err != nil {
 		return nil, err
 	}
-	return b.([]byte), nil
+	return b, nil
 }
 
 // get sends one request to s. Any error either is the context's, or identifies s and wraps one of
