@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 	"modmirror/replicate/catalog"
 	"modmirror/replicate/peer"
 )
@@ -55,17 +56,8 @@ func (m *membership) noteRefusal(err error) {
 
 // watchRefusals logs when the other nodes begin to refuse this one, and when they accept it again.
 func (m *membership) watchRefusals(ctx context.Context, table *peer.Table) {
-	tick := time.NewTicker(time.Second)
-	defer tick.Stop()
-
 	logged := false
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
-
+	for task.Sleep(ctx, time.Second) {
 		for _, s := range table.All() {
 			m.noteRefusal(s.Err)
 		}

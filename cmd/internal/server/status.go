@@ -8,6 +8,7 @@ import (
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/client"
 	"modmirror/mirror/base/report/problem"
+	"modmirror/mirror/base/task"
 )
 
 // reporter collects the state of all parts of a node, for operators and for the other nodes.
@@ -134,16 +135,7 @@ func okOrError(err error) string {
 // poll periodically refreshes the status of the other nodes, and checks whether this node's
 // background work is falling behind. It runs until ctx is done.
 func (r *reporter) poll(ctx context.Context) {
-	tick := time.NewTicker(2 * time.Second)
-	defer tick.Stop()
-
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
-
+	for task.Sleep(ctx, 2*time.Second) {
 		r.n.cluster.Poll(ctx)
 		r.delays.refresh(func() []delay { return r.findDelays(ctx) })
 	}

@@ -141,16 +141,7 @@ func (n *Node) trustDatabase(ctx context.Context, key string) error {
 
 // retryTrust proposes the key of a checksum database until the cluster accepts it or ctx is done.
 func (n *Node) retryTrust(ctx context.Context, key string) {
-	tick := time.NewTicker(5 * time.Second)
-	defer tick.Stop()
-
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
-
+	for task.Sleep(ctx, 5*time.Second) {
 		if err := n.replica.SumDBs.TrustDatabase(ctx, key); err == nil {
 			n.storage.unusedDatabases.Add(-1)
 			n.log.Info("the cluster accepts the checksum database now", "key", key)

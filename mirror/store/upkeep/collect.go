@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/store"
 )
 
@@ -125,16 +126,8 @@ func (c *Collector) Run(ctx context.Context) error {
 
 	next := time.Now().Add(min(firstCollect, c.config.Every))
 	var lastAttempt time.Time
-	tick := time.NewTicker(min(diskLowEvery, c.config.Every))
-	defer tick.Stop()
 
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-tick.C:
-		}
-
+	for task.Sleep(ctx, min(diskLowEvery, c.config.Every)) {
 		now := time.Now()
 		needsSpace := now.Sub(lastAttempt) >= retryCollect && c.Last().Trash.Blobs > 0 && c.config.DiskLow()
 		if now.Before(next) && !needsSpace {
@@ -149,6 +142,7 @@ func (c *Collector) Run(ctx context.Context) error {
 			next = now.Add(min(retryCollect, c.config.Every))
 		}
 	}
+	return nil
 }
 
 // Last returns the result of the last successful garbage collection, or the zero value if there was

@@ -170,7 +170,6 @@ func (p *puller) run(ctx context.Context) {
 		p.updateProgress()
 		p.saveCursorIfDue()
 
-		timer := time.NewTimer(p.sleepTime())
 		select {
 		case <-ctx.Done():
 		case <-wake:
@@ -178,9 +177,8 @@ func (p *puller) run(ctx context.Context) {
 			p.finish(r)
 		case b := <-p.repairs:
 			p.acceptRepair(b)
-		case <-timer.C:
+		case <-time.After(p.sleepTime()):
 		}
-		timer.Stop()
 	}
 
 	for p.active > 0 {
