@@ -6,6 +6,7 @@ import (
 
 	"modmirror/cmd/internal/server/admin"
 	"modmirror/mirror/auth"
+	"modmirror/mirror/guard/advisory"
 	"modmirror/mirror/guard/ledger"
 	"modmirror/mirror/guard/policy"
 	"modmirror/replicate/cluster"
@@ -58,6 +59,8 @@ func openRecorder(n *Node, access *auth.Access) (*admin.Recorder, error) {
 		CheckSpace: func(need int64) error { return cmp.Or(n.health.Err(), n.health.Hanging(), n.disk.Err(need)) },
 		Alarm:      n.activity.Alarm,
 		Log:        n.log,
+
+		AdvisoryRights: func(mayRead func(string) bool) advisory.Rights { return n.advisoryRights(mayRead, false) },
 	}
 	if n.sources.centreSource != nil {
 		c.ToCentre = func(r ledger.Refusal) { n.edge.link.Refused(r) }

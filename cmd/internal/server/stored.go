@@ -106,9 +106,9 @@ func (s *storedNode) Query(r *http.Request, mv module.Version) (string, error) {
 	return info.Version, cmp.Or(err, parseErr)
 }
 
-func (s *storedNode) advisoriesOf(mv module.Version) (list []stored.Advisory) {
+func (s *storedNode) advisoriesOf(r *http.Request, mv module.Version) (list []stored.Advisory) {
 	feeds := s.n.rules.recorder.Feeds
-	for _, a := range feeds.MatchAll(mv.Path, mv.Version) {
+	for _, a := range feeds.MatchAll(s.n.advisoryRightsOf(r), mv.Path, mv.Version) {
 		list = append(list, stored.Advisory{Advisory: *a, Fixed: feeds.FixedIn(a.ID, mv.Path, mv.Version)})
 	}
 	return list

@@ -13,12 +13,11 @@ import (
 // they print in their output. So the Go project's advisories about public modules need no login,
 // even with --require-login. Advisories about a private module always require read access to it.
 func (n *Node) serveVulnDB(w http.ResponseWriter, r *http.Request) error {
-	guard := n.modules.guard
 	needsLogin := n.config.Access.RequireLogin || n.edge != nil && n.edge.rights.requireLogin()
 
 	// Reject an invalid token. Otherwise the client would mistake the public advisories for the
 	// complete list.
-	loginErr := guard.LoggedIn(r, "")
+	loginErr := n.modules.guard.LoggedIn(r, "")
 	anonymous := loginErr != nil
 	lacksRequiredLogin := needsLogin && anonymous
 	sentBadToken := anonymous && r.Header["Authorization"] != nil
@@ -26,18 +25,32 @@ func (n *Node) serveVulnDB(w http.ResponseWriter, r *http.Request) error {
 		return loginErr
 	}
 
-	hides := func(modulePath string) bool {
-		entry := n.privateModules.Of(modulePath)
-		// A module that was stored as private stays private, even if it no longer matches a
-		// configured pattern.
-		isOpen := !n.isPrivate(modulePath)
-		if entry != nil {
-			isOpen = entry.Public || entry.Anyone && !lacksRequiredLogin
-		}
-		return !isOpen && (anonymous || guard.LoggedIn(r, modulePath) != nil)
+	rights := n.advisoryRightsOf(r)
+	if anonymous {
+		rights = n.advisoryRights(nil, lacksRequiredLogin)
 	}
 
 	name := strings.TrimPrefix(strings.TrimPrefix(r.URL.Path, "/vulndb"), "/")
-	n.rules.recorder.Feeds.ServeVulnDB(w, r, name, advisory.Rights{OnlyGo: lacksRequiredLogin, Hides: hides})
+	n.rules.recorder.Feeds.ServeVulnDB(w, r, name, rights)
 	return nil
+}
+
+// advisoryRights decides, for every page and route, which modules hide their advisories from a
+// client. For an anonymous client, mayRead is nil.
+func (n *Node) advisoryRights(mayRead func(modulePath string) bool, lacksRequiredLogin bool) advisory.Rights {
+	hides := func(modulePath string) bool {
+		// A module that was stored as private stays private, even if it no longer matches a
+		// configured pattern.
+		isOpen := !n.isPrivate(modulePath)
+		if entry := n.privateModules.Of(modulePath); entry != nil {
+			isOpen = entry.Public || entry.Anyone && !lacksRequiredLogin
+		}
+		return !isOpen && (mayRead == nil || !mayRead(modulePath))
+	}
+	return advisory.Rights{OnlyGo: lacksRequiredLogin, Hides: hides}
+}
+
+// advisoryRightsOf returns the rights of a request that has a login, or needs none.
+func (n *Node) advisoryRightsOf(r *http.Request) advisory.Rights {
+	return n.advisoryRights(func(path string) bool { return n.modules.guard.LoggedIn(r, path) == nil }, false)
 }

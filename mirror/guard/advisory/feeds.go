@@ -32,6 +32,7 @@ type Config struct {
 	CheckSpace func(need int64) error // returns an error if need bytes may not be written to disk
 	Alarm      func(format string, args ...any)
 	Log        *slog.Logger
+	Anonymous  Rights // the rights of a client without access to any private module
 
 	// Peers calls [Feeds.Copy] on the other nodes and yields each successful result. The caller
 	// must close the readers.
@@ -171,17 +172,23 @@ func (s *Feeds) Index(source string) *Index {
 
 func (s *Feeds) sources() []string { return slices.Sorted(maps.Keys(*s.active.Load())) }
 
-// Match returns the advisories of one source that affect a version. A feed that has not been loaded
-// yet matches nothing.
+// Match returns the advisories of one source that affect a version, in a form that a refusal may
+// quote. A feed that has not been loaded yet matches nothing.
 func (s *Feeds) Match(source, path, version string) []*Advisory {
-	return s.Index(source).Match(path, version)
+	found := s.Index(source).Match(path, version)
+	for i, a := range found {
+		found[i] = s.quotable(a, path)
+	}
+	return found
 }
 
-// MatchAll is like [Feeds.Match], but searches all feeds and removes duplicates by ID.
-func (s *Feeds) MatchAll(path, version string) (all []*Advisory) {
+// MatchAll returns the advisories of all feeds that affect a version and that a client may see, one
+// for each ID.
+func (s *Feeds) MatchAll(rights Rights, path, version string) (all []*Advisory) {
 	for _, source := range s.sources() {
-		all = append(all, s.Match(source, path, version)...)
+		all = append(all, s.Index(source).Match(path, version)...)
 	}
+	all = slices.DeleteFunc(all, rights.hides)
 
 	slices.SortStableFunc(all, func(a, b *Advisory) int { return strings.Compare(a.ID, b.ID) })
 	return slices.CompactFunc(all, func(a, b *Advisory) bool { return a.ID == b.ID })

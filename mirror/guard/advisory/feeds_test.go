@@ -138,7 +138,7 @@ func TestFileFeed(t *testing.T) {
 		write(t, file, feedOf(2))
 		pass(localInterval)
 		wantStatus(t, s, 2, false)
-		if s.Set(nil); s.MatchAll("example.com/m0", "v1.0.0") != nil {
+		if s.Set(nil); s.MatchAll(Rights{}, "example.com/m0", "v1.0.0") != nil {
 			t.Error("a removed feed matches")
 		}
 		pass(2 * keepUnused)

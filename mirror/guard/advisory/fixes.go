@@ -76,9 +76,13 @@ func (x *Index) spansFor(path, version string) ([]span, point) {
 	return x.spans[names.Canonical(path)], pointOf(version)
 }
 
-// Fixes calls [Index.Fixes] on the feed with the given source.
+// Fixes calls [Index.Fixes] on the feed with the given source. A refusal may quote the advisories.
 func (s *Feeds) Fixes(source, path, version string) []Fix {
-	return s.Index(source).Fixes(path, version)
+	fixes := s.Index(source).Fixes(path, version)
+	for i, fix := range fixes {
+		fixes[i].Advisory = s.quotable(fix.Advisory, path)
+	}
+	return fixes
 }
 
 // IsFix calls [Index.IsFix] on the feed with the given source.

@@ -16,7 +16,8 @@
 //     alarm and keeps using the last good copy.
 //   - A node that cannot read a feed copies it from another node. This does not depend on the
 //     nodes' clocks being in sync.
-//   - [Feeds.Match] never waits for a lock, the disk or the network.
+//   - [Feeds.Match] never waits for a refresh or the network.
+//   - [Rights] decide which advisories a client sees, on every page and route.
 package advisory
 
 import (
@@ -37,6 +38,8 @@ type Advisory struct {
 	Aliases   []string  `json:"aliases,omitempty"`
 	Published time.Time `json:"published,omitzero"`
 	Malicious bool      `json:"malicious"` // its id or an alias begins with MAL-, or it has CWE-506
+
+	modules []string // canonical paths of all modules that it is about; see [Rights]
 }
 
 // Index is one immutable copy of a feed. A nil Index is empty.
@@ -58,6 +61,7 @@ type Index struct {
 // that match a version are ever unpacked.
 type packedAdvisory struct {
 	text      string // the ID, summary and aliases, separated by newlines
+	modules   string // module paths, separated by newlines
 	published int64  // Unix seconds
 	malicious bool
 	malformed bool // whether the advisory has a malformed module path or version
@@ -82,6 +86,7 @@ func (p *packedAdvisory) unpack() *Advisory {
 			Aliases:   lines[2:],
 			Published: time.Unix(p.published, 0).UTC(),
 			Malicious: p.malicious,
+			modules:   strings.Fields(p.modules),
 		})
 	}
 	return p.unpacked.Load()

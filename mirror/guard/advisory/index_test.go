@@ -101,7 +101,8 @@ func TestKindsOfEntries(t *testing.T) {
 func TestNewReportOfMalware(t *testing.T) {
 	x, err := parse(t, zipOf("osv/go/MAL-0000-lib.json", `{"id":"","published":"2026-05-13T03:09:00Z","details":"Steals\nkeys","aliases":["GHSA-1"],
 		"affected":[{"package":{"ecosystem":"Go","name":"example.com/Big"},"versions":["v1.0.0"]}]}`))
-	want := []*Advisory{{"MAL-0000-lib", "Steals keys", []string{"GHSA-1"}, time.Date(2026, 5, 13, 3, 9, 0, 0, time.UTC), true}}
+	want := []*Advisory{{ID: "MAL-0000-lib", Summary: "Steals keys", Aliases: []string{"GHSA-1"}, Malicious: true,
+		Published: time.Date(2026, 5, 13, 3, 9, 0, 0, time.UTC), modules: []string{"example.com/big"}}}
 	for _, path := range []string{"example.com/Big", "example.com/big", "example.com/BIG"} {
 		if got := x.Match(path, "v1.0.0"); !reflect.DeepEqual(got, want) {
 			t.Errorf("Match(%s) = %+v, %v", path, got, err)

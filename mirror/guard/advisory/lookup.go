@@ -13,9 +13,9 @@ func (a *Advisory) Has(id string) bool {
 	return isID(a.ID) || slices.ContainsFunc(a.Aliases, isID)
 }
 
-// Lookup searches all feeds for advisories with the given ID or alias. If partial is true, one of
-// them has a malformed path or version, so some affected versions may go undetected.
-func (s *Feeds) Lookup(id string) (found []*Advisory, partial bool) {
+// Lookup returns the advisories with the given ID or alias that a client may see. If partial is true,
+// one of them has a malformed path or version, so some affected versions may go undetected.
+func (s *Feeds) Lookup(rights Rights, id string) (found []*Advisory, partial bool) {
 	for _, source := range s.sources() {
 		x := s.Index(source)
 		if x == nil {
@@ -23,7 +23,7 @@ func (s *Feeds) Lookup(id string) (found []*Advisory, partial bool) {
 		}
 
 		for _, p := range x.all {
-			if p.has(id) {
+			if p.has(id) && !rights.hides(p.unpack()) {
 				found = append(found, p.unpack())
 				partial = partial || p.malformed
 			}

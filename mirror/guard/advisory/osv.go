@@ -114,17 +114,33 @@ func (x *Index) add(e *entry) error {
 	adv := e.advisory()
 	compact := pack(adv)
 	x.all = append(x.all, compact)
+
+	var paths []string
 	for _, a := range e.Affected {
-		if err := x.addSpans(compact, a); err != nil {
+		path := pathOf(a.name())
+		paths = append(paths, path)
+		if err := x.addSpans(compact, path, a); err != nil {
 			return err
 		}
+	}
+	if err := x.addModules(compact, paths); err != nil {
+		return err
 	}
 	return x.grow(advisoryCost + len(adv.Summary) + aliasCost*len(adv.Aliases))
 }
 
+// addModules records that an advisory is about the given modules.
+func (x *Index) addModules(adv *packedAdvisory, paths []string) error {
+	all := append(strings.Fields(adv.modules), paths...)
+	slices.Sort(all)
+
+	before := len(adv.modules)
+	adv.modules = strings.Join(slices.Compact(all), "\n")
+	return x.grow(len(adv.modules) - before)
+}
+
 // addSpans adds the version ranges of one module that an advisory affects.
-func (x *Index) addSpans(adv *packedAdvisory, a affectedPackage) error {
-	path := pathOf(a.name())
+func (x *Index) addSpans(adv *packedAdvisory, path string, a affectedPackage) error {
 	spans, ok := a.spans()
 	validPath := path == stdlib || module.CheckPath(path) == nil
 	if !ok || !validPath {

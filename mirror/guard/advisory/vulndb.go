@@ -28,7 +28,7 @@ func (x *Index) keepVulnDB(r *io.SectionReader, root string) error {
 	x.vulndb = &vulnDB{archive: bytes.NewReader(b), files: map[string]member{}}
 	x.vulndb.contents = sync.OnceValues(x.vulndb.readContents)
 
-	return walkZip(r, func(name string, m member) error {
+	err := walkZip(r, func(name string, m member) error {
 		name, inside := strings.CutPrefix(cleanName(name), root+"/")
 		if !inside || !isJSON(name) {
 			return nil
@@ -36,6 +36,33 @@ func (x *Index) keepVulnDB(r *io.SectionReader, root string) error {
 		x.vulndb.files[name] = m
 		return x.grow(vulnDBFileCost + len(name))
 	})
+	if err != nil {
+		return err
+	}
+	return x.addIndexedModules()
+}
+
+// addIndexedModules gives each advisory the modules under which the database's index lists it. They
+// hide the advisory even if its own file omits them.
+func (x *Index) addIndexedModules() error {
+	var rows []moduleRow
+	_ = x.vulndb.decode(new(unpacker), modulesIndex, &rows) // ServeVulnDB reports a malformed index
+
+	byID := map[string][]string{}
+	for _, row := range rows {
+		path := pathOf(row.Path)
+		for _, v := range row.Vulns {
+			byID[v.ID] = append(byID[v.ID], path)
+		}
+	}
+
+	for _, p := range x.all {
+		id, _, _ := strings.Cut(p.text, "\n")
+		if err := x.addModules(p, byID[id]); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // ServeVulnDB answers a GET or HEAD request for a file of the Go vulnerability database
@@ -66,7 +93,7 @@ func (s *Feeds) ServeVulnDB(w http.ResponseWriter, r *http.Request, name string,
 		return
 	}
 
-	view := vulnView{vulnDB: db, parsed: all, rights: rights, hidden: map[string]bool{}}
+	view := vulnView{vulnDB: db, parsed: all, rights: rights.cached()}
 	view.serve(w, r, name)
 }
 

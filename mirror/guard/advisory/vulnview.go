@@ -14,13 +14,6 @@ import (
 	"modmirror/mirror/base/textfile"
 )
 
-// Rights determines which parts of the vulnerability database a client may see, since an operator
-// may have added private advisories to it. The zero value allows everything.
-type Rights struct {
-	OnlyGo bool                         // hides advisories whose ID or URL is not the Go project's
-	Hides  func(modulePath string) bool // hides the advisories about a module; may be nil
-}
-
 const (
 	dbIndex      = "index/db.json"
 	modulesIndex = "index/modules.json"
@@ -119,7 +112,6 @@ type vulnView struct {
 	*vulnDB
 	parsed *contents
 	rights Rights
-	hidden map[string]bool // caches the answers of rights.Hides, which may read the catalog
 }
 
 // has reports whether the file exists and the client may see it. Files other than indexes and
@@ -139,14 +131,7 @@ func (v vulnView) hides(file string) bool {
 	if v.rights.OnlyGo && (!goAdvisory.MatchString(file) || v.parsed.thirdParty[file]) {
 		return true
 	}
-	return v.rights.Hides != nil && slices.ContainsFunc(v.parsed.affectedModules[file], v.hidesModule)
-}
-
-func (v vulnView) hidesModule(path string) bool {
-	if _, asked := v.hidden[path]; !asked {
-		v.hidden[path] = v.rights.Hides(path)
-	}
-	return v.hidden[path]
+	return v.rights.hidesAny(v.parsed.affectedModules[file])
 }
 
 func (v vulnView) visible(rows []vulnRow) []vulnRow {

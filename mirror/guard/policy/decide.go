@@ -75,13 +75,32 @@ func (p *Policy) DecideAs(mv module.Version, path, requested string, facts Facts
 
 	mv.Path = path
 	matches := p.matches(nil, names.Fold(path), mv.Version, requested)
-	d := p.decide(mv, append(matches, waivers...), facts)
+	d := p.decide(mv, append(matches, waivers...), facts.withoutSummaries())
 
 	// The name of a deny rule reveals the other path, which the client may not be allowed to see.
 	if d.Refusal != nil && strings.HasPrefix(d.Refusal.Rule, kindDeny) {
 		d.Refusal.Rule = "deny (another path of this repository)"
 	}
 	return d
+}
+
+// withoutSummaries returns facts for a path that the client may not be allowed to see.
+func (f Facts) withoutSummaries() Facts {
+	redacted := f
+	redacted.Match = func(source, path, version string) (found []*advisory.Advisory) {
+		for _, a := range f.Match(source, path, version) {
+			found = append(found, a.WithoutSummary())
+		}
+		return found
+	}
+	redacted.Fixes = func(source, path, version string) (fixes []advisory.Fix) {
+		for _, fix := range f.Fixes(source, path, version) {
+			fix.Advisory = fix.Advisory.WithoutSummary()
+			fixes = append(fixes, fix)
+		}
+		return fixes
+	}
+	return redacted
 }
 
 // decide combines the rules and waivers that match mv into a decision. It stops at the first

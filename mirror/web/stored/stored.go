@@ -55,7 +55,7 @@ type Config struct {
 	Viewer     Viewer
 	Node       Node
 	Library    *browse.Library
-	Advisories func(module.Version) []Advisory
+	Advisories func(*http.Request, module.Version) []Advisory // only those that the client may see
 
 	// Admin returns the reader's name for the audit log, or "" if the reader is not an admin.
 	Admin func(*http.Request) string
@@ -131,7 +131,7 @@ func (s *Modules) loadStatus(r *http.Request, v *Version, mv module.Version) (er
 	if err != nil {
 		return err
 	}
-	v.Advisories = s.config.Advisories(mv)
+	v.Advisories = s.config.Advisories(r, mv)
 	return nil
 }
 

@@ -31,6 +31,7 @@ func (s *Ledger) Affected(r api.Request, q api.LedgerQuery) (api.Affected, error
 	}
 
 	ctx, reader := r.Context(), r.Caller
+	rights := s.config.AdvisoryRights(func(path string) bool { return reader.Admin || reader.MayRead(path) })
 	feeds := s.Feeds.Status()
 	blocked, err := s.blockedVersions(ctx)
 	if err != nil {
@@ -57,7 +58,7 @@ func (s *Ledger) Affected(r api.Request, q api.LedgerQuery) (api.Affected, error
 			downloaded[path] = append(downloaded[path], m.Version)
 		}
 		for _, alias := range aliases {
-			for _, adv := range s.advisoriesOf(alias, blocked) {
+			for _, adv := range s.advisoriesOf(rights, alias, blocked) {
 				isSelected := result.Selected == "" || adv.Has(result.Selected)
 				isWantedKind := adv.Malicious || !onlyMalware
 				if isSelected && isWantedKind && !containsAdvisory(advisories[m], adv.ID) {
@@ -69,7 +70,7 @@ func (s *Ledger) Affected(r api.Request, q api.LedgerQuery) (api.Affected, error
 	}
 	result.Answer, err = s.visibleRows(ctx, reader, query, isAffected)
 	if err == nil {
-		err = s.checkFeedsCover(&result, feeds, onlyMalware)
+		err = s.checkFeedsCover(&result, rights, feeds, onlyMalware)
 	}
 
 	// Warn if the selected advisory may concern a downloaded module without matching it, for
@@ -123,7 +124,8 @@ func feedWarnings(feeds []advisory.Status, reader *auth.Reader) (warnings []stri
 }
 
 // checkFeedsCover returns an error, or adds a warning, if the feeds cannot answer the query.
-func (s *Ledger) checkFeedsCover(result *api.Affected, feeds []advisory.Status, onlyMalware bool) error {
+func (s *Ledger) checkFeedsCover(result *api.Affected, rights advisory.Rights, feeds []advisory.Status,
+	onlyMalware bool) error {
 	if blockAdvisory.Has(result.Selected) {
 		if !s.hasBlocks() {
 			return errBlocksOff
@@ -144,7 +146,7 @@ func (s *Ledger) checkFeedsCover(result *api.Affected, feeds []advisory.Status, 
 		return nil
 	}
 
-	known, partial := s.Feeds.Lookup(result.Selected)
+	known, partial := s.Feeds.Lookup(rights, result.Selected)
 	if partial {
 		result.Warnings = append(result.Warnings,
 			result.Selected+" has versions that cannot be compared; ask for its module with modmirror who")
@@ -195,8 +197,9 @@ func (s *Ledger) blockedVersions(ctx context.Context) (map[module.Version]bool, 
 }
 
 // advisoriesOf returns the advisories about a version, including blockAdvisory if it is blocked.
-func (s *Ledger) advisoriesOf(m module.Version, blocked map[module.Version]bool) []*advisory.Advisory {
-	all := s.Feeds.MatchAll(m.Path, m.Version)
+func (s *Ledger) advisoriesOf(rights advisory.Rights, m module.Version,
+	blocked map[module.Version]bool) []*advisory.Advisory {
+	all := s.Feeds.MatchAll(rights, m.Path, m.Version)
 	if blocked[names.Key(m)] {
 		return append([]*advisory.Advisory{blockAdvisory}, all...)
 	}

@@ -32,6 +32,9 @@ type RecorderConfig struct {
 	Log        *slog.Logger
 
 	Private func(modulePath string) bool
+	// AdvisoryRights returns the rights of a client that may read the given private modules, or none
+	// if mayRead is nil. If AdvisoryRights is nil, no advisory is hidden.
+	AdvisoryRights func(mayRead func(modulePath string) bool) advisory.Rights
 	// CheckSpace is called before writing to disk. If it returns an error, nothing is written.
 	CheckSpace func(need int64) error
 	Alarm      func(format string, args ...any)
@@ -71,6 +74,10 @@ const maxConcurrentQueries = 2
 
 // OpenRecorder opens the ledger and the advisory feeds, and starts their background work.
 func OpenRecorder(c RecorderConfig) (*Recorder, error) {
+	if c.AdvisoryRights == nil {
+		c.AdvisoryRights = func(func(string) bool) advisory.Rights { return advisory.Rights{} }
+	}
+
 	s := &Recorder{
 		config:     c,
 		clients:    newClientNames(c.Access, c.Proxies),
@@ -102,6 +109,7 @@ func OpenRecorder(c RecorderConfig) (*Recorder, error) {
 		CheckSpace: c.CheckSpace,
 		Alarm:      c.Alarm,
 		Log:        c.Log,
+		Anonymous:  c.AdvisoryRights(nil),
 		Peers:      s.feedCopies,
 	})
 

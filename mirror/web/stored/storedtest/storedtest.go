@@ -59,7 +59,7 @@ func (f *Fake) Modules() *stored.Modules {
 		Viewer:     f,
 		Node:       f,
 		Library:    browse.NewLibrary(16 << 20),
-		Advisories: func(mv module.Version) []stored.Advisory { return f.lookup(mv).Advisories },
+		Advisories: func(_ *http.Request, mv module.Version) []stored.Advisory { return f.lookup(mv).Advisories },
 		Admin:      adminName,
 		Audit:      f.recordAudit,
 	})
