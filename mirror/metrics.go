@@ -88,6 +88,9 @@ type Traffic struct {
 	serving      atomic.Int64  // number of requests in progress, excluding streams
 	answered     atomic.Uint64 // number of completed requests, excluding probes and pages
 	hits, misses atomic.Int64  // artifacts served from storage (hits) or after a fetch (misses)
+
+	public, private tally
+	outage          atomic.Pointer[func(modulePath string) bool] // see SetOutage
 }
 
 // NewTraffic registers the metrics with reg, which may be nil. It fails if another Mirror has

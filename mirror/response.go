@@ -39,6 +39,7 @@ type response struct {
 	reader
 
 	quorumLost func() time.Time // see [Config.QuorumLost]
+	attempts   int              // how often the handler has run
 
 	// These fields are reported in the log, the metrics and the ledger.
 	status  int // 0 until the header is written

@@ -89,6 +89,7 @@ func (m *Mirror) finishRequest(w *response, r *http.Request, start time.Time) {
 
 	took := time.Since(start)
 	m.metrics.observe(w.class, w.outcome, w.status, w.sent, took)
+	m.metrics.count(w, r, took)
 	m.logRequest(w, r, took)
 	m.recordInLedger(w, r, start)
 	if m.config.Answered != nil {
@@ -107,6 +108,7 @@ func (m *Mirror) handleWithRetries(w *response, r *http.Request, o Options,
 	}
 
 	return loop.Do(r.Context(), func(ctx context.Context) error {
+		w.attempts++
 		if ctx != w.request.Context() {
 			w.request = r.WithContext(ctx)
 		}

@@ -51,6 +51,23 @@ func (l *List) Health(path string, waited time.Duration) (best retry.Health) {
 	return best
 }
 
+// ProxyState is what a node knows about one proxy of a list.
+type ProxyState struct {
+	Name          string // the URL, without credentials
+	Down, Refuses bool
+}
+
+// Proxies returns the state of each entry but "direct".
+func (l *List) Proxies() (states []ProxyState) {
+	for _, e := range l.entries {
+		if !e.direct {
+			isDown := e.src.health("", 0).Err() != nil
+			states = append(states, ProxyState{Name: e.String(), Down: isDown, Refuses: e.src.refusing() != 0})
+		}
+	}
+	return states
+}
+
 // PartialOutages returns an error for each proxy that is down while the list as a whole works. The
 // messages reveal no module paths or addresses. A nil List returns nil.
 func (l *List) PartialOutages() (errs []error) {

@@ -16,6 +16,7 @@ import (
 	"modmirror/mirror/guard/ledger"
 	"modmirror/mirror/web/layout"
 	"modmirror/mirror/web/stored"
+	"modmirror/mirror/web/usage"
 )
 
 // Config configures a [Page].
@@ -31,6 +32,10 @@ type Config struct {
 	// GOSUMDB returns the key of the mirror's own checksum database. If it is nil or returns "",
 	// the setup instructions leave GOSUMDB unchanged.
 	GOSUMDB func(context.Context) string
+
+	// Usage returns the figures of the cluster, with only the rows that the sender of the request may
+	// see. If it is nil, there are no figures.
+	Usage func(*http.Request, usage.Period) usage.Figures
 
 	// Who authenticates a request, and looks up in the ledger which clients have fetched a module.
 	// It returns only the rows that the sender may see. If Who is nil, /who is disabled.
@@ -64,6 +69,9 @@ func New(c Config) (*Page, error) {
 	}
 	if c.GOSUMDB == nil {
 		c.GOSUMDB = func(context.Context) string { return "" }
+	}
+	if c.Usage == nil {
+		c.Usage = func(_ *http.Request, p usage.Period) usage.Figures { return usage.Figures{Period: p} }
 	}
 	if c.Streams <= 0 {
 		c.Streams = 64

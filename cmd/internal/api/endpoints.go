@@ -75,6 +75,7 @@ var (
 	ShowStatus     = Get[None, Status](NodePrefix+"/status", ClusterToken)
 	Prove          = Get[ProofQuery, sumdb.Proof](NodePrefix+"/prove/{version...}", ClusterToken)
 	Reload         = Post[None, Reloaded](NodePrefix+"/reload", ClusterToken, 0)
+	NoteBackup     = Post[BackupNote, None]("/v1/usage/backup", ClusterToken, kib)
 	Debug          = Get[DebugQuery, []byte]("/v1/debug/{part}", ClusterToken)
 )
 

@@ -129,6 +129,8 @@ type Status struct {
 	Databases []Database       `json:"databases"`
 	OwnSumDB  *own.Status      `json:"ownSumDB,omitempty"`
 
+	Usage *Usage `json:"usage,omitempty"` // nil if the node runs an older release
+
 	Backlog fetch.Backlog `json:"backlog"` // files that this node has yet to commit
 
 	Scrub  upkeep.ScrubReport  `json:"scrub"`

@@ -107,6 +107,7 @@ type Node struct {
 	edges    *edges.Server
 	ledger   *admin.Ledger
 	policy   *admin.Policies
+	usage    *usageService
 	website  *website
 	follower *followFeature // nil unless following another mirror
 
@@ -179,6 +180,7 @@ func (n *Node) openServices() (err error) {
 	})
 	n.policy = admin.NewPolicies(n.cluster.Raft, n.rules.enforcer, n.modules.guard, n.rules.centreRules, n.ledger)
 
+	n.usage = openUsage(n)
 	if n.website, err = openWebsite(n, n.ledger, pageSource{n}); err != nil {
 		return err
 	}

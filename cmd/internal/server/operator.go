@@ -15,6 +15,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/task"
 	"modmirror/mirror/store/upkeep"
+	"modmirror/mirror/web/usage"
 	"modmirror/replicate/catalog"
 	"modmirror/replicate/cluster"
 	"modmirror/sumdb"
@@ -30,13 +31,18 @@ func serveHealth(w http.ResponseWriter, r *http.Request) error {
 }
 
 func (o operator) serveStatus(w http.ResponseWriter, r *http.Request) error {
-	return mirror.SendJSON(w, r, o.n.reporter.status(r.Context()))
+	s := o.n.reporter.status(r.Context())
+	s.Usage = o.n.usage.status(r.Context(), o.n.usage.scopeOf(r))
+	return mirror.SendJSON(w, r, s)
 }
 
 // status serves the same data as /status on the internal port, for local commands that have no
 // login for the client port. It indents the JSON, which modmirror status --json prints unchanged.
 func (o operator) status(r *http.Request) ([]byte, error) {
-	b, err := json.MarshalIndent(o.n.reporter.status(r.Context()), "", "\t")
+	s := o.n.reporter.status(r.Context())
+	s.Usage = o.n.usage.status(r.Context(), usage.AllModules)
+
+	b, err := json.MarshalIndent(s, "", "\t")
 	return append(b, '\n'), err
 }
 

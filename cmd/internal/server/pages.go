@@ -40,6 +40,7 @@ func openWebsite(n *Node, ledger *admin.Ledger, source web.Source) (*website, er
 		Entries:      n.privateModules,
 		RequireLogin: n.config.Access.RequireLogin,
 		Who:          ledger.Page,
+		Usage:        n.usage.figures,
 		GOSUMDB:      n.gosumdb,
 	})
 	if err != nil {

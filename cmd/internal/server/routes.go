@@ -249,6 +249,8 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 		handleHTTP(bundle.ExportFeed.Spec, stream(exports.Feed)),
 		handle(api.Who, n.ledger.Who).internalOnly(),
 		handle(api.ListAffected, n.ledger.Affected).internalOnly(),
+		handle(api.NoteBackup, n.usage.noteBackup),
+		handle(peerUsage, n.usage.answerPeer),
 		handle(admin.PeerLedger, n.ledger.AnswerPeer),
 		handleHTTP(admin.PeerFeed.Spec, stream(n.ledger.SendFeed)),
 	}

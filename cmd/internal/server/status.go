@@ -137,6 +137,7 @@ func okOrError(err error) string {
 func (r *reporter) poll(ctx context.Context) {
 	for task.Sleep(ctx, 2*time.Second) {
 		r.n.cluster.Poll(ctx)
+		r.n.usage.noteOutages()
 		r.delays.refresh(func() []delay { return r.findDelays(ctx) })
 	}
 }

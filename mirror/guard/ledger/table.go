@@ -38,6 +38,8 @@ type table struct {
 	lost    uint32
 	dropped int64        // the number of rows evicted so far
 	unsent  map[key]bool // rows queued for [Ledger.Send]; nil until MarkUnsent is called
+
+	revision int64 // the number of changes so far
 }
 
 // subject is a requested version, and the outcome of the request.
@@ -108,6 +110,7 @@ func (t *table) put(client string, s subject, u usage, combine func(*usage, usag
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
+	t.revision++
 	k := t.internKey(client, s)
 	if t.unsent != nil {
 		t.unsent[k] = true
@@ -192,6 +195,7 @@ func (t *table) charge(k key, delta int64) {
 }
 
 func (t *table) remove(s *slot) {
+	t.revision++
 	t.free = append(t.free, t.index[s.key])
 	delete(t.index, s.key)
 	delete(t.unsent, s.key)

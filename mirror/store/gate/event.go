@@ -76,6 +76,9 @@ type Reporter struct {
 	OnEvent  func(Event)
 	Failures *prometheus.CounterVec // counts verification failures by reason
 
+	// OnFetched is called for each artifact that was stored from its source. It may be nil.
+	OnFetched func(mv module.Version, size int64)
+
 	imports importTotals
 }
 

@@ -272,4 +272,8 @@ func (in *intake) reportStored(start time.Time) {
 		Source: in.source,
 	}
 	in.gate.config.Reporter.Emit(e, nil)
+
+	if count := in.gate.config.Reporter.OnFetched; count != nil {
+		count(e.Module, e.Bytes)
+	}
 }

@@ -202,6 +202,26 @@ func (s *Ledger) visibleRows(ctx context.Context, reader *auth.Reader, q ledger.
 	return ledger.Merge(ledger.Answer{Rows: rows, Warnings: answer.Warnings}), err
 }
 
+// Visible returns the first rows that the sender of r may see, and none if it has no login.
+func (s *Ledger) Visible(r *http.Request, rows []ledger.Row, limit int) (visible []ledger.Row) {
+	reader, err := s.config.Access.Reader(r)
+	if err != nil {
+		return nil
+	}
+
+	for _, row := range rows {
+		mv := module.Version{Path: row.Module, Version: row.Version}
+		if len(visible) < limit && (mv.Path == "" || s.maySee(r.Context(), reader, mv)) {
+			visible = append(visible, row)
+		}
+	}
+
+	if reader.Admin {
+		return visible
+	}
+	return hideJWTSubjects(visible, reader, ledger.Query{})
+}
+
 // hideJWTSubjects redacts the JWT subjects of clients other than reader, because a subject often
 // names a private repository. It modifies rows in place.
 func hideJWTSubjects(rows []ledger.Row, reader *auth.Reader, q ledger.Query) []ledger.Row {
