@@ -171,6 +171,14 @@ func showsStored(st guardState, reader string) bool {
 	return st.denial(reader) == 0 && st.refusal != "was removed"
 }
 
+// An admin sees all stored modules, also those that no client may read.
+func showsInInventory(st guardState, reader string) bool {
+	if reader == "admin" {
+		return st.refusal != "was removed"
+	}
+	return isLoggedIn(reader) && showsStored(st, reader)
+}
+
 // A page that shows no version needs only the right to the path.
 func wantPathRight(st guardState, reader string) int {
 	if st.readers == "auditor" && reader == "right" {
@@ -338,6 +346,12 @@ func guardRows() map[string][]guardRow {
 		"/v1/waivers/approve": adminRows("/v1/waivers/approve")[1:],
 		"/v1/waivers/decline": adminRows("/v1/waivers/decline")[1:],
 		"/v1/policy/history":  adminRows("/v1/policy/history")[:1],
+
+		"/v1/modules": {
+			{url: "/v1/modules", want: wantLogin("", http.StatusOK), shows: showsInInventory},
+			{url: "/v1/modules?versions=1", want: wantLogin("", http.StatusOK), shows: showsInInventory},
+			{url: "/v1/modules?limit=1&after=" + guardTeam, want: wantLogin("", http.StatusOK)},
+		},
 
 		"/who":              {{url: "/who?q=*", want: wantLogin("", http.StatusOK)}},
 		"/v1/who":           {{url: "/v1/who", want: wantLogin("", http.StatusOK)}},

@@ -59,6 +59,9 @@ func TestWhoAndAffected(t *testing.T) {
 	const downloads = `^module,.*\nexample.com/room,v1.1.0,127.0.0.1,[^,]+Z,[^,]+Z,6,`
 	prints(downloads+`\n$`, "who", "--csv")
 
+	prints(`^MODULE.*\nexample.com/room +2 +1 +[\d.]+ \w+ +[\d-]{10} +v1.1.0\n$`, "list")
+	prints(`\n\S+ +v1.1.0 +1 .*\d\n\S+ +v1.0.0 +0 .* -\n$`, "list", "--versions", "--sort=use")
+
 	token := strings.TrimSpace(s.MustRun(internal("token", "add", "ci", "--read=*")...))
 	loggedIn := &harness.Process{URL: strings.Replace(c.URL, "://", "://ci:"+token+"@", 1)}
 	s.WaitStatus(loggedIn, "/who", 200)
@@ -77,7 +80,14 @@ func TestWhoAndAffected(t *testing.T) {
 	s.WaitStatus(c.Process, "/vulndb/ID/MAL-1.json", 200)
 	prints(downloads+`malicious,MAL-1\n$`, "affected", "--csv")
 
+	// Only node c has served this zip.
+	listed := s.MustRun("list", good.String(), "--json", "--peer", a.Peer, "--cluster-token-file", s.Token)
+	if !strings.Contains(listed, "last_used") {
+		t.Errorf("list at another node = %s, want a last use", listed)
+	}
+
 	s.MustStop(b.Process)
+	wantFailure(s.Site, "node "+b.Name+": no answer", internal("list")...)
 	wantFailure(s.Site, "node "+b.Name+": no answer", internal("who")...)
 	s.StartNodes(b)
 	prints(downloads, "affected", "--csv")

@@ -197,6 +197,19 @@ func (c *Reader) Manifests(ctx context.Context) iter.Seq2[artifact.Manifest, err
 	}
 }
 
+// ManifestsAfter is like [Reader.Manifests], but skips removed versions, and starts after the given
+// version, which need not exist. The versions of a module are adjacent.
+func (c *Reader) ManifestsAfter(ctx context.Context, after module.Version) iter.Seq2[artifact.Manifest, error] {
+	start := []byte(after.String())
+	return walkAfter(ctx, c, bucketManifests, nil, start, func(tx Tx, k, v []byte) (artifact.Manifest, bool, error) {
+		row, err := parseManifestRow(v)
+		if err != nil {
+			return artifact.Manifest{}, false, damaged(err, "catalog row %q", k)
+		}
+		return row.Manifest, tx.get(bucketRemovals, k) == nil && tx.Accepts(c.accepted, row.Record.Database) == nil, nil
+	})
+}
+
 // fillManifestPage appends the manifests that follow the given key to *page, until the page has
 // rowsPerPage elements. It skips manifests from checksum databases that are not accepted, and
 // returns the last key that it visited.

@@ -18,8 +18,14 @@ func walk[T any](ctx context.Context, c *Reader, bucket []byte,
 // walkPrefix is like [walk], but visits only keys that start with prefix and are longer than it.
 func walkPrefix[T any](ctx context.Context, c *Reader, bucket, prefix []byte,
 	parse func(tx Tx, k, v []byte) (T, bool, error)) iter.Seq2[T, error] {
+	return walkAfter(ctx, c, bucket, prefix, prefix, parse)
+}
+
+// walkAfter is like [walkPrefix], but visits only keys that sort after start.
+func walkAfter[T any](ctx context.Context, c *Reader, bucket, prefix, start []byte,
+	parse func(tx Tx, k, v []byte) (T, bool, error)) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
-		after := prefix
+		after := start
 		for more := true; more; {
 			var page []T
 			err := c.Read(ctx, func(tx Tx) (err error) {

@@ -59,6 +59,9 @@ var (
 	ListAffected   = Get[LedgerQuery, Affected]("/v1/affected", LoggedIn)
 )
 
+// ListModules lists the stored modules, a page at a time.
+var ListModules = Get[ModuleQuery, ModuleList]("/v1/modules", LoggedIn)
+
 // The key that signs data for sites. Even reading it is a POST, which generates a missing key.
 var (
 	ShowSigningKey    = Post[SigningKeyRequest, SigningKey]("/v1/signing-key", Admin, 4*kib)

@@ -63,7 +63,7 @@ Exit codes:
 	group("Running a mirror", serveCommand(build), edgeCommand(build), followCommand(build),
 		reloadCommand(), configCommand(build), doctorCommand(build),
 		debugCommand(), clusterCommand(), sumDBCommand())
-	group("Stored data", importCommand(build), exportCommand(), backupCommand(build),
+	group("Stored data", listCommand(), importCommand(build), exportCommand(), backupCommand(build),
 		restoreCommand(build), bucketCommand(), scrubCommand(), gcCommand(), fsckCommand(), wantedCommand())
 	root.AddCommand(goauthCommand(), versionCommand(), dist.Command())
 

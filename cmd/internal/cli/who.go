@@ -193,11 +193,16 @@ func (q *ledgerQuery) print(answer any, table [][]string, emptyMessage string, w
 		_, err := fmt.Fprintln(w, emptyMessage)
 		return err
 	})
-	if err != nil || len(warnings) == 0 {
-		return err
+	return cmp.Or(err, warningsError("the answer may be incomplete", warnings))
+}
+
+// warningsError returns an error that lists a node's warnings, or nil if there are none.
+func warningsError(consequence string, warnings []string) error {
+	if len(warnings) == 0 {
+		return nil
 	}
 
-	text := "the answer may be incomplete:"
+	text := consequence + ":"
 	for _, w := range warnings {
 		text += "\n  " + printable.Text(w)
 	}

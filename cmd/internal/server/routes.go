@@ -61,6 +61,7 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 	imports := importer.NewServer(versions, bundles.Prove)
 
 	operator := operator{n}
+	inventory := admin.Inventory{Ledger: n.ledger, Stored: n.replica.Catalog.ManifestsAfter}
 	waivers := admin.Waivers{Policies: n.policy, Mirror: m}
 	rules := admin.Rules{
 		Raft:    n.cluster.Raft,
@@ -117,6 +118,7 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 		{"/vulndb/", ClientPort, anyone, get(mirror.Options{}, n.serveVulnDB)},
 		handleHTTP(api.Who.Spec, get(mirror.Options{}, n.ledger.Serve)),
 		handleHTTP(api.ListAffected.Spec, get(mirror.Options{}, n.ledger.Serve)),
+		useRules(c, api.ListModules, inventory.List, longTimeout),
 		{"POST /warm", ClientPort, loggedIn, rawHandler(warmer)},
 		{"POST /webhook", ClientPort, anyone, rawHandler(hook)}, // authenticated by the event's signature
 

@@ -150,6 +150,26 @@ func (l *Ledger) Versions(ctx context.Context, q Query) ([]module.Version, error
 	return slices.Collect(maps.Keys(seen)), err
 }
 
+// LastUses returns a row for each version that matches q. It has only the time of the last request.
+func (l *Ledger) LastUses(ctx context.Context, q Query) (a Answer, err error) {
+	last := LastUses{}
+	a.Warnings, err = l.visitRows(ctx, q, nil, last.Add)
+	for m, at := range last {
+		a.Rows = append(a.Rows, Row{Module: m.Path, Version: m.Version, Last: at})
+	}
+	return a, err
+}
+
+// LastUses holds the time of the last request for each version.
+type LastUses map[module.Version]time.Time
+
+// Add takes a row into account.
+func (u LastUses) Add(r Row) {
+	if m := (module.Version{Path: r.Module, Version: r.Version}); r.Last.After(u[m]) {
+		u[m] = r.Last
+	}
+}
+
 // visitRows calls visit for every row that matches the query and the keep filter, including rows
 // from edges.
 func (l *Ledger) visitRows(ctx context.Context, q Query, keep func(module.Version) bool,

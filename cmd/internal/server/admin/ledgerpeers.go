@@ -41,6 +41,9 @@ type nodeQuery struct {
 	ledger.Query
 	Now      time.Time `json:"now"`                // the sender's clock, to correct Since for skew
 	Versions bool      `json:"versions,omitempty"` // return versions instead of rows
+	// LastUses asks for one row per version. An older release ignores it and sends all rows, which
+	// give the same result.
+	LastUses bool `json:"last_uses,omitempty"`
 	// Only restricts the result to these versions. If it is nil, all versions are included.
 	Only []module.Version `json:"only"`
 }
@@ -60,25 +63,60 @@ func (s *Recorder) queryCluster(
 		return ledger.Answer{}, badRequest(err)
 	}
 
-	select {
-	case s.querySlots <- struct{}{}:
-		defer func() { <-s.querySlots }()
-	case <-ctx.Done():
-		return ledger.Answer{}, ctx.Err()
-	case <-time.After(2 * nodeTimeout):
-		return ledger.Answer{}, errBusy
+	release, err := s.takeQuerySlot(ctx)
+	if err != nil {
+		return ledger.Answer{}, err
 	}
+	defer release()
 
 	if keep != nil {
 		keep = memoize(keep)
 	}
+	answers := s.queryEach(ctx, edgeServer, func(m peer.Member) (ledger.Answer, error) {
+		return s.rowsOf(ctx, m, q, keep)
+	})
+	return ledger.Merge(answers...), ctx.Err()
+}
 
+// LastUses returns when each zip was last downloaded from any node or edge, private ones included.
+// The warnings say why downloads may be missing.
+func (s *Ledger) LastUses(ctx context.Context) (uses ledger.LastUses, warnings []string) {
+	answers := s.queryEach(ctx, s.Edges, func(m peer.Member) (ledger.Answer, error) {
+		answer, err := s.queryNode(ctx, m, nodeQuery{Query: ledger.Query{Kind: ledger.Fetched}, LastUses: true})
+		return answer.Answer, err
+	})
+
+	uses = ledger.LastUses{}
+	for _, a := range answers {
+		warnings = append(warnings, a.Warnings...)
+		for _, row := range a.Rows {
+			uses.Add(row)
+		}
+	}
+	return uses, warnings
+}
+
+func (s *Recorder) takeQuerySlot(ctx context.Context) (release func(), _ error) {
+	select {
+	case s.querySlots <- struct{}{}:
+		return func() { <-s.querySlots }, nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	case <-time.After(2 * nodeTimeout):
+		return nil, errBusy
+	}
+}
+
+// queryEach calls query for all nodes at once, and turns its errors into warnings.
+func (s *Recorder) queryEach(
+	ctx context.Context, edgeServer *edges.Server, query func(peer.Member) (ledger.Answer, error),
+) []ledger.Answer {
 	nodes := append([]peer.Member{{Name: s.config.Node}}, s.config.Members.Others()...)
 	answers := make([]ledger.Answer, len(nodes))
 	var g sync.WaitGroup
 	for i, m := range nodes {
 		g.Go(func() {
-			a, err := s.rowsOf(ctx, m, q, keep)
+			a, err := query(m)
 			if err != nil {
 				warning := "no answer, so its rows are missing: " + artifact.PublicText(err, maxErrorText)
 				a = ledger.Answer{Warnings: []string{warning}}
@@ -95,7 +133,7 @@ func (s *Recorder) queryCluster(
 		edgeAnswer.Warnings = edgeServer.Warnings(ctx)
 	}
 	g.Wait()
-	return ledger.Merge(append(answers, edgeAnswer)...), ctx.Err()
+	return append(answers, edgeAnswer)
 }
 
 func memoize(keep func(module.Version) bool) func(module.Version) bool {
@@ -196,6 +234,10 @@ func (s *Recorder) queryLocal(ctx context.Context, q nodeQuery) (answer nodeAnsw
 	skew := time.Since(q.Now)
 	if skew.Abs() > maxSkew && !q.Since.IsZero() {
 		q.Since = q.Since.Add(skew)
+	}
+	if q.LastUses {
+		answer.Answer, err = source.LastUses(ctx, q.Query)
+		return answer, err
 	}
 	if q.Versions {
 		answer.Versions, err = source.Versions(ctx, q.Query)

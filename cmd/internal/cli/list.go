@@ -1,0 +1,152 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/mod/semver"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/client"
+	"modmirror/cmd/internal/config"
+	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/units"
+	"modmirror/mirror/guard/ledger"
+)
+
+func listCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "list [PATTERN[@VERSIONS]]",
+		Short: "List the stored modules, with versions, size and last use",
+		Long: `List shows the modules that the mirror stores, without removed versions. A pattern also matches the
+modules below a path. A token sees the public modules, and the private ones that it may read.
+
+ZIPS counts the versions with source code; of the others, the go command needed only the go.mod.
+SIZE is that of one copy. LAST USE is the day (UTC) of the last download of a zip from any node or
+edge, or "-" if there was none within --ledger-keep.
+
+If a later use may be missing, such as when a node is down, list says why and exits with 1.`,
+		Example: `  modmirror list
+  modmirror list --sort size | head
+  modmirror list 'golang.org/x/net@<v0.30.0' --versions`,
+		Args: cobra.MaximumNArgs(1),
+	}
+
+	target := client.TargetFlags(cmd)
+	perVersion := cmd.Flags().Bool("versions", false, "print a row for each version")
+	order := cmd.Flags().String("sort", "name", "`name|size|use`: by path, largest first, or most recently used first")
+	out := outputFlag(cmd)
+
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		compare := moduleOrders[strings.ToLower(*order)]
+		if compare == nil {
+			return config.Errorf("--sort %q: want name, size or use", *order)
+		}
+		query := api.ModuleQuery{Match: patternArg(args), Versions: strconv.FormatBool(*perVersion)}
+		if err := (ledger.Query{Match: query.Match}).Check(); err != nil {
+			return config.Errorf("%v", err)
+		}
+
+		list, err := listModules(cmd.Context(), target, query)
+		if err != nil {
+			return err
+		}
+		slices.SortFunc(list.Modules, moduleOrders["name"])
+		slices.SortStableFunc(list.Modules, compare)
+
+		err = printResult(out, list, func(w io.Writer, list api.ModuleList) error {
+			return printModules(w, list.Modules, *perVersion)
+		})
+		if !out.asJSON { // on standard error, so that a pipe gets only the table
+			fmt.Fprintln(cmd.ErrOrStderr(), moduleTotals(list.Modules))
+		}
+		return cmp.Or(err, warningsError("the last use may be later than shown", list.Warnings))
+	}
+	return cmd
+}
+
+var moduleOrders = map[string]func(a, b api.StoredModule) int{
+	"name": func(a, b api.StoredModule) int {
+		if a.Module != b.Module {
+			return strings.Compare(a.Module, b.Module)
+		}
+		return semver.Compare(a.Version, b.Version)
+	},
+	"size": func(a, b api.StoredModule) int { return cmp.Compare(b.Bytes, a.Bytes) },
+	"use":  func(a, b api.StoredModule) int { return b.LastUsed.Compare(a.LastUsed) },
+}
+
+// listModules requests all pages of a query.
+func listModules(ctx context.Context, from api.Transport, query api.ModuleQuery) (api.ModuleList, error) {
+	all := api.ModuleList{Modules: []api.StoredModule{}}
+	for {
+		page, err := api.ListModules.Call(ctx, from, query)
+		if err != nil {
+			return all, err
+		}
+
+		all.Modules = append(all.Modules, page.Modules...)
+		for _, warning := range page.Warnings {
+			if !slices.Contains(all.Warnings, warning) {
+				all.Warnings = append(all.Warnings, warning)
+			}
+		}
+
+		if page.Next == "" {
+			return all, nil
+		}
+		if page.Next <= query.After {
+			return all, fmt.Errorf("the mirror repeats the page after %q; does a proxy drop the query string?", query.After)
+		}
+		query.After = page.Next
+	}
+}
+
+func printModules(w io.Writer, modules []api.StoredModule, perVersion bool) error {
+	if len(modules) == 0 {
+		return nil
+	}
+
+	table := [][]string{{"module", "versions", "zips", "size", "last use", "highest"}}
+	if perVersion {
+		table[0] = []string{"module", "version", "zips", "size", "last use"}
+	}
+
+	for _, m := range modules {
+		used := ""
+		if !m.LastUsed.IsZero() {
+			used = m.LastUsed.UTC().Format(time.DateOnly)
+		}
+
+		zips, size := strconv.Itoa(m.Zips), disk.Size(m.Bytes)
+		if perVersion {
+			table = append(table, []string{m.Module, m.Version, zips, size, used})
+		} else {
+			table = append(table, []string{m.Module, strconv.Itoa(m.Versions), zips, size, used, m.Version})
+		}
+	}
+	return writeTable(w, table)
+}
+
+func moduleTotals(modules []api.StoredModule) string {
+	if len(modules) == 0 {
+		return "no stored module matches"
+	}
+
+	paths := map[string]bool{}
+	var total api.StoredModule
+	for _, m := range modules {
+		paths[m.Module] = true
+		total.Versions += m.Versions
+		total.Bytes += m.Bytes
+	}
+	return fmt.Sprintf("%s, %s, %s",
+		units.Count(len(paths), "module"), units.Count(total.Versions, "version"), disk.Size(total.Bytes))
+}

@@ -1,0 +1,116 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"iter"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/mod/module"
+	"golang.org/x/mod/semver"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/auth"
+	"modmirror/mirror/fetch/resolve"
+	"modmirror/mirror/guard"
+	"modmirror/mirror/guard/ledger"
+)
+
+// Inventory lists the stored modules.
+type Inventory struct {
+	Ledger *Ledger
+	// Stored is [catalog.Reader.ManifestsAfter].
+	Stored func(ctx context.Context, after module.Version) iter.Seq2[artifact.Manifest, error]
+}
+
+// List returns a page of the stored modules that the caller may see. It reads the catalog and the
+// ledgers of all nodes, so a web page must not call it for each view.
+func (v Inventory) List(r api.Request, q api.ModuleQuery) (api.ModuleList, error) {
+	list := api.ModuleList{Modules: []api.StoredModule{}}
+	selector, err := ledger.Query{Match: strings.TrimSpace(q.Match)}.Selector()
+	if err != nil {
+		return list, badRequest(err)
+	}
+	perVersion, err := strconv.ParseBool(cmp.Or(q.Versions, "0"))
+	if err != nil {
+		return list, artifact.BadRequest("versions: want 1 or 0")
+	}
+	limit, err := strconv.Atoi(cmp.Or(q.Limit, strconv.Itoa(api.MaxModuleRows)))
+	if err != nil || limit < 1 || limit > api.MaxModuleRows {
+		return list, artifact.BadRequest("limit: want a number from 1 to %d", api.MaxModuleRows)
+	}
+
+	ctx := r.Context()
+	release, err := v.Ledger.takeQuerySlot(ctx)
+	if err != nil {
+		return list, err
+	}
+	defer release()
+
+	lastUsed, warnings := v.Ledger.LastUses(ctx)
+	list.Warnings = warnings
+
+	// The cursor is the last version that was listed, so it never names a hidden module.
+	var last module.Version
+	last.Path, last.Version, _ = strings.Cut(q.After, "@")
+	for man, err := range v.Stored(ctx, last) {
+		if err != nil {
+			return list, err
+		}
+		if !selector.Contains(man.Module) || !v.shows(ctx, r.Caller, man) {
+			continue
+		}
+
+		startsRow := perVersion || len(list.Modules) == 0 || man.Module.Path != last.Path
+		if startsRow && len(list.Modules) == limit {
+			list.Next = last.String()
+			break
+		}
+		if startsRow {
+			list.Modules = append(list.Modules, api.StoredModule{Module: man.Module.Path})
+		}
+
+		addVersion(&list.Modules[len(list.Modules)-1], man, lastUsed[man.Module])
+		last = man.Module
+	}
+	return list, ctx.Err()
+}
+
+func addVersion(row *api.StoredModule, man artifact.Manifest, used time.Time) {
+	row.Versions++
+	row.Bytes += man.Info.Size + man.Mod.Size + man.Zip.Size
+	row.Private = row.Private || man.Record.IsOwn()
+
+	if !man.Zip.IsZero() {
+		row.Zips++
+	}
+	if semver.Compare(man.Module.Version, row.Version) > 0 {
+		row.Version = man.Module.Version
+	}
+	if used.After(row.LastUsed) {
+		row.LastUsed = used
+	}
+}
+
+// shows reports whether a client may learn that a version is stored. Admins see all versions, since
+// they could grant themselves any permission.
+func (v Inventory) shows(ctx context.Context, client *auth.Reader, man artifact.Manifest) bool {
+	if client.Admin {
+		return true
+	}
+
+	g := v.Ledger.Mirror.Guard()
+	audience, err := g.AudienceOf(man.Module.Path)
+	switch {
+	case err != nil, resolve.IsUnlisted(v.Ledger.Private, man):
+		return false
+	case audience == guard.Public:
+		return true
+	case audience == guard.Readers && !client.MayRead(man.Module.Path):
+		return false
+	}
+	return g.Shows(ctx, man.Module, client.MayRead) && g.CheckShadowed(ctx, man.Module) == nil
+}

@@ -1,0 +1,96 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/auth"
+	"modmirror/replicate/peer"
+)
+
+func threeVersions(_ context.Context, after module.Version) iter.Seq2[artifact.Manifest, error] {
+	ref := func(size int64) artifact.Ref { return artifact.Ref{Digest: artifact.Digest{1}, Size: size} }
+	all := []artifact.Manifest{
+		{Module: module.Version{Path: "example.com/a", Version: "v1.10.0"}, Mod: ref(1)},
+		{Module: module.Version{Path: "example.com/a", Version: "v1.9.0"}, Mod: ref(2), Zip: ref(100)},
+		{Module: public, Zip: ref(50)},
+	}
+	return func(yield func(artifact.Manifest, error) bool) {
+		for _, man := range all {
+			if man.Module.String() > after.String() && !yield(man, nil) {
+				return
+			}
+		}
+	}
+}
+
+func listAsAdmin(s *Ledger, q api.ModuleQuery) (api.ModuleList, error) {
+	r := api.Request{Request: request("", ""), Caller: &auth.Reader{Admin: true}}
+	return Inventory{Ledger: s, Stored: threeVersions}.List(r, q)
+}
+
+func TestListSumsVersionsAndPages(t *testing.T) {
+	s, _ := open(t)
+	for query, want := range map[api.ModuleQuery]string{
+		{}:                               "v1.10.0 2 1 103, v1.0.0 1 1 50, |",
+		{Limit: "1"}:                     "v1.10.0 2 1 103, |v1.0.0 1 1 50, |",
+		{Limit: "1", Versions: "1"}:      "v1.10.0 1 0 1, |v1.9.0 1 1 102, |v1.0.0 1 1 50, |",
+		{Match: "Example.com/A@<v1.9.5"}: "v1.9.0 1 1 102, |",
+		{Match: "example.org"}:           "|",
+	} {
+		got := ""
+		for q, more := query, true; more; more = q.After != "" {
+			page, err := listAsAdmin(s, q)
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, m := range page.Modules {
+				got += fmt.Sprintf("%s %d %d %d, ", m.Version, m.Versions, m.Zips, m.Bytes)
+			}
+			got += "|"
+			q.After = page.Next
+		}
+
+		if got != want {
+			t.Errorf("pages of %+v = %q, want %q", query, got, want)
+		}
+	}
+
+	for _, q := range []api.ModuleQuery{{Limit: "0"}, {Limit: "20001"}, {Versions: "x"}, {Match: "a@b@c"}} {
+		if _, err := listAsAdmin(s, q); !errors.Is(err, artifact.ErrBadRequest) {
+			t.Errorf("List(%+v) = %v, want a bad request", q, err)
+		}
+	}
+}
+
+func TestListHasLastDownloadAndNamesUnreachableNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, _ := open(t, peer.Member{ID: "2", Name: "b"})
+		want := time.Now().Add(-time.Hour)
+		s.ledger.Record("token new", public, notRefused, want)
+		s.ledger.Record("token old", public, notRefused, want.Add(-time.Hour))
+		s.ledger.Record("token refused", public, "deny", time.Now())
+
+		list, err := listAsAdmin(s, api.ModuleQuery{})
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		if !list.Modules[0].LastUsed.IsZero() || !list.Modules[1].LastUsed.Equal(want) {
+			t.Errorf("got %+v, want no use of the first module, and %v for the second", list.Modules, want)
+		}
+		if len(list.Warnings) != 1 || !strings.HasPrefix(list.Warnings[0], "node b: ") {
+			t.Errorf("got the warnings %q, want one about node b", list.Warnings)
+		}
+	})
+}
