@@ -72,7 +72,7 @@ type DrillReport struct {
 	// Continues lists the cluster's own checksum databases that could keep operating after a
 	// restore.
 	Continues []string `json:"continues,omitempty"`
-	// Current is true if the cluster that was backed up is running on this machine.
+	// Current is true if the cluster that was backed up is among the running ones.
 	Current  bool     `json:"current"`
 	Warnings []string `json:"warnings,omitempty"`
 }

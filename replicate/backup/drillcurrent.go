@@ -211,7 +211,7 @@ func (d DrillReport) printCatalog(w io.Writer) {
 			name)
 	}
 	if d.Current {
-		fmt.Fprintln(w, "checked: it is the backup of the cluster that runs on this machine")
+		fmt.Fprintln(w, "checked: it is the backup of the running cluster")
 	} else {
 		fmt.Fprintln(w,
 			"not checked: whether the backup is that of a running cluster; for that, check the newest backup on one of its nodes")

@@ -37,7 +37,7 @@ func commandTables(root *cobra.Command) (tables string) {
 }
 
 // sharedFlags are those that the page explains once for all commands.
-var sharedFlags = []string{"config", "json", "server", "peer", "peer-ca", "peer-cert", "peer-key"}
+var sharedFlags = []string{"config", "json", "server", "peer-ca", "peer-cert", "peer-key"}
 
 // commandRows returns the rows of cmd and of the commands below it.
 func commandRows(cmd *cobra.Command) (rows string) {
@@ -59,8 +59,8 @@ func ownFlags(cmd *cobra.Command) string {
 	settings := nodeFlags()
 	hasSettings := cmd.Flag("max-fetches") != nil
 	shared := sharedFlags
-	if cmd.Flag("server") != nil || cmd.Flag("peer") != nil {
-		shared = append([]string{"data-dir", "token-file", "cluster-token-file"}, shared...)
+	if cmd.Flag("server") != nil {
+		shared = append([]string{"data-dir", "token-file", "peer", "cluster-token-file"}, shared...)
 	}
 
 	var items []string

@@ -29,7 +29,7 @@ func runningClusters(ctx context.Context, dir string) (all []backup.Running) {
 	}
 
 	for _, node := range nodes {
-		if running, err := queryCluster(ctx, node); err == nil {
+		if running, err := queryCluster(ctx, &client.Client{DataDir: node.DataDir}); err == nil {
 			all = append(all, running)
 		}
 	}
@@ -37,8 +37,7 @@ func runningClusters(ctx context.Context, dir string) (all []backup.Running) {
 }
 
 // queryCluster asks a running node for its cluster's ID, audit log, bucket and bucket problems.
-func queryCluster(ctx context.Context, node runfile.Node) (backup.Running, error) {
-	c := &client.Client{DataDir: node.DataDir}
+func queryCluster(ctx context.Context, c *client.Client) (backup.Running, error) {
 	view, err := c.View(ctx)
 	if err != nil {
 		return backup.Running{}, err

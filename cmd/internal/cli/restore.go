@@ -28,6 +28,7 @@ type restoreRun struct {
 	identities []string
 	tempDir    string
 	at         string
+	node       *client.Client
 	out        *output
 }
 
@@ -50,7 +51,8 @@ tree head than the backup. To override this, set --force-older-head and --reason
 
 With --check, the command only tests the backup. It restores into a temporary directory, starts an
 offline mirror there, verifies its responses, and removes the directory. It also checks that the own
-checksum database can continue, and that the backup is that of the cluster on this machine.`,
+checksum database can continue, and that the backup is that of the cluster on this machine, or at
+--peer.`,
 		Example: `  modmirror restore /backups/modmirror --check
   modmirror restore /backups/modmirror --data-dir /var/lib/modmirror
   modmirror restore s3://acme-modmirror/prod --at '2h ago' --data-dir /var/lib/modmirror`,
@@ -77,6 +79,7 @@ checksum database can continue, and that the backup is that of the cluster on th
 	fs.BoolVar(&r.check, "check", false, "test the backup in a temporary directory")
 	fs.StringVar(&r.tempDir, "temp-dir", "", "parent `directory` for the temporary files of --check")
 	r.out = outputFlag(cmd)
+	r.node = client.PeerFlags(cmd, "The cluster with which --check compares the backup")
 	r.s3.Flags(fs)
 
 	cmd.RunE = r.run
@@ -98,7 +101,7 @@ func (r *restoreRun) run(cmd *cobra.Command, args []string) error {
 	case r.list:
 		report, err = backup.List(cmd.Context(), r.opts)
 	case r.check:
-		report, err = r.testBackup(cmd.Context())
+		report, err = r.drill(cmd.Context())
 	default:
 		report, err = backup.Restore(cmd.Context(), r.opts)
 	}
@@ -122,6 +125,8 @@ func (r *restoreRun) checkFlags(fs *pflag.FlagSet) error {
 		return config.Errorf("--check restores into a temporary directory, which is removed: leave --data-dir, --replace and --force-older-head out")
 	case fs.Changed("temp-dir") && !r.check:
 		return config.Errorf("--temp-dir is for --check")
+	case config.Source(fs.Lookup("peer")) == config.FromFlag && !r.check:
+		return config.Errorf("--peer is for --check")
 	case r.list && (r.check || replacesData || choosesState):
 		return config.Errorf("--list restores nothing: leave --check, --replace, --at and --generation out")
 	}
@@ -167,7 +172,6 @@ func (r *restoreRun) completeOptions(cmd *cobra.Command, source string) (err err
 // testBackup implements --check. It restores the backup into a temporary directory, and verifies
 // the responses of an offline mirror started there.
 func (r *restoreRun) testBackup(ctx context.Context) (backup.DrillReport, error) {
-	r.opts.Running = func(ctx context.Context) []backup.Running { return runningClusters(ctx, r.opts.Dir) }
 	r.opts.OpenBucket = func(address string) (bucket.Store, error) {
 		return openBucketWithRetries(r.build, &r.s3, address, r.opts.Log)
 	}

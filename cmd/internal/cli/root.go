@@ -65,7 +65,7 @@ Exit codes:
 		debugCommand(), clusterCommand(), sumDBCommand())
 	group("Stored data", listCommand(), importCommand(build), exportCommand(), backupCommand(build),
 		restoreCommand(build), bucketCommand(), scrubCommand(), gcCommand(), fsckCommand(), wantedCommand())
-	root.AddCommand(goauthCommand(), versionCommand(), dist.Command())
+	root.AddCommand(goauthCommand(), versionCommand(), pauseCommand(), dist.Command())
 
 	for _, c := range root.Commands() {
 		addConfigFlag(c, build)

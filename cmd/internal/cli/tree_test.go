@@ -28,6 +28,9 @@ func leaves(c *cobra.Command) map[string]*cobra.Command {
 	return all
 }
 
+// needsNode reports whether c acts on the node at --peer. A drill only compares a backup with it.
+func needsNode(c *cobra.Command) bool { return c.Flag("peer") != nil && c.Name() != "restore" }
+
 func TestCommandsLookAlike(t *testing.T) {
 	t.Parallel()
 	noResult := []string{"serve", "edge", "follow", "cluster local", "goauth"}
@@ -36,7 +39,7 @@ func TestCommandsLookAlike(t *testing.T) {
 		if c.Flag("json") == nil && !slices.Contains(noResult, name) {
 			t.Errorf("%s has no --json", name)
 		}
-		if c.Flag("peer") != nil && c.Flag("server") == nil || c.Flag("server") != nil && c.Flag("data-dir") == nil {
+		if needsNode(c) && c.Flag("server") == nil || c.Flag("server") != nil && c.Flag("data-dir") == nil {
 			t.Errorf("%s does not use the flags of package client", name)
 		}
 		if args, _, _ := strings.Cut(strings.TrimPrefix(c.Use, c.Name()), "--"); args != strings.ToUpper(args) {
@@ -88,7 +91,7 @@ func TestExitCodesOfAllCommands(t *testing.T) {
 		if c.Flag("server") != nil || name == "fsck" || name == "cluster recover" || name == "cluster reset" {
 			want(2, "missing", "--data-dir", "missing")
 		}
-		if c.Flag("peer") != nil {
+		if needsNode(c) {
 			want(2, "missing", "--peer", "localhost:0", "--cluster-token-file", "missing")
 			if name != "status" && name != "prove" { // these would try the default port
 				wantOutput(t, slices.Concat(line, strings.Fields(more[name])), 1, "no running mirror")
@@ -104,5 +107,7 @@ func TestExitCodesOfAllCommands(t *testing.T) {
 	for _, line := range []string{"import", "warm", "policy apply", "policy test", "restore", "restore --check"} {
 		wantOutput(t, append(strings.Fields(line), "missing"), 2, "missing")
 	}
+	wantOutput(t, strings.Fields("restore . --peer localhost:0"), 2, "--peer is for --check")
+	wantOutput(t, strings.Fields("restore . --check --peer localhost:0 --cluster-token-file missing"), 2, "missing")
 	wantOutput(t, []string{"sumdb", "key", "sum.example.com", filepath.Join("missing", "key")}, 2, "missing")
 }

@@ -54,6 +54,14 @@ func Flags(cmd *cobra.Command) *Client {
 	return c
 }
 
+// PeerFlags declares only --peer and its credentials, for a command that needs no running node, and
+// has a --data-dir of its own.
+func PeerFlags(cmd *cobra.Command, title string) *Client {
+	c := &Client{cmd: cmd}
+	config.Group(cmd.Flags(), title, c.flags)
+	return c
+}
+
 func (c *Client) flags(fs *pflag.FlagSet) {
 	fs.StringVar(&c.Peer, "peer", "", "`address` of a node's internal port (default: the node on this machine)")
 	fs.StringVar(&c.TokenFile, "cluster-token-file", "",
