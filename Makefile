@@ -174,8 +174,8 @@ signin: chromium ## from an empty laptop to a build: three nodes, an OIDC provid
 s3: versitygw ## the bucket, with a real S3 server on loopback
 	$(IN_MEMORY) VERSITYGW=$(CURDIR)/bin/versitygw $(GO_TEST) -tags s3 -parallel 3 -timeout 10m ./cmd/e2e/s3
 
-chart: build ## render the Helm chart, check it against the Kubernetes types, and run its command lines
-	cd cmd/e2e/chart && $(STATICCHECK) . && go test -count=1 -timeout 15m .
+chart: build promtool ## render the Helm chart, check it against the Kubernetes types, and run its command lines
+	cd cmd/e2e/chart && $(STATICCHECK) . && go test -count=1 -parallel 8 -timeout 15m .
 
 alerts: promtool ## have Prometheus' promtool evaluate the alerts in their cases
 	PATH="$$PATH:$(CURDIR)/bin" $(GO_TEST) -tags alerts $(call only,$(call tests_in,$(call tagged,alerts,cmd/e2e/repotest))) ./cmd/e2e/repotest

@@ -70,7 +70,7 @@ edge:
 drainTimeoutSeconds: 300
 
 resources:
-  requests: {cpu: 500m, memory: 256Mi}
+  requests: {cpu: 500m, memory: 512Mi}
   limits: {memory: 1Gi}
 
 spread:
@@ -105,6 +105,16 @@ route:
   # timeouts in a route, such as that of GKE, and set the timeout in the gateway's own policy.
   timeout: 15m
 
+# An Ingress is created if hosts is set, for example to [goproxy.example.com].
+ingress:
+  hosts: []
+  # If empty, the cluster's default class is used.
+  className: ""
+  # An existing Secret of type kubernetes.io/tls, with which the controller ends TLS.
+  tlsSecret: ""
+  # These override the chart's annotations, which make nginx accept bodies of 512 MiB and wait 15 minutes for a response.
+  annotations: {}
+
 # Only pods of this release may reach the internal port.
 networkPolicy:
   enabled: true
@@ -112,7 +122,7 @@ networkPolicy:
   clients: []
 
 monitoring:
-  # A PodMonitor and a PrometheusRule, for the Prometheus Operator.
+  # A PodMonitor and a PrometheusRule, for the Prometheus Operator. Alerts for backups and drills need kube-state-metrics.
   enabled: false
   # The labels by which your Prometheus selects them, such as {release: kube-prometheus-stack}.
   labels: {}
@@ -136,3 +146,20 @@ backup:
   restoreArgs: []
   # Restore the newest backup into the empty volume of a single pod. No backups are made while this is set.
   restore: false
+
+# A CronJob tests the backups in backup.claim and bucket.url, by restoring them into a temporary volume.
+drill:
+  # If empty, there is no drill.
+  schedule: "0 5 * * 0"
+  # The size of that volume, which must hold all of the backup in backup.claim. If empty, it is storage.size.
+  size: ""
+  # An existing Secret whose key identity has the private key of an encrypted backup. Only the drill mounts it.
+  # Without it, the drill leaves an encrypted backup out.
+  identitySecret: ""
+
+# For fsck, cluster recover, cluster reset and restore, see docs/kubernetes.md#run-a-command-on-a-stopped-node.
+maintenance:
+  # Pods that do not start their node, such as [modmirror-1]. A change applies to a pod when you delete that pod.
+  pods: []
+  # One of these pods. An extra pod, named like it with "-restore", mounts both its volume and backup.claim.
+  restoreTo: ""

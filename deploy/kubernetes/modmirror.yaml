@@ -1,4 +1,4 @@
-# Three nodes on three workers, without Helm. The chart in deploy/helm also has TLS, a route, alerts and backups.
+# Three nodes on three workers, without Helm. The chart in deploy/helm also has TLS, an Ingress, alerts, backups and recovery.
 # Set the image below, then run:
 #
 #	modmirror cluster token --new | kubectl create secret generic modmirror --from-file=cluster-token=/dev/stdin
@@ -122,7 +122,7 @@ spec:
             periodSeconds: 2
             failureThreshold: 2
           resources:
-            requests: {cpu: 500m, memory: 256Mi}
+            requests: {cpu: 500m, memory: 512Mi}
             limits: {memory: 1Gi}
           securityContext:
             allowPrivilegeEscalation: false

@@ -42,7 +42,7 @@ func TestDefaults(t *testing.T) {
 	files, err := renderFiles("go", "", nil)
 	check(t, err)
 	got := slices.Sorted(maps.Keys(decode(t, files)))
-	want := []string{"NetworkPolicy/go-modmirror", "Secret/go-modmirror-config", "Secret/go-modmirror-token", "Service/go-modmirror", "Service/go-modmirror-peers", "StatefulSet/go-modmirror"}
+	want := []string{"ConfigMap/go-modmirror-maintenance", "NetworkPolicy/go-modmirror", "Secret/go-modmirror-config", "Secret/go-modmirror-token", "Service/go-modmirror", "Service/go-modmirror-peers", "StatefulSet/go-modmirror"}
 	if !slices.Equal(got, want) {
 		t.Errorf("objects = %q, want %q", got, want)
 	}
@@ -59,6 +59,9 @@ func TestRollingUpdate(t *testing.T) {
 		}
 		if !get[core.Service](t, o, set.ServiceName).Spec.PublishNotReadyAddresses || set.PodManagementPolicy != apps.ParallelPodManagement {
 			t.Errorf("%s: new nodes cannot find each other", name)
+		}
+		if memory := pod.Containers[0].Resources.Requests.Memory(); memory.Value() < 512<<20 {
+			t.Errorf("%s: a node requests %v, want the 512Mi of docs/install.md", name, memory)
 		}
 		if set.PersistentVolumeClaimRetentionPolicy != nil {
 			t.Errorf("%s: scaling can delete data", name)
@@ -81,7 +84,7 @@ serviceAccount: {annotations: {eks.amazonaws.com/role-arn: role}}`, nil)
 	if get[core.ServiceAccount](t, o, pod.ServiceAccountName).Annotations["eks.amazonaws.com/role-arn"] != "role" {
 		t.Error("the service account has no role")
 	}
-	if args := pod.InitContainers[0].Args; !slices.Contains(args, "s3://acme/prod") {
+	if args := pod.InitContainers[1].Args; !slices.Contains(args, "s3://acme/prod") {
 		t.Errorf("the restore has the arguments %q", args)
 	}
 	for _, c := range slices.Concat(pod.InitContainers, pod.Containers) {
@@ -107,6 +110,7 @@ func TestNetwork(t *testing.T) {
 	set := get[apps.StatefulSet](t, o, "modmirror").Spec
 	node := set.Template.Labels
 	backup := get[batch.CronJob](t, o, "modmirror-backup").Spec.JobTemplate.Spec.Template.Labels
+	drill := cronPod(t, o, "drill").Labels
 	shrink := get[batch.Job](t, o, "modmirror-shrink").Spec.Template.Labels
 	rules := get[networking.NetworkPolicy](t, o, "modmirror").Spec
 	selects := func(selector, pod labels.Set) bool { return selector.AsSelector().Matches(pod) }
@@ -115,16 +119,17 @@ func TestNetwork(t *testing.T) {
 		"zone spread":   set.Template.Spec.TopologySpreadConstraints[0].LabelSelector.MatchLabels,
 		"Service":       get[core.Service](t, o, "modmirror").Spec.Selector,
 		"peer Service":  get[core.Service](t, o, "modmirror-peers").Spec.Selector,
+		"ready Service": get[core.Service](t, o, "modmirror-ready").Spec.Selector,
 		"budget":        get[policy.PodDisruptionBudget](t, o, "modmirror").Spec.Selector.MatchLabels,
 		"PodMonitor":    get[monitoring.PodMonitor](t, o, "modmirror").Spec.Selector.MatchLabels,
 		"NetworkPolicy": rules.PodSelector.MatchLabels,
 	} {
-		if !selects(s, node) || selects(s, backup) || selects(s, shrink) {
+		if !selects(s, node) || selects(s, backup) || selects(s, drill) || selects(s, shrink) {
 			t.Errorf("%s selects %v, want the nodes and no jobs", name, s)
 		}
 	}
 	internal := rules.Ingress[1]
-	if s := internal.From[0].PodSelector.MatchLabels; internal.Ports[0].Port.IntVal != 3001 || !selects(s, node) || !selects(s, backup) || !selects(s, shrink) || selects(s, nil) {
+	if s := internal.From[0].PodSelector.MatchLabels; internal.Ports[0].Port.IntVal != 3001 || !selects(s, node) || !selects(s, backup) || !selects(s, drill) || !selects(s, shrink) || selects(s, nil) {
 		t.Errorf("rule %v, want port 3001 for nodes and jobs only", internal)
 	}
 	if r := get[gateway.HTTPRoute](t, o, "modmirror").Spec.Rules[0]; *r.Timeouts.Request != "15m" || *r.BackendRefs[0].Port != 443 {
@@ -148,6 +153,40 @@ func TestRouteWithoutTimeout(t *testing.T) {
 	}
 }
 
+func TestIngress(t *testing.T) {
+	o := render(t, allFeatures+`
+ingress:
+  hosts: [a.example.com, "*.example.org"]
+  className: nginx
+  tlsSecret: public
+  annotations: {nginx.org/proxy-read-timeout: 1h}`, nil)
+	ingress := get[networking.Ingress](t, o, "modmirror")
+
+	for key, want := range map[string]string{
+		"nginx.ingress.kubernetes.io/proxy-body-size":  "512m", // a zip has up to 500 MiB
+		"nginx.ingress.kubernetes.io/backend-protocol": "HTTPS",
+		"nginx.org/client-max-body-size":               "512m",
+		"nginx.org/proxy-read-timeout":                 "1h",
+	} {
+		if got := ingress.Annotations[key]; got != want {
+			t.Errorf("%s = %q, want %q", key, got, want)
+		}
+	}
+	for i, host := range []string{"a.example.com", "*.example.org"} {
+		rule := ingress.Spec.Rules[i]
+		backend := rule.HTTP.Paths[0].Backend.Service
+		port := get[core.Service](t, o, backend.Name).Spec.Ports[0].Port
+		if rule.Host != host || ingress.Spec.TLS[0].Hosts[i] != host || backend.Port.Number != port {
+			t.Errorf("Ingress %v, want %s with TLS, to port %d", &ingress.Spec, host, port)
+		}
+	}
+
+	plain := get[networking.Ingress](t, render(t, edgeValues+"ingress: {hosts: [a.example.com]}", nil), "modmirror")
+	if got := plain.Annotations["nginx.ingress.kubernetes.io/backend-protocol"]; got != "" {
+		t.Errorf("without secrets.tls, the backend's protocol is %s, want the default", got)
+	}
+}
+
 func TestMonitoring(t *testing.T) {
 	o := render(t, allFeatures, nil)
 	if r := get[monitoring.PodMonitor](t, o, "modmirror").Spec.PodMetricsEndpoints[0].RelabelConfigs[0]; r.TargetLabel != "job" || *r.Replacement != "staging" {
@@ -157,14 +196,15 @@ func TestMonitoring(t *testing.T) {
 	for _, g := range get[monitoring.PrometheusRule](t, o, "modmirror").Spec.Groups {
 		for _, r := range g.Rules {
 			alerts++
-			if e := r.Expr.StrVal; strings.Count(e, "job=") != strings.Count(e, `job="staging"`) || !strings.HasPrefix(r.Annotations["runbook_url"], "https://example.com/m/docs/") {
+			if e := strings.ReplaceAll(r.Expr.StrVal, "cronjob=", ""); strings.Count(e, "job=") != strings.Count(e, `job="staging"`) || !strings.HasPrefix(r.Annotations["runbook_url"], "https://example.com/m/docs/") {
 				t.Errorf("wrong job or runbook: %+v", r)
 			}
 		}
 	}
 	source, err := os.ReadFile("../../../deploy/prometheus/modmirror.rules.yml")
 	check(t, err)
-	if want := strings.Count(string(source), "- alert:"); alerts != want {
+	const jobAlerts = 4
+	if want := strings.Count(string(source), "- alert:") + jobAlerts; alerts != want {
 		t.Errorf("%d alerts, want %d", alerts, want)
 	}
 	if !json.Valid([]byte(get[core.ConfigMap](t, o, "modmirror-dashboard").Data["modmirror.json"])) {
@@ -210,6 +250,13 @@ func TestRefusedValues(t *testing.T) {
 		"backup: {restore: true}":                             "needs backup.claim",
 		"replicas: 3\nbackup: {restore: true, claim: b}":      "needs replicas=1",
 		"secrets: {tls: a}\nmonitoring: {enabled: true}":      "serverName",
+
+		"ingress: {className: nginx}":                                "needs ingress.hosts",
+		"ingress: {hosts: ['https://a.example.com']}":                "/ingress/hosts",
+		"drill: {size: 100GB}":                                       "/drill/size",
+		"maintenance: {pods: [modmirror-1]}":                         "the pods are modmirror-0",
+		"maintenance: {restoreTo: modmirror-0}":                      "not in maintenance.pods",
+		"maintenance: {pods: [modmirror-0], restoreTo: modmirror-0}": "needs backup.claim",
 	} {
 		if _, err := renderFiles("modmirror", values, installed); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: error = %v, want %q", values, err, want)

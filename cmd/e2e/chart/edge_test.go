@@ -6,7 +6,6 @@ import (
 	"strings"
 	"testing"
 
-	monitoring "github.com/prometheus-operator/prometheus-operator/pkg/apis/monitoring/v1"
 	apps "k8s.io/api/apps/v1"
 	core "k8s.io/api/core/v1"
 	networking "k8s.io/api/networking/v1"
@@ -47,12 +46,7 @@ func TestEdgeObjects(t *testing.T) {
 	if rules := get[networking.NetworkPolicy](t, o, "modmirror").Spec.Ingress; len(rules) != 1 {
 		t.Errorf("ingress = %v, want only the client port", rules)
 	}
-	var alerts []string
-	for _, g := range get[monitoring.PrometheusRule](t, o, "modmirror").Spec.Groups {
-		for _, r := range g.Rules {
-			alerts = append(alerts, r.Alert)
-		}
-	}
+	alerts := alertNames(t, o)
 	if slices.Contains(alerts, "ModmirrorPolicyOutdated") || !slices.Contains(alerts, "ModmirrorProblem") {
 		t.Errorf("alerts = %q, want all that do not compare the edges", alerts)
 	}
@@ -71,6 +65,7 @@ func TestEdgeRefusedValues(t *testing.T) {
 		"edge: {cacheSize: 20Gi}":                     "/edge/cacheSize",
 		edgeValues + "replicas: 3":                    "set edge.replicas",
 		edgeValues + "backup: {claim: b}":             "no data of its own",
+		edgeValues + "maintenance: {pods: [a]}":       "no data of its own",
 		edgeValues + "config: {cache-size: 1GB}":      "set edge.cacheSize",
 	} {
 		if _, err := renderFiles("modmirror", values, nil); err == nil || !strings.Contains(err.Error(), want) {

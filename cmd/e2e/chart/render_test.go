@@ -48,6 +48,12 @@ func get[T any](t *testing.T, o objects, name string) *T {
 	return v
 }
 
+// cronPod returns the pod of the backup or the drill.
+func cronPod(t *testing.T, o objects, task string) core.PodTemplateSpec {
+	t.Helper()
+	return get[batch.CronJob](t, o, "modmirror-"+task).Spec.JobTemplate.Spec.Template
+}
+
 // render returns the objects of a release named modmirror. The chart's lookups find the installed objects.
 func render(t *testing.T, values string, installed objects) objects {
 	t.Helper()

@@ -128,8 +128,59 @@ readinessProbe:
 {{- end }}
 {{- end }}
 
-{{/* The flags with which a job reaches the cluster. The first pod exists with any number of replicas. */}}
-{{- define "modmirror.connect" -}}
-- --peer={{ include "modmirror.name" . }}-0.{{ include "modmirror.peers" . }}
-- --cluster-token-file=/token/cluster-token
+{{/* The volumes of a pod that uses the settings of the nodes. */}}
+{{- define "modmirror.configVolumes" -}}
+{{ include "modmirror.volumes" . }}
+- name: config
+  secret: {secretName: {{ include "modmirror.name" . }}-config, defaultMode: 0440}
+{{- with (.Values.bucket | default dict).credentialsSecret }}
+- name: bucket
+  secret: {secretName: {{ quote . }}, defaultMode: 0440}
+{{- end }}
+{{- end }}
+
+{{- define "modmirror.configMounts" -}}
+{{ include "modmirror.mounts" . }}
+- {name: config, mountPath: /config, readOnly: true}
+{{- if (.Values.bucket | default dict).credentialsSecret }}
+- {name: bucket, mountPath: /bucket, readOnly: true}
+{{- end }}
+{{- end }}
+
+{{/* The variables of a container in which the operator runs commands on a stopped node. */}}
+{{- define "modmirror.maintenanceEnv" -}}
+- {name: MODMIRROR_CONFIG, value: /config/modmirror.yaml}
+- name: POD_NAME
+  valueFrom: {fieldRef: {fieldPath: metadata.name}}
+{{- range .Values.env }}
+- {{ toJson . }}
+{{- end }}
+{{- end }}
+
+{{/* The address at which backups and drills reach a node. */}}
+{{- define "modmirror.anyNode" -}}
+{{- if gt (int .Values.replicas) 1 -}}
+{{ include "modmirror.name" . }}-ready.{{ .Release.Namespace }}.svc:3001
+{{- else -}}
+{{ include "modmirror.name" . }}-0.{{ include "modmirror.peers" . }}
+{{- end -}}
+{{- end }}
+
+{{/* The directory to which the CronJob writes backups. It is empty if there is no such job. */}}
+{{- define "modmirror.backupDirectory" -}}
+{{- if and .Values.backup.claim (not .Values.backup.restore) }}/backup/{{ .Values.backup.directory }}{{ end -}}
+{{- end }}
+
+{{/* The backups that the drill checks, as YAML, by the name of their container. With --reuse-values, a release of an
+older chart has no drill. */}}
+{{- define "modmirror.drillSources" -}}
+{{- $drill := .Values.drill | default dict -}}
+{{- $bucket := .Values.bucket | default dict -}}
+{{- $sources := dict -}}
+{{- if and $drill.schedule (not .Values.backup.restore) (not $bucket.restore) -}}
+{{- $lacksKey := and (contains "--recipient" (toJson .Values.backup.args)) (not $drill.identitySecret) -}}
+{{- if and .Values.backup.claim (not $lacksKey) }}{{ $_ := set $sources "backup" (include "modmirror.backupDirectory" .) }}{{ end -}}
+{{- with $bucket.url }}{{ $_ := set $sources "bucket" . }}{{ end -}}
+{{- end -}}
+{{- toYaml $sources -}}
 {{- end }}

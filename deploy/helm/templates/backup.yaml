@@ -1,5 +1,5 @@
 {{- $name := include "modmirror.name" . }}
-{{- if and .Values.backup.claim (not .Values.backup.restore) }}
+{{- if include "modmirror.backupDirectory" . }}
 apiVersion: batch/v1
 kind: CronJob
 metadata:
@@ -23,9 +23,10 @@ spec:
               {{- include "modmirror.container" . | nindent 14 }}
               args:
                 - backup
-                - /backup/{{ .Values.backup.directory }}
+                - {{ include "modmirror.backupDirectory" . }}
                 - --keep={{ int .Values.backup.keep }}
-                {{- include "modmirror.connect" . | nindent 16 }}
+                - --peer={{ include "modmirror.anyNode" . }}
+                - --cluster-token-file=/token/cluster-token
                 {{- range .Values.backup.args }}
                 - {{ quote . }}
                 {{- end }}

@@ -30,6 +30,12 @@ metadata:
   labels: {{- include "modmirror.labels" . | nindent 4 }}
     {{- with $m.labels }}{{ toYaml . | nindent 4 }}{{ end }}
 {{- $rules := .Files.Get "files/modmirror.rules.yml" | replace `job="modmirror"` (printf "job=%q" $m.job) }}
+{{- if include "modmirror.backupDirectory" . }}
+{{- $rules = print $rules (include "modmirror.jobAlerts" (dict "root" . "task" "backup")) }}
+{{- end }}
+{{- if include "modmirror.drillSources" . | fromYaml }}
+{{- $rules = print $rules (include "modmirror.jobAlerts" (dict "root" . "task" "drill")) }}
+{{- end }}
 {{- with $m.runbookURL }}
 {{- $rules = replace "runbook_url: " (printf "runbook_url: %s/" (trimSuffix "/" .)) $rules }}
 {{- end }}

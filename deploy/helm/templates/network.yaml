@@ -27,6 +27,22 @@ spec:
   ports:
     - {name: peer, port: 3001, targetPort: peer}
 {{- end }}
+{{- if and (gt (int .Values.replicas) 1) (or .Values.backup.claim (.Values.bucket | default dict).url) }}
+---
+# Backups and drills reach any ready node here.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}-ready
+  namespace: {{ quote .Release.Namespace }}
+  labels: {{- include "modmirror.labels" . | nindent 4 }}
+spec:
+  sessionAffinity: ClientIP # a command expects the same node on each of its connections
+  sessionAffinityConfig: {clientIP: {timeoutSeconds: 86400}}
+  selector: {{- include "modmirror.nodeLabels" . | nindent 4 }}
+  ports:
+    - {name: peer, port: 3001, targetPort: peer}
+{{- end }}
 {{- if .Values.route.parentRefs }}
 ---
 apiVersion: gateway.networking.k8s.io/v1

@@ -36,7 +36,8 @@ spec:
             - {{ $name }}
             - {{ quote $replicas }}
             - --yes
-            {{- include "modmirror.connect" . | nindent 12 }}
+            - --peer={{ $name }}-0.{{ include "modmirror.peers" . }} # the first pod always stays
+            - --cluster-token-file=/token/cluster-token
           volumeMounts: {{- include "modmirror.mounts" . | nindent 12 }}
       volumes: {{- include "modmirror.volumes" . | nindent 8 }}
 {{- end }}

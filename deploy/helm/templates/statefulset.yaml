@@ -33,7 +33,7 @@ spec:
   template:
     metadata:
       labels: {{- include "modmirror.nodeLabels" . | nindent 8 }}
-      annotations: {{ merge (dict "checksum/config" (include "modmirror.config" . | sha256sum)) .Values.podAnnotations | toJson }}
+      annotations: {{ merge (dict "checksum/config" (include "modmirror.config" . | sha256sum)) .Values.podAnnotations (dict "kubectl.kubernetes.io/default-container" "modmirror") | toJson }}
     spec:
       {{- include "modmirror.pod" . | nindent 6 }}
       {{- with $account }}
@@ -54,10 +54,20 @@ spec:
           whenUnsatisfiable: {{ ternary "DoNotSchedule" "ScheduleAnyway" .Values.spread.requireZones }}
           labelSelector:
             matchLabels: {{- include "modmirror.nodeLabels" . | nindent 14 }}
+      initContainers:
+        # It keeps the node stopped if the pod is in maintenance.pods. No probe restarts an init container.
+        - name: maintenance
+          {{- include "modmirror.container" . | nindent 10 }}
+          args: [$(MAINTENANCE_COMMAND)]
+          envFrom:
+            - configMapRef: {name: {{ $name }}-maintenance}
+          env: {{- include "modmirror.maintenanceEnv" . | nindent 12 }}
+          volumeMounts:
+            {{- include "modmirror.configMounts" . | nindent 12 }}
+            - {name: data, mountPath: /data}
       {{- if or .Values.backup.restore $bucket.restore }}
       {{- if and .Values.backup.restore $bucket.restore }}{{ fail "set only one of backup.restore and bucket.restore" }}{{ end }}
       {{- if gt $replicas 1 }}{{ fail "a restore needs replicas=1, or each pod would start its own cluster; scale up after the restore" }}{{ end }}
-      initContainers:
         - name: restore
           {{- include "modmirror.container" . | nindent 10 }}
           args:
@@ -74,12 +84,8 @@ spec:
             {{- end }}
           env: {{ toJson .Values.env }}
           volumeMounts:
-            {{- include "modmirror.mounts" . | nindent 12 }}
+            {{- include "modmirror.configMounts" . | nindent 12 }}
             - {name: data, mountPath: /data}
-            - {name: config, mountPath: /config, readOnly: true}
-            {{- if $bucket.credentialsSecret }}
-            - {name: bucket, mountPath: /bucket, readOnly: true}
-            {{- end }}
             {{- if .Values.backup.restore }}
             - {name: backup, mountPath: /backup, readOnly: true}
             {{- end }}
@@ -121,23 +127,13 @@ spec:
             - {name: peer, containerPort: 3001}
           {{- include "modmirror.probes" . | nindent 10 }}
           volumeMounts:
-            {{- include "modmirror.mounts" . | nindent 12 }}
+            {{- include "modmirror.configMounts" . | nindent 12 }}
             - {name: data, mountPath: /data}
-            - {name: config, mountPath: /config, readOnly: true}
-            {{- if $bucket.credentialsSecret }}
-            - {name: bucket, mountPath: /bucket, readOnly: true}
-            {{- end }}
             {{- if .Values.secrets.tls }}
             - {name: tls, mountPath: /tls, readOnly: true}
             {{- end }}
       volumes:
-        {{- include "modmirror.volumes" . | nindent 8 }}
-        - name: config
-          secret: {secretName: {{ $name }}-config, defaultMode: 0440}
-        {{- with $bucket.credentialsSecret }}
-        - name: bucket
-          secret: {secretName: {{ quote . }}, defaultMode: 0440}
-        {{- end }}
+        {{- include "modmirror.configVolumes" . | nindent 8 }}
         {{- with .Values.secrets.tls }}
         - name: tls
           secret: {secretName: {{ quote . }}, defaultMode: 0440}

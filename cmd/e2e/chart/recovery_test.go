@@ -1,0 +1,69 @@
+package chart
+
+import (
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	apps "k8s.io/api/apps/v1"
+	core "k8s.io/api/core/v1"
+)
+
+func TestMaintenanceRestartsNoOtherPod(t *testing.T) {
+	const values = allFeatures + "maintenance: {pods: [modmirror-1, modmirror-2], restoreTo: modmirror-1}"
+	before := render(t, allFeatures, nil)
+	during := render(t, values, before)
+	if !reflect.DeepEqual(get[apps.StatefulSet](t, before, "modmirror"), get[apps.StatefulSet](t, during, "modmirror")) {
+		t.Error("maintenance changes the StatefulSet, want no rolling update")
+	}
+
+	files, err := renderFiles("modmirror", allFeatures+"maintenance: {pods: [modmirror-2]}", during)
+	check(t, err)
+	const want = "Their nodes then start:\n\n  kubectl -n build delete pod modmirror-1\n"
+	if notes := files["modmirror/templates/NOTES.txt"]; !strings.Contains(notes, want) {
+		t.Errorf("want %q in the notes:\n%s", want, notes)
+	}
+}
+
+func TestJobsStayWithOneReadyNode(t *testing.T) {
+	service := get[core.Service](t, render(t, allFeatures, nil), "modmirror-ready").Spec
+	isSticky := service.SessionAffinity == core.ServiceAffinityClientIP && service.ClusterIP != core.ClusterIPNone
+	if !isSticky || service.PublishNotReadyAddresses {
+		t.Errorf("Service %v, want session affinity, and only ready pods", &service)
+	}
+}
+
+func TestDrillChecksEachReadableBackup(t *testing.T) {
+	const (
+		claim     = "backup: {claim: b}\n"
+		encrypted = "backup: {claim: b, args: [--recipient=/secrets/keys]}\n"
+		bucket    = "bucket: {url: 's3://acme/prod'}\n"
+	)
+	for name, c := range map[string]struct{ values, want string }{
+		"no backup":           {"", ""},
+		"claim and bucket":    {claim + bucket, "/backup/modmirror s3://acme/prod"},
+		"without the key":     {encrypted + bucket, "s3://acme/prod"},
+		"with the key":        {encrypted + "drill: {identitySecret: key}", "/backup/modmirror"},
+		"turned off":          {claim + "drill: {schedule: ''}", ""},
+		"during a restore":    {bucket + "backup: {claim: b, restore: true}", ""},
+		"values of a release": {claim + "drill: null\nmaintenance: null\ningress: null", ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			o := render(t, "monitoring: {enabled: true}\n"+c.values, nil)
+
+			var sources []string
+			if o["CronJob/modmirror-drill"] != nil {
+				for _, container := range cronPod(t, o, "drill").Spec.Containers {
+					sources = append(sources, container.Args[1])
+				}
+			}
+			if got := strings.Join(sources, " "); got != c.want {
+				t.Errorf("the drill checks %q, want %q", got, c.want)
+			}
+			if got, want := slices.Contains(alertNames(t, o), "ModmirrorDrillOverdue"), c.want != ""; got != want {
+				t.Errorf("the drill has an alert: %t, want %t", got, want)
+			}
+		})
+	}
+}
