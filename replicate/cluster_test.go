@@ -542,7 +542,7 @@ func TestAuditInCluster(t *testing.T) {
 			t.Errorf("an audit without a reason: %v", err)
 		}
 		c.same()
-		if all, err := c.nodes[2].Catalog.Audits(t.Context()); err != nil || len(all) != 3 || all[0].Actor != "root@host0" {
+		if all, err := c.nodes[2].Catalog.SearchAudits(t.Context(), catalog.AuditFilter{}); err != nil || len(all) != 3 || all[0].Actor != "root@host0" {
 			t.Errorf("Audits() = %+v, %v", all, err)
 		}
 	})

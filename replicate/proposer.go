@@ -348,15 +348,3 @@ func (p *Proposer) checkNotRunning(ctx context.Context, node catalog.Peer) error
 	return fmt.Errorf("node %s (%s), start %d: %w: start %d still runs at %s",
 		node.Name, node.ID, node.Starts, catalog.ErrClone, old.Starts, old.Address)
 }
-
-// Audit commits a row to the cluster's audit log. The error matches [catalog.ErrInvalid] if a
-// field is empty, too long or unprintable, and [artifact.ErrUnavailable] if the Raft log cannot
-// accept entries at the moment.
-func (p *Proposer) Audit(ctx context.Context, a catalog.Audit) error {
-	a.Number = 0
-	a.Time = a.Time.UTC().Round(0)
-	if err := a.Check(); err != nil {
-		return err
-	}
-	return p.commit(ctx, catalog.AuditCommand{Audit: a})
-}

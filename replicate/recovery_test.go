@@ -142,7 +142,7 @@ func TestRecover(t *testing.T) {
 				t.Errorf("%s comes back: %v", p.Name, err)
 			}
 		}
-		audits, err := n.Catalog.Audits(t.Context())
+		audits, err := n.Catalog.SearchAudits(t.Context(), catalog.AuditFilter{})
 		if err != nil || len(audits) != 1 {
 			t.Fatalf("Audits = %+v, %v", audits, err)
 		}
@@ -258,7 +258,7 @@ func recoveryDies(t *testing.T, original string, tail artifact.Manifest) {
 		if n.Cluster() == old || !n.core.isOnlyVoter() {
 			t.Errorf("%s: repeated, the node is of cluster %s, which was %s", step.name, n.Cluster(), old)
 		}
-		if all, err := n.Catalog.Audits(t.Context()); err != nil || len(all) != 1 {
+		if all, err := n.Catalog.SearchAudits(t.Context(), catalog.AuditFilter{}); err != nil || len(all) != 1 {
 			t.Errorf("%s: repeated, the audit is %+v, %v", step.name, all, err)
 		}
 		if err := n.Close(); err != nil {

@@ -101,7 +101,7 @@ func TestRefound(t *testing.T) {
 		if s, r := n.Catalog.Root(); s != seq || r != root {
 			t.Errorf("it holds %d leaves with the root %v, want %d and %v", s, r, seq, root)
 		}
-		if all, err := n.Catalog.Audits(t.Context()); err != nil || len(all) != 1 || all[0].Reason != why.Reason {
+		if all, err := n.Catalog.SearchAudits(t.Context(), catalog.AuditFilter{}); err != nil || len(all) != 1 || all[0].Reason != why.Reason {
 			t.Errorf("Audits() = %+v, %v", all, err)
 		}
 		fresh.registered(0)

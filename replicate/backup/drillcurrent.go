@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strings"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/printable"
@@ -24,15 +23,8 @@ type Running struct {
 	Bucket   string   // the address of its continuous backup, if any
 	Fenced   bool     // the cluster has stopped writing to Bucket
 	Problems []string // the problems of its continuous backup
-	// Audit is the cluster's audit log. It shows which clusters this one was restored or recovered
-	// from.
-	Audit []catalog.Audit
-}
-
-func (r Running) descendsFrom(cluster string) bool {
-	return slices.ContainsFunc(r.Audit, func(a catalog.Audit) bool {
-		return (a.Action == "restore" || a.Action == "recover") && strings.Contains(a.Reason, "cluster "+cluster+" ")
-	})
+	// Ancestors are the clusters from which this one was restored or recovered.
+	Ancestors []string
 }
 
 // checkCurrent returns an error if the backup, though intact, belongs to a cluster that has since
@@ -79,7 +71,7 @@ func (d *drill) checkCurrent(ctx context.Context, src restoreSource) error {
 		if isContinuous && r.Bucket == s.String() {
 			return notCurrent(cluster, r.Cluster, "see modmirror status")
 		}
-		if !isContinuous && r.descendsFrom(cluster) {
+		if !isContinuous && slices.Contains(r.Ancestors, cluster) {
 			return notCurrent(cluster, r.Cluster,
 				"back it up to a new directory or prefix, or check an old backup with --generation")
 		}

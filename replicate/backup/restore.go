@@ -182,7 +182,7 @@ func (r *restore) accept(ctx context.Context, src restoreSource, c *checkedCatal
 
 	p := c.manifest.Point
 	reason := fmt.Sprintf("from a backup of cluster %s at entry %d, root %d:%s", p.Cluster, p.Index, p.Seq, p.Root)
-	r.report.audit = []catalog.Audit{r.Audit("restore", reason)}
+	r.report.audit = []catalog.Audit{r.Audit(catalog.ActionRestore, reason)}
 	if err := r.refuseRollback(ctx, c, note); err != nil {
 		return err
 	}

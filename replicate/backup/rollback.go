@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"modmirror/mirror/artifact"
+	"modmirror/replicate/catalog"
 )
 
 // refuseRollback returns an error if the restore would roll a checksum database back to an older
@@ -48,7 +49,7 @@ func (r *restore) refuseRollback(ctx context.Context, c *checkedCatalog, note re
 
 	r.report.Older = rollbacks
 	r.report.audit = append(r.report.audit,
-		r.Audit("restore an older tree head", r.Reason+" ("+strings.Join(rollbacks, "; ")+")"))
+		r.Audit(catalog.ActionRestoreOlderHead, r.Reason+" ("+strings.Join(rollbacks, "; ")+")"))
 	return nil
 }
 

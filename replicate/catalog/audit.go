@@ -1,13 +1,10 @@
 package catalog
 
 import (
-	"bytes"
 	"context"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"slices"
-	"strconv"
 	"time"
 	"unicode/utf8"
 
@@ -18,7 +15,7 @@ import (
 // with who performed it and why.
 type Audit struct {
 	// Number is the entry's position in the audit log, starting at 1. It is 0 until the entry is
-	// stored.
+	// stored. Entries are never renumbered.
 	Number int64     `json:"number"`
 	Time   time.Time `json:"time"`   // according to the actor's clock
 	Actor  string    `json:"actor"`  // such as root@host1
@@ -27,22 +24,11 @@ type Audit struct {
 	Reason string `json:"reason"`
 }
 
-// Once the audit log exceeds maxAudits rows, the oldest are deleted. Rows are never renumbered.
-const (
-	maxAudits      = 1000
-	maxSelfService = 100 // limit on self-service rows; see pruneSelfService
-	maxAuditField  = 255 // maximum length of Actor and Action, in bytes
-)
+// maxAuditField is the maximum length of [Audit.Actor] and [Audit.Action], in bytes.
+const maxAuditField = 255
 
 // MaxAuditReason is the maximum length of [Audit.Reason], in bytes.
 const MaxAuditReason = 2 << 10
-
-// auditPrefix is the key prefix of the audit log's entries in bucketConfig. Each row has this form:
-//
-//	audit/<number, 20 digits>  byte 1, uvarint nanoseconds since 1970, strings actor, action, reason
-const auditPrefix = "audit/"
-
-func auditKey(number int64) []byte { return fmt.Appendf(nil, "%s%020d", auditPrefix, number) }
 
 func appendAudit(b []byte, a Audit) ([]byte, error) {
 	if !isEncodable(a.Time) {
@@ -106,89 +92,38 @@ func isPlain(s string) bool {
 	return true
 }
 
-func parseAudit(k, v []byte) (Audit, error) {
-	number, err := strconv.ParseInt(string(bytes.TrimPrefix(k, []byte(auditPrefix))), 10, 64)
-	if err != nil || number < 1 || !bytes.Equal(auditKey(number), k) {
-		return Audit{}, errors.New("malformed number")
+// auditsAt returns the entries with exactly the time t. They show whether a command is a retry.
+func (tx Tx) auditsAt(t time.Time) ([]Audit, error) {
+	if tx.Level() >= auditLevel {
+		return auditLog{tx.rows}.at(t)
 	}
-
-	d := codec.Decoder{Rest: v}
-	a := decodeAudit(&d)
-	if err := d.End(); err != nil {
-		return Audit{}, err
-	}
-	a.Number = number
-
-	reencoded, err := appendAudit(nil, a)
-	if err != nil || !bytes.Equal(reencoded, v) {
-		return Audit{}, fmt.Errorf("not in canonical form (%v)", err)
-	}
-	return a, a.Check()
+	all, err := tx.oldAudits()
+	return slices.DeleteFunc(all, func(a Audit) bool { return !a.Time.Equal(t) }), err
 }
-
-// audits returns the entries of the audit log, oldest first.
-func (tx Tx) audits() ([]Audit, error) { return configRows(tx.rows, auditPrefix, parseAudit) }
 
 // applyAudit appends an entry to the audit log. It does nothing if an identical entry exists,
 // because the same command may be submitted more than once.
-func (tx Tx) applyAudit(a Audit) (Result, error) {
-	a.Number = 0
+func (tx Tx) applyAudit(a Audit) (Result, error) { return tx.applyAuditWith(a, Facts{}) }
+
+func (tx Tx) applyAuditWith(a Audit, facts Facts) (Result, error) {
 	if err := a.Check(); err != nil {
 		return Result{Err: err}, nil
 	}
-	v, err := appendAudit(nil, a)
+	value, err := appendAudit(nil, a)
 	if err != nil {
 		return Result{Err: fmt.Errorf("%w: %w", err, ErrInvalid)}, nil
 	}
 
-	all, err := tx.audits()
-	if err != nil {
+	sameTime, err := tx.auditsAt(a.Time)
+	same := func(b Audit) bool { return b.Actor == a.Actor && b.Action == a.Action && b.Reason == a.Reason }
+	if err != nil || slices.ContainsFunc(sameTime, same) {
 		return Result{}, err
 	}
-	b := tx.bucket(bucketConfig)
-	var last int64
-	for _, have := range all {
-		last = have.Number
-		if bytes.Equal(b.Get(auditKey(last)), v) {
-			return Result{}, nil
-		}
-	}
 
-	if isSelfService(a) {
-		if all, err = tx.pruneSelfService(all); err != nil {
-			return Result{}, err
-		}
+	if tx.Level() < auditLevel {
+		return Result{}, tx.appendOldAudit(a.Action, value)
 	}
-	// If the log is full, delete the oldest entries to make room for the new entry.
-	for i := 0; len(all)-i >= maxAudits; i++ {
-		if err := b.Delete(auditKey(all[i].Number)); err != nil {
-			return Result{}, err
-		}
-	}
-
-	return Result{}, b.Put(auditKey(last+1), v)
-}
-
-// isSelfService reports whether the entry records an action that any signed-in user can trigger.
-func isSelfService(a Audit) bool { return a.Action == actionRevokeOwn || a.Action == actionShrink }
-
-// pruneSelfService limits the number of audit entries that ordinary users can trigger, so that they
-// cannot push operators' entries out of the log. At the limit, it deletes the oldest such entry. It
-// returns the remaining entries.
-func (tx Tx) pruneSelfService(all []Audit) ([]Audit, error) {
-	n := 0
-	for _, a := range all {
-		if isSelfService(a) {
-			n++
-		}
-	}
-	if n < maxSelfService {
-		return all, nil
-	}
-
-	i := slices.IndexFunc(all, isSelfService)
-	err := tx.bucket(bucketConfig).Delete(auditKey(all[i].Number))
-	return slices.Delete(all, i, i+1), err
+	return Result{}, auditLog{tx.rows}.append(a, facts)
 }
 
 // AuditCommand appends an entry to the audit log. The proposer supplies the time, because Apply
@@ -197,26 +132,76 @@ type AuditCommand struct{ Audit }
 
 func (AuditCommand) kind() byte { return kindAudit }
 
-func (c AuditCommand) apply(tx Tx) (Result, error) { return tx.applyAudit(c.Audit) }
+// apply looks for facts in the sentence, because the entry may come from an older CLI, or from a
+// node that has not seen the feature level rise yet.
+func (c AuditCommand) apply(tx Tx) (Result, error) {
+	return tx.applyAuditWith(c.Audit, OldFacts(c.Audit))
+}
 
 func (c AuditCommand) encode(b []byte) ([]byte, error) { return appendAudit(b, c.Audit) }
 
 func decodeAuditCommand(d *codec.Decoder) Command { return AuditCommand{decodeAudit(d)} }
 
-// Audits returns the last 1000 entries of the audit log, oldest first.
-func (c *Reader) Audits(ctx context.Context) ([]Audit, error) {
-	return query(ctx, c, Tx.audits)
+// lastOf returns the last entry, or a zero Audit if there is none.
+func lastOf(all []Audit) Audit {
+	if len(all) == 0 {
+		return Audit{}
+	}
+	return all[len(all)-1]
 }
 
-// PointWithAudits returns the results of [Reader.Point] and [Reader.Audits] from one transaction,
-// so that both describe the same state.
-func (c *Reader) PointWithAudits(ctx context.Context) (p Point, all []Audit, err error) {
+// LastAudit returns the newest entry that f matches, or a zero Audit if there is none.
+func (c *Reader) LastAudit(ctx context.Context, f AuditFilter) (Audit, error) {
+	f.Limit = 1
+	page, err := c.SearchAudits(ctx, f)
+	return lastOf(page), err
+}
+
+// PointWithAudit returns the result of [Reader.Point] and the newest entry from one transaction, so
+// that both describe the same state.
+func (c *Reader) PointWithAudit(ctx context.Context) (p Point, last Audit, err error) {
 	err = c.Read(ctx, func(tx Tx) error {
 		if p, err = tx.Point(); err != nil {
 			return err
 		}
-		all, err = tx.audits()
+		page, err := tx.searchAudits(ctx, AuditFilter{Limit: 1})
+		last = lastOf(page)
 		return err
 	})
-	return p, all, err
+	return p, last, err
+}
+
+// AuditSummary describes the audit log without its entries.
+type AuditSummary struct {
+	Last int64 // the number of the newest entry
+	// Unknown is the number up to which entries were deleted before their actions were counted.
+	Unknown int64
+	Actions []ActionCount // sorted by action
+}
+
+// ActionCount describes the entries with one action.
+type ActionCount struct {
+	Action string
+	Stored int64 // how many entries the log holds
+	Last   int64 // the number of the newest entry, even if that has expired
+}
+
+// AuditSummary returns the summary of the audit log.
+func (c *Reader) AuditSummary(ctx context.Context) (AuditSummary, error) {
+	return query(ctx, c, func(tx Tx) (sum AuditSummary, err error) {
+		if tx.Level() < auditLevel {
+			all, err := tx.oldAudits()
+			return summarizeOld(all), err
+		}
+
+		for key, value := range withPrefix(tx.bucket(bucketAuditIndex), []byte{indexCount}) {
+			stored, last, err := parsePair(key, value)
+			if err != nil {
+				return AuditSummary{}, err
+			}
+			sum.Actions = append(sum.Actions, ActionCount{Action: string(key[1:]), Stored: stored, Last: last})
+		}
+		sum.Last, sum.Unknown, err = auditLog{tx.rows}.ends()
+		return sum, err
+	})
 }

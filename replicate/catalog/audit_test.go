@@ -47,7 +47,7 @@ func TestAudit(t *testing.T) {
 		if !errors.Is(err, tt.want) || err == nil != (tt.want == nil) {
 			t.Errorf("%s: %v, want %v", tt.name, err, tt.want)
 		}
-		all, err := m.catalog.Audits(t.Context())
+		all, err := m.catalog.SearchAudits(t.Context(), AuditFilter{})
 		if err != nil || len(all) != tt.rows {
 			t.Fatalf("%s: there are %d rows (%v), want %d", tt.name, len(all), err, tt.rows)
 		}
@@ -62,12 +62,12 @@ func TestAudit(t *testing.T) {
 	}
 	want := someAudit()
 	want.Number = 1
-	if all, _ := m.catalog.Audits(t.Context()); all[0] != want {
+	if all, _ := m.catalog.SearchAudits(t.Context(), AuditFilter{}); all[0] != want {
 		t.Errorf("the first row is %+v, want %+v", all[0], want)
 	}
 }
 
-// The audit is bounded, and its row numbers show that old rows were deleted.
+// Below auditLevel, the audit is bounded, and its row numbers show that old rows were deleted.
 func TestAuditIsBounded(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes seconds")
@@ -77,19 +77,19 @@ func TestAuditIsBounded(t *testing.T) {
 	m := newMachine(t)
 	const more = 3
 	var cmds []Command
-	for i := range maxAudits + more {
+	for i := range maxOldAudits + more {
 		a := someAudit()
 		a.Reason = fmt.Sprintf("act %d", i+1)
 		cmds = append(cmds, AuditCommand{a})
 	}
 	m.apply(cmds...)
-	all, err := m.catalog.Audits(t.Context())
-	if err != nil || len(all) != maxAudits {
-		t.Fatalf("%d rows (%v), want %d", len(all), err, maxAudits)
+	all, err := m.catalog.SearchAudits(t.Context(), AuditFilter{})
+	if err != nil || len(all) != maxOldAudits {
+		t.Fatalf("%d rows (%v), want %d", len(all), err, maxOldAudits)
 	}
 	first, last := all[0], all[len(all)-1]
-	if first.Number != more+1 || first.Reason != fmt.Sprintf("act %d", more+1) || last.Number != maxAudits+more {
-		t.Errorf("the rows are %d (%s) to %d, want %d to %d", first.Number, first.Reason, last.Number, more+1, maxAudits+more)
+	if first.Number != more+1 || first.Reason != fmt.Sprintf("act %d", more+1) || last.Number != maxOldAudits+more {
+		t.Errorf("the rows are %d (%s) to %d, want %d to %d", first.Number, first.Reason, last.Number, more+1, maxOldAudits+more)
 	}
 }
 

@@ -110,10 +110,10 @@ func (s blocks) apply(c BlockCommand) (Result, error) {
 	// Only audit blocks of versions whose zip was stored. Any client can trigger the other blocks
 	// by requesting malware, and could then push older entries out of the audit log.
 	if s.hadZip(key, row) {
-		entry := Audit{Time: c.Time, Actor: "upstream", Action: "block"}
+		entry := Audit{Time: c.Time, Actor: "upstream", Action: ActionBlock}
 		entry.Reason = printable.Truncate(c.Module.String()+": "+c.Reason, MaxAuditReason)
 		if c.Lift {
-			entry.Action = "lift block"
+			entry.Action = ActionLiftBlock
 		}
 		if res, err := s.tx.applyAudit(entry); err != nil || res.Err != nil {
 			return res, err

@@ -25,7 +25,7 @@ func (m retentionMachine) wantBlocks(want ...artifact.Block) {
 
 func (m retentionMachine) wantAudit(want ...string) {
 	m.tb.Helper()
-	all, err := m.catalog.Audits(m.tb.Context())
+	all, err := m.catalog.SearchAudits(m.tb.Context(), AuditFilter{})
 	var got []string
 	for _, a := range all {
 		got = append(got, a.Action)

@@ -37,6 +37,8 @@ func someCommands(tb testing.TB) []Command {
 		HoldCommand{"ID1", true},
 		LevelCommand{2, "ID1"},
 		AuditCommand{Audit{Time: time.Unix(1_700_000_000, 5).UTC(), Actor: "root@host1", Action: "recover", Reason: "two of three disks are lost"}},
+		FactsCommand{someAudit(), Facts{[]ExportedTree{{"d", 7}}, []ImportedPart{{"b", 1, 2, true}}, []string{"s3://b/p"}, []string{"C"}}},
+		ExpireAuditsCommand{when},
 		ClockCommand{1_700_000_000_123_456},
 		RebalanceCommand{"ID1"},
 		LoggedCommand{a.Private()},

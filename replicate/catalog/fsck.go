@@ -113,6 +113,10 @@ func (k *checker) levelChecks() (all []bucketCheck) {
 	if k.tx.Level() >= siteLevel {
 		all = append(all, bucketCheck{bucketSites, k.checkSiteRow})
 	}
+	if k.tx.Level() >= auditLevel {
+		all = append(all, bucketCheck{bucketAudit, k.checkAuditRow}, bucketCheck{bucketAuditIndex, k.checkAuditIndexRow},
+			bucketCheck{bucketFacts, k.checkFactsRow})
+	}
 	return all
 }
 

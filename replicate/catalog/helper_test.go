@@ -176,12 +176,8 @@ func treeOf(tb testing.TB, db *replicatetest.Database, msg []byte) int64 {
 
 func second[T any](_ T, err error) error { return err }
 
-// The buckets that each feature level adds.
+// The buckets that two of the feature levels add.
 var (
 	privateBuckets   = [][]byte{bucketLog, bucketTokens}
 	retentionBuckets = [][]byte{bucketRemovals, bucketDrops, bucketRequests, bucketPolicies}
-	signedBuckets    = [][]byte{bucketIndex, bucketNames}
-	blockBuckets     = [][]byte{bucketBlocks, bucketOwnership}
-	peopleBuckets    = [][]byte{bucketOwned, bucketOwners, bucketWaivers}
-	siteBuckets      = [][]byte{bucketSites}
 )

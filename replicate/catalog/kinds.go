@@ -51,6 +51,8 @@ var (
 	kindSigningKey   = defineKind(40, siteLevel, decodeSigningKey)
 	kindAdoptRules   = defineKind(41, siteLevel, decodeAdoptRules)
 	kindSignIn       = defineKind(42, claimsLevel, decodeSignIn)
+	kindFacts        = defineKind(43, auditLevel, decodeFactsCommand)
+	kindExpireAudits = defineKind(44, auditLevel, decodeExpireAudits)
 )
 
 // defineKind sets these variables while the package is initialized.

@@ -27,6 +27,7 @@ import (
 //	10  The catalog records which blobs are in a bucket, and the cluster's predecessors (bucket.go).
 //	11  The cluster can have a signing key, tokens for edges, and another cluster's rules (sites.go).
 //	12  The tokens of a person have the claims of the last sign-in (claims.go).
+//	13  The audit log is indexed and kept by age (auditlog.go). Facts have their own rows (facts.go).
 //
 // Each node registers the highest level that it supports. The leader proposes the highest level
 // that all members and registered nodes support, reachable or not, and Apply repeats that check.
@@ -45,7 +46,8 @@ const (
 	bucketLevel    = 10
 	siteLevel      = 11
 	claimsLevel    = 12
-	newestLevel    = claimsLevel
+	auditLevel     = 13
+	newestLevel    = auditLevel
 )
 
 // NewestLevel is the highest feature level that this version supports.
@@ -108,10 +110,16 @@ func (s nodeTable) Level() int {
 	return firstLevel
 }
 
-// setLevel stores the feature level, and creates any missing bbolt buckets that the level needs.
+// setLevel stores the feature level, and creates the bbolt buckets and rows that the level needs.
 func (s nodeTable) setLevel(level int) error {
 	for _, name := range bucketsAt(level) {
 		if _, err := s.bolt.CreateBucketIfNotExists(name); err != nil {
+			return err
+		}
+	}
+
+	if s.Level() < auditLevel && level >= auditLevel {
+		if err := auditLog(s).migrate(); err != nil {
 			return err
 		}
 	}
@@ -128,6 +136,7 @@ func bucketsAt(level int) [][]byte {
 		blockLevel:     {bucketBlocks, bucketOwnership},
 		peopleLevel:    {bucketOwned, bucketOwners, bucketWaivers},
 		siteLevel:      {bucketSites},
+		auditLevel:     {bucketAudit, bucketAuditIndex, bucketFacts},
 	}
 	level = min(max(level, firstLevel), newestLevel)
 	return slices.Concat(added[:level+1]...)

@@ -6,7 +6,6 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 
@@ -120,7 +119,7 @@ func TestFormatsPage(t *testing.T) {
 			t.Errorf("it does not name kind %d", kind)
 		}
 	}
-	for _, name := range slices.Concat(baseBuckets, privateBuckets, retentionBuckets, signedBuckets, blockBuckets, peopleBuckets, siteBuckets) {
+	for _, name := range bucketsAt(newestLevel) {
 		if !strings.Contains(page, fmt.Sprintf("\n| `%s` | ", name)) {
 			t.Errorf("it does not name bucket %s", name)
 		}

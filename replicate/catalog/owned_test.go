@@ -116,7 +116,7 @@ func (o *office) has(want bool, all ...held) {
 }
 
 func (o *office) audits() []Audit {
-	all, err := o.catalog.Audits(o.t.Context())
+	all, err := o.catalog.SearchAudits(o.t.Context(), AuditFilter{})
 	if err != nil {
 		o.t.Fatal(err)
 	}
@@ -244,7 +244,7 @@ func TestRevokePerson(t *testing.T) {
 	back := o.signIn(alice, false)
 	o.want(nil, revoke) // repeated
 	o.has(true, other, back)
-	if a := o.audits(); len(a) != 1 || a[0].Action != actionRevoke || len(o.faults()) > 0 {
+	if a := o.audits(); len(a) != 1 || a[0].Action != ActionTokenRevoke || len(o.faults()) > 0 {
 		t.Errorf("the audit has %v, fsck finds %v", a, o.faults())
 	}
 }
@@ -266,7 +266,7 @@ func TestOwnersAreBounded(t *testing.T) {
 	for _, h := range all {
 		o.want(nil, RevokeOwnedCommand{Owner: alice, ID: h.ID(), At: o.tick(), By: alice})
 	}
-	if a := o.audits(); len(a) != 1+maxSelfService || a[0].Action != "token add" || a[len(a)-1].Number != int64(1+len(all)) {
+	if a := o.audits(); len(a) != 1+len(all) || a[0].Action != "token add" || a[len(a)-1].Number != int64(1+len(all)) {
 		t.Errorf("the audit has %d rows, from %v to %v", len(a), a[0], a[len(a)-1])
 	}
 }

@@ -64,13 +64,6 @@ type (
 	}
 )
 
-// Values of [Audit.Action].
-const (
-	actionRevokeOwn = "token revoke own"
-	actionShrink    = "token shrink"
-	actionRotate    = "token rotate"
-)
-
 func (RevokeOwnedCommand) kind() byte { return kindRevokeOwned }
 func (RotateCommand) kind() byte      { return kindRotate }
 func (SweepCommand) kind() byte       { return kindSweep }
@@ -276,7 +269,7 @@ func (s ownedTokens) reduceRights(signIn Token) (Result, error) {
 	}
 
 	reason := fmt.Sprintf("signed in with fewer rights; older tokens and sessions that lost them: %d", reduced)
-	return s.audit(Audit{Time: signIn.Created, Actor: signIn.Owner, Action: actionShrink, Reason: reason})
+	return s.audit(Audit{Time: signIn.Created, Actor: signIn.Owner, Action: ActionTokenShrink, Reason: reason})
 }
 
 // commonPatterns returns a conservative intersection of two pattern lists: any path that the result
@@ -324,19 +317,19 @@ func (s ownedTokens) audit(a Audit) (Result, error) {
 }
 
 func (s ownedTokens) applyRevoke(c RevokeOwnedCommand) (Result, error) {
-	a := Audit{Time: c.At, Actor: c.By, Action: actionRevoke, Reason: c.Owner + ": all tokens and sessions"}
+	a := Audit{Time: c.At, Actor: c.By, Action: ActionTokenRevoke, Reason: c.Owner + ": all tokens and sessions"}
 	if c.ID != "" {
 		a.Reason = c.Owner + ": " + c.ID
 	}
 	if c.By == c.Owner {
-		a.Action = actionRevokeOwn
+		a.Action = ActionTokenRevokeOwn
 	}
 	if err := a.Check(); err != nil || !IsHolder(c.Owner) {
 		return rejected("invalid revocation of %.200q by %.200q", a.Reason, c.By), nil
 	}
 
-	audits, err := s.tx.audits()
-	same := func(b Audit) bool { return b.Time.Equal(a.Time) && b.Reason == a.Reason }
+	audits, err := s.tx.auditsAt(a.Time)
+	same := func(b Audit) bool { return b.Reason == a.Reason }
 	if err != nil || slices.ContainsFunc(audits, same) {
 		// A matching audit entry means that this is a retry of a revocation that was already
 		// applied.

@@ -55,7 +55,7 @@ func decodeOwnership(d *codec.Decoder) OwnershipCommand {
 }
 
 func (s blocks) applyOwnership(c OwnershipCommand) (Result, error) {
-	action := map[artifact.Ownership]string{artifact.Adopted: "adopt", artifact.Disowned: "disown"}[c.Ownership]
+	action := map[artifact.Ownership]string{artifact.Adopted: ActionAdopt, artifact.Disowned: ActionDisown}[c.Ownership]
 	if action == "" || len(c.Versions) == 0 {
 		return invalid("no version is adopted or disowned"), nil
 	}

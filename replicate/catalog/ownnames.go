@@ -225,7 +225,7 @@ func (s ownDB) applyOwnHead(h artifact.OwnHead) (Result, error) {
 	next := artifact.OwnName{OwnHead: h, Saved: h.Bucket != ""}
 	// The first head signed for a checksum database also registers that database.
 	if last.Name == "" {
-		if res, err := s.audit("node "+h.By, "sumdb add", h.Key); err != nil || res.Err != nil {
+		if res, err := s.audit("node "+h.By, ActionSumDBAdd, h.Key); err != nil || res.Err != nil {
 			return res, err
 		}
 		return s.putName(key, next)
@@ -278,7 +278,7 @@ func (s ownDB) applyRetire(c RetireCommand) (Result, error) {
 		return Result{Err: fmt.Errorf("own checksum database %.300q: %w", c.Name, fs.ErrNotExist)}, nil
 	}
 
-	if res, err := s.audit(c.By, "sumdb retire", n.Key); err != nil || res.Err != nil {
+	if res, err := s.audit(c.By, ActionSumDBRetire, n.Key); err != nil || res.Err != nil {
 		return res, err
 	}
 	n.Retired = true

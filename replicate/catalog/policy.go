@@ -76,7 +76,7 @@ func (s retention) applyPolicy(c PolicyCommand) (Result, error) {
 		return Result{}, err
 	}
 	reason := fmt.Sprintf("version %d, SHA-256 %x", c.Version, sha256.Sum256([]byte(c.Text)))
-	entry := Audit{Time: time.UnixMicro(now), Actor: c.By, Action: "policy apply", Reason: reason}
+	entry := Audit{Time: time.UnixMicro(now), Actor: c.By, Action: ActionPolicyApply, Reason: reason}
 	if res, err := s.tx.applyAudit(entry); err != nil || res.Err != nil {
 		return res, err
 	}

@@ -24,7 +24,7 @@ func TestPolicyVersions(t *testing.T) {
 	if err != nil || p.Text != "two" || p.Rules[0].Since.UnixMicro() != 2e15 || p.Rules[1] != old.Rules[0] || room.Epoch() == epoch {
 		t.Errorf("policy %+v after %+v: %v", p, old, err)
 	}
-	if all, _ := m.catalog.Audits(t.Context()); len(all) != 2 {
+	if all, _ := m.catalog.SearchAudits(t.Context(), AuditFilter{}); len(all) != 2 {
 		t.Errorf("the audit is %+v", all)
 	}
 	err = m.catalog.View(func(s Tx) error {

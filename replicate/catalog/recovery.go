@@ -148,12 +148,14 @@ func (tx Tx) Recover(r Recovery) error {
 		}
 	}
 
+	if err := tx.setLevel(newestLevel); err != nil { // safe, because this node is the only member
+		return err
+	}
 	if _, err := tx.applyAudit(r.Audit); err != nil {
 		return err
 	}
 	former := formerCluster{cluster: r.From, index: r.Index, at: r.Audit.Time}
 	return errors.Join(
-		tx.setLevel(newestLevel), // safe, because this node is the only member
 		tx.ownDB().recordRestoreTime(former.at),
 		b.Put([]byte(formerClusterPrefix+former.cluster), former.encode()),
 		tx.addPredecessor(r.From),

@@ -66,9 +66,9 @@ func (s retention) applyRemoval(c RemovalCommand) (Result, error) {
 		return Result{}, nil
 	}
 
-	entry := Audit{Time: c.Time, Actor: c.By, Action: "remove", Reason: c.Module.String() + ": " + c.Reason}
+	entry := Audit{Time: c.Time, Actor: c.By, Action: ActionRemove, Reason: c.Module.String() + ": " + c.Reason}
 	if c.Undo {
-		entry.Action = "undo remove"
+		entry.Action = ActionUndoRemove
 	}
 	if res, err := s.tx.applyAudit(entry); err != nil || res.Err != nil {
 		return res, err

@@ -114,7 +114,7 @@ func TestRemoval(t *testing.T) {
 	m.want(artifact.ErrPolicy, PublishCommand{m.p}, ReclaimCommand{m.mv}, m.republish(), LoggedCommand{private})
 	m.want(nil, removing(m.mv, true), removing(m.mv, true), ReclaimCommand{m.mv})
 	m.want(nil, m.republish())
-	if all, _ := m.catalog.Audits(t.Context()); len(all) != 3 || all[2].Action != "undo remove" || all[0].Reason != "example.com/m@v1.0.0: malware" {
+	if all, _ := m.catalog.SearchAudits(t.Context(), AuditFilter{}); len(all) != 3 || all[2].Action != "undo remove" || all[0].Reason != "example.com/m@v1.0.0: malware" {
 		t.Errorf("the audit is %+v", all)
 	}
 	for _, spoil := range []func(*RemovalCommand){

@@ -57,6 +57,11 @@ var (
 
 	// This bucket is created when the cluster reaches siteLevel.
 	bucketSites = []byte("v") // keySigning → signing key; keyAdopted → adopted rules
+
+	// These buckets are created when the cluster reaches auditLevel.
+	bucketAudit      = []byte("h") // number → entry of the audit log, checksum
+	bucketAuditIndex = []byte("j") // see auditlog.go
+	bucketFacts      = []byte("y") // action \0 number → facts, checksum
 )
 
 // Keys in bucketConfig. The comments describe the stored values.

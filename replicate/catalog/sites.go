@@ -148,9 +148,9 @@ func (s sites) applyKey(c SigningKeyCommand) (Result, error) {
 		return stale("another signing key was made meanwhile"), nil
 	}
 
-	entry := Audit{Time: c.Time, Actor: c.By, Action: "signing-key make", Reason: c.Verifier}
+	entry := Audit{Time: c.Time, Actor: c.By, Action: ActionSigningKeyMake, Reason: c.Verifier}
 	if c.Replaces != "" {
-		entry.Action = "signing-key replace"
+		entry.Action = ActionSigningKeyReplace
 	}
 	if res, err := s.tx.applyAudit(entry); err != nil || res.Err != nil {
 		return res, err

@@ -59,7 +59,7 @@ func TestSigningKey(t *testing.T) {
 		t.Errorf("SigningKey = %s, %v, %v, want %s", got.Verifier, at, err, second.Verifier)
 	}
 	m.wantAudit("signing-key make", "signing-key replace")
-	if audit, _ := m.catalog.Audits(t.Context()); strings.Contains(audit[0].Reason+audit[1].Reason, "PRIVATE") {
+	if audit, _ := m.catalog.SearchAudits(t.Context(), AuditFilter{}); strings.Contains(audit[0].Reason+audit[1].Reason, "PRIVATE") {
 		t.Error("the audit has the secret")
 	}
 }

@@ -4,6 +4,7 @@ package catalog
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -510,6 +511,6 @@ func (r *run) vote() (to string) {
 }
 
 func (r *run) audits() (all []Audit) {
-	r.View(func(s Tx) (err error) { all, err = s.audits(); return err })
+	r.View(func(s Tx) (err error) { all, err = s.searchAudits(context.Background(), AuditFilter{}); return err })
 	return all
 }

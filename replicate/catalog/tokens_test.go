@@ -84,7 +84,7 @@ func TestTokens(t *testing.T) {
 	if r := m.apply(revoke)[0]; !errors.Is(r.Err, fs.ErrNotExist) {
 		t.Errorf("a token is revoked twice: %v", r.Err)
 	}
-	audits, err := m.catalog.Audits(t.Context())
+	audits, err := m.catalog.SearchAudits(t.Context(), AuditFilter{})
 	var acts []string
 	for _, a := range audits {
 		acts = append(acts, a.Actor+": "+a.Action+" "+strings.Fields(a.Reason)[0])

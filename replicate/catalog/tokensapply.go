@@ -106,7 +106,7 @@ func (s tokens) applyToken(t Token) (Result, error) {
 	}
 
 	reason := t.Name + " " + t.auditedRights()
-	return ownedTokens(s).audit(Audit{Time: t.Created, Actor: t.By, Action: "token add", Reason: reason})
+	return ownedTokens(s).audit(Audit{Time: t.Created, Actor: t.By, Action: ActionTokenAdd, Reason: reason})
 }
 
 // applyRevoke removes a token. It recognizes a retried command by its entry in the audit log.
@@ -116,16 +116,16 @@ func (s tokens) applyRevoke(c RevokeCommand) (Result, error) {
 		return Result{}, err
 	}
 	if !ok {
-		all, err := s.tx.audits()
+		all, err := s.tx.auditsAt(c.At)
 		for _, a := range all {
-			if a.Action == actionRevoke && a.Time.Equal(c.At) && a.Actor == c.By {
+			if a.Action == ActionTokenRevoke && a.Actor == c.By {
 				return Result{}, err
 			}
 		}
 		return Result{Err: fmt.Errorf("token %.100q: %w", c.ID, fs.ErrNotExist)}, err
 	}
 
-	a := Audit{Time: c.At, Actor: c.By, Action: actionRevoke, Reason: t.Name}
+	a := Audit{Time: c.At, Actor: c.By, Action: ActionTokenRevoke, Reason: t.Name}
 	if err := a.Check(); err != nil {
 		return Result{Err: err}, nil
 	}
@@ -138,9 +138,6 @@ func (s tokens) applyRevoke(c RevokeCommand) (Result, error) {
 	}
 	return ownedTokens(s).audit(a)
 }
-
-// actionRevoke is the [Audit.Action] for revoking a token.
-const actionRevoke = "token revoke"
 
 // applyUsed updates the day on which each token was last used. It skips revoked tokens.
 func (s tokens) applyUsed(c UsedCommand) (Result, error) {

@@ -51,7 +51,7 @@ func (s ownedTokens) applyRotate(c RotateCommand) (Result, error) {
 	}
 
 	reason := fmt.Sprintf("%s %s; the former secret %s", t.Name, t.expiry(), former.expiry())
-	return s.audit(Audit{Time: t.Created, Actor: t.By, Action: actionRotate, Reason: reason})
+	return s.audit(Audit{Time: t.Created, Actor: t.By, Action: ActionTokenRotate, Reason: reason})
 }
 
 // keepOldSecret stores the previous secret of CI token t as a separate token, and makes it the

@@ -287,10 +287,10 @@ func (s waivers) applyDecide(c DecideCommand) (res Result, err error) {
 	}
 
 	w.Decision = c.Decision
-	entry := Audit{Time: c.Decided, Actor: c.By, Action: "waiver decline"}
+	entry := Audit{Time: c.Decided, Actor: c.By, Action: ActionWaiverDecline}
 	entry.Reason = fmt.Sprintf("request %s of %s for %s", w.ID, w.Owner, w.Module)
 	if !c.Until.IsZero() {
-		entry.Action = "waiver approve"
+		entry.Action = ActionWaiverApprove
 		entry.Reason += fmt.Sprintf(" until %s, policy %d", c.Until.UTC().Format(time.RFC3339), c.Policy.Version)
 	}
 	entry.Reason = printable.Truncate(entry.Reason+": "+cmp.Or(c.Answer, w.Reason), MaxAuditReason)

@@ -66,7 +66,7 @@ type Freshness struct {
 // AuditLog gives access to the audit log in this node's catalog. A replicate.Reader implements it.
 type AuditLog interface {
 	Applied(ctx context.Context) (uint64, error)
-	Audits(ctx context.Context) ([]catalog.Audit, error)
+	AuditSummary(ctx context.Context) (catalog.AuditSummary, error)
 	// Wake returns a channel that is closed when the catalog next changes.
 	Wake() <-chan struct{}
 }
@@ -103,14 +103,11 @@ func (f *Freshness) read() (Rules, int64) {
 		return own, lastRow
 	}
 
-	audit, err := f.catalog.Audits(ctx)
+	audit, err := f.catalog.AuditSummary(ctx)
 	if err != nil {
 		return own, lastRow
 	}
-	own = rulesOf(audit)
-	if len(audit) > 0 {
-		lastRow = audit[len(audit)-1].Number
-	}
+	own, lastRow = rulesOf(audit), audit.Last
 
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -15,7 +15,7 @@ import (
 // audited is a catalog that has only an audit.
 type audited struct {
 	mu   sync.Mutex
-	rows []catalog.Audit
+	sum  catalog.AuditSummary
 	wake chan struct{}
 }
 
@@ -23,7 +23,8 @@ func (a *audited) apply(actions ...string) *audited {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, action := range actions {
-		a.rows = append(a.rows, catalog.Audit{Number: int64(len(a.rows) + 1), Action: action})
+		a.sum.Last++
+		a.sum.Actions = append(a.sum.Actions, catalog.ActionCount{Action: action, Last: a.sum.Last})
 	}
 	if a.wake != nil {
 		close(a.wake)
@@ -32,15 +33,15 @@ func (a *audited) apply(actions ...string) *audited {
 	return a
 }
 
-func (a *audited) Audits(context.Context) ([]catalog.Audit, error) {
+func (a *audited) AuditSummary(context.Context) (catalog.AuditSummary, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.rows, nil
+	return a.sum, nil
 }
 
 func (a *audited) Applied(ctx context.Context) (uint64, error) {
-	rows, err := a.Audits(ctx)
-	return uint64(len(rows)), err
+	sum, err := a.AuditSummary(ctx)
+	return uint64(sum.Last), err
 }
 
 func (a *audited) Wake() <-chan struct{} {
@@ -51,12 +52,13 @@ func (a *audited) Wake() <-chan struct{} {
 
 // statusAfter returns the status of a node that has applied some acts.
 func statusAfter(actions ...string) *Status {
-	return &Status{MemberView: MemberView{ID: "other"}, Rules: new(rulesOf(new(audited).apply(actions...).rows))}
+	return &Status{MemberView: MemberView{ID: "other"}, Rules: new(rulesOf(new(audited).apply(actions...).sum))}
 }
 
 func TestFreshnessRefusesOnlyWhatDependsOnTheMissingRule(t *testing.T) {
 	for action, missing := range map[string]Rule{
 		"token add": NewTokens, "token revoke": RevokedTokens, "remove": VersionRules, "policy apply": VersionRules, "an act of a later release": VersionRules,
+		"token revoke own": RevokedTokens, "token rotate": RevokedTokens, "token shrink": RevokedTokens,
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			all := []string{"token add", "token revoke", "remove"}
@@ -114,7 +116,7 @@ func TestFreshnessOfANodeThatIsCutOff(t *testing.T) {
 
 // A revocation still counts after the other node has pruned it from its audit.
 func TestRulesOfAShortenedAudit(t *testing.T) {
-	got := rulesOf([]catalog.Audit{{Number: 8, Action: "token add"}, {Number: 9, Action: "token add"}})
+	got := rulesOf(catalog.AuditSummary{Last: 9, Unknown: 7, Actions: []catalog.ActionCount{{Action: "token add", Last: 9}}})
 	if want := (Rules{NewTokens: 9, RevokedTokens: 7, VersionRules: 7}); got != want {
 		t.Errorf("rulesOf = %v, want %v", got, want)
 	}
@@ -130,7 +132,7 @@ func TestFreshnessIgnoresRowsThatChangeNoRule(t *testing.T) {
 				t.Errorf("%s: %v", when, err)
 			}
 		}
-		f.observe(statusAfter("remove", "waiver decline", "view refused source"))
+		f.observe(statusAfter("remove", "waiver decline", "view refused source", "upload"))
 		works("the node lacks the rows")
 		own.apply("waiver decline", "view refused source")
 		f.observe(statusAfter("remove", "remove", "remove"))

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"slices"
-	"strings"
 
 	"modmirror/replicate/catalog"
 )
@@ -23,27 +22,29 @@ var ruleNames = [...]string{"a new token", "the revocation of a token", "a chang
 // the same on all nodes, so they can be compared between nodes.
 type Rules [len(ruleNames)]int64
 
-// rulesOf computes the Rules from audit rows, which must be sorted oldest first.
-func rulesOf(audit []catalog.Audit) (r Rules) {
-	for i, a := range audit {
-		// Any rows older than audit[0] have been pruned. Assume that they changed every kind of
-		// rule.
-		if i == 0 {
-			lastPruned := a.Number - 1
-			r = Rules{NewTokens: lastPruned, RevokedTokens: lastPruned, VersionRules: lastPruned}
-		}
-		switch {
-		case a.Action == "token add":
-			r[NewTokens] = a.Number
-		case strings.HasPrefix(a.Action, "token "): // a token was revoked, rotated or lost rights
-			r[RevokedTokens] = a.Number
-		case a.Action == "waiver decline", a.Action == "view refused source":
-			continue // these actions change no rule
-		default:
-			r[VersionRules] = a.Number
+// rulesOf computes the Rules from the last row of each action.
+func rulesOf(audit catalog.AuditSummary) Rules {
+	// Rows with unknown actions may have changed every kind of rule.
+	r := Rules{NewTokens: audit.Unknown, RevokedTokens: audit.Unknown, VersionRules: audit.Unknown}
+	for _, c := range audit.Actions {
+		if rule, ok := ruleChangedBy(c.Action); ok {
+			r[rule] = max(r[rule], c.Last)
 		}
 	}
 	return r
+}
+
+// ruleChangedBy returns the rule that an action changes, if any.
+func ruleChangedBy(action string) (_ Rule, ok bool) {
+	switch action {
+	case catalog.ActionTokenAdd:
+		return NewTokens, true
+	case catalog.ActionTokenRevoke, catalog.ActionTokenRevokeOwn, catalog.ActionTokenRotate, catalog.ActionTokenShrink:
+		return RevokedTokens, true
+	case catalog.ActionWaiverDecline, catalog.ActionViewRefused, catalog.ActionUpload:
+		return 0, false
+	}
+	return VersionRules, true
 }
 
 // last returns the number of the latest audit row that changed any rule.

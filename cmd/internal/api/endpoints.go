@@ -71,7 +71,7 @@ var (
 // Status and maintenance of one node.
 var (
 	ShowCluster    = Get[None, cluster.View]("/v1/cluster", Admin)
-	ListAudit      = Get[None, []catalog.Audit]("/v1/audit", Admin)
+	ListAudit      = Get[AuditQuery, []catalog.Audit]("/v1/audit", Admin)
 	ShowScrub      = Get[None, ScrubReport]("/v1/scrub", Admin)
 	Scrub          = Post[ScrubRequest, ScrubStarted]("/v1/scrub", Admin, 4*kib)
 	CollectGarbage = Post[GCRequest, upkeep.Garbage]("/v1/gc", Admin, kib)

@@ -131,6 +131,10 @@ type Status struct {
 
 	Usage *Usage `json:"usage,omitempty"` // nil if the node runs an older release
 
+	// Ancestors are the ids of the clusters from which this one was restored or recovered. It is nil
+	// if they are unknown.
+	Ancestors []string `json:"ancestors,omitzero"`
+
 	Backlog fetch.Backlog `json:"backlog"` // files that this node has yet to commit
 
 	Scrub  upkeep.ScrubReport  `json:"scrub"`

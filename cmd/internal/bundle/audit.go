@@ -2,56 +2,44 @@ package bundle
 
 import (
 	"fmt"
-	"regexp"
-	"strconv"
 	"strings"
 
 	"modmirror/replicate/catalog"
 )
 
-// A mirror records its exports and imports in the audit log, and parses those entries later. The
-// exporter needs the size of each checksum database tree that it has sent, because the importing
-// mirror's current tree may be any of them. The importer needs the parts that it has received, to
-// detect missing ones. The entries look like this:
+// Record is the audit entry for an export or import, with the facts that the mirror needs later. The
+// exporter needs the size of each tree that it has sent, because the importing mirror's tree may be
+// any of them. The importer needs the parts that it has received, to detect missing ones.
 //
-//	export   bundle 20300131T180000.250000Z-5f3a9c with 212 versions, tree sum.golang.org=66385784
-//	import   bundle 20300131T180000.250000Z-5f3a9c part 1 of 2
-
-// Action names used in audit log entries.
-const (
-	ActionExport = "export"
-	ActionImport = "import"
-)
+// Older releases have no Facts, and read the reason instead. See [catalog.OldFacts] for its form.
+type Record struct {
+	catalog.Audit
+	Facts catalog.Facts `json:"facts,omitzero"`
+}
 
 // Trees maps the name of a checksum database to a list of tree sizes.
 type Trees map[string][]int64
 
-// ExportReason returns the text of the audit entry for an export.
-func ExportReason(id ID, versions int, databases []Database, private []string) string {
-	text := fmt.Sprintf("bundle %s with %d versions", id, versions)
-	for _, db := range databases {
-		text += fmt.Sprintf(", tree %s=%d", db.Name, db.Size)
+// ExportRecord returns the record of an export.
+func ExportRecord(actor string, c Contents, versions int, private []string) Record {
+	r := Record{Audit: catalog.Audit{Actor: actor, Action: catalog.ActionExport}}
+	r.Reason = fmt.Sprintf("bundle %s with %d versions", c.ID, versions)
+	for _, db := range c.Databases {
+		r.Reason += fmt.Sprintf(", tree %s=%d", db.Name, db.Size)
+		r.Facts.Trees = append(r.Facts.Trees, catalog.ExportedTree{Database: db.Name, Size: db.Size})
 	}
+
 	if len(private) > 0 {
-		text += fmt.Sprintf("; private modules of %.1000s", strings.Join(private, ","))
+		r.Reason += fmt.Sprintf("; private modules of %.1000s", strings.Join(private, ","))
 	}
-	return text
+	return r
 }
 
-var exportedTree = regexp.MustCompile(`, tree (\S+)=([0-9]{1,18})`)
-
-// ExportedTrees returns the checksum database tree sizes of all exports recorded in the audit log,
-// oldest first.
-func ExportedTrees(audit []catalog.Audit) Trees {
+// ExportedTrees returns the tree sizes in the facts, oldest first.
+func ExportedTrees(facts catalog.Facts) Trees {
 	trees := Trees{}
-	for _, a := range audit {
-		if a.Action != ActionExport {
-			continue
-		}
-		for _, m := range exportedTree.FindAllStringSubmatch(a.Reason, -1) {
-			size, _ := strconv.ParseInt(m[2], 10, 64) // cannot fail: 18 digits fit in an int64
-			trees[m[1]] = append(trees[m[1]], size)
-		}
+	for _, t := range facts.Trees {
+		trees[t.Database] = append(trees[t.Database], t.Size)
 	}
 	return trees
 }
@@ -67,27 +55,24 @@ type Part struct {
 	Unsigned bool `json:"unsigned,omitzero"`
 }
 
-const (
-	partFormat     = "bundle %s part %d of %d"
-	unsignedSuffix = ", without the exporter's key"
-)
-
-// String returns the text of the audit entry for the import of p.
-func (p Part) String() string {
-	text := fmt.Sprintf(partFormat, p.ID, p.Number, p.Of)
+// ImportRecord returns the record of the import of p.
+func ImportRecord(actor string, p Part) Record {
+	r := Record{Audit: catalog.Audit{Actor: actor, Action: catalog.ActionImport}}
+	r.Reason = fmt.Sprintf("bundle %s part %d of %d", p.ID, p.Number, p.Of)
 	if p.Unsigned {
-		text += unsignedSuffix
+		r.Reason += ", without the exporter's key"
 	}
-	return text
+
+	r.Facts.Parts = []catalog.ImportedPart{
+		{Bundle: string(p.ID), Number: int64(p.Number), Of: int64(p.Of), Unsigned: p.Unsigned},
+	}
+	return r
 }
 
-// ImportedParts returns the parts whose import is recorded in the audit log.
-func ImportedParts(audit []catalog.Audit) (parts []Part) {
-	for _, a := range audit {
-		p := Part{Unsigned: strings.HasSuffix(a.Reason, unsignedSuffix)}
-		if _, err := fmt.Sscanf(a.Reason, partFormat, &p.ID, &p.Number, &p.Of); err == nil && a.Action == ActionImport {
-			parts = append(parts, p)
-		}
+// ImportedParts returns the parts in the facts.
+func ImportedParts(facts catalog.Facts) (parts []Part) {
+	for _, p := range facts.Parts {
+		parts = append(parts, Part{ID: ID(p.Bundle), Number: int(p.Number), Of: int(p.Of), Unsigned: p.Unsigned})
 	}
 	return parts
 }

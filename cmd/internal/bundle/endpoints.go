@@ -7,13 +7,12 @@ import (
 
 	"modmirror/cmd/internal/api"
 	"modmirror/mirror/remote/rules"
-	"modmirror/replicate/catalog"
 )
 
 // The endpoints that modmirror export calls. Package export has the handlers.
 var (
 	StartExport    = api.Get[api.None, ExportState]("/v1/export", api.ClusterToken)
-	RecordExport   = api.Post[catalog.Audit, api.None]("/v1/export", api.ClusterToken, 8<<10)
+	RecordExport   = api.Post[Record, api.None]("/v1/export", api.ClusterToken, 8<<10)
 	ExportChanges  = api.Get[ChangesQuery, Changes]("/v1/export/changes", api.ClusterToken)
 	ExportFile     = api.Get[FileQuery, api.Stream]("/v1/export/file", api.ClusterToken)
 	ExportVersions = api.Post[DescribeRequest, api.Stream]("/v1/export/versions", api.ClusterToken, 4<<20)
@@ -26,7 +25,7 @@ var (
 // The endpoints for the import of a bundle. Package receive has the handlers.
 var (
 	StartImport  = api.Get[api.None, ImportState]("/v1/import/bundles", api.ClusterToken)
-	RecordImport = api.Post[catalog.Audit, api.None]("/v1/import/bundles", api.ClusterToken, 8<<10)
+	RecordImport = api.Post[Record, api.None]("/v1/import/bundles", api.ClusterToken, 8<<10)
 	ImportTiles  = api.Post[TileOffer, TileAnswer]("/v1/import/tiles", api.ClusterToken, 8<<20)
 	ImportList   = api.Post[Listing, api.None]("/v1/import/list", api.ClusterToken, 32<<20)
 	ImportRules  = api.Post[RuleOffer, RuleAnswer]("/v1/import/rules", api.ClusterToken, 2*rules.MaxBody)

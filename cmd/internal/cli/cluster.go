@@ -24,7 +24,7 @@ node.`,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 
-	cmd.AddCommand(clusterAuditCommand(), clusterLocalCommand())
+	cmd.AddCommand(auditCommand(), clusterLocalCommand())
 	cmd.AddCommand(clusterStatusCommand(), clusterMembersCommand(), clusterTokenCommand(),
 		clusterTransferCommand(), clusterShrinkCommand(), clusterResetCommand(), clusterRecoverCommand(),
 		clusterChangeCommand("promote", "Make a member a voter",

@@ -9,6 +9,7 @@ import (
 	"modmirror/cmd/internal/config/runfile"
 	"modmirror/mirror/base/report/problem"
 	"modmirror/replicate/backup"
+	"modmirror/replicate/catalog"
 )
 
 // runningClusters describes the clusters of the nodes running on this machine, so that "restore
@@ -36,7 +37,7 @@ func runningClusters(ctx context.Context, dir string) (all []backup.Running) {
 	return all
 }
 
-// queryCluster asks a running node for its cluster's ID, audit log, bucket and bucket problems.
+// queryCluster asks a running node for its cluster's ID, ancestors, bucket and bucket problems.
 func queryCluster(ctx context.Context, c *client.Client) (backup.Running, error) {
 	view, err := c.View(ctx)
 	if err != nil {
@@ -48,7 +49,7 @@ func queryCluster(ctx context.Context, c *client.Client) (backup.Running, error)
 	}
 
 	running := backup.Running{Cluster: status.Node.Cluster}
-	if running.Audit, err = api.ListAudit.Call(ctx, c, api.None{}); err != nil {
+	if running.Ancestors, err = ancestorsOf(ctx, c, status); err != nil {
 		return backup.Running{}, err
 	}
 	if status.Bucket != nil {
@@ -65,4 +66,15 @@ func queryCluster(ctx context.Context, c *client.Client) (backup.Running, error)
 		}
 	}
 	return running, nil
+}
+
+// ancestorsOf returns the clusters from which a node's cluster was restored or recovered. An older
+// release shows them only in its audit log.
+func ancestorsOf(ctx context.Context, node api.Transport, status api.Status) ([]string, error) {
+	if status.Ancestors != nil {
+		return status.Ancestors, nil
+	}
+
+	entries, err := api.ListAudit.Call(ctx, node, api.AuditQuery{})
+	return catalog.OldFacts(entries...).Ancestors, err
 }

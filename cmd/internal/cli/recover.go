@@ -121,7 +121,7 @@ func (r recovery) recover(ctx context.Context, survivor *replicate.Survivor, rep
 		}
 	}
 
-	newCluster, err := survivor.Recover(client.AuditNow("recover", r.reason))
+	newCluster, err := survivor.Recover(client.AuditNow(catalog.ActionRecover, r.reason))
 	if err != nil {
 		return err
 	}

@@ -145,7 +145,7 @@ func (r *restoreRun) completeOptions(cmd *cobra.Command, source string) (err err
 		return err
 	}
 	if r.opts.Reason != "" {
-		if err := client.AuditNow("restore", r.opts.Reason).Check(); err != nil {
+		if err := client.AuditNow(catalog.ActionRestore, r.opts.Reason).Check(); err != nil {
 			return config.Errorf("--reason: %v", err)
 		}
 	}

@@ -58,7 +58,7 @@ Exit codes:
 	group("For developers", loginCommand(), logoutCommand(), whoamiCommand(), statusCommand(), warmCommand(),
 		proveCommand(), whoCommand(), affectedCommand())
 	group("Access and rules", tokenCommand(), policyCommand(), waiverCommand(), removeCommand(),
-		blocksCommand(), privateCommand(build), signingKeyCommand())
+		blocksCommand(), privateCommand(build), signingKeyCommand(), auditCommand())
 	group("Setting up a mirror", initCommand(), installCommand(build))
 	group("Running a mirror", serveCommand(build), edgeCommand(build), followCommand(build),
 		reloadCommand(), configCommand(build), doctorCommand(build),

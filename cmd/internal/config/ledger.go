@@ -13,12 +13,13 @@ import (
 	"modmirror/mirror/guard/ledger"
 )
 
-// Ledger holds the settings for the download ledger and for vulnerability advisories.
+// Ledger holds the settings for the download ledger, the audit log and vulnerability advisories.
 type Ledger struct {
 	Keep       Period // retention period; 0 disables the ledger
 	Size       Size
 	RefusalsTo []string
 	VulnDB     string
+	AuditKeep  Period // 0 means that audit entries never expire
 }
 
 func (s *Ledger) flags(fs *pflag.FlagSet) {
@@ -31,11 +32,17 @@ func (s *Ledger) flags(fs *pflag.FlagSet) {
 		"send refusals to these `URLs`: https://, syslog://, syslog+tcp:// or syslog+tls://")
 	fs.StringVar(&s.VulnDB, "vulndb", "",
 		"`URL` or file of the Go vulnerability database as a zip, to serve at /vulndb")
+
+	s.AuditKeep = Period(400 * 24 * time.Hour)
+	fs.Var(&s.AuditKeep, "audit-keep", "how long to keep entries of the audit log, at least 30d; 0: no age limit")
 }
 
 func (s *Ledger) validate() error {
 	if s.Keep > 0 && (s.Size < 1e6 || s.Size > 16e9) {
 		return errors.New("--ledger-size must be between 1MB and 16GB")
+	}
+	if s.AuditKeep > 0 && s.AuditKeep < Period(30*24*time.Hour) {
+		return errors.New("--audit-keep must be at least 30d, or 0 for no age limit; for months, write a value such as 18mo")
 	}
 
 	for _, target := range s.RefusalsTo {

@@ -68,6 +68,7 @@ func (a *agreement) set(c config.Node) {
 		"malware-recheck":     c.Malware.Every,
 		"bucket":              bucketAddress(c.Bucket.URL),
 		"bucket-keep":         c.Bucket.Keep,
+		"audit-keep":          c.Ledger.AuditKeep,
 		"vulndb":              c.Ledger.VulnDB != "",
 		"webhook-secret-file": c.Access.WebhookSecret != "",
 		"obey":                c.KeepsAll(),

@@ -63,7 +63,7 @@ func (o operator) unbind(r api.Request, req api.UnbindRequest) ([]api.Unbound, e
 		row := catalog.Audit{
 			Time:   time.Now(),
 			Actor:  req.By,
-			Action: "sumdb unbind",
+			Action: catalog.ActionSumDBUnbind,
 			Reason: u.Name + " from " + u.Bucket,
 		}
 		if err := n.replica.Proposer.Audit(ctx, row); err != nil {

@@ -97,7 +97,7 @@ func replaceIssuers(n *Node, v *oidc.Verifier) {
 	row := catalog.Audit{
 		Time:   time.Now().UTC().Round(0),
 		Actor:  "node " + n.replica.Registration.Self().Name,
-		Action: "sign-in rules",
+		Action: catalog.ActionSignInRules,
 		Reason: "a reload has changed the setting oidc",
 	}
 	if err := n.replica.Proposer.Audit(ctx, row); err != nil {

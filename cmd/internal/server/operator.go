@@ -16,7 +16,6 @@ import (
 	"modmirror/mirror/base/task"
 	"modmirror/mirror/store/upkeep"
 	"modmirror/mirror/web/usage"
-	"modmirror/replicate/catalog"
 	"modmirror/replicate/cluster"
 	"modmirror/sumdb"
 	"modmirror/sumdb/own"
@@ -148,14 +147,6 @@ func (o operator) scrub(r api.Request, req api.ScrubRequest) (api.ScrubStarted, 
 		return api.ScrubStarted{}, nil
 	}
 	return api.ScrubStarted{Asked: scrubber.Start(req.Speed)}, nil
-}
-
-func (o operator) audit(r api.Request, _ api.None) ([]catalog.Audit, error) {
-	all, err := o.n.replica.Catalog.Audits(r.Context())
-	if all == nil {
-		all = []catalog.Audit{}
-	}
-	return all, err
 }
 
 // ackFork records the operator's acknowledgement that a checksum database has signed two

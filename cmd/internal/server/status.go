@@ -47,7 +47,7 @@ func newReporter(n *Node) *reporter {
 		add(n.follower)
 	}
 	r.checks = append(r.checks, r.checkSources, r.checkLedger, r.checkCertificates, r.checkDisk,
-		r.checkTimers, n.logs.problems, r.delays.problems)
+		r.checkTimers, r.checkAudit, n.logs.problems, r.delays.problems)
 
 	n.parts.onRun(r.poll)
 	return r
@@ -82,6 +82,9 @@ func (r *reporter) status(ctx context.Context) api.Status {
 	}
 	if s.Node.Damage != "" {
 		s.Node.Damage = damagedCatalog
+	}
+	if ancestors, err := r.n.replica.Catalog.Ancestors(ctx); err == nil {
+		s.Ancestors = append([]string{}, ancestors...)
 	}
 
 	s.Disk = r.n.disk.Status()

@@ -4,45 +4,37 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
-	"slices"
 	"time"
 
 	"modmirror/mirror/base/printable"
 	"modmirror/replicate/catalog"
 )
 
-// Bucket events are recorded in the audit log, so that they survive restarts and leader elections.
-const (
-	actionTakeOver = "bucket take-over"
-	actionMove     = "bucket move"  // Reason holds the previous bucket address
-	actionLoss     = "bucket loss"  // Reason describes the kind of object that was lost
-	actionCheck    = "bucket check" // clears an earlier actionLoss from the status
-)
-
 // lossShownFor is how long the status warns that the bucket has lost objects, unless an operator
 // scrubs the bucket earlier.
 const lossShownFor = 24 * time.Hour
 
-func (c Cluster) audit(ctx context.Context, action, reason string) error {
-	return c.Replica.Proposer.Audit(ctx, catalog.Audit{
+// audit records an event of the bucket, so that it survives restarts and leader elections.
+func (c Cluster) audit(ctx context.Context, action, reason string, facts catalog.Facts) error {
+	return c.Replica.Proposer.AuditWith(ctx, catalog.Audit{
 		Time:   time.Now(),
 		Actor:  "node " + c.Replica.ID(),
 		Action: action,
 		Reason: printable.Truncate(printable.Text(reason), catalog.MaxAuditReason/2),
-	})
+	}, facts)
 }
 
 // unresolvedLoss returns the audit entry for a recent loss of objects, unless an operator has
 // checked the bucket since.
 func (c Cluster) unresolvedLoss(ctx context.Context) (loss catalog.Audit, ok bool) {
 	// The error can be ignored here, because the catalog logs any damage that it finds.
-	all, _ := c.Replica.Catalog.Audits(ctx)
-	for _, a := range slices.Backward(all) {
-		if a.Action == actionLoss || a.Action == actionCheck {
-			return a, a.Action == actionLoss && time.Since(a.Time) < lossShownFor
-		}
+	loss, _ = c.Replica.Catalog.LastAudit(ctx, catalog.AuditFilter{Action: catalog.ActionBucketLoss})
+	if time.Since(loss.Time) >= lossShownFor {
+		return loss, false
 	}
-	return loss, false
+
+	check, _ := c.Replica.Catalog.LastAudit(ctx, catalog.AuditFilter{Action: catalog.ActionBucketCheck})
+	return loss, check.Number < loss.Number
 }
 
 // NoteLoss records that the bucket has lost objects, so that the status reports it. This matters
@@ -52,7 +44,7 @@ func (c Cluster) NoteLoss(ctx context.Context, what string) error {
 	if _, open := c.unresolvedLoss(ctx); open {
 		return nil
 	}
-	return c.audit(ctx, actionLoss, what)
+	return c.audit(ctx, catalog.ActionBucketLoss, what, catalog.Facts{})
 }
 
 // NoteCheck records in the audit log that an operator has scrubbed the bucket, so that the status
@@ -62,7 +54,7 @@ func (c Cluster) NoteCheck(ctx context.Context) error {
 	if _, open := c.unresolvedLoss(ctx); !open {
 		return nil
 	}
-	return c.audit(ctx, actionCheck, "an operator has scrubbed the bucket after a loss")
+	return c.audit(ctx, catalog.ActionBucketCheck, "an operator has scrubbed the bucket after a loss", catalog.Facts{})
 }
 
 // An auditMark is a fingerprint of one audit log entry. Revocations, removals and policies do not
@@ -74,20 +66,16 @@ type auditMark struct {
 }
 
 func markOf(a catalog.Audit) *auditMark {
+	if a.Number == 0 {
+		return &auditMark{}
+	}
 	sum := sha256.Sum256(fmt.Appendf(nil, "%d %q %q %q", a.Time.UnixNano(), a.Actor, a.Action, a.Reason))
 	return &auditMark{Number: a.Number, Sum: fmt.Sprintf("%.16x", sum)}
 }
 
 func lastAudit(ctx context.Context, c *catalog.Reader) (*auditMark, error) {
-	all, err := c.Audits(ctx)
-	return markOfLast(all), err
-}
-
-func markOfLast(all []catalog.Audit) *auditMark {
-	if len(all) == 0 {
-		return &auditMark{}
-	}
-	return markOf(all[len(all)-1])
+	last, err := c.LastAudit(ctx, catalog.AuditFilter{})
+	return markOf(last), err
 }
 
 // isIn reports whether c's audit log contains the entry that m identifies. The second result is
@@ -100,11 +88,11 @@ func (m *auditMark) isIn(ctx context.Context, c *catalog.Reader) (has, known boo
 		return true, true, nil
 	}
 
-	all, err := c.Audits(ctx)
-	if i := slices.IndexFunc(all, func(a catalog.Audit) bool { return a.Number == m.Number }); i >= 0 {
-		return *markOf(all[i]) == *m, true, err
+	next, err := c.SearchAudits(ctx, catalog.AuditFilter{After: m.Number - 1, Forward: true, Limit: 1})
+	if len(next) == 0 {
+		return false, true, err
 	}
-	return false, len(all) == 0 || all[len(all)-1].Number < m.Number, err
+	return *markOf(next[0]) == *m, next[0].Number == m.Number, err
 }
 
 // reportLoss records and logs that the bucket has lost objects. It returns no error, because the

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"modmirror/mirror/store/bucket"
+	"modmirror/replicate/catalog"
 )
 
 // maxOldAddresses is the maximum number of previous bucket addresses that are searched for a blob.
@@ -55,11 +56,9 @@ func (c Cluster) previousAddresses(ctx context.Context, current string) (all []s
 	// The error can be ignored here, because the catalog logs any damage that it finds.
 	last, _ := c.Replica.Catalog.BucketAddress(ctx)
 	add(last)
-	rows, _ := c.Replica.Catalog.Audits(ctx)
-	for _, a := range slices.Backward(rows) {
-		if a.Action == actionMove {
-			add(a.Reason)
-		}
+	moves, _ := c.Replica.Catalog.Facts(ctx, catalog.ActionBucketMove)
+	for _, address := range slices.Backward(moves.Buckets) {
+		add(address)
 	}
 	return all
 }
@@ -82,8 +81,7 @@ func (w *Writer) catchUpFromOldAddress(ctx context.Context, timeout time.Duratio
 	return NewWriter(c).catchUpReadOnly(ctx, timeout)
 }
 
-// recordMove saves the previous bucket address in the audit log, before the new address overwrites
-// it in the catalog.
+// recordMove saves the previous bucket address, before the new address overwrites it in the catalog.
 func (w *Writer) recordMove(ctx context.Context) error {
 	c := w.config
 	oldAddress, err := c.Replica.Catalog.BucketAddress(ctx)
@@ -96,7 +94,8 @@ func (w *Writer) recordMove(ctx context.Context) error {
 		c.Log.Warn("the old prefix cannot be read: if this cluster started from older data, "+
 			"repeat the later revocations and removals", "old", oldAddress, "err", err)
 	}
-	if err := c.audit(ctx, actionMove, oldAddress); err != nil {
+	facts := catalog.Facts{Buckets: []string{oldAddress}}
+	if err := c.audit(ctx, catalog.ActionBucketMove, oldAddress, facts); err != nil {
 		return err
 	}
 	c.Log.Warn("the backup has a new address: keep the old prefix until modmirror status shows no unconfirmed changes, "+

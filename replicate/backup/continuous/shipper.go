@@ -229,7 +229,7 @@ func (s *shipper) addEntries(ctx context.Context, next *segment) error {
 	// entry, which a cluster later looks up in its own catalog to see whether it is up to date. If
 	// the segment recorded an older entry, a catalog that lacks the latest token revocation would
 	// appear to be up to date.
-	point, audits, err := replica.Catalog.PointWithAudits(ctx)
+	point, audit, err := replica.Catalog.PointWithAudit(ctx)
 	if err != nil {
 		return err
 	}
@@ -249,7 +249,7 @@ func (s *shipper) addEntries(ctx context.Context, next *segment) error {
 
 	if next.Last >= point.Index {
 		next.Point = &point
-		next.Audit = markOfLast(audits)
+		next.Audit = markOf(audit)
 		next.Time = now
 	}
 	next.Weight += int64(max(size, minWeight))

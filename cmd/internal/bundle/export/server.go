@@ -32,7 +32,7 @@ type Catalog interface {
 	Changes(ctx context.Context, from int64) iter.Seq2[artifact.Change, error]
 	SeqAt(ctx context.Context, t time.Time) (int64, error)
 	Clock(ctx context.Context) (time.Time, error)
-	Audits(ctx context.Context) ([]catalog.Audit, error)
+	Facts(ctx context.Context, action string) (catalog.Facts, error)
 	Inline(ctx context.Context, d artifact.Digest) ([]byte, error)
 	AllModules(ctx context.Context, prefix string) ([]string, error)
 }
@@ -64,8 +64,8 @@ func (s *Server) State(r api.Request, _ api.None) (bundle.ExportState, error) {
 	if err != nil {
 		return bundle.ExportState{}, err
 	}
-	audit, err := s.Catalog.Audits(ctx)
-	return bundle.ExportState{Key: key, Through: through, Earlier: bundle.ExportedTrees(audit)}, err
+	facts, err := s.Catalog.Facts(ctx, catalog.ActionExport)
+	return bundle.ExportState{Key: key, Through: through, Earlier: bundle.ExportedTrees(facts)}, err
 }
 
 const changesPageSize = 5000
@@ -167,7 +167,7 @@ func (s *Server) Sign(r api.Request, _ api.Stream) ([]byte, error) {
 }
 
 // Record adds an audit entry for the export that the request body describes.
-func (s *Server) Record(r api.Request, a catalog.Audit) (api.None, error) {
-	row := catalog.Audit{Time: time.Now(), Actor: a.Actor, Action: bundle.ActionExport, Reason: a.Reason}
-	return api.None{}, s.Raft.Replica.Proposer.Audit(r.Context(), row)
+func (s *Server) Record(r api.Request, a bundle.Record) (api.None, error) {
+	row := catalog.Audit{Time: time.Now(), Actor: a.Actor, Action: catalog.ActionExport, Reason: a.Reason}
+	return api.None{}, s.Raft.Replica.Proposer.AuditWith(r.Context(), row, a.Facts)
 }

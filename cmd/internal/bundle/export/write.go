@@ -79,7 +79,7 @@ func (r *run) write(ctx context.Context, l *layout) error {
 		r.report.Bytes += size
 	}
 
-	audit := client.AuditNow(bundle.ActionExport, bundle.ExportReason(c.ID, r.report.Versions, l.databases, r.Private))
+	audit := bundle.ExportRecord(client.Actor(), c, r.report.Versions, r.Private)
 	if _, err := client.Retry(ctx, r.Conn.Host, r.node, bundle.RecordExport, audit); err != nil {
 		return fmt.Errorf("record the export in the audit: %w", err)
 	}

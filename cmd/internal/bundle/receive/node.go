@@ -52,7 +52,7 @@ func (n *node) record(ctx context.Context, p bundle.Part) error {
 	if err != nil || slices.Contains(st.Parts, p) {
 		return err
 	}
-	_, err = call(ctx, n, bundle.RecordImport, client.AuditNow(bundle.ActionImport, p.String()))
+	_, err = call(ctx, n, bundle.RecordImport, bundle.ImportRecord(client.Actor(), p))
 	return err
 }
 

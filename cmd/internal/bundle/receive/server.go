@@ -45,15 +45,15 @@ func (s *Server) State(r api.Request, _ api.None) (_ bundle.ImportState, err err
 		}
 	}
 
-	audit, err := s.Raft.Replica.Catalog.Audits(ctx)
-	st.Parts = bundle.ImportedParts(audit)
+	facts, err := s.Raft.Replica.Catalog.Facts(ctx, catalog.ActionImport)
+	st.Parts = bundle.ImportedParts(facts)
 	return st, err
 }
 
 // Record adds an audit entry for the import that the request body describes.
-func (s *Server) Record(r api.Request, a catalog.Audit) (api.None, error) {
-	row := catalog.Audit{Time: time.Now(), Actor: a.Actor, Action: bundle.ActionImport, Reason: a.Reason}
-	return api.None{}, s.Raft.Replica.Proposer.Audit(r.Context(), row)
+func (s *Server) Record(r api.Request, a bundle.Record) (api.None, error) {
+	row := catalog.Audit{Time: time.Now(), Actor: a.Actor, Action: catalog.ActionImport, Reason: a.Reason}
+	return api.None{}, s.Raft.Replica.Proposer.AuditWith(r.Context(), row, a.Facts)
 }
 
 func (s *Server) database(name string) (*sumdb.DB, error) {

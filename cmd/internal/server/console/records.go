@@ -1,10 +1,7 @@
 package console
 
 import (
-	"slices"
-
 	"modmirror/cmd/internal/api"
-	"modmirror/replicate/catalog"
 )
 
 func showLedger(v *pageState) error {
@@ -38,16 +35,4 @@ func showRows(v *pageState, a api.Affected, command string) {
 	v.warn(a.Warnings)
 	a.Rows = firstRows(v, a.Rows, command)
 	v.Data = a
-}
-
-func showAudit(v *pageState) error {
-	all, err := call(v, api.ListAudit, api.None{})
-	if err != nil {
-		return err
-	}
-
-	all = slices.DeleteFunc(all, func(a catalog.Audit) bool { return !v.matches(a.Actor, a.Action, a.Reason) })
-	slices.Reverse(all)
-	v.Data = struct{ Rows []catalog.Audit }{firstRows(v, all, "cluster audit")}
-	return nil
 }

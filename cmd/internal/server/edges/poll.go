@@ -105,16 +105,13 @@ func (s *Server) mark(ctx context.Context, maxAge time.Duration) (edge.Mark, <-c
 	defer m.mu.Unlock()
 
 	if changes := s.config.Replica.Catalog.TokenChanges(); changes != m.tokenChanges || time.Since(m.loadedAt) >= maxAge {
-		audit, err := s.config.Replica.Catalog.Audits(ctx)
+		audit, err := s.config.Replica.Catalog.AuditSummary(ctx)
 		if err != nil {
 			return edge.Mark{}, nil, err
 		}
-		m.last = edge.Mark{Cluster: s.config.Replica.Cluster()}
+		m.last = edge.Mark{Cluster: s.config.Replica.Cluster(), Audit: audit.Last}
 		m.loadedAt = time.Now()
 		m.tokenChanges = changes
-		if len(audit) > 0 {
-			m.last.Audit = audit[len(audit)-1].Number
-		}
 	}
 	return m.last, m.wake, nil
 }

@@ -8,6 +8,7 @@ type Kind string
 // The kinds that a node reports about itself. They are the labels of modmirror_problems.
 const (
 	Advisories      Kind = "advisories"
+	Audit           Kind = "audit"
 	Backlog         Kind = "backlog"
 	Backup          Kind = "backup"
 	Behind          Kind = "behind"
@@ -82,6 +83,7 @@ func (k Kind) Manual() string { return cmp.Or(Sections[k], "troubleshooting") }
 // Sections maps each known kind to its place in the manual.
 var Sections = map[Kind]string{
 	Advisories:      "policy#advisory-feeds",
+	Audit:           "audit#retention-and-size",
 	Backlog:         "cluster#skip-the-wait-for-other-zones",
 	Backup:          "backup-and-recovery#timers",
 	Behind:          "troubleshooting#a-node-does-not-catch-up",

@@ -1,0 +1,76 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/report/problem"
+	"modmirror/mirror/base/task"
+	"modmirror/replicate/catalog"
+)
+
+func (o operator) audit(r api.Request, q api.AuditQuery) ([]catalog.Audit, error) {
+	filter, err := q.Filter(time.Now(), catalog.MaxAuditPage)
+	if err != nil {
+		return nil, artifact.BadRequest("%v", err)
+	}
+
+	page, err := o.n.replica.Catalog.SearchAudits(r.Context(), filter)
+	return append([]catalog.Audit{}, page...), err // not nil, so that JSON shows []
+}
+
+// expireAudits applies --audit-keep every hour while this node is the leader, until ctx is done.
+func (n *Node) expireAudits(ctx context.Context) {
+	keep := time.Duration(n.config.Ledger.AuditKeep)
+	for keep > 0 && task.Sleep(ctx, time.Hour) {
+		if n.clocksDiffer(ctx) { // a clock that is ahead would delete entries early
+			continue
+		}
+
+		before := time.Now().Add(-keep)
+		deleted, err := n.replica.Proposer.ExpireAudits(ctx, before)
+		if deleted > 0 {
+			n.log.Info("deleted audit entries that are older than --audit-keep", "entries", deleted, "before", before)
+		}
+		if err != nil {
+			n.log.Debug("expired audit entries are not deleted yet", "err", err)
+		}
+	}
+}
+
+func (n *Node) clocksDiffer(ctx context.Context) bool {
+	for _, member := range n.cluster.Observer.View(ctx).Nodes {
+		for _, p := range member.Problems {
+			if member.Alive && p.Kind == problem.Clock {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+func (r *reporter) checkAudit(ctx context.Context, l *problem.List) {
+	summary, _ := r.n.replica.Catalog.AuditSummary(ctx) // the catalog reports its own damage
+	addAuditProblems(l, summary)
+}
+
+// addAuditProblems reports the actions that use 80% of their limit. The texts omit the current
+// count, so that those of all nodes merge into one.
+func addAuditProblems(l *problem.List, summary catalog.AuditSummary) {
+	for _, c := range summary.Actions {
+		limit := catalog.AuditLimit(c.Action)
+		if c.Stored < limit/5*4 {
+			continue
+		}
+
+		cause := fmt.Sprintf("the audit log is near its limit of %d entries for %q, where it drops the oldest", limit, c.Action)
+		if c.Stored >= limit {
+			cause = fmt.Sprintf("the audit log is at its limit of %d entries for %q, and drops the oldest", limit, c.Action)
+		}
+		l.Add(problem.Audit, cause,
+			fmt.Sprintf("save them with modmirror audit --action %q --json, and stop the job that causes them", c.Action))
+	}
+}

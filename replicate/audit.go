@@ -1,0 +1,46 @@
+package replicate
+
+import (
+	"context"
+	"time"
+
+	"modmirror/replicate/catalog"
+)
+
+// Audit commits a row to the cluster's audit log. The error matches [catalog.ErrInvalid] if a
+// field is empty, too long or unprintable.
+func (p *Proposer) Audit(ctx context.Context, a catalog.Audit) error {
+	return p.AuditWith(ctx, a, catalog.Facts{})
+}
+
+// AuditWith is like [Proposer.Audit], and also stores facts. While the cluster has nodes of older
+// releases, only the row is committed. So its reason must have the form of [catalog.OldFacts].
+func (p *Proposer) AuditWith(ctx context.Context, a catalog.Audit, facts catalog.Facts) error {
+	a.Number = 0
+	a.Time = a.Time.UTC().Round(0)
+	if err := a.Check(); err != nil {
+		return err
+	}
+
+	c := catalog.FactsCommand{Audit: a, Facts: facts}
+	if facts.IsZero() || p.levels.checkAllowed(c) != nil {
+		return p.commit(ctx, catalog.AuditCommand{Audit: a})
+	}
+	return p.commit(ctx, c)
+}
+
+// ExpireAudits deletes the audit log's entries from before a time, and returns their number. It
+// does nothing unless this node is the leader and can write.
+func (p *Proposer) ExpireAudits(ctx context.Context, before time.Time) (deleted int, _ error) {
+	for p.core.checkWritable() == nil {
+		n, err := p.catalog.ExpiredAudits(ctx, before)
+		if err != nil || n == 0 {
+			return deleted, err
+		}
+		if err := p.proposeAsLeader(ctx, catalog.ExpireAuditsCommand{Before: before}); err != nil {
+			return deleted, err
+		}
+		deleted += n
+	}
+	return deleted, nil
+}

@@ -1,0 +1,56 @@
+package catalog
+
+// The values of [Audit.Action]. They are stored in the catalog, so their text never changes.
+const (
+	ActionTokenAdd       = "token add"
+	ActionTokenRevoke    = "token revoke"
+	ActionTokenRevokeOwn = "token revoke own"
+	ActionTokenRotate    = "token rotate"
+	ActionTokenShrink    = "token shrink"
+	ActionSignInRules    = "sign-in rules"
+
+	ActionPolicyApply   = "policy apply"
+	ActionWaiverApprove = "waiver approve"
+	ActionWaiverDecline = "waiver decline"
+	ActionViewRefused   = "view refused source"
+
+	ActionRemove     = "remove"
+	ActionUndoRemove = "undo remove"
+	ActionBlock      = "block"
+	ActionLiftBlock  = "lift block"
+	ActionAdopt      = "adopt"
+	ActionDisown     = "disown"
+	ActionUpload     = "upload"
+
+	ActionExport            = "export"
+	ActionImport            = "import"
+	ActionSigningKeyMake    = "signing-key make"
+	ActionSigningKeyReplace = "signing-key replace"
+
+	ActionSumDBAdd    = "sumdb add"
+	ActionSumDBRetire = "sumdb retire"
+	ActionSumDBUnbind = "sumdb unbind"
+
+	ActionRecover          = "recover"
+	ActionRestore          = "restore"
+	ActionRestoreOlderHead = "restore an older tree head"
+
+	ActionBucketTakeOver = "bucket take-over"
+	ActionBucketMove     = "bucket move"
+	ActionBucketLoss     = "bucket loss"
+	ActionBucketCheck    = "bucket check" // clears an earlier ActionBucketLoss from the status
+)
+
+// isSelfService reports whether any signed-in user can cause the action.
+func isSelfService(action string) bool {
+	return action == ActionTokenRevokeOwn || action == ActionTokenShrink
+}
+
+// AuditLimit returns how many entries with the action the audit log can hold. Each action has its
+// own limit, so that it cannot push out another. A change of a limit needs a new feature level.
+func AuditLimit(action string) int64 {
+	if isSelfService(action) {
+		return 250_000
+	}
+	return 1_000_000
+}

@@ -1,0 +1,209 @@
+package catalog
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"go.etcd.io/bbolt"
+)
+
+// MaxAuditPage is the most entries that one search of the audit log returns.
+const MaxAuditPage = 1000
+
+// AuditFilter selects a page of the audit log. A zero field selects all entries.
+type AuditFilter struct {
+	After, Before int64     // bounds of the number, both exclusive
+	Since, Until  time.Time // bounds of the time; Until is exclusive
+	Actor         string    // an actor or its last words: "ci" matches "token ci"
+	Action        string    // an action or its first words: "token" matches "token add"
+	Text          string    // a part of the actor, action or reason; it has no index
+
+	Limit   int  // at most, and by default, MaxAuditPage
+	Forward bool // select the oldest matches, not the newest
+}
+
+// PageSize returns the number of entries in a full page.
+func (f AuditFilter) PageSize() int { return min(cmp.Or(f.Limit, MaxAuditPage), MaxAuditPage) }
+
+// Select returns the page that f selects from a sorted list. It modifies the list.
+func (f AuditFilter) Select(all []Audit) []Audit {
+	all = slices.DeleteFunc(all, func(a Audit) bool { return !f.matches(a) })
+	n := min(len(all), f.PageSize())
+	if f.Forward {
+		return all[:n]
+	}
+	return all[len(all)-n:]
+}
+
+func (f AuditFilter) matches(a Audit) bool {
+	if !f.hasNumber(a.Number) || !f.overlaps(a.Time, a.Time) || !f.hasAction(a.Action) {
+		return false
+	}
+	if f.Actor != "" && !strings.HasSuffix(lowerASCII(" "+a.Actor), lowerASCII(" "+f.Actor)) {
+		return false
+	}
+	return f.Text == "" || strings.Contains(strings.ToLower(a.Actor+" "+a.Action+" "+a.Reason), strings.ToLower(f.Text))
+}
+
+func (f AuditFilter) hasNumber(n int64) bool { return n > f.After && (f.Before == 0 || n < f.Before) }
+
+func (f AuditFilter) hasAction(action string) bool {
+	return f.Action == "" || strings.HasPrefix(action+" ", lowerASCII(f.Action)+" ")
+}
+
+func (f AuditFilter) overlaps(earliest, latest time.Time) bool {
+	return !latest.Before(f.Since) && (f.Until.IsZero() || earliest.Before(f.Until))
+}
+
+// SearchAudits returns one page of the audit log, oldest entry first.
+func (c *Reader) SearchAudits(ctx context.Context, f AuditFilter) ([]Audit, error) {
+	return query(ctx, c, func(tx Tx) ([]Audit, error) { return tx.searchAudits(ctx, f) })
+}
+
+func (tx Tx) searchAudits(ctx context.Context, f AuditFilter) ([]Audit, error) {
+	if tx.Level() < auditLevel {
+		all, err := tx.oldAudits()
+		return f.Select(all), err
+	}
+
+	s := auditSearch{auditLog: auditLog{tx.rows}, filter: f}
+	s.openLists()
+	if f.Forward {
+		return s.collect(ctx, f.After+1, 1)
+	}
+
+	page, err := s.collect(ctx, cmp.Or(f.Before, math.MaxInt64)-1, -1)
+	slices.Reverse(page)
+	return page, err
+}
+
+// auditSearch walks over the numbers of entries in the filter's direction. It skips those that the
+// index rules out, in turns by actor and action, and by time. The number 0 means the end.
+type auditSearch struct {
+	auditLog
+	filter AuditFilter
+	lists  []*numberList // together, they have all entries with the filter's actor and action
+}
+
+func (s *auditSearch) list(bucket, prefix []byte) *numberList {
+	return &numberList{cursor: s.bucket(bucket).Cursor(), prefix: prefix, forward: s.filter.Forward}
+}
+
+func (s *auditSearch) openLists() {
+	if s.filter.Actor == "" && s.filter.Action == "" {
+		s.lists = append(s.lists, s.list(bucketAudit, nil))
+		return
+	}
+
+	for key := range withPrefix(s.bucket(bucketAuditIndex), []byte{indexCount}) {
+		if action := string(key[1:]); s.filter.hasAction(action) {
+			s.lists = append(s.lists, s.list(bucketAuditIndex, actionPrefix(s.filter.Actor, action)))
+		}
+	}
+}
+
+func (s *auditSearch) collect(ctx context.Context, from, step int64) (page []Audit, err error) {
+	spans := s.list(bucketAuditIndex, []byte{indexSpan})
+	for from > 0 && len(page) < s.filter.PageSize() {
+		number := s.nextListed(from)
+		if !s.filter.hasNumber(number) {
+			break
+		}
+		if from, err = s.nextInPeriod(spans, number); err != nil {
+			return nil, err
+		}
+		if from != number {
+			continue
+		}
+
+		a, err := s.entry(number)
+		if err := cmp.Or(err, ctx.Err()); err != nil {
+			return nil, err
+		}
+		if s.filter.matches(a) {
+			page = append(page, a)
+		}
+		from += step
+	}
+	return page, nil
+}
+
+// nextListed returns from, or the nearest number beyond it, that is in one of the lists.
+func (s *auditSearch) nextListed(from int64) (nearest int64) {
+	for _, l := range s.lists {
+		if l.seek(from); l.valid() && (nearest == 0 || l.precedes(nearest)) {
+			nearest = numberInKey(l.key)
+		}
+	}
+	return nearest
+}
+
+// nextInPeriod returns from, or the nearest number beyond it, whose span overlaps the filter's period.
+func (s *auditSearch) nextInPeriod(spans *numberList, from int64) (int64, error) {
+	if s.filter.Since.IsZero() && s.filter.Until.IsZero() {
+		return from, nil
+	}
+
+	for spans.seek(from / auditSpan); spans.valid(); spans.step() {
+		earliest, latest, err := parsePair(spans.key, spans.value)
+		if err != nil {
+			return 0, err
+		}
+		if s.filter.overlaps(time.Unix(0, earliest), time.Unix(0, latest)) {
+			first := numberInKey(spans.key) * auditSpan
+			return min(max(from, first), first+auditSpan-1), nil
+		}
+	}
+	return 0, nil
+}
+
+// numberList moves in one direction over the keys that consist of a prefix and a number.
+type numberList struct {
+	cursor           *bbolt.Cursor
+	prefix           []byte
+	forward, started bool
+	key, value       []byte // the current row
+}
+
+func (l *numberList) valid() bool { return l.key != nil && bytes.HasPrefix(l.key, l.prefix) }
+
+// precedes reports whether the list has yet to reach n.
+func (l *numberList) precedes(n int64) bool {
+	if l.forward {
+		return numberInKey(l.key) < n
+	}
+	return numberInKey(l.key) > n
+}
+
+func (l *numberList) step() {
+	if l.forward {
+		l.key, l.value = l.cursor.Next()
+	} else {
+		l.key, l.value = l.cursor.Prev()
+	}
+}
+
+// seek moves to n, or to the nearest number beyond it.
+func (l *numberList) seek(n int64) {
+	if l.started && (!l.valid() || !l.precedes(n)) {
+		return
+	}
+	l.started = true
+
+	want := numberedKey(l.prefix, n)
+	l.key, l.value = l.cursor.Seek(want)
+	if l.forward || bytes.Equal(l.key, want) {
+		return
+	}
+
+	if l.key == nil {
+		l.key, l.value = l.cursor.Last()
+	} else {
+		l.step()
+	}
+}
