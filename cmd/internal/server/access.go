@@ -42,7 +42,7 @@ func openCredentials(n *Node) (*credentials, error) {
 	c.expiry = tokens.NewExpiry(n.replica.Tokens, c.access.HasUnrecordedUse, n.log)
 
 	n.metrics.MustRegister(c.expiry)
-	n.parts.onRun(c.expiry.Run, n.expireAudits,
+	n.parts.onRun(c.expiry.Run, n.runAuditExpiry,
 		func(ctx context.Context) { recordTokenUses(ctx, c.access, n.replica.Tokens, n.log) })
 	return c, nil
 }

@@ -22,22 +22,27 @@ func (o operator) audit(r api.Request, q api.AuditQuery) ([]catalog.Audit, error
 	return append([]catalog.Audit{}, page...), err // not nil, so that JSON shows []
 }
 
-// expireAudits applies --audit-keep every hour while this node is the leader, until ctx is done.
+// runAuditExpiry deletes expired audit entries every hour, until ctx is done.
+func (n *Node) runAuditExpiry(ctx context.Context) {
+	for task.Sleep(ctx, time.Hour) {
+		n.expireAudits(ctx)
+	}
+}
+
+// expireAudits applies --audit-keep, if this node is the leader.
 func (n *Node) expireAudits(ctx context.Context) {
 	keep := time.Duration(n.config.Ledger.AuditKeep)
-	for keep > 0 && task.Sleep(ctx, time.Hour) {
-		if n.clocksDiffer(ctx) { // a clock that is ahead would delete entries early
-			continue
-		}
+	if keep == 0 || n.clocksDiffer(ctx) { // a clock that is ahead would delete entries early
+		return
+	}
 
-		before := time.Now().Add(-keep)
-		deleted, err := n.replica.Proposer.ExpireAudits(ctx, before)
-		if deleted > 0 {
-			n.log.Info("deleted audit entries that are older than --audit-keep", "entries", deleted, "before", before)
-		}
-		if err != nil {
-			n.log.Debug("expired audit entries are not deleted yet", "err", err)
-		}
+	before := time.Now().Add(-keep)
+	deleted, err := n.replica.Proposer.ExpireAudits(ctx, before)
+	if deleted > 0 {
+		n.log.Info("deleted audit entries that are older than --audit-keep", "entries", deleted, "before", before)
+	}
+	if err != nil {
+		n.log.Debug("expired audit entries are not deleted yet", "err", err)
 	}
 }
 

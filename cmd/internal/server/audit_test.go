@@ -3,6 +3,7 @@ package server
 import (
 	"fmt"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -58,4 +59,40 @@ func TestAuditProblemComesBeforeTheFirstDrop(t *testing.T) {
 			t.Errorf("%d entries: got the problems %v, want %d", stored, got, want)
 		}
 	}
+}
+
+func TestAuditPeriodIs400DaysByDefault(t *testing.T) {
+	inZones(t, 1, nil, func(z *zones) {
+		z.sleep(30 * time.Second) // for the feature level
+		ctx, replica := z.t.Context(), z.nodes[0].serving().n.replica
+		add := func(age time.Duration, action, reason string) {
+			a := catalog.Audit{Time: time.Now().Add(-age), Actor: "root@host", Action: action, Reason: reason}
+			if err := replica.Proposer.Audit(ctx, a); err != nil {
+				z.t.Error(err)
+			}
+		}
+
+		const keep = 400 * 24 * time.Hour
+		add(keep+time.Hour, catalog.ActionRemove, "expired")
+		add(keep-time.Hour, catalog.ActionRemove, "kept")
+		var writers sync.WaitGroup
+		for i := range 50 { // the newest 1,000 entries never expire
+			writers.Go(func() {
+				for j := range 20 {
+					add(time.Duration(i), catalog.ActionTokenAdd, fmt.Sprint(i, j))
+				}
+			})
+		}
+		writers.Wait()
+
+		for _, node := range z.nodes {
+			node.serving().n.expireAudits(ctx)
+		}
+		z.sleep(time.Second)
+
+		got, err := replica.Catalog.SearchAudits(ctx, catalog.AuditFilter{Action: catalog.ActionRemove})
+		if err != nil || len(got) != 1 || got[0].Reason != "kept" {
+			z.t.Errorf("got the removals %v, %v, want only the younger one", got, err)
+		}
+	})
 }
