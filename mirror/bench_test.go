@@ -58,6 +58,14 @@ func BenchmarkServeZip(b *testing.B)  { benchmarkServe(b, helloPath+"v1.0.0.zip"
 // BenchmarkServeZipFile is for a zip that is not kept in memory.
 func BenchmarkServeZipFile(b *testing.B) { benchmarkServe(b, helloPath+"v1.0.0.zip", noise()) }
 
+// BenchmarkCount measures all that the dashboard adds to a hit.
+func BenchmarkCount(b *testing.B) {
+	traffic, w := new(Traffic), &response{class: classMod, sent: 100}
+	for b.Loop() {
+		traffic.count(w, nil, LatencyStep)
+	}
+}
+
 // noise returns a file that does not compress well.
 func noise() string { return fetchtest.Noise(2 * maxHot) }
 

@@ -21,7 +21,7 @@ const latencyBuckets = 24
 type Counts struct {
 	Requests [artifact.NumOutcomes]int64 `json:"requests,omitzero"`
 	Latency  [latencyBuckets]int64       `json:"latency,omitzero"`
-	Served   int64                       `json:"served,omitzero"`   // bytes sent to clients
+	Served   int64                       `json:"served,omitzero"`   // bytes sent to clients, without error texts
 	Fetched  int64                       `json:"fetched,omitzero"`  // bytes stored from sources
 	InOutage int64                       `json:"inOutage,omitzero"` // hits while the module's source was down
 	Retried  int64                       `json:"retried,omitzero"`  // requests that a retry kept from failing
@@ -145,7 +145,9 @@ func (m *Traffic) count(w *response, r *http.Request, took time.Duration) {
 	t := m.tallyOf(w.audience)
 	t.requests[w.outcome].Add(1)
 	t.latency[min(bits.Len64(uint64(took/LatencyStep)), latencyBuckets-1)].Add(1)
-	t.served.Add(w.sent)
+	if w.status < http.StatusBadRequest {
+		t.served.Add(w.sent)
+	}
 
 	// A build also depends on "not found", for the prefixes of a package path.
 	if w.attempts > 1 && (w.err == nil || w.outcome == artifact.OutcomeMiss) {

@@ -63,6 +63,7 @@ type source struct {
 	forked       bool
 	lastErr      error     // guarded by mu
 	lastErrAt    time.Time // guarded by mu
+	failingSince time.Time // guarded by mu; zero if the last request got a response
 	badTileReads int64     // guarded by mu; number of tile reads that failed verification
 }
 
@@ -145,6 +146,9 @@ func (s *source) demote(c class, err error, d time.Duration) {
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if s.failingSince.IsZero() {
+		s.failingSince = time.Now()
+	}
 	if until := time.Now().Add(d); until.After(s.demoted[c]) {
 		s.demoted[c] = until
 	}
@@ -154,6 +158,7 @@ func (s *source) promote(c class) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.demoted, c)
+	s.failingSince = time.Time{}
 }
 
 func (s *source) isForked() bool {

@@ -38,17 +38,20 @@ type SourceStatus struct {
 	LastError error // nil if the source has not failed since the DB was opened
 	LastAt    time.Time
 	Refused   int64 // number of tile reads that failed verification
+	// FailingSince is when requests began to fail. It is zero if the last one got a response.
+	FailingSince time.Time
 }
 
 func (s *source) status() SourceStatus {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return SourceStatus{
-		Name:      s.String(),
-		Usable:    !s.proxy || s.usable,
-		LastError: s.lastErr,
-		LastAt:    s.lastErrAt,
-		Refused:   s.badTileReads,
+		Name:         s.String(),
+		Usable:       !s.proxy || s.usable,
+		LastError:    s.lastErr,
+		LastAt:       s.lastErrAt,
+		Refused:      s.badTileReads,
+		FailingSince: s.failingSince,
 	}
 }
 

@@ -264,7 +264,7 @@ func guardRows() map[string][]guardRow {
 			{url: "/modules/{path}@{version}/none.png", want: wantNoImage},
 			{method: "POST", url: "/modules/{path}@{version}", want: wantAllowed},
 		},
-		"/health":      {{url: "/health", want: ok}},
+		"/health":      {{url: "/health", want: ok}, {url: "/health?period=30d", want: ok}},
 		"/robots.txt":  {{url: "/robots.txt", want: ok}},
 		"/v1/program/": {{url: "/v1/program/", want: ok}},
 		"/manual":      {{url: "/manual", want: ok}},
@@ -573,7 +573,7 @@ func (s *guardSite) checkAll(row guardRow, reader string) {
 	}
 
 	isAdminRoute := strings.HasPrefix(row.url, "/v1/") || strings.HasPrefix(row.url, "/who") ||
-		strings.HasPrefix(row.url, "/admin")
+		strings.HasPrefix(row.url, "/admin") || strings.HasPrefix(row.url, "/health")
 	maySeeAll := reader == "auditor" || reader == "admin" && isAdminRoute // an admin can give itself any right
 
 	for state, st := range guardStates {

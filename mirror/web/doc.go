@@ -1,7 +1,7 @@
 // Package web serves the front page and the health page.
 //
 //	GET /                        search, the reader's private modules, recent releases, setup
-//	GET /health                  state, nodes by zone, problems, activity
+//	GET /health                  the dashboard; ?period= is 1h, 24h or 30d
 //	GET /robots.txt              keeps crawlers away from the modules
 //	GET /who?q=example.com/m     the clients that fetched a module; needs a token
 //	GET /events                  server-sent events (html.spec.whatwg.org, 9.2) that update /health
@@ -27,9 +27,9 @@
 //   - A search scans a bounded part of the catalog, and its next page continues from there. Only a
 //     few searches run at a time.
 //   - One client address (see [layout.Config]) gets only a share of the streams and searches.
-//   - The front page names only modules that its reader may read. All readers share the health
-//     page, so it never names a module that [Config.Private] matches. If the mirror serves private
-//     modules, the health page also omits the number of stored versions.
+//   - The front page names only modules that its reader may read. So does the dashboard. All
+//     readers share the event stream, so it never names or counts modules that [Config.Private]
+//     matches.
 //   - Untrusted text, such as module paths and reasons, is always escaped. The Content Security
 //     Policy allows only styles, scripts, images and events from this server.
 //
@@ -38,6 +38,7 @@
 //	pages     the pages about stored modules: overview, documentation, source, changes and search
 //	manual    the built-in manual
 //	stored    the stored modules as a page's reader may see them
+//	usage     the figures of the dashboard, and their history
 //	layout    the frame, styles and limits that all pages share
 //	markdown  untrusted Markdown as safe HTML
 //	browse    reads a stored zip within limits; browse/diff compares two, browse/index searches all

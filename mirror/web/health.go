@@ -22,6 +22,9 @@ type clusterView struct {
 	Now  time.Time
 	Cluster
 	Counts bool // whether to show the version counts
+
+	// Dashboard is nil in live updates, which all viewers share.
+	Dashboard *dashboard
 }
 
 // clusterViewOf returns the part of the health page that all readers share. If the mirror serves
@@ -53,6 +56,9 @@ func (p *Page) serveHealth(w http.ResponseWriter, r *http.Request) error {
 		Recent: eventsView{Root: f.Root, Now: f.Now, Events: p.events()},
 	}
 	data.Live.Root = f.Root
+	if data.Live.Dashboard, err = p.dashboardFor(r, f); err != nil {
+		return err
+	}
 	return templates.Render(w, r, http.StatusOK, "health", data)
 }
 

@@ -118,7 +118,7 @@ func TestHostileTexts(t *testing.T) {
 	f := newFake()
 	f.show = Cluster{ID: nasty, Self: nasty, Leader: nasty, NotReady: nasty, WriteError: nasty, Voters: 1, Alive: 1, Problems: problem.List{{Cause: nasty}}, Zones: []Zone{{Name: nasty, Complete: day, Nodes: []Node{
 		{ID: nasty, Name: nasty, Version: nasty, Role: nasty, Label: nasty, Detail: nasty, State: layout.Bad, Unreachable: true, Seen: day, Scrubbed: day, Complete: day, RTT: time.Second,
-			Free: 1, Total: 3, Missing: 2, MissingBytes: 3, Lag: 4, Low: true, Heads: []Head{{nasty, 5, day}}},
+			Free: 1, Total: 3, Missing: 2, MissingBytes: 3, Lag: 4, Low: true},
 	}}}}
 	f.happen(Event{ID: nasty, At: day, Label: nasty, Module: nasty, Version: nasty, Kind: nasty, From: nasty, Reason: nasty, Bytes: 5, State: layout.Bad})
 	p := newPage(t, f, func(c *Config) { c.Site = layout.New(layout.Config{Version: nasty}) })
@@ -168,14 +168,13 @@ func TestHealth(t *testing.T) {
 	dead.State, dead.Label, dead.Detail, dead.Unreachable, dead.Seen, dead.Lag = layout.Bad, "does not answer", "no route", true, day.Add(-5*time.Minute), 17
 	self := &f.show.Zones[0].Nodes[0]
 	self.Missing, self.MissingBytes, self.Scrubbed, self.Complete = 3, 4e6, day.Add(-72*time.Hour), day.Add(-30*time.Second)
-	self.Heads = []Head{{"sum.golang.org", 44212345, day.Add(-12 * time.Second)}}
 	f.show.Alive, f.show.Problems = 2, problem.List{{Cause: "n2 does not answer: no route"}}
 	f.happen(Event{ID: "1", At: day.Add(-time.Minute), Label: "refused", State: layout.Bad, Module: "example.com/bad", Version: "v1.0.0", Kind: "zip", Reason: "checksum mismatch"})
 	p := newPage(t, f)
 	p.now = func() time.Time { return day }
 	d := parsed(t, ask(p, "/health"))
 	for _, want := range []string{"1 of 3 nodes does not answer.", "another voter failure would lose the quorum", "eu ✓ healthy", "us ✕ unreachable", "n2 ✕ does not answer", "no route", "last seen 5 min ago",
-		"17 changes", "3, 4.0 MB", "3 days ago", "30 s ago", "5.0 GB of 20.0 GB", "44 212 345 records, checked 12 s ago", "12 345", "this node", "1 problem",
+		"17 changes", "3, 4.0 MB", "3 days ago", "30 s ago", "75% used, 5.0 GB of 20.0 GB free", "★ leader", "12 345", "this node", "1 problem",
 		"✕ refused example.com/bad @ v1.0.0 zip 60 s ago checksum mismatch"} {
 		if !strings.Contains(d.text, want) {
 			t.Errorf("the page does not say %q:\n%s", want, d.text)

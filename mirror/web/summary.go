@@ -3,35 +3,41 @@ package web
 import (
 	"fmt"
 
+	"modmirror/mirror/base/report/problem"
 	"modmirror/mirror/base/units"
 	"modmirror/mirror/web/layout"
 )
 
-// summary returns the overall state of the mirror, and a summary for the user. If there are
-// several problems, the summary describes the most serious one.
+// summary returns the overall state of the mirror, and a headline about its most serious problem.
+// It claims that new versions are fetched only if there is no problem at all.
 func (c Cluster) summary() (layout.State, string) {
-	quorum := c.Voters/2 + 1
-	unreachable, unhealthy := c.countUnhealthy()
-
+	quorum, unreachable := c.Voters/2+1, c.countUnreachable()
 	switch {
 	case c.NotReady != "":
 		return layout.Bad, "This node is not ready: " + c.NotReady + "."
-	case c.Voters > 0 && c.Alive < quorum:
+	case c.Problems.Has(problem.Quorum) && c.Alive < quorum:
 		return layout.Bad, fmt.Sprintf("Stored modules are served, but new versions are not committed: %d of %s answer, "+
 			"and %d are needed.", c.Alive, units.Count(c.Voters, "voter"), quorum)
-	case c.Leader == "":
+	case c.Problems.Has(problem.Quorum):
 		return layout.Bad, "Stored modules are served, but new versions are not committed: the cluster has no leader."
+	case c.Problems.Has(problem.Policy):
+		return layout.Bad, "Versions are refused, because the policy cannot be loaded."
+	}
+
+	state, cutOff := c.problemState(), c.countAffected(problem.UpstreamDown)
+	switch {
+	case cutOff > 0 && cutOff >= c.nodeCount()-unreachable:
+		return state, "The upstream is unreachable. Only stored modules are served."
+	case cutOff > 0:
+		return state, fmt.Sprintf("%d of %d nodes cannot reach the upstream. Stored modules are served.", cutOff, c.nodeCount())
 	case c.WriteError != "":
-		return layout.Warn, "Stored modules are served, but this node cannot store new versions: " + c.WriteError + "."
-	case unreachable > 0:
-		return layout.Warn, fmt.Sprintf("%d of %s %s not answer. Stored modules are served%s, and %s.",
-			unreachable, units.Count(c.nodeCount(), "node"), plural(unreachable, "does", "do"),
-			c.fetchClause(), c.toleranceClause())
-	case unhealthy > 0:
-		return layout.Warn, fmt.Sprintf("%d of %s %s attention. Stored modules are served%s.",
-			unhealthy, units.Count(c.nodeCount(), "node"), plural(unhealthy, "needs", "need"), c.fetchClause())
+		return state, "Stored modules are served, but this node cannot store new versions: " + c.WriteError + "."
+	case len(c.Problems) > 0 && unreachable > 0:
+		return state, fmt.Sprintf("%d of %s %s not answer. Stored modules are served, and %s.",
+			unreachable, units.Count(c.nodeCount(), "node"), plural(unreachable, "does", "do"), c.toleranceClause())
 	case len(c.Problems) > 0:
-		return layout.Warn, "Stored modules are served" + c.fetchClause() + ", but there are problems."
+		return state, fmt.Sprintf("Stored modules are served, but %s %s attention.",
+			units.Count(len(c.Problems), "problem"), plural(len(c.Problems), "needs", "need"))
 	case c.nodeCount() <= 1:
 		return layout.OK, "This mirror is healthy: stored modules are served" + c.fetchClause() + "."
 	}
@@ -39,18 +45,36 @@ func (c Cluster) summary() (layout.State, string) {
 		units.Count(c.nodeCount(), "node"), c.zonesClause(), c.fetchClause(), c.toleranceClause())
 }
 
-// countUnhealthy counts the unreachable nodes, and the reachable ones that are not healthy.
-func (c Cluster) countUnhealthy() (unreachable, unhealthy int) {
+// problemState returns the state of a cluster with problems. A node that is out of service only
+// degrades it, because the others take over.
+func (c Cluster) problemState() layout.State {
+	for _, p := range c.Problems {
+		if p.Kind.Severity() == problem.Critical && p.Kind != problem.Unreachable && p.Kind != problem.NotReady {
+			return layout.Bad
+		}
+	}
+	return layout.Warn
+}
+
+// countAffected returns how many nodes have a problem of the given kind.
+func (c Cluster) countAffected(kind problem.Kind) (nodes int) {
+	for _, p := range c.Problems {
+		if p.Kind == kind {
+			nodes += len(p.Nodes)
+		}
+	}
+	return nodes
+}
+
+func (c Cluster) countUnreachable() (nodes int) {
 	for _, z := range c.Zones {
 		for _, n := range z.Nodes {
 			if n.Unreachable {
-				unreachable++
-			} else if n.State != layout.OK {
-				unhealthy++
+				nodes++
 			}
 		}
 	}
-	return unreachable, unhealthy
+	return nodes
 }
 
 func (c Cluster) nodeCount() (n int) {

@@ -20,6 +20,10 @@ func TestSentence(t *testing.T) {
 		n := &c.Zones[1].Nodes[0]
 		n.Unreachable, n.State = true, layout.Bad
 		c.Alive--
+		c.Problems = problem.List{{Kind: problem.Unreachable}}
+	}
+	has := func(kind problem.Kind, nodes ...string) func(*Cluster) {
+		return func(c *Cluster) { c.Problems = problem.List{{Kind: kind, Nodes: nodes}} }
 	}
 	one := Cluster{Self: "a", Leader: "a", Voters: 1, Alive: 1, Zones: []Zone{{Nodes: []Node{{ID: "a"}}}}}
 	alone := func(f func(*Cluster)) Cluster { c := one; f(&c); return c }
@@ -34,12 +38,15 @@ func TestSentence(t *testing.T) {
 		{alone(func(c *Cluster) { c.WriteError = "the disk is full" }), layout.Warn, "Stored modules are served, but this node cannot store new versions: the disk is full."},
 		{edit(3, nil), layout.OK, "All 3 nodes in 2 zones are healthy: stored modules are served, new versions are fetched, and the cluster tolerates 1 voter failure."},
 		{edit(5, nil), layout.OK, "All 5 nodes in 2 zones are healthy: stored modules are served, new versions are fetched, and the cluster tolerates 2 voter failures."},
-		{edit(3, kill), layout.Warn, "1 of 3 nodes does not answer. Stored modules are served, new versions are fetched, and another voter failure would lose the quorum."},
-		{edit(5, kill), layout.Warn, "1 of 5 nodes does not answer. Stored modules are served, new versions are fetched, and the cluster tolerates 1 more voter failure."},
-		{edit(3, func(c *Cluster) { c.Alive = 1 }), layout.Bad, "Stored modules are served, but new versions are not committed: 1 of 3 voters answer, and 2 are needed."},
-		{edit(3, func(c *Cluster) { c.Leader = "" }), layout.Bad, "Stored modules are served, but new versions are not committed: the cluster has no leader."},
-		{edit(3, func(c *Cluster) { c.Zones[0].Nodes[1].State = layout.Warn }), layout.Warn, "1 of 3 nodes needs attention. Stored modules are served, new versions are fetched."},
-		{edit(3, func(c *Cluster) { c.Problems = problem.List{{Cause: "x"}} }), layout.Warn, "Stored modules are served, new versions are fetched, but there are problems."},
+		{edit(3, kill), layout.Warn, "1 of 3 nodes does not answer. Stored modules are served, and another voter failure would lose the quorum."},
+		{edit(5, kill), layout.Warn, "1 of 5 nodes does not answer. Stored modules are served, and the cluster tolerates 1 more voter failure."},
+		{edit(3, func(c *Cluster) { c.Alive = 1; has(problem.Quorum)(c) }), layout.Bad, "Stored modules are served, but new versions are not committed: 1 of 3 voters answer, and 2 are needed."},
+		{edit(3, has(problem.Quorum)), layout.Bad, "Stored modules are served, but new versions are not committed: the cluster has no leader."},
+		{edit(3, has(problem.UpstreamDown, "a", "b", "c")), layout.Warn, "The upstream is unreachable. Only stored modules are served."},
+		{edit(3, has(problem.UpstreamDown, "a")), layout.Warn, "1 of 3 nodes cannot reach the upstream. Stored modules are served."},
+		{edit(3, has(problem.Policy)), layout.Bad, "Versions are refused, because the policy cannot be loaded."},
+		{edit(3, has("a kind of a newer release")), layout.Warn, "Stored modules are served, but 1 problem needs attention."},
+		{edit(3, has(problem.OwnSumDBFork)), layout.Bad, "Stored modules are served, but 1 problem needs attention."},
 	} {
 		if state, text := c.c.summary(); state != c.state || text != c.text {
 			t.Errorf("%s %q,\nwant %s %q", state, text, c.state, c.text)

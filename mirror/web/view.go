@@ -93,14 +93,6 @@ type Node struct {
 	Total        uint64        // disk size in bytes; 0 if unknown
 	Low          bool          // whether the node's disk is nearly full
 	Scrubbed     time.Time     // every blob has been verified since this time; zero if unknown or never
-	Heads        []Head
-}
-
-// Head is a tree head of a checksum database.
-type Head struct {
-	Database string
-	Size     int64
-	Checked  time.Time // when this was last confirmed to be the newest head; zero if unknown
 }
 
 // Event is one line of the activity list. Fields that do not apply are empty.

@@ -112,10 +112,10 @@ func (l *linkMonitor) check(found *problem.List, now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	var names []string
+	var names, ids []string
 	for _, s := range l.members.all() {
 		if s.OneWay || !s.Healthy && hasLasted(l.brokenSince[s.ID], now) {
-			names = append(names, s.Name)
+			names, ids = append(names, s.Name), append(ids, s.ID)
 		}
 	}
 	if len(names) == 0 {
@@ -125,6 +125,9 @@ func (l *linkMonitor) check(found *problem.List, now time.Time) {
 	slices.Sort(names)
 	found.Add(problem.Link, "this node cannot reach the internal port of a running node ("+strings.Join(names, ", ")+")",
 		"check firewalls, name resolution and --advertise; modmirror cluster status on this node has the error")
+	if last := &(*found)[len(*found)-1]; last.Kind == problem.Link {
+		last.Nodes = ids // for foldUnreachable
+	}
 }
 
 // unreachedByMost reports whether most other members have been unable to connect to this node for a

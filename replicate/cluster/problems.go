@@ -24,7 +24,45 @@ func findProblems(v View) problem.List {
 		isExplained := found.Has(m.ReadOnlyFor) || m.Problems.Has(m.ReadOnlyFor)
 		found = append(found, memberProblems(v, m, isExplained)...)
 	}
-	return slices.Concat(found, upstreamProblems(v), reportedProblems(v), laggingZones(v))
+	return foldUnreachable(v, slices.Concat(found, upstreamProblems(v), reportedProblems(v), laggingZones(v)))
+}
+
+// foldUnreachable turns an unreachable member into a detail of the problem with the same cause: the
+// observer's broken link to it, or the quorum that lacks its vote.
+func foldUnreachable(v View, found problem.List) problem.List {
+	for _, m := range v.Nodes {
+		from := slices.IndexFunc(found, func(p problem.Problem) bool {
+			return p.Kind == problem.Unreachable && slices.Contains(p.Nodes, m.ID)
+		})
+		into := slices.IndexFunc(found, func(p problem.Problem) bool {
+			if p.Kind == problem.Quorum {
+				return m.Voter && v.Quorum().Spare() < 0
+			}
+			return p.Kind == problem.Link && slices.Contains(p.Nodes, v.From) && v.hasBrokenLinkTo(m.ID)
+		})
+		if from < 0 || into < 0 {
+			continue
+		}
+
+		p := &found[into]
+		if p.Detail != "" {
+			p.Detail += "; "
+			p.PublicDetail += "; "
+		}
+		p.Detail += found[from].String()
+		p.PublicDetail += found[from].Public().String()
+		p.Nodes = append(p.Nodes, m.ID)
+		found = slices.Delete(found, from, from+1)
+	}
+	return found
+}
+
+// hasBrokenLinkTo reports whether the observer cannot reach a member that it knows to be running.
+func (v View) hasBrokenLinkTo(id string) bool {
+	isLink := func(p problem.Problem) bool { return p.Kind == problem.Link && slices.Contains(p.Nodes, id) }
+	return slices.ContainsFunc(v.Nodes, func(m MemberView) bool {
+		return m.ID == v.From && slices.ContainsFunc(m.Problems, isLink)
+	})
 }
 
 // quorumProblems returns a problem if the cluster cannot commit.

@@ -76,6 +76,15 @@ func TestEachCauseIsOneProblem(t *testing.T) {
 		"a dead voter":       {func(_ *View, m *MemberView) { m.Alive = m.ID != "c" }, "unreachable[c]"},
 		"an upstream outage": {func(_ *View, m *MemberView) { m.Silent = "error of " + m.ID }, "upstream-down[a b c]"},
 		"a shared fault":     {func(_ *View, m *MemberView) { m.Problems.Add(problem.Disk, "low", "") }, "disk[a b c]"},
+		"two dead voters":    {func(_ *View, m *MemberView) { m.Alive = m.ID == "a" }, "quorum[b c]"},
+		"a broken link": {func(v *View, m *MemberView) {
+			v.From, m.Alive = "a", m.ID != "c"
+			v.Nodes[0].Problems = problem.List{{Kind: problem.Link, Nodes: []string{"c"}}}
+		}, "link[a c]"},
+		"a broken link and a dead voter": {func(v *View, m *MemberView) {
+			v.From, m.Alive = "a", m.ID != "c"
+			v.Nodes[0].Problems = problem.List{{Kind: problem.Link, Nodes: []string{"b"}}}
+		}, "unreachable[c]link[a]"},
 		"no leader": {func(v *View, m *MemberView) {
 			v.Leader, m.Writes, m.ReadOnlyFor = "", "no leader", problem.Quorum
 		}, "quorum[]"},

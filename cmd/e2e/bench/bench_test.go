@@ -75,6 +75,7 @@ func TestBench(t *testing.T) {
 	t.Run("git", b.git)
 	t.Run("catalog", b.catalog)
 	t.Run("search", b.search)
+	t.Run("dashboard", b.dashboard)
 	t.Run("policy", b.policy)
 	t.Run("goauth", b.goauth)
 	t.Run("import", b.importStore)

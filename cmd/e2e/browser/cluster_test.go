@@ -36,7 +36,7 @@ func TestBrowserCluster(t *testing.T) {
 	b.open(first.URL + "/health")
 	b.waitFor("stream", `document.getElementById("following").textContent === "live"`)
 	b.waitFor("healthy cluster", `document.querySelector(".sentence").innerText.includes("All 3 nodes in 3 zones are healthy")`)
-	b.says("#main", "eu-central", "us-east", "ap-south", "leader", "this node", "Disk free", harness.DatabaseName, "the cluster tolerates 1 voter failure")
+	b.says("#main", "eu-central", "us-east", "ap-south", "leader", "this node", "% used", harness.DatabaseName, "the cluster tolerates 1 voter failure")
 	eval[int](b, "window.loaded = 1")
 
 	if _, err := s.Download(first.URL, harness.App); err != nil {

@@ -93,8 +93,7 @@ func crowded() web.Cluster {
 		zone := web.Zone{Name: z, Current: i != 1, Complete: now.Add(-22 * time.Minute)}
 		for j := range 3 {
 			n := web.Node{ID: fmt.Sprintf("id%d%d", i, j), Name: fmt.Sprintf("mirror-%s-%d", []string{"fra", "iad", "sgp"}[i], j+1), Version: "v1.4.2-18-g828a59e", Role: "voter", Label: "healthy",
-				RTT: time.Duration(i*40+1) * time.Millisecond, Free: 212_000_000_000, Total: 480_000_000_000, Scrubbed: now.Add(-50 * time.Hour), Current: true,
-				Heads: []web.Head{{Database: "sum.golang.org", Size: 44_212_345, Checked: now.Add(-12 * time.Second)}}}
+				RTT: time.Duration(i*40+1) * time.Millisecond, Free: 212_000_000_000, Total: 480_000_000_000, Scrubbed: now.Add(-50 * time.Hour), Current: true}
 			switch {
 			case i == 0 && j == 0:
 				n.Self = true
@@ -137,7 +136,7 @@ func newPages(t *testing.T) (*stage, http.Handler) {
 	s.stored.Add("golang.org/x/text@v0.3.0", files).Advisories = []stored.Advisory{{Advisory: advisory.Advisory{ID: "GO-2026-1"}, Fixed: "v0.3.2"}}
 	s.stored.Add("golang.org/x/text@v0.3.1-0.20261126170000-0123456789ab", files).Refusal = &artifact.PolicyError{Rule: "deny", Reason: "it is broken"}
 	site, modules := layout.New(layout.Config{Version: "v1.4.2-18-g828a59e"}), s.stored.Modules()
-	p, err := web.New(web.Config{Source: s, Site: site, Modules: modules, Who: who})
+	p, err := web.New(web.Config{Source: s, Site: site, Modules: modules, Who: who, Usage: exampleFigures})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -113,6 +113,8 @@ func TestBrowserScreenshots(t *testing.T) {
 	b.says("#main", "os/exec", "Print")
 	b.screen(1100, 640, "light")
 	b.picture("changes.png")
+
+	b.pictureDashboard()
 }
 
 // picture takes a screenshot of the window. With -screenshots, it saves it in docs/images.
@@ -134,7 +136,7 @@ func (b *browser) picture(name string) {
 	}
 }
 
-// withPalette reduces a picture to its 256 most frequent colours, which makes its file smaller.
+// withPalette reduces a picture to 256 frequent colours, which makes its file smaller.
 func withPalette(from image.Image) image.Image {
 	count, box := map[color.RGBA]int{}, from.Bounds()
 	for y := box.Min.Y; y < box.Max.Y; y++ {
@@ -146,8 +148,14 @@ func withPalette(from image.Image) image.Image {
 		return cmp.Or(count[b]-count[a], cmp.Compare(a.R, b.R), cmp.Compare(a.G, b.G), cmp.Compare(a.B, b.B))
 	})
 	to := image.NewPaletted(box, nil)
-	for _, c := range colours[:min(len(colours), 256)] {
-		to.Palette = append(to.Palette, c)
+	taken := map[color.RGBA]bool{}
+	for i, c := range colours {
+		// The many shades of text must not displace a rare colour, such as one in a legend.
+		similar := color.RGBA{R: c.R / 16, G: c.G / 16, B: c.B / 16}
+		if len(to.Palette) < 256 && (i < 48 || !taken[similar]) {
+			to.Palette = append(to.Palette, c)
+			taken[similar] = true
+		}
 	}
 	draw.Draw(to, box, from, box.Min, draw.Src)
 	return to

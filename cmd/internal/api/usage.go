@@ -26,5 +26,6 @@ type Usage struct {
 
 // BackupNote tells a node that a backup of its cluster has just succeeded.
 type BackupNote struct {
-	Drill bool `json:"drill,omitzero"` // a backup was tested, not made
+	Cluster string `json:"cluster"`
+	Drill   bool   `json:"drill,omitzero"` // a backup was tested, not made
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/time/rate"
 
+	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/base/retry"
@@ -160,5 +161,8 @@ func backUp(ctx context.Context, node *client.Client, opts backup.Options,
 	}
 
 	rep, err = backup.Make(ctx, source, opts)
+	if err == nil && cat == nil && source.Stale == "" {
+		noteBackup(ctx, node, api.BackupNote{Cluster: rep.Manifest.Point.Cluster})
+	}
 	return rep, errors.Join(err, source.Close())
 }

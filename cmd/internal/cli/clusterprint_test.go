@@ -67,11 +67,9 @@ func TestPrintCluster(t *testing.T) {
 	want := `cluster C, term 7, as a sees it
 3 voters, 1 alive; the quorum is 2: NO QUORUM, nothing new is committed
 feature level 1; 2 waits for: b (v1) supports level 1
-! 3 voters, 1 alive; the quorum is 2: NO QUORUM, nothing new is committed
+! 3 voters, 1 alive; the quorum is 2: NO QUORUM, nothing new is committed: c does not answer; b does not answer: refused
 ! f: full
 ! a takes no new artifacts: no room
-! c does not answer
-! b does not answer: refused
 zone -: 3 nodes, 3 alive, 0 voters; complete: now, f: through 2026-07-01T01:59:59Z; lacks 0 blobs
 zone z1: 2 nodes, 1 alive, 2 voters, leads; complete: now, c: not known; lacks 0 blobs
   from zone z2: 3.0 KB of blobs, 2.0 KB of control, 1.0 KB of raft

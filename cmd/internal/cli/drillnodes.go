@@ -23,18 +23,21 @@ func runningClusters(ctx context.Context, dir string) (all []backup.Running) {
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
 
-	nodes := runfile.All()
-	noPreference := func(runfile.Node) bool { return false }
-	if node, _ := runfile.Find(dir, "", noPreference); node != nil {
-		nodes = append(nodes, *node)
-	}
-
-	for _, node := range nodes {
+	for _, node := range localNodes(dir) {
 		if running, err := queryCluster(ctx, &client.Client{DataDir: node.DataDir}); err == nil {
 			all = append(all, running)
 		}
 	}
 	return all
+}
+
+func localNodes(dir string) []runfile.Node {
+	nodes := runfile.All()
+	noPreference := func(runfile.Node) bool { return false }
+	if node, _ := runfile.Find(dir, "", noPreference); node != nil {
+		nodes = append(nodes, *node)
+	}
+	return nodes
 }
 
 // queryCluster asks a running node for its cluster's ID, ancestors, bucket and bucket problems.

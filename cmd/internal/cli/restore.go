@@ -178,5 +178,10 @@ func (r *restoreRun) testBackup(ctx context.Context) (backup.DrillReport, error)
 	startMirror := func(ctx context.Context, dir string) (string, func() error, error) {
 		return server.StartOffline(ctx, r.build, dir, r.sumDBs)
 	}
-	return backup.Drill(ctx, r.opts, r.tempDir, startMirror)
+
+	report, err := backup.Drill(ctx, r.opts, r.tempDir, startMirror)
+	if err == nil && report.Current {
+		r.noteDrill(ctx, report.Restore.Manifest.Point.Cluster)
+	}
+	return report, err
 }

@@ -22,6 +22,8 @@ func (n *Node) console() *console.Console {
 		Access:    n.rules.access,
 		Replica:   n.replica,
 		Freshness: n.cluster.Freshness,
+		Observer:  n.cluster.Observer,
+		Usage:     n.usage.figures,
 	})
 }
 

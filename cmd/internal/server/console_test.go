@@ -140,7 +140,8 @@ func TestFromRefusalToWaiver(t *testing.T) {
 		if body := other.want(200, "GET /v1/waivers", ""); strings.Contains(body, id) {
 			z.t.Errorf("another developer sees the request: %s", body)
 		}
-		boss.want(200, "GET /admin", "", "1 open", "token dev", "deny example.com v1.0.0 #", ", hold")
+		boss.want(200, "GET /admin", "", "1 waiver request", "version 1", "No backup is recorded", ms[0].String())
+		boss.want(200, "GET /admin/waivers", "", "1 open", "token dev", "deny example.com v1.0.0 #", ", hold")
 
 		approval := "id=" + id + "|until=14d"
 		dev.want(403, "POST /admin/waivers/approve", approval)

@@ -131,6 +131,10 @@ func (n *Node) privateSumDB() mirror.OwnSumDB {
 // onEvent adds a mirror event to the activity feed shown on the web pages. Events never name
 // private modules.
 func (n *Node) onEvent(e gate.Event) {
+	if e.What == gate.Stored && e.Kind != artifact.Zip {
+		return // one build stores hundreds of these small files
+	}
+
 	entry := web.Event{
 		Label:   string(e.What),
 		Module:  e.Module.Path,

@@ -26,6 +26,7 @@ type pageSource struct{ n *Node }
 
 func (s pageSource) Cluster(ctx context.Context) web.Cluster {
 	view := s.n.cluster.Observer.View(ctx)
+	view.Found = withoutPrivateSources(view.Found)
 	q := view.Quorum()
 	c := web.Cluster{
 		ID:      view.Cluster,
@@ -44,7 +45,8 @@ func (s pageSource) Cluster(ctx context.Context) web.Cluster {
 	}
 
 	c.Problems = view.Found.Public()
-	c.Edges = edgeRows(s.n.edges.List(ctx))
+	s.n.usage.monitor.Refresh(ctx)
+	c.Edges = edgeRows(s.n.edges.Known(ctx))
 	// The error is ignored here, because the readiness check reports a damaged catalog.
 	if st, _ := s.n.ownSumDB.monitor.Status(ctx); st != nil {
 		for _, name := range st.Names {
@@ -60,6 +62,28 @@ func (s pageSource) Cluster(ctx context.Context) web.Cluster {
 	}
 	c.Zones = groupByZone(view)
 	return c
+}
+
+// withoutPrivateSources replaces the problems that name a source of private modules by one that does
+// not. The dashboard lists these sources for the viewers who may see them.
+func withoutPrivateSources(found problem.List) (shown problem.List) {
+	merged := problem.Problem{
+		Kind:   problem.PrivateSource,
+		Cause:  "a source of private modules is unreachable or denies access",
+		Remedy: "modmirror status names it",
+	}
+	for _, p := range found {
+		if p.Kind == merged.Kind {
+			merged.Nodes = append(merged.Nodes, p.Nodes...)
+		} else {
+			shown = append(shown, p)
+		}
+	}
+
+	if found.Has(merged.Kind) {
+		shown = append(shown, merged)
+	}
+	return shown
 }
 
 // groupByZone returns the zones of the cluster with their nodes, both sorted by name.
@@ -138,6 +162,9 @@ func nodeCard(v cluster.View, member cluster.MemberView) web.Node {
 		card.Current = false
 	} else {
 		card.RTT = member.RTT.Round(max(member.RTT/4, time.Millisecond))
+		if member.RTT > 0 {
+			card.RTT = max(card.RTT, time.Millisecond)
+		}
 	}
 
 	if member.Lag != nil {
@@ -148,14 +175,6 @@ func nodeCard(v cluster.View, member cluster.MemberView) web.Node {
 	}
 	if member.MissingBytes != nil {
 		card.MissingBytes = *member.MissingBytes
-	}
-
-	for _, h := range member.Heads {
-		card.Heads = append(card.Heads, web.Head{
-			Database: h.Database,
-			Size:     h.Size,
-			Checked:  h.Checked.Truncate(time.Second),
-		})
 	}
 	return card
 }
@@ -180,6 +199,7 @@ var cardLabels = map[problem.Kind]string{
 	problem.Diverged:     "differs",
 	problem.ReadOnly:     "read-only",
 	problem.Quorum:       "read-only",
+	problem.UpstreamDown: "no upstream",
 	problem.Disk:         "disk low",
 	problem.Damage:       "damaged",
 	problem.MissingBlobs: "behind",
@@ -196,11 +216,18 @@ func healthOf(found problem.List, m cluster.MemberView) (state layout.State, lab
 	}
 
 	worst := slices.MaxFunc(found, func(a, b problem.Problem) int { return cmp.Compare(a.Kind.Severity(), b.Kind.Severity()) })
+	if len(worst.Nodes) <= 1 { // the list of problems is enough for one that nodes share
+		reason = worst.Public().String()
+	}
+	if !m.Alive {
+		worst.Kind = problem.Unreachable
+	}
+
 	state = layout.Warn
 	if worst.Kind.Severity() == problem.Critical {
 		state = layout.Bad
 	}
-	return state, cmp.Or(cardLabels[worst.Kind], "has problems"), worst.Public().String()
+	return state, cmp.Or(cardLabels[worst.Kind], "has problems"), reason
 }
 
 // firstCommitTime is earlier than any real commit time. A timestamp before it belongs to an old

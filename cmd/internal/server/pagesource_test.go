@@ -53,9 +53,9 @@ func TestCardOfMember(t *testing.T) {
 	v := cluster.View{From: "b", Leader: "a", Nodes: []cluster.MemberView{{ID: "a"}, {ID: "b"}}}
 	lag, owed := int64(7), int64(123)
 	m := cluster.MemberView{ID: "b", Name: "n2", Address: "10.0.0.7:3001", Alive: true, Ready: "ok", Voter: true, RTT: 23_456_789, Seen: time.Now(), Free: 123_456_789, Total: 987_654_321,
-		Missing: 3, MissingBytes: &owed, Lag: &lag, Heads: []cluster.Head{{Database: "db", Size: 5, Checked: time.Now()}}}
+		Missing: 3, MissingBytes: &owed, Lag: &lag}
 	c := nodeCard(v, m)
-	if !c.Self || c.Free != 123_000_000 || c.Total != 987_000_000 || c.Lag != 7 || c.Missing != 3 || c.MissingBytes != 123 || !c.Seen.IsZero() || c.Heads[0].Checked.Nanosecond() != 0 {
+	if !c.Self || c.Free != 123_000_000 || c.Total != 987_000_000 || c.Lag != 7 || c.Missing != 3 || c.MissingBytes != 123 || !c.Seen.IsZero() {
 		t.Errorf("card is %+v", c)
 	}
 	if strings.Contains(fmt.Sprintf("%+v", c), "10.0.0.7") {

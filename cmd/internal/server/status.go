@@ -46,8 +46,8 @@ func newReporter(n *Node) *reporter {
 	if n.follower != nil {
 		add(n.follower)
 	}
-	r.checks = append(r.checks, r.checkSources, r.checkLedger, r.checkCertificates, r.checkDisk,
-		r.checkTimers, r.checkAudit, n.logs.problems, r.delays.problems)
+	r.checks = append(r.checks, r.checkSources, n.usage.checkDatabases, r.checkLedger, r.checkCertificates,
+		r.checkDisk, r.checkTimers, r.checkAudit, n.logs.problems, r.delays.problems)
 
 	n.parts.onRun(r.poll)
 	return r

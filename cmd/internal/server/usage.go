@@ -7,11 +7,13 @@ import (
 	"net/http"
 	"path/filepath"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/internal/api"
+	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/report/metric"
 	"modmirror/mirror/guard"
 	"modmirror/mirror/web/usage"
@@ -26,6 +28,8 @@ var peerUsage = api.Post[usage.Cursor, usage.Report]("/v1/usage", api.ClusterTok
 type usageService struct {
 	n       *Node
 	monitor *usage.Monitor
+
+	upstreamDownAt atomic.Int64 // when this node last found its upstream down, in Unix nanoseconds
 }
 
 func openUsage(n *Node) *usageService {
@@ -114,7 +118,11 @@ func (u *usageService) answerPeer(r api.Request, have usage.Cursor) (usage.Repor
 	return u.monitor.Report(r.Context(), have), nil
 }
 
-func (u *usageService) noteBackup(_ api.Request, note api.BackupNote) (api.None, error) {
+func (u *usageService) noteBackup(r api.Request, note api.BackupNote) (api.None, error) {
+	if point, err := u.n.replica.Catalog.Point(r.Context()); err != nil || point.Cluster != note.Cluster {
+		return api.None{}, cmp.Or(err, artifact.BadRequest("the backup is that of another cluster"))
+	}
+
 	now := time.Now().UTC().Truncate(time.Second)
 	if note.Drill {
 		u.monitor.Record(usage.Backups{Drill: now})

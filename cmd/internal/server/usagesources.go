@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"modmirror/mirror/base/report/problem"
+	"modmirror/mirror/base/retry"
 	"modmirror/mirror/web/usage"
 	"modmirror/sumdb"
 )
@@ -24,7 +25,7 @@ func (u *usageService) sources(ctx context.Context) []usage.Source {
 			all = append(all, usage.Source{
 				Kind:    "Checksum database",
 				Name:    st.Name,
-				Fault:   cmp.Or(faultIf(st.Forked, "forked"), faultIf(isUnreachable(st), "unreachable")),
+				Fault:   cmp.Or(faultIf(st.Forked, "forked"), faultIf(u.isUnreachable(st), "unreachable")),
 				Checked: st.Checked,
 			})
 		}
@@ -88,10 +89,31 @@ func faultIf(condition bool, fault string) string {
 	return ""
 }
 
-// isUnreachable reports whether every usable source of a checksum database is failing.
-func isUnreachable(st sumdb.Status) bool {
+// checkDatabases reports an unreachable checksum database, unless the upstream is down too.
+func (u *usageService) checkDatabases(ctx context.Context, l *problem.List) {
+	if u.n.edge != nil || u.n.sources.router.Outage("") != nil {
+		return
+	}
+
+	for _, db := range u.n.storage.databases {
+		if st, err := db.Status(ctx); err == nil && u.isUnreachable(st) {
+			l.Add(problem.SumDB, "the checksum database "+st.Name+" is unreachable, so new versions cannot be verified",
+				"modmirror status has the last errors")
+		}
+	}
+}
+
+// isUnreachable reports whether every usable source of a checksum database is failing. Nothing probes
+// these sources. So failures count only while they are recent, or while the upstream is down too.
+func (u *usageService) isUnreachable(st sumdb.Status) bool {
+	const recent = 30 * time.Second
+	upstreamIsDown := u.n.sources.router.Outage("") != nil
+	upstreamBack := time.Unix(0, u.upstreamDownAt.Load())
+
 	fails := func(s sumdb.SourceStatus) bool {
-		return s.LastAt.After(st.Checked) && time.Since(s.LastAt) < time.Minute
+		lasted := min(s.LastAt.Sub(s.FailingSince), s.LastAt.Sub(upstreamBack))
+		isConfirmed := lasted >= retry.ConfirmAfter && time.Since(s.LastAt) < recent
+		return !s.FailingSince.IsZero() && (upstreamIsDown || isConfirmed)
 	}
 	works := func(s sumdb.SourceStatus) bool { return s.Usable && !fails(s) }
 	return slices.ContainsFunc(st.Sources, fails) && !slices.ContainsFunc(st.Sources, works)
@@ -100,6 +122,10 @@ func isUnreachable(st sumdb.Status) bool {
 // noteOutages tells the request counters which sources are down for the whole cluster.
 func (u *usageService) noteOutages() {
 	n := u.n
+	if n.sources.router.Outage("") != nil {
+		u.upstreamDownAt.Store(time.Now().UnixNano())
+	}
+
 	isDown := map[string]bool{}
 	for _, match := range append([]string{""}, n.privateModules.Served()...) {
 		if n.hasOutage(match) {

@@ -61,15 +61,23 @@ func (m *Monitor) Stored(ctx context.Context) *Totals {
 	return m.stock.totals(AllModules)
 }
 
-// Figures returns the figures of the cluster. It waits a moment for newer ones.
+// Figures returns the figures of the cluster. It waits a moment for newer ones. The zero period
+// means a day, or an hour if this node is younger than that.
 func (m *Monitor) Figures(ctx context.Context, period Period, scope Scope) Figures {
-	await(ctx, patience, m.refresh()...)
+	m.Refresh(ctx)
 	m.sample()
 	peers, sources := m.config.Peers(), m.config.Sources(ctx)
 	slices.SortFunc(peers, func(a, b Peer) int { return cmp.Compare(a.Name, b.Name) })
 
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
+	if period == (Period{}) {
+		period = Day
+		if len(m.own.History[Day.Name]) <= int(time.Hour/Day.Step) {
+			period = Hour
+		}
+	}
 
 	now := m.own.Cursor.At
 	f := Figures{Period: period, Scope: scope, Stored: m.stock.totals(scope), Backups: m.own.Backups}

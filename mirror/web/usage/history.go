@@ -11,17 +11,18 @@ import (
 
 // Period is a time range that ends now.
 type Period struct {
-	Name  string // in URLs and JSON
-	Title string
-	Step  time.Duration
-	Steps int
+	Name      string // in URLs and JSON
+	Title     string
+	Step      time.Duration
+	StepTitle string
+	Steps     int
 }
 
 // The periods for which a node keeps its history.
 var (
-	Hour  = Period{Name: "1h", Title: "hour", Step: time.Minute, Steps: 60}
-	Day   = Period{Name: "24h", Title: "24 hours", Step: 15 * time.Minute, Steps: 96}
-	Month = Period{Name: "30d", Title: "30 days", Step: 6 * time.Hour, Steps: 120}
+	Hour  = Period{Name: "1h", Title: "hour", Step: time.Minute, StepTitle: "minute", Steps: 60}
+	Day   = Period{Name: "24h", Title: "24 hours", Step: 15 * time.Minute, StepTitle: "15 minutes", Steps: 96}
+	Month = Period{Name: "30d", Title: "30 days", Step: 6 * time.Hour, StepTitle: "6 hours", Steps: 120}
 
 	Periods = []Period{Hour, Day, Month}
 )

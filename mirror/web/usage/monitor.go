@@ -2,15 +2,15 @@
 // used modules, the state of the sources, and the times of backups.
 //
 // Each node samples its own counters into a [History], and saves that in one file, outside Raft.
-// Once a minute, and when a viewer looks, it asks its peers for the changes of theirs.
+// Twice a minute, and when a viewer looks, it asks its peers for the changes of theirs.
 //
 // Promises:
 //
 //   - The history has a fixed number of points, and its file stays below 1 MB.
 //   - A crash loses five minutes of history. A damaged or newer file counts as absent.
-//   - A viewer waits 50 ms at most, and never for a peer that is known to be unreachable.
+//   - A viewer waits 40 ms at most, and never for a peer that is known to be unreachable.
 //   - Missing data is marked as missing. It never counts as zero.
-//   - A scan of the catalog or the ledger runs only after a change. Large ones use 1% of a CPU core.
+//   - A scan of the catalog or the ledger runs only after a change. A large one is followed by a long pause.
 //   - Figures with the scope [PublicModules] do not depend on private modules.
 package usage
 
@@ -31,10 +31,10 @@ import (
 
 const (
 	sampleEvery  = 10 * time.Second
-	refreshEvery = time.Minute // without viewers
+	refreshEvery = 30 * time.Second // without viewers; an edge counts as silent after a minute
 	saveEvery    = 5 * time.Minute
 
-	patience    = 50 * time.Millisecond // how long a viewer waits for newer figures
+	patience    = 40 * time.Millisecond // how long a viewer waits for newer figures
 	peerPause   = time.Second           // the minimum time between two requests to a peer
 	peerTimeout = 10 * time.Second
 )
@@ -99,7 +99,7 @@ func (m *Monitor) Run(ctx context.Context) {
 
 	for elapsed := sampleEvery; task.Sleep(ctx, untilSample(time.Now())); elapsed += sampleEvery {
 		m.sample()
-		if elapsed%refreshEvery == 0 {
+		if elapsed < refreshEvery || elapsed%refreshEvery == 0 {
 			m.refresh()
 		}
 		if elapsed%saveEvery == 0 {
@@ -190,6 +190,9 @@ func await(ctx context.Context, limit time.Duration, jobs ...<-chan struct{}) {
 	}
 }
 
+// Refresh asks for newer figures and news of edges, and waits a moment for them.
+func (m *Monitor) Refresh(ctx context.Context) { await(ctx, patience, m.refresh()...) }
+
 // refresh starts the scans and the requests to peers that are due.
 func (m *Monitor) refresh() (jobs []<-chan struct{}) {
 	peers := m.config.Peers()
@@ -223,7 +226,7 @@ func scanPause(began time.Time, rows int64) time.Duration {
 	if rows < smallScan {
 		return 0
 	}
-	return factor * time.Since(began)
+	return min(factor*time.Since(began), 10*time.Minute)
 }
 
 func (m *Monitor) count(ctx context.Context) (pause time.Duration) {

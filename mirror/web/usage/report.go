@@ -71,7 +71,7 @@ type Peer struct {
 }
 
 // ErrOldRelease is the error of [Peer.Ask] for a node that keeps no history.
-var ErrOldRelease = errors.New("runs an older release")
+var ErrOldRelease = errors.New("is starting or runs an older release")
 
 // Report answers the request of a peer.
 func (m *Monitor) Report(ctx context.Context, have Cursor) Report {

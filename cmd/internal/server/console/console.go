@@ -22,6 +22,7 @@ import (
 	"modmirror/mirror/guard"
 	"modmirror/mirror/web/layout"
 	"modmirror/mirror/web/stored"
+	"modmirror/mirror/web/usage"
 	"modmirror/replicate"
 	"modmirror/replicate/cluster"
 )
@@ -44,6 +45,8 @@ type Config struct {
 	Replica   *replicate.Node
 	Freshness *cluster.Freshness
 	Proxies   fairshare.Proxies
+	Observer  *cluster.Observer
+	Usage     func(*http.Request, usage.Period) usage.Figures
 
 	// Bindings returns the operator API. It is a function because the route table contains these
 	// pages.
@@ -69,6 +72,7 @@ type tab struct {
 }
 
 var tabs = []tab{
+	{"overview", "Overview", showOverview, nil},
 	{"waivers", "Waivers", showWaivers, map[string]func(*pageState) error{"approve": approve, "decline": decline}},
 	{"policy", "Policy", showPolicy, map[string]func(*pageState) error{"test": testPolicy, "apply": applyPolicy}},
 	{"tokens", "Tokens", showTokens, map[string]func(*pageState) error{
@@ -90,7 +94,7 @@ func (c *Console) serveAdmin(w http.ResponseWriter, r *http.Request) error {
 	for _, t := range tabs {
 		submit := t.forms[action]
 		needsForm := action != "" || r.Method == http.MethodPost
-		if t.Name != cmp.Or(name, "waivers") || needsForm && submit == nil {
+		if t.Name != cmp.Or(name, "overview") || needsForm && submit == nil {
 			continue
 		}
 

@@ -23,12 +23,17 @@ func (s *Server) edgeTokens(ctx context.Context) ([]catalog.Token, error) {
 
 // List returns the state of every edge, whichever node it polls. It waits up to a second for the
 // other nodes.
-func (s *Server) List(ctx context.Context) (all []api.Edge) {
-	// An error means that the catalog is damaged, which is reported as a separate problem.
-	tokens, _ := s.edgeTokens(ctx)
-	if len(tokens) > 0 {
+func (s *Server) List(ctx context.Context) []api.Edge {
+	if tokens, _ := s.edgeTokens(ctx); len(tokens) > 0 {
 		s.gather(ctx)
 	}
+	return s.Known(ctx)
+}
+
+// Known is like [Server.List], but does not ask the other nodes, so it never waits.
+func (s *Server) Known(ctx context.Context) (all []api.Edge) {
+	// An error means that the catalog is damaged, which is reported as a separate problem.
+	tokens, _ := s.edgeTokens(ctx)
 	for _, t := range tokens {
 		all = append(all, summarize(t, s.roster.instancesOf(t.Name), time.Since(s.roster.started)))
 	}

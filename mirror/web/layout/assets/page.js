@@ -49,7 +49,7 @@
       }
       if (have === at) at = at.nextSibling;
       else a.insertBefore(have, at);
-      morph(have, want);
+      if (!want.dataset?.slot) morph(have, want);
     }
     while (at) {
       const next = at.nextSibling;
@@ -66,6 +66,19 @@
     ahead = serverTime(now) - Date.now();
     ages(now);
     morph(old, now);
+  };
+
+  // The slots depend on the viewer, so the shared stream leaves them empty, and the script polls.
+  const poll = async () => {
+    try {
+      if (document.hidden) return;
+      const response = await fetch(location.href, { headers: { Accept: "text/html" }, signal: AbortSignal.timeout(10000) });
+      const page = new DOMParser().parseFromString(await response.text(), "text/html");
+      for (const slot of document.querySelectorAll("[data-slot]")) morph(slot, page.getElementById(slot.id));
+      if (source?.readyState === EventSource.OPEN) say("live", "live");
+    } catch {
+      say("connection lost, trying again", "lost");
+    }
   };
 
   const following = document.getElementById("following");
@@ -95,6 +108,8 @@
     window.addEventListener("pagehide", stop);
     window.addEventListener("pageshow", (e) => { if (e.persisted) follow(); });
     if (!document.hidden) follow();
+    document.addEventListener("visibilitychange", poll);
+    setInterval(poll, 10000);
   }
   setInterval(() => ages(document), 1000);
 
