@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"slices"
 	"strings"
 
@@ -16,6 +15,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/textfile"
 )
 
 // Recipients are the public keys for which a backup is encrypted. Any of their private keys can
@@ -35,7 +35,7 @@ func ParseRecipients(values []string) (*Recipients, error) {
 			continue
 		}
 
-		b, err := os.ReadFile(v)
+		b, err := textfile.Read(v, textfile.MaxSize)
 		if err != nil {
 			return nil, usageError("%q is neither a key (age1… or ssh-…) nor a readable file of keys: %v", v, err)
 		}
@@ -85,7 +85,7 @@ type Identities []age.Identity
 // ParseIdentities reads key files from age-keygen, and SSH private keys without a passphrase.
 func ParseIdentities(files []string) (all Identities, err error) {
 	for _, file := range files {
-		b, err := os.ReadFile(file)
+		b, err := textfile.Read(file, textfile.MaxSize)
 		if err != nil {
 			return nil, usageError("identity: %v", err)
 		}

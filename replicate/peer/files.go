@@ -7,13 +7,11 @@ import (
 	"crypto/x509"
 	"fmt"
 	"log/slog"
-	"os"
 	"slices"
 	"sync"
 	"time"
 
-	"modmirror/mirror/base/bounded"
-	"modmirror/mirror/base/credential"
+	"modmirror/mirror/base/textfile"
 )
 
 // fileCredentials are loaded from files that the operator provides, and reloaded at most once a
@@ -90,7 +88,7 @@ func (c *fileCredentials) refresh() {
 func (c *fileCredentials) load() error {
 	var contents [3][]byte
 	for i, name := range []string{c.caFile, c.certFile, c.keyFile} {
-		b, err := readCredential(name)
+		b, err := textfile.Read(name, textfile.MaxSize)
 		if err != nil {
 			return fmt.Errorf("read certificates: %w", err)
 		}
@@ -102,10 +100,10 @@ func (c *fileCredentials) load() error {
 
 	caPEM, certPEM, keyPEM := contents[0], contents[1], contents[2]
 	roots := x509.NewCertPool()
-	if !roots.AppendCertsFromPEM(credential.DecodePEM(caPEM)) {
+	if !roots.AppendCertsFromPEM(caPEM) {
 		return fmt.Errorf("%s: no certificate in it: it must hold the authority's in PEM", c.caFile)
 	}
-	leaf, err := credential.KeyPair(certPEM, keyPEM)
+	leaf, err := tls.X509KeyPair(certPEM, keyPEM)
 	if err != nil {
 		return fmt.Errorf("%s and %s do not make a certificate with its key: %w", c.certFile, c.keyFile, err)
 	}
@@ -147,23 +145,4 @@ func intermediates(chain [][]byte) *x509.CertPool {
 		}
 	}
 	return pool
-}
-
-// maxCredential is the maximum size in bytes of a token, key or certificate file. The limit is
-// needed because a command running as root gets these file names from a less privileged node, and
-// cannot trust them.
-const maxCredential = 4 << 20
-
-func readCredential(name string) ([]byte, error) {
-	f, err := os.Open(name)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-
-	b, err := bounded.ReadAll(f, maxCredential)
-	if bounded.IsTooLarge(err) {
-		return nil, fmt.Errorf("%s is too large for a credential: check its name", name)
-	}
-	return b, err
 }

@@ -10,6 +10,8 @@ import (
 	"fmt"
 	"log/slog"
 	"strings"
+
+	"modmirror/mirror/base/textfile"
 )
 
 // Token is the cluster's shared secret of 256 random bits. Anyone who holds it can do everything
@@ -69,18 +71,15 @@ func ParseToken(s string) (Token, error) {
 	return t, nil
 }
 
-// ReadToken reads a token from a file, ignoring surrounding white space. It also accepts UTF-16,
-// which Windows shells write. Since a token is ASCII, removing the byte-order mark and all zero
-// bytes is enough to decode it.
+// ReadToken reads a token from a file, ignoring surrounding white space.
 func ReadToken(path string) (Token, error) {
-	b, err := readCredential(path)
+	b, err := textfile.Read(path, textfile.MaxSize)
 	if err != nil {
 		return Token{}, fmt.Errorf("read the cluster token: %w", err)
 	}
 
-	for _, mark := range []string{"\xef\xbb\xbf", "\xff\xfe", "\xfe\xff"} {
-		b = bytes.TrimPrefix(b, []byte(mark))
-	}
+	// Zero bytes remain if a tool has trimmed or extended a UTF-16 file bytewise.
+	b = bytes.TrimLeft(b, "\xff\xfe")
 	text := strings.TrimSpace(strings.ReplaceAll(string(b), "\x00", ""))
 	if text == "" {
 		return Token{}, fmt.Errorf("%s: the file is empty; a cluster token is expected, as `modmirror cluster token` prints it", path)

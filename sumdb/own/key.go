@@ -143,7 +143,7 @@ func readSmall(file string) ([]byte, error) {
 	if !info.Mode().IsRegular() || info.Size() > maxKeyFile {
 		return nil, fmt.Errorf("%s is not a regular file of at most %d bytes", file, maxKeyFile)
 	}
-	return os.ReadFile(file)
+	return textfile.Read(file, maxKeyFile)
 }
 
 var lineEnd = regexp.MustCompile(`\r\n?|\n`)

@@ -46,7 +46,7 @@ var layers = map[string]string{
 	"mirror/guard":        ". > policy shadow malware ledger > advisory",
 	"mirror/upstream":     ". > git",
 	"mirror/auth":         "oidc > . > private",
-	"mirror/base":         "flight credential > retry > disk egress fairshare > report > task bounded lru textfile units > " + leaves,
+	"mirror/base":         "flight credential > retry > disk egress fairshare > report > textfile > task bounded lru units > " + leaves,
 	"mirror/base/retry":   "outlast > .",
 	"mirror/base/report":  "logqueue metric problem progress",
 	"mirror/base/disk":    ". > fault",

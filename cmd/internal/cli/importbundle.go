@@ -42,9 +42,8 @@ func readExporterKey(value string) (string, error) {
 		return value, nil
 	}
 
-	data, err := os.ReadFile(value)
-	// A decoding error can be ignored, because a binary file is rejected below as a malformed key.
-	text, _ := textfile.Decode(data)
+	data, err := textfile.Read(value, textfile.MaxSize)
+	text := string(data)
 	if _, rest, ok := strings.Cut(text, "--exporter-key "); ok {
 		text = rest
 	}

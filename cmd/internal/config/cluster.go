@@ -13,6 +13,7 @@ import (
 
 	"modmirror/cmd/internal/config/runfile"
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/textfile"
 	"modmirror/replicate"
 	"modmirror/replicate/peer"
 )
@@ -129,7 +130,7 @@ func (c *Cluster) Clustered() bool {
 // that flag, and passes an empty file when no token is installed. An empty file is an error if the
 // node needs a token, that is, if it has cluster settings but no certificates.
 func (c *Cluster) IgnoreEmptyToken() error {
-	if b, err := os.ReadFile(c.TokenFile); err != nil || len(bytes.TrimSpace(b)) > 0 {
+	if b, err := textfile.Read(c.TokenFile, textfile.MaxSize); err != nil || len(bytes.TrimSpace(b)) > 0 {
 		// An unreadable file is reported later, when the node needs the token.
 		return nil
 	}

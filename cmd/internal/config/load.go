@@ -19,6 +19,8 @@ import (
 	"os"
 	"strings"
 
+	"modmirror/mirror/base/textfile"
+
 	"github.com/spf13/pflag"
 )
 
@@ -51,7 +53,7 @@ func Load(fs *pflag.FlagSet, declareAll func(*pflag.FlagSet)) error {
 		return nil
 	}
 
-	data, err := os.ReadFile(f.Value.String())
+	data, err := textfile.Read(f.Value.String(), textfile.MaxSize)
 	if errors.Is(err, os.ErrPermission) {
 		return Errorf("config file: %v; run this command as root (sudo), or let this user read the file", err)
 	}

@@ -14,6 +14,7 @@ import (
 
 	"modmirror/cmd/internal/config/runfile"
 	"modmirror/mirror/base/report/logqueue"
+	"modmirror/mirror/base/textfile"
 )
 
 // Reloadable lists the settings that can change without a restart. Keep it in sync with the fields
@@ -80,7 +81,7 @@ func fingerprints(fs *pflag.FlagSet) map[string]string {
 	for _, name := range readAtStart {
 		// Hash only regular files. Reading a pipe would consume the data that the node needs.
 		if info, err := os.Stat(all[name]); err == nil && info.Mode().IsRegular() {
-			data, _ := os.ReadFile(all[name]) // the node reports an unreadable file when it starts
+			data, _ := textfile.Read(all[name], textfile.MaxSize) // the node reports an unreadable file when it starts
 			all[name] += fmt.Sprintf(" %x", sha256.Sum256(data))
 		}
 	}

@@ -5,11 +5,9 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
-	"os"
 	"strings"
 	"sync"
 
-	"modmirror/mirror/base/bounded"
 	"modmirror/mirror/base/textfile"
 )
 
@@ -100,16 +98,7 @@ func (f Files) read(source string, log *slog.Logger) (Login, error) {
 
 // readText returns a file's text with leading and trailing white space removed.
 func readText(name string) (string, error) {
-	file, err := os.Open(name)
-	if err != nil {
-		return "", withoutPath(err)
-	}
-	defer file.Close()
-
-	data, err := bounded.ReadAll(file, maxFileSize)
-	if bounded.IsTooLarge(err) {
-		return "", fmt.Errorf("it has more than %d bytes", maxFileSize)
-	}
+	data, err := textfile.Read(name, maxFileSize)
 	if err != nil {
 		return "", withoutPath(err)
 	}

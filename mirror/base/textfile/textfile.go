@@ -1,4 +1,5 @@
-// Package textfile decodes hand-written text files, such as settings and credentials.
+// Package textfile reads and decodes hand-written text files, such as settings and credentials.
+// Every text file that a user names goes through [Read].
 package textfile
 
 import (

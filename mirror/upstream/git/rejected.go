@@ -5,11 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"os"
 	"strings"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/credential"
+	"modmirror/mirror/base/textfile"
 )
 
 // This file passes each use of a source's credential through its [credential.Backoff]. The outcome
@@ -94,7 +94,7 @@ func (k knownRejection) RoundTrip(req *http.Request) (*http.Response, error) {
 // repository, so a rejection applies to the whole host.
 func (r *repo) withKeyBackoff(ctx context.Context, c call, f func(c call) error) error {
 	s := r.source
-	text, err := os.ReadFile(s.ssh.Key)
+	text, err := textfile.Read(s.ssh.Key, textfile.MaxSize)
 	if err != nil {
 		return f(c) // ssh explains the problem
 	}

@@ -6,6 +6,8 @@ import (
 	"os"
 	"regexp"
 	"strings"
+
+	"modmirror/mirror/base/textfile"
 )
 
 // SSH names the key files for ssh:// repositories. It is the zero value for other schemes.
@@ -31,7 +33,13 @@ func (s SSH) Check() error {
 		if err != nil {
 			return errors.New(strings.TrimPrefix(err.Error(), "open "))
 		}
+		start := make([]byte, 2)
+		n, _ := f.Read(start) // ssh reports a file that is empty or unreadable
 		f.Close()
+
+		if _, isUTF16 := textfile.DecodeUTF16(start[:n]); isUTF16 {
+			return fmt.Errorf("%s is UTF-16, which ssh cannot read: save it as UTF-8 with Unix line endings", name)
+		}
 	}
 	return nil
 }

@@ -12,7 +12,6 @@ import (
 
 	"golang.org/x/mod/modfile"
 
-	"modmirror/mirror/base/bounded"
 	"modmirror/mirror/base/textfile"
 )
 
@@ -37,7 +36,7 @@ var ignoredDirs = []string{"vendor", "testdata", "node_modules", ".git", "@v"}
 func (l *List) Load(path string, stdin io.Reader, names []string) error {
 	if path == "-" {
 		const name = "standard input"
-		data, err := readAll(name, stdin)
+		data, err := textfile.ReadStream(name, stdin, maxFile)
 		if err != nil {
 			return err
 		}
@@ -207,7 +206,7 @@ func (l *List) loadFile(path string) error {
 	}
 
 	before := len(l.Builds)
-	data, err := readFile(path)
+	data, err := textfile.Read(path, maxFile)
 	if err == nil {
 		err = l.parse(path, filepath.Dir(abs), data)
 	}
@@ -217,7 +216,7 @@ func (l *List) loadFile(path string) error {
 
 // readText returns a file as UTF-8 with Unix line endings.
 func readText(path string) ([]byte, error) {
-	data, err := readFile(path)
+	data, err := textfile.Read(path, maxFile)
 	if err != nil {
 		return nil, err
 	}
@@ -227,24 +226,4 @@ func readText(path string) ([]byte, error) {
 		return nil, fmt.Errorf("%s:%w", path, err)
 	}
 	return []byte(lineEnds.Replace(text)), nil
-}
-
-func readFile(path string) ([]byte, error) {
-	f, err := os.Open(path)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	return readAll(path, f)
-}
-
-func readAll(name string, r io.Reader) ([]byte, error) {
-	data, err := bounded.ReadAll(r, maxFile)
-	if bounded.IsTooLarge(err) {
-		return nil, fmt.Errorf("%s is larger than %d MiB; split it", name, maxFile>>20)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("read %s: %w", name, err)
-	}
-	return data, nil
 }

@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -29,7 +28,7 @@ var errWrongSecret = errors.New("the secret of the webhook is missing, or differ
 // generates a separate signing token for each webhook, and so that operators can rotate a secret
 // without losing events.
 func readSecrets(file string) (secrets []string, err error) {
-	b, err := os.ReadFile(file)
+	b, err := textfile.Read(file, textfile.MaxSize)
 	if err != nil {
 		return nil, err
 	}

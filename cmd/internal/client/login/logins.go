@@ -83,16 +83,13 @@ func Load() (*State, error) {
 		return s, nil
 	}
 
-	b, err := os.ReadFile(file)
+	b, err := textfile.Read(file, textfile.MaxSize)
 	// Treat an unreadable file as missing: under sudo -u, HOME may belong to another user.
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) {
 		return s, nil
 	}
 	if err == nil {
-		// An editor may have saved the file in another encoding, so convert it to UTF-8. If the
-		// conversion fails, the result is not valid JSON, and Unmarshal reports an error.
-		text, _ := textfile.Decode(b)
-		err = json.Unmarshal([]byte(text), s)
+		err = json.Unmarshal(b, s)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read the logins: %w; delete %s, and run modmirror login", err, file)

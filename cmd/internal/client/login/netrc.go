@@ -87,17 +87,12 @@ func (s *State) unsetNetrc(l *Login) (err error) {
 }
 
 func editNetrc(file string, edit func(text string) string) error {
-	b, err := os.ReadFile(file)
+	b, err := textfile.Read(file, textfile.MaxSize)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 
-	old, err := textfile.Decode(b)
-	if err != nil {
-		// The file uses an unsupported encoding, such as Latin-1, so edit its raw bytes.
-		old = string(b)
-	}
-
+	old := string(b)
 	if text := edit(old); text != old {
 		return writePrivate(file, []byte(text))
 	}

@@ -8,15 +8,14 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
 	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"modmirror/mirror/base/credential"
 	"modmirror/mirror/base/report/metric"
 	"modmirror/mirror/base/task"
+	"modmirror/mirror/base/textfile"
 )
 
 const reloadEvery = 10 * time.Second
@@ -138,8 +137,8 @@ func (p *Certificate) reload() {
 }
 
 func (p *Certificate) load() error {
-	cert, errCert := os.ReadFile(p.config.Cert)
-	key, errKey := os.ReadFile(p.config.Key)
+	cert, errCert := textfile.Read(p.config.Cert, textfile.MaxSize)
+	key, errKey := textfile.Read(p.config.Key, textfile.MaxSize)
 	if err := errors.Join(errCert, errKey); err != nil {
 		return err
 	}
@@ -147,7 +146,7 @@ func (p *Certificate) load() error {
 		return nil
 	}
 
-	pair, err := credential.KeyPair(cert, key)
+	pair, err := tls.X509KeyPair(cert, key)
 	if err != nil {
 		return fmt.Errorf("%s and %s do not make a certificate with its key: %w", p.config.Cert, p.config.Key, err)
 	}

@@ -6,9 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
-	"os"
 	"strings"
 	"time"
+
+	"modmirror/mirror/base/textfile"
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/encrypt"
@@ -78,7 +79,7 @@ func (c *Config) rootCAs(p profile) (*x509.CertPool, error) {
 		return nil, nil
 	}
 
-	pem, err := os.ReadFile(file)
+	pem, err := textfile.Read(file, textfile.MaxSize)
 	if err != nil {
 		return nil, fmt.Errorf("CA file: %v", err)
 	}

@@ -14,6 +14,8 @@ import (
 	"strings"
 	"time"
 
+	"modmirror/mirror/base/textfile"
+
 	"github.com/minio/minio-go/v7/pkg/credentials"
 )
 
@@ -44,7 +46,7 @@ func (c *Config) readProfile() (profile, error) {
 			file = filepath.Join(c.Home, ".aws", f.name)
 		}
 
-		data, err := os.ReadFile(file)
+		data, err := textfile.Read(file, textfile.MaxSize)
 		if err != nil && c.Env[f.variable] != "" && !os.IsNotExist(err) {
 			return p, fmt.Errorf("%s: %v", f.variable, err)
 		}

@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
-	"os"
 	"strings"
 
 	"github.com/minio/minio-go/v7/pkg/credentials"
@@ -78,7 +77,7 @@ const credentialsAdvice = "set --bucket-access-key-file and --bucket-secret-key-
 
 // readSecret reads a file that must contain a single line. Errors never include its contents.
 func readSecret(file string) (string, error) {
-	data, err := os.ReadFile(file)
+	data, err := textfile.Read(file, textfile.MaxSize)
 	if err != nil {
 		return "", err
 	}
