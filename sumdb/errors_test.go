@@ -30,7 +30,7 @@ func TestReasons(t *testing.T) {
 	t.Parallel()
 	const path = "/lookup/example.com/hello@v1.0.0"
 	cause := errors.New("dial tcp 10.1.2.3:8080: connect: refused by db.internal.example:8080")
-	const public = "the upstream: dial tcp (address): connect: refused by (address)"
+	const public = "cannot connect to the upstream: refused by (address)"
 	for name, c := range map[string]struct {
 		err    error
 		status int

@@ -82,7 +82,7 @@ func TestWhoAndAffected(t *testing.T) {
 
 	// Only node c has served this zip.
 	listed := s.MustRun("list", good.String(), "--json", "--peer", a.Peer, "--cluster-token-file", s.Token)
-	if !strings.Contains(listed, "last_used") {
+	if !strings.Contains(listed, "lastUsed") {
 		t.Errorf("list at another node = %s, want a last use", listed)
 	}
 

@@ -27,6 +27,9 @@ const (
 	// has been redacted.
 	dnsLookupPattern = `\blookup \S+( on \(address\))?:`
 
+	// dialPattern matches the words before the cause of a failed connection, after redaction.
+	dialPattern = `dial tcp[46]?( \(address\))?: (connect: |lookup: )?`
+
 	// filePattern matches the file names in an fs.PathError or os.LinkError. It requires a
 	// preceding operation, such as "open", so that it does not match the path of an HTTP request.
 	filePattern = `\b([a-z]*(?:open|read|write|stat|sync|link|name|mkdir|remove|close|seek|truncate|lock|chmod)` +
@@ -54,6 +57,9 @@ var redactions = []struct {
 	{regexp.MustCompile(dnsLookupPattern), "lookup:"},
 	{regexp.MustCompile(filePattern), "$1 (file)"},
 	{regexp.MustCompile(`(the upstream: ){2,}`), "the upstream: "},
+	{regexp.MustCompile(`(the upstream: )?(Get "the upstream"|the upstream): ` + dialPattern),
+		"cannot connect to the upstream: "},
+	{regexp.MustCompile(dialPattern), "cannot connect: "},
 	{regexp.MustCompile(`(: (` + strings.Join(statusPhrases, "|") + `))+$`), ""},
 }
 

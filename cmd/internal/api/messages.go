@@ -149,6 +149,8 @@ type Status struct {
 	// Edges lists all edges of the cluster, whichever node they poll.
 	Edges []Edge `json:"edges,omitempty"`
 
+	LeaderName string `json:"leaderName,omitempty"`
+
 	// Member is this node's replication progress. It is nil if the node is not a member, or its
 	// progress is unknown.
 	Member *cluster.MemberView `json:"member,omitempty"`
@@ -174,10 +176,11 @@ type Database struct {
 
 // Source is the status of a server from which a node fetches a checksum database's records.
 type Source struct {
-	Name   string    `json:"name"`
-	Usable bool      `json:"usable"`
-	Error  string    `json:"lastError,omitempty"`
-	Time   time.Time `json:"lastErrorTime,omitzero"`
+	Name    string    `json:"name"`
+	Usable  bool      `json:"usable"`
+	Failing bool      `json:"failing,omitzero"` // no request has succeeded since Error
+	Error   string    `json:"lastError,omitempty"`
+	Time    time.Time `json:"lastErrorTime,omitzero"`
 }
 
 // NewDatabase converts the status of a checksum database to its API form. It leaves the fields Fork
@@ -200,7 +203,7 @@ func NewDatabase(st sumdb.Status) Database {
 	}
 
 	for _, src := range st.Sources {
-		out := Source{Name: src.Name, Usable: src.Usable}
+		out := Source{Name: src.Name, Usable: src.Usable, Failing: !src.FailingSince.IsZero()}
 		if src.LastError != nil {
 			out.Error = src.LastError.Error()
 			out.Time = src.LastAt

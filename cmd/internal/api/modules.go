@@ -31,5 +31,5 @@ type StoredModule struct {
 	Private  bool   `json:"private,omitempty"`
 	// LastUsed is the last download of a zip from any node or edge. It is zero if the ledgers have
 	// none.
-	LastUsed time.Time `json:"last_used,omitzero"`
+	LastUsed time.Time `json:"lastUsed,omitzero"`
 }

@@ -83,6 +83,9 @@ again after a restore. It lacks the settings, and the keys and passwords that th
 		opts.Limit = int64(limit)
 		opts.Version = cmd.Root().Version
 		rep, err := backUp(cmd.Context(), node, opts, allowStale)
+		if err != nil && cmd.Context().Err() != nil {
+			return interruptedBackup(context.Cause(cmd.Context()), opts.To)
+		}
 		if err != nil {
 			return err
 		}
@@ -94,6 +97,15 @@ again after a restore. It lacks the settings, and the keys and passwords that th
 		return out.report(rep)
 	}
 	return cmd
+}
+
+// interruptedBackup returns the error for a backup that a signal has stopped.
+func interruptedBackup(cause error, to string) error {
+	advice := "run it again to resume"
+	if to == "-" || strings.HasSuffix(to, ".tar") || strings.HasSuffix(to, ".age") {
+		advice = "run it again; a tar starts from the beginning"
+	}
+	return fmt.Errorf("%w, so the backup is not complete: %s", cause, advice)
 }
 
 // openBackupBucket opens the bucket if arg, the location of a backup, is an s3:// address. It

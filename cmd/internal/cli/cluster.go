@@ -24,7 +24,6 @@ node.`,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 
-	cmd.AddCommand(auditCommand(), clusterLocalCommand())
 	cmd.AddCommand(clusterStatusCommand(), clusterMembersCommand(), clusterTokenCommand(),
 		clusterTransferCommand(), clusterShrinkCommand(), clusterResetCommand(), clusterRecoverCommand(),
 		clusterChangeCommand("promote", "Make a member a voter",
@@ -37,6 +36,7 @@ operator promotes it. If fewer than --voters remain, the leader promotes another
 			`Remove a member permanently, for example after its disk is lost. To use its data directory again,
 run modmirror cluster reset --keep-blobs there. The command refuses while a remaining voter lacks
 committed data, because the member might have the only copy.`))
+	cmd.AddCommand(auditCommand(), clusterLocalCommand())
 	return cmd
 }
 
@@ -45,12 +45,16 @@ func clusterStatusCommand() *cobra.Command {
 		Use:   "status",
 		Short: "Show zones and members with role, lag, disk and version",
 		Long: `Show the cluster as one node sees it. A dash means that a value is unknown. The exit code is 1 if
-there is a problem, such as an unreachable member.`,
+there is a problem, such as an unreachable member.
+
+LAG is the number of changes by which a member is behind the leader. MISSING counts the files that
+it has yet to copy. See docs/reference-monitoring.md for the columns of --verbose.`,
 		Args: cobra.NoArgs,
 	}
 
 	a := client.TargetFlags(cmd)
 	out := outputFlag(cmd)
+	layout := screenFlag(cmd)
 
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		v, err := api.ShowCluster.Call(cmd.Context(), a, api.None{})
@@ -58,7 +62,7 @@ there is a problem, such as an unreachable member.`,
 			return err
 		}
 
-		err = printResult(out, v, func(w io.Writer, v cluster.View) error { return ClusterView{v}.Print(w) })
+		err = printResult(out, v, func(w io.Writer, v cluster.View) error { return ClusterView{v, layout()}.Print(w) })
 		if err == nil && len(v.Problems) > 0 {
 			return fmt.Errorf("the cluster has %s", units.Count(len(v.Problems), "problem"))
 		}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -16,22 +17,39 @@ import (
 const unknown = "-"
 
 // ClusterView formats a view of the cluster for a terminal.
-type ClusterView struct{ cluster.View }
+type ClusterView struct {
+	cluster.View
+	screen screen
+}
 
 // Print writes the output of modmirror cluster status.
 func (v ClusterView) Print(w io.Writer) error {
-	fmt.Fprintf(w, "cluster %s, term %d, as %s sees it\n", cmp.Or(v.Cluster, "(forming)"), v.Term, v.NameOf(v.From))
-	fmt.Fprintln(w, v.Quorum())
+	switch {
+	case !v.screen.brief:
+		v.line(w, "cluster %s, term %d, as %s sees it", cmp.Or(v.Cluster, "(forming)"), v.Term, v.NameOf(v.From))
+	case len(v.Problems) > 0:
+		v.line(w, "the cluster has %s, as %s sees it", units.Count(len(v.Problems), "problem"), v.NameOf(v.From))
+	default:
+		v.line(w, "the cluster is healthy, as %s sees it", v.NameOf(v.From))
+	}
+
+	v.line(w, "%s", v.Quorum())
 	if l := v.Level; len(l.Waits) > 0 {
-		fmt.Fprintf(w, "feature level %d; %d waits for: %s\n", l.Now, l.Newest, strings.Join(l.Waits, ", "))
+		v.line(w, "feature level %d; %d waits for: %s", l.Now, l.Newest, strings.Join(l.Waits, ", "))
 	}
-
 	for _, p := range v.Problems {
-		fmt.Fprintf(w, "! %s\n", p)
+		v.screen.println(w, "! ", p)
 	}
 
-	v.printZones(w)
-	return v.printNodes(w)
+	if !v.screen.brief {
+		v.printZones(w)
+	}
+	v.printNodes(w)
+	return nil
+}
+
+func (v ClusterView) line(w io.Writer, format string, args ...any) {
+	v.screen.println(w, "", fmt.Sprintf(format, args...))
 }
 
 func printMembers(w io.Writer, members []cluster.MemberView) error {
@@ -55,34 +73,71 @@ func (v ClusterView) printZones(w io.Writer) {
 		if z.Nodes > 1 && !v.IsNow(z.Least) {
 			line += fmt.Sprintf(", %s: %s", z.LeastNode, v.Until(z.Least))
 		}
-		fmt.Fprintf(w, "%s; lacks %s\n", line, z.Lacks)
+		v.line(w, "%s; lacks %s", line, z.Lacks)
 		for _, t := range z.WAN {
-			fmt.Fprintf(w, "  from zone %s: %s of blobs, %s of control, %s of raft\n",
+			v.line(w, "  from zone %s: %s of blobs, %s of control, %s of raft",
 				cmp.Or(t.From, unknown), disk.Size(t.Blobs), disk.Size(t.Control), disk.Size(t.Raft))
 		}
 	}
 
 	u := v.UnderReplicated
 	if u != nil && (u.Members.Most == nil || *u.Members.Most > 0) {
-		fmt.Fprintf(w, "not on every node: %s; not in every zone: %s\n", u.Members, u.Zones)
+		v.line(w, "not on every node: %s; not in every zone: %s", u.Members, u.Zones)
 	}
 }
 
-func (v ClusterView) printNodes(w io.Writer) error {
-	tw := newTable(w)
-	fmt.Fprintln(tw,
-		"ZONE\tNAME\tROLE\tADDRESS\tAPPLIED\tLAG\tMISSING\tCOMPLETE\tROOTS\tFREE\tSCRUBBED\tTREE\tVERSION\tSTATE")
+func (v ClusterView) printNodes(w io.Writer) {
+	columns := v.columns()
+	table := [][]string{columns}
 	for _, m := range v.Nodes {
-		free := unknown
-		if m.Total > 0 || m.Free > 0 {
-			free = disk.Size(int64(m.Free))
+		cells := v.cells(m)
+		var row []string
+		for _, column := range columns {
+			row = append(row, cmp.Or(cells[column], unknown))
 		}
-		fmt.Fprintf(tw, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n",
-			cmp.Or(m.Zone, unknown), m.Name, m.Suffrage(), m.Address, v.applied(m), v.Lag(m),
-			v.Missing(m), v.completeColumn(m.Complete), cmp.Or(m.Roots, unknown), free,
-			v.age(m.Scrubbed), v.trees(m), cmp.Or(m.Version, unknown), v.state(m))
+		table = append(table, row)
 	}
-	return tw.Flush()
+	v.screen.printTable(w, table)
+}
+
+func (v ClusterView) columns() []string {
+	hasZones := slices.ContainsFunc(v.Nodes, func(m cluster.MemberView) bool { return m.Zone != "" })
+	switch {
+	case v.screen.brief && hasZones:
+		return strings.Fields("NAME ZONE ROLE STATE LAG MISSING FREE VERSION")
+	case v.screen.brief:
+		return strings.Fields("NAME ROLE STATE LAG MISSING FREE VERSION")
+	case v.screen.wraps:
+		return strings.Fields("NAME ZONE ROLE STATE LAG MISSING FREE VERSION ADDRESS APPLIED COMPLETE ROOTS SCRUBBED TREE")
+	}
+	return strings.Fields("ZONE NAME ROLE ADDRESS APPLIED LAG MISSING COMPLETE ROOTS FREE SCRUBBED TREE VERSION STATE")
+}
+
+// cells returns the values of a member, by column.
+func (v ClusterView) cells(m cluster.MemberView) map[string]string {
+	cells := map[string]string{
+		"ZONE":     m.Zone,
+		"NAME":     m.Name,
+		"ROLE":     m.Suffrage(),
+		"ADDRESS":  m.Address,
+		"APPLIED":  v.applied(m),
+		"LAG":      v.Lag(m),
+		"MISSING":  v.Missing(m),
+		"COMPLETE": v.completeColumn(m.Complete),
+		"ROOTS":    m.Roots,
+		"SCRUBBED": v.age(m.Scrubbed),
+		"TREE":     v.trees(m),
+		"VERSION":  m.Version,
+		"STATE":    v.state(m),
+	}
+
+	if m.Total > 0 || m.Free > 0 {
+		cells["FREE"] = disk.Size(int64(m.Free))
+	}
+	if v.screen.brief {
+		cells["STATE"] = v.briefState(m)
+	}
+	return cells
 }
 
 // nearNow is the maximum age of a timestamp that is printed as "now". Some slack is needed because
@@ -173,6 +228,24 @@ func (ClusterView) state(m cluster.MemberView) string {
 		return "serves; " + units.Count(len(m.Problems), "problem")
 	}
 	return "ok"
+}
+
+// briefState leaves the reason to the list of problems.
+func (v ClusterView) briefState(m cluster.MemberView) string {
+	health := m.Health()
+	switch {
+	case health == cluster.Unreachable && m.Seen.IsZero():
+		return "unreachable"
+	case health == cluster.Unreachable:
+		return "unreachable for " + v.age(m.Seen)
+	case health == cluster.NotReady:
+		return "not ready"
+	case health == cluster.ReadOnly:
+		return "read-only"
+	case m.Silent != "":
+		return "upstream down"
+	}
+	return v.state(m)
 }
 
 // trees formats the size of each checksum database's tree, and when it was last confirmed.

@@ -86,6 +86,23 @@ z2    b     voter        b:1      0        10   0              2026-07-01T01:59:
 	if got := out.String(); got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
+
+	t.Run("on a terminal", func(t *testing.T) {
+		v := v
+		v.Problems = []string{strings.Repeat("a long problem ", 20)}
+		for _, brief := range []bool{true, false} {
+			var out strings.Builder
+			if err := (ClusterView{v, screen{wraps: true, brief: brief}}).Print(&out); err != nil {
+				t.Fatal(err)
+			}
+
+			wantNarrow(t, out.String())
+			wantTexts(t, out.String(), true, "NO QUORUM", "! a long problem", "3, 5.0 MB, 7m")
+			wantTexts(t, out.String(), brief, "has 1 problem", "unreachable", "read-only")
+			wantTexts(t, out.String(), !brief, "APPLIED", "TREE", "term 7", "zone -", "5 (12m), 6")
+		}
+	})
+
 	out.Reset()
 	if err := printMembers(&out, v.Nodes); err != nil || !strings.Contains(out.String(), "b     B   voter        z2    b:1\n") {
 		t.Errorf("members: %v\n%s", err, out.String())

@@ -31,8 +31,36 @@ func TestWrongCommandLines(t *testing.T) {
 	}
 }
 
+func TestCommonGuessesGetAHint(t *testing.T) {
+	for line, want := range map[string]string{
+		"run":                        "did you mean serve?",
+		"start --port 1":             "did you mean serve?",
+		"token create ci --read x":   "did you mean add?",
+		"token delete ci":            "did you mean revoke?",
+		"config validate":            "did you mean check?",
+		"policy lint f":              "did you mean check?",
+		"members":                    "did you mean cluster members?",
+		"serve --port 3005":          "did you mean --listen :PORT?",
+		"--port 3005":                "did you mean serve --listen :PORT?",
+		"--offline":                  "did you mean serve --offline?",
+		"status --url x":             "did you mean --server URL?",
+		"config check --listen 3005": "write :3005",
+		"warm example.com/a":         "write example.com/a@latest",
+		"warm example.com/a/go.sum":  "no such file or directory\n",
+		"list --sort age":            "want name, size or use",
+	} {
+		wantOutput(t, strings.Fields(line), 2, regexp.QuoteMeta(want))
+	}
+}
+
 func TestHelp(t *testing.T) {
-	for _, line := range []string{"serve --help", "--help serve", "help serve"} {
+	for _, line := range []string{"serve --help", "--help serve"} {
+		out := wantOutput(t, strings.Fields(line), 0, `^  --listen `, `"modmirror help serve"`, `^  Zones +--zone --role `)
+		if got := strings.Count(out, "\n"); got > 80 {
+			t.Errorf("%s has %d lines, want at most 80", line, got)
+		}
+	}
+	for _, line := range []string{"help serve", "help follow"} {
 		wantOutput(t, strings.Fields(line), 0, `^Zones:\n  --zone name .*\n  --role voter\|replica `, `\(default 720h\)`, `\(default 2m30s\)`, `\(default 20MB\)`, `\(default sum.golang.org\)`)
 	}
 	wantOutput(t, []string{"__complete", "cluster", "st"}, 0, "^status")

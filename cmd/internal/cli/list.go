@@ -145,8 +145,9 @@ func moduleTotals(modules []api.StoredModule) string {
 	for _, m := range modules {
 		paths[m.Module] = true
 		total.Versions += m.Versions
+		total.Zips += m.Zips
 		total.Bytes += m.Bytes
 	}
-	return fmt.Sprintf("%s, %s, %s",
-		units.Count(len(paths), "module"), units.Count(total.Versions, "version"), disk.Size(total.Bytes))
+	return fmt.Sprintf("%s, %s (%d with a zip), %s",
+		units.Count(len(paths), "module"), units.Count(total.Versions, "version"), total.Zips, disk.Size(total.Bytes))
 }

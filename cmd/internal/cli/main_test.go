@@ -79,7 +79,7 @@ func TestRunExitCodes(t *testing.T) {
 		"glob in private":     {[]string{"serve", "--private", "example.com/[a"}, 2, `--private: pattern "example.com/[a"`},
 		"URL in private":      {[]string{"serve", "--private", "https://example.com/a"}, 2, `--private: pattern "https://example.com/a"`},
 		"empty private":       {[]string{"serve", "--private", "example.com/a,,"}, 2, `--private: pattern ""`},
-		"address":             {[]string{"serve", "--listen", "999"}, 2, "--listen: address 999: missing port"},
+		"address":             {[]string{"serve", "--listen", "999"}, 2, "--listen 999: write :999"},
 		"port":                {[]string{"serve", "--listen", "localhost:99999"}, 2, `--listen localhost:99999: "99999" is not a port`},
 		"not-found-ttl":       {[]string{"serve", "--not-found-ttl", "2m"}, 2, "--not-found-ttl: at most one minute"},
 		"no connections":      {[]string{"serve", "--max-connections", "0"}, 2, "--max-connections: want a number from 1"},

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"strconv"
 	"time"
 
@@ -13,9 +12,7 @@ import (
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/config"
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/printable"
-	"modmirror/mirror/guard/policy"
 )
 
 func policyCommand() *cobra.Command {
@@ -31,12 +28,13 @@ func policyCommand() *cobra.Command {
     - hold: "*"
       for: 7d
 
-These commands need the admin role or the cluster token.`,
+Check needs no mirror. The other commands need the admin role or the cluster token.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 
-	cmd.AddCommand(policyApplyCommand(), policyShowCommand(), policyHistoryCommand(), policyTestCommand())
+	cmd.AddCommand(policyCheckCommand(), policyTestCommand(), policyApplyCommand(), policyShowCommand(),
+		policyHistoryCommand())
 	return cmd
 }
 
@@ -182,8 +180,11 @@ Warnings name the stored modules that would have no version left.`,
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		report, err := sendPolicy(cmd, admin, api.TestPolicy, args[0], api.PolicyRequest{Test: true})
-		if err != nil {
+		if errors.Is(err, config.ErrUsage) {
 			return err
+		}
+		if err != nil {
+			return fmt.Errorf("%w\nto validate the file without a mirror, run modmirror policy check", err)
 		}
 
 		if !out.asJSON {
@@ -226,27 +227,9 @@ func printPolicyReport(out io.Writer, r api.PolicyReport) error {
 func sendPolicy[R any](
 	cmd *cobra.Command, admin *client.Target, e api.Endpoint[api.PolicyRequest, R], file string, req api.PolicyRequest,
 ) (response R, _ error) {
-	in, name := cmd.InOrStdin(), "standard input"
-	if file != "-" {
-		f, err := os.Open(file)
-		if err != nil {
-			return response, config.Errorf("%v", err)
-		}
-		defer f.Close()
-		in, name = f, file
-	}
-
-	data, err := io.ReadAll(io.LimitReader(in, artifact.MaxPolicyText+1))
+	rules, err := readPolicy(cmd, file)
 	if err != nil {
-		return response, config.Errorf("%v", err)
-	}
-
-	rules, err := policy.Parse(data)
-	if err != nil {
-		return response, config.Errorf("%s: %v", name, err)
-	}
-	for _, warning := range rules.Warnings {
-		fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s: %s\n", name, warning)
+		return response, err
 	}
 
 	req.Text = rules.Text

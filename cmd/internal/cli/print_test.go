@@ -23,9 +23,9 @@ func TestConfirm(t *testing.T) {
 func TestStatusOfOwnLog(t *testing.T) {
 	var s api.Status
 	var with, without strings.Builder
-	err := printStatus(&without, s)
+	err := (screen{}).printStatus(&without, s)
 	s.Node.OwnLog = &catalog.OwnLog{Name: "cluster+one", Size: 2}
-	if err := errors.Join(err, printStatus(&with, s)); err != nil {
+	if err := errors.Join(err, (screen{}).printStatus(&with, s)); err != nil {
 		t.Fatal(err)
 	}
 	if !strings.Contains(with.String(), "cluster+one: 2 records of private modules, root AAAA") || strings.Contains(without.String(), "own log") {

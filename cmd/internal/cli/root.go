@@ -42,9 +42,10 @@ Exit codes:
   0  success; for status without --ready: the node has answered, even if it reports problems
   1  failure: problems were found, or the mirror is unavailable, refuses, or does not know a name
   2  the command line or a setting is invalid, or names a file or directory that does not exist`,
-		Example: `  modmirror login https://goproxy.example.com
-  modmirror serve
-  GOPROXY=http://localhost:3000 go mod download`,
+		Example: `  modmirror serve
+  GOPROXY=http://localhost:3000 GOMODCACHE=$(mktemp -d) go mod download -modcacherw
+  modmirror status
+  modmirror login https://goproxy.example.com`,
 		Version: build.Version,
 	}
 
@@ -55,14 +56,13 @@ Exit codes:
 		}
 		root.AddCommand(commands...)
 	}
-	group("For developers", loginCommand(), logoutCommand(), whoamiCommand(), statusCommand(), warmCommand(),
+	group("Running a mirror", serveCommand(build), statusCommand(), doctorCommand(build), configCommand(build),
+		reloadCommand(), clusterCommand(), edgeCommand(build), followCommand(build), sumDBCommand(), debugCommand())
+	group("Setting up a mirror", initCommand(), installCommand(build))
+	group("For developers", loginCommand(), logoutCommand(), whoamiCommand(), warmCommand(),
 		proveCommand(), whoCommand(), affectedCommand())
 	group("Access and rules", tokenCommand(), policyCommand(), waiverCommand(), removeCommand(),
 		blocksCommand(), privateCommand(build), signingKeyCommand(), auditCommand())
-	group("Setting up a mirror", initCommand(), installCommand(build))
-	group("Running a mirror", serveCommand(build), edgeCommand(build), followCommand(build),
-		reloadCommand(), configCommand(build), doctorCommand(build),
-		debugCommand(), clusterCommand(), sumDBCommand())
 	group("Stored data", listCommand(), importCommand(build), exportCommand(), backupCommand(build),
 		restoreCommand(build), bucketCommand(), scrubCommand(), gcCommand(), fsckCommand(), wantedCommand())
 	root.AddCommand(goauthCommand(), versionCommand(), pauseCommand(), dist.Command())

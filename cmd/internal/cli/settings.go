@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
 
@@ -13,6 +14,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"modmirror/cmd/internal/cli/help"
+	"modmirror/cmd/internal/cli/setup"
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/base/hostname"
 	"modmirror/mirror/upstream"
@@ -23,14 +25,18 @@ func configCommand(build config.Build) *cobra.Command {
 	var out *output
 	var node *config.Node
 	check := &cobra.Command{
-		Use:   "check",
+		Use:   "check [FILE|DIR]",
 		Short: "Validate the settings and print each with its source",
 		Long: `Validate the settings of serve, and print each with its effective value and its source. Credentials
 in URLs are redacted. The exit code is 2 if a setting is invalid. To also test the network and the
 files that the settings name, run modmirror doctor.
 
+FILE is the same as --config FILE. For a directory from modmirror init, or its modmirror.yaml, the
+command also checks the policy and the secrets, as modmirror install does. It needs no mirror.
+
 For private modules, it shows which entry overrides which, and warns of an entry without effect.`,
-		Example: "  modmirror config check --config modmirror.yaml --changed",
+		Example: "  modmirror config check --config modmirror.yaml --changed\n  modmirror config check modmirror-setup",
+		Args:    cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			files := append(node.Files(), valueIfSet(cmd.Flags(), "config"))
 			for _, fileErr := range nodeAccount(cmd.Flags()).Unreadable(cmd.Context(), files...) {
@@ -51,6 +57,7 @@ For private modules, it shows which entry overrides which, and warns of an entry
 	}
 
 	node = addNodeFlags(check, build)
+	check.PreRunE = func(cmd *cobra.Command, args []string) error { return loadForCheck(cmd, node, args) }
 	check.Flags().BoolVar(&changedOnly, "changed", false, "print only the settings that are set explicitly")
 	out = outputFlag(check)
 
@@ -145,21 +152,62 @@ func addNodeFlags(cmd *cobra.Command, build config.Build) *config.Node {
 		if err != nil {
 			return err
 		}
-
-		fmt.Fprintf(cmd.ErrOrStderr(), "settings: %s\n", origin)
-		for _, name := range UnknownVariables(cmd.Root(), os.Environ()) {
-			fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s is not a setting and has no effect\n", name)
-		}
-
-		if err := c.Check(); err != nil {
-			return config.Locate(cmd.Flags(), err)
-		}
-		printWarnings(cmd, config.Warnings(cmd.Flags()))
-
-		c.Cluster.PeerListen = c.PeerAddress()
-		return resolveUpstream(cmd.Context(), c, cmd.Flag("upstream"))
+		return checkNodeSettings(cmd, c, origin)
 	}
 	return c
+}
+
+// loadForCheck loads and validates the settings for "config check", which also accepts a setup
+// directory.
+func loadForCheck(cmd *cobra.Command, c *config.Node, args []string) error {
+	fs := cmd.Flags()
+	if len(args) > 0 {
+		file := args[0]
+		if fs.Changed("config") || file == "" {
+			return config.Errorf("name one file, either as an argument or with --config")
+		}
+		if info, err := os.Stat(file); err == nil && info.IsDir() {
+			file = setup.SettingsFile(file)
+		}
+		if err := fs.Set("config", file); err != nil {
+			return config.Errorf("%v", err)
+		}
+	}
+
+	origin, err := loadNodeSettings(cmd, c.Build)
+	if err != nil {
+		return err
+	}
+
+	if file := valueIfSet(fs, "config"); setup.IsSettingsFile(file, c) {
+		dir := filepath.Dir(file)
+		warnings, err := setup.Validate(dir)
+		if err != nil {
+			return err
+		}
+		printWarnings(cmd, warnings)
+
+		c.Cluster.TokenFile = filepath.Join(dir, config.TokenName)
+		config.SetSource(fs.Lookup("cluster-token-file"), "setup directory")
+		origin += ", for modmirror install"
+	}
+	return checkNodeSettings(cmd, c, origin)
+}
+
+// checkNodeSettings says where the settings came from, and validates them.
+func checkNodeSettings(cmd *cobra.Command, c *config.Node, origin string) error {
+	fmt.Fprintf(cmd.ErrOrStderr(), "settings: %s\n", origin)
+	for _, name := range UnknownVariables(cmd.Root(), os.Environ()) {
+		fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s is not a setting and has no effect\n", name)
+	}
+
+	if err := c.Check(); err != nil {
+		return config.Locate(cmd.Flags(), err)
+	}
+	printWarnings(cmd, config.Warnings(cmd.Flags()))
+
+	c.Cluster.PeerListen = c.PeerAddress()
+	return resolveUpstream(cmd.Context(), c, cmd.Flag("upstream"))
 }
 
 // resolveUpstream validates the upstream list that the node would use. If --upstream is not set, it

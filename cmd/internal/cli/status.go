@@ -2,6 +2,7 @@ package cli
 
 import (
 	"cmp"
+	"context"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -27,7 +28,8 @@ func statusCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "status",
 		Short: "Show the status of a running mirror",
-		Long: `Show the status of one running node, and the problems of its cluster.
+		Long: `Show the status of one running node, and the problems of its cluster. The stored size, the hit rate
+and the last backup are those of the whole cluster.
 
 The exit code is 0 if the node answers, even if it reports problems. For a check in a script, use
 --ready, or modmirror cluster status, which exits with 1 if there is a problem.`,
@@ -36,6 +38,7 @@ The exit code is 0 if the node answers, even if it reports problems. For a check
 
 	target := client.TargetFlags(cmd)
 	out := outputFlag(cmd)
+	layout := screenFlag(cmd)
 	cmd.Flags().BoolVar(&ready, "ready", false,
 		"for health checks: exit with 0 only if the mirror is ready, and print nothing without --json")
 
@@ -54,19 +57,15 @@ The exit code is 0 if the node answers, even if it reports problems. For a check
 		if otherMirrors != "" {
 			fmt.Fprintf(cmd.ErrOrStderr(), "this is the mirror at %s; %s\n", target.Server.URL, otherMirrors)
 		}
-		data, err := target.Get(cmd.Context(), "/status")
+		status, data, err := fetchStatus(cmd.Context(), target)
 		if err != nil {
 			return err
-		}
-		var status api.Status
-		if err := json.Unmarshal(data, &status); err != nil {
-			return fmt.Errorf("%s/status: %w", cmp.Or(target.Server.URL, target.Node.Peer), err)
 		}
 
 		if out.asJSON { // print the raw response, to keep fields added by newer releases
 			_, err = cmd.OutOrStdout().Write(data)
 		} else if !ready {
-			err = printResult(out, status, printStatus)
+			err = printResult(out, status, layout().printStatus)
 		}
 		if err == nil && ready && status.Ready != "ok" {
 			return fmt.Errorf("the mirror is not ready: %s", printable.Text(status.Ready))
@@ -76,21 +75,51 @@ The exit code is 0 if the node answers, even if it reports problems. For a check
 	return cmd
 }
 
-func printStatus(w io.Writer, s api.Status) error {
-	tw := newTable(w)
-	row := func(name, format string, args ...any) { fmt.Fprintf(tw, name+"\t"+format+"\n", args...) }
-
-	row("modmirror", "%s, up %s", s.Version, time.Since(s.Started).Round(time.Second))
-	row("ready", "%s", s.Ready)
-	row("writes", "%s", s.Writes)
-	if b := s.Backlog; b.Files > 0 {
-		row("backlog", "%s (%s) not committed, the oldest for %v",
-			units.Count(b.Files, "file"), disk.Size(b.Bytes), b.Age().Round(time.Second))
+// fetchStatus returns the status of a node, also as JSON. The figures include private modules if
+// the user can read the node's cluster token.
+func fetchStatus(ctx context.Context, target *client.Target) (status api.Status, data []byte, err error) {
+	if data, err = target.Get(ctx, "/status"); err != nil {
+		return status, nil, err
 	}
-	for _, p := range s.Problems {
-		row("PROBLEM", "%s", p)
+	if err := json.Unmarshal(data, &status); err != nil {
+		return status, nil, fmt.Errorf("%s/status: %w", cmp.Or(target.Server.URL, target.Node.Peer), err)
 	}
 
+	if status.Usage != nil && status.Usage.PublicOnly {
+		ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+		defer cancel()
+
+		var whole api.Status
+		if data, err := target.Server.GetAsOperator(ctx, "/status"); err == nil && json.Unmarshal(data, &whole) == nil {
+			return whole, data, nil
+		}
+	}
+	return status, data, nil
+}
+
+func (sc screen) printStatus(w io.Writer, s api.Status) error {
+	sc.printRows(w, func(row rowFunc) {
+		version := fmt.Sprintf("%s, up %s", s.Version, time.Since(s.Started).Round(time.Second))
+		if !sc.wraps {
+			row("modmirror", "%s", version)
+		}
+
+		sc.printHealth(s, row)
+		printUsage(s, row)
+		printSources(s, row)
+		sc.printNode(s, row)
+		sc.printStorage(s, row)
+		sc.printReplication(s, row)
+		sc.printDatabases(s, row)
+
+		if sc.wraps {
+			row("modmirror", "%s", version)
+		}
+	})
+	return nil
+}
+
+func printSources(s api.Status, row rowFunc) {
 	switch {
 	case s.Offline:
 		row("upstream", "none: offline")
@@ -107,14 +136,39 @@ func printStatus(w io.Writer, s api.Status) error {
 		row("", "private %s: %s", match, state)
 	}
 	printCentre(s.Centre, row)
+}
+
+func (sc screen) printNode(s api.Status, row rowFunc) {
+	leader := cmp.Or(s.Node.Leader, "none: nothing new can be committed")
+	if sc.wraps {
+		leader = cmp.Or(s.LeaderName, leader)
+	}
+
+	if sc.brief {
+		if s.Member != nil && !isSingleNode(s) {
+			row("node", "%s, %s", s.Member.Name, s.Member.Suffrage())
+		}
+		if !isSingleNode(s) {
+			row("leader", "%s", leader)
+		}
+		row("cluster", "%s", cmp.Or(s.Node.Cluster, unknown)) // keys and backups name this id
+		if s.Node.Conflicts > 0 {
+			row("catalog", "%d conflicts", s.Node.Conflicts)
+		}
+		return
+	}
 
 	row("node", "%s, %s, term %d, applied %d", s.Node.ID, s.Node.Role, s.Node.Term, s.Node.Applied)
 	row("cluster", "%s", cmp.Or(s.Node.Cluster, unknown))
-	row("leader", "%s", cmp.Or(s.Node.Leader, "none: nothing new can be committed"))
+	row("leader", "%s", leader)
 	row("catalog", "%d module versions, root %d:%s, %d conflicts, %s + log %s", s.Node.Manifests,
 		s.Node.Seq, s.Node.Root, s.Node.Conflicts, disk.Size(s.Node.CatalogBytes), disk.Size(s.Node.LogBytes))
+}
 
-	printDisk(s.Disk, row)
+func isSingleNode(s api.Status) bool { return len(s.Zones) == 1 && s.Zones[0].Nodes == 1 }
+
+func (sc screen) printStorage(s api.Status, row rowFunc) {
+	sc.printDisk(s.Disk, row)
 	if c := s.Cache; c != nil {
 		text := fmt.Sprintf("%s in %s, limit %s", disk.Size(c.Bytes), units.Count(c.Zips, "zip"), disk.Size(c.Limit))
 		if c.Over != "" {
@@ -126,9 +180,15 @@ func printStatus(w io.Writer, s api.Status) error {
 		row("cache", "%s", text)
 	}
 
-	row("garbage", "%s", garbageLine(s.Garbage))
-	printScrubStatus(s.Scrub, row)
+	if !sc.brief || s.Garbage.Error != "" {
+		row("garbage", "%s", garbageLine(s.Garbage))
+	}
+	if !sc.brief || !s.Scrub.Asked.IsZero() || scrubHasFault(s.Scrub) {
+		printScrubStatus(s.Scrub, row)
+	}
+}
 
+func (sc screen) printReplication(s api.Status, row rowFunc) {
 	printFollowStatus(s.Follow, row)
 	if s.Follow != nil && s.Centre == nil {
 		row("", "this mirror does not obey its policy, removals and tokens")
@@ -136,21 +196,30 @@ func printStatus(w io.Writer, s api.Status) error {
 
 	if b := s.Bucket; b != nil {
 		row("bucket", "%s, %s with unconfirmed blobs", b.Address, units.Count(b.Unconfirmed, "change"))
-		if !b.Current.IsZero() {
+		if !b.Current.IsZero() && !sc.brief {
 			row("", "it has the catalog as of %s", b.Current.Format(time.RFC3339))
 		}
 	}
 	printBucketScrub(s.BucketScrub, row)
 
-	printProgress(s, row)
+	if !sc.brief || s.Member != nil && s.Member.Missing > 0 {
+		printProgress(s, row)
+	}
 	for _, e := range s.Edges {
 		row("edge", "%s: %s", printable.Text(e.Name), printable.Text(e.String()))
 	}
+}
 
+func (sc screen) printDatabases(s api.Status, row rowFunc) {
 	for _, db := range s.Databases {
-		printDatabase(db, row)
+		if sc.brief && !db.Forked && len(db.Evidence) == 0 {
+			printDatabaseBriefly(db, row)
+		} else {
+			printDatabase(db, row)
+		}
 	}
-	if l := s.Node.OwnLog; l != nil {
+
+	if l := s.Node.OwnLog; l != nil && !sc.brief {
 		records := units.Count(l.Size, "record")
 		if s.OwnSumDB == nil {
 			records += " of private modules"
@@ -158,13 +227,12 @@ func printStatus(w io.Writer, s api.Status) error {
 		row("own log", "%s: %s, root %s", l.Name, records, l.Root)
 	}
 	printOwnSumDB(s.OwnSumDB, row)
-	return tw.Flush()
 }
 
 // printProgress prints the replication progress of this node and of each zone. It prints nothing
 // for a single-node mirror.
 func printProgress(s api.Status, row rowFunc) {
-	if s.Member == nil || len(s.Zones) == 1 && s.Zones[0].Nodes == 1 {
+	if s.Member == nil || isSingleNode(s) {
 		return
 	}
 	v := ClusterView{View: cluster.View{At: s.Member.Seen}}
@@ -175,9 +243,9 @@ func printProgress(s api.Status, row rowFunc) {
 	}
 }
 
-func printDisk(d disk.SpaceStatus, row rowFunc) {
+func (sc screen) printDisk(d disk.SpaceStatus, row rowFunc) {
 	text := fmt.Sprintf("%s, %s of %s free", d.Directory, disk.Size(int64(d.Free)), disk.Size(int64(d.Total)))
-	if d.Files > 0 {
+	if d.Files > 0 && (!sc.brief || d.State != "") {
 		text += fmt.Sprintf(", %d of %d files", d.FreeFiles, d.Files)
 	}
 	if d.State != "" {
@@ -205,7 +273,9 @@ func printDatabase(db api.Database, row rowFunc) {
 
 	for _, src := range db.Sources {
 		use := "not used"
-		if src.Usable {
+		if src.Failing {
+			use = "failing"
+		} else if src.Usable {
 			use = "used"
 		}
 		row("", "%s: %s", src.Name, use)
@@ -245,7 +315,6 @@ func printOwnSumDB(st *own.Status, row rowFunc) {
 		row("", "%s of the catalog still to append", units.Count(st.Behind, "change"))
 	}
 	row("clients", "go env -w GOSUMDB=%s", runfile.Quote([]string{st.GOSUMDB}))
-	row("", "go env -u GOPRIVATE GONOPROXY GONOSUMDB")
-	row("", "also remove old values of these from shell profiles and CI settings, which override go env")
-	row("", "keep the patterns of modules that this mirror does not serve; modmirror login does that")
+	row("", "modmirror login sets this, and keeps the modules that this mirror does not serve private")
+	row("", "values in shell profiles and CI settings override go env")
 }

@@ -51,7 +51,7 @@ func TestCommandsLookAlike(t *testing.T) {
 			t.Errorf("%s is in no group of the help", c.Name())
 		}
 	}
-	wantOutput(t, []string{"--help"}, 0, `\[flags\]\n\nFor developers:\n`, `^Other commands:\n`)
+	wantOutput(t, []string{"--help"}, 0, `\[flags\]\n\nRunning a mirror:\n  serve `, `(?s)Examples:.*Exit codes:`, `^Other commands:\n`)
 	wantOutput(t, []string{"version", "--json"}, 0, `\A\{\n  "arch": `)
 }
 

@@ -25,7 +25,7 @@ import (
 func wantedCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "wanted [PATTERN]",
-		Short: "List what the clients of an offline mirror asked for in vain",
+		Short: "List the modules that were requested from an offline mirror but are missing",
 		Long: `Wanted lists the modules and toolchains that clients requested from a mirror with --offline, and
 that it still lacks. It asks all nodes about the last 30 days. The list is a file for modmirror
 export and modmirror warm. Read it before you use it: any client can add a line.

@@ -4,10 +4,13 @@ import (
 	"context"
 	"net/http"
 	"os"
+	"path"
 	"runtime"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/mod/module"
 
 	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/config"
@@ -111,6 +114,11 @@ func loadBuilds(cmd *cobra.Command, args []string) (list *modlist.List, skipped 
 	list = new(modlist.List)
 	for _, arg := range args {
 		_, err := os.Stat(arg)
+		if os.IsNotExist(err) && looksLikeModule(arg) {
+			return nil, nil, config.Errorf("%s is no file or directory; for a module, add @latest or a version: "+
+				"write %[1]s@latest", arg)
+		}
+
 		if err != nil && strings.Contains(arg, "@") {
 			list.Skip = nil // a malformed argument is a usage error
 			err = list.Parse("argument", []byte(arg))
@@ -130,4 +138,9 @@ func loadBuilds(cmd *cobra.Command, args []string) (list *modlist.List, skipped 
 		return nil, nil, config.Errorf("%v", skipped[0])
 	}
 	return nil, nil, errNoBuilds
+}
+
+// looksLikeModule reports whether arg is more likely a module path than the name of a file.
+func looksLikeModule(arg string) bool {
+	return module.CheckPath(arg) == nil && !slices.Contains([]string{".sum", ".mod", ".work", ".txt"}, path.Ext(arg))
 }

@@ -25,6 +25,7 @@ import (
 	"modmirror/cmd/internal/config/runfile"
 	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/base/textfile"
 )
 
 // Server sends requests to the client port of a running mirror.
@@ -138,8 +139,16 @@ func (s *Server) Get(ctx context.Context, path string) ([]byte, error) {
 		return body, err
 	}
 
-	// Retry on the internal port with the cluster token. This grants no extra rights, because
-	// the holder of the cluster token could issue a login token with any role.
+	return s.GetAsOperator(ctx, path)
+}
+
+// GetAsOperator is like Get, but uses the cluster token of a mirror on this machine. This grants no
+// extra rights, because the holder of the cluster token could issue a login token with any role.
+func (s *Server) GetAsOperator(ctx context.Context, path string) ([]byte, error) {
+	if !s.isLocal || s.TokenFile != "" {
+		return nil, errors.New("the command does not use the cluster token for this mirror")
+	}
+
 	node := Client{Peer: s.node.Peer, DataDir: s.node.DataDir, TokenFile: s.node.TokenFile, TLS: s.node.TLS}
 	if _, err := node.Credentials("command"); err != nil {
 		return nil, fmt.Errorf("%s needs a login (--token-file), or the cluster token: %w", s.URL, err)
@@ -260,13 +269,13 @@ func (s *Server) token(u *url.URL) (string, error) {
 		return "", config.Errorf("--server %s: tokens are sent over https:// only", u.Redacted())
 	}
 
-	b, err := os.ReadFile(s.TokenFile)
+	b, err := textfile.Read(s.TokenFile, textfile.MaxSize)
 	if err != nil {
 		return "", config.Errorf("--token-file: %v", err)
 	}
 
 	token := strings.TrimSpace(string(b))
-	if token == "" || strings.ContainsAny(token, " \t\r\n") {
+	if token == "" || strings.ContainsFunc(token, func(r rune) bool { return r <= ' ' || r > '~' }) {
 		return "", config.Errorf("--token-file %s: want one token and nothing else", s.TokenFile)
 	}
 	return token, nil

@@ -83,7 +83,7 @@ func (c *S3) Flags(fs *pflag.FlagSet) {
 		fs.StringVar(&c.CAFile, "bucket-ca-file", "",
 			"also trust the CAs in this PEM `file` for the S3 server (default: $AWS_CA_BUNDLE)")
 		fs.StringVar(&c.Addressing, "bucket-addressing", "auto",
-			"`auto|path|host`: where a request has the name of the bucket")
+			"`auto|path|host`: path-style or virtual-hosted URLs")
 		fs.StringVar(&c.AccessKeyFile, "bucket-access-key-file", "",
 			"`file` with the access key id; read again when it changes (default: the AWS_ variables, profile or role)")
 		fs.StringVar(&c.SecretKeyFile, "bucket-secret-key-file", "",

@@ -3,6 +3,7 @@ package config
 import (
 	"cmp"
 	"net"
+	"strconv"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -196,6 +197,9 @@ func (c *Node) Validate() error {
 		return err
 	}
 
+	if _, err := strconv.ParseUint(c.Listen, 10, 16); err == nil {
+		return Errorf("--listen %s: write :%[1]s for all interfaces, or localhost:%[1]s for this machine only", c.Listen)
+	}
 	_, port, err := net.SplitHostPort(c.Listen)
 	if err != nil {
 		return Errorf("--listen: %v; want host:port", err)

@@ -101,6 +101,9 @@ func (r *reporter) status(ctx context.Context) api.Status {
 	}
 
 	v := r.n.cluster.Observer.View(ctx)
+	if s.Node.Leader != "" {
+		s.LeaderName = v.NameOf(s.Node.Leader)
+	}
 	s.Zones = v.Zones
 	s.Problems = v.Found.Public().Lines()
 	if self, err := client.FindMember(v, r.n.replica.ID()); err == nil {

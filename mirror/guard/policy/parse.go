@@ -38,11 +38,14 @@ func Parse(data []byte) (*Policy, error) { return parse(data, nodeDecoder{}) }
 // ParseStored parses a [Policy.Text] that was produced by [Parse], possibly in another release.
 func ParseStored(text string) (*Policy, error) { return parse([]byte(text), nodeDecoder{stored: true}) }
 
+// ErrTooLarge is the error for a file of more than [artifact.MaxPolicyText] bytes.
+var ErrTooLarge = fmt.Errorf("the file is larger than %d KiB; put long lists of versions into an advisory feed",
+	artifact.MaxPolicyText>>10)
+
 func parse(data []byte, decoder nodeDecoder) (*Policy, error) {
 	text, err := textfile.Decode(data)
 	if len(data) > artifact.MaxPolicyText || len(text) > artifact.MaxPolicyText {
-		return nil, fmt.Errorf("the file is larger than %d KiB; put long lists of versions into an advisory feed",
-			artifact.MaxPolicyText>>10)
+		return nil, ErrTooLarge
 	}
 	if err != nil {
 		return nil, fmt.Errorf("line %w", err)

@@ -85,14 +85,8 @@ func unknownCommand(cmd *cobra.Command, args []string) error {
 		return nil
 	}
 
-	var names []string
-	for _, sub := range cmd.Commands() {
-		if sub.IsAvailableCommand() {
-			names = append(names, sub.Name())
-		}
-	}
 	return config.Errorf("unknown command %q%s; see %s --help",
-		args[0], config.Suggest(args[0], names), cmd.CommandPath())
+		args[0], suggestCommand(cmd, args[0]), cmd.CommandPath())
 }
 
 func flagError(cmd *cobra.Command, err error) error {
@@ -104,7 +98,7 @@ func flagError(cmd *cobra.Command, err error) error {
 	if e, ok := errors.AsType[*pflag.NotExistError](err); ok {
 		// Go users often write -listen for --listen, which pflag parses as a group of shorthands.
 		name := cmp.Or(e.GetSpecifiedShortnames(), e.GetSpecifiedName())
-		reason += config.Suggest("--"+name, config.Names(cmd.Flags(), "--"))
+		reason += suggestFlag(cmd, name)
 	}
 	if e, ok := errors.AsType[*pflag.InvalidValueError](err); ok {
 		reason = fmt.Sprintf("--%s %q: %v", e.GetFlag().Name, e.GetValue(), config.ValueError(e.GetFlag(), err))

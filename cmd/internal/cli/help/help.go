@@ -1,7 +1,7 @@
 // Package help formats the help text of commands and reports usage errors.
 //
-// Flags are listed in groups, in the order of their declaration. Each is shown with a placeholder
-// for its value, and with its default as an operator would write it:
+// Commands and flags are listed in groups, in the order of their declaration. A flag has a
+// placeholder for its value, and its default as an operator would write it:
 //
 //	Cluster:
 //	  --role voter|replica          a replica stores everything and never votes (default voter)
@@ -18,6 +18,8 @@ import (
 
 	"modmirror/cmd/internal/config"
 )
+
+func init() { cobra.EnableCommandSorting = false }
 
 // Width is the column at which help text is wrapped.
 const Width = 100
@@ -79,10 +81,16 @@ func Groups(cmd *cobra.Command) (all []Group) {
 	return all
 }
 
-// Text returns the full help text for cmd.
+// Text returns the help text for cmd.
 func Text(cmd *cobra.Command) string {
+	intro := strings.TrimSpace(cmp.Or(cmd.Long, cmd.Short+"."))
+	details := ""
+	if !cmd.HasParent() { // a new user looks for the commands first
+		intro, details, _ = strings.Cut(intro, "\n\n")
+	}
+
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s\n\nUsage:\n", strings.TrimSpace(cmp.Or(cmd.Long, cmd.Short+".")))
+	fmt.Fprintf(&b, "%s\n\nUsage:\n", intro)
 	if cmd.HasSubCommands() {
 		fmt.Fprintf(&b, "  %s COMMAND [flags]\n", cmd.CommandPath())
 	} else {
@@ -99,27 +107,63 @@ func Text(cmd *cobra.Command) string {
 		fmt.Fprintf(&b, "\nExamples:\n%s\n", cmd.Example)
 	}
 
-	for _, s := range config.Sections(cmd.Flags()) {
-		fmt.Fprintf(&b, "\n%s:\n", s.Title)
-		for _, f := range s.Flags {
-			value, text := Describe(f)
-			words := strings.Fields(text)
-			if d := Default(f); !slices.Contains([]string{"", "0", "0s", "false"}, d) {
-				words = append(words, "(default "+d+")")
-			}
+	writeFlags(&b, cmd)
 
-			name := strings.TrimSpace("--" + f.Name + " " + value)
-			if f.Shorthand != "" {
-				name = "-" + f.Shorthand + ", " + name
-			}
-			writeRow(&b, name, flagColumn, words)
-		}
+	if details != "" {
+		fmt.Fprintf(&b, "\n%s\n", details)
 	}
-
 	if cmd.HasSubCommands() {
 		fmt.Fprintf(&b, "\nRun \"%s COMMAND --help\" for the help of a command.\n", cmd.CommandPath())
 	}
 	return b.String()
+}
+
+// maxExplainedFlags is the number of flags above which --help explains only the common ones.
+// "modmirror help COMMAND" always explains all.
+const maxExplainedFlags = 50
+
+func writeFlags(b *strings.Builder, cmd *cobra.Command) {
+	sections := config.Sections(cmd.Flags())
+	count := 0
+	for _, s := range sections {
+		count += len(s.Flags)
+	}
+
+	explained := len(sections)
+	if count > maxExplainedFlags && cmd.Flags().Changed("help") {
+		explained = 1 + slices.IndexFunc(sections, func(s config.Section) bool { return s.Title == "Common" })
+	}
+	for _, s := range sections[:explained] {
+		fmt.Fprintf(b, "\n%s:\n", s.Title)
+		for _, f := range s.Flags {
+			writeFlag(b, f)
+		}
+	}
+
+	if explained < len(sections) {
+		fmt.Fprintf(b, "\nMore flags, which \"%s\" explains:\n", strings.Replace(cmd.CommandPath(), " ", " help ", 1))
+	}
+	for _, s := range sections[explained:] {
+		var names []string
+		for _, f := range s.Flags {
+			names = append(names, "--"+f.Name)
+		}
+		writeRow(b, s.Title, flagColumn, names)
+	}
+}
+
+func writeFlag(b *strings.Builder, f *pflag.Flag) {
+	value, text := Describe(f)
+	words := strings.Fields(text)
+	if d := Default(f); !slices.Contains([]string{"", "0", "0s", "false"}, d) {
+		words = append(words, "(default "+d+")")
+	}
+
+	name := strings.TrimSpace("--" + f.Name + " " + value)
+	if f.Shorthand != "" {
+		name = "-" + f.Shorthand + ", " + name
+	}
+	writeRow(b, name, flagColumn, words)
 }
 
 // writeRow writes one entry of a two-column list: the name, followed by its description. The

@@ -52,7 +52,7 @@ func (q question) ask(ctx context.Context, lines *bufio.Scanner, out io.Writer) 
 }
 
 func (q question) prompt() string {
-	text := "\n" + strings.ReplaceAll(q.text, "`", "") + "\n" + q.flag
+	text := "\n" + q.wording + "\n" + q.flag
 	switch {
 	case q.required:
 		return text + ": "

@@ -54,12 +54,25 @@ type directory struct {
 }
 
 func readDirectory(dir string) (*directory, error) {
+	d, err := readWithoutSecrets(dir)
+	if err != nil {
+		return nil, err
+	}
+
+	if _, err := peer.ReadToken(d.file(config.TokenName)); err != nil {
+		return nil, config.Errorf("%v", err)
+	}
+	if err := d.readFiles(); err != nil {
+		return nil, err
+	}
+	return d, d.readTimers()
+}
+
+// readWithoutSecrets reads the settings, the policy and the cluster id.
+func readWithoutSecrets(dir string) (*directory, error) {
 	d := &directory{path: dir, files: map[string]string{}}
 	if err := d.readSettings(); err != nil {
 		return nil, err
-	}
-	if _, err := peer.ReadToken(d.file(config.TokenName)); err != nil {
-		return nil, config.Errorf("%v", err)
 	}
 
 	text, err := readText(d.file(policyName))
@@ -75,13 +88,7 @@ func readDirectory(dir string) (*directory, error) {
 	}
 	d.clusterID = strings.TrimSpace(text)
 
-	if err := d.checkDataDir(); err != nil {
-		return nil, err
-	}
-	if err := d.readFiles(); err != nil {
-		return nil, err
-	}
-	return d, d.readTimers()
+	return d, d.checkDataDir()
 }
 
 // checkDataDir rejects a custom data-dir setting, because the systemd service would ignore it. For
@@ -228,7 +235,7 @@ func readText(file string) (string, error) {
 		return "", fmt.Errorf("%s is not a regular file of at most 1 MiB", file)
 	}
 
-	data, err := os.ReadFile(file)
+	data, err := textfile.Read(file, maxFileSize)
 	if err != nil {
 		return "", err
 	}

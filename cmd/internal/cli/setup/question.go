@@ -15,7 +15,8 @@ import (
 // interactive prompt, and is parsed the same way in both cases.
 type question struct {
 	flag      string
-	text      string // help and prompt text; a `quoted` word is the value's placeholder
+	wording   string // the question at the prompt
+	text      string // the help of the flag; a `quoted` word is the value's placeholder
 	dependsOn string // the question applies only if this flag has a value
 	required  bool   // an answer is needed, if the question applies
 

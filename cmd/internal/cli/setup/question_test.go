@@ -142,3 +142,11 @@ func TestFlagThatDeclinesIsNotAsked(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestEveryPromptAsksAQuestion(t *testing.T) {
+	for _, q := range new(Answers).questions() {
+		if got := q.prompt(); !strings.Contains(got, "?") {
+			t.Errorf("the prompt for --%s is %q, want a question", q.flag, got)
+		}
+	}
+}

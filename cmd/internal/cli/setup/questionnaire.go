@@ -18,6 +18,7 @@ func (a *Answers) networkQuestions() []question {
 	return []question{
 		{
 			flag:     "name",
+			wording:  "Which host name will clients use? Example: goproxy.example.com",
 			value:    &a.Name,
 			required: true,
 			check:    checkName,
@@ -25,6 +26,7 @@ func (a *Answers) networkQuestions() []question {
 		},
 		{
 			flag:     "nodes",
+			wording:  "Which machines will run the mirror? Name one host, or at least three, with commas.",
 			list:     &a.Nodes,
 			split:    splitList,
 			required: true,
@@ -33,14 +35,16 @@ func (a *Answers) networkQuestions() []question {
 			text:     "`hosts` that run the mirror, with commas: one, or at least three",
 		},
 		{
-			flag:   "listen-cert",
-			value:  &a.Cert,
-			isPath: true,
-			check:  checkFile,
-			text:   "PEM `file` with the certificate chain for HTTPS",
+			flag:    "listen-cert",
+			wording: "Should the mirror serve HTTPS? If so, name the PEM file with its certificate chain.",
+			value:   &a.Cert,
+			isPath:  true,
+			check:   checkFile,
+			text:    "PEM `file` with the certificate chain for HTTPS",
 		},
 		{
 			flag:      "listen-key",
+			wording:   "Which PEM file has the private key of that certificate?",
 			value:     &a.Key,
 			dependsOn: "listen-cert",
 			required:  true,
@@ -50,6 +54,7 @@ func (a *Answers) networkQuestions() []question {
 		},
 		{
 			flag:         "listen",
+			wording:      "On which port should the nodes serve clients? HTTPS usually has 443.",
 			value:        &a.Listen,
 			defaultValue: "3000",
 			noValue:      "3000",
@@ -57,14 +62,16 @@ func (a *Answers) networkQuestions() []question {
 			text:         "`port` on which the nodes serve clients, such as 443",
 		},
 		{
-			flag:  "trusted-proxies",
-			list:  &a.TrustedProxies,
-			split: splitList,
-			check: checkProxy,
-			text:  "`addresses` of load balancers in front of the nodes",
+			flag:    "trusted-proxies",
+			wording: "Are there load balancers in front of the nodes? If so, give their IP addresses.",
+			list:    &a.TrustedProxies,
+			split:   splitList,
+			check:   checkProxy,
+			text:    "`addresses` of load balancers in front of the nodes",
 		},
 		{
 			flag:     "upstream",
+			wording:  "From which proxies should the mirror fetch public modules? Give URLs, as in GOPROXY.",
 			list:     &a.Upstream,
 			split:    splitList,
 			keepsNo:  true,
@@ -77,14 +84,18 @@ func (a *Answers) networkQuestions() []question {
 func (p *Private) questions() []question {
 	return []question{
 		{
-			flag:  "git-host",
+			flag: "git-host",
+			wording: "Do you have private modules? If so, give their path prefixes, with commas.\n" +
+				"Example: git.example.com,github.com/acme",
 			list:  &p.GitHosts,
 			split: splitList,
 			check: checkGitHost,
 			text:  "`prefixes` of your private modules, with commas, such as git.example.com,github.com/acme",
 		},
 		{
-			flag:      "git-token-file",
+			flag: "git-token-file",
+			wording: "Which files have tokens that can read those repositories?\n" +
+				"For each prefix, give a file or the word none.",
 			list:      &p.TokenFiles,
 			split:     splitFiles,
 			dependsOn: "git-host",
@@ -94,7 +105,9 @@ func (p *Private) questions() []question {
 			text:      "`files` with tokens that can read their repositories: for each prefix a file, or none",
 		},
 		{
-			flag:      "old-proxy",
+			flag: "old-proxy",
+			wording: "Does another proxy serve those modules today? If so, give its URL.\n" +
+				"The mirror tries it before git.",
 			value:     &p.OldProxy,
 			dependsOn: "git-host",
 			check:     checkURL,
@@ -102,6 +115,7 @@ func (p *Private) questions() []question {
 		},
 		{
 			flag:      "old-proxy-token-file",
+			wording:   "Does that proxy need a token? If so, name the file that has it.",
 			value:     &p.OldProxyTokenFile,
 			dependsOn: "old-proxy",
 			isPath:    true,
@@ -115,6 +129,7 @@ func (s *SignIn) questions() []question {
 	return []question{
 		{
 			flag:      "signin-issuer",
+			wording:   "Should developers sign in with SSO? If so, give the URL of your OIDC provider.",
 			value:     &s.Issuer,
 			dependsOn: "git-host",
 			check:     checkIssuer,
@@ -122,6 +137,7 @@ func (s *SignIn) questions() []question {
 		},
 		{
 			flag:      "signin-client-id",
+			wording:   "Which client id does the mirror have at that provider?",
 			value:     &s.ClientID,
 			dependsOn: "signin-issuer",
 			required:  true,
@@ -129,6 +145,7 @@ func (s *SignIn) questions() []question {
 		},
 		{
 			flag:      "signin-secret-file",
+			wording:   "Does that client have a secret? If so, name the file that has it.",
 			value:     &s.SecretFile,
 			dependsOn: "signin-issuer",
 			isPath:    true,
@@ -137,6 +154,7 @@ func (s *SignIn) questions() []question {
 		},
 		{
 			flag:         "signin-own",
+			wording:      "Do only people of your company have accounts at that provider? Answer yes or no.",
 			value:        &s.Own,
 			dependsOn:    "signin-issuer",
 			check:        checkYesNo,
@@ -147,6 +165,7 @@ func (s *SignIn) questions() []question {
 		},
 		{
 			flag:      "signin-readers",
+			wording:   "Who may read private modules? Give a claim and its value. Example: groups=developers",
 			list:      &s.Readers,
 			split:     splitClaims,
 			dependsOn: "signin-issuer",
@@ -156,6 +175,7 @@ func (s *SignIn) questions() []question {
 		},
 		{
 			flag:      "signin-admins",
+			wording:   "Who may administer the mirror? Give a claim and its value. Example: groups=platform",
 			list:      &s.Admins,
 			split:     splitClaims,
 			dependsOn: "signin-issuer",
@@ -168,13 +188,15 @@ func (s *SignIn) questions() []question {
 func (a *Answers) backupQuestions() []question {
 	return []question{
 		{
-			flag:  "bucket",
-			value: &a.Bucket.URL,
-			check: checkBucket,
-			text:  "`s3://NAME/PREFIX` for a continuous backup",
+			flag:    "bucket",
+			wording: "Do you want a continuous backup in an S3 bucket? If so, give it as s3://NAME/PREFIX.",
+			value:   &a.Bucket.URL,
+			check:   checkBucket,
+			text:    "`s3://NAME/PREFIX` for a continuous backup",
 		},
 		{
 			flag:      "bucket-endpoint",
+			wording:   "What is the URL of the S3 server? Amazon S3 needs none.",
 			value:     &a.Bucket.Endpoint,
 			dependsOn: "bucket",
 			check:     checkURL,
@@ -182,12 +204,14 @@ func (a *Answers) backupQuestions() []question {
 		},
 		{
 			flag:      "bucket-region",
+			wording:   "In which region is the bucket?",
 			value:     &a.Bucket.Region,
 			dependsOn: "bucket",
 			text:      "`region` of the bucket",
 		},
 		{
 			flag:      "bucket-access-key-file",
+			wording:   "Which file has the access key id? Machines with an IAM role need none.",
 			value:     &a.Bucket.AccessKeyFile,
 			dependsOn: "bucket",
 			isPath:    true,
@@ -196,6 +220,7 @@ func (a *Answers) backupQuestions() []question {
 		},
 		{
 			flag:      "bucket-secret-key-file",
+			wording:   "Which file has the secret access key?",
 			value:     &a.Bucket.SecretKeyFile,
 			dependsOn: "bucket-access-key-file",
 			required:  true,
@@ -204,7 +229,9 @@ func (a *Answers) backupQuestions() []question {
 			text:      "`file` with the secret key",
 		},
 		{
-			flag:  "backup",
+			flag: "backup",
+			wording: "Do you want a nightly backup and a weekly test restore?\n" +
+				"If so, name a directory on each machine, such as a disk at /backup.",
 			value: &a.Backup,
 			check: checkBackup,
 			text:  "`directory` on each machine for a nightly backup and a weekly drill, such as a disk at /backup",
@@ -215,7 +242,9 @@ func (a *Answers) backupQuestions() []question {
 func (a *Answers) securityQuestions() []question {
 	return []question{
 		{
-			flag:  "own-sumdb",
+			flag: "own-sumdb",
+			wording: "Do you want a private checksum database? Give an unused name, like sum.example.com.\n" +
+				"Without a bucket, every client must change GOSUMDB after a restore.",
 			value: &a.OwnSumDB,
 			check: checkDatabase,
 			text: "unused `name` for your own checksum database, such as sum.example.com; " +
@@ -223,6 +252,7 @@ func (a *Answers) securityQuestions() []question {
 		},
 		{
 			flag:         "advisories",
+			wording:      "Which advisory feed should the first policy use to block malware? Give a URL, or off.",
 			value:        &a.Advisories,
 			defaultValue: DefaultAdvisories,
 			yesValue:     DefaultAdvisories,
@@ -230,9 +260,10 @@ func (a *Answers) securityQuestions() []question {
 			text:         "`feed` of advisories whose malicious versions the first policy refuses, or off",
 		},
 		{
-			flag:  "contact",
-			value: &a.Contact,
-			text:  "`address` that developers see when the policy refuses a version",
+			flag:    "contact",
+			wording: "Whom should developers contact if the policy refuses a version? Give an address.",
+			value:   &a.Contact,
+			text:    "`address` that developers see when the policy refuses a version",
 		},
 	}
 }

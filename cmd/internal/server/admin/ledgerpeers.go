@@ -43,7 +43,7 @@ type nodeQuery struct {
 	Versions bool      `json:"versions,omitempty"` // return versions instead of rows
 	// LastUses asks for one row per version. An older release ignores it and sends all rows, which
 	// give the same result.
-	LastUses bool `json:"last_uses,omitempty"`
+	LastUses bool `json:"lastUses,omitempty"`
 	// Only restricts the result to these versions. If it is nil, all versions are included.
 	Only []module.Version `json:"only"`
 }
