@@ -94,3 +94,29 @@ func TestListHasLastDownloadAndNamesUnreachableNode(t *testing.T) {
 		}
 	})
 }
+
+// BenchmarkListModules lists 100,000 used versions of 10,000 modules, without reading a catalog.
+func BenchmarkListModules(b *testing.B) {
+	s, _ := open(b)
+	all := make([]artifact.Manifest, 100_000)
+	for i := range all {
+		all[i].Module = module.Version{Path: fmt.Sprint("example.com/m", i/10), Version: fmt.Sprint("v1.0.", i%10)}
+		s.ledger.Record("token ci", all[i].Module, notRefused, time.Now())
+	}
+	stored := func(context.Context, module.Version) iter.Seq2[artifact.Manifest, error] {
+		return func(yield func(artifact.Manifest, error) bool) {
+			for _, man := range all {
+				if !yield(man, nil) {
+					return
+				}
+			}
+		}
+	}
+
+	r := api.Request{Request: request("", ""), Caller: &auth.Reader{Admin: true}}
+	for b.Loop() {
+		if _, err := (Inventory{Ledger: s, Stored: stored}).List(r, api.ModuleQuery{}); err != nil {
+			b.Fatal(err)
+		}
+	}
+}
