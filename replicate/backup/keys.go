@@ -39,7 +39,7 @@ func ParseRecipients(values []string) (*Recipients, error) {
 		if err != nil {
 			return nil, usageError("%q is neither a key (age1… or ssh-…) nor a readable file of keys: %v", v, err)
 		}
-		for line := range strings.Lines(string(b)) {
+		for line := range strings.Lines(strings.ReplaceAll(string(b), "\r", "\n")) {
 			line = strings.TrimSpace(line)
 			if line != "" && !strings.HasPrefix(line, "#") {
 				lines = append(lines, line)

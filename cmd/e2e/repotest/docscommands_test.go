@@ -18,6 +18,7 @@ import (
 func TestCommandsInDocs(t *testing.T) {
 	root := cli.Root(config.Build{Version: "devel"})
 	root.InitDefaultCompletionCmd()
+	root.InitDefaultHelpCmd()
 	for _, format := range []string{"tiles", "encrypted", "cache", "log", "continuous"} {
 		root.AddCommand(&cobra.Command{Use: format}) // "modmirror tiles 1" is how a file begins
 	}

@@ -40,6 +40,7 @@ var mayOpenFiles = map[string]string{
 	"mirror/upstream/git/ssh.go":                 "files for ssh, as it reads them",
 	"mirror/upstream/git/zip.go":                 "clones",
 	"mirror/web/browse/index/file.go":            "state of a node",
+	"mirror/web/usage/file.go":                   "state of a node",
 	"replicate/backup/bucketdir.go":              "backups",
 	"replicate/backup/catalog.go":                "backups",
 	"replicate/backup/restoresource.go":          "backups",

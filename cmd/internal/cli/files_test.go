@@ -88,3 +88,10 @@ func TestInterruptedBackupSaysWhetherItResumes(t *testing.T) {
 		}
 	}
 }
+
+func TestListExplainsAnOlderMirror(t *testing.T) {
+	mirror := httptest.NewServer(http.NotFoundHandler())
+	defer mirror.Close()
+
+	wantOutput(t, []string{"list", "--server", mirror.URL, "--token-file", configFileWith(t, "t")}, 1, "older release")
+}

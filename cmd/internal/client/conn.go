@@ -142,6 +142,8 @@ func ReadAnswer(resp *http.Response) ([]byte, error) {
 	case !answered && resp.StatusCode == http.StatusOK:
 		// The request succeeded but the response body is incomplete, so it is worth retrying.
 		return nil, retry.Mark(err)
+	case !answered && resp.StatusCode == http.StatusNotFound:
+		return nil, outlast.MarkStatus(NotFoundError{err}, resp.StatusCode, resp.Header)
 	case !answered:
 		return nil, outlast.MarkStatus(err, resp.StatusCode, resp.Header)
 	case IsTemporary(err) && !errors.Is(err, artifact.ErrNoSpace):
@@ -151,6 +153,11 @@ func ReadAnswer(resp *http.Response) ([]byte, error) {
 	}
 	return nil, err
 }
+
+// NotFoundError wraps the error for a 404, as from an older release that lacks an endpoint.
+type NotFoundError struct{ error }
+
+func (e NotFoundError) Unwrap() error { return e.error }
 
 // IsTemporary reports whether a request that failed with err may succeed if it is retried.
 func IsTemporary(err error) bool {

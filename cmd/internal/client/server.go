@@ -227,7 +227,12 @@ func (s *Server) Send(ctx context.Context, method, path string, requestBody []by
 	case http.StatusUnauthorized:
 		return nil, fmt.Errorf("%s answers %w: %s\n%s", s.URL, errUnauthorized, reason, tokenHint)
 	}
-	return nil, fmt.Errorf("%s answers %s: %s", s.URL, resp.Status, reason)
+
+	err = fmt.Errorf("%s answers %s: %s", s.URL, resp.Status, reason)
+	if resp.StatusCode == http.StatusNotFound {
+		err = NotFoundError{err}
+	}
+	return nil, err
 }
 
 // loginURL returns the URL of the mirror that the user last logged in to, or "".

@@ -60,7 +60,7 @@ func (c *Node) Flags(fs *pflag.FlagSet) {
 	Group(fs, "Caching", c.cacheFlags)
 	Group(fs, "Cluster", c.Cluster.flags)
 	Group(fs, "Following another mirror", c.Follow.flags)
-	Group(fs, "Obeying a centre", c.Edge.flags)
+	Group(fs, "Edge cache", c.Edge.flags)
 	Group(fs, "Disk", c.diskFlags)
 	Group(fs, "Bucket", c.Bucket.flags)
 	Group(fs, "Own checksum database", c.OwnSumDB.flags)
