@@ -1,6 +1,8 @@
 package replicate
 
 import (
+	"time"
+
 	"modmirror/mirror/base/task"
 )
 
@@ -68,6 +70,10 @@ func (n *Node) initProposer(boot *boot) {
 		network:   n.config.Network,
 		monitor:   n.config.Monitor,
 	}
+
+	n.Fence = &Fence{dir: n.dir, proposer: n.Proposer, log: n.log, started: time.Now()}
+	n.Fence.state.Store(&fenceState{})
+	n.Proposer.fence = n.Fence
 }
 
 // initMembership constructs the components that decide which nodes belong to the cluster, which of

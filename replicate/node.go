@@ -42,6 +42,7 @@ type Node struct {
 	Registration *Registration
 	Handover     *Handover
 	Roots        *Roots
+	Fence        *Fence
 
 	config     *Config
 	log        *slog.Logger
@@ -134,6 +135,9 @@ func (n *Node) openFiles() error {
 		return err
 	}
 	if err := n.Proposer.databases.load(n.dir.path, n.config.Databases); err != nil {
+		return err
+	}
+	if err := n.Fence.load(); err != nil {
 		return err
 	}
 

@@ -57,12 +57,13 @@ func (d *drill) checkCurrent(ctx context.Context, src restoreSource) error {
 		}
 
 		sameBucket := running[i].Bucket == s.String()
-		if sameBucket {
-			d.report.Warnings = append(d.report.Warnings, running[i].Problems...)
-		}
 		if running[i].Fenced || !sameBucket {
 			return fmt.Errorf("cluster %s runs, but no longer writes this backup; see modmirror status: %w",
 				cluster, artifact.ErrVerification)
+		}
+		if problems := running[i].Problems; len(problems) > 0 {
+			return fmt.Errorf("a restore may lose changes, because the running cluster reports: %s: %w",
+				printable.Text(problems[0]), artifact.ErrVerification)
 		}
 		return nil
 	}
@@ -90,7 +91,8 @@ func notCurrent(backedUp, running, advice string) error {
 
 // checkOwnSumDB checks whether a restored cluster could keep operating its own checksum database,
 // the one for private modules. If the database saves its records in a bucket, it is an error if the
-// log cannot be continued from those records. A database without a bucket only causes a warning.
+// log cannot be continued from those records, or if they cannot be read. A database without a
+// bucket only causes a warning, because no backup could do better.
 func (d *drill) checkOwnSumDB(ctx context.Context, src restoreSource, c *catalog.Reader) error {
 	names, namesErr := c.Own().Names(ctx)
 	ownLog, err := c.Own().State(ctx)
@@ -118,18 +120,15 @@ func (d *drill) checkOwnSumDB(ctx context.Context, src restoreSource, c *catalog
 			err = own.CheckChain(ctx, continuous.OwnBucket{Store: store}, n, ownLog.Size, c.Own().Hashes(ctx))
 		}
 
-		isSourceBucket := d.restore.Bucket != nil && d.restore.Bucket.String() == n.Bucket
 		switch {
 		case err == nil:
 			d.report.Continues = append(d.report.Continues, n.Name)
 		case errors.Is(err, own.ErrCannotContinue):
 			return fmt.Errorf("%w; see modmirror status on the leader", err)
-		case isSourceBucket || ctx.Err() != nil:
-			return err
 		default:
-			// This is only a warning, because secondary backups are often checked without access to
-			// the cluster's bucket.
-			d.warn("not checked: the records of the own checksum database %s, which a restore needs: %v", n.Name, err)
+			return fmt.Errorf("the own checksum database %s continues only with its records in %s, which cannot be read (%w); "+
+				"give this command access to that bucket; if the bucket is gone, run modmirror sumdb unbind on the running cluster",
+				n.Name, n.Bucket, err)
 		}
 	}
 	return nil

@@ -54,7 +54,7 @@ func openBucketSource(ctx context.Context, o RestoreOptions) (restoreSource, err
 	case mark == continuousMark && o.Generation != "":
 		return nil, usageError("--generation: a continuous backup has no generations; choose a moment with --at")
 	case mark == continuousMark:
-		return &continuousSource{bucketDir: d, at: o.At}, nil
+		return &continuousSource{bucketDir: d, at: o.At, openOther: o.OpenBucket}, nil
 	case !o.At.IsZero():
 		return nil, errAtNeedsContinuous
 	case mark == encryptedMarkText:

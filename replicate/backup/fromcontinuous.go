@@ -19,7 +19,8 @@ import (
 // reads them.
 type continuousSource struct {
 	bucketDir
-	at time.Time // the time to restore to; zero means the latest
+	at        time.Time         // the time to restore to; zero means the latest
+	openOther continuous.Opener // may be nil
 
 	span          continuous.Span
 	moment        continuous.Moment
@@ -39,13 +40,8 @@ func (s *continuousSource) catalog(ctx context.Context, path string) (err error)
 	if s.span, err = continuous.Moments(ctx, s.store); err != nil {
 		return err
 	}
-	newAddress, err := continuous.MovedTo(ctx, s.store)
-	if err != nil {
+	if err := s.checkNotMoved(ctx); err != nil {
 		return err
-	}
-	if newAddress != "" && s.at.IsZero() {
-		return fmt.Errorf("this backup ended at %s, and went on in %s: restore that one; if it is lost, add --at %[1]s: %[3]w",
-			formatMoment(s.span.Last), newAddress, artifact.ErrVerification)
 	}
 
 	// The earliest restore point is printed without fractional seconds. Accept that value for --at,
@@ -75,6 +71,20 @@ func (s *continuousSource) catalog(ctx context.Context, path string) (err error)
 	}
 	s.latestErr = err // not fatal: the operator may be using --at because of this damage
 	return nil
+}
+
+// checkNotMoved fails if the backup went on elsewhere, unless the operator has chosen a moment.
+func (s *continuousSource) checkNotMoved(ctx context.Context) error {
+	if !s.at.IsZero() {
+		return nil
+	}
+
+	_, newest, err := continuous.Newest(ctx, s.store, s.openOther)
+	if newest == s.store.String() {
+		return err
+	}
+	return fmt.Errorf("this backup ended at %s, and went on in %s: restore that one; if it is lost, add --at %[1]s: %[3]w",
+		formatMoment(s.span.Last), newest, artifact.ErrVerification)
 }
 
 func (s *continuousSource) matches(m Manifest) error {

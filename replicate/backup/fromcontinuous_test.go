@@ -249,6 +249,7 @@ func TestDrillOfDisplacedCluster(t *testing.T) {
 		wantError(t, drill(Running{Cluster: "other", Bucket: "s3://other"}), errNoMirror.Error())
 		wantError(t, drill(Running{Cluster: "production", Bucket: v.String()}), "not of the running cluster production")
 		wantError(t, drill(Running{Cluster: cluster, Bucket: v.String(), Fenced: true}), "no longer writes this backup")
+		wantError(t, drill(Running{Cluster: cluster, Bucket: v.String(), Problems: []string{"behind"}}), "may lose changes")
 
 		v.Set("log/displaced-production", []byte("this cluster runs\n"))
 		wantError(t, drill(), "not of the running cluster production")

@@ -42,8 +42,8 @@ type RestoreOptions struct {
 	// Audit creates an entry for the new cluster's audit log, with the operator as its actor.
 	Audit func(action, reason string) catalog.Audit
 
-	// The remaining fields are optional and are used only by [Drill].
-	OpenBucket continuous.Opener               // opens the bucket that stores the cluster's own checksum database
+	// The remaining fields are optional. Only [Drill] uses Running.
+	OpenBucket continuous.Opener               // opens a bucket that the backup names
 	Running    func(context.Context) []Running // returns the clusters that run on this machine
 }
 
@@ -125,6 +125,11 @@ func (r *restore) run(ctx context.Context, src restoreSource) (err error) {
 	}
 	defer c.Close()
 
+	if _, ok := src.(*continuousSource); !ok {
+		if err := r.findNewer(ctx, c, work); err != nil {
+			return errors.Join(err, r.removeCreatedNote())
+		}
+	}
 	if err := r.moveAside(note); err != nil {
 		return err
 	}
@@ -134,11 +139,6 @@ func (r *restore) run(ctx context.Context, src restoreSource) (err error) {
 
 	if r.report.OwnSumDB, err = InheritedFrom(ctx, c.Own()); err != nil {
 		return err
-	}
-	if r.report.Continuous == nil {
-		if r.report.LiveBucket, err = c.BucketAddress(ctx); err != nil {
-			return err
-		}
 	}
 	if err := errors.Join(r.listLostChanges(ctx, src, c, note), c.Close()); err != nil {
 		return err

@@ -9,6 +9,7 @@ import (
 	"modmirror/mirror/base/disk"
 	"modmirror/mirror/base/printable"
 	"modmirror/mirror/base/units"
+	"modmirror/replicate/backup/continuous"
 	"modmirror/replicate/catalog"
 )
 
@@ -29,6 +30,8 @@ type RestoreReport struct {
 	Unblocked []string `json:"unblocked,omitempty"` // versions that were blocked as malware after the backup
 	// Policy is the version of a newer policy that the restore undoes, or 0 if there is none.
 	Policy int64 `json:"policy,omitzero"`
+	// Newer lists the changes that only the continuous backup has, or says why they are unknown.
+	Newer *continuous.Difference `json:"newer,omitempty"`
 	// LiveBucket is the address of the old cluster's continuous backup (--bucket). It is set only
 	// when restoring from a different backup.
 	LiveBucket string            `json:"liveBucket,omitempty"`
@@ -51,7 +54,7 @@ func (r RestoreReport) Print(w io.Writer) error {
 	r.printTokens(w)
 	r.printRemovals(w)
 	r.OwnSumDB.Print(w)
-	PrintLiveBucket(w, r.LiveBucket)
+	r.printNewer(w)
 	if r.Replaced != "" {
 		fmt.Fprintf(w, "the old data is now in %s; delete it when you no longer need it\n", r.Replaced)
 	}

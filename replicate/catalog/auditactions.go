@@ -32,6 +32,7 @@ const (
 	ActionSumDBUnbind = "sumdb unbind"
 
 	ActionRecover          = "recover"
+	ActionClusterCopy      = "cluster copy" // the cluster was in service when a copy of it was made
 	ActionRestore          = "restore"
 	ActionRestoreOlderHead = "restore an older tree head"
 
@@ -53,4 +54,22 @@ func AuditLimit(action string) int64 {
 		return 250_000
 	}
 	return 1_000_000
+}
+
+// EndsToken reports whether the action revokes or rotates a token, or reduces its permissions.
+func EndsToken(action string) bool {
+	switch action {
+	case ActionTokenRevoke, ActionTokenRevokeOwn, ActionTokenRotate, ActionTokenShrink:
+		return true
+	}
+	return false
+}
+
+// Restricts reports whether the action can refuse a request that was allowed before.
+func Restricts(action string) bool {
+	switch action {
+	case ActionPolicyApply, ActionRemove, ActionBlock, ActionDisown, ActionSigningKeyReplace:
+		return true
+	}
+	return EndsToken(action)
 }

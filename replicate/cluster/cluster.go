@@ -59,10 +59,11 @@ type Cluster struct {
 	Freshness *Freshness
 	Observer  *Observer
 
-	config   Config
-	status   *ownStatus
-	links    *linkMonitor
-	caughtUp atomic.Bool
+	config     Config
+	status     *ownStatus
+	links      *linkMonitor
+	succession *succession
+	caughtUp   atomic.Bool
 }
 
 // New builds the components that need only the catalog, and registers the HTTP handlers of
@@ -74,7 +75,7 @@ func New(cfg Config) *Cluster {
 	c := &Cluster{
 		Raft:      &RaftLog{Members: m, Link: cfg.Link, Replica: replica},
 		Speed:     &Speed{members: m, replica: replica, slowestWrite: cfg.SlowestWrite},
-		Freshness: &Freshness{members: m, catalog: replica.Catalog},
+		Freshness: &Freshness{members: m, catalog: replica.Catalog, fence: replica.Fence},
 		Observer: &Observer{
 			members:    m,
 			replica:    replica,
@@ -112,6 +113,9 @@ func New(cfg Config) *Cluster {
 		Parse:     c.parse,
 	})
 	m.setTable(c.Table)
+
+	c.succession = newSuccession(m, replica.Fence)
+	cfg.Link.OnSuccessor(c.succession.hear)
 	return c
 }
 
@@ -198,10 +202,12 @@ func (c *Cluster) Poll(ctx context.Context) {
 	c.Observer.poll(ctx)
 	c.Raft.compareRoots()
 	c.links.poll(time.Now())
+	c.succession.poll(ctx)
 }
 
 // Problems adds each fault that only this node can see, so that its status can report it.
 func (c *Cluster) Problems(ctx context.Context, l *problem.List) {
+	c.succession.check(l)
 	c.links.check(l, time.Now())
 
 	st, _ := c.config.Replica.Status(ctx) // catalog errors are reported elsewhere

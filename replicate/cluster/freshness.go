@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"sync"
@@ -9,6 +10,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/task"
+	"modmirror/replicate"
 	"modmirror/replicate/catalog"
 )
 
@@ -42,6 +44,7 @@ const (
 // its last rules, so that builds continue at a site that is cut off.
 type Freshness struct {
 	members *Members
+	fence   *replicate.Fence // if it has evidence, all rules are outdated
 	catalog AuditLog
 
 	epoch atomic.Uint64
@@ -157,15 +160,15 @@ func (f *Freshness) observe(s *Status) {
 
 // Epoch returns a counter that is incremented whenever a peer reports newer rules. When it changes,
 // the caller must drop any cached access decisions.
-func (f *Freshness) Epoch() uint64 { return f.epoch.Load() }
+func (f *Freshness) Epoch() uint64 { return f.epoch.Load() + f.fence.Epoch() }
 
 // Check fails with [artifact.ErrUnavailable] if a peer has applied a rule change of the given kind
 // and this node has not. If the change was only just reported, Check first waits briefly for it.
 func (f *Freshness) Check(ctx context.Context, kind Rule) error {
 	if f.upToDate.Load() {
-		return nil
+		return f.checkFence()
 	}
-	if err := f.awaitFirstPoll(ctx); err != nil {
+	if err := cmp.Or(f.awaitFirstPoll(ctx), f.checkFence()); err != nil {
 		return err
 	}
 
@@ -192,13 +195,20 @@ func (f *Freshness) Check(ctx context.Context, kind Rule) error {
 // Err returns an error if this node has been missing a rule change for at least ruleGrace. It does
 // not block.
 func (f *Freshness) Err() error {
-	if f.upToDate.Load() {
-		return nil
+	if err := f.checkFence(); err != nil || f.upToDate.Load() {
+		return err
 	}
 	for _, kind := range []Rule{RevokedTokens, VersionRules, NewTokens} {
 		if since, behind := f.behindSince(kind); behind && time.Since(since) >= ruleGrace {
 			return newOutdatedError(kind)
 		}
+	}
+	return nil
+}
+
+func (f *Freshness) checkFence() error {
+	if err := f.fence.Err(); err != nil {
+		return outdatedError{err}
 	}
 	return nil
 }

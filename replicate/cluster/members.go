@@ -265,7 +265,7 @@ func (m *Members) Refused() error {
 	var lastErr error
 	for _, s := range all {
 		r, ok := errors.AsType[*peer.Refusal](s.Err)
-		if ok && r.By != "" && isAboutIdentity(r) {
+		if ok && r.By != "" && isAboutIdentity(r) && r.Successor == nil { // see [succession]
 			refusals++
 			lastErr = r
 		}

@@ -19,6 +19,12 @@ import (
 // findProblems returns the problems that the view shows. It omits the mere consequences of a listed
 // problem, so that each cause appears once.
 func findProblems(v View) problem.List {
+	// An outdated node describes a cluster of the past, so its other advice could do harm.
+	isOutdatedObserver := func(m MemberView) bool { return m.ID == v.From && m.Problems.Has(problem.Outdated) }
+	if slices.ContainsFunc(v.Nodes, isOutdatedObserver) {
+		return slices.DeleteFunc(reportedProblems(v), func(p problem.Problem) bool { return p.Kind != problem.Outdated })
+	}
+
 	found := slices.Concat(quorumProblems(v), zoneRisks(v))
 	for _, m := range v.Nodes {
 		isExplained := found.Has(m.ReadOnlyFor) || m.Problems.Has(m.ReadOnlyFor)

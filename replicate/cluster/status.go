@@ -10,6 +10,7 @@ import (
 
 	"modmirror/mirror/base/printable"
 	"modmirror/mirror/base/report/problem"
+	"modmirror/replicate"
 )
 
 // Status is the report that a node sends to its peers every second or two.
@@ -69,6 +70,9 @@ type Status struct {
 	// runs an older release.
 	Unreached []string `json:"unreached,omitzero"`
 
+	// Outdated is the node's evidence that the bucket has a newer history.
+	Outdated replicate.Evidence `json:"outdated,omitzero"`
+
 	Follows bool `json:"follows,omitempty"` // the node runs with --follow
 	// Feed describes the node's progress in copying versions from another mirror. See package feed.
 	Feed json.RawMessage `json:"feed,omitempty"`
@@ -110,6 +114,7 @@ func ParseStatus(b json.RawMessage) any {
 	for _, text := range []*string{&s.Version, &s.Profile, &s.Ready, &s.Writes, &s.Disk, &s.Silent, &s.Slow} {
 		*text = printable.Text(*text)
 	}
+	s.Outdated.Cause, s.Outdated.Remedy = printable.Text(s.Outdated.Cause), printable.Text(s.Outdated.Remedy)
 	for i := range s.WAN {
 		s.WAN[i].From = printable.Text(s.WAN[i].From)
 	}

@@ -26,6 +26,10 @@ func (l *Link) admit(ctx context.Context, h Hello, to string, level access) *Ref
 	if r := l.retiredRefusal(); r != nil && h.Role != "" {
 		return r
 	}
+	// This check is first, because a restored node has a new id at an old address.
+	if r := l.refusePredecessor(h, self); r != nil {
+		return r
+	}
 	if to != "" && to != self.Node {
 		return refuseOther(to, self, self.Address)
 	}
@@ -59,11 +63,6 @@ func (l *Link) checkHellos(h, self Hello, level access) *Refusal {
 	case h.Cluster == self.Cluster && (h.Cluster != "" || level != asMember):
 		return nil
 	case h.Cluster != "" && self.Cluster != "":
-		if l.config.RecoveredFrom != nil {
-			if at, ok := l.config.RecoveredFrom(h.Cluster); ok {
-				return refuseLeftBehind(h, self, at)
-			}
-		}
 		return refuseForeign(h, self)
 	case level != asMember:
 		return nil

@@ -169,6 +169,7 @@ func (l *Link) checkResponse(resp *http.Response, q Request) (Hello, error) {
 		if err := r.check(); err != nil {
 			return Hello{}, err
 		}
+		l.readSuccessor(r, resp.Header.Get(successorHeader))
 		return Hello{}, r
 	}
 

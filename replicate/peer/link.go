@@ -33,10 +33,9 @@ type Config struct {
 	// Check, if set, returns an error if a node must be refused according to the catalog,
 	// preferably a *Refusal. It is called for each stream and request, so it must be fast.
 	Check func(Hello) error
-	// RecoveredFrom, if set, reports whether and when this node's cluster replaced the given
-	// cluster in a disaster recovery. It is used to explain to nodes of the old cluster why they
-	// are refused.
-	RecoveredFrom func(cluster string) (at time.Time, ok bool)
+	// Succeeds, if set, describes this node's cluster if it was restored or recovered from the given
+	// one. Nodes of that cluster get the description with their refusal.
+	Succeeds func(cluster string) (Successor, bool)
 	// Leader, if set, returns the current leader and whether one is known. Nodes that want to join
 	// are directed there.
 	Leader func() (Member, bool)
@@ -106,6 +105,8 @@ type Link struct {
 	// loaded it from disk.
 	bootstrap atomic.Pointer[bootstrapState]
 	table     atomic.Pointer[Table] // nil until NewTable
+
+	onSuccessor atomic.Pointer[func(string, Successor)]
 
 	ctx    context.Context // cancelled by Close
 	cancel context.CancelFunc

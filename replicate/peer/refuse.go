@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 	"unicode/utf8"
 )
 
@@ -42,6 +41,9 @@ type Refusal struct {
 	Class Class  `json:"class"`
 	Text  string `json:"text"`
 	By    string `json:"-"` // address of the refusing node; empty if this node refused
+
+	// Successor is set if the refusing cluster was restored or recovered from the refused one.
+	Successor *Successor `json:"-"`
 }
 
 const maxText = 2 << 10
@@ -147,13 +149,6 @@ func refuseTwice(h, running Hello) *Refusal {
 func refuseForeign(h, self Hello) *Refusal {
 	return Refuse(ForeignCluster, "%v belongs to cluster %s, and %v to cluster %s: if the addresses in --join are right, one of them has an old data directory: stop it, move that away, and start it again",
 		h, short(h.Cluster), self, short(self.Cluster))
-}
-
-// refuseLeftBehind returns the refusal for a node whose cluster was recovered without it and now
-// has a new id.
-func refuseLeftBehind(h, self Hello, at time.Time) *Refusal {
-	return Refuse(ForeignCluster, "%v belongs to cluster %s, which had lost its majority and was recovered without it on %s, as cluster %s, to which %v belongs: its commits since then are not part of that cluster. Stop %[1]v, make it a new node with modmirror cluster reset --keep-blobs, and start it with --join (docs/backup-and-recovery.md)",
-		h, short(h.Cluster), at.UTC().Format(time.DateOnly), short(self.Cluster), self)
 }
 
 func refuseFresh(fresh, other Hello) *Refusal {

@@ -33,6 +33,15 @@ const (
 // lost.
 const adviceUnbind = "run modmirror sumdb unbind, which keeps GOSUMDB"
 
+// adviceLostBucket returns the remedy for a database whose bucket is gone. After a restore, only
+// that bucket could prove that clients have seen no newer head.
+func adviceLostBucket(row *artifact.OwnName) string {
+	if row.Inherited {
+		return "every client must change GOSUMDB: " + adviceRetire
+	}
+	return adviceUnbind
+}
+
 // ErrInUse means that a running cluster still uses a bucket prefix. It prevents a node started from
 // a copied data directory from moving the database away from the original cluster.
 var ErrInUse = errors.New("the prefix is in use")
@@ -118,7 +127,7 @@ func (s *signer) leaveOldBucket(ctx context.Context, row *artifact.OwnName, st a
 		return err
 	}
 	return fmt.Errorf("it cannot leave %s, which has its records (%.200v); if that bucket is gone for good, %s",
-		row.Bucket, err, adviceUnbind)
+		row.Bucket, err, adviceLostBucket(row))
 }
 
 // auditChain lets an idle signer notice that the bucket has lost its newest records, or that

@@ -269,7 +269,7 @@ func (s *signer) checkBucket(row *artifact.OwnName) error {
 
 	if s.Bucket == nil || s.Bucket.String() != row.Bucket {
 		return refuse("its records must go to %s: start this node with that --bucket; if that bucket is gone for good, %s",
-			row.Bucket, adviceUnbind)
+			row.Bucket, adviceLostBucket(row))
 	}
 	return nil
 }

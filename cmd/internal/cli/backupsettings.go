@@ -3,6 +3,7 @@ package cli
 import (
 	"fmt"
 	"io"
+	"os"
 	"path/filepath"
 	"strings"
 
@@ -76,15 +77,7 @@ func loadNodeDatabases(cmd *cobra.Command) error {
 		return nil
 	}
 
-	nodeFlags := pflag.NewFlagSet("", pflag.ContinueOnError)
-	new(config.Node).Flags(nodeFlags)
-
-	var err error
-	if n := findLocalNode(fs, io.Discard); n != nil {
-		err = n.load(nodeFlags, io.Discard)
-	} else if !fs.Changed("config") {
-		err = config.SystemUnit.Load(nodeFlags, new(config.Node).Flags)
-	}
+	nodeFlags, _, err := localNodeFlags(fs)
 	// Only print a warning, because broken node settings must not prevent a restore.
 	if err != nil {
 		fmt.Fprintf(cmd.ErrOrStderr(), "warning: --sumdb has its default, because that of the node is unknown: %v\n",
@@ -98,4 +91,43 @@ func loadNodeDatabases(cmd *cobra.Command) error {
 	databases := config.SettingOf(nodeFlags.Lookup("sumdb"))
 	fmt.Fprintf(cmd.ErrOrStderr(), "--sumdb is that of the node on this machine (%s)\n", databases.Source)
 	return config.Apply(fs, []runfile.Setting{databases}, "")
+}
+
+// localNodeFlags returns the settings and the working directory of the node running on this machine
+// or, failing that, of the systemd unit.
+func localNodeFlags(fs *pflag.FlagSet) (nodeFlags *pflag.FlagSet, workDir string, err error) {
+	nodeFlags = pflag.NewFlagSet("", pflag.ContinueOnError)
+	new(config.Node).Flags(nodeFlags)
+
+	if n := findLocalNode(fs, io.Discard); n != nil {
+		if n.started != nil {
+			workDir = n.started.Dir
+		}
+		err = n.load(nodeFlags, io.Discard)
+	} else if !fs.Changed("config") {
+		err = config.SystemUnit.Load(nodeFlags, new(config.Node).Flags)
+	}
+	return nodeFlags, workDir, err
+}
+
+// settingsFor returns the settings for a bucket that a backup names: the command's own, or else
+// those of the node on this machine. The address does not say which server has the bucket, so
+// without any setting it is not sent to Amazon S3.
+func (r *restoreRun) settingsFor(cmd *cobra.Command, address string) (*config.S3, error) {
+	var settings config.S3
+	fs := pflag.NewFlagSet("", pflag.ContinueOnError)
+	settings.Flags(fs)
+	if r.opts.Bucket != nil || r.s3 != settings {
+		return &r.s3, nil
+	}
+
+	if nodeFlags, workDir, err := localNodeFlags(cmd.Flags()); err == nil && nodeFlags.Changed("bucket") {
+		return &settings, config.Apply(fs, bucketSettings(nodeFlags, workDir), "")
+	}
+	for _, name := range []string{"ENDPOINT_URL", "ENDPOINT_URL_S3", "REGION", "PROFILE", "ACCESS_KEY_ID", "ROLE_ARN"} {
+		if os.Getenv("AWS_"+name) != "" {
+			return &r.s3, nil
+		}
+	}
+	return nil, fmt.Errorf("no setting says where %s is: set --bucket-endpoint or --bucket-region", address)
 }

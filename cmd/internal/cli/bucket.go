@@ -37,7 +37,9 @@ func takeOverCommand() *cobra.Command {
 		Use:   "take-over",
 		Short: "Make this cluster the one that writes to its --bucket",
 		Long: `A cluster writes no backup while its prefix has commits that it lacks, or belongs to another cluster
-that runs. This command decides for this cluster. Use it to take the prefix back from a trial, or to
+that runs. It may also be out of service as outdated.
+
+This command decides for this cluster. Use it to take the prefix back from a trial, or to
 go on from older data. To keep the bucket's commits instead, use modmirror restore.
 
 Stop the other cluster first. Then run the command on any one running node. It lists the changes in

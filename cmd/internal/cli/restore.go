@@ -42,6 +42,8 @@ serve. Other nodes join with empty data directories.
 
 From the continuous backup of serve --bucket, restore takes the last moment, or the one of --at. It
 copies no zips: start the node with the same --bucket. Restore never writes to a bucket.
+Before it uses another backup, it looks for the continuous one, and says if that is newer. If that
+has more versions or tokens, restore refuses, unless you set --generation or --force-older-head.
 
 Restore verifies the catalog, the hashes of every file, the signed tree heads and all proofs. The
 checksum databases of the backup must match --sumdb, or else that of the node on this machine.
@@ -74,7 +76,7 @@ checksum database can continue, and that the backup is that of the cluster on th
 	fs.StringSliceVar(&r.identities, "identity", nil, "decrypt with the age or SSH private key in this `file`")
 	fs.BoolVar(&r.opts.Replace, "replace", false, "move existing data in --data-dir aside")
 	fs.BoolVar(&r.force, "force-older-head", false,
-		"restore even if the replaced data has a newer tree head")
+		"restore even if the replaced data has a newer tree head, or the bucket newer versions")
 	fs.StringVar(&r.opts.Reason, "reason", "", "`text` for the audit log; required with --force-older-head")
 	fs.BoolVar(&r.check, "check", false, "test the backup in a temporary directory")
 	fs.StringVar(&r.tempDir, "temp-dir", "", "parent `directory` for the temporary files of --check")
@@ -160,6 +162,13 @@ func (r *restoreRun) completeOptions(cmd *cobra.Command, source string) (err err
 		return err
 	}
 
+	r.opts.OpenBucket = func(address string) (bucket.Store, error) {
+		settings, err := r.settingsFor(cmd, address)
+		if err != nil {
+			return nil, err
+		}
+		return openBucketWithRetries(r.build, settings, address, r.opts.Log)
+	}
 	r.opts.From = source
 	r.opts.In = cmd.InOrStdin()
 	r.opts.Log = cmd.ErrOrStderr()
@@ -172,9 +181,6 @@ func (r *restoreRun) completeOptions(cmd *cobra.Command, source string) (err err
 // testBackup implements --check. It restores the backup into a temporary directory, and verifies
 // the responses of an offline mirror started there.
 func (r *restoreRun) testBackup(ctx context.Context) (backup.DrillReport, error) {
-	r.opts.OpenBucket = func(address string) (bucket.Store, error) {
-		return openBucketWithRetries(r.build, &r.s3, address, r.opts.Log)
-	}
 	startMirror := func(ctx context.Context, dir string) (string, func() error, error) {
 		return server.StartOffline(ctx, r.build, dir, r.sumDBs)
 	}

@@ -165,7 +165,7 @@ func (r survivorReport) printPlan(w io.Writer) {
 
 	fmt.Fprintf(w, `recover
   now    this node keeps its data and becomes the only voter of a new cluster
-  gone   %s: never start them with their old data again: they would form a second cluster
+  gone   %s: never start them with their old data again: they could form a second cluster
   lost   committed changes that this node never received
 `, strings.Join(names, ", "))
 

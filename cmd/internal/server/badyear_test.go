@@ -22,10 +22,12 @@ import (
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/store/bucket"
 	"modmirror/mirror/store/bucket/buckettest"
 	"modmirror/replicate"
 	"modmirror/replicate/backup"
 	"modmirror/replicate/catalog"
+	"modmirror/replicate/cluster"
 )
 
 var (
@@ -33,7 +35,8 @@ var (
 	yearSeeds = flag.Uint64("year.seeds", 2, "the number of its seeds")
 )
 
-// yearAccidents is the number of accidents in a year. Ordinary work comes before each.
+// yearAccidents is the number of accidents in a year. Ordinary work comes before each, unless
+// it strikes before the last one is resolved.
 const yearAccidents = 6
 
 // An operator has a bad year, and after each accident follows the first remedy in the status. No
@@ -81,6 +84,9 @@ type year struct {
 	nightly  *forkCopy
 	snapshot *forkCopy // of the data directories of c
 	moments  []time.Time
+
+	lost     []*simNode // machines of an earlier cluster, which may come back
+	isTrials bool       // the operator knows that a trial has taken the bucket
 }
 
 type yearZip struct {
@@ -108,24 +114,44 @@ func newYear(f *forkSite, seed uint64) *year {
 // runAccidents alternates random work and accidents, and checks the mirror after each recovery.
 func (y *year) runAccidents() {
 	work := []func(){y.revoke, y.revoke, y.remove, y.backUp, y.takeSnapshot}
-	accidents := []func(){y.restoreLast, y.restoreEarlier, y.restoreNightly, y.startEmpty, y.trial, y.trialWhileDown,
-		y.recoverLagging, y.changePrefix, y.rollBack, y.emptyBucket, y.loseBucket}
+	// After these accidents, the bucket still has everything.
+	ofDisks := []func(){y.restoreLast, y.restoreNightly, y.startEmpty, y.recoverLagging, y.rollBack}
+	others := []func(){y.restoreEarlier, y.trial, y.trialWhileDown, y.changePrefix, y.emptyBucket, y.loseBucket}
 
-	for range yearAccidents {
+	for left := yearAccidents; left > 0; left-- {
 		for range 3 {
 			work[y.rng.IntN(len(work))]()
 			y.commit()
 		}
-		time.Sleep(15 * time.Second) // for the bucket
+		time.Sleep(5 * time.Second) // for the bucket
 
-		for before := len(y.diary); len(y.diary) == before; { // an accident that is not possible now notes nothing
-			accidents[y.rng.IntN(len(accidents))]()
+		second := []func(){y.cutPower}
+		if y.strike(slices.Concat(ofDisks, others)) < len(ofDisks) {
+			second = append(second, y.restoreLast, y.restoreNightly, y.startEmpty)
 		}
+		if y.rng.IntN(3) == 0 {
+			y.note("before that is resolved:")
+			y.strike(second)
+			left--
+		}
+
 		y.settle()
+		if y.rng.IntN(2) == 0 {
+			y.bootLostMachines()
+		}
 		y.checkRules()
 		y.checkZips()
 		y.checkDrill()
 	}
+}
+
+// strike runs a random accident, and returns its index. One that is not possible now notes nothing.
+func (y *year) strike(accidents []func()) (i int) {
+	for before := len(y.diary); len(y.diary) == before; {
+		i = y.rng.IntN(len(accidents))
+		accidents[i]()
+	}
+	return i
 }
 
 func (y *year) note(format string, args ...any) {
@@ -165,11 +191,17 @@ func (y *year) start(c *forkCluster) {
 	}
 	y.c = c
 	y.configure(c)
-	c.restart()
+	c.restartMaybeOutdated()
 }
 
 // crash ends production without a last write to the bucket.
 func (y *year) crash() {
+	if l := y.c.nodes[0].serving(); l != nil {
+		if used, _ := l.n.replica.Catalog.BucketAddress(l.ctx); used != "" { // not an empty cluster
+			y.lost = y.c.nodes
+		}
+	}
+
 	for _, n := range y.c.nodes {
 		n.fail(false)
 	}
@@ -179,6 +211,7 @@ func (y *year) options(b *simBucket) backup.RestoreOptions {
 	databases, err := config.ParseDatabases([]string{y.base.source.main.Key()})
 	y.must(err)
 	o := backup.RestoreOptions{Databases: databases, Log: io.Discard, Audit: forkAudit}
+	o.OpenBucket = func(address string) (bucket.Store, error) { return y.c.bucketAt(address), nil }
 	if b != nil {
 		o.From, o.Bucket = b.String(), b
 	}
@@ -266,7 +299,7 @@ func (y *year) restoreLast() {
 	c, _ := y.restored(y.size, y.options(y.bucket()))
 	y.start(c)
 
-	time.Sleep(time.Minute)
+	time.Sleep(45 * time.Second)
 	if problem := y.firstProblem(); problem != "" {
 		y.t.Fatalf("problem after the restore = %q, want none", problem)
 	}
@@ -301,7 +334,7 @@ func (y *year) restoreNightly() {
 	y.note("all disks are lost; restore the nightly backup")
 	y.crash()
 	o := y.options(nil)
-	o.From = y.nightly.dirs[0]
+	o.From, o.Reason = y.nightly.dirs[0], "the operator insists"
 	c, _ := y.restored(1, o)
 	y.start(c)
 	y.checkRules() // at once
@@ -354,6 +387,7 @@ func (y *year) trialWhileDown() {
 		n.start()
 	}
 	y.moments = nil // some are the trial's
+	y.isTrials = true
 }
 
 func (y *year) recoverLagging() {
@@ -428,9 +462,48 @@ func (y *year) loseBucket() {
 	}
 	y.note("the bucket is gone; set another one")
 	y.bucket().Fail(buckettest.ErrDown)
+	y.lost = nil // they could find no evidence
 	y.c.stop()
 	y.addBucket()
 	y.start(y.c)
+}
+
+func (y *year) cutPower() {
+	y.note("all nodes crash and boot again")
+	time.Sleep(time.Duration(1+y.rng.IntN(15)) * time.Second)
+	for _, n := range y.c.nodes {
+		n.fail(false)
+	}
+	for _, n := range y.c.nodes {
+		n.start()
+	}
+}
+
+// bootLostMachines starts some machines of an earlier cluster, with their old disks and settings.
+func (y *year) bootLostMachines() {
+	if len(y.lost) == 0 || len(y.zips) == 0 {
+		return
+	}
+	y.remove()
+	time.Sleep(6 * time.Second) // for the bucket
+
+	back := y.lost[:1+y.rng.IntN(len(y.lost))]
+	y.note("%d of %d old machines come back", len(back), len(y.lost))
+	for _, n := range back {
+		for _, b := range y.buckets {
+			n.sim.prefixes.Store(b.String(), b)
+		}
+		n.start()
+	}
+
+	time.Sleep(8 * time.Second)
+	y.checkRulesOn(back)
+	if problem := y.firstProblem(); problem != "" {
+		y.t.Fatalf("problem in production beside the old machines = %q, want none", problem)
+	}
+	for _, n := range back {
+		n.stop()
+	}
 }
 
 // Remedies and checks.
@@ -452,7 +525,9 @@ var yearRemedy = regexp.MustCompile(`modmirror (restore s3://\S+|[a-z]+( (take-o
 func (y *year) settle() {
 	problem := ""
 	for range 8 {
-		time.Sleep(40 * time.Second)
+		if l := y.c.nodes[0].serving(); l == nil || l.n.replica.Fence.Err() == nil {
+			time.Sleep(40 * time.Second) // other problems are reported after 30 s
+		}
 		if problem = y.firstProblem(); problem != "" {
 			y.follow(problem)
 			continue
@@ -470,6 +545,10 @@ func (y *year) settle() {
 
 func (y *year) follow(problem string) {
 	y.note("  status: %s", problem)
+	if _, forTrial, ok := strings.Cut(problem, "is a trial"); ok && y.isTrials {
+		problem, y.isTrials = forTrial, false
+	}
+
 	switch remedy := yearRemedy.FindString(problem); remedy {
 	case "modmirror restore " + y.bucket().String():
 		y.c.stop()
@@ -489,10 +568,16 @@ func (y *year) follow(problem string) {
 
 func (y *year) checkRules() {
 	y.t.Helper()
-	for _, n := range y.c.nodes {
+	y.checkRulesOn(y.c.nodes)
+}
+
+func (y *year) checkRulesOn(nodes []*simNode) {
+	y.t.Helper()
+	for _, n := range nodes {
 		l := n.serving()
+		usesTokens := l.n.cluster.Freshness.Check(l.ctx, cluster.RevokedTokens) == nil
 		for _, token := range y.revoked {
-			if _, err := l.n.replica.Catalog.TokenByID(l.ctx, token.ID()); err == nil {
+			if _, err := l.n.replica.Catalog.TokenByID(l.ctx, token.ID()); err == nil && usesTokens {
 				y.t.Fatalf("%s accepts the revoked token %s, want it refused", n.name, token.Name)
 			}
 		}

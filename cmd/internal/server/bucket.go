@@ -114,7 +114,7 @@ func (b *bucketFeature) catchUp(ctx context.Context) {
 	if b.writes() {
 		b.writer.CatchUp(ctx)
 	} else {
-		newBackupWriter(b.n).CatchUp(ctx)
+		newBackupWriter(b.n).CatchUpReadOnly(ctx)
 	}
 }
 

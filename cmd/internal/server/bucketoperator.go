@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"time"
@@ -37,7 +38,7 @@ func (o operator) takeOver(r api.Request, req api.TakeOverRequest) (api.TakeOver
 func (o operator) unbind(r api.Request, req api.UnbindRequest) ([]api.Unbound, error) {
 	ctx := r.Context()
 	n := o.n
-	if err := n.cluster.Raft.Sync(ctx); err != nil {
+	if err := cmp.Or(n.replica.Fence.Err(), n.cluster.Raft.Sync(ctx)); err != nil {
 		return nil, err
 	}
 	names, err := n.replica.Own.Names(ctx)

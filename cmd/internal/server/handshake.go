@@ -2,6 +2,7 @@ package server
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"time"
 
@@ -94,11 +95,26 @@ func (m *membership) checkPeer(h peer.Hello) error {
 	return err
 }
 
-// recoveredFrom reports whether and when this cluster was recovered from the data of the cluster
-// with the given id.
-func (m *membership) recoveredFrom(cluster string) (at time.Time, ok bool) {
-	if r := m.n.later.replica.Load(); r != nil {
-		return r.Catalog.RecoveredFrom(cluster)
+// succeeds implements [peer.Config.Succeeds]. A declared test restore succeeds no cluster.
+func (m *membership) succeeds(cluster string) (s peer.Successor, ok bool) {
+	r := m.n.later.replica.Load()
+	if r == nil || m.n.config.Bucket.ReadOnly {
+		return s, false
 	}
-	return at, false
+
+	ctx := context.Background()
+	recoveredAt, recovered := r.Catalog.RecoveredFrom(cluster)
+	restored, _ := r.Catalog.DescendsFrom(ctx, cluster) // the catalog reports its own damage
+	state, err := r.Own.State(ctx)
+	if err != nil || !recovered && !restored {
+		return s, false
+	}
+
+	// After several recoveries, the changes since the first one count. Its time is in whole seconds.
+	s = peer.Successor{Cluster: r.Cluster(), Founded: state.Refounded}
+	if first := recoveredAt.Add(time.Second); recovered && (s.Founded.IsZero() || first.Before(s.Founded)) {
+		s.Founded = first
+	}
+	s.Changed = r.Fence.RestrictedSince(ctx, s.Founded)
+	return s, true
 }

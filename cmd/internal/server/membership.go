@@ -75,18 +75,18 @@ func openMembership(ctx context.Context, n *Node) (*membership, error) {
 	}
 
 	linkConfig := peer.Config{
-		Listen:        listen,
-		Advertise:     addr,
-		Credentials:   cred,
-		Self:          m.hello,
-		Check:         m.checkPeer,
-		RecoveredFrom: m.recoveredFrom,
-		Leader:        m.n.members.Leader,
-		Refused:       func(r *peer.Refusal) { m.n.port.SetLastError(r) },
-		Network:       m.n.env.network,
-		Log:           m.n.log,
-		Metrics:       m.n.metrics,
-		Starting:      m.n.port.Starting,
+		Listen:      listen,
+		Advertise:   addr,
+		Credentials: cred,
+		Self:        m.hello,
+		Check:       m.checkPeer,
+		Succeeds:    m.succeeds,
+		Leader:      m.n.members.Leader,
+		Refused:     func(r *peer.Refusal) { m.n.port.SetLastError(r) },
+		Network:     m.n.env.network,
+		Log:         m.n.log,
+		Metrics:     m.n.metrics,
+		Starting:    m.n.port.Starting,
 	}
 	m.link, err = peer.Listen(linkConfig)
 	if errors.Is(err, syscall.EADDRINUSE) && !c.Clustered() {

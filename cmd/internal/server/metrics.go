@@ -61,11 +61,12 @@ func missingFor(p upkeep.Progress) time.Duration {
 
 // countProblems returns the number of problems of each kind.
 func countProblems(n *Node) map[string]float64 {
-	// Count outdated rules separately. They are missing from the list of problems, because the
-	// node's status reports them as "not ready" instead.
-	counts := map[string]float64{string(problem.Outdated): metric.Bool(n.cluster.Freshness.Err() != nil)}
+	counts := map[string]float64{}
 	for _, p := range n.reporter.problems(context.Background()) {
 		counts[string(p.Kind)]++
 	}
+
+	// A node that only lags behind its peers' rules lists no problem, and is "not ready" instead.
+	counts[string(problem.Outdated)] = metric.Bool(n.cluster.Freshness.Err() != nil)
 	return counts
 }

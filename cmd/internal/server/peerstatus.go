@@ -22,6 +22,7 @@ func (r *reporter) selfStatus(ctx context.Context) cluster.Status {
 	s.Role = me.Role
 	s.Version = me.Version
 	s.Alive = true
+	s.Outdated = r.n.replica.Fence.Bucket()
 	s.Seen = time.Now()
 	s.Priority = r.n.config.Cluster.Priority
 	s.KeepLeader = r.n.members.PinnedFor(s.Seen)

@@ -80,7 +80,7 @@ func (x garbageCatalog) Settle(ctx context.Context) error {
 		return fmt.Errorf("%s: %w", st.Fault, artifact.ErrUnavailable)
 	}
 
-	if err := errors.Join(x.n.members.Refused(), x.n.cluster.CheckCaughtUp()); err != nil {
+	if err := errors.Join(x.n.replica.Fence.Err(), x.n.members.Refused(), x.n.cluster.CheckCaughtUp()); err != nil {
 		return fmt.Errorf("%w: %w", err, artifact.ErrUnavailable)
 	}
 	return x.n.cluster.Raft.Settle(ctx)

@@ -8,6 +8,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/task"
+	"modmirror/replicate"
 	"modmirror/replicate/catalog"
 )
 
@@ -24,28 +25,39 @@ const (
 	startCompareTimeout = 30 * time.Second // for comparing the bucket's catalog with ours
 )
 
-// CatchUp commits the revocations, removals, blocks and policy that are in the bucket but missing
-// from the cluster. It does nothing unless this node is the leader. Call it before [Writer.Run] and
-// before serving, so that a revoked token never works again. If it fails, Run retries the work.
+// CatchUp finds out whether the node is outdated. On the leader, it first commits the revocations,
+// removals, blocks and policy that only the bucket has. Call it before [Writer.Run] and before
+// serving, so that a revoked token never works again. If it fails, Run retries the work.
 func (w *Writer) CatchUp(ctx context.Context) {
-	c := w.config
-	if !c.Replica.IsActiveLeader() || w.isNewCluster(ctx) {
+	if w.isNewCluster(ctx) {
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, startTipTimeout+startCompareTimeout)
+	defer cancel()
+	if !w.config.Replica.IsActiveLeader() {
+		w.checkReplaced(ctx)
 		return
 	}
 
 	tipCtx, cancel := context.WithTimeout(ctx, startTipTimeout)
 	defer cancel()
-	t, err := findTip(tipCtx, c.Bucket, c.Cluster)
+	t, err := w.findTip(tipCtx)
 
-	ctx, cancel = context.WithTimeout(ctx, startCompareTimeout)
-	defer cancel()
-
-	// acquirePrefix checks whether this cluster may take over the backup. As a side effect, it
-	// commits the missed restrictions, which is all that is needed here. Run repeats the check and
-	// reports its error.
-	_ = w.acquirePrefix(ctx, t, err)
+	_ = w.acquirePrefix(ctx, t, err) // Run repeats the call, and reports its error
 	if err == nil {
 		_ = w.catchUpFromOldAddress(ctx, startTipTimeout)
+	}
+}
+
+// CatchUpReadOnly is [Writer.CatchUp] for a test restore, which is meant to run on older data.
+func (w *Writer) CatchUpReadOnly(ctx context.Context) {
+	w.config.Replica.Fence.SetBucket(replicate.Evidence{})
+
+	ctx, cancel := context.WithTimeout(ctx, startTipTimeout+startCompareTimeout)
+	defer cancel()
+	if w.config.Replica.IsActiveLeader() && w.catchUpReadOnly(ctx, startTipTimeout) == nil {
+		_ = w.catchUpFromOldAddress(ctx, startTipTimeout) // the old bucket may be gone
 	}
 }
 
@@ -76,7 +88,7 @@ func (w *Writer) catchUpReadOnly(ctx context.Context, tipTimeout time.Duration) 
 	c := w.config
 	tipCtx, cancel := context.WithTimeout(ctx, tipTimeout)
 	defer cancel()
-	t, err := findTip(tipCtx, c.Bucket, c.Cluster)
+	t, err := w.findTip(tipCtx)
 	isForeign := errors.Is(err, ErrForeign)
 	if err != nil && !isForeign {
 		return err
@@ -138,11 +150,12 @@ func (w *Writer) isNewCluster(ctx context.Context) bool {
 
 // catchUpWithOwner compares this cluster's catalog with the one in the bucket, and commits the
 // revocations, removals, blocks and policy that the cluster has missed. It records the result in
-// w.takeover, and does nothing when it is called again for the same owner (the cluster that wrote
-// the newest segment).
+// w.takeover, and compares again only if the owner or its rules have changed.
 func (w *Writer) catchUpWithOwner(ctx context.Context, t tip, relation ownerRelation) error {
 	state := &w.takeover
-	if state.owner == t.owner {
+	isSameOwner := state.compared.owner == t.owner
+	isCurrent := state.compared == t.rules() && state.missed.Unknown == ""
+	if isCurrent || isSameOwner && state.wasOwner {
 		return nil
 	}
 
@@ -154,19 +167,22 @@ func (w *Writer) catchUpWithOwner(ctx context.Context, t tip, relation ownerRela
 	// Adopt restrictions only from an owner that came before this cluster. An owner that was
 	// created later, or that took the bucket over from this process, may have been restored merely
 	// to test the backup, and its changes must not affect this cluster.
-	rolledBack := t.owner == w.config.Replica.Cluster()
-	ownerCameFirst := relation != ownerForeign || rolledBack || missed.restoredAfterOwner
-	if ownerCameFirst && !state.wasOwner {
-		if err := w.commitRestrictions(ctx, missed); err != nil {
+	if (relation != ownerForeign || w.ownerCameFirst(missed)) && !state.wasOwner {
+		if err := w.commitRestrictions(replicate.CatchingUp(ctx), missed); err != nil {
 			return err
 		}
 	}
 
-	state.owner = t.owner
-	state.tipNumber = t.number
-	state.missed = missed
-	state.claimedAt = time.Time{}
+	state.compared, state.missed = t.rules(), missed
+	if !isSameOwner {
+		state.tipNumber, state.claimedAt = t.number, time.Time{}
+	}
 	return nil
+}
+
+// ownerCameFirst reports whether the bucket has the history of this cluster or of an earlier one.
+func (w *Writer) ownerCameFirst(d Difference) bool {
+	return d.Owner == w.config.Replica.Cluster() || d.restoredAfterOwner
 }
 
 // missedChanges returns the changes that are in the bucket but not in this cluster. Changes that
@@ -188,7 +204,7 @@ func (w *Writer) missedChanges(ctx context.Context, t tip, relation ownerRelatio
 func (w *Writer) isUpToDate(ctx context.Context, t tip) (bool, error) {
 	s := t.lastIntact
 	ours := w.config.Replica.Catalog
-	if s == nil || s.Number != t.number || s.Point == nil {
+	if s == nil || s.Number != t.number || s.Point == nil || t.movedTo != "" {
 		return false, nil
 	}
 
@@ -202,17 +218,19 @@ func (w *Writer) isUpToDate(ctx context.Context, t tip) (bool, error) {
 	return root == s.Point.Root, err
 }
 
+// bucketActor is the actor of adopted revocations in the audit log.
+const bucketActor = "the backup in the bucket"
+
 // commitRestrictions applies the token revocations, version removals, malware blocks and policy
 // listed in d to this cluster.
 func (w *Writer) commitRestrictions(ctx context.Context, d Difference) error {
-	const by = "the backup in the bucket" // the actor in the audit log
 	replica := w.config.Replica
 	for _, t := range d.revoked {
 		var err error
 		if t.Owner == "" {
-			err = replica.Tokens.RevokeToken(ctx, t.ID(), by)
+			err = replica.Tokens.RevokeToken(ctx, t.ID(), bucketActor)
 		} else {
-			err = replica.Tokens.RevokeOwned(ctx, t.Owner, t.ID(), by)
+			err = replica.Tokens.RevokeOwned(ctx, t.Owner, t.ID(), bucketActor)
 		}
 		if err != nil && !errors.Is(err, fs.ErrNotExist) { // revoking its parent may have revoked it already
 			return err
@@ -235,7 +253,7 @@ func (w *Writer) commitRestrictions(ctx context.Context, d Difference) error {
 		return err
 	}
 
-	if len(d.revoked)+len(d.removed)+len(d.blocked) > 0 || d.Policy > 0 {
+	if d.restricts() {
 		w.config.Log.Warn(
 			"the bucket is newer than this cluster's data: its revocations, removals and policy are in force again",
 			"bucket", d.Bucket, "revoked", len(d.revoked), "removed", len(d.removed),

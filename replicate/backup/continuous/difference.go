@@ -14,6 +14,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/units"
+	"modmirror/mirror/store/bucket"
 	"modmirror/replicate"
 	"modmirror/replicate/catalog"
 )
@@ -48,6 +49,9 @@ type Difference struct {
 	// restoredAfterOwner is true if the clusters have a common ancestor and this one was restored
 	// or recovered more recently than the bucket's owner.
 	restoredAfterOwner bool
+	founded            time.Time // when the owner was restored or recovered
+	// oursRestricts is true if a restore of the bucket would undo a restriction of this cluster.
+	oursRestricts bool
 
 	// These fields hold the data needed to commit the changes in Revoked, Removed, Blocked and
 	// Policy.
@@ -67,13 +71,39 @@ const (
 func (d Difference) summary() string {
 	var parts []string
 	if d.Unknown != "" {
-		parts = append(parts, "its catalog is damaged, so they cannot be listed")
+		parts = append(parts, "its catalog is unreadable, so they cannot be listed")
 	}
 	if d.Versions > 0 {
 		parts = append(parts, units.Count(d.Versions, "version"))
 	}
 	if len(d.Tokens) > 0 {
 		parts = append(parts, units.Count(len(d.Tokens), "new token"))
+	}
+	return strings.Join(parts, ", ")
+}
+
+// restricts reports whether the bucket has restrictions that the cluster lacks.
+func (d Difference) restricts() bool {
+	return len(d.Revoked)+len(d.Removed)+len(d.Blocked) > 0 || d.Policy > 0
+}
+
+// Changes counts all changes in d, or returns "" if there are none.
+func (d Difference) Changes() string {
+	var parts []string
+	count := func(n int, noun string) {
+		if n > 0 {
+			parts = append(parts, units.Count(n, noun))
+		}
+	}
+
+	count(len(d.Revoked), "revocation")
+	count(len(d.Removed), "removal")
+	count(len(d.Blocked), "malware block")
+	if d.Policy > 0 {
+		parts = append(parts, "a newer policy")
+	}
+	if rest := d.summary(); rest != "" {
+		parts = append(parts, rest)
 	}
 	return strings.Join(parts, ", ")
 }
@@ -88,14 +118,32 @@ func (w *Writer) compare(ctx context.Context, t tip) (Difference, error) {
 		}
 	}
 
-	dir, err := os.MkdirTemp(filepath.Join(c.Blobs.Dir(), "tmp"), "compare-")
+	d, err := Compare(ctx, c.Replica.Catalog.Reader, c.Bucket, c.Open, filepath.Join(c.Blobs.Dir(), "tmp"))
+	d.Owner = cmp.Or(d.Owner, t.owner)
+	return d, err
+}
+
+// Compare returns the changes that a continuous backup has and ours lacks. If the backup has moved
+// from store, it reads the newest address. It downloads the catalog to a directory below temp.
+func Compare(ctx context.Context, ours *catalog.Reader, store bucket.Store, open Opener,
+	temp string) (d Difference, err error) {
+	first := store.String()
+	store, d.Bucket, err = Newest(ctx, store, open)
+	if err != nil && d.Bucket != first && ctx.Err() == nil {
+		d.Unknown = err.Error()
+		return d, nil
+	} else if err != nil {
+		return d, err
+	}
+
+	dir, err := os.MkdirTemp(temp, "compare-")
 	if err != nil {
 		return d, err
 	}
 	defer os.RemoveAll(dir)
 
 	path := filepath.Join(dir, catalog.Name)
-	moment, err := WriteCatalog(ctx, c.Bucket, time.Time{}, path)
+	moment, err := WriteCatalog(ctx, store, time.Time{}, path)
 	if isLost(err) {
 		d.Unknown = err.Error()
 		return d, nil
@@ -108,12 +156,12 @@ func (w *Writer) compare(ctx context.Context, t tip) (Difference, error) {
 	}
 	defer theirs.Close() // opened read-only, so the error can be ignored
 
-	d.Moment = moment.Time
-	ours := c.Replica.Catalog.Reader
+	d.Moment, d.Owner = moment.Time, moment.Point.Cluster
 	err = errors.Join(
 		d.addRules(ctx, ours, theirs.Reader),
 		d.addVersions(ctx, ours, theirs.Reader),
 		d.addFork(ctx, ours, theirs.Reader),
+		d.addOurRestrictions(ctx, ours, theirs.Reader),
 	)
 	return d, err
 }
@@ -170,7 +218,7 @@ func (d *Difference) addRules(ctx context.Context, ours, theirs *catalog.Reader)
 		return err
 	}
 
-	d.related = related
+	d.related, d.founded = related, theirState.Refounded
 	d.restoredAfterOwner = related && ourState.Refounded.After(theirState.Refounded)
 	// Changes to tokens, removals and the policy are audited. If we have the bucket's latest audit
 	// entry, we have missed none of them.
@@ -213,6 +261,58 @@ func (d *Difference) addTokens(ctx context.Context, ours, theirs *catalog.Reader
 	}
 	slices.Sort(d.Tokens)
 	return err
+}
+
+// addOurRestrictions sets d.oursRestricts. A cluster can make restrictions before it learns that it
+// is outdated, for example while the bucket is down.
+func (d *Difference) addOurRestrictions(ctx context.Context, ours, theirs *catalog.Reader) error {
+	sharedUntil, hasRevoked, err := compareAudits(ctx, ours, theirs)
+	if err != nil {
+		return err
+	}
+
+	var undone Difference
+	err = undone.addRemovalsBlocksAndPolicy(ctx, theirs, ours)
+	if hasRevoked {
+		err = errors.Join(err, undone.addTokens(ctx, theirs, ours, d.Moment))
+	}
+
+	// A later CI token is new in the bucket, and an earlier removal was lifted there.
+	revoked := slices.DeleteFunc(undone.revoked, func(t catalog.Token) bool {
+		return t.Kind == catalog.CI && t.Created.After(sharedUntil)
+	})
+	removed := slices.DeleteFunc(undone.removed, func(r artifact.Removal) bool { return r.Time.Before(sharedUntil) })
+	d.oursRestricts = len(revoked)+len(removed) > 0 || undone.Policy > 0
+
+	for _, t := range revoked {
+		d.Tokens = slices.DeleteFunc(d.Tokens, func(name string) bool { return name == t.Name })
+	}
+	return err
+}
+
+// compareAudits returns the time of the last audit row that both catalogs have, and whether a user
+// of ours has revoked or rotated a token since.
+func compareAudits(ctx context.Context, ours, theirs *catalog.Reader) (shared time.Time, revoked bool, err error) {
+	ourRows, ourErr := ours.SearchAudits(ctx, catalog.AuditFilter{})
+	if len(ourRows) == 0 {
+		return shared, false, ourErr
+	}
+	theirRows, theirErr := theirs.SearchAudits(ctx, catalog.AuditFilter{After: ourRows[0].Number - 1, Forward: true})
+
+	isTheirs := map[auditMark]bool{}
+	for _, a := range theirRows {
+		isTheirs[*markOf(a)] = true
+	}
+
+	for _, a := range ourRows {
+		if !isTheirs[*markOf(a)] {
+			endsToken := catalog.EndsToken(a.Action)
+			revoked = revoked || endsToken && a.Actor != bucketActor
+		} else if !a.Time.Before(shared) {
+			shared, revoked = a.Time, false
+		}
+	}
+	return shared, revoked, errors.Join(ourErr, theirErr)
 }
 
 // isRotatedOrRestricted reports whether the bucket's catalog has rotated the token or reduced its

@@ -110,14 +110,30 @@ func InUse(ctx context.Context, store bucket.Store) (bool, error) {
 
 func movedName(last int64) string { return fmt.Sprint(movedNote, last) }
 
-// MovedTo returns the address of the bucket to which the cluster has moved its backup from store,
-// or "" if the backup has not moved.
-func MovedTo(ctx context.Context, store bucket.Store) (string, error) {
-	last, _, err := lastNumber(ctx, store)
-	if err != nil {
-		return "", err
+// Newest follows the moves of the backup in store, and returns its last location. After an error,
+// address is the location that could not be read. open may be nil.
+func Newest(ctx context.Context, store bucket.Store, open Opener) (_ bucket.Store, address string, err error) {
+	const maxMoves = 16 // ends a cycle of notes
+	address = store.String()
+	for range maxMoves {
+		last, _, err := lastNumber(ctx, store)
+		if err != nil {
+			return nil, address, err
+		}
+		next, err := readNote(ctx, store, movedName(last))
+		if err != nil || next == "" {
+			return store, address, err
+		}
+
+		address = next
+		if open == nil {
+			return nil, address, errors.ErrUnsupported
+		}
+		if store, err = open(address); err != nil {
+			return nil, address, err
+		}
 	}
-	return readNote(ctx, store, movedName(last))
+	return store, address, nil
 }
 
 // Displaced returns the id of a cluster that is still running but can no longer write its backup to

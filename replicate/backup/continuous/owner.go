@@ -63,6 +63,20 @@ type tip struct {
 	// only periodically and may lag behind.
 	markedNumber int64
 	lastIntact   *segment // the newest segment that can be read; may be nil
+	movedTo      string   // the address at which the backup went on; set only by [Writer.findTip]
+}
+
+// rulesVersion changes whenever the tokens, removals or policy in the bucket do.
+type rulesVersion struct {
+	owner string
+	audit auditMark
+}
+
+func (t tip) rules() rulesVersion {
+	if t.lastIntact == nil || t.lastIntact.Audit == nil {
+		return rulesVersion{owner: t.owner}
+	}
+	return rulesVersion{t.owner, *t.lastIntact.Audit}
 }
 
 // findTip locates the newest segment. The error matches [ErrForeign] unless the segment was written
@@ -132,10 +146,7 @@ func checkHistory(ctx context.Context, store bucket.Store, c Cluster, s *segment
 	if hasEntries && (hasAudit || !auditKnown) {
 		return nil
 	}
-	return fmt.Errorf("%s has commits that this cluster lacks, so %w; the data directory is an old copy: "+
-		"to get them, stop all nodes and run modmirror restore %[1]s into an empty directory, which undoes the changes made here; "+
-		"to go on without them, as after a trial on a copy of this directory, run modmirror bucket take-over",
-		store, ErrForeign)
+	return fmt.Errorf("%s has commits that this cluster lacks, so %w; see modmirror status", store, ErrForeign)
 }
 
 // hasEntriesOf reports whether the cluster has applied the same Raft entries that segment s holds.

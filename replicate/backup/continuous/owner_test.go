@@ -25,6 +25,13 @@ func (s *site) wantFenced(why string) {
 	})
 	defer s.bucket.SetFault(nil)
 
+	pass(promised)
+	if s.replica.Fence.Err() != nil { // an outdated cluster commits no version
+		pass(time.Minute)
+		s.wantProblem("bucket-owner", why)
+		return
+	}
+
 	v := s.commit("fenced")
 	pass(promised)
 	s.store(v)
@@ -156,7 +163,7 @@ func TestRolledBackDirectory(t *testing.T) {
 				}
 				pass(promised)
 				s.start()
-				s.wantFenced("old copy")
+				s.wantFenced("newer commits than this cluster (2 versions)")
 			})
 		})
 	}

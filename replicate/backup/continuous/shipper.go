@@ -129,7 +129,7 @@ func (s *shipper) ship(ctx context.Context) error {
 	}
 
 	if s.tip == nil {
-		t, err := findTip(ctx, c.Bucket, c.Cluster)
+		t, err := s.w.findTip(ctx)
 		if err := s.w.acquirePrefix(ctx, t, err); err != nil {
 			return err
 		}

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/base/printable"
 	"modmirror/replicate/catalog"
 )
 
@@ -37,8 +36,8 @@ var errClaimPending = errors.New("the owner of the prefix may still answer")
 // A takeoverState tracks the takeover of a bucket prefix from another cluster. It is guarded by
 // Writer.running.
 type takeoverState struct {
-	owner     string // the other cluster's ID; "" until the catalogs have been compared
-	tipNumber int64  // the newest segment number at the time of the comparison
+	compared  rulesVersion // of the other cluster; zero until the catalogs have been compared
+	tipNumber int64        // the newest segment number at the first comparison
 	// missed lists the changes that were in the bucket but not in this cluster at that time.
 	missed    Difference
 	claimedAt time.Time // when this cluster wrote its claimNote; zero if it has not
@@ -50,14 +49,16 @@ type takeoverState struct {
 
 // acquirePrefix returns nil if this cluster may write the next segment. If another cluster owns the
 // prefix, each call advances the takeover as far as possible. t and tipErr are the results of
-// [findTip].
-func (w *Writer) acquirePrefix(ctx context.Context, t tip, tipErr error) error {
+// [Writer.findTip].
+func (w *Writer) acquirePrefix(ctx context.Context, t tip, tipErr error) (err error) {
+	defer func() { w.updateFence(err) }()
+
 	isOwner := tipErr == nil && t.owner == w.config.Replica.Cluster()
 	if t.number == 0 || isOwner {
 		return tipErr
 	}
 
-	err := tipErr
+	err = tipErr
 	if tipErr == nil {
 		err = w.claimFromPredecessor(ctx, t)
 	} else if errors.Is(tipErr, ErrForeign) {
@@ -99,18 +100,9 @@ func (w *Writer) claimFromPredecessor(ctx context.Context, t tip) error {
 			"owner", t.owner, "wait", ClaimWait)
 	}
 
-	if missed := w.takeover.missed.summary(); missed != "" {
-		return w.missedCommitsError(missed)
+	if missed := w.takeover.missed; missed.summary() != "" || t.movedTo != "" && relation != ownerRestoreSource {
+		return w.behind(missed)
 	}
-	newAddress, err := readNote(ctx, store, movedName(t.number))
-	if err != nil {
-		return err
-	}
-	if newAddress != "" && relation != ownerRestoreSource {
-		return fmt.Errorf("the backup in %s has moved to %.300s, so %w; restore that one, "+
-			"or run modmirror bucket take-over to go on without its changes", store, newAddress, ErrForeign)
-	}
-
 	if time.Since(w.takeover.claimedAt) < ClaimWait {
 		return errClaimPending
 	}
@@ -138,9 +130,12 @@ func (w *Writer) checkNotRefused(ctx context.Context, t tip) error {
 			return err
 		}
 	}
-	return fmt.Errorf("%s belongs to cluster %.64q, which still ran when this one started, so %w; "+
-		"for a trial, set --bucket-read-only; to replace that cluster, stop it and run modmirror bucket take-over",
-		store, t.owner, ErrForeign)
+	return conflict{
+		outdated: w.takeover.missed.summary() != "",
+		cause:    fmt.Sprintf("%s belongs to cluster %.64q, which still ran when this one started", store, t.owner),
+		remedy: fmt.Sprintf("for a trial, set --bucket-read-only; to replace that cluster, stop it and run "+
+			"modmirror restore %s into an empty directory, or modmirror bucket take-over to keep the data here", store),
+	}
 }
 
 // chainEnd identifies the end of a backup by the ID of the cluster that wrote the newest segment
@@ -148,13 +143,6 @@ func (w *Writer) checkNotRefused(ctx context.Context, t tip) error {
 // predecessor clusters. The restored cluster can thus tell whether the backup has grown since the
 // restore.
 func chainEnd(owner string, number int64) string { return fmt.Sprint(owner, "/", number) }
-
-func (w *Writer) missedCommitsError(missed string) error {
-	return fmt.Errorf("%s has newer commits than this cluster (%s), so %w; to get them, stop all nodes and run "+
-		"modmirror restore %[1]s into an empty directory, which undoes the changes made here; "+
-		"to go on without them, run modmirror bucket take-over",
-		w.config.Bucket, missed, ErrForeign)
-}
 
 // explainForeign returns an error that tells the operator why this cluster cannot take over the
 // bucket prefix automatically, and how to proceed. foreignErr is the error from [findTip], which is
@@ -173,11 +161,18 @@ func (w *Writer) explainForeign(ctx context.Context, t tip, foreignErr error) er
 	if err := w.catchUpWithOwner(ctx, t, ownerForeign); err != nil {
 		return err
 	}
+	if w.ownerCameFirst(state.missed) && !state.wasOwner {
+		return w.behind(state.missed)
+	}
 	if !state.missed.related {
 		return foreignErr
 	}
-	if state.missed.restoredAfterOwner && !state.wasOwner {
-		return w.missedCommitsError("those of cluster " + printable.Truncate(t.owner, 64))
+
+	const hasQuorum = true
+	replaced := w.replaced(ctx, state.missed, hasQuorum)
+	if replaced.outdated {
+		w.deleteDisplacedNote(ctx) // it would fail the drills of the newer cluster
+		return replaced
 	}
 
 	if time.Since(state.displacedNoteAt) >= displacedEvery {
@@ -194,11 +189,7 @@ func (w *Writer) explainForeign(ctx context.Context, t tip, foreignErr error) er
 			"stop it and run modmirror bucket take-over; if this machine was reset to a snapshot, stop all nodes and run "+
 			"modmirror restore %[1]s into an empty directory", c.Bucket, ErrForeign)
 	}
-	if t.owner == c.Replica.Cluster() {
-		return foreignErr
-	}
-	return fmt.Errorf("%s now belongs to cluster %.64q, so %w; if that cluster is a trial, stop it and run "+
-		"modmirror bucket take-over; if it replaces this one, stop this one", c.Bucket, t.owner, ErrForeign)
+	return replaced
 }
 
 // deleteDisplacedNote deletes the object with which this cluster announced that it had lost
@@ -234,9 +225,11 @@ func (w *Writer) TakeOver(ctx context.Context, by string, dryRun bool) (d Differ
 	}
 
 	for range takeOverTries {
-		t, err := findTip(ctx, c.Bucket, c.Cluster)
+		t, err := w.findTip(ctx)
 		isBlocked := errors.Is(err, ErrForeign) || isLost(err)
+		_, wasEmptied := errors.AsType[conflict](err)
 		switch {
+		case wasEmptied:
 		case err == nil && (t.number == 0 || t.owner == c.Replica.Cluster()):
 			return d, ErrOwned
 		case err != nil && (t.number == 0 || !isBlocked):
@@ -257,6 +250,8 @@ func (w *Writer) TakeOver(ctx context.Context, by string, dryRun bool) (d Differ
 		auditEntry.Reason = fmt.Sprintf(
 			"%.1000s after segment %d of cluster %.64q, without %d revocations, %d removals and %d versions",
 			c.Bucket, t.number, t.owner, len(d.Revoked), len(d.Removed), d.Versions)
+		w.updateFence(nil)
+
 		// The new audit entry also prompts the leader to check again who owns the prefix.
 		return d, c.Replica.Proposer.Audit(ctx, auditEntry)
 	}

@@ -99,12 +99,12 @@ func TestTakeBack(t *testing.T) {
 
 		production.start()
 		pass(promised)
+		later := production.addToken("later")
 		production.wantProblem("bucket-owner", "modmirror bucket take-over")
 		if id, err := Displaced(t.Context(), b); id != production.replica.Cluster() || !production.accepts(token) {
 			t.Errorf("Displaced() = %q, %v; the token works: %v", id, err, production.accepts(token))
 		}
 
-		later := production.addToken("later")
 		if d := production.takeOver(); !slices.Equal(d.Revoked, []string{"ci"}) || d.Versions != 1 || !production.accepts(later) {
 			t.Errorf("TakeOver() = %+v", d)
 		}
@@ -179,6 +179,9 @@ func TestRestoredClusterAdoptsNewerRestrictions(t *testing.T) {
 				s.start()
 				pass(ClaimWait + promised)
 
+				if got := s.replica.Fence.Err(); (got != nil) != lacksVersion {
+					t.Errorf("Fence.Err() = %v, want an error: %v", got, lacksVersion)
+				}
 				if lacksVersion {
 					s.wantFenced("newer commits than this cluster (1 version)")
 					want := []string{"corp.example/c@v1.0.0"}

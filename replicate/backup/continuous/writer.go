@@ -35,6 +35,8 @@ type Writer struct {
 	config   Config
 	health   health
 	takeover takeoverState
+	// checkedRules is what [Writer.checkReplaced] has last compared. It is guarded by running.
+	checkedRules rulesVersion
 
 	// confirmedOwner is true if the last check found that this cluster wrote the newest segment.
 	confirmedOwner atomic.Bool
@@ -69,11 +71,15 @@ const (
 // called.
 func (w *Writer) Run(ctx context.Context) {
 	replica, start := w.config.Replica, time.Now()
+	var checkedAt time.Time
 	for {
 		// A new cluster reaches the required feature level within seconds, so wait quietly at
 		// first. If it takes longer, start anyway so that the failure is reported.
 		if replica.IsActiveLeader() && (replica.Bucket.Supported() == nil || time.Since(start) > failingLimit) {
 			w.lead(ctx)
+		} else if w.hasLongBeenLeaderless() && time.Since(checkedAt) >= checkEvery {
+			w.checkReplaced(ctx)
+			checkedAt = time.Now()
 		}
 		if !w.pause(ctx) {
 			return

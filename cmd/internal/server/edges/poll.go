@@ -119,6 +119,10 @@ func (s *Server) mark(ctx context.Context, maxAge time.Duration) (edge.Mark, <-c
 // awaitMark is like [Server.mark], but if the edge has seen a later audit entry than this node has,
 // it waits briefly for the node to catch up. It fails if the node is still behind.
 func (s *Server) awaitMark(ctx context.Context, seen edge.Mark) (edge.Mark, <-chan struct{}, error) {
+	if err := s.checkCluster(ctx, seen); err != nil {
+		return edge.Mark{}, nil, err
+	}
+
 	mark, changed, err := s.mark(ctx, markAge)
 	for limit := time.Now().Add(markWait); err == nil && mark.Before(seen); {
 		if time.Now().After(limit) || !task.Sleep(ctx, watchEvery) {
@@ -128,6 +132,21 @@ func (s *Server) awaitMark(ctx context.Context, seen edge.Mark) (edge.Mark, <-ch
 		mark, changed, err = s.mark(ctx, watchEvery)
 	}
 	return mark, changed, err
+}
+
+// checkCluster keeps a node without a leader from taking an edge back to an older cluster. The
+// centre does not trust an edge, so the edge's word affects only its own requests.
+func (s *Server) checkCluster(ctx context.Context, seen edge.Mark) error {
+	replica := s.config.Replica
+	if leader, _, _ := replica.Leader(); leader != "" || seen.Cluster == "" || seen.Cluster == replica.Cluster() {
+		return nil
+	}
+
+	if isOlder, err := replica.Catalog.DescendsFrom(ctx, seen.Cluster); isOlder || err != nil {
+		return err
+	}
+	return fmt.Errorf("this node has no leader, and the edge has seen a cluster that may have replaced it: %w",
+		artifact.ErrUnavailable)
 }
 
 var errDraining = fmt.Errorf("this node is about to stop: %w", artifact.ErrUnavailable)
