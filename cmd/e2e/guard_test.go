@@ -288,7 +288,8 @@ func guardRows() map[string][]guardRow {
 				}},
 			{url: "/index?private=1&parts=1", want: wantLogin("", http.StatusOK)},
 		},
-		"/search":  {{url: "/search?q=/q", want: ok, shows: showsStored}, {url: "/search", want: ok}, guardSynopsisRow},
+		"/search": {{url: "/search?q=/q", want: ok, shows: showsStored}, {url: "/search", want: ok}, guardSynopsisRow,
+			{url: "/search?sort=size", want: ok}, {url: "/search?sort=downloads&format=json", want: ok}},
 		"/":        {{url: "/", want: ok}, {url: "/?all=1", want: ok}},
 		"/events":  {{method: "HEAD", url: "/events", want: ok}}, // the stream has the same parts as /health
 		"/assets/": {{url: "/assets/none", want: wantAlways(http.StatusNotFound)}},
@@ -353,7 +354,7 @@ func guardRows() map[string][]guardRow {
 			{url: "/v1/modules?limit=1&after=" + guardTeam, want: wantLogin("", http.StatusOK)},
 		},
 
-		"/who":              {{url: "/who?q=*", want: wantLogin("", http.StatusOK)}},
+		"/who":              {{url: "/who?q=*", want: wantLogin("", http.StatusOK)}, guardRecentRow},
 		"/v1/who":           {{url: "/v1/who", want: wantLogin("", http.StatusOK)}},
 		"/v1/affected":      {{url: "/v1/affected", want: wantLogin("", http.StatusOK)}},
 		"/v1/tokens":        adminRows("/v1/tokens"),

@@ -16,5 +16,6 @@ var (
 		{url: "/src/{path}@{version}/a.go", want: wantSource},
 		{url: "/src/{path}@{version}/README.md?view=formatted", want: wantSource},
 	}
+	guardRecentRow   = guardRow{url: "/who", want: wantLogin("", http.StatusOK)}
 	guardSynopsisRow = guardRow{url: "/search?q=needle", want: wantAlways(http.StatusOK), shows: showsAllowed}
 )

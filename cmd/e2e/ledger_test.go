@@ -68,6 +68,7 @@ func TestWhoAndAffected(t *testing.T) {
 	s.WantStatus(loggedIn, harness.ArtifactPath(good, artifact.Zip), 200)
 	prints(`^MODULE.*\nexample.com/room +v1.0.0 +token ci .*\n$`, "who", "example.com/room@<v1.1.0")
 	s.WantResponse(c.Process, "/modules/example.com/room", 200, `href="/who?q=`)
+	s.WantResponse(loggedIn, "/who", 200, "token ci</strong></td><td>fetched</td>")
 	s.WantResponse(loggedIn, "/who?q=example.com/room", 200, "token ci</strong></td><td>fetched</td>")
 	s.WantResponse(loggedIn, "/v1/who?q=example.com/room@x", 400, "not a version")
 	for _, path := range []string{"/who?q=*", "/v1/who", "/v1/affected"} {

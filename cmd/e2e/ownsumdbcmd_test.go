@@ -114,12 +114,11 @@ func TestOperatingOwnSumDB(t *testing.T) {
 	s.WantStatus(p, "/sumdb/one.example.com/lookup/example.com/stored@v1.0.0", 200)
 	s.WantStatus(p, "/sumdb/one.example.com/lookup/example.com/asked@v1.0.0", 200)
 
-	const unset = "go env -u GOPRIVATE GONOPROXY GONOSUMDB"
 	do("status", 0, `^cluster +[A-Z2-7]{26}`, "one.example.com: active, 3 of 3 records signed.* 2 lookups", q("GOSUMDB="+first.Verifier), "modmirror login")
 	do("status", 0, `^stored .*\nhit rate`) // no remark that private modules are left out
 	waitHTMLContains(t, p, "/health", "<td>one.example.com")
 	for _, page := range []string{s.WantStatus(p, "/", 200), waitHTMLContains(t, p, "/", "GOSUMDB=")} {
-		if !strings.Contains(page, "GOSUMDB="+first.Verifier) || !strings.Contains(page, unset) || strings.Contains(page, "GONOSUMDB=") {
+		if !strings.Contains(page, "GOSUMDB="+first.Verifier) || !strings.Contains(page, "Remove only the modules") || strings.Contains(page, "GONOSUMDB=") {
 			t.Errorf("wrong set-up:\n%s", page)
 		}
 	}

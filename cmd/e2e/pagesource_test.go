@@ -58,7 +58,7 @@ func TestPageOfMirror(t *testing.T) {
 		t.Fatalf("the stream did not tell what came in: %v", err)
 	}
 	wants("/search?q=HELLO", 200, `href="/modules/example.com/hello"`)
-	wants("/", 200, "None has arrived lately") // the release is old
+	wants("/", 200, "Recently stored", `href="/modules/example.com/`)
 	page := wants("/modules/example.com/hello?tab=versions", 200, "1 version", harness.DatabaseName, "Committed", "✓")
 	for _, m := range s.Upstream.Versions() {
 		if m.Path == "example.com/hello" && m.Version == "v1.0.0" {

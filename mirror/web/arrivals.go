@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"maps"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
 
 	"golang.org/x/mod/module"
@@ -15,33 +15,49 @@ import (
 	"modmirror/mirror/web/stored"
 )
 
-// maxPublic is how many recently stored public modules are remembered for the front page.
-const maxPublic = 250
-
-// arrival is the highest stored version of a module.
+// arrival describes a stored module.
 type arrival struct {
-	module.Version
-	position int64 // sequence number of the catalog change that stored the version
+	module.Version       // the highest version, preferably with a zip
+	position       int64 // sequence number of the catalog change that stored that version
+
+	lastZip  storedZip // the most recently stored zip; zero if there is none
+	versions int
+	bytes    int64
+}
+
+// storedZip says when the zip of a version was stored.
+type storedZip struct {
+	version  string
+	position int64
+}
+
+// trackedModule is an arrival with the data that keeps its sums right when a version changes.
+type trackedModule struct {
+	arrival
+	files map[string]versionFiles // by version
+}
+
+type versionFiles struct {
+	bytes  int64
+	hasZip bool
 }
 
 func newestFirst(a, b arrival) int { return cmp.Compare(b.position, a.position) }
 
-// arrivals tracks recently stored modules for the front page. It reads the catalog's changes only
+// arrivals tracks the stored modules for the front page. It reads the catalog's changes only
 // when the page is requested, so an idle node does no work. It does not check access rights.
 type arrivals struct {
-	mu      sync.Mutex         // guards the fields below
-	next    int64              // sequence number of the next catalog change to read
-	private map[string]arrival // all private modules, by path
-	public  map[string]arrival // the most recently stored public modules, by path
+	mu              sync.Mutex                // guards the fields below
+	next            int64                     // sequence number of the next catalog change to read
+	private, public map[string]*trackedModule // by path
 }
 
 // maxCheapBacklog is how many catalog changes a request may process right away. With a larger
 // backlog, it must first acquire one of the slots that limit concurrent expensive pages.
 const maxCheapBacklog = 500
 
-// current reads the catalog's new changes, and then returns all private modules and the most
-// recently stored public ones, newest first. After an error, the next call resumes where this one
-// stopped.
+// current reads the catalog's new changes, and then returns the private and the public modules,
+// newest first. After an error, the next call resumes where this one stopped.
 func (a *arrivals) current(r *http.Request, c Config) (private, public []arrival, err error) {
 	ctx := r.Context()
 	if a.backlog(c.Source.Position()) > maxCheapBacklog {
@@ -52,12 +68,13 @@ func (a *arrivals) current(r *http.Request, c Config) (private, public []arrival
 		defer done()
 	}
 
+	removed := c.Modules.Removed(ctx)
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if err := a.catchUp(ctx, c); err != nil {
 		return nil, nil, err
 	}
-	return sortedArrivals(a.private), sortedArrivals(a.public), nil
+	return sortedArrivals(a.private, removed), sortedArrivals(a.public, removed), nil
 }
 
 // backlog returns how many catalog changes before position have not been read yet.
@@ -67,8 +84,30 @@ func (a *arrivals) backlog(position int64) int64 {
 	return position - a.next
 }
 
-func sortedArrivals(m map[string]arrival) []arrival {
-	return slices.SortedFunc(maps.Values(m), newestFirst)
+// sortedArrivals returns the modules, newest first. Removed versions do not count, so a module
+// without any other is left out.
+func sortedArrivals(modules map[string]*trackedModule, removed map[module.Version]bool) []arrival {
+	removedByPath := map[string][]string{}
+	for mv := range removed {
+		removedByPath[mv.Path] = append(removedByPath[mv.Path], mv.Version)
+	}
+
+	list := make([]arrival, 0, len(modules))
+	for path, m := range modules {
+		a := m.arrival
+		for _, version := range removedByPath[path] {
+			if files, ok := m.files[version]; ok {
+				a.versions--
+				a.bytes -= files.bytes
+			}
+		}
+		if a.versions > 0 {
+			list = append(list, a)
+		}
+	}
+
+	slices.SortFunc(list, newestFirst)
+	return list
 }
 
 // catchUp reads the catalog's new changes. The caller must hold a.mu.
@@ -76,8 +115,8 @@ func (a *arrivals) catchUp(ctx context.Context, c Config) error {
 	position := c.Source.Position()
 	if a.private == nil || position < a.next { // first call, or the catalog was replaced
 		a.next = 0
-		a.private = map[string]arrival{}
-		a.public = map[string]arrival{}
+		a.private = map[string]*trackedModule{}
+		a.public = map[string]*trackedModule{}
 	}
 
 	for change, err := range c.Source.Changes(ctx, a.next) {
@@ -96,8 +135,7 @@ func (a *arrivals) catchUp(ctx context.Context, c Config) error {
 	return nil
 }
 
-// add records the version that a change has stored, if it is its module's highest so far. The
-// caller must hold a.mu.
+// add takes a new or changed version into account. The caller must hold a.mu.
 func (a *arrivals) add(change artifact.Change) {
 	man := change.Manifest
 	modules := a.public
@@ -105,18 +143,27 @@ func (a *arrivals) add(change artifact.Change) {
 		modules = a.private
 	}
 
-	old, known := modules[man.Module.Path]
-	isNewerZip := !man.Zip.IsZero() && stored.Compare(man.Module.Version, old.Version.Version) > 0
-	// A public module is listed only once it has a zip, but a private one is listed right away.
-	isNewPrivate := !known && man.Record.IsOwn()
-	if isNewerZip || isNewPrivate {
-		modules[man.Module.Path] = arrival{Version: man.Module, position: change.Seq}
+	// The manifest's strings may share their memory with its whole row.
+	version := strings.Clone(man.Module.Version)
+	m := modules[man.Module.Path]
+	if m == nil {
+		m = &trackedModule{files: map[string]versionFiles{}}
+		m.Version = module.Version{Path: strings.Clone(man.Module.Path), Version: version}
+		m.position = change.Seq
+		modules[m.Path] = m
 	}
 
-	// Trimming the map requires a sort, so let it grow to twice its limit first.
-	if len(a.public) > 2*maxPublic {
-		for _, old := range sortedArrivals(a.public)[maxPublic:] {
-			delete(a.public, old.Path)
-		}
+	old := m.files[version]
+	files := versionFiles{bytes: man.Info.Size + man.Mod.Size + man.Zip.Size, hasZip: !man.Zip.IsZero()}
+	m.files[version] = files
+	m.versions = len(m.files)
+	m.bytes += files.bytes - old.bytes
+	if old.hasZip || !files.hasZip {
+		return
 	}
+
+	if m.lastZip.version == "" || stored.Compare(version, m.Version.Version) > 0 {
+		m.Version.Version, m.position = version, change.Seq
+	}
+	m.lastZip = storedZip{version: version, position: change.Seq}
 }

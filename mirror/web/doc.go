@@ -1,6 +1,6 @@
 // Package web serves the front page and the health page.
 //
-//	GET /                        search, the reader's private modules, recent releases, setup
+//	GET /                        search, totals, private, new and most used modules, setup
 //	GET /health                  the dashboard; ?period= is 1h, 24h or 30d
 //	GET /robots.txt              keeps crawlers away from the modules
 //	GET /who?q=example.com/m     the clients that fetched a module; needs a token
@@ -40,6 +40,7 @@
 //	stored    the stored modules as a page's reader may see them
 //	usage     the figures of the dashboard, and their history
 //	layout    the frame, styles and limits that all pages share
+//	words     tells a word from a fragment, for both searches
 //	markdown  untrusted Markdown as safe HTML
 //	browse    reads a stored zip within limits; browse/diff compares two, browse/index searches all
 package web

@@ -1,12 +1,14 @@
 package web
 
 import (
+	"cmp"
 	"net/http"
 	"slices"
 	"time"
 
 	"golang.org/x/mod/module"
 
+	"modmirror/mirror"
 	"modmirror/mirror/web/layout"
 	"modmirror/mirror/web/stored"
 )
@@ -14,8 +16,12 @@ import (
 // Maximum number of rows in each list on the front page.
 const (
 	privateRows = 20
-	releaseRows = 12
+	releaseRows = 8
+	storedRows  = 8
+	usedRows    = 8
 )
+
+const maxCandidates = 250 // how many modules are examined to fill a list
 
 const recentFor = 30 * 24 * time.Hour // how long a release counts as recent
 
@@ -32,9 +38,18 @@ type homePage struct {
 	Own []privateModule
 	// OwnPaths lists every private module that the user may read. It is filled in instead of Own if
 	// the URL has the "all" parameter.
-	OwnPaths []string
-	Releases []*stored.Version
-	Problem  string // error message, if the module lists could not be loaded completely
+	OwnPaths  []string
+	Inventory stored.Inventory
+	Stored    []storedRow
+	MostUsed  []*stored.Version
+	Releases  []*stored.Version
+	Problem   string // error message, if the module lists could not be loaded completely
+}
+
+// storedRow is a recently stored version.
+type storedRow struct {
+	*stored.Version
+	At time.Time // zero if unknown
 }
 
 func (p *Page) serveHome(w http.ResponseWriter, r *http.Request) (err error) {
@@ -50,6 +65,7 @@ func (p *Page) serveHome(w http.ResponseWriter, r *http.Request) (err error) {
 		Login:         p.config.needsLogin(),
 		ServesPrivate: len(p.config.Entries.Served()) > 0,
 	}
+	h.OwnSearch = true
 	h.Title = "modmirror at " + h.Host
 	if h.Cluster, err = p.cluster(r.Context()); err != nil {
 		return err
@@ -61,31 +77,39 @@ func (p *Page) serveHome(w http.ResponseWriter, r *http.Request) (err error) {
 	return templates.Render(w, r, http.StatusOK, "home", h)
 }
 
-// addModules fills in the front page's lists of private modules and recent releases. The lists and
-// their counts include only modules that the reader may read.
+// addModules fills in the front page's lists and totals. They include only modules that the reader
+// may read.
 func (p *Page) addModules(r *http.Request, h *homePage) error {
-	own, public, err := p.arrivals.current(r, p.config)
+	own, public, err := p.visibleModules(r)
 	if err != nil {
 		return err
 	}
-
-	modules := p.config.Modules
-	removed := modules.Removed(r.Context())
-	hidden := func(a arrival) bool {
-		if !modules.Shows(r, a.Version) {
-			return true
-		}
-		// If this version was removed, the module stays listed as long as it has another version.
-		return removed[a.Version] && !modules.Has(r, a.Path)
+	if err := p.addPrivateModules(r, h, own); err != nil {
+		return err
 	}
-	own = slices.DeleteFunc(own, hidden)
+
+	all := slices.Concat(own, public)
+	h.Inventory = p.inventoryOf(r, all)
+	if h.MostUsed, err = p.mostUsed(r, h.Inventory); err != nil {
+		return err
+	}
+
+	withZip := slices.DeleteFunc(all, func(a arrival) bool { return a.lastZip.version == "" })
+	if h.Stored, err = p.recentlyStored(r, withZip); err != nil {
+		return err
+	}
+	h.Releases, err = p.recentReleases(r, withZip)
+	return err
+}
+
+func (p *Page) addPrivateModules(r *http.Request, h *homePage, own []arrival) error {
 	h.OwnTotal = len(own)
 
 	for i, a := range own {
 		if r.URL.Query().Has("all") {
 			h.OwnPaths = append(h.OwnPaths, a.Path)
 		} else if i < privateRows {
-			v, err := modules.Find(r, module.Version{Path: a.Path})
+			v, err := p.config.Modules.Find(r, module.Version{Path: a.Path})
 			if err != nil {
 				return err
 			}
@@ -94,21 +118,71 @@ func (p *Page) addModules(r *http.Request, h *homePage) error {
 	}
 	slices.Sort(h.OwnPaths)
 	p.addSynopses(r, h.Own)
-
-	candidates := slices.Concat(own[:min(len(own), maxPublic)], public)
-	candidates = slices.DeleteFunc(candidates, func(a arrival) bool {
-		_, isOld := p.oldReleases.Get(a.Version)
-		return isOld || hidden(a)
-	})
-	h.Releases, err = p.recentReleases(r, candidates)
-	return err
+	return nil
 }
 
-// recentReleases returns the most recently released of the given versions. It goes by release date,
-// so an old version is omitted even if it was first fetched today.
-func (p *Page) recentReleases(r *http.Request, candidates []arrival) ([]*stored.Version, error) {
+// firstServed returns the first of the candidates that the client can download, up to limit. An
+// empty version means the latest.
+func (p *Page) firstServed(r *http.Request, candidates []module.Version, limit int) ([]*stored.Version, error) {
 	var list []*stored.Version
-	for _, a := range candidates {
+	for _, mv := range candidates[:min(len(candidates), maxCandidates)] {
+		v, err := p.config.Modules.Find(r, mv)
+		if mirror.StatusOf(err) >= http.StatusInternalServerError {
+			return nil, err
+		}
+
+		if err == nil && v.State() == stored.Verified {
+			list = append(list, v)
+		}
+		if len(list) == limit {
+			break
+		}
+	}
+	return list, nil
+}
+
+// mostUsed returns the latest versions of the modules with the most downloads.
+func (p *Page) mostUsed(r *http.Request, v stored.Inventory) ([]*stored.Version, error) {
+	var used []module.Version
+	for path, m := range v.Modules {
+		if m.Downloads > 0 {
+			used = append(used, module.Version{Path: path})
+		}
+	}
+
+	slices.SortFunc(used, func(a, b module.Version) int {
+		byUse := cmp.Compare(v.Modules[b.Path].Downloads, v.Modules[a.Path].Downloads)
+		return cmp.Or(byUse, cmp.Compare(a.Path, b.Path))
+	})
+	return p.firstServed(r, used, usedRows)
+}
+
+// recentlyStored returns the versions that were stored last, one for each module. It sorts modules.
+func (p *Page) recentlyStored(r *http.Request, modules []arrival) (rows []storedRow, _ error) {
+	slices.SortFunc(modules, func(a, b arrival) int { return cmp.Compare(b.lastZip.position, a.lastZip.position) })
+	var candidates []module.Version
+	for _, a := range modules {
+		candidates = append(candidates, module.Version{Path: a.Path, Version: a.lastZip.version})
+	}
+
+	served, err := p.firstServed(r, candidates, storedRows)
+	for _, v := range served {
+		rows = append(rows, storedRow{Version: v, At: p.config.Modules.StoredAt(r, v)})
+	}
+	return rows, err
+}
+
+// recentReleases returns the most recent releases of the given modules, which it sorts. It goes by
+// release date, so an old version is omitted even if it was first fetched today.
+func (p *Page) recentReleases(r *http.Request, modules []arrival) ([]*stored.Version, error) {
+	slices.SortFunc(modules, newestFirst)
+
+	var list []*stored.Version
+	for _, a := range modules[:min(len(modules), maxCandidates)] {
+		if _, isOld := p.oldReleases.Get(a.Version); isOld || !p.config.Modules.Shows(r, a.Version) {
+			continue
+		}
+
 		status, err := p.config.Modules.Status(r, a.Version)
 		if err != nil {
 			return nil, err
@@ -120,7 +194,7 @@ func (p *Page) recentReleases(r *http.Request, candidates []arrival) ([]*stored.
 	list = slices.DeleteFunc(list, func(v *stored.Version) bool {
 		age := p.now().Sub(v.Released)
 		if age > recentFor && !v.Released.IsZero() {
-			// Remember that this release is old, so that addModules skips it in later requests.
+			// Remember that this release is old, so that later requests skip it.
 			const entryBytes, noExpiry = 256, 0
 			p.oldReleases.Put(v.Module, struct{}{}, entryBytes, noExpiry)
 		}

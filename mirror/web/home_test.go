@@ -1,6 +1,7 @@
 package web
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/web/stored"
 	"modmirror/mirror/web/stored/storedtest"
 )
 
@@ -41,14 +43,47 @@ func TestFrontPage(t *testing.T) {
 		}
 	}
 	text := parsed(t, ask(p, "/", as("reader"))).text
-	if !strings.Contains(text, "of 21") || strings.Count(text, "team/m20 v1.2.3") != 2 || strings.Contains(text, "team/m0 ") {
+	if !strings.Contains(text, "of 21") || strings.Count(text, "team/m20 v1.2.3") != 3 || strings.Contains(text, "team/m0 ") {
 		t.Errorf("a reader sees %s", text)
 	}
-	if strings.Contains(before, "ancient") || strings.Count(text, "It sends invoices.") != privateRows {
+	_, releases, _ := strings.Cut(before, "Recent releases")
+	if strings.Contains(releases, "ancient") || strings.Count(text, "It sends invoices.") != privateRows {
 		t.Errorf("an old release is recent, or synopses are missing:\n%s\n%s", before, text)
 	}
 	if text := parsed(t, ask(p, "/?all=1", as("reader"))).text; !strings.Contains(text, "team/m0 ") {
 		t.Errorf("the list of all modules is %s", text)
+	}
+}
+
+func TestFrontPageShowsStoredAndUsedModules(t *testing.T) {
+	t.Parallel()
+	const secret = storedtest.Private + "secret"
+	f := newFake()
+	uses := map[string]stored.Use{"a.org/a": {Downloads: 2}, "a.org/b": {Downloads: 5}, secret: {Downloads: 90}}
+	p := newPage(t, f, func(c *Config) {
+		c.Uses = func(context.Context) (map[string]stored.Use, bool) { return uses, false }
+	})
+
+	// The second change of a.org/b stores no new zip. Each zip has three bytes.
+	for _, v := range []string{"a.org/a@v1.1.0", "a.org/b@v1.0.0", "a.org/a@v1.0.0", "a.org/b@v1.0.0", secret + "@v1.0.0"} {
+		f.store(v).Age = 10 * recentFor
+	}
+	f.store("a.org/gone@v1.0.0").Refusal = &artifact.RemovedError{}
+
+	for login, wants := range map[string][]string{
+		"other": {"2 modules · 3 versions · 9 B · 7 downloads", "Recently stored a.org/a v1.0.0",
+			"Show more a.org/b v1.0.0 5 downloads a.org/a v1.1.0 2 downloads"},
+		"reader": {"3 modules · 4 versions · 12 B · 97 downloads", "Recently stored " + secret, "Show more " + secret},
+	} {
+		page := parsed(t, ask(p, "/", as(login)))
+		for _, want := range wants {
+			if !strings.Contains(page.text, want) {
+				t.Errorf("%s sees %q, want %q in it", login, page.text, want)
+			}
+		}
+		if fields := page.all("input", "name"); len(fields) != 1 {
+			t.Errorf("the page has the fields %q, want one for the search", fields)
+		}
 	}
 }
 

@@ -29,6 +29,10 @@ type Config struct {
 	RequireLogin bool                   // clients need a login for all modules
 	Streams      int                    // maximum number of open event streams; defaults to 64
 
+	// Uses returns the downloads of all modules by path, and whether some may be missing. It must be
+	// quick. If it is nil, pages show no downloads.
+	Uses func(context.Context) (uses map[string]stored.Use, isPartial bool)
+
 	// GOSUMDB returns the key of the mirror's own checksum database. If it is nil or returns "",
 	// the setup instructions leave GOSUMDB unchanged.
 	GOSUMDB func(context.Context) string

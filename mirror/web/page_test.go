@@ -90,22 +90,13 @@ func TestSetup(t *testing.T) {
 	}
 }
 
-// The lines for private modules can be pasted into a shell, whatever the patterns are.
 func TestSetupForPrivateModules(t *testing.T) {
-	r := httptest.NewRequest("GET", "https://mirror.corp:3000/", nil)
-	r.TLS = &tls.ConnectionState{}
-	for _, tt := range []struct{ served, want string }{
-		{"git.corp.example/a,github.com/acme", "GONOSUMDB=git.corp.example/a,github.com/acme"},
-		{"*.corp.example", "GONOSUMDB='*.corp.example'"},
-		{"a.example/[$(x)']*", `GONOSUMDB='a.example/[$(x)'\'']*'`},
-	} {
-		p := newPage(t, newFake(), func(c *Config) { c.Entries = entriesOf(t, strings.Split(tt.served, ",")...) })
-		want := []string{"go env -w GOPROXY=https://mirror.corp:3000 " + tt.want + " GONOPROXY=none"}
-		if got := p.setup(r).Lines; !slices.Equal(got, want) {
-			t.Errorf("%q: %q, want %q", tt.served, got, want)
-		}
-		if got := p.setupText(r); !strings.Contains(got, "\tmodmirror login https://mirror.corp:3000\n") || !strings.Contains(got, "go env -u GOPROXY GONOSUMDB GONOPROXY") {
-			t.Errorf("%q: a terminal is told %s", tt.served, got)
+	p := newPage(t, newFake(), func(c *Config) { c.Entries = entriesOf(t, "corp.example") })
+	got := p.setupText(httptest.NewRequest("GET", "https://mirror.corp:3000/", nil))
+
+	for _, want := range []string{"\tmodmirror login https://mirror.corp:3000\n", "into GOPRIVATE", "go env -u GOPROXY\n"} {
+		if !strings.Contains(got, want) {
+			t.Errorf("a terminal is told %q, want %q in it", got, want)
 		}
 	}
 }

@@ -11,33 +11,59 @@ import (
 type setup struct {
 	Login string   // the login command; empty if no module requires a login
 	Lines []string // the "go env" commands
+	Note  string   // what the user must check by hand
 	Undo  string   // the command that reverts the settings
-	Note  string   // extra advice, set if the mirror has its own checksum database
+	// BeforeUndo is the text in front of Undo. Without the mirror, the go command would ask a public
+	// proxy for the mirror's private modules.
+	BeforeUndo string
+	SetsSumDB  bool // the mirror has a private checksum database
 }
 
 // setup returns the setup commands, using the address at which the client reached the mirror.
-// GOPROXY deliberately omits "direct", so that refused modules are not fetched from elsewhere. A
-// leftover GOPRIVATE setting would bypass the mirror, so the commands remove or override it.
+// GOPROXY deliberately omits "direct", so that refused modules are not fetched from elsewhere.
+//
+// The commands never remove a pattern from GOPRIVATE, GONOPROXY or GONOSUMDB. The user may have
+// private modules on other hosts, whose names would then reach the public upstream.
 func (p *Page) setup(r *http.Request) setup {
 	address := layout.AddressOf(r)
-	s := setup{Lines: []string{"go env -w GOPROXY=" + address.String()}, Undo: "go env -u GOPROXY"}
-
-	if key := p.config.GOSUMDB(r.Context()); key != "" {
-		s.Lines = append(s.Lines, "go env -w GOSUMDB="+shellQuote(key), "go env -u GOPRIVATE GONOPROXY GONOSUMDB")
-		s.Undo += " GOSUMDB"
-		s.Note = "Also remove old values of these variables from shell profiles and CI settings: " +
-			"there they override go env, and can silently bypass the mirror and its verification. " +
-			"Keep the patterns of private modules that this mirror does not serve, or their names leak."
-	} else if served := p.config.Entries.Served(); len(served) > 0 {
-		// Private modules are not in the public checksum database, so exempt them from that check.
-		s.Lines[0] += " GONOSUMDB=" + shellQuote(strings.Join(served, ",")) + " GONOPROXY=none"
-		s.Undo += " GONOSUMDB GONOPROXY"
+	s := setup{
+		Lines:      []string{"go env -w GOPROXY=" + address.String()},
+		Note:       "Keep private modules that this mirror does not serve in GOPRIVATE, or their names reach its upstream.",
+		Undo:       "go env -u GOPROXY",
+		BeforeUndo: "To undo:",
 	}
 
+	served := p.config.Entries.Served()
+	bypassingLists := "GOPRIVATE and GONOPROXY"
+	if key := p.config.GOSUMDB(r.Context()); key != "" {
+		s.Lines = append(s.Lines, "go env -w GOSUMDB="+shellQuote(key))
+		s.Undo += " GOSUMDB"
+		s.SetsSumDB = true
+		bypassingLists = "GOPRIVATE, GONOPROXY and GONOSUMDB"
+	} else if len(served) > 0 {
+		s.Lines = append(s.Lines, skipLookups(strings.Join(served, ",")))
+	}
+
+	if len(served) > 0 {
+		s.Note += " Remove only the modules that it serves from " + bypassingLists +
+			", also in shell profiles and CI, or they bypass it."
+		s.BeforeUndo = "To undo, put this mirror's private modules into GOPRIVATE, " +
+			"and into GONOPROXY and GONOSUMDB if these are set. Then run:"
+	}
 	if p.config.needsLogin() {
 		s.Login = "modmirror login " + address.String()
 	}
 	return s
+}
+
+// skipLookups returns the command, for sh and PowerShell, that exempts private modules from the
+// public checksum database. It adds to the current list, which defaults to GOPRIVATE.
+func skipLookups(patterns string) string {
+	const start = `go env -w "GONOSUMDB=$(go env GONOSUMDB),`
+	if strings.ContainsAny(patterns, "$`\"\\!") {
+		return start + `"` + shellQuote(patterns)
+	}
+	return start + patterns + `"`
 }
 
 // shellQuote quotes s as one word for a shell.
@@ -60,13 +86,11 @@ func (p *Page) setupText(r *http.Request) string {
 		b.WriteString("\t" + line + "\n")
 	}
 
-	if s.Login != "" {
-		b.WriteString("\nTo sign in for private modules, and set up all of this:\n\n\t" + s.Login + "\n")
-	}
-	if s.Note != "" {
-		b.WriteString("\n" + s.Note + "\n")
-	}
+	b.WriteString("\n" + s.Note + "\n")
+	b.WriteString("\n" + s.BeforeUndo + " " + s.Undo + "\n")
 
-	b.WriteString("\nTo undo: " + s.Undo + "\n")
+	if s.Login != "" {
+		b.WriteString("\nOr run this, which signs you in and adjusts your settings:\n\n\t" + s.Login + "\n")
+	}
 	return b.String()
 }

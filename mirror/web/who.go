@@ -1,8 +1,11 @@
 package web
 
 import (
+	"cmp"
 	"errors"
 	"net/http"
+	"slices"
+	"strings"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/printable"
@@ -19,10 +22,16 @@ type whoPage struct {
 	layout.Frame
 	ledger.Answer
 	Match string // the module pattern that the user searched for
+	Since string // the period that the rows cover, such as "24h"; empty for all rows
 	Total int    // number of matching rows, including those that do not fit on the page
 }
 
 func (p *Page) serveWho(w http.ResponseWriter, r *http.Request) error {
+	match := strings.TrimSpace(r.FormValue("q"))
+	if match == "" {
+		r = withRecentQuery(r)
+	}
+
 	answer, err := p.config.Who(r)
 	switch {
 	case errors.Is(err, artifact.ErrLogin):
@@ -37,11 +46,26 @@ func (p *Page) serveWho(w http.ResponseWriter, r *http.Request) error {
 	}
 
 	data := whoPage{
-		Frame:  p.frame(r, "Who fetched it: modmirror"),
+		Frame:  p.frame(r, "Downloads: modmirror"),
 		Answer: answer,
-		Match:  r.FormValue("q"),
+		Match:  match,
+		Since:  r.FormValue("since"),
 		Total:  len(answer.Rows),
+	}
+	if match == "" {
+		slices.SortStableFunc(answer.Rows, func(a, b ledger.Row) int { return b.Last.Compare(a.Last) })
 	}
 	data.Rows = answer.Rows[:min(len(answer.Rows), whoRows)]
 	return templates.Render(w, r, http.StatusOK, "who", data)
+}
+
+// withRecentQuery returns a copy of r that asks for all modules, by default in the last day.
+func withRecentQuery(r *http.Request) *http.Request {
+	query := r.URL.Query()
+	query.Set("q", "*")
+	query.Set("since", cmp.Or(query.Get("since"), "24h"))
+
+	r = r.Clone(r.Context())
+	r.URL.RawQuery, r.Form = query.Encode(), query
+	return r
 }

@@ -36,7 +36,7 @@ var layers = map[string]string{
 	"sumdb": "own relay > . witness",
 
 	"mirror":              "web warm accesslog > . > fetch > remote store > guard > upstream > auth > base > artifact",
-	"mirror/web":          ". pages manual > stored usage > layout markdown browse",
+	"mirror/web":          ". pages manual > stored usage > layout markdown browse > words",
 	"mirror/web/browse":   "diff index > .",
 	"mirror/warm":         ". webhook > modlist",
 	"mirror/fetch":        "offer prefetch > . > resolve transfer",

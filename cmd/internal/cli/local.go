@@ -250,9 +250,8 @@ func (l *localCluster) printUsage(pids []int) {
 	}
 
 	fmt.Fprintf(&b, "Download through it, in another terminal and in any Go module:\n  export GOPROXY='%s'\n", strings.Join(urls, "|"))
-	// Exporting "none" overrides values saved with "go env -w", for the current shell only.
 	if l.GOSUMDB != "" {
-		fmt.Fprintf(&b, "  export GOSUMDB=%s GONOPROXY=none GONOSUMDB=none\n", runfile.Quote([]string{l.GOSUMDB}))
+		fmt.Fprintf(&b, "  export GOSUMDB=%s\n", runfile.Quote([]string{l.GOSUMDB}))
 	}
 
 	// The empty module cache makes each download reach the mirror.

@@ -147,8 +147,8 @@ The signing key is in %s. Keep it secret. Backups do not contain it.
 2. On these nodes, set own-sumdb-key-file%s, and reload. Under systemd, a new directory needs a restart.
 3. When modmirror status shows %s as active, run on each client:
      go env -w GOSUMDB=%s
-     go env -u GOPRIVATE GONOPROXY GONOSUMDB
-   Keep the patterns of modules that this mirror does not serve. modmirror login does that.
+   Then remove only the modules that this mirror serves from GOPRIVATE, GONOPROXY and GONOSUMDB.
+   modmirror login does both.
 `, key.File, when, key.Name, key.Verifier)
 		return err
 	}

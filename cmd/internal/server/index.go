@@ -29,11 +29,12 @@ func (n *Node) openSearch() http.Handler {
 	x := index.New(indexCatalog{n.replica.Retention, n}, file, n.traffic.Answered)
 	n.parts.onClose(x.Close)
 	return pages.NewSearch(pages.SearchConfig{
-		Site:   n.website.site,
-		Stored: n.website.stored,
-		Index:  x,
-		Wait:   indexWait,
-		Who:    n.ledger.ClientsOf,
+		Site:      n.website.site,
+		Stored:    n.website.stored,
+		Index:     x,
+		Inventory: n.website.pages.Inventory,
+		Wait:      indexWait,
+		Who:       n.ledger.ClientsOf,
 	})
 }
 

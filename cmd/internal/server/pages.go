@@ -31,6 +31,8 @@ func openWebsite(n *Node, ledger *admin.Ledger, source web.Source) (*website, er
 	}
 	site := layout.New(frame)
 	modules := storedModules(n)
+	uses := web.NewUseCounter(ledger.UseByModule)
+	n.parts.onRun(uses.Run)
 
 	pages, err := web.New(web.Config{
 		Site:         site,
@@ -39,6 +41,7 @@ func openWebsite(n *Node, ledger *admin.Ledger, source web.Source) (*website, er
 		Private:      n.isPrivate,
 		Entries:      n.privateModules,
 		RequireLogin: n.config.Access.RequireLogin,
+		Uses:         uses.Current,
 		Who:          ledger.Page,
 		Usage:        n.usage.figures,
 		GOSUMDB:      n.gosumdb,

@@ -151,9 +151,15 @@ func (l *Ledger) Versions(ctx context.Context, q Query) ([]module.Version, error
 }
 
 // LastUses returns a row for each version that matches q. It has only the time of the last request.
+// Further rows have the counts, as in [SumByModule].
 func (l *Ledger) LastUses(ctx context.Context, q Query) (a Answer, err error) {
-	last := LastUses{}
-	a.Warnings, err = l.visitRows(ctx, q, nil, last.Add)
+	last, counts := LastUses{}, sums{}
+	a.Warnings, err = l.visitRows(ctx, q, nil, func(r Row) {
+		last.Add(r)
+		counts.addToModule(r)
+	})
+
+	a.Rows = slices.Collect(maps.Values(counts))
 	for m, at := range last {
 		a.Rows = append(a.Rows, Row{Module: m.Path, Version: m.Version, Last: at})
 	}

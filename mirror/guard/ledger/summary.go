@@ -52,7 +52,7 @@ func (l *Ledger) Summarize(ctx context.Context, isPrivate func(modulePath string
 			return
 		}
 
-		modules[private].add(Row{Module: r.Module, Version: r.Version, Edge: r.Edge, Last: r.Last, Count: r.Count})
+		modules[private].addToModule(r)
 		client := Row{Client: r.Client, Edge: r.Edge, Last: r.Last, Count: r.Count}
 		clients.add(client)
 		if !private {
@@ -95,6 +95,15 @@ func Combine(rows []Row, order func(a, b Row) int) []Row {
 	return slices.SortedFunc(maps.Values(total), order)
 }
 
+// SumByModule sums the downloads in one node's rows by module and edge, for [Combine].
+func SumByModule(rows []Row) []Row {
+	total := sums{}
+	for _, r := range rows {
+		total.addToModule(r)
+	}
+	return slices.Collect(maps.Values(total))
+}
+
 // sums adds up the rows that differ only in their version.
 type sums map[sumKey]Row
 
@@ -109,6 +118,10 @@ func (s sums) add(r Row) {
 	}
 	newer.Count += older.Count
 	s[keyOf(r)] = newer
+}
+
+func (s sums) addToModule(r Row) {
+	s.add(Row{Module: r.Module, Version: r.Version, Edge: r.Edge, Last: r.Last, Count: r.Count})
 }
 
 func (s sums) top(order func(a, b Row) int) []Row {

@@ -76,6 +76,7 @@ type Frame struct {
 	Root                 string // prefix of every link; see Address
 	Here                 string // path and query of this page, without Root
 	Query                string // the text in the search field
+	OwnSearch            bool   // the page has a search field, so the header needs none
 	Visitor              Visitor
 	SignIn               bool // whether users can sign in at /signin
 	Now                  time.Time

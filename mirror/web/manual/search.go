@@ -1,8 +1,12 @@
 package manual
 
 import (
+	"cmp"
+	"math"
 	"slices"
 	"strings"
+
+	"modmirror/mirror/web/words"
 )
 
 // Search limits. There is no index, because the manual is small enough to scan for each query.
@@ -18,66 +22,104 @@ type hit struct {
 	*section
 	Excerpt string
 
-	words []string // the words of the query
-	score int
+	terms []string // the terms of the query that the section has
+	score float64
 }
 
-// search returns the best sections that contain all words of the query, and the total number of
-// matches. Punctuation counts as part of a word, so flags and metrics can be found by their full
-// names.
-func search(in []*section, query string) (hits []hit, total int) {
-	unquoted := strings.NewReplacer(`"`, " ", "`", " ").Replace(strings.ToValidUTF8(query, " "))
-	words := strings.Fields(fold(unquoted))
-	if len(words) == 0 {
-		return nil, 0
-	}
-	phrase := strings.Join(words, " ")
-	words = slices.Compact(slices.Sorted(slices.Values(words)))
+// fillers are the words of a question that say nothing about its subject.
+var fillers = strings.Fields(`a an and are at be can could do does for from happens how i if in is it me my of on or
+	our should that the there this to we what when where which why will with would you`)
 
-	for _, s := range in {
-		if countIn(s.folded, words) == len(words) {
-			hits = append(hits, hit{section: s, words: words, score: s.score(words, phrase)})
+// parseQuery returns the stems of the query's words, and the whole query as a phrase. Punctuation
+// inside a word stays, so flags and metrics can be found by their full names.
+func parseQuery(query string) (terms []string, phrase string) {
+	unquoted := strings.NewReplacer(`"`, " ", "`", " ").Replace(strings.ToValidUTF8(query, " "))
+	fields := strings.Fields(fold(unquoted))
+	phrase = strings.Join(fields, " ")
+
+	for _, word := range fields {
+		word = strings.TrimRight(strings.TrimLeft(word, "('"), ")'?!.,:;")
+		if word != "" && !slices.Contains(fillers, word) {
+			terms = append(terms, words.Stem(word))
 		}
 	}
-	slices.SortStableFunc(hits, func(a, b hit) int { return b.score - a.score })
+	if len(terms) == 0 {
+		terms = fields
+	}
+	return slices.Compact(slices.Sorted(slices.Values(terms))), phrase
+}
+
+// search returns the best sections that contain at least half of the query's terms, and the total
+// number of such sections. A question seldom has only the manual's words.
+func search(in []*section, query string) (hits []hit, total int) {
+	terms, phrase := parseQuery(query)
+
+	sectionsWith := map[string]int{}
+	for _, s := range in {
+		h := hit{section: s}
+		for _, term := range terms {
+			if strength(s.folded, term) > 0 {
+				h.terms = append(h.terms, term)
+				sectionsWith[term]++
+			}
+		}
+		if len(h.terms) > 0 && 2*len(h.terms) >= len(terms) {
+			hits = append(hits, h)
+		}
+	}
+
+	for i, h := range hits {
+		for _, term := range h.terms {
+			rarity := math.Log1p(float64(len(in)) / float64(sectionsWith[term]))
+			hits[i].score += rarity * h.termScore(term)
+		}
+		hits[i].score *= float64(len(h.terms)) * h.phraseFactor(phrase)
+	}
+	slices.SortStableFunc(hits, func(a, b hit) int { return cmp.Compare(b.score, a.score) })
 
 	best := hits[:min(len(hits), maxHits)]
 	for i, h := range best {
-		best[i].Excerpt = excerpt(h.bestPassage(words, phrase), words)
+		best[i].Excerpt = excerpt(h.bestPassage(h.terms, phrase), h.terms)
 	}
 	return best, len(hits)
 }
 
-// countIn returns how many of the words occur in text, which must be in lower case.
-func countIn(text string, words []string) (n int) {
-	for _, word := range words {
-		if strings.Contains(text, word) {
-			n++
-		}
+// weight rates an occurrence of a term, from 0 to 1. A short term inside another word is an accident,
+// as "sso" in "processor". A long one seldom is, as "sumdb" in "GONOSUMDB".
+func weight(term string, fit words.Fit) float64 {
+	const minFragment = 5
+	if fit == words.Fragment && len(term) < minFragment {
+		return 0
 	}
-	return n
+	return [...]float64{words.Fragment: 0.04, words.Start: 0.2, words.Whole: 1}[fit]
 }
 
-// score rates a matching section. A match in the heading weighs most, followed by a table row whose
-// first cell is the phrase (the whole query), a match in the page title, and the number of
-// occurrences.
-func (s *section) score(words []string, phrase string) int {
-	const (
-		headingWeight    = 20
-		definitionWeight = 15
-		titleWeight      = 6
-		maxOccurrences   = 5
-	)
+// strength returns the weight of the best occurrence of term in text, which must be in lower case.
+func strength(text, term string) float64 { return weight(term, words.Best(text, term)) }
 
-	inHeading := countIn(fold(s.Heading), words)
-	inTitle := countIn(fold(s.Page), words)
-	score := (headingWeight*inHeading + titleWeight*inTitle) / len(words)
-	score += min(strings.Count(s.folded, phrase), maxOccurrences)
+// termScore rates how much the section is about a term. The heading weighs most, then the term's
+// density in the text, then the page's title.
+func (s *section) termScore(term string) float64 {
+	const bytesPerMention = 500 // a longer section needs more mentions for the same score
 
-	if defines(s.folded, phrase) {
-		score += definitionWeight
+	mentions := 0.0
+	for _, fit := range words.Find(s.folded, term) {
+		mentions += weight(term, fit)
 	}
-	return score
+	density := mentions / (mentions + 1 + float64(len(s.folded))/bytesPerMention)
+
+	return strength(s.folded, term)*(1+1.5*density) + 2*strength(fold(s.Heading), term) + 0.5*strength(fold(s.Page), term)
+}
+
+// phraseFactor favours a section that defines the whole query in a table, or that quotes it.
+func (s *section) phraseFactor(phrase string) float64 {
+	switch {
+	case defines(s.folded, phrase):
+		return 3.5
+	case words.Best(s.folded, phrase) == words.Whole:
+		return 1.5
+	}
+	return 1
 }
 
 // defines reports whether text contains a table row whose first cell is "name" or "--name". The row
@@ -88,36 +130,43 @@ func defines(text, name string) bool {
 
 // bestPassage picks the passage to show in the search results. It prefers a table row whose first
 // cell is the phrase. Otherwise it returns the first passage with the most matching words.
-func (s *section) bestPassage(words []string, phrase string) (best string) {
-	bestCount := -1
+func (s *section) bestPassage(terms []string, phrase string) (best string) {
+	bestScore := -1.0
 	for _, passage := range s.passages {
 		folded := fold(passage)
 		if defines("\n"+folded, phrase) {
 			return passage
 		}
-		if n := countIn(folded, words) + countIn(folded, []string{phrase}); n > bestCount {
-			best, bestCount = passage, n
+
+		score := strength(folded, phrase)
+		for _, term := range terms {
+			score += strength(folded, term)
+		}
+		if score > bestScore {
+			best, bestScore = passage, score
 		}
 	}
 	return best
 }
 
-// firstMatch returns the byte range of the earliest occurrence of any of the words. If there is
-// none, both results are len(text).
-func firstMatch(text string, words []string) (start, end int) {
+// firstMatch returns the byte range from the earliest occurrence of any of the terms to the end of
+// its word. If there is none, both results are len(text).
+func firstMatch(text string, terms []string) (start, end int) {
 	folded := fold(text)
 	start, end = len(text), len(text)
-	for _, word := range words {
-		if i := strings.Index(folded, word); i >= 0 && i <= start {
-			start, end = i, i+len(word)
+	for _, term := range terms {
+		for at, fit := range words.Find(folded, term) {
+			if at <= start && weight(term, fit) > 0 {
+				start, end = at, words.End(folded, at+len(term))
+			}
 		}
 	}
 	return start, end
 }
 
 // excerpt shortens a passage to the part around its first match.
-func excerpt(text string, words []string) string {
-	start, end := firstMatch(text, words)
+func excerpt(text string, terms []string) string {
+	start, end := firstMatch(text, terms)
 	if len(text) > maxExcerpt && excerptLead < start && start < end {
 		_, lead, _ := strings.Cut(text[start-excerptLead:start], " ")
 		text = "… " + lead + text[start:]
@@ -139,7 +188,7 @@ type piece struct{ Text, Match string }
 // Pieces splits the excerpt, so that the template can mark the matches and still escape all text.
 func (h hit) Pieces() (all []piece) {
 	for text := h.Excerpt; text != ""; {
-		start, end := firstMatch(text, h.words)
+		start, end := firstMatch(text, h.terms)
 		all = append(all, piece{text[:start], text[start:end]})
 		text = text[end:]
 	}

@@ -4,6 +4,7 @@ import (
 	"net/http"
 	"net/url"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"unicode/utf8"
@@ -18,14 +19,16 @@ func TestSearch(t *testing.T) {
 		"## Flags\n\n| a | b |\n|---|---|\n| `--size-max` | Most |\n| `--size` | Bytes |\n", markdown.Options{}))
 
 	for query, want := range map[string]string{
-		"DISK":       "p#full-disk Free the disk & wait.|p#guide A disk has --size.",
-		"wait disk":  "p#full-disk Free the disk & wait.",
-		"`--size`":   "p#flags --size · Bytes|p#guide A disk has --size.",
-		"<h2>":       "p#full-disk # no <h2> heading",
-		"disk bytes": "",
-		"hidden":     "",
-		".*":         "",
-		" \xc2":      "",
+		"DISK":      "p#full-disk Free the disk & wait.|p#guide A disk has --size.",
+		"wait disk": "p#full-disk Free the disk & wait.|p#guide A disk has --size.",
+		"`--size`":  "p#flags --size · Bytes|p#guide A disk has --size.",
+		"<h2>":      "p#full-disk # no <h2> heading",
+		"disk x y":  "",
+		"isk":       "",
+		"waiting?":  "p#full-disk Free the disk & wait.",
+		"hidden":    "",
+		".*":        "",
+		" \xc2":     "",
 	} {
 		var got []string
 		hits, _ := search(in, query)
@@ -59,6 +62,41 @@ func TestSearchFindsNames(t *testing.T) {
 	}
 }
 
+func TestSearchRanksWholeWordsFirst(t *testing.T) {
+	t.Parallel()
+	text := "# Goproxy\n\ngoproxy goproxy\n\n# Proxylike\n\nproxylike\n\n# Other\n\nA proxy.\n"
+	hits, _ := search(sectionsOf(&page{}, markdown.Render(text, markdown.Options{})), "proxy")
+
+	got := ""
+	for _, h := range hits {
+		got += h.Link
+	}
+	if want := "#other#proxylike#goproxy"; got != want {
+		t.Errorf("the hits are %s, want %s", got, want)
+	}
+}
+
+func TestSearchAnswersQuestions(t *testing.T) {
+	t.Parallel()
+	for question, wantPage := range map[string]string{
+		"SSO":                              "access",
+		"How do I revoke a token?":         "access",
+		"how can I restore from a backup":  "backup-and-recovery",
+		"How do I replace a dead node?":    "cluster",
+		"limiting the size of the store":   "storage",
+		"Does it work with Docker builds?": "developers",
+	} {
+		var got []string
+		hits, _ := search(sections(), question)
+		for _, h := range hits[:min(len(hits), 3)] {
+			got = append(got, h.Link)
+		}
+		if !slices.ContainsFunc(got, func(link string) bool { return strings.HasPrefix(link, wantPage+"#") }) {
+			t.Errorf("the first hits for %q are %q, want one in %s", question, got, wantPage)
+		}
+	}
+}
+
 func TestExcerpt(t *testing.T) {
 	t.Parallel()
 	for _, filler := range []string{"word ", "€"} {
@@ -80,7 +118,7 @@ func TestSearchPage(t *testing.T) {
 		"":                          "Enter a few words",
 		"e":                         "These are the best 30.",
 		"modmirror_disk_free_bytes": "<mark>modmirror_disk_free_bytes</mark> · Bytes free",
-		`"><blink>`:                 "No section has all words of <q>&#34;&gt;&lt;blink&gt;</q>",
+		`"><blink>`:                 "No section matches <q>&#34;&gt;&lt;blink&gt;</q>",
 	} {
 		body := browse("/manual/search?q=" + url.QueryEscape(query)).Body.String()
 		if !strings.Contains(body, want) || strings.Contains(body, "<blink") {

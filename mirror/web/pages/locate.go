@@ -68,7 +68,28 @@ func (l locator) handleNotFound(w http.ResponseWriter, r *http.Request, target m
 	target.Path, _ = cutIdentifier(target.Path)
 	e.Fetch = target
 	e.Search = path.Base(target.Path)
+	if other := l.inOtherMajor(r, target.Path); other != "" {
+		e.Link = layout.PackageURL(other, "")
+		e.Label = "See " + other
+	}
 	return &e
+}
+
+// inOtherMajor returns the import path of a package in another major version of its module, such as
+// example.com/m/v5/sub for example.com/m/sub. It returns "" if no such package is stored.
+func (l locator) inOtherMajor(r *http.Request, importPath string) string {
+	elements := strings.Split(importPath, "/")
+	for n := min(len(elements), maxModuleDepth); n > 0; n-- {
+		other := l.modules.OtherMajor(r, path.Join(elements[:n]...))
+		if other == "" {
+			continue
+		}
+		dir, ok := l.correctDirCase(r, module.Version{Path: other}, path.Join(elements[n:]...))
+		if ok {
+			return path.Join(other, dir)
+		}
+	}
+	return ""
 }
 
 var (

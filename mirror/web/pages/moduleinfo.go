@@ -24,6 +24,7 @@ type moduleInfo struct {
 	// Repository links to the source repository. The URL is empty unless it uses HTTP or HTTPS.
 	Repository link
 	NewerMajor string
+	Newer      *stored.Version // a newer version that the source lists, or nil
 	Nested     []string
 	MoreNested bool
 }
@@ -45,6 +46,7 @@ func dateOf(r *http.Request, modules *stored.Modules, v *stored.Version) labelle
 func moduleInfoOf(r *http.Request, modules *stored.Modules, v *stored.Version, root, importPath string) moduleInfo {
 	info := moduleInfo{Root: root, Path: importPath, Date: dateOf(r, modules, v)}
 	info.NewerMajor = modules.NewerMajor(r, v.Module.Path)
+	info.Newer = modules.NewerListed(r, v)
 	info.Nested, info.MoreNested = modules.Nested(r, importPath, maxNested)
 
 	if u := modules.Repository(r, v); u != nil {

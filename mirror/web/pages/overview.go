@@ -192,6 +192,7 @@ func (s *overviewHandler) serveMissing(w http.ResponseWriter, r *http.Request, m
 		Path:       mv.Path,
 		Containing: containing,
 		Spellings:  spellings,
+		OtherMajor: s.Modules.OtherMajor(r, mv.Path),
 	})
 }
 
@@ -201,4 +202,5 @@ type missingPage struct {
 	Path       string
 	Containing []*stored.Version
 	Spellings  []string
+	OtherMajor string
 }

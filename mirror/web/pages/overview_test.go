@@ -303,3 +303,34 @@ func TestReadmeLinks(t *testing.T) {
 	s.wants(at, 200, `src="/go/modules/`+at+`/docs/a%20b.png"`, `src="/go/modules/`+at+`/docs/c.png"`,
 		`src="/go/modules/`+at+`/d.png"`, `href="/go/src/`+at+`/LICENSE">l<`, "<a>up</a>")
 }
+
+func TestOverviewNamesNewerListedVersion(t *testing.T) {
+	s := newOverviewSite(t)
+	s.Add("example.com/m@v1.9.1", map[string]string{"go.mod": "module example.com/m\nretract v1.12.0\n"})
+	for _, version := range []string{"v1.8.0", "v1.11.0-rc.1", "v1.12.0", "v3.0.0+incompatible"} {
+		s.Add("example.com/m@"+version, nil).Upstream = true
+	}
+	s.wants("example.com/m", http.StatusOK, "!newer version")
+
+	const notice = `newer version: <a href="/go/modules/example.com/m@`
+	denied := s.Add("example.com/m@v1.10.3", nil)
+	denied.Upstream, denied.Refusal = true, &artifact.PolicyError{Rule: "deny"}
+	s.wants("example.com/m", http.StatusOK, notice+"v1.10.3", "refused")
+
+	s.Add("example.com/m@v1.10.2", nil).Upstream = true
+	s.wants("example.com/m", http.StatusOK, notice+"v1.10.2", "not stored")
+}
+
+func TestMissingModuleNamesOtherMajorVersion(t *testing.T) {
+	s := newOverviewSite(t)
+	for _, version := range []string{"a.org/chi/v5@v5.0.0", "a.org/old@v1.0.0", "gopkg.in/yaml.v3@v3.0.0"} {
+		s.Add(version, nil)
+	}
+
+	for missing, want := range map[string]string{
+		"a.org/chi": "a.org/chi/v5", "a.org/chi/v6": "a.org/chi/v5",
+		"a.org/old/v2": "a.org/old", "gopkg.in/yaml.v2": "gopkg.in/yaml.v3",
+	} {
+		s.wants(missing, http.StatusNotFound, `is stored: <a href="/go/modules/`+want+`"`)
+	}
+}

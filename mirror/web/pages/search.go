@@ -33,6 +33,8 @@ type SearchConfig struct {
 	Site   *layout.Site
 	Stored *stored.Modules
 	Index  *index.Index
+	// Inventory returns the size and use of the modules that the sender of a request may see.
+	Inventory func(*http.Request) (stored.Inventory, error)
 	// Wait is how long a page waits for indexing to finish. After that, the page is shown with a
 	// warning that the results may be incomplete.
 	Wait time.Duration
@@ -46,9 +48,10 @@ type searchHandler struct{ config SearchConfig }
 // NewSearch returns the handler for the pages that are backed by the search index:
 //
 //	GET /search?q=TEXT         packages by name, path and synopsis; private ones also by exported name
+//	GET /search?sort=size      all modules, with their size and use
 //	GET /dependents/MODULE     the stored modules that require a module, and the clients that fetched it
 //
-// Both accept page=N and format=json. Modules that the user may not download never affect the
+// All accept page=N and format=json. Modules that the user may not download never affect the
 // results.
 func NewSearch(c SearchConfig) http.Handler { return &searchHandler{c} }
 
@@ -104,6 +107,8 @@ type searchResults struct {
 	// Incomplete holds messages that tell the user why some search results may be missing.
 	Incomplete []string `json:"incomplete,omitempty"`
 
+	All moduleList `json:"-"` // set if the query is empty
+
 	// Fetch is set if the query is the path of a module or package that is not stored. The page
 	// then offers to fetch it.
 	Fetch   module.Version `json:"-"`
@@ -112,8 +117,9 @@ type searchResults struct {
 
 type searchHit struct {
 	index.Hit
-	Latest string         `json:"latest,omitempty"`
-	Badges []layout.Badge `json:"-"`
+	stored.Summary                // set if the query is empty
+	Latest         string         `json:"latest,omitempty"`
+	Badges         []layout.Badge `json:"-"`
 }
 
 const stillIndexingText = "This node is still indexing the stored modules. Reload the page in a moment."
@@ -138,6 +144,12 @@ func (p *searchHandler) serveSearch(w http.ResponseWriter, r *http.Request) erro
 		}
 	}
 
+	if text == "" {
+		var err error
+		if data.All, err = p.listModules(r); err != nil {
+			return err
+		}
+	}
 	if err := p.search(r, text, &data); err != nil {
 		return err
 	}
@@ -181,7 +193,7 @@ func (p *searchHandler) search(r *http.Request, text string, data *searchResults
 	defer done()
 
 	page := requestedPage(r)
-	found := p.config.Index.Search(reader, text, (page-1)*hitsPerPage, hitsPerPage)
+	found := p.config.Index.Search(reader, text, data.All.sortedPaths(), (page-1)*hitsPerPage, hitsPerPage)
 	data.paging = newPaging(page, hitsPerPage, found.Total)
 
 	if found.Pending > 0 {
@@ -198,7 +210,7 @@ func (p *searchHandler) search(r *http.Request, text string, data *searchResults
 	}
 
 	for _, h := range found.Hits {
-		row := searchHit{Hit: h}
+		row := searchHit{Hit: h, Summary: data.All.Modules[h.Module]}
 		if v, err := p.config.Stored.Find(r, module.Version{Path: h.Module, Version: h.Version}); err == nil {
 			row.Latest = v.Latest
 			row.Badges = slices.DeleteFunc(v.Header(data.Frame, "").Badges,

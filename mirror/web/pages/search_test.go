@@ -35,7 +35,7 @@ func TestSearch(t *testing.T) {
 	const client = "corp/y/pay#Client#Client.Send"
 	for text, want := range map[string]string{
 		"":               "corp/x/goyaml corp/y aaa.org/yamlish gopkg.in/yaml.v3",
-		"YAML":           "gopkg.in/yaml.v3 corp/x/goyaml aaa.org/yamlish",
+		"YAML":           "gopkg.in/yaml.v3 aaa.org/yamlish corp/x/goyaml",
 		"client":         client + " corp/x/goyaml#NewClient",
 		"pay.Client":     client,
 		"client.send":    "corp/y/pay#Client.Send",

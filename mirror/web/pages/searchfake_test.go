@@ -19,6 +19,7 @@ import (
 	"modmirror/mirror/guard/ledger"
 	"modmirror/mirror/web/browse/index"
 	"modmirror/mirror/web/layout"
+	"modmirror/mirror/web/stored"
 	"modmirror/mirror/web/stored/storedtest"
 )
 
@@ -30,6 +31,8 @@ type node struct {
 	pages  http.Handler
 	stored *storedtest.Fake
 	file   string // of the index
+
+	inventory stored.Inventory
 
 	mu       sync.Mutex // guards the fields below
 	changes  []artifact.Change
@@ -55,7 +58,8 @@ func newNode(t *testing.T) *node {
 func (n *node) start() {
 	x := index.New(n, n.file, func() uint64 { return 0 })
 	n.t.Cleanup(x.Close)
-	n.pages = NewSearch(SearchConfig{Site: layout.New(layout.Config{}), Stored: n.stored.Modules(), Index: x, Wait: time.Hour, Who: who})
+	n.pages = NewSearch(SearchConfig{Site: layout.New(layout.Config{}), Stored: n.stored.Modules(), Index: x,
+		Wait: time.Hour, Who: who, Inventory: func(*http.Request) (stored.Inventory, error) { return n.inventory, nil }})
 }
 
 func who(r *http.Request, mv module.Version) (ledger.Answer, error) {

@@ -6,8 +6,10 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/web/stored"
 )
 
 func newLibraryNode(t *testing.T) *node {
@@ -158,4 +160,54 @@ func TestSearchReadsTheVersionOfThePages(t *testing.T) {
 	n.add("a.org/m@v0.30.0", "subgood/a.go", "package a", "go.mod", "go 1.22")
 	n.add("a.org/m@v0.31.0", "subbad/a.go", "package a", "go.mod", "retract v0.31.0")
 	n.wantHits("", "sub", "a.org/m/subgood", false)
+}
+
+func TestSearchRanksWordsBeforeFragments(t *testing.T) {
+	t.Parallel()
+	n := newNode(t)
+	n.add("a.org/catalog@v1.0.0", "a.go", "package catalog")
+	n.add("a.org/gate@v1.0.0", "a.go", "// Package gate has logic.\npackage gate")
+	n.add("a.org/logrus@v1.0.0", "syslog/a.go", "package syslog")
+	n.add("a.org/zap@v1.0.0", "a.go", "// Package zap does logging.\npackage zap")
+	n.add("a.org/zerolog@v1.0.0", "a.go", "// Package zerolog is a logger.\npackage zerolog")
+	n.add("z.org/go-log@v1.0.0")
+	n.add(corp+"a@v1.0.0", "a.go", "package a\ntype Dialog int")
+	n.add(corp+"b@v1.0.0", "a.go", "package b\nfunc NewLogger()")
+
+	n.wantHits("reader", "log", "corp/b#NewLogger z.org/go-log a.org/logrus a.org/zap a.org/zerolog a.org/gate "+
+		"corp/a#Dialog a.org/catalog a.org/logrus/syslog", false)
+}
+
+func TestAllModulesCanBeSorted(t *testing.T) {
+	t.Parallel()
+	n := newNode(t)
+	n.inventory.Modules = map[string]stored.Summary{
+		"z.org/versions":  {Versions: 7},
+		"z.org/size":      {Bytes: 500},
+		"z.org/downloads": {Use: stored.Use{Downloads: 9}},
+		"z.org/used":      {Use: stored.Use{LastUsed: time.Now()}},
+		"a.org/name":      {},
+	}
+	for i := range hitsPerPage {
+		n.inventory.Modules[fmt.Sprint("m.org/m", i)] = stored.Summary{}
+	}
+	for path := range n.inventory.Modules {
+		n.add(path + "@v1.0.0")
+	}
+
+	for _, order := range moduleOrders[1:] {
+		first := askJSON[searchResults](n, "", "/search?sort="+order.Key).Hits[0].Module
+		if !strings.HasSuffix(first, "/"+order.Key) {
+			t.Errorf("by %s, the first module is %s, want the one of that name", order.Key, first)
+		}
+	}
+	for url, want := range map[string]string{
+		"/search?sort=size":      `"Size">500 B`,
+		"/search?sort=downloads": "sort=downloads&amp;page=2",
+		"/search?sort=colour":    "want name, versions",
+	} {
+		if page := n.ask("", url).Body.String(); !strings.Contains(page, want) {
+			t.Errorf("%s lacks %q:\n%s", url, want, page)
+		}
+	}
 }

@@ -55,10 +55,29 @@ func (s *Modules) paths(r *http.Request, prefix string, limit int) []string {
 
 // NewerMajor returns the module path of the highest stored major version, such as example.com/m/v3
 // for example.com/m. It returns "" if no higher major version is stored.
-func (s *Modules) NewerMajor(r *http.Request, path string) (newest string) {
+func (s *Modules) NewerMajor(r *http.Request, path string) string {
 	base, major, _ := module.SplitPathVersion(path)
+	return s.majorAbove(r, base, major)
+}
+
+// OtherMajor returns the stored module that a user may mean by a path that is not stored: the highest
+// major version of the same module. It returns "" if there is none.
+func (s *Modules) OtherMajor(r *http.Request, path string) string {
+	if s.Has(r, path) {
+		return ""
+	}
+
+	base, _, _ := module.SplitPathVersion(path)
+	highest := s.majorAbove(r, base, "")
+	if highest == "" && s.Has(r, base) {
+		return base
+	}
+	return highest
+}
+
+func (s *Modules) majorAbove(r *http.Request, base, major string) (newest string) {
 	prefix := base + "/v"
-	if strings.HasPrefix(major, ".") {
+	if strings.HasPrefix(base, "gopkg.in/") {
 		prefix = base + ".v"
 	}
 

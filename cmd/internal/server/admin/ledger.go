@@ -100,8 +100,7 @@ func (s *Ledger) Serve(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// Page runs the query for the /who web page. If the request has no module pattern, it only checks
-// the token.
+// Page runs the query for the /who web page.
 func (s *Ledger) Page(r *http.Request) (ledger.Answer, error) { return s.rowsFor(r, api.Who.Query(r)) }
 
 // ClientsOf is like [Ledger.Page], for the page of a module or version.
@@ -115,7 +114,7 @@ func (s *Ledger) rowsFor(r *http.Request, query api.LedgerQuery) (ledger.Answer,
 		return ledger.Answer{}, err
 	}
 	q, err := parseQuery(query)
-	if err != nil || q.Match == "" {
+	if err != nil {
 		return ledger.Answer{}, err
 	}
 	return s.visibleRows(r.Context(), reader, q, nil)

@@ -81,19 +81,31 @@ func (s *Recorder) queryCluster(
 // LastUses returns when each zip was last downloaded from any node or edge, private ones included.
 // The warnings say why downloads may be missing.
 func (s *Ledger) LastUses(ctx context.Context) (uses ledger.LastUses, warnings []string) {
-	answers := s.queryEach(ctx, s.Edges, func(m peer.Member) (ledger.Answer, error) {
-		answer, err := s.queryNode(ctx, m, nodeQuery{Query: ledger.Query{Kind: ledger.Fetched}, LastUses: true})
-		return answer.Answer, err
-	})
-
 	uses = ledger.LastUses{}
-	for _, a := range answers {
+	for _, a := range s.queryUses(ctx) {
 		warnings = append(warnings, a.Warnings...)
 		for _, row := range a.Rows {
 			uses.Add(row)
 		}
 	}
 	return uses, warnings
+}
+
+// UseByModule is like [Ledger.LastUses], but has a row with the downloads of each module.
+func (s *Ledger) UseByModule(ctx context.Context) (all ledger.Answer) {
+	for _, a := range s.queryUses(ctx) {
+		all.Rows = append(all.Rows, ledger.SumByModule(a.Rows)...)
+		all.Warnings = append(all.Warnings, a.Warnings...)
+	}
+	all.Rows = ledger.Combine(all.Rows, ledger.MostUsed)
+	return all
+}
+
+func (s *Ledger) queryUses(ctx context.Context) []ledger.Answer {
+	return s.queryEach(ctx, s.Edges, func(m peer.Member) (ledger.Answer, error) {
+		answer, err := s.queryNode(ctx, m, nodeQuery{Query: ledger.Query{Kind: ledger.Fetched}, LastUses: true})
+		return answer.Answer, err
+	})
 }
 
 func (s *Recorder) takeQuerySlot(ctx context.Context) (release func(), _ error) {

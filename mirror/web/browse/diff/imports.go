@@ -8,10 +8,9 @@ import (
 	"modmirror/mirror/web/browse"
 )
 
-// This file warns reviewers when a new version starts to use a sensitive package: os/exec, unsafe,
-// net and its subpackages, or cgo. An import is "new" if the same file did not have it in the old
-// version. It is also "known", which is less alarming, if the old version already had it elsewhere
-// in the package or module.
+// This file warns reviewers when a new version starts to use a sensitive package, such as os/exec.
+// An import is "new" if the same file did not have it in the old version. It is also "known", which
+// is less alarming, if the old version already had it elsewhere in the package or module.
 //
 // An attacker could try to soften the warning by first adding the import where it looks harmless,
 // such as in a generator tagged "ignore" or in a command (package main). Imports in such files
@@ -36,8 +35,23 @@ type Import struct {
 	inCommand bool // the importing file belongs to package main
 }
 
+var (
+	// sensitiveTrees are the packages, with those below them, that start programs, load code, make
+	// system calls or open connections. Package os is too common to be a useful warning.
+	sensitiveTrees = []string{
+		"C", "unsafe", "os/exec", "plugin", "syscall", "golang.org/x/sys",
+		"net", "crypto/tls", "log/syslog", "golang.org/x/net",
+	}
+	// harmless are the packages in those trees that only parse or describe.
+	harmless = []string{
+		"net/url", "net/netip", "net/mail", "golang.org/x/sys/cpu", "golang.org/x/net/context",
+		"golang.org/x/net/html", "golang.org/x/net/idna", "golang.org/x/net/publicsuffix",
+	}
+)
+
 func isSensitive(path string) bool {
-	return slices.Contains([]string{"os/exec", "unsafe", "C", "net"}, path) || strings.HasPrefix(path, "net/")
+	inTree := func(root string) bool { return path == root || strings.HasPrefix(path, root+"/") }
+	return slices.ContainsFunc(sensitiveTrees, inTree) && !slices.Contains(harmless, path)
 }
 
 // compareImports finds new sensitive imports. It compares file by file, regardless of build

@@ -109,7 +109,7 @@ func BenchmarkSearch(b *testing.B) {
 	for _, text := range []string{"module4711", "module4711/service/part7", "part7", "http client", "e"} {
 		b.Run(text, func(b *testing.B) {
 			for b.Loop() {
-				if res := x.Search(g, text, 0, 50); res.Total == 0 || res.Pending+res.Cut > 0 {
+				if res := x.Search(g, text, nil, 0, 50); res.Total == 0 || res.Pending+res.Cut > 0 {
 					b.Fatalf("the results are %+v", res)
 				}
 			}

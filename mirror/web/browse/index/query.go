@@ -8,19 +8,32 @@ import (
 	"unicode/utf8"
 
 	"golang.org/x/mod/semver"
+
+	"modmirror/mirror/web/words"
 )
 
 const maxWords = 8
 
 // The quality of a match, from best to worst.
 const (
-	wholePath   = iota // the query equals a module path or an import path
-	exactName          // the query equals a package name, or the last elements of a path
-	exactSymbol        // the query equals an exported identifier
-	inPath             // the query is part of a path or a package name
-	inSymbol           // the query is part of an exported identifier
-	inSynopsis         // the query is part of a package's synopsis
+	wholePath     = iota // the query equals a module path or an import path
+	exactName            // the query equals a package name, or the last elements of a path
+	exactSymbol          // the query equals an exported identifier
+	wordInPath           // the query is a word in a path or a package name
+	startInPath          // the query starts such a word
+	startInSymbol        // the query starts a word in an exported identifier, as "client" in NewClient
+	wordInSynopsis
+	startInSynopsis
+	fragmentInPath // from here on, the query is inside another word, as "log" in "catalog"
+	fragmentInSymbol
+	fragmentInSynopsis
 	noMatch
+)
+
+// The quality of a match, by [words.Fit].
+var (
+	pathQuality     = [...]int{noMatch, fragmentInPath, startInPath, wordInPath}
+	synopsisQuality = [...]int{noMatch, fragmentInSynopsis, startInSynopsis, wordInSynopsis}
 )
 
 // query is a parsed search query. A result must match all of its words.
@@ -33,7 +46,7 @@ type word struct {
 	// matchModule sets the fields below for the module being searched, and matchPackage reads them.
 	// For example, for the word "chi/middleware" and the module example.com/chi, dir is
 	// "middleware".
-	inModule        bool   // the module path contains the word
+	inModule        int    // how well the word matches the module path
 	dir             string // the part of the word that follows the module path, if any
 	hasModulePrefix bool   // the word starts with the whole module path
 }
@@ -92,15 +105,13 @@ func endsWith(path, end string) bool {
 // Users often omit the major version, so "chi/middleware" also matches in the module chi/v5.
 func (q query) matchModule(e *entry) int {
 	unversioned := e.lowerPath[:e.unversionedLen]
-	quality := inPath
+	quality := wordInPath
 	for i := range q {
 		w := &q[i]
 		w.dir = ""
 		w.hasModulePrefix = false
-		w.inModule = strings.Contains(e.lowerPath, w.text)
-		if !w.inModule {
-			quality = noMatch
-		}
+		w.inModule = pathQuality[words.Best(e.lowerPath, w.text)]
+		quality = max(quality, w.inModule)
 
 		// Split the word at each slash, from the right, until the left part is a suffix of the
 		// module path.
@@ -146,7 +157,7 @@ func (q query) mayMatch(n *packageList) bool {
 	for i := range q {
 		if strings.Contains(n.lower, cmp.Or(q[i].dir, q[i].text)) {
 			found = true
-		} else if !q[i].inModule {
+		} else if q[i].inModule == noMatch {
 			return false
 		}
 	}
@@ -160,18 +171,21 @@ func (q query) matchPackage(l *packageLine, exported *symbols) int {
 	matchesItself := false
 	for i := range q {
 		w := &q[i]
-		quality := w.matchPackage(l)
+		inName := w.matchName(l)
 		if exported != nil {
-			quality = min(quality, exported.match(w.text))
+			inName = min(inName, exported.match(w.text))
 		}
+		quality := min(inName, synopsisQuality[words.Best(l.synopsis, w.text)])
 
-		switch {
-		case w.inModule && quality >= inSynopsis:
-			quality = inPath
-		case quality == noMatch:
-			return noMatch
-		default:
+		// Many synopses name their module, which does not make each of its packages a result.
+		if inName != noMatch || w.inModule == noMatch || l.dir == "" {
 			matchesItself = true
+		}
+		if len(q) > 1 {
+			quality = min(quality, w.inModule)
+		}
+		if quality == noMatch {
+			return noMatch
 		}
 		worst = max(worst, quality)
 	}
@@ -182,17 +196,15 @@ func (q query) matchPackage(l *packageLine, exported *symbols) int {
 	return worst
 }
 
-func (w *word) matchPackage(l *packageLine) int {
+// matchName returns how well w matches the directory or name of a package.
+func (w *word) matchName(l *packageLine) int {
 	switch {
 	case w.hasModulePrefix && w.dir != "" && l.dir == w.dir:
 		return wholePath
 	case w.dir != "" && l.dir == w.dir, l.name == w.text, endsWith(l.dir, w.text):
 		return exactName
-	case w.dir != "" && strings.HasPrefix(l.dir, w.dir), strings.Contains(l.dir, w.text),
-		strings.Contains(l.name, w.text):
-		return inPath
-	case strings.Contains(l.synopsis, w.text):
-		return inSynopsis
+	case w.dir != "" && strings.HasPrefix(l.dir, w.dir):
+		return startInPath
 	}
-	return noMatch
+	return pathQuality[max(words.Best(l.dir, w.text), words.Best(l.name, w.text))]
 }

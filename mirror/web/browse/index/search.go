@@ -1,6 +1,7 @@
 package index
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -55,23 +56,29 @@ func compareMatches(a, b match) int {
 	return int(a.line - b.line)
 }
 
-// rankOf returns the sort key of a match; lower is better. Exact name matches come first, then
-// other private matches, then the rest. Internal packages of public modules come last, because
-// users cannot import them.
+// rankOf returns the sort key of a match; lower is better. Exact name matches come first, then words
+// in private modules, words in public ones, and fragments of words. Internal packages of public
+// modules come last, because users cannot import them.
 func rankOf(quality int, private bool, dir string) int32 {
-	// The ranks form three ranges. In the first, each quality has two ranks: an even one for
+	// The ranks form five ranges. In the first, each quality has two ranks: an even one for
 	// private modules, followed by an odd one for exact matches in public modules.
 	const (
-		firstInexactPublic = 2 * noMatch
-		firstInternal      = 3 * noMatch
+		firstInexactPublic = (2 + iota) * noMatch
+		firstPrivateFragment
+		firstPublicFragment
+		firstInternal
 	)
 
 	isInternal := strings.Contains(dir, "internal") && strings.Contains("/"+dir+"/", "/internal/")
 	switch {
+	case private && quality >= fragmentInPath:
+		return int32(firstPrivateFragment + quality)
 	case private:
 		return int32(2 * quality)
 	case isInternal && quality != wholePath:
 		return int32(firstInternal + quality)
+	case quality >= fragmentInPath:
+		return int32(firstPublicFragment + quality)
 	case quality <= exactName:
 		return int32(2*quality + 1)
 	}
@@ -106,9 +113,14 @@ func (b *topMatches) sorted() []match {
 }
 
 // Search returns up to limit hits for text, starting at offset. All words must match, ignoring
-// case. Exact matches come first, then private modules. Ties are broken by popularity. An empty
-// query matches every module.
-func (x *Index) Search(r Reader, text string, offset, limit int) Results {
+// case. An empty query matches every module. Modules in order come first, in that order. The other
+// hits follow by the quality of their match, and then by popularity.
+func (x *Index) Search(r Reader, text string, order []string, offset, limit int) Results {
+	fixedRanks := make(map[string]int32, len(order))
+	for i, path := range order {
+		fixedRanks[path] = int32(i - len(order))
+	}
+
 	x.mu.Lock()
 	s := x.stateLocked()
 	entries := s.entries
@@ -147,6 +159,7 @@ func (x *Index) Search(r Reader, text string, offset, limit int) Results {
 		privateUse, publicUse := int32(uses[e.requirers.Load()]), int32(e.publicUses())
 		for _, m := range found {
 			m.privateUse, m.publicUse = privateUse, publicUse
+			m.rank = cmp.Or(fixedRanks[e.path], m.rank)
 			top.add(m)
 		}
 		res.Total += len(found)
@@ -206,7 +219,7 @@ func (q query) matches(found []match, e *entry, packages *packageList) []match {
 	// anyway. The package may exist in a version other than the indexed one.
 	isPathInside := len(q) == 1 && q[0].hasModulePrefix
 	if moduleQuality == noMatch && len(found) == 0 && isPathInside {
-		moduleQuality = inPath
+		moduleQuality = wordInPath
 		module.pathMatches = true
 	}
 	if moduleQuality == noMatch {

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"modmirror/mirror/web/browse"
+	"modmirror/mirror/web/words"
 )
 
 // symbols holds a package's exported identifiers in a form that is fast to search.
@@ -30,8 +31,7 @@ func symbolsOf(m *browse.Module, p browse.Package) symbols {
 // size estimates the memory used by s, in bytes.
 func (s symbols) size() int { return 64 + 2*len(s.all) }
 
-// match reports how well a search word matches the package's exported identifiers: exactly, as a
-// substring, or not at all.
+// match reports how well a search word matches the package's exported identifiers.
 func (s symbols) match(word string) int {
 	name := s.unqualified(word)
 	switch {
@@ -40,7 +40,14 @@ func (s symbols) match(word string) int {
 	case strings.Contains(s.lower, "\n"+name+"\n"), strings.Contains(s.lower, "."+name+"\n"):
 		return exactSymbol
 	}
-	return inSymbol
+
+	for at, fit := range words.Find(s.lower, name) {
+		isCapital := s.all[at] != s.lower[at]
+		if fit >= words.Start || isCapital {
+			return startInSymbol
+		}
+	}
+	return fragmentInSymbol
 }
 
 // unqualified strips the package qualifier from a search word. In package auth, "auth.client"
@@ -55,11 +62,11 @@ func (s symbols) unqualified(word string) string {
 }
 
 // find returns at most limit symbols that contain one of the words. Exact matches come first.
-func (s symbols) find(words query, limit int) (found []string) {
+func (s symbols) find(q query, limit int) (found []string) {
 	// Try each word as a whole identifier, then as the name of a method or field, then as a prefix,
 	// and finally as any substring. Each pair is the text required before and after the word.
 	for _, around := range [][2]string{{"\n", "\n"}, {".", "\n"}, {"\n", ""}, {"", ""}} {
-		for _, w := range words {
+		for _, w := range q {
 			pattern := around[0] + s.unqualified(w.text) + around[1]
 			for at := 0; len(found) < limit; {
 				i := strings.Index(s.lower[at:], pattern)
