@@ -5,6 +5,7 @@ package e2e
 import (
 	"encoding/json"
 	"net/http"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -58,7 +59,11 @@ func TestDashboardShowsEachViewerItsShare(t *testing.T) {
 			t.Errorf("usage = %+v, want a backup and no drill", got)
 		}
 
-		s.MustRun("restore", "--check", dest, "--sumdb", s.DB.Key())
+		drill := exec.CommandContext(t.Context(), s.Bin, "restore", "--check", dest, "--sumdb", s.DB.Key())
+		drill.Env = append(s.Env(), "MODMIRROR_DATA_DIR="+s.Data)
+		if out, err := drill.CombinedOutput(); err != nil {
+			t.Fatalf("restore --check: %v\n%s", err, out)
+		}
 		if got := usageFor(p); got.LastDrill.IsZero() {
 			t.Errorf("usage = %+v, want a drill", got)
 		}
@@ -69,9 +74,9 @@ func TestUnreachableChecksumDatabaseIsAProblem(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCompany(t, 0)
 	p := s.Start()
-	s.WantStatus(p, zipAt(s.AddPublic("old")), http.StatusOK)
+	s.WantStatus(p, zipAt(s.AddPublic("before")), http.StatusOK)
 
-	zip := zipAt(s.AddPublic("new"))
+	zip := zipAt(s.AddPublic("during"))
 	s.Upstream.Status("/sumdb/", http.StatusServiceUnavailable, "down")
 	s.WaitFor("the problem on the page", func() bool {
 		s.Get(p, zip)
