@@ -265,6 +265,11 @@ func (m *Mirror) openArtifact(ctx context.Context, rd *reader, req artifact.Requ
 	if err == nil && c.epoch != m.guard.Epoch() && req.Kind == artifact.Zip {
 		_, err = m.config.Filter.CheckRequest(ctx, req, guard.Alias{}, rd.id)
 	}
+
+	licenceChecked := c.cacheable && c.epoch == m.guard.Epoch()
+	if err == nil && !licenceChecked && req.Kind == artifact.Zip {
+		err = m.config.Filter.CheckZip(ctx, req, c.Artifact)
+	}
 	return c, err
 }
 

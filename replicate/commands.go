@@ -2,6 +2,10 @@ package replicate
 
 import (
 	"context"
+	"slices"
+	"time"
+
+	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
 	"modmirror/replicate/catalog"
@@ -29,6 +33,39 @@ func (p Policies) Ask(ctx context.Context, w catalog.Waiver) error {
 // another policy version was committed first.
 func (p Policies) Decide(ctx context.Context, c catalog.DecideCommand) error {
 	return p.proposer.commit(ctx, c)
+}
+
+// SetLicence commits a [catalog.LicenceCommand].
+func (p Policies) SetLicence(ctx context.Context, mv module.Version, licence string, allowedBy int64) error {
+	return p.proposer.commit(ctx, catalog.LicenceCommand{Module: mv, Licence: licence, AllowedBy: allowedBy})
+}
+
+// CanMark reports whether the cluster's feature level is high enough for marks.
+func (p Policies) CanMark() bool { return p.proposer.levels.checkAllowed(catalog.MarkCommand{}) == nil }
+
+// Mark sets the time of marks; see [catalog.MarkCommand].
+func (p Policies) Mark(ctx context.Context, keys []string, at time.Time) error {
+	return p.commitMarks(ctx, catalog.MarkCommand{Keys: keys, At: at.UnixNano()})
+}
+
+// Claim is like [Policies.Mark], but fails with [artifact.ErrStale] if a mark exists.
+func (p Policies) Claim(ctx context.Context, keys []string, at time.Time) error {
+	return p.commitMarks(ctx, catalog.MarkCommand{Keys: keys, At: at.UnixNano(), Exclusive: true})
+}
+
+// Unmark deletes marks.
+func (p Policies) Unmark(ctx context.Context, keys []string) error {
+	return p.commitMarks(ctx, catalog.MarkCommand{Keys: keys})
+}
+
+func (p Policies) commitMarks(ctx context.Context, c catalog.MarkCommand) error {
+	for chunk := range slices.Chunk(c.Keys, catalog.MaxMarks) {
+		c.Keys = chunk
+		if err := p.proposer.commit(ctx, c); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // Blocks commits malware blocks, and decisions about public versions of modules that are now

@@ -59,8 +59,8 @@ func TestWhoAndAffected(t *testing.T) {
 	const downloads = `^module,.*\nexample.com/room,v1.1.0,127.0.0.1,[^,]+Z,[^,]+Z,6,`
 	prints(downloads+`\n$`, "who", "--csv")
 
-	prints(`^MODULE.*\nexample.com/room +2 +1 +[\d.]+ \w+ +[\d-]{10} +v1.1.0\n$`, "list")
-	prints(`\n\S+ +v1.1.0 +1 .*\d\n\S+ +v1.0.0 +0 .* -\n$`, "list", "--versions", "--sort=use")
+	prints(`^MODULE.*\nexample.com/room +2 +1 +[\d.]+ \w+ +[\d-]{10} +v1.1.0 +none\n$`, "list")
+	prints(`\n\S+ +v1.1.0 +1 .*\d +none\n\S+ +v1.0.0 +0 .* - +-\n$`, "list", "--versions", "--sort=use")
 
 	token := strings.TrimSpace(s.MustRun(internal("token", "add", "ci", "--read=*")...))
 	loggedIn := &harness.Process{URL: strings.Replace(c.URL, "://", "://ci:"+token+"@", 1)}

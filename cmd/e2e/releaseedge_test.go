@@ -126,3 +126,18 @@ func testEdgeLinkWithRelease(t *testing.T, commit string) {
 		})
 	}
 }
+
+func TestLicenceRuleStopsEdgeOfRelease(t *testing.T) {
+	t.Parallel()
+	forRecentReleases(t, func(t *testing.T, commit string) {
+		old, current := releaseBinaries(t, commit)
+		o := newOfficeOf(t, current)
+		unlicensed := zipAt(o.AddPublic("lib"))
+		edge := o.startEdgeOf(old)
+		o.WantStatus(edge, unlicensed, http.StatusOK)
+
+		o.runAtCentre("policy", "apply", o.Write("policy.yaml", "rules: [{licenses: MIT}]"))
+		o.WaitStatus(edge, unlicensed, http.StatusServiceUnavailable)
+		o.WantResponse(edge, unlicensed, http.StatusServiceUnavailable, "upgrade")
+	})
+}

@@ -26,6 +26,12 @@ const (
 // markerModule shows which rules a site has. Each change refuses one more of its versions.
 const markerModule = "example.com/marker"
 
+// Short texts that count as licences.
+const (
+	apacheNotice = "Licensed under the Apache License, Version 2.0"
+	buslTitle    = "Business Source License 1.1"
+)
+
 // siteWorld makes random modules, rules, removals and readers at a centre.
 type siteWorld struct {
 	*branchOffice
@@ -92,10 +98,11 @@ func (w *siteWorld) release(path string) {
 	if strings.HasPrefix(path, harness.CompanyHost) {
 		add = w.Vault.Add
 	}
+	licence := "-- LICENSE --\n" + oneOf(w.rand, apacheNotice, apacheNotice, apacheNotice, buslTitle, "") + "\n"
 	names := []string{tagOf(path, n).Version, module.PseudoVersion("", "", time.Unix(1.7e9+int64(n), 0), commit)}
 	for _, v := range names[:1+w.rand.IntN(2)] {
 		const archive = "%s@%s\n-- go.mod --\n%s-- cmd/x.go --\npackage main\n-- .info --\n{\"Version\":%[2]q,\"Origin\":{%[4]s}}\n"
-		w.versions = append(w.versions, add(fmt.Sprintf(archive, path, v, mod, origin)))
+		w.versions = append(w.versions, add(fmt.Sprintf(archive, path, v, mod, origin)+licence))
 	}
 }
 
@@ -134,15 +141,20 @@ func (w *siteWorld) change() {
 }
 
 func (w *siteWorld) somePolicy() string {
-	advisories := []string{advisoryFixedIn(9, tagOf(markerModule, w.changes))}
+	advisories := []string{rated(advisoryFixedIn(9, tagOf(markerModule, w.changes)), "CRITICAL")}
 	for i, path := range w.paths {
 		if fix := tagOf(path, 1+w.rand.IntN(w.tags[path])); w.rand.IntN(2) == 0 { // the fix may not exist yet
-			advisories = append(advisories, advisoryFixedIn(i, fix))
+			advisories = append(advisories, rated(advisoryFixedIn(i, fix), oneOf(w.rand, "", "LOW", "HIGH")))
 		}
 	}
 	feed := w.Write(fmt.Sprint("feed", w.changes), "["+strings.Join(advisories, ",")+"]")
 
-	text := fmt.Sprintf("rules:\n- {advisories: %s, refuse: %s}\n", feed, oneOf(w.rand, "fixable", "fixable", "fixable", "all"))
+	text := fmt.Sprintf("rules:\n- {advisories: %s, refuse: %s%s}\n", feed, oneOf(w.rand, "fixable", "fixable", "fixable", "all"),
+		oneOf(w.rand, "", ", severity: high", ", severity: high, unrated: allow"))
+	if w.changes != 2 { // the rule comes, goes and returns
+		text += fmt.Sprintf("- {licenses: [Apache-2.0], unknown: %s, except: %s}\n", oneOf(w.rand, "allow", "refuse"), markerModule)
+	}
+
 	const hold = "- {hold: '*', for: 7d, except: [" + markerModule + "]"
 	text += oneOf(w.rand, "", hold+"}\n", hold+"}\n", hold+", fixes: exempt}\n")
 	for range 3 {
@@ -158,6 +170,11 @@ func (w *siteWorld) somePolicy() string {
 func advisoryFixedIn(id int, fix module.Version) string {
 	return fmt.Sprintf(`{"id":"GO-2030-%04d","modified":"2024-01-01T00:00:00Z","affected":[{"package":{"name":%q,"ecosystem":"Go"},`+
 		`"ranges":[{"type":"SEMVER","events":[{"introduced":"1.0.0"},{"fixed":%q}]}]}]}`, id, fix.Path, fix.Version[1:])
+}
+
+// rated adds a severity to an OSV entry.
+func rated(entry, severity string) string {
+	return fmt.Sprintf(`{"database_specific":{"severity":%q},%s`, severity, entry[1:])
 }
 
 // files returns the paths of all artifacts.

@@ -99,6 +99,19 @@ tests:
         exp_alerts:
           - exp_labels: {job: "modmirror", severity: "critical"}
             exp_annotations: {summary: "The own checksum database lacks a head that it has signed; clients with that head fail", runbook_url: "docs/checksum-database.md#faults"}
+  - name: "a feed reports malware that clients have downloaded"
+    interval: 1m
+    input_series:
+      - {series: 'modmirror_problems{job="modmirror", instance="a:3000", kind="malware-fetched"}', values: "0x4 1x40 0x20"}
+      - {series: 'modmirror_problems{job="modmirror", instance="b:3000", kind="malware-fetched"}', values: "0x4 1x40 0x20"}
+    alert_rule_test:
+      - {eval_time: 3m, alertname: ModmirrorMalwareFetched, exp_alerts: []}
+      - eval_time: 6m
+        alertname: ModmirrorMalwareFetched
+        exp_alerts:
+          - exp_labels: {job: "modmirror", severity: "critical"}
+            exp_annotations: {summary: "An advisory feed reports malware in a version that clients have downloaded; modmirror affected --malicious lists them", runbook_url: "docs/policy.md#when-a-downloaded-version-turns-bad"}
+      - {eval_time: 55m, alertname: ModmirrorMalwareFetched, exp_alerts: []}
   - name: "malware, suspects, and public versions under a private entry"
     interval: 1m
     input_series:
@@ -1111,6 +1124,7 @@ tests:
       - {eval_time: 8h, alertname: ModmirrorRulesOutdated, exp_alerts: []}
       - {eval_time: 8h, alertname: ModmirrorMalware, exp_alerts: []}
       - {eval_time: 8h, alertname: ModmirrorMalwareSuspects, exp_alerts: []}
+      - {eval_time: 8h, alertname: ModmirrorMalwareFetched, exp_alerts: []}
       - {eval_time: 8h, alertname: ModmirrorPrivateShadowed, exp_alerts: []}
       - {eval_time: 8h, alertname: ModmirrorProblem, exp_alerts: []}
       - {eval_time: 8h, alertname: ModmirrorGarbageNotCollected, exp_alerts: []}

@@ -43,6 +43,12 @@ groups:
         annotations:
           summary: The upstream has blocked a stored version as malware; modmirror affected lists the clients that fetched it
           runbook_url: docs/troubleshooting.md#a-version-is-blocked-as-malware
+      - alert: ModmirrorMalwareFetched
+        expr: max by (job) (modmirror_problems{kind="malware-fetched"}) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: An advisory feed reports malware in a version that clients have downloaded; modmirror affected --malicious lists them
+          runbook_url: docs/policy.md#when-a-downloaded-version-turns-bad
       # Over 10 modules within an hour: a campaign, or a fault of the upstream.
       - alert: ModmirrorMalwareSuspects
         expr: modmirror_problems{kind="malware-suspects"} > 0
@@ -510,7 +516,7 @@ groups:
           runbook_url: docs/storage.md#faults-of-the-bucket
       # It covers the kinds that have no alert of their own. A rolling change of settings takes less time.
       - alert: ModmirrorProblem
-        expr: max by (job, kind) (modmirror_problems{kind!~"outdated|link|bucket|bucket-behind|bucket-owner|malware|malware-suspects|shadowed|own-sumdb|own-sumdb-fork|advisories|follow|upstream|private-source|ledger|disk|damage|scrub|behind|sumdb|room"}) > 0
+        expr: max by (job, kind) (modmirror_problems{kind!~"outdated|link|bucket|bucket-behind|bucket-owner|malware|malware-fetched|malware-suspects|shadowed|own-sumdb|own-sumdb-fork|advisories|follow|upstream|private-source|ledger|disk|damage|scrub|behind|sumdb|room"}) > 0
         for: 30m
         labels: {severity: warning}
         annotations:

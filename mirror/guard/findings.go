@@ -26,9 +26,9 @@ type Findings struct {
 	// Commits maps versions to commit hashes. It only covers commits that a refused version shares
 	// with another version.
 	Commits map[string]string `json:"commits,omitempty"`
-	// Refused contains the refusals that a site cannot work out itself: those caused by holds or by
-	// rules for other paths. It includes the key [Latest] if every candidate for @latest is
-	// refused.
+	// Refused contains the refusals that a site cannot work out itself: those caused by holds,
+	// licences or rules for other paths. It includes the key [Latest] if every candidate for
+	// @latest is refused.
 	Refused map[string]Verdict `json:"refused,omitempty"`
 	// Retracted lists the stored versions that are omitted from version lists because the go.mod of
 	// a refused version retracts them.

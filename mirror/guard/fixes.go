@@ -23,8 +23,8 @@ import (
 //   - It exists: it is in the catalog or in the upstream's version list. Advisories sometimes name
 //     versions that the go command cannot download. An advisory alone is trusted only for
 //     pseudo-versions and toolchains, which do not appear in version lists.
-//   - It is not removed, blocked, denied or too new. Its own flaws are ignored, since they cause a
-//     refusal only if clients can upgrade to an even higher version.
+//   - It is not removed, blocked, denied or too new, and has no licence known to be refused. Its
+//     own flaws are ignored, since they cause a refusal only if there is an even higher fix.
 //
 // This mode therefore never refuses the last available version of a module.
 
@@ -233,7 +233,7 @@ func (s *fixSearch) find(ctx context.Context, versions []string) error {
 func (s *fixSearch) isAllowed(ctx context.Context, version string) (bool, error) {
 	config := &s.guard.config
 	ruling := s.Rule(version)
-	if ruling.Refusal != nil || s.checkCentreVerdict(version) != nil {
+	if ruling.Refusal != nil || s.checkCentreVerdict(version) != nil || s.RefusesLicence(ctx, version) {
 		return false, nil
 	}
 

@@ -8,6 +8,7 @@
 //	                  If the policy says so, it must also be old enough (age.go) and have no
 //	                  fixable vulnerability (fixes.go). It must not be another name for the
 //	                  commit of a refused version (commit.go).
+//	Module.CheckZip   The policy allows the licence in the zip (licencerule.go).
 //	Guard.MayReadAs   The client has access to the repository from which a private version was read.
 //	Watch             The credential stays valid until the response is sent (watch.go).
 //
@@ -31,6 +32,8 @@
 //
 //	policy    the operator's rules that refuse versions
 //	advisory  the OSV feeds that those rules name
+//	licence   the detection of licences
+//	exposure  events about downloaded versions that a new advisory affects
 //	malware   rechecks of stored versions at the upstream, and their blocks
 //	shadow    stored public versions whose paths have since become private
 //	ledger    which client fetched which version
@@ -87,6 +90,7 @@ type Config struct {
 	Removals Removals         // if nil, no version counts as removed
 	Blocks   Blocks           // if nil, no version is blocked as malware
 	Policy   *policy.Enforcer // if nil, there are no rules
+	Licences *Licences        // required if the policy can have a licence rule
 	// Shadowed finds stored public versions whose module path is now configured as private. If it
 	// is nil, that check is skipped.
 	Shadowed *shadow.Finder
@@ -158,6 +162,9 @@ func (g *Guard) Epoch() uint64 {
 // [Findings].
 func (g *Guard) RulesEpoch() uint64 {
 	epoch := g.config.Policy.Epoch() + g.config.Private.Epoch()
+	if g.config.Licences != nil {
+		epoch += g.config.Licences.refusals.Load()
+	}
 	if g.config.Removals != nil {
 		epoch += g.config.Removals.Epoch()
 	}

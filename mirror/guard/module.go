@@ -116,9 +116,10 @@ type Ruling struct {
 	// Callers may then assume that the path is a module path, and not just a package path.
 	Named bool
 
-	hold   policy.Hold   // the minimum age, which Module.checkAge enforces
-	flaws  []policy.Flaw // the vulnerabilities for which Module.checkFlaws seeks a fixed version
-	waived bool          // whether a waiver exempted the version from a rule
+	hold     policy.Hold   // the minimum age, which Module.checkAge enforces
+	flaws    []policy.Flaw // the vulnerabilities for which Module.checkFlaws seeks a fixed version
+	licences policy.LicenceRules
+	waived   bool // whether a waiver exempted the version from a rule
 }
 
 // MayHold reports whether a hold rule applies, so that the version may be refused for being too
@@ -175,7 +176,12 @@ func (m Module) rule(version, requested string) Ruling {
 		decision.Waived = decision.Waived || twinDecision.Waived
 	}
 
-	return Ruling{hold: decision.Hold, flaws: decision.Flaws, waived: blockWaived || decision.Waived}
+	return Ruling{
+		hold:     decision.Hold,
+		flaws:    decision.Flaws,
+		licences: decision.Licences,
+		waived:   blockWaived || decision.Waived,
+	}
 }
 
 // usesAlias reports whether the rules are matched against an alias instead of the requested path.
@@ -219,6 +225,10 @@ func (m Module) Check(ctx context.Context, q Question) (cacheable bool, err erro
 	if err := m.checkCentreVerdict(q.Version); err != nil {
 		return false, err
 	}
+	licenceUnread, err := m.checkLicence(ctx, q.Version, ruling.licences)
+	if err != nil {
+		return false, err
+	}
 	if err := m.checkAge(ctx, q, ruling.hold); err != nil {
 		return false, err
 	}
@@ -227,6 +237,9 @@ func (m Module) Check(ctx context.Context, q Question) (cacheable bool, err erro
 	}
 
 	cacheable, err = m.checkCommit(ctx, q)
+	if q.Zip && licenceUnread {
+		return false, err // see CheckZip
+	}
 	return cacheable && !ruling.mayChange(), err
 }
 
@@ -238,6 +251,9 @@ func (m Module) IsDenied(ctx context.Context, version string) bool {
 
 	r := m.Rule(version)
 	if r.Refusal != nil {
+		return true
+	}
+	if !r.licences.IsZero() && m.RefusesLicence(ctx, version) {
 		return true
 	}
 	if len(r.flaws) > 0 && IsRefusal(m.checkFlaws(ctx, Question{Version: version}, r.flaws)) {

@@ -40,6 +40,9 @@ func (g *Guard) Refusals(ctx context.Context, mv module.Version, lookUp bool) ([
 		if g.config.Catalog.IsUnlisted(name) {
 			m.removed = nil
 		}
+		if lookUp {
+			m.ReadLicence(ctx, mv.Version)
+		}
 		for _, key := range waivedKeys {
 			m = m.withWaiver(key, mv)
 		}

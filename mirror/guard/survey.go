@@ -76,6 +76,11 @@ func (m Module) surveyVersion(ctx context.Context, version string, deadline time
 		return err
 	}
 
+	// A site that lacks the zip cannot find the licence itself.
+	if _, err := m.checkLicence(ctx, version, ruling.licences); err != nil {
+		return survey.Refuse(version, err)
+	}
+
 	if err := m.checkFlaws(ctx, q, ruling.flaws); err != nil {
 		return ignoreRefusal(err)
 	}

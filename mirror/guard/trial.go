@@ -2,6 +2,7 @@ package guard
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"golang.org/x/mod/module"
@@ -20,8 +21,12 @@ func (g *Guard) Trial(rules *policy.Policy, facts policy.Facts) Trial {
 	return Trial{New(c)}
 }
 
+// ErrLicenceUnread means that only a licence rule could refuse a version, and its zip was not read.
+var ErrLicenceUnread = errors.New("the licence is not known")
+
 // Rule returns the name of the rule that would refuse a stored zip, or "" if there is none. If
-// lookUp is true, it queries remote hosts for versions that fix the zip's vulnerabilities.
+// lookUp is true, it queries remote hosts for versions that fix the zip's vulnerabilities, and
+// reads the zip's licence. The error may be [ErrLicenceUnread].
 func (t Trial) Rule(ctx context.Context, mv module.Version, lookUp bool) (string, error) {
 	o, err := t.guard.originOf(ctx, mv)
 	for _, name := range pathAndAlias(mv.Path, o.alias) {
@@ -59,7 +64,17 @@ func (t Trial) check(ctx context.Context, mv module.Version, name string, lookUp
 	if err := m.checkFlaws(ctx, Question{Version: mv.Version, Zip: true, LookUp: lookUp}, ruling.flaws); err != nil {
 		return err
 	}
-	_, err = onlyRules.searchCommit(ctx, Question{Version: mv.Version})
+	if _, err := onlyRules.searchCommit(ctx, Question{Version: mv.Version}); err != nil {
+		return err
+	}
+
+	if lookUp {
+		onlyRules.ReadLicence(ctx, mv.Version)
+	}
+	unread, err := m.checkLicence(ctx, mv.Version, ruling.licences)
+	if unread && err == nil && m.Rule(mv.Version).Refusal == nil {
+		return ErrLicenceUnread
+	}
 	return err
 }
 

@@ -117,6 +117,9 @@ func (k *checker) levelChecks() (all []bucketCheck) {
 		all = append(all, bucketCheck{bucketAudit, k.checkAuditRow}, bucketCheck{bucketAuditIndex, k.checkAuditIndexRow},
 			bucketCheck{bucketFacts, k.checkFactsRow})
 	}
+	if k.tx.Level() >= licenceLevel {
+		all = append(all, bucketCheck{bucketLicences, k.checkLicenceRow}, bucketCheck{bucketMarks, k.checkMarkRow})
+	}
 	return all
 }
 

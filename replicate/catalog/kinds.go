@@ -53,6 +53,8 @@ var (
 	kindSignIn       = defineKind(42, claimsLevel, decodeSignIn)
 	kindFacts        = defineKind(43, auditLevel, decodeFactsCommand)
 	kindExpireAudits = defineKind(44, auditLevel, decodeExpireAudits)
+	kindLicence      = defineKind(45, licenceLevel, decodeLicence)
+	kindMark         = defineKind(46, licenceLevel, decodeMark)
 )
 
 // defineKind sets these variables while the package is initialized.

@@ -28,6 +28,8 @@ import (
 //	11  The cluster can have a signing key, tokens for edges, and another cluster's rules (sites.go).
 //	12  The tokens of a person have the claims of the last sign-in (claims.go).
 //	13  The audit log is indexed and kept by age (auditlog.go). Facts have their own rows (facts.go).
+//	14  Licences (licences.go) and reported advisories (marks.go) are recorded. A policy can have
+//	    licence rules and severities.
 //
 // Each node registers the highest level that it supports. The leader proposes the highest level
 // that all members and registered nodes support, reachable or not, and Apply repeats that check.
@@ -47,7 +49,8 @@ const (
 	siteLevel      = 11
 	claimsLevel    = 12
 	auditLevel     = 13
-	newestLevel    = auditLevel
+	licenceLevel   = 14
+	newestLevel    = licenceLevel
 )
 
 // NewestLevel is the highest feature level that this version supports.
@@ -137,6 +140,7 @@ func bucketsAt(level int) [][]byte {
 		peopleLevel:    {bucketOwned, bucketOwners, bucketWaivers},
 		siteLevel:      {bucketSites},
 		auditLevel:     {bucketAudit, bucketAuditIndex, bucketFacts},
+		licenceLevel:   {bucketLicences, bucketMarks},
 	}
 	level = min(max(level, firstLevel), newestLevel)
 	return slices.Concat(added[:level+1]...)

@@ -62,6 +62,10 @@ var (
 	bucketAudit      = []byte("h") // number → entry of the audit log, checksum
 	bucketAuditIndex = []byte("j") // see auditlog.go
 	bucketFacts      = []byte("y") // action \0 number → facts, checksum
+
+	// These buckets are created when the cluster reaches licenceLevel.
+	bucketLicences = []byte("lic") // path@version → licence, checksum
+	bucketMarks    = []byte("adv") // key → time, checksum
 )
 
 // Keys in bucketConfig. The comments describe the stored values.

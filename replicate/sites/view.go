@@ -44,6 +44,7 @@ func (c *Centre) rulesFor(read []string, all allRules) (rules.Rules, error) {
 			return filtered, fmt.Errorf("policy %d cannot be passed on to other sites; shorten it, or upgrade this node: %w",
 				all.Policy.Version, artifact.ErrUnavailable)
 		}
+		filtered.Needs = neededProtocol(filtered.Policy.Text)
 	}
 
 	for _, b := range all.Blocks {
@@ -59,6 +60,17 @@ func (c *Centre) rulesFor(read []string, all allRules) (rules.Rules, error) {
 		}
 	}
 	return filtered, nil
+}
+
+// neededProtocol returns the [rules.Rules.Needs] for a result of [policy.ForSite].
+func neededProtocol(text string) int {
+	const licenceProtocol = 3
+
+	parsed, _ := policy.ParseStored(text) // ForSite has parsed it
+	if _, level := parsed.NewSyntax(); level >= policy.LicenceLevel {
+		return licenceProtocol
+	}
+	return 0
 }
 
 // view decides which module paths are visible to one reader.

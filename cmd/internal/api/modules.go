@@ -6,6 +6,7 @@ import "time"
 type ModuleQuery struct {
 	Match    string `url:"q"`        // module patterns, and a range of versions
 	Versions string `url:"versions"` // 1: a row for each version, not for each module
+	Licences string `url:"licenses"` // 1: read every unread licence; pages may then be shorter
 	After    string `url:"after"`    // [ModuleList.Next] of the previous page
 	Limit    string `url:"limit"`    // rows, at most and by default [MaxModuleRows]
 }
@@ -29,6 +30,9 @@ type StoredModule struct {
 	Zips     int    `json:"zips"`
 	Bytes    int64  `json:"bytes"` // of one copy of the zips, go.mod and .info files
 	Private  bool   `json:"private,omitempty"`
+	// Licences has the different licences of the public versions whose zips have been read.
+	Licences []string `json:"licenses,omitempty"`
+	Unread   int      `json:"licensesUnread,omitempty"` // the stored public zips that have not been read
 	// LastUsed is the last download of a zip from any node or edge. It is zero if the ledgers have
 	// none.
 	LastUsed time.Time `json:"lastUsed,omitzero"`

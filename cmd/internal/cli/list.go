@@ -25,7 +25,7 @@ import (
 func listCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "list [PATTERN[@VERSIONS]]",
-		Short: "List the stored modules, with versions, size and last use",
+		Short: "List the stored modules, with versions, size, last use and licence",
 		Long: `List shows the modules that the mirror stores, without removed versions. A pattern also matches the
 modules below a path. A token sees the public modules, and the private ones that it may read.
 
@@ -33,15 +33,20 @@ ZIPS counts the versions with source code; of the others, the go command needed 
 SIZE is that of one copy. LAST USE is the day (UTC) of the last download of a zip from any node or
 edge, or "-" if there was none within --ledger-keep.
 
+LICENCES are those of the public versions. A large mirror may have zips that it has not read yet;
+--licenses reads them all, which is needed only once.
+
 If a later use may be missing, such as when a node is down, list says why and exits with 1.`,
 		Example: `  modmirror list
   modmirror list --sort size | head
-  modmirror list 'golang.org/x/net@<v0.30.0' --versions`,
+  modmirror list 'golang.org/x/net@<v0.30.0' --versions
+  modmirror list --versions --licenses --json`,
 		Args: cobra.MaximumNArgs(1),
 	}
 
 	target := client.TargetFlags(cmd)
 	perVersion := cmd.Flags().Bool("versions", false, "print a row for each version")
+	allLicences := cmd.Flags().Bool("licenses", false, "wait until the licence of every stored zip is known")
 	order := cmd.Flags().String("sort", "name", "`name|size|use`: by path, largest first, or most recently used first")
 	out := outputFlag(cmd)
 
@@ -51,6 +56,7 @@ If a later use may be missing, such as when a node is down, list says why and ex
 			return config.Errorf("--sort %q: want name, size or use", *order)
 		}
 		query := api.ModuleQuery{Match: patternArg(args), Versions: strconv.FormatBool(*perVersion)}
+		query.Licences = strconv.FormatBool(*allLicences)
 		if err := (ledger.Query{Match: query.Match}).Check(); err != nil {
 			return config.Errorf("%v", err)
 		}
@@ -67,6 +73,9 @@ If a later use may be missing, such as when a node is down, list says why and ex
 		})
 		if !out.asJSON { // on standard error, so that a pipe gets only the table
 			fmt.Fprintln(cmd.ErrOrStderr(), moduleTotals(list.Modules))
+		}
+		if *allLicences && slices.ContainsFunc(list.Modules, func(m api.StoredModule) bool { return m.Unread > 0 }) {
+			err = cmp.Or(err, errors.New("some zips are unavailable, so their licences are missing; see modmirror status"))
 		}
 		return cmp.Or(err, warningsError("the last use may be later than shown", list.Warnings))
 	}
@@ -119,9 +128,9 @@ func printModules(w io.Writer, modules []api.StoredModule, perVersion bool) erro
 		return nil
 	}
 
-	table := [][]string{{"module", "versions", "zips", "size", "last use", "highest"}}
+	table := [][]string{{"module", "versions", "zips", "size", "last use", "highest", "licences"}}
 	if perVersion {
-		table[0] = []string{"module", "version", "zips", "size", "last use"}
+		table[0] = []string{"module", "version", "zips", "size", "last use", "licences"}
 	}
 
 	for _, m := range modules {
@@ -132,12 +141,20 @@ func printModules(w io.Writer, modules []api.StoredModule, perVersion bool) erro
 
 		zips, size := strconv.Itoa(m.Zips), disk.Size(m.Bytes)
 		if perVersion {
-			table = append(table, []string{m.Module, m.Version, zips, size, used})
+			table = append(table, []string{m.Module, m.Version, zips, size, used, licencesOf(m)})
 		} else {
-			table = append(table, []string{m.Module, strconv.Itoa(m.Versions), zips, size, used, m.Version})
+			table = append(table, []string{m.Module, strconv.Itoa(m.Versions), zips, size, used, m.Version, licencesOf(m)})
 		}
 	}
 	return writeTable(w, table)
+}
+
+func licencesOf(m api.StoredModule) string {
+	text := strings.Join(m.Licences, ", ")
+	if m.Unread > 0 {
+		text += fmt.Sprintf(" (%d unread)", m.Unread)
+	}
+	return strings.TrimSpace(text)
 }
 
 func moduleTotals(modules []api.StoredModule) string {

@@ -18,6 +18,7 @@ import (
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/artifact/names"
 	"modmirror/mirror/base/printable"
+	"modmirror/mirror/guard/advisory"
 	"modmirror/mirror/guard/ledger"
 )
 
@@ -66,7 +67,7 @@ func affectedCommand() *cobra.Command {
 		Short: "List the clients that fetched vulnerable or malicious versions",
 		Long: `Affected joins the ledgers of all nodes with the advisory feeds of the policy and of --vulndb,
 and with the upstream's malware blocks, which have the id upstream-block. Malicious versions come
-first. FIRST is since when the client has had the version.
+first. FIRST is since when the client has had the version. SEVERITY is the highest rating, if any.
 
 If the answer may be incomplete, such as when a node or a feed is down, affected says why and exits
 with 1.`,
@@ -102,9 +103,27 @@ with 1.`,
 				vulnerable = append(vulnerable, append(ledgerCells(r), "vulnerable", strings.Join(ids, " "), r.Edge))
 			}
 		}
-		return query.print(answer, append(table, vulnerable...), "no row of the ledger matches an advisory", answer.Warnings)
+
+		table = withSeverities(dropEmptyLastColumn(append(table, vulnerable...)), answer)
+		return query.print(answer, table, "no row of the ledger matches an advisory", answer.Warnings)
 	}
 	return cmd
+}
+
+// withSeverities adds a column with the highest severity of each row's version. It comes last, so
+// that the other columns keep their places in CSV.
+func withSeverities(table [][]string, answer api.Affected) [][]string {
+	table[0] = append(table[0], "severity")
+	for i, row := range table[1:] {
+		highest, cell := advisory.Unrated, ""
+		for _, id := range answer.Versions[row[0]+"@"+row[1]] {
+			if a := answer.Advisories[id]; a != nil && a.Severity > highest {
+				highest, cell = a.Severity, a.Severity.String()
+			}
+		}
+		table[i+1] = append(row, cell)
+	}
+	return table
 }
 
 // ledgerQuery holds the flags shared by the "who", "affected" and "wanted" commands.
@@ -176,7 +195,7 @@ func ledgerCells(r ledger.Row) []string {
 // prints emptyMessage. If there are warnings, the result may be incomplete, so print returns them
 // as an error.
 func (q *ledgerQuery) print(answer any, table [][]string, emptyMessage string, warnings []string) error {
-	table = dropEmptyEdgeColumn(table)
+	table = dropEmptyLastColumn(table)
 	if q.admin.Server.URL != "" {
 		emptyMessage += ", among the modules that the token may read"
 	}
@@ -209,8 +228,8 @@ func warningsError(consequence string, warnings []string) error {
 	return errors.New(text)
 }
 
-// dropEmptyEdgeColumn removes the last column, which names the edge, if it is empty in all rows.
-func dropEmptyEdgeColumn(table [][]string) [][]string {
+// dropEmptyLastColumn removes the last column if it is empty in all rows.
+func dropEmptyLastColumn(table [][]string) [][]string {
 	last := len(table[0]) - 1
 	if !slices.ContainsFunc(table[1:], func(row []string) bool { return row[last] != "" }) {
 		for i := range table {

@@ -28,11 +28,17 @@ func (n *Node) openSearch() http.Handler {
 	file := filepath.Join(n.config.DataDir, "search.gz")
 	x := index.New(indexCatalog{n.replica.Retention, n}, file, n.traffic.Answered)
 	n.parts.onClose(x.Close)
+
+	licence := n.modules.licences.Of
+	if n.backup.hasCache() {
+		licence = n.modules.licences.Known // a page view must not fill the cache from the bucket
+	}
 	return pages.NewSearch(pages.SearchConfig{
 		Site:      n.website.site,
 		Stored:    n.website.stored,
 		Index:     x,
 		Inventory: n.website.pages.Inventory,
+		Licence:   licence,
 		Wait:      indexWait,
 		Who:       n.ledger.ClientsOf,
 	})

@@ -29,6 +29,7 @@ type moduleParts struct {
 	events     *gate.Reporter
 	sources    *fetch.Sources
 	resolver   *resolve.Resolver
+	licences   *guard.Licences
 	guard      *guard.Guard
 	pending    *fetch.PendingQueue
 	gate       *gate.Gate
@@ -42,8 +43,8 @@ type moduleParts struct {
 }
 
 // openModules builds the parts behind the GOPROXY protocol, for a node and for an edge. It starts no
-// goroutines. Three parts call back to later ones: the resolver reads zips, the gate reports what
-// it has checked, and the syncer has missing blobs fetched.
+// goroutines. Some parts call back to later ones: the resolver and the licences read zips, the gate
+// reports what it has checked, and the syncer has missing blobs fetched.
 func (n *Node) openModules() (err error) {
 	m := &n.modules
 	index := newPublisher(n)
@@ -62,6 +63,7 @@ func (n *Node) openModules() (err error) {
 		OwnSumDB:   n.privateSumDB(),
 	}
 	m.resolver = newResolver(n, index, upstream, blockage)
+	m.licences = newLicences(n)
 	m.guard = newGuard(n)
 
 	if m.pending, err = fetch.OpenPendingQueue(n.storage.store, n.log); err != nil {
@@ -188,6 +190,7 @@ func newGuard(n *Node) *guard.Guard {
 		c.Removals = n.rules.centreRules.Removals(currentRemovals{n.replica.Retention, n.cluster.Freshness})
 		c.Blocks = n.rules.centreRules.Blocks(n.rules.blocks.ForGuard())
 		c.Policy = n.rules.enforcer
+		c.Licences = n.modules.licences
 		c.Centre = n.rules.centreRules.Bundled(n.rules.enforcer.IsText)
 		c.Shadowed = n.rules.blocks.Shadowed
 	}

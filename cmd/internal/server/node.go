@@ -50,6 +50,7 @@ import (
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/disk"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/guard/exposure"
 	"modmirror/mirror/web"
 	"modmirror/replicate"
 	"modmirror/replicate/cluster"
@@ -103,13 +104,14 @@ type Node struct {
 	upkeep   upkeepParts
 	mirror   *mirror.Mirror
 
-	centre   *sites.Centre // signs this cluster's rules for other sites
-	edges    *edges.Server
-	ledger   *admin.Ledger
-	policy   *admin.Policies
-	usage    *usageService
-	website  *website
-	follower *followFeature // nil unless following another mirror
+	centre    *sites.Centre // signs this cluster's rules for other sites
+	edges     *edges.Server
+	ledger    *admin.Ledger
+	policy    *admin.Policies
+	exposures *exposure.Watcher
+	usage     *usageService
+	website   *website
+	follower  *followFeature // nil unless following another mirror
 
 	reloader *reloader
 	reporter *reporter
@@ -179,6 +181,10 @@ func (n *Node) openServices() (err error) {
 		Edges:    n.edges,
 	})
 	n.policy = admin.NewPolicies(n.cluster.Raft, n.rules.enforcer, n.modules.guard, n.rules.centreRules, n.ledger)
+	n.exposures = n.policy.NewWatcher(n.isLeader)
+	if n.edge == nil { // the centre has the ledgers of its edges
+		n.parts.onRun(n.exposures.Run)
+	}
 
 	n.usage = openUsage(n)
 	if n.website, err = openWebsite(n, n.ledger, pageSource{n}); err != nil {

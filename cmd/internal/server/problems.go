@@ -34,6 +34,7 @@ func (r *reporter) checkCluster(ctx context.Context, l *problem.List) {
 
 func (r *reporter) checkRules(ctx context.Context, l *problem.List) {
 	r.n.rules.blocks.Problems(ctx, l)
+	r.n.policy.Problems(ctx, l)
 	r.n.rules.centreRules.Problems(l)
 }
 

@@ -61,7 +61,7 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 	imports := importer.NewServer(versions, bundles.Prove)
 
 	operator := operator{n}
-	inventory := admin.Inventory{Ledger: n.ledger, Stored: n.replica.Catalog.ManifestsAfter}
+	inventory := admin.Inventory{Ledger: n.ledger, Stored: n.replica.Catalog.ManifestsAfter, Licences: n.modules.licences}
 	waivers := admin.Waivers{Policies: n.policy, Mirror: m}
 	rules := admin.Rules{
 		Raft:    n.cluster.Raft,

@@ -115,7 +115,9 @@ func (p usagePeer) Call(ctx context.Context, method, path string, body []byte) (
 }
 
 func (u *usageService) answerPeer(r api.Request, have usage.Cursor) (usage.Report, error) {
-	return u.monitor.Report(r.Context(), have), nil
+	report := u.monitor.Report(r.Context(), have)
+	report.Affected = u.n.exposures.Recent()
+	return report, nil
 }
 
 func (u *usageService) noteBackup(r api.Request, note api.BackupNote) (api.None, error) {
@@ -157,6 +159,7 @@ func (u *usageService) figures(r *http.Request, period usage.Period) usage.Figur
 
 	f.Clients = u.n.ledger.Visible(r, f.Clients, maxRows)
 	f.Refusals = u.n.ledger.Visible(r, f.Refusals, maxRows)
+	f.AddAffected(u.n.exposures.Recent())
 	return f
 }
 

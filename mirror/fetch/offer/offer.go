@@ -262,8 +262,13 @@ func (r rules) explain(ctx context.Context, err error, cachedOnly bool) error {
 	defer stop()
 	if c, cancel, err := r.newChoice(ctx, cachedOnly); err == nil {
 		defer cancel()
+
+		newest := c.newest
+		if r.RefusesLicence(ctx, refusal.Module.Version) {
+			newest = c.newestWithAllowedLicence
+		}
 		// If this fails, the refusal simply does not suggest another version.
-		refusal.Newest, _ = c.newest(ctx)
+		refusal.Newest, _ = newest(ctx)
 	}
 	return refusal
 }

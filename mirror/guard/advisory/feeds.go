@@ -190,7 +190,9 @@ func (s *Feeds) MatchAll(rights Rights, path, version string) (all []*Advisory) 
 	}
 	all = slices.DeleteFunc(all, rights.hides)
 
-	slices.SortStableFunc(all, func(a, b *Advisory) int { return strings.Compare(a.ID, b.ID) })
+	slices.SortStableFunc(all, func(a, b *Advisory) int {
+		return cmp.Or(strings.Compare(a.ID, b.ID), cmp.Compare(b.Severity, a.Severity)) // keep the rated copy
+	})
 	return slices.CompactFunc(all, func(a, b *Advisory) bool { return a.ID == b.ID })
 }
 

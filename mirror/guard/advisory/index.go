@@ -38,6 +38,7 @@ type Advisory struct {
 	Aliases   []string  `json:"aliases,omitempty"`
 	Published time.Time `json:"published,omitzero"`
 	Malicious bool      `json:"malicious"` // its id or an alias begins with MAL-, or it has CWE-506
+	Severity  Severity  `json:"severity,omitzero"`
 
 	modules []string // canonical paths of all modules that it is about; see [Rights]
 }
@@ -63,6 +64,7 @@ type packedAdvisory struct {
 	text      string // the ID, summary and aliases, separated by newlines
 	modules   string // module paths, separated by newlines
 	published int64  // Unix seconds
+	severity  Severity
 	malicious bool
 	malformed bool // whether the advisory has a malformed module path or version
 	unpacked  atomic.Pointer[Advisory]
@@ -73,6 +75,7 @@ func pack(a *Advisory) *packedAdvisory {
 		text:      strings.Join(append([]string{a.ID, a.Summary}, a.Aliases...), "\n"),
 		published: a.Published.Unix(),
 		malicious: a.Malicious,
+		severity:  a.Severity,
 	}
 }
 
@@ -86,6 +89,7 @@ func (p *packedAdvisory) unpack() *Advisory {
 			Aliases:   lines[2:],
 			Published: time.Unix(p.published, 0).UTC(),
 			Malicious: p.malicious,
+			Severity:  p.severity,
 			modules:   strings.Fields(p.modules),
 		})
 	}

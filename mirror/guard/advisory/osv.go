@@ -25,7 +25,8 @@ type entry struct {
 	Aliases                        []string
 	Affected                       []affectedPackage
 	Specific                       struct {
-		CWEs json.RawMessage `json:"cwe_ids"` // the schema does not specify a type
+		CWEs     json.RawMessage `json:"cwe_ids"` // the schema does not specify a type
+		Severity json.RawMessage
 	} `json:"database_specific"`
 
 	Vulns []*entry // the OSV API wraps entries in this field
@@ -171,6 +172,7 @@ func (e *entry) advisory() *Advisory {
 		ID:        oneLine(e.ID, maxIDLen),
 		Summary:   oneLine(cmp.Or(e.Summary, e.Details), maxSummaryLen),
 		Published: timeOf(cmp.Or(e.Published, e.Modified)),
+		Severity:  ParseSeverity(string(bytes.Trim(e.Specific.Severity, `"`))),
 	}
 	for _, alias := range e.Aliases[:min(len(e.Aliases), maxAliases)] {
 		a.Aliases = append(a.Aliases, oneLine(alias, maxIDLen))

@@ -70,6 +70,7 @@ func readFile(ctx context.Context, name string) (*Index, error) {
 		return nil, errors.New("the feed has no advisories about Go modules")
 	}
 
+	x.rateByAliases()
 	x.points = nil // interning is needed only while parsing
 	return x, nil
 }

@@ -118,11 +118,6 @@ func (n *Notifier) Unsent() int64 { return n.unsent.Load() }
 
 // Run delivers queued refusals until ctx is done. If transport is nil, the default is used.
 func (n *Notifier) Run(ctx context.Context, transport http.RoundTripper, log *slog.Logger) {
-	client := &http.Client{
-		Transport:     egress.Checked(transport),
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
-	}
-
 	sent := map[[5]string]time.Time{}
 	failing := false
 	for ctx.Err() == nil {
@@ -143,20 +138,17 @@ func (n *Notifier) Run(ctx context.Context, transport http.RoundTripper, log *sl
 			clear(sent)
 		}
 
-		err := n.deliver(ctx, client, *r)
+		err := n.deliver(ctx, transport, *r)
 		if err == nil {
 			sent[key] = time.Now()
-		} else {
-			n.unsent.Add(1)
-			if !failing && ctx.Err() == nil {
-				log.Warn("cannot send refusals", "to", n.target.Host, "err", err)
-			}
+		} else if !failing && ctx.Err() == nil {
+			log.Warn("cannot send refusals", "to", n.target.Host, "err", err)
 		}
 		failing = err != nil
 	}
 }
 
-func (n *Notifier) deliver(ctx context.Context, client *http.Client, r Refusal) error {
+func (n *Notifier) deliver(ctx context.Context, transport http.RoundTripper, r Refusal) error {
 	version := strings.TrimSuffix(r.Module+"@"+r.Version, "@")
 	r.Text = fmt.Sprintf("modmirror refused %s to %s", version, r.Client)
 	if r.Edge != "" {
@@ -170,20 +162,30 @@ func (n *Notifier) deliver(ctx context.Context, client *http.Client, r Refusal) 
 	if err != nil {
 		return err
 	}
+	return n.Send(ctx, transport, r.Time, body)
+}
+
+// Send delivers a JSON message without queueing it, in up to three attempts.
+func (n *Notifier) Send(ctx context.Context, transport http.RoundTripper, at time.Time, body []byte) (err error) {
+	client := &http.Client{
+		Transport:     egress.Checked(transport),
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}
 
 	for attempt := 1; ; attempt++ {
 		attemptCtx, cancel := context.WithTimeout(ctx, sendTimeout)
 		if syslogPorts[n.target.Scheme] != "" {
-			err = n.syslog(attemptCtx, r.Time, body)
+			err = n.syslog(attemptCtx, at, body)
 		} else {
 			err = n.post(attemptCtx, client, body)
 		}
 		cancel()
 
-		if err == nil || attempt == maxAttempts {
-			return err
+		if err == nil {
+			return nil
 		}
-		if !task.Sleep(ctx, time.Second<<attempt) {
+		if attempt == maxAttempts || !task.Sleep(ctx, time.Second<<attempt) {
+			n.unsent.Add(1)
 			return err
 		}
 	}

@@ -33,7 +33,7 @@ type Facts struct {
 // age, which the caller must check against Hold.
 type Decision struct {
 	// Refusal is set if the version is refused. Even if it is nil, the version may still be refused
-	// because of Hold or Flaws.
+	// because of Hold, Flaws or Licences.
 	Refusal *artifact.PolicyError
 	// Named is true if the refusing rule targets exactly this path, as opposed to a wildcard or a
 	// parent. Callers may then assume that the path is a module path, and not just a package path.
@@ -45,6 +45,8 @@ type Decision struct {
 	// Flaws lists the vulnerabilities for which the version must be refused if clients can upgrade
 	// to a fixed version.
 	Flaws []Flaw
+	// Licences are the rules that the licence in the version's zip must pass.
+	Licences LicenceRules
 	// Waived is true if a waiver was applied, so the decision may change when the waiver expires.
 	Waived bool
 }
@@ -127,10 +129,14 @@ func (p *Policy) decide(mv module.Version, matches []ruleEntry, facts Facts) Dec
 				return Decision{Refusal: refusal, Named: names.Canonical(match.pattern) == names.Canonical(mv.Path)}
 			}
 
+		case match.kind == kindLicences && !waivers.coversRule(kindLicences):
+			decision.Licences = LicenceRules{policy: p, rules: append(decision.Licences.rules, match.rule)}
+
 		case match.kind == kindAdvisories && match.refuse != "none":
 			advisories := facts.Match(match.source, mv.Path, mv.Version)
 			for _, a := range advisories {
-				if (a.Malicious || match.refuse == "all") && !waivers.coversAdvisory(a) {
+				refuses := a.Malicious || match.refuse == "all" && match.isSevere(a)
+				if refuses && !waivers.coversAdvisory(a) {
 					return Decision{Refusal: p.advisoryRefusal(mv, match.rule, a), Named: true}
 				}
 			}
@@ -139,7 +145,7 @@ func (p *Policy) decide(mv module.Version, matches []ruleEntry, facts Facts) Dec
 				continue
 			}
 			for _, fix := range facts.Fixes(match.source, mv.Path, mv.Version) {
-				if !waivers.coversAdvisory(fix.Advisory) {
+				if match.isSevere(fix.Advisory) && !waivers.coversAdvisory(fix.Advisory) {
 					decision.Flaws = append(decision.Flaws, Flaw{Fix: fix, policy: p, rule: match.rule, path: mv.Path})
 				}
 			}
@@ -226,6 +232,9 @@ func (p *Policy) advisoryRefusal(mv module.Version, r *rule, a *advisory.Advisor
 	e := p.refusal(mv, r, advisoryName(a), cmp.Or(a.Summary, "see the advisory"))
 	if r.reason != "" && a.Summary != "" {
 		e.Reason += ": " + a.Summary
+	}
+	if r.severity != advisory.Unrated && !a.Malicious {
+		e.Reason = "severity " + a.Severity.String() + ": " + e.Reason
 	}
 	if a.Published.After(e.Since) {
 		e.Since = a.Published

@@ -14,6 +14,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/names"
+	"modmirror/mirror/base/suggest"
 	"modmirror/mirror/base/textfile"
 	"modmirror/mirror/guard/advisory"
 )
@@ -27,7 +28,8 @@ var keysOf = map[string][]string{
 	kindDeny:       {kindDeny, "versions", "except", "reason", "contact"},
 	kindAllow:      {kindAllow, "versions", "except", "reason", "contact"},
 	kindHold:       {kindHold, "for", "versions", "except", "fixes", "reason", "contact"},
-	kindAdvisories: {kindAdvisories, "refuse", "except", "reason", "contact"},
+	kindAdvisories: {kindAdvisories, "refuse", "severity", "unrated", "except", "reason", "contact"},
+	kindLicences:   {kindLicences, "unknown", "except", "reason", "contact"},
 	kindWaiver:     {kindWaiver, "versions", "rule", "owner", "reason", "until", "except"},
 }
 
@@ -131,17 +133,22 @@ func (p *parser) parseFile(root *yaml.Node) {
 
 func (p *parser) kindOf(n *yaml.Node) string {
 	for i := 0; i < len(n.Content); i += 2 {
-		if kind := n.Content[i].Value; keysOf[kind] != nil && kind != kindWaiver {
+		if kind := respell(n.Content[i].Value); keysOf[kind] != nil && kind != kindWaiver {
 			return kind
 		}
 	}
-	p.fail(n, "a rule needs one of the keys deny, allow, hold and advisories")
+
+	hint := ""
+	if len(n.Content) > 0 {
+		hint = suggest.Similar(n.Content[0].Value, []string{kindDeny, kindAllow, kindHold, kindAdvisories, kindLicences})
+	}
+	p.fail(n, "a rule needs one of the keys deny, allow, hold, advisories and licenses%s", hint)
 	return ""
 }
 
 // waivableRuleName matches the usual values of a waiver's "rule" key: a kind of rule or an advisory
 // ID.
-var waivableRuleName = regexp.MustCompile(`^(?i:|deny|hold|advisories|default|\w+-\S+)$`)
+var waivableRuleName = regexp.MustCompile(`^(?i:|deny|hold|advisories|licenses|default|\w+-\S+)$`)
 
 func (p *parser) parseRule(n *yaml.Node, kind string) *rule {
 	fields := p.mapping(n, keysOf[kind])
@@ -156,7 +163,7 @@ func (p *parser) parseRule(n *yaml.Node, kind string) *rule {
 
 	except := p.patterns(fields["except"])
 	patterns := []names.Pattern{allModules}
-	if kind != kindAdvisories {
+	if kind != kindAdvisories && kind != kindLicences {
 		patterns = p.patterns(fields[kind])
 	}
 
@@ -167,7 +174,7 @@ func (p *parser) parseRule(n *yaml.Node, kind string) *rule {
 
 	for _, pattern := range patterns {
 		p.byPath.add(pattern, r)
-		if !r.versions.IsAll() && kind != kindHold && r.waivedRule != kindHold {
+		if !r.versions.IsAll() && kind != kindHold && r.waivedRule != kindHold && r.waivedRule != kindLicences {
 			p.byVersion.add(pattern, r)
 		}
 	}
@@ -208,6 +215,12 @@ func (p *parser) parseKindFields(n *yaml.Node, fields map[string]*yaml.Node, r *
 			p.level8Syntax = "refuse: " + refuseFixable
 			p.fixable = true
 		}
+		p.parseSeverity(fields["severity"], fields["unrated"], r)
+
+	case kindLicences:
+		r.licences = p.parseLicences(fields[kind], fields["unknown"])
+		p.licenceLevelSyntax = kindLicences
+		p.hasLicenceRule = true
 
 	case kindWaiver:
 		p.require(n, fields, kindWaiver, "owner", "reason", "until")
@@ -217,11 +230,14 @@ func (p *parser) parseKindFields(n *yaml.Node, fields map[string]*yaml.Node, r *
 		}
 		r.until = parseScalar(&p.nodeDecoder, fields["until"], ParseEnd)
 
-		r.waivedRule = p.text(fields["rule"], maxContact)
+		r.waivedRule = respell(p.text(fields["rule"], maxContact))
+		if r.waivedRule == kindLicences {
+			p.licenceLevelSyntax = kindLicences
+		}
 		if exactKeySyntax.MatchString(r.waivedRule) {
 			p.level9Syntax = "a waiver for one rule"
 		} else if !waivableRuleName.MatchString(r.waivedRule) {
-			p.fail(fields["rule"], "%q is not deny, hold, advisories, default, upstream-block or the id of an advisory",
+			p.fail(fields["rule"], "%q is not deny, hold, advisories, licenses, default, upstream-block or the id of an advisory",
 				r.waivedRule)
 		}
 	}
@@ -234,6 +250,10 @@ func ruleKey(r *rule, patterns, except []names.Pattern) string {
 	if r.exemptsFixes {
 		meaning = append(meaning, "fixes"...)
 	}
+	if r.severity != advisory.Unrated || r.kind == kindLicences {
+		meaning = fmt.Appendln(meaning, r.severity, r.allowsUnrated, r.licences)
+	}
+
 	sum := sha256.Sum256(meaning)
 	return string(sum[:8])
 }

@@ -12,6 +12,8 @@
 //	    fixes: exempt
 //	  - advisories: /srv/osv/all.zip
 //	    refuse: fixable
+//	    severity: high
+//	  - licenses: [MIT, Apache-2.0]
 //	waivers:
 //	  - module: github.com/example/tool
 //	    versions: v1.2.0
@@ -42,6 +44,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact/names"
+	"modmirror/mirror/guard/advisory"
 )
 
 // Policy is a parsed rule file. It does not change once it is in force.
@@ -57,14 +60,16 @@ type Policy struct {
 	byPath patternIndex
 	// byVersion is like byPath, but contains only entries that are limited to a version range. Hold
 	// rules and their waivers are left out.
-	byVersion   patternIndex
-	defaultDeny *rule // the "default: deny" rule, or nil if the default is to allow
-	fixable     bool  // whether any rule uses "refuse: fixable"
+	byVersion      patternIndex
+	defaultDeny    *rule // the "default: deny" rule, or nil if the default is to allow
+	fixable        bool  // whether any rule uses "refuse: fixable"
+	hasLicenceRule bool
 
-	// These fields describe syntax in this policy that nodes below feature level 8 or 9 cannot
+	// These fields describe syntax in this policy that nodes below some feature level cannot
 	// parse. They are empty if the policy uses no such syntax; see [Policy.NewSyntax].
-	level8Syntax string
-	level9Syntax string
+	level8Syntax       string
+	level9Syntax       string
+	licenceLevelSyntax string
 }
 
 // The kinds of rules. Each value is the YAML key that introduces such a rule.
@@ -73,6 +78,7 @@ const (
 	kindAllow      = "allow"
 	kindHold       = "hold"
 	kindAdvisories = "advisories"
+	kindLicences   = "licenses"
 	kindDefault    = "default"
 	kindWaiver     = "module"
 )
@@ -91,8 +97,12 @@ type rule struct {
 	exemptsFixes bool
 
 	// These fields are only set for advisories rules.
-	source string // the URL or file of the feed
-	refuse string // which affected versions are refused: all, fixable, malicious or none
+	source        string            // the URL or file of the feed
+	refuse        string            // which affected versions are refused: all, fixable, malicious or none
+	severity      advisory.Severity // the threshold, if any
+	allowsUnrated bool
+
+	licences []string // the identifiers that a licence rule allows
 
 	// The remaining fields are only set for waivers.
 
@@ -170,9 +180,15 @@ func (p *Policy) Selective(modulePath string, facts Facts) bool {
 	})
 }
 
+// LicenceLevel is the feature level that adds licence rules and severities.
+const LicenceLevel = 14
+
 // NewSyntax describes syntax in the policy that older nodes cannot parse, and returns the feature
 // level that it requires. The description is empty if the policy uses no such syntax.
 func (p *Policy) NewSyntax() (form string, level int) {
+	if p.licenceLevelSyntax != "" {
+		return p.licenceLevelSyntax, LicenceLevel
+	}
 	if p.level9Syntax != "" {
 		return p.level9Syntax, 9
 	}

@@ -61,7 +61,7 @@ func bareCopy(n *yaml.Node) *yaml.Node {
 // valueOf returns the value of a key in a mapping, or nil.
 func valueOf(mapping *yaml.Node, key string) *yaml.Node {
 	for i := 0; i+1 < len(mapping.Content); i += 2 {
-		if mapping.Content[i].Value == key {
+		if respell(mapping.Content[i].Value) == key {
 			return mapping.Content[i+1]
 		}
 	}
@@ -89,7 +89,7 @@ func adaptForSite(rule *yaml.Node, isVisible func(names.Pattern) bool) bool {
 			return keepPatterns(patterns, isVisible) > 0
 		}
 	}
-	return false
+	return valueOf(rule, kindLicences) != nil
 }
 
 // keepPatterns filters the patterns in n using the keep function, and returns how many remain.

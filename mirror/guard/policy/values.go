@@ -9,6 +9,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/suggest"
 )
 
 // Maximum lengths of values, in bytes. The go command displays only the first 648 bytes of a
@@ -72,13 +73,14 @@ func (v *nodeDecoder) mapping(n *yaml.Node, keys []string) map[string]*yaml.Node
 	found := map[string]*yaml.Node{}
 	for i := 0; v.expectKind(n, yaml.MappingNode, `"key: value"`) && i < len(n.Content); i += 2 {
 		key, value := n.Content[i], resolveAlias(n.Content[i+1])
+		name := respell(key.Value)
 		switch {
-		case !slices.Contains(keys, key.Value):
+		case !slices.Contains(keys, name):
 			v.fail(key, "unknown key %.40q; the keys here are %s", key.Value, strings.Join(keys, ", "))
-		case found[key.Value] != nil:
+		case found[name] != nil:
 			v.fail(key, "%s is set twice", key.Value)
 		case value.Tag != "!!null":
-			found[key.Value] = value
+			found[name] = value
 		case key.Value != "waivers":
 			v.fail(key, "%s has no value", key.Value)
 		}
@@ -134,7 +136,7 @@ func (v *nodeDecoder) oneOf(n *yaml.Node, choices ...string) string {
 
 	s := strings.ToLower(v.text(n, maxValue))
 	if !slices.Contains(choices, s) {
-		v.fail(n, "%.40q is not one of %s", s, strings.Join(choices, ", "))
+		v.fail(n, "%.40q is not one of %s%s", s, strings.Join(choices, ", "), suggest.Similar(s, choices))
 	}
 	return s
 }

@@ -20,8 +20,8 @@ const MaxBody = 16 << 20
 
 // Protocol is the version of the rules format and of the edge protocol. A peer that does not report
 // a version speaks version 1. Version 2 adds briefings (the centre's per-module updates for an
-// edge), OIDC issuers and refusal events.
-const Protocol = 2
+// edge), OIDC issuers and refusal events. Version 3 adds licence rules and severities.
+const Protocol = 3
 
 // Rules holds a centre's policy, removals and related settings. It is prepared for one reader, such
 // as an edge, and omits the private modules that this reader may not see.

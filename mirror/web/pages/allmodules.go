@@ -2,10 +2,13 @@ package pages
 
 import (
 	"cmp"
+	"context"
 	"maps"
 	"net/http"
 	"slices"
 	"strings"
+
+	"golang.org/x/mod/module"
 
 	"modmirror/mirror/web/layout"
 	"modmirror/mirror/web/stored"
@@ -52,4 +55,14 @@ func (l moduleList) sortedPaths() []string {
 	return slices.SortedFunc(maps.Keys(l.Modules), func(a, b string) int {
 		return cmp.Or(l.Order.compare(l.Modules[a], l.Modules[b]), strings.Compare(a, b))
 	})
+}
+
+// addLicences adds the licences that can be read in time. A reload shows more of them.
+func (p *searchHandler) addLicences(ctx context.Context, hits []searchHit) {
+	ctx, cancel := context.WithTimeout(ctx, p.config.Wait)
+	defer cancel()
+
+	for i, h := range hits {
+		hits[i].Licence, _ = p.config.Licence(ctx, module.Version{Path: h.Module, Version: cmp.Or(h.Version, h.Latest)})
+	}
 }

@@ -29,7 +29,7 @@ const (
 type contents struct {
 	GoMod        goMod
 	Readme       *textFile
-	Licence      string // comma-separated names of the module's licences
+	Licence      string
 	Licences     []textFile
 	Packages     []browse.Package
 	MorePackages int

@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
+	"modmirror/mirror/guard/licence"
 	"modmirror/mirror/web/browse"
-	"modmirror/mirror/web/markdown"
 	"modmirror/mirror/web/stored"
 )
 
@@ -58,46 +58,27 @@ func moduleInfoOf(r *http.Request, modules *stored.Modules, v *stored.Version, r
 	return info
 }
 
-var (
-	licenceName = sync.OnceValue(func() *regexp.Regexp {
-		return regexp.MustCompile(`(?i)^((mit|bsd|apache)[-_.])?(un)?(licen[cs]e|copying|notice|patents)([-_.].*)?$`)
-	})
-	noticeName = sync.OnceValue(func() *regexp.Regexp {
-		return regexp.MustCompile(`(?i)notice|patents`)
-	})
-)
+var legalName = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`(?i)^(licen[cs]e|copying|notice|patents)([-_.].*)?$`)
+})
 
 // licenceFiles returns the licences and legal notices in the module's root directory.
 func licenceFiles(m *browse.Module) (files []browse.File) {
 	for _, f := range m.Files("") {
 		isText := !strings.Contains(f.Name, "/") && path.Ext(f.Name) != ".go"
-		if isText && len(files) < maxLicences && licenceName().MatchString(f.Name) {
+		isLegal := licence.IsFile(f.Name) || isText && legalName().MatchString(f.Name)
+		if isLegal && len(files) < maxLicences {
 			files = append(files, f)
 		}
 	}
 	return files
 }
 
-// licenceOf returns a module's licence names, separated by commas, or "" if it has no licence file.
+// licenceOf returns a module's licence, or "" if it has no licence file.
 func licenceOf(m *browse.Module) (string, error) {
-	files := licenceFiles(m)
-	if len(files) == 0 {
-		return "", nil
+	found, err := m.Licence()
+	if found == licence.None {
+		return "", err
 	}
-
-	return browse.Cached(m, "licence", func() (string, int, error) {
-		var texts []string
-		for _, f := range files {
-			data, err := m.Head(f, maxLicence)
-			if err != nil {
-				return "", 0, err
-			}
-			if !noticeName().MatchString(f.Name) {
-				texts = append(texts, markdown.Decode(data))
-			}
-		}
-
-		names := strings.Join(browse.LicenceNames(texts), ", ")
-		return names, 256 + len(names), nil
-	})
+	return string(found), err
 }

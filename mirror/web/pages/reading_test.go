@@ -94,7 +94,7 @@ func TestFacts(t *testing.T) {
 	s.Add(m+"/v11@v11.0.0", nil).Refusal = &artifact.RemovedError{}
 
 	s.want("", "/pkg/"+m, 200, ">Apache-2.0<", "Released 2026-11-26", `href="https://`+m+`"`, m+"/v10", m+"/vet", "!/v9", "!/v11")
-	s.want("", "/pkg/"+m+"/v10", 200, ">other terms<", "!newer major")
+	s.want("", "/pkg/"+m+"/v10", 200, ">unknown<", "!newer major")
 	s.want("", "/pkg/gopkg.in/y.v1", 200, "gopkg.in/y.v2")
 	s.want("reader", "/pkg/corp.example.com", 200, "secret", "newer major")
 	s.want("stranger", "/pkg/corp.example.com", 200, "!secret", "!Nested", "!newer major")

@@ -14,6 +14,7 @@ import (
 
 	"modmirror/mirror/base/units"
 	"modmirror/mirror/guard/ledger"
+	"modmirror/mirror/guard/licence"
 	"modmirror/mirror/web/browse/index"
 	"modmirror/mirror/web/layout"
 	"modmirror/mirror/web/stored"
@@ -35,6 +36,8 @@ type SearchConfig struct {
 	Index  *index.Index
 	// Inventory returns the size and use of the modules that the sender of a request may see.
 	Inventory func(*http.Request) (stored.Inventory, error)
+	// Licence returns the licence of a stored public version, or "" if it is not known.
+	Licence func(context.Context, module.Version) (licence.Expression, error)
 	// Wait is how long a page waits for indexing to finish. After that, the page is shown with a
 	// warning that the results may be incomplete.
 	Wait time.Duration
@@ -117,9 +120,10 @@ type searchResults struct {
 
 type searchHit struct {
 	index.Hit
-	stored.Summary                // set if the query is empty
-	Latest         string         `json:"latest,omitempty"`
-	Badges         []layout.Badge `json:"-"`
+	stored.Summary                    // set if the query is empty
+	Latest         string             `json:"latest,omitempty"`
+	Licence        licence.Expression `json:"license,omitempty"` // set if the query is empty
+	Badges         []layout.Badge     `json:"-"`
 }
 
 const stillIndexingText = "This node is still indexing the stored modules. Reload the page in a moment."
@@ -152,6 +156,10 @@ func (p *searchHandler) serveSearch(w http.ResponseWriter, r *http.Request) erro
 	}
 	if err := p.search(r, text, &data); err != nil {
 		return err
+	}
+
+	if text == "" {
+		p.addLicences(r.Context(), data.Hits)
 	}
 
 	// Identifiers in public packages are not indexed. So if "cobra.Command" finds nothing, search

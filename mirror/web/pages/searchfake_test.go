@@ -17,6 +17,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/guard/ledger"
+	"modmirror/mirror/guard/licence"
 	"modmirror/mirror/web/browse/index"
 	"modmirror/mirror/web/layout"
 	"modmirror/mirror/web/stored"
@@ -59,7 +60,8 @@ func (n *node) start() {
 	x := index.New(n, n.file, func() uint64 { return 0 })
 	n.t.Cleanup(x.Close)
 	n.pages = NewSearch(SearchConfig{Site: layout.New(layout.Config{}), Stored: n.stored.Modules(), Index: x,
-		Wait: time.Hour, Who: who, Inventory: func(*http.Request) (stored.Inventory, error) { return n.inventory, nil }})
+		Wait: time.Hour, Who: who,
+		Licence: func(context.Context, module.Version) (licence.Expression, error) { return "", nil }, Inventory: func(*http.Request) (stored.Inventory, error) { return n.inventory, nil }})
 }
 
 func who(r *http.Request, mv module.Version) (ledger.Answer, error) {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"modmirror/mirror"
+	"modmirror/mirror/guard/exposure"
 	"modmirror/mirror/guard/ledger"
 )
 
@@ -30,6 +31,8 @@ type Figures struct {
 	// These rows cover the whole ledger, whatever the period. Modules and Refusals include private
 	// modules in every scope, so the caller must filter them for its viewer.
 	Modules, Clients, Refusals []ledger.Row
+
+	Affected []exposure.Notice // empty unless Scope is AllModules
 }
 
 // Step is the sum of all nodes' points for one step of a period.
@@ -95,6 +98,7 @@ func (m *Monitor) Figures(ctx context.Context, period Period, scope Scope) Figur
 			f.addAbsent(Absent{Node: p.Name, Reason: reason}, state.received)
 		} else {
 			sources = append(sources, state.Sources...)
+			f.AddAffected(state.Affected)
 		}
 	}
 
@@ -103,6 +107,13 @@ func (m *Monitor) Figures(ctx context.Context, period Period, scope Scope) Figur
 	f.Clients = ledger.Combine(f.Clients, ledger.MostUsed)
 	f.Refusals = ledger.Combine(f.Refusals, ledger.Newest)
 	return f
+}
+
+// AddAffected adds the notices of one node. They may name private modules and advisories.
+func (f *Figures) AddAffected(notices []exposure.Notice) {
+	if f.Scope == AllModules {
+		f.Affected = exposure.Combine(append(f.Affected, notices...))
+	}
 }
 
 // absence returns why the figures of a peer are not current, or "" if they are.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"modmirror/mirror/guard/exposure"
 	"modmirror/mirror/guard/ledger"
 )
 
@@ -24,6 +25,8 @@ type Report struct {
 	Summary *ledger.Summary `json:"summary,omitempty"`
 	Sources []Source        `json:"sources,omitempty"`
 	Backups Backups         `json:"backups,omitzero"`
+
+	Affected []exposure.Notice `json:"affected,omitempty"` // only from the leader
 }
 
 // Backups has the times of the last successes. A zero time means that none is known.
@@ -123,6 +126,7 @@ func (m *Monitor) ask(ctx context.Context, peer Peer, state *peerState) {
 		state.Summary = r.Summary
 	}
 	state.Cursor, state.Sources, state.received = r.Cursor, r.Sources, time.Now()
+	state.Affected = r.Affected
 	state.History.update(r.History, time.Time{})
 	m.own.Backups.update(r.Backups)
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"iter"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -17,14 +18,25 @@ import (
 	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/guard"
 	"modmirror/mirror/guard/ledger"
+	"modmirror/mirror/guard/licence"
 )
 
 // Inventory lists the stored modules.
 type Inventory struct {
 	Ledger *Ledger
 	// Stored is [catalog.Reader.ManifestsAfter].
-	Stored func(ctx context.Context, after module.Version) iter.Seq2[artifact.Manifest, error]
+	Stored   func(ctx context.Context, after module.Version) iter.Seq2[artifact.Manifest, error]
+	Licences Licences
 }
+
+// Licences is implemented by [guard.Licences].
+type Licences interface {
+	Known(context.Context, module.Version) (licence.Expression, error)
+	Of(context.Context, module.Version) (licence.Expression, error)
+}
+
+// licenceBudget is the time that one page may spend on reading zips.
+const licenceBudget = 2 * time.Second
 
 // List returns a page of the stored modules that the caller may see. It reads the catalog and the
 // ledgers of all nodes, so a web page must not call it for each view.
@@ -37,6 +49,10 @@ func (v Inventory) List(r api.Request, q api.ModuleQuery) (api.ModuleList, error
 	perVersion, err := strconv.ParseBool(cmp.Or(q.Versions, "0"))
 	if err != nil {
 		return list, artifact.BadRequest("versions: want 1 or 0")
+	}
+	allLicences, err := strconv.ParseBool(cmp.Or(q.Licences, "0"))
+	if err != nil {
+		return list, artifact.BadRequest("licenses: want 1 or 0")
 	}
 	limit, err := strconv.Atoi(cmp.Or(q.Limit, strconv.Itoa(api.MaxModuleRows)))
 	if err != nil || limit < 1 || limit > api.MaxModuleRows {
@@ -53,6 +69,14 @@ func (v Inventory) List(r api.Request, q api.ModuleQuery) (api.ModuleList, error
 	lastUsed, warnings := v.Ledger.LastUses(ctx)
 	list.Warnings = warnings
 
+	// After the budget, the page either ends or has only the licences that are known already.
+	budget, cancel := context.WithTimeout(ctx, licenceBudget)
+	defer cancel()
+	readCtx := budget
+	if allLicences {
+		readCtx = ctx
+	}
+
 	// The cursor is the last version that was listed, so it never names a hidden module.
 	var last module.Version
 	last.Path, last.Version, _ = strings.Cut(q.After, "@")
@@ -65,7 +89,8 @@ func (v Inventory) List(r api.Request, q api.ModuleQuery) (api.ModuleList, error
 		}
 
 		startsRow := perVersion || len(list.Modules) == 0 || man.Module.Path != last.Path
-		if startsRow && len(list.Modules) == limit {
+		isLate := allLicences && budget.Err() != nil && len(list.Modules) > 0
+		if startsRow && (len(list.Modules) == limit || isLate) {
 			list.Next = last.String()
 			break
 		}
@@ -73,7 +98,9 @@ func (v Inventory) List(r api.Request, q api.ModuleQuery) (api.ModuleList, error
 			list.Modules = append(list.Modules, api.StoredModule{Module: man.Module.Path})
 		}
 
-		addVersion(&list.Modules[len(list.Modules)-1], man, lastUsed[man.Module])
+		row := &list.Modules[len(list.Modules)-1]
+		addVersion(row, man, lastUsed[man.Module])
+		v.addLicence(ctx, readCtx, row, man)
 		last = man.Module
 	}
 	return list, ctx.Err()
@@ -92,6 +119,26 @@ func addVersion(row *api.StoredModule, man artifact.Manifest, used time.Time) {
 	}
 	if used.After(row.LastUsed) {
 		row.LastUsed = used
+	}
+}
+
+// addLicence adds the licence of a public version. It reads the zip unless readCtx is done.
+func (v Inventory) addLicence(ctx, readCtx context.Context, row *api.StoredModule, man artifact.Manifest) {
+	if v.Ledger.config.Private(man.Module.Path) {
+		return
+	}
+
+	// After an error, the version counts as unread.
+	found, _ := v.Licences.Known(ctx, man.Module)
+	if found == "" && !man.Zip.IsZero() && readCtx.Err() == nil {
+		found, _ = v.Licences.Of(readCtx, man.Module)
+	}
+
+	switch {
+	case found == "" && !man.Zip.IsZero():
+		row.Unread++
+	case found != "" && !slices.Contains(row.Licences, string(found)):
+		row.Licences = append(row.Licences, string(found))
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 	"modmirror/cmd/internal/api"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth"
+	"modmirror/mirror/guard/licence"
 	"modmirror/replicate/peer"
 )
 
@@ -36,7 +37,7 @@ func threeVersions(_ context.Context, after module.Version) iter.Seq2[artifact.M
 
 func listAsAdmin(s *Ledger, q api.ModuleQuery) (api.ModuleList, error) {
 	r := api.Request{Request: request("", ""), Caller: &auth.Reader{Admin: true}}
-	return Inventory{Ledger: s, Stored: threeVersions}.List(r, q)
+	return Inventory{Ledger: s, Stored: threeVersions, Licences: slowLicences{}}.List(r, q)
 }
 
 func TestListSumsVersionsAndPages(t *testing.T) {
@@ -115,8 +116,40 @@ func BenchmarkListModules(b *testing.B) {
 
 	r := api.Request{Request: request("", ""), Caller: &auth.Reader{Admin: true}}
 	for b.Loop() {
-		if _, err := (Inventory{Ledger: s, Stored: stored}).List(r, api.ModuleQuery{}); err != nil {
+		if _, err := (Inventory{Ledger: s, Stored: stored, Licences: slowLicences{}}).List(r, api.ModuleQuery{}); err != nil {
 			b.Fatal(err)
 		}
 	}
+}
+
+// slowLicences takes the given time to read a zip.
+type slowLicences struct{ delay time.Duration }
+
+func (slowLicences) Known(context.Context, module.Version) (licence.Expression, error) {
+	return "", nil
+}
+
+func (l slowLicences) Of(context.Context, module.Version) (licence.Expression, error) {
+	time.Sleep(l.delay)
+	return "MIT", nil
+}
+
+func TestListLimitsTheTimeForLicences(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, _ := open(t)
+		inventory := Inventory{Ledger: s, Stored: threeVersions, Licences: slowLicences{2 * licenceBudget}}
+		r := api.Request{Request: request("", ""), Caller: &auth.Reader{Admin: true}}
+
+		for all, want := range map[string]string{"0": "[MIT] 0, [] 1, ", "1": "[MIT] 0, example.com/a@v1.9.0"} {
+			page, err := inventory.List(r, api.ModuleQuery{Licences: all})
+			got := ""
+			for _, m := range page.Modules {
+				got += fmt.Sprintf("%v %d, ", m.Licences, m.Unread)
+			}
+
+			if got+page.Next != want || err != nil {
+				t.Errorf("licenses=%s: got %q, %v, want %q", all, got+page.Next, err, want)
+			}
+		}
+	})
 }

@@ -3,12 +3,15 @@ package admin
 import (
 	"cmp"
 	"context"
+	"errors"
 	"time"
 
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/internal/api"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/units"
+	"modmirror/mirror/guard"
 	"modmirror/mirror/guard/advisory"
 	"modmirror/mirror/guard/ledger"
 	"modmirror/mirror/guard/policy"
@@ -30,10 +33,16 @@ func (s *Policies) test(ctx context.Context, rules *policy.Policy) (api.PolicyRe
 
 	review := s.newReview(rules, feeds)
 	var ruleErr error
+	unread := 0
 	refusedBy := map[module.Version]string{}
 	recent := ledger.Query{Since: s.Now().Add(-testPeriod), Kind: ledger.Fetched}
 	isRefused := func(mv module.Version) bool {
 		rule, err := review.trial.Rule(ctx, mv, review.mayAskRemote())
+		if errors.Is(err, guard.ErrLicenceUnread) {
+			unread++
+			return false
+		}
+
 		ruleErr = cmp.Or(ruleErr, err)
 		if rule != "" {
 			refusedBy[mv] = rule
@@ -46,6 +55,15 @@ func (s *Policies) test(ctx context.Context, rules *policy.Policy) (api.PolicyRe
 	if rules.HasFixable() && !review.mayAskRemote() {
 		report.Warnings = append(report.Warnings, "the search for fixes took too long; repeat the command")
 	}
+	if unread > 0 {
+		why := "the zips are evicted or unavailable, and will be checked at their next download"
+		if !review.mayAskRemote() {
+			why = "reading the zips took too long; repeat the command to continue"
+		}
+		report.Warnings = append(report.Warnings,
+			"the licence of "+units.Count(unread, "version")+" is not known: "+why)
+	}
+
 	report.Notes = append(s.droppedWaiverWarnings(ctx, rules), review.notes(ctx)...)
 	if err := s.checkLevel(ctx, rules); err != nil {
 		report.Notes = append(report.Notes, err.Error())

@@ -25,6 +25,7 @@ const (
 	Link            Kind = "link"
 	Log             Kind = "log"
 	Malware         Kind = "malware"
+	MalwareFetched  Kind = "malware-fetched"
 	MalwarePending  Kind = "malware-pending"
 	MalwareRecheck  Kind = "malware-recheck"
 	MalwareSuspects Kind = "malware-suspects"
@@ -102,6 +103,7 @@ var Sections = map[Kind]string{
 	Link:            "troubleshooting#a-node-cannot-reach-another",
 	Log:             "monitoring#a-log-that-is-not-read",
 	Malware:         "policy#malware",
+	MalwareFetched:  "policy#when-a-downloaded-version-turns-bad",
 	MalwarePending:  "policy#malware",
 	MalwareRecheck:  "policy#malware",
 	MalwareSuspects: "policy#malware",

@@ -15,6 +15,7 @@ import (
 	"strings"
 	"time"
 
+	"modmirror/mirror/guard/licence"
 	"modmirror/mirror/web/browse"
 )
 
@@ -43,8 +44,9 @@ type File struct {
 
 // Report describes the differences between two versions. For line-by-line diffs, see [Lines].
 type Report struct {
-	Summary Summary `json:"summary"`
-	Files   []File  `json:"files"` // sorted by name
+	Summary Summary       `json:"summary"`
+	Licence LicenceChange `json:"license"`
+	Files   []File        `json:"files"` // sorted by name
 
 	Imports   []Import `json:"newImports"`
 	Unchecked []string `json:"uncheckedFiles"` // Go files that could not be fully checked for new imports
@@ -52,6 +54,12 @@ type Report struct {
 	API          []Package     `json:"api"`
 	Requirements []Requirement `json:"requirements"`
 	Limits       []string      `json:"limits"` // messages about anything else that was omitted
+}
+
+// LicenceChange has the licences of both versions, which may be equal.
+type LicenceChange struct {
+	From licence.Expression `json:"from"`
+	To   licence.Expression `json:"to"`
 }
 
 // Compare returns the changes from one version to another. It takes at most about 12 seconds. If
@@ -72,7 +80,7 @@ func compare(ctx context.Context, from, to *browse.Module, limit time.Duration) 
 	}
 
 	steps := []func(context.Context, *browse.Module, *browse.Module) error{
-		r.compareFiles, r.compareImports, r.compareAPI, r.compareGoMod,
+		r.compareFiles, r.compareImports, r.compareAPI, r.compareGoMod, r.compareLicences,
 	}
 	for _, step := range steps {
 		stepCtx, cancel := context.WithTimeout(ctx, limit)
@@ -99,6 +107,14 @@ func (r *Report) Size() int64 {
 		}
 	}
 	return int64(size)
+}
+
+func (r *Report) compareLicences(_ context.Context, from, to *browse.Module) (err error) {
+	if r.Licence.From, err = from.Licence(); err != nil {
+		return err
+	}
+	r.Licence.To, err = to.Licence()
+	return err
 }
 
 func (r *Report) compareFiles(ctx context.Context, from, to *browse.Module) error {

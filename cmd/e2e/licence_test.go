@@ -1,0 +1,171 @@
+//go:build long
+
+package e2e
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/cmd/e2e/harness"
+	"modmirror/cmd/internal/api"
+	"modmirror/replicate/catalog"
+	"modmirror/replicate/cluster"
+)
+
+func TestRelicensedModuleIsRefused(t *testing.T) {
+	t.Parallel()
+	s := harness.NewCompany(t, 0)
+	var v []module.Version
+	for i, text := range []string{apacheNotice, buslTitle, buslTitle, buslTitle} {
+		v = append(v, s.Add(fmt.Sprintf("example.com/m@v1.%d.0\n-- LICENSE --\n%s\n", i, text)))
+	}
+	unasked := s.Add("example.com/unasked@v1.0.0\n-- LICENSE --\n" + buslTitle + "\n")
+	private := s.AddPrivate("lib")
+
+	p := s.Start(s.PrivateFlag(), "--no-look-ahead")
+	run := func(args ...string) string { return s.MustRun(append(args, "--data-dir", s.Data)...) }
+	s.WantStatus(p, zipAt(v[0]), http.StatusOK)
+	s.WantStatus(p, zipAt(v[1]), http.StatusOK)
+	policy := s.Write("policy.yaml", "rules:\n- licences: [Apache-2.0]\n")
+
+	s.Subtest("the comparison and a dry run show the change", func(*testing.T) {
+		_, page := s.GetHTML(p, "/diff/example.com/m?from=v1.0.0&to=v1.1.0")
+		s.WantContains(page, "changed from Apache-2.0 to BUSL-1.1")
+		out, _ := s.RunWithExitCode("policy", "test", policy, "--data-dir", s.Data)
+		s.WantContains(out, "v1.1.0", "licenses (BUSL-1.1)")
+	})
+
+	s.WantStatus(p, zipAt(unasked), http.StatusOK)
+	run("policy", "apply", policy)
+
+	s.Subtest("the first download is refused", func(*testing.T) {
+		s.WantStatus(p, infoAt(v[2]), http.StatusOK)
+		s.WantStatus(p, infoAt(v[3]), http.StatusOK)
+		s.WantContains(s.WantStatus(p, zipAt(v[3]), http.StatusForbidden), "BUSL-1.1", "newest allowed version: v1.0.0")
+		s.WantStatus(p, infoAt(v[3]), http.StatusForbidden)
+		s.WantStatus(p, modAt(v[3]), http.StatusOK)
+		s.WantStatus(p, "/uncompressed"+zipAt(v[2]), http.StatusForbidden)
+	})
+
+	s.Subtest("refused versions leave the list", func(t *testing.T) {
+		if got := s.WantStatus(p, "/example.com/m/@v/list", http.StatusOK); got != "v1.0.0\n" {
+			t.Errorf("list = %q, want only v1.0.0", got)
+		}
+		s.WantResponse(p, "/example.com/m/@latest", http.StatusOK, "v1.0.0")
+	})
+
+	s.Subtest("stored zips are read without a request", func(*testing.T) {
+		s.WaitStatus(p, infoAt(unasked), http.StatusForbidden)
+	})
+
+	s.Subtest("the inventory has each licence", func(*testing.T) {
+		s.WantContains(run("list", "example.com/m"), "Apache-2.0, BUSL-1.1")
+		_, page := s.GetHTML(p, "/search")
+		s.WantContains(page, "licence: BUSL-1.1")
+		s.WantContains(run("list", unasked.String(), "--versions", "--licenses", "--json"), `"licenses"`, `"BUSL-1.1"`)
+	})
+
+	s.Subtest("private modules are exempt", func(*testing.T) {
+		s.WantStatus(harness.CompanyLogin(p, s.AddReadToken("ci", "*")), zipAt(private), http.StatusOK)
+	})
+
+	s.Subtest("a waiver opens one version", func(t *testing.T) {
+		var request api.Waiver
+		out := run("waiver", "request", v[1].String(), "--reason", "a contract", "--json")
+		if err := json.Unmarshal([]byte(out), &request); err != nil {
+			t.Fatal(err)
+		}
+
+		run("waiver", "approve", request.ID, "--until", "7d")
+		s.WantStatus(p, zipAt(v[1]), http.StatusOK)
+		s.WantResponse(p, zipAt(v[2]), http.StatusForbidden, "newest allowed version: v1.1.0")
+	})
+
+	s.Subtest("a fix with a refused licence is no fix", func(*testing.T) {
+		feed := s.Write("feed", advisoryFixedIn(1, v[1]))
+		run("policy", "apply", s.Write("policy.yaml", "rules:\n- {advisories: "+feed+", refuse: fixable}\n"))
+		s.WaitStatus(p, zipAt(v[0]), http.StatusForbidden)
+
+		run("policy", "apply", s.Write("policy.yaml", run("policy", "show")+"- licenses: Apache-2.0\n"))
+		s.WantStatus(p, zipAt(v[0]), http.StatusOK)
+	})
+
+	s.MustStop(p)
+	s.WantCleanFsck()
+}
+
+func TestClusterSharesLicencesAndEvents(t *testing.T) {
+	t.Parallel()
+	events := make(chan string, 100)
+	receiver := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		if body, _ := io.ReadAll(r.Body); strings.Contains(string(body), `"event":"advisory`) {
+			events <- string(body)
+		}
+	}))
+	defer receiver.Close()
+
+	s := harness.PolicySite{Cluster: harness.NewCluster(t, 3)}
+	waitEvent := func(parts ...string) {
+		t.Helper()
+		select {
+		case event := <-events:
+			s.WantContains(event, parts...)
+		case <-time.After(time.Minute):
+			t.Fatalf("got no event, want %q", parts)
+		}
+	}
+
+	first := s.Add("example.com/m@v1.0.0\n-- LICENSE --\n" + apacheNotice + "\n")
+	second := s.Add("example.com/m@v1.1.0\n-- LICENSE --\n" + apacheNotice + "\n")
+	busl := s.Add("example.com/busl@v1.0.0\n-- LICENSE --\n" + buslTitle + "\n")
+	for _, n := range s.Nodes {
+		s.LaunchWith(n, append(s.Args(n), "--no-look-ahead", "--refusals-to", receiver.URL)...)
+	}
+	for _, n := range s.Nodes {
+		if err := n.WaitReady(time.Minute); err != nil {
+			t.Fatal(err)
+		}
+	}
+	s.WaitView(s.Nodes[0], "newest level", func(v cluster.View) bool { return v.Level.Now == catalog.NewestLevel })
+	leader := s.WaitLeader()
+	follower := s.Nodes[(slices.Index(s.Nodes, leader)+1)%len(s.Nodes)]
+
+	feed := s.Write("feed", `{"id": "MAL-1", "database_specific": {"severity": "CRITICAL"},
+		"affected": [{"package": {"name": "example.com/m"}}]}`)
+	policy := s.Write("policy.yaml", "rules:\n- licenses: Apache-2.0\n- {advisories: "+feed+", refuse: none}\n")
+	s.WantStatus(follower.Process, zipAt(first), http.StatusOK)
+	s.MustRun(s.ArgsFor(leader, "policy", "apply", policy)...)
+	waitEvent(`"advisory summary"`, `"maliciousCount":1`, `"clients":["127.0.0.1"]`)
+
+	s.WantStatus(follower.Process, infoAt(busl), http.StatusOK)
+	s.WantStatus(leader.Process, zipAt(busl), http.StatusForbidden)
+	s.WaitStatus(follower.Process, infoAt(busl), http.StatusForbidden)
+
+	s.WantContains(s.MustRun(s.ArgsFor(follower, "affected")...), "SEVERITY", "critical")
+	_, page := s.GetHTML(follower.Process, "/modules/"+first.String())
+	s.WantContains(page, "critical severity")
+
+	token := strings.TrimSpace(s.MustRun(s.ArgsFor(leader, "token", "add", "all", "--read=*")...))
+	s.WaitFor("the advisory on the dashboard", func() bool {
+		_, page = s.GetHTML(harness.CompanyLogin(follower.Process, token), "/health")
+		return strings.Contains(page, "MAL-1 · malware · 1 client")
+	}, func() string { return page })
+	if _, page = s.GetHTML(follower.Process, "/health"); strings.Contains(page, "MAL-1") {
+		t.Error("the dashboard shows the advisory without a login, want it hidden")
+	}
+
+	// The next leader reports only the second version.
+	s.WantStatus(follower.Process, zipAt(second), http.StatusOK)
+	s.MustStop(leader.Process)
+	waitEvent(`"versions":[{"version":"v1.1.0"}]`)
+	s.WantResponse(follower.Process, "/metrics", http.StatusOK, `modmirror_problems{kind="malware-fetched"} 1`)
+}

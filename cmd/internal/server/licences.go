@@ -1,0 +1,53 @@
+package server
+
+import (
+	"context"
+	"iter"
+	"os"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/guard"
+	"modmirror/replicate"
+)
+
+func newLicences(n *Node) *guard.Licences {
+	licences := guard.NewLicences(guard.LicencesConfig{
+		Catalog:   licenceCatalog{n.replica.Policies, n.replica.Catalog},
+		Policy:    n.rules.enforcer,
+		IsPrivate: n.isPrivate,
+		IsLeader:  n.isLeader,
+		OpenZip:   n.openStoredZip,
+		Log:       n.log,
+	})
+	n.parts.onRun(licences.Run)
+	return licences
+}
+
+func (n *Node) isLeader() bool {
+	id, _, _ := n.replica.Leader()
+	return id == n.replica.ID()
+}
+
+func (n *Node) openStoredZip(ctx context.Context, mv module.Version) (*os.File, int64, error) {
+	man, err := n.modules.resolver.Manifest(ctx, mv)
+	if err != nil || man.Zip.IsZero() {
+		return nil, 0, err
+	}
+
+	f, err := n.modules.fetcher.OpenZip(ctx, man)
+	return f, man.Zip.Size, err
+}
+
+// licenceCatalog implements [guard.LicenceCatalog].
+type licenceCatalog struct {
+	replicate.Policies
+	reader replicate.Reader
+}
+
+func (c licenceCatalog) ModuleEpoch(path string) uint64 { return c.reader.ModuleEpoch(path) }
+
+func (c licenceCatalog) Changes(ctx context.Context, from int64) iter.Seq2[artifact.Change, error] {
+	return c.reader.Changes(ctx, from)
+}

@@ -1,0 +1,61 @@
+// Package licence finds the licence of a module version, for the policy and for the pages.
+//
+// It reads the licence files in the module's root directory (files.go), matches their texts with
+// github.com/google/licensecheck (text.go), and combines the results (choice.go):
+//
+//	MIT
+//	Apache-2.0 OR MIT
+//	(GPL-2.0 OR MIT) AND BSD-3-Clause AND unknown
+//
+// Promises:
+//
+//   - The result depends only on the names and contents of the files, and not on their order.
+//   - A file that is not read completely adds [Unknown].
+//   - Several licences all apply, unless the module offers a choice between them.
+package licence
+
+import (
+	"slices"
+	"strings"
+)
+
+// Expression is a list of terms joined by AND. A term is an SPDX identifier, [Unknown], or a choice
+// of identifiers joined by OR. The empty Expression means that the module has not been read.
+type Expression string
+
+const (
+	// Unknown stands for a text that is no known licence, adds to one, or exceeds a limit.
+	Unknown = "unknown"
+	// None is the Expression of a module without a licence file.
+	None = "none"
+)
+
+// IsAllowed reports whether a module can be used under the licences for which allows is true.
+func (e Expression) IsAllowed(allows func(id string) bool) bool {
+	for term := range strings.SplitSeq(string(e), " AND ") {
+		allowed := false
+		for id := range strings.SplitSeq(strings.Trim(term, "()"), " OR ") {
+			allowed = allowed || allows(id)
+		}
+		if !allowed {
+			return false
+		}
+	}
+	return true
+}
+
+// join returns the Expression for sorted identifiers, of which those in choice are alternatives.
+func join(ids, choice []string) Expression {
+	if len(ids) == 0 {
+		return None
+	}
+	if len(choice) == len(ids) {
+		return Expression(strings.Join(choice, " OR "))
+	}
+
+	if len(choice) > 1 {
+		ids = slices.DeleteFunc(ids, func(id string) bool { return slices.Contains(choice, id) })
+		ids = slices.Insert(ids, 0, "("+strings.Join(choice, " OR ")+")")
+	}
+	return Expression(strings.Join(ids, " AND "))
+}

@@ -1,0 +1,164 @@
+package licence
+
+import (
+	"crypto/sha256"
+	"slices"
+	"strings"
+	"sync"
+	"unicode"
+
+	"github.com/google/licensecheck"
+
+	"modmirror/mirror/base/lru"
+	"modmirror/mirror/base/textfile"
+)
+
+// titledLicences are missing from licensecheck. Licensors fill in parts of their texts, so they are
+// recognized by their titles, in the form that wordsOf returns.
+var titledLicences = []struct{ id, title string }{
+	{"BUSL-1.1", " business source license 1 1 "},
+	{"BUSL-1.1", " business source license is a trademark "},
+	{"Elastic-2.0", " elastic license 2 0 "},
+	{"FSL-1.1-ALv2", " functional source license version 1 1 alv2 "},
+	{"FSL-1.1-ALv2", " functional source license version 1 1 apache "},
+	{"FSL-1.1-MIT", " functional source license version 1 1 mit "},
+}
+
+// Licence files have remarks around the licences, such as lists of authors or files. A remark counts
+// as other terms if it is long, restricts the use, or names a licence whose text is missing.
+const maxRemarkWords = 150
+
+var (
+	copyrightLine = pattern(`(?m)^\W*(portions )?copyright\b.{0,100}$`)
+	restriction   = pattern(` ((non)?commercial(ly)?|proprietary|enterprise (edition|licen[cs]e)|prohibited|forbidden|` +
+		`(may|must|shall|can) ?not|may only|(use|purposes?) only|only (for|be)|not (permitted|allowed|granted|for|be used)|` +
+		`you (must|shall|agree)|additional (conditions?|terms|restrictions?)|commons clause|` +
+		`(business|functional) source|elastic license) `)
+	copyleftName = pattern(`\b([al]?gpl|sspl|mpl|epl|eupl)\b`)
+)
+
+// content describes one licence file.
+type content struct {
+	ids   []string // may include Unknown
+	offer string   // see offerIn
+}
+
+// contents is keyed by the hash of the file, which most versions of a module share.
+var contents = sync.OnceValue(func() *lru.Cache[[sha256.Size]byte, content] {
+	return lru.New[[sha256.Size]byte, content](1 << 20)
+})
+
+func contentOf(data []byte) content {
+	digest := sha256.Sum256(data)
+	if c, ok := contents().Get(digest); ok {
+		return c
+	}
+
+	text, isUTF16 := textfile.DecodeUTF16(data)
+	if !isUTF16 {
+		text = string(data)
+	}
+	text = strings.ToValidUTF8(text, " ")
+
+	c, longestRemark := scan(usualScanner(), text)
+	const shortestLicence = 40 // words
+	if longestRemark >= shortestLicence || len(c.ids) == 0 || slices.Contains(c.ids, Unknown) {
+		c, _ = scan(fullScanner(), text)
+	}
+
+	const noExpiry = 0
+	contents().Put(digest, c, int64(128+16*len(c.ids)+len(c.offer)), noExpiry)
+	return c
+}
+
+// scan returns the content of a text, and the number of words in its longest remark.
+func scan(s *licensecheck.Scanner, text string) (c content, longestRemark int) {
+	const longestNotice = 200 // bytes, as in "Licensed under the Apache License, Version 2.0"
+
+	var remarks []string
+	end, preamble := 0, len(text)
+	for _, m := range s.Scan([]byte(text)).Match {
+		c.ids = append(c.ids, baseID(m.ID))
+		start := max(end, bodyStart(text, m))
+		remarks = append(remarks, text[end:start])
+		end = m.End
+
+		if m.End-m.Start > longestNotice {
+			preamble = min(preamble, start)
+		}
+	}
+	remarks = append(remarks, text[end:])
+	c.offer = offerIn(text[:preamble])
+
+	for _, remark := range remarks {
+		words := strings.Fields(copyrightLine().ReplaceAllString(remark, ""))
+		longestRemark = max(longestRemark, len(words))
+	}
+
+	words := wordsOf(strings.Join(remarks, " "))
+	if titled := titlesIn(words); len(titled) > 0 {
+		c.ids = append(c.ids, titled...)
+		return c, longestRemark
+	}
+	if longestRemark > maxRemarkWords || restriction().MatchString(words) || c.lacksNamedLicence(words) {
+		c.ids = append(c.ids, Unknown)
+	}
+	return c, longestRemark
+}
+
+var firstWords = pattern(`permission\s+(is|to)\s|redistribution\s+and\s|licensed\s+under\s|(apache|public)\s+license`)
+
+// bodyStart returns where the terms of a matched licence begin. licensecheck extends a match back to
+// a copyright line, over up to 50 words that can say anything.
+func bodyStart(text string, m licensecheck.Match) int {
+	const maxSkipped = 600 // bytes
+	head := text[m.Start:min(m.End, m.Start+maxSkipped)]
+	if at := firstWords().FindStringIndex(head); at != nil {
+		return m.Start + at[0]
+	}
+	return m.Start
+}
+
+func titlesIn(words string) (ids []string) {
+	for _, l := range titledLicences {
+		if strings.Contains(words, l.title) {
+			ids = append(ids, l.id)
+		}
+	}
+	return ids
+}
+
+// lacksNamedLicence reports whether the remarks name a copyleft licence that is neither in the file
+// nor part of a choice.
+func (c content) lacksNamedLicence(remarks string) bool {
+	for _, name := range copyleftName().FindAllString(fullNames.Replace(remarks), -1) {
+		hasText := slices.ContainsFunc(c.ids, func(id string) bool { return strings.HasSuffix(family(id), name) })
+		if !hasText && !strings.Contains(c.offer, " "+name+" ") {
+			return true
+		}
+	}
+	return false
+}
+
+// wordsOf returns the words of a text in lower case, each between single spaces.
+func wordsOf(text string) string {
+	isSeparator := func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) }
+	return " " + strings.Join(strings.FieldsFunc(strings.ToLower(text), isSeparator), " ") + " "
+}
+
+// Building the full scanner takes most of a second, and few texts need it.
+var (
+	usualScanner = sync.OnceValue(func() *licensecheck.Scanner { return newScanner(usualLicences) })
+	fullScanner  = sync.OnceValue(func() *licensecheck.Scanner { return newScanner(usualLicences + " " + rarerLicences) })
+)
+
+func newScanner(list string) *licensecheck.Scanner {
+	ids := strings.Fields(list)
+	isLeftOut := func(l licensecheck.License) bool { return l.LRE == "" || !slices.Contains(ids, baseID(l.ID)) }
+
+	s, err := licensecheck.NewScanner(slices.DeleteFunc(licensecheck.BuiltinLicenses(), isLeftOut))
+	if err != nil {
+		panic(err) // the patterns are built in, so this is a bug
+	}
+	return s
+}

@@ -1,0 +1,48 @@
+package catalog
+
+import (
+	"maps"
+	"testing"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+)
+
+func TestFirstLicenceOutlastsEviction(t *testing.T) {
+	m := newRetentionMachine(t)
+	m.want(nil, PublishCommand{m.p}, LevelCommand{licenceLevel, "N"})
+	nested := module.Version{Path: m.mv.Path + "/sub", Version: "v0.1.0"}
+
+	m.want(nil, LicenceCommand{m.mv, "MIT", 0}, LicenceCommand{m.mv, "ISC", 0}, LicenceCommand{nested, "ISC", 0})
+	m.want(nil, m.dropOf(m.mv))
+
+	want := map[string]string{m.mv.Version: "MIT"}
+	if got, err := m.catalog.Policies().Licences(t.Context(), m.mv.Path); err != nil || !maps.Equal(got, want) {
+		t.Errorf("Licences() = %v, %v, want %v", got, err, want)
+	}
+}
+
+func TestOnlyRefusedLicenceClearsCaches(t *testing.T) {
+	m := newRetentionMachine(t)
+	m.want(nil, LevelCommand{licenceLevel, "N"}, PolicyCommand{Version: 1, By: "root", Text: "rules: []"})
+
+	for version, allowedBy := range map[string]int64{"v1.0.0": 0, "v1.1.0": 1} {
+		before := m.catalog.Policies().Epoch()
+		m.want(nil, LicenceCommand{module.Version{Path: m.mv.Path, Version: version}, "MIT", allowedBy})
+
+		if got, want := m.catalog.Policies().Epoch() > before, allowedBy == 0; got != want {
+			t.Errorf("allowed by policy %d: the epoch rose: %v, want %v", allowedBy, got, want)
+		}
+	}
+}
+
+func TestOnlyOneNodeClaimsAMark(t *testing.T) {
+	m := newRetentionMachine(t)
+	first := MarkCommand{Keys: []string{"a"}, At: 1, Exclusive: true}
+	other := MarkCommand{Keys: []string{"b", "a"}, At: 2, Exclusive: true}
+
+	m.want(nil, LevelCommand{licenceLevel, "N"}, first, first) // a proposal may be retried
+	m.want(artifact.ErrStale, other)
+	m.want(nil, MarkCommand{Keys: first.Keys}, other)
+}
