@@ -31,6 +31,10 @@ func StatusOf(err error) int {
 		return http.StatusMethodNotAllowed
 	case errors.Is(err, errPrecondition):
 		return http.StatusPreconditionFailed
+	case errors.Is(err, artifact.ErrUploadTooLarge):
+		return http.StatusRequestEntityTooLarge
+	case errors.As(err, new(*artifact.UploadConflictError)):
+		return http.StatusConflict
 	case errors.Is(err, artifact.ErrBadRequest):
 		return http.StatusBadRequest
 	case errors.Is(err, artifact.ErrLogin) && retry.In(err) > 0:

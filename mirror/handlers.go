@@ -29,6 +29,7 @@ type Options struct {
 	NamesModule bool // the path may name a private module, so it is not logged
 	Repeat      bool // the handler is retried after a transient failure; see [Config.Retry]
 	Form        bool // the route takes POST with a body, in place of GET and HEAD
+	upload      bool // the route takes PUT, and limits the body itself
 }
 
 // Wrap returns a handler for a route outside the GOPROXY protocol. It accepts GET and HEAD without

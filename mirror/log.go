@@ -27,7 +27,7 @@ type Ledger interface {
 // recordInLedger records an answered request. A 304 counts as a download, because it shows that the
 // client has the zip.
 func (m *Mirror) recordInLedger(w *response, r *http.Request, at time.Time) {
-	if m.config.Ledger == nil {
+	if m.config.Ledger == nil || w.class == classUpload {
 		return
 	}
 

@@ -28,11 +28,12 @@ const (
 	classPage
 	classIndex
 	classEvents
+	classUpload
 	numClass
 )
 
 var classNames = [numClass]string{
-	"bad", "info", "mod", "zip", "list", "latest", "query", "sumdb", "page", "index", "events",
+	"bad", "info", "mod", "zip", "list", "latest", "query", "sumdb", "page", "index", "events", "upload",
 }
 
 func (c class) String() string { return classNames[c] }
@@ -73,7 +74,7 @@ func outcomeOf(status int) artifact.Outcome {
 }
 
 // codes lists the HTTP statuses that get their own metric label. The rest are counted as "other".
-var codes = [...]int{200, 206, 304, 400, 401, 403, 404, 405, 416, 429, 500, 502, 503, 504}
+var codes = [...]int{200, 201, 206, 304, 400, 401, 403, 404, 405, 409, 413, 416, 429, 500, 502, 503, 504}
 
 // Traffic counts requests. Background work reads it to yield to clients. It keeps each Prometheus
 // series in an array, to avoid the cost of looking it up by its labels on every request.

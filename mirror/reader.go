@@ -135,7 +135,7 @@ func (m *Mirror) answerAlias(ctx context.Context, rd *reader, req artifact.Reque
 	return alias, m.mayReadAs(rd, req.Module.Path, alias)
 }
 
-// isListFromProxy reports whether req asks for a list that comes from a proxy rather than from git.
+// isListFromProxy reports whether req asks for a list from a proxy or from uploads, and not from git.
 func (m *Mirror) isListFromProxy(req artifact.Request) bool {
 	return req.Op == artifact.OpList && !m.config.Private.IsFromGit(req.Module.Path)
 }

@@ -49,9 +49,9 @@ type response struct {
 	err     error
 	zip     *module.Version // the version whose zip is sent
 
-	// fromGit is true if the module comes from git. Its lists, queries and 404s must not be cached,
-	// because a push can change them at any time.
-	fromGit            bool
+	// firstHand is true if the module comes from git or from uploads. Its lists, queries and 404s
+	// must not be cached, because its authors can change them at any time.
+	firstHand          bool
 	writeFailed        bool // a write to the client has failed
 	inServeContent     bool // http.ServeContent is running
 	preconditionFailed bool // whether http.ServeContent found that a precondition failed
@@ -201,7 +201,7 @@ func (w *response) begin(status int) {
 
 	isAboutVersions := w.class == classList || w.class == classLatest || w.class == classQuery
 	isMutable := isAboutVersions || status == http.StatusNotFound
-	if w.fromGit && isMutable {
+	if w.firstHand && isMutable {
 		w.Header()["Cache-Control"] = noStore
 	}
 	if !w.dependsOnLogin {

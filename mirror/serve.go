@@ -32,6 +32,12 @@ func (m *Mirror) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // after the response, so a body that never arrives would keep the connection open.
 const bodyWait = time.Second
 
+// abandonBody closes the connection after the response, without waiting for the request's body.
+func abandonBody(w http.ResponseWriter) {
+	w.Header()["Connection"] = []string{"close"}
+	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(bodyWait)) // not every writer has deadlines
+}
+
 // The size limit and read timeout for request bodies on routes with [Options.Form].
 const (
 	maxForm  = 4 << 20
@@ -53,9 +59,8 @@ func (m *Mirror) serve(out http.ResponseWriter, r *http.Request, o Options,
 	if o.Form {
 		r.Body = http.MaxBytesReader(out, r.Body, maxForm)
 		_ = http.NewResponseController(out).SetReadDeadline(start.Add(formWait)) // not every writer has deadlines
-	} else if r.ContentLength != 0 {
-		out.Header()["Connection"] = []string{"close"}
-		_ = http.NewResponseController(out).SetReadDeadline(start.Add(bodyWait)) // not every writer has deadlines
+	} else if r.ContentLength != 0 && !o.upload {
+		abandonBody(out)
 	}
 
 	m.metrics.inFlight.Inc()
@@ -70,6 +75,10 @@ func (m *Mirror) serve(out http.ResponseWriter, r *http.Request, o Options,
 		return
 	}
 
+	if o.upload {
+		abandonBody(out)
+		setWriteTimeout(out, sendTime(0))
+	}
 	w.err = cmp.Or(w.watch.Err(), err)
 	if r.Context().Err() != nil {
 		w.err = fmt.Errorf("the client is gone: %w", w.err)
@@ -120,7 +129,7 @@ func (m *Mirror) handleWithRetries(w *response, r *http.Request, o Options,
 }
 
 func checkMethod(r *http.Request, o Options) error {
-	if o.Form && r.Method == http.MethodPost {
+	if o.Form && r.Method == http.MethodPost || o.upload && r.Method == http.MethodPut {
 		return nil
 	}
 
@@ -197,7 +206,7 @@ func (m *Mirror) serveModule(w *response, r *http.Request) error {
 		w.class = classOf(req)
 	}
 
-	w.fromGit = w.audience != guard.Public && m.config.Private.IsFromGit(req.Module.Path)
+	w.firstHand = w.audience != guard.Public && m.config.Private.IsFirstHand(req.Module.Path)
 	c, err := m.open(r.Context(), &w.reader, req)
 	if err != nil {
 		c.Close() // the file may be open even though there is an error

@@ -33,8 +33,11 @@ func (ts Tokens) RevokeToken(ctx context.Context, id, by string) error {
 // Issue commits a personal token or a session. If the catalog refuses it, the error matches
 // [artifact.ErrPolicy].
 func (ts Tokens) Issue(ctx context.Context, c catalog.IssueCommand) error {
-	// During an upgrade, the cluster's feature level may be too low to store the identity
-	// provider's claims in a token. Omit the claims in that case, so that people can still sign in.
+	// During an upgrade, the cluster's feature level may be too low to store the permission to
+	// publish, or the identity provider's claims. Omit them, so that people can still sign in.
+	if ts.proposer.levels.checkAllowed(c) != nil {
+		c.Token.Publish = nil
+	}
 	if ts.proposer.levels.checkAllowed(c) != nil {
 		c.Token.Claims = ""
 	}

@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"fmt"
@@ -18,26 +19,30 @@ import (
 	"modmirror/cmd/e2e/harness"
 	"modmirror/cmd/internal/config"
 	"modmirror/cmd/internal/server"
+	"modmirror/mirror/artifact"
 	"modmirror/mirror/mirrortest"
 )
 
 // The readers. "wrong" has a right to other modules, "right" to guardTeam, and "auditor" to all.
+// "wrong" and "revoked" may also publish what they read, and "right" may publish any path.
 // "admin" has no reading right, and "revoked" had that of "auditor".
 var guardReaders = []string{"anonymous", "wrong", "right", "auditor", "admin", "revoked"}
 
 func isLoggedIn(reader string) bool { return reader != "anonymous" && reader != "revoked" }
 
 const (
-	guardTeam   = harness.CompanyHost + "/team"
-	guardPseudo = "v0.0.0-20240102030405-0123456789ab" // has the commit of v1.0.0
+	guardTeam    = harness.CompanyHost + "/team"
+	guardUploads = guardTeam + "/sdk"
+	guardPseudo  = "v0.0.0-20240102030405-0123456789ab" // has the commit of v1.0.0
 )
 
 // guardState is a module whose version v1.0.0 is in some state. Its name appears in no other text.
 type guardState struct {
-	path    string
-	readers string // the readers with the right; "": all
-	refusal string // a word in the refusal of its info and zip; "": both are allowed
-	private bool
+	path     string
+	readers  string // the readers with the right; "": all
+	refusal  string // a word in the refusal of its info and zip; "": both are allowed
+	private  bool
+	uploaded bool
 }
 
 var guardStates = map[string]guardState{
@@ -52,6 +57,9 @@ var guardStates = map[string]guardState{
 	"private removed": {path: guardTeam + "/quetzal", private: true, readers: "right auditor", refusal: "was removed"},
 	"private refused": {path: guardTeam + "/quagga", private: true, readers: "none"},
 	"private moved":   {path: guardTeam + "/quilt", private: true, readers: "auditor"}, // it is read from another group
+
+	"uploaded":         {path: guardUploads + "/quasi", private: true, uploaded: true, readers: "right auditor"},
+	"uploaded removed": {path: guardUploads + "/quench", private: true, uploaded: true, readers: "right auditor", refusal: "was removed"},
 }
 
 // denial returns the status for a reader without the right, or 0.
@@ -90,6 +98,9 @@ type guardRow struct {
 	want              func(st guardState, reader string) int  // the status
 	shows             func(st guardState, reader string) bool // whether v1.0.0 or the module is named; optional
 }
+
+// guardZip is a body that stands for a valid zip of the version, with other files than the stored one.
+const guardZip = "a zip of {name}"
 
 // The rules of the routes.
 func wantAlways(status int) func(guardState, string) int {
@@ -137,6 +148,16 @@ func wantLogin(only string, status int) func(guardState, string) int {
 			return http.StatusForbidden
 		}
 		return status
+	}
+}
+
+// Only "right" gets as far as the body of an upload, and only for an entry with uploads.
+func wantUpload(status int) func(guardState, string) int {
+	return func(st guardState, reader string) int {
+		if !st.uploaded || st.refusal != "" {
+			return wantLogin("", http.StatusForbidden)(st, reader)
+		}
+		return wantLogin("right", status)(st, reader)
 	}
 }
 
@@ -209,6 +230,9 @@ func guardRows() map[string][]guardRow {
 		return []guardRow{{url: "/{path}/" + file, want: want}, {url: "/cached-only/{path}/" + file, want: want},
 			{method: "HEAD", url: "/{path}/" + file, want: want}}
 	}
+	fileRows := func(file string, want func(guardState, string) int, afterUpload int) []guardRow {
+		return append(moduleRows(file, want), guardRow{method: "PUT", url: "/{path}/" + file, want: wantUpload(afterUpload)})
+	}
 	adminRows := func(path string) []guardRow {
 		return []guardRow{{url: path, want: wantLogin("admin", http.StatusOK)},
 			{method: "POST", url: path, body: "[", want: wantLogin("admin", http.StatusBadRequest)}}
@@ -236,9 +260,9 @@ func guardRows() map[string][]guardRow {
 			{url: "/{path}/@v/on-{version}.info", want: wantAllowed},
 			{url: "/{path}/@v/0123456789ab.info", want: wantAllowed},
 		},
-		"MODULE/@v/VERSION.info": moduleRows("@v/{version}.info", wantAllowed),
-		"MODULE/@v/VERSION.mod":  moduleRows("@v/{version}.mod", wantRight),
-		"MODULE/@v/VERSION.zip":  moduleRows("@v/{version}.zip", wantAllowed),
+		"MODULE/@v/VERSION.info": fileRows("@v/{version}.info", wantAllowed, http.StatusCreated),
+		"MODULE/@v/VERSION.mod":  fileRows("@v/{version}.mod", wantRight, http.StatusConflict),
+		"MODULE/@v/VERSION.zip":  fileRows("@v/{version}.zip", wantAllowed, http.StatusBadRequest),
 		"/sumdb/":                sumDBRows(""),
 		"/cached-only/sumdb/":    sumDBRows("/cached-only"),
 		"/uncompressed":          {{url: "/uncompressed", want: ok}},
@@ -299,6 +323,12 @@ func guardRows() map[string][]guardRow {
 		"/status":  {{url: "/status", want: ok}},
 		"/vulndb":  {{url: "/vulndb", want: wantAlways(http.StatusNotFound)}},
 		"/vulndb/": {{url: "/vulndb/index/db.json", want: wantAlways(http.StatusNotFound)}},
+
+		"/upload":      {{method: "PUT", url: "/upload", body: guardZip, want: wantUpload(http.StatusConflict)}},
+		"/VERSION.zip": {{method: "PUT", url: "/{version}.zip", body: guardZip, want: wantUpload(http.StatusConflict)}},
+
+		"/api/system/version":             {{url: "/api/system/version", want: ok}},
+		"/artifactory/api/system/version": {{url: "/artifactory/api/system/version", want: ok}},
 
 		"/v1/me":        {{url: "/v1/me", want: wantLogin("", http.StatusOK)}},
 		"/v1/me/tokens": {{url: "/v1/me/tokens", want: wantLogin("", http.StatusOK)}},
@@ -389,7 +419,7 @@ type guardSite struct {
 func newGuardSite(t *testing.T) *guardSite {
 	s := &guardSite{Company: harness.NewCompany(t, 0), tokens: map[string]string{}}
 	start := func(refused ...string) {
-		s.p = s.Start(s.KeyFlag(), s.PrivateFlag(refused...),
+		s.p = s.Start(s.KeyFlag(), s.PrivateFlag(append(refused, "{match: "+guardUploads+", uploads: true}")...),
 			"--malware-recheck=1s", "--malware-recheck-rate=6000", "--no-look-ahead")
 	}
 	start()
@@ -401,8 +431,9 @@ func newGuardSite(t *testing.T) *guardSite {
 	rights := map[string]string{
 		"wrong": harness.CompanyHost + "/tea", "right": guardTeam, "auditor": "*", "revoked": "*",
 	}
+	publishes := map[string]string{"wrong": rights["wrong"], "right": "*", "revoked": "*"}
 	for name, right := range rights {
-		s.tokens[name] = s.AddReadToken(name, right)
+		s.tokens[name] = operator("token", "add", name, "--read", right, "--publish", publishes[name])
 	}
 	s.tokens["admin"] = operator("token", "add", "admin", "--admin")
 
@@ -425,6 +456,9 @@ func newGuardSite(t *testing.T) *guardSite {
 	for name, st := range guardStates {
 		for _, spell := range guardSpellings {
 			s.publish(spell(st.path), st.private, name == "private moved")
+			if st.uploaded {
+				harness.Upload(s.p.URL, s.tokens["right"], bytes.NewReader(s.Vault.Artifact(spell(st.path), artifact.Zip)))
+			}
 		}
 	}
 
@@ -446,6 +480,10 @@ func newGuardSite(t *testing.T) *guardSite {
 	operator("policy", "apply", rules)
 	for _, state := range []string{"removed", "private removed"} {
 		operator("remove", path(state)+"@v1.0.0", "--reason", "has a password")
+	}
+
+	for _, version := range []string{"v1.0.0", guardPseudo} { // uploads share no commit
+		operator("remove", path("uploaded removed")+"@"+version, "--reason", "has a password")
 	}
 
 	blocked := "/" + path("blocked") + "/@v/v1.0.0"
@@ -485,10 +523,14 @@ func (s *guardSite) ask(row guardRow, mv module.Version, escape *strings.Replace
 	s.T.Helper()
 	path, _ := module.EscapePath(mv.Path) // it is valid, or not used
 	fill := strings.NewReplacer("/{path}", escape.Replace("/"+path), "{name}", mv.Path, "{version}", mv.Version).Replace
+	content := fill(row.body)
+	if row.body == guardZip {
+		content = string(mirrortest.Zip(mv, map[string]string{"go.mod": "module " + mv.Path}))
+	}
 
 	ctx, cancel := context.WithTimeout(s.T.Context(), time.Minute)
 	defer cancel()
-	r, err := http.NewRequestWithContext(ctx, row.method, s.p.URL+fill(row.url), strings.NewReader(fill(row.body)))
+	r, err := http.NewRequestWithContext(ctx, row.method, s.p.URL+fill(row.url), strings.NewReader(content))
 	if err != nil {
 		s.T.Fatal(err)
 	}
@@ -526,6 +568,10 @@ func (s *guardSite) ask(row guardRow, mv module.Version, escape *strings.Replace
 
 // checkOne checks a row that is about one module, under all its spellings.
 func (s *guardSite) checkOne(row guardRow, reader, state string, st guardState) {
+	if st.uploaded { // it has no branches, and only a pseudo-version has a commit
+		row.url = strings.NewReplacer("on-{version}", "{version}", "0123456789ab", "{version}").Replace(row.url)
+	}
+
 	for spelling, spell := range guardSpellings {
 		for i, escape := range guardEscapes {
 			if i > 0 && spelling != "both" { // the spelling "both" escapes every possible character
@@ -601,7 +647,9 @@ func TestGuardOnEveryRoute(t *testing.T) {
 
 	t.Run("no path prefix can hide a route", func(t *testing.T) {
 		for _, route := range routes {
-			if route == "/" || route == "/dl/" || route[0] != '/' {
+			// Releases allow these as prefixes. The route then works below the prefix.
+			mayBePrefix := route == "/dl/" || route == "/upload" || strings.HasSuffix(route, "/api/system/version")
+			if route == "/" || mayBePrefix || route[0] != '/' {
 				continue
 			}
 			if _, err := config.ParsePrefixes([]string{route}); err == nil {

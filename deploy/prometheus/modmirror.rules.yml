@@ -559,7 +559,7 @@ groups:
           runbook_url: docs/remote-sites.md#watch-an-edge
       # The normal p99 is below 10 ms. Zips depend on the client's bandwidth, and health checks would hide slow requests.
       - alert: ModmirrorSlow
-        expr: histogram_quantile(0.99, sum by (job, le) (rate(modmirror_mirror_request_seconds_bucket{outcome="hit",class!~"zip|page"}[5m]))) > 1
+        expr: histogram_quantile(0.99, sum by (job, le) (rate(modmirror_mirror_request_seconds_bucket{outcome="hit",class!~"zip|page|upload"}[5m]))) > 1
         for: 10m
         labels: {severity: warning}
         annotations:

@@ -119,6 +119,8 @@ type Publication struct {
 	Info, Mod []byte
 	// Acks tell the leader which nodes store the version's blobs. They are not committed.
 	Acks []Ack
+	// Upload is set if a client has uploaded the version.
+	Upload *Provenance
 }
 
 // Listing is the version list and @latest that the upstream last sent for a module path. Unlike

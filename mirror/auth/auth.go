@@ -1,4 +1,4 @@
-// Package auth decides which clients may read private modules.
+// Package auth decides which clients may read and publish private modules.
 //
 // A client sends a credential with each request (RFC 7617, RFC 6750). The user name is ignored:
 //
@@ -58,6 +58,11 @@ type Reader struct {
 	// Claims holds a person's OIDC claims as JSON. They are stored with the token at sign-in, and
 	// are used only to check the token against the sign-in rules later.
 	Claims string `json:"-"`
+
+	Publish []string       // GOPRIVATE patterns of the modules that the client may upload
+	Build   artifact.Build // what a JWT says about its CI job
+	// UnsafeEvent is the event that started a CI job, if that event keeps the job from publishing.
+	UnsafeEvent string
 
 	patterns []names.Pattern // compiled from Read
 }

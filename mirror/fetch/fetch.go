@@ -43,6 +43,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
+	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/flight"
 	"modmirror/mirror/base/task"
 	"modmirror/mirror/fetch/resolve"
@@ -107,6 +108,7 @@ type Fetcher struct {
 	priorities   *priorities
 	acquireLimit *rate.Limiter  // may be nil
 	inspections  task.Semaphore // limits the checks of blobs that seem damaged
+	uploads      *fairshare.Pool
 }
 
 // New returns a Fetcher. The caller runs [Fetcher.CommitPending] in the background.
@@ -119,6 +121,7 @@ func New(c Config) (*Fetcher, error) {
 		priorities:   newPriorities(),
 		acquireLimit: transfer.NewLimiter(c.AcquireLimit),
 		inspections:  make(task.Semaphore, maxInspections),
+		uploads:      fairshare.New(maxUploads),
 	}
 	return f, f.registerBacklog(c.Metrics)
 }

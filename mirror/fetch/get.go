@@ -101,6 +101,10 @@ func (f *Fetcher) Get(ctx context.Context, req artifact.Request, man artifact.Ma
 		return a, openErr // either the artifact is open, or a fetch would not help
 	}
 
+	if f.config.Resolver.TakesUploads(mv.Path) && !req.CachedOnly {
+		return f.getUploaded(ctx, mv, k, openErr)
+	}
+
 	isOffline := f.config.Resolver.IsOffline()
 	if isNew && isOffline {
 		return a, fmt.Errorf("%s %s: %w", mv, k, artifact.ErrOffline)
@@ -327,6 +331,9 @@ func (f *Fetcher) ifAllowed(ctx context.Context, mv module.Version, k artifact.K
 	if resolve.IsUnlisted(f.config.Private, current) {
 		return fetchResult{}, fmt.Errorf("%s %s: it is private, and no entry of this node's configuration says "+
 			"where it comes from; give all nodes the same entries: %w", mv, k, artifact.ErrUnavailable)
+	}
+	if f.config.Resolver.TakesUploads(mv.Path) {
+		return fetchResult{}, explainLostUpload(artifact.ErrUnavailable)
 	}
 	return fetch(current)
 }

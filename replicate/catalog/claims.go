@@ -7,7 +7,10 @@ import "modmirror/mirror/base/codec"
 const MaxClaims = 64 << 10
 
 func (c IssueCommand) kind() byte {
-	if c.Token.Claims != "" {
+	switch {
+	case len(c.Token.Publish) > 0:
+		return kindPublisherSignIn
+	case c.Token.Claims != "":
 		return kindSignIn
 	}
 	return kindIssue
@@ -25,7 +28,9 @@ func appendClaims(b []byte, t Token) []byte {
 
 func decodeSignIn(d *codec.Decoder) IssueCommand {
 	c := decodeIssue(d)
-	c.Token.Claims = d.Text()
+	if len(d.Rest) > 0 {
+		c.Token.Claims = d.Text()
+	}
 	return c
 }
 

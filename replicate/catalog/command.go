@@ -197,10 +197,13 @@ func decodePublication(d *codec.Decoder) (p artifact.Publication) {
 
 // NewPublishCommand returns the command that publishes p.
 func NewPublishCommand(p artifact.Publication) Command {
-	if p.Manifest.Record.IsOwn() && p.Manifest.Record.TreeSize == 0 {
-		return LoggedCommand{p}
+	switch {
+	case !p.Manifest.Record.IsOwn() || p.Manifest.Record.TreeSize != 0:
+		return PublishCommand{p}
+	case p.Upload != nil:
+		return newUploadCommand(p)
 	}
-	return PublishCommand{p}
+	return LoggedCommand{p}
 }
 
 // PublicationOf returns the publication in c, if it has one.
@@ -209,6 +212,8 @@ func PublicationOf(c Command) (p artifact.Publication, ok bool) {
 	case PublishCommand:
 		return c.Publication, true
 	case RepublishCommand:
+		return c.Publication, true
+	case UploadCommand:
 		return c.Publication, true
 	case LoggedCommand:
 		return c.Publication, true

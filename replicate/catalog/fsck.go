@@ -120,6 +120,9 @@ func (k *checker) levelChecks() (all []bucketCheck) {
 	if k.tx.Level() >= licenceLevel {
 		all = append(all, bucketCheck{bucketLicences, k.checkLicenceRow}, bucketCheck{bucketMarks, k.checkMarkRow})
 	}
+	if k.tx.Level() >= uploadLevel {
+		all = append(all, bucketCheck{bucketUploads, k.checkUploadRow})
+	}
 	return all
 }
 

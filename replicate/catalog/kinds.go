@@ -55,6 +55,10 @@ var (
 	kindExpireAudits = defineKind(44, auditLevel, decodeExpireAudits)
 	kindLicence      = defineKind(45, licenceLevel, decodeLicence)
 	kindMark         = defineKind(46, licenceLevel, decodeMark)
+
+	kindUpload          = defineKind(47, uploadLevel, decodeUploadCommand, needsClock)
+	kindPublisherToken  = defineKind(48, uploadLevel, decodeTokenCommand)
+	kindPublisherSignIn = defineKind(49, uploadLevel, decodeSignIn)
 )
 
 // defineKind sets these variables while the package is initialized.

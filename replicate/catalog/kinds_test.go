@@ -11,7 +11,9 @@ import (
 func TestEachKindDecodesToItsCommand(t *testing.T) {
 	t.Parallel()
 	// These kinds share a type with another kind, which they have if their fields are empty.
-	whenEmpty := map[byte]byte{kindEdgeToken: kindToken, kindSignIn: kindIssue}
+	whenEmpty := map[byte]byte{
+		kindEdgeToken: kindToken, kindSignIn: kindIssue, kindPublisherToken: kindToken, kindPublisherSignIn: kindIssue,
+	}
 
 	for kind := byte(1); kind <= newestKind; kind++ {
 		want, ok := whenEmpty[kind]

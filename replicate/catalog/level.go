@@ -30,6 +30,7 @@ import (
 //	13  The audit log is indexed and kept by age (auditlog.go). Facts have their own rows (facts.go).
 //	14  Licences (licences.go) and reported advisories (marks.go) are recorded. A policy can have
 //	    licence rules and severities.
+//	15  Versions can be uploaded (uploads.go), and tokens can have the permission to publish.
 //
 // Each node registers the highest level that it supports. The leader proposes the highest level
 // that all members and registered nodes support, reachable or not, and Apply repeats that check.
@@ -50,7 +51,8 @@ const (
 	claimsLevel    = 12
 	auditLevel     = 13
 	licenceLevel   = 14
-	newestLevel    = licenceLevel
+	uploadLevel    = 15
+	newestLevel    = uploadLevel
 )
 
 // NewestLevel is the highest feature level that this version supports.
@@ -141,6 +143,7 @@ func bucketsAt(level int) [][]byte {
 		siteLevel:      {bucketSites},
 		auditLevel:     {bucketAudit, bucketAuditIndex, bucketFacts},
 		licenceLevel:   {bucketLicences, bucketMarks},
+		uploadLevel:    {bucketUploads},
 	}
 	level = min(max(level, firstLevel), newestLevel)
 	return slices.Concat(added[:level+1]...)

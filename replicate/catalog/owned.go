@@ -132,14 +132,17 @@ func IsHolder(owner string) bool {
 }
 
 // Label sanitizes and truncates untrusted text for use as a [Token.Label].
-func Label(text string) string {
+func Label(text string) string { return plainText(text, maxLabel) }
+
+// plainText returns at most limit bytes of text, for which isPlain is true.
+func plainText(text string, limit int) string {
 	var label []byte
 	for _, r := range strings.TrimSpace(text) {
 		s := string(r)
 		if !isPlain(s) {
 			s = "?"
 		}
-		if len(label)+len(s) > maxLabel {
+		if len(label)+len(s) > limit {
 			break
 		}
 		label = append(label, s...)
@@ -162,6 +165,8 @@ func (t Token) checkOwned() error {
 		problem = fmt.Sprintf("its %d read patterns have more than %d bytes together", len(t.Read), MaxOwnedRead)
 	case !arePlainPatterns(t.Read):
 		problem = "a read pattern has a comma or a control character"
+	case len(strings.Join(t.Publish, ",")) > MaxOwnedRead || !arePlainPatterns(t.Publish):
+		problem = "its publish patterns are too long or malformed"
 	case !validLabel || !validParent:
 		problem = "its label or parent is malformed"
 	case len(t.Claims) > MaxClaims:

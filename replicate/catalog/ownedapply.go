@@ -28,7 +28,7 @@ type (
 	//
 	// If From is empty, the command represents a sign-in at the identity provider, and the owner's
 	// existing tokens lose any rights that Token lacks. Otherwise, Token inherits the owner and
-	// read rights of the requesting token, and is an admin only if both tokens are.
+	// patterns of the requesting token, and is an admin only if both tokens are.
 	IssueCommand struct {
 		Token Token
 		From  string // the id of the requesting token
@@ -108,9 +108,8 @@ func decodeRevokeOwned(d *codec.Decoder) RevokeOwnedCommand {
 }
 
 func (c RotateCommand) encode(b []byte) ([]byte, error) {
-	// Clear Edge so that releases without edge tokens can parse this command. Apply restores it
-	// from the stored token.
-	c.Token.Edge = false
+	// Clear the fields that older releases cannot parse. Apply restores them from the stored token.
+	c.Token.Edge, c.Token.Publish = false, nil
 	if c.Overlap < 0 || c.Overlap >= 1<<32 {
 		return nil, errors.New("overlap out of range")
 	}
@@ -190,6 +189,7 @@ func (s ownedTokens) derive(t Token, c IssueCommand) (_ Token, ok bool, err erro
 
 	t.Owner = requester.Holder()
 	t.Read = requester.Read
+	t.Publish = requester.Publish
 	t.Admin = t.Admin && requester.Admin
 	t.Claims = requester.Claims
 
@@ -254,12 +254,13 @@ func (s ownedTokens) reduceRights(signIn Token) (Result, error) {
 	reduced := 0
 	for _, t := range all {
 		read, admin := commonPatterns(t.Read, signIn.Read), t.Admin && signIn.Admin
-		if admin == t.Admin && slices.Equal(read, t.Read) {
+		publish := commonPatterns(t.Publish, signIn.Publish)
+		if admin == t.Admin && slices.Equal(read, t.Read) && slices.Equal(publish, t.Publish) {
 			continue
 		}
 
 		reduced++
-		t.Read, t.Admin = read, admin
+		t.Read, t.Publish, t.Admin = read, publish, admin
 		if err := s.put(t); err != nil {
 			return Result{}, err
 		}

@@ -66,6 +66,9 @@ var (
 	// These buckets are created when the cluster reaches licenceLevel.
 	bucketLicences = []byte("lic") // path@version → licence, checksum
 	bucketMarks    = []byte("adv") // key → time, checksum
+
+	// This bucket is created when the cluster reaches uploadLevel.
+	bucketUploads = []byte("z") // path@version → provenance, path@version
 )
 
 // Keys in bucketConfig. The comments describe the stored values.

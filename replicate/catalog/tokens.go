@@ -24,10 +24,11 @@ import (
 // name, so no two tokens can share a name. Tokens of other kinds have an owner instead of a name;
 // see [TokenKind].
 type Token struct {
-	Name  string            // such as "ci"
-	Hash  [sha256.Size]byte // the SHA-256 of the secret
-	Read  []string          // GOPRIVATE patterns of the modules that it may read
-	Admin bool              // grants access to all operator routes on the client port
+	Name    string            // such as "ci"
+	Hash    [sha256.Size]byte // the SHA-256 of the secret
+	Read    []string          // GOPRIVATE patterns of the modules that it may read
+	Publish []string          // likewise, those that it may upload
+	Admin   bool              // grants access to all operator routes on the client port
 	// Edge is true if the token belongs to an edge cache. Such a token cannot have admin rights or
 	// create other tokens.
 	Edge    bool
@@ -50,7 +51,7 @@ type Token struct {
 // Limits on tokens.
 const (
 	maxTokenName = 64
-	maxTokenRead = 1 << 10 // total length of the comma-separated read patterns, in bytes
+	maxTokenRead = 1 << 10 // total length of the comma-separated patterns, in bytes
 
 	// MaxUsed is the maximum number of tokens in a [UsedCommand].
 	MaxUsed = 4096
@@ -100,6 +101,11 @@ func (t Token) Check() error {
 			t.Name, t.Read, maxTokenRead)
 	case !t.Expires.IsZero() && !t.Expires.After(t.Created):
 		return artifact.Rejected("the token %s expires before it is made", t.Name)
+	case len(read)+len(strings.Join(t.Publish, ",")) > maxTokenRead || !arePlainPatterns(t.Publish):
+		return artifact.Rejected("the token %s has the invalid patterns %.100q: want at most %d bytes together",
+			t.Name, t.Publish, maxTokenRead)
+	case t.Edge && len(t.Publish) > 0:
+		return artifact.Rejected("the token %s is for an edge, which cannot publish", t.Name)
 	case t.Edge && t.Admin:
 		return artifact.Rejected("the token %s is for an edge, which cannot administer the mirror", t.Name)
 	case t.By == "" || len(t.By) > maxAuditField || !isPlain(t.By):
@@ -116,7 +122,7 @@ func arePlainPatterns(patterns []string) bool {
 
 // The key of a row in bucketTokens is the token's ID, 16 hexadecimal digits. The value is:
 //
-//	byte      1
+//	byte      1, or publisherFormat followed by the publish patterns as strings
 //	string    name
 //	32 bytes  hash
 //	strings   read patterns, after their number as a uvarint
@@ -125,6 +131,9 @@ func arePlainPatterns(patterns []string) bool {
 //	uvarint   expiry, in seconds since 1970 (0: none)
 //	string    creator
 //	uvarint   last use, in days since 1970 (0: none)
+
+// publisherFormat begins a token that may publish. It requires the feature level uploadLevel.
+const publisherFormat = 2
 
 // Values of the role byte in an encoded token.
 const (
@@ -155,7 +164,12 @@ func appendToken(b []byte, t Token) ([]byte, error) {
 		return nil, fmt.Errorf("token %q: time out of range", t.Name)
 	}
 
-	b = codec.AppendString(append(b, rowFormat), t.Name)
+	if len(t.Publish) > 0 {
+		b = appendStrings(append(b, publisherFormat), t.Publish)
+	} else {
+		b = append(b, rowFormat)
+	}
+	b = codec.AppendString(b, t.Name)
 	b = append(b, t.Hash[:]...)
 	b = appendStrings(b, t.Read)
 	b = append(b, t.role())
@@ -167,7 +181,9 @@ func appendToken(b []byte, t Token) ([]byte, error) {
 const secondsPerDay = 24 * 60 * 60
 
 func decodeToken(d *codec.Decoder) (t Token) {
-	if f := d.Byte(); f != rowFormat {
+	if f := d.Byte(); f == publisherFormat {
+		t.Publish = decodeStrings(d, math.MaxInt64, "patterns")
+	} else if f != rowFormat {
 		d.Fail("format %d of a token is not known to this version of modmirror", f)
 	}
 	t.Name = d.Text()
@@ -242,7 +258,7 @@ func (s tokens) put(t Token) error {
 
 // Rights returns a human-readable summary of what t permits and when it expires.
 func (t Token) Rights() string {
-	if t.Admin && len(t.Read) == 0 {
+	if t.Admin && len(t.Read)+len(t.Publish) == 0 {
 		return "administers the mirror (tokens, policy, removals, ledger), " + t.expiry()
 	}
 	return t.rights(", administers the mirror (tokens, policy, removals, ledger)")
@@ -256,6 +272,9 @@ func (t Token) rights(adminText string) string {
 	text := "reads public modules only"
 	if len(t.Read) > 0 {
 		text = "reads " + strings.Join(t.Read, ", ")
+	}
+	if len(t.Publish) > 0 {
+		text += ", publishes " + strings.Join(t.Publish, ", ")
 	}
 	if t.Admin {
 		text += adminText

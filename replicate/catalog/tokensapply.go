@@ -31,7 +31,10 @@ func (RevokeCommand) kind() byte { return kindRevoke }
 func (UsedCommand) kind() byte   { return kindUsed }
 
 func (c TokenCommand) kind() byte {
-	if c.Edge {
+	switch {
+	case len(c.Publish) > 0:
+		return kindPublisherToken
+	case c.Edge:
 		return kindEdgeToken
 	}
 	return kindToken

@@ -23,6 +23,7 @@ func (s ownedTokens) applyRotate(c RotateCommand) (Result, error) {
 	}
 
 	t.Read = old.Read
+	t.Publish = old.Publish
 	t.Admin = old.Admin
 	t.Edge = old.Edge
 	t.Used = time.Time{}
@@ -35,6 +36,7 @@ func (s ownedTokens) applyRotate(c RotateCommand) (Result, error) {
 		Owner:   old.Holder(),
 		Hash:    old.Hash,
 		Read:    old.Read,
+		Publish: old.Publish,
 		Admin:   old.Admin,
 		Edge:    old.Edge,
 		Created: old.Created,

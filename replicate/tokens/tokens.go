@@ -88,6 +88,7 @@ func ReaderOf(t catalog.Token) auth.Reader {
 		Person:  t.Person(),
 		Session: t.Kind == catalog.Session,
 		Read:    t.Read,
+		Publish: t.Publish,
 		Admin:   t.Admin,
 		Edge:    t.Edge,
 		Expires: t.Expires,
@@ -105,19 +106,23 @@ func (s *Tokens) Current(t catalog.Token) (catalog.Token, error) {
 		return t, nil
 	}
 
-	r, err := s.config.Limit(auth.Reader{Person: t.Person(), Read: t.Read, Admin: t.Admin, Claims: t.Claims})
+	r, err := s.config.Limit(auth.Reader{
+		Person: t.Person(), Read: t.Read, Publish: t.Publish, Admin: t.Admin, Claims: t.Claims,
+	})
 	t.Read = r.Read
+	t.Publish = r.Publish
 	t.Admin = r.Admin
 	return t, err
 }
 
 // Identity is a person whom the identity provider has authenticated.
 type Identity struct {
-	Name   string // the person's unescaped name, such as an email address
-	Read   []string
-	Admin  bool
-	Claims string    // see [auth.Reader]
-	Began  time.Time // when the sign-in began; defaults to the current time
+	Name    string // the person's unescaped name, such as an email address
+	Read    []string
+	Publish []string
+	Admin   bool
+	Claims  string    // see [auth.Reader]
+	Began   time.Time // when the sign-in began; defaults to the current time
 }
 
 // SignIn creates a session for the given person. Any rights that the person no longer has are also
@@ -128,6 +133,7 @@ func (s *Tokens) SignIn(ctx context.Context, id Identity, label string) (secret 
 	t.Owner = catalog.OwnerOf(catalog.PersonName(id.Name))
 	t.Admin = id.Admin
 	t.Read = slices.Compact(slices.Sorted(slices.Values(id.Read)))
+	t.Publish = slices.Compact(slices.Sorted(slices.Values(id.Publish)))
 	t.Claims = id.Claims
 
 	if len(strings.Join(t.Read, ",")) > catalog.MaxOwnedRead || len(t.Claims) > catalog.MaxClaims {

@@ -23,7 +23,7 @@ var layers = map[string]string{
 	"cmd": "modmirror > internal",
 
 	"cmd/internal":          "cli > server > bundle > importer > client > api > config",
-	"cmd/internal/cli":      ". > doctor setup dist > help",
+	"cmd/internal/cli":      ". > doctor setup dist pack > help",
 	"cmd/internal/server":   ". > listener account console debug > admin > edges",
 	"cmd/internal/bundle":   "export receive > .",
 	"cmd/internal/importer": ". > source",

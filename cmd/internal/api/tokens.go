@@ -24,6 +24,7 @@ type TokenRequest struct {
 	Name     string   `json:"name"`
 	Hash     string   `json:"hash"` // SHA-256 of the secret, in hexadecimal digits
 	Read     []string `json:"read"`
+	Publish  []string `json:"publish,omitempty"`
 	Admin    bool     `json:"admin"`
 	Edge     bool     `json:"edge,omitempty"`
 	Lifetime int64    `json:"lifetime"` // in seconds; 0 means the token never expires
@@ -41,13 +42,11 @@ func (q TokenRequest) Token(now time.Time) (catalog.Token, error) {
 	}
 	copy(t.Hash[:], hash)
 
-	for _, text := range q.Read {
-		p, err := names.ParsePattern(text)
-		if err != nil {
-			return t, fmt.Errorf("pattern %v", err)
-		}
-		// Store the normalized pattern, because older nodes misread a suffix such as "/...".
-		t.Read = append(t.Read, p.String())
+	if t.Read, err = normalizePatterns(q.Read); err != nil {
+		return t, err
+	}
+	if t.Publish, err = normalizePatterns(q.Publish); err != nil {
+		return t, err
 	}
 
 	if q.Lifetime < 0 || q.Lifetime > int64(MaxTokenLifetime/time.Second) {
@@ -57,6 +56,18 @@ func (q TokenRequest) Token(now time.Time) (catalog.Token, error) {
 		t.Expires = now.Add(time.Duration(q.Lifetime) * time.Second).UTC().Truncate(time.Second)
 	}
 	return t, t.Check()
+}
+
+// normalizePatterns returns the patterns to store. Older nodes misread a suffix such as "/...".
+func normalizePatterns(texts []string) (patterns []string, err error) {
+	for _, text := range texts {
+		p, err := names.ParsePattern(text)
+		if err != nil {
+			return nil, fmt.Errorf("pattern %v", err)
+		}
+		patterns = append(patterns, p.String())
+	}
+	return patterns, nil
 }
 
 // MaxTokenLifetime is the longest lifetime of a token that expires.
@@ -94,6 +105,7 @@ type Token struct {
 	Label   string    `json:"label,omitempty"`
 	Parent  string    `json:"parent,omitempty"` // ID of a token that must stay valid for this token to work
 	Read    []string  `json:"read"`
+	Publish []string  `json:"publish,omitempty"`
 	Admin   bool      `json:"admin"`
 	Edge    bool      `json:"edge,omitempty"`
 	Created time.Time `json:"created"`
@@ -138,6 +150,7 @@ type Me struct {
 	ID      string    `json:"id,omitempty"`
 	Label   string    `json:"label,omitempty"`
 	Read    []string  `json:"read"`
+	Publish []string  `json:"publish,omitempty"`
 	Admin   bool      `json:"admin"`
 	Expires time.Time `json:"expires,omitzero"` // zero if the credential never expires
 }

@@ -119,6 +119,9 @@ func checkPrivate(ctx context.Context, build config.Build, account *config.Accou
 	case entry.Public:
 		row("entry", "%s: the module is public, and comes from --upstream", entry.Match)
 		return nil
+	case entries.TakesUploads(entry.Match):
+		row("entry", "%s: versions come from modmirror publish, so there is no source to check", entry.Match)
+		return nil
 	case !entry.Served:
 		row("entry", "%s: the module is refused", entry.Match)
 		return fmt.Errorf("no client gets %s: in the configuration file, write `match: %s` and where its modules are",

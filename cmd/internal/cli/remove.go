@@ -34,7 +34,8 @@ With --bucket, the zip moves to the bucket's trash for --trash-keep. The command
 says if the server keeps object versions. If it cannot confirm the erasure, the exit code is 1.
 
 At a terminal, the command asks for confirmation.
-After --undo, the next request fetches the zip again. Both acts are in modmirror cluster audit.`,
+After --undo, the next request fetches the zip again; an upload must be published again.
+Both acts are in modmirror cluster audit.`,
 		Example: `  modmirror remove example.com/m@v1.2.3 --reason "contains malware, use v1.2.4"
   modmirror remove --list
   modmirror remove example.com/m@v1.2.3 --undo --reason "false alarm"`,

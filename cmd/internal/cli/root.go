@@ -8,6 +8,7 @@
 //
 //	doctor  runs the checks of "modmirror doctor"
 //	setup   generates the files for a new mirror and installs them on each machine
+//	pack    builds the zip for "modmirror publish"
 //	help    formats the help texts
 //	dist    generates the man pages, shell completions and SBOM for packaging
 package cli
@@ -60,7 +61,7 @@ Exit codes:
 		reloadCommand(), clusterCommand(), edgeCommand(build), followCommand(build), sumDBCommand(), debugCommand())
 	group("Setting up a mirror", initCommand(), installCommand(build))
 	group("For developers", loginCommand(), logoutCommand(), whoamiCommand(), warmCommand(),
-		proveCommand(), whoCommand(), affectedCommand())
+		publishCommand(), proveCommand(), whoCommand(), affectedCommand())
 	group("Access and rules", tokenCommand(), policyCommand(), waiverCommand(), removeCommand(),
 		blocksCommand(), privateCommand(build), signingKeyCommand(), auditCommand())
 	group("Stored data", listCommand(), importCommand(build), exportCommand(), backupCommand(build),

@@ -48,6 +48,7 @@ only its hash. NAME identifies the token in lists and in the audit log.
 With --edge, the token is for the edges of one site, and includes the key with which they recognize
 this mirror. They serve public modules, and the private ones of --read.`,
 		Example: `  T=$(modmirror token add ci --read github.com/acme --expires 90d)
+  modmirror token add release --publish sdk.example.com > release.token
   modmirror token add paris --edge --read github.com/acme > paris.token`,
 		Args: cobra.ExactArgs(1),
 	}
@@ -55,6 +56,8 @@ this mirror. They serve public modules, and the private ones of --read.`,
 	admin := client.TargetFlags(cmd)
 	cmd.Flags().StringSliceVar(&req.Read, "read", nil,
 		"allow reading private modules that match these `patterns`, as in GOPRIVATE; * matches all")
+	cmd.Flags().StringSliceVar(&req.Publish, "publish", nil,
+		"allow uploading versions of the modules that match these `patterns`")
 	cmd.Flags().StringVar(&expires, "expires", "90d",
 		"`lifetime` such as 12h or 90d, a date such as 2030-12-31, or never")
 	cmd.Flags().BoolVar(&req.Admin, "admin", false,
@@ -71,8 +74,8 @@ this mirror. They serve public modules, and the private ones of --read.`,
 		if req.Lifetime, err = parseLifetime(expires, time.Now()); err != nil {
 			return config.Errorf("--expires %q: %v", expires, err)
 		}
-		if len(req.Read) == 0 && !req.Admin && !req.Edge {
-			return config.Errorf("set --read or --admin, for example --read github.com/acme")
+		if len(req.Read)+len(req.Publish) == 0 && !req.Admin && !req.Edge {
+			return config.Errorf("set --read, --publish or --admin, for example --read github.com/acme")
 		}
 
 		req.By = client.Actor()
@@ -86,10 +89,10 @@ this mirror. They serve public modules, and the private ones of --read.`,
 		if err != nil {
 			return err
 		}
-		// An older release ignores the Edge field and creates an ordinary token. Revoke that token.
-		if req.Edge && !created.Edge {
+		// An older release ignores these fields and creates an ordinary token. Revoke that token.
+		if req.Edge && !created.Edge || len(created.Publish) < len(req.Publish) {
 			_, err := api.RevokeToken.Call(cmd.Context(), admin, api.Revocation{Token: req.Name, By: req.By})
-			return errors.Join(errors.New("this mirror is too old for edges; upgrade all its nodes first"), err)
+			return errors.Join(errors.New("this mirror is too old for edges or uploads; upgrade all its nodes first"), err)
 		}
 		return printSecret(cmd, out, created, secret)
 	}
@@ -106,7 +109,7 @@ func printSecret(cmd *cobra.Command, out *output, t api.Token, secret string) er
 	printUnconfirmed(cmd.ErrOrStderr(), t.Unconfirmed)
 	printNodeWarnings(cmd, t.Warnings)
 	if !out.asJSON {
-		rights := catalog.Token{Read: t.Read, Admin: t.Admin, Edge: t.Edge, Expires: t.Expires}.Rights()
+		rights := catalog.Token{Read: t.Read, Publish: t.Publish, Admin: t.Admin, Edge: t.Edge, Expires: t.Expires}.Rights()
 		fmt.Fprintf(cmd.ErrOrStderr(), "token %s (%s) %s. It is shown only once:\n", t.Name, t.ID, rights)
 	}
 

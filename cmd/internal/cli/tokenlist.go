@@ -91,6 +91,9 @@ func printTokens(w io.Writer, all []api.Token) error {
 			reads = truncatePatterns(reads)
 			token.By = "-"
 		}
+		if len(token.Publish) > 0 {
+			reads = append(slices.Clip(reads), "(publishes "+strings.Join(truncatePatterns(token.Publish), ",")+")")
+		}
 		if token.Admin {
 			reads = append(slices.Clip(reads), "(admin)")
 		}

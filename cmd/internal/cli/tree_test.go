@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -69,9 +70,13 @@ func TestExitCodesOfAllCommands(t *testing.T) {
 	t.Chdir(t.TempDir())
 	const version = "example.com/m@v1.0.0"
 	values := strings.NewReplacer("MODULE@VERSION", version, "PATTERN[@VERSIONS]", version, "REPLICAS", "3",
-		"FILE", configFileWith(t, "rules: []"), "DIR|URL|BUNDLE...", ".", "ID", "1")
+		"FILE", configFileWith(t, "rules: []"), "DIR|URL|BUNDLE...", ".", "ID", "1", "VERSION", "v1.0.0")
+	module := t.TempDir()
+	if err := os.WriteFile(filepath.Join(module, "go.mod"), []byte("module example.com/m\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
 	more := map[string]string{"token add": "--admin", "remove": "--reason x", "warm": version, "cluster shrink": "--yes",
-		"export": "--all", "cluster recover": "--show",
+		"export": "--all", "cluster recover": "--show", "publish": module + " --include .",
 		"waiver request": "--reason x", "waiver decline": "--reason x", "waiver approve": "--until 7d"}
 	for name, c := range leaves(Root(config.Build{})) {
 		line := strings.Fields(name)

@@ -50,6 +50,9 @@ func (me whoamiReport) Print(w io.Writer) error {
 
 	t := newTable(w)
 	fmt.Fprintf(t, "mirror\t%s\nname\t%s\nreads\t%s\n", me.URL, login.Printable(name), login.Printable(reads))
+	if len(me.Publish) > 0 {
+		fmt.Fprintf(t, "publishes\t%s\n", login.Printable(strings.Join(me.Publish, ", ")))
+	}
 	if me.Admin {
 		fmt.Fprintln(t, "role\tadmin")
 	}

@@ -167,16 +167,23 @@ var errUnauthorized = errors.New("401 Unauthorized")
 // body.
 func (s *Server) Do(ctx context.Context, method, path string, header http.Header,
 	body []byte) (*http.Response, error) {
+	return s.stream(ctx, method, path, header, bytes.NewReader(body), int64(len(body)))
+}
+
+// stream is like [Server.Do], for a body of the given size that need not be in memory.
+func (s *Server) stream(ctx context.Context, method, path string, header http.Header,
+	body io.Reader, size int64) (*http.Response, error) {
 	server := s.base()
 	client := http.Client{Transport: egress.Checked(nil)}
 	if s.isLocal {
 		client = *runfile.Client
 	}
 
-	req, err := http.NewRequestWithContext(ctx, method, strings.TrimSuffix(server, "/")+path, bytes.NewReader(body))
+	req, err := http.NewRequestWithContext(ctx, method, strings.TrimSuffix(server, "/")+path, body)
 	if err != nil {
 		return nil, config.Errorf("--server: %v", err)
 	}
+	req.ContentLength = size
 	maps.Copy(req.Header, header)
 
 	token, err := s.token(req.URL)

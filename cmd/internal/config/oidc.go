@@ -88,31 +88,31 @@ func readIssuer(n *yaml.Node) (oidc.Issuer, error) {
 // readRule parses a rule, such as {claims: {repository_owner: acme}, read: [github.com/acme]}.
 func readRule(n *yaml.Node) (oidc.Rule, error) {
 	rule := oidc.Rule{Claims: map[string][]string{}}
-	setPatterns := func(list *yaml.Node) error {
-		texts, err := readStrings(list)
-		if err != nil {
-			return err
-		}
-		for _, text := range texts {
-			pattern, err := readRulePattern(text)
-			if err != nil {
-				return errorAt(list, "oidc: read: %v", err)
-			}
-			rule.Read = append(rule.Read, pattern)
-		}
-		return nil
-	}
-
 	keys := fields{
-		"claims": func(claims *yaml.Node) error { return readClaims(claims, "", rule.Claims) },
-		"admin":  boolField(&rule.Admin),
-		"read":   setPatterns,
+		"claims":  func(claims *yaml.Node) error { return readClaims(claims, "", rule.Claims) },
+		"admin":   boolField(&rule.Admin),
+		"read":    rulePatternsField("read", &rule.Read),
+		"publish": rulePatternsField("publish", &rule.Publish),
 	}
 	err := keys.read("oidc: rules", n)
 	return rule, err
 }
 
-// readRulePattern parses a module pattern from a rule's "read" list. The pattern may contain
+func rulePatternsField(key string, patterns *[]string) func(*yaml.Node) error {
+	return func(list *yaml.Node) error {
+		texts, err := readStrings(list)
+		for _, text := range texts {
+			pattern, err := readRulePattern(text)
+			if err != nil {
+				return errorAt(list, "oidc: %s: %v", key, err)
+			}
+			*patterns = append(*patterns, pattern)
+		}
+		return err
+	}
+}
+
+// readRulePattern parses a module pattern of a rule. The pattern may contain
 // placeholders for claims, which are temporarily replaced by plain words so that it can be
 // validated.
 func readRulePattern(text string) (string, error) {

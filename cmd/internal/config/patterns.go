@@ -95,7 +95,7 @@ func (o *Issuers) Warnings() (remarks []string) {
 						"the claim "+claim+" has a regular expression; write a glob, such as repo:acme/*")
 				}
 			}
-			for _, pattern := range rule.Read {
+			for _, pattern := range rule.Patterns() {
 				remarks = append(remarks, patternWarnings(pattern)...)
 			}
 		}

@@ -15,7 +15,8 @@ import (
 type Prefixes []string
 
 // endpoints lists the first path element of each of the mirror's HTTP routes. A test checks that
-// the list is complete. It omits dl, which is a valid prefix: the downloads are then at /dl/dl/.
+// the list is complete. It omits api, artifactory, upload and dl, which are valid prefixes. For
+// example, the downloads are then at /dl/dl/.
 var endpoints = strings.Fields(`account admin assets cached-only dependents device diff events health healthz index
 	manual metrics modules pkg prove raw readyz refused search signin signout src status sumdb uncompressed v1
 	vulndb warm webhook who`)

@@ -92,6 +92,11 @@ func (p Private) Only(match string) Private {
 	return slices.DeleteFunc(slices.Clone(p), func(e privateEntry) bool { return e.Match != match })
 }
 
+// TakesUploads reports whether the entry with the given pattern has "uploads: true".
+func (p Private) TakesUploads(match string) bool {
+	return slices.ContainsFunc(p, func(e privateEntry) bool { return e.uploads && e.Match == match })
+}
+
 // Open opens the source from which each entry's modules are fetched. It skips entries that have no
 // source.
 func (p Private) Open(c upstream.Config) (sources []*upstream.Private, err error) {
@@ -103,7 +108,7 @@ func (p Private) Open(c upstream.Config) (sources []*upstream.Private, err error
 func (p Private) OpenWith(c upstream.Config,
 	clones func() (*git.Clones, error)) (sources []*upstream.Private, err error) {
 	for _, e := range p {
-		if !e.Served || e.Public {
+		if !e.Served || e.Public || e.uploads {
 			continue
 		}
 		s, err := e.open(c, clones)

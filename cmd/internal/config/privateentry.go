@@ -24,6 +24,7 @@ type privateEntry struct {
 	git        string
 	directory  string // subdirectory of the repository that contains the modules
 	plainHTTP  bool
+	uploads    bool // clients publish the versions
 	credential credential.Files
 	ssh        git.SSH
 	app        struct{ ID, Key string } // credentials for authenticating as a GitHub App
@@ -42,6 +43,7 @@ func (e *privateEntry) read(n *yaml.Node) error {
 		"read":          stringField(&reader),
 		"upstream":      stringField(&e.upstream),
 		"git":           stringField(&e.git),
+		"uploads":       boolField(&e.uploads),
 		"old-proxy":     e.oldProxy.read,
 		"directory":     stringField(&e.directory),
 		"plain-http":    boolField(&e.plainHTTP),
@@ -78,7 +80,10 @@ func (e *privateEntry) read(n *yaml.Node) error {
 
 // sourceKind returns the kind of source that the entry's keys select. The default is git.
 func (e *privateEntry) sourceKind() private.SourceKind {
-	if e.upstream != "" {
+	switch {
+	case e.uploads:
+		return private.FromUploads
+	case e.upstream != "":
 		return private.FromProxy
 	}
 	return private.FromGit
@@ -94,6 +99,11 @@ func (e *privateEntry) findMistake(reader string) string {
 	switch {
 	case e.Match == "":
 		return "add the pattern of its modules, such as `match: git.example.com`"
+	case e.uploads && (hasSource || e.Public || e.oldProxy.url != ""):
+		return "a path has one source: with uploads, leave out upstream, git, old-proxy and public; " +
+			"modmirror import copies the versions of an old proxy"
+	case e.uploads && (hasCredential || e.ssh != git.SSH{}):
+		return "uploads need no credential here: leave it out, and run modmirror token add --publish"
 	case e.git == "" && e.directory != "":
 		return "directory needs the URL of the repository: add git"
 	case e.plainHTTP && !strings.HasPrefix(e.git, "http://"):
@@ -176,6 +186,9 @@ func (e privateEntry) openGit(c upstream.Config, clones func() (*git.Clones, err
 func (e privateEntry) summary() string {
 	line := fmt.Sprintln(strings.ToLower(e.Match), e.Public, e.Served, e.Anyone,
 		Redact("", e.upstream), Redact("", e.git))
+	if e.uploads {
+		return line + "uploads"
+	}
 	return line + Redact("", e.oldProxy.url)
 }
 

@@ -119,6 +119,7 @@ func (y *year) runAccidents() {
 	others := []func(){y.restoreEarlier, y.trial, y.trialWhileDown, y.changePrefix, y.emptyBucket, y.loseBucket}
 
 	for left := yearAccidents; left > 0; left-- {
+		y.upload()
 		for range 3 {
 			work[y.rng.IntN(len(work))]()
 			y.commit()

@@ -24,7 +24,7 @@ var edgeRoutes = []string{
 	api.ListBlocks.Pattern(), api.ShowCluster.Pattern(), api.ListAudit.Pattern(), api.ShowScrub.Pattern(),
 	api.Scrub.Pattern(), api.CollectGarbage.Pattern(), api.AckFork.Pattern(),
 	api.ShowStatus.Pattern(), api.Prove.Pattern(), api.AwaitCurrent.Pattern(), api.Reload.Pattern(),
-	api.Debug.Pattern(), "/v1/program/", "/dl/",
+	api.Debug.Pattern(), "/v1/program/", "/dl/", "/api/system/version", "/artifactory/api/system/version",
 }
 
 // centrePaths lists the URL prefixes that even an edge with --keep-all does not handle itself. They
@@ -59,6 +59,8 @@ func (o *edgeFeature) routes(table []Route) []Route {
 		switch {
 		case slices.Contains(loginRoutes, route.Pattern):
 			add(route.Pattern, ClientPort, anyone, rawHandler(http.HandlerFunc(o.forwardLogin)))
+		case strings.HasPrefix(route.Pattern, "PUT "):
+			add(route.Pattern, ClientPort, anyone, stream(o.refuseUpload))
 		case o.isLocal(route):
 			adapted = append(adapted, route)
 		case route.Pattern == "/":

@@ -158,6 +158,7 @@ func newResolver(n *Node, index resolve.Index, upstream resolve.Upstream, blocka
 		Retry:    n.clientRetry(),
 		IsEdge:   n.edge != nil,
 		Health:   n.sourceHealth,
+		Sync:     n.cluster.Raft.Sync,
 		OpenZip: func(ctx context.Context, man artifact.Manifest) (*os.File, error) {
 			return n.modules.fetcher.OpenZip(ctx, man)
 		},

@@ -18,7 +18,7 @@ import (
 
 // servePrivate has a node serve the private modules below corp.example.
 func servePrivate(n *simNode) {
-	n.private = privateOf("[{match: corp.example, read: anyone, upstream: \"http://" + simUpstream + "\"}]")
+	n.private = privateOf("[{match: corp.example, read: anyone, upstream: \"http://" + simUpstream + "\"}, " + simUploadEntry + "]")
 }
 
 // A cluster fetches a private version once, whichever nodes get the requests. It asks no checksum

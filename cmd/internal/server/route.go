@@ -16,10 +16,11 @@ import (
 // Route is a row of the route table.
 //
 // On the internal port, Pattern uses the syntax of [http.ServeMux]. On the client port, it takes
-// one of three forms:
+// one of four forms:
 //
 //	POST /warm        this method and path
 //	/modules/         GET and HEAD of a path; a final slash includes the paths below, except in "/"
+//	PUT /upload       uploads, which get all PUT requests that match no other route
 //	MODULE/@v/list    the GOPROXY protocol, which gets all requests that match no other route
 //
 // A [page] may have a second row for POST. There too, a final slash includes the paths below. The

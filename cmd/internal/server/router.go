@@ -23,6 +23,7 @@ type router struct {
 	pages    []pageRoute
 	forms    []pageRoute // POST handlers for the forms on web pages
 	modules  http.Handler
+	uploads  http.Handler
 }
 
 type pageRoute struct {
@@ -100,6 +101,8 @@ func (rt *router) add(route Route, m *mirror.Mirror, adminPort *admin.ClientPort
 	}
 
 	switch {
+	case method == http.MethodPut:
+		rt.uploads = h
 	case hasMethod:
 		rt.byPath[path] = h
 	case strings.HasPrefix(route.Pattern, "/"):
@@ -126,6 +129,10 @@ func (rt *router) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 	if h := findRoute(rt.pages, path); h != nil {
 		h.ServeHTTP(w, r)
+		return
+	}
+	if r.Method == http.MethodPut {
+		rt.uploads.ServeHTTP(w, r)
 		return
 	}
 	rt.modules.ServeHTTP(w, r)

@@ -41,6 +41,7 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 	modules := rawHandler(web.RedirectToDocs(m))
 	sumDB := rawHandler(m.SumDB(n.storage.sumDBs))
 	uncompressed := rawHandler(m.Uncompressed(sumDB.raw))
+	uploads := rawHandler(n.uploads())
 	metrics := promhttp.HandlerFor(n.metrics, promhttp.HandlerOpts{})
 	warmer := &warm.Handler{Get: m.Get, May: n.rules.access.May, Refused: n.ledger.Refused, SendError: m.SendError}
 
@@ -109,6 +110,15 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 		{"/cached-only/sumdb/", ClientPort, anyClient, sumDB},
 		{"/uncompressed", ClientPort, anyClient, uncompressed},
 		{"/uncompressed/", ClientPort, anyClient, uncompressed},
+
+		// Publishing, in the forms of Artifactory, Gitea and Nexus.
+		{"PUT MODULE/@v/VERSION.zip", ClientPort, loggedIn, uploads},
+		{"PUT MODULE/@v/VERSION.mod", ClientPort, loggedIn, uploads},
+		{"PUT MODULE/@v/VERSION.info", ClientPort, loggedIn, uploads},
+		{"PUT /upload", ClientPort, loggedIn, uploads},
+		{"PUT /VERSION.zip", ClientPort, loggedIn, uploads},
+		{"/api/system/version", ClientPort, anyone, get(alwaysOn, serveArtifactoryVersion)},
+		{"/artifactory/api/system/version", ClientPort, anyone, get(alwaysOn, serveArtifactoryVersion)},
 
 		// Other machine-readable endpoints.
 		{"/index", ClientPort, anyClient, rawHandler(m.Feed(feedCatalog{n.replica.Catalog, n}))},

@@ -136,6 +136,7 @@ func (r *simRules) command(l *simLife, what, path string, body any) bool {
 
 func (r *simRules) addToken(l *simLife, token catalog.Token) bool {
 	q := api.TokenRequest{Name: token.Name, Hash: hex.EncodeToString(token.Hash[:]), Read: []string{simSecret}}
+	q.Publish = []string{simUploaded}
 	return r.command(l, "token add "+token.Name, "/v1/tokens", q)
 }
 

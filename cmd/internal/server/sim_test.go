@@ -33,6 +33,7 @@ import (
 //   - sim_outage_test.go: requests and commands that must work in an outage (I16).
 //   - sim_bucket_test.go: a faulty bucket, and the backup in it (I17).
 //   - sim_hiccup_test.go, sim_passing_test.go: short faults, in a run of their own (I18).
+//   - sim_uploads_test.go: publishers who race (I19).
 //   - sim_watchdog_test.go: fails a run that is stuck.
 //
 // The seed does not fix the order in which goroutines run, so the trace of a failed run is kept.
@@ -109,8 +110,8 @@ func (s *sim) run() {
 	s.publish(s.rng, simProbed.Path, simProbed.Version)
 	own := newSimOwn(s)
 	for _, n := range s.nodes {
-		n.private = privateOf(fmt.Sprintf(`[{match: corp.example, read: anyone, upstream: %[1]q}, {match: %[2]s, upstream: %[1]q}]`,
-			"http://"+simUpstream, simSecret))
+		n.private = privateOf(fmt.Sprintf(`[{match: corp.example, read: anyone, upstream: %[1]q}, {match: %[2]s, upstream: %[1]q}, %[3]s]`,
+			"http://"+simUpstream, simSecret, simUploadEntry))
 		n.extra = []string{"--list-ttl", simListTTL.String()}
 	}
 	stop := make(chan struct{})
@@ -125,7 +126,8 @@ func (s *sim) run() {
 	for i := range 4 {
 		s.clients.Go(func() { s.client(i+1, stop) })
 	}
-	for _, actor := range []func(chan struct{}){s.ticker, s.rules.run, s.rules.probeAll, s.watchHealth} {
+	uploads := &simUploads{sim: s}
+	for _, actor := range []func(chan struct{}){s.ticker, s.rules.run, s.rules.probeAll, s.watchHealth, uploads.run} {
 		s.clients.Go(func() { actor(stop) })
 	}
 	databases := map[string]string{simDatabase: s.source.main.Key()}
@@ -136,12 +138,15 @@ func (s *sim) run() {
 	s.steps(s.faults, s.settle)
 	close(stop)
 	s.clients.Wait()
+	if own != nil {
+		own.private = append(own.private, uploads.tried...)
+	}
 	s.steps(
 		func() { s.awaitWhole(simSettle) }, // again, to include the last client requests
 		s.rules.ensureReader, s.behindOnRules, s.rules.checkHealed,
 		own.checkHealed, // first, because lists leave out versions while no head is signed
 		func() { s.awaitWhole(simSettle) },
-		s.check.tick, s.check.everywhere, s.check.linear, s.bucket.checkHealed,
+		s.check.tick, s.check.everywhere, s.check.linear, s.bucket.checkHealed, uploads.checkHealed,
 		func() { s.outage(databases) },
 	)
 	s.end()

@@ -20,7 +20,7 @@ func (n *Node) hasOutage(match string) bool {
 
 // entryHealth combines this node's view of a source with that of its peers or its centre.
 func (n *Node) entryHealth(match, path string, waited time.Duration) retry.Health {
-	if n.config.Offline {
+	if n.config.Offline || n.edge == nil && n.currentConfig.Load().Private.TakesUploads(match) {
 		return retry.Health{}
 	}
 

@@ -89,6 +89,11 @@ func (s *storedNode) StoredAt(ctx context.Context, mv module.Version) time.Time 
 	return at
 }
 
+func (s *storedNode) Provenance(ctx context.Context, mv module.Version) artifact.Provenance {
+	p, _ := s.n.replica.Catalog.Provenance(ctx, mv) // catalog damage is reported elsewhere
+	return p
+}
+
 func (s *storedNode) FetchInfo(ctx context.Context, mv module.Version) error {
 	req := artifact.Request{Op: artifact.OpArtifact, Module: mv, Kind: artifact.Info}
 	return s.n.modules.fetcher.Ensure(ctx, req, "page")

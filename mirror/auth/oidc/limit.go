@@ -84,6 +84,7 @@ func (v *Verifier) Limit(r auth.Reader) (auth.Reader, error) {
 	for _, p := range v.providers {
 		if current, admitted := p.issuer.rightsOfStoredClaims(r.Claims); admitted {
 			r.Read = commonRights(r.Read, current.Read)
+			r.Publish = commonRights(r.Publish, current.Publish)
 			r.Admin = r.Admin && current.Admin
 			return r, nil
 		}

@@ -203,6 +203,7 @@ func (i *issuer) reader(standard jwt.Claims, all map[string]any, now time.Time) 
 	// an admin starts may match the same rules, but must not become an admin.
 	r.Admin = r.Admin && i.Client.ID == ""
 	r.Name = displaySubject(standard) + " of " + strings.TrimPrefix(i.URL, "https://")
+	r.Build, r.UnsafeEvent = buildOf(all), unsafeEvent(all)
 	r.Expires = standard.Expiry.Time().Add(leeway)
 	return r, nil
 }

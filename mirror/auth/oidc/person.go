@@ -42,7 +42,7 @@ func (i *issuer) person(claims map[string]any) (auth.Reader, error) {
 
 	r.Name = name
 	r.Person = name
-	r.Claims = i.claimsToKeep(claims, r.Read)
+	r.Claims = i.claimsToKeep(claims, slices.Concat(r.Read, r.Publish))
 	return r, nil
 }
 
@@ -98,7 +98,7 @@ func isUnsafeInName(c rune) bool {
 func (i *issuer) claimsInRules() (names []string) {
 	for _, rule := range i.Rules {
 		names = slices.AppendSeq(names, maps.Keys(rule.Claims))
-		for _, claim := range ClaimInPattern.FindAllString(strings.Join(rule.Read, " "), -1) {
+		for _, claim := range ClaimInPattern.FindAllString(strings.Join(rule.Patterns(), " "), -1) {
 			names = append(names, claim[1:len(claim)-1])
 		}
 	}

@@ -33,22 +33,29 @@ type Rule struct {
 	// [expand].
 	Read  []string
 	Admin bool `json:",omitempty"`
+	// Publish lists the modules that the rule allows to upload, in the form of Read.
+	Publish []string `json:",omitempty"`
 }
+
+// Patterns returns the module patterns of all permissions that the rule grants.
+func (r *Rule) Patterns() []string { return slices.Concat(r.Read, r.Publish) }
 
 // check validates the rule. If needsOwner is true, people outside the company may also get tokens
 // from the issuer, so the rule must be restricted to specific owners, such as a GitHub organization
 // (see namesOwner).
 func (r *Rule) check(needsOwner bool) error {
 	switch {
-	case len(r.Read) == 0 && !r.Admin:
+	case len(r.Patterns()) == 0 && !r.Admin:
 		return errors.New("a rule must say which modules it gives access to: add patterns of private modules")
 	case r.Admin && len(r.Claims) == 0:
 		return errors.New("a rule would make every account an admin: add claims, such as a group")
+	case len(r.Publish) > 0 && len(r.Claims) == 0:
+		return errors.New("a rule would let every account publish: add claims, such as a repository or a group")
 	}
 
-	for _, pattern := range r.Read {
+	for _, pattern := range r.Patterns() {
 		if host, _, _ := strings.Cut(pattern, "/"); strings.Contains(host, "{") {
-			return fmt.Errorf("read: %s: a claim can only follow the host, as in gitlab.example.com/{groups}", pattern)
+			return fmt.Errorf("%s: a claim can only follow the host, as in gitlab.example.com/{groups}", pattern)
 		}
 	}
 
@@ -94,9 +101,13 @@ func rightsOf(rules []Rule, claims map[string]any) (r auth.Reader, matched bool)
 		for _, pattern := range rule.Read {
 			r.Read = append(r.Read, expand(pattern, claims)...)
 		}
+		for _, pattern := range rule.Publish {
+			r.Publish = append(r.Publish, expand(pattern, claims)...)
+		}
 	}
 
 	r.Read = withoutCovered(r.Read)
+	r.Publish = withoutCovered(r.Publish)
 	return r, matched
 }
 

@@ -40,8 +40,9 @@ type SourceKind uint8
 
 // The kinds of sources.
 const (
-	FromProxy SourceKind = iota // another module proxy
-	FromGit                     // git repositories
+	FromProxy   SourceKind = iota // another module proxy
+	FromGit                       // git repositories
+	FromUploads                   // clients publish the versions
 )
 
 // All is the pattern that matches every module.
@@ -295,6 +296,26 @@ func (l *List) IsServed(modulePath string) bool {
 func (l *List) IsFromGit(modulePath string) bool {
 	e := l.Of(modulePath)
 	return e != nil && e.Kind == FromGit
+}
+
+// IsFromUploads reports whether clients publish the module's versions to the mirror or its centre.
+func (l *List) IsFromUploads(modulePath string) bool {
+	e := l.Of(modulePath)
+	return e != nil && e.Kind == FromUploads
+}
+
+// IsFirstHand reports whether the module comes from git or from uploads. Its authors expect a new
+// version to be available at once, so its lists and "not found" answers are cached only briefly.
+func (l *List) IsFirstHand(modulePath string) bool {
+	e := l.Of(modulePath)
+	return e != nil && e.Kind != FromProxy
+}
+
+// TakesUploads reports whether p can match modules that come from uploads.
+func (l *List) TakesUploads(p names.Pattern) bool {
+	return slices.ContainsFunc(l.load().entries, func(e entry) bool {
+		return e.Kind == FromUploads && e.pattern.MayOverlap(p)
+	})
 }
 
 // Serves reports whether p can match private modules that clients can read.

@@ -151,6 +151,11 @@ func shard(path string, n int) int {
 // get returns a module's version list or @latest response for a client. The table at [pathCache]
 // shows when it asks the upstream.
 func (p *pathCache) get(ctx context.Context, path string, cachedOnly bool) (*Answer, artifact.Outcome, error) {
+	if p.TakesUploads(path) {
+		a, err := p.fromUploads(ctx, p.op, path, cachedOnly)
+		return a, artifact.OutcomeHit, err
+	}
+
 	e, _ := p.memory.Get(path)
 	if e != nil && p.config.Peers != nil && e.epoch != p.epoch(path).Load() {
 		e = p.catchUp(ctx, path) // another node may have refreshed the answer
@@ -166,7 +171,7 @@ func (p *pathCache) get(ctx context.Context, path string, cachedOnly bool) (*Ans
 			return e.answer, artifact.OutcomeHit, nil
 		case e.hasJustFailed():
 			return p.serveStale(e)
-		case age < 2*p.config.ListTTL && !p.config.Private.IsFromGit(path):
+		case age < 2*p.config.ListTTL && !p.config.Private.IsFirstHand(path):
 			p.refreshLater(path)
 			return e.answer, artifact.OutcomeStale, nil
 		}

@@ -19,9 +19,9 @@ import (
 //	after a push event                      0
 
 // ttlOf returns how long to cache a "not found" or a query result for a module. It shortens the
-// given ttl for modules that come from git.
+// given ttl for modules that come from git or from uploads.
 func (c *Config) ttlOf(modulePath string, ttl time.Duration) time.Duration {
-	if c.Private.IsFromGit(modulePath) {
+	if c.Private.IsFirstHand(modulePath) {
 		return min(ttl, artifact.MirrorLag)
 	}
 	return ttl

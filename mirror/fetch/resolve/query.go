@@ -24,6 +24,11 @@ func queryKey(mv module.Version) string { return "query " + mv.Path + "@" + mv.V
 // Query returns the .info file of the version that a branch, a commit or a version prefix resolves
 // to. It never returns a stale answer, which would be wrong after a push.
 func (r *Resolver) Query(ctx context.Context, mv module.Version, cachedOnly bool) (*Answer, artifact.Outcome, error) {
+	if r.TakesUploads(mv.Path) {
+		a, err := r.queryUploads(ctx, mv)
+		return a, artifact.OutcomeHit, err
+	}
+
 	key := queryKey(mv)
 	if q, ok := r.queries.Get(key); ok {
 		return q.Answer, artifact.OutcomeHit, nil

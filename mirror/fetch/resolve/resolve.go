@@ -16,6 +16,8 @@
 // may in turn join a second flight, with the key "upstream …", which contacts no peer. Requests
 // from peers join only the second kind, so two nodes cannot deadlock.
 //
+// Uploaded modules have no upstream, and are answered from the catalog (uploads.go).
+//
 // The answers are unfiltered. Package offer removes the versions that a client must not get.
 package resolve
 
@@ -77,6 +79,8 @@ type Config struct {
 	// Health returns the health of a module's source; see [retry.Host.Health]. It must not block.
 	// If it is nil, all sources count as up.
 	Health func(path string, waited time.Duration) retry.Health
+	// Sync waits until Index has all committed changes. It may be nil.
+	Sync func(context.Context) error
 	// OpenZip opens the zip of a held version. The file is nil if this node has no disk space for
 	// it.
 	OpenZip func(context.Context, artifact.Manifest) (*os.File, error)
@@ -209,7 +213,7 @@ func (r *Resolver) Published(ctx context.Context, mv module.Version) {
 	}
 
 	r.noModules.notePublished(mv)
-	if !r.IsOffline() && r.isListedAsNoModule(ctx, mv.Path) {
+	if !r.IsOffline() && !r.TakesUploads(mv.Path) && r.isListedAsNoModule(ctx, mv.Path) {
 		r.list.refreshLater(mv.Path)
 	}
 }

@@ -116,11 +116,16 @@ type privateEntry struct {
 	Anyone bool   `json:"anyone,omitzero"`
 	Git    bool   `json:"git,omitzero"`
 	Pages  bool   `json:"pages,omitzero"`
+	// Older edges ignore Uploads. They then cache lists as for a proxy, which is safe.
+	Uploads bool `json:"uploads,omitzero"`
 }
 
 func (e privateEntry) kind() private.SourceKind {
-	if e.Git {
+	switch {
+	case e.Git:
 		return private.FromGit
+	case e.Uploads:
+		return private.FromUploads
 	}
 	return private.FromProxy
 }
@@ -136,12 +141,13 @@ func (r Rules) Encode() ([]byte, error) {
 	})
 	for _, e := range r.Private {
 		d.Entries = append(d.Entries, privateEntry{
-			Match:  e.Match,
-			Public: e.Public,
-			Served: e.Served,
-			Anyone: e.Anyone,
-			Git:    e.Kind == private.FromGit,
-			Pages:  e.Pages,
+			Match:   e.Match,
+			Public:  e.Public,
+			Served:  e.Served,
+			Anyone:  e.Anyone,
+			Git:     e.Kind == private.FromGit,
+			Uploads: e.Kind == private.FromUploads,
+			Pages:   e.Pages,
 		})
 	}
 

@@ -20,6 +20,7 @@
 // A private version is not in any public checksum database. Its first ingest fetches go.mod, info
 // and zip together, and computes the record after step 3 (private.go). A single Raft command
 // publishes all of them. After a crash before that commit, the next ingest starts over.
+// A version that a client uploads takes the same steps (upload.go).
 //
 // Two nodes may accept different bytes for one artifact, such as an info with a different
 // timestamp, or a repacked zip with the same h1. The catalog keeps whichever is published first.

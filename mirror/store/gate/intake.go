@@ -31,6 +31,8 @@ type intake struct {
 
 	// staged postpones the fsync of the blob's directory until [Gate.PublishStaged].
 	staged bool
+	// upload is set if a client publishes the version.
+	upload *artifact.Provenance
 
 	// modSum returns the go.sum hash of the go.mod, waiting for its download if necessary. It is
 	// needed to compute the record of a new private version.

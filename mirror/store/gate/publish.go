@@ -89,7 +89,7 @@ func (in *intake) publish(ctx context.Context) (artifact.Manifest, error) {
 // awaitPublication waits until peers have acknowledged all blobs, and returns the publication to
 // commit.
 func (in *intake) awaitPublication(ctx context.Context) (artifact.Publication, error) {
-	p := artifact.Publication{Manifest: in.man}
+	p := artifact.Publication{Manifest: in.man, Upload: in.upload}
 	for _, part := range append([]*intake{in}, in.siblings...) {
 		part.addTo(&p)
 		acks, err := part.awaitAcks(ctx)
@@ -153,6 +153,9 @@ func (in *intake) addTo(p *artifact.Publication) {
 // reportConflict alerts the operator that the cluster has already committed a different file or
 // different hashes for this version.
 func (in *intake) reportConflict(err error) {
+	if in.upload != nil {
+		return // only the publisher needs to know
+	}
 	in.gate.config.Reporter.Alarm(in.requestID, FailConflict, err, Event{
 		Module: in.man.Module,
 		Kind:   in.kind,

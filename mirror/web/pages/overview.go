@@ -105,7 +105,9 @@ func (s *overviewHandler) serve(w http.ResponseWriter, r *http.Request) error {
 		return err
 	case layout.WantsJSON(r) && mv.Version != "":
 		s.Modules.AddDates(r, v)
-		return layout.SendJSON(w, r, newStatusJSON(v))
+		status := newStatusJSON(v)
+		status.Upload = s.Modules.Provenance(r, v)
+		return layout.SendJSON(w, r, status)
 	case layout.WantsJSON(r), q.Get("tab") == "versions", q.Has("from"):
 		return s.serveVersions(w, r, v)
 	}
@@ -143,11 +145,13 @@ type overviewPage struct {
 	Recent     versionList
 	Dates      map[string]labelledTime // the date of each version in Recent
 	ModuleInfo moduleInfo
+	Upload     artifact.Provenance
 }
 
 func (s *overviewHandler) serveOverview(w http.ResponseWriter, r *http.Request, v *stored.Version) (err error) {
 	page := overviewPage{Frame: s.Site.Frame(r, v.Module.Path+" "+v.Module.Version), V: v}
 	page.Header = v.Header(page.Frame, "Overview")
+	page.Upload = s.Modules.Provenance(r, v)
 	if page.Recent, err = s.listVersions(r, v, versionQuery{limit: recentVersions}); err != nil {
 		return err
 	}

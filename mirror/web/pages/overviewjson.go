@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"modmirror/mirror"
+	"modmirror/mirror/artifact"
 	"modmirror/mirror/web/stored"
 )
 
@@ -29,6 +30,8 @@ type statusJSON struct {
 	Retraction string            `json:"retraction,omitempty"` // the author's reason for retracting the version
 	Deprecated string            `json:"deprecated,omitempty"`
 	Record     *recordJSON       `json:"record,omitempty"`
+
+	Upload artifact.Provenance `json:"upload,omitzero"` // not in lists
 }
 
 type refusalJSON struct {

@@ -5,6 +5,8 @@ import (
 	"net/http"
 	"time"
 
+	"modmirror/mirror/artifact"
+
 	"golang.org/x/mod/module"
 )
 
@@ -20,6 +22,8 @@ type Node interface {
 	Removed(ctx context.Context) map[module.Version]bool
 	// StoredAt returns when the manifest of a version last changed, or the zero time.
 	StoredAt(ctx context.Context, mv module.Version) time.Time
+	// Provenance returns who uploaded a version, or the zero value.
+	Provenance(ctx context.Context, mv module.Version) artifact.Provenance
 	// FetchInfo fetches the .info file of a stored version. The fetch may continue after ctx is
 	// done.
 	FetchInfo(ctx context.Context, mv module.Version) error

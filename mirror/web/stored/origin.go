@@ -71,6 +71,14 @@ func (s *Modules) StoredAt(r *http.Request, v *Version) time.Time {
 	return s.config.Node.StoredAt(r.Context(), v.Module)
 }
 
+// Provenance returns who uploaded v. It is zero for a version from another source.
+func (s *Modules) Provenance(r *http.Request, v *Version) artifact.Provenance {
+	if !v.Record.IsOwn() {
+		return artifact.Provenance{}
+	}
+	return s.config.Node.Provenance(r.Context(), v.Module)
+}
+
 const maxOriginURL = 300 // a longer repository URL in an .info file is ignored
 
 // Repository returns the URL of v's repository, taken from its .info file or guessed from its

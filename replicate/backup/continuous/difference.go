@@ -320,7 +320,8 @@ func compareAudits(ctx context.Context, ours, theirs *catalog.Reader) (shared ti
 // instead.
 func isRotatedOrRestricted(ours, theirs catalog.Token) bool {
 	rotated := ours.Kind == catalog.CI && theirs.Kind == catalog.Rotated
-	return rotated || ours.Admin && !theirs.Admin || !slices.Equal(ours.Read, theirs.Read)
+	samePatterns := slices.Equal(ours.Read, theirs.Read) && slices.Equal(ours.Publish, theirs.Publish)
+	return rotated || ours.Admin && !theirs.Admin || !samePatterns
 }
 
 // addRemovalsBlocksAndPolicy records in d the version removals, malware blocks and policy update

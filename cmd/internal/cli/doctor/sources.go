@@ -180,6 +180,8 @@ func (c *checker) checkPrivateSources(ctx context.Context) {
 		usesGit := entry.Kind == private.FromGit
 		needsGit = needsGit || usesGit
 		switch {
+		case entry.Kind == private.FromUploads:
+			c.ok("private", "%s: takes uploads, which only a backup can restore", entry.Match)
 		case usesGit && gitErr != nil:
 			c.skip("private", "%s needs git", entry.Match)
 		case err != nil:

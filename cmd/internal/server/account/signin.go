@@ -153,11 +153,12 @@ func (p *Pages) redeem(r *http.Request, provider *oidc.Provider,
 	}
 
 	identity := tokens.Identity{
-		Name:   person.Person,
-		Read:   person.Read,
-		Admin:  person.Admin,
-		Claims: person.Claims,
-		Began:  p.startTimeOf(ctx, a),
+		Name:    person.Person,
+		Read:    person.Read,
+		Publish: person.Publish,
+		Admin:   person.Admin,
+		Claims:  person.Claims,
+		Began:   p.startTimeOf(ctx, a),
 	}
 	secret, token, err := p.config.People.SignIn(ctx, identity, p.browserLabel(r))
 	return secret, token.Expires, err

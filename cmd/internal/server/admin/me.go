@@ -18,6 +18,7 @@ func (s Rules) Me(r api.Request, _ api.None) (api.Me, error) {
 		Kind:    "jwt",
 		ID:      c.Token,
 		Read:    append([]string{}, c.Read...),
+		Publish: c.Publish,
 		Admin:   c.Admin,
 		Expires: c.Expires,
 	}

@@ -26,6 +26,7 @@ func tokenOf(r api.Request, t catalog.Token) api.Token {
 		Person:  t.Person(),
 		Label:   t.Label,
 		Read:    append([]string{}, t.Read...),
+		Publish: t.Publish,
 		Admin:   t.Admin,
 		Created: t.Created.Truncate(time.Second),
 		By:      cmp.Or(t.By, t.Owner),
@@ -113,6 +114,11 @@ func (s Rules) AddToken(r api.Request, q api.TokenRequest) (api.Token, error) {
 			response.Warnings = append(response.Warnings, text+" matches no private modules that this mirror serves")
 		}
 	}
+	for _, text := range t.Publish {
+		if !s.Private.TakesUploads(names.StoredPattern(text)) {
+			response.Warnings = append(response.Warnings, text+" matches no private entry with `uploads: true`")
+		}
+	}
 	return response, s.Raft.Replica.Tokens.AddToken(r.Context(), t)
 }
 
@@ -169,6 +175,7 @@ func (s Rules) RotateToken(r api.Request, q api.Rotation) (api.Token, error) {
 		return api.Token{}, badRequest(err)
 	}
 	t.Read = old.Read
+	t.Publish = old.Publish
 	t.Admin = old.Admin
 	t.Edge = old.Edge
 

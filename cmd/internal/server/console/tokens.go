@@ -37,7 +37,9 @@ func showTokens(v *pageState) error {
 			return err
 		}
 	}
-	all = slices.DeleteFunc(all, func(t api.Token) bool { return !v.matches(append(t.Read, t.ID, t.Name, t.Label)...) })
+	all = slices.DeleteFunc(all, func(t api.Token) bool {
+		return !v.matches(slices.Concat(t.Read, t.Publish, []string{t.ID, t.Name, t.Label})...)
+	})
 	// Sorting by kind puts the CI tokens first.
 	slices.SortStableFunc(all, func(a, b api.Token) int { return strings.Compare(a.Kind, b.Kind) })
 
@@ -67,12 +69,13 @@ func newSecret(name string) (secret, hash string) {
 
 func addToken(v *pageState) (err error) {
 	q := api.TokenRequest{
-		Name:  v.field("name"),
-		Admin: v.Form.Has("admin"),
-		Edge:  v.Form.Has("edge"),
-		Read:  strings.Fields(strings.ReplaceAll(v.field("read"), ",", " ")),
+		Name:    v.field("name"),
+		Admin:   v.Form.Has("admin"),
+		Edge:    v.Form.Has("edge"),
+		Read:    strings.Fields(strings.ReplaceAll(v.field("read"), ",", " ")),
+		Publish: strings.Fields(strings.ReplaceAll(v.field("publish"), ",", " ")),
 	}
-	if len(q.Read) == 0 && !q.Admin && !q.Edge {
+	if len(q.Read)+len(q.Publish) == 0 && !q.Admin && !q.Edge {
 		return layout.BadRequest("name the modules that the token may read, or make it an admin")
 	}
 	if q.Lifetime, err = v.secondsField("lifetime", "never"); err != nil {

@@ -19,7 +19,7 @@ type Bar struct {
 
 	mu     sync.Mutex // guards the fields below, and writes to w
 	bar    *progressbar.ProgressBar
-	logged time.Time // when Versions last wrote a line
+	logged time.Time // when Report last wrote a line
 }
 
 // New returns a Bar that writes to w.
@@ -87,6 +87,17 @@ func (p *Bar) Versions(done, total int) {
 	if p.bar == nil {
 		p.stage("versions", total)
 	}
+	p.report("versions", done, total)
+}
+
+// Report is like [Bar.Versions] for another unit, but starts no bar.
+func (p *Bar) Report(unit string, done, total int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.report(unit, done, total)
+}
+
+func (p *Bar) report(unit string, done, total int) {
 	p.set(done)
 
 	if p.terminal || time.Since(p.logged) < 10*time.Second {
@@ -95,9 +106,9 @@ func (p *Bar) Versions(done, total int) {
 
 	p.logged = time.Now()
 	if total < done { // the total is unknown
-		fmt.Fprintf(p.w, "%d versions\n", done)
+		fmt.Fprintf(p.w, "%d %s\n", done, unit)
 	} else {
-		fmt.Fprintf(p.w, "%d of %d versions\n", done, total)
+		fmt.Fprintf(p.w, "%d of %d %s\n", done, total, unit)
 	}
 }
 

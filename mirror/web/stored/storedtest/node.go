@@ -61,3 +61,6 @@ func (f *Fake) AllVersions(_ context.Context, path string) (versions []string, _
 	}
 	return versions, nil
 }
+
+// Provenance reports that no version was uploaded.
+func (f *Fake) Provenance(context.Context, module.Version) (none artifact.Provenance) { return none }

@@ -1,0 +1,131 @@
+// Package pack builds the zip that "modmirror publish" uploads (go.dev/ref/mod#zip-files).
+//
+// The files come from the checked-out commit, as the go command would read them with
+// GOPROXY=direct. There are two differences: Git LFS files have their content, and the paths that
+// the user includes are read from the disk. Nothing else leaves the working directory, because
+// untracked and ignored files may hold secrets.
+package pack
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"golang.org/x/mod/modfile"
+	"golang.org/x/mod/module"
+	"golang.org/x/mod/sumdb/dirhash"
+	modzip "golang.org/x/mod/zip"
+
+	"modmirror/mirror/artifact"
+)
+
+// Config selects the files of a version.
+type Config struct {
+	Dir     string // has the go.mod
+	Version string
+	Include []string // files and directories to read from the disk, relative to Dir
+	Temp    string   // an empty directory for the zip and other files, which the caller removes
+}
+
+// Zip is a packed version.
+type Zip struct {
+	Module        module.Version
+	File          string
+	Digest        artifact.Digest
+	Sum, GoModSum string   // the go.sum hashes
+	Files         []string // sorted, and relative to the module
+	Untracked     []string // untracked and ignored paths that were left out
+	Build         artifact.Build
+}
+
+// Module packs the module in c.Dir.
+func Module(ctx context.Context, c Config) (*Zip, error) {
+	mv, err := nameOf(c.Dir, c.Version)
+	if err != nil {
+		return nil, err
+	}
+	included, err := parseIncludes(c.Include)
+	if err != nil {
+		return nil, err
+	}
+
+	z := &Zip{Module: mv, File: filepath.Join(c.Temp, "module.zip")}
+	files := fileSet{}
+	if err := files.addFromDisk(c.Dir, included); err != nil {
+		return nil, err
+	}
+
+	repo, err := openCheckout(ctx, c.Dir)
+	switch {
+	case err == nil:
+		defer repo.close()
+		if err := repo.addTo(ctx, z, files, included, c.Temp); err != nil {
+			return nil, err
+		}
+	case !included.covers("."):
+		return nil, fmt.Errorf("%s is not in a git checkout with a commit (%v); "+
+			"to publish all its files, add --include . and check them with --dry-run", c.Dir, err)
+	}
+
+	if files["go.mod"] == nil {
+		return nil, errors.New("go.mod is not committed; commit it, or add --include . to publish all files on the disk")
+	}
+	return z, z.write(files)
+}
+
+// nameOf returns the module in dir with the given version, if the two fit together.
+func nameOf(dir, version string) (mv module.Version, err error) {
+	name := filepath.Join(dir, "go.mod")
+	data, err := os.ReadFile(name)
+	if err != nil {
+		return mv, fmt.Errorf("%w; name the directory that has the module's go.mod", err)
+	}
+	f, err := modfile.ParseLax(name, data, nil)
+	if err != nil {
+		return mv, err
+	}
+	if f.Module == nil {
+		return mv, fmt.Errorf("%s has no module line; add one", name)
+	}
+
+	mv = module.Version{Path: f.Module.Mod.Path, Version: version}
+	return mv, artifact.CheckUploadName(mv)
+}
+
+// write creates the zip, and computes its hashes. The same files always give the same bytes.
+func (z *Zip) write(files fileSet) error {
+	list := slices.SortedFunc(maps.Values(files), func(a, b modzip.File) int { return strings.Compare(a.Path(), b.Path()) })
+	checked, err := modzip.CheckFiles(list)
+	if err != nil {
+		return fmt.Errorf("the go command would refuse these files; rename or remove them: %w", err)
+	}
+	z.Files = checked.Valid
+
+	out, err := os.Create(z.File)
+	if err != nil {
+		return err
+	}
+	hash := sha256.New()
+	buffered := bufio.NewWriterSize(io.MultiWriter(out, hash), 256<<10)
+	if err := cmp.Or(modzip.Create(buffered, z.Module, list), buffered.Flush(), out.Close()); err != nil {
+		return err
+	}
+	z.Digest = artifact.Digest(hash.Sum(nil))
+
+	goMod, err := readAll(files["go.mod"])
+	if err != nil {
+		return err
+	}
+	z.GoModSum = artifact.ModSum(goMod)
+	z.Sum, err = dirhash.HashZip(z.File, dirhash.Hash1)
+	return err
+}

@@ -1,0 +1,79 @@
+package client
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
+	"modmirror/mirror/base/retry"
+	"modmirror/mirror/base/retry/outlast"
+)
+
+// uploadWait is how long the mirror may take to accept more bytes, or to respond after the last.
+const uploadWait = 10 * time.Minute
+
+// Upload makes one attempt to publish a zip. Any goroutine may call progress, with the bytes sent.
+func (s *Server) Upload(ctx context.Context, path string, header http.Header, zip *io.SectionReader,
+	progress func(sent int64)) (receipt artifact.Receipt, err error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	stall := time.AfterFunc(uploadWait, func() { cancel(fmt.Errorf("no progress for %v", uploadWait)) })
+	defer stall.Stop()
+
+	body := &countingReader{r: io.NewSectionReader(zip, 0, zip.Size()), report: func(sent int64) {
+		stall.Reset(uploadWait)
+		progress(sent)
+	}}
+	resp, err := s.stream(ctx, http.MethodPut, path, header, body, zip.Size())
+	if err != nil {
+		return receipt, err
+	}
+	defer resp.Body.Close()
+
+	text, err := io.ReadAll(io.LimitReader(resp.Body, 64<<10))
+	if resp.StatusCode != http.StatusCreated {
+		return receipt, outlast.MarkStatus(s.uploadError(resp, text), resp.StatusCode, resp.Header)
+	}
+	if err != nil {
+		return receipt, retry.MarkTransport(err)
+	}
+	if err := json.Unmarshal(text, &receipt); err != nil {
+		return receipt, fmt.Errorf("%s does not respond like modmirror: %w; check --server", s.URL, err)
+	}
+	return receipt, nil
+}
+
+func (s *Server) uploadError(resp *http.Response, body []byte) error {
+	reason := strings.ReplaceAll(strings.TrimSpace(string(body)), "\n", "; ")
+	text := fmt.Sprintf("%s answers %s: %s", s.URL, resp.Status, printable.Truncate(printable.Line(reason), maxReasonBytes))
+
+	switch status := resp.StatusCode; {
+	case status == http.StatusUnauthorized:
+		text += "\n" + tokenHint
+	case status == http.StatusMethodNotAllowed:
+		text += "\nthe mirror is too old for uploads, or its load balancer blocks PUT; tell its operator"
+	case status == http.StatusRequestEntityTooLarge && resp.Header.Get(artifact.CodeHeader) == "":
+		text += "\na load balancer limits the size of requests; ask the mirror's operator to raise the limit"
+	}
+	return errors.New(text)
+}
+
+type countingReader struct {
+	r      io.Reader
+	total  int64
+	report func(total int64)
+}
+
+func (c *countingReader) Read(p []byte) (int, error) {
+	n, err := c.r.Read(p)
+	c.total += int64(n)
+	c.report(c.total)
+	return n, err
+}

@@ -1,0 +1,39 @@
+package server
+
+import (
+	"context"
+	"net/http"
+
+	"modmirror/cmd/internal/server/admin"
+	"modmirror/mirror"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/auth"
+)
+
+// uploads returns the handler with which clients publish modules.
+func (n *Node) uploads() http.Handler {
+	proxies := n.config.Access.Proxies()
+	authenticate := func(r *http.Request) (*auth.Reader, error) {
+		if !admin.IsConfidential(r, proxies) {
+			return nil, artifact.Rejected("uploads need https; behind a balancer, the operator must set --trusted-proxies")
+		}
+		return n.rules.access.Reader(r)
+	}
+
+	// A node that does not confirm in time catches up when a client requests the version.
+	confirm := func(ctx context.Context) { n.cluster.Confirm(ctx) }
+	return n.mirror.Uploads(mirror.UploadConfig{Authenticate: authenticate, Confirm: confirm})
+}
+
+// serveArtifactoryVersion answers the request with which "jf go-publish" chooses its protocol. This
+// is the first version of Artifactory with the one that the mirror speaks.
+func serveArtifactoryVersion(w http.ResponseWriter, r *http.Request) error {
+	return mirror.SendJSON(w, r, map[string]string{"version": "6.10.0"})
+}
+
+// refuseUpload sends a publisher to the centre.
+func (o *edgeFeature) refuseUpload(w http.ResponseWriter, _ *http.Request) {
+	w.Header().Set("Connection", "close") // the body is not read
+	http.Error(w, "this is an edge, which takes no uploads; publish to its primary mirror, with --server "+o.centreURL,
+		http.StatusForbidden)
+}

@@ -1,0 +1,34 @@
+package oidc
+
+import (
+	"testing"
+
+	"modmirror/mirror/artifact"
+)
+
+func TestPersonPublishesOnlyWhileARuleAllowsIt(t *testing.T) {
+	t.Parallel()
+	i := issuerWith("hd=b.test h.test")
+	i.Rules[0].Publish = []string{"h.test/{team}"}
+	person, err := i.person(claimsOf(t, `"email":"a@b.test","email_verified":true,"hd":"b.test","team":"shop"`))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	v := &Verifier{providers: []*Provider{{issuer: i}}}
+	for rule, want := range map[string]bool{"h.test/{team}": true, "h.test": true, "h.test/hr": false} {
+		i.Rules[0].Publish = []string{rule}
+		r, err := v.Limit(person)
+		if got := r.MayPublish("h.test/shop/sdk") == nil; err != nil || got != want || r.MayPublish("h.test/hr") == nil {
+			t.Errorf("with publish: %s, got %q and %v, want h.test/shop: %v, and nothing else", rule, r.Publish, err, want)
+		}
+	}
+}
+
+func TestBuildOfGitLabJob(t *testing.T) {
+	t.Parallel()
+	want := artifact.Build{Repository: "shop/sdk", Commit: "c0ffee", Run: "7", Attested: true}
+	if got := buildOf(claimsOf(t, `"project_path":"shop/sdk","sha":"c0ffee","pipeline_id":"7"`)); got != want {
+		t.Errorf("buildOf() = %+v, want %+v", got, want)
+	}
+}

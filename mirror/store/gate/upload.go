@@ -1,0 +1,167 @@
+package gate
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"strings"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/store"
+)
+
+// Upload is a version that a client publishes. Its go.mod comes from the zip, and the gate writes
+// its info.
+type Upload struct {
+	Module     module.Version
+	Zip        io.Reader
+	Size       int64  // -1 if unknown
+	SHA256     string // the digest of the zip according to the client, in hexadecimal; may be empty
+	Provenance artifact.Provenance
+}
+
+// StagedUpload is an upload that has passed its checks. The caller must release it.
+type StagedUpload struct {
+	*Staged
+	Ref artifact.Ref // of the uploaded zip
+	Sum string       // its go.sum hash
+	// Existed is true if the version was already published with the same content.
+	Existed bool
+}
+
+// uploadSource is the source name of uploaded files in logs and events.
+const uploadSource = "upload"
+
+// StageUpload receives and checks an upload, and puts its blobs into the store. If the client is at
+// fault, nothing is stored or reported. The error then matches artifact.ErrBadRequest, or is an
+// [artifact.UploadConflictError].
+func (g *Gate) StageUpload(ctx context.Context, u Upload) (*StagedUpload, error) {
+	s := &StagedUpload{Staged: &Staged{start: time.Now()}}
+	zip := g.uploadIntake(u, artifact.Zip, artifact.Manifest{})
+	draft, err := zip.createDraft(u.Size)
+	if err != nil {
+		return nil, err
+	}
+	defer draft.Discard()
+
+	var mod []byte
+	if err = zip.receive(ctx, draft, u.Zip, u.Size); err == nil {
+		s.Sum, mod, err = g.checkUpload(ctx, u, draft)
+	}
+	if artifact.IsBadData(err) {
+		return nil, artifact.BadRequest("not a valid module zip: %s; fix that, or let modmirror publish make the zip",
+			artifact.WithoutClass(err.Error(), artifact.ErrVerification))
+	}
+	if err != nil {
+		return nil, err
+	}
+	s.Ref = draft.Ref()
+	g.stepDone("check")
+
+	current, err := g.config.Catalog.Manifest(ctx, u.Module)
+	if artifact.IsAbsent(err) {
+		current, err = artifact.NewManifest(u.Module, artifact.NewOwnRecord(u.Module, s.Sum, artifact.ModSum(mod)))
+	}
+	if err != nil {
+		return nil, err
+	}
+	if err := s.Compare(current); err != nil {
+		return nil, err
+	}
+	s.Existed = current.IsHeld()
+
+	if err := g.stageMissing(ctx, s.Staged, u, current, mod, draft); err != nil {
+		s.Release()
+		return nil, err
+	}
+	g.stepDone("store")
+	return s, nil
+}
+
+// Compare returns an [artifact.UploadConflictError] if the manifest has other content than s.
+func (s *StagedUpload) Compare(man artifact.Manifest) error {
+	if man.ZipSum == s.Sum {
+		return nil
+	}
+	return &artifact.UploadConflictError{Module: man.Module, Kind: artifact.Zip, Published: man.ZipSum, Uploaded: s.Sum}
+}
+
+func (g *Gate) uploadIntake(u Upload, k artifact.Kind, current artifact.Manifest) *intake {
+	return &intake{
+		gate:      g,
+		kind:      k,
+		man:       withoutArtifacts(current),
+		requestID: uploadSource,
+		source:    uploadSource,
+		upload:    &u.Provenance,
+		quiet:     true,
+		noSpread:  true,
+		staged:    true,
+	}
+}
+
+// checkUpload returns the go.sum hash and the go.mod of an uploaded zip.
+func (g *Gate) checkUpload(ctx context.Context, u Upload, d *store.Draft) (sum string, mod []byte, err error) {
+	if got := d.Ref().Digest.String(); u.SHA256 != "" && !strings.EqualFold(u.SHA256, got) {
+		return "", nil, artifact.BadRequest("the body has the SHA-256 %s, but the header says %.64q; upload it again",
+			got, u.SHA256)
+	}
+
+	d.Flush()
+	sums, err := g.sumZip(ctx, d, u.Module)
+	if err != nil {
+		return "", nil, err
+	}
+	mod, err = g.checkUploadedFiles(ctx, d, u.Module)
+	return sums.H1, mod, err
+}
+
+// stageMissing stages the artifacts that the current manifest lacks. It also stores a published zip
+// again, which repairs a lost copy.
+func (g *Gate) stageMissing(ctx context.Context, s *Staged, u Upload, current artifact.Manifest, mod []byte,
+	draft *store.Draft) error {
+	info := artifact.RevInfo{Version: u.Module.Version, Time: u.Provenance.Time}
+	if at, err := module.PseudoVersionTime(info.Version); err == nil {
+		info.Time = at
+	}
+
+	contents := map[artifact.Kind][]byte{artifact.Info: info.JSON(), artifact.Mod: mod}
+	for _, k := range []artifact.Kind{artifact.Info, artifact.Mod} {
+		if current.IsHeld() || !current.Ref(k).IsZero() {
+			continue
+		}
+		in := g.uploadIntake(u, k, current)
+		s.parts = append(s.parts, in)
+		if err := in.accept(ctx, bytes.NewReader(contents[k]), unknownSize, uploadSource); err != nil {
+			return err
+		}
+	}
+
+	zip := g.uploadIntake(u, artifact.Zip, current)
+	zip.ref = draft.Ref()
+	switch {
+	case current.Zip.IsZero():
+		s.parts = append(s.parts, zip)
+	case current.Zip == zip.ref:
+		zip.staged = false
+		defer zip.unreserve()
+	default: // the same files, packed differently
+		return nil
+	}
+
+	if err := zip.reserve(zip.ref.Digest); err != nil {
+		return err
+	}
+	return zip.storeBlob(draft)
+}
+
+// PublishUpload copies the blobs to a quorum, and commits the version. It may be called again after
+// a failure. The error matches artifact.ErrConflict if other content was committed first.
+func (g *Gate) PublishUpload(ctx context.Context, s *StagedUpload) error {
+	s.Err, s.publication = nil, nil
+	g.PublishStaged(ctx, []*Staged{s.Staged})
+	return s.Err
+}

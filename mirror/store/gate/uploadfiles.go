@@ -1,0 +1,81 @@
+package gate
+
+import (
+	"archive/zip"
+	"context"
+	"fmt"
+	"io"
+	"path"
+	"strings"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/gomod"
+	"modmirror/mirror/store"
+)
+
+// ErrDirectoryEntries refuses an upload with entries for directories. The go command hashes them in
+// the zip but not on disk, so "go mod verify" would fail for ever.
+var ErrDirectoryEntries = artifact.BadRequest(
+	"the zip has entries for directories, which break go mod verify; make it with zip -r -D, or use modmirror publish")
+
+// checkUploadedFiles applies the rules for uploads to a valid module zip, and returns its go.mod.
+// They are stricter than those for other sources, because the publisher can still fix a mistake.
+func (g *Gate) checkUploadedFiles(ctx context.Context, d *store.Draft, mv module.Version) ([]byte, error) {
+	release, err := artifact.ReserveZip(ctx, d, d.Size())
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	z, err := zip.NewReader(d, d.Size())
+	if err != nil {
+		return nil, err
+	}
+
+	var goMod *zip.File
+	prefix := mv.String() + "/"
+	for _, f := range z.File {
+		name := strings.TrimPrefix(f.Name, prefix)
+		importPath := path.Join(mv.Path, path.Dir(name))
+		switch {
+		case strings.HasSuffix(f.Name, "/"):
+			return nil, ErrDirectoryEntries
+		case name == "go.mod":
+			goMod = f
+		case path.Ext(name) == ".go" && !g.config.Private.IsFromUploads(importPath):
+			return nil, artifact.BadRequest("the zip has the package %s, whose path belongs to another source; "+
+				"leave out that directory", importPath)
+		}
+	}
+
+	if goMod == nil {
+		return nil, artifact.BadRequest("the zip has no %sgo.mod; run go mod init %s", prefix, mv.Path)
+	}
+	return readUploadedMod(goMod, mv)
+}
+
+func readUploadedMod(f *zip.File, mv module.Version) ([]byte, error) {
+	if f.UncompressedSize64 > gomod.MaxRead {
+		return nil, artifact.BadRequest("the go.mod is larger than %d MiB; shorten it", gomod.MaxRead>>20)
+	}
+	r, err := f.Open()
+	if err != nil {
+		return nil, err
+	}
+	defer r.Close()
+	data, err := io.ReadAll(r)
+	if err != nil {
+		return nil, fmt.Errorf("read a draft back: %v: %w", err, artifact.ErrUnavailable)
+	}
+
+	parsed, err := gomod.Parse(data)
+	if err != nil {
+		return nil, artifact.BadRequest("the go.mod is invalid; go mod tidy shows what to fix")
+	}
+	if parsed.Module != mv.Path {
+		return nil, artifact.BadRequest("the go.mod names the module %.200q, but the upload is for %s; make them equal",
+			parsed.Module, mv.Path)
+	}
+	return data, nil
+}
