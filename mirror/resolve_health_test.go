@@ -145,6 +145,8 @@ func TestSlowSourceListsNewVersion(t *testing.T) {
 	for name, faults := range map[string][]sourceFault{
 		"a slow list":              {{match: "/list", delay: 10 * time.Second}},
 		"several slow round trips": {{delay: 3 * time.Second}, {match: "/list", delay: 15 * time.Second}},
+		"slower than the wait":     {{match: "/list", delay: 18 * time.Second}},
+		"slower than a probe":      {{delay: 6 * time.Second}},
 	} {
 		runHealthTest(t, name, "https://a.example", func(t *testing.T, b *healthBench) {
 			b.release("lib", "v1.2.0")

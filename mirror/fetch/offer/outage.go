@@ -88,14 +88,9 @@ func ofCluster(obstacle error, blockedSince time.Time) error {
 // deliverableNow is one attempt of [Filter.Deliverable]. If it omits versions, obstacle says why.
 func (f *Filter) deliverableNow(ctx context.Context,
 	req artifact.Request) (a *resolve.Answer, outcome artifact.Outcome, obstacle, err error) {
-	resolver := f.config.Resolver
 	start := time.Now()
-	if req.Op == artifact.OpList {
-		a, outcome, err = resolver.List(ctx, req.Module.Path, req.CachedOnly)
-	} else {
-		a, outcome, err = resolver.Latest(ctx, req.Module.Path, req.CachedOnly)
-	}
-	if err != nil || req.CachedOnly || resolver.IsOffline() {
+	a, outcome, err = f.listOrLatest(ctx, req, req.CachedOnly)
+	if err != nil || req.CachedOnly || f.config.Resolver.IsOffline() {
 		return a, outcome, nil, err
 	}
 
@@ -106,6 +101,16 @@ func (f *Filter) deliverableNow(ctx context.Context,
 	}
 
 	offered, usable, obstacle := f.usableVersions(ctx, req, a, stale, start)
+
+	// The check for an outage may have waited for the refresh, which may have found a new version.
+	if stale && len(offered) > 0 && obstacle == nil {
+		newer, _, err := f.listOrLatest(ctx, req, resolve.CachedOnly)
+		if err == nil && !bytes.Equal(newer.Body, a.Body) {
+			a = newer
+			offered, usable, obstacle = f.usableVersions(ctx, req, a, stale, start)
+		}
+	}
+
 	if len(usable) == 0 {
 		return a, outcome, nil, nil
 	}
@@ -115,6 +120,15 @@ func (f *Filter) deliverableNow(ctx context.Context,
 		return a, outcome, nil, nil
 	}
 	return shortened, outcome, obstacle, nil
+}
+
+// listOrLatest returns the resolver's answer to a list or @latest request.
+func (f *Filter) listOrLatest(ctx context.Context, req artifact.Request,
+	cachedOnly bool) (*resolve.Answer, artifact.Outcome, error) {
+	if req.Op == artifact.OpList {
+		return f.config.Resolver.List(ctx, req.Module.Path, cachedOnly)
+	}
+	return f.config.Resolver.Latest(ctx, req.Module.Path, cachedOnly)
 }
 
 // newestCommit returns the info of HEAD, which is what @latest means when the go command uses git
