@@ -78,8 +78,10 @@ func ReadToken(path string) (Token, error) {
 		return Token{}, fmt.Errorf("read the cluster token: %w", err)
 	}
 
-	// Zero bytes remain if a tool has trimmed or extended a UTF-16 file bytewise.
-	b = bytes.TrimLeft(b, "\xff\xfe")
+	// The mark and zero bytes remain if a tool has trimmed or extended a UTF-16 file bytewise.
+	for _, mark := range []string{"\xff\xfe", "\xfe\xff"} {
+		b = bytes.TrimPrefix(b, []byte(mark))
+	}
 	text := strings.TrimSpace(strings.ReplaceAll(string(b), "\x00", ""))
 	if text == "" {
 		return Token{}, fmt.Errorf("%s: the file is empty; a cluster token is expected, as `modmirror cluster token` prints it", path)
