@@ -61,6 +61,9 @@ The exit code is 0 if the node answers, even if it reports problems. For a check
 		if err != nil {
 			return err
 		}
+		if !ready { // a health check has no time for a second request
+			status, data = withPrivateFigures(cmd.Context(), target, status, data)
+		}
 
 		if out.asJSON { // print the raw response, to keep fields added by newer releases
 			_, err = cmd.OutOrStdout().Write(data)
@@ -75,8 +78,7 @@ The exit code is 0 if the node answers, even if it reports problems. For a check
 	return cmd
 }
 
-// fetchStatus returns the status of a node, also as JSON. The figures include private modules if
-// the user can read the node's cluster token.
+// fetchStatus returns the status of a node, also as JSON.
 func fetchStatus(ctx context.Context, target *client.Target) (status api.Status, data []byte, err error) {
 	if data, err = target.Get(ctx, "/status"); err != nil {
 		return status, nil, err
@@ -84,17 +86,22 @@ func fetchStatus(ctx context.Context, target *client.Target) (status api.Status,
 	if err := json.Unmarshal(data, &status); err != nil {
 		return status, nil, fmt.Errorf("%s/status: %w", cmp.Or(target.Server.URL, target.Node.Peer), err)
 	}
+	return status, data, nil
+}
 
+// withPrivateFigures returns a status whose figures include private modules, if the user can read
+// the node's cluster token. Otherwise it returns the given one.
+func withPrivateFigures(ctx context.Context, target *client.Target, status api.Status, data []byte) (api.Status, []byte) {
 	if status.Usage != nil && status.Usage.PublicOnly {
 		ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 		defer cancel()
 
 		var whole api.Status
 		if data, err := target.Server.GetAsOperator(ctx, "/status"); err == nil && json.Unmarshal(data, &whole) == nil {
-			return whole, data, nil
+			return whole, data
 		}
 	}
-	return status, data, nil
+	return status, data
 }
 
 func (sc screen) printStatus(w io.Writer, s api.Status) error {
