@@ -35,16 +35,19 @@ func (b *bench) dashboard(t *testing.T) {
 	}
 	defer p.Kill()
 
+	// The node counts in the background, which takes long on a busy machine.
+	const page = "/health?period=30d"
+	harness.WaitFor(t, "all figures", func() bool {
+		_, body := s.Get(p, page)
+		return strings.Contains(body, " versions of ") && !strings.Contains(body, "No download is recorded")
+	})
+
 	var took harness.Samples
-	var page string
 	for range 30 {
 		b.idle(300 * time.Millisecond)
 		began := time.Now()
-		page = s.WantStatus(p, "/health?period=30d", http.StatusOK)
+		s.WantStatus(p, page, http.StatusOK)
 		took = append(took, time.Since(began).Seconds()*1e3)
-	}
-	if strings.Contains(page, "not counted yet") || strings.Contains(page, "No download is recorded") {
-		t.Errorf("the page lacks figures, want all:\n%s", page)
 	}
 
 	name := fmt.Sprintf("dashboard with %d versions, ", count)
