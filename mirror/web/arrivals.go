@@ -22,7 +22,8 @@ type arrival struct {
 
 	lastZip  storedZip // the most recently stored zip; zero if there is none
 	versions int
-	bytes    int64
+	zips     int
+	bytes    int64 // of the zips
 }
 
 // storedZip says when the zip of a version was stored.
@@ -34,12 +35,16 @@ type storedZip struct {
 // trackedModule is an arrival with the data that keeps its sums right when a version changes.
 type trackedModule struct {
 	arrival
-	files map[string]versionFiles // by version
+	zipSizes map[string]int64 // by version; 0 if its zip is not stored
 }
 
-type versionFiles struct {
-	bytes  int64
-	hasZip bool
+// count adds a version to the sums if sign is 1, and subtracts it if sign is -1.
+func (a *arrival) count(sign int, zipSize int64) {
+	a.versions += sign
+	a.bytes += int64(sign) * zipSize
+	if zipSize > 0 {
+		a.zips += sign
+	}
 }
 
 func newestFirst(a, b arrival) int { return cmp.Compare(b.position, a.position) }
@@ -96,9 +101,8 @@ func sortedArrivals(modules map[string]*trackedModule, removed map[module.Versio
 	for path, m := range modules {
 		a := m.arrival
 		for _, version := range removedByPath[path] {
-			if files, ok := m.files[version]; ok {
-				a.versions--
-				a.bytes -= files.bytes
+			if size, ok := m.zipSizes[version]; ok {
+				a.count(-1, size)
 			}
 		}
 		if a.versions > 0 {
@@ -147,18 +151,19 @@ func (a *arrivals) add(change artifact.Change) {
 	version := strings.Clone(man.Module.Version)
 	m := modules[man.Module.Path]
 	if m == nil {
-		m = &trackedModule{files: map[string]versionFiles{}}
+		m = &trackedModule{zipSizes: map[string]int64{}}
 		m.Version = module.Version{Path: strings.Clone(man.Module.Path), Version: version}
 		m.position = change.Seq
 		modules[m.Path] = m
 	}
 
-	old := m.files[version]
-	files := versionFiles{bytes: man.Info.Size + man.Mod.Size + man.Zip.Size, hasZip: !man.Zip.IsZero()}
-	m.files[version] = files
-	m.versions = len(m.files)
-	m.bytes += files.bytes - old.bytes
-	if old.hasZip || !files.hasZip {
+	oldSize, isKnown := m.zipSizes[version]
+	if isKnown {
+		m.count(-1, oldSize)
+	}
+	m.zipSizes[version] = man.Zip.Size
+	m.count(1, man.Zip.Size)
+	if oldSize > 0 || man.Zip.IsZero() {
 		return
 	}
 

@@ -65,7 +65,7 @@ func (d *dashboard) Tiles() []tile {
 		hits.Note = disk.Size(max(d.Sum.Served-d.Sum.Fetched, 0)) + " of traffic saved"
 	}
 
-	stored := tile{Name: "Stored", Value: noValue, Note: "not counted yet"}
+	stored := tile{Name: "Stored zips", Value: noValue, Note: "not counted yet"}
 	if s := d.Stored; s != nil {
 		stored.Value = disk.Size(s.Bytes)
 		stored.Note = roughCount(s.Versions, "version") + " of " + roughCount(s.Modules, "module")

@@ -38,6 +38,7 @@ func (p *Page) inventoryOf(r *http.Request, modules []arrival) stored.Inventory 
 	for _, a := range modules {
 		m := v.Modules[a.Path] // a path can have both public and private versions
 		m.Versions += a.versions
+		m.Zips += a.zips
 		m.Bytes += a.bytes
 		m.Use = uses[a.Path]
 		v.Modules[a.Path] = m

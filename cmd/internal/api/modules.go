@@ -28,7 +28,7 @@ type StoredModule struct {
 	Version  string `json:"version"`  // the highest
 	Versions int    `json:"versions"` // with or without a zip
 	Zips     int    `json:"zips"`
-	Bytes    int64  `json:"bytes"` // of one copy of the zips, go.mod and .info files
+	Bytes    int64  `json:"bytes"` // of one copy of the zips
 	Private  bool   `json:"private,omitempty"`
 	// Licences has the different licences of the public versions whose zips have been read.
 	Licences []string `json:"licenses,omitempty"`

@@ -30,7 +30,7 @@ func listCommand() *cobra.Command {
 modules below a path. A token sees the public modules, and the private ones that it may read.
 
 ZIPS counts the versions with source code; of the others, the go command needed only the go.mod.
-SIZE is that of one copy. LAST USE is the day (UTC) of the last download of a zip from any node or
+SIZE is that of the zips. LAST USE is the day (UTC) of the last download of a zip from any node or
 edge, or "-" if there was none within --ledger-keep.
 
 LICENCES are those of the public versions. A large mirror may have zips that it has not read yet;

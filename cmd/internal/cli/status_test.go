@@ -54,7 +54,7 @@ func statusText(t *testing.T, sc screen, edit func(*api.Status)) string {
 }
 
 func TestStatusLayouts(t *testing.T) {
-	const figures = `stored     3 versions of 2 modules, 3.3 MB
+	const figures = `stored     3 versions of 2 modules, 3.3 MB of zips
 hit rate   75.0% in the last 24 hours, with 8 requests
 backup     3h ago`
 

@@ -91,8 +91,8 @@ func printUsage(s api.Status, row rowFunc) {
 	if t := u.Stored; t == nil {
 		row("stored", "not counted yet")
 	} else {
-		row("stored", "%s of %s, %s", units.Count(t.Versions, "version"), units.Count(t.Modules, "module"),
-			disk.Size(t.Bytes))
+		row("stored", "%s of %s, %s of zips", units.Count(t.Versions, "version"),
+			units.Count(t.Modules, "module"), disk.Size(t.Bytes))
 	}
 	if u.PublicOnly {
 		row("", "public modules only; to count private ones too, run this as root on a node")

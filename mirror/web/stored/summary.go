@@ -5,7 +5,8 @@ import "time"
 // Summary sums up the stored versions of a module, except for removed ones.
 type Summary struct {
 	Versions int   `json:"versions,omitempty"`
-	Bytes    int64 `json:"bytes,omitempty"` // of one copy of the zips, go.mod and .info files
+	Zips     int   `json:"-"`
+	Bytes    int64 `json:"bytes,omitempty"` // of one copy of the zips
 	Use
 }
 
@@ -22,10 +23,11 @@ type Inventory struct {
 	UseIsPartial bool
 }
 
-// Total returns the number of versions, bytes and downloads of all modules.
+// Total returns the number of versions, zips, bytes and downloads of all modules.
 func (v Inventory) Total() (total Summary) {
 	for _, m := range v.Modules {
 		total.Versions += m.Versions
+		total.Zips += m.Zips
 		total.Bytes += m.Bytes
 		total.Downloads += m.Downloads
 	}

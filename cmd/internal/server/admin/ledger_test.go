@@ -3,6 +3,7 @@ package admin
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"net/http"
@@ -34,9 +35,9 @@ type world struct {
 
 func (w world) Others() []peer.Member { return w.others }
 
-func (world) Do(ctx context.Context, _ peer.Request) (*http.Response, error) {
+func (world) Do(ctx context.Context, q peer.Request) (*http.Response, error) {
 	<-ctx.Done()
-	return nil, ctx.Err()
+	return nil, fmt.Errorf("ask %s for %s: %w", q.Addr, q.Path, ctx.Err())
 }
 
 func (w world) RoundTrip(r *http.Request) (*http.Response, error) {

@@ -216,7 +216,8 @@ func (s *Recorder) send(ctx context.Context, m peer.Member, req peer.Request) (i
 	req.Bulk = true
 	resp, err := s.config.Link.Do(ctx, req)
 	if err != nil {
-		return nil, err
+		// Warnings name the node, so they need the cause without the link's address and path.
+		return nil, cmp.Or(errors.Unwrap(err), err)
 	}
 	if resp.StatusCode == http.StatusOK {
 		return resp.Body, nil

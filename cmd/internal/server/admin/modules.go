@@ -108,7 +108,7 @@ func (v Inventory) List(r api.Request, q api.ModuleQuery) (api.ModuleList, error
 
 func addVersion(row *api.StoredModule, man artifact.Manifest, used time.Time) {
 	row.Versions++
-	row.Bytes += man.Info.Size + man.Mod.Size + man.Zip.Size
+	row.Bytes += man.Zip.Size
 	row.Private = row.Private || man.Record.IsOwn()
 
 	if !man.Zip.IsZero() {

@@ -43,10 +43,10 @@ func listAsAdmin(s *Ledger, q api.ModuleQuery) (api.ModuleList, error) {
 func TestListSumsVersionsAndPages(t *testing.T) {
 	s, _ := open(t)
 	for query, want := range map[api.ModuleQuery]string{
-		{}:                               "v1.10.0 2 1 103, v1.0.0 1 1 50, |",
-		{Limit: "1"}:                     "v1.10.0 2 1 103, |v1.0.0 1 1 50, |",
-		{Limit: "1", Versions: "1"}:      "v1.10.0 1 0 1, |v1.9.0 1 1 102, |v1.0.0 1 1 50, |",
-		{Match: "Example.com/A@<v1.9.5"}: "v1.9.0 1 1 102, |",
+		{}:                               "v1.10.0 2 1 100, v1.0.0 1 1 50, |",
+		{Limit: "1"}:                     "v1.10.0 2 1 100, |v1.0.0 1 1 50, |",
+		{Limit: "1", Versions: "1"}:      "v1.10.0 1 0 0, |v1.9.0 1 1 100, |v1.0.0 1 1 50, |",
+		{Match: "Example.com/A@<v1.9.5"}: "v1.9.0 1 1 100, |",
 		{Match: "example.org"}:           "|",
 	} {
 		got := ""
@@ -92,6 +92,9 @@ func TestListHasLastDownloadAndNamesUnreachableNode(t *testing.T) {
 		}
 		if len(list.Warnings) != 1 || !strings.HasPrefix(list.Warnings[0], "node b: ") {
 			t.Errorf("got the warnings %q, want one about node b", list.Warnings)
+		}
+		if strings.Contains(fmt.Sprint(list.Warnings), PeerLedger.Path) {
+			t.Errorf("got the warnings %q, want no internal path in them", list.Warnings)
 		}
 	})
 }
