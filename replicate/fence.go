@@ -75,7 +75,10 @@ func (f *Fence) Evidence() Evidence {
 	if f == nil {
 		return Evidence{}
 	}
-	s := f.state.Load()
+	return f.state.Load().evidence()
+}
+
+func (s *fenceState) evidence() Evidence {
 	if !s.Peer.IsZero() {
 		return s.Peer
 	}
@@ -138,13 +141,29 @@ func (f *Fence) logState() {
 	}
 }
 
+func readFence(dir string) (s fenceState, err error) {
+	path := filepath.Join(dir, fenceName)
+	if _, err := disk.ReadJSON(path, &s); err != nil {
+		return s, fmt.Errorf("%s: %w; the file says whether this data directory is outdated: "+
+			"delete it, and start the node while its peers and its bucket are reachable", path, err)
+	}
+	return s, nil
+}
+
+// SavedEvidence returns the evidence of the stopped node in dir, whose catalog belongs to cluster.
+func SavedEvidence(dir, cluster string) (Evidence, error) {
+	s, err := readFence(dir)
+	if err != nil || s.Cluster != cluster {
+		return Evidence{}, err
+	}
+	return s.evidence(), nil
+}
+
 // load reads the evidence of an earlier boot.
 func (f *Fence) load() error {
-	path := filepath.Join(f.dir.path, fenceName)
-	var s fenceState
-	if _, err := disk.ReadJSON(path, &s); err != nil {
-		return fmt.Errorf("%s: %w; the file says whether this data directory is outdated: "+
-			"delete it, and start the node while its peers and its bucket are reachable", path, err)
+	s, err := readFence(f.dir.path)
+	if err != nil {
+		return err
 	}
 
 	if s.Node == f.dir.id.Node && s.Cluster == cmp.Or(f.dir.clusterID(), f.dir.id.Cluster) {
@@ -195,6 +214,10 @@ func (f *Fence) auditsSince(ctx context.Context, t time.Time) (rows []catalog.Au
 // Outlive commits an audit row if this node has been in service since before the copy was made. By
 // the time of that row, [Fence.IsReplacedBy] knows this on all nodes, and after restarts.
 func (f *Fence) Outlive(ctx context.Context, c Copy) {
+	// If the copy's clock is ahead, a row would not count yet. The caller's next check tries again.
+	if time.Now().Before(c.Founded) {
+		return
+	}
 	if !f.servedThrough(c) || f.outlived.Load() == c.Founded.UnixMicro() || f.wasUsedSince(ctx, c.Founded) {
 		return
 	}

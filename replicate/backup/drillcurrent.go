@@ -33,7 +33,7 @@ type Running struct {
 func (d *drill) checkCurrent(ctx context.Context, src restoreSource) error {
 	o := d.restore.RestoreOptions
 	cluster := d.report.Restore.Manifest.Point.Cluster
-	if !o.At.IsZero() || o.Generation != "" {
+	if d.choosesState() {
 		return nil
 	}
 
@@ -49,7 +49,7 @@ func (d *drill) checkCurrent(ctx context.Context, src restoreSource) error {
 		return nil
 	}
 
-	running := o.Running(ctx)
+	running, queryErr := o.Running(ctx)
 	if i := slices.IndexFunc(running, func(r Running) bool { return r.Cluster == cluster }); i >= 0 {
 		d.report.Current = true
 		if !isContinuous {
@@ -77,12 +77,23 @@ func (d *drill) checkCurrent(ctx context.Context, src restoreSource) error {
 				"back it up to a new directory or prefix, or check an old backup with --generation")
 		}
 	}
+	if queryErr != nil {
+		flag := "--generation"
+		if isContinuous {
+			flag = "--at"
+		}
+		return fmt.Errorf("cannot compare it with the running cluster: %w; name another node with --peer, "+
+			"or check only the backup with %s", queryErr, flag)
+	}
 	if len(running) > 0 { // only warn, because one machine may check the backups of several mirrors
 		d.warn("it is the backup of cluster %s, and this machine runs cluster %s, which is not in it", cluster,
 			running[0].Cluster)
 	}
 	return nil
 }
+
+// choosesState reports whether the operator has named the state to check, which may be an old one.
+func (d *drill) choosesState() bool { return !d.restore.At.IsZero() || d.restore.Generation != "" }
 
 func notCurrent(backedUp, running, advice string) error {
 	return fmt.Errorf("it is the backup of cluster %s, and not of the running cluster %s; %s: %w",
@@ -91,12 +102,14 @@ func notCurrent(backedUp, running, advice string) error {
 
 // checkOwnSumDB checks whether a restored cluster could keep operating its own checksum database,
 // the one for private modules. If the database saves its records in a bucket, it is an error if the
-// log cannot be continued from those records, or if they cannot be read. A database without a
-// bucket only causes a warning, because no backup could do better.
+// log cannot be continued from those records, or if they cannot be read. It is also an error if the
+// cluster has a bucket, and nothing protects the database. Without any bucket there is only a
+// warning, because no backup could do better.
 func (d *drill) checkOwnSumDB(ctx context.Context, src restoreSource, c *catalog.Reader) error {
 	names, namesErr := c.Own().Names(ctx)
 	ownLog, err := c.Own().State(ctx)
-	if err := errors.Join(namesErr, err); err != nil {
+	liveBucket, bucketErr := c.BucketAddress(ctx)
+	if err := errors.Join(namesErr, err, bucketErr); err != nil {
 		return err
 	}
 
@@ -108,6 +121,10 @@ func (d *drill) checkOwnSumDB(ctx context.Context, src restoreSource, c *catalog
 			d.warn("after a restore, the own checksum database %s continues only if its witnesses know no newer head",
 				n.Name)
 			continue
+		}
+		if n.Bucket == "" && liveBucket != "" && !d.choosesState() {
+			return fmt.Errorf("a restore ends the own checksum database %s, and every client must change GOSUMDB; "+
+				"start the nodes with --own-sumdb-bucket, and check a later backup: %w", n.Name, artifact.ErrVerification)
 		}
 		if n.Bucket == "" {
 			d.warn("a restore ends the own checksum database %s, and every client must change GOSUMDB; set --own-sumdb-bucket",

@@ -236,9 +236,10 @@ func TestDrillOfStoppedBackup(t *testing.T) {
 // The data in the bucket is intact, but a cluster that runs is not in it.
 func TestDrillOfDisplacedCluster(t *testing.T) {
 	withContinuous(t, func(t *testing.T, v vault) {
+		var queryErr error
 		drill := func(running ...Running) error {
 			o := v.options()
-			o.Running = func(context.Context) []Running { return running }
+			o.Running = func(context.Context) ([]Running, error) { return running, queryErr }
 			_, err := Drill(t.Context(), o, t.TempDir(), noMirror)
 			return err
 		}
@@ -250,6 +251,12 @@ func TestDrillOfDisplacedCluster(t *testing.T) {
 		wantError(t, drill(Running{Cluster: "production", Bucket: v.String()}), "not of the running cluster production")
 		wantError(t, drill(Running{Cluster: cluster, Bucket: v.String(), Fenced: true}), "no longer writes this backup")
 		wantError(t, drill(Running{Cluster: cluster, Bucket: v.String(), Problems: []string{"behind"}}), "may lose changes")
+
+		// A node that cannot be queried matters unless another one confirms the backup.
+		queryErr = errors.New("permission denied")
+		wantError(t, drill(), "cannot compare it with the running cluster: permission denied")
+		wantError(t, drill(Running{Cluster: cluster, Bucket: v.String()}), errNoMirror.Error())
+		queryErr = nil
 
 		v.Set("log/displaced-production", []byte("this cluster runs\n"))
 		wantError(t, drill(), "not of the running cluster production")
@@ -311,7 +318,7 @@ func TestLiveBucketIsComparedFirst(t *testing.T) {
 // A mirror that has started empty is no successor of the cluster in its old backup.
 func TestDrillWarnsOfAnotherCluster(t *testing.T) {
 	d := &drill{restore: &restore{}}
-	d.restore.Running = func(context.Context) []Running { return []Running{{Cluster: "empty"}} }
+	d.restore.Running = func(context.Context) ([]Running, error) { return []Running{{Cluster: "empty"}}, nil }
 	d.report.Restore.Manifest.Point.Cluster = "lost"
 
 	err := d.checkCurrent(t.Context(), nil)

@@ -43,8 +43,9 @@ type RestoreOptions struct {
 	Audit func(action, reason string) catalog.Audit
 
 	// The remaining fields are optional. Only [Drill] uses Running.
-	OpenBucket continuous.Opener               // opens a bucket that the backup names
-	Running    func(context.Context) []Running // returns the clusters that run on this machine
+	OpenBucket continuous.Opener // opens a bucket that the backup names
+	// Running returns the clusters that run on this machine, and an error if the list is incomplete.
+	Running func(context.Context) ([]Running, error)
 }
 
 // Restore turns a backup into the data directory of the first node of a new cluster.

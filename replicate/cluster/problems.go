@@ -16,12 +16,18 @@ import (
 	"modmirror/replicate/peer"
 )
 
+// IsOutdated reports whether the node that made the view knows of a newer history.
+func (v View) IsOutdated() bool {
+	return slices.ContainsFunc(v.Nodes, func(m MemberView) bool {
+		return m.ID == v.From && m.Problems.Has(problem.Outdated)
+	})
+}
+
 // findProblems returns the problems that the view shows. It omits the mere consequences of a listed
 // problem, so that each cause appears once.
 func findProblems(v View) problem.List {
 	// An outdated node describes a cluster of the past, so its other advice could do harm.
-	isOutdatedObserver := func(m MemberView) bool { return m.ID == v.From && m.Problems.Has(problem.Outdated) }
-	if slices.ContainsFunc(v.Nodes, isOutdatedObserver) {
+	if v.IsOutdated() {
 		return slices.DeleteFunc(reportedProblems(v), func(p problem.Problem) bool { return p.Kind != problem.Outdated })
 	}
 

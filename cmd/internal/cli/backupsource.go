@@ -32,20 +32,31 @@ const (
 	confirmPause = 500 * time.Millisecond
 )
 
-// stoppedSource returns the source for a backup of the stopped node in dir. If the cluster has
-// other voters, the node may be stale, so stoppedSource fails unless allowStale is set.
+// stoppedSource returns the source for a backup of the stopped node in dir. If the node is outdated,
+// or its cluster has other voters, stoppedSource fails unless allowStale is set.
 func stoppedSource(ctx context.Context, dir string, cat *replicate.Catalog, allowStale bool) (*backup.Source, error) {
 	hasOtherVoters, err := cat.HasOtherVoters(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	staleReason := ""
-	if hasOtherVoters {
+	point, err := cat.Point(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	var staleReason, advice string
+	switch evidence, err := replicate.SavedEvidence(dir, point.Cluster); {
+	case err != nil:
+		staleReason, advice = err.Error(), "back up a running node"
+	case !evidence.IsZero():
+		staleReason, advice = "the node in "+dir+" is outdated", "start it and see modmirror status"
+	case hasOtherVoters:
 		staleReason = "the node in " + dir + " is stopped, and the other voters of its cluster may have committed more"
-		if !allowStale {
-			return nil, staleError(staleReason, "back up a running node")
-		}
+		advice = "back up a running node"
+	}
+	if staleReason != "" && !allowStale {
+		return nil, staleError(staleReason, advice)
 	}
 
 	source, err := backup.FromStopped(ctx, dir, cat)
@@ -74,6 +85,11 @@ func runningSource(ctx context.Context, conn *client.Conn, dir string, allowStal
 	// If the dialed node cannot confirm that it has all committed changes, confirmErr says why.
 	var confirmErr error
 	switch {
+	case view.IsOutdated():
+		confirmErr = fmt.Errorf("%s is outdated", dialed)
+		if !allowStale {
+			return nil, staleError(confirmErr.Error(), "see modmirror status on it")
+		}
 	case isOnlyVoter(view, conn.Node.ID):
 		// A sole voter applies each change before acknowledging it, so it is always up to date.
 	case allowStale:

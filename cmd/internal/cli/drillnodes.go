@@ -2,33 +2,37 @@ package cli
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/config/runfile"
 	"modmirror/mirror/base/report/problem"
+	"modmirror/replicate"
 	"modmirror/replicate/backup"
 	"modmirror/replicate/catalog"
 )
 
 // runningClusters describes the clusters of the nodes running on this machine, so that "restore
-// --check" can compare a backup with them. Nodes that this user cannot query are skipped. The
-// caller tells the user if the result is empty.
+// --check" can compare a backup with them. If a node cannot be queried, it returns the other
+// nodes' clusters and an error.
 //
 // Each running node announces itself in a run file (see package runfile). Besides the usual places,
 // runningClusters searches the data directory dir, because a node in a container leaves its run
 // file only there.
-func runningClusters(ctx context.Context, dir string) (all []backup.Running) {
+func runningClusters(ctx context.Context, dir string) (all []backup.Running, failure error) {
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
 
 	for _, node := range localNodes(dir) {
 		if running, err := queryCluster(ctx, &client.Client{DataDir: node.DataDir}); err == nil {
 			all = append(all, running)
+		} else {
+			failure = fmt.Errorf("the node in %s: %w", node.DataDir, err)
 		}
 	}
-	return all
+	return all, failure
 }
 
 func localNodes(dir string) []runfile.Node {
@@ -46,6 +50,10 @@ func queryCluster(ctx context.Context, c *client.Client) (backup.Running, error)
 	if err != nil {
 		return backup.Running{}, err
 	}
+	if view.IsOutdated() {
+		return backup.Running{}, replicate.ErrOutdated
+	}
+
 	status, err := api.ShowStatus.Call(ctx, c, api.None{})
 	if err != nil {
 		return backup.Running{}, err

@@ -15,7 +15,7 @@ import (
 // With --peer, that cluster must respond, and the newest backup must be its own.
 func (r *restoreRun) drill(ctx context.Context) (backup.DrillReport, error) {
 	if r.node.Peer == "" {
-		r.opts.Running = func(ctx context.Context) []backup.Running { return runningClusters(ctx, r.opts.Dir) }
+		r.opts.Running = func(ctx context.Context) ([]backup.Running, error) { return runningClusters(ctx, r.opts.Dir) }
 		return r.testBackup(ctx)
 	}
 
@@ -23,7 +23,7 @@ func (r *restoreRun) drill(ctx context.Context) (backup.DrillReport, error) {
 	if err != nil {
 		return backup.DrillReport{}, fmt.Errorf("cannot compare the backup with the running cluster: %w", err)
 	}
-	r.opts.Running = func(context.Context) []backup.Running { return []backup.Running{running} }
+	r.opts.Running = func(context.Context) ([]backup.Running, error) { return []backup.Running{running}, nil }
 
 	report, err := r.testBackup(ctx)
 	isNewest := r.opts.At.IsZero() && r.opts.Generation == ""

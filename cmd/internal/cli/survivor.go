@@ -9,6 +9,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/printable"
 	"modmirror/mirror/base/units"
 	"modmirror/mirror/store"
 	"modmirror/replicate"
@@ -28,6 +29,8 @@ type survivorReport struct {
 
 	OwnSumDB backup.Inherited `json:"ownSumDB,omitempty"`
 	Bucket   string           `json:"bucket,omitempty"` // address of the cluster's continuous backup
+
+	Outdated string `json:"outdated,omitempty"` // the node's evidence of a newer history
 }
 
 type missingBlob struct {
@@ -50,6 +53,12 @@ func inspectSurvivor(ctx context.Context, dir string, survivor *replicate.Surviv
 	if report.Bucket, err = survivor.BucketAddress(ctx); err != nil {
 		return report, err
 	}
+
+	evidence, err := replicate.SavedEvidence(dir, report.Cluster)
+	if err != nil {
+		return report, err
+	}
+	report.Outdated = printable.Text(evidence.Cause)
 
 	blobs, err := store.OpenReadOnly(dir)
 	if err != nil {
@@ -112,6 +121,10 @@ const maxListedBlobs = 20
 func (r survivorReport) print(w io.Writer) error {
 	fmt.Fprintf(w, "%s\n", describeMember(r.Node, r.Node.ID))
 	fmt.Fprintf(w, "  cluster     %s\n", r.Cluster)
+	if r.Outdated != "" {
+		fmt.Fprintf(w, "! outdated    %s\n"+
+			"    recover this node only if that history is lost, and then repeat its revocations and removals\n", r.Outdated)
+	}
 	fmt.Fprintf(w, "  last entry  term %d, index %d\n", r.Term, r.Index)
 	fmt.Fprintf(w, "  catalog     up to index %d, with %s, root %v\n",
 		r.Applied, units.Count(r.Seq, "change"), r.Root)

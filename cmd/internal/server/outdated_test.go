@@ -243,3 +243,21 @@ func TestLeaderlessNodeRefusesEdgeOfAnotherCluster(t *testing.T) {
 		}
 	})
 }
+
+func TestClusterOutlivesCopyWithFastClock(t *testing.T) {
+	runForkSite(t, false, func(f *forkSite) {
+		c := f.machines(1)
+		c.restart()
+		l := c.lead()
+		mistake := replicate.Copy{Cluster: "copy", Founded: time.Now().Add(time.Second), Changed: true}
+
+		l.n.replica.Fence.Outlive(l.ctx, mistake)
+		time.Sleep(2 * time.Second)
+		l.n.replica.Fence.Outlive(l.ctx, mistake)
+
+		c.restart()
+		if l = c.lead(); l.n.replica.Fence.IsReplacedBy(l.ctx, mistake, true) {
+			f.t.Error("IsReplacedBy() = true after a restart, want false")
+		}
+	})
+}

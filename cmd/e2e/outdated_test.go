@@ -1,0 +1,71 @@
+//go:build long
+
+package e2e
+
+import (
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"modmirror/cmd/e2e/harness"
+)
+
+// A lost machine boots again after a recovery, and its timers run.
+func TestOutdatedNodeFailsBackupAndDrill(t *testing.T) {
+	t.Parallel()
+	s := harness.PolicySite{Cluster: harness.NewCluster(t, 3)}
+	s.StartNodes()
+	s.WaitVoters(3)
+	s.WaitInSync()
+	for _, n := range s.Nodes {
+		n.Kill()
+	}
+
+	survivor, lost := s.Nodes[0], s.Nodes[1]
+	s.MustRun("cluster", "recover", "--yes", "--reason", "fire", "--data-dir", survivor.Dir)
+	s.StartNodes(survivor)
+	s.Launch(lost)
+	s.WaitFor("outdated node", func() bool {
+		out, _ := s.RunClusterCommand(lost, "status")
+		return strings.Contains(out, "this node is outdated")
+	}, lost.Output)
+
+	dest := filepath.Join(s.Dir, "backup")
+	wantFailure(s.Site, "is outdated", "backup", dest, "--data-dir", lost.Dir)
+	s.WantContains(s.MustRun("backup", dest, "--data-dir", lost.Dir, "--allow-stale"), "may be stale", "is outdated")
+	wantFailure(s.Site, "is outdated",
+		"restore", "--check", dest, "--sumdb", s.DB.Key(), "--peer", lost.Peer, "--cluster-token-file", s.Token)
+
+	s.MustStop(lost.Process)
+	wantFailure(s.Site, "is outdated", "backup", dest, "--data-dir", lost.Dir)
+	s.WantContains(s.MustRun("cluster", "recover", "--show", "--data-dir", lost.Dir), "! outdated")
+
+	// A recovery starts a new history, for which the evidence does not hold.
+	survivor.Kill()
+	s.MustRun("cluster", "recover", "--yes", "--reason", "flood", "--data-dir", lost.Dir)
+	s.MustRun("backup", dest+"2", "--data-dir", lost.Dir)
+}
+
+func TestDrillFailsUntilChecksumDatabaseUsesBucket(t *testing.T) {
+	t.Parallel()
+	s := harness.NewCompany(t, 0)
+	_, toLive := servedBucket(t)
+	serve := slices.Concat([]string{s.KeyFlag(), "--bucket", "s3://test"}, toLive)
+	drill := slices.Concat([]string{"restore", "--check", "s3://test", "--sumdb", s.DB.Key()}, toLive)
+	waitDrill := func(wantCode int, want string) {
+		t.Helper()
+		out, code := "", 0
+		s.WaitFor("drill that says "+want, func() bool {
+			out, code = s.Site.RunWithExitCode(drill...)
+			return code == wantCode && strings.Contains(out, want)
+		}, func() string { return out })
+	}
+
+	p := s.Start(serve...)
+	waitDrill(1, "start the nodes with --own-sumdb-bucket")
+
+	s.MustStop(p)
+	s.Start(append(serve, "--own-sumdb-bucket")...)
+	waitDrill(0, "can continue from its bucket")
+}
