@@ -169,3 +169,20 @@ func TestClusterSharesLicencesAndEvents(t *testing.T) {
 	waitEvent(`"versions":[{"version":"v1.1.0"}]`)
 	s.WantResponse(follower.Process, "/metrics", http.StatusOK, `modmirror_problems{kind="malware-fetched"} 1`)
 }
+
+// Each route gets its own module, so that it is the first to open the zip.
+func TestUncommittedZipIsNotServedUnread(t *testing.T) {
+	t.Parallel()
+	s := harness.NewCompany(t, 0)
+	p := s.Start("--async-commit", "--no-look-ahead")
+	s.MustRun("policy", "apply", s.Write("policy.yaml", "rules: [{licenses: Apache-2.0}]"), "--data-dir", s.Data)
+
+	for i, prefix := range []string{"", "/uncompressed"} {
+		refused := s.Add(fmt.Sprintf("example.com/refused%d@v1.0.0\n-- LICENSE --\n%s\n", i, buslTitle))
+		s.WantResponse(p, prefix+zipAt(refused), http.StatusForbidden, "BUSL-1.1")
+		s.WantResponse(p, "/cached-only"+zipAt(refused), http.StatusForbidden, "BUSL-1.1")
+
+		allowed := s.Add(fmt.Sprintf("example.com/allowed%d@v1.0.0\n-- LICENSE --\n%s\n", i, apacheNotice))
+		s.WantStatus(p, prefix+zipAt(allowed), http.StatusOK)
+	}
+}

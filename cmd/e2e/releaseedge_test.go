@@ -136,7 +136,11 @@ func TestLicenceRuleStopsEdgeOfRelease(t *testing.T) {
 		edge := o.startEdgeOf(old)
 		o.WantStatus(edge, unlicensed, http.StatusOK)
 
-		o.runAtCentre("policy", "apply", o.Write("policy.yaml", "rules: [{licenses: MIT}]"))
+		policy := o.Write("policy.yaml", "rules: [{licenses: MIT}]")
+		for _, verb := range []string{"test", "apply"} {
+			out, _ := o.Site.RunWithExitCode("policy", verb, policy, "--data-dir", o.Data)
+			o.WantContains(out, `edge office is too old for "licenses"`)
+		}
 		o.WaitStatus(edge, unlicensed, http.StatusServiceUnavailable)
 		o.WantResponse(edge, unlicensed, http.StatusServiceUnavailable, "upgrade")
 	})

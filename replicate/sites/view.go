@@ -44,7 +44,9 @@ func (c *Centre) rulesFor(read []string, all allRules) (rules.Rules, error) {
 			return filtered, fmt.Errorf("policy %d cannot be passed on to other sites; shorten it, or upgrade this node: %w",
 				all.Policy.Version, artifact.ErrUnavailable)
 		}
-		filtered.Needs = neededProtocol(filtered.Policy.Text)
+
+		parsed, _ := policy.ParseStored(filtered.Policy.Text) // ForSite has parsed it
+		filtered.Needs = NeededProtocol(parsed)
 	}
 
 	for _, b := range all.Blocks {
@@ -62,12 +64,14 @@ func (c *Centre) rulesFor(read []string, all allRules) (rules.Rules, error) {
 	return filtered, nil
 }
 
-// neededProtocol returns the [rules.Rules.Needs] for a result of [policy.ForSite].
-func neededProtocol(text string) int {
+// NeededProtocol returns the [rules.Rules.Needs] for a policy, which may be nil.
+func NeededProtocol(p *policy.Policy) int {
 	const licenceProtocol = 3
 
-	parsed, _ := policy.ParseStored(text) // ForSite has parsed it
-	if _, level := parsed.NewSyntax(); level >= policy.LicenceLevel {
+	if p == nil {
+		return 0
+	}
+	if _, level := p.NewSyntax(); level >= policy.LicenceLevel {
 		return licenceProtocol
 	}
 	return 0

@@ -50,6 +50,7 @@ func openEdges(n *Node, centre *sites.Centre) (*edges.Server, error) {
 		Centre:    centre,
 		Mirror:    n.mirror,
 		Private:   n.privateModules,
+		Policy:    n.rules.enforcer,
 		Journal:   &n.changedModules,
 		Recorder:  n.rules.recorder,
 		Access:    n.rules.access,

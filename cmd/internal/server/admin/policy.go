@@ -92,6 +92,7 @@ func (s *Policies) Apply(r api.Request, body api.PolicyRequest) (api.Policy, err
 		// Checking the policy for unintended effects to warn about can take seconds. Do it after
 		// the commit, so that it cannot delay an urgent rule.
 		result.Warnings = append(result.Warnings, s.newReview(rules, feeds).notes(ctx)...)
+		result.Warnings = append(result.Warnings, s.ledger.Edges.UpgradeWarnings(ctx, rules)...)
 	}
 	return result, err
 }

@@ -65,6 +65,7 @@ func (s *Policies) test(ctx context.Context, rules *policy.Policy) (api.PolicyRe
 	}
 
 	report.Notes = append(s.droppedWaiverWarnings(ctx, rules), review.notes(ctx)...)
+	report.Notes = append(report.Notes, s.ledger.Edges.UpgradeWarnings(ctx, rules)...)
 	if err := s.checkLevel(ctx, rules); err != nil {
 		report.Notes = append(report.Notes, err.Error())
 	}

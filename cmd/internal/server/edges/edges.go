@@ -34,6 +34,7 @@ import (
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/lru"
 	"modmirror/mirror/guard/ledger"
+	"modmirror/mirror/guard/policy"
 	"modmirror/mirror/remote/edge"
 	"modmirror/replicate"
 	"modmirror/replicate/cluster"
@@ -47,6 +48,7 @@ type Config struct {
 	Centre  *sites.Centre
 	Mirror  *mirror.Mirror
 	Private *private.List
+	Policy  *policy.Enforcer
 	// Journal tracks recently changed modules. The caller must record changes to version lists in
 	// it. The server itself records only newly stored files.
 	Journal  *Journal

@@ -186,7 +186,7 @@ func (s *Server) handlePoll(r request, q edge.Poll) (edge.News, error) {
 
 	news := edge.News{Name: r.name(), Read: r.edge.Read, Mark: mark, Protocol: rules.Protocol}
 	// These fields were added in version 2 of the protocol.
-	if q.Report.Protocol >= 2 {
+	if q.Report.Protocol >= briefingProtocol {
 		news.Stamp = fmt.Sprintf("%.4x", s.rulesNow(ctx).rules)
 		s.addChanges(r, since, &news)
 		news.Outages = s.outages(current.Rules.Private)
