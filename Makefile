@@ -50,17 +50,17 @@ PACKAGE = LDFLAGS='$(LDFLAGS)' NFPM=$(NFPM) deploy/package/build.sh
 install: stage ## install the binary, man pages and completions below PREFIX; as root also the systemd service
 	@bin/stage/install.sh
 
-uninstall: stage ## remove them again
+uninstall: stage ## remove the files that install created
 	@bin/stage/install.sh --remove
 
 stage: build
 	@rm -rf bin/stage && deploy/package/stage.sh bin/modmirror bin/stage
 
-package: build ## write to dist/ a tar.gz, .deb, .rpm and SBOM for each of ARCHS, and the programs for LAPTOPS
+package: build ## write to dist/ a tar.gz, .deb, .rpm and SBOM for each of ARCHS, and the CLI for each OS in LAPTOPS
 	@$(PACKAGE) $(DIST) $(ARCHS)
 	@LDFLAGS='$(LDFLAGS)' LAPTOPS='$(LAPTOPS)' deploy/package/laptops.sh $(DIST) $(ARCHS)
 
-release: build mmdebstrap ## also the image, the chart, and the bare program for Linux
+release: build mmdebstrap ## like package, plus the container image, the Helm chart and the plain Linux binary
 	@LDFLAGS='$(LDFLAGS)' NFPM=$(NFPM) LAPTOPS='$(LAPTOPS)' deploy/package/release.sh $(DIST) $(ARCHS)
 
 image: build ## build the image with git and ssh (BASE=scratch: without), and the files for deploy/docker-compose.yml
@@ -75,7 +75,7 @@ version: ## copy the number in cmd/modmirror/VERSION into the Helm chart
 reference: ## generate docs/reference*.md from the code and cmd/e2e/repotest/testdata/reference
 	$(GO_TEST) -tags long -run '^TestReferenceIsCurrent$$' ./cmd/e2e/repotest -reference.write
 
-screenshots: chromium ## take the pictures in docs/images with Chromium
+screenshots: chromium ## regenerate the screenshots in docs/images with Chromium
 	$(GO_TEST) -tags browser -run '^TestBrowserScreenshots$$' ./cmd/e2e/browser -screenshots
 
 
@@ -89,7 +89,7 @@ quick: format ## before a commit: go test -short ./...
 	$(IN_MEMORY) $(QUICK_BUILD) go test -vet=off -short -p 4 ./...
 
 # Tests of clusters mostly wait, so more of them run at a time than a small machine has cores.
-test: format ## what a change must pass: gofmt, and go test ./...
+test: format ## the main test suite: gofmt and go test ./...
 	$(IN_MEMORY) $(QUICK_BUILD) go test -vet=off -p 4 -parallel 4 ./...
 
 # systemd mostly waits, while chart mostly compiles.
@@ -145,7 +145,7 @@ LONG_FILES = $(shell grep -rlx --include='*_test.go' '//go:build long' cmd mirro
 long: ssh curl ## the long scenarios: backups, recovery, edges, bundles, full disks, git hosts
 	@$(IN_MEMORY) $(GO_TEST) -tags long -p 2 -parallel 4 -timeout 20m $(call only,$(call tests_in,$(LONG_FILES))) $(sort $(addprefix ./,$(dir $(LONG_FILES))))
 
-slow: balancers squid ## upgrades from older commits, which it compiles; the limits of memory; HAProxy, nginx and squid; the blob store on the real disk
+slow: balancers squid ## upgrades from older commits, which it compiles; memory limits; HAProxy, nginx and squid; the blob store on the real disk
 	$(GO_TEST) -tags long,slow -timeout 20m $(call only,$(call tests_in,$(call tagged,slow,cmd/e2e))) ./cmd/e2e
 	$(GO_TEST) ./mirror/store ./mirror/base/disk
 
@@ -155,7 +155,7 @@ race-cluster: ## the race detector on the cluster's code, with the quick tests
 	$(RACE) -short ./cmd/internal/server ./mirror ./mirror/fetch/... ./mirror/store/... ./replicate/... ./sumdb/...
 
 # Without the race detector, which makes processes so slow that they lose each other without any fault.
-faults: ## kill, stop and cut off real processes; CHAOS=10m gives the random faults more time, CHAOS_SEED=7 repeats them
+faults: ## fault injection: kill, pause and partition real processes; CHAOS=10m runs longer, CHAOS_SEED=7 reproduces a run
 	$(GO_TEST) -tags faults ./mirror/base/disk/fault
 	$(GO_TEST) -tags faults -parallel 3 -timeout $(if $(CHAOS),0 -v,15m) ./cmd/e2e/faults
 
@@ -163,21 +163,21 @@ faults: ## kill, stop and cut off real processes; CHAOS=10m gives the random fau
 with_chromium = if $(HAVE_CHROMIUM); then $(1); else \
 	echo '*** NOT RUN: make $@ needs Chromium. Install it (Debian: apt-get install chromium).'; fi
 
-browser: chromium ## the pages in Chromium
+browser: chromium ## test the web UI in Chromium
 	@$(call with_chromium,$(IN_MEMORY) $(GO_TEST) -tags browser -timeout 5m ./cmd/e2e/browser)
 
-signin: chromium ## from an empty laptop to a build: three nodes, an OIDC provider, Chromium and the go command
+signin: chromium ## test SSO from login to build: three nodes, an OIDC provider, Chromium and the go command
 	cd cmd/e2e/browser/signin && go vet -tags signin . && $(STATICCHECK) -tags signin .
 	@$(call with_chromium,cd cmd/e2e/browser/signin && $(IN_MEMORY) $(GO_TEST) -tags signin -timeout 10m .)
 
 # Each test starts a server of its own, on a free port.
-s3: versitygw ## the bucket, with a real S3 server on loopback
+s3: versitygw ## test bucket storage against a real S3 server on loopback
 	$(IN_MEMORY) VERSITYGW=$(CURDIR)/bin/versitygw $(GO_TEST) -tags s3 -parallel 3 -timeout 10m ./cmd/e2e/s3
 
 chart: build promtool ## render the Helm chart, check it against the Kubernetes types, and run its command lines
 	cd cmd/e2e/chart && $(STATICCHECK) . && go test -count=1 -parallel 8 -timeout 15m .
 
-alerts: promtool ## have Prometheus' promtool evaluate the alerts in their cases
+alerts: promtool ## test the Prometheus alert rules with promtool
 	PATH="$$PATH:$(CURDIR)/bin" $(GO_TEST) -tags alerts $(call only,$(call tests_in,$(call tagged,alerts,cmd/e2e/repotest))) ./cmd/e2e/repotest
 
 systemd: build prometheus ## the packages and the tutorial, in containers (as root; installs Docker and debootstrap)
@@ -187,7 +187,7 @@ systemd: build prometheus ## the packages and the tutorial, in containers (as ro
 
 ##@ The parts of release-check
 
-race: ssh curl ## the tests of test and long, with the race detector
+race: ssh curl ## run the targets test and long with the race detector
 	$(RACE) ./...
 
 # CI runs the first seed of the simulation, and the first two of the differential test.
@@ -197,28 +197,28 @@ YEARS = 48
 DIFFERENTIAL = 8
 
 # A seed that is stuck fails by itself and prints its goroutines, so the number of seeds needs no timeout.
-sim: ## simulate clusters under faults: SEEDS seeds from FIRST on, or one SEED; without SEED also year
+sim: ## simulate clusters under faults: SEEDS seeds starting at FIRST, then make year; SEED=7 runs only that seed
 	$(GO_TEST) -tags long -timeout 0 -run '^TestSimulation' ./cmd/internal/server -sim.first $(FIRST) -sim.seeds $(SEEDS)
 	$(if $(SEED),,@$(MAKE) year)
 
-year: ## an operator's bad years, each with a seed of its own: YEARS seeds from FIRST on
+year: ## simulate random sequences of disasters and recoveries: YEARS seeds starting at FIRST
 	$(IN_MEMORY) $(GO_TEST) -tags long -timeout 0 -run '^TestBadYear$$' ./cmd/internal/server -year.first $(FIRST) -year.seeds $(YEARS)
 
-differential: ## random go commands through the mirror and with GOPROXY=direct, and sites against their centre, for DIFFERENTIAL seeds
+differential: ## compare the mirror with GOPROXY=direct, and remote sites with their primary mirror, for DIFFERENTIAL seeds
 	$(IN_MEMORY) $(GO_TEST) -tags long -timeout 0 -run '^TestSameAsDirect$$' ./cmd/e2e -differential.first 3 -differential.seeds $(DIFFERENTIAL)
 	$(IN_MEMORY) $(GO_TEST) -tags long -timeout 0 -run '^TestSitesAnswerAsCentre$$' ./cmd/e2e -sites.first 2 -sites.seeds $(DIFFERENTIAL)
 	$(IN_MEMORY) $(GO_TEST) -tags long -timeout 0 -run '^TestProjectsBuildOffline$$' ./cmd/e2e -offline.first 3 -offline.seeds $(DIFFERENTIAL)
 
 # It needs network namespaces and TUN devices, and a test says what is missing. Without the race detector, as faults.
 # The tests mostly wait, and a process has one network at a time, so each test gets a process, and two run at once.
-wan: ip ## nine nodes in three zones: zones are lost, cut off and badly connected (Linux, as root)
+wan: ip ## nine nodes in three zones: zone outages, partitions and packet loss (Linux, as root)
 	$(GO_TEST) -tags wan ./replicate/replicatetest/wannet
 	@$(MAKE) -j2 -O $(addprefix wan/,$(sort $(call tests_in,$(call tagged,wan,cmd/e2e/wan))))
 
 wan/%:
 	$(GO_TEST) -tags wan -timeout 20m $(call only,$*) ./cmd/e2e/wan
 
-failover: ip balancers ## builds during one short failure after the other (Linux, as root); SEED, KINDS and BUILDS select them
+failover: ip balancers ## run builds during a series of short failures (Linux, as root); SEED, KINDS and BUILDS select them
 	$(GO_TEST) -tags wan -v -timeout 50m ./cmd/e2e/failover \
 		-failover.seed=$(or $(SEED),1) -failover.kinds='$(KINDS)' -failover.builds=$(or $(BUILDS),1000)
 
@@ -239,7 +239,7 @@ FUZZTIME = 2s
 # coverage differs from run to run.
 # Up to Go 1.26 a target can fail with nothing but "context deadline exceeded" when its time is over (go.dev/issue/75804):
 # that, and nothing else, is tried once more.
-fuzz: ## each fuzz target for FUZZTIME; commit a finding in testdata/fuzz with its mend
+fuzz: ## run each fuzz target for FUZZTIME; commit a failing input in testdata/fuzz with its fix
 	@mkdir -p bin/fuzz; for dir in $(sort $(dir $(shell grep -rl --include='*_test.go' '^func Fuzz' .))); do \
 		go test -vet=off -c -fuzz . -o bin/fuzz/test $$dir || exit 1; \
 		for target in $$(sed -n 's/^func \(Fuzz[A-Za-z0-9]*\)(.*/\1/p' $$dir/*_test.go); do \
@@ -253,13 +253,13 @@ fuzz: ## each fuzz target for FUZZTIME; commit a finding in testdata/fuzz with i
 		done; \
 	done
 
-mutants: ## break each promise on purpose, and see a test fail; MUTANT=name tries one
+mutants: ## mutation testing: check that a test catches each deliberate bug; MUTANT=name runs one
 	@$(IN_MEMORY) $(GO_TEST) -tags mutants -v -timeout 40m -run '^TestMutants(AreJudged)?$$/$(MUTANT)' ./cmd/e2e/repotest
 
 
-##@ By hand: these need the internet, a quiet machine or much time
+##@ Manual runs: these need the internet, a quiet machine or much time
 
-real: build ## the same promises with the public Go module proxy and sum.golang.org
+real: build ## end-to-end tests against the public Go module proxy and sum.golang.org
 	MODMIRROR_REAL_BINARY=$(CURDIR)/bin/modmirror MODMIRROR_REAL_UPSTREAM='$(DEFAULT_UPSTREAM)' $(GO_TEST) -tags real -v -timeout 40m ./cmd/e2e/real
 	$(GO_TEST) -tags real -v -timeout 30m $(call only,$(call tests_in,$(call tagged,real,mirror/web/browse))) ./mirror/web/browse
 
@@ -284,7 +284,7 @@ bench-wan: ## the cost of several datacenters, on nine nodes in three zones (as 
 	$(GO_TEST) -tags wan,bench -v -run '^TestOwnSpeed$$' ./replicate/replicatetest/wannet
 	$(GO_TEST) -tags wan,bench -v -timeout 20m -run '^TestBenchWAN$$/($(BENCH))' ./cmd/e2e/wan
 
-bench-scrub: ## a client's wait for a damaged blob, the speed of a scrub, and its cost at rest
+bench-scrub: ## the repair time of a damaged blob, and the speed and idle cost of the scrubber
 	$(GO_TEST) -tags bench -v -timeout 20m -run '^TestBenchScrub$$' ./cmd/e2e/bench
 
 
