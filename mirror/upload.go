@@ -100,6 +100,11 @@ func (u *uploader) allowed(ctx context.Context) error {
 	if err := artifact.CheckUploadName(u.target.mv); err != nil {
 		return artifact.BadRequest("%v", err)
 	}
+
+	// A valid credential can lose its permission. The watch decides about an invalid one.
+	if current, err := u.Authenticate(u.r); err == nil {
+		u.client = current
+	}
 	if err := cmp.Or(u.w.watch.Check(), u.client.MayPublish(u.target.mv.Path)); err != nil {
 		return err
 	}

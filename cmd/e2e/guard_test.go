@@ -482,8 +482,8 @@ func newGuardSite(t *testing.T) *guardSite {
 		operator("remove", path(state)+"@v1.0.0", "--reason", "has a password")
 	}
 
-	for _, version := range []string{"v1.0.0", guardPseudo} { // uploads share no commit
-		operator("remove", path("uploaded removed")+"@"+version, "--reason", "has a password")
+	for _, spell := range guardSpellings { // each is a separate upload
+		operator("remove", spell(path("uploaded removed")).String(), "--reason", "has a password")
 	}
 
 	blocked := "/" + path("blocked") + "/@v/v1.0.0"

@@ -25,7 +25,7 @@ func (r *Reader) MayPublish(modulePath string) error {
 			"then sign out of the mirror's page and run modmirror login again", r.Name)
 	case len(r.Publish) == 0:
 		return artifact.Rejected("%s has no permission to publish; ask the operator for a token with --publish, "+
-			"or an OIDC rule with publish", r.Name)
+			"or an OIDC rule with publish in an entry without client-id", r.Name)
 	case modulePath != "" && !slices.ContainsFunc(r.Publish, matches):
 		return artifact.Rejected("%s has no permission to publish %s, only %s; check the module path, or ask the operator",
 			r.Name, modulePath, strings.Join(r.Publish, ", "))

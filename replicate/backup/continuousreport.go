@@ -79,6 +79,9 @@ func (r *ContinuousReport) printGaps(w io.Writer, blobs Sum) {
 
 	printSome(w, "! not in the bucket, so it must come from its upstream again", r.Missing)
 	printSome(w, "! erased after this moment, so it must come from its upstream again", r.Erased)
+	if len(r.Missing)+len(r.Erased) > 0 {
+		fmt.Fprintln(w, "an uploaded version has no upstream: its publisher must upload the original zip again")
+	}
 	if r.Untiled > 0 || len(r.NoHead) > 0 {
 		fmt.Fprintf(w, "! the bucket lacks tiles: the node fetches them, and until then the lookups of %s can fail\n",
 			units.Count(r.Untiled, "record"))

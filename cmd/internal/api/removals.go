@@ -32,6 +32,8 @@ type Removal struct {
 
 	// Also lists the other versions that were affected because they contain the same code.
 	Also []string `json:"also,omitempty"`
+	// Kept lists separate uploads that are now refused too, but whose zips are not deleted.
+	Kept []string `json:"kept,omitempty"`
 	// Warning is set if the request may have named the wrong module, or the removal is incomplete.
 	Warning string `json:"warning,omitempty"`
 
@@ -40,6 +42,12 @@ type Removal struct {
 	Bucket *tend.Erasure `json:"bucket,omitempty"`
 
 	Confirmation
+}
+
+// KeptAdvice explains [Removal.Kept], which must not be empty.
+func (q Removal) KeptAdvice() string {
+	return "also refused, but uploaded separately and not deleted: " + strings.Join(q.Kept, ", ") +
+		"; undo this removal to serve them again, or remove each to delete its only copy"
 }
 
 func (q Removal) removal() artifact.Removal {

@@ -109,7 +109,7 @@ func confirmRemoval(cmd *cobra.Command, a *client.Target, q api.Removal) error {
 func printRemoval(w io.Writer, removal api.Removal) error {
 	result := "is removed; its zip was not stored, and will not be fetched"
 	if removal.Undo {
-		result = "is allowed again; the next request fetches its zip"
+		result = "is allowed again; the next request fetches its zip, but an upload must be published again"
 	} else if removal.Bytes > 0 {
 		result = fmt.Sprintf("is removed; every node deletes its zip (%d bytes)", removal.Bytes)
 	} else if removal.Bucket != nil { // the zip had already been deleted
@@ -118,6 +118,9 @@ func printRemoval(w io.Writer, removal api.Removal) error {
 
 	for _, other := range removal.Also {
 		result += "\nso is " + printable.Text(other) + ", which has the same content"
+	}
+	if len(removal.Kept) > 0 {
+		result += "\n" + printable.Text(removal.KeptAdvice())
 	}
 	if removal.Bucket != nil && removal.Bucket.Erased {
 		result += "\n" + describeErasure(removal.Bucket)

@@ -158,7 +158,7 @@ func newResolver(n *Node, index resolve.Index, upstream resolve.Upstream, blocka
 		Retry:    n.clientRetry(),
 		IsEdge:   n.edge != nil,
 		Health:   n.sourceHealth,
-		Sync:     n.cluster.Raft.Sync,
+		Sync:     n.syncUploads,
 		OpenZip: func(ctx context.Context, man artifact.Manifest) (*os.File, error) {
 			return n.modules.fetcher.OpenZip(ctx, man)
 		},

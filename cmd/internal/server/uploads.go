@@ -25,6 +25,15 @@ func (n *Node) uploads() http.Handler {
 	return n.mirror.Uploads(mirror.UploadConfig{Authenticate: authenticate, Confirm: confirm})
 }
 
+// syncUploads waits until the catalog has all acknowledged uploads. An outdated cluster has a leader,
+// but lacks the uploads of the newer history.
+func (n *Node) syncUploads(ctx context.Context) error {
+	if err := n.replica.Fence.Err(); err != nil {
+		return err
+	}
+	return n.cluster.Raft.Sync(ctx)
+}
+
 // serveArtifactoryVersion answers the request with which "jf go-publish" chooses its protocol. This
 // is the first version of Artifactory with the one that the mirror speaks.
 func serveArtifactoryVersion(w http.ResponseWriter, r *http.Request) error {

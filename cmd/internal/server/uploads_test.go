@@ -3,6 +3,7 @@ package server
 import (
 	"archive/zip"
 	"bytes"
+	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
@@ -17,10 +18,12 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/e2e/harness"
+	"modmirror/cmd/internal/api"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/mirrortest"
 	"modmirror/mirror/web"
 	"modmirror/mirror/web/layout"
+	"modmirror/replicate"
 	"modmirror/replicate/catalog"
 	"modmirror/replicate/tokens"
 )
@@ -373,7 +376,76 @@ func TestPermissionToPublishFollowsItsToken(t *testing.T) {
 		earlier, permitted := logIn(), logIn(simUploaded)
 		wantStatus("a personal token", permitted, 201)
 		wantStatus("a token from before the permission", earlier, 403)
-		logIn()
+
+		withdrawn := io.MultiReader(bytes.NewReader(uploadedZip(sdkAt("v1.1.0"), "")), onRead(func() { logIn() }))
+		s.want("withdrawn during the upload", l.put("/upload", permitted, withdrawn), 403, "no permission")
 		wantStatus("a token after a sign-in without the permission", permitted, 403)
+	})
+}
+
+func TestRemovingAMisspelledUploadKeepsTheCorrectOne(t *testing.T) {
+	withUploads(t, 1, func(s *uploadSite) {
+		correct, misspelled := sdkAt("v1.0.0"), module.Version{Path: simUploaded + "/M", Version: "v1.0.0"}
+		zip := uploadedZip(correct, "")
+		s.wantPut("/upload", uploadedZip(misspelled, ""), 201)
+		s.wantPut("/upload", zip, 201)
+
+		admin := s.addToken(catalog.Token{Name: "admin", Admin: true})
+		remove := func(m module.Version, undo bool, texts ...string) {
+			body, _ := json.Marshal(api.Removal{Module: m.Path, Version: m.Version, Reason: "a mistake", Undo: undo})
+			a := s.first().put("/v1/removals", admin, bytes.NewReader(body), func(r *http.Request) {
+				r.Method = http.MethodPost
+				r.Header.Set("Authorization", "Bearer "+admin)
+				r.Header.Set("Content-Type", "application/json")
+			})
+			s.want(string(body), a, 200, texts...)
+		}
+
+		remove(misspelled, false, `"kept"`, correct.String())
+		s.wantGet(s.nodes[0], zipPath(correct), 403, "a mistake")
+		remove(misspelled, true)
+		s.wantGet(s.nodes[0], zipPath(correct), 200, string(zip))
+		s.wantGet(s.nodes[0], zipPath(misspelled), 404)
+
+		remove(misspelled, false)
+		remove(correct, false)
+		remove(correct, true)
+		s.wantGet(s.nodes[0], zipPath(correct), 404)
+	})
+}
+
+func TestOutdatedNodeNeitherTakesNorDeniesAnUpload(t *testing.T) {
+	withUploads(t, 1, func(s *uploadSite) {
+		s.first().n.replica.Fence.SetBucket(replicate.Evidence{Cause: "the bucket is newer"})
+
+		for _, file := range []string{"@v/list", "@latest", "@v/v1.0.0.mod", "@v/v1.0.0.zip"} {
+			s.wantGet(s.nodes[0], "/sdk.example/m/"+file, 503)
+		}
+		s.wantPut("/upload", uploadedZip(sdkAt("v1.0.0"), ""), 503)
+	})
+}
+
+// The backup is older than the upload, but the bucket has the record that clients have verified.
+func TestRestoredClusterTakesOnlyTheSameUploadAgain(t *testing.T) {
+	withUploads(t, 1, func(old *uploadSite) {
+		f, b, m := old.site, &simBucket{}, sdkAt("v1.0.0")
+		k, zip, other := f.newKey(""), uploadedZip(m, "first"), uploadedZip(m, "second")
+		old.useOwnBucket(b).startWith(k, k.pristine)
+		old.awaitName(k, old.nodes[0], true, "")
+		saved := old.backUp()
+		old.wantPut("/upload", zip, 201)
+		time.Sleep(time.Minute) // for the bucket
+		old.stop()
+
+		s := &uploadSite{forkCluster: f.restore(saved).useOwnBucket(b), t: old.t, secret: old.secret}
+		s.nodes[0].private = old.nodes[0].private
+		s.nodes[0].installKey(k, old.usedKey(k))
+		s.restartMaybeOutdated()
+		s.takeOver()
+		f.await(s.lacks)
+
+		s.wantPut("/upload", other, 403, mirrortest.ZipSum(zip), mirrortest.ZipSum(other))
+		s.wantPut("/upload", zip, 201)
+		s.wantGet(s.nodes[0], zipPath(m), 200, string(zip))
 	})
 }

@@ -199,9 +199,12 @@ func (i *issuer) reader(standard jwt.Claims, all map[string]any, now time.Time) 
 		return r, noRuleError(standard.Subject)
 	}
 
-	// If people also sign in through this issuer, its admin rules are meant for them. A CI job that
-	// an admin starts may match the same rules, but must not become an admin.
-	r.Admin = r.Admin && i.Client.ID == ""
+	// If people also sign in through this issuer, its rules are meant for them. A CI job that a
+	// person starts in any project may match the same rules, so it gets only the permission to read.
+	if i.Client.ID != "" {
+		r.Admin, r.Publish = false, nil
+	}
+
 	r.Name = displaySubject(standard) + " of " + strings.TrimPrefix(i.URL, "https://")
 	r.Build, r.UnsafeEvent = buildOf(all), unsafeEvent(all)
 	r.Expires = standard.Expiry.Time().Add(leeway)

@@ -52,6 +52,7 @@ func (s Rules) Remove(r api.Request, body api.Removal) (api.Removal, error) {
 	if body.Undo {
 		err = undoRemoval(ctx, &body, retention, s.Site, removal, found)
 	} else {
+		found.stored, body.Kept = s.withoutOtherUploads(ctx, removal.Module, found.stored)
 		err = remove(ctx, &body, retention, removal, found)
 	}
 
@@ -88,6 +89,25 @@ func possibleAliases(ctx context.Context, retention replicate.Retention, undo bo
 		}
 	}
 	return all, nil
+}
+
+// withoutOtherUploads splits the equivalents of a stored version. Each upload has its own files and
+// no other copy, so removing a misspelled one must not delete the correct one. The guard still
+// refuses the kept versions.
+func (s Rules) withoutOtherUploads(ctx context.Context, requested module.Version,
+	stored []module.Version) (rest []module.Version, kept []string) {
+	if !slices.Contains(stored, requested) {
+		return stored, nil
+	}
+
+	for _, mv := range stored {
+		if mv == requested || !s.Private.IsFromUploads(mv.Path) {
+			rest = append(rest, mv)
+		} else if man, err := s.Catalog.Manifest(ctx, mv); err != nil || !man.Zip.IsZero() {
+			kept = append(kept, mv.String())
+		}
+	}
+	return rest, kept
 }
 
 // remove removes a version under every name that it is stored as, and fills in the response fields

@@ -54,6 +54,10 @@ func changeRemoval(v *pageState) error {
 		return err
 	}
 
+	if len(removal.Kept) > 0 {
+		v.addNotice(layout.Warn, "Other versions are %s.", removal.KeptAdvice())
+	}
+
 	all := strings.Join(append([]string{removal.Module + "@" + removal.Version}, removal.Also...), ", also as ")
 	switch {
 	case removal.Warning != "":
