@@ -63,7 +63,7 @@ func (p *pair) approve(r *auth.Reader, key deviceKey) (proof string) {
 // polls checks the state of a login, followed by the owner of its token.
 func (p *pair) polls(s api.DeviceStarted, proof, want string) {
 	p.t.Helper()
-	a, err := p.other.Poll(p.t.Context(), api.DevicePoll{s.DeviceCode, proof}, "office")
+	a, err := p.other.Poll(p.t.Context(), api.DevicePoll{DeviceCode: s.DeviceCode, Proof: proof}, "office")
 	got := string(a.State)
 	if a.DeviceToken != nil {
 		got += " " + a.Name
