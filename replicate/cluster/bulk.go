@@ -175,15 +175,22 @@ func (b *bulkFetch) retryLater(indexes []int) {
 }
 
 // beginArrivals registers an incoming transfer for each of the given blobs, and returns the indexes
-// of those that were not already being transferred. If a client starts waiting for any of them, the
-// rate limit is lifted for all of them.
+// of those that are neither stored nor being transferred. If a client starts waiting for any of them,
+// the rate limit is lifted for all of them.
 func (b *bulkFetch) beginArrivals(indexes []int, background *artifact.Background) (registered []int, done func()) {
 	var all []*arrival
 	for _, i := range indexes {
-		if a, ok := b.arrivals.begin(b.refs[i].Digest, background); ok {
-			all = append(all, a)
-			registered = append(registered, i)
+		a, isNew := b.arrivals.begin(b.refs[i].Digest, background)
+		if !isNew {
+			continue
 		}
+		if b.store.Has(b.refs[i]) { // a client's pull has stored it during an earlier round
+			a.end()
+			continue
+		}
+
+		all = append(all, a)
+		registered = append(registered, i)
 	}
 
 	return registered, func() {
