@@ -168,7 +168,7 @@ func TestPrivateSourceSays(t *testing.T) {
 			}
 			continue
 		}
-		if len(events) != 1 || events[0].What != gate.Failed || !strings.Contains(events[0].Reason, "corp.example/team ") || !strings.Contains(events[0].Reason, tt.alarm) {
+		if len(events) != 1 || events[0].What != gate.Failed || strings.Contains(events[0].Reason, "corp.example") || !strings.Contains(events[0].Reason, tt.alarm) {
 			t.Errorf("%d: events %+v", tt.says, events)
 		}
 		if len(logged) != 1 || !strings.Contains(logged[0], "private=corp.example/team") || !strings.Contains(logged[0], tt.alarm) {

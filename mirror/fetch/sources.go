@@ -213,8 +213,8 @@ func (s *Sources) alarm(match, reason, problem string, err error) {
 	if due {
 		s.events.Log.Error("the source of private modules "+problem,
 			"private", match, "err", s.private.Hide(err.Error()))
-		s.events.Emit(gate.Event{What: gate.Failed},
-			fmt.Errorf("the source of the private modules %s %s", match, problem))
+		// Anonymous viewers see events on the dashboard, so this one does not name the source.
+		s.events.Emit(gate.Event{What: gate.Failed}, fmt.Errorf("a source of private modules %s", problem))
 	}
 }
 

@@ -95,11 +95,14 @@ func TestProblemsOnThePageNameNoPrivateSource(t *testing.T) {
 			}
 		})
 		n.serving().ask("/corp.example/m/@v/v1.0.0.zip")
-		z.figuresAt(n, usage.AllModules)
 
-		page := visitor{t: z.t, node: n}.want(200, "GET /health", "", "a source of private modules is unreachable or denies")
-		if strings.Contains(page, "corp.example") || strings.Contains(page, simUpstream) {
-			z.t.Errorf("the page names a private source, want it hidden:\n%s", page)
+		// Only the module's owner has the failure in its list of events.
+		for _, n := range z.nodes {
+			z.figuresAt(n, usage.AllModules)
+			page := visitor{t: z.t, node: n}.want(200, "GET /health", "", "a source of private modules is unreachable or denies")
+			if strings.Contains(page, "corp.example") || strings.Contains(page, simUpstream) {
+				z.t.Errorf("the page of %s names a private source, want it hidden:\n%s", n.name, page)
+			}
 		}
 	})
 }
