@@ -135,7 +135,15 @@ func (d diskWatch) close(closeParts func() error) error {
 	// The node is already stopping, so pass a cancelled context to start the timeout at once.
 	stopping, cancel := context.WithCancel(context.Background())
 	cancel()
-	return d.waitUnlessHung(stopping, closeWait, "a part of this mirror", closeParts)
+	if err := d.waitUnlessHung(stopping, closeWait, "a part of this mirror", closeParts); err != nil {
+		return err
+	}
+
+	// No part waits for a write whose caller has given up.
+	if err := d.health.Hanging(); err != nil {
+		return fmt.Errorf("a write does not end: %w", err)
+	}
+	return nil
 }
 
 // makeDataDir creates dir and checks that it is writable, so that the operator gets one clear
