@@ -105,6 +105,6 @@ func TestDrillOfRefusedVersions(t *testing.T) {
 	if err := os.Remove(advisories); err != nil { // the drill may run on another machine
 		t.Fatal(err)
 	}
-	s.WantContains(s.MustRun("restore", "--check", dest, "--sumdb", s.DB.Key()), "of 5 module versions",
-		"the backup is good")
+	out := s.MustRun("restore", "--check", dest, "--sumdb", s.DB.Key(), "--force-older-head", "--reason=no bucket")
+	s.WantContains(out, "of 5 module versions", "the backup is good")
 }

@@ -69,3 +69,34 @@ func TestDrillFailsUntilChecksumDatabaseUsesBucket(t *testing.T) {
 	s.Start(append(serve, "--own-sumdb-bucket")...)
 	waitDrill(0, "can continue from its bucket")
 }
+
+func TestDrillWithoutBucketFailsUnlessLossIsAccepted(t *testing.T) {
+	t.Parallel()
+	s := harness.NewCompany(t, 0)
+	dest := filepath.Join(s.Dir, "backup")
+	backUp := []string{"backup", dest, "--data-dir", s.Data}
+	drill := []string{"restore", "--check", dest, "--sumdb", s.DB.Key()}
+
+	p := s.Start(s.KeyFlag())
+	s.WaitTreeSize(p)
+	s.MustRun(backUp...)
+	out, code := s.Site.RunWithExitCode(drill...)
+	if code != 1 {
+		t.Errorf("exit code of the drill = %d, want 1", code)
+	}
+	s.WantContains(out, "with --bucket and --own-sumdb-bucket", "add --force-older-head --reason TEXT")
+
+	out = s.MustRun(append(drill, "--force-older-head", "--reason", "no-bucket")...)
+	s.WantContains(out, "! a restore ends", "the backup is good")
+
+	// The first remedy prevents the loss.
+	s.MustStop(p)
+	_, toLive := servedBucket(t)
+	s.Start(append([]string{s.KeyFlag(), "--bucket", "s3://test", "--own-sumdb-bucket"}, toLive...)...)
+	s.WaitFor("drill that passes", func() bool {
+		s.MustRun(backUp...)
+		out, code = s.Site.RunWithExitCode(append(drill, toLive...)...)
+		return code == 0
+	}, func() string { return out })
+	s.WantContains(out, "can continue from its bucket")
+}

@@ -275,7 +275,7 @@ func (d *documents) addStopped() {
 	d.command("doctor", doctor.Report{}, "--offline", d.trust, d.here,
 		"--listen", d.node.Listen, "--peer-listen", d.node.Peer)
 	d.command("restore --list", backup.Listing{}, "backup")
-	d.command("restore --check", backup.DrillReport{}, "backup", d.trust)
+	d.command("restore --check", backup.DrillReport{}, "backup", d.trust, "--force-older-head", "--reason=no bucket")
 	d.command("restore", backup.RestoreReport{}, "backup", d.trust, "--data-dir=restored")
 	d.addOffline(filepath.Join(d.Dir, "restored"))
 

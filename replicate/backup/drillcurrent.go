@@ -102,9 +102,7 @@ func notCurrent(backedUp, running, advice string) error {
 
 // checkOwnSumDB checks whether a restored cluster could keep operating its own checksum database,
 // the one for private modules. If the database saves its records in a bucket, it is an error if the
-// log cannot be continued from those records, or if they cannot be read. It is also an error if the
-// cluster has a bucket, and nothing protects the database. Without any bucket there is only a
-// warning, because no backup could do better.
+// log cannot be continued from those records, or if they cannot be read.
 func (d *drill) checkOwnSumDB(ctx context.Context, src restoreSource, c *catalog.Reader) error {
 	names, namesErr := c.Own().Names(ctx)
 	ownLog, err := c.Own().State(ctx)
@@ -117,18 +115,10 @@ func (d *drill) checkOwnSumDB(ctx context.Context, src restoreSource, c *catalog
 		if n.Retired {
 			continue
 		}
-		if n.Bucket == "" && len(n.Witnesses) > 0 {
-			d.warn("after a restore, the own checksum database %s continues only if its witnesses know no newer head",
-				n.Name)
-			continue
-		}
-		if n.Bucket == "" && liveBucket != "" && !d.choosesState() {
-			return fmt.Errorf("a restore ends the own checksum database %s, and every client must change GOSUMDB; "+
-				"start the nodes with --own-sumdb-bucket, and check a later backup: %w", n.Name, artifact.ErrVerification)
-		}
 		if n.Bucket == "" {
-			d.warn("a restore ends the own checksum database %s, and every client must change GOSUMDB; set --own-sumdb-bucket",
-				n.Name)
+			if err := d.checkLossIsAccepted(n, liveBucket != ""); err != nil {
+				return err
+			}
 			continue
 		}
 
@@ -149,6 +139,27 @@ func (d *drill) checkOwnSumDB(ctx context.Context, src restoreSource, c *catalog
 		}
 	}
 	return nil
+}
+
+// checkLossIsAccepted handles a database whose records are in no bucket. Witnesses are no
+// substitute: they keep the name only if nothing was signed after the backup.
+func (d *drill) checkLossIsAccepted(n artifact.OwnName, clusterHasBucket bool) error {
+	loss := fmt.Sprintf("a restore ends the own checksum database %s, and every client must change GOSUMDB", n.Name)
+	if len(n.Witnesses) > 0 {
+		loss = fmt.Sprintf(
+			"after a restore, the own checksum database %s continues only if its witnesses know no newer head", n.Name)
+	}
+	if d.choosesState() || d.restore.Reason != "" {
+		d.warn("%s; set --own-sumdb-bucket", loss)
+		return nil
+	}
+
+	flags := "--own-sumdb-bucket"
+	if !clusterHasBucket {
+		flags = "--bucket and " + flags
+	}
+	return fmt.Errorf("%s; start the nodes with %s, and check a later backup; "+
+		"to accept this loss, add --force-older-head --reason TEXT: %w", loss, flags, artifact.ErrVerification)
 }
 
 func (d *drill) bucketAt(src restoreSource, address string) (bucket.Store, error) {

@@ -33,7 +33,7 @@ type RestoreOptions struct {
 	Databases  []sumdb.Spec // the checksum databases that the operator trusts
 	Replace    bool         // move an existing mirror in Dir aside
 	// Reason is the operator's justification for going back to an older tree head. If it is empty,
-	// such a restore is refused.
+	// such a restore is refused. In a [Drill], it accepts the loss of a private checksum database.
 	Reason string
 	// Log receives any problems that are found. If it is a terminal, it also shows progress.
 	Log        io.Writer

@@ -54,7 +54,10 @@ tree head than the backup. To override this, set --force-older-head and --reason
 With --check, the command only tests the backup. It restores into a temporary directory, starts an
 offline mirror there, verifies its responses, and removes the directory. It also checks that the own
 checksum database can continue, and that the backup is that of the cluster on this machine, or at
---peer.`,
+--peer.
+
+A private checksum database without --own-sumdb-bucket fails the check, because a restore loses its
+name. To accept that loss, set --force-older-head and --reason.`,
 		Example: `  modmirror restore /backups/modmirror --check
   modmirror restore /backups/modmirror --data-dir /var/lib/modmirror
   modmirror restore s3://acme-modmirror/prod --at '2h ago' --data-dir /var/lib/modmirror`,
@@ -123,8 +126,8 @@ func (r *restoreRun) checkFlags(fs *pflag.FlagSet) error {
 	switch {
 	case r.force != (r.opts.Reason != ""):
 		return config.Errorf("--force-older-head and --reason must be set together")
-	case r.check && (dirOnCommandLine || replacesData):
-		return config.Errorf("--check restores into a temporary directory, which is removed: leave --data-dir, --replace and --force-older-head out")
+	case r.check && (dirOnCommandLine || r.opts.Replace):
+		return config.Errorf("--check restores into a temporary directory, which is removed: leave --data-dir and --replace out")
 	case fs.Changed("temp-dir") && !r.check:
 		return config.Errorf("--temp-dir is for --check")
 	case config.Source(fs.Lookup("peer")) == config.FromFlag && !r.check:
