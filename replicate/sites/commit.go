@@ -232,30 +232,3 @@ func (s *Site) ownershipSteps(current *signedRules, committed catalog.Decisions)
 	}
 	return steps
 }
-
-// reasonReplacingZip is the reason recorded for the temporary removal in [Site.ForgetZip]. Removals
-// with this reason are not enforced, so that clients are not refused while the zip is being
-// replaced.
-const reasonReplacingZip = "the centre has other bytes with the same checksum; the edge fetches them"
-
-// ForgetZip deletes the zip from a version's manifest, so that a different zip with the same go.sum
-// hash can be stored. The catalog does not allow dropping a private zip, so ForgetZip removes the
-// version and then undoes the removal. If the node stops in between, the removal is undone the next
-// time that it commits the rules.
-func (s *Site) ForgetZip(ctx context.Context, mv module.Version) error {
-	if !s.commitLock.Acquire(ctx) {
-		return context.Cause(ctx)
-	}
-	defer s.commitLock.Release()
-
-	retention := s.config.Replica.Retention
-	if err := retention.CheckRemoved(ctx, mv); err != nil {
-		return err
-	}
-
-	r := artifact.Removal{Module: mv, Time: now(), By: byCentre, Reason: reasonReplacingZip}
-	if _, err := retention.Remove(ctx, r); err != nil {
-		return err
-	}
-	return retention.Undo(ctx, r)
-}

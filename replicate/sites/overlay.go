@@ -43,11 +43,7 @@ func (r removalOverlay) Removals(ctx context.Context) ([]artifact.Removal, error
 	// removals whose commit finishes between the two reads.
 	pending := r.site.uncommitted()
 	all, err := r.stored.Removals(ctx)
-
-	// Hide the temporary removals that [Site.ForgetZip] makes in order to replace a zip.
-	all = slices.DeleteFunc(all, func(r artifact.Removal) bool {
-		return r.By == byCentre && r.Reason == reasonReplacingZip
-	})
+	all = slices.DeleteFunc(all, isZipReplacement)
 
 	if pending != nil && err == nil {
 		for _, removal := range pending.removals() {
