@@ -97,3 +97,28 @@ func TestLeaderIsElectedAfterAllDisksWereFull(t *testing.T) {
 		}
 	})
 }
+
+func TestVoterElectsNodeWhosePromotionItMissed(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		c := newCluster(t, 2)
+		c.join(c.add(), false)
+		leader, promoted := c.nodes[0], c.nodes[2]
+		if c.leader() != leader {
+			t.Fatal("the founder does not lead")
+		}
+
+		c.host(1).partition(true)
+		promotion := leader.core.raft.AddVoter(raft.ServerID(promoted.ID()), raft.ServerAddress(c.addr(2)), 0, noTimeout)
+		if err := promotion.Error(); err != nil {
+			t.Fatal(err)
+		}
+		c.close(0)
+		if got := c.nodes[1].core.voters(); len(got) != 2 {
+			t.Fatalf("the partitioned node knows the voters %q, want two", got)
+		}
+
+		c.host(1).partition(false)
+		c.publish("example.com/later", "v1.0.0")
+		c.same()
+	})
+}

@@ -101,6 +101,10 @@ func (in *inbox) deliver(rpc raft.RPC) {
 	case *raft.InstallSnapshotRequest:
 		heartbeats = in.heartbeats
 		term = req.Term
+	case *raft.RequestPreVoteRequest:
+		in.admitCandidate(&req.RPCHeader, req.LastLogIndex)
+	case *raft.RequestVoteRequest:
+		in.admitCandidate(&req.RPCHeader, req.LastLogIndex)
 	}
 
 	r := in.raft.Load()
@@ -123,6 +127,26 @@ func (in *inbox) deliver(rpc raft.RPC) {
 		case beat := <-heartbeats:
 			term = in.answerHeartbeat(beat, max(term, r.CurrentTerm()))
 		case <-in.stopped:
+			return
+		}
+	}
+}
+
+// admitCandidate lets raft consider a candidate whose promotion this node may have missed.
+//
+// Suppose that A and B vote, A and C commit the promotion of C, and A dies. raft on B refuses C as
+// a nonvoter, and C refuses B for its shorter log, so two of three voters never elect a leader.
+// Raft's safety does not need the first check, because the candidate counts the votes by its own
+// configuration. raft uses the id only for that check, and records a vote by address.
+func (in *inbox) admitCandidate(h *raft.RPCHeader, lastIndex uint64) {
+	r := in.raft.Load()
+	if r == nil || lastIndex <= r.LastIndex() {
+		return
+	}
+
+	for _, s := range r.GetConfiguration().Configuration().Servers {
+		if s.Suffrage == raft.Voter {
+			h.ID = []byte(s.ID)
 			return
 		}
 	}

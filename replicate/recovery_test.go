@@ -164,11 +164,6 @@ func TestRecover(t *testing.T) {
 			t.Error("a new node does not know from which cluster its own was recovered")
 		}
 
-		// Raft refuses a vote to a node that it does not know as a voter. A later entry proves that
-		// both new nodes have the last change of the membership.
-		c.publish("example.com/joined", "v1.0.0")
-		c.same()
-
 		c.close(i)
 		c.publish("example.com/later", "v1.0.0")
 		c.same()
