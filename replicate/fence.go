@@ -22,7 +22,7 @@ import (
 // Package cluster gets evidence from peers, and package continuous from buckets. An unreachable
 // peer or bucket neither gives evidence nor withdraws it, so the evidence is saved:
 //
-//	outdated.json   {"node":"…","cluster":"…","peer":{…},"bucket":{…}}
+//	outdated.json   {"node":"…","cluster":"…","peer":{…},"bucket":{…},"served":[…]}
 //
 // The file is ignored unless both ids match, so a reset, a restore or a recovery ends its effect.
 type Fence struct {
@@ -44,7 +44,16 @@ type fenceState struct {
 	Cluster string   `json:"cluster"`
 	Peer    Evidence `json:"peer,omitzero"`
 	Bucket  Evidence `json:"bucket,omitzero"`
+	Served  []period `json:"served,omitempty"` // see [Fence.NoteService]; oldest first
 }
+
+// A period runs from the start of a boot to a time at which that boot was in service with a quorum.
+type period struct {
+	From time.Time `json:"from"`
+	To   time.Time `json:"to"`
+}
+
+const maxPeriods = 100
 
 // Evidence describes a history that is newer than this node's. The zero value means that there is
 // none. Its texts name no module.
@@ -114,23 +123,51 @@ func (f *Fence) SetPeer(e Evidence) { f.update(func(s *fenceState) { s.Peer = e 
 func (f *Fence) SetBucket(e Evidence) { f.update(func(s *fenceState) { s.Bucket = e }) }
 
 func (f *Fence) update(change func(*fenceState)) {
+	// Most calls change nothing, and must not wait for the disk write of another call.
+	old := f.state.Load()
+	s := *old
+	change(&s)
+	if s.Peer == old.Peer && s.Bucket == old.Bucket {
+		return
+	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
-	s := *f.state.Load()
+	s = *f.state.Load()
 	change(&s)
-	if s == *f.state.Load() {
-		return
-	}
-	s.Node, s.Cluster = f.proposer.core.id, f.dir.clusterID()
 	f.state.Store(&s)
 	f.epoch.Add(1)
 	f.logState()
 
-	save := func() error { return disk.ReplaceJSON(filepath.Join(f.dir.path, fenceName), s) }
-	if err := f.proposer.core.guard.write("save "+fenceName, save); err != nil {
+	if err := f.save(s); err != nil {
 		f.log.Error("a restart will forget whether this node is outdated", "err", err)
 	}
+}
+
+// save writes the file. The caller holds mu.
+func (f *Fence) save(s fenceState) error {
+	s.Node, s.Cluster = f.proposer.core.id, f.dir.clusterID()
+	write := func() error { return disk.ReplaceJSON(filepath.Join(f.dir.path, fenceName), s) }
+	return f.proposer.core.guard.write("save "+fenceName, write)
+}
+
+// NoteService saves that this boot is still in service. The caller must have seen a quorum. If a
+// later boot meets a copy from this period, it knows that the copy is no replacement.
+func (f *Fence) NoteService() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.Err() != nil {
+		return
+	}
+
+	s := *f.state.Load()
+	earlier := slices.DeleteFunc(slices.Clone(s.Served), func(p period) bool { return p.From.Equal(f.started) })
+	s.Served = append(earlier, period{From: f.started, To: time.Now()})
+	s.Served = s.Served[max(0, len(s.Served)-maxPeriods):]
+	f.state.Store(&s)
+
+	_ = f.save(s) // the guard reports a disk fault, and the next call retries
 }
 
 func (f *Fence) logState() {
@@ -188,7 +225,14 @@ func (f *Fence) IsReplacedBy(ctx context.Context, c Copy, hasQuorum bool) bool {
 	return c.Changed && !f.servedThrough(c)
 }
 
-func (f *Fence) servedThrough(c Copy) bool { return f.started.Before(c.Founded) && f.Err() == nil }
+// servedThrough reports whether this boot or an earlier one was in service when c was made.
+func (f *Fence) servedThrough(c Copy) bool {
+	covers := func(p period) bool { return p.From.Before(c.Founded) && c.Founded.Before(p.To) }
+	if slices.ContainsFunc(f.state.Load().Served, covers) {
+		return true
+	}
+	return f.started.Before(c.Founded) && f.Err() == nil
+}
 
 // RestrictedSince reports whether the cluster may have made a restriction after t, such as a
 // revocation.
@@ -211,8 +255,8 @@ func (f *Fence) auditsSince(ctx context.Context, t time.Time) (rows []catalog.Au
 	return slices.DeleteFunc(rows, isEarlier), complete
 }
 
-// Outlive commits an audit row if this node has been in service since before the copy was made. By
-// the time of that row, [Fence.IsReplacedBy] knows this on all nodes, and after restarts.
+// Outlive commits an audit row if this node was in service when the copy was made. By the
+// time of that row, [Fence.IsReplacedBy] knows this on all nodes, and after restarts.
 func (f *Fence) Outlive(ctx context.Context, c Copy) {
 	// If the copy's clock is ahead, a row would not count yet. The caller's next check tries again.
 	if time.Now().Before(c.Founded) {

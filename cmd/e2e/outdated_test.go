@@ -3,12 +3,15 @@
 package e2e
 
 import (
+	"net/http"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
 	"modmirror/cmd/e2e/harness"
+	"modmirror/replicate/catalog"
+	"modmirror/replicate/cluster"
 )
 
 // A lost machine boots again after a recovery, and its timers run.
@@ -45,6 +48,42 @@ func TestOutdatedNodeFailsBackupAndDrill(t *testing.T) {
 	survivor.Kill()
 	s.MustRun("cluster", "recover", "--yes", "--reason", "flood", "--data-dir", lost.Dir)
 	s.MustRun("backup", dest+"2", "--data-dir", lost.Dir)
+}
+
+// A majority that was down cannot tell a mistaken recovery from a real one.
+func TestRemovalOfMistakenSurvivorLosesNothing(t *testing.T) {
+	t.Parallel()
+	s := harness.PolicySite{Cluster: harness.NewCluster(t, 3)}
+	s.StartNodes()
+	s.WaitVoters(3)
+	mistake, majority := s.Nodes[0], s.Nodes[1:]
+	s.WaitView(mistake, "the newest feature level", func(v cluster.View) bool { return v.Level.Now == catalog.NewestLevel })
+	s.MustRun(s.ArgsFor(mistake, "token", "add", "builder", "--read", "*")...)
+	s.WaitInSync()
+	for _, n := range s.Nodes {
+		n.Kill()
+	}
+
+	s.MustRun("cluster", "recover", "--yes", "--reason", "mistake", "--data-dir", mistake.Dir)
+	s.StartNodes(mistake)
+	s.MustRun(s.ArgsFor(mistake, "token", "revoke", "builder")...)
+	for _, n := range majority {
+		s.Launch(n)
+	}
+	for _, n := range majority {
+		s.WaitFor("the remedy", func() bool {
+			out, _ := s.RunClusterCommand(n, "status")
+			return strings.Contains(out, "modmirror cluster remove "+mistake.Name)
+		}, n.Output)
+	}
+	s.WaitView(majority[0], "a leader", func(v cluster.View) bool { return v.Leader != "" })
+
+	mistake.Kill()
+	s.MustRun(s.ArgsFor(majority[0], "cluster", "remove", mistake.Name, "--yes")...)
+	for _, n := range majority {
+		s.WaitStatus(n.Process, "/readyz?writes", http.StatusOK)
+		s.WantContains(s.MustRun(s.ArgsFor(n, "token", "list")...), "builder")
+	}
 }
 
 func TestDrillFailsUntilChecksumDatabaseUsesBucket(t *testing.T) {

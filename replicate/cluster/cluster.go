@@ -192,6 +192,7 @@ func (c *Cluster) Run(ctx context.Context) error {
 	g.Go(func() { c.yieldWhenUnfit(ctx) })
 	g.Go(func() { c.Listings.run(ctx) })
 	g.Go(func() { c.keepWarm(ctx) })
+	g.Go(func() { c.succession.run(ctx) })
 	return c.Table.Run(ctx)
 }
 

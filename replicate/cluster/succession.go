@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"modmirror/mirror/base/report/problem"
+	"modmirror/mirror/base/task"
 	"modmirror/replicate"
 	"modmirror/replicate/peer"
 )
@@ -63,6 +64,23 @@ func (s *succession) poll(ctx context.Context) {
 
 	if c.Cluster != "" {
 		s.fence.Outlive(ctx, c)
+	}
+}
+
+const noteServiceEvery = 10 * time.Second
+
+// run records that this node is in service while a member is missing, until ctx is done. An operator
+// may be recovering that member by mistake, and an idle cluster leaves no other trace.
+func (s *succession) run(ctx context.Context) {
+	isMissing := func(m peer.Member) bool {
+		seen, _ := s.members.Seen(m.ID)
+		return !seen.Healthy
+	}
+
+	for task.Sleep(ctx, noteServiceEvery) {
+		if slices.ContainsFunc(s.members.Others(), isMissing) && s.hasQuorum() {
+			s.fence.NoteService()
+		}
 	}
 }
 

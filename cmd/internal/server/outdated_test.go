@@ -133,6 +133,60 @@ func TestMistakenRecoveryLeavesMajorityInService(t *testing.T) {
 	})
 }
 
+func TestIdleMajorityRestartsBeforeItMeetsMistakenRecovery(t *testing.T) {
+	runForkSite(t, false, func(f *forkSite) {
+		c := f.machines(3)
+		c.restart()
+		leader := c.lead().node
+		majority := c.isolate(leader)
+		mistake := c.recoverFrom(leader, nil)
+		f.applyPolicy(mistake.nodes[0])
+
+		time.Sleep(20 * time.Second)
+		for _, n := range majority {
+			n.fail(false)
+		}
+		reboot(majority...)
+		reboot(majority...)
+
+		c.net.heal()
+		time.Sleep(20 * time.Second)
+		f.wantInService(majority...)
+
+		l := majority[0].serving()
+		row, err := l.n.replica.Catalog.LastAudit(l.ctx, catalog.AuditFilter{Action: catalog.ActionClusterCopy})
+		if err != nil || row.Number == 0 {
+			f.t.Errorf("LastAudit() = %+v, %v, want an entry about the copy", row, err)
+		}
+	})
+}
+
+// Production cannot tell this test restore from a replacement, so the operator must decide.
+func TestTakeOverAfterWritableTestRestoreLosesNothing(t *testing.T) {
+	inYear(t, 2, func(y *year) {
+		y.commit()
+		y.trialWhileDown()
+		time.Sleep(20 * time.Second)
+		if got, want := y.firstProblem(), "stop it and run modmirror bucket take-over"; !strings.Contains(got, want) {
+			y.t.Errorf("problem = %q, want %q", got, want)
+		}
+		y.wantOutdated(y.c.nodes[0], "cluster reset")
+
+		y.c.takeOver()
+		time.Sleep(10 * time.Second)
+		y.wantInService(y.c.nodes...)
+
+		reboot(y.c.nodes...)
+		y.wantInService(y.c.nodes...)
+		y.checkZips()
+		for _, token := range y.tokens {
+			if _, err := y.replica().Catalog.TokenByID(y.t.Context(), token.ID()); err != nil {
+				y.t.Errorf("token %s, which only the test restore revoked: %v", token.Name, err)
+			}
+		}
+	})
+}
+
 func TestOlderRestoreIsOutOfService(t *testing.T) {
 	inYear(t, 1, func(y *year) {
 		y.backUp()
