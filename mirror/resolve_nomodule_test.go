@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -150,43 +149,33 @@ func TestRandomNamesAreNotKept(t *testing.T) {
 
 }
 
-// hanging is an upstream that does not answer.
-type hanging struct {
-	fetch.Upstream
-	on atomic.Bool
-}
-
-func (h *hanging) Versions(ctx context.Context, path string) ([]byte, error) {
-	if h.on.Load() {
-		<-ctx.Done()
-		return nil, context.Cause(ctx)
-	}
-	return h.Upstream.Versions(ctx, path)
-}
-
-func (h *hanging) Fetch(ctx context.Context, m module.Version, k artifact.Kind, accept func(io.Reader, int64, string) error) error {
-	if h.on.Load() {
-		<-ctx.Done()
-		return context.Cause(ctx)
-	}
-	return h.Upstream.Fetch(ctx, m, k, accept)
-}
-
-// If the upstream hangs, the first client waits for StaleWait. The next ones do not wait.
+// If the upstream hangs, the first client waits for it. The next ones get the stored 404 at once.
 func TestNoModuleWhileUpstreamHangs(t *testing.T) {
-	up := &hanging{}
-	g := newToolRig(t, func(c *setup) { up.Upstream, c.Upstream, c.StaleWait = c.Upstream, up, 100*time.Millisecond })
-	g.install()
-	eventually(t, func() bool { return g.knowsNoModule("example.com/tool/cmd/x") })
-	up.on.Store(true)
-	g.start(func(c *setup) { c.Upstream, c.StaleWait, c.FetchBudget = up, 100*time.Millisecond, time.Second })
-	for i := range 10 {
-		start := time.Now()
-		g.want("/example.com/tool/cmd/x/@v/v1.0.0.info", 404, "")
-		if d := time.Since(start); i > 0 && d > 90*time.Millisecond {
-			t.Errorf("request %d took %v", i, d)
+	const packageInfo = "/example.com/tool/cmd/x/@v/v1.0.0.info"
+
+	runHealthTest(t, "no response", "https://a.example", func(t *testing.T, b *healthBench) {
+		b.rig.add(tool)
+		b.wantStatus(packageInfo, 404)
+		for _, part := range []string{"info", "mod", "zip"} {
+			b.wantStatus("/example.com/tool/@v/v1.0.0."+part, 200)
 		}
-	}
+		time.Sleep(time.Hour) // on the fake clock, so that cached responses expire
+
+		b.setFaults(sourceFault{delay: forever})
+		start := time.Now()
+		b.wantStatus(packageInfo, 404)
+		if took := time.Since(start); took == 0 || took > 20*time.Second {
+			t.Errorf("the first request took %v, want a wait of at most 20s", took)
+		}
+
+		start = time.Now()
+		for range 9 {
+			b.wantStatus(packageInfo, 404)
+		}
+		if took := time.Since(start); took != 0 {
+			t.Errorf("the next requests took %v, want no wait", took)
+		}
+	})
 }
 
 // slowly is an upstream that is slow for one path.
