@@ -7,7 +7,7 @@
 ARG GO_IMAGE=golang:1.26
 ARG BASE=debian:bookworm-slim
 
-# "make image" replaces this stage, up to the next blank line, by the program that it has built.
+# "make image" replaces this stage, up to the next blank line, with the binary that it has built.
 FROM ${GO_IMAGE} AS build
 ARG GOPROXY
 WORKDIR /source

@@ -1,5 +1,5 @@
-# A mirror for production: three nodes behind a load balancer, with HTTPS, private modules, sign-in,
-# a continuous backup and a checksum database of its own. Delete the parts that you do not need.
+# A mirror for production: three nodes behind a load balancer, with HTTPS, private modules, SSO,
+# a continuous backup and a private checksum database. Delete the parts that you do not need.
 # "modmirror init" writes such a file from your answers. docs/reference.md#settings has every key.
 #
 # Save it as /etc/modmirror/modmirror.yaml on each node, and replace the example names. Only root and
@@ -28,7 +28,7 @@ listen: ":3000"
 listen-cert: /etc/modmirror/tls.crt
 listen-key: /etc/modmirror/tls.key
 
-# The load balancers, and no clients. They must send X-Forwarded-For and X-Forwarded-Proto.
+# List only the load balancers, never clients. They must send X-Forwarded-For and X-Forwarded-Proto.
 trusted-proxies: [192.0.2.10, 192.0.2.11]
 
 # A node that stops gives the balancers time to notice, and then waits for running downloads.
@@ -38,7 +38,7 @@ drain-timeout: 5m
 ### Sources; see docs/private-modules.md
 
 # Public modules need no setting: they come from the public Go module proxy, and are verified with
-# sum.golang.org. The names of private modules never go there, and their readers need a token.
+# sum.golang.org. The names of private modules never go there, and clients need a token to read them.
 private:
   - match: git.example.com
     token-file: /etc/modmirror/git-token
@@ -57,7 +57,7 @@ oidc:
   - issuer: https://sso.example.com
     client-id: modmirror
     client-secret-file: /etc/modmirror/signin-secret
-    # Also ask the provider for the claims of the rules.
+    # Also request the scopes for the claims that the rules use.
     scopes: auto
     rules:
       - claims: {groups: developers}
@@ -85,10 +85,10 @@ bucket-keep: 30d
 # To keep only recently used zips on each node, and read the others from the bucket:
 #cache-size: 200GB
 
-### Your own checksum database; read docs/checksum-database.md#before-you-decide first
+### Private checksum database; read docs/checksum-database.md#before-you-decide first
 
 # Create the key with "modmirror sumdb key" on the day of the first start, and copy it to each node.
-# The user modmirror must own the file and its directory. Backups lack the key, so keep a copy.
+# The user modmirror must own the file and its directory. Backups omit the key, so keep a copy.
 # Take that copy after the first start, which adds the id of the cluster to the file.
 own-sumdb-key-file: [/etc/modmirror/sumdb/sumdb.key]
 

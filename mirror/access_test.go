@@ -23,7 +23,7 @@ func (doors) May(r *http.Request, modulePath string) error {
 	case password != "acme" && password != "other":
 		return fmt.Errorf("%w: send a token", artifact.ErrLogin)
 	case modulePath != "" && (password != "acme" || !strings.HasPrefix(modulePath, "example.com/")):
-		return fmt.Errorf("%s: no right: %w", modulePath, artifact.ErrPolicy)
+		return fmt.Errorf("%s: no permission: %w", modulePath, artifact.ErrPolicy)
 	}
 	return nil
 }
@@ -151,7 +151,7 @@ func TestPrivateAnswers(t *testing.T) {
 	g.want("/example.com/plans/open/@v/v1.0.0.mod", 200, "module")             // open to all clients
 	g.want("/example.com/secret/@v/v1.0.0.mod", 403, "not served", as("acme")) // refused to all clients
 	g.want("/git.example.com/a/@v/list", 404, "")                              // 404, so that the go command tries the longer paths
-	g.want("/git.example.com/a/b/@v/list", 403, "no right", as("acme"))        // acme has no right to this host
+	g.want("/git.example.com/a/b/@v/list", 403, "no permission", as("acme"))   // acme has no right to this host
 	g.want("/sumdb/s/lookup/example.com/plans@v1.0.0", 404, "", as("acme"))    // there is no database
 	if a := g.want("/example.com/plans/@v/list", 401, "send a token"); a.header.Get("Www-Authenticate") == "" || strings.Contains(a.body, "operator") {
 		t.Errorf("401 with %v: %s", a.header, a.body)

@@ -254,7 +254,7 @@ func TestIndexStopsAtDamage(t *testing.T) {
 	for _, since := range []int{1, 2, 3} { // 1: a reader that is up to date asks again with the time of its last entry
 		f.damaged[3] = since == 3
 		a := askIndex(t, m, http.MethodGet, feed.Query{Since: f.changes[since].At}.Encode())
-		if a.code != 503 || a.header.Get("Retry-After") == "" || !strings.Contains(a.body, "ask another node") || strings.Contains(a.body, "example.com") {
+		if a.code != 503 || a.header.Get("Retry-After") == "" || !strings.Contains(a.body, "use another node") || strings.Contains(a.body, "example.com") {
 			t.Errorf("from the damage on: %d %v %s", a.code, a.header, a.body)
 		}
 	}

@@ -50,7 +50,7 @@ func TestOwnersErrors(t *testing.T) {
 			c.up.Stall(helloV, artifact.Zip, 10)
 			c.nodes[0].options = []func(*setup){func(cf *setup) { cf.ZipBudget = 50 * time.Millisecond }}
 			c.nodes[0].boot()
-		}, 504, "did not answer within"},
+		}, 504, "did not respond within"},
 		"policy": {func(c *cluster) {
 			c.nodes[0].options = []func(*setup){func(cf *setup) { cf.Private = private.Refused("example.com/*") }}
 			c.nodes[0].boot()

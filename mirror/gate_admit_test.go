@@ -131,13 +131,13 @@ func TestAdmitLies(t *testing.T) {
 		}, false, artifact.ErrVerification, "lacks the line"},
 		"an info": {func(_ *cluster, _ *artifact.Manifest, k *artifact.Kind, _ *artifact.Ref, _ *[]byte) {
 			*k = artifact.Info
-		}, false, artifact.ErrVerification, "is no blob"},
+		}, false, artifact.ErrVerification, "is not a blob"},
 		"a small go.mod": {func(_ *cluster, _ *artifact.Manifest, k *artifact.Kind, _ *artifact.Ref, _ *[]byte) {
 			*k = artifact.Mod
-		}, false, artifact.ErrVerification, "is no blob"},
+		}, false, artifact.ErrVerification, "is not a blob"},
 		"more than there can be": {func(_ *cluster, _ *artifact.Manifest, _ *artifact.Kind, ref *artifact.Ref, _ *[]byte) {
 			ref.Size = artifact.MaxZip + 1
-		}, false, artifact.ErrVerification, "is no blob"},
+		}, false, artifact.ErrVerification, "is not a blob"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := newCluster(t, 1)
@@ -181,7 +181,7 @@ func TestAdmitOutage(t *testing.T) {
 			t.Errorf("%s: %v failures counted", what, got)
 		}
 	}
-	expect("cut short", admit(bytes.NewReader(zip[:len(zip)-1])))
+	expect("truncated", admit(bytes.NewReader(zip[:len(zip)-1])))
 	expect("broken off", admit(io.MultiReader(bytes.NewReader(zip[:10]), iotest.ErrReader(io.ErrUnexpectedEOF))))
 	c.set(func() { n.heads = false })
 	expect("the head is not here yet", admit(bytes.NewReader(zip)))

@@ -169,7 +169,7 @@ func TestTooManyWait(t *testing.T) {
 	g := newRig(t)
 	delete(g.sums.Records, helloV)
 	fill(t, g.parts.Flights.Lagging, g.parts.Flights.Lagging.Size())
-	g.want(helloPath+"v1.0.0.mod", 503, "other versions wait for that")
+	g.want(helloPath+"v1.0.0.mod", 503, "other versions are already waiting")
 }
 
 // An ordinary zip takes one upstream request and no extra time. A slow database causes a second

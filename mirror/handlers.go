@@ -131,7 +131,7 @@ func (m *Mirror) serveFeed(w *response, r *http.Request, pages *feed.Pages) erro
 	// and the status.
 	if errors.Is(err, artifact.ErrDamaged) {
 		err = fmt.Errorf("the feed stops at an unreadable row of this node's catalog; "+
-			"ask another node of its cluster: %w", artifact.ErrDamaged)
+			"use another node of its cluster: %w", artifact.ErrDamaged)
 	}
 	if err != nil {
 		return artifact.NotAbsent(fmt.Errorf("index: %w", err))

@@ -227,7 +227,7 @@ func TestShorterThanDeclared(t *testing.T) {
 		}}
 	})
 	for _, k := range []string{"info", "mod", "zip"} {
-		g.want(helloPath+"v1.0.0."+k, 503, "cut short")
+		g.want(helloPath+"v1.0.0."+k, 503, "truncated")
 	}
 	g.nothingStored()
 	g.nobodyAccused()
@@ -583,7 +583,7 @@ func TestSlowUpstream(t *testing.T) {
 	g = newRig(t, func(c *setup) { c.FetchBudget, c.ZipBudget = 50*time.Millisecond, 50*time.Millisecond })
 	for _, k := range []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip} {
 		g.up.Stall(helloV, k, 3)
-		g.want(helloPath+"v1.0.0."+k.String(), 504, ": the upstream did not answer within 50ms\n")
+		g.want(helloPath+"v1.0.0."+k.String(), 504, ": the upstream did not respond within 50ms\n")
 	}
 	g.nothingStored()
 }

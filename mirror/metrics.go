@@ -99,15 +99,15 @@ type Traffic struct {
 func NewTraffic(reg prometheus.Registerer) (*Traffic, error) {
 	var set metric.Set
 	m := &Traffic{
-		inFlight: set.Gauge("modmirror_mirror_requests_in_flight", "Requests being answered."),
+		inFlight: set.Gauge("modmirror_mirror_requests_in_flight", "Requests in progress."),
 		requests: set.CounterVec("modmirror_mirror_requests_total",
 			"Client requests, by class, outcome and HTTP status.", "class", "outcome", "code"),
 		uncommitted: set.Counter("modmirror_mirror_uncommitted_answers_total",
 			"Verified artifacts that were served uncommitted because there was no quorum."),
 	}
 
-	bytes := set.CounterVec("modmirror_mirror_response_bytes_total", "Bytes of bodies sent.", "class")
-	seconds := set.HistogramVec("modmirror_mirror_request_seconds", "Time from the request to the end of the answer.",
+	bytes := set.CounterVec("modmirror_mirror_response_bytes_total", "Bytes of response bodies sent.", "class")
+	seconds := set.HistogramVec("modmirror_mirror_request_seconds", "Time from the request to the end of the response.",
 		[]float64{.0001, .0005, .002, .01, .05, .2, 1, 5, 20, 60, 300}, "class", "outcome")
 	for c := range numClass {
 		m.bytes[c] = bytes.WithLabelValues(c.String())
@@ -125,7 +125,7 @@ func registerCaches(reg prometheus.Registerer, sizes ...map[string]func() int64)
 	for _, caches := range sizes {
 		for name, size := range caches {
 			set.Labels = prometheus.Labels{"cache": name}
-			set.GaugeFunc("modmirror_mirror_cache_bytes", "Bytes that each cache takes in memory.",
+			set.GaugeFunc("modmirror_mirror_cache_bytes", "Bytes of memory that each cache uses.",
 				func() float64 { return float64(size()) })
 		}
 	}

@@ -42,7 +42,7 @@ func TestPrivateHalfWrittenMod(t *testing.T) {
 			want := tt.sent
 			if tt.refused {
 				for _, k := range kinds {
-					g.want(secretPath+"v1.0.0."+k.String(), 502, "go.mod is cut short")
+					g.want(secretPath+"v1.0.0."+k.String(), 502, "go.mod is truncated")
 				}
 				g.up.Heal()
 				want = string(g.up.Artifact(secretV, artifact.Mod))

@@ -145,7 +145,7 @@ func TestPrivateSourceSays(t *testing.T) {
 		{410, 404, "", ""},
 		{403, 502, "refuses the mirror's credentials", "renew the credentials"},
 		{451, 502, "refuses the mirror's credentials", "renew the credentials"},
-		{500, 503, "", "does not answer as it should"},
+		{500, 503, "", "is failing"},
 	} {
 		var w watcher
 		g := newPrivateRig(t, w.watch)
@@ -197,7 +197,7 @@ func TestPrivateWithoutZip(t *testing.T) {
 	c.up.Status(secretPath+"v1.0.0.zip", 404, "pruned")
 	for _, n := range c.nodes {
 		for _, k := range kinds {
-			n.want(secretPath+"v1.0.0."+k.String(), 503, "has the go.mod of this version, and no zip")
+			n.want(secretPath+"v1.0.0."+k.String(), 503, "has the go.mod of this version, but no zip")
 		}
 	}
 	c.up.Heal()

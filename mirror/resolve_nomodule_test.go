@@ -61,8 +61,8 @@ func TestNoModuleInOutage(t *testing.T) {
 	for range 2 { // the second time after a restart
 		g.start()
 		g.install()
-		g.want("/example.com/tool/cmd/x/@v/list", 404, "when it was last asked")
-		g.want("/example.com/tool/cmd/x/@latest", 404, "when it was last asked")
+		g.want("/example.com/tool/cmd/x/@v/list", 404, "when it was last queried")
+		g.want("/example.com/tool/cmd/x/@latest", 404, "when it was last queried")
 		g.want("/cached-only/example.com/tool/cmd/x/@v/list", 404, "")
 		// The upstream never denied these paths, and one of them exists.
 		g.want("/example.com/tool/api/@v/v1.0.0.info", 503, "")
@@ -115,7 +115,7 @@ func TestNoModuleWhileUpstreamRefuses(t *testing.T) {
 	g.up.Status("/", 403, "")
 	g.start()
 	g.install()
-	g.want("/example.com/tool/cmd/x/@v/list", 404, "when it was last asked")
+	g.want("/example.com/tool/cmd/x/@v/list", 404, "when it was last queried")
 	g.want("/example.com/tool/api/@v/v1.0.0.info", 403, "")
 	g.want("/example.com/tool/cmd/x/@v/v1.1.0.info", 403, "")
 }

@@ -443,7 +443,7 @@ func TestTexts(t *testing.T) {
 	})
 	const private = " is private and not served here: put it in the client's GOPRIVATE, and in GONOPROXY and GONOSUMDB if these are set\n"
 	for path, want := range map[string]string{
-		helloPath + "nope.zip":                        "version \"nope\" is not canonical for example.com/hello: only its .info can be asked for\n",
+		helloPath + "nope.zip":                        "version \"nope\" is not canonical for example.com/hello: only its .info can be requested\n",
 		"/a/../b":                                     "path \"/a/../b\" is not clean\n",
 		"/corp.example/x/@v/list":                     "corp.example/x" + private,
 		"/sumdb/s/lookup/corp.example/x@v1.0.0":       "corp.example/x is private here and in no checksum database: put it in the client's GOPRIVATE, and in GONOPROXY and GONOSUMDB if these are set\n",
@@ -458,7 +458,7 @@ func TestTexts(t *testing.T) {
 		}
 	}
 	g.up.Tamper(helloV, artifact.Info, func([]byte) []byte { return []byte(`{"Version":"v1.2.0"}`) })
-	want := "example.com/hello@v1.0.0 info: the info is that of another version, v1.2.0\ntry again, or contact the operator of this mirror\nrequest id: "
+	want := "example.com/hello@v1.0.0 info: the info belongs to another version, v1.2.0\ntry again, or contact the operator of this mirror\nrequest id: "
 	if a := g.want(helloPath+"v1.0.0.info", 502, ""); !strings.HasPrefix(a.body, want) {
 		t.Errorf("%q, want %q", a.body, want)
 	}

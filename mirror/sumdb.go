@@ -68,7 +68,7 @@ func (m *Mirror) checkPublicLookup(w *response, path string) error {
 	}
 
 	if key := m.config.gosumdb(w.request.Context()); key != "" && m.config.Private.IsServed(mod) {
-		err := fmt.Errorf("%s is private, and only this mirror's own checksum database can verify it; "+
+		err := fmt.Errorf("%s is private, and only this mirror's private checksum database can verify it; "+
 			"if the operator confirms the key, run: go env -w GOSUMDB=%s: %w", mod, key, artifact.ErrPolicy)
 		return &guard.AccessError{Err: err}
 	}

@@ -210,7 +210,7 @@ func (b *uploadBody) Read(p []byte) (int, error) {
 	case b.size > artifact.MaxZip:
 		return 0, artifact.ErrUploadTooLarge
 	case err != nil && !errors.Is(err, io.EOF):
-		return n, artifact.BadRequest("the upload broke off: %v; try again", err)
+		return n, artifact.BadRequest("the upload was interrupted: %v; try again", err)
 	}
 	return n, err
 }

@@ -89,7 +89,7 @@ func TestLostAndOldFiles(t *testing.T) {
 	}{
 		"log lost":           {func(dir, _ string) error { return os.RemoveAll(filepath.Dir(logPath(dir))) }, "there is no raft log", "there is no raft log"},
 		"log empty":          {func(dir, _ string) error { return os.Truncate(logPath(dir), 0) }, "it is empty", "it is empty"},
-		"log cut":            {func(dir, _ string) error { return os.Truncate(logPath(dir), 4*4096) }, "cut short", "cut short"},
+		"log cut":            {func(dir, _ string) error { return os.Truncate(logPath(dir), 4*4096) }, "truncated", "truncated"},
 		"log cut in header":  {func(dir, _ string) error { return os.Truncate(logPath(dir), 100) }, "raft.db", "raft.db"},
 		"older log":          {func(dir, early string) error { return copyFile(logPath(early), logPath(dir)) }, "older than the catalog", "older than the catalog"},
 		"new log":            {newLogIn, "the raft log", "the raft log"},
@@ -173,14 +173,14 @@ func TestLostAndOldFiles(t *testing.T) {
 		}, `"applied" = 78 is malformed`, `"applied" = 78 is malformed`},
 		"applied of another term": {func(dir, _ string) error {
 			return setRow(catalogOf(dir), "cfg", []byte("applied"), append(bigEndian(4), bigEndian(1)...))
-		}, "they are not of one node", "they are not of one node"},
+		}, "they are from different nodes", "they are from different nodes"},
 		"members lost": {func(dir, _ string) error { return setRow(catalogOf(dir), "cfg", []byte("members"), nil) }, "", "who the members"},
 		"members damaged": {func(dir, _ string) error {
 			return setRow(catalogOf(dir), "cfg", []byte("members"), []byte("damaged row"))
 		}, "malformed", "malformed"},
 		"members short":    {func(dir, _ string) error { return setRow(catalogOf(dir), "cfg", []byte("members"), []byte("x")) }, "malformed", "malformed"},
 		"members too new":  {futureMembers, "its members are those of index 99", "its members are those of index 99"},
-		"cluster lost":     {func(dir, _ string) error { return setRow(catalogOf(dir), "cfg", []byte("cluster"), nil) }, "", "of which cluster it is"},
+		"cluster lost":     {func(dir, _ string) error { return setRow(catalogOf(dir), "cfg", []byte("cluster"), nil) }, "", "which cluster it belongs to"},
 		"cluster changed":  {func(dir, _ string) error { return setRow(catalogOf(dir), "cfg", []byte("cluster"), []byte("\xff")) }, `of cluster \xff`, `of cluster \xff`},
 		"unknown row":      {func(dir, _ string) error { return setRow(catalogOf(dir), "cfg", []byte("new"), []byte("x")) }, "is not known", "is not known"},
 		"count damaged":    {func(dir, _ string) error { return setRow(catalogOf(dir), "cfg", []byte("manifests"), []byte{0x80}) }, "malformed", "malformed"},
@@ -396,9 +396,9 @@ func TestAdvice(t *testing.T) {
 		"too many files":  {fmt.Errorf("open: %w", syscall.EMFILE), "ulimit -n"},
 		"no memory":       {fmt.Errorf("map: %w", syscall.ENOMEM), "ulimit -v"},
 		"no space":        {errNoSpace, "make room"},
-		"a directory":     {&fs.PathError{Op: "read", Err: syscall.EISDIR}, "mend the cause"},
+		"a directory":     {&fs.PathError{Op: "read", Err: syscall.EISDIR}, "fix the cause"},
 		"an unsound disk": {&fs.PathError{Op: "read", Err: syscall.EIO}, restoreAdvice},
-		"cut short":       {errors.New("the file is cut short"), restoreAdvice},
+		"truncated":       {errors.New("the file is truncated"), restoreAdvice},
 		"in use":          {ErrLocked, ErrLocked.Error()},
 	} {
 		got := withAdvice(tt.err).Error()
@@ -412,7 +412,7 @@ func TestAdvice(t *testing.T) {
 		if err := errors.Join(os.Remove(path), os.Mkdir(path, 0o700), os.Mkdir(filepath.Join(path, "x"), 0o700)); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := Open(t.Context(), Config{Dir: dir}); err == nil || strings.Contains(err.Error(), restoreAdvice) || !strings.Contains(err.Error(), "mend the cause") {
+		if _, err := Open(t.Context(), Config{Dir: dir}); err == nil || strings.Contains(err.Error(), restoreAdvice) || !strings.Contains(err.Error(), "fix the cause") {
 			t.Errorf("%s is a directory: %v", file, err)
 		}
 	}

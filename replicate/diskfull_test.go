@@ -277,7 +277,7 @@ func TestStartOnFullDisk(t *testing.T) {
 # HELP modmirror_replicate_disk_full 1 as long as this node cannot write because its disk is full.
 # TYPE modmirror_replicate_disk_full gauge
 modmirror_replicate_disk_full 1
-# HELP modmirror_replicate_fault 1 after a disk fault has stopped this node's writes, and while a write hangs in the disk.
+# HELP modmirror_replicate_fault 1 after a disk fault has stopped this node's writes, and while a write to the disk hangs.
 # TYPE modmirror_replicate_fault gauge
 modmirror_replicate_fault 0
 `), "modmirror_replicate_fault", "modmirror_replicate_disk_full"); err != nil {

@@ -121,7 +121,7 @@ func TestMismatchedFiles(t *testing.T) {
 	}{
 		"log lost":          {func(dir string) error { return os.Remove(logPath(dir)) }, "there is no raft log"},
 		"catalog lost":      {func(dir string) error { return os.Remove(filepath.Join(dir, "catalog.db")) }, "there is no catalog"},
-		"catalog cut short": {func(dir string) error { return os.Truncate(filepath.Join(dir, "catalog.db"), 8192) }, "cut short"},
+		"catalog truncated": {func(dir string) error { return os.Truncate(filepath.Join(dir, "catalog.db"), 8192) }, "truncated"},
 		"catalog is text": {func(dir string) error {
 			return os.WriteFile(filepath.Join(dir, "catalog.db"), bytes.Repeat([]byte("text"), 9999), 0o600)
 		}, "invalid database"},

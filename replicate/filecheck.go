@@ -36,7 +36,7 @@ func (k *fileChecker) checkFiles(c *Catalog) error {
 		k.report("the catalog does not say who the members of its cluster are")
 	}
 	if k.tx.Cluster() == "" && len(k.tx.Trusted()) > 0 {
-		k.report("the catalog does not say of which cluster it is")
+		k.report("the catalog does not say which cluster it belongs to")
 	}
 
 	if c.idErr != nil {

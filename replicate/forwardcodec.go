@@ -201,7 +201,7 @@ func appendResponse(b []byte, a forwardResponse) ([]byte, error) {
 func parseResponse(data []byte) (a forwardResponse, err error) {
 	d := codec.Decoder{Rest: data}
 	if f := d.Byte(); f != forwardFormat {
-		return a, catalog.UnknownFormat("an answer", f, forwardFormat)
+		return a, catalog.UnknownFormat("a response", f, forwardFormat)
 	}
 
 	a.redirect = d.Flag()
@@ -221,7 +221,7 @@ func parseResponse(data []byte) (a forwardResponse, err error) {
 		return forwardResponse{}, err
 	}
 	if again, err := appendResponse(nil, a); err != nil || !bytes.Equal(again, data) {
-		return forwardResponse{}, errors.New("answer is not in canonical form")
+		return forwardResponse{}, errors.New("response is not in canonical form")
 	}
 	return a, nil
 }

@@ -230,10 +230,10 @@ func (h *Handover) watch(ctx context.Context) {
 			continue
 		}
 
-		h.log.Error("a transfer of the leadership does not end and blocks writes: another voter is asked to lead; " +
+		h.log.Error("a leadership transfer is stuck and blocks writes: another voter is asked to lead; " +
 			"restart this node if this repeats")
 		if err := h.requestElection(ctx); err != nil && ctx.Err() == nil {
-			h.log.Warn("the leadership is not handed over", "err", err)
+			h.log.Warn("the leadership was not handed over", "err", err)
 		}
 	}
 }
@@ -356,6 +356,6 @@ func (h *Handover) stepDown() {
 	// ErrNotLeader is harmless here, since it means that another node has already taken over. The
 	// check above can miss that if the disk fault kept this node from storing the new term.
 	if err := h.requestElection(ctx); err != nil && !errors.Is(err, raft.ErrNotLeader) {
-		h.log.Warn("the leadership is not handed over; the others elect a new leader", "err", err)
+		h.log.Warn("the leadership was not handed over; the others elect a new leader", "err", err)
 	}
 }

@@ -65,7 +65,7 @@ func withAdvice(err error) error {
 		return fmt.Errorf("%w; the disk cannot read it: see the kernel's log, and on a working disk %s",
 			err, restoreAdvice)
 	case errors.As(err, &errno):
-		return fmt.Errorf("%w; the data is not known to be damaged: mend the cause, and start again", err)
+		return fmt.Errorf("%w; the data is not known to be damaged: fix the cause, and start again", err)
 	}
 	return fmt.Errorf("%w; %s", err, restoreAdvice)
 }

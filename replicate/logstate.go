@@ -99,7 +99,7 @@ func (state logState) checkCatalog(index, term uint64) error {
 		return fmt.Errorf("the catalog ends at index %d, but the raft log begins at %d: the catalog is older than the log; %s",
 			index, state.first, restoreAdvice)
 	case state.entryTerm != 0 && state.entryTerm != term:
-		return fmt.Errorf("entry %d is of term %d in the raft log, and of term %d in the catalog: they are not of one node; %s",
+		return fmt.Errorf("entry %d is of term %d in the raft log, and of term %d in the catalog: they are from different nodes; %s",
 			index, state.entryTerm, term, restoreAdvice)
 	}
 	return nil

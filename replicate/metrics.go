@@ -61,7 +61,7 @@ func (m *metrics) declareStatus(read func(context.Context) (Status, error)) {
 		return st, err == nil
 	})
 
-	status.Flag("modmirror_replicate_leader", "1 if this node leads.",
+	status.Flag("modmirror_replicate_leader", "1 if this node is the leader.",
 		func(st Status) bool { return st.Role == "leader" })
 	status.Flag("modmirror_replicate_has_leader", "1 if this node knows a leader.",
 		func(st Status) bool { return st.Leader != "" })
@@ -85,7 +85,7 @@ func (m *metrics) declareStatus(read func(context.Context) (Status, error)) {
 		func(st Status) float64 { return float64(st.LogBytes) })
 
 	status.Gauge("modmirror_replicate_clock_ahead_seconds",
-		"By how much the newest time of the catalog is ahead of this node's clock.",
+		"How far the newest time of the catalog is ahead of this node's clock.",
 		func(st Status) float64 { return max(time.Until(st.Clock).Seconds(), 0) })
 	status.Gauge("modmirror_replicate_conflicts", "Refused manifests that are kept as evidence.",
 		func(st Status) float64 { return float64(st.Conflicts) })
@@ -98,7 +98,7 @@ func (m *metrics) declareStatus(read func(context.Context) (Status, error)) {
 	status.Flag("modmirror_replicate_diverged", "1 if this node's catalog differs from that of the quorum.",
 		func(st Status) bool { return st.Diverged != "" })
 	status.Flag("modmirror_replicate_fault",
-		"1 after a disk fault has stopped this node's writes, and while a write hangs in the disk.",
+		"1 after a disk fault has stopped this node's writes, and while a write to the disk hangs.",
 		func(st Status) bool { return st.Fault != "" && !st.Full })
 	status.Flag("modmirror_replicate_disk_full", "1 as long as this node cannot write because its disk is full.",
 		func(st Status) bool { return st.Full })

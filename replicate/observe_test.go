@@ -138,10 +138,10 @@ func TestMetrics(t *testing.T) {
 			publish(t, n, trusting(t, n), "example.com/a", "v1.0.0")
 		}
 		if err := testutil.GatherAndCompare(reg, strings.NewReader(`
-# HELP modmirror_replicate_fault 1 after a disk fault has stopped this node's writes, and while a write hangs in the disk.
+# HELP modmirror_replicate_fault 1 after a disk fault has stopped this node's writes, and while a write to the disk hangs.
 # TYPE modmirror_replicate_fault gauge
 modmirror_replicate_fault 0
-# HELP modmirror_replicate_leader 1 if this node leads.
+# HELP modmirror_replicate_leader 1 if this node is the leader.
 # TYPE modmirror_replicate_leader gauge
 modmirror_replicate_leader 1
 # HELP modmirror_replicate_manifests Module versions in the catalog.

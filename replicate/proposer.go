@@ -112,14 +112,14 @@ func (p *Proposer) proposeVia(ctx context.Context, c catalog.Command, acks []art
 
 	data, err := forward(ctx, appendRequest(nil, forwardRequest{acks: acks, cmd: cmd}))
 	if err != nil {
-		return catalog.Result{}, fmt.Errorf("ask the leader: %v: %w", err, errLeaderChanged)
+		return catalog.Result{}, fmt.Errorf("contact the leader: %v: %w", err, errLeaderChanged)
 	}
 	fault.Point(fault.LeaderSaid)
 
 	resp, err := parseResponse(data)
 	switch {
 	case err != nil:
-		return catalog.Result{}, fmt.Errorf("answer of the leader: %w: %w", err, artifact.ErrMalformed)
+		return catalog.Result{}, fmt.Errorf("response from the leader: %w: %w", err, artifact.ErrMalformed)
 	case resp.redirect:
 		return catalog.Result{}, errLeaderChanged
 	}
@@ -211,13 +211,13 @@ func (p *Proposer) forwardTo(ctx context.Context, to Member, c catalog.Command, 
 	for range maxRedirects {
 		data, err := p.network.Forward(ctx, to, body)
 		if err != nil {
-			return catalog.Result{}, fmt.Errorf("ask the leader %s: %w: %w", to.ID, err, errLeaderChanged)
+			return catalog.Result{}, fmt.Errorf("contact the leader %s: %w: %w", to.ID, err, errLeaderChanged)
 		}
 		fault.Point(fault.LeaderSaid)
 
 		resp, err := parseResponse(data)
 		if err != nil {
-			return catalog.Result{}, fmt.Errorf("answer of the leader %s: %w: %w", to.ID, err, artifact.ErrMalformed)
+			return catalog.Result{}, fmt.Errorf("response from the leader %s: %w: %w", to.ID, err, artifact.ErrMalformed)
 		}
 
 		if !resp.redirect {

@@ -102,7 +102,7 @@ func TestForwardRefused(t *testing.T) {
 		r := someRequests(t)[3]
 		good := appendRequest(nil, r)
 		for name, b := range map[string][]byte{
-			"empty": {}, "other format": append([]byte{2}, good[1:]...), "cut short": good[:len(good)-1],
+			"empty": {}, "other format": append([]byte{2}, good[1:]...), "truncated": good[:len(good)-1],
 			"a byte too many": append(append([]byte{}, good...), 0), "no command": {1, 0}, "many acks": {1, 0xff, 0x7f},
 			"two commands": append(append([]byte{}, good...), r.cmd...), "unknown kind": {1, 0, 99, 0},
 		} {

@@ -107,7 +107,7 @@ func (e *QuorumError) Error() string {
 	if e.After.Voters == 0 {
 		return fmt.Sprintf("%s: it is the last voter, and a cluster needs one", e.What)
 	}
-	return fmt.Sprintf("%s: of the resulting %d voters %d must answer, but only %d do: bring a voter back or add one first",
+	return fmt.Sprintf("%s: of the resulting %d voters %d must respond, but only %d do: bring a voter back or add one first",
 		e.What, e.After.Voters, e.After.Needed, e.After.Alive)
 }
 
@@ -125,7 +125,7 @@ type IncompleteError struct {
 
 func (e *IncompleteError) Error() string {
 	if !e.Known {
-		return fmt.Sprintf("%s: voter %s does not answer, so it is not known whether it holds every blob: bring it back first",
+		return fmt.Sprintf("%s: voter %s does not respond, so it is not known whether it holds every blob: bring it back first",
 			e.What, e.Node)
 	}
 	return fmt.Sprintf("%s: node %s holds the blobs of only %d of %d changes: wait until it has caught up",

@@ -133,7 +133,7 @@ func TestDamagedSnapshot(t *testing.T) {
 		refuse("a bit of a byte", damaged)
 	}
 	for _, n := range []int{0, 1, 2, sealLen - 1, sealLen, 4096, len(sent) / 2, len(sent) - sealLen, len(sent) - 1} {
-		refuse("cut short", sent[:n])
+		refuse("truncated", sent[:n])
 	}
 	refuse("a byte too many", append(bytes.Clone(sent), 0))
 	refuse("a byte left out", slices.Delete(bytes.Clone(sent), 5000, 5001))
@@ -240,7 +240,7 @@ func TestSnapshotStore(t *testing.T) {
 		data  []byte
 		index uint64
 	}{
-		"cut short":              {newMachine(t), good[:len(good)-4096], 2},
+		"truncated":              {newMachine(t), good[:len(good)-4096], 2},
 		"no catalog":             {newMachine(t), []byte("x"), 2},
 		"nothing":                {newMachine(t), nil, 2},
 		"older than its header":  {newMachine(t), good, 3},

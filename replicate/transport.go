@@ -164,7 +164,7 @@ func (t *netTransport) SetHeartbeatHandler(func(raft.RPC)) {
 	t.NetworkTransport.SetHeartbeatHandler(t.inbox.receiveHeartbeat)
 }
 
-var errDeposed = errors.New("this node leads no more")
+var errDeposed = errors.New("this node is no longer the leader")
 
 // AppendEntries implements raft.Transport. It returns an error if a follower in a later term
 // rejects a heartbeat. Otherwise raft would treat the response as a successful contact, and extend

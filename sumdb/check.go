@@ -85,7 +85,7 @@ func (s *TileStore) checkFile(name string) error {
 	t, err := tlog.ParseTilePath(path.Clean(name))
 	isTile := err == nil && checkTile(t) == nil
 	if !isTile || strings.Contains(name, ".p") || keyOf(t).path() != name {
-		return fmt.Errorf("is no tile: %w", artifact.ErrDamaged)
+		return fmt.Errorf("is not a tile: %w", artifact.ErrDamaged)
 	}
 	_, err = s.read(keyOf(t))
 	return err

@@ -72,12 +72,12 @@ func (srv *server) compose(ctx context.Context, m module.Version, storedOnly boo
 	h, err := srv.storedHeadFor(ctx, record, current)
 	switch {
 	case err != nil && storedOnly:
-		return lookupReply{}, fmt.Errorf("answer for %s: %w", m, missingTileAsNotFound(err))
+		return lookupReply{}, fmt.Errorf("response for %s: %w", m, missingTileAsNotFound(err))
 	case err != nil:
 		h, err = srv.bestHead(ctx, record, current, mayFetch)
 	}
 	if err != nil {
-		return lookupReply{}, fmt.Errorf("answer for %s: %w", m, notFoundAsUnavailable(err))
+		return lookupReply{}, fmt.Errorf("response for %s: %w", m, notFoundAsUnavailable(err))
 	}
 
 	if !storedOnly {
@@ -103,7 +103,7 @@ func (srv *server) composePending(ctx context.Context, m module.Version, record 
 	}
 	r, err := srv.trees.prove(ctx, h, record, mode)
 	if err != nil {
-		return lookupReply{}, fmt.Errorf("answer for record %d: %w", record.ID, missingTileAsNotFound(err))
+		return lookupReply{}, fmt.Errorf("response for record %d: %w", record.ID, missingTileAsNotFound(err))
 	}
 
 	resp, err := newLookupReply(m, r, h, cacheNever, 0)
@@ -115,7 +115,7 @@ func newLookupReply(m module.Version, record artifact.Record, h head, cacheFor [
 	newest int64) (lookupReply, error) {
 	text, err := tlog.FormatRecord(record.ID, record.Text)
 	if err != nil {
-		return lookupReply{}, fmt.Errorf("answer for %s: %w", m, err)
+		return lookupReply{}, fmt.Errorf("response for %s: %w", m, err)
 	}
 	return lookupReply{
 		module: m,
@@ -134,7 +134,7 @@ func (srv *server) currentHead(ctx context.Context, storedOnly bool) (head, erro
 
 	h, err := srv.history.committed(ctx)
 	if errors.Is(err, fs.ErrNotExist) {
-		return h, fmt.Errorf("no tree head of %s is held: %w", srv.name, fs.ErrNotExist)
+		return h, fmt.Errorf("no tree head of %s is stored: %w", srv.name, fs.ErrNotExist)
 	}
 	return h, err
 }

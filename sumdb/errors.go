@@ -103,7 +103,7 @@ func logError(log *slog.Logger, status int, id string, err error) {
 		level = slog.LevelInfo
 	}
 
-	log.Log(context.Background(), level, "no answer", "id", id, "status", status, "err", fmt.Sprintf("%.*s",
+	log.Log(context.Background(), level, "request failed", "id", id, "status", status, "err", fmt.Sprintf("%.*s",
 		maxLogged, err))
 }
 

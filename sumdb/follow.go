@@ -91,7 +91,7 @@ func (db *DB) runFollower(ctx context.Context) {
 
 		pause := followPause
 		if err != nil && ctx.Err() == nil {
-			db.Log.Warn("tiles of committed records are not held yet",
+			db.Log.Warn("tiles of committed records are not stored yet",
 				"behind", db.progress.status().Behind, "err", err)
 			pause = jitter(backoff)
 			backoff = min(2*backoff, followMaxBackoff)
@@ -295,7 +295,7 @@ func (f *tileFollower) storeBatch(ctx context.Context, batch []artifact.Change) 
 
 	for _, c := range bad {
 		f.recordGaps[c.Seq] = c.Manifest.Record
-		f.Log.Warn("tiles of a committed record are not held yet",
+		f.Log.Warn("tiles of a committed record are not stored yet",
 			"module", c.Manifest.Module.Path, "version", c.Manifest.Module.Version, "err", err)
 	}
 	return nil

@@ -92,7 +92,7 @@ func (adv *advancer) bootstrap(ctx context.Context) (head, error) {
 		}
 
 		if err == nil {
-			err = fmt.Errorf("no tree head of %s is committed, and there is nowhere to ask for one: %w",
+			err = fmt.Errorf("no tree head of %s is committed, and there is no source for one: %w",
 				adv.name, artifact.ErrUnavailable)
 		}
 		return head{}, err

@@ -157,7 +157,7 @@ func (recs *records) lookupAt(ctx context.Context, s *source, m module.Version,
 	if isInvalid(err) {
 		// Attribute the error to s, although the actual cause may be a bad tile from another
 		// source.
-		err = fmt.Errorf("answer of %s: %w", s, err)
+		err = fmt.Errorf("response from %s: %w", s, err)
 		s.setError(err)
 	}
 	return r, notFoundAsUnavailable(err)

@@ -52,10 +52,10 @@ func newMetrics(database string, cached func() int64, checked func() time.Time) 
 		"Requests to sources of the checksum database.", "class", "outcome")
 	m.records = m.CounterVec("modmirror_sumdb_records_total", "Record lookups, by source or kind of failure.",
 		"outcome")
-	m.served = m.CounterVec("modmirror_sumdb_answers_total", "Answers to clients.", "class", "status")
+	m.served = m.CounterVec("modmirror_sumdb_answers_total", "Responses to clients.", "class", "status")
 	m.checkedHeads = m.CounterVec("modmirror_sumdb_heads_checked_total",
 		"Signed tree heads checked for consistency in the background.", "outcome")
-	m.seconds = m.HistogramVec("modmirror_sumdb_source_seconds", "Time that requests to sources took.",
+	m.seconds = m.HistogramVec("modmirror_sumdb_source_seconds", "Duration of requests to sources.",
 		prometheus.ExponentialBuckets(0.002, 3, 10), "class")
 
 	m.badTiles = m.Counter("modmirror_sumdb_bad_tiles_total",
@@ -66,7 +66,7 @@ func newMetrics(database string, cached func() int64, checked func() time.Time) 
 		"Stored tiles that the scrub found damaged. Check the disk.")
 	m.repaired = m.Counter("modmirror_sumdb_healed_tiles_total", "Damaged tiles that were repaired.")
 	m.badRecords = m.Counter("modmirror_sumdb_bad_records_total",
-		"Lookup answers that were malformed or did not verify.")
+		"Lookup responses that were malformed or did not verify.")
 	m.extraLines = m.Counter("modmirror_sumdb_unknown_head_lines_total",
 		"Signed tree heads with lines that this version does not know.")
 	m.forks = m.Counter("modmirror_sumdb_forks_total", "Pairs of signed tree heads that contradict each other.")
@@ -75,10 +75,10 @@ func newMetrics(database string, cached func() int64, checked func() time.Time) 
 		"Times that all sources had an older tree head than the committed one.")
 
 	m.behind = m.Gauge("modmirror_sumdb_tiles_behind",
-		"Committed changes whose tiles this node does not hold yet, as far as it knows.")
+		"Committed changes whose tiles this node does not store yet, as far as it knows.")
 	m.size = m.Gauge("modmirror_sumdb_head_records",
 		"Records in the newest tree head that this node saw committed.")
-	m.GaugeFunc("modmirror_sumdb_cache_bytes", "Bytes of memory that records, heads and tiles take.",
+	m.GaugeFunc("modmirror_sumdb_cache_bytes", "Bytes of memory that records, heads and tiles use.",
 		func() float64 { return float64(cached()) })
 	if checked != nil {
 		m.GaugeFunc("modmirror_sumdb_head_checked_timestamp_seconds",

@@ -163,7 +163,7 @@ func (srv *server) unprovenTile(ctx context.Context, t tlog.Tile, current head, 
 	case !isPlausibleTile(t, current.N), isInvalid(searchErr), srv.history.checkFrozen(ctx) != nil:
 		return nil, searchErr
 	case len(srv.sources.upstreams) == 0:
-		return nil, fmt.Errorf("%s is of a newer tree than the %d records known here, and there is nowhere to ask for it: %w",
+		return nil, fmt.Errorf("%s belongs to a newer tree than the %d records known here, and there is no source for it: %w",
 			t.Path(), current.N, artifact.ErrUnavailable)
 	}
 

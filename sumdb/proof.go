@@ -146,7 +146,7 @@ func (p Proof) CheckOwn(m module.Version) error {
 
 	hasOnlyRoot := p.Log != nil && p.TreeHead == ""
 	if !p.IsOwn() || !hasOnlyRoot || strings.ContainsFunc(p.Database, unicode.IsControl) {
-		return fmt.Errorf("the proof is by %.200q, which is no log of a cluster", p.Database)
+		return fmt.Errorf("the proof is by %.200q, which is not the log of a cluster", p.Database)
 	}
 	return p.checkRecord(m, tlog.Tree{N: p.Log.Size, Hash: p.Log.Root})
 }

@@ -196,7 +196,7 @@ func TestProofIsPrinted(t *testing.T) {
 	if err := p.Print(&text, key); err != nil {
 		t.Fatal(err)
 	}
-	for _, part := range []string{"example.com/hello@v1.0.0\n", p.ZipSum + "  (the mirror holds sha256:" + p.Zip.SHA256, p.ModSum + "  (bytes not stored)",
+	for _, part := range []string{"example.com/hello@v1.0.0\n", p.ZipSum + "  (the mirror stores sha256:" + p.Zip.SHA256, p.ModSum + "  (bytes not stored)",
 		fmt.Sprintf("PROVEN with the key sum.example.com+%08x alone", key.KeyHash())} {
 		if !strings.Contains(text.String(), part) {
 			t.Errorf("printed without %q:\n%s", part, text.String())

@@ -32,7 +32,7 @@ func (p Proof) PrintOwn(w io.Writer) error {
 	_, err := fmt.Fprintf(w, `root of the log with %d records
   %s
 IN THE LOG of this cluster, which %s: the cluster committed both h1 hashes before any others for this version.
-No checksum database vouches for them. To check the mirror's word, compare the root at that size with the one that another node prints.
+No checksum database vouches for them. To check the mirror's claim, compare the root at that size with the one that another node prints.
 `, p.Log.Size, p.Log.Root, unsigned)
 	return err
 }
@@ -52,7 +52,7 @@ func (v Verdict) Print(w io.Writer) (err error) {
 	}
 
 	if v.head == nil {
-		_, err = fmt.Fprintln(w, "\nThe own checksum database has not signed this version. That takes seconds if modmirror status shows an active name.")
+		_, err = fmt.Fprintln(w, "\nThe private checksum database has not signed this version. That takes seconds if modmirror status shows an active name.")
 		return err
 	}
 
@@ -84,7 +84,7 @@ func (p Proof) printSums(w io.Writer) {
 
 func (p Proof) printRecord(w io.Writer) {
 	printLines(w, fmt.Sprintf("record %d of %s", p.Record.ID, p.Database), p.Record.Text)
-	fmt.Fprintf(w, "path of inclusion, %d hashes\n", len(p.Path))
+	fmt.Fprintf(w, "inclusion proof, %d hashes\n", len(p.Path))
 	for _, h := range p.Path {
 		fmt.Fprintf(w, "  %s\n", h)
 	}
@@ -108,5 +108,5 @@ func describeStored(r *proofRef) string {
 	if r == nil {
 		return "  (bytes not stored)"
 	}
-	return fmt.Sprintf("  (the mirror holds sha256:%s, %d bytes)", r.SHA256, r.Size)
+	return fmt.Sprintf("  (the mirror stores sha256:%s, %d bytes)", r.SHA256, r.Size)
 }

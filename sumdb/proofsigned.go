@@ -158,7 +158,7 @@ func (p Proof) Verify(m module.Version, keys []note.Verifier, strict bool) (v Ve
 		for _, h := range p.Own.Heads {
 			pinned, err := p.checkSigned(m, h, keys)
 			if err != nil {
-				return Verdict{}, fmt.Errorf("own checksum database: %w", err)
+				return Verdict{}, fmt.Errorf("private checksum database: %w", err)
 			}
 			if v.head == nil || v.pinned == nil && pinned != nil {
 				v.head, v.pinned = &h, pinned
@@ -183,7 +183,7 @@ func (p Proof) Verify(m module.Version, keys []note.Verifier, strict bool) (v Ve
 		// mirror's own database.
 		v.Proof = p.withOwnHead(*v.head)
 	case v.head != nil && (p.IsOwn() || onlyOwn):
-		err = fmt.Errorf("the proof is by the own checksum database %.200q, whose key is not pinned (--sumdb)",
+		err = fmt.Errorf("the proof is by the private checksum database %.200q, whose key is not pinned (--sumdb)",
 			v.head.name())
 	default:
 		v.public, err = p.Check(m, keys)

@@ -50,7 +50,7 @@ func TestHoldOfSentTiles(t *testing.T) {
 		fetches bool
 	}{
 		"whole":     {func(b []byte) []byte { return b }, false},
-		"cut short": {func(b []byte) []byte { return b[:len(b)-1] }, true},
+		"truncated": {func(b []byte) []byte { return b[:len(b)-1] }, true},
 		"false":     {func(b []byte) []byte { return bytes.Repeat([]byte{1}, len(b)) }, true},
 	} {
 		c := pair(t, 2, nil)

@@ -59,7 +59,7 @@ func (recs *records) findWithOrigin(ctx context.Context,
 		return r, "", fmt.Errorf("%v: %w", err, artifact.ErrPolicy)
 	}
 	if recs.Private != nil && recs.Private(m.Path) {
-		return r, "", fmt.Errorf("%s is private and not asked of %s: %w", m, recs.name, errPrivate)
+		return r, "", fmt.Errorf("%s is private and not looked up in %s: %w", m, recs.name, errPrivate)
 	}
 
 	r, err = recs.Catalog.Record(ctx, recs.name, m)
@@ -88,7 +88,7 @@ func (recs *records) findUncommitted(ctx context.Context,
 		if recs.Offline {
 			return r, "", fmt.Errorf("%s is not stored, and this mirror is offline: %w", m, fs.ErrNotExist)
 		}
-		return r, "", fmt.Errorf("%s is not stored, and there is nowhere to ask for it: %w", m, artifact.ErrUnavailable)
+		return r, "", fmt.Errorf("%s is not stored, and there is no source for it: %w", m, artifact.ErrUnavailable)
 	}
 	if err := recs.history.checkFrozen(ctx); err != nil {
 		return r, "", err

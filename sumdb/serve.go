@@ -101,7 +101,7 @@ func (srv *server) answerOnce(w http.ResponseWriter, r *http.Request, path strin
 	case r.Method != http.MethodGet && r.Method != http.MethodHead:
 		class = "other"
 		w.Header().Set("Allow", "GET, HEAD")
-		err = &statusError{http.StatusMethodNotAllowed, "only GET and HEAD are answered"}
+		err = &statusError{http.StatusMethodNotAllowed, "only GET and HEAD are allowed"}
 	case len(path) > maxPath:
 		class = "other"
 		err = badRequest("path is too long")
@@ -141,7 +141,7 @@ func (srv *server) serveSupported(w http.ResponseWriter, r *http.Request, stored
 		if errors.Is(err, artifact.ErrNoQuorum) {
 			class = artifact.ErrNoQuorum
 		}
-		return retry.Either(fmt.Errorf("no lookup can be answered yet: %v: %w", err, class), err)
+		return retry.Either(fmt.Errorf("no lookup can be served yet: %v: %w", err, class), err)
 	}
 
 	newReply(nil, typeText, cacheNever).send(w, r)
@@ -193,7 +193,7 @@ func (srv *server) serveLookup(w http.ResponseWriter, r *http.Request, path stri
 	m := resp.module
 	// Check this even for a cached response, because the module may have become private since.
 	if srv.Private != nil && srv.Private(m.Path) {
-		return fmt.Errorf("%s is private and not asked of %s; set GONOSUMDB for it: %w", m.Path, srv.name, errPrivate)
+		return fmt.Errorf("%s is private and not looked up in %s; set GONOSUMDB for it: %w", m.Path, srv.name, errPrivate)
 	}
 
 	if current, err := srv.history.committed(r.Context()); cached && err == nil && current.N == resp.newest {

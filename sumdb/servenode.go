@@ -60,7 +60,7 @@ func (s *Set) LookUp(ctx context.Context, database, path string) ([]byte, error)
 			database, artifact.ErrUnavailable)
 	}
 	if path != "/latest" && !strings.HasPrefix(path, "/lookup/") && !strings.HasPrefix(path, "/tile/") {
-		return nil, fmt.Errorf("%.100q is no path of a checksum database: %w", path, artifact.ErrMalformed)
+		return nil, fmt.Errorf("%.100q is not a path of a checksum database: %w", path, artifact.ErrMalformed)
 	}
 
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "/", nil)

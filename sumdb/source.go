@@ -136,7 +136,7 @@ func (s *source) setError(err error) {
 // demoteAfterTimeout lowers the source's priority for one class of requests, because such a request
 // has gone unanswered for the given duration.
 func (s *source) demoteAfterTimeout(c class, d time.Duration) {
-	s.demote(c, fmt.Errorf("%s: no answer for %v: %w", s, d, context.DeadlineExceeded), timeoutPenalty)
+	s.demote(c, fmt.Errorf("%s: no response for %v: %w", s, d, context.DeadlineExceeded), timeoutPenalty)
 }
 
 // demote records err, and makes s a last resort for one [class] of requests, such as lookups, for

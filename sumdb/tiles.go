@@ -280,7 +280,7 @@ const MaxTileFile = tileBytes + 64
 func ParseTileFile(name string, file []byte) (tlog.Tile, []byte, error) {
 	t, err := tlog.ParseTilePath(name)
 	if err != nil || checkTile(t) != nil || keyOf(t).path() != name {
-		return t, nil, fmt.Errorf("%q is no tile: %w", name, artifact.ErrVerification)
+		return t, nil, fmt.Errorf("%q is not a tile: %w", name, artifact.ErrVerification)
 	}
 
 	b, err := parseTileFile(file)

@@ -157,7 +157,7 @@ func TestTilesReadOnly(t *testing.T) {
 		if dir != absent && err != nil {
 			t.Errorf("CheckOffline: %v", err)
 		}
-		if dir == absent && (err == nil || errors.Is(err, artifact.ErrVerification) || !regexp.MustCompile(`tile/8/\S+ is not held`).MatchString(err.Error())) {
+		if dir == absent && (err == nil || errors.Is(err, artifact.ErrVerification) || !regexp.MustCompile(`tile/8/\S+ is not stored`).MatchString(err.Error())) {
 			t.Errorf("CheckOffline without a store: %v", err)
 		}
 		if err := s.Put([]tlog.Tile{tileAtW(0, 9, 9)}, [][]byte{hashBytes(9, 9)}); !errors.Is(err, artifact.ErrUnavailable) {

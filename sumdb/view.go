@@ -34,7 +34,7 @@ const maxStaged = 8 * maxLevel
 
 // errTileMissing means that a tile is not stored and may not be fetched. Its message is meant to be
 // appended to the tile's path.
-var errTileMissing = fmt.Errorf("is not held: %w", artifact.ErrUnavailable)
+var errTileMissing = fmt.Errorf("is not stored: %w", artifact.ErrUnavailable)
 
 var errBadTiles = fmt.Errorf("tiles do not lead to the signed root: %w", artifact.ErrVerification)
 
@@ -52,7 +52,7 @@ func (v *view) ReadHashes(indexes []int64) ([]tlog.Hash, error) {
 
 	v.trees.metrics.badTiles.Inc()
 	if !v.canFetch() {
-		return nil, fmt.Errorf("tiles held of the tree of %d records of %s do not lead to its root: %w: %w",
+		return nil, fmt.Errorf("stored tiles of the tree of %d records of %s do not lead to its root: %w: %w",
 			v.tree.N, v.trees.name, artifact.ErrDamaged, artifact.ErrUnavailable)
 	}
 	return v.retryEachSource(indexes, err)
@@ -146,7 +146,7 @@ func (v *view) read(indexes []int64, a attempt) ([]tlog.Hash, error) {
 		return nil, r.err
 	case badTiles && a.only != nil && !r.fetched:
 		// Nothing was fetched, so the invalid tiles must be local ones. Do not blame the source.
-		return nil, fmt.Errorf("tree of %d records of %s: tiles held here are bad: %v: %w",
+		return nil, fmt.Errorf("tree of %d records of %s: tiles stored here are bad: %v: %w",
 			v.tree.N, v.trees.name, err, artifact.ErrUnavailable)
 	case badTiles:
 		return nil, fmt.Errorf("%w: tree of %d records of %s: %v", errBadTiles, v.tree.N, v.trees.name, err)

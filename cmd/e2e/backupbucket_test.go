@@ -66,8 +66,8 @@ func TestRestoreFromBuckets(t *testing.T) {
 	}
 
 	live.Fail(buckettest.ErrDenied, buckettest.Put, buckettest.Create, buckettest.Delete)
-	says(0, "--at takes any moment from", toLive, "restore", "s3://test", "--list")
-	says(2, "its first moment is", toLive, "restore", "s3://test", "--check", "--at", "2 days ago")
+	says(0, "--at takes any time from", toLive, "restore", "s3://test", "--list")
+	says(2, "its first restore point is", toLive, "restore", "s3://test", "--check", "--at", "2 days ago")
 	says(0, "served 12 artifacts of 4 module versions", toLive, "restore", "s3://test", "--check")
 	says(0, "its usual settings and --data-dir "+s.Data+" --bucket s3://test", toLive, "restore", "s3://test", "--data-dir", s.Data)
 	says(1, "may be only in s3://test", toCopy, "backup", "s3://test", "--data-dir", s.Data)

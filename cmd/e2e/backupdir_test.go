@@ -287,7 +287,7 @@ func TestDamagedBackup(t *testing.T) {
 		{"the catalog is missing", func(dir string) error { return os.Remove(filepath.Join(dir, gen, catalog.Name)) }, "catalog.db"},
 		{"the catalog is cut", func(dir string) error { return os.Truncate(filepath.Join(dir, gen, catalog.Name), size/2) }, "catalog.db is damaged"},
 		{"the manifest is missing", func(dir string) error { return os.Remove(filepath.Join(dir, gen, manifestName)) }, manifestName},
-		{"the manifest is cut", func(dir string) error { return os.Truncate(filepath.Join(dir, gen, manifestName), 100) }, "cut short"},
+		{"the manifest is cut", func(dir string) error { return os.Truncate(filepath.Join(dir, gen, manifestName), 100) }, "truncated"},
 		{"a blob is a link", linked(blob), filepath.Base(blob)},
 		{"the catalog is a link", linked(filepath.Join(gen, catalog.Name)), "does not belong in a backup"},
 		{"a directory is a link", linked("sumdb"), "does not belong in a backup"},

@@ -154,13 +154,13 @@ func TestHostileTar(t *testing.T) {
 		tar  []byte
 		says string
 	}{
-		"nothing":                         {nil, "cut short"},
-		"no tar":                          {bytes.Repeat([]byte("text "), 400), "damaged or cut short"},
+		"nothing":                         {nil, "truncated"},
+		"no tar":                          {bytes.Repeat([]byte("text "), 400), "damaged or truncated"},
 		"a path out of it first":          {with(0, file("../../evil", []byte("x"))), `begins with "../../evil"`},
 		"a path out of it":                {with(blob, file("../../evil", []byte("x"))), `"../../evil" does not belong`},
 		"an absolute path":                {with(blob, file("/tmp/evil", []byte("x"))), `"/tmp/evil" does not belong`},
 		"a path out of blobs":             {with(blob, file("blobs/sha256/../../../evil", []byte("x"))), "is not the name of a blob"},
-		"a path out of tiles":             {with(tile, file("sumdb/"+harness.DatabaseName+"/tile/8/0/../../../../evil", all[tile].data)), "is no tile"},
+		"a path out of tiles":             {with(tile, file("sumdb/"+harness.DatabaseName+"/tile/8/0/../../../../evil", all[tile].data)), "is not a tile"},
 		"a blob in another spelling":      {with(blob, file("blobs//sha256/"+strings.TrimPrefix(all[blob].Name, "blobs/sha256/"), all[blob].data)), "is not the name of a blob"},
 		"a link":                          {with(blob, special(tar.TypeSymlink, "blobs/sha256/aa", "/tmp")), "is not a regular file"},
 		"a hard link":                     {with(blob, special(tar.TypeLink, all[blob].Name, "/etc/passwd")), "is not a regular file"},
@@ -190,7 +190,7 @@ func TestHostileTar(t *testing.T) {
 		"a file behind the manifest":      {with(last+1, file("blobs/x", []byte("x"))), `"blobs/x" does not belong`},
 		"something behind the end":        {append(slices.Clone(good), "something"...), "data after its end"},
 		"another tar behind the end":      {append(slices.Clone(good), good...), "data after its end"},
-		"a checksum of a header is wrong": {func() []byte { b := slices.Clone(good); b[150] ^= 1; return b }(), "damaged or cut short"},
+		"a checksum of a header is wrong": {func() []byte { b := slices.Clone(good); b[150] ^= 1; return b }(), "damaged or truncated"},
 	}
 	ends := 0
 	for n, e := range all { // truncate inside each file, and between files
@@ -208,7 +208,7 @@ func TestHostileTar(t *testing.T) {
 	cases["cut in the middle"] = struct {
 		tar  []byte
 		says string
-	}{good[:len(good)/2], "cut short"}
+	}{good[:len(good)/2], "truncated"}
 	i := 0
 	for name, tt := range cases {
 		i++

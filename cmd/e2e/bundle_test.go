@@ -221,7 +221,7 @@ func TestDamagedBundle(t *testing.T) {
 		{"other zip", g.alter("good.tar", "3", true, replacing(zipOf(z)[1:], otherZip)), "", "invalid    example.com/z@v1.0.0: the zip has h1:"},
 		{"record", g.alter("good.tar", "4", true, forgedRecord), "", "invalid    example.com/z@v1.0.0: record"},
 		{"info", g.alter("good.tar", "5", false, flip("z/@v/v1.0.0.info")), g.keyFlag(), "invalid    example.com/z@v1.0.0"},
-		{"cut", g.Write("6", good[:strings.LastIndex(good, "PK\x05\x06")]), g.keyFlag(), "cut short"},
+		{"cut", g.Write("6", good[:strings.LastIndex(good, "PK\x05\x06")]), g.keyFlag(), "truncated"},
 		{"scanner", g.alter("good.tar", "7", false, replacing(zipOf(z)[1:], nil)), g.keyFlag(), "its zip is not in the archive"},
 	} {
 		t.Log(tt.name)
@@ -345,7 +345,7 @@ func TestSplitAndEncryptedBundle(t *testing.T) {
 	g.WantContains(importBundle(exitFailure, append(keys, parts[2], parts[0])...), "2 imported", "still missing: 2")
 	g.WantContains(importBundle(exitOK, append(keys, parts[1], g.file("next.tar"))...), "1 imported")
 	whole := harness.ReadFile(t, parts[0])
-	g.WantContains(g.dryRun(exitFailure, append(keys, g.Write("cut", whole[:len(whole)-10]))...), "cut short")
+	g.WantContains(g.dryRun(exitFailure, append(keys, g.Write("cut", whole[:len(whole)-10]))...), "truncated")
 }
 
 // The inner mirror offers no retracted version, although it lacks the version that retracts.

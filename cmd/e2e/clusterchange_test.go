@@ -62,7 +62,7 @@ func TestMembersChange(t *testing.T) {
 	if _, err := s.Download(n4.URL, harness.App); err != nil {
 		t.Errorf("through the new node, without upstream: %v", err)
 	}
-	if out, err := s.RunClusterCommand(first, "remove", "n4"); err == nil || !strings.Contains(out, `type "remove" to continue`) || !strings.Contains(out, "nothing is changed") {
+	if out, err := s.RunClusterCommand(first, "remove", "n4"); err == nil || !strings.Contains(out, `type "remove" to continue`) || !strings.Contains(out, "nothing was changed") {
 		t.Errorf("remove without a yes: %v\n%s", err, out)
 	}
 	if out, err := s.RunClusterCommand(first, "remove", "n4", "--yes"); err != nil {
@@ -297,7 +297,7 @@ func TestRemovalWaitsForBlobs(t *testing.T) {
 	// Until raft's next heartbeat reaches the restarted voter, the refusal is for its silence.
 	s.WaitFor("heartbeat to "+slow.Name, func() bool {
 		out, err = s.RunClusterCommand(lead, "remove", victim.Name, "--yes")
-		return err == nil || !strings.Contains(out, "must answer")
+		return err == nil || !strings.Contains(out, "must respond")
 	}, func() string { return out })
 	if err == nil || !strings.Contains(out, "wait until it has caught up") {
 		t.Errorf("remove while a voter that remains lacks a blob: %v\n%s", err, out)

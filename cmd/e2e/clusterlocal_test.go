@@ -174,7 +174,7 @@ func TestClusterLocal(t *testing.T) {
 	}
 
 	r.followDemonstration()
-	s.WaitFor("word that node1 has ended", func() bool { return strings.Contains(r.out.String(), "node1 has ended: signal: killed") }, r.out.String)
+	s.WaitFor("word that node1 has exited", func() bool { return strings.Contains(r.out.String(), "node1 has exited: signal: killed") }, r.out.String)
 	newer := strings.Replace(harness.App, "v1.0.0", "v1.1.0", 1)
 	sum, err := s.Download(strings.Join(urls, "|"), newer)
 	if err != nil {
@@ -225,7 +225,7 @@ func TestClusterLocalPortTaken(t *testing.T) {
 		t.Errorf("exit code %d, want 1", code)
 	}
 	want := fmt.Sprintf("--listen localhost:%d: another process uses this address", port+1)
-	if out := r.out.String(); !strings.Contains(out, want) || !strings.Contains(out, "modmirror: node2 has ended") {
+	if out := r.out.String(); !strings.Contains(out, want) || !strings.Contains(out, "modmirror: node2 has exited") {
 		t.Errorf("it does not say %q, and which node ended:\n%s", want, out)
 	}
 }

@@ -130,11 +130,11 @@ func TestRecoverByTheRunbook(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if out, err := shell(s, steps[1], left, "recover\n"); err == nil || !strings.Contains(out, "n2 at "+s.Nodes[1].Peer+" still answers") {
+	if out, err := shell(s, steps[1], left, "recover\n"); err == nil || !strings.Contains(out, "n2 at "+s.Nodes[1].Peer+" still responds") {
 		t.Errorf("while n2 answers: %v, %s", err, out)
 	}
 	other.Close()
-	if out, err := shell(s, steps[1], left, "y\n"); err == nil || !strings.Contains(out, "nothing is changed") {
+	if out, err := shell(s, steps[1], left, "y\n"); err == nil || !strings.Contains(out, "nothing was changed") {
 		t.Errorf("without a yes: %v, %s", err, out)
 	}
 	runBlock(s, steps[1], left, "recover\n", "n1, n2: never start them", "done: cluster "+before.Cluster+" continues as cluster ", "missing here, see above: 1 published blob;")

@@ -94,7 +94,7 @@ func TestLeaderHandsOver(t *testing.T) {
 	if err := lead.Stop(time.Minute); err != nil {
 		t.Fatal(err)
 	}
-	if out := lead.Output(); harness.HasLine(out, "the leadership is not handed over") {
+	if out := lead.Output(); harness.HasLine(out, "the leadership was not handed over") {
 		t.Errorf("the leadership was not handed over:\n%s", harness.Tail(out, 3000))
 	}
 	next := s.WaitLeader()

@@ -148,13 +148,13 @@ func TestDamagedCatalogAndLog(t *testing.T) {
 	}{
 		{"bit in the catalog's heads", func() error { return flip(catalog, magic) }, "catalog.db: invalid database", instruction},
 		{"bit in the catalog's rows", func() error { return flip(catalog, "example.com/quote") }, "keys are out of order", instruction},
-		{"catalog cut short", func() error { return os.Truncate(catalog, 3*4096) }, "cut short", instruction},
+		{"catalog truncated", func() error { return os.Truncate(catalog, 3*4096) }, "truncated", instruction},
 		{"bit in the log's heads", func() error { return flip(log, magic) }, "raft.db: invalid database", instruction},
 		{"bit in an entry that is applied", func() error { return flip(log, "example.com/quote") }, "raft log: entry", ""},
 		{"bit in an entry to be applied", func() error {
 			return errors.Join(os.WriteFile(catalog, early, 0o600), flip(log, "example.com/old"))
 		}, "raft log: entry", instruction},
-		{"log cut short", func() error { return os.Truncate(log, 5*4096) }, "cut short", instruction},
+		{"log truncated", func() error { return os.Truncate(log, 5*4096) }, "truncated", instruction},
 	} {
 		if err := errors.Join(os.RemoveAll(s.Data), os.CopyFS(s.Data, os.DirFS(sound)), tt.damage()); err != nil {
 			t.Fatal(err)

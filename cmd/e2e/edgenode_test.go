@@ -112,7 +112,7 @@ func TestEdgeServesAndObeys(t *testing.T) {
 	o.WantStatus(edge, zipAt(removed), http.StatusForbidden)
 	o.WantStatus(edge, zipAt(o.AddPublic("new")), http.StatusServiceUnavailable)
 	o.WantStatus(ci, zipAt(o.AddPrivate("new")), http.StatusServiceUnavailable)
-	o.WantResponse(edge, "/readyz?writes", http.StatusServiceUnavailable, "the link to the centre fails")
+	o.WantResponse(edge, "/readyz?writes", http.StatusServiceUnavailable, "the link to the primary mirror is failing")
 	o.WantResponse(edge, "/metrics", http.StatusOK, "\nmodmirror_centre_current 0\n")
 	o.WantResponse(edge, "/metrics", http.StatusOK, "\nmodmirror_problems{kind=\"centre\"} 1\n")
 	o.WantContains(o.MustRun("status", "--data-dir", o.dir), o.link.URL+": its last known rules are in force")
@@ -170,7 +170,7 @@ func TestEdgeFollowsItsCentre(t *testing.T) {
 	edge := o.launch("--edge", o.link.URL, "--cache-size", "1MB")
 	harness.WaitFor(t, "the reason for the wait", func() bool {
 		code, body, _ := harness.Fetch(edge.URL + modAt(lib))
-		return code == http.StatusServiceUnavailable && strings.Contains(string(body), "before it has the rules")
+		return code == http.StatusServiceUnavailable && strings.Contains(string(body), "until it has the rules")
 	})
 	o.WantStatus(edge, "/healthz", http.StatusOK)
 	o.WantStatus(edge, "/readyz", http.StatusServiceUnavailable)
@@ -269,7 +269,7 @@ func TestEdgeIsNoMirror(t *testing.T) {
 	o.MustRun("reload", "--data-dir", o.dir)
 	o.WantStatus(edge, zipAt(o.AddPrivate("lib")), http.StatusUnauthorized)
 	out, _ := o.Site.RunWithExitCode("doctor", "--data-dir", o.dir)
-	o.WantContains(out, "accepts the token", "the centre serves "+harness.DatabaseName)
+	o.WantContains(out, "accepts the token", "the primary mirror serves "+harness.DatabaseName)
 
 	pasted := o.AddReadToken("developer", harness.CompanyHost)
 	o.WantContains(logInAt(t, o.Site, edge.URL, o.centre, pasted), o.link.URL+"/device", "set GOPROXY="+edge.URL)

@@ -90,7 +90,7 @@ func TestLoginAndRenewal(t *testing.T) {
 	want(second, "/v1/tokens", http.StatusOK)
 
 	// The new token would end with the old one, which made it through another token.
-	s.WantContains(logInWith(t, s.Site, p, personalToken(t, p, second, "page")), "is not renewed")
+	s.WantContains(logInWith(t, s.Site, p, personalToken(t, p, second, "page")), "was not renewed")
 	want(stored(), "/v1/tokens", http.StatusOK)
 	if list := s.MustRun("token", "list", "--kind", "personal", "--data-dir", s.Data); strings.Count(list, "personal") != 2 {
 		t.Errorf("want the tokens of the laptop and of the page:\n%s", list)

@@ -88,8 +88,8 @@ func TestWhoAndAffected(t *testing.T) {
 	}
 
 	s.MustStop(b.Process)
-	wantFailure(s.Site, "node "+b.Name+": no answer", internal("list")...)
-	wantFailure(s.Site, "node "+b.Name+": no answer", internal("who")...)
+	wantFailure(s.Site, "node "+b.Name+": no response", internal("list")...)
+	wantFailure(s.Site, "node "+b.Name+": no response", internal("who")...)
 	s.StartNodes(b)
 	prints(downloads, "affected", "--csv")
 }

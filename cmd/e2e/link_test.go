@@ -537,7 +537,7 @@ func TestOpenPolls(t *testing.T) {
 	waitRunning(53)
 	s.WantStatus(p, "/"+s.AddPublic("m").Path+"/@v/v1.0.0.zip", http.StatusOK)
 	s.MustStop(p)
-	if g.Wait(); answered.Load() != 50 || strings.Contains(p.Output(), "were cut") {
+	if g.Wait(); answered.Load() != 50 || strings.Contains(p.Output(), "were aborted") {
 		t.Errorf("%d polls were answered:\n%s", answered.Load(), p.Output())
 	}
 }

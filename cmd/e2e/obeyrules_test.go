@@ -33,7 +33,7 @@ func TestObeyingSiteRefusesOwnRules(t *testing.T) {
 	s.WaitStatus(site, zip, http.StatusForbidden)
 	s.WaitFor("the erasure at the site", func() bool { return len(harness.StoredBlobs(t, dir)) == 0 }, site.Output)
 	wantFailure(s.Cluster.Site, "undo the removal there", "remove", lib, "--undo", "--reason", "mine", "--data-dir", dir)
-	wantFailure(s.Cluster.Site, "obeys the policy of its centre",
+	wantFailure(s.Cluster.Site, "enforces the policy of its primary mirror",
 		"policy", "apply", s.Write("policy.yaml", "rules: []"), "--data-dir", dir)
 	bundle := filepath.Join(s.Dir, "rules.tar")
 	key := s.Write("exporter.key", s.MustRun("signing-key", "--data-dir", s.Data))

@@ -68,10 +68,10 @@ func TestSumDBKeyCommand(t *testing.T) {
 	t.Chdir(t.TempDir())
 	for args, want := range map[string]string{
 		"sum.golang.org k":               "is the public checksum database",
-		"https://sum.example.com k":      "is no name",
+		"https://sum.example.com k":      "is not a valid name",
 		"sum.example.com -":              "never printed",
 		"sum.example.com k --cluster=":   "is empty",
-		"sum.example.com k --cluster=eu": "is no cluster id",
+		"sum.example.com k --cluster=eu": "is not a cluster id",
 	} {
 		wantOutput(t, strings.Fields("sumdb key "+args), 2, want)
 	}
@@ -153,7 +153,7 @@ func TestOperatingOwnSumDB(t *testing.T) {
 	do("status", 0, "one.example.com: inherited", "one.example.com: it ended", q(change), q("witness "+w.Key()))
 	do("prove example.com/asked@v1.0.0", 0, "cosigned by 1 of the 1 witnesses", "^SIGNED.*two.example.com")
 	s.WantStatus(p, "/prove/corp.example.com/p@v1.0.0", 404) // the node has no private entry for this module
-	do("sumdb retire one.example.com", 1, "nothing is changed")
+	do("sumdb retire one.example.com", 1, "nothing was changed")
 	do("sumdb retire one.example.com --yes", 0, q(second.Verifier), "is retired;")
 	do("sumdb retire one.example.com", 0, "retired already")
 

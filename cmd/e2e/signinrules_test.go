@@ -93,7 +93,7 @@ func TestRightsFollowProviderAndRules(t *testing.T) {
 	t.Log("a second login has the new right")
 	o.WantStatus(harness.CompanyLogin(o.centre, dev.logIn()), pay, http.StatusForbidden)
 	dev.groups = []string{"shop", "hr"}
-	o.WantContains(dev.wantPage("/account", "", 200), "update your rights")
+	o.WantContains(dev.wantPage("/account", "", 200), "refresh your permissions")
 	token := dev.logIn()
 	laptop, atEdge := harness.CompanyLogin(o.centre, token), harness.CompanyLogin(edge, token)
 	o.WantStatus(laptop, pay, http.StatusOK)

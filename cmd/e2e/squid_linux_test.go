@@ -162,10 +162,10 @@ func TestBehindSquid(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := newSquidSite(t, options)
-			const private, blocked = "/git.example.test/team/lib/@v/", "the HTTP proxy answers 403"
+			const private, blocked = "/git.example.test/team/lib/@v/", "the HTTP proxy returns 403"
 
 			s.wantDoctor("ok", "")
-			s.wantDoctor("FAIL", "the HTTP proxy answers 407", "HTTPS_PROXY=http://mirror:wrong@"+s.proxy)
+			s.wantDoctor("FAIL", "the HTTP proxy returns 407", "HTTPS_PROXY=http://mirror:wrong@"+s.proxy)
 
 			s.write("block", "")
 			s.wantDoctor("FAIL", blocked)

@@ -256,7 +256,7 @@ func TestGoCommandWithToken(t *testing.T) {
 	}
 	plans := secret("plans", "--read", "corp.example.com/plans")
 	for _, typo := range []string{"corp.example.com/plans/apj", "corp.example.com/plans/api@v1.9.0"} {
-		if out, err := get(plans, "get", typo); err == nil || !strings.Contains(out, "404 Not Found") || strings.Contains(out, "no right") {
+		if out, err := get(plans, "get", typo); err == nil || !strings.Contains(out, "404 Not Found") || strings.Contains(out, "no permission") {
 			t.Errorf("go get %s: %v\n%s", typo, err, out)
 		}
 	}

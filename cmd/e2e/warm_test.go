@@ -46,7 +46,7 @@ func TestWarmAndWebhook(t *testing.T) {
 	post("/warm", build, 401, "token")
 	post("/warm", build, 403, "cross-origin", "Authorization", bearer, "Sec-Fetch-Site", "cross-site")
 	post("/warm", "\n<html>", 400, "body:2:", "Authorization", bearer)
-	post("/warm", goSumOf(s, theirs), 422, "no right", "Authorization", bearer)
+	post("/warm", goSumOf(s, theirs), 422, "no permission", "Authorization", bearer)
 	if asked := s.Old.Requests(); len(asked) > 0 {
 		t.Errorf("refused calls caused the requests %v", asked)
 	}

@@ -41,29 +41,29 @@ bucket:
   # An existing Secret with the keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. New keys need no restart.
   # Leave it empty with IRSA or Pod Identity.
   credentialsSecret: ""
-  # Each pod keeps only this much of the zips, such as 50GB. Keep it well below storage.size. If empty, it keeps all.
+  # The size of each pod's zip cache, such as 50GB. Keep it well below storage.size. If empty, each pod keeps all zips.
   cacheSize: ""
-  # The own checksum database survives a restore, because its records go to the bucket first.
+  # If true, the private checksum database survives a restore, because its records go to the bucket first.
   ownSumDB: false
-  # Restore the last moment into the empty volume of a single pod. backup.restoreArgs applies, as in [--at=2h ago].
+  # Restore the latest state into the empty volume of a single pod. backup.restoreArgs applies, as in [--at=2h ago].
   restore: false
 
 # The service account of the nodes. The chart creates one with the name of the StatefulSet if bucket.url or
 # annotations is set.
 serviceAccount:
-  # An existing account, in place of that one.
+  # The name of an existing account to use instead.
   name: ""
   # For IRSA: {eks.amazonaws.com/role-arn: "arn:aws:iam::111122223333:role/modmirror"}
   annotations: {}
 
 # Edges of a mirror that runs elsewhere, see docs/kubernetes.md. They need no persistent volume.
 edge:
-  # The URL of that mirror, the centre. If set, the release has edges and no cluster.
+  # The URL of the primary mirror. If set, the release has edges and no cluster.
   centre: ""
-  # An existing Secret. Its key edge-token has the output of "modmirror token add NAME --edge" at the centre.
+  # An existing Secret. Its key edge-token has the output of "modmirror token add NAME --edge" on the primary mirror.
   tokenSecret: ""
   replicas: 2
-  # The limit of each pod's zips, in whole GB. A pod requests a quarter more, plus 2Gi, of its worker's disk.
+  # The size of each pod's zip cache, in whole GB. A pod requests 1.25 times this, plus 2Gi, as ephemeral storage.
   cacheSize: 20GB
 
 # How long a stopping pod lets downloads finish. With one replica, new requests fail during this time.
@@ -93,7 +93,7 @@ podSecurityContext:
 service:
   type: ClusterIP
   port: 3000
-  # Look-ahead works best if the requests of a client reach one pod. Some cloud load balancers need None.
+  # Prefetch works best if the requests of a client reach one pod. Some cloud load balancers need None.
   sessionAffinity: ClientIP
   annotations: {}
 
@@ -110,7 +110,7 @@ ingress:
   hosts: []
   # If empty, the cluster's default class is used.
   className: ""
-  # An existing Secret of type kubernetes.io/tls, with which the controller ends TLS.
+  # An existing Secret of type kubernetes.io/tls, with which the controller terminates TLS.
   tlsSecret: ""
   # These override the chart's annotations, which make nginx accept bodies of 512 MiB and wait 15 minutes for a response.
   annotations: {}
@@ -153,13 +153,13 @@ drill:
   schedule: "0 5 * * 0"
   # The size of that volume, which must hold all of the backup in backup.claim. If empty, it is storage.size.
   size: ""
-  # An existing Secret whose key identity has the private key of an encrypted backup. Only the drill mounts it.
-  # Without it, the drill leaves an encrypted backup out.
+  # An existing Secret whose key "identity" has the private key of an encrypted backup. Only the drill mounts it.
+  # Without it, the drill skips an encrypted backup.
   identitySecret: ""
 
 # For fsck, cluster recover, cluster reset and restore, see docs/kubernetes.md#run-a-command-on-a-stopped-node.
 maintenance:
   # Pods that do not start their node, such as [modmirror-1]. A change applies to a pod when you delete that pod.
   pods: []
-  # One of these pods. An extra pod, named like it with "-restore", mounts both its volume and backup.claim.
+  # One of these pods. An extra pod, named POD-restore, mounts both that pod's volume and backup.claim.
   restoreTo: ""

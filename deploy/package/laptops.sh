@@ -1,5 +1,5 @@
 #!/bin/sh
-# laptops.sh DIR ARCH... writes the program and its SBOM for each system in LAPTOPS to DIR, and adds them to SHA256SUMS.
+# laptops.sh DIR ARCH... writes the CLI binary and its SBOM for each system in LAPTOPS to DIR, and adds them to SHA256SUMS.
 # Developers need it for modmirror login. The names have no version, so that --program-dir finds them.
 set -eu
 umask 022

@@ -1,7 +1,7 @@
 #!/bin/sh
 # Sets up the service after an installation or upgrade, for the .deb, the .rpm and install.sh.
 # It never changes existing settings or data. It restarts a running node, and starts no other: a node that starts without its
-# cluster's settings founds a cluster of its own.
+# cluster's settings bootstraps a cluster of its own.
 set -eu
 case ${1:-} in abort-*) exit 0 ;; esac
 prefix=${INSTALL_PREFIX:-/usr}
@@ -13,7 +13,7 @@ getent group modmirror >/dev/null || groupadd --system modmirror
 getent passwd modmirror >/dev/null ||
 	useradd --system --gid modmirror --home-dir /var/lib/modmirror --no-create-home --shell /usr/sbin/nologin modmirror
 
-# The settings are no conffile: their comments change with each release, so dpkg would stop each upgrade with a question.
+# The settings are not a conffile: their comments change with each release, so dpkg would stop each upgrade with a question.
 mkdir -p /etc/modmirror
 [ -e /etc/modmirror/modmirror.yaml ] || install -m 640 -g modmirror "$prefix/share/modmirror/modmirror.yaml" /etc/modmirror/
 [ -e /etc/modmirror/environment ] || install -m 640 -g modmirror "$prefix/share/modmirror/environment" /etc/modmirror/

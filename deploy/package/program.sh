@@ -1,5 +1,5 @@
 #!/bin/sh
-# program.sh GOOS GOARCH FILE builds the stripped program. make sets LDFLAGS. The bytes depend only on the commit
+# program.sh GOOS GOARCH FILE builds the stripped binary. make sets LDFLAGS. The bytes depend only on the commit
 # and the Go version: not on the directory, the clone's tags, or the builder's Go settings.
 set -eu
 CGO_ENABLED=0 GOOS=$1 GOARCH=$2 GOAMD64=v1 GOARM64=v8.0 GOWORK=off GOFLAGS='-trimpath -buildvcs=false' \

@@ -1,6 +1,6 @@
 #!/bin/sh
 # stage.sh BINARY DIR fills the new directory DIR with everything that is installed: the content of the tar.gz.
-# Run it in the root of the repository. bin/modmirror generates the files, because BINARY may be for another processor.
+# Run it in the root of the repository. bin/modmirror generates the files, because BINARY may be for another architecture.
 set -eu
 umask 022
 binary=$1 dir=$2

@@ -1,5 +1,5 @@
 # What the alerts in modmirror.rules.yml are expected to do: promtool test rules modmirror.rules.test.yml, or make alerts. Each alert
-# has a case in which it fires, and those that could be taken for it do not. A value stands for a minute.
+# has a case in which it fires, and similar alerts do not. Each sample stands for a minute.
 rule_files: [modmirror.rules.yml]
 evaluation_interval: 1m
 tests:
@@ -93,12 +93,12 @@ tests:
         alertname: ModmirrorRulesOutdated
         exp_alerts:
           - exp_labels: {job: "modmirror", instance: "a:3000", kind: "outdated", severity: "warning"}
-            exp_annotations: {summary: "a:3000 lacks a change of tokens, policy or removals, and refuses the requests that depend on it", runbook_url: "docs/troubleshooting.md#a-node-has-outdated-rules"}
+            exp_annotations: {summary: "a:3000 has not applied a change to tokens, policy or removals, and refuses the requests that depend on it", runbook_url: "docs/troubleshooting.md#a-node-has-outdated-rules"}
       - eval_time: 3m
         alertname: ModmirrorOwnSumDBForked
         exp_alerts:
           - exp_labels: {job: "modmirror", severity: "critical"}
-            exp_annotations: {summary: "The own checksum database lacks a head that it has signed; clients with that head fail", runbook_url: "docs/checksum-database.md#faults"}
+            exp_annotations: {summary: "The private checksum database has lost a tree head that it signed; clients that have seen that head fail", runbook_url: "docs/checksum-database.md#faults"}
   - name: "a feed reports malware that clients have downloaded"
     interval: 1m
     input_series:
@@ -132,7 +132,7 @@ tests:
         alertname: ModmirrorMalwareSuspects
         exp_alerts:
           - exp_labels: {job: "modmirror", instance: "a:3000", kind: "malware-suspects", severity: "critical"}
-            exp_annotations: {summary: "a:3000 still serves versions that the upstream calls malicious, because there are so many", runbook_url: "docs/troubleshooting.md#a-version-is-blocked-as-malware"}
+            exp_annotations: {summary: "a:3000 still serves versions that the upstream calls malicious, because there are too many to block automatically", runbook_url: "docs/troubleshooting.md#a-version-is-blocked-as-malware"}
       - eval_time: 6m
         alertname: ModmirrorPrivateShadowed
         exp_alerts:
@@ -189,9 +189,9 @@ tests:
         alertname: ModmirrorPeerSendsWrong
         exp_alerts:
           - exp_labels: {instance: "a:3000", job: "modmirror", severity: "critical"}
-            exp_annotations: {summary: "a:3000 received invalid data from another node; its log names the sender", runbook_url: "docs/troubleshooting.md#another-node-sends-something-wrong"}
+            exp_annotations: {summary: "a:3000 received invalid data from another node; its log names the sender", runbook_url: "docs/troubleshooting.md#another-node-sends-invalid-data"}
           - exp_labels: {instance: "b:3000", job: "modmirror", severity: "critical"}
-            exp_annotations: {summary: "b:3000 received invalid data from another node; its log names the sender", runbook_url: "docs/troubleshooting.md#another-node-sends-something-wrong"}
+            exp_annotations: {summary: "b:3000 received invalid data from another node; its log names the sender", runbook_url: "docs/troubleshooting.md#another-node-sends-invalid-data"}
       - {eval_time: 30m, alertname: ModmirrorVerificationFailed, exp_alerts: []}
   - name: "an upstream sends something wrong"
     interval: 1m
@@ -301,7 +301,7 @@ tests:
         alertname: ModmirrorCutOff
         exp_alerts:
           - exp_labels: {instance: "a:3000", job: "modmirror", severity: "warning"}
-            exp_annotations: {summary: "a:3000 is cut off from the leader", runbook_url: "docs/troubleshooting.md#no-leader"}
+            exp_annotations: {summary: "a:3000 is partitioned from the leader", runbook_url: "docs/troubleshooting.md#no-leader"}
       - {eval_time: 10m, alertname: ModmirrorNoLeader, exp_alerts: []}
   - name: "a node cannot dial out"
     interval: 1m
@@ -473,7 +473,7 @@ tests:
       - {series: 'modmirror_replicate_has_leader{job="modmirror", instance="a:3000"}', values: "0x60"}
     alert_rule_test:
       - {eval_time: 40m, alertname: ModmirrorZoneBehind, exp_alerts: []}
-  - name: "a zone does not answer"
+  - name: "a zone does not respond"
     interval: 1m
     input_series:
       - {series: 'modmirror_cluster_zone_members{job="modmirror", instance="a:3000", zone="us1", alive="true"}', values: "0x20"}
@@ -525,7 +525,7 @@ tests:
         alertname: ModmirrorWANWasted
         exp_alerts:
           - exp_labels: {job: "modmirror", severity: "warning"}
-            exp_annotations: {summary: "5.588GiB of blobs were sent between zones in an hour, but much less was stored", runbook_url: "docs/troubleshooting.md#too-much-crosses-between-zones"}
+            exp_annotations: {summary: "5.588GiB of blobs were sent between zones in an hour, but much less was stored", runbook_url: "docs/troubleshooting.md#traffic-between-zones-is-high"}
   - name: "what crosses between zones arrives"
     interval: 1m
     input_series:
@@ -679,7 +679,7 @@ tests:
         alertname: ModmirrorEdgeBehind
         exp_alerts:
           - exp_labels: {edge: "tokyo", job: "modmirror", severity: "warning"}
-            exp_annotations: {summary: "the edge tokyo is silent, serves by old rules, or cannot send its ledger", runbook_url: "docs/remote-sites.md#watch-an-edge"}
+            exp_annotations: {summary: "The edge tokyo has stopped polling, enforces outdated rules, or cannot send its ledger", runbook_url: "docs/remote-sites.md#watch-an-edge"}
   - name: "a disk is low"
     interval: 1m
     input_series:
@@ -786,7 +786,7 @@ tests:
         alertname: ModmirrorErrors
         exp_alerts:
           - exp_labels: {job: "modmirror", severity: "critical"}
-            exp_annotations: {summary: "10% of client requests fail with 5xx", runbook_url: "docs/troubleshooting.md#many-answers-are-5xx"}
+            exp_annotations: {summary: "10% of client requests fail with 5xx", runbook_url: "docs/troubleshooting.md#many-responses-are-5xx"}
   - name: "a balancer asks a node that is not ready, and no client fails"
     interval: 1m
     input_series:
@@ -812,7 +812,7 @@ tests:
         alertname: ModmirrorUpstreamFailing
         exp_alerts:
           - exp_labels: {job: "modmirror", severity: "warning"}
-            exp_annotations: {summary: "60% of upstream requests fail; stored modules are still served", runbook_url: "docs/troubleshooting.md#the-upstream-does-not-answer"}
+            exp_annotations: {summary: "60% of upstream requests fail; stored modules are still served", runbook_url: "docs/troubleshooting.md#the-upstream-does-not-respond"}
   - name: "most of what is asked for does not exist"
     interval: 1m
     input_series:
@@ -833,7 +833,7 @@ tests:
         alertname: ModmirrorPrivateUpstreamSilent
         exp_alerts:
           - exp_labels: {job: "modmirror", match: "corp.example", severity: "warning"}
-            exp_annotations: {summary: "No node can reach the source of the private modules corp.example; stored versions are still served", runbook_url: "docs/troubleshooting.md#the-upstream-does-not-answer"}
+            exp_annotations: {summary: "No node can reach the source of the private modules corp.example; stored versions are still served", runbook_url: "docs/troubleshooting.md#the-upstream-does-not-respond"}
   - name: "the upstream refuses a node"
     interval: 1m
     input_series:
@@ -857,7 +857,7 @@ tests:
         alertname: ModmirrorSlow
         exp_alerts:
           - exp_labels: {job: "modmirror", severity: "warning"}
-            exp_annotations: {summary: "Over 1% of requests for stored modules take more than a second", runbook_url: "docs/troubleshooting.md#answers-are-slow"}
+            exp_annotations: {summary: "Over 1% of requests for stored modules take more than a second", runbook_url: "docs/troubleshooting.md#responses-are-slow"}
   - name: "only large zips take long"
     interval: 1m
     input_series:
@@ -900,7 +900,7 @@ tests:
         alertname: ModmirrorErrors
         exp_alerts:
           - exp_labels: {job: "modmirror", severity: "critical"}
-            exp_annotations: {summary: "100% of client requests fail with 5xx", runbook_url: "docs/troubleshooting.md#many-answers-are-5xx"}
+            exp_annotations: {summary: "100% of client requests fail with 5xx", runbook_url: "docs/troubleshooting.md#many-responses-are-5xx"}
   - name: "health checks do not hide slow requests"
     interval: 1m
     input_series:
@@ -915,7 +915,7 @@ tests:
         alertname: ModmirrorSlow
         exp_alerts:
           - exp_labels: {job: "modmirror", severity: "warning"}
-            exp_annotations: {summary: "Over 1% of requests for stored modules take more than a second", runbook_url: "docs/troubleshooting.md#answers-are-slow"}
+            exp_annotations: {summary: "Over 1% of requests for stored modules take more than a second", runbook_url: "docs/troubleshooting.md#responses-are-slow"}
   - name: "a new node copies 35 GB to a disk of 500 GB"
     interval: 1m
     input_series:
@@ -935,7 +935,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: "modmirror", severity: "warning"}
             exp_annotations: {summary: "Stored zips have exceeded --max-size for six hours", runbook_url: "docs/storage.md#limit-the-size"}
-  - name: "a:3000 has not deleted dropped or removed zips for 12 hours"
+  - name: "a:3000 has had evicted or removed zips awaiting deletion for 12 hours"
     interval: 1m
     input_series:
       - {series: 'modmirror_room_unerased_zips{job="modmirror", instance="a:3000"}', values: "0x800 1x800"}
@@ -945,7 +945,7 @@ tests:
         alertname: ModmirrorZipsNotDeleted
         exp_alerts:
           - exp_labels: {instance: "a:3000", job: "modmirror", severity: "warning"}
-            exp_annotations: {summary: "a:3000 has not deleted dropped or removed zips for 12 hours", runbook_url: "docs/policy.md#other-copies"}
+            exp_annotations: {summary: "a:3000 has had evicted or removed zips awaiting deletion for 12 hours", runbook_url: "docs/policy.md#other-copies"}
   - name: "all is well"
     interval: 1m
     input_series:

@@ -12,7 +12,7 @@ groups:
           summary: A checksum database has forked; new versions are refused
           runbook_url: docs/troubleshooting.md#a-checksum-database-has-forked
       # The key or most witnesses are missing. Clients with this GOSUMDB get 503 for new versions.
-      # Any node with the newest head counts: a node that is cut off does not see the new records.
+      # Any node with the newest head counts: a partitioned node does not see the new records.
       - alert: ModmirrorOwnSumDBUnsigned
         expr: max by (job, name) (modmirror_own_sumdb_signed_records and modmirror_own_sumdb_stalled > 0) == max by (job, name) (modmirror_own_sumdb_signed_records)
         for: 5m
@@ -20,7 +20,7 @@ groups:
         annotations:
           summary: "New records of {{ $labels.name }} stay unsigned"
           runbook_url: docs/checksum-database.md#faults
-      # A node may not use its key, or a restore or recovery has ended the name. Retire such a name when its clients have moved.
+      # A node cannot use its key, or the cluster cannot sign under this name after a restore or recovery. Retire such a name once its clients have moved.
       - alert: ModmirrorOwnSumDBKeyUnusable
         expr: max by (job, name) (modmirror_own_sumdb_signer_failing > 0 or modmirror_own_sumdb_state{state="inherited"})
         for: 15m
@@ -34,7 +34,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: The own checksum database lacks a head that it has signed; clients with that head fail
+          summary: The private checksum database has lost a tree head that it signed; clients that have seen that head fail
           runbook_url: docs/checksum-database.md#faults
       # Clients may have run the code. Fires for a day after the block.
       - alert: ModmirrorMalware
@@ -49,12 +49,12 @@ groups:
         annotations:
           summary: An advisory feed reports malware in a version that clients have downloaded; modmirror affected --malicious lists them
           runbook_url: docs/policy.md#when-a-downloaded-version-turns-bad
-      # Over 10 modules within an hour: a campaign, or a fault of the upstream.
+      # Over 10 modules within an hour: a malware campaign, or an upstream error.
       - alert: ModmirrorMalwareSuspects
         expr: modmirror_problems{kind="malware-suspects"} > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} still serves versions that the upstream calls malicious, because there are so many"
+          summary: "{{ $labels.instance }} still serves versions that the upstream calls malicious, because there are too many to block automatically"
           runbook_url: docs/troubleshooting.md#a-version-is-blocked-as-malware
       # Builds that need these versions fail.
       - alert: ModmirrorPrivateShadowed
@@ -91,8 +91,8 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} received invalid data from another node; its log names the sender"
-          runbook_url: docs/troubleshooting.md#another-node-sends-something-wrong
-      # The cause is a broken cache on the way, or an attack.
+          runbook_url: docs/troubleshooting.md#another-node-sends-invalid-data
+      # The cause is a faulty intermediate cache, or an attack.
       - alert: ModmirrorVerificationFailed
         expr: >-
           sum by (job) (increase(modmirror_mirror_verification_failures_total{reason!="peer"}[1h])) > 0
@@ -157,7 +157,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} is cut off from the leader"
+          summary: "{{ $labels.instance }} is partitioned from the leader"
           runbook_url: docs/troubleshooting.md#no-leader
       # Both ends of such a link look healthy to the other nodes.
       - alert: ModmirrorLinkBroken
@@ -245,7 +245,7 @@ groups:
         annotations:
           summary: The certificate of {{ $labels.instance }} for the client port has expired or expires within a day
           runbook_url: docs/troubleshooting.md#a-certificate-expires
-      # People renew their own tokens, so only those of CI count. "rotated" is a former secret that a job still uses.
+      # People renew their own tokens, so only CI tokens count. "rotated" is a former secret that a job still uses.
       - alert: ModmirrorTokenExpires
         expr: max by (job) (modmirror_tokens_expiring{kind=~"ci|rotated"}) > 0
         for: 15m
@@ -298,7 +298,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value | humanize1024 }}B of blobs were sent between zones in an hour, but much less was stored"
-          runbook_url: docs/troubleshooting.md#too-much-crosses-between-zones
+          runbook_url: docs/troubleshooting.md#traffic-between-zones-is-high
 
   # Only a mirror that follows another one has these metrics.
   - name: modmirror-feed
@@ -434,7 +434,7 @@ groups:
         for: 12h
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has not deleted dropped or removed zips for 12 hours"
+          summary: "{{ $labels.instance }} has had evicted or removed zips awaiting deletion for 12 hours"
           runbook_url: docs/policy.md#other-copies
 
   - name: modmirror-service
@@ -456,7 +456,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value | humanizePercentage }} of client requests fail with 5xx"
-          runbook_url: docs/troubleshooting.md#many-answers-are-5xx
+          runbook_url: docs/troubleshooting.md#many-responses-are-5xx
       # A 404 from the upstream (outcome absent) is not a failure.
       - alert: ModmirrorUpstreamFailing
         expr: >-
@@ -466,7 +466,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value | humanizePercentage }} of upstream requests fail; stored modules are still served"
-          runbook_url: docs/troubleshooting.md#the-upstream-does-not-answer
+          runbook_url: docs/troubleshooting.md#the-upstream-does-not-respond
       # One node with access can fetch for all. 15 minutes allow for a restart of the source.
       - alert: ModmirrorPrivateUpstreamSilent
         expr: min by (job, match) (modmirror_private_upstream_silent) > 0
@@ -474,7 +474,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: No node can reach the source of the private modules {{ $labels.match }}; stored versions are still served
-          runbook_url: docs/troubleshooting.md#the-upstream-does-not-answer
+          runbook_url: docs/troubleshooting.md#the-upstream-does-not-respond
       - alert: ModmirrorUpstreamRefuses
         expr: modmirror_problems{kind="upstream"} > 0
         for: 5m
@@ -482,15 +482,15 @@ groups:
         annotations:
           summary: The upstream refuses every request of {{ $labels.instance }}; stored modules are still served
           runbook_url: docs/troubleshooting.md#the-upstream-refuses-the-mirror
-      # The node hears other nodes, but cannot apply its log. It is not ready.
+      # The node is in contact with other nodes, but cannot apply its Raft log. It is not ready.
       - alert: ModmirrorRulesOutdated
         expr: modmirror_problems{kind="outdated"} > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} lacks a change of tokens, policy or removals, and refuses the requests that depend on it"
+          summary: "{{ $labels.instance }} has not applied a change to tokens, policy or removals, and refuses the requests that depend on it"
           runbook_url: docs/troubleshooting.md#a-node-has-outdated-rules
-      # It fires once for the cluster, because the leader writes the backup. Builds go on, and the backup ages.
+      # It fires once for the cluster, because the leader writes the backup. Builds continue, but the backup falls behind.
       - alert: ModmirrorBucketFailing
         expr: max by (job) (modmirror_problems{kind="bucket"}) > 0
         for: 5m
@@ -506,7 +506,7 @@ groups:
         annotations:
           summary: The bucket lacks commits or blobs; modmirror cluster status describes them
           runbook_url: docs/storage.md#faults-of-the-bucket
-      # This does not end by itself. Two clusters may be serving the same clients.
+      # This does not resolve itself. Two clusters may be serving the same clients.
       - alert: ModmirrorBucketForeign
         expr: max by (job) (modmirror_problems{kind="bucket-owner"}) > 0
         for: 1m
@@ -514,7 +514,7 @@ groups:
         annotations:
           summary: The bucket belongs to another cluster or has newer commits, so this cluster has no backup
           runbook_url: docs/storage.md#faults-of-the-bucket
-      # It covers the kinds that have no alert of their own. A rolling change of settings takes less time.
+      # It covers the kinds that have no alert of their own. The 30 minutes allow for a rolling change of settings.
       - alert: ModmirrorProblem
         expr: max by (job, kind) (modmirror_problems{kind!~"outdated|link|bucket|bucket-behind|bucket-owner|malware|malware-fetched|malware-suspects|shadowed|own-sumdb|own-sumdb-fork|advisories|follow|upstream|private-source|ledger|disk|damage|scrub|behind|sumdb|room"}) > 0
         for: 30m
@@ -522,7 +522,7 @@ groups:
         annotations:
           summary: "A node reports a problem of the kind {{ $labels.kind }}; modmirror cluster status describes it"
           runbook_url: docs/reference-monitoring.md#problems
-      # The node is cut off from the leader, or cannot parse the newest policy.
+      # The node is partitioned from the leader, or cannot parse the newest policy.
       - alert: ModmirrorPolicyOutdated
         expr: modmirror_policy_version < on (job) group_left max by (job) (modmirror_policy_version)
         for: 5m
@@ -530,7 +530,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not enforce the newest policy"
           runbook_url: docs/troubleshooting.md#a-node-has-outdated-rules
-      # The feed is down, malformed, empty or much smaller. The node has tried about ten times.
+      # The feed is down, malformed, empty or much smaller than before. The node has tried about ten times.
       - alert: ModmirrorAdvisoryFeedFailing
         expr: modmirror_advisory_failing_feeds > 0
         for: 30m
@@ -549,13 +549,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot keep or send all rows of its ledger"
           runbook_url: docs/policy.md#the-ledger
-      # Each node reports all edges. One that is cut off from the others may miss some polls.
+      # Each node reports all edges. A partitioned node may miss some polls.
       - alert: ModmirrorEdgeBehind
         expr: min by (job, edge) (modmirror_edges_lag_seconds) > 60
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "the edge {{ $labels.edge }} is silent, serves by old rules, or cannot send its ledger"
+          summary: "The edge {{ $labels.edge }} has stopped polling, enforces outdated rules, or cannot send its ledger"
           runbook_url: docs/remote-sites.md#watch-an-edge
       # The normal p99 is below 10 ms. Zips depend on the client's bandwidth, and health checks would hide slow requests.
       - alert: ModmirrorSlow
@@ -564,7 +564,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Over 1% of requests for stored modules take more than a second
-          runbook_url: docs/troubleshooting.md#answers-are-slow
+          runbook_url: docs/troubleshooting.md#responses-are-slow
       - alert: ModmirrorConnectionsRefused
         expr: sum by (job, instance) (increase(modmirror_connections_closed_total{reason="refused"}[10m])) > 0
         labels: {severity: warning}

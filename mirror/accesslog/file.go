@@ -17,7 +17,7 @@ const (
 	warnEvery = time.Minute
 )
 
-var errDelayed = errors.New("it was too slow, or an earlier write has failed")
+var errDelayed = errors.New("it was too slow, or an earlier write failed")
 
 // run writes the queued lines to out until Close is called and the queue is empty.
 func (l *Log) run(out io.WriteCloser) {

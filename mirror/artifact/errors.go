@@ -20,7 +20,7 @@ var (
 	ErrConflict = errors.New("conflicts with what is committed")
 
 	// ErrMalformed means that an upstream or a checksum database sent an invalid answer.
-	ErrMalformed = errors.New("malformed answer")
+	ErrMalformed = errors.New("malformed response")
 
 	// ErrUnavailable means that a request may succeed later. For example, a source is unreachable,
 	// or a checksum database is frozen after a fork.

@@ -60,7 +60,7 @@ func (in *inflater) inflate(ctx context.Context, f *zip.File, write func([]byte)
 	case io.EOF:
 		return nil
 	case nil:
-		return errors.New("bytes behind the end of its compressed data")
+		return errors.New("bytes after the end of its compressed data")
 	default:
 		return err
 	}

@@ -49,7 +49,7 @@ func CanonicalInfo(b []byte, m module.Version) ([]byte, error) {
 		return nil, err
 	}
 	if info.Version != m.Version {
-		return nil, fmt.Errorf("the info is that of another version, %s: %w", info.Version, ErrMalformed)
+		return nil, fmt.Errorf("the info belongs to another version, %s: %w", info.Version, ErrMalformed)
 	}
 	return info.JSON(), nil
 }

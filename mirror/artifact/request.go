@@ -137,7 +137,7 @@ func (r *Request) parseFile(file string) error {
 	}
 
 	if r.Kind != Info {
-		return NotExist("version %q is not canonical for %s: only its .info can be asked for", version, r.Module.Path)
+		return NotExist("version %q is not canonical for %s: only its .info can be requested", version, r.Module.Path)
 	}
 	switch version {
 	case "latest", "upgrade", "patch": // the go command resolves these from list and @latest

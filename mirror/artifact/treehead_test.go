@@ -65,7 +65,7 @@ func TestOpenTreeHead(t *testing.T) {
 		"most of all":    head(t, s, 1<<63-1, tlog.Hash{}),
 		"too long":       sign(t, text+strings.Repeat("x", MaxTreeHead)+"\n", s),
 		"text in front":  append([]byte("x\n"), good...),
-		"bytes behind":   append(bytes.Clone(good), "x\n"...),
+		"bytes after":    append(bytes.Clone(good), "x\n"...),
 		"size of others": bytes.Replace(good, []byte("\n7\n"), []byte("\n8\n"), 1),
 	} {
 		if tree, err := OpenTreeHead(v, msg); !errors.Is(err, ErrVerification) || tree != (tlog.Tree{}) {

@@ -229,12 +229,12 @@ func checkEntries(files []*zip.File) (unpackedSize int64, err error) {
 			if s := strings.TrimSpace(elem); s != elem && strings.EqualFold(s, "go.mod") {
 				// Windows drops a trailing blank, which creates a nested module
 				// (go.dev/issue/80123).
-				return 0, fmt.Errorf("entry %s: looks like a go.mod, but has blanks around the name", quote(f.Name))
+				return 0, fmt.Errorf("entry %s: looks like a go.mod, but has spaces around the name", quote(f.Name))
 			}
 		}
 
 		if f.UncompressedSize64 > uint64(modzip.MaxZipFile-unpackedSize) {
-			return 0, fmt.Errorf("entries of more than the limit of %d bytes, unpacked", modzip.MaxZipFile)
+			return 0, fmt.Errorf("the unpacked entries are more than the limit of %d bytes", modzip.MaxZipFile)
 		}
 		unpackedSize += int64(f.UncompressedSize64)
 	}

@@ -163,14 +163,14 @@ func TestCheckZipOfExtraFields(t *testing.T) {
 		{"another name behind others", nil, slices.Concat(any, same, differs), `another name, "` + other},
 		{"another name that the sum makes void", nil, wrongSum, `another name, "` + other},
 		{"an empty name", mirrortest.UnicodePath(name, ""), nil, "another name"},
-		{"a name cut short", nil, []byte{0x75, 0x70, 2, 0, 1, 2}, "another name"},
+		{"a name truncated", nil, []byte{0x75, 0x70, 2, 0, 1, 2}, "another name"},
 		{"zip64 sizes in the directory", nil, sizes, "does not announce"},
 		{"an empty zip64 field in the directory", nil, field(1), "does not announce"},
 		{"zip64 sizes that nothing announces", sizes, nil, "does not announce"},
 		{"zip64 sizes twice", slices.Concat(sizes, sizes), nil, "two extra fields"},
-		{"a field that is longer than all", []byte{1, 2, 3, 0, 0}, nil, "cut short"},
-		{"a field that is longer than all, in the directory", nil, []byte{1, 2, 3, 0, 0}, "cut short"},
-		{"a field without a length", nil, slices.Concat(any, []byte{1, 2, 3}), "cut short"},
+		{"a field that is longer than all", []byte{1, 2, 3, 0, 0}, nil, "truncated"},
+		{"a field that is longer than all, in the directory", nil, []byte{1, 2, 3, 0, 0}, "truncated"},
+		{"a field without a length", nil, slices.Concat(any, []byte{1, 2, 3}), "truncated"},
 	} {
 		b := extras(tt.local, tt.directory)
 		if _, err := dirhash.HashZip(open(t, b).Name(), dirhash.Hash1); err != nil {
@@ -385,7 +385,7 @@ func TestCheckZipNamesTheOffender(t *testing.T) {
 		{"zip64 end of another disk", edit64(func(b []byte) { b[end+16]++ }), "zip64"},
 		{"other count for this disk", edit(func(b []byte) { b[end+8]++ }), "disk"},
 		{"count too small", edit(func(b []byte) { b[end+8]--; b[end+10]-- }), "between"},
-		{"count too large", edit(func(b []byte) { b[end+8]++; b[end+10]++ }), "cut short"},
+		{"count too large", edit(func(b []byte) { b[end+8]++; b[end+10]++ }), "truncated"},
 		{"large directory", edit(func(b []byte) { le.PutUint32(b[end+12:], 64<<20+1) }), "67108864"},
 		{"junk behind a comment", append(mirrortest.RawZip("a comment", entry("go.mod", "")), 'x'), "other bytes"},
 		{"overlap", edit(func(b []byte) { b[central+20]++ }), "overlaps"},

@@ -127,7 +127,7 @@ func findEnd(r io.ReaderAt, size, n int64) ([]byte, error) {
 	magic := binary.LittleEndian.AppendUint32(nil, endMagic)
 	at := bytes.LastIndex(b[:max(0, len(b)-endLen+len(magic))], magic)
 	if at < 0 {
-		return nil, fmt.Errorf("not a zip, or cut short: no end of a directory in %d bytes", size)
+		return nil, fmt.Errorf("not a zip, or truncated: no end of a directory in %d bytes", size)
 	}
 	if comment := int(binary.LittleEndian.Uint16(b[at+20:])); at+endLen+comment != len(b) {
 		return nil, fmt.Errorf("the end of the directory, with a comment of %d bytes, is not the end of the file: other bytes follow it",
@@ -187,7 +187,7 @@ func walkDirectory(r io.ReaderAt, n, start, length int64) (directory, error) {
 
 	for range n {
 		if _, err := io.ReadFull(reader, header[:]); err != nil {
-			return directory{}, fmt.Errorf("directory of %d entries is cut short: %w", n, err)
+			return directory{}, fmt.Errorf("directory of %d entries is truncated: %w", n, err)
 		}
 
 		le := binary.LittleEndian
@@ -206,7 +206,7 @@ func walkDirectory(r io.ReaderAt, n, start, length int64) (directory, error) {
 
 		name, err := reader.Peek(nameLen)
 		if err != nil {
-			return directory{}, fmt.Errorf("directory of %d entries is cut short: %w", n, err)
+			return directory{}, fmt.Errorf("directory of %d entries is truncated: %w", n, err)
 		}
 		namesCost += int64(nameLen) * int64(1+bytes.Count(name, []byte("/")))
 		if namesCost > maxZipNames {
@@ -220,7 +220,7 @@ func walkDirectory(r io.ReaderAt, n, start, length int64) (directory, error) {
 		dir.memory += newFoldersMemory(name, previousName)
 		previousName = append(previousName[:0], name...)
 		if _, err := reader.Discard(nameLen + extraLen + commentLen); err != nil {
-			return directory{}, fmt.Errorf("directory of %d entries is cut short: %w", n, err)
+			return directory{}, fmt.Errorf("directory of %d entries is truncated: %w", n, err)
 		}
 		dir.offsets = append(dir.offsets, offset)
 	}

@@ -31,7 +31,7 @@ func checkExtra(b []byte, name string) (sizes []byte, err error) {
 	le := binary.LittleEndian
 	for len(b) > 0 {
 		if len(b) < headerLen || int(le.Uint16(b[2:])) > len(b)-headerLen {
-			return nil, errors.New("its extra fields are cut short")
+			return nil, errors.New("its extra fields are truncated")
 		}
 		id := le.Uint16(b)
 		fieldLen := le.Uint16(b[2:])

@@ -140,7 +140,7 @@ func checkDescriptor(r io.ReaderAt, f *zip.File, from, to int64) error {
 	var buf [24]byte
 	n := to - from
 	if !slices.Contains([]int64{12, 16, 20, 24}, n) {
-		return fmt.Errorf("%d bytes behind it, which are no data descriptor and belong to no entry", n)
+		return fmt.Errorf("%d bytes after it, which are not a data descriptor and belong to no entry", n)
 	}
 
 	b := buf[:n]

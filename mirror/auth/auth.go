@@ -136,7 +136,7 @@ func (a *Access) May(r *http.Request, modulePath string) error {
 		return nil
 	}
 
-	err = fmt.Errorf("%s: %s has no right to read it: %w", modulePath, reader.Name, artifact.ErrPolicy)
+	err = fmt.Errorf("%s: %s has no permission to read it: %w", modulePath, reader.Name, artifact.ErrPolicy)
 	path := names.Fold(modulePath)
 	if slices.ContainsFunc(reader.patterns, func(p names.Pattern) bool { return p.IsBelow(path) }) {
 		return parentPathError{err}

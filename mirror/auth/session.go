@@ -33,7 +33,7 @@ func checkSession(reader Reader, header string) error {
 	case reader.Session && !fromCookie(header):
 		return errors.New("this is the cookie of a browser, not a token")
 	case !reader.Session && fromCookie(header):
-		return errors.New("the cookie is not that of a session")
+		return errors.New("the cookie is not a session cookie")
 	}
 	return nil
 }

@@ -28,7 +28,7 @@ func (f *Fetcher) Acquire(ctx context.Context, mv module.Version, k artifact.Kin
 	// Do not rely on the caller to leave out private modules. The followed mirror, or a peer that
 	// runs an older release, may treat them as public.
 	if f.config.Sums == nil && f.config.Private.IsServed(mv.Path) {
-		return fmt.Errorf("%s is private, and fetched when a client asks for it: %w", mv, artifact.ErrPolicy)
+		return fmt.Errorf("%s is private, and fetched when a client requests it: %w", mv, artifact.ErrPolicy)
 	}
 
 	man, err := f.catalog.Manifest(ctx, mv)
@@ -38,7 +38,7 @@ func (f *Fetcher) Acquire(ctx context.Context, mv module.Version, k artifact.Kin
 	case f.config.Resolver.IsOffline():
 		return fmt.Errorf("%s %s: %w", mv, k, artifact.ErrOffline)
 	case f.pending.errorOf(k, mv) != nil:
-		return fmt.Errorf("%s %s is verified, and not committed yet: %w", mv, k, artifact.ErrNoQuorum)
+		return fmt.Errorf("%s %s is verified, but not committed yet: %w", mv, k, artifact.ErrNoQuorum)
 	}
 
 	ctx, cancel := f.gate.WhileWriting(ctx)

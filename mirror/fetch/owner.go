@@ -135,7 +135,7 @@ func (f *Fetcher) askOwner(ctx context.Context, mv module.Version,
 	case err != nil:
 		f.reportRefusal(mv, k, err)
 	case man.Module != mv || man.Ref(k).IsZero():
-		err = fmt.Errorf("another node answers with the manifest of %s: %w",
+		err = fmt.Errorf("another node returned the manifest of %s: %w",
 			printable.Truncate(man.Module.String(), 200), artifact.ErrUnavailable)
 	default:
 		got, err = f.awaitCommit(ctx, mv, k)
@@ -187,7 +187,7 @@ func (f *Fetcher) awaitCommit(ctx context.Context, mv module.Version, k artifact
 		case <-changed:
 		case <-time.After(catalogPoll):
 		case <-timeout:
-			return fetchResult{}, fmt.Errorf("another node has committed it, and it has not arrived here within %v: %w",
+			return fetchResult{}, fmt.Errorf("another node has committed it, but it has not arrived here within %v: %w",
 				catalogWait, artifact.ErrNoQuorum)
 		case <-ctx.Done():
 			return fetchResult{}, context.Cause(ctx)

@@ -193,7 +193,7 @@ func (s *Sources) observe(ctx context.Context, path string, err error) error {
 		s.alarm(entry.Match, "refused", "refuses this mirror; renew the credentials of the entry", err)
 		return &credentialsError{entry.Match}
 	default:
-		s.alarm(entry.Match, "failed", "does not answer as it should", err)
+		s.alarm(entry.Match, "failed", "is failing", err)
 	}
 	return err
 }

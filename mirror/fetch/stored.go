@@ -146,7 +146,7 @@ func (f *Fetcher) ReportUnreadable(d artifact.Digest, cause error) {
 // ReportShortRead requests a check of a blob after a response ended early. It does not wait.
 func (f *Fetcher) ReportShortRead(d artifact.Digest) {
 	f.config.Store.ForgetVerified(d)
-	f.reportDamage(d, upkeep.ByRead, fmt.Errorf("an answer was cut short: %w", artifact.ErrDamaged))
+	f.reportDamage(d, upkeep.ByRead, fmt.Errorf("a response was truncated: %w", artifact.ErrDamaged))
 }
 
 // ReportForged tells the syncer that a published blob does not match its checksum record, so that

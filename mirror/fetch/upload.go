@@ -27,7 +27,7 @@ type Uploaded struct {
 // CheckUploadable returns an error unless the configuration and the removals allow an upload of mv.
 func (f *Fetcher) CheckUploadable(ctx context.Context, mv module.Version) error {
 	if !f.config.Resolver.TakesUploads(mv.Path) {
-		return artifact.Rejected("this mirror takes no uploads for %s; check the module path, "+
+		return artifact.Rejected("this mirror accepts no uploads for %s; check the module path, "+
 			"or ask the operator for a private entry with `uploads: true`", mv.Path)
 	}
 	if f.checkRequest(mv, artifact.Zip) != nil {

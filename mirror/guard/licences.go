@@ -244,7 +244,7 @@ func (l *Licences) readStored(ctx context.Context) {
 				continue
 			}
 			if _, err := l.Of(ctx, mv); err != nil {
-				l.config.Log.Debug("a licence stays unread until a client requests the zip",
+				l.config.Log.Debug("a licence is not detected until a client requests the zip",
 					"module", mv.Path, "version", mv.Version, "err", err)
 			}
 		}

@@ -51,7 +51,7 @@ func (g *Guard) AudienceOf(modulePath string) (Audience, error) {
 	entry := g.config.Private.Of(modulePath)
 	switch {
 	case entry == nil && g.config.Private.IsAbove(modulePath):
-		return Public, fmt.Errorf("%s is above private modules, and no module that is served here: %w",
+		return Public, fmt.Errorf("%s is a parent path of private modules, not a module that is served here: %w",
 			modulePath, fs.ErrNotExist)
 	case entry == nil || entry.Public:
 		return Public, nil
@@ -126,9 +126,9 @@ func (g *Guard) MayReadAs(r *http.Request, modulePath string, alias Alias) (need
 	case err == nil:
 		return needsLogin, nil
 	case errors.Is(err, artifact.ErrLogin):
-		err = fmt.Errorf("%w: send a token with the right to that repository", artifact.ErrLogin)
+		err = fmt.Errorf("%w: send a token with permission to read that repository", artifact.ErrLogin)
 	case errors.Is(err, artifact.ErrPolicy):
-		err = fmt.Errorf("this client has no right to that repository; ask the operator of this mirror: %w",
+		err = fmt.Errorf("this client has no permission to read that repository; ask the operator of this mirror: %w",
 			artifact.ErrPolicy)
 	default:
 		err = fmt.Errorf("the credential cannot be checked now: %w", artifact.ErrUnavailable)

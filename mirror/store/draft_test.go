@@ -241,7 +241,7 @@ func TestReadFrom(t *testing.T) {
 		"nothing":            {first(0), 0, nil},
 		"small reads":        {iotest.HalfReader(first(limit)), limit, nil},
 		"bytes with the end": {iotest.DataErrReader(first(limit)), limit, nil},
-		"cut short":          {io.MultiReader(first(9), iotest.ErrReader(io.ErrUnexpectedEOF)), 9, io.ErrUnexpectedEOF},
+		"truncated":          {io.MultiReader(first(9), iotest.ErrReader(io.ErrUnexpectedEOF)), 9, io.ErrUnexpectedEOF},
 		"one byte too many":  {io.MultiReader(first(limit+1), beyond), 2 * len(buffer{}), artifact.ErrVerification},
 	} {
 		d, err := s.Create(int64(limit))

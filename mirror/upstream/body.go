@@ -31,13 +31,13 @@ func (b *checkedBody) Read(p []byte) (int, error) {
 
 	switch {
 	case b.n > b.limit:
-		b.err = malformedError(b.source, b.url, "the answer has more than %d bytes", b.limit)
+		b.err = malformedError(b.source, b.url, "the response has more than %d bytes", b.limit)
 	case b.size >= 0 && b.n > b.size:
 		b.err = transportError(b.ctx, b.source, b.url,
-			fmt.Errorf("the answer has more than the %d bytes it declares", b.size))
+			fmt.Errorf("the response has more than the %d bytes it declares", b.size))
 	case err == io.EOF && b.size >= 0 && b.n < b.size:
 		b.err = transportError(b.ctx, b.source, b.url,
-			fmt.Errorf("the answer ends after %d of %d bytes: %w", b.n, b.size, io.ErrUnexpectedEOF))
+			fmt.Errorf("the response ends after %d of %d bytes: %w", b.n, b.size, io.ErrUnexpectedEOF))
 	case err != nil && err != io.EOF:
 		b.err = transportError(b.ctx, b.source, b.url, fmt.Errorf("after %d bytes: %w", b.n, err))
 	default:

@@ -32,7 +32,7 @@ func OpenCentre(rawURL string, bearer func() string, modules *private.List, c Co
 	case u.Scheme == "http" && !isLoopbackHost(u.Hostname()):
 		return nil, nil, fmt.Errorf("tokens would go to http://%s unencrypted: use https", u.Host)
 	case strings.ContainsAny(rawURL, ",|"):
-		return nil, nil, errors.New("want one URL, with a name that leads to all nodes of the centre")
+		return nil, nil, errors.New("want one URL, with a name that reaches all nodes of the primary mirror")
 	}
 
 	l, err := Parse(u.String(), c)
@@ -58,7 +58,7 @@ const taggedHeader = "Modmirror-Tagged"
 // storing it. An edge sends it with queries, whose answers it does not store either.
 const QueryHeader = "Modmirror-Query"
 
-var errNotCentre = errors.New("this answer is not from a modmirror; the centre may be down")
+var errNotCentre = errors.New("this response is not from a modmirror; the primary mirror may be down")
 
 // centreError is like statusError, but for a response from the centre; see [OpenCentre].
 func centreError(source, url string, resp *http.Response, body io.Reader, login credential.Login) *Error {
@@ -78,7 +78,7 @@ func centreError(source, url string, resp *http.Response, body io.Reader, login 
 		e.class, e.Err = artifact.ErrUnavailable, errNotCentre
 	case e.Status == http.StatusUnauthorized:
 		e.class, e.Reason = artifact.ErrUnavailable, ""
-		e.Err = errors.New("the centre does not accept the token of this edge; tell the edge's operator")
+		e.Err = errors.New("the primary mirror does not accept the token of this edge; tell the edge's operator")
 	case class == artifact.ErrPolicy && e.Reason != "" && !login.AppearsIn(text):
 		var lines []string
 		for line := range strings.Lines(text) {

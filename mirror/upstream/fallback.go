@@ -82,7 +82,7 @@ func (l *List) tryEntries(ctx context.Context, req request, verified bool,
 			notFound = nil
 		}
 		if rank >= rankMalformed {
-			l.log.Warn("upstream answered wrongly",
+			l.log.Warn("upstream sent an invalid response",
 				"upstream", e.String(), "kind", req.kind, "err", unwrapCallback(err))
 		}
 

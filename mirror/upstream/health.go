@@ -144,9 +144,9 @@ func (l *List) Watch(ctx context.Context) {
 		err := l.Health("", 0).Err()
 		switch {
 		case err == nil && previousErr != nil:
-			l.log.Info("the upstream answers again")
+			l.log.Info("the upstream responds again")
 		case err != nil && previousErr == nil:
-			l.log.Warn("the upstream does not answer; other nodes fetch instead, if they can reach it", "err", err)
+			l.log.Warn("the upstream does not respond; other nodes fetch instead, if they can reach it", "err", err)
 		}
 		previousErr = err
 	}

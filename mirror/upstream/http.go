@@ -231,7 +231,7 @@ func (s *httpSource) sendOnce(ctx context.Context, q request, login credential.L
 
 	timeout := s.headerTimeout(ctx, q)
 	timer := time.AfterFunc(timeout, func() {
-		cancel(fmt.Errorf("no answer for %v: %w", timeout.Round(time.Millisecond), context.DeadlineExceeded))
+		cancel(fmt.Errorf("no response for %v: %w", timeout.Round(time.Millisecond), context.DeadlineExceeded))
 	})
 	resp, err := s.follow(reqCtx, q, target, login)
 	timer.Stop()
@@ -256,7 +256,7 @@ func (s *httpSource) sendOnce(ctx context.Context, q request, login credential.L
 
 	if enc := resp.Header.Get("Content-Encoding"); enc != "" && enc != "identity" {
 		b.Close()
-		return nil, portalError(s.String(), requestURL, "the answer is encoded as %.20q, which was not asked for", enc)
+		return nil, portalError(s.String(), requestURL, "the response is encoded as %.20q, which was not requested", enc)
 	}
 
 	return &response{
@@ -297,7 +297,7 @@ func (s *httpSource) requestError(ctx context.Context, requestURL string, err er
 	}
 
 	if err == io.EOF {
-		err = fmt.Errorf("closed the connection without an answer: %w", err)
+		err = fmt.Errorf("closed the connection without a response: %w", err)
 	}
 	return markTransport(transportError(ctx, s.String(), requestURL, err))
 }

@@ -232,10 +232,10 @@ func TestBrokenBodies(t *testing.T) {
 	bad, m := start(t)
 	good, _ := start(t)
 	for name, set := range map[string]func(){
-		"cut short":           func() { bad.Truncate(m, artifact.Zip, 10) },
+		"truncated":           func() { bad.Truncate(m, artifact.Zip, 10) },
 		"declared too long":   func() { bad.WrongLength(m, artifact.Zip, 7) },
 		"no answer at all":    func() { bad.Down(true) },
-		"cut short, no bytes": func() { bad.Truncate(m, artifact.Zip, 0) },
+		"truncated, no bytes": func() { bad.Truncate(m, artifact.Zip, 0) },
 	} {
 		set()
 		_, err := fetch(t, parse(t, bad.URL()+","+good.URL(), Config{}), m, artifact.Zip)

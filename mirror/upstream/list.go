@@ -106,7 +106,7 @@ func Parse(goproxy string, c Config) (*List, error) {
 		return nil, errors.New(`the upstream list has nothing in front of "direct": ` +
 			`set --upstream to a module proxy, or to "direct" to fetch from git repositories`)
 	case direct:
-		c.Log.Info(`"direct" in the upstream list is skipped: it counts only in --upstream`, "upstream", l.String())
+		c.Log.Info(`"direct" in the upstream list is skipped: it works only in --upstream`, "upstream", l.String())
 	case noProxies && !l.off:
 		return nil, errors.New("the upstream list is empty: " +
 			"name a module proxy as in GOPROXY, such as https://proxy.example.com, or run offline")
@@ -114,7 +114,7 @@ func Parse(goproxy string, c Config) (*List, error) {
 
 	var set metric.Set
 	set.GaugeFunc("modmirror_upstream_silent",
-		"1 while this node gets no answer from its upstream, so that other nodes fetch in its place if they can.",
+		"1 while this node gets no response from its upstream, so that other nodes fetch in its place if they can.",
 		func() float64 { return metric.Bool(l.Health("", 0).Err() != nil) })
 	metric.Share(c.Metrics, &set)
 	return l, nil

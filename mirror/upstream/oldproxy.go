@@ -132,7 +132,7 @@ func oldProxyError(err error) error {
 	if !errors.Is(err, artifact.ErrUnavailable) {
 		return err
 	}
-	return fmt.Errorf("the old proxy must answer before git is asked: %w", err)
+	return fmt.Errorf("the old proxy must respond before git is queried: %w", err)
 }
 
 // Versions returns the merged version lists of the source and of its old proxy.

@@ -139,7 +139,7 @@ func (p *Private) open(src source, c Config, n *network) {
 
 	p.gauge = &metric.Set{Labels: prometheus.Labels{"match": p.match}}
 	p.gauge.GaugeFunc("modmirror_private_upstream_silent",
-		"1 while this node gets no answer from the upstream of a private entry, by its pattern.",
+		"1 while this node gets no response from the upstream of a private entry, by its pattern.",
 		func() float64 { return metric.Bool(p.Health("", 0).Err() != nil) })
 }
 
@@ -166,7 +166,7 @@ func (p *Private) explainRefusal(err error) error {
 	}
 
 	if p.file == "" {
-		return fmt.Errorf("%s wants a credential (%s), and %s has none: add token-file, or user and password-file: %w",
+		return fmt.Errorf("%s requires a credential (%s), and %s has none: add token-file, or user and password-file: %w",
 			p.List, answer, p.description, artifact.ErrPolicy)
 	}
 	return fmt.Errorf("%s refuses the credential of %s (%s): write a new one into %s: %w",

@@ -190,7 +190,7 @@ func (l *List) Refusing() error {
 		if status == http.StatusProxyAuthRequired {
 			remedy = "check the credentials in HTTPS_PROXY or HTTP_PROXY"
 		}
-		return fmt.Errorf("%s answers every request with %d %s; %s", name, status, http.StatusText(status), remedy)
+		return fmt.Errorf("%s responds to every request with %d %s; %s", name, status, http.StatusText(status), remedy)
 	}
 	return nil
 }

@@ -93,12 +93,12 @@ func doRequest(ctx context.Context, src source, m *metrics, req request,
 	if t, _, _ := mime.ParseMediaType(resp.contentType); req.rejectHTML && t == "text/html" {
 		r := bufio.NewReaderSize(resp.body, headLen)
 		if head, _ := r.Peek(headLen); isPage(req.kind, head) { // a read error will recur on the next Read
-			return portalError(src.String(), resp.url, "the answer is an HTML page")
+			return portalError(src.String(), resp.url, "the response is an HTML page")
 		}
 		from = r
 	}
 	if resp.size > req.limit {
-		return malformedError(src.String(), resp.url, "the answer has %d bytes, more than %d", resp.size, req.limit)
+		return malformedError(src.String(), resp.url, "the response has %d bytes, more than %d", resp.size, req.limit)
 	}
 
 	if req.header != nil {

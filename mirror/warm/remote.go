@@ -37,7 +37,7 @@ func (m Remote) sums(ctx context.Context, mv module.Version) (s sums, err error)
 	}
 
 	if err := json.Unmarshal(b, &s); err != nil {
-		return s, fmt.Errorf("the server does not answer like modmirror: the proof of %s: %w", mv, err)
+		return s, fmt.Errorf("the server does not respond like modmirror: the proof of %s: %w", mv, err)
 	}
 	return s, nil
 }

@@ -16,7 +16,7 @@ func (c Cluster) summary() (layout.State, string) {
 	case c.NotReady != "":
 		return layout.Bad, "This node is not ready: " + c.NotReady + "."
 	case c.Problems.Has(problem.Quorum) && c.Alive < quorum:
-		return layout.Bad, fmt.Sprintf("Stored modules are served, but new versions are not committed: %d of %s answer, "+
+		return layout.Bad, fmt.Sprintf("Stored modules are served, but new versions are not committed: %d of %s respond, "+
 			"and %d are needed.", c.Alive, units.Count(c.Voters, "voter"), quorum)
 	case c.Problems.Has(problem.Quorum):
 		return layout.Bad, "Stored modules are served, but new versions are not committed: the cluster has no leader."
@@ -33,7 +33,7 @@ func (c Cluster) summary() (layout.State, string) {
 	case c.WriteError != "":
 		return state, "Stored modules are served, but this node cannot store new versions: " + c.WriteError + "."
 	case len(c.Problems) > 0 && unreachable > 0:
-		return state, fmt.Sprintf("%d of %s %s not answer. Stored modules are served, and %s.",
+		return state, fmt.Sprintf("%d of %s %s not respond. Stored modules are served, and %s.",
 			unreachable, units.Count(c.nodeCount(), "node"), plural(unreachable, "does", "do"), c.toleranceClause())
 	case len(c.Problems) > 0:
 		return state, fmt.Sprintf("Stored modules are served, but %s %s attention.",

@@ -164,7 +164,7 @@ func (d bucketDir) put(ctx context.Context, name string, r io.Reader, sum Sum) e
 		return err
 	}
 	if err := new(copier).checkSum(ctx, d, name, sum); err != nil {
-		return fmt.Errorf("%s accepted %s, and does not return it: %w", d, name, err)
+		return fmt.Errorf("%s accepted %s, but does not return it: %w", d, name, err)
 	}
 	return nil
 }
@@ -183,7 +183,7 @@ func deleteObject(ctx context.Context, s bucket.Store, name string) error {
 
 	_, err := s.Stat(ctx, name)
 	if err == nil {
-		return fmt.Errorf("%s reports that it deleted %s, and still has it: check the bucket's retention rules", s, name)
+		return fmt.Errorf("%s reports that it deleted %s, but still has it: check the bucket's retention rules", s, name)
 	}
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil

@@ -99,7 +99,7 @@ func (l *bucketLock) checkOthers(ctx context.Context) error {
 	return nil
 }
 
-var errLockLost = errors.New("this backup lost its lock on the bucket, and another one may run: repeat it")
+var errLockLost = errors.New("this backup lost its lock on the bucket, and another one may be running: retry it")
 
 // check returns an error if another backup has deleted our lock, which can happen if this process
 // was suspended until the lock expired. Call it before any step that could harm that other backup.
@@ -133,7 +133,7 @@ func (l *bucketLock) release(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lockRenew)
 	defer cancel()
 	if err := deleteObject(ctx, l.store, l.name); err != nil {
-		return fmt.Errorf("the lock may stay, and then keeps other backups out for %v: %w", lockExpiry, err)
+		return fmt.Errorf("the lock may stay, and then blocks other backups for %v: %w", lockExpiry, err)
 	}
 	return nil
 }

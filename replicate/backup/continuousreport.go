@@ -60,9 +60,9 @@ func (r *ContinuousReport) printMoment(w io.Writer, p catalog.Point) {
 	if r.Earlier {
 		fmt.Fprintf(w, "; the changes up to %s are left out\n", formatMoment(r.Span.Last))
 	} else {
-		fmt.Fprintln(w, ", its last moment, with revocations, removals and policy")
+		fmt.Fprintln(w, ", its last restore point, with revocations, removals and policy")
 		fmt.Fprintln(w,
-			"if the cluster ran on without its bucket, make its later revocations, removals and policy changes again")
+			"if the cluster kept running without its bucket, make its later revocations, removals and policy changes again")
 	}
 }
 
@@ -78,7 +78,7 @@ func (r *ContinuousReport) printGaps(w io.Writer, blobs Sum) {
 	}
 
 	printSome(w, "! not in the bucket, so it must come from its upstream again", r.Missing)
-	printSome(w, "! erased after this moment, so it must come from its upstream again", r.Erased)
+	printSome(w, "! erased after this restore point, so it must come from its upstream again", r.Erased)
 	if len(r.Missing)+len(r.Erased) > 0 {
 		fmt.Fprintln(w, "an uploaded version has no upstream: its publisher must upload the original zip again")
 	}
@@ -87,7 +87,7 @@ func (r *ContinuousReport) printGaps(w io.Writer, blobs Sum) {
 			units.Count(r.Untiled, "record"))
 	}
 	if r.Unread != "" {
-		fmt.Fprintf(w, "! repeat the removals and policy changes made after this moment, which cannot be listed: %s\n",
+		fmt.Fprintf(w, "! repeat the removals and policy changes made after this restore point, which cannot be listed: %s\n",
 			r.Unread)
 	}
 }

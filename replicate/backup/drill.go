@@ -178,7 +178,7 @@ func (d *drill) verifySample(ctx context.Context, ms []artifact.Manifest) error 
 
 	for _, man := range ms {
 		if err := d.verifyArtifacts(ctx, man); err != nil {
-			return fmt.Errorf("ask the restored mirror for %s: %w", man.Module, err)
+			return fmt.Errorf("query the restored mirror for %s: %w", man.Module, err)
 		}
 		d.report.Asked++
 
@@ -188,7 +188,7 @@ func (d *drill) verifySample(ctx context.Context, ms []artifact.Manifest) error 
 			continue
 		}
 		if err := clients[man.Record.Database].check(man); err != nil {
-			return fmt.Errorf("ask the restored mirror for the record of %s: %w", man.Module, err)
+			return fmt.Errorf("query the restored mirror for the record of %s: %w", man.Module, err)
 		}
 		d.report.Lookups++
 	}

@@ -30,8 +30,8 @@ const maxSilence = 48 * time.Hour
 // objects are still missing, or if the backup is no longer being updated.
 func (r *restore) awaitComplete(ctx context.Context, s *continuousSource, store *store.Store, c *checkedCatalog) error {
 	if s.at.IsZero() && time.Since(s.span.Last) > maxSilence {
-		return fmt.Errorf("the backup has stopped: its last moment is %s; see modmirror status on the leader, "+
-			"or check that moment with --at: %w", formatMoment(s.span.Last), artifact.ErrVerification)
+		return fmt.Errorf("the backup has stopped: its last restore point is %s; see modmirror status on the leader, "+
+			"or check that point with --at: %w", formatMoment(s.span.Last), artifact.ErrVerification)
 	}
 
 	for attempt := 1; ; attempt++ {

@@ -86,7 +86,7 @@ func (d *drill) checkCurrent(ctx context.Context, src restoreSource) error {
 			"or check only the backup with %s", queryErr, flag)
 	}
 	if len(running) > 0 { // only warn, because one machine may check the backups of several mirrors
-		d.warn("it is the backup of cluster %s, and this machine runs cluster %s, which is not in it", cluster,
+		d.warn("it is the backup of cluster %s, but this machine runs cluster %s, which is not in it", cluster,
 			running[0].Cluster)
 	}
 	return nil
@@ -133,7 +133,7 @@ func (d *drill) checkOwnSumDB(ctx context.Context, src restoreSource, c *catalog
 		case errors.Is(err, own.ErrCannotContinue):
 			return fmt.Errorf("%w; see modmirror status on the leader", err)
 		default:
-			return fmt.Errorf("the own checksum database %s continues only with its records in %s, which cannot be read (%w); "+
+			return fmt.Errorf("the private checksum database %s continues only with its records in %s, which cannot be read (%w); "+
 				"give this command access to that bucket; if the bucket is gone, run modmirror sumdb unbind on the running cluster",
 				n.Name, n.Bucket, err)
 		}
@@ -144,10 +144,10 @@ func (d *drill) checkOwnSumDB(ctx context.Context, src restoreSource, c *catalog
 // checkLossIsAccepted handles a database whose records are in no bucket. Witnesses are no
 // substitute: they keep the name only if nothing was signed after the backup.
 func (d *drill) checkLossIsAccepted(n artifact.OwnName, clusterHasBucket bool) error {
-	loss := fmt.Sprintf("a restore ends the own checksum database %s, and every client must change GOSUMDB", n.Name)
+	loss := fmt.Sprintf("a restore ends the private checksum database %s, and every client must change GOSUMDB", n.Name)
 	if len(n.Witnesses) > 0 {
 		loss = fmt.Sprintf(
-			"after a restore, the own checksum database %s continues only if its witnesses know no newer head", n.Name)
+			"after a restore, the private checksum database %s continues only if its witnesses know no newer head", n.Name)
 	}
 	if d.choosesState() || d.restore.Reason != "" {
 		d.warn("%s; set --own-sumdb-bucket", loss)
@@ -226,7 +226,7 @@ func (d DrillReport) printCatalog(w io.Writer) {
 		units.Count(d.Rules.Tokens, "token"), units.Count(d.Rules.Removals, "removal"), policy)
 
 	for _, name := range d.Continues {
-		fmt.Fprintf(w, "checked: the own checksum database %s can continue from its bucket, if you have its key file\n",
+		fmt.Fprintf(w, "checked: the private checksum database %s can continue from its bucket, if you have its key file\n",
 			name)
 	}
 	if d.Current {

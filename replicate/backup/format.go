@@ -83,7 +83,7 @@ func parseManifest(b []byte) (m Manifest, err error) {
 	}
 	body, _, ok := bytes.Cut(b, []byte("\nsha256 "))
 	if !ok {
-		return m, fmt.Errorf("%s is cut short: it does not end in its checksum: %w",
+		return m, fmt.Errorf("%s is truncated: it does not end in its checksum: %w",
 			manifestName, artifact.ErrVerification)
 	}
 

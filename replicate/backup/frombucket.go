@@ -52,7 +52,7 @@ func openBucketSource(ctx context.Context, o RestoreOptions) (restoreSource, err
 
 	switch {
 	case mark == continuousMark && o.Generation != "":
-		return nil, usageError("--generation: a continuous backup has no generations; choose a moment with --at")
+		return nil, usageError("--generation: a continuous backup has no generations; choose a point in time with --at")
 	case mark == continuousMark:
 		return &continuousSource{bucketDir: d, at: o.At, openOther: o.OpenBucket}, nil
 	case !o.At.IsZero():

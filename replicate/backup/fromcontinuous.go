@@ -50,7 +50,7 @@ func (s *continuousSource) catalog(ctx context.Context, path string) (err error)
 		s.at = s.span.First
 	}
 	if !s.at.IsZero() && s.at.Before(s.span.First) {
-		return usageError("--at %s is too early for this backup: its first moment is %s, and its last %s",
+		return usageError("--at %s is too early for this backup: its first restore point is %s, and its last %s",
 			formatMoment(s.at), formatMoment(s.span.First), formatMoment(s.span.Last))
 	}
 
@@ -83,7 +83,7 @@ func (s *continuousSource) checkNotMoved(ctx context.Context) error {
 	if newest == s.store.String() {
 		return err
 	}
-	return fmt.Errorf("this backup ended at %s, and went on in %s: restore that one; if it is lost, add --at %[1]s: %[3]w",
+	return fmt.Errorf("this backup ended at %s, and continued in %s: restore that one; if it is lost, add --at %[1]s: %[3]w",
 		formatMoment(s.span.Last), newest, artifact.ErrVerification)
 }
 

@@ -115,7 +115,7 @@ func TestRestoreMoments(t *testing.T) {
 		v.Set(removed, nil)
 
 		o := v.options()
-		v.says(o, "its last moment", "3 proven records", "lists 1; 0 not confirmed", " --bucket s3://memory/test", "-!", "-repeat")
+		v.says(o, "its last restore point", "3 proven records", "lists 1; 0 not confirmed", " --bucket s3://memory/test", "-!", "-repeat")
 		if zips, _ := filepath.Glob(filepath.Join(o.Dir, "blobs/sha256/*/*")); len(zips) > 0 {
 			t.Errorf("the restore copies %q", zips)
 		}
@@ -133,7 +133,7 @@ func TestRestoreMoments(t *testing.T) {
 		o.At = earlier
 		v.says(o, "are left out", "revoked after the backup: token leaked", "-token kept", "policy 1",
 			"repeat modmirror remove example.com/m1@v1.0.0", "trash: 1 blob", "-not in the bucket",
-			"erased after this moment, so it must come from its upstream again: zip of example.com/m1@v1.0.0")
+			"erased after this restore point, so it must come from its upstream again: zip of example.com/m1@v1.0.0")
 		if _, err := Drill(t.Context(), o, t.TempDir(), noMirror); !errors.Is(err, errNoMirror) {
 			t.Errorf("drill of the earlier moment: %v", err)
 		}
@@ -144,13 +144,13 @@ func TestRestoreMoments(t *testing.T) {
 		v.says(o, "are left out")
 		o.Dir, o.At = t.TempDir(), l.Span.First.Add(-time.Hour)
 		_, err = Restore(t.Context(), o)
-		wantError(t, err, "its first moment is")
+		wantError(t, err, "its first restore point is")
 
 		// If the later segments are damaged, the earlier moment is the way out.
 		segments := v.Names("log/")
 		flipByte(v.Memory, segments[len(segments)-1])
 		_, err = Restore(t.Context(), v.options())
-		wantError(t, err, "the last moment before the damage")
+		wantError(t, err, "the last restore point before the damage")
 		o.Dir, o.At = t.TempDir(), earlier
 		v.says(o, "which cannot be listed", "valid again: token kept", "repeat the revocations")
 	})
@@ -227,7 +227,7 @@ func TestDrillOfStoppedBackup(t *testing.T) {
 		time.Sleep(72 * time.Hour)
 		wantError(t, drill(time.Time{}), "the backup has stopped")
 		wantError(t, drill(time.Now()), errNoMirror.Error())
-		v.says(v.options(), "its last moment")
+		v.says(v.options(), "its last restore point")
 		v.ship() // nothing was committed meanwhile
 		wantError(t, drill(time.Time{}), errNoMirror.Error())
 	})
@@ -271,7 +271,7 @@ func TestContinuousRestoreChecks(t *testing.T) {
 		o := v.options()
 		o.Databases = nil
 		_, err := Restore(t.Context(), o)
-		wantError(t, err, "and --sumdb does not")
+		wantError(t, err, "but --sumdb does not")
 
 		o = v.options()
 		for _, prefix := range []string{"catalog/", "sumdb/", "blobs/"} {

@@ -71,7 +71,7 @@ func (l *Listing) read(ctx context.Context, o RestoreOptions) error {
 // Print writes the listing in human-readable form.
 func (l Listing) Print(w io.Writer) error {
 	if l.Span != nil {
-		_, err := fmt.Fprintf(w, "continuous backup: --at takes any moment from %s to %s\n",
+		_, err := fmt.Fprintf(w, "continuous backup: --at takes any time from %s to %s\n",
 			formatMoment(l.Span.First), formatMoment(l.Span.Last))
 		return err
 	}

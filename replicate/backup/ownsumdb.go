@@ -46,7 +46,7 @@ func (all Inherited) Print(w io.Writer) {
 	mayEnd := false
 	for _, n := range all {
 		if n.Bucket != "" {
-			fmt.Fprintf(w, "the own checksum database %s continues from the bucket: start the node with its key file, "+
+			fmt.Fprintf(w, "the private checksum database %s continues from the bucket: start the node with its key file, "+
 				"--bucket %s and --own-sumdb-bucket\n  until then, new private versions get 503; "+
 				"modmirror status then shows the name as active, or the reason\n", n.Name, n.Bucket)
 			continue
@@ -54,10 +54,10 @@ func (all Inherited) Print(w io.Writer) {
 
 		mayEnd = true
 		if n.Witnessed {
-			fmt.Fprintf(w, "! the own checksum database %s continues only if its witnesses know no newer head; "+
+			fmt.Fprintf(w, "! the private checksum database %s continues only if its witnesses know no newer head; "+
 				"see modmirror status after the start\n", n.Name)
 		} else {
-			fmt.Fprintf(w, "! the own checksum database %s ends, because clients may have heads that this data lacks\n",
+			fmt.Fprintf(w, "! the private checksum database %s ends, because clients may have heads that this data lacks\n",
 				n.Name)
 		}
 	}

@@ -207,7 +207,7 @@ func (m *maker) warnOfDrops(ctx context.Context, s *encryptedDir, c *checkedCata
 
 	for _, g := range s.index.Generations {
 		if p.From < g.Point.Seq && g.Point.Seq <= last {
-			m.reportDamage("generation %s may need dropped or removed zips from that pack: "+
+			m.reportDamage("generation %s may need evicted or removed zips from that pack: "+
 				"test it with modmirror restore --check --generation", g.Name)
 		}
 	}

@@ -67,7 +67,7 @@ func (r RestoreReport) Print(w io.Writer) error {
 		}
 		fmt.Fprintln(w, "the zips stay in the bucket: the node needs its usual settings with the same --bucket, "+
 			"and then takes the bucket over, unless the old cluster still runs")
-		fmt.Fprintln(w, "for a trial, add --bucket-read-only")
+		fmt.Fprintln(w, "for a test restore, add --bucket-read-only")
 	}
 
 	_, err := fmt.Fprintf(w, "restored in %s (copied in %s, checked in %s): node %s of the new cluster %s\n"+

@@ -48,7 +48,7 @@ func (s *tarSource) Close() error { return s.close() }
 func (s *tarSource) next() (*tar.Header, error) {
 	h, err := s.tar.Next()
 	if err == io.EOF {
-		return nil, fmt.Errorf("it is cut short: there is no %s at the end: %w", manifestName, artifact.ErrVerification)
+		return nil, fmt.Errorf("it is truncated: there is no %s at the end: %w", manifestName, artifact.ErrVerification)
 	}
 	return requireRegularFile(h, err)
 }
@@ -60,7 +60,7 @@ func requireRegularFile(h *tar.Header, err error) (*tar.Header, error) {
 		return nil, err
 	}
 	if err != nil {
-		return nil, fmt.Errorf("it is damaged or cut short: %w: %w", err, artifact.ErrVerification)
+		return nil, fmt.Errorf("it is damaged or truncated: %w: %w", err, artifact.ErrVerification)
 	}
 
 	if h.Typeflag != tar.TypeReg || h.Linkname != "" {
@@ -76,7 +76,7 @@ func requireRegularFile(h *tar.Header, err error) (*tar.Header, error) {
 
 func (s *tarSource) readError(name string, err error) error {
 	if errors.Is(err, io.ErrUnexpectedEOF) {
-		return fmt.Errorf("it is cut short in %s: %w", name, artifact.ErrVerification)
+		return fmt.Errorf("it is truncated in %s: %w", name, artifact.ErrVerification)
 	}
 	return fmt.Errorf("%s: %w", name, err)
 }

@@ -295,7 +295,7 @@ func TestBackupToLyingBucket(t *testing.T) {
 			{buckettest.Put, buckettest.ErrDenied, "access denied"},
 			{buckettest.Get, buckettest.ErrOtherBytes, "does not return it"},
 			{buckettest.Get, buckettest.ErrDown, "the bucket is down"},
-			{buckettest.Delete, buckettest.ErrIgnored, "and still has it"},
+			{buckettest.Delete, buckettest.ErrIgnored, "but still has it"},
 		} {
 			v.Memory = cloneBucket(base)
 			v.SetFault(func(_ context.Context, op buckettest.Op, name string) error {

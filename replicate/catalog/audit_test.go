@@ -105,7 +105,7 @@ func TestAuditRowRefused(t *testing.T) {
 	}
 	for name, tt := range map[string]struct{ k, v []byte }{
 		"other format":    {key, append([]byte{rowFormat + 1}, good[1:]...)},
-		"cut short":       {key, good[:len(good)-1]},
+		"truncated":       {key, good[:len(good)-1]},
 		"a byte too many": {key, append(good[:len(good):len(good)], 0)},
 		"number zero":     {auditKey(0), good},
 		"number below":    {auditKey(-1), good},

@@ -134,7 +134,7 @@ func TestDamagedTimes(t *testing.T) {
 	}{
 		"a bit of a time":   {changeLeaf(1, func(v []byte) []byte { v[len(v)-1] ^= 1; return v }), "does not match leaf 1"},
 		"a time lost":       {changeLeaf(1, func(v []byte) []byte { return v[:len(v)-9] }), "it has no time, and leaf 0 has one"},
-		"a time cut short":  {changeLeaf(1, func(v []byte) []byte { return v[:len(v)-1] }), "malformed"},
+		"a time truncated":  {changeLeaf(1, func(v []byte) []byte { return v[:len(v)-1] }), "malformed"},
 		"before another":    {changeLeaf(2, func(v []byte) []byte { clear(v[len(v)-8:]); return v }), "is not after that of leaf 1"},
 		"before 1970":       {changeLeaf(2, func(v []byte) []byte { v[len(v)-8] = 0x80; return v }), "malformed time"},
 		"clock behind":      {func(s Tx) error { return s.setClock(1001) }, "clock shows 1001 µs, and leaf 2 is of 1003 µs"},

@@ -145,7 +145,7 @@ func TestEntryRefused(t *testing.T) {
 		"other format":          append([]byte{EntryFormat + 1}, good[1:]...),
 		"unknown kind":          {EntryFormat, 99, 0},
 		"kind zero":             {EntryFormat, 0, 0},
-		"cut short":             good[:len(good)-1],
+		"truncated":             good[:len(good)-1],
 		"a byte too many":       append(bytes.Clone(good), 0),
 		"longer form of length": {EntryFormat, kindAckFork, 0x82, 0, 1, 'x'},
 		"body with a rest":      {EntryFormat, kindAckFork, 3, 1, 'x', 0},

@@ -37,7 +37,7 @@ const damageLogInterval = 10 * time.Second
 
 func (d *damageLog) report(err error) {
 	if d.record(err) && d.log != nil {
-		d.log.Error("the catalog is damaged: look at the disk, then run modmirror fsck", "err", Printable(err))
+		d.log.Error("the catalog is damaged: check the disk, then run modmirror fsck", "err", Printable(err))
 	}
 }
 

@@ -25,7 +25,7 @@ func (s checksums) applyTrust(key string) (Result, error) {
 		return Result{Err: err}, nil
 	}
 	if own, _, err := s.tx.ownDB().lookupName(name); err != nil || own.Name != "" {
-		return invalid("%s is the cluster's own checksum database: remove it from --sumdb", name), err
+		return invalid("%s is the cluster's private checksum database: remove it from --sumdb", name), err
 	}
 
 	b := s.tx.bucket(bucketKeys)

@@ -205,7 +205,7 @@ func (s nodeTable) LevelWaits(level int, by string) (waits []string, err error) 
 	conf, _ := s.Members()
 	for _, m := range conf.Servers {
 		if !known[string(m.ID)] {
-			waits = append(waits, fmt.Sprintf("member %s has not said what it supports", m.ID))
+			waits = append(waits, fmt.Sprintf("member %s has not reported which level it supports", m.ID))
 		}
 	}
 

@@ -40,7 +40,7 @@ func TestLevel(t *testing.T) {
 		now  int
 	}{
 		{"an old node", peer("ID1", 0), "", 1},
-		{"a member is unknown", LevelCommand{2, "ID1"}, "member ID2 has not said what it supports", 1},
+		{"a member is unknown", LevelCommand{2, "ID1"}, "member ID2 has not reported which level it supports", 1},
 		{"a new node", peer("ID2", 2), "", 1},
 		{"one is old", LevelCommand{2, "ID2"}, "nID1 (vID1) supports level 1", 1},
 		{"the old one proposes", LevelCommand{2, "ID1"}, "", 2},

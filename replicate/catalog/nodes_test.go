@@ -116,7 +116,7 @@ func TestPeerRowRefused(t *testing.T) {
 	}
 	for name, tt := range map[string]struct{ k, v []byte }{
 		"other format":     {key, append([]byte{2}, good[1:]...)},
-		"cut short":        {key, good[:len(good)-1]},
+		"truncated":        {key, good[:len(good)-1]},
 		"a byte too many":  {key, append(bytes.Clone(good), 0)},
 		"long form":        {key, append([]byte{1, 0x83, 0}, good[2:]...)},
 		"strange flag":     {key, append([]byte{1, 3, 2}, good[3:]...)},

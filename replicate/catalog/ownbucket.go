@@ -191,7 +191,7 @@ func (s ownDB) adopt(record artifact.Logged) (Result, error) {
 		return Result{}, err
 	}
 	if record.ID != meta.size {
-		return stale("the own log has %d records, not %d", meta.size, record.ID), nil
+		return stale("the private checksum database has %d records, not %d", meta.size, record.ID), nil
 	}
 	if !isValidRecord(record) {
 		return invalid("record %d from the bucket is malformed", record.ID), nil

@@ -16,7 +16,7 @@ import (
 // stored tree hashes, the manifests and the index of versions.
 func (k *checker) checkLogRow(key, value []byte) error {
 	if err := k.tx.ownDB().checkRow(key, value); err != nil {
-		return k.report("row %x of the cluster's own log: %w", key, err)
+		return k.report("row %x of the log of private versions: %w", key, err)
 	}
 	return nil
 }

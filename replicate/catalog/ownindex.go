@@ -62,7 +62,7 @@ func (s ownTree) neighbors(key []byte) (before, next []byte, err error) {
 
 	inOrder := bytes.Compare(before, key) < 0 && (next == nil || bytes.Compare(key, next) <= 0)
 	if !inOrder || !bytes.Equal(link, indexLink(before, next)) {
-		return nil, nil, damaged(errors.New("a row is missing or changed"), "index of the cluster's own log at %x", key)
+		return nil, nil, damaged(errors.New("a row is missing or changed"), "index of the log of private versions at %x", key)
 	}
 	return bytes.Clone(before), bytes.Clone(next), nil
 }

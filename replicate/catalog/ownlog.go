@@ -79,7 +79,7 @@ func (s ownDB) logName() string { return artifact.OwnLog + s.tx.Cluster() }
 // necessary.
 func (s ownDB) applyLogged(p artifact.Publication) (Result, error) {
 	if s.tx.Level() < privateLevel || s.tx.Cluster() == "" {
-		return Result{Err: fmt.Errorf("publish %s: the cluster has no log of its own before feature level %d: upgrade every node: %w",
+		return Result{Err: fmt.Errorf("publish %s: the cluster has no log of private versions before feature level %d: upgrade every node: %w",
 			p.Manifest.Module, privateLevel, artifact.ErrUnavailable)}, nil
 	}
 	if err := checkManifest(p.Manifest); err != nil {
@@ -97,7 +97,7 @@ func checkNewOwn(m artifact.Manifest) error {
 	r, want := m.Record, artifact.NewOwnRecord(m.Module, m.ZipSum, m.ModSum)
 	hasPosition := r.ID != 0 || r.TreeSize != 0 || len(r.Proof) > 0
 	if hasPosition || r.Database != want.Database || !bytes.Equal(r.Text, want.Text) {
-		return fmt.Errorf("the record of %s is not a valid new record of the cluster's own log: %w",
+		return fmt.Errorf("the record of %s is not a valid new record of the log of private versions: %w",
 			m.Module, artifact.ErrVerification)
 	}
 	return nil
@@ -117,7 +117,7 @@ func (s ownDB) verifyRecord(manifest artifact.Manifest) error {
 
 	// The record is not in the log yet.
 	if s.tx.Level() < privateLevel {
-		return fmt.Errorf("record of %s: the cluster has no log of its own before feature level %d: %w",
+		return fmt.Errorf("record of %s: the cluster has no log of private versions before feature level %d: %w",
 			manifest.Module, privateLevel, artifact.ErrUnavailable)
 	}
 	if err := checkNewOwn(manifest); err != nil {
@@ -154,7 +154,7 @@ func (c *Reader) LogRoot(ctx context.Context, size int64) (tlog.Hash, error) {
 	return query(ctx, c, func(tx Tx) (tlog.Hash, error) {
 		root, ok, err := tx.ownTree().root(size)
 		if err == nil && !ok {
-			err = fmt.Errorf("the cluster's own log with %d records: %w", size, fs.ErrNotExist)
+			err = fmt.Errorf("the log of private versions with %d records: %w", size, fs.ErrNotExist)
 		}
 		return root, err
 	})

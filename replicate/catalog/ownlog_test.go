@@ -343,7 +343,7 @@ func TestReceivedCatalogHasOwnLog(t *testing.T) {
 	got.log("v1.0.0", "v1.1.0", "v1.2.0")
 	forked := newPrivateMachine(t, "one")
 	forked.log("v1.1.0", "v1.0.0", "v1.2.0")
-	if err := receiveFrom(forked, have); err == nil || !strings.Contains(err.Error(), "record of the cluster's own log") {
+	if err := receiveFrom(forked, have); err == nil || !strings.Contains(err.Error(), "record of the log of private versions") {
 		t.Errorf("another log: %v", err)
 	}
 	if err := receiveFrom(got, have); err != nil {

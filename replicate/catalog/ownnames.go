@@ -126,7 +126,7 @@ func (s ownDB) names() (all []artifact.OwnName, err error) {
 			n.Tree, err = tlog.ParseTree(n.Note)
 		}
 		if err != nil {
-			return damaged(err, "name %x of the cluster's own log", k)
+			return damaged(err, "name %x of the private checksum database", k)
 		}
 
 		n.Name, _, _ = strings.Cut(n.Key, "+")
@@ -139,7 +139,7 @@ func (s ownDB) names() (all []artifact.OwnName, err error) {
 	// The name in that row would otherwise be treated as new, and could be registered again without
 	// the cosignatures of its witnesses.
 	if err == nil && uint64(len(all)) != b.Sequence() {
-		err = damaged(errors.New("the last row is missing"), "names of the cluster's own log")
+		err = damaged(errors.New("the last row is missing"), "names of the private checksum database")
 	}
 	return all, err
 }
@@ -275,7 +275,7 @@ func (s ownDB) applyRetire(c RetireCommand) (Result, error) {
 		return Result{}, err
 	}
 	if n.Name == "" {
-		return Result{Err: fmt.Errorf("own checksum database %.300q: %w", c.Name, fs.ErrNotExist)}, nil
+		return Result{Err: fmt.Errorf("private checksum database %.300q: %w", c.Name, fs.ErrNotExist)}, nil
 	}
 
 	if res, err := s.audit(c.By, ActionSumDBRetire, n.Key); err != nil || res.Err != nil {

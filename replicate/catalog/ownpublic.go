@@ -145,7 +145,7 @@ func (s ownDB) checkFirstPublication(m artifact.Manifest) (Result, error) {
 		return Result{}, err
 	}
 	if ok && !hasSums(l, m.ZipSum, m.ModSum) {
-		return invalid("%s has the sums %s and %s, but the cluster's own log has %s and %s from %s",
+		return invalid("%s has the sums %s and %s, but the private checksum database has %s and %s from %s",
 			m.Module, m.ZipSum, m.ModSum, l.ZipSum, l.ModSum, cmp.Or(l.Source.Database, "before its restore")), nil
 	}
 

@@ -58,7 +58,7 @@ func (o Own) Find(ctx context.Context, m module.Version) (l artifact.Logged, err
 			return err
 		}
 		if !ok {
-			return fmt.Errorf("%s is not in the cluster's own log: %w", m, fs.ErrNotExist)
+			return fmt.Errorf("%s is not in the log of private versions: %w", m, fs.ErrNotExist)
 		}
 		return tx.Accepts(o.reader.accepted, l.Source.Database)
 	})
@@ -109,7 +109,7 @@ func (o Own) readTree(ctx context.Context, size int64, f func(ownTree) error) er
 			return err
 		}
 		if meta.size < size {
-			return fmt.Errorf("the cluster's own log has %d records, not %d: %w", meta.size, size, fs.ErrNotExist)
+			return fmt.Errorf("the log of private versions has %d records, not %d: %w", meta.size, size, fs.ErrNotExist)
 		}
 		return f(tx.ownTree())
 	})

@@ -49,7 +49,7 @@ func (s ownTree) meta() (meta logMeta, err error) {
 		d.Fail("the last key is %x", k)
 	}
 	if err := d.End(); err != nil {
-		return logMeta{}, damaged(err, "size of the cluster's own log")
+		return logMeta{}, damaged(err, "size of the log of private versions")
 	}
 	return meta, nil
 }
@@ -123,7 +123,7 @@ func (s ownTree) row(id int64) (logRow, error) {
 	k := bigEndian(id)
 	r, err := parseLogRow(k, s.bucket(bucketLog).Get(k))
 	if err != nil {
-		return logRow{}, damaged(err, "record %d of the cluster's own log", id)
+		return logRow{}, damaged(err, "record %d of the log of private versions", id)
 	}
 	return r, nil
 }

@@ -78,7 +78,7 @@ type pageWalk struct {
 // maxDepth limits how many pages deep the walk descends from the root.
 const maxDepth = 64
 
-var errTruncated = errors.New("the file is cut short")
+var errTruncated = errors.New("the file is truncated")
 
 // read returns n bytes at off.
 func (w *pageWalk) read(off, n int64) ([]byte, error) { return w.readInto(nil, off, n) }

@@ -201,7 +201,7 @@ func checkContainsRows(incoming, local Tx) error {
 		{name: bucketHeads, what: "tree head", compareValues: true, check: localChecker.checkHeadRow},
 		// The value of a fork's row changes when an operator acknowledges the fork.
 		{name: bucketForks, what: "evidence of a fork", compareValues: false, check: localChecker.checkForkRow},
-		{name: bucketLog, what: "record of the cluster's own log", compareValues: true, check: checkLogRecord},
+		{name: bucketLog, what: "record of the log of private versions", compareValues: true, check: checkLogRecord},
 	}
 
 	for _, bucket := range permanent {

@@ -99,10 +99,10 @@ func (s retention) applyDrop(c DropCommand) (Result, error) {
 		return Result{}, err
 	}
 	if !known || row.Zip.IsZero() {
-		return stale("drop %s: its zip is not stored", c.Module), nil
+		return stale("evict %s: its zip is not stored", c.Module), nil
 	}
 	if row.Record.IsOwn() {
-		return invalid("a private version is never dropped"), nil
+		return invalid("a private version is never evicted"), nil
 	}
 	if _, isFrozen, err := s.tx.checksums().unackedFork(row.Record.Database); err != nil || isFrozen {
 		return refusedAsFrozen(row.Record.Database), err
@@ -113,7 +113,7 @@ func (s retention) applyDrop(c DropCommand) (Result, error) {
 		return Result{}, err
 	}
 	if used.UnixMicro() > c.Used {
-		return stale("drop %s: it was requested meanwhile", c.Module), nil
+		return stale("evict %s: it was requested meanwhile", c.Module), nil
 	}
 	return Result{Retention: true}, s.dropZip(row.Manifest)
 }
@@ -170,7 +170,7 @@ func (s retention) checkZipAllowed(m artifact.Manifest, dropSeq int64) (Result, 
 
 	d, err := s.lastDrop(key)
 	if err == nil && (d.erase || d.seq != dropSeq) {
-		return stale("the zip of %s was dropped while it was fetched", m.Module), nil
+		return stale("the zip of %s was evicted while it was fetched", m.Module), nil
 	}
 	return Result{}, err
 }
@@ -251,7 +251,7 @@ func (k *checker) checkDropRow(key, value []byte) error {
 	row, _, err := k.tx.manifest(key)
 	contradicts := row.seq < d.seq || d.erase && !row.Zip.IsZero()
 	if err == nil && contradicts {
-		return k.report("the drop of %q contradicts its manifest", key)
+		return k.report("the eviction of %q contradicts its manifest", key)
 	}
 	return nil
 }

@@ -170,7 +170,7 @@ func parseDropRow(key, value []byte) (r dropRow, err error) {
 	r.zip.Size, r.erase = d.Int(), d.Flag()
 
 	if err := d.End(); err != nil {
-		return dropRow{}, damaged(err, "drop of %q", key)
+		return dropRow{}, damaged(err, "eviction of %q", key)
 	}
 	return r, nil
 }

@@ -72,7 +72,7 @@ func (u *Unsealer) Write(p []byte) (int, error) {
 // Check returns an error unless the file is complete and matches its seal.
 func (u *Unsealer) Check() error {
 	if u.sum == nil || !bytes.Equal(u.tail, u.sum.Sum(nil)) {
-		return errors.New("cut short, or not the bytes that were sent: its SHA-256 does not match")
+		return errors.New("truncated, or not the bytes that were sent: its SHA-256 does not match")
 	}
 	return nil
 }

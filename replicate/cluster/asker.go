@@ -143,7 +143,7 @@ func parseQueryAnswer(from peer.Member, b []byte) (artifact.Answer, error) {
 		return artifact.Answer{}, err
 	}
 	if answer.Age < 0 {
-		return artifact.Answer{}, fmt.Errorf("the answer has a negative age (%v)", answer.Age)
+		return artifact.Answer{}, fmt.Errorf("the response has a negative age (%v)", answer.Age)
 	}
 	return artifact.Answer{Body: answer.Body, Age: answer.Age, From: "node " + from.Name}, nil
 }
@@ -246,7 +246,7 @@ func (a *Asker) reportNoAnswer(m peer.Member, key string, err error) {
 		return
 	}
 	a.markUnhealthy(m.ID, err)
-	a.log.Info("the fetching node does not answer; trying the next", "node", m.Name, "key", key, "err", err)
+	a.log.Info("the fetching node does not respond; trying the next", "node", m.Name, "key", key, "err", err)
 }
 
 // shouldTryNext reports whether it is worth asking another node after one has returned err. The

@@ -100,7 +100,7 @@ func TestAskInTurn(t *testing.T) {
 		{"the owner says it", Ranking{Ahead: list(owner), Eligible: true}, "it", true, nil, []string{"OWNER"}},
 		{"the owner is silent", Ranking{Ahead: list(silent, owner), Eligible: true}, "it", true, nil, []string{"OWNER"}},
 		{"the owner is answered no", Ranking{Ahead: list(absent, owner), Eligible: true}, "", true, fs.ErrNotExist, []string{"ABSENT"}},
-		{"the owner gets no answer", Ranking{Ahead: list(cannot, owner), Eligible: true}, "it", true, nil, []string{"CANNOT", "OWNER"}},
+		{"the owner gets no response", Ranking{Ahead: list(cannot, owner), Eligible: true}, "it", true, nil, []string{"CANNOT", "OWNER"}},
 		{"rubbish", Ranking{Ahead: list(bad, owner), Eligible: true}, "it", true, nil, []string{"BAD", "OWNER"}},
 		{"nobody can say", Ranking{Ahead: list(cannot, silent), Eligible: true}, "", false, artifact.ErrUnavailable, []string{"CANNOT"}},
 		{"it is this node's turn", Ranking{Eligible: true}, "", false, nil, nil},

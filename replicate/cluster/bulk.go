@@ -37,7 +37,7 @@ func (p *Puller) FetchBulk(ctx context.Context, refs []artifact.Ref,
 		remaining = b.round(ctx, remaining, round)
 	}
 	if !b.hadSource {
-		return fmt.Errorf("there is no node to ask for blobs in bulk: %w", errors.ErrUnsupported)
+		return fmt.Errorf("there is no node from which to request blobs in bulk: %w", errors.ErrUnsupported)
 	}
 	return context.Cause(ctx)
 }
@@ -144,7 +144,7 @@ func (b *bulkFetch) pullFrom(ctx context.Context, m peer.Member, indexes []int) 
 	})
 	if err != nil {
 		b.retryLater(indexes)
-		b.log.Info("a node did not answer a bulk pull", "node", m.Name, "err", err)
+		b.log.Info("a node did not respond to a bulk pull", "node", m.Name, "err", err)
 		return
 	}
 	defer resp.Body.Close()
@@ -227,7 +227,7 @@ func (s *server) sendBulk(w http.ResponseWriter, r *http.Request) {
 
 	// Part of the response has already been sent. Abort it, so that the peer does not mistake it
 	// for a complete response.
-	s.puller.log.Info("a bulk transfer to a node broke off", "node", peer.From(r).Name, "err", err)
+	s.puller.log.Info("a bulk transfer to a node was interrupted", "node", peer.From(r).Name, "err", err)
 	panic(http.ErrAbortHandler)
 }
 

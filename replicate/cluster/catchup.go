@@ -35,7 +35,7 @@ func (c *Cluster) catchUp(ctx context.Context) {
 		}
 
 		if _, ok := c.Raft.Members.LeaderStatus(); !ok {
-			c.config.Log.Warn("the other nodes do not answer; this node serves its stored modules",
+			c.config.Log.Warn("the other nodes do not respond; this node serves its stored modules",
 				"waited", catchUpWait)
 			return
 		}

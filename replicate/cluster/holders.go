@@ -248,7 +248,7 @@ func askHolds(l *peer.Link, log *slog.Logger) func(context.Context, MemberView, 
 			err = json.Unmarshal(b, &a)
 		}
 		if err == nil && len(a.Holds) != len(blobs) {
-			err = fmt.Errorf("%d answers for %d blobs", len(a.Holds), len(blobs))
+			err = fmt.Errorf("%d results for %d blobs", len(a.Holds), len(blobs))
 		}
 		if err != nil {
 			log.Debug("a node did not report which blobs it stores", "node", m.Name, "err", err)

@@ -29,7 +29,7 @@ func TestJudgeHolders(t *testing.T) {
 		want   string
 	}{
 		"it has all":                          {MemberView{Seen: at, Alive: true, Seq: 10, Blobs: 10}, 1, "holds"},
-		"it had all, and does not answer":     {MemberView{Seen: at, Seq: 10, Blobs: 10}, 1, "holds"},
+		"it had all, and does not respond":    {MemberView{Seen: at, Seq: 10, Blobs: 10}, 1, "holds"},
 		"it lacks something later":            {MemberView{Seen: at, Alive: true, Seq: 10, Blobs: 6, Missing: 1}, 1, "holds"},
 		"it lacks this or something earlier":  {MemberView{Seen: at, Alive: true, Seq: 10, Blobs: 5, Missing: 1}, 1, "not known"},
 		"the same, and there are no blobs":    {MemberView{Seen: at, Alive: true, Seq: 10, Blobs: 5, Missing: 1}, 0, "holds"},

@@ -105,7 +105,7 @@ func (c *Cluster) checkFitToLead() error {
 // yieldTo tries once to hand the leadership to another voter, and logs a failure.
 func (c *Cluster) yieldTo(ctx context.Context, to peer.Member, unfitErr error) {
 	replica, log := c.config.Replica, c.config.Log
-	log.Warn("this node leads and cannot take new artifacts, or only slowly: it hands the leadership over",
+	log.Warn("this leader stores new artifacts slowly or not at all: it hands the leadership over",
 		"to", to.Name, "err", unfitErr)
 
 	transferCtx, cancel := context.WithTimeout(ctx, time.Second)
@@ -117,7 +117,7 @@ func (c *Cluster) yieldTo(ctx context.Context, to peer.Member, unfitErr error) {
 		err = replica.Handover.StepAside(ctx, to.ID)
 	}
 	if err != nil {
-		log.Warn("the leadership is not handed over", "to", to.Name, "err", err)
+		log.Warn("the leadership was not handed over", "to", to.Name, "err", err)
 	}
 }
 

@@ -96,11 +96,11 @@ func (l *linkMonitor) logChanges(all []peer.Seen, now time.Time) {
 		wasLogged := l.logged[s.ID]
 		switch {
 		case s.Healthy && wasLogged:
-			l.log.Info("a node answers again", "node", s.Name)
+			l.log.Info("a node responds again", "node", s.Name)
 		case !s.Healthy && hasLasted(s.Since, now):
 			logged[s.ID] = true
 			if !wasLogged {
-				l.log.Warn("a node does not answer; see modmirror cluster status", "node", s.Name, "err", s.Err)
+				l.log.Warn("a node does not respond; see modmirror cluster status", "node", s.Name, "err", s.Err)
 			}
 		}
 	}

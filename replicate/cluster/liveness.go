@@ -34,7 +34,7 @@ func cancelWhen(ctx context.Context, reason func() error) (context.Context, cont
 func (m *Members) WhileAlive(ctx context.Context, o peer.Member) (context.Context, context.CancelFunc) {
 	return cancelWhen(ctx, func() error {
 		if s, ok := m.Seen(o.ID); ok && !s.Healthy && !s.At.IsZero() {
-			return fmt.Errorf("node %s does not answer any more: %w", o.Name, artifact.ErrUnavailable)
+			return fmt.Errorf("node %s does not respond any more: %w", o.Name, artifact.ErrUnavailable)
 		}
 		return nil
 	})

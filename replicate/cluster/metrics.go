@@ -56,7 +56,7 @@ func declareMemberMetrics(view *metric.Scraped[View]) {
 		"Catalog changes by which this node lags the leader or, without a leader, the most advanced member.",
 		func(v View) float64 { return float64(v.Committed - v.Seq) })
 
-	view.Gauges("modmirror_cluster_members", "Members of the cluster, by role and whether they answer this node.",
+	view.Gauges("modmirror_cluster_members", "Members of the cluster, by role and whether they respond to this node.",
 		[]string{"role", "alive"},
 		func(v View, emit metric.Emit) {
 			for role, voter := range map[string]bool{"voter": true, "nonvoter": false} {
@@ -111,7 +111,7 @@ func declareZoneMetrics(view *metric.Scraped[View]) {
 			}
 		})
 
-	view.Gauges("modmirror_cluster_zone_members", "Members of a zone, by whether they answer this node.",
+	view.Gauges("modmirror_cluster_zone_members", "Members of a zone, by whether they respond to this node.",
 		[]string{"zone", "alive"},
 		func(v View, emit metric.Emit) {
 			for _, z := range v.Zones {

@@ -87,7 +87,7 @@ func TestView(t *testing.T) {
 		if m := member("b2"); m.Alive || m.Lag != nil || m.Error != "re?fused" {
 			t.Errorf("a node that never answered: %+v", m)
 		}
-		if got, want := strings.Join(v.Problems, "; "), "no level; b1 has a different catalog than self: their roots differ at the same change; b2 does not answer: re?fused"; got != want {
+		if got, want := strings.Join(v.Problems, "; "), "no level; b1 has a different catalog than self: their roots differ at the same change; b2 does not respond: re?fused"; got != want {
 			t.Errorf("the problems are %s; want %s", got, want)
 		}
 	})

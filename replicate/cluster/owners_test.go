@@ -109,15 +109,15 @@ func TestTurnsFollowWhatNodesSay(t *testing.T) {
 		slow, silent bool   // the state of this node
 		fetchers     string // the nodes that fetch, over all keys
 	}{
-		"all are well":              {fetches, fetches, fetches, false, false, "a1 a2 a3 self"},
-		"one is about to stop":      {fetches, fetches, Status{Fetches: true, Draining: true}, false, false, "a1 a2 self"},
-		"one is slow":               {fetches, Status{Slow: "its disk", LastResort: true}, fetches, false, false, "a1 a3 self"},
-		"one has a silent upstream": {Status{MemberView: MemberView{Silent: "timeout"}}, fetches, fetches, false, false, "a2 a3 self"},
-		"one has no upstream":       {Status{}, fetches, fetches, false, false, "a2 a3 self"},
-		"one answers late":          {fetches, late, fetches, false, false, "a1 a3 self"},
-		"this node is slow":         {fetches, fetches, fetches, true, false, "a1 a2 a3"},
-		"its upstream is silent":    {fetches, fetches, fetches, false, true, "a1 a2 a3"},
-		"all are slow":              {Status{Slow: "its disk", LastResort: true}, Status{Slow: "its disk", LastResort: true}, Status{}, true, false, "a1 a2 self"},
+		"all are well":                {fetches, fetches, fetches, false, false, "a1 a2 a3 self"},
+		"one is about to stop":        {fetches, fetches, Status{Fetches: true, Draining: true}, false, false, "a1 a2 self"},
+		"one is slow":                 {fetches, Status{Slow: "its disk", LastResort: true}, fetches, false, false, "a1 a3 self"},
+		"one has a silent upstream":   {Status{MemberView: MemberView{Silent: "timeout"}}, fetches, fetches, false, false, "a2 a3 self"},
+		"one has no upstream":         {Status{}, fetches, fetches, false, false, "a2 a3 self"},
+		"one answers late":            {fetches, late, fetches, false, false, "a1 a3 self"},
+		"this node is slow":           {fetches, fetches, fetches, true, false, "a1 a2 a3"},
+		"its upstream is unreachable": {fetches, fetches, fetches, false, true, "a1 a2 a3"},
+		"all are slow":                {Status{Slow: "its disk", LastResort: true}, Status{Slow: "its disk", LastResort: true}, Status{}, true, false, "a1 a2 self"},
 	} {
 		f := &fakeCluster{}
 		f.add("a1", 0, test.a1)

@@ -57,7 +57,7 @@ func (l *RaftLog) AskOwn(ctx context.Context, name, path string, private bool) (
 			return b, nil
 		}
 	}
-	return nil, fmt.Errorf("no other node has the answer: %w", artifact.ErrUnavailable)
+	return nil, fmt.Errorf("no other node can serve this request: %w", artifact.ErrUnavailable)
 }
 
 // mostCurrent returns the other members that are not known to be unreachable: first the leader, and

@@ -103,7 +103,7 @@ func memberProblems(v View, m MemberView, isExplained bool) (found problem.List)
 	health := m.Health()
 	switch {
 	case health == Unreachable:
-		add(problem.Unreachable, m.Name+" does not answer")
+		add(problem.Unreachable, m.Name+" does not respond")
 		found[0].Detail = m.Error
 		found[0].PublicDetail = m.publicError
 	case m.Roots == RootsDiffer:
@@ -117,7 +117,7 @@ func memberProblems(v View, m MemberView, isExplained bool) (found problem.List)
 
 	if m.lacksBlobs() {
 		add(problem.MissingBlobs,
-			fmt.Sprintf("%s lacks %s since %s", m.Name, units.Count(m.Missing, "blob"), Roughly(*m.MissingFor)))
+			fmt.Sprintf("%s has been missing %s for %s", m.Name, units.Count(m.Missing, "blob"), Roughly(*m.MissingFor)))
 	}
 	return found
 }
@@ -159,9 +159,9 @@ func upstreamProblems(v View) problem.List {
 		return nil
 	}
 
-	state := " does not fetch, its upstream is silent: "
+	state := " does not fetch, its upstream is unreachable: "
 	if len(ids) > 1 {
-		state = " do not fetch, their upstream is silent: "
+		state = " do not fetch, their upstream is unreachable: "
 	}
 	return problem.List{{Kind: problem.UpstreamDown, Nodes: ids, Cause: v.namesOf(ids) + state + reason}}
 }

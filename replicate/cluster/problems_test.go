@@ -137,10 +137,10 @@ func TestPublicProblemHidesAddressesAndKeepsAdviceWhole(t *testing.T) {
 			m := MemberView{Name: "n1", Error: err.Error(), publicError: publicError(err)}
 			p := findProblems(View{Leader: "a", Nodes: []MemberView{m}})[0]
 
-			if got, want := p.Public().String(), "n1 does not answer: "+test.want; got != want {
+			if got, want := p.Public().String(), "n1 does not respond: "+test.want; got != want {
 				t.Errorf("clients read %q, want %q", got, want)
 			}
-			if got, want := p.String(), "n1 does not answer: "+err.Error(); got != want {
+			if got, want := p.String(), "n1 does not respond: "+err.Error(); got != want {
 				t.Errorf("operators read %q, want %q", got, want)
 			}
 		})

@@ -154,7 +154,7 @@ func (p *pull) askRelayOnce(ctx context.Context, m peer.Member, reqBody []byte) 
 
 	var a relayAnswer
 	if err := json.Unmarshal(body, &a); err != nil {
-		return false, fmt.Errorf("node %s: malformed answer of a relay: %v: %w", m.Name, err, artifact.ErrUnavailable)
+		return false, fmt.Errorf("node %s: malformed response from a relay: %v: %w", m.Name, err, artifact.ErrUnavailable)
 	}
 	return a.Here, nil
 }

@@ -96,7 +96,7 @@ func ReadAnswer(resp *http.Response) (body []byte, answered bool, err error) {
 	case http.StatusNotFound:
 		causeErr = errUnknownRoute
 	}
-	return nil, false, fmt.Errorf("it answers %s: %.300s: %w", resp.Status, body, causeErr)
+	return nil, false, fmt.Errorf("it returns %s: %.300s: %w", resp.Status, body, causeErr)
 }
 
 func isSuccess(resp *http.Response) bool {

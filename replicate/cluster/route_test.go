@@ -146,7 +146,7 @@ func TestSpreadOrder(t *testing.T) {
 	}{
 		{"one zone", nears("a2", "a3"), "a2 a3"},
 		{"five over three", nears("a2", "b1", "b2", "c1"), "a2 b1 c1 b2"},
-		{"a zone of which one does not answer", []neighbour{near("a2"), near("b2"), near("c1"), silent}, "a2 b2 c1 b1"},
+		{"a zone of which one does not respond", []neighbour{near("a2"), near("b2"), near("c1"), silent}, "a2 b2 c1 b1"},
 		{"a slow node", []neighbour{slow, near("a3"), near("b1")}, "a3 b1 a2"},
 		{"a node without room", []neighbour{full, near("a2"), near("b1"), near("b2")}, "a2 b1 b2 a3"},
 	} {

@@ -50,7 +50,7 @@ func (s *Speed) Slow() error {
 		return fmt.Errorf("its catalog has been behind the leader's for %v", d.Round(time.Second))
 	}
 	if late, all := s.members.countLate(); late > all/2 {
-		return fmt.Errorf("%d of %d other nodes answer this node late or not at all", late, all)
+		return fmt.Errorf("%d of %d other nodes respond to this node late or not at all", late, all)
 	}
 	if took := max(s.slowestWrite(), s.replica.Slow()); took > 0 {
 		return fmt.Errorf("its disk is slow: writes took %v", took.Round(time.Second))
@@ -125,7 +125,7 @@ func slowReason(status Status, seen peer.Seen) string {
 	case quiet >= slowStatusAge:
 		return fmt.Sprintf("it has sent no status for %v", quiet.Round(time.Second))
 	case seen.Last >= slowResponseTime:
-		return fmt.Sprintf("it answers after %v", seen.Last.Round(100*time.Millisecond))
+		return fmt.Sprintf("it responds after %v", seen.Last.Round(100*time.Millisecond))
 	}
 	return ""
 }

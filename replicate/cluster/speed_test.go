@@ -43,7 +43,7 @@ func TestSlowness(t *testing.T) {
 	}{
 		"a far node, asked every 3.75 s": {"", 4 * time.Second, 300 * time.Millisecond, ""},
 		"a node that says nothing":       {"", 6 * time.Second, time.Millisecond, "it has sent no status for 6s"},
-		"a node that answers late":       {"", time.Second, 1600 * time.Millisecond, "it answers after 1.6s"},
+		"a node that answers late":       {"", time.Second, 1600 * time.Millisecond, "it responds after 1.6s"},
 		"a node that says it":            {"its disk is slow", time.Second, time.Millisecond, "its disk is slow"},
 	} {
 		if got := slowReason(Status{Slow: test.slow}, peer.Seen{At: time.Now().Add(-test.ago), Last: test.last}); got != test.want {

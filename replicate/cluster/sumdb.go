@@ -40,9 +40,9 @@ func (a *Asker) SumOwner(database string, m module.Version) (s SumDB, ok bool) {
 // String implements [fmt.Stringer].
 func (s SumDB) String() string {
 	if s.first != "" {
-		return "node " + s.first + ", which asks " + s.database
+		return "node " + s.first + ", which queries " + s.database
 	}
-	return "the nodes that ask " + s.database
+	return "the nodes that query " + s.database
 }
 
 // Get fetches path from the checksum database through the node that owns this request; see
@@ -54,7 +54,7 @@ func (s SumDB) Get(ctx context.Context, path string, limit int64) ([]byte, error
 	case !r.final && r.err != nil:
 		return nil, fmt.Errorf("%s: %s: all of them failed: %w", s, path, r.err)
 	case !r.final:
-		return nil, fmt.Errorf("%s: none of them answers: %w", s, artifact.ErrUnavailable)
+		return nil, fmt.Errorf("%s: none of them responds: %w", s, artifact.ErrUnavailable)
 	case r.err != nil:
 		return nil, fmt.Errorf("%s: %s: %w", s, path, r.err)
 	case int64(len(r.value)) > limit:
@@ -118,7 +118,7 @@ func (t Tiles) Get(ctx context.Context, path string, limit int64) ([]byte, error
 	case err == nil:
 		return b, nil
 	case errors.As(err, &status) && status.Code == http.StatusNotFound:
-		return nil, fmt.Errorf("%s does not hold it: %w", t, fs.ErrNotExist)
+		return nil, fmt.Errorf("%s does not store it: %w", t, fs.ErrNotExist)
 	case ctx.Err() != nil:
 		return nil, fmt.Errorf("%s: %w", t, ctx.Err())
 	}

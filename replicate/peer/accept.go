@@ -52,7 +52,7 @@ func (l *Link) acceptAll() {
 			// addIncoming also fails during shutdown, which should not be logged as too many
 			// connections.
 			if l.ctx.Err() == nil {
-				r := Refuse(Busy, "there are %d connections already, the most that this node holds", maxConns)
+				r := Refuse(Busy, "there are %d connections already, the most that this node accepts", maxConns)
 				l.logRefusal(nc.RemoteAddr().String(), r)
 			}
 			nc.Close()
@@ -61,7 +61,7 @@ func (l *Link) acceptAll() {
 
 		l.wg.Go(func() { l.handshake(c) })
 		if old := l.conns.handshakeToAbort(); old != nil {
-			r := Refuse(Busy, "a handshake was cut off: it was the oldest of more than %d at the same time",
+			r := Refuse(Busy, "a handshake was aborted: it was the oldest of more than %d at the same time",
 				maxHandshakes)
 			l.logRefusal(old.RemoteAddr().String(), r)
 			old.Close()
@@ -81,7 +81,7 @@ func (l *Link) handshake(c *conn) {
 		if r := acceptRefusal(err, offer, l.config.Credentials.Name(), l.config.now()); r != nil {
 			l.logRefusal(c.RemoteAddr().String(), r)
 		} else {
-			l.log.Debug("a handshake was cut off", "from", c.RemoteAddr().String(), "err", err)
+			l.log.Debug("a handshake was aborted", "from", c.RemoteAddr().String(), "err", err)
 		}
 		l.drainAndClose(ctx, c)
 		return

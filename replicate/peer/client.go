@@ -47,7 +47,7 @@ func (l *Link) Do(ctx context.Context, q Request) (*http.Response, error) {
 	resp, err := l.doWhileReachable(ctx, q)
 	if err != nil {
 		cancel()
-		return nil, fmt.Errorf("ask %s for %s: %w", q.Addr, q.Path, err)
+		return nil, fmt.Errorf("query %s for %s: %w", q.Addr, q.Path, err)
 	}
 
 	resp.Body = &callBody{ReadCloser: resp.Body, cancel: cancel}
@@ -220,13 +220,13 @@ func (l *Link) Call(ctx context.Context, q Request, body []byte, limit int64) ([
 
 	b, err := bounded.ReadAll(resp.Body, limit)
 	if bounded.IsTooLarge(err) {
-		err = fmt.Errorf("the answer has more than %d bytes", limit)
+		err = fmt.Errorf("the response has more than %d bytes", limit)
 	}
 	if err == nil && resp.StatusCode/100 != 2 {
 		err = &StatusError{Code: resp.StatusCode, Text: string(b[:min(len(b), maxText)])}
 	}
 	if err != nil {
-		return nil, fmt.Errorf("ask %s for %s: %w", q.Addr, q.Path, err)
+		return nil, fmt.Errorf("query %s for %s: %w", q.Addr, q.Path, err)
 	}
 	return b, nil
 }

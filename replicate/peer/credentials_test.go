@@ -148,7 +148,7 @@ func TestFilesRefuse(t *testing.T) {
 	f.write(t, a, "n1", time.Now())
 	g.write(t, newAuthority(NewToken()), "n1", time.Now())
 	for _, c := range []struct{ ca, cert, key, want string }{
-		{f.ca, f.cert, g.key, "do not make a certificate with its key"},
+		{f.ca, f.cert, g.key, "are not a matching certificate and key"},
 		{g.ca, f.cert, f.key, "does not certify it"},
 		{f.key, f.cert, f.key, "no certificate in it"},
 		{f.ca + "x", f.cert, f.key, "read certificates"},

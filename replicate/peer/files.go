@@ -80,7 +80,7 @@ func (c *fileCredentials) refresh() {
 		c.lastErr = ""
 	case err.Error() != c.lastErr:
 		c.lastErr = err.Error()
-		c.log.Warn("certificate files cannot be used, the ones read before stay in use", "err", err)
+		c.log.Warn("certificate files cannot be used; the previous ones stay in use", "err", err)
 	}
 }
 
@@ -101,11 +101,11 @@ func (c *fileCredentials) load() error {
 	caPEM, certPEM, keyPEM := contents[0], contents[1], contents[2]
 	roots := x509.NewCertPool()
 	if !roots.AppendCertsFromPEM(caPEM) {
-		return fmt.Errorf("%s: no certificate in it: it must hold the authority's in PEM", c.caFile)
+		return fmt.Errorf("%s: no certificate in it: it must hold the CA certificate in PEM", c.caFile)
 	}
 	leaf, err := tls.X509KeyPair(certPEM, keyPEM)
 	if err != nil {
-		return fmt.Errorf("%s and %s do not make a certificate with its key: %w", c.certFile, c.keyFile, err)
+		return fmt.Errorf("%s and %s are not a matching certificate and key: %w", c.certFile, c.keyFile, err)
 	}
 	if err := c.checkLeaf(&leaf, roots); err != nil {
 		return err

@@ -193,7 +193,7 @@ func (n *bootstrapper) draftProposal(states map[string]formState) (p Proposal, o
 		case !st.Ready || st.Proposal != nil || st.Expect == 0:
 			continue // the node is starting, is bound to another proposal, or only wants to join
 		case st.Expect != n.expect:
-			n.warn("another node expects another number of nodes: start all with the same --bootstrap-expect",
+			n.warn("another node expects a different number of nodes: start all with the same --bootstrap-expect",
 				"node", st.Hello.String(), "expect", n.expect, "other", st.Expect)
 		case slices.Contains(st.Sees, self.Node) && id == st.Hello.Node && st.Hello.Address != "":
 			candidates = append(candidates, st.Hello.Member())
@@ -229,7 +229,7 @@ func (n *bootstrapper) resumeProposal(ctx context.Context, accepted record,
 		if ok && (withdrawn || inOtherCluster) {
 			return nil, n.release(p.Cluster, proposer.ID, "released")
 		}
-		n.warnIfLate("waiting for the node that proposed the cluster; if it is lost for good: stop this node, remove "+n.file+", and start it again",
+		n.warnIfLate("waiting for the node that proposed the cluster; if it is permanently lost: stop this node, remove "+n.file+", and start it again",
 			"node", short(proposer.ID), "address", proposer.Address)
 		return nil, nil
 	}

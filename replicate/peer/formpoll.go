@@ -79,7 +79,7 @@ func (n *bootstrapper) warnNoState(addr string, err error) {
 		n.warn("the handshake with a node in --join was refused, trying again", "address", addr, "err", err)
 		return
 	}
-	n.warnIfLate("a node in --join does not answer, trying again", "address", addr, "err", err)
+	n.warnIfLate("a node in --join does not respond, trying again", "address", addr, "err", err)
 }
 
 // possibleNodes returns an upper bound on the number of nodes that could take part in founding a

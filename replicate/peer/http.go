@@ -82,13 +82,13 @@ func (l *Link) serve(w http.ResponseWriter, r *http.Request) {
 	}
 	if state := l.startingState(r); state != "" {
 		w.WriteHeader(http.StatusServiceUnavailable)
-		_, _ = w.Write([]byte("the node is starting (" + state + "); try again soon, or ask another node"))
+		_, _ = w.Write([]byte("the node is starting (" + state + "); try again soon, or use another node"))
 		return
 	}
 
 	if l.inFlight.Add(1) > maxRequests {
 		l.inFlight.Add(-1)
-		l.writeRefusal(w, r, Refuse(Busy, "this node has more than %d requests of other nodes in progress",
+		l.writeRefusal(w, r, Refuse(Busy, "this node has more than %d requests from other nodes in progress",
 			maxRequests))
 		return
 	}

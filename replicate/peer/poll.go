@@ -90,7 +90,7 @@ func (t *Table) dueMembers(now time.Time) (out []Member) {
 
 		r := t.rows[m.ID]
 		if r == nil {
-			r = &row{Seen: Seen{Err: errors.New("not asked yet")}}
+			r = &row{Seen: Seen{Err: errors.New("not contacted yet")}}
 			r.markReachable()
 			t.rows[m.ID] = r
 		}

@@ -137,7 +137,7 @@ func RefuseName(h, owner Hello) *Refusal {
 // RefuseAddress returns the refusal for a new node whose address belongs to an existing member. The
 // refusal is not permanent, because that member can be removed.
 func RefuseAddress(h Hello, owner Member) *Refusal {
-	return Refuse(OtherNode, "the address %s belongs to the member %s: if the disk of that one is lost, run modmirror cluster remove %[2]s on another node, and this one joins by itself; else give this one another address (--advertise)",
+	return Refuse(OtherNode, "the address %s belongs to the member %s: if that member's disk is lost, run modmirror cluster remove %[2]s on another node, and this one joins by itself; otherwise give this one another address (--advertise)",
 		h.Address, owner.Name)
 }
 
@@ -156,6 +156,6 @@ func refuseFresh(fresh, other Hello) *Refusal {
 }
 
 func refuseOther(want string, self Hello, at string) *Refusal {
-	return Refuse(OtherNode, "node %s was expected at %s, but %v answers there: an address was given to another node, or a data directory was replaced; if the disk of the expected one is lost: modmirror cluster remove %s",
+	return Refuse(OtherNode, "node %s was expected at %s, but %v responds there: an address was given to another node, or a data directory was replaced; if the expected node's disk is lost: modmirror cluster remove %s",
 		short(want), at, self, short(want))
 }

@@ -132,7 +132,7 @@ func NewTable(c TableConfig) *Table {
 }
 
 // ErrUnreachable is returned for requests to a member while status polls to it keep timing out.
-var ErrUnreachable = errors.New("the node has answered no status request for several seconds")
+var ErrUnreachable = errors.New("the node has responded to no status request for several seconds")
 
 // reachable returns a context that is cancelled when the request's destination is found to be
 // unreachable. It may be called on a nil Table.

@@ -118,7 +118,7 @@ func TestTable(t *testing.T) {
 	}
 	fail.Store(false)
 	until(t, "b is well again", func() bool { return row("b").Healthy })
-	tab.Missed("b", errors.New("it did not answer"))
+	tab.Missed("b", errors.New("it did not respond"))
 	until(t, "b is well again after it was missed", func() bool { return row("b").Healthy })
 	members.Store(&[]Member{b.Self().Member()})
 	until(t, "the others are forgotten", func() bool { return len(tab.All()) == 1 })
@@ -137,7 +137,7 @@ func TestTableInterval(t *testing.T) {
 		{"far", row{Seen: Seen{Healthy: true, Trip: far}}, 2 * defaultPollInterval},
 		{"far, and ill", row{Seen: Seen{Trip: far}}, defaultPollInterval},
 		{"far, and did not answer once", row{Seen: Seen{Healthy: true, Trip: far}, failures: 1}, defaultPollInterval},
-		{"not asked yet", row{}, defaultPollInterval},
+		{"not contacted yet", row{}, defaultPollInterval},
 	} {
 		if got := tab.interval(&tt.row); got != tt.want {
 			t.Errorf("%s: every %v, want %v", tt.name, got, tt.want)
@@ -297,7 +297,7 @@ func TestUnreachableMember(t *testing.T) {
 
 	waiting := make(chan error, 1)
 	go func() { waiting <- call() }()
-	tab.Missed("b", errors.New("it did not answer"))
+	tab.Missed("b", errors.New("it did not respond"))
 	tab.poll(t.Context(), member)
 	for _, err := range []error{<-waiting, call()} {
 		if !errors.Is(err, ErrUnreachable) {

@@ -66,7 +66,7 @@ func ParseToken(s string) (Token, error) {
 	}
 	copy(t.secret[:], b)
 	if t.String() != s { // the base64 decoder ignores newlines, so check the round trip
-		return Token{}, errors.New("malformed cluster token: there are line ends in it: copy it again")
+		return Token{}, errors.New("malformed cluster token: there are line breaks in it: copy it again")
 	}
 	return t, nil
 }

@@ -182,7 +182,7 @@ func (s *Site) nextPolicy(current *signedRules, stored artifact.Policy) (c catal
 	}
 	parsed, err := policy.ParseStored(want.Text)
 	if err != nil {
-		return c, true, fmt.Errorf("policy %d of the centre cannot be read; upgrade modmirror here: %w",
+		return c, true, fmt.Errorf("policy %d of the primary mirror cannot be read; upgrade modmirror here: %w",
 			want.Version, err)
 	}
 	c.Keys = parsed.Keys()

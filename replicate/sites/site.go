@@ -162,7 +162,7 @@ func (s *Site) enforceIfNewer(next *signedRules, source origin) error {
 	}
 
 	if old != nil && !next.hasSameSigner(old.signedStatement) {
-		s.config.Log.Warn("the rules now come from another cluster or key; if the centre was restored, it may lack recent rules",
+		s.config.Log.Warn("the rules now come from another cluster or key; if the primary mirror was restored, it may lack recent rules",
 			"cluster", next.Cluster, "former", old.Cluster)
 	} else if sameContent && (source == fromCatalog || s.hasLink()) {
 		// The rules are unchanged and have merely been signed again. Keep the newer signature;
@@ -172,7 +172,7 @@ func (s *Site) enforceIfNewer(next *signedRules, source origin) error {
 	}
 
 	if !sameContent && source == fromCentre {
-		s.config.Log.Info("the centre's rules are in force", "index", next.Index, "policy", next.rules.Policy.Version,
+		s.config.Log.Info("the primary mirror's rules are in force", "index", next.Index, "policy", next.rules.Policy.Version,
 			"removals", len(next.rules.Removals), "blocks", len(next.rules.Blocks))
 	}
 	// Newly received rules must be committed. On a site without a [Link], rules found in the
@@ -280,7 +280,7 @@ func (s *Site) reconcile(ctx context.Context) error {
 
 	// Log only the first of a series of failures.
 	if previous := s.lastErr.Swap(&err); previous == nil {
-		s.config.Log.Error("the centre's rules cannot be read from or written to the catalog", "err", err)
+		s.config.Log.Error("the primary mirror's rules cannot be read from or written to the catalog", "err", err)
 	}
 	return err
 }
@@ -293,7 +293,7 @@ func (s *Site) Problems(l *problem.List) {
 	}
 	if s.lastErr.Load() != nil && s.pending.Load() {
 		l.Add(problem.Rules,
-			"the centre's rules are in force in this node's memory only; removed zips are not erased, and a restart can lose the rules",
+			"the primary mirror's rules are in force in this node's memory only; removed zips are not erased, and a restart can lose the rules",
 			"see the node's log")
 	}
 }
@@ -302,7 +302,7 @@ func (s *Site) Problems(l *problem.List) {
 // centre. The receiver may be nil.
 func (s *Site) CheckOwnPolicy() error {
 	if s.hasLink() {
-		return fmt.Errorf("this mirror obeys the policy of its centre; apply policies and ask for waivers there: %w",
+		return fmt.Errorf("this mirror enforces the policy of its primary mirror; apply policies and ask for waivers there: %w",
 			artifact.ErrPolicy)
 	}
 	return nil
@@ -312,7 +312,7 @@ func (s *Site) CheckOwnPolicy() error {
 // centre that this site follows. The receiver may be nil.
 func (s *Site) CheckUndo(r artifact.Removal) error {
 	if s.hasLink() && r.By == byCentre {
-		return fmt.Errorf("the centre has removed %s, and this mirror obeys it; undo the removal there: %w",
+		return fmt.Errorf("the primary mirror has removed %s, and this mirror enforces its policy; undo the removal there: %w",
 			r.Module, artifact.ErrPolicy)
 	}
 	return nil

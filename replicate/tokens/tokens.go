@@ -138,7 +138,7 @@ func (s *Tokens) SignIn(ctx context.Context, id Identity, label string) (secret 
 
 	if len(strings.Join(t.Read, ",")) > catalog.MaxOwnedRead || len(t.Claims) > catalog.MaxClaims {
 		s.config.Log.Warn("a person has too many groups to sign in", "owner", t.Owner, "rights", len(t.Read))
-		return "", catalog.Token{}, artifact.Rejected("%s has too many groups: %d rights do not fit into a token; the operator "+
+		return "", catalog.Token{}, artifact.Rejected("%s has too many groups: %d permissions do not fit into a token; the operator "+
 			"can filter the groups at the provider, or add a rule that reads a common prefix", id.Name, len(t.Read))
 	}
 

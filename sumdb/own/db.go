@@ -163,7 +163,7 @@ func (db *DB) appendPublished(ctx context.Context) {
 		await(ctx, time.After(batchDelay))
 		err := db.catchUp(ctx)
 		if err != nil && !failing && ctx.Err() == nil {
-			db.config.Log.Warn("stored versions are not appended to the own checksum database; trying again",
+			db.config.Log.Warn("stored versions are not appended to the private checksum database; trying again",
 				"err", err)
 		}
 		failing = err != nil

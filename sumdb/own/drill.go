@@ -26,7 +26,7 @@ func CheckChain(ctx context.Context, b Bucket, n artifact.OwnName, size int64, h
 		return err
 	}
 	cannotContinue := func(why any) error {
-		return fmt.Errorf("the own checksum database %s cannot continue from %s: %v; %w",
+		return fmt.Errorf("the private checksum database %s cannot continue from %s: %v; %w",
 			n.Name, b, why, ErrCannotContinue)
 	}
 

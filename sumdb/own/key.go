@@ -66,7 +66,7 @@ func CheckName(name string) error {
 // the public database.
 func checkName(name, verifier string) error {
 	if _, err := sumdb.ParseSpec(verifier); err != nil || len(name) > maxName || !plainName.MatchString(name) {
-		return fmt.Errorf("%.300q is no name for a checksum database: want host[/path] in a domain of yours, such as sum.example.com",
+		return fmt.Errorf("%.300q is not a valid name for a checksum database: want host[/path] in a domain of yours, such as sum.example.com",
 			name)
 	}
 	if _, err := sumdb.ParseSpec(strings.ToLower(name)); err == nil {
@@ -86,7 +86,7 @@ func CreateKey(name, file, cluster string) (*Key, error) {
 	text := fmt.Sprintf("%s\ncreated %s\n", secret, time.Now().UTC().Format(time.RFC3339Nano))
 	if cluster != "" {
 		if !clusterID.MatchString(cluster) {
-			return nil, fmt.Errorf("%.100q is no cluster id: copy it from modmirror status", cluster)
+			return nil, fmt.Errorf("%.100q is not a cluster id: copy it from modmirror status", cluster)
 		}
 		text += "cluster " + cluster + "\n"
 	}

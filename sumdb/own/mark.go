@@ -106,7 +106,7 @@ func (s *signer) writeMark(ctx context.Context, tree tlog.Tree) error {
 	}
 
 	if len(s.Witnesses.Keys()) == 0 && !s.UseBucket {
-		s.Log.Warn("a rollback of the data directory would fork the own checksum database: make the key's directory writable, or add witnesses",
+		s.Log.Warn("a rollback of the data directory would fork the private checksum database: make the key's directory writable, or add witnesses",
 			"name", s.key.Name, "err", err)
 	}
 	return nil

@@ -86,7 +86,7 @@ func (n NameStatus) advice(healthyKey string) string {
 	switch {
 	case n.State == Inherited && n.InBucket:
 		return "after a restore or recovery, a node with its key and --bucket must take over its records. " +
-			"New private versions wait until then. If that is impossible, end the name with modmirror sumdb retire"
+			"New private versions wait until then. If that is impossible, retire the name with modmirror sumdb retire"
 	case n.State == Inherited && len(n.Witnesses) > 0:
 		return "after a restore or recovery, it waits for its witnesses to confirm its last head. If they do not, " + switchAdvice
 	case n.State == Inherited:
@@ -98,10 +98,10 @@ func (n NameStatus) advice(healthyKey string) string {
 		return fmt.Sprintf("it has forked: a signed head of %d records is not in the log, because a data directory was rolled back or copied. Now %s",
 			n.Lost, switchAdvice)
 	case n.Stalled && n.InBucket:
-		return "new records stay unsigned. Signing needs a quorum, a node with the key, the bucket, and most witnesses. " +
-			"If the bucket is gone for good, " + adviceUnbind + ". If the key is lost, " + switchAdvice
+		return "new records stay unsigned. Signing needs a quorum, a node with the key, the bucket, and a majority of the witnesses. " +
+			"If the bucket is permanently lost, " + adviceUnbind + ". If the key is lost, " + switchAdvice
 	case n.Stalled:
-		return "new records stay unsigned. Signing needs a quorum, a node with the key, and most witnesses. If the key is lost, " + switchAdvice
+		return "new records stay unsigned. Signing needs a quorum, a node with the key, and a majority of the witnesses. If the key is lost, " + switchAdvice
 	}
 	return ""
 }

@@ -120,13 +120,13 @@ func (s *signer) leaveOldBucket(ctx context.Context, row *artifact.OwnName, st a
 	switch {
 	case errors.Is(err, ErrInUse):
 		return refuse("its records are in %s, which a running node still uses: "+
-			"give all nodes the same --bucket, or for a trial set --bucket-read-only", row.Bucket)
+			"give all nodes the same --bucket, or for a test restore set --bucket-read-only", row.Bucket)
 	case err == errNotOwner:
 		return refuse("its records are in %s: start this node with that --bucket, or %s", row.Bucket, adviceRetire)
 	case errors.Is(err, errChanged) || errors.Is(err, errRefusal) || errors.Is(err, artifact.ErrStale):
 		return err
 	}
-	return fmt.Errorf("it cannot leave %s, which has its records (%.200v); if that bucket is gone for good, %s",
+	return fmt.Errorf("it cannot leave %s, which has its records (%.200v); if that bucket is permanently lost, %s",
 		row.Bucket, err, adviceLostBucket(row))
 }
 
@@ -172,7 +172,7 @@ func (db *DB) Unbind(ctx context.Context, name string) error {
 	n := all.find(name)
 	switch {
 	case n == nil:
-		return fmt.Errorf("own checksum database %.200q: %w", name, fs.ErrNotExist)
+		return fmt.Errorf("private checksum database %.200q: %w", name, fs.ErrNotExist)
 	case n.Bucket == "":
 		return nil
 	}

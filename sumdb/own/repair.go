@@ -20,7 +20,7 @@ func (s *signer) runRepairs(ctx context.Context) {
 		}
 
 		if err := s.repairChain(ctx); err != nil && ctx.Err() == nil {
-			s.Log.Warn("older records of the own checksum database in the bucket are not checked; trying again in a day",
+			s.Log.Warn("older records of the private checksum database in the bucket are not checked; trying again in a day",
 				"name", s.key.Name, "err", err)
 		}
 		await(ctx, time.After(repairEvery))
@@ -82,7 +82,7 @@ func (s *signer) rewriteMissing(ctx context.Context, before, after int64) error 
 		}
 		seg.state = chainPartial
 
-		s.Log.Warn("the bucket has lost records of the own checksum database; writing them again",
+		s.Log.Warn("the bucket has lost records of the private checksum database; writing them again",
 			"name", s.key.Name, "segment", seg.number)
 		if err := s.chain().create(ctx, seg); err != nil {
 			return err

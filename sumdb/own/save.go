@@ -34,7 +34,7 @@ const (
 )
 
 // adviceRetire is shown if signing cannot be resumed from the segments in the bucket.
-const adviceRetire = "end the name (modmirror sumdb retire), " + adviceNewName
+const adviceRetire = "retire the name (modmirror sumdb retire), " + adviceNewName
 
 // bucketState holds the results of a signer's earlier requests to the bucket.
 type bucketState struct {
@@ -164,7 +164,7 @@ func (s *signer) reconcileBucket(ctx context.Context, row *artifact.OwnName, st 
 			return s.takeOver(ctx, row, st, newest)
 		}
 		return segment{}, refuse("cluster %s has taken over this name in the bucket, after a restore or recovery. "+
-			"If that cluster is a trial, stop it and run modmirror bucket take-over. "+
+			"If that cluster is a test restore, stop it and run modmirror bucket take-over. "+
 			"Otherwise stop this cluster, and send its clients to that one. If neither works, %s",
 			newest.cluster, adviceRetire)
 	}
@@ -268,7 +268,7 @@ func (s *signer) checkBucket(row *artifact.OwnName) error {
 	}
 
 	if s.Bucket == nil || s.Bucket.String() != row.Bucket {
-		return refuse("its records must go to %s: start this node with that --bucket; if that bucket is gone for good, %s",
+		return refuse("its records must go to %s: start this node with that --bucket; if that bucket is permanently lost, %s",
 			row.Bucket, adviceLostBucket(row))
 	}
 	return nil
@@ -355,7 +355,7 @@ func (s *signer) endChain(ctx context.Context, row *artifact.OwnName, st artifac
 func (s *signer) release(ctx context.Context, row *artifact.OwnName, segment int64) error {
 	err := s.Catalog.Release(ctx, row.Name, row.Bucket, segment)
 	if err == nil && !row.Retired {
-		s.Log.Warn("the own checksum database no longer uses the bucket, so a restore cannot continue it from there",
+		s.Log.Warn("the private checksum database no longer uses the bucket, so a restore cannot continue it from there",
 			"name", row.Name)
 	}
 	return rereadOnSuccess(err)

@@ -95,9 +95,9 @@ func (s *signer) run(ctx context.Context) {
 		if errors.Is(err, errRefusal) || errors.Is(err, artifact.ErrVerification) || backoff == maxBackoff {
 			s.problem.Store(&err)
 			if !alarmed {
-				s.Log.Error("the own checksum database is not signed",
+				s.Log.Error("the private checksum database is not signed",
 					"name", s.key.Name, "file", s.key.File, "err", err)
-				s.Alarm("the own checksum database %s is not signed: %v", s.key.Name, err)
+				s.Alarm("the private checksum database %s is not signed: %v", s.key.Name, err)
 			}
 			alarmed = true
 		}
@@ -318,7 +318,7 @@ func (s *signer) commitHead(ctx context.Context, row *artifact.OwnName, st artif
 	}
 
 	if saved.number > 0 && (row == nil || row.Inherited) {
-		s.Log.Info("the own checksum database continues from the bucket", "name", s.key.Name, "size", tree.N)
+		s.Log.Info("the private checksum database continues from the bucket", "name", s.key.Name, "size", tree.N)
 	}
 	return nil
 }
@@ -370,7 +370,7 @@ func (s *signer) resumeWithWitnesses(ctx context.Context, row *artifact.OwnName,
 
 	err = s.Catalog.CommitHead(ctx, h)
 	if err == nil {
-		s.Log.Info("the witnesses confirm the last head: the own checksum database keeps its name",
+		s.Log.Info("the witnesses confirm the last head: the private checksum database keeps its name",
 			"name", row.Name, "size", row.Tree.N)
 	}
 	return err

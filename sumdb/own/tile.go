@@ -79,7 +79,7 @@ func (db *DB) awaitTile(ctx context.Context, t tlog.Tile) ([]byte, error) {
 
 		// Give up if this node cannot catch up.
 		if waitCtx.Err() != nil || db.config.CutOff() != nil {
-			return nil, fmt.Errorf("%s has not reached this node, which cannot ask a leader: %w",
+			return nil, fmt.Errorf("%s has not reached this node, which cannot reach a leader: %w",
 				t.Path(), artifact.ErrNoQuorum)
 		}
 

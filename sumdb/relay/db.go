@@ -271,7 +271,7 @@ func (db *DB) CheckSigning(ctx context.Context, _ module.Version, _ time.Duratio
 ) error {
 	c, err := db.copyOf(db.GOSUMDB(ctx))
 	if err == nil && c.headFailures.Load() > 1 {
-		return fmt.Errorf("the centre sends no tree head: %w", artifact.ErrUnavailable)
+		return fmt.Errorf("the primary mirror sends no tree head: %w", artifact.ErrUnavailable)
 	}
 	return err
 }

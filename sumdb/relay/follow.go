@@ -78,7 +78,7 @@ func (db *DB) updateAll(ctx context.Context) (more bool) {
 		faulty := err != nil && !isOutage(err) && !errors.Is(err, errFork)
 		wasFaulty := c.faulty.Swap(faulty)
 		if faulty && !wasFaulty {
-			c.log.Warn("the copy of the centre's checksum database is incomplete; trying again", "err", err)
+			c.log.Warn("the copy of the primary mirror's checksum database is incomplete; trying again", "err", err)
 		}
 
 		// A first failure may be just one lost request, so retry soon instead of waiting for the

@@ -20,7 +20,7 @@ var errFork = fmt.Errorf("has signed two histories that contradict each other, s
 // evidence is kept: a forked log keeps growing, and saving each new head would fill the disk.
 func (c *logCopy) refuseFork(f artifact.Fork) error {
 	if !c.hasEvidence() && c.fork.CompareAndSwap(nil, &f) {
-		c.log.Error("the centre's checksum database has signed two histories", "evidence", f.String())
+		c.log.Error("the primary mirror's checksum database has signed two histories", "evidence", f.String())
 		// If this write fails, Run retries it and reports the error.
 		_ = c.saveFork()
 	}
@@ -39,7 +39,7 @@ func (c *logCopy) saveFork() error {
 	}
 
 	c.fork.Store(nil)
-	c.log.Error("the evidence of the fork is in a file, for the operator of the centre", "file", path)
+	c.log.Error("the evidence of the fork is in a file, for the operator of the primary mirror", "file", path)
 	return nil
 }
 
@@ -66,9 +66,9 @@ func (db *DB) Problems(l *problem.List) {
 			l.Add(problem.OwnSumDB, err.Error(), "")
 		case c.hasEvidence() && !n.Ended:
 			l.Add(problem.OwnSumDBFork,
-				fmt.Sprintf("checksum database %s: the centre has signed two histories; the evidence is in this node's log and data directory",
+				fmt.Sprintf("checksum database %s: the primary mirror has signed two histories; the evidence is in this node's log and data directory",
 					c.name),
-				"the operator of the centre must create a key with a new name, and retire this one")
+				"the operator of the primary mirror must create a key with a new name, and retire this one")
 		case c.faulty.Load():
 			l.Add(problem.OwnSumDB,
 				fmt.Sprintf("checksum database %s: its copy is incomplete, so lookups can fail in an outage", c.name),

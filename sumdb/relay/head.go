@@ -108,7 +108,7 @@ func (c *logCopy) openHead(msg []byte) (*head, error) {
 // get requests /sumdb/<name>/<path> from the centre.
 func (c *logCopy) get(ctx context.Context, path string, limit int64) ([]byte, error) {
 	if !c.requests.Acquire(ctx) {
-		return nil, fmt.Errorf("too many requests wait for the centre: %w", ctx.Err())
+		return nil, fmt.Errorf("too many requests wait for the primary mirror: %w", ctx.Err())
 	}
 	defer c.requests.Release()
 

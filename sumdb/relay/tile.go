@@ -23,7 +23,7 @@ func (c *logCopy) getTile(ctx context.Context, t tlog.Tile) ([]byte, error) {
 	size := t.W * tlog.HashSize
 	data, err := c.get(ctx, t.Path(), int64(size))
 	if err == nil && len(data) != size {
-		return nil, fmt.Errorf("the centre's %s has %d bytes, want %d: %w",
+		return nil, fmt.Errorf("the primary mirror's %s has %d bytes, want %d: %w",
 			t.Path(), len(data), size, artifact.ErrMalformed)
 	}
 	return data, err

@@ -41,7 +41,7 @@ const (
 )
 
 // noResponse describes a witness that has timed out. It follows the witness's name in a message.
-const noResponse = "has not answered (check that it runs and that this node can reach it)"
+const noResponse = "has not responded (check that it runs and that this node can reach it)"
 
 // answer is the result of one request.
 type answer struct {
@@ -149,7 +149,7 @@ func interpret(v note.Verifier, req Request, oldSize int64, status int, body []b
 	case status/100 == 3:
 		return failure(refused, "redirects (status %d: configure its final URL)", status)
 	case status >= 500 || status == http.StatusTooManyRequests:
-		return failure(unavailable, "is failing or overloaded (status %d: if this lasts, contact its operator)", status)
+		return failure(unavailable, "is failing or overloaded (status %d: if this persists, contact its operator)", status)
 	}
 	return failure(refused, "refuses the request (status %d: check its URL and credentials)", status)
 }

@@ -29,7 +29,7 @@ func TestBadAnswers(t *testing.T) {
 		want    string
 	}{
 		"no host":          {nil, "is not reachable"},
-		"hangs":            {hanging, "has not answered"},
+		"hangs":            {hanging, "has not responded"},
 		"unknown log":      {w0, "does not know the log"},
 		"other log key":    {otherKey, "does not trust"},
 		"redirect":         {http.RedirectHandler("https://w1/add-checkpoint", http.StatusTemporaryRedirect), "redirects"},

@@ -67,8 +67,8 @@ func TestBrowserCluster(t *testing.T) {
 	b.waitFor("stream", `document.getElementById("following").textContent === "live"`)
 	eval[int](b, "window.loaded = 2")
 	last.Kill()
-	b.waitFor("dead node", fmt.Sprintf(`document.querySelector('[aria-label="Node %s"]').innerText.includes("does not answer")`, last.Name))
-	b.waitFor("sentence", `document.querySelector(".sentence").innerText.includes("1 of 3 nodes does not answer")`)
+	b.waitFor("dead node", fmt.Sprintf(`document.querySelector('[aria-label="Node %s"]').innerText.includes("unreachable")`, last.Name))
+	b.waitFor("sentence", `document.querySelector(".sentence").innerText.includes("1 of 3 nodes does not respond")`)
 	b.says(fmt.Sprintf(`[aria-label="Zone %s"] header`, last.Extra[1]), "unreachable")
 	if !eval[bool](b, "window.loaded === 2") {
 		t.Error("the page was loaded again")
@@ -84,7 +84,7 @@ func TestBrowserCluster(t *testing.T) {
 
 	call(b, emulation.SetScriptExecutionDisabled, emulation.SetScriptExecutionDisabledParams{Value: true})
 	b.open(seer.URL + "/health")
-	b.says("#main", "1 of 3 nodes does not answer", "example.com/hello", "example.com/tampered", "refused", "reload to update")
+	b.says("#main", "1 of 3 nodes does not respond", "example.com/hello", "example.com/tampered", "refused", "reload to update")
 	call(b, emulation.SetScriptExecutionDisabled, emulation.SetScriptExecutionDisabledParams{Value: false})
 }
 

@@ -88,7 +88,7 @@ func who(*http.Request) (ledger.Answer, error) {
 func crowded() web.Cluster {
 	now := time.Now()
 	c := web.Cluster{Self: "mirror-fra-1", Leader: "mirror-fra-2", Voters: 5, Alive: 4, Versions: 1_284_302,
-		Problems: problem.List{{Cause: "mirror-sgp-3.asia-southeast.mirrors.corp.example.com does not answer: connection refused"}}}
+		Problems: problem.List{{Cause: "mirror-sgp-3.asia-southeast.mirrors.corp.example.com does not respond: connection refused"}}}
 	for i, z := range []string{"eu-central-frankfurt-1", "us-east", "ap-southeast"} {
 		zone := web.Zone{Name: z, Current: i != 1, Complete: now.Add(-22 * time.Minute)}
 		for j := range 3 {
@@ -108,7 +108,7 @@ func crowded() web.Cluster {
 			}
 			if i == 2 && j == 2 {
 				n.Name = "mirror-sgp-3.asia-southeast.mirrors.corp.example.com"
-				n.State, n.Label, n.Detail, n.Unreachable, n.Seen, n.Lag, n.RTT = layout.Bad, "does not answer", "connection refused", true, now.Add(-7*time.Minute), 88, 0
+				n.State, n.Label, n.Detail, n.Unreachable, n.Seen, n.Lag, n.RTT = layout.Bad, "unreachable", "connection refused", true, now.Add(-7*time.Minute), 88, 0
 			}
 			zone.Nodes = append(zone.Nodes, n)
 		}
@@ -255,12 +255,12 @@ func TestBrowserUpdates(t *testing.T) {
 	}
 	s.change(func(s *stage) {
 		n := &s.cluster.Zones[1].Nodes[1]
-		n.State, n.Label, n.Unreachable, n.Detail = layout.Bad, "does not answer", true, "no route to host"
+		n.State, n.Label, n.Unreachable, n.Detail = layout.Bad, "unreachable", true, "no route to host"
 		s.cluster.Alive--
 		s.cluster.Zones[0].Nodes = s.cluster.Zones[0].Nodes[1:]
 	})
-	b.waitFor("dead node", `card.classList.contains("bad") && card.innerText.includes("does not answer") && card.innerText.includes("no route to host")`)
-	b.waitFor("sentence", `document.querySelector(".sentence").innerText.includes("2 of 8 nodes do not answer")`)
+	b.waitFor("dead node", `card.classList.contains("bad") && card.innerText.includes("unreachable") && card.innerText.includes("no route to host")`)
+	b.waitFor("sentence", `document.querySelector(".sentence").innerText.includes("2 of 8 nodes do not respond")`)
 	if !eval[bool](b, `card.isConnected && card === document.querySelector('[data-key="id11"]') && !document.querySelector('[data-key="id00"]')`) {
 		t.Error("the card is another element, or that of a node that left is there")
 	}

@@ -67,7 +67,7 @@ func TestBrowserRights(t *testing.T) {
 	hides("payroll")
 	b.may("403 (Forbidden)")
 	b.open(p.URL + "/modules/" + theirs.Path)
-	b.waitText("no right")
+	b.waitText("no permission")
 
 	b.open(p.URL)
 	b.press(ours.Path)

@@ -74,7 +74,7 @@ func TestHangingDiskOfLeader(t *testing.T) {
 			} else {
 				s.WaitStatus(lead.Process, "/readyz", 200)
 			}
-			if err := lead.Stop(2 * time.Minute); err == nil || lead.Cmd.ProcessState.ExitCode() != 1 || !strings.Contains(lead.Output(), "does not end: the disk hangs") && !strings.Contains(lead.Output(), "does not end: tiles: the disk hangs") {
+			if err := lead.Stop(2 * time.Minute); err == nil || lead.Cmd.ProcessState.ExitCode() != 1 || !strings.Contains(lead.Output(), "does not finish: the disk hangs") && !strings.Contains(lead.Output(), "does not finish: tiles: the disk hangs") {
 				t.Errorf("SIGTERM while the disk hangs: %v\n%s", err, harness.Tail(lead.Output(), 2000))
 			}
 		})

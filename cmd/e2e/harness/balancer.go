@@ -52,5 +52,5 @@ func (b *Balancer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	http.Error(w, "no node answers", http.StatusBadGateway)
+	http.Error(w, "no node responds", http.StatusBadGateway)
 }

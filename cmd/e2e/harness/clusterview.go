@@ -143,7 +143,10 @@ func (s *Cluster) WaitInSyncAt(n *Node) {
 
 		// Ignore reports of an unreachable upstream, because a test may have stopped it on purpose.
 		// Such a report appears only after some seconds, so checking it would make tests flaky.
-		unexpected := func(p string) bool { return !strings.Contains(p, "upstream is silent") }
+		// Nodes of older releases call that upstream silent.
+		unexpected := func(p string) bool {
+			return !strings.Contains(p, "upstream is unreachable") && !strings.Contains(p, "upstream is silent")
+		}
 		return len(v.Nodes) > 0 && !slices.ContainsFunc(v.Problems, unexpected)
 	})
 }

@@ -28,7 +28,7 @@ type AuditQuery struct {
 // Filter parses the query. An error begins with the name of the parameter.
 func (q AuditQuery) Filter(now time.Time, maxLimit int64) (catalog.AuditFilter, error) {
 	if len(q.Actor)+len(q.Action)+len(q.Text) > catalog.MaxAuditReason {
-		return catalog.AuditFilter{}, fmt.Errorf("actor, action and search text may have %d bytes together", catalog.MaxAuditReason)
+		return catalog.AuditFilter{}, fmt.Errorf("actor, action and search text must not exceed %d bytes in total", catalog.MaxAuditReason)
 	}
 
 	after, afterErr := parseNumber("after", q.After, 0, math.MaxInt64)

@@ -71,10 +71,10 @@ func (e Edge) String() string {
 		text += fmt.Sprintf(", %d running", e.Running)
 	}
 	if e.Running > 0 && e.Silent > 0 {
-		text += fmt.Sprintf(", %d silent", e.Silent)
+		text += fmt.Sprintf(", %d unreachable", e.Silent)
 	}
 	if e.Outdated > 0 {
-		text += fmt.Sprintf(", %d too old to give all answers of the centre (upgrade the edge)", e.Outdated)
+		text += fmt.Sprintf(", %d too old to enforce all rules of the primary mirror (upgrade the edge)", e.Outdated)
 	}
 
 	if e.State != EdgeStopped {

@@ -119,7 +119,7 @@ func ParseWaiverEnd(text string, now time.Time) (time.Time, error) {
 
 	end = end.UTC().Truncate(time.Second)
 	if err != nil || !end.After(now) || end.Sub(now) > maxWaiverTime+24*time.Hour {
-		return end, fmt.Errorf("the end %.40q is not a date within the next year, such as %s, or a duration such as 14d",
+		return end, fmt.Errorf("the end date %.40q is not a date within the next year, such as %s, or a duration such as 14d",
 			text, now.AddDate(0, 0, 14).Format(time.DateOnly))
 	}
 	return end, nil

@@ -141,11 +141,11 @@ func TestForeignEntryRefusesTheBundle(t *testing.T) {
 		tar.Header
 	}{
 		"is not listed":         {end, tar.Header{Name: "../../etc/cron.d/job"}},
-		"is no regular file":    {withoutLast, tar.Header{Name: "example.com/m/@latest", Typeflag: tar.TypeSymlink, Linkname: "/etc/passwd"}},
-		"no regular file":       {withoutLast, tar.Header{Name: "example.com/m/@latest", Typeflag: tar.TypeLink, Linkname: "CONTENTS"}},
+		"is not a regular file": {withoutLast, tar.Header{Name: "example.com/m/@latest", Typeflag: tar.TypeSymlink, Linkname: "/etc/passwd"}},
+		"not a regular file":    {withoutLast, tar.Header{Name: "example.com/m/@latest", Typeflag: tar.TypeLink, Linkname: "CONTENTS"}},
 		"twice":                 {end, tar.Header{Name: "example.com/m/@latest", Size: 21}},
-		"bytes in place of 21":  {withoutLast, tar.Header{Name: "example.com/m/@latest", Size: 1 << 50}},
-		"in place of CONTENTS":  {0, tar.Header{Name: ContentsName, Size: 1 << 50}},
+		"bytes instead of 21":   {withoutLast, tar.Header{Name: "example.com/m/@latest", Size: 1 << 50}},
+		"instead of CONTENTS":   {0, tar.Header{Name: ContentsName, Size: 1 << 50}},
 		`"CONTENTS" is not lis`: {end, tar.Header{Name: ContentsName}},
 	} {
 		out := bytes.NewBuffer(bytes.Clone(archive[:tt.at]))

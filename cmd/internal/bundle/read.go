@@ -96,7 +96,7 @@ func (b *Bundle) readContents(t *tar.Reader) error {
 // entry is truncated or damaged, it reports that instead of the callback's error.
 func readEntry(t *tar.Reader, name string, limit int64, read func() error) error {
 	damaged := func(err error) error {
-		return fmt.Errorf("it is cut short or damaged in %s (%v); copy it again", name, err)
+		return fmt.Errorf("it is truncated or damaged in %s (%v); copy it again", name, err)
 	}
 
 	h, err := t.Next()
@@ -104,7 +104,7 @@ func readEntry(t *tar.Reader, name string, limit int64, read func() error) error
 		return damaged(err)
 	}
 	if h.Name != name || h.Typeflag != tar.TypeReg || h.Size > limit {
-		return fmt.Errorf("it has the entry %.200q of %d bytes in place of %s", h.Name, h.Size, name)
+		return fmt.Errorf("it has the entry %.200q of %d bytes instead of %s", h.Name, h.Size, name)
 	}
 
 	readErr := read()
@@ -122,13 +122,13 @@ func (b *Bundle) locate(h *tar.Header, offset, end int64) error {
 	e, listed := b.entries.Find(h.Name)
 	switch {
 	case h.Typeflag != tar.TypeReg:
-		return errors.New("is no regular file")
+		return errors.New("is not a regular file")
 	case !listed:
 		return errors.New("is not listed in " + ContentsName)
 	case e.Offset != 0:
 		return errors.New("is in the archive twice")
 	case h.Size != e.Size:
-		return fmt.Errorf("has %d bytes in place of %d", h.Size, e.Size)
+		return fmt.Errorf("has %d bytes instead of %d", h.Size, e.Size)
 	case offset+h.Size <= end:
 		b.entries.Add(Entry{File: e.File, Offset: offset})
 	}

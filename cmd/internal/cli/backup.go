@@ -32,7 +32,7 @@ func backupCommand(build config.Build) *cobra.Command {
 restored cluster needs no upstream to serve them. The source is a running node, which keeps serving,
 or the data directory of a stopped one.
 
-The backup has everything that was committed when the command started. If the node is cut off or
+The backup has everything that was committed when the command started. If the node is partitioned or
 behind, the catalog comes from another node. Without a quorum, and for a stopped node of a cluster,
 the command fails unless --allow-stale is set.
 
@@ -43,9 +43,10 @@ prefix must not be that of serve --bucket.
 All data is verified during the copy. Missing or damaged files are read from another node. If no
 node has a good copy, the backup fails.
 
-Keep a backup secret, or encrypt it with age: see --recipient. It has the source of private modules,
-and the key that signs for edges and bundles. It has the hashes of client tokens, which are valid
-again after a restore. It lacks the settings, and the keys and passwords that they name.`,
+Keep a backup secret, or encrypt it with age: see --recipient. It contains the source code of
+private modules, and the key that signs for edges and bundles. It has the hashes of client tokens,
+which are valid again after a restore. It does not include the settings, or the keys and passwords
+that they name.`,
 		Example: `  modmirror backup /backups/modmirror --keep 14
   modmirror backup s3://acme-vault/modmirror --keep 14 --recipient keys.txt`,
 		Args: cobra.ExactArgs(1),

@@ -80,7 +80,7 @@ func loadNodeDatabases(cmd *cobra.Command) error {
 	nodeFlags, _, err := localNodeFlags(fs)
 	// Only print a warning, because broken node settings must not prevent a restore.
 	if err != nil {
-		fmt.Fprintf(cmd.ErrOrStderr(), "warning: --sumdb has its default, because that of the node is unknown: %v\n",
+		fmt.Fprintf(cmd.ErrOrStderr(), "warning: --sumdb uses its default, because the node's value is unknown: %v\n",
 			err)
 		return nil
 	}
@@ -89,7 +89,7 @@ func loadNodeDatabases(cmd *cobra.Command) error {
 	}
 
 	databases := config.SettingOf(nodeFlags.Lookup("sumdb"))
-	fmt.Fprintf(cmd.ErrOrStderr(), "--sumdb is that of the node on this machine (%s)\n", databases.Source)
+	fmt.Fprintf(cmd.ErrOrStderr(), "--sumdb is taken from the node on this machine (%s)\n", databases.Source)
 	return config.Apply(fs, []runfile.Setting{databases}, "")
 }
 

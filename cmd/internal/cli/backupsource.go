@@ -201,7 +201,7 @@ type sourceNode struct {
 func (n sourceNode) String() string { return "node " + n.member.Name + " at " + n.member.Address }
 
 // errNoRoute means that the node runs an older release, which lacks the requested route.
-var errNoRoute = errors.New("its release lacks the route")
+var errNoRoute = errors.New("its release does not have this endpoint")
 
 // Call implements [api.Transport] for requests without a body.
 func (n sourceNode) Call(ctx context.Context, method, path string, _ []byte) ([]byte, error) {
@@ -219,7 +219,7 @@ func (n sourceNode) Call(ctx context.Context, method, path string, _ []byte) ([]
 
 func (n sourceNode) view(ctx context.Context) (v cluster.View, err error) {
 	if v, err = api.ShowCluster.Call(ctx, n, api.None{}); err != nil {
-		return v, fmt.Errorf("ask %s for the members of its cluster: %w", n, err)
+		return v, fmt.Errorf("query %s for the members of its cluster: %w", n, err)
 	}
 	return v, nil
 }

@@ -20,7 +20,7 @@ func blocksCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "blocks",
 		Short: "List the versions that the upstream has blocked as malware",
-		Long: `Blocks lists the versions that the upstream calls malicious. Their states are:
+		Long: `Blocks lists the versions that the upstream reports as malicious. Their states are:
 
   blocked  all nodes refuse the version
   pending  only this node refuses it, until there is a quorum and feature level 8
@@ -36,8 +36,8 @@ waiver with "rule: upstream-block" to the policy. modmirror affected lists the c
 
 	admin := client.TargetFlags(cmd)
 	cmd.Flags().StringVar(&req.Recheck, "recheck", "",
-		"first ask the upstream about the stored versions of this `module`, or about MODULE@VERSION")
-	cmd.Flags().BoolVar(&req.Confirm, "confirm", false, "first block the suspects of this node")
+		"first query the upstream about the stored versions of this `module`, or about MODULE@VERSION")
+	cmd.Flags().BoolVar(&req.Confirm, "confirm", false, "first block the suspect versions on this node")
 	out := outputFlag(cmd)
 
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {

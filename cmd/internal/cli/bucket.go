@@ -37,10 +37,10 @@ func takeOverCommand() *cobra.Command {
 		Use:   "take-over",
 		Short: "Make this cluster the one that writes to its --bucket",
 		Long: `A cluster writes no backup while its prefix has commits that it lacks, or belongs to another cluster
-that runs. It may also be out of service as outdated.
+that is running. It may also be out of service as outdated.
 
-This command decides for this cluster. Use it to take the prefix back from a trial, or to
-go on from older data. To keep the bucket's commits instead, use modmirror restore.
+This command gives the prefix to this cluster. Use it to take the prefix back from a test restore,
+or to continue from older data. To keep the bucket's commits instead, use modmirror restore.
 
 Stop the other cluster first. Then run the command on any one running node. It lists the changes in
 the bucket that this cluster lacks, and asks for confirmation. Within --bucket-keep, restore --at can
@@ -114,7 +114,7 @@ func printDifference(w io.Writer, diff continuous.Difference) {
 	switch {
 	case diff.Forked:
 		fmt.Fprintln(w,
-			"! the own checksum database has signed other records there, so every client must change GOSUMDB; "+
+			"! the private checksum database has signed other records there, so every client must change GOSUMDB; "+
 				"a restore from the bucket avoids that")
 	case lines == 0:
 		fmt.Fprintln(w, "this cluster has all its versions, tokens, removals and its policy")

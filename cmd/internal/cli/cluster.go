@@ -18,7 +18,7 @@ func clusterCommand() *cobra.Command {
 		Use:   "cluster",
 		Short: "Show the cluster and manage its members",
 		Long: `Show the cluster and manage its members. Status, members and audit also work with the admin role.
-Changes of members need the cluster token. Recover and reset work on the data directory of a stopped
+Membership changes need the cluster token. Recover and reset work on the data directory of a stopped
 node.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },

@@ -35,7 +35,7 @@ func (v ClusterView) Print(w io.Writer) error {
 
 	v.line(w, "%s", v.Quorum())
 	if l := v.Level; len(l.Waits) > 0 {
-		v.line(w, "feature level %d; %d waits for: %s", l.Now, l.Newest, strings.Join(l.Waits, ", "))
+		v.line(w, "feature level %d; %d is waiting for: %s", l.Now, l.Newest, strings.Join(l.Waits, ", "))
 	}
 	for _, p := range v.Problems {
 		v.screen.println(w, "! ", p)
@@ -215,15 +215,15 @@ func (ClusterView) state(m cluster.MemberView) string {
 	health := m.Health()
 	switch {
 	case health == cluster.Unreachable && m.Seen.IsZero():
-		return "does not answer"
+		return "unreachable"
 	case health == cluster.Unreachable:
-		return "does not answer since " + m.Seen.UTC().Format(time.RFC3339)
+		return "unreachable since " + m.Seen.UTC().Format(time.RFC3339)
 	case health == cluster.NotReady:
 		return m.Ready
 	case health == cluster.ReadOnly:
 		return "serves; no new artifacts: " + m.Writes
 	case m.Silent != "":
-		return "serves; does not fetch, its upstream is silent"
+		return "serves; does not fetch, its upstream is unreachable"
 	case len(m.Problems) > 0:
 		return "serves; " + units.Count(len(m.Problems), "problem")
 	}

@@ -40,7 +40,7 @@ func TestFindMember(t *testing.T) {
 		}
 	}
 	v.Nodes = v.Nodes[:2]
-	if _, err := client.FindMember(v, "ABCD"); err == nil || !strings.Contains(err.Error(), "the beginning of 2 ids") {
+	if _, err := client.FindMember(v, "ABCD"); err == nil || !strings.Contains(err.Error(), "a prefix of 2 ids") {
 		t.Errorf("an ambiguous beginning: %v", err)
 	}
 }
@@ -66,8 +66,8 @@ func TestPrintCluster(t *testing.T) {
 	}
 	want := `cluster C, term 7, as a sees it
 3 voters, 1 alive; the quorum is 2: NO QUORUM, nothing new is committed
-feature level 1; 2 waits for: b (v1) supports level 1
-! 3 voters, 1 alive; the quorum is 2: NO QUORUM, nothing new is committed: c does not answer; b does not answer: refused
+feature level 1; 2 is waiting for: b (v1) supports level 1
+! 3 voters, 1 alive; the quorum is 2: NO QUORUM, nothing new is committed: c does not respond; b does not respond: refused
 ! f: full
 ! a takes no new artifacts: no room
 zone -: 3 nodes, 3 alive, 0 voters; complete: now, f: through 2026-07-01T01:59:59Z; lacks 0 blobs
@@ -80,8 +80,8 @@ ZONE  NAME  ROLE         ADDRESS  APPLIED  LAG  MISSING        COMPLETE         
 -     e     demoted      e:1      0        0    0              now                   -      -       -         -           v2       ok
 -     f     catching up  f:1      0        10   3, 5.0 MB, 7m  2026-07-01T01:59:59Z  -      0 B     -         -           -        full
 z1    a     leader       a:1      99       0    0              now                   yes    1.1 GB  3d        5 (12m), 6  v2       serves; no new artifacts: no room
-z1    c     voter        c:1      -        -    -              -                     -      -       -         -           -        does not answer
-z2    b     voter        b:1      0        10   0              2026-07-01T01:59:59Z  -      -       -         -           -        does not answer since 2001-09-09T01:46:40Z
+z1    c     voter        c:1      -        -    -              -                     -      -       -         -           -        unreachable
+z2    b     voter        b:1      0        10   0              2026-07-01T01:59:59Z  -      -       -         -           -        unreachable since 2001-09-09T01:46:40Z
 `
 	if got := out.String(); got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
@@ -97,9 +97,9 @@ z2    b     voter        b:1      0        10   0              2026-07-01T01:59:
 			}
 
 			wantNarrow(t, out.String())
-			wantTexts(t, out.String(), true, "NO QUORUM", "! a long problem", "3, 5.0 MB, 7m")
-			wantTexts(t, out.String(), brief, "has 1 problem", "unreachable", "read-only")
-			wantTexts(t, out.String(), !brief, "APPLIED", "TREE", "term 7", "zone -", "5 (12m), 6")
+			wantTexts(t, out.String(), true, "NO QUORUM", "unreachable", "! a long problem", "3, 5.0 MB, 7m")
+			wantTexts(t, out.String(), brief, "has 1 problem", "read-only")
+			wantTexts(t, out.String(), !brief, "APPLIED", "TREE", "term 7", "zone -", "5 (12m), 6", "unreachable since")
 		}
 	})
 

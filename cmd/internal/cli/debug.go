@@ -33,7 +33,7 @@ command names it, writes the others, and exits with 1.`,
 
 	node := client.Flags(cmd)
 	seconds := cmd.Flags().Int("seconds", 10,
-		"`number` of seconds to profile the processor and locks; 0: leave these out")
+		"`number` of seconds to profile the CPU and locks; 0: leave these out")
 	out := outputFlag(cmd)
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -82,7 +82,7 @@ func writeDebug(cmd *cobra.Command, conn *client.Conn, seconds int, file,
 	if file != "-" {
 		f, createErr := os.OpenFile(file, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 		if createErr != nil {
-			return nil, config.Errorf("%v; name a new file in a directory that you may write", createErr)
+			return nil, config.Errorf("%v; name a new file in a writable directory", createErr)
 		}
 		defer func() {
 			if err = errors.Join(err, f.Close()); err != nil {
@@ -101,7 +101,7 @@ func writeDebug(cmd *cobra.Command, conn *client.Conn, seconds int, file,
 		fmt.Fprintf(cmd.ErrOrStderr(), "%s is missing: %s\n", part, archive.Failed[part])
 	}
 	if len(archive.Parts) == 0 {
-		return nil, errors.New("the node sent no part: it hangs, or runs a release without modmirror debug")
+		return nil, errors.New("the node sent no data: it hangs, or runs a release without modmirror debug")
 	}
 	return archive, archive.Write(w, dir)
 }

@@ -34,7 +34,7 @@ Run it as root or as the node's user. If the node is stopped, set its HTTPS_PROX
 
 	node := addNodeFlags(cmd, build)
 	cmd.Flags().StringVar(&cfg.Module, "module", "golang.org/x/mod",
-		"`path` of the public module that upstreams are asked for")
+		"`path` of the public module to request from the upstreams")
 	cmd.Flags().DurationVar(&cfg.Timeout, "timeout", 10*time.Second, "timeout for each request")
 	out := outputFlag(cmd)
 

@@ -24,16 +24,16 @@ func edgeCommand(build config.Build) *cobra.Command {
 	var tokenFile string
 	cmd := &cobra.Command{
 		Use:   "edge [URL]",
-		Short: "Run a cache that obeys another mirror",
-		Long: `Run an edge: a cache for an office or a CI cluster in front of the mirror at URL, its centre.
-Clients change only GOPROXY. The edge verifies every file itself, obeys the centre's tokens, policy
-and removals, and serves its stored modules while the centre is down.
+		Short: "Run an edge cache that enforces the policy of another mirror",
+		Long: `Run an edge: a cache for an office or a CI cluster in front of the primary mirror at URL.
+Clients change only GOPROXY. The edge verifies every file itself, enforces the primary mirror's
+tokens, policy and removals, and serves its stored modules while the primary mirror is down.
 
 With --cache-size, it keeps the zips that its clients have used recently. With --keep-all, it copies
-all modules of the centre ahead, and can be a cluster.
+all modules of the primary mirror in advance, and can be a cluster.
 
-Create its token at the centre with modmirror token add NAME --edge. Add --read for the private
-modules that the edge may hold.
+Create its token at the primary mirror with modmirror token add NAME --edge. Add --read for the
+private modules that the edge may store.
 
 This is modmirror serve --edge URL --edge-token-file FILE, and it also takes the flags of serve for
 caching, limits and shutdown. See docs/remote-sites.md.`,
@@ -44,7 +44,7 @@ caching, limits and shutdown. See docs/remote-sites.md.`,
 				node.Edge.URL = args[0]
 			}
 			if node.Edge.URL == "" {
-				return config.Errorf("name the centre, as in: modmirror edge https://goproxy.example.com")
+				return config.Errorf("name the primary mirror, as in: modmirror edge https://goproxy.example.com")
 			}
 
 			// Let --token-file override edge-token-file only if it was given on the command line.
@@ -53,7 +53,7 @@ caching, limits and shutdown. See docs/remote-sites.md.`,
 				node.Edge.TokenFile = tokenFile
 			}
 			if node.Edge.TokenFile == "" {
-				return config.Errorf("--token-file is needed: run modmirror token add NAME --edge at the centre, and save its token")
+				return config.Errorf("--token-file is needed: run modmirror token add NAME --edge at the primary mirror, and save its token")
 			}
 
 			return runServe(cmd.Context(), cmd, &node)
@@ -73,7 +73,7 @@ func printCentre(st *edge.Status, row rowFunc) {
 		return
 	}
 
-	state, contact := "its rules are in force", "never answered"
+	state, contact := "its rules are in force", "never responded"
 	switch {
 	case st.Revoked:
 		state = "it REFUSES the token"
@@ -81,7 +81,7 @@ func printCentre(st *edge.Status, row rowFunc) {
 		state = "its last known rules are in force"
 	}
 	if !st.Contact.IsZero() {
-		contact = "answered " + time.Since(st.Contact).Round(time.Second).String() + " ago"
+		contact = "responded " + time.Since(st.Contact).Round(time.Second).String() + " ago"
 	}
 
 	row("centre", "%s: %s; %s", printable.Text(st.Centre), state, contact)

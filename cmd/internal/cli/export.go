@@ -33,14 +33,14 @@ type exportRun struct {
 func exportCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "export BUNDLE [FILE|DIR|MODULE@VERSION]...",
-		Short: "Write modules with their proofs into a file, for a mirror behind an air gap",
+		Short: "Write modules with their proofs to a file, for an air-gapped mirror",
 		Long: `Export writes a bundle: a tar with modules, their proofs and a signed list of contents. An offline
-mirror takes it with modmirror import.
+mirror loads it with modmirror import.
 
 Name builds as for modmirror warm: go.sum files, checkouts, lists of versions, or what you type
-after go install. The mirror fetches what it lacks, also toolchains.
+after go install. The mirror fetches missing modules and toolchains.
 --since adds all versions that it has stored after an earlier export.
-Each module comes with its whole version list and its retractions. Of a refused version, only the
+Each module comes with its whole version list and its retractions. For a refused version, only the
 go.mod is exported. Private versions are left out unless --with-private names them.
 
 The exit code is 1 if a version of a build is left out. The bundle then has the others.`,
@@ -65,9 +65,9 @@ The exit code is 1 if a version of a build is left out. The bundle then has the 
 	fs.StringSliceVar(&c.recipients, "recipient", nil,
 		"encrypt for this age or SSH public `key`, or for the keys in a file; repeatable")
 	fs.Int64SliceVar(&c.InnerTrees, "inner-tree", nil,
-		"also connect to a tree with this `number` of records, if an import asks for it")
+		"also connect to a tree with this `number` of records, if an import requires it")
 	fs.IntVar(&c.Jobs, "jobs", warm.DefaultJobs, "fetch this `number` of versions at a time")
-	fs.StringVar(&c.TempDir, "temp-dir", "", "keep go.mod files and proofs in this `directory` meanwhile")
+	fs.StringVar(&c.TempDir, "temp-dir", "", "keep go.mod files and proofs in this `directory` during the export")
 	c.out = outputFlag(cmd)
 
 	cmd.RunE = c.run
@@ -129,7 +129,7 @@ func (c *exportRun) readSince() error {
 		err = errors.New("it is encrypted")
 	}
 	if err != nil {
-		return config.Errorf("--since %s: %v; name a bundle, or the id that its export has printed (modmirror cluster audit has it too)", c.since, err)
+		return config.Errorf("--since %s: %v; name a bundle, or the id that its export printed (modmirror cluster audit has it too)", c.since, err)
 	}
 
 	c.Since = last.ID

@@ -50,13 +50,14 @@ packed as a zip or tar. Import recognises the layout and only reads the source.
 
 Public versions are verified with the checksum database. Private versions keep the bytes of the
 source and are compared with the files of --go-sum. Start with --dry-run, which shows the modules
-that the mirror takes for public. After an interruption, run the same command again.
+that the mirror treats as public. After an interruption, run the same command again.
 
 The checksum database may get up to three times --jobs lookups at once. A bucket gets one request
 per 1,000 objects, and three per new or private version.
 
-Bundles from modmirror export carry their own proofs, so a mirror with --offline takes them. Their
-public modules need no key. All else needs --exporter-key. --dry-run checks bundles without a mirror.
+Bundles from modmirror export carry their own proofs, so a mirror with --offline accepts them. Their
+public modules need no key. Everything else needs --exporter-key. --dry-run checks bundles without a
+mirror.
 
 The exit code is 1 if a version was left out or a hash differs.`,
 		Example: `  modmirror import /var/lib/athens --go-sum ~/src --dry-run

@@ -50,7 +50,7 @@ func readExporterKey(value string) (string, error) {
 
 	key := strings.TrimSpace(text)
 	if _, parseErr := note.NewVerifier(key); err != nil || parseErr != nil {
-		return "", config.Errorf("--exporter-key: want the key that modmirror export has printed, or a file with that key")
+		return "", config.Errorf("--exporter-key: want the key that modmirror export printed, or a file with that key")
 	}
 	return key, nil
 }

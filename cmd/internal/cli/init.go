@@ -25,9 +25,9 @@ func initCommand() *cobra.Command {
 	var answers setup.Answers
 	cmd := &cobra.Command{
 		Use:   "init [DIR]",
-		Short: "Write the settings, secrets and first policy of a new mirror",
+		Short: "Write the settings, secrets and initial policy of a new mirror",
 		Long: `Write everything that a new mirror needs into the new directory DIR (default ` + defaultSetupDir + `): a
-commented configuration, a cluster token, copies of your certificate and credentials, and a first
+commented configuration, a cluster token, copies of your certificate and credentials, and an initial
 policy. The command checks the files, and prints the command for each machine.
 
 On a terminal, it asks questions, unless both --name and --nodes are set. It needs no privileges and

@@ -18,17 +18,18 @@ func installCommand(build config.Build) *cobra.Command {
 		Use:   "install DIR",
 		Short: "Install the files from modmirror init on this machine, and start the node",
 		Long: `Copy the files in DIR to /etc/modmirror with the right owner and mode, and enable and start the
-systemd service and the timers of the backup. Run it as root on each machine, after you have
+systemd service and the backup timers. Run it as root on each machine, after you have
 installed the package.
 
 Begin with the first machine of --nodes. There the command creates the cluster, and gives it the
-first policy. It adds the id of the cluster and the key of the own checksum database to DIR. Copy DIR
-from there to the other machines. If the first machine has run alone before, it keeps its modules and
-its policy.
+initial policy. It adds the id of the cluster and the key of the private checksum database to DIR.
+Copy DIR from there to the other machines. If the first machine has run alone before, it keeps its
+modules and its policy.
 
-The command replaces no file, except the unedited modmirror.yaml of the package. You can repeat it.
-The same DIR adds or replaces a machine later, and starts a restored one. Each run adds the cluster's
-machines to "join", in DIR and on this machine. It warns if the cluster has another policy than DIR.`,
+The command replaces no file, except the unedited modmirror.yaml of the package. It is safe to
+rerun. The same DIR adds or replaces a machine later, and starts a restored one. Each run adds the
+cluster's machines to "join", in DIR and on this machine. It warns if the cluster's policy differs
+from the one in DIR.`,
 		Example: "  sudo modmirror install " + defaultSetupDir,
 		Args:    cobra.ExactArgs(1),
 		PreRunE: loadSetupSettings,
@@ -64,11 +65,11 @@ func describeInstall(dir string, result *setup.Installed) string {
 	}
 	fmt.Fprintf(&text, "Node %s is running.\n", result.Node)
 	if len(result.Timers) > 0 {
-		fmt.Fprintf(&text, "Its timers are on: %s\n", strings.Join(result.Timers, ", "))
+		fmt.Fprintf(&text, "Its timers are enabled: %s\n", strings.Join(result.Timers, ", "))
 	}
 	if len(result.Added) > 0 {
 		fmt.Fprintf(&text,
-			"Added %s to join in %s. Keep this copy, and repeat modmirror install on the other machines.\n",
+			"Added %s to join in %s. Keep this copy, and rerun modmirror install on the other machines.\n",
 			strings.Join(result.Added, ", "), dir)
 	}
 
@@ -76,14 +77,14 @@ func describeInstall(dir string, result *setup.Installed) string {
 		return text.String()
 	}
 	if result.Policy {
-		fmt.Fprintf(&text, "Its cluster %s has the first policy.\n", result.Cluster)
+		fmt.Fprintf(&text, "Its cluster %s has the initial policy.\n", result.Cluster)
 	} else {
 		fmt.Fprintf(&text, "The policy of its cluster %s is unchanged: see modmirror policy show.\n", result.Cluster)
 	}
 	for _, key := range result.GOSUMDB {
 		fmt.Fprintf(&text, "Clients set GOSUMDB=%s\n", key)
 	}
-	fmt.Fprintf(&text, "\n%s now belongs to this cluster. Keep a copy in a safe place: backups lack its files.\n", dir)
+	fmt.Fprintf(&text, "\n%s now belongs to this cluster. Keep a copy in a safe place: backups do not include its files.\n", dir)
 	if len(result.Others) > 0 {
 		fmt.Fprintf(&text, "Next, copy it to %s, and run this command there.\n", strings.Join(result.Others, ", "))
 	}

@@ -29,14 +29,14 @@ func listCommand() *cobra.Command {
 		Long: `List shows the modules that the mirror stores, without removed versions. A pattern also matches the
 modules below a path. A token sees the public modules, and the private ones that it may read.
 
-ZIPS counts the versions with source code; of the others, the go command needed only the go.mod.
+ZIPS counts the versions with source code; for the others, the go command needed only the go.mod.
 SIZE is that of the zips. LAST USE is the day (UTC) of the last download of a zip from any node or
 edge, or "-" if there was none within --ledger-keep.
 
 LICENCES are those of the public versions. A large mirror may have zips that it has not read yet;
 --licenses reads them all, which is needed only once.
 
-If a later use may be missing, such as when a node is down, list says why and exits with 1.`,
+If LAST USE may be out of date, such as when a node is down, list says why and exits with 1.`,
 		Example: `  modmirror list
   modmirror list --sort size | head
   modmirror list 'golang.org/x/net@<v0.30.0' --versions

@@ -28,7 +28,7 @@ func clusterLocalCommand() *cobra.Command {
 	var trial localCluster
 	cmd := &cobra.Command{
 		Use:   "local [-- flags of serve]",
-		Short: "Run a trial cluster on this machine",
+		Short: "Run an evaluation cluster on this machine",
 		Long: `Run a cluster on this machine, one process per node, and print the settings for clients. Kill a node
 to see that the others keep serving. Ctrl-C stops all nodes. The next run uses the same data.`,
 		Args: cobra.ArbitraryArgs,
@@ -176,7 +176,7 @@ func (l *localCluster) Run(ctx context.Context) (err error) {
 
 	select {
 	case <-running.Done():
-		l.out.print("\nstopping the nodes; press Ctrl-C again to end them at once\n")
+		l.out.print("\nstopping the nodes; press Ctrl-C again to stop them immediately\n")
 	case <-allExited:
 	}
 	<-allExited
@@ -184,7 +184,7 @@ func (l *localCluster) Run(ctx context.Context) (err error) {
 	if stop.graceful.Err() != nil { // stopped on request, so exit codes do not matter
 		return nil
 	}
-	return cmp.Or(context.Cause(running), errors.New("all nodes have ended"))
+	return cmp.Or(context.Cause(running), errors.New("all nodes have exited"))
 }
 
 // command returns the command that runs node i. Cancelling ctx sends SIGTERM to the process. If the
@@ -215,9 +215,9 @@ func (l *localCluster) wait(ctx context.Context, cmd *exec.Cmd, i int) error {
 		return nil
 	}
 
-	l.out.print(fmt.Sprintf("\n%s has ended: %v. To start it again:\n  %s\n",
+	l.out.print(fmt.Sprintf("\n%s has exited: %v. To start it again:\n  %s\n",
 		l.name(i), cmd.ProcessState, runfile.Quote(cmd.Args)))
-	return fmt.Errorf("%s has ended, see above: %w", l.name(i), cmp.Or(err, errors.New("unexpected exit")))
+	return fmt.Errorf("%s has exited, see above: %w", l.name(i), cmp.Or(err, errors.New("unexpected exit")))
 }
 
 // waitReady waits until all nodes are ready. It returns false if they exit first, or if ctx is

@@ -48,7 +48,7 @@ and downloads a module as a check. Without a URL, it renews the last login.`,
 	netrc := cmd.Flags().Bool("netrc", false,
 		"keep the token in netrc instead of setting GOAUTH; the default before Go 1.24")
 	asAdmin := cmd.Flags().Bool("admin", false,
-		"ask for your admin role, for commands such as policy apply; also at each renewal")
+		"request your admin role, for commands such as policy apply; also at each renewal")
 	noBrowser := cmd.Flags().Bool("no-browser", false, "print a URL and a code, and open no browser")
 	expires := cmd.Flags().String("expires", "",
 		"`lifetime` of the token, such as 7d (default: 30d, or the mirror's maximum)")
@@ -95,7 +95,7 @@ and downloads a module as a check. Without a URL, it renews the last login.`,
 			return err
 		}
 		if report.Refused {
-			return report.finish(out, "The login to "+session.URL+" has changed nothing.")
+			return report.finish(out, "The login to "+session.URL+" changed nothing.")
 		}
 		return report.finish(out, "You are logged in to "+session.URL+".")
 	}
@@ -212,7 +212,7 @@ func (r *loginReport) renew(ctx context.Context, l *login.Login, old login.Login
 	if isDerived {
 		l.Token, old.Token = old.Token, l.Token
 		r.Notes = append(r.Notes,
-			"Your token is not renewed: the browser signed in with it, and a token cannot prolong itself. "+
+			"Your token was not renewed: the browser signed in with it, and a token cannot extend itself. "+
 				"Sign out there, sign in with your provider or another token, and run modmirror login again.")
 	}
 	return &old
@@ -237,7 +237,7 @@ func (r *loginReport) testDownload(ctx context.Context, goCommand login.Go, stor
 		// We have to match the message, because the go command reports errors only as text.
 		r.Notes = append(r.Notes, "The go command reaches the mirror, which has no module to download yet.")
 	default:
-		r.Problems = append(r.Problems, fmt.Sprintf("the download as a check failed: %v", err))
+		r.Problems = append(r.Problems, fmt.Sprintf("the test download failed: %v", err))
 	}
 }
 

@@ -17,7 +17,8 @@ func logoutCommand() *cobra.Command {
 		Use:   "logout [URL]",
 		Short: "Revoke your token, and undo the settings of login",
 		Long: `Revokes the token of the last login, or of the login to URL, and restores the settings of the go command.
-A setting that you have changed since stays. If the mirror is unavailable, nothing changes without --force.`,
+Settings that you changed after the login are kept. If the mirror is unavailable, nothing changes
+without --force.`,
 		Example: "  modmirror logout",
 		Args:    cobra.MaximumNArgs(1),
 	}

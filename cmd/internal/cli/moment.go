@@ -17,7 +17,7 @@ func parseMoment(text string, now time.Time) (time.Time, error) {
 			"'14:30 UTC' or '2h ago'", text)
 	case t.After(now.Add(time.Minute)):
 		// Up to a minute in the future is tolerated, because the cluster's clock may be ahead of ours.
-		return t, config.Errorf("--at %q is in the future (%s): check the time zone, or leave --at out for the last moment",
+		return t, config.Errorf("--at %q is in the future (%s): check the time zone, or leave --at out for the latest state",
 			text, t.UTC().Format(time.RFC3339))
 	}
 	return t, nil

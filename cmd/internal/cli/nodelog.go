@@ -22,7 +22,7 @@ func openNodeLog(out io.Writer, c *config.Node) *slog.Logger {
 	}
 	c.Origin.Log = logqueue.New(out, func(dropped int) []byte {
 		var line bytes.Buffer
-		newLogger(&line).Error("log lines were dropped here because the log's reader or disk did not accept them",
+		newLogger(&line).Error("log lines were dropped here because the log collector or disk did not accept them",
 			"lines", dropped)
 		return line.Bytes()
 	})

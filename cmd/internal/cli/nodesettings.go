@@ -201,7 +201,7 @@ func (n *localNode) adoptEnvironment(build config.Build, warnings io.Writer) {
 		return
 	}
 	if err := os.Chdir(cmp.Or(n.started.Dir, ".")); err != nil {
-		fmt.Fprintf(warnings, "warning: relative names of files may mean other files than for the node: %v\n", err)
+		fmt.Fprintf(warnings, "warning: relative paths may resolve differently than on the node: %v\n", err)
 	}
 	n.copyNetworkVariables(warnings)
 }

@@ -18,7 +18,7 @@ import (
 func policyCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "policy",
-		Short: "Manage the rules that refuse or hold back versions",
+		Short: "Manage the rules that refuse versions or set a cooldown",
 		Long: `Manage the policy of the cluster. It is a YAML file of rules:
 
   rules:
@@ -42,8 +42,8 @@ func policyApplyCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "apply FILE",
 		Short: "Replace the policy on all nodes",
-		Long: `Replace the policy on all nodes with FILE, or with standard input if FILE is "-". A file with a
-mistake changes nothing. To end all rules, apply a file that says "rules: []".
+		Long: `Replace the policy on all nodes with FILE, or with standard input if FILE is "-". An invalid file
+changes nothing. To remove all rules, apply a file that says "rules: []".
 
 A duration in words, such as "48 hours", is stored as 2d, and the stored policy is then reformatted.`,
 		Example: `  modmirror policy apply policy.yaml`,
@@ -91,7 +91,7 @@ version, its author and the state of its feeds go to standard error.`,
 		var query api.PolicyQuery
 		if len(args) > 0 {
 			if _, err := strconv.ParseUint(args[0], 10, 63); err != nil {
-				return config.Errorf("%q is not the number of a version; to check a file, use modmirror policy test",
+				return config.Errorf("%q is not a version number; to check a file, use modmirror policy test",
 					args[0])
 			}
 			query.Version = args[0]

@@ -32,7 +32,7 @@ func confirm(in io.Reader, out io.Writer, verb string) error {
 	}
 
 	if strings.TrimSpace(line) != verb {
-		return errors.New("nothing is changed")
+		return errors.New("nothing was changed")
 	}
 	return nil
 }
@@ -106,9 +106,9 @@ func printJSON(w io.Writer, v any) error {
 // therefore still enforce the old rules.
 func printUnconfirmed(w io.Writer, nodes []cluster.Unconfirmed) {
 	for _, n := range nodes {
-		why := "it does not answer. If it runs, it keeps its old rules until it hears the cluster again: stop it, or take it out of the load balancer"
+		why := "it does not respond. If it is running, it keeps its old rules until it reaches the cluster again: stop it, or take it out of the load balancer"
 		if n.Answers {
-			why = "it is behind in the log; see modmirror cluster status"
+			why = "it is behind in the Raft log; see modmirror cluster status"
 		}
 		fmt.Fprintf(w, "warning: node %s does not have this change yet: %s\n", printable.Text(n.Name), why)
 	}

@@ -25,7 +25,7 @@ import (
 func privateCommand(build config.Build) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "private",
-		Short: "Test private modules, and decide about public versions of them",
+		Short: "Test private modules, and adopt or disown their public versions",
 		Args:  cobra.NoArgs,
 		RunE:  func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
@@ -40,7 +40,7 @@ func privateCheckCommand(build config.Build) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "check MODULE",
 		Short: "Show the source of a private module and test access to it",
-		Long: `Check asks the source of a private module, with the settings of the node on this
+		Long: `Check queries the source of a private module, with the settings of the node on this
 machine, or with those of --config. It prints the entry, the credential, the
 repository or module proxy, and the versions. It warns if the latest version uses Git LFS.
 If a step fails, it says what to do.
@@ -111,7 +111,7 @@ func checkPrivate(ctx context.Context, build config.Build, account *config.Accou
 	switch {
 	case entries.Modules().IsAbove(path):
 		row("entry", "none: the path is above a private entry")
-		return fmt.Errorf("clients get 404 for %s, and no source is asked: name a module below it, or add an entry that matches it",
+		return fmt.Errorf("clients get 404 for %s, and no source is queried: name a module below it, or add an entry that matches it",
 			path)
 	case entry == nil:
 		row("entry", "none: the module is public, and comes from --upstream")
@@ -155,7 +155,7 @@ func checkPrivate(ctx context.Context, build config.Build, account *config.Accou
 func checkPrivateSource(ctx context.Context, source *upstream.Private, path string, fromGit bool, row rowFunc) error {
 	row("credential", "%s", cmp.Or(source.Credential(), "none"))
 	if old := source.OldProxy(); old != "" {
-		row("old-proxy", "%s, which is asked first", old)
+		row("old-proxy", "%s, which is tried first", old)
 	}
 
 	place, err := source.Place(ctx, path)
@@ -234,7 +234,7 @@ func warnOfLFS(ctx context.Context, source *upstream.Private, mv module.Version,
 func explainSource(path string, err error) error {
 	switch {
 	case artifact.IsAbsent(err):
-		return fmt.Errorf("%w\nThere is no module %s for this credential. Compare the path with the go.mod file. Hosts give the same answer for a repository that the credential cannot read",
+		return fmt.Errorf("%w\nThere is no module %s for this credential. Compare the path with the go.mod file. Hosts give the same response for a repository that the credential cannot read",
 			err, path)
 	case egress.Of(err) != nil, errors.Is(err, egress.ErrMalformed):
 		return err // the error already includes advice

@@ -25,9 +25,9 @@ func proveCommand() *cobra.Command {
 inclusion proof. Then verify the evidence with the public key of --sumdb alone, without trusting the
 mirror or the network.
 
-If the mirror has an own checksum database, the command also prints the record, proof, signed head
-and checkpoint from there. To pin its key, give --sumdb the clients' GOSUMDB. Without that database,
-a private version gets only the unsigned root of the cluster's own log.
+If the mirror has a private checksum database, the command also prints the record, proof, signed
+head and checkpoint from there. To pin its key, give --sumdb the clients' GOSUMDB. Without that
+database, a private version gets only the unsigned root of the cluster's log of private versions.
 
 If --sumdb is on the command line, the command fails unless one of its keys vouches for the version.`,
 		Example: `  modmirror prove golang.org/x/mod@v0.20.0

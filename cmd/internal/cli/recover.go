@@ -56,7 +56,7 @@ The command shows its plan and asks for confirmation. If it is interrupted, run 
 	fs.BoolVar(&r.show, "show", false, "show the state of this survivor and change nothing")
 	out := outputFlag(cmd)
 	fs.BoolVar(&r.yes, "yes", false, "do not ask for confirmation")
-	fs.BoolVar(&r.force, "force", false, "continue even if another service answers at the address of a lost member")
+	fs.BoolVar(&r.force, "force", false, "continue even if another service responds at the address of a lost member")
 
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		var err error
@@ -111,7 +111,7 @@ func (r recovery) recover(ctx context.Context, survivor *replicate.Survivor, rep
 	if len(others) > 0 && report.Node.ID != "" {
 		report.printPlan(out)
 		if listening := listeningNodes(ctx, others); len(listening) > 0 && !r.force {
-			return fmt.Errorf("cannot recover: %s still answers. If it is alive, restore the quorum instead, or stop it. If another service uses that address, add --force",
+			return fmt.Errorf("cannot recover: %s still responds. If it is alive, restore the quorum instead, or stop it. If another service uses that address, add --force",
 				strings.Join(listening, ", "))
 		}
 		if !r.yes {

@@ -27,7 +27,7 @@ systemctl reload modmirror runs this command. SIGHUP does the same, with the res
 The node applies these settings without a restart:
   ` + strings.Join(config.Reloadable, ", ") + `
 
-It names other changed settings, which need a restart. If the file has a mistake, nothing changes,
+It names other changed settings, which need a restart. If the file is invalid, nothing changes,
 and the exit code is 2. In a cluster, reload each node.`,
 		Example: "  sudo modmirror reload",
 		Args:    cobra.NoArgs,

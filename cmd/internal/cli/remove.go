@@ -26,16 +26,16 @@ func removeCommand() *cobra.Command {
 		Use:   "remove MODULE@VERSION",
 		Short: "Delete a version on all nodes and refuse it from now on",
 		Long: `Remove deletes the zip of a version on all nodes, even if it is the last copy. Clients get 403 with
-the reason, the version leaves lists and @latest, and the zip is not fetched again. The version
-need not be stored. Its go.mod stays available, because builds with a newer version may read it.
-Other spellings of the path, and other versions of the same commit, are removed with it.
+the reason, the version disappears from lists and @latest, and the zip is not fetched again. The
+version need not be stored. Its go.mod stays available, because builds with a newer version may read
+it. Other spellings of the path, and other versions of the same commit, are removed with it.
 
 With --bucket, the zip moves to the bucket's trash for --trash-keep. The command waits for that, and
 says if the server keeps object versions. If it cannot confirm the erasure, the exit code is 1.
 
 At a terminal, the command asks for confirmation.
 After --undo, the next request fetches the zip again; an upload must be published again.
-Both acts are in modmirror cluster audit.`,
+Both actions are recorded in modmirror cluster audit.`,
 		Example: `  modmirror remove example.com/m@v1.2.3 --reason "contains malware, use v1.2.4"
   modmirror remove --list
   modmirror remove example.com/m@v1.2.3 --undo --reason "false alarm"`,
@@ -43,7 +43,7 @@ Both acts are in modmirror cluster audit.`,
 	}
 
 	admin := client.TargetFlags(cmd)
-	cmd.Flags().StringVar(&removal.Reason, "reason", "", "the `text` for clients and the audit: one line, at most 300 bytes")
+	cmd.Flags().StringVar(&removal.Reason, "reason", "", "the `text` for clients and the audit log: one line, at most 300 bytes")
 	cmd.Flags().BoolVar(&removal.Undo, "undo", false, "allow a removed version again")
 	cmd.Flags().BoolVar(&list, "list", false, "list the removed versions")
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
@@ -132,7 +132,7 @@ func printRemoval(w io.Writer, removal api.Removal) error {
 
 func describeErasure(e *tend.Erasure) string {
 	at := printable.Text(e.Bucket)
-	s := at + " has no current copy of the zip; the leader also erases an upload that ends later"
+	s := at + " has no current copy of the zip; the leader also erases an upload that finishes later"
 	if len(e.Trash) > 0 {
 		s = fmt.Sprintf("the zip is erased in %s; its trash keeps a copy until %s (--trash-keep): %s",
 			at, e.Until.Format(time.RFC3339), printable.Text(strings.Join(e.Trash, ", ")))
@@ -169,7 +169,7 @@ func completeRemoval(removal *api.Removal, arg string) error {
 
 	removal.Reason = strings.TrimSpace(removal.Reason)
 	if removal.Reason == "" {
-		return config.Errorf("--reason is required: the audit keeps it")
+		return config.Errorf("--reason is required: the audit log keeps it")
 	}
 
 	removal.By = client.Actor()

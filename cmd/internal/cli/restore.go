@@ -40,10 +40,11 @@ func restoreCommand(build config.Build) *cobra.Command {
 s3://NAME/PREFIX, a .tar file, or - for a tar on standard input. Then start the node with modmirror
 serve. Other nodes join with empty data directories.
 
-From the continuous backup of serve --bucket, restore takes the last moment, or the one of --at. It
-copies no zips: start the node with the same --bucket. Restore never writes to a bucket.
-Before it uses another backup, it looks for the continuous one, and says if that is newer. If that
-has more versions or tokens, restore refuses, unless you set --generation or --force-older-head.
+From the continuous backup of serve --bucket, restore takes the latest state, or the state at the
+time of --at. It copies no zips: start the node with the same --bucket. Restore never writes to a
+bucket. Before it uses another backup, it looks for the continuous one, and says if that is newer.
+If that has more versions or tokens, restore refuses, unless you set --generation or
+--force-older-head.
 
 Restore verifies the catalog, the hashes of every file, the signed tree heads and all proofs. The
 checksum databases of the backup must match --sumdb, or else that of the node on this machine.
@@ -52,9 +53,9 @@ With --replace, existing data moves into a subdirectory. Restore refuses if that
 tree head than the backup. To override this, set --force-older-head and --reason.
 
 With --check, the command only tests the backup. It restores into a temporary directory, starts an
-offline mirror there, verifies its responses, and removes the directory. It also checks that the own
-checksum database can continue, and that the backup is that of the cluster on this machine, or at
---peer.
+offline mirror there, verifies its responses, and removes the directory. It also checks that the
+private checksum database can continue, and that the backup belongs to the cluster on this machine,
+or at --peer.
 
 A private checksum database without --own-sumdb-bucket fails the check, because a restore loses its
 name. To accept that loss, set --force-older-head and --reason.`,
@@ -71,15 +72,15 @@ name. To accept that loss, set --force-older-head and --reason.`,
 	fs.StringVar(&r.opts.Generation, "generation", "",
 		"`name` of the generation in a backup directory (default: the newest)")
 	fs.StringVar(&r.at, "at", "",
-		"`time` to restore from a continuous backup, such as '2026-03-01 14:30 UTC' or '2h ago' (default: the last moment)")
+		"`time` to restore from a continuous backup, such as '2026-03-01 14:30 UTC' or '2h ago' (default: the latest state)")
 	fs.BoolVar(&r.list, "list", false,
-		"only list the generations, or the time that a continuous backup covers")
+		"only list the generations, or the time range that a continuous backup covers")
 	fs.StringSliceVar(&r.sumDBs, "sumdb", []string{"sum.golang.org"},
 		"trusted checksum `databases`, as for modmirror serve")
 	fs.StringSliceVar(&r.identities, "identity", nil, "decrypt with the age or SSH private key in this `file`")
 	fs.BoolVar(&r.opts.Replace, "replace", false, "move existing data in --data-dir aside")
 	fs.BoolVar(&r.force, "force-older-head", false,
-		"restore even if the replaced data has a newer tree head, or the bucket newer versions")
+		"restore even if the replaced data has a newer tree head, or the bucket has newer versions")
 	fs.StringVar(&r.opts.Reason, "reason", "", "`text` for the audit log; required with --force-older-head")
 	fs.BoolVar(&r.check, "check", false, "test the backup in a temporary directory")
 	fs.StringVar(&r.tempDir, "temp-dir", "", "parent `directory` for the temporary files of --check")

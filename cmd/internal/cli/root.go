@@ -40,7 +40,7 @@ A command uses the mirror that its flags name, else the node on this machine, el
 modmirror login. With --json, standard output is one JSON value.
 
 Exit codes:
-  0  success; for status without --ready: the node has answered, even if it reports problems
+  0  success; for status without --ready: the node responded, even if it reports problems
   1  failure: problems were found, or the mirror is unavailable, refuses, or does not know a name
   2  the command line or a setting is invalid, or names a file or directory that does not exist`,
 		Example: `  modmirror serve

@@ -53,7 +53,7 @@ URL of one node, not that of a load balancer.`,
 			return err
 		}
 		if stop {
-			return out.result(object{"stopped": true}, "ended; the background scrub verifies the rest\n")
+			return out.result(object{"stopped": true}, "stopped; the background scrub verifies the rest\n")
 		}
 
 		st, err := watchScrub(cmd.Context(), target, cmd.ErrOrStderr(), started.Asked)
@@ -120,7 +120,7 @@ func watchScrub(ctx context.Context, target *client.Target, w io.Writer,
 		if time.Since(lastPrint) >= scrubPrintEvery && ctx.Err() == nil {
 			lastPrint = time.Now()
 			if err != nil {
-				fmt.Fprintf(w, "the node does not answer now: %v\n", err)
+				fmt.Fprintf(w, "the node does not respond now: %v\n", err)
 			} else {
 				fmt.Fprintln(w, scrubLine(st))
 			}
@@ -137,10 +137,10 @@ func watchScrub(ctx context.Context, target *client.Target, w io.Writer,
 func checkScrubRunning(target *client.Target, report upkeep.ScrubReport, requestedAt time.Time) error {
 	if !report.Asked.Equal(requestedAt) {
 		if target.Server.URL != "" {
-			return errors.New("another command ended the scrub, or a load balancer chose another node; " +
+			return errors.New("another command stopped the scrub, or a load balancer chose another node; " +
 				"give --server the URL of one node")
 		}
-		return errors.New("another command ended the scrub; the background scrub verifies the rest")
+		return errors.New("another command stopped the scrub; the background scrub verifies the rest")
 	}
 
 	if report.Part == "" && report.Broken != "" {
@@ -164,7 +164,7 @@ func scrubLine(st upkeep.ScrubReport) string {
 		s += fmt.Sprintf("; %d damaged, %d repaired, %d not repaired", h.Bad, h.Healed, h.Unhealed)
 	}
 	if !st.Stuck.IsZero() {
-		s += "; THE DISK DOES NOT ANSWER since " + st.Stuck.Local().Format(time.DateTime)
+		s += "; THE DISK IS UNRESPONSIVE since " + st.Stuck.Local().Format(time.DateTime)
 	}
 	if st.Broken != "" {
 		s += "; cannot check yet: " + st.Broken

@@ -57,10 +57,10 @@ func runServe(ctx context.Context, cmd *cobra.Command, c *config.Node) error {
 		if fault.Enabled && strings.HasPrefix(name, "MODMIRROR_FAULTS") {
 			continue
 		}
-		log.Warn("an environment variable is not a setting of any command, it has no effect", "variable", name)
+		log.Warn("an environment variable is not a setting of any command, so it has no effect", "variable", name)
 	}
 	for _, warning := range config.Warnings(cmd.Flags()) {
-		log.Warn("a setting may not do what it is meant to", "err", warning)
+		log.Warn("a setting may not work as intended", "err", warning)
 	}
 
 	return server.Serve(ctx, *c, log)

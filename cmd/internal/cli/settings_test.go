@@ -66,6 +66,6 @@ func TestConfigCheckReviewsPrivateEntries(t *testing.T) {
 `)
 	args := []string{"config", "check", "--offline", "--config", file}
 	wantOutput(t, args, 0, `^code.example.com/hr +refused +code.example.com/\*/\*, code.example.com/hr.git$`,
-		`^warning: the private entry code.example.com/hr.git has no effect: the entry code.example.com/hr decides`)
+		`^warning: the private entry code.example.com/hr.git has no effect: the entry code.example.com/hr takes precedence`)
 	wantOutput(t, append(args, "--json"), 0, `"effect": "read by anyone"`)
 }

@@ -21,13 +21,14 @@ func shadowedCommands() []*cobra.Command {
 	const patternHelp = `
 
 The pattern selects the undecided versions of the matching modules. To reverse a decision, add "@"
-and a version or a range. The decision holds for all nodes, and is in modmirror cluster audit.`
+and a version or a range. The decision applies to all nodes, and is recorded in modmirror cluster
+audit.`
 	return []*cobra.Command{
 		shadowedCommand(artifact.Undecided, &cobra.Command{
 			Use:   "shadowed",
 			Short: "List public versions that are stored under a private entry",
 			Long: `Shadowed lists the versions that came from the public upstream before a private entry covered
-their path. They may be a stranger's code, so the mirror refuses them until you decide with
+their path. They may be a third party's code, so the mirror refuses them until you decide with
 modmirror private adopt or modmirror private disown.`,
 			Args: cobra.NoArgs,
 		}),
@@ -35,16 +36,16 @@ modmirror private adopt or modmirror private disown.`,
 			Use:   "adopt PATTERN[@VERSIONS]",
 			Short: "Serve the public versions of a repository that became private",
 			Long: `Adopt declares that you published these versions, and made their repository private later. Clients
-with the right to read the module get them again.` + patternHelp,
+with permission to read the module get them again.` + patternHelp,
 			Example: "  modmirror private adopt github.com/acme/lib",
 			Args:    cobra.ExactArgs(1),
 		}),
 		shadowedCommand(artifact.Disowned, &cobra.Command{
 			Use:   "disown PATTERN[@VERSIONS]",
-			Short: "Keep refusing public versions that a stranger published",
-			Long: `Disown declares that a stranger published these versions under your name. They stay refused, and the
-alarm ends. Their version numbers cannot be used again, because checksum databases never forget a
-record. modmirror who lists the clients that fetched them.` + patternHelp,
+			Short: "Keep refusing public versions that a third party published",
+			Long: `Disown declares that a third party published these versions under your name. They stay refused, and
+the alert clears. Their version numbers cannot be used again, because checksum databases never
+forget a record. modmirror who lists the clients that fetched them.` + patternHelp,
 			Example: "  modmirror private disown git.example.com/acme/lib",
 			Args:    cobra.ExactArgs(1),
 		}),

@@ -31,7 +31,7 @@ func statusCommand() *cobra.Command {
 		Long: `Show the status of one running node, and the problems of its cluster. The stored size, the hit rate
 and the last backup are those of the whole cluster.
 
-The exit code is 0 if the node answers, even if it reports problems. For a check in a script, use
+The exit code is 0 if the node responds, even if it reports problems. For a check in a script, use
 --ready, or modmirror cluster status, which exits with 1 if there is a problem.`,
 		Args: cobra.NoArgs,
 	}
@@ -138,7 +138,7 @@ func printSources(s api.Status, row rowFunc) {
 	for _, match := range slices.Sorted(maps.Keys(s.Private)) {
 		state := "ok"
 		if s.Private[match] {
-			state = "its upstream does not answer"
+			state = "its upstream does not respond"
 		}
 		row("", "private %s: %s", match, state)
 	}
@@ -198,7 +198,7 @@ func (sc screen) printStorage(s api.Status, row rowFunc) {
 func (sc screen) printReplication(s api.Status, row rowFunc) {
 	printFollowStatus(s.Follow, row)
 	if s.Follow != nil && s.Centre == nil {
-		row("", "this mirror does not obey its policy, removals and tokens")
+		row("", "this mirror does not enforce its policy, removals and tokens")
 	}
 
 	if b := s.Bucket; b != nil {

@@ -96,9 +96,9 @@ func sumDBKeyCommand() *cobra.Command {
 	var cluster string
 	cmd := &cobra.Command{
 		Use:   "key NAME FILE",
-		Short: "Create a signing key for the own checksum database",
+		Short: "Create a signing key for the private checksum database",
 		Long: `Write a new signing key to FILE, and print the GOSUMDB value for clients. With that value, the go
-command verifies public and private modules against this mirror's own checksum database.
+command verifies public and private modules against this mirror's private checksum database.
 
 NAME is host[/path] in a domain of yours. It needs no DNS record. Never use a name twice: clients
 remember its history. FILE must not exist. No mirror has to run.
@@ -160,9 +160,9 @@ func retireCommand() *cobra.Command {
 	var req api.RetireRequest
 	cmd := &cobra.Command{
 		Use:   "retire NAME",
-		Short: "Permanently stop signing under a name of the own checksum database",
-		Long: `The name gets no further heads, and cannot be used again. Its clients still verify the versions of
-its last head. For newer versions they get an error with the new GOSUMDB value.
+		Short: "Permanently stop signing under a name of the private checksum database",
+		Long: `The name gets no further tree heads, and cannot be used again. Its clients still verify the versions
+of its last head. For newer versions they get an error with the new GOSUMDB value.
 
 First add a key with another name, and move the clients to it. modmirror status on each node counts
 the lookups of each name. Then run this command on any one running node.`,
@@ -189,7 +189,7 @@ the lookups of each name. Then run this command on any one running node.`,
 			return out.result(result, "%s is retired already\n", req.Name)
 		}
 
-		fmt.Fprintf(out, "%s ends permanently at %s. This node has answered %s for it since its start.\n",
+		fmt.Fprintf(out, "%s stops permanently at %s. This node has served %s for it since its start.\n",
 			req.Name, units.Count(plan.Name.Signed, "record"), units.Count(plan.Name.Lookups, "lookup"))
 		if plan.Next != "" {
 			fmt.Fprintf(out, "For newer versions, its clients must run: go env -w GOSUMDB=%s\n", plan.Next)
@@ -216,9 +216,9 @@ func unbindCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "unbind",
 		Short: "Keep signing after the bucket or its records are lost",
-		Long: `With --own-sumdb-bucket, the own checksum database signs only what is in its bucket. If that bucket
-is gone for good, or has lost the records, this command lets signing go on under the same GOSUMDB.
-Nodes with --own-sumdb-bucket then write all records to their present --bucket.
+		Long: `With --own-sumdb-bucket, the private checksum database signs only what is in its bucket. If that
+bucket is lost permanently, or has lost the records, this command lets signing continue under the
+same GOSUMDB. Nodes with --own-sumdb-bucket then write all records to their current --bucket.
 
 The bucket also keeps two clusters from signing under one name. So make sure that no restored or
 recovered copy of this cluster runs or has run. Then run the command on any one running node.`,
@@ -244,7 +244,7 @@ recovered copy of this cluster runs or has run. Then run the command on any one 
 			fmt.Fprintf(out, "%s stops relying on its records in %s. If another cluster has signed under this name, its clients get a security error.\n",
 				n.Name, n.Bucket)
 			if n.Inherited {
-				fmt.Fprintf(out, "! %s is from before a restore: it continues only if --bucket has its newer records, or by its witnesses\n",
+				fmt.Fprintf(out, "! %s is from before a restore: it continues only if --bucket has its newer records, or if its witnesses confirm it\n",
 					n.Name)
 			}
 		}

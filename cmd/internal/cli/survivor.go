@@ -184,11 +184,11 @@ func (r survivorReport) printPlan(w io.Writer) {
 
 	for _, n := range r.OwnSumDB {
 		if n.Bucket != "" {
-			fmt.Fprintf(w, "  keeps  the own checksum database %s, if this node starts with its key and --bucket %s\n",
+			fmt.Fprintf(w, "  keeps  the private checksum database %s, if this node starts with its key and --bucket %s\n",
 				n.Name, n.Bucket)
 			continue
 		}
-		fmt.Fprintf(w, "  ends   the own checksum database %s, unless witnesses confirm its last head: every client then needs a new GOSUMDB\n",
+		fmt.Fprintf(w, "  ends   the private checksum database %s, unless witnesses confirm its last head: every client then needs a new GOSUMDB\n",
 			n.Name)
 	}
 

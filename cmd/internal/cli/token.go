@@ -62,7 +62,7 @@ this mirror. They serve public modules, and the private ones of --read.`,
 		"`lifetime` such as 12h or 90d, a date such as 2030-12-31, or never")
 	cmd.Flags().BoolVar(&req.Admin, "admin", false,
 		"allow administration: all tokens, the policy, removals and the whole ledger")
-	cmd.Flags().BoolVar(&req.Edge, "edge", false, "make the token for an edge, or a follower that obeys")
+	cmd.Flags().BoolVar(&req.Edge, "edge", false, "create the token for an edge, or for a follower mirror with --obey")
 	out := outputFlag(cmd)
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -121,8 +121,9 @@ func tokenRotateCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "rotate NAME",
 		Short: "Give a CI token a new secret",
-		Long: `Give a token a new secret, and print it on standard output. Name and rights stay. The former secret
-works until the overlap ends, or until it expires. If it has leaked, set --overlap 0.`,
+		Long: `Give a token a new secret, and print it on standard output. Its name and permissions do not change.
+The previous secret works until the overlap ends, or until it expires. If it has leaked, set
+--overlap 0.`,
 		Example: `  T=$(modmirror token rotate ci --overlap 24h)`,
 		Args:    cobra.ExactArgs(1),
 	}
@@ -130,8 +131,8 @@ works until the overlap ends, or until it expires. If it has leaked, set --overl
 	admin := client.TargetFlags(cmd)
 	out := outputFlag(cmd)
 	overlap := config.Period(24 * time.Hour)
-	cmd.Flags().Var(&overlap, "overlap", "time for which the former secret stays valid")
-	expires := cmd.Flags().String("expires", "", "`lifetime` as for token add (default: that of the former secret)")
+	cmd.Flags().Var(&overlap, "overlap", "how long the previous secret stays valid")
+	expires := cmd.Flags().String("expires", "", "`lifetime` as for token add (default: that of the previous secret)")
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		t := catalog.Token{Name: args[0]}
@@ -156,7 +157,7 @@ works until the overlap ends, or until it expires. If it has leaked, set --overl
 		}
 
 		if req.Overlap > 0 {
-			fmt.Fprintf(cmd.ErrOrStderr(), "the former secret works for at most %s more\n", &overlap)
+			fmt.Fprintf(cmd.ErrOrStderr(), "the previous secret works for at most %s more\n", &overlap)
 		}
 		return printSecret(cmd, out, rotated, secret)
 	}

@@ -19,7 +19,7 @@ import (
 func tokenListCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "list",
-		Short: "List tokens with their rights, expiry, creator and last use",
+		Short: "List tokens with their permissions, expiry, creator and last use",
 		Long: `List the CI tokens, or those that the flags select. A person without the admin role sees their own
 tokens and sessions.`,
 		Example: `  modmirror token list --expiring
@@ -59,7 +59,7 @@ tokens and sessions.`,
 
 		listsOnlyCI := !listOwn && *kind == "" && *person == ""
 		if listsOnlyCI && !out.asJSON {
-			defer fmt.Fprintln(cmd.ErrOrStderr(), "for the tokens of people, add --person NAME or --kind personal")
+			defer fmt.Fprintln(cmd.ErrOrStderr(), "for personal tokens, add --person NAME or --kind personal")
 		}
 		return printResult(out, tokens, printTokens)
 	}
@@ -72,7 +72,7 @@ const maxListedReads = 60
 
 func printTokens(w io.Writer, all []api.Token) error {
 	if len(all) == 0 {
-		_, err := fmt.Fprintln(w, "there are no tokens to list; modmirror token add makes one")
+		_, err := fmt.Fprintln(w, "there are no tokens to list; modmirror token add creates one")
 		return err
 	}
 

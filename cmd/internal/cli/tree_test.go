@@ -106,7 +106,7 @@ func TestExitCodesOfAllCommands(t *testing.T) {
 			want(2, "can damage or copy the cluster", "--server", "http://localhost:0")
 		} else if f != nil {
 			want(2, "missing", "--server", "http://localhost:0", "--token-file", "missing")
-			want(1, "no mirror answers", "--server", "http://localhost:0")
+			want(1, "no mirror responds", "--server", "http://localhost:0")
 		}
 	}
 	for _, line := range []string{"import", "warm", "policy apply", "policy test", "restore", "restore --check"} {

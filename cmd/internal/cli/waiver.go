@@ -19,9 +19,9 @@ import (
 func waiverCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "waiver",
-		Short: "Ask for an exception from the policy, or decide on a request",
-		Long: `Ask for a waiver, which opens one refused version until a date. Any valid token can ask. An admin
-approves or declines the request. An approval adds the waiver to the policy.`,
+		Short: "Request an exception to the policy, or decide on a request",
+		Long: `Request a waiver, which allows one refused version until a date. Any valid token can request one. An
+admin approves or declines the request. An approval adds the waiver to the policy.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
@@ -33,7 +33,7 @@ approves or declines the request. An approval adds the waiver to the policy.`,
 func waiverRequestCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "request MODULE@VERSION",
-		Short:   "Ask for a waiver for a refused version",
+		Short:   "Request a waiver for a refused version",
 		Example: `  modmirror waiver request example.com/m@v1.2.0 --reason "fixes our outage"`,
 		Args:    cobra.ExactArgs(1),
 	}
@@ -64,7 +64,7 @@ func waiverApproveCommand() *cobra.Command {
 
 	send := waiverSender(cmd, api.ApproveWaiver)
 	until := cmd.Flags().String("until", "", "last `date` of the waiver in UTC, or a duration such as 14d; required")
-	reason := cmd.Flags().String("reason", "", "`text` for the requester and the audit")
+	reason := cmd.Flags().String("reason", "", "`text` for the requester and the audit log")
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if _, err := api.ParseWaiverEnd(*until, time.Now()); err != nil {
@@ -84,7 +84,7 @@ func waiverDeclineCommand() *cobra.Command {
 	}
 
 	send := waiverSender(cmd, api.DeclineWaiver)
-	reason := cmd.Flags().String("reason", "", "`text` for the requester and the audit; required")
+	reason := cmd.Flags().String("reason", "", "`text` for the requester and the audit log; required")
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if strings.TrimSpace(*reason) == "" {
@@ -130,7 +130,7 @@ func waiverListCommand() *cobra.Command {
 
 	a := client.TargetFlags(cmd)
 	out := outputFlag(cmd)
-	open := cmd.Flags().Bool("open", false, "list only the requests that wait for a decision")
+	open := cmd.Flags().Bool("open", false, "list only pending requests")
 
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		all, err := api.ListWaivers.Call(cmd.Context(), a, api.None{})

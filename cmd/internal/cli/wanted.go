@@ -27,7 +27,7 @@ func wantedCommand() *cobra.Command {
 		Use:   "wanted [PATTERN]",
 		Short: "List the modules that were requested from an offline mirror but are missing",
 		Long: `Wanted lists the modules and toolchains that clients requested from a mirror with --offline, and
-that it still lacks. It asks all nodes about the last 30 days. The list is a file for modmirror
+that it still lacks. It queries all nodes for the last 30 days. The list is a file for modmirror
 export and modmirror warm. Read it before you use it: any client can add a line.
 
 If the list may be incomplete, such as when a node is down, wanted says why and exits with 1.`,
@@ -122,7 +122,7 @@ func wantedLines(rows []ledger.Row) []wantedLine {
 
 func printWanted(out io.Writer, report wantedReport) error {
 	if len(report.Wanted) == 0 && len(report.Warnings) == 0 {
-		_, err := fmt.Fprintln(out, "# the mirror lacks nothing that its clients asked for")
+		_, err := fmt.Fprintln(out, "# the mirror lacks nothing that its clients requested")
 		return err
 	}
 

@@ -22,11 +22,11 @@ import (
 func warmCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "warm [FILE|DIR|MODULE@VERSION]...",
-		Short: "Have a mirror fetch everything that a build needs",
-		Long: `Warm has a mirror fetch the modules and the toolchain of a build, and compares them with its go.sum.
-A file is a go.sum, go.mod, go.work, vendor/modules.txt, or the output of go list -m all or go mod
-graph. A directory stands for all modules, workspaces and -modfile files below it. go@1.26.1 names
-a toolchain. Without an argument, or with -, warm reads the standard input.
+		Short: "Warm a mirror's cache with everything that a build needs",
+		Long: `Warm makes a mirror fetch the modules and the toolchain of a build, and compares them with its
+go.sum. A file is a go.sum, go.mod, go.work, vendor/modules.txt, or the output of go list -m all or
+go mod graph. A directory stands for all modules, workspaces and -modfile files below it. go@1.26.1
+names a toolchain. Without an argument, or with -, warm reads the standard input.
 
 It needs only the client port, and a token for private modules. The exit code is 1 if a version
 is not stored, a hash differs, or a file or line was skipped because it cannot be read.`,
@@ -115,7 +115,7 @@ func loadBuilds(cmd *cobra.Command, args []string) (list *modlist.List, skipped 
 	for _, arg := range args {
 		_, err := os.Stat(arg)
 		if os.IsNotExist(err) && looksLikeModule(arg) {
-			return nil, nil, config.Errorf("%s is no file or directory; for a module, add @latest or a version: "+
+			return nil, nil, config.Errorf("%s is not a file or directory; for a module, add @latest or a version: "+
 				"write %[1]s@latest", arg)
 		}
 

@@ -26,12 +26,13 @@ func whoCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "who [PATTERN[@VERSIONS]]",
 		Short: "List the clients that fetched a module, or were refused it",
-		Long: `Who asks the ledgers of all nodes which clients fetched the zip of a version, or were refused it.
-A client is the name of its token, else its address. If it asked an edge, a last column names the edge.
-If an edge only passed on a refusal by its centre, the rule is shown as "centre".
-Patterns and versions are those of the policy, so a pattern also matches the modules below a path.
+		Long: `Who searches the ledgers (download history) of all nodes for clients that fetched the zip of a
+version, or were refused it. A client is identified by its token name, or else by its address. If it
+used an edge, the last column names the edge. If an edge only passed on a refusal by its primary
+mirror, the rule is shown as "centre". Patterns and versions are those of the policy, so a pattern
+also matches the modules below a path.
 
-If the answer may be incomplete, such as when a node is down, who says why and exits with 1.`,
+If the result may be incomplete, such as when a node is down, who says why and exits with 1.`,
 		Example: `  modmirror who 'example.com/x@<v1.2.3'
   modmirror who --client ci --since 7d --csv
   modmirror who --refused`,
@@ -67,9 +68,9 @@ func affectedCommand() *cobra.Command {
 		Short: "List the clients that fetched vulnerable or malicious versions",
 		Long: `Affected joins the ledgers of all nodes with the advisory feeds of the policy and of --vulndb,
 and with the upstream's malware blocks, which have the id upstream-block. Malicious versions come
-first. FIRST is since when the client has had the version. SEVERITY is the highest rating, if any.
+first. FIRST is when the client first fetched the version. SEVERITY is the highest rating, if any.
 
-If the answer may be incomplete, such as when a node or a feed is down, affected says why and exits
+If the result may be incomplete, such as when a node or a feed is down, affected says why and exits
 with 1.`,
 		Example: `  modmirror affected --malicious
   modmirror affected GO-2024-2687
@@ -87,7 +88,7 @@ with 1.`,
 			return err
 		}
 		if ledger.IsAdvisoryID(patternArg(args)) && answer.Selected == "" {
-			return errors.New("the node runs an older release, which cannot select an advisory; ask for its module")
+			return errors.New("the node runs an older release, which cannot select an advisory; query its module")
 		}
 
 		table := [][]string{{"module", "version", "client", "first", "last", "count", "kind", "advisories", "edge"}}
@@ -212,7 +213,7 @@ func (q *ledgerQuery) print(answer any, table [][]string, emptyMessage string, w
 		_, err := fmt.Fprintln(w, emptyMessage)
 		return err
 	})
-	return cmp.Or(err, warningsError("the answer may be incomplete", warnings))
+	return cmp.Or(err, warningsError("the result may be incomplete", warnings))
 }
 
 // warningsError returns an error that lists a node's warnings, or nil if there are none.

@@ -16,7 +16,7 @@ import (
 func whoamiCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "whoami [URL]",
-		Short:   "Show your name, your rights and the expiry of your token",
+		Short:   "Show your name, your permissions and the expiry of your token",
 		Example: "  modmirror whoami",
 		Args:    cobra.MaximumNArgs(1),
 	}

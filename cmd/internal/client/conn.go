@@ -26,7 +26,7 @@ type Conn struct {
 }
 
 // ErrNoNode means that a node could not be reached.
-var ErrNoNode = errors.New("no node answers")
+var ErrNoNode = errors.New("no node responds")
 
 // ErrNoCluster means that a node has neither created nor joined a cluster.
 var ErrNoCluster = errors.New("has no cluster yet")

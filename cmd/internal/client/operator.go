@@ -48,6 +48,6 @@ func FindMember(v cluster.View, nameOrID string) (cluster.MemberView, error) {
 	case 0:
 		return cluster.MemberView{}, fmt.Errorf("no member is called %q; see modmirror cluster members", nameOrID)
 	}
-	return cluster.MemberView{}, fmt.Errorf("%q is the beginning of %d ids; see modmirror cluster members",
+	return cluster.MemberView{}, fmt.Errorf("%q is a prefix of %d ids; see modmirror cluster members",
 		nameOrID, len(found))
 }

@@ -202,7 +202,7 @@ func (s *Server) stream(ctx context.Context, method, path string, header http.He
 			server, certErr.Err)
 	}
 	if err != nil {
-		err = fmt.Errorf("no mirror answers at %s (is `modmirror serve` running there? see --server): %w%s",
+		err = fmt.Errorf("no mirror responds at %s (is `modmirror serve` running there? see --server): %w%s",
 			server, err, runfile.OtherUsersHint())
 		return nil, retry.MarkTransport(err)
 	}
@@ -224,7 +224,7 @@ func (s *Server) Send(ctx context.Context, method, path string, requestBody []by
 
 	body, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes))
 	if err != nil {
-		return nil, fmt.Errorf("read the answer of %s: %w", s.URL, err)
+		return nil, fmt.Errorf("read the response from %s: %w", s.URL, err)
 	}
 
 	reason := bytes.TrimSpace(body[:min(len(body), maxReasonBytes)])
@@ -232,10 +232,10 @@ func (s *Server) Send(ctx context.Context, method, path string, requestBody []by
 	case http.StatusOK:
 		return body, nil
 	case http.StatusUnauthorized:
-		return nil, fmt.Errorf("%s answers %w: %s\n%s", s.URL, errUnauthorized, reason, tokenHint)
+		return nil, fmt.Errorf("%s returns %w: %s\n%s", s.URL, errUnauthorized, reason, tokenHint)
 	}
 
-	err = fmt.Errorf("%s answers %s: %s", s.URL, resp.Status, reason)
+	err = fmt.Errorf("%s returns %s: %s", s.URL, resp.Status, reason)
 	if resp.StatusCode == http.StatusNotFound {
 		err = NotFoundError{err}
 	}

@@ -52,7 +52,7 @@ func (s *Server) Upload(ctx context.Context, path string, header http.Header, zi
 
 func (s *Server) uploadError(resp *http.Response, body []byte) error {
 	reason := strings.ReplaceAll(strings.TrimSpace(string(body)), "\n", "; ")
-	text := fmt.Sprintf("%s answers %s: %s", s.URL, resp.Status, printable.Truncate(printable.Line(reason), maxReasonBytes))
+	text := fmt.Sprintf("%s returns %s: %s", s.URL, resp.Status, printable.Truncate(printable.Line(reason), maxReasonBytes))
 
 	switch status := resp.StatusCode; {
 	case status == http.StatusUnauthorized:

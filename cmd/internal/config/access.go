@@ -27,12 +27,12 @@ func (c *Access) flags(fs *pflag.FlagSet) {
 		"require a token for public modules and the pages, too; /healthz, /readyz and /metrics stay open")
 	c.PersonalMax = Period(tokens.DefaultMax)
 	c.Session = Period(tokens.DefaultSession)
-	fs.Var(&c.PersonalMax, "personal-token-max", "longest lifetime of a personal token")
+	fs.Var(&c.PersonalMax, "personal-token-max", "maximum lifetime of a personal token")
 	fs.Var(&c.Session, "session-lifetime", "time after which a browser must sign in again")
 	fs.StringVar(&c.WebhookSecret, "webhook-secret-file", "",
 		"`file` with the secret of webhooks that announce new tags of private modules")
 	fs.Var(&c.OIDC, "oidc",
-		"OIDC `issuers` with which people sign in, or whose JWTs are tokens; configuration file only")
+		"OIDC `issuers` for SSO, or whose JWTs are accepted as tokens; configuration file only")
 	fs.StringSliceVar(&c.Trusted, "trusted-proxies", nil,
 		"`addresses` or networks of load balancers whose X-Forwarded-For is trusted; they must not include clients")
 }

@@ -29,11 +29,11 @@ func (c *Bucket) flags(fs *pflag.FlagSet) {
 		"back up continuously to this `s3://NAME/PREFIX`, and fetch missing zips from it")
 	fs.DurationVar(&c.Keep, "bucket-keep", 7*24*time.Hour, "how far back a restore from the bucket can go")
 	fs.Var(&c.CacheSize, "cache-size",
-		"with --bucket or on an edge, keep only this much of the zips on this node, such as 50GB; 0: all")
+		"with --bucket or on an edge, size limit for the zips on this node, such as 50GB; 0: keep all")
 	fs.BoolVar(&c.OwnSumDB, "own-sumdb-bucket", false,
-		"serve a head of the own checksum database only after its records are in the bucket")
+		"serve a tree head of the private checksum database only after its records are in the bucket")
 	fs.BoolVar(&c.ReadOnly, "bucket-read-only", false,
-		"for a trial: read zips from the bucket, write no backup, and sign nothing")
+		"for a test restore: read zips from the bucket, write no backup, and sign nothing")
 	c.S3.Flags(fs)
 }
 
@@ -89,7 +89,7 @@ func (c *S3) Flags(fs *pflag.FlagSet) {
 		fs.StringVar(&c.SecretKeyFile, "bucket-secret-key-file", "",
 			"`file` with the secret key for --bucket-access-key-file")
 		fs.StringVar(&c.Encryption, "bucket-encryption", "",
-			"`sse-s3|sse-kms`: ask the server to encrypt new objects (default: as the bucket says)")
+			"`sse-s3|sse-kms`: server-side encryption for new objects (default: the bucket's setting)")
 		fs.StringVar(&c.KMSKey, "bucket-kms-key", "", "`id` or ARN of the key for --bucket-encryption sse-kms")
 	})
 }

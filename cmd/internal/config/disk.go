@@ -46,9 +46,9 @@ type Retention struct {
 }
 
 func (c *Retention) flags(fs *pflag.FlagSet) {
-	fs.Var(&c.MaxSize, "max-size", "limit for all zips, such as 500GB: drop the least recently requested; 0: none")
+	fs.Var(&c.MaxSize, "max-size", "limit for all zips, such as 500GB: evict the least recently requested; 0: none")
 	fs.DurationVar(&c.KeepRecent, "keep-recent", time.Hour,
-		"with --max-size, keep a zip for at least this time after a request")
+		"with --max-size, keep a zip for at least this long after a request")
 }
 
 func (c *Retention) validate() error {
@@ -109,7 +109,7 @@ func (t *Threshold) Set(s string) error {
 
 	b, err := units.ParseSize(s)
 	if err != nil {
-		return fmt.Errorf("%w, or a part of the disk such as 5%%", err)
+		return fmt.Errorf("%w, or a percentage of the disk such as 5%%", err)
 	}
 	*t = Threshold{bytes: b}
 	return nil

@@ -31,13 +31,13 @@ const minEdgeCache = 1e6
 func (c *Edge) flags(fs *pflag.FlagSet) {
 	fs.StringVar(&c.URL, "edge", "",
 		"run as an edge of the mirror at this `URL`, with --cache-size or --keep-all; see modmirror edge")
-	fs.BoolVar(&c.KeepAll, "keep-all", false, "as an edge, copy all modules of the centre ahead, and keep them")
+	fs.BoolVar(&c.KeepAll, "keep-all", false, "as an edge, copy all modules of the primary mirror in advance, and keep them")
 	fs.BoolVar(&c.Obey, "obey", false, "with --follow URL, the same as --edge URL --keep-all")
 	fs.StringVar(&c.TokenFile, "edge-token-file", "",
 		"`file` with the token from modmirror token add --edge; read again when it changes")
 	c.OfflineTokens = Period(24 * time.Hour)
 	fs.Var(&c.OfflineTokens, "offline-tokens",
-		"how long known tokens and new OIDC tokens work at an edge without the centre; 0: not at all")
+		"how long known tokens and new OIDC tokens work at an edge while its primary mirror is unreachable; 0: not at all")
 }
 
 // KeepsAll reports whether the node is an edge that keeps a full copy of the central mirror.
@@ -74,19 +74,19 @@ func (c *Node) validateEdge() error {
 	centre, _ := c.Centre()
 	switch {
 	case c.Edge.Obey && c.Edge.URL != "":
-		return Errorf("--obey and --edge: an edge always obeys; remove --obey")
+		return Errorf("--obey and --edge: an edge always enforces the policy of its primary mirror; remove --obey")
 	case c.Edge.URL != "" && c.Follow.URL != "":
-		return Errorf("--follow: an edge fetches from its centre only; to copy all its modules ahead, use --keep-all")
+		return Errorf("--follow: an edge fetches from its primary mirror only; to copy all its modules in advance, use --keep-all")
 	case c.Edge.KeepAll && centre == "":
-		return Errorf("--keep-all needs --edge, with the URL of the centre")
+		return Errorf("--keep-all needs --edge, with the URL of the primary mirror")
 	case c.Edge.Obey && centre == "":
-		return Errorf("--obey needs --follow, with the URL of the mirror to obey")
+		return Errorf("--obey needs --follow, with the URL of the primary mirror")
 	case centre == "" && c.Edge.TokenFile != "":
-		return Errorf("--edge-token-file needs --edge, or --follow with --obey; without them this node would not obey a centre")
+		return Errorf("--edge-token-file needs --edge, or --follow with --obey; without them this node would not enforce the policy of a primary mirror")
 	case centre == "":
 		return nil
 	case c.Edge.TokenFile == "":
-		return Errorf("a token of the centre is needed: run modmirror token add NAME --edge there, " +
+		return Errorf("a token from the primary mirror is needed: run modmirror token add NAME --edge there, " +
 			"and name its file with --edge-token-file")
 	case c.IsCache() && c.Bucket.CacheSize < minEdgeCache:
 		return Errorf("--cache-size: an edge needs a limit for its zips, such as 20GB; for a full copy, use --keep-all")
@@ -107,26 +107,26 @@ func (c *Node) validateEdge() error {
 // centreConflicts lists the settings that are not allowed on an edge because its centre controls
 // them.
 func (c *Node) centreConflicts() []conflict {
-	const source = "fetches from its centre only"
+	const source = "fetches from its primary mirror only"
 	return []conflict{
 		{isSet: c.Upstream != "", flag: "--upstream", why: source},
 		{isSet: c.Offline, flag: "--offline", why: source},
 		{isSet: c.Cluster.NoUpstream, flag: "--no-upstream", why: source},
-		{isSet: len(c.Private) > 0, flag: "--private", why: "gets the private entries from its centre"},
-		{isSet: len(c.Access.OIDC) > 0, flag: "--oidc", why: "asks its centre about credentials"},
-		{isSet: c.Access.WebhookSecret != "", flag: "--webhook-secret-file", why: "leaves webhooks to its centre"},
+		{isSet: len(c.Private) > 0, flag: "--private", why: "gets the private entries from its primary mirror"},
+		{isSet: len(c.Access.OIDC) > 0, flag: "--oidc", why: "checks credentials with its primary mirror"},
+		{isSet: c.Access.WebhookSecret != "", flag: "--webhook-secret-file", why: "leaves webhooks to its primary mirror"},
 		{
 			isSet: len(c.OwnSumDB.KeyFiles) > 0,
 			flag:  "--own-sumdb-key-file",
-			why:   "serves the checksum database of its centre, without a key",
+			why:   "serves the checksum database of its primary mirror, without a key",
 		},
-		{isSet: c.Malware.Off, flag: "--no-malware-blocks", why: "obeys the blocks of its centre"},
+		{isSet: c.Malware.Off, flag: "--no-malware-blocks", why: "enforces the blocks of its primary mirror"},
 	}
 }
 
 // cacheConflicts lists the additional settings that are not allowed if the edge is only a cache.
 func (c *Node) cacheConflicts() []conflict {
-	const notClustered = "without --keep-all is no member of a cluster"
+	const notClustered = "without --keep-all is not a member of a cluster"
 	cluster := &c.Cluster
 	return []conflict{
 		{isSet: c.Bucket.URL != "", flag: "--bucket", why: "needs no backup"},

@@ -47,7 +47,7 @@ func (b Build) Upstream(ctx context.Context, setting string) (list, source strin
 			return v, "go env GOPROXY", nil
 		}
 	}
-	return "", "", Errorf("no upstream: this binary was built without make, $GOPROXY is empty and there is no go command to ask; set --upstream to a GOPROXY list, or --offline")
+	return "", "", Errorf("no upstream: this binary was built without make, $GOPROXY is empty and there is no go command to query; set --upstream to a GOPROXY list, or --offline")
 }
 
 // UserAgent returns the User-Agent header for outgoing requests.

@@ -102,7 +102,7 @@ func (k *keepFlag) Set(text string) error {
 	case m != nil:
 		k.warnings = []string{fmt.Sprintf("%s means minutes; for months, write %smo", text, m[1])}
 	case strings.HasSuffix(text, "M"):
-		k.warnings = []string{text + " is read as minutes; write it with a small m"}
+		k.warnings = []string{text + " is read as minutes; write it with a lowercase m"}
 	}
 	return k.Period.Set(strings.ToLower(text))
 }

@@ -41,7 +41,7 @@ func (l *Limits) flags(fs *pflag.FlagSet) {
 		"memory cache for .info files, go.mod files and small zips, in `MiB` or with a unit")
 
 	fs.DurationVar(&l.RetryFor, "retry-for", retry.DefaultWindow,
-		"how long a client waits while the mirror repeats a request that another host fails; 0: not at all")
+		"how long a client waits while the mirror retries a failed request to another host; 0: no retries")
 	fs.DurationVar(&l.ClientWait, "client-wait", 5*time.Minute,
 		"how long a client waits for a fetch before it gets 504; the fetch continues")
 	fs.DurationVar(&l.Fetch, "fetch-timeout", 150*time.Second, "timeout for fetching and verifying any file but a zip")

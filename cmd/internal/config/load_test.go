@@ -117,7 +117,7 @@ func TestSettingsErrorsNameTheirPlace(t *testing.T) {
 		"Windows-1252":         {file: "listen: a:1\n# f\xfcr alle\n", want: "config.yaml:2: the byte 0xFC is not UTF-8"},
 		"broken first line":    {file: "```yaml\nlisten: a:1\n", want: "config.yaml: line 1: "},
 		"control character":    {file: "listen: a:1\nzone: a\x00b\n", want: "config.yaml:2: there is a control character, U+0000"},
-		"half a character":     {file: "\xff\xfel\x00i", want: "config.yaml: it is UTF-16, and its last character is cut off"},
+		"half a character":     {file: "\xff\xfel\x00i", want: "config.yaml: it is UTF-16, and its last character is truncated"},
 		"bad variable":         {env: map[string]string{"MODMIRROR_OFFLINE": "maybe"}, want: `MODMIRROR_OFFLINE="maybe"`},
 	} {
 		t.Run(name, func(t *testing.T) {

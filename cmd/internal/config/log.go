@@ -52,5 +52,5 @@ type AccessLog struct {
 
 func (c *AccessLog) flags(fs *pflag.FlagSet) {
 	fs.StringVar(&c.File, "access-log", "", "append a line of JSON for each request to this `file`; -: standard output")
-	fs.BoolVar(&c.Private, "access-log-private", false, "name private modules in the access log")
+	fs.BoolVar(&c.Private, "access-log-private", false, "include the names of private modules in the access log")
 }

@@ -63,7 +63,7 @@ func (c *Node) Flags(fs *pflag.FlagSet) {
 	Group(fs, "Edge cache", c.Edge.flags)
 	Group(fs, "Disk", c.diskFlags)
 	Group(fs, "Bucket", c.Bucket.flags)
-	Group(fs, "Own checksum database", c.OwnSumDB.flags)
+	Group(fs, "Private checksum database", c.OwnSumDB.flags)
 	Group(fs, "Ledger and advisories", c.Ledger.flags)
 	Group(fs, "Malware", c.Malware.flags)
 	Group(fs, "Shutdown and logging", c.shutdownAndLogFlags)
@@ -79,7 +79,7 @@ func (c *Node) commonFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&c.Upstream, "upstream", "",
 		"`list` of module proxies to fetch from, as in GOPROXY (default: that of the Go toolchain)")
 	fs.StringSliceVar(&c.SumDB, "sumdb", []string{"sum.golang.org"},
-		"checksum `databases` to verify with, as in GOSUMDB; asked in order")
+		"checksum `databases` to verify with, as in GOSUMDB; queried in order")
 	fs.Var(&c.Private, "private",
 		"refuse modules that match these `patterns`, as in GOPRIVATE; to serve private modules, use the configuration file")
 	fs.BoolVar(&c.Offline, "offline", false, "serve stored modules only; contact no upstream or checksum database")
@@ -92,14 +92,14 @@ func (c *Node) clientFlags(fs *pflag.FlagSet) {
 	fs.StringSliceVar(&c.PathPrefix, "path-prefix", nil,
 		"also serve below this URL `path`, such as /repository/go; repeatable")
 	fs.StringVar(&c.ProgramDir, "program-dir", "",
-		"`directory` with modmirror for other systems, named as in a release; /account offers these programs")
+		"`directory` with modmirror binaries for other platforms, named as in a release; /account offers them")
 	c.Access.flags(fs)
 }
 
 func (c *Node) cacheFlags(fs *pflag.FlagSet) {
 	fs.DurationVar(&c.ListTTL, "list-ttl", time.Minute, "how long version lists and @latest are cached")
 	fs.DurationVar(&c.NotFoundTTL, "not-found-ttl", 30*time.Second,
-		"how long a 404 of the upstream is cached, at most 1m")
+		"how long a 404 from the upstream is cached, at most 1m")
 	fs.BoolVar(&c.NoLookAhead, "no-look-ahead", false,
 		"do not prefetch the files that a client will probably request next")
 }

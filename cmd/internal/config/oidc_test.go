@@ -67,7 +67,7 @@ func TestSignInSetting(t *testing.T) {
 	}
 	for _, wrong := range []struct{ old, new, want string }{
 		{"    client-id: 1234\n", "", "need a client-id"},
-		{"audience: ci", "client-id: other", "it is there twice"},
+		{"audience: ci", "client-id: other", "it is listed twice"},
 		{"claims: {groups: ops}, ", "", "every account an admin"},
 		{"Git.example.com/{Groups}", "a.{hd}", "can only follow the host"},
 		{"{Groups}", "{Groups", ":10: oidc: read:"},

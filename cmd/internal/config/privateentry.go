@@ -111,19 +111,19 @@ func (e *privateEntry) findMistake(reader string) string {
 	case e.Public && (hasSource || hasCredential):
 		return "public modules come from --upstream: leave out upstream, git and the credential, or `public: true`"
 	case e.oldProxy.url != "" && e.Kind != private.FromGit:
-		return "old-proxy is asked before git, so it needs an entry with git repositories: leave out upstream and public"
+		return "old-proxy is tried before git, so it needs an entry with git repositories: leave out upstream and public"
 	case e.Public && reader != "":
 		return "public modules need no login: leave out read"
 	case e.Public:
 		return ""
 	case e.upstream != "" && e.git != "":
-		return "there are two sources: leave out upstream or git; to ask the proxy before git, write old-proxy for upstream"
+		return "there are two sources: leave out upstream or git; to try the proxy before git, write old-proxy instead of upstream"
 	case reader != "" && reader != "anyone":
-		return fmt.Sprintf("read: %q: write `read: anyone`, or leave it out to demand a login", reader)
+		return fmt.Sprintf("read: %q: write `read: anyone`, or leave it out to require a login", reader)
 	case numCredentials > 1:
 		return "there are two credentials: keep only one of token-file, password-file, netrc-file, ssh-key-file and github-app"
 	case (e.credential.User != "") != (e.credential.Password != ""):
-		return "user and password-file belong together"
+		return "user and password-file must be set together"
 	case (e.app.ID != "") != (e.app.Key != ""):
 		return "github-app needs both id and key-file"
 	case e.Kind == private.FromProxy && e.app.ID != "":
@@ -230,7 +230,7 @@ func (o *oldProxy) read(n *yaml.Node) error {
 	case countNonEmpty(c.Token, c.Password, c.Netrc) > 1:
 		return errors.New("there are two credentials: keep only one of token-file, password-file and netrc-file")
 	case (c.User != "") != (c.Password != ""):
-		return errors.New("user and password-file belong together")
+		return errors.New("user and password-file must be set together")
 	}
 	return nil
 }

@@ -37,9 +37,9 @@ type OwnSumDB struct {
 
 func (c *OwnSumDB) flags(fs *pflag.FlagSet) {
 	fs.StringSliceVar(&c.KeyFiles, "own-sumdb-key-file", nil,
-		"sign the own checksum database with the key in this `file`, from modmirror sumdb key; repeatable")
+		"sign the private checksum database with the key in this `file`, from modmirror sumdb key; repeatable")
 	fs.StringSliceVar(&c.Witnesses, "own-sumdb-witness", nil,
-		"`\"KEY URL\"` of a witness; most witnesses must cosign each head; repeatable")
+		"`\"KEY URL\"` of a witness; a majority of the witnesses must cosign each tree head; repeatable")
 }
 
 // validate checks the flag values without reading the key files.
@@ -48,7 +48,7 @@ func (c *OwnSumDB) validate() error {
 		// Catch a key that was passed instead of a file name. Otherwise the error from opening that
 		// "file" would print the secret.
 		if file == "" || strings.Contains(file, "PRIVATE+KEY+") {
-			return Errorf("--own-sumdb-key-file: want the name of a file from modmirror sumdb key, not its contents or an empty text")
+			return Errorf("--own-sumdb-key-file: want the name of a file from modmirror sumdb key, not its contents or an empty string")
 		}
 	}
 	if _, err := witness.ParseSpecs(c.Witnesses); err != nil {
@@ -71,7 +71,7 @@ func (c *OwnSumDB) Read(databases []string) (db own.Config, witnesses []witness.
 		db.Public = append(db.Public, spec.Name)
 		for _, key := range db.Keys {
 			if key.Name == spec.Name {
-				return db, nil, Errorf("--sumdb: remove %s, which is the own checksum database of %s",
+				return db, nil, Errorf("--sumdb: remove %s, which is the private checksum database of %s",
 					key.Name, key.File)
 			}
 		}

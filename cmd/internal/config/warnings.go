@@ -43,7 +43,7 @@ var commonMistakes = map[string]commonMistake{
 		// Match a URL that follows a space or semicolon instead of a comma, or that comes after
 		// "off" or "direct".
 		pattern: lazyRegexp(`[^,|\s][\s;]+\w+://|(^|[,|])\s*(off|direct)\s*[,|].*://`),
-		remark:  "a URL in the list is never asked; separate URLs with commas, and put direct or off last",
+		remark:  "a URL in the list is never used; separate URLs with commas, and put direct or off last",
 	},
 }
 

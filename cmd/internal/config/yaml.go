@@ -83,7 +83,7 @@ func (f fields) read(errPrefix string, n *yaml.Node) error {
 func stringField(to *string) func(*yaml.Node) error {
 	return func(n *yaml.Node) error {
 		if n.Kind != yaml.ScalarNode || strings.TrimSpace(n.Value) == "" {
-			return errors.New("expected a text")
+			return errors.New("expected a string")
 		}
 		*to = strings.TrimSpace(n.Value)
 		return nil
@@ -119,7 +119,7 @@ func isBool(n *yaml.Node) bool {
 func rejectAliasesAndTags(n *yaml.Node) error {
 	switch {
 	case n.Kind == yaml.AliasNode:
-		return errorAt(n, "*%s is an alias of YAML, which this file cannot have; repeat the value, or quote it",
+		return errorAt(n, "*%s is a YAML alias, which this file cannot have; repeat the value, or quote it",
 			n.Value)
 	case n.Kind == yaml.ScalarNode && n.Value == "" && !strings.HasPrefix(n.Tag, "!!"):
 		return errorAt(n, "YAML reads a value that begins with ! as a tag; to exempt modules from a private entry, write `public: true`")

@@ -59,7 +59,7 @@ func (s *Server) ImportBatch(r api.Request, _ api.Stream) ([]api.BatchReply, err
 		case err != nil:
 			return err
 		case u.ZipSize > int64(rest.Len()):
-			return errors.New("its zip is cut short")
+			return errors.New("its zip is truncated")
 		case u.Zip != nil:
 			u.Zip = bytes.NewReader(rest.Next(int(u.ZipSize)))
 		}

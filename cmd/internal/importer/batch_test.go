@@ -25,7 +25,7 @@ func TestMalformedBatchIsRefused(t *testing.T) {
 	for body, want := range map[string]string{
 		strings.Repeat("module=m\n", maxBatchRequests+1): "at most 256 versions",
 		strings.Repeat("x", maxBatchBytes+1):             "at most 4194304 bytes",
-		"mod=1\nxzip=3\nxx":                              "version 2 of the batch: its zip is cut short",
+		"mod=1\nxzip=3\nxx":                              "version 2 of the batch: its zip is truncated",
 		"mod=3\nxx":                                      "receive the .mod",
 		"zip=-1\n":                                       "the .zip must have",
 		"module=%\n":                                     "invalid URL escape",
@@ -101,7 +101,7 @@ func TestWhenRequestsGoAlone(t *testing.T) {
 		"a refused version": {[]api.BatchReply{replyOf(artifact.ErrVerification)}, nil, true, 2},
 		"an election":       {[]api.BatchReply{replyOf(artifact.ErrNoQuorum)}, nil, false, 2},
 		"too few replies":   {[]api.BatchReply{}, nil, false, 2},
-		"no answer":         {nil, errNoNode, false, 2},
+		"no response":       {nil, errNoNode, false, 2},
 		"an older node":     {nil, errOldNode, false, 1},
 	} {
 		sent := 0

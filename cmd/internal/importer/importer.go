@@ -92,7 +92,7 @@ type Config struct {
 const maxFailedModules = 20
 
 // errNoNode means that the node cannot be reached. It aborts the whole import.
-var errNoNode = errors.New("the mirror does not answer")
+var errNoNode = errors.New("the mirror does not respond")
 
 // run is the state of one import.
 type run struct {

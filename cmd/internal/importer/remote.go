@@ -56,7 +56,7 @@ type request struct {
 
 // errOldNode means that the node's release lacks the requested endpoint. If that is a batch
 // endpoint, the requests are sent individually instead. Otherwise the whole import is aborted.
-var errOldNode = errors.New("the node runs a version of modmirror without imports; upgrade it")
+var errOldNode = errors.New("the node runs a version of modmirror that does not support imports; upgrade it")
 
 // callTimeout is the timeout for one request to the node. It is longer than the node's own default
 // timeout for a zip.

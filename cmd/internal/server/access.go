@@ -87,7 +87,7 @@ func recordTokenUses(ctx context.Context, a *auth.Access, tokens replicate.Token
 			more, err = a.RecordUses(catalog.MaxUsed, commit)
 		}
 		if err != nil {
-			log.Debug("the last use of tokens is not on record yet", "err", err)
+			log.Debug("the last use of tokens is not recorded yet", "err", err)
 		}
 	}
 }

@@ -30,7 +30,7 @@ func withAccessLog(n *Node) (http.Handler, error) {
 
 	log, err := accesslog.Open(c)
 	if err != nil {
-		return nil, config.Errorf("--access-log: %v; name a file that the mirror may write, or - for standard output",
+		return nil, config.Errorf("--access-log: %v; name a file that the mirror can write, or - for standard output",
 			err)
 	}
 	n.parts.onClose(log.Close)

@@ -546,7 +546,7 @@ func (y *year) settle() {
 
 func (y *year) follow(problem string) {
 	y.note("  status: %s", problem)
-	if _, forTrial, ok := strings.Cut(problem, "is a trial"); ok && y.isTrials {
+	if _, forTrial, ok := strings.Cut(problem, "is a test restore"); ok && y.isTrials {
 		problem, y.isTrials = forTrial, false
 	}
 

@@ -82,7 +82,7 @@ func TestReadOnlyTrial(t *testing.T) {
 			y.t.Errorf("a zip of the bucket: %d %s", a.status, a.body)
 		}
 		problems := strings.Join(l.n.reporter.status(l.ctx).Problems, "\n")
-		if trial.stop(); y.bucket().Requests(simBucketWrites...) > writes || !strings.Contains(problems, "is a trial") {
+		if trial.stop(); y.bucket().Requests(simBucketWrites...) > writes || !strings.Contains(problems, "is a test restore") {
 			y.t.Errorf("the trial has written, or does not say that it is one: %s", problems)
 		}
 	})

@@ -156,11 +156,11 @@ func (b *bucketFeature) problems(ctx context.Context, l *problem.List) {
 		b.maintainer.Problems(l)
 	} else {
 		l.Add(problem.Settings,
-			"this node is a trial: with --bucket-read-only, it writes no backup and signs nothing", "")
+			"this node is a test restore: with --bucket-read-only, it writes no backup and signs nothing", "")
 	}
 
 	if b.source.IsFailing() {
-		l.Add(problem.Bucket, "this node cannot read the bucket, so it may answer 503 for zips that it lacks",
+		l.Add(problem.Bucket, "this node cannot read the bucket, so it may return 503 for zips that it lacks",
 			"run modmirror doctor on it")
 	}
 }

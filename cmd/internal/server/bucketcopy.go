@@ -36,7 +36,7 @@ func refuseCopy(ctx context.Context, n *Node) error {
 	moved := err == nil && string(before) != here
 	if moved && n.isAlone() && originalRuns(ctx, n) {
 		return config.Errorf("%s is a copy of the data directory of a node that still runs and writes to %s; "+
-			"for a trial, set --bucket-read-only; to replace that node, stop it first",
+			"for a test restore, set --bucket-read-only; to replace that node, stop it first",
 			n.config.DataDir, n.sources.bucket)
 	}
 
@@ -58,7 +58,7 @@ func originalRuns(ctx context.Context, n *Node) bool {
 	}
 
 	n.log.Info("this node did not stop cleanly, and is now on another machine or boot; "+
-		"asking whether its original still runs", "wait", continuous.ClaimWait)
+		"checking whether its original still runs", "wait", continuous.ClaimWait)
 	claimCtx, cancel := context.WithTimeout(ctx, continuous.ClaimWait+2*bucketProbeTimeout)
 	defer cancel()
 	inUse, _ := continuous.InUse(claimCtx, n.sources.bucket)

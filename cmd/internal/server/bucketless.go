@@ -38,7 +38,7 @@ func (r *reporter) checkLostBlobs(ctx context.Context, l *problem.List) {
 	}
 
 	l.Add(problem.Damage,
-		"no node, bucket or upstream delivers some published blobs, and until then new nodes get no vote",
+		"some published blobs are not available from any node, bucket or upstream; until they are, new nodes get no vote",
 		"the node's log names the versions: run modmirror import with a backup that has them, or else modmirror remove")
 }
 

@@ -127,7 +127,7 @@ func TestFromRefusalToWaiver(t *testing.T) {
 			z.t.Errorf("the go command cuts this off: %s", refusal)
 		}
 		anonymous.want(200, "GET "+page, "", "deny example.com v1.0.0", "hold example.com/m0 for 7d", "sec@example.com",
-			"/diff/example.com/m0?from=v0.9.0&to=v1.0.0", "Sign in to ask")
+			"/diff/example.com/m0?from=v0.9.0&to=v1.0.0", "Sign in to request")
 		anonymous.want(200, "POST "+page, "check=1", "hold example.com/m0 for 7d")
 		anonymous.want(401, "POST "+page, "reason=x")
 		dev.with("Sec-Fetch-Site", "cross-site").want(403, "POST "+page, "reason=x")
@@ -162,7 +162,7 @@ func TestFromRefusalToWaiver(t *testing.T) {
 		}
 		boss.want(403, "POST /admin/waivers/decline", "id="+id+"|reason=late", "token boss has already decided")
 		boss.want(200, "POST /admin/waivers/decline", "id="+dev.ask(ms[3])+"|reason=<i>never", "is declined")
-		dev.want(200, "GET /refused/"+ms[3].String(), "", "<i>never", "Ask for a waiver")
+		dev.want(200, "GET /refused/"+ms[3].String(), "", "<i>never", "Request a waiver")
 		boss.want(200, "GET /admin/audit?q=waiver", "", "token boss", "waiver approve", "waiver decline")
 		boss.want(200, "GET /admin/policy?from=1&version=4", "", "# ours\n", `"added">+  - {module: "example.com/m0"`)
 
@@ -236,8 +236,8 @@ func TestAdminPages(t *testing.T) {
 		z.sleep(time.Minute)
 		boss.want(200, "POST /admin/removals/change", removal, "was removed already")
 		next.want(403, zip, "", "details: https://")
-		next.want(200, "GET /refused/"+m.String(), "", "<i>bad", "No waiver can open")
-		next.want(403, "POST /refused/"+m.String(), "reason=please", "no waiver can open")
+		next.want(200, "GET /refused/"+m.String(), "", "<i>bad", "No waiver can allow")
+		next.want(403, "POST /refused/"+m.String(), "reason=please", "no waiver can allow")
 		boss.want(200, "POST /admin/removals/change", removal+"|undo=1", "no longer removed")
 		boss.want(200, "POST /admin/tokens/revoke", "token=ci|confirmed=1")
 		next.want(401, "GET /v1/me", "")

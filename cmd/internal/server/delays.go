@@ -131,7 +131,7 @@ func (r *reporter) findDelays(ctx context.Context) (all []delay) {
 	}
 	if n.upkeep.eraser.Left() > 0 {
 		reportAfter(12*time.Hour, problem.Room,
-			"removed or dropped zips have not been deleted for 12 hours", "see the node's log")
+			"removed or evicted zips have not been deleted for 12 hours", "see the node's log")
 	}
 	return all
 }

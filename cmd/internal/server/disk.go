@@ -122,10 +122,10 @@ func (d diskWatch) waitUnlessHung(stopping context.Context, limit time.Duration,
 		case <-time.After(limit):
 		}
 		if err := d.health.Err(); err != nil {
-			return fmt.Errorf("%s does not end: the disk failed while this process ran: %w", what, err)
+			return fmt.Errorf("%s does not finish: the disk failed while this process ran: %w", what, err)
 		}
 		if err := d.health.Hanging(); err != nil {
-			return fmt.Errorf("%s does not end: %w", what, err)
+			return fmt.Errorf("%s does not finish: %w", what, err)
 		}
 	}
 }
@@ -141,7 +141,7 @@ func (d diskWatch) close(closeParts func() error) error {
 
 	// No part waits for a write whose caller has given up.
 	if err := d.health.Hanging(); err != nil {
-		return fmt.Errorf("a write does not end: %w", err)
+		return fmt.Errorf("a write does not finish: %w", err)
 	}
 	return nil
 }

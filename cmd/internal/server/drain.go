@@ -58,7 +58,7 @@ func drain(ctx context.Context, c config.Node, n *Node, srv clientServer, handOv
 	})
 	g.Go(func() error {
 		if err := srv.Shutdown(ctx); err != nil {
-			log.Warn("answers in flight were cut", "after", c.DrainTime)
+			log.Warn("in-flight responses were aborted", "after", c.DrainTime)
 			return srv.Close()
 		}
 		return nil

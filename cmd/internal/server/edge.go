@@ -172,7 +172,7 @@ func (o *edgeFeature) awaitRules(ctx context.Context) error {
 
 		if !o.rights.hasRules() && status.Error != lastError {
 			lastError = status.Error
-			o.n.port.Waiting("it serves nothing before it has the rules of its centre: %s", lastError)
+			o.n.port.Waiting("it serves nothing until it has the rules of its primary mirror: %s", lastError)
 		}
 		if !task.Sleep(ctx, 10*time.Millisecond) {
 			return ctx.Err()
@@ -205,7 +205,7 @@ func checkKindOfDir(c config.Node) error {
 	for _, name := range []string{"node.json", "blobs"} {
 		if _, err := os.Stat(filepath.Join(c.DataDir, name)); !errors.Is(err, fs.ErrNotExist) {
 			return config.Errorf("--data-dir %s has the data of a mirror, whose zips an edge would delete: choose an empty directory, "+
-				"or replace --cache-size by --keep-all", c.DataDir)
+				"or replace --cache-size with --keep-all", c.DataDir)
 		}
 	}
 

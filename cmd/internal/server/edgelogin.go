@@ -70,8 +70,8 @@ func (o *edgeFeature) forwardLogin(w http.ResponseWriter, r *http.Request) {
 			}
 		},
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
-			o.n.log.Debug("a login cannot be passed on to the centre", "err", err)
-			http.Error(w, "a login needs the centre at "+o.centreURL+", which does not answer; try again later",
+			o.n.log.Debug("a login cannot be forwarded to the primary mirror", "err", err)
+			http.Error(w, "a login needs the primary mirror at "+o.centreURL+", which does not respond; try again later",
 				http.StatusServiceUnavailable)
 		},
 	}

@@ -151,7 +151,7 @@ func (a edgeAccess) May(r *http.Request, modulePath string) error {
 type edgeDeniedError struct{ modulePath, centre string }
 
 func (e edgeDeniedError) Error() string {
-	return fmt.Sprintf("%s: the token of this edge has no right to read it", printable.Truncate(e.modulePath, 200))
+	return fmt.Sprintf("%s: the token of this edge has no permission to read it", printable.Truncate(e.modulePath, 200))
 }
 
 func (edgeDeniedError) Unwrap() error { return artifact.ErrPolicy }
@@ -159,7 +159,7 @@ func (edgeDeniedError) Unwrap() error { return artifact.ErrPolicy }
 // Verbatim returns the message for the client, including the centre's URL. The URL cannot be part
 // of Error, because the mirror redacts URLs in error messages.
 func (e edgeDeniedError) Verbatim() string {
-	return e.Error() + "\nuse GOPROXY=" + e.centre + ", or ask the edge's operator for a token with this right"
+	return e.Error() + "\nuse GOPROXY=" + e.centre + ", or ask the edge's operator for a token with this permission"
 }
 
 // parentDeniedError is the variant of [edgeDeniedError] for a parent of a readable path, such as

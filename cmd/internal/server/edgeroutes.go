@@ -83,8 +83,8 @@ func (o *edgeFeature) refuseCommand(w http.ResponseWriter, _ *http.Request) {
 }
 
 func (o *edgeFeature) referralText() string {
-	return "this node obeys the mirror at " + o.centreURL +
-		", and leaves this to it; run the command there, or with --server " + o.centreURL
+	return "this node is an edge of the mirror at " + o.centreURL +
+		", which handles this request; run the command there, or with --server " + o.centreURL
 }
 
 // pointToCentre redirects browsers to the centre. Other clients get an explanatory 403, because

@@ -38,13 +38,13 @@ func (o *edgeFeature) problems(_ context.Context, l *problem.List) {
 		l.Add(problem.Centre,
 			fmt.Sprintf("nothing is fetched, and no private modules are served: %v", edge.ErrRevoked), "")
 	case st.Error != "":
-		l.Add(problem.Centre, "the link to the centre fails, so its last known rules are in force: "+st.Error, "")
+		l.Add(problem.Centre, "the link to the primary mirror is failing, so its last known rules are in force: "+st.Error, "")
 	}
 
 	o.sumDB.Problems(l)
 	if missing := o.missingDatabases(); len(missing) > 0 {
-		l.Add(problem.Settings, "the centre also verifies with "+strings.Join(missing, " and "),
-			"add its key to --sumdb, as modmirror config check at the centre shows it")
+		l.Add(problem.Settings, "the primary mirror also verifies with "+strings.Join(missing, " and "),
+			"add its key to --sumdb, as modmirror config check at the primary mirror shows it")
 	}
 
 	if cache := o.cache.Status(); cache != nil && cache.Other > cache.Limit/2 {
@@ -83,13 +83,13 @@ func linkMetrics(o *edgeFeature) *metric.Set {
 		return o.link.Status(), true
 	})
 
-	link.Flag("modmirror_centre_current", "1 while the link to the centre works and its newest rules are in force.",
+	link.Flag("modmirror_centre_current", "1 while the link to the primary mirror works and its newest rules are in force.",
 		func(st edge.Status) bool { return st.Current })
-	link.Flag("modmirror_centre_revoked", "1 while the centre refuses the token of this node.",
+	link.Flag("modmirror_centre_revoked", "1 while the primary mirror refuses the token of this node.",
 		func(st edge.Status) bool { return st.Revoked })
-	link.Gauge("modmirror_centre_unsent_rows", "Ledger rows that the centre does not have yet.",
+	link.Gauge("modmirror_centre_unsent_rows", "Ledger rows that the primary mirror does not have yet.",
 		func(st edge.Status) float64 { return float64(st.Unsent) })
-	link.Gauges("modmirror_centre_silent_seconds", "Time since the last signed answer of the centre.", nil,
+	link.Gauges("modmirror_centre_silent_seconds", "Time since the last signed response from the primary mirror.", nil,
 		func(st edge.Status, emit metric.Emit) {
 			if !st.Contact.IsZero() {
 				emit(time.Since(st.Contact).Seconds())

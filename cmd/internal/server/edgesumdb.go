@@ -33,7 +33,7 @@ func (o *edgeFeature) openSumDB() *relay.DB {
 func (o *edgeFeature) sumDBNames() (names []relay.Name, err error) {
 	r := o.n.rules.centreRules.Current()
 	if r == nil {
-		return nil, fmt.Errorf("this node has no rules of its centre yet: %w", artifact.ErrUnavailable)
+		return nil, fmt.Errorf("this node has no rules from its primary mirror yet: %w", artifact.ErrUnavailable)
 	}
 
 	for _, db := range r.OwnDatabases {

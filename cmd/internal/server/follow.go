@@ -67,8 +67,8 @@ func openFollowed(n *Node) (*upstream.Endpoint, error) {
 	}
 	n.parts.onClose(site.Close)
 
-	n.log.Warn("this mirror does not obey the one that it follows, and keeps serving versions that are removed or " +
-		"denied there; to obey it, run modmirror edge with --keep-all")
+	n.log.Warn("this mirror does not enforce the policy of the one that it follows, and keeps serving versions that are removed or " +
+		"denied there; to enforce it, run modmirror edge with --keep-all")
 	return site, nil
 }
 
@@ -89,7 +89,7 @@ func (f *followFeature) problems(_ context.Context, l *problem.List) {
 	st := f.Status()
 	// Leave the error out of this public message, because it may contain a private module's name.
 	if st.State == feed.StateFailing {
-		l.Add(problem.Follow, "the feed of --follow cannot be followed",
+		l.Add(problem.Follow, "cannot follow the feed of --follow",
 			"modmirror status on this node has the reason")
 	}
 	if st.Refused+st.Failed > 0 {

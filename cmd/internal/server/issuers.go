@@ -101,7 +101,7 @@ func replaceIssuers(n *Node, v *oidc.Verifier) {
 		Reason: "a reload has changed the setting oidc",
 	}
 	if err := n.replica.Proposer.Audit(ctx, row); err != nil {
-		n.log.Warn("the new sign-in rules are in force but not in the audit, and edges follow within 5 minutes",
+		n.log.Warn("the new sign-in rules are in force but not in the audit log, and edges follow within 5 minutes",
 			"err", err)
 	}
 }

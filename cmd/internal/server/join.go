@@ -115,7 +115,7 @@ func (m *membership) join(ctx context.Context, raft *cluster.RaftLog) error {
 		return nil
 	}
 
-	m.n.port.Waiting("it has found its cluster and asks to become a member")
+	m.n.port.Waiting("it has found its cluster and is requesting to become a member")
 	if err := m.link.Join(ctx, m.n.later.identity.Load().Cluster, m.joinVia); err != nil {
 		return fmt.Errorf("join the cluster: %w", err)
 	}
@@ -198,7 +198,7 @@ func (m *membership) Join(ctx context.Context, h peer.Hello) error {
 		return err
 	}
 
-	m.n.log.Info("a node joins", "node", h.Node, "name", h.Name, "address", h.Address)
+	m.n.log.Info("a node is joining", "node", h.Node, "name", h.Name, "address", h.Address)
 	err := m.n.later.replica.Load().Membership.Join(ctx, replicate.Member{ID: h.Node, Address: h.Address})
 	if err != nil {
 		for _, o := range m.n.members.Others() {

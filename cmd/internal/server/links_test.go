@@ -172,7 +172,7 @@ func TestBrokenLinkShowsOnEveryNode(t *testing.T) {
 			z.sleep(25 * time.Second)
 
 			for _, n := range z.nodes {
-				if got := z.problemsOn(n); !strings.Contains(got, "cannot reach the internal port") && !strings.Contains(got, "does not answer") {
+				if got := z.problemsOn(n); !strings.Contains(got, "cannot reach the internal port") && !strings.Contains(got, "does not respond") {
 					t.Errorf("%s: the problems on %s are %q", tt.name, n.name, got)
 				}
 			}
@@ -229,14 +229,14 @@ func TestHealthyClusterLogsNoError(t *testing.T) {
 			n.start()
 			z.awaitAll()
 		}
-		if lines := logged(`level=ERROR|error=|was refused|damaged|a node does not answer`); len(lines) > 0 {
+		if lines := logged(`level=ERROR|error=|was refused|damaged|a node does not respond`); len(lines) > 0 {
 			t.Errorf("the logs have:\n%s", strings.Join(lines, "\n"))
 		}
 
 		_, x, _ := z.roles()
 		x.fail(true)
 		z.sleep(time.Minute)
-		if lines := logged(`level=WARN msg="a node does not answer`); len(lines) != 2 {
+		if lines := logged(`level=WARN msg="a node does not respond`); len(lines) != 2 {
 			t.Errorf("want one warning on each of the other nodes, got:\n%s", strings.Join(lines, "\n"))
 		}
 	})

@@ -26,10 +26,10 @@ func newLogHealth(c config.Node, metrics prometheus.Registerer) *logHealth {
 
 	var set metric.Set
 	set.CounterFunc("modmirror_log_dropped_total",
-		"Lines that the log lacks, because its reader or its disk did not take them.",
+		"Log lines dropped because the log collector or disk did not accept them.",
 		func() float64 { return float64(h.main.Dropped()) })
 	set.CounterFunc("modmirror_access_log_dropped_total",
-		"Lines that the access log lacks, because its file was too slow or could not be written.",
+		"Access log lines dropped because the file was too slow or could not be written.",
 		func() float64 { return float64(h.access.Dropped()) })
 	set.MustRegister(metrics)
 	return h

@@ -30,7 +30,7 @@ func (o operator) changeMembers(r api.Request, change api.MemberChange) ([]byte,
 		return answer, err
 	}
 
-	o.n.log.Info("an operator changes the members", "change", change.Verb, "node", change.ID, "from", r.RemoteAddr)
+	o.n.log.Info("an operator is changing the members", "change", change.Verb, "node", change.ID, "from", r.RemoteAddr)
 	switch change.Verb {
 	case "promote":
 		err = replica.Membership.Promote(ctx, change.ID)

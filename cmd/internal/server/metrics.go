@@ -42,7 +42,7 @@ func nodeMetrics(n *Node) *metric.Set {
 	set.Gauge("modmirror_blobs_unproven_bytes", "Always 0: a blob is checked before it is stored.")
 
 	problems := metric.OnScrape(set, func() (map[string]float64, bool) { return countProblems(n), true })
-	problems.Gauges("modmirror_problems", "Lasting faults that this node knows of. modmirror status describes them.",
+	problems.Gauges("modmirror_problems", "Persistent failures that this node knows of. modmirror status describes them.",
 		[]string{"kind"}, func(counts map[string]float64, emit metric.Emit) {
 			for kind, count := range counts {
 				emit(count, kind)

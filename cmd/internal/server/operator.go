@@ -84,7 +84,7 @@ func (o operator) catalogHandler() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !sending.TryAcquire() {
 			cluster.SendError(w,
-				fmt.Errorf("another backup receives the catalog of this node: ask again later, or another node: %w",
+				fmt.Errorf("another backup is receiving the catalog of this node: retry later, or use another node: %w",
 					artifact.ErrUnavailable))
 			return
 		}
@@ -106,7 +106,7 @@ func (o operator) catalogHandler() http.Handler {
 
 		// The response has begun, so the only way left to signal the error is to abort it.
 		if !errors.Is(err, r.Context().Err()) {
-			o.n.log.Warn("the catalog is sent to a backup in part", "to", r.RemoteAddr, "bytes", out.n, "err", err)
+			o.n.log.Warn("the catalog was only partly sent to a backup", "to", r.RemoteAddr, "bytes", out.n, "err", err)
 		}
 		panic(http.ErrAbortHandler)
 	})
@@ -171,7 +171,7 @@ func (o operator) retire(r api.Request, req api.RetireRequest) (api.Retirement, 
 		return api.Retirement{}, err
 	}
 	if st == nil {
-		return api.Retirement{}, errors.New("this mirror has no own checksum database")
+		return api.Retirement{}, errors.New("this mirror has no private checksum database")
 	}
 
 	var plan api.Retirement
@@ -185,7 +185,7 @@ func (o operator) retire(r api.Request, req api.RetireRequest) (api.Retirement, 
 
 	switch {
 	case plan.Name.Name == "":
-		return api.Retirement{}, fmt.Errorf("the own checksum database was never signed as %.200q; modmirror status lists its names",
+		return api.Retirement{}, fmt.Errorf("the private checksum database was never signed as %.200q; modmirror status lists its names",
 			req.Name)
 	case plan.Name.State == own.Active && plan.Next == "" && !req.Force:
 		return api.Retirement{}, fmt.Errorf("%s is the only active name, so its clients would get no new versions; add another key first (modmirror sumdb key), or use --force",
@@ -194,6 +194,6 @@ func (o operator) retire(r api.Request, req api.RetireRequest) (api.Retirement, 
 		return plan, nil
 	}
 
-	o.n.log.Info("an operator retires a name of the own checksum database", "name", req.Name, "from", r.RemoteAddr)
+	o.n.log.Info("an operator is retiring a name of the private checksum database", "name", req.Name, "from", r.RemoteAddr)
 	return plan, o.n.replica.Own.Retire(ctx, req.Name, req.By)
 }

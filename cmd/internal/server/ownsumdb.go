@@ -134,7 +134,7 @@ func checkOwnName(l *problem.List, name own.NameStatus, others []cluster.Status)
 	warnings := name.Warnings()
 	if len(warnings) == 0 && name.State == own.Active && !hasSigner {
 		l.Add(problem.OwnSumDBKey,
-			"checksum database "+name.Name+": no node that answers has its key, so new versions cannot be verified",
+			"checksum database "+name.Name+": no reachable node has its key, so new versions cannot be verified",
 			"start one with --own-sumdb-key-file")
 	}
 

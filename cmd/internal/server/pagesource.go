@@ -194,7 +194,7 @@ func completeness(now, t time.Time) (through time.Time, current bool) {
 
 // cardLabels has the label of a node's card for the kinds of problems that have their own.
 var cardLabels = map[problem.Kind]string{
-	problem.Unreachable:  "does not answer",
+	problem.Unreachable:  "unreachable",
 	problem.NotReady:     "not ready",
 	problem.Diverged:     "differs",
 	problem.ReadOnly:     "read-only",

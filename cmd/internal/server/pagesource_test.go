@@ -31,13 +31,13 @@ func TestHealthOfMember(t *testing.T) {
 		{edit(func(m *cluster.MemberView) { m.Ready, m.Writes = "", "" }), layout.OK, "healthy", ""},
 		{edit(func(m *cluster.MemberView) {
 			m.Alive, m.Error = false, "ask 10.0.0.7:3001 for /v1/status: connection refused"
-		}), layout.Bad, "does not answer", "n1 does not answer"},
+		}), layout.Bad, "unreachable", "n1 does not respond"},
 		{edit(func(m *cluster.MemberView) { m.Ready = "about to stop" }), layout.Bad, "not ready", "n1: about to stop"},
 		{edit(func(m *cluster.MemberView) { m.Roots = "no" }), layout.Bad, "differs", "n1 has a different catalog than n2: their roots differ at the same change"},
 		{edit(func(m *cluster.MemberView) { m.Writes = "disk full, ask 10.0.0.7:3001" }), layout.Warn, "read-only", "n1 takes no new artifacts: disk full, ask (address)"},
 		{edit(func(m *cluster.MemberView) { m.Problems.Add(problem.Disk, "low", "") }), layout.Warn, "disk low", "n1: low"},
 		{edit(func(m *cluster.MemberView) { m.Problems.Add(problem.Damage, "1 blob", "scrub") }), layout.Warn, "damaged", "n1: 1 blob; scrub"},
-		{edit(func(m *cluster.MemberView) { m.Missing, m.MissingFor = 2, &long }), layout.Warn, "behind", "n1 lacks 2 blobs since 60m"},
+		{edit(func(m *cluster.MemberView) { m.Missing, m.MissingFor = 2, &long }), layout.Warn, "behind", "n1 has been missing 2 blobs for 60m"},
 		{edit(func(m *cluster.MemberView) { m.MissingFor = &short }), layout.OK, "healthy", ""},
 	} {
 		v := cluster.View{From: "n2", Leader: "a", Nodes: []cluster.MemberView{c.m}}

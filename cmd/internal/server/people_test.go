@@ -75,8 +75,8 @@ func TestTokensOfPeople(t *testing.T) {
 		wantAnswer(z, far, session, "/v1/me", "", 401, advice)
 		wantAnswer(z, far, "mmt_p_GUESS", "/"+simSecret+"/a/@v/list", "", 401, advice)
 		wantAnswer(z, far, alice, "/"+simSecret+"/@v/list", "", 404, "only modules below")
-		wantAnswer(z, far, alice, "/"+simSecret+"/@v/v1.0.0.zip", "", 403, "no right")
-		wantAnswer(z, far, alice, "/"+simSecret+"/b/@v/list", "", 403, "no right")
+		wantAnswer(z, far, alice, "/"+simSecret+"/@v/v1.0.0.zip", "", 403, "no permission")
+		wantAnswer(z, far, alice, "/"+simSecret+"/b/@v/list", "", 403, "no permission")
 		wantAnswer(z, far, alice, "/v1/tokens", "", 403, "not an admin")
 
 		// Owners see and revoke only their own tokens.
@@ -95,7 +95,7 @@ func TestTokensOfPeople(t *testing.T) {
 		// session.
 		hash := `"hash":"` + strings.Repeat("ab", 32) + `"`
 		request := api.TokenRequest{Name: "root", Admin: true, Hash: strings.Repeat("ab", 32)}
-		wantAnswer(z, near, boss, "/v1/tokens", `{"name":"root","admin":true,`+hash+`}`, 403, "cannot make or rotate")
+		wantAnswer(z, near, boss, "/v1/tokens", `{"name":"root","admin":true,`+hash+`}`, 403, "cannot create or rotate")
 		n := near.serving().n
 		reader, err := n.rules.access.Verify(t.Context(), boss)
 		if err != nil {

@@ -47,7 +47,7 @@ func TestTypedCodeOfAnAdmin(t *testing.T) {
 		}
 
 		code, poll := far.startLogin(`{"admin":true}`)
-		boss.want(200, "POST /device", code, "comes from 198.51.100.7", "does not get that", "I ran this command")
+		boss.want(200, "POST /device", code, "comes from 198.51.100.7", "will not get the role", "I ran this command")
 		boss.want(400, "POST /device", code+"|decision=approve", "type the words")
 		boss.want(400, "POST /device", code+"|decision=approve|confirm=yes", "type the words")
 		far.want(200, "POST /v1/device/poll", poll, "pending")
@@ -64,7 +64,7 @@ func TestTypedCodeOfAnAdmin(t *testing.T) {
 		gets(poll, 403)
 
 		code, poll = near.startLogin(`{"admin":true}`)
-		boss.want(200, "POST /device", code, "admin role, and gets it")
+		boss.want(200, "POST /device", code, "admin role, and will get it")
 		boss.want(400, "POST /device", code+"|decision=approve", "type the words")
 		boss.want(200, "POST /device", code+"|decision=approve|confirm=I ran this command", "Approved")
 		gets(poll, 200)
@@ -99,7 +99,7 @@ func TestPeopleAtANodeThatIsCutOff(t *testing.T) {
 		dev.at(cut).want(503, "POST /refused/"+ms[1].String(), "reason=x", "cannot make changes now")
 		boss.at(cut).want(503, "POST /admin/waivers/approve", approval, "cannot make changes now")
 		code, devPoll := anonymous.startLogin(`{}`)
-		dev.want(404, "POST /device", code, "a node that does not answer")
+		dev.want(404, "POST /device", code, "a node that does not respond")
 		dev.at(cut).want(200, "POST /device", code+"|decision=approve", "Approved")
 		anonymous.want(503, "POST /v1/device/poll", devPoll, "existing ones keep working")
 		code, bossPoll := anonymous.startLogin(`{}`)

@@ -55,7 +55,7 @@ func (r *reporter) checkPolicy(ctx context.Context, l *problem.List) {
 		}
 		if f.Advisories == 0 {
 			l.Add(problem.Advisories,
-				"an advisory feed or --vulndb has no copy, so it refuses and serves nothing: "+f.Error,
+				"an advisory feed or --vulndb has no copy, so its advisories are neither enforced nor served: "+f.Error,
 				"see modmirror policy show")
 		} else {
 			l.Add(problem.Advisories,
@@ -81,7 +81,7 @@ func (r *reporter) checkSources(_ context.Context, l *problem.List) {
 		if err := r.n.sources.router.Blocked(match); err != nil {
 			l.Add(problem.PrivateSource, fmt.Sprintf("the source of the private modules %s is blocked: %v", match, err), "")
 		} else if unresponsive[match] {
-			l.Add(problem.PrivateSource, fmt.Sprintf("the source of the private modules %s does not answer", match), "")
+			l.Add(problem.PrivateSource, fmt.Sprintf("the source of the private modules %s does not respond", match), "")
 		}
 	}
 	for _, match := range r.n.modules.sources.Refusing() {
@@ -131,7 +131,7 @@ func (r *reporter) checkDisk(_ context.Context, l *problem.List) {
 			"see modmirror status on this node")
 	}
 	if !scrub.Stuck.IsZero() {
-		l.Add(problem.Scrub, "the disk does not answer the scrub", "")
+		l.Add(problem.Scrub, "the disk does not respond to the scrub", "")
 	} else if scrub.Late {
 		l.Add(problem.Scrub, "the scrub will not finish within --scrub-every", "raise --scrub-limit")
 	}
@@ -147,7 +147,7 @@ func (r *reporter) checkTimers(_ context.Context, l *problem.List) {
 	for _, job := range config.TimerJobs {
 		if _, err := os.Stat(filepath.Join(config.TimerState, job+".failed")); err == nil {
 			l.Add(problem.Backup, fmt.Sprintf("the last run of %s has failed", job),
-				fmt.Sprintf("see journalctl -u %s on this node, and then repeat it with systemctl start %s", job, job))
+				fmt.Sprintf("see journalctl -u %s on this node, and then rerun it with systemctl start %s", job, job))
 		}
 	}
 }

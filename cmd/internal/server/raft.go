@@ -84,7 +84,7 @@ func (m *membership) transferLeadership(ctx context.Context) {
 	defer cancel()
 	const anyVoter = ""
 	if err := m.n.later.replica.Load().Handover.Transfer(ctx, anyVoter); err != nil {
-		m.n.log.Warn("the leadership is not handed over; the others elect a new leader", "err", err)
+		m.n.log.Warn("the leadership was not handed over; the others elect a new leader", "err", err)
 	}
 }
 

@@ -20,7 +20,7 @@ const damagedCatalog = "the catalog is damaged: see this node's log, check the d
 var (
 	errNoLeader   = errors.New("the cluster has no leader: nothing new can be committed")
 	errNoMajority = errors.New("this node cannot reach the leader, or a majority of the voters: it can commit nothing new")
-	errNoCentre   = errors.New("the link to the centre fails; stored modules are served")
+	errNoCentre   = errors.New("the link to the primary mirror is failing; stored modules are served")
 )
 
 // Values for the writes argument of [Node.ready].

@@ -121,7 +121,7 @@ func TestDamagedCatalogIsNotReady(t *testing.T) {
 	defer n.Close()
 	harness.WaitFor(t, "the damage", func() bool { return n.ready(t.Context(), forReads) != nil })
 	for path, want := range map[string]string{"/readyz": "the catalog is damaged", "/status": "the catalog is damaged", "/example.com/other/@v/v1.0.0.mod": "the catalog is damaged",
-		"/index": "ask another node of its cluster"} {
+		"/index": "use another node of its cluster"} {
 		w := httptest.NewRecorder()
 		n.port.ServeHTTP(w, httptest.NewRequest("GET", path, nil))
 		if (w.Code != 503) != (path == "/status") || !strings.Contains(w.Body.String(), want) || strings.Contains(w.Body.String(), "example.com/kept") {

@@ -115,7 +115,7 @@ func (r *reloader) reload() api.Reloaded {
 
 	log.Info("reloaded the settings", "changed", strings.Join(result.Changed, ","))
 	for _, warning := range result.Warnings {
-		log.Warn("a setting may not do what it is meant to", "err", warning)
+		log.Warn("a setting may not work as intended", "err", warning)
 	}
 
 	r.needRestart.Store(&result.Restart)

@@ -40,7 +40,7 @@ func newRetryLoop(n *Node) retry.Loop {
 	r := &clientRetries{
 		n: n,
 		repeated: set.Counter("modmirror_retried_requests_total",
-			"Requests of clients that met a passing fault of another host, and were repeated."),
+			"Client requests that were retried after a transient error from another host."),
 	}
 	set.MustRegister(n.metrics)
 

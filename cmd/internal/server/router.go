@@ -88,7 +88,7 @@ func (rt *router) add(route Route, m *mirror.Mirror, adminPort *admin.ClientPort
 		adminPort.Bindings = append(adminPort.Bindings, route.Endpoints()...)
 		h = adminPort
 	case isPage || isAPI || route.right >= adminToken:
-		panic("the client port cannot check the right of the route " + route.Pattern)
+		panic("the client port cannot check the permission of the route " + route.Pattern)
 	case route.handler.get != nil:
 		o := route.handler.options
 		o.NoLogin = route.right == anyone

@@ -129,7 +129,7 @@ func (n *Node) trustDatabase(ctx context.Context, key string) error {
 			return err
 		}
 
-		n.port.Waiting("it waits for a leader of the cluster: %v", err)
+		n.port.Waiting("it is waiting for a leader of the cluster: %v", err)
 		if try == 0 {
 			n.log.Info("waiting for a leader of the cluster", "err", err)
 		}

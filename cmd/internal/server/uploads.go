@@ -15,7 +15,7 @@ func (n *Node) uploads() http.Handler {
 	proxies := n.config.Access.Proxies()
 	authenticate := func(r *http.Request) (*auth.Reader, error) {
 		if !admin.IsConfidential(r, proxies) {
-			return nil, artifact.Rejected("uploads need https; behind a balancer, the operator must set --trusted-proxies")
+			return nil, artifact.Rejected("uploads need https; behind a load balancer, the operator must set --trusted-proxies")
 		}
 		return n.rules.access.Reader(r)
 	}
@@ -43,6 +43,6 @@ func serveArtifactoryVersion(w http.ResponseWriter, r *http.Request) error {
 // refuseUpload sends a publisher to the centre.
 func (o *edgeFeature) refuseUpload(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Connection", "close") // the body is not read
-	http.Error(w, "this is an edge, which takes no uploads; publish to its primary mirror, with --server "+o.centreURL,
+	http.Error(w, "this is an edge, which accepts no uploads; publish to its primary mirror, with --server "+o.centreURL,
 		http.StatusForbidden)
 }

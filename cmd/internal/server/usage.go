@@ -122,7 +122,7 @@ func (u *usageService) answerPeer(r api.Request, have usage.Cursor) (usage.Repor
 
 func (u *usageService) noteBackup(r api.Request, note api.BackupNote) (api.None, error) {
 	if point, err := u.n.replica.Catalog.Point(r.Context()); err != nil || point.Cluster != note.Cluster {
-		return api.None{}, cmp.Or(err, artifact.BadRequest("the backup is that of another cluster"))
+		return api.None{}, cmp.Or(err, artifact.BadRequest("the backup belongs to another cluster"))
 	}
 
 	now := time.Now().UTC().Truncate(time.Second)

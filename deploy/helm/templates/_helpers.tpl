@@ -18,7 +18,7 @@ app.kubernetes.io/instance: {{ quote .Release.Name }}
 app.kubernetes.io/component: node
 {{- end }}
 
-{{/* The URL of the centre if the release has edges. With --reuse-values, a release of an older chart has no edge. */}}
+{{/* The URL of the primary mirror if the release has edges. With --reuse-values, a release of an older chart has no edge. */}}
 {{- define "modmirror.centre" -}}
 {{ (.Values.edge | default dict).centre | default "" }}
 {{- end }}

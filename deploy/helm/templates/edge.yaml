@@ -21,7 +21,7 @@ metadata:
 spec:
   replicas: {{ int .Values.edge.replicas }}
   strategy:
-    rollingUpdate: {maxUnavailable: 0, maxSurge: 1} # without the centre, only the old pods can serve
+    rollingUpdate: {maxUnavailable: 0, maxSurge: 1} # while the primary mirror is down, only the old pods can serve
   selector:
     matchLabels: {{- include "modmirror.nodeLabels" . | nindent 6 }}
   template:

@@ -42,7 +42,7 @@ func (s *keySet) discover(ctx context.Context) (doc discovery, err error) {
 type WrongIssuerError struct{ Named string }
 
 func (e *WrongIssuerError) Error() string {
-	return fmt.Sprintf("its discovery document is that of %.200q: %s", e.Named, e.Advice())
+	return fmt.Sprintf("its discovery document belongs to %.200q: %s", e.Named, e.Advice())
 }
 
 // Advice returns a suggestion for correcting the configuration.

@@ -18,7 +18,7 @@ func Check(issuers []Issuer) error {
 		hasJWTs, hasPeople := i.Audience != "", i.Client.ID != ""
 		duplicate := hasJWTs && forJWTs[i.URL] || hasPeople && forPeople[i.URL]
 		if duplicate {
-			return fmt.Errorf("issuer %s: it is there twice: put all rules into one entry", i.URL)
+			return fmt.Errorf("issuer %s: it is listed twice: put all rules into one entry", i.URL)
 		}
 		if hasPeople && len(forPeople) > 0 {
 			return fmt.Errorf("issuer %s: only one issuer may have a client-id, because a name must mean one person",
@@ -59,7 +59,7 @@ func (i *Issuer) check() error {
 	for _, r := range i.Rules {
 		err := r.check(needsOwner)
 		if errors.Is(err, errNoOwner) && !isShared(u) {
-			err = fmt.Errorf("%w; if only your company gets tokens of this issuer, add `own: true` to it", err)
+			err = fmt.Errorf("%w; if only your company gets tokens from this issuer, add `own: true` to it", err)
 		}
 		if err != nil {
 			return fmt.Errorf("issuer %s: %w", i.URL, err)

@@ -30,7 +30,7 @@ func TestRulesOfRealIssuers(t *testing.T) {
 		{other, false, "kubernetes.io.namespace", "ci", ""},
 		{other, false, "realm_access.roles", "dev", "add `own: true`"},
 		{other, true, "realm_access.roles", "dev", ""},
-		{other, true, "sub", "[a", "no pattern"},
+		{other, true, "sub", "[a", "not a pattern"},
 		{other, false, "workspaceUuid", "{1111}", ""},
 		{other, false, "sub", "{1111}:*", ""},
 		{other, false, "sub", "{*}:*", noOwner},

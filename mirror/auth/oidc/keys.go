@@ -169,11 +169,11 @@ func (s *keySet) refresh(now time.Time) {
 	saved, keys, err := s.fetch(ctx, now)
 	if err == nil {
 		if err := errors.Join(os.MkdirAll(filepath.Dir(s.file), 0o700), disk.ReplaceJSON(s.file, saved)); err != nil {
-			s.log.Warn("the keys of an issuer of tokens cannot be saved, so a restart loses them",
+			s.log.Warn("the keys of a token issuer cannot be saved, so a restart loses them",
 				"issuer", s.issuer, "err", err)
 		}
 	} else if s.isNewError(err) {
-		s.log.Warn("the keys of an issuer of tokens cannot be read, the ones read before stay in use",
+		s.log.Warn("the keys of a token issuer cannot be read; the previous keys stay in use",
 			"issuer", s.issuer, "err", err)
 	}
 
@@ -244,11 +244,11 @@ func (s *keySet) get(ctx context.Context, from string) ([]byte, error) {
 	defer resp.Body.Close()
 
 	if resp.StatusCode == http.StatusUnauthorized || resp.StatusCode == http.StatusForbidden {
-		return nil, fmt.Errorf("%s answers %s: it must be readable without a login; in Kubernetes, bind the ClusterRole "+
+		return nil, fmt.Errorf("%s returns %s: it must be readable without a login; in Kubernetes, bind the ClusterRole "+
 			"system:service-account-issuer-discovery to the group system:unauthenticated", from, resp.Status)
 	}
 	if resp.StatusCode != http.StatusOK {
-		return nil, retry.MarkStatus(fmt.Errorf("%s answers %s", from, resp.Status), resp.StatusCode, resp.Header)
+		return nil, retry.MarkStatus(fmt.Errorf("%s returns %s", from, resp.Status), resp.StatusCode, resp.Header)
 	}
 
 	b, err := bounded.ReadAll(resp.Body, maxResponseBytes)

@@ -77,7 +77,7 @@ func (v *Verifier) Limit(r auth.Reader) (auth.Reader, error) {
 	}
 
 	if len(v.providers) == 0 {
-		return auth.Reader{}, errors.New("this node has no sign-in provider, so the tokens of people are not valid here; " +
+		return auth.Reader{}, errors.New("this node has no sign-in provider, so personal tokens are not valid here; " +
 			"its operator can add the setting oidc")
 	}
 

@@ -26,7 +26,7 @@ var ownerClaims = []string{
 	"tid", // Entra
 }
 
-var errNoOwner = errors.New("a rule would let in everybody who can have a token of this issuer: " +
+var errNoOwner = errors.New("a rule would let in everybody who can get a token from this issuer: " +
 	"spell out the owner, such as acme/*, in one of the claims " + strings.Join(ownerClaims, ", "))
 
 // personalAccounts is the Entra tenant of all personal Microsoft accounts.

@@ -37,7 +37,7 @@ func (i *issuer) person(claims map[string]any) (auth.Reader, error) {
 		return r, fmt.Errorf("%s has no access to this mirror: no rule matches the account%s",
 			name, i.missingClaims(claims))
 	case overage:
-		i.log.Warn("a person lacks rights: "+overageAdvice, "issuer", i.URL, "person", name)
+		i.log.Warn("a person lacks permissions: "+overageAdvice, "issuer", i.URL, "person", name)
 	}
 
 	r.Name = name

@@ -206,13 +206,13 @@ func (p *Provider) claims(ctx context.Context, a Attempt, query url.Values) (map
 	from := CanonicalIssuer(query.Get("iss"))
 	switch {
 	case a.State == "" || query.Get("state") != a.State:
-		return nil, errors.New("the answer belongs to another sign-in")
+		return nil, errors.New("the response belongs to another sign-in")
 	case from != "" && from != p.URL(): // RFC 9207
-		return nil, errors.New("the answer comes from another provider")
+		return nil, errors.New("the response comes from another provider")
 	case query.Get("error") != "":
 		return nil, refusedBy(query.Get("error"), query.Get("error_description"))
 	case query.Get("code") == "":
-		return nil, errors.New("the answer of the provider has no code")
+		return nil, errors.New("the provider's response has no code")
 	}
 
 	doc, err := p.endpoints(ctx)
@@ -254,7 +254,7 @@ func (p *Provider) redeem(ctx context.Context, c *oauth2.Config, code, verifier 
 	case !answered:
 		return nil, unreachable(err)
 	case responseErr.ErrorCode == "" || responseErr.Response.StatusCode >= http.StatusInternalServerError:
-		return nil, unreachable(fmt.Errorf("its token endpoint answers with status %d",
+		return nil, unreachable(fmt.Errorf("its token endpoint returns status %d",
 			responseErr.Response.StatusCode))
 	}
 

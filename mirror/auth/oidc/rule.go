@@ -66,7 +66,7 @@ func (r *Rule) check(needsOwner bool) error {
 		}
 		for _, p := range patterns {
 			if _, err := path.Match(p, ""); err != nil || p == "" {
-				return fmt.Errorf("the claim %s: %q is no pattern", name, p)
+				return fmt.Errorf("the claim %s: %q is not a pattern", name, p)
 			}
 		}
 
@@ -198,7 +198,7 @@ var subjectWithIDs = regexp.MustCompile(`^repo:[\w-]+@\d+/`)
 
 // noRuleError returns the error for a valid token that no rule matches.
 func noRuleError(subject string) error {
-	const text = "no rule of this mirror is for the claims of the JWT"
+	const text = "no rule of this mirror matches the claims of the JWT"
 	if owner := subjectWithIDs.FindString(subject); owner != "" {
 		return fmt.Errorf("%s; its subject has IDs, so a pattern for sub must begin with %.100s", text, owner)
 	}

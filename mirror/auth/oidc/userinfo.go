@@ -90,7 +90,7 @@ func (p *Provider) userInfo(ctx context.Context, endpoint, accessToken string) (
 	case status >= http.StatusBadRequest && status <= http.StatusMethodNotAllowed:
 		return nil, fmt.Errorf("%w with status %d", errNoUserInfo, status)
 	case status != http.StatusOK:
-		return nil, fmt.Errorf("it answers with status %d", status)
+		return nil, fmt.Errorf("it returns status %d", status)
 	}
 
 	body, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes))

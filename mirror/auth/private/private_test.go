@@ -73,10 +73,10 @@ func TestReview(t *testing.T) {
 	}
 	want := []string{
 		"{a.io/*/* read by anyone [] }", "{a.io/hr refused [a.io/*/* a.io/*/docs] }", "{a.io/*/docs public [a.io/*/*] }",
-		"{b.io/app needs a right [b.io/app.git] }", "{b.io/app.git read by anyone [] the entry b.io/app decides about all its modules}",
+		"{b.io/app needs a right [b.io/app.git] }", "{b.io/app.git read by anyone [] the entry b.io/app takes precedence for all its modules}",
 		"{c.io/lib needs a right [c.io/lib.git] }", "{c.io/lib.git needs a right [] }",
 		"{*.d.io/[a-c]? refused [] }", "{d.io/a:* refused [] no module path matches it}", "{gopkg.in/user refused [] }", "{git*/v1 refused [] }",
-		"{e.local refused [] clients cannot ask for modules of the host e.local}",
+		"{e.local refused [] clients cannot request modules of the host e.local}",
 	}
 	if !slices.Equal(got, want) {
 		t.Errorf("Review = %q, want %q", got, want)

@@ -61,11 +61,11 @@ func (s *snapshot) whyUnused(e *entry, isHost func(string) bool) string {
 		winner := s.of(path)
 		switch {
 		case !isHost(host):
-			why = fmt.Sprintf("clients cannot ask for modules of the host %s", host)
+			why = fmt.Sprintf("clients cannot request modules of the host %s", host)
 		case winner == &e.Entry:
 			return ""
 		default:
-			why = fmt.Sprintf("the entry %s decides about all its modules", winner.Match)
+			why = fmt.Sprintf("the entry %s takes precedence for all its modules", winner.Match)
 		}
 	}
 

@@ -37,7 +37,7 @@ func (d *Decoder) Fail(format string, args ...any) {
 // Take returns the next n bytes. The result aliases the decoder's input.
 func (d *Decoder) Take(n int) []byte {
 	if d.Err != nil || n < 0 || n > len(d.Rest) {
-		d.Fail("cut short")
+		d.Fail("truncated")
 		return nil
 	}
 
@@ -84,7 +84,7 @@ func (d *Decoder) Int() int64 {
 func (d *Decoder) Bytes() []byte {
 	n := d.Int()
 	if n > int64(len(d.Rest)) {
-		d.Fail("cut short")
+		d.Fail("truncated")
 		return nil
 	}
 	return d.Take(int(n))

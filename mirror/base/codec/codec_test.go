@@ -18,9 +18,9 @@ func TestDecoder(t *testing.T) {
 
 func TestDecoderRefuses(t *testing.T) {
 	for data, want := range map[string]string{
-		"":              "cut short",
+		"":              "truncated",
 		"\x02":          "malformed flag",
-		"\x01\x02a":     "cut short",
+		"\x01\x02a":     "truncated",
 		"\x01\x81\x00a": "malformed number",
 		"\x01\x01abc":   "2 bytes too many",
 	} {

@@ -189,7 +189,7 @@ func (a *App) renew(ctx context.Context) (Login, time.Time, error) {
 		return Login{}, time.Time{}, err
 	}
 	if token.Token == "" || strings.ContainsAny(token.Token, "\r\n") {
-		return Login{}, time.Time{}, errors.New("GitHub answers without a token")
+		return Login{}, time.Time{}, errors.New("GitHub returned no token")
 	}
 
 	return Login{secret: token.Token, bearer: true, issuer: a}, token.Expires, nil
@@ -234,7 +234,7 @@ func (a *App) callAPI(ctx context.Context, method, path, appJWT string, v any) e
 		return retry.MarkTransport(fmt.Errorf("%s %s: %w", method, a.api+path, err))
 	}
 	if err := json.Unmarshal(b, v); err != nil {
-		return fmt.Errorf("%s %s: the answer is not the expected JSON", method, a.api+path)
+		return fmt.Errorf("%s %s: the response is not the expected JSON", method, a.api+path)
 	}
 	return nil
 }

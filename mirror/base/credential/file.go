@@ -72,7 +72,7 @@ func (f *File) Login() Login {
 		f.loggedErr = ""
 	case err.Error() != f.loggedErr:
 		f.loggedErr = err.Error()
-		f.log.Warn("a credential cannot be read; the one read before stays in use", "file", f.Name(), "err", err)
+		f.log.Warn("a credential cannot be read; the previous one stays in use", "file", f.Name(), "err", err)
 	}
 	return f.login
 }

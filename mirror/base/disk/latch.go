@@ -186,7 +186,7 @@ func (l *Latch) Watch(operation string, write func() error) error {
 // operation returns.
 func (l *Latch) beginHang(operation string) (end func()) {
 	pauseName := fmt.Sprint("hang ", l.hangs.Add(1))
-	hangErr := fmt.Errorf("the disk hangs: %q has been hanging for %v, and nothing is written until it is over: %w",
+	hangErr := fmt.Errorf("the disk hangs: %q has been hanging for %v, and nothing is written until it returns: %w",
 		operation, l.hangTimeout, artifact.ErrUnavailable)
 
 	clearHang := l.diskHealth().noteHang(hangErr)

@@ -151,7 +151,7 @@ func (s *Space) update(usage Usage, ok bool) {
 	case !full && s.isFull:
 		s.log.Info("the disk is no longer full", attrs...)
 	case low && !s.isLow:
-		s.log.Warn("the disk runs low: free some space, or new versions will be refused",
+		s.log.Warn("disk space is low: free some space, or new versions will be refused",
 			append(attrs, "threshold", Size(int64(lowBytes)))...)
 	case !low && s.isLow:
 		s.log.Info("disk space is no longer low", attrs...)

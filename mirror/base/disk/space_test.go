@@ -36,14 +36,14 @@ func TestSpaceStates(t *testing.T) {
 			err   string
 		}{
 			{"room", func() {}, "", "", ""},
-			{"just low", func() { r.Free = 5*gb - 1 }, "low", "level=WARN msg=\"the disk runs low", ""},
+			{"just low", func() { r.Free = 5*gb - 1 }, "low", "level=WARN msg=\"disk space is low", ""},
 			{"at the border", func() { r.Free = 5*gb + 1 }, "low", "", ""},
 			{"lower", func() { r.Free = gb }, "low", "", ""},
 			{"full", func() { r.Free = maxReserve - 1 }, "full", "level=ERROR msg=\"the disk is full", "no space: need more than 104.9 MB for the log and the catalog, have 104.9 MB and 50000 files free"},
 			{"at that border", func() { r.Free = maxReserve + 1 }, "full", "", "no space"},
 			{"not full", func() { r.Free = maxReserve * 3 / 2 }, "low", "level=INFO msg=\"the disk is no longer full", ""},
 			{"not low", func() { r.Free = 7 * gb }, "", "level=INFO msg=\"disk space is no longer low", ""},
-			{"few files", func() { r.FreeFiles = 4_999 }, "low", "level=WARN msg=\"the disk runs low", ""},
+			{"few files", func() { r.FreeFiles = 4_999 }, "low", "level=WARN msg=\"disk space is low", ""},
 			{"no files", func() { r.FreeFiles = 0 }, "full", "level=ERROR msg=\"the disk is full", "need more than 1000 files, have 7.0 GB and 0 files free"},
 			{"files again", func() { r = sound }, "", "level=INFO msg=\"the disk is no longer full", ""},
 			{"any number of files", func() { r.Files, r.FreeFiles = 0, 0 }, "", "", ""},

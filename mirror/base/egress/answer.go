@@ -27,7 +27,7 @@ func (e *Error) Error() string {
 	if e.Status == 0 {
 		return fmt.Sprintf("the HTTP proxy cannot be reached: %v; %s", e.Err, e.Remedy())
 	}
-	return fmt.Sprintf("the HTTP proxy answers %d %s in place of %s; %s",
+	return fmt.Sprintf("the HTTP proxy returns %d %s in place of %s; %s",
 		e.Status, http.StatusText(e.Status), e.Host, e.Remedy())
 }
 

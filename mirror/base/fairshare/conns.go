@@ -66,7 +66,7 @@ func NewConns(ln net.Listener, max, perClient int, reg prometheus.Registerer) *C
 	}
 
 	var set metric.Set
-	c.open = set.Gauge("modmirror_connections_open", "Connections of clients.")
+	c.open = set.Gauge("modmirror_connections_open", "Client connections.")
 	closed := set.CounterVec("modmirror_connections_closed_total",
 		"Connections closed because there were too many: idle ones, to make room (evicted), or new ones (refused).",
 		"reason")

@@ -59,7 +59,7 @@ func (h Health) Err() error {
 	if h.State < Down {
 		return nil
 	}
-	return fmt.Errorf("no answer since %s: %v: %w", h.Since.UTC().Format(time.RFC3339), h.Cause, artifact.ErrUnavailable)
+	return fmt.Errorf("no response since %s: %v: %w", h.Since.UTC().Format(time.RFC3339), h.Cause, artifact.ErrUnavailable)
 }
 
 // IsConfirmed reports whether the host is Down, or has been Silent for [ConfirmAfter].
@@ -204,7 +204,7 @@ func (h *Host) admitSilent(now time.Time) error {
 // The caller holds h.mu.
 func (h *Host) silenceError(now time.Time) *Fault {
 	f := &Fault{counted: true}
-	f.Err = fmt.Errorf("no answer to any request for %v: %w",
+	f.Err = fmt.Errorf("no response to any request for %v: %w",
 		now.Sub(h.silentSince).Round(time.Second), artifact.ErrSilent)
 	if now.Sub(h.confirmedAt) <= freshFor {
 		f.Since = h.silentSince

@@ -245,7 +245,7 @@ func (h *Host) failingSince(file *streak, now time.Time) (since time.Time) {
 
 // rejectionError returns the error for a request that is not sent. The caller holds h.mu.
 func (h *Host) rejectionError(file *streak, now time.Time) error {
-	err := fmt.Errorf("not asked now, because its last requests failed (%s): %w", h.cause, artifact.ErrUnavailable)
+	err := fmt.Errorf("not contacted now, because its last requests failed (%s): %w", h.cause, artifact.ErrUnavailable)
 	if file != nil {
 		err = file.lastErr
 	}

@@ -173,9 +173,9 @@ func causeOf(f *Fault) string {
 	case errors.As(f, new(*net.DNSError)):
 		return "its name does not resolve"
 	case isTimeout(f):
-		return "no answer in time"
+		return "no response in time"
 	}
-	return "no complete answer"
+	return "no complete response"
 }
 
 func isTimeout(err error) bool {

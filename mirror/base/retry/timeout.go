@@ -22,6 +22,6 @@ func ExplainTimeout(ctx context.Context, log *slog.Logger, source string, err er
 		return err
 	}
 
-	log.Info("no answer in time", "who", source, "after", budgetErr.Budget, "err", err)
-	return fmt.Errorf("%s did not answer within %v: %w", source, budgetErr.Budget, context.DeadlineExceeded)
+	log.Info("no response in time", "who", source, "after", budgetErr.Budget, "err", err)
+	return fmt.Errorf("%s did not respond within %v: %w", source, budgetErr.Budget, context.DeadlineExceeded)
 }

@@ -17,7 +17,7 @@ func TestExplainTimeout(t *testing.T) {
 	late, cancel := context.WithTimeoutCause(t.Context(), 0, &task.BudgetError{Budget: time.Minute})
 	defer cancel()
 	cut := fmt.Errorf("dial 192.0.2.1: %w", context.DeadlineExceeded)
-	if err := ExplainTimeout(late, log, "the upstream", cut); err.Error() != "the upstream did not answer within 1m0s: context deadline exceeded" || !errors.Is(err, context.DeadlineExceeded) {
+	if err := ExplainTimeout(late, log, "the upstream", cut); err.Error() != "the upstream did not respond within 1m0s: context deadline exceeded" || !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("after the budget: %v", err)
 	}
 	refused := errors.Join(artifact.ErrVerification, context.DeadlineExceeded)

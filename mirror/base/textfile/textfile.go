@@ -20,7 +20,7 @@ func Decode(data []byte) (string, error) {
 	if !isUTF16 {
 		text = string(data)
 	} else if len(data)%2 != 0 {
-		return "", errors.New(" it is UTF-16, and its last character is cut off")
+		return "", errors.New(" it is UTF-16, and its last character is truncated")
 	}
 	text = strings.TrimPrefix(text, "\ufeff")
 

@@ -102,7 +102,7 @@ type queuedFile struct {
 func New(c Config) *Prefetcher {
 	var metrics metric.Set
 	results := metrics.CounterVec("modmirror_mirror_look_ahead_total",
-		"Infos, go.mod files and zips queued for look-ahead, by result. "+
+		"Infos, go.mod files and zips queued for prefetch, by result. "+
 			"A fetched file is later also counted as useful or useless.", "end")
 	for _, result := range []string{"fetched", "held", "failed", "dropped", "useful", "useless"} {
 		results.WithLabelValues(result)

@@ -44,7 +44,7 @@ func (r *Resolver) upstreamList(ctx context.Context, path string) ([]byte, error
 // invalid lines are ignored later, as in the go command.
 func checkList(body []byte) error {
 	if !utf8.Valid(body) || bytes.ContainsAny(body, "<\x00") {
-		return fmt.Errorf("the upstream's answer is not a list: %w", artifact.ErrMalformed)
+		return fmt.Errorf("the upstream's response is not a list: %w", artifact.ErrMalformed)
 	}
 	return nil
 }
@@ -84,7 +84,7 @@ func (r *Resolver) publishListing(ctx context.Context, l artifact.Listing, omitt
 
 	if omitted > 0 {
 		r.config.Log.Warn("a list is too long for the catalog: "+
-			"offline and after a restart, its oldest versions are missing unless they are held",
+			"offline and after a restart, its oldest versions are missing unless they are stored",
 			"module", l.Path, "kept", len(l.Versions), "missing", omitted)
 	}
 

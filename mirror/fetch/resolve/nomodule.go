@@ -77,7 +77,7 @@ func (c Catalog) isListedAsNoModule(ctx context.Context, path string) bool {
 // noModuleError returns the "not found" error for a path that the catalog records as not being a
 // module.
 func noModuleError(path, name string) error {
-	return &CacheableError{artifact.NotExist("%s %s: the upstream had no such module when it was last asked",
+	return &CacheableError{artifact.NotExist("%s %s: the upstream had no such module when it was last queried",
 		path, name)}
 }
 
@@ -202,7 +202,7 @@ func (n *noModules) publish(ctx context.Context, path string, op artifact.Op) er
 	err := n.config.Index.PublishListing(ctx, l)
 	// Even if the write failed, this node remembers the 404 until it restarts.
 	if err != nil {
-		n.config.Log.Info("cannot store in the catalog that there is no such module", "module", path, "err", err)
+		n.config.Log.Info("cannot record in the catalog that there is no such module", "module", path, "err", err)
 	}
 	return err
 }

@@ -114,7 +114,7 @@ func (r *Resolver) fallback(ctx context.Context, mv module.Version, err error) (
 
 	// An upstream that refuses requests counts as down: the mirror's credentials may have expired.
 	if (down || errors.Is(err, artifact.ErrPolicy)) && r.isKnownAbsent(ctx, mv) {
-		return nil, &CacheableError{artifact.NotExist("%s: the upstream had no such version when it was last asked",
+		return nil, &CacheableError{artifact.NotExist("%s: the upstream had no such version when it was last queried",
 			mv)}
 	}
 	return nil, err

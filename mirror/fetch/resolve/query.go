@@ -128,7 +128,7 @@ func parseResolved(body []byte, path string) ([]byte, error) {
 		return nil, err
 	}
 	if err := module.Check(path, info.Version); err != nil {
-		return nil, fmt.Errorf("the upstream answers with version %s, which this path cannot have: %w",
+		return nil, fmt.Errorf("the upstream returned version %s, which this path cannot have: %w",
 			info.Version, artifact.ErrMalformed)
 	}
 	return info.JSON(), nil

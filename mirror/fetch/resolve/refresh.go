@@ -144,7 +144,7 @@ func (p *pathCache) askOrFallBack(ctx context.Context, path string) (*entry, err
 	if artifact.IsAbsent(err) && (older == nil || older.notFoundErr != nil) {
 		log = p.config.Log.Debug // go get probes each prefix of a package path, and expects 404s
 	}
-	log("no newer answer from upstream", "module", path, "class", p.name, "err", err)
+	log("no newer response from upstream", "module", path, "class", p.name, "err", err)
 	return older, olderErr
 }
 

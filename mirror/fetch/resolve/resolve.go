@@ -126,7 +126,7 @@ func New(c Config) *Resolver {
 
 	var metrics metric.Set
 	stale := metrics.CounterVec("modmirror_mirror_stale_answers_total",
-		"Lists and @latest answered with an older state because the upstream did not answer.", "class")
+		"Lists and @latest served stale because the upstream did not respond.", "class")
 	metrics.MustRegister(c.Metrics)
 
 	visible := visibleIndex{Index: c.Index, private: c.Private, shadowed: c.Shadowed}

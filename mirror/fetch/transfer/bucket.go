@@ -216,7 +216,7 @@ func (b *Bucket) get(ctx context.Context, confirmed bool, ref artifact.Ref,
 			b.lastTimeout.Store(new(time.Now()))
 		}
 		b.noteFailure()
-		return fmt.Errorf("no answer within %v: %w", wait, artifact.ErrUnavailable)
+		return fmt.Errorf("no response within %v: %w", wait, artifact.ErrUnavailable)
 	}
 	if err == nil || errors.Is(err, fs.ErrNotExist) {
 		b.timeouts.Store(0)

@@ -176,7 +176,7 @@ func (s *Server) Relay(ctx context.Context, w artifact.Want) error {
 		return nil
 	}
 	if config.Peers == nil && config.Bucket == nil {
-		return fmt.Errorf("this node has no other nodes to ask: %w", artifact.ErrUnavailable)
+		return fmt.Errorf("this node has no other nodes to query: %w", artifact.ErrUnavailable)
 	}
 	if err := config.Store.Err(); err != nil {
 		return err

@@ -185,7 +185,7 @@ func (s *Feeds) install(ctx context.Context, source string, f *feed, body io.Rea
 			return fmt.Errorf("the feed shrank from %d to %d advisories; "+
 				"to accept that, rename the file or append #2 to the URL", old.entries, x.entries)
 		case fromPeer && x.modified.Before(old.modified):
-			return errors.New("the copy of another node is older")
+			return errors.New("the copy from another node is older")
 		case x.vulndb == nil && source == s.config.VulnDB:
 			return fmt.Errorf("not a Go vulnerability database: want a zip of at most %d MiB with index/modules.json",
 				maxVulnDB>>20)

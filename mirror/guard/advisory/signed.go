@@ -32,7 +32,7 @@ func SignedSource(source string) string {
 
 func isSigned(source string) bool { return strings.HasPrefix(source, signedPrefix) }
 
-var errNotSent = errors.New("the centre's current copy has not arrived here, over the link or in a bundle")
+var errNotSent = errors.New("the primary mirror's current copy has not arrived here, over the link or in a bundle")
 
 // Pins lists the feeds that the centre's signed rules require, with their expected digests.
 type Pins struct {

@@ -100,7 +100,7 @@ func (c *Config) open(ctx context.Context, source, lastTag string) (body io.Read
 	if resp.StatusCode == http.StatusNotModified && lastTag != "" {
 		return nil, lastTag, nil
 	}
-	return nil, "", fmt.Errorf("the server answers %d %s", resp.StatusCode, http.StatusText(resp.StatusCode))
+	return nil, "", fmt.Errorf("the server returns %d %s", resp.StatusCode, http.StatusText(resp.StatusCode))
 }
 
 // checkRedirect prevents a feed's server from redirecting this node to plain HTTP services on the

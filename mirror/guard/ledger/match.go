@@ -41,7 +41,7 @@ func (q Query) Selector() (names.Selector, error) {
 			return s, fmt.Errorf("%.100q can match no module; try '%s'", q.Match, better)
 		}
 		if strings.Count(q.Match, "@") > 1 {
-			return s, fmt.Errorf("%.100q has more than one @; all patterns share one range, so ask for each module separately", q.Match)
+			return s, fmt.Errorf("%.100q has more than one @; all patterns share one range, so query each module separately", q.Match)
 		}
 	}
 	return s, err

@@ -205,7 +205,7 @@ func (n *Notifier) post(ctx context.Context, client *http.Client, body []byte) e
 	resp.Body.Close()
 
 	if resp.StatusCode/100 != 2 {
-		return fmt.Errorf("the webhook answers %d", resp.StatusCode)
+		return fmt.Errorf("the webhook returns %d", resp.StatusCode)
 	}
 	return nil
 }

@@ -124,7 +124,7 @@ func (p *parser) parseFile(root *yaml.Node) {
 	}
 
 	if p.needsFeed != nil && len(p.Feeds()) == 0 {
-		p.fail(p.needsFeed, `only a feed can name fixes; add an advisories rule, if need be with "refuse: none"`)
+		p.fail(p.needsFeed, `only a feed can name fixes; add an advisories rule, if necessary with "refuse: none"`)
 	}
 	if len(p.rules) > artifact.MaxPolicyRules || len(p.Feeds()) > maxFeeds {
 		p.fail(root, "a policy has at most %d rules and %d feeds", artifact.MaxPolicyRules, maxFeeds)
@@ -192,7 +192,7 @@ func (p *parser) parseKindFields(n *yaml.Node, fields map[string]*yaml.Node, r *
 	switch kind := r.kind; kind {
 	case kindAllow:
 		if p.defaultDeny == nil {
-			p.fail(n, `an allow rule needs "default: deny" at the top of the file; to open another rule, use except or a waiver`)
+			p.fail(n, `an allow rule needs "default: deny" at the top of the file; for an exception to another rule, use except or a waiver`)
 		}
 
 	case kindHold:

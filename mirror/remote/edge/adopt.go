@@ -52,7 +52,7 @@ func (c *Client) adoptRules(ctx context.Context) {
 		err := c.config.Adopt(ctx, pending.signed, pending.body, pending.key)
 		c.briefer.wake.Notify()
 		if err != nil && ctx.Err() == nil && c.state().adoptErr == nil {
-			c.config.Log.Error("cannot adopt the rules of the centre", "err", err)
+			c.config.Log.Error("cannot adopt the rules of the primary mirror", "err", err)
 		}
 
 		c.updateLink(func(s *linkState) {

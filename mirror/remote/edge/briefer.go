@@ -183,7 +183,7 @@ func (b *briefer) reportError(err error) {
 	case time.Since(b.failingSince) < 2*briefRetryDelay:
 		return
 	case b.client.state().briefErr == nil:
-		b.client.config.Log.Warn("cannot get or store the findings of the centre", "err", err)
+		b.client.config.Log.Warn("cannot get or store the findings of the primary mirror", "err", err)
 	}
 
 	b.client.updateLink(func(s *linkState) { s.briefErr = err })
@@ -333,7 +333,7 @@ func (b *briefer) nextBatch() map[string]string {
 	return have
 }
 
-var errNoBriefing = unavailable("the centre cannot describe a module; see its log")
+var errNoBriefing = unavailable("the primary mirror cannot describe a module; see its log")
 
 // fetch requests a [Briefing] for each given module from the centre, and stores the results. The
 // have argument maps each module path to the digest of the briefing that the edge already has.

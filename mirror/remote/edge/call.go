@@ -29,12 +29,12 @@ const (
 )
 
 // ErrImpostor means that a response is not validly signed by the centre.
-var ErrImpostor = fmt.Errorf("the answer is not signed with the key in the edge's token; check the URL, "+
-	"or get a new token if the centre's key was replaced: %w", artifact.ErrUnavailable)
+var ErrImpostor = fmt.Errorf("the response is not signed with the key in the edge's token; check the URL, "+
+	"or get a new token if the primary mirror's key was replaced: %w", artifact.ErrUnavailable)
 
 // ErrRevoked means that the centre has rejected the edge's own token. It does not indicate a
 // problem with a client's credential.
-var ErrRevoked = fmt.Errorf("the centre refuses the token of this edge, because it is revoked or has expired; "+
+var ErrRevoked = fmt.Errorf("the primary mirror refuses the token of this edge, because it is revoked or has expired; "+
 	"its operator needs a new one from modmirror token add --edge: %w", artifact.ErrUnavailable)
 
 // call sends a request to the centre, and verifies and decodes the signed response. The timeout
@@ -53,7 +53,7 @@ func (c *Client) call(ctx context.Context, path string, timeout time.Duration,
 
 	body, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
 	if err != nil {
-		return verifier, retry.Mark(unavailable("the answer of the centre is cut short: %v", err))
+		return verifier, retry.Mark(unavailable("the response from the primary mirror is truncated: %v", err))
 	}
 
 	// A decoding error can be ignored, because the signature is verified below.
@@ -63,7 +63,7 @@ func (c *Client) call(ctx context.Context, path string, timeout time.Duration,
 	}
 
 	if err := json.Unmarshal(body, response); err != nil {
-		return verifier, unavailable("the answer of the centre is malformed: %v", err)
+		return verifier, unavailable("the response from the primary mirror is malformed: %v", err)
 	}
 	return verifier, nil
 }
@@ -106,9 +106,9 @@ func (c *Client) post(ctx context.Context, path string, timeout time.Duration,
 	if err != nil {
 		defer cancel()
 		if timedOut := !headerTimer.Stop(); timedOut {
-			return nil, verifier, retry.Mark(unavailable("the centre has not answered within %v", timeout))
+			return nil, verifier, retry.Mark(unavailable("the primary mirror has not responded within %v", timeout))
 		}
-		unreachableErr := unavailable("the centre cannot be reached: %v", err)
+		unreachableErr := unavailable("the primary mirror cannot be reached: %v", err)
 		return nil, verifier, retry.Either(unreachableErr, retry.MarkTransport(err))
 	}
 
@@ -158,10 +158,10 @@ func statusError(resp *http.Response) error {
 		// Every release that can issue edge tokens also serves the edge routes. A 404 or 405
 		// without the centre's header must therefore come from some other server.
 		if status == http.StatusNotFound || status == http.StatusMethodNotAllowed {
-			return retry.Mark(unavailable("another server answers in place of the centre (status %d); check that a node of "+
-				"the centre runs behind this URL", status))
+			return retry.Mark(unavailable("another server responds in place of the primary mirror (status %d); check that a node of "+
+				"the primary mirror runs behind this URL", status))
 		}
-		return retry.MarkStatus(unavailable("the centre or a proxy before it answers with status %d", status),
+		return retry.MarkStatus(unavailable("the primary mirror or a proxy in front of it returns status %d", status),
 			status, resp.Header)
 	}
 
@@ -173,7 +173,7 @@ func statusError(resp *http.Response) error {
 	case http.StatusForbidden:
 		return fmt.Errorf("%s: %w", text, artifact.ErrPolicy)
 	}
-	return retry.MarkStatus(unavailable("the centre answers with status %d: %s", status, text), status, resp.Header)
+	return retry.MarkStatus(unavailable("the primary mirror returns status %d: %s", status, text), status, resp.Header)
 }
 
 func unavailable(format string, args ...any) error {
@@ -190,4 +190,4 @@ func linkError(err error) error {
 }
 
 // errStaleResponse means that a response is older than one that the edge has already received.
-var errStaleResponse = retry.Mark(unavailable("a node of the centre lacks a change that this edge has seen"))
+var errStaleResponse = retry.Mark(unavailable("a node of the primary mirror lacks a change that this edge has seen"))

@@ -35,7 +35,7 @@ func loadFindings(c Config) *findingsCache {
 	var file findingsFile
 	_, err := disk.ReadJSON(f.path, &file)
 	if err != nil {
-		c.Log.Warn("cannot read the findings of the centre; until it answers, only its rules decide", "err", err)
+		c.Log.Warn("cannot read the findings of the primary mirror; until it responds, only its rules decide", "err", err)
 	}
 
 	f.briefed.Store(err == nil && file.Format == findingsFormat && file.Modules != nil)

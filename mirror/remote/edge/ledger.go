@@ -59,7 +59,7 @@ func (c *Client) sendLedger(ctx context.Context) {
 			failures++
 		}
 		if failures == 2 && ctx.Err() == nil { // an isolated failure is not worth a warning
-			c.config.Log.Warn("cannot send the ledger to the centre; the rows stay queued", "err", err)
+			c.config.Log.Warn("cannot send the ledger to the primary mirror; the rows stay queued", "err", err)
 		}
 
 		c.updateLink(func(s *linkState) {
@@ -135,7 +135,7 @@ func (c *Client) shutdown(ctx context.Context) {
 		// Best effort: if this last poll fails, the centre merely lists this edge as silent.
 		_, _ = c.call(ctx, PollPath, shutdownTimeout, q, new(News))
 	} else if unsent := c.Status().Unsent; unsent > 0 {
-		c.config.Log.Warn("the centre may lack rows of the ledger until this edge starts again with the same data directory",
+		c.config.Log.Warn("the primary mirror may lack rows of the ledger until this edge starts again with the same data directory",
 			"rows", unsent, "err", err)
 	}
 }

@@ -100,10 +100,10 @@ func (c *Client) Status() Status {
 		s.Error = artifact.PublicText(link.err, printable.MaxText)
 	case link.adoptErr != nil:
 		// The error text could reveal a private module, so it is only logged.
-		s.Error = "the centre's newest rules cannot be adopted; see the log"
+		s.Error = "the primary mirror's newest rules cannot be adopted; see the log"
 	case link.briefErr != nil:
 		s.Current = false
-		s.Error = "the centre's findings about some stored modules are missing; see the log"
+		s.Error = "the primary mirror's findings about some stored modules are missing; see the log"
 	}
 
 	if c.config.Ledger != nil {
@@ -153,4 +153,4 @@ func (c *Client) SourceHealth(pattern string) retry.Health {
 	return retry.Health{}
 }
 
-var errSourceDown = unavailable("the centre cannot reach the source")
+var errSourceDown = unavailable("the primary mirror cannot reach the source")

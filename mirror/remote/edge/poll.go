@@ -97,9 +97,9 @@ func (c *Client) notePoll(err error) {
 
 	switch {
 	case err == nil && (last.loggedError != "" || last.lastContact.IsZero()):
-		c.config.Log.Info("the centre answers", "centre", c.config.URL, "edge", c.tokens.identity().Name)
+		c.config.Log.Info("the primary mirror responds", "centre", c.config.URL, "edge", c.tokens.identity().Name)
 	case err != nil && logged != last.loggedError:
-		c.config.Log.Warn("the link to the centre fails", "centre", c.config.URL, "err", err)
+		c.config.Log.Warn("the link to the primary mirror is failing", "centre", c.config.URL, "err", err)
 	}
 }
 
@@ -137,7 +137,7 @@ func (c *Client) poll(ctx context.Context) error {
 		return errStaleResponse
 	}
 	if link.mark.Cluster != "" && link.mark.Cluster != news.Mark.Cluster {
-		c.config.Log.Warn("the centre has a new cluster id, so it was restored", "cluster", news.Mark.Cluster)
+		c.config.Log.Warn("the primary mirror has a new cluster id, so it was restored", "cluster", news.Mark.Cluster)
 	}
 	c.updateLink(func(s *linkState) { s.mark, s.outages = news.Mark, news.Outages })
 	c.noteProtocol(&news, began)

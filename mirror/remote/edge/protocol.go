@@ -64,10 +64,10 @@ func FormatToken(secret, verifierKey string) string { return secret + keySeparat
 func ParseToken(token string) (secret, verifierKey string, err error) {
 	secret, verifierKey, found := strings.Cut(strings.TrimSpace(token), keySeparator)
 	if !found || !strings.HasPrefix(secret, tokenPrefix) {
-		return "", "", errors.New("this is not the token of an edge; run modmirror token add NAME --edge at the centre")
+		return "", "", errors.New("this is not the token of an edge; run modmirror token add NAME --edge at the primary mirror")
 	}
 	if _, err := note.NewVerifier(verifierKey); err != nil || strings.ContainsAny(secret, " \t\r\n") {
-		return "", "", errors.New("the token of the edge is cut short or altered; copy the whole line")
+		return "", "", errors.New("the token of the edge is truncated or altered; copy the whole line")
 	}
 	return secret, verifierKey, nil
 }

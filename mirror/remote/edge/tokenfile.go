@@ -41,7 +41,7 @@ func loadTokenCache(c Config, key string) *tokenCache {
 
 	_, err := disk.ReadJSON(m.path, &m.file)
 	if err != nil {
-		c.Log.Warn("cannot read the remembered tokens", "err", err)
+		c.Log.Warn("cannot read the cached tokens", "err", err)
 	}
 
 	usable := m.file.Format == tokenFileFormat && m.file.Key == key && m.file.Tokens != nil
@@ -76,7 +76,7 @@ func (m *tokenCache) keepSaved(ctx context.Context) {
 		err := m.save()
 		if err != nil {
 			if !failing {
-				m.log.Warn("cannot save the remembered tokens; after a restart, clients need the centre", "err", err)
+				m.log.Warn("cannot save the cached tokens; after a restart, clients need the primary mirror", "err", err)
 			}
 			m.dirty.Notify()
 		}

@@ -104,14 +104,14 @@ func (c *Client) verifyAtCentre(ctx context.Context, cred Credential) (Reader, e
 
 	release, err := c.verifySlots.Take(ctx)
 	if err != nil {
-		return Reader{}, unavailable("too many unknown credentials are waiting for the centre to verify them")
+		return Reader{}, unavailable("too many unknown credentials are waiting for the primary mirror to verify them")
 	}
 	defer release()
 
 	select {
 	case <-c.firstPollDone:
 	case <-ctx.Done():
-		return Reader{}, retry.Mark(unavailable("the centre has not answered since this edge started"))
+		return Reader{}, retry.Mark(unavailable("the primary mirror has not responded since this edge started"))
 	}
 	if err := c.state().checkUsable(c.config.RetryFor); err != nil {
 		return Reader{}, err
@@ -164,7 +164,7 @@ func (c *Client) lookUpReaders(ctx context.Context, list []Credential) (resp Rea
 	case resp.Mark.Before(req.Mark):
 		return resp, errStaleResponse
 	case len(resp.List) != len(list):
-		return resp, unavailable("the centre returned results for %d of %d credentials", len(resp.List), len(list))
+		return resp, unavailable("the primary mirror returned results for %d of %d credentials", len(resp.List), len(list))
 	}
 	return resp, nil
 }

@@ -105,7 +105,7 @@ func parsePage(body io.Reader, q Query) (list []Entry, err error) {
 		last = e.Timestamp
 
 		if len(list) == q.limit() {
-			return nil, malformed("the feed has more than the %d entries that were asked for", q.limit())
+			return nil, malformed("the feed has more than the %d entries that were requested", q.limit())
 		}
 
 		list = append(list, e)

@@ -42,7 +42,7 @@ func TestPageRefused(t *testing.T) {
 		"before since":    strings.Replace(a, "2020", "2019", 1),
 		"more than asked": b + "\n" + a + "\n" + a,
 		"no JSON":         "<html>",
-		"cut short":       a[:40],
+		"truncated":       a[:40],
 		"many parts":      strings.Replace(a, "}", `,"Parts":[`+strings.Repeat(`"",`, maxParts)+`""]}`, 1),
 		"a long line":     strings.Repeat("x", maxLine+1),
 	} {

@@ -56,7 +56,7 @@ func newMetrics(r prometheus.Registerer, f *Follower) *metrics {
 		func(Status) bool { return f.isFailing() })
 	status.Gauge("modmirror_feed_refused", "Versions of the index that failed verification and will be retried.",
 		func(s Status) float64 { return float64(s.Refused) })
-	status.Gauge("modmirror_feed_failed", "Versions of the index that could not be fetched, and are tried again.",
+	status.Gauge("modmirror_feed_failed", "Versions of the index that could not be fetched, and will be retried.",
 		func(s Status) float64 { return float64(s.Failed) })
 
 	set.MustRegister(r)

@@ -97,7 +97,7 @@ func (f *Follower) evictRetry() bool {
 	evicted := f.state.Retries[i]
 	f.state.Retries = slices.Delete(f.state.Retries, i, i+1)
 	f.state.GivenUp++
-	f.log.Warn("too many versions of the feed could not be fetched; the oldest is not tried any more",
+	f.log.Warn("too many versions of the feed could not be fetched; the oldest is no longer retried",
 		"module", evicted.Path, "version", evicted.Version, "tries", evicted.Tries, "err", evicted.Reason)
 	return true
 }

@@ -63,7 +63,7 @@ type Rules struct {
 // CheckProtocol returns an error if this release cannot enforce all of r.
 func (r *Rules) CheckProtocol() error {
 	if r.Needs > Protocol {
-		return fmt.Errorf("the rules of the centre need protocol %d, and this site has %d; upgrade modmirror here: %w",
+		return fmt.Errorf("the rules of the primary mirror need protocol %d, and this site has %d; upgrade modmirror here: %w",
 			r.Needs, Protocol, artifact.ErrUnavailable)
 	}
 	return nil

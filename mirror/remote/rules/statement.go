@@ -54,7 +54,7 @@ const MaxSigned = 2 << 10
 
 // ErrUnverified means that a statement is not signed with the expected key, or that a body does not
 // match the signed hash.
-var ErrUnverified = errors.New("the centre's signature does not match")
+var ErrUnverified = errors.New("the primary mirror's signature does not match")
 
 // Statement is the text that a cluster signs to authenticate a message body. It contains the body's
 // hash, and says who issued it, when, and for whom.
@@ -121,7 +121,7 @@ func Open(signed []byte, v note.Verifier, kind string) (Statement, error) {
 	n, err := note.Open(signed, note.VerifierList(v))
 	if errors.As(err, new(*note.UnverifiedNoteError)) {
 		return Statement{}, fmt.Errorf("%w: the statement is not signed with the key %s+%08x; "+
-			"compare it with modmirror signing-key at the centre", ErrUnverified, v.Name(), v.KeyHash())
+			"compare it with modmirror signing-key at the primary mirror", ErrUnverified, v.Name(), v.KeyHash())
 	}
 	if err != nil {
 		return Statement{}, fmt.Errorf("%w: %v", ErrUnverified, err)

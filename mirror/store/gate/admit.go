@@ -196,7 +196,7 @@ func (a *admission) checkStored(ctx context.Context) error {
 func (a *admission) checkManifest(ctx context.Context, man artifact.Manifest) error {
 	isBlob := a.kind == artifact.Zip || a.kind == artifact.Mod && a.ref.Size > artifact.MaxInline
 	if !isBlob || a.ref.Size < 0 || a.ref.Size > a.kind.Limit() {
-		return fmt.Errorf("a %s of %d bytes is no blob: %w", a.kind, a.ref.Size, artifact.ErrVerification)
+		return fmt.Errorf("a %s of %d bytes is not a blob: %w", a.kind, a.ref.Size, artifact.ErrVerification)
 	}
 	if err := man.Validate(); err != nil {
 		return fmt.Errorf("manifest: %w: %w", err, artifact.ErrVerification)
@@ -255,7 +255,7 @@ func (a *admission) receive(ctx context.Context, d *store.Draft, body io.Reader)
 		return err
 	}
 	if d.Size() < a.ref.Size {
-		return fmt.Errorf("cut short after %d of %d bytes: %w", d.Size(), a.ref.Size, artifact.ErrUnavailable)
+		return fmt.Errorf("truncated after %d of %d bytes: %w", d.Size(), a.ref.Size, artifact.ErrUnavailable)
 	}
 	if got := d.Ref(); got != a.ref {
 		return fmt.Errorf("%v, not %v: %w", got, a.ref, artifact.ErrVerification)

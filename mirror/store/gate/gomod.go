@@ -15,7 +15,7 @@ import (
 
 // Errors of [CompareMod].
 var (
-	ErrModCutShort = errors.New("its go.mod is cut short")
+	ErrModCutShort = errors.New("its go.mod is truncated")
 	ErrModDiffers  = errors.New("its go.mod differs from the one in its zip")
 )
 

@@ -232,9 +232,9 @@ func download(d *store.Draft, body io.Reader, size int64, k artifact.Kind) error
 	n, err := io.Copy(d, body)
 	switch {
 	case err == nil && size >= 0 && n != size:
-		return fmt.Errorf("cut short after %d of %d bytes: %w", n, size, artifact.ErrUnavailable)
+		return fmt.Errorf("truncated after %d of %d bytes: %w", n, size, artifact.ErrUnavailable)
 	case artifact.IsUnknown(err):
-		return fmt.Errorf("broken off after %d bytes: %w: %w", n, err, artifact.ErrUnavailable)
+		return fmt.Errorf("interrupted after %d bytes: %w: %w", n, err, artifact.ErrUnavailable)
 	case err != nil:
 		return fmt.Errorf("after %d bytes: %w", n, err)
 	}

@@ -141,7 +141,7 @@ func (g *Gate) fetchPrivate(ctx context.Context, zip, mod, info *intake) (noZipE
 		// go.mod is missing too.
 		select {
 		case <-modDone:
-			return fmt.Errorf("its source has the go.mod of this version, and no zip; the record needs both, so put the zip back there: %v: %w",
+			return fmt.Errorf("its source has the go.mod of this version, but no zip; the record needs both, so put the zip back there: %v: %w",
 				err, artifact.ErrUnavailable)
 		case <-groupCtx.Done():
 			return err

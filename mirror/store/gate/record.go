@@ -112,7 +112,7 @@ func (g *Gate) lookUp(ctx context.Context, mv module.Version, id string) (man ar
 func (g *Gate) awaitRecord(ctx context.Context, mv module.Version, id string) (man artifact.Manifest, err error) {
 	release, ok := g.config.Lagging.Try(ctx)
 	if !ok {
-		return man, fmt.Errorf("the checksum database does not know it yet, and %d other versions wait for that: %w",
+		return man, fmt.Errorf("the checksum database does not know it yet, and %d other versions are already waiting: %w",
 			g.config.Lagging.Held(), artifact.ErrUnavailable)
 	}
 	defer release()

@@ -27,7 +27,7 @@ func (g *Gate) ingestSigned(ctx context.Context, mv module.Version, k artifact.K
 	start := time.Now()
 	zipSum, modSum, info, err := g.config.Sums(ctx, mv)
 	if err != nil {
-		return man, nil, retry.ExplainTimeout(ctx, g.log, "the centre", err)
+		return man, nil, retry.ExplainTimeout(ctx, g.log, "the primary mirror", err)
 	}
 	if man, err = artifact.NewManifest(mv, artifact.NewOwnRecord(mv, zipSum, modSum)); err != nil {
 		return man, nil, err
@@ -35,7 +35,7 @@ func (g *Gate) ingestSigned(ctx context.Context, mv module.Version, k artifact.K
 
 	if len(info) > 0 {
 		if info, err = artifact.CanonicalInfo(info, mv); err != nil {
-			return man, nil, fmt.Errorf("the centre's info: %w", err)
+			return man, nil, fmt.Errorf("the primary mirror's info: %w", err)
 		}
 		in := &intake{
 			gate:      g,

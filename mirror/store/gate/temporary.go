@@ -62,7 +62,7 @@ func copyChecked(ctx context.Context, to io.Writer, body io.Reader, ref artifact
 	n, err := io.Copy(io.MultiWriter(h, to), io.LimitReader(timed, ref.Size+1))
 	switch {
 	case err != nil || n < ref.Size:
-		return fmt.Errorf("cut short after %d of %d bytes: %v: %w", n, ref.Size, err, artifact.ErrUnavailable)
+		return fmt.Errorf("truncated after %d of %d bytes: %v: %w", n, ref.Size, err, artifact.ErrUnavailable)
 	case artifact.Digest(h.Sum(nil)) != ref.Digest:
 		return fmt.Errorf("the object has other bytes than %v: %w", ref, artifact.ErrVerification)
 	}

@@ -202,7 +202,7 @@ func (c *Cache) repack(ctx context.Context, mv module.Version, original artifact
 		return err
 	}
 	if man.Zip.Digest != original {
-		return errors.New("the zip was dropped meanwhile")
+		return errors.New("the zip was evicted meanwhile")
 	}
 
 	f, err := c.config.OpenZip(ctx, man)

@@ -65,9 +65,9 @@ func NewEraser(c *Collector, drops Drops, copies *Copies) (*Eraser, error) {
 
 	var set metric.Set
 	e.erased = set.Counter("modmirror_room_erased_bytes_total",
-		"Bytes of dropped and removed zips that this node has deleted.")
+		"Bytes of evicted and removed zips that this node has deleted.")
 	set.GaugeFunc("modmirror_room_unerased_zips",
-		"Dropped and removed zips, and other copies of removed versions, that this node could not delete yet.",
+		"Evicted and removed zips, and other copies of removed versions, that this node could not delete yet.",
 		func() float64 { return float64(e.Left()) })
 	return e, set.Register(c.config.Metrics)
 }
@@ -115,7 +115,7 @@ func (e *Eraser) Run(ctx context.Context) {
 		}
 
 		if err != nil && ctx.Err() == nil {
-			e.collector.config.Log.Info("dropped zips cannot be erased now", "retry", wait, "err", err)
+			e.collector.config.Log.Info("evicted zips cannot be erased now", "retry", wait, "err", err)
 		}
 		// The search may have read the whole catalog, so pause for as long as it took.
 		task.Sleep(ctx, time.Since(start))

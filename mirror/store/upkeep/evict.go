@@ -109,9 +109,9 @@ func NewEvictor(c EvictorConfig) (*Evictor, error) {
 	var set metric.Set
 	set.Gauge("modmirror_room_limit_bytes", "The value of --max-size.").Set(float64(c.MaxSize))
 	e.size = set.Gauge("modmirror_room_zip_bytes", "Bytes of all zips that the catalog names; 0 without --max-size.")
-	e.drops = set.Counter("modmirror_room_dropped_total", "Zips that this node has dropped for the cluster.")
+	e.drops = set.Counter("modmirror_room_dropped_total", "Zips that this node has evicted for the cluster.")
 	e.kept = set.Counter("modmirror_room_kept_total",
-		"Drops that were not made because the upstream did not deliver the same zip.")
+		"Evictions that were skipped because the upstream did not deliver the same zip.")
 	return e, set.Register(c.Metrics)
 }
 
@@ -148,7 +148,7 @@ func (e *Evictor) Run(ctx context.Context) {
 	commits.Go(func() {
 		for task.Sleep(ctx, min(e.interval, commitEvery)) {
 			if err := e.commitRequests(ctx); err != nil {
-				e.config.Log.Debug("the last requests cannot be committed now", "err", err)
+				e.config.Log.Debug("the last request times cannot be committed now", "err", err)
 			}
 		}
 	})
@@ -216,7 +216,7 @@ func (e *Evictor) pass(ctx context.Context) (scanTime time.Duration, err error) 
 	for _, z := range oldest {
 		gone, err := e.drop(ctx, z)
 		if err != nil {
-			return scanTime, fmt.Errorf("drop %s: %w", z.Module, err)
+			return scanTime, fmt.Errorf("evict %s: %w", z.Module, err)
 		}
 		if gone {
 			total -= z.Ref.Size
@@ -305,7 +305,7 @@ func (e *Evictor) drop(ctx context.Context, z artifact.StoredZip) (gone bool, er
 	}
 
 	e.drops.Inc()
-	e.config.Log.Info("dropped a zip to stay below --max-size",
+	e.config.Log.Info("evicted a zip to stay below --max-size",
 		"module", z.Module.Path, "version", z.Module.Version, "bytes", z.Ref.Size, "used", z.Used)
 	return true, nil
 }
@@ -320,7 +320,7 @@ func isMalware(err error) bool {
 func (e *Evictor) recordFailure(z artifact.StoredZip, f probeFailure, err error) {
 	e.failed[z.Module] = f
 	e.kept.Inc()
-	e.config.Log.Debug("a zip is not dropped", "module", z.Module.Path, "version", z.Module.Version, "err", err)
+	e.config.Log.Debug("a zip was not evicted", "module", z.Module.Path, "version", z.Module.Version, "err", err)
 }
 
 // probe returns nil if the upstream delivers exactly the bytes of z. It downloads the whole zip,

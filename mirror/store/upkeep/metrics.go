@@ -74,7 +74,7 @@ func (s *Scrubber) metrics() *metric.Set {
 	status.Counter("modmirror_mirror_scrub_bytes_total", "Bytes of the blobs read by the scrub.",
 		func(st ScrubStatus) float64 { return float64(st.ReadBytes) })
 
-	status.Gauge("modmirror_mirror_scrub_left_bytes", "Bytes that the scrub has still to read in this round.",
+	status.Gauge("modmirror_mirror_scrub_left_bytes", "Bytes that the scrub still has to read in this round.",
 		func(st ScrubStatus) float64 { return float64(st.LeftBytes) })
 	status.Gauge("modmirror_mirror_scrub_oldest_seconds",
 		"Longest time since a blob was scrubbed. Unread blobs count from the start of the first scrub.",
@@ -82,7 +82,7 @@ func (s *Scrubber) metrics() *metric.Set {
 	status.Gauge("modmirror_mirror_scrub_period_seconds", "The value of --scrub-every; 0: only on request.",
 		func(st ScrubStatus) float64 { return st.Every.Seconds() })
 
-	status.Flag("modmirror_mirror_scrub_late", "1 if the limit on the scrub is too low for the period.",
+	status.Flag("modmirror_mirror_scrub_late", "1 if the scrub's rate limit is too low for --scrub-every.",
 		func(st ScrubStatus) bool { return st.Late })
 	status.Flag("modmirror_mirror_scrub_stuck", "1 if the scrub cannot continue, for example because the disk hangs.",
 		func(st ScrubStatus) bool { return !st.Stuck.IsZero() || st.Broken != "" })

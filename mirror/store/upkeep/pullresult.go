@@ -102,7 +102,7 @@ func (p *puller) scheduleRetry(b *missingBlob, err error) {
 	}
 
 	if tries > 0 {
-		p.syncer.log.Error("a damaged blob is not repaired: neither another node nor the upstream gives the right bytes; it is tried again",
+		p.syncer.log.Error("a damaged blob is not repaired: neither another node nor the upstream returns a valid copy; will retry",
 			"module", b.module.Path, "version", b.module.Version, "kind", b.kind, "digest", b.ref.Digest,
 			"tries", tries, "retry", b.backoff, "err", err)
 	} else {

@@ -236,7 +236,7 @@ func (sy *Syncer) reportLoss(d artifact.Digest, l *loss) {
 	if !sy.losses.lossLog.Allow() {
 		return
 	}
-	sy.log.Error("a stored blob is damaged: look at the disk; the right bytes are fetched from another node or the upstream",
+	sy.log.Error("a stored blob is damaged: check the disk; a valid copy is fetched from another node or the upstream",
 		"digest", d, "damage", l.damage, "by", finderNames[l.by], "err", l.reason)
 }
 
@@ -267,7 +267,7 @@ func (sy *Syncer) Stored(d artifact.Digest, viaUpstream bool) {
 		Source: from,
 	}
 	sy.config.Reporter.Emit(e, nil)
-	sy.log.Info("a damaged blob is healed", "module", l.module.Path, "version", l.module.Version,
+	sy.log.Info("a damaged blob was repaired", "module", l.module.Path, "version", l.module.Version,
 		"kind", l.kind, "digest", d, "from", from, "after", time.Since(l.foundAt))
 }
 

@@ -323,7 +323,7 @@ func (s *Scrubber) rehash(ctx context.Context, ref artifact.Ref) error {
 			s.mu.Lock()
 			s.stuck = true
 			s.mu.Unlock()
-			s.config.Log.Error("the disk does not answer: the scrub is paused until the read of a blob returns",
+			s.config.Log.Error("the disk does not respond: the scrub is paused until the read of a blob returns",
 				"digest", ref.Digest, "bytes", ref.Size)
 		case <-ctx.Done():
 			return context.Cause(ctx)

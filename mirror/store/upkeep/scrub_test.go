@@ -440,7 +440,7 @@ func TestScrubOfHungDisk(t *testing.T) {
 		stop := s.run()
 		s.Start(0)
 		time.Sleep(2 * scrubStuck)
-		if st := s.Status(); st.Stuck.IsZero() || !strings.Contains(s.logged(), "the disk does not answer") {
+		if st := s.Status(); st.Stuck.IsZero() || !strings.Contains(s.logged(), "the disk does not respond") {
 			t.Errorf("status: %+v\n%s", st, s.logged())
 		}
 		for _, ref := range s.refs {

@@ -92,7 +92,7 @@ func NewZipCache(config ZipCacheConfig) (*ZipCache, error) {
 // registerCache registers the metrics of a cache, and returns the counter of evicted zips.
 func registerCache(metrics prometheus.Registerer, status func() *CacheStatus) (prometheus.Counter, error) {
 	var set metric.Set
-	dropped := set.Counter("modmirror_cache_dropped_total", "Zips that this node has dropped from its cache.")
+	dropped := set.Counter("modmirror_cache_dropped_total", "Zips that this node has evicted from its cache.")
 
 	state := metric.OnScrape(&set, func() (*CacheStatus, bool) { return status(), true })
 	state.Gauge("modmirror_cache_limit_bytes", "The value of --cache-size.",

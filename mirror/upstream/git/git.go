@@ -148,7 +148,7 @@ type Clones struct {
 }
 
 // ErrNoGit means that git is not installed.
-var ErrNoGit = errors.New("the program git is not installed, and modules from git repositories need it: " +
+var ErrNoGit = errors.New("git is not installed, and modules from git repositories need it: " +
 	"install git 2.31 or newer, or use the container image that has it")
 
 // checkGitVersion returns an error if git is older than the given minor release of git 2.
@@ -233,7 +233,7 @@ func Open(c Config) (*Clones, error) {
 
 	if c.Dir == "" {
 		return nil, errors.New("there is no directory for clones of git repositories: " +
-			"make one for temporary files, and name it in TMPDIR")
+			"make one for temporary files, and set TMPDIR to it")
 	}
 	dir, err := filepath.Abs(c.Dir)
 	if err != nil {

@@ -161,7 +161,7 @@ func (a *auth) checkAfterNotFound(ctx context.Context, via http.RoundTripper, mo
 	case err != nil || isOutage(resp.StatusCode):
 		// Do not include err in the message, because it could reveal another private repository.
 		return retry.Mark(fmt.Errorf("the page of %s is 404, "+
-			"and the host does not answer whether the credential is valid: %w", modulePath, artifact.ErrUnavailable))
+			"and the host does not confirm whether the credential is valid: %w", modulePath, artifact.ErrUnavailable))
 	case resp.StatusCode == http.StatusUnauthorized:
 		return &Refused{Repository: modulePath, Status: resp.StatusCode}
 	}

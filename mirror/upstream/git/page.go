@@ -108,7 +108,7 @@ func (p *pages) place(ctx context.Context, modulePath string, a *auth, since tim
 // or has no go-import tag. That does not prove that the module is gone: the page could be a bot
 // check, a maintenance notice or a login form. Other errors are returned unchanged.
 func (p *pages) outageIfKnown(ctx context.Context, modulePath string, knownToExist bool, err error) error {
-	symptom := "has no go-import tag now; a bot check or a login page may stand in its place"
+	symptom := "has no go-import tag now; a bot check or a login page may have replaced it"
 	switch {
 	case errors.Is(err, errBadPath):
 		symptom = "is now 400 Bad Request"
@@ -179,7 +179,7 @@ func (p *pages) isParentOfRepos(modulePath string, status int, login credential.
 // errBadPath represents a 400 response to the request for a go-import page. It counts as "not
 // found": "go get host/team/app" also asks for host/team, and some hosts answer 400 for such a
 // parent path.
-var errBadPath = notFound("the host answers 400 Bad Request for its page")
+var errBadPath = notFound("the host returns 400 Bad Request for its page")
 
 // fetch downloads the go-import page for a module path and returns the repository location in it.
 func (p *pages) fetch(ctx context.Context, modulePath string, a *auth, login credential.Login) (Place, error) {
@@ -218,7 +218,7 @@ func (p *pages) fetch(ctx context.Context, modulePath string, a *auth, login cre
 	case found.URL != "" || err != nil:
 		return found, err
 	case redirectedOrDenied && p.isParentOfRepos(modulePath, status, login):
-		return Place{}, notFound("%s is above repositories, and no module", modulePath)
+		return Place{}, notFound("%s is a parent path of repositories, not a module", modulePath)
 	case status == http.StatusUnauthorized || status == http.StatusForbidden:
 		return Place{}, &Refused{Repository: modulePath, Status: status}
 	case redirects[status]:

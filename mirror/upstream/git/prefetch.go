@@ -77,6 +77,6 @@ func (r *repo) prefetch(ctx context.Context, refs *refs) {
 	defer cancel()
 	fetch := func(ctx context.Context) error { return r.ensureHistoryLocked(ctx, refs, prefetchLane) }
 	if err := r.runFetchLocked(ctx, refs, fetch); err != nil {
-		r.clones.config.Log.Debug("the history of a repository was not fetched ahead", "repository", r.name, "err", err)
+		r.clones.config.Log.Debug("the history of a repository was not prefetched", "repository", r.name, "err", err)
 	}
 }

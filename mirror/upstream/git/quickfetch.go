@@ -175,7 +175,7 @@ func fetchRequest(want string, haves []string, shallow bool) []byte {
 
 // errNoPack means that the git server did not answer a fetch request with a packfile, presumably
 // because it does not support the request that [repo.quickFetch] sends.
-var errNoPack = errors.New("the answer has no pack")
+var errNoPack = errors.New("the response has no pack")
 
 // requestPack sends the fetch request without following redirects. The caller must close the
 // returned body.

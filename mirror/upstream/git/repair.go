@@ -79,7 +79,7 @@ func (r *repo) repair(ctx context.Context, err error) bool {
 	}
 	defer r.cloneLock.Release(exclusive)
 
-	r.clones.config.Log.Warn("a clone cannot be used and is made again", "repository", r.name, "err", err)
+	r.clones.config.Log.Warn("a clone cannot be used and will be recreated", "repository", r.name, "err", err)
 	return r.remove() == nil
 }
 

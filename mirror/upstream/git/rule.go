@@ -39,8 +39,8 @@ func ParseRule(match, template string) (Rule, error) {
 	elems := strings.Split(match, "/")
 	if template == "" {
 		if strings.ContainsAny(elems[0], "*?[") {
-			return Rule{}, fmt.Errorf("which host has the repositories of %s is not known: "+
-				"add `git:` with their URL, or `upstream:` with that of a module proxy; "+
+			return Rule{}, fmt.Errorf("the git host of %s is not known: "+
+				"add `git:` with the repository URL, or `upstream:` with that of a module proxy; "+
 				"to have the modules refused, write the pattern alone", elems[0])
 		}
 		return Rule{match: match, host: elems[0]}, nil
@@ -126,7 +126,7 @@ func (r Rule) places(modulePath string) ([]Place, error) {
 	elems := strings.Split(modulePath, "/")
 	minDepth := r.rootElems()
 	if len(elems) < minDepth {
-		return nil, notFound("%s is above repositories, and no module", modulePath)
+		return nil, notFound("%s is a parent path of repositories, not a module", modulePath)
 	}
 
 	if r.template == "" {

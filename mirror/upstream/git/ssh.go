@@ -26,7 +26,7 @@ func (s SSH) Check() error {
 			continue
 		}
 		if !plainName.MatchString(name) {
-			return fmt.Errorf("%s: this name cannot be passed to ssh: rename the file, without blanks and quotes", name)
+			return fmt.Errorf("%s: this name cannot be passed to ssh: rename the file, without spaces or quotes", name)
 		}
 
 		f, err := os.Open(name)

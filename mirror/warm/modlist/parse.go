@@ -46,7 +46,7 @@ func (l *List) parse(name, dir string, data []byte) error {
 
 	lines := strings.Split(lineEnds.Replace(text), "\n")
 	if i := slices.IndexFunc(lines, func(line string) bool { return len(line) > maxLine }); i >= 0 {
-		return fmt.Errorf("%s:%d: the line is longer than %d KiB; are the line ends missing?", name, i+1, maxLine>>10)
+		return fmt.Errorf("%s:%d: the line is longer than %d KiB; are the line breaks missing?", name, i+1, maxLine>>10)
 	}
 
 	sides := splitConflicts(lines)
@@ -137,7 +137,7 @@ func words(line string) []string {
 
 func (l *List) addSumLine(fields []string, where string) error {
 	if len(fields) > 3 {
-		return errors.New("a go.sum line has three words; is a line end missing?")
+		return errors.New("a go.sum line has three words; is a line break missing?")
 	}
 
 	version, isMod := strings.CutSuffix(fields[1], "/go.mod")
@@ -152,7 +152,7 @@ func (l *List) addSumLine(fields []string, where string) error {
 		return nil // the go command also ignores other algorithms
 	}
 	if b, err := base64.StdEncoding.DecodeString(hash); err != nil || len(b) != sha256.Size {
-		return fmt.Errorf("%q is not a go.sum hash; is the line cut short?", fields[2])
+		return fmt.Errorf("%q is not a go.sum hash; is the line truncated?", fields[2])
 	}
 
 	p := Pin{Kind: artifact.Zip, Sum: fields[2], Where: where}

@@ -129,7 +129,7 @@ func (h *Handler) handleEvent(r *http.Request) (status int, text string) {
 		return http.StatusServiceUnavailable, err.Error()
 	}
 	if err != nil {
-		return http.StatusBadRequest, "the event is cut short or too large"
+		return http.StatusBadRequest, "the event is truncated or too large"
 	}
 
 	secrets, err := readSecrets(h.secretFile)

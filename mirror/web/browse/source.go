@@ -121,7 +121,7 @@ func (s *Source) readLines(in *bufio.Reader) (text string, whole bool, err error
 		s.Notes = append(s.Notes, "Lines end with CRLF.")
 	}
 	if truncatedLines > 0 {
-		note := fmt.Sprintf("Long lines are cut (%d on this page). The raw file has all of them.", truncatedLines)
+		note := fmt.Sprintf("Long lines are truncated (%d on this page). The raw file has all of them.", truncatedLines)
 		s.Notes = append(s.Notes, note)
 	} else if !utf8.Valid(out) {
 		s.Notes = append(s.Notes, `Bytes that are not UTF-8 are shown like \xE9.`)

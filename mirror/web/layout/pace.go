@@ -150,7 +150,7 @@ func (s *Site) pace(r *http.Request) error {
 
 		if time.Since(start) >= maxWait || r.Context().Err() != nil {
 			return Errorf(http.StatusTooManyRequests, "this node is busy with downloads, and your login or address "+
-				"has asked for many pages; try again in a minute")
+				"has requested many pages; try again in a minute")
 		}
 		task.Sleep(r.Context(), min(wait, time.Second)) // wake up regularly, in case the node is no longer busy
 	}

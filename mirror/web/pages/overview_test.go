@@ -119,7 +119,7 @@ func TestStates(t *testing.T) {
 		{"verified", nil, flaw(advisory.Advisory{ID: "GO-1"}, "v1.9.0"), []string{"vulnerable", "GO-1", `@v1.9.0">v1.9.0`}},
 		{"verified", nil, flaw(advisory.Advisory{ID: "MAL-1", Malicious: true}, ""), []string{"malicious", "no fixed version"}},
 		{"refused", &artifact.PolicyError{Rule: "deny m", Reason: "its licence"}, nil, []string{"deny m", "its licence", "/go/refused/"}},
-		{"held", &artifact.PolicyError{Rule: "hold", Until: until}, nil, []string{"Held until 2027-01-02 03:04 UTC"}},
+		{"held", &artifact.PolicyError{Rule: "hold", Until: until}, nil, []string{"In cooldown until 2027-01-02 03:04 UTC"}},
 		{"blocked", &artifact.PolicyError{Rule: policy.BlockRule}, nil, []string{"Blocked as malware"}},
 		{"removed", &artifact.RemovedError{Removal: artifact.Removal{Time: until, By: "root", Reason: "a leak"}}, nil, []string{"2027-01-02", "a leak", "!root@", "!Committed"}},
 	} {

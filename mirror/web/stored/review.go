@@ -49,7 +49,7 @@ func (s *Modules) openRefused(r *http.Request, mv module.Version, refusal error)
 		if err := s.config.Audit(r.Context(), admin, "view refused source", mv.String()); err != nil {
 			content.Close()
 			return nil, layout.Errorf(http.StatusServiceUnavailable,
-				"viewing a refused version needs a row in the audit, which cannot be written now: %s", mirror.Reason(err))
+				"viewing a refused version needs an entry in the audit log, which cannot be written now: %s", mirror.Reason(err))
 		}
 		s.auditedViews.Put(key, struct{}{}, int64(len(key)), auditEvery)
 	}

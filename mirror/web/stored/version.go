@@ -84,7 +84,7 @@ func (v *Version) Badges() (list []layout.Badge) {
 	state := v.State()
 	switch {
 	case state == Held:
-		add(layout.Warn, "held until "+v.Rule().Until.UTC().Format("2006-01-02"))
+		add(layout.Warn, "in cooldown until "+v.Rule().Until.UTC().Format("2006-01-02"))
 	case v.Refusal != nil:
 		add(layout.Bad, state)
 	case state != Verified:

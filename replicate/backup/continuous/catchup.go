@@ -74,7 +74,7 @@ func (w *Writer) RunReadOnly(ctx context.Context) {
 		if err == nil || ctx.Err() != nil {
 			return
 		}
-		w.config.Log.Warn("this trial node does not have the bucket's later revocations and removals yet; will retry", "err", err)
+		w.config.Log.Warn("this test restore node does not have the bucket's later revocations and removals yet; will retry", "err", err)
 		wait = min(2*wait, maxRetryWait)
 	}
 }

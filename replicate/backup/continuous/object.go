@@ -49,7 +49,7 @@ func verify(ctx context.Context, store bucket.Store, name string, ref artifact.R
 		return err
 	}
 	if artifact.Digest(sum.Sum(nil)) != ref.Digest {
-		return damaged(store, name, "the bucket returns other bytes than were written")
+		return damaged(store, name, "the bucket returns different bytes than were written")
 	}
 	return nil
 }

@@ -110,7 +110,7 @@ func (w *Writer) replaced(ctx context.Context, d Difference, hasQuorum bool) con
 	c := conflict{
 		outdated: later.Changed && !w.takeover.wasOwner && fence.IsReplacedBy(ctx, later, hasQuorum),
 		cause:    fmt.Sprintf("%s now belongs to cluster %.64q", w.config.Bucket, d.Owner),
-		remedy: "if that cluster is a trial, stop it and run modmirror bucket take-over; " +
+		remedy: "if that cluster is a test restore, stop it and run modmirror bucket take-over; " +
 			"if it replaces this one, stop this one",
 	}
 
@@ -118,7 +118,7 @@ func (w *Writer) replaced(ctx context.Context, d Difference, hasQuorum bool) con
 		c.cause += ", which has newer rules"
 		c.remedy = fmt.Sprintf("if that cluster replaces this one, stop this node, "+
 			"run modmirror cluster reset --keep-blobs --force on it, and start it with --join; "+
-			"if that cluster is a trial, stop it and run modmirror bucket take-over; "+
+			"if that cluster is a test restore, stop it and run modmirror bucket take-over; "+
 			"if it is lost, run modmirror restore %.300s into an empty directory", d.Bucket)
 	} else if hasQuorum {
 		fence.Outlive(ctx, later)

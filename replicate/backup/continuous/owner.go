@@ -101,7 +101,7 @@ func findTip(ctx context.Context, store bucket.Store, c Cluster) (t tip, err err
 	switch t.owner {
 	case "":
 		return t, damaged(store, logPrefix, "no segment can be read, so the owner is unknown; "+
-			"if that lasts and no other cluster uses the prefix, run modmirror bucket take-over")
+			"if that persists and no other cluster uses the prefix, run modmirror bucket take-over")
 	case c.Replica.Cluster():
 		return t, checkHistory(ctx, store, c, t.lastIntact)
 	}
@@ -123,7 +123,7 @@ func checkNoOtherBackup(ctx context.Context, store bucket.Store) error {
 	if err != nil {
 		return err
 	}
-	return fmt.Errorf("%s holds a backup of modmirror backup, so %w; give --bucket another prefix", store, ErrForeign)
+	return fmt.Errorf("%s holds a backup made by modmirror backup, so %w; give --bucket another prefix", store, ErrForeign)
 }
 
 // checkHistory returns an error if log segment s was written by this cluster but contains Raft or

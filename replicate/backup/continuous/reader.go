@@ -92,7 +92,7 @@ func WriteCatalog(ctx context.Context, store bucket.Store, at time.Time, path st
 		if err != nil {
 			return Moment{}, err
 		}
-		return Moment{}, fmt.Errorf("%s has no catalog of %s: its first moment is %s: %w",
+		return Moment{}, fmt.Errorf("%s has no catalog as of %s: its first restore point is %s: %w",
 			store, formatTime(at), formatTime(span.First), artifact.ErrVerification)
 	}
 
@@ -216,7 +216,7 @@ func (c chain) addRestoreAdvice(ctx context.Context, replayErr error, b base, ba
 		return replayErr
 	}
 
-	advice := "no earlier moment is left"
+	advice := "no earlier restore point is left"
 	_, isBase := errors.AsType[baseError](replayErr)
 	for n := badSegment - 1; n >= c.first; n-- {
 		s, err := readSegment(ctx, c.store, n)
@@ -228,7 +228,7 @@ func (c chain) addRestoreAdvice(ctx context.Context, replayErr error, b base, ba
 		}
 		needsLostBase := isBase && s.Base.Name == b.Name
 		if !c.lacksSegmentsFor(s) && !needsLostBase {
-			advice = "the last moment before the damage is " + formatTime(s.Time) + ": restore that one"
+			advice = "the last restore point before the damage is " + formatTime(s.Time) + ": restore that one"
 			break
 		}
 	}

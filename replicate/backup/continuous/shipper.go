@@ -342,7 +342,7 @@ func (s *shipper) refuseClaims(ctx context.Context, claims []string) {
 		if cluster == s.tip.owner {
 			_ = c.Bucket.Delete(ctx, claimNote+cluster)
 		} else if refuseClaim(ctx, c.Bucket, cluster) == nil {
-			c.Log.Warn("a copy of this cluster has asked for its bucket, and was refused", "cluster", cluster)
+			c.Log.Warn("a copy of this cluster has tried to use its bucket, and was refused", "cluster", cluster)
 		}
 	}
 }

@@ -101,7 +101,7 @@ func (h *health) report(j job, err error) {
 	case err != nil && (before == nil || errors.Is(err, ErrForeign) != errors.Is(before, ErrForeign)):
 		h.log.Warn(failureMessages[j], "err", err)
 	case err == nil && before != nil:
-		h.log.Info("a fault of the backup to the bucket has ended", "fault", failureMessages[j])
+		h.log.Info("the backup to the bucket has recovered from an error", "fault", failureMessages[j])
 	}
 }
 
@@ -143,7 +143,7 @@ func (w *Writer) Problems(ctx context.Context, l *problem.List) {
 	if loss, open := w.config.unresolvedLoss(ctx); open {
 		// Deferred, so that this problem is listed last.
 		defer l.Add(problem.Bucket,
-			fmt.Sprintf("at %s, the bucket had lost %s; the leader writes again what the cluster still has",
+			fmt.Sprintf("at %s, the bucket had lost %s; the leader rewrites the data that the cluster still has",
 				formatTime(loss.Time), loss.Reason),
 			"find the cause, such as a lifecycle rule, and then run modmirror scrub")
 	}

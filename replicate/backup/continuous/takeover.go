@@ -31,7 +31,7 @@ const ClaimWait = 3 * shipEvery
 
 // errClaimPending means that this cluster has asked to take over another cluster's bucket prefix,
 // and that the other cluster still has time to refuse; see [ClaimWait].
-var errClaimPending = errors.New("the owner of the prefix may still answer")
+var errClaimPending = errors.New("the owner of the prefix may still respond")
 
 // A takeoverState tracks the takeover of a bucket prefix from another cluster. It is guarded by
 // Writer.running.
@@ -96,7 +96,7 @@ func (w *Writer) claimFromPredecessor(ctx context.Context, t tip) error {
 			return err
 		}
 		w.takeover.claimedAt = time.Now()
-		w.config.Log.Info("this cluster takes the bucket over, unless its owner answers", "bucket", store.String(),
+		w.config.Log.Info("this cluster takes the bucket over, unless its owner responds", "bucket", store.String(),
 			"owner", t.owner, "wait", ClaimWait)
 	}
 
@@ -132,8 +132,8 @@ func (w *Writer) checkNotRefused(ctx context.Context, t tip) error {
 	}
 	return conflict{
 		outdated: w.takeover.missed.summary() != "",
-		cause:    fmt.Sprintf("%s belongs to cluster %.64q, which still ran when this one started", store, t.owner),
-		remedy: fmt.Sprintf("for a trial, set --bucket-read-only; to replace that cluster, stop it and run "+
+		cause:    fmt.Sprintf("%s belongs to cluster %.64q, which was still running when this one started", store, t.owner),
+		remedy: fmt.Sprintf("for a test restore, set --bucket-read-only; to replace that cluster, stop it and run "+
 			"modmirror restore %s into an empty directory, or modmirror bucket take-over to keep the data here", store),
 	}
 }
@@ -185,7 +185,7 @@ func (w *Writer) explainForeign(ctx context.Context, t tip, foreignErr error) er
 	// This process has been running since it last wrote the backup, so it cannot have lost commits.
 	// The extra commits in the bucket must come from a copy of the cluster with the same ID.
 	if t.owner == c.Replica.Cluster() && state.wasOwner {
-		return fmt.Errorf("%s has commits from a copy of this cluster's data directory, so %w; if that copy is a trial, "+
+		return fmt.Errorf("%s has commits from a copy of this cluster's data directory, so %w; if that copy is a test restore, "+
 			"stop it and run modmirror bucket take-over; if this machine was reset to a snapshot, stop all nodes and run "+
 			"modmirror restore %[1]s into an empty directory", c.Bucket, ErrForeign)
 	}

@@ -57,7 +57,7 @@ func TestTrialCannotTakeOver(t *testing.T) {
 
 				production.crash()
 				trial.start()
-				trial.wantFenced("still ran when this one started")
+				trial.wantFenced("still running when this one started")
 			})
 		})
 	}
@@ -117,7 +117,7 @@ func TestTakeBack(t *testing.T) {
 		}
 
 		production.crash()
-		trial.wantFenced("still ran")
+		trial.wantFenced("still running")
 	})
 }
 

@@ -67,7 +67,7 @@ func TestFaults(t *testing.T) {
 		"ignored blobs": {func(b *buckettest.Memory) { failBelow(b, buckettest.Put, bucket.Blobs, buckettest.ErrIgnored) },
 			"bucket-behind", "lacks the blobs of 1 version"},
 		"other bytes of blobs": {func(b *buckettest.Memory) { failBelow(b, buckettest.Get, bucket.Blobs, buckettest.ErrOtherBytes) },
-			"bucket-behind", "other bytes"},
+			"bucket-behind", "different bytes"},
 		"slow": {func(b *buckettest.Memory) {
 			b.SetFault(func(ctx context.Context, _ buckettest.Op, _ string) error {
 				task.Sleep(ctx, 7*time.Minute)

@@ -38,7 +38,7 @@ func (mt *Maintainer) AwaitErasure(ctx context.Context, removed []module.Version
 	ctx, cancel := context.WithTimeout(ctx, erasureWait)
 	defer cancel()
 	if err := mt.config.Sync(ctx); err != nil {
-		return nil, fmt.Errorf("cannot check the erasure in the bucket; repeat this command: %w", err)
+		return nil, fmt.Errorf("cannot check the erasure in the bucket; retry this command: %w", err)
 	}
 
 	var zips []artifact.Digest
@@ -59,7 +59,7 @@ func (mt *Maintainer) AwaitErasure(ctx context.Context, removed []module.Version
 	for _, name := range erasure.Objects {
 		if err := mt.awaitGone(ctx, name); err != nil {
 			return erasure, fmt.Errorf("the zip is not erased in %s yet (%v); the leader keeps trying: "+
-				"see modmirror cluster status, and repeat this command to check", erasure.Bucket, err)
+				"see modmirror cluster status, and rerun this command to check", erasure.Bucket, err)
 		}
 	}
 	erasure.Erased = true

@@ -99,7 +99,7 @@ func (mt *Maintainer) copy(ctx context.Context, from, to string, d artifact.Dige
 }
 
 // errNotDeleted means that an object still exists even though the bucket reported deleting it.
-var errNotDeleted = errors.New("the bucket reported the delete as done, and still has the object")
+var errNotDeleted = errors.New("the bucket reported the delete as done, but still has the object")
 
 // delete deletes an object and verifies that it is gone. It fails unless this cluster owns the
 // bucket prefix.

@@ -86,7 +86,7 @@ func TestOutageIsNoLoss(t *testing.T) {
 		}
 		s.every = time.Hour
 		s.restart()
-		if pass(firstScrub + 2*time.Minute); !strings.Contains(s.problems(), "scrub of the bucket fails") {
+		if pass(firstScrub + 2*time.Minute); !strings.Contains(s.problems(), "scrub of the bucket is failing") {
 			s.Errorf("problems = %q", s.problems())
 		}
 	})

@@ -62,9 +62,9 @@ const (
 )
 
 var failureMessages = [...]string{
-	jobErase: "removed or dropped zips are not erased in the bucket yet",
+	jobErase: "removed or evicted zips are not erased in the bucket yet",
 	jobSweep: "the trash of the bucket cannot be swept",
-	jobScrub: "the scrub of the bucket fails",
+	jobScrub: "the scrub of the bucket is failing",
 }
 
 // failingLimit is how long a job must keep failing before it is reported as a problem.
@@ -125,7 +125,7 @@ func newMetrics(r prometheus.Registerer) metrics {
 		lost: set.Counter("modmirror_bucket_lost_versions_total",
 			"Versions with a confirmed blob that this node found lost or damaged in the bucket."),
 		erased: set.Counter("modmirror_bucket_erased_zips_total",
-			"Removed and dropped zips that this node has moved to the trash of the bucket."),
+			"Removed and evicted zips that this node has moved to the trash of the bucket."),
 		scrubbed: set.Gauge("modmirror_bucket_scrub_timestamp_seconds",
 			"End of the last scrub of the bucket that this node knows of, or 0."),
 	}

@@ -159,7 +159,7 @@ func TestPayload(t *testing.T) {
 		{"TCP behind options of IP", packet(6, 24, 20, 1500), 1456},
 		{"an acknowledgement", packet(6, 20, 32, 52), 0},
 		{"a header that is longer than the packet", packet(6, 20, 60, 44), 0},
-		{"TCP cut short", packet(6, 20, 20, 30), 0},
+		{"TCP truncated", packet(6, 20, 20, 30), 0},
 		{"UDP", packet(17, 20, 8, 128), 100},
 		{"ICMP", packet(1, 20, 8, 84), 0},
 		{"no packet", []byte{1}, 0},

@@ -68,7 +68,7 @@ func TestFromEmptyLaptopToBuild(t *testing.T) {
 	b.open(c.url + "/account")
 	b.look("account")
 	b.fill("label", "build box")
-	b.click("Make a token")
+	b.click("Create a token")
 	b.waitText("Your new token")
 	b.look("token")
 	token := act(b, chromedp.Evaluate[string](`document.getElementById("secret").textContent`))
@@ -86,7 +86,7 @@ func TestFromEmptyLaptopToBuild(t *testing.T) {
 	b.open(link)
 	b.waitText("unmaintained")
 	b.fill("reason", "the release needs it")
-	b.click("Ask for a waiver")
+	b.click("Request a waiver")
 	b.waitFor(`!document.querySelector("#request")`)
 	b.open(c.url + "/admin/waivers")
 	b.waitText("is not an admin")
@@ -133,7 +133,7 @@ func TestFromEmptyLaptopToBuild(t *testing.T) {
 	if status != http.StatusServiceUnavailable || c.status(c.Nodes[0], "/health", ci) != http.StatusOK {
 		t.Errorf("the sign-in answers %d, or the token does not work", status)
 	}
-	c.WantContains(body, "existing ones keep working", "go on without a session")
+	c.WantContains(body, "existing ones keep working", "continue without a session")
 
 	for _, n := range c.Nodes {
 		for _, secret := range []string{"mmt_", c.provider.ClientSecret, "code=", "link="} {

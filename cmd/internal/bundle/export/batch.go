@@ -44,7 +44,7 @@ type describeBatch struct {
 
 // errOutage means that the node's response was complete, but some versions are temporarily
 // unavailable.
-var errOutage = errors.New("it cannot get a version now")
+var errOutage = errors.New("a version is temporarily unavailable")
 
 // complete queries the node until every version or list in the batch has an answer. If some are
 // still temporarily unavailable when the retries run out, their last error answers are passed to
@@ -107,7 +107,7 @@ func (d *describeBatch) askOnce(ctx context.Context) error {
 			return truncationError(err)
 		}
 		if a.Index < 0 || a.Index >= len(indexes) {
-			return fmt.Errorf("the mirror answers for version %d of %d", a.Index, len(indexes))
+			return fmt.Errorf("the mirror sent a response for version %d of %d", a.Index, len(indexes))
 		}
 
 		i := indexes[a.Index]

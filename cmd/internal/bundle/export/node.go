@@ -30,7 +30,7 @@ const (
 	maxResponse = 32 << 20 // maximum size of a response that is read into memory
 )
 
-var errOldNode = errors.New("the node runs a version of modmirror without exports; upgrade it")
+var errOldNode = errors.New("the node runs a version of modmirror that does not support exports; upgrade it")
 
 // do sends a request. The response may take days, as long as data keeps arriving. It does not set
 // [peer.Request.Bulk], the usual option for large bodies, because such requests time out after 30
@@ -48,7 +48,7 @@ func (n node) do(ctx context.Context, method, path string, body io.Reader) (*htt
 	resp, err := n.conn.Send(ctx, peer.Request{Method: method, Path: path, Body: body})
 	if err != nil {
 		end()
-		return nil, fmt.Errorf("the mirror does not answer: %w", err)
+		return nil, fmt.Errorf("the mirror does not respond: %w", err)
 	}
 	resp.Body = &idleTimeoutBody{ReadCloser: resp.Body, timer: timer, end: end}
 	return resp, nil
@@ -75,7 +75,7 @@ func truncationError(err error) error {
 	if retry.Of(err) != nil {
 		return err
 	}
-	return retry.Mark(fmt.Errorf("the answer of the mirror broke off: %v", err))
+	return retry.Mark(fmt.Errorf("the mirror's response was truncated: %v", err))
 }
 
 func (b *idleTimeoutBody) Close() error {

@@ -72,8 +72,8 @@ func (r *run) addRules(ctx context.Context) (files, feeds []file, err error) {
 		return nil, nil, err
 	}
 	if s.Partial > 0 {
-		r.addProblem(module.Version{Path: "findings"}, "the sources of "+units.Count(s.Partial, "module")+" have not answered all lookups yet, "+
-			"so the inner mirror may serve versions that this one refuses; export the rules again later")
+		r.addProblem(module.Version{Path: "findings"}, "the sources of "+units.Count(s.Partial, "module")+" have not responded to all lookups yet, "+
+			"so the importing mirror may serve versions that this one refuses; export the rules again later")
 	}
 
 	files = r.spool.add(files, bundle.Place{Role: bundle.Rules}, s.Body)

@@ -81,7 +81,7 @@ func (r *run) write(ctx context.Context, l *layout) error {
 
 	audit := bundle.ExportRecord(client.Actor(), c, r.report.Versions, r.Private)
 	if _, err := client.Retry(ctx, r.Conn.Host, r.node, bundle.RecordExport, audit); err != nil {
-		return fmt.Errorf("record the export in the audit: %w", err)
+		return fmt.Errorf("record the export in the audit log: %w", err)
 	}
 
 	for i, name := range r.report.Files {

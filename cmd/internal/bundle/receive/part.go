@@ -104,7 +104,7 @@ func (p *part) err() error { return cmp.Or(p.bundle.Err(), p.names.Err()) }
 
 func (p *part) importAll(ctx context.Context) error {
 	if cut := p.bundle.DamageErr; cut != nil {
-		p.reportProblem(importer.Incomplete, p.file, fmt.Sprintf("the archive is cut short or damaged (%v)", cut))
+		p.reportProblem(importer.Incomplete, p.file, fmt.Sprintf("the archive is truncated or damaged (%v)", cut))
 	}
 
 	if !p.signed {

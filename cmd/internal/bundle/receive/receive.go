@@ -145,7 +145,7 @@ func (r *run) importFile(ctx context.Context, file string) error {
 
 	if r.key != nil {
 		if err := b.Verify(r.key); err != nil {
-			return fmt.Errorf("%w; nothing of it was imported; check --exporter-key, or make a new bundle", err)
+			return fmt.Errorf("%w; nothing in it was imported; check --exporter-key, or make a new bundle", err)
 		}
 	}
 
@@ -198,8 +198,8 @@ func (r *run) findGaps(given []header, imported []bundle.Part) {
 			missing, known := missingParts(id, imported)
 			switch {
 			case !known:
-				r.reportProblem(Gap, "bundle "+string(id), fmt.Sprintf("%s continues it, and this mirror has not imported it, "+
-					"or only a part of its files; import it, or export with --since an earlier bundle", h.file))
+				r.reportProblem(Gap, "bundle "+string(id), fmt.Sprintf("%s builds on it, but this mirror has not imported it, "+
+					"or only some of its files; import it, or export with --since an earlier bundle", h.file))
 			case len(missing) > 0:
 				r.reportProblem(Gap, "bundle "+string(id), "these parts are still missing: "+strings.Join(missing, ", "))
 			}

@@ -22,7 +22,7 @@ const (
 
 var advice = map[importer.Kind]string{
 	Gap:                 "see the reasons above",
-	Unsigned:            "run the same command with the --exporter-key that modmirror export has printed",
+	Unsigned:            "run the same command with the --exporter-key that modmirror export printed",
 	importer.Differs:    "stored content never changes; publish the other content as a new version",
 	importer.Incomplete: "copy the bundle again, and run the same command",
 	importer.Invalid:    "the bundle is damaged or altered; copy it again, or make a new one",
@@ -60,7 +60,7 @@ func (r Report) Print(w io.Writer) error {
 	verb, stored := "imported", fmt.Sprintf(" %d already stored,", r.Stored)
 	if r.DryRun {
 		verb, stored = "verified", ""
-		b.WriteString("dry run: no mirror was asked\n")
+		b.WriteString("dry run: no mirror was contacted\n")
 	}
 	fmt.Fprintf(&b, "versions: %d %s (%s),%s %d left out, in %.1f s\n", r.Imported, verb, disk.Size(r.Bytes), stored,
 		r.Versions-r.Imported-r.Stored, r.Seconds)

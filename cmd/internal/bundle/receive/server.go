@@ -116,7 +116,7 @@ func (s *Server) List(r api.Request, l bundle.Listing) (api.None, error) {
 // Rules verifies and applies the signed rules from a bundle. See [sites.Site.Adopt].
 func (s *Server) Rules(r api.Request, offer bundle.RuleOffer) (bundle.RuleAnswer, error) {
 	if s.Site.CheckOwnPolicy() != nil {
-		return bundle.RuleAnswer{}, artifact.Rejected("this mirror takes its rules from its centre; export the bundle without --with-rules")
+		return bundle.RuleAnswer{}, artifact.Rejected("this mirror takes its rules from its primary mirror; export the bundle without --with-rules")
 	}
 
 	key, err := note.NewVerifier(offer.Key)

@@ -13,7 +13,7 @@ import (
 	"modmirror/mirror/store/bucket/s3"
 )
 
-const policyAdvice = "compare the keys' rights with the policy in docs/storage.md#credentials-and-permissions"
+const policyAdvice = "compare the keys' permissions with the policy in docs/storage.md#credentials-and-permissions"
 
 // checkBucket reports which credential is used, and tests each permission on a temporary object.
 func (c *checker) checkBucket(ctx context.Context) {
@@ -131,7 +131,7 @@ func (p *bucketProbe) get(ctx context.Context) error {
 
 	data, err := io.ReadAll(io.LimitReader(body, 1<<10))
 	if err == nil && string(data) != p.name {
-		return errors.New("the server returns other bytes than it got")
+		return errors.New("the server returns different bytes than were uploaded")
 	}
 
 	// Also look up an object that does not exist. If s3:ListBucket is restricted to a prefix, this

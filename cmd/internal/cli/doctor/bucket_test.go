@@ -27,7 +27,7 @@ func TestBucket(t *testing.T) {
 		{"fail bucket: s3:ListBucket: .*policy", 0, fail(buckettest.ErrDenied, buckettest.List)},
 		{"fail bucket: s3:PutObject: .*policy", 0, fail(buckettest.ErrDenied, buckettest.Put)},
 		{"fail bucket: s3:GetObject: .*policy", 0, fail(buckettest.ErrDenied, buckettest.Get)},
-		{"fail bucket: s3:GetObject: .*other bytes", 0, fail(buckettest.ErrOtherBytes, buckettest.Get)},
+		{"fail bucket: s3:GetObject: .*different bytes", 0, fail(buckettest.ErrOtherBytes, buckettest.Get)},
 		{"fail bucket: s3:GetObject: .*without s3:ListBucket, a missing object", 0, func(m *memory, _ *Config) {
 			m.SetFault(func(_ context.Context, op buckettest.Op, name string) error {
 				if op == buckettest.Stat && m.Bytes(name) == nil { // s3:ListBucket is limited to the prefix

@@ -17,20 +17,20 @@ func (c *checker) checkCentre(ctx context.Context) {
 		return
 	}
 
-	const tokenAdvice = "run modmirror token add NAME --edge at the centre, and write its output into the token file"
+	const tokenAdvice = "run modmirror token add NAME --edge at the primary mirror, and write its output into the token file"
 	var secret string
 	file, err := credential.Open(credential.Files{Token: c.CentreTokenFile}, "", nil)
 	if err == nil {
 		secret, _, err = edge.ParseToken(file.Login().Secret())
 	}
 	if err != nil {
-		c.add(Fail, "upstream", tokenAdvice, "the token for the centre: %v", err)
+		c.add(Fail, "upstream", tokenAdvice, "the token for the primary mirror: %v", err)
 		return
 	}
 
 	list, _, err := upstream.OpenCentre(c.Centre, func() string { return secret }, nil, c.Network)
 	if err != nil {
-		c.add(Fail, "upstream", "correct the URL of the centre", "%v", err)
+		c.add(Fail, "upstream", "correct the URL of the primary mirror", "%v", err)
 		return
 	}
 	defer list.Close()
@@ -49,9 +49,9 @@ func (c *checker) checkCentre(ctx context.Context) {
 	upstreamErr, answered := errors.AsType[*upstream.Error](err)
 	switch {
 	case err == nil:
-		c.ok("upstream", "the centre %s accepts the token", list)
+		c.ok("upstream", "the primary mirror %s accepts the token", list)
 	case answered && upstreamErr.Status == http.StatusUnauthorized:
-		c.add(Fail, "upstream", tokenAdvice, "the centre %s refuses the token", list)
+		c.add(Fail, "upstream", tokenAdvice, "the primary mirror %s refuses the token", list)
 		return
 	default:
 		c.addFailedRequest("upstream", "--edge or --follow", err)
@@ -59,10 +59,10 @@ func (c *checker) checkCentre(ctx context.Context) {
 
 	for _, spec := range c.Databases {
 		if _, err := c.get(ctx, source.Below("/sumdb/"+spec.Name), "/supported"); err != nil {
-			c.add(Fail, "sumdb", "give this node the --sumdb of its centre",
-				"the centre does not serve %s: %v", spec.Name, err)
+			c.add(Fail, "sumdb", "give this node the --sumdb of its primary mirror",
+				"the primary mirror does not serve %s: %v", spec.Name, err)
 		} else {
-			c.ok("sumdb", "the centre serves %s", spec.Name)
+			c.ok("sumdb", "the primary mirror serves %s", spec.Name)
 		}
 	}
 }

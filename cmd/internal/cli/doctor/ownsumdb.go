@@ -84,12 +84,12 @@ func (c *checker) checkKeyDir(key *own.Key) {
 			"%s is in the data directory, so a copy or rollback of that could fork the database", key.File)
 	case !c.mayWrite(dir):
 		c.add(Warn, "own-sumdb", advice,
-			"the node cannot note its last head in %s, so a rollback of the data directory could fork the database",
+			"the node cannot record its last head in %s, so a rollback of the data directory could fork the database",
 			dir)
 	case c.User != "" && !isBelow(dir, unitKeyDir):
 		if heads, _ := fs.Glob(os.DirFS(dir), "*.head"); len(heads) == 0 {
 			c.add(Warn, "own-sumdb", "move the key to "+unitKeyDir+", or add its directory to ReadWritePaths of the unit",
-				"the service has noted no head in %s, which systemd may make read-only for it", dir)
+				"the service has recorded no head in %s, which systemd may make read-only for it", dir)
 		}
 	}
 }
@@ -111,7 +111,7 @@ func isBelow(dir, top string) bool {
 // checkWitness checks that a witness, a server that cosigns the mirror's tree heads, is reachable.
 // It submits no checkpoint, because that would change the witness's state.
 func (c *checker) checkWitness(ctx context.Context, w witness.Spec) {
-	const advice = "check its URL in --own-sumdb-witness, and HTTPS_PROXY; new versions need most witnesses"
+	const advice = "check its URL in --own-sumdb-witness, and HTTPS_PROXY; new versions need a majority of the witnesses"
 	name, _, _ := strings.Cut(w.Key, "+")
 	client := http.Client{
 		Transport:     egress.Checked(c.Network.Transport),
@@ -133,7 +133,7 @@ func (c *checker) checkWitness(ctx context.Context, w witness.Spec) {
 	defer resp.Body.Close()
 
 	if resp.StatusCode >= 500 || resp.StatusCode/100 == 3 {
-		c.add(Warn, "own-sumdb", advice, "witness %s answers with status %d", name, resp.StatusCode)
+		c.add(Warn, "own-sumdb", advice, "witness %s returns status %d", name, resp.StatusCode)
 		return
 	}
 	c.ok("own-sumdb", "witness %s is reachable", name)

@@ -136,7 +136,7 @@ func (c *checker) fetchView(ctx context.Context, node client.Client, addr string
 	)
 	switch {
 	case err == nil:
-		c.ok("peers", "%s answers at %s", v.NameOf(v.From), addr)
+		c.ok("peers", "%s responds at %s", v.NameOf(v.From), addr)
 		if !v.At.IsZero() && !c.isRunningSelf(ctx, addr) {
 			c.checkClock(v.NameOf(v.From), sentAt, v.At, v.At)
 		}

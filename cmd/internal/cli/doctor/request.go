@@ -81,7 +81,7 @@ func (c *checker) addFailedRequest(check, flag string, err error) {
 	case errors.Is(err, artifact.ErrPolicy):
 		advice = "check the credentials in " + flag + ", and whether the server allows this machine"
 	case errors.Is(err, artifact.ErrMalformed), artifact.IsAbsent(err):
-		advice = "check the URL in " + flag + "; a login page or another service may be answering"
+		advice = "check the URL in " + flag + "; a login page or another service may be responding"
 	case answered:
 		advice = "the server has a problem; try again later, or contact its operator"
 	}

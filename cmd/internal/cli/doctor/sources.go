@@ -60,7 +60,7 @@ func (c *checker) checkModuleProxy(ctx context.Context, endpoint *upstream.Endpo
 	escaped, err := module.EscapePath(c.Module)
 	if err != nil || c.Private.Modules().IsHidden(c.Module) {
 		c.add(Warn, "upstream", "name a public module with --module",
-			"%s was not asked: %s is not a public module", endpoint, c.Module)
+			"%s was not queried: %s is not a public module", endpoint, c.Module)
 		return
 	}
 
@@ -70,7 +70,7 @@ func (c *checker) checkModuleProxy(ctx context.Context, endpoint *upstream.Endpo
 	switch {
 	case artifact.IsAbsent(err):
 		c.add(Warn, "upstream", "check the path of the URL, or name a module that this upstream has with --module",
-			"%s answers, but does not have %s", endpoint, c.Module)
+			"%s responds, but does not have %s", endpoint, c.Module)
 	case err != nil:
 		c.addFailedRequest("upstream", "--upstream", err)
 	case len(versions) > 0 && module.CanonicalVersion(versions[0]) == "":
@@ -181,7 +181,7 @@ func (c *checker) checkPrivateSources(ctx context.Context) {
 		needsGit = needsGit || usesGit
 		switch {
 		case entry.Kind == private.FromUploads:
-			c.ok("private", "%s: takes uploads, which only a backup can restore", entry.Match)
+			c.ok("private", "%s: accepts uploads, which only a backup can restore", entry.Match)
 		case usesGit && gitErr != nil:
 			c.skip("private", "%s needs git", entry.Match)
 		case err != nil:

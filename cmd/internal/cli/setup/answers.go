@@ -89,7 +89,7 @@ func (a *Answers) validate() error {
 	for flag, urls := range sources {
 		if slices.ContainsFunc(urls, func(u string) bool { return sameServer(u, a.URL()) }) {
 			return config.Errorf("--%s is the address that clients will use for the mirror, which would then "+
-				"ask itself: give the other proxy's own host name or IP address", flag)
+				"fetch from itself: give the other proxy's own host name or IP address", flag)
 		}
 	}
 

@@ -15,7 +15,7 @@ import (
 // invalid.
 func (a *Answers) Ask(ctx context.Context, in io.Reader, out io.Writer) error {
 	lines := bufio.NewScanner(in)
-	fmt.Fprintln(out, "Press Enter to take the answer in brackets.")
+	fmt.Fprintln(out, "Press Enter to accept the answer in brackets.")
 
 	for _, q := range a.questions() {
 		isGiven := a.given[q.flag] && q.validate() == nil
@@ -35,7 +35,7 @@ func (q question) ask(ctx context.Context, lines *bufio.Scanner, out io.Writer) 
 		fmt.Fprint(out, q.prompt())
 		line, err := readLine(ctx, lines)
 		if err != nil {
-			return fmt.Errorf("nothing is written: %w", err)
+			return fmt.Errorf("nothing was written: %w", err)
 		}
 
 		q.reset()

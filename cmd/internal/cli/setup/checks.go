@@ -26,7 +26,7 @@ func checkHost(s string) error {
 	// Reject input such as "3" or "10.0.0.1-3", which would otherwise pass as a host name.
 	isNumber := strings.Trim(s, "0123456789.-") == "" && net.ParseIP(s) == nil
 	if len(s) > 253 || !hostName().MatchString(s) || isNumber {
-		return fmt.Errorf("%.300q is no host name: write it without a scheme or a port, as in a.example.com", s)
+		return fmt.Errorf("%.300q is not a host name: write it without a scheme or a port, as in a.example.com", s)
 	}
 	return nil
 }
@@ -48,7 +48,7 @@ func checkNodes(hosts []string) error {
 		case seen[host]:
 			return fmt.Errorf("%s appears twice", host)
 		case slices.Contains([]string{"and", "one", "three", "five"}, host):
-			return fmt.Errorf("%q is no machine: write their host names, with commas", host)
+			return fmt.Errorf("%q is not a machine: list the host names, with commas", host)
 		case isLocal && len(hosts) > 1:
 			return fmt.Errorf("the other machines cannot reach %s: write its host name", host)
 		}
@@ -72,7 +72,7 @@ func (a *Answers) checkListen(string) error {
 	case port == "443" && a.Cert == "":
 		return errors.New("clients expect HTTPS on port 443: add --listen-cert, or keep 3000 behind a load balancer")
 	case port == "80" && a.Cert != "":
-		return errors.New("clients expect no HTTPS on port 80: choose 443")
+		return errors.New("clients do not expect HTTPS on port 80: choose 443")
 	}
 	return nil
 }
@@ -110,7 +110,7 @@ func checkSecret(name string) error {
 
 func checkProxy(s string) error {
 	if strings.HasSuffix(s, "/0") {
-		return fmt.Errorf("%.100s includes all clients, who could then claim any address: name only the balancers", s)
+		return fmt.Errorf("%.100s includes all clients, who could then claim any address: name only the load balancers", s)
 	}
 
 	_, err := fairshare.ParseProxies([]string{s})
@@ -141,10 +141,10 @@ func checkUpstream(list []string) error {
 		endsList := entry == "direct" || entry == "off"
 		switch {
 		case i == 0 && meansNo(entry):
-			return fmt.Errorf("%q can mean two things: leave the answer out for the public proxy; "+
+			return fmt.Errorf("%q is ambiguous: leave the answer out for the public proxy; "+
 				"to fetch nothing, also add offline: true to %s", entry, settingsName)
 		case endsList && i < len(all)-1:
-			return fmt.Errorf("nothing after %s is asked: put it last", entry)
+			return fmt.Errorf("nothing after %s is used: put it last", entry)
 		case endsList || strings.HasPrefix(entry, "file:///"):
 			continue
 		}

@@ -22,7 +22,7 @@ import (
 // initial policy. It fails if a node already runs at one of the addresses in others.
 func (m *Machine) createCluster(ctx context.Context, d *directory, others []string) (policyApplied bool, err error) {
 	if i := slices.IndexFunc(others, func(address string) bool { return m.IsPortOpen(ctx, address) }); i >= 0 {
-		return false, fmt.Errorf("%s has no cluster yet, but a node runs at %s, and nothing is changed. "+
+		return false, fmt.Errorf("%s has no cluster yet, but a node runs at %s, and nothing was changed. "+
 			"To join its cluster, use the copy of the directory that has the file %s. For a new cluster, stop that node",
 			d.path, others[i], clusterIDName)
 	}
@@ -121,14 +121,14 @@ func (m *Machine) checkJoin(ctx context.Context, d *directory, others []string) 
 	case storedID == d.clusterID || isRestored:
 		return nil
 	case storedID != "":
-		return fmt.Errorf("%s has the data of cluster %s, and %s is for cluster %s, so nothing is changed. "+
+		return fmt.Errorf("%s has the data of cluster %s, and %s is for cluster %s, so nothing was changed. "+
 			"To give up the modules that only this node has, run modmirror cluster reset --keep-blobs --force, "+
 			"and then this command again", m.DataDir, storedID, d.path, d.clusterID)
 	case slices.ContainsFunc(others, func(address string) bool { return m.IsPortOpen(ctx, address) }):
 		return nil
 	}
 
-	return fmt.Errorf("no other node of the cluster answers, so nothing is changed. "+
+	return fmt.Errorf("no other node of the cluster responds, so nothing was changed. "+
 		"Check that one of %s runs, and that the firewall opens this port. "+
 		"If the cluster has other machines, name one with --join HOST. If all nodes are lost, "+
 		"restore a backup into %s first, or start again with modmirror init",

@@ -119,7 +119,7 @@ func (d *directory) readSettings() error {
 	file := d.file(settingsName)
 	text, err := readText(file)
 	if errors.Is(err, fs.ErrNotExist) {
-		return config.Errorf("%s is no directory from modmirror init: %v", d.path, err)
+		return config.Errorf("%s is not a directory from modmirror init: %v", d.path, err)
 	} else if err != nil {
 		return err
 	}

@@ -55,7 +55,7 @@ func (m *Machine) missingFiles(d *directory) (missing []string, err error) {
 		case isSettings && contents == m.Template:
 			missing = append(missing, name)
 		default:
-			return nil, fmt.Errorf("%s exists and differs from %s, so nothing is changed. "+
+			return nil, fmt.Errorf("%s exists and differs from %s, so nothing was changed. "+
 				"If the machine's file is right, make the same change in the directory. "+
 				"To replace it, move it away and run this command again", file, d.file(name))
 		}

@@ -97,13 +97,13 @@ func (m *Machine) Install(ctx context.Context, dir, host string, members ...stri
 	case isRunning:
 		changesNodeFiles := slices.ContainsFunc(missing, func(name string) bool { return !isUnit(name) })
 		if changesNodeFiles || d.clusterID == "" {
-			err = fmt.Errorf("the service runs with other settings, and nothing is changed. " +
+			err = fmt.Errorf("the service runs with other settings, and nothing was changed. " +
 				"Stop it with systemctl stop modmirror, and run this command again; its modules stay")
 		}
 	case d.clusterID != "":
 		err = m.checkJoin(ctx, d, others)
 	case self != firstMachine:
-		err = fmt.Errorf("%s has no cluster yet, and nothing is changed. Run this command on %s first, "+
+		err = fmt.Errorf("%s has no cluster yet, and nothing was changed. Run this command on %s first, "+
 			"and copy the directory from there", d.path, hostOf(firstMachine))
 	default:
 		result.First = true
@@ -149,7 +149,7 @@ func (m *Machine) checkOtherFiles(ctx context.Context, d *directory) error {
 			err = errors.New(failures[0].Problem)
 		}
 		if err != nil {
-			return config.Errorf("%v, so nothing is changed. Put the file into %s, and write %s in %s",
+			return config.Errorf("%v, so nothing was changed. Put the file into %s, and write %s in %s",
 				err, d.path, etcDir+path.Base(file), settingsName)
 		}
 	}
@@ -169,7 +169,7 @@ func (m *Machine) start(ctx context.Context, d *directory, isFirst bool) error {
 	// print them.
 	if err != nil && isFirst {
 		err = fmt.Errorf("%w\nThe cluster exists, and %s now belongs to it: keep a copy in a safe place. "+
-			"Mend the cause, and run this command again. Then copy the directory to any other machines", err, d.path)
+			"Fix the cause, and run this command again. Then copy the directory to any other machines", err, d.path)
 	}
 	return err
 }
@@ -180,7 +180,7 @@ func (m *Machine) start(ctx context.Context, d *directory, isFirst bool) error {
 func (m *Machine) compareWithCluster(ctx context.Context, d *directory, result *Installed) error {
 	cluster, err := m.QueryCluster(ctx)
 	if err != nil {
-		return fmt.Errorf("the node runs, but its members and policy are not compared with %s; "+
+		return fmt.Errorf("the node runs, but its members and policy were not compared with %s; "+
 			"run this command again: %w", d.path, err)
 	}
 

@@ -254,7 +254,7 @@ func TestInstallChecksEdits(t *testing.T) {
 		write(t, filepath.Join(dir, c.file), tree(t, dir)[c.file]+c.added+"\n")
 		newMachine(t, "a").refuses(dir, c.want)
 	}
-	newMachine(t, "a").refuses(t.TempDir(), "no directory from modmirror init")
+	newMachine(t, "a").refuses(t.TempDir(), "not a directory from modmirror init")
 }
 
 func TestNodeName(t *testing.T) {

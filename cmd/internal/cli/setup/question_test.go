@@ -95,8 +95,8 @@ func TestEveryQuestion(t *testing.T) {
 func TestAmbiguousAnswersAreRefused(t *testing.T) {
 	t.Parallel()
 	for line, want := range map[string]string{
-		"--nodes 3":                                  "no host name",
-		"--nodes a,and,b":                            "no machine",
+		"--nodes 3":                                  "not a host name",
+		"--nodes a,and,b":                            "not a machine",
 		"--nodes localhost,b,c":                      "cannot reach",
 		"--name goproxy.example.com:443":             "--listen sets the port",
 		"--listen 443":                               "add --listen-cert",
@@ -104,12 +104,12 @@ func TestAmbiguousAnswersAreRefused(t *testing.T) {
 		"--listen :":                                 "want a port",
 		"--contact --own-sumdb=sum.example.com":      "value is missing",
 		"--trusted-proxies 0.0.0.0/0":                "all clients",
-		"--upstream off":                             "two things",
+		"--upstream off":                             "is ambiguous",
 		"--upstream direct,https://a.example":        "put it last",
-		"--upstream http://goproxy.example.com:3000": "ask itself",
+		"--upstream http://goproxy.example.com:3000": "fetch from itself",
 		"--backup ~/backup":                          "full path",
 		"--backup /100%":                             "full path",
-		"--backup /var/lib/modmirror/backup":         "does not last",
+		"--backup /var/lib/modmirror/backup":         "is not durable",
 		"--backup s3://acme/go":                      "--bucket",
 
 		withPrivate + "--git-host a.example,b.example":    "its own host only",

@@ -111,7 +111,7 @@ func (p *Private) questions() []question {
 			value:     &p.OldProxy,
 			dependsOn: "git-host",
 			check:     checkURL,
-			text:      "`URL` of the proxy that serves them today; it is asked before git",
+			text:      "`URL` of the proxy that serves them today; it is tried before git",
 		},
 		{
 			flag:      "old-proxy-token-file",
@@ -154,14 +154,14 @@ func (s *SignIn) questions() []question {
 		},
 		{
 			flag:         "signin-own",
-			wording:      "Do only people of your company have accounts at that provider? Answer yes or no.",
+			wording:      "Do only people in your company have accounts at that provider? Answer yes or no.",
 			value:        &s.Own,
 			dependsOn:    "signin-issuer",
 			check:        checkYesNo,
 			defaultValue: "no",
 			noValue:      "no",
 			yesValue:     "yes",
-			text:         "`yes|no`: only people of your company have accounts at the provider",
+			text:         "`yes|no`: only people in your company have accounts at the provider",
 		},
 		{
 			flag:      "signin-readers",
@@ -247,17 +247,17 @@ func (a *Answers) securityQuestions() []question {
 				"Without a bucket, every client must change GOSUMDB after a restore.",
 			value: &a.OwnSumDB,
 			check: checkDatabase,
-			text: "unused `name` for your own checksum database, such as sum.example.com; " +
+			text: "unused `name` for your private checksum database, such as sum.example.com; " +
 				"without a bucket, every client must change GOSUMDB after a restore",
 		},
 		{
 			flag:         "advisories",
-			wording:      "Which advisory feed should the first policy use to block malware? Give a URL, or off.",
+			wording:      "Which advisory feed should the initial policy use to block malware? Give a URL, or off.",
 			value:        &a.Advisories,
 			defaultValue: DefaultAdvisories,
 			yesValue:     DefaultAdvisories,
 			noValue:      "off",
-			text:         "`feed` of advisories whose malicious versions the first policy refuses, or off",
+			text:         "`feed` of advisories whose malicious versions the initial policy refuses, or off",
 		},
 		{
 			flag:    "contact",

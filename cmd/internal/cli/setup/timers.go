@@ -91,7 +91,7 @@ func checkBackup(s string) error {
 
 	for _, dir := range []string{"/tmp", "/var/tmp", "/run", "/dev", config.SystemUnit.DataDir} {
 		if strings.HasPrefix(path.Clean(s)+"/", dir+"/") {
-			return fmt.Errorf("a backup does not last in %s: name the place where another machine's disk is mounted",
+			return fmt.Errorf("a backup is not durable in %s: name the directory where another machine's disk is mounted",
 				dir)
 		}
 	}

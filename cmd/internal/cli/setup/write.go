@@ -63,7 +63,7 @@ func Write(dir string, a *Answers) (names []string, err error) {
 
 	if _, err := readDirectory(tempDir); err != nil {
 		reason := strings.ReplaceAll(err.Error(), tempDir+string(filepath.Separator), "")
-		return nil, config.Errorf("nothing is written, because the answers give invalid settings: %s", reason)
+		return nil, config.Errorf("nothing was written, because the answers give invalid settings: %s", reason)
 	}
 
 	if err := disk.SyncDir(tempDir); err != nil {
@@ -137,7 +137,7 @@ func Warnings(dir string) []string {
 func (a *Answers) checkCertificate(cert, key string) error {
 	pair, err := tls.X509KeyPair([]byte(cert), []byte(key))
 	if err != nil {
-		return config.Errorf("--listen-cert %s and --listen-key %s are no pair of PEM files: %v", a.Cert, a.Key, err)
+		return config.Errorf("--listen-cert %s and --listen-key %s are not a matching pair of PEM files: %v", a.Cert, a.Key, err)
 	}
 
 	if end := pair.Leaf.NotAfter; time.Now().After(end) {
@@ -146,7 +146,7 @@ func (a *Answers) checkCertificate(cert, key string) error {
 	// Tolerate a name mismatch behind a load balancer, which may present its own certificate to
 	// clients.
 	if err := pair.Leaf.VerifyHostname(a.Name); err != nil && len(a.TrustedProxies) == 0 {
-		return config.Errorf("--listen-cert %s does not fit --name: %v", a.Cert, err)
+		return config.Errorf("--listen-cert %s does not match --name: %v", a.Cert, err)
 	}
 	return nil
 }

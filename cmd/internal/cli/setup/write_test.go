@@ -161,14 +161,14 @@ func TestWrongAnswersWriteNothing(t *testing.T) {
 		"--listen-key IN/good.key":           "--listen-key needs --listen-cert",
 		"--git-host git.example.com":         "need HTTPS",
 		"--own-sumdb sum.golang.org":         "public checksum database",
-		"--own-sumdb ../sum":                 "no host name",
+		"--own-sumdb ../sum":                 "not a host name",
 		"--bucket acme":                      "--bucket",
 		"--advisories all.zip":               "policy.yaml",
 		"--contact a\x1bb":                   "invisible",
 
-		withTLS + "--listen-key IN/old.key":                          "no pair",
+		withTLS + "--listen-key IN/old.key":                          "not a matching pair",
 		withTLS + "--listen-cert IN/old.crt --listen-key IN/old.key": "expired",
-		withTLS + "--name other.example.com":                         "does not fit --name",
+		withTLS + "--name other.example.com":                         "does not match --name",
 		withTLS + "--git-host github.com/":                           "add your organisation",
 		withTLS + "--git-host *.example.com":                         "one module path",
 		withTLS + "--git-host https://git.example.com":               "one module path",
@@ -180,8 +180,8 @@ func TestWrongAnswersWriteNothing(t *testing.T) {
 
 		withPrivate + "--signin-issuer https://sso.example.com": "--signin-client-id: a value is needed; --signin-readers",
 
-		withPrivate + "--old-proxy http://GoProxy.example.com:3000":                               "ask itself",
-		withPrivate + "--old-proxy https://goproxy.example.com:443/go --trusted-proxies 10.0.0.2": "ask itself",
+		withPrivate + "--old-proxy http://GoProxy.example.com:3000":                               "fetch from itself",
+		withPrivate + "--old-proxy https://goproxy.example.com:443/go --trusted-proxies 10.0.0.2": "fetch from itself",
 	} {
 		parent := t.TempDir()
 		_, err := Write(filepath.Join(parent, "setup"), answers(t, threeNodes+line))

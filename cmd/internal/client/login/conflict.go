@@ -78,7 +78,7 @@ func (s *State) protectOtherModules(l *Login, goEnv map[string]string, m Machine
 	}
 
 	return conflictErrorf("GONOSUMDB or GOPRIVATE has %s, whose modules come from %s. The mirror does not serve all of them, "+
-		"and would ask its upstream for their names. Ask its operator to serve them, or remove patterns that you do not "+
+		"and would send their names to its upstream. Ask its operator to serve them, or remove patterns that you do not "+
 		"need. If each proxy may see the other's names, put `%s,` in front of GOPROXY. Then log in again",
 		strings.Join(otherPatterns, ","), strings.Join(sources, " or "), l.URL)
 }

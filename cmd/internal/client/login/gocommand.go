@@ -156,7 +156,7 @@ func Helper() (string, error) {
 
 	switch {
 	case strings.ContainsAny(self, ";\"\n"):
-		return "", fmt.Errorf("GOAUTH cannot name %q: move the program, or use --netrc", self)
+		return "", fmt.Errorf("GOAUTH cannot name %q: move the binary, or use --netrc", self)
 	case strings.ContainsAny(self, " \t'"):
 		self = `"` + self + `"`
 	}

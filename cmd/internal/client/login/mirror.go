@@ -25,7 +25,7 @@ type StatusError struct {
 }
 
 func (e *StatusError) Error() string {
-	return fmt.Sprintf("%s answers %d %s: %s", e.URL, e.Status, http.StatusText(e.Status), e.Reason)
+	return fmt.Sprintf("%s returns %d %s: %s", e.URL, e.Status, http.StatusText(e.Status), e.Reason)
 }
 
 // Status returns the HTTP status code of the [StatusError] in err's chain, or 0 if there is none.
@@ -65,12 +65,12 @@ func (l *Login) Call(ctx context.Context, method, path string, body []byte) ([]b
 			l.URL, e.Err)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("no mirror answers at %s: %w", l.URL, err)
+		return nil, fmt.Errorf("no mirror responds at %s: %w", l.URL, err)
 	}
 	defer resp.Body.Close()
 
 	if body, err = io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes)); err != nil {
-		return nil, fmt.Errorf("read the answer of %s: %w", l.URL, err)
+		return nil, fmt.Errorf("read the response from %s: %w", l.URL, err)
 	}
 
 	if resp.StatusCode != http.StatusOK {
@@ -82,7 +82,7 @@ func (l *Login) Call(ctx context.Context, method, path string, body []byte) ([]b
 	}
 
 	if err := json.Unmarshal(body, new(json.RawMessage)); err != nil {
-		return nil, fmt.Errorf("%s%s is not the answer of a mirror: %w", l.URL, path, err)
+		return nil, fmt.Errorf("%s%s did not return the response of a mirror: %w", l.URL, path, err)
 	}
 	return body, nil
 }

@@ -134,7 +134,7 @@ func (s *State) Leftovers(getenv func(string) string) (notes []string) {
 	fallbacks := without(s.otherSources(l, proxies), []string{"direct"})
 	if l.isFirstIn(proxies) && len(fallbacks) > 0 {
 		notes = append(notes,
-			fmt.Sprintf("GOPROXY also has %s. That gets the private names that the mirror does not find, "+
+			fmt.Sprintf("GOPROXY also has %s. That proxy receives the private names that the mirror does not find, "+
 				"and after a | also those that it refuses. Remove it unless you trust it.",
 				strings.Join(fallbacks, " and ")))
 	}
@@ -155,7 +155,7 @@ func (s *State) Leftovers(getenv func(string) string) (notes []string) {
 
 	if cmp.Or(getenv("GOSUMDB"), s.Written["GOSUMDB"]) == "off" {
 		notes = append(notes,
-			"GOSUMDB is off, so the go command verifies no new module. The mirror answers lookups: unset it.")
+			"GOSUMDB is off, so the go command verifies no new module. The mirror serves lookups: unset it.")
 	}
 	return notes
 }

@@ -109,7 +109,7 @@ func (l *Login) poll(ctx context.Context, code string, interval time.Duration,
 			}
 			if l.Admin && !response.Admin {
 				fmt.Fprintln(out,
-					"The token has no admin role. Only an admin can give it, in a browser at this machine's address.")
+					"The token has no admin role. Only an admin can grant it, from a browser with this machine's IP address.")
 			}
 			l.Token = token
 			return nil

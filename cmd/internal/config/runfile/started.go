@@ -48,7 +48,7 @@ func (n Node) ReadStarted() (*Started, error) {
 		return nil, err
 	}
 	if full.Server != n.Server {
-		return nil, fmt.Errorf("%s is of another node", path)
+		return nil, fmt.Errorf("%s belongs to another node", path)
 	}
 
 	full.Started.OtherUser = !IsTrusted(path)

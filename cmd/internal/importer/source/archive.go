@@ -54,7 +54,7 @@ var (
 )
 
 func damagedArchive(err error) error {
-	return fmt.Errorf("the archive is cut short or damaged: %w; copy it again", err)
+	return fmt.Errorf("the archive is truncated or damaged: %w; copy it again", err)
 }
 
 // The magic numbers with which archives and compressed files begin.

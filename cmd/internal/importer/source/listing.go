@@ -29,7 +29,7 @@ const maxPageBytes = 32 << 20
 
 var (
 	nexusURL     = regexp.MustCompile(`^(.*)/repository/([^/]+)$`)
-	errNoListing = fmt.Errorf("the answer is not a listing: %w", artifact.ErrMalformed)
+	errNoListing = fmt.Errorf("the response is not a listing: %w", artifact.ErrMalformed)
 )
 
 // findListing determines how to list the proxy's modules, and tests that by requesting the first
@@ -56,7 +56,7 @@ func (p *proxy) findListing(ctx context.Context) error {
 	if len(p.config.Wanted.Versions) == 0 {
 		return fmt.Errorf("%s does not list its modules; name them with --go-sum (%v)", p.baseURL, err)
 	}
-	p.layout = "a module proxy without a listing, read by the go.sum files"
+	p.layout = "a module proxy without a listing, read using the go.sum files"
 	p.listPage = nil
 	return nil
 }

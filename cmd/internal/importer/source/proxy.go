@@ -179,7 +179,7 @@ func (p *proxy) open(ctx context.Context, url string) (io.ReadCloser, error) {
 	case code == http.StatusRequestTimeout, code == http.StatusTooManyRequests, code >= http.StatusInternalServerError:
 		class = artifact.ErrUnavailable
 	}
-	err = fmt.Errorf("%s answers %d %s: %w", url, code, http.StatusText(code), class)
+	err = fmt.Errorf("%s returns %d %s: %w", url, code, http.StatusText(code), class)
 	return nil, outlast.MarkStatus(err, code, resp.Header)
 }
 

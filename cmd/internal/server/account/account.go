@@ -81,7 +81,7 @@ func New(c Config) *Pages {
 		sealKey:   []byte(rand.Text()),
 		callbacks: c.Site.NewSlots(maxConcurrent, maxConcurrentPerClient, "sign-ins"),
 		failures:  lru.New[string, failure](maxFailures),
-		downloads: c.Site.NewSlots(maxConcurrent, maxConcurrentPerClient, "downloads of the program"),
+		downloads: c.Site.NewSlots(maxConcurrent, maxConcurrentPerClient, "downloads of the CLI"),
 	}
 	p.logins = newDeviceLogins(loginsConfig{
 		Issue: p.issueForDevice,
@@ -124,7 +124,7 @@ func (p *Pages) serve(w http.ResponseWriter, r *http.Request) error {
 		return layout.NotFound("there is no page here")
 	case !admin.IsConfidential(r, p.config.Proxies) || !keepsCookies(r):
 		return layout.Errorf(http.StatusForbidden, "Sign-in works over https only, or over http on this machine. "+
-			"A balancer must send X-Forwarded-Proto: https, and be listed in --trusted-proxies.")
+			"A load balancer must send X-Forwarded-Proto: https, and be listed in --trusted-proxies.")
 	}
 	return serve(w, r)
 }

@@ -136,7 +136,7 @@ func (l *deviceLogins) decide(ctx context.Context, r *auth.Reader, m deviceMessa
 	if a == nil {
 		var err error
 		if a, err = l.askOthers(ctx, m); err != nil {
-			return deviceRequest{}, fmt.Errorf("%w, or belongs to a node that does not answer", errUnknownCode)
+			return deviceRequest{}, fmt.Errorf("%w, or belongs to a node that does not respond", errUnknownCode)
 		}
 	}
 	if a == nil || a.Request == nil {
@@ -158,7 +158,7 @@ func (l *deviceLogins) Poll(ctx context.Context, p api.DevicePoll, client string
 
 		var err error
 		if a, err = l.askOthers(ctx, m); err != nil {
-			return api.DevicePolled{}, fmt.Errorf("a node that may have this login does not answer; if that lasts, log in again: %w",
+			return api.DevicePolled{}, fmt.Errorf("a node that may have this login does not respond; if that persists, log in again: %w",
 				artifact.ErrUnavailable)
 		}
 		if a == nil {

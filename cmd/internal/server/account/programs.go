@@ -77,7 +77,7 @@ func (p Programs) locate(target platform) (string, error) {
 	}
 
 	if _, err := os.Stat(p.Dir); err != nil {
-		return "", errors.New("the directory is missing or closed to the mirror's user")
+		return "", errors.New("the directory is missing or not readable by the mirror's user")
 	}
 
 	file := filepath.Join(p.Dir, target.fileName())
@@ -101,7 +101,7 @@ func (p Programs) open(name string) (*os.File, error) {
 	all := platforms()
 	i := slices.IndexFunc(all, func(target platform) bool { return target.fileName() == name })
 	if i < 0 {
-		return nil, fmt.Errorf("there is no such program; %s lists them: %w", programPath, fs.ErrNotExist)
+		return nil, fmt.Errorf("there is no such binary; %s lists them: %w", programPath, fs.ErrNotExist)
 	}
 
 	var f *os.File

@@ -78,7 +78,7 @@ func (s *Ledger) Affected(r api.Request, q api.LedgerQuery) (api.Affected, error
 	if len(downloaded) > 0 {
 		for _, nearMatch := range s.Feeds.NearMatches(downloaded) {
 			if nearMatch.Advisory.Has(result.Selected) {
-				result.Warnings = append(result.Warnings, nearMatch.Text+"; ask for it with modmirror who")
+				result.Warnings = append(result.Warnings, nearMatch.Text+"; look it up with modmirror who")
 			}
 		}
 	}
@@ -149,7 +149,7 @@ func (s *Ledger) checkFeedsCover(result *api.Affected, rights advisory.Rights, f
 	known, partial := s.Feeds.Lookup(rights, result.Selected)
 	if partial {
 		result.Warnings = append(result.Warnings,
-			result.Selected+" has versions that cannot be compared; ask for its module with modmirror who")
+			result.Selected+" has versions that cannot be compared; look up its module with modmirror who")
 	}
 
 	if len(result.Rows) > 0 {
@@ -162,10 +162,10 @@ func (s *Ledger) checkFeedsCover(result *api.Affected, rights advisory.Rights, f
 		return fmt.Errorf("an advisory feed is not loaded, and no other has %.80s; see modmirror policy show: %w",
 			result.Selected, artifact.ErrUnavailable)
 	case len(known) == 0:
-		return artifact.BadRequest("no feed of this mirror has the advisory %.80s, or it is withdrawn; ask for its module with modmirror who",
+		return artifact.BadRequest("no feed of this mirror has the advisory %.80s, or it is withdrawn; look up its module with modmirror who",
 			result.Selected)
 	case onlyMalware && !slices.ContainsFunc(known, func(adv *advisory.Advisory) bool { return adv.Malicious }):
-		return artifact.BadRequest("%s is not about malware; ask without --malicious", result.Selected)
+		return artifact.BadRequest("%s is not about malware; retry without --malicious", result.Selected)
 	}
 	return nil
 }

@@ -98,7 +98,7 @@ func (s *Blocks) Change(r api.Request, q api.BlocksRequest) (_ api.BlocksReport,
 // confirm blocks the versions that are in the state [api.Suspect] on this node.
 func (s *Blocks) confirm(ctx context.Context) error {
 	if state, err := s.blocks.State(ctx); err == nil && len(state.Suspects) == 0 {
-		return artifact.Rejected("this node has no suspects; modmirror cluster status names the node that has")
+		return artifact.Rejected("this node has no suspects; modmirror cluster status names the node that has them")
 	}
 	return s.blocks.Confirm(ctx)
 }
@@ -111,7 +111,7 @@ func (s *Blocks) recheck(ctx context.Context, text string) (int, error) {
 	case err != nil:
 		return 0, badRequest(err)
 	case s.checker == nil:
-		return 0, artifact.Rejected("this node has no upstream access; ask another node")
+		return 0, artifact.Rejected("this node has no upstream access; use another node")
 	}
 
 	checked, err := s.checker.CheckNow(ctx, m)

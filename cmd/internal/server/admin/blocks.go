@@ -96,7 +96,7 @@ const newBlockPeriod = 24 * time.Hour
 func (s *Blocks) Problems(ctx context.Context, l *problem.List) {
 	if n := s.Shadowed.Undecided(); n > 0 {
 		l.Add(problem.Shadowed,
-			fmt.Sprintf("public versions under a private entry, which may be a stranger's code: %d", n),
+			fmt.Sprintf("public versions under a private entry, which may be a third party's code: %d", n),
 			"see modmirror private shadowed")
 	}
 	if s.blocks == nil {
@@ -112,7 +112,7 @@ func (s *Blocks) Problems(ctx context.Context, l *problem.List) {
 	}
 	if n := len(state.Suspects); n > 0 {
 		l.Add(problem.MalwareSuspects,
-			fmt.Sprintf("the upstream calls over %d stored modules malicious at once, and versions are still served: %d",
+			fmt.Sprintf("the upstream reports over %d stored modules as malicious at once, and versions are still served: %d",
 				malware.MaxModules, n),
 			"see modmirror blocks")
 	}

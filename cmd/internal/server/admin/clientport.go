@@ -93,4 +93,4 @@ func IsConfidential(r *http.Request, proxies fairshare.Proxies) bool {
 
 // ErrPlainHTTP refuses a page that needs a confidential connection.
 var ErrPlainHTTP = artifact.Rejected(
-	"this page works over https only; behind a balancer, the operator must set --trusted-proxies")
+	"this page works over https only; behind a load balancer, the operator must set --trusted-proxies")

@@ -130,7 +130,7 @@ func (s *Recorder) queryEach(
 		g.Go(func() {
 			a, err := query(m)
 			if err != nil {
-				warning := "no answer, so its rows are missing: " + artifact.PublicText(err, maxErrorText)
+				warning := "no response, so its rows are missing: " + artifact.PublicText(err, maxErrorText)
 				a = ledger.Answer{Warnings: []string{warning}}
 			}
 			for j, w := range a.Warnings {

@@ -103,7 +103,7 @@ func (s *Policies) Show(r api.Request, q api.PolicyQuery) (api.Policy, error) {
 	number := cmp.Or(q.Version, "0")
 	version, err := strconv.ParseInt(number, 10, 64)
 	if err != nil || version < 0 {
-		return api.Policy{}, artifact.BadRequest("%.20q is not the number of a version", number)
+		return api.Policy{}, artifact.BadRequest("%.20q is not a version number", number)
 	}
 
 	behind := syncOrWarn(ctx, s.raft) != nil
@@ -125,7 +125,7 @@ func (s *Policies) Show(r api.Request, q api.PolicyQuery) (api.Policy, error) {
 
 	if _, err := policy.Parse([]byte(result.Text)); err != nil && result.Text != "" {
 		result.Warnings = append(result.Warnings,
-			fmt.Sprintf("this policy has a mistake; correct it and apply it again: %v", err))
+			fmt.Sprintf("this policy is invalid; correct it and apply it again: %v", err))
 	}
 	return result, err
 }
@@ -140,7 +140,7 @@ func (s *Policies) view(ctx context.Context, version int64) (api.Policy, error) 
 	v := api.Policy{Version: p.Version, Time: p.Time.Truncate(time.Second), By: p.By, Text: p.Text}
 	if rules, err := policy.ParseStored(p.Text); err == nil {
 		for _, line := range rules.Ended(s.Now()) {
-			v.Warnings = append(v.Warnings, fmt.Sprintf("the waiver in line %d has ended", line))
+			v.Warnings = append(v.Warnings, fmt.Sprintf("the waiver in line %d has expired", line))
 		}
 	}
 	return v, err
@@ -163,7 +163,7 @@ func (s *Policies) feedsOf(ctx context.Context, rules *policy.Policy,
 		}
 		var err error
 		if feeds[source], err = s.feeds.Load(ctx, source); err != nil {
-			return nil, artifact.Rejected("the policy is not applied; correct the feed, or use --skip-feed-check: %v",
+			return nil, artifact.Rejected("the policy was not applied; correct the feed, or use --skip-feed-check: %v",
 				err)
 		}
 	}

@@ -53,12 +53,12 @@ func (s *Policies) test(ctx context.Context, rules *policy.Policy) (api.PolicyRe
 
 	report := api.PolicyReport{Refused: []ledger.Row{}, Warnings: answer.Warnings}
 	if rules.HasFixable() && !review.mayAskRemote() {
-		report.Warnings = append(report.Warnings, "the search for fixes took too long; repeat the command")
+		report.Warnings = append(report.Warnings, "the search for fixes took too long; rerun the command")
 	}
 	if unread > 0 {
 		why := "the zips are evicted or unavailable, and will be checked at their next download"
 		if !review.mayAskRemote() {
-			why = "reading the zips took too long; repeat the command to continue"
+			why = "reading the zips took too long; rerun the command to continue"
 		}
 		report.Warnings = append(report.Warnings,
 			"the licence of "+units.Count(unread, "version")+" is not known: "+why)

@@ -152,7 +152,7 @@ func (r *review) advisoryNotes(versions map[string][]string) (notes []string) {
 			notes = append(notes, "advisory "+d.Text)
 		}
 		if ids := r.feeds[source].Unreadable(); len(ids) > 0 {
-			unreadable = append(unreadable, fmt.Sprintf("feed %s: entries with a name that is no module path, or with an odd version: %d, such as %s",
+			unreadable = append(unreadable, fmt.Sprintf("feed %s: entries with a name that is not a module path, or with an odd version: %d, such as %s",
 				advisory.Name(source), len(ids), strings.Join(ids[:min(len(ids), maxExampleIDs)], ", ")))
 		}
 	}
@@ -204,7 +204,7 @@ func (s *Policies) droppedWaiverWarnings(ctx context.Context, next *policy.Polic
 		refusal := next.Decide(w.Module, noFeeds).Refusal
 		if refusal != nil && current.Decide(w.Module, noFeeds).Refusal == nil {
 			warnings = append(warnings, fmt.Sprintf("this file refuses %s again: the waiver that %s approved "+
-				"does not open the new or changed rule %q", w.Module, w.By, policy.WaiverKey(refusal)))
+				"does not cover the new or changed rule %q", w.Module, w.By, policy.WaiverKey(refusal)))
 		}
 	}
 	return limitNotes(warnings, "approved waivers are withdrawn")

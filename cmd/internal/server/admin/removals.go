@@ -127,7 +127,7 @@ func remove(ctx context.Context, q *api.Removal, retention replicate.Retention, 
 		r.Module = mv
 		zip, err := retention.Remove(ctx, r)
 		if err != nil && r.Module != requested {
-			return fmt.Errorf("%s is refused, but its copy %s is not deleted; repeat the command: %w",
+			return fmt.Errorf("%s is refused, but its copy %s is not deleted; rerun the command: %w",
 				requested, r.Module, err)
 		}
 		if err != nil {

@@ -103,7 +103,7 @@ func (s *Blocks) checkNotBlocked(ctx context.Context, versions []shadow.Version)
 	blocks, err := s.All(ctx)
 	for _, b := range blocks {
 		if slices.ContainsFunc(versions, func(v shadow.Version) bool { return v.Module == b.Module }) {
-			return artifact.Rejected("nothing is adopted: the upstream has blocked %s as malware; disown it first",
+			return artifact.Rejected("nothing was adopted: the upstream has blocked %s as malware; disown it first",
 				b.Module)
 		}
 	}

@@ -144,7 +144,7 @@ func (s Rules) checkCreator(r api.Request, t catalog.Token) error {
 		creator, err = s.Raft.Replica.Catalog.TokenByID(r.Context(), creator.Parent)
 	}
 	if errors.Is(err, fs.ErrNotExist) || creator.Kind == catalog.Personal {
-		return artifact.Rejected("a personal token cannot make or rotate an admin token; " +
+		return artifact.Rejected("a personal token cannot create or rotate an admin token; " +
 			"sign in to the mirror's page, or run the command on a node")
 	}
 	return err

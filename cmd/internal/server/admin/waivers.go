@@ -212,7 +212,7 @@ func (s Waivers) now() time.Time { return s.Policies.Now().UTC().Truncate(time.S
 func (s Waivers) refusingRules(ctx context.Context, mv module.Version) (keys []string, err error) {
 	refusals, err := s.Policies.guard.Refusals(ctx, mv, askSource)
 	if guard.IsRefusal(err) {
-		return nil, artifact.Rejected("no waiver can open this version: %v", err)
+		return nil, artifact.Rejected("no waiver can allow this version: %v", err)
 	}
 	for _, e := range refusals {
 		keys = append(keys, policy.WaiverKey(e))

@@ -57,7 +57,7 @@ func (s *Recorder) ledgerFor(q ledger.Query) (_ *ledger.Ledger, _ ledger.Query, 
 		return s.ledger, q, ""
 	}
 	q.Kind = ledger.Refused
-	return s.wanted, q, "records no unanswered requests, because it does not run with --offline"
+	return s.wanted, q, "records no requests for missing modules, because it does not run with --offline"
 }
 
 // stillWanted returns the requests that the offline nodes could not serve. It omits requests for

@@ -116,5 +116,5 @@ func (c *Console) serveAdmin(w http.ResponseWriter, r *http.Request) error {
 		v.Open = len(v.waivers(func(w api.Waiver) bool { return w.State == api.WaiverOpen }))
 		return v.render(w)
 	}
-	return layout.NotFound("the administration has no such page")
+	return layout.NotFound("there is no such admin page")
 }

@@ -67,7 +67,7 @@ func call[Q, R any](v *pageState, e api.Endpoint[Q, R], request Q) (response R, 
 	// forgery.
 	changesState := e.Method != http.MethodGet
 	if changesState && v.r.Method != http.MethodPost {
-		return response, fmt.Errorf("a page calls %s in answer to %s", e.Pattern(), v.r.Method)
+		return response, fmt.Errorf("a page calls %s in response to %s", e.Pattern(), v.r.Method)
 	}
 	if changesState && !admin.IsConfidential(v.r, v.config.Proxies) {
 		return response, admin.ErrPlainHTTP
@@ -119,9 +119,9 @@ func (v *pageState) showOutcome(s layout.State, c api.Confirmation, format strin
 	v.addNotice(s, format, args...)
 
 	for _, n := range c.Unconfirmed {
-		why := "It does not answer. If it runs, it keeps its old rules until it reaches the cluster again."
+		why := "It does not respond. If it is running, it keeps its old rules until it reaches the cluster again."
 		if n.Answers {
-			why = "It is behind in the log."
+			why = "It is behind in the Raft log."
 		}
 		v.addNotice(layout.Warn, "Node %s does not have this change yet. %s", n.Name, why)
 	}

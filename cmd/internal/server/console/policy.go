@@ -62,7 +62,7 @@ func (v *pageState) policy(version int64) (api.Policy, error) {
 func (v *pageState) versionField(name string, otherwise int64) (int64, error) {
 	n, err := strconv.ParseInt(cmp.Or(v.field(name), fmt.Sprint(otherwise)), 10, 64)
 	if err != nil {
-		return 0, layout.BadRequest("%s: %.20q is not the number of a version", name, v.field(name))
+		return 0, layout.BadRequest("%s: %.20q is not a version number", name, v.field(name))
 	}
 	return n, nil
 }

@@ -91,7 +91,7 @@ func rotate(v *pageState) (err error) {
 	q := api.Rotation{Name: v.field("token")}
 	prompt := question{
 		Title:  "Rotate the token " + q.Name + "?",
-		Effect: "It gets a new secret, and keeps its rights.",
+		Effect: "It gets a new secret, and keeps its permissions.",
 		Button: "Rotate",
 	}
 	if !v.confirmed(prompt) {

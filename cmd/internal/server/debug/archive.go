@@ -54,7 +54,7 @@ func Collect(ctx context.Context, seconds int, node api.Transport) *Archive {
 		case err == nil:
 			a.files[part] = b
 		case errors.Is(ctx.Err(), context.DeadlineExceeded):
-			a.Failed[part] = fmt.Sprintf("no answer within %v", wait)
+			a.Failed[part] = fmt.Sprintf("no response within %v", wait)
 		default:
 			a.Failed[part] = concealer{}.text(err.Error())
 		}

@@ -128,7 +128,7 @@ func stacks() []byte {
 func profileCPU(ctx context.Context, d time.Duration) ([]byte, error) {
 	var b bytes.Buffer
 	if err := pprof.StartCPUProfile(&b); err != nil {
-		return nil, fmt.Errorf("another modmirror debug is running; try again when it has ended: %w",
+		return nil, fmt.Errorf("another modmirror debug is running; try again when it has finished: %w",
 			artifact.ErrUnavailable)
 	}
 

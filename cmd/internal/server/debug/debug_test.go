@@ -52,7 +52,7 @@ func TestPartsFailAlone(t *testing.T) {
 			}
 			return []byte("ok"), nil
 		}))
-		failed := map[string]string{statusFile: "no answer within 20s", goroutinesFile: "broken"}
+		failed := map[string]string{statusFile: "no response within 20s", goroutinesFile: "broken"}
 		if !maps.Equal(a.Failed, failed) || !slices.Equal(a.Parts, []string{clusterFile, cpuFile, heapFile, metricsFile, mutexFile, settingsFile}) {
 			t.Errorf("the archive has %q, and lacks %q", a.Parts, a.Failed)
 		}

@@ -159,7 +159,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 	if err := s.serve(w, r); err != nil && r.Context().Err() == nil {
 		if mirror.StatusOf(err) == http.StatusInternalServerError {
-			s.config.Log.Warn("cannot answer an edge", "path", r.URL.Path, "err", err)
+			s.config.Log.Warn("cannot respond to an edge", "path", r.URL.Path, "err", err)
 		}
 		_ = deadlines.SetWriteDeadline(time.Now().Add(sendTimeout))
 		s.config.Mirror.SendError(w, r, err)

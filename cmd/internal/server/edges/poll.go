@@ -126,7 +126,7 @@ func (s *Server) awaitMark(ctx context.Context, seen edge.Mark) (edge.Mark, <-ch
 	mark, changed, err := s.mark(ctx, markAge)
 	for limit := time.Now().Add(markWait); err == nil && mark.Before(seen); {
 		if time.Now().After(limit) || !task.Sleep(ctx, watchEvery) {
-			return mark, nil, fmt.Errorf("this node lacks a change that the edge has seen; if the centre's data was "+
+			return mark, nil, fmt.Errorf("this node lacks a change that the edge has seen; if the primary mirror's data was "+
 				"rolled back, restart the edge with an empty data directory: %w", artifact.ErrUnavailable)
 		}
 		mark, changed, err = s.mark(ctx, watchEvery)

@@ -87,9 +87,9 @@ func (s *Server) tokenReader(ctx context.Context, c edge.Credential, mayBeNew bo
 	case err != nil:
 		return edge.Reader{}, err
 	case t.Kind == catalog.Session:
-		return edge.Reader{Invalid: "this is the cookie of a browser, not a token"}, nil
+		return edge.Reader{Invalid: "this is a browser cookie, not a token"}, nil
 	case t.Edge:
-		return edge.Reader{Invalid: "this token is for an edge, which needs the centre itself"}, nil
+		return edge.Reader{Invalid: "this token is for an edge, which must connect directly to the primary mirror"}, nil
 	}
 
 	t, err = s.config.People.Current(t)

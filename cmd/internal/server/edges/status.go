@@ -140,7 +140,7 @@ func warningsOf(edges []api.Edge) (all []string) {
 	for _, e := range edges {
 		late := time.Duration(e.Backlog) * time.Second
 		if e.State == api.EdgeSilent {
-			all = append(all, fmt.Sprintf("edge %s: silent for at least %v, so its newest rows are missing; "+
+			all = append(all, fmt.Sprintf("edge %s: unreachable for at least %v, so its newest rows are missing; "+
 				"if it is gone, revoke its token", e.Name, late))
 		} else if e.Backlog > graceSeconds {
 			all = append(all, fmt.Sprintf("edge %s: its rows have not arrived for %v; see its log", e.Name, late))
@@ -166,9 +166,9 @@ func (s *Server) Metrics() *metric.Set {
 	gauge("modmirror_edges_running", "Edges with this token that have polled within a minute.",
 		func(e api.Edge) (float64, bool) { return float64(e.Running), true })
 	gauge("modmirror_edges_lag_seconds",
-		"Time for which an edge may have lacked newer rules, or its ledger has not arrived.",
+		"How long an edge may have lacked newer rules, or its ledger has not arrived.",
 		func(e api.Edge) (float64, bool) { return float64(max(e.Lag, e.Backlog)), true })
-	gauge("modmirror_edges_hit_ratio", "Share of requests that the edges with this token have answered themselves.",
+	gauge("modmirror_edges_hit_ratio", "Share of requests that the edges with this token have served themselves.",
 		func(e api.Edge) (float64, bool) {
 			requests := e.Hits + e.Misses
 			return float64(e.Hits) / float64(requests), requests > 0

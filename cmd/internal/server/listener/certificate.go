@@ -148,11 +148,11 @@ func (p *Certificate) load() error {
 
 	pair, err := tls.X509KeyPair(cert, key)
 	if err != nil {
-		return fmt.Errorf("%s and %s do not make a certificate with its key: %w", p.config.Cert, p.config.Key, err)
+		return fmt.Errorf("%s and %s are not a matching certificate and key: %w", p.config.Cert, p.config.Key, err)
 	}
 
 	if p.current.Swap(&pair) != nil {
-		p.config.Log.Info("the certificate of the client port was read again", "until", pair.Leaf.NotAfter)
+		p.config.Log.Info("the certificate of the client port was reloaded", "until", pair.Leaf.NotAfter)
 	}
 	p.cert = cert
 	p.key = key

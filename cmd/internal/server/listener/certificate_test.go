@@ -138,7 +138,7 @@ func TestBrokenPair(t *testing.T) {
 	for range 3 {
 		o.reload()
 	}
-	if got := o.name(t); got != "old" || len(o.alarms) != 1 || !strings.Contains(o.alarms[0], "do not make a certificate with its key") {
+	if got := o.name(t); got != "old" || len(o.alarms) != 1 || !strings.Contains(o.alarms[0], "are not a matching certificate and key") {
 		t.Errorf("the key does not come: certificate %q, alarms %q; want old and one", got, o.alarms)
 	}
 	move("tls.key")

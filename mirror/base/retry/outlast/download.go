@@ -46,7 +46,7 @@ func (h *Host) downloadOnce(ctx context.Context, key string, open func(context.C
 
 	silenceTimer := time.AfterFunc(silenceCheck, func() {
 		if health.Health(0).State == retry.Silent {
-			h.notifyUser("it answers no request")
+			h.notifyUser("it does not respond to any request")
 		}
 	})
 	discard := func(body io.ReadCloser) { body.Close() }

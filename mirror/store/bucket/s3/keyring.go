@@ -119,7 +119,7 @@ func (r *keyring) renew(ctx context.Context) {
 // checkKeys returns an error if newly fetched keys are empty or have already expired.
 func checkKeys(k keys, now time.Time) error {
 	if k.AccessKeyID == "" || k.SecretAccessKey == "" { // minio-go would send unsigned requests
-		return errors.New("the answer has no keys")
+		return errors.New("the response has no keys")
 	}
 	if !k.Expiration.IsZero() && !now.Before(k.Expiration) {
 		return fmt.Errorf("the keys expired at %s; check the clock", k.Expiration.UTC().Format(time.RFC3339))

@@ -24,7 +24,7 @@ func (s *Store) Get(ctx context.Context, name string) (io.ReadCloser, bucket.Obj
 		body, info, _, err = s.client.GetObject(ctx, s.address.Bucket, s.address.Prefix+name, minio.GetObjectOptions{})
 		if err == nil && info.Size < 0 {
 			body.Close()
-			return finalError{errors.New("the answer has no Content-Length; a proxy must pass objects unchanged")}
+			return finalError{errors.New("the response has no Content-Length; a proxy must pass objects unchanged")}
 		}
 		return err
 	})

@@ -98,7 +98,7 @@ func askAgent(ctx context.Context, method, address, header, value string) (strin
 	defer resp.Body.Close()
 
 	if resp.StatusCode != http.StatusOK {
-		return "", fmt.Errorf("the answer is %d %s", resp.StatusCode, http.StatusText(resp.StatusCode))
+		return "", fmt.Errorf("the response is %d %s", resp.StatusCode, http.StatusText(resp.StatusCode))
 	}
 	body, err := io.ReadAll(io.LimitReader(resp.Body, 1<<20))
 	return strings.TrimSpace(string(body)), err
@@ -116,7 +116,7 @@ func fetchRoleKeys(ctx context.Context, address, header, token string) (keys, er
 		Expiration                          time.Time
 	}
 	if json.Unmarshal([]byte(body), &v) != nil {
-		return keys{}, errors.New("the answer is not the JSON of a role's keys")
+		return keys{}, errors.New("the response is not the JSON of a role's keys")
 	}
 	return keys{
 		AccessKeyID:     v.AccessKeyID,

@@ -84,7 +84,7 @@ func Open(address Address, c Config) (*Store, error) {
 
 	metrics := new(metric.Set)
 	requests := metrics.CounterVec("modmirror_bucket_requests_total",
-		"Requests to the bucket, with repeated ones.", "operation", "result")
+		"Requests to the bucket, including retries.", "operation", "result")
 
 	s := &Store{
 		Collector:  metrics,

@@ -219,7 +219,7 @@ func TestPutIsRepeatedAndCounted(t *testing.T) {
 	}
 
 	const want = `
-# HELP modmirror_bucket_requests_total Requests to the bucket, with repeated ones.
+# HELP modmirror_bucket_requests_total Requests to the bucket, including retries.
 # TYPE modmirror_bucket_requests_total counter
 modmirror_bucket_requests_total{operation="put",result="ok"} 1
 modmirror_bucket_requests_total{operation="put",result="throttled"} 1

@@ -18,8 +18,8 @@ import (
 )
 
 var (
-	errStalled = errors.New("the server is silent, or too slow")
-	errNotS3   = errors.New("the answer is 404, but not that of an S3 server; check the endpoint")
+	errStalled = errors.New("the server is unresponsive, or too slow")
+	errNotS3   = errors.New("the response is 404, but not from an S3 server; check the endpoint")
 )
 
 const (

@@ -154,7 +154,7 @@ func (r *Report) compareFiles(ctx context.Context, from, to *browse.Module) erro
 	}
 
 	if uncompared {
-		r.Limits = append(r.Limits, `The time did not suffice for the files marked "not compared". `+
+		r.Limits = append(r.Limits, `Time ran out for the files marked "not compared". `+
 			"They have the same size and CRC-32 in both versions, so they are equal unless the author has forged that.")
 	}
 

@@ -77,7 +77,7 @@
       for (const slot of document.querySelectorAll("[data-slot]")) morph(slot, page.getElementById(slot.id));
       if (source?.readyState === EventSource.OPEN) say("live", "live");
     } catch {
-      say("connection lost, trying again", "lost");
+      say("connection lost, retrying", "lost");
     }
   };
 
@@ -97,7 +97,7 @@
     source = new EventSource(root + "/events");
     source.onopen = () => say("live", "live");
     source.onerror = () => {
-      say("connection lost, trying again", "lost");
+      say("connection lost, retrying", "lost");
       if (source.readyState === EventSource.CLOSED) again = setTimeout(follow, 5000 + 5000 * Math.random());
     };
     for (const part of ["live", "recent"]) source.addEventListener(part, update);

@@ -1,5 +1,5 @@
 # Facts for the reference that the help texts of flags and metrics leave out, in Markdown.
-# A name that the program lacks fails the test. After an edit, run: make reference
+# A name that the binary lacks fails the test. After an edit, run: make reference
 
 # The defaults of settings whose flag has no default value.
 defaults:
@@ -12,13 +12,13 @@ settings:
   listen: It also serves health checks and metrics.
   data-dir: Only one process at a time can use it.
   upstream: >-
-    After `,` the next entry is asked on a 404 or 410, and after `|` on any error. `file:///dir` and `off` work,
+    After a `,`, the node falls back to the next entry on a 404 or 410. After a `|`, it falls back on any error. `file:///dir` and `off` work,
     and `direct` [fetches from git](private-modules.md#public-modules-from-git). A URL may have a password.
-  sumdb: The node reaches them through the upstream if it offers that, else directly. There is no `off`.
-  private: Their names never go to the upstream. They get 403, unless their entry [names a source](private-modules.md).
+  sumdb: The node reaches them through the upstream if the upstream proxies them, and otherwise directly. There is no `off`.
+  private: Their names never go to the upstream. Requests for them get 403, unless their entry [names a source](private-modules.md).
   listen-cert: It also turns on HTTP/2.
   path-prefix: Its first element must have no dot, and must not be one of the mirror's own [routes](#routes).
-  program-dir: See [the program for developers](install.md#the-program-for-developers).
+  program-dir: See [the CLI for developers](install.md#the-program-for-developers).
   require-login: See [access](access.md).
   personal-token-max: It applies to new [tokens](access.md#personal-tokens-and-sessions).
   webhook-secret-file: See [the webhook](private-modules.md#webhook-for-tags).
@@ -27,7 +27,7 @@ settings:
   not-found-ttl: The time is [shorter for git](private-modules.md#release-a-version).
   no-look-ahead: Metrics call this *look-ahead*.
   bootstrap-expect: With `0`, the node runs alone, or joins a cluster with `--join`.
-  join: "`dns:` uses all addresses of the name. The node tries until one answers."
+  join: "`dns:` uses all addresses of the name. The node retries until one responds."
   cluster-token-file: Its flag `--new` creates one. The file needs the mode 0600.
   peer-listen: It carries Raft, blobs and commands, over mutual TLS 1.3.
   advertise: Set it with NAT, containers or several networks.
@@ -43,7 +43,7 @@ settings:
     They always get a tenth of the limit, here 2 MB/s.
   wan-schedule: Times without a zone are local. The windows must not overlap.
   follow: See [followers](remote-sites.md#follow-another-mirror).
-  follow-limit: At least `64KiB`, or `0` for no limit. Requests of clients are not slowed.
+  follow-limit: At least `64KiB`, or `0` for no limit. Client requests are not slowed.
   edge: The manual describes [edges](remote-sites.md#run-an-edge).
   edge-token-file: "`modmirror edge` calls it `--token-file`."
   low-disk: A percentage also applies to free inodes.
@@ -66,16 +66,16 @@ settings:
   ledger-keep: For each row of the [ledger](policy.md#the-ledger), the time counts from its last request.
   ledger-size: 64 MB hold about a million rows.
   no-malware-blocks: Set it on all nodes or on none. See [malware](policy.md#malware).
-  malware-recheck: The node asks whether the upstream has blocked the version.
+  malware-recheck: The node checks whether the upstream has blocked the version.
   drain-delay: Behind a load balancer, set `10s`.
-  drain-timeout: A supervisor should wait for both times plus 5 s before it kills the node.
-  log-level: "`info` has failed requests. `debug` has all requests, and the names of private modules."
+  drain-timeout: A supervisor should wait for `--drain-delay` plus this timeout plus 5 s before it kills the node.
+  log-level: "`info` logs failed requests. `debug` logs all requests, and the names of private modules."
   access-log: See [the access log](monitoring.md#access-log).
-  max-connections: The longest idle one is closed first. The node uses at most 3/4 of `ulimit -n`.
+  max-connections: The connection that has been idle longest is closed first. The node uses at most 3/4 of `ulimit -n`.
   max-connections-per-client: >-
     With IPv6, a /64 counts as one address. Behind a load balancer, set `--trusted-proxies`, or raise this to the value
     of `--max-connections`.
-  max-waiting: That answer has `Retry-After`. Requests for the same file count once.
+  max-waiting: The response has `Retry-After`. Requests for the same file count once.
   max-per-upstream: At most half of them are for zips.
   cache-memory: >-
     It holds files of up to 64 KiB. Lists, `@latest` and queries have three more caches, each half as large and at most 32 MiB.
@@ -87,13 +87,13 @@ settings:
 metrics:
   modmirror_problems: See [the kinds](#problems).
   modmirror_mirror_requests_total: The class `page` includes health checks. The outcomes are those of the [access log](#access-log-fields).
-  modmirror_bucket_reads_total: "`lost`, `damaged` and `failed` are faults."
-  modmirror_bucket_requests_total: The results `denied`, `throttled` and `failed` are faults.
+  modmirror_bucket_reads_total: "`lost`, `damaged` and `failed` indicate errors."
+  modmirror_bucket_requests_total: The results `denied`, `throttled` and `failed` indicate errors.
   modmirror_upstream_requests_total: A request that is [held back](clients-and-balancers.md#what-a-client-sees) counts as `unavailable`.
-  modmirror_upstream_silent: The node then tries the upstream every 5 s.
-  modmirror_private_upstream_silent: The node then tries that upstream every 5 s.
+  modmirror_upstream_silent: The node then retries the upstream every 5 s.
+  modmirror_private_upstream_silent: The node then retries that upstream every 5 s.
   modmirror_own_sumdb_witness_requests_total: >-
-    `cosigned` and `stale` are normal. `ahead`, `refused`, `invalid` and `unavailable` are faults.
+    `cosigned` and `stale` are normal. `ahead`, `refused`, `invalid` and `unavailable` indicate errors.
   modmirror_feed_through_timestamp_seconds: It shows a lag only while `modmirror_feed_behind` is above 0.
 
 histograms:
