@@ -156,6 +156,8 @@ drill:
   # An existing Secret whose key "identity" has the private key of an encrypted backup. Only the drill mounts it.
   # Without it, the drill skips an encrypted backup.
   identitySecret: ""
+  # Additional flags for modmirror restore --check.
+  args: []
 
 # For fsck, cluster recover, cluster reset and restore, see docs/kubernetes.md#run-a-command-on-a-stopped-node.
 maintenance:

@@ -34,6 +34,15 @@ func TestJobsStayWithOneReadyNode(t *testing.T) {
 	}
 }
 
+func TestDrillGetsAdditionalFlags(t *testing.T) {
+	o := render(t, "backup: {claim: b}\ndrill: {args: [--force-older-head, --reason=no-bucket]}", nil)
+
+	args := cronPod(t, o, "drill").Spec.Containers[0].Args
+	if want := []string{"--force-older-head", "--reason=no-bucket"}; !slices.Equal(args[len(args)-2:], want) {
+		t.Errorf("the drill has the arguments %q, want them to end with %q", args, want)
+	}
+}
+
 func TestDrillChecksEachReadableBackup(t *testing.T) {
 	const (
 		claim     = "backup: {claim: b}\n"

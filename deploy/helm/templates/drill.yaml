@@ -39,6 +39,9 @@ spec:
                 {{- if $decrypts }}
                 - --identity=/key/identity
                 {{- end }}
+                {{- range $drill.args }}
+                - {{ quote . }}
+                {{- end }}
               env:
                 # These are variables, because the image of an earlier release rejects them as flags of restore.
                 - {name: MODMIRROR_PEER, value: {{ include "modmirror.anyNode" $ | quote }}}
