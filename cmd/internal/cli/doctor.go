@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -10,7 +11,6 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/internal/cli/doctor"
-	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/config"
 	"modmirror/cmd/internal/config/runfile"
 	"modmirror/mirror/store/bucket/s3"
@@ -58,13 +58,7 @@ Run it as root or as the node's user. If the node is stopped, set its HTTPS_PROX
 			return err
 		}
 
-		if err := out.report(report); err != nil {
-			return err
-		}
-		if report.Count(doctor.Fail) > 0 {
-			return client.ErrReported
-		}
-		return nil
+		return cmp.Or(out.report(report), failIf(report.Count(doctor.Fail) > 0))
 	}
 	return cmd
 }
@@ -72,26 +66,12 @@ Run it as root or as the node's user. If the node is stopped, set its HTTPS_PROX
 // fillDoctorConfig copies the node's settings into cfg. If the node is running, it also sets
 // cfg.Running.
 func fillDoctorConfig(cfg *doctor.Config, node *config.Node, fs *pflag.FlagSet) (err error) {
+	cfg.Node = *node
 	if !node.Offline && !node.Cluster.NoUpstream {
 		cfg.Upstream, cfg.Direct = config.CutDirect(node.Upstream)
 		// A node honours "direct" only if --upstream was set explicitly.
 		cfg.Direct = cfg.Direct && fs.Changed("upstream")
 	}
-	cfg.Follow = node.Follow.URL
-	cfg.Private = node.Private
-	cfg.Centre, _ = node.Centre()
-	cfg.CentreTokenFile = node.Edge.TokenFile
-
-	cfg.DataDir = node.DataDir
-	cfg.LowDisk = node.LowDisk
-
-	cfg.Listen = node.Listen
-	cfg.ListenCert = node.ListenCert
-	cfg.ListenKey = node.ListenKey
-	cfg.PeerListen = node.Cluster.PeerListen
-	cfg.Join = node.Cluster.Join
-	cfg.TokenFile = node.Cluster.TokenFile
-	cfg.TLS = node.Cluster.TLS
 	cfg.Network = upstream.Config{UserAgent: node.Build.UserAgent(), Git: config.Git("")}
 
 	if valueIfSet(fs, "config") == config.SystemUnit.Config {
@@ -99,7 +79,6 @@ func fillDoctorConfig(cfg *doctor.Config, node *config.Node, fs *pflag.FlagSet) 
 	}
 	if b := node.Bucket; b.URL != "" {
 		cfg.Bucket = func() (*s3.Store, error) { return b.S3.Client(node.Build, b.URL) }
-		cfg.OwnSumDBBucket = b.OwnSumDB
 	}
 
 	dir := ""
@@ -116,11 +95,9 @@ func fillDoctorConfig(cfg *doctor.Config, node *config.Node, fs *pflag.FlagSet) 
 	acceptsAnyPort := dir != "" || !fs.Changed("listen")
 	if running != nil && (acceptsAnyPort || usesListenPort(*running)) {
 		cfg.Running = running
-		cfg.DataDir = running.DataDir
+		cfg.Node.DataDir = running.DataDir
 	}
 
-	cfg.Issuers = node.Access.OIDC
-	cfg.KeyFiles = node.OwnSumDB.KeyFiles
 	if cfg.Witnesses, err = witness.ParseSpecs(node.OwnSumDB.Witnesses); err != nil {
 		return err
 	}

@@ -180,7 +180,7 @@ func (p *bucketProbe) checkConditionalWrite(ctx context.Context) {
 	switch {
 	case err != nil:
 		p.add(Fail, "bucket", policyAdvice, "conditional write: %v", err)
-	case p.OwnSumDBBucket:
+	case p.Node.Bucket.OwnSumDB:
 		p.add(Fail, "bucket", "use another server, or remove --own-sumdb-bucket", "%v", bucket.ErrUnconditional)
 	default:
 		p.add(Warn, "bucket", "never give two clusters this prefix, and do not set --own-sumdb-bucket",

@@ -41,7 +41,7 @@ func TestBucket(t *testing.T) {
 		{"warn bucket: s3:ListBucketVersions", 0, fail(buckettest.ErrDenied, buckettest.Versions)},
 		{"warn bucket: .*keeps versions", 0, func(m *memory, _ *Config) { m.Versioned = true }},
 		{"warn bucket: .*conditional writes", 0, func(m *memory, _ *Config) { m.Unconditional = true }},
-		{"fail bucket: .*conditional writes.*--own-sumdb-bucket", 0, func(m *memory, c *Config) { m.Unconditional, c.OwnSumDBBucket = true, true }},
+		{"fail bucket: .*conditional writes.*--own-sumdb-bucket", 0, func(m *memory, c *Config) { m.Unconditional, c.Node.Bucket.OwnSumDB = true, true }},
 	} {
 		t.Run(c.want, func(t *testing.T) {
 			m, config := new(memory), healthy(t)

@@ -13,13 +13,14 @@ import (
 // checkCentre checks that the central mirror is reachable and accepts this node's token. Only edges
 // and followers that enforce another mirror's rules have a centre. It is their only upstream.
 func (c *checker) checkCentre(ctx context.Context) {
-	if c.Centre == "" {
+	centre, _ := c.Node.Centre()
+	if centre == "" {
 		return
 	}
 
 	const tokenAdvice = "run modmirror token add NAME --edge at the primary mirror, and write its output into the token file"
 	var secret string
-	file, err := credential.Open(credential.Files{Token: c.CentreTokenFile}, "", nil)
+	file, err := credential.Open(credential.Files{Token: c.Node.Edge.TokenFile}, "", nil)
 	if err == nil {
 		secret, _, err = edge.ParseToken(file.Login().Secret())
 	}
@@ -28,7 +29,7 @@ func (c *checker) checkCentre(ctx context.Context) {
 		return
 	}
 
-	list, _, err := upstream.OpenCentre(c.Centre, func() string { return secret }, nil, c.Network)
+	list, _, err := upstream.OpenCentre(centre, func() string { return secret }, nil, c.Network)
 	if err != nil {
 		c.add(Fail, "upstream", "correct the URL of the primary mirror", "%v", err)
 		return

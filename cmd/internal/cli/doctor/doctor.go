@@ -31,37 +31,17 @@ import (
 
 // Config holds the settings of the node to check. The caller has validated them.
 type Config struct {
+	Node config.Node // with the data directory and the internal port that the node really uses
+
 	Upstream string // GOPROXY list, or empty if the node has no upstream access
 	Direct   bool   // whether public modules may also be fetched using git
-	Follow   string // URL of the mirror that the node follows, if any
 	// Module is the path of the public module that is requested to test each upstream.
 	Module    string
 	Databases []sumdb.Spec
-	Private   config.Private
+	Witnesses []witness.Spec
 	Network   upstream.Config // Network.Git.Dir is set by Run
 
-	Centre          string // URL of the central mirror whose rules the node enforces, if any
-	CentreTokenFile string
-
-	// KeyFiles lists the files that contain the signing keys for the mirror's own checksum
-	// database.
-	KeyFiles  []string
-	Witnesses []witness.Spec
-
-	Bucket         func() (*s3.Store, error) // opens the bucket; nil if none is configured
-	OwnSumDBBucket bool
-
-	Issuers config.Issuers
-
-	DataDir string
-	LowDisk config.Threshold
-
-	Listen, ListenCert, ListenKey string
-
-	PeerListen string
-	Join       []string
-	TokenFile  string
-	TLS        runfile.TLSFiles
+	Bucket func() (*s3.Store, error) // opens the bucket; nil if none is configured
 
 	User       string              // the user that the node runs as, or empty if unknown
 	Unreadable []config.Unreadable // files that the node needs but cannot read

@@ -23,6 +23,7 @@ import (
 	"golang.org/x/mod/sumdb/note"
 	"golang.org/x/mod/sumdb/tlog"
 
+	"modmirror/cmd/internal/config"
 	"modmirror/cmd/internal/config/runfile"
 	"modmirror/replicate/peer"
 	"modmirror/sumdb"
@@ -63,8 +64,10 @@ func database(t *testing.T) sumdb.Spec {
 
 // healthy returns a stopped node that passes all checks.
 func healthy(t *testing.T) Config {
+	node := config.Node{DataDir: filepath.Join(t.TempDir(), "data"), Listen: "127.0.0.1:0"}
+	node.Cluster.PeerListen = "127.0.0.1:0"
 	return Config{Upstream: serve(t, answer(200, "v1.0.0\n")), Module: "example.com/m", Databases: []sumdb.Spec{database(t)},
-		DataDir: filepath.Join(t.TempDir(), "data"), Listen: "127.0.0.1:0", PeerListen: "127.0.0.1:0", Timeout: time.Minute}
+		Node: node, Timeout: time.Minute}
 }
 
 func file(t *testing.T, content []byte) string {
@@ -103,15 +106,15 @@ func withCertificate(from, until int) change {
 	return func(t *testing.T, c *Config) {
 		key := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
 		cert := &x509.Certificate{NotBefore: time.Now().AddDate(0, 0, from), NotAfter: time.Now().AddDate(0, 0, until)}
-		c.ListenCert = file(t, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: must(x509.CreateCertificate(rand.Reader, cert, cert, key.Public(), key))}))
-		c.ListenKey = file(t, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: must(x509.MarshalPKCS8PrivateKey(key))}))
+		c.Node.ListenCert = file(t, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: must(x509.CreateCertificate(rand.Reader, cert, cert, key.Public(), key))}))
+		c.Node.ListenKey = file(t, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: must(x509.MarshalPKCS8PrivateKey(key))}))
 	}
 }
 
 func withPrivate(entries string) change {
 	return func(t *testing.T, c *Config) {
 		var doc yaml.Node
-		if err := errors.Join(yaml.Unmarshal([]byte(entries), &doc), c.Private.SetNode(doc.Content[0])); err != nil {
+		if err := errors.Join(yaml.Unmarshal([]byte(entries), &doc), c.Node.Private.SetNode(doc.Content[0])); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -148,9 +151,9 @@ func TestFindings(t *testing.T) {
 		{"another service", "fail upstream: .*no version list", withUpstream(answer(200, "pong"))},
 		{"hanging upstream", "fail upstream: .*firewall", func(t *testing.T, c *Config) {
 			c.Upstream, c.Timeout = serve(t, func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }), 100*time.Millisecond
-			c.DataDir = os.DevNull // a late disk check must not write while the test cleans up
+			c.Node.DataDir = os.DevNull // a late disk check must not write while the test cleans up
 		}},
-		{"no feed", "fail upstream: .*--follow", func(t *testing.T, c *Config) { c.Follow = serve(t, answer(404, "")) }},
+		{"no feed", "fail upstream: .*--follow", func(t *testing.T, c *Config) { c.Node.Follow.URL = serve(t, answer(404, "")) }},
 		{"known host", "ok dns: localhost", func(_ *testing.T, c *Config) { c.Upstream = strings.Replace(c.Upstream, "127.0.0.1", "localhost", 1) }},
 		{"unknown host", "fail dns: .*resolv.conf", func(_ *testing.T, c *Config) {
 			c.Network.Transport = &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) {
@@ -169,13 +172,13 @@ func TestFindings(t *testing.T) {
 		{"clock behind", "warn clock: .* behind", withDate(time.Hour, "")},
 		{"cache keeps Date", "ok clock", withDate(-time.Hour, "3600")},
 		{"cache renews Date", "ok clock", withDate(0, "3600")},
-		{"file as data directory", "fail disk: cannot write", func(t *testing.T, c *Config) { c.DataDir = file(t, nil) }},
-		{"low disk", "warn disk: .*--low-disk", func(_ *testing.T, c *Config) { _ = c.LowDisk.Set("100%") }},
-		{"port in use", "fail node: .*--listen", func(_ *testing.T, c *Config) { c.Listen = strings.TrimPrefix(c.Upstream, "http://") }},
+		{"file as data directory", "fail disk: cannot write", func(t *testing.T, c *Config) { c.Node.DataDir = file(t, nil) }},
+		{"low disk", "warn disk: .*--low-disk", func(_ *testing.T, c *Config) { _ = c.Node.LowDisk.Set("100%") }},
+		{"port in use", "fail node: .*--listen", func(_ *testing.T, c *Config) { c.Node.Listen = strings.TrimPrefix(c.Upstream, "http://") }},
 		{"not ready", "fail node: .*draining", func(t *testing.T, c *Config) { c.Running = &runfile.Node{Server: serve(t, answer(503, "draining"))} }},
-		{"bad cluster token", "fail peers: .*malformed", func(t *testing.T, c *Config) { c.TokenFile = file(t, []byte("s3cret")) }},
+		{"bad cluster token", "fail peers: .*malformed", func(t *testing.T, c *Config) { c.Node.Cluster.TokenFile = file(t, []byte("s3cret")) }},
 		{"client port in --join", "fail peers: .*internal port", func(t *testing.T, c *Config) {
-			c.TokenFile, c.Join = file(t, []byte(peer.NewToken().String())), []string{strings.TrimPrefix(c.Upstream, "http://")}
+			c.Node.Cluster.TokenFile, c.Node.Cluster.Join = file(t, []byte(peer.NewToken().String())), []string{strings.TrimPrefix(c.Upstream, "http://")}
 		}},
 		{"git", "ok git", withPrivate("[{match: git.example.com}]")},
 		{"missing credential", "fail private: .*absent", withPrivate("[{match: git.example.com, token-file: absent}]")},
@@ -202,7 +205,7 @@ func TestWithoutGit(t *testing.T) {
 
 func TestLeavesNothing(t *testing.T) {
 	c := healthy(t)
-	dir := filepath.Dir(c.DataDir)
+	dir := filepath.Dir(c.Node.DataDir)
 	t.Setenv("TMPDIR", dir)
 	want(t, c, "ok sumdb: .* 7 records")
 	if left := must(os.ReadDir(dir)); len(left) > 0 {

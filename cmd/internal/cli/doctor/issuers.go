@@ -16,7 +16,7 @@ func (c *checker) checkIssuers(ctx context.Context) {
 	defer cancel()
 
 	var wg sync.WaitGroup
-	for _, i := range c.Issuers {
+	for _, i := range c.Node.Access.OIDC {
 		wg.Go(func() { c.checkIssuer(ctx, i) })
 	}
 	wg.Wait()

@@ -23,7 +23,8 @@ func TestIssuers(t *testing.T) {
 		{serve(t, answer(200, `{"issuer":"https://sso.test/{tenantid}/v2.0"}`)) + "/common/v2.0", Fail, "TENANT_ID"},
 		{serve(t, answer(404, "")), Fail, "check the URL"},
 	} {
-		e := &checker{Config: Config{Timeout: time.Minute, Issuers: config.Issuers{{URL: tt.issuer, Client: oidc.Client{ID: "c"}}}}}
+		e := &checker{Config: Config{Timeout: time.Minute}}
+		e.Node.Access.OIDC = config.Issuers{{URL: tt.issuer, Client: oidc.Client{ID: "c"}}}
 		e.checkIssuers(t.Context())
 
 		if f := e.report[0]; f.Status != tt.status || !strings.Contains(f.Advice, tt.advice) || !strings.Contains(f.Detail, tt.issuer) {

@@ -32,14 +32,14 @@ func (c *checker) checkDisk(ctx context.Context) {
 		c.merge(&probe)
 	case <-ctx.Done():
 		c.add(Fail, "disk", "check the disk and the kernel log (dmesg)",
-			"%s did not respond within %v", c.DataDir, c.Timeout)
+			"%s did not respond within %v", c.Node.DataDir, c.Timeout)
 	}
 }
 
 // checkDataDir checks the write speed, file system type and free space of the data directory. If
 // the directory does not exist yet, its nearest existing ancestor is checked instead.
 func (c *checker) checkDataDir() {
-	dir := c.DataDir
+	dir := c.Node.DataDir
 	note := ""
 	for {
 		if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) || dir == filepath.Dir(dir) {
@@ -53,21 +53,21 @@ func (c *checker) checkDataDir() {
 	took, err := timeWrite(dir)
 	switch {
 	case disk.IsFull(err):
-		c.add(Fail, "disk", spaceAdvice, "%s is full", c.DataDir)
+		c.add(Fail, "disk", spaceAdvice, "%s is full", c.Node.DataDir)
 		return
 	case err != nil:
 		c.add(Fail, "disk", "run doctor as root or as the node's user; check --data-dir, its owner and its mount",
-			"cannot write to %s: %v", c.DataDir, err)
+			"cannot write to %s: %v", c.Node.DataDir, err)
 		return
 	case took > disk.SlowWrite:
 		c.add(Warn, "disk", "use a faster disk; every new version waits for fsync",
-			"%s: fsync took %v", c.DataDir, took)
+			"%s: fsync took %v", c.Node.DataDir, took)
 	default:
-		c.ok("disk", "%s%s is writable, fsync took %v", c.DataDir, note, took)
+		c.ok("disk", "%s%s is writable, fsync took %v", c.Node.DataDir, note, took)
 	}
 
 	if name := unsuitableFileSystem(dir); name != "" {
-		c.add(Warn, "disk", "put --data-dir on a persistent local disk (ext4, xfs)", "%s is on %s", c.DataDir, name)
+		c.add(Warn, "disk", "put --data-dir on a persistent local disk (ext4, xfs)", "%s is on %s", c.Node.DataDir, name)
 	}
 
 	usage, known := disk.ReadUsage(dir)
@@ -75,10 +75,11 @@ func (c *checker) checkDataDir() {
 		return
 	}
 
-	minBytes, minFiles := c.LowDisk.Of(usage)
+	minBytes, minFiles := c.Node.LowDisk.Of(usage)
 	switch {
 	case usage.Free < minBytes:
-		c.add(Warn, "disk", spaceAdvice, "only %s free, less than --low-disk %s", disk.Size(int64(usage.Free)), &c.LowDisk)
+		c.add(Warn, "disk", spaceAdvice, "only %s free, less than --low-disk %s",
+			disk.Size(int64(usage.Free)), &c.Node.LowDisk)
 	case usage.FreeFiles < minFiles:
 		c.add(Warn, "disk", spaceAdvice, "only %d of %d inodes free", usage.FreeFiles, usage.Files)
 	default:
@@ -105,8 +106,8 @@ func timeWrite(dir string) (time.Duration, error) {
 // stopped node's ports are free.
 func (c *checker) checkNode(ctx context.Context) {
 	c.addUnreadableFiles()
-	c.checkCertificate("--listen-cert", c.ListenCert, c.ListenKey)
-	c.checkCertificate("--peer-cert", c.TLS.Cert, c.TLS.Key)
+	c.checkCertificate("--listen-cert", c.Node.ListenCert, c.Node.ListenKey)
+	c.checkCertificate("--peer-cert", c.Node.Cluster.TLS.Cert, c.Node.Cluster.TLS.Key)
 
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
@@ -119,7 +120,7 @@ func (c *checker) checkNode(ctx context.Context) {
 		return
 	}
 
-	for flag, addr := range map[string]string{"--listen": c.Listen, "--peer-listen": c.PeerListen} {
+	for flag, addr := range map[string]string{"--listen": c.Node.Listen, "--peer-listen": c.Node.Cluster.PeerListen} {
 		ln, err := new(net.ListenConfig).Listen(ctx, "tcp", addr)
 		if err != nil {
 			c.add(Fail, "node", "free the address or change "+flag+"; if a mirror uses it, give doctor that mirror's settings",

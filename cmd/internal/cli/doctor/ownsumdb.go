@@ -30,7 +30,7 @@ func (c *checker) checkOwnSumDB(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 
-	keys, err := own.ReadKeys(c.KeyFiles)
+	keys, err := own.ReadKeys(c.Node.OwnSumDB.KeyFiles)
 	if err != nil {
 		c.add(Fail, "own-sumdb", "correct --own-sumdb-key-file; run doctor as root or as the node's user", "%v", err)
 	}
@@ -38,7 +38,7 @@ func (c *checker) checkOwnSumDB(ctx context.Context) {
 		c.checkSigningKey(key)
 	}
 
-	if len(c.KeyFiles) > 0 { // only a signing node contacts witnesses
+	if len(c.Node.OwnSumDB.KeyFiles) > 0 { // only a signing node contacts witnesses
 		for _, w := range c.Witnesses {
 			wg.Go(func() { c.checkWitness(ctx, w) })
 		}
@@ -67,7 +67,7 @@ func (c *checker) checkSigningKey(key *own.Key) {
 	}
 
 	// Witnesses and the bucket detect a rollback of the data directory, wherever the key is stored.
-	if len(c.Witnesses) == 0 && !c.OwnSumDBBucket {
+	if len(c.Witnesses) == 0 && !c.Node.Bucket.OwnSumDB {
 		c.checkKeyDir(key)
 	}
 }
@@ -79,7 +79,7 @@ func (c *checker) checkKeyDir(key *own.Key) {
 	dir := filepath.Dir(key.File)
 	const advice = "move the key to a directory outside --data-dir that the node can write, or add witnesses or --own-sumdb-bucket; see docs/checksum-database.md"
 	switch {
-	case isBelow(dir, c.DataDir):
+	case isBelow(dir, c.Node.DataDir):
 		c.add(Warn, "own-sumdb", advice,
 			"%s is in the data directory, so a copy or rollback of that could fork the database", key.File)
 	case !c.mayWrite(dir):
@@ -144,7 +144,7 @@ func (c *checker) checkWitness(ctx context.Context, w witness.Spec) {
 func (c *checker) checkDatabaseNames(ctx context.Context) {
 	var st api.Status
 	data, err := client.ServerOf(*c.Running).Get(ctx, "/status")
-	if err != nil && len(c.KeyFiles) > 0 {
+	if err != nil && len(c.Node.OwnSumDB.KeyFiles) > 0 {
 		c.add(Warn, "own-sumdb", "run modmirror status, with a token if the node needs a login",
 			"cannot check whether the names are active and signed: %v", err)
 	}

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"modmirror/cmd/internal/config"
 	"modmirror/cmd/internal/config/runfile"
 	"modmirror/sumdb/own"
 	"modmirror/sumdb/witness"
@@ -21,19 +22,19 @@ func TestOwnSumDB(t *testing.T) {
 		t.Fatal(err)
 	}
 	witnessAt := func(url string) Config {
-		return Config{KeyFiles: []string{key.File}, Witnesses: []witness.Spec{{Key: "w+1+2", URL: url + "/hunter2"}}}
+		return Config{Node: config.Node{OwnSumDB: keyIn(key.File)}, Witnesses: []witness.Spec{{Key: "w+1+2", URL: url + "/hunter2"}}}
 	}
 	for _, tt := range []struct {
 		config       Config
 		want, counts string
 	}{
-		{Config{KeyFiles: []string{key.File}}, "GOSUMDB=" + key.Verifier, "0 failures, 0 warnings"},
-		{Config{KeyFiles: []string{key.File}, DataDir: dir}, "is in the data directory", "0 failures, 1 warning"},
-		{Config{KeyFiles: []string{open.File}}, "open to all users", "0 failures, 1 warning"},
-		{Config{KeyFiles: []string{key.File}, User: must(user.Current()).Username}, "ReadWritePaths", "0 failures, 1 warning"},
-		{Config{KeyFiles: []string{key.File}, User: must(user.Current()).Username, OwnSumDBBucket: true}, "GOSUMDB=", "0 failures, 0 warnings"},
-		{Config{KeyFiles: []string{key.File}, Running: &runfile.Node{Server: serve(t, answer(401, ""))}}, "cannot check whether", "0 failures, 1 warning"},
-		{Config{KeyFiles: []string{dir}}, "not a regular file", "1 failure, 0 warnings"},
+		{Config{Node: config.Node{OwnSumDB: keyIn(key.File)}}, "GOSUMDB=" + key.Verifier, "0 failures, 0 warnings"},
+		{Config{Node: config.Node{OwnSumDB: keyIn(key.File), DataDir: dir}}, "is in the data directory", "0 failures, 1 warning"},
+		{Config{Node: config.Node{OwnSumDB: keyIn(open.File)}}, "open to all users", "0 failures, 1 warning"},
+		{Config{Node: config.Node{OwnSumDB: keyIn(key.File)}, User: must(user.Current()).Username}, "ReadWritePaths", "0 failures, 1 warning"},
+		{Config{Node: config.Node{OwnSumDB: keyIn(key.File), Bucket: config.Bucket{OwnSumDB: true}}, User: must(user.Current()).Username}, "GOSUMDB=", "0 failures, 0 warnings"},
+		{Config{Node: config.Node{OwnSumDB: keyIn(key.File)}, Running: &runfile.Node{Server: serve(t, answer(401, ""))}}, "cannot check whether", "0 failures, 1 warning"},
+		{Config{Node: config.Node{OwnSumDB: keyIn(dir)}}, "not a regular file", "1 failure, 0 warnings"},
 		{witnessAt(serve(t, answer(405, ""))), "witness w is reachable", "0 failures, 0 warnings"},
 		{witnessAt(serve(t, answer(503, ""))), "status 503", "0 failures, 1 warning"},
 		{witnessAt(strings.Replace(serve(t, answer(405, "")), "http", "https", 1)), "witness w: ", "0 failures, 1 warning"},
@@ -48,3 +49,5 @@ func TestOwnSumDB(t *testing.T) {
 		}
 	}
 }
+
+func keyIn(file string) config.OwnSumDB { return config.OwnSumDB{KeyFiles: []string{file}} }

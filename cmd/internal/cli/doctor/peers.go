@@ -15,7 +15,7 @@ import (
 
 // checkPeers connects to the local node, the addresses in --join, and the members that they report.
 func (c *checker) checkPeers(ctx context.Context) {
-	node := client.Client{TokenFile: c.TokenFile, TLS: c.TLS}
+	node := client.Client{TokenFile: c.Node.Cluster.TokenFile, TLS: c.Node.Cluster.TLS}
 	addrs := c.resolveJoinList(ctx)
 	if r := c.Running; r != nil {
 		// Only the first node's list of problems is reported below. Put the local node first,
@@ -67,7 +67,7 @@ func (c *checker) resolveJoinList(ctx context.Context) (addrs []string) {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 
-	seeds, err := peer.ParseSeeds(c.Join)
+	seeds, err := peer.ParseSeeds(c.Node.Cluster.Join)
 	if err == nil {
 		addrs, err = seeds.Resolve(ctx, net.DefaultResolver)
 	}
@@ -81,11 +81,11 @@ func (c *checker) resolveJoinList(ctx context.Context) (addrs []string) {
 func (c *checker) isStoppedSelf(ctx context.Context, addr string) bool {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
-	return c.Running == nil && reachesListener(ctx, addr, c.PeerListen)
+	return c.Running == nil && reachesListener(ctx, addr, c.Node.Cluster.PeerListen)
 }
 
 func (c *checker) isRunningSelf(ctx context.Context, addr string) bool {
-	return c.Running != nil && (addr == c.Running.Peer || reachesListener(ctx, addr, c.PeerListen))
+	return c.Running != nil && (addr == c.Running.Peer || reachesListener(ctx, addr, c.Node.Cluster.PeerListen))
 }
 
 // reachesListener reports whether a connection to addr would reach the given listen address on this

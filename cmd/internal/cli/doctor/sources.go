@@ -49,7 +49,7 @@ func (c *checker) checkSources(ctx context.Context) {
 	for _, spec := range c.Databases {
 		wg.Go(func() { c.checkDatabase(ctx, list, spec) })
 	}
-	if c.Follow != "" {
+	if c.Node.Follow.URL != "" {
 		c.checkFollowedMirror(ctx)
 	}
 	wg.Wait()
@@ -58,7 +58,7 @@ func (c *checker) checkSources(ctx context.Context) {
 // checkModuleProxy asks a module proxy for a version list.
 func (c *checker) checkModuleProxy(ctx context.Context, endpoint *upstream.Endpoint) {
 	escaped, err := module.EscapePath(c.Module)
-	if err != nil || c.Private.Modules().IsHidden(c.Module) {
+	if err != nil || c.Node.Private.Modules().IsHidden(c.Module) {
 		c.add(Warn, "upstream", "name a public module with --module",
 			"%s was not queried: %s is not a public module", endpoint, c.Module)
 		return
@@ -100,7 +100,7 @@ func (c *checker) checkDateHeader(ctx context.Context, endpoint *upstream.Endpoi
 
 // checkFollowedMirror checks that the mirror given with --follow serves its list of versions.
 func (c *checker) checkFollowedMirror(ctx context.Context) {
-	endpoint, err := upstream.NewEndpoint(c.Follow, c.Network)
+	endpoint, err := upstream.NewEndpoint(c.Node.Follow.URL, c.Network)
 	if err == nil {
 		defer endpoint.Close()
 		_, err = c.get(ctx, endpoint, "/index")
@@ -175,8 +175,8 @@ func (c *checker) checkPrivateSources(ctx context.Context) {
 	}
 
 	needsGit := c.Direct
-	for _, entry := range c.Private {
-		sources, err := c.Private.Only(entry.Match).Open(c.Network)
+	for _, entry := range c.Node.Private {
+		sources, err := c.Node.Private.Only(entry.Match).Open(c.Network)
 		usesGit := entry.Kind == private.FromGit
 		needsGit = needsGit || usesGit
 		switch {
