@@ -318,38 +318,6 @@ func TestCloseEndsAll(t *testing.T) {
 	}
 }
 
-func TestShutdownAnswersFirst(t *testing.T) {
-	a, b := start(t, "a", nil), start(t, "b", nil)
-	started, goOn := make(chan struct{}), make(chan struct{})
-	b.Handle("GET /v1/slow", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		close(started)
-		<-goOn
-		io.WriteString(w, "done")
-	}))
-	got := make(chan string, 1)
-	go func() {
-		s, err := a.Call(t.Context(), Request{Node: "b", Addr: b.addr(), Path: "/v1/slow"}, nil, 10)
-		got <- fmt.Sprint(string(s), err)
-	}()
-	<-started
-	down := make(chan error, 1)
-	go func() { down <- b.Shutdown(t.Context()) }()
-	until(t, "the port is closed", func() bool {
-		c, err := net.Dial("tcp", b.addr())
-		if err == nil {
-			c.Close()
-		}
-		return err != nil
-	})
-	close(goOn)
-	if s := <-got; s != "done<nil>" {
-		t.Errorf("the request in flight: %s", s)
-	}
-	if err := <-down; err != nil {
-		t.Error(err)
-	}
-}
-
 func TestListenRefuses(t *testing.T) {
 	self := func() Hello { return Hello{Node: "n", Boot: "b"} }
 	creds := FromToken(testToken, "n")

@@ -227,13 +227,6 @@ func (l *Link) retiredRefusal() *Refusal {
 		l.Self())
 }
 
-// Shutdown stops accepting connections, and waits until all requests are answered or ctx is done.
-// The caller must still call Close.
-func (l *Link) Shutdown(ctx context.Context) error {
-	l.ln.Close()
-	return l.server.Shutdown(ctx)
-}
-
 // Close closes the port and every connection, and waits for the handshakes in progress.
 func (l *Link) Close() error {
 	if !l.conns.stop() {
