@@ -136,10 +136,14 @@ func (s *Spec) SendsJSON() bool {
 
 // Query decodes the request of a GET. It is the inverse of [Endpoint.URL]. It does not read
 // the body, which may be a stream.
-func (e Endpoint[Q, R]) Query(r *http.Request) (request Q) {
+func (e Endpoint[Q, R]) Query(r *http.Request) Q {
+	return e.QueryFrom(func(name string) string { return cmp.Or(r.PathValue(name), r.URL.Query().Get(name)) })
+}
+
+// QueryFrom is like [Endpoint.Query], but looks up each parameter by its name, as in a form.
+func (e Endpoint[Q, R]) QueryFrom(parameter func(name string) string) (request Q) {
 	for field, value := range reflect.ValueOf(&request).Elem().Fields() {
-		name := field.Tag.Get("url")
-		value.SetString(cmp.Or(r.PathValue(name), r.URL.Query().Get(name)))
+		value.SetString(parameter(field.Tag.Get("url")))
 	}
 	return request
 }

@@ -50,19 +50,16 @@ func (q Removal) KeptAdvice() string {
 		"; undo this removal to serve them again, or remove each to delete its only copy"
 }
 
-func (q Removal) removal() artifact.Removal {
-	return artifact.Removal{
+// Parse validates q and converts it to an [artifact.Removal]. It normalizes the version in the same
+// way as the policy does.
+func (q Removal) Parse() (artifact.Removal, error) {
+	r := artifact.Removal{
 		Module: module.Version{Path: q.Module, Version: q.Version},
 		Time:   q.Time,
 		By:     q.By,
 		Reason: q.Reason,
 	}
-}
 
-// Parse validates q and converts it to an [artifact.Removal]. It normalizes the version in the same
-// way as the policy does.
-func (q Removal) Parse() (artifact.Removal, error) {
-	r := q.removal()
 	mv, err := names.ParseVersion(q.Module + "@" + q.Version)
 	isGoRelease := err == nil && mv.Path == toolchain && names.Release(mv) == mv.Version
 

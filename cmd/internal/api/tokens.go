@@ -58,6 +58,13 @@ func (q TokenRequest) Token(now time.Time) (catalog.Token, error) {
 	return t, t.Check()
 }
 
+// NewSecret generates a secret for the named CI token, and returns it with its hash for a request.
+func NewSecret(name string) (secret, hash string) {
+	t := catalog.Token{Name: name}
+	secret = t.NewSecret()
+	return secret, hex.EncodeToString(t.Hash[:])
+}
+
 // normalizePatterns returns the patterns to store. Older nodes misread a suffix such as "/...".
 func normalizePatterns(texts []string) (patterns []string, err error) {
 	for _, text := range texts {

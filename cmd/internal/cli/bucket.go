@@ -23,12 +23,9 @@ func bucketCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "bucket",
 		Short: "Manage the continuous backup in a bucket",
-		Args:  cobra.NoArgs,
-		RunE:  func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 
-	cmd.AddCommand(takeOverCommand())
-	return cmd
+	return withSubcommands(cmd, takeOverCommand())
 }
 
 func takeOverCommand() *cobra.Command {

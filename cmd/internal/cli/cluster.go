@@ -20,11 +20,9 @@ func clusterCommand() *cobra.Command {
 		Long: `Show the cluster and manage its members. Status, members and audit also work with the admin role.
 Membership changes need the cluster token. Recover and reset work on the data directory of a stopped
 node.`,
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 
-	cmd.AddCommand(clusterStatusCommand(), clusterMembersCommand(), clusterTokenCommand(),
+	return withSubcommands(cmd, clusterStatusCommand(), clusterMembersCommand(), clusterTokenCommand(),
 		clusterTransferCommand(), clusterShrinkCommand(), clusterResetCommand(), clusterRecoverCommand(),
 		clusterChangeCommand("promote", "Make a member a voter",
 			`Make a member a voter. It must have all committed data. The leader promotes members automatically
@@ -35,9 +33,8 @@ operator promotes it. If fewer than --voters remain, the leader promotes another
 		clusterChangeCommand("remove", "Remove a member permanently",
 			`Remove a member permanently, for example after its disk is lost. To use its data directory again,
 run modmirror cluster reset --keep-blobs there. The command refuses while a remaining voter lacks
-committed data, because the member might have the only copy.`))
-	cmd.AddCommand(auditCommand(), clusterLocalCommand())
-	return cmd
+committed data, because the member might have the only copy.`),
+		auditCommand(), clusterLocalCommand())
 }
 
 func clusterStatusCommand() *cobra.Command {

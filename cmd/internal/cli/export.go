@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"errors"
 	"runtime"
 
@@ -183,11 +184,5 @@ func (c *exportRun) run(cmd *cobra.Command, args []string) error {
 		return err
 	}
 
-	if err := c.out.report(report); err != nil {
-		return err
-	}
-	if len(report.Problems) > 0 || len(skipped) > 0 {
-		return client.ErrReported
-	}
-	return nil
+	return cmp.Or(c.out.report(report), failIf(len(report.Problems) > 0 || len(skipped) > 0))
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -55,13 +54,11 @@ func followOnce(cmd *cobra.Command, c *config.Node) error {
 	ctx, cancel := context.WithCancel(cmd.Context())
 	defer cancel()
 
-	var mu sync.Mutex
+	// These need no lock, because runServe succeeds only after the follower has returned.
 	var status feed.Status
 	var followErr error
 	ended := false
 	c.Follow.Once = func(st feed.Status, err error) {
-		mu.Lock()
-		defer mu.Unlock()
 		status = st
 		followErr = err
 		ended = true
@@ -72,8 +69,6 @@ func followOnce(cmd *cobra.Command, c *config.Node) error {
 		return err
 	}
 
-	mu.Lock()
-	defer mu.Unlock()
 	if !ended || cmd.Context().Err() != nil {
 		return errors.New("stopped before all modules were copied; run the command again to continue")
 	}

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"errors"
 
 	"github.com/spf13/cobra"
@@ -37,13 +38,7 @@ For a running node, use modmirror scrub.`,
 				return client.WithSudoHint(err)
 			}
 
-			if err := out.report(rep); err != nil {
-				return err
-			}
-			if len(rep.Problems) > 0 {
-				return client.ErrReported
-			}
-			return nil
+			return cmp.Or(out.report(rep), failIf(len(rep.Problems) > 0))
 		},
 	}
 

@@ -34,6 +34,7 @@ type importRun struct {
 	tempDir    string
 	out        *output
 	bar        *progress.Bar
+	problems   []importer.Problem // collected only with --json
 
 	// These flags apply only to bundles.
 	exporterKey string
@@ -68,7 +69,7 @@ The exit code is 1 if a version was left out or a hash differs.`,
 		Args: cobra.MinimumNArgs(1),
 	}
 
-	c := &importRun{node: client.Flags(cmd), build: build}
+	c := &importRun{node: client.Flags(cmd), build: build, problems: []importer.Problem{}}
 	fs := cmd.Flags()
 	c.s3.Flags(fs)
 	fs.StringArrayVar(&c.goSums, "go-sum", nil,
@@ -207,36 +208,29 @@ func (c *importRun) importAndReport(cmd *cobra.Command, from string) error {
 	layout, total := c.Source.Describe()
 	fmt.Fprintf(cmd.ErrOrStderr(), "%s is %s\n", from, layout)
 
-	problems := []importer.Problem{}
 	c.Progress = func(done int) { c.bar.Versions(done, total) }
-	c.Problem = c.problemHandler(cmd, &problems)
+	c.Problem = c.reportProblem
 	report, importErr := importer.Run(cmd.Context(), c.Config)
 	c.bar.Done()
 
 	err := c.out.report(struct {
 		importer.Report
 		Problems []importer.Problem `json:"problems"`
-	}{report, problems})
-	switch {
-	case importErr != nil:
+	}{report, c.problems})
+	if importErr != nil {
 		return fmt.Errorf("the import stopped: %w; run the same command again to continue", importErr)
-	case err == nil && len(report.Counts) > 0:
-		return client.ErrReported
 	}
-	return err
+	return cmp.Or(err, failIf(len(report.Counts) > 0))
 }
 
-// problemHandler returns a callback that prints each import problem. With --json, the callback
-// appends the problem to the given slice instead.
-func (c *importRun) problemHandler(cmd *cobra.Command, all *[]importer.Problem) func(importer.Problem) {
-	return func(p importer.Problem) {
-		if c.out.asJSON {
-			*all = append(*all, p)
-			return
-		}
-		c.bar.Done()
-		fmt.Fprintln(cmd.OutOrStdout(), p)
+// reportProblem prints an import problem. With --json, it keeps the problem for the report instead.
+func (c *importRun) reportProblem(p importer.Problem) {
+	if c.out.asJSON {
+		c.problems = append(c.problems, p)
+		return
 	}
+	c.bar.Done()
+	fmt.Fprintln(c.out, p)
 }
 
 func checkJobs(jobs int) error {

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"strings"
@@ -10,7 +11,6 @@ import (
 
 	"modmirror/cmd/internal/bundle"
 	"modmirror/cmd/internal/bundle/receive"
-	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/config"
 	"modmirror/cmd/internal/importer"
 	"modmirror/mirror/base/textfile"
@@ -79,9 +79,8 @@ func (c *importRun) importBundles(cmd *cobra.Command, files []string, ids backup
 	}
 	defer os.RemoveAll(cfg.Work)
 
-	problems := []importer.Problem{}
 	cfg.Progress = c.bar.Versions
-	cfg.Problem = c.problemHandler(cmd, &problems)
+	cfg.Problem = c.reportProblem
 	cfg.Begin = func(file string, b bundle.Contents) {
 		c.bar.Done()
 		fmt.Fprintf(cmd.ErrOrStderr(), "%s is part %d of %d of the bundle %s\n", file, b.Part, b.Parts, b.ID)
@@ -92,12 +91,9 @@ func (c *importRun) importBundles(cmd *cobra.Command, files []string, ids backup
 	err = c.out.report(struct {
 		receive.Report
 		Problems []importer.Problem `json:"problems"`
-	}{report, problems})
-	switch {
-	case importErr != nil:
+	}{report, c.problems})
+	if importErr != nil {
 		return fmt.Errorf("the import stopped: %w", importErr)
-	case err == nil && len(report.Counts) > 0:
-		return client.ErrReported
 	}
-	return err
+	return cmp.Or(err, failIf(len(report.Counts) > 0))
 }

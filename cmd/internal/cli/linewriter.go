@@ -2,26 +2,12 @@ package cli
 
 import (
 	"bufio"
-	"fmt"
-	"io"
-	"sync"
+	"log"
 )
-
-// lineWriter lets several goroutines write whole lines without mixing them.
-type lineWriter struct {
-	mu sync.Mutex
-	w  io.Writer // guarded by mu
-}
-
-func (l *lineWriter) print(s string) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	fmt.Fprintln(l.w, s)
-}
 
 // prefixWriter prefixes each line of one node's output. It is not safe for concurrent use.
 type prefixWriter struct {
-	lines       *lineWriter
+	lines       *log.Logger // shared by all nodes, so that their lines are not mixed
 	prefix      string
 	partialLine []byte
 }
@@ -36,14 +22,14 @@ func (p *prefixWriter) Write(b []byte) (int, error) {
 		if err != nil || n == 0 {
 			return len(b), err
 		}
-		p.lines.print(p.prefix + string(line))
+		p.lines.Println(p.prefix + string(line))
 		p.partialLine = p.partialLine[n:]
 	}
 }
 
 func (p *prefixWriter) flush() {
 	if len(p.partialLine) > 0 {
-		p.lines.print(p.prefix + string(p.partialLine))
+		p.lines.Println(p.prefix + string(p.partialLine))
 		p.partialLine = nil
 	}
 }

@@ -5,7 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
+	"log"
 	"net/http"
 	"os"
 	"os/exec"
@@ -21,6 +21,7 @@ import (
 
 	"modmirror/cmd/internal/config"
 	"modmirror/cmd/internal/config/runfile"
+	"modmirror/mirror/base/task"
 	"modmirror/sumdb/own"
 )
 
@@ -52,7 +53,7 @@ to see that the others keep serving. Ctrl-C stops all nodes. The next run uses t
 			settings := settingsOfNodes(args)
 			trial.Token = filepath.Join(trial.Dir, config.TokenName)
 			trial.Args = args
-			trial.Out = cmd.OutOrStdout()
+			trial.out = log.New(cmd.OutOrStdout(), "", 0)
 			trial.TLS = settings.ListenCert != ""
 			// Ignore the error: the nodes report an invalid key file when they start.
 			if keys, _ := own.ReadKeys(settings.OwnSumDB.KeyFiles); len(keys) > 0 {
@@ -91,15 +92,14 @@ type localCluster struct {
 	Dir   string // parent of the nodes' data directories
 	Token string // existing file with the cluster token
 	Nodes int
-	Port  int       // client port of the first node; internal ports are 100 higher
-	Args  []string  // extra "serve" flags passed to every node
-	TLS   bool      // whether the client ports use HTTPS
-	Out   io.Writer // receives the output of the nodes
+	Port  int      // client port of the first node; internal ports are 100 higher
+	Args  []string // extra "serve" flags passed to every node
+	TLS   bool     // whether the client ports use HTTPS
 
 	GOSUMDB string // verifier key of the mirror's own checksum database, if any
 
-	executable string // absolute path of this binary
-	out        *lineWriter
+	executable string      // absolute path of this binary
+	out        *log.Logger // receives the output of the nodes
 }
 
 func (l *localCluster) name(i int) string       { return fmt.Sprintf("node%d", i+1) }
@@ -136,7 +136,6 @@ func (l *localCluster) serveArgs(i int) []string {
 // is cancelled. If a node exits during startup, the others are stopped too, so that their output
 // does not hide its error. If a node exits after startup, the others keep running.
 func (l *localCluster) Run(ctx context.Context) (err error) {
-	l.out = &lineWriter{w: l.Out}
 	if l.executable, err = os.Executable(); err != nil {
 		return err
 	}
@@ -169,14 +168,14 @@ func (l *localCluster) Run(ctx context.Context) (err error) {
 		wg.Wait()
 		close(allExited)
 	}()
-	if l.waitReady(running, allExited) {
+	if l.waitReady(running) {
 		allReady.Store(true)
 		l.printUsage(pids)
 	}
 
 	select {
 	case <-running.Done():
-		l.out.print("\nstopping the nodes; press Ctrl-C again to stop them immediately\n")
+		l.out.Print("\nstopping the nodes; press Ctrl-C again to stop them immediately\n\n")
 	case <-allExited:
 	}
 	<-allExited
@@ -215,25 +214,18 @@ func (l *localCluster) wait(ctx context.Context, cmd *exec.Cmd, i int) error {
 		return nil
 	}
 
-	l.out.print(fmt.Sprintf("\n%s has exited: %v. To start it again:\n  %s\n",
-		l.name(i), cmd.ProcessState, runfile.Quote(cmd.Args)))
+	l.out.Printf("\n%s has exited: %v. To start it again:\n  %s\n\n",
+		l.name(i), cmd.ProcessState, runfile.Quote(cmd.Args))
 	return fmt.Errorf("%s has exited, see above: %w", l.name(i), cmp.Or(err, errors.New("unexpected exit")))
 }
 
-// waitReady waits until all nodes are ready. It returns false if they exit first, or if ctx is
-// cancelled.
-func (l *localCluster) waitReady(ctx context.Context, ended <-chan struct{}) bool {
-	tick := time.NewTicker(100 * time.Millisecond)
-	defer tick.Stop()
-
+// waitReady waits until all nodes are ready. It returns false if ctx is cancelled, as it is when a
+// node exits first.
+func (l *localCluster) waitReady(ctx context.Context) bool {
 	for i := range l.Nodes {
 		for !isReady(ctx, l.url(i)) {
-			select {
-			case <-ctx.Done():
+			if !task.Sleep(ctx, 100*time.Millisecond) {
 				return false
-			case <-ended:
-				return false
-			case <-tick.C:
 			}
 		}
 	}
@@ -270,7 +262,7 @@ func (l *localCluster) printUsage(pids []int) {
 	}
 
 	fmt.Fprintf(&b, "An interrupt (Ctrl-C) stops all; their data stays in %s.\n", l.Dir)
-	l.out.print(b.String())
+	l.out.Println(b.String())
 }
 
 // stopContexts holds the contexts whose cancellation triggers a graceful or an immediate shutdown.

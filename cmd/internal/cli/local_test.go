@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"log"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -23,7 +24,7 @@ func TestQuote(t *testing.T) {
 func TestPrefixedLines(t *testing.T) {
 	t.Parallel()
 	var b strings.Builder
-	out := &lineWriter{w: &b}
+	out := log.New(&b, "", 0)
 	p, q := &prefixWriter{lines: out, prefix: "p | "}, &prefixWriter{lines: out, prefix: "q | "}
 	for _, part := range []struct {
 		w    *prefixWriter
@@ -43,7 +44,7 @@ func TestPrefixedLines(t *testing.T) {
 func TestIntroductionNamesGOSUMDB(t *testing.T) {
 	for _, key := range []string{"", "sum.example.com+01234567+AB/c"} {
 		var b strings.Builder
-		(&localCluster{GOSUMDB: key, out: &lineWriter{w: &b}}).printUsage([]int{1})
+		(&localCluster{GOSUMDB: key, out: log.New(&b, "", 0)}).printUsage([]int{1})
 		if got := strings.Contains(b.String(), "export GOSUMDB="+key); got != (key != "") {
 			t.Errorf("with the key %q:\n%s", key, &b)
 		}

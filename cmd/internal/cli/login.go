@@ -13,7 +13,6 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/mod/module"
 
-	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/client/login"
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/base/units"
@@ -246,10 +245,7 @@ func (r *loginReport) finish(out *output, headline string) error {
 	var text strings.Builder
 	r.print(&text, headline)
 	err := out.result(r, "%s", &text)
-	if err == nil && len(r.Problems) > 0 {
-		return client.ErrReported
-	}
-	return err
+	return cmp.Or(err, failIf(len(r.Problems) > 0))
 }
 
 func (r *loginReport) print(w io.Writer, headline string) {

@@ -29,13 +29,10 @@ func policyCommand() *cobra.Command {
       for: 7d
 
 Check needs no mirror. The other commands need the admin role or the cluster token.`,
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 
-	cmd.AddCommand(policyCheckCommand(), policyTestCommand(), policyApplyCommand(), policyShowCommand(),
+	return withSubcommands(cmd, policyCheckCommand(), policyTestCommand(), policyApplyCommand(), policyShowCommand(),
 		policyHistoryCommand())
-	return cmd
 }
 
 func policyApplyCommand() *cobra.Command {

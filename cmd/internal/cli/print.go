@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
+	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/base/printable"
 	"modmirror/mirror/base/report/progress"
@@ -91,6 +92,14 @@ type printer interface{ Print(io.Writer) error }
 // report is like [printResult], but uses the result's Print method.
 func (o *output) report(r printer) error {
 	return printResult(o, r, func(w io.Writer, r printer) error { return r.Print(w) })
+}
+
+// failIf makes a command fail without a further message, if its printed result shows a failure.
+func failIf(failed bool) error {
+	if failed {
+		return client.ErrReported
+	}
+	return nil
 }
 
 // object is a JSON object, for results that are too simple to need a type of their own.

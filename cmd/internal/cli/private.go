@@ -26,13 +26,10 @@ func privateCommand(build config.Build) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "private",
 		Short: "Test private modules, and adopt or disown their public versions",
-		Args:  cobra.NoArgs,
-		RunE:  func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 
 	cmd.AddCommand(privateCheckCommand(build))
-	cmd.AddCommand(shadowedCommands()...)
-	return cmd
+	return withSubcommands(cmd, shadowedCommands()...)
 }
 
 func privateCheckCommand(build config.Build) *cobra.Command {

@@ -20,21 +20,17 @@ func planMemberChange(v cluster.View, verb string, m cluster.MemberView) memberC
 	c := memberChange{verb: verb, member: m, before: v.Quorum()}
 	c.after = c.before
 
-	switch verb {
-	case "remove", "demote":
-		if m.Voter {
-			c.after.Voters--
-			if m.Alive {
-				c.after.Alive--
-			}
-		}
-	case "promote":
-		if !m.Voter {
-			c.after.Voters++
-			if m.Alive {
-				c.after.Alive++
-			}
-		}
+	added := 0 // voters
+	switch {
+	case verb == "promote" && !m.Voter:
+		added = 1
+	case verb != "promote" && m.Voter:
+		added = -1
+	}
+
+	c.after.Voters += added
+	if m.Alive {
+		c.after.Alive += added
 	}
 	return c
 }

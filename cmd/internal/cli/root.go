@@ -74,6 +74,14 @@ Exit codes:
 	return root
 }
 
+// withSubcommands adds subcommands to cmd, which itself only prints its help.
+func withSubcommands(cmd *cobra.Command, subcommands ...*cobra.Command) *cobra.Command {
+	cmd.Args = cobra.NoArgs
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error { return cmd.Help() }
+	cmd.AddCommand(subcommands...)
+	return cmd
+}
+
 // addConfigFlag makes c and its subcommands read the environment and the configuration file.
 func addConfigFlag(c *cobra.Command, build config.Build) {
 	for _, sub := range c.Commands() {

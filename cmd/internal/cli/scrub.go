@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -68,10 +69,7 @@ URL of one node, not that of a load balancer.`,
 		err = printResult(out, report, printScrubReport)
 		b := report.Bucket
 		bucketFailed := b != nil && (!b.Complete || b.Unrepaired > 0)
-		if err == nil && (st.Health.Unhealed > 0 || bucketFailed) {
-			return client.ErrReported
-		}
-		return err
+		return cmp.Or(err, failIf(st.Health.Unhealed > 0 || bucketFailed))
 	}
 	return cmd
 }
@@ -172,18 +170,10 @@ func scrubLine(st upkeep.ScrubReport) string {
 	return s
 }
 
-func printScrubSummary(w io.Writer, st upkeep.ScrubReport) error {
-	var err error
-	printLine := func(format string, args ...any) {
-		if err == nil {
-			_, err = fmt.Fprintf(w, format+"\n", args...)
-		}
-	}
-
-	printLine("%s, %s read; %s damaged in this scrub, %d not repaired",
+func printScrubSummary(w io.Writer, st upkeep.ScrubReport) {
+	fmt.Fprintf(w, "%s, %s read; %s damaged in this scrub, %d not repaired\n",
 		units.Count(st.Blobs, "blob"), disk.Size(st.Bytes), units.Count(st.Found, "blob"), st.Health.Unhealed)
-	printUnrepaired(st.Health, func(_, format string, args ...any) { printLine(format, args...) })
-	return err
+	printUnrepaired(st.Health, func(_, format string, args ...any) { fmt.Fprintf(w, format+"\n", args...) })
 }
 
 // printScrubStatus prints the "scrub" rows of "modmirror status".

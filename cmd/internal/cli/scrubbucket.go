@@ -58,8 +58,9 @@ func bucketScrubLine(st *tend.Status) string {
 }
 
 func printScrubReport(w io.Writer, r api.ScrubReport) error {
-	if err := printScrubSummary(w, r.ScrubReport); err != nil || r.Bucket == nil {
-		return err
+	printScrubSummary(w, r.ScrubReport)
+	if r.Bucket == nil {
+		return nil
 	}
 
 	line := bucketScrubLine(r.Bucket)

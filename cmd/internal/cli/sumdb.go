@@ -22,12 +22,9 @@ func sumDBCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "sumdb",
 		Short: "Manage checksum databases",
-		Args:  cobra.NoArgs,
-		RunE:  func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 
-	cmd.AddCommand(sumDBKeyCommand(), retireCommand(), unbindCommand(), ackForkCommand())
-	return cmd
+	return withSubcommands(cmd, sumDBKeyCommand(), retireCommand(), unbindCommand(), ackForkCommand())
 }
 
 func ackForkCommand() *cobra.Command {

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"strings"
@@ -28,12 +27,9 @@ with any user name, from .netrc or GOAUTH.
 These commands need the admin role or the cluster token.
 
 A person without the admin role can list and revoke their own tokens.`,
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 
-	cmd.AddCommand(tokenAddCommand(), tokenListCommand(), tokenRotateCommand(), tokenRevokeCommand())
-	return cmd
+	return withSubcommands(cmd, tokenAddCommand(), tokenListCommand(), tokenRotateCommand(), tokenRevokeCommand())
 }
 
 func tokenAddCommand() *cobra.Command {
@@ -66,9 +62,8 @@ this mirror. They serve public modules, and the private ones of --read.`,
 	out := outputFlag(cmd)
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		token := catalog.Token{Name: args[0]}
-		secret := token.NewSecret()
-		req.Name, req.Hash = token.Name, hex.EncodeToString(token.Hash[:])
+		secret, hash := api.NewSecret(args[0])
+		req.Name, req.Hash = args[0], hash
 
 		var err error
 		if req.Lifetime, err = parseLifetime(expires, time.Now()); err != nil {
@@ -79,7 +74,8 @@ this mirror. They serve public modules, and the private ones of --read.`,
 		}
 
 		req.By = client.Actor()
-		if token, err = req.Token(time.Now()); err != nil {
+		token, err := req.Token(time.Now())
+		if err != nil {
 			const maxErrorBytes = 400
 			return config.Errorf("%s", artifact.PublicText(err, maxErrorBytes))
 		}
@@ -135,11 +131,10 @@ The previous secret works until the overlap ends, or until it expires. If it has
 	expires := cmd.Flags().String("expires", "", "`lifetime` as for token add (default: that of the previous secret)")
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		t := catalog.Token{Name: args[0]}
-		secret := t.NewSecret()
+		secret, hash := api.NewSecret(args[0])
 		req := api.Rotation{
-			Name:    t.Name,
-			Hash:    hex.EncodeToString(t.Hash[:]),
+			Name:    args[0],
+			Hash:    hash,
 			Overlap: int64(time.Duration(overlap) / time.Second),
 			By:      client.Actor(),
 		}

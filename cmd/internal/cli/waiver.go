@@ -22,12 +22,9 @@ func waiverCommand() *cobra.Command {
 		Short: "Request an exception to the policy, or decide on a request",
 		Long: `Request a waiver, which allows one refused version until a date. Any valid token can request one. An
 admin approves or declines the request. An approval adds the waiver to the policy.`,
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 
-	cmd.AddCommand(waiverRequestCommand(), waiverListCommand(), waiverApproveCommand(), waiverDeclineCommand())
-	return cmd
+	return withSubcommands(cmd, waiverRequestCommand(), waiverListCommand(), waiverApproveCommand(), waiverDeclineCommand())
 }
 
 func waiverRequestCommand() *cobra.Command {

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"os"
@@ -71,13 +72,7 @@ is not stored, a hash differs, or a file or line was skipped because it cannot b
 			return err
 		}
 
-		if err := out.report(report); err != nil {
-			return err
-		}
-		if len(report.Problems) > 0 || len(skipped) > 0 {
-			return client.ErrReported
-		}
-		return nil
+		return cmp.Or(out.report(report), failIf(len(report.Problems) > 0 || len(skipped) > 0))
 	}
 	return cmd
 }

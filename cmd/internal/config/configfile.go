@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/pflag"
 	"go.yaml.in/yaml/v3"
 
+	"modmirror/mirror/base/suggest"
 	"modmirror/mirror/base/textfile"
 )
 
@@ -130,7 +131,7 @@ func setFromNode(fs *pflag.FlagSet, name string, value *yaml.Node) error {
 		return fmt.Errorf("unknown setting %q: it is a flag only", name)
 	}
 	if f == nil {
-		return fmt.Errorf("unknown setting %q%s", name, Suggest(name, Names(fs, "")))
+		return fmt.Errorf("unknown setting %q%s", name, suggest.Similar(name, Names(fs, "")))
 	}
 
 	if v, ok := f.Value.(nodeValue); ok && (value.Kind == yaml.MappingNode || value.Kind == yaml.SequenceNode) {

@@ -4,8 +4,6 @@ import (
 	"errors"
 
 	"github.com/spf13/pflag"
-
-	"modmirror/mirror/base/suggest"
 )
 
 // ValueError turns an error from parsing a flag's value into a message for users, without Go
@@ -33,6 +31,3 @@ func Names(fs *pflag.FlagSet, prefix string) (names []string) {
 	})
 	return names
 }
-
-// Suggest returns " (did you mean NAME?)" for a mistyped word, or "" if no name is close.
-func Suggest(word string, names []string) string { return suggest.Similar(word, names) }

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"modmirror/cmd/internal/config"
+	"modmirror/mirror/base/suggest"
 )
 
 // guess pairs the words that users know from other tools with our names. The first name that
@@ -88,7 +89,7 @@ func suggestCommand(parent *cobra.Command, word string) string {
 	if len(nested) > 0 {
 		return didYouMean(strings.Join(nested, " or "))
 	}
-	return config.Suggest(word, names)
+	return suggest.Similar(word, names)
 }
 
 // suggestFlag returns a hint for a name that is no flag of cmd, or "".
@@ -108,5 +109,5 @@ func suggestFlag(cmd *cobra.Command, name string) string {
 		return didYouMean(prefix + name)
 	}
 	return cmp.Or(suggestGuess(flagGuesses, name, prefix, exists),
-		config.Suggest("--"+name, config.Names(cmd.Flags(), "--")))
+		suggest.Similar("--"+name, config.Names(cmd.Flags(), "--")))
 }

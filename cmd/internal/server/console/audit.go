@@ -20,16 +20,8 @@ type auditPage struct {
 }
 
 func showAudit(v *pageState) error {
-	q := api.AuditQuery{
-		After:  v.field("after"),
-		Before: v.field("before"),
-		Since:  v.field("since"),
-		Until:  v.field("until"),
-		Actor:  v.field("actor"),
-		Action: v.field("action"),
-		Text:   v.field("q"),
-		Limit:  strconv.Itoa(auditRows + 1), // the extra entry shows whether a page follows
-	}
+	q := api.ListAudit.QueryFrom(v.field)
+	q.Limit = strconv.Itoa(auditRows + 1) // the extra entry shows whether a page follows
 	rows, err := call(v, api.ListAudit, q)
 	if err != nil {
 		return err

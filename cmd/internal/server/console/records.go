@@ -5,7 +5,7 @@ import (
 )
 
 func showLedger(v *pageState) error {
-	a, err := call(v, api.Who, v.ledgerQuery())
+	a, err := call(v, api.Who, api.Who.QueryFrom(v.field))
 	if err == nil {
 		showRows(v, api.Affected{Answer: a}, "who")
 	}
@@ -13,21 +13,11 @@ func showLedger(v *pageState) error {
 }
 
 func showAffected(v *pageState) error {
-	a, err := call(v, api.ListAffected, v.ledgerQuery())
+	a, err := call(v, api.ListAffected, api.ListAffected.QueryFrom(v.field))
 	if err == nil {
 		showRows(v, a, "affected")
 	}
 	return err
-}
-
-func (v *pageState) ledgerQuery() api.LedgerQuery {
-	return api.LedgerQuery{
-		Match:     v.field("q"),
-		Client:    v.field("client"),
-		Since:     v.field("since"),
-		Kind:      v.field("kind"),
-		Malicious: v.field("malicious"),
-	}
 }
 
 // showRows shows rows of the ledger. command names the equivalent modmirror subcommand.

@@ -2,7 +2,6 @@ package console
 
 import (
 	"cmp"
-	"encoding/hex"
 	"slices"
 	"strings"
 	"time"
@@ -10,7 +9,6 @@ import (
 	"modmirror/cmd/internal/api"
 	"modmirror/mirror/base/units"
 	"modmirror/mirror/web/layout"
-	"modmirror/replicate/catalog"
 )
 
 // tokensPage holds the data for the "tokens" template.
@@ -60,13 +58,6 @@ func (v *pageState) secondsField(name, zeroWord string) (int64, error) {
 	return int64(d / time.Second), nil
 }
 
-// newSecret generates a secret for the named CI token, and returns it with its hash.
-func newSecret(name string) (secret, hash string) {
-	t := catalog.Token{Name: name}
-	secret = t.NewSecret()
-	return secret, hex.EncodeToString(t.Hash[:])
-}
-
 func addToken(v *pageState) (err error) {
 	q := api.TokenRequest{
 		Name:    v.field("name"),
@@ -82,7 +73,7 @@ func addToken(v *pageState) (err error) {
 		return err
 	}
 
-	secret, hash := newSecret(q.Name)
+	secret, hash := api.NewSecret(q.Name)
 	q.Hash = hash
 	return showSecret(v, api.AddToken, q, secret)
 }
@@ -101,7 +92,7 @@ func rotate(v *pageState) (err error) {
 		return err
 	}
 
-	secret, hash := newSecret(q.Name)
+	secret, hash := api.NewSecret(q.Name)
 	q.Hash = hash
 	return showSecret(v, api.RotateToken, q, secret)
 }
