@@ -50,7 +50,7 @@ func openCredentials(n *Node) (*credentials, error) {
 // newAccess returns the Access that authenticates clients. An edge sends credentials to its centre
 // for verification. Any other node checks them against the cluster's tokens and the OIDC issuers.
 func newAccess(n *Node, people *tokens.Tokens, issuers *issuers) *auth.Access {
-	if n.sources.centreSource != nil {
+	if n.sources.hasCentre() {
 		centre := centreVerifier{n}
 		return auth.New(auth.Config{Verifiers: []auth.Verifier{centre}, Changes: centre.changes})
 	}

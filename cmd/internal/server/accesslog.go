@@ -36,12 +36,3 @@ func withAccessLog(n *Node) (http.Handler, error) {
 	n.parts.onClose(log.Close)
 	return log.Handler(n.router), nil
 }
-
-// accessNote returns the callback that adds the outcome of a request to its line in the access log,
-// or nil if there is no access log.
-func accessNote(c config.AccessLog) func(r *http.Request, id, class, outcome string) {
-	if c.File == "" {
-		return nil
-	}
-	return accesslog.Note
-}

@@ -3,7 +3,6 @@ package server
 import (
 	"context"
 	"path/filepath"
-	"sync"
 
 	"golang.org/x/mod/module"
 
@@ -34,13 +33,16 @@ func openBucketFeature(n *Node) (_ *bucketFeature, err error) {
 	b := &bucketFeature{n: n}
 
 	reportDamage := func(module.Version) {}
-	if !n.config.Bucket.ReadOnly {
+	if n.config.Bucket.ReadOnly {
+		n.parts.onRun(func(ctx context.Context) { newBackupWriter(n).RunReadOnly(ctx) })
+	} else {
 		b.writer = newBackupWriter(n)
 		b.maintainer = newMaintainer(n)
 		if err := b.writer.Metrics().Register(n.metrics); err != nil {
 			return nil, err
 		}
 		reportDamage = b.maintainer.Report
+		n.parts.onRun(b.writer.Run, b.maintainer.Run)
 	}
 
 	moving := continuous.Moving{Store: n.sources.bucket, Cluster: n.backupCluster(), Open: n.sources.buckets.openOther}
@@ -62,8 +64,12 @@ func openBucketFeature(n *Node) (_ *bucketFeature, err error) {
 			Log:     n.log,
 			Metrics: n.metrics,
 		})
+		if err != nil {
+			return nil, err
+		}
+		n.parts.onRun(b.cache.Run)
 	}
-	return b, err
+	return b, nil
 }
 
 func newBackupWriter(n *Node) *continuous.Writer {
@@ -86,7 +92,7 @@ func newBackupWriter(n *Node) *continuous.Writer {
 func newMaintainer(n *Node) *tend.Maintainer {
 	return tend.New(tend.Config{
 		Cluster:    n.backupCluster(),
-		Settle:     garbageCatalog{n.replica.Catalog, n}.Settle,
+		Settle:     n.catalog().Settle,
 		Bucket:     n.sources.bucket,
 		TempDir:    filepath.Join(n.storage.store.Dir(), "tmp"),
 		ScrubEvery: n.config.ScrubEvery,
@@ -116,22 +122,6 @@ func (b *bucketFeature) catchUp(ctx context.Context) {
 	} else {
 		newBackupWriter(b.n).CatchUpReadOnly(ctx)
 	}
-}
-
-func (b *bucketFeature) run(ctx context.Context) error {
-	var g sync.WaitGroup
-	if b.writes() {
-		g.Go(func() { b.writer.Run(ctx) })
-		g.Go(func() { b.maintainer.Run(ctx) })
-	} else {
-		g.Go(func() { newBackupWriter(b.n).RunReadOnly(ctx) })
-	}
-	if b.hasCache() {
-		g.Go(func() { b.cache.Run(ctx) })
-	}
-
-	g.Wait()
-	return nil
 }
 
 // flush writes pending changes to the bucket. Call it before the node gives up its leadership.

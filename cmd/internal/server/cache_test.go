@@ -138,7 +138,7 @@ func TestCachesServeFromTheBucket(t *testing.T) {
 		if err != nil || artifact.RefOf(sent) != refs[0] || c.stored(c.nodes[1], refs[:1]) > 0 {
 			t.Errorf("a backup got %d bytes: %v", len(sent), err)
 		}
-		if f, err := (indexCatalog{n: first}).OpenInBucket(t.Context(), refs[0]); err != nil || f.Close() != nil {
+		if f, err := (indexCatalog{nodeCatalog: first.catalog()}).OpenInBucket(t.Context(), refs[0]); err != nil || f.Close() != nil {
 			t.Errorf("the index cannot open a dropped zip: %v", err)
 		}
 

@@ -55,7 +55,7 @@ func openEdges(n *Node, centre *sites.Centre) (*edges.Server, error) {
 		Recorder:  n.rules.recorder,
 		Access:    n.rules.access,
 		People:    n.rules.personalTokens,
-		Issuers:   &n.rules.issuers,
+		Issuers:   n.rules.issuers.delegations,
 		Replica:   n.replica,
 		Freshness: n.cluster.Freshness,
 		Members:   &n.members,

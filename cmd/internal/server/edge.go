@@ -42,15 +42,12 @@ type edgeFeature struct {
 	cache     *upkeep.EdgeCache // nil with --keep-all
 }
 
-// centreSource is the centre from which an edge fetches its modules.
-type centreSource struct {
-	upstream *upstream.List // an upstream list that contains only the centre
-	token    *credential.File
-}
+// hasCentre reports whether the node is an edge. It works before Node.edge is set.
+func (s *sourceParts) hasCentre() bool { return s.edgeToken != nil }
 
-// endpoint returns an endpoint for a path on the centre. Its requests carry the edge's token.
-func (c *centreSource) endpoint(path string) *upstream.Endpoint {
-	return c.upstream.Entries()[0].Below(path)
+// centre returns an endpoint for a path on an edge's centre. Its requests carry the edge's token.
+func (s *sourceParts) centre(path string) *upstream.Endpoint {
+	return s.upstream.Entries()[0].Below(path)
 }
 
 // openCentre makes the centre the only upstream of n.
@@ -78,13 +75,13 @@ func (n *Node) openCentre() error {
 	// The centre serves public modules even to an edge whose token is revoked, so the edge has to
 	// stop fetching by itself.
 	n.sources.router.CheckPublic = func(string) error { return n.edge.link.Revoked() }
-	n.sources.centreSource = &centreSource{upstream: n.sources.upstream, token: token}
+	n.sources.edgeToken = token
 	return nil
 }
 
 // openEdgeFeature sets up the connection to the centre. It returns nil if this node is not an edge.
 func openEdgeFeature(n *Node) (_ *edgeFeature, err error) {
-	if n.sources.centreSource == nil {
+	if !n.sources.hasCentre() {
 		return nil, nil
 	}
 	o := &edgeFeature{n: n, centreURL: strings.TrimRight(n.sources.upstream.String(), "/")}
@@ -104,7 +101,7 @@ func openEdgeFeature(n *Node) (_ *edgeFeature, err error) {
 func openCentreLink(n *Node, url string) (*edge.Client, error) {
 	return edge.New(edge.Config{
 		URL:           url,
-		Token:         func() string { return n.sources.centreSource.token.Login().Secret() },
+		Token:         func() string { return n.sources.edgeToken.Login().Secret() },
 		Dir:           filepath.Join(n.config.DataDir, "edge"),
 		Transport:     n.env.upstream,
 		RetryFor:      n.config.Limits.RetryFor,
@@ -131,10 +128,6 @@ func (o *edgeFeature) siteConfig() (c fetch.SiteConfig) {
 	}
 	return c
 }
-
-// run does nothing, because [edgeFeature.start] has already launched the edge's background work
-// before the node began serving.
-func (o *edgeFeature) run(context.Context) error { return nil }
 
 // firstAnswerWait is how long a restarting edge waits for current rules from its centre before it
 // starts serving with the rules saved on disk.

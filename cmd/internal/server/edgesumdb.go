@@ -13,7 +13,7 @@ func (o *edgeFeature) openSumDB() *relay.DB {
 	n := o.n
 	c := relay.Config{
 		Dir:    filepath.Join(n.config.DataDir, "own-sumdb"),
-		Centre: n.sources.centreSource.endpoint(""),
+		Centre: n.sources.centre(""),
 		Stored: n.replica.Catalog,
 		Names:  o.sumDBNames,
 		Health: n.health,

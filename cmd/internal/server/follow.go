@@ -15,7 +15,6 @@ import (
 	"modmirror/mirror/base/units"
 	"modmirror/mirror/remote/feed"
 	"modmirror/mirror/upstream"
-	"modmirror/replicate"
 )
 
 // followFeature copies the modules of another mirror before clients ask for them.
@@ -49,14 +48,17 @@ func openFollower(n *Node) (*followFeature, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &followFeature{Follower: follower, settings: c}, nil
+
+	f := &followFeature{Follower: follower, settings: c}
+	n.parts.add(part{run: f.run})
+	return f, nil
 }
 
 // openFollowed returns the endpoint of the mirror that this node follows, or nil if there is none.
 func openFollowed(n *Node) (*upstream.Endpoint, error) {
 	switch {
 	case n.config.KeepsAll():
-		return n.sources.centreSource.endpoint(""), nil
+		return n.sources.centre(""), nil
 	case n.config.Follow.URL == "":
 		return nil, nil
 	}
@@ -97,16 +99,6 @@ func (f *followFeature) problems(_ context.Context, l *problem.List) {
 			"modmirror status on this node lists them")
 	}
 }
-
-// feedCatalog adapts the catalog for the handler that serves /index.
-type feedCatalog struct {
-	replicate.Reader
-	n *Node
-}
-
-func (c feedCatalog) Cluster() string { return c.n.replica.Cluster() }
-
-func (c feedCatalog) PolicyVersion(ctx context.Context) int64 { return c.n.policyVersion(ctx) }
 
 // feedCluster lets the nodes of a cluster choose one of them to copy the other mirror, and share
 // its progress. It implements [feed.Cluster].

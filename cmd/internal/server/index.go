@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"io/fs"
-	"iter"
 	"net/http"
 	"path/filepath"
 	"time"
@@ -26,7 +25,7 @@ const indexWait = 2 * time.Second
 // openSearch opens the search index, and returns the handler for /search and /dependents/.
 func (n *Node) openSearch() http.Handler {
 	file := filepath.Join(n.config.DataDir, "search.gz")
-	x := index.New(indexCatalog{n.replica.Retention, n}, file, n.traffic.Answered)
+	x := index.New(indexCatalog{n.replica.Retention, n.catalog()}, file, n.traffic.Answered)
 	n.parts.onClose(x.Close)
 
 	licence := n.modules.licences.Of
@@ -47,20 +46,12 @@ func (n *Node) openSearch() http.Handler {
 // indexCatalog gives the search index access to the stored versions. It implements [index.Catalog].
 type indexCatalog struct {
 	replicate.Retention
-	n *Node
+	nodeCatalog
 }
 
 func (c indexCatalog) Len() int64 {
-	seq, _ := c.n.replica.Catalog.Root()
+	seq, _ := c.Root()
 	return seq
-}
-
-func (c indexCatalog) Changes(ctx context.Context, seq int64) iter.Seq2[artifact.Change, error] {
-	return c.n.replica.Catalog.Changes(ctx, seq)
-}
-
-func (c indexCatalog) TimeAt(ctx context.Context, seq int64) (time.Time, error) {
-	return c.n.replica.Catalog.TimeAt(ctx, seq)
 }
 
 func (c indexCatalog) IsPrivate(man artifact.Manifest) bool {
@@ -75,11 +66,11 @@ func (c indexCatalog) Served(ctx context.Context, mv module.Version) (artifact.M
 	if refusal != "" || err != nil && !errors.Is(err, guard.ErrAgeUnknown) {
 		return artifact.Manifest{}, err
 	}
-	return c.n.replica.Catalog.Manifest(ctx, mv)
+	return c.Manifest(ctx, mv)
 }
 
 func (c indexCatalog) Open(ctx context.Context, ref artifact.Ref) (index.File, error) {
-	if data, err := c.n.replica.Catalog.Inline(ctx, ref.Digest); !errors.Is(err, fs.ErrNotExist) {
+	if data, err := c.Inline(ctx, ref.Digest); !errors.Is(err, fs.ErrNotExist) {
 		return inlineFile{bytes.NewReader(data)}, err
 	}
 

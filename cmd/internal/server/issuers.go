@@ -62,8 +62,8 @@ func (i *issuers) providers() []*oidc.Provider {
 	return nil
 }
 
-// Delegations implements [edges.Issuers].
-func (i *issuers) Delegations() []oidc.Delegation {
+// delegations implements [edges.Config.Issuers].
+func (i *issuers) delegations() []oidc.Delegation {
 	if v := i.current.Load(); v != nil {
 		return v.Delegations()
 	}

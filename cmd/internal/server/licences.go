@@ -2,12 +2,10 @@ package server
 
 import (
 	"context"
-	"iter"
 	"os"
 
 	"golang.org/x/mod/module"
 
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/guard"
 	"modmirror/replicate"
 )
@@ -43,11 +41,5 @@ func (n *Node) openStoredZip(ctx context.Context, mv module.Version) (*os.File, 
 // licenceCatalog implements [guard.LicenceCatalog].
 type licenceCatalog struct {
 	replicate.Policies
-	reader replicate.Reader
-}
-
-func (c licenceCatalog) ModuleEpoch(path string) uint64 { return c.reader.ModuleEpoch(path) }
-
-func (c licenceCatalog) Changes(ctx context.Context, from int64) iter.Seq2[artifact.Change, error] {
-	return c.reader.Changes(ctx, from)
+	replicate.Reader
 }

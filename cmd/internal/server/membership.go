@@ -164,8 +164,7 @@ func (m *membership) runfileEntry() (r runfile.Node, err error) {
 	r.Started = m.n.config.Origin.Started()
 
 	if c.TLS.IsZero() {
-		r.TokenFile = c.TokenFile
-		r.TokenFile = cmp.Or(r.TokenFile, filepath.Join(m.n.config.DataDir, config.TokenName))
+		r.TokenFile = cmp.Or(c.TokenFile, filepath.Join(m.n.config.DataDir, config.TokenName))
 	}
 
 	for _, path := range []*string{&r.DataDir, &r.TokenFile, &r.TLS.CA, &r.TLS.Cert, &r.TLS.Key} {

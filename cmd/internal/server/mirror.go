@@ -9,6 +9,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror"
+	"modmirror/mirror/accesslog"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
 	"modmirror/mirror/fetch"
@@ -82,12 +83,14 @@ func newMirror(n *Node) (*mirror.Mirror, error) {
 		QuorumLost:   n.cluster.QuorumLost,
 		Ledger:       n.rules.recorder,
 		Requested:    n.markRequested,
-		Answered:     accessNote(n.config.AccessLog),
 		RefusalLink:  refusalLink,
 		Log:          n.log,
 		Metrics:      n.metrics,
 	}
 
+	if n.config.AccessLog.File != "" {
+		c.Answered = accesslog.Note // adds the outcome of a request to its line
+	}
 	if n.edge != nil {
 		c.CentreRequiresLogin = n.edge.rights.requireLogin
 		c.RefusalLink = n.edge.refusalLink

@@ -176,7 +176,7 @@ func (n *Node) openServices() (err error) {
 		Recorder: n.rules.recorder,
 		Mirror:   n.mirror,
 		Private:  n.privateModules,
-		Catalog:  storedOrigins{n.replica.Catalog, n.privateModules},
+		Catalog:  n.catalog(),
 		Blocks:   n.rules.blocks,
 		Edges:    n.edges,
 	})
@@ -196,9 +196,6 @@ func (n *Node) openServices() (err error) {
 
 	n.reloader = newReloader(n)
 	n.reporter = newReporter(n)
-	for _, f := range n.reporter.features {
-		n.parts.add(part{run: f.run})
-	}
 	return nil
 }
 

@@ -52,6 +52,7 @@ func openOwnSumDB(n *Node) (*ownSumDBFeature, error) {
 	o.db = own.New(c)
 	o.monitor.Read = o.publicStatus
 	n.cluster.Raft.HandleOwn(o.db.Relayed)
+	n.parts.onRun(o.db.Run, o.monitor.Run)
 	return o, o.monitor.Metrics().Register(n.metrics)
 }
 
@@ -89,14 +90,6 @@ func (o *ownSumDBFeature) replaceKeys(k signingKeys) {
 	o.signers.open(o.n, k)
 	o.db.Replace(k.db.Keys, o.signers.witnesses)
 	old.Close()
-}
-
-func (o *ownSumDBFeature) run(ctx context.Context) error {
-	var g sync.WaitGroup
-	g.Go(func() { o.db.Run(ctx) })
-	g.Go(func() { o.monitor.Run(ctx) })
-	g.Wait()
-	return nil
 }
 
 func (o *ownSumDBFeature) describe(ctx context.Context, s *api.Status) {

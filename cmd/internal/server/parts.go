@@ -21,8 +21,6 @@ type part struct {
 // feature is an optional component of a node: bucket backup, the cluster's own checksum database,
 // edge mode, or following another mirror.
 type feature interface {
-	// run does the background work until ctx is done. An error stops the node.
-	run(ctx context.Context) error
 	// describe adds the feature's state to s. Clients can read the status, so it must not mention
 	// private modules.
 	describe(ctx context.Context, s *api.Status)

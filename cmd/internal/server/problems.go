@@ -28,10 +28,6 @@ func (r *reporter) problems(ctx context.Context) problem.List {
 	return l
 }
 
-func (r *reporter) checkCluster(ctx context.Context, l *problem.List) {
-	r.n.cluster.Problems(ctx, l)
-}
-
 func (r *reporter) checkRules(ctx context.Context, l *problem.List) {
 	r.n.rules.blocks.Problems(ctx, l)
 	r.n.policy.Problems(ctx, l)

@@ -66,7 +66,7 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 	waivers := admin.Waivers{Policies: n.policy, Mirror: m}
 	rules := admin.Rules{
 		Raft:    n.cluster.Raft,
-		Catalog: storedOrigins{n.replica.Catalog, n.privateModules},
+		Catalog: n.catalog(),
 		People:  n.rules.personalTokens,
 		Expiry:  n.rules.expiry,
 		Private: n.privateModules,
@@ -121,7 +121,7 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 		{"/artifactory/api/system/version", ClientPort, anyone, get(alwaysOn, serveArtifactoryVersion)},
 
 		// Other machine-readable endpoints.
-		{"/index", ClientPort, anyClient, rawHandler(m.Feed(feedCatalog{n.replica.Catalog, n}))},
+		{"/index", ClientPort, anyClient, rawHandler(m.Feed(n.catalog()))},
 		{"/dl/", ClientPort, anyClient, rawHandler(m.Downloads())},
 		{"/prove/", ClientPort, anyClient, rawHandler(mirror.Proofs(m, n.prove))},
 		{"/vulndb", ClientPort, anyone, get(mirror.Options{}, n.serveVulnDB)},

@@ -62,7 +62,7 @@ func openRecorder(n *Node, access *auth.Access) (*admin.Recorder, error) {
 
 		AdvisoryRights: func(mayRead func(string) bool) advisory.Rights { return n.advisoryRights(mayRead, false) },
 	}
-	if n.sources.centreSource != nil {
+	if n.sources.hasCentre() {
 		c.ToCentre = func(r ledger.Refusal) { n.edge.link.Refused(r) }
 	}
 
@@ -78,7 +78,7 @@ func newBlocks(n *Node, recorder *admin.Recorder) *admin.Blocks {
 	malwareSource := n.sources.upstream
 	// An edge gets its malware blocks with the centre's rules, and does not look for malware
 	// itself.
-	if n.sources.centreSource != nil {
+	if n.sources.hasCentre() {
 		malwareSource = nil
 	}
 

@@ -35,7 +35,7 @@ func newReporter(n *Node) *reporter {
 		add(n.backup)
 	}
 	add(n.ownSumDB)
-	r.checks = append(r.checks, r.checkCluster)
+	r.checks = append(r.checks, n.cluster.Problems)
 
 	if n.edge != nil {
 		add(n.edge)

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"iter"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -15,7 +14,6 @@ import (
 	"modmirror/mirror/base/task"
 	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/upstream"
-	"modmirror/replicate"
 	"modmirror/sumdb"
 )
 
@@ -53,7 +51,7 @@ func (n *Node) openDatabase(ctx context.Context, spec sumdb.Spec) error {
 		}
 		return out
 	}
-	c.Changes = sumChanges{n.replica.Catalog}
+	c.Changes = n.catalog()
 	c.Sync = n.cluster.Raft.Sync
 
 	// Owner sends a lookup to the node that fetches the version for the cluster. A node without
@@ -90,8 +88,8 @@ func (n *Node) addSources(c *sumdb.Config, spec sumdb.Spec) error {
 		c.Direct = n.storage.peers.SumDB(spec.Name)
 		return nil
 	}
-	if n.sources.centreSource != nil {
-		c.Direct = n.sources.centreSource.endpoint("/sumdb/" + spec.Name)
+	if n.sources.hasCentre() {
+		c.Direct = n.sources.centre("/sumdb/" + spec.Name)
 		return nil
 	}
 
@@ -158,16 +156,4 @@ func (n *Node) prove(ctx context.Context, m module.Version) (sumdb.Proof, error)
 		return sumdb.Proof{}, fmt.Errorf("%s is not stored: %w", m, fs.ErrNotExist)
 	}
 	return sumdb.FullProofOf(ctx, n.replica.Catalog, n.replica.Own, m)
-}
-
-// sumChanges adapts the catalog's change log to the interface that [sumdb.Config.Changes] expects.
-type sumChanges struct{ replicate.Reader }
-
-func (c sumChanges) Records(ctx context.Context, _ string, from int64) iter.Seq2[artifact.Change, error] {
-	return c.Changes(ctx, from)
-}
-
-func (c sumChanges) Next(context.Context) (int64, error) {
-	seq, _ := c.Root()
-	return seq, nil
 }

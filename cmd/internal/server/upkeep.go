@@ -26,7 +26,7 @@ type upkeepParts struct {
 func newCollector(n *Node) (*upkeep.Collector, error) {
 	c := upkeep.CollectorConfig{
 		Store:     n.storage.store,
-		Names:     garbageCatalog{n.replica.Catalog, n},
+		Names:     n.catalog(),
 		IsPending: n.modules.pending.HasBlob,
 		Every:     n.config.Garbage.Every,
 		DiskLow:   func() bool { return n.disk.State() != "" },
@@ -54,7 +54,7 @@ func newSyncer(n *Node, index resolve.Index) (*upkeep.Syncer, error) {
 		Node:      n.replica.ID(),
 		Databases: strings.Join(keysOf(n.sources.specs), ","),
 		Manifest:  resolve.Catalog{Index: index}.Manifest,
-		Settle:    garbageCatalog{n.replica.Catalog, n}.Settle,
+		Settle:    n.catalog().Settle,
 		PullZips:  n.modules.puller.RefillZips,
 		Pull: func(ctx context.Context, man artifact.Manifest, k artifact.Kind, lost bool) error {
 			return n.modules.fetcher.Refill(ctx, man, k, lost)

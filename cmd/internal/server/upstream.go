@@ -11,6 +11,7 @@ import (
 
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/credential"
 	"modmirror/mirror/guard"
 	"modmirror/mirror/store/bucket"
 	"modmirror/mirror/upstream"
@@ -20,12 +21,12 @@ import (
 
 // sourceParts holds the hosts outside the cluster from which a node gets modules.
 type sourceParts struct {
-	specs        []sumdb.Spec     // the public checksum databases
-	upstream     *upstream.List   // for public modules; nil without upstream access
-	router       *upstream.Router // for all modules; nil without upstream access
-	centreSource *centreSource    // nil unless this node is an edge
-	bucket       bucket.Store     // nil without --bucket
-	buckets      *buckets
+	specs     []sumdb.Spec     // the public checksum databases
+	upstream  *upstream.List   // for public modules; nil without upstream access
+	router    *upstream.Router // for all modules; nil without upstream access
+	edgeToken *credential.File // nil unless this node is an edge
+	bucket    bucket.Store     // nil without --bucket
+	buckets   *buckets
 }
 
 // openSources opens the upstreams and the bucket. It runs before the node joins its cluster, so

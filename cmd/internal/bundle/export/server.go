@@ -1,12 +1,10 @@
 package export
 
 import (
-	"context"
 	"crypto/sha256"
 	"encoding/json"
 	"fmt"
 	"io"
-	"iter"
 	"net/http"
 	"strconv"
 	"strings"
@@ -22,27 +20,18 @@ import (
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/printable"
 	"modmirror/mirror/base/retry"
+	"modmirror/replicate"
 	"modmirror/replicate/catalog"
 	"modmirror/replicate/cluster"
 	"modmirror/replicate/sites"
 )
-
-// Catalog is the part of a node's catalog that an export reads.
-type Catalog interface {
-	Changes(ctx context.Context, from int64) iter.Seq2[artifact.Change, error]
-	SeqAt(ctx context.Context, t time.Time) (int64, error)
-	Clock(ctx context.Context) (time.Time, error)
-	Facts(ctx context.Context, action string) (catalog.Facts, error)
-	Inline(ctx context.Context, d artifact.Digest) ([]byte, error)
-	AllModules(ctx context.Context, prefix string) ([]string, error)
-}
 
 // Server provides the handlers that the export command calls on the internal port. All fields are
 // required.
 type Server struct {
 	Mirror  *mirror.Mirror
 	SumDBs  http.Handler // answers /sumdb/
-	Catalog Catalog
+	Catalog replicate.Reader
 	Centre  *sites.Centre
 	Private *private.List
 	Raft    *cluster.RaftLog

@@ -18,7 +18,6 @@ import (
 	"modmirror/mirror/guard"
 	"modmirror/mirror/guard/advisory"
 	"modmirror/mirror/guard/policy"
-	"modmirror/replicate"
 	"modmirror/replicate/catalog"
 	"modmirror/replicate/cluster"
 	"modmirror/replicate/sites"
@@ -28,12 +27,11 @@ import (
 type Policies struct {
 	*policy.Enforcer
 
-	guard     *guard.Guard // used to evaluate a policy without applying it
-	site      *sites.Site  // decides whether this mirror may change its own policy
-	raft      *cluster.RaftLog
-	retention replicate.Retention
-	feeds     *advisory.Feeds
-	ledger    *Ledger
+	guard  *guard.Guard // used to evaluate a policy without applying it
+	site   *sites.Site  // decides whether this mirror may change its own policy
+	raft   *cluster.RaftLog
+	feeds  *advisory.Feeds
+	ledger *Ledger
 
 	// parseMu allows only one policy to be parsed at a time, because parsing YAML can use many
 	// times more memory than the input.
@@ -43,13 +41,12 @@ type Policies struct {
 // NewPolicies returns the policy API handlers for a node.
 func NewPolicies(raft *cluster.RaftLog, e *policy.Enforcer, g *guard.Guard, site *sites.Site, l *Ledger) *Policies {
 	return &Policies{
-		Enforcer:  e,
-		guard:     g,
-		site:      site,
-		raft:      raft,
-		retention: raft.Replica.Retention,
-		feeds:     l.Feeds,
-		ledger:    l,
+		Enforcer: e,
+		guard:    g,
+		site:     site,
+		raft:     raft,
+		feeds:    l.Feeds,
+		ledger:   l,
 	}
 }
 

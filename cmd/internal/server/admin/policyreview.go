@@ -47,7 +47,7 @@ func (s *Policies) newReview(rules *policy.Policy, feeds map[string]*advisory.In
 		feeds:          feeds,
 		facts:          facts,
 		trial:          s.guard.Trial(rules, facts),
-		retention:      s.retention,
+		retention:      s.raft.Replica.Retention,
 		lookupDeadline: time.Now().Add(remoteLookupTimeout),
 	}
 }

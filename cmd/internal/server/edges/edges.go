@@ -55,9 +55,10 @@ type Config struct {
 	Recorder Recorder
 	Log      *slog.Logger
 
-	Access  *auth.Access
-	People  *tokens.Tokens
-	Issuers Issuers
+	Access *auth.Access
+	People *tokens.Tokens
+	// Issuers returns the OIDC issuers whose JWTs this node accepts. A reload can change them.
+	Issuers func() []oidc.Delegation
 
 	Replica   *replicate.Node
 	Freshness *cluster.Freshness
@@ -76,13 +77,6 @@ type Recorder interface {
 	Own() *ledger.Ledger
 	// Announce sends a refusal to the destination configured with --refusals-to.
 	Announce(ledger.Refusal)
-}
-
-// Issuers provides this node's current OIDC issuers, which can change when the configuration is
-// reloaded.
-type Issuers interface {
-	// Delegations returns the issuers whose JWTs this node accepts.
-	Delegations() []oidc.Delegation
 }
 
 // Server handles requests from edges, and tracks the state of each edge.

@@ -190,7 +190,7 @@ func (s *Server) handlePoll(r request, q edge.Poll) (edge.News, error) {
 		news.Stamp = fmt.Sprintf("%.4x", s.rulesNow(ctx).rules)
 		s.addChanges(r, since, &news)
 		news.Outages = s.outages(current.Rules.Private)
-		issuers := issuersFor(s.config.Issuers.Delegations(), r.edge.Read, current.Rules.RequireLogin)
+		issuers := issuersFor(s.config.Issuers(), r.edge.Read, current.Rules.RequireLogin)
 		if issuers.Digest != q.Issuers {
 			news.Issuers = &issuers
 		}
