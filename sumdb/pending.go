@@ -169,13 +169,7 @@ func commitMustWait(err error) bool {
 // record depends on is not committed. It stays pending until the committed tree is at least as
 // large, and is then checked for a fork.
 func (adv *advancer) runPending(ctx context.Context) {
-	for ctx.Err() == nil {
-		select {
-		case <-ctx.Done():
-			return
-		case <-adv.history.pending.wake:
-		}
-
+	for ctx.Err() == nil && task.Await(ctx, adv.history.pending.wake) {
 		for wait := time.Second; ctx.Err() == nil; wait = min(2*wait, 15*time.Second) {
 			err := adv.catchPanic("commit tree heads", func() error { return adv.resolveAll(ctx) })
 			if err == nil {

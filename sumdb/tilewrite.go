@@ -18,6 +18,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
 	"modmirror/mirror/base/disk/fault"
+	"modmirror/mirror/base/task"
 )
 
 // To store a batch of tiles, Put locks them, writes and fsyncs a temporary file for each, renames
@@ -281,9 +282,7 @@ func (s *TileStore) lock(batch map[tileKey][]byte) (taken []tileKey, err error) 
 				break
 			}
 
-			select {
-			case <-other:
-			case <-s.latch.Writing().Done():
+			if !task.Await(s.latch.Writing(), other) {
 				// The store has stopped writing. Give up, because the writer that holds this tile
 				// may never finish.
 				return taken, s.Err()

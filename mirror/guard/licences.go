@@ -180,13 +180,7 @@ func (l *Licences) Run(ctx context.Context) {
 	defer g.Wait()
 	g.Go(func() { l.readStored(ctx) })
 
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-l.found:
-		}
-
+	for task.Await(ctx, l.found) {
 		// Other parts report a missing quorum and a low feature level.
 		if l.save(ctx) != nil && task.Sleep(ctx, 5*licenceInterval) {
 			l.found.Notify()

@@ -11,6 +11,7 @@ import (
 	"os"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 )
 
 // Verify reads the blob that r refers to, and checks its digest. The error matches
@@ -91,9 +92,7 @@ func (s *Store) verifyOnce(ctx context.Context, f *os.File, r artifact.Ref) (err
 			return s.verify(context.Background(), f, r)
 		}
 
-		select {
-		case <-check.done:
-		case <-ctx.Done():
+		if !task.Await(ctx, check.done) {
 			return fmt.Errorf("open %v: %w", r, context.Cause(ctx))
 		}
 		// Use the result only if it is for the same file. If the blob was replaced, try again.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/base/task"
 )
 
 // A [retry.Host] holds the health of each host. This file combines the hosts of a source.
@@ -131,13 +132,7 @@ func (l *List) Watch(ctx context.Context) {
 	defer tick.Stop()
 
 	var previousErr error
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
-
+	for task.Await(ctx, tick.C) {
 		l.checkRefusals(ctx)
 		l.checkBlock(ctx)
 

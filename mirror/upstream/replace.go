@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"modmirror/mirror/auth/private"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/upstream/git"
 )
 
@@ -97,8 +98,5 @@ func (s *sourceSet) watch(ctx context.Context) {
 		}
 	}
 
-	select {
-	case <-s.replaced:
-	case <-ctx.Done():
-	}
+	task.Await(ctx, s.replaced)
 }

@@ -38,10 +38,7 @@ func (u *UseCounter) Current(ctx context.Context) (uses map[string]stored.Use, i
 	done := make(chan struct{})
 	select {
 	case u.requests <- done:
-		select {
-		case <-done:
-		case <-ctx.Done():
-		}
+		task.Await(ctx, done)
 	default:
 	}
 

@@ -13,6 +13,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/lru"
+	"modmirror/mirror/base/task"
 	"modmirror/sumdb/witness"
 )
 
@@ -156,11 +157,11 @@ func (db *DB) appendPublished(ctx context.Context) {
 	for ctx.Err() == nil {
 		applied := db.config.Node.Wake()
 		if db.backlog(ctx) == 0 {
-			await(ctx, applied)
+			task.Await(ctx, applied)
 			continue
 		}
 
-		await(ctx, time.After(batchDelay))
+		task.Sleep(ctx, batchDelay)
 		err := db.catchUp(ctx)
 		if err != nil && !failing && ctx.Err() == nil {
 			db.config.Log.Warn("stored versions are not appended to the private checksum database; trying again",
@@ -198,11 +199,4 @@ func (db *DB) backlog(ctx context.Context) int64 {
 	// The error can be ignored, because the catalog reports its own read errors.
 	st, _ := db.config.Catalog.State(ctx)
 	return st.Behind
-}
-
-func await[T any](ctx context.Context, event <-chan T) {
-	select {
-	case <-event:
-	case <-ctx.Done():
-	}
 }

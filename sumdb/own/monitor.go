@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"sync/atomic"
 	"time"
+
+	"modmirror/mirror/base/task"
 )
 
 // Monitor adds advice for operators and clients to the status of a DB. If a key is lost, no signer
@@ -26,7 +28,7 @@ const stallTime = 5 * time.Second
 func (m *Monitor) Run(ctx context.Context) {
 	for ctx.Err() == nil {
 		st, _ := m.Read(ctx) // errors are reported by Monitor.Status instead
-		await(ctx, time.After(stallTime))
+		task.Sleep(ctx, stallTime)
 		if st != nil && ctx.Err() == nil {
 			m.overdue.Store(st.Records)
 		}

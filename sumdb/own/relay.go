@@ -11,6 +11,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 	"modmirror/sumdb"
 )
 
@@ -49,7 +50,7 @@ func (db *DB) Relayed(ctx context.Context, name, path string, private bool) ([]b
 			return nil, fmt.Errorf("this node has no such record: %w", artifact.ErrUnavailable)
 		}
 
-		await(ctx, applied)
+		task.Await(ctx, applied)
 		if ctx.Err() != nil {
 			return nil, ctx.Err()
 		}

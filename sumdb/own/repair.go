@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"time"
+
+	"modmirror/mirror/base/task"
 )
 
 // repairEvery is the minimum interval between scans of the segments in the bucket.
@@ -14,7 +16,7 @@ const repairEvery = 24 * time.Hour
 // runs only after a new head was saved, so an idle cluster makes no repair requests to the bucket.
 func (s *signer) runRepairs(ctx context.Context) {
 	for {
-		await(ctx, s.saved)
+		task.Await(ctx, s.saved)
 		if ctx.Err() != nil {
 			return
 		}
@@ -23,7 +25,7 @@ func (s *signer) runRepairs(ctx context.Context) {
 			s.Log.Warn("older records of the private checksum database in the bucket are not checked; trying again in a day",
 				"name", s.key.Name, "err", err)
 		}
-		await(ctx, time.After(repairEvery))
+		task.Sleep(ctx, repairEvery)
 	}
 }
 

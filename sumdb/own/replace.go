@@ -67,5 +67,5 @@ func (set *signerSet) run(ctx context.Context) {
 			g.Go(func() { s.runRepairs(ctx) })
 		}
 	}
-	await(ctx, set.replaced)
+	task.Await(ctx, set.replaced)
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 )
 
 // A cluster restored from a backup may lack records that were signed after the backup was taken.
@@ -81,7 +82,7 @@ func (db *DB) awaitTakeover(ctx context.Context, name string) error {
 			return fmt.Errorf("%w: %w", artifact.Resuming(name), err)
 		}
 
-		await(ctx, time.After(shortPause))
+		task.Sleep(ctx, shortPause)
 	}
 	return nil
 }

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 	"modmirror/sumdb/witness"
 )
 
@@ -102,7 +103,7 @@ func (s *signer) run(ctx context.Context) {
 			alarmed = true
 		}
 
-		await(ctx, time.After(backoff))
+		task.Sleep(ctx, backoff)
 		backoff = min(2*backoff, maxBackoff)
 	}
 }
@@ -129,7 +130,7 @@ func (s *signer) step(ctx context.Context) error {
 		// Give the leader time to sign, unless this node signed the last head, which suggests that
 		// the leader has no key.
 		if row != nil && row.By != s.Node.ID() {
-			await(ctx, time.After(standbyDelay))
+			task.Sleep(ctx, standbyDelay)
 			row, _, err = s.loadState(ctx)
 			if err != nil || !s.isDue(row, sizeToSign) {
 				return err
@@ -168,7 +169,7 @@ func (s *signer) idle(ctx context.Context, row *artifact.OwnName, applied <-chan
 		ctx, cancel = context.WithTimeout(ctx, bucketPollInterval)
 		defer cancel()
 	}
-	await(ctx, applied)
+	task.Await(ctx, applied)
 	return nil
 }
 
@@ -183,7 +184,7 @@ func (s *signer) sync(ctx context.Context) error {
 // is waiting, so an import adds many in a row, and signing a head for each would slow it down.
 func (s *signer) pauseIfPrivate(ctx context.Context, id int64) {
 	if newest, err := s.Catalog.Records(ctx, id, 1); err == nil && newest[0].IsPrivate() {
-		await(ctx, time.After(shortPause))
+		task.Sleep(ctx, shortPause)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 	"modmirror/sumdb"
 )
 
@@ -85,7 +86,7 @@ func (db *DB) awaitTile(ctx context.Context, t tlog.Tile) ([]byte, error) {
 
 		synced = db.config.Sync(waitCtx) == nil
 		if !synced {
-			await(waitCtx, time.After(100*time.Millisecond))
+			task.Sleep(waitCtx, 100*time.Millisecond)
 		}
 	}
 }

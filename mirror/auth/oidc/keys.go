@@ -22,6 +22,7 @@ import (
 	"modmirror/mirror/base/disk"
 	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/base/task"
 )
 
 const (
@@ -103,9 +104,7 @@ func (s *keySet) verify(ctx context.Context, token *jwt.JSONWebToken, now time.T
 
 	urgent := errors.Is(err, errUnknownKey)
 	if fetchDone := s.startFetch(now, urgent); fetchDone != nil {
-		select {
-		case <-fetchDone:
-		case <-ctx.Done():
+		if !task.Await(ctx, fetchDone) {
 			return fmt.Errorf("read the keys of the issuer: %w: %w", context.Cause(ctx), artifact.ErrUnavailable)
 		}
 	}

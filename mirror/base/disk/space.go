@@ -9,6 +9,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/report/metric"
+	"modmirror/mirror/base/task"
 )
 
 // These constants define the disk space reserved for the Raft log and the catalog. A node with less
@@ -81,9 +82,7 @@ func (s *Space) Run(ctx context.Context) {
 
 	for {
 		s.measure()
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
+		if !task.Await(ctx, tick.C) {
 			return
 		}
 	}

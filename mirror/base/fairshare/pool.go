@@ -18,6 +18,8 @@ import (
 	"context"
 	"slices"
 	"sync"
+
+	"modmirror/mirror/base/task"
 )
 
 type clientKey struct{}
@@ -92,10 +94,8 @@ func (p *Pool) Take(ctx context.Context) (leave func(), err error) {
 	p.waiters = append(p.waiters, w)
 	p.mu.Unlock()
 
-	select {
-	case <-w.ready:
+	if task.Await(ctx, w.ready) {
 		return leave, nil
-	case <-ctx.Done():
 	}
 
 	p.mu.Lock()

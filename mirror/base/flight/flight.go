@@ -280,9 +280,7 @@ func (g *Group) Close(ctx context.Context, linger time.Duration) (err error) {
 		close(done)
 	}()
 
-	select {
-	case <-done:
-	case <-ctx.Done():
+	if !task.Await(ctx, done) {
 		err = context.Cause(ctx)
 		g.stopWaiting()
 	}

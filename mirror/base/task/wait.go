@@ -19,8 +19,13 @@ func Sleep(ctx context.Context, d time.Duration) bool {
 		return ctx.Err() == nil
 	}
 
+	return Await(ctx, time.After(d))
+}
+
+// Await waits until event delivers a value or is closed. It returns false if ctx is done first.
+func Await[T any](ctx context.Context, event <-chan T) bool {
 	select {
-	case <-time.After(d):
+	case <-event:
 		return true
 	case <-ctx.Done():
 		return false

@@ -123,10 +123,7 @@ func (n *Notifier) Run(ctx context.Context, transport http.RoundTripper, log *sl
 	for ctx.Err() == nil {
 		r := n.next()
 		if r == nil {
-			select {
-			case <-ctx.Done():
-			case <-n.queued:
-			}
+			task.Await(ctx, n.queued)
 			continue
 		}
 

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/mod/semver"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 )
 
 // Kind distinguishes fetches from refusals.
@@ -214,12 +215,10 @@ func (l *Ledger) visitRows(ctx context.Context, q Query, keep func(module.Versio
 }
 
 func (l *Ledger) awaitLoaded(ctx context.Context) error {
-	select {
-	case <-l.loaded:
-		return nil
-	case <-ctx.Done():
+	if !task.Await(ctx, l.loaded) {
 		return fmt.Errorf("the ledger is still being read: %w", artifact.ErrUnavailable)
 	}
+	return nil
 }
 
 // visitOwnRows visits the matching rows of this ledger only, excluding the ledgers of its edges.

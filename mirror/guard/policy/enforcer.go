@@ -10,6 +10,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 )
 
 // Catalog is this node's copy of the replicated state. Its methods must not use the network.
@@ -149,9 +150,7 @@ func (e *Enforcer) Run(ctx context.Context, wake func() <-chan struct{}) {
 		changed := wake()
 		_, _ = e.Current(ctx) // any error is reported by client requests
 
-		select {
-		case <-changed:
-		case <-ctx.Done():
+		if !task.Await(ctx, changed) {
 			return
 		}
 	}

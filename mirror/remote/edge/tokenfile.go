@@ -66,13 +66,7 @@ func loadTokenCache(c Config, key string) *tokenCache {
 // keepSaved writes the file after each change, at most once a second, until ctx is done.
 func (m *tokenCache) keepSaved(ctx context.Context) {
 	failing := false
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-m.dirty:
-		}
-
+	for task.Await(ctx, m.dirty) {
 		err := m.save()
 		if err != nil {
 			if !failing {

@@ -13,6 +13,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/base/task"
 )
 
 const (
@@ -108,9 +109,7 @@ func (c *Client) verifyAtCentre(ctx context.Context, cred Credential) (Reader, e
 	}
 	defer release()
 
-	select {
-	case <-c.firstPollDone:
-	case <-ctx.Done():
+	if !task.Await(ctx, c.firstPollDone) {
 		return Reader{}, retry.Mark(unavailable("the primary mirror has not responded since this edge started"))
 	}
 	if err := c.state().checkUsable(c.config.RetryFor); err != nil {

@@ -117,15 +117,13 @@ func (g *Gate) fetchPrivate(ctx context.Context, zip, mod, info *intake) (noZipE
 	group, groupCtx := errgroup.WithContext(ctx)
 	modDone := make(chan struct{}) // closed when the hash of the go.mod is known
 	zip.modSum = func(ctx context.Context) (string, error) {
-		select {
-		case <-modDone:
-			return artifact.ModSumOf(mod.ref.Digest), nil
-		case <-groupCtx.Done():
+		if !task.Await(groupCtx, modDone) {
 			// Report a temporary failure, so that the zip is not rejected merely because the go.mod
 			// is unavailable.
 			return "", fmt.Errorf("its go.mod could not be fetched: %v: %w",
 				context.Cause(groupCtx), artifact.ErrUnavailable)
 		}
+		return artifact.ModSumOf(mod.ref.Digest), nil
 	}
 
 	group.Go(func() error {
@@ -139,13 +137,11 @@ func (g *Gate) fetchPrivate(ctx context.Context, zip, mod, info *intake) (noZipE
 		}
 		// The source has no zip. Wait for the go.mod fetch, and report "not found" only if the
 		// go.mod is missing too.
-		select {
-		case <-modDone:
-			return fmt.Errorf("its source has the go.mod of this version, but no zip; the record needs both, so put the zip back there: %v: %w",
-				err, artifact.ErrUnavailable)
-		case <-groupCtx.Done():
+		if !task.Await(groupCtx, modDone) {
 			return err
 		}
+		return fmt.Errorf("its source has the go.mod of this version, but no zip; the record needs both, so put the zip back there: %v: %w",
+			err, artifact.ErrUnavailable)
 	})
 
 	group.Go(func() error {

@@ -196,9 +196,7 @@ func (c *EdgeCache) reserveStep() int64 { return min(maxReserveStep, c.config.Li
 
 // awaitSpace blocks until it has reserved size bytes.
 func (c *EdgeCache) awaitSpace(ctx context.Context, size int64) error {
-	select {
-	case <-c.listed:
-	case <-ctx.Done():
+	if !task.Await(ctx, c.listed) {
 		return fmt.Errorf("this edge is still scanning its cache: %w", artifact.ErrUnavailable)
 	}
 

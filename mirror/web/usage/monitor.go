@@ -180,12 +180,8 @@ func await(ctx context.Context, limit time.Duration, jobs ...<-chan struct{}) {
 	defer cancel()
 
 	for _, done := range jobs {
-		if done == nil {
-			continue
-		}
-		select {
-		case <-done:
-		case <-ctx.Done():
+		if done != nil {
+			task.Await(ctx, done)
 		}
 	}
 }

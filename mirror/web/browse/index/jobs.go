@@ -73,12 +73,10 @@ func (j *jobs) run(ctx context.Context, slot **job,
 	}
 	j.mu.Unlock()
 
-	select {
-	case <-current.done:
-		return started, current.err
-	case <-ctx.Done():
+	if !task.Await(ctx, current.done) {
 		return started, ctx.Err()
 	}
+	return started, current.err
 }
 
 // age returns how long the job in *slot has been running, or 0 if there is no such job.
