@@ -70,7 +70,7 @@ func (m *Mirror) serveDownload(w *response, r *http.Request) error {
 }
 
 func (m *Mirror) openToolchain(w *response, r *http.Request, req artifact.Request) (openResult, error) {
-	req.CachedOnly = fetchDisabled(r)
+	req.CachedOnly = artifact.FetchDisabled(r)
 	w.class = classOf(req)
 
 	c, err := m.open(r.Context(), &w.reader, req)

@@ -179,7 +179,7 @@ func (m *Mirror) serveModule(w *response, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	req.CachedOnly = req.CachedOnly || fetchDisabled(r)
+	req.CachedOnly = req.CachedOnly || artifact.FetchDisabled(r)
 	req.Tagged = req.Op == artifact.OpLatest && r.Header.Get(TaggedHeader) != ""
 	req.Async = !needsCommit(r)
 	w.class = classOf(req)
@@ -234,16 +234,6 @@ func (m *Mirror) serveModule(w *response, r *http.Request) error {
 		cacheControl: shortCached,
 	}
 	return w.send(&a)
-}
-
-// fetchDisabled reports whether the request's Disable-Module-Fetch header is true.
-func fetchDisabled(r *http.Request) bool {
-	v := r.Header["Disable-Module-Fetch"]
-	if len(v) == 0 {
-		return false
-	}
-	disabled, _ := strconv.ParseBool(v[0])
-	return disabled
 }
 
 func contentTypeOf(req artifact.Request) []string {

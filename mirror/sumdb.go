@@ -26,7 +26,7 @@ func (m *Mirror) SumDB(public http.Handler) http.Handler {
 		}
 
 		if name, rest := cutSumDBPath(path); m.config.OwnSumDB != nil && m.config.OwnSumDB.Has(r.Context(), name) {
-			return m.serveOwnSumDB(w, name, rest, cachedOnly || fetchDisabled(r))
+			return m.serveOwnSumDB(w, name, rest, cachedOnly || artifact.FetchDisabled(r))
 		}
 
 		if err := m.checkPublicLookup(w, path); err != nil {

@@ -45,7 +45,7 @@ func (m *Mirror) recordMiss(r *http.Request, at time.Time) {
 // and for a cached-only one, which merely tests whether something is stored.
 func needOf(r *http.Request) (mv module.Version, need Need, ok bool) {
 	escaped := r.URL.EscapedPath()
-	if strings.HasPrefix(escaped, artifact.CachedOnlyPrefix+"/") || fetchDisabled(r) {
+	if strings.HasPrefix(escaped, artifact.CachedOnlyPrefix+"/") || artifact.FetchDisabled(r) {
 		return mv, "", false
 	}
 

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"strconv"
 	"strings"
 
 	"golang.org/x/mod/module"
@@ -95,7 +94,7 @@ func (srv *server) answer(w http.ResponseWriter, r *http.Request, path string, f
 func (srv *server) answerOnce(w http.ResponseWriter, r *http.Request, path string,
 	find recordFinder) (class string, err error) {
 	class, _, _ = strings.Cut(strings.TrimPrefix(path, "/"), "/")
-	storedOnly := isStoredOnly(r)
+	storedOnly := artifact.FetchDisabled(r)
 
 	switch {
 	case r.Method != http.MethodGet && r.Method != http.MethodHead:
@@ -118,16 +117,6 @@ func (srv *server) answerOnce(w http.ResponseWriter, r *http.Request, path strin
 		err = &statusError{http.StatusNotFound, "a checksum database has /supported, /latest, /lookup and /tile"}
 	}
 	return class, err
-}
-
-// isStoredOnly reports whether the client wants an answer from stored data only.
-func isStoredOnly(r *http.Request) bool {
-	v := r.Header["Disable-Module-Fetch"]
-	if len(v) == 0 {
-		return false
-	}
-	storedOnly, err := strconv.ParseBool(v[0])
-	return storedOnly && err == nil
 }
 
 // serveSupported responds with 200 if this node can answer lookups, and otherwise with 503. It

@@ -1,6 +1,7 @@
 package artifact
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -74,6 +75,16 @@ func IsBadData(err error) bool {
 // IsAbsent reports whether err means "not found" and matches none of the other sentinel errors,
 // such as [ErrUnavailable].
 func IsAbsent(err error) bool { return err != nil && classOf(err) == "absent" }
+
+// IsDefinitelyAbsent reports whether err is a "not found" that may be cached, as opposed to a
+// failed lookup that the upstream reported as 404.
+func IsDefinitelyAbsent(err error) bool { return IsAbsent(err) && !SearchFailed(err) }
+
+// IsOutage reports whether err merely means that a source did not respond.
+func IsOutage(err error) bool {
+	return errors.Is(err, ErrUnavailable) || errors.Is(err, context.DeadlineExceeded) ||
+		errors.Is(err, context.Canceled)
+}
 
 // IsUnknown reports whether err matches none of the known sentinel errors. Such an error comes from
 // a connection, a disk or a bug.

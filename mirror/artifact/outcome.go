@@ -2,7 +2,6 @@ package artifact
 
 import (
 	"errors"
-	"fmt"
 )
 
 // Outcome describes how a [Request] was answered, for logs and metrics.
@@ -42,13 +41,4 @@ func IsFailure(err error) bool {
 	rejectedRequest := errors.Is(err, ErrBadRequest) || errors.Is(err, ErrPolicy)
 	rejectedContent := errors.Is(err, ErrVerification) || errors.Is(err, ErrConflict)
 	return !rejectedRequest && !rejectedContent
-}
-
-// WithPeerError adds peerErr, the error of a peer that was asked first, to the text of err. It
-// leaves a "not found" error unchanged.
-func WithPeerError(err, peerErr error) error {
-	if err == nil || peerErr == nil || IsAbsent(err) {
-		return err
-	}
-	return fmt.Errorf("%w; before that, %v", err, peerErr)
 }

@@ -3,7 +3,9 @@ package artifact
 import (
 	"fmt"
 	"io/fs"
+	"net/http"
 	"net/url"
+	"strconv"
 	"strings"
 	"time"
 	"unicode"
@@ -57,6 +59,17 @@ const maxPath = 2 << 10
 
 // CachedOnlyPrefix is the path prefix of requests that must not cause a fetch.
 const CachedOnlyPrefix = "/cached-only"
+
+// FetchDisabled reports whether the request's Disable-Module-Fetch header is true. Such a client
+// wants a response from stored data only.
+func FetchDisabled(r *http.Request) bool {
+	v := r.Header["Disable-Module-Fetch"]
+	if len(v) == 0 {
+		return false
+	}
+	disabled, _ := strconv.ParseBool(v[0])
+	return disabled
+}
 
 // ParseRequest parses the escaped path of a URL ([net/url.URL.EscapedPath]), such as
 //

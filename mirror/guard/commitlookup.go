@@ -3,7 +3,6 @@ package guard
 import (
 	"cmp"
 	"context"
-	"errors"
 	"slices"
 
 	"golang.org/x/mod/module"
@@ -158,13 +157,8 @@ func (s *commitSearch) resolve(query string) (info artifact.RevInfo, ok bool) {
 // temporary upstream failure. Other errors are ignored, because asking again would give the same
 // result.
 func (s *commitSearch) noteOutage(err error) {
-	if isOutage(err) {
+	if artifact.IsOutage(err) {
 		s.partial = true
 		s.outageErr = cmp.Or(s.outageErr, err)
 	}
-}
-
-func isOutage(err error) bool {
-	return errors.Is(err, artifact.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded) ||
-		errors.Is(err, context.Canceled)
 }

@@ -157,7 +157,7 @@ func (s *fixSearch) findRemotely(ctx context.Context, known []string, stored boo
 	}
 
 	tags, err := config.Source.Tags(s.lookupCtx, s.path)
-	if isOutage(err) {
+	if artifact.IsOutage(err) {
 		s.outageErr = err
 	}
 
@@ -185,7 +185,7 @@ func (s *fixSearch) askCentre(listed []string) error {
 	if errors.Is(err, artifact.ErrWithheld) {
 		return err
 	}
-	if isOutage(err) {
+	if artifact.IsOutage(err) {
 		s.outageErr = err
 	}
 	return nil
@@ -275,7 +275,7 @@ func (s *fixSearch) isOldEnough(ctx context.Context, version string, hold policy
 
 	s.lookups++
 	err = s.checkAge(s.lookupCtx, Question{Version: version, LookUp: true}, hold)
-	if isOutage(err) {
+	if artifact.IsOutage(err) {
 		s.outageErr = err
 	}
 	s.survey.noteFix(version, err)

@@ -92,13 +92,13 @@ func (c pinnedContext) Value(key any) any {
 func (p *Private) choose(ctx context.Context, m module.Version) (choice, error) {
 	pin := artifact.WithPin(context.Background())
 	err := p.old.Fetch(ctx, m, artifact.Zip, func(io.Reader, int64, string) error { return nil })
-	if !isDefiniteNotFound(err) {
+	if !artifact.IsDefinitelyAbsent(err) {
 		return choice{list: p.old.List, pin: pin}, oldProxyError(err)
 	}
 
 	fromGit := choice{list: p.List, pin: pin}
 	oldMod, err := p.old.goMod(ctx, m)
-	if isDefiniteNotFound(err) {
+	if artifact.IsDefinitelyAbsent(err) {
 		return fromGit, nil
 	}
 	if err != nil {
@@ -121,10 +121,6 @@ func (l *List) goMod(ctx context.Context, m module.Version) (b []byte, err error
 	return b, err
 }
 
-// isDefiniteNotFound reports whether err is a definite "not found", as opposed to a failed lookup
-// that the upstream reported as 404.
-func isDefiniteNotFound(err error) bool { return artifact.IsAbsent(err) && !artifact.SearchFailed(err) }
-
 // oldProxyError adds context to a failure of the old proxy, and ensures that it is not treated as
 // "not found". It returns nil if err is nil.
 func oldProxyError(err error) error {
@@ -142,7 +138,7 @@ func (p *Private) Versions(ctx context.Context, path string) ([]byte, error) {
 	}
 
 	old, oldErr := p.old.Versions(ctx, path)
-	if oldErr != nil && !isDefiniteNotFound(oldErr) {
+	if oldErr != nil && !artifact.IsDefinitelyAbsent(oldErr) {
 		return nil, oldProxyError(oldErr)
 	}
 
@@ -182,7 +178,7 @@ func (p *Private) gitFirst(ask func(*List) ([]byte, error)) ([]byte, error) {
 	}
 
 	b, oldErr := ask(p.old.List)
-	if isDefiniteNotFound(oldErr) {
+	if artifact.IsDefinitelyAbsent(oldErr) {
 		return nil, err
 	}
 	return b, artifact.NotAbsent(oldErr)

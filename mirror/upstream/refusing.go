@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/egress"
 )
 
@@ -86,7 +87,7 @@ func (r *refusals) noteRefusal(q request, err error) {
 		if len(r.modules) < refusingAfter && !slices.ContainsFunc(r.modules, isRelated) {
 			r.modules = append(r.modules, q.module.Path)
 		}
-	case isDefiniteNotFound(err) && !r.confirmed: // a 404 shows that not everything is refused
+	case artifact.IsDefinitelyAbsent(err) && !r.confirmed: // a 404 shows that not everything is refused
 		r.modules = nil
 	}
 }
@@ -133,7 +134,7 @@ func (r *refusals) noteCheck(err error) {
 	case status != 0:
 		r.status = status
 		r.confirmed = r.lastServed != nil && len(r.modules) > 0
-	case err == nil, isDefiniteNotFound(err):
+	case err == nil, artifact.IsDefinitelyAbsent(err):
 		r.modules, r.confirmed = nil, false
 	}
 }

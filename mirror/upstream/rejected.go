@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/http"
 
+	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/credential"
 )
 
@@ -25,7 +26,7 @@ func (s *httpSource) sendWithBackoff(ctx context.Context, q request, login crede
 
 		e, ok := errors.AsType[*Error](err)
 		if !ok || e.otherHost || e.Status != http.StatusUnauthorized {
-			if isDefiniteNotFound(err) {
+			if artifact.IsDefinitelyAbsent(err) {
 				s.backoff.Inconclusive(q.module.Path)
 			}
 			return nil, err

@@ -75,7 +75,7 @@ func (db *DB) updateAll(ctx context.Context) (more bool) {
 		}
 
 		full, err := c.update(ctx, db.config.Stored)
-		faulty := err != nil && !isOutage(err) && !errors.Is(err, errFork)
+		faulty := err != nil && !artifact.IsOutage(err) && !errors.Is(err, errFork)
 		wasFaulty := c.faulty.Swap(faulty)
 		if faulty && !wasFaulty {
 			c.log.Warn("the copy of the primary mirror's checksum database is incomplete; trying again", "err", err)
@@ -210,7 +210,7 @@ func (c *logCopy) keepAnswer(ctx context.Context, m module.Version, record artif
 		return c.saveAnswer(m, a)
 	case errors.Is(err, artifact.ErrPolicy), errors.Is(err, fs.ErrNotExist):
 		return nil
-	case record.IsOwn() && !isOutage(err) && !errors.Is(err, errFork):
+	case record.IsOwn() && !artifact.IsOutage(err) && !errors.Is(err, errFork):
 		// The error will be logged, so replace it with one that does not reveal the private module.
 		return errors.New("the record of a private version fails its check; its clients get the reason")
 	}

@@ -2,7 +2,6 @@ package relay
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"golang.org/x/mod/sumdb/tlog"
@@ -142,10 +141,4 @@ func (r *reader) saveStaged() {
 
 	r.staged = nil
 	r.SaveTiles(tiles, data)
-}
-
-// isOutage reports whether err merely means that the centre did not respond.
-func isOutage(err error) bool {
-	return errors.Is(err, artifact.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded) ||
-		errors.Is(err, context.Canceled)
 }

@@ -2,6 +2,7 @@ package retry
 
 import (
 	"errors"
+	"fmt"
 	"time"
 
 	"modmirror/mirror/artifact"
@@ -83,7 +84,11 @@ func Oldest(err, peerErr error) error {
 	return older
 }
 
-// WithPeerError is like [artifact.WithPeerError], but also backdates the fault as [Oldest] does.
+// WithPeerError adds peerErr, the error of a peer that was asked first, to the text of err, unless
+// err is a "not found". It also backdates the fault as [Oldest] does.
 func WithPeerError(err, peerErr error) error {
-	return Oldest(artifact.WithPeerError(err, peerErr), peerErr)
+	if err != nil && peerErr != nil && !artifact.IsAbsent(err) {
+		err = fmt.Errorf("%w; before that, %v", err, peerErr)
+	}
+	return Oldest(err, peerErr)
 }

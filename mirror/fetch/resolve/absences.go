@@ -22,9 +22,6 @@ type CacheableError struct{ error }
 
 func (e *CacheableError) Unwrap() error { return e.error }
 
-// isDefiniteNotFound reports whether err is a "not found" that may be cached.
-func isDefiniteNotFound(err error) bool { return artifact.IsAbsent(err) && !artifact.SearchFailed(err) }
-
 // Absent returns the "not found" error that is cached under the given key, or nil if there is none.
 func (r *Resolver) Absent(key string) error {
 	if err, ok := r.absent.Get(key); ok {
@@ -36,7 +33,7 @@ func (r *Resolver) Absent(key string) error {
 // NoteAbsent caches err under the given key if it is a definite "not found". It returns the error
 // to send to the client.
 func (r *Resolver) NoteAbsent(key, path string, err error) error {
-	if !isDefiniteNotFound(err) {
+	if !artifact.IsDefinitelyAbsent(err) {
 		return err
 	}
 	r.putAbsent(key, err, r.config.ttlOf(path, r.config.NegativeTTL))

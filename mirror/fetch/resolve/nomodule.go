@@ -185,7 +185,7 @@ func (n *noModules) confirm(ctx context.Context, mv module.Version) bool {
 	}
 
 	// The 404 may have applied to one version only, so check that the list is missing too.
-	if _, _, err := n.lists.get(ctx, mv.Path, AllowNetwork); !isDefiniteNotFound(err) {
+	if _, _, err := n.lists.get(ctx, mv.Path, AllowNetwork); !artifact.IsDefinitelyAbsent(err) {
 		return false
 	}
 	return n.publish(ctx, mv.Path, artifact.OpList) == nil

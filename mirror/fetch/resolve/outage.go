@@ -92,7 +92,7 @@ func WithFallback[T any](ctx context.Context, r *Resolver, req artifact.Request,
 	}
 
 	// Remember the upstream's 404, so that this node can repeat it during an outage.
-	if isDefiniteNotFound(err) && !req.CachedOnly && !r.IsOffline() {
+	if artifact.IsDefinitelyAbsent(err) && !req.CachedOnly && !r.IsOffline() {
 		r.noModules.add(mv)
 	}
 	return result, nil, err

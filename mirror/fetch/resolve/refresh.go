@@ -133,7 +133,7 @@ func (p *pathCache) askOrFallBack(ctx context.Context, path string) (*entry, err
 		return e, nil
 	}
 	// The upstream does not have the module. Any versions stored here remain listed.
-	if isDefiniteNotFound(err) {
+	if artifact.IsDefinitelyAbsent(err) {
 		p.unpublish(ctx, path)
 		p.noModules.add(module.Version{Path: path})
 		return p.readOrNotFound(ctx, path, p.source.fromHeld, err)
