@@ -1,7 +1,6 @@
 package mirror
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -131,9 +130,10 @@ func (v Viewer) Status(r *http.Request, mv module.Version) (s Status, err error)
 		s.Released = info.Time
 	}
 
-	err = v.check(ctx, mv, guard.Alias{})
+	q := guard.Question{Version: mv.Version, Zip: true}
+	err = v.mirror.guard.Check(ctx, mv.Path, guard.Alias{}, q)
 	if err == nil && alias.Path != "" {
-		err = v.check(ctx, mv, alias)
+		err = v.mirror.guard.Check(ctx, mv.Path, alias, q)
 	}
 
 	removed, isRemoved := errors.AsType[*artifact.RemovedError](err)
@@ -147,14 +147,6 @@ func (v Viewer) Status(r *http.Request, mv module.Version) (s Status, err error)
 		return s, nil
 	}
 	return s, err
-}
-
-func (v Viewer) check(ctx context.Context, mv module.Version, alias guard.Alias) error {
-	rules, err := v.mirror.guard.ModuleAs(ctx, mv.Path, alias)
-	if err == nil {
-		_, err = rules.Check(ctx, guard.Question{Version: mv.Version, Zip: true})
-	}
-	return err
 }
 
 // Open is like [Mirror.Open], but never fetches from the upstream.

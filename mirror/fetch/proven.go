@@ -59,10 +59,7 @@ func (im *Importer) checkGoModUpload(ctx context.Context, o gate.Offer) (man art
 // lack the zip when the version is old enough, since it cannot fetch. The minimum age no longer
 // applies once the zip is stored.
 func (im *Importer) checkAllowed(ctx context.Context, mv module.Version) error {
-	m, err := im.fetcher.config.Guard.Module(ctx, mv.Path)
-	if err == nil {
-		_, err = m.Check(ctx, guard.Question{Version: mv.Version, Zip: true})
-	}
+	err := im.fetcher.config.Guard.Check(ctx, mv.Path, guard.Alias{}, guard.Question{Version: mv.Version, Zip: true})
 	if errors.Is(err, guard.ErrAgeUnknown) {
 		return nil
 	}

@@ -311,14 +311,19 @@ func (g *Guard) MayStore(ctx context.Context, manifest artifact.Manifest, kind a
 	return err
 }
 
+// Check is [Module.Check] for a caller that has only one question about the module.
+func (g *Guard) Check(ctx context.Context, path string, alias Alias, q Question) error {
+	m, err := g.ModuleAs(ctx, path, alias)
+	if err == nil {
+		_, err = m.Check(ctx, q)
+	}
+	return err
+}
+
 // Refusal returns the reason why a stored version's .info and zip are refused, or "" if they are
 // not. It uses only local data and does not check access rights.
 func (g *Guard) Refusal(ctx context.Context, mv module.Version) (string, error) {
-	m, err := g.Module(ctx, mv.Path)
-	if err == nil {
-		_, err = m.Check(ctx, Question{Version: mv.Version})
-	}
-
+	err := g.Check(ctx, mv.Path, Alias{}, Question{Version: mv.Version})
 	if IsRefusal(err) {
 		return printable.Text(err.Error()), nil
 	}

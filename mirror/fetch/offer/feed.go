@@ -4,8 +4,6 @@ import (
 	"context"
 	"iter"
 
-	"golang.org/x/mod/module"
-
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/guard"
@@ -74,9 +72,10 @@ func (f *Filter) filterChange(ctx context.Context, change *artifact.Change) (vis
 		return false, nil
 	}
 
-	err = f.checkStored(ctx, man.Module, guard.Alias{})
+	q := guard.Question{Version: man.Module.Version} // does not use the network
+	err = f.config.Guard.Check(ctx, man.Module.Path, guard.Alias{}, q)
 	if err == nil && alias.Path != "" {
-		err = f.checkStored(ctx, man.Module, alias)
+		err = f.config.Guard.Check(ctx, man.Module.Path, alias, q)
 	}
 	if err != nil && guard.IsRefusal(err) {
 		change.Refused = true
@@ -86,13 +85,4 @@ func (f *Filter) filterChange(ctx context.Context, change *artifact.Change) (vis
 
 	empty := man.Info.IsZero() && man.Mod.IsZero() && man.Zip.IsZero()
 	return !empty && !resolve.IsUnlisted(f.config.Private, *man), err
-}
-
-// checkStored returns nil if the rules allow a stored version. It does not use the network.
-func (f *Filter) checkStored(ctx context.Context, mv module.Version, alias guard.Alias) error {
-	r, err := f.rulesOf(ctx, mv.Path, alias)
-	if err != nil {
-		return err
-	}
-	return r.checkLocally(ctx, mv.Version)
 }
