@@ -310,7 +310,8 @@ func (f *tileFollower) storeRecordTiles(ctx context.Context, batch []artifact.Ch
 	for i, c := range batch {
 		records[i] = c.Manifest.Record
 	}
-	return f.trees.storeRecordTiles(ctx, f.tree, records...)
+	// Reading the hashes, as a client with an empty cache would, fetches and stores the tiles.
+	return checkRecords(f.tree, f.trees.view(ctx, f.tree), records, artifact.ErrUnavailable)
 }
 
 // fillGaps retries, with backoff, the records and heads whose tiles were unavailable.

@@ -16,6 +16,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/lru"
+	"modmirror/mirror/base/task"
 )
 
 // history tracks a checksum database's tree heads, both committed and pending (verified, but not
@@ -35,7 +36,7 @@ func newHistory(common *shared, v note.Verifier) *history {
 		verifier:     v,
 		headCache:    lru.New[string, head](headBytes),
 		acknowledged: lru.New[tlog.Tree, bool](seenHeadsBytes),
-		pending:      newPendingHeads(),
+		pending:      pendingHeads{wake: task.NewSignal()},
 	}
 }
 

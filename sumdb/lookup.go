@@ -199,7 +199,7 @@ func (recs *records) verify(ctx context.Context, from *source, m module.Version,
 		return r, err
 	}
 
-	if proofHead, err = recs.advancer.headForRecord(ctx, resp.id, h); err != nil {
+	if proofHead, err = recs.headForRecord(ctx, resp.id, h); err != nil {
 		return r, err
 	}
 

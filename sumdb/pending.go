@@ -36,8 +36,6 @@ type pendingHead struct {
 	used bool
 }
 
-func newPendingHeads() pendingHeads { return pendingHeads{wake: task.NewSignal()} }
-
 // newestAbove returns the newest pending head if its tree has more than n records.
 func (p *pendingHeads) newestAbove(n int64) (head, bool) {
 	p.mu.Lock()

@@ -16,12 +16,7 @@ import (
 
 // records looks up and verifies the checksum records of module versions.
 type records struct {
-	*shared
-	sources   *sources
-	trees     *trees
-	history   *history
-	forkWatch *forkWatch
-	advancer  *advancer
+	*advancer
 
 	lookups    task.Semaphore                              // limits concurrent lookups to maxLookups
 	verified   *lru.Cache[module.Version, artifact.Record] // verified records, committed or not
@@ -31,11 +26,6 @@ type records struct {
 
 func newRecords(adv *advancer) *records {
 	return &records{
-		shared:     adv.shared,
-		sources:    adv.sources,
-		trees:      adv.trees,
-		history:    adv.history,
-		forkWatch:  adv.forkWatch,
 		advancer:   adv,
 		lookups:    make(task.Semaphore, maxLookups),
 		verified:   lru.New[module.Version, artifact.Record](verifiedBytes),
@@ -157,7 +147,7 @@ func (recs *records) reprove(ctx context.Context, r artifact.Record) (artifact.R
 		// If no pending head covers r, h is zero. The proof then fails, and the caller falls back
 		// to a fresh lookup.
 		h, _ = recs.history.pending.newestAbove(r.ID)
-		h, err = recs.advancer.advanceToCover(ctx, r.ID, h)
+		h, err = recs.advanceToCover(ctx, r.ID, h)
 	}
 	if err != nil || h.N == r.TreeSize {
 		return r, err

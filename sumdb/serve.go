@@ -31,13 +31,8 @@ const maxPath = 2 << 10
 
 // server answers clients and other nodes over HTTP.
 type server struct {
-	*shared
-	sources   *sources
-	trees     *trees
-	history   *history
-	forkWatch *forkWatch
-	advancer  *advancer
-	records   *records
+	*advancer
+	records *records
 
 	replies   *lru.Cache[string, lookupReply] // answers to lookups, by path
 	tilePaths *lru.Cache[string, tlog.Tile]   // parsed paths of served tiles
@@ -45,11 +40,6 @@ type server struct {
 
 func newServer(recs *records) *server {
 	return &server{
-		shared:    recs.shared,
-		sources:   recs.sources,
-		trees:     recs.trees,
-		history:   recs.history,
-		forkWatch: recs.forkWatch,
 		advancer:  recs.advancer,
 		records:   recs,
 		replies:   lru.New[string, lookupReply](replyBytes),

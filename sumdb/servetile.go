@@ -78,13 +78,13 @@ func (srv *server) tile(ctx context.Context, t tlog.Tile, storedOnly bool) (b []
 
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
-	current, err := srv.advancer.ensureHead(ctx)
+	current, err := srv.ensureHead(ctx)
 	if err != nil {
 		return nil, false, notFoundAsUnavailable(err)
 	}
 
 	if !tileInTree(t, current.N) {
-		current, err = srv.advancer.headForTile(ctx, t, current)
+		current, err = srv.headForTile(ctx, t, current)
 		if err != nil && !errors.Is(storeErr, fs.ErrNotExist) {
 			return nil, false, unreadableTileError(t, storeErr)
 		}

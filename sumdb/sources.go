@@ -147,10 +147,7 @@ func (srcs *sources) getShared(ctx context.Context, s *source, path string, limi
 	if errors.Is(err, context.DeadlineExceeded) && !s.peer {
 		return nil, retry.Mark(err)
 	}
-	if err != nil {
-		return nil, err
-	}
-	return b, nil
+	return b, err
 }
 
 // get sends one request to s. Any error either is the context's, or identifies s and wraps one of

@@ -112,7 +112,6 @@ type FollowStatus struct {
 type followProgress struct {
 	mu   sync.Mutex
 	last FollowStatus // guarded by mu
-	next int64        // guarded by mu; the follower's position
 	end  int64        // guarded by mu; Seq after the last known change
 }
 
@@ -120,8 +119,7 @@ func (p *followProgress) status() FollowStatus {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	s := p.last
-	s.Next = p.next
-	s.Behind = max(p.end-p.next, 0) + int64(s.Gaps)
+	s.Behind = max(p.end-s.Next, 0) + int64(s.Gaps)
 	return s
 }
 
@@ -135,8 +133,7 @@ func (p *followProgress) setEnd(end int64) {
 // report.
 func (p *followProgress) set(f *tileFollower, err error) {
 	p.mu.Lock()
-	p.next = f.next
-	p.last = FollowStatus{Gaps: len(f.recordGaps) + len(f.headGaps), Size: f.tree.N, Err: err}
+	p.last = FollowStatus{Next: f.next, Gaps: len(f.recordGaps) + len(f.headGaps), Size: f.tree.N, Err: err}
 	p.mu.Unlock()
 	f.metrics.behind.Set(float64(p.status().Behind))
 }

@@ -41,27 +41,16 @@ func (trees *trees) view(ctx context.Context, tree tlog.Tree) *view {
 // stagingView returns a hash reader for a tree that is not yet known to be consistent with the
 // committed one. The reader keeps fetched tiles in memory until [view.save] is called.
 func (trees *trees) stagingView(ctx context.Context, h head) *view {
-	return &view{
-		trees:  trees,
-		ctx:    ctx,
-		tree:   h.Tree,
-		mode:   mayFetch,
-		staged: make(map[tlog.Tile][]byte),
-
-		firstAttempt: attempt{peersLast: h.peersLast},
-	}
+	v := trees.view(ctx, h.Tree)
+	v.staged = make(map[tlog.Tile][]byte)
+	v.firstAttempt.peersLast = h.peersLast
+	return v
 }
 
 // edgeAvailable reports whether this node has the tiles that prove the older tree to be a prefix of
 // the newer one, after fetching them if mode allows. See [trees.ensureEdge].
 func (trees *trees) edgeAvailable(ctx context.Context, older, newer head, mode fetchMode) bool {
 	return trees.ensureEdge(ctx, older.Tree, newer.Tree, mode) == nil
-}
-
-// storeRecordTiles fetches and stores the tiles for the given records, by reading their hashes as a
-// client with an empty cache would.
-func (trees *trees) storeRecordTiles(ctx context.Context, tree tlog.Tree, records ...artifact.Record) error {
-	return checkRecords(tree, trees.view(ctx, tree), records, artifact.ErrUnavailable)
 }
 
 // checkRecords checks that the tree contains the given records, reading its hashes from hr. If a
