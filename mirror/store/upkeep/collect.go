@@ -62,7 +62,7 @@ func (a *Amount) add(bytes int64) {
 // CollectorConfig configures a [Collector]. Store, IsPending, DiskLow and Log are required.
 type CollectorConfig struct {
 	Store     *store.Store
-	Names     Names                      // the catalog; if nil, no garbage is collected
+	Names     Names                      // the catalog; may be nil if only Reserve is called
 	IsPending func(artifact.Digest) bool // reports whether a blob is waiting to be published
 	// Every is the interval between collections. If it is 0, garbage is collected only when Collect
 	// is called.
@@ -83,7 +83,7 @@ type CollectorConfig struct {
 // A Collector is safe for concurrent use.
 type Collector struct {
 	config    CollectorConfig
-	leftovers *leftovers // nil if garbage collection is disabled
+	leftovers *leftovers
 	metrics   garbageMetrics
 	pause     time.Duration // see collectPause
 
@@ -104,13 +104,8 @@ func NewCollector(config CollectorConfig) (*Collector, error) {
 	}
 
 	c := &Collector{config: config, pause: collectPause}
-	if err := c.metrics.register(config.Metrics); err != nil {
-		return nil, err
-	}
-	if config.Names != nil {
-		c.leftovers = openLeftovers(config.Store, config.Clock, config.Log)
-	}
-	return c, nil
+	c.leftovers = openLeftovers(config.Store, config.Clock, config.Log)
+	return c, c.metrics.register(config.Metrics)
 }
 
 // ErrNoPass means that the collector cannot run now. It matches [artifact.ErrUnavailable].
@@ -119,7 +114,7 @@ var ErrNoPass = fmt.Errorf("no garbage is collected: %w", artifact.ErrUnavailabl
 // Run collects garbage periodically until ctx is done. It runs an extra pass if the disk is nearly
 // full and the trash is not empty. Call it once.
 func (c *Collector) Run(ctx context.Context) error {
-	if c.leftovers == nil || c.config.Every <= 0 {
+	if c.config.Every <= 0 {
 		<-ctx.Done()
 		return nil
 	}
@@ -162,9 +157,6 @@ func (c *Collector) Err() (since time.Time, err error) {
 
 // Collect runs a garbage collection now. A dry run changes nothing.
 func (c *Collector) Collect(ctx context.Context, dryRun bool) (Garbage, error) {
-	if c.leftovers == nil {
-		return Garbage{}, fmt.Errorf("this node has no data directory of its own: %w", ErrNoPass)
-	}
 	if !c.passMu.TryLock() {
 		return Garbage{}, fmt.Errorf("another pass is under way: %w", ErrNoPass)
 	}

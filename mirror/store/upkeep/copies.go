@@ -48,13 +48,6 @@ type Copies struct {
 // deleted.
 const strayRetry = 10 * time.Second
 
-func (c *Copies) pending() int64 {
-	if c == nil {
-		return 0
-	}
-	return c.left.Load()
-}
-
 func (c *Copies) run(ctx context.Context, config CollectorConfig, drops Drops) {
 	var logged time.Time
 	for task.Sleep(ctx, eraseTick) {

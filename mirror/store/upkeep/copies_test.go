@@ -50,8 +50,8 @@ func TestEraseCopies(t *testing.T) {
 	c := &Copies{Caches: []Cache{busyCache{}}, Removals: func(context.Context) ([]artifact.Removal, error) {
 		return []artifact.Removal{{Module: module.Version{Path: "example.com/m", Version: "v1.0.1"}}}, nil
 	}}
-	if err := c.erase(t.Context(), s.store, drop); err != nil || c.pending() != 1 {
-		t.Errorf("erase: %v, with %d copies left; want that of the cache", err, c.pending())
+	if err := c.erase(t.Context(), s.store, drop); err != nil || c.left.Load() != 1 {
+		t.Errorf("erase: %v, with %d copies left; want that of the cache", err, c.left.Load())
 	}
 	var left []string
 	err := filepath.WalkDir(s.store.Dir(), func(name string, _ fs.DirEntry, err error) error {

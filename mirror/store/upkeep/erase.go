@@ -34,7 +34,7 @@ type Eraser struct {
 	collector *Collector
 	drops     Drops
 	erased    prometheus.Counter
-	copies    *Copies // may be nil
+	copies    *Copies
 	zipsLeft  atomic.Int64
 
 	mu sync.Mutex
@@ -55,13 +55,11 @@ const (
 )
 
 // NewEraser returns an Eraser for the collector's store. The collector must have
-// [CollectorConfig.Names] set. The copies argument may be nil.
+// [CollectorConfig.Names] set.
 func NewEraser(c *Collector, drops Drops, copies *Copies) (*Eraser, error) {
 	e := &Eraser{collector: c, drops: drops, copies: copies}
-	if copies != nil {
-		c.removals = copies.Removals
-		copies.collector = c
-	}
+	c.removals = copies.Removals
+	copies.collector = c
 
 	var set metric.Set
 	e.erased = set.Counter("modmirror_room_erased_bytes_total",
@@ -73,15 +71,13 @@ func NewEraser(c *Collector, drops Drops, copies *Copies) (*Eraser, error) {
 }
 
 // Left returns how many zips, and other copies of removed versions, could not be deleted yet.
-func (e *Eraser) Left() int64 { return e.zipsLeft.Load() + e.copies.pending() }
+func (e *Eraser) Left() int64 { return e.zipsLeft.Load() + e.copies.left.Load() }
 
 // Run erases zips until ctx is done. It must be called only once.
 func (e *Eraser) Run(ctx context.Context) {
-	if e.copies != nil {
-		var g sync.WaitGroup
-		defer g.Wait()
-		g.Go(func() { e.copies.run(ctx, e.collector.config, e.drops) })
-	}
+	var g sync.WaitGroup
+	defer g.Wait()
+	g.Go(func() { e.copies.run(ctx, e.collector.config, e.drops) })
 
 	var (
 		epoch uint64

@@ -60,7 +60,7 @@ func TestErase(t *testing.T) {
 			other := s.add("other")
 			s.catalog.publish(other, other)
 			d := &oneDrop{DroppedZip: artifact.DroppedZip{Ref: s.add("dropped"), Seq: 1}}
-			e, err := NewEraser(s.Collector, d, nil)
+			e, err := NewEraser(s.Collector, d, &Copies{})
 			if err != nil {
 				t.Fatal(err)
 			}

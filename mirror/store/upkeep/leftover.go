@@ -139,12 +139,8 @@ func (l *leftovers) age(d artifact.Digest) (unreferenced, trash time.Duration) {
 }
 
 // resetAge durably resets the time for which a blob has been unreferenced, which postpones its
-// collection. It does nothing on a nil receiver.
+// collection.
 func (l *leftovers) resetAge(d artifact.Digest) error {
-	if l == nil {
-		return nil
-	}
-
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if _, ok := l.ages.Unreferenced[d.String()]; !ok {

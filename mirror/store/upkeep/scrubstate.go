@@ -2,6 +2,7 @@ package upkeep
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -161,10 +162,7 @@ func (s *Scrubber) save(force bool) {
 // currentRound returns the on-demand scrub if one is running, and otherwise the periodic one. The
 // caller must hold s.mu.
 func (s *Scrubber) currentRound() *scrubRound {
-	if s.state.OnDemand != nil {
-		return s.state.OnDemand
-	}
-	return &s.state.Periodic
+	return cmp.Or(s.state.OnDemand, &s.state.Periodic)
 }
 
 // nextPart returns the current pass of the scrub (a round) and the part of the store to check next,
