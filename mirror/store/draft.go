@@ -172,12 +172,7 @@ func (d *Draft) Flush() {
 	d.flush = flush
 	go func() {
 		defer d.store.flushes.Release()
-		err := d.store.fsync(f)
-		// Record the failure immediately, so that other drafts stop writing to this disk.
-		if err != nil {
-			err = d.store.writeError(fmt.Sprintf("fsync %d bytes", size), err)
-		}
-		flush <- err
+		flush <- d.store.fsync(f, size)
 	}()
 }
 
@@ -196,23 +191,22 @@ func (d *Draft) sync() error {
 	if d.flush != nil {
 		return d.awaitFlush()
 	}
-	if err := d.store.fsync(d.f); err != nil {
-		return d.store.writeError(fmt.Sprintf("fsync %d bytes", d.size), err)
-	}
-	return nil
+	return d.store.fsync(d.f, d.size)
 }
 
-func (s *Store) fsync(f disk.File) error {
+func (s *Store) fsync(f disk.File, size int64) error {
 	err := s.Watch("fsync a file", func() error {
 		if err := fault.Error(fault.BlobFsync); err != nil {
 			return err
 		}
 		return f.Sync()
 	})
-	if err == nil {
-		fault.Point(fault.BlobFsynced)
+	if err != nil {
+		// Record the failure immediately, so that other drafts stop writing to this disk.
+		return s.writeError(fmt.Sprintf("fsync %d bytes", size), err)
 	}
-	return err
+	fault.Point(fault.BlobFsynced)
+	return nil
 }
 
 // ReadAt implements [io.ReaderAt] for the data written so far.

@@ -9,8 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
+	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/task"
 )
 
@@ -370,15 +369,9 @@ func (b *briefer) store(ctx context.Context, briefings map[string]Briefing) {
 
 	paths := slices.Collect(maps.Keys(briefings))
 	errs := make([]error, len(paths))
-	var g errgroup.Group
-	g.SetLimit(maxStoring)
-	for i, p := range paths {
-		g.Go(func() error {
-			errs[i] = b.client.config.Site.TakeBriefing(ctx, p, briefings[p])
-			return nil
-		})
-	}
-	_ = g.Wait() // the errors are collected in errs
+	fairshare.Each(len(paths), maxStoring, func(i int) {
+		errs[i] = b.client.config.Site.TakeBriefing(ctx, paths[i], briefings[paths[i]])
+	})
 
 	for i, p := range paths {
 		briefing := briefings[p]

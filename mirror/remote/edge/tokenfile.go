@@ -2,6 +2,7 @@ package edge
 
 import (
 	"context"
+	"maps"
 	"os"
 	"path/filepath"
 	"time"
@@ -48,11 +49,7 @@ func loadTokenCache(c Config, key string) *tokenCache {
 	if err != nil || !usable {
 		m.file = tokenFile{Format: tokenFileFormat, Key: key, Tokens: map[string]*cachedCredential{}}
 	}
-	for hash, t := range m.file.Tokens {
-		if t == nil {
-			delete(m.file.Tokens, hash)
-		}
-	}
+	maps.DeleteFunc(m.file.Tokens, func(_ string, t *cachedCredential) bool { return t == nil })
 
 	// A time in the future means that the clock went back. Ignore such a time, so that the cached
 	// tokens do not stay valid for longer than offlineTTL.
