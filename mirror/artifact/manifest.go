@@ -1,6 +1,7 @@
 package artifact
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -98,15 +99,9 @@ func (m Manifest) Merge(n Manifest) (Manifest, error) {
 	}
 
 	out := m
-	if out.Info.IsZero() {
-		out.Info = n.Info
-	}
-	if out.Mod.IsZero() {
-		out.Mod = n.Mod
-	}
-	if out.Zip.IsZero() {
-		out.Zip = n.Zip
-	}
+	out.Info = cmp.Or(m.Info, n.Info)
+	out.Mod = cmp.Or(m.Mod, n.Mod)
+	out.Zip = cmp.Or(m.Zip, n.Zip)
 
 	return out, nil
 }

@@ -303,12 +303,7 @@ func (g *Guard) MayStore(ctx context.Context, manifest artifact.Manifest, kind a
 		return nil
 	}
 
-	m, err := g.Module(ctx, mv.Path)
-	if err != nil {
-		return err
-	}
-	_, err = m.Check(ctx, Question{Version: mv.Version, Zip: true, LookUp: true})
-	return err
+	return g.Check(ctx, mv.Path, Alias{}, Question{Version: mv.Version, Zip: true, LookUp: true})
 }
 
 // Check is [Module.Check] for a caller that has only one question about the module.

@@ -13,7 +13,7 @@ type latestSource struct{ *Resolver }
 
 func (r latestSource) ask(ctx context.Context, path string) (*entry, error) {
 	askCtx, validAt := artifact.WithAge(ctx)
-	body, err := r.config.Upstream.Latest(askCtx, path)
+	body, err := r.upstream.Latest(askCtx, path)
 	if artifact.IsAbsent(err) {
 		return r.deriveFromList(ctx, path, err)
 	}
@@ -63,7 +63,7 @@ func (r latestSource) deriveFromList(ctx context.Context, path string, notFoundE
 	mv := Newest(path, all)
 	info, _ := r.Info(ctx, mv)
 	if info == nil {
-		info, err = r.config.Upstream.Query(ctx, path, mv.Version)
+		info, err = r.upstream.Query(ctx, path, mv.Version)
 		if err == nil {
 			info, err = artifact.CanonicalInfo(info, mv)
 		}

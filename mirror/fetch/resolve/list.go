@@ -33,7 +33,7 @@ func (r listSource) ask(ctx context.Context, path string) (*entry, error) {
 }
 
 func (r *Resolver) upstreamList(ctx context.Context, path string) ([]byte, error) {
-	body, err := r.config.Upstream.Versions(ctx, path)
+	body, err := r.upstream.Versions(ctx, path)
 	if err != nil {
 		return nil, err
 	}

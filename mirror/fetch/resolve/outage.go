@@ -35,14 +35,6 @@ func (b retryingUpstream) Query(ctx context.Context, path, query string) ([]byte
 	return retry.Briefly(ctx, b.retry, ask)
 }
 
-// Pushed notifies the wrapped upstream of a push to the repository at root, if that upstream caches
-// git refs.
-func (b retryingUpstream) Pushed(root string) {
-	if cached, ok := b.upstream.(interface{ Pushed(root string) }); ok {
-		cached.Pushed(root)
-	}
-}
-
 // WithFallback calls ask, which must request the info for req, and returns its result. If the
 // upstream fails or takes too long, it returns the catalog's answer if there is one: either a
 // fallback info or a "not found" error. Further requests for the version then get the catalog's

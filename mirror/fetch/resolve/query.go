@@ -96,7 +96,7 @@ func (r *Resolver) queryWithoutPeers(ctx context.Context, mv module.Version) (*r
 
 func (r *Resolver) queryUpstream(ctx context.Context, mv module.Version) (*resolvedQuery, error) {
 	privateEpoch := r.config.Private.Epoch()
-	body, err := r.config.Upstream.Query(ctx, mv.Path, mv.Version)
+	body, err := r.upstream.Query(ctx, mv.Path, mv.Version)
 	err = retry.ExplainTimeout(ctx, r.config.Log, "the upstream", err)
 	if err == nil {
 		body, err = parseResolved(body, mv.Path)

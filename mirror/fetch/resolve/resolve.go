@@ -97,6 +97,7 @@ type Config struct {
 type Resolver struct {
 	Catalog      // the catalog as clients may see it
 	config       Config
+	upstream     retryingUpstream
 	visible      visibleIndex
 	staleAnswers *prometheus.CounterVec // counts the old answers that were served during outages
 
@@ -120,9 +121,6 @@ func New(c Config) *Resolver {
 	if c.Health == nil {
 		c.Health = func(string, time.Duration) retry.Health { return retry.Health{} }
 	}
-	if c.Upstream != nil {
-		c.Upstream = retryingUpstream{c.Upstream, c.Retry}
-	}
 
 	var metrics metric.Set
 	stale := metrics.CounterVec("modmirror_mirror_stale_answers_total",
@@ -133,6 +131,7 @@ func New(c Config) *Resolver {
 	r := &Resolver{
 		Catalog:      Catalog{visible},
 		config:       c,
+		upstream:     retryingUpstream{c.Upstream, c.Retry},
 		visible:      visible,
 		queries:      newEpochCache[*resolvedQuery](c.Private, c.ListBytes),
 		absent:       newEpochCache[artifact.Absence](c.Private, negativeBytes),
