@@ -25,9 +25,7 @@ var element = regexp.MustCompile(`[\w~+-]+(\.[\w~+-]+)*`)
 // paths, but not URLs, directories or the names of other repositories, so every word that looks
 // like a path is replaced. The original text is logged at debug level.
 func (r *repo) conceal(text string) string {
-	r.mu.Lock()
-	currentURL := r.currentURL
-	r.mu.Unlock()
+	currentURL := r.urlInUse()
 
 	if r.source.public != nil {
 		return strings.ReplaceAll(strings.ReplaceAll(text, currentURL, r.name), r.url, r.name)

@@ -42,9 +42,7 @@ func (r *repo) diagnose(ctx context.Context, used credential.Login, gitErr error
 // diagnoseHTTP implements diagnose for http and https. The used argument is the credential that git
 // sent. If the response reveals no more specific cause, the error wraps unavailableErr.
 func (r *repo) diagnoseHTTP(ctx context.Context, used credential.Login, unavailableErr error) (string, error) {
-	r.mu.Lock()
-	currentURL := r.currentURL
-	r.mu.Unlock()
+	currentURL := r.urlInUse()
 	login, err := r.source.login.get(ctx)
 	if err != nil {
 		return "", err

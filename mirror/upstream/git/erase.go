@@ -241,7 +241,7 @@ func (v view) checkPurge(ctx context.Context, removed []artifact.Removal) {
 
 // isPurged reports whether any of the commits may no longer be reachable in the remote repository.
 func (r *repo) isPurged(ctx context.Context, commits []string) (bool, error) {
-	refs, err := r.cachedRefs(ctx, r.clones.config.RefsTTL)
+	refs, _, err := r.refsSince(ctx, time.Now().Add(-r.clones.config.RefsTTL))
 	if err != nil {
 		// Either of these errors may mean that the whole repository was deleted.
 		return artifact.IsAbsent(err) || errors.As(err, new(*Refused)), err

@@ -49,7 +49,7 @@ func (r *repo) ensureCommit(ctx context.Context, refs *refs, ref, commit string)
 	}
 
 	// The fetch did not deliver the commit. List the refs again to find out why.
-	current, listErr := r.freshRefs(ctx)
+	current, _, listErr := r.refsSince(ctx, time.Now())
 	switch {
 	case listErr != nil:
 		return listErr // explains the failure: the host is down or denies access
@@ -236,25 +236,26 @@ func (r *repo) missingTags(ctx context.Context, refs *refs) (refspecs []string, 
 // fetch runs git fetch. The caller holds r.fetching.
 func (r *repo) fetch(ctx context.Context, l lane, options []string, refspecs ...string) error {
 	return r.contactHost(ctx, l, func(c call) error {
-		limits := watchLimits{size: r.clones.config.MaxClone}
+		maxSize := r.clones.config.MaxClone
 		if l == prefetchLane {
-			limits.size = min(limits.size, maxPrefetchBytes)
+			maxSize = min(maxSize, maxPrefetchBytes)
 		}
 
+		var silence *silenceLimit
 		timeout := r.stallTimeout()
 		isRemote := r.origin != ""
 		if isRemote {
-			limits.silence = &silenceLimit{timeout: timeout}
-			c.trace = &packetTrace{limit: limits.silence, liftAt: tracePackEnd}
+			silence = &silenceLimit{timeout: timeout}
+			c.trace = &packetTrace{limit: silence, liftAt: tracePackEnd}
 			c.env = append(c.env, "GIT_HTTP_LOW_SPEED_LIMIT=0")
 		}
 		// ssh detects a dead connection itself, so only a server that never begins needs the limit.
 		if r.scheme == "ssh" {
-			limits.silence.timeout *= 2
+			silence.timeout *= 2
 			c.trace.liftAt = tracePackBegin
 		}
 
-		watched, stop := r.watch(ctx, limits)
+		watched, stop := r.watch(ctx, maxSize, silence)
 		defer stop()
 
 		start := time.Now()

@@ -11,18 +11,6 @@ import (
 	"modmirror/mirror/base/retry"
 )
 
-// cachedRefs returns the branches and tags, and lists them again if they are older than maxAge.
-func (r *repo) cachedRefs(ctx context.Context, maxAge time.Duration) (*refs, error) {
-	refs, _, err := r.refsSince(ctx, time.Now().Add(-maxAge))
-	return refs, err
-}
-
-// freshRefs returns the branches and tags from a listing that starts after the call.
-func (r *repo) freshRefs(ctx context.Context) (*refs, error) {
-	refs, _, err := r.refsSince(ctx, time.Now())
-	return refs, err
-}
-
 // refsSince returns the branches and tags, and when they were listed. It uses the cached listing if
 // that is newer than the given time.
 func (r *repo) refsSince(ctx context.Context, since time.Time) (*refs, time.Time, error) {
@@ -108,8 +96,7 @@ func (r *repo) storeListing(commits map[string]string, begin time.Time) *refs {
 // listRefsWithRetry lists the refs of the remote repository. On success, the caller must call the
 // result's done method.
 func (r *repo) listRefsWithRetry(ctx context.Context) (*refsWriter, error) {
-	discard := func(unused *refsWriter) { unused.done() }
-	return retry.Ask(ctx, r.source.host(r.origin), r.url, r.listRefsOnce, discard)
+	return retry.Ask(ctx, r.source.host(r.origin), r.url, r.listRefsOnce, (*refsWriter).done)
 }
 
 // listRefsOnce makes one attempt for [repo.listRefsWithRetry].
@@ -130,9 +117,7 @@ func (r *repo) listRefsOnce(ctx context.Context) (*refsWriter, error) {
 // listRefs writes the output of "git ls-remote" to out. If the host redirects to another of its own
 // URLs, listRefs saves that URL in r.currentURL and keeps using it until a listing fails.
 func (r *repo) listRefs(ctx context.Context, out *refsWriter) (err error) {
-	r.mu.Lock()
-	wasRedirected := r.currentURL != r.url // an earlier call followed a redirect
-	r.mu.Unlock()
+	wasRedirected := r.urlInUse() != r.url // an earlier call followed a redirect
 
 	const maxAttempts = 5
 	for range maxAttempts {

@@ -67,7 +67,7 @@ func (r *repo) quickFetch(ctx context.Context, commit string, shallow bool) bool
 
 	err := r.contactHost(ctx, commitLane, func(c call) error {
 		silence := &silenceLimit{timeout: r.stallTimeout()}
-		ctx, stop := r.watch(ctx, watchLimits{size: r.clones.config.MaxClone, silence: silence})
+		ctx, stop := r.watch(ctx, r.clones.config.MaxClone, silence)
 		defer stop()
 
 		body, err := r.requestPack(ctx, c, fetchRequest(commit, haves, shallow))

@@ -35,7 +35,7 @@ func TestQuickFetch(t *testing.T) {
 			t.Helper()
 			r := s.only()
 			s.Pushed(r.name)
-			if _, err := r.cachedRefs(t.Context(), 0); err != nil {
+			if _, _, err := r.refsSince(t.Context(), time.Now()); err != nil {
 				t.Fatal(err)
 			}
 			r.mu.Lock()

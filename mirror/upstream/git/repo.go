@@ -171,6 +171,12 @@ func (r *repo) release() {
 	r.clones.trimCaches()
 }
 
+func (r *repo) urlInUse() string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.currentURL
+}
+
 // read is like readTo, but returns the output.
 func (r *repo) read(ctx context.Context, args ...string) ([]byte, error) {
 	var out bytes.Buffer
@@ -224,9 +230,7 @@ func (r *repo) contactHost(ctx context.Context, l lane, f func(c call) error) er
 	}
 	defer leave()
 
-	r.mu.Lock()
-	c := call{url: r.currentURL}
-	r.mu.Unlock()
+	c := call{url: r.urlInUse()}
 
 	// Get the credential only now, because a token could expire during the wait.
 	if c.login, err = r.source.login.get(ctx); err != nil {

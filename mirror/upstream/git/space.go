@@ -189,9 +189,7 @@ func (r *repo) repack(ctx context.Context) {
 	}
 
 	// The old packs stay until the new one is complete, so allow twice the size.
-	config := &r.clones.config
-	limits := watchLimits{size: 2 * config.MaxClone}
-	ctx, stop := r.watch(ctx, limits)
+	ctx, stop := r.watch(ctx, 2*r.clones.config.MaxClone, nil)
 	defer stop()
 
 	_, err := r.read(ctx, args...)
@@ -206,20 +204,15 @@ func (r *repo) repack(ctx context.Context) {
 	r.updateSize()
 }
 
-// watchLimits are the limits of a git process that writes to the clone.
-type watchLimits struct {
-	size    int64         // the maximum size of the clone, in bytes
-	silence *silenceLimit // nil if no server is involved
-}
-
 // watch returns a context for a git process that writes to the clone. The context is cancelled if
-// the disk fills up, the clone grows too large, or the process stalls. The caller must call stop.
-func (r *repo) watch(ctx context.Context, limits watchLimits) (_ context.Context, stop func()) {
+// the disk fills up, the clone exceeds maxSize bytes, or the process stalls. If no server is
+// involved, silence is nil. The caller must call stop.
+func (r *repo) watch(ctx context.Context, maxSize int64, silence *silenceLimit) (_ context.Context, stop func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	objects := filepath.Join(r.dir, "objects")
 	size, changed := sizeOf(objects), time.Now()
 	heard := changed
-	maxStall, silence := r.clones.config.MaxStall, limits.silence
+	maxStall := r.clones.config.MaxStall
 
 	var g sync.WaitGroup
 	g.Go(func() {
@@ -236,8 +229,8 @@ func (r *repo) watch(ctx context.Context, limits watchLimits) (_ context.Context
 			switch {
 			case err != nil:
 				cancel(err)
-			case size > limits.size:
-				cancel(fmt.Errorf("%w: the limit is %d MiB", errTooLarge, limits.size>>20))
+			case size > maxSize:
+				cancel(fmt.Errorf("%w: the limit is %d MiB", errTooLarge, maxSize>>20))
 			case time.Since(changed) > maxStall:
 				cancel(fmt.Errorf("%w for %v", errStalled, maxStall))
 			case silence != nil && time.Since(heard) > silence.timeout:

@@ -14,7 +14,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/klauspost/compress/flate"
 	"golang.org/x/mod/module"
@@ -76,7 +75,8 @@ func (m *mod) zip(ctx context.Context, rev *revision) (*os.File, error) {
 // inheritLicence adds the repository's top-level LICENSE, if any, to the files of a module in a
 // subdirectory. A module with its own LICENSE is left unchanged.
 func (m *mod) inheritLicence(ctx context.Context, rev *revision, list files) (files, error) {
-	if rev.dir == "" || list.has("LICENSE") {
+	isLicence := func(f modzip.File) bool { return f.Path() == "LICENSE" }
+	if rev.dir == "" || slices.ContainsFunc(list, isLicence) {
 		return list, nil
 	}
 
@@ -255,10 +255,6 @@ func (s *Clones) createTemp() (*os.File, error) {
 // files lists the files of a module version, with paths relative to the module's directory.
 type files []modzip.File
 
-func (l files) has(name string) bool {
-	return slices.ContainsFunc(l, func(f modzip.File) bool { return f.Path() == name })
-}
-
 // check calls [modzip.CheckFiles] with the go.mod reduced to its go directive. CheckFiles needs
 // only that line, to decide how to treat vendor directories, and parsing the whole file could take
 // gigabytes of memory.
@@ -330,11 +326,9 @@ func (f archiveFile) Open() (io.ReadCloser, error) { return f.file.Open() }
 type licence []byte
 
 func (l licence) Path() string                 { return "LICENSE" }
-func (l licence) Lstat() (fs.FileInfo, error)  { return l, nil }
 func (l licence) Open() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(l)), nil }
-func (l licence) Name() string                 { return "LICENSE" }
-func (l licence) Size() int64                  { return int64(len(l)) }
-func (licence) Mode() fs.FileMode              { return 0o644 }
-func (licence) ModTime() time.Time             { return time.Time{} }
-func (licence) IsDir() bool                    { return false }
-func (licence) Sys() any                       { return nil }
+
+func (l licence) Lstat() (fs.FileInfo, error) {
+	header := &zip.FileHeader{Name: l.Path(), UncompressedSize64: uint64(len(l))}
+	return header.FileInfo(), nil
+}
