@@ -135,17 +135,8 @@ func (r *renderer) linkTargets(decl ast.Decl) (idents []*ast.Ident, targets map[
 	targets = map[*ast.Ident]target{}
 	imports := r.imports[r.fileName(decl)]
 
-	typeParams := map[string]bool{}
-	declare := func(params *ast.FieldList) {
-		if params == nil {
-			return
-		}
-		for _, param := range params.List {
-			for _, id := range param.Names {
-				typeParams[id.Name] = true
-			}
-		}
-	}
+	params := typeParams{}
+	declare := func(list *ast.FieldList) { maps.Copy(params, typeParamsOf(list)) }
 	noLink := func(id *ast.Ident) { targets[id] = target{} }
 
 	ast.Inspect(decl, func(n ast.Node) bool {
@@ -153,9 +144,7 @@ func (r *renderer) linkTargets(decl ast.Decl) (idents []*ast.Ident, targets map[
 		case *ast.FuncDecl:
 			noLink(n.Name)
 			declare(n.Type.TypeParams)
-			for _, name := range receiverParams(n) {
-				typeParams[name] = true
-			}
+			declare(receiverParams(n))
 		case *ast.TypeSpec:
 			noLink(n.Name)
 			declare(n.TypeParams)
@@ -175,7 +164,7 @@ func (r *renderer) linkTargets(decl ast.Decl) (idents []*ast.Ident, targets map[
 			}
 		case *ast.Ident:
 			idents = append(idents, n)
-			if _, known := targets[n]; !known && r.names[n.Name] && !typeParams[n.Name] {
+			if _, known := targets[n]; !known && r.names[n.Name] && params[n.Name] == "" {
 				targets[n] = target{name: n.Name}
 			}
 		}
@@ -184,18 +173,19 @@ func (r *renderer) linkTargets(decl ast.Decl) (idents []*ast.Ident, targets map[
 	return idents, targets
 }
 
-// receiverParams returns the names of the type parameters in the receiver of a method.
-func receiverParams(f *ast.FuncDecl) (names []string) {
+// receiverParams returns the type parameters in the receiver of a method, or nil for a function.
+func receiverParams(f *ast.FuncDecl) *ast.FieldList {
 	if f.Recv == nil || len(f.Recv.List) == 0 {
 		return nil
 	}
-	ast.Inspect(f.Recv.List[0].Type, func(n ast.Node) bool {
-		if id, ok := n.(*ast.Ident); ok {
-			names = append(names, id.Name)
+
+	var names []*ast.Ident // the receiver's type, and then its parameters
+	for n := range ast.Preorder(f.Recv.List[0].Type) {
+		if name, ok := n.(*ast.Ident); ok {
+			names = append(names, name)
 		}
-		return true
-	})
-	return names[min(1, len(names)):] // skip the name of the receiver type itself
+	}
+	return &ast.FieldList{List: []*ast.Field{{Names: names[min(len(names), 1):]}}}
 }
 
 // importsOf maps the package names that a file uses to their import paths. Unless an import is

@@ -29,8 +29,9 @@ const (
 func (m *Module) parseExamples(p *parsedPackage) (files []*ast.File, err error) {
 	bytesLeft := int64(maxTestBytes)
 	tokensLeft := maxExampleTokens
-	for _, f := range m.testFiles(p.Dir) {
-		if f.Size > min(maxTestFile, bytesLeft) {
+	for _, f := range m.Files(p.Dir) {
+		isTestFile := isSourceIn(p.Dir, f) && isTest(f.Name)
+		if !isTestFile || f.Size > min(maxTestFile, bytesLeft) {
 			continue
 		}
 		bytesLeft -= max(f.Size, 4<<10) // the minimum charge also limits the number of files

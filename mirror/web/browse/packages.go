@@ -44,6 +44,10 @@ func isSource(name string) bool {
 
 func isTest(name string) bool { return strings.HasSuffix(name, "_test.go") }
 
+// IsNonTestGo reports whether a file is Go source that can become part of a program that imports
+// the module.
+func IsNonTestGo(name string) bool { return isSource(name) && !isTest(name) }
+
 // dirOf is like [path.Dir], but returns "" instead of "." for the root.
 func dirOf(name string) string { return name[:max(strings.LastIndexByte(name, '/'), 0)] }
 
@@ -54,16 +58,6 @@ func isSourceIn(dir string, f File) bool { return len(dirOf(f.Name)) == len(dir)
 func (m *Module) goFiles(dir string) (files []File) {
 	for _, f := range m.Files(dir) {
 		if isSourceIn(dir, f) && !isTest(f.Name) {
-			files = append(files, f)
-		}
-	}
-	return files
-}
-
-// testFiles returns the Go test files in dir.
-func (m *Module) testFiles(dir string) (files []File) {
-	for _, f := range m.Files(dir) {
-		if isSourceIn(dir, f) && isTest(f.Name) {
 			files = append(files, f)
 		}
 	}
@@ -84,7 +78,7 @@ func (m *Module) Packages(dir string) ([]Package, error) {
 	return cached(m, "packages "+dir, func() (list []Package, size int, err error) {
 		byDir := map[string][]File{}
 		for _, f := range m.Files(dir) {
-			if d := dirOf(f.Name); isSource(f.Name) && !isTest(f.Name) && !isSkipped(d[len(dir):]) {
+			if d := dirOf(f.Name); IsNonTestGo(f.Name) && !IsSkipped(d[len(dir):]) {
 				byDir[d] = append(byDir[d], f)
 			}
 		}
@@ -135,8 +129,8 @@ func (m *Module) Synopsis() (string, error) {
 	return first, nil
 }
 
-// isSkipped reports whether the pattern "./..." skips dir.
-func isSkipped(dir string) bool {
+// IsSkipped reports whether the pattern "./..." skips dir.
+func IsSkipped(dir string) bool {
 	for elem := range strings.SplitSeq(dir, "/") {
 		isHidden := strings.HasPrefix(elem, "_") || strings.HasPrefix(elem, ".")
 		if isHidden || elem == "testdata" || elem == "vendor" {

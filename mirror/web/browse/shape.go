@@ -37,16 +37,9 @@ func funcShape(f *ast.FuncDecl) string {
 		return typeParamsOf(f.Type.TypeParams).shape(f.Type)
 	}
 
-	var names []*ast.Ident // the receiver's type, and then its parameters
-	receiver := f.Recv.List[0].Type
-	for n := range ast.Preorder(receiver) {
-		if name, ok := n.(*ast.Ident); ok {
-			names = append(names, name)
-		}
-	}
-	params := typeParamsOf(&ast.FieldList{List: []*ast.Field{{Names: names[min(len(names), 1):]}}})
+	params := typeParamsOf(receiverParams(f))
 
-	_, isPointer := ast.Unparen(receiver).(*ast.StarExpr)
+	_, isPointer := ast.Unparen(f.Recv.List[0].Type).(*ast.StarExpr)
 	return strconv.FormatBool(isPointer) + params.shape(f.Type)
 }
 

@@ -57,7 +57,7 @@ func (r *Report) compareAPI(ctx context.Context, from, to *browse.Module) error 
 
 	queued := map[string]bool{}
 	for _, f := range r.Files {
-		if f.Change != Uncompared && isNonTestGo(f.Name) {
+		if f.Change != Uncompared && browse.IsNonTestGo(f.Name) {
 			queued[dirOf(f.Name)] = true
 		}
 	}
@@ -147,11 +147,7 @@ func compareSymbols(oldDecls, newDecls map[string]browse.Symbol) (list []Symbol)
 			same = a.Decl == b.Decl
 		}
 		if !same {
-			change := Added
-			if existed {
-				change = Changed
-			}
-			list = append(list, Symbol{Name: name, Change: change, From: a.Decl, To: b.Decl})
+			list = append(list, Symbol{Name: name, Change: changeOf(existed, true), From: a.Decl, To: b.Decl})
 		}
 	}
 
@@ -167,7 +163,7 @@ func importersIn(ctx context.Context, m *browse.Exports) map[string][]string {
 	seen := map[string]bool{}
 	for _, f := range m.Files("") {
 		dir := dirOf(f.Name)
-		if seen[dir] || !isNonTestGo(f.Name) || ctx.Err() != nil {
+		if seen[dir] || !browse.IsNonTestGo(f.Name) || ctx.Err() != nil {
 			continue
 		}
 		seen[dir] = true
@@ -184,14 +180,7 @@ func importersIn(ctx context.Context, m *browse.Exports) map[string][]string {
 
 // isPublic reports whether other modules are meant to import the package in dir.
 func isPublic(dir string) bool {
-	return !isSkipped(dir) && !slices.Contains(strings.Split(dir, "/"), "internal")
-}
-
-// isSkipped reports whether the pattern "./..." skips dir.
-func isSkipped(dir string) bool {
-	return slices.ContainsFunc(strings.Split(dir, "/"), func(elem string) bool {
-		return elem == "testdata" || elem == "vendor" || strings.IndexAny(elem, "_.") == 0
-	})
+	return !browse.IsSkipped(dir) && !slices.Contains(strings.Split(dir, "/"), "internal")
 }
 
 // declarations returns the exported declarations in dir, keyed by name. It also reports whether dir
@@ -227,19 +216,4 @@ func changeOf(before, after bool) Change {
 		return Removed
 	}
 	return Changed
-}
-
-// compareMaps calls the element function for each key whose value differs between the two maps, and
-// returns the results in key order.
-func compareMaps[T any](from, to map[string]string, element func(key string, c Change, from, to string) T) []T {
-	keys := slices.AppendSeq(slices.Collect(maps.Keys(from)), maps.Keys(to))
-	slices.Sort(keys)
-
-	list := []T{}
-	for _, key := range slices.Compact(keys) {
-		if a, b := from[key], to[key]; a != b {
-			list = append(list, element(key, changeOf(a != "", b != ""), a, b))
-		}
-	}
-	return list
 }

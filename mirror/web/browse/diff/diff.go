@@ -10,7 +10,6 @@ import (
 	"bytes"
 	"context"
 	"io"
-	"path"
 	"slices"
 	"strings"
 	"time"
@@ -126,7 +125,7 @@ func (r *Report) compareFiles(ctx context.Context, from, to *browse.Module) erro
 			r.Files = append(r.Files, File{Name: f.Name, Change: Added})
 		case old.Size != f.Size || old.CRC32 != f.CRC32:
 			r.Files = append(r.Files, File{Name: f.Name, Change: Changed})
-		case isNonTestGo(f.Name):
+		case browse.IsNonTestGo(f.Name):
 			alikeGo = append(alikeGo, f)
 		default:
 			alikeOther = append(alikeOther, f)
@@ -193,13 +192,6 @@ func compareBytes(ctx context.Context, from, to *browse.Module, f browse.File, b
 		}
 	}
 	return "", nil
-}
-
-// isNonTestGo reports whether a file is Go source that can become part of a program that imports
-// the module.
-func isNonTestGo(name string) bool {
-	base := path.Base(name)
-	return strings.HasSuffix(base, ".go") && !strings.HasSuffix(base, "_test.go") && base[0] != '_' && base[0] != '.'
 }
 
 func dirOf(name string) string { return name[:max(strings.LastIndexByte(name, '/'), 0)] }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"slices"
 
 	"golang.org/x/mod/semver"
@@ -72,9 +73,16 @@ func (r *Report) compareGoMod(_ context.Context, from, to *browse.Module) error 
 		versions[i]["go"], versions[i]["toolchain"] = f.Go, f.Toolchain
 	}
 
-	all := compareMaps(versions[0], versions[1], func(path string, c Change, a, b string) Requirement {
-		return Requirement{Path: path, Change: c, From: a, To: b, Indirect: indirect[path]}
-	})
+	paths := slices.AppendSeq(slices.Collect(maps.Keys(versions[0])), maps.Keys(versions[1]))
+	slices.Sort(paths)
+
+	all := []Requirement{}
+	for _, path := range slices.Compact(paths) {
+		if a, b := versions[0][path], versions[1][path]; a != b {
+			change := changeOf(a != "", b != "")
+			all = append(all, Requirement{Path: path, Change: change, From: a, To: b, Indirect: indirect[path]})
+		}
+	}
 	slices.SortStableFunc(all, func(a, b Requirement) int { return a.group() - b.group() })
 
 	r.Requirements = all

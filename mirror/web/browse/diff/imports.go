@@ -60,14 +60,14 @@ func isSensitive(path string) bool {
 func (r *Report) compareImports(ctx context.Context, from, to *browse.Module) error {
 	oldFiles := map[string][]browse.File{}
 	for _, f := range from.Files("") {
-		if isNonTestGo(f.Name) {
+		if browse.IsNonTestGo(f.Name) {
 			oldFiles[dirOf(f.Name)] = append(oldFiles[dirOf(f.Name)], f)
 		}
 	}
 
 	known := map[string]map[importKey]bool{} // the old version's imports, keyed by directory
 	for _, f := range r.Files {
-		if f.Change == Removed || !isNonTestGo(f.Name) {
+		if f.Change == Removed || !browse.IsNonTestGo(f.Name) {
 			continue
 		}
 
@@ -124,7 +124,7 @@ func (r *Report) markKnownInModule(ctx context.Context, from *browse.Module) {
 
 	inCommand := map[string]bool{} // import paths found in the old version's main packages
 	for _, f := range from.Files("") {
-		if len(missing) == 0 || !isNonTestGo(f.Name) || isSkipped(dirOf(f.Name)) {
+		if len(missing) == 0 || !browse.IsNonTestGo(f.Name) || browse.IsSkipped(dirOf(f.Name)) {
 			continue
 		}
 

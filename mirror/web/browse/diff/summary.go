@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"modmirror/mirror/web/browse"
 )
 
 // Summary holds the totals of a Report.
@@ -81,7 +83,7 @@ func (r *Report) FilesToRead() []File {
 			generated = append(generated, f)
 		case f.isTest():
 			tests = append(tests, f)
-		case isNonTestGo(f.Name):
+		case browse.IsNonTestGo(f.Name):
 			source = append(source, f)
 		default:
 			other = append(other, f)
