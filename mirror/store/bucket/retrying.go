@@ -69,8 +69,8 @@ func (p Retrying) Delete(ctx context.Context, name string) error {
 // List implements [Store].
 func (p Retrying) List(ctx context.Context, prefix, after string) iter.Seq2[Object, error] {
 	return func(yield func(Object, error) bool) {
-		last := after    // the name after which the next attempt resumes
-		restart := false // whether an attempt has failed after yielding some objects
+		last := after // the name after which the next attempt resumes
+		more := true  // set again if an attempt fails after yielding some objects
 
 		attempt := func(ctx context.Context) error {
 			from := last
@@ -78,7 +78,7 @@ func (p Retrying) List(ctx context.Context, prefix, after string) iter.Seq2[Obje
 				// If this attempt made progress, restart the retry loop so that the new failure
 				// gets the full retry window.
 				if retry.Of(err) != nil && last != from {
-					restart = true
+					more = true
 					return nil
 				}
 
@@ -90,13 +90,10 @@ func (p Retrying) List(ctx context.Context, prefix, after string) iter.Seq2[Obje
 			return nil
 		}
 
-		for {
-			restart = false
+		for more {
+			more = false
 			if err := p.Loop.Do(ctx, attempt); err != nil {
 				yield(Object{}, err)
-			}
-			if !restart {
-				return
 			}
 		}
 	}

@@ -88,8 +88,8 @@ func (s *Store) Stat(ctx context.Context, name string) (bucket.Object, error) {
 // List implements [bucket.Store]. It omits the empty objects that web consoles create as folders.
 func (s *Store) List(ctx context.Context, prefix, after string) iter.Seq2[bucket.Object, error] {
 	return func(yield func(bucket.Object, error) bool) {
-		last := after    // the name after which the next attempt resumes
-		restart := false // whether an attempt has failed after yielding some objects
+		last := after // the name after which the next attempt resumes
+		more := true  // set again if an attempt fails after yielding some objects
 
 		emit := func(o bucket.Object) bool {
 			last = o.Name
@@ -104,19 +104,16 @@ func (s *Store) List(ctx context.Context, prefix, after string) iter.Seq2[bucket
 			_, isFinal := err.(finalError)
 			canRepeat := err != nil && !isFinal && isTemporary(err)
 			if canRepeat && last != from {
-				restart = true
+				more = true
 				return nil
 			}
 			return err
 		}
 
-		for {
-			restart = false
+		for more {
+			more = false
 			if err := s.do(ctx, "list", prefix, attempt); err != nil {
 				yield(bucket.Object{}, err)
-			}
-			if !restart {
-				return
 			}
 		}
 	}
