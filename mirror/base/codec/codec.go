@@ -95,17 +95,13 @@ func (d *Decoder) Text() string { return string(d.Bytes()) }
 
 // Optional decodes a field written by [AppendOptional]. It returns nil if the field is absent.
 func (d *Decoder) Optional() []byte {
-	switch d.Byte() {
-	case 0:
+	if !d.Flag() {
 		return nil
-	case 1:
-		if b := d.Bytes(); b != nil {
-			return b
-		}
-		return []byte{}
 	}
-	d.Fail("malformed flag")
-	return nil
+	if b := d.Bytes(); b != nil {
+		return b
+	}
+	return []byte{}
 }
 
 // End returns the first error. Unread bytes are an error too.

@@ -109,26 +109,22 @@ func (a *App) Login(ctx context.Context) (Login, error) {
 		return a.login, nil
 	}
 
-	var login Login
-	var expires time.Time
 	err := a.Health.Admit(ctx, a.ID)
 	if err == nil {
-		login, expires, err = a.renewWithBackoff(ctx)
+		err = a.renewWithBackoff(ctx)
 		err = a.Health.Note(a.ID, err)
 	}
 
 	switch {
 	case err == nil:
-		a.login, a.expires = login, expires
+		return a.login, nil
 	case time.Now().Before(a.expires):
 		// The old token is still valid. Postpone the next renewal, so that an unresponsive GitHub
 		// does not delay every request.
 		a.retryAt = time.Now().Add(time.Minute)
 		return a.login, nil
-	default:
-		return Login{}, fmt.Errorf("GitHub App %s with the key in %s: %w", a.ID, a.Key, err)
 	}
-	return login, nil
+	return Login{}, fmt.Errorf("GitHub App %s with the key in %s: %w", a.ID, a.Key, err)
 }
 
 // isRevoked reports whether l is the token of an app that is about to replace it.
@@ -141,31 +137,31 @@ func (l Login) isRevoked() bool {
 }
 
 // renewWithBackoff calls renew, unless GitHub is known to reject the private key.
-func (a *App) renewWithBackoff(ctx context.Context) (Login, time.Time, error) {
+func (a *App) renewWithBackoff(ctx context.Context) error {
 	text, err := readText(a.Key)
 	if err != nil {
-		return Login{}, time.Time{}, err
+		return err
 	}
 
 	key := Bearer(text)
 	if a.backoff.Admit(ctx, key, a.Owner) {
-		login, expires, err := a.renew(ctx)
+		err := a.renew(ctx)
 		if err == nil {
 			a.backoff.Accepted(key, nil)
 		}
 		if !errors.Is(err, errUnknownKey) {
-			return login, expires, err
+			return err
 		}
 		a.backoff.Rejected(key, a.Owner)
 	}
-	return Login{}, time.Time{}, cmp.Or(a.backoff.Transient(key), errUnknownKey)
+	return cmp.Or(a.backoff.Transient(key), errUnknownKey)
 }
 
-// renew asks GitHub for a new token, and returns it with its expiry.
-func (a *App) renew(ctx context.Context) (Login, time.Time, error) {
+// renew asks GitHub for a new token, and stores it with its expiry. The caller holds a.lock.
+func (a *App) renew(ctx context.Context) error {
 	appJWT, err := a.signJWT(time.Now())
 	if err != nil {
-		return Login{}, time.Time{}, err
+		return err
 	}
 
 	var installation struct {
@@ -177,7 +173,7 @@ func (a *App) renew(ctx context.Context) (Login, time.Time, error) {
 		err = a.callAPI(ctx, http.MethodGet, "/users/"+a.Owner+"/installation", appJWT, &installation)
 	}
 	if err != nil {
-		return Login{}, time.Time{}, err
+		return err
 	}
 
 	var token struct {
@@ -186,13 +182,15 @@ func (a *App) renew(ctx context.Context) (Login, time.Time, error) {
 	}
 	path := fmt.Sprintf("/app/installations/%d/access_tokens", installation.ID)
 	if err := a.callAPI(ctx, http.MethodPost, path, appJWT, &token); err != nil {
-		return Login{}, time.Time{}, err
+		return err
 	}
 	if token.Token == "" || strings.ContainsAny(token.Token, "\r\n") {
-		return Login{}, time.Time{}, errors.New("GitHub returned no token")
+		return errors.New("GitHub returned no token")
 	}
 
-	return Login{secret: token.Token, bearer: true, issuer: a}, token.Expires, nil
+	a.login = Login{secret: token.Token, bearer: true, issuer: a}
+	a.expires = token.Expires
+	return nil
 }
 
 var errUnknownKey = errors.New("GitHub does not know this id with this key (401 Unauthorized): " +

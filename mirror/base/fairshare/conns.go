@@ -227,11 +227,7 @@ func AddrOf(hostport string) netip.Addr {
 func clientOf(a netip.Addr) netip.Addr {
 	a = a.Unmap().WithZone("")
 	if a.Is6() {
-		p, err := a.Prefix(64)
-		if err != nil {
-			return a
-		}
-		return p.Addr()
+		return netip.PrefixFrom(a, 64).Masked().Addr()
 	}
 	return a
 }
