@@ -25,11 +25,11 @@ func TestDoctorOfCluster(t *testing.T) {
 		return slices.Concat([]string{"doctor", "--config", configFileWith(t, "{}"), "--module", "example.com/hello", "--timeout", "1m", "--listen", n.Listen}, s.Args(n), more)
 	}
 	n1, n3 := s.Nodes[0], s.Nodes[2]
-	t.Log(wantOutput(t, doctor(n1), 0, `^ok +upstream`, `^ok +sumdb .*/sumdb/`, `^ok +node +ready`, `^ok +peers +n3 answers`, `^ok +clock +agrees with n2`, `^0 failures`))
+	t.Log(wantOutput(t, doctor(n1), 0, `^ok +upstream`, `^ok +sumdb .*/sumdb/`, `^ok +node +ready`, `^ok +peers +n3 responds`, `^ok +clock +agrees with n2`, `^0 failures`))
 	wantOutput(t, doctor(n1, "--offline", "--json"), 0, `"check": "upstream",\s+"status": "skip"`)
 	n3.Kill()
 	t.Log(wantOutput(t, doctor(n1), 1, `^FAIL +peers +`+n3.Peer))
-	wantOutput(t, doctor(n3), 0, `^ok +node +not running`, `^ok +peers +n1 answers`)
+	wantOutput(t, doctor(n3), 0, `^ok +node +not running`, `^ok +peers +n1 responds`)
 	t.Log(wantOutput(t, doctor(n3, "--cluster-token-file", s.NewToken("other")), 1, `^FAIL +peers .*token`))
 }
 

@@ -47,7 +47,7 @@ func TestWaiverCommands(t *testing.T) {
 	request := func(m module.Version) []string {
 		return []string{"waiver", "request", m.String(), "--json", "--reason", "for " + private.Path}
 	}
-	if out, code := s.Site.RunWithExitCode(append(request(private), stranger...)...); code != 1 || !strings.Contains(out, "right") {
+	if out, code := s.Site.RunWithExitCode(append(request(private), stranger...)...); code != 1 || !strings.Contains(out, "permission") {
 		t.Errorf("a request without the right to the module: exit code %d: %s", code, out)
 	}
 	var first, second api.Waiver

@@ -71,7 +71,7 @@ func (e Edge) String() string {
 		text += fmt.Sprintf(", %d running", e.Running)
 	}
 	if e.Running > 0 && e.Silent > 0 {
-		text += fmt.Sprintf(", %d unreachable", e.Silent)
+		text += fmt.Sprintf(", %d silent", e.Silent)
 	}
 	if e.Outdated > 0 {
 		text += fmt.Sprintf(", %d too old to enforce all rules of the primary mirror (upgrade the edge)", e.Outdated)
