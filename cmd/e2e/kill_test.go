@@ -136,8 +136,11 @@ func (w *killWork) check(s *harness.Site, p *harness.Process, prefix string, ms 
 			before, acknowledged := w.answered[path]
 			code, body := s.Get(p, prefix+path)
 			held = held || code == 200
+
+			// A prefetch can store a go.mod before its info. Offline, the node then derives the info.
+			isDerived := k == artifact.Info && body == `{"Version":"`+m.Version+`"}`
 			switch {
-			case code == 200 && body != truth[path]:
+			case code == 200 && body != truth[path] && (acknowledged || !isDerived):
 				t.Errorf("GET %s: %d bytes that are not the %d of the upstream", path, len(body), len(truth[path]))
 			case acknowledged && (code != 200 || body != before):
 				t.Errorf("GET %s: %d, but it was answered before: lost or changed", path, code)
