@@ -58,10 +58,3 @@ func (k *checker) checkAuditCount(c ActionCount) error {
 	}
 	return nil
 }
-
-func (k *checker) checkFactsRow(key, value []byte) error {
-	if _, err := parseFacts(key, value); err != nil {
-		return k.report("%w", err)
-	}
-	return nil
-}

@@ -131,13 +131,6 @@ func (s blocks) hadZip(key []byte, row manifestRow) bool {
 	return !row.Zip.IsZero() || s.tx.get(bucketDrops, key) != nil
 }
 
-func (k *checker) checkBlockRow(key, value []byte) error {
-	if _, err := parseBlock(key, value); err != nil {
-		return k.report("%w", err)
-	}
-	return nil
-}
-
 // Blocks reads malware blocks from the catalog.
 type Blocks struct{ reader *Reader }
 
@@ -178,5 +171,5 @@ func (b Blocks) Fetched(ctx context.Context, path string) iter.Seq2[artifact.Fet
 	if path != "" {
 		path += "@"
 	}
-	return walkPrefix(ctx, b.reader, bucketManifests, []byte(path), parse)
+	return walkAfter(ctx, b.reader, bucketManifests, []byte(path), []byte(path), parse)
 }

@@ -79,15 +79,8 @@ func appendSeqs(b []byte, seqs []int64) []byte {
 	return b
 }
 
-func decodeSeqs(d *codec.Decoder) (seqs []int64) {
-	n := d.Int()
-	if n > MaxBucketMissing {
-		d.Fail("%d exceptions", n)
-	}
-	for ; n > 0 && d.Err == nil; n-- {
-		seqs = append(seqs, d.Int())
-	}
-	return seqs
+func decodeSeqs(d *codec.Decoder) []int64 {
+	return decodeList(d, MaxBucketMissing, "exceptions", d.Int)
 }
 
 // BucketCommand updates the [BucketProgress]. If Missing would grow beyond [MaxBucketMissing]

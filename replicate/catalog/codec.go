@@ -40,13 +40,18 @@ const maxHashes = 128
 
 // decodeStrings decodes a list encoded by appendStrings. It fails if there are more than limit
 // elements. The what argument names the elements in that error.
-func decodeStrings(d *codec.Decoder, limit int64, what string) (list []string) {
+func decodeStrings(d *codec.Decoder, limit int64, what string) []string {
+	return decodeList(d, limit, what, d.Text)
+}
+
+// decodeList reads a count of at most limit, and then calls next for each element.
+func decodeList[T any](d *codec.Decoder, limit int64, what string, next func() T) (list []T) {
 	n := d.Int()
 	if n > limit {
 		d.Fail("%d %s", n, what)
 	}
 	for ; n > 0 && d.Err == nil; n-- {
-		list = append(list, d.Text())
+		list = append(list, next())
 	}
 	return list
 }

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"iter"
 	"math"
+	"slices"
 
 	"go.etcd.io/bbolt"
 
@@ -90,45 +91,10 @@ type bucketCheck struct {
 	row    func(key, value []byte) error
 }
 
-// levelChecks returns the checks for the bbolt buckets that exist only at higher feature levels, up
-// to the catalog's current level.
-func (k *checker) levelChecks() (all []bucketCheck) {
-	if k.tx.Level() >= privateLevel {
-		all = append(all, bucketCheck{bucketLog, k.checkLogRow}, bucketCheck{bucketTokens, k.checkTokenRow})
-	}
-	if k.tx.Level() >= retentionLevel {
-		all = append(all, bucketCheck{bucketRemovals, k.checkRemovalRow}, bucketCheck{bucketDrops, k.checkDropRow},
-			bucketCheck{bucketRequests, k.checkRequestRow}, bucketCheck{bucketPolicies, k.checkPolicyRow})
-	}
-	if k.tx.Level() >= signedLevel {
-		all = append(all, bucketCheck{bucketIndex, k.checkIndexRow}, bucketCheck{bucketNames, k.checkNameRow})
-	}
-	if k.tx.Level() >= blockLevel {
-		all = append(all, bucketCheck{bucketBlocks, k.checkBlockRow}, bucketCheck{bucketOwnership, k.checkOwnershipRow})
-	}
-	if k.tx.Level() >= peopleLevel {
-		all = append(all, bucketCheck{bucketOwned, k.checkOwnedRow}, bucketCheck{bucketOwners, k.checkOwnerRow},
-			bucketCheck{bucketWaivers, k.checkWaiverRow})
-	}
-	if k.tx.Level() >= siteLevel {
-		all = append(all, bucketCheck{bucketSites, k.checkSiteRow})
-	}
-	if k.tx.Level() >= auditLevel {
-		all = append(all, bucketCheck{bucketAudit, k.checkAuditRow}, bucketCheck{bucketAuditIndex, k.checkAuditIndexRow},
-			bucketCheck{bucketFacts, k.checkFactsRow})
-	}
-	if k.tx.Level() >= licenceLevel {
-		all = append(all, bucketCheck{bucketLicences, k.checkLicenceRow}, bucketCheck{bucketMarks, k.checkMarkRow})
-	}
-	if k.tx.Level() >= uploadLevel {
-		all = append(all, bucketCheck{bucketUploads, k.checkUploadRow})
-	}
-	return all
-}
-
-// run checks all rows, using the given function for those in bucketInline.
-func (k *checker) run(inline func(key, value []byte) error) error {
-	checks := append([]bucketCheck{
+// bucketChecks returns the checks for the bbolt buckets that exist at the catalog's feature level.
+// If inline is nil, bucketInline is left out.
+func (k *checker) bucketChecks(inline func(key, value []byte) error) []bucketCheck {
+	all := []bucketCheck{
 		{bucketKeys, k.checkKeyRow},
 		{bucketHeads, k.checkHeadRow},
 		{bucketManifests, k.checkManifestRow},
@@ -136,7 +102,48 @@ func (k *checker) run(inline func(key, value []byte) error) error {
 		{bucketConflicts, k.checkConflictRow},
 		{bucketForks, k.checkForkRow},
 		{bucketListings, k.checkListingRow},
-	}, k.levelChecks()...)
+		{bucketLog, k.checkLogRow},
+		{bucketTokens, k.checkTokenRow},
+		{bucketRemovals, k.checkRemovalRow},
+		{bucketDrops, k.checkDropRow},
+		{bucketRequests, k.checkRequestRow},
+		{bucketPolicies, checkParses(k, parsePolicy)},
+		{bucketIndex, k.checkIndexRow},
+		{bucketNames, k.checkNameRow},
+		{bucketBlocks, checkParses(k, parseBlock)},
+		{bucketOwnership, k.checkOwnershipRow},
+		{bucketOwned, k.checkOwnedRow},
+		{bucketOwners, k.checkOwnerRow},
+		{bucketWaivers, checkParses(k, parseWaiver)},
+		{bucketSites, k.checkSiteRow},
+		{bucketAudit, k.checkAuditRow},
+		{bucketAuditIndex, k.checkAuditIndexRow},
+		{bucketFacts, checkParses(k, parseFacts)},
+		{bucketLicences, checkParses(k, parseLicence)},
+		{bucketMarks, checkParses(k, parseMark)},
+		{bucketUploads, k.checkUploadRow},
+	}
+
+	existing := bucketsAt(k.tx.Level())
+	return slices.DeleteFunc(all, func(c bucketCheck) bool {
+		exists := slices.ContainsFunc(existing, func(name []byte) bool { return bytes.Equal(name, c.bucket) })
+		return !exists || c.row == nil
+	})
+}
+
+// checkParses returns a check that reports the rows that parse rejects.
+func checkParses[T any](k *checker, parse func(key, value []byte) (T, error)) func(key, value []byte) error {
+	return func(key, value []byte) error {
+		if _, err := parse(key, value); err != nil {
+			return k.report("%w", err)
+		}
+		return nil
+	}
+}
+
+// run checks all rows, using the given function for those in bucketInline.
+func (k *checker) run(inline func(key, value []byte) error) error {
+	checks := k.bucketChecks(inline)
 
 	if k.progress != nil { // only if needed: counting the rows reads the whole file
 		k.total = k.tx.bucket(bucketLeaves).Stats().KeyN

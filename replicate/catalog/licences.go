@@ -63,13 +63,6 @@ func parseLicence(key, value []byte) (string, error) {
 	return licence, nil
 }
 
-func (k *checker) checkLicenceRow(key, value []byte) error {
-	if _, err := parseLicence(key, value); err != nil {
-		return k.report("%w", err)
-	}
-	return nil
-}
-
 // Licences returns the recorded licences of a module, by version.
 func (r Policies) Licences(ctx context.Context, path string) (map[string]string, error) {
 	return query(ctx, r.reader, func(tx Tx) (byVersion map[string]string, err error) {

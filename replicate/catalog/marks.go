@@ -76,13 +76,6 @@ func parseMark(key, value []byte) (int64, error) {
 	return at, nil
 }
 
-func (k *checker) checkMarkRow(key, value []byte) error {
-	if _, err := parseMark(key, value); err != nil {
-		return k.report("%w", err)
-	}
-	return nil
-}
-
 // Marks returns the times of those of the given marks that exist.
 func (r Policies) Marks(ctx context.Context, keys []string) (map[string]time.Time, error) {
 	return query(ctx, r.reader, func(tx Tx) (map[string]time.Time, error) {

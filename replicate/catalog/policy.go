@@ -135,13 +135,6 @@ func parsePolicy(key, value []byte) (artifact.Policy, error) {
 	return p, nil
 }
 
-func (k *checker) checkPolicyRow(key, value []byte) error {
-	if _, err := parsePolicy(key, value); err != nil {
-		return k.report("%w", err)
-	}
-	return nil
-}
-
 // Policies reads the versions of the policy.
 type Policies struct{ reader *Reader }
 

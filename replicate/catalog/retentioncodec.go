@@ -112,15 +112,9 @@ func (c RequestedCommand) encode(b []byte) ([]byte, error) {
 	return b, nil
 }
 
-func decodeRequested(d *codec.Decoder) (c RequestedCommand) {
-	n := d.Int()
-	if n > MaxRequested {
-		d.Fail("%d requested versions", n)
-	}
-	for ; n > 0 && d.Err == nil; n-- {
-		c.Modules = append(c.Modules, decodeModule(d))
-	}
-	return c
+func decodeRequested(d *codec.Decoder) RequestedCommand {
+	next := func() module.Version { return decodeModule(d) }
+	return RequestedCommand{decodeList(d, MaxRequested, "requested versions", next)}
 }
 
 func appendRemoval(b []byte, r artifact.Removal) []byte {

@@ -79,17 +79,10 @@ func (s *scrub) recordProblem(err error) bool {
 
 func (s *scrub) run() error {
 	var want compactTree
-	checks := []bucketCheck{
-		{bucketKeys, s.checkKeyRow},
-		{bucketHeads, s.checkHeadRow},
-		{bucketManifests, s.checkManifestRow},
-		{bucketConflicts, s.checkConflictRow},
-		{bucketForks, s.checkForkRow},
-		{bucketListings, s.checkListingRow},
-	}
+	var checks []bucketCheck
 	err := s.catalog.View(func(tx Tx) (err error) {
 		s.tx = tx
-		checks = append(checks, s.levelChecks()...)
+		checks = s.bucketChecks(nil) // checkManifestRow covers the inline bytes
 		want, err = tx.merkle()
 		return err
 	})

@@ -191,13 +191,6 @@ func parseWaiver(key, value []byte) (Waiver, error) {
 	return w, nil
 }
 
-func (k *checker) checkWaiverRow(key, value []byte) error {
-	if _, err := parseWaiver(key, value); err != nil {
-		return k.report("%w", err)
-	}
-	return nil
-}
-
 // waivers applies the commands about waiver requests.
 type waivers struct{ tx Tx }
 
@@ -313,11 +306,8 @@ func (s waivers) applyDecide(c DecideCommand) (res Result, err error) {
 
 // Waivers returns the waiver requests, newest first. A request is listed until 30 days after it was
 // made (if it is open), after it was declined, or after the approved waiver expired.
-func (r Policies) Waivers(ctx context.Context, now time.Time) (all []Waiver, err error) {
-	err = r.reader.Read(ctx, func(tx Tx) error {
-		all, err = waivers{tx}.all()
-		return err
-	})
+func (r Policies) Waivers(ctx context.Context, now time.Time) ([]Waiver, error) {
+	all, err := query(ctx, r.reader, func(tx Tx) ([]Waiver, error) { return waivers{tx}.all() })
 	all = slices.DeleteFunc(all, func(w Waiver) bool { return !now.Before(w.keptUntil()) })
 	slices.SortStableFunc(all, func(a, b Waiver) int { return b.Asked.Compare(a.Asked) })
 	return all, err

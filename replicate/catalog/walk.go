@@ -12,16 +12,10 @@ import (
 // transaction open. Iteration stops at the first error.
 func walk[T any](ctx context.Context, c *Reader, bucket []byte,
 	parse func(tx Tx, k, v []byte) (T, bool, error)) iter.Seq2[T, error] {
-	return walkPrefix(ctx, c, bucket, nil, parse)
+	return walkAfter(ctx, c, bucket, nil, nil, parse)
 }
 
-// walkPrefix is like [walk], but visits only keys that start with prefix and are longer than it.
-func walkPrefix[T any](ctx context.Context, c *Reader, bucket, prefix []byte,
-	parse func(tx Tx, k, v []byte) (T, bool, error)) iter.Seq2[T, error] {
-	return walkAfter(ctx, c, bucket, prefix, prefix, parse)
-}
-
-// walkAfter is like [walkPrefix], but visits only keys that sort after start.
+// walkAfter is like [walk], but visits only keys that have the prefix and sort after start.
 func walkAfter[T any](ctx context.Context, c *Reader, bucket, prefix, start []byte,
 	parse func(tx Tx, k, v []byte) (T, bool, error)) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
@@ -47,7 +41,7 @@ func walkAfter[T any](ctx context.Context, c *Reader, bucket, prefix, start []by
 	}
 }
 
-// readPage reads one page of rows for [walkPrefix], starting after the given key. It also returns
+// readPage reads one page of rows for [walkAfter], starting after the given key. It also returns
 // the last key that it visited, and whether another page may follow.
 func readPage[T any](tx Tx, bucket, prefix, after []byte,
 	parse func(tx Tx, k, v []byte) (T, bool, error)) (page []T, last []byte, more bool, err error) {
