@@ -121,14 +121,12 @@ func (r *Registration) awaitBriefly(ctx context.Context) {
 // Unconfirmed reports whether the catalog contains a Raft configuration, but lists this node
 // neither as a member nor as removed. This happens if the node stopped while joining, before the
 // entry that adds it was committed. It must then ask to join again.
-func (r *Registration) Unconfirmed() (unconfirmed bool, err error) {
-	err = r.dir.catalog.View(func(s catalog.Tx) error {
+func (r *Registration) Unconfirmed() (bool, error) {
+	return viewValue(r.dir.catalog, func(s catalog.Tx) bool {
 		conf, _ := s.Members()
 		member := slices.ContainsFunc(conf.Servers, func(m raft.Server) bool { return string(m.ID) == r.core.id })
-		unconfirmed = len(conf.Servers) > 0 && !member && !s.Gone(r.core.id)
-		return nil
+		return len(conf.Servers) > 0 && !member && !s.Gone(r.core.id)
 	})
-	return unconfirmed, err
 }
 
 // RefuseCopy takes this node out of the cluster after a peer has reported that another process uses

@@ -83,11 +83,9 @@ func checkReset(dir string, force bool) error {
 	}
 	defer c.Close()
 
-	var members int
-	err = c.catalog.View(func(s catalog.Tx) error {
+	members, err := viewValue(c.catalog, func(s catalog.Tx) int {
 		conf, _ := s.Members()
-		members = len(conf.Servers)
-		return nil
+		return len(conf.Servers)
 	})
 	if err == nil && members == 1 && !force {
 		return ErrAlone

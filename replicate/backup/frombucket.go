@@ -91,8 +91,6 @@ func (s *bucketSource) catalog(ctx context.Context, path string) error {
 	return s.copyCatalog(ctx, s.bucketDir, path)
 }
 
-func (s *bucketSource) matches(m Manifest) error { return s.manifest.checkAgainst(m) }
-
 func (s *bucketSource) fill(ctx context.Context, to *copier, store *store.Store, _ string,
 	c *checkedCatalog) (Manifest, error) {
 	sizes, err := s.blobSizes(ctx, blobsDir, c.blobs)

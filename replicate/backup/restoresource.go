@@ -157,7 +157,7 @@ func writeCatalog(path string, size int64, r io.Reader) (int64, error) {
 	return n, errors.Join(err, f.Close())
 }
 
-func (s *dirSource) matches(m Manifest) error { return s.manifest.checkAgainst(m) }
+func (g generation) matches(m Manifest) error { return g.manifest.checkAgainst(m) }
 
 // checkAgainst returns an error if m, the manifest stored in a backup, differs from the one that
 // the caller has computed from the backup's catalog.

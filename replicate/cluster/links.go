@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"log/slog"
 	"slices"
 	"strings"
@@ -58,28 +59,19 @@ func (l *linkMonitor) poll(now time.Time) {
 	for _, s := range all {
 		reaches := func(o Status) bool { return o.Unreached != nil && !slices.Contains(o.Unreached, s.ID) }
 		if !s.Healthy && slices.ContainsFunc(statuses, reaches) {
-			brokenSince[s.ID] = sinceOrNow(l.brokenSince[s.ID], now)
+			brokenSince[s.ID] = cmp.Or(l.brokenSince[s.ID], now)
 		}
 	}
 	l.brokenSince = brokenSince
 
 	complaints := slices.DeleteFunc(statuses, func(o Status) bool { return !slices.Contains(o.Unreached, self) })
 	if len(complaints) > len(all)/2 {
-		l.unreachableSince = sinceOrNow(l.unreachableSince, now)
+		l.unreachableSince = cmp.Or(l.unreachableSince, now)
 	} else {
 		l.unreachableSince = time.Time{}
 	}
 
 	l.logChanges(all, now)
-}
-
-// sinceOrNow returns the start time of a condition that holds now: since if the condition already
-// held, or now if since is zero.
-func sinceOrNow(since, now time.Time) time.Time {
-	if since.IsZero() {
-		return now
-	}
-	return since
 }
 
 // hasLasted reports whether a condition has held for at least linkGracePeriod, given its start

@@ -55,8 +55,6 @@ type retry struct {
 	err   error
 }
 
-func newBlobUploader(w *Writer) *blobUploader { return &blobUploader{w: w} }
-
 // round uploads one batch of blobs, commits the progress, and returns the delay until the next
 // round. A batch consists of the failed changes that are due for a retry, followed by new changes.
 func (u *blobUploader) round(ctx context.Context) (time.Duration, error) {

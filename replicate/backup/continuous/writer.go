@@ -119,7 +119,7 @@ func (w *Writer) lead(ctx context.Context) {
 		shipper.cancelUpload()
 	})
 	g.Go(func() { w.watchClaims(leaderCtx) })
-	g.Go(func() { w.repeat(leaderCtx, jobBlobs, newBlobUploader(w).round) })
+	g.Go(func() { w.repeat(leaderCtx, jobBlobs, (&blobUploader{w: w}).round) })
 	g.Go(func() { w.repeat(leaderCtx, jobTiles, (&tileUploader{w: w}).round) })
 	g.Go(func() {
 		if task.Sleep(leaderCtx, firstPrune) {
@@ -189,7 +189,7 @@ func (w *Writer) Flush(ctx context.Context) (err error) {
 
 	// The blob uploader commits its progress to the catalog. Back up the catalog again afterwards
 	// (shipper.round), so that the backup includes that commit.
-	for _, run := range []round{newBlobUploader(w).round, shipper.round, (&tileUploader{w: w}).round} {
+	for _, run := range []round{(&blobUploader{w: w}).round, shipper.round, (&tileUploader{w: w}).round} {
 		_, roundErr := run(ctx)
 		err = errors.Join(err, roundErr)
 	}
