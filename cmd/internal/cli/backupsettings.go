@@ -5,6 +5,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"reflect"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -117,7 +118,7 @@ func (r *restoreRun) settingsFor(cmd *cobra.Command, address string) (*config.S3
 	var settings config.S3
 	fs := pflag.NewFlagSet("", pflag.ContinueOnError)
 	settings.Flags(fs)
-	if r.opts.Bucket != nil || r.s3 != settings {
+	if r.opts.Bucket != nil || !reflect.DeepEqual(r.s3, settings) {
 		return &r.s3, nil
 	}
 

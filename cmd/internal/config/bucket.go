@@ -61,17 +61,8 @@ func (c *Bucket) validate(isEdge bool) error {
 func IsBucket(arg string) bool { return strings.HasPrefix(arg, s3.Scheme) }
 
 // S3 holds the settings for connecting to a bucket. They are used both by nodes and by commands
-// that take an s3:// address.
-type S3 struct {
-	Endpoint      string
-	Region        string
-	CAFile        string
-	Addressing    string
-	AccessKeyFile string
-	SecretKeyFile string
-	Encryption    string
-	KMSKey        string
-}
+// that take an s3:// address. [S3.Client] adds the fields that describe the process.
+type S3 s3.Config
 
 // Flags declares c's settings on fs.
 func (c *S3) Flags(fs *pflag.FlagSet) {
@@ -111,28 +102,18 @@ func (c *S3) Client(build Build, address string) (*s3.Store, error) {
 		return nil, Errorf("address of the bucket: %v", err)
 	}
 
-	env := map[string]string{}
+	settings := s3.Config(*c)
+	settings.CloudMetadata = build.CloudMetadata
+	settings.Version = build.Version
+	settings.Env = map[string]string{}
 	for _, v := range os.Environ() {
 		if name, value, _ := strings.Cut(v, "="); strings.HasPrefix(name, "AWS_") {
-			env[name] = value
+			settings.Env[name] = value
 		}
 	}
-	home, _ := os.UserHomeDir() // a service user may have no home directory
+	settings.Home, _ = os.UserHomeDir() // a service user may have no home directory
 
-	store, err := s3.Open(parsed, s3.Config{
-		Endpoint:      c.Endpoint,
-		Region:        c.Region,
-		CAFile:        c.CAFile,
-		Addressing:    c.Addressing,
-		Encryption:    c.Encryption,
-		KMSKey:        c.KMSKey,
-		AccessKeyFile: c.AccessKeyFile,
-		SecretKeyFile: c.SecretKeyFile,
-		Env:           env,
-		Home:          home,
-		CloudMetadata: build.CloudMetadata,
-		Version:       build.Version,
-	})
+	store, err := s3.Open(parsed, settings)
 	if err != nil {
 		return nil, Errorf("bucket %s: %v", parsed, err)
 	}
