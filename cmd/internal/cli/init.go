@@ -74,6 +74,10 @@ A flag that takes several values can be repeated. See docs/tutorial.md.`,
 		if answers.Backup != "" {
 			fmt.Fprintf(&text, "Every night, each machine will back up to %s.\n", answers.BackupDir())
 		}
+		if answers.DrillAcceptsLoss() {
+			fmt.Fprintln(&text, "Without a bucket, every client must change GOSUMDB after a restore. "+
+				"The weekly drill accepts that; see docs/checksum-database.md#without-a-bucket.")
+		}
 
 		hosts := answers.Hosts()
 		fmt.Fprintf(&text, "\nOn %s, as root:\n  modmirror install %s\n", hosts[0], quotePath(dir))

@@ -15,3 +15,9 @@ func TestInit(t *testing.T) {
 	line[1] = filepath.Join(t.TempDir(), "-x")
 	wantOutput(t, line, 0, `^  modmirror install \./-x$`)
 }
+
+func TestInitSaysThatTheDrillAcceptsALoss(t *testing.T) {
+	line := []string{"init", filepath.Join(t.TempDir(), "setup"), "--name", "192.0.2.10", "--nodes", "192.0.2.10",
+		"--backup", "/backup", "--own-sumdb", "sum.example.com"}
+	wantOutput(t, line, 0, "must change GOSUMDB after a restore. The weekly drill accepts that")
+}

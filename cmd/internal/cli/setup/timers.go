@@ -42,6 +42,12 @@ func (a *Answers) jobs() []job {
 	// the number of backups to keep by the number of machines. Assume at least three machines,
 	// since a single one may later grow into a cluster.
 	keep := keptNights * max(3, len(a.Nodes))
+
+	check := "restore --check ${PLACE}/modmirror --temp-dir ${PLACE}"
+	if a.DrillAcceptsLoss() {
+		check += " --force-older-head --reason no-bucket"
+	}
+
 	return []job{
 		{
 			Name:        backup,
@@ -56,9 +62,15 @@ func (a *Answers) jobs() []job {
 			Calendar:    "Sun 04:00",
 			Needs:       backup + ".service",
 			Place:       place,
-			Arguments:   "restore --check ${PLACE}/modmirror --temp-dir ${PLACE}",
+			Arguments:   check,
 		},
 	}
+}
+
+// DrillAcceptsLoss reports whether the weekly drill accepts that a restore loses the name of the
+// private checksum database. Without a bucket, every drill would otherwise fail.
+func (a *Answers) DrillAcceptsLoss() bool {
+	return a.Backup != "" && a.OwnSumDB != "" && a.Bucket.URL == ""
 }
 
 // BackupDir returns the directory of the nightly backup. It is meaningful only if a.Backup is set.

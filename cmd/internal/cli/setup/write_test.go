@@ -149,6 +149,20 @@ func TestEveryAnswerReachesTheSettings(t *testing.T) {
 	}
 }
 
+func TestDrillAcceptsLossOnlyOfDatabaseWithoutBucket(t *testing.T) {
+	t.Parallel()
+	for line, want := range map[string]bool{
+		"":                            false,
+		"--own-sumdb sum.example.com": true,
+		"--own-sumdb sum.example.com --bucket s3://acme/go": false,
+	} {
+		unit := must(answers(t, threeNodes+"--backup /backup "+line).files())["modmirror-drill.service"]
+		if got := strings.Contains(unit, " --force-older-head --reason no-bucket\n"); got != want {
+			t.Errorf("%q: the drill accepts a loss = %v, want %v:\n%s", line, got, want, unit)
+		}
+	}
+}
+
 func TestWrongAnswersWriteNothing(t *testing.T) {
 	t.Parallel()
 	for line, want := range map[string]string{
