@@ -31,7 +31,7 @@ const malwareReport = `{"id": "MAL-2026-1", "summary": "Steals credentials", "af
 	"package": {"ecosystem": "Go", "name": "example.net/colors"},
 	"ranges": [{"type": "SEMVER", "events": [{"introduced": "0"}]}]}]}`
 
-// company has the machines of the tutorial, with what its first section asks for. Their network has
+// company has the machines of the tutorial, with the files that it asks for. Their network has
 // no route to the outside. Stand-ins on it answer for the upstream, the git hosts and the advisory feed.
 type company struct {
 	*installSite
@@ -117,9 +117,10 @@ func (c *company) replaceFirst(survivor string) *machine {
 	return a
 }
 
-// logIn gives the client a token for both git hosts, at these addresses of the mirror.
+// logIn gives the client a token for all private modules, at these addresses of the mirror.
 func (c *company) logIn(addresses ...string) {
-	token := c.machines["a"].run("modmirror token add all --read git.example.com,code.example.com 2>&1 | grep ^mmt_")
+	const private = "git.example.com,code.example.com,sdk.example.com"
+	token := c.machines["a"].run("modmirror token add all --read " + private + " 2>&1 | grep ^mmt_")
 	c.machines["ci"].run("printf 'machine %s login ci password " + token + "\\n' " + strings.Join(addresses, " ") + " > .netrc")
 }
 
@@ -136,6 +137,7 @@ func (c *company) useMirror(address string) {
 // options of docker run that lead there.
 func startStandIns(s *installSite, dir string) (options []string) {
 	t := s.T
+	s.Add("rsc.io/quote@v1.5.2\n-- go.mod --\nmodule rsc.io/quote\n-- quote.go --\npackage quote\n")
 	s.Add("example.net/greet@v1.2.0\n-- go.mod --\nmodule example.net/greet\n-- greet.go --\npackage greet\n")
 	s.Add("example.net/colors@v1.0.0\n-- go.mod --\nmodule example.net/colors\n-- colors.go --\npackage colors\n")
 	s.Add("golang.org/x/mod@v0.1.0\n-- go.mod --\nmodule golang.org/x/mod\n") // doctor asks for it

@@ -4,6 +4,7 @@ package systemd
 
 import (
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -12,6 +13,8 @@ import (
 
 // dayTwo does to the tutorial's cluster what the manual tells an operator to do later.
 func (c *company) dayTwo() {
+	c.addChecksumDatabase()
+
 	alerts := startMonitor(c.machines["ci"])
 	for _, task := range []struct {
 		name string
@@ -19,6 +22,7 @@ func (c *company) dayTwo() {
 	}{
 		{"a new certificate", c.renewCertificate},
 		{"a second git host", c.addGitHost},
+		{"an upload", c.publish},
 		{"an edited policy", c.editPolicy},
 		{"the timers", func() { c.runTimers(alerts) }},
 		{"the new certificate is in use", c.waitCertificate},
@@ -50,6 +54,24 @@ func (c *company) build() {
 func (m *machine) follow(script, advice string) {
 	m.s.T.Helper()
 	m.run(regexp.MustCompile(advice).FindStringSubmatch(m.run(script, advice))[1])
+}
+
+// addChecksumDatabase takes the tutorial's last step, without a bucket.
+func (c *company) addChecksumDatabase() {
+	const page, section = "checksum-database.md", "Set it up"
+	a := c.machines["a"]
+	a.run(c.stepOf(page, section, 0) + "for m in b c; do scp -q sumdb.key $m.example.com:; done")
+	c.onNodes(c.stepOf(page, section, 1) + c.stepOf(page, "Without a bucket", 0))
+
+	for _, m := range slices.Backward(c.nodes()) { // the leader last, which saves an election
+		m.run(c.stepOf(page, section, 2))
+		m.waitFor("modmirror status", "^writes +ok")
+		m.run("grep ^cluster /etc/modmirror/sumdb/*.key", "^cluster "+m.run("cat modmirror-setup/cluster-id")+"$")
+	}
+	a.waitFor("modmirror doctor", `^ok +own-sumdb sum.example.com is active(.*\n)+0 failures, 0 warnings`)
+
+	c.machines["ci"].run(a.run("modmirror status | grep -o 'go env -w GOSUMDB.*'") + "; go env -u GONOSUMDB")
+	c.build()
 }
 
 func (c *company) renewCertificate() {
@@ -89,6 +111,16 @@ func (c *company) addGitHost() {
 	c.machines["ci"].run("cd app; go get code.example.com/team/tool")
 }
 
+// publish uploads a version, which all later builds need. The mirror and its backup have the only copies.
+func (c *company) publish() {
+	c.onNodes(`sed -i '/^private:/a\  - {match: sdk.example.com, uploads: true}'` + bothSettings + "; modmirror reload")
+	c.machines["b"].run(`modmirror token add release --publish sdk.example.com > release.token
+		mkdir billing; cd billing; echo module sdk.example.com/billing > go.mod; echo package billing > billing.go
+		modmirror publish v1.4.0 --include . --server https://goproxy.example.com:3000 --token-file ../release.token`)
+
+	c.machines["ci"].run("cd app; go get sdk.example.com/billing@v1.4.0", "added sdk.example.com/billing v1.4.0")
+}
+
 func (c *company) editPolicy() {
 	c.onNodes("echo '  - {deny: example.net/old, reason: unmaintained}' >> modmirror-setup/policy.yaml")
 	c.machines["b"].follow(install, "run: (modmirror policy apply .*)")
@@ -118,7 +150,7 @@ func (c *company) runTimers(alerts monitor) {
 
 	// Two machines share the disk. The units lack the node's --sumdb, which the drill needs.
 	b.run("systemctl start --no-block modmirror-drill")
-	a.follow("modmirror status", "repeat it with (systemctl start [a-z-]+)")
+	a.follow("modmirror status", "rerun it with (systemctl start [a-z-]+)")
 	b.waitFor("journalctl -u modmirror-drill", "the backup is good")
 	c.waitHealth()
 }
@@ -163,7 +195,7 @@ func (c *company) restore() {
 	a.run(`ID=$(modmirror status | awk '$1 == "cluster" {print $2}')
 		modmirror sumdb key sum2.example.com /backup/sum2.key --cluster $ID`)
 	c.onNodes(`install -m 600 -o modmirror /backup/sum2.key /etc/modmirror/sumdb/
-		sed -i s/sum.example.com.key/sum2.key/ /etc/modmirror/modmirror.yaml; systemctl reload modmirror`)
+		sed -i s,/sumdb.key,/sum2.key, /etc/modmirror/modmirror.yaml; systemctl reload modmirror`)
 	a.waitFor("modmirror status", "sum2.example.com: active")
 	a.run("echo retire | modmirror sumdb retire sum.example.com")
 	ci.run(a.run("modmirror status | grep -o 'go env -w GOSUMDB.*'"))

@@ -22,7 +22,9 @@ func TestSystemdGrow(t *testing.T) {
 		--listen-cert tls.crt --listen-key tls.key --own-sumdb sum.example.com \
 		--git-host git.example.com --git-token-file git-token --git-host code.example.com --git-token-file git-token`,
 		`will use https://goproxy.example.com\.$`)
-	a.run(install + "; cp -r modmirror-setup /backup/first-day")
+	a.run(install+"; cp -r modmirror-setup /backup/first-day", `^Clients set GOSUMDB=sum\.example\.com\+`)
+	a.run("cd /etc/modmirror; stat -c '%n %a %U' sumdb sumdb/*.key", "^sumdb 700 modmirror$", `\.key 600 modmirror$`)
+	a.run(c.step("Add the backup timers", 0), "timers are enabled: modmirror-backup.timer, modmirror-drill.timer")
 
 	for _, name := range []string{"b", "c"} {
 		c.machines[name].run("cp -r /backup/first-day modmirror-setup; "+install+" --node "+name+".example.com", "to join")

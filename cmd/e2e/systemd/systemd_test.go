@@ -62,11 +62,17 @@ func newInstallSite(t *testing.T) *installSite {
 // step returns a block of commands in a section of docs/install.md, counted from 0.
 func (s *installSite) step(heading string, block int) string {
 	s.T.Helper()
-	_, section, _ := strings.Cut(harness.ReadDoc(s.T, "install.md"), "\n## "+heading+"\n")
-	section, _, _ = strings.Cut(section, "\n## ")
+	return s.stepOf("install.md", heading, block)
+}
+
+// stepOf is like step, for any page of the manual.
+func (s *installSite) stepOf(page, heading string, block int) string {
+	s.T.Helper()
+	_, section, _ := strings.Cut(harness.ReadDoc(s.T, page), "## "+heading+"\n")
+	section, _, _ = strings.Cut(section, "\n##")
 	blocks := harness.CodeFence.FindAllStringSubmatch(section, -1)
 	if block >= len(blocks) {
-		s.T.Fatalf("docs/install.md has only %d blocks of commands under %q", len(blocks), heading)
+		s.T.Fatalf("docs/%s has only %d blocks of commands under %q", page, len(blocks), heading)
 	}
 	return strings.ReplaceAll(blocks[block][1], "amd64", runtime.GOARCH)
 }

@@ -39,9 +39,8 @@ func readSteps(t *testing.T, page string) (steps []step) {
 
 // copied matches the random values that the reader meets again, or copies into a later command.
 var copied = []*regexp.Regexp{
-	regexp.MustCompile(`\b[A-Z2-7]{26}\b`),       // the cluster id
-	regexp.MustCompile(`sum\.example\.com\+\S+`), // GOSUMDB
-	regexp.MustCompile(`mmt_\w+`),                // a token
+	regexp.MustCompile(`\b[A-Z2-7]{26}\b`), // the cluster id
+	regexp.MustCompile(`mmt_\w+`),          // a token
 }
 
 // varying matches the parts of an output that differ from run to run.
@@ -111,36 +110,52 @@ func (r *reader) follow(s step) {
 // byHand matches a second command in a line, a restart, and ways to make a file.
 var byHand = regexp.MustCompile(`[;|&<>]|\$\(|\b(systemctl|kill|reboot|sed|tee|cp|vi|nano)\b`)
 
-// The tutorial leads from the package to production in at most 20 commands, without a restart. Its
-// cluster then gets through the later tasks of an operator.
-func TestSystemdTutorial(t *testing.T) {
-	t.Parallel()
-	steps := readSteps(t, harness.ReadDoc(t, "tutorial.md"))
-	if len(steps) > 20 {
-		t.Errorf("the tutorial has %d commands, want at most 20", len(steps))
+// notByHand removes the exceptions to byHand: the first start and its end, and a client's settings.
+var notByHand = strings.NewReplacer("systemctl enable --now modmirror", "", "systemctl stop modmirror", "",
+	">> ~/.netrc", "", "$(go env GONOSUMDB)", "")
+
+// followAll follows a part of the page, which may have at most limit commands.
+func (r *reader) followAll(part string, limit int) {
+	steps := readSteps(r.t, part)
+	if len(steps) == 0 || len(steps) > limit {
+		r.t.Fatalf("a part of the tutorial has %d commands, want 1 to %d", len(steps), limit)
 	}
 
-	c := newCompany(t)
-	r := &reader{t, c.machines, map[string]string{}}
 	for _, s := range steps {
-		if byHand.MatchString(strings.TrimSuffix(s.command, ">> ~/.netrc")) { // that file is a credential
-			t.Errorf("%s is not one command, restarts a service, or makes a file by hand", s.command)
+		if byHand.MatchString(notByHand.Replace(s.command)) {
+			r.t.Errorf("%s is not one command, restarts a service, or makes a file by hand", s.command)
 		}
 		r.follow(s)
 		if strings.HasPrefix(s.command, "modmirror install") { // it returns only when the node has joined
 			r.machines[s.machine].run("systemctl show -p StatusText modmirror", "=serving")
 		}
 	}
+}
 
-	for _, name := range []string{"a", "b", "c"} {
+// The tutorial serves a client after 5 commands. With 20 more and one restart, the same mirror is
+// in production. Its cluster then gets through the later tasks of an operator.
+func TestSystemdTutorial(t *testing.T) {
+	t.Parallel()
+	start, growth, _ := strings.Cut(harness.ReadDoc(t, "tutorial.md"), "\n## Add HTTPS")
+	c := newCompany(t)
+	a := c.machines["a"]
+	r := &reader{t, c.machines, map[string]string{"192.0.2.10": a.address}}
+	c.machines["ci"].run("go env -w GOSUMDB=" + c.DB.Key()) // in place of sum.golang.org
+
+	r.followAll(start, 5)
+	id := a.run(`modmirror status | awk '$1 == "cluster" {print $2}'`)
+	r.followAll(growth, 20)
+
+	for name, starts := range map[string]string{"a": "2", "b": "1", "c": "1"} {
 		m := r.machines[name]
 		m.run("systemctl is-enabled modmirror; systemctl show -p NRestarts modmirror", "^NRestarts=0$")
-		m.run("journalctl --sync; journalctl -u modmirror -o cat | grep -c '^Starting modmirror'", `\A1\z`)
-		m.run("cd /etc/modmirror; stat -c '%n %a %U:%G' * sumdb/*.key", "^cluster-token 600 root:root$",
-			"^modmirror.yaml 640 root:modmirror$", "^tls.key 640 root:modmirror$", "^git-token 640 root:modmirror$",
-			"^sumdb 700 modmirror:", `\.key 600 modmirror:`)
-		m.run("grep ^cluster /etc/modmirror/sumdb/*.key; modmirror policy history",
-			"^cluster "+r.machines["a"].run("cat modmirror-setup/cluster-id")+"$", `^VERSION.*\n1 .*\z`)
+		m.run("journalctl --sync; journalctl -u modmirror -o cat | grep -c '^Starting modmirror'", `\A`+starts+`\z`)
+		m.run("cd /etc/modmirror; stat -c '%n %a %U:%G' *", "^cluster-token 600 root:root$",
+			"^modmirror.yaml 640 root:modmirror$", "^tls.key 640 root:modmirror$", "^git-token 640 root:modmirror$")
+		m.run(`grep -c '^  - .*:3001$' /etc/modmirror/modmirror.yaml`, `\A3\z`)
+		m.run("cat modmirror-setup/cluster-id; modmirror policy history", "^"+id+"$", `^VERSION.*\n1 .*\z`)
+		m.run("curl -fsS -o /dev/null --connect-to ::localhost: " +
+			"https://goproxy.example.com:3000/cached-only/rsc.io/quote/@v/v1.5.2.zip")
 	}
 
 	c.dayTwo()
