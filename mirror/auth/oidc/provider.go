@@ -9,7 +9,6 @@ import (
 	"net/url"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -56,10 +55,10 @@ type Provider struct {
 	// the claim would strip rights from the person's existing tokens.
 	needsUserInfo atomic.Bool
 
-	mu        sync.Mutex // guards the fields below
-	doc       discovery  // the cached discovery document
-	fetchErr  error      // the error from the last attempt to fetch doc
-	fetchedAt time.Time  // when that attempt finished
+	// Only cachedDiscovery uses these fields, and flight runs one such call at a time.
+	doc       discovery // the cached discovery document
+	fetchErr  error     // the error from the last attempt to fetch doc
+	fetchedAt time.Time // when that attempt finished
 }
 
 func newProvider(i *issuer) (p *Provider, err error) {
@@ -163,23 +162,15 @@ func (p *Provider) endpoints(ctx context.Context) (discovery, error) {
 // cachedDiscovery fetches the discovery document, unless the result of the last attempt is younger
 // than discoveryAge. It must be called through p.flight.
 func (p *Provider) cachedDiscovery(ctx context.Context) (discovery, error) {
-	p.mu.Lock()
-	doc, err := p.doc, p.fetchErr
-	fetchedAt := p.fetchedAt
-	p.mu.Unlock()
-	if time.Since(fetchedAt) < discoveryAge {
-		return doc, err
+	if time.Since(p.fetchedAt) < discoveryAge {
+		return p.doc, p.fetchErr
 	}
 
 	// Concurrent callers share this request, so none of them may cancel it. The HTTP client's
 	// timeout keeps it from hanging.
-	doc, err = p.issuer.keys.discoverSignIn(context.WithoutCancel(ctx))
-
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.doc, p.fetchErr = doc, err
+	p.doc, p.fetchErr = p.issuer.keys.discoverSignIn(context.WithoutCancel(ctx))
 	p.fetchedAt = time.Now()
-	return doc, err
+	return p.doc, p.fetchErr
 }
 
 func (p *Provider) oauthConfig(doc discovery, a Attempt) *oauth2.Config {
