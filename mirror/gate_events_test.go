@@ -6,7 +6,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"golang.org/x/mod/module"
 
@@ -53,10 +52,6 @@ func TestEventsOfAnIngest(t *testing.T) {
 	man := g.index.Manifests[helloV]
 	for i, k := range []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip} {
 		e := all[i]
-		if e.Took <= 0 || e.Took > time.Minute {
-			t.Errorf("%s took %v", k, e.Took)
-		}
-		e.Took = 0
 		if want := (gate.Event{What: gate.Stored, Module: helloV, Kind: k, Bytes: man.Ref(k).Size, Source: g.up.URL()}); e != want {
 			t.Errorf("got %+v, want %+v", e, want)
 		}

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"time"
 
 	"golang.org/x/mod/module"
 
@@ -89,7 +88,6 @@ func (g *Gate) Admit(ctx context.Context, man artifact.Manifest, k artifact.Kind
 		return err
 	}
 
-	start := time.Now()
 	draft, err := g.config.Store.Create(ref.Size + 1)
 	if err != nil {
 		return err
@@ -103,7 +101,7 @@ func (g *Gate) Admit(ctx context.Context, man artifact.Manifest, k artifact.Kind
 		return err
 	}
 	g.config.Stored(ref.Digest, storedFromPeer)
-	a.reportStored(time.Since(start))
+	a.reportStored()
 	return nil
 }
 
@@ -307,7 +305,7 @@ func (a *admission) refuse(draft *store.Draft, err error) error {
 }
 
 // reportStored reports the stored blob in the metrics and as an event.
-func (a *admission) reportStored(took time.Duration) {
+func (a *admission) reportStored() {
 	if a.source != FromBucket {
 		a.gate.peerBytes.Add(float64(a.ref.Size))
 	}
@@ -316,7 +314,6 @@ func (a *admission) reportStored(took time.Duration) {
 		Module: a.mv,
 		Kind:   a.kind,
 		Bytes:  a.ref.Size,
-		Took:   took,
 		Source: a.source,
 	}
 	a.gate.config.Reporter.Emit(e, nil)

@@ -52,7 +52,7 @@ func (b *Batch) Commit() []error {
 	errs := b.gate.config.Store.CommitAll(b.drafts)
 	for i, err := range errs {
 		if err == nil {
-			b.admissions[i].reportStored(0) // the blobs of a batch are not timed individually
+			b.admissions[i].reportStored()
 		}
 	}
 	return errs

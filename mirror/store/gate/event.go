@@ -3,7 +3,6 @@ package gate
 import (
 	"log/slog"
 	"slices"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/mod/module"
@@ -36,7 +35,6 @@ type Event struct {
 	Module module.Version
 	Kind   artifact.Kind
 	Bytes  int64
-	Took   time.Duration
 	Source string // the upstream or node that sent the artifact
 	Reason string // why the artifact was refused, or how it is damaged
 }

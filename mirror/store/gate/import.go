@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"time"
 
 	"golang.org/x/mod/module"
 
@@ -75,7 +74,7 @@ func (g *Gate) Import(ctx context.Context, current artifact.Manifest, o Offer) e
 // store. The caller must release the result. A file that fails verification is neither reported nor
 // quarantined, because the operator sees the error and still has the original.
 func (g *Gate) Stage(ctx context.Context, current artifact.Manifest, offer Offer) (*Staged, error) {
-	s := &Staged{start: time.Now()}
+	s := &Staged{}
 	man, err := g.ImportRecord(ctx, current)
 	if err != nil {
 		return nil, err

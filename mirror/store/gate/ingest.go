@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"time"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk/fault"
@@ -36,7 +35,6 @@ func (g *Gate) Ingest(ctx context.Context, current artifact.Manifest, k artifact
 		return current, nil, err // do not fetch bytes that cannot be stored
 	}
 
-	start := time.Now()
 	mv := current.Module
 	if current.Record.IsZero() && g.isPrivate(mv.Path) && g.config.Sums != nil {
 		return g.ingestSigned(ctx, mv, k, requestID, pace)
@@ -62,7 +60,7 @@ func (g *Gate) Ingest(ctx context.Context, current artifact.Manifest, k artifact
 	if in.want == in.ref {
 		// The artifact was already published, and this node only lacked its contents.
 		in.republish(ctx)
-		in.reportStored(start)
+		in.reportStored()
 		return current, in.data, nil
 	}
 
@@ -83,7 +81,7 @@ func (g *Gate) Ingest(ctx context.Context, current artifact.Manifest, k artifact
 		// A different copy was published first, so the downloaded contents must not be served.
 		return published, nil, nil
 	}
-	in.reportStored(start)
+	in.reportStored()
 	return published, in.data, nil
 }
 

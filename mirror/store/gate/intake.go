@@ -263,14 +263,13 @@ func (in *intake) reject(d *store.Draft, reason string, err error, source string
 	}
 }
 
-// reportStored emits a [Stored] event for the artifact, with the time elapsed since start.
-func (in *intake) reportStored(start time.Time) {
+// reportStored emits a [Stored] event for the artifact.
+func (in *intake) reportStored() {
 	e := Event{
 		What:   Stored,
 		Module: in.man.Module,
 		Kind:   in.kind,
 		Bytes:  in.ref.Size,
-		Took:   time.Since(start),
 		Source: in.source,
 	}
 	in.gate.config.Reporter.Emit(e, nil)

@@ -37,7 +37,6 @@ var errEntryChanged = fmt.Errorf("the module's private entry changed during the 
 // If no valid zip can be built for the version, ingestPrivate commits the other artifacts, and
 // returns their manifest together with an error that satisfies artifact.IsNoZip.
 func (g *Gate) ingestPrivate(ctx context.Context, mv module.Version, id string, pace Pacer) (artifact.Manifest, error) {
-	start := time.Now()
 	newIntake := func(k artifact.Kind) *intake {
 		return &intake{
 			gate:      g,
@@ -98,7 +97,7 @@ func (g *Gate) ingestPrivate(ctx context.Context, mv module.Version, id string, 
 	}
 	for _, in := range append(publisher.siblings, publisher) {
 		if published.Ref(in.kind) == in.ref {
-			in.reportStored(start)
+			in.reportStored()
 		}
 	}
 	return published, noZipErr

@@ -68,10 +68,9 @@ func (g *Gate) Publish(ctx context.Context, v *Verified) (artifact.Manifest, err
 		}
 	}
 
-	start := time.Now()
 	published, err := in.publish(ctx)
 	if err == nil && published.Ref(v.Kind) == v.Ref {
-		in.reportStored(start)
+		in.reportStored()
 	}
 	return published, err
 }

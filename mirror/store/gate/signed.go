@@ -3,7 +3,6 @@ package gate
 import (
 	"context"
 	"fmt"
-	"time"
 
 	"golang.org/x/mod/module"
 
@@ -24,7 +23,6 @@ type Sums func(ctx context.Context, mv module.Version) (zip, mod string, info []
 // clients may read the other artifacts.
 func (g *Gate) ingestSigned(ctx context.Context, mv module.Version, k artifact.Kind, requestID string,
 	pace Pacer) (man artifact.Manifest, data []byte, err error) {
-	start := time.Now()
 	zipSum, modSum, info, err := g.config.Sums(ctx, mv)
 	if err != nil {
 		return man, nil, retry.ExplainTimeout(ctx, g.log, "the primary mirror", err)
@@ -49,7 +47,7 @@ func (g *Gate) ingestSigned(ctx context.Context, mv module.Version, k artifact.K
 		if man, err = in.publish(ctx); err != nil {
 			return man, nil, err
 		}
-		in.reportStored(start)
+		in.reportStored()
 	}
 
 	if !man.Ref(k).IsZero() {

@@ -15,7 +15,6 @@ import (
 type Staged struct {
 	Err error // set by [Gate.PublishStaged]; nil if the version is committed
 
-	start time.Time
 	// parts holds the version's imported files. The last part's manifest contains the version's
 	// checksum record.
 	parts []*intake
@@ -125,7 +124,7 @@ func (s *Staged) commit(ctx context.Context, start time.Time) error {
 	last := s.last()
 	published, err := last.commit(ctx, *s.publication, start)
 	if err == nil && published.Ref(last.kind) == last.ref {
-		last.reportStored(s.start)
+		last.reportStored()
 	}
 	return err
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"io"
 	"strings"
-	"time"
 
 	"golang.org/x/mod/module"
 
@@ -39,7 +38,7 @@ const uploadSource = "upload"
 // fault, nothing is stored or reported. The error then matches artifact.ErrBadRequest, or is an
 // [artifact.UploadConflictError].
 func (g *Gate) StageUpload(ctx context.Context, u Upload) (*StagedUpload, error) {
-	s := &StagedUpload{Staged: &Staged{start: time.Now()}}
+	s := &StagedUpload{Staged: &Staged{}}
 	zip := g.uploadIntake(u, artifact.Zip, artifact.Manifest{})
 	draft, err := zip.createDraft(u.Size)
 	if err != nil {

@@ -263,7 +263,6 @@ func (sy *Syncer) Stored(d artifact.Digest, viaUpstream bool) {
 		What:   gate.Healed,
 		Module: l.module,
 		Kind:   l.kind,
-		Took:   time.Since(l.foundAt),
 		Source: from,
 	}
 	sy.config.Reporter.Emit(e, nil)
