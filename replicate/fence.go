@@ -31,7 +31,8 @@ type Fence struct {
 	log      *slog.Logger
 	started  time.Time
 
-	mu       sync.Mutex // held while state is replaced and saved
+	mu       sync.Mutex // held while state is replaced
+	saveMu   sync.Mutex // held while the file is written
 	state    atomic.Pointer[fenceState]
 	epoch    atomic.Uint64
 	outlived atomic.Int64 // founding time of the last copy that Outlive recorded, in Unix microseconds
@@ -122,31 +123,38 @@ func (f *Fence) SetPeer(e Evidence) { f.update(func(s *fenceState) { s.Peer = e 
 // SetBucket replaces the evidence from a bucket.
 func (f *Fence) SetBucket(e Evidence) { f.update(func(s *fenceState) { s.Bucket = e }) }
 
+// update puts new evidence in force before it waits for the disk, which may hang.
 func (f *Fence) update(change func(*fenceState)) {
-	// Most calls change nothing, and must not wait for the disk write of another call.
-	old := f.state.Load()
-	s := *old
-	change(&s)
+	old, s := f.swap(change)
 	if s.Peer == old.Peer && s.Bucket == old.Bucket {
 		return
 	}
-
-	f.mu.Lock()
-	defer f.mu.Unlock()
-
-	s = *f.state.Load()
-	change(&s)
-	f.state.Store(&s)
 	f.epoch.Add(1)
 	f.logState()
 
-	if err := f.save(s); err != nil {
+	if err := f.save(); err != nil {
 		f.log.Error("a restart will forget whether this node is outdated", "err", err)
 	}
 }
 
-// save writes the file. The caller holds mu.
-func (f *Fence) save(s fenceState) error {
+// swap changes the state in memory.
+func (f *Fence) swap(change func(*fenceState)) (old, changed fenceState) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	old = *f.state.Load()
+	s := old
+	change(&s)
+	f.state.Store(&s)
+	return old, s
+}
+
+// save writes the current state to the file.
+func (f *Fence) save() error {
+	f.saveMu.Lock()
+	defer f.saveMu.Unlock()
+
+	s := *f.state.Load()
 	s.Node, s.Cluster = f.proposer.core.id, f.dir.clusterID()
 	write := func() error { return disk.ReplaceJSON(filepath.Join(f.dir.path, fenceName), s) }
 	return f.proposer.core.guard.write("save "+fenceName, write)
@@ -155,19 +163,18 @@ func (f *Fence) save(s fenceState) error {
 // NoteService saves that this boot is still in service. The caller must have seen a quorum. If a
 // later boot meets a copy from this period, it knows that the copy is no replacement.
 func (f *Fence) NoteService() {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+	now := time.Now() // before the check, so that the period ends before any evidence
 	if f.Err() != nil {
 		return
 	}
 
-	s := *f.state.Load()
-	earlier := slices.DeleteFunc(slices.Clone(s.Served), func(p period) bool { return p.From.Equal(f.started) })
-	s.Served = append(earlier, period{From: f.started, To: time.Now()})
-	s.Served = s.Served[max(0, len(s.Served)-maxPeriods):]
-	f.state.Store(&s)
+	f.swap(func(s *fenceState) {
+		earlier := slices.DeleteFunc(slices.Clone(s.Served), func(p period) bool { return p.From.Equal(f.started) })
+		s.Served = append(earlier, period{From: f.started, To: now})
+		s.Served = s.Served[max(0, len(s.Served)-maxPeriods):]
+	})
 
-	_ = f.save(s) // the guard reports a disk fault, and the next call retries
+	_ = f.save() // the guard reports a disk fault, and the next call retries
 }
 
 func (f *Fence) logState() {
