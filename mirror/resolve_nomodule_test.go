@@ -3,15 +3,15 @@ package mirror
 import (
 	"context"
 	"fmt"
-	"io"
 	"io/fs"
+	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/fetch"
 	"modmirror/mirror/fetch/resolve"
 )
 
@@ -89,6 +89,10 @@ func TestNoModuleUntilThereIsOne(t *testing.T) {
 		g := newToolRig(t, func(c *setup) { c.NegativeTTL, c.ListTTL = time.Millisecond, time.Millisecond })
 		g.install()
 		eventually(t, func() bool { return g.knowsNoModule("example.com/tool/cmd/x") })
+
+		// A second background check of that 404 could otherwise overwrite the new module's list.
+		eventually(t, func() bool { return g.parts.Flights.Queue.Held() == 0 })
+
 		g.add("example.com/tool/cmd/x@v1.0.0\n-- go.mod --\nmodule example.com/tool/cmd/x\n")
 		time.Sleep(2 * time.Millisecond) // wait for the TTL to expire
 		g.want("/example.com/tool/cmd/x/"+first, 200, "v1.0.0")
@@ -178,52 +182,32 @@ func TestNoModuleWhileUpstreamHangs(t *testing.T) {
 	})
 }
 
-// slowly is an upstream that is slow for one path.
-type slowly struct {
-	fetch.Upstream
-	path string
-	goOn chan struct{}
-}
-
-func (s *slowly) Versions(ctx context.Context, path string) ([]byte, error) {
-	if path == s.path {
-		<-s.goOn
-	}
-	return s.Upstream.Versions(ctx, path)
-}
-
-func (s *slowly) Fetch(ctx context.Context, m module.Version, k artifact.Kind, accept func(io.Reader, int64, string) error) error {
-	if m.Path == s.path {
-		<-s.goOn
-	}
-	return s.Upstream.Fetch(ctx, m, k, accept)
-}
-
 // An upstream that answers other questions is slow, not down: it may be fetching a module that was
 // published a moment ago.
 func TestNewModuleOfSlowUpstream(t *testing.T) {
-	for _, file := range []string{"@v/list", "@v/v1.0.0.info"} {
-		g := newToolRig(t)
-		g.install()
-		eventually(t, func() bool { return g.knowsNoModule("example.com/tool/cmd/x") })
-		g.add("example.com/tool/cmd/x@v1.0.0\n-- go.mod --\nmodule example.com/tool/cmd/x\n")
-		up := &slowly{path: "example.com/tool/cmd/x", goOn: make(chan struct{})}
-		const stale = 100 * time.Millisecond
-		g.start(func(c *setup) { up.Upstream, c.Upstream, c.StaleWait = c.Upstream, up, stale })
-		got := make(chan answered)
-		go func() { got <- g.get("/example.com/tool/cmd/x/" + file) }()
-		eventually(t, func() bool { return g.gauge("requests_in_flight") == 1 })
-		g.want("/example.com/hello/@v/list", 200, "")
-		select {
-		case a := <-got:
-			close(up.goOn)
-			t.Fatalf("%s = %d %q before the upstream has answered", file, a.status, a.body)
-		case <-time.After(2 * stale):
-		}
-		close(up.goOn)
-		if a := <-got; a.status != 200 {
-			t.Errorf("%s = %d %q", file, a.status, a.body)
-		}
+	const dir = "/example.com/tool/cmd/x/@v/"
+
+	for _, file := range []string{"list", "v1.0.0.info"} {
+		runHealthTest(t, file, "https://a.example", func(t *testing.T, b *healthBench) {
+			b.rig.add(tool)
+			b.wantStatus(dir+"v1.0.0.info", 404)
+			for _, part := range []string{"info", "mod", "zip"} {
+				b.wantStatus("/example.com/tool/@v/v1.0.0."+part, 200)
+			}
+			time.Sleep(time.Hour) // on the fake clock, so that cached responses expire
+			if l, err := b.parts.Resolver.Index.Listing(t.Context(), "example.com/tool/cmd/x"); !isNoModule(l) {
+				t.Fatalf("Listing() = %+v, %v, want the stored 404", l, err)
+			}
+
+			b.release("tool/cmd/x", "v1.0.0")
+			b.setFaults(sourceFault{match: dir, delay: 2 * b.parts.Resolver.Settings().StaleWait})
+			var client sync.WaitGroup
+			client.Go(func() { b.wantStatus(dir+file, 200) })
+			synctest.Wait()
+
+			b.wantStatus("/example.com/hello/@v/list", 200)
+			client.Wait()
+		})
 	}
 }
 
