@@ -123,6 +123,21 @@ func TestRevocationDuringAFetch(t *testing.T) {
 	g.want("/example.com/plans/@v/v1.0.0.zip", 401, "revoked")
 }
 
+// A request may wait through a partition, after which its node briefly lacks a change of tokens.
+func TestWaitingRequestSucceedsOnceItsNodeHasCaughtUp(t *testing.T) {
+	g, token := newWatched(t)
+	g.up.Add(plans)
+	g.step = func(step string) {
+		if step == "open" {
+			token.err.Store(new(error(outdatedNode{artifact.ErrUnavailable})))
+			g.until("repeated checks of the token", func() bool { return token.refused.Load() > 1 })
+			token.err.Store(nil)
+		}
+	}
+
+	g.want("/example.com/plans/@v/v1.0.0.zip", 200, "")
+}
+
 // waitingFeed signals when a client is about to wait for a change.
 type waitingFeed struct {
 	*memFeed

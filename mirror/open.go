@@ -169,8 +169,8 @@ func (m *Mirror) openOnce(ctx context.Context, rd *reader, req artifact.Request)
 		m.config.Prefetcher.NotFound(ctx, req)
 	}
 
-	// A fetch can take minutes, so check that the credential is still valid.
-	if err == nil && c.Outcome != artifact.OutcomeHit {
+	// A fetch can take minutes, and a hit may follow retries, so the credential may be invalid by now.
+	if err == nil && (c.Outcome != artifact.OutcomeHit || rd.watch.Err() != nil) {
 		err = rd.watch.Check()
 	}
 	if err == nil && req.Kind == artifact.Zip && !rd.fromWebPage {

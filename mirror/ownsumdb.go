@@ -51,8 +51,8 @@ func (m *Mirror) serveOwnSumDB(w *response, name, path string, cachedOnly bool) 
 		err = artifact.NotExist("this checksum database has /supported, /latest, /checkpoint, /lookup and /tile")
 	}
 
-	// A fetch can take minutes, so check that the credential is still valid.
-	if err == nil && w.outcome != artifact.OutcomeHit {
+	// A fetch can take minutes, and a hit may follow retries, so the credential may be invalid by now.
+	if err == nil && (w.outcome != artifact.OutcomeHit || w.watch.Err() != nil) {
 		err = w.watch.Check()
 	}
 	if err != nil {

@@ -231,8 +231,10 @@ func (w *response) beforeWrite() error {
 	}
 
 	err := w.watch.Err()
-	if w.class == classEvents {
-		err = w.watch.Check() // an event stream revalidates the credential before every write
+	if err != nil || w.class == classEvents {
+		// The node may have caught up since the last check. An event stream revalidates the
+		// credential before every write.
+		err = w.watch.Check()
 	}
 	if err == nil || !w.sending.Load() {
 		return nil

@@ -117,9 +117,11 @@ type outdatedError interface{ Outdated() }
 
 // Check revalidates the credential and returns [Watch.Err]. If validation is temporarily
 // impossible, the request continues, unless this node may have missed a revocation (see
-// [outdatedError]).
+// [outdatedError]). That doubt ends when the node has caught up, as it does after a partition.
 func (w *Watch) Check() error {
-	if w.list == nil || w.Err() != nil || w.expired.Load() {
+	last := w.revokedErr.Load()
+	isFinal := last != nil && !errors.As(*last, new(outdatedError))
+	if w.list == nil || isFinal || w.expired.Load() {
 		return w.Err()
 	}
 
@@ -127,6 +129,7 @@ func (w *Watch) Check() error {
 	const loginOnly = "" // see Access.May
 	err := w.list.guard.LoggedIn(r.WithContext(w.ctx), loginOnly)
 	if err == nil {
+		w.revokedErr.CompareAndSwap(last, nil)
 		return w.Err()
 	}
 

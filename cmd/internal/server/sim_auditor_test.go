@@ -38,7 +38,7 @@ type simRecord struct {
 	text string
 }
 
-// simAuditedNode is a node as the auditor sees it. get returns status 0 if the node has died.
+// simAuditedNode is a node as the auditor sees it. get returns status 0 for a broken transfer.
 type simAuditedNode struct {
 	name string
 	get  func(path string) (status int, body []byte)

@@ -71,7 +71,7 @@ func (n *simNode) ownArgs() (args []string) {
 func (l *simLife) audited(header ...string) simAuditedNode {
 	return simAuditedNode{l.name, func(path string) (int, []byte) {
 		a, ok := l.ask(path, header...)
-		if !ok {
+		if !ok || a.aborted { // a node that lacks a revocation aborts its private responses
 			return 0, nil
 		}
 		if a.status != http.StatusOK {
