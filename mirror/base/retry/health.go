@@ -224,6 +224,7 @@ func (h *Host) startProbe(now time.Time) {
 	}
 	ctx, cancel := context.WithTimeout(h.probeCtx, probeTimeout)
 	patience := max(silentAfter, min(2*h.latency, freshFor))
+	wasSilent := h.isSilent()
 	done := make(chan struct{})
 	h.probeDone = done
 
@@ -236,20 +237,26 @@ func (h *Host) startProbe(now time.Time) {
 
 		// Any result but a timeout counts as a response, even a refused connection.
 		if ctx.Err() == nil && !isTimeout(err) {
-			h.noteProbe(now, err)
+			h.noteProbe(now, wasSilent, err)
 		}
 	})
 }
 
-// noteProbe records the result of the probe that was sent at the given time.
-func (h *Host) noteProbe(sentAt time.Time, err error) {
+// noteProbe records the result of the probe that was sent at the given time. wasSilent is true if
+// the host was unresponsive at that time.
+func (h *Host) noteProbe(sentAt time.Time, wasSilent bool, err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 
 	now := time.Now()
 	switch {
 	case err == nil:
-		h.latency = now.Sub(sentAt)
+		took := now.Sub(sentAt)
+		if wasSilent { // the probe may have waited for the end of a partition
+			took = max(min(took, h.latency), time.Nanosecond)
+		}
+		h.latency = took
+
 		if h.probeErr != nil { // the outage is over
 			h.noteWorking()
 		}

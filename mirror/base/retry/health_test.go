@@ -1,0 +1,38 @@
+package retry
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"modmirror/mirror/base/task"
+)
+
+func TestPartitionDoesNotDelayDetectionOfTheNext(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		healed := time.Now().Add(28 * time.Second)
+		h := NewHost(DefaultWindow, func(ctx context.Context) error {
+			if time.Now().After(healed) { // the second partition
+				<-ctx.Done()
+			}
+			task.Sleep(ctx, time.Until(healed))
+			return ctx.Err()
+		})
+		defer h.Close()
+
+		for time.Now().Before(healed) {
+			h.Health(probeAfter)
+			time.Sleep(time.Second)
+		}
+		time.Sleep(time.Minute)
+		if got := h.Health(probeAfter); got.State != Up || got.Latency > time.Millisecond {
+			t.Errorf("after the first partition, Health = %+v, want Up without latency", got)
+		}
+
+		time.Sleep(silentAfter + time.Millisecond)
+		if got := h.Health(0); got.State != Silent {
+			t.Errorf("%v into the second partition, Health = %+v, want Silent", silentAfter, got)
+		}
+	})
+}
