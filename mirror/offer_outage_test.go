@@ -15,6 +15,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
+	"modmirror/mirror/base/retry"
 	"modmirror/mirror/fetch/fetchtest"
 	"modmirror/mirror/fetch/resolve"
 )
@@ -224,6 +225,51 @@ func TestFailedCommitAfterElectionHidesNoVersion(t *testing.T) {
 
 		b.want(listOf, 200, fourVersions)
 	})
+}
+
+// provingSigner can sign any version whose record it gets.
+type provingSigner struct{ signedVersions }
+
+func (*provingSigner) CheckSigning(ctx context.Context, _ module.Version, _ time.Duration,
+	prove func(context.Context) (artifact.Record, error)) error {
+	if _, err := prove(ctx); !artifact.IsAbsent(err) {
+		return err
+	}
+	return nil
+}
+
+func TestRateLimitedLookupHidesVersionsOnlyInOutage(t *testing.T) {
+	for name, c := range map[string]struct {
+		retryAfter time.Duration
+		repeated   bool
+		want       string
+	}{
+		"a short pause":               {10 * time.Second, false, fourVersions},
+		"a pause, then other errors":  {2 * time.Second, false, fourVersions},
+		"a pause beyond the window":   {time.Minute, false, upToHeld},
+		"a source that keeps failing": {10 * time.Second, true, upToHeld},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				sums := new(fetchtest.Checksums)
+				b := newOutageBench(t, func(config *setup) {
+					config.Retry.Window, config.Checksums = retry.DefaultWindow, sums
+					config.OwnSumDB = &provingSigner{signedVersions{signed: []string{"v1.0.0"}}}
+				})
+				time.Sleep(time.Hour) // the caches expire
+
+				fault := &retry.Fault{Err: artifact.ErrUnavailable, NotBefore: time.Now().Add(c.retryAfter)}
+				if c.repeated {
+					fault.Since = time.Now()
+				}
+				sums.Mu.Lock()
+				sums.Down = fault
+				sums.Mu.Unlock()
+
+				b.want(listOf, 200, c.want)
+			})
+		})
+	}
 }
 
 func TestPrivateVersionsNeedQuorum(t *testing.T) {

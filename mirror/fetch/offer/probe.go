@@ -76,11 +76,28 @@ func (f *Filter) checkSignNewest(ctx context.Context, req artifact.Request, a *r
 // checkSign returns an error if the cluster's checksum database cannot currently sign new records.
 // It tests this with the newest version, which the go command is about to look up anyway to read
 // its retractions.
+//
+// If a short Retry-After leaves too few attempts to show an outage of the record's source, the
+// result is nil. The client's own lookup then has the whole retry window.
 func (f *Filter) checkSign(ctx context.Context, newest module.Version) error {
-	record := func(ctx context.Context) (artifact.Record, error) {
-		return f.config.Fetcher.Record(ctx, newest, resolve.AllowNetwork, noRequestID)
+	inconclusive := false
+	prove := func(ctx context.Context) (artifact.Record, error) {
+		wasPaused := false
+		record, err := retry.Briefly(ctx, f.config.Retry, func(ctx context.Context) (artifact.Record, error) {
+			record, err := f.config.Fetcher.Record(ctx, newest, resolve.AllowNetwork, noRequestID)
+			if paused, _ := f.config.Retry.IsPaused(err); paused {
+				wasPaused = true
+			}
+			return record, err
+		})
+
+		inconclusive = wasPaused && retry.IsIsolated(err)
+		return record, err
 	}
-	return f.config.OwnSumDB.CheckSigning(ctx, newest, f.staleWait, func(ctx context.Context) (artifact.Record, error) {
-		return retry.Briefly(ctx, f.config.Retry, record)
-	})
+
+	err := f.config.OwnSumDB.CheckSigning(ctx, newest, f.staleWait, prove)
+	if inconclusive {
+		return nil
+	}
+	return err
 }
