@@ -188,6 +188,12 @@ func (n *noModules) confirm(ctx context.Context, mv module.Version) bool {
 	if _, _, err := n.lists.get(ctx, mv.Path, AllowNetwork); !artifact.IsDefinitelyAbsent(err) {
 		return false
 	}
+
+	// That 404 may be a cached one, and older than a list in the catalog. Only a fresh 404 replaces a
+	// list; see [pathCache.unpublish].
+	if known, err := n.config.Index.Listing(ctx, mv.Path); err == nil && !known.Listed.IsZero() {
+		return isNoModule(known)
+	}
 	return n.publish(ctx, mv.Path, artifact.OpList) == nil
 }
 

@@ -42,3 +42,24 @@ func TestUnlistedVersionAsksNoUpstream(t *testing.T) {
 		})
 	}
 }
+
+func TestCached404DoesNotReplaceNewerList(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const path = "example.com/m"
+		b := newBench(t, &lister{err: fs.ErrNotExist}, newMemIndex())
+		b.want(listOf, 404, "")
+		b.asked(1)
+
+		fromPeer := artifact.Listing{Path: path, Versions: []string{"v1.0.0"}, Listed: time.Now()}
+		if err := b.index.PublishListing(t.Context(), fromPeer); err != nil {
+			t.Fatal(err)
+		}
+		b.index.commit(t, path+"/sub", "v1.0.0")
+		b.Hear(module.Version{Path: path})
+		b.asked(0)
+
+		if got, err := b.index.Listing(t.Context(), path); len(got.Versions) != 1 {
+			t.Errorf("the catalog lists %q, %v, want %q", got.Versions, err, fromPeer.Versions)
+		}
+	})
+}
