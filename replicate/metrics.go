@@ -70,7 +70,7 @@ func (m *metrics) declareStatus(read func(context.Context) (Status, error)) {
 	status.Gauge("modmirror_replicate_commit_index",
 		"Index up to which entries are committed, as far as this node knows.",
 		func(st Status) float64 { return float64(st.CommitIndex) })
-	status.Gauge("modmirror_replicate_applied_index", "Index of the last entry in the catalog.",
+	status.Gauge("modmirror_replicate_applied_index", "Index of the last Raft entry applied to the catalog.",
 		func(st Status) float64 { return float64(st.Applied) })
 	status.Flag("modmirror_replicate_wan_profile", "1 while Raft uses the timing profile wan.",
 		func(st Status) bool { return st.Profile == ProfileWAN })

@@ -59,9 +59,9 @@ func newMetrics(database string, cached func() int64, checked func() time.Time) 
 		prometheus.ExponentialBuckets(0.002, 3, 10), "class")
 
 	m.badTiles = m.Counter("modmirror_sumdb_bad_tiles_total",
-		"Reads of tiles that did not lead to the signed root.")
+		"Reads of tiles whose hashes did not match the signed tree head.")
 	m.badPeers = m.Counter("modmirror_sumdb_bad_peer_tiles_total",
-		"Reads of tiles from other nodes that did not lead to the signed root.")
+		"Reads of tiles from other nodes whose hashes did not match the signed tree head.")
 	m.damaged = m.Counter("modmirror_sumdb_damaged_tiles_total",
 		"Stored tiles that the scrub found damaged. Check the disk.")
 	m.repaired = m.Counter("modmirror_sumdb_healed_tiles_total", "Damaged tiles that were repaired.")
@@ -82,7 +82,7 @@ func newMetrics(database string, cached func() int64, checked func() time.Time) 
 		func() float64 { return float64(cached()) })
 	if checked != nil {
 		m.GaugeFunc("modmirror_sumdb_head_checked_timestamp_seconds",
-			"Time at which a source last confirmed the committed tree head, or else the start of this node.",
+			"When a source last confirmed the committed tree head. Until one has, the start time of this node.",
 			func() float64 { return metric.Timestamp(checked()) })
 	}
 

@@ -4,15 +4,16 @@
 groups:
   - name: modmirror-trust
     rules:
-      # The database is dishonest or its key was stolen. Fires until the fork is acknowledged.
+      # The database has signed two contradicting histories, so it is dishonest or its key was stolen.
+      # It fires until you run modmirror sumdb ack-fork.
       - alert: ModmirrorForked
         expr: max by (job) (modmirror_replicate_frozen_databases) > 0
         labels: {severity: critical}
         annotations:
           summary: A checksum database has forked; new versions are refused
           runbook_url: docs/troubleshooting.md#a-checksum-database-has-forked
-      # The key or most witnesses are missing. Clients with this GOSUMDB get 503 for new versions.
-      # Any node with the newest head counts: a partitioned node does not see the new records.
+      # Your private checksum database cannot sign, for example because no running node has its key, or most witnesses are down.
+      # Clients that use it get 503 for new versions. A node that merely lags behind the others does not trigger the alert.
       - alert: ModmirrorOwnSumDBUnsigned
         expr: max by (job, name) (modmirror_own_sumdb_signed_records and modmirror_own_sumdb_stalled > 0) == max by (job, name) (modmirror_own_sumdb_signed_records)
         for: 5m
@@ -20,7 +21,8 @@ groups:
         annotations:
           summary: "New records of {{ $labels.name }} stay unsigned"
           runbook_url: docs/checksum-database.md#faults
-      # A node cannot use its key, or the cluster cannot sign under this name after a restore or recovery. Retire such a name once its clients have moved.
+      # Either a node cannot use its key for the private checksum database, or signing has not resumed after a restore or recovery.
+      # If you replace the key, the alert fires until you retire the old database name. Do that once clients have the new GOSUMDB.
       - alert: ModmirrorOwnSumDBKeyUnusable
         expr: max by (job, name) (modmirror_own_sumdb_signer_failing > 0 or modmirror_own_sumdb_state{state="inherited"})
         for: 15m
@@ -28,7 +30,7 @@ groups:
         annotations:
           summary: "A node cannot sign as {{ $labels.name }}"
           runbook_url: docs/checksum-database.md#faults
-      # Data directories were rolled back or copied. Fires until the name is retired.
+      # The cause is that data directories were rolled back or copied. It fires until you retire the database name.
       - alert: ModmirrorOwnSumDBForked
         expr: max by (job) (modmirror_problems{kind="own-sumdb-fork"}) > 0
         for: 1m
@@ -49,21 +51,22 @@ groups:
         annotations:
           summary: An advisory feed reports malware in a version that clients have downloaded; modmirror affected --malicious lists them
           runbook_url: docs/policy.md#when-a-downloaded-version-turns-bad
-      # Over 10 modules within an hour: a malware campaign, or an upstream error.
+      # It fires if the upstream flags over 10 stored modules within an hour, which may be an error of the upstream.
       - alert: ModmirrorMalwareSuspects
         expr: modmirror_problems{kind="malware-suspects"} > 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} still serves versions that the upstream calls malicious, because there are too many to block automatically"
           runbook_url: docs/troubleshooting.md#a-version-is-blocked-as-malware
-      # Builds that need these versions fail.
+      # The mirror fetched them from the upstream before you declared their path private.
+      # It refuses them until you confirm them as yours (adopt), or reject them permanently (disown).
       - alert: ModmirrorPrivateShadowed
         expr: max by (job) (modmirror_problems{kind="shadowed"}) > 0
         labels: {severity: warning}
         annotations:
           summary: Public versions are stored under a private entry; adopt or disown them
           runbook_url: docs/private-modules.md#public-versions-under-a-private-entry
-      # A database has two records for one version, or two databases disagree.
+      # A source sent other hashes for a stored version, for example because two checksum databases disagree.
       - alert: ModmirrorConflict
         expr: max by (job) (delta(modmirror_replicate_conflicts[1h])) > 0
         labels: {severity: critical}
@@ -109,7 +112,7 @@ groups:
         annotations:
           summary: "The source of the private modules {{ $labels.match }} refuses the credentials of the mirror"
           runbook_url: docs/troubleshooting.md#a-source-of-private-modules-refuses-the-mirror
-      # Nodes check the head at least every 66 minutes and retry within a minute, so several checks have failed.
+      # Nodes request the head about once an hour, and retry a failure within a minute, so many attempts have failed.
       - alert: ModmirrorTreeHeadOld
         expr: time() - max by (job, database) (modmirror_sumdb_head_checked_timestamp_seconds) > 2 * 3600
         for: 5m
@@ -136,7 +139,7 @@ groups:
         annotations:
           summary: All nodes are down, or the scrape job has no targets
           runbook_url: docs/troubleshooting.md#a-node-is-down
-      # Scrapes fail during a restart: up to 5 minutes of draining, then some minutes to open a large catalog.
+      # The delay allows for a restart, which can take 5 minutes to finish downloads, and some more to open a large catalog.
       - alert: ModmirrorDown
         expr: up{job="modmirror"} == 0
         for: 10m
@@ -144,7 +147,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is down"
           runbook_url: docs/troubleshooting.md#a-node-is-down
-      # An election takes 1 to 4 s, or up to 15 s between datacenters.
+      # A normal election takes at most 15 s, and does not trigger it.
       - alert: ModmirrorNoLeader
         expr: max by (job) (modmirror_replicate_has_leader) == 0
         for: 1m
@@ -159,7 +162,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is partitioned from the leader"
           runbook_url: docs/troubleshooting.md#no-leader
-      # Both ends of such a link look healthy to the other nodes.
+      # Only the link between these two nodes is broken, so both look healthy to the others.
       - alert: ModmirrorLinkBroken
         expr: modmirror_problems{kind="link"} > 0
         for: 5m
@@ -167,7 +170,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot reach a node that is running"
           runbook_url: docs/troubleshooting.md#a-node-cannot-reach-another
-      # Uses the node that reaches the most voters. Five minutes allow for a restart.
+      # It fires if every node reports an unreachable voter, and shows the lowest count. The delay allows for a restart.
       - alert: ModmirrorVoterLost
         expr: min by (job) (modmirror_cluster_members{role="voter",alive="false"}) > 0
         for: 5m
@@ -175,7 +178,7 @@ groups:
         annotations:
           summary: "Unreachable voters: {{ $value }}"
           runbook_url: docs/troubleshooting.md#a-node-is-down
-      # A rolling restart of five nodes starts at most five terms.
+      # It fires above six elections. A rolling restart of five nodes causes at most five.
       - alert: ModmirrorLeaderUnstable
         expr: max by (job) (changes(modmirror_replicate_term[30m])) > 6
         labels: {severity: warning}
@@ -190,6 +193,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has been missing blobs for 30 minutes, currently {{ $value }}"
           runbook_url: docs/troubleshooting.md#a-node-does-not-catch-up
+      # It fires above 1,000 changes.
       - alert: ModmirrorLagging
         expr: modmirror_cluster_lag_leaves > 1000
         for: 10m
@@ -204,6 +208,7 @@ groups:
         annotations:
           summary: New versions are served uncommitted because there is no quorum
           runbook_url: docs/troubleshooting.md#no-leader
+      # The other nodes reject its connections, for example because it was removed or its release is too old.
       - alert: ModmirrorRefused
         expr: modmirror_replicate_refused == 1 and modmirror_replicate_diverged == 0
         for: 1m
@@ -219,7 +224,7 @@ groups:
         annotations:
           summary: "Connections to the internal port are refused: {{ $labels.class }}"
           runbook_url: docs/cluster.md#reasons-for-a-refusal
-      # Only for --peer-cert. Certificates derived from the cluster token are renewed automatically.
+      # It fires 7 days before --peer-cert expires. Certificates derived from the cluster token are renewed automatically.
       - alert: ModmirrorCertificateExpires
         expr: modmirror_peer_certificate_expires_timestamp_seconds{credentials="files"} - time() < 7 * 86400
         labels: {severity: warning}
@@ -232,7 +237,7 @@ groups:
         annotations:
           summary: The certificate of {{ $labels.instance }} for the internal port has expired or expires within a day
           runbook_url: docs/troubleshooting.md#a-certificate-expires
-      # For --listen-cert. ACME clients renew it weeks earlier.
+      # It fires 7 days before --listen-cert expires. If you use certbot or another ACME client, its renewal has probably failed.
       - alert: ModmirrorListenCertificateExpires
         expr: modmirror_listen_certificate_expires_timestamp_seconds - time() < 7 * 86400
         labels: {severity: warning}
@@ -245,7 +250,7 @@ groups:
         annotations:
           summary: The certificate of {{ $labels.instance }} for the client port has expired or expires within a day
           runbook_url: docs/troubleshooting.md#a-certificate-expires
-      # People renew their own tokens, so only CI tokens count. "rotated" is a former secret that a job still uses.
+      # It also fires if you have rotated a token, and a job still uses the old secret. Personal tokens do not trigger it.
       - alert: ModmirrorTokenExpires
         expr: max by (job) (modmirror_tokens_expiring{kind=~"ci|rotated"}) > 0
         for: 15m
@@ -256,7 +261,7 @@ groups:
 
   - name: modmirror-zones
     rules:
-      # Large zips take minutes on a slow link. It does not fire without a leader. Silence this alert while a new zone copies data.
+      # It fires if the zone is over 15 minutes behind while the cluster has a leader. Silence it while a new zone copies data.
       - alert: ModmirrorZoneBehind
         expr: >-
           time() - max by (job, zone) (modmirror_cluster_zone_complete_timestamp_seconds) > 900
@@ -266,7 +271,7 @@ groups:
         annotations:
           summary: Zone {{ $labels.zone }} is missing artifacts that were committed {{ $value | humanizeDuration }} ago
           runbook_url: docs/troubleshooting.md#a-zone-is-behind
-      # Five minutes allow for a restart in a zone with one node.
+      # The delay allows for the restart of a zone's only node.
       - alert: ModmirrorZoneSilent
         expr: min by (job, zone) (modmirror_cluster_zone_members{alive="true"}) == 0
         for: 5m
@@ -274,7 +279,7 @@ groups:
         annotations:
           summary: Zone {{ $labels.zone }} is unreachable from at least one node
           runbook_url: docs/cluster.md#a-zone-is-lost
-      # Uses the tightest upper bound of any node. For an unreachable zone, it counts the blobs committed since the last contact.
+      # The number is an upper estimate. An unreachable zone is assumed to lack all blobs committed since the last contact.
       - alert: ModmirrorUnderReplicated
         expr: min by (job) (modmirror_cluster_under_replicated_blobs{missing_in="zone",bound="most"}) > 0
         for: 1h
@@ -290,7 +295,8 @@ groups:
         annotations:
           summary: "Nodes whose catalog differs from that of {{ $labels.instance }}: {{ $value }}"
           runbook_url: docs/troubleshooting.md#a-node-has-diverged
-      # A blob enters each zone once. More traffic than 1.5 times all stored copies means that transfers are interrupted or refused.
+      # It fires if that traffic exceeds both 1 GB and 1.5 times the bytes that nodes accepted from each other.
+      # Transfers are then being interrupted or rejected, and sent again.
       - alert: ModmirrorWANWasted
         expr: >-
           sum by (job) (increase(modmirror_peer_wan_bytes_total{kind="blobs"}[1h])) > 1.5 * sum by (job) (increase(modmirror_mirror_peer_bytes_total[1h]))
@@ -303,7 +309,7 @@ groups:
   # Only a mirror that follows another one has these metrics.
   - name: modmirror-feed
     rules:
-      # The node retries within a minute. 15 minutes allow for a restart of the followed mirror.
+      # The node keeps retrying, at least once a minute. The delay allows for a restart of the followed mirror.
       - alert: ModmirrorFeedFailing
         expr: max by (job) (modmirror_feed_failing) == 1
         for: 15m
@@ -311,7 +317,7 @@ groups:
         annotations:
           summary: Fetching from the followed mirror fails
           runbook_url: docs/remote-sites.md#a-follower-stops-or-falls-behind
-      # All nodes with --follow are down. A missing leader has its own alert.
+      # It fires if the cluster has a leader, but all nodes with --follow are down.
       - alert: ModmirrorFeedNotFollowed
         expr: max by (job) (modmirror_feed_leading) == 0 and on (job) max by (job) (modmirror_replicate_has_leader) == 1
         for: 15m
@@ -319,7 +325,7 @@ groups:
         annotations:
           summary: No node follows the other mirror
           runbook_url: docs/remote-sites.md#a-follower-stops-or-falls-behind
-      # It does not fire while the followed mirror is idle. Silence this alert during the first copy.
+      # It fires if versions are waiting to be copied, and the copy is over an hour behind. Silence it during the first copy.
       - alert: ModmirrorFeedBehind
         expr: time() - modmirror_feed_through_timestamp_seconds > 3600 and modmirror_feed_behind > 0 and modmirror_feed_leading == 1
         for: 30m
@@ -346,7 +352,7 @@ groups:
 
   - name: modmirror-disk
     rules:
-      # After a failed fsync, the content of the disk is unknown.
+      # A write failed or hangs. After a failed write, the node cannot know what reached the disk, and needs a restart.
       - alert: ModmirrorDiskFault
         expr: modmirror_replicate_fault == 1
         labels: {severity: critical}
@@ -368,7 +374,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is low on disk space"
           runbook_url: docs/troubleshooting.md#the-disk-is-full
-      # It fires only below 40% of free space, which excludes a new node or a large download on a mostly empty disk.
+      # It fires only if less than 40% of the disk is free, so a burst of downloads to a mostly empty disk does not trigger it.
       - alert: ModmirrorDiskFillsUp
         expr: >-
           predict_linear(modmirror_disk_free_bytes[6h], 4 * 86400) < 0
@@ -394,7 +400,8 @@ groups:
         annotations:
           summary: "{{ $value }} damaged blobs on {{ $labels.instance }} could not be repaired"
           runbook_url: docs/troubleshooting.md#a-stored-blob-is-damaged
-      # Late means 1.5 times --scrub-every, or a --scrub-limit that is too low for it.
+      # It fires if a blob has gone unchecked for 1.5 times --scrub-every, by default 45 days.
+      # It also fires if --scrub-limit is too low to read all blobs in time.
       - alert: ModmirrorScrubLate
         expr: >-
           modmirror_mirror_scrub_oldest_seconds > 1.5 * modmirror_mirror_scrub_period_seconds and modmirror_mirror_scrub_period_seconds > 0
@@ -411,7 +418,7 @@ groups:
         annotations:
           summary: The scrub of {{ $labels.instance }} is stuck
           runbook_url: docs/troubleshooting.md#the-scrub-is-late
-      # A failed pass is retried after ten minutes, so 12 failures take two hours.
+      # It fires if over 12 runs have failed in the last six hours, and none has succeeded.
       - alert: ModmirrorGarbageNotCollected
         expr: >-
           sum by (job, instance) (increase(modmirror_mirror_garbage_passes_total{outcome="failed"}[6h])) > 12
@@ -439,14 +446,15 @@ groups:
 
   - name: modmirror-service
     rules:
-      # An upgrade restarts a node once, and a rollback once more.
+      # It fires from the third restart, so an upgrade and its rollback do not trigger it.
       - alert: ModmirrorRestarts
         expr: changes(process_start_time_seconds{job="modmirror"}[1h]) > 2
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} started {{ $value }} times in an hour"
           runbook_url: docs/troubleshooting.md#a-node-restarts-again-and-again
-      # An upstream outage affects only new versions, usually below 5%. Health checks (class page) and idle periods are excluded.
+      # It fires above 5%, if the mirror gets over 12 requests a minute. Web pages and health checks do not count.
+      # An upstream outage alone usually stays below 5%, because it affects only new versions.
       - alert: ModmirrorErrors
         expr: >-
           sum by (job) (rate(modmirror_mirror_requests_total{class!="page",code=~"5.."}[5m]))
@@ -457,7 +465,7 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of client requests fail with 5xx"
           runbook_url: docs/troubleshooting.md#many-responses-are-5xx
-      # A 404 from the upstream (outcome absent) is not a failure.
+      # It fires above 50%. A 404 from the upstream does not count as a failure.
       - alert: ModmirrorUpstreamFailing
         expr: >-
           sum by (job) (rate(modmirror_upstream_requests_total{outcome=~"unavailable|timeout|malformed|error"}[10m]))
@@ -467,7 +475,7 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of upstream requests fail; stored modules are still served"
           runbook_url: docs/troubleshooting.md#the-upstream-does-not-respond
-      # One node with access can fetch for all. 15 minutes allow for a restart of the source.
+      # It does not fire while one node has access, because that node fetches for all. The delay allows for a restart of the source.
       - alert: ModmirrorPrivateUpstreamSilent
         expr: min by (job, match) (modmirror_private_upstream_silent) > 0
         for: 15m
@@ -482,7 +490,7 @@ groups:
         annotations:
           summary: The upstream refuses every request of {{ $labels.instance }}; stored modules are still served
           runbook_url: docs/troubleshooting.md#the-upstream-refuses-the-mirror
-      # The node is in contact with other nodes, but cannot apply its Raft log. It is not ready.
+      # The node knows of the change from other nodes, but cannot store it, for example on a full disk. It fails its readiness check.
       - alert: ModmirrorRulesOutdated
         expr: modmirror_problems{kind="outdated"} > 0
         for: 5m
@@ -514,7 +522,7 @@ groups:
         annotations:
           summary: The bucket belongs to another cluster or has newer commits, so this cluster has no backup
           runbook_url: docs/storage.md#faults-of-the-bucket
-      # It covers the kinds that have no alert of their own. The 30 minutes allow for a rolling change of settings.
+      # It covers the kinds that have no alert of their own. The delay gives you time to change a setting on one node after another.
       - alert: ModmirrorProblem
         expr: max by (job, kind) (modmirror_problems{kind!~"outdated|link|bucket|bucket-behind|bucket-owner|malware|malware-fetched|malware-suspects|shadowed|own-sumdb|own-sumdb-fork|advisories|follow|upstream|private-source|ledger|disk|damage|scrub|behind|sumdb|room"}) > 0
         for: 30m
@@ -530,7 +538,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not enforce the newest policy"
           runbook_url: docs/troubleshooting.md#a-node-has-outdated-rules
-      # The feed is down, malformed, empty or much smaller than before. The node has tried about ten times.
+      # The feed is down, malformed, empty or much smaller than before. The node keeps using its last good copy.
       - alert: ModmirrorAdvisoryFeedFailing
         expr: modmirror_advisory_failing_feeds > 0
         for: 30m
@@ -549,7 +557,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot keep or send all rows of its ledger"
           runbook_url: docs/policy.md#the-ledger
-      # Each node reports all edges. A partitioned node may miss some polls.
+      # It fires if all nodes of the primary mirror see the edge lag by over a minute.
       - alert: ModmirrorEdgeBehind
         expr: min by (job, edge) (modmirror_edges_lag_seconds) > 60
         for: 10m
@@ -557,7 +565,8 @@ groups:
         annotations:
           summary: "The edge {{ $labels.edge }} has stopped polling, enforces outdated rules, or cannot send its ledger"
           runbook_url: docs/remote-sites.md#watch-an-edge
-      # The normal p99 is below 10 ms. Zips depend on the client's bandwidth, and health checks would hide slow requests.
+      # Normally, 99% take under 10 ms. Zips and uploads do not count, because their duration depends on the client's bandwidth.
+      # Web pages and health checks do not count either.
       - alert: ModmirrorSlow
         expr: histogram_quantile(0.99, sum by (job, le) (rate(modmirror_mirror_request_seconds_bucket{outcome="hit",class!~"zip|page|upload"}[5m]))) > 1
         for: 10m

@@ -14,7 +14,7 @@ func (p Peers) Metrics() *metric.Set {
 	peers.Counter("modmirror_cluster_bad_answers_total", "Malformed or mismatched responses from other nodes.",
 		func(p Peers) float64 { return float64(p.badAnswers.Load()) })
 	peers.Counters("modmirror_blobs_from_other_zones_total",
-		"Blobs received from other zones: pulled by this node, or spread to it before their commit.",
+		"Blobs received from other zones: pulled by this node, or pushed to it before their commit.",
 		[]string{"how"},
 		func(p Peers, emit metric.Emit) {
 			pulled, spread := p.FromOtherZones()

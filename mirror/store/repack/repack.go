@@ -112,8 +112,7 @@ func New(c Config) *Cache {
 
 	var set metric.Set
 	cache.results = set.CounterVec("modmirror_uncompressed_zips_total",
-		"Zips below /uncompressed: cached, repacked, unchanged because that is better, "+
-			"fallback to the original after a fault, or damaged in the cache.", "result")
+		"Zips served below /uncompressed, by result.", "result")
 	for _, result := range []string{"cached", "repacked", "unchanged", "fallback", "damaged"} {
 		cache.results.WithLabelValues(result)
 	}

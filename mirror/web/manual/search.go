@@ -56,6 +56,10 @@ func search(in []*section, query string) (hits []hit, total int) {
 
 	sectionsWith := map[string]int{}
 	for _, s := range in {
+		if len(s.passages) == 0 {
+			continue // a heading that only groups other sections answers nothing
+		}
+
 		h := hit{section: s}
 		for _, term := range terms {
 			if strength(s.folded, term) > 0 {

@@ -76,23 +76,45 @@ func TestSearchRanksWholeWordsFirst(t *testing.T) {
 	}
 }
 
+func TestSearchSkipsSectionsWithoutText(t *testing.T) {
+	t.Parallel()
+	text := "# Disk\n\n## Full\n\nFree the disk.\n"
+	hits, total := search(sectionsOf(&page{}, markdown.Render(text, markdown.Options{})), "disk")
+
+	if total != 1 || hits[0].Link != "#full" {
+		t.Errorf("the hits are %v, want only #full", hits)
+	}
+}
+
 func TestSearchAnswersQuestions(t *testing.T) {
 	t.Parallel()
-	for question, wantPage := range map[string]string{
-		"SSO":                              "access",
-		"How do I revoke a token?":         "access",
-		"how can I restore from a backup":  "backup-and-recovery",
-		"How do I replace a dead node?":    "cluster",
-		"limiting the size of the store":   "storage",
-		"Does it work with Docker builds?": "developers",
+	for question, want := range map[string]string{
+		"SSO":                              "access#",
+		"How do I revoke a token?":         "access#",
+		"how can I restore from a backup":  "backup-and-recovery#",
+		"How do I replace a dead node?":    "cluster#",
+		"limiting the size of the store":   "storage#",
+		"Does it work with Docker builds?": "developers#",
+
+		"database requirements":        "install#database-requirements",
+		"firewall ports":               "install#ports-to-open",
+		"block module":                 "policy#block-a-module",
+		"who downloaded what":          "policy#the-ledger",
+		"audit log":                    "audit#audit-log",
+		"garbage collection retention": "storage#garbage-collection",
+		"upstream outage":              "how-it-works#upstream-outages",
+		"split brain":                  "how-it-works#consistency",
+		"rate limiting":                "clients-and-balancers#rate-limiting",
+		"per team permissions":         "access#permissions-per-team",
+		"LDAP SAML":                    "access#ldap",
 	} {
 		var got []string
 		hits, _ := search(sections(), question)
 		for _, h := range hits[:min(len(hits), 3)] {
 			got = append(got, h.Link)
 		}
-		if !slices.ContainsFunc(got, func(link string) bool { return strings.HasPrefix(link, wantPage+"#") }) {
-			t.Errorf("the first hits for %q are %q, want one in %s", question, got, wantPage)
+		if !slices.ContainsFunc(got, func(link string) bool { return strings.HasPrefix(link, want) }) {
+			t.Errorf("the first hits for %q are %q, want one in %s", question, got, want)
 		}
 	}
 }

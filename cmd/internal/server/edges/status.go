@@ -166,7 +166,7 @@ func (s *Server) Metrics() *metric.Set {
 	gauge("modmirror_edges_running", "Edges with this token that have polled within a minute.",
 		func(e api.Edge) (float64, bool) { return float64(e.Running), true })
 	gauge("modmirror_edges_lag_seconds",
-		"How long an edge may have lacked newer rules, or its ledger has not arrived.",
+		"How far an edge is behind in receiving rules or in sending its ledger, whichever is longer.",
 		func(e api.Edge) (float64, bool) { return float64(max(e.Lag, e.Backlog)), true })
 	gauge("modmirror_edges_hit_ratio", "Share of requests that the edges with this token have served themselves.",
 		func(e api.Edge) (float64, bool) {

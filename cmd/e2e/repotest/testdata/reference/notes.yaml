@@ -18,7 +18,7 @@ settings:
   private: Their names never go to the upstream. Requests for them get 403, unless their entry [names a source](private-modules.md).
   listen-cert: It also turns on HTTP/2.
   path-prefix: Its first element must have no dot, and must not be one of the mirror's own [routes](#routes).
-  program-dir: See [the CLI for developers](install.md#the-program-for-developers).
+  program-dir: See [the CLI for developers](install.md#distribute-the-cli-to-developers).
   require-login: See [access](access.md).
   personal-token-max: It applies to new [tokens](access.md#personal-tokens-and-sessions).
   webhook-secret-file: See [the webhook](private-modules.md#webhook-for-tags).
@@ -85,11 +85,27 @@ settings:
 
 # Sentences after the help text of a metric.
 metrics:
+  modmirror_uncompressed_zips_total: >-
+    The results are `repacked` ([rewritten without compression](clients-and-balancers.md#faster-downloads)), `cached` (repacked earlier),
+    `unchanged` (the original is barely compressed, or would grow too large), `fallback` (the original was sent because repacking failed),
+    and `damaged` (the cached copy was corrupt).
+  modmirror_mirror_ingest_seconds: An ingest is the download, verification and commit of a new file. See [the stages](troubleshooting.md#responses-are-slow).
+  modmirror_mirror_look_ahead_total: It is useful if a client requests it within 10 minutes.
+  modmirror_replicate_conflicts: Each had [other hashes than the stored version](troubleshooting.md#a-conflict).
+  modmirror_replicate_frozen_databases: The mirror accepts no new versions from them until you [acknowledge the fork](troubleshooting.md#a-checksum-database-has-forked).
+  modmirror_own_sumdb_behind: These versions are stored, but have no record in the database yet.
+  modmirror_own_sumdb_state: "`inherited` means that signing is paused [after a restore](checksum-database.md#after-a-restore-or-recovery)."
+  modmirror_sumdb_unknown_head_lines_total: The database may have extended its format since this release of modmirror.
+  modmirror_blobs_unproven: It remains for older dashboards.
+  modmirror_blobs_unproven_bytes: It remains for older dashboards.
+  modmirror_blobs_held_leaves: If it equals `modmirror_replicate_leaves`, the node has caught up.
+  modmirror_cluster_under_replicated_blobs: It is a range, because nodes report how many blobs they lack, but not which.
+  modmirror_room_kept_total: Before it evicts a zip, the mirror checks that it could fetch it again.
   modmirror_problems: See [the kinds](#problems).
   modmirror_mirror_requests_total: The class `page` includes health checks. The outcomes are those of the [access log](#access-log-fields).
   modmirror_bucket_reads_total: "`lost`, `damaged` and `failed` indicate errors."
   modmirror_bucket_requests_total: The results `denied`, `throttled` and `failed` indicate errors.
-  modmirror_upstream_requests_total: A request that is [held back](clients-and-balancers.md#what-a-client-sees) counts as `unavailable`.
+  modmirror_upstream_requests_total: A request that the node does not send, because it [is backing off](clients-and-balancers.md#what-a-client-sees), counts as `unavailable`.
   modmirror_upstream_silent: The node then retries the upstream every 5 s.
   modmirror_private_upstream_silent: The node then retries that upstream every 5 s.
   modmirror_own_sumdb_witness_requests_total: >-
