@@ -22,7 +22,7 @@ groups:
           summary: "New records of {{ $labels.name }} stay unsigned"
           runbook_url: docs/checksum-database.md#faults
       # Either a node cannot use its key for the private checksum database, or signing has not resumed after a restore or recovery.
-      # If you replace the key, the alert fires until you retire the old database name. Do that once clients have the new GOSUMDB.
+      # A replacement key has a new database name, so the alert fires until you retire the old name. Do that once clients have the new GOSUMDB.
       - alert: ModmirrorOwnSumDBKeyUnusable
         expr: max by (job, name) (modmirror_own_sumdb_signer_failing > 0 or modmirror_own_sumdb_state{state="inherited"})
         for: 15m
@@ -85,7 +85,7 @@ groups:
         annotations:
           summary: The catalog of {{ $labels.instance }} is damaged
           runbook_url: docs/troubleshooting.md#the-catalog-or-the-log-is-damaged
-      # The data was refused. A single case indicates a bad disk or a compromised node.
+      # The data was refused. Even a single case indicates a bad disk or a compromised node.
       - alert: ModmirrorPeerSendsWrong
         expr: >-
           sum by (job, instance) (increase(modmirror_mirror_verification_failures_total{reason="peer"}[1h])) > 0
@@ -333,7 +333,7 @@ groups:
         annotations:
           summary: This mirror is {{ $value | humanizeDuration }} behind the followed mirror
           runbook_url: docs/remote-sites.md#a-follower-stops-or-falls-behind
-      # The followed mirror has a bad disk, or one of the two mirrors was given false records.
+      # The followed mirror has a bad disk, or one of the two mirrors was given false checksums.
       - alert: ModmirrorFeedRefused
         expr: max by (job) (modmirror_feed_refused) > 0
         for: 5m
@@ -498,7 +498,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has not applied a change to tokens, policy or removals, and refuses the requests that depend on it"
           runbook_url: docs/troubleshooting.md#a-node-has-outdated-rules
-      # It fires once for the cluster, because the leader writes the backup. Builds continue, but the backup falls behind.
+      # It fires once, however many nodes are affected. While the leader cannot write, builds continue, but the backup falls behind.
       - alert: ModmirrorBucketFailing
         expr: max by (job) (modmirror_problems{kind="bucket"}) > 0
         for: 5m

@@ -17,18 +17,18 @@ settings:
   sumdb: The node reaches them through the upstream if the upstream proxies them, and otherwise directly. There is no `off`.
   private: Their names never go to the upstream. Requests for them get 403, unless their entry [names a source](private-modules.md).
   listen-cert: It also turns on HTTP/2.
-  path-prefix: Its first element must have no dot, and must not be one of the mirror's own [routes](#routes).
+  path-prefix: Its first element must have no dot, which would look like a module path, and must not be one of the mirror's own [routes](#routes).
   program-dir: See [the CLI for developers](install.md#distribute-the-cli-to-developers).
   require-login: See [access](access.md).
   personal-token-max: It applies to new [tokens](access.md#personal-tokens-and-sessions).
   webhook-secret-file: See [the webhook](private-modules.md#webhook-for-tags).
   oidc: See [OIDC](access.md#oidc).
   trusted-proxies: See [load balancers](clients-and-balancers.md#behind-a-balancer).
-  not-found-ttl: The time is [shorter for git](private-modules.md#release-a-version).
+  not-found-ttl: A [new git tag](private-modules.md#release-a-version) of a private module is available within 5 s regardless.
   no-look-ahead: Metrics call this *look-ahead*.
   bootstrap-expect: With `0`, the node runs alone, or joins a cluster with `--join`.
   join: "`dns:` uses all addresses of the name. The node retries until one responds."
-  cluster-token-file: Its flag `--new` creates one. The file needs the mode 0600.
+  cluster-token-file: The file needs the mode 0600. `modmirror cluster token --new` creates a token.
   peer-listen: It carries Raft, blobs and commands, over mutual TLS 1.3.
   advertise: Set it with NAT, containers or several networks.
   peer-ca: Also called `--tls-ca`.
@@ -40,8 +40,8 @@ settings:
   wan-limit: >-
     At least `64KiB`, or `0` for no limit. Transfers for a client or a commit are never slowed, but they reduce the
     rate of background copies. With `20MB`, while clients use 15 MB/s, background copies get 5 MB/s.
-    They always get a tenth of the limit, here 2 MB/s.
-  wan-schedule: Times without a zone are local. The windows must not overlap.
+    They always get at least a tenth of the limit, here 2 MB/s.
+  wan-schedule: Without a time zone, the node uses its local time. The windows must not overlap.
   follow: See [followers](remote-sites.md#follow-another-mirror).
   follow-limit: At least `64KiB`, or `0` for no limit. Client requests are not slowed.
   edge: The manual describes [edges](remote-sites.md#run-an-edge).
@@ -49,14 +49,14 @@ settings:
   low-disk: A percentage also applies to free inodes.
   exit-on-disk-fault: A leader first transfers the leadership.
   scrub-every: See [the scrub](storage.md#scrub).
-  scrub-limit: "`modmirror status` warns if it is too low."
+  scrub-limit: "`modmirror status` warns if it is too low to read everything within `--scrub-every`."
   trash-keep: It also applies to removed zips in the trash of a bucket.
   max-size: See [the size limit](storage.md#limit-the-size).
   uncompressed-size: See [faster downloads](clients-and-balancers.md#faster-downloads).
   bucket: >-
     See [buckets](storage.md#add-a-bucket). Commands that take an `s3://` address also have `--bucket-endpoint` and the flags below it.
   bucket-read-only: See [which cluster writes to a bucket](backup-and-recovery.md#who-writes-to-a-prefix).
-  bucket-endpoint: Without it, the node reads `AWS_ENDPOINT_URL_S3`, `AWS_ENDPOINT_URL`, or `endpoint_url` of the profile.
+  bucket-endpoint: Without it, the node reads `AWS_ENDPOINT_URL_S3`, `AWS_ENDPOINT_URL`, or `endpoint_url` of the AWS profile.
   bucket-region: Without it, the node reads `AWS_REGION`, `AWS_DEFAULT_REGION`, or `region` of the profile.
   bucket-ca-file: Without the flag and the variable, the node reads `ca_bundle` of the profile.
   bucket-addressing: "`auto` is `host` for Amazon, Google and Alibaba."
@@ -66,7 +66,8 @@ settings:
   ledger-keep: For each row of the [ledger](policy.md#the-ledger), the time counts from its last request.
   ledger-size: 64 MB hold about a million rows.
   no-malware-blocks: Set it on all nodes or on none. See [malware](policy.md#malware).
-  malware-recheck: The node checks whether the upstream has blocked the version.
+  malware-recheck: >-
+    With `0`, the node rechecks a module's stored versions only when the upstream refuses a request for that module as malware.
   drain-delay: Behind a load balancer, set `10s`.
   drain-timeout: A supervisor should wait for `--drain-delay` plus this timeout plus 5 s before it kills the node.
   log-level: "`info` logs failed requests. `debug` logs all requests, and the names of private modules."
@@ -81,7 +82,7 @@ settings:
     It holds files of up to 64 KiB. Lists, `@latest` and queries have three more caches, each half as large and at most 32 MiB.
   retry-for: See [what a client sees](clients-and-balancers.md#what-a-client-sees).
   fetch-timeout: If the checksum database does not know the version yet, the node waits for up to 80% of this time.
-  lookup-timeout: It includes the proof of the record.
+  lookup-timeout: It includes the further requests that verify the response.
 
 # Sentences after the help text of a metric.
 metrics:
@@ -101,6 +102,10 @@ metrics:
   modmirror_blobs_held_leaves: If it equals `modmirror_replicate_leaves`, the node has caught up.
   modmirror_cluster_under_replicated_blobs: It is a range, because nodes report how many blobs they lack, but not which.
   modmirror_room_kept_total: Before it evicts a zip, the mirror checks that it could fetch it again.
+  modmirror_sumdb_tiles_behind: The node needs these tiles to serve checksum lookups for those versions offline.
+  modmirror_replicate_clock_ahead_seconds: A large value means that [the nodes' clocks differ](troubleshooting.md#clocks-differ), or did earlier.
+  modmirror_replicate_refused: For example, it was removed, or its release is too old. See [the reasons](cluster.md#reasons-for-a-refusal).
+  modmirror_cluster_roots_differ: The root is a hash of the catalog, so a node has [diverged](troubleshooting.md#a-node-has-diverged).
   modmirror_problems: See [the kinds](#problems).
   modmirror_mirror_requests_total: The class `page` includes health checks. The outcomes are those of the [access log](#access-log-fields).
   modmirror_bucket_reads_total: "`lost`, `damaged` and `failed` indicate errors."
@@ -109,8 +114,9 @@ metrics:
   modmirror_upstream_silent: The node then retries the upstream every 5 s.
   modmirror_private_upstream_silent: The node then retries that upstream every 5 s.
   modmirror_own_sumdb_witness_requests_total: >-
-    `cosigned` and `stale` are normal. `ahead`, `refused`, `invalid` and `unavailable` indicate errors.
-  modmirror_feed_through_timestamp_seconds: It shows a lag only while `modmirror_feed_behind` is above 0.
+    `cosigned` is normal, and so is `stale` (the node did not know which tree head the witness saw last).
+    `ahead` (the witness has a newer or conflicting tree head), `refused`, `invalid` and `unavailable` indicate errors.
+  modmirror_feed_through_timestamp_seconds: An old time is normal if the source has no new versions. It means a lag only while `modmirror_feed_behind` is above 0.
 
 histograms:
   - modmirror_mirror_ingest_seconds
