@@ -2,14 +2,19 @@ package server
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"modmirror/cmd/internal/api"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/report/problem"
+	"modmirror/mirror/base/task"
 	"modmirror/replicate/backup/continuous"
 	"modmirror/replicate/catalog"
+	"modmirror/replicate/cluster"
 )
 
 // takeOver lets this cluster write its continuous backup to the --bucket location, in place of the
@@ -29,8 +34,23 @@ func (o operator) takeOver(r api.Request, req api.TakeOverRequest) (api.TakeOver
 		// Check the bucket's contents, because its previous owner may have deleted zips.
 		const start = true
 		o.n.backup.maintainer.AskScrub(start)
+		o.waitInService(r.Context())
 	}
 	return api.TakeOver{Difference: difference}, err
+}
+
+// waitInService gives the members time to learn of a takeover. Until the leader has read the bucket
+// again, their status still calls them outdated, and advises a reset.
+func (o operator) waitInService(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, continuous.ClaimWait)
+	defer cancel()
+
+	isOutdated := func(m cluster.MemberView) bool { return m.Alive && m.Problems.Has(problem.Outdated) }
+	for slices.ContainsFunc(o.n.cluster.Observer.View(ctx).Nodes, isOutdated) {
+		if !task.Sleep(ctx, 100*time.Millisecond) {
+			return
+		}
+	}
 }
 
 // unbind detaches the cluster's own checksum database from its bucket, so that signing can continue

@@ -173,6 +173,9 @@ func TestTakeOverAfterWritableTestRestoreLosesNothing(t *testing.T) {
 		y.wantOutdated(y.c.nodes[0], "cluster reset")
 
 		y.c.takeOver()
+		if got := y.firstProblem(); strings.Contains(got, "cluster reset") {
+			y.t.Errorf("problem right after the takeover = %q, want no advice to reset", got)
+		}
 		time.Sleep(10 * time.Second)
 		y.wantInService(y.c.nodes...)
 
