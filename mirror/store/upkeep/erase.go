@@ -65,7 +65,7 @@ func NewEraser(c *Collector, drops Drops, copies *Copies) (*Eraser, error) {
 	e.erased = set.Counter("modmirror_room_erased_bytes_total",
 		"Bytes of evicted and removed zips that this node has deleted.")
 	set.GaugeFunc("modmirror_room_unerased_zips",
-		"Evicted and removed zips, and other copies of removed versions, that this node could not delete yet.",
+		"Evicted and removed zips, and cached copies of removed versions such as git clones, that this node could not delete yet.",
 		func() float64 { return float64(e.Left()) })
 	return e, set.Register(c.config.Metrics)
 }
