@@ -43,12 +43,6 @@ var (
 	simKeep  = flag.Bool("sim.keep", false, "keep the trace of each seed, also of those that pass")
 )
 
-// TestSimulation runs whole clusters through faults, and checks the promises throughout and at the
-// end.
-//
-// It runs with -short too, so that the race detector sees a whole cluster under faults in each commit.
-func TestSimulation(t *testing.T) { simulateSeeds(t, (*sim).run) }
-
 // simulateSeeds runs a scenario for each seed of the flags.
 func simulateSeeds(t *testing.T, scenario func(*sim)) {
 	for i := range *simSeeds {
