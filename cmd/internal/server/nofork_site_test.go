@@ -370,3 +370,8 @@ func (c *forkCluster) retire(k *simName) {
 	l := c.nodes[0].serving()
 	c.site.must(l.n.replica.Own.Retire(l.ctx, k.name, "operator"))
 }
+
+// forkStalled is the refusal for a name that has not ended, but for which no new head is signed.
+func forkStalled(state, operator string) forkRefusal {
+	return forkRefusal{state, http.StatusServiceUnavailable, "modmirror status", operator}
+}

@@ -1,3 +1,5 @@
+//go:build long
+
 package server
 
 import (
@@ -12,11 +14,6 @@ import (
 
 // These tests try to fork the own checksum database. Each name has one auditor
 // (sim_auditor_test.go), which sees the answers of all clusters.
-
-// forkStalled is the refusal for a name that has not ended, but for which no new head is signed.
-func forkStalled(state, operator string) forkRefusal {
-	return forkRefusal{state, http.StatusServiceUnavailable, "modmirror status", operator}
-}
 
 // forkWitnessAhead is the operator's message when the witnesses stop a cluster from signing.
 const forkWitnessAhead = "witnesses are ahead"
