@@ -9,9 +9,6 @@ import (
 	"strings"
 	"testing"
 
-	"golang.org/x/mod/module"
-
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth"
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/fetch/fetchtest"
@@ -35,7 +32,7 @@ func BenchmarkLogin(b *testing.B) {
 			defer up.Close()
 			m := up.Add(hello)
 			zip, mod := up.Sums(m)
-			sums := &fetchtest.Checksums{Records: map[module.Version]artifact.Record{}}
+			sums := &fetchtest.Checksums{}
 			sums.Set(m, zip, mod)
 			s, err := store.Open(b.TempDir())
 			if err != nil {

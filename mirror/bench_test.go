@@ -9,9 +9,6 @@ import (
 	"strings"
 	"testing"
 
-	"golang.org/x/mod/module"
-
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/fetch/fetchtest"
 	"modmirror/mirror/mirrortest"
 	"modmirror/mirror/store"
@@ -29,7 +26,7 @@ func benchmarkServe(b *testing.B, path string, more ...string) {
 	b.Cleanup(up.Close)
 	m := up.Add(hello + strings.Join(more, ""))
 	zip, mod := up.Sums(m)
-	sums := &fetchtest.Checksums{Records: map[module.Version]artifact.Record{}}
+	sums := &fetchtest.Checksums{}
 	sums.Set(m, zip, mod)
 	store, err := store.Open(b.TempDir())
 	if err != nil {

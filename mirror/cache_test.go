@@ -34,7 +34,9 @@ func TestCachesTakeWhatTheySay(t *testing.T) {
 	const limit = 4 << 20
 	info := `{"Version":"v1.0.0","Time":"2020-01-01T00:00:00Z"}`
 	index := fetchtest.NewMemIndex()
-	index.Publishing = func(artifact.Listing) error { return artifact.ErrNoQuorum } // so only the caches grow
+	index.Edit(func(s *fetchtest.IndexState) {
+		s.Publishing = func(artifact.Listing) error { return artifact.ErrNoQuorum } // so only the caches grow
+	})
 	b := newBench(t, &lister{list: "v1.0.0\nv1.1.0\nv1.10.0-rc.1\n", latest: info}, index, func(c *setup) { c.HotBytes, c.ListBytes = limit, limit })
 	sizes := b.resolver.CacheSizes()
 	sizes["hot"], sizes["asked"] = b.hot.Bytes, b.Mirror.config.Prefetcher.CacheSizes()["asked"]

@@ -71,7 +71,7 @@ type node struct {
 
 // newCluster starts n mirrors in front of an upstream that has hello.
 func newCluster(t *testing.T, n int, options ...func(*setup)) *cluster {
-	c := &cluster{t: t, up: mirrortest.New(), sums: &fetchtest.Checksums{Records: map[module.Version]artifact.Record{}}, agreed: fetchtest.NewMemIndex(),
+	c := &cluster{t: t, up: mirrortest.New(), sums: &fetchtest.Checksums{}, agreed: fetchtest.NewMemIndex(),
 		quorum: true, down: map[int]bool{}, owner: func(module.Version, int) int { return 0 }, enough: n / 2}
 	t.Cleanup(c.up.Close)
 	t.Cleanup(func() {
@@ -134,7 +134,7 @@ func (x clusterIndex) Publish(ctx context.Context, p artifact.Publication) (arti
 	if c.refuse != nil {
 		return artifact.Manifest{}, c.refuse
 	}
-	have := c.agreed.Manifests[p.Manifest.Module]
+	have := c.agreed.State().Manifests[p.Manifest.Module]
 	for _, k := range []artifact.Kind{artifact.Mod, artifact.Zip} {
 		ref := p.Manifest.Ref(k)
 		blob := k.IsBlob(ref.Size)
@@ -145,7 +145,7 @@ func (x clusterIndex) Publish(ctx context.Context, p artifact.Publication) (arti
 	if err := c.agreed.Merge(p); err != nil {
 		return artifact.Manifest{}, err
 	}
-	p.Manifest = c.agreed.Manifests[p.Manifest.Module]
+	p.Manifest = c.agreed.State().Manifests[p.Manifest.Module]
 	c.commit(x.n, entry{manifest: &p})
 	return p.Manifest, nil
 }
@@ -194,11 +194,9 @@ func (n *node) apply() {
 	for ; n.applied < len(n.c.log); n.applied++ {
 		switch e := n.c.log[n.applied]; {
 		case e.manifest != nil:
-			n.index.Mu.Lock()
 			if err := n.index.Merge(*e.manifest); err != nil {
 				n.t.Errorf("apply: %v", err)
 			}
-			n.index.Mu.Unlock()
 			n.changes = append(n.changes, artifact.Change{Seq: int64(len(n.changes)), Manifest: e.manifest.Manifest})
 		case e.listing != nil:
 			_ = n.index.PublishListing(context.Background(), *e.listing)
@@ -253,9 +251,7 @@ func (n *node) Proven(_ context.Context, man artifact.Manifest) error {
 	if _, err := n.index.Manifest(context.Background(), man.Module); man.Record.IsOwn() && man.Record.TreeSize == 0 && artifact.IsAbsent(err) {
 		return nil
 	}
-	n.c.sums.Mu.Lock()
-	defer n.c.sums.Mu.Unlock()
-	for _, r := range n.c.sums.Records {
+	for _, r := range n.c.sums.Records() {
 		if r.ID == man.Record.ID && bytes.Equal(r.Text, man.Record.Text) {
 			return nil
 		}

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/fetch/fetchtest"
 )
 
 // timed is a ResponseWriter that records its write deadline.
@@ -44,7 +45,7 @@ func TestWriteDeadlines(t *testing.T) {
 	for i := range 2 << 10 {
 		long.Versions = append(long.Versions, fmt.Sprintf("v1.0.%d-%s", i, strings.Repeat("x", 1<<10)))
 	}
-	g.index.Listings[long.Path] = long
+	g.index.Edit(func(s *fetchtest.IndexState) { s.Listings[long.Path] = long })
 	zip := module.Version{Path: "example.com/zip", Version: "v1.0.0"}
 	d, err := g.store.Create(artifact.MaxZip)
 	if err != nil {
@@ -58,9 +59,9 @@ func TestWriteDeadlines(t *testing.T) {
 		t.Fatal(err)
 	}
 	g.index.Commit(t, zip.Path, zip.Version)
-	man := g.index.Manifests[zip]
+	man := g.index.State().Manifests[zip]
 	man.Zip = ref
-	g.index.Manifests[zip] = man
+	g.index.Edit(func(s *fetchtest.IndexState) { s.Manifests[zip] = man })
 
 	usual := 6 * time.Minute
 	for path, want := range map[string]time.Duration{

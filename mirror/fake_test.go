@@ -16,7 +16,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/mod/module"
 
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/fetch/fetchtest"
 	"modmirror/mirror/mirrortest"
 	"modmirror/mirror/store"
@@ -61,7 +60,7 @@ var helloV = module.Version{Path: "example.com/hello", Version: "v1.0.0"}
 
 // newRig starts a mirror in front of an upstream that has hello.
 func newRig(t *testing.T, options ...func(*setup)) *rig {
-	g := &rig{t: t, up: mirrortest.New(), index: fetchtest.NewMemIndex(), sums: &fetchtest.Checksums{Records: map[module.Version]artifact.Record{}},
+	g := &rig{t: t, up: mirrortest.New(), index: fetchtest.NewMemIndex(), sums: &fetchtest.Checksums{},
 		dir: t.TempDir(), logs: new(lockedBuffer)}
 	t.Cleanup(g.up.Close)
 	g.add(hello)
@@ -213,7 +212,7 @@ func (g *rig) subtest(name string, f func(t *testing.T)) {
 func (g *rig) nothingStored() {
 	g.t.Helper()
 	if !g.index.Empty() {
-		g.t.Errorf("published: %+v", g.index.Manifests)
+		g.t.Errorf("published: %+v", g.index.State().Manifests)
 	}
 	for ref := range g.store.All() {
 		g.t.Errorf("stored: %v", ref)

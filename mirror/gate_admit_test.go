@@ -299,7 +299,7 @@ func TestAdmitBytesOfAnotherModule(t *testing.T) {
 	mv := c.up.Add("example.com/other@v1.0.0\n-- go.mod --\nmodule example.com/other\n")
 	zip, mod := c.up.Sums(mv)
 	c.sums.Set(mv, zip, mod)
-	man, err := artifact.NewManifest(mv, c.sums.Records[mv])
+	man, err := artifact.NewManifest(mv, c.sums.Records()[mv])
 	if err != nil {
 		t.Fatal(err)
 	}

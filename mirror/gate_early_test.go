@@ -59,7 +59,7 @@ func TestEarly(t *testing.T) {
 // A file that was fetched during the lookup still needs a record with its sum.
 func TestEarlyPassesTheGate(t *testing.T) {
 	g := newRig(t, func(c *setup) { c.FetchBudget = time.Second })
-	delete(g.sums.Records, helloV)
+	g.sums.Delete(helloV)
 	g.want(helloPath+"v1.0.0.mod", 503, "")
 	g.nothingStored()
 	g.sums.Set(helloV, "h1:"+strings.Repeat("A", 43)+"=", artifact.ModSum([]byte("module example.com/other\n")))

@@ -49,7 +49,7 @@ func TestEventsOfAnIngest(t *testing.T) {
 	if len(all) != 3 {
 		t.Fatalf("%d events: %+v", len(all), all)
 	}
-	man := g.index.Manifests[helloV]
+	man := g.index.State().Manifests[helloV]
 	for i, k := range []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip} {
 		e := all[i]
 		if want := (gate.Event{What: gate.Stored, Module: helloV, Kind: k, Bytes: man.Ref(k).Size, Source: g.up.URL()}); e != want {

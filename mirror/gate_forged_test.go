@@ -36,7 +36,7 @@ func (c *cluster) forgeAs(archive string, parts artifact.Manifest) artifact.Mani
 	mv := c.up.Add(archive)
 	zip, mod := c.up.Sums(mv)
 	c.sums.Set(mv, zip, mod)
-	man, err := artifact.NewManifest(mv, c.sums.Records[mv])
+	man, err := artifact.NewManifest(mv, c.sums.Records()[mv])
 	if err != nil {
 		c.t.Fatal(err)
 	}

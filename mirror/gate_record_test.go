@@ -127,7 +127,7 @@ func TestJustPublished(t *testing.T) {
 	for _, k := range kinds {
 		synctest.Test(t, func(t *testing.T) {
 			up := &newcomer{mv: module.Version{Path: "example.com/new", Version: "v1.0.0"}}
-			sums := &fetchtest.Checksums{Records: map[module.Version]artifact.Record{}}
+			sums := &fetchtest.Checksums{}
 			b := newBench(t, nil, fetchtest.NewMemIndex(), func(c *setup) { c.Upstream, c.Checksums, c.MaxFetches, c.MaxZipFetches = up, sums, 1, 1 })
 			time.AfterFunc(20*time.Second, func() {
 				if held := b.parts.Flights.Small.Held() + b.parts.Flights.Zips.Held(); held != 0 || b.parts.Flights.Lagging.Held() != 1 {
@@ -167,7 +167,7 @@ func TestSlowlyAbsent(t *testing.T) {
 // reason.
 func TestTooManyWait(t *testing.T) {
 	g := newRig(t)
-	delete(g.sums.Records, helloV)
+	g.sums.Delete(helloV)
 	fill(t, g.parts.Flights.Lagging, g.parts.Flights.Lagging.Size())
 	g.want(helloPath+"v1.0.0.mod", 503, "other versions are already waiting")
 }
@@ -178,7 +178,7 @@ func TestZipIsAskedForOnce(t *testing.T) {
 	for delay, want := range map[time.Duration]int{0: 1, gate.SlowRecord / 2: 1, 2 * gate.SlowRecord: 2} {
 		synctest.Test(t, func(t *testing.T) {
 			up := &newcomer{mv: module.Version{Path: "example.com/new", Version: "v1.0.0"}}
-			sums := &fetchtest.Checksums{Records: map[module.Version]artifact.Record{}}
+			sums := &fetchtest.Checksums{}
 			up.learn(sums)
 			b := newBench(t, nil, fetchtest.NewMemIndex(), func(c *setup) {
 				c.Upstream = up

@@ -128,14 +128,7 @@ func TestOnlyVerifiedBytesAreServed(t *testing.T) {
 					t.Fatalf("byte %d changed: got %d with %s, want 403, or 200 with %s", i, w.Code, got, want)
 				}
 
-				// Empty the mirror, so that the next request fetches the file again.
-				g.index.Manifests = map[module.Version]artifact.Manifest{}
-				g.index.Inlined = map[artifact.Digest][]byte{}
-				for ref := range g.store.All() {
-					if err := g.store.Remove(ref.Digest); err != nil {
-						t.Fatal(err)
-					}
-				}
+				g = newRig(t) // the file is now stored, so only a new mirror would fetch it again
 			}
 		})
 	}
@@ -308,10 +301,10 @@ func TestBadSource(t *testing.T) {
 // whether the version exists (see early), and its answer is discarded.
 func TestRecordLacksLine(t *testing.T) {
 	g := newRig(t)
-	r := g.sums.Records[helloV]
+	r := g.sums.Records()[helloV]
 	zipLine, _, _ := bytes.Cut(r.Text, []byte("\n"))
 	r.Text = append(zipLine, '\n')
-	g.sums.Records[helloV] = r
+	g.sums.Replace(helloV, r)
 	for _, k := range []string{"info", "mod", "zip"} {
 		g.want(helloPath+"v1.0.0."+k, 403, "lacks the line")
 	}
@@ -331,7 +324,7 @@ func TestLargeMod(t *testing.T) {
 		g.start()
 	}
 	man, err := g.index.Manifest(t.Context(), large)
-	if err != nil || !g.store.Has(man.Mod) || len(g.index.Inlined) > 0 {
+	if err != nil || !g.store.Has(man.Mod) || len(g.index.State().Inlined) > 0 {
 		t.Errorf("manifest = %+v, %v", man, err)
 	}
 }
@@ -340,7 +333,9 @@ func TestLargeMod(t *testing.T) {
 func TestWinner(t *testing.T) {
 	g := newRig(t)
 	other := []byte(`{"Version":"v1.0.0","Time":"2001-01-01T00:00:00Z"}`)
-	g.index.First = func(p *artifact.Publication) { p.Manifest.Info, p.Info = artifact.RefOf(other), other }
+	g.index.Edit(func(s *fetchtest.IndexState) {
+		s.First = func(p *artifact.Publication) { p.Manifest.Info, p.Info = artifact.RefOf(other), other }
+	})
 	g.want(helloPath+"v1.0.0.info", 200, string(other))
 	g.want(helloPath+"v1.0.0.info", 200, string(other))
 
@@ -357,7 +352,9 @@ func TestWinner(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	g.index.First = func(p *artifact.Publication) { p.Manifest.Zip = ref }
+	g.index.Edit(func(s *fetchtest.IndexState) {
+		s.First = func(p *artifact.Publication) { p.Manifest.Zip = ref }
+	})
 	if a := g.want(helloPath+"v1.0.0.zip", 200, ""); a.body != string(zip) {
 		t.Error("the loser's bytes were served")
 	}
@@ -366,7 +363,7 @@ func TestWinner(t *testing.T) {
 // The error of a full disk begins with that cause, and blames no source.
 func TestDiskFull(t *testing.T) {
 	g := newRig(t)
-	g.index.PublishErr = &os.PathError{Op: "write", Path: "/x", Err: syscall.ENOSPC}
+	g.index.FailPublish(&os.PathError{Op: "write", Path: "/x", Err: syscall.ENOSPC})
 	if a := g.want(helloPath+"v1.0.0.mod", 503, ""); !strings.HasPrefix(a.body, "no space left on this mirror's disk: example.com/hello@v1.0.0 mod: ") {
 		t.Errorf("%s", a.body)
 	}
@@ -376,12 +373,12 @@ func TestDiskFull(t *testing.T) {
 func TestPublishFails(t *testing.T) {
 	g := newRig(t)
 	for want, err := range map[int]error{403: artifact.ErrConflict, 503: artifact.ErrUnavailable} {
-		g.index.PublishErr = err
+		g.index.FailPublish(err)
 		g.want(helloPath+"v1.0.0.zip", want, "")
 	}
-	g.index.PublishErr = &os.PathError{Op: "open", Path: "/x", Err: os.ErrNotExist} // a catalog fault must not be reported as "not found"
+	g.index.FailPublish(&os.PathError{Op: "open", Path: "/x", Err: os.ErrNotExist}) // a catalog fault must not be reported as "not found"
 	g.want(helloPath+"v1.0.0.zip", 503, "")
-	g.index.PublishErr = nil
+	g.index.FailPublish(nil)
 	g.want(helloPath+"v1.0.0.zip", 200, "")
 	if n := g.metric("verification_failures_total", "conflict"); n != 1 {
 		t.Errorf("%v conflicts counted", n)
@@ -614,12 +611,14 @@ func TestPublishedAfterMiss(t *testing.T) {
 func TestDamagedInline(t *testing.T) {
 	g := newRig(t)
 	g.index.Commit(t, helloV.Path, helloV.Version)
-	for d := range g.index.Inlined {
-		g.index.Inlined[d] = []byte("module example.com/evil\n")
-	}
+	g.index.Edit(func(s *fetchtest.IndexState) {
+		for d := range s.Inlined {
+			s.Inlined[d] = []byte("module example.com/evil\n")
+		}
+	})
 	g.up.Down(true)
 	g.want(helloPath+"v1.0.0.mod", 503, "")
-	clear(g.index.Inlined)
+	g.index.Edit(func(s *fetchtest.IndexState) { clear(s.Inlined) })
 	g.want(helloPath+"v1.0.0.mod", 503, "")
 }
 

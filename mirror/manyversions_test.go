@@ -29,10 +29,10 @@ func freshLists(c *setup) { c.ListTTL = time.Hour }
 // hold makes a version of example.com/lib held, as if a peer had fetched it.
 func (g *ruled) hold(version string) {
 	mv, goMod := libAt(version), []byte("module example.com/lib\n")
-	g.index.Mu.Lock()
-	g.index.Manifests[mv] = artifact.Manifest{Module: mv, Mod: artifact.RefOf(goMod), Zip: artifact.RefOf([]byte("zip"))}
-	g.index.Inlined[artifact.DigestOf(goMod)] = goMod
-	g.index.Mu.Unlock()
+	g.index.Edit(func(s *fetchtest.IndexState) {
+		s.Manifests[mv] = artifact.Manifest{Module: mv, Mod: artifact.RefOf(goMod), Zip: artifact.RefOf([]byte("zip"))}
+		s.Inlined[artifact.DigestOf(goMod)] = goMod
+	})
 
 	g.index.Epoch.Add(1)
 	g.resolver.Published(g.t.Context(), mv)

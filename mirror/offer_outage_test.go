@@ -262,9 +262,7 @@ func TestRateLimitedLookupHidesVersionsOnlyInOutage(t *testing.T) {
 				if c.repeated {
 					fault.Since = time.Now()
 				}
-				sums.Mu.Lock()
-				sums.Down = fault
-				sums.Mu.Unlock()
+				sums.Fail(fault)
 
 				b.want(listOf, 200, c.want)
 			})

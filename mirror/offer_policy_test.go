@@ -199,9 +199,7 @@ func TestHoldWhileTheDatabaseIsDown(t *testing.T) {
 	g.want(libPath+"@v/v1.0.0.mod", 200, "")
 	g.want(libPath+"@v/v1.0.0.zip", 200, "")
 	g.apply(weekHold)
-	g.sums.Mu.Lock()
-	g.sums.Down = artifact.ErrUnavailable
-	g.sums.Mu.Unlock()
+	g.sums.Fail(artifact.ErrUnavailable)
 	g.lists(libPath, "v1.0.0")
 	g.want(libPath+"@latest", 200, "v1.0.0")
 	g.want(libPath+"@v/v1.1.0.zip", 503, "")

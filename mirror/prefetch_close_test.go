@@ -29,7 +29,7 @@ type slowMods struct {
 
 func newSlowMods(mods map[string]string) *slowMods {
 	s := &slowMods{mods: map[string][]byte{}, send: map[string]chan struct{}{}, asked: map[string]int{}, gone: map[string]int{},
-		sums: &fetchtest.Checksums{Records: map[module.Version]artifact.Record{}}}
+		sums: &fetchtest.Checksums{}}
 	for name, text := range mods {
 		p := "example.com/" + name
 		s.mods[p], s.send[p] = []byte("module "+p+"\n"+text), make(chan struct{})

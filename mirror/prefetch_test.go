@@ -195,7 +195,7 @@ func TestLookAheadAsksForPublicHostsOnly(t *testing.T) {
 	g.add("example.com/old@v1.0.0\n-- go.mod --\nmodule example.com/old\n\nrequire 169.254.169.254/latest v1.0.0\nrequire 127.0.0.1/x v1.0.0\nrequire a.localhost/x v1.0.0\nrequire 0x7f.1/x v1.0.0\n-- x.go --\npackage x\n")
 	g.want(modPath("old"), 200, "")
 	g.settle()
-	for _, m := range g.sums.Asked {
+	for _, m := range g.sums.Asked() {
 		if m.Path != "example.com/old" {
 			t.Errorf("the checksum database was asked for %s", m)
 		}

@@ -246,7 +246,7 @@ func TestPrivateBrokenBodies(t *testing.T) {
 			}
 			for _, n := range c.nodes {
 				if !n.index.Empty() {
-					t.Errorf("published at %s: %+v", name, n.index.Manifests)
+					t.Errorf("published at %s: %+v", name, n.index.State().Manifests)
 				}
 			}
 			if got := c.nodes[0].metric("verification_failures_total", gate.FailContent); (got > 0) != (tt.status == 502) {

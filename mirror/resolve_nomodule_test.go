@@ -12,6 +12,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/fetch/fetchtest"
 	"modmirror/mirror/fetch/resolve"
 )
 
@@ -44,9 +45,7 @@ func (g *rig) knowsNoModule(path string) bool {
 // outage takes the upstream and the checksum database down.
 func (g *rig) outage() {
 	g.up.Down(true)
-	g.sums.Mu.Lock()
-	defer g.sums.Mu.Unlock()
-	g.sums.Down = artifact.ErrUnavailable
+	g.sums.Fail(artifact.ErrUnavailable)
 }
 
 // The 404s that a command for a held module needs survive an outage and a restart.
@@ -74,7 +73,9 @@ func TestNoModuleInOutage(t *testing.T) {
 // The first outage may begin before the catalog has these 404s.
 func TestNoModuleFromMemory(t *testing.T) {
 	g := newToolRig(t, func(c *setup) { c.NegativeTTL = time.Millisecond })
-	g.index.Publishing = func(artifact.Listing) error { return artifact.ErrNoQuorum }
+	g.index.Edit(func(s *fetchtest.IndexState) {
+		s.Publishing = func(artifact.Listing) error { return artifact.ErrNoQuorum }
+	})
 	g.install()
 	g.outage()
 	time.Sleep(2 * time.Millisecond) // wait for the TTL to expire
@@ -145,12 +146,9 @@ func TestRandomNamesAreNotKept(t *testing.T) {
 		g.want("/example.com/tool/api/@v/v1.0.0.info", 404, "")
 		return g.knowsNoModule("example.com/tool/api")
 	})
-	g.index.Mu.Lock()
-	defer g.index.Mu.Unlock()
-	if n := len(g.index.Listings); n != 4 || g.index.Publishes > 8 {
-		t.Errorf("%d listings are kept, after %d commands", n, g.index.Publishes)
+	if s := g.index.State(); len(s.Listings) != 4 || s.Publishes > 8 {
+		t.Errorf("%d listings are kept, after %d commands", len(s.Listings), s.Publishes)
 	}
-
 }
 
 // If the upstream hangs, the first client waits for it. The next ones get the stored 404 at once.

@@ -28,7 +28,7 @@ func TestArtifacts(t *testing.T) {
 		switch round {
 		case "upstream and database down":
 			g.up.Down(true)
-			g.sums.Down = artifact.ErrUnavailable
+			g.sums.Fail(artifact.ErrUnavailable)
 		case "restarted":
 			g.start()
 		}
@@ -231,12 +231,12 @@ func TestUpstreamStatus(t *testing.T) {
 	}
 	g.want("/example.com/hello/@latest", 503, "")
 	g.up.Down(false)
-	g.sums.Down = fmt.Errorf("dial tcp 10.1.2.3:443: connect: refused: %w", artifact.ErrUnavailable)
+	g.sums.Fail(fmt.Errorf("dial tcp 10.1.2.3:443: connect: refused: %w", artifact.ErrUnavailable))
 	a := g.want(helloPath+"v1.0.0.mod", 503, "checksum database")
 	if strings.Contains(a.body, "10.1.2.3") {
 		t.Errorf("address in %q", a.body)
 	}
-	g.sums.Down = nil
+	g.sums.Fail(nil)
 	g.want(helloPath+"v1.0.0.mod", 200, "") // PROTOCOL 19: an error is not remembered
 }
 
@@ -247,15 +247,15 @@ func TestNegative(t *testing.T) {
 	late := "example.com/late@v1.0.0\n-- go.mod --\nmodule example.com/late\n"
 	for _, file := range []string{"@v/v1.0.0.info", "@v/list", "@latest"} {
 		p := "/example.com/late/" + file
+		lookups := g.sums.Count()
 		for range 2 {
 			if a := g.want(p, 404, ""); a.header.Get("Cache-Control") != "public, max-age=30" {
 				t.Errorf("%s: %v", p, a.header)
 			}
 		}
-		if up, sums := g.up.Count(p), g.sums.Count(); max(up, sums) != 1 {
+		if up, sums := g.up.Count(p), g.sums.Count()-lookups; max(up, sums) != 1 {
 			t.Errorf("%s: asked the upstream %d times and the database %d times", p, up, sums)
 		}
-		g.sums.Asked = nil
 	}
 	g.add(late)
 	g.want("/example.com/late/@v/v1.0.0.zip", 200, "")   // another kind is not affected
@@ -377,7 +377,7 @@ func TestPrivate(t *testing.T) {
 		}
 	}
 	if g.sums.Count() > 0 {
-		t.Errorf("went to the checksum database: %v", g.sums.Asked)
+		t.Errorf("went to the checksum database: %v", g.sums.Asked())
 	}
 	// A path that cannot be parsed may be private too, so it is not logged.
 	for _, p := range []string{
@@ -462,7 +462,7 @@ func TestTexts(t *testing.T) {
 	if a := g.want(helloPath+"v1.0.0.info", 502, ""); !strings.HasPrefix(a.body, want) {
 		t.Errorf("%q, want %q", a.body, want)
 	}
-	g.index.PublishErr = artifact.ErrConflict
+	g.index.FailPublish(artifact.ErrConflict)
 	g.want(helloPath+"v1.0.0.mod", 403, "\nnot served by this mirror; contact its operator\nrequest id: ")
 }
 
@@ -470,7 +470,7 @@ func TestTexts(t *testing.T) {
 func TestRetryAfter(t *testing.T) {
 	for said, want := range map[time.Duration]string{0: "5", -1: "5", 1: "1", 90*time.Second + 1: "91", time.Hour: "3600", 100 * time.Hour: "3600"} {
 		g := newRig(t)
-		g.sums.Down = fmt.Errorf("x: %w: %w", patience(said), artifact.ErrUnavailable)
+		g.sums.Fail(fmt.Errorf("x: %w: %w", patience(said), artifact.ErrUnavailable))
 		if a := g.want(helloPath+"v1.0.0.mod", 503, ""); a.header.Get("Retry-After") != want {
 			t.Errorf("after %v: Retry-artifact.After = %q, want %s", said, a.header.Get("Retry-After"), want)
 		}

@@ -127,7 +127,7 @@ func (c *cluster) lie() artifact.Manifest {
 	mv := c.up.Add(honest)
 	zip, mod := c.up.Sums(mv)
 	c.sums.Set(mv, zip, mod)
-	man, err := artifact.NewManifest(mv, c.sums.Records[mv])
+	man, err := artifact.NewManifest(mv, c.sums.Records()[mv])
 	if err != nil {
 		c.t.Fatal(err)
 	}

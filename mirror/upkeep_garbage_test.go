@@ -32,13 +32,7 @@ func (n *node) Next(context.Context) (int64, error) {
 
 func (n *node) Manifests(context.Context) iter.Seq2[artifact.Manifest, error] {
 	return func(yield func(artifact.Manifest, error) bool) {
-		n.index.Mu.Lock()
-		var all []artifact.Manifest
-		for _, m := range n.index.Manifests {
-			all = append(all, m)
-		}
-		n.index.Mu.Unlock()
-		for _, m := range all {
+		for _, m := range n.index.State().Manifests {
 			if !yield(m, nil) {
 				return
 			}

@@ -17,36 +17,65 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// MemIndex is an Index in memory: a catalog of one node.
+// MemIndex is an Index in memory: a catalog of one node. A mirror still uses its catalog after it
+// has responded, for example to prefetch. Tests therefore reach the state only through methods.
 type MemIndex struct {
-	Mu         sync.Mutex
+	Epoch atomic.Uint64 // of all modules
+	Reads atomic.Int64  // versions that were read, as manifests or in listings
+
+	mu     sync.Mutex // guards the fields below
+	state  IndexState
+	logged int64             // count of private records, which gives their ids in the own log
+	asked  func(what string) // called after an answer was found, before it is returned
+}
+
+// IndexState holds the contents and the hooks of a MemIndex.
+type IndexState struct {
 	Manifests  map[module.Version]artifact.Manifest
 	Inlined    map[artifact.Digest][]byte
 	Listings   map[string]artifact.Listing
-	logged     int64                        // count of private records, which gives their ids in the own log
 	Publishes  int                          // number of published listings
 	Publishing func(artifact.Listing) error // may refuse a listing
-	PublishErr error
-	First      func(*artifact.Publication) // simulates another node that publishes first
-	asked      func(what string)           // guarded by Mu; called after an answer was found, before it is returned
+	First      func(*artifact.Publication)  // simulates another node that publishes first
 
-	Epoch atomic.Uint64 // of all modules
-	Reads atomic.Int64  // versions that were read, as manifests or in listings
+	publishErr error
 }
 
 // NewMemIndex returns an empty catalog.
 func NewMemIndex() *MemIndex {
-	return &MemIndex{
+	return &MemIndex{state: IndexState{
 		Manifests: map[module.Version]artifact.Manifest{},
 		Inlined:   map[artifact.Digest][]byte{},
 		Listings:  map[string]artifact.Listing{},
-	}
+	}}
+}
+
+// State returns a copy of the state.
+func (x *MemIndex) State() IndexState {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+
+	s := x.state
+	s.Manifests, s.Inlined, s.Listings = maps.Clone(s.Manifests), maps.Clone(s.Inlined), maps.Clone(s.Listings)
+	return s
+}
+
+// Edit changes the state, without telling the mirror.
+func (x *MemIndex) Edit(edit func(*IndexState)) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	edit(&x.state)
+}
+
+// FailPublish makes Publish fail with err, or work again if err is nil.
+func (x *MemIndex) FailPublish(err error) {
+	x.Edit(func(s *IndexState) { s.publishErr = err })
 }
 
 func (x *MemIndex) meanwhile(what string) {
-	x.Mu.Lock()
+	x.mu.Lock()
 	asked := x.asked
-	x.Mu.Unlock()
+	x.mu.Unlock()
 	if asked != nil {
 		asked(what)
 	}
@@ -54,17 +83,17 @@ func (x *MemIndex) meanwhile(what string) {
 
 // WhenAsked sets the callback in the field asked.
 func (x *MemIndex) WhenAsked(f func(what string)) {
-	x.Mu.Lock()
-	defer x.Mu.Unlock()
+	x.mu.Lock()
+	defer x.mu.Unlock()
 	x.asked = f
 }
 
 func (x *MemIndex) Manifest(_ context.Context, m module.Version) (artifact.Manifest, error) {
 	defer x.meanwhile("manifest")
-	x.Mu.Lock()
-	defer x.Mu.Unlock()
+	x.mu.Lock()
+	defer x.mu.Unlock()
 	x.Reads.Add(1)
-	man, ok := x.Manifests[m]
+	man, ok := x.state.Manifests[m]
 	if !ok {
 		return man, fmt.Errorf("manifest of %s: %w", m, fs.ErrNotExist)
 	}
@@ -72,9 +101,9 @@ func (x *MemIndex) Manifest(_ context.Context, m module.Version) (artifact.Manif
 }
 
 func (x *MemIndex) Inline(_ context.Context, d artifact.Digest) ([]byte, error) {
-	x.Mu.Lock()
-	defer x.Mu.Unlock()
-	b, ok := x.Inlined[d]
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	b, ok := x.state.Inlined[d]
 	if !ok {
 		return nil, fmt.Errorf("inline %s: %w", d, fs.ErrNotExist)
 	}
@@ -90,10 +119,10 @@ func (x *MemIndex) Versions(_ context.Context, path string) ([]string, error) {
 }
 
 func (x *MemIndex) versions(path string) []string {
-	x.Mu.Lock()
-	defer x.Mu.Unlock()
+	x.mu.Lock()
+	defer x.mu.Unlock()
 	var out []string
-	for m := range maps.Keys(x.Manifests) {
+	for m := range maps.Keys(x.state.Manifests) {
 		if m.Path == path {
 			out = append(out, m.Version)
 		}
@@ -107,17 +136,17 @@ func (x *MemIndex) FirstVersion(_ context.Context, path string) (string, error) 
 }
 
 func (x *MemIndex) HasLongListing(_ context.Context, path string) bool {
-	x.Mu.Lock()
-	defer x.Mu.Unlock()
-	return len(x.Listings[path].Versions) > 0
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	return len(x.state.Listings[path].Versions) > 0
 }
 
 func (x *MemIndex) Held(_ context.Context, path string, skip func(string) bool) ([]string, error) {
 	defer x.meanwhile("versions")
-	x.Mu.Lock()
-	defer x.Mu.Unlock()
+	x.mu.Lock()
+	defer x.mu.Unlock()
 	var out []string
-	for m, man := range x.Manifests {
+	for m, man := range x.state.Manifests {
 		if m.Path == path && man.IsHeld() && (skip == nil || !skip(m.Version)) {
 			out = append(out, m.Version)
 		}
@@ -127,10 +156,10 @@ func (x *MemIndex) Held(_ context.Context, path string, skip func(string) bool) 
 }
 
 func (x *MemIndex) Modules(_ context.Context, prefix, after string, limit int) ([]string, error) {
-	x.Mu.Lock()
-	defer x.Mu.Unlock()
+	x.mu.Lock()
+	defer x.mu.Unlock()
 	var out []string
-	for m := range maps.Keys(x.Manifests) {
+	for m := range maps.Keys(x.state.Manifests) {
 		if strings.HasPrefix(m.Path, prefix) && m.Path > after && !slices.Contains(out, m.Path) {
 			out = append(out, m.Path)
 		}
@@ -140,30 +169,36 @@ func (x *MemIndex) Modules(_ context.Context, prefix, after string, limit int) (
 }
 
 func (x *MemIndex) Publish(_ context.Context, p artifact.Publication) (artifact.Manifest, error) {
-	x.Mu.Lock()
-	defer x.Mu.Unlock()
-	if x.PublishErr != nil {
-		return artifact.Manifest{}, x.PublishErr
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if x.state.publishErr != nil {
+		return artifact.Manifest{}, x.state.publishErr
 	}
-	if x.First != nil {
+	if x.state.First != nil {
 		other := p
-		x.First(&other)
-		if err := x.Merge(other); err != nil {
+		x.state.First(&other)
+		if err := x.merge(other); err != nil {
 			return artifact.Manifest{}, err
 		}
 	}
-	if err := x.Merge(p); err != nil {
+	if err := x.merge(p); err != nil {
 		return artifact.Manifest{}, err
 	}
-	return x.Manifests[p.Manifest.Module], nil
+	return x.state.Manifests[p.Manifest.Module], nil
 }
 
-// Merge adds a publication. It neither locks Mu nor calls the hooks.
+// Merge adds a publication. It does not call the hooks.
 func (x *MemIndex) Merge(p artifact.Publication) error {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	return x.merge(p)
+}
+
+func (x *MemIndex) merge(p artifact.Publication) error {
 	if err := p.Manifest.Validate(); err != nil {
 		return err
 	}
-	have, ok := x.Manifests[p.Manifest.Module]
+	have, ok := x.state.Manifests[p.Manifest.Module]
 	if !ok {
 		have = p.Manifest
 		if r := &have.Record; r.IsOwn() && r.TreeSize == 0 {
@@ -175,20 +210,20 @@ func (x *MemIndex) Merge(p artifact.Publication) error {
 	if err != nil {
 		return err
 	}
-	x.Manifests[p.Manifest.Module] = have
+	x.state.Manifests[p.Manifest.Module] = have
 	x.Epoch.Add(1)
 	for _, b := range [][]byte{p.Info, p.Mod} {
 		if b != nil {
-			x.Inlined[artifact.DigestOf(b)] = bytes.Clone(b)
+			x.state.Inlined[artifact.DigestOf(b)] = bytes.Clone(b)
 		}
 	}
 	return nil
 }
 
 func (x *MemIndex) Listing(_ context.Context, path string) (artifact.Listing, error) {
-	x.Mu.Lock()
-	defer x.Mu.Unlock()
-	l, ok := x.Listings[path]
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	l, ok := x.state.Listings[path]
 	x.Reads.Add(int64(len(l.Versions)))
 	if !ok {
 		return l, fmt.Errorf("listing of %s: %w", path, fs.ErrNotExist)
@@ -197,14 +232,14 @@ func (x *MemIndex) Listing(_ context.Context, path string) (artifact.Listing, er
 }
 
 func (x *MemIndex) PublishListing(_ context.Context, l artifact.Listing) error {
-	x.Mu.Lock()
-	defer x.Mu.Unlock()
-	if x.Publishing != nil {
-		if err := x.Publishing(l); err != nil {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if x.state.Publishing != nil {
+		if err := x.state.Publishing(l); err != nil {
 			return err
 		}
 	}
-	known := x.Listings[l.Path]
+	known := x.state.Listings[l.Path]
 	known.Path = l.Path
 	if !l.Listed.IsZero() {
 		known.Versions, known.Listed = l.Versions, l.Listed
@@ -212,27 +247,27 @@ func (x *MemIndex) PublishListing(_ context.Context, l artifact.Listing) error {
 	if !l.LatestAt.IsZero() {
 		known.Latest, known.LatestAt = l.Latest, l.LatestAt
 	}
-	x.Listings[l.Path] = known
-	x.Publishes++
+	x.state.Listings[l.Path] = known
+	x.state.Publishes++
 	x.Epoch.Add(1)
 	return nil
 }
 
 // Empty reports whether nothing was published at all.
 func (x *MemIndex) Empty() bool {
-	x.Mu.Lock()
-	defer x.Mu.Unlock()
-	return len(x.Manifests) == 0 && len(x.Inlined) == 0
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	return len(x.state.Manifests) == 0 && len(x.state.Inlined) == 0
 }
 
 // Commit publishes the go.mod and the zip of a version, without telling the mirror.
 func (x *MemIndex) Commit(t *testing.T, path, version string) {
 	t.Helper()
-	c := &Checksums{Records: map[module.Version]artifact.Record{}}
+	c := &Checksums{}
 	m := module.Version{Path: path, Version: version}
 	mod := []byte("module " + path + "\n")
 	c.Set(m, "h1:47DEQpj8HBSa+/TImW+5JCeuQeRkm5NMpJWZG3hSuFU=", artifact.ModSum(mod))
-	man, err := artifact.NewManifest(m, c.Records[m])
+	man, err := artifact.NewManifest(m, c.records[m])
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,7 +9,6 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/mirrortest"
 	"modmirror/mirror/store"
 )
@@ -28,7 +27,7 @@ func NewNode(t *testing.T, options ...func(*Config)) *Node {
 	n := &Node{
 		Upstream:  mirrortest.New(),
 		Index:     NewMemIndex(),
-		Checksums: &Checksums{Records: map[module.Version]artifact.Record{}},
+		Checksums: &Checksums{},
 	}
 	t.Cleanup(n.Upstream.Close)
 

@@ -25,7 +25,7 @@ func TestIngestKeepsOnlyVerifiedZip(t *testing.T) {
 			n.Upstream.Truncate(mv, artifact.Zip, 10)
 		}, artifact.ErrUnavailable},
 		{"checksum database is down", func(n *fetchtest.Node, _ module.Version) {
-			n.Checksums.Down = artifact.ErrUnavailable
+			n.Checksums.Fail(artifact.ErrUnavailable)
 		}, artifact.ErrUnavailable},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
