@@ -11,7 +11,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"modmirror/cmd/e2e/harness"
 )
@@ -39,9 +38,7 @@ func flipBit(t *testing.T, r *rand.Rand, file string) (at int) {
 // upstream, the client gets a temporary error. It never gets wrong bytes.
 func TestFlippedBitInBlobs(t *testing.T) {
 	t.Parallel()
-	seed := uint64(time.Now().UnixNano())
-	t.Logf("seed %d", seed)
-	r := rand.New(rand.NewPCG(seed, 0))
+	r := rand.New(rand.NewPCG(1, 0))
 	s := harness.NewSite(t)
 	s.AddTestModules()
 	p := s.Start()

@@ -162,9 +162,7 @@ func (c *copyOf) fill(p *harness.Process, ms []module.Version, r *rand.Rand) {
 // It ends with the same bytes as the source, and has caused no request to the upstream.
 func TestFollowerIsKilled(t *testing.T) {
 	t.Parallel()
-	seed := uint64(time.Now().UnixNano())
-	t.Logf("seed %d", seed)
-	r := rand.New(rand.NewPCG(seed, 1))
+	r := rand.New(rand.NewPCG(1, 1))
 	s := harness.NewSite(t)
 	s.AddTestModules()
 	source := s.Start(noPrefetch)

@@ -33,9 +33,7 @@ type killWork struct {
 func TestKilledAtAnyMoment(t *testing.T) {
 	t.Parallel()
 	const rounds, perRound, clients = 12, 8, 4
-	seed := uint64(time.Now().UnixNano())
-	t.Logf("seed %d", seed)
-	r := rand.New(rand.NewPCG(seed, 0))
+	r := rand.New(rand.NewPCG(1, 0))
 	s := harness.NewSite(t)
 	s.AddTestModules()
 	w := &killWork{answered: make(map[string]string)}

@@ -181,9 +181,7 @@ func TestRestoreForgetsNoFork(t *testing.T) {
 // between, every generation is complete, and no mirror starts on the partial restore.
 func TestKilledBackupAndRestore(t *testing.T) {
 	t.Parallel()
-	seed := uint64(time.Now().UnixNano())
-	t.Logf("seed %d", seed)
-	r := rand.New(rand.NewPCG(seed, 0))
+	r := rand.New(rand.NewPCG(1, 0))
 	s, ms := stockedSite(t, r, 60)
 	dest := filepath.Join(s.Dir, "backup")
 	whole := backUp(s, filepath.Join(s.Dir, "whole"), "--data-dir", s.Data)

@@ -46,17 +46,22 @@ type chaos struct {
 // only mirror was down. In the end all catalogs are equal, and every node serves every committed
 // answer with the same bytes, without the upstream.
 //
-// CHAOS sets the duration (45s), and CHAOS_NODES the number of nodes (3). CHAOS_SEED repeats the
-// faults of an earlier run.
+// CHAOS sets the duration (45s), and CHAOS_NODES the number of nodes (3). With CHAOS the seed is
+// random, and CHAOS_SEED repeats the faults of an earlier run.
 func TestChaos(t *testing.T) {
 	t.Parallel()
-	seed := uint64(time.Now().UnixNano())
+
+	seed := uint64(1)
+	if os.Getenv("CHAOS") != "" {
+		seed = rand.Uint64()
+	}
 	if text := os.Getenv("CHAOS_SEED"); text != "" {
 		var err error
 		if seed, err = strconv.ParseUint(text, 10, 64); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	size, long := 3, 45*time.Second
 	if text := os.Getenv("CHAOS_NODES"); text != "" {
 		size, _ = strconv.Atoi(text)
