@@ -216,7 +216,7 @@ groups:
         annotations:
           summary: The cluster refuses {{ $labels.instance }}
           runbook_url: docs/cluster.md#reasons-for-a-refusal
-      # Refusals for a few seconds are normal while nodes start.
+      # The class is the reason for the refusal. Refusals for a few seconds are normal while nodes start.
       - alert: ModmirrorPeersRefused
         expr: sum by (job, class) (increase(modmirror_peer_refusals_total[10m])) > 0
         for: 15m
@@ -514,7 +514,8 @@ groups:
         annotations:
           summary: The bucket lacks commits or blobs; modmirror cluster status describes them
           runbook_url: docs/storage.md#faults-of-the-bucket
-      # This does not resolve itself. Two clusters may be serving the same clients.
+      # The backup does not resume until an operator decides which cluster writes to the bucket.
+      # Two clusters may be serving the same clients.
       - alert: ModmirrorBucketForeign
         expr: max by (job) (modmirror_problems{kind="bucket-owner"}) > 0
         for: 1m

@@ -212,7 +212,7 @@ func unbindCommand() *cobra.Command {
 	var yes bool
 	cmd := &cobra.Command{
 		Use:   "unbind",
-		Short: "Keep signing after the bucket or its records are lost",
+		Short: "Keep signing checksums after the bucket or the records in it are lost",
 		Long: `With --own-sumdb-bucket, the private checksum database signs only what is in its bucket. If that
 bucket is lost permanently, or has lost the records, this command lets signing continue under the
 same GOSUMDB. Nodes with --own-sumdb-bucket then write all records to their current --bucket.

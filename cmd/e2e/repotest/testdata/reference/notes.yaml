@@ -25,12 +25,14 @@ settings:
   oidc: See [OIDC](access.md#oidc).
   trusted-proxies: See [load balancers](clients-and-balancers.md#behind-a-balancer).
   not-found-ttl: A [new git tag](private-modules.md#release-a-version) of a private module is available within 5 s regardless.
-  no-look-ahead: Metrics call this *look-ahead*.
+  no-look-ahead: Metric names call [prefetch](how-it-works.md#prefetch) *look-ahead*.
   bootstrap-expect: With `0`, the node runs alone, or joins a cluster with `--join`.
   join: "`dns:` uses all addresses of the name. The node retries until one responds."
   cluster-token-file: The file needs the mode 0600. `modmirror cluster token --new` creates a token.
   peer-listen: It carries Raft, blobs and commands, over mutual TLS 1.3.
-  advertise: Set it with NAT, containers or several networks.
+  advertise: Set it if the detected address is wrong, as it can be with NAT, containers or several networks.
+  voters: Further nodes join as nonvoters, which store and serve modules but do not vote.
+  on-quorum-loss: "`passthrough` serves them, and commits them [when the quorum returns](cluster.md#without-a-quorum). `fail` returns the 503."
   peer-ca: Also called `--tls-ca`.
   peer-cert: It must allow both server and client use. Also called `--tls-cert`.
   peer-key: Also called `--tls-key`.
@@ -46,6 +48,9 @@ settings:
   follow-limit: At least `64KiB`, or `0` for no limit. Client requests are not slowed.
   edge: The manual describes [edges](remote-sites.md#run-an-edge).
   edge-token-file: "`modmirror edge` calls it `--token-file`."
+  offline-tokens: >-
+    A known token is one that the edge has accepted before. The time counts from the
+    [last contact](remote-sites.md#when-the-primary-is-unreachable).
   low-disk: A percentage also applies to free inodes.
   exit-on-disk-fault: A leader first transfers the leadership.
   scrub-every: See [the scrub](storage.md#scrub).
@@ -55,7 +60,8 @@ settings:
   uncompressed-size: See [faster downloads](clients-and-balancers.md#faster-downloads).
   bucket: >-
     See [buckets](storage.md#add-a-bucket). Commands that take an `s3://` address also have `--bucket-endpoint` and the flags below it.
-  bucket-read-only: See [which cluster writes to a bucket](backup-and-recovery.md#who-writes-to-a-prefix).
+  own-sumdb-bucket: Clients can then keep their GOSUMDB [after a restore](checksum-database.md#survive-a-restore).
+  bucket-read-only: Signing refers to the private checksum database. See [which cluster writes to a bucket](backup-and-recovery.md#who-writes-to-a-prefix).
   bucket-endpoint: Without it, the node reads `AWS_ENDPOINT_URL_S3`, `AWS_ENDPOINT_URL`, or `endpoint_url` of the AWS profile.
   bucket-region: Without it, the node reads `AWS_REGION`, `AWS_DEFAULT_REGION`, or `region` of the profile.
   bucket-ca-file: Without the flag and the variable, the node reads `ca_bundle` of the profile.
@@ -64,6 +70,7 @@ settings:
   own-sumdb-key-file: It turns on [the database](checksum-database.md). The node reads the file at its start and at a reload.
   own-sumdb-witness: Commas also separate [witnesses](checksum-database.md#witnesses). The URL may have a password.
   ledger-keep: For each row of the [ledger](policy.md#the-ledger), the time counts from its last request.
+  refusals-to: The node sends a [notification](policy.md#send-refusals-elsewhere) when the policy refuses a download.
   ledger-size: 64 MB hold about a million rows.
   no-malware-blocks: Set it on all nodes or on none. See [malware](policy.md#malware).
   malware-recheck: >-
@@ -91,7 +98,9 @@ metrics:
     `unchanged` (the original is barely compressed, or would grow too large), `fallback` (the original was sent because repacking failed),
     and `damaged` (the cached copy was corrupt).
   modmirror_mirror_ingest_seconds: An ingest is the download, verification and commit of a new file. See [the stages](troubleshooting.md#responses-are-slow).
-  modmirror_mirror_look_ahead_total: It is useful if a client requests it within 10 minutes.
+  modmirror_mirror_look_ahead_total: >-
+    It is `useful` if a client requests it within 10 minutes. The label `end` has the result. The other results are
+    `fetched`, `failed`, `held` (already stored) and `dropped` (discarded without a fetch).
   modmirror_replicate_conflicts: Each had [other hashes than the stored version](troubleshooting.md#a-conflict).
   modmirror_replicate_frozen_databases: The mirror accepts no new versions from them until you [acknowledge the fork](troubleshooting.md#a-checksum-database-has-forked).
   modmirror_own_sumdb_behind: These versions are stored, but have no record in the database yet.
@@ -100,12 +109,19 @@ metrics:
   modmirror_blobs_unproven: It remains for older dashboards.
   modmirror_blobs_unproven_bytes: It remains for older dashboards.
   modmirror_blobs_held_leaves: If it equals `modmirror_replicate_leaves`, the node has caught up.
-  modmirror_cluster_under_replicated_blobs: It is a range, because nodes report how many blobs they lack, but not which.
+  modmirror_cluster_under_replicated_blobs: >-
+    It is a range, because nodes report how many blobs they lack, but not which.
+    `bound` is `least` or `most`, and `missing_in` is `member` or `zone`.
+  modmirror_peer_refusals_total: >-
+    `dialed` is `here` if this node opened the connection, and otherwise `there`. `class` is [the reason](cluster.md#reasons-for-a-refusal).
+  modmirror_replicate_commands_total: A command is one requested change, such as adding a version or a token.
+  modmirror_replicate_entry_bytes: An entry of the Raft log holds a batch of commands.
+  modmirror_replicate_wan_profile: That profile has [longer timeouts](cluster.md#raft-timing), for voters that are far apart.
   modmirror_room_kept_total: Before it evicts a zip, the mirror checks that it could fetch it again.
   modmirror_sumdb_tiles_behind: The node needs these tiles to serve checksum lookups for those versions offline.
   modmirror_replicate_clock_ahead_seconds: A large value means that [the nodes' clocks differ](troubleshooting.md#clocks-differ), or did earlier.
   modmirror_replicate_refused: For example, it was removed, or its release is too old. See [the reasons](cluster.md#reasons-for-a-refusal).
-  modmirror_cluster_roots_differ: The root is a hash of the catalog, so a node has [diverged](troubleshooting.md#a-node-has-diverged).
+  modmirror_cluster_roots_differ: The root is a hash of the catalog, so a difference means that a node has [diverged](troubleshooting.md#a-node-has-diverged).
   modmirror_problems: See [the kinds](#problems).
   modmirror_mirror_requests_total: The class `page` includes health checks. The outcomes are those of the [access log](#access-log-fields).
   modmirror_bucket_reads_total: "`lost`, `damaged` and `failed` indicate errors."
