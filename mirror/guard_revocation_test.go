@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -136,6 +137,34 @@ func TestWaitingRequestSucceedsOnceItsNodeHasCaughtUp(t *testing.T) {
 	}
 
 	g.want("/example.com/plans/@v/v1.0.0.zip", 200, "")
+}
+
+// uncheckedPaths is an Access that accepts each login, but cannot check the permission for a path.
+type uncheckedPaths struct{}
+
+func (uncheckedPaths) May(_ *http.Request, modulePath string) error {
+	if modulePath == "" {
+		return nil
+	}
+	return artifact.ErrUnavailable
+}
+
+// If the page only omitted the private version, a follower would continue after the public one.
+func TestFeedFailsIfPermissionCannotBeChecked(t *testing.T) {
+	entries, err := private.New(private.Entry{Match: "example.com/plans", Served: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	changes := newMemFeed()
+	changes.add("example.com/plans", time.Second)
+	changes.add("example.com/public", time.Second)
+	g := newRig(t, func(c *setup) { c.Private, c.Access, c.Feed = entries, uncheckedPaths{}, changes })
+
+	if a := g.want("/index?private=1", 503, "cannot be checked"); strings.Contains(a.body, "plans") {
+		t.Errorf("the error names the private module: %q", a.body)
+	}
+	g.want("/index", 200, "example.com/public")
 }
 
 // waitingFeed signals when a client is about to wait for a change.

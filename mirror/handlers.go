@@ -103,6 +103,13 @@ func (m *Mirror) serveFeed(w *response, r *http.Request, pages *feed.Pages) erro
 		return artifact.BadRequest("%v", err)
 	}
 
+	// A follower never returns to a version that a page has omitted, so a failed check fails the page.
+	checkFailed := false
+	permits := func(err error) bool {
+		checkFailed = checkFailed || errors.Is(err, artifact.ErrUnavailable)
+		return err == nil
+	}
+
 	mayRead := func(string) bool { return false }
 	if q.Private {
 		if err := m.logIn(&w.reader, ""); err != nil {
@@ -110,7 +117,7 @@ func (m *Mirror) serveFeed(w *response, r *http.Request, pages *feed.Pages) erro
 		}
 		mayRead = func(modulePath string) bool {
 			_, err := m.guard.MayRead(r, modulePath)
-			return err == nil
+			return permits(err)
 		}
 	}
 
@@ -119,7 +126,7 @@ func (m *Mirror) serveFeed(w *response, r *http.Request, pages *feed.Pages) erro
 	if q.Private {
 		ctx = offer.WithAliasRight(ctx, func(modulePath string, alias guard.Alias) bool {
 			_, err := m.guard.MayReadAs(r, modulePath, alias)
-			return err == nil
+			return permits(err)
 		})
 	}
 
@@ -127,6 +134,10 @@ func (m *Mirror) serveFeed(w *response, r *http.Request, pages *feed.Pages) erro
 	if err := w.watch.Check(); err != nil {
 		return err
 	}
+	if checkFailed {
+		err = fmt.Errorf("the client's permissions cannot be checked now; try again: %w", artifact.ErrUnavailable)
+	}
+
 	// Replace the error, which may name a private module. Operators can find the details in the log
 	// and the status.
 	if errors.Is(err, artifact.ErrDamaged) {
