@@ -189,9 +189,13 @@ func (n *noModules) confirm(ctx context.Context, mv module.Version) bool {
 		return false
 	}
 
-	// That 404 may be a cached one, and older than a list in the catalog. Only a fresh 404 replaces a
-	// list; see [pathCache.unpublish].
-	if known, err := n.config.Index.Listing(ctx, mv.Path); err == nil && !known.Listed.IsZero() {
+	// That 404 may be a cached one, and older than a list or @latest in the catalog. Only a fresh 404
+	// replaces those; see [pathCache.unpublish].
+	known, err = n.config.Index.Listing(ctx, mv.Path)
+	if err != nil && !artifact.IsAbsent(err) {
+		return false
+	}
+	if !known.Listed.IsZero() || known.Latest != nil {
 		return isNoModule(known)
 	}
 	return n.publish(ctx, mv.Path, artifact.OpList) == nil

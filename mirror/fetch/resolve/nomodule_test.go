@@ -3,6 +3,7 @@ package resolve_test
 import (
 	"fmt"
 	"io/fs"
+	"reflect"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -43,23 +44,34 @@ func TestUnlistedVersionAsksNoUpstream(t *testing.T) {
 	}
 }
 
-func TestCached404DoesNotReplaceNewerList(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		const path = "example.com/m"
-		b := newBench(t, &lister{err: fs.ErrNotExist}, newMemIndex())
-		b.want(listOf, 404, "")
-		b.asked(1)
+func TestCached404DoesNotReplaceNewerListing(t *testing.T) {
+	const path = "example.com/m"
+	for name, fromPeer := range map[string]func() artifact.Listing{
+		"list": func() artifact.Listing {
+			return artifact.Listing{Path: path, Versions: []string{"v1.0.0"}, Listed: time.Now()}
+		},
+		"latest": func() artifact.Listing {
+			return artifact.Listing{Path: path, Latest: []byte(`{"Version":"v1.0.0"}`), LatestAt: time.Now()}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b := newBench(t, &lister{err: fs.ErrNotExist}, newMemIndex())
+				b.want(listOf, 404, "")
+				b.asked(1)
 
-		fromPeer := artifact.Listing{Path: path, Versions: []string{"v1.0.0"}, Listed: time.Now()}
-		if err := b.index.PublishListing(t.Context(), fromPeer); err != nil {
-			t.Fatal(err)
-		}
-		b.index.commit(t, path+"/sub", "v1.0.0")
-		b.Hear(module.Version{Path: path})
-		b.asked(0)
+				want := fromPeer()
+				if err := b.index.PublishListing(t.Context(), want); err != nil {
+					t.Fatal(err)
+				}
+				b.index.commit(t, path+"/sub", "v1.0.0")
+				b.Hear(module.Version{Path: path})
+				b.asked(0)
 
-		if got, err := b.index.Listing(t.Context(), path); len(got.Versions) != 1 {
-			t.Errorf("the catalog lists %q, %v, want %q", got.Versions, err, fromPeer.Versions)
-		}
-	})
+				if got, err := b.index.Listing(t.Context(), path); !reflect.DeepEqual(got, want) {
+					t.Errorf("the catalog has %+v, %v, want %+v", got, err, want)
+				}
+			})
+		})
+	}
 }
