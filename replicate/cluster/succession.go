@@ -135,11 +135,16 @@ func (s *succession) hasQuorum() bool {
 
 // check adds a problem if a copy runs beside this cluster.
 func (s *succession) check(l *problem.List) {
+	// Do not wait for mu here: judge holds it while it saves the evidence, and the disk may hang.
+	if s.fence.Err() != nil {
+		return
+	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	member, isMember := s.memberAt(s.address)
-	if isMember && time.Since(s.heardAt) < ruleReportTTL && s.fence.Err() == nil {
+	if isMember && time.Since(s.heardAt) < ruleReportTTL {
 		l.Add(problem.Link,
 			member.Name+" runs a restored or recovered copy of this cluster, and the two share no changes",
 			"take one of them out of the load balancer; see \"Outdated nodes\" in docs/backup-and-recovery.md")
