@@ -50,8 +50,8 @@ func (s *server) serve(ctx context.Context, key string) error {
 	if key != "/" {
 		s.total++
 		s.open++
+		s.maxOpen = max(s.maxOpen, s.open)
 	}
-	s.maxOpen = max(s.maxOpen, s.open)
 	s.mu.Unlock()
 
 	if took > 0 && !task.Sleep(ctx, took) {
@@ -64,6 +64,13 @@ func (s *server) serve(ctx context.Context, key string) error {
 		s.open--
 	}
 	return err
+}
+
+// count returns the number of requests for key.
+func (s *server) count(key string) int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.requests[key]
 }
 
 // once is one attempt.
@@ -485,7 +492,7 @@ func TestSlowHostIsNotDown(t *testing.T) {
 			var g sync.WaitGroup
 			defer g.Wait()
 			g.Go(func() {
-				if longest, failed := s.getAll("new", 5); failed > 0 || longest != 2*time.Minute || s.requests["new0"] > 4 {
+				if longest, failed := s.getAll("new", 5); failed > 0 || longest != 2*time.Minute || s.count("new0") > 4 {
 					t.Errorf("%s: %d slow files fail, the last ends after %v", name, failed, longest)
 				}
 			})

@@ -38,7 +38,7 @@ func TestPageToAnotherRepository(t *testing.T) {
 	var tags string
 	s := newRig(t).source(func(c *Config) {
 		c.Env, c.RefsTTL = h.Env(), 1
-		c.Transport = roundTrip(func(*http.Request) *http.Response { return htmlPage(http.StatusOK, tags) })
+		c.Transport = pageHost(func() *http.Response { return htmlPage(http.StatusOK, tags) })
 	})
 	rule, _ := ParseRule(host, "")
 	s = s.clones.Source(host, rule, nil, SSH{})

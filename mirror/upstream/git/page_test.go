@@ -146,3 +146,14 @@ func TestPagesAboveARepository(t *testing.T) {
 		}
 	}
 }
+
+// pageHost responds to each ?go-get=1 request with page. Health probes run in the background, so they
+// do not call page, whose variables the test may be changing.
+func pageHost(page func() *http.Response) roundTrip {
+	return func(r *http.Request) *http.Response {
+		if r.URL.RawQuery != "go-get=1" {
+			return htmlPage(http.StatusOK, "")
+		}
+		return page()
+	}
+}

@@ -120,7 +120,7 @@ func TestStalledFetchBeginsAnew(t *testing.T) {
 func TestPageWithoutTag(t *testing.T) {
 	status, head := http.StatusOK, `<meta name="go-import" content="git.example/seen git https://git.example/seen">`
 	s := newRig(t).source(func(c *Config) {
-		c.Transport = roundTrip(func(*http.Request) *http.Response { return htmlPage(status, head) })
+		c.Transport = pageHost(func() *http.Response { return htmlPage(status, head) })
 		c.Recorded = func(_ context.Context, path string) ([]string, error) {
 			return map[string][]string{"git.example/stored": {"v1.0.0"}}[path], nil
 		}
