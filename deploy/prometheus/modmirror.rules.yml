@@ -139,7 +139,7 @@ groups:
         annotations:
           summary: All nodes are down, or the scrape job has no targets
           runbook_url: docs/troubleshooting.md#a-node-is-down
-      # The delay allows for a restart, which can take 5 minutes to finish downloads, and some more to open a large catalog.
+      # The delay allows for a restart, which takes up to 5 minutes with --drain-timeout=5m, and some more to open a large catalog.
       - alert: ModmirrorDown
         expr: up{job="modmirror"} == 0
         for: 10m
