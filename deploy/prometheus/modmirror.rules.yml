@@ -22,7 +22,7 @@ groups:
           summary: "New records of {{ $labels.name }} stay unsigned"
           runbook_url: docs/checksum-database.md#faults
       # Either a node cannot use its key for the private checksum database, or signing has not resumed after a restore or recovery.
-      # A replacement key has a new database name, so the alert fires until you retire the old name. Do that once clients have the new GOSUMDB.
+      # If you switch to a new key, the alert fires until you retire the old key's database name. Do that once clients have the new GOSUMDB.
       - alert: ModmirrorOwnSumDBKeyUnusable
         expr: max by (job, name) (modmirror_own_sumdb_signer_failing > 0 or modmirror_own_sumdb_state{state="inherited"})
         for: 15m
