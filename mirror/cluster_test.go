@@ -67,6 +67,8 @@ type node struct {
 
 	moved chan struct{} // buffer of one; signals a report of the follower
 	lived atomic.Int64  // nanoseconds by which the garbage collector's clock is ahead
+
+	onSeqOf func() // called by SeqOf; guarded by c.mu
 }
 
 // newCluster starts n mirrors in front of an upstream that has hello.
@@ -232,6 +234,10 @@ func (n *node) Changes(_ context.Context, from int64) iter.Seq2[artifact.Change,
 func (n *node) SeqOf(_ context.Context, mv module.Version) (int64, error) {
 	n.c.mu.Lock()
 	defer n.c.mu.Unlock()
+	if n.onSeqOf != nil {
+		n.onSeqOf()
+	}
+
 	for _, c := range slices.Backward(n.changes) {
 		if c.Manifest.Module == mv {
 			return c.Seq, nil

@@ -232,7 +232,8 @@ func TestScrubHealsWithTheSameBytesOnly(t *testing.T) {
 	if err := n.blob(refs[1]); err == nil {
 		t.Error("the node holds it")
 	}
-	if !strings.Contains(n.logs.String(), "a damaged blob is not repaired") || n.gauge("unhealed_blobs") != 1 {
+	eventually(t, func() bool { return strings.Contains(n.logs.String(), "a damaged blob is not repaired") })
+	if n.gauge("unhealed_blobs") != 1 {
 		t.Errorf("no alarm: %v\n%s", n.gauge("unhealed_blobs"), n.logs)
 	}
 	c.up.Heal()
@@ -312,6 +313,36 @@ func TestLateIsNotLost(t *testing.T) {
 	}
 	if bad := n.metric("bad_blobs_total"); bad != 0 {
 		t.Errorf("%v blobs count as damaged\n%s", bad, n.logs)
+	}
+}
+
+func TestBlobThatArrivesDuringAFailedReadIsNotLost(t *testing.T) {
+	c := newCluster(t, 3)
+	n, mv := c.nodes[1], module.Version{Path: "example.com/m0", Version: "v1.0.0"}
+	ref := c.fill(1)[0]
+	defer n.follow()()
+	n.until(func(p upkeep.Progress) bool { return p.Watermark == 1 && p.Missing == 0 })
+
+	// The blob is missing at the first look, and arrives while the node reads its catalog.
+	n.spoil("remove", ref)
+	c.set(func() {
+		n.onSeqOf = func() {
+			d, err := n.store.Create(artifact.MaxZip)
+			if err == nil {
+				_, err = d.Write(c.up.Artifact(mv, artifact.Zip))
+			}
+			if err == nil {
+				_, err = d.Commit()
+			}
+			if err != nil {
+				t.Error(err)
+			}
+		}
+	})
+
+	err := n.HandleReadError(t.Context(), n.index.State().Manifests[mv], artifact.Zip, upkeep.ErrMissing)
+	if bad := n.metric("bad_blobs_total"); err != nil || bad != 0 || !n.store.Has(ref) {
+		t.Errorf("got %v, %v damaged blobs, stored: %v; want a stored blob and no damage", err, bad, n.store.Has(ref))
 	}
 }
 

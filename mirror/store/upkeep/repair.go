@@ -38,7 +38,13 @@ func (sy *Syncer) HandleReadError(ctx context.Context, man artifact.Manifest, ki
 	// catalog change that added the blob, a missing file is expected and is not a loss.
 	scanPos := sy.puller.scanPosition()
 	damage, err := sy.Condemn(ctx, d, ByRead, readErr)
-	if damage == store.Missing && sy.wasStored(ctx, man.Module, kind, d, scanPos) && !sy.isDropped(ctx, man, kind) {
+	if damage != store.Missing {
+		return err
+	}
+
+	// Check the store last, so that a pull that has just finished is not mistaken for a loss.
+	isExpected := sy.wasStored(ctx, man.Module, kind, d, scanPos) && !sy.isDropped(ctx, man, kind)
+	if isExpected && !sy.config.Store.Has(man.Ref(kind)) {
 		sy.recordLoss(d, &loss{
 			damage: damage,
 			by:     ByRead,
