@@ -568,6 +568,7 @@ func TestSlowUpstream(t *testing.T) {
 		g.up.Stall(helloV, k, 3)
 		g.want(path, 504, "the fetch continues")
 		g.want(path, 504, "the fetch continues") // joins the running fetch
+		eventually(t, func() bool { return g.up.Count(path) > 0 })
 		if n := g.up.Count(path); n != 1 {
 			t.Errorf("%s: %d fetches", k, n)
 		}

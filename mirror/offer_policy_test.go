@@ -37,6 +37,11 @@ type ruled struct {
 
 func newRuled(t *testing.T, options ...func(*setup)) *ruled {
 	t.Parallel()
+	return newSerialRuled(t, options...)
+}
+
+// newSerialRuled is newRuled for a test that measures the whole process.
+func newSerialRuled(t *testing.T, options ...func(*setup)) *ruled {
 	g := &ruled{}
 	g.policy.Store(&artifact.Policy{})
 	e := &policy.Enforcer{Catalog: g, SetFeeds: func([]string) {}, FeedChanges: g.malicious.Load}

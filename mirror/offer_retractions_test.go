@@ -8,7 +8,7 @@ import (
 )
 
 func TestRetractionsAreReadOnce(t *testing.T) {
-	g := newRuled(t)
+	g := newSerialRuled(t)
 	g.lib("v1.0.0")
 	g.lib("v1.1.0")
 	g.lib("v1.2.0", strings.Repeat("// a long reason\n", 50_000), "retract (", strings.Repeat("v1.1.0\n", 10_000), ")")

@@ -219,9 +219,11 @@ func TestFollowCrash(t *testing.T) {
 	})
 	stop := n.follow()
 	n.until(func(p upkeep.Progress) bool { return begun.Load() == 6 && p.Missing == 7 })
-	if most.Load() != upkeep.Pulls {
-		t.Errorf("%d pulls at a time", most.Load())
-	}
+	c.set(func() { // waits until the hook has returned
+		if most.Load() != upkeep.Pulls {
+			t.Errorf("%d pulls at a time", most.Load())
+		}
+	})
 	stop()
 	close(gate)
 	for _, ref := range refs[:n.Progress().Watermark] {
