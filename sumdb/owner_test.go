@@ -166,30 +166,37 @@ func TestSilentOwner(t *testing.T) {
 // each other for the owner both get their answer.
 func TestOwnersOfEachOther(t *testing.T) {
 	t.Parallel()
-	src := sumdbtest.New("sum.example.com")
-	src.Grow(300)
-	add(src, hello)
-	cat := sumdbtest.NewCatalog(src.Key())
-	var a, b ownerNode
-	owned := func(o *ownerNode) *DB {
-		return open(t, Config{Key: src.Key(), Catalog: cat, Direct: src, Owner: func(module.Version) Source { return o }})
-	}
-	a.DB, b.DB = owned(&b), owned(&a)
-	gone, cancel := context.WithCancel(t.Context())
-	cancel()
-	a.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, lookupPath(hello), nil).WithContext(gone))
-	var wg sync.WaitGroup
-	for i := range 20 {
-		wg.Go(func() {
-			if w := get(t, []*DB{a.DB, b.DB}[i%2], lookupPath(hello)); w.Code != http.StatusOK {
-				t.Errorf("%d %s", w.Code, w.Body)
-			}
-		})
-	}
-	wg.Wait()
-	if n := src.Count("lookup"); n > 2 || a.asked > 1 || b.asked > 1 {
-		t.Errorf("%d lookups; the one was asked %d times, the other one %d times", n, a.asked, b.asked)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		src := sumdbtest.New("sum.example.com")
+		src.Grow(300)
+		add(src, hello)
+		cat := sumdbtest.NewCatalog(src.Key())
+		var a, b ownerNode
+		owned := func(o *ownerNode) *DB {
+			return open(t, Config{Key: src.Key(), Catalog: cat, Direct: src, Owner: func(module.Version) Source { return o }})
+		}
+		a.DB, b.DB = owned(&b), owned(&a)
+
+		release := src.Hang()
+		gone, cancel := context.WithCancel(t.Context())
+		cancel()
+		a.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, lookupPath(hello), nil).WithContext(gone))
+		var wg sync.WaitGroup
+		for i := range 20 {
+			wg.Go(func() {
+				if w := get(t, []*DB{a.DB, b.DB}[i%2], lookupPath(hello)); w.Code != http.StatusOK {
+					t.Errorf("%d %s", w.Code, w.Body)
+				}
+			})
+		}
+		synctest.Wait()
+		release()
+		wg.Wait()
+
+		if n := src.Count("lookup"); n > 2 || a.asked > 1 || b.asked > 1 {
+			t.Errorf("%d lookups; the one was asked %d times, the other one %d times", n, a.asked, b.asked)
+		}
+	})
 }
 
 // After a fork, no new record is accepted, not even from the owner.

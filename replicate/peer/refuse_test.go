@@ -171,7 +171,10 @@ func TestRefusalsInLogAreBounded(t *testing.T) {
 			t.Fatal("a caller without the token is let in")
 		}
 	}
+
 	b.logs.wait(t, "many different callers were refused")
+	b.Close() // waits for the handshakes that have yet to log their refusal
+
 	b.logs.mu.Lock()
 	defer b.logs.mu.Unlock()
 	if n := strings.Count(strings.Join(b.logs.lines, ""), "was refused"); n != maxLoggedRefusals {
