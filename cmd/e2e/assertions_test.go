@@ -4,6 +4,7 @@ import (
 	"io"
 	"net/http"
 	"strings"
+	"time"
 
 	"modmirror/cmd/e2e/harness"
 )
@@ -25,6 +26,21 @@ func waitPageContains(s harness.PolicySite, p *harness.Process, path, text strin
 		_, body = s.Get(p, path)
 		return strings.Contains(body, text)
 	}, func() string { return body })
+}
+
+// waitSearchFinds waits until the search page has text. The index is built in the background.
+func waitSearchFinds(s *harness.Site, p *harness.Process, query, text string) {
+	s.T.Helper()
+	var body string
+	found := harness.WaitUntil(30*time.Second, func() bool {
+		var status int
+		status, body = s.GetHTML(p, "/search?q="+query)
+		return status == http.StatusOK && strings.Contains(body, text)
+	})
+
+	if !found {
+		s.T.Fatalf("the search for %q never finds %q:\n%s", query, text, body)
+	}
 }
 
 // waitUnready waits until n says with 503 why it is not ready.

@@ -98,7 +98,8 @@ func TestMalwareBlockWithFallback(t *testing.T) {
 	p = s.Start(upstreams, "--no-look-ahead")
 	s.WantResponse(p, policyLib+"v1.1.0.zip", http.StatusForbidden, malwareWords)
 	s.WaitStatus(p, policyLib+"v1.0.0.zip", http.StatusForbidden)
-	s.WantContains(p.Output(), "level=ERROR", malwareWords)
+	waitLogContains(t, p, "level=ERROR")
+	waitLogContains(t, p, malwareWords)
 	s.WantContains(s.MustRun("blocks", "--recheck", "example.com/lib", "--data-dir", s.Data), "v1.0.0  blocked",
 		"v1.1.0  blocked")
 

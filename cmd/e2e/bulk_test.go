@@ -4,7 +4,6 @@ package e2e
 
 import (
 	"math/rand/v2"
-	"strings"
 	"testing"
 
 	"modmirror/cmd/e2e/harness"
@@ -26,8 +25,7 @@ func TestNewNodePullsInBulk(t *testing.T) {
 	n.Extra = []string{"--log-level", "debug"}
 	s.StartNodes(n)
 	s.WaitInSync()
-	if !strings.Contains(n.Output(), "blobs pulled in bulk") {
-		t.Error("nothing came in bulk")
-	}
+
+	waitLogContains(t, n.Process, "blobs pulled in bulk")
 	wantServed(s.Site, n.Process, ms)
 }

@@ -56,6 +56,10 @@ func TestCrowdOfThreeNodes(t *testing.T) {
 	m := s.AddRandom(r, "example.com/crowd")
 	s.StartNodes()
 	s.WaitVoters(3)
+	for _, n := range s.Nodes {
+		s.WaitInSyncAt(n) // nodes choose the same owner only if they see the same members
+	}
+
 	path := harness.ArtifactPath(m, artifact.Zip)
 	want := s.Upstream.Artifact(m, artifact.Zip)
 	// The go.mod comes first, as with the go command. Otherwise the record is missing, and a lookup
@@ -164,6 +168,8 @@ func TestAddressOfLostMember(t *testing.T) {
 		t.Errorf("a client reads addresses of nodes: %s, %v", body, err)
 	}
 	s.WaitFor("the reason in the log", func() bool { return strings.Contains(fresh.Output(), remedy) }, fresh.Output)
+
+	s.WaitLeader()
 	if out, err := s.RunClusterCommand(s.Nodes[0], "remove", lost.Name, "--yes"); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}

@@ -185,6 +185,7 @@ func TestRecoverByTheRunbook(t *testing.T) {
 	s.StartNodes(s.Nodes[0], s.Nodes[1])
 	s.WaitVoters(3)
 	s.WaitInSync()
+	s.WaitInSyncAt(left)
 	runBlock(s, steps[4], left, "", "3 voters, 3 alive")
 	s.Upstream.Down(true)
 	for _, n := range s.Nodes {

@@ -104,6 +104,7 @@ func TestZoneIsLostByTheRunbook(t *testing.T) {
 	}
 	with = "SPARE=n3 LOST=n4\n"
 	runBlock(s, with+promote, lives, "promote\n", "done: 4 voters, 4 alive")
+	votes("n1 n2 n3 n4")
 	runBlock(s, with+demote, lives, "demote\n", "done: 3 voters, 3 alive")
 	votes("n1 n2 n3")
 	complete(6)
@@ -112,6 +113,7 @@ func TestZoneIsLostByTheRunbook(t *testing.T) {
 		n.Kill()
 	}
 	commits(other)
+	s.WaitLeader()
 	runBlock(s, "GONE='n3 n6'\n"+remove, lives, "")
 	votes("n1 n2 n5") // n4 was demoted
 	commits(spare)

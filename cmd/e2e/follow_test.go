@@ -420,19 +420,24 @@ func TestClusterFollows(t *testing.T) {
 			n.Output)
 		c.wantSameContent(source, n.Process)
 	}
-	follow := 0
-	for _, n := range s.Nodes {
-		st := c.followStatus(n.Process)
-		if st.State != feed.StateWaiting {
-			follow++
+
+	var following []string
+	s.WaitFor("exactly one following node", func() bool {
+		following = nil
+		for _, n := range s.Nodes {
+			st := c.followStatus(n.Process)
+			if st.State == feed.StateWaiting {
+				continue
+			}
+
+			following = append(following, n.Name)
 			if st.Refused+st.Failed > 0 {
-				t.Errorf("%s: %+v", n.Name, st)
+				t.Fatalf("%s: %+v", n.Name, st)
 			}
 		}
-	}
-	if follow != 1 {
-		t.Errorf("%d nodes follow", follow)
-	}
+		return len(following) == 1
+	}, func() string { return fmt.Sprint("following: ", following) })
+
 	// A waiting node has stored the progress that the following node claimed, and resumes there.
 	cursor := func(n *harness.Node) string {
 		b, _ := os.ReadFile(filepath.Join(n.Dir, feed.StateName))

@@ -32,6 +32,7 @@ func TestHiddenAdvisoryIsHiddenOnEveryRoute(t *testing.T) {
 	}
 	o.runAtCentre("policy", "apply", o.Write("policy.yaml", "rules: [{refuse: malicious, advisories: "+o.Write("feed.json", feed)+"}]"))
 	o.WaitStatus(o.centre, zipOf(malicious), http.StatusForbidden)
+	waitSearchFinds(o.Site, reader, "flawed", flawed.Path)
 
 	for route, readerSees := range map[string]string{
 		"/modules/" + flawed.Path:                   secret,

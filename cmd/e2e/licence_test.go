@@ -69,8 +69,7 @@ func TestRelicensedModuleIsRefused(t *testing.T) {
 
 	s.Subtest("the inventory has each licence", func(*testing.T) {
 		s.WantContains(run("list", "example.com/m"), "Apache-2.0, BUSL-1.1")
-		_, page := s.GetHTML(p, "/search")
-		s.WantContains(page, "licence: BUSL-1.1")
+		waitSearchFinds(s.Site, p, "", "licence: BUSL-1.1")
 		s.WantContains(run("list", unasked.String(), "--versions", "--licenses", "--json"), `"licenses"`, `"BUSL-1.1"`)
 	})
 
@@ -150,6 +149,7 @@ func TestClusterSharesLicencesAndEvents(t *testing.T) {
 	s.WantStatus(leader.Process, zipAt(busl), http.StatusForbidden)
 	s.WaitStatus(follower.Process, infoAt(busl), http.StatusForbidden)
 
+	waitLogContains(t, follower.Process, "advisory feed updated")
 	s.WantContains(s.MustRun(s.ArgsFor(follower, "affected")...), "SEVERITY", "critical")
 	_, page := s.GetHTML(follower.Process, "/modules/"+first.String())
 	s.WantContains(page, "critical severity")

@@ -208,6 +208,7 @@ func TestEdgesBehindABalancer(t *testing.T) {
 	if strings.Count(who, "\n") != 3 || !strings.Contains(who, lib.Path+",v1.0.0,token ci,") {
 		t.Errorf("who lists more or other rows than those of the edge's clients:\n%s", who)
 	}
+	waitLogContains(t, n1.Process, "advisory feed updated")
 	s.WantContains(at(n1, "affected"), "10.1.2.3", "GO-2030-0001", "paris")
 
 	for _, n := range s.Nodes {
@@ -217,7 +218,8 @@ func TestEdgesBehindABalancer(t *testing.T) {
 		}, func() string { return who })
 	}
 	s.WantContains(s.WantStatus(n1.Process, "/metrics", http.StatusOK), `modmirror_edges_running{edge="paris"} 2`,
-		`modmirror_edges_hit_ratio{edge="paris"} 0.75`, `modmirror_edges_lag_seconds{edge="paris"} 0`)
+		`modmirror_edges_hit_ratio{edge="paris"} 0.75`)
+	waitPageContains(s.PolicySite, n1.Process, "/metrics", `modmirror_edges_lag_seconds{edge="paris"} 0`)
 	s.WantContains(s.WantStatus(n2.Process, "/health", http.StatusOK), "<td>paris</td>", "75%", "v9.9.9")
 	s.WantContains(at(n1, "token", "list"), "(edge)")
 

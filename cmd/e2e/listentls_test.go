@@ -31,9 +31,7 @@ func TestListenTLS(t *testing.T) {
 	if _, err := harness.BodyOf(p.HTTP(), p.URL+"/example.com/quote/@v/v1.2.0.zip"); err != nil {
 		t.Fatal(err)
 	}
-	if !strings.Contains(p.Output(), "url="+p.URL) {
-		t.Errorf("the log does not say that it serves at %s:\n%s", p.URL, p.Output())
-	}
+	waitLogContains(t, p, "url="+p.URL)
 	m.wantSuccess("1 module versions", "status")
 	m.wantSuccess("", "status", "--ready")
 	m.wantSuccess("PROVEN", "prove", quote, "--sumdb", m.DB.Key())

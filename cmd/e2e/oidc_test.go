@@ -104,9 +104,11 @@ oidc:
 	if out, err := job(p, "acme", "netrc"); err != nil {
 		t.Errorf("the job of acme: %v\n%s\n%s", err, out, p.Output())
 	}
-	if out, err := job(p, "acme-2", "netrc"); err == nil || !strings.Contains(out, "401") || !strings.Contains(p.Output(), "no rule of this mirror matches the claims") {
+	if out, err := job(p, "acme-2", "netrc"); err == nil || !strings.Contains(out, "401") {
 		t.Errorf("the job of a stranger: %v\n%s\n%s", err, out, p.Output())
 	}
+	waitLogContains(t, p, "no rule of this mirror matches the claims")
+
 	p.Kill()
 	issuer.Close()
 	p = m.serveTLS(ca, "a", "--config", config)

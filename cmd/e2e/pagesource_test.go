@@ -57,7 +57,7 @@ func TestPageOfMirror(t *testing.T) {
 	if err := lines.Err(); err != nil {
 		t.Fatalf("the stream did not tell what came in: %v", err)
 	}
-	wants("/search?q=HELLO", 200, `href="/modules/example.com/hello"`)
+	waitSearchFinds(s, p, "HELLO", `href="/modules/example.com/hello"`)
 	wants("/", 200, "Recently stored", `href="/modules/example.com/`)
 	page := wants("/modules/example.com/hello?tab=versions", 200, "1 version", harness.DatabaseName, "Committed", "✓")
 	for _, m := range s.Upstream.Versions() {

@@ -66,7 +66,7 @@ func TestReloadOfPrivateEntries(t *testing.T) {
 	s.WantResponse(s.p, list, 200, "v1.0.0")
 	s.WantStatus(s.p, zip, 200)
 	s.WantStatus(s.p, zip, 200) // from memory
-	s.WantResponse(s.p, "/search?q=app", 200, harness.CompanyHost+"/app")
+	waitSearchFinds(s.Site, s.p, "app", harness.CompanyHost+"/app")
 	reader := harness.CompanyLogin(s.p, s.AddReadToken("ci", harness.CompanyHost))
 
 	// A download that waits for the old source finishes.
@@ -106,7 +106,7 @@ func TestReloadOfPrivateEntries(t *testing.T) {
 
 	s.reload(open+"list-ttl: 5s\nupstream: https://overridden.example", 0, "restart the node to apply: list-ttl\n")
 	s.WantResponse(s.p, "/status", 200, "restart this node to apply its changed settings: list-ttl")
-	s.WantContains(s.p.Output(), "settings=list-ttl")
+	waitLogContains(t, s.p, "settings=list-ttl")
 
 	// Without its entry, a private module stays hidden. SIGHUP reloads too.
 	s.Write("modmirror.yaml", "{}\n")
