@@ -93,9 +93,9 @@ quick: format ## before a commit: go test -short ./...
 test: format ## the main test suite: gofmt and go test ./...
 	GOGC=300 $(IN_MEMORY) $(QUICK_BUILD) go test -vet=off -p 4 -parallel 4 ./...
 
-# systemd mostly waits, while chart mostly compiles.
+# failover and systemd mostly wait, so each runs beside a target that mostly compiles.
 deep: ## all other tests that each commit must pass
-	+@$(call stages,unprivileged check long alerts browser signin s3 '-j2 -O systemd chart' slow faults 'failover SEED=2 BUILDS=100' race-cluster)
+	+@$(call stages,unprivileged long '-j2 -O check failover SEED=2 BUILDS=100' alerts browser signin s3 '-j2 -O systemd chart' slow faults race-cluster)
 
 release-check: ## before a release: the tests that are too slow for each commit
 	+@$(call stages,race sim differential wan failover fuzz mutants govulncheck containers published)
