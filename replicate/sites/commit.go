@@ -148,7 +148,7 @@ func (s *Site) removalSteps(current *signedRules, committed catalog.Decisions) (
 			delete(want, r.Module)
 		case !wanted:
 			r.Time = now()
-			r.Reason = "the centre has undone the removal"
+			r.Reason = "the primary mirror has undone the removal"
 			steps = append(steps, func(ctx context.Context) error { return retention.Undo(ctx, r) })
 		}
 	}
@@ -180,7 +180,7 @@ func (s *Site) blockSteps(current *signedRules, committed catalog.Decisions) (st
 	for _, b := range committed.Blocks {
 		if _, wanted := want[b.Module]; !wanted && b.Source == byCentre {
 			b.Time = now()
-			b.Reason = "the centre has lifted the block"
+			b.Reason = "the primary mirror has lifted the block"
 			steps = append(steps, func(ctx context.Context) error { return replica.Blocks.Lift(ctx, b) })
 		}
 		delete(want, b.Module)

@@ -42,7 +42,7 @@ func (g *Gate) ingestSigned(ctx context.Context, mv module.Version, k artifact.K
 			requestID: requestID,
 			ref:       artifact.RefOf(info),
 			data:      info,
-			source:    "the centre",
+			source:    "the primary mirror",
 		}
 		if man, err = in.publish(ctx); err != nil {
 			return man, nil, err
