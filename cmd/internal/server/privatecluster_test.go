@@ -81,33 +81,6 @@ func TestPrivateInTrouble(t *testing.T) {
 	})
 }
 
-// A new private version is on a quorum of disks as fast as a public one: after one round trip to
-// the source, one for the copies, and one commit. The time is simulated.
-func TestPrivateIsAsFast(t *testing.T) {
-	inZones(t, 1, servePrivate, func(z *zones) {
-		n := z.nodes[0]
-		mine := func(mv module.Version) bool { return len(n.serving().n.cluster.Owners.Of(mv.String()).Ahead) == 0 }
-		took := func(mods []module.Version) (longest time.Duration) {
-			for _, mv := range mods {
-				begin := time.Now()
-				z.get(n, harness.ArtifactPath(mv, artifact.Zip))
-				longest = max(longest, time.Since(begin))
-			}
-			return longest
-		}
-		var secret []module.Version
-		for i := 0; len(secret) < 5; i++ {
-			if mv := (module.Version{Path: fmt.Sprintf("corp.example/m%d", i), Version: "v1.0.0"}); mine(mv) {
-				secret = append(secret, z.source.up.Add(fmt.Sprintf("%s\n-- go.mod --\nmodule %s\n-- a.go --\npackage a\n", mv, mv.Path)))
-			}
-		}
-		public := took(z.addOwned(5, 1000, mine))
-		if private := took(secret); private > public {
-			t.Errorf("a new private version takes %v, a public one %v", private, public)
-		}
-	})
-}
-
 // A node that lacks a private entry, as during a rollout, tells no client that the module exists.
 func TestPrivateOnNodeWithoutEntry(t *testing.T) {
 	if testing.Short() {

@@ -6,6 +6,7 @@ import (
 	"math"
 	"net/http"
 	"slices"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -110,6 +111,32 @@ func TestRoundTripsOfColdRequests(t *testing.T) {
 					t.Errorf("%s has the listing %+v, %v; want the list and @latest", n.name, l, err)
 				}
 			}
+		}
+	})
+}
+
+// At the node that fetches it, a new private version takes as many round trips as a public one: one
+// for the copies, and one for the commit.
+func TestRoundTripsOfPrivateVersion(t *testing.T) {
+	inZones(t, 1, func(n *simNode) {
+		farApart(n)
+		servePrivate(n)
+	}, func(z *zones) {
+		leader := z.lead().node
+		z.get(leader, harness.ArtifactPath(z.add("first", 1, 1000)[0], artifact.Zip)) // opens the connections
+		z.awaitAll()
+
+		var owned []string
+		for i := 0; len(owned) < 3; i++ {
+			path := "corp.example/m" + strconv.Itoa(i)
+			if len(leader.serving().n.cluster.Owners.Of(path+"@v1.0.0").Ahead) == 0 {
+				owned = append(owned, path)
+			}
+		}
+
+		for _, path := range owned {
+			m := z.source.up.Add(path + "@v1.0.0\n-- go.mod --\nmodule " + path + "\n-- a.go --\npackage a\n")
+			z.wantTrips(2, path, leader, http.StatusOK, harness.ArtifactPath(m, artifact.Zip))
 		}
 	})
 }
