@@ -86,18 +86,22 @@ func (o *Owners) preferZone(zone string) func(peer.Member) int64 {
 	return func(m peer.Member) int64 { return 2*lastIf(m.Zone != zone) + lastIf(!voters[m.ID]) }
 }
 
+// moduleOf returns the module path in key, and the pattern that makes it private, if any.
+func (o *Owners) moduleOf(key string) (modulePath, pattern string) {
+	modulePath, _, _ = strings.Cut(key, "@")
+	if o.privatePattern == nil {
+		return modulePath, ""
+	}
+	return modulePath, o.privatePattern(modulePath)
+}
+
 // ranking orders the candidates for key. If tierOf is not nil and the module is public, it
 // takes precedence over the hash.
 func (o *Owners) ranking(key string, tierOf func(peer.Member) int64) Ranking {
-	pattern := "" // the pattern that makes the module private, if any
-	if o.privatePattern != nil {
-		modulePath, _, _ := strings.Cut(key, "@")
-		pattern = o.privatePattern(modulePath)
-		if pattern != "" && o.repository != nil {
-			// Give all modules of a repository the same owner, so that only one node has to clone
-			// it.
-			key = cmp.Or(o.repository(pattern, modulePath), key)
-		}
+	modulePath, pattern := o.moduleOf(key)
+	if pattern != "" && o.repository != nil {
+		// Give all modules of a repository the same owner, so that only one node has to clone it.
+		key = cmp.Or(o.repository(pattern, modulePath), key)
 	}
 
 	fetches := o.fetches()

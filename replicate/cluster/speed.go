@@ -130,14 +130,17 @@ func slowReason(status Status, seen peer.Seen) string {
 	return ""
 }
 
-// whileOwner is like [Members.WhileAlive], but also cancels the context if m becomes so slow that
-// it is no longer a candidate for the work that key identifies. The cause is then a
-// *slowError.
+// whileOwner is like [Members.WhileAlive], but also cancels the context if m is no longer a
+// candidate for the work that key identifies, because it has become slow or has lost the source.
+// The cause is then a *slowError.
 func (o *Owners) whileOwner(ctx context.Context, m peer.Member, key string) (context.Context, context.CancelFunc) {
 	alive, cancelAlive := o.members.WhileAlive(ctx, m)
 	owned, cancel := cancelWhen(alive, func() error {
 		status, seen, _ := o.members.LastStatus(m.ID)
 		why := slowReason(status, seen)
+		if _, pattern := o.moduleOf(key); why == "" && status.hasLostSource(pattern) {
+			why = "its upstream does not respond"
+		}
 		if why == "" {
 			return nil
 		}
@@ -149,7 +152,7 @@ func (o *Owners) whileOwner(ctx context.Context, m peer.Member, key string) (con
 		// In a partition this node counts as slow too, but unlike m it can still do the work.
 		seemsPartitioned := time.Since(seen.At) >= slowStatusAge && ranking.Eligible
 		if slices.Contains(ranking.Ahead, m) && !seemsPartitioned {
-			return nil // all candidates are slow, so keep waiting for this one
+			return nil // no candidate is better, so keep waiting for this one
 		}
 		return &slowError{why: why}
 	})

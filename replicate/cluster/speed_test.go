@@ -83,6 +83,50 @@ func TestWhileTurn(t *testing.T) {
 	})
 }
 
+// A request to an owner that has lost its source would hang until it times out, and the client
+// would get an outdated list although other nodes reach the source.
+func TestWaitEndsIfOwnerLosesSource(t *testing.T) {
+	const pattern, public, private = "corp.example", "example.com/m@v1.0.0", "corp.example/m"
+	healthy := Status{Fetches: true, Private: map[string]bool{pattern: false}}
+	noUpstream := Status{Private: map[string]bool{pattern: false}}
+	noUpstream.Silent = "requests time out"
+	noGitHost := Status{Fetches: true, Private: map[string]bool{pattern: true}}
+
+	for name, test := range map[string]struct {
+		key          string
+		owner, other Status
+		ends         bool
+	}{
+		"public":                     {public, noUpstream, healthy, true},
+		"private":                    {private, noGitHost, healthy, true},
+		"public, other source lost":  {public, noGitHost, healthy, false},
+		"private, other source lost": {private, noUpstream, healthy, false},
+		"public, lost by all":        {public, noUpstream, noUpstream, false},
+		"private, lost by all":       {private, noGitHost, noGitHost, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			f := &fakeCluster{}
+			f.add("a1", 0, test.owner)
+			f.add("a2", 0, test.other)
+			owners := &Owners{
+				members:        f.members(),
+				fetches:        func() bool { return false },
+				checkSpeed:     func() error { return nil },
+				checkUpstream:  func(string) error { return nil },
+				privatePattern: func(path string) string { return map[string]string{private: pattern}[path] },
+			}
+
+			ctx, cancel := owners.whileOwner(t.Context(), owners.members.Others()[0], test.key)
+			defer cancel()
+			time.Sleep(2 * time.Second) // simulated time
+
+			if _, ended := errors.AsType[*slowError](context.Cause(ctx)); ended != test.ends {
+				t.Errorf("%s: the wait has ended: %t, want %t", name, ended, test.ends)
+			}
+		})
+	}
+}
+
 // The first node that is up must not call itself slow. Its peers would take over its keys, and the
 // upstream would be asked twice.
 func TestStartingNodeIsNotLate(t *testing.T) {

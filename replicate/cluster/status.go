@@ -99,6 +99,15 @@ func (s Status) fetches(pattern string) (normally, lastResort bool) {
 	return !silent && s.Slow == "", true
 }
 
+// hasLostSource reports whether the node gets no response from the source of the private modules
+// that match pattern, or from the public upstream if pattern is "".
+func (s Status) hasLostSource(pattern string) bool {
+	if pattern == "" {
+		return s.Silent != ""
+	}
+	return s.Private[pattern]
+}
+
 // Holds returns the number of catalog changes, counting from the first, for which the node stores
 // all blobs and all checksum database tiles.
 func (s Status) Holds() int64 { return min(s.Blobs, s.Proves) }

@@ -180,7 +180,7 @@ func TestUpstreamFallsSilent(t *testing.T) {
 		z.net.setCut(a1.ip, simUpstream, true)
 		var wg sync.WaitGroup
 		for _, m := range mods[:3] {
-			wg.Go(func() { z.get(b1, harness.ArtifactPath(m, artifact.Mod)) })
+			wg.Go(func() { quick("a request that the owner already has", b1, m, 12*time.Second) })
 		}
 		wg.Wait()
 		for _, n := range z.nodes {
