@@ -138,7 +138,11 @@ func (o *Owners) whileOwner(ctx context.Context, m peer.Member, key string) (con
 	owned, cancel := cancelWhen(alive, func() error {
 		status, seen, _ := o.members.LastStatus(m.ID)
 		why := slowReason(status, seen)
-		if _, pattern := o.moduleOf(key); why == "" && status.hasLostSource(pattern) {
+
+		// If this node has lost the source too, its own attempt could fail at once, while the
+		// request at m may still outlast the outage.
+		_, pattern := o.moduleOf(key)
+		if why == "" && status.hasLostSource(pattern) && o.checkUpstream(pattern) == nil {
 			why = "its upstream does not respond"
 		}
 		if why == "" {
@@ -162,7 +166,8 @@ func (o *Owners) whileOwner(ctx context.Context, m peer.Member, key string) (con
 	}
 }
 
-// slowError reports that a request to an owner was abandoned because that node is slow.
+// slowError reports that a request to an owner was abandoned because that node is slow, or waits
+// for a source that does not respond.
 type slowError struct{ why string }
 
 func (e *slowError) Error() string { return "it is slow: " + e.why }

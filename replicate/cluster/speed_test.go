@@ -95,14 +95,16 @@ func TestWaitEndsIfOwnerLosesSource(t *testing.T) {
 	for name, test := range map[string]struct {
 		key          string
 		owner, other Status
+		ownOutage    error
 		ends         bool
 	}{
-		"public":                     {public, noUpstream, healthy, true},
-		"private":                    {private, noGitHost, healthy, true},
-		"public, other source lost":  {public, noGitHost, healthy, false},
-		"private, other source lost": {private, noUpstream, healthy, false},
-		"public, lost by all":        {public, noUpstream, noUpstream, false},
-		"private, lost by all":       {private, noGitHost, noGitHost, false},
+		"public":                     {public, noUpstream, healthy, nil, true},
+		"private":                    {private, noGitHost, healthy, nil, true},
+		"public, other source lost":  {public, noGitHost, healthy, nil, false},
+		"private, other source lost": {private, noUpstream, healthy, nil, false},
+		"public, lost by all":        {public, noUpstream, noUpstream, nil, false},
+		"private, lost by all":       {private, noGitHost, noGitHost, nil, false},
+		"lost by this node too":      {private, noGitHost, healthy, artifact.ErrSilent, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			f := &fakeCluster{}
@@ -112,7 +114,7 @@ func TestWaitEndsIfOwnerLosesSource(t *testing.T) {
 				members:        f.members(),
 				fetches:        func() bool { return false },
 				checkSpeed:     func() error { return nil },
-				checkUpstream:  func(string) error { return nil },
+				checkUpstream:  func(string) error { return test.ownOutage },
 				privatePattern: func(path string) string { return map[string]string{private: pattern}[path] },
 			}
 
