@@ -154,7 +154,8 @@ func (p *simPassing) failPolitely(o simOutage, name string) {
 	switch seconds := int(time.Until(o.end) / time.Second); o.how {
 	case simLimitedFor:
 	case simLateTile: // the database answers, so only the pauses of each client limit these
-		perNode += 30*simBuilds + 3*simBuilds*seconds
+		const quickAttempts, tilesPerAttempt = 13, 6 // until the pauses have grown to seconds
+		perNode += simBuilds * (quickAttempts*tilesPerAttempt + 3*seconds)
 	default:
 		perNode += 4 * seconds // three sources, and net/http itself repeats a request after a reset
 	}
