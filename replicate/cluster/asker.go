@@ -239,7 +239,7 @@ func askEach[T any](ctx context.Context, a *Asker, q ownerCall[T], nodes []peer.
 }
 
 // reportNoAnswer logs that m did not answer a request. It also marks m as unhealthy, unless this
-// node abandoned the request because m is slow.
+// node abandoned the request because m is slow or has lost its source.
 func (a *Asker) reportNoAnswer(m peer.Member, key string, err error) {
 	if _, slow := errors.AsType[*slowError](err); slow {
 		a.log.Warn("the fetching node takes too long; trying the next", "node", m.Name, "key", key, "err", err)

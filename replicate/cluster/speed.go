@@ -149,7 +149,8 @@ func (o *Owners) whileOwner(ctx context.Context, m peer.Member, key string) (con
 			return nil
 		}
 
-		// Rank m first, so that only its health decides, whichever order has chosen it.
+		// Rank m first, so that only its health decides, whichever order has chosen it. Private
+		// modules are ranked by hash regardless.
 		mFirst := func(c peer.Member) int64 { return lastIf(c.ID != m.ID) }
 		ranking := o.ranking(key, mFirst)
 

@@ -120,7 +120,10 @@ func TestWaitEndsIfOwnerLosesSource(t *testing.T) {
 
 			ctx, cancel := owners.whileOwner(t.Context(), owners.members.Others()[0], test.key)
 			defer cancel()
-			time.Sleep(2 * time.Second) // simulated time
+			select {
+			case <-ctx.Done():
+			case <-time.After(8 * watchInterval):
+			}
 
 			if _, ended := errors.AsType[*slowError](context.Cause(ctx)); ended != test.ends {
 				t.Errorf("%s: the wait has ended: %t, want %t", name, ended, test.ends)
