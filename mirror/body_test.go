@@ -13,8 +13,7 @@ import (
 	"time"
 )
 
-// FAULTS 40: a client that announces a body and never sends it is answered, and loses its
-// connection.
+// A client that announces a body and never sends it is answered, and loses its connection.
 func TestAnnouncedBodies(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes seconds")

@@ -28,7 +28,7 @@ func (w *timed) Write(p []byte) (int, error) {
 	return w.ResponseRecorder.Write(p)
 }
 
-// FAULTS 28: every answer has a write deadline that depends on its size, on every route.
+// Every answer has a write deadline that depends on its size, on every route.
 func TestWriteDeadlines(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes seconds")

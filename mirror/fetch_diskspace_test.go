@@ -34,8 +34,8 @@ func (r *rooms) of(id int) func(*setup) {
 	}
 }
 
-// FAULTS 33: a mirror without disk space fetches nothing, says why, and serves its stored
-// artifacts. It recovers by itself when there is space.
+// A mirror without disk space fetches nothing, says why, and serves its stored artifacts. It
+// recovers by itself when there is space.
 func TestNoRoom(t *testing.T) {
 	var r rooms
 	r.free[0].Store(1 << 30)

@@ -60,8 +60,8 @@ func (o oracle) Record(ctx context.Context, _ module.Version) (artifact.Record, 
 
 var kinds = []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip}
 
-// PROTOCOL 20: only the upstream's "not found" makes a 404, whatever the database says. A client
-// and a peer get the same answer.
+// Only the upstream's "not found" makes a 404, whatever the database says. A client and a peer get
+// the same answer.
 func TestWhoseWordCounts(t *testing.T) {
 	mv := module.Version{Path: "example.com/new", Version: "v1.0.0"}
 	hangs := func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }

@@ -26,8 +26,8 @@ import (
 	"modmirror/mirror/upstream"
 )
 
-// PROTOCOL 13, FAULTS 1: bytes that differ from the record are refused with both hashes and
-// quarantined. The next source is asked.
+// Bytes that differ from the record are refused with 403 and both hashes. They are quarantined, and
+// not stored. The next source is asked.
 func TestTampered(t *testing.T) {
 	change := func(b []byte) []byte {
 		return bytes.Replace(b, []byte("example.com/hello"), []byte("example.com/he11o"), 1)
@@ -71,7 +71,7 @@ func TestTampered(t *testing.T) {
 	}
 }
 
-// PROTOCOL 14, FAULTS 2: a verified artifact stays when another one of its version is wrong.
+// A verified artifact stays when another one of its version is wrong.
 func TestOnePartWrong(t *testing.T) {
 	g := newRig(t)
 	g.want(helloPath+"v1.0.0.zip", 200, "")
@@ -134,7 +134,7 @@ func TestOnlyVerifiedBytesAreServed(t *testing.T) {
 	}
 }
 
-// PROTOCOL 10, FAULTS 15, 16: invalid, truncated and endless bodies are refused and not stored.
+// Invalid, truncated and endless bodies are refused and not stored.
 func TestBrokenBodies(t *testing.T) {
 	for name, c := range map[string]struct {
 		fault  func(u *mirrortest.Upstream, k artifact.Kind)
@@ -197,8 +197,7 @@ func (s source) Fetch(ctx context.Context, m module.Version, k artifact.Kind, ac
 	return s.fetch(ctx, m, k, accept)
 }
 
-// FAULTS 12: a zip that declares too many bytes is not read. PROTOCOL 33: a refusal by
-// artifact.CheckZip is 403.
+// A zip that declares too many bytes is not read. A refusal by artifact.CheckZip is 403.
 func TestTooLarge(t *testing.T) {
 	g := newRig(t, func(c *setup) {
 		c.Upstream = source{fetch: func(_ context.Context, _ module.Version, k artifact.Kind, accept func(io.Reader, int64, string) error) error {
@@ -259,8 +258,7 @@ func (g *rig) nobodyAccused() {
 	}
 }
 
-// PROTOCOL 33, FAULTS 13, 14: a zip that is invalid for any module is refused, although the record
-// has its h1.
+// A zip that is invalid for any module is refused, although the record has its h1.
 func TestHostileZips(t *testing.T) {
 	g := newRig(t)
 	list := mirrortest.HostileZips(helloV)
@@ -297,8 +295,8 @@ func TestBadSource(t *testing.T) {
 	g.nothingStored()
 }
 
-// FAULTS 3: a record without the wanted lines is a failed check. Meanwhile the upstream is asked
-// whether the version exists (see early), and its answer is discarded.
+// A record without the wanted lines is a failed check. Meanwhile the upstream is asked whether the
+// version exists (see early), and its answer is discarded.
 func TestRecordLacksLine(t *testing.T) {
 	g := newRig(t)
 	r := g.sums.Records()[helloV]
@@ -451,8 +449,8 @@ func TestSmallArtifactsMakeNoFile(t *testing.T) {
 	}
 }
 
-// FAULTS 31: wherever the process dies, the artifact is complete or absent after the restart, and
-// a retry works.
+// Wherever the process dies, the artifact is complete or absent after the restart, and a retry
+// works.
 func TestKilled(t *testing.T) {
 	for _, k := range []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip} {
 		for _, step := range []string{"record", "download", "check", "store", "publish"} {
@@ -511,8 +509,8 @@ func TestKilled(t *testing.T) {
 	}
 }
 
-// FAULTS 30, PROTOCOL 39: many clients want one cold zip, and the first leaves. There is one
-// fetch, and all others get the zip.
+// Many clients want one cold zip, and the first leaves. There is one fetch, and all others get the
+// zip.
 func TestOneFetch(t *testing.T) {
 	g := newRig(t)
 	path := helloPath + "v1.0.0.zip"
@@ -560,7 +558,7 @@ func (g *rig) gauge(name string) (v float64) {
 	return v
 }
 
-// FAULTS 16, PROTOCOL 39: a client's wait is bounded. The fetch goes on within its own budget.
+// A client's wait is bounded. The fetch goes on within its own budget.
 func TestSlowUpstream(t *testing.T) {
 	g := newRig(t, func(c *setup) { c.ClientWait = 50 * time.Millisecond })
 	for _, k := range []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip} {

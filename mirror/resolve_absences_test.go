@@ -40,7 +40,7 @@ func (n nothing) Query(_ context.Context, path, query string) ([]byte, error) {
 	return nil, n.no(path + "@" + query)
 }
 
-// FAULTS 40: requests for 100,000 missing names do not grow the memory, and evict no other answer.
+// Requests for 100,000 missing names do not grow the memory, and evict no other answer.
 func TestRandomPathsLeaveMemoryFlat(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes seconds")

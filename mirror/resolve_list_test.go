@@ -188,7 +188,7 @@ func TestStaleWithoutRefresh(t *testing.T) {
 	}
 }
 
-// PROTOCOL 36: the mirror and a client's cache together keep a 404 for a minute at most.
+// The mirror and a client's cache together keep a 404 for a minute at most.
 func TestAbsentCached(t *testing.T) {
 	for ttl, want := range map[time.Duration]string{
 		time.Millisecond: "public, max-age=30", 30 * time.Second: "public, max-age=30", 45 * time.Second: "public, max-age=15",

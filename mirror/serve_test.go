@@ -20,8 +20,8 @@ import (
 
 const helloPath = "/example.com/hello/@v/"
 
-// PROTOCOL 10, 12, 34: a fetched artifact is served from then on, complete and with constant
-// headers.
+// A fetched artifact is served from then on, also without the upstream and the database. It is
+// complete, and its SHA-256 and headers never change. HEAD, Range and ETag work.
 func TestArtifacts(t *testing.T) {
 	g := newRig(t)
 	for _, round := range []string{"cold", "warm", "upstream and database down", "restarted"} {
@@ -108,7 +108,7 @@ func TestNoZipForMod(t *testing.T) {
 	}
 }
 
-// PROTOCOL 5: upstream's Origin is kept, and the version is the one that was asked for.
+// An info keeps the upstream's Origin, and has exactly the requested version.
 func TestInfo(t *testing.T) {
 	g := newRig(t)
 	o := g.add("example.com/o@v1.0.0\n-- .info --\n{\"Time\":\"2020-01-01T00:00:00Z\", \"Version\":\"v1.0.0\",\"Origin\":{\"VCS\":\"git\"}}\n-- go.mod --\nmodule example.com/o\n")
@@ -120,7 +120,7 @@ func TestInfo(t *testing.T) {
 	}
 }
 
-// PROTOCOL 4: a branch has an info, which is not kept as immutable; it has no go.mod and no zip.
+// A branch has an info, which is not kept as immutable; it has no go.mod and no zip.
 func TestQuery(t *testing.T) {
 	g := newRig(t)
 	g.up.Alias("example.com/hello", "master", "v1.0.0")
@@ -151,7 +151,7 @@ func TestQuery(t *testing.T) {
 	g.want(helloPath+"main.info", 503, "")
 }
 
-// PROTOCOL 6: build metadata is for the upstream to resolve; +incompatible works with a raw plus.
+// Build metadata is for the upstream to resolve; +incompatible works with a raw plus.
 func TestPlus(t *testing.T) {
 	g := newRig(t)
 	g.add("example.com/inc@v2.0.0+incompatible\n-- a.go --\npackage a\n")
@@ -163,8 +163,7 @@ func TestPlus(t *testing.T) {
 	g.want(helloPath+"v1.0.0+meta.info", 404, "")
 }
 
-// PROTOCOL 7: "!" and "%21" are the same object; an upper-case letter is 404 and never a second
-// entry.
+// "!" and "%21" are the same object; an upper-case letter is 404 and never a second entry.
 func TestEscapes(t *testing.T) {
 	g := newRig(t)
 	g.add("example.com/Up/Case@v1.0.0\n-- go.mod --\nmodule example.com/Up/Case\n")
@@ -181,7 +180,7 @@ func TestEscapes(t *testing.T) {
 	}
 }
 
-// PROTOCOL 8, FAULTS 18, 20, 21: malformed and hostile paths are refused.
+// Malformed and hostile paths are refused. They reach neither the upstream nor the database.
 func TestPathTricks(t *testing.T) {
 	g := newRig(t, func(c *setup) { c.SumDB = http.NotFoundHandler() })
 	for _, p := range []string{
@@ -199,7 +198,7 @@ func TestPathTricks(t *testing.T) {
 	}
 }
 
-// PROTOCOL 9: GET and HEAD, any query string, nothing else.
+// Only GET and HEAD are allowed, and a query string is ignored.
 func TestMethods(t *testing.T) {
 	g := newRig(t)
 	g.want(helloPath+"v1.0.0.mod?x=/../y", 200, "module")
@@ -213,8 +212,8 @@ func TestMethods(t *testing.T) {
 	}
 }
 
-// PROTOCOL 11, 35, FAULTS 29: each status of the upstream keeps its meaning, and an outage is
-// never 404.
+// Each status of the upstream keeps its meaning, and an outage is never 404. The body of an error
+// has no internal address.
 func TestUpstreamStatus(t *testing.T) {
 	for upstream, want := range map[int]int{404: 404, 410: 404, 403: 403, 451: 403, 429: 503, 500: 503, 502: 503, 503: 503, 504: 503, 401: 503, 418: 503} {
 		g := newRig(t)
@@ -237,11 +236,11 @@ func TestUpstreamStatus(t *testing.T) {
 		t.Errorf("address in %q", a.body)
 	}
 	g.sums.Fail(nil)
-	g.want(helloPath+"v1.0.0.mod", 200, "") // PROTOCOL 19: an error is not remembered
+	g.want(helloPath+"v1.0.0.mod", 200, "") // an error is not remembered
 }
 
-// PROTOCOL 36: the go command repeats each 404, but the upstream and the database get one request.
-// The cached answer expires.
+// The go command repeats each 404, but the upstream and the database get one request. The cached
+// answer expires.
 func TestNegative(t *testing.T) {
 	g := newRig(t, func(c *setup) { c.NegativeTTL = time.Second })
 	late := "example.com/late@v1.0.0\n-- go.mod --\nmodule example.com/late\n"
@@ -355,8 +354,7 @@ func TestOffline(t *testing.T) {
 	}
 }
 
-// FAULTS 22, 23, SECURITY 14: a private name is refused in any encoding, and reaches no other
-// host.
+// A private name is refused in any encoding, and reaches no other host.
 func TestPrivate(t *testing.T) {
 	g := newRig(t, func(c *setup) {
 		c.Private = private.Refused("github.com/MyCo/*,corp.example")
@@ -397,7 +395,7 @@ func TestPrivate(t *testing.T) {
 	}
 }
 
-// FAULTS 24: nothing of a client's headers goes upstream or to the checksum database.
+// Nothing of a client's headers goes upstream or to the checksum database.
 func TestHeaderLeak(t *testing.T) {
 	var seen http.Header
 	g := newRig(t, func(c *setup) {
@@ -435,7 +433,7 @@ func TestHeaderLeak(t *testing.T) {
 	}
 }
 
-// PROTOCOL 38: the first line of an error tells a person what is wrong, without repetition.
+// The first line of an error tells a person what is wrong, without repetition.
 func TestTexts(t *testing.T) {
 	g := newRig(t, func(c *setup) {
 		c.Private = private.Refused("corp.example")

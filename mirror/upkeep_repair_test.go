@@ -90,8 +90,8 @@ func (n *node) scrubbing() (stop func()) {
 
 func (n *node) blob(ref artifact.Ref) error { return n.store.Verify(n.t.Context(), ref) }
 
-// FAULTS 35: in a cluster without an upstream, a scrub finds any damage, and a peer sends the
-// right bytes. The damaged bytes are quarantined.
+// In a cluster without an upstream, a scrub finds any damage, and a peer sends the right bytes. The
+// damaged bytes are quarantined.
 func TestScrubHealsFromPeer(t *testing.T) {
 	for _, how := range []string{"flip", "truncate", "remove"} {
 		t.Run(how, func(t *testing.T) {
@@ -246,9 +246,9 @@ func TestScrubHealsWithTheSameBytesOnly(t *testing.T) {
 	}
 }
 
-// FAULTS 35: if a read finds damage, the client gets the right bytes at once, by GET, HEAD and
-// Range. That holds for a single node, and for a cluster without an upstream. The damaged bytes
-// are quarantined and counted.
+// If a read finds damage, the client gets the right bytes at once, by GET, HEAD and Range. That
+// holds for a single node, and for a cluster without an upstream. The damaged bytes are quarantined
+// and counted.
 func TestReadHeals(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes seconds")

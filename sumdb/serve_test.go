@@ -92,6 +92,7 @@ func TestDatabaseDown(t *testing.T) {
 	}
 }
 
+// A lookup accepts each valid spelling of a module version, and refuses the others.
 func TestLookupPaths(t *testing.T) {
 	t.Parallel()
 	l := newLab(t, 10, nil)

@@ -114,7 +114,7 @@ func TestBackupAsTar(t *testing.T) {
 }
 
 // A restore refuses a tar that is truncated, has a flipped bit, or has a foreign file. It writes
-// nothing outside the data directory, and no mirror starts on the result (FAULTS 39).
+// nothing outside the data directory, and no mirror starts on the result.
 func TestHostileTar(t *testing.T) {
 	t.Parallel()
 	r := rand.New(rand.NewPCG(33, 34))

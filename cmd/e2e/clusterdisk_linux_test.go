@@ -87,8 +87,8 @@ func (s *fullSite) fill(n *harness.Node, free int64) {
 
 func (s *fullSite) drain(n *harness.Node) { s.disks[n].drain() }
 
-// FAULTS 33: the disks of a follower, of the leader and of all nodes fill up and are freed again.
-// No process is restarted.
+// The disks of a follower, of the leader and of all nodes fill up and are freed again. No process
+// is restarted.
 func TestFullDisksOfCluster(t *testing.T) {
 	t.Parallel()
 	s := &fullSite{Cluster: harness.NewCluster(t, 3), disks: map[*harness.Node]*smallDisk{}, r: rand.New(rand.NewPCG(33, 0))}

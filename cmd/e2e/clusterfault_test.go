@@ -17,9 +17,9 @@ import (
 	"modmirror/replicate/cluster"
 )
 
-// FAULTS 34: the leader's blob store fails once. Without --exit-on-disk-fault, that node keeps
-// serving stored versions and says why it stores no new ones. With the flag, it exits with an
-// error. In both cases another node takes over. That it needs no election timeout is the subject of
+// The leader's blob store fails once. Without --exit-on-disk-fault, that node keeps serving stored
+// versions and says why it stores no new ones. With the flag, it exits with an error. In both cases
+// another node takes over. That it needs no election timeout is the subject of
 // TestLeaderThatCannotWrite, whose clock does not depend on the load of the machine.
 func TestLeaderWithAFailedDisk(t *testing.T) {
 	t.Parallel()

@@ -20,8 +20,8 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// FAULTS 35: a member with flipped bits in its Raft log or catalog stays out of service. A reset
-// brings it back as a new node with the same catalog. The node pulls no blob that was intact.
+// A member with flipped bits in its Raft log or catalog stays out of service. A reset brings it
+// back as a new node with the same catalog. The node pulls no blob that was intact.
 func TestDamagedMemberIsReset(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCluster(t, 3)

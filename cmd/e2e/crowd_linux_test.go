@@ -22,9 +22,9 @@ import (
 	"modmirror/mirror/mirrortest"
 )
 
-// FAULTS 30: 500 clients request the same cold zip, and the first one leaves during the fetch. The
-// zip is fetched once, all other clients get it whole, and memory does not grow with their number.
-// The zip has only 4 MB, which makes 2 GB in all. TestLargeZipStreams has a large one.
+// 500 clients request the same cold zip, and the first one leaves during the fetch. The zip is
+// fetched once, all other clients get it whole, and memory does not grow with their number. The zip
+// has only 4 MB, which makes 2 GB in all. TestLargeZipStreams has a large one.
 func TestCrowdForOneColdZip(t *testing.T) {
 	const crowd, path = 500, "/example.com/wanted/@v/v1.0.0.zip"
 	s := harness.NewSite(t)

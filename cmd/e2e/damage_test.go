@@ -34,8 +34,8 @@ func flipBit(t *testing.T, r *rand.Rand, file string) (at int) {
 	return at
 }
 
-// FAULTS 35: a bit that flips in a blob while the mirror is stopped costs one fetch. Without an
-// upstream, the client gets a temporary error. It never gets wrong bytes.
+// A bit that flips in a blob while the mirror is stopped costs one fetch. Without an upstream, the
+// client gets a temporary error. It never gets wrong bytes.
 func TestFlippedBitInBlobs(t *testing.T) {
 	t.Parallel()
 	r := rand.New(rand.NewPCG(1, 0))
@@ -92,8 +92,8 @@ func TestFlippedBitInBlobs(t *testing.T) {
 	s.WantCleanFsck()
 }
 
-// FAULTS 35: with flipped bits in its Raft log or catalog, the mirror either serves only correct
-// data or refuses to start, with one line that says what to do. Neither it nor fsck panics.
+// With flipped bits in its Raft log or catalog, the mirror either serves only correct data or
+// refuses to start, with one line that says what to do. Neither it nor fsck panics.
 func TestDamagedCatalogAndLog(t *testing.T) {
 	t.Parallel()
 	s := harness.NewSite(t)

@@ -80,8 +80,8 @@ func (d *smallDisk) drain() {
 	}
 }
 
-// FAULTS 33: a node with a full disk reports it and serves stored versions. It stores new ones as
-// soon as there is space, without a restart.
+// A node with a full disk reports it and serves stored versions. It stores new ones as soon as
+// there is space, without a restart.
 func TestFullDisk(t *testing.T) {
 	t.Parallel()
 	disk := newSmallDisk(t, 192)
@@ -138,9 +138,9 @@ func TestFullDisk(t *testing.T) {
 	}
 }
 
-// FAULTS 33 and 34: the disk becomes read-only, as ext4 does after an error. The node serves
-// stored versions and stores no new ones, not even later. A start names the problem in one line.
-// Unsynced data is lost, as in a power cut, yet every version that was served is there afterwards.
+// The disk becomes read-only, as ext4 does after an error. The node serves stored versions and
+// stores no new ones, not even later. A start names the problem in one line. Unsynced data is lost,
+// as in a power cut, yet every version that was served is there afterwards.
 func TestReadOnlyDisk(t *testing.T) {
 	t.Parallel()
 	disk := newSmallDisk(t, 192)

@@ -11,9 +11,9 @@ import (
 	"modmirror/cmd/e2e/harness"
 )
 
-// FAULTS 34: after a disk error in one component, the whole node stops writing and reports it. It
-// serves stored versions, fetches nothing that it could not store, and exits with an error when it
-// is stopped.
+// After a disk error in one component, the whole node stops writing and reports it. It serves
+// stored versions, fetches nothing that it could not store, and exits with an error when it is
+// stopped.
 func TestDiskFaultStopsOnlyWrites(t *testing.T) {
 	s := harness.NewSite(t)
 	kept := s.Add("example.com/kept@v1.0.0\n-- go.mod --\nmodule example.com/kept\n-- a.go --\npackage a\n")

@@ -13,8 +13,8 @@ import (
 	"modmirror/cmd/e2e/harness"
 )
 
-// FAULTS 24: no part of a client's request, not even a header field, reaches the upstream or the
-// checksum database. Only the client's request ID appears in the log.
+// No part of a client's request, not even a header field, reaches the upstream or the checksum
+// database. Only the client's request ID appears in the log.
 func TestNoClientHeaderGoesOut(t *testing.T) {
 	s := harness.NewSite(t)
 	s.AddTestModules()

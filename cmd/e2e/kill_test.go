@@ -27,9 +27,9 @@ type killWork struct {
 	done     chan struct{}     // one for each whole answer
 }
 
-// FAULTS 31 and 32: a single node gets SIGKILL at random moments during many fetches. After each
-// restart, every artifact that was served has the same bytes. Any other is complete or absent, and
-// no partial file is left. At the end, fsck finds no problem.
+// A single node gets SIGKILL at random moments during many fetches. After each restart, every
+// artifact that was served has the same bytes. Any other is complete or absent, and no partial file
+// is left. At the end, fsck finds no problem.
 func TestKilledAtAnyMoment(t *testing.T) {
 	t.Parallel()
 	const rounds, perRound, clients = 12, 8, 4

@@ -25,7 +25,8 @@ import (
 	"modmirror/mirror/mirrortest"
 )
 
-// FAULTS, "a 500 MB zip streams": fetched, checked, stored and served, again and again, in less than 64 MB of memory.
+// A 500 MB zip is fetched, checked, stored and served, again and again, in less than 64 MB of
+// memory.
 func TestLargeZipStreams(t *testing.T) {
 	s := harness.NewSite(t)
 	s.UsePlainBinary()
@@ -105,8 +106,8 @@ func digestOf(t *testing.T, url string) artifact.Digest {
 	return artifact.Digest(h.Sum(nil))
 }
 
-// FAULTS 40: thousands of idle connections, endless requests, huge headers and unknown paths use
-// bounded memory, and block no other client.
+// Thousands of idle connections, endless requests, huge headers and unknown paths use bounded
+// memory, and block no other client.
 func TestHostileClients(t *testing.T) {
 	s := harness.NewSite(t)
 	s.UsePlainBinary()

@@ -21,9 +21,9 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// FAULTS 35: on a single running node, `modmirror scrub` finds a damaged blob, repairs it from the
-// upstream and reports it. If no source has the blob, the command names it and exits with 1. The
-// status names it too, until the node has repaired it by itself.
+// On a single running node, `modmirror scrub` finds a damaged blob, repairs it from the upstream
+// and reports it. If no source has the blob, the command names it and exits with 1. The status
+// names it too, until the node has repaired it by itself.
 func TestScrubCommand(t *testing.T) {
 	t.Parallel()
 	s := harness.NewSite(t)
@@ -174,9 +174,9 @@ func TestScrubIsOff(t *testing.T) {
 	}
 }
 
-// FAULTS 35: a blob is damaged on one node of a cluster while the upstream is down. A read after a
-// restart finds the damage, and so does a scrub. Clients always get the right bytes, and the node
-// repairs the blob from a peer.
+// A blob is damaged on one node of a cluster while the upstream is down. A read after a restart
+// finds the damage, and so does a scrub. Clients always get the right bytes, and the node repairs
+// the blob from a peer.
 func TestRottenBlobInCluster(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCluster(t, 3)

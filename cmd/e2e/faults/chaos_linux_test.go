@@ -40,11 +40,11 @@ type chaos struct {
 	read      atomic.Int64
 }
 
-// FAULTS 31, 32 and 36, in random combinations: processes are killed, paused, restarted and
-// partitioned. Meanwhile, go commands with empty caches download and verify modules through one
-// node, through a GOPROXY list of all nodes, and through a balancer. A build may fail only if its
-// only mirror was down. In the end all catalogs are equal, and every node serves every committed
-// answer with the same bytes, without the upstream.
+// In random combinations, processes are killed, paused, restarted and partitioned. Meanwhile, go
+// commands with empty caches download and verify modules through one node, through a GOPROXY list
+// of all nodes, and through a balancer. A build may fail only if its only mirror was down. In the
+// end all catalogs are equal, and every node serves every committed answer with the same bytes,
+// without the upstream.
 //
 // CHAOS sets the duration (45s), and CHAOS_NODES the number of nodes (3). With CHAOS the seed is
 // random, and CHAOS_SEED repeats the faults of an earlier run.

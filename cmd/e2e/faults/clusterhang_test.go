@@ -16,9 +16,9 @@ import (
 	"modmirror/replicate/cluster"
 )
 
-// FAULTS 34: the leader's disk hangs permanently, in a write of a blob, a tile or the log. After
-// the write timeout, another node leads. The node with the hanging disk keeps serving stored
-// modules without delay, and can be shut down.
+// The leader's disk hangs permanently, in a write of a blob, a tile or the log. After the write
+// timeout, another node leads. The node with the hanging disk keeps serving stored modules without
+// delay, and can be shut down.
 func TestHangingDiskOfLeader(t *testing.T) {
 	t.Parallel()
 	for _, point := range []string{"blob.fsync", "log.store", "tile.fsync"} {

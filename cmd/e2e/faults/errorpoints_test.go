@@ -12,10 +12,9 @@ import (
 	"modmirror/mirror/base/disk/fault"
 )
 
-// FAULTS 34: each disk operation fails once with EIO, on one node of three, during a client's
-// request. That node stops all writes and reports the fault. It keeps serving, and exits with an
-// error at shutdown. The other nodes continue. After a restart on a healthy disk, the node catches
-// up.
+// Each disk operation fails once with EIO, on one node of three, during a client's request. That
+// node stops all writes and reports the fault. It keeps serving, and exits with an error at
+// shutdown. The other nodes continue. After a restart on a healthy disk, the node catches up.
 func TestErrorAtEachPoint(t *testing.T) {
 	t.Parallel()
 	k := &killer{faultSite: newFaultSite(t, 3, 34), met: func(fault.Name) {}}

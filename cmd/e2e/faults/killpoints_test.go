@@ -50,10 +50,10 @@ var replicationCases = []killCase{
 	{fault.ApplyWritten, leading, 2}, {fault.ApplyDone, leading, 2}, {fault.ProposeDone, leading, 2},
 }
 
-// FAULTS 31 and 32: a process is killed at each failpoint, during a client's request. After each
-// restart, an artifact is complete or absent on every node, and all earlier answers are still
-// served. The go command's next try succeeds and verifies. All nodes have the same catalog root,
-// and no temporary files are left.
+// A process is killed at each failpoint, during a client's request. After each restart, an artifact
+// is complete or absent on every node, and all earlier answers are still served. The go command's
+// next try succeeds and verifies. All nodes have the same catalog root, and no temporary files are
+// left.
 func TestKillAtEachPoint(t *testing.T) {
 	t.Parallel()
 	var met struct {

@@ -16,11 +16,11 @@ import (
 	"modmirror/replicate/replicatetest/faultproxy"
 )
 
-// FAULTS 36: five voters are split into three and two, with the leader among the two. Builds
-// continue on both sides. The three elect a leader and commit new versions. The two serve
-// committed versions, and verify new ones without committing them. The upstream sends each side
-// different bytes for one zip. After the split, all nodes have the majority's bytes, and versions
-// that only the two had are committed. There are only a few elections.
+// Five voters are split into three and two, with the leader among the two. Builds continue on both
+// sides. The three elect a leader and commit new versions. The two serve committed versions, and
+// verify new ones without committing them. The upstream sends each side different bytes for one
+// zip. After the split, all nodes have the majority's bytes, and versions that only the two had are
+// committed. There are only a few elections.
 func TestSplitThreeTwo(t *testing.T) {
 	t.Parallel()
 	s := newNetSite(t, 5, 36)

@@ -135,8 +135,8 @@ func realClient(t *testing.T, proxy, gosumdb string) []byte {
 	return sum
 }
 
-// PROTOCOL 42: the go command updates, tidies, verifies and installs the same through the mirror as with the upstream
-// that is linked into it, byte for byte.
+// The go command updates, tidies, verifies and installs the same through the mirror as with the
+// upstream that is linked into it, byte for byte.
 func realProject(t *testing.T, mirror string) {
 	t.Helper()
 	direct := os.Getenv("MODMIRROR_REAL_UPSTREAM")

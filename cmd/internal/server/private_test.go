@@ -21,7 +21,7 @@ import (
 )
 
 // A request for a private module causes no DNS query: not for the module's host, an upstream or a
-// database (PROTOCOL 31, FAULTS 22). The script private.txtar checks the HTTP requests.
+// database. The script private.txtar checks the HTTP requests.
 func TestPrivateIsNotResolved(t *testing.T) {
 	var asked atomic.Int64
 	resolver := net.DefaultResolver

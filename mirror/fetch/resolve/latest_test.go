@@ -16,7 +16,7 @@ import (
 	"modmirror/mirror/upstream"
 )
 
-// PROTOCOL 3: @latest is the upstream's answer, its last answer, or the newest published version.
+// @latest is the upstream's answer, its last answer, or the newest published version.
 func TestLatest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t, &lister{}, newMemIndex())
@@ -35,8 +35,8 @@ func TestLatest(t *testing.T) {
 	})
 }
 
-// PROTOCOL 3: if the upstream has no @latest, the newest pseudo-version of its list counts, as for
-// the go command.
+// If the upstream has no @latest, the newest pseudo-version of its list counts, as for the go
+// command.
 func TestLatestOfTagless(t *testing.T) {
 	const (
 		old    = "v0.0.0-20180101000000-0123456789ab"

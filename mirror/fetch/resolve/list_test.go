@@ -18,7 +18,9 @@ import (
 	"modmirror/mirror/fetch/resolve"
 )
 
-// PROTOCOL 1, 2: a list has the upstream's valid versions and the held ones, sorted.
+// A list has the upstream's valid versions and the held ones, sorted. It never loses a held
+// version. The list of a module without tags is 200 and empty, and that of an unknown module is
+// 404.
 func TestList(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t, &lister{}, newMemIndex())
@@ -74,7 +76,7 @@ func TestListAges(t *testing.T) {
 		b.want(listOf, 200, "v1.0.0\nv1.1.0\n")
 		time.Sleep(3 * time.Minute)
 		b.set("v1.0.0\nv1.1.0\nv1.2.0\n", "", nil, time.Second)
-		b.want(listOf, 200, "v1.0.0\nv1.1.0\nv1.2.0\n") // PROTOCOL 40: never older than the window while upstream answers
+		b.want(listOf, 200, "v1.0.0\nv1.1.0\nv1.2.0\n") // never older than the window while upstream answers
 		b.asked(1)
 		if b.index.publishes != 3 {
 			t.Errorf("made known %d times, want once for each change", b.index.publishes)
@@ -89,8 +91,8 @@ func TestListAges(t *testing.T) {
 	})
 }
 
-// PROTOCOL 40: if the upstream fails or takes too long, clients get the older answer, of any age,
-// also after a restart.
+// If the upstream fails or takes too long, clients get the older answer, of any age, also after a
+// restart.
 func TestListStale(t *testing.T) {
 	for name, c := range map[string]struct {
 		err   error

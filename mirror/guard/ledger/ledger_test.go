@@ -135,6 +135,7 @@ func TestCountsSurviveRewritesAndRestarts(t *testing.T) {
 	})
 }
 
+// The ledger survives a crash during a write, and damage to its file.
 func TestCrashAndDamage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := open(t, Config{})
@@ -194,6 +195,7 @@ func liveHeap() int64 {
 	return int64(m.HeapAlloc)
 }
 
+// The ledger stays within its size, whatever floods it.
 func TestFloods(t *testing.T) {
 	const size = 1e6
 	long := strings.Repeat("x", 400)

@@ -60,6 +60,7 @@ func TestSearch(t *testing.T) {
 	}
 }
 
+// A search finds each module that has the text, page by page.
 func TestSearchPages(t *testing.T) {
 	t.Parallel()
 	n := newNode(t)
