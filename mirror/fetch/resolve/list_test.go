@@ -142,6 +142,24 @@ func TestListStale(t *testing.T) {
 	}
 }
 
+// Promise 16. The slow list stands for a centre that waits for its quorum.
+func TestModuleThatNeverWorkedShortensNoOtherWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBench(t, &lister{}, newMemIndex(), func(c *resolve.Config) {
+			c.IsEdge, c.Retry.Window = true, 30*time.Second
+		})
+		b.set("v1.0.0\n", "", nil, 0)
+		b.want(listOf, 200, "v1.0.0\n")
+		time.Sleep(time.Hour)
+
+		b.set("", "", artifact.ErrUnavailable, 30*time.Second)
+		b.want("/example.com/broken/@v/list", 503, "")
+
+		b.set("v1.0.0\nv1.1.0\n", "", nil, 20*time.Second)
+		b.want(listOf, 200, "v1.0.0\nv1.1.0\n")
+	})
+}
+
 // A list with a future time from a peer's clock is refreshed as if it were from now.
 func TestListOfFastClock(t *testing.T) {
 	for path, answers := range map[string][2]string{
