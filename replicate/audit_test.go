@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"modmirror/mirror/mirrortest/poll"
 	"modmirror/replicate/catalog"
 )
 
@@ -35,7 +36,7 @@ func TestFactsSurviveUpgradeAndExpiry(t *testing.T) {
 		}
 		waitBuckets := func(level int, want ...string) {
 			for _, n := range c.nodes {
-				waitFor(t, fmt.Sprint("the addresses ", want, " at level ", level), func() bool {
+				poll.WaitFor(t, fmt.Sprint("the addresses ", want, " at level ", level), func() bool {
 					l, _ := n.Levels.Level(context.Background())
 					got, _ := n.Catalog.Facts(context.Background(), catalog.ActionBucketMove)
 					return l.Now == level && slices.Equal(got.Buckets, want)

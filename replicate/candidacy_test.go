@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"modmirror/mirror/mirrortest/poll"
 )
 
 // crampedLog is a log on a disk that can have room for terms and votes, but not for entries.
@@ -65,12 +67,12 @@ func TestLeaderThatCannotAppendIsReplaced(t *testing.T) {
 				}
 
 				logs[0].full.Store(false)
-				waitFor(t, "an append", func() bool { return full.WritesPaused() == nil })
+				poll.WaitFor(t, "an append", func() bool { return full.WritesPaused() == nil })
 				c.same()
 				if err := c.leader().Handover.Transfer(t.Context(), full.ID()); err != nil {
 					t.Errorf("a transfer to the node that has room again: %v", err)
 				}
-				waitFor(t, "the node to lead again", full.IsActiveLeader)
+				poll.WaitFor(t, "the node to lead again", full.IsActiveLeader)
 			})
 		})
 	}

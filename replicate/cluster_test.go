@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/mirrortest/poll"
 	"modmirror/replicate/catalog"
 	"modmirror/replicate/replicatetest"
 )
@@ -225,7 +226,7 @@ func (c *cluster) join(i int, voter bool) {
 // lead calls f on the leader. It retries if the leadership moves or another change is in progress.
 func (c *cluster) lead(what string, f func(lead *Node) error) {
 	c.t.Helper()
-	waitFor(c.t, what, func() bool {
+	poll.WaitFor(c.t, what, func() bool {
 		err := f(c.leader())
 		if err != nil && !errors.Is(err, artifact.ErrUnavailable) {
 			c.t.Fatal(err)
@@ -241,7 +242,7 @@ func (c *cluster) registered(i int) {
 		if n == nil {
 			continue
 		}
-		waitFor(c.t, fmt.Sprintf("node %d registered", i), func() bool { return knows(c.t, n, c.nodes[i].Registration.Self()) })
+		poll.WaitFor(c.t, fmt.Sprintf("node %d registered", i), func() bool { return knows(c.t, n, c.nodes[i].Registration.Self()) })
 	}
 }
 
@@ -280,7 +281,7 @@ func (c *cluster) close(i int) {
 // leader waits until one of the nodes leads and is caught up.
 func (c *cluster) leader() (lead *Node) {
 	c.t.Helper()
-	waitFor(c.t, "leader", func() bool {
+	poll.WaitFor(c.t, "leader", func() bool {
 		for _, n := range c.nodes {
 			if n != nil && n.core.raft.State() == raft.Leader && n.core.raft.Barrier(time.Second).Error() == nil {
 				lead = n
@@ -289,9 +290,6 @@ func (c *cluster) leader() (lead *Node) {
 		}
 		return false
 	})
-	if lead == nil {
-		c.t.FailNow()
-	}
 	return lead
 }
 
@@ -303,7 +301,7 @@ func (c *cluster) same() {
 		if n == nil {
 			continue
 		}
-		waitFor(c.t, fmt.Sprintf("%d leaves at node %d", seq, i), func() bool { s, _ := n.Catalog.Root(); return s >= seq })
+		poll.WaitFor(c.t, fmt.Sprintf("%d leaves at node %d", seq, i), func() bool { s, _ := n.Catalog.Root(); return s >= seq })
 		if _, r := n.Catalog.Root(); r != root {
 			c.t.Errorf("node %d has the root %v, the leader %v", i, r, root)
 		}
@@ -320,7 +318,7 @@ func (c *cluster) publish(path, version string) artifact.Manifest {
 func (c *cluster) publishAt(i int, path, version string) (man artifact.Manifest) {
 	c.t.Helper()
 	m := c.db.AddModule(path, version, "module "+path+"\n")
-	waitFor(c.t, "published "+path, func() bool {
+	poll.WaitFor(c.t, "published "+path, func() bool {
 		n := c.leader()
 		if i >= 0 {
 			n = c.nodes[i]
@@ -381,7 +379,7 @@ func TestCluster(t *testing.T) {
 		if err := first.Handover.Transfer(t.Context(), ""); err != nil {
 			t.Fatal(err)
 		}
-		waitFor(t, "other leader", func() bool { return c.leader() != first })
+		poll.WaitFor(t, "other leader", func() bool { return c.leader() != first })
 		c.publish("example.com/b", "v1.0.0")
 		c.same()
 
@@ -415,7 +413,7 @@ func TestGrow(t *testing.T) {
 		c.publish("example.com/a", "v1.0.0")
 		c.close(0)
 		c.open(0)
-		waitFor(t, "own address", func() bool { return c.nodes[0].Table.Members()[0].Address == c.addr(0) })
+		poll.WaitFor(t, "own address", func() bool { return c.nodes[0].Table.Members()[0].Address == c.addr(0) })
 		c.registered(0)
 		c.join(c.add(), true)
 		c.join(c.add(), false)

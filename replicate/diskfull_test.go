@@ -17,6 +17,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/mirrortest/poll"
 	"modmirror/replicate/catalog"
 	"modmirror/replicate/replicatetest"
 )
@@ -76,8 +77,8 @@ func TestFullLog(t *testing.T) {
 			f.noTerm.Store(false)
 			f.full.Store(true)
 			saysFull(t, n, p)
-			waitFor(t, "step down", func() bool { return n.core.raft.State() != raft.Leader })
-			waitFor(t, "wait for the term", f.noTerm.Load) // the election cannot write its term to the full disk
+			poll.WaitFor(t, "step down", func() bool { return n.core.raft.State() != raft.Leader })
+			poll.WaitFor(t, "wait for the term", f.noTerm.Load) // the election cannot write its term to the full disk
 			saysFull(t, n, p)
 			if st, err := n.Status(t.Context()); err != nil || !strings.Contains(st.Fault, "no space") {
 				t.Errorf("Status() on a full disk = %+v, %v", st, err)
@@ -86,7 +87,7 @@ func TestFullLog(t *testing.T) {
 				t.Errorf("Manifest() on a full disk = %+v, %v", got, err)
 			}
 			f.full.Store(false)
-			waitFor(t, "recovery", func() bool { _, err := n.Publisher.Publish(t.Context(), p); return err == nil })
+			poll.WaitFor(t, "recovery", func() bool { _, err := n.Publisher.Publish(t.Context(), p); return err == nil })
 			if st, err := n.Status(t.Context()); err != nil || st.Fault != "" || st.Role != "leader" {
 				t.Errorf("Status() when there is room again = %+v, %v", st, err)
 			}
@@ -132,7 +133,7 @@ func TestFullCatalog(t *testing.T) {
 			saysFull(t, n, p)
 		}
 		full.Store(false)
-		waitFor(t, "recovery", func() bool { _, err := n.Publisher.Publish(t.Context(), p); return err == nil })
+		poll.WaitFor(t, "recovery", func() bool { _, err := n.Publisher.Publish(t.Context(), p); return err == nil })
 		full.Store(true)
 		if err := n.SumDBs.TrustDatabase(t.Context(), replicatetest.NewDatabase(t, "other.example.org").Key); !errors.Is(err, errFull) {
 			t.Errorf("TrustDatabase on a full disk = %v", err)
@@ -285,7 +286,7 @@ modmirror_replicate_fault 0
 		}
 		f.full.Store(false)
 		m := db.AddModule("example.com/b", "v1.0.0", "module example.com/b\n")
-		waitFor(t, "recovery", func() bool { st, _ := n.Status(t.Context()); return st.Role == "leader" && st.Fault == "" })
+		poll.WaitFor(t, "recovery", func() bool { st, _ := n.Status(t.Context()); return st.Role == "leader" && st.Fault == "" })
 		advance(t, n, db)
 		if _, err := n.Publisher.Publish(t.Context(), db.Publication(m, db.Size())); err != nil {
 			t.Errorf("Publish() when there is room = %v", err)

@@ -18,6 +18,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/mirrortest/poll"
 	"modmirror/replicate/replicatetest"
 )
 
@@ -495,9 +496,9 @@ func TestCoalescing(t *testing.T) {
 	f.gate, f.sizes = gate, nil
 	f.mu.Unlock()
 	go n.Publisher.Publish(t.Context(), db.Publication(ms[0], db.Size()))
-	waitFor(t, "an entry in flight", func() bool { f.mu.Lock(); defer f.mu.Unlock(); return len(f.sizes) == 1 })
+	poll.WaitFor(t, "an entry in flight", func() bool { f.mu.Lock(); defer f.mu.Unlock(); return len(f.sizes) == 1 })
 	go func() {
-		waitFor(t, "a full queue", func() bool { return len(n.Proposer.queue.waiting) == len(ms)-1 })
+		poll.WaitFor(t, "a full queue", func() bool { return len(n.Proposer.queue.waiting) == len(ms)-1 })
 		close(gate)
 	}()
 	publishAll(t, n, db, ms[1:])
@@ -512,22 +513,6 @@ func TestCoalescing(t *testing.T) {
 	}
 	if got, want := len(f.sizes), 1+(total+maxBatchBytes-1)/maxBatchBytes+1; got > want {
 		t.Errorf("%d publications of %d bytes took %d entries %v, want at most %d", len(ms)-1, total/len(ms), got, f.sizes, want)
-	}
-}
-
-// waitFor waits until cond holds.
-func waitFor(t *testing.T, what string, cond func() bool) {
-	t.Helper()
-	for start, pause := time.Now(), time.Millisecond; !cond(); pause = min(2*pause, 32*time.Millisecond) {
-		if time.Since(start) > longEnough {
-			t.Errorf("no %s within %v", what, longEnough)
-			return
-		}
-		select {
-		case <-t.Context().Done():
-			return
-		case <-time.After(pause):
-		}
 	}
 }
 
@@ -578,7 +563,7 @@ func TestContexts(t *testing.T) {
 	ctx, cancel = context.WithCancel(t.Context())
 	go func() {
 		defer cancel()
-		waitFor(t, "write", func() bool { return f.written() > before })
+		poll.WaitFor(t, "write", func() bool { return f.written() > before })
 	}()
 	if _, err := n.Publisher.Publish(ctx, db.Publication(m, 1)); !errors.Is(err, context.Canceled) {
 		t.Errorf("Publish(on a slow disk) = %v, want context.Canceled", err)

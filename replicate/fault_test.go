@@ -12,6 +12,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/mirrortest/poll"
 	"modmirror/replicate/replicatetest"
 )
 
@@ -53,9 +54,9 @@ func TestLeaderThatCannotWrite(t *testing.T) {
 					}
 				}
 				fail(lead, &logs[at])
-				waitFor(t, "fault", func() bool { return lead.core.guard.Failed() != nil })
+				poll.WaitFor(t, "fault", func() bool { return lead.core.guard.Failed() != nil })
 				next := lead
-				waitFor(t, "another leader", func() bool {
+				poll.WaitFor(t, "another leader", func() bool {
 					for _, n := range c.nodes {
 						if n != lead && n.core.raft.State() == raft.Leader {
 							next = n
@@ -111,7 +112,7 @@ func TestHangPasses(t *testing.T) {
 				for _, n := range c.nodes { // another one may lead by now
 					go n.SumDBs.TrustDatabase(t.Context(), key) // the result does not matter
 				}
-				waitFor(t, "a node notices", func() bool {
+				poll.WaitFor(t, "a node notices", func() bool {
 					i := slices.IndexFunc(c.nodes, func(n *Node) bool { return n.core.conns.paused() })
 					if i >= 0 {
 						lead = c.nodes[i]
@@ -122,7 +123,7 @@ func TestHangPasses(t *testing.T) {
 					t.Error("a node whose disk hangs believes that it leads")
 				}
 				if hang == 1 {
-					waitFor(t, "another leader", func() bool {
+					poll.WaitFor(t, "another leader", func() bool {
 						return slices.ContainsFunc(c.nodes, func(n *Node) bool { return n != lead && n.core.raft.State() == raft.Leader })
 					})
 				}
@@ -154,10 +155,10 @@ func TestStepAside(t *testing.T) {
 		logs[at].gate = gate
 		logs[at].mu.Unlock()
 		go lead.SumDBs.TrustDatabase(t.Context(), replicatetest.NewDatabase(t, "other.example.org").Key) // the result does not matter
-		waitFor(t, "the write", func() bool { return logs[at].written() > before })
+		poll.WaitFor(t, "the write", func() bool { return logs[at].written() > before })
 		aside := make(chan error, 1)
 		go func() { aside <- lead.Handover.StepAside(t.Context(), next.dir.id.Node) }()
-		waitFor(t, "another leader", next.IsActiveLeader)
+		poll.WaitFor(t, "another leader", next.IsActiveLeader)
 		if lead.IsActiveLeader() {
 			t.Error("the node that stepped aside believes that it leads")
 		}

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"modmirror/mirror/mirrortest/poll"
 )
 
 // founded founds a cluster of three at once.
@@ -46,7 +48,7 @@ func TestFound(t *testing.T) {
 	m := c.publish("example.com/a", "v1.0.0")
 	c.same()
 	for i, n := range c.nodes {
-		waitFor(t, fmt.Sprintf("name of the cluster at node %d", i), func() bool { st, _ := n.Status(t.Context()); return st.Cluster == "THE-CLUSTER" })
+		poll.WaitFor(t, fmt.Sprintf("name of the cluster at node %d", i), func() bool { st, _ := n.Status(t.Context()); return st.Cluster == "THE-CLUSTER" })
 		if ms := n.Table.Members(); len(ms) != 3 || !ms[0].Voter || !ms[1].Voter || !ms[2].Voter {
 			t.Errorf("node %d: Members() = %+v", i, ms)
 		}
@@ -125,7 +127,7 @@ func TestOldNodeGrows(t *testing.T) {
 			c.join(i, false)
 			held.set(c.nodes[i].ID(), everything)
 		}
-		waitFor(t, "three voters", func() bool { return len(c.voters()) == 3 })
+		poll.WaitFor(t, "three voters", func() bool { return len(c.voters()) == 3 })
 		c.publishAt(c.follower(), "example.com/b", "v1.0.0")
 		c.same()
 		for i, n := range c.nodes {

@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/mirrortest/poll"
 )
 
 // late is a future that the test answers.
@@ -82,10 +83,10 @@ func TestCloseAnswersAll(t *testing.T) {
 		defer n.core.futures.mu.Unlock()
 		return n.core.futures.pending
 	}
-	waitFor(t, "barriers", func() bool { return open() == 21 })
+	poll.WaitFor(t, "barriers", func() bool { return open() == 21 })
 	closed := make(chan error)
 	go func() { closed <- n.Close() }()
-	waitFor(t, "the end", func() bool {
+	poll.WaitFor(t, "the end", func() bool {
 		n.core.futures.mu.Lock()
 		defer n.core.futures.mu.Unlock()
 		return n.core.futures.draining || n.core.raft.State() == raft.Shutdown
@@ -110,7 +111,7 @@ func TestAbandonedFuturesEnd(t *testing.T) {
 	if fs.drain(time.Millisecond) {
 		t.Fatal("a barrier was answered while the catalog was busy")
 	}
-	waitFor(t, "the end of the barrier", func() bool { return len(answer) > 0 })
+	poll.WaitFor(t, "the end of the barrier", func() bool { return len(answer) > 0 })
 	if err := <-answer; !errors.Is(err, raft.ErrRaftShutdown) {
 		t.Errorf("the barrier ends with %v, want %v", err, raft.ErrRaftShutdown)
 	}

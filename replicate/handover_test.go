@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/mirrortest/poll"
 	"modmirror/replicate/replicatetest"
 )
 
@@ -35,7 +36,7 @@ func leadAgain(c *cluster) {
 			c.t.Fatal(err)
 		}
 	}
-	waitFor(c.t, "leadership of node 0", func() bool { return c.nodes[0].core.raft.State() == raft.Leader })
+	poll.WaitFor(c.t, "leadership of node 0", func() bool { return c.nodes[0].core.raft.State() == raft.Leader })
 }
 
 // Handovers to a voter that does not keep up fail, and never stop writes.
@@ -118,7 +119,7 @@ func TestCallElectionOnce(t *testing.T) {
 		if err := former.Handover.requestElection(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		waitFor(t, "another leader", func() bool { return c.nodes[1].IsActiveLeader() || c.nodes[2].IsActiveLeader() })
+		poll.WaitFor(t, "another leader", func() bool { return c.nodes[1].IsActiveLeader() || c.nodes[2].IsActiveLeader() })
 		if _, won := former.Handover.term(); !won {
 			t.Fatal("the former leader has learned of the election")
 		}

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/mirrortest/poll"
 )
 
 // A row that was lost while the node was down is noticed soon after the start. From then on, no
@@ -24,7 +25,7 @@ func TestScrubFindsWhatIsHidden(t *testing.T) {
 		t.Fatal(err)
 	}
 	n := openNode(t, Config{Dir: dir})
-	waitFor(t, "the scrub", func() bool { st, _ := n.Status(t.Context()); return st.Damage != "" })
+	poll.WaitFor(t, "the scrub", func() bool { st, _ := n.Status(t.Context()); return st.Damage != "" })
 	if st, _ := n.Status(t.Context()); !strings.Contains(st.Damage, "example.com/b@v1.0.0") {
 		t.Errorf("Status().Damage = %q", st.Damage)
 	}

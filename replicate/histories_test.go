@@ -7,6 +7,7 @@ import (
 	"sync"
 	"testing"
 
+	"modmirror/mirror/mirrortest/poll"
 	"modmirror/replicate/history"
 )
 
@@ -33,7 +34,7 @@ func TestSightingTakesEffectWhileDiskHangs(t *testing.T) {
 	see("first")
 	<-hanging
 	see("second")
-	waitFor(t, "the node knows of both histories", func() bool { return len(n.Histories.Verdict().Rivals) == 2 })
+	poll.WaitFor(t, "the node knows of both histories", func() bool { return len(n.Histories.Verdict().Rivals) == 2 })
 
 	release()
 	writers.Wait()
@@ -51,7 +52,7 @@ func TestOutdatedFileOfReleaseIsRead(t *testing.T) {
 
 	dir := t.TempDir()
 	n := openNode(t, Config{Dir: dir})
-	waitFor(t, "the cluster has an id", func() bool { return n.Cluster() != "" })
+	poll.WaitFor(t, "the cluster has an id", func() bool { return n.Cluster() != "" })
 	text := fmt.Sprintf(file, n.ID(), n.Cluster())
 	if err := n.Close(); err != nil {
 		t.Fatal(err)

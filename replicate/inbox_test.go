@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"modmirror/mirror/mirrortest/poll"
 	"modmirror/replicate/replicatetest"
 )
 
@@ -246,7 +247,7 @@ func TestHeartbeatsWhileBusy(t *testing.T) {
 	}
 	close(resume)
 	wg.Wait()
-	waitFor(t, "term of the newest heartbeat", func() bool { return v.CurrentTerm() == 9 })
+	poll.WaitFor(t, "term of the newest heartbeat", func() bool { return v.CurrentTerm() == 9 })
 }
 
 // A node that has campaigned is in a term that its inbox has not seen in any request. The inbox

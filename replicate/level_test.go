@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/mirrortest/poll"
 	"modmirror/replicate/catalog"
 )
 
@@ -63,7 +64,7 @@ func TestClusterRaisesTheLevel(t *testing.T) {
 			t.Errorf("a command did not wait for the level: %v", err)
 		}
 		for i, n := range c.nodes {
-			waitFor(t, "level 4", func() bool { l, err := n.Levels.Level(context.Background()); return err == nil && l.Now == 4 })
+			poll.WaitFor(t, "level 4", func() bool { l, err := n.Levels.Level(context.Background()); return err == nil && l.Now == 4 })
 			if err := n.Catalog.Check(catalog.Peer{ID: "ID", Name: "x", Role: catalog.RoleVoter, Boot: "B", Starts: 1}); !errors.Is(err, catalog.ErrTooOld) {
 				t.Errorf("node %d lets an old node in: %v", i, err)
 			}
@@ -74,7 +75,7 @@ func TestClusterRaisesTheLevel(t *testing.T) {
 		c.close(2)
 		level[2] = 1
 		c.nodes[2] = c.open(2)
-		waitFor(t, "refusal", func() bool { return c.nodes[2].core.refusal.err() != nil })
+		poll.WaitFor(t, "refusal", func() bool { return c.nodes[2].core.refusal.err() != nil })
 		if err := c.nodes[2].core.refusal.err(); !strings.Contains(err.Error(), "supports level 1, and the cluster is at level 4") {
 			t.Errorf("it is refused for %v", err)
 		}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/mirrortest/poll"
 	"modmirror/replicate/catalog"
 	"modmirror/replicate/replicatetest"
 )
@@ -99,7 +100,7 @@ func TestPromotion(t *testing.T) {
 		}
 		for _, i := range []int{2, 4} {
 			held.set(c.nodes[i].ID(), everything)
-			waitFor(t, "promotion", func() bool { return c.votes(i) })
+			poll.WaitFor(t, "promotion", func() bool { return c.votes(i) })
 		}
 		held.set(c.nodes[1].ID(), everything)
 		lead := c.leader()
@@ -120,7 +121,7 @@ func TestPromotion(t *testing.T) {
 		for _, i := range []int{3, 4} {
 			c.lead("demote", func(lead *Node) error { return lead.Membership.Demote(t.Context(), c.nodes[i].ID()) })
 		}
-		waitFor(t, "promotion of another one", func() bool { return c.votes(1) })
+		poll.WaitFor(t, "promotion of another one", func() bool { return c.votes(1) })
 		if c.votes(4) || c.votes(3) {
 			t.Errorf("voters are %v, want node0, node1 and node2", c.voters())
 		}
@@ -179,7 +180,7 @@ func TestRemovalRefused(t *testing.T) {
 			}
 			held.set(rest[1].ID(), everything)
 			c.host(c.indexOf(rest[1])).partition(true)
-			waitFor(t, "silence", func() bool { return !lead.core.liveness.isResponsive(rest[1].ID()) })
+			poll.WaitFor(t, "silence", func() bool { return !lead.core.liveness.isResponsive(rest[1].ID()) })
 			all, err := lead.Membership.states(ctx)
 			if q := all.quorum(); err != nil || q != (Quorum{3, 2, 2}) {
 				t.Errorf("Quorum() = %+v, %v", q, err)
@@ -192,7 +193,7 @@ func TestRemovalRefused(t *testing.T) {
 				t.Errorf("%s that leaves one of two: %v", what, err)
 			}
 			c.host(c.indexOf(rest[1])).partition(false)
-			waitFor(t, "answer", func() bool { return lead.core.liveness.isResponsive(rest[1].ID()) })
+			poll.WaitFor(t, "answer", func() bool { return lead.core.liveness.isResponsive(rest[1].ID()) })
 		}
 		if got := c.voters(); len(got) != 3 {
 			t.Fatalf("voters are %v after refusals", got)
@@ -231,7 +232,7 @@ func TestRemoved(t *testing.T) {
 				}
 				return lead.Handover.Transfer(t.Context(), "")
 			})
-			waitFor(t, "other leader", func() bool { return c.leader() != c.nodes[2] })
+			poll.WaitFor(t, "other leader", func() bool { return c.leader() != c.nodes[2] })
 		}
 		gone := c.nodes[2]
 		c.lead("remove", func(lead *Node) error { return lead.Membership.Remove(t.Context(), gone.ID()) })
@@ -282,7 +283,7 @@ func TestRemovalGoesOn(t *testing.T) {
 		if _, err := lead.Proposer.propose(t.Context(), catalog.ForgetCommand{ID: id}); err != nil {
 			t.Fatal(err)
 		}
-		waitFor(t, "end of the removal", func() bool { return len(c.leader().Table.Members()) == 2 })
+		poll.WaitFor(t, "end of the removal", func() bool { return len(c.leader().Table.Members()) == 2 })
 		c.close(i)
 		c.publish("example.com/a", "v1.0.0")
 	})
@@ -304,7 +305,7 @@ func TestRemoveOneOfTwo(t *testing.T) {
 		if _, err := lead.Proposer.propose(t.Context(), catalog.ForgetCommand{ID: id}); err != nil {
 			t.Fatal(err)
 		}
-		waitFor(t, "word of the removal", func() bool { gone, err := c.nodes[i].Membership.isRemoved(id); return gone && err == nil })
+		poll.WaitFor(t, "word of the removal", func() bool { gone, err := c.nodes[i].Membership.isRemoved(id); return gone && err == nil })
 		for i := range 2 {
 			if err := lead.SumDBs.TrustDatabase(t.Context(), replicatetest.NewDatabase(t, fmt.Sprintf("other%d.example.org", i)).Key); err != nil {
 				t.Errorf("a write that needs both votes: %v", err)

@@ -17,6 +17,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
+	"modmirror/mirror/mirrortest/poll"
 	"modmirror/replicate/peer"
 )
 
@@ -217,7 +218,7 @@ func TestLeaderChanges(t *testing.T) {
 		first := c.leader()
 		before := map[*Node]int64{}
 		for _, n := range c.nodes {
-			waitFor(t, "leader", func() bool { id, _, _ := n.Leader(); return id == first.ID() })
+			poll.WaitFor(t, "leader", func() bool { id, _, _ := n.Leader(); return id == first.ID() })
 			_, before[n], _ = n.Leader()
 		}
 		_, _, moved := first.Leader()
@@ -225,12 +226,12 @@ func TestLeaderChanges(t *testing.T) {
 			t.Fatal(err)
 		}
 		<-moved
-		waitFor(t, "other leader", func() bool { return c.leader() != first })
+		poll.WaitFor(t, "other leader", func() bool { return c.leader() != first })
 		for _, n := range c.nodes {
-			waitFor(t, "count of a change", func() bool { _, changes, _ := n.Leader(); return changes > before[n] })
+			poll.WaitFor(t, "count of a change", func() bool { _, changes, _ := n.Leader(); return changes > before[n] })
 		}
 		for _, n := range c.nodes {
-			waitFor(t, "who is in office", func() bool { return n.IsActiveLeader() == (n == c.leader()) })
+			poll.WaitFor(t, "who is in office", func() bool { return n.IsActiveLeader() == (n == c.leader()) })
 		}
 		lone := openNode(t, Config{Dir: t.TempDir()})
 		if id, changes, _ := lone.Leader(); id != lone.ID() || changes != 0 {

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/mirrortest/poll"
 	"modmirror/replicate/catalog"
 	"modmirror/replicate/replicatetest"
 )
@@ -13,7 +14,7 @@ import (
 // publishOwn publishes a private module through node i.
 func (c *cluster) publishOwn(i int, version, gomod string) (man artifact.Manifest, err error) {
 	p := replicatetest.Private(c.t, "corp.example.com/p", version, gomod)
-	waitFor(c.t, "published "+version, func() bool {
+	poll.WaitFor(c.t, "published "+version, func() bool {
 		p.Acks = c.acks(p)
 		man, err = c.nodes[i].Publisher.Publish(c.t.Context(), p)
 		return !errors.Is(err, artifact.ErrUnavailable)
@@ -27,7 +28,7 @@ func TestOwnLogInCluster(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		for _, n := range c.nodes {
-			waitFor(t, "the level", func() bool { l, err := n.Levels.Level(t.Context()); return err == nil && l.Now == l.Newest })
+			poll.WaitFor(t, "the level", func() bool { l, err := n.Levels.Level(t.Context()); return err == nil && l.Now == l.Newest })
 		}
 		const one, other = "module corp.example.com/p\n", "module corp.example.com/p // moved\n"
 		var all [3]artifact.Manifest

@@ -14,6 +14,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/codec"
+	"modmirror/mirror/mirrortest/poll"
 	"modmirror/replicate/catalog"
 	"modmirror/replicate/replicatetest"
 )
@@ -265,7 +266,7 @@ func TestLeaderDiesDuringForward(t *testing.T) {
 		all := c.prepared(120)
 		lead := c.leader()
 		at := c.nodes[c.follower()]
-		waitFor(t, "head", func() bool { _, err := at.Catalog.TreeHead(t.Context(), c.db.Name, 1<<62); return err == nil })
+		poll.WaitFor(t, "head", func() bool { _, err := at.Catalog.TreeHead(t.Context(), c.db.Name, 1<<62); return err == nil })
 		var publishers sync.WaitGroup
 		for w := range 4 {
 			publishers.Go(func() {
@@ -273,7 +274,7 @@ func TestLeaderDiesDuringForward(t *testing.T) {
 					if j == len(all)/3 {
 						c.host(c.indexOf(lead)).partition(true)
 					}
-					waitFor(t, "publication through a follower", func() bool {
+					poll.WaitFor(t, "publication through a follower", func() bool {
 						_, err := at.Publisher.Publish(t.Context(), all[j])
 						if err != nil && !errors.Is(err, artifact.ErrUnavailable) {
 							t.Errorf("%d: %v", j, err)
@@ -295,7 +296,7 @@ func TestLeaderDiesDuringForward(t *testing.T) {
 				if n == nil {
 					break
 				}
-				waitFor(t, "publication at the others", func() bool { _, err := n.Catalog.Manifest(t.Context(), p.Manifest.Module); return err == nil })
+				poll.WaitFor(t, "publication at the others", func() bool { _, err := n.Catalog.Manifest(t.Context(), p.Manifest.Module); return err == nil })
 				if _, err := n.Proposer.propose(t.Context(), catalog.PublishCommand{Publication: p}, n.Proposer.acks.withOwnAcks(p)...); err != nil && j < 5 {
 					t.Errorf("%d again: %v", j, err)
 				}
@@ -320,7 +321,7 @@ func TestNoQuorum(t *testing.T) {
 		m := c.publishAt(i, "example.com/a", "v1.0.0")
 		p := c.prepared(1)[0]
 		n := c.nodes[i]
-		waitFor(t, "head", func() bool { return hasHead(t, n, c.db) })
+		poll.WaitFor(t, "head", func() bool { return hasHead(t, n, c.db) })
 		for j := range c.nodes {
 			if j != i {
 				c.host(j).partition(true)
@@ -341,7 +342,7 @@ func TestNoQuorum(t *testing.T) {
 		for j := range c.nodes {
 			c.host(j).partition(false)
 		}
-		waitFor(t, "publication once the quorum is back", func() bool { _, err := n.Publisher.Publish(t.Context(), p); return err == nil })
+		poll.WaitFor(t, "publication once the quorum is back", func() bool { _, err := n.Publisher.Publish(t.Context(), p); return err == nil })
 	})
 }
 
@@ -373,7 +374,7 @@ func TestMinorityGivesUpSooner(t *testing.T) {
 				c.host(j).partition(true)
 			}
 		}
-		waitFor(t, "loss of the leader", func() bool { return !n.core.hasLeader() })
+		poll.WaitFor(t, "loss of the leader", func() bool { return !n.core.hasLeader() })
 		for _, some := range []map[string]bool{nil, {others[0]: true}, {others[1]: true, n.dir.id.Node: true}} {
 			if silent.Store(&some); n.Proposer.inMinority() {
 				t.Errorf("with %v silent there may be a leader", some)
@@ -404,7 +405,7 @@ func TestLyingLeader(t *testing.T) {
 		c := newCluster(t, 3)
 		n := c.nodes[c.follower()]
 		p := c.prepared(1)[0]
-		waitFor(t, "head", func() bool { return hasHead(t, n, c.db) })
+		poll.WaitFor(t, "head", func() bool { return hasHead(t, n, c.db) })
 		for name, tt := range map[string]struct {
 			a    forwardResponse
 			want error

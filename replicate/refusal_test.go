@@ -12,6 +12,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/mirrortest/poll"
 	"modmirror/replicate/catalog"
 )
 
@@ -160,7 +161,7 @@ func TestAllMoved(t *testing.T) {
 		}
 		lead := c.leader()
 		for i, n := range c.nodes {
-			waitFor(t, "registration of the new address", func() bool { return lead.core.addresses.registered(n.ID()) == fmt.Sprintf("moved%d", i) })
+			poll.WaitFor(t, "registration of the new address", func() bool { return lead.core.addresses.registered(n.ID()) == fmt.Sprintf("moved%d", i) })
 		}
 		if got, err := lead.Catalog.Manifest(t.Context(), old.Module); err != nil || !sameParts(got, old) {
 			t.Errorf("Manifest() = %+v, %v", got, err)
@@ -293,6 +294,6 @@ func TestDivergedLater(t *testing.T) {
 			t.Errorf("diverged at a number of leaves that it does not have: %s", st.Diverged)
 		}
 		c.publish("example.com/a", "v1.0.0")
-		waitFor(t, "divergence", func() bool { st, _ := n.Status(t.Context()); return st.Diverged != "" })
+		poll.WaitFor(t, "divergence", func() bool { st, _ := n.Status(t.Context()); return st.Diverged != "" })
 	})
 }

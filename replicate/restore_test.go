@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/mirrortest/poll"
 	"modmirror/replicate/catalog"
 )
 
@@ -49,7 +50,7 @@ func TestRefound(t *testing.T) {
 		old.lead("note where a vote goes", func(lead *Node) error {
 			return newReconciler(lead.Membership, lead.config).setMoveTarget(t.Context(), old.nodes[2].ID())
 		})
-		waitFor(t, "the note at node 2", func() (noted bool) {
+		poll.WaitFor(t, "the note at node 2", func() (noted bool) {
 			if err := old.nodes[2].dir.catalog.View(func(s catalog.Tx) error { noted = s.Rebalancing() != ""; return nil }); err != nil {
 				t.Fatal(err)
 			}

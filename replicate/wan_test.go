@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"modmirror/mirror/mirrortest/poll"
 	"modmirror/replicate/replicatetest"
 )
 
@@ -198,7 +199,7 @@ func TestDistantVoters(t *testing.T) {
 				}
 				return true
 			}
-			waitFor(t, "a change of the profile", adapted)
+			poll.WaitFor(t, "a change of the profile", adapted)
 			if n := c.elections(10 * time.Minute); n > 0 {
 				t.Errorf("%d elections in ten minutes with the lease of lan", n)
 			}
@@ -268,7 +269,7 @@ func TestOfficesOverlapByALease(t *testing.T) {
 				}
 				return nil
 			})
-			waitFor(t, "office", func() bool {
+			poll.WaitFor(t, "office", func() bool {
 				return old.IsActiveLeader() && !c.nodes[1].IsActiveLeader() && !c.nodes[2].IsActiveLeader()
 			})
 			c.host(0).partition(true)

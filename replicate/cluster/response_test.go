@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/mirrortest/poll"
 	"modmirror/replicate/peer"
 )
 
@@ -68,11 +69,10 @@ func TestWhileAlive(t *testing.T) {
 	done := make(chan struct{})
 	go func() { defer close(done); table.Run(running) }()
 	defer func() { stop(); <-done }()
-	for tick := time.NewTicker(5 * time.Millisecond); ; <-tick.C {
-		if s, _, ok := g.raft.Members.LastStatus("OTHER"); ok && s.ID == "OTHER" {
-			break
-		}
-	}
+	poll.WaitFor(t, "the status of the other node", func() bool {
+		s, _, ok := g.raft.Members.LastStatus("OTHER")
+		return ok && s.ID == "OTHER"
+	})
 	if err := g.raft.Members.Refused(); err != nil {
 		t.Errorf("a node that is well is shunned: %v", err)
 	}

@@ -11,6 +11,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"modmirror/mirror/mirrortest/poll"
 )
 
 // founder is a fresh node that can be stopped and started again at the same address with the same file.
@@ -153,7 +155,7 @@ func TestFormInAnyOrder(t *testing.T) {
 				all[i].form()
 			}
 			// The two see only each other before the third starts.
-			until(t, "the two see each other", func() bool {
+			poll.WaitFor(t, "the two see each other", func() bool {
 				for _, i := range order[:2] {
 					f := all[i].node.bootstrap.Load()
 					if f == nil {

@@ -9,8 +9,6 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
-
-	"modmirror/mirror/base/task"
 )
 
 // longEnough is the timeout for events that must happen. A busy machine can stall for seconds.
@@ -108,18 +106,6 @@ func start(t testing.TB, id string, change func(*Config, *Hello)) *testNode {
 	n.Link = l
 	t.Cleanup(func() { l.Close() })
 	return n
-}
-
-// until calls ok until it is true.
-func until(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), longEnough)
-	defer cancel()
-	for !ok() {
-		if !task.Sleep(ctx, 5*time.Millisecond) {
-			t.Fatalf("waited too long: %s", what)
-		}
-	}
 }
 
 func formFile(t testing.TB) string { return filepath.Join(t.TempDir(), "formed.json") }

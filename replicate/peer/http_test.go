@@ -15,6 +15,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"modmirror/mirror/mirrortest/poll"
 )
 
 // One port carries a stream, h2 and http/1.1 at the same time.
@@ -206,7 +208,7 @@ func TestSlowHandshakes(t *testing.T) {
 				t.Error(err)
 			}
 			b.logs.wait(t, "class=busy", "oldest")
-			until(t, "the oldest are gone", func() bool {
+			poll.WaitFor(t, "the oldest are gone", func() bool {
 				return b.conns.handshakeToAbort() == nil
 			})
 		})
@@ -233,7 +235,7 @@ func TestHandshakeDeadline(t *testing.T) {
 	if err == nil {
 		t.Error("a stream without a frame gets an answer")
 	}
-	until(t, "all are gone", func() bool {
+	poll.WaitFor(t, "all are gone", func() bool {
 		b.conns.mu.Lock()
 		defer b.conns.mu.Unlock()
 		return len(b.conns.all) == 0 && len(b.conns.pending) == 0 && len(b.conns.perPeer) == 0
@@ -268,7 +270,7 @@ func TestTooManyConnections(t *testing.T) {
 		c.Close()
 	}
 	b.Drop("a") // the ends that the test has accepted
-	until(t, "there is room again", func() bool {
+	poll.WaitFor(t, "there is room again", func() bool {
 		_, err := a.DialRaft(t.Context(), "b", b.addr())
 		return err == nil
 	})

@@ -12,6 +12,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"modmirror/mirror/mirrortest/poll"
 )
 
 func TestOwner(t *testing.T) {
@@ -98,11 +100,11 @@ func TestTable(t *testing.T) {
 		}
 		return s
 	}
-	until(t, "b is healthy, beside one that hangs", func() bool { return row("b").Healthy && asked.Load() > 5 })
+	poll.WaitFor(t, "b is healthy, beside one that hangs", func() bool { return row("b").Healthy && asked.Load() > 5 })
 	if s := row("b"); string(s.Status) != `{"node":"b"}` || s.Parsed != len(s.Status) || s.RTT <= 0 || s.Sent.IsZero() || s.At.Before(s.Sent) || s.Zone != "z1" || s.Err != nil {
 		t.Errorf("b: %+v", s)
 	}
-	until(t, "c has an error", func() bool {
+	poll.WaitFor(t, "c has an error", func() bool {
 		return ClassOf(row("gone").Err) == OtherNode && row("c").Err.Error() == "its status is not JSON"
 	})
 	if h := healthy(tab); len(h) != 1 || h[0].ID != "b" {
@@ -112,16 +114,16 @@ func TestTable(t *testing.T) {
 		t.Errorf("All = %v, want all but the node itself", tab.All())
 	}
 	fail.Store(true)
-	until(t, "b is ill", func() bool { return !row("b").Healthy })
+	poll.WaitFor(t, "b is ill", func() bool { return !row("b").Healthy })
 	if s := row("b"); s.Err == nil || string(s.Status) != `{"node":"b"}` {
 		t.Errorf("b when ill: %+v", s)
 	}
 	fail.Store(false)
-	until(t, "b is well again", func() bool { return row("b").Healthy })
+	poll.WaitFor(t, "b is well again", func() bool { return row("b").Healthy })
 	tab.Missed("b", errors.New("it did not respond"))
-	until(t, "b is well again after it was missed", func() bool { return row("b").Healthy })
+	poll.WaitFor(t, "b is well again after it was missed", func() bool { return row("b").Healthy })
 	members.Store(&[]Member{b.Self().Member()})
-	until(t, "the others are forgotten", func() bool { return len(tab.All()) == 1 })
+	poll.WaitFor(t, "the others are forgotten", func() bool { return len(tab.All()) == 1 })
 }
 
 // A distant node is polled half as often, unless it has missed a poll.
@@ -167,7 +169,7 @@ func TestTableIsBounded(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() { done <- tab.Run(ctx) }()
-	until(t, "the good one is seen", func() bool { return len(healthy(tab)) == 1 })
+	poll.WaitFor(t, "the good one is seen", func() bool { return len(healthy(tab)) == 1 })
 	cancel()
 	<-done
 	if most.Load() > 1 {
@@ -215,12 +217,12 @@ func TestNewMemberIsAskedAtOnce(t *testing.T) {
 	done := make(chan error, 1)
 	go func() { done <- tab.Run(t.Context()) }()
 	t.Cleanup(func() { <-done })
-	until(t, "a question in vain", func() bool { s, _ := tab.Get("starting"); return s.Asked && !s.Healthy })
+	poll.WaitFor(t, "a question in vain", func() bool { s, _ := tab.Get("starting"); return s.Asked && !s.Healthy })
 	speaks := func(n *testNode) {
 		id := n.Self().Node
 		n.Handle("GET /v1/status", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "{}") }))
 		tab.Heard(id, []byte("{}"))
-		until(t, id+" is healthy", func() bool { s, _ := tab.Get(id); return s.Healthy })
+		poll.WaitFor(t, id+" is healthy", func() bool { s, _ := tab.Get(id); return s.Healthy })
 	}
 	speaks(starting)
 	members.Store(&[]Member{starting.Self().Member(), joining.Self().Member()})

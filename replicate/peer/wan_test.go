@@ -14,6 +14,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil"
+
+	"modmirror/mirror/mirrortest/poll"
 )
 
 // countingNet counts the bytes that a node reads from TCP.
@@ -106,7 +108,7 @@ func TestWANBytes(t *testing.T) {
 		from                 string
 		raft, control, blobs int64
 	}{{a, aNet, "z2", 0, 20_000, size}, {b, bNet, "z1", 100_000, 20_000, 2 * size}} {
-		until(t, "all that came is counted", func() bool { return sum(end.at.WAN()) == end.net.read.Load() })
+		poll.WaitFor(t, "all that came is counted", func() bool { return sum(end.at.WAN()) == end.net.read.Load() })
 		all := end.at.WAN()
 		if len(all) != 1 || all[0].From != end.from {
 			t.Fatalf("counted %+v", all)
