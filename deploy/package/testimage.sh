@@ -6,16 +6,7 @@ image=modmirror-test:$(cksum <"$0" | cut -d ' ' -f 1)
 echo "$image"
 exec >&2
 
-need() {
-	command -v "$1" >/dev/null && return
-	if [ "$(id -u)" != 0 ] || ! command -v apt-get >/dev/null; then
-		echo "The container tests need $1. Install it (Debian: apt-get install $2)."
-		exit 1
-	fi
-	echo "Installing $2 with apt-get, for the container tests."
-	apt="apt-get -qq -y --no-install-recommends -o DPkg::Lock::Timeout=300"
-	$apt install "$2" >/dev/null 2>&1 || { $apt update || true; $apt install "$2" >/dev/null; }
-}
+need() { command -v "$1" >/dev/null || "$(dirname "$0")/../../.ci/install" "$2"; }
 
 need docker docker.io
 docker info >/dev/null || { echo "The container tests need a running Docker daemon that this user may use."; exit 1; }

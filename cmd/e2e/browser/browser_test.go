@@ -38,7 +38,7 @@ func browserPath(t *testing.T) string {
 			return path
 		}
 	}
-	t.Fatal("there is no Chromium on this machine; make browser installs Debian's as root (apt-get install chromium)")
+	t.Fatal("there is no Chromium on this machine; on Debian: apt-get install chromium")
 	return ""
 }
 

@@ -19,22 +19,72 @@ import (
 	"modmirror/cmd/e2e/harness"
 )
 
-// dryRun returns the commands that make would run for some targets and variables.
-func dryRun(t *testing.T, args ...string) string {
-	t.Helper()
-	cmd := exec.CommandContext(t.Context(), "make", append([]string{"--dry-run"}, args...)...)
+// makeCommand returns a call of make at the top of the repository.
+func makeCommand(t *testing.T, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(t.Context(), "make", args...)
 	cmd.Dir = harness.Path()
 
 	// A make that runs this test passes its own flags and variables on in the environment.
 	cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool {
-		return strings.HasPrefix(v, "MAKE") || strings.HasPrefix(v, "STAGE_TIMES=")
+		name, _, _ := strings.Cut(v, "=")
+		return strings.HasPrefix(name, "MAKE") || slices.Contains([]string{"STAGE_TIMES", "DONE", "INSTALL_TOOLS"}, name)
 	})
+	return cmd
+}
 
-	out, err := cmd.CombinedOutput()
+// dryRun returns the commands that make would run for some targets and variables.
+func dryRun(t *testing.T, args ...string) string {
+	t.Helper()
+	out, err := makeCommand(t, append([]string{"--dry-run"}, args...)...).CombinedOutput()
 	if err != nil {
 		t.Fatalf("make --dry-run %s: %v\n%s", args, err, out)
 	}
 	return string(out)
+}
+
+// Each target that the help of the last release lists still exists.
+func TestReleasedTargets(t *testing.T) {
+	t.Parallel()
+	dryRun(t, strings.Fields(`help build serve cluster clean install uninstall package release image version reference
+		screenshots quick test deep release-check check unprivileged long slow race-cluster faults browser signin s3
+		chart alerts systemd race sim year differential wan failover govulncheck containers published fuzz mutants real
+		soak bench bench-cluster bench-backup bench-refill bench-wan bench-scrub`)...)
+}
+
+// A target whose program is missing fails and names the package. It calls apt-get only on request.
+func TestToolsAreInstalledOnlyOnRequest(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		name, request, user string
+		installs            bool
+	}{
+		{"root without a request", "", "0", false},
+		{"another user with a request", "1", "1000", false},
+		{"root with a request", "1", "0", true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			// The recipe finds only these programs. This apt-get installs an empty file.
+			bin := t.TempDir()
+			for name, script := range map[string]string{
+				"id":      "echo " + c.user,
+				"apt-get": `: >"${0%/*}/skopeo"; /bin/chmod +x "${0%/*}/skopeo"`,
+			} {
+				if err := os.WriteFile(path.Join(bin, name), []byte("#!/bin/sh\n"+script+"\n"), 0o700); err != nil {
+					t.Fatal(err)
+				}
+			}
+
+			out, err := makeCommand(t, "--eval", "skopeo: PATH = "+bin, "skopeo", "INSTALL_TOOLS="+c.request).CombinedOutput()
+
+			_, missing := os.Stat(path.Join(bin, "skopeo"))
+			if (missing == nil) != c.installs || (err == nil) != c.installs {
+				t.Errorf("installed: %v, make succeeded: %v, want %v for both\n%s", missing == nil, err == nil, c.installs, out)
+			}
+			if !strings.Contains(string(out), "apt-get install skopeo") {
+				t.Errorf("make does not name the package:\n%s", out)
+			}
+		})
+	}
 }
 
 // A goCommand is a call of go test or go vet in the Makefile.

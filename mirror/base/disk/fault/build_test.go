@@ -28,7 +28,9 @@ func TestOrdinaryBuildHasNoTrace(t *testing.T) {
 		}
 		return b
 	}
-	plain, faulty := build(), build("-tags", "faults")
+
+	// Only inlining removes the empty functions, and the Makefile turns it off for tests.
+	plain, faulty := build("-gcflags=all="), build("-tags", "faults")
 	traces := []string{"MODMIRROR_FAULTS", "MODMIRROR_FAULTS_LIMITS", "mirror/base/disk/fault.Point", "mirror/base/disk/fault.Error", "snapshot-threshold"}
 	for _, p := range fault.Points {
 		traces = append(traces, string(p.Name))

@@ -1,0 +1,68 @@
+##@ The parts of make deep
+
+# The build tags of tests. The tag faults is apart: it changes a package that nearly all others import, so all of them
+# would be analysed a second time. Its tests are named as files, which needs no tag.
+TAGS = alerts,bench,browser,containers,govulncheck,long,mutants,published,real,s3,slow,soak,systemd,wan
+FAULT_TESTS = $$(go list -tags faults -f '{{range .TestGoFiles}}cmd/e2e/faults/{{.}} {{end}}' ./cmd/e2e/faults)
+
+# Both tools read compiled packages, which the tests then share. Staticcheck itself is compiled for speed.
+VET = $(QUICK_BUILD) go vet
+STATICCHECK = $(QUICK_BUILD) go run -gcflags=all= honnef.co/go/tools/cmd/staticcheck@v0.8.2
+
+check: format ## gofmt, go vet and staticcheck, with all build tags, and whether go.mod is tidy
+	go mod tidy -diff
+	$(VET) -tags $(TAGS) ./...
+	$(VET) -tags faults ./mirror/base/disk/fault
+	$(VET) $(FAULT_TESTS)
+	$(STATICCHECK) -tags $(TAGS) ./...
+	$(STATICCHECK) -tags faults ./mirror/base/disk/fault
+	$(STATICCHECK) $(FAULT_TESTS)
+
+unprivileged: ## the quick tests as an ordinary user, without .git and with 64 MB of /dev/shm (as root)
+	$(QUICK_BUILD) .ci/unprivileged
+
+LONG_FILES = $(shell grep -rlx --include='*_test.go' '//go:build long' cmd mirror replicate sumdb)
+
+# Without -run, the tests that make test has run in these packages would run again.
+long: ssh curl ## the long scenarios: backups, recovery, edges, bundles, full disks, git hosts
+	@$(IN_MEMORY) $(GO_TEST) -tags long -p 2 -parallel 4 -timeout 20m $(call only,$(call tests_in,$(LONG_FILES))) $(sort $(addprefix ./,$(dir $(LONG_FILES))))
+
+slow: balancers squid ## upgrades from older commits, which it compiles; memory limits; HAProxy, nginx and squid; the blob store on the real disk
+	$(GO_TEST) -tags long,slow -timeout 20m $(call only,$(call tests_in,$(call tagged,slow,cmd/e2e))) ./cmd/e2e
+	$(GO_TEST) ./mirror/store ./mirror/base/disk
+
+# The race detector needs a build of its own anyway, and pays for each call that is not inlined.
+RACE = $(IN_MEMORY) CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 go test -race -tags long -vet=off -parallel 3 -timeout 40m
+
+race-cluster: ## the race detector on the cluster's code, with the quick tests
+	$(RACE) -short ./cmd/internal/server ./mirror ./mirror/fetch/... ./mirror/store/... ./replicate/... ./sumdb/...
+
+# Without the race detector, which makes processes so slow that they lose each other without any fault.
+faults: ## fault injection: kill, pause and partition real processes; CHAOS=10m runs longer, CHAOS_SEED=7 reproduces a run
+	$(GO_TEST) -tags faults ./mirror/base/disk/fault
+	$(GO_TEST) -tags faults -parallel 3 -timeout $(if $(CHAOS),0 -v,15m) ./cmd/e2e/faults
+
+browser: chromium ## test the web UI in Chromium
+	$(IN_MEMORY) $(GO_TEST) -tags browser -timeout 5m ./cmd/e2e/browser
+
+signin: chromium ## test SSO from login to build: three nodes, an OIDC provider, Chromium and the go command
+	cd cmd/e2e/browser/signin && $(VET) -tags signin . && $(STATICCHECK) -tags signin .
+	cd cmd/e2e/browser/signin && $(IN_MEMORY) $(GO_TEST) -tags signin -timeout 10m .
+
+# Each test starts a server of its own, on a free port.
+s3: versitygw ## test bucket storage against a real S3 server on loopback
+	$(IN_MEMORY) VERSITYGW=$(CURDIR)/bin/versitygw $(GO_TEST) -tags s3 -parallel 3 -timeout 10m ./cmd/e2e/s3
+
+chart: build promtool ## render the Helm chart, check it against the Kubernetes types, and run its command lines
+	cd cmd/e2e/chart && $(STATICCHECK) . && $(QUICK_BUILD) go test -count=1 -parallel 8 -timeout 15m .
+
+alerts: promtool ## test the Prometheus alert rules with promtool
+	PATH="$$PATH:$(CURDIR)/bin" $(GO_TEST) -tags alerts $(call only,$(call tests_in,$(call tagged,alerts,cmd/e2e/repotest))) ./cmd/e2e/repotest
+
+systemd: build prometheus ## the packages and the tutorial, in containers (as root, with Docker)
+	@$(PACKAGE) bin/dist $$(go env GOARCH)
+	image=$$(deploy/package/testimage.sh) && SYSTEMD_IMAGE=$$image $(PLAIN_TEST) -tags systemd -parallel 3 -timeout 30m ./cmd/e2e/systemd
+
+failover: ip balancers ## run builds during a series of short failures (Linux, as root); SEED, KINDS and BUILDS select them
+	$(GO_TEST) -tags wan -v -timeout 50m ./cmd/e2e/failover \
+		-failover.seed=$(or $(SEED),1) -failover.kinds='$(KINDS)' -failover.builds=$(or $(BUILDS),1050)

@@ -1,0 +1,82 @@
+##@ Release
+
+release: build mmdebstrap ## like package, plus the container image, the Helm chart and the plain Linux binary
+	@LDFLAGS='$(LDFLAGS)' NFPM=$(NFPM) LAPTOPS='$(LAPTOPS)' deploy/package/release.sh $(DIST) $(ARCHS)
+
+# Helm reads its version from Chart.yaml only, so that file has a copy.
+version: ## copy the number in cmd/modmirror/VERSION into the Helm chart
+	sed -i 's/^version: .*/version: $(NUMBER)/; s/^appVersion: .*/appVersion: $(NUMBER)/' deploy/helm/Chart.yaml
+
+screenshots: chromium ## regenerate the screenshots in docs/images with Chromium
+	$(GO_TEST) -tags browser -run '^TestBrowserScreenshots$$' ./cmd/e2e/browser -screenshots
+
+release-check: ## before a release: the tests that are too slow for each commit
+	+@$(call stages,race sim differential wan failover fuzz mutants govulncheck containers published)
+
+
+##@ The parts of make release-check, which also runs all of failover
+
+race: ssh curl ## run the targets test and long with the race detector
+	$(RACE) ./...
+
+# CI runs the first seed of the simulation, and the first two of the differential test.
+SEEDS = $(if $(SEED),1,24)
+FIRST = $(or $(SEED),2)
+YEARS = 48
+DIFFERENTIAL = 8
+
+# A seed that is stuck fails by itself and prints its goroutines, so the number of seeds needs no timeout.
+sim: ## simulate clusters under faults: SEEDS seeds starting at FIRST, then make year; SEED=7 runs only that seed
+	$(GO_TEST) -tags long -timeout 0 -run '^TestSimulation' ./cmd/internal/server -sim.first $(FIRST) -sim.seeds $(SEEDS)
+	$(if $(SEED),,@$(MAKE) year)
+
+year: ## simulate random sequences of disasters and recoveries: YEARS seeds starting at FIRST
+	$(IN_MEMORY) $(GO_TEST) -tags long -timeout 0 -run '^TestBadYear$$' ./cmd/internal/server -year.first $(FIRST) -year.seeds $(YEARS)
+
+differential: ## compare the mirror with GOPROXY=direct, and remote sites with their primary mirror, for DIFFERENTIAL seeds
+	$(IN_MEMORY) $(GO_TEST) -tags long -timeout 0 -run '^TestSameAsDirect$$' ./cmd/e2e -differential.first 3 -differential.seeds $(DIFFERENTIAL)
+	$(IN_MEMORY) $(GO_TEST) -tags long -timeout 0 -run '^TestSitesAnswerAsCentre$$' ./cmd/e2e -sites.first 2 -sites.seeds $(DIFFERENTIAL)
+	$(IN_MEMORY) $(GO_TEST) -tags long -timeout 0 -run '^TestProjectsBuildOffline$$' ./cmd/e2e -offline.first 3 -offline.seeds $(DIFFERENTIAL)
+
+# It needs network namespaces and TUN devices, and a test says what is missing. Without the race detector, as faults.
+# The tests mostly wait, and a process has one network at a time, so each test gets a process, and two run at once.
+wan: ip ## nine nodes in three zones: zone outages, partitions and packet loss (Linux, as root)
+	$(PLAIN_TEST) -tags wan ./replicate/replicatetest/wannet
+	@$(MAKE) -j2 -O $(addprefix wan/,$(sort $(call tests_in,$(call tagged,wan,cmd/e2e/wan))))
+
+wan/%:
+	$(PLAIN_TEST) -tags wan -timeout 20m $(call only,$*) ./cmd/e2e/wan
+
+govulncheck: ## the real govulncheck, against a mirror that requires a login
+	GOBIN=$(CURDIR)/bin go install golang.org/x/vuln/cmd/govulncheck@v1.11.0
+	GOVULNCHECK=$(CURDIR)/bin/govulncheck $(GO_TEST) -tags long,govulncheck -run '^TestGovulncheck$$' ./cmd/e2e
+
+containers: build compose ssh ## the images and the compose file, with private modules (as root)
+	image=$$(deploy/package/testimage.sh) && BASE_IMAGE=$$image $(PLAIN_TEST) -tags containers -timeout 15m ./cmd/e2e/release
+
+published: ssh skopeo ## install from make release, build it a second time, and run docker build on a clone (as root)
+	$(MAKE) release DIST=bin/release ARCHS=$$(go env GOARCH)
+	image=$$(deploy/package/testimage.sh) && BASE_IMAGE=$$image $(PLAIN_TEST) -tags published -timeout 60m ./cmd/e2e/release
+
+FUZZTIME = 2s
+
+# To make an input shorter takes a minute by default, in which nothing else is tried: all of the time, of targets whose
+# coverage differs from run to run.
+# Up to Go 1.26 a target can fail with nothing but "context deadline exceeded" when its time is over (go.dev/issue/75804):
+# that, and nothing else, is tried once more.
+fuzz: ## run each fuzz target for FUZZTIME; commit a failing input in testdata/fuzz with its fix
+	@mkdir -p bin/fuzz; for dir in $(sort $(dir $(shell grep -rl --include='*_test.go' '^func Fuzz' .))); do \
+		go test -vet=off -c -fuzz . -o bin/fuzz/test $$dir || exit 1; \
+		for target in $$(sed -n 's/^func \(Fuzz[A-Za-z0-9]*\)(.*/\1/p' $$dir/*_test.go); do \
+			run="$(CURDIR)/bin/fuzz/test -test.run ^$$ -test.fuzz ^$$target$$ -test.fuzztime $(FUZZTIME) -test.fuzzminimizetime 10x -test.fuzzcachedir $$(go env GOCACHE)/fuzz/modmirror/$$dir"; \
+			out=$$(cd $$dir && $$run 2>&1) || case "$$out" in \
+				*"Failing input written"*) echo "$$out"; exit 1 ;; \
+				*"context deadline exceeded"*) out=$$(cd $$dir && $$run 2>&1) || { echo "$$out"; exit 1; } ;; \
+				*) echo "$$out"; exit 1 ;; \
+			esac; \
+			echo "$$target $$(echo "$$out" | sed -n 's/^fuzz: elapsed: \([^,]*, execs: [0-9]*\).*new interesting: .*(total: \([0-9]*\)).*/\1, corpus: \2/p' | tail -1)"; \
+		done; \
+	done
+
+mutants: ## mutation testing: check that a test catches each deliberate bug; MUTANT=name runs one
+	@$(IN_MEMORY) $(GO_TEST) -tags mutants -v -timeout 40m -run '^TestMutants(AreJudged)?$$/$(MUTANT)' ./cmd/e2e/repotest
