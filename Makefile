@@ -109,8 +109,8 @@ deep: ## all other checks that CI runs, in about half an hour (Linux, as root)
 format:
 	@out=$$(gofmt -l *.go cmd mirror replicate sumdb); test -z "$$out" || { echo "gofmt -w $$out"; exit 1; }
 
-reference: ## generate docs/reference*.md from the code and cmd/e2e/repotest/testdata/reference
-	$(GO_TEST) -tags long -run '^TestReferenceIsCurrent$$' ./cmd/e2e/repotest -reference.write
+reference: ## generate docs/reference*.md and docs/contributing/proof.md from the code and their templates
+	$(GO_TEST) -tags long -run '^Test(Reference|Proof)IsCurrent$$' ./cmd/e2e/repotest -reference.write
 
 
 list_targets = awk -F ':.*\#\# ' '/^\#\#@/ { print "\n" substr($$0, 5) } /^[a-z0-9-]+:.*\#\# / { printf "  %-14s %s\n", $$1, $$2 }'

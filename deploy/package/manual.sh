@@ -5,6 +5,7 @@ set -eu
 doc=$1
 mkdir -p "$doc/deploy/package" "$doc/replicate"
 cp -R docs LICENSE "$doc/"
+rm -r "$doc/docs/contributing"
 cp -R deploy/balancer deploy/grafana deploy/helm deploy/kubernetes deploy/prometheus deploy/docker-compose.yml deploy/production.yaml "$doc/deploy/"
 cp deploy/package/composefiles.sh "$doc/deploy/package/"
 

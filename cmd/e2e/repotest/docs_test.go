@@ -57,7 +57,7 @@ func TestReadmeListsPages(t *testing.T) {
 
 // Each link between the pages leads to a file, and to a section of it.
 func TestLinksOfPages(t *testing.T) {
-	for _, page := range pagesIn(t, ".", "docs", "replicate", "cmd/internal/server/testdata") {
+	for _, page := range pagesIn(t, ".", "docs", "docs/contributing", "replicate", "cmd/internal/server/testdata") {
 		b, err := os.ReadFile(page)
 		if err != nil {
 			t.Fatal(err)

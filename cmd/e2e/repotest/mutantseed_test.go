@@ -26,9 +26,10 @@ import (
 //	-- new --
 //		if need := 1; len(holders) < need {
 //
-// Promises are those of testdata/proof.md. Each old text stands in its file exactly once, as whole lines. A mutant goes red by an
-// assertion of a test; where what it does is rightly stopped by a panic or by the time a test may take, "ends: panic" or "ends:
-// timeout" says so. `make mutants` builds and tests them all, see mutants_test.go.
+// Promises are the rows of testdata/proof.tmpl. Each old text stands in its file exactly once, as
+// whole lines. An assertion of a test must catch the mutant. If a panic or a timeout is the right
+// way to stop it, "ends: panic" or "ends: timeout" says so. `make mutants` builds and tests them
+// all, see mutants_test.go. After a change of the promises or tests, run `make reference`.
 type mutant struct {
 	name     string
 	promises []string
@@ -135,31 +136,14 @@ var (
 	sourceDir = filepath.Join("..", "..", "..")
 )
 
-// The old text of every mutant occurs exactly once, and its tests exist. testdata/proof.md lists
-// each mutant under its promises, and has no unknown names.
+// The old text of every mutant occurs exactly once, and its tests exist.
 func TestMutantSeeds(t *testing.T) {
 	all, err := loadMutants(mutantDir)
 	if err != nil {
 		t.Fatal(err)
 	}
-	rows, err := proofRows(filepath.Join("testdata", "proof.md"))
-	if err != nil {
-		t.Fatal(err)
-	}
+
 	known := testNames(t)
-	named := map[string][]string{} // promises by mutant
-	for promise, row := range rows {
-		for _, name := range row {
-			switch {
-			case strings.HasPrefix(name, "Test"), strings.HasPrefix(name, "Fuzz"), strings.HasSuffix(name, ".txtar"):
-				if !known[name] {
-					t.Errorf("testdata/proof.md, %s: there is no %s", promise, name)
-				}
-			default:
-				named[name] = append(named[name], promise)
-			}
-		}
-	}
 	for _, m := range all {
 		files, err := m.apply(sourceDir)
 		if err != nil {
@@ -175,46 +159,20 @@ func TestMutantSeeds(t *testing.T) {
 				t.Errorf("%s: there is no %s", m.name, test)
 			}
 		}
-		slices.Sort(m.promises)
-		slices.Sort(named[m.name])
-		if !slices.Equal(m.promises, named[m.name]) {
-			t.Errorf("%s is for %v, and testdata/proof.md has it in the rows %v", m.name, m.promises, named[m.name])
-		}
-		delete(named, m.name)
 	}
-	for name, where := range named {
-		t.Errorf("testdata/proof.md, %v: there is no mutant %s", where, name)
-	}
+
 	for prefix, count := range map[string]int{"P": 8, "I": 11, "M": 12} {
 		for i := 1; i <= count; i++ {
-			if row, ok := rows[fmt.Sprintf("%s%d", prefix, i)]; !ok || len(row) == 0 {
-				t.Errorf("testdata/proof.md has no row %s%d, or nothing in it", prefix, i)
+			if promise := fmt.Sprint(prefix, i); len(mutantsOf(all, promise)) == 0 {
+				t.Errorf("%s has no mutant", promise)
 			}
 		}
 	}
 }
 
-// proofRows returns the names in backquotes of each table row in testdata/proof.md, by the row's
-// first cell.
-func proofRows(file string) (map[string][]string, error) {
-	page, err := os.ReadFile(file)
-	if err != nil {
-		return nil, err
-	}
-	rows := map[string][]string{}
-	name := regexp.MustCompile("`([^`]+)`")
-	for _, m := range regexp.MustCompile(`(?m)^\| ([PIM]\d+) \|(.*)$`).FindAllStringSubmatch(string(page), -1) {
-		if _, ok := rows[m[1]]; ok {
-			return nil, fmt.Errorf("%s has two rows %s", file, m[1])
-		}
-		cells := strings.Split(m[2], " | ") // promise, tests, mutants
-		for _, cell := range cells[1:] {
-			for _, n := range name.FindAllStringSubmatch(cell, -1) {
-				rows[m[1]] = append(rows[m[1]], n[1])
-			}
-		}
-	}
-	return rows, nil
+// mutantsOf returns the mutants that break a promise.
+func mutantsOf(all []mutant, promise string) []mutant {
+	return slices.DeleteFunc(slices.Clone(all), func(m mutant) bool { return !slices.Contains(m.promises, promise) })
 }
 
 // testNames returns the names of all tests and scripts in the source.
