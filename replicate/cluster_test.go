@@ -13,56 +13,65 @@ import (
 	"github.com/hashicorp/raft"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/mirrortest/memnet"
 	"modmirror/mirror/mirrortest/poll"
 	"modmirror/replicate/catalog"
 	"modmirror/replicate/replicatetest"
 )
 
-// network carries forwarded proposals and raft's own wire protocol over net.Pipe, so that raft's
-// codec and streams are tested too.
+// network carries forwarded proposals, and raft's own wire protocol over a [memnet.Network], so that
+// raft's codec and streams are tested too.
 type network struct {
-	way func() time.Duration // the one-way delay; nil: none
+	t     *testing.T
+	wires *memnet.Network
+	way   func() time.Duration // the one-way delay; nil: none
 
-	mu    sync.Mutex
-	conns []net.Conn       // guarded by mu
-	hosts map[string]*host // guarded by mu; by address
+	mu       sync.Mutex
+	hosts    map[string]*host // guarded by mu; by address
+	machines int              // guarded by mu
 }
 
 // host is the Network of the node at one address.
 type host struct {
+	net.Listener
 	net      *network
 	id, addr string
-	incoming chan net.Conn
-	closed   chan struct{}
-	once     sync.Once
+	ip       string // differs from that of an earlier host at addr, which may still run
+	machine  *memnet.Host
 
-	mu    sync.Mutex
-	node  *Node      // guarded by mu; nil as long as it is not open
-	cut   bool       // guarded by mu; the host is partitioned from the network
-	conns []net.Conn // guarded by mu
+	mu   sync.Mutex
+	node *Node // guarded by mu; nil as long as it is not open
+	cut  bool  // guarded by mu; the host is partitioned from the network
 }
 
 func newNetwork(t *testing.T) *network {
-	n := &network{hosts: map[string]*host{}}
-	t.Cleanup(n.hangUp) // after the nodes are closed
-	return n
-}
+	n := &network{t: t, hosts: map[string]*host{}}
+	n.wires = memnet.New(memnet.Config{Latency: func(memnet.Link) time.Duration {
+		if n.way == nil {
+			return 0
+		}
+		return n.way()
+	}})
 
-// hangUp closes all connections. raft keeps some open, and synctest would wait for their readers.
-func (n *network) hangUp() {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	for _, c := range n.conns {
-		c.Close()
-	}
+	// raft keeps some connections open after it has closed, and synctest would wait for their readers.
+	t.Cleanup(func() { n.wires.Reset(func(_, _ string) bool { return true }) })
+	return n
 }
 
 // stream returns a new host for the node id, which replaces any earlier one at addr.
 func (n *network) stream(id, addr string) *host {
-	h := &host{net: n, id: id, addr: addr, incoming: make(chan net.Conn), closed: make(chan struct{})}
 	n.mu.Lock()
+	defer n.mu.Unlock()
+
+	n.machines++
+	h := &host{net: n, id: id, addr: addr, ip: fmt.Sprint("10.0.0.", n.machines)}
+	h.machine = n.wires.Host(h.ip)
+
+	var err error
+	if h.Listener, err = h.machine.Listen(h.ip + ":3001"); err != nil {
+		n.t.Fatal(err)
+	}
 	n.hosts[addr] = h
-	n.mu.Unlock()
 	return h
 }
 
@@ -83,49 +92,42 @@ func (h *host) partition(cut bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.cut = cut
-	for _, c := range h.conns {
-		c.Close()
-	}
-	h.conns = nil
+	h.net.wires.Reset(func(from, to string) bool { return from == h.ip || to == h.Listener.Addr().String() })
 }
 
-func (h *host) keep(c net.Conn) net.Conn {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.conns = append(h.conns, c)
-	return c
-}
-
-func (h *host) Dial(ctx context.Context, id, addr string) (net.Conn, error) {
+// reach returns the host of the node id at addr, unless a partition separates it from h.
+func (h *host) reach(id, addr string) (*host, error) {
 	peer := h.net.at(addr)
 	if peer == nil || peer.id != id || h.isCut() || peer.isCut() {
 		return nil, errors.New("no such host, or another one")
 	}
-	a, b := net.Pipe()
-	if h.net.way != nil {
-		a, b = h.net.distantPipe()
+	return peer, nil
+}
+
+func (h *host) Dial(ctx context.Context, id, addr string) (net.Conn, error) {
+	peer, err := h.reach(id, addr)
+	if err != nil {
+		return nil, err
 	}
-	h.net.mu.Lock()
-	h.net.conns = append(h.net.conns, a, b)
-	h.net.mu.Unlock()
-	select {
-	case peer.incoming <- peer.keep(b):
-		return h.keep(a), nil
-	case <-peer.closed:
-		return nil, errors.New("connection refused")
-	case <-h.closed:
-		return nil, net.ErrClosed
-	case <-ctx.Done():
-		return nil, ctx.Err()
+	c, err := h.machine.Dial(ctx, peer.Listener.Addr().String())
+	if err != nil {
+		return nil, err
 	}
+
+	// A partition may have begun during the handshake.
+	if _, err := h.reach(id, addr); err != nil {
+		c.Close()
+		return nil, err
+	}
+	return c, nil
 }
 
 func (h *host) Running(context.Context, catalog.Peer) bool { return false }
 
 func (h *host) Forward(ctx context.Context, leader Member, body []byte) ([]byte, error) {
-	peer := h.net.at(leader.Address)
-	if peer == nil || peer.id != leader.ID || h.isCut() || peer.isCut() {
-		return nil, errors.New("no such host, or another one")
+	peer, err := h.reach(leader.ID, leader.Address)
+	if err != nil {
+		return nil, err
 	}
 	peer.mu.Lock()
 	n := peer.node
@@ -140,16 +142,6 @@ func (h *host) Forward(ctx context.Context, leader Member, body []byte) ([]byte,
 	return n.Proposer.Accept(ctx, body)
 }
 
-func (h *host) Accept() (net.Conn, error) {
-	select {
-	case c := <-h.incoming:
-		return c, nil
-	case <-h.closed:
-		return nil, net.ErrClosed
-	}
-}
-
-func (h *host) Close() error   { h.once.Do(func() { close(h.closed) }); return nil }
 func (h *host) Addr() net.Addr { return address(h.addr) }
 
 // cluster is a few nodes on one network.

@@ -2,11 +2,8 @@ package replicate
 
 import (
 	"fmt"
-	"io"
 	"math/rand/v2"
-	"net"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -27,120 +24,12 @@ func way() time.Duration {
 	return d
 }
 
-// lane is one direction of a connection between datacenters. Messages arrive in order, each after
-// its own delay. Writes never block.
-type lane struct {
-	way  func() time.Duration
-	wake chan struct{} // capacity 1
-
-	mu    sync.Mutex
-	sent  []parcel  // guarded by mu
-	last  time.Time // guarded by mu; when the last of sent arrives
-	ended bool      // guarded by mu
-}
-
-type parcel struct {
-	at   time.Time
-	data []byte
-}
-
-func (l *lane) notify() {
-	select {
-	case l.wake <- struct{}{}:
-	default:
-	}
-}
-
-func (l *lane) end() {
-	l.mu.Lock()
-	l.ended = true
-	l.mu.Unlock()
-	l.notify()
-}
-
-func (l *lane) write(p []byte) (int, error) {
-	at := time.Now().Add(l.way())
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.ended {
-		return 0, io.ErrClosedPipe
-	}
-	if at.Before(l.last) {
-		at = l.last
-	}
-	l.last = at
-	l.sent = append(l.sent, parcel{at, append([]byte(nil), p...)})
-	l.notify()
-	return len(p), nil
-}
-
-func (l *lane) read(p []byte) (int, error) {
-	for {
-		n, wait, err := l.take(p)
-		if n > 0 || err != nil {
-			return n, err
-		}
-		if wait == 0 {
-			<-l.wake
-			continue
-		}
-		timer := time.NewTimer(wait)
-		select {
-		case <-timer.C:
-		case <-l.wake:
-		}
-		timer.Stop()
-	}
-}
-
-// take reads the bytes that have arrived, or returns the wait for the next ones; 0 if none are in
-// transit.
-func (l *lane) take(p []byte) (n int, wait time.Duration, err error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.ended {
-		l.notify() // wakes other readers
-		return 0, 0, io.EOF
-	}
-	if len(l.sent) == 0 {
-		return 0, 0, nil
-	}
-	if wait = time.Until(l.sent[0].at); wait > 0 {
-		return 0, wait, nil
-	}
-	n = copy(p, l.sent[0].data)
-	if l.sent[0].data = l.sent[0].data[n:]; len(l.sent[0].data) == 0 {
-		l.sent = l.sent[1:]
-	}
-	return n, 0, nil
-}
-
-// distant is an end of a connection between datacenters.
-type distant struct {
-	net.Conn // for the unused methods
-	in, out  *lane
-}
-
-func (n *network) distantPipe() (a, b net.Conn) {
-	there, back := &lane{way: n.way, wake: make(chan struct{}, 1)}, &lane{way: n.way, wake: make(chan struct{}, 1)}
-	return distant{in: back, out: there}, distant{in: there, out: back}
-}
-
 // newDistantCluster returns a cluster without nodes.
 func newDistantCluster(t *testing.T) *cluster {
 	c := &cluster{t: t, net: newNetwork(t)}
 	c.net.way = way
 	return c
 }
-
-func (d distant) Read(p []byte) (int, error)         { return d.in.read(p) }
-func (d distant) Write(p []byte) (int, error)        { return d.out.write(p) }
-func (d distant) Close() error                       { d.in.end(); d.out.end(); return nil }
-func (d distant) LocalAddr() net.Addr                { return address("distant") }
-func (d distant) RemoteAddr() net.Addr               { return address("distant") }
-func (d distant) SetDeadline(time.Time) error        { return nil } // nothing is lost here
-func (d distant) SetReadDeadline(t time.Time) error  { return nil }
-func (d distant) SetWriteDeadline(t time.Time) error { return nil }
 
 // distantCluster is three voters in three zones.
 func distantCluster(t *testing.T, profile string, trip func(string) (time.Duration, bool)) *cluster {

@@ -25,7 +25,8 @@
 // use, and may be changed while it serves. Close stops all its goroutines. [Upstream.WriteTree]
 // writes a file:// GOPROXY.
 //
-// The subpackage property runs property tests with a fixed seed.
+// The subpackage memnet is a network for tests on the fake clock, and property runs property tests
+// with a fixed seed.
 package mirrortest
 
 import (

@@ -21,6 +21,7 @@ import (
 
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/mirrortest/memnet"
 	"modmirror/replicate"
 	"modmirror/replicate/peer"
 )
@@ -78,9 +79,9 @@ type simNode struct {
 	wipes int
 	crash int // number of boots so far
 	disk  *simDisk
-	data  string   // data directory of the current or next boot
-	host  *simHost // of the current or last boot
-	back  func()   // called when the machine is back; may be nil
+	data  string       // data directory of the current or next boot
+	host  *memnet.Host // of the current or last boot
+	back  func()       // called when the machine is back; may be nil
 
 	life   atomic.Pointer[simLife] // nil: the machine is down
 	lastID atomic.Pointer[string]  // of the node on the present disk; nil: not known
@@ -95,7 +96,7 @@ type simLife struct {
 	node   *simNode
 	name   string
 	n      *Node
-	host   *simHost
+	host   *memnet.Host
 	mount  *simMount
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -180,7 +181,7 @@ func (n *simNode) start() {
 		select {
 		case <-l.done: // the process has exited by itself
 			n.life.Store(nil)
-			n.back = l.host.die(true)
+			n.back = l.host.Die(true)
 		default:
 			return
 		}
@@ -204,7 +205,7 @@ func (n *simNode) start() {
 	c.Private = n.private
 	l.n = newNode(c, n.sim.trace.logger(l.name))
 	l.mount = &simMount{d: n.disk}
-	l.n.env = environment{network: l.host, upstream: l.host.transport(), catalog: l.catalog, disk: l.mount.open}
+	l.n.env = environment{network: l.host, upstream: simTransport(l.host), catalog: l.catalog, disk: l.mount.open}
 	l.n.env.bucket = n.sim.bucketAt
 	n.downSince.Store(nil)
 	n.life.Store(l)
@@ -279,7 +280,7 @@ func (n *simNode) bury(l *simLife, reset bool) {
 	n.life.Store(nil)
 	n.downSince.Store(new(time.Now()))
 	l.mount.die()
-	n.back = l.host.die(reset)
+	n.back = l.host.Die(reset)
 	l.cancel()
 	old := n.data
 	n.sim.lives.Go(func() {
@@ -310,7 +311,7 @@ func (n *simNode) stop() {
 	<-l.done
 	n.life.Store(nil)
 	n.downSince.Store(new(time.Now()))
-	n.back = l.host.die(true)
+	n.back = l.host.Die(true)
 }
 
 // lead returns the process that considers itself the leader.

@@ -155,9 +155,9 @@ func (p *simSpoiler) fail(o simOutage) int {
 	p.mu.Unlock()
 
 	if s := p.source; o.how == simRefused {
-		s.host.die(true)
+		s.host.Die(true)
 		defer func() {
-			s.host = s.host.net.host(simUpstream, "upstream")
+			s.host = s.net.host(simUpstream, "upstream")
 			if err := s.serve(); err != nil {
 				panic(err)
 			}

@@ -2,7 +2,6 @@ package server
 
 import (
 	"bytes"
-	"context"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -17,6 +16,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/mirrortest"
+	"modmirror/mirror/mirrortest/memnet"
 	"modmirror/sumdb/sumdbtest"
 	"modmirror/sumdb/witness/witnesstest"
 )
@@ -43,7 +43,8 @@ type simSource struct {
 	up   *mirrortest.Upstream
 	main *sumdbtest.Database
 	fork *sumdbtest.Database // another history with the same key; nil: none
-	host *simHost
+	net  *simNet
+	host *memnet.Host
 	http *http.Server
 
 	witnesses []*witnesstest.Witness // at simWitnessPath; they stall and are down with the upstream
@@ -67,7 +68,8 @@ const (
 )
 
 func newSimSource(n *simNet, seed uint64) *simSource {
-	s := &simSource{up: mirrortest.New(), main: sumdbtest.New(simDatabase), host: n.host(simUpstream, "upstream"),
+	s := &simSource{up: mirrortest.New(), main: sumdbtest.New(simDatabase),
+		net: n, host: n.host(simUpstream, "upstream"),
 		rng: rand.New(rand.NewPCG(seed, 3)), forked: map[string]bool{}, asked: map[string]int{}, paths: map[string]int{}, portal: map[string]int{}}
 	s.main.Grow(200)
 	for i := range 7 {
@@ -271,10 +273,10 @@ func (s *simSource) answer(w http.ResponseWriter, r *http.Request, rec *httptest
 	}
 }
 
-// transport is how a machine reaches the upstream.
-func (h *simHost) transport() *http.Transport {
+// simTransport is how a machine reaches the upstream.
+func simTransport(h *memnet.Host) *http.Transport {
 	return &http.Transport{
-		DialContext:         func(ctx context.Context, _, addr string) (net.Conn, error) { return h.Dial(ctx, addr) },
+		DialContext:         h.DialContext,
 		MaxIdleConnsPerHost: 4, IdleConnTimeout: 20 * time.Second, DisableCompression: true,
 	}
 }

@@ -162,7 +162,7 @@ func (s *sim) end() {
 	}
 	s.lives.Wait()
 	s.source.http.Close()
-	s.source.host.die(true)
+	s.source.host.Die(true)
 	for _, n := range s.nodes {
 		if n.back != nil {
 			n.back()

@@ -170,14 +170,12 @@ func (z *zones) noticed(zone string, hear bool) {
 
 // cutOff cuts a zone off from the other two, but not from the upstream.
 func (z *zones) cutOff(zone string) {
-	z.net.mu.Lock()
-	defer z.net.mu.Unlock()
 	for _, a := range z.nodes {
 		for _, b := range z.nodes {
 			if a.zone == zone && b.zone != zone {
-				z.net.cut[way{a.ip, b.ip}], z.net.cut[way{b.ip, a.ip}] = true, true
+				z.net.setCut(a.ip, b.ip, true)
+				z.net.setCut(b.ip, a.ip, true)
 			}
 		}
 	}
-	z.net.wake()
 }

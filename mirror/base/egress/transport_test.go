@@ -11,45 +11,25 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"modmirror/mirror/mirrortest/memnet"
 )
 
-// relay is an in-memory network with a middlebox that can forget its connections. It then accepts
-// their data and delivers none. New connections work.
+// relay is a network with a middlebox that can forget its connections. It then accepts their data
+// and delivers none. New connections work.
 type relay struct {
-	accepted  chan net.Conn
-	dials     atomic.Int32
-	forgotten atomic.Int32 // the number of the last connection that is forgotten
+	*memnet.Network
+	dials atomic.Int32
 }
 
-func (r *relay) forget()        { r.forgotten.Store(r.dials.Load()) }
-func (r *relay) Close() error   { close(r.accepted); return nil }
-func (r *relay) Addr() net.Addr { return &net.TCPAddr{} }
-
-func (r *relay) Accept() (net.Conn, error) {
-	if c, ok := <-r.accepted; ok {
-		return c, nil
-	}
-	return nil, net.ErrClosed
+func (r *relay) forget() {
+	r.BlockDials(memnet.Link{From: "client", To: "host.test"})
+	r.Heal()
 }
 
-func (r *relay) dial(context.Context, string, string) (net.Conn, error) {
-	number := r.dials.Add(1)
-	client, server := net.Pipe()
-	r.accepted <- relayedConn{server, r, number}
-	return relayedConn{client, r, number}, nil
-}
-
-type relayedConn struct {
-	net.Conn
-	relay  *relay
-	number int32
-}
-
-func (c relayedConn) Write(b []byte) (int, error) {
-	if c.number <= c.relay.forgotten.Load() {
-		return len(b), nil
-	}
-	return c.Conn.Write(b)
+func (r *relay) dial(ctx context.Context, _, addr string) (net.Conn, error) {
+	r.dials.Add(1)
+	return r.Host("client").Dial(ctx, addr)
 }
 
 // answerLate responds after the duration in the URL's query.
@@ -67,10 +47,17 @@ func throughRelay(t *testing.T, protocol string) (*Transport, *relay) {
 	protocols.SetHTTP1(protocol == "HTTP1")
 	protocols.SetUnencryptedHTTP2(protocol == "HTTP2")
 
-	r := &relay{accepted: make(chan net.Conn)}
+	r := &relay{Network: memnet.New(memnet.Config{})}
+	l, err := r.Host("host.test").Listen("host.test:80")
+	if err != nil {
+		t.Fatal(err)
+	}
 	server := &http.Server{Handler: http.HandlerFunc(answerLate), Protocols: &protocols}
-	go server.Serve(r)
-	t.Cleanup(func() { server.Close() })
+	go server.Serve(l)
+	t.Cleanup(func() {
+		server.Close()
+		r.Reset(func(_, _ string) bool { return true }) // ends the forgotten connections
+	})
 
 	transport := NewTransport(Options{Direct: true})
 	transport.DialContext, transport.Protocols = r.dial, &protocols
