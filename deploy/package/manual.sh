@@ -9,7 +9,7 @@ rm -r "$doc/docs/contributing"
 cp -R deploy/balancer deploy/grafana deploy/helm deploy/kubernetes deploy/prometheus deploy/docker-compose.yml deploy/production.yaml "$doc/deploy/"
 cp deploy/package/composefiles.sh "$doc/deploy/package/"
 
-# A package has no source code, so a link to it becomes plain text.
+# A package has no source code and no pages for contributors, so a link to them becomes plain text.
 for page in README.md replicate/FORMATS.md; do
-	sed -E 's/\[([^]]*)\]\([^):]*(\.go|CONTRIBUTING\.md)(#[^)]*)?\)/\1/g' "$page" >"$doc/$page"
+	sed -E 's/\[([^]]*)\]\([^):]*(\.go|CONTRIBUTING\.md|contributing\/[a-z]*\.md)(#[^)]*)?\)/\1/g' "$page" >"$doc/$page"
 done

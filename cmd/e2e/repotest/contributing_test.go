@@ -12,17 +12,19 @@ import (
 	"modmirror/cmd/e2e/harness"
 )
 
-// Each Go name in CONTRIBUTING.md, such as `askOwner`, `Mirror.open` or `retry.Host`, is declared.
+// Each Go name in the pages for contributors, such as `askOwner`, `Mirror.open` or `retry.Host`, is
+// declared.
 func TestContributingNamesExist(t *testing.T) {
 	declared := declaredNames(t)
-	page := harness.ReadFile(t, harness.Path("CONTRIBUTING.md"))
-
 	goName := regexp.MustCompile("`([a-z]+[A-Z]\\w*|[a-z]+\\.[A-Z]\\w*|[A-Z][a-z]\\w*\\.\\w+)`")
-	for _, m := range goName.FindAllStringSubmatch(page, -1) {
-		pkg, _, _ := strings.Cut(m[1], ".")
-		isStandard := slices.Contains([]string{"context", "errors", "fmt", "http", "testing"}, pkg)
-		if !declared[m[1]] && !isStandard {
-			t.Errorf("CONTRIBUTING.md names %s, which does not exist", m[1])
+
+	for _, page := range append(pagesIn(t, "docs/contributing"), harness.Path("CONTRIBUTING.md")) {
+		for _, m := range goName.FindAllStringSubmatch(harness.ReadFile(t, page), -1) {
+			pkg, _, _ := strings.Cut(m[1], ".")
+			isStandard := slices.Contains([]string{"context", "errors", "fmt", "http", "synctest", "testing"}, pkg)
+			if !declared[m[1]] && !isStandard {
+				t.Errorf("%s names %s, which does not exist", page, m[1])
+			}
 		}
 	}
 }

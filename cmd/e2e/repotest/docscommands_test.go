@@ -24,7 +24,7 @@ func TestCommandsInDocs(t *testing.T) {
 	}
 	flags := flagsOf(root)
 	shown := 0
-	for _, page := range pagesIn(t, ".", "docs", "replicate") {
+	for _, page := range pagesIn(t, ".", "docs", "docs/contributing", "replicate") {
 		b, err := os.ReadFile(page)
 		if err != nil {
 			t.Fatal(err)
