@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/mirrortest/poll"
 )
 
 // hosts is a fake network in which each host answers with a status, or fails.
@@ -52,11 +53,8 @@ func waitForOutage(t *testing.T, s interface {
 	Health(string, time.Duration) retry.Health
 }) {
 	t.Helper()
-	for end := time.Now().Add(time.Minute); s.Health("", 0).Err() == nil; time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("Health = %+v, want an outage", s.Health("", 0))
-		}
-	}
+	health := func() retry.Health { return s.Health("", 0) }
+	poll.WaitValue(t, "an outage", health, func(h retry.Health) bool { return h.Err() != nil })
 }
 
 func TestHealthOfList(t *testing.T) {

@@ -14,6 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"modmirror/mirror/mirrortest/poll"
 	"modmirror/mirror/web/layout"
 )
 
@@ -208,12 +209,8 @@ func TestStreamsAreBounded(t *testing.T) {
 		t.Errorf("a stream begins with %q, %v", line, err)
 	}
 	open[1].Body.Close() // frees a slot for another stream
-	deadline := time.Now().Add(10 * time.Second)
-	for again := follow(t, srv.URL); again.StatusCode != 200; again = follow(t, srv.URL) {
-		if time.Now().After(deadline) {
-			t.Fatalf("the place of one that left is not free: %s", again.Status)
-		}
-	}
+	status := func() int { return follow(t, srv.URL).StatusCode }
+	poll.WaitValue(t, "a free slot", status, func(code int) bool { return code == http.StatusOK })
 	closed := make(chan struct{})
 	go func() { p.Close(); close(closed) }()
 	for _, resp := range []*http.Response{open[0], open[2]} {

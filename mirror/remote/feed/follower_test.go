@@ -25,6 +25,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/base/task"
+	"modmirror/mirror/mirrortest/poll"
 )
 
 // place is an in-memory source and target. Versions are published one part at a time.
@@ -219,11 +220,9 @@ func (p *place) run(f *Follower) (stop func()) {
 
 func (p *place) await(what string, ok func() bool) {
 	p.tb.Helper()
-	for end := time.Now().Add(3 * time.Hour); !ok(); time.Sleep(100 * time.Millisecond) { // simulated time
-		if time.Now().After(end) {
-			p.tb.Fatalf("no %s; asked last for %+v", what, p.asked[len(p.asked)-1])
-		}
-	}
+	poll.WaitWithin(p.tb, 3*time.Hour, what, ok, func() string { // simulated time
+		return fmt.Sprintf("asked last for %+v", p.asked[len(p.asked)-1])
+	})
 }
 
 func (p *place) questions() int { p.mu.Lock(); defer p.mu.Unlock(); return len(p.asked) }

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/mirrortest/poll"
 	"modmirror/mirror/store"
 	"modmirror/mirror/store/gate"
 )
@@ -104,11 +105,9 @@ func (h *home) run(ok func(Health) bool) {
 	done := make(chan error, 1)
 	go func() { done <- h.Run(ctx) }()
 	defer func() { cancel(); <-done }()
-	for deadline := time.Now().Add(2 * time.Minute); !ok(h.Health()); <-time.After(time.Millisecond) {
-		if time.Now().After(deadline) {
-			h.t.Fatalf("it stays at %+v", h.Health())
-		}
-	}
+
+	poll.WaitWithin(h.t, 2*time.Minute, "the health of the store", func() bool { return ok(h.Health()) },
+		func() string { return fmt.Sprintf("%+v", h.Health()) })
 }
 
 // If more blobs are lost at once than fit into the queue, all are still located before the next
