@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"modmirror/cmd/e2e/harness"
+	"modmirror/mirror/mirrortest/poll"
 )
 
 // wantFailure runs a modmirror command that must fail with the given text.
@@ -32,7 +33,7 @@ func waitPageContains(s harness.PolicySite, p *harness.Process, path, text strin
 func waitSearchFinds(s *harness.Site, p *harness.Process, query, text string) {
 	s.T.Helper()
 	var body string
-	found := harness.WaitUntil(30*time.Second, func() bool {
+	found := poll.WaitUntil(30*time.Second, func() bool {
 		var status int
 		status, body = s.GetHTML(p, "/search?q="+query)
 		return status == http.StatusOK && strings.Contains(body, text)

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"modmirror/cmd/e2e/harness"
+	"modmirror/mirror/mirrortest/poll"
 	"modmirror/mirror/store/bucket/buckettest"
 )
 
@@ -50,7 +51,7 @@ func TestRestoreFromBuckets(t *testing.T) {
 	}
 	p := s.Start(withBucket...)
 	ms := append(stockRandom(s, rand.New(rand.NewPCG(1, 2)), 3, p.URL), addLargeMod(s, p))
-	harness.WaitFor(t, "the bucket has all versions", func() bool {
+	poll.WaitFor(t, "the bucket has all versions", func() bool {
 		if len(live.Names("blobs/")) < 5 {
 			return false
 		}
@@ -73,7 +74,7 @@ func TestRestoreFromBuckets(t *testing.T) {
 	says(1, "may be only in s3://test", toCopy, "backup", "s3://test", "--data-dir", s.Data)
 
 	p = s.Start("--offline")
-	harness.WaitFor(t, "status explains the missing zips", func() bool {
+	poll.WaitFor(t, "status explains the missing zips", func() bool {
 		out, _ := s.RunWithExitCode("status", "--data-dir", s.Data)
 		return strings.Contains(out, "and has no --bucket")
 	})
@@ -96,7 +97,7 @@ func TestDrillLeavesOwnSumDB(t *testing.T) {
 	s.Start(append([]string{s.KeyFlag(), "--bucket", "s3://test", "--own-sumdb-bucket"}, toLive...)...)
 	copied, toCopy := servedBucket(t) // the node does not write here
 	restore := append([]string{"restore", "s3://test", "--sumdb", s.DB.Key()}, toCopy...)
-	harness.WaitFor(t, "the backup has the name, its records and all tiles", func() bool {
+	poll.WaitFor(t, "the backup has the name, its records and all tiles", func() bool {
 		for _, name := range live.Names("") {
 			copied.Set(name, live.Bytes(name))
 		}

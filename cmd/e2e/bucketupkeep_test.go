@@ -5,10 +5,10 @@ package e2e
 import (
 	"strings"
 	"testing"
-	"time"
 
 	"modmirror/cmd/e2e/harness"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/mirrortest/poll"
 	"modmirror/mirror/store/bucket"
 	"modmirror/mirror/store/bucket/buckettest"
 )
@@ -30,11 +30,9 @@ func TestScrubAndRemoveInBucket(t *testing.T) {
 		return s.WantExit(s.Command(s.Bin, append(strings.Fields(command), "--data-dir", s.Data)...), code, parts...)
 	}
 	s.WantStatus(p, "/example.com/m/@v/v1.0.0.zip", 200)
-	if !harness.WaitUntil(time.Minute, func() bool {
+	poll.WaitFor(t, "the confirmation of the zip", func() bool {
 		return strings.Contains(s.WantStatus(p, "/metrics", 200), "modmirror_bucket_unconfirmed_changes 0\n")
-	}) {
-		t.Fatalf("the zip is not confirmed:\n%s", p.Output())
-	}
+	}, p.Output)
 
 	b.Set(object, nil)
 	run(0, "scrub", "bucket: 0 blobs listed", "1 version lost or damaged, 0 not repaired")

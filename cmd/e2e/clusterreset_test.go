@@ -18,6 +18,7 @@ import (
 	"modmirror/cmd/e2e/harness"
 	"modmirror/cmd/internal/client"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/mirrortest/poll"
 )
 
 // A member with flipped bits in its Raft log or catalog stays out of service. A reset brings it
@@ -156,7 +157,7 @@ func rotOneBlob(t *testing.T, n *harness.Node) string {
 // /readyz. The rows of a catalog are checked in the background, so the start may finish first.
 func waitDamageIsNoticed(t *testing.T, n *harness.Node) (exited bool) {
 	t.Helper()
-	harness.WaitFor(t, "the node to notice the damage", func() bool {
+	poll.WaitFor(t, "the node to notice the damage", func() bool {
 		select {
 		case <-n.Exited:
 			exited = true

@@ -20,6 +20,7 @@ import (
 
 	"modmirror/cmd/e2e/harness"
 	"modmirror/mirror/mirrortest"
+	"modmirror/mirror/mirrortest/poll"
 )
 
 // 500 clients request the same cold zip, and the first one leaves during the fetch. The zip is
@@ -100,9 +101,7 @@ func TestCrowdForOneColdZip(t *testing.T) {
 // waitMetrics waits until /metrics satisfies the condition.
 func waitMetrics(t *testing.T, s *harness.Site, p *harness.Process, good func(text string) bool) {
 	t.Helper()
-	if !harness.WaitUntil(time.Minute, func() bool { return good(s.WantStatus(p, "/metrics", 200)) }) {
-		t.Fatalf("the metrics never show it:\n%s", s.WantStatus(p, "/metrics", 200))
-	}
+	poll.WaitValue(t, "the metrics", func() string { return s.WantStatus(p, "/metrics", 200) }, good)
 }
 
 // fetchEqual compares the body at url with want.

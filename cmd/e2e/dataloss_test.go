@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"modmirror/cmd/e2e/harness"
+	"modmirror/mirror/mirrortest/poll"
 )
 
 // The databases of the only node are deleted while it runs. It stops committing, and its advice saves the data.
@@ -72,7 +73,7 @@ func TestOwnRecordsAreLost(t *testing.T) {
 	serve := append([]string{s.KeyFlag(), "--bucket", "s3://test", "--own-sumdb-bucket"}, toLive...)
 	drillSays := func(code int, text string) {
 		t.Helper()
-		harness.WaitFor(t, "the drill says "+text, func() bool {
+		poll.WaitFor(t, "the drill says "+text, func() bool {
 			out, got := s.Site.RunWithExitCode(slices.Concat([]string{"restore", "--check", "s3://test", "--sumdb", s.DB.Key()}, toLive)...)
 			return got == code && strings.Contains(out, text)
 		})
@@ -87,7 +88,7 @@ func TestOwnRecordsAreLost(t *testing.T) {
 	drillSays(1, "every client would have to change GOSUMDB")
 
 	p = s.Start(serve...)
-	harness.WaitFor(t, "the status has the advice", func() bool {
+	poll.WaitFor(t, "the status has the advice", func() bool {
 		return strings.Contains(s.WantStatus(p, "/status", http.StatusOK), "modmirror sumdb unbind")
 	})
 	s.MustRun("sumdb", "unbind", "--yes", "--data-dir", s.Data)

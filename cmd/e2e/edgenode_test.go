@@ -22,6 +22,7 @@ import (
 	"modmirror/cmd/internal/api"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/mirrortest"
+	"modmirror/mirror/mirrortest/poll"
 	"modmirror/mirror/upstream/git/gittest"
 )
 
@@ -79,7 +80,7 @@ func TestEdgeServesAndObeys(t *testing.T) {
 		http.StatusForbidden)
 	o.WantStatus(edge, "/example.com/none/@v/list", http.StatusNotFound)
 	o.WantStatus(ci, "/"+secret.Path+"/@v/v1.9.9.zip", http.StatusNotFound)
-	harness.WaitFor(t, "the ledger row at the centre", func() bool {
+	poll.WaitFor(t, "the ledger row at the centre", func() bool {
 		out, _ := o.Site.RunWithExitCode("who", secret.String(), "--data-dir", o.Data)
 		return strings.Contains(out, "ci") && strings.Contains(out, "office")
 	})
@@ -89,7 +90,7 @@ func TestEdgeServesAndObeys(t *testing.T) {
 		"rules: [{deny: %s, reason: broken}, {hold: example.com/young, for: 7d, reason: too new}]", denied.Path)))
 	o.runAtCentre("remove", removed.String(), "--reason", "licence")
 	o.WaitStatus(edge, zipAt(removed), http.StatusForbidden)
-	harness.WaitFor(t, "the erasure of the removed zip", func() bool { return !o.hasZip(removed, o.Upstream) })
+	poll.WaitFor(t, "the erasure of the removed zip", func() bool { return !o.hasZip(removed, o.Upstream) })
 	o.WantResponse(ci, zipAt(denied), http.StatusForbidden, "reason: broken")
 	o.WantStatus(ci, modAt(denied), http.StatusOK) // builds with a newer version need it
 	held := o.WantResponse(edge, zipAt(o.AddPublic("young")), http.StatusForbidden, "\nreason: too new\n")
@@ -145,7 +146,7 @@ func TestEdgeRights(t *testing.T) {
 	o.WaitStatus(all, zipAt(lost), http.StatusForbidden)
 	o.WantStatus(all, modAt(lost), http.StatusForbidden)
 	o.WantStatus(all, zipAt(moved), http.StatusForbidden)
-	harness.WaitFor(t, "the deletion of the zips beyond the right", func() bool { return !o.hasZip(lost, o.Vault) && !o.hasZip(moved, o.Vault) })
+	poll.WaitFor(t, "the deletion of the zips beyond the right", func() bool { return !o.hasZip(lost, o.Vault) && !o.hasZip(moved, o.Vault) })
 	if !o.hasZip(kept, o.Vault) || !o.hasZip(open, o.Vault) {
 		t.Error("the edge has dropped a zip that it may hold")
 	}
@@ -168,7 +169,7 @@ func TestEdgeFollowsItsCentre(t *testing.T) {
 	o.runAtCentre("backup", backup)
 	o.cut()
 	edge := o.launch("--edge", o.link.URL, "--cache-size", "1MB")
-	harness.WaitFor(t, "the reason for the wait", func() bool {
+	poll.WaitFor(t, "the reason for the wait", func() bool {
 		code, body, _ := harness.Fetch(edge.URL + modAt(lib))
 		return code == http.StatusServiceUnavailable && strings.Contains(string(body), "until it has the rules")
 	})
@@ -323,7 +324,7 @@ func TestFollowerObeys(t *testing.T) {
 	}
 	o.runAtCentre("remove", secret.String(), "--reason", "a leaked key")
 	o.WaitStatus(ci, zipAt(secret), http.StatusForbidden)
-	harness.WaitFor(t, "the erasure of the removed zip", func() bool { return !o.hasZip(secret, o.Vault) })
+	poll.WaitFor(t, "the erasure of the removed zip", func() bool { return !o.hasZip(secret, o.Vault) })
 	o.WantResponse(follower, "/modules/"+public.Path, http.StatusOK, public.Version)
 	o.MustStop(follower)
 	if out, err := o.RunOffline("fsck", "--data-dir", o.dir); err != nil {

@@ -20,12 +20,13 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/oidc/oidctest"
 	"modmirror/mirror/mirrortest"
+	"modmirror/mirror/mirrortest/poll"
 )
 
 // waitSaved waits until a file of the edge's link has a text, and returns the file.
 func (o *branchOffice) waitSaved(name, text string) (file string) {
 	o.T.Helper()
-	harness.WaitFor(o.T, text+" in "+name, func() bool {
+	poll.WaitFor(o.T, text+" in "+name, func() bool {
 		b, _ := os.ReadFile(filepath.Join(o.dir, "edge", name))
 		file = string(b)
 		return strings.Contains(file, text)
@@ -97,7 +98,7 @@ func TestCutOffEdgeInstalls(t *testing.T) {
 	}
 	o.WaitStatus(edge, "/cached-only"+modAt(tagOf(tool, 2)), http.StatusOK)
 	for _, path := range noModules {
-		harness.WaitFor(t, path, func() bool {
+		poll.WaitFor(t, path, func() bool {
 			_, body := o.Get(edge, "/cached-only"+path)
 			return strings.Contains(body, "no such module")
 		})
@@ -160,7 +161,7 @@ func TestEdgeReportsRefusalsAndStopsFetching(t *testing.T) {
 
 	o.WantStatus(edge, zipAt(stored), http.StatusOK)
 	o.runAtCentre("token", "revoke", "office")
-	harness.WaitFor(t, "the revocation", func() bool { return o.status(edge).Centre.Revoked })
+	poll.WaitFor(t, "the revocation", func() bool { return o.status(edge).Centre.Revoked })
 	later := o.AddPublic("later")
 	o.WantResponse(edge, zipAt(later), http.StatusServiceUnavailable, "the token of this edge")
 	o.WantStatus(edge, zipAt(stored), http.StatusOK)

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/e2e/harness"
+	"modmirror/mirror/mirrortest/poll"
 	"modmirror/sumdb/own"
 )
 
@@ -50,7 +51,7 @@ func TestEdgeAnswersForTheOwnSumDBAsTheCentre(t *testing.T) {
 		}
 	}
 	o.WantResponse(edge, "/v1/setup", http.StatusOK, o.Key.Verifier)
-	harness.WaitFor(t, "the centre's checkpoint at the edge", func() bool {
+	poll.WaitFor(t, "the centre's checkpoint at the edge", func() bool {
 		_, got := o.Get(edge, db+"/checkpoint")
 		return got == o.WantStatus(o.centre, db+"/checkpoint", http.StatusOK)
 	})
@@ -91,7 +92,7 @@ func TestEdgeRefusesAForkedCentre(t *testing.T) {
 	o.WaitStatus(edge, lookupAt(harness.CompanyDB, second), http.StatusForbidden)
 	o.WantResponse(edge, lookupAt(harness.CompanyDB, second), http.StatusForbidden, "has signed two histories")
 	o.WantResponse(edge, lookupAt(harness.CompanyDB, first), http.StatusOK, o.Record(first))
-	harness.WaitFor(t, "the problem in the edge's metrics", func() bool {
+	poll.WaitFor(t, "the problem in the edge's metrics", func() bool {
 		return strings.Contains(o.WantStatus(edge, "/metrics", http.StatusOK),
 			`modmirror_problems{kind="own-sumdb-fork"} 1`)
 	})

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"modmirror/cmd/e2e/harness"
+	"modmirror/mirror/mirrortest/poll"
 )
 
 // After a disk error in one component, the whole node stops writing and reports it. It serves
@@ -78,7 +79,5 @@ func TestDiskFaultStopsOnlyWrites(t *testing.T) {
 // waitLogContains waits until p's log has a text.
 func waitLogContains(t *testing.T, p *harness.Process, text string) {
 	t.Helper()
-	if !harness.WaitUntil(30*time.Second, func() bool { return strings.Contains(p.Output(), text) }) {
-		t.Fatalf("the log never has %q:\n%s", text, p.Output())
-	}
+	poll.WaitWithin(t, 30*time.Second, text+" in the log", func() bool { return strings.Contains(p.Output(), text) }, p.Output)
 }

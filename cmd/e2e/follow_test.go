@@ -28,6 +28,7 @@ import (
 	"modmirror/cmd/e2e/harness"
 	"modmirror/cmd/internal/api"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/mirrortest/poll"
 	"modmirror/mirror/remote/feed"
 )
 
@@ -104,7 +105,7 @@ func (c *copyOf) followStatus(p *harness.Process) (st feed.Status) {
 func (c *copyOf) waitFollowStatus(p *harness.Process, what string, ok func(feed.Status) bool) feed.Status {
 	c.T.Helper()
 	var st feed.Status
-	if !harness.WaitUntil(90*time.Second, func() bool { st = c.followStatus(p); return ok(st) }) {
+	if !poll.WaitUntil(90*time.Second, func() bool { st = c.followStatus(p); return ok(st) }) {
 		c.T.Fatalf("no %s: %+v\n%s", what, st, harness.Tail(p.Output(), 3000))
 	}
 	return st
@@ -176,8 +177,8 @@ func TestFollowerIsKilled(t *testing.T) {
 		p := c.launch()
 		follows := func() bool { return strings.Contains(p.Output(), "following a feed") }
 		mustFollow := round%4 == 0 // on a slow machine, most other kills come during the start
-		if mustFollow && !harness.WaitUntil(time.Minute, follows) {
-			t.Fatalf("the process does not begin to follow\n%s", p.Output())
+		if mustFollow {
+			poll.WaitFor(t, "the process to follow", follows, p.Output)
 		}
 
 		c.fill(source, ms[max(0, len(ms)-9):], r)

@@ -17,6 +17,7 @@ import (
 
 	"modmirror/cmd/e2e/harness"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/mirrortest/poll"
 	"modmirror/replicate/cluster"
 )
 
@@ -129,7 +130,5 @@ func TestGarbageOfOne(t *testing.T) {
 		t.Fatal(err)
 	}
 	p = s.Start("--gc-every", "1s", "--peer-listen", busy)
-	if !harness.WaitUntil(2*time.Minute, func() bool { return !exists(old) && exists(trash) }) {
-		t.Fatalf("it is not collected\n%s", p.Output())
-	}
+	poll.WaitWithin(t, 2*time.Minute, "the collection", func() bool { return !exists(old) && exists(trash) }, p.Output)
 }

@@ -25,6 +25,7 @@ import (
 
 	"modmirror/cmd/e2e/harness"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/mirrortest/poll"
 )
 
 // supervisor plays the file descriptor store of systemd. make systemd has a test with the real one.
@@ -133,7 +134,7 @@ func TestRestartFailsNoRequest(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	old := s.start(flags...)
-	harness.WaitFor(t, "a ready node", func() bool { return getAll(ctx, clients[0], "https://"+addr+"/readyz") == nil })
+	poll.WaitFor(t, "a ready node", func() bool { return getAll(ctx, clients[0], "https://"+addr+"/readyz") == nil })
 
 	var g sync.WaitGroup
 	var answers [3]atomic.Int64
@@ -152,7 +153,7 @@ func TestRestartFailsNoRequest(t *testing.T) {
 	allGoOn := func(when string) {
 		for i := range answers {
 			want := answers[i].Load() + 5
-			harness.WaitFor(t, "answers "+when, func() bool { return answers[i].Load() >= want || t.Failed() })
+			poll.WaitFor(t, "answers "+when, func() bool { return answers[i].Load() >= want || t.Failed() })
 		}
 	}
 
@@ -163,11 +164,11 @@ func TestRestartFailsNoRequest(t *testing.T) {
 			t.Errorf("the long download: %v", err)
 		}
 	})
-	harness.WaitFor(t, "the request for the zip", func() bool { return s.UpstreamRequests("/slow/@v/v1.0.0.zip") > 0 })
+	poll.WaitFor(t, "the request for the zip", func() bool { return s.UpstreamRequests("/slow/@v/v1.0.0.zip") > 0 })
 	if err := old.Cmd.Process.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
-	harness.WaitFor(t, "a node that drains", func() bool { return getAll(ctx, clients[0], "https://"+addr+"/readyz") != nil })
+	poll.WaitFor(t, "a node that drains", func() bool { return getAll(ctx, clients[0], "https://"+addr+"/readyz") != nil })
 	allGoOn("while the node drains")
 
 	s.Upstream.Release()
@@ -198,7 +199,7 @@ func TestMemberKeepsNoPort(t *testing.T) {
 	first := s.start("--listen", addr, "--peer-listen", peers, "--cluster-token-file", token, "--node-id", "first")
 	s.Start("--join", peers, "--cluster-token-file", token, "--node-id", "second", "--data-dir", "second")
 	s.MustStop(first)
-	harness.WaitFor(t, "a closed port", func() bool { return !isOpen(addr) })
+	poll.WaitFor(t, "a closed port", func() bool { return !isOpen(addr) })
 }
 
 // The stored port is closed if the node listens elsewhere, or cannot start.
@@ -219,5 +220,5 @@ func TestStoredPortIsGivenUp(t *testing.T) {
 	}
 
 	s.start("--listen", second, "--config", filepath.Join(s.Dir, "missing.yaml"))
-	harness.WaitFor(t, "a closed port", func() bool { return !isOpen(second) })
+	poll.WaitFor(t, "a closed port", func() bool { return !isOpen(second) })
 }

@@ -15,6 +15,7 @@ import (
 
 	"modmirror/cmd/e2e/harness"
 	"modmirror/mirror/mirrortest"
+	"modmirror/mirror/mirrortest/poll"
 	"modmirror/mirror/upstream/git/gittest"
 )
 
@@ -65,7 +66,7 @@ func TestLFSIsNamedAndItsRemediesWork(t *testing.T) {
 		if strings.Contains(report, "Git LFS") {
 			t.Errorf("private check still warns:\n%s", report)
 		}
-		harness.WaitFor(t, "the mirror to see the new tag", func() bool {
+		poll.WaitFor(t, "the mirror to see the new tag", func() bool {
 			status, _ := harness.HTTPStatus(t.Context(), url+"/"+gitLib+"/@v/v1.0.1.info")
 			return status == http.StatusOK
 		})

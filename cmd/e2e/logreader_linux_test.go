@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"modmirror/cmd/e2e/harness"
+	"modmirror/mirror/mirrortest/poll"
 )
 
 // serveWithLog starts a node whose standard error is log, and does not wait for it.
@@ -86,7 +87,7 @@ func TestLogWithoutReader(t *testing.T) {
 				t.Fatal(err)
 			}
 			s.WantStatus(p, "/example.com/hello/@v/v1.0.0.zip", http.StatusOK)
-			harness.WaitFor(t, "the problems of both logs", func() bool {
+			poll.WaitFor(t, "the problems of both logs", func() bool {
 				status := s.WantStatus(p, "/status", http.StatusOK)
 				return strings.Contains(status, problem) && strings.Contains(status, "the access log cannot be written")
 			})

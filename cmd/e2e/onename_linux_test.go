@@ -13,6 +13,7 @@ import (
 
 	"modmirror/cmd/e2e/harness"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/mirrortest/poll"
 )
 
 // One host name has the addresses of all nodes. A node dies while a go command downloads through
@@ -97,6 +98,6 @@ func forward(t *testing.T, from, to string) (refuse func()) {
 	}()
 	return func() {
 		_ = ln.Close()
-		harness.WaitFor(t, "a closed port", func() bool { return !harness.Listens(ln.Addr().(*net.TCPAddr).Port) })
+		poll.WaitFor(t, "a closed port", func() bool { return !harness.Listens(ln.Addr().(*net.TCPAddr).Port) })
 	}
 }

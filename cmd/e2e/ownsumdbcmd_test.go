@@ -11,13 +11,13 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-	"time"
 
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/e2e/harness"
 	"modmirror/cmd/internal/cli"
 	"modmirror/cmd/internal/config"
+	"modmirror/mirror/mirrortest/poll"
 	"modmirror/sumdb/own"
 	"modmirror/sumdb/witness/witnesstest"
 )
@@ -43,19 +43,21 @@ func waitHTMLContains(t *testing.T, p *harness.Process, path, text string) strin
 		t.Fatal(err)
 	}
 	req.Header.Set("Accept", "text/html")
-	for tick, end := time.Tick(20*time.Millisecond), time.Now().Add(time.Minute); ; <-tick {
+
+	get := func() string {
 		resp, err := p.HTTP().Do(req)
 		if err != nil {
 			t.Fatal(err)
 		}
+		defer resp.Body.Close()
+
 		b, err := io.ReadAll(resp.Body)
-		resp.Body.Close()
-		if body := strings.ReplaceAll(string(b), "&#43;", "+"); strings.Contains(body, text) {
-			return body
-		} else if err != nil || time.Now().After(end) {
-			t.Fatalf("GET %s: %v; want %q in\n%s", path, err, text, body)
+		if err != nil {
+			t.Fatal(err)
 		}
+		return strings.ReplaceAll(string(b), "&#43;", "+")
 	}
+	return poll.WaitValue(t, text+" in "+path, get, func(body string) bool { return strings.Contains(body, text) })
 }
 
 func TestSumDBKeyCommand(t *testing.T) {

@@ -21,6 +21,7 @@ import (
 
 	"modmirror/cmd/e2e/harness"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/mirrortest/poll"
 	"modmirror/mirror/upstream/git/gittest"
 	"modmirror/sumdb/witness/witnesstest"
 )
@@ -150,8 +151,8 @@ func TestReloadOfKeysAndIssuers(t *testing.T) {
 		0, "applied: oidc, own-sumdb-witness, log-level\n")
 	s.WantStatus(job, zip, 403)
 	s.WantStatus(reader, zip, 200)
-	harness.WaitFor(t, "a cosigned head", func() bool { return w.Tree(harness.CompanyName).N == 1 })
-	harness.WaitFor(t, "a line of the level debug", func() bool {
+	poll.WaitFor(t, "a cosigned head", func() bool { return w.Tree(harness.CompanyName).N == 1 })
+	poll.WaitFor(t, "a line of the level debug", func() bool {
 		return strings.Contains(s.p.Output(), "level=DEBUG")
 	})
 
@@ -203,7 +204,7 @@ func TestManyReloads(t *testing.T) {
 		if err := s.p.Cmd.Process.Signal(syscall.SIGHUP); err != nil {
 			t.Fatal(err)
 		}
-		harness.WaitFor(t, "the reload", func() bool { return strings.Count(s.p.Output(), "changed=private,own-sumdb-witness") > round })
+		poll.WaitFor(t, "the reload", func() bool { return strings.Count(s.p.Output(), "changed=private,own-sumdb-witness") > round })
 		s.WantResponse(s.p, "/"+path+"/@v/list", 200, "v1.0.0\nv1.1.0\n")
 	}
 	inUse := func() float64 {
@@ -220,7 +221,7 @@ func TestManyReloads(t *testing.T) {
 	for round := range rounds {
 		use(round + 1)
 	}
-	harness.WaitFor(t, "the end of the old goroutines and connections", func() bool {
+	poll.WaitFor(t, "the end of the old goroutines and connections", func() bool {
 		return inUse() < before+rounds/2
 	})
 }

@@ -14,6 +14,7 @@ import (
 
 	"modmirror/cmd/e2e/harness"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/mirrortest/poll"
 )
 
 // Two entries lead to one repository. Rules and removals hold under both paths.
@@ -43,7 +44,7 @@ func TestRulesReachSecondEntry(t *testing.T) {
 
 		o.runAtCentre("remove", named+"@v1.0.0", "--reason", "a secret", "--yes")
 		o.WantResponse(p, zip, http.StatusForbidden, "a secret")
-		harness.WaitFor(t, "the erasure of the zip", func() bool { return len(harness.StoredBlobs(t, o.Data)) == 0 })
+		poll.WaitFor(t, "the erasure of the zip", func() bool { return len(harness.StoredBlobs(t, o.Data)) == 0 })
 		o.runAtCentre("remove", named+"@v1.0.0", "--reason", "a mistake", "--undo")
 	}
 }
@@ -66,7 +67,7 @@ func TestRemovalErasesUncommittedZip(t *testing.T) {
 	leave(o.Vault.Artifact(other, artifact.Zip))
 	leave(o.Vault.Artifact(secret, artifact.Zip))
 	o.runAtCentre("remove", secret.String(), "--reason", "a secret", "--yes")
-	harness.WaitFor(t, "the erasure of the zip", func() bool { return !o.hasZip(secret, o.Vault) })
+	poll.WaitFor(t, "the erasure of the zip", func() bool { return !o.hasZip(secret, o.Vault) })
 
 	leave(o.Vault.Artifact(secret, artifact.Zip))
 	o.runAtCentre("gc")

@@ -14,6 +14,7 @@ import (
 	"modmirror/cmd/e2e/harness"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/mirrortest"
+	"modmirror/mirror/mirrortest/poll"
 )
 
 // versionWithFunc returns a version in txtar form that declares one function.
@@ -145,7 +146,7 @@ func TestReviewWithFaults(t *testing.T) {
 	for i := range 6 {
 		wantReviewPage(s, admin, page(add(fmt.Sprint("more", i))), http.StatusOK, "Real")
 	}
-	harness.WaitFor(t, "8 of 10 copies", func() bool {
+	poll.WaitFor(t, "8 of 10 copies", func() bool {
 		copies, _ := filepath.Glob(filepath.Join(first.Dir, "tmp", "draft-*"))
 		return len(copies) == 8
 	})

@@ -19,6 +19,7 @@ import (
 	"modmirror/cmd/e2e/harness"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/mirrortest"
+	"modmirror/mirror/mirrortest/poll"
 	"modmirror/sumdb/sumdbtest"
 )
 
@@ -198,7 +199,7 @@ func cmdPoll(ts *testscript.TestScript, neg bool, args []string) {
 
 // waitInScript waits for a condition, at most half a minute.
 func waitInScript(ts *testscript.TestScript, what string, ok func() bool) {
-	if !harness.WaitUntil(30*time.Second, ok) {
+	if !poll.WaitUntil(30*time.Second, ok) {
 		ts.Fatalf("waited 30 s for %s", what)
 	}
 }

@@ -19,6 +19,7 @@ import (
 	"modmirror/cmd/e2e/harness"
 	"modmirror/cmd/internal/api"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/mirrortest/poll"
 )
 
 // On a single running node, `modmirror scrub` finds a damaged blob, repairs it from the upstream
@@ -78,14 +79,14 @@ func TestScrubCommand(t *testing.T) {
 	}
 	p.Kill() // the next process must still know the unrepaired damage
 	p = s.Start("--peer-listen", peer)
-	harness.WaitFor(t, "the list of damaged blobs to be read", func() bool {
+	poll.WaitFor(t, "the list of damaged blobs to be read", func() bool {
 		return strings.Contains(s.WantStatus(p, "/metrics", 200), "modmirror_mirror_unhealed_blobs 1")
 	})
 	if out, _ := s.RunWithExitCode("status", "--server", p.URL); !strings.Contains(out, "NOT REPAIRED") {
 		t.Errorf("status after a restart:\n%s", out)
 	}
 	s.Upstream.Down(false)
-	harness.WaitFor(t, "the healing", func() bool { return harness.IntactBlob(files[2]) })
+	poll.WaitFor(t, "the healing", func() bool { return harness.IntactBlob(files[2]) })
 	if out, code := s.RunWithExitCode(scrub...); code != 0 || !strings.Contains(out, "0 not repaired") {
 		t.Errorf("exit code %d\n%s", code, out)
 	}
@@ -140,16 +141,16 @@ func TestScrubGoesOn(t *testing.T) {
 		out, _ := s.RunWithExitCode("status", "--json", "--server", p.URL)
 		return json.Unmarshal([]byte(out), &st) == nil && !st.Scrub.Asked.IsZero()
 	}
-	harness.WaitFor(t, "the scrub", asked)
+	poll.WaitFor(t, "the scrub", asked)
 	state := filepath.Join(s.Data, "scrub.json")
-	harness.WaitFor(t, "the state", func() bool { b, _ := os.ReadFile(state); return strings.Contains(string(b), `"request":`) })
+	poll.WaitFor(t, "the state", func() bool { b, _ := os.ReadFile(state); return strings.Contains(string(b), `"request":`) })
 	p.Kill()
 	p = s.Start("--peer-listen", peer)
-	harness.WaitFor(t, "the scrub after a restart", asked)
+	poll.WaitFor(t, "the scrub after a restart", asked)
 	if out, code := s.RunWithExitCode(append(slices.Clone(scrub), "--stop")...); code != 0 {
 		t.Errorf("--stop: %d\n%s", code, out)
 	}
-	harness.WaitFor(t, "the end", func() bool { return !asked() })
+	poll.WaitFor(t, "the end", func() bool { return !asked() })
 	if out, code := s.RunWithExitCode(scrub...); code != 0 || !strings.Contains(out, "2 blobs") {
 		t.Errorf("exit code %d\n%s", code, out)
 	}
@@ -164,7 +165,7 @@ func TestScrubIsOff(t *testing.T) {
 	t.Parallel()
 	s := harness.NewSite(t)
 	p := s.Start("--scrub-every", "0")
-	harness.WaitFor(t, "the warning", func() bool { return strings.Contains(p.Output(), "--scrub-every 0") })
+	poll.WaitFor(t, "the warning", func() bool { return strings.Contains(p.Output(), "--scrub-every 0") })
 	if out, _ := s.RunWithExitCode("status", "--server", p.URL); !strings.Contains(out, "only on request") {
 		t.Errorf("status:\n%s", out)
 	}

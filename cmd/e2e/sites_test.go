@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"modmirror/cmd/e2e/harness"
+	"modmirror/mirror/mirrortest/poll"
 )
 
 var (
@@ -150,7 +151,7 @@ func (c *comparison) waitSameReply(s *comparedSite, path string,
 		return intended || site.equals(centre)
 	}
 
-	if !harness.WaitUntil(time.Minute, agrees) {
+	if !poll.WaitUntil(time.Minute, agrees) {
 		c.T.Fatalf("GET %s at %s = %d %.400q\nwant, as at the centre: %d %.400q",
 			path, s.name, site.status, site.body, centre.status, centre.body)
 	}

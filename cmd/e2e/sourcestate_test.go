@@ -17,6 +17,7 @@ import (
 	"modmirror/mirror/base/report/problem"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/base/task"
+	"modmirror/mirror/mirrortest/poll"
 	"modmirror/mirror/upstream/git/gittest"
 )
 
@@ -113,7 +114,7 @@ func (s *stateSite) requestUntil(state problem.SourceState) {
 
 func (s *stateSite) waitFor(state problem.SourceState, cond func() bool) {
 	s.T.Helper()
-	if !harness.WaitUntil(time.Minute, cond) {
+	if !poll.WaitUntil(time.Minute, cond) {
 		s.T.Fatalf("the source is not %s after a minute:\n%s", state, s.MustRun("status", "--data-dir", s.Data))
 	}
 }
@@ -146,7 +147,7 @@ func (s *stateSite) waitForViews(state problem.SourceState, doctor string) {
 			return matches(out, doctor)
 		},
 	} {
-		if !harness.WaitUntil(time.Minute, shows) {
+		if !poll.WaitUntil(time.Minute, shows) {
 			s.T.Fatalf("%s does not show the state %q", name, state)
 		}
 	}

@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"modmirror/cmd/e2e/harness"
+	"modmirror/mirror/mirrortest/poll"
 	"modmirror/mirror/store/bucket/buckettest"
 	"modmirror/mirror/upstream/git/gittest"
 )
@@ -79,7 +80,7 @@ func newSquidSite(t *testing.T, portOptions string) *squidSite {
 	s.check(squid.Start())
 	t.Cleanup(func() { _ = squid.Wait() }) // it was interrupted
 
-	harness.WaitFor(t, "squid listens", func() bool {
+	poll.WaitFor(t, "squid listens", func() bool {
 		conn, err := net.Dial("tcp", address)
 		return err == nil && conn.Close() == nil
 	})
@@ -179,13 +180,13 @@ func TestBehindSquid(t *testing.T) {
 			s.WantResponse(p, private+"list", http.StatusServiceUnavailable, blocked)
 
 			isBlocked := func() bool { return harness.HasLine(s.output("status"), "PROBLEM", "private modules", blocked) }
-			harness.WaitFor(t, "status blames the proxy", isBlocked)
+			poll.WaitFor(t, "status blames the proxy", isBlocked)
 			if out := s.output("status"); strings.Contains(out, "renew") {
 				t.Errorf("status blames the credential:\n%s", out)
 			}
 
 			s.check(os.Remove(filepath.Join(s.dir, "block")))
-			if !harness.WaitUntil(time.Minute, func() bool { return !isBlocked() }) {
+			if !poll.WaitUntil(time.Minute, func() bool { return !isBlocked() }) {
 				t.Error("the problem outlasts the block")
 			}
 			s.WaitStatus(p, private+"v1.0.0.zip", http.StatusOK)

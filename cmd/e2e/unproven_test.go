@@ -9,9 +9,9 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"modmirror/cmd/e2e/harness"
+	"modmirror/mirror/mirrortest/poll"
 )
 
 // unprove marks all blobs of a stopped mirror as unchecked, as an earlier release did after a bulk
@@ -50,9 +50,7 @@ func TestUnprovenBlobs(t *testing.T) {
 		t.Errorf("a survivor is said to lack what waits to be checked:\n%s", out)
 	}
 	p = s.Start("--offline")
-	if !harness.WaitUntil(time.Minute, func() bool { return !exists(filepath.Join(s.Data, "unproven")) }) {
-		t.Fatalf("the blobs stay in unproven/\n%s", p.Output())
-	}
+	poll.WaitFor(t, "the end of unproven/", func() bool { return !exists(filepath.Join(s.Data, "unproven")) }, p.Output)
 	wantServed(s, p, ms)
 	s.MustStop(p)
 	s.WantCleanFsck()

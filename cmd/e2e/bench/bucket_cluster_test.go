@@ -13,6 +13,7 @@ import (
 
 	"modmirror/cmd/e2e/harness"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/mirrortest/poll"
 )
 
 // idleCluster is three nodes with a bucket and caches, a few versions, and a token for each round.
@@ -70,7 +71,7 @@ func (s *idleCluster) revoke() {
 	for i := range s.k.rounds {
 		before, begin := segments(), time.Now()
 		s.MustRun(s.ArgsFor(s.Nodes[i%len(s.Nodes)], "token", "revoke", fmt.Sprint("reader", i))...)
-		harness.WaitFor(s.T, "a new segment", func() bool { return segments() > before })
+		poll.WaitFor(s.T, "a new segment", func() bool { return segments() > before })
 		took = append(took, time.Since(begin).Seconds())
 	}
 	s.k.add(harness.Row{What: "bucket: until a revocation is in the bucket, s", Mirror: took, Aim: harness.LessThan(10)})
@@ -98,7 +99,7 @@ func (k *bucketBench) join(t *testing.T) {
 		catalog[i] = append(catalog[i], time.Since(begin).Seconds())
 		report(t, n.WaitReady(time.Minute))
 		ready[i] = append(ready[i], time.Since(begin).Seconds())
-		harness.WaitFor(t, "a complete node", func() bool {
+		poll.WaitFor(t, "a complete node", func() bool {
 			r, err := refilledAt(n.URL)
 			return err == nil && r.held >= float64(s.number) && r.missing == 0
 		})

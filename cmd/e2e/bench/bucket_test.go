@@ -23,6 +23,7 @@ import (
 	"modmirror/cmd/e2e/harness"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/mirrortest"
+	"modmirror/mirror/mirrortest/poll"
 	"modmirror/mirror/store/bucket"
 	"modmirror/replicate/backup/continuous"
 )
@@ -85,7 +86,7 @@ func asServer(p *harness.Process) *server { return &server{url: p.URL, pids: []i
 // waitConfirmed waits until a leader has begun its backup, and all blobs are confirmed.
 func waitConfirmed(t *testing.T, leader *harness.Process) {
 	t.Helper()
-	if !harness.WaitUntil(5*time.Minute, func() bool {
+	if !poll.WaitUntil(5*time.Minute, func() bool {
 		var status struct{ Bucket continuous.Status }
 		body, err := harness.BodyOf(http.DefaultClient, leader.URL+"/status")
 		return err == nil && json.Unmarshal(body, &status) == nil &&
@@ -251,7 +252,7 @@ func (k *bucketBench) newMisses(t *testing.T) *bucketMisses {
 
 func (m *bucketMisses) waitDrops() {
 	t, zips := m.site.T, float64(len(m.small)+len(m.large)+1)
-	harness.WaitFor(t, "an empty cache", func() bool { return metricSum(t, m.node, "modmirror_cache_dropped_total") == zips })
+	poll.WaitFor(t, "an empty cache", func() bool { return metricSum(t, m.node, "modmirror_cache_dropped_total") == zips })
 }
 
 // crowd must come before download, because the drop of a zip is a GET too.

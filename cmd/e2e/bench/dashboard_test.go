@@ -14,6 +14,7 @@ import (
 	"modmirror/cmd/e2e/harness"
 	"modmirror/mirror/base/disk"
 	"modmirror/mirror/guard/ledger"
+	"modmirror/mirror/mirrortest/poll"
 	"modmirror/mirror/web/usage"
 	"modmirror/replicate/replicatetest"
 )
@@ -37,7 +38,7 @@ func (b *bench) dashboard(t *testing.T) {
 
 	// The node counts in the background, which takes long on a busy machine.
 	const page = "/health?period=30d"
-	harness.WaitFor(t, "all figures", func() bool {
+	poll.WaitFor(t, "all figures", func() bool {
 		_, body := s.Get(p, page)
 		return strings.Contains(body, " versions of ") && !strings.Contains(body, "No download is recorded")
 	})

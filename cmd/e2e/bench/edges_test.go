@@ -19,6 +19,7 @@ import (
 	"golang.org/x/mod/sumdb/note"
 
 	"modmirror/cmd/e2e/harness"
+	"modmirror/mirror/mirrortest/poll"
 	"modmirror/mirror/remote/edge"
 )
 
@@ -87,9 +88,9 @@ func (b *bench) idleEdges(t *testing.T) {
 	allCurrent := func() bool {
 		return !slices.ContainsFunc(edges, func(c *edge.Client) bool { return !c.Status().Current })
 	}
-	harness.WaitFor(t, "all edges", allCurrent)
+	poll.WaitFor(t, "all edges", allCurrent)
 	with := percent()
-	harness.WaitFor(t, "all edges, after the measurement", allCurrent)
+	poll.WaitFor(t, "all edges, after the measurement", allCurrent)
 	b.add(harness.Row{What: fmt.Sprintf("centre with %d idle edges, %% of a processor (peer: without)", idleEdges),
 		Peer: without, Mirror: with, Aim: harness.LessThan(5)})
 }

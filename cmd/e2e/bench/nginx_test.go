@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"modmirror/cmd/e2e/harness"
+	"modmirror/mirror/mirrortest/poll"
 )
 
 // server is one of the servers that are compared, in processes of its own.
@@ -120,19 +121,17 @@ func mirrorArgs(data, upstream string) []string {
 func waitStatus(ctx context.Context, url string, limit time.Duration, good func(int) bool) error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	tick := time.NewTicker(time.Millisecond)
-	defer tick.Stop()
-	for {
-		status, err := harness.HTTPStatus(ctx, url)
-		if good(status) {
-			return nil
-		}
-		select {
-		case <-ctx.Done():
-			return fmt.Errorf("%s: status %d, %v", url, status, err)
-		case <-tick.C:
-		}
+
+	var status int
+	var err error
+	isGood := func() bool {
+		status, err = harness.HTTPStatus(ctx, url)
+		return good(status)
 	}
+	if !poll.WaitUntil(limit, isGood) {
+		return fmt.Errorf("%s: status %d, %v", url, status, err)
+	}
+	return nil
 }
 
 func isOK(status int) bool { return status == http.StatusOK }

@@ -4,6 +4,7 @@ package bench
 
 import (
 	"encoding/json"
+	"fmt"
 	"io/fs"
 	"net/http"
 	"os"
@@ -17,6 +18,7 @@ import (
 
 	"modmirror/cmd/e2e/harness"
 	"modmirror/cmd/internal/api"
+	"modmirror/mirror/mirrortest/poll"
 )
 
 // TestBenchRefill is run by `make bench-refill`. A new node joins a mirror with REFILL (default
@@ -139,20 +141,12 @@ type refilled struct {
 // waitFor polls a node until ok returns true.
 func (b *refillBench) waitFor(n *harness.Node, ok func(refilled) bool) {
 	b.T.Helper()
-	tick := time.NewTicker(100 * time.Millisecond)
-	defer tick.Stop()
-	deadline := time.After(30 * time.Minute)
-	for {
-		s, err := refilledAt(n.URL)
-		if err == nil && ok(s) {
-			return
-		}
-		select {
-		case <-tick.C:
-		case <-deadline:
-			b.T.Fatalf("%+v, %v after half an hour\n%s", s, err, harness.Tail(n.Output(), 4000))
-		}
-	}
+	var s refilled
+	var err error
+	poll.WaitWithin(b.T, 30*time.Minute, "the refill", func() bool {
+		s, err = refilledAt(n.URL)
+		return err == nil && ok(s)
+	}, func() string { return fmt.Sprintf("%+v, %v\n%s", s, err, harness.Tail(n.Output(), 4000)) })
 }
 
 // plainClient asks for no compression, which would take processor time from the measured node.

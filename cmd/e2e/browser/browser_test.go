@@ -18,6 +18,8 @@ import (
 	"github.com/chromedp/cdproto/log"
 	"github.com/chromedp/cdproto/runtime"
 	"github.com/chromedp/chromedp"
+
+	"modmirror/mirror/mirrortest/poll"
 )
 
 // browser is a headless Chromium. Any complaint in a page's console fails the test.
@@ -167,19 +169,14 @@ func (b *browser) waitFor(what, expression string) {
 	b.t.Helper()
 	ctx, cancel := context.WithTimeout(b.ctx, patient)
 	defer cancel()
-	tick := time.NewTicker(50 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		done, err := chromedp.Run(ctx, chromedp.Evaluate[bool]("(async () => Boolean(await ("+expression+")))()", chromedp.EvalAwaitPromise))
-		if err == nil && done {
-			return
-		}
-		select {
-		case <-ctx.Done():
-			b.t.Fatalf("no %s (last error: %v); the page is\n%s", what, err, b.text("body"))
-		case <-tick.C:
-		}
-	}
+
+	isTrue := chromedp.Evaluate[bool]("(async () => Boolean(await ("+expression+")))()", chromedp.EvalAwaitPromise)
+	var done bool
+	var err error
+	poll.WaitWithin(b.t, patient, what, func() bool {
+		done, err = chromedp.Run(ctx, isTrue)
+		return err == nil && done
+	}, func() string { return fmt.Sprintf("last error: %v; the page is\n%s", err, b.text("body")) })
 }
 
 // shot saves a screenshot of the whole page in the directory MODMIRROR_SHOTS.

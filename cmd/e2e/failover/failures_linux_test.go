@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"modmirror/cmd/e2e/harness"
+	"modmirror/mirror/mirrortest/poll"
 	"modmirror/replicate/replicatetest/wannet"
 )
 
@@ -139,7 +140,7 @@ func (e *episode) fillDisk() {
 	dir := e.victim.node.Dir
 	resize := func(size uint64) error { return unix.Mount("", dir, "", unix.MS_REMOUNT, fmt.Sprint("size=", size)) }
 
-	harness.WaitFor(e.T, "a full disk", func() bool {
+	poll.WaitFor(e.T, "a full disk", func() bool {
 		var st unix.Statfs_t
 		e.check(unix.Statfs(dir, &st))
 		return resize((st.Blocks-st.Bfree)*uint64(st.Bsize)) == nil // fails if the files have just grown

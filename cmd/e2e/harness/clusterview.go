@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"modmirror/cmd/internal/client"
+	"modmirror/mirror/mirrortest/poll"
 	"modmirror/replicate/cluster"
 )
 
@@ -65,15 +66,13 @@ func (s *Cluster) WaitView(n *Node, what string, ok func(cluster.View) bool) clu
 // the result of describe().
 func (s *Cluster) WaitFor(what string, cond func() bool, describe func() string) {
 	s.T.Helper()
-	s.WaitWithin(time.Minute, what, cond, describe)
+	poll.WaitFor(s.T, what, cond, describe)
 }
 
 // WaitWithin is like [Cluster.WaitFor], but with a custom timeout.
 func (s *Cluster) WaitWithin(limit time.Duration, what string, cond func() bool, describe func() string) {
 	s.T.Helper()
-	if !WaitUntil(limit, cond) {
-		s.T.Fatalf("no %s within %v\n%s", what, limit, describe())
-	}
+	poll.WaitWithin(s.T, limit, what, cond, describe)
 }
 
 // WaitVoters waits until every running node sees a leader and the given number of voters, all

@@ -14,6 +14,7 @@ import (
 	"github.com/minio/minio-go/v7/pkg/credentials"
 	"golang.org/x/sys/unix"
 
+	"modmirror/mirror/mirrortest/poll"
 	"modmirror/mirror/store/bucket/buckettest"
 )
 
@@ -68,7 +69,7 @@ func StartS3(t *testing.T, dir string, options minio.MakeBucketOptions) *S3Serve
 	}
 	t.Cleanup(func() { _ = cmd.Wait() }) // cancelling t.Context has killed the process
 
-	if !WaitUntil(time.Minute, func() bool {
+	if !poll.WaitUntil(time.Minute, func() bool {
 		status, _ := HTTPStatus(t.Context(), "http://"+address+"/health")
 		return status == http.StatusOK
 	}) {

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/mirrortest"
+	"modmirror/mirror/mirrortest/poll"
 	"modmirror/sumdb/sumdbtest"
 )
 
@@ -203,7 +204,7 @@ func (s *Site) WaitStatus(p *Process, path string, status int) {
 		got, body = s.Get(p, path)
 		return got == status
 	}
-	if !WaitUntil(30*time.Second, hasStatus) {
+	if !poll.WaitUntil(30*time.Second, hasStatus) {
 		s.T.Fatalf("GET %s stays %d %q, want %d", path, got, body, status)
 	}
 }

@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"modmirror/cmd/e2e/harness"
+	"modmirror/mirror/mirrortest/poll"
 	"modmirror/mirror/upstream/git/gittest"
 )
 
@@ -167,7 +168,7 @@ func (s *site) sh(script string, patterns ...string) string {
 func (s *site) waitFor(script string, patterns ...string) (out string) {
 	s.T.Helper()
 	var err error
-	harness.WaitUntil(2*time.Minute, func() bool {
+	poll.WaitUntil(2*time.Minute, func() bool {
 		out, err = s.try(script, patterns...)
 		return err == nil
 	})
@@ -190,9 +191,7 @@ func (s *site) start(args string) *harness.Process {
 		status, _ := harness.HTTPStatus(s.T.Context(), node.URL+"/readyz")
 		return status == http.StatusOK
 	}
-	if !harness.WaitUntil(2*time.Minute, isReady) {
-		s.T.Fatal("the node does not become ready")
-	}
+	poll.WaitWithin(s.T, 2*time.Minute, "a ready node", isReady)
 	return node
 }
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"modmirror/cmd/e2e/harness"
+	"modmirror/mirror/mirrortest/poll"
 )
 
 // step is a command of the tutorial, and the output that the page shows.
@@ -100,7 +101,7 @@ func (r *reader) follow(s step) {
 	out, ok := r.try(s)
 	if !ok && report.MatchString(s.command) {
 		r.t.Logf("before the cluster has settled:\n%s", out)
-		ok = harness.WaitUntil(30*time.Second, func() bool { out, ok = r.try(s); return ok })
+		ok = poll.WaitUntil(30*time.Second, func() bool { out, ok = r.try(s); return ok })
 	}
 	if !ok {
 		r.t.Fatalf("%s has the wrong exit code or output:\n%s\nThe page shows:\n%s", s.command, out, r.own(s.output))

@@ -25,6 +25,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/oidc/oidctest"
 	"modmirror/mirror/mirrortest"
+	"modmirror/mirror/mirrortest/poll"
 	"modmirror/replicate/replicatetest/wannet"
 	"modmirror/sumdb/own"
 )
@@ -67,12 +68,12 @@ func TestWANEdge(t *testing.T) {
 	begin := time.Now()
 	s.WaitStatus(ci, zipPath(denied), http.StatusForbidden)
 	t.Logf("the edge refuses the version %v after the centre", time.Since(begin).Round(time.Millisecond))
-	harness.WaitFor(t, "the records of all four versions at the edge", func() bool {
+	poll.WaitFor(t, "the records of all four versions at the edge", func() bool {
 		files, _ := filepath.Glob(filepath.Join(s.edge.Dir, "own-sumdb", "*", "lookup", "*", "*"))
 		return len(files) == 4
 	})
 
-	harness.WaitFor(t, "the keys of the issuer at the edge", func() bool {
+	poll.WaitFor(t, "the keys of the issuer at the edge", func() bool {
 		saved, _ := os.ReadFile(filepath.Join(s.edge.Dir, "edge", "tokens.json"))
 		return strings.Contains(string(saved), "jwks")
 	})

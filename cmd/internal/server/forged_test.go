@@ -12,6 +12,7 @@ import (
 	"modmirror/cmd/e2e/harness"
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/mirrortest/poll"
 )
 
 // A member commits the zip of one version under the name of another. The forged version is refused
@@ -42,7 +43,7 @@ func TestForgedPublication(t *testing.T) {
 		}
 		return man
 	}
-	harness.WaitFor(t, "a leader", func() bool { return n.membership.checkLeader() == nil })
+	poll.WaitFor(t, "a leader", func() bool { return n.membership.checkLeader() == nil })
 	for _, path := range []string{"example.com/before", "example.com/later"} {
 		forged := manifest(path)
 		forged.Zip = manifest("example.com/kept").Zip

@@ -19,6 +19,7 @@ import (
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/mirrortest/memdir"
+	"modmirror/mirror/mirrortest/poll"
 	"modmirror/replicate"
 	"modmirror/replicate/backup"
 	"modmirror/replicate/catalog"
@@ -95,14 +96,14 @@ func (f *forkSite) must(err error) {
 // await waits, in simulated time, until lacks returns "".
 func (f *forkSite) await(lacks func() string) {
 	f.t.Helper()
-	for end := time.Now().Add(2 * time.Minute); ; time.Sleep(250 * time.Millisecond) {
-		why := lacks()
-		if why == "" {
-			return
-		}
-		if f.t.Failed() || time.Now().After(end) {
-			f.t.Fatal(why)
-		}
+	var why string
+	poll.WaitUntil(2*time.Minute, func() bool {
+		why = lacks()
+		return why == "" || f.t.Failed()
+	})
+
+	if why != "" {
+		f.t.Fatal(why)
 	}
 }
 

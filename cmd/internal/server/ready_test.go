@@ -14,6 +14,7 @@ import (
 	"modmirror/cmd/e2e/harness"
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/mirrortest/poll"
 	"modmirror/replicate"
 	"modmirror/sumdb/sumdbtest"
 )
@@ -119,7 +120,7 @@ func TestDamagedCatalogIsNotReady(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer n.Close()
-	harness.WaitFor(t, "the damage", func() bool { return n.ready(t.Context(), forReads) != nil })
+	poll.WaitFor(t, "the damage", func() bool { return n.ready(t.Context(), forReads) != nil })
 	for path, want := range map[string]string{"/readyz": "the catalog is damaged", "/status": "the catalog is damaged", "/example.com/other/@v/v1.0.0.mod": "the catalog is damaged",
 		"/index": "use another node of its cluster"} {
 		w := httptest.NewRecorder()

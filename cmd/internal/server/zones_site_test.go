@@ -13,6 +13,7 @@ import (
 
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/mirrortest/memdir"
+	"modmirror/mirror/mirrortest/poll"
 )
 
 // zones is a simulated cluster (sim_test.go) of three zones, without random faults.
@@ -139,11 +140,9 @@ func (z *zones) awaitAll() {
 
 // awaits waits for ok, for at most two minutes.
 func (z *zones) awaits(what string, ok func() bool) {
-	for end := time.Now().Add(2 * time.Minute); !ok(); z.sleep(100 * time.Millisecond) {
-		if time.Now().After(end) {
-			z.t.Errorf("it is not so within two minutes that %s", what)
-			return
-		}
+	z.t.Helper()
+	if !poll.WaitUntil(2*time.Minute, ok) {
+		z.t.Errorf("it is not so within two minutes that %s", what)
 	}
 }
 

@@ -13,7 +13,7 @@ import (
 	"github.com/chromedp/cdproto/emulation"
 	"github.com/chromedp/chromedp"
 
-	"modmirror/cmd/e2e/harness"
+	"modmirror/mirror/mirrortest/poll"
 )
 
 // patience bounds each step, on a busy machine.
@@ -66,7 +66,7 @@ func (b *browser) open(url string) {
 // waitFor repeats a script until it is true. Scripts fail while the browser changes pages.
 func (b *browser) waitFor(script string) {
 	b.t.Helper()
-	if !harness.WaitUntil(patience, func() bool {
+	if !poll.WaitUntil(patience, func() bool {
 		done, err := try(b, chromedp.Evaluate[bool](`document.readyState == "complete" && Boolean(`+script+")"))
 		return err == nil && done
 	}) {

@@ -22,6 +22,7 @@ import (
 	"github.com/oauth2-proxy/mockoidc"
 
 	"modmirror/cmd/e2e/harness"
+	"modmirror/mirror/mirrortest/poll"
 )
 
 // company has three nodes that need a login for everything. A balancer terminates TLS, and sends
@@ -192,7 +193,7 @@ func (l *laptop) login(approve func(url string)) {
 		out, err = l.run("modmirror", "login", l.c.url)
 	}()
 	var opened []byte
-	harness.WaitUntil(patience, func() bool {
+	poll.WaitUntil(patience, func() bool {
 		select {
 		case <-done:
 			return true

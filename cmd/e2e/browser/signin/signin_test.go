@@ -14,6 +14,7 @@ import (
 
 	"modmirror/cmd/e2e/harness"
 	"modmirror/cmd/internal/api"
+	"modmirror/mirror/mirrortest/poll"
 )
 
 func TestFromEmptyLaptopToBuild(t *testing.T) {
@@ -119,7 +120,7 @@ func TestFromEmptyLaptopToBuild(t *testing.T) {
 
 	t.Log("the developer leaves")
 	operator("token", "revoke", "--person", "dev@example.com")
-	if !harness.WaitUntil(time.Second, func() bool { return c.isRefusedEverywhere(token) }) {
+	if !poll.WaitUntil(time.Second, func() bool { return c.isRefusedEverywhere(token) }) {
 		t.Error("a second after its revocation, a node accepts the token")
 	}
 	dev.does("go", "clean", "-modcache")
