@@ -199,35 +199,33 @@ func strict(t testing.TB, h http.Handler) http.Handler {
 // keep their config and sometimes lose their cache. mixed calls happen before each request.
 func mixed(t *testing.T, h http.Handler, key string, n int, known func() []module.Version, happen func(i int)) {
 	t.Helper()
-	c := newGoClient(strict(t, h), key, nil)
+	h = strict(t, h)
+	c := newGoClient(t, h, key, nil)
 	for i := 0; i < n && !t.Failed(); i++ {
 		happen(i)
 		switch ms := known(); rand.N(8) {
 		case 0:
-			clear(c.cache)
+			clear(c.Cache)
 		case 1:
-			get(t, c.h, "/supported")
+			get(t, h, "/supported")
 		case 2:
-			if w := get(t, c.h, "/latest"); w.Code == http.StatusOK {
-				if _, err := c.tree(w.Body.Bytes()); err != nil {
+			if w := get(t, h, "/latest"); w.Code == http.StatusOK {
+				if _, err := openTree(key, w.Body.Bytes()); err != nil {
 					t.Error(err)
 				}
 			}
 		case 3:
-			if tree, err := c.tree(c.latest); err == nil {
-				get(t, c.h, "/"+someTile(tree.N).Path())
+			if tree, err := openTree(key, c.Head); err == nil {
+				get(t, h, "/"+someTile(tree.N).Path())
 			}
 		default:
 			wantLines(t, c, ms[rand.N(len(ms))])
 		}
-		if c.security != "" {
-			t.Fatal(c.security)
-		}
 	}
 }
 
-func (c *goClient) tree(msg []byte) (tlog.Tree, error) {
-	v, err := note.NewVerifier(c.key)
+func openTree(key string, msg []byte) (tlog.Tree, error) {
+	v, err := note.NewVerifier(key)
 	if err != nil {
 		return tlog.Tree{}, err
 	}
@@ -343,7 +341,7 @@ func TestTileOfNewerTree(t *testing.T) {
 	c.src.Lie(sumdbtest.Lies{Down: true})
 	lagging := c.nodes[1]
 	lagging.replica.Cut(true)
-	wantLines(t, newGoClient(lagging, c.src.Key(), c.src.Head(5002)), kept)
+	wantLines(t, newGoClient(t, lagging, c.src.Key(), c.src.Head(5002)), kept)
 	if h, err := lagging.committed(t.Context()); err != nil || h.N != 3001 {
 		t.Errorf("committed %d, %v: a peer's word commits nothing", h.N, err)
 	}

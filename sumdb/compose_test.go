@@ -57,8 +57,8 @@ func TestDamagedTileHeals(t *testing.T) {
 		if w := get(t, on, "/tile/8/0/001.p/45"); w.Code != http.StatusOK {
 			t.Errorf("online: %d %s", w.Code, w.Body)
 		}
-		wantLines(t, newGoClient(on, l.Key, nil), kept)
-		wantLines(t, newGoClient(l.offline(t), l.Key, nil), kept)
+		wantLines(t, newGoClient(t, on, l.Key, nil), kept)
+		wantLines(t, newGoClient(t, l.offline(t), l.Key, nil), kept)
 	}
 }
 
@@ -144,7 +144,7 @@ func TestAnchorNeedsItsEdge(t *testing.T) {
 	if w := get(t, off, "/lookup/example.com/kept@v1.0.0"); w.Code != http.StatusOK || !strings.Contains(w.Body.String(), "tree\n65839\n") {
 		t.Errorf("%d %s", w.Code, w.Body)
 	}
-	wantLines(t, newGoClient(off, l.Key, l.src.Head(65839)), kept)
+	wantLines(t, newGoClient(t, off, l.Key, l.src.Head(65839)), kept)
 
 	on := open(t, Config{Key: l.Key, Catalog: l.cat, Tiles: tiles, Direct: l.src})
 	r := httptest.NewRequest(http.MethodGet, "/lookup/example.com/kept@v1.0.0", nil)
@@ -222,7 +222,7 @@ func TestAnchorWithoutEdge(t *testing.T) {
 	if err != nil || a.N != 301 || db.trees.edgeAvailable(t.Context(), a, now, noFetch) {
 		t.Errorf("anchor %d, %v: its edge is not held", a.N, err)
 	}
-	wantLines(t, newGoClient(db, l.Key, nil), kept)
+	wantLines(t, newGoClient(t, db, l.Key, nil), kept)
 }
 
 // Another node moved the head. This one lacks the new tiles and has no source, so it answers with
@@ -237,7 +237,7 @@ func TestNodeBehind(t *testing.T) {
 	l.seed(t, "second") // 602
 	l.src.Grow(65536)
 	l.seed(t, "newer") // 66139
-	wantLines(t, newGoClient(behind, l.Key, nil), kept)
+	wantLines(t, newGoClient(t, behind, l.Key, nil), kept)
 	if w := get(t, behind, "/latest"); w.Code != http.StatusOK || !strings.Contains(w.Body.String(), "tree\n301\n") {
 		t.Errorf("latest: %d %s", w.Code, w.Body)
 	}

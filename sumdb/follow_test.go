@@ -71,7 +71,7 @@ func TestFollower(t *testing.T) {
 		heads = append(heads, c.src.Head(n))
 	}
 	for _, h := range heads {
-		cl := newGoClient(strict(t, alone), p.Key, h)
+		cl := newGoClient(t, strict(t, alone), p.Key, h)
 		for _, m := range ms {
 			wantLines(t, cl, m)
 		}

@@ -227,7 +227,7 @@ func wantFrozen(t *testing.T, l *lab, kept module.Version) {
 	if w.Code != http.StatusServiceUnavailable || !strings.Contains(w.Body.String(), "two histories") || !strings.Contains(w.Body.String(), "modmirror sumdb ack-fork") || w.Header().Get("Retry-After") == "" {
 		t.Errorf("new lookup: %d %s", w.Code, w.Body)
 	}
-	wantLines(t, newGoClient(l, l.Key, nil), kept)
+	wantLines(t, newGoClient(t, l, l.Key, nil), kept)
 	if w := get(t, l, "/supported"); w.Code != http.StatusOK {
 		t.Errorf("supported: %d", w.Code)
 	}
@@ -359,7 +359,7 @@ func TestForkBySmallHead(t *testing.T) {
 				if f, err := l.cat.Fork(t.Context(), l.name); err != nil || f.Check(l.verifier) != nil {
 					t.Errorf("Fork = %v, %v", f, err)
 				}
-				wantLines(t, newGoClient(l, l.Key, nil), kept)
+				wantLines(t, newGoClient(t, l, l.Key, nil), kept)
 			})
 		}
 	}
@@ -578,5 +578,5 @@ func TestEmptyDatabase(t *testing.T) {
 	if r.TreeSize != 1 || len(r.Proof) != 0 {
 		t.Errorf("record %+v", r)
 	}
-	wantLines(t, newGoClient(l, l.Key, nil), hello)
+	wantLines(t, newGoClient(t, l, l.Key, nil), hello)
 }

@@ -6,15 +6,12 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
-	"os"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	"golang.org/x/mod/module"
-	xsumdb "golang.org/x/mod/sumdb"
 	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/artifact"
@@ -123,100 +120,32 @@ func drain(t testing.TB, db *DB) (outcomes []string) {
 	}
 }
 
-// goClient simulates the go command: x/mod's client over a handler, with its config and cache in
-// memory.
-type goClient struct {
-	h   http.Handler
-	key string
-
-	mu       sync.Mutex
-	latest   []byte
-	cache    map[string][]byte
-	security string
-	asked    []string
+// newGoClient returns a go command that has seen the given head, and has an empty cache.
+func newGoClient(t testing.TB, h http.Handler, key string, head []byte) *sumdbtest.Client {
+	return &sumdbtest.Client{T: t, Key: key, Get: getFrom(h), Head: head, Cache: map[string][]byte{}}
 }
 
-func newGoClient(h http.Handler, key string, latest []byte) *goClient {
-	return &goClient{h: h, key: key, latest: latest, cache: make(map[string][]byte)}
-}
-
-// lookup simulates one run of the go command: a new client with the existing config and cache.
-func (c *goClient) lookup(m module.Version) ([]string, error) {
-	cl := xsumdb.NewClient(c)
-	zip, err := cl.Lookup(m.Path, m.Version)
-	if err != nil {
-		return nil, err
+// getFrom returns a function that sends a client's requests to h.
+func getFrom(h http.Handler) func(path string) ([]byte, error) {
+	return func(path string) ([]byte, error) {
+		w := httptest.NewRecorder()
+		h.ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
+		if w.Code != http.StatusOK {
+			return nil, fmt.Errorf("%s: %d %s", path, w.Code, w.Body)
+		}
+		return w.Body.Bytes(), nil
 	}
-	mod, err := cl.Lookup(m.Path, m.Version+"/go.mod")
-	return append(zip, mod...), err
-}
-
-func (c *goClient) ReadRemote(path string) ([]byte, error) {
-	w := httptest.NewRecorder()
-	c.h.ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
-	c.mu.Lock()
-	c.asked = append(c.asked, path)
-	c.mu.Unlock()
-	if w.Code != http.StatusOK {
-		return nil, fmt.Errorf("%s: %d %s", path, w.Code, w.Body)
-	}
-	return w.Body.Bytes(), nil
-}
-
-func (c *goClient) ReadConfig(file string) ([]byte, error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if file == "key" {
-		return []byte(c.key), nil
-	}
-	return c.latest, nil
-}
-
-func (c *goClient) WriteConfig(file string, old, new []byte) error {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if !bytes.Equal(c.latest, old) {
-		return xsumdb.ErrWriteConflict
-	}
-	c.latest = new
-	return nil
-}
-
-func (c *goClient) ReadCache(file string) ([]byte, error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if b, ok := c.cache[file]; ok {
-		return b, nil
-	}
-	return nil, os.ErrNotExist
-}
-
-func (c *goClient) WriteCache(file string, data []byte) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.cache[file] = slices.Clone(data)
-}
-
-func (c *goClient) Log(string) {}
-
-func (c *goClient) SecurityError(msg string) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.security += msg
 }
 
 // wantLines fails the test unless a run of the go command verifies m.
-func wantLines(t testing.TB, c *goClient, m module.Version) {
+func wantLines(t testing.TB, c *sumdbtest.Client, m module.Version) {
 	t.Helper()
-	lines, err := c.lookup(m)
+	lines, err := c.Lookup(m)
 	if err != nil {
-		t.Fatalf("go client: %s: %v\nasked %q", m, err, c.asked)
+		t.Fatalf("go client: %s: %v", m, err)
 	}
 	if len(lines) != 2 || !strings.HasPrefix(lines[0], m.Path+" "+m.Version+" h1:") || !strings.HasPrefix(lines[1], m.Path+" "+m.Version+"/go.mod h1:") {
 		t.Fatalf("go client: %s has lines %q", m, lines)
-	}
-	if c.security != "" {
-		t.Fatalf("go client: %s", c.security)
 	}
 }
 

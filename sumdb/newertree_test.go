@@ -19,15 +19,15 @@ func TestClientWithNewerTree(t *testing.T) {
 	l.src.Grow(2000)
 	direct := mv("example.com/direct@v1.0.0")
 	l.add(direct)
-	c := newGoClient(l.src, l.Key, nil)
+	c := newGoClient(t, l.src, l.Key, nil)
 	wantLines(t, c, direct)
-	if !strings.Contains(string(c.latest), "\n5002\n") {
-		t.Fatalf("the client has the tree %s", c.latest)
+	if !strings.Contains(string(c.Head), "\n5002\n") {
+		t.Fatalf("the client has the tree %s", c.Head)
 	}
-	cached := c.cache
+	cached := c.Cache
 	for _, cache := range []map[string][]byte{cached, {}} {
-		c = newGoClient(l, l.Key, c.latest)
-		c.cache = cache
+		c = newGoClient(t, l, l.Key, c.Head)
+		c.Cache = cache
 		wantLines(t, c, kept)
 	}
 	if h, _ := l.committed(t.Context()); h.N != 3001 {

@@ -33,7 +33,7 @@ func TestPeersFirst(t *testing.T) {
 		t.Fatal(w.Code)
 	}
 	before := c.src.Count("")
-	wantLines(t, newGoClient(c.nodes[1], c.src.Key(), nil), mv("example.com/kept@v1.0.0"))
+	wantLines(t, newGoClient(t, c.nodes[1], c.src.Key(), nil), mv("example.com/kept@v1.0.0"))
 	if w := get(t, c.nodes[1], "/tile/8/0/003"); w.Code != http.StatusOK {
 		t.Errorf("%d %s", w.Code, w.Body)
 	}
@@ -57,7 +57,7 @@ func TestPeersOffline(t *testing.T) {
 		c := pair(t, 1, nil)
 		p := c.join(t, func(c *Config) { c.Direct, c.Offline = nil, offline })
 		p.replica.Apply(1 << 30)
-		wantLines(t, newGoClient(p, c.src.Key(), nil), mv("example.com/kept@v1.0.0"))
+		wantLines(t, newGoClient(t, p, c.src.Key(), nil), mv("example.com/kept@v1.0.0"))
 		if w := get(t, p, "/latest"); w.Code != http.StatusOK {
 			t.Errorf("%d %s", w.Code, w.Body)
 		}
@@ -122,7 +122,7 @@ func TestPeerLies(t *testing.T) {
 	}
 	get(t, c.nodes[1], "/tile/8/0/003") // and its parents: all that node 1 has
 	get(t, c.nodes[2], "/tile/8/0/004")
-	wantLines(t, newGoClient(c.nodes[1], c.src.Key(), nil), kept)
+	wantLines(t, newGoClient(t, c.nodes[1], c.src.Key(), nil), kept)
 	c.src.Lie(sumdbtest.Lies{Down: true})
 	lie := func(path string, code int, b []byte) []byte {
 		if code != http.StatusOK || !strings.Contains(path, "/8/0/") {
@@ -146,7 +146,7 @@ func TestPeerLies(t *testing.T) {
 			t.Errorf("%s: %d %.300s", path, w.Code, w.Body)
 		}
 	}
-	wantLines(t, newGoClient(p, c.src.Key(), nil), kept)
+	wantLines(t, newGoClient(t, p, c.src.Key(), nil), kept)
 	s, err := p.Status(t.Context())
 	if err != nil || len(s.Peers) != 3 || s.Peers[0].Refused == 0 || s.Peers[0].LastError == nil || s.Peers[1].Refused+s.Peers[2].Refused != 0 {
 		t.Errorf("Status = %+v, %v", s, err)

@@ -41,10 +41,10 @@ func TestNoQuorum(t *testing.T) {
 			}
 			ms, rs = append(ms, m), append(rs, r)
 		}
-		cl := newGoClient(l, l.Key, nil)
+		cl := newGoClient(t, l, l.Key, nil)
 		for i, m := range append(ms, kept) {
 			wantLines(t, cl, m)
-			wantLines(t, newGoClient(l, l.Key, nil), m)
+			wantLines(t, newGoClient(t, l, l.Key, nil), m)
 			w := get(t, l, "/lookup/"+m.String())
 			if new := i < 3; w.Code != http.StatusOK || new != (w.Header().Get("Cache-Control") == cacheNever[0]) || new != (w.Header().Get("Modmirror-Committed") == "false") {
 				t.Errorf("%s: %d %v", m, w.Code, w.Header())

@@ -139,7 +139,7 @@ func TestRealOfflineClients(t *testing.T) {
 	}
 	for name, head := range heads {
 		for _, m := range realModules {
-			wantLines(t, newGoClient(off, knownKeys[realName], head), m)
+			wantLines(t, newGoClient(t, off, knownKeys[realName], head), m)
 		}
 		_ = name
 	}
@@ -178,14 +178,14 @@ func TestRealNewerClient(t *testing.T) {
 		t.Fatalf("commits %v, want %v", got, want)
 	}
 	off := l.offline(t)
-	c := newGoClient(off, knownKeys[realName], realLatest(t))
+	c := newGoClient(t, off, knownKeys[realName], realLatest(t))
 	// Such a client has the right edge of its own tree in its module cache.
 	for _, tile := range []string{"3/000.p/4", "2/004.p/73", "1/x001/097.p/65", "0/x280/897.p/124"} {
 		b, err := os.ReadFile(filepath.Join("testdata", realName, "tile/8", tile))
 		if err != nil {
 			t.Fatal(err)
 		}
-		c.cache[realName+"/tile/8/"+tile] = b
+		c.Cache[realName+"/tile/8/"+tile] = b
 	}
 	wantLines(t, c, realModules[0])
 	if h, _ := l.openHead(newer); h.N != 69959272 {
@@ -203,8 +203,8 @@ func TestRealNewerClient(t *testing.T) {
 	}
 	esc, _ := escape(realModules[0])
 	off.replies.Put("/lookup/"+esc, lookupReply{module: realModules[0], reply: newReply(slices.Concat(text, now.note), typeText, cacheLookup), newest: now.N}, 0, 0)
-	c.cache = map[string][]byte{}
-	if lines, err := c.lookup(realModules[0]); err == nil {
+	c.Cache = map[string][]byte{}
+	if lines, err := c.Lookup(realModules[0]); err == nil {
 		t.Errorf("with the newest head: %q, want an error", lines)
 	}
 }

@@ -117,7 +117,7 @@ func TestCVE_2026_56864_LinesInTheTreeHead(t *testing.T) {
 	if w.Code != http.StatusOK || strings.Contains(record, evil) || !strings.Contains(head, evil) || strings.Contains(head, "unknown.example") {
 		t.Errorf("lookup: %d\n%s", w.Code, w.Body)
 	}
-	wantLines(t, newGoClient(l, l.Key, nil), hello)
+	wantLines(t, newGoClient(t, l, l.Key, nil), hello)
 }
 
 // wantNotStored fails the test unless l refuses hello because of bad tiles, stores none of them,

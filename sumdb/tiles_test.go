@@ -453,9 +453,9 @@ func TestFaultDoesNotEndReads(t *testing.T) {
 		t.Fatal("no fault")
 	}
 	l.tiles.cache = lru.New[tileKey, []byte](tileCacheBytes)
-	wantLines(t, newGoClient(l, l.Key, nil), kept)
+	wantLines(t, newGoClient(t, l, l.Key, nil), kept)
 	l.add(hello)
-	wantLines(t, newGoClient(l, l.Key, nil), hello)
+	wantLines(t, newGoClient(t, l, l.Key, nil), hello)
 	if _, err := l.Record(t.Context(), hello); !errors.Is(err, artifact.ErrUnavailable) {
 		t.Errorf("a new record to be published: %v", err)
 	}

@@ -8,15 +8,16 @@ import (
 	"net/http"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
 	"golang.org/x/mod/module"
-	"golang.org/x/mod/sumdb"
 
 	"modmirror/cmd/e2e/harness"
 	"modmirror/mirror/artifact"
+	"modmirror/sumdb/sumdbtest"
 )
 
 // One client sends more than a thousand requests to three nodes in rotation. Meanwhile all nodes
@@ -30,7 +31,13 @@ func TestRoundRobinClient(t *testing.T) {
 	s.StartNodes()
 	s.WaitVoters(3)
 	b := s.NewBalancer()
-	client := &harness.Robin{SumConfig: harness.NewSumConfig(s.DB.Key()), T: t, Base: b.Urls}
+
+	var turn atomic.Int64
+	client := &sumdbtest.Client{T: t, Key: s.DB.Key(), Get: func(path string) ([]byte, error) {
+		url := b.Urls[int(turn.Add(1))%len(b.Urls)]
+		return harness.BodyOf(http.DefaultClient, url+"/sumdb/"+harness.DatabaseName+path)
+	}}
+
 	var seen []module.Version
 	asked := 0
 	for round := range 60 {
@@ -44,8 +51,8 @@ func TestRoundRobinClient(t *testing.T) {
 				}
 				asked++
 			}
-			lines, err := sumdb.NewClient(client).Lookup(m.Path, m.Version+"/go.mod")
-			if err != nil || len(lines) != 1 {
+			lines, err := client.Lookup(m)
+			if err != nil || len(lines) != 2 {
 				t.Fatalf("round %d: lookup of %s: %q, %v", round, m, lines, err)
 			}
 		}
@@ -61,8 +68,9 @@ func TestRoundRobinClient(t *testing.T) {
 	if len(list) != 1 {
 		t.Errorf("the nodes list other versions: %v", list)
 	}
-	if asked+client.Turn < 1000 {
-		t.Errorf("only %d requests", asked+client.Turn)
+	asked += int(turn.Load())
+	if asked < 1000 {
+		t.Errorf("only %d requests", asked)
 	}
 }
 

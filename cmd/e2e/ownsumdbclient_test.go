@@ -3,9 +3,7 @@
 package e2e
 
 import (
-	"bytes"
 	"fmt"
-	"io/fs"
 	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
@@ -20,20 +18,28 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"modmirror/cmd/e2e/harness"
+	"modmirror/sumdb/sumdbtest"
 )
 
-// companyClient is the environment of x/mod's client. It keeps the newest head, caches nothing else, and sends each request to a random node.
+// companyClient sends each request of x/mod's client to a random node. It keeps the newest head,
+// and caches nothing else.
 type companyClient struct {
+	sumdbtest.Client
 	s     *harness.Company
 	nodes []*harness.Process
 
 	mu       sync.Mutex // guards the rest
 	route    *rand.Rand
 	requests int
-	head     []byte
 }
 
-func (c *companyClient) ReadRemote(path string) ([]byte, error) {
+func newCompanyClient(s *harness.Company, nodes []*harness.Process, seed uint64) *companyClient {
+	c := &companyClient{s: s, nodes: nodes, route: rand.New(rand.NewPCG(seed, 1))}
+	c.Client = sumdbtest.Client{T: s.T, Key: s.Key.Verifier, Get: c.get}
+	return c
+}
+
+func (c *companyClient) get(path string) ([]byte, error) {
 	c.mu.Lock()
 	p := c.nodes[c.route.IntN(len(c.nodes))]
 	c.requests++
@@ -48,41 +54,13 @@ func (c *companyClient) ReadRemote(path string) ([]byte, error) {
 	return body, err
 }
 
-func (c *companyClient) ReadConfig(file string) ([]byte, error) {
-	if file == "key" {
-		return []byte(c.s.Key.Verifier), nil
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.head, nil
-}
-
-func (c *companyClient) WriteConfig(_ string, old, head []byte) error {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if !bytes.Equal(old, c.head) {
-		return xsumdb.ErrWriteConflict
-	}
-	c.head = head
-	return nil
-}
-
-func (c *companyClient) ReadCache(string) ([]byte, error) { return nil, fs.ErrNotExist }
-func (c *companyClient) WriteCache(string, []byte)        {}
-func (c *companyClient) Log(string)                       {}
-func (c *companyClient) SecurityError(msg string)         { c.s.T.Error(msg) }
-
 // verify looks m up like a new go command, and compares both lines with the source's.
 func (c *companyClient) verify(m module.Version) error {
-	client, got := xsumdb.NewClient(c), ""
-	for _, version := range []string{m.Version, m.Version + "/go.mod"} {
-		lines, err := client.Lookup(m.Path, version)
-		if err != nil {
-			return err
-		}
-		got += strings.Join(lines, "\n") + "\n"
+	lines, err := c.Lookup(m)
+	if err != nil {
+		return err
 	}
-	if want := c.s.Record(m); got != want {
+	if got, want := strings.Join(lines, "\n")+"\n", c.s.Record(m); got != want {
 		return fmt.Errorf("record of %s is %q, want %q", m, got, want)
 	}
 	return nil
@@ -116,7 +94,7 @@ func TestOwnSumDBWithRandomRequests(t *testing.T) {
 	var g errgroup.Group
 	for seed := range uint64(clients) {
 		g.Go(func() (err error) {
-			c := &companyClient{s: s, nodes: nodes, route: rand.New(rand.NewPCG(seed, 1))}
+			c := newCompanyClient(s, nodes, seed)
 			for r := rand.New(rand.NewPCG(seed, 2)); c.requests < requestsEach && err == nil; {
 				released := min(versions, 1+c.requests) // so that clients race for the same new versions
 				err = c.verify(all[r.IntN(released)])

@@ -19,13 +19,13 @@ import (
 	"time"
 
 	"golang.org/x/mod/module"
-	modsumdb "golang.org/x/mod/sumdb"
 	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/artifact"
 	"modmirror/replicate"
 	"modmirror/replicate/catalog"
 	"modmirror/replicate/replicatetest"
+	"modmirror/sumdb/sumdbtest"
 	"modmirror/sumdb/witness"
 )
 
@@ -278,8 +278,19 @@ func (c *testCluster) publish(minor int) error {
 
 // lookup is a lookup by x/mod's client, which remembers this head.
 func (c *testCluster) lookup(minor int, remembered []byte) error {
-	ops := &clientOps{c: c, minor: minor, latest: remembered}
-	_, err := modsumdb.NewClient(ops).Lookup(version(minor).Path, version(minor).Version)
+	ctx := c.w.t.Context()
+	get := func(path string) ([]byte, error) {
+		if strings.HasPrefix(path, "/tile/") {
+			data, _, err := c.db.Tile(ctx, name, path[1:])
+			return data, err
+		}
+		return c.db.Lookup(ctx, name, version(minor), true, func(context.Context) (artifact.Record, error) {
+			return artifact.Record{Database: artifact.OwnLog}, c.publish(minor)
+		})
+	}
+
+	client := sumdbtest.Client{T: c.w.t, Key: c.key.Verifier, Get: get, Head: remembered}
+	_, err := client.Lookup(version(minor))
 	return err
 }
 
@@ -319,34 +330,3 @@ func (c *testCluster) status() NameStatus {
 	check(c.w.t, err)
 	return st.Names[0]
 }
-
-// clientOps connects x/mod's client to a cluster.
-type clientOps struct {
-	c      *testCluster
-	minor  int
-	latest []byte
-}
-
-func (o *clientOps) ReadRemote(path string) ([]byte, error) {
-	ctx := o.c.w.t.Context()
-	if strings.HasPrefix(path, "/tile/") {
-		data, _, err := o.c.db.Tile(ctx, name, path[1:])
-		return data, err
-	}
-	return o.c.db.Lookup(ctx, name, version(o.minor), true, func(context.Context) (artifact.Record, error) {
-		return artifact.Record{Database: artifact.OwnLog}, o.c.publish(o.minor)
-	})
-}
-
-func (o *clientOps) ReadConfig(file string) ([]byte, error) {
-	if file == "key" {
-		return []byte(o.c.key.Verifier), nil
-	}
-	return bytes.Clone(o.latest), nil
-}
-
-func (o *clientOps) WriteConfig(_ string, _, now []byte) error { o.latest = now; return nil }
-func (o *clientOps) ReadCache(string) ([]byte, error)          { return nil, fs.ErrNotExist }
-func (o *clientOps) WriteCache(string, []byte)                 {}
-func (o *clientOps) Log(string)                                {}
-func (o *clientOps) SecurityError(msg string)                  { o.c.w.t.Error(msg) }

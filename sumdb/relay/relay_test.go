@@ -17,7 +17,6 @@ import (
 	"time"
 
 	"golang.org/x/mod/module"
-	oracle "golang.org/x/mod/sumdb"
 	"golang.org/x/mod/sumdb/note"
 	"golang.org/x/mod/sumdb/tlog"
 
@@ -133,40 +132,19 @@ func add(log *sumdbtest.Database, name string) module.Version {
 }
 
 // client is x/mod's client, which the go command uses. It keeps its head, and caches no tiles.
-type client struct {
-	*site
-	key  string
-	head []byte
-}
+type client struct{ sumdbtest.Client }
 
 func (s *site) client(log *sumdbtest.Database, head []byte) *client {
-	return &client{s, log.Key(), head}
-}
-
-func (c *client) ReadRemote(path string) ([]byte, error) { return c.read(nameOf(c.key), path) }
-func (c *client) ReadCache(string) ([]byte, error)       { return nil, fs.ErrNotExist }
-func (c *client) WriteCache(string, []byte)              {}
-func (c *client) Log(string)                             {}
-func (c *client) SecurityError(msg string)               { c.t.Error(msg) }
-
-func (c *client) ReadConfig(file string) ([]byte, error) {
-	if file == "key" {
-		return []byte(c.key), nil
-	}
-	return c.head, nil
-}
-
-func (c *client) WriteConfig(_ string, _, head []byte) error {
-	c.head = head
-	return nil
+	get := func(path string) ([]byte, error) { return s.read(log.Name(), path) }
+	return &client{sumdbtest.Client{T: s.t, Key: log.Key(), Get: get, Head: head}}
 }
 
 func (c *client) verify(versions ...module.Version) {
-	c.t.Helper()
+	c.T.Helper()
 	for _, m := range versions {
-		lines, err := oracle.NewClient(c).Lookup(m.Path, m.Version)
-		if want := fmt.Sprint(m.Path, " ", m.Version, " ", sumdbtest.Sum(m.String())); err != nil || !slices.Equal(lines, []string{want}) {
-			c.t.Fatalf("lookup of %s = %q, %v; want %q", m, lines, err, want)
+		want := fmt.Sprint(m.Path, " ", m.Version, " ", sumdbtest.Sum(m.String()))
+		if lines, err := c.Lookup(m); err != nil || len(lines) != 2 || lines[0] != want {
+			c.T.Fatalf("lookup of %s = %q, %v; want %q and the line of go.mod", m, lines, err, want)
 		}
 	}
 }

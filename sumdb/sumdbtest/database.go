@@ -1,5 +1,6 @@
 // Package sumdbtest provides fakes for testing a checksum database client: an in-memory database
 // that can fork or misbehave, a source that replays recorded responses, and an in-memory catalog.
+// [Client] tests a server with the code that the go command uses.
 package sumdbtest
 
 import (

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/http"
-	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -21,6 +20,7 @@ import (
 	"modmirror/cmd/e2e/harness"
 	"modmirror/mirror/artifact"
 	"modmirror/replicate/replicatetest/wannet"
+	"modmirror/sumdb/sumdbtest"
 )
 
 // A client sends each request to another node of any zone, while all nodes fetch new versions and
@@ -90,10 +90,9 @@ func (s *wanRun) lag(zone string) (stop func()) {
 
 // drive is a run of a thousand requests.
 type drive struct {
-	harness.SumConfig
 	s      *wanRun
 	client *http.Client
-	robin  atomic.Pointer[wanRobin]
+	robin  atomic.Pointer[sumdb.Client]
 
 	asked, lookups, clients, behind atomic.Int64
 
@@ -141,7 +140,7 @@ func (d *drive) work(r *rand.Rand) error {
 		}
 		for _, version := range []string{m.Version, m.Version + "/go.mod"} {
 			robin := d.robin.Load()
-			lines, err := robin.checks.Lookup(m.Path, version)
+			lines, err := robin.Lookup(m.Path, version)
 			if err != nil || len(lines) != 1 {
 				return fmt.Errorf("lookup of %s %s: %q, %w", m.Path, version, lines, err)
 			}
@@ -183,53 +182,19 @@ func (d *drive) lagging() {
 	}
 }
 
-// wanRobin is a checksum database client that sends each request to the next node. It is built on
-// x/mod's client, as the go command is.
-type wanRobin struct {
-	harness.SumConfig
-	s      *wanRun
-	client *http.Client
-	checks *sumdb.Client
+// newWANRobin returns x/mod's client with an empty cache. It sends each request to the next node.
+func newWANRobin(s *wanRun, client *http.Client) *sumdb.Client {
+	var turn atomic.Int64
+	get := func(path string) ([]byte, error) {
+		n := s.Nodes[int(turn.Add(1))*4%len(s.Nodes)] // each time in another zone
+		ctx, cancel := context.WithTimeout(s.T.Context(), askTime)
+		defer cancel()
 
-	mu    sync.Mutex
-	turn  int               // guarded by mu
-	cache map[string][]byte // guarded by mu
-}
-
-func newWANRobin(s *wanRun, client *http.Client) *wanRobin {
-	r := &wanRobin{SumConfig: harness.NewSumConfig(s.DB.Key()), s: s, client: client, cache: map[string][]byte{}}
-	r.checks = sumdb.NewClient(r)
-	return r
-}
-
-func (r *wanRobin) ReadRemote(path string) ([]byte, error) {
-	r.mu.Lock()
-	r.turn++
-	n := r.s.Nodes[r.turn*4%len(r.s.Nodes)] // each time in another zone
-	r.mu.Unlock()
-	ctx, cancel := context.WithTimeout(r.s.T.Context(), askTime)
-	defer cancel()
-	a, err := getVia(ctx, r.client, n.URL+"/sumdb/"+harness.DatabaseName+path)
-	if err == nil && a.Code != http.StatusOK {
-		err = fmt.Errorf("%s at %s: %d %.300s", path, n.Name, a.Code, a.Body)
+		a, err := getVia(ctx, client, n.URL+"/sumdb/"+harness.DatabaseName+path)
+		if err == nil && a.Code != http.StatusOK {
+			err = fmt.Errorf("%s at %s: %d %.300s", path, n.Name, a.Code, a.Body)
+		}
+		return a.Body, err
 	}
-	return a.Body, err
+	return sumdb.NewClient(&sumdbtest.Client{T: s.T, Key: s.DB.Key(), Get: get, Cache: map[string][]byte{}})
 }
-
-func (r *wanRobin) ReadCache(file string) ([]byte, error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if b := r.cache[file]; b != nil {
-		return b, nil
-	}
-	return nil, os.ErrNotExist
-}
-
-func (r *wanRobin) WriteCache(file string, b []byte) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.cache[file] = slices.Clone(b)
-}
-
-func (r *wanRobin) Log(string)               {}
-func (r *wanRobin) SecurityError(msg string) { r.s.T.Error(msg) }

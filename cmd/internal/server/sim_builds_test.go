@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"golang.org/x/mod/module"
-	modsumdb "golang.org/x/mod/sumdb"
 
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/retry"
+	"modmirror/sumdb/sumdbtest"
 )
 
 // Limits of I18.
@@ -107,7 +107,9 @@ func (p *simPassing) download(l *simLife, m module.Version) error {
 		if name == simDatabase && isSimSecret(m) {
 			continue
 		}
-		if _, err := modsumdb.NewClient(&simSumClient{name: name, key: key, get: get}).Lookup(m.Path, m.Version); err != nil {
+		client := sumdbtest.Client{Key: key}
+		client.Get = func(path string) ([]byte, error) { return get("/sumdb/" + name + path) }
+		if _, err := client.Lookup(m); err != nil {
 			return err
 		}
 	}

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
-	"io/fs"
 	"net/http"
 	"slices"
 	"strings"
@@ -12,7 +11,6 @@ import (
 	"time"
 
 	"golang.org/x/mod/module"
-	modsumdb "golang.org/x/mod/sumdb"
 
 	"modmirror/mirror/artifact"
 	"modmirror/sumdb/sumdbtest"
@@ -204,34 +202,12 @@ func (l *simLife) goGet(path string, databases map[string]string) error {
 			if name == simDatabase && isSimSecret(m) {
 				continue
 			}
-			if _, err := modsumdb.NewClient(&simSumClient{name: name, key: key, get: get}).Lookup(path, version); err != nil {
+			client := sumdbtest.Client{Key: key}
+			client.Get = func(path string) ([]byte, error) { return get("/sumdb/" + name + path) }
+			if _, err := client.Lookup(m); err != nil {
 				return err
 			}
 		}
 	}
 	return nil
 }
-
-// simSumClient is a client of a checksum database without a cache. It implements
-// [modsumdb.ClientOps].
-type simSumClient struct {
-	name, key string
-	get       func(path string) ([]byte, error)
-}
-
-func (c *simSumClient) ReadRemote(path string) ([]byte, error) {
-	return c.get("/sumdb/" + c.name + path)
-}
-
-func (c *simSumClient) ReadConfig(file string) ([]byte, error) {
-	if file == "key" {
-		return []byte(c.key), nil
-	}
-	return nil, nil
-}
-
-func (*simSumClient) WriteConfig(string, []byte, []byte) error { return nil }
-func (*simSumClient) ReadCache(string) ([]byte, error)         { return nil, fs.ErrNotExist }
-func (*simSumClient) WriteCache(string, []byte)                {}
-func (*simSumClient) Log(string)                               {}
-func (*simSumClient) SecurityError(string)                     {} // Lookup returns an error too

@@ -12,11 +12,11 @@ import (
 	"testing"
 
 	"github.com/spf13/pflag"
-	"golang.org/x/mod/sumdb"
 
 	"modmirror/cmd/e2e/harness"
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/artifact"
+	"modmirror/sumdb/sumdbtest"
 )
 
 // idleNodes opens the nodes of one cluster in this process, without background work. So a node has
@@ -81,8 +81,10 @@ func TestTilesAreSpreadBeforeTheRecord(t *testing.T) {
 		n.membership.link.Close() // no other node can be asked
 		alone := httptest.NewServer(&n.port)
 		defer alone.Close()
-		client := &harness.Robin{SumConfig: harness.NewSumConfig(s.DB.Key()), T: t, Base: []string{alone.URL}}
-		if lines, err := sumdb.NewClient(client).Lookup(m.Path, m.Version); err == nil && len(lines) == 1 {
+		client := sumdbtest.Client{T: t, Key: s.DB.Key(), Get: func(path string) ([]byte, error) {
+			return harness.BodyOf(http.DefaultClient, alone.URL+"/sumdb/"+harness.DatabaseName+path)
+		}}
+		if lines, err := client.Lookup(m); err == nil && len(lines) == 2 {
 			able++
 		} else {
 			t.Logf("%s: %q, %v", filepath.Base(n.config.DataDir), lines, err)
