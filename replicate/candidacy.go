@@ -37,7 +37,7 @@ func (n *Node) noteAppend(hadRoom bool) {
 	}
 
 	// The peers may have the wan profile, whichever this node has.
-	slowestElection := 5 * n.config.heartbeatOf(ProfileWAN)
+	slowestElection := 5 * wanFactor * n.config.HeartbeatTimeout
 	t.candidacy.suspendedUntil.Store(new(time.Now().Add(slowestElection)))
 
 	// raft is about to step down without telling the peers, who would wait for their timeouts.

@@ -29,7 +29,6 @@ func newNode(c *Config, dir *dataDir) *Node {
 		log:     c.Log,
 		dir:     dir,
 		core:    core,
-		tuner:   &tuner{core: core, config: c},
 		metrics: newMetrics(),
 		ready:   make(chan struct{}),
 	}

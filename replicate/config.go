@@ -81,10 +81,12 @@ type Config struct {
 	// permanently: it was removed, its directory is a copy, or its name is taken. Reads continue.
 	OnRefused func(error)
 
-	// Profile selects Raft's timeouts: [ProfileLAN], the default, [ProfileWAN] or [ProfileAuto].
-	// FirstTrip is the longest round trip to a peer that was measured before Open, or 0.
-	Profile   string
-	FirstTrip time.Duration
+	// OnFailover is called with the id of a leader that stopped responding and has been replaced. It
+	// must not block.
+	OnFailover func(oldLeader string)
+
+	// Profile selects Raft's timeouts: [ProfileLAN], the default, or [ProfileWAN].
+	Profile string
 
 	// Priority returns the leader priority of a node, possibly this one, and whether it is known. A
 	// leader hands over to a voter with a higher priority. Priority must not wait for the network.
@@ -183,14 +185,17 @@ type Founding struct {
 	Servers []Member // the initial voters
 }
 
-// raftConfig returns raft's initial settings. startRaft later applies the profile's timeouts.
+// raftConfig returns raft's initial settings.
 func (c *Config) raftConfig(id string) *raft.Config {
 	conf := raft.DefaultConfig()
 	conf.LocalID = raft.ServerID(id)
-	conf.HeartbeatTimeout = c.HeartbeatTimeout
-	conf.ElectionTimeout = c.HeartbeatTimeout
-	conf.LeaderLeaseTimeout = c.HeartbeatTimeout / 2
+
+	timing := newTiming(c)
+	conf.HeartbeatTimeout = timing.heartbeatTimeout()
+	conf.ElectionTimeout = timing.heartbeatTimeout()
+	conf.LeaderLeaseTimeout = timing.lease
 	conf.CommitTimeout = c.CommitTimeout
+
 	// Keep the batches small. Every RPC has the same 10 s timeout, so a larger batch of entries
 	// might not arrive in time on a slow network.
 	conf.MaxAppendEntries = 64

@@ -84,7 +84,6 @@
 //   - A node that cannot append to its log still wins elections. The candidacy type prevents that.
 //   - A node refuses its vote to a voter whose promotion it has missed, which can leave a quorum
 //     without a leader. inbox.admitCandidate prevents that.
-//   - ReloadConfig cannot change the leader's lease. setLease writes it into an unexported field.
 //
 // Issue 651 cannot occur here, because it needs a snapshot that is longer than its metadata says.
 //

@@ -48,7 +48,6 @@ type Node struct {
 	log        *slog.Logger
 	dir        *dataDir
 	core       *raftCore
-	tuner      *tuner
 	preference *leaderPreference
 	metrics    *metrics
 
@@ -172,9 +171,6 @@ func (n *Node) start() error {
 		n.background.Go(func() { n.Registration.run(ctx) })
 	}
 	n.background.Go(func() { n.scrub(ctx) })
-	if n.config.Profile == ProfileAuto {
-		n.background.Go(func() { n.tuner.adapt(ctx) })
-	}
 	if n.config.OnFork != nil {
 		n.background.Go(func() { notifyForks(ctx, n.dir.catalog, forked, n.config) })
 	}
@@ -186,7 +182,7 @@ func (n *Node) start() error {
 	}
 
 	if n.core.isOnlyVoter() && n.core.refusal.err() == nil {
-		return n.tuner.electNow()
+		return electNow(n.core.raft)
 	}
 	return nil
 }
@@ -226,9 +222,6 @@ func (n *Node) startRaft(leading chan<- bool, onFork func()) (err error) {
 
 	conf := n.config.raftConfig(core.id)
 	conf.NotifyCh = leading
-	conf.HeartbeatTimeout = core.timing.heartbeatTimeout() + timeoutPadding
-	conf.ElectionTimeout = conf.HeartbeatTimeout
-	conf.LeaderLeaseTimeout = core.timing.lease
 
 	core.raft, err = catchPanicValue(func() (*raft.Raft, error) { // raft panics if it cannot read an entry
 		return raft.NewRaft(conf, machine, recent, store, newSnapshotStore(n.dir.catalog, core.guard), core.transport)

@@ -374,7 +374,7 @@ func TestSnapshotDropsStaleEntries(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		for _, n := range c.nodes[1:] {
-			if err := errors.Join(n.tuner.tune(func(rc *raft.ReloadableConfig) { rc.TrailingLogs = 1 }), n.core.raft.Snapshot().Error()); err != nil {
+			if err := errors.Join(n.core.setTrailingLogs(1), n.core.raft.Snapshot().Error()); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -62,7 +62,7 @@ type Status struct {
 // Status returns the state of this node. It does not contact any peers.
 func (n *Node) Status(ctx context.Context) (Status, error) {
 	core := n.core
-	st := Status{ID: core.id, Role: "shutdown", Profile: core.timing.profile()}
+	st := Status{ID: core.id, Role: "shutdown", Profile: core.timing.profile}
 	// After a shutdown raft may report itself as a follower, so ask it only while it is running.
 	if !isClosed(core.shutdown) {
 		addr, leader := core.leader()

@@ -25,7 +25,6 @@ func (n *Node) superviseRaft(leading <-chan bool) {
 	for {
 		select {
 		case isLeader := <-leading:
-			n.tuner.setLeader(isLeader)
 			stopLeading()
 			stopLeading = func() {}
 			if isLeader {
@@ -99,11 +98,15 @@ func (n *Node) observeRaft() {
 	core.liveness.noteLeader(core.hasLeader())
 	_, id := core.raft.LeaderWithID()
 	core.liveness.countLeader(id)
+	failover := &failoverWatch{core: core, onFailover: n.config.OnFailover, leader: id}
 
 	n.background.Go(func() {
 		for {
 			select {
 			case o := <-events:
+				if change, ok := o.Data.(raft.LeaderObservation); ok {
+					failover.observe(change.LeaderID)
+				}
 				n.observe(o)
 			case <-core.closing:
 				return
@@ -168,11 +171,18 @@ func (n *Node) trimLog() {
 		entriesInBudget := uint64(float64(entries) * float64(budget) / float64(used))
 		keep = min(keep, max(minTrailing, entriesInBudget))
 	}
-	if err := n.tuner.tune(func(rc *raft.ReloadableConfig) { rc.TrailingLogs = keep }); err != nil {
+	if err := n.core.setTrailingLogs(keep); err != nil {
 		n.log.Warn("set the number of trailing log entries", "err", err)
 	}
 
 	if used > budget && entries > keep {
 		n.background.Go(func() { n.core.raft.Snapshot() }) // compacts the log; raft logs the result
 	}
+}
+
+// setTrailingLogs sets how many entries raft keeps after a snapshot.
+func (c *raftCore) setTrailingLogs(entries uint64) error {
+	config := c.raft.ReloadableConfig()
+	config.TrailingLogs = entries
+	return c.raft.ReloadConfig(config)
 }

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -57,57 +56,32 @@ func (c *cluster) elections(for_ time.Duration) uint64 {
 	return c.leader().core.raft.CurrentTerm() - before
 }
 
-// On such a network there is no election for ten minutes under wan. The same holds under auto once
-// it has adapted, before and after a restart. Under lan there are elections.
-func TestDistantVoters(t *testing.T) {
+// A link that stalls for more than a second causes elections under lan, but not under wan.
+func TestStallingLink(t *testing.T) {
 	t.Parallel()
-	far := func(string) (time.Duration, bool) { return 80 * time.Millisecond, true }
-	t.Run(ProfileWAN, func(t *testing.T) {
-		simulate(t, func(t *testing.T) {
-			if n := distantCluster(t, ProfileWAN, nil).elections(10 * time.Minute); n > 0 {
-				t.Errorf("%d elections in ten minutes", n)
-			}
-		})
-	})
-	t.Run(ProfileLAN, func(t *testing.T) {
-		simulate(t, func(t *testing.T) {
-			n := distantCluster(t, ProfileLAN, nil).elections(10 * time.Minute)
-			if t.Logf("%d elections", n); n == 0 {
-				t.Error("no election in ten minutes: this network is too good to show anything")
-			}
-		})
-	})
-	t.Run(ProfileAuto, func(t *testing.T) {
-		simulate(t, func(t *testing.T) {
-			c := distantCluster(t, ProfileAuto, far)
-			adapted := func() bool {
-				for _, n := range c.nodes {
-					if n.core.timing.profile() != ProfileWAN {
-						return false
+	for profile, wantElections := range map[string]bool{ProfileLAN: true, ProfileWAN: false} {
+		t.Run(profile, func(t *testing.T) {
+			simulate(t, func(t *testing.T) {
+				c := newDistantCluster(t)
+				c.net.way = func() time.Duration {
+					const stall = 1200 * time.Millisecond // in the middle of each minute
+					if into := time.Since(time.Now().Truncate(time.Minute)) - 30*time.Second; into >= 0 && into < stall {
+						return stall - into + way()
 					}
+					return way()
 				}
-				return true
-			}
-			poll.WaitFor(t, "a change of the profile", adapted)
-			if n := c.elections(10 * time.Minute); n > 0 {
-				t.Errorf("%d elections in ten minutes with the lease of lan", n)
-			}
-			for i, n := range c.nodes {
-				if n.core.timing.lease != time.Second {
-					t.Errorf("node %d has the lease %v", i, n.core.timing.lease)
+				c.config = func(_ int, conf *Config) {
+					conf.Profile = profile
+					conf.HeartbeatTimeout, conf.CommitTimeout, conf.reconcileInterval = time.Second, 250*time.Millisecond, time.Second
 				}
-				c.close(i)
-				n := c.open(i)
-				if n.core.timing.profile() != ProfileWAN || n.core.timing.lease != 2500*time.Millisecond {
-					t.Errorf("node %d starts again with %s and the lease %v", i, n.core.timing.profile(), n.core.timing.lease)
+				c.grow(3)
+
+				if n := c.elections(10 * time.Minute); (n > 0) != wantElections {
+					t.Errorf("got %d elections in ten minutes, want any: %t", n, wantElections)
 				}
-				c.registered(i)
-			}
-			if n := c.elections(10 * time.Minute); n > 0 {
-				t.Errorf("%d elections in ten minutes after a restart", n)
-			}
+			})
 		})
-	})
+	}
 }
 
 // A lan follower of a wan leader may start a pre-vote, but never raises the term.
@@ -179,151 +153,106 @@ func TestOfficesOverlapByALease(t *testing.T) {
 	})
 }
 
-func TestChooser(t *testing.T) {
+func TestTimeoutsOfProfiles(t *testing.T) {
 	t.Parallel()
-	const ms = time.Millisecond
-	begin := time.Now()
 	for _, test := range []struct {
-		name  string
-		far   bool
-		looks []time.Duration // round trips to one voter, one per second; the other voter takes 1 ms
-		want  bool            // the expected value of far at the end
+		configured, reported string
+		timeout, lease       time.Duration
 	}{
-		{"near", false, looksOf(100, ms), false},
-		{"far", false, looksOf(6, 31*ms), true},
-		{"far for too short", false, looksOf(5, 31*ms), false},
-		{"far, and not for one look", false, append(append(looksOf(5, 31*ms), 30*ms), looksOf(5, 31*ms)...), false},
-		{"neither", false, looksOf(100, 30*ms), false},
-		{"far, and near again", true, looksOf(61, 25*ms), false},
-		{"near for too short", true, looksOf(60, 25*ms), true},
-		{"near, and not for one look", true, append(append(looksOf(60, 25*ms), 26*ms), looksOf(60, 25*ms)...), true},
-		{"far, and not so far", true, looksOf(200, 29*ms), true},
-		{"silent", true, looksOf(200, 0), true},
-		{"silent and near before", false, looksOf(200, 0), false},
+		{ProfileAuto, ProfileLAN, time.Second, time.Second},
+		{ProfileLAN, ProfileLAN, time.Second, time.Second},
+		{ProfileWAN, ProfileWAN, 5 * time.Second, 2500 * time.Millisecond},
 	} {
-		c := profileChooser{wan: test.far}
-		for i, d := range test.looks {
-			c.update(begin.Add(time.Duration(i)*time.Second), []time.Duration{ms, d})
-		}
-		if c.wan != test.want {
-			t.Errorf("%s: far is %v", test.name, c.wan)
-		}
-	}
-	c := profileChooser{wan: true}
-	for i := range 200 {
-		if c.update(begin.Add(time.Duration(i)*time.Second), nil) {
-			t.Error("a node without other voters changes its profile")
-		}
-	}
-}
-
-func looksOf(n int, d time.Duration) (all []time.Duration) {
-	for range n {
-		all = append(all, d)
-	}
-	return all
-}
-
-// raft accepts every pair of timeouts that a change of profile can produce.
-func TestPace(t *testing.T) {
-	simulate(t, func(t *testing.T) {
-		for _, begin := range []string{ProfileLAN, ProfileWAN} {
-			for _, then := range []string{ProfileLAN, ProfileWAN} {
-				n := openNode(t, Config{Dir: t.TempDir(), Profile: ProfileAuto, FirstTrip: map[string]time.Duration{ProfileWAN: 31 * time.Millisecond}[begin], Network: newNetwork(t).stream("", "host")})
-				if n.core.timing.profile() != begin {
-					t.Fatalf("the profile is %s", n.core.timing.profile())
+		t.Run(test.configured, func(t *testing.T) {
+			simulate(t, func(t *testing.T) {
+				// Earlier releases saved the profile that they had chosen.
+				dir := t.TempDir()
+				if err := openNode(t, Config{Dir: dir}).Close(); err != nil {
+					t.Fatal(err)
 				}
-				n.tuner.setProfile(then)
-				for _, leads := range []bool{false, true} {
-					n.tuner.setLeader(leads)
-					want := map[string]time.Duration{"lan lan false": 1000, "lan lan true": 1000, "lan wan false": 5000, "lan wan true": 1000,
-						"wan wan false": 5000, "wan wan true": 5000, "wan lan false": 1000, "wan lan true": 1000}[fmt.Sprint(begin, " ", then, " ", leads)]
-					if got := n.core.raft.ReloadableConfig(); got.HeartbeatTimeout != want*time.Millisecond+timeoutPadding || got.ElectionTimeout != n.core.timing.heartbeatTimeout()+timeoutPadding {
-						t.Errorf("from %s to %s, leader %v: heartbeat %v, election %v, want heartbeat %v", begin, then, leads, got.HeartbeatTimeout, got.ElectionTimeout, want*time.Millisecond)
-					}
+				if err := writeFile(dir+"/profile.json", []byte(`{"format":1,"profile":"wan"}`)); err != nil {
+					t.Fatal(err)
 				}
-				if got := n.core.timing.profile(); got != then {
-					t.Errorf("the profile is %s, want %s", got, then)
+
+				n, err := Open(t.Context(), Config{Dir: dir, Profile: test.configured})
+				if err != nil {
+					t.Fatal(err)
 				}
-			}
-		}
-	})
+				defer n.Close()
+
+				if st, err := n.Status(t.Context()); err != nil || st.Profile != test.reported {
+					t.Errorf("the status has the profile %q, %v; want %q", st.Profile, err, test.reported)
+				}
+				got := n.core.raft.ReloadableConfig()
+				if got.HeartbeatTimeout != test.timeout || got.ElectionTimeout != test.timeout || n.Lease() != test.lease {
+					t.Errorf("heartbeat timeout %v, election timeout %v, lease %v; want %v, the same, %v",
+						got.HeartbeatTimeout, got.ElectionTimeout, n.Lease(), test.timeout, test.lease)
+				}
+			})
+		})
+	}
 }
 
-// The round trip to a silent voter is unknown, because its last answers may have been slow.
-func TestTripOfASilentVoter(t *testing.T) {
-	simulate(t, func(t *testing.T) {
-		var known atomic.Bool
-		c := &cluster{t: t, net: newNetwork(t)}
-		c.config = func(i int, conf *Config) {
-			conf.Monitor = fakeMonitor{trip: func(string) (time.Duration, bool) { return time.Second, known.Load() }}
-		}
-		c.grow(2)
-		for want, ok := range map[time.Duration]bool{0: false, time.Second: true} {
-			known.Store(ok)
-			if got := c.leader().tuner.roundTrips(); len(got) != 1 || got[0] != want {
-				t.Errorf("the round trips are %v, want %v", got, want)
-			}
-		}
-	})
-}
-
-func TestInitialProfile(t *testing.T) {
+// A rolling upgrade passes through these mixtures, because earlier releases chose wan by themselves.
+func TestMixedProfilesKeepAndReplaceTheLeader(t *testing.T) {
 	t.Parallel()
-	dir := t.TempDir()
-	c := Config{Dir: dir}
-	c.setDefaults()
-	check := func(what, profile string, first, lease time.Duration, want string) {
-		t.Helper()
-		c.Profile, c.FirstTrip = profile, first
-		if got := c.initialProfile(); got != want || c.leaseOf(got) != lease {
-			t.Errorf("%s: a start begins with %s and the lease %v, want %s and %v", what, got, c.leaseOf(got), want, lease)
-		}
-	}
-	const s = time.Second
-	check("not said", "", s, s/2, ProfileLAN)
-	check("lan", ProfileLAN, s, s/2, ProfileLAN)
-	check("wan", ProfileWAN, 0, 5*s/2, ProfileWAN)
-	check("nothing known", ProfileAuto, 0, s, ProfileLAN)
-	check("near", ProfileAuto, 30*time.Millisecond, s, ProfileLAN)
-	check("far", ProfileAuto, 31*time.Millisecond, 5*s/2, ProfileWAN)
-	if err := writeProfile(dir, ProfileWAN); err != nil {
-		t.Fatal(err)
-	}
-	check("was wan", ProfileAuto, time.Millisecond, 5*s/2, ProfileWAN)
-	check("was wan, and lan is configured", ProfileLAN, s, s/2, ProfileLAN)
-	for _, text := range []string{"", "{", `{"format":2,"profile":"wan"}`, `{"format":1,"profile":"auto"}`} {
-		if err := writeFile(dir+"/"+profileFile, []byte(text)); err != nil {
-			t.Fatal(err)
-		}
-		if got, err := readProfile(dir); got != "" || err == nil || !strings.Contains(err.Error(), profileFile) {
-			t.Errorf("readProfile of %q = %q, %v", text, got, err)
-		}
-		check("damaged", ProfileAuto, 0, s, ProfileLAN)
-	}
-	if got, err := readProfile(t.TempDir()); got != "" || err != nil {
-		t.Errorf("readProfile of nothing = %q, %v", got, err)
+	for _, profiles := range [][]string{ // the leader's is the first
+		{ProfileWAN, ProfileWAN, ProfileAuto},
+		{ProfileWAN, ProfileAuto, ProfileAuto},
+		{ProfileAuto, ProfileWAN, ProfileWAN},
+		{ProfileAuto, ProfileAuto, ProfileWAN},
+	} {
+		t.Run(strings.Join(profiles, ","), func(t *testing.T) {
+			simulate(t, func(t *testing.T) {
+				c := newDistantCluster(t)
+				c.net.way = func() time.Duration { return 100 * time.Millisecond }
+				c.config = func(i int, conf *Config) {
+					conf.Profile = profiles[i]
+					conf.HeartbeatTimeout, conf.CommitTimeout, conf.reconcileInterval = 0, 0, 0 // the defaults
+				}
+				c.grow(3)
+				if c.leader() != c.nodes[0] {
+					t.Fatal("the founder does not lead")
+				}
+
+				if n := c.elections(5 * time.Minute); n > 0 {
+					t.Errorf("got %d elections in five minutes, want none", n)
+				}
+
+				c.close(0)
+				c.publish("example.com/after", "v1.0.0")
+			})
+		})
 	}
 }
 
-// Nodes that start in a slow moment return to the timeouts of lan without a restart or an election.
-func TestSlowStartLeavesNoLongTimeouts(t *testing.T) {
+func TestOnlyAFailoverIsReported(t *testing.T) {
 	simulate(t, func(t *testing.T) {
+		reported := make(chan string, 10)
 		c := &cluster{t: t, net: newNetwork(t)}
-		c.config = func(_ int, conf *Config) {
-			conf.Profile, conf.FirstTrip = ProfileAuto, time.Second
-			conf.Monitor = fakeMonitor{trip: func(string) (time.Duration, bool) { return 20 * time.Millisecond, true }}
-			conf.HeartbeatTimeout, conf.CommitTimeout = time.Second, 250*time.Millisecond
-			conf.reconcileInterval = time.Second
-		}
+		c.config = func(_ int, conf *Config) { conf.OnFailover = func(id string) { reported <- id } }
 		c.grow(3)
 
-		if n := c.elections(lanSwitchDelay + 10*time.Second); n > 0 {
-			t.Errorf("got %d elections, want none", n)
+		c.lead("a handover", func(lead *Node) error { return lead.Handover.Transfer(t.Context(), c.nodes[1].ID()) })
+		c.publishAt(2, "example.com/handed", "v1.0.0")
+		c.host(2).partition(true)
+		time.Sleep(10 * time.Second) // simulated time
+		c.host(2).partition(false)
+		c.publishAt(2, "example.com/back", "v1.0.0")
+		if len(reported) > 0 {
+			t.Fatalf("%s is reported after a handover and a follower's partition, want no report", <-reported)
 		}
-		for i, n := range c.nodes {
-			if got, want := n.core.raft.ReloadableConfig().HeartbeatTimeout, time.Second+timeoutPadding; got != want {
-				t.Errorf("node %d has the heartbeat timeout %v, want %v", i, got, want)
+
+		old := c.nodes[1].ID()
+		c.close(1)
+		for range 2 {
+			select {
+			case got := <-reported:
+				if got != old {
+					t.Errorf("%s is reported, want %s", got, old)
+				}
+			case <-time.After(longEnough):
+				t.Fatal("a follower does not report the failover")
 			}
 		}
 	})

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -48,6 +49,13 @@ func (m *Members) WhileLeader(ctx context.Context, id string) (context.Context, 
 		}
 		return nil
 	})
+}
+
+// LeaderFailed marks a leader that Raft has replaced as unhealthy, until it responds to a poll.
+func (m *Members) LeaderFailed(id string) {
+	if table := m.table.Load(); table != nil {
+		(*table).Missed(id, errors.New("it stopped sending heartbeats, and another leader was elected"))
+	}
 }
 
 // searchAfter is how long FindMoved waits for a leader before each search. It is longer than a

@@ -38,6 +38,7 @@ type Nodes interface {
 type Table interface {
 	Get(id string) (peer.Seen, bool)
 	All() []peer.Seen
+	Missed(id string, err error)
 }
 
 // Open supplies the table of registered nodes. Until it is called, m reports no members.

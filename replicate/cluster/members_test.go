@@ -24,7 +24,9 @@ type fakeCluster struct {
 
 func (f *fakeCluster) ID() string                                    { return "self" }
 func (f *fakeCluster) Peers(context.Context) ([]catalog.Peer, error) { return f.rows, f.err }
-func (f *fakeCluster) All() []peer.Seen                              { return f.seen }
+func (*fakeCluster) Missed(string, error)                            {}
+
+func (f *fakeCluster) All() []peer.Seen { return f.seen }
 
 func (f *fakeCluster) Get(id string) (peer.Seen, bool) {
 	for _, s := range f.seen {

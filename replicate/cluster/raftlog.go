@@ -73,8 +73,11 @@ func (l *RaftLog) awaitLeader(ctx context.Context, path string,
 		return l.Replica.Progress.AwaitApplied(ctx, index)
 	}
 
+	whileLeader, cancel := l.Members.WhileLeader(ctx, lead.ID)
+	defer cancel()
+
 	var b []byte
-	resp, err := do(ctx, l.Link, lead, peer.Request{Path: path})
+	resp, err := do(whileLeader, l.Link, lead, peer.Request{Path: path})
 	if err == nil {
 		b, _, err = ReadAnswer(resp)
 	}

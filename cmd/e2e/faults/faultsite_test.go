@@ -52,7 +52,6 @@ func newFaultSite(t *testing.T, size int, seed uint64) *faultSite {
 	s.Ledger.Said, s.Ledger.Truth = make(map[string]harness.Digest), make(map[string]map[harness.Digest]bool)
 	for _, n := range s.Nodes {
 		n.Env = []string{"MODMIRROR_FAULTS=" + s.control(n)}
-		n.Extra = append(n.Extra, "--raft-profile", "lan") // otherwise a busy machine looks like a WAN
 	}
 	s.AddTestModules()
 	return s

@@ -48,7 +48,6 @@ func NewCompany(t *testing.T, size int) *Company {
 		t.Fatal(err)
 	}
 
-	s.Source = append(s.Source, "--raft-profile", "lan")
 	s.AddTestModules()
 	return s
 }

@@ -108,7 +108,7 @@ func (c *Cluster) zoneFlags(fs *pflag.FlagSet) {
 	fs.IntVar(&c.Priority, "leader-priority", 0,
 		"prefer the voter with the highest `number` as leader, -1000 to 1000 (default 0)")
 	fs.StringVar(&c.Profile, "raft-profile", replicate.ProfileAuto,
-		"`auto|lan|wan`: Raft timeouts; auto chooses by the round-trip time between voters")
+		"`auto|lan|wan`: Raft timeouts; auto is the same as lan, and wan waits five times as long")
 	fs.BoolVar(&c.NoUpstream, "no-upstream", false, "this node has no upstream access; other nodes fetch for it")
 	fs.BoolVar(&c.AsyncCommit, "async-commit", false,
 		"serve a new public version once it is verified and on this node's disk, and commit it in the background")

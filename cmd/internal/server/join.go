@@ -37,10 +37,6 @@ func (m *membership) formCluster(ctx context.Context) (founding replicate.Config
 		return founding, err
 	}
 
-	if c.Profile == replicate.ProfileAuto {
-		founding.FirstTrip = m.link.LongestTrip(ctx, slices.Concat(formation.Servers, formation.Ask))
-	}
-
 	// In a new cluster, the first of the agreed servers founds it, and the others join.
 	if formation.Servers != nil && formation.Servers[0].ID == id.Node {
 		founding.Found = &replicate.Founding{Cluster: formation.Cluster}

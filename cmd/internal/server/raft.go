@@ -21,6 +21,7 @@ func (m *membership) configureCatalog(c *replicate.Config) {
 	c.Complete = m.completeSeq
 	c.Priority = m.priority
 	c.OnRefused = m.onRefused
+	c.OnFailover = m.n.members.LeaderFailed
 	c.OnCounted = func(self catalog.Peer) { m.selfEntry.Store(&self) }
 	c.Network = raftNetwork{m.link.Raft(), m}
 	c.Monitor = &m.n.members

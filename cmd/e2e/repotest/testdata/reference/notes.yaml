@@ -116,7 +116,7 @@ metrics:
     `dialed` is `here` if this node opened the connection, and otherwise `there`. `class` is [the reason](cluster.md#reasons-for-a-refusal).
   modmirror_replicate_commands_total: A command is one requested change, such as adding a version or a token.
   modmirror_replicate_entry_bytes: An entry of the Raft log holds a batch of commands.
-  modmirror_replicate_wan_profile: That profile has [longer timeouts](cluster.md#raft-timing), for voters that are far apart.
+  modmirror_replicate_wan_profile: That profile has [longer timeouts](cluster.md#raft-timing), for links that often stall.
   modmirror_room_kept_total: Before it evicts a zip, the mirror checks that it could fetch it again.
   modmirror_sumdb_tiles_behind: The node needs these tiles to serve checksum lookups for those versions offline.
   modmirror_replicate_clock_ahead_seconds: A large value means that [the nodes' clocks differ](troubleshooting.md#clocks-differ), or did earlier.
