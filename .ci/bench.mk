@@ -25,5 +25,8 @@ bench-wan: ## the cost of several datacenters, on nine nodes in three zones (as 
 	$(PLAIN_TEST) -tags wan,bench -v -run '^TestOwnSpeed$$' ./replicate/replicatetest/wannet
 	$(PLAIN_TEST) -tags wan,bench -v -timeout 20m -run '^TestBenchWAN$$/($(BENCH))' ./cmd/e2e/wan
 
+bench-failover: ip etcd ## the failover time against etcd, and elections under packet loss (as root); BENCH=freeze measures one part
+	$(PLAIN_TEST) -tags wan,bench -v -timeout 30m -run '^TestBenchFailover$$/($(BENCH))' ./cmd/e2e/wan
+
 bench-scrub: ## the repair time of a damaged blob, and the speed and idle cost of the scrubber
 	$(PLAIN_TEST) -tags bench -v -timeout 20m -run '^TestBenchScrub$$' ./cmd/e2e/bench

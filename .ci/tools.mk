@@ -23,6 +23,9 @@ balancers:
 	@$(call need,$(call have_server,haproxy),haproxy,haproxy)
 	@$(call need,$(call have_server,nginx),nginx-light,nginx)
 
+etcd:
+	@$(call need,$(call have,etcd),etcd-server,etcd)
+
 # Debian's plain squid cannot inspect TLS.
 squid:
 	@$(call need,/usr/sbin/squid -v 2>/dev/null | grep -q with-openssl,squid-openssl,squid)

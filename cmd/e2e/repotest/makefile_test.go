@@ -191,7 +191,7 @@ func TestEveryTestIsRun(t *testing.T) {
 	t.Parallel()
 	regular := goCommands(dryRun(t, "test", "deep", "release-check"), "test")
 	byHand := goCommands(dryRun(t, "real", "soak", "bench", "bench-cluster", "bench-backup", "bench-refill",
-		"bench-wan", "bench-scrub"), "test")
+		"bench-wan", "bench-failover", "bench-scrub"), "test")
 
 	for _, f := range testFiles(t) {
 		commands := regular

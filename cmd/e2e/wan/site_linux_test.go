@@ -38,6 +38,8 @@ type wanSite struct {
 	zoneOf map[*harness.Node]string
 	seeds  []string // addresses that --join names: the first node of each zone
 
+	profile string // the --raft-profile of all nodes
+
 	making sync.Mutex // guards r and made, the number of modules
 	r      *rand.Rand
 	made   int
@@ -52,7 +54,19 @@ var (
 const beyond = "beyond" // the zone of the upstream
 
 // newWANSite makes a cluster that is not started: three nodes in each of the zones z1, z2 and z3.
+// They have the long timeouts of the wan profile.
 func newWANSite(t *testing.T, seed uint64) *wanSite {
+	t.Helper()
+	return newSite(t, seed, 3, "wan")
+}
+
+// newDefaultSite is like newWANSite, but has one node in each zone, with the default timeouts.
+func newDefaultSite(t *testing.T, seed uint64) *wanSite {
+	t.Helper()
+	return newSite(t, seed, 1, "auto")
+}
+
+func newSite(t *testing.T, seed uint64, perZone int, profile string) *wanSite {
 	t.Helper()
 	if err := wannet.Check(); err != nil {
 		t.Fatalf("these tests need root, network namespaces and TUN devices:\n%v", err)
@@ -67,12 +81,12 @@ func newWANSite(t *testing.T, seed uint64) *wanSite {
 		}
 	})
 	s := &wanSite{Cluster: harness.NewCluster(t, 0), net: network, hosts: map[string]*wannet.Host{}, zoneOf: map[*harness.Node]string{},
-		r: rand.New(rand.NewPCG(seed, 0))}
+		profile: profile, r: rand.New(rand.NewPCG(seed, 0))}
 	s.UsePlainBinary()
 	s.AddTestModules()
 	s.serveUpstream()
 	for _, zone := range []string{"z1", "z2", "z3"} {
-		s.addZone(zone, 3)
+		s.addZone(zone, perZone)
 	}
 	s.calmWeather()
 	return s
@@ -190,7 +204,7 @@ func (s *wanSite) cutOff(zone string) {
 // wanArgs returns the command line of a node. Only node-specific values differ.
 func (s *wanSite) wanArgs(n *harness.Node) []string {
 	args := []string{"--data-dir", n.Dir, "--node-id", n.Name, "--peer-listen", n.Peer, "--join", strings.Join(s.seeds, ","),
-		"--cluster-token-file", s.Token, "--drain-delay", "0s", "--raft-profile", "wan"}
+		"--cluster-token-file", s.Token, "--drain-delay", "0s", "--raft-profile", s.profile}
 	if !slices.Contains(n.Extra, "replica") { // a replica cannot found a cluster
 		args = append(args, "--bootstrap-expect", "3")
 	}

@@ -3,9 +3,13 @@
 package wan
 
 import (
+	"context"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"modmirror/mirror/base/task"
 	"modmirror/replicate/replicatetest/wannet"
 )
 
@@ -85,4 +89,55 @@ func TestWANBadWeather(t *testing.T) {
 		}
 	}
 	s.stopAndFsck(t)
+}
+
+// With the default timeouts, a bad link may cause elections, but every build of a new version passes.
+func TestWANBadLinksFailNoBuild(t *testing.T) {
+	s := &wanRun{wanSite: newDefaultSite(t, 63)}
+	s.begin()
+
+	t.Run("30 percent of all packets are lost", func(t *testing.T) {
+		bad := farAway
+		bad.Loss = 0.3
+		s.buildDuring(t, time.Minute, func(int) { s.between(bad) })
+	})
+	t.Run("the leader's zone flaps", func(t *testing.T) {
+		lead, _ := s.waitLeader(s.Nodes)
+		s.buildDuring(t, time.Minute, func(i int) {
+			if i%2 == 0 {
+				s.cutOff(s.zoneOf[lead])
+			} else {
+				s.calmWeather()
+			}
+		})
+	})
+}
+
+// buildDuring runs builds through every node, and calls turn every ten seconds to set the faults.
+func (s *wanRun) buildDuring(t *testing.T, lasts time.Duration, turn func(i int)) {
+	defer s.in(t)()
+	term := s.term()
+
+	ctx, stop := context.WithCancel(t.Context())
+	var clients sync.WaitGroup
+	var builds atomic.Int64
+	for _, n := range s.Nodes {
+		clients.Go(func() {
+			for ok := true; ok; ok = task.Sleep(ctx, time.Second) {
+				m, _ := s.fresh(50 << 10)
+				if err := s.clientIn(s.zoneOf[n], n.URL, m); err != nil {
+					t.Errorf("a build through %s: %v", n.Name, err)
+				}
+				builds.Add(1)
+			}
+		})
+	}
+
+	s.pass(lasts, turn)
+	stop()
+	s.calmWeather()
+	clients.Wait()
+
+	s.waitSameCatalog(2 * time.Minute)
+	t.Logf("%d builds, %d elections", builds.Load(), s.term()-term)
 }
