@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"modmirror/mirror/artifact"
@@ -69,8 +70,18 @@ var requestID = regexp.MustCompile(`request id: .*`)
 // A client without permission gets the same response whether or not the module exists, is stored or
 // is cached. No request reaches a source.
 func TestDeniedClientCannotTellIfModuleExists(t *testing.T) {
-	g := newDoors(t)
-	requestsBefore := len(g.up.Requests())
+	newMirror := func(t *testing.T) *rig {
+		g := newDoors(t)
+		synctest.Wait()
+		g.up.Reset()
+		t.Cleanup(func() {
+			synctest.Wait()
+			if got := g.up.Requests(); len(got) > 0 {
+				t.Errorf("upstream requests for denied clients = %+v, want none", got)
+			}
+		})
+		return g
+	}
 
 	prefixes := []string{"/example.com/", "//example.com//", "/cached-only/example.com/", "/%65xample.com/"}
 	files := []string{"/@v/list", "/@latest", "/@v/main.info", "/@v/v1.0.0.info", "/@v/v1.0.0.mod", "/@v/v1.0.0.zip"}
@@ -102,7 +113,8 @@ func TestDeniedClientCannotTellIfModuleExists(t *testing.T) {
 		{"token for other modules", "other", http.StatusForbidden},
 	} {
 		for variant, edit := range variants {
-			g.subtest(tt.name+"/"+variant, func(t *testing.T) {
+			runInBubble(t, tt.name+"/"+variant, func(t *testing.T) {
+				g := newMirror(t)
 				for _, prefix := range prefixes {
 					for _, file := range files {
 						got := normalize(g.want(prefix+existing+file, tt.wantStatus, "", as(tt.token), edit))
@@ -115,7 +127,8 @@ func TestDeniedClientCannotTellIfModuleExists(t *testing.T) {
 			})
 		}
 
-		g.subtest(tt.name+"/prove", func(t *testing.T) {
+		runInBubble(t, tt.name+"/prove", func(t *testing.T) {
+			g := newMirror(t)
 			for _, name := range []string{existing, missing} {
 				path := "/prove/example.com/" + name + "@v1.0.0"
 				if got := g.get(path, as(tt.token)).status; got != tt.wantStatus && got != http.StatusNotFound {
@@ -124,122 +137,128 @@ func TestDeniedClientCannotTellIfModuleExists(t *testing.T) {
 			}
 		})
 	}
-
-	if got := g.up.Requests()[requestsBefore:]; len(got) > 0 {
-		t.Errorf("upstream requests for denied clients = %+v, want none", got)
-	}
 }
 
 // No shared cache may keep the answer to a client with the right.
 func TestPrivateAnswers(t *testing.T) {
-	g := newDoors(t)
-	for path, want := range map[string]int{
-		"plans/@v/list": 200, "plans/@latest": 200, "plans/@v/v1.0.0.zip": 200, "plans/@v/v1.0.0.mod": 200, "plans/@v/v1.9.0.mod": 404, "plans/nothing/@v/list": 404,
-	} {
-		for _, when := range []string{"first", "from memory"} {
-			a := g.want("/example.com/"+path, want, "", as("acme"))
-			if cc := a.header.Get("Cache-Control"); !strings.HasPrefix(cc, "private") && cc != "no-store" || a.header.Get("Vary") != "Authorization" {
-				t.Errorf("%s, %s: Cache-Control %q, Vary %q", path, when, cc, a.header.Get("Vary"))
+	synctest.Test(t, func(t *testing.T) {
+		g := newDoors(t)
+		for path, want := range map[string]int{
+			"plans/@v/list": 200, "plans/@latest": 200, "plans/@v/v1.0.0.zip": 200, "plans/@v/v1.0.0.mod": 200, "plans/@v/v1.9.0.mod": 404, "plans/nothing/@v/list": 404,
+		} {
+			for _, when := range []string{"first", "from memory"} {
+				a := g.want("/example.com/"+path, want, "", as("acme"))
+				if cc := a.header.Get("Cache-Control"); !strings.HasPrefix(cc, "private") && cc != "no-store" || a.header.Get("Vary") != "Authorization" {
+					t.Errorf("%s, %s: Cache-Control %q, Vary %q", path, when, cc, a.header.Get("Vary"))
+				}
 			}
 		}
-	}
-	etag := g.want("/example.com/plans/@v/v1.0.0.zip", 200, "", as("acme")).header.Get("Etag")
-	if a := g.want("/example.com/plans/@v/v1.0.0.zip", 304, "", as("acme"), header("If-None-Match", etag)); !strings.HasPrefix(a.header.Get("Cache-Control"), "private") {
-		t.Errorf("304 with Cache-Control %q", a.header.Get("Cache-Control"))
-	}
-	g.want("/example.com/plans/@v/v1.0.0.mod", 206, "mo", as("acme"), header("Range", "bytes=0-1"))
-	g.want("/example.com/plans/open/@v/v1.0.0.mod", 200, "module")             // open to all clients
-	g.want("/example.com/secret/@v/v1.0.0.mod", 403, "not served", as("acme")) // refused to all clients
-	g.want("/git.example.com/a/@v/list", 404, "")                              // 404, so that the go command tries the longer paths
-	g.want("/git.example.com/a/b/@v/list", 403, "no permission", as("acme"))   // acme has no right to this host
-	g.want("/sumdb/s/lookup/example.com/plans@v1.0.0", 404, "", as("acme"))    // there is no database
-	if a := g.want("/example.com/plans/@v/list", 401, "send a token"); a.header.Get("Www-Authenticate") == "" || strings.Contains(a.body, "operator") {
-		t.Errorf("401 with %v: %s", a.header, a.body)
-	}
-	for _, password := range []string{"", "wrong", "other"} { // for public modules an unknown credential is ignored
-		if a := g.want(helloPath+"v1.0.0.mod", 200, "module", as(password)); !strings.HasPrefix(a.header.Get("Cache-Control"), "public") || a.header.Get("Vary") != "" {
-			t.Errorf("a public module has the header %v", a.header)
+		etag := g.want("/example.com/plans/@v/v1.0.0.zip", 200, "", as("acme")).header.Get("Etag")
+		if a := g.want("/example.com/plans/@v/v1.0.0.zip", 304, "", as("acme"), header("If-None-Match", etag)); !strings.HasPrefix(a.header.Get("Cache-Control"), "private") {
+			t.Errorf("304 with Cache-Control %q", a.header.Get("Cache-Control"))
 		}
-	}
+		g.want("/example.com/plans/@v/v1.0.0.mod", 206, "mo", as("acme"), header("Range", "bytes=0-1"))
+		g.want("/example.com/plans/open/@v/v1.0.0.mod", 200, "module")             // open to all clients
+		g.want("/example.com/secret/@v/v1.0.0.mod", 403, "not served", as("acme")) // refused to all clients
+		g.want("/git.example.com/a/@v/list", 404, "")                              // 404, so that the go command tries the longer paths
+		g.want("/git.example.com/a/b/@v/list", 403, "no permission", as("acme"))   // acme has no right to this host
+		g.want("/sumdb/s/lookup/example.com/plans@v1.0.0", 404, "", as("acme"))    // there is no database
+		if a := g.want("/example.com/plans/@v/list", 401, "send a token"); a.header.Get("Www-Authenticate") == "" || strings.Contains(a.body, "operator") {
+			t.Errorf("401 with %v: %s", a.header, a.body)
+		}
+		for _, password := range []string{"", "wrong", "other"} { // for public modules an unknown credential is ignored
+			if a := g.want(helloPath+"v1.0.0.mod", 200, "module", as(password)); !strings.HasPrefix(a.header.Get("Cache-Control"), "public") || a.header.Get("Vary") != "" {
+				t.Errorf("a public module has the header %v", a.header)
+			}
+		}
+	})
 }
 
 // With GOAUTH=git, the go command sends "HEAD /" to learn whether its credential is valid.
 func TestHeadTellsWhetherACredentialIsValid(t *testing.T) {
-	g := newDoors(t, func(c *setup) {
-		c.Pages = http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte("page")) })
+	synctest.Test(t, func(t *testing.T) {
+		g := newDoors(t, func(c *setup) {
+			c.Pages = http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte("page")) })
+		})
+		for password, want := range map[string]int{"": 200, "acme": 200, "other": 200, "wrong": 401} {
+			g.want("/", want, "", as(password), method("HEAD"))
+			g.want("/", 200, "page", as(password))
+		}
 	})
-	for password, want := range map[string]int{"": 200, "acme": 200, "other": 200, "wrong": 401} {
-		g.want("/", want, "", as(password), method("HEAD"))
-		g.want("/", 200, "page", as(password))
-	}
 }
 
 func TestRequireLogin(t *testing.T) {
-	page := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set("Cache-Control", "public, max-age=60")
-		_, _ = w.Write([]byte("page"))
-	})
-	g := newDoors(t, func(c *setup) {
-		c.RequireLogin, c.Pages, c.MetricsHandler, c.SumDB, c.Feed = true, page, page, page, newMemFeed()
-		c.Ready = nil
-	})
-	for _, path := range []string{helloPath + "v1.0.0.mod", helloPath + "list", "/", "/search", "/modules/example.com/hello", "/index", "/sumdb/s/latest", "/events", "/assets/x"} {
-		g.want(path, 401, "")
-		g.want(path, 401, "", as("wrong"))
-		if a := g.want(path, 200, "", as("other")); strings.Contains(a.header.Get("Cache-Control"), "public") || a.header.Get("Vary") != "Authorization" {
-			t.Errorf("%s: the answer to a login has the header %v", path, a.header)
+	synctest.Test(t, func(t *testing.T) {
+		page := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Cache-Control", "public, max-age=60")
+			_, _ = w.Write([]byte("page"))
+		})
+		g := newDoors(t, func(c *setup) {
+			c.RequireLogin, c.Pages, c.MetricsHandler, c.SumDB, c.Feed = true, page, page, page, newMemFeed()
+			c.Ready = nil
+		})
+		for _, path := range []string{helloPath + "v1.0.0.mod", helloPath + "list", "/", "/search", "/modules/example.com/hello", "/index", "/sumdb/s/latest", "/events", "/assets/x"} {
+			g.want(path, 401, "")
+			g.want(path, 401, "", as("wrong"))
+			if a := g.want(path, 200, "", as("other")); strings.Contains(a.header.Get("Cache-Control"), "public") || a.header.Get("Vary") != "Authorization" {
+				t.Errorf("%s: the answer to a login has the header %v", path, a.header)
+			}
 		}
-	}
-	g.want(helloPath+"v1.0.0.mod", 401, "") // from memory
-	for _, path := range []string{"/healthz", "/readyz", "/metrics"} {
-		g.want(path, 200, "")
-	}
-	for _, path := range []string{"/nothing", "/example.com/Hello/@v/list", "/example.com/secret/@v/list"} {
-		g.want(path, 401, "")
-	}
+		g.want(helloPath+"v1.0.0.mod", 401, "") // from memory
+		for _, path := range []string{"/healthz", "/readyz", "/metrics"} {
+			g.want(path, 200, "")
+		}
+		for _, path := range []string{"/nothing", "/example.com/Hello/@v/list", "/example.com/secret/@v/list"} {
+			g.want(path, 401, "")
+		}
+	})
 }
 
 // The feed lists private modules only for clients that have the right and ask for them. Otherwise
 // a follower would reveal their names.
 func TestIndexOfPrivateModules(t *testing.T) {
-	f := newMemFeed()
-	for _, path := range []string{"example.com/hello", "example.com/plans", "example.com/secret", "example.com/plans/open", "git.example.com/a/b"} {
-		f.add(path, time.Second)
-	}
-	g := newDoors(t, func(c *setup) { c.Feed = f })
-	names := regexp.MustCompile(`"Path":"([^"]*)"`)
-	for _, tt := range []struct{ path, password, want string }{
-		{"/index", "", "example.com/hello"},
-		{"/index", "acme", "example.com/hello"},
-		{"/index?private=0", "acme", "example.com/hello"},
-		{"/index?private=1", "acme", "example.com/hello example.com/plans example.com/plans/open"},
-		{"/index?private=1", "other", "example.com/hello example.com/plans/open"},
-	} {
-		var got []string
-		for _, m := range names.FindAllStringSubmatch(g.want(tt.path, 200, "", as(tt.password)).body, -1) {
-			got = append(got, m[1])
+	synctest.Test(t, func(t *testing.T) {
+		f := newMemFeed()
+		for _, path := range []string{"example.com/hello", "example.com/plans", "example.com/secret", "example.com/plans/open", "git.example.com/a/b"} {
+			f.add(path, time.Second)
 		}
-		if strings.Join(got, " ") != tt.want {
-			t.Errorf("%s as %q has %q, want %s", tt.path, tt.password, got, tt.want)
+		g := newDoors(t, func(c *setup) { c.Feed = f })
+		names := regexp.MustCompile(`"Path":"([^"]*)"`)
+		for _, tt := range []struct{ path, password, want string }{
+			{"/index", "", "example.com/hello"},
+			{"/index", "acme", "example.com/hello"},
+			{"/index?private=0", "acme", "example.com/hello"},
+			{"/index?private=1", "acme", "example.com/hello example.com/plans example.com/plans/open"},
+			{"/index?private=1", "other", "example.com/hello example.com/plans/open"},
+		} {
+			var got []string
+			for _, m := range names.FindAllStringSubmatch(g.want(tt.path, 200, "", as(tt.password)).body, -1) {
+				got = append(got, m[1])
+			}
+			if strings.Join(got, " ") != tt.want {
+				t.Errorf("%s as %q has %q, want %s", tt.path, tt.password, got, tt.want)
+			}
 		}
-	}
-	g.want("/index?private=1", 401, "")
-	g.want("/index?private=yes", 400, "private is")
+		g.want("/index?private=1", 401, "")
+		g.want("/index?private=yes", 400, "private is")
+	})
 }
 
 // At level Info, no log line names a private module.
 func TestLogHidesPrivateModules(t *testing.T) {
-	logs := new(lockedBuffer)
-	g := newDoors(t, func(c *setup) { c.Log = slog.New(c.Private.Handler(slog.NewTextHandler(logs, nil))) })
-	g.up.Close()
-	for _, password := range []string{"acme", "other", ""} {
-		for _, path := range []string{"/example.com/plans/@v/v1.1.0.zip", "/example.com/plans/deep/@v/list", "/example.com/plans/@v/feature.info", "/prove/example.com/plans@v1.0.0"} {
-			if a := g.get(path, as(password)); a.status < 400 {
-				t.Errorf("GET %s as %q: %d", path, password, a.status)
+	synctest.Test(t, func(t *testing.T) {
+		logs := new(lockedBuffer)
+		g := newDoors(t, func(c *setup) { c.Log = slog.New(c.Private.Handler(slog.NewTextHandler(logs, nil))) })
+		g.up.Close()
+		for _, password := range []string{"acme", "other", ""} {
+			for _, path := range []string{"/example.com/plans/@v/v1.1.0.zip", "/example.com/plans/deep/@v/list", "/example.com/plans/@v/feature.info", "/prove/example.com/plans@v1.0.0"} {
+				if a := g.get(path, as(password)); a.status < 400 {
+					t.Errorf("GET %s as %q: %d", path, password, a.status)
+				}
 			}
 		}
-	}
-	if s := logs.String(); strings.Contains(s, "plans/") || strings.Contains(s, "plans@") || !strings.Contains(s, "(private)") || !strings.Contains(s, "path=/example.com/plans ") {
-		t.Errorf("the log names a private module, or has no line about a refusal:\n%s", s)
-	}
+		if s := logs.String(); strings.Contains(s, "plans/") || strings.Contains(s, "plans@") || !strings.Contains(s, "(private)") || !strings.Contains(s, "path=/example.com/plans ") {
+			t.Errorf("the log names a private module, or has no line about a refusal:\n%s", s)
+		}
+	})
 }

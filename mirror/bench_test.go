@@ -8,6 +8,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"modmirror/mirror/fetch/fetchtest"
 	"modmirror/mirror/mirrortest"
@@ -80,36 +81,38 @@ func (r *readerFrom) ReadFrom(src io.Reader) (int64, error) {
 // A large zip reaches the connection as a file, so sendfile works. A small one is sent from
 // memory.
 func TestSendfile(t *testing.T) {
-	g := newRig(t)
-	g.add("example.com/large@v1.0.0\n" + noise())
-	const large = "/example.com/large/@v/v1.0.0.zip"
-	want := g.get(large).body
-	if len(want) <= maxHot {
-		t.Fatalf("the zip has %d bytes", len(want))
-	}
-	w := &readerFrom{discard: discard{make(http.Header)}}
-	g.ServeHTTP(w, httptest.NewRequest("GET", large, nil))
-	l, ok := w.src.(*io.LimitedReader)
-	if !ok {
-		t.Fatalf("the connection got %T", w.src)
-	}
-	if _, ok := l.R.(*os.File); !ok {
-		t.Fatalf("the connection got %T", l.R)
-	}
-	plain := httptest.NewRecorder()
-	g.ServeHTTP(struct{ http.ResponseWriter }{plain}, httptest.NewRequest("GET", large, nil))
-	if !bytes.Equal(plain.Body.Bytes(), []byte(want)) {
-		t.Error("a connection that cannot got other bytes")
-	}
-	small := g.want(helloPath+"v1.0.0.zip", 200, "")
-	man, err := g.index.Manifest(t.Context(), helloV)
-	if err == nil {
-		err = g.store.Remove(man.Zip.Digest)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	if again := g.want(helloPath+"v1.0.0.zip", 200, ""); again.body != small.body || again.header.Get("Etag") != small.header.Get("Etag") {
-		t.Errorf("a small zip from memory: %+v, before %+v", again.header, small.header)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		g := newRig(t)
+		g.add("example.com/large@v1.0.0\n" + noise())
+		const large = "/example.com/large/@v/v1.0.0.zip"
+		want := g.get(large).body
+		if len(want) <= maxHot {
+			t.Fatalf("the zip has %d bytes", len(want))
+		}
+		w := &readerFrom{discard: discard{make(http.Header)}}
+		g.ServeHTTP(w, httptest.NewRequest("GET", large, nil))
+		l, ok := w.src.(*io.LimitedReader)
+		if !ok {
+			t.Fatalf("the connection got %T", w.src)
+		}
+		if _, ok := l.R.(*os.File); !ok {
+			t.Fatalf("the connection got %T", l.R)
+		}
+		plain := httptest.NewRecorder()
+		g.ServeHTTP(struct{ http.ResponseWriter }{plain}, httptest.NewRequest("GET", large, nil))
+		if !bytes.Equal(plain.Body.Bytes(), []byte(want)) {
+			t.Error("a connection that cannot got other bytes")
+		}
+		small := g.want(helloPath+"v1.0.0.zip", 200, "")
+		man, err := g.index.Manifest(t.Context(), helloV)
+		if err == nil {
+			err = g.store.Remove(man.Zip.Digest)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		if again := g.want(helloPath+"v1.0.0.zip", 200, ""); again.body != small.body || again.header.Get("Etag") != small.header.Get("Etag") {
+			t.Errorf("a small zip from memory: %+v, before %+v", again.header, small.header)
+		}
+	})
 }

@@ -22,12 +22,14 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/fetch/fetchtest"
 	"modmirror/mirror/mirrortest"
+	"modmirror/mirror/mirrortest/memdir"
 	"modmirror/mirror/store/upkeep"
 )
 
 // cluster is several mirrors with one log, one upstream and one checksum database.
 type cluster struct {
 	t     *testing.T
+	net   *loopback
 	up    *mirrortest.Upstream
 	sums  *fetchtest.Checksums
 	nodes []*node
@@ -65,27 +67,26 @@ type node struct {
 	woken   chan struct{}
 	heads   bool // it has the tree heads
 
-	moved chan struct{} // buffer of one; signals a report of the follower
-	lived atomic.Int64  // nanoseconds by which the garbage collector's clock is ahead
+	lived atomic.Int64 // nanoseconds by which the garbage collector's clock is ahead
 
 	onSeqOf func() // called by SeqOf; guarded by c.mu
 }
 
 // newCluster starts n mirrors in front of an upstream that has hello.
 func newCluster(t *testing.T, n int, options ...func(*setup)) *cluster {
-	c := &cluster{t: t, up: mirrortest.New(), sums: &fetchtest.Checksums{}, agreed: fetchtest.NewMemIndex(),
+	sources := newSources(t)
+	c := &cluster{t: t, net: sources.net, up: sources.up, sums: sources.sums, agreed: fetchtest.NewMemIndex(),
 		quorum: true, down: map[int]bool{}, owner: func(module.Version, int) int { return 0 }, enough: n / 2}
-	t.Cleanup(c.up.Close)
 	t.Cleanup(func() {
 		if n := c.copying.Load(); n != 0 {
 			t.Errorf("%d spreadings were not ended, or twice", n)
 		}
 	})
-	zip, mod := c.up.Sums(c.up.Add(hello))
-	c.sums.Set(helloV, zip, mod)
+
 	for id := range n {
-		nd := &node{c: c, id: id, woken: make(chan struct{}), moved: make(chan struct{}, 1), heads: true, options: options}
-		nd.rig = &rig{t: t, up: c.up, index: fetchtest.NewMemIndex(), sums: c.sums, dir: t.TempDir(), logs: new(lockedBuffer)}
+		nd := &node{c: c, id: id, woken: make(chan struct{}), heads: true, options: options}
+		nd.rig = &rig{t: t, net: c.net, up: c.up, sums: c.sums,
+			index: fetchtest.NewMemIndex(), dir: memdir.New(t), logs: new(lockedBuffer)}
 		c.nodes = append(c.nodes, nd)
 		nd.boot()
 	}
@@ -98,14 +99,6 @@ func (n *node) boot() {
 		cf.Index, cf.Proofs, cf.Changes, cf.Peers = clusterIndex{n.index, n}, n, n, &fakePeers{n.c, n.id}
 		cf.Garbage = upkeep.CollectorConfig{Names: n, TrashKeep: trashKeep, Clock: n.clock}
 	}}, n.options...)...)
-	n.step = func(step string) {
-		if step == "follow" {
-			select {
-			case n.moved <- struct{}{}:
-			default:
-			}
-		}
-	}
 }
 
 // goOffline restarts the node without an upstream.

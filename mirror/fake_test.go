@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -18,15 +19,18 @@ import (
 
 	"modmirror/mirror/fetch/fetchtest"
 	"modmirror/mirror/mirrortest"
+	"modmirror/mirror/mirrortest/memdir"
 	"modmirror/mirror/store"
 	"modmirror/mirror/store/upkeep"
 )
 
-// rig is a Mirror with an upstream, a checksum database, a catalog and a store.
+// rig is a Mirror with an upstream, a checksum database, a catalog and a store. Tests use it in a
+// bubble of testing/synctest, unless they run git.
 type rig struct {
 	*site
 	*upkeep.Syncer
 	t     *testing.T
+	net   *loopback
 	up    *mirrortest.Upstream
 	index *fetchtest.MemIndex
 	sums  *fetchtest.Checksums
@@ -60,11 +64,17 @@ var helloV = module.Version{Path: "example.com/hello", Version: "v1.0.0"}
 
 // newRig starts a mirror in front of an upstream that has hello.
 func newRig(t *testing.T, options ...func(*setup)) *rig {
-	g := &rig{t: t, up: mirrortest.New(), index: fetchtest.NewMemIndex(), sums: &fetchtest.Checksums{},
-		dir: t.TempDir(), logs: new(lockedBuffer)}
-	t.Cleanup(g.up.Close)
-	g.add(hello)
+	g := newSources(t)
+	g.index, g.dir, g.logs = fetchtest.NewMemIndex(), memdir.New(t), new(lockedBuffer)
 	g.start(options...)
+	return g
+}
+
+// newSources returns a rig without a mirror: an upstream and a checksum database that have hello.
+func newSources(t *testing.T) *rig {
+	g := &rig{t: t, net: newLoopback(t), sums: &fetchtest.Checksums{}}
+	g.up = g.net.newUpstream()
+	g.add(hello)
 	return g
 }
 
@@ -78,19 +88,23 @@ func (g *rig) add(archive string) module.Version {
 
 // start starts a mirror on the existing data, as after a restart.
 func (g *rig) start(options ...func(*setup)) {
+	if g.site != nil {
+		synctest.Wait() // the background work of the old mirror must not overlap with the new one
+	}
+
 	var err error
 	if g.store, err = store.Open(g.dir); err != nil {
 		g.t.Fatal(err)
 	}
 	g.reg = prometheus.NewRegistry()
-	c := setup{Config: fetchtest.Config{Index: g.index, Upstream: &fetchtest.Proxies{URLs: []string{g.up.URL()}}, Checksums: g.sums, Store: g.store, Metrics: g.reg,
+	c := setup{Config: fetchtest.Config{Index: g.index, Upstream: g.net.proxies(g.up), Checksums: g.sums, Store: g.store, Metrics: g.reg,
 		Log: slog.New(slog.NewTextHandler(g.logs, &slog.HandlerOptions{Level: slog.LevelDebug}))}}
 	for _, o := range options {
 		o(&c)
 	}
 	g.site = newSite(g.t, c)
 	g.Syncer = g.parts.Syncer
-	srv, m, store := httptest.NewServer(g.site), g.Mirror, g.store
+	srv, m, store := g.net.serve(g.site), g.Mirror, g.store
 	g.srv = srv
 	g.t.Cleanup(func() {
 		g.up.Release()
@@ -121,7 +135,7 @@ func (g *rig) get(path string, edit ...func(*http.Request)) answered {
 	for _, e := range edit {
 		e(r)
 	}
-	resp, err := g.srv.Client().Transport.RoundTrip(r)
+	resp, err := g.net.transport.RoundTrip(r)
 	if err != nil {
 		g.t.Fatalf("GET %s: %v", path, err)
 	}
@@ -171,8 +185,15 @@ func (g *rig) want(path string, status int, part string, edit ...func(*http.Requ
 	return a
 }
 
-// metric returns the sum of all series of a counter whose labels have these values.
+// metric returns the sum of all series of a counter whose labels have these values, after the
+// background work has ended.
 func (g *rig) metric(name string, labels ...string) float64 {
+	g.t.Helper()
+	synctest.Wait()
+	return g.metricNow(name, labels...)
+}
+
+func (g *rig) metricNow(name string, labels ...string) float64 {
 	g.t.Helper()
 	families, err := g.reg.Gather()
 	if err != nil {
@@ -197,20 +218,19 @@ func (g *rig) metric(name string, labels ...string) float64 {
 	return sum
 }
 
-// subtest is t.Run for scenarios that share the rig: while f runs, the rig reports to the subtest.
-func (g *rig) subtest(name string, f func(t *testing.T)) {
-	parent := g.t
-	defer func() { g.t = parent }()
-
-	parent.Run(name, func(t *testing.T) {
-		g.t = t
-		f(t)
-	})
+// wantAsked checks how often the upstream was asked for a path, after the background work has ended.
+func (g *rig) wantAsked(path string, want int) {
+	g.t.Helper()
+	synctest.Wait()
+	if got := g.up.Count(path); got != want {
+		g.t.Fatalf("the upstream got %d requests for %s, want %d", got, path, want)
+	}
 }
 
 // nothingStored fails the test if the catalog or the store is not empty.
 func (g *rig) nothingStored() {
 	g.t.Helper()
+	synctest.Wait()
 	if !g.index.Empty() {
 		g.t.Errorf("published: %+v", g.index.State().Manifests)
 	}

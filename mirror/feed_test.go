@@ -205,59 +205,63 @@ func TestIndexPages(t *testing.T) {
 }
 
 func TestIndexAnswers(t *testing.T) {
-	f := newMemFeed()
-	for i := range 5 {
-		f.add(fmt.Sprintf("example.com/m%d", i), time.Second)
-	}
-	f.add("corp.example/secret", time.Second)
-	f.add("example.com/m0", time.Second) // its zip
-	m := newIndexMirror(t, f, func(c *setup) { c.Private = private.Refused("corp.example") })
-	a := askIndex(t, m, http.MethodGet, "")
-	if len(a.entries) != 5 || a.entries[4].Path != "example.com/m0" || a.entries[0].Path != "example.com/m1" || strings.Contains(a.body, "secret") {
-		t.Errorf("entries %+v", a.entries)
-	}
-	h := a.header
-	if a.behind != 0 || !a.through.Equal(f.clock) || h.Get("Cache-Control") != "no-store" || h.Get(feed.HeaderID) != "C1" || h.Get("Content-Length") != strconv.Itoa(len(a.body)) ||
-		h.Get("Content-Type") != "application/x-ndjson" || h.Get("Etag") != "" {
-		t.Errorf("header %v", h)
-	}
-	two := askIndex(t, m, http.MethodGet, "limit=2&parts=1")
-	if len(two.entries) != 2 || two.behind != 4 || !two.through.Equal(two.entries[1].Timestamp) || len(two.entries[0].Parts) != 1 {
-		t.Errorf("two entries: %+v", two)
-	}
-	if head := askIndex(t, m, http.MethodHead, ""); head.code != http.StatusOK || head.body != "" || head.header.Get("Content-Length") != h.Get("Content-Length") {
-		t.Errorf("HEAD: %+v", head)
-	}
-	if bad := askIndex(t, m, http.MethodGet, "limit=0"); bad.code != http.StatusBadRequest || !strings.Contains(bad.body, "want a number from 1 to 2000") {
-		t.Errorf("a bad limit: %d %s", bad.code, bad.body)
-	}
-	if post := askIndex(t, m, http.MethodPost, ""); post.code != http.StatusMethodNotAllowed {
-		t.Errorf("POST: %d", post.code)
-	}
-	if none := askIndex(t, newIndexMirror(t, nil), http.MethodGet, ""); none.code != http.StatusNotFound {
-		t.Errorf("without a feed: %d", none.code)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		f := newMemFeed()
+		for i := range 5 {
+			f.add(fmt.Sprintf("example.com/m%d", i), time.Second)
+		}
+		f.add("corp.example/secret", time.Second)
+		f.add("example.com/m0", time.Second) // its zip
+		m := newIndexMirror(t, f, func(c *setup) { c.Private = private.Refused("corp.example") })
+		a := askIndex(t, m, http.MethodGet, "")
+		if len(a.entries) != 5 || a.entries[4].Path != "example.com/m0" || a.entries[0].Path != "example.com/m1" || strings.Contains(a.body, "secret") {
+			t.Errorf("entries %+v", a.entries)
+		}
+		h := a.header
+		if a.behind != 0 || !a.through.Equal(f.clock) || h.Get("Cache-Control") != "no-store" || h.Get(feed.HeaderID) != "C1" || h.Get("Content-Length") != strconv.Itoa(len(a.body)) ||
+			h.Get("Content-Type") != "application/x-ndjson" || h.Get("Etag") != "" {
+			t.Errorf("header %v", h)
+		}
+		two := askIndex(t, m, http.MethodGet, "limit=2&parts=1")
+		if len(two.entries) != 2 || two.behind != 4 || !two.through.Equal(two.entries[1].Timestamp) || len(two.entries[0].Parts) != 1 {
+			t.Errorf("two entries: %+v", two)
+		}
+		if head := askIndex(t, m, http.MethodHead, ""); head.code != http.StatusOK || head.body != "" || head.header.Get("Content-Length") != h.Get("Content-Length") {
+			t.Errorf("HEAD: %+v", head)
+		}
+		if bad := askIndex(t, m, http.MethodGet, "limit=0"); bad.code != http.StatusBadRequest || !strings.Contains(bad.body, "want a number from 1 to 2000") {
+			t.Errorf("a bad limit: %d %s", bad.code, bad.body)
+		}
+		if post := askIndex(t, m, http.MethodPost, ""); post.code != http.StatusMethodNotAllowed {
+			t.Errorf("POST: %d", post.code)
+		}
+		if none := askIndex(t, newIndexMirror(t, nil), http.MethodGet, ""); none.code != http.StatusNotFound {
+			t.Errorf("without a feed: %d", none.code)
+		}
+	})
 }
 
 // A page ends before a damaged row, and no page skips it: a follower would miss the version.
 func TestIndexStopsAtDamage(t *testing.T) {
-	f := newMemFeed()
-	for i := range 4 {
-		f.add(fmt.Sprintf("example.com/m%d", i), time.Second)
-	}
-	f.damaged[2] = true
-	m := newIndexMirror(t, f)
-	a := askIndex(t, m, http.MethodGet, "")
-	if len(a.entries) != 2 || a.behind != 2 || !a.through.Equal(a.entries[1].Timestamp) {
-		t.Errorf("%+v", a)
-	}
-	for _, since := range []int{1, 2, 3} { // 1: a reader that is up to date asks again with the time of its last entry
-		f.damaged[3] = since == 3
-		a := askIndex(t, m, http.MethodGet, feed.Query{Since: f.changes[since].At}.Encode())
-		if a.code != 503 || a.header.Get("Retry-After") == "" || !strings.Contains(a.body, "use another node") || strings.Contains(a.body, "example.com") {
-			t.Errorf("from the damage on: %d %v %s", a.code, a.header, a.body)
+	synctest.Test(t, func(t *testing.T) {
+		f := newMemFeed()
+		for i := range 4 {
+			f.add(fmt.Sprintf("example.com/m%d", i), time.Second)
 		}
-	}
+		f.damaged[2] = true
+		m := newIndexMirror(t, f)
+		a := askIndex(t, m, http.MethodGet, "")
+		if len(a.entries) != 2 || a.behind != 2 || !a.through.Equal(a.entries[1].Timestamp) {
+			t.Errorf("%+v", a)
+		}
+		for _, since := range []int{1, 2, 3} { // 1: a reader that is up to date asks again with the time of its last entry
+			f.damaged[3] = since == 3
+			a := askIndex(t, m, http.MethodGet, feed.Query{Since: f.changes[since].At}.Encode())
+			if a.code != 503 || a.header.Get("Retry-After") == "" || !strings.Contains(a.body, "use another node") || strings.Contains(a.body, "example.com") {
+				t.Errorf("from the damage on: %d %v %s", a.code, a.header, a.body)
+			}
+		}
+	})
 }
 
 // A waiting request is answered when there is an entry, the time is over, or the mirror stops.

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -50,65 +51,75 @@ func (g *rig) wantCommitted(path string, edit ...func(*http.Request)) {
 }
 
 func TestAsyncCommitServesFirstAndSurvivesRestart(t *testing.T) {
-	c := newCluster(t, 3, async)
-	n := c.nodes[1] // not the owner
-	for _, k := range kinds {
-		n.uncommittedAnswer(helloFile(k), "")
-	}
-	n.wantBacklog(3)
-	if got := n.metric("uncommitted_answers_total"); got != 0 {
-		t.Errorf("%v responses count toward the alert for a lost quorum, want 0", got)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, async)
+		n := c.nodes[1] // not the owner
+		for _, k := range kinds {
+			n.uncommittedAnswer(helloFile(k), "")
+		}
+		n.wantBacklog(3)
+		if got := n.metric("uncommitted_answers_total"); got != 0 {
+			t.Errorf("%v responses count toward the alert for a lost quorum, want 0", got)
+		}
 
-	c.up.Down(true)
-	n.boot()
-	n.wantBacklog(3)
-	n.uncommittedAnswer(zipPath, "PK")
+		c.up.Down(true)
+		n.boot()
+		n.wantBacklog(3)
+		n.uncommittedAnswer(zipPath, "PK")
 
-	n.settle()
-	n.wantBacklog(0)
-	for _, k := range kinds {
-		c.nodes[2].wantCommitted("/cached-only" + helloFile(k))
-	}
+		n.commitAll()
+		n.wantBacklog(0)
+		for _, k := range kinds {
+			c.nodes[2].wantCommitted("/cached-only" + helloFile(k))
+		}
+	})
 }
 
 func TestAsyncCommitOutlastsQuorumLoss(t *testing.T) {
-	c := newCluster(t, 3, async)
-	n := c.nodes[1]
-	c.set(func() { c.quorum = false })
-	n.uncommittedAnswer(zipPath, "PK")
-	if n.fetcher.CommitOnce(t.Context()) {
-		t.Fatal("CommitOnce = true without a quorum")
-	}
-	n.uncommittedAnswer(zipPath, "PK")
-	n.wantBacklog(1)
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, async)
+		n := c.nodes[1]
+		c.set(func() { c.quorum = false })
+		n.uncommittedAnswer(zipPath, "PK")
+		if n.fetcher.CommitOnce(t.Context()) {
+			t.Fatal("CommitOnce = true without a quorum")
+		}
+		n.uncommittedAnswer(zipPath, "PK")
+		n.wantBacklog(1)
 
-	c.set(func() { c.quorum = true })
-	n.settle()
-	c.nodes[2].wantCommitted(zipPath)
+		c.set(func() { c.quorum = true })
+		n.commitAll()
+		c.nodes[2].wantCommitted(zipPath)
+	})
 }
 
 func TestAsyncCommitVerifies(t *testing.T) {
-	c := newCluster(t, 3, async)
-	c.up.Tamper(helloV, artifact.Zip, func([]byte) []byte { return mirrortest.HonestZip(helloV) })
-	c.nodes[1].want(zipPath, 403, "checksum mismatch")
-	c.nodes[1].wantBacklog(0)
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, async)
+		c.up.Tamper(helloV, artifact.Zip, func([]byte) []byte { return mirrortest.HonestZip(helloV) })
+		c.nodes[1].want(zipPath, 403, "checksum mismatch")
+		c.nodes[1].wantBacklog(0)
+	})
 }
 
 func TestAsyncCommitWaitsForPrivateVersions(t *testing.T) {
-	n := newPrivateCluster(t, async).nodes[1]
-	for _, k := range kinds {
-		n.wantCommitted(secretPath + "v1.0.0." + k.String())
-	}
-	n.wantBacklog(0)
+	synctest.Test(t, func(t *testing.T) {
+		n := newPrivateCluster(t, async).nodes[1]
+		for _, k := range kinds {
+			n.wantCommitted(secretPath + "v1.0.0." + k.String())
+		}
+		n.wantBacklog(0)
+	})
 }
 
 func TestAsyncCommitWaitsIfBacklogTakesNothing(t *testing.T) {
-	n := newCluster(t, 3, async).nodes[1]
-	if err := os.WriteFile(filepath.Join(n.dir, "backlog"), nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	n.wantCommitted(zipPath)
+	synctest.Test(t, func(t *testing.T) {
+		n := newCluster(t, 3, async).nodes[1]
+		if err := os.WriteFile(filepath.Join(n.dir, "backlog"), nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		n.wantCommitted(zipPath)
+	})
 }
 
 func TestCallerThatNeedsCommitTakesFileFromBacklog(t *testing.T) {
@@ -127,7 +138,7 @@ func TestCallerThatNeedsCommitTakesFileFromBacklog(t *testing.T) {
 		},
 		"follow": func(n *node) error { return n.fetcher.Acquire(n.t.Context(), helloV, artifact.Zip) },
 	} {
-		t.Run(name, func(t *testing.T) {
+		runInBubble(t, name, func(t *testing.T) {
 			c := newCluster(t, 3, async)
 			c.nodes[1].uncommittedAnswer(zipPath, "PK")
 			c.up.Down(true)
@@ -142,75 +153,81 @@ func TestCallerThatNeedsCommitTakesFileFromBacklog(t *testing.T) {
 }
 
 func TestForkStopsAsyncCommit(t *testing.T) {
-	errFork := fmt.Errorf("frozen by a fork: %w", artifact.ErrUnavailable)
-	var frozen atomic.Bool
-	c := newCluster(t, 3, async, func(cf *setup) {
-		cf.Frozen = func(context.Context) error { return map[bool]error{true: errFork}[frozen.Load()] }
+	synctest.Test(t, func(t *testing.T) {
+		errFork := fmt.Errorf("frozen by a fork: %w", artifact.ErrUnavailable)
+		var frozen atomic.Bool
+		c := newCluster(t, 3, async, func(cf *setup) {
+			cf.Frozen = func(context.Context) error { return map[bool]error{true: errFork}[frozen.Load()] }
+		})
+
+		n := c.nodes[1]
+		n.uncommittedAnswer(helloFile(artifact.Mod), "")
+		n.commitAll() // the catalog has the record now, so the zip needs no lookup
+		n.uncommittedAnswer(zipPath, "PK")
+
+		frozen.Store(true)
+		c.set(func() { c.refuse = errFork })
+		c.nodes[0].want(zipPath, 503, "frozen")
+		c.nodes[0].wantBacklog(0)
+
+		c.set(func() {
+			c.before = func(int, artifact.Publication) { t.Error("the backlog is copied and proposed during a fork") }
+		})
+		n.want(zipPath, 503, "frozen")
+		n.fetcher.CommitOnce(t.Context())
+		n.wantBacklog(1)
+
+		frozen.Store(false)
+		c.set(func() { c.refuse, c.before = nil, nil })
+		n.commitAll()
+		n.wantCommitted(zipPath)
 	})
-
-	n := c.nodes[1]
-	n.uncommittedAnswer(helloFile(artifact.Mod), "")
-	n.settle() // the catalog has the record now, so the zip needs no lookup
-	n.uncommittedAnswer(zipPath, "PK")
-
-	frozen.Store(true)
-	c.set(func() { c.refuse = errFork })
-	c.nodes[0].want(zipPath, 503, "frozen")
-	c.nodes[0].wantBacklog(0)
-
-	c.set(func() {
-		c.before = func(int, artifact.Publication) { t.Error("the backlog is copied and proposed during a fork") }
-	})
-	n.want(zipPath, 503, "frozen")
-	n.fetcher.CommitOnce(t.Context())
-	n.wantBacklog(1)
-
-	frozen.Store(false)
-	c.set(func() { c.refuse, c.before = nil, nil })
-	n.settle()
-	n.wantCommitted(zipPath)
 }
 
 func TestSlowCommitDoesNotDelayLaterOnes(t *testing.T) {
-	c := newCluster(t, 3, async)
-	n := c.nodes[1]
-	var running sync.WaitGroup
-	defer running.Wait()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, async)
+		n := c.nodes[1]
+		var running sync.WaitGroup
+		defer running.Wait()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
 
-	stalled := task.NewSignal()
-	c.before = func(_ int, p artifact.Publication) {
-		if !p.Manifest.Zip.IsZero() {
-			stalled.Notify()
-			<-ctx.Done()
+		stalled := task.NewSignal()
+		c.before = func(_ int, p artifact.Publication) {
+			if !p.Manifest.Zip.IsZero() {
+				stalled.Notify()
+				<-ctx.Done()
+			}
 		}
-	}
-	running.Go(func() { n.fetcher.CommitPending(ctx) })
-	n.uncommittedAnswer(zipPath, "PK")
-	<-stalled
+		running.Go(func() { n.fetcher.CommitPending(ctx) })
+		n.uncommittedAnswer(zipPath, "PK")
+		<-stalled
 
-	committed := n.Wake()
-	n.uncommittedAnswer(helloFile(artifact.Mod), "")
-	select {
-	case <-committed:
-		n.wantCommitted("/cached-only" + helloFile(artifact.Mod))
-	case <-ctx.Done():
-		t.Error("the commit of the go.mod waits for that of the zip")
-	}
+		committed := n.Wake()
+		n.uncommittedAnswer(helloFile(artifact.Mod), "")
+		select {
+		case <-committed:
+			n.wantCommitted("/cached-only" + helloFile(artifact.Mod))
+		case <-ctx.Done():
+			t.Error("the commit of the go.mod waits for that of the zip")
+		}
+	})
 }
 
 func TestNoPrefetchWithoutQuorum(t *testing.T) {
-	c := newCluster(t, 3, async, func(cf *setup) { cf.Starved = func() error { return artifact.ErrNoQuorum } })
-	n := c.nodes[1]
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, async, func(cf *setup) { cf.Starved = func() error { return artifact.ErrNoQuorum } })
+		n := c.nodes[1]
 
-	_, _, err := n.fetcher.FetchAhead(fetch.PrefetchRequest{
-		Module: helloV, Kind: artifact.Zip, Slots: make(task.Semaphore, 1), Stop: t.Context(),
+		_, _, err := n.fetcher.FetchAhead(fetch.PrefetchRequest{
+			Module: helloV, Kind: artifact.Zip, Slots: make(task.Semaphore, 1), Stop: t.Context(),
+		})
+		if fetches := c.up.Count(zipPath); !errors.Is(err, artifact.ErrNoQuorum) || fetches != 0 {
+			t.Errorf("FetchAhead = %v after %d fetches, want ErrNoQuorum after none", err, fetches)
+		}
+		n.wantBacklog(0)
 	})
-	if fetches := c.up.Count(zipPath); !errors.Is(err, artifact.ErrNoQuorum) || fetches != 0 {
-		t.Errorf("FetchAhead = %v after %d fetches, want ErrNoQuorum after none", err, fetches)
-	}
-	n.wantBacklog(0)
 }
 
 func TestRulesApplyToBacklog(t *testing.T) {
@@ -227,11 +244,11 @@ func TestRulesApplyToBacklog(t *testing.T) {
 		}
 	}
 
-	t.Run("removal", func(t *testing.T) {
+	runInBubble(t, "removal", func(t *testing.T) {
 		r := &fetchtest.OneRemoval{Module: helloV}
 		check(newRig(t, async, func(c *setup) { c.Removals = r }), r.Toggle)
 	})
-	t.Run("policy", func(t *testing.T) {
+	runInBubble(t, "policy", func(t *testing.T) {
 		g := newRuled(t, async)
 		check(g.rig, func() { g.apply(`rules: [{deny: example.com/hello, reason: test}]`) })
 	})
@@ -254,7 +271,7 @@ func TestBacklogOnDiskIsNotTrusted(t *testing.T) {
 			file["manifest"], _ = man.AppendBinary(nil)
 		},
 	} {
-		t.Run(name, func(t *testing.T) {
+		runInBubble(t, name, func(t *testing.T) {
 			n := newCluster(t, 3, async).nodes[1]
 			want := n.uncommittedAnswer(helloFile(artifact.Mod), "")
 

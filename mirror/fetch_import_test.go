@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 
 	"golang.org/x/mod/module"
 
@@ -19,83 +20,89 @@ func offerOf(up *mirrortest.Upstream, mv module.Version, zip []byte) gate.Offer 
 }
 
 func TestImportIntoCluster(t *testing.T) {
-	t.Parallel()
-	c := newPrivateCluster(t)
-	c.up.Down(true)
-	im := fetch.NewImporter(c.nodes[0].fetcher, c.nodes[0].metrics.Answered)
-	if err := im.ImportOne(t.Context(), fetch.Upload{Offer: offerOf(c.up, helloV, mirrortest.HonestZip(helloV))}); !errors.Is(err, artifact.ErrVerification) {
-		t.Errorf("Import of another zip = %v, want a refusal", err)
-	}
-	for _, n := range c.nodes {
-		n.nothingStored()
-		if lines := n.errorsLogged(); lines != nil {
-			t.Errorf("node %d raised an alarm: %s", n.id, lines)
+	synctest.Test(t, func(t *testing.T) {
+		c := newPrivateCluster(t)
+		c.up.Down(true)
+		im := fetch.NewImporter(c.nodes[0].fetcher, c.nodes[0].metrics.Answered)
+		if err := im.ImportOne(t.Context(), fetch.Upload{Offer: offerOf(c.up, helloV, mirrortest.HonestZip(helloV))}); !errors.Is(err, artifact.ErrVerification) {
+			t.Errorf("Import of another zip = %v, want a refusal", err)
 		}
-	}
-	for _, mv := range []module.Version{helloV, secretV} {
-		zip := c.up.Artifact(mv, artifact.Zip)
-		if err := im.ImportOne(t.Context(), fetch.Upload{Offer: offerOf(c.up, mv, zip)}); err != nil {
-			t.Fatal(err)
+		for _, n := range c.nodes {
+			n.nothingStored()
+			if lines := n.errorsLogged(); lines != nil {
+				t.Errorf("node %d raised an alarm: %s", n.id, lines)
+			}
 		}
-		if ref := artifact.RefOf(zip); !c.nodes[1].store.Has(ref) && !c.nodes[2].store.Has(ref) {
-			t.Errorf("%s is not on a quorum", mv)
+		for _, mv := range []module.Version{helloV, secretV} {
+			zip := c.up.Artifact(mv, artifact.Zip)
+			if err := im.ImportOne(t.Context(), fetch.Upload{Offer: offerOf(c.up, mv, zip)}); err != nil {
+				t.Fatal(err)
+			}
+			if ref := artifact.RefOf(zip); !c.nodes[1].store.Has(ref) && !c.nodes[2].store.Has(ref) {
+				t.Errorf("%s is not on a quorum", mv)
+			}
+			for k := artifact.Info; k <= artifact.Zip; k++ {
+				c.nodes[2].want(artifact.Request{Op: artifact.OpArtifact, Module: mv, Kind: k, CachedOnly: true}.Path(), 200, "")
+			}
 		}
-		for k := artifact.Info; k <= artifact.Zip; k++ {
-			c.nodes[2].want(artifact.Request{Op: artifact.OpArtifact, Module: mv, Kind: k, CachedOnly: true}.Path(), 200, "")
-		}
-	}
+	})
 }
 
 func TestImportIntoOfflineMirror(t *testing.T) {
-	t.Parallel()
-	g := newRig(t, func(c *setup) { c.Upstream, c.Checksums = nil, nil })
-	if err := fetch.NewImporter(g.fetcher, g.metrics.Answered).Prepare(t.Context(), helloV); !errors.Is(err, artifact.ErrPolicy) {
-		t.Errorf("Prepare = %v, want a refusal", err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		g := newRig(t, func(c *setup) { c.Upstream, c.Checksums = nil, nil })
+		if err := fetch.NewImporter(g.fetcher, g.metrics.Answered).Prepare(t.Context(), helloV); !errors.Is(err, artifact.ErrPolicy) {
+			t.Errorf("Prepare = %v, want a refusal", err)
+		}
+	})
 }
 
 func TestFetchTagForgetsAbsence(t *testing.T) {
-	t.Parallel()
-	g := newRig(t, served)
-	g.want(secretPath+"v1.0.0.zip", 404, "")
-	g.up.Add(secret)
-	if err := fetch.NewImporter(g.fetcher, g.metrics.Answered).FetchTag(t.Context(), secretV); err != nil {
-		t.Fatal(err)
-	}
-	g.want(artifact.CachedOnlyPrefix+secretPath+"v1.0.0.zip", 200, "")
+	synctest.Test(t, func(t *testing.T) {
+		g := newRig(t, served)
+		g.want(secretPath+"v1.0.0.zip", 404, "")
+		g.up.Add(secret)
+		if err := fetch.NewImporter(g.fetcher, g.metrics.Answered).FetchTag(t.Context(), secretV); err != nil {
+			t.Fatal(err)
+		}
+		g.want(artifact.CachedOnlyPrefix+secretPath+"v1.0.0.zip", 200, "")
+	})
 }
 
 func TestBadVersionOfBatchFailsAlone(t *testing.T) {
-	t.Parallel()
-	c := newPrivateCluster(t)
-	good := []module.Version{helloV, secretV}
-	uploads := []fetch.Upload{{Offer: offerOf(c.up, helloV, mirrortest.HonestZip(helloV))}}
-	for _, mv := range good {
-		uploads = append(uploads, fetch.Upload{Offer: offerOf(c.up, mv, c.up.Artifact(mv, artifact.Zip))})
-	}
-
-	errs := fetch.NewImporter(c.nodes[0].fetcher, c.nodes[0].metrics.Answered).ImportBatch(t.Context(), uploads, 2)
-	if !errors.Is(errs[0], artifact.ErrVerification) || errors.Join(errs[1:]...) != nil {
-		t.Fatalf("ImportBatch = %v, want a refusal of the first version only", errs)
-	}
-	for _, mv := range good {
-		if ref := artifact.RefOf(c.up.Artifact(mv, artifact.Zip)); !c.nodes[1].store.Has(ref) && !c.nodes[2].store.Has(ref) {
-			t.Errorf("%s is not on a quorum", mv)
+	synctest.Test(t, func(t *testing.T) {
+		c := newPrivateCluster(t)
+		good := []module.Version{helloV, secretV}
+		uploads := []fetch.Upload{{Offer: offerOf(c.up, helloV, mirrortest.HonestZip(helloV))}}
+		for _, mv := range good {
+			uploads = append(uploads, fetch.Upload{Offer: offerOf(c.up, mv, c.up.Artifact(mv, artifact.Zip))})
 		}
-		c.nodes[2].want(artifact.Request{Op: artifact.OpArtifact, Module: mv, Kind: artifact.Zip, CachedOnly: true}.Path(), 200, "")
-	}
+
+		errs := fetch.NewImporter(c.nodes[0].fetcher, c.nodes[0].metrics.Answered).ImportBatch(t.Context(), uploads, 2)
+		if !errors.Is(errs[0], artifact.ErrVerification) || errors.Join(errs[1:]...) != nil {
+			t.Fatalf("ImportBatch = %v, want a refusal of the first version only", errs)
+		}
+		for _, mv := range good {
+			if ref := artifact.RefOf(c.up.Artifact(mv, artifact.Zip)); !c.nodes[1].store.Has(ref) && !c.nodes[2].store.Has(ref) {
+				t.Errorf("%s is not on a quorum", mv)
+			}
+			c.nodes[2].want(artifact.Request{Op: artifact.OpArtifact, Module: mv, Kind: artifact.Zip, CachedOnly: true}.Path(), 200, "")
+		}
+	})
 }
 
 func TestNewRuleHoldsForVersionThatWaitsInBatch(t *testing.T) {
-	g := newRuled(t)
-	first := fetch.Upload{Offer: offerOf(g.up, helloV, g.up.Artifact(helloV, artifact.Zip))}
-	second := fetch.Upload{Offer: gate.Offer{Module: helloV}, Prove: func(context.Context) (artifact.Record, error) {
-		g.apply("rules: [{deny: example.com}]")
-		return artifact.Record{}, artifact.ErrUnrecorded
-	}}
+	synctest.Test(t, func(t *testing.T) {
+		g := newRuled(t)
+		first := fetch.Upload{Offer: offerOf(g.up, helloV, g.up.Artifact(helloV, artifact.Zip))}
+		second := fetch.Upload{Offer: gate.Offer{Module: helloV}, Prove: func(context.Context) (artifact.Record, error) {
+			g.apply("rules: [{deny: example.com}]")
+			return artifact.Record{}, artifact.ErrUnrecorded
+		}}
 
-	errs := fetch.NewImporter(g.fetcher, g.metrics.Answered).ImportBatch(t.Context(), []fetch.Upload{first, second}, 1)
-	if !errors.As(errs[0], new(*artifact.PolicyError)) {
-		t.Errorf("ImportBatch = %v, want a refusal by the rule", errs)
-	}
+		errs := fetch.NewImporter(g.fetcher, g.metrics.Answered).ImportBatch(t.Context(), []fetch.Upload{first, second}, 1)
+		if !errors.As(errs[0], new(*artifact.PolicyError)) {
+			t.Errorf("ImportBatch = %v, want a refusal by the rule", errs)
+		}
+	})
 }

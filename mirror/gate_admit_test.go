@@ -52,42 +52,46 @@ func (g *rig) quarantined() (reasons string) {
 // A blob from a peer is stored once if it matches the record. Clients do not get it before its
 // commit.
 func TestAdmit(t *testing.T) {
-	c := newCluster(t, 1)
-	n, man, zip := c.nodes[0], c.manifestOf(helloV), c.up.Artifact(helloV, artifact.Zip)
-	ref := artifact.RefOf(zip)
-	if err := n.Admit(t.Context(), man, artifact.Zip, ref, bytes.NewReader(zip), "node9"); err != nil {
-		t.Fatal(err)
-	}
-	if err := n.store.Verify(t.Context(), ref); err != nil {
-		t.Error(err)
-	}
-	if !n.index.Empty() {
-		t.Error("something is published")
-	}
-	if err := n.Admit(t.Context(), man, artifact.Zip, ref, iotest.ErrReader(errors.New("read")), "node9"); err != nil {
-		t.Errorf("again: %v, want nothing to be read", err)
-	}
-	if got := n.metric("peer_bytes_total"); got != float64(len(zip)) {
-		t.Errorf("%v bytes counted, want %d", got, len(zip))
-	}
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1)
+		n, man, zip := c.nodes[0], c.manifestOf(helloV), c.up.Artifact(helloV, artifact.Zip)
+		ref := artifact.RefOf(zip)
+		if err := n.Admit(t.Context(), man, artifact.Zip, ref, bytes.NewReader(zip), "node9"); err != nil {
+			t.Fatal(err)
+		}
+		if err := n.store.Verify(t.Context(), ref); err != nil {
+			t.Error(err)
+		}
+		if !n.index.Empty() {
+			t.Error("something is published")
+		}
+		if err := n.Admit(t.Context(), man, artifact.Zip, ref, iotest.ErrReader(errors.New("read")), "node9"); err != nil {
+			t.Errorf("again: %v, want nothing to be read", err)
+		}
+		if got := n.metric("peer_bytes_total"); got != float64(len(zip)) {
+			t.Errorf("%v bytes counted, want %d", got, len(zip))
+		}
+	})
 }
 
 // A go.mod that is too large to travel in the log is a blob like a zip.
 func TestAdmitLargeMod(t *testing.T) {
-	c := newCluster(t, 1)
-	mod := "module example.com/large\n" + strings.Repeat("// much to say\n", 5000)
-	mv := c.up.Add("example.com/large@v1.0.0\n-- go.mod --\n" + mod + "-- a.go --\npackage a\n")
-	zipSum, modSum := c.up.Sums(mv)
-	c.sums.Set(mv, zipSum, modSum)
-	n, man := c.nodes[0], c.manifestOf(mv)
-	if err := n.Admit(t.Context(), man, artifact.Mod, artifact.RefOf([]byte(mod)), strings.NewReader(mod), "node9"); err != nil {
-		t.Fatal(err)
-	}
-	other := strings.Replace(mod, "much", "more", 1)
-	err := n.Admit(t.Context(), man, artifact.Mod, artifact.RefOf([]byte(other)), strings.NewReader(other), "node9")
-	if !errors.Is(err, artifact.ErrVerification) {
-		t.Errorf("other bytes: %v", err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1)
+		mod := "module example.com/large\n" + strings.Repeat("// much to say\n", 5000)
+		mv := c.up.Add("example.com/large@v1.0.0\n-- go.mod --\n" + mod + "-- a.go --\npackage a\n")
+		zipSum, modSum := c.up.Sums(mv)
+		c.sums.Set(mv, zipSum, modSum)
+		n, man := c.nodes[0], c.manifestOf(mv)
+		if err := n.Admit(t.Context(), man, artifact.Mod, artifact.RefOf([]byte(mod)), strings.NewReader(mod), "node9"); err != nil {
+			t.Fatal(err)
+		}
+		other := strings.Replace(mod, "much", "more", 1)
+		err := n.Admit(t.Context(), man, artifact.Mod, artifact.RefOf([]byte(other)), strings.NewReader(other), "node9")
+		if !errors.Is(err, artifact.ErrVerification) {
+			t.Errorf("other bytes: %v", err)
+		}
+	})
 }
 
 // Wrong bytes from a peer are refused, and the alarm names the peer. Only the evidence is stored.
@@ -139,7 +143,7 @@ func TestAdmitLies(t *testing.T) {
 			ref.Size = artifact.MaxZip + 1
 		}, false, artifact.ErrVerification, "is not a blob"},
 	} {
-		t.Run(name, func(t *testing.T) {
+		runInBubble(t, name, func(t *testing.T) {
 			c := newCluster(t, 1)
 			n, man, k, zip := c.nodes[0], c.manifestOf(helloV), artifact.Zip, c.up.Artifact(helloV, artifact.Zip)
 			ref := artifact.RefOf(zip)
@@ -164,65 +168,69 @@ func TestAdmitLies(t *testing.T) {
 
 // An outage during Admit is no refusal. It leaves no file, and the peer may try again.
 func TestAdmitOutage(t *testing.T) {
-	c := newCluster(t, 1)
-	n, man, zip := c.nodes[0], c.manifestOf(helloV), c.up.Artifact(helloV, artifact.Zip)
-	ref := artifact.RefOf(zip)
-	admit := func(body io.Reader) error { return n.Admit(t.Context(), man, artifact.Zip, ref, body, "node9") }
-	expect := func(what string, err error) {
-		t.Helper()
-		if !errors.Is(err, artifact.ErrUnavailable) || artifact.IsBadData(err) || artifact.IsAbsent(err) {
-			t.Errorf("%s: %v", what, err)
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1)
+		n, man, zip := c.nodes[0], c.manifestOf(helloV), c.up.Artifact(helloV, artifact.Zip)
+		ref := artifact.RefOf(zip)
+		admit := func(body io.Reader) error { return n.Admit(t.Context(), man, artifact.Zip, ref, body, "node9") }
+		expect := func(what string, err error) {
+			t.Helper()
+			if !errors.Is(err, artifact.ErrUnavailable) || artifact.IsBadData(err) || artifact.IsAbsent(err) {
+				t.Errorf("%s: %v", what, err)
+			}
+			n.nothingStored()
+			if got := n.quarantined(); got != "" {
+				t.Errorf("%s: quarantine %q", what, got)
+			}
+			if got := n.metric("verification_failures_total"); got != 0 {
+				t.Errorf("%s: %v failures counted", what, got)
+			}
 		}
-		n.nothingStored()
-		if got := n.quarantined(); got != "" {
-			t.Errorf("%s: quarantine %q", what, got)
+		expect("truncated", admit(bytes.NewReader(zip[:len(zip)-1])))
+		expect("broken off", admit(io.MultiReader(bytes.NewReader(zip[:10]), iotest.ErrReader(io.ErrUnexpectedEOF))))
+		c.set(func() { n.heads = false })
+		expect("the head is not here yet", admit(bytes.NewReader(zip)))
+		c.set(func() { n.heads = true })
+		if err := admit(bytes.NewReader(zip)); err != nil {
+			t.Errorf("then: %v", err)
 		}
-		if got := n.metric("verification_failures_total"); got != 0 {
-			t.Errorf("%s: %v failures counted", what, got)
-		}
-	}
-	expect("truncated", admit(bytes.NewReader(zip[:len(zip)-1])))
-	expect("broken off", admit(io.MultiReader(bytes.NewReader(zip[:10]), iotest.ErrReader(io.ErrUnexpectedEOF))))
-	c.set(func() { n.heads = false })
-	expect("the head is not here yet", admit(bytes.NewReader(zip)))
-	c.set(func() { n.heads = true })
-	if err := admit(bytes.NewReader(zip)); err != nil {
-		t.Errorf("then: %v", err)
-	}
+	})
 }
 
 // This node's catalog decides: different sums are a conflict, and different bytes with the same
 // sums are stale.
 func TestAdmitAgainstCatalog(t *testing.T) {
-	c := newCluster(t, 1)
-	n := c.nodes[0]
-	n.want(helloPath+"v1.0.0.zip", 200, "")
-	man := c.manifestOf(helloV)
-	again := mirrortest.Repack(c.up.Artifact(helloV, artifact.Zip))
-	err := n.Admit(t.Context(), man, artifact.Zip, artifact.RefOf(again), bytes.NewReader(again), "node9")
-	if !errors.Is(err, artifact.ErrStale) || artifact.IsBadData(err) {
-		t.Errorf("other bytes of the same sum: %v", err)
-	}
-	evil := mirrortest.Zip(helloV, map[string]string{"go.mod": "module example.com/hello\n"})
-	c.sums.Set(helloV, mirrortest.ZipSum(evil), man.ModSum)
-	err = n.Admit(t.Context(), c.manifestOf(helloV), artifact.Zip, artifact.RefOf(evil), bytes.NewReader(evil), "node9")
-	if !errors.Is(err, artifact.ErrConflict) {
-		t.Errorf("other sums: %v", err)
-	}
-	// If the catalog has the record, the check needs no tree head.
-	n.lose(n.zipRef())
-	c.set(func() { n.heads = false })
-	zip := c.up.Artifact(helloV, artifact.Zip)
-	if err := n.Admit(t.Context(), man, artifact.Zip, n.zipRef(), bytes.NewReader(zip), "node9"); err != nil {
-		t.Errorf("what is committed: %v", err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1)
+		n := c.nodes[0]
+		n.want(helloPath+"v1.0.0.zip", 200, "")
+		man := c.manifestOf(helloV)
+		again := mirrortest.Repack(c.up.Artifact(helloV, artifact.Zip))
+		err := n.Admit(t.Context(), man, artifact.Zip, artifact.RefOf(again), bytes.NewReader(again), "node9")
+		if !errors.Is(err, artifact.ErrStale) || artifact.IsBadData(err) {
+			t.Errorf("other bytes of the same sum: %v", err)
+		}
+		evil := mirrortest.Zip(helloV, map[string]string{"go.mod": "module example.com/hello\n"})
+		c.sums.Set(helloV, mirrortest.ZipSum(evil), man.ModSum)
+		err = n.Admit(t.Context(), c.manifestOf(helloV), artifact.Zip, artifact.RefOf(evil), bytes.NewReader(evil), "node9")
+		if !errors.Is(err, artifact.ErrConflict) {
+			t.Errorf("other sums: %v", err)
+		}
+		// If the catalog has the record, the check needs no tree head.
+		n.lose(n.zipRef())
+		c.set(func() { n.heads = false })
+		zip := c.up.Artifact(helloV, artifact.Zip)
+		if err := n.Admit(t.Context(), man, artifact.Zip, n.zipRef(), bytes.NewReader(zip), "node9"); err != nil {
+			t.Errorf("what is committed: %v", err)
+		}
+	})
 }
 
 // Admit gives up on a peer that hangs, and does not count that as wrong bytes.
 func TestAdmitHangs(t *testing.T) {
-	c := newCluster(t, 1)
-	n, man := c.nodes[0], c.manifestOf(helloV)
 	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1)
+		n, man := c.nodes[0], c.manifestOf(helloV)
 		body, end := io.Pipe()
 		defer end.Close()
 		start := time.Now()
@@ -230,8 +238,8 @@ func TestAdmitHangs(t *testing.T) {
 		if took := time.Since(start); took != gate.TransferStall || !errors.Is(err, artifact.ErrUnavailable) || artifact.IsBadData(err) {
 			t.Errorf("%v after %v", err, took)
 		}
+		n.nothingStored()
 	})
-	n.nothingStored()
 }
 
 // An error keeps its class and text on the way to a peer.
@@ -287,26 +295,28 @@ func (s *strange) Unwrap() error        { return s.error }
 
 // A stored zip of one module gets no ack as the zip of another.
 func TestAdmitBytesOfAnotherModule(t *testing.T) {
-	c := newCluster(t, 3)
-	refs := c.fill(1)
-	n := c.nodes[1]
-	if n.store.Verify(t.Context(), refs[0]) != nil { // only a quorum has the blob for certain
-		n = c.nodes[2]
-	}
-	if err := n.store.Verify(t.Context(), refs[0]); err != nil {
-		t.Fatal("the test needs a node that has them: ", err)
-	}
-	mv := c.up.Add("example.com/other@v1.0.0\n-- go.mod --\nmodule example.com/other\n")
-	zip, mod := c.up.Sums(mv)
-	c.sums.Set(mv, zip, mod)
-	man, err := artifact.NewManifest(mv, c.sums.Records()[mv])
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := n.Admit(t.Context(), man, artifact.Zip, refs[0], strings.NewReader("not read"), "a liar"); !errors.Is(err, artifact.ErrVerification) {
-		t.Errorf("Admit = %v", err)
-	}
-	if err := n.store.Verify(t.Context(), refs[0]); err != nil {
-		t.Error("what they are of has lost them: ", err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		refs := c.fill(1)
+		n := c.nodes[1]
+		if n.store.Verify(t.Context(), refs[0]) != nil { // only a quorum has the blob for certain
+			n = c.nodes[2]
+		}
+		if err := n.store.Verify(t.Context(), refs[0]); err != nil {
+			t.Fatal("the test needs a node that has them: ", err)
+		}
+		mv := c.up.Add("example.com/other@v1.0.0\n-- go.mod --\nmodule example.com/other\n")
+		zip, mod := c.up.Sums(mv)
+		c.sums.Set(mv, zip, mod)
+		man, err := artifact.NewManifest(mv, c.sums.Records()[mv])
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := n.Admit(t.Context(), man, artifact.Zip, refs[0], strings.NewReader("not read"), "a liar"); !errors.Is(err, artifact.ErrVerification) {
+			t.Errorf("Admit = %v", err)
+		}
+		if err := n.store.Verify(t.Context(), refs[0]); err != nil {
+			t.Error("what they are of has lost them: ", err)
+		}
+	})
 }

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 
 	"modmirror/mirror/artifact"
 )
@@ -16,14 +17,14 @@ func TestReadersDuringIngest(t *testing.T) {
 	head := func(r *http.Request) { r.Method = "HEAD" }
 	part := func(r *http.Request) { r.Header.Set("Range", "bytes=2-9") }
 	for _, step := range []string{"download", "check", "store"} {
-		t.Run(step, func(t *testing.T) {
+		runInBubble(t, step, func(t *testing.T) {
 			g := newRig(t)
 			whole := string(g.up.Artifact(helloV, artifact.Zip))
 			g.add("example.com/hello@v0.9.0\n-- go.mod --\nmodule example.com/hello\n")
 			g.want(helloPath+"v0.9.0.mod", 200, "")
 			g.want(helloPath+"v0.9.0.zip", 200, "")
 			g.want(helloPath+"v1.0.0.mod", 200, "")
-			g.settle()
+			synctest.Wait()
 			there, goOn := make(chan struct{}), make(chan struct{})
 			g.step = func(s string) {
 				if s == step {
@@ -54,7 +55,7 @@ func TestReadersDuringIngest(t *testing.T) {
 					t.Errorf("HEAD = %d %v", a.status, a.header)
 				}
 			})
-			eventually(t, func() bool { return g.gauge("requests_in_flight") == 4 })
+			g.wantInFlight(4)
 			close(goOn)
 			readers.Wait()
 			wantWhole(t, g.get("/cached-only"+path), whole)

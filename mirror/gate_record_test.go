@@ -92,31 +92,29 @@ func TestWhoseWordCounts(t *testing.T) {
 		"fails, and a check failed": {artifact.ErrUnavailable, says(artifact.ErrVerification), 403, "said by the database", 0},
 	} {
 		for _, k := range kinds {
-			t.Run(what+", "+k.String(), func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) {
-					up := &newcomer{mv: mv, err: c.upstream}
-					b := newBench(t, nil, fetchtest.NewMemIndex(), func(cf *setup) { cf.Upstream, cf.Checksums = up, c.database })
-					begin := time.Now()
-					w := httptest.NewRecorder()
-					b.ServeHTTP(w, httptest.NewRequest("GET", "/example.com/new/@v/v1.0.0."+k.String(), nil))
-					if took := time.Since(begin); w.Code != c.status || !strings.Contains(w.Body.String(), c.text) || took > c.within {
-						t.Errorf("%d %q after %v, want %d %q within %v", w.Code, w.Body, took, c.status, c.text, c.within)
-					}
-					b.resolver.ForgetAbsent(flight.Key(k, mv))
-					_, err := b.fetcher.FetchForPeer(t.Context(), mv, k)
-					if err == nil {
-						t.Fatal("no error for another node")
-					}
-					if told := artifact.ClassError(artifact.ErrorClass(err)); StatusOf(told) != c.status || !strings.Contains(told.Error(), c.text) {
-						t.Errorf("another node is told %d %q, want %d %q", StatusOf(told), told, c.status, c.text)
-					}
-					if class, _ := artifact.ErrorClass(err); (class == "unrecorded") != (c.text == artifact.ErrUnrecorded.Error()) {
-						t.Errorf("another node is told %q: it would be the next to wait", class)
-					}
-					if got := artifact.SearchFailed(artifact.ClassError(artifact.ErrorClass(err))); got != (c.upstream == timedOut) {
-						t.Errorf("another node hears of a search that timed out: %v", got)
-					}
-				})
+			runInBubble(t, what+", "+k.String(), func(t *testing.T) {
+				up := &newcomer{mv: mv, err: c.upstream}
+				b := newBench(t, nil, fetchtest.NewMemIndex(), func(cf *setup) { cf.Upstream, cf.Checksums = up, c.database })
+				begin := time.Now()
+				w := httptest.NewRecorder()
+				b.ServeHTTP(w, httptest.NewRequest("GET", "/example.com/new/@v/v1.0.0."+k.String(), nil))
+				if took := time.Since(begin); w.Code != c.status || !strings.Contains(w.Body.String(), c.text) || took > c.within {
+					t.Errorf("%d %q after %v, want %d %q within %v", w.Code, w.Body, took, c.status, c.text, c.within)
+				}
+				b.resolver.ForgetAbsent(flight.Key(k, mv))
+				_, err := b.fetcher.FetchForPeer(t.Context(), mv, k)
+				if err == nil {
+					t.Fatal("no error for another node")
+				}
+				if told := artifact.ClassError(artifact.ErrorClass(err)); StatusOf(told) != c.status || !strings.Contains(told.Error(), c.text) {
+					t.Errorf("another node is told %d %q, want %d %q", StatusOf(told), told, c.status, c.text)
+				}
+				if class, _ := artifact.ErrorClass(err); (class == "unrecorded") != (c.text == artifact.ErrUnrecorded.Error()) {
+					t.Errorf("another node is told %q: it would be the next to wait", class)
+				}
+				if got := artifact.SearchFailed(artifact.ClassError(artifact.ErrorClass(err))); got != (c.upstream == timedOut) {
+					t.Errorf("another node hears of a search that timed out: %v", got)
+				}
 			})
 		}
 	}
@@ -166,10 +164,12 @@ func TestSlowlyAbsent(t *testing.T) {
 // The number of versions that wait for the database is bounded. A further one gets 503 with the
 // reason.
 func TestTooManyWait(t *testing.T) {
-	g := newRig(t)
-	g.sums.Delete(helloV)
-	fill(t, g.parts.Flights.Lagging, g.parts.Flights.Lagging.Size())
-	g.want(helloPath+"v1.0.0.mod", 503, "other versions are already waiting")
+	synctest.Test(t, func(t *testing.T) {
+		g := newRig(t)
+		g.sums.Delete(helloV)
+		fill(t, g.parts.Flights.Lagging, g.parts.Flights.Lagging.Size())
+		g.want(helloPath+"v1.0.0.mod", 503, "other versions are already waiting")
+	})
 }
 
 // An ordinary zip takes one upstream request and no extra time. A slow database causes a second
@@ -201,13 +201,15 @@ func TestZipIsAskedForOnce(t *testing.T) {
 }
 
 func TestErrorCodesSurviveTheCache(t *testing.T) {
-	mv := module.Version{Path: "example.com/new", Version: "v1.0.0"}
-	absent := artifact.Absence{Text: strings.Repeat("x", 1000), Codes: "no-zip"}
-	g := newRig(t)
-	g.resolver.NoteAbsent(flight.Key(artifact.Zip, mv), mv.Path, absent)
+	synctest.Test(t, func(t *testing.T) {
+		mv := module.Version{Path: "example.com/new", Version: "v1.0.0"}
+		absent := artifact.Absence{Text: strings.Repeat("x", 1000), Codes: "no-zip"}
+		g := newRig(t)
+		g.resolver.NoteAbsent(flight.Key(artifact.Zip, mv), mv.Path, absent)
 
-	a := g.want("/example.com/new/@v/v1.0.0.zip", 404, "xxx")
-	if got := a.header.Get(artifact.CodeHeader); got != "no-zip" {
-		t.Errorf("got codes %q, want no-zip", got)
-	}
+		a := g.want("/example.com/new/@v/v1.0.0.zip", 404, "xxx")
+		if got := a.header.Get(artifact.CodeHeader); got != "no-zip" {
+			t.Errorf("got codes %q, want no-zip", got)
+		}
+	})
 }

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"golang.org/x/mod/module"
 
@@ -66,7 +67,7 @@ func TestRefusedCommitHasNoOtherName(t *testing.T) {
 		"block":        {"", 403},
 	} {
 		for _, stored := range []bool{false, true} {
-			t.Run(fmt.Sprint(how, ", stored ", stored), func(t *testing.T) {
+			runInBubble(t, fmt.Sprint(how, ", stored ", stored), func(t *testing.T) {
 				removal, block := &fetchtest.OneRemoval{Module: bad}, &oneBlock{mv: bad}
 				g := newRuled(t, func(c *setup) { c.Removals, c.Blocks = removal, block })
 				g.commit(goodCommit, "v1.4.0", goodAsV0)
@@ -102,69 +103,77 @@ func TestRefusedCommitHasNoOtherName(t *testing.T) {
 
 // Only the source can say that a commit without a tag lies in a range.
 func TestUntaggedCommitInARange(t *testing.T) {
-	g := newRuled(t)
-	g.commit(badCommit, badAsV0, badAsNext)
-	g.up.Alias("example.com/lib", badCommit, badAsNext)
-	const rule = `rules: [{deny: example.com/lib, versions: ">v1.4.0 <v1.4.2"}]`
-	g.apply(rule)
-	g.wantVersions(403, "same commit as "+badAsNext, badAsV0)
-	g.apply(rule + "\nwaivers: [{module: example.com/lib, versions: " + badAsV0 + ", owner: o, reason: r, until: 2030-01-01}]")
-	g.wantVersions(200, "", badAsV0)
-	g.days.Store(1)
-	g.wantVersions(403, "", badAsV0)
+	synctest.Test(t, func(t *testing.T) {
+		g := newRuled(t)
+		g.commit(badCommit, badAsV0, badAsNext)
+		g.up.Alias("example.com/lib", badCommit, badAsNext)
+		const rule = `rules: [{deny: example.com/lib, versions: ">v1.4.0 <v1.4.2"}]`
+		g.apply(rule)
+		g.wantVersions(403, "same commit as "+badAsNext, badAsV0)
+		g.apply(rule + "\nwaivers: [{module: example.com/lib, versions: " + badAsV0 + ", owner: o, reason: r, until: 2030-01-01}]")
+		g.wantVersions(200, "", badAsV0)
+		g.days.Store(1)
+		g.wantVersions(403, "", badAsV0)
 
-	g.apply(`rules: [{deny: example.com/lib, versions: "<v1.4.0"}]`) // a low pseudo-version does not put the commit in the range
-	g.wantVersions(403, "", badAsV0)
-	g.wantVersions(200, "", badAsNext)
+		g.apply(`rules: [{deny: example.com/lib, versions: "<v1.4.0"}]`) // a low pseudo-version does not put the commit in the range
+		g.wantVersions(403, "", badAsV0)
+		g.wantVersions(200, "", badAsNext)
+	})
 }
 
 func TestCommitsWhileTheSourceIsDown(t *testing.T) {
-	g := newRuled(t)
-	g.commit(goodCommit, goodAsV0)
-	g.commit(badCommit, "v1.4.1", badAsV0)
-	g.wantVersions(200, "", goodAsV0)
-	g.apply(`rules: [{deny: example.com/lib, versions: v1.4.1}]`)
-	g.up.Status(libPath+"@v/v1.4.1.info", 503, "")
-	g.want(libPath+"@v/"+badAsV0+".zip", 503, "the rules need the commit")
-	asked := len(g.up.Requests())
-	for range 3 {
-		if a := g.want(libPath+"@v/"+goodAsV0+".zip", 200, ""); strings.Contains(a.header.Get("Cache-Control"), "immutable") {
-			t.Error("caches may keep a zip whose check is incomplete")
+	synctest.Test(t, func(t *testing.T) {
+		g := newRuled(t)
+		g.commit(goodCommit, goodAsV0)
+		g.commit(badCommit, "v1.4.1", badAsV0)
+		g.wantVersions(200, "", goodAsV0)
+		g.apply(`rules: [{deny: example.com/lib, versions: v1.4.1}]`)
+		g.up.Status(libPath+"@v/v1.4.1.info", 503, "")
+		g.want(libPath+"@v/"+badAsV0+".zip", 503, "the rules need the commit")
+		asked := len(g.up.Requests())
+		for range 3 {
+			if a := g.want(libPath+"@v/"+goodAsV0+".zip", 200, ""); strings.Contains(a.header.Get("Cache-Control"), "immutable") {
+				t.Error("caches may keep a zip whose check is incomplete")
+			}
 		}
-	}
-	if n := len(g.up.Requests()) - asked; n != 1 {
-		t.Errorf("%d requests to a source that is down, want 1", n)
-	}
-	g.up.Heal()
-	g.want(libPath+"@v/"+badAsV0+".zip", 403, "same commit as v1.4.1")
+		if n := len(g.up.Requests()) - asked; n != 1 {
+			t.Errorf("%d requests to a source that is down, want 1", n)
+		}
+		g.up.Heal()
+		g.want(libPath+"@v/"+badAsV0+".zip", 403, "same commit as v1.4.1")
+	})
 }
 
 func TestWaiverOpensABlock(t *testing.T) {
-	block := &oneBlock{mv: module.Version{Path: "example.com/lib"}}
-	g := newRuled(t, func(c *setup) { c.Blocks = block })
-	g.commit(goodCommit, "v1.4.0")
-	block.epoch.Add(1)
-	const waiver = "rules: []\nwaivers: [{module: example.com/lib, owner: o, reason: r, until: 2030-01-01, rule: %s}]"
-	g.apply(fmt.Sprintf(waiver, "deny"))
-	g.wantVersions(403, "upstream-block", "v1.4.0")
-	g.apply(fmt.Sprintf(waiver, "upstream-block"))
-	g.wantVersions(200, "", "v1.4.0")
-	g.days.Store(1)
-	g.wantVersions(403, "malicious", "v1.4.0")
+	synctest.Test(t, func(t *testing.T) {
+		block := &oneBlock{mv: module.Version{Path: "example.com/lib"}}
+		g := newRuled(t, func(c *setup) { c.Blocks = block })
+		g.commit(goodCommit, "v1.4.0")
+		block.epoch.Add(1)
+		const waiver = "rules: []\nwaivers: [{module: example.com/lib, owner: o, reason: r, until: 2030-01-01, rule: %s}]"
+		g.apply(fmt.Sprintf(waiver, "deny"))
+		g.wantVersions(403, "upstream-block", "v1.4.0")
+		g.apply(fmt.Sprintf(waiver, "upstream-block"))
+		g.wantVersions(200, "", "v1.4.0")
+		g.days.Store(1)
+		g.wantVersions(403, "malicious", "v1.4.0")
+	})
 }
 
 // A version that is removed during its fetch does not reach the client that waits for it.
 func TestRemovedDuringTheFetch(t *testing.T) {
-	removal := &fetchtest.OneRemoval{Module: helloV}
-	g := newRuled(t, func(c *setup) { c.Removals = removal })
-	g.step = func(step string) {
-		if step == "open" {
-			if removal.Epoch() == 0 {
-				removal.Toggle()
+	synctest.Test(t, func(t *testing.T) {
+		removal := &fetchtest.OneRemoval{Module: helloV}
+		g := newRuled(t, func(c *setup) { c.Removals = removal })
+		g.step = func(step string) {
+			if step == "open" {
+				if removal.Epoch() == 0 {
+					removal.Toggle()
+				}
 			}
 		}
-	}
-	g.want(helloPath+"v1.0.0.zip", 403, "removed")
+		g.want(helloPath+"v1.0.0.zip", 403, "removed")
+	})
 }
 
 // The path example.com/plans leads to another repository, as its infos say.
@@ -182,7 +191,7 @@ func TestRightToTheRepositoryReallyRead(t *testing.T) {
 		"denied":               {`"ReadAs":"example.com/plans/new"`, "rules: [{deny: example.com/plans/new}]", 200, 200},
 		"allowed as requested": {`"ReadAs":"other.example.com/payroll","Vanity":true`, "default: deny\nrules: [{allow: example.com/plans}]", 200, 200},
 	} {
-		t.Run(name, func(t *testing.T) {
+		runInBubble(t, name, func(t *testing.T) {
 			entries, err := private.New(private.Entry{Match: "example.com/plans", Served: true, Anyone: true, Kind: private.FromGit},
 				private.Entry{Match: "example.com/team", Served: true}, private.Entry{Match: "hr.example.com", Served: true},
 				private.Entry{Match: "example.com/keys"})
@@ -216,68 +225,77 @@ func TestRightToTheRepositoryReallyRead(t *testing.T) {
 
 // The removal of a version also applies under the name of the repository that it was read from.
 func TestRemovalHoldsForTheRepositoryReallyRead(t *testing.T) {
-	entries, err := private.New(private.Entry{Match: "example.com/plans", Served: true, Anyone: true})
-	if err != nil {
-		t.Fatal(err)
-	}
-	removal := &fetchtest.OneRemoval{Module: module.Version{Path: "example.com/plans", Version: "v1.0.0"}}
-	g := newRuled(t, func(c *setup) { c.Private, c.Removals = entries, removal })
-	g.up.Add(plans + "-- .info --\n" + `{"Version":"v1.0.0","Origin":{"ReadAs":"example.com/plans/new"}}`)
-	g.up.Add(strings.ReplaceAll(plans, "example.com/plans", "example.com/plans/new"))
-	g.want("/example.com/plans/@v/v1.0.0.zip", 200, "")
-	removal.Toggle()
-	g.want("/example.com/plans/new/@v/v1.0.0.zip", 403, "example.com/plans/new@v1.0.0 was removed")
+	synctest.Test(t, func(t *testing.T) {
+		entries, err := private.New(private.Entry{Match: "example.com/plans", Served: true, Anyone: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		removal := &fetchtest.OneRemoval{Module: module.Version{Path: "example.com/plans", Version: "v1.0.0"}}
+		g := newRuled(t, func(c *setup) { c.Private, c.Removals = entries, removal })
+		g.up.Add(plans + "-- .info --\n" + `{"Version":"v1.0.0","Origin":{"ReadAs":"example.com/plans/new"}}`)
+		g.up.Add(strings.ReplaceAll(plans, "example.com/plans", "example.com/plans/new"))
+		g.want("/example.com/plans/@v/v1.0.0.zip", 200, "")
+		removal.Toggle()
+		g.want("/example.com/plans/new/@v/v1.0.0.zip", 403, "example.com/plans/new@v1.0.0 was removed")
+	})
 }
 
 // A stored tag that the source has deleted is found under another spelling of the module, too.
 func TestRefusedCommitUnderAnotherSpelling(t *testing.T) {
-	g := newRuled(t)
-	g.commit(badCommit, "v1.4.1")
-	g.wantVersions(200, "", "v1.4.1")
-	g.add("example.com/Lib.git@" + badAsV0 + "\n-- go.mod --\nmodule example.com/lib\n")
-	g.apply(`rules: [{deny: example.com/lib, versions: v1.4}]`)
-	g.want("/example.com/!lib.git/@v/"+badAsV0+".zip", 403, "same commit as v1.4.1")
+	synctest.Test(t, func(t *testing.T) {
+		g := newRuled(t)
+		g.commit(badCommit, "v1.4.1")
+		g.wantVersions(200, "", "v1.4.1")
+		g.add("example.com/Lib.git@" + badAsV0 + "\n-- go.mod --\nmodule example.com/lib\n")
+		g.apply(`rules: [{deny: example.com/lib, versions: v1.4}]`)
+		g.want("/example.com/!lib.git/@v/"+badAsV0+".zip", 403, "same commit as v1.4.1")
+	})
 }
 
 func TestCommitOfAnAdvisory(t *testing.T) {
-	g := newRuled(t, func(c *setup) {
-		c.Policy.Names = func(_, path string) bool { return path == "example.com/lib" }
-		c.Policy.Match = func(_, _, version string) []*advisory.Advisory {
-			return map[string][]*advisory.Advisory{"v1.4.1": {{ID: "MAL-1"}}}[version]
-		}
+	synctest.Test(t, func(t *testing.T) {
+		g := newRuled(t, func(c *setup) {
+			c.Policy.Names = func(_, path string) bool { return path == "example.com/lib" }
+			c.Policy.Match = func(_, _, version string) []*advisory.Advisory {
+				return map[string][]*advisory.Advisory{"v1.4.1": {{ID: "MAL-1"}}}[version]
+			}
+		})
+		g.commit(badCommit, "v1.4.1", badAsV0)
+		g.apply("rules: [{advisories: /feed}]")
+		g.wantVersions(403, "advisory MAL-1", badAsV0)
 	})
-	g.commit(badCommit, "v1.4.1", badAsV0)
-	g.apply("rules: [{advisories: /feed}]")
-	g.wantVersions(403, "advisory MAL-1", badAsV0)
 }
 
 // The owner tells its peers the commit of a tag, and stores no artifact for that.
 func TestPeerTellsTheCommitOfATag(t *testing.T) {
-	t.Parallel()
-	g := newRig(t)
-	told, err := g.fetcher.QueryForPeer(t.Context(), artifact.OpQuery, helloV.Path, helloV.Version)
-	if err != nil || !strings.Contains(string(told.Body), helloV.Version) {
-		t.Errorf("QueryForPeer = %s, %v", told.Body, err)
-	}
-	g.nothingStored()
+	synctest.Test(t, func(t *testing.T) {
+		g := newRig(t)
+		told, err := g.fetcher.QueryForPeer(t.Context(), artifact.OpQuery, helloV.Path, helloV.Version)
+		if err != nil || !strings.Contains(string(told.Body), helloV.Version) {
+			t.Errorf("QueryForPeer = %s, %v", told.Body, err)
+		}
+		g.nothingStored()
+	})
 }
 
 func TestAbsenceInAnotherRepositoryNeedsItsRight(t *testing.T) {
-	entries, err := private.New(
-		private.Entry{Match: "example.com/plans", Served: true, Anyone: true, Kind: private.FromGit},
-		private.Entry{Match: "example.com/team", Served: true})
-	if err != nil {
-		t.Fatal(err)
-	}
-	g := newRuled(t, func(c *setup) { c.Private, c.Access = entries, doors{} })
-	g.up.Add(plans + "-- .info --\n" + `{"Version":"v1.0.0","Origin":{"ReadAs":"example.com/team/x"}}`)
-	g.up.Status("/example.com/plans/@v/v1.9.0", 404, "any wording", artifact.CodeHeader, "elsewhere")
-	g.up.Status("/example.com/plans/@v/branch", 404, "any wording", artifact.CodeHeader, "elsewhere")
+	synctest.Test(t, func(t *testing.T) {
+		entries, err := private.New(
+			private.Entry{Match: "example.com/plans", Served: true, Anyone: true, Kind: private.FromGit},
+			private.Entry{Match: "example.com/team", Served: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		g := newRuled(t, func(c *setup) { c.Private, c.Access = entries, doors{} })
+		g.up.Add(plans + "-- .info --\n" + `{"Version":"v1.0.0","Origin":{"ReadAs":"example.com/team/x"}}`)
+		g.up.Status("/example.com/plans/@v/v1.9.0", 404, "any wording", artifact.CodeHeader, "elsewhere")
+		g.up.Status("/example.com/plans/@v/branch", 404, "any wording", artifact.CodeHeader, "elsewhere")
 
-	for _, file := range []string{"v1.9.0.info", "v1.9.0.mod", "v1.9.0.zip", "branch.info"} {
-		path := "/example.com/plans/@v/" + file
-		g.want(path, 401, "", as(""))
-		g.want(path, 404, "", as("acme"))
-		g.want(path, 401, "", as("")) // from the cache
-	}
+		for _, file := range []string{"v1.9.0.info", "v1.9.0.mod", "v1.9.0.zip", "branch.info"} {
+			path := "/example.com/plans/@v/" + file
+			g.want(path, 401, "", as(""))
+			g.want(path, 404, "", as("acme"))
+			g.want(path, 401, "", as("")) // from the cache
+		}
+	})
 }

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/guard/advisory"
@@ -47,7 +48,7 @@ func TestFixableNeedsAnAllowedFix(t *testing.T) {
 		{"a waiver", "GO-1", fixed, "v1.1.0", "", waiver, ""},
 		{"malware needs no fix", "MAL-1", "", "", "", "", "advisory MAL-1"},
 	} {
-		t.Run(c.name, func(t *testing.T) {
+		runInBubble(t, c.name, func(t *testing.T) {
 			g := newAdvised(t, c.id, c.event)
 			for v := range strings.FieldsSeq("v1.0.0 " + c.others) {
 				g.lib(v)
@@ -67,68 +68,78 @@ func TestFixableNeedsAnAllowedFix(t *testing.T) {
 }
 
 func TestFixableWaitsForTheHoldOfItsFix(t *testing.T) {
-	g := newAdvised(t, "GO-1", `"fixed":"1.1.0"`)
-	g.lib("v1.0.0")
-	g.age()
-	g.lib("v1.1.0")
-	g.apply("rules: [{hold: '*', for: 7d}, " + fixable + "]")
-	for range 3 { // repeated, so that a cache could keep the answer
-		g.want(libPath+"@v/v1.0.0.zip", 200, "")
-	}
-	g.lists(libPath, "v1.0.0")
-	g.days.Store(7)
-	g.want(libPath+"@v/v1.0.0.zip", 403, "fixed in v1.1.0")
-	g.lists(libPath, "v1.1.0")
+	synctest.Test(t, func(t *testing.T) {
+		g := newAdvised(t, "GO-1", `"fixed":"1.1.0"`)
+		g.lib("v1.0.0")
+		g.age()
+		g.lib("v1.1.0")
+		g.apply("rules: [{hold: '*', for: 7d}, " + fixable + "]")
+		for range 3 { // repeated, so that a cache could keep the answer
+			g.want(libPath+"@v/v1.0.0.zip", 200, "")
+		}
+		g.lists(libPath, "v1.0.0")
+		g.days.Store(7)
+		g.want(libPath+"@v/v1.0.0.zip", 403, "fixed in v1.1.0")
+		g.lists(libPath, "v1.1.0")
+	})
 }
 
 func TestFixableWhileTheListIsDown(t *testing.T) {
-	g := newAdvised(t, "GO-1", `"fixed":"1.1.0"`)
-	g.lib("v1.0.0")
-	g.lib("v1.0.1")
-	g.up.Status(libPath+"@v/list", 503, "")
-	g.want(libPath+"@v/v1.0.0.zip", 200, "")
-	g.apply("rules: [" + fixable + "]")
-	g.want(libPath+"@v/v1.0.0.zip", 200, "")
+	synctest.Test(t, func(t *testing.T) {
+		g := newAdvised(t, "GO-1", `"fixed":"1.1.0"`)
+		g.lib("v1.0.0")
+		g.lib("v1.0.1")
+		g.up.Status(libPath+"@v/list", 503, "")
+		g.want(libPath+"@v/v1.0.0.zip", 200, "")
+		g.apply("rules: [" + fixable + "]")
+		g.want(libPath+"@v/v1.0.0.zip", 200, "")
+	})
 }
 
 func TestFixableCoversTheCommit(t *testing.T) {
-	const pseudo = "v0.0.0-20240101000000-abcdefabcdef"
-	g := newAdvised(t, "GO-1", `"fixed":"1.1.0"`)
-	tag := g.lib("v1.0.0")
-	g.up.AddZip(tag, g.up.Artifact(tag, artifact.Zip), g.up.Artifact(tag, artifact.Mod),
-		[]byte(`{"Version":"v1.0.0","Origin":{"Hash":"abcdefabcdef0123456789012345678901234567"}}`))
-	g.lib("v1.1.0")
-	g.lib(pseudo)
-	g.apply("rules: [" + fixable + "]")
-	g.want(libPath+"@v/"+pseudo+".zip", 403, "same commit as v1.0.0: fixed in v1.1.0")
+	synctest.Test(t, func(t *testing.T) {
+		const pseudo = "v0.0.0-20240101000000-abcdefabcdef"
+		g := newAdvised(t, "GO-1", `"fixed":"1.1.0"`)
+		tag := g.lib("v1.0.0")
+		g.up.AddZip(tag, g.up.Artifact(tag, artifact.Zip), g.up.Artifact(tag, artifact.Mod),
+			[]byte(`{"Version":"v1.0.0","Origin":{"Hash":"abcdefabcdef0123456789012345678901234567"}}`))
+		g.lib("v1.1.0")
+		g.lib(pseudo)
+		g.apply("rules: [" + fixable + "]")
+		g.want(libPath+"@v/"+pseudo+".zip", 403, "same commit as v1.0.0: fixed in v1.1.0")
+	})
 }
 
 func TestHoldExemptsFixes(t *testing.T) {
-	g := newAdvised(t, "GO-1", `"fixed":"1.1.0"`)
-	g.lib("v1.0.0")
-	g.age()
-	g.lib("v1.1.0")
-	g.lib("v1.2.0")
-	g.apply("rules: [{hold: '*', for: 7d}, {advisories: /feed}]")
-	g.lists(libPath, "")
-	g.apply("rules: [{hold: '*', for: 7d, fixes: exempt}, {hold: '*', for: 1d}, {advisories: /feed}]")
-	g.want(libPath+"@v/v1.1.0.zip", 403, "hold * for 1d")
-	g.days.Store(1)
-	g.lists(libPath, "v1.1.0")
-	g.want(libPath+"@latest", 200, "v1.1.0")
-	g.want(libPath+"@v/v1.1.0.zip", 200, "")
-	g.want(libPath+"@v/v1.2.0.zip", 403, "hold * for 7d")
+	synctest.Test(t, func(t *testing.T) {
+		g := newAdvised(t, "GO-1", `"fixed":"1.1.0"`)
+		g.lib("v1.0.0")
+		g.age()
+		g.lib("v1.1.0")
+		g.lib("v1.2.0")
+		g.apply("rules: [{hold: '*', for: 7d}, {advisories: /feed}]")
+		g.lists(libPath, "")
+		g.apply("rules: [{hold: '*', for: 7d, fixes: exempt}, {hold: '*', for: 1d}, {advisories: /feed}]")
+		g.want(libPath+"@v/v1.1.0.zip", 403, "hold * for 1d")
+		g.days.Store(1)
+		g.lists(libPath, "v1.1.0")
+		g.want(libPath+"@latest", 200, "v1.1.0")
+		g.want(libPath+"@v/v1.1.0.zip", 200, "")
+		g.want(libPath+"@v/v1.2.0.zip", 403, "hold * for 7d")
+	})
 }
 
 // "go list -m -u all" asks for @latest of modules whose zips no build needs.
 func TestHoldOfANewCommit(t *testing.T) {
-	const older, newer = "v0.0.0-20240101000000-aaaaaaaaaaaa", "v0.0.0-20250101000000-bbbbbbbbbbbb"
-	g := newRuled(t)
-	g.lib(older)
-	g.age()
-	g.want(libPath+"@v/"+older+".mod", 200, "")
-	g.lib(newer)
-	g.apply(weekHold)
-	g.want(libPath+"@v/"+newer+".info", 403, "newest allowed version: "+older)
-	g.want(libPath+"@latest", 200, older)
+	synctest.Test(t, func(t *testing.T) {
+		const older, newer = "v0.0.0-20240101000000-aaaaaaaaaaaa", "v0.0.0-20250101000000-bbbbbbbbbbbb"
+		g := newRuled(t)
+		g.lib(older)
+		g.age()
+		g.want(libPath+"@v/"+older+".mod", 200, "")
+		g.lib(newer)
+		g.apply(weekHold)
+		g.want(libPath+"@v/"+newer+".info", 403, "newest allowed version: "+older)
+		g.want(libPath+"@latest", 200, older)
+	})
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -17,6 +18,9 @@ import (
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/mirrortest"
 )
+
+// tokenChecks is how often the guard checks the credential of a running request.
+const tokenChecks = 250 * time.Millisecond
 
 // oneToken is an Access under which every client has all rights, until err is set.
 type oneToken struct {
@@ -30,16 +34,6 @@ func (a *oneToken) May(*http.Request, string) error {
 		return *err
 	}
 	return nil
-}
-
-// until waits for a condition.
-func (g *rig) until(what string, done func() bool) {
-	g.t.Helper()
-	for deadline := time.Now().Add(20 * time.Second); !done(); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			g.t.Fatalf("timeout while waiting for %s", what)
-		}
-	}
 }
 
 var errRevoked = fmt.Errorf("%w: revoked", artifact.ErrLogin)
@@ -56,7 +50,6 @@ func (e outdatedNode) Unwrap() error { return e.error }
 func (outdatedNode) Outdated()       {}
 
 func newWatched(t *testing.T, options ...func(*setup)) (*rig, *oneToken) {
-	t.Parallel()
 	entries, err := private.New(private.Entry{Match: "example.com/plans", Served: true})
 	if err != nil {
 		t.Fatal(err)
@@ -74,7 +67,7 @@ func (g *rig) begin(path string) *http.Response {
 	if err != nil {
 		g.t.Fatal(err)
 	}
-	resp, err := g.srv.Client().Transport.RoundTrip(r)
+	resp, err := g.net.transport.RoundTrip(r)
 	if err != nil {
 		g.t.Fatal(err)
 	}
@@ -83,60 +76,73 @@ func (g *rig) begin(path string) *http.Response {
 }
 
 func TestRevocationEndsADownload(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes seconds")
-	}
-
-	g, token := newWatched(t)
-	mv, data := module.Version{Path: "example.com/plans", Version: "v1.0.0"}, make([]byte, 24<<20) // larger than the socket buffers
-	rand.Read(data)
-	const goMod = "module example.com/plans\n"
-	g.up.AddZip(mv, mirrortest.Zip(mv, map[string]string{"go.mod": goMod, "data": string(data)}), []byte(goMod), nil)
-	for _, passing := range []error{expiredToken{errRevoked}, artifact.ErrUnavailable} {
-		token.err.Store(nil)
-		resp := g.begin("/example.com/plans/@v/v1.0.0.zip")
-		token.refused.Store(0)
-		token.err.Store(&passing)
-		g.until("a check of the token", func() bool { return token.refused.Load() > 0 })
-		if n, err := io.Copy(io.Discard, resp.Body); err != nil || n < int64(len(data)) {
-			t.Errorf("after %T, the client got %d bytes: %v", passing, n, err)
+	synctest.Test(t, func(t *testing.T) {
+		g, token := newWatched(t)
+		mv, data := module.Version{Path: "example.com/plans", Version: "v1.0.0"}, make([]byte, 4*connBuffer)
+		rand.Read(data)
+		const goMod = "module example.com/plans\n"
+		g.up.AddZip(mv, mirrortest.Zip(mv, map[string]string{"go.mod": goMod, "data": string(data)}), []byte(goMod), nil)
+		for _, passing := range []error{expiredToken{errRevoked}, artifact.ErrUnavailable} {
+			token.err.Store(nil)
+			resp := g.begin("/example.com/plans/@v/v1.0.0.zip")
+			token.refused.Store(0)
+			token.err.Store(&passing)
+			time.Sleep(tokenChecks)
+			synctest.Wait()
+			if token.refused.Load() == 0 {
+				t.Errorf("after %T, the token was not checked again", passing)
+			}
+			if n, err := io.Copy(io.Discard, resp.Body); err != nil || n < int64(len(data)) {
+				t.Errorf("after %T, the client got %d bytes: %v", passing, n, err)
+			}
 		}
-	}
-	for _, ending := range []error{errRevoked, outdatedNode{artifact.ErrUnavailable}} {
-		token.err.Store(nil)
-		resp := g.begin("/example.com/plans/@v/v1.0.0.zip")
-		token.err.Store(&ending)
-		g.until("the end of the download", func() bool { return !g.metrics.Busy() })
-		if n, err := io.Copy(io.Discard, resp.Body); err == nil {
-			t.Errorf("after %v, the client got all %d bytes", ending, n)
+		for _, ending := range []error{errRevoked, outdatedNode{artifact.ErrUnavailable}} {
+			token.err.Store(nil)
+			resp := g.begin("/example.com/plans/@v/v1.0.0.zip")
+			token.err.Store(&ending)
+			time.Sleep(tokenChecks)
+			synctest.Wait()
+			if g.metrics.Busy() {
+				t.Errorf("after %v, the download continues", ending)
+			}
+			if n, err := io.Copy(io.Discard, resp.Body); err == nil {
+				t.Errorf("after %v, the client got all %d bytes", ending, n)
+			}
 		}
-	}
+	})
 }
 
 func TestRevocationDuringAFetch(t *testing.T) {
-	g, token := newWatched(t)
-	g.up.Add(plans)
-	g.step = func(step string) {
-		if step == "open" {
-			token.err.Store(&errRevoked)
+	synctest.Test(t, func(t *testing.T) {
+		g, token := newWatched(t)
+		g.up.Add(plans)
+		g.step = func(step string) {
+			if step == "open" {
+				token.err.Store(&errRevoked)
+			}
 		}
-	}
-	g.want("/example.com/plans/@v/v1.0.0.zip", 401, "revoked")
+		g.want("/example.com/plans/@v/v1.0.0.zip", 401, "revoked")
+	})
 }
 
 // A request may wait through a partition, after which its node briefly lacks a change of tokens.
 func TestWaitingRequestSucceedsOnceItsNodeHasCaughtUp(t *testing.T) {
-	g, token := newWatched(t)
-	g.up.Add(plans)
-	g.step = func(step string) {
-		if step == "open" {
-			token.err.Store(new(error(outdatedNode{artifact.ErrUnavailable})))
-			g.until("repeated checks of the token", func() bool { return token.refused.Load() > 1 })
-			token.err.Store(nil)
+	synctest.Test(t, func(t *testing.T) {
+		g, token := newWatched(t)
+		g.up.Add(plans)
+		g.step = func(step string) {
+			if step == "open" {
+				token.err.Store(new(error(outdatedNode{artifact.ErrUnavailable})))
+				time.Sleep(2*tokenChecks + tokenChecks/2)
+				token.err.Store(nil)
+			}
 		}
-	}
 
-	g.want("/example.com/plans/@v/v1.0.0.zip", 200, "")
+		g.want("/example.com/plans/@v/v1.0.0.zip", 200, "")
+		if n := token.refused.Load(); n < 2 {
+			t.Errorf("the token was checked %d times while the node was outdated, want repeated checks", n)
+		}
+	})
 }
 
 // uncheckedPaths is an Access that accepts each login, but cannot check the permission for a path.
@@ -151,20 +157,22 @@ func (uncheckedPaths) May(_ *http.Request, modulePath string) error {
 
 // If the page only omitted the private version, a follower would continue after the public one.
 func TestFeedFailsIfPermissionCannotBeChecked(t *testing.T) {
-	entries, err := private.New(private.Entry{Match: "example.com/plans", Served: true})
-	if err != nil {
-		t.Fatal(err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		entries, err := private.New(private.Entry{Match: "example.com/plans", Served: true})
+		if err != nil {
+			t.Fatal(err)
+		}
 
-	changes := newMemFeed()
-	changes.add("example.com/plans", time.Second)
-	changes.add("example.com/public", time.Second)
-	g := newRig(t, func(c *setup) { c.Private, c.Access, c.Feed = entries, uncheckedPaths{}, changes })
+		changes := newMemFeed()
+		changes.add("example.com/plans", time.Second)
+		changes.add("example.com/public", time.Second)
+		g := newRig(t, func(c *setup) { c.Private, c.Access, c.Feed = entries, uncheckedPaths{}, changes })
 
-	if a := g.want("/index?private=1", 503, "cannot be checked"); strings.Contains(a.body, "plans") {
-		t.Errorf("the error names the private module: %q", a.body)
-	}
-	g.want("/index", 200, "example.com/public")
+		if a := g.want("/index?private=1", 503, "cannot be checked"); strings.Contains(a.body, "plans") {
+			t.Errorf("the error names the private module: %q", a.body)
+		}
+		g.want("/index", 200, "example.com/public")
+	})
 }
 
 // waitingFeed signals when a client is about to wait for a change.
@@ -179,31 +187,35 @@ func (f waitingFeed) Wake() <-chan struct{} {
 }
 
 func TestRevocationEndsALongPoll(t *testing.T) {
-	var token *oneToken
-	g, token := newWatched(t, func(c *setup) { c.Feed = waitingFeed{newMemFeed(), func() { token.err.Store(&errRevoked) }} })
-	if resp := g.begin("/index?private=1&wait=60s"); resp.StatusCode != http.StatusUnauthorized {
-		t.Errorf("the poll ends with %s", resp.Status)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		var token *oneToken
+		g, token := newWatched(t, func(c *setup) { c.Feed = waitingFeed{newMemFeed(), func() { token.err.Store(&errRevoked) }} })
+		if resp := g.begin("/index?private=1&wait=60s"); resp.StatusCode != http.StatusUnauthorized {
+			t.Errorf("the poll ends with %s", resp.Status)
+		}
+	})
 }
 
 func TestRevocationEndsAnEventStream(t *testing.T) {
-	revoked := make(chan struct{})
-	g, token := newWatched(t, func(c *setup) {
-		c.RequireLogin = true
-		c.Pages = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			rc := http.NewResponseController(w)
-			_, _ = io.WriteString(w, "before ")
-			_ = rc.Flush()
-			<-revoked
-			_, _ = io.WriteString(w, "after")
-			_ = rc.Flush()
-			<-r.Context().Done()
+	synctest.Test(t, func(t *testing.T) {
+		revoked := make(chan struct{})
+		g, token := newWatched(t, func(c *setup) {
+			c.RequireLogin = true
+			c.Pages = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				rc := http.NewResponseController(w)
+				_, _ = io.WriteString(w, "before ")
+				_ = rc.Flush()
+				<-revoked
+				_, _ = io.WriteString(w, "after")
+				_ = rc.Flush()
+				<-r.Context().Done()
+			})
 		})
+		resp := g.begin("/events")
+		token.err.Store(&errRevoked)
+		close(revoked)
+		if got, _ := io.ReadAll(resp.Body); string(got) != "before " || resp.Request.Context().Err() != nil {
+			t.Errorf("the stream has %q, and ends by %v", got, resp.Request.Context().Err())
+		}
 	})
-	resp := g.begin("/events")
-	token.err.Store(&errRevoked)
-	close(revoked)
-	if got, _ := io.ReadAll(resp.Body); string(got) != "before " || resp.Request.Context().Err() != nil {
-		t.Errorf("the stream has %q, and ends by %v", got, resp.Request.Context().Err())
-	}
 }

@@ -5,6 +5,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -48,7 +49,7 @@ func (g *ruled) holdMany() {
 }
 
 // wantFewReads fails the test if the calls of f read all versions each. The bound leaves room for
-// the first call, and for results that expire on a slow machine.
+// the first call.
 func (g *ruled) wantFewReads(what string, f func(n int)) {
 	g.t.Helper()
 	const calls = 100
@@ -57,7 +58,7 @@ func (g *ruled) wantFewReads(what string, f func(n int)) {
 	for n := range calls {
 		f(n)
 	}
-	if reads := (g.index.Reads.Load() - before) / calls; reads > manyVersions/2 {
+	if reads := (g.index.Reads.Load() - before) / calls; reads > manyVersions/5 {
 		g.t.Errorf("%s reads %d versions on average", what, reads)
 	}
 }
@@ -83,7 +84,7 @@ func TestRequestsReadFewVersions(t *testing.T) {
 		"own database": {"rules: []", func(c *setup) { c.OwnSumDB = &signedVersions{} }, false},
 		"private":      {"rules: []", func(c *setup) { c.Private = entries }, false},
 	} {
-		t.Run(name, func(t *testing.T) {
+		runInBubble(t, name, func(t *testing.T) {
 			g := newRuled(t, freshLists, tt.option)
 			g.holdMany()
 			g.apply(tt.policy)
@@ -107,95 +108,107 @@ func TestRequestsReadFewVersions(t *testing.T) {
 }
 
 func TestFixIsFoundWithFewReads(t *testing.T) {
-	g := newAdvised(t, "GO-1", `"fixed":"1.200.0"`)
-	g.holdMany()
-	g.apply("rules: [" + fixable + "]")
-	g.wantFewReads("a refusal", func(n int) { g.want(libPath+"@v/"+nthTag(n)+".zip", 403, "v1.200.0") })
+	synctest.Test(t, func(t *testing.T) {
+		g := newAdvised(t, "GO-1", `"fixed":"1.200.0"`)
+		g.holdMany()
+		g.apply("rules: [" + fixable + "]")
+		g.wantFewReads("a refusal", func(n int) { g.want(libPath+"@v/"+nthTag(n)+".zip", 403, "v1.200.0") })
+	})
 }
 
 func TestStoringReadsFewVersions(t *testing.T) {
-	g := newRuled(t, freshLists)
-	g.holdMany()
-	g.want(libPath+"@v/list", 200, "")
+	synctest.Test(t, func(t *testing.T) {
+		g := newRuled(t, freshLists)
+		g.holdMany()
+		g.want(libPath+"@v/list", 200, "")
 
-	g.wantFewReads("a new tag", func(n int) { g.hold(nthTag(1000 + n)) })
-	g.wantFewReads("a new pseudo-version", func(n int) {
-		g.hold(nthCommit(1000 + n))
-		g.want(libPath+"@v/list", 200, nthTag(1099))
+		g.wantFewReads("a new tag", func(n int) { g.hold(nthTag(1000 + n)) })
+		g.wantFewReads("a new pseudo-version", func(n int) {
+			g.hold(nthCommit(1000 + n))
+			g.want(libPath+"@v/list", 200, nthTag(1099))
+		})
 	})
 }
 
 func TestOutageLeavesFewReads(t *testing.T) {
-	g := newRuled(t, freshLists)
-	g.holdMany()
-	g.up.Status(libPath+"@v/v1.999.0.zip", 503, "")
-	g.want(libPath+"@v/v1.999.0.zip", 503, "")
-	g.hold("v1.999.0")
+	synctest.Test(t, func(t *testing.T) {
+		g := newRuled(t, freshLists)
+		g.holdMany()
+		g.up.Status(libPath+"@v/v1.999.0.zip", 503, "")
+		g.want(libPath+"@v/v1.999.0.zip", 503, "")
+		g.hold("v1.999.0")
 
-	g.wantFewReads("a list after a failed fetch", func(int) { g.want(libPath+"@v/list", 200, "v1.999.0") })
-	g.wantFewReads("a commit that the upstream lacks", func(n int) {
-		g.want(fmt.Sprintf("%s@v/%07d.info", libPath, n), 200, nthCommit(n))
+		g.wantFewReads("a list after a failed fetch", func(int) { g.want(libPath+"@v/list", 200, "v1.999.0") })
+		g.wantFewReads("a commit that the upstream lacks", func(n int) {
+			g.want(fmt.Sprintf("%s@v/%07d.info", libPath, n), 200, nthCommit(n))
+		})
 	})
 }
 
 func TestReusedAnswersFollowChangesAtOnce(t *testing.T) {
-	removal, block := &fetchtest.OneRemoval{Module: libAt("v1.249.0")}, &oneBlock{mv: libAt("v1.248.0")}
-	g := newRuled(t, freshLists, func(c *setup) { c.Removals, c.Blocks = removal, block })
-	g.holdMany()
-	wantNewest := func(version string) {
-		t.Helper()
-		for range 2 { // the first round may change the catalog
-			g.want(libPath+"@latest", 200, version)
-			if list := strings.Fields(g.want(libPath+"@v/list", 200, "").body); list[len(list)-1] != version {
-				t.Fatalf("the list ends with %s, want %s", list[len(list)-1], version)
+	synctest.Test(t, func(t *testing.T) {
+		removal, block := &fetchtest.OneRemoval{Module: libAt("v1.249.0")}, &oneBlock{mv: libAt("v1.248.0")}
+		g := newRuled(t, freshLists, func(c *setup) { c.Removals, c.Blocks = removal, block })
+		g.holdMany()
+		wantNewest := func(version string) {
+			t.Helper()
+			for range 2 { // the first round may change the catalog
+				g.want(libPath+"@latest", 200, version)
+				if list := strings.Fields(g.want(libPath+"@v/list", 200, "").body); list[len(list)-1] != version {
+					t.Fatalf("the list ends with %s, want %s", list[len(list)-1], version)
+				}
 			}
 		}
-	}
 
-	g.apply("rules: [{deny: example.com/lib, versions: v1.999.0}]")
-	wantNewest("v1.249.0")
-	removal.Toggle()
-	wantNewest("v1.248.0")
-	block.epoch.Add(1)
-	wantNewest("v1.247.0")
+		g.apply("rules: [{deny: example.com/lib, versions: v1.999.0}]")
+		wantNewest("v1.249.0")
+		removal.Toggle()
+		wantNewest("v1.248.0")
+		block.epoch.Add(1)
+		wantNewest("v1.247.0")
 
-	g.apply("rules: [{deny: example.com/lib, versions: 'v1.999.0 || v1.247.0 || v1.246.0'}]\n" +
-		"waivers: [{module: example.com/lib, versions: v1.246.0, owner: o, reason: r, until: 2030-01-01}]")
-	wantNewest("v1.246.0")
-	g.days.Store(1)
-	wantNewest("v1.245.0")
+		g.apply("rules: [{deny: example.com/lib, versions: 'v1.999.0 || v1.247.0 || v1.246.0'}]\n" +
+			"waivers: [{module: example.com/lib, versions: v1.246.0, owner: o, reason: r, until: 2030-01-01}]")
+		wantNewest("v1.246.0")
+		g.days.Store(1)
+		wantNewest("v1.245.0")
 
-	g.hold("v1.300.0")
-	wantNewest("v1.300.0")
+		g.hold("v1.300.0")
+		wantNewest("v1.300.0")
+	})
 }
 
 func TestReusedLatestFollowsNewCommits(t *testing.T) {
-	g := newRuled(t, freshLists)
-	g.holdMany()
-	g.apply("rules: [{deny: example.com/lib, versions: '>=v1.0.0'}]")
-	for n := manyVersions; n < manyVersions+3; n++ {
-		g.hold(nthCommit(n))
-		g.want(libPath+"@latest", 200, nthCommit(n))
-	}
+	synctest.Test(t, func(t *testing.T) {
+		g := newRuled(t, freshLists)
+		g.holdMany()
+		g.apply("rules: [{deny: example.com/lib, versions: '>=v1.0.0'}]")
+		for n := manyVersions; n < manyVersions+3; n++ {
+			g.hold(nthCommit(n))
+			g.want(libPath+"@latest", 200, nthCommit(n))
+		}
+	})
 }
 
 // A check that asks no other host sees a commit as soon as the catalog or the source has named it.
 func TestIndexOfCommitsFollowsChanges(t *testing.T) {
-	g := newRuled(t, freshLists)
-	g.holdMany()
-	g.apply("rules: [{deny: example.com/lib, versions: '>v1.900.0'}]")
-	wantRefused := func(version string, want bool) {
-		t.Helper()
-		if why, err := g.guard.Refusal(t.Context(), libAt(version)); err != nil || (why != "") != want {
-			t.Fatalf("Refusal(%s) = %q, %v", version, why, err)
+	synctest.Test(t, func(t *testing.T) {
+		g := newRuled(t, freshLists)
+		g.holdMany()
+		g.apply("rules: [{deny: example.com/lib, versions: '>v1.900.0'}]")
+		wantRefused := func(version string, want bool) {
+			t.Helper()
+			if why, err := g.guard.Refusal(t.Context(), libAt(version)); err != nil || (why != "") != want {
+				t.Fatalf("Refusal(%s) = %q, %v", version, why, err)
+			}
 		}
-	}
 
-	wantRefused(goodAsV0, false)
-	g.hold("v1.901.1-0.20240102030405-" + goodCommit)
-	wantRefused(goodAsV0, true)
+		wantRefused(goodAsV0, false)
+		g.hold("v1.901.1-0.20240102030405-" + goodCommit)
+		wantRefused(goodAsV0, true)
 
-	wantRefused(badAsV0, false)
-	g.want(libPath+"@v/"+badAsV0+".zip", 403, "same commit as v1.999.0")
-	wantRefused(badAsV0, true)
+		wantRefused(badAsV0, false)
+		g.want(libPath+"@v/"+badAsV0+".zip", 403, "same commit as v1.999.0")
+		wantRefused(badAsV0, true)
+	})
 }

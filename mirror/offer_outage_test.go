@@ -2,7 +2,6 @@ package mirror
 
 import (
 	"context"
-	"net/http"
 	"net/http/httptest"
 	"slices"
 	"strings"
@@ -48,28 +47,26 @@ func TestLatestWhileUpstreamIsDown(t *testing.T) {
 		"refuses the mirror":      {err: artifact.ErrPolicy, age: time.Hour},
 		"fails after a restart":   {err: artifact.ErrUnavailable, age: time.Hour, restart: true},
 	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				b := newOutageBench(t)
-				b.set("", "", c.err, 0)
-				time.Sleep(c.age)
-				if c.restart {
-					b = newBench(t, b.up, b.index)
-				}
-				start := time.Now()
-				w := httptest.NewRecorder()
-				if b.ServeHTTP(w, httptest.NewRequest("GET", listOf, nil)); w.Body.String() != upToHeld || w.Header().Get("Modmirror-Outage") != "true" {
-					t.Errorf("list = %q, with the header %v", w.Body, w.Header())
-				}
-				b.want(latestOf, 200, heldInfo)
-				if d := time.Since(start); d > 2*b.resolver.Settings().StaleWait+time.Second {
-					t.Errorf("two requests took %v", d)
-				}
-				time.Sleep(resolve.RetryWait)
-				b.set(fourVersions, newestInfo, nil, 0)
-				b.want(listOf, 200, fourVersions)
-				b.want(latestOf, 200, newestInfo)
-			})
+		runInBubble(t, name, func(t *testing.T) {
+			b := newOutageBench(t)
+			b.set("", "", c.err, 0)
+			time.Sleep(c.age)
+			if c.restart {
+				b = newBench(t, b.up, b.index)
+			}
+			start := time.Now()
+			w := httptest.NewRecorder()
+			if b.ServeHTTP(w, httptest.NewRequest("GET", listOf, nil)); w.Body.String() != upToHeld || w.Header().Get("Modmirror-Outage") != "true" {
+				t.Errorf("list = %q, with the header %v", w.Body, w.Header())
+			}
+			b.want(latestOf, 200, heldInfo)
+			if d := time.Since(start); d > 2*b.resolver.Settings().StaleWait+time.Second {
+				t.Errorf("two requests took %v", d)
+			}
+			time.Sleep(resolve.RetryWait)
+			b.set(fourVersions, newestInfo, nil, 0)
+			b.want(listOf, 200, fourVersions)
+			b.want(latestOf, 200, newestInfo)
 		})
 	}
 }
@@ -84,21 +81,19 @@ func TestVersionsOfferedInOutage(t *testing.T) {
 		"the first tag":          {"v1.1.0", pseudo, "", pseudo},
 		"a new major, no go.mod": {"v1.1.0 v2.0.0+incompatible", "v1.1.0", "v1.1.0", "v1.1.0"},
 	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				b := newBench(t, &lister{}, fetchtest.NewMemIndex())
-				for v := range strings.FieldsSeq(c.held) {
-					b.index.Commit(t, "example.com/m", v)
-				}
-				lines := func(s string) string { return string(artifact.FormatList(strings.Fields(s))) }
-				b.set(lines(c.list), newestInfo, nil, 0)
-				b.want(listOf, 200, lines(c.list))
-				b.want(latestOf, 200, newestInfo)
-				b.set("", "", artifact.ErrUnavailable, 0)
-				time.Sleep(time.Hour)
-				b.want(listOf, 200, lines(c.want))
-				b.want(latestOf, 200, string(b.resolver.InfoOf(t.Context(), module.Version{Path: "example.com/m", Version: c.latest}).Body))
-			})
+		runInBubble(t, name, func(t *testing.T) {
+			b := newBench(t, &lister{}, fetchtest.NewMemIndex())
+			for v := range strings.FieldsSeq(c.held) {
+				b.index.Commit(t, "example.com/m", v)
+			}
+			lines := func(s string) string { return string(artifact.FormatList(strings.Fields(s))) }
+			b.set(lines(c.list), newestInfo, nil, 0)
+			b.want(listOf, 200, lines(c.list))
+			b.want(latestOf, 200, newestInfo)
+			b.set("", "", artifact.ErrUnavailable, 0)
+			time.Sleep(time.Hour)
+			b.want(listOf, 200, lines(c.want))
+			b.want(latestOf, 200, string(b.resolver.InfoOf(t.Context(), module.Version{Path: "example.com/m", Version: c.latest}).Body))
 		})
 	}
 }
@@ -106,13 +101,13 @@ func TestVersionsOfferedInOutage(t *testing.T) {
 // A failed download shows an outage while the list is fresh, or while only zips fail. The
 // retractions of the hidden version still count.
 func TestLatestAfterFailedFetch(t *testing.T) {
-	g := newRig(t)
-	g.add("example.com/hello@v1.0.1\n-- go.mod --\nmodule example.com/hello\n")
-	g.add("example.com/hello@v1.1.0\n-- go.mod --\nmodule example.com/hello\nretract v1.0.1\n")
 	synctest.Test(t, func(t *testing.T) {
+		g := newSources(t)
+		g.add("example.com/hello@v1.0.1\n-- go.mod --\nmodule example.com/hello\n")
+		g.add("example.com/hello@v1.1.0\n-- go.mod --\nmodule example.com/hello\nretract v1.0.1\n")
 		b := newBench(t, nil, fetchtest.NewMemIndex(), func(c *setup) {
 			c.ListTTL, c.StaleWait, c.NoLookAhead = time.Hour, time.Minute, true
-			c.Checksums, c.Upstream = g.sums, &fetchtest.Proxies{URLs: []string{g.up.URL()}, Transport: inProcess{g.up}}
+			c.Checksums, c.Upstream = g.sums, g.net.proxies(g.up)
 		})
 		for _, file := range []string{"v1.0.0.mod", "v1.0.0.zip", "v1.0.1.mod", "v1.0.1.zip", "v1.1.0.mod"} {
 			w := httptest.NewRecorder()
@@ -131,15 +126,6 @@ func TestLatestAfterFailedFetch(t *testing.T) {
 		time.Sleep(resolve.RetryWait)
 		b.want(list, 200, whole)
 	})
-}
-
-// inProcess is a transport without a network.
-type inProcess struct{ http.Handler }
-
-func (p inProcess) RoundTrip(r *http.Request) (*http.Response, error) {
-	w := httptest.NewRecorder()
-	p.ServeHTTP(w, r)
-	return w.Result(), nil
 }
 
 func TestLatestWithoutQuorum(t *testing.T) {
@@ -249,36 +235,36 @@ func TestRateLimitedLookupHidesVersionsOnlyInOutage(t *testing.T) {
 		"a pause beyond the window":   {time.Minute, false, upToHeld},
 		"a source that keeps failing": {10 * time.Second, true, upToHeld},
 	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				sums := new(fetchtest.Checksums)
-				b := newOutageBench(t, func(config *setup) {
-					config.Retry.Window, config.Checksums = retry.DefaultWindow, sums
-					config.OwnSumDB = &provingSigner{signedVersions{signed: []string{"v1.0.0"}}}
-				})
-				time.Sleep(time.Hour) // the caches expire
-
-				fault := &retry.Fault{Err: artifact.ErrUnavailable, NotBefore: time.Now().Add(c.retryAfter)}
-				if c.repeated {
-					fault.Since = time.Now()
-				}
-				sums.Fail(fault)
-
-				b.want(listOf, 200, c.want)
+		runInBubble(t, name, func(t *testing.T) {
+			sums := new(fetchtest.Checksums)
+			b := newOutageBench(t, func(config *setup) {
+				config.Retry.Window, config.Checksums = retry.DefaultWindow, sums
+				config.OwnSumDB = &provingSigner{signedVersions{signed: []string{"v1.0.0"}}}
 			})
+			time.Sleep(time.Hour) // the caches expire
+
+			fault := &retry.Fault{Err: artifact.ErrUnavailable, NotBefore: time.Now().Add(c.retryAfter)}
+			if c.repeated {
+				fault.Since = time.Now()
+			}
+			sums.Fail(fault)
+
+			b.want(listOf, 200, c.want)
 		})
 	}
 }
 
 func TestPrivateVersionsNeedQuorum(t *testing.T) {
-	list, err := private.New(private.Entry{Match: "corp.example.com", Served: true})
-	if err != nil {
-		t.Fatal(err)
-	}
-	b := newBench(t, nil, fetchtest.NewMemIndex(), func(c *setup) { c.PassThrough, c.Private = true, list })
-	if b.fetcher.ServesUncommitted("corp.example.com/m") || !b.fetcher.ServesUncommitted("example.com/m") {
-		t.Error("without a quorum, only public versions pass through")
-	}
+	synctest.Test(t, func(t *testing.T) {
+		list, err := private.New(private.Entry{Match: "corp.example.com", Served: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		b := newBench(t, nil, fetchtest.NewMemIndex(), func(c *setup) { c.PassThrough, c.Private = true, list })
+		if b.fetcher.ServesUncommitted("corp.example.com/m") || !b.fetcher.ServesUncommitted("example.com/m") {
+			t.Error("without a quorum, only public versions pass through")
+		}
+	})
 }
 
 // signedVersions is an own checksum database.
@@ -319,15 +305,15 @@ func TestLatestWithoutSigner(t *testing.T) {
 // A query such as >=v1.0.0 selects the oldest version that is not retracted. The go.mod that
 // retracts is that of the newest compatible version.
 func TestOutageHidesOlderRetractedVersions(t *testing.T) {
-	g := newRig(t)
-	g.add("example.com/hello@v1.0.1\n-- go.mod --\nmodule example.com/hello\n")
-	g.add("example.com/hello@v1.1.0\n-- go.mod --\nmodule example.com/hello\nretract v1.0.0\n")
-	g.add("example.com/hello@v2.0.0+incompatible\n-- a.go --\npackage a\n")
-
 	synctest.Test(t, func(t *testing.T) {
+		g := newSources(t)
+		g.add("example.com/hello@v1.0.1\n-- go.mod --\nmodule example.com/hello\n")
+		g.add("example.com/hello@v1.1.0\n-- go.mod --\nmodule example.com/hello\nretract v1.0.0\n")
+		g.add("example.com/hello@v2.0.0+incompatible\n-- a.go --\npackage a\n")
+
 		b := newBench(t, nil, fetchtest.NewMemIndex(), func(c *setup) {
 			c.ListTTL, c.StaleWait, c.NoLookAhead = time.Hour, time.Minute, true
-			c.Checksums, c.Upstream = g.sums, &fetchtest.Proxies{URLs: []string{g.up.URL()}, Transport: inProcess{g.up}}
+			c.Checksums, c.Upstream = g.sums, g.net.proxies(g.up)
 		})
 		for _, file := range []string{"list", "v1.0.1.mod", "v1.0.1.zip", "v1.1.0.mod"} {
 			w := httptest.NewRecorder()

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -44,74 +45,77 @@ func (l *countingLedger) Missed(*http.Request, module.Version, Need, time.Time) 
 func (l *countingLedger) Refused(*http.Request, error, time.Time)               { l.Add(1) }
 
 func TestOpen(t *testing.T) {
-	t.Parallel()
-	var ledger countingLedger
-	g := newRig(t, func(c *setup) { c.Ledger = &ledger })
-	ctx, reader := t.Context(), readerWith()
-	large := g.add(strings.ReplaceAll(hello, "hello", "large") + noise()) // its zip is sent from a file
-	for _, mv := range []module.Version{helloV, large} {
-		for _, k := range []artifact.Kind{artifact.Mod, artifact.Zip} {
-			cached := artifact.Request{Op: artifact.OpArtifact, Module: mv, Kind: k, CachedOnly: true}
-			if _, err := g.Get(ctx, reader, cached); StatusOf(err) != 404 {
-				t.Errorf("%s before its fetch: %v", cached.Path(), err)
+	synctest.Test(t, func(t *testing.T) {
+		var ledger countingLedger
+		g := newRig(t, func(c *setup) { c.Ledger = &ledger })
+		ctx, reader := t.Context(), readerWith()
+		large := g.add(strings.ReplaceAll(hello, "hello", "large") + noise()) // its zip is sent from a file
+		for _, mv := range []module.Version{helloV, large} {
+			for _, k := range []artifact.Kind{artifact.Mod, artifact.Zip} {
+				cached := artifact.Request{Op: artifact.OpArtifact, Module: mv, Kind: k, CachedOnly: true}
+				if _, err := g.Get(ctx, reader, cached); StatusOf(err) != 404 {
+					t.Errorf("%s before its fetch: %v", cached.Path(), err)
+				}
+				c, err := g.Open(ctx, reader, mv, k)
+				wantContent(t, c, err, g.up.Artifact(mv, k))
+				if zip, mod := g.up.Sums(mv); c.Manifest.ZipSum != zip || c.Manifest.ModSum != mod || c.Uncommitted {
+					t.Errorf("%s %s: %+v", mv, k, c)
+				}
+				c, err = g.Get(ctx, reader, cached)
+				wantContent(t, c, err, g.up.Artifact(mv, k))
 			}
-			c, err := g.Open(ctx, reader, mv, k)
-			wantContent(t, c, err, g.up.Artifact(mv, k))
-			if zip, mod := g.up.Sums(mv); c.Manifest.ZipSum != zip || c.Manifest.ModSum != mod || c.Uncommitted {
-				t.Errorf("%s %s: %+v", mv, k, c)
+		}
+		c, err := g.Get(ctx, reader, artifact.Request{Op: artifact.OpList, Module: module.Version{Path: helloV.Path}})
+		wantContent(t, c, err, []byte("v1.0.0\n"))
+		for mv, status := range map[module.Version]int{
+			{Path: helloV.Path, Version: "v1.9.0"}: 404, {Path: helloV.Path, Version: "main"}: 404,
+			{Path: helloV.Path}: 400, {Path: "example.com/../hello", Version: "v1.0.0"}: 400,
+		} {
+			if _, err := g.Open(ctx, reader, mv, artifact.Zip); StatusOf(err) != status {
+				t.Errorf("Open(%s) = %v, want status %d", mv, err, status)
 			}
-			c, err = g.Get(ctx, reader, cached)
-			wantContent(t, c, err, g.up.Artifact(mv, k))
 		}
-	}
-	c, err := g.Get(ctx, reader, artifact.Request{Op: artifact.OpList, Module: module.Version{Path: helloV.Path}})
-	wantContent(t, c, err, []byte("v1.0.0\n"))
-	for mv, status := range map[module.Version]int{
-		{Path: helloV.Path, Version: "v1.9.0"}: 404, {Path: helloV.Path, Version: "main"}: 404,
-		{Path: helloV.Path}: 400, {Path: "example.com/../hello", Version: "v1.0.0"}: 400,
-	} {
-		if _, err := g.Open(ctx, reader, mv, artifact.Zip); StatusOf(err) != status {
-			t.Errorf("Open(%s) = %v, want status %d", mv, err, status)
+		if n := ledger.Load(); n != 0 {
+			t.Errorf("the ledger has %d entries", n)
 		}
-	}
-	if n := ledger.Load(); n != 0 {
-		t.Errorf("the ledger has %d entries", n)
-	}
-	g.StopServing(artifact.ErrDamaged)
-	if _, err := g.Open(ctx, reader, helloV, artifact.Zip); !errors.Is(err, artifact.ErrDamaged) {
-		t.Errorf("Open after StopServing = %v", err)
-	}
+		g.StopServing(artifact.ErrDamaged)
+		if _, err := g.Open(ctx, reader, helloV, artifact.Zip); !errors.Is(err, artifact.ErrDamaged) {
+			t.Errorf("Open after StopServing = %v", err)
+		}
+	})
 }
 
 // Open gives each reader the same status and reason as HTTP, also for an artifact that is in
 // memory.
 func TestOpenAppliesTheGuard(t *testing.T) {
-	ruled := newRuled(t)
-	same := func(g *rig, mv module.Version, status int, edit ...func(*http.Request)) {
-		t.Helper()
-		c, err := g.Open(t.Context(), readerWith(edit...), mv, artifact.Zip)
-		var text string
-		if err != nil {
-			text = Reason(err)
-		} else {
-			wantContent(t, c, err, g.up.Artifact(mv, artifact.Zip))
+	synctest.Test(t, func(t *testing.T) {
+		ruled := newRuled(t)
+		same := func(g *rig, mv module.Version, status int, edit ...func(*http.Request)) {
+			t.Helper()
+			c, err := g.Open(t.Context(), readerWith(edit...), mv, artifact.Zip)
+			var text string
+			if err != nil {
+				text = Reason(err)
+			} else {
+				wantContent(t, c, err, g.up.Artifact(mv, artifact.Zip))
+			}
+			if StatusOf(err) != status {
+				t.Errorf("Open(%s) = %v, want status %d", mv, err, status)
+			}
+			g.want(artifact.Request{Op: artifact.OpArtifact, Module: mv, Kind: artifact.Zip}.Path(), status, text, edit...)
 		}
-		if StatusOf(err) != status {
-			t.Errorf("Open(%s) = %v, want status %d", mv, err, status)
-		}
-		g.want(artifact.Request{Op: artifact.OpArtifact, Module: mv, Kind: artifact.Zip}.Path(), status, text, edit...)
-	}
-	g, plansV := newDoors(t), module.Version{Path: "example.com/plans", Version: "v1.0.0"}
-	same(g, plansV, 200, as("acme"))
-	same(g, plansV, 401)
-	same(g, plansV, 403, as("other"))
-	same(g, module.Version{Path: "example.com/secret", Version: "v1.0.0"}, 403, as("acme"))
+		g, plansV := newDoors(t), module.Version{Path: "example.com/plans", Version: "v1.0.0"}
+		same(g, plansV, 200, as("acme"))
+		same(g, plansV, 401)
+		same(g, plansV, 403, as("other"))
+		same(g, module.Version{Path: "example.com/secret", Version: "v1.0.0"}, 403, as("acme"))
 
-	g = newRig(t, func(c *setup) { c.Access, c.RequireLogin = doors{}, true })
-	same(g, helloV, 401)
-	same(g, helloV, 200, as("acme"))
+		g = newRig(t, func(c *setup) { c.Access, c.RequireLogin = doors{}, true })
+		same(g, helloV, 401)
+		same(g, helloV, 200, as("acme"))
 
-	same(ruled.rig, helloV, 200)
-	ruled.apply("rules: [{deny: example.com}]")
-	same(ruled.rig, helloV, 403)
+		same(ruled.rig, helloV, 200)
+		ruled.apply("rules: [{deny: example.com}]")
+		same(ruled.rig, helloV, 403)
+	})
 }

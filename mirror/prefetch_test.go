@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -42,211 +43,219 @@ func modPath(name string) string { return "/example.com/" + name + "/@v/v1.0.0.m
 
 func modFile(mv module.Version) prefetch.File { return prefetch.File{Module: mv, Kind: artifact.Mod} }
 
-// await waits until the upstream has been asked for the go.mod files of names, and none of the
-// mirror's fetches runs.
-func (g *rig) await(names ...string) {
+// wantPrefetched checks that the upstream was asked once for the go.mod of each name.
+func (g *rig) wantPrefetched(names ...string) {
 	g.t.Helper()
 	for _, name := range names {
-		if err := g.up.Await(g.t.Context(), modPath(name), 1); err != nil {
-			g.t.Fatalf("%s was not looked ahead for: %v", name, err)
-		}
+		g.wantAsked(modPath(name), 1)
 	}
-	g.settle()
 }
 
-// settle waits until no prefetch runs.
-func (g *rig) settle() { g.Mirror.config.Prefetcher.Wait() }
-
 func TestLookAheadFollowsVersionSelection(t *testing.T) {
-	g := newRig(t)
-	g.graph("old 1.16: b", "b 1.16: c", "c: d", "d 1.21: x", "x:", "new 1.17: e", "e 1.16: f", "f:")
-	g.want(modPath("old"), 200, "")
-	g.await("b", "c", "d", "x") // below a go.mod older than go 1.17, nothing is pruned
-	g.want(modPath("new"), 200, "")
-	g.settle()
-	for _, name := range []string{"e", "f"} {
-		if n := g.up.Count(modPath(name)); n != 0 {
-			t.Errorf("%s was fetched %d times; the go command does not read it", name, n)
+	synctest.Test(t, func(t *testing.T) {
+		g := newRig(t)
+		g.graph("old 1.16: b", "b 1.16: c", "c: d", "d 1.21: x", "x:", "new 1.17: e", "e 1.16: f", "f:")
+		g.want(modPath("old"), 200, "")
+		g.wantPrefetched("b", "c", "d", "x") // below a go.mod older than go 1.17, nothing is pruned
+		g.want(modPath("new"), 200, "")
+		synctest.Wait()
+		for _, name := range []string{"e", "f"} {
+			if n := g.up.Count(modPath(name)); n != 0 {
+				t.Errorf("%s was fetched %d times; the go command does not read it", name, n)
+			}
 		}
-	}
-	g.want(modPath("b"), 200, "example.com/b")
-	g.want(modPath("c"), 200, "example.com/c")
-	g.await("e") // a client that loads a graph probably has it in its own go.mod
-	for _, name := range []string{"old", "b", "c", "d", "new"} {
-		if n := g.up.Count(modPath(name)); n != 1 {
-			t.Errorf("%s was fetched %d times, want once", name, n)
+		g.want(modPath("b"), 200, "example.com/b")
+		g.want(modPath("c"), 200, "example.com/c")
+		g.wantPrefetched("e") // a client that loads a graph probably has it in its own go.mod
+		for _, name := range []string{"old", "b", "c", "d", "new"} {
+			if n := g.up.Count(modPath(name)); n != 1 {
+				t.Errorf("%s was fetched %d times, want once", name, n)
+			}
 		}
-	}
-	for end, want := range map[string]float64{"fetched": 5, "useful": 2, "useless": 0, "failed": 0, "dropped": 0} {
-		if got := g.metric("look_ahead_total", end); got != want {
-			t.Errorf("look-aheads that were %s: %v, want %v", end, got, want)
+		for end, want := range map[string]float64{"fetched": 5, "useful": 2, "useless": 0, "failed": 0, "dropped": 0} {
+			if got := g.metric("look_ahead_total", end); got != want {
+				t.Errorf("look-aheads that were %s: %v, want %v", end, got, want)
+			}
 		}
-	}
+	})
 }
 
 func TestLookAheadNeverFetchesMoreThanGoMods(t *testing.T) {
-	g := newRig(t)
-	g.graph("old 1.16: b", "b 1.21:")
-	g.want(modPath("old"), 200, "")
-	g.await("b")
-	for _, r := range g.up.Requests() {
-		if strings.Contains(r.Path, "/b/") && !strings.HasSuffix(r.Path, ".mod") {
-			t.Errorf("looked ahead for %s", r.Path)
+	synctest.Test(t, func(t *testing.T) {
+		g := newRig(t)
+		g.graph("old 1.16: b", "b 1.21:")
+		g.want(modPath("old"), 200, "")
+		g.wantPrefetched("b")
+		for _, r := range g.up.Requests() {
+			if strings.Contains(r.Path, "/b/") && !strings.HasSuffix(r.Path, ".mod") {
+				t.Errorf("looked ahead for %s", r.Path)
+			}
 		}
-	}
+	})
 }
 
 // Infos are fetched ahead once a client walks the build list, and zips only once it asks for zips.
 func TestLookAheadFollowsTheClient(t *testing.T) {
-	g := newRig(t)
-	g.graph("a 1.21: b c d e f", "b 1.21:", "c 1.21:", "d 1.21:", "e 1.21:", "f 1.21:")
-	g.want(modPath("a"), 200, "")
-	path := func(name rune, ext string) string { return strings.TrimSuffix(modPath(string(name)), "mod") + ext }
-	for _, ext := range []string{"info", "zip"} {
-		for i, name := range "abcdef" {
-			g.settle()
-			if got, want := g.up.Count(path('f', ext)), i/3; got != want {
-				t.Errorf("after %d requests, the last %s was fetched %d times, want %d", i, ext, got, want)
+	synctest.Test(t, func(t *testing.T) {
+		g := newRig(t)
+		g.graph("a 1.21: b c d e f", "b 1.21:", "c 1.21:", "d 1.21:", "e 1.21:", "f 1.21:")
+		g.want(modPath("a"), 200, "")
+		path := func(name rune, ext string) string { return strings.TrimSuffix(modPath(string(name)), "mod") + ext }
+		for _, ext := range []string{"info", "zip"} {
+			for i, name := range "abcdef" {
+				synctest.Wait()
+				if got, want := g.up.Count(path('f', ext)), i/3; got != want {
+					t.Errorf("after %d requests, the last %s was fetched %d times, want %d", i, ext, got, want)
+				}
+				g.want(path(name, ext), 200, "")
 			}
-			g.want(path(name, ext), 200, "")
 		}
-	}
-	if fetched, useful := g.metric("look_ahead_total", "fetched"), g.metric("look_ahead_total", "useful"); fetched != 6 || useful != 6 {
-		t.Errorf("%v files were fetched ahead, %v were useful; want 6 and 6", fetched, useful)
-	}
+		if fetched, useful := g.metric("look_ahead_total", "fetched"), g.metric("look_ahead_total", "useful"); fetched != 6 || useful != 6 {
+			t.Errorf("%v files were fetched ahead, %v were useful; want 6 and 6", fetched, useful)
+		}
+	})
 }
 
 func TestLookAheadPassesTheGate(t *testing.T) {
-	g := newRig(t)
-	g.graph("old 1.16: bad gone")
-	bad := g.add("example.com/bad@v1.0.0\n-- go.mod --\nmodule example.com/bad\n-- x.go --\npackage x\n")
-	g.up.Tamper(bad, artifact.Mod, func(b []byte) []byte { return append(b, "\nrequire example.com/b v1.0.0\n"...) })
-	g.want(modPath("old"), 200, "")
-	g.await("bad")
-	if got := g.metric("look_ahead_total", "failed"); got != 2 {
-		t.Errorf("failed look-aheads: %v, want 2", got)
-	}
-	if n := g.up.Count(modPath("b")); n != 0 {
-		t.Errorf("a requirement of a refused go.mod was fetched %d times", n)
-	}
-	g.up.Heal()
-	g.want(modPath("bad"), 200, "module example.com/bad") // an error of a look-ahead is not remembered
+	synctest.Test(t, func(t *testing.T) {
+		g := newRig(t)
+		g.graph("old 1.16: bad gone")
+		bad := g.add("example.com/bad@v1.0.0\n-- go.mod --\nmodule example.com/bad\n-- x.go --\npackage x\n")
+		g.up.Tamper(bad, artifact.Mod, func(b []byte) []byte { return append(b, "\nrequire example.com/b v1.0.0\n"...) })
+		g.want(modPath("old"), 200, "")
+		g.wantAsked(modPath("bad"), 2) // once during the lookup, and again after the mismatch
+		if got := g.metric("look_ahead_total", "failed"); got != 2 {
+			t.Errorf("failed look-aheads: %v, want 2", got)
+		}
+		if n := g.up.Count(modPath("b")); n != 0 {
+			t.Errorf("a requirement of a refused go.mod was fetched %d times", n)
+		}
+		g.up.Heal()
+		g.want(modPath("bad"), 200, "module example.com/bad") // an error of a look-ahead is not remembered
+	})
 }
 
 func TestLookAheadKeepsPrivateNames(t *testing.T) {
-	g := newRig(t, func(c *setup) { c.Private = private.Refused("example.com/Secret") })
-	g.graph("old 1.16: Secret/b", "Secret/b 1.16:")
-	g.want(modPath("old"), 200, "")
-	g.settle()
-	for _, r := range g.up.Requests() {
-		if strings.Contains(strings.ToLower(r.Path), "secret") {
-			t.Errorf("the upstream was asked for %s", r.Path)
+	synctest.Test(t, func(t *testing.T) {
+		g := newRig(t, func(c *setup) { c.Private = private.Refused("example.com/Secret") })
+		g.graph("old 1.16: Secret/b", "Secret/b 1.16:")
+		g.want(modPath("old"), 200, "")
+		synctest.Wait()
+		for _, r := range g.up.Requests() {
+			if strings.Contains(strings.ToLower(r.Path), "secret") {
+				t.Errorf("the upstream was asked for %s", r.Path)
+			}
 		}
-	}
+	})
 }
 
 func TestLookAheadCanBeTurnedOff(t *testing.T) {
-	g := newRig(t, func(c *setup) { c.NoLookAhead = true })
-	g.graph("old 1.16: b", "b 1.21:")
-	g.want(modPath("old"), 200, "")
-	if g.settle(); g.up.Count(modPath("b")) != 0 {
-		t.Error("looked ahead although it is turned off")
-	}
+	synctest.Test(t, func(t *testing.T) {
+		g := newRig(t, func(c *setup) { c.NoLookAhead = true })
+		g.graph("old 1.16: b", "b 1.21:")
+		g.want(modPath("old"), 200, "")
+		if synctest.Wait(); g.up.Count(modPath("b")) != 0 {
+			t.Error("looked ahead although it is turned off")
+		}
+	})
 }
 
 // A client's fetch goes on at once while all prefetch slots are stalled.
 func TestLookAheadIsInNobodysWay(t *testing.T) {
-	g := newRig(t)
-	const aheadPlaces = 16 // as in package prefetch
-	var names []string
-	for i := range 3 * aheadPlaces {
-		names = append(names, fmt.Sprintf("slow%d", i))
-	}
-	for _, name := range names {
-		g.graph(name + " 1.21:")
-	}
-	g.graph("old 1.16: "+strings.Join(names, " "), "other 1.16:")
-	for _, m := range g.up.Versions() {
-		if strings.Contains(m.Path, "slow") && m.Path != "example.com/"+names[len(names)-1] {
-			g.up.Stall(m, artifact.Mod, -1)
+	synctest.Test(t, func(t *testing.T) {
+		g := newRig(t)
+		const aheadPlaces = 16 // as in package prefetch
+		var names []string
+		for i := range 3 * aheadPlaces {
+			names = append(names, fmt.Sprintf("slow%d", i))
 		}
-	}
-	g.want(modPath("old"), 200, "")
-	for _, name := range names[:aheadPlaces] {
-		if err := g.up.Await(t.Context(), modPath(name), 1); err != nil {
-			t.Fatal(err)
+		for _, name := range names {
+			g.graph(name + " 1.21:")
 		}
-	}
-	g.want(modPath("other"), 200, "")
-	last := names[len(names)-1] // its prefetch waits for a slot, but a client's request does not
-	g.want(modPath(last), 200, "example.com/"+last)
-	asked := 0
-	for _, name := range names {
-		asked += g.up.Count(modPath(name))
-	}
-	if asked != aheadPlaces+1 {
-		t.Errorf("%d were asked for at a time, want %d and the client's own", asked, aheadPlaces)
-	}
-	g.up.Release()
-	g.settle()
+		g.graph("old 1.16: "+strings.Join(names, " "), "other 1.16:")
+		for _, m := range g.up.Versions() {
+			if strings.Contains(m.Path, "slow") && m.Path != "example.com/"+names[len(names)-1] {
+				g.up.Stall(m, artifact.Mod, -1)
+			}
+		}
+		g.want(modPath("old"), 200, "")
+		g.wantPrefetched(names[:aheadPlaces]...)
+		g.want(modPath("other"), 200, "")
+		last := names[len(names)-1] // its prefetch waits for a slot, but a client's request does not
+		g.want(modPath(last), 200, "example.com/"+last)
+		asked := 0
+		for _, name := range names {
+			asked += g.up.Count(modPath(name))
+		}
+		if asked != aheadPlaces+1 {
+			t.Errorf("%d were asked for at a time, want %d and the client's own", asked, aheadPlaces)
+		}
+		g.up.Release()
+		synctest.Wait()
+	})
 }
 
 // A requirement that no request could name is not prefetched.
 func TestLookAheadAsksForPublicHostsOnly(t *testing.T) {
-	g := newRig(t)
-	g.add("example.com/old@v1.0.0\n-- go.mod --\nmodule example.com/old\n\nrequire 169.254.169.254/latest v1.0.0\nrequire 127.0.0.1/x v1.0.0\nrequire a.localhost/x v1.0.0\nrequire 0x7f.1/x v1.0.0\n-- x.go --\npackage x\n")
-	g.want(modPath("old"), 200, "")
-	g.settle()
-	for _, m := range g.sums.Asked() {
-		if m.Path != "example.com/old" {
-			t.Errorf("the checksum database was asked for %s", m)
+	synctest.Test(t, func(t *testing.T) {
+		g := newRig(t)
+		g.add("example.com/old@v1.0.0\n-- go.mod --\nmodule example.com/old\n\nrequire 169.254.169.254/latest v1.0.0\nrequire 127.0.0.1/x v1.0.0\nrequire a.localhost/x v1.0.0\nrequire 0x7f.1/x v1.0.0\n-- x.go --\npackage x\n")
+		g.want(modPath("old"), 200, "")
+		synctest.Wait()
+		for _, m := range g.sums.Asked() {
+			if m.Path != "example.com/old" {
+				t.Errorf("the checksum database was asked for %s", m)
+			}
 		}
-	}
+	})
 }
 
 // A go.mod that is held as a file is read and closed.
 func TestLookAheadClosesWhatIsHeld(t *testing.T) {
-	files := func() int {
-		list, err := os.ReadDir("/proc/self/fd")
-		if err != nil {
-			t.Skip("this system does not list open files")
+	synctest.Test(t, func(t *testing.T) {
+		files := func() int {
+			list, err := os.ReadDir("/proc/self/fd")
+			if err != nil {
+				t.Skip("this system does not list open files")
+			}
+			return len(list)
 		}
-		return len(list)
-	}
-	g := newRig(t)
-	g.graph("b 1.21:")
-	filler := "//" + strings.Repeat("x", artifact.MaxInline)
-	big := g.add("example.com/big@v1.0.0\n-- go.mod --\nmodule example.com/big\n\nrequire example.com/b v1.0.0\n\n" + filler + "\n-- x.go --\npackage x\n")
-	huge := g.add("example.com/huge@v1.0.0\n-- go.mod --\nmodule example.com/huge\n\n" + strings.Repeat(filler+"\n", 17) + "\n-- x.go --\npackage x\n")
-	g.want(modPath("huge"), 200, "")
-	g.want(modPath("big"), 200, "")
-	g.settle()
-	g.srv.CloseClientConnections()
-	before := files()
-	for range 20 {
-		for mv, parsed := range map[module.Version]bool{big: true, huge: false} {
-			goMod, outcome, err := g.fetcher.FetchAhead(fetch.PrefetchRequest{Module: mv, Kind: artifact.Mod})
-			if err != nil || outcome != artifact.OutcomeHit || bytes.Contains(goMod, []byte("module ")) != parsed {
-				t.Fatalf("%s: %d bytes, %v, %v", mv, len(goMod), outcome, err)
+		g := newRig(t)
+		g.graph("b 1.21:")
+		filler := "//" + strings.Repeat("x", artifact.MaxInline)
+		big := g.add("example.com/big@v1.0.0\n-- go.mod --\nmodule example.com/big\n\nrequire example.com/b v1.0.0\n\n" + filler + "\n-- x.go --\npackage x\n")
+		huge := g.add("example.com/huge@v1.0.0\n-- go.mod --\nmodule example.com/huge\n\n" + strings.Repeat(filler+"\n", 17) + "\n-- x.go --\npackage x\n")
+		g.want(modPath("huge"), 200, "")
+		g.want(modPath("big"), 200, "")
+		synctest.Wait()
+		before := files()
+		for range 20 {
+			for mv, parsed := range map[module.Version]bool{big: true, huge: false} {
+				goMod, outcome, err := g.fetcher.FetchAhead(fetch.PrefetchRequest{Module: mv, Kind: artifact.Mod})
+				if err != nil || outcome != artifact.OutcomeHit || bytes.Contains(goMod, []byte("module ")) != parsed {
+					t.Fatalf("%s: %d bytes, %v, %v", mv, len(goMod), outcome, err)
+				}
 			}
 		}
-	}
-	if n := files(); n > before+10 {
-		t.Errorf("%d files were open, %d are", before, n)
-	}
+		if n := files(); n > before {
+			t.Errorf("%d files were open, %d are", before, n)
+		}
 
+	})
 }
 
 // A private go.mod may require modules that only the client knows to be private, or that it
 // replaces.
 func TestLookAheadIgnoresPrivateGoMod(t *testing.T) {
-	g := newPrivateRig(t)
-	g.up.Add(secretV.Path + "@v1.9.0\n-- go.mod --\nmodule " + secretV.Path + "\n\nrequire example.com/unannounced v1.0.0\n")
-	g.want("/"+secretV.Path+"/@v/v1.9.0.mod", 200, "unannounced")
-	g.settle()
-	if n := g.up.Count(modPath("unannounced")) + g.sums.Count(); n > 0 {
-		t.Errorf("%d requests told its requirement to public servers", n)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		g := newPrivateRig(t)
+		g.up.Add(secretV.Path + "@v1.9.0\n-- go.mod --\nmodule " + secretV.Path + "\n\nrequire example.com/unannounced v1.0.0\n")
+		g.want("/"+secretV.Path+"/@v/v1.9.0.mod", 200, "unannounced")
+		synctest.Wait()
+		if n := g.up.Count(modPath("unannounced")) + g.sums.Count(); n > 0 {
+			t.Errorf("%d requests told its requirement to public servers", n)
+		}
+	})
 }
 
 // mayPrefetch reports whether mv is fetched ahead when a public go.mod requires it.
@@ -263,21 +272,23 @@ func (g *rig) mayPrefetch(mv module.Version) (fetched bool) {
 }
 
 func TestLookAheadDoesNotWaitForCommits(t *testing.T) {
-	c := newCluster(t, 1)
-	n := c.nodes[0]
-	n.graph("a 1.16: b", "b 1.16: c", "c:")
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1)
+		n := c.nodes[0]
+		n.graph("a 1.16: b", "b 1.16: c", "c:")
 
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	c.set(func() {
-		c.before = func(int, artifact.Publication) {
-			if err := c.up.Await(ctx, modPath("c"), 1); err != nil {
-				t.Errorf("the last go.mod was not fetched before the first commit: %v", err)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		c.set(func() {
+			c.before = func(int, artifact.Publication) {
+				if err := c.up.Await(ctx, modPath("c"), 1); err != nil {
+					t.Errorf("the last go.mod was not fetched before the first commit: %v", err)
+				}
 			}
-		}
+		})
+		n.want(modPath("a"), 200, "")
+		n.wantPrefetched("b", "c")
 	})
-	n.want(modPath("a"), 200, "")
-	n.Mirror.config.Prefetcher.Wait()
 }
 
 func TestLookAheadRecognizesCommands(t *testing.T) {
@@ -290,7 +301,7 @@ func TestLookAheadRecognizesCommands(t *testing.T) {
 		{"go build, next import", "a.zip a.mod b.zip", "b.mod c.mod"},
 		{"go build, at the end", "a.zip a.mod b.zip a.info", "b.info b.mod c.mod"},
 	} {
-		t.Run(tt.name, func(t *testing.T) {
+		runInBubble(t, tt.name, func(t *testing.T) {
 			g := newRig(t)
 			g.graph("a 1.21: b", "b 1.21: c", "c 1.21:")
 			path := func(file string) string { return "/example.com/" + file[:1] + "/@v/v1.0.0" + file[1:] }
@@ -300,7 +311,7 @@ func TestLookAheadRecognizesCommands(t *testing.T) {
 				} else {
 					g.want(path(file), 200, "")
 				}
-				g.settle()
+				synctest.Wait()
 			}
 
 			var got []string
@@ -332,7 +343,7 @@ func TestLookAheadFollowsImports(t *testing.T) {
 		{"a small build with fast commits", false, 0, "own1 own2 own3", ""},
 		{"a large build with fast commits", false, 0, "own1 own2 own3 own4", "built deep"},
 	} {
-		t.Run(tt.name, func(t *testing.T) {
+		runInBubble(t, tt.name, func(t *testing.T) {
 			g := newRig(t, func(c *setup) {
 				c.SlowCommits = func() bool { return tt.slowCommits }
 				c.Private = private.Refused("example.com/secret")
@@ -363,7 +374,7 @@ func TestLookAheadFollowsImports(t *testing.T) {
 			for name := range strings.FieldsSeq("app " + tt.requests) {
 				g.want(zipOf(name), 200, "")
 				g.want(modPath(name), 200, "")
-				g.settle()
+				synctest.Wait()
 			}
 
 			got := slices.DeleteFunc(strings.Fields(all), func(name string) bool { return g.up.Count(zipOf(name)) == 0 })
@@ -375,32 +386,34 @@ func TestLookAheadFollowsImports(t *testing.T) {
 }
 
 func TestHitRateCountsOnlyWhatWasStoredForClients(t *testing.T) {
-	g := newRig(t)
-	g.graph("a 1.16: b", "b 1.16:", "c:")
-	want := func(when string, total, hits, prefetched int64) {
-		t.Helper()
-		c, _ := g.Mirror.metrics.Take()
-		if c.Total() != total || c.Hits() != hits || c.Prefetched() != prefetched {
-			t.Errorf("%s: %d requests, %d hits, %d prefetched; want %d, %d, %d",
-				when, c.Total(), c.Hits(), c.Prefetched(), total, hits, prefetched)
+	synctest.Test(t, func(t *testing.T) {
+		g := newRig(t)
+		g.graph("a 1.16: b", "b 1.16:", "c:")
+		want := func(when string, total, hits, prefetched int64) {
+			t.Helper()
+			c, _ := g.Mirror.metrics.Take()
+			if c.Total() != total || c.Hits() != hits || c.Prefetched() != prefetched {
+				t.Errorf("%s: %d requests, %d hits, %d prefetched; want %d, %d, %d",
+					when, c.Total(), c.Hits(), c.Prefetched(), total, hits, prefetched)
+			}
 		}
-	}
-	request := func(name string, header http.Header) {
-		r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, modPath(name), nil)
-		r.Header = header
-		g.Mirror.ServeHTTP(httptest.NewRecorder(), r)
-	}
+		request := func(name string, header http.Header) {
+			r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, modPath(name), nil)
+			r.Header = header
+			g.Mirror.ServeHTTP(httptest.NewRecorder(), r)
+		}
 
-	request("a", http.Header{})
-	g.await("b")
-	request("b", http.Header{})
-	want("the first build", 2, 0, 1)
+		request("a", http.Header{})
+		g.wantPrefetched("b")
+		request("b", http.Header{})
+		want("the first build", 2, 0, 1)
 
-	request("b", http.Header{})
-	want("the second build", 1, 1, 0)
+		request("b", http.Header{})
+		want("the second build", 1, 1, 0)
 
-	for range 2 {
-		request("c", http.Header{TaggedHeader: {"true"}, "Range": {"bytes=0-9"}})
-	}
-	want("warm", 0, 0, 0)
+		for range 2 {
+			request("c", http.Header{TaggedHeader: {"true"}, "Range": {"bytes=0-9"}})
+		}
+		want("warm", 0, 0, 0)
+	})
 }

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -29,25 +30,21 @@ func TestPrivateFromTwoGitMirrors(t *testing.T) {
 
 	t.Parallel()
 	for wantAlarms, texts := range [][2]string{{"same", "same"}, {"first", "second"}} {
-		c := newPrivateCluster(t)
-		c.owner = func(_ module.Version, asker int) int { return asker }
+		var sources []fetch.Upstream
 		commits := map[string]string{}
-		for i, text := range texts {
+		for _, text := range texts {
 			h := gittest.New(t)
 			h.Create("team/secret", gittest.Commit{Files: map[string]string{"go.mod": "module " + secretV.Path + " // " + text, text + ".go": ""}, Tags: []string{"v1.0.0"}})
 			commits[text] = h.Git("team/secret", nil, "rev-parse", "main")
-			clones, err := git.Open(git.Config{Dir: t.TempDir(), Env: h.Env()})
-			if err != nil {
-				t.Fatal(err)
-			}
-			t.Cleanup(clones.Close)
-			source, err := upstream.OpenGit(upstream.Repositories{Match: "corp.example/team/*", URL: "file://" + h.Dir + "/{path}"}, clones, upstream.Config{})
-			if err != nil {
-				t.Fatal(err)
-			}
-			c.nodes[i].options = []func(*setup){served, func(cf *setup) { cf.Upstream = source }}
-			c.nodes[i].boot()
+			sources = append(sources, openGit(t, h))
 		}
+		c := newPrivateCluster(t, func(cf *setup) {
+			if len(sources) > 0 {
+				cf.Upstream, sources = sources[0], sources[1:]
+			}
+		})
+		c.owner = func(_ module.Version, asker int) int { return asker }
+
 		var once [3]sync.Once
 		meet := make(chan bool)
 		c.set(func() {
@@ -76,7 +73,7 @@ func TestPrivateFromTwoGitMirrors(t *testing.T) {
 			n.want(secretPath+"v1.0.0.info", 200, commits[winner])
 			n.want(secretPath+"v1.0.0.mod", 200, winner)
 			n.want(secretPath+"v1.0.0.zip", 200, winner+".go")
-			alarms += n.metric("verification_failures_total")
+			alarms += n.metricNow("verification_failures_total")
 		}
 		if int(alarms) != wantAlarms {
 			t.Errorf("%s: %v alarms, want %d", texts, alarms, wantAlarms)
@@ -84,29 +81,30 @@ func TestPrivateFromTwoGitMirrors(t *testing.T) {
 	}
 }
 
+// openGit returns a source for the modules corp.example/team/* from h.
+func openGit(t *testing.T, h *gittest.Host) fetch.Upstream {
+	clones, err := git.Open(git.Config{Dir: t.TempDir(), Env: h.Env()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(clones.Close)
+
+	repositories := upstream.Repositories{Match: "corp.example/team/*", URL: "file://" + h.Dir + "/{path}"}
+	source, err := upstream.OpenGit(repositories, clones, upstream.Config{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return source
+}
+
 // newGitCluster starts three mirrors with the modules corp.example/team/* from h. Node 0 has the
 // clones.
 func newGitCluster(t *testing.T, h *gittest.Host) *cluster {
-	c := newPrivateCluster(t)
-	c.owner = func(module.Version, int) int { return 0 }
 	entries, err := private.New(private.Entry{Match: "corp.example/team", Served: true, Anyone: true, Kind: private.FromGit})
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, n := range c.nodes {
-		clones, err := git.Open(git.Config{Dir: t.TempDir(), Env: h.Env()})
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(clones.Close)
-		source, err := upstream.OpenGit(upstream.Repositories{Match: "corp.example/team/*", URL: "file://" + h.Dir + "/{path}"}, clones, upstream.Config{})
-		if err != nil {
-			t.Fatal(err)
-		}
-		n.options = []func(*setup){func(cf *setup) { cf.Upstream, cf.Private, cf.StaleWait = source, entries, time.Minute }}
-		n.boot()
-	}
-	return c
+	return newCluster(t, 3, func(cf *setup) { cf.Upstream, cf.Private, cf.StaleWait = openGit(t, h), entries, time.Minute })
 }
 
 // If a version can have no zip, its other artifacts are still served, whichever node and artifact
@@ -172,11 +170,12 @@ func (s *agedSource) Latest(context.Context, string) ([]byte, error) {
 
 // The time of a list counts from when its source read the tags, and no older list is served.
 func TestAgeOfListFromGit(t *testing.T) {
-	t.Parallel()
-	g := newRig(t, func(c *setup) {
-		c.Private, _ = private.New(private.Entry{Match: "corp.example/team", Served: true, Anyone: true, Kind: private.FromGit})
-		c.Upstream, c.ListTTL, c.StaleWait = &agedSource{Upstream: c.Upstream, age: time.Hour}, time.Hour, time.Minute
+	synctest.Test(t, func(t *testing.T) {
+		g := newRig(t, func(c *setup) {
+			c.Private, _ = private.New(private.Entry{Match: "corp.example/team", Served: true, Anyone: true, Kind: private.FromGit})
+			c.Upstream, c.ListTTL, c.StaleWait = &agedSource{Upstream: c.Upstream, age: time.Hour}, time.Hour, time.Minute
+		})
+		g.want(secretPath+"list", 200, "v1.1.0")
+		g.want(secretPath+"list", 200, "v1.2.0")
 	})
-	g.want(secretPath+"list", 200, "v1.1.0")
-	g.want(secretPath+"list", 200, "v1.2.0")
 }

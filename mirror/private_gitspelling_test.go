@@ -8,8 +8,6 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/fetch"
-	"modmirror/mirror/upstream"
-	"modmirror/mirror/upstream/git"
 	"modmirror/mirror/upstream/git/gittest"
 )
 
@@ -22,16 +20,7 @@ func TestFetchTagWithOtherCapitals(t *testing.T) {
 	if err := os.Symlink("Secret", filepath.Join(h.Dir, "team", "secret")); err != nil {
 		t.Fatal(err)
 	}
-	clones, err := git.Open(git.Config{Dir: t.TempDir(), Env: h.Env()})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(clones.Close)
-	source, err := upstream.OpenGit(upstream.Repositories{Match: "corp.example/team/*", URL: "file://" + h.Dir + "/{path}"}, clones, upstream.Config{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	g := newRig(t, served, func(c *setup) { c.Upstream = source })
+	g := newRig(t, served, func(c *setup) { c.Upstream = openGit(t, h) })
 	im := fetch.NewImporter(g.fetcher, g.metrics.Answered)
 	if err := im.FetchTag(t.Context(), module.Version{Path: event, Version: "v1.0.0"}); err != nil {
 		t.Fatal(err)

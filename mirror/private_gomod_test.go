@@ -29,7 +29,7 @@ func TestPrivateHalfWrittenMod(t *testing.T) {
 		"written by the proxy":        {"", whole, false},
 		"ident in .gitattributes":     {whole + "// $Id: 1234 $\n", whole + "// $Id$\n", false},
 	} {
-		t.Run(name, func(t *testing.T) {
+		runInBubble(t, name, func(t *testing.T) {
 			g := newRig(t, served)
 			archive := secretV.String() + "\n-- secret.go --\npackage secret\n"
 			if tt.inZip != "" {

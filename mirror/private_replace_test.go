@@ -3,6 +3,7 @@ package mirror
 import (
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
@@ -25,7 +26,7 @@ func TestReplacedEntriesEndCachedAnswers(t *testing.T) {
 		"public":         nil,
 		"read by anyone": {{Match: "example.com/plans", Served: true, Anyone: true}},
 	} {
-		t.Run(name, func(t *testing.T) {
+		runInBubble(t, name, func(t *testing.T) {
 			list := new(private.List)
 			replaceEntries(t, list, before...)
 			g := newRig(t, func(c *setup) { c.Private, c.Access = list, doors{} })
@@ -48,36 +49,38 @@ func TestReplacedEntriesEndCachedAnswers(t *testing.T) {
 
 // A new entry has another source, so the old source's list and "not found" do not count.
 func TestReplacedEntriesAskAgain(t *testing.T) {
-	list := new(private.List)
-	g := newRig(t, func(c *setup) { c.Private, c.Access = list, doors{} })
-	g.want("/example.com/plans/@v/list", 404, "")
-	g.add(plans)
-	replaceEntries(t, list, plansForReaders)
-	g.want("/example.com/plans/@v/list", 200, "v1.0.0", as("acme"))
+	synctest.Test(t, func(t *testing.T) {
+		list := new(private.List)
+		g := newRig(t, func(c *setup) { c.Private, c.Access = list, doors{} })
+		g.want("/example.com/plans/@v/list", 404, "")
+		g.add(plans)
+		replaceEntries(t, list, plansForReaders)
+		g.want("/example.com/plans/@v/list", 200, "v1.0.0", as("acme"))
 
-	g.add(strings.Replace(plans, "v1.0.0", "v1.1.0", 1))
-	moved := plansForReaders
-	moved.Source = "another"
-	replaceEntries(t, list, moved)
-	g.want("/example.com/plans/@v/list", 200, "v1.1.0", as("acme"))
+		g.add(strings.Replace(plans, "v1.0.0", "v1.1.0", 1))
+		moved := plansForReaders
+		moved.Source = "another"
+		replaceEntries(t, list, moved)
+		g.want("/example.com/plans/@v/list", 200, "v1.1.0", as("acme"))
+	})
 }
 
 // A request that waits for its source is checked again, and the public version is not stored.
 func TestEntryArrivesDuringFetch(t *testing.T) {
-	list := new(private.List)
-	g := newRig(t, func(c *setup) { c.Private, c.Access, c.NoLookAhead = list, doors{}, true })
-	mv := g.add(plans)
-	g.up.Stall(mv, artifact.Zip, 1)
-	const zip = "/example.com/plans/@v/v1.0.0.zip"
-	done := make(chan answered)
-	go func() { done <- g.get(zip) }()
-	if err := g.up.Await(t.Context(), zip, 1); err != nil {
-		t.Fatal(err)
-	}
-	replaceEntries(t, list, plansForReaders)
-	g.up.Release()
-	if a := <-done; a.status != 401 {
-		t.Errorf("a client without a login got %d", a.status)
-	}
-	g.want("/cached-only"+zip, 404, "", as("acme"))
+	synctest.Test(t, func(t *testing.T) {
+		list := new(private.List)
+		g := newRig(t, func(c *setup) { c.Private, c.Access, c.NoLookAhead = list, doors{}, true })
+		mv := g.add(plans)
+		g.up.Stall(mv, artifact.Zip, 1)
+		const zip = "/example.com/plans/@v/v1.0.0.zip"
+		done := make(chan answered)
+		go func() { done <- g.get(zip) }()
+		g.wantAsked(zip, 1)
+		replaceEntries(t, list, plansForReaders)
+		g.up.Release()
+		if a := <-done; a.status != 401 {
+			t.Errorf("a client without a login got %d", a.status)
+		}
+		g.want("/cached-only"+zip, 404, "", as("acme"))
+	})
 }

@@ -5,6 +5,7 @@ import (
 	"io"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"golang.org/x/mod/module"
 
@@ -27,12 +28,14 @@ func (s *resolving) Fetch(ctx context.Context, m module.Version, k artifact.Kind
 
 // The info, go.mod and zip of a new private version come from one revision of the source.
 func TestPrivateIsResolvedOnce(t *testing.T) {
-	source := &resolving{}
-	g := newPrivateRig(t, func(c *setup) { source.Upstream, c.Upstream = c.Upstream, source })
-	for _, k := range kinds {
-		g.want(secretPath+"v1.0.0."+k.String(), 200, "")
-	}
-	if n := source.resolved.Load(); n != 1 {
-		t.Errorf("the version was resolved %d times", n)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		source := &resolving{}
+		g := newPrivateRig(t, func(c *setup) { source.Upstream, c.Upstream = c.Upstream, source })
+		for _, k := range kinds {
+			g.want(secretPath+"v1.0.0."+k.String(), 200, "")
+		}
+		if n := source.resolved.Load(); n != 1 {
+			t.Errorf("the version was resolved %d times", n)
+		}
+	})
 }

@@ -8,7 +8,6 @@ import (
 	"sync"
 	"syscall"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"modmirror/mirror/base/retry"
@@ -46,30 +45,28 @@ const (
 // runHealthTest runs a scenario with and without retries.
 func runHealthTest(t *testing.T, name, goproxy string, scenario func(*testing.T, *healthBench)) {
 	for _, window := range []time.Duration{0, retry.DefaultWindow} {
-		t.Run(fmt.Sprint(name, ", window ", window), func(t *testing.T) {
-			b := &healthBench{rig: newRig(t), window: window}
+		runInBubble(t, fmt.Sprint(name, ", window ", window), func(t *testing.T) {
+			b := &healthBench{rig: newSources(t), window: window}
 			b.release("lib", "v1.0.0")
 			b.release("lib", "v1.1.0")
 			b.release("new", "v1.0.0")
 
-			synctest.Test(t, func(t *testing.T) {
-				list, err := upstream.Parse(goproxy, upstream.Config{Transport: b, RetryFor: window})
-				if err != nil {
-					t.Fatal(err)
-				}
-				t.Cleanup(list.Close)
+			list, err := upstream.Parse(goproxy, upstream.Config{Transport: b, RetryFor: window})
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(list.Close)
 
-				b.bench = newBench(t, nil, fetchtest.NewMemIndex(), func(c *setup) {
-					c.Checksums, c.Upstream, c.Health, c.NoLookAhead = b.rig.sums, list, list.Health, true
-					c.Retry.Window = window
-					list.UseCatalog(c.Index)
-				})
-				b.wantStatus("/example.com/lib/@v/v1.0.0.mod", 200)
-				b.wantStatus("/example.com/lib/@v/v1.0.0.zip", 200)
-				b.want(libList, 200, libWhole)
-
-				scenario(t, b)
+			b.bench = newBench(t, nil, fetchtest.NewMemIndex(), func(c *setup) {
+				c.Checksums, c.Upstream, c.Health, c.NoLookAhead = b.rig.sums, list, list.Health, true
+				c.Retry.Window = window
+				list.UseCatalog(c.Index)
 			})
+			b.wantStatus("/example.com/lib/@v/v1.0.0.mod", 200)
+			b.wantStatus("/example.com/lib/@v/v1.0.0.zip", 200)
+			b.want(libList, 200, libWhole)
+
+			scenario(t, b)
 		})
 	}
 }
@@ -100,7 +97,10 @@ func (b *healthBench) RoundTrip(r *http.Request) (*http.Response, error) {
 			return &http.Response{StatusCode: f.status, Body: http.NoBody}, nil
 		}
 	}
-	return inProcess{b.rig.up}.RoundTrip(r)
+
+	w := httptest.NewRecorder()
+	b.rig.up.ServeHTTP(w, r)
+	return w.Result(), nil
 }
 
 func (b *healthBench) wantStatus(path string, want int) {

@@ -15,6 +15,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/fetch"
 	"modmirror/mirror/fetch/fetchtest"
+	"modmirror/mirror/mirrortest/memdir"
 	"modmirror/mirror/store"
 )
 
@@ -80,7 +81,7 @@ type bench struct {
 }
 
 func newBench(t *testing.T, up *lister, index *fetchtest.MemIndex, options ...func(*setup)) *bench {
-	store, err := store.Open(t.TempDir())
+	store, err := store.Open(memdir.New(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -139,19 +140,21 @@ const (
 // A version that is held shows up in a list at once, whether or not the upstream lists it. Its
 // go.mod alone is not enough.
 func TestListAfterPublish(t *testing.T) {
-	g := newRig(t)
-	g.add("example.com/hello@v1.1.0\n-- go.mod --\nmodule example.com/hello\n")
-	g.up.Unlist(module.Version{Path: "example.com/hello", Version: "v1.1.0"})
-	g.want(helloPath+"list", 200, "v1.0.0\n")
-	for _, tt := range [][2]string{{"info", "v1.0.0\n"}, {"mod", "v1.0.0\n"}, {"zip", "v1.0.0\nv1.1.0\n"}} {
-		g.want(helloPath+"v1.1.0."+tt[0], 200, "")
-		if a := g.want(helloPath+"list", 200, ""); a.body != tt[1] {
-			t.Errorf("list with the %s = %q, want %q", tt[0], a.body, tt[1])
+	synctest.Test(t, func(t *testing.T) {
+		g := newRig(t)
+		g.add("example.com/hello@v1.1.0\n-- go.mod --\nmodule example.com/hello\n")
+		g.up.Unlist(module.Version{Path: "example.com/hello", Version: "v1.1.0"})
+		g.want(helloPath+"list", 200, "v1.0.0\n")
+		for _, tt := range [][2]string{{"info", "v1.0.0\n"}, {"mod", "v1.0.0\n"}, {"zip", "v1.0.0\nv1.1.0\n"}} {
+			g.want(helloPath+"v1.1.0."+tt[0], 200, "")
+			if a := g.want(helloPath+"list", 200, ""); a.body != tt[1] {
+				t.Errorf("list with the %s = %q, want %q", tt[0], a.body, tt[1])
+			}
 		}
-	}
-	if n := g.up.Count(helloPath + "list"); n != 1 {
-		t.Errorf("upstream asked %d times", n)
-	}
+		if n := g.up.Count(helloPath + "list"); n != 1 {
+			t.Errorf("upstream asked %d times", n)
+		}
+	})
 }
 
 // Clients get an older answer if no refresh is possible: the queue is full, or the mirror shuts
@@ -168,42 +171,42 @@ func TestStaleWithoutRefresh(t *testing.T) {
 			return func() {}
 		},
 	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				b := newBench(t, &lister{}, fetchtest.NewMemIndex())
-				b.set("v1.0.0\n", `{"Version":"v1.0.0"}`, nil, 0)
-				for range 2 { // the second time, memory is empty
-					b.want(listOf, 200, "v1.0.0\n")
-					b.want(latestOf, 200, `{"Version":"v1.0.0"}`)
-					time.Sleep(5 * time.Minute)
-					undo := prevent(b)
-					b.want(listOf, 200, "v1.0.0\n")
-					b.want(latestOf, 200, `{"Version":"v1.0.0"}`)
-					b.want("/example.com/other/@v/list", 503, "")
-					undo()
-					b = newBench(t, b.up, b.index)
-				}
-			})
+		runInBubble(t, name, func(t *testing.T) {
+			b := newBench(t, &lister{}, fetchtest.NewMemIndex())
+			b.set("v1.0.0\n", `{"Version":"v1.0.0"}`, nil, 0)
+			for range 2 { // the second time, memory is empty
+				b.want(listOf, 200, "v1.0.0\n")
+				b.want(latestOf, 200, `{"Version":"v1.0.0"}`)
+				time.Sleep(5 * time.Minute)
+				undo := prevent(b)
+				b.want(listOf, 200, "v1.0.0\n")
+				b.want(latestOf, 200, `{"Version":"v1.0.0"}`)
+				b.want("/example.com/other/@v/list", 503, "")
+				undo()
+				b = newBench(t, b.up, b.index)
+			}
 		})
 	}
 }
 
 // The mirror and a client's cache together keep a 404 for a minute at most.
 func TestAbsentCached(t *testing.T) {
-	for ttl, want := range map[time.Duration]string{
-		time.Millisecond: "public, max-age=30", 30 * time.Second: "public, max-age=30", 45 * time.Second: "public, max-age=15",
-		45*time.Second + 1: "public, max-age=14", 59*time.Second + 1: "no-store", time.Hour: "no-store",
-	} {
-		b := newBench(t, &lister{}, fetchtest.NewMemIndex(), func(c *setup) { c.NegativeTTL = ttl })
-		b.set("", "", artifact.NotExist("x"), 0)
-		for _, path := range []string{listOf, "/example.com/m/@v/main.info"} {
-			w := httptest.NewRecorder()
-			b.ServeHTTP(w, httptest.NewRequest("GET", path, nil))
-			if got := w.Header().Get("Cache-Control"); w.Code != 404 || got != want {
-				t.Errorf("%s with %v = %d, Cache-Control %q, want %q", path, ttl, w.Code, got, want)
+	synctest.Test(t, func(t *testing.T) {
+		for ttl, want := range map[time.Duration]string{
+			time.Millisecond: "public, max-age=30", 30 * time.Second: "public, max-age=30", 45 * time.Second: "public, max-age=15",
+			45*time.Second + 1: "public, max-age=14", 59*time.Second + 1: "no-store", time.Hour: "no-store",
+		} {
+			b := newBench(t, &lister{}, fetchtest.NewMemIndex(), func(c *setup) { c.NegativeTTL = ttl })
+			b.set("", "", artifact.NotExist("x"), 0)
+			for _, path := range []string{listOf, "/example.com/m/@v/main.info"} {
+				w := httptest.NewRecorder()
+				b.ServeHTTP(w, httptest.NewRequest("GET", path, nil))
+				if got := w.Header().Get("Cache-Control"); w.Code != 404 || got != want {
+					t.Errorf("%s with %v = %d, Cache-Control %q, want %q", path, ttl, w.Code, got, want)
+				}
 			}
 		}
-	}
+	})
 }
 
 // brokenIndex is a catalog that cannot answer.
@@ -224,19 +227,21 @@ func (brokenIndex) Listing(context.Context, string) (artifact.Listing, error) {
 
 // A catalog that cannot answer is not an empty catalog.
 func TestBrokenIndex(t *testing.T) {
-	for _, offline := range []bool{false, true} {
-		g := newRig(t, func(c *setup) {
-			c.Index = brokenIndex{fetchtest.NewMemIndex()}
-			if offline {
-				c.Upstream = nil
-			}
-		})
-		for _, p := range []string{"v1.0.0.mod", "v1.0.0.zip", "list", "../@latest"} {
-			p = strings.Replace(helloPath+p, "@v/../", "", 1)
-			g.want("/cached-only"+p, 500, "internal error")
-			if offline || !strings.Contains(p, "latest") { // @latest needs no catalog while the upstream answers
-				g.want(p, 500, "internal error")
+	synctest.Test(t, func(t *testing.T) {
+		for _, offline := range []bool{false, true} {
+			g := newRig(t, func(c *setup) {
+				c.Index = brokenIndex{fetchtest.NewMemIndex()}
+				if offline {
+					c.Upstream = nil
+				}
+			})
+			for _, p := range []string{"v1.0.0.mod", "v1.0.0.zip", "list", "../@latest"} {
+				p = strings.Replace(helloPath+p, "@v/../", "", 1)
+				g.want("/cached-only"+p, 500, "internal error")
+				if offline || !strings.Contains(p, "latest") { // @latest needs no catalog while the upstream answers
+					g.want(p, 500, "internal error")
+				}
 			}
 		}
-	}
+	})
 }

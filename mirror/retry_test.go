@@ -52,31 +52,35 @@ func (f *flaky) Versions(ctx context.Context, path string) ([]byte, error) {
 }
 
 func TestPassingFaultFailsNoRequest(t *testing.T) {
-	var up flaky
-	g := newRig(t, retrying, up.wrap, func(c *setup) { c.NoLookAhead = true })
-	for _, file := range []string{"list", "v1.0.0.info", "v1.0.0.mod"} {
-		up.failures.Store(2)
-		g.want("/example.com/hello/@v/"+file, 200, "")
-	}
+	synctest.Test(t, func(t *testing.T) {
+		var up flaky
+		g := newRig(t, retrying, up.wrap, func(c *setup) { c.NoLookAhead = true })
+		for _, file := range []string{"list", "v1.0.0.info", "v1.0.0.mod"} {
+			up.failures.Store(2)
+			g.want("/example.com/hello/@v/"+file, 200, "")
+		}
 
-	up.failures.Store(2)
-	c, err := g.Open(t.Context(), new(http.Request), helloV, artifact.Zip)
-	if err != nil {
-		t.Fatal(err)
-	}
-	c.Close()
+		up.failures.Store(2)
+		c, err := g.Open(t.Context(), new(http.Request), helloV, artifact.Zip)
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.Close()
+	})
 }
 
 // The answer tells an edge or another mirror that it need not wait again.
 func TestLastingFaultHasItsAge(t *testing.T) {
-	var up flaky
-	g := newRig(t, up.wrap, func(c *setup) { c.Retry.Window = 100 * time.Millisecond })
-	up.failures.Store(1000)
+	synctest.Test(t, func(t *testing.T) {
+		var up flaky
+		g := newRig(t, up.wrap, func(c *setup) { c.Retry.Window = 100 * time.Millisecond })
+		up.failures.Store(1000)
 
-	a := g.want("/example.com/hello/@v/v1.0.0.zip", 503, "try again later")
-	if age := a.header.Get(retry.AgeHeader); age == "" || age == "0" {
-		t.Errorf("%s: %q", retry.AgeHeader, age)
-	}
+		a := g.want("/example.com/hello/@v/v1.0.0.zip", 503, "try again later")
+		if age := a.header.Get(retry.AgeHeader); age == "" || age == "0" {
+			t.Errorf("%s: %q", retry.AgeHeader, age)
+		}
+	})
 }
 
 func TestOneFailureHidesNoVersion(t *testing.T) {
@@ -118,63 +122,70 @@ func TestHangingRefreshDelaysOneClient(t *testing.T) {
 }
 
 func TestOneFailedDownloadHidesNoVersion(t *testing.T) {
-	g := newRig(t, retrying)
-	g.want("/example.com/hello/@v/v1.0.0.mod", 200, "")
-	g.want("/example.com/hello/@v/v1.0.0.zip", 200, "")
-	newer := g.add(strings.Replace(hello, "v1.0.0", "v1.1.0", 1))
+	synctest.Test(t, func(t *testing.T) {
+		g := newRig(t, retrying)
+		g.want("/example.com/hello/@v/v1.0.0.mod", 200, "")
+		g.want("/example.com/hello/@v/v1.0.0.zip", 200, "")
+		newer := g.add(strings.Replace(hello, "v1.0.0", "v1.1.0", 1))
 
-	zip := artifact.Request{Op: artifact.OpArtifact, Module: newer, Kind: artifact.Zip}
-	g.resolver.NoteFetch(zip, retry.Mark(artifact.ErrUnavailable))
-	g.want("/example.com/hello/@v/list", 200, "v1.1.0")
+		zip := artifact.Request{Op: artifact.OpArtifact, Module: newer, Kind: artifact.Zip}
+		g.resolver.NoteFetch(zip, retry.Mark(artifact.ErrUnavailable))
+		g.want("/example.com/hello/@v/list", 200, "v1.1.0")
+	})
 }
 
 // The bucket has the only copy, and the upstream has dropped the version.
 func TestPassingFaultOfTheBucket(t *testing.T) {
-	b := new(bucketRig)
-	g := newRig(t, b.option)
-	path, zip := b.moveZip(helloV, g)
-	g.up.Status("/", http.StatusNotFound, "")
-	g.start(b.option, retrying)
+	synctest.Test(t, func(t *testing.T) {
+		b := new(bucketRig)
+		g := newRig(t, b.option)
+		path, zip := b.moveZip(helloV, g)
+		g.up.Status("/", http.StatusNotFound, "")
+		g.start(b.option, retrying)
 
-	var faults flaky
-	faults.failures.Store(2)
-	b.SetFault(func(context.Context, buckettest.Op, string) error {
-		if faults.fault() != nil {
-			return artifact.ErrUnavailable
-		}
-		return nil
+		var faults flaky
+		faults.failures.Store(2)
+		b.SetFault(func(context.Context, buckettest.Op, string) error {
+			if faults.fault() != nil {
+				return artifact.ErrUnavailable
+			}
+			return nil
+		})
+		g.want(path, 200, string(zip))
 	})
-	g.want(path, 200, string(zip))
 }
 
 // The mirror must not ask for the list again, so another file shows whether the upstream is down.
 func TestOneRetryAfterHidesNoVersion(t *testing.T) {
-	for name, c := range map[string]struct {
-		prefix string
-		status int
-		whole  bool
-	}{
-		"503 for the list":   {"/example.com/hello/@v/list", 503, true},
-		"429 for the list":   {"/example.com/hello/@v/list", 429, true},
-		"503 for everything": {"/", 503, false},
-	} {
-		g := newRig(t)
-		g.want("/example.com/hello/@v/v1.0.0.mod", 200, "")
-		g.want("/example.com/hello/@v/v1.0.0.zip", 200, "")
-		g.add(strings.Replace(hello, "v1.0.0", "v1.1.0", 1))
-		list, err := upstream.Parse(g.up.URL(), upstream.Config{RetryFor: retry.DefaultWindow})
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(list.Close)
-		g.start(retrying, func(c *setup) { c.Upstream, c.ListTTL, c.NoLookAhead = list, time.Nanosecond, true })
-		g.want("/example.com/hello/@v/list", 200, "v1.1.0")
+	synctest.Test(t, func(t *testing.T) {
+		for name, c := range map[string]struct {
+			prefix string
+			status int
+			whole  bool
+		}{
+			"503 for the list":   {"/example.com/hello/@v/list", 503, true},
+			"429 for the list":   {"/example.com/hello/@v/list", 429, true},
+			"503 for everything": {"/", 503, false},
+		} {
+			g := newRig(t)
+			g.want("/example.com/hello/@v/v1.0.0.mod", 200, "")
+			g.want("/example.com/hello/@v/v1.0.0.zip", 200, "")
+			g.add(strings.Replace(hello, "v1.0.0", "v1.1.0", 1))
+			list, err := upstream.Parse(g.up.URL(), upstream.Config{RetryFor: retry.DefaultWindow, Transport: g.net.transport})
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(list.Close)
+			g.start(retrying, func(c *setup) { c.Upstream, c.ListTTL, c.NoLookAhead = list, time.Nanosecond, true })
+			g.want("/example.com/hello/@v/list", 200, "v1.1.0")
 
-		g.up.Status(c.prefix, c.status, "", "Retry-After", "20")
-		for range 2 {
-			if a := g.want("/example.com/hello/@v/list", 200, ""); strings.Contains(a.body, "v1.1.0") != c.whole {
-				t.Errorf("%s: the list is %q", name, a.body)
+			g.up.Status(c.prefix, c.status, "", "Retry-After", "20")
+			for range 2 {
+				time.Sleep(time.Millisecond) // the list expires
+				if a := g.want("/example.com/hello/@v/list", 200, ""); strings.Contains(a.body, "v1.1.0") != c.whole {
+					t.Errorf("%s: the list is %q", name, a.body)
+				}
 			}
 		}
-	}
+	})
 }

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 
 	"golang.org/x/mod/module"
 
@@ -64,26 +65,28 @@ func noHotCache(c *setup) { c.HotBytes = 1 }
 func withoutUpstream(c *setup) { c.Upstream = nil }
 
 func TestBucketOneGetForAllClients(t *testing.T) {
-	for _, mv := range []module.Version{helloV, secretV} {
-		b := new(bucketRig)
-		g := newPrivateRig(t, b.option)
-		path, zip := b.moveZip(mv, g)
-		g.start(served, b.option, withoutUpstream)
-		var clients sync.WaitGroup
-		for range 64 {
-			clients.Go(func() {
-				if a := g.get(path); a.status != 200 || a.body != string(zip) {
-					t.Errorf("GET %s = %d %q", path, a.status, a.body)
-				}
-			})
+	synctest.Test(t, func(t *testing.T) {
+		for _, mv := range []module.Version{helloV, secretV} {
+			b := new(bucketRig)
+			g := newPrivateRig(t, b.option)
+			path, zip := b.moveZip(mv, g)
+			g.start(served, b.option, withoutUpstream)
+			var clients sync.WaitGroup
+			for range 64 {
+				clients.Go(func() {
+					if a := g.get(path); a.status != 200 || a.body != string(zip) {
+						t.Errorf("GET %s = %d %q", path, a.status, a.body)
+					}
+				})
+			}
+			clients.Wait()
+			if n := b.Requests(); n != 1 {
+				t.Errorf("%s: %d requests to the bucket, want 1", mv, n)
+			}
+			b.Fail(buckettest.ErrDown)
+			g.want(path, 200, string(zip))
 		}
-		clients.Wait()
-		if n := b.Requests(); n != 1 {
-			t.Errorf("%s: %d requests to the bucket, want 1", mv, n)
-		}
-		b.Fail(buckettest.ErrDown)
-		g.want(path, 200, string(zip))
-	}
+	})
 }
 
 // A fault of the bucket falls through to the upstream. Without one, it is 503.
@@ -99,7 +102,7 @@ func TestBucketFaults(t *testing.T) {
 		{"another size", func(b *bucketRig, object string) { b.Set(object, []byte("PK")) }, true},
 		{"lost", func(b *bucketRig, object string) { b.Set(object, nil) }, true},
 	} {
-		t.Run(tt.name, func(t *testing.T) {
+		runInBubble(t, tt.name, func(t *testing.T) {
 			b := new(bucketRig)
 			g := newRig(t, b.option)
 			path, zip := b.moveZip(helloV, g)
@@ -131,49 +134,53 @@ func (p farPeers) Fetch(ctx context.Context, w artifact.Want, accept func(io.Rea
 }
 
 func TestBucketOrderOfSources(t *testing.T) {
-	b := new(bucketRig)
-	c := newCluster(t, 2, b.option, noHotCache)
-	n := c.nodes[1]
-	n.goOffline()
-	check := func(source string, requests int, peerBytes bool) {
-		t.Helper()
-		b.moveZip(helloV, c.nodes[0].rig)
-		c.nodes[0].want(helloPath+"v1.0.0.zip", 200, "PK")
-		path, zip := b.moveZip(helloV, n.rig)
-		if source == "another zone" {
-			b.Fail(buckettest.ErrOtherBytes)
+	synctest.Test(t, func(t *testing.T) {
+		b := new(bucketRig)
+		c := newCluster(t, 2, b.option, noHotCache)
+		n := c.nodes[1]
+		n.goOffline()
+		check := func(source string, requests int, peerBytes bool) {
+			t.Helper()
+			b.moveZip(helloV, c.nodes[0].rig)
+			c.nodes[0].want(helloPath+"v1.0.0.zip", 200, "PK")
+			path, zip := b.moveZip(helloV, n.rig)
+			if source == "another zone" {
+				b.Fail(buckettest.ErrOtherBytes)
+			}
+			asked, pulled := b.Requests(), n.metric("peer_bytes_total")
+			n.want(path, 200, string(zip))
+			if asked, pulled = b.Requests()-asked, n.metric("peer_bytes_total")-pulled; asked != requests || pulled > 0 != peerBytes {
+				t.Errorf("from %s: %d requests to the bucket, and %v bytes from peers", source, asked, pulled)
+			}
 		}
-		asked, pulled := b.Requests(), n.metric("peer_bytes_total")
-		n.want(path, 200, string(zip))
-		if asked, pulled = b.Requests()-asked, n.metric("peer_bytes_total")-pulled; asked != requests || pulled > 0 != peerBytes {
-			t.Errorf("from %s: %d requests to the bucket, and %v bytes from peers", source, asked, pulled)
-		}
-	}
-	check("this zone", 0, true)
-	n.options = append(n.options, func(c *setup) { c.Peers = farPeers{c.Peers} })
-	n.boot()
-	check("the bucket", 1, false)
-	check("another zone", 1, true)
+		check("this zone", 0, true)
+		n.options = append(n.options, func(c *setup) { c.Peers = farPeers{c.Peers} })
+		n.boot()
+		check("the bucket", 1, false)
+		check("another zone", 1, true)
+	})
 }
 
 func TestBucketFillsTheSyncerAndABackup(t *testing.T) {
-	b := new(bucketRig)
-	c := newCluster(t, 1, b.option)
-	n := c.nodes[0]
-	_, zip := b.moveZip(helloV, n.rig)
-	ref := artifact.RefOf(zip)
-	n.goOffline()
+	synctest.Test(t, func(t *testing.T) {
+		b := new(bucketRig)
+		c := newCluster(t, 1, b.option)
+		n := c.nodes[0]
+		_, zip := b.moveZip(helloV, n.rig)
+		ref := artifact.RefOf(zip)
+		n.goOffline()
 
-	f, err := n.OpenInBucket(t.Context(), ref)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer f.Close()
-	sent, err := io.ReadAll(f)
-	if err != nil || !bytes.Equal(sent, zip) || n.store.Has(ref) {
-		t.Errorf("OpenInBucket: %v, %d bytes, stored: %v", err, len(sent), n.store.Has(ref))
-	}
+		f, err := n.OpenInBucket(t.Context(), ref)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer f.Close()
+		sent, err := io.ReadAll(f)
+		if err != nil || !bytes.Equal(sent, zip) || n.store.Has(ref) {
+			t.Errorf("OpenInBucket: %v, %d bytes, stored: %v", err, len(sent), n.store.Has(ref))
+		}
 
-	defer n.follow()()
-	n.until(func(p upkeep.Progress) bool { return p.Watermark > 0 && p.Missing == 0 && n.store.Has(ref) })
+		defer n.follow()()
+		n.wantProgress(func(p upkeep.Progress) bool { return p.Watermark > 0 && p.Missing == 0 && n.store.Has(ref) })
+	})
 }

@@ -13,6 +13,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"modmirror/mirror/artifact"
@@ -89,35 +90,39 @@ func (n *node) whole(refs []artifact.Ref) {
 
 // A node that lacks many zips gets them in few requests, and serves them.
 func TestBulk(t *testing.T) {
-	c, net, refs := newBulkCluster(t, 40)
-	n := c.nodes[2]
-	stop := n.follow()
-	n.until(func(p upkeep.Progress) bool { return p.Watermark == 40 && p.Missing == 0 })
-	if net.asked == 0 || net.asked > 3 || c.fetches(2, 0)+c.fetches(2, 1) > 0 {
-		t.Errorf("%d requests in bulk, %d others", net.asked, c.fetches(2, 0)+c.fetches(2, 1))
-	}
-	n.whole(refs)
-	n.want("/example.com/m39/@v/v1.0.0.zip", 200, "PK")
-	f, err := n.OpenBlob(t.Context(), refs[38])
-	if err != nil {
-		t.Fatal(err)
-	}
-	f.Close()
-	stop()
-	if got := n.cursor(); got != `{"next":40}` {
-		t.Errorf("%s: %s", cursorFile, got)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		c, net, refs := newBulkCluster(t, 40)
+		n := c.nodes[2]
+		stop := n.follow()
+		n.wantProgress(func(p upkeep.Progress) bool { return p.Watermark == 40 && p.Missing == 0 })
+		if net.asked == 0 || net.asked > 3 || c.fetches(2, 0)+c.fetches(2, 1) > 0 {
+			t.Errorf("%d requests in bulk, %d others", net.asked, c.fetches(2, 0)+c.fetches(2, 1))
+		}
+		n.whole(refs)
+		n.want("/example.com/m39/@v/v1.0.0.zip", 200, "PK")
+		f, err := n.OpenBlob(t.Context(), refs[38])
+		if err != nil {
+			t.Fatal(err)
+		}
+		f.Close()
+		stop()
+		if got := n.cursor(); got != `{"next":40}` {
+			t.Errorf("%s: %s", cursorFile, got)
+		}
+	})
 }
 
 // Few blobs are pulled one by one.
 func TestBulkIsForMuch(t *testing.T) {
-	c, net, refs := newBulkCluster(t, bulkLeast-1)
-	n := c.nodes[2]
-	defer n.follow()()
-	n.until(func(p upkeep.Progress) bool { return p.Watermark == int64(len(refs)) })
-	if net.asked != 0 {
-		t.Errorf("%d requests in bulk", net.asked)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		c, net, refs := newBulkCluster(t, bulkLeast-1)
+		n := c.nodes[2]
+		defer n.follow()()
+		n.wantProgress(func(p upkeep.Progress) bool { return p.Watermark == int64(len(refs)) })
+		if net.asked != 0 {
+			t.Errorf("%d requests in bulk", net.asked)
+		}
+	})
 }
 
 // lie stores a zip that does not match its record on the first two nodes, and commits it.
@@ -157,65 +162,69 @@ func (c *cluster) lie() artifact.Manifest {
 // A committed zip whose go.sum hash differs from the record raises an alarm. It is quarantined,
 // counts as missing, and is never served.
 func TestBulkLieOfTheCluster(t *testing.T) {
-	c, _, refs := newBulkCluster(t, 20)
-	n := c.nodes[2]
-	n.goOffline()
-	man := c.lie()
-	defer n.follow()()
-	n.until(func(p upkeep.Progress) bool { return p.Looked == 21 && p.Missing == 1 && p.Watermark == 20 })
-	if got := n.alarms(); got != 1 {
-		t.Errorf("%v alarms", got)
-	}
-	q, err := n.store.Quarantined()
-	if err != nil || len(q) != 1 || q[0].Digest != man.Zip.Digest.String() || !strings.Contains(q[0].Reason, "example.com/lie@v1.0.0") {
-		t.Errorf("in quarantine: %+v, %v", q, err)
-	}
-	n.want("/example.com/lie/@v/v1.0.0.zip", 403, "the cluster has committed")
-	if n.store.Has(man.Zip) {
-		t.Error("the lie is among the blobs")
-	}
-	n.whole(refs)
+	synctest.Test(t, func(t *testing.T) {
+		c, _, refs := newBulkCluster(t, 20)
+		n := c.nodes[2]
+		n.goOffline()
+		man := c.lie()
+		defer n.follow()()
+		n.wantProgress(func(p upkeep.Progress) bool { return p.Looked == 21 && p.Missing == 1 && p.Watermark == 20 })
+		if got := n.alarms(); got != 1 {
+			t.Errorf("%v alarms", got)
+		}
+		q, err := n.store.Quarantined()
+		if err != nil || len(q) != 1 || q[0].Digest != man.Zip.Digest.String() || !strings.Contains(q[0].Reason, "example.com/lie@v1.0.0") {
+			t.Errorf("in quarantine: %+v, %v", q, err)
+		}
+		n.want("/example.com/lie/@v/v1.0.0.zip", 403, "the cluster has committed")
+		if n.store.Has(man.Zip) {
+			t.Error("the lie is among the blobs")
+		}
+		n.whole(refs)
+	})
 }
 
 // A node does not serve a zip from a bulk pull that differs from its record, even if all peers
 // have it.
 func TestBulkOfWhatNoRecordHas(t *testing.T) {
-	c, _, _ := newBulkCluster(t, 20)
-	n := c.nodes[2]
-	n.goOffline()
-	man := c.lie()
-	defer n.follow()()
-	n.until(func(p upkeep.Progress) bool { return p.Looked == 21 && p.Watermark >= 20 })
-	if a := n.get("/example.com/lie/@v/v1.0.0.zip"); a.status == 200 {
-		t.Errorf("the lie is served: %v", a)
-	}
-	if n.store.Has(man.Zip) {
-		t.Error("the lie is among the blobs")
-	}
+	synctest.Test(t, func(t *testing.T) {
+		c, _, _ := newBulkCluster(t, 20)
+		n := c.nodes[2]
+		n.goOffline()
+		man := c.lie()
+		defer n.follow()()
+		n.wantProgress(func(p upkeep.Progress) bool { return p.Looked == 21 && p.Watermark >= 20 })
+		if a := n.get("/example.com/lie/@v/v1.0.0.zip"); a.status == 200 {
+			t.Errorf("the lie is served: %v", a)
+		}
+		if n.store.Has(man.Zip) {
+			t.Error("the lie is among the blobs")
+		}
+	})
 }
 
 // A verified blob that cannot be made durable counts as missing.
 func TestBulkIsHeldOnceDurable(t *testing.T) {
-	c, _, refs := newBulkCluster(t, 20)
-	n := c.nodes[2]
-	received := make(chan struct{})
-	fail := sync.OnceFunc(func() {
-		_ = n.store.Fault("test", errors.New("broken"))
-		close(received)
-	})
-	step := n.step
-	n.step = func(s string) {
-		step(s)
-		if s == "received" {
-			fail()
+	synctest.Test(t, func(t *testing.T) {
+		c, _, refs := newBulkCluster(t, 20)
+		n := c.nodes[2]
+		fail := sync.OnceFunc(func() { _ = n.store.Fault("test", errors.New("broken")) })
+		n.step = func(s string) {
+			if s == "received" {
+				fail()
+			}
 		}
-	}
-	stop := n.follow()
-	<-received
-	stop()
-	if p := n.Progress(); p.Missing != len(refs) || p.Watermark != 0 {
-		t.Errorf("Progress = %+v, want %d missing", p, len(refs))
-	}
+		stop := n.follow()
+		synctest.Wait()
+		stop()
+
+		if n.store.Err() == nil {
+			t.Fatal("the node has received no blob")
+		}
+		if p := n.Progress(); p.Missing != len(refs) || p.Watermark != 0 {
+			t.Errorf("Progress = %+v, want %d missing", p, len(refs))
+		}
+	})
 }
 
 // parts splits an answer that has all of refs.
@@ -265,12 +274,12 @@ func TestBulkLiesOfAPeer(t *testing.T) {
 		{"that it has nothing", func(refs []artifact.Ref, b []byte) []byte { return make([]byte, len(refs)) }, false},
 		{"not now", func(refs []artifact.Ref, b []byte) []byte { return bytes.Repeat([]byte{artifact.BulkLater}, len(refs)) }, false},
 	} {
-		t.Run(test.name, func(t *testing.T) {
+		runInBubble(t, test.name, func(t *testing.T) {
 			c, net, refs := newBulkCluster(t, 24)
 			net.tamper = test.tamper
 			n := c.nodes[2]
 			defer n.follow()()
-			n.until(func(p upkeep.Progress) bool { return p.Watermark == 24 && p.Missing == 0 })
+			n.wantProgress(func(p upkeep.Progress) bool { return p.Watermark == 24 && p.Missing == 0 })
 			n.whole(refs)
 			if got := n.metric("verification_failures_total", "peer"); (got > 0) != test.alarms {
 				t.Errorf("%v alarms", got)
@@ -281,44 +290,46 @@ func TestBulkLiesOfAPeer(t *testing.T) {
 
 // Peers of an earlier release are asked for one blob at a time.
 func TestBulkOfAnEarlierVersion(t *testing.T) {
-	c, net, refs := newBulkCluster(t, 40)
-	net.unknown = true
-	n := c.nodes[2]
-	defer n.follow()()
-	n.until(func(p upkeep.Progress) bool { return p.Watermark == 40 && p.Missing == 0 })
-	n.whole(refs)
-	if got := c.fetches(2, 0) + c.fetches(2, 1); got != 40 || net.asked > 2 {
-		t.Errorf("%d pulls, and %d requests in bulk", got, net.asked)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		c, net, refs := newBulkCluster(t, 40)
+		net.unknown = true
+		n := c.nodes[2]
+		defer n.follow()()
+		n.wantProgress(func(p upkeep.Progress) bool { return p.Watermark == 40 && p.Missing == 0 })
+		n.whole(refs)
+		if got := c.fetches(2, 0) + c.fetches(2, 1); got != 40 || net.asked > 2 {
+			t.Errorf("%d pulls, and %d requests in bulk", got, net.asked)
+		}
+	})
 }
 
 // Pulls in bulk keep to the limit.
 func TestBulkKeepsToTheLimit(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes seconds")
-	}
+	synctest.Test(t, func(t *testing.T) {
+		c, _, _ := newBulkCluster(t, 0, func(cf *setup) { cf.PullLimit = 1 << 20 })
+		c.set(func() { c.down[2] = true })
+		r := rand.NewChaCha8([32]byte{1})
+		total := 0
+		for i := range bulkLeast {
+			noise := make([]byte, 96<<10)
+			_, _ = r.Read(noise) // never fails
+			mv := c.up.Add(fmt.Sprintf("example.com/n%d@v1.0.0\n-- go.mod --\nmodule example.com/n%d\n-- a.go --\n%x\n", i, i, noise))
+			zip, mod := c.up.Sums(mv)
+			c.sums.Set(mv, zip, mod)
+			c.nodes[0].want("/"+mv.Path+"/@v/v1.0.0.zip", 200, "PK")
+			total += len(c.up.Artifact(mv, artifact.Zip))
+		}
+		c.set(func() { c.down[2] = false })
+		n := c.nodes[2]
+		defer n.follow()()
 
-	c, _, _ := newBulkCluster(t, 0, func(cf *setup) { cf.PullLimit = 1 << 20 })
-	c.set(func() { c.down[2] = true })
-	r := rand.NewChaCha8([32]byte{1})
-	total := 0
-	for i := range bulkLeast {
-		noise := make([]byte, 96<<10)
-		_, _ = r.Read(noise) // never fails
-		mv := c.up.Add(fmt.Sprintf("example.com/n%d@v1.0.0\n-- go.mod --\nmodule example.com/n%d\n-- a.go --\n%x\n", i, i, noise))
-		zip, mod := c.up.Sums(mv)
-		c.sums.Set(mv, zip, mod)
-		c.nodes[0].want("/"+mv.Path+"/@v/v1.0.0.zip", 200, "PK")
-		total += len(c.up.Artifact(mv, artifact.Zip))
-	}
-	c.set(func() { c.down[2] = false })
-	n := c.nodes[2]
-	begin := time.Now()
-	defer n.follow()()
-	n.until(func(p upkeep.Progress) bool { return p.Watermark == int64(bulkLeast) })
-	if took, least := time.Since(begin), time.Duration(float64(total-(1<<20))/(1<<20)*float64(time.Second)); took < least {
-		t.Errorf("%d bytes took %v at 1 MiB a second, want %v at least", total, took, least)
-	}
+		// The first MiB is the limiter's burst.
+		due := time.Duration(total-1<<20) * time.Second / (1 << 20)
+		time.Sleep(due - time.Millisecond)
+		n.wantProgress(func(p upkeep.Progress) bool { return p.Watermark < bulkLeast })
+		time.Sleep(2 * time.Millisecond)
+		n.wantProgress(func(p upkeep.Progress) bool { return p.Watermark == bulkLeast })
+	})
 }
 
 // hold blocks one read of the disk after it was armed.
@@ -353,24 +364,26 @@ func (f heldFile) ReadAt(p []byte, off int64) (int, error) {
 
 // A refill leaves one slot for zip checks to clients.
 func TestRefillLeavesChecksToClients(t *testing.T) {
-	h := &hold{begun: make(chan struct{}), over: make(chan struct{})}
-	c, _, _ := newBulkCluster(t, 20, func(cf *setup) {
-		cf.MaxChecks, cf.ClientWait = 2, 20*time.Second
-		on, err := store.OpenOn(cf.Store.Dir(), func(root *os.Root) disk.Disk { return heldDisk{disk.New(root), h} })
+	synctest.Test(t, func(t *testing.T) {
+		h := &hold{begun: make(chan struct{}), over: make(chan struct{})}
+		c, _, _ := newBulkCluster(t, 20, func(cf *setup) {
+			cf.MaxChecks, cf.ClientWait = 2, 20*time.Second
+			on, err := store.OpenOn(cf.Store.Dir(), func(root *os.Root) disk.Disk { return heldDisk{disk.New(root), h} })
+			if err != nil {
+				t.Fatal(err)
+			}
+			cf.Store = on
+		})
+		n := c.nodes[2]
+		leave, err := n.parts.Flights.Checks.Take(fairshare.For(t.Context(), "refill")) // takes a slot as another bulk pull would
 		if err != nil {
 			t.Fatal(err)
 		}
-		cf.Store = on
+		defer leave()
+		h.armed.Store(true)
+		defer n.follow()()
+		defer close(h.over)
+		<-h.begun
+		n.want(zipPath, 200, "PK")
 	})
-	n := c.nodes[2]
-	leave, err := n.parts.Flights.Checks.Take(fairshare.For(t.Context(), "refill")) // takes a slot as another bulk pull would
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer leave()
-	h.armed.Store(true)
-	defer n.follow()()
-	defer close(h.over)
-	<-h.begun
-	n.want(zipPath, 200, "PK")
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/fetch/fetchtest"
@@ -20,70 +21,75 @@ func wantZip(n *node) artifact.Want {
 
 // A relay pulls a blob once for all peers that ask, also if they ask again.
 func TestRelay(t *testing.T) {
-	c := newCluster(t, 3)
-	n := c.nodes[2]
-	c.nodes[0].want(zipPath, 200, "PK")
-	n.lose(n.zipRef())
-	w := wantZip(n)
-	stall := make(chan struct{})
-	c.set(func() { c.tamper = func(_ int, body io.Reader) io.Reader { <-stall; return body } })
-	gone, cancel := context.WithCancel(t.Context())
-	cancel()
-	if err := n.Relay(gone, w); !errors.Is(err, context.Canceled) {
-		t.Fatalf("whoever asks is gone: %v", err)
-	}
-	done := make(chan error, 2)
-	for range 2 {
-		go func() { done <- n.Relay(t.Context(), w) }()
-	}
-	close(stall)
-	if err := errors.Join(<-done, <-done); err != nil {
-		t.Fatal(err)
-	}
-	if err := n.store.Durable(w.Ref); err != nil {
-		t.Error(err)
-	}
-	if err := n.Relay(t.Context(), w); err != nil {
-		t.Errorf("what is here: %v", err)
-	}
-	got := 0
-	c.set(func() {
-		for _, f := range c.fetched {
-			if strings.HasPrefix(f, "2<") {
-				got++
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		n := c.nodes[2]
+		c.nodes[0].want(zipPath, 200, "PK")
+		n.lose(n.zipRef())
+		w := wantZip(n)
+		stall := make(chan struct{})
+		c.set(func() { c.tamper = func(_ int, body io.Reader) io.Reader { <-stall; return body } })
+		gone, cancel := context.WithCancel(t.Context())
+		cancel()
+		if err := n.Relay(gone, w); !errors.Is(err, context.Canceled) {
+			t.Fatalf("whoever asks is gone: %v", err)
+		}
+		done := make(chan error, 2)
+		for range 2 {
+			go func() { done <- n.Relay(t.Context(), w) }()
+		}
+		synctest.Wait()
+		close(stall)
+		if err := errors.Join(<-done, <-done); err != nil {
+			t.Fatal(err)
+		}
+		if err := n.store.Durable(w.Ref); err != nil {
+			t.Error(err)
+		}
+		if err := n.Relay(t.Context(), w); err != nil {
+			t.Errorf("what is here: %v", err)
+		}
+		got := 0
+		c.set(func() {
+			for _, f := range c.fetched {
+				if strings.HasPrefix(f, "2<") {
+					got++
+				}
 			}
+		})
+		if got != 1 {
+			t.Errorf("it is taken %d times", got)
 		}
 	})
-	if got != 1 {
-		t.Errorf("it is taken %d times", got)
-	}
 }
 
 // The errors of a relay keep their class. A version that its catalog lacks is unavailable, not
 // absent.
 func TestRelayFails(t *testing.T) {
-	c := newCluster(t, 3)
-	n := c.nodes[2]
-	w := artifact.Want{Module: helloV, Kind: artifact.Zip, Ref: artifact.RefOf([]byte("x"))}
-	if err := n.Relay(t.Context(), w); !errors.Is(err, artifact.ErrUnavailable) || errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("a version that is not known here: %v", err)
-	}
-	c.nodes[0].want(zipPath, 200, "PK")
-	if err := n.Relay(t.Context(), w); !errors.Is(err, artifact.ErrUnavailable) || errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("another blob than that of the catalog: %v", err)
-	}
-	w = wantZip(n)
-	w.Background = artifact.NewBackground()
-	for _, n := range c.nodes {
-		n.lose(w.Ref)
-	}
-	if err := n.Relay(t.Context(), w); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("what nobody has: %v", err)
-	}
-	c.set(func() { c.down[0], c.down[1] = true, true })
-	if err := n.Relay(t.Context(), w); !errors.Is(err, artifact.ErrUnavailable) || errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("while nobody answers: %v", err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		n := c.nodes[2]
+		w := artifact.Want{Module: helloV, Kind: artifact.Zip, Ref: artifact.RefOf([]byte("x"))}
+		if err := n.Relay(t.Context(), w); !errors.Is(err, artifact.ErrUnavailable) || errors.Is(err, fs.ErrNotExist) {
+			t.Errorf("a version that is not known here: %v", err)
+		}
+		c.nodes[0].want(zipPath, 200, "PK")
+		if err := n.Relay(t.Context(), w); !errors.Is(err, artifact.ErrUnavailable) || errors.Is(err, fs.ErrNotExist) {
+			t.Errorf("another blob than that of the catalog: %v", err)
+		}
+		w = wantZip(n)
+		w.Background = artifact.NewBackground()
+		for _, n := range c.nodes {
+			n.lose(w.Ref)
+		}
+		if err := n.Relay(t.Context(), w); !errors.Is(err, fs.ErrNotExist) {
+			t.Errorf("what nobody has: %v", err)
+		}
+		c.set(func() { c.down[0], c.down[1] = true, true })
+		if err := n.Relay(t.Context(), w); !errors.Is(err, artifact.ErrUnavailable) || errors.Is(err, fs.ErrNotExist) {
+			t.Errorf("while nobody answers: %v", err)
+		}
+	})
 }
 
 // stuckPeers never answer a pull for a client.
@@ -103,17 +109,19 @@ func (p stuckPeers) Fetch(ctx context.Context, w artifact.Want, accept func(io.R
 // All of a node's pulls for clients may be waiting for peers to relay a blob. Those peers may be
 // waiting for this node to relay one, so a relay must not wait for these pulls.
 func TestRelaysWaitForNoPulls(t *testing.T) {
-	asked, release := make(chan struct{}), make(chan struct{})
-	c := newCluster(t, 3, func(cf *setup) { cf.MaxZipFetches, cf.Peers = 1, stuckPeers{cf.Peers, asked, release} })
-	n := c.nodes[2]
-	c.nodes[0].want(zipPath, 200, "PK")
-	n.lose(n.zipRef())
-	var client sync.WaitGroup
-	client.Go(func() { n.get(zipPath) })
-	<-asked
-	if err := n.Relay(t.Context(), wantZip(n)); err != nil {
-		t.Errorf("Relay = %v", err)
-	}
-	close(release)
-	client.Wait()
+	synctest.Test(t, func(t *testing.T) {
+		asked, release := make(chan struct{}), make(chan struct{})
+		c := newCluster(t, 3, func(cf *setup) { cf.MaxZipFetches, cf.Peers = 1, stuckPeers{cf.Peers, asked, release} })
+		n := c.nodes[2]
+		c.nodes[0].want(zipPath, 200, "PK")
+		n.lose(n.zipRef())
+		var client sync.WaitGroup
+		client.Go(func() { n.get(zipPath) })
+		<-asked
+		if err := n.Relay(t.Context(), wantZip(n)); err != nil {
+			t.Errorf("Relay = %v", err)
+		}
+		close(release)
+		client.Wait()
+	})
 }

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"golang.org/x/mod/module"
 
@@ -47,103 +48,109 @@ func asking(header ...string) func(*http.Request) {
 }
 
 func TestUncompressedZip(t *testing.T) {
-	t.Parallel()
-	g := uncompressedRig(t, nil)
-	for _, size := range []int{2000, 100_000, 300_000} { // both in memory, only the original, neither
-		mv, path, text := g.addText(size)
-		g.want("/uncompressed/cached-only"+path, 404, "")
-		first := g.want("/uncompressed"+path, 200, text)
-		etag := first.header.Get("Etag")
-		if sum, _ := g.up.Sums(mv); mirrortest.ZipSum([]byte(first.body)) != sum {
-			t.Errorf("%s has another sum", path)
-		}
-		for range 2 { // the second answer can come from memory
-			plain, again := g.want(path, 200, ""), g.want("/uncompressed"+path, 200, "")
-			if plain.body != string(g.up.Artifact(mv, artifact.Zip)) || plain.header.Get("Etag") == etag {
-				t.Errorf("%s lacks the upstream's bytes, or has the ETag of the repacked zip", path)
+	synctest.Test(t, func(t *testing.T) {
+		g := uncompressedRig(t, nil)
+		for _, size := range []int{2000, 100_000, 300_000} { // both in memory, only the original, neither
+			mv, path, text := g.addText(size)
+			g.want("/uncompressed/cached-only"+path, 404, "")
+			first := g.want("/uncompressed"+path, 200, text)
+			etag := first.header.Get("Etag")
+			if sum, _ := g.up.Sums(mv); mirrortest.ZipSum([]byte(first.body)) != sum {
+				t.Errorf("%s has another sum", path)
 			}
-			if again.body != first.body || again.header.Get("Etag") != etag {
-				t.Errorf("/uncompressed%s has changed", path)
+			for range 2 { // the second answer can come from memory
+				plain, again := g.want(path, 200, ""), g.want("/uncompressed"+path, 200, "")
+				if plain.body != string(g.up.Artifact(mv, artifact.Zip)) || plain.header.Get("Etag") == etag {
+					t.Errorf("%s lacks the upstream's bytes, or has the ETag of the repacked zip", path)
+				}
+				if again.body != first.body || again.header.Get("Etag") != etag {
+					t.Errorf("/uncompressed%s has changed", path)
+				}
+				g.want("/uncompressed"+path, 200, text, asking("Range", "bytes=9-", "If-Range", plain.header.Get("Etag")))
 			}
-			g.want("/uncompressed"+path, 200, text, asking("Range", "bytes=9-", "If-Range", plain.header.Get("Etag")))
+			path = "/uncompressed" + path
+			g.want(strings.Replace(path, "/ex", "/cached-only/ex", 1), 200, text)
+			g.want(path, 304, "", asking("If-None-Match", etag))
+			if part := g.want(path, 206, "", asking("Range", "bytes=9-", "If-Range", etag)); part.body != first.body[9:] {
+				t.Errorf("%s: wrong range", path)
+			}
+			head := g.want(path, 200, "", func(r *http.Request) { r.Method = http.MethodHead })
+			if got := head.header.Get("Content-Length"); got != fmt.Sprint(len(first.body)) {
+				t.Errorf("HEAD %s: length %s, want %d", path, got, len(first.body))
+			}
 		}
-		path = "/uncompressed" + path
-		g.want(strings.Replace(path, "/ex", "/cached-only/ex", 1), 200, text)
-		g.want(path, 304, "", asking("If-None-Match", etag))
-		if part := g.want(path, 206, "", asking("Range", "bytes=9-", "If-Range", etag)); part.body != first.body[9:] {
-			t.Errorf("%s: wrong range", path)
+		g.want("/uncompressed/example.com/hello/@v/list", 200, "v1.0.0")
+		g.want("/uncompressed/", 200, "GOPROXY")
+		g.want("/uncompressed/metrics", 404, "")
+		const tiny = "/example.com/hello/@v/v1.0.0.zip"
+		if a, b := g.want("/uncompressed"+tiny, 200, ""), g.want(tiny, 200, ""); a.body != b.body ||
+			a.header.Get("Etag") != b.header.Get("Etag") {
+			t.Errorf("a zip that gains nothing was changed")
 		}
-		head := g.want(path, 200, "", func(r *http.Request) { r.Method = http.MethodHead })
-		if got := head.header.Get("Content-Length"); got != fmt.Sprint(len(first.body)) {
-			t.Errorf("HEAD %s: length %s, want %d", path, got, len(first.body))
-		}
-	}
-	g.want("/uncompressed/example.com/hello/@v/list", 200, "v1.0.0")
-	g.want("/uncompressed/", 200, "GOPROXY")
-	g.want("/uncompressed/metrics", 404, "")
-	const tiny = "/example.com/hello/@v/v1.0.0.zip"
-	if a, b := g.want("/uncompressed"+tiny, 200, ""), g.want(tiny, 200, ""); a.body != b.body ||
-		a.header.Get("Etag") != b.header.Get("Etag") {
-		t.Errorf("a zip that gains nothing was changed")
-	}
+	})
 }
 
 // The original in place of a repacked zip must not be combined with a part of that zip, or be kept.
 func TestUncompressedOnAFullDisk(t *testing.T) {
-	t.Parallel()
-	var free atomic.Bool
-	g := uncompressedRig(t, func() error {
-		if free.Load() {
-			return nil
+	synctest.Test(t, func(t *testing.T) {
+		var free atomic.Bool
+		g := uncompressedRig(t, func() error {
+			if free.Load() {
+				return nil
+			}
+			return errors.New("full")
+		})
+		mv, path, text := g.addText(2000)
+		a := g.want("/uncompressed"+path, 200, "", asking("Range", "bytes=9-"))
+		if a.body != string(g.up.Artifact(mv, artifact.Zip)) || a.header["Etag"] != nil || a.header.Get("Cache-Control") != "no-store" {
+			t.Errorf("want the whole original, without an ETag; got %d bytes and %v", len(a.body), a.header)
 		}
-		return errors.New("full")
+		free.Store(true)
+		g.want("/uncompressed"+path, 200, text)
 	})
-	mv, path, text := g.addText(2000)
-	a := g.want("/uncompressed"+path, 200, "", asking("Range", "bytes=9-"))
-	if a.body != string(g.up.Artifact(mv, artifact.Zip)) || a.header["Etag"] != nil || a.header.Get("Cache-Control") != "no-store" {
-		t.Errorf("want the whole original, without an ETag; got %d bytes and %v", len(a.body), a.header)
-	}
-	free.Store(true)
-	g.want("/uncompressed"+path, 200, text)
 }
 
 func TestRemovalDuringRepacking(t *testing.T) {
-	t.Parallel()
-	r := &fetchtest.OneRemoval{Module: module.Version{Path: "example.com/text2000", Version: "v1.0.0"}}
-	g := uncompressedRig(t, func() error { r.Toggle(); return nil }, func(c *setup) { c.Removals = r })
-	_, path, _ := g.addText(2000)
-	g.want("/uncompressed"+path, 403, "was removed")
+	synctest.Test(t, func(t *testing.T) {
+		r := &fetchtest.OneRemoval{Module: module.Version{Path: "example.com/text2000", Version: "v1.0.0"}}
+		g := uncompressedRig(t, func() error { r.Toggle(); return nil }, func(c *setup) { c.Removals = r })
+		_, path, _ := g.addText(2000)
+		g.want("/uncompressed"+path, 403, "was removed")
+	})
 }
 
 // Repacking reads every byte, so it notices damage that came after the original was verified.
 func TestRepackingFindsADamagedOriginal(t *testing.T) {
-	t.Parallel()
-	g := uncompressedRig(t, nil)
-	mv, path, _ := g.addText(300_000)
-	good := g.want(path, 200, "").body
-	digest := artifact.DigestOf([]byte(good)).String()
-	blob := filepath.Join(g.dir, "blobs", "sha256", digest[:2], digest)
-	info, err := os.Stat(blob)
-	if err != nil {
-		t.Fatal(err)
-	}
-	rotten := []byte(good)
-	rotten[len(rotten)/2] ^= 1
-	err = errors.Join(os.Chmod(blob, 0o600), os.WriteFile(blob, rotten, 0), os.Chtimes(blob, info.ModTime(), info.ModTime()))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if got := g.want("/uncompressed"+path, 200, ""); got.body != string(g.up.Artifact(mv, artifact.Zip)) {
-		t.Errorf("the damaged zip was served")
-	}
+	synctest.Test(t, func(t *testing.T) {
+		g := uncompressedRig(t, nil)
+		mv, path, _ := g.addText(300_000)
+		good := g.want(path, 200, "").body
+		digest := artifact.DigestOf([]byte(good)).String()
+		blob := filepath.Join(g.dir, "blobs", "sha256", digest[:2], digest)
+		info, err := os.Stat(blob)
+		if err != nil {
+			t.Fatal(err)
+		}
+		rotten := []byte(good)
+		rotten[len(rotten)/2] ^= 1
+		err = errors.Join(os.Chmod(blob, 0o600), os.WriteFile(blob, rotten, 0), os.Chtimes(blob, info.ModTime(), info.ModTime()))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := g.want("/uncompressed"+path, 200, ""); got.body != string(g.up.Artifact(mv, artifact.Zip)) {
+			t.Errorf("the damaged zip was served")
+		}
+	})
 }
 
 func TestUncompressedOutlastsAPassingFault(t *testing.T) {
-	var up flaky
-	g := uncompressedRig(t, func() error { return nil }, retrying, up.wrap, func(c *setup) { c.NoLookAhead = true })
+	synctest.Test(t, func(t *testing.T) {
+		var up flaky
+		g := uncompressedRig(t, func() error { return nil }, retrying, up.wrap, func(c *setup) { c.NoLookAhead = true })
 
-	for _, file := range []string{"v1.0.0.mod", "v1.0.0.zip"} {
-		up.failures.Store(2)
-		g.want(UncompressedPrefix+"/example.com/hello/@v/"+file, 200, "")
-	}
+		for _, file := range []string{"v1.0.0.mod", "v1.0.0.zip"} {
+			up.failures.Store(2)
+			g.want(UncompressedPrefix+"/example.com/hello/@v/"+file, 200, "")
+		}
+	})
 }

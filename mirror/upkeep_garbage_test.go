@@ -13,6 +13,7 @@ import (
 	"sync"
 	"testing"
 	"testing/iotest"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -112,23 +113,21 @@ func (n *node) isCollected(what string, ref artifact.Ref, want bool) {
 
 // A blob stays while its publication waits for a quorum, and for a day after that.
 func TestWaitingBlobIsKept(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes seconds")
-	}
-
-	c := newCluster(t, 3, func(cf *setup) { cf.PassThrough = true })
-	n := c.nodes[0]
-	c.set(func() { c.quorum = false })
-	n.uncommittedAnswer(zipPath, "PK")
-	c.set(func() { c.quorum, c.refuse = true, artifact.ErrPolicy }) // the collector needs a quorum
-	ref := n.due(n.helloZip())
-	n.isCollected("waits for a quorum", ref, false)
-	if !n.fetcher.CommitOnce(t.Context()) {
-		t.Fatal("a refused artifact is still pending")
-	}
-	n.pass(0) // the blob's day of protection starts now
-	n.lives(upkeep.Leftover)
-	n.isCollected("a day later", ref, true)
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, func(cf *setup) { cf.PassThrough = true })
+		n := c.nodes[0]
+		c.set(func() { c.quorum = false })
+		n.uncommittedAnswer(zipPath, "PK")
+		c.set(func() { c.quorum, c.refuse = true, artifact.ErrPolicy }) // the collector needs a quorum
+		ref := n.due(n.helloZip())
+		n.isCollected("waits for a quorum", ref, false)
+		if !n.fetcher.CommitOnce(t.Context()) {
+			t.Fatal("a refused artifact is still pending")
+		}
+		n.pass(0) // the blob's day of protection starts now
+		n.lives(upkeep.Leftover)
+		n.isCollected("a day later", ref, true)
+	})
 }
 
 // manifestOf returns a manifest without parts, in the form that is sent to peers with a blob.
@@ -146,10 +145,6 @@ func (n *node) manifestOf(mv module.Version) artifact.Manifest {
 // An ack for an old leftover keeps the blob for another day, even if the node crashes right
 // afterwards. So does a publication of this node.
 func TestAckRenews(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes seconds")
-	}
-
 	unread := iotest.ErrReader(errors.New("the bytes are here"))
 	for what, ack := range map[string]func(n *node, ref artifact.Ref) error{
 		"an ack": func(n *node, ref artifact.Ref) error {
@@ -163,7 +158,7 @@ func TestAckRenews(t *testing.T) {
 			return nil
 		},
 	} {
-		t.Run(what, func(t *testing.T) {
+		runInBubble(t, what, func(t *testing.T) {
 			c := newCluster(t, 3)
 			n := c.nodes[0]
 			ref := n.due(n.helloZip())
@@ -184,18 +179,20 @@ func TestAckRenews(t *testing.T) {
 // A node gives no ack if it cannot durably reset the blob's age. The old age on the disk must not
 // count after a restart.
 func TestAckNeedsTheDisk(t *testing.T) {
-	c := newCluster(t, 3)
-	n := c.nodes[0]
-	ref := n.due(n.helloZip())
-	file := filepath.Join(n.dir, "leftovers.json")
-	if err := errors.Join(os.Remove(file), os.MkdirAll(filepath.Join(file, "x"), 0o700)); err != nil { // a nonempty directory in place of the file cannot be removed
-		t.Fatal(err)
-	}
-	for range 2 {
-		if err := n.Admit(t.Context(), n.manifestOf(helloV), artifact.Zip, ref, bytes.NewReader(n.helloZip()), "peer"); !errors.Is(err, artifact.ErrUnavailable) {
-			t.Errorf("acked: %v", err)
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		n := c.nodes[0]
+		ref := n.due(n.helloZip())
+		file := filepath.Join(n.dir, "leftovers.json")
+		if err := errors.Join(os.Remove(file), os.MkdirAll(filepath.Join(file, "x"), 0o700)); err != nil { // a nonempty directory in place of the file cannot be removed
+			t.Fatal(err)
 		}
-	}
+		for range 2 {
+			if err := n.Admit(t.Context(), n.manifestOf(helloV), artifact.Zip, ref, bytes.NewReader(n.helloZip()), "peer"); !errors.Is(err, artifact.ErrUnavailable) {
+				t.Errorf("acked: %v", err)
+			}
+		}
+	})
 }
 
 // meanwhile is a catalog that runs a function when the collector reads its last changes.
@@ -214,12 +211,8 @@ func (x *meanwhile) Changes(ctx context.Context, from int64) iter.Seq2[artifact.
 // A commit at any moment of a pass keeps its blob, or restores it from the trash. No node pulls
 // the blob again.
 func TestCommitDuringPass(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes seconds")
-	}
-
 	for at := 1; at <= 3; at++ { // commit at the shard's check, before the move, or after it
-		t.Run(fmt.Sprint(at), func(t *testing.T) {
+		runInBubble(t, fmt.Sprint(at), func(t *testing.T) {
 			c := newCluster(t, 3, func(cf *setup) { cf.Garbage.Names = &meanwhile{node: cf.Garbage.Names.(*node)} })
 			n := c.nodes[2]
 			ref := n.due(n.helloZip())
@@ -237,7 +230,7 @@ func TestCommitDuringPass(t *testing.T) {
 			if at == 3 {
 				commit()
 			}
-			n.until(func(p upkeep.Progress) bool { return p.Watermark == 1 && p.Missing == 0 })
+			n.wantProgress(func(p upkeep.Progress) bool { return p.Watermark == 1 && p.Missing == 0 })
 			if err := n.store.Verify(t.Context(), ref); err != nil {
 				t.Error(err)
 			}
@@ -251,10 +244,6 @@ func TestCommitDuringPass(t *testing.T) {
 // A named blob in the trash is restored by a client, the syncer, an ack or the next pass. If it is
 // damaged, it is pulled from a peer.
 func TestTrashIsBroughtBack(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes seconds")
-	}
-
 	for what, need := range map[string]func(n *node, ref artifact.Ref){
 		"a client": func(n *node, _ artifact.Ref) { n.want(zipPath, 200, "PK") },
 		"an ack": func(n *node, ref artifact.Ref) {
@@ -264,7 +253,7 @@ func TestTrashIsBroughtBack(t *testing.T) {
 		},
 		"the follower": func(n *node, _ artifact.Ref) {
 			stop := n.follow()
-			n.until(func(p upkeep.Progress) bool { return p.Watermark == 1 && p.Missing == 0 })
+			n.wantProgress(func(p upkeep.Progress) bool { return p.Watermark == 1 && p.Missing == 0 })
 			stop()
 		},
 		"a pass": func(n *node, _ artifact.Ref) { n.pass(2 * trashKeep) },
@@ -276,7 +265,7 @@ func TestTrashIsBroughtBack(t *testing.T) {
 			n.want(zipPath, 200, "PK")
 		},
 	} {
-		t.Run(what, func(t *testing.T) {
+		runInBubble(t, what, func(t *testing.T) {
 			c := newCluster(t, 3)
 			n := c.nodes[2]
 			ref := n.due(n.helloZip())
@@ -301,36 +290,38 @@ func TestTrashIsBroughtBack(t *testing.T) {
 // All nodes collect continuously, with a day between passes, while versions are published. No
 // committed blob is lost, and no answer is wrong.
 func TestCollectorsRace(t *testing.T) {
-	c := newCluster(t, 3)
-	ctx, stop := context.WithCancel(t.Context())
-	var wg sync.WaitGroup
-	for _, n := range c.nodes {
-		stopFollowing := n.follow()
-		defer stopFollowing()
-		wg.Go(func() {
-			for ctx.Err() == nil {
-				if _, err := n.tryPass(upkeep.Leftover); err != nil {
-					t.Errorf("pass: %v", err)
-					return
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		ctx, stop := context.WithCancel(t.Context())
+		var wg sync.WaitGroup
+		for _, n := range c.nodes {
+			stopFollowing := n.follow()
+			defer stopFollowing()
+			wg.Go(func() {
+				for ctx.Err() == nil {
+					if _, err := n.tryPass(upkeep.Leftover); err != nil {
+						t.Errorf("pass: %v", err)
+						return
+					}
 				}
-			}
-		})
-	}
-	refs := c.fill(30)
-	stop()
-	wg.Wait()
-	for _, n := range c.nodes {
-		n.until(func(p upkeep.Progress) bool { return p.Watermark == int64(len(refs)) && p.Missing == 0 })
-		for _, ref := range refs {
-			f, err := n.store.Open(ref)
-			if err != nil {
-				t.Errorf("%s: %v", name(n.id), err)
-				continue
-			}
-			if got, _ := io.ReadAll(f); artifact.RefOf(got) != ref {
-				t.Errorf("%s: %v has other bytes", name(n.id), ref)
-			}
-			f.Close()
+			})
 		}
-	}
+		refs := c.fill(30)
+		stop()
+		wg.Wait()
+		for _, n := range c.nodes {
+			n.wantProgress(func(p upkeep.Progress) bool { return p.Watermark == int64(len(refs)) && p.Missing == 0 })
+			for _, ref := range refs {
+				f, err := n.store.Open(ref)
+				if err != nil {
+					t.Errorf("%s: %v", name(n.id), err)
+					continue
+				}
+				if got, _ := io.ReadAll(f); artifact.RefOf(got) != ref {
+					t.Errorf("%s: %v has other bytes", name(n.id), ref)
+				}
+				f.Close()
+			}
+		}
+	})
 }

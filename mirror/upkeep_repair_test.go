@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/iotest"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -52,24 +53,18 @@ func (n *node) spoil(how string, ref artifact.Ref) {
 	}
 }
 
-// scrubAll runs a whole scrub, and waits until each repair was tried.
+// scrubAll runs a whole scrub, and checks that each repair was tried.
 func (n *node) scrubAll() upkeep.ScrubReport {
 	n.t.Helper()
+	time.Sleep(time.Second) // a scrub is identified by its time
 	asked := n.Scrubber().Start(0)
-	deadline := time.Now().Add(20 * time.Second)
-	for {
-		st := n.Report()
-		if st.Done.Equal(asked) && st.Health.Untried == 0 {
-			return st
-		}
-		if time.Now().After(deadline) {
-			n.t.Fatalf("the scrub does not end: %+v\n%s", st, n.logs)
-		}
-		select {
-		case <-n.moved:
-		case <-time.After(10 * time.Millisecond):
-		}
+	synctest.Wait()
+
+	st := n.Report()
+	if !st.Done.Equal(asked) || st.Health.Untried != 0 {
+		n.t.Fatalf("the scrub does not end: %+v\n%s", st, n.logs)
 	}
+	return st
 }
 
 // scrubbing runs the syncer and its scrubber.
@@ -94,12 +89,12 @@ func (n *node) blob(ref artifact.Ref) error { return n.store.Verify(n.t.Context(
 // damaged bytes are quarantined.
 func TestScrubHealsFromPeer(t *testing.T) {
 	for _, how := range []string{"flip", "truncate", "remove"} {
-		t.Run(how, func(t *testing.T) {
+		runInBubble(t, how, func(t *testing.T) {
 			c := newCluster(t, 3)
 			refs := c.fill(12)
 			n := c.nodes[2]
 			defer n.scrubbing()()
-			n.until(func(p upkeep.Progress) bool { return p.Watermark == 12 && p.Missing == 0 })
+			n.wantProgress(func(p upkeep.Progress) bool { return p.Watermark == 12 && p.Missing == 0 })
 			c.up.Down(true)
 			n.spoil(how, refs[5])
 			n.spoil(how, refs[7])
@@ -107,7 +102,7 @@ func TestScrubHealsFromPeer(t *testing.T) {
 			if st.Found != 2 || st.Health.Bad != 2 {
 				t.Errorf("status: %+v", st)
 			}
-			n.until(func(p upkeep.Progress) bool { return p.Watermark == 12 && p.Missing == 0 && n.Health().Unhealed == 0 })
+			n.wantProgress(func(p upkeep.Progress) bool { return p.Watermark == 12 && p.Missing == 0 && n.Health().Unhealed == 0 })
 			for _, ref := range refs {
 				if err := n.blob(ref); err != nil {
 					t.Error(err)
@@ -130,42 +125,45 @@ func TestScrubHealsFromPeer(t *testing.T) {
 
 // A damaged blob counts as missing until it is repaired, also after a restart.
 func TestDamagedBlobIsNotHeld(t *testing.T) {
-	c := newCluster(t, 3)
-	refs := c.fill(8)
-	n := c.nodes[2]
-	stop := n.scrubbing()
-	n.until(func(p upkeep.Progress) bool { return p.Watermark == 8 && p.Missing == 0 })
-	c.up.Down(true)
-	c.set(func() { c.down[0], c.down[1] = true, true })
-	n.spoil("flip", refs[4])
-	st := n.scrubAll()
-	lacks := func(p upkeep.Progress) bool { return p.Watermark == 4 && p.Missing == 1 }
-	n.until(lacks)
-	if h := st.Health; h.Unhealed != 1 || h.List[0].Digest != refs[4].Digest.String() || h.List[0].Module != "example.com/m4" || h.List[0].Tries == 0 || h.List[0].Error == "" {
-		t.Errorf("health: %+v", h)
-	}
-	n.want("/example.com/m4/@v/v1.0.0.zip", 503, "")
-	n.want("/example.com/m5/@v/v1.0.0.zip", 200, "PK")
-	stop()
-	n.boot()
-	stop = n.scrubbing()
-	n.until(func(p upkeep.Progress) bool { return lacks(p) && n.Health().Unhealed == 1 })
-	// The node gives an ack only after the blob is stored again. It reads the offered bytes to
-	// check them.
-	mv := module.Version{Path: "example.com/m4", Version: "v1.0.0"}
-	zip := c.up.Artifact(mv, artifact.Zip)
-	if err := n.Admit(t.Context(), c.manifestOf(mv), artifact.Zip, refs[4], strings.NewReader("x"), "node9"); err == nil {
-		t.Error("an ack is given for bytes that are not here")
-	}
-	if err := n.Admit(t.Context(), c.manifestOf(mv), artifact.Zip, refs[4], bytes.NewReader(zip), "node9"); err != nil {
-		t.Fatal(err)
-	}
-	n.until(func(p upkeep.Progress) bool { return p.Watermark == 8 && p.Missing == 0 && n.Health().Unhealed == 0 })
-	stop()
-	n.boot()
-	if list, err := n.store.Damaged(); err != nil || len(list) != 1 || !list[0].Replaced {
-		t.Errorf("in quarantine: %+v, %v", list, err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		refs := c.fill(8)
+		n := c.nodes[2]
+		stop := n.scrubbing()
+		n.wantProgress(func(p upkeep.Progress) bool { return p.Watermark == 8 && p.Missing == 0 })
+		c.up.Down(true)
+		c.set(func() { c.down[0], c.down[1] = true, true })
+		n.spoil("flip", refs[4])
+		st := n.scrubAll()
+		lacks := func(p upkeep.Progress) bool { return p.Watermark == 4 && p.Missing == 1 }
+		n.wantProgress(lacks)
+		if h := st.Health; h.Unhealed != 1 || h.List[0].Digest != refs[4].Digest.String() || h.List[0].Module != "example.com/m4" || h.List[0].Tries == 0 || h.List[0].Error == "" {
+			t.Errorf("health: %+v", h)
+		}
+		n.want("/example.com/m4/@v/v1.0.0.zip", 503, "")
+		n.want("/example.com/m5/@v/v1.0.0.zip", 200, "PK")
+		stop()
+		n.boot()
+		stop = n.scrubbing()
+		n.wantProgress(func(p upkeep.Progress) bool { return lacks(p) && n.Health().Unhealed == 1 })
+		// The node gives an ack only after the blob is stored again. It reads the offered bytes to
+		// check them.
+		mv := module.Version{Path: "example.com/m4", Version: "v1.0.0"}
+		zip := c.up.Artifact(mv, artifact.Zip)
+		if err := n.Admit(t.Context(), c.manifestOf(mv), artifact.Zip, refs[4], strings.NewReader("x"), "node9"); err == nil {
+			t.Error("an ack is given for bytes that are not here")
+		}
+		if err := n.Admit(t.Context(), c.manifestOf(mv), artifact.Zip, refs[4], bytes.NewReader(zip), "node9"); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(pullRetry)
+		n.wantProgress(func(p upkeep.Progress) bool { return p.Watermark == 8 && p.Missing == 0 && n.Health().Unhealed == 0 })
+		stop()
+		n.boot()
+		if list, err := n.store.Damaged(); err != nil || len(list) != 1 || !list[0].Replaced {
+			t.Errorf("in quarantine: %+v, %v", list, err)
+		}
+	})
 }
 
 // solo returns a single node, with or without a cluster configuration.
@@ -180,84 +178,84 @@ func solo(t *testing.T, peers bool) (*cluster, *node) {
 
 // A single node repairs from the upstream, also damage that it finds at its start.
 func TestScrubHealsFromUpstream(t *testing.T) {
-	for _, peers := range []bool{true, false} {
-		c, n := solo(t, peers)
-		refs := c.fill(6)
-		stop := n.scrubbing()
-		n.until(func(p upkeep.Progress) bool { return p.Watermark == 6 })
-		n.spoil("flip", refs[1])
-		n.spoil("remove", refs[2])
-		st := n.scrubAll()
-		if st.Found != 2 {
-			t.Errorf("status: %+v", st)
-		}
-		n.until(func(p upkeep.Progress) bool { return p.Missing == 0 && n.Health().Unhealed == 0 })
-		if healed := n.metric("healed_blobs_total", "upstream"); healed != 2 {
-			t.Errorf("%v healed", healed)
-		}
-		for _, ref := range refs {
-			if err := n.blob(ref); err != nil {
-				t.Error(err)
+	synctest.Test(t, func(t *testing.T) {
+		for _, peers := range []bool{true, false} {
+			c, n := solo(t, peers)
+			refs := c.fill(6)
+			stop := n.scrubbing()
+			n.wantProgress(func(p upkeep.Progress) bool { return p.Watermark == 6 })
+			n.spoil("flip", refs[1])
+			n.spoil("remove", refs[2])
+			st := n.scrubAll()
+			if st.Found != 2 {
+				t.Errorf("status: %+v", st)
 			}
+			n.wantProgress(func(p upkeep.Progress) bool { return p.Missing == 0 && n.Health().Unhealed == 0 })
+			if healed := n.metric("healed_blobs_total", "upstream"); healed != 2 {
+				t.Errorf("%v healed", healed)
+			}
+			for _, ref := range refs {
+				if err := n.blob(ref); err != nil {
+					t.Error(err)
+				}
+			}
+			// The process dies after the quarantine, and before the right bytes are back.
+			stop()
+			n.spoil("flip", refs[3])
+			if d, err := n.store.Condemn(t.Context(), refs[3].Digest, "test"); d != store.WrongBytes || err != nil {
+				t.Fatal(d, err)
+			}
+			n.boot()
+			stop = n.scrubbing()
+			n.wantProgress(func(p upkeep.Progress) bool { return n.blob(refs[3]) == nil })
+			stop()
 		}
-		// The process dies after the quarantine, and before the right bytes are back.
-		stop()
-		n.spoil("flip", refs[3])
-		if d, err := n.store.Condemn(t.Context(), refs[3].Digest, "test"); d != store.WrongBytes || err != nil {
-			t.Fatal(d, err)
-		}
-		n.boot()
-		stop = n.scrubbing()
-		n.until(func(p upkeep.Progress) bool { return n.blob(refs[3]) == nil })
-		stop()
-	}
+	})
 }
 
 // A repacked zip with the same go.sum hash does not replace the published bytes, and the report
 // says why. The repair succeeds when the upstream has the right bytes again.
 func TestScrubHealsWithTheSameBytesOnly(t *testing.T) {
-	c, n := solo(t, false)
-	refs := c.fill(2)
-	defer n.scrubbing()()
-	n.until(func(p upkeep.Progress) bool { return p.Watermark == 2 })
-	mv := module.Version{Path: "example.com/m1", Version: "v1.0.0"}
-	c.up.Tamper(mv, artifact.Zip, mirrortest.Repack)
-	n.spoil("flip", refs[1])
-	st := n.scrubAll()
-	if h := st.Health; h.Unhealed != 1 || !strings.Contains(h.List[0].Error, "the upstream now has other bytes than those that were published") || !strings.Contains(h.List[0].Error, "never changes") {
-		t.Fatalf("health: %+v", h)
-	}
-	n.hot.Delete("/example.com/m1/@v/v1.0.0.zip")
-	n.want("/example.com/m1/@v/v1.0.0.zip", 503, "other bytes than those that were published")
-	if err := n.blob(refs[1]); err == nil {
-		t.Error("the node holds it")
-	}
-	eventually(t, func() bool { return strings.Contains(n.logs.String(), "a damaged blob is not repaired") })
-	if n.gauge("unhealed_blobs") != 1 {
-		t.Errorf("no alarm: %v\n%s", n.gauge("unhealed_blobs"), n.logs)
-	}
-	c.up.Heal()
-	n.until(func(p upkeep.Progress) bool { return n.Health().Unhealed == 0 }) // the repair needs no request
-	if err := n.blob(refs[1]); err != nil {
-		t.Error(err)
-	}
-	if q, err := n.store.Quarantined(); err != nil || len(q) != 1 {
-		t.Errorf("what the upstream sent: %v, %v", q, err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		c, n := solo(t, false)
+		refs := c.fill(2)
+		defer n.scrubbing()()
+		n.wantProgress(func(p upkeep.Progress) bool { return p.Watermark == 2 })
+		mv := module.Version{Path: "example.com/m1", Version: "v1.0.0"}
+		c.up.Tamper(mv, artifact.Zip, mirrortest.Repack)
+		n.spoil("flip", refs[1])
+		st := n.scrubAll()
+		if h := st.Health; h.Unhealed != 1 || !strings.Contains(h.List[0].Error, "the upstream now has other bytes than those that were published") || !strings.Contains(h.List[0].Error, "never changes") {
+			t.Fatalf("health: %+v", h)
+		}
+		n.hot.Delete("/example.com/m1/@v/v1.0.0.zip")
+		n.want("/example.com/m1/@v/v1.0.0.zip", 503, "other bytes than those that were published")
+		if err := n.blob(refs[1]); err == nil {
+			t.Error("the node holds it")
+		}
+		if n.gauge("unhealed_blobs") != 1 || !strings.Contains(n.logs.String(), "a damaged blob is not repaired") {
+			t.Errorf("no alarm: %v\n%s", n.gauge("unhealed_blobs"), n.logs)
+		}
+		c.up.Heal()
+		time.Sleep(pullRetry)
+		n.wantProgress(func(p upkeep.Progress) bool { return n.Health().Unhealed == 0 }) // the repair needs no request
+		if err := n.blob(refs[1]); err != nil {
+			t.Error(err)
+		}
+		if q, err := n.store.Quarantined(); err != nil || len(q) != 1 {
+			t.Errorf("what the upstream sent: %v, %v", q, err)
+		}
+	})
 }
 
 // If a read finds damage, the client gets the right bytes at once, by GET, HEAD and Range. That
 // holds for a single node, and for a cluster without an upstream. The damaged bytes are quarantined
 // and counted.
 func TestReadHeals(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes seconds")
-	}
-
 	for _, alone := range []bool{true, false} {
 		for _, how := range []string{"flip", "truncate", "remove"} {
 			for _, method := range []string{"GET", "HEAD", "Range"} {
-				t.Run(fmt.Sprint(map[bool]string{true: "alone", false: "cluster"}[alone], " ", how, " ", method), func(t *testing.T) {
+				runInBubble(t, fmt.Sprint(map[bool]string{true: "alone", false: "cluster"}[alone], " ", how, " ", method), func(t *testing.T) {
 					c, n := solo(t, false)
 					if !alone {
 						c = newCluster(t, 3)
@@ -265,7 +263,7 @@ func TestReadHeals(t *testing.T) {
 					}
 					refs := c.fill(3)
 					defer n.follow()()
-					n.until(func(p upkeep.Progress) bool { return p.Watermark == 3 && p.Missing == 0 })
+					n.wantProgress(func(p upkeep.Progress) bool { return p.Watermark == 3 && p.Missing == 0 })
 					if !alone {
 						c.up.Down(true)
 					}
@@ -277,7 +275,8 @@ func TestReadHeals(t *testing.T) {
 					if err := n.blob(refs[1]); err != nil {
 						t.Error(err)
 					}
-					n.until(func(p upkeep.Progress) bool {
+					time.Sleep(pullRetry)
+					n.wantProgress(func(p upkeep.Progress) bool {
 						return p.Watermark == 3 && p.Missing == 0 && n.Health().Unhealed == 0 && n.Health().Healed == 1
 					})
 					from := map[bool]string{true: "upstream", false: "peer"}[alone]
@@ -296,54 +295,58 @@ func TestReadHeals(t *testing.T) {
 
 // A blob that has not arrived yet is no loss, neither for a request nor for the scrub.
 func TestLateIsNotLost(t *testing.T) {
-	c := newCluster(t, 3)
-	n := c.nodes[2]
-	defer n.scrubbing()()
-	c.set(func() { c.down[2] = true }) // node 2 gets no copies
-	c.set(func() { c.tamper = func(int, io.Reader) io.Reader { return iotest.ErrReader(artifact.ErrUnavailable) } })
-	c.fill(12)
-	n.until(func(p upkeep.Progress) bool { return p.Missing == 12 })
-	n.scrubAll() // nothing can be pulled
-	c.set(func() { c.tamper = nil })
-	for range 3 {
-		for i := range 12 {
-			n.want(fmt.Sprintf("/example.com/m%d/@v/v1.0.0.zip", i), 200, "PK")
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		n := c.nodes[2]
+		defer n.scrubbing()()
+		c.set(func() { c.down[2] = true }) // node 2 gets no copies
+		c.set(func() { c.tamper = func(int, io.Reader) io.Reader { return iotest.ErrReader(artifact.ErrUnavailable) } })
+		c.fill(12)
+		n.wantProgress(func(p upkeep.Progress) bool { return p.Missing == 12 })
+		n.scrubAll() // nothing can be pulled
+		c.set(func() { c.tamper = nil })
+		for range 3 {
+			for i := range 12 {
+				n.want(fmt.Sprintf("/example.com/m%d/@v/v1.0.0.zip", i), 200, "PK")
+			}
+			n.scrubAll()
 		}
-		n.scrubAll()
-	}
-	if bad := n.metric("bad_blobs_total"); bad != 0 {
-		t.Errorf("%v blobs count as damaged\n%s", bad, n.logs)
-	}
+		if bad := n.metric("bad_blobs_total"); bad != 0 {
+			t.Errorf("%v blobs count as damaged\n%s", bad, n.logs)
+		}
+	})
 }
 
 func TestBlobThatArrivesDuringAFailedReadIsNotLost(t *testing.T) {
-	c := newCluster(t, 3)
-	n, mv := c.nodes[1], module.Version{Path: "example.com/m0", Version: "v1.0.0"}
-	ref := c.fill(1)[0]
-	defer n.follow()()
-	n.until(func(p upkeep.Progress) bool { return p.Watermark == 1 && p.Missing == 0 })
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		n, mv := c.nodes[1], module.Version{Path: "example.com/m0", Version: "v1.0.0"}
+		ref := c.fill(1)[0]
+		defer n.follow()()
+		n.wantProgress(func(p upkeep.Progress) bool { return p.Watermark == 1 && p.Missing == 0 })
 
-	// The blob is missing at the first look, and arrives while the node reads its catalog.
-	n.spoil("remove", ref)
-	c.set(func() {
-		n.onSeqOf = func() {
-			d, err := n.store.Create(artifact.MaxZip)
-			if err == nil {
-				_, err = d.Write(c.up.Artifact(mv, artifact.Zip))
+		// The blob is missing at the first look, and arrives while the node reads its catalog.
+		n.spoil("remove", ref)
+		c.set(func() {
+			n.onSeqOf = func() {
+				d, err := n.store.Create(artifact.MaxZip)
+				if err == nil {
+					_, err = d.Write(c.up.Artifact(mv, artifact.Zip))
+				}
+				if err == nil {
+					_, err = d.Commit()
+				}
+				if err != nil {
+					t.Error(err)
+				}
 			}
-			if err == nil {
-				_, err = d.Commit()
-			}
-			if err != nil {
-				t.Error(err)
-			}
+		})
+
+		err := n.HandleReadError(t.Context(), n.index.State().Manifests[mv], artifact.Zip, upkeep.ErrMissing)
+		if bad := n.metric("bad_blobs_total"); err != nil || bad != 0 || !n.store.Has(ref) {
+			t.Errorf("got %v, %v damaged blobs, stored: %v; want a stored blob and no damage", err, bad, n.store.Has(ref))
 		}
 	})
-
-	err := n.HandleReadError(t.Context(), n.index.State().Manifests[mv], artifact.Zip, upkeep.ErrMissing)
-	if bad := n.metric("bad_blobs_total"); err != nil || bad != 0 || !n.store.Has(ref) {
-		t.Errorf("got %v, %v damaged blobs, stored: %v; want a stored blob and no damage", err, bad, n.store.Has(ref))
-	}
 }
 
 // readAs reads a zip in one of the ways in which clients do.
@@ -368,49 +371,49 @@ func (n *node) readAs(how, path, zip string) {
 // A short read of a large zip cuts one answer short. The blob is then repaired, and the next
 // answer is whole. A small zip is read and repaired before its answer begins.
 func TestReadOfShrinkingFile(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes seconds")
-	}
-
-	for _, size := range []int{1 << 10, 24 << 20} { // 24 MiB exceeds the connection's buffers
-		c, n := solo(t, false)
-		body := make([]byte, size)
-		for i := range body {
-			body[i] = byte('a' + rand.IntN(26))
-		}
-		mv := c.up.Add("example.com/big@v1.0.0\n-- go.mod --\nmodule example.com/big\n-- a.go --\npackage a\n// " + string(body) + "\n")
-		zipSum, mod := c.up.Sums(mv)
-		c.sums.Set(mv, zipSum, mod)
-		const path = "/example.com/big/@v/v1.0.0.zip"
-		zip := string(c.up.Artifact(mv, artifact.Zip))
-		n.want(path, 200, "PK")
-		var armed atomic.Bool
-		step, once := n.step, sync.OnceFunc(func() { n.spoil("truncate", artifact.RefOf([]byte(zip))) })
-		n.step = func(s string) {
-			if step(s); s == "open" && size < maxHot && armed.Load() {
+	synctest.Test(t, func(t *testing.T) {
+		for _, size := range []int{1 << 10, 8 * connBuffer} {
+			c, n := solo(t, false)
+			body := make([]byte, size)
+			for i := range body {
+				body[i] = byte('a' + rand.IntN(26))
+			}
+			mv := c.up.Add("example.com/big@v1.0.0\n-- go.mod --\nmodule example.com/big\n-- a.go --\npackage a\n// " + string(body) + "\n")
+			zipSum, mod := c.up.Sums(mv)
+			c.sums.Set(mv, zipSum, mod)
+			const path = "/example.com/big/@v/v1.0.0.zip"
+			zip := string(c.up.Artifact(mv, artifact.Zip))
+			n.want(path, 200, "PK")
+			var armed atomic.Bool
+			once := sync.OnceFunc(func() { n.spoil("truncate", artifact.RefOf([]byte(zip))) })
+			n.step = func(s string) {
+				if s == "open" && size < maxHot && armed.Load() {
+					once()
+				}
+			}
+			stop := n.follow()
+			n.wantProgress(func(p upkeep.Progress) bool { return p.Watermark == 1 })
+			n.hot.Delete(path)
+			armed.Store(true)
+			if size < maxHot {
+				n.readAs("GET", path, zip)
+			} else {
+				resp, err := n.net.get(n.srv.URL + path)
+				if err != nil {
+					t.Fatal(err)
+				}
 				once()
+				if b, err := io.ReadAll(resp.Body); err == nil {
+					t.Errorf("%d bytes come of a file that is shorter than that", len(b))
+				}
+				resp.Body.Close()
+				if bad := n.metric("bad_blobs_total", "read"); bad != 1 {
+					t.Errorf("%v blobs count as damaged, want 1", bad)
+				}
+				n.wantProgress(func(p upkeep.Progress) bool { return p.Watermark == 1 && n.Health().Unhealed == 0 })
+				n.readAs("GET", path, zip)
 			}
+			stop()
 		}
-		stop := n.follow()
-		n.until(func(p upkeep.Progress) bool { return p.Watermark == 1 })
-		n.hot.Delete(path)
-		armed.Store(true)
-		if size < maxHot {
-			n.readAs("GET", path, zip)
-		} else {
-			resp, err := http.Get(n.srv.URL + path)
-			if err != nil {
-				t.Fatal(err)
-			}
-			once()
-			if b, err := io.ReadAll(resp.Body); err == nil {
-				t.Errorf("%d bytes come of a file that is shorter than that", len(b))
-			}
-			resp.Body.Close()
-			n.until(func(upkeep.Progress) bool { return n.metric("bad_blobs_total", "read") == 1 })
-			n.until(func(p upkeep.Progress) bool { return p.Watermark == 1 && n.Health().Unhealed == 0 })
-			n.readAs("GET", path, zip)
-		}
-		stop()
-	}
+	})
 }

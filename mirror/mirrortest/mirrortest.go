@@ -35,6 +35,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -95,6 +96,14 @@ func (u *Upstream) URL() string {
 		u.server = httptest.NewServer(u)
 	}
 	return u.server.URL
+}
+
+// Start starts the upstream on l, in place of the loopback port that URL would open.
+func (u *Upstream) Start(l net.Listener) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.server = &httptest.Server{Listener: l, Config: &http.Server{Handler: u}}
+	u.server.Start()
 }
 
 // Close releases stalled requests, and stops the server. It blocks until that is done.
