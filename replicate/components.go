@@ -71,8 +71,8 @@ func (n *Node) initProposer(boot *boot) {
 	n.Histories = newHistories(n.dir, n.Proposer, n.log)
 }
 
-// initMembership constructs the components that decide which nodes belong to the cluster, which of
-// them vote, and which should be the leader.
+// initMembership constructs the components that decide which nodes belong to the cluster, and which
+// of them vote.
 func (n *Node) initMembership(boot *boot) {
 	n.Registration = &Registration{
 		boot:     boot,
@@ -93,16 +93,6 @@ func (n *Node) initMembership(boot *boot) {
 		changeLock:  make(task.Semaphore, 1),
 		completeSeq: n.config.Complete,
 		monitor:     n.config.Monitor,
-	}
-
-	n.preference = &leaderPreference{
-		members:      n.Membership,
-		handover:     n.Handover,
-		timing:       n.core.timing,
-		log:          n.log,
-		priority:     n.config.Priority,
-		monitor:      n.config.Monitor,
-		stablePeriod: n.config.stablePeriod,
 	}
 }
 

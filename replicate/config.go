@@ -88,10 +88,10 @@ type Config struct {
 	// Profile selects Raft's timeouts: [ProfileLAN], the default, or [ProfileWAN].
 	Profile string
 
-	// Priority returns the leader priority of a node, possibly this one, and whether it is known. A
-	// leader hands over to a voter with a higher priority. Priority must not wait for the network.
-	// If it is nil, all nodes have the same priority.
-	Priority func(id string) (priority int, ok bool)
+	// Priority returns the leader priority of this node or of a responding peer. A leader hands over
+	// to a voter with a higher priority; see [Node.YieldLeadership]. Priority must not wait for the
+	// network. If it is nil, all nodes have the same priority.
+	Priority func(id string) int
 
 	// HeartbeatTimeout is how long a follower waits to hear from the leader before it starts an
 	// election, under ProfileLAN. The default is 1s.
@@ -121,17 +121,8 @@ type Config struct {
 // Monitor reports the last known state of a node's peers. Its methods must not wait for the
 // network.
 type Monitor interface {
-	// Fit reports whether a peer is known to be able to vote and lead: it answers, accepts new
-	// artifacts, and is not about to stop.
-	Fit(id string) bool
-
-	// Silent reports whether a peer is known to be unresponsive. If too few voters respond to form
-	// a quorum, proposals fail early.
-	Silent(id string) bool
-
-	// OneWay reports whether a peer can reach this node, although this node has been unable to
-	// reach the peer for several seconds. If that peer is the leader, proposals fail immediately.
-	OneWay(id string) bool
+	// Health returns the state of a peer.
+	Health(id string) Health
 
 	// Trip returns the current round-trip time to a peer. ok is false if it is unknown.
 	Trip(id string) (trip time.Duration, ok bool)
@@ -142,15 +133,16 @@ type Monitor interface {
 
 type noMonitor struct{}
 
-func (noMonitor) Fit(string) bool                   { return true }
-func (noMonitor) Silent(string) bool                { return false }
-func (noMonitor) OneWay(string) bool                { return false }
+func (noMonitor) Health(string) Health              { return Health{Responding: true, FitToLead: true} }
 func (noMonitor) Trip(string) (time.Duration, bool) { return 0, false }
 func (noMonitor) LeaderPinned() bool                { return false }
 
 func (c *Config) setDefaults() {
 	if c.OnListing == nil {
 		c.OnListing = func(string) {}
+	}
+	if c.Priority == nil {
+		c.Priority = func(string) int { return 0 }
 	}
 	if c.Monitor == nil {
 		c.Monitor = noMonitor{}

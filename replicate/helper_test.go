@@ -204,7 +204,12 @@ type fakeMonitor struct {
 	trip   func(id string) (time.Duration, bool)
 }
 
-func (m fakeMonitor) Silent(id string) bool { return m.silent != nil && m.silent(id) }
+func (m fakeMonitor) Health(id string) Health {
+	if m.silent != nil && m.silent(id) {
+		return Health{}
+	}
+	return m.noMonitor.Health(id)
+}
 
 func (m fakeMonitor) Trip(id string) (time.Duration, bool) {
 	if m.trip == nil {

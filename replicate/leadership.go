@@ -2,12 +2,10 @@ package replicate
 
 import (
 	"context"
-	"fmt"
 	"time"
 
 	"github.com/hashicorp/raft"
 
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/task"
 )
 
@@ -26,47 +24,13 @@ func (n *Node) Leader() (id string, changes int64, moved <-chan struct{}) {
 	return string(server), c.liveness.changes.Load(), moved
 }
 
-// Leaderless returns an error that matches [artifact.ErrNoQuorum] if this node has had no leader
-// for a heartbeat timeout.
-func (n *Node) Leaderless() error {
-	c := n.core
-	since := c.liveness.noteLeader(c.hasLeader())
-	if since.IsZero() || time.Since(since) < c.timing.heartbeatTimeout() {
-		return nil
-	}
-	return errLeaderless
-}
-
-var errLeaderless = fmt.Errorf("this node has no contact with a leader: %w", artifact.ErrNoQuorum)
-
-// CutOff returns an error if this node has lost its leader and cannot expect a new leader soon.
-// Unlike [Node.Leaderless], it returns nil while an election may still succeed. Once it returns an
-// error, callers should stop waiting for entries to be committed.
-func (n *Node) CutOff() error {
-	// raft needs up to three heartbeat timeouts to notice that the leader is gone. Fail sooner if
-	// the leader has been quiet for one timeout and too few voters answer status polls.
-	c := n.core
-	last := c.raft.LastContact()
-	quiet := !c.isLeader() && !last.IsZero() && time.Since(last) > c.timing.heartbeatTimeout()
-	if quiet && n.Proposer.quorumUnreachable() {
-		return errLeaderless
-	}
-
-	if !n.Proposer.shouldStopWaiting(time.Now()) {
-		return nil
-	}
-	return n.Leaderless()
-}
-
-// LeaderLost returns the time at which this node lost its leader, or the zero time if it has one.
-func (n *Node) LeaderLost() time.Time { return n.core.liveness.noteLeader(n.core.hasLeader()) }
-
 // ElectionTime returns how long a quorum may need to elect a leader.
 func (n *Node) ElectionTime() time.Duration { return n.core.electionTime() }
 
 // IsActiveLeader reports whether this node is the leader and has applied all entries of earlier
-// terms. If so, its catalog is current, unless another leader was elected within the last
-// [Node.Lease].
+// terms. Its catalog can still lack the newest commits: a follower may apply an entry first (see
+// [commitOnArrival]), and another leader may have been elected within the last [Node.Lease]. A
+// caller that needs every commit waits for [Progress.CommittedIndex].
 func (n *Node) IsActiveLeader() bool {
 	c := n.core
 	if !c.activeLeader.Load() || !c.isLeader() || c.conns.paused() {
@@ -140,14 +104,12 @@ func (n *Node) beginTerm(ctx context.Context) error {
 	return nil
 }
 
-// manageCluster periodically raises the feature level, adjusts the set of voters, and hands over to
-// a voter of higher priority, as needed.
+// manageCluster periodically raises the feature level and adjusts the set of voters, as needed.
 func (n *Node) manageCluster(ctx context.Context) {
 	tick := time.NewTicker(n.config.reconcileInterval)
 	defer tick.Stop()
 
 	members := newReconciler(n.Membership, n.config)
-	n.preference.beginTerm()
 	for {
 		err := n.Levels.raise(ctx, n.Proposer)
 		if err == nil {
@@ -155,10 +117,6 @@ func (n *Node) manageCluster(ctx context.Context) {
 		}
 		if err != nil && ctx.Err() == nil {
 			n.log.Warn("check the members of the cluster", "err", err)
-		}
-
-		if err := n.preference.check(ctx); err != nil && ctx.Err() == nil {
-			n.log.Warn("hand the leadership to a voter of higher priority", "err", err)
 		}
 
 		select {

@@ -219,19 +219,12 @@ func (m *Membership) states(ctx context.Context) (nodeStates, error) {
 
 	all := make(nodeStates, len(peers))
 	for i, p := range peers {
-		s := nodeState{Peer: p, unhealthy: !m.monitor.Fit(p.ID), completeSeq: math.MaxInt64}
-		known := true
-		if m.completeSeq != nil {
-			s.completeSeq, known = m.completeSeq(p.ID)
-			if !known {
-				s.completeSeq = unknownSeq
-			}
-		}
+		s := nodeState{Peer: p, unhealthy: !m.monitor.Health(p.ID).FitToLead, completeSeq: m.completeUpTo(p.ID)}
 
 		// A node counts as responsive only if both the status polls and raft's heartbeats succeed.
 		// Heartbeats alone are not enough: just after an election, the first heartbeat to a dead
 		// node may not have timed out yet.
-		s.responsive = p.ID == m.core.id || (known && m.core.liveness.isResponsive(p.ID))
+		s.responsive = p.ID == m.core.id || (s.completeSeq != unknownSeq && m.core.liveness.isResponsive(p.ID))
 		all[i] = s
 	}
 
@@ -242,6 +235,18 @@ func (m *Membership) states(ctx context.Context) (nodeStates, error) {
 		return nil
 	})
 	return all, err
+}
+
+// completeUpTo returns the seq up to which a node stores every blob, or unknownSeq if the node does
+// not respond.
+func (m *Membership) completeUpTo(id string) int64 {
+	if m.completeSeq == nil {
+		return math.MaxInt64
+	}
+	if seq, ok := m.completeSeq(id); ok {
+		return seq
+	}
+	return unknownSeq
 }
 
 func (m *Membership) isRemoved(id string) (bool, error) {

@@ -182,14 +182,14 @@ func TestRemovalRefused(t *testing.T) {
 			c.host(c.indexOf(rest[1])).partition(true)
 			poll.WaitFor(t, "silence", func() bool { return !lead.core.liveness.isResponsive(rest[1].ID()) })
 			all, err := lead.Membership.states(ctx)
-			if q := all.quorum(); err != nil || q != (Quorum{3, 2, 2}) {
+			if q := all.quorum(); err != nil || q != (Quorum{Voters: 3, Alive: 2}) {
 				t.Errorf("Quorum() = %+v, %v", q, err)
 			}
-			if q := all.quorumWithout(rest[0].ID()); q != (Quorum{2, 2, 1}) {
+			if q := all.quorumWithout(rest[0].ID()); q != (Quorum{Voters: 2, Alive: 1}) {
 				t.Errorf("the quorum after a removal = %+v", q)
 			}
 			var quorum *QuorumError
-			if err := f(ctx, rest[0].ID()); !errors.As(err, &quorum) || quorum.After != (Quorum{2, 2, 1}) || !errors.Is(err, artifact.ErrUnavailable) {
+			if err := f(ctx, rest[0].ID()); !errors.As(err, &quorum) || quorum.After != (Quorum{Voters: 2, Alive: 1}) || !errors.Is(err, artifact.ErrUnavailable) {
 				t.Errorf("%s that leaves one of two: %v", what, err)
 			}
 			c.host(c.indexOf(rest[1])).partition(false)

@@ -44,12 +44,11 @@ type Node struct {
 	Roots        *Roots
 	Histories    *Histories
 
-	config     *Config
-	log        *slog.Logger
-	dir        *dataDir
-	core       *raftCore
-	preference *leaderPreference
-	metrics    *metrics
+	config  *Config
+	log     *slog.Logger
+	dir     *dataDir
+	core    *raftCore
+	metrics *metrics
 
 	ready        chan struct{}         // closed when this node first becomes the active leader
 	beginTermErr atomic.Pointer[error] // the last error returned by beginTerm

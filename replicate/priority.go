@@ -2,9 +2,6 @@ package replicate
 
 import (
 	"cmp"
-	"context"
-	"log/slog"
-	"slices"
 	"time"
 )
 
@@ -15,112 +12,42 @@ const (
 	maxHandoverDelay = time.Hour
 )
 
-// leaderPreference hands the leadership to a voter of higher priority. That voter must have been
-// continuously eligible for some time, which means that it responds, is healthy, and stores every
-// blob. Attempts back off exponentially, so that a voter with an unreliable connection does not
-// take over each time it reconnects.
-//
-// A leaderPreference is used only by the leader's goroutine. The backoff is kept even if this node
-// loses the leadership.
+// leaderPreference decides when the leadership goes to a voter of higher priority. That voter must
+// have been continuously eligible for some time, which means that it is fit to lead and stores
+// every blob. Attempts back off exponentially, so that a voter with an unreliable connection does
+// not take over each time it reconnects. The backoff is kept even if this node loses the leadership.
 type leaderPreference struct {
-	members  *Membership
-	handover *Handover
-	timing   *timing
-	log      *slog.Logger
-	priority func(id string) (int, bool) // if nil, all nodes have the same priority
-	monitor  Monitor
-	// stablePeriod is how long a voter must have been healthy and up to date before it is made the
-	// leader.
-	stablePeriod time.Duration
-
-	lastSeq       int64                // the catalog's sequence number at the last check, or unknownSeq
+	term          uint64               // the term of the last observation
+	lastSeq       int64                // the catalog's seq at the last observation
 	eligibleSince map[string]time.Time // when each voter became eligible, in this term
 	lastAttempt   time.Time            // time of the last handover attempt, or zero
 	retryDelay    time.Duration        // minimum time between the last attempt and the next
 }
 
-// beginTerm discards the observations from this node's earlier terms as leader.
-func (p *leaderPreference) beginTerm() {
-	p.eligibleSince = nil
-	p.lastSeq = unknownSeq
-}
-
-// check hands the leadership over if a voter of higher priority has been eligible for long enough.
-func (p *leaderPreference) check(ctx context.Context) error {
-	if p.priority == nil {
-		return nil
+// observe records which candidates are eligible now, given this leader's term and the seq of its
+// catalog. It returns those that have been eligible for at least stablePeriod.
+func (p *leaderPreference) observe(now time.Time, term uint64, seq int64, candidates []candidate,
+	stablePeriod time.Duration) (preferred []candidate) {
+	if term != p.term {
+		p.term, p.lastSeq, p.eligibleSince = term, seq, nil
 	}
 
-	// Require only the blobs that were committed before the previous check. Newer ones may still be
-	// in transit.
-	requiredSeq := p.lastSeq
-	p.lastSeq, _ = p.members.catalog.Root()
-	if requiredSeq < 0 {
-		return nil
-	}
-
-	all, err := p.members.states(ctx)
-	if err != nil {
-		return err
-	}
-	now := time.Now()
-	eligible := p.eligible(all, p.members.core.id, requiredSeq)
-	ids := p.trackEligible(now, eligible, p.stablePeriod)
-	if len(ids) == 0 || p.monitor.LeaderPinned() {
-		return nil
-	}
-
-	if !p.members.tryLock() {
-		return nil // do not interrupt a membership change by an operator
-	}
-	defer p.members.unlock()
-	if !p.allowAttempt(time.Now()) {
-		return nil
-	}
-
-	p.log.Info("the leadership goes to a voter of higher priority", "node", ids[0], "kept_up_for", p.stablePeriod)
-	ctx, cancel := context.WithTimeout(ctx, 2*p.timing.heartbeatTimeout())
-	defer cancel()
-	return p.handover.Transfer(ctx, ids[0])
-}
-
-// eligible returns the voters that have a higher priority than this node and could take over now,
-// sorted by descending priority.
-func (p *leaderPreference) eligible(all nodeStates, self string, requiredSeq int64) (ids []string) {
-	own, _ := p.priority(self)
-	rank := map[string]int{}
-	for _, s := range all {
-		priority, ok := p.priority(s.ID)
-		outranks := ok && s.ID != self && priority > own
-		ready := s.responsive && !s.unhealthy && s.completeSeq >= requiredSeq
-		if s.Voter && outranks && ready {
-			ids = append(ids, s.ID)
-			rank[s.ID] = priority
-		}
-	}
-
-	slices.SortFunc(ids, func(a, b string) int { return cmp.Or(rank[b]-rank[a], cmp.Compare(a, b)) })
-	return ids
-}
-
-// trackEligible records which voters are eligible now, and returns those that have been eligible
-// for at least the given duration.
-func (p *leaderPreference) trackEligible(now time.Time, eligible []string, atLeast time.Duration) (out []string) {
 	since := map[string]time.Time{}
-	for _, id := range eligible {
-		begin, ok := p.eligibleSince[id]
-		if !ok {
-			begin = now
+	for _, c := range candidates {
+		// Require only the blobs that were committed before the last observation. Newer ones may
+		// still be in transit.
+		if c.advantage <= 0 || c.completeSeq < p.lastSeq {
+			continue
 		}
-		since[id] = begin
 
-		if now.Sub(begin) >= atLeast {
-			out = append(out, id)
+		since[c.ID] = cmp.Or(p.eligibleSince[c.ID], now)
+		if now.Sub(since[c.ID]) >= stablePeriod {
+			preferred = append(preferred, c)
 		}
 	}
 
-	p.eligibleSince = since
-	return out
+	p.lastSeq, p.eligibleSince = seq, since
+	return preferred
 }
 
 // allowAttempt reports whether the backoff allows a handover now. If so, it records the attempt.

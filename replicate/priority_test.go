@@ -1,12 +1,11 @@
 package replicate
 
 import (
+	"errors"
 	"slices"
 	"sync"
 	"testing"
 	"time"
-
-	"modmirror/replicate/catalog"
 )
 
 // priorities is a fake of Config.Priority and Config.Monitor.
@@ -15,7 +14,8 @@ type priorities struct {
 	mu     sync.Mutex
 	of     map[string]int  // guarded by mu, like the fields below
 	unfit  map[string]bool // cannot lead
-	placed bool            // an operator has chosen the leader
+	trips  map[string]time.Duration
+	placed bool // an operator has chosen the leader
 }
 
 func (p *priorities) change(f func(p *priorities)) {
@@ -25,24 +25,40 @@ func (p *priorities) change(f func(p *priorities)) {
 }
 
 func (p *priorities) configure(c *Config) {
-	c.Priority = func(id string) (int, bool) {
+	c.Priority = func(id string) int {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		return p.of[id], true
+		return p.of[id]
 	}
 	c.Monitor = p
 }
 
-func (p *priorities) Fit(id string) bool {
+func (p *priorities) Health(id string) Health {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return !p.unfit[id]
+	return Health{Responding: true, FitToLead: !p.unfit[id]}
+}
+
+func (p *priorities) Trip(id string) (time.Duration, bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	trip, ok := p.trips[id]
+	return trip, ok
 }
 
 func (p *priorities) LeaderPinned() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.placed
+}
+
+// yieldLeadership runs [Node.YieldLeadership] on each node until the test ends.
+func (c *cluster) yieldLeadership(checkFit func(*Node) error) {
+	var loops sync.WaitGroup
+	c.t.Cleanup(loops.Wait)
+	for _, n := range c.nodes {
+		loops.Go(func() { n.YieldLeadership(c.t.Context(), func() error { return checkFit(n) }) })
+	}
 }
 
 // The leadership goes to the voter of highest priority that has kept up for a minute. A leader that
@@ -56,6 +72,7 @@ func TestPriority(t *testing.T) {
 			conf.Profile, conf.HeartbeatTimeout, conf.CommitTimeout, conf.reconcileInterval = ProfileWAN, time.Second, 250*time.Millisecond, time.Second
 		}
 		c.grow(3)
+		c.yieldLeadership(func(*Node) error { return nil })
 		first := c.leader()
 		var others []*Node
 		for _, n := range c.nodes {
@@ -102,7 +119,7 @@ func TestPriorityOfAFlappingZone(t *testing.T) {
 		var p leaderPreference
 		begin, tries := time.Now(), 0
 		inARow, worst := 0, 0 // handovers in this hour, and in the worst hour
-		lead := false
+		lead, term := false, uint64(1)
 		for at := time.Duration(0); at < 24*time.Hour; at += time.Second {
 			if at%time.Hour == 0 {
 				inARow = 0
@@ -115,16 +132,13 @@ func TestPriorityOfAFlappingZone(t *testing.T) {
 				continue
 			}
 			if at%(test.up+test.down) == test.up {
-				p.beginTerm()
+				term++
 			}
-			var able []string
+			var able []candidate
 			if up {
-				able = []string{"a"}
+				able = []candidate{{Health: Health{ID: "a"}, advantage: 1}}
 			}
-			if p.eligibleSince == nil {
-				p.beginTerm()
-			}
-			if len(p.trackEligible(begin.Add(at), able, time.Minute)) > 0 && p.allowAttempt(begin.Add(at)) {
+			if len(p.observe(begin.Add(at), term, 0, able, time.Minute)) > 0 && p.allowAttempt(begin.Add(at)) {
 				tries++
 				inARow++
 				worst = max(worst, inARow)
@@ -138,24 +152,70 @@ func TestPriorityOfAFlappingZone(t *testing.T) {
 	}
 }
 
-func TestPreferred(t *testing.T) {
+func TestOnlyCompleteVotersOfHigherPriorityArePreferred(t *testing.T) {
 	t.Parallel()
-	said := &priorities{of: map[string]int{"1": 1, "2": 2, "3": 3, "4": 4, "5": 5, "6": 6, "7": 7, "8": 2}}
-	var conf Config
-	said.configure(&conf)
-	p := &leaderPreference{priority: conf.Priority}
-	var all nodeStates
-	for id := range said.of {
-		p := nodeState{Peer: catalog.Peer{ID: id, Member: true, Voter: id != "4"}, responsive: id != "6", unhealthy: id == "7", completeSeq: 9}
-		if id == "5" {
-			p.completeSeq = 8
-		}
-		all = append(all, p)
+	candidates := []candidate{
+		{Health: Health{ID: "lacks blobs"}, advantage: 3, completeSeq: 8},
+		{Health: Health{ID: "lacks the newest blobs"}, advantage: 2, completeSeq: 9},
+		{Health: Health{ID: "complete"}, advantage: 1, completeSeq: 10},
+		{Health: Health{ID: "equal"}, completeSeq: 10},
+		{Health: Health{ID: "lower"}, advantage: -1, completeSeq: 10},
 	}
-	if got := p.eligible(all, "1", 9); !slices.Equal(got, []string{"3", "2", "8"}) {
-		t.Errorf("eligible() = %v, want 3, which comes first, 2 and 8", got)
+
+	var p leaderPreference
+	begin := time.Now()
+	p.observe(begin, 1, 9, candidates, time.Minute)
+	if got, want := p.observe(begin.Add(time.Minute), 1, 10, candidates, time.Minute), candidates[1:3]; !slices.Equal(got, want) {
+		t.Errorf("after a minute: preferred %v, want %v", got, want)
 	}
-	if got := p.eligible(all, "3", 9); len(got) > 0 {
-		t.Errorf("eligible() = %v at the highest of those that can", got)
+	if got := p.observe(begin.Add(time.Hour), 2, 10, candidates, time.Minute); len(got) > 0 {
+		t.Errorf("in a new term: preferred %v, want none", got)
+	}
+}
+
+// An unfit leader does not wait for a minute, and an operator's choice does not keep it.
+func TestUnfitLeaderYieldsToBestVoter(t *testing.T) {
+	for _, test := range []struct {
+		name       string
+		priorities []int // by node; node 0 leads, and node 3 does not vote
+		unfit      []int
+		down       []int // nodes that miss raft's heartbeats, although their status is good
+		want       int
+	}{
+		{name: "the nearest", priorities: []int{0, 0, 0, 9}, want: 2},
+		{name: "the highest priority", priorities: []int{5, 2, 1, 9}, want: 1},
+		{name: "the only fit voter", priorities: []int{5, 2, 1, 9}, unfit: []int{1}, want: 2},
+		{name: "the only voter that raft reaches", priorities: []int{5, 2, 1, 9}, down: []int{1}, want: 2},
+		{name: "no voter is fit", priorities: []int{0, 0, 0, 9}, unfit: []int{1, 2}, want: 0},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			simulate(t, func(t *testing.T) {
+				said := &priorities{of: map[string]int{}, unfit: map[string]bool{}, trips: map[string]time.Duration{}, placed: true}
+				c := &cluster{t: t, net: newNetwork(t), config: func(_ int, conf *Config) { said.configure(conf) }}
+				c.grow(3)
+				c.join(c.add(), false)
+
+				said.change(func(p *priorities) {
+					for i, n := range c.nodes {
+						p.of[n.ID()], p.unfit[n.ID()] = test.priorities[i], slices.Contains(test.unfit, i)
+						p.trips[n.ID()] = time.Duration(4-i) * time.Millisecond
+					}
+				})
+				for _, i := range test.down {
+					c.host(i).partition(true)
+				}
+
+				c.yieldLeadership(func(n *Node) error {
+					if n == c.nodes[0] {
+						return errors.New("its disk is full")
+					}
+					return nil
+				})
+				time.Sleep(2 * leaderCheckInterval) // simulated time
+				if got := c.indexOf(c.leader()); got != test.want {
+					t.Errorf("node %d leads, want node %d", got, test.want)
+				}
+			})
+		})
 	}
 }

@@ -60,7 +60,7 @@ func (p *Proposer) propose(ctx context.Context, c catalog.Command, acks ...artif
 			return r, err
 		}
 
-		giveUp := p.shouldStopWaiting(begin) || p.monitor.OneWay(p.leader().ID)
+		giveUp := p.shouldStopWaiting(begin) || p.monitor.Health(p.leader().ID).OneWay
 		// If ctx is done, continue to the select below, so that the caller gets the context's
 		// error.
 		if giveUp && ctx.Err() == nil {
@@ -137,18 +137,8 @@ func (p *Proposer) shouldStopWaiting(begin time.Time) bool {
 }
 
 // inMinority reports whether there is no leader, and too few voters respond to elect one.
-func (p *Proposer) inMinority() bool { return !p.core.hasLeader() && p.quorumUnreachable() }
-
-// quorumUnreachable reports whether too few voters are responding to form a quorum.
-func (p *Proposer) quorumUnreachable() bool {
-	voters := p.core.voters()
-	alive := 0
-	for _, id := range voters {
-		if id == p.core.id || !p.monitor.Silent(id) {
-			alive++
-		}
-	}
-	return alive <= len(voters)/2
+func (p *Proposer) inMinority() bool {
+	return !p.core.hasLeader() && p.core.voterHealth(p.monitor).quorum().IsLost()
 }
 
 // proposeOnce submits the command if this node is the leader, and otherwise forwards it.

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/units"
 	"modmirror/replicate/catalog"
 )
 
@@ -13,7 +14,7 @@ type nodeState struct {
 	catalog.Peer
 	removed    bool // the node has been removed from the cluster
 	responsive bool // the node is responding; always true for the leader itself
-	unhealthy  bool // the node may not be healthy enough to vote; see Monitor.Fit
+	unhealthy  bool // the node may not be healthy enough to vote; see Health.FitToLead
 	// completeSeq is the sequence number of the catalog change up to which the node stores every
 	// blob, or unknownSeq.
 	completeSeq int64
@@ -64,33 +65,64 @@ func (s nodeStates) quorumWithout(id string) Quorum {
 	return s.countVoters(func(p nodeState) bool { return p.Voter && p.ID != id })
 }
 
-func (s nodeStates) countVoters(isVoter func(nodeState) bool) Quorum {
-	var q Quorum
+func (s nodeStates) countVoters(isVoter func(nodeState) bool) (q Quorum) {
 	for _, p := range s {
-		if !isVoter(p) {
-			continue
-		}
-
-		q.Voters++
-		if p.responsive {
-			q.Alive++
+		if isVoter(p) {
+			q.Add(Health{Responding: p.responsive})
 		}
 	}
-
-	q.Needed = q.Voters/2 + 1
 	return q
 }
 
-// Quorum holds the total number of voters, the number needed for a commit, and the number that are
-// responding.
-type Quorum struct{ Voters, Needed, Alive int }
+// Quorum counts the voters by their [Health].
+//
+// Just after a start, a quorum can be neither available nor lost, because some voters have not been
+// polled. Code that relies on a quorum requires [Quorum.IsAvailable]. Code that gives up or fails a
+// request requires [Quorum.IsLost].
+type Quorum struct{ Voters, Alive, Unknown int }
 
-// isAvailable reports whether enough voters are responding to commit entries.
-func (q Quorum) isAvailable() bool { return q.Voters != 0 && q.Alive >= q.Needed }
+// Add counts one voter.
+func (q *Quorum) Add(h Health) {
+	q.Voters++
+	switch {
+	case h.Responding:
+		q.Alive++
+	case h.Unknown:
+		q.Unknown++
+	}
+}
+
+// Needed returns the number of voters that make a majority.
+func (q Quorum) Needed() int { return q.Voters/2 + 1 }
+
+// Spare returns how many more voters can fail before commits stop. It is negative if too few
+// respond.
+func (q Quorum) Spare() int { return q.Alive - q.Needed() }
+
+// IsAvailable reports whether enough voters are known to respond.
+func (q Quorum) IsAvailable() bool { return q.Spare() >= 0 }
+
+// IsLost reports whether too few voters respond, even if all unknown voters do.
+func (q Quorum) IsLost() bool { return q.Spare()+q.Unknown < 0 }
+
+func (q Quorum) String() string {
+	s := fmt.Sprintf("%s, %d alive; the quorum is %d", units.Count(q.Voters, "voter"), q.Alive, q.Needed())
+	spare := q.Spare()
+	switch {
+	case q.Voters == 0:
+		return "no voters"
+	case spare < 0:
+		return s + ": NO QUORUM, nothing new is committed"
+	case spare == 0:
+		return s + ": no more may fail"
+	default:
+		return s + fmt.Sprintf(": %d more may fail", spare)
+	}
+}
 
 // check returns a [QuorumError] for the described change unless enough voters are responding.
 func (q Quorum) check(what string) error {
-	if !q.isAvailable() {
+	if !q.IsAvailable() {
 		return &QuorumError{What: what, After: q}
 	}
 	return nil
@@ -108,7 +140,7 @@ func (e *QuorumError) Error() string {
 		return fmt.Sprintf("%s: it is the last voter, and a cluster needs one", e.What)
 	}
 	return fmt.Sprintf("%s: of the resulting %d voters %d must respond, but only %d do: bring a voter back or add one first",
-		e.What, e.After.Voters, e.After.Needed, e.After.Alive)
+		e.What, e.After.Voters, e.After.Needed(), e.After.Alive)
 }
 
 func (e *QuorumError) Unwrap() error { return artifact.ErrUnavailable }

@@ -107,7 +107,7 @@ func nextChange(v clusterView) voteChange {
 
 // hasQuorumWith reports whether a quorum of the voters would be responsive if p were promoted.
 func (v clusterView) hasQuorumWith(p nodeState) bool {
-	return v.nodes.quorumWith(p.ID).isAvailable()
+	return v.nodes.quorumWith(p.ID).IsAvailable()
 }
 
 // isUnderrepresented reports whether zone has at least two voters fewer than the largest zone.

@@ -187,12 +187,12 @@ func (c *Cluster) Serve(p Peers, m Mirror, dbs SumDBs, onBackupRead func()) {
 }
 
 // Run exchanges statuses with the peers, catches up with the leader, and hands over the leadership
-// if this node becomes unhealthy. It returns when ctx is done.
+// if another voter should lead. It returns when ctx is done.
 func (c *Cluster) Run(ctx context.Context) error {
 	var g sync.WaitGroup
 	defer g.Wait()
 	g.Go(func() { c.catchUp(ctx) })
-	g.Go(func() { c.yieldWhenUnfit(ctx) })
+	g.Go(func() { c.config.Replica.YieldLeadership(ctx, c.checkKeepsLead) })
 	g.Go(func() { c.Listings.run(ctx) })
 	g.Go(func() { c.keepWarm(ctx) })
 	g.Go(func() { c.histories.run(ctx) })

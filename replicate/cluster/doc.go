@@ -16,7 +16,7 @@
 //   - [Members.SpreadTargets]: the voters that get a blob before it is published.
 //   - [Holders]: the members that hold a module version.
 //   - [WANLimit]: the rate of background pulls from other zones.
-//   - [Cluster.QuorumLost]: how long this node has been unable to commit.
+//   - [Members.Health]: whether a peer responds, and whether it is fit to lead.
 //   - [Observer]: a [View] of the whole cluster and its problems, for operators.
 //
 // # Requests between nodes

@@ -156,7 +156,7 @@ func (w *historyWatcher) judge() {
 	allAsked := w.members.allAsked()
 	_, hasLeader := w.members.Leader()
 	s := w.flags
-	s.NoQuorum = !hasLeader && !w.members.mostVotersRespond()
+	s.NoQuorum = !hasLeader && !w.replica.Quorum().IsAvailable()
 	for _, m := range w.members.Others() {
 		s.Members = append(s.Members, history.Node{Name: m.Name, Address: m.Address})
 	}

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"time"
@@ -50,41 +49,19 @@ func (s Status) pinsLeader(entry peer.Seen, now time.Time) bool {
 	return now.Before(entry.At.Add(min(s.KeepLeader, pinDuration)))
 }
 
-const yieldInterval = 2 * time.Second
-
-// yieldWhenUnfit hands over the leadership whenever this node cannot accept new artifacts or its
-// log writes are slow. If no other voter is healthier, this node remains the leader. It runs until
-// ctx is done or the disk fails.
-func (c *Cluster) yieldWhenUnfit(ctx context.Context) {
-	members := c.config.Members
-	tick := time.NewTicker(yieldInterval)
-	defer tick.Stop()
-
-	for {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
-		}
-		if c.config.Replica.Failed() != nil {
-			// After a disk fault, the replica steps down by itself and never leads again.
-			return
-		}
-
-		unfitErr := c.checkFitToLead()
-		lead, ok := members.Leader()
-		isLeader := ok && lead.ID == members.self().ID
-		if unfitErr == nil || !isLeader {
-			continue
-		}
-		if to, ok := members.successor(); ok {
-			c.yieldTo(ctx, to, unfitErr)
-		}
-	}
+// isFitToLead reports whether a peer may take over the leadership, or should get a vote.
+//
+// It ignores Status.Writes, which also reports faults that are not the peer's. For example, all
+// followers refuse writes while they cannot connect to the leader, and then one of them must lead.
+// Status.NoBlobs has the faults of the peer's own disk.
+func isFitToLead(s Status, seen peer.Seen) bool {
+	stores := s.NoBlobs == "" && !s.Draining
+	return seen.Healthy && s.Ready == "ok" && stores && slowReason(s, seen) == ""
 }
 
-// checkFitToLead returns the reason why this node should not lead, or nil.
-func (c *Cluster) checkFitToLead() error {
+// checkKeepsLead returns the reason why this node should stop leading, or nil. It tolerates more
+// than [isFitToLead], because a handover pauses writes.
+func (c *Cluster) checkKeepsLead() error {
 	replica := c.config.Replica
 
 	// Check both the blob store and the catalog. If the catalog has no room to grow, nothing can be
@@ -100,42 +77,4 @@ func (c *Cluster) checkFitToLead() error {
 		return errors.New("most other nodes cannot connect to it")
 	}
 	return nil
-}
-
-// yieldTo tries once to hand the leadership to another voter, and logs a failure.
-func (c *Cluster) yieldTo(ctx context.Context, to peer.Member, unfitErr error) {
-	replica, log := c.config.Replica, c.config.Log
-	log.Warn("this leader stores new artifacts slowly or not at all: it hands the leadership over",
-		"to", to.Name, "err", unfitErr)
-
-	transferCtx, cancel := context.WithTimeout(ctx, time.Second)
-	err := replica.Handover.Transfer(transferCtx, to.ID)
-	cancel()
-	if errors.Is(err, context.DeadlineExceeded) && replica.Slow() > 0 {
-		// Raft starts a transfer only after its current log write, which is probably stuck.
-		// StepAside changes the leader without waiting for that write.
-		err = replica.Handover.StepAside(ctx, to.ID)
-	}
-	if err != nil {
-		log.Warn("the leadership was not handed over", "to", to.Name, "err", err)
-	}
-}
-
-// successor returns the nearest voter that is reachable and accepts new artifacts.
-func (m *Members) successor() (peer.Member, bool) {
-	targets, _ := m.SpreadTargets()
-	for _, o := range targets {
-		s, entry, ok := m.LastStatus(o.ID)
-		if !ok || !entry.Healthy || s.Draining {
-			continue
-		}
-
-		// Require the node to be ready. This excludes one that has fallen behind because its
-		// catalog has no room to grow.
-		ready := s.Ready == "" || s.Ready == "ok"
-		if ready && s.NoBlobs == "" && slowReason(s, entry) == "" {
-			return o, true
-		}
-	}
-	return peer.Member{}, false
 }

@@ -186,7 +186,7 @@ func (m *Members) Reachable() (all []Status) {
 // allAsked reports whether this node has polled every other member at least once since it started.
 func (m *Members) allAsked() bool {
 	for _, other := range m.Others() {
-		if s, ok := m.Seen(other.ID); !ok || !s.Asked {
+		if m.Health(other.ID).Unknown {
 			return false
 		}
 	}
@@ -204,22 +204,18 @@ func (m *Members) LeaderStatus() (leader Status, ok bool) {
 	return leader, ok
 }
 
-// Fit reports whether another member is reachable, and healthy enough to vote and lead.
-func (m *Members) Fit(id string) bool {
-	s, seen, ok := m.LastStatus(id)
-	return ok && seen.Healthy && s.canLead()
-}
-
-// Silent reports whether another member has been polled and is not responding.
-func (m *Members) Silent(id string) bool {
-	s, ok := m.Seen(id)
-	return ok && s.Asked && !s.Healthy
-}
-
-// OneWay reports whether a member can reach this node, but not the other way around.
-func (m *Members) OneWay(id string) bool {
-	s, _ := m.Seen(id)
-	return s.OneWay
+// Health implements [replicate.Monitor].
+func (m *Members) Health(id string) replicate.Health {
+	status, seen, hasStatus := m.LastStatus(id)
+	return replicate.Health{
+		ID:         id,
+		Name:       seen.Name,
+		Responding: seen.Healthy,
+		Unknown:    !seen.Asked,
+		Since:      seen.Since,
+		OneWay:     seen.OneWay,
+		FitToLead:  hasStatus && isFitToLead(status, seen),
+	}
 }
 
 // Trip returns the round-trip time to another member, if it is reachable.
@@ -245,19 +241,6 @@ func (m *Members) voters() map[string]bool {
 		}
 	}
 	return voters
-}
-
-// mostVotersRespond reports whether a quorum of the voters answers. It needs no leader, so an
-// election changes nothing.
-func (m *Members) mostVotersRespond() bool {
-	var q Quorum
-	for id := range m.voters() {
-		q.Voters++
-		if seen, _ := m.Seen(id); seen.Healthy || id == m.self().ID {
-			q.Alive++
-		}
-	}
-	return q.Spare() >= 0
 }
 
 // isAboutIdentity reports whether r rejects a node itself, rather than its credentials.

@@ -62,7 +62,7 @@ func TestNobodyIsKnown(t *testing.T) {
 		if len(m.Others())+len(m.Nearest()) > 0 || leads || led || m.Refused() != nil || m.Find(func(catalog.Peer) bool { return true }).Node != "" {
 			t.Errorf("%s: others %v, nearest %v, leader %v, %v, shunned %v", name, m.Others(), m.Nearest(), leads, led, m.Refused())
 		}
-		if _, _, heard := m.LastStatus("b1"); heard || m.Fit("b1") || m.Silent("b1") {
+		if _, _, heard := m.LastStatus("b1"); heard || m.Health("b1").FitToLead || m.Health("b1").IsDown() {
 			t.Errorf("%s: it knows how b1 is", name)
 		}
 	}

@@ -65,7 +65,7 @@ func (l *RaftLog) AskOwn(ctx context.Context, name, path string, private bool) (
 // so a member that seems to be no further than this node is included too.
 func (m *Members) mostCurrent() []peer.Member {
 	leader, _ := m.Leader()
-	members := slices.DeleteFunc(m.Nearest(), func(o peer.Member) bool { return m.Silent(o.ID) })
+	members := slices.DeleteFunc(m.Nearest(), func(o peer.Member) bool { return m.Health(o.ID).IsDown() })
 
 	applied := map[string]uint64{}
 	for _, o := range members {

@@ -54,7 +54,7 @@ func foldUnreachable(v View, found problem.List) problem.List {
 		})
 		into := slices.IndexFunc(found, func(p problem.Problem) bool {
 			if p.Kind == problem.Quorum {
-				return m.Voter && v.Quorum().Spare() < 0
+				return m.Voter && v.Quorum().IsLost()
 			}
 			return p.Kind == problem.Link && slices.Contains(p.Nodes, v.From) && v.hasBrokenLinkTo(m.ID)
 		})
@@ -86,7 +86,7 @@ func (v View) hasBrokenLinkTo(id string) bool {
 // quorumProblems returns a problem if the cluster cannot commit.
 func quorumProblems(v View) problem.List {
 	q := v.Quorum()
-	isLost := q.Voters > 0 && q.Spare() < 0
+	isLost := q.Voters > 0 && q.IsLost()
 
 	switch {
 	case v.Leader == "" && isLost:
@@ -222,7 +222,7 @@ func zoneRisks(v View) (out problem.List) {
 
 	q := v.Quorum()
 	for _, zone := range slices.Sorted(maps.Keys(voters)) {
-		if q.Voters-voters[zone] < q.needed() {
+		if q.Voters-voters[zone] < q.Needed() {
 			out.Add(problem.ZoneRisk, fmt.Sprintf("zone %s has %d of %s: its loss stops commits",
 				cmp.Or(zone, "(none)"), voters[zone], units.Count(q.Voters, "voter")), "")
 		}

@@ -239,7 +239,7 @@ func TestNeighboursFollowWhatNodesSay(t *testing.T) {
 			t.Fatalf("siblings %s, relays %s, far %s", ids(r.Siblings), ids(r.Relays), ids(r.Far))
 		}
 	}
-	if to, ok := m.successor(); !ok || to.ID != "a3" {
-		t.Errorf("a blob may go to %s, %v", to.ID, ok)
+	if targets, _ := m.SpreadTargets(); ids(targets[2:]) != "a1 a2" {
+		t.Errorf("a blob goes to %s, want a1 and a2 last", ids(targets))
 	}
 }

@@ -78,11 +78,6 @@ type Status struct {
 	Feed json.RawMessage `json:"feed,omitempty"`
 }
 
-// canLead reports whether the node is healthy enough to vote and lead.
-func (s Status) canLead() bool {
-	return s.Ready == "ok" && s.Writes == "ok" && !s.Draining && s.NoBlobs == "" && s.Slow == ""
-}
-
 // fetches reports whether the node can fetch the private modules that match pattern, or public
 // modules if pattern is "". The result depends on the pattern, because each has its own upstream
 // that can fail independently. If only lastResort is true, the node is slow or its upstream is not

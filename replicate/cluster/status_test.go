@@ -3,6 +3,10 @@ package cluster
 import (
 	"encoding/json"
 	"testing"
+	"time"
+
+	"modmirror/replicate"
+	"modmirror/replicate/peer"
 )
 
 // A node is complete only if it reports both all blobs and all tiles.
@@ -23,22 +27,42 @@ func TestHolds(t *testing.T) {
 	}
 }
 
-// A node can lead if it is ready, accepts new artifacts, and is not draining.
-func TestFit(t *testing.T) {
-	for said, want := range map[string]bool{
-		`{"ready":"ok","writes":"ok"}`:                              true,
-		`{"ready":"ok","writes":"ok","draining":true}`:              false,
-		`{"ready":"ok","writes":"ok","noBlobs":"the disk is full"}`: false,
-		`{"ready":"ok","writes":"the disk failed"}`:                 false,
-		`{"ready":"it has just started","writes":"ok"}`:             false,
-		`{}`: false,
+func TestHealthOfPeer(t *testing.T) {
+	const ready = `{"ready":"ok","writes":"ok"}`
+	fit := replicate.Health{Responding: true, FitToLead: true}
+	unfit := replicate.Health{Responding: true}
+	failedAt := time.Now()
+
+	for _, test := range []struct {
+		name, status string
+		change       func(*peer.Seen)
+		want         replicate.Health
+	}{
+		{name: "ready", status: ready, want: fit},
+		{name: "cannot connect to the leader", status: `{"ready":"ok","writes":"no leader"}`, want: fit},
+		{name: "draining", status: `{"ready":"ok","writes":"ok","draining":true}`, want: unfit},
+		{name: "full disk", status: `{"ready":"ok","writes":"ok","noBlobs":"the disk is full"}`, want: unfit},
+		{name: "failed disk", status: `{"ready":"ok","writes":"it failed","noBlobs":"it failed"}`, want: unfit},
+		{name: "slow disk", status: `{"ready":"ok","writes":"ok","slow":"its disk is slow"}`, want: unfit},
+		{name: "starting", status: `{"ready":"it has just started","writes":"ok"}`, want: unfit},
+		{name: "empty status", status: `{}`, want: unfit},
+		{"slow response", ready, func(s *peer.Seen) { s.Last = slowResponseTime }, unfit},
+		{"overdue status", ready, func(s *peer.Seen) { s.At = s.At.Add(-slowStatusAge) }, unfit},
+		{"down", ready, func(s *peer.Seen) { s.Healthy, s.Since = false, failedAt }, replicate.Health{Since: failedAt}},
+		{"one-way link", ready, func(s *peer.Seen) { s.Healthy, s.OneWay = false, true }, replicate.Health{OneWay: true}},
+		{"never polled", ready, func(s *peer.Seen) { *s = peer.Seen{Member: s.Member} }, replicate.Health{Unknown: true}},
 	} {
-		var s Status
-		if err := json.Unmarshal([]byte(said), &s); err != nil {
-			t.Fatal(err)
-		}
-		if got := s.canLead(); got != want {
-			t.Errorf("a node that says %s is fit: %v", said, got)
-		}
+		t.Run(test.name, func(t *testing.T) {
+			f := &fakeCluster{}
+			f.add("a1", 0, *ParseStatus([]byte(test.status)).(*Status))
+			if test.change != nil {
+				test.change(&f.seen[0])
+			}
+
+			test.want.ID, test.want.Name = "a1", "a1"
+			if got := f.members().Health("a1"); got != test.want {
+				t.Errorf("Health = %+v, want %+v", got, test.want)
+			}
+		})
 	}
 }

@@ -2,12 +2,10 @@ package cluster
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 	"time"
 
 	"modmirror/mirror/base/report/problem"
-	"modmirror/mirror/base/units"
 	"modmirror/replicate"
 	"modmirror/replicate/catalog"
 )
@@ -106,41 +104,15 @@ type Head struct {
 	Checked  time.Time `json:"checked,omitzero"` // when the tree head was last confirmed; zero if unknown
 }
 
-// Quorum counts the voters, and those of them that are reachable.
-type Quorum struct {
-	Voters, Alive int
-}
+// Quorum is the result of [View.Quorum].
+type Quorum = replicate.Quorum
 
-// needed returns the number of voters that make a majority.
-func (q Quorum) needed() int { return q.Voters/2 + 1 }
-
-// Spare returns how many more voters can fail before commits stop. It is negative if the quorum is
-// already lost.
-func (q Quorum) Spare() int { return q.Alive - q.needed() }
-
-func (q Quorum) String() string {
-	s := fmt.Sprintf("%s, %d alive; the quorum is %d", units.Count(q.Voters, "voter"), q.Alive, q.needed())
-	spare := q.Spare()
-	switch {
-	case q.Voters == 0:
-		return "no voters"
-	case spare < 0:
-		return s + ": NO QUORUM, nothing new is committed"
-	case spare == 0:
-		return s + ": no more may fail"
-	default:
-		return s + fmt.Sprintf(": %d more may fail", spare)
-	}
-}
-
-// Quorum counts the voters of the cluster.
+// Quorum counts the voters of the cluster. A voter that was never polled counts as down, so that a
+// cluster never looks healthier than it is.
 func (v View) Quorum() (q Quorum) {
 	for _, m := range v.Nodes {
 		if m.Voter {
-			q.Voters++
-			if m.Alive {
-				q.Alive++
-			}
+			q.Add(replicate.Health{Responding: m.Alive})
 		}
 	}
 	return q

@@ -75,7 +75,7 @@ func TestCutOffNodeWaitsForNothing(t *testing.T) {
 				z.sleep(time.Minute)
 
 				node := cut.serving().n
-				if node.cluster.QuorumLost().IsZero() {
+				if node.replica.QuorumLost().IsZero() {
 					t.Error("the node has not noticed that it lost the quorum")
 				}
 

@@ -73,7 +73,7 @@ func (o operator) forward(r *http.Request, body []byte) (answer []byte, done boo
 		}
 
 		// An election would not help if this node itself is cut off from the cluster.
-		isolated := o.n.replica.CutOff() != nil || o.n.members.OneWay(notLeader.Leader.ID)
+		isolated := o.n.replica.CutOff() != nil || o.n.members.Health(notLeader.Leader.ID).OneWay
 		if isolated || !task.Sleep(ctx, 250*time.Millisecond) {
 			return nil, true, err
 		}

@@ -81,7 +81,7 @@ func newMirror(n *Node) (*mirror.Mirror, error) {
 		HotBytes:     n.config.Limits.HotBytes(),
 		RequireLogin: n.config.Access.RequireLogin,
 		LoginAdvice:  layout.LoginAdvice,
-		QuorumLost:   n.cluster.QuorumLost,
+		QuorumLost:   n.replica.QuorumLost,
 		Ledger:       n.rules.recorder,
 		Requested:    n.markRequested,
 		RefusalLink:  refusalLink,

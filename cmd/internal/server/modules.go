@@ -56,7 +56,7 @@ func (n *Node) openModules() (err error) {
 
 	upstream := n.monitorUpstream(index)
 	blockage := &offer.Blockage{
-		QuorumLost: n.cluster.QuorumLost,
+		QuorumLost: n.replica.QuorumLost,
 		Starved:    n.starved,
 		CheckSpace: n.checkSpace,
 		Window:     n.retry.Window,

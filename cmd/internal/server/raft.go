@@ -52,13 +52,13 @@ func (m *membership) completeSeq(id string) (int64, bool) {
 	return s.Holds(), ok && entry.Healthy
 }
 
-// priority returns the --leader-priority of a node. ok is false if the node is not responding.
-func (m *membership) priority(id string) (priority int, ok bool) {
+// priority returns the last known --leader-priority of a node.
+func (m *membership) priority(id string) int {
 	if id == m.n.later.identity.Load().Node {
-		return m.n.config.Cluster.Priority, true
+		return m.n.config.Cluster.Priority
 	}
-	s, entry, ok := m.n.members.LastStatus(id)
-	return s.Priority, ok && entry.Healthy
+	s, _, _ := m.n.members.LastStatus(id)
+	return s.Priority
 }
 
 // checkLeader returns a *peer.NotLeader error if this node is not the leader.

@@ -88,7 +88,7 @@ func (n *Node) readyToWrite(ctx context.Context, st replicate.Status) error {
 	if err := checkCanCommit(st); err != nil {
 		return err
 	}
-	if !n.cluster.QuorumLost().IsZero() {
+	if !n.replica.QuorumLost().IsZero() {
 		return errNoMajority
 	}
 	if n.edge != nil {

@@ -69,7 +69,7 @@ func (r *clientRetries) classify(err error) *retry.Fault {
 	}
 
 	// A partition can break any step that involves a peer, so without a quorum every outage counts.
-	since := r.n.cluster.QuorumLost()
+	since := r.n.replica.QuorumLost()
 	if since.IsZero() {
 		if !isClusterFailure(err) {
 			return nil
