@@ -8,10 +8,6 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// DistantTrip is the round-trip time above which a node counts as distant. Beyond it, a write
-// spends more time on the network than on disks, and extra work that saves a round trip pays off.
-const DistantTrip = 10 * time.Millisecond
-
 // longestTrip returns the round-trip time to the farthest reachable voter, or 0 if none is known.
 func (c *raftCore) longestTrip(m Monitor) (longest time.Duration) {
 	for _, id := range c.voters() {
@@ -47,11 +43,11 @@ func (r Reader) Until(ctx context.Context, done func() bool) (_ context.Context,
 	}
 }
 
-// untilApplied calls write, which commits a command. If the leader is distant, it succeeds as soon
-// as isApplied finds the command's effect in this node's catalog. That can be a whole round trip
+// untilApplied calls write, which commits a command. On a follower, it succeeds as soon as
+// isApplied finds the command's effect in this node's catalog. That can be a whole round trip
 // before the leader's response arrives; see [commitOnArrival].
 func (p *Proposer) untilApplied(ctx context.Context, isApplied func() bool, write func(context.Context) error) error {
-	if trip, ok := p.monitor.Trip(p.leader().ID); !ok || trip <= DistantTrip {
+	if p.core.isLeader() {
 		return write(ctx)
 	}
 

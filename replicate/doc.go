@@ -27,7 +27,7 @@
 //
 // With three voters, a publication takes one round trip on each voter. The leader and one follower
 // are a quorum, so a follower applies an entry as soon as it has stored it (pipeline.go). It does
-// not wait for a distant leader's response either (distance.go). A follower's catalog can thus be
+// not wait for the leader's response either (distance.go). A follower's catalog can thus be
 // ahead of the leader's. A nonvoter, or a follower among five voters, needs two round trips. If
 // voters are distant, several entries are in flight at once (queue.go).
 //

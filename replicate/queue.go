@@ -15,6 +15,7 @@ import (
 	"modmirror/mirror/base/disk/fault"
 	"modmirror/mirror/base/task"
 	"modmirror/replicate/catalog"
+	"modmirror/replicate/peer"
 )
 
 // maxQueue is the capacity of the proposal queue. Callers block while it is full.
@@ -173,7 +174,7 @@ func (q *proposalQueue) run() {
 // has finished. With distant voters, a proposal waits only for a fraction of the round trip.
 func (q *proposalQueue) pause(previous <-chan struct{}) {
 	var due <-chan time.Time
-	if trip := q.core.longestTrip(q.monitor); trip > DistantTrip {
+	if trip := q.core.longestTrip(q.monitor); peer.IsDistant(trip) {
 		due = time.After(trip / entriesPerTrip)
 	}
 

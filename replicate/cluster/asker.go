@@ -102,12 +102,12 @@ func (a *Asker) Resolve(ctx context.Context, mv module.Version,
 	}
 	ranking := rankOwners(q.key)
 
-	if len(ranking.Ahead) == 0 || !a.owners.members.Distant() {
+	if len(ranking.Ahead) == 0 {
 		r := askOwners(ctx, a, q, ranking)
 		return r.value, r.final, r.err
 	}
 
-	// The commit can reach this node a round trip before the response of a distant owner.
+	// The commit can reach this node a round trip before the owner's response.
 	askCtx, stop := a.catalog.Until(ctx, func() bool {
 		man, _ = a.catalog.Manifest(ctx, mv)
 		return !man.Ref(k).IsZero()

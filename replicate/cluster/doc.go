@@ -19,6 +19,27 @@
 //   - [Members.Health]: whether a peer responds, and whether it is fit to lead.
 //   - [Observer]: a [View] of the whole cluster and its problems, for operators.
 //
+// # Distance
+//
+// A node is distant if the round trip to it exceeds 10 ms ([peer.IsDistant]). Code that only
+// overlaps waiting runs at any distance. The branches below have a cost, such as more requests or
+// more log entries, so they depend on distance. Tests on loopback do not take them.
+//
+// If a member in another zone is distant ([Members.Distant]):
+//
+//   - owners.go: each zone fetches small files itself, and the leader's zone fetches the zips.
+//   - listings.go: a module's first list is committed in the background.
+//   - publisher.go: a follower sends tiles and proposal to a distant leader in one request.
+//   - spread.go: if every quorum spans distant zones, a large blob goes first to a waiting voter.
+//   - warm.go: connections for blobs to distant voters stay open.
+//   - Package server appends a public record to the private checksum database during its
+//     publication, and lets prefetching start at a client's first zip.
+//
+// If a peer is distant, in any zone:
+//
+//   - Package replicate has several log entries in flight, if that peer is a voter.
+//   - Package peer polls it half as often, and with a longer timeout.
+//
 // # Requests between nodes
 //
 //   - [RaftLog] asks the leader for its commit index.

@@ -225,12 +225,10 @@ func (m *Members) Trip(id string) (time.Duration, bool) {
 }
 
 // Distant reports whether the cluster spans datacenters: whether a member in another zone was
-// more than [replicate.DistantTrip] away when it last responded.
-func (m *Members) Distant() bool { return slices.ContainsFunc(m.all(), m.isDistant) }
+// distant when it last responded. See [peer.IsDistant].
+func (m *Members) Distant() bool { return slices.ContainsFunc(m.all(), m.inDistantZone) }
 
-func (m *Members) isDistant(s peer.Seen) bool {
-	return s.Zone != m.Zone && s.Trip > replicate.DistantTrip
-}
+func (m *Members) inDistantZone(s peer.Seen) bool { return s.Zone != m.Zone && peer.IsDistant(s.Trip) }
 
 // voters returns the set of the voters' IDs.
 func (m *Members) voters() map[string]bool {

@@ -59,31 +59,27 @@ type Owners struct {
 func (o *Owners) Of(key string) Ranking { return o.ranking(key, nil) }
 
 // Local is like [Owners.Of], but prefers this node's zone if the zones are distant.
-func (o *Owners) Local(key string) Ranking {
-	if !o.members.Distant() {
-		return o.Of(key)
-	}
-	return o.ranking(key, o.preferZone(o.members.Zone))
-}
+func (o *Owners) Local(key string) Ranking { return o.preferZone(key, o.members.Zone) }
 
 // NearLeader is like [Owners.Of], but prefers the leader's zone if the zones are distant. A request
 // to that zone costs no extra time, because the proposal must travel there anyway. With an owner in
 // each zone instead, several of them would send the same blob to one voter.
 func (o *Owners) NearLeader(key string) Ranking {
-	if !o.members.Distant() {
-		return o.Of(key)
-	}
 	if lead, ok := o.members.Leader(); ok {
-		return o.ranking(key, o.preferZone(lead.Zone))
+		return o.preferZone(key, lead.Zone)
 	}
 	return o.Local(key)
 }
 
-// preferZone returns a sort key that puts the nodes of a zone first. Voters come before replicas,
+// preferZone puts the nodes of a zone first, if the zones are distant. Voters come before replicas,
 // because their own copy counts towards the quorum and they learn of a commit sooner.
-func (o *Owners) preferZone(zone string) func(peer.Member) int64 {
+func (o *Owners) preferZone(key, zone string) Ranking {
+	if !o.members.Distant() {
+		return o.Of(key)
+	}
+
 	voters := o.members.voters()
-	return func(m peer.Member) int64 { return 2*lastIf(m.Zone != zone) + lastIf(!voters[m.ID]) }
+	return o.ranking(key, func(m peer.Member) int64 { return 2*lastIf(m.Zone != zone) + lastIf(!voters[m.ID]) })
 }
 
 // moduleOf returns the module path in key, and the pattern that makes it private, if any.

@@ -69,14 +69,13 @@ func (p Publisher) PublishListing(ctx context.Context, l artifact.Listing) error
 // distantLeaderSuffices returns the leader if it is distant, and forms a quorum with this node.
 func (s *Spreader) distantLeaderSuffices() (lead peer.Member, ok bool) {
 	members := s.raft.Members
-	if !members.Distant() {
+	lead, _ = members.Leader()
+	if seen, _ := members.Seen(lead.ID); !seen.Healthy || !members.inDistantZone(seen) {
 		return lead, false
 	}
 
-	lead, _ = members.Leader()
-	seen, _ := members.Seen(lead.ID)
 	targets, need := members.SpreadTargets()
-	return lead, seen.Healthy && members.isDistant(seen) && need == 1 && slices.Contains(targets, lead)
+	return lead, need == 1 && slices.Contains(targets, lead)
 }
 
 // publishWithTiles sends the tiles and the proposal to the leader in one request, which saves a

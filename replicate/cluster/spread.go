@@ -56,7 +56,7 @@ func (m *Members) quorumIsDistant() bool {
 	voters := m.voters()
 	distant := 0
 	for id := range voters {
-		if s, ok := m.Seen(id); ok && m.isDistant(s) {
+		if s, ok := m.Seen(id); ok && m.inDistantZone(s) {
 			distant++
 		}
 	}

@@ -98,7 +98,7 @@ func (s *Spreader) Spread(ctx context.Context, man artifact.Manifest, k artifact
 		ack.Drop = lastEviction
 		return ack, err
 	})
-	if man.Record.IsOwn() || !s.raft.Members.Distant() {
+	if man.Record.IsOwn() {
 		return blob
 	}
 

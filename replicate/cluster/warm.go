@@ -63,7 +63,7 @@ func (m *Members) zipReceivers() (receivers []peer.Member) {
 	}
 
 	for _, s := range m.all() {
-		if voters[s.ID] && s.Healthy && m.isDistant(s) {
+		if voters[s.ID] && s.Healthy && m.inDistantZone(s) {
 			receivers = append(receivers, s.Member)
 		}
 	}

@@ -114,7 +114,7 @@ func (t *Table) dueMembers(now time.Time) (out []Member) {
 // interval returns the time between polls of a member. Healthy members in distant datacenters are
 // polled half as often. Their status is less urgent, and polling is most of an idle node's work.
 func (t *Table) interval(r *row) time.Duration {
-	if r.Healthy && r.failures == 0 && r.Trip > farRTT {
+	if r.Healthy && r.failures == 0 && IsDistant(r.Trip) {
 		return 2 * t.config.Interval
 	}
 	return t.config.Interval
@@ -238,7 +238,7 @@ func (t *Table) incomingPollsOf(id string) int {
 func (t *Table) timeout(id string) time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if r := t.rows[id]; r != nil && r.Trip > farRTT {
+	if r := t.rows[id]; r != nil && IsDistant(r.Trip) {
 		return farPollTimeout
 	}
 	return pollTimeout

@@ -47,6 +47,14 @@ type Seen struct {
 	OneWay bool // the member's polls reach this node, but this node's polls fail
 }
 
+// distantTrip is the round-trip time above which a node counts as distant. Beyond it, a write
+// spends more time on the network than on disks, and extra work that saves a round trip pays off.
+const distantTrip = 10 * time.Millisecond
+
+// IsDistant reports whether a node with the given [Seen.Trip] is distant. The documentation of
+// package cluster lists what depends on it.
+func IsDistant(trip time.Duration) bool { return trip > distantTrip }
+
 // Table is the failure detector. It polls each other member with GET /v1/status every second or
 // two, and classifies the member by the results:
 //   - Healthy: the member answered recently. It becomes unhealthy after two failed polls in a row,
@@ -96,10 +104,9 @@ type row struct {
 
 const (
 	defaultPollInterval = 1500 * time.Millisecond
-	pollTimeout         = 2 * time.Second       // timeout of a poll
-	farPollTimeout      = 5 * time.Second       // timeout for a distant node, where a retransmission takes longer
-	farRTT              = 30 * time.Millisecond // round-trip time above which a node counts as distant
-	tripSamples         = 8                     // Seen.Trip is the minimum over this many polls
+	pollTimeout         = 2 * time.Second // timeout of a poll
+	farPollTimeout      = 5 * time.Second // timeout for a distant node, where a retransmission takes longer
+	tripSamples         = 8               // Seen.Trip is the minimum over this many polls
 	maxPolls            = 16
 	maxStatus           = 64 << 10
 	// unhealthyFailures is the number of consecutive failed polls after which a member is

@@ -129,7 +129,7 @@ func TestTable(t *testing.T) {
 // A distant node is polled half as often, unless it has missed a poll.
 func TestTableInterval(t *testing.T) {
 	tab := NewTable(TableConfig{Link: new(Link)})
-	far, near := 2*farRTT, farRTT/2
+	far, near := 2*distantTrip, distantTrip/2
 	for _, tt := range []struct {
 		name string
 		row  row
@@ -318,7 +318,7 @@ func TestUnreachableMember(t *testing.T) {
 func TestIncomingPollsDoNotStopMeasurements(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		table := NewTable(TableConfig{Link: new(Link)})
-		table.rows["b"] = &row{Seen: Seen{Healthy: true, Trip: 2 * farRTT}}
+		table.rows["b"] = &row{Seen: Seen{Healthy: true, Trip: 2 * distantTrip}}
 		for range 3 {
 			table.Heard("b", json.RawMessage("{}"))
 			time.Sleep(defaultPollInterval)
