@@ -40,19 +40,6 @@ func TestChartOfANewMirrorBeginsWithItsFirstData(t *testing.T) {
 	}
 }
 
-func TestOneZoneWithoutEdgesIsNotDrawn(t *testing.T) {
-	var v clusterView
-	v.Zones = []Zone{{Nodes: make([]Node, 3)}}
-	if v.Drawing(4) != nil {
-		t.Error("one zone has a drawing, which only repeats the cards of its nodes")
-	}
-
-	v.Edges = []Edge{{Name: "office"}}
-	if v.Drawing(4) == nil {
-		t.Error("a zone with an edge has no drawing")
-	}
-}
-
 func TestDashboardShowsItsFiguresAsText(t *testing.T) {
 	rows := []ledger.Row{{Client: nasty, Module: nasty, Version: nasty, Refused: nasty, Count: 1}}
 	f := usage.Figures{

@@ -158,6 +158,7 @@ func TestHealth(t *testing.T) {
 	dead := &f.show.Zones[1].Nodes[0]
 	dead.State, dead.Label, dead.Detail, dead.Unreachable, dead.Seen, dead.Lag = layout.Bad, "does not respond", "no route", true, day.Add(-5*time.Minute), 17
 	self := &f.show.Zones[0].Nodes[0]
+	self.Role = "leader"
 	self.Missing, self.MissingBytes, self.Scrubbed, self.Complete = 3, 4e6, day.Add(-72*time.Hour), day.Add(-30*time.Second)
 	f.show.Alive, f.show.Problems = 2, problem.List{{Cause: "n2 does not answer: no route"}}
 	f.happen(Event{ID: "1", At: day.Add(-time.Minute), Label: "refused", State: layout.Bad, Module: "example.com/bad", Version: "v1.0.0", Kind: "zip", Reason: "checksum mismatch"})
@@ -165,11 +166,14 @@ func TestHealth(t *testing.T) {
 	p.now = func() time.Time { return day }
 	d := parsed(t, ask(p, "/health"))
 	for _, want := range []string{"1 of 3 nodes does not respond.", "another voter failure would lose the quorum", "eu ✓ healthy", "us ✕ unreachable", "n2 ✕ does not respond", "no route", "last seen 5 min ago",
-		"17 changes", "3, 4.0 MB", "3 days ago", "30 s ago", "75% used, 5.0 GB of 20.0 GB free", "★ leader", "12 345", "this node", "1 problem",
+		"17 changes", "3, 4.0 MB", "3 days ago", "30 s ago", "75% used, 5.0 GB of 20.0 GB free", "leader · this node", "12 345", "this node", "1 problem",
 		"✕ refused example.com/bad @ v1.0.0 zip 60 s ago checksum mismatch"} {
 		if !strings.Contains(d.text, want) {
 			t.Errorf("the page does not say %q:\n%s", want, d.text)
 		}
+	}
+	if n := strings.Count(d.text, "n3"); n != 1 {
+		t.Errorf("the page shows the node n3 %d times, want once:\n%s", n, d.text)
 	}
 	if !slices.Contains(d.all("a", "href"), "/modules/example.com/bad") || !slices.Contains(d.all("form", "action"), "/search") {
 		t.Errorf("links are %q", d.all("a", "href"))

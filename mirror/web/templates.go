@@ -2,6 +2,7 @@ package web
 
 import (
 	"embed"
+	"fmt"
 	"html/template"
 	"time"
 
@@ -18,7 +19,7 @@ var templates = layout.NewTemplates(files, template.FuncMap{
 	"sentence": func(c Cluster) layout.Badge { return badge(c.summary()) },
 	"health":   func(z Zone) layout.Badge { return badge(z.health()) },
 	"used":     diskUsedPercent,
-	"millis":   millis,
+	"millis":   func(d time.Duration) string { return fmt.Sprintf("%d ms", max(d.Milliseconds(), 1)) },
 	"source":   sourceBadge,
 	"percent":  func(part, whole int64) int64 { return max(100*part/max(whole, 1), 1) },
 	"verdict":  func(s layout.State) string { return [...]string{"healthy", "degraded", "failing"}[s] },

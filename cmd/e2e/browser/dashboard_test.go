@@ -64,20 +64,21 @@ func (b *browser) pictureDashboard() {
 	s, url := newStage(b.t)
 	s.change(func(s *stage) {
 		c := &s.cluster
-		c.Problems, c.Alive, c.Versions = nil, c.Voters, 88_214
+		c.Problems, c.Voters, c.Alive, c.Versions = nil, 3, 3, 88_214
 		for i := range c.Zones {
-			c.Zones[i].Nodes = c.Zones[i].Nodes[:2]
+			c.Zones[i].Nodes = c.Zones[i].Nodes[:1]
 		}
+		c.Leader, c.Zones[0].Nodes[0].Role = c.Self, "leader"
 		c.Edges = []web.Edge{
 			{Name: "ci-cluster", Running: 4, Lag: "none", HitRate: "98%"},
 			{Name: "office-sydney", Running: 1, Lag: "none", HitRate: "91%"},
 		}
 	})
 
-	b.screen(1280, 1290, "light")
+	b.screen(1280, 1530, "light")
 	b.open(url + "/health")
 	b.waitFor("stream", `document.getElementById("following").textContent === "live"`)
-	b.says("#main", "All 6 nodes in 3 zones are healthy", "87 days", "office-sydney")
+	b.says("#main", "All 3 nodes in 3 zones are healthy", "87 days", "office-sydney")
 	b.picture("dashboard.png")
 }
 
@@ -125,7 +126,7 @@ func TestBrowserDashboard(t *testing.T) {
 	}
 	s.MustRun("backup", filepath.Join(s.Dir, "backup"), "--data-dir", s.Nodes[1].Dir)
 	b.waitFor("downloads without a reload", `document.getElementById("lists").innerText.includes("example.com/hello")`)
-	b.waitFor("the edge in the drawing", `document.querySelector(".topology").textContent.includes("office: current")`)
+	b.waitFor("the current edge", `/office.*current/.test(document.querySelector("[data-key=edges]")?.textContent)`)
 
 	b.open(first.URL + "/admin")
 	admin := strings.TrimSpace(s.MustRun("token", "add", "ops", "--admin", "--data-dir", first.Dir))
