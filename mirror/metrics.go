@@ -137,7 +137,9 @@ func (m *Traffic) observe(c class, o artifact.Outcome, status int, sent int64, t
 	}
 
 	m.bytes[c].Add(float64(sent))
-	m.seconds[c][o].Observe(took.Seconds())
+	if c != classWarm { // this class includes zips, which alerts on latency leave out by their class
+		m.seconds[c][o].Observe(took.Seconds())
+	}
 
 	m.requestCounter(c, o, status).Inc()
 }

@@ -415,5 +415,9 @@ func TestHitRateCountsOnlyWhatWasStoredForClients(t *testing.T) {
 			request("c", http.Header{TaggedHeader: {"true"}, "Range": {"bytes=0-9"}})
 		}
 		want("warm", 0, 0, 0)
+		counted, timed := g.metric("requests_total", "warm"), g.metric("request_seconds", "warm")
+		if counted != 2 || timed != 0 {
+			t.Errorf("the metrics count %v requests of warm and time %v, want 2 and 0", counted, timed)
+		}
 	})
 }

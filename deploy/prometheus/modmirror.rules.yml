@@ -590,7 +590,7 @@ groups:
       # Normally, 99% take under 10 ms. Zips and uploads do not count, because their duration depends on the client's bandwidth.
       # Web pages and health checks do not count either.
       - alert: ModmirrorSlow
-        expr: histogram_quantile(0.99, sum by (job, le) (rate(modmirror_mirror_request_seconds_bucket{outcome="hit",class!~"zip|page|upload|warm"}[5m]))) > 1
+        expr: histogram_quantile(0.99, sum by (job, le) (rate(modmirror_mirror_request_seconds_bucket{outcome="hit",class!~"zip|page|upload"}[5m]))) > 1
         for: 10m
         labels: {severity: warning}
         annotations:
