@@ -52,10 +52,20 @@ For private modules, it shows which entry overrides which, and warns of an entry
 				}
 			}
 
-			if terminalWidth(cmd) > 0 && !out.asJSON && !cmd.Flags().Changed("changed") {
+			onTerminal := terminalWidth(cmd) > 0 && !out.asJSON
+			if onTerminal && !cmd.Flags().Changed("changed") {
 				changedOnly = true
 			}
-			return out.report(listSettings(cmd, build, entries, changedOnly))
+
+			const verdict = "the settings are valid"
+			if !out.asJSON {
+				fmt.Fprint(cmd.ErrOrStderr(), verdict+"\n\n")
+			}
+			err := out.report(listSettings(cmd, build, entries, changedOnly))
+			if err == nil && !out.asJSON && !onTerminal { // scripts expect the verdict in the last line
+				_, err = fmt.Fprintln(cmd.OutOrStdout(), "\n"+verdict)
+			}
+			return err
 		},
 	}
 
@@ -115,7 +125,6 @@ type SettingList []setting
 // Print writes the settings to w as a table. Values come last, because they can be long.
 func (all SettingList) Print(w io.Writer) error {
 	t := newTable(w)
-	fmt.Fprint(t, "the settings are valid\n\n")
 	fmt.Fprintln(t, "SETTING\tSOURCE\tVALUE")
 	for _, s := range all {
 		if strings.ContainsFunc(s.Value, func(r rune) bool { return !strconv.IsPrint(r) }) {
@@ -164,7 +173,6 @@ func addNodeFlags(cmd *cobra.Command, build config.Build) *config.Node {
 // directory.
 func loadForCheck(cmd *cobra.Command, c *config.Node, args []string) error {
 	fs := cmd.Flags()
-	config.ForInstall(fs)
 	if len(args) > 0 {
 		file := args[0]
 		if fs.Changed("config") || file == "" {
@@ -176,6 +184,11 @@ func loadForCheck(cmd *cobra.Command, c *config.Node, args []string) error {
 		if err := fs.Set("config", file); err != nil {
 			return config.Errorf("%v", err)
 		}
+	}
+
+	// Without a file, the command shows the settings as the running node has read them.
+	if fs.Changed("config") || os.Getenv(config.Variable("config")) != "" {
+		config.ForInstall(fs)
 	}
 
 	origin, err := loadNodeSettings(cmd, c.Build)

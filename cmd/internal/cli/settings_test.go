@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"io"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -68,4 +69,15 @@ func TestConfigCheckReviewsPrivateEntries(t *testing.T) {
 	wantOutput(t, args, 0, `^code.example.com/hr +refused +code.example.com/\*/\*, code.example.com/hr.git$`,
 		`^warning: the private entry code.example.com/hr.git has no effect: the entry code.example.com/hr takes precedence`)
 	wantOutput(t, append(args, "--json"), 0, `"effect": "read by anyone"`)
+}
+
+func TestPipedConfigCheckBeginsWithTheHeaderAndEndsWithTheVerdict(t *testing.T) {
+	var stdout strings.Builder
+	args := []string{"config", "check", configFileWith(t, "offline: true\n")}
+	code := Run(config.Build{}, args, &stdout, io.Discard)
+
+	got := stdout.String()
+	if code != 0 || !strings.HasPrefix(got, "SETTING ") || !strings.HasSuffix(got, "\n\nthe settings are valid\n") {
+		t.Errorf("got the exit code %d and\n%s\nwant 0, the table, and then the verdict", code, got)
+	}
 }

@@ -27,7 +27,7 @@ func ForInstall(fs *pflag.FlagSet) {
 func setupText(fs *pflag.FlagSet, data []byte) (text string, ok bool) {
 	f := fs.Lookup("config")
 	file := f.Value.String()
-	if f.Annotations[forInstallKey] != nil || file == SystemUnit.Config || fs.Lookup("cluster-token-file") == nil {
+	if f.Annotations[forInstallKey] != nil || file == SystemUnit.Config {
 		return "", false
 	}
 	if fs.Changed("cluster-token-file") || fs.Changed("peer-cert") {
