@@ -113,7 +113,7 @@ func TestGarbage(t *testing.T) {
 	if err == nil {
 		t.Fatalf("gc without a leader:\n%s", out)
 	}
-	says(out, "the cluster has no quorum", "start or reconnect the nodes")
+	says(out, "no garbage is collected: the cluster has no quorum", "start or reconnect the nodes")
 	s.WantResponse(n.Process, "/status", http.StatusOK, `"error": "no garbage is collected`)
 }
 

@@ -65,7 +65,7 @@ func TestPolicyWithTheGoCommand(t *testing.T) {
 	applyAs := func(name, right string) []string {
 		return []string{"policy", "apply", file, "--server", b.URL, "--token-file", s.Write(name, s.MustRun(s.ArgsFor(b, "token", "add", name, right)...))}
 	}
-	wantFailure(s.Cluster.Site, "403", applyAs("reader", "--read=*")...)
+	wantFailure(s.Cluster.Site, "is not an admin", applyAs("reader", "--read=*")...)
 	s.WantContains(s.MustRun(applyAs("security", "--admin")...), "policy 1 is in force")
 	s.WantContains(s.MustRun(s.ArgsFor(c, "policy", "apply", file)...), "policy 1 is unchanged")
 	s.WantContains(s.MustRun(s.ArgsFor(c, "cluster", "audit")...), "security  policy apply: version 1")

@@ -77,7 +77,7 @@ func TestRemoveVersion(t *testing.T) {
 	wantFailure(s.Site, "--reason is required", internal("remove", bad.String())...)
 	wantFailure(s.Site, "not an exact version", internal("remove", bad.Path+"@latest", "--reason", reason)...)
 	wantFailure(s.Site, "is not removed", internal("remove", bad.String(), "--undo", "--reason", reason)...)
-	wantFailure(s.Site, "403", withToken("reader", "--read=*", "remove", good.String(), "--reason", reason)...)
+	wantFailure(s.Site, "is not an admin", withToken("reader", "--read=*", "remove", good.String(), "--reason", reason)...)
 	prints("every node deletes", withToken("security", "--admin", "remove", bad.String(), "--reason", reason)...)
 	prints("was not stored", internal("remove", unseen.String(), "--reason", reason)...)
 	prints("example.com/Upper@v1.0.0 is", internal("remove", "example.com/!upper@v1.0.0", "--reason", reason)...)

@@ -90,7 +90,9 @@ func Explain(err error) error {
 	sentence := classWords.ReplaceAllString(err.Error(), "$2")
 	switch {
 	case errors.Is(err, ErrNoQuorum):
-		return WithText(err, "the cluster has no quorum: no majority of the voters can be reached; "+
+		// The outermost error says what did not happen. The others only lead to the missing quorum.
+		consequence, _, _ := strings.Cut(sentence, ": ")
+		return WithText(err, consequence+": the cluster has no quorum; "+
 			"start or reconnect the nodes that modmirror cluster status lists as unreachable")
 	case errors.Is(err, ErrNoSpace):
 		return WithText(err, sentence+"; make room on the node's disk")

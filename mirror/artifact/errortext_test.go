@@ -73,8 +73,8 @@ func FuzzPublicText(f *testing.F) {
 
 func TestExplainGivesOneSentenceAndAnAction(t *testing.T) {
 	for _, tt := range []struct{ class, text, want string }{
-		{"no quorum", "there is no leader: the leadership moved: unavailable: " + ErrNoQuorum.Error(),
-			"the cluster has no quorum: no majority of the voters can be reached; " +
+		{"no quorum", "no garbage is collected: unavailable: there is no leader: " + ErrNoQuorum.Error(),
+			"no garbage is collected: the cluster has no quorum; " +
 				"start or reconnect the nodes that modmirror cluster status lists as unreachable"},
 		{"unavailable", "the node stops: unavailable: unavailable", "the node stops; see modmirror status"},
 		{"absent", "no such token", "no such token"},

@@ -66,7 +66,11 @@ func (e Endpoint[Q, R]) Invoke(bindings []Binding, r Request, request Q) (respon
 
 	for _, b := range bindings {
 		if h, ok := b.handler.(bound[Q, R]); ok && b.Spec == e.Spec {
-			return h.handle(r, request)
+			response, err = h.handle(r, request)
+			if err != nil && e.Needs == Admin {
+				err = artifact.Explain(e.withConsequence(err))
+			}
+			return response, err
 		}
 	}
 	return response, fmt.Errorf("this node does not serve %s", e.Pattern())
@@ -116,7 +120,7 @@ func (b bound[Q, R]) serve(r Request, body []byte) (_ []byte, accepted bool, _ e
 
 	response, err := b.handle(r, request)
 	if err != nil {
-		return nil, true, err
+		return nil, true, b.withConsequence(err)
 	}
 
 	switch response := any(response).(type) {

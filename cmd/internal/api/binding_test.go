@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -102,5 +103,21 @@ func TestQueryLeavesBodyUnread(t *testing.T) {
 
 	if got := PrepareImport.Query(r); got.Path != "url" || body.Len() == 0 {
 		t.Errorf("Query = %+v with %d bytes left, want the module of the URL and an unread body", got, body.Len())
+	}
+}
+
+func TestMissingQuorumSaysWhatDidNotHappen(t *testing.T) {
+	admin := asAdmin(RevokeToken.Bind(func(Request, Revocation) (Token, error) {
+		return Token{}, fmt.Errorf("there is no leader: %w", artifact.ErrNoQuorum)
+	}))
+
+	_, ofCommand := RevokeToken.Call(t.Context(), admin, Revocation{})
+	_, ofPage := RevokeToken.Invoke(admin.bindings, Request{Caller: &admin.caller}, Revocation{})
+
+	const want = "the revocation is not in force: the cluster has no quorum; start "
+	for name, err := range map[string]error{"command": artifact.Explain(ofCommand), "page": ofPage} {
+		if !strings.HasPrefix(err.Error(), want) {
+			t.Errorf("the %s gets %q, want it to begin with %q", name, err, want)
+		}
 	}
 }

@@ -245,7 +245,8 @@ func (n sourceNode) confirm(ctx context.Context) error {
 		_, err = n.Call(ctx, http.MethodGet, "/v1/settled", nil)
 	}
 	if err != nil {
-		return fmt.Errorf("%s cannot confirm that it has all committed changes (%w)", n, err)
+		cause := artifact.WithText(err, artifact.WithoutClass(err.Error(), artifact.ErrNoQuorum, artifact.ErrUnavailable))
+		return fmt.Errorf("%s cannot confirm that it has all committed changes (%w)", n, cause)
 	}
 	return nil
 }

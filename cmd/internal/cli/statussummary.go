@@ -119,7 +119,7 @@ func printUsage(s api.Status, row rowFunc) {
 			units.Count(t.Modules, "module"), disk.Size(t.Bytes))
 	}
 	if u.PublicOnly {
-		row("", "public modules only; to count private ones too, run this as root on a node")
+		row("", "public modules only; to count private ones too, use an admin token, or run this as root on a node")
 	}
 
 	if u.HitRate == nil {

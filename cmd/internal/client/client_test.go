@@ -103,6 +103,32 @@ func TestServerFallsBackToClusterToken(t *testing.T) {
 }
 
 // A token follows no redirect, and does not cross the network unencrypted.
+func TestServerErrorReadsAsOnTheInternalPort(t *testing.T) {
+	for name, tt := range map[string]struct {
+		status     int
+		body, want string
+	}{
+		"outage":   {503, "no quorum; start a node\nrequest id: A-1\n", "no quorum; start a node"},
+		"refusal":  {403, "there is no token\nrequest id: A-1\n", "there is no token"},
+		"bug":      {500, "bug\nrequest id: A-1\n", "URL returns 500 Internal Server Error: bug\nrequest id: A-1"},
+		"balancer": {503, "no backend\n", "URL returns 503 Service Unavailable: no backend"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			port := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+				w.WriteHeader(tt.status)
+				io.WriteString(w, tt.body)
+			}))
+			defer port.Close()
+
+			s := Server{URL: port.URL, TokenFile: writeFile(t, "secret")}
+			_, err := s.Send(t.Context(), http.MethodPost, api.RevokeToken.Path, nil)
+			if got := strings.ReplaceAll(fmt.Sprint(err), port.URL, "URL"); got != tt.want {
+				t.Errorf("got the error %q, want %q", got, tt.want)
+			}
+		})
+	}
+}
+
 func TestServerProtectsToken(t *testing.T) {
 	port := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/moved" {

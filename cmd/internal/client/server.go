@@ -23,6 +23,7 @@ import (
 	"modmirror/cmd/internal/client/login"
 	"modmirror/cmd/internal/config"
 	"modmirror/cmd/internal/config/runfile"
+	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/base/textfile"
@@ -237,7 +238,14 @@ func (s *Server) Send(ctx context.Context, method, path string, requestBody []by
 		return nil, fmt.Errorf("%s returns %w: %s\n%s", s.URL, errUnauthorized, reason, tokenHint)
 	}
 
+	// A node's own message reads as on the internal port. After an internal error, the operator
+	// needs the request id, and a load balancer's page says little without its status.
 	err = fmt.Errorf("%s returns %s: %s", s.URL, resp.Status, reason)
+	message, fromNode := artifact.CutRequestID(string(reason))
+	if fromNode && resp.StatusCode != http.StatusInternalServerError {
+		err = errors.New(message)
+	}
+
 	if resp.StatusCode == http.StatusNotFound {
 		err = NotFoundError{err}
 	}

@@ -19,6 +19,7 @@ import (
 	"modmirror/mirror/auth"
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/printable"
+	"modmirror/mirror/guard"
 )
 
 // ClientPort serves operator routes on the client port. It requires a connection that cannot be
@@ -70,11 +71,15 @@ func (p *ClientPort) answer(r *http.Request) ([]byte, error) {
 	}
 	if bindings := methods[r.Method]; bindings != nil {
 		answer, err := api.Serve(bindings, api.Request{Request: r, Caller: reader})
-		if err != nil && bindings[0].Needs == api.Admin {
-			LogFailure(p.Log, bindings[0].Spec, err)
-			err = artifact.Explain(err)
+		if err == nil || bindings[0].Needs != api.Admin {
+			return answer, err
 		}
-		return answer, err
+
+		LogFailure(p.Log, bindings[0].Spec, err)
+		if artifact.IsOutage(err) { // its explanation replaces the advice to try again
+			err = &guard.AccessError{Err: artifact.Explain(err)}
+		}
+		return nil, err
 	}
 
 	// A missing permission takes precedence over a wrong method.

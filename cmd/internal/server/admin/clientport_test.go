@@ -14,6 +14,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth"
 	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/guard"
 )
 
 // Admin requests need a confidential connection. A load balancer reports its client's protocol,
@@ -65,6 +66,9 @@ func TestAdminGetsOneSentenceAndTheLogGetsTheChain(t *testing.T) {
 	_, err := p.answer(r)
 	if want := artifact.Explain(chain); !errors.Is(err, chain) || err.Error() != want.Error() {
 		t.Errorf("got the error %q, want %q", err, want)
+	}
+	if !errors.As(err, new(*guard.AccessError)) {
+		t.Errorf("got a %T, to which the mirror adds the advice to try again; want its own advice only", err)
 	}
 	if !strings.Contains(log.String(), chain.Error()) {
 		t.Errorf("got the log %q, want %q in it", log.String(), chain)
