@@ -66,16 +66,20 @@ func (b *browser) pictureDashboard() {
 		c := &s.cluster
 		c.Problems, c.Voters, c.Alive, c.Versions = nil, 3, 3, 88_214
 		for i := range c.Zones {
-			c.Zones[i].Nodes = c.Zones[i].Nodes[:1]
+			z := &c.Zones[i]
+			z.Current, z.Nodes = true, z.Nodes[:1]
+			z.Nodes[0].Version = "0.5.0"
 		}
-		c.Leader, c.Zones[0].Nodes[0].Role = c.Self, "leader"
+
+		self := &c.Zones[0].Nodes[0]
+		c.Leader, self.Role, self.RTT = self.Name, "leader", 0
 		c.Edges = []web.Edge{
-			{Name: "ci-cluster", Running: 4, Lag: "none", HitRate: "98%"},
-			{Name: "office-sydney", Running: 1, Lag: "none", HitRate: "91%"},
+			{Name: "ci-cluster", Label: "current", Running: 4, Lag: "none", HitRate: "98%", Versions: "0.5.0"},
+			{Name: "office-sydney", Label: "current", Running: 1, Lag: "none", HitRate: "91%", Versions: "0.5.0"},
 		}
 	})
 
-	b.screen(1280, 1530, "light")
+	b.screen(1280, 1560, "light")
 	b.open(url + "/health")
 	b.waitFor("stream", `document.getElementById("following").textContent === "live"`)
 	b.says("#main", "All 3 nodes in 3 zones are healthy", "87 days", "office-sydney")
