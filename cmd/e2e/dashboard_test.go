@@ -52,6 +52,13 @@ func TestDashboardShowsEachViewerItsShare(t *testing.T) {
 		})
 	}
 
+	s.Subtest("an admin learns why the list of modules is shorter", func(t *testing.T) {
+		token := strings.TrimSpace(s.MustRun("token", "add", "ops", "--admin", "--data-dir", s.Data))
+		admin := harness.CompanyLogin(p, token)
+		s.WantResponse(admin, "/health", http.StatusOK, "2 versions of 2 modules")
+		s.WantResponse(admin, "/search", http.StatusOK, "1 module, 1 version", "the modules that you may download")
+	})
+
 	s.Subtest("a backup and a drill are recorded", func(t *testing.T) {
 		dest := filepath.Join(s.Dir, "backup")
 		s.MustRun("backup", dest, "--data-dir", s.Data)
