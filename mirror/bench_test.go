@@ -104,6 +104,7 @@ func TestSendfile(t *testing.T) {
 			t.Error("a connection that cannot got other bytes")
 		}
 		small := g.want(helloPath+"v1.0.0.zip", 200, "")
+		synctest.Wait() // a prefetch may still read the zip
 		man, err := g.index.Manifest(t.Context(), helloV)
 		if err == nil {
 			err = g.store.Remove(man.Zip.Digest)

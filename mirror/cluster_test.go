@@ -15,6 +15,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -449,6 +450,8 @@ func (p *fakePeers) fetchFrom(ctx context.Context, n *node, ref artifact.Ref, ac
 // lose removes a blob from a node's disk.
 func (n *node) lose(ref artifact.Ref) {
 	n.t.Helper()
+	synctest.Wait() // a prefetch may still read the zip
+
 	if err := n.store.Remove(ref.Digest); err != nil {
 		n.t.Fatal(err)
 	}
@@ -463,6 +466,8 @@ func (n *node) zipRef() artifact.Ref {
 // rot changes a byte of a blob on a node's disk.
 func (n *node) rot(ref artifact.Ref) {
 	n.t.Helper()
+	synctest.Wait() // a prefetch may still read the zip
+
 	name := filepath.Join(n.dir, "blobs", "sha256", ref.Digest.String()[:2], ref.Digest.String())
 	b, err := os.ReadFile(name)
 	if err != nil {

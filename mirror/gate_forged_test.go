@@ -283,6 +283,8 @@ func TestRottenNameIsNotForged(t *testing.T) {
 		ref := c.fill(1)[0]
 		n := c.nodes[1]
 		n.want(genuinePath, 200, "PK")
+		synctest.Wait() // a prefetch may still read the zip
+
 		name := filepath.Join(n.dir, "blobs", "sha256", ref.Digest.String()[:2], ref.Digest.String())
 		b, err := os.ReadFile(name)
 		if err != nil {

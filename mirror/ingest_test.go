@@ -437,6 +437,7 @@ func TestRepair(t *testing.T) {
 		} {
 			g := newRig(t, func(c *setup) { c.HotBytes = 1 }) // nothing is in memory, as after a restart
 			a := g.want(helloPath+"v1.0.0.zip", 200, "")
+			synctest.Wait() // a prefetch may still read the zip
 			man, _ := g.index.Manifest(t.Context(), helloV)
 			if err := harm(g, man.Zip); err != nil {
 				t.Fatal(err)

@@ -384,6 +384,7 @@ func TestPrivateMovedTag(t *testing.T) {
 		if g.want(secretPath+"v1.0.0.zip", 200, "PK").body != zip {
 			t.Error("other bytes")
 		}
+		synctest.Wait() // a prefetch may still read the zip
 		if err := g.store.Remove(man.Zip.Digest); err != nil {
 			t.Fatal(err)
 		}
@@ -627,9 +628,7 @@ func TestPrivateBecomesPublic(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := c.nodes[2].store.Remove(man.Zip.Digest); err != nil {
-			t.Fatal(err)
-		}
+		c.nodes[2].lose(man.Zip)
 		for _, n := range c.nodes {
 			if n.want(secretPath+"v1.0.0.zip", 200, "PK").body != zip {
 				t.Error("other bytes")

@@ -107,6 +107,7 @@ func TestNoModuleUntilThereIsOne(t *testing.T) {
 			g.want("/example.com/tool/cmd/x/"+first, 200, "v1.0.0")
 			g.wantNoModule(false, "example.com/tool/cmd/x")
 			g.outage()
+			time.Sleep(2 * time.Millisecond) // the new responses expire, too
 			g.want("/example.com/tool/cmd/x/@v/list", 200, "v1.0.0")
 			for range 2 {
 				if a := g.get("/example.com/tool/cmd/x/@v/v1.0.0.info"); a.status == 404 {

@@ -50,6 +50,8 @@ func (b *bucketRig) reported(mv module.Version) bool {
 func (b *bucketRig) moveZip(mv module.Version, from ...*rig) (path string, zip []byte) {
 	path = "/" + mv.Path + "/@v/" + mv.Version + ".zip"
 	zip = []byte(from[0].want(path, 200, "PK").body)
+	synctest.Wait() // a prefetch may still read the zip
+
 	d := artifact.RefOf(zip).Digest
 	b.Set(bucket.BlobName(d), zip)
 	for _, g := range from {

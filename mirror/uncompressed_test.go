@@ -125,6 +125,8 @@ func TestRepackingFindsADamagedOriginal(t *testing.T) {
 		g := uncompressedRig(t, nil)
 		mv, path, _ := g.addText(300_000)
 		good := g.want(path, 200, "").body
+		synctest.Wait() // a prefetch may still read the zip
+
 		digest := artifact.DigestOf([]byte(good)).String()
 		blob := filepath.Join(g.dir, "blobs", "sha256", digest[:2], digest)
 		info, err := os.Stat(blob)
@@ -138,7 +140,8 @@ func TestRepackingFindsADamagedOriginal(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := g.want("/uncompressed"+path, 200, ""); got.body != string(g.up.Artifact(mv, artifact.Zip)) {
-			t.Errorf("the damaged zip was served")
+			t.Errorf("got %d bytes (the damaged ones: %v), want the repaired original of %d",
+				len(got.body), got.body == string(rotten), len(good))
 		}
 	})
 }

@@ -29,6 +29,8 @@ import (
 // spoil damages a blob as a disk would, without the traces of a write.
 func (n *node) spoil(how string, ref artifact.Ref) {
 	n.t.Helper()
+	synctest.Wait() // a prefetch may still read the zip
+
 	name := filepath.Join(n.dir, "blobs", "sha256", ref.Digest.String()[:2], ref.Digest.String())
 	fi, err := os.Stat(name)
 	if err != nil {
