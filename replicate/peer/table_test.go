@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"modmirror/mirror/mirrortest/memnet"
 	"modmirror/mirror/mirrortest/poll"
 )
 
@@ -59,71 +60,88 @@ func TestOwner(t *testing.T) {
 	}
 }
 
-func TestTable(t *testing.T) {
-	a := start(t, "a", nil)
-	var fail atomic.Bool
-	var asked atomic.Int64
-	status := func(n *testNode) {
-		n.Handle("GET /v1/status", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			asked.Add(1)
-			if fail.Load() {
-				http.Error(w, "ill", 500)
-				return
-			}
-			fmt.Fprintf(w, `{"node":%q}`, n.Self().Node)
-		}))
-	}
-	b, c, hung := start(t, "b", nil), start(t, "c", nil), start(t, "hung", nil)
-	status(b)
-	c.Handle("GET /v1/status", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "no json") }))
-	hung.Handle("GET /v1/status", http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }))
-	other := b.Self().Member() // an address that was given to another node
-	other.ID = "gone"
-	var members atomic.Pointer[[]Member]
-	members.Store(&[]Member{a.Self().Member(), b.Self().Member(), c.Self().Member(), hung.Self().Member(), other})
-	tab := NewTable(TableConfig{Link: a.Link, Interval: 16 * time.Millisecond, Members: func() []Member { return *members.Load() },
-		Parse: func(b json.RawMessage) any { return len(b) }})
-	ctx, cancel := context.WithCancel(t.Context())
-	done := make(chan error, 1)
-	go func() { done <- tab.Run(ctx) }()
-	defer func() {
-		cancel()
-		if err := <-done; !errors.Is(err, context.Canceled) {
-			t.Errorf("Run = %v", err)
-		}
-	}()
-	row := func(id string) (s Seen) {
-		for _, r := range tab.All() {
-			if r.ID == id {
-				s = r
-			}
-		}
-		return s
-	}
-	poll.WaitFor(t, "b is healthy, beside one that hangs", func() bool { return row("b").Healthy && asked.Load() > 5 })
-	if s := row("b"); string(s.Status) != `{"node":"b"}` || s.Parsed != len(s.Status) || s.RTT <= 0 || s.Sent.IsZero() || s.At.Before(s.Sent) || s.Zone != "z1" || s.Err != nil {
-		t.Errorf("b: %+v", s)
-	}
-	poll.WaitFor(t, "c has an error", func() bool {
-		return ClassOf(row("gone").Err) == OtherNode && row("c").Err.Error() == "its status is not JSON"
+// simulate runs f on the fake clock, so that no poll times out because the machine stalls. Its
+// function start opens a link on a network in memory.
+func simulate(t *testing.T, f func(t *testing.T, start func(id string) *testNode)) {
+	synctest.Test(t, func(t *testing.T) {
+		network := memnet.New(memnet.Config{Latency: func(memnet.Link) time.Duration { return time.Millisecond }})
+		hosts := 0
+
+		f(t, func(id string) *testNode {
+			hosts++
+			ip := fmt.Sprint("10.0.0.", hosts)
+			return start(t, id, func(c *Config, _ *Hello) { c.Listen, c.Network = ip+":3001", network.Host(ip) })
+		})
 	})
-	if h := healthy(tab); len(h) != 1 || h[0].ID != "b" {
-		t.Errorf("Healthy = %v", h)
-	}
-	if len(tab.All()) != 4 {
-		t.Errorf("All = %v, want all but the node itself", tab.All())
-	}
-	fail.Store(true)
-	poll.WaitFor(t, "b is ill", func() bool { return !row("b").Healthy })
-	if s := row("b"); s.Err == nil || string(s.Status) != `{"node":"b"}` {
-		t.Errorf("b when ill: %+v", s)
-	}
-	fail.Store(false)
-	poll.WaitFor(t, "b is well again", func() bool { return row("b").Healthy })
-	tab.Missed("b", errors.New("it did not respond"))
-	poll.WaitFor(t, "b is well again after it was missed", func() bool { return row("b").Healthy })
-	members.Store(&[]Member{b.Self().Member()})
-	poll.WaitFor(t, "the others are forgotten", func() bool { return len(tab.All()) == 1 })
+}
+
+func TestTable(t *testing.T) {
+	simulate(t, func(t *testing.T, start func(id string) *testNode) {
+		a := start("a")
+		var fail atomic.Bool
+		var asked atomic.Int64
+		status := func(n *testNode) {
+			n.Handle("GET /v1/status", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				asked.Add(1)
+				if fail.Load() {
+					http.Error(w, "ill", 500)
+					return
+				}
+				fmt.Fprintf(w, `{"node":%q}`, n.Self().Node)
+			}))
+		}
+		b, c, hung := start("b"), start("c"), start("hung")
+		status(b)
+		c.Handle("GET /v1/status", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "no json") }))
+		hung.Handle("GET /v1/status", http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }))
+		other := b.Self().Member() // an address that was given to another node
+		other.ID = "gone"
+		var members atomic.Pointer[[]Member]
+		members.Store(&[]Member{a.Self().Member(), b.Self().Member(), c.Self().Member(), hung.Self().Member(), other})
+		tab := NewTable(TableConfig{Link: a.Link, Interval: 16 * time.Millisecond, Members: func() []Member { return *members.Load() },
+			Parse: func(b json.RawMessage) any { return len(b) }})
+		ctx, cancel := context.WithCancel(t.Context())
+		done := make(chan error, 1)
+		go func() { done <- tab.Run(ctx) }()
+		defer func() {
+			cancel()
+			if err := <-done; !errors.Is(err, context.Canceled) {
+				t.Errorf("Run = %v", err)
+			}
+		}()
+		row := func(id string) (s Seen) {
+			for _, r := range tab.All() {
+				if r.ID == id {
+					s = r
+				}
+			}
+			return s
+		}
+		poll.WaitFor(t, "b is healthy, beside one that hangs", func() bool { return row("b").Healthy && asked.Load() > 5 })
+		if s := row("b"); string(s.Status) != `{"node":"b"}` || s.Parsed != len(s.Status) || s.RTT <= 0 || s.Sent.IsZero() || s.At.Before(s.Sent) || s.Zone != "z1" || s.Err != nil {
+			t.Errorf("b: %+v", s)
+		}
+		poll.WaitFor(t, "c has an error", func() bool {
+			return ClassOf(row("gone").Err) == OtherNode && row("c").Err.Error() == "its status is not JSON"
+		})
+		if h := healthy(tab); len(h) != 1 || h[0].ID != "b" {
+			t.Errorf("Healthy = %v", h)
+		}
+		if len(tab.All()) != 4 {
+			t.Errorf("All = %v, want all but the node itself", tab.All())
+		}
+		fail.Store(true)
+		poll.WaitFor(t, "b is ill", func() bool { return !row("b").Healthy })
+		if s := row("b"); s.Err == nil || string(s.Status) != `{"node":"b"}` {
+			t.Errorf("b when ill: %+v", s)
+		}
+		fail.Store(false)
+		poll.WaitFor(t, "b is well again", func() bool { return row("b").Healthy })
+		tab.Missed("b", errors.New("it did not respond"))
+		poll.WaitFor(t, "b is well again after it was missed", func() bool { return row("b").Healthy })
+		members.Store(&[]Member{b.Self().Member()})
+		poll.WaitFor(t, "the others are forgotten", func() bool { return len(tab.All()) == 1 })
+	})
 }
 
 // A distant node is polled half as often, unless it has missed a poll.
@@ -149,32 +167,34 @@ func TestTableInterval(t *testing.T) {
 
 // A healthy member is polled even if more members hang than there are slots.
 func TestTableIsBounded(t *testing.T) {
-	a, hung := start(t, "a", nil), start(t, "hung", nil)
-	var now, most atomic.Int64
-	hung.Handle("GET /v1/status", http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		n := now.Add(1)
-		for m := most.Load(); n > m && !most.CompareAndSwap(m, n); m = most.Load() {
+	simulate(t, func(t *testing.T, start func(id string) *testNode) {
+		a, hung := start("a"), start("hung")
+		var now, most atomic.Int64
+		hung.Handle("GET /v1/status", http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+			n := now.Add(1)
+			for m := most.Load(); n > m && !most.CompareAndSwap(m, n); m = most.Load() {
+			}
+			<-r.Context().Done()
+			now.Add(-1)
+		}))
+		good := start("good")
+		good.Handle("GET /v1/status", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "{}") }))
+		var members []Member
+		for i := range 3 * maxPolls {
+			members = append(members, Member{ID: fmt.Sprint("hung", i), Address: "127.0.0.1:1"})
 		}
-		<-r.Context().Done()
-		now.Add(-1)
-	}))
-	good := start(t, "good", nil)
-	good.Handle("GET /v1/status", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "{}") }))
-	var members []Member
-	for i := range 3 * maxPolls {
-		members = append(members, Member{ID: fmt.Sprint("hung", i), Address: "127.0.0.1:1"})
-	}
-	members = append(members, hung.Self().Member(), good.Self().Member())
-	tab := NewTable(TableConfig{Link: a.Link, Interval: 16 * time.Millisecond, Members: func() []Member { return members }})
-	ctx, cancel := context.WithCancel(t.Context())
-	done := make(chan error, 1)
-	go func() { done <- tab.Run(ctx) }()
-	poll.WaitFor(t, "the good one is seen", func() bool { return len(healthy(tab)) == 1 })
-	cancel()
-	<-done
-	if most.Load() > 1 {
-		t.Errorf("one member was asked %d times at once", most.Load())
-	}
+		members = append(members, hung.Self().Member(), good.Self().Member())
+		tab := NewTable(TableConfig{Link: a.Link, Interval: 16 * time.Millisecond, Members: func() []Member { return members }})
+		ctx, cancel := context.WithCancel(t.Context())
+		done := make(chan error, 1)
+		go func() { done <- tab.Run(ctx) }()
+		poll.WaitFor(t, "the good one is seen", func() bool { return len(healthy(tab)) == 1 })
+		cancel()
+		<-done
+		if most.Load() > 1 {
+			t.Errorf("one member was asked %d times at once", most.Load())
+		}
+	})
 }
 
 // Trip is the shortest recent poll, so a busy node does not count as distant. A distant node gets
@@ -210,23 +230,25 @@ func TestTrip(t *testing.T) {
 
 // A member that has just started or joined is polled after its first poll, not in the next round.
 func TestNewMemberIsAskedAtOnce(t *testing.T) {
-	a, starting, joining := start(t, "a", nil), start(t, "starting", nil), start(t, "joining", nil)
-	var members atomic.Pointer[[]Member]
-	members.Store(&[]Member{starting.Self().Member()})
-	tab := NewTable(TableConfig{Link: a.Link, Interval: time.Hour, Members: func() []Member { return *members.Load() }})
-	done := make(chan error, 1)
-	go func() { done <- tab.Run(t.Context()) }()
-	t.Cleanup(func() { <-done })
-	poll.WaitFor(t, "a question in vain", func() bool { s, _ := tab.Get("starting"); return s.Asked && !s.Healthy })
-	speaks := func(n *testNode) {
-		id := n.Self().Node
-		n.Handle("GET /v1/status", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "{}") }))
-		tab.Heard(id, []byte("{}"))
-		poll.WaitFor(t, id+" is healthy", func() bool { s, _ := tab.Get(id); return s.Healthy })
-	}
-	speaks(starting)
-	members.Store(&[]Member{starting.Self().Member(), joining.Self().Member()})
-	speaks(joining)
+	simulate(t, func(t *testing.T, start func(id string) *testNode) {
+		a, starting, joining := start("a"), start("starting"), start("joining")
+		var members atomic.Pointer[[]Member]
+		members.Store(&[]Member{starting.Self().Member()})
+		tab := NewTable(TableConfig{Link: a.Link, Interval: time.Hour, Members: func() []Member { return *members.Load() }})
+		done := make(chan error, 1)
+		go func() { done <- tab.Run(t.Context()) }()
+		t.Cleanup(func() { <-done })
+		poll.WaitFor(t, "a question in vain", func() bool { s, _ := tab.Get("starting"); return s.Asked && !s.Healthy })
+		speaks := func(n *testNode) {
+			id := n.Self().Node
+			n.Handle("GET /v1/status", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "{}") }))
+			tab.Heard(id, []byte("{}"))
+			poll.WaitFor(t, id+" is healthy", func() bool { s, _ := tab.Get(id); return s.Healthy })
+		}
+		speaks(starting)
+		members.Store(&[]Member{starting.Self().Member(), joining.Self().Member()})
+		speaks(joining)
+	})
 }
 
 func healthy(tab *Table) []Seen {
@@ -235,83 +257,83 @@ func healthy(tab *Table) []Seen {
 
 // A member that polls this node and answers no poll is on a one-way link. A dead one is not.
 func TestOneWayLink(t *testing.T) {
-	a, b := start(t, "a", nil), start(t, "b", nil)
-	var answers atomic.Bool
-	b.Handle("GET /v1/status", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		if !answers.Load() {
-			panic(http.ErrAbortHandler)
+	simulate(t, func(t *testing.T, start func(id string) *testNode) {
+		a, b := start("a"), start("b")
+		var answers atomic.Bool
+		b.Handle("GET /v1/status", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			if !answers.Load() {
+				panic(http.ErrAbortHandler)
+			}
+			io.WriteString(w, "{}")
+		}))
+		member := b.Self().Member()
+		tab := NewTable(TableConfig{Link: a.Link, Interval: time.Hour, Members: func() []Member { return []Member{member} }})
+		tab.dueMembers(time.Now())
+
+		round := func(calls int) Seen {
+			for range calls {
+				tab.Heard("b", json.RawMessage("{}"))
+			}
+			tab.poll(t.Context(), member)
+			s, _ := tab.Get("b")
+			return s
 		}
-		io.WriteString(w, "{}")
-	}))
-	member := b.Self().Member()
-	tab := NewTable(TableConfig{Link: a.Link, Interval: time.Hour, Members: func() []Member { return []Member{member} }})
-	tab.dueMembers(time.Now())
-
-	round := func(calls int) Seen {
-		for range calls {
-			tab.Heard("b", json.RawMessage("{}"))
+		first := round(0)
+		if s := round(oneWayPolls - 1); s.OneWay || s.Healthy {
+			t.Errorf("a member that is starting: %+v", s)
 		}
-		tab.poll(t.Context(), member)
-		s, _ := tab.Get("b")
-		return s
-	}
-	first := round(0)
-	if s := round(oneWayPolls - 1); s.OneWay || s.Healthy {
-		t.Errorf("a member that is starting: %+v", s)
-	}
-	if s := round(1); !s.OneWay || s.Since != first.Since {
-		t.Errorf("a member that keeps polling: %+v, want one way since %v", s, first.Since)
-	}
+		if s := round(1); !s.OneWay || s.Since != first.Since {
+			t.Errorf("a member that keeps polling: %+v, want one way since %v", s, first.Since)
+		}
 
-	tab.rows["b"].lastIncoming = time.Now().Add(-5 * time.Hour)
-	if s := round(0); s.OneWay {
-		t.Errorf("a member that polls no more: %+v", s)
-	}
+		tab.rows["b"].lastIncoming = time.Now().Add(-5 * time.Hour)
+		if s := round(0); s.OneWay {
+			t.Errorf("a member that polls no more: %+v", s)
+		}
 
-	round(oneWayPolls)
-	answers.Store(true)
-	if s := round(1); s.OneWay || !s.Healthy || !s.Since.After(first.Since) {
-		t.Errorf("a member that answers again: %+v", s)
-	}
+		round(oneWayPolls)
+		answers.Store(true)
+		if s := round(1); s.OneWay || !s.Healthy || !s.Since.After(first.Since) {
+			t.Errorf("a member that answers again: %+v", s)
+		}
+	})
 }
 
 // Requests do not wait for a member whose polls time out, and reach it again after its next answer.
 func TestUnreachableMember(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for the timeout of a poll")
-	}
-	t.Parallel()
-	a, b := start(t, "a", nil), start(t, "b", nil)
-	var answers atomic.Bool
-	b.Handle("/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if !answers.Load() {
-			<-r.Context().Done()
+	simulate(t, func(t *testing.T, start func(id string) *testNode) {
+		a, b := start("a"), start("b")
+		var answers atomic.Bool
+		b.Handle("/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if !answers.Load() {
+				<-r.Context().Done()
+			}
+			io.WriteString(w, "{}")
+		}))
+		member := b.Self().Member()
+		tab := NewTable(TableConfig{Link: a.Link, Members: func() []Member { return []Member{member} }})
+		tab.dueMembers(time.Now())
+		call := func() error {
+			_, err := a.Call(t.Context(), Request{Node: "b", Addr: b.addr(), Path: "/v1/work"}, nil, 100)
+			return err
 		}
-		io.WriteString(w, "{}")
-	}))
-	member := b.Self().Member()
-	tab := NewTable(TableConfig{Link: a.Link, Members: func() []Member { return []Member{member} }})
-	tab.dueMembers(time.Now())
-	call := func() error {
-		_, err := a.Call(t.Context(), Request{Node: "b", Addr: b.addr(), Path: "/v1/work"}, nil, 100)
-		return err
-	}
 
-	waiting := make(chan error, 1)
-	go func() { waiting <- call() }()
-	tab.Missed("b", errors.New("it did not respond"))
-	tab.poll(t.Context(), member)
-	for _, err := range []error{<-waiting, call()} {
-		if !errors.Is(err, ErrUnreachable) {
-			t.Errorf("a request to a silent member: %v", err)
+		waiting := make(chan error, 1)
+		go func() { waiting <- call() }()
+		tab.Missed("b", errors.New("it did not respond"))
+		tab.poll(t.Context(), member)
+		for _, err := range []error{<-waiting, call()} {
+			if !errors.Is(err, ErrUnreachable) {
+				t.Errorf("a request to a silent member: %v", err)
+			}
 		}
-	}
 
-	answers.Store(true)
-	tab.poll(t.Context(), member)
-	if err := call(); err != nil {
-		t.Errorf("a request to a member that is back: %v", err)
-	}
+		answers.Store(true)
+		tab.poll(t.Context(), member)
+		if err := call(); err != nil {
+			t.Errorf("a request to a member that is back: %v", err)
+		}
+	})
 }
 
 // A member that seems distant is polled half as often. Its own polls must not prevent that.
