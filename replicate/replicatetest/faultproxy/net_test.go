@@ -8,6 +8,7 @@ import (
 	"os"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -180,28 +181,63 @@ func TestCut(t *testing.T) {
 	w.receives(w.accept(), "again")
 }
 
+// slowLinks has the time that some chunks need on each kind of slow link.
+var slowLinks = map[string]struct {
+	link        Link
+	chunks      int
+	least, most time.Duration
+}{
+	"latency": {Link{Latency: 100 * time.Millisecond}, 4, 100 * time.Millisecond, 100 * time.Millisecond},
+	"rate":    {Link{Rate: 10 * maxChunkBytes}, 3, 300 * time.Millisecond, 300 * time.Millisecond},
+	// Practically always, one of these chunks is lost, and none is lost more than twenty times.
+	"loss": {Link{Loss: 0.3}, 60, retransmitDelay, 20 * retransmitDelay},
+}
+
+// A slow link delays the data of a real connection. A busy machine adds any further delay, so
+// TestSlowLinkAddsNoOtherDelay checks the upper limit.
 func TestSlow(t *testing.T) {
-	for name, test := range map[string]struct {
-		link  Link
-		bytes int
-		least time.Duration
-	}{
-		"latency": {Link{Latency: 100 * time.Millisecond}, 4 * maxChunkBytes, 100 * time.Millisecond},
-		"loss":    {Link{Loss: 0.3}, 40 * maxChunkBytes, retransmitDelay}, // at least one of the forty chunks is practically always lost
-		"rate":    {Link{Rate: 10 * maxChunkBytes}, 3 * maxChunkBytes, 300 * time.Millisecond},
-	} {
+	for name, test := range slowLinks {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			w := newWorld(t)
 			a := w.dial()
 			b := w.accept()
 			w.net.Set("a", "b", test.link)
+
+			data := string(make([]byte, test.chunks*maxChunkBytes))
 			begin := time.Now()
-			w.send(a, string(make([]byte, test.bytes)))
-			w.receives(b, string(make([]byte, test.bytes)))
-			if took := time.Since(begin); took < test.least || took > 20*test.least {
-				t.Errorf("%d bytes took %v, want %v", test.bytes, took, test.least)
+			w.send(a, data)
+			w.receives(b, data)
+			if took := time.Since(begin); took < test.least {
+				t.Errorf("%d bytes took %v, want at least %v", len(data), took, test.least)
 			}
+		})
+	}
+}
+
+func TestSlowLinkAddsNoOtherDelay(t *testing.T) {
+	for name, test := range slowLinks {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				p := &pipe{network: New(nil), ctx: t.Context()}
+				defer p.network.Close()
+				p.network.Set("a", "b", test.link)
+
+				begin := time.Now()
+				var queue []delayedChunk
+				for range test.chunks {
+					queue = append(queue, delayedChunk{data: make([]byte, maxChunkBytes), due: p.arrivalTime("a", "b")})
+				}
+				for _, c := range queue {
+					if err := p.waitForDelivery("a", "b", c); err != nil {
+						t.Fatal(err)
+					}
+				}
+
+				if took := time.Since(begin); took < test.least || took > test.most {
+					t.Errorf("%d chunks took %v, want %v to %v", test.chunks, took, test.least, test.most)
+				}
+			})
 		})
 	}
 }
