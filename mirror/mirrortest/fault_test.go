@@ -120,23 +120,18 @@ func TestStallEndsByReleaseOrClient(t *testing.T) {
 	}
 }
 
-// Close does not wait for stalled or endless answers.
-func TestCloseEndsEverything(t *testing.T) {
-	u := New()
-	m := u.Add(hello)
-	u.Endless(m, artifact.Zip)
-	started := make(chan struct{})
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		resp, err := http.Get(u.URL() + zipPath)
-		close(started)
-		if err == nil {
-			io.Copy(io.Discard, resp.Body)
-			resp.Body.Close()
-		}
-	}()
-	<-started
+// Close does not wait for an endless response, and the client sees that it is incomplete.
+func TestCloseAbortsEndlessResponse(t *testing.T) {
+	u := start(t)
+	u.Endless(u.Add(hello), artifact.Zip)
+	resp, err := http.Get(u.URL() + zipPath)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+
 	u.Close()
-	<-done
+	if n, err := io.Copy(io.Discard, resp.Body); err == nil {
+		t.Errorf("the body ends after %d bytes without an error, want a broken connection", n)
+	}
 }
