@@ -5,6 +5,7 @@ package e2e
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"testing"
@@ -14,6 +15,7 @@ import (
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/cli"
 	"modmirror/cmd/internal/client"
+	"modmirror/mirror/mirrortest/poll"
 	"modmirror/replicate/cluster"
 )
 
@@ -45,6 +47,25 @@ func isWhole(v cluster.View, begin time.Time) bool {
 	return len(v.Zones) == 2 && v.UnderReplicated.Members.String() == "0 blobs" && v.UnderReplicated.Zones.String() == "0 blobs"
 }
 
+// conditions says which statements about a view are true.
+type conditions map[string]bool
+
+// waitConditions waits for a view of n in which all conditions are true. A timeout names the others.
+func waitConditions(s *harness.Cluster, n *harness.Node, of func(cluster.View) conditions) (v cluster.View) {
+	s.T.Helper()
+	var unmet conditions
+	poll.WaitFor(s.T, "the view of "+n.Name, func() bool {
+		v = s.View(n)
+		unmet = of(v)
+		maps.DeleteFunc(unmet, func(_ string, met bool) bool { return met })
+		return len(unmet) == 0
+	}, func() string {
+		view, _ := json.MarshalIndent(v, "", " ")
+		return fmt.Sprintf("not true: %q\n%s", slices.Sorted(maps.Keys(unmet)), view)
+	})
+	return v
+}
+
 // oneZoneMatters is the problem that such a site reports from the start.
 var oneZoneMatters = []string{"zone eu has 2 of 3 voters: its loss stops commits"}
 
@@ -61,11 +82,20 @@ func TestZonesInView(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, n := range s.Nodes {
-		v := s.WaitView(n, "all zones complete", func(v cluster.View) bool {
-			agree := func(m cluster.MemberView) bool {
-				return m.Roots == cluster.RootsAgree && m.LeaderChanges != nil && m.Total > 0 && m.Disk == "ok" && m.Looked != nil
+		v := waitConditions(s, n, func(v cluster.View) conditions {
+			all := func(ok func(cluster.MemberView) bool) bool {
+				return !slices.ContainsFunc(v.Nodes, func(m cluster.MemberView) bool { return !ok(m) })
 			}
-			return isWhole(v, begin) && !slices.ContainsFunc(v.Nodes, func(m cluster.MemberView) bool { return !agree(m) }) && slices.Equal(v.Problems, oneZoneMatters) && len(v.WAN) == 2
+			return conditions{
+				"all zones are complete":       isWhole(v, begin),
+				"only the zone eu is reported": slices.Equal(v.Problems, oneZoneMatters),
+				"traffic flows both ways":      len(v.WAN) == 2,
+
+				"all roots agree":                  all(func(m cluster.MemberView) bool { return m.Roots == cluster.RootsAgree }),
+				"all nodes count leader changes":   all(func(m cluster.MemberView) bool { return m.LeaderChanges != nil }),
+				"all disks have a size and work":   all(func(m cluster.MemberView) bool { return m.Total > 0 && m.Disk == "ok" }),
+				"all nodes have scanned for blobs": all(func(m cluster.MemberView) bool { return m.Looked != nil }),
+			}
 		})
 		for _, w := range v.WAN {
 			if w.From == w.To || w.Raft+w.Control == 0 || w.Raft < 0 || w.Blobs < 0 {
@@ -90,9 +120,16 @@ func loseAndRestartZone(s *harness.Cluster) {
 		_, err := s.Download(s.Nodes[0].URL, "module app\n\ngo 1.21\n\nrequire example.com/hello v1.1.0\n")
 		return err == nil
 	}, lost.Output)
-	v := s.WaitView(s.Nodes[0], "a zone that is behind", func(v cluster.View) bool {
+	v := waitConditions(s, s.Nodes[0], func(v cluster.View) conditions {
 		us, err := client.FindMember(v, lost.Name)
-		return err == nil && us.Lag != nil && *us.Lag > 0 && us.Complete.Before(zoneIn(v, "eu").Complete) && zoneIn(v, "eu").Complete.After(away) && (cli.ClusterView{View: v}).IsNow(zoneIn(v, "eu").Complete)
+		eu := zoneIn(v, "eu")
+		return conditions{
+			"the lost node is listed":          err == nil,
+			"the lost node lags":               us.Lag != nil && *us.Lag > 0,
+			"eu is ahead of the lost node":     eu.Complete.After(us.Complete),
+			"eu has advanced since the loss":   eu.Complete.After(away),
+			"eu is complete up to this moment": (cli.ClusterView{View: v}).IsNow(eu.Complete),
+		}
 	})
 	us, _ := client.FindMember(v, lost.Name)
 	if us.Complete.IsZero() || !zoneIn(v, "us").Complete.IsZero() || !zoneIn(v, "us").Least.Equal(us.Complete) {

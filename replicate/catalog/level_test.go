@@ -137,12 +137,22 @@ func TestRebalanceNeedsLevel(t *testing.T) {
 	t.Parallel()
 	m := newMachine(t)
 	p := Peer{ID: "ID1", Name: "one", Role: RoleVoter, Boot: "B", Starts: 1, Level: newestLevel}
-	r := m.apply(RegisterCommand{p}, RebalanceCommand{"ID1"}, LevelCommand{clockLevel, "ID1"}, RebalanceCommand{"ID2"}, RebalanceCommand{"ID1"})
-	for i, refused := range []bool{false, true, false, true, false} {
-		if (r[i].Err != nil) != refused {
-			t.Errorf("command %d: %v", i, r[i].Err)
+	for _, step := range []struct {
+		name    string
+		command Command
+		refused bool
+	}{
+		{name: "register a node", command: RegisterCommand{p}},
+		{name: "move a vote below the level", command: RebalanceCommand{"ID1"}, refused: true},
+		{name: "raise the level", command: LevelCommand{clockLevel, "ID1"}},
+		{name: "move a vote to an unknown node", command: RebalanceCommand{"ID2"}, refused: true},
+		{name: "move a vote to the registered node", command: RebalanceCommand{"ID1"}},
+	} {
+		if err := m.one(step.command); (err != nil) != step.refused {
+			t.Errorf("%s: error = %v, want a refusal: %t", step.name, err, step.refused)
 		}
 	}
+
 	if !strings.Contains(dump(t, m.catalog), `cfg "rebalance" = "ID1"`) {
 		t.Error("nothing says that a vote is on its way")
 	}

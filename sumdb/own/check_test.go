@@ -22,7 +22,7 @@ func (c *testCluster) checks(key *Key, reason string) {
 
 func TestCheckOfNewKeys(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		c := w.found().run(withoutOption).signs(0)
+		c := w.newCluster().run(withoutOption).wantVerified(0)
 		create := func(name, cluster string) *Key {
 			key, err := CreateKey(name, filepath.Join(t.TempDir(), "key"), cluster)
 			check(t, err)
@@ -46,7 +46,7 @@ func TestCheckOfNewKeys(t *testing.T) {
 
 func TestCheckOfRetiredKey(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		c := w.found().run(withoutOption).signs(0)
+		c := w.newCluster().run(withoutOption).wantVerified(0)
 		check(t, c.Retire(t.Context(), name, "test"))
 
 		moved := *c.key
@@ -60,10 +60,10 @@ func TestCheckOfRetiredKey(t *testing.T) {
 
 func TestCheckAfterRestore(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		old := w.found()
+		old := w.newCluster()
 		beforeKey := old.backUp()
-		beforeBucket := old.run(withoutOption).signs(0).backUp()
-		withBucket := old.restart().signs(1).backUp()
+		beforeBucket := old.run(withoutOption).wantVerified(0).backUp()
+		withBucket := old.restart().wantVerified(1).backUp()
 		old.stop()
 
 		for _, tt := range []struct {

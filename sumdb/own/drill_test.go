@@ -43,10 +43,10 @@ func TestCheckChain(t *testing.T) {
 // Ceph ignores the condition of a write once a bucket has versioning. The advice must work then.
 func TestServerBecomesUnconditional(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		c := w.found().run().signs(0)
+		c := w.newCluster().run().wantVerified(0)
 		w.locked(func() { w.unconditional = true })
 		time.Sleep(auditEvery + time.Minute)
-		c.refuses(1, Active, "remove the option")
-		c.restart(withoutOption).signs(1)
+		c.wantNoHead(1, Active, "remove the option")
+		c.restart(withoutOption).wantVerified(1)
 	})
 }

@@ -18,9 +18,9 @@ import (
 
 // lost returns a stopped cluster with four signed versions, and its backup after the first.
 func (w *world) lost() (old *testCluster, backup []byte) {
-	old = w.found().run().signs(0)
+	old = w.newCluster().run().wantVerified(0)
 	backup = old.backUp()
-	old.signs(1, 2, 3).stop()
+	old.wantVerified(1, 2, 3).stop()
 	return old, backup
 }
 
@@ -28,10 +28,10 @@ func TestRestoreContinuesName(t *testing.T) {
 	for moment, title := range []string{"before the key", "before the option", "earlier", "last"} {
 		t.Run(title, func(t *testing.T) {
 			inWorld(t, func(t *testing.T, w *world) {
-				old := w.found()
+				old := w.newCluster()
 				check(t, old.publish(0))
-				backups := [][]byte{old.backUp(), old.run(withoutOption).signs(1).backUp(),
-					old.restart().signs(2).backUp(), old.signs(3, 4).backUp()}
+				backups := [][]byte{old.backUp(), old.run(withoutOption).wantVerified(1).backUp(),
+					old.restart().wantVerified(2).backUp(), old.wantVerified(3, 4).backUp()}
 
 				w.setFault(func(_, _ string) error { return errDown })
 				c := w.restore(backups[moment]).run()
@@ -39,10 +39,10 @@ func TestRestoreContinuesName(t *testing.T) {
 					t.Errorf("before the takeover: %v, %v", err, c.db.Resuming(t.Context()))
 				}
 				w.setFault(nil)
-				c.signs(5, 0, 4)
-				old.refuses(6, Active, "has taken over")
-				c.signs(7)
-				w.restore(backups[moment]).run().signs(8, 7)
+				c.wantVerified(5, 0, 4)
+				old.wantNoHead(6, Active, "has taken over")
+				c.wantVerified(7)
+				w.restore(backups[moment]).run().wantVerified(8, 7)
 			})
 		})
 	}
@@ -50,16 +50,16 @@ func TestRestoreContinuesName(t *testing.T) {
 
 func TestHeadWaitsForBucket(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		c := w.found().run().signs(0)
+		c := w.newCluster().run().wantVerified(0)
 		for i, fault := range []error{errDown, errIgnored} {
 			w.setFault(func(op, _ string) error { return map[string]error{"create": fault}[op] })
-			c.refuses(1+i, Active, "bucket")
-			c.signs(0)
+			c.wantNoHead(1+i, Active, "bucket")
+			c.wantVerified(0)
 			w.setFault(nil)
-			c.signs(1 + i)
+			c.wantVerified(1 + i)
 		}
-		c.restart(func(c *Config) { c.Bucket, c.UseBucket = nil, false }).refuses(3, Active, "start this node with that --bucket")
-		c.restart().signs(3)
+		c.restart(func(c *Config) { c.Bucket, c.UseBucket = nil, false }).wantNoHead(3, Active, "start this node with that --bucket")
+		c.restart().wantVerified(3)
 	})
 }
 
@@ -78,7 +78,7 @@ func TestIdleMakesFewRequests(t *testing.T) {
 func TestUnconditionalServerIsRefused(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		w.unconditional = true
-		w.found().run().refuses(0, Unused, "needs conditional writes")
+		w.newCluster().run().wantNoHead(0, Unused, "needs conditional writes")
 	})
 }
 
@@ -113,11 +113,11 @@ func TestOneBadObject(t *testing.T) {
 				inWorld(t, func(t *testing.T, w *world) {
 					old, backup := w.lost()
 					spoil(w, w.copies(-1 - which/2)[which%2])
-					c := w.restore(backup).restart().signs(9, 3)
+					c := w.restore(backup).restart().wantVerified(9, 3)
 					c.stop()
 					spoil(w, w.copies(-1)[which%2]) // the takeover
-					old.restart().refuses(4, Active, "has taken over")
-					c.restart().signs(5)
+					old.restart().wantNoHead(4, Active, "has taken over")
+					c.restart().wantVerified(5)
 				})
 			})
 		}
@@ -146,7 +146,7 @@ func TestNoTakeoverOnDoubt(t *testing.T) {
 		},
 		"records that were never signed": func(w *world, old *testCluster, backup []byte) *testCluster {
 			check(w.t, old.publish(4))
-			w.restore(backup).run().signs(5, 6).stop()
+			w.restore(backup).run().wantVerified(5, 6).stop()
 			return w.restore(old.backUp()).run()
 		},
 		"its records must go to s3://test": func(w *world, _ *testCluster, backup []byte) *testCluster {
@@ -157,7 +157,7 @@ func TestNoTakeoverOnDoubt(t *testing.T) {
 			inWorld(t, func(t *testing.T, w *world) {
 				old, backup := w.lost()
 				c := prepare(w, old, backup)
-				c.refuses(9, Inherited, reason)
+				c.wantNoHead(9, Inherited, reason)
 				if err := c.publish(9); !errors.Is(err, artifact.ErrUnavailable) {
 					t.Errorf("a private version before the name is retired: %v", err)
 				}
@@ -176,20 +176,20 @@ func (replica) String() string { return "s3://replica" }
 func TestOnlyRestoredClusterTakesOver(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		old, _ := w.lost()
-		w.found().run().refuses(4, Unused, "has used this key")
-		old.restart().signs(4)
+		w.newCluster().run().wantNoHead(4, Unused, "has used this key")
+		old.restart().wantVerified(4)
 	})
 }
 
 func TestLostSegmentsAreWrittenAgain(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		old, backup := w.lost()
-		old.restart().signs(4, 5).stop()
+		old.restart().wantVerified(4, 5).stop()
 		all := w.names()
 		w.lose(all[:7]...)
-		old.restart().signs(6).stop()
+		old.restart().wantVerified(6).stop()
 		w.lose(all[7])
-		w.restore(backup).run().signs(7, 1)
+		w.restore(backup).run().wantVerified(7, 1)
 	})
 }
 
@@ -197,9 +197,9 @@ func TestLostChainNeedsTheOperator(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		c, backup := w.lost()
 		w.lose(w.names()...)
-		c.restart().refuses(4, Active, "the bucket has lost segment")
-		c.restart(withoutOption).signs(4).restart().signs(5).stop()
-		w.restore(backup).run().signs(6, 1)
+		c.restart().wantNoHead(4, Active, "the bucket has lost segment")
+		c.restart(withoutOption).wantVerified(4).restart().wantVerified(5).stop()
+		w.restore(backup).run().wantVerified(6, 1)
 	})
 }
 
@@ -207,20 +207,20 @@ func TestTurnOff(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		c, backup := w.lost()
 		disagree := func(c *Config) { c.UseBucket, c.OthersUseBucket = false, func() bool { return true } }
-		if !c.restart(disagree).signs(4).status().InBucket {
+		if !c.restart(disagree).wantVerified(4).status().InBucket {
 			t.Error("one node has turned the option off")
 		}
 		w.setFault(func(_, _ string) error { return errDown })
-		c.restart(withoutOption).refuses(5, Active, "down")
+		c.restart(withoutOption).wantNoHead(5, Active, "down")
 		w.setFault(nil)
-		if c.signs(5).status().InBucket {
+		if c.wantVerified(5).status().InBucket {
 			t.Error("the option is still on")
 		}
 		ended := w.restore(backup).restart()
-		ended.refuses(6, Inherited, "clients may have heads that it lacks")
+		ended.wantNoHead(6, Inherited, "clients may have heads that it lacks")
 		check(t, ended.publish(6))
-		c.restart().signs(7)
-		w.restore(backup).run().signs(8, 5)
+		c.restart().wantVerified(7)
+		w.restore(backup).run().wantVerified(8, 5)
 	})
 }
 
@@ -230,7 +230,7 @@ func TestRetiredNameStaysRetired(t *testing.T) {
 		check(t, old.Retire(t.Context(), name, "operator"))
 		old.restart()
 		c := w.restore(backup).restart()
-		c.refuses(4, Retired, "")
+		c.wantNoHead(4, Retired, "")
 		check(t, c.publish(4))
 	})
 }
@@ -238,12 +238,12 @@ func TestRetiredNameStaysRetired(t *testing.T) {
 // A restored cluster appends nothing until it has the records of both names.
 func TestTakeoverOfTwoNames(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		old := w.found()
+		old := w.newCluster()
 		second, err := CreateKey("second.example.com", old.key.File+"2", old.node.Cluster())
 		check(t, err)
 		both := func(c *Config) { c.Keys = append(c.Keys, second) }
-		backup := old.run(both).signs(0).backUp()
-		old.signs(1).restart(func(c *Config) { c.Keys = []*Key{second} })
+		backup := old.run(both).wantVerified(0).backUp()
+		old.wantVerified(1).restart(func(c *Config) { c.Keys = []*Key{second} })
 		check(t, old.publish(2))
 		time.Sleep(time.Second)
 		old.stop()
@@ -252,7 +252,7 @@ func TestTakeoverOfTwoNames(t *testing.T) {
 		if err := c.publish(3); !errors.Is(err, artifact.ErrUnavailable) {
 			t.Errorf("without the second key: %v", err)
 		}
-		c.restart(both).signs(3, 2)
+		c.restart(both).wantVerified(3, 2)
 		if head, err := c.db.Head(t.Context(), second.Name); err != nil || !head.IsActive() || head.Tree.N != 4 {
 			t.Errorf("the second name: %+v, %v", head, err)
 		}
@@ -262,7 +262,7 @@ func TestTakeoverOfTwoNames(t *testing.T) {
 // A long log goes to the bucket in bounded segments. Until the last one, no restore continues it.
 func TestTurnOnForLongLog(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		old := w.found()
+		old := w.newCluster()
 		empty, sum := old.backUp(), artifact.NoZipSum
 		for id := int64(0); id < 1500; {
 			var records []artifact.Logged
@@ -274,14 +274,14 @@ func TestTurnOnForLongLog(t *testing.T) {
 			}
 			check(t, old.Adopt(t.Context(), records))
 		}
-		old.run(withoutOption).signs(0)
+		old.run(withoutOption).wantVerified(0)
 		w.setFault(func(_, name string) error { return map[bool]error{true: errDown}[strings.HasSuffix(name, "03.a")] })
-		old.restart().refuses(1, Active, "down")
+		old.restart().wantNoHead(1, Active, "down")
 		old.stop()
 		w.setFault(nil)
-		w.restore(empty).run().refuses(2, Unused, "cannot continue its log")
-		old.restart().signs(1).stop()
-		w.restore(empty).run().signs(2, 1)
+		w.restore(empty).run().wantNoHead(2, Unused, "cannot continue its log")
+		old.restart().wantVerified(1).stop()
+		w.restore(empty).run().wantVerified(2, 1)
 	})
 }
 
@@ -311,7 +311,7 @@ func runAtRandom(t *testing.T, w *world, seed uint64) {
 		spoiled[segment] = true
 		return !was
 	}
-	clusters := []*testCluster{w.found().run().signs(0)}
+	clusters := []*testCluster{w.newCluster().run().wantVerified(0)}
 	backups := [][]byte{clusters[0].backUp()}
 	w.setFault(func(op, name string) error {
 		time.Sleep(time.Duration(draw(4)*draw(100)) * time.Millisecond)
@@ -357,7 +357,7 @@ func runAtRandom(t *testing.T, w *world, seed uint64) {
 	if mayTurnOff {
 		return
 	}
-	c := w.restore(backups[0]).run().signs(100)
+	c := w.restore(backups[0]).run().wantVerified(100)
 	var heads [][]byte
 	w.locked(func() { heads = w.heads })
 	for _, head := range heads {
@@ -378,15 +378,15 @@ func (upgrading) Bind(context.Context, string, string, int64) error {
 // has a chain, the data was rolled back, and the node waits.
 func TestOptionDuringUpgrade(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		c := w.found().run(withoutOption).signs(0)
+		c := w.newCluster().run(withoutOption).wantVerified(0)
 		early := func(config *Config) { config.Catalog = upgrading{c} }
-		if st := c.restart(early).signs(1).status(); st.InBucket || st.Problem != "" || len(w.names()) > 0 {
+		if st := c.restart(early).wantVerified(1).status(); st.InBucket || st.Problem != "" || len(w.names()) > 0 {
 			t.Errorf("status %+v, objects %q", st, w.names())
 		}
 		backup := c.backUp()
-		c.restart().signs(2).restart(withoutOption)
-		c.restart(early).refuses(3, Active, "upgrade every node")
-		c.restart().signs(3).stop()
-		w.restore(backup).run().signs(4, 1)
+		c.restart().wantVerified(2).restart(withoutOption)
+		c.restart(early).wantNoHead(3, Active, "upgrade every node")
+		c.restart().wantVerified(3).stop()
+		w.restore(backup).run().wantVerified(4, 1)
 	})
 }

@@ -190,7 +190,8 @@ func (w *world) open(dir string) *testCluster {
 	return c
 }
 
-func (w *world) found() *testCluster { return w.open(w.t.TempDir()) }
+// newCluster opens a cluster with an empty data directory.
+func (w *world) newCluster() *testCluster { return w.open(w.t.TempDir()) }
 
 func (c *testCluster) backUp() []byte {
 	synctest.Wait()
@@ -303,8 +304,8 @@ func (w *world) lastHead() (head []byte) {
 	return head
 }
 
-// signs checks that a client with the newest head of all clusters verifies these versions.
-func (c *testCluster) signs(minors ...int) *testCluster {
+// wantVerified checks that a client with the newest head of all clusters verifies these versions.
+func (c *testCluster) wantVerified(minors ...int) *testCluster {
 	c.w.t.Helper()
 	for _, minor := range minors {
 		if err := c.lookup(minor, c.w.lastHead()); err != nil {
@@ -315,8 +316,8 @@ func (c *testCluster) signs(minors ...int) *testCluster {
 	return c
 }
 
-// refuses checks that a new version gets no head, and that the status has this state and reason.
-func (c *testCluster) refuses(minor int, state, reason string) {
+// wantNoHead checks that a new version gets no head, and the status has this state and reason.
+func (c *testCluster) wantNoHead(minor int, state, reason string) {
 	c.w.t.Helper()
 	err := c.lookup(minor, nil)
 	time.Sleep(10 * time.Second)

@@ -5,7 +5,9 @@ import (
 	"context"
 	"errors"
 	"io"
+	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"modmirror/mirror/artifact"
@@ -13,48 +15,82 @@ import (
 	"modmirror/mirror/store"
 )
 
-// Bulk answers are bounded, and give way to clients.
-func TestGiveBulk(t *testing.T) {
+// serverWith returns a server that stores the given blobs. busy says whether it is serving clients.
+func serverWith(t *testing.T, busy bool, texts ...string) *Server {
+	t.Helper()
 	blobs, err := store.Open(t.TempDir())
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer blobs.Close()
-	put := func(text string) artifact.Ref {
-		d, err := blobs.Create(artifact.MaxZip)
-		if err == nil {
-			_, err = d.Write([]byte(text))
-		}
+	t.Cleanup(func() { blobs.Close() })
+
+	for _, text := range texts {
+		draft, err := blobs.Create(artifact.MaxZip)
 		if err != nil {
 			t.Fatal(err)
 		}
-		ref, err := d.Commit()
-		if err != nil {
+		if _, err := draft.Write([]byte(text)); err != nil {
 			t.Fatal(err)
 		}
-		return ref
+		if _, err := draft.Commit(); err != nil {
+			t.Fatal(err)
+		}
 	}
-	refs := []artifact.Ref{put("one"), artifact.RefOf([]byte("not here")), put("another")}
-	busy := false
-	s := NewServer(NewPuller(Config{Store: blobs, Flights: flight.NewGroup(flight.Limits{})}), nil, func() bool { return busy })
-	var b bytes.Buffer
-	if err := s.GiveBulk(t.Context(), refs, &b); err != nil {
+
+	puller := NewPuller(Config{Store: blobs, Flights: flight.NewGroup(flight.Limits{})})
+	return NewServer(puller, nil, func() bool { return busy })
+}
+
+func refsOf(texts ...string) (refs []artifact.Ref) {
+	for _, text := range texts {
+		refs = append(refs, artifact.RefOf([]byte(text)))
+	}
+	return refs
+}
+
+func TestBulkResponseHasOnePartForEachBlob(t *testing.T) {
+	s := serverWith(t, false, "one", "another")
+	refs := refsOf("one", "not here", "another")
+
+	var got bytes.Buffer
+	if err := s.GiveBulk(t.Context(), refs, &got); err != nil {
 		t.Fatal(err)
 	}
-	if got := int64(b.Len()); got != 9+1+9+refs[0].Size+refs[2].Size {
-		t.Errorf("%d bytes", got)
+
+	want := slices.Concat(
+		artifact.AppendPart(nil, refs[0]), []byte("one"),
+		[]byte{artifact.BulkAbsent},
+		artifact.AppendPart(nil, refs[2]), []byte("another"))
+	if !bytes.Equal(got.Bytes(), want) {
+		t.Errorf("response = %q, want %q", got.Bytes(), want)
 	}
-	busy = true
+}
+
+func TestBulkResponseYieldsToClients(t *testing.T) {
+	s := serverWith(t, true, "one")
+
 	begin := time.Now()
-	if err := s.GiveBulk(t.Context(), refs, io.Discard); err != nil || time.Since(begin) < bulkYield {
-		t.Errorf("gives way for %v: %v", time.Since(begin), err)
+	err := s.GiveBulk(t.Context(), refsOf("one"), io.Discard)
+	if took := time.Since(begin); err != nil || took < bulkYield {
+		t.Errorf("GiveBulk = %v after %v, want nil after at least %v", err, took, bulkYield)
 	}
-	for range maxBulkAnswers {
-		s.bulkAnswers <- struct{}{}
-	}
-	ctx, cancel := context.WithCancel(t.Context())
-	cancel()
-	if err := s.GiveBulk(ctx, refs, io.Discard); !errors.Is(err, context.Canceled) {
-		t.Errorf("one answer too many: %v", err)
-	}
+}
+
+func TestBulkResponsesAreBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := serverWith(t, false, "one")
+		for range maxBulkAnswers {
+			s.bulkAnswers <- struct{}{}
+		}
+
+		if err := s.GiveBulk(t.Context(), refsOf("one"), io.Discard); !errors.Is(err, artifact.ErrUnavailable) {
+			t.Errorf("GiveBulk beyond the limit = %v, want %v", err, artifact.ErrUnavailable)
+		}
+
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		if err := s.GiveBulk(ctx, refsOf("one"), io.Discard); !errors.Is(err, context.Canceled) {
+			t.Errorf("GiveBulk for a peer that has left = %v, want %v", err, context.Canceled)
+		}
+	})
 }
