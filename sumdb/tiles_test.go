@@ -13,6 +13,7 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/mod/sumdb/tlog"
@@ -340,21 +341,23 @@ func TestTileFaultsStopWrites(t *testing.T) {
 // A writer does not wait for a tile whose write hangs, but fails. If the hanging write succeeds,
 // writing continues.
 func TestNobodyWaitsForAHangingTile(t *testing.T) {
-	s := openTiles(t, t.TempDir())
-	s.latch = disk.NewLatch(50 * time.Millisecond)
-	gate, hangs, over := make(chan struct{}), make(chan struct{}, 9), make(chan error, 1)
-	s.sync = func(f *os.File) error { hangs <- struct{}{}; <-gate; return f.Sync() }
-	tile, data := []tlog.Tile{tileAtW(0, 2, 9)}, [][]byte{hashBytes(2, 9)}
-	go func() { over <- s.Put(tile, data) }()
-	<-hangs
-	if err := s.Put(tile, data); !errors.Is(err, artifact.ErrUnavailable) || !strings.Contains(err.Error(), "hanging") {
-		t.Errorf("Put of the same tile: %v", err)
-	}
-	close(gate)
-	if err := <-over; err != nil || s.Err() != nil {
-		t.Errorf("Put that hung: %v; writing: %v", err, s.Err())
-	}
-	put(t, s, tileAtW(0, 3, 9))
+	synctest.Test(t, func(t *testing.T) { // on the real clock, a slow disk would hang too
+		s := openTiles(t, t.TempDir())
+		s.latch = disk.NewLatch(50 * time.Millisecond)
+		gate, hangs, over := make(chan struct{}), make(chan struct{}, 9), make(chan error, 1)
+		s.sync = func(f *os.File) error { hangs <- struct{}{}; <-gate; return f.Sync() }
+		tile, data := []tlog.Tile{tileAtW(0, 2, 9)}, [][]byte{hashBytes(2, 9)}
+		go func() { over <- s.Put(tile, data) }()
+		<-hangs
+		if err := s.Put(tile, data); !errors.Is(err, artifact.ErrUnavailable) || !strings.Contains(err.Error(), "hanging") {
+			t.Errorf("Put of the same tile: %v", err)
+		}
+		close(gate)
+		if err := <-over; err != nil || s.Err() != nil {
+			t.Errorf("Put that hung: %v; writing: %v", err, s.Err())
+		}
+		put(t, s, tileAtW(0, 3, 9))
+	})
 }
 
 // A full disk fails only the writes that do not fit.

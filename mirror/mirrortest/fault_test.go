@@ -89,18 +89,52 @@ func TestFaults(t *testing.T) {
 	}
 }
 
+// leaveStalled requests the zip of hello, which stalls after n bytes, or before the header if n is
+// negative. It cancels the request a moment after that point, and returns what else has arrived.
+func leaveStalled(t *testing.T, u *Upstream, n int) (rest []byte, err error) {
+	t.Helper()
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	leaveSoon := func() { time.AfterFunc(30*time.Millisecond, cancel) }
+
+	if n < 0 {
+		u.Reset()
+		go func() {
+			if u.Await(ctx, zipPath, 1) == nil {
+				leaveSoon()
+			}
+		}()
+		_, _, rest, err = fetch(t, ctx, u)
+		return rest, err
+	}
+
+	req, err := http.NewRequestWithContext(ctx, "GET", u.URL()+zipPath, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	resp, err := http.DefaultClient.Do(req)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	if _, err := io.ReadFull(resp.Body, make([]byte, n)); err != nil {
+		t.Fatalf("the %d bytes before the stall: %v", n, err)
+	}
+
+	leaveSoon()
+	return io.ReadAll(resp.Body)
+}
+
 func TestStallEndsByReleaseOrClient(t *testing.T) {
 	u := start(t)
 	m := u.Add(hello)
 	size := len(u.Artifact(m, artifact.Zip))
 	for _, after := range []int{-1, 0, 10} {
 		u.Stall(m, artifact.Zip, after)
-		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Millisecond)
-		_, _, b, err := fetch(t, ctx, u)
-		cancel()
-		if len(b) != max(after, 0) || !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("stall after %d: %d bytes, %v", after, len(b), err)
+		if rest, err := leaveStalled(t, u, after); len(rest) > 0 || !errors.Is(err, context.Canceled) {
+			t.Errorf("stall after %d: %d more bytes, %v; want none, and a cancelled request", after, len(rest), err)
 		}
+
 		done := make(chan error, 1)
 		u.Reset()
 		go func() {

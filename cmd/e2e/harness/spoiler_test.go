@@ -13,24 +13,16 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"modmirror/mirror/mirrortest/poll"
 )
 
 // newTestSpoiler returns a Spoiler whose true answer is "body", and a function that asks it and
 // describes the result.
 func newTestSpoiler(t *testing.T, seed uint64, http2 bool) (*Spoiler, func(context.Context, string) string) {
-	ca, roots := NewAuthority(t, t.TempDir()), x509.NewCertPool()
-	roots.AddCert(ca.Cert)
-	next := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "body") })
-	s := NewSpoiler(t, SpoilerConfig{Next: next, Certificate: ca.Server("server"), Seed: seed})
-
-	client := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}, ForceAttemptHTTP2: http2}}
-	t.Cleanup(client.CloseIdleConnections)
+	s, send := startTestSpoiler(t, seed, http2)
 	return s, func(ctx context.Context, path string) string {
-		req, err := http.NewRequestWithContext(ctx, http.MethodGet, s.URL+path, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		resp, err := client.Do(req)
+		resp, err := send(ctx, path)
 		if err != nil {
 			return describe(err)
 		}
@@ -38,6 +30,25 @@ func newTestSpoiler(t *testing.T, seed uint64, http2 bool) (*Spoiler, func(conte
 
 		body, err := io.ReadAll(resp.Body)
 		return strings.Join(strings.Fields(fmt.Sprintln(resp.StatusCode, resp.Header.Get("Retry-After"), string(body), describe(err))), " ")
+	}
+}
+
+type sender func(ctx context.Context, path string) (*http.Response, error)
+
+func startTestSpoiler(t *testing.T, seed uint64, http2 bool) (*Spoiler, sender) {
+	ca, roots := NewAuthority(t, t.TempDir()), x509.NewCertPool()
+	roots.AddCert(ca.Cert)
+	next := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "body") })
+	s := NewSpoiler(t, SpoilerConfig{Next: next, Certificate: ca.Server("server"), Seed: seed})
+
+	client := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}, ForceAttemptHTTP2: http2}}
+	t.Cleanup(client.CloseIdleConnections)
+	return s, func(ctx context.Context, path string) (*http.Response, error) {
+		req, err := http.NewRequestWithContext(ctx, http.MethodGet, s.URL+path, nil)
+		if err != nil {
+			return nil, err
+		}
+		return client.Do(req)
 	}
 }
 
@@ -51,8 +62,8 @@ func describe(err error) string {
 		return "reset"
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
 		return "EOF"
-	case errors.Is(err, context.DeadlineExceeded):
-		return "stall"
+	case errors.Is(err, context.Canceled):
+		return "cancelled"
 	case strings.Contains(err.Error(), "stream error"): // net/http exports no type for it
 		return "stream reset"
 	}
@@ -74,21 +85,12 @@ func TestSpoilerFaults(t *testing.T) {
 		{StreamReset, false, "EOF"},
 		{StreamReset, true, "stream reset"},
 		{BodyReset, true, "200 bo stream reset"},
-		{HeaderStall, true, "stall"},
-		{BodyStall, false, "200 bo stall"},
 		{LateTile, false, "404 404 page not found"},
 	} {
 		t.Run(string(c.fault), func(t *testing.T) {
 			t.Parallel()
-			limit := time.Minute
-			if strings.HasSuffix(c.want, "stall") {
-				if testing.Short() {
-					t.Skip("waits for seconds")
-				}
-				limit = 2 * time.Second
-			}
 			s, get := newTestSpoiler(t, 1, c.http2)
-			ctx, cancel := context.WithTimeout(t.Context(), limit)
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
 
 			s.SpoilOne(1, c.fault)
@@ -107,6 +109,64 @@ func TestSpoilerFaults(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A stalled response ends only when the client leaves. The client's patience begins at the stall,
+// so a slow machine cannot use it up earlier.
+func TestSpoilerStalls(t *testing.T) {
+	const patience = 500 * time.Millisecond
+
+	t.Run("before the header", func(t *testing.T) {
+		t.Parallel()
+		s, get := newTestSpoiler(t, 1, true)
+		s.SpoilOne(1, HeaderStall)
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+
+		first := make(chan string, 1)
+		go func() { first <- get(ctx, "/") }()
+		poll.WaitFor(t, "the request", func() bool { requests, _ := s.Counts(); return requests == 1 })
+		time.AfterFunc(patience, cancel)
+
+		if got, want := <-first, "cancelled"; got != want {
+			t.Errorf("the first answer is %q, want %q", got, want)
+		}
+		if got := get(t.Context(), "/"); got != "200 body" {
+			t.Errorf("the second answer is %q, want the true one", got)
+		}
+	})
+
+	t.Run("in the body", func(t *testing.T) {
+		t.Parallel()
+		s, send := startTestSpoiler(t, 1, false)
+		s.SpoilOne(1, BodyStall)
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+
+		resp, err := send(ctx, "/")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer resp.Body.Close()
+		half := make([]byte, 2)
+		if _, err := io.ReadFull(resp.Body, half); err != nil || resp.StatusCode != 200 || string(half) != "bo" {
+			t.Fatalf("the answer begins with %d %q, %v; want 200 and half of the body", resp.StatusCode, half, err)
+		}
+
+		time.AfterFunc(patience, cancel)
+		if rest, err := io.ReadAll(resp.Body); len(rest) > 0 || !errors.Is(err, context.Canceled) {
+			t.Errorf("the answer goes on with %q, %v; want nothing until the client leaves", rest, err)
+		}
+
+		second, err := send(t.Context(), "/")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer second.Body.Close()
+		if body, err := io.ReadAll(second.Body); err != nil || string(body) != "body" {
+			t.Errorf("the second answer is %q, %v; want the true one", body, err)
+		}
+	})
 }
 
 func TestSpoilerRefusesUntilItHeals(t *testing.T) {
