@@ -31,10 +31,9 @@ import (
 //	mirror term           SIGTERM, and wait until it drains
 //	mirror ended          wait until it has ended, with exit code 0
 //	mirror kill           SIGKILL
-//	mirror logs text      wait until its log contains the text
-//	mirror log pattern    its log must contain the text; with ! it must not
+//	mirror log text       wait until its log, which is written in the background, contains the text
 func cmdMirror(ts *testscript.TestScript, neg bool, args []string) {
-	if len(args) == 0 {
+	if len(args) == 0 || neg {
 		usageOf(ts, "mirror start|stop|term|ended|kill|log")
 	}
 	w := worldOf(ts)
@@ -55,13 +54,9 @@ func cmdMirror(ts *testscript.TestScript, neg bool, args []string) {
 	case "kill":
 		p.Kill()
 		delete(w.mirrors, "1")
-	case "logs":
-		waitInScript(ts, "the mirror to log "+args[1], func() bool { return strings.Contains(p.Output(), args[1]) })
 	case "log":
-		b, err := os.ReadFile(ts.MkAbs("mirror.log"))
-		ts.Check(err)
-		if strings.Contains(string(b), args[1]) == neg {
-			ts.Fatalf("mirror's log, searched for %q:\n%s", args[1], b)
+		if !poll.WaitUntil(30*time.Second, func() bool { return strings.Contains(p.Output(), args[1]) }) {
+			ts.Fatalf("mirror's log, searched for %q:\n%s", args[1], p.Output())
 		}
 	default:
 		usageOf(ts, "mirror start|stop|term|ended|kill|log")
