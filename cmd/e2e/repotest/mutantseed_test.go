@@ -136,7 +136,7 @@ var (
 	sourceDir = filepath.Join("..", "..", "..")
 )
 
-// The old text of every mutant occurs exactly once, and its tests exist.
+// The old text of every mutant occurs exactly once, and its tests exist. Each promise has a mutant.
 func TestMutantSeeds(t *testing.T) {
 	all, err := loadMutants(mutantDir)
 	if err != nil {
@@ -161,7 +161,7 @@ func TestMutantSeeds(t *testing.T) {
 		}
 	}
 
-	for prefix, count := range map[string]int{"P": 8, "I": 11, "M": 12} {
+	for prefix, count := range map[string]int{"P": 17, "I": 11, "M": 12} {
 		for i := 1; i <= count; i++ {
 			if promise := fmt.Sprint(prefix, i); len(mutantsOf(all, promise)) == 0 {
 				t.Errorf("%s has no mutant", promise)
