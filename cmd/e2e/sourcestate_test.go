@@ -132,7 +132,7 @@ func (s *stateSite) waitForViews(state problem.SourceState, doctor string) {
 		"metrics": func() bool { return s.hasMetric(state) },
 		"status": func() bool {
 			out, _ := output("status")
-			return matches(out, fmt.Sprintf(`^ *%s +\S+: %s$`, s.label, state)) && matches(out, `^health +ok`) != state.IsFault()
+			return matches(out, fmt.Sprintf(`^ +(state of )?%s \S+: %s$`, s.label, state)) && matches(out, `^health +ok`) != state.IsFault()
 		},
 		"cluster status": func() bool {
 			_, ok := output("cluster", "status")

@@ -126,24 +126,31 @@ func (sc screen) printStatus(w io.Writer, s api.Status) error {
 }
 
 func (sc screen) printSources(s api.Status, row rowFunc) {
+	// Scripts rely on one row with the plain list, and an older release reports no states.
+	plainList := !sc.wraps || s.Sources == nil
+
 	switch {
 	case s.Offline:
 		row("upstream", "none: offline")
 	case len(s.Upstream) == 0:
 		row("upstream", "none: other nodes fetch for this one")
-	case s.Sources == nil: // an older release
+	case plainList:
 		row("upstream", "%s", strings.Join(s.Upstream, ", "))
 	}
 
 	for _, source := range sourcesOf(s) {
 		switch source.Kind {
 		case api.UpstreamSource, api.PrimarySource:
-			row("upstream", "%s: %s", source.Name, source.State)
+			if plainList {
+				row("", "state of upstream %s: %s", source.Name, source.State)
+			} else {
+				row("upstream", "%s: %s", source.Name, source.State)
+			}
 		case api.PrivateSource, api.OldProxySource:
 			row("", "%s %s: %s", source.Kind, source.Name, source.State)
 		}
 	}
-	if s.Sources != nil && slices.Contains(s.Upstream, "direct") {
+	if !plainList && slices.Contains(s.Upstream, "direct") {
 		row("upstream", "direct")
 	}
 	sc.printCentre(s.Centre, row)

@@ -105,3 +105,21 @@ func TestStatusOfEdgeKeepsItsLabelForScripts(t *testing.T) {
 	wantTexts(t, statusText(t, screen{}, asEdge), true, "\ncentre     https://a.example")
 	wantTexts(t, statusText(t, screen{wraps: true}, asEdge), true, "\nprimary    https://a.example")
 }
+
+func TestPipedStatusKeepsThePlainListOfUpstreams(t *testing.T) {
+	s := api.Status{
+		Upstream: []string{"https://a.example", "direct"},
+		Sources:  []api.SourceState{{Kind: api.UpstreamSource, Name: "https://a.example", State: "ok"}},
+	}
+
+	for sc, want := range map[screen]string{
+		{}:            "upstream  https://a.example, direct\n          state of upstream https://a.example: ok\n",
+		{wraps: true}: "upstream  https://a.example: ok\nupstream  direct\n",
+	} {
+		var got strings.Builder
+		sc.printRows(&got, func(row rowFunc) { sc.printSources(s, row) })
+		if got.String() != want {
+			t.Errorf("the layout %+v gives\n%s\nwant\n%s", sc, &got, want)
+		}
+	}
+}
