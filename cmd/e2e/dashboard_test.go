@@ -56,7 +56,7 @@ func TestDashboardShowsEachViewerItsShare(t *testing.T) {
 		token := strings.TrimSpace(s.MustRun("token", "add", "ops", "--admin", "--data-dir", s.Data))
 		admin := harness.CompanyLogin(p, token)
 		s.WantResponse(admin, "/health", http.StatusOK, "2 versions of 2 modules")
-		s.WantResponse(admin, "/search", http.StatusOK, "1 module, 1 version", "the modules that you may download")
+		s.WantContains(s.WantStatus(admin, "/search", http.StatusOK), "1 module, 1 version", "the modules that you may download")
 	})
 
 	s.Subtest("a backup and a drill are recorded", func(t *testing.T) {

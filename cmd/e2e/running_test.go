@@ -262,19 +262,20 @@ func TestServeRunsASetupDirectory(t *testing.T) {
 		"--advisories", "off")
 
 	// An entry as init writes it, with its secret where install will put it.
-	m.Write("setup/proxy-token", "secret\n")
-	settings, err := os.ReadFile(filepath.Join(dir, "modmirror.yaml"))
+	file := filepath.Join(dir, "modmirror.yaml")
+	settings, err := os.ReadFile(file)
+	settings = fmt.Appendf(settings, "\nprivate:\n  - {match: example.com/quote, upstream: %q, token-file: %s}\n",
+		m.Upstream.URL(), "/etc/modmirror/proxy-token")
+	err = errors.Join(err, os.WriteFile(file, settings, 0o600),
+		os.WriteFile(filepath.Join(dir, "proxy-token"), []byte("secret\n"), 0o600))
 	if err != nil {
 		t.Fatal(err)
 	}
-	file := m.Write("setup/modmirror.yaml", fmt.Sprintf(
-		"%s\nprivate:\n  - {match: example.com/quote, upstream: %q, token-file: /etc/modmirror/proxy-token, read: anyone}\n",
-		settings, m.Upstream.URL()))
 	m.AddTestModules()
 
 	m.serve("a", "--config", file, "--peer-listen", "localhost:0")
 	m.wantSuccess("1 voter, 1 alive", "cluster", "status")
 	m.wantSuccess("", "reload")
 	m.wantSuccess("v1.2.0", "private", "check", "example.com/quote")
-	m.wantSuccess(filepath.Join(dir, "modmirror.yaml")+" and its flags and variables\n", "config", "check")
+	m.wantSuccess(file+" and its flags and variables\n", "config", "check")
 }
