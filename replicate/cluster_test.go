@@ -142,7 +142,7 @@ func (h *host) Forward(ctx context.Context, leader Member, body []byte) ([]byte,
 	return n.Proposer.Accept(ctx, body)
 }
 
-func (h *host) Addr() net.Addr { return address(h.addr) }
+func (h *host) Addr() net.Addr { return &net.UnixAddr{Name: h.addr} }
 
 // cluster is a few nodes on one network.
 type cluster struct {

@@ -12,6 +12,7 @@ import (
 	"modmirror/mirror/base/disk"
 	"modmirror/mirror/base/disk/fault"
 	"modmirror/replicate/catalog"
+	"modmirror/replicate/raftadapter"
 )
 
 // Config configures a node. Only Dir is required.
@@ -112,10 +113,10 @@ type Config struct {
 	// a voter or handing over the leadership. The default is 1m.
 	stablePeriod time.Duration
 
-	wrapLog   func(logBackend) logBackend // set by tests to make the disk fail
-	hungLimit time.Duration               // set by tests; default disk.HungLimit
-	level     int                         // set by tests; default catalog.NewestLevel
-	now       func() time.Time            // set by tests; default time.Now
+	wrapLog   func(raftadapter.Backend) raftadapter.Backend // set by tests to make the disk fail
+	hungLimit time.Duration                                 // set by tests; default disk.HungLimit
+	level     int                                           // set by tests; default catalog.NewestLevel
+	now       func() time.Time                              // set by tests; default time.Now
 }
 
 // Monitor reports the last known state of a node's peers. Its methods must not wait for the
@@ -200,6 +201,6 @@ func (c *Config) raftConfig(id string) *raft.Config {
 	conf.NoSnapshotRestoreOnStart = true
 
 	conf.NoLegacyTelemetry = true
-	conf.Logger = newRaftLogger(c.Log)
+	conf.Logger = raftadapter.NewLogger(c.Log)
 	return conf
 }

@@ -12,6 +12,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/task"
+	"modmirror/replicate/raftadapter"
 )
 
 // raftCore bundles the raft instance with the state that the parts of a node need to use it safely.
@@ -22,13 +23,14 @@ type raftCore struct {
 	refusal   *refusal
 	timing    *timing
 	transport raft.Transport
-	conns     connTracker
+	peers     *raftadapter.Transport // the same as transport; nil if the node is connected to nothing
+	conns     raftadapter.Conns
 	addresses addressBook
 	liveness  liveness
-	futures   futures
+	futures   raftadapter.Futures
 
-	store *sealedLog // set before raft starts
-	raft  *raft.Raft // set when raft has started
+	store *raftadapter.SealedLog // set before raft starts
+	raft  *raft.Raft             // set when raft has started
 	// started holds the same pointer as the raft field. Goroutines that may run before raft has
 	// started must use it instead.
 	started atomic.Pointer[raft.Raft]
@@ -60,7 +62,22 @@ func newRaftCore(c *Config, id string, guard *diskGuard, refusal *refusal) *raft
 		closing:         make(chan struct{}),
 	}
 	core.addresses.raft = &core.started
-	core.transport = newTransport(c.Network, id, c.Self.Address, &core.addresses, &core.conns, c.Log)
+
+	if c.Network == nil {
+		_, core.transport = raft.NewInmemTransport(raft.ServerAddress(id))
+		return core
+	}
+
+	core.peers = raftadapter.NewTransport(raftadapter.TransportConfig{
+		Streams:     c.Network,
+		ID:          id,
+		Address:     c.Self.Address,
+		Lookup:      core.addresses.lookup,
+		Conns:       &core.conns,
+		Log:         c.Log,
+		MaxInFlight: maxInFlight,
+	})
+	core.transport = core.peers
 	return core
 }
 
@@ -68,6 +85,7 @@ func newRaftCore(c *Config, id string, guard *diskGuard, refusal *refusal) *raft
 // starts.
 func (c *raftCore) isolate() error {
 	old := c.transport
+	c.peers = nil
 	_, c.transport = raft.NewInmemTransport(old.LocalAddr())
 	return old.(raft.WithClose).Close()
 }
@@ -96,13 +114,12 @@ func (c *raftCore) isOnlyVoter() bool { return slices.Equal(c.voters(), []string
 
 func (c *raftCore) isLeader() bool { return c.raft.State() == raft.Leader }
 
-// leader returns the current leader. While raft is busy, the [inbox] answers heartbeats on its
+// leader returns the current leader. While raft is busy, the transport answers heartbeats on its
 // behalf and may learn of a new leader before raft does. In that case the new leader is returned.
 func (c *raftCore) leader() (raft.ServerAddress, raft.ServerID) {
-	if t, ok := c.transport.(*netTransport); ok {
-		beat := t.inbox.lastAnswered.Load()
-		if beat != nil && beat.Term > c.raft.CurrentTerm() && time.Since(beat.at) < c.timing.heartbeatTimeout() {
-			return t.DecodePeer(beat.Addr), raft.ServerID(beat.ID)
+	if c.peers != nil {
+		if addr, id, ok := c.peers.LeaderAfter(c.raft.CurrentTerm(), c.timing.heartbeatTimeout()); ok {
+			return addr, id
 		}
 	}
 	return c.raft.LeaderWithID()
@@ -161,7 +178,7 @@ func (c *raftCore) checkLeader() error {
 var errNoLeader = artifact.WithText(errors.Join(errLeaderChanged, artifact.ErrNoQuorum),
 	"there is no leader: "+artifact.ErrNoQuorum.Error())
 
-// followerCommit returns the commit index on a follower, and 0 on the leader. [recentLog] uses the
+// followerCommit returns the commit index on a follower, and 0 on the leader. The log uses the
 // index to delay appends while too many committed entries are waiting to be applied. The leader
 // needs no such delay, because it has at most maxInFlight entries that it has not applied.
 func (c *raftCore) followerCommit() uint64 {
@@ -174,7 +191,7 @@ func (c *raftCore) followerCommit() uint64 {
 
 // wait calls f and waits for the returned future. It gives up if ctx is done or raft shuts down.
 func (c *raftCore) wait(ctx context.Context, f func() raft.Future) error {
-	_, answer := track(&c.futures, f)
+	_, answer := raftadapter.Track(&c.futures, f)
 	select {
 	case err := <-answer:
 		c.notifyIfTransferBlocks(err)
@@ -197,6 +214,20 @@ func (c *raftCore) barrier(ctx context.Context) error {
 func (c *raftCore) notifyIfTransferBlocks(err error) {
 	if errors.Is(err, raft.ErrLeadershipTransferInProgress) {
 		c.transferBlocked.Notify()
+	}
+}
+
+// announce tells the followers that the entry at index, which this node proposed, is committed.
+func (c *raftCore) announce(index uint64) {
+	followers := c.otherServers()
+	if c.peers == nil || len(followers) == 0 {
+		return
+	}
+
+	// After an error the followers only learn of the commit later, from raft itself.
+	var entry raft.Log
+	if c.store.GetLog(index, &entry) == nil {
+		c.peers.Announce(c.rpcHeader(), &entry, followers)
 	}
 }
 

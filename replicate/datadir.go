@@ -15,6 +15,7 @@ import (
 
 	"modmirror/mirror/base/disk"
 	"modmirror/replicate/catalog"
+	"modmirror/replicate/raftadapter"
 )
 
 // dataDir is a locked data directory with its node.json, log and catalog.
@@ -22,7 +23,7 @@ type dataDir struct {
 	path    string
 	lock    io.Closer
 	id      identity // contents of node.json; not modified after startup
-	store   *sealedLog
+	store   *raftadapter.SealedLog
 	catalog *catalog.DB
 	cluster atomic.Pointer[string] // cache of clusterID
 }
@@ -209,7 +210,7 @@ func (d *dataDir) check() error {
 	if err := state.checkCatalog(index, term); err != nil {
 		return err
 	}
-	if err := d.store.checkReadable(state, index); err != nil {
+	if err := d.store.CheckReadable(state.first, state.last, index); err != nil {
 		return fmt.Errorf("%w; %s", err, restoreAdvice)
 	}
 	return d.id.checkCluster(cluster)

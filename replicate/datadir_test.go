@@ -20,6 +20,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/replicate/catalog"
+	"modmirror/replicate/raftadapter"
 )
 
 // lived returns the directory of a node that has published a module, and a copy from before the
@@ -93,11 +94,11 @@ func TestLostAndOldFiles(t *testing.T) {
 		"log cut in header":  {func(dir, _ string) error { return os.Truncate(logPath(dir), 100) }, "raft.db", "raft.db"},
 		"older log":          {func(dir, early string) error { return copyFile(logPath(early), logPath(dir)) }, "older than the catalog", "older than the catalog"},
 		"new log":            {newLogIn, "the raft log", "the raft log"},
-		"log without a term": {func(dir, _ string) error { return setRow(logPath(dir), "conf", keyCurrentTerm, nil) }, "knows of no term", "knows of no term"},
+		"log without a term": {func(dir, _ string) error { return setRow(logPath(dir), "conf", raftadapter.KeyCurrentTerm, nil) }, "knows of no term", "knows of no term"},
 		"log of an older term": {func(dir, _ string) error {
-			return setRow(logPath(dir), "conf", keyCurrentTerm, bigEndian(1))
+			return setRow(logPath(dir), "conf", raftadapter.KeyCurrentTerm, bigEndian(1))
 		}, "no term after 1", "no term after 1"},
-		"malformed term": {func(dir, _ string) error { return setRow(logPath(dir), "conf", keyCurrentTerm, []byte{1}) }, "malformed", "malformed"},
+		"malformed term": {func(dir, _ string) error { return setRow(logPath(dir), "conf", raftadapter.KeyCurrentTerm, []byte{1}) }, "malformed", "malformed"},
 		"last entry lost": {func(dir, _ string) error {
 			return entry(dir, func(logs *bbolt.Bucket, last []byte) error { return logs.Delete(last) })
 		}, "older than the catalog", "older than the catalog"},

@@ -19,6 +19,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/mirrortest/poll"
 	"modmirror/replicate/catalog"
+	"modmirror/replicate/raftadapter"
 	"modmirror/replicate/replicatetest"
 )
 
@@ -47,7 +48,7 @@ func (f *fullLog) DeleteRange(a, b uint64) error {
 }
 func (f *fullLog) Set(k, v []byte) error { return f.do(func() error { return f.logBackend.Set(k, v) }) }
 func (f *fullLog) SetUint64(k []byte, v uint64) error {
-	if bytes.Equal(k, keyCurrentTerm) && f.full.Load() {
+	if bytes.Equal(k, raftadapter.KeyCurrentTerm) && f.full.Load() {
 		f.noTerm.Store(true)
 	}
 	return f.do(func() error { return f.logBackend.SetUint64(k, v) })
@@ -196,7 +197,7 @@ func TestIsFull(t *testing.T) {
 func TestFullAfterTruncation(t *testing.T) {
 	t.Parallel()
 	f := &fullLog{logBackend: raft.NewInmemStore()}
-	s := &logStore{logBackend: f, guard: newDiskGuard("", time.Minute)}
+	s := &raftadapter.LogStore{Backend: f, Disk: newDiskGuard("", time.Minute)}
 	for i := range uint64(5) {
 		if err := s.StoreLog(&raft.Log{Index: i + 1}); err != nil {
 			t.Fatal(err)
@@ -207,8 +208,8 @@ func TestFullAfterTruncation(t *testing.T) {
 		f.full.Store(true)
 		err := s.StoreLog(&raft.Log{Index: index})
 		f.full.Store(false)
-		if !errors.Is(err, errFull) || (s.guard.Failed() != nil) != fault {
-			t.Errorf("StoreLog(%d) = %v, fault %v", index, err, s.guard.Failed())
+		if !errors.Is(err, errFull) || (s.Disk.Failed() != nil) != fault {
+			t.Errorf("StoreLog(%d) = %v, fault %v", index, err, s.Disk.Failed())
 		}
 	}
 	if err := s.DeleteRange(1, 2); err != nil { // compaction is not a truncation
@@ -232,20 +233,20 @@ func TestFullAfterTruncation(t *testing.T) {
 func TestTermThatCannotBeSaved(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		f := &fullLog{logBackend: raft.NewInmemStore()}
-		s := &logStore{logBackend: f, guard: newDiskGuard("", time.Minute)}
-		s.running.Store(true)
-		s.guard.fail(errDisk)
+		s := &raftadapter.LogStore{Backend: f, Disk: newDiskGuard("", time.Minute)}
+		s.SetRunning()
+		s.Disk.StopWrites(errDisk)
 		ended := make(chan bool)
 		go func() {
 			returned := false
 			defer func() { ended <- returned || recover() != nil }()
-			_ = s.SetUint64(keyCurrentTerm, 7)
+			_ = s.SetUint64(raftadapter.KeyCurrentTerm, 7)
 			returned = true
 		}()
 		if <-ended {
 			t.Error("SetUint64 returns to raft after a fault")
 		}
-		if err := s.SetUint64(keyVoteTerm, 7); !errors.Is(err, errDisk) {
+		if err := s.SetUint64(raftadapter.KeyVoteTerm, 7); !errors.Is(err, errDisk) {
 			t.Errorf("SetUint64 of a vote after a fault = %v", err)
 		}
 
@@ -334,7 +335,7 @@ func TestStopWrites(t *testing.T) {
 	m := db.AddModule("example.com/b", "v1.0.0", "module example.com/b\n")
 	advance(t, n, db)
 	for range 3 {
-		n.core.guard.fail(errDisk)
+		n.core.guard.StopWrites(errDisk)
 	}
 	if st, _ := n.Status(t.Context()); !strings.Contains(st.Fault, errDisk.Error()) {
 		t.Errorf("Status() = %+v", st)
@@ -347,7 +348,7 @@ func TestLateWriteSucceeds(t *testing.T) {
 	t.Parallel()
 	l := newDiskGuard("", time.Millisecond)
 	writing := l.Writing()
-	err := l.write("write", func() error {
+	err := l.Write("write", func() error {
 		<-writing.Done()
 		if err := l.Paused(); !errors.Is(err, artifact.ErrUnavailable) || errors.Is(err, errFull) {
 			t.Errorf("while it hangs: %v", err)
@@ -363,7 +364,7 @@ func TestLateWriteSucceeds(t *testing.T) {
 func TestScarceFiles(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		l, tries := newDiskGuard("", time.Minute), 0
-		err := l.writeRetrying("write", nil, func() error {
+		err := l.WriteRetrying("write", nil, func() error {
 			if tries++; tries == 1 {
 				return &fs.PathError{Op: "open", Path: "x", Err: syscall.EMFILE}
 			}
@@ -378,15 +379,15 @@ func TestScarceFiles(t *testing.T) {
 // A failure of any kind of write stops all writes.
 func TestEveryWriteIsGuarded(t *testing.T) {
 	t.Parallel()
-	for what, write := range map[string]func(*logStore) error{
-		"StoreLogs":   func(s *logStore) error { return s.StoreLogs([]*raft.Log{{Index: 1}}) },
-		"DeleteRange": func(s *logStore) error { return s.DeleteRange(1, 1) },
-		"Set":         func(s *logStore) error { return s.Set([]byte("k"), []byte("v")) },
-		"SetUint64":   func(s *logStore) error { return s.SetUint64([]byte("k"), 1) },
+	for what, write := range map[string]func(*raftadapter.LogStore) error{
+		"StoreLogs":   func(s *raftadapter.LogStore) error { return s.StoreLogs([]*raft.Log{{Index: 1}}) },
+		"DeleteRange": func(s *raftadapter.LogStore) error { return s.DeleteRange(1, 1) },
+		"Set":         func(s *raftadapter.LogStore) error { return s.Set([]byte("k"), []byte("v")) },
+		"SetUint64":   func(s *raftadapter.LogStore) error { return s.SetUint64([]byte("k"), 1) },
 	} {
-		s := &logStore{logBackend: brokenLog{raft.NewInmemStore()}, guard: newDiskGuard("", time.Minute)}
-		if err := write(s); !errors.Is(err, errDisk) || s.guard.Failed() == nil {
-			t.Errorf("%s on a broken disk = %v, fault %v", what, err, s.guard.Failed())
+		s := &raftadapter.LogStore{Backend: brokenLog{raft.NewInmemStore()}, Disk: newDiskGuard("", time.Minute)}
+		if err := write(s); !errors.Is(err, errDisk) || s.Disk.Failed() == nil {
+			t.Errorf("%s on a broken disk = %v, fault %v", what, err, s.Disk.Failed())
 		}
 	}
 }

@@ -50,14 +50,14 @@ func isFull(err error) bool {
 		disk.IsFull(pathErr.Err)
 }
 
-// fullRetryInterval is how long writeRetrying waits between attempts.
+// fullRetryInterval is how long WriteRetrying waits between attempts.
 const fullRetryInterval = time.Second
 
-// writeRetrying is like [diskGuard.write], but retries while the disk is full. It gives up after a
+// WriteRetrying is like [diskGuard.Write], but retries while the disk is full. It gives up after a
 // disk fault or when the shutdown channel is closed.
-func (g *diskGuard) writeRetrying(what string, shutdown <-chan struct{}, write func() error) error {
+func (g *diskGuard) WriteRetrying(what string, shutdown <-chan struct{}, write func() error) error {
 	for {
-		err := g.write(what, write)
+		err := g.Write(what, write)
 		if !errors.Is(err, errFull) {
 			g.Resume(what)
 			return err
@@ -74,15 +74,15 @@ func (g *diskGuard) writeRetrying(what string, shutdown <-chan struct{}, write f
 	}
 }
 
-// fail stops all writes. Only the first fault is kept.
-func (g *diskGuard) fail(err error) {
+// StopWrites stops all writes. Only the first fault is kept.
+func (g *diskGuard) StopWrites(err error) {
 	_ = g.Fail(fmt.Errorf("this node stopped writing after a disk fault: %w: %w", err, artifact.ErrUnavailable))
 }
 
-// write calls the given function, unless a disk fault has already stopped all writes. Any failure
+// Write calls the given function, unless a disk fault has already stopped all writes. Any failure
 // is treated as a disk fault, except for errors that match errFull. If the write hangs, the node
 // gives up any leadership; see [Handover.beginHang].
-func (g *diskGuard) write(what string, write func() error) error {
+func (g *diskGuard) Write(what string, write func() error) error {
 	if err := g.Failed(); err != nil {
 		return err
 	}
@@ -105,6 +105,6 @@ func (g *diskGuard) write(what string, write func() error) error {
 		return fmt.Errorf("%s: %w for the files of %s: %w", what, errNoResources, g.dir, err)
 	}
 
-	g.fail(fmt.Errorf("%s: %w", what, err))
+	g.StopWrites(fmt.Errorf("%s: %w", what, err))
 	return g.Failed()
 }

@@ -45,7 +45,7 @@ func (r Reader) Until(ctx context.Context, done func() bool) (_ context.Context,
 
 // untilApplied calls write, which commits a command. On a follower, it succeeds as soon as
 // isApplied finds the command's effect in this node's catalog. That can be a whole round trip
-// before the leader's response arrives; see [commitOnArrival].
+// before the leader's response arrives; see [raftadapter].
 func (p *Proposer) untilApplied(ctx context.Context, isApplied func() bool, write func(context.Context) error) error {
 	if p.core.isLeader() {
 		return write(ctx)

@@ -26,7 +26,7 @@
 // # Round trips
 //
 // With three voters, a publication takes one round trip on each voter. The leader and one follower
-// are a quorum, so a follower applies an entry as soon as it has stored it (pipeline.go). It does
+// are a quorum, so a follower applies an entry as soon as it has stored it (raftadapter). It does
 // not wait for the leader's response either (distance.go). A follower's catalog can thus be
 // ahead of the leader's. A nonvoter, or a follower among five voters, needs two round trips. If
 // voters are distant, several entries are in flight at once (queue.go).
@@ -58,34 +58,10 @@
 // Nodes exchange their Merkle roots. A node whose root differs from the quorum's at the same seq
 // leaves the cluster. Its reads then fail, with an error that does not mean "not found".
 //
-// # Known faults of hashicorp/raft
+// # Raft
 //
-// go.mod pins v1.7.3. v1.8.0 fixes none of the bugs below: it adds RestoreCommittedLogs, which this
-// package does not need, and it does not build with raft-boltdb v2.3.1. The numbers refer to raft's
-// issue tracker. Check each workaround when upgrading raft.
-//
-//   - 695: Heartbeats change the term outside raft's main goroutine. The inbox type passes them to
-//     the main goroutine instead.
-//   - 696: A leadership transfer can block forever. Handover avoids the cause, and asks another
-//     voter to take over if it happens anyway.
-//   - 661: A vote is written in two steps, whose order is unsafe in a crash. logStore.Set reverses
-//     the order.
-//   - 697: Installing a snapshot leaves conflicting entries in the log. alignLog deletes them. If a
-//     conflicting log ends exactly at the snapshot, the follower lags until the next write.
-//   - 666: A rejected heartbeat extends the leader's lease. netTransport.AppendEntries turns the
-//     rejection into an error.
-//   - 683: A leader whose disk hangs keeps sending heartbeats. Handover.beginHang closes its
-//     connections.
-//   - 588: A shutdown waits for snapshot transfers to finish. Node.shutDownRaft limits the wait.
-//   - A follower commits entries beyond those in the leader's request. The inbox type caps the
-//     commit index.
-//   - A replication pipeline can block forever, and so can a future at shutdown. The netTransport
-//     and futures types add timeouts.
-//   - A node that cannot append to its log still wins elections. The candidacy type prevents that.
-//   - A node refuses its vote to a voter whose promotion it has missed, which can leave a quorum
-//     without a leader. inbox.admitCandidate prevents that.
-//
-// Issue 651 cannot occur here, because it needs a snapshot that is longer than its metadata says.
+// Package [modmirror/replicate/raftadapter] wraps raft's transport and storage, and lists its known
+// faults.
 //
 // raft's VerifyLeader also counts answers from nonvoters. A deposed leader that still reaches a
 // nonvoter can therefore answer [Progress.CommittedIndex] until its lease expires. Only voters
@@ -93,7 +69,7 @@
 //
 // # Files
 //
-// FORMATS.md lists the files of the data directory. Each log entry has a checksum (sealedlog.go).
+// FORMATS.md lists the files of the data directory. Each log entry has a checksum.
 // An entry whose checksum does not match is neither applied nor sent. An unparsable entry stops the
 // node's writes, because skipping it would make the catalog diverge.
 //
@@ -137,10 +113,11 @@
 //
 // # Subpackages
 //
-// The node uses catalog and peer. The other packages build on the node.
+// The node uses catalog, peer and raftadapter. The other packages build on the node.
 //
 //	catalog        the state machine, in one bbolt file
 //	peer           discovery, identity and transport
+//	raftadapter    the transport and storage for hashicorp/raft, with its workarounds
 //	cluster        which node fetches, sends and stores each blob
 //	backup         backup, restore and fsck, also in a bucket
 //	sites          rules between clusters: a centre collects and signs them, a site adopts them

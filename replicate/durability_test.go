@@ -19,6 +19,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
 	"modmirror/mirror/mirrortest/poll"
+	"modmirror/replicate/raftadapter"
 	"modmirror/replicate/replicatetest"
 )
 
@@ -370,7 +371,7 @@ func TestLatch(t *testing.T) {
 	l := newDiskGuard("", time.Minute)
 	l.Share(telling(calls))
 	f := &faulty{logBackend: raft.NewInmemStore()}
-	s := &logStore{logBackend: f, guard: l}
+	s := &raftadapter.LogStore{Backend: f, Disk: l}
 	if err := s.StoreLog(&raft.Log{Index: 1}); err != nil {
 		t.Fatal(err)
 	}
@@ -392,7 +393,7 @@ func TestLatch(t *testing.T) {
 	if n, _ := f.LastIndex(); n != 1 || f.writes.Load() != 2 {
 		t.Errorf("after the fault the log ends at %d, want 1", n)
 	}
-	l.fail(errors.New("another"))
+	l.StopWrites(errors.New("another"))
 	if err := <-calls; !errors.Is(err, errDisk) {
 		t.Errorf("the fault is %v, want the first fault", err)
 	}

@@ -23,7 +23,7 @@ func TestLeaderThatCannotWrite(t *testing.T) {
 	// Without a handover there would be no other leader in the time of this test.
 	const heartbeat = 2 * longEnough
 	for name, fail := range map[string]func(n *Node, f *faulty){
-		"another part's disk": func(n *Node, _ *faulty) { n.core.guard.fail(errDisk) },
+		"another part's disk": func(n *Node, _ *faulty) { n.core.guard.StopWrites(errDisk) },
 		"the log's fsync": func(n *Node, f *faulty) {
 			f.fail.Store(true)
 			go n.core.raft.Barrier(0) // the next write
@@ -113,7 +113,7 @@ func TestHangPasses(t *testing.T) {
 					go n.SumDBs.TrustDatabase(t.Context(), key) // the result does not matter
 				}
 				poll.WaitFor(t, "a node notices", func() bool {
-					i := slices.IndexFunc(c.nodes, func(n *Node) bool { return n.core.conns.paused() })
+					i := slices.IndexFunc(c.nodes, func(n *Node) bool { return n.core.conns.Paused() })
 					if i >= 0 {
 						lead = c.nodes[i]
 					}

@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"modmirror/replicate/catalog"
+	"modmirror/replicate/raftadapter"
 )
 
 // fileChecker checks node.json and the raft log against the catalog.
@@ -69,7 +70,7 @@ func (k *fileChecker) checkLog(c *Catalog) error {
 	}
 	defer store.Close()
 
-	err = catchPanic(func() error {
+	err = raftadapter.CatchPanic(func() error {
 		return db.View(func(tx *bbolt.Tx) error { return k.checkLogContent(c, tx, store) })
 	})
 	if err == nil || errors.Is(err, catalog.ErrStopped) || k.ctx.Err() != nil {
@@ -80,7 +81,7 @@ func (k *fileChecker) checkLog(c *Catalog) error {
 
 // checkLogContent checks a raft log that has passed [catalog.CheckPages], and so is safe to read.
 // tx and store are two views of the same file.
-func (k *fileChecker) checkLogContent(c *Catalog, tx *bbolt.Tx, store *sealedLog) error {
+func (k *fileChecker) checkLogContent(c *Catalog, tx *bbolt.Tx, store *raftadapter.SealedLog) error {
 	logs := tx.Bucket([]byte("logs"))
 	if logs == nil || tx.Bucket([]byte("conf")) == nil {
 		return k.report("raft log: it lacks a bucket")
@@ -123,7 +124,7 @@ func describeFileError(what string, err error) error {
 // entryChecker checks the entries of a log in index order.
 type entryChecker struct {
 	*fileChecker
-	store     *sealedLog
+	store     *raftadapter.SealedLog
 	state     logState
 	prevIndex uint64 // the index of the previous entry; 0 at first
 	maxTerm   uint64 // the highest term so far
@@ -153,7 +154,7 @@ func (e *entryChecker) check(key, _ []byte) error {
 		return e.report("%w", err)
 	}
 
-	err := catchPanic(func() error { return checkEntry(l) })
+	err := raftadapter.CatchPanic(func() error { return checkEntry(l) })
 	if err == nil && (l.Term < e.maxTerm || l.Term > e.state.term) {
 		err = fmt.Errorf("its term is %d, the previous entry's is %d, and the current term is %d",
 			l.Term, e.maxTerm, e.state.term)

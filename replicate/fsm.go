@@ -14,6 +14,9 @@ import (
 	"modmirror/replicate/catalog"
 )
 
+// maxApplyBytes is the maximum total size of the entries applied in one transaction.
+const maxApplyBytes = 4 << 20
+
 // fsm applies committed entries to the catalog. raft calls it from one goroutine.
 type fsm struct {
 	catalog  *catalog.DB
@@ -78,7 +81,7 @@ func (f *fsm) applyChunk(logs []*raft.Log, out []any) {
 	fault.Point(fault.ApplyBegin)
 
 	if f.applyErr == nil {
-		f.applyErr = f.guard.writeRetrying("write the catalog", f.shutdown, func() error {
+		f.applyErr = f.guard.WriteRetrying("write the catalog", f.shutdown, func() error {
 			clear(out)
 			return f.catalog.Apply(logs, out)
 		})
@@ -177,7 +180,7 @@ func (f *fsm) Restore(r io.ReadCloser) error {
 	}
 
 	replace := func() error { return f.catalog.Replace(snapshot.path) }
-	if err := f.guard.writeRetrying("replace the catalog by a snapshot", f.shutdown, replace); err != nil {
+	if err := f.guard.WriteRetrying("replace the catalog by a snapshot", f.shutdown, replace); err != nil {
 		return err
 	}
 	f.lastApplied.Store(snapshot.meta.Index)

@@ -14,6 +14,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/task"
+	"modmirror/replicate/raftadapter"
 )
 
 // Handover moves the leadership to another voter.
@@ -95,7 +96,9 @@ func (h *Handover) appendAfter(ctx context.Context, index uint64) error {
 		return nil
 	}
 
-	_, applied := track(&core.futures, func() raft.Future { return core.raft.Barrier(core.timing.heartbeatTimeout()) })
+	_, applied := raftadapter.Track(&core.futures, func() raft.Future {
+		return core.raft.Barrier(core.timing.heartbeatTimeout())
+	})
 	for try := 0; core.raft.LastIndex() <= index; try++ {
 		select {
 		case err := <-applied:
@@ -308,7 +311,7 @@ func (h *Handover) StepAside(ctx context.Context, id string) error {
 		return fmt.Errorf("ask %s to lead: %w: %w", id, err, artifact.ErrUnavailable)
 	}
 
-	c.conns.pause()
+	c.conns.Pause()
 	defer h.endHang()
 	// Wait until raft is unblocked. The barrier is expected to fail when raft learns of the new
 	// leader.
@@ -325,13 +328,13 @@ func (h *Handover) beginHang() {
 	if h.core.started.Load() != nil {
 		h.stepDown()
 	}
-	h.core.conns.pause()
+	h.core.conns.Pause()
 }
 
 // endHang allows Raft connections again after a hanging write has finished.
 func (h *Handover) endHang() {
 	h.core.maybeDeposedAt.Store(new(time.Now()))
-	h.core.conns.resume()
+	h.core.conns.Resume()
 	h.log.Info("the disk no longer hangs: writes resume")
 }
 

@@ -19,6 +19,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/replicate/catalog"
+	"modmirror/replicate/raftadapter"
 	"modmirror/replicate/replicatetest"
 )
 
@@ -228,3 +229,6 @@ func simulate(t *testing.T, f func(t *testing.T)) {
 		f(t)
 	})
 }
+
+// logBackend is the storage that the tests wrap, to make it slow or broken.
+type logBackend = raftadapter.Backend

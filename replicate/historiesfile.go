@@ -79,7 +79,7 @@ func (h *Histories) save() error {
 	seen, _ := h.Seen()
 	f := historiesFile{Node: h.proposer.core.id, Cluster: h.dir.clusterID(), Peers: seen.Peers, Bucket: seen.Bucket}
 	write := func() error { return disk.ReplaceJSON(filepath.Join(h.dir.path, historiesName), f) }
-	return h.proposer.core.guard.write("save "+historiesName, write)
+	return h.proposer.core.guard.Write("save "+historiesName, write)
 }
 
 // SavedRivals returns the second histories that the stopped node in dir has seen. c is its catalog.

@@ -16,7 +16,7 @@ func (n *Node) Leader() (id string, changes int64, moved <-chan struct{}) {
 	// Subscribe before reading the leader, so that a change in between is not missed.
 	moved = c.liveness.leaderChanged.wait()
 	_, server := c.leader()
-	if string(server) == c.id && c.conns.paused() {
+	if string(server) == c.id && c.conns.Paused() {
 		// raft still considers this node the leader, but its disk hangs and it has disconnected
 		// from the followers.
 		server = ""
@@ -29,11 +29,11 @@ func (n *Node) ElectionTime() time.Duration { return n.core.electionTime() }
 
 // IsActiveLeader reports whether this node is the leader and has applied all entries of earlier
 // terms. Its catalog can still lack the newest commits: a follower may apply an entry first (see
-// [commitOnArrival]), and another leader may have been elected within the last [Node.Lease]. A
+// [raftadapter]), and another leader may have been elected within the last [Node.Lease]. A
 // caller that needs every commit waits for [Progress.CommittedIndex].
 func (n *Node) IsActiveLeader() bool {
 	c := n.core
-	if !c.activeLeader.Load() || !c.isLeader() || c.conns.paused() {
+	if !c.activeLeader.Load() || !c.isLeader() || c.conns.Paused() {
 		return false
 	}
 

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"modmirror/replicate/raftadapter"
 )
 
 // liveness collects raft's observations about the leader and the followers.
@@ -24,9 +26,9 @@ type liveness struct {
 
 // unresponsiveFor is how long a follower counts as unresponsive after a failed heartbeat. The state
 // expires because raft reports a recovery only once, and that report may be lost. A follower that
-// is really down fails again within this time: dialing and sending take at most one rpcTimeout
+// is really down fails again within this time: dialing and sending take at most one RPCTimeout
 // each, and the pause between attempts is shorter than that.
-const unresponsiveFor = 3 * rpcTimeout
+const unresponsiveFor = 3 * raftadapter.RPCTimeout
 
 // noteLeader records whether a leader is currently known. It returns the time since which there has
 // been no leader, or the zero time if there is one.

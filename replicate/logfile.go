@@ -11,6 +11,7 @@ import (
 
 	"modmirror/mirror/base/disk"
 	"modmirror/replicate/catalog"
+	"modmirror/replicate/raftadapter"
 )
 
 func logDir(dir string) string { return filepath.Join(dir, "raft") }
@@ -30,7 +31,7 @@ func logOptions() *bbolt.Options {
 
 // openLog opens an existing, intact log. It never creates a log, because a node that lost its
 // stored term and vote could vote twice in one term.
-func openLog(path string) (store *sealedLog, err error) {
+func openLog(path string) (store *raftadapter.SealedLog, err error) {
 	err = catalog.InspectBolt(path, *logOptions(), func(tx *bbolt.Tx) error {
 		if err := catalog.CheckPages(path); err != nil {
 			return fmt.Errorf("%s: %w", path, err)
@@ -51,14 +52,14 @@ func openLog(path string) (store *sealedLog, err error) {
 
 // newLog opens the log at path without checking it for damage. Unless opt.ReadOnly is set, an empty
 // file is initialized as an empty log.
-func newLog(path string, opt *bbolt.Options) (*sealedLog, error) {
-	bolt, err := catchPanicValue(func() (*raftboltdb.BoltStore, error) {
+func newLog(path string, opt *bbolt.Options) (*raftadapter.SealedLog, error) {
+	bolt, err := raftadapter.CatchPanicValue(func() (*raftboltdb.BoltStore, error) {
 		return raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: opt, NoSync: opt.NoSync})
 	})
 	if err != nil {
 		return nil, catalog.BoltError(path, err)
 	}
-	return &sealedLog{bolt}, nil
+	return &raftadapter.SealedLog{BoltStore: bolt}, nil
 }
 
 // createLog creates the log at path, unless it exists. If servers is not empty, it writes the first

@@ -6,14 +6,13 @@ import (
 
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
+
+	"modmirror/replicate/raftadapter"
 )
 
-// Keys in the bbolt bucket "conf" of the log file.
+// This package's keys in the bbolt bucket "conf" of the log file.
 var (
-	keyCurrentTerm = []byte("CurrentTerm")
-	keyVoteTerm    = []byte("LastVoteTerm")
-	keyVoteFor     = []byte("LastVoteCand")
-	keyNode        = []byte("modmirror/node") // id of the node that wrote the log
+	keyNode = []byte("modmirror/node") // id of the node that wrote the log
 
 	// keyInstalled holds the index of the last installed snapshot. The startup check allows the
 	// catalog to be ahead of the log only up to this index, so it is written before the snapshot
@@ -34,15 +33,15 @@ type logState struct {
 
 // readLogState reads the log's metadata. The applied argument is the index of the last entry that
 // was applied to the catalog.
-func readLogState(store *sealedLog, applied uint64) (state logState, err error) {
-	err = catchPanic(func() (err error) {
+func readLogState(store *raftadapter.SealedLog, applied uint64) (state logState, err error) {
+	err = raftadapter.CatchPanic(func() (err error) {
 		if state.first, err = store.FirstIndex(); err != nil {
 			return err
 		}
 		if state.last, err = store.LastIndex(); err != nil {
 			return err
 		}
-		if state.term, err = readUint64(store, keyCurrentTerm); err != nil {
+		if state.term, err = readUint64(store, raftadapter.KeyCurrentTerm); err != nil {
 			return err
 		}
 		if state.snapshotIndex, err = readUint64(store, keyInstalled); err != nil {
@@ -67,7 +66,7 @@ func readLogState(store *sealedLog, applied uint64) (state logState, err error) 
 }
 
 // readUint64 returns the number that the log file stores under key, or 0 if the key is absent.
-func readUint64(store *sealedLog, key []byte) (uint64, error) {
+func readUint64(store *raftadapter.SealedLog, key []byte) (uint64, error) {
 	b, err := store.Get(key)
 	if errors.Is(err, raftboltdb.ErrKeyNotFound) {
 		return 0, nil

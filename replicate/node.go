@@ -14,6 +14,7 @@ import (
 
 	"modmirror/mirror/base/task"
 	"modmirror/replicate/catalog"
+	"modmirror/replicate/raftadapter"
 )
 
 // Node is one member of a cluster. It manages the data directory and runs raft. All other
@@ -181,7 +182,7 @@ func (n *Node) start() error {
 	}
 
 	if n.core.isOnlyVoter() && n.core.refusal.err() == nil {
-		return electNow(n.core.raft)
+		return raftadapter.ElectNow(n.core.raft)
 	}
 	return nil
 }
@@ -192,11 +193,17 @@ func (n *Node) start() error {
 func (n *Node) startRaft(leading chan<- bool, onFork func()) (err error) {
 	core := n.core
 	core.store = n.dir.store
-	var backend logBackend = core.store
+	var backend raftadapter.Backend = core.store
 	if n.config.wrapLog != nil {
 		backend = n.config.wrapLog(backend)
 	}
-	store := &logStore{logBackend: backend, guard: core.guard, shutdown: core.shutdown, onAppend: n.noteAppend}
+	store := &raftadapter.LogStore{
+		Backend:      backend,
+		Disk:         core.guard,
+		DamageAdvice: restoreAdvice,
+		Shutdown:     core.shutdown,
+		OnAppend:     n.noteAppend,
+	}
 
 	machine := &fsm{
 		catalog:   n.dir.catalog,
@@ -209,30 +216,30 @@ func (n *Node) startRaft(leading chan<- bool, onFork func()) (err error) {
 		onListing: n.config.OnListing,
 		onChange:  n.catalogChanged,
 	}
-	recent := &recentLog{
-		LogStore:     store,
-		backlogLimit: maxBacklog,
-		commitIndex:  core.followerCommit,
-		lastApplied:  machine.lastApplied.Load,
-		applied:      n.Catalog.applied,
-		shutdown:     core.shutdown,
+	recent := &raftadapter.RecentLog{
+		LogStore:    store,
+		CommitIndex: core.followerCommit,
+		LastApplied: machine.lastApplied.Load,
+		NextApplied: n.Catalog.Wake,
+		Shutdown:    core.shutdown,
 	}
 	machine.entries = recent
 
 	conf := n.config.raftConfig(core.id)
 	conf.NotifyCh = leading
 
-	core.raft, err = catchPanicValue(func() (*raft.Raft, error) { // raft panics if it cannot read an entry
+	// raft panics if it cannot read an entry.
+	core.raft, err = raftadapter.CatchPanicValue(func() (*raft.Raft, error) {
 		return raft.NewRaft(conf, machine, recent, store, newSnapshotStore(n.dir.catalog, core.guard), core.transport)
 	})
 	if err != nil {
 		return err
 	}
 
-	store.running.Store(true)
+	store.SetRunning()
 	core.started.Store(core.raft)
-	if t, ok := core.transport.(*netTransport); ok {
-		t.inbox.raft.Store(core.raft)
+	if core.peers != nil {
+		core.peers.Attach(core.raft)
 	}
 	return nil
 }

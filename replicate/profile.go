@@ -1,10 +1,6 @@
 package replicate
 
-import (
-	"time"
-
-	"github.com/hashicorp/raft"
-)
+import "time"
 
 // A profile is a set of Raft timeouts. It is fixed while the node runs.
 const (
@@ -44,19 +40,4 @@ func (t *timing) heartbeatTimeout() time.Duration {
 		return wanFactor * t.lanTimeout
 	}
 	return t.lanTimeout
-}
-
-// electNow makes the only voter of a cluster elect itself at once, instead of after one or two
-// heartbeat timeouts. raft checks its timer whenever the timeout gets shorter, so electNow
-// lengthens the timeout and restores it.
-func electNow(r *raft.Raft) error {
-	usual := r.ReloadableConfig()
-	longer := usual
-	longer.HeartbeatTimeout++
-	longer.ElectionTimeout++
-
-	if err := r.ReloadConfig(longer); err != nil {
-		return err
-	}
-	return r.ReloadConfig(usual)
 }

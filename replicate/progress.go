@@ -161,7 +161,7 @@ func (p *Progress) CommittedIndex(ctx context.Context) (uint64, error) {
 	}
 
 	// A follower may have applied any entry of the log, even if this node has not learned of the
-	// commit yet; see [commitOnArrival].
+	// commit yet; see [raftadapter].
 	last := p.core.raft.LastIndex()
 	if err := p.core.wait(ctx, p.core.raft.VerifyLeader); err != nil {
 		return 0, fmt.Errorf("verify the leadership: %w: %w", err, artifact.ErrUnavailable)

@@ -295,7 +295,7 @@ func (p *Proposer) submit(ctx context.Context, c catalog.Command, req forwardReq
 		queued.checkAcks = func() error { return p.acks.check(ctx, pub, req.acks) }
 		err := queued.checkAcks()
 
-		// A restarted follower can apply its registration before the leader does; see [commitOnArrival].
+		// A restarted follower can apply its registration before the leader does; see [raftadapter].
 		if errors.Is(err, ErrTooFewAcks) && p.catchUp(ctx) == nil {
 			err = queued.checkAcks()
 		}

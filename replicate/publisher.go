@@ -144,7 +144,7 @@ func (m Publisher) repairFile(ctx context.Context, committed artifact.Manifest, 
 		return err
 	}
 
-	err = m.guard.write("repair inline bytes", func() error {
+	err = m.guard.Write("repair inline bytes", func() error {
 		return m.db.Update(func(s catalog.Tx) error { return s.HealInline(ref.Digest, committed.Module, data) })
 	})
 	if err != nil {

@@ -16,6 +16,7 @@ import (
 	"modmirror/mirror/base/task"
 	"modmirror/replicate/catalog"
 	"modmirror/replicate/peer"
+	"modmirror/replicate/raftadapter"
 )
 
 // maxQueue is the capacity of the proposal queue. Callers block while it is full.
@@ -68,33 +69,33 @@ var errClosed = fmt.Errorf("node is closed: %w", artifact.ErrUnavailable)
 // proposalQueue batches the leader's proposals into log entries. Callers add proposals with submit.
 // A single goroutine, [proposalQueue.run], appends them to the log in order.
 type proposalQueue struct {
-	core      *raftCore
-	catalog   *catalog.DB
-	metrics   *metrics
-	monitor   Monitor
-	now       func() time.Time
-	announcer announcer
-	waiting   chan *proposal
-	done      chan struct{} // closed when run returns
+	core    *raftCore
+	catalog *catalog.DB
+	metrics *metrics
+	monitor Monitor
+	now     func() time.Time
+	waiting chan *proposal
+	done    chan struct{} // closed when run returns
 }
 
 func newProposalQueue(core *raftCore, db *catalog.DB, m *metrics, c *Config) *proposalQueue {
 	return &proposalQueue{
-		core:      core,
-		catalog:   db,
-		metrics:   m,
-		monitor:   c.Monitor,
-		now:       c.now,
-		announcer: announcer{core: core, sending: map[raft.ServerID]bool{}},
-		waiting:   make(chan *proposal, maxQueue),
-		done:      make(chan struct{}),
+		core:    core,
+		catalog: db,
+		metrics: m,
+		monitor: c.Monitor,
+		now:     c.now,
+		waiting: make(chan *proposal, maxQueue),
+		done:    make(chan struct{}),
 	}
 }
 
 // wait blocks until [proposalQueue.run] has returned and all commit announcements have finished.
 func (q *proposalQueue) wait() {
 	<-q.done
-	q.announcer.wg.Wait()
+	if peers := q.core.peers; peers != nil {
+		peers.WaitAnnouncements()
+	}
 }
 
 // submit queues p and waits for its result.
@@ -241,7 +242,9 @@ func (q *proposalQueue) appendBatch(batch []*proposal) pendingEntry {
 	}
 
 	fault.Point(fault.ProposeBegin)
-	future, answer := track(&q.core.futures, func() raft.ApplyFuture { return q.core.raft.Apply(data, noTimeout) })
+	future, answer := raftadapter.Track(&q.core.futures, func() raft.ApplyFuture {
+		return q.core.raft.Apply(data, noTimeout)
+	})
 	return pendingEntry{batch: batch, hasClock: len(clock) > 0, future: future, answer: answer}
 }
 
@@ -259,7 +262,7 @@ func (q *proposalQueue) finish(e pendingEntry) {
 	// because the next entry carries the commit index.
 	index := e.future.Index()
 	if len(q.waiting) == 0 {
-		q.announcer.announce(index)
+		q.core.announce(index)
 	}
 	for i, p := range e.batch {
 		results[i].Index = index

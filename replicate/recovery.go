@@ -14,6 +14,7 @@ import (
 	"modmirror/mirror/base/disk"
 	"modmirror/mirror/base/printable"
 	"modmirror/replicate/catalog"
+	"modmirror/replicate/raftadapter"
 )
 
 // A recovery is for a cluster that has permanently lost its quorum. It makes one surviving node
@@ -115,7 +116,7 @@ func (v *Survivor) eachEntryAfter(index uint64, f func(l *raft.Log) error) error
 		if err := v.store.GetLog(index, &l); err != nil {
 			return err
 		}
-		if err := catchPanic(func() error { return f(&l) }); err != nil {
+		if err := raftadapter.CatchPanic(func() error { return f(&l) }); err != nil {
 			return fmt.Errorf("log entry %d: %w", index, err)
 		}
 	}

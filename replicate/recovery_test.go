@@ -14,6 +14,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/replicate/catalog"
+	"modmirror/replicate/raftadapter"
 )
 
 // lost runs a cluster of three and stops it. It returns the leader's data directory, whose log
@@ -323,7 +324,7 @@ func TestRecoverRefuses(t *testing.T) {
 	}
 	c, i, _, _ := lost(t)
 	damaged := copyDir(t, c.dirs[i])
-	if err := setRow(logPath(damaged), "conf", keyCurrentTerm, nil); err != nil {
+	if err := setRow(logPath(damaged), "conf", raftadapter.KeyCurrentTerm, nil); err != nil {
 		t.Fatal(err)
 	}
 	running := t.TempDir()

@@ -82,7 +82,7 @@ func (r *refusal) save(reason error) {
 		Cluster: cmp.Or(r.dir.clusterID(), r.dir.id.Cluster),
 		Reason:  reason.Error(),
 	}
-	err := r.guard.write("save the refusal of this node", func() error {
+	err := r.guard.Write("save the refusal of this node", func() error {
 		return disk.ReplaceJSON(filepath.Join(r.dir.path, refusedName), note)
 	})
 	if err != nil {

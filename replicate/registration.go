@@ -66,7 +66,7 @@ func (r *Registration) run(ctx context.Context) {
 func (r *Registration) register(ctx context.Context) error {
 	if !r.Counted() {
 		save := func() error { return r.save(r.dir) }
-		if err := r.core.guard.writeRetrying("count the start", ctx.Done(), save); err != nil {
+		if err := r.core.guard.WriteRetrying("count the start", ctx.Done(), save); err != nil {
 			return err
 		}
 	}

@@ -11,6 +11,7 @@ import (
 
 	"modmirror/mirror/base/disk"
 	"modmirror/replicate/catalog"
+	"modmirror/replicate/raftadapter"
 )
 
 // A restore creates a new cluster from a copy of a catalog. All committed data is kept, and the
@@ -115,7 +116,7 @@ func createRestoredLog(path string, id identity, index, term uint64) error {
 	}
 	return errors.Join(
 		store.Set(keyNode, []byte(id.Node)),
-		store.SetUint64(keyCurrentTerm, term),
+		store.SetUint64(raftadapter.KeyCurrentTerm, term),
 		store.SetUint64(keyInstalled, index),
 		store.Close(),
 	)

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
-	"reflect"
 	"strings"
 	"testing"
 	"time"
@@ -14,89 +13,8 @@ import (
 	"go.etcd.io/bbolt"
 
 	"modmirror/mirror/artifact"
+	"modmirror/replicate/raftadapter"
 )
-
-// Any flipped bit in an entry is reported as damage. The exception is AppendedAt, which only
-// raft's metrics use.
-func TestSealedLog(t *testing.T) {
-	t.Parallel()
-	path := filepath.Join(t.TempDir(), "raft.db")
-	s, err := newLog(path, logOptions())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { s.Close() }()
-	want := []*raft.Log{
-		{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: []byte("members")},
-		{Index: 2, Term: 1, Type: raft.LogNoop},
-		{Index: 3, Term: 2, Type: raft.LogCommand, Data: []byte("command"), Extensions: []byte("of raft")},
-	}
-	if err := s.StoreLogs(want); err != nil {
-		t.Fatal(err)
-	}
-	if string(want[2].Extensions) != "of raft" {
-		t.Errorf("what was stored is changed: %+v", want[2])
-	}
-	for _, l := range want {
-		var got raft.Log
-		if err := s.GetLog(l.Index, &got); err != nil || got.Index != l.Index || got.Term != l.Term || got.Type != l.Type || !bytes.Equal(got.Data, l.Data) || !bytes.Equal(got.Extensions, l.Extensions) {
-			t.Errorf("GetLog(%d) = %+v, %v, want %+v", l.Index, got, err, l)
-		}
-	}
-	if err := s.GetLog(4, new(raft.Log)); err != raft.ErrLogNotFound {
-		t.Errorf("GetLog(4) = %v", err)
-	}
-	s.Close()
-	var row []byte
-	if err := changeDB(path, func(tx *bbolt.Tx) error {
-		row = bytes.Clone(tx.Bucket([]byte("logs")).Get(bigEndian(3)))
-		return nil
-	}); err != nil {
-		t.Fatal(err)
-	}
-	db, err := bbolt.Open(path, 0o600, &bbolt.Options{NoSync: true})
-	if err != nil {
-		t.Fatal(err)
-	}
-	for at := range row {
-		for bit := range 8 {
-			turned := bytes.Clone(row)
-			turned[at] ^= 1 << bit
-			if err := db.Update(func(tx *bbolt.Tx) error {
-				return tx.Bucket([]byte("logs")).Put(bigEndian(int64(10+8*at+bit)), turned)
-			}); err != nil {
-				t.Fatal(err)
-			}
-		}
-	}
-	db.Close()
-	if s, err = newLog(path, logOptions()); err != nil {
-		t.Fatal(err)
-	}
-	unseen := 0
-	for i := range 8 * len(row) {
-		var got raft.Log
-		err := s.BoltStore.GetLog(uint64(10+i), &got)
-		if err == nil {
-			err = unseal(&got, 3)
-		}
-		got.AppendedAt = time.Time{}
-		if err == nil && !reflect.DeepEqual(&got, want[2]) {
-			t.Errorf("bit %d of byte %d: %+v", i%8, i/8, got)
-		} else if err == nil {
-			unseen++
-		}
-	}
-	if unseen > 8*40 { // allowed: the bits of the field names and of the time
-		t.Errorf("%d of %d bits turn unseen", unseen, 8*len(row))
-	}
-	if err := s.BoltStore.StoreLog(&raft.Log{Index: 5}); err != nil {
-		t.Fatal(err)
-	}
-	if err := s.GetLog(5, new(raft.Log)); !errors.Is(err, artifact.ErrDamaged) || !strings.Contains(err.Error(), "entry 5: it has no checksum") {
-		t.Errorf("GetLog of an entry without a seal: %v", err)
-	}
-}
 
 // turnEntry flips a bit in the data of an entry.
 func turnEntry(dir string, index uint64) error {
@@ -160,11 +78,11 @@ func (damagedLog) GetLog(index uint64, _ *raft.Log) error {
 // A damaged entry ends the reading goroutine and the node's writes, so that raft does not panic.
 func TestDamagedEntryWhileRunning(t *testing.T) {
 	t.Parallel()
-	s := &logStore{logBackend: damagedLog{raft.NewInmemStore()}, guard: newDiskGuard("", time.Minute)}
+	s := &raftadapter.LogStore{Backend: damagedLog{raft.NewInmemStore()}, Disk: newDiskGuard("", time.Minute), DamageAdvice: restoreAdvice}
 	if err := s.GetLog(7, new(raft.Log)); !errors.Is(err, artifact.ErrDamaged) {
 		t.Errorf("GetLog before raft runs = %v", err)
 	}
-	s.running.Store(true)
+	s.SetRunning()
 	returned := make(chan bool)
 	go func() {
 		ok := false
@@ -175,7 +93,7 @@ func TestDamagedEntryWhileRunning(t *testing.T) {
 	if <-returned {
 		t.Error("GetLog returns to raft")
 	}
-	if err := s.guard.Failed(); err == nil || !strings.Contains(err.Error(), "raft log: entry 7") || !strings.Contains(err.Error(), restoreAdvice) {
+	if err := s.Disk.Failed(); err == nil || !strings.Contains(err.Error(), "raft log: entry 7") || !strings.Contains(err.Error(), restoreAdvice) {
 		t.Errorf("fault = %v", err)
 	}
 }

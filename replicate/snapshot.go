@@ -109,7 +109,7 @@ func (s *snapshotStore) Create(version raft.SnapshotVersion, index, term uint64,
 // higher, because raft also counts barriers and no-ops, which are never applied to the catalog.
 // Without this, a restart would try to replay those entries after compaction has deleted them.
 func (s *snapshotStore) recordLocal(meta raft.SnapshotMeta) error {
-	return s.guard.write("note a snapshot in the catalog", func() error {
+	return s.guard.Write("note a snapshot in the catalog", func() error {
 		return s.catalog.Update(func(st catalog.Tx) error { return st.AdvanceTo(meta) })
 	})
 }

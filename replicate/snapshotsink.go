@@ -94,7 +94,7 @@ func (k *snapshotSink) Close() error {
 	}
 
 	k.done = true
-	if err := k.store.guard.write("close a received snapshot", k.file.Close); err != nil {
+	if err := k.store.guard.Write("close a received snapshot", k.file.Close); err != nil {
 		return errors.Join(err, os.Remove(k.file.Name()))
 	}
 	k.store.mu.Lock()
@@ -106,7 +106,7 @@ func (k *snapshotSink) Close() error {
 
 func (k *snapshotSink) sync() error {
 	k.syncedSize = k.meta.Size
-	return k.store.guard.write("fsync a received snapshot", func() error {
+	return k.store.guard.Write("fsync a received snapshot", func() error {
 		if err := fault.Error(fault.SnapshotFsync); err != nil {
 			return err
 		}
@@ -122,7 +122,7 @@ const syncEvery = 32 << 20
 type fileWriter struct{ *snapshotSink }
 
 func (k fileWriter) Write(p []byte) (n int, err error) {
-	err = k.store.guard.write("write a received snapshot", func() error {
+	err = k.store.guard.Write("write a received snapshot", func() error {
 		if err := fault.Error(fault.SnapshotReceive); err != nil {
 			return err
 		}

@@ -71,7 +71,7 @@ func (n *Node) Status(ctx context.Context) (Status, error) {
 		st.LeaderAddress = string(addr)
 
 		// A leader whose disk hangs has disconnected from its peers, but raft may not have noticed.
-		if st.Role == roleNames[raft.Leader] && core.conns.paused() {
+		if st.Role == roleNames[raft.Leader] && core.conns.Paused() {
 			st.Role = roleNames[raft.Follower]
 			st.Leader = ""
 			st.LeaderAddress = ""

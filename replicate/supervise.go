@@ -62,18 +62,18 @@ func (n *Node) startLeaderTasks() (stop func()) {
 // may be stuck in disk I/O.
 func (n *Node) shutDownRaft() {
 	core := n.core
-	if !core.futures.drain(core.timing.heartbeatTimeout()) {
+	if !core.futures.Drain(core.timing.heartbeatTimeout()) {
 		n.log.Warn("raft shuts down with unanswered requests")
 	}
 
 	future := core.raft.Shutdown()
 	close(core.shutdown)
 	if core.guard.Failed() != nil {
-		core.conns.close()
+		core.conns.Close()
 	}
 	n.dir.catalog.EndStreams() // abort outgoing snapshots, which would block raft's shutdown
-	if t, ok := core.transport.(*netTransport); ok {
-		t.stop()
+	if core.peers != nil {
+		core.peers.Stop()
 	}
 
 	done := make(chan struct{})
@@ -149,6 +149,29 @@ func (n *Node) observe(o raft.Observation) {
 
 	core.liveness.noteLeader(core.hasLeader())
 	core.liveness.leaderChanged.wake()
+}
+
+// noteAppend keeps this node out of elections while its log has no room for an entry. It runs on
+// raft's main goroutine.
+func (n *Node) noteAppend(hadRoom bool) {
+	peers := n.core.peers
+	if peers == nil {
+		return
+	}
+	if hadRoom {
+		peers.ResumeCandidacy()
+		return
+	}
+
+	// The peers may have the wan profile, whichever this node has.
+	slowestElection := 5 * wanFactor * n.config.HeartbeatTimeout
+	peers.SuspendCandidacy(slowestElection)
+
+	// raft is about to step down without telling the peers, who would wait for their timeouts.
+	if n.core.started.Load() != nil && n.core.isLeader() {
+		n.Handover.term() // records that this node won the term
+		n.Handover.goCall(n.Handover.stepDown)
+	}
 }
 
 // minTrailing is the minimum number of entries kept when the log is trimmed to its size budget. It

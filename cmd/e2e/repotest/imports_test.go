@@ -30,7 +30,7 @@ var layers = map[string]string{
 	"cmd/internal/client":   ". > login",
 	"cmd/internal/config":   ". > runfile",
 
-	"replicate":        "backup sites tokens cluster > . > history > catalog peer",
+	"replicate":        "backup sites tokens cluster > . > history raftadapter > catalog peer",
 	"replicate/backup": ". tend > continuous",
 
 	"sumdb": "own relay > . witness",
@@ -99,8 +99,9 @@ func programImports(t *testing.T) map[string][]string {
 	return imports
 }
 
-// Every import goes down in the layers, so the program links no test code. Only the Raft node and its
-// catalog import Raft and bbolt. The core of replicate and sumdb know nothing of the GOPROXY protocol.
+// Every import goes down in the layers, so the program links no test code. Only the Raft node, its
+// adapters and its catalog import Raft and bbolt. The core of replicate and sumdb know nothing of the
+// GOPROXY protocol.
 func TestImports(t *testing.T) {
 	t.Parallel()
 	imports := programImports(t)
@@ -112,7 +113,7 @@ func TestImports(t *testing.T) {
 			}
 		}
 
-		hasStorage := pkg == "replicate" || pkg == "replicate/catalog"
+		hasStorage := pkg == "replicate" || pkg == "replicate/catalog" || pkg == "replicate/raftadapter"
 		isCore := hasStorage || within(pkg, "replicate/cluster", "replicate/peer", "sumdb")
 		for _, imported := range list {
 			isStorage := strings.HasPrefix(imported, "github.com/hashicorp/raft") || within(imported, "go.etcd.io/bbolt")

@@ -1,4 +1,4 @@
-package replicate
+package raftadapter
 
 import (
 	"sync"
@@ -11,67 +11,62 @@ import (
 // with the next entry or after CommitTimeout. That would slow down every write on a follower,
 // because a write returns only after the follower has applied it.
 //
+// A short CommitTimeout cannot replace the announcer. raft sends a request to every follower after
+// each timeout, also if the cluster is idle, and a write would still wait for the timeout.
+//
 // The announcer sends the same request that raft would send, so a late or lost announcement is
 // harmless. If an announcement overtakes the entry that it refers to, the follower simply rejects
 // it.
 type announcer struct {
-	core *raftCore
-
 	mu      sync.Mutex
 	latest  *raft.AppendEntriesRequest // the newest announcement; guarded by mu
 	sending map[raft.ServerID]bool     // followers for which a send goroutine is running; guarded by mu
-	wg      sync.WaitGroup             // tracks the send goroutines; only the proposal queue starts them
+	wg      sync.WaitGroup             // tracks the send goroutines
 }
 
-// announce sends the commit index to all followers in the background. This node must have proposed
-// and committed the entry at that index. The request carries that entry's term, in which this node
-// was the leader, so it is valid even if the node has since lost the leadership.
-func (a *announcer) announce(index uint64) {
-	others := a.core.otherServers()
-	if len(others) == 0 {
-		return
-	}
-
-	var entry raft.Log
-	if err := a.core.store.GetLog(index, &entry); err != nil {
-		// Skipping the announcement only causes a delay, since raft will send the commit index
-		// itself.
-		return
-	}
+// Announce tells the followers in the background that an entry is committed. This node, which the
+// header names, must have proposed the entry. The request carries the entry's term, in which this
+// node was the leader, so it is valid even if the node has since lost the leadership.
+func (t *Transport) Announce(header raft.RPCHeader, entry *raft.Log, followers []raft.Server) {
 	req := &raft.AppendEntriesRequest{
-		RPCHeader:         a.core.rpcHeader(),
+		RPCHeader:         header,
 		Term:              entry.Term,
-		PrevLogEntry:      index,
+		PrevLogEntry:      entry.Index,
 		PrevLogTerm:       entry.Term,
-		LeaderCommitIndex: index,
+		LeaderCommitIndex: entry.Index,
 	}
 
+	a := &t.announcer
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.latest != nil && a.latest.LeaderCommitIndex > index {
+	if a.latest != nil && a.latest.LeaderCommitIndex > entry.Index {
 		return
 	}
 
 	a.latest = req
-	for _, s := range others {
+	for _, s := range followers {
 		if !a.sending[s.ID] {
 			a.sending[s.ID] = true
-			a.wg.Go(func() { a.send(s, req) })
+			a.wg.Go(func() { a.send(t, s, req) })
 		}
 	}
 }
 
+// WaitAnnouncements blocks until all announcements have ended. Call it after the last Announce.
+func (t *Transport) WaitAnnouncements() { t.announcer.wg.Wait() }
+
 // send sends req to one follower, and then any newer request. If the follower lacks the entry,
 // send retries a few times, because raft is about to deliver it.
-func (a *announcer) send(to raft.Server, req *raft.AppendEntriesRequest) {
+func (a *announcer) send(t *Transport, to raft.Server, req *raft.AppendEntriesRequest) {
 	const maxTries = 5
+	const firstDelay = 40 * time.Millisecond
 
 	for try := 0; ; try++ {
-		lacksEntry, err := a.sendOnce(to, req)
+		lacksEntry, err := t.announceOnce(to, req)
 		if lacksEntry && try < maxTries {
 			select {
-			case <-time.After(backoff(try)):
-			case <-a.core.closing:
+			case <-time.After(firstDelay << try):
+			case <-t.inbox.stopped:
 				try = maxTries
 			}
 			a.mu.Lock()
@@ -88,19 +83,17 @@ func (a *announcer) send(to raft.Server, req *raft.AppendEntriesRequest) {
 	}
 }
 
-// sendOnce sends req to a follower. It prefers raft's pipeline, where req cannot overtake its entry
-// and the next announcement need not wait for a response.
-func (a *announcer) sendOnce(to raft.Server, req *raft.AppendEntriesRequest) (lacksEntry bool, err error) {
-	if t, ok := a.core.transport.(*netTransport); ok {
-		if p := t.pipelineTo(to.ID); p != nil && p.announce(req) {
-			return false, nil
-		}
+// announceOnce sends req to a follower. It prefers raft's pipeline, where req cannot overtake its
+// entry and the next announcement need not wait for a response.
+func (t *Transport) announceOnce(to raft.Server, req *raft.AppendEntriesRequest) (lacksEntry bool, err error) {
+	if p := t.pipelineTo(to.ID); p != nil && p.announce(req) {
+		return false, nil
 	}
 
 	// The response only decides whether to retry. If the follower is far behind or in a later term,
 	// raft's own replication deals with that.
 	var resp raft.AppendEntriesResponse
-	err = a.core.transport.AppendEntries(to.ID, to.Address, req, &resp)
+	err = t.AppendEntries(to.ID, to.Address, req, &resp)
 	return err == nil && !resp.Success && resp.Term <= req.Term, err
 }
 

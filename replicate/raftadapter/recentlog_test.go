@@ -1,4 +1,4 @@
-package replicate
+package raftadapter
 
 import (
 	"bytes"
@@ -16,12 +16,14 @@ func entryLog(index uint64, data string) *raft.Log {
 // A follower accepts no more entries while its unapplied ones exceed a number of bytes, because
 // they are in memory.
 func TestBacklogIsBounded(t *testing.T) {
-	simulate(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var committed, done atomic.Uint64
-		var applied broadcast
+		applied := make(chan struct{})
 		ended := make(chan struct{})
-		s := &recentLog{LogStore: raft.NewInmemStore(), backlogLimit: 10, commitIndex: committed.Load, lastApplied: done.Load, applied: &applied, shutdown: ended}
-		if err := s.StoreLogs([]*raft.Log{entryLog(1, "12345678"), entryLog(2, "12345678"), entryLog(3, "not committed")}); err != nil {
+		s := &RecentLog{LogStore: raft.NewInmemStore(), CommitIndex: committed.Load, LastApplied: done.Load,
+			NextApplied: func() <-chan struct{} { return applied }, Shutdown: ended}
+		large := string(make([]byte, maxBacklog*8/10))
+		if err := s.StoreLogs([]*raft.Log{entryLog(1, large), entryLog(2, large), entryLog(3, large)}); err != nil {
 			t.Fatal(err)
 		}
 		committed.Store(2)
@@ -33,12 +35,12 @@ func TestBacklogIsBounded(t *testing.T) {
 		}
 		go store(4)
 		if synctest.Wait(); stored.Load() != 0 {
-			t.Error("a follower takes more while 16 bytes wait, of 10 that may")
+			t.Error("a follower takes more while 160% of the limit wait")
 		}
 		done.Store(1)
-		applied.wake()
+		applied <- struct{}{}
 		if synctest.Wait(); stored.Load() != 4 {
-			t.Error("a follower takes nothing although 8 bytes wait, of 10 that may")
+			t.Error("a follower takes nothing although only 80% of the limit wait")
 		}
 		committed.Store(4)
 		go store(5)
@@ -55,7 +57,7 @@ func TestRecentLog(t *testing.T) {
 	t.Parallel()
 	zero := func() uint64 { return 0 }
 	disk := raft.NewInmemStore()
-	s := &recentLog{LogStore: disk, backlogLimit: maxBacklog, commitIndex: zero, lastApplied: zero, applied: &broadcast{}}
+	s := &RecentLog{LogStore: disk, CommitIndex: zero, LastApplied: zero, NextApplied: func() <-chan struct{} { return nil }}
 	check := func(index uint64, want string) {
 		t.Helper()
 		var a, b raft.Log

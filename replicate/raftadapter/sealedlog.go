@@ -1,4 +1,4 @@
-package replicate
+package raftadapter
 
 import (
 	"encoding/binary"
@@ -13,7 +13,7 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// sealedLog adds a checksum to every entry, because neither bbolt nor raft has one. An entry with
+// SealedLog adds a checksum to every entry, because neither bbolt nor raft has one. An entry with
 // a flipped bit may still parse. The node would then apply different data than its peers, or send
 // it to them.
 //
@@ -26,7 +26,7 @@ import (
 //
 // Numbers are big endian. An entry with a missing or wrong seal is reported as damaged. bbolt
 // panics on a damaged page, and each method turns that panic into an error.
-type sealedLog struct {
+type SealedLog struct {
 	*raftboltdb.BoltStore
 }
 
@@ -70,11 +70,11 @@ func unseal(l *raft.Log, index uint64) error {
 	return nil
 }
 
-func (s *sealedLog) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raft.Log{l}) }
+func (s *SealedLog) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raft.Log{l}) }
 
 // StoreLogs adds a checksum to each entry and writes it. It works on copies, because raft owns the
 // originals.
-func (s *sealedLog) StoreLogs(logs []*raft.Log) error {
+func (s *SealedLog) StoreLogs(logs []*raft.Log) error {
 	sealed := make([]raft.Log, len(logs))
 	out := make([]*raft.Log, len(logs))
 	for i, l := range logs {
@@ -86,14 +86,14 @@ func (s *sealedLog) StoreLogs(logs []*raft.Log) error {
 		out[i] = &sealed[i]
 	}
 
-	return catchPanic(func() error { return s.BoltStore.StoreLogs(out) })
+	return CatchPanic(func() error { return s.BoltStore.StoreLogs(out) })
 }
 
 // GetLog implements raft.LogStore. An error is [raft.ErrLogNotFound] or matches
 // [artifact.ErrDamaged].
-func (s *sealedLog) GetLog(index uint64, l *raft.Log) error {
+func (s *SealedLog) GetLog(index uint64, l *raft.Log) error {
 	var read raft.Log
-	err := catchPanic(func() error { return s.BoltStore.GetLog(index, &read) })
+	err := CatchPanic(func() error { return s.BoltStore.GetLog(index, &read) })
 	switch {
 	case err == nil:
 		err = unseal(&read, index)
@@ -110,12 +110,12 @@ func (s *sealedLog) GetLog(index uint64, l *raft.Log) error {
 	return nil
 }
 
-// checkReadable verifies the entries that raft reads at startup: the last entry, and all entries
-// that have not been applied yet.
-func (s *sealedLog) checkReadable(state logState, applied uint64) error {
+// CheckReadable verifies the entries that raft reads at startup: the last entry, and all entries
+// that have not been applied yet. first and last are the indexes of the log's ends.
+func (s *SealedLog) CheckReadable(first, last, applied uint64) error {
 	var l raft.Log
-	start := max(state.first, min(applied+1, state.last)) // 0 if the log is empty
-	for index := start; index > 0 && index <= state.last; index++ {
+	start := max(first, min(applied+1, last)) // 0 if the log is empty
+	for index := start; index > 0 && index <= last; index++ {
 		if err := s.GetLog(index, &l); errors.Is(err, artifact.ErrDamaged) {
 			return err
 		}
@@ -123,39 +123,39 @@ func (s *sealedLog) checkReadable(state logState, applied uint64) error {
 	return nil
 }
 
-func (s *sealedLog) DeleteRange(min, max uint64) error {
-	return catchPanic(func() error { return s.BoltStore.DeleteRange(min, max) })
+func (s *SealedLog) DeleteRange(min, max uint64) error {
+	return CatchPanic(func() error { return s.BoltStore.DeleteRange(min, max) })
 }
 
-func (s *sealedLog) Set(k, v []byte) error {
-	return catchPanic(func() error { return s.BoltStore.Set(k, v) })
+func (s *SealedLog) Set(k, v []byte) error {
+	return CatchPanic(func() error { return s.BoltStore.Set(k, v) })
 }
 
-func (s *sealedLog) SetUint64(k []byte, v uint64) error {
+func (s *SealedLog) SetUint64(k []byte, v uint64) error {
 	return s.Set(k, binary.BigEndian.AppendUint64(nil, v))
 }
 
-func (s *sealedLog) Get(k []byte) ([]byte, error) {
-	return catchPanicValue(func() ([]byte, error) { return s.BoltStore.Get(k) })
+func (s *SealedLog) Get(k []byte) ([]byte, error) {
+	return CatchPanicValue(func() ([]byte, error) { return s.BoltStore.Get(k) })
 }
 
-func (s *sealedLog) GetUint64(k []byte) (uint64, error) {
-	return catchPanicValue(func() (uint64, error) { return s.BoltStore.GetUint64(k) })
+func (s *SealedLog) GetUint64(k []byte) (uint64, error) {
+	return CatchPanicValue(func() (uint64, error) { return s.BoltStore.GetUint64(k) })
 }
 
-func (s *sealedLog) FirstIndex() (uint64, error) { return catchPanicValue(s.BoltStore.FirstIndex) }
-func (s *sealedLog) LastIndex() (uint64, error)  { return catchPanicValue(s.BoltStore.LastIndex) }
+func (s *SealedLog) FirstIndex() (uint64, error) { return CatchPanicValue(s.BoltStore.FirstIndex) }
+func (s *SealedLog) LastIndex() (uint64, error)  { return CatchPanicValue(s.BoltStore.LastIndex) }
 
-// catchPanic calls f and converts any panic into an error. That includes runtime errors, which
+// CatchPanic calls f and converts any panic into an error. That includes runtime errors, which
 // bbolt and raft can run into when they read a damaged log.
-func catchPanic(f func() error) error {
+func CatchPanic(f func() error) error {
 	const includeRuntimeErrors = true
 	return catalog.Safely(includeRuntimeErrors, f)
 }
 
-// catchPanicValue is like [catchPanic], for a function that returns a value.
-func catchPanicValue[T any](f func() (T, error)) (v T, err error) {
-	err = catchPanic(func() (err error) {
+// CatchPanicValue is like [CatchPanic], for a function that returns a value.
+func CatchPanicValue[T any](f func() (T, error)) (v T, err error) {
+	err = CatchPanic(func() (err error) {
 		v, err = f()
 		return err
 	})

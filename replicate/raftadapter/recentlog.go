@@ -1,4 +1,4 @@
-package replicate
+package raftadapter
 
 import (
 	"slices"
@@ -19,23 +19,20 @@ const (
 	// them and send them to followers.
 	maxRecentBytes   = 16 << 20
 	maxRecentEntries = 512
-	maxApplyBytes    = 4 << 20 // maximum total size of the entries applied in one transaction
 )
 
-// recentLog wraps a log store and caches its newest entries. On a follower it also limits the
+// RecentLog wraps a log store and caches its newest entries. On a follower it also limits the
 // backlog, which consists of the entries that are committed but not yet applied. Appends block
 // while the backlog is too large.
-type recentLog struct {
+type RecentLog struct {
 	raft.LogStore
-	backlogLimit int // backlog size in bytes above which appends block; normally maxBacklog
-	// commitIndex returns the commit index on a follower. On the leader it returns 0, so that
+	// CommitIndex returns the commit index on a follower. On the leader it returns 0, so that
 	// appends there never block.
-	commitIndex func() uint64
-	lastApplied func() uint64 // index of the last applied entry
-	// applied signals that more entries have been applied, so that a blocked append can check the
-	// backlog again.
-	applied  *broadcast
-	shutdown <-chan struct{} // closed once raft has been told to shut down
+	CommitIndex func() uint64
+	LastApplied func() uint64 // index of the last applied entry
+	// NextApplied returns a channel that is closed when more entries have been applied.
+	NextApplied func() <-chan struct{}
+	Shutdown    <-chan struct{} // closed once raft has been told to shut down
 
 	mu         sync.Mutex
 	cache      []*raft.Log // the cached entries, contiguous and oldest first; guarded by mu
@@ -50,11 +47,11 @@ type entrySize struct {
 	bytes int
 }
 
-func (s *recentLog) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raft.Log{l}) }
+func (s *RecentLog) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raft.Log{l}) }
 
 // StoreLogs implements raft.LogStore. It blocks raft's main goroutine while the backlog is too
 // large. The [inbox] keeps answering heartbeats during that time.
-func (s *recentLog) StoreLogs(ls []*raft.Log) error {
+func (s *RecentLog) StoreLogs(ls []*raft.Log) error {
 	if err := s.awaitSmallBacklog(); err != nil {
 		return err
 	}
@@ -66,16 +63,16 @@ func (s *recentLog) StoreLogs(ls []*raft.Log) error {
 }
 
 // awaitSmallBacklog blocks until the backlog is within the limit or raft shuts down.
-func (s *recentLog) awaitSmallBacklog() error {
+func (s *RecentLog) awaitSmallBacklog() error {
 	for {
-		applied := s.applied.wait()
-		if s.backlog() <= s.backlogLimit {
+		applied := s.NextApplied()
+		if s.backlog() <= maxBacklog {
 			return nil
 		}
 
 		select {
 		case <-applied:
-		case <-s.shutdown:
+		case <-s.Shutdown:
 			return raft.ErrRaftShutdown
 		}
 	}
@@ -83,7 +80,7 @@ func (s *recentLog) awaitSmallBacklog() error {
 
 // addToCache caches newly stored entries and records their sizes. It evicts the oldest entries if
 // the cache grows too large.
-func (s *recentLog) addToCache(ls []*raft.Log) {
+func (s *RecentLog) addToCache(ls []*raft.Log) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -112,9 +109,9 @@ func (s *recentLog) addToCache(ls []*raft.Log) {
 }
 
 // backlog returns the total size of the entries that are committed but not yet applied.
-func (s *recentLog) backlog() (bytes int) {
-	committed := s.commitIndex()
-	lastApplied := s.lastApplied()
+func (s *RecentLog) backlog() (bytes int) {
+	committed := s.CommitIndex()
+	lastApplied := s.LastApplied()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -133,7 +130,7 @@ func (s *recentLog) backlog() (bytes int) {
 }
 
 // forgetFrom forgets all entries at or after index. The caller must hold mu.
-func (s *recentLog) forgetFrom(index uint64) {
+func (s *RecentLog) forgetFrom(index uint64) {
 	for n := len(s.cache); n > 0 && s.cache[n-1].Index >= index; n-- {
 		s.cacheBytes -= len(s.cache[n-1].Data)
 		s.cache = slices.Delete(s.cache, n-1, n)
@@ -143,7 +140,8 @@ func (s *recentLog) forgetFrom(index uint64) {
 	}
 }
 
-func (s *recentLog) GetLog(index uint64, l *raft.Log) error {
+// GetLog implements raft.LogStore.
+func (s *RecentLog) GetLog(index uint64, l *raft.Log) error {
 	s.mu.Lock()
 	if len(s.cache) > 0 && index >= s.cache[0].Index && index <= s.cache[len(s.cache)-1].Index {
 		*l = *s.cache[index-s.cache[0].Index]
@@ -154,7 +152,8 @@ func (s *recentLog) GetLog(index uint64, l *raft.Log) error {
 	return s.LogStore.GetLog(index, l)
 }
 
-func (s *recentLog) DeleteRange(min, max uint64) error {
+// DeleteRange implements raft.LogStore.
+func (s *RecentLog) DeleteRange(min, max uint64) error {
 	s.mu.Lock()
 	s.cache = nil
 	s.cacheBytes = 0

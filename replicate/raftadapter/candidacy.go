@@ -1,4 +1,4 @@
-package replicate
+package raftadapter
 
 import (
 	"sync/atomic"
@@ -25,31 +25,17 @@ func (c *candidacy) isSuspended() bool {
 	return until != nil && time.Now().Before(*until)
 }
 
-// noteAppend records whether the log had room for an entry. It runs on raft's main goroutine.
-func (n *Node) noteAppend(hadRoom bool) {
-	t, ok := n.core.transport.(*netTransport)
-	if !ok {
-		return
-	}
-	if hadRoom {
-		t.candidacy.suspendedUntil.Store(nil)
-		return
-	}
-
-	// The peers may have the wan profile, whichever this node has.
-	slowestElection := 5 * wanFactor * n.config.HeartbeatTimeout
-	t.candidacy.suspendedUntil.Store(new(time.Now().Add(slowestElection)))
-
-	// raft is about to step down without telling the peers, who would wait for their timeouts.
-	if n.core.started.Load() != nil && n.core.isLeader() {
-		n.Handover.term() // records that this node won the term
-		n.Handover.goCall(n.Handover.stepDown)
-	}
+// SuspendCandidacy keeps the node from requesting votes for the given time; see [candidacy].
+func (t *Transport) SuspendCandidacy(d time.Duration) {
+	t.candidacy.suspendedUntil.Store(new(time.Now().Add(d)))
 }
+
+// ResumeCandidacy lets the node request votes again.
+func (t *Transport) ResumeCandidacy() { t.candidacy.suspendedUntil.Store(nil) }
 
 // RequestPreVote implements raft.WithPreVote. While the [candidacy] is suspended, it sends nothing,
 // and raft reads the empty response as a denial.
-func (t *netTransport) RequestPreVote(id raft.ServerID, target raft.ServerAddress,
+func (t *Transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress,
 	req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse,
 ) error {
 	if t.candidacy.isSuspended() {
@@ -59,7 +45,7 @@ func (t *netTransport) RequestPreVote(id raft.ServerID, target raft.ServerAddres
 }
 
 // RequestVote implements raft.Transport in the same way, because a handover skips the pre-vote.
-func (t *netTransport) RequestVote(id raft.ServerID, target raft.ServerAddress,
+func (t *Transport) RequestVote(id raft.ServerID, target raft.ServerAddress,
 	req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse,
 ) error {
 	if t.candidacy.isSuspended() {

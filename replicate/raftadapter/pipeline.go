@@ -1,4 +1,4 @@
-package replicate
+package raftadapter
 
 import (
 	"slices"
@@ -9,15 +9,11 @@ import (
 	"modmirror/mirror/base/task"
 )
 
-// maxPipelined is how many requests a pipeline sends before it waits for a response. It allows for
-// each entry in flight and its announcement, and for raft's own periodic request.
-const maxPipelined = 2*maxInFlight + 2
-
 // pipeline is a raft.AppendPipeline to one follower. It closes itself if a send blocks for too
 // long, and tells the follower about commits as early as possible.
 type pipeline struct {
 	raft.AppendPipeline
-	transport *netTransport
+	transport *Transport
 	follower  raft.ServerID
 
 	lock       task.Semaphore // held during a send; guards the fields below

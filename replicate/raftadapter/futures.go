@@ -1,4 +1,4 @@
-package replicate
+package raftadapter
 
 import (
 	"reflect"
@@ -8,28 +8,28 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// futures tracks the raft futures that have not completed yet.
+// Futures tracks the raft futures that have not completed yet.
 //
 // When raft 1.7.3 shuts down, it never completes the futures of unapplied entries. The node
 // therefore waits for all futures before it shuts raft down. The wait is short even without a
 // quorum, because the leader then steps down when its lease expires, which fails its futures. If
 // the wait still takes too long, the remaining futures fail with raft.ErrRaftShutdown.
-type futures struct {
+type Futures struct {
 	mu       sync.Mutex
 	pending  int  // guarded by mu
-	draining bool // guarded by mu; set by drain to reject new operations
-	// idle is created by drain, and closed when the last pending future completes. It is guarded by
+	draining bool // guarded by mu; set by Drain to reject new operations
+	// idle is created by Drain, and closed when the last pending future completes. It is guarded by
 	// mu.
 	idle chan struct{}
 
-	// abandoned is closed if drain times out, which makes all pending futures fail. It is created
+	// abandoned is closed if Drain times out, which makes all pending futures fail. It is created
 	// on first use.
 	abandoned chan struct{}
 }
 
-// track calls f and returns its future, with a channel that receives the future's error. After
-// drain, it fails without calling f.
-func track[F raft.Future](fs *futures, f func() F) (future F, answer <-chan error) {
+// Track calls f and returns its future, with a channel that receives the future's error. After
+// Drain, it fails without calling f.
+func Track[F raft.Future](fs *Futures, f func() F) (future F, answer <-chan error) {
 	answered := make(chan error, 1)
 	if !fs.begin() {
 		answered <- raft.ErrRaftShutdown
@@ -56,7 +56,7 @@ func setShutdownChannel(future raft.Future, ended chan struct{}) {
 	}
 }
 
-func (fs *futures) begin() bool {
+func (fs *Futures) begin() bool {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
 	if fs.draining {
@@ -70,7 +70,7 @@ func (fs *futures) begin() bool {
 	return true
 }
 
-func (fs *futures) end() {
+func (fs *Futures) end() {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
 	fs.pending--
@@ -80,9 +80,9 @@ func (fs *futures) end() {
 	}
 }
 
-// drain rejects new raft operations and waits for the pending ones. It reports whether they
+// Drain rejects new raft operations and waits for the pending ones. It reports whether they
 // completed within the timeout. It must be called only once.
-func (fs *futures) drain(timeout time.Duration) bool {
+func (fs *Futures) Drain(timeout time.Duration) bool {
 	fs.mu.Lock()
 	fs.draining = true
 	idle := make(chan struct{})

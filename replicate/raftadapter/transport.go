@@ -1,4 +1,4 @@
-package replicate
+package raftadapter
 
 import (
 	"context"
@@ -15,70 +15,69 @@ import (
 	"github.com/hashicorp/raft"
 
 	"modmirror/mirror/base/task"
-	"modmirror/replicate/catalog"
 )
 
-// Network connects a node with its peers. It must authenticate both ends of each connection.
-type Network interface {
-	// The listener accepts Raft connections from peers. Its address is the default for
-	// Config.Self.Address.
+// Streams carries raft's connections between nodes.
+type Streams interface {
+	// The listener accepts Raft connections from peers.
 	net.Listener
 
 	// Dial opens a Raft connection to the given node at addr. It must fail if a different node
 	// answers. If the error has a Starting method that returns true, the failure is expected and is
 	// not logged as an error.
 	Dial(ctx context.Context, id, addr string) (net.Conn, error)
-
-	// Forward passes body to [Proposer.Accept] on the leader, and returns the response.
-	Forward(ctx context.Context, leader Member, body []byte) (answer []byte, err error)
-
-	// Running reports whether the process that registered as p is still responding at its address.
-	Running(ctx context.Context, p catalog.Peer) bool
 }
 
-const (
-	rpcTimeout = 10 * time.Second // timeout of each Raft message, whatever its size
-	idleConns  = 3                // idle connections that are kept to each peer
-)
+// TransportConfig configures a [Transport]. All fields are required.
+type TransportConfig struct {
+	Streams Streams
+	ID      string                 // the id of this node
+	Address string                 // the address at which peers reach this node
+	Lookup  func(id string) string // returns the address of a node, or "" if it is unknown
+	Conns   *Conns                 // tracks the transport's connections
+	Log     *slog.Logger
+
+	MaxInFlight int // the most entries that the leader has uncommitted at a time
+}
+
+// RPCTimeout is the timeout of each Raft message, whatever its size.
+const RPCTimeout = 10 * time.Second
+
+const idleConns = 3 // idle connections that are kept to each peer
 
 type address string
 
 func (address) Network() string  { return "tcp" }
 func (a address) String() string { return string(a) }
 
-// newTransport returns the Raft transport for this node, given its id and address. If the network
-// is nil, it returns an in-memory transport that is connected to nothing.
-func newTransport(peers Network, id, addr string, book *addressBook, conns *connTracker, log *slog.Logger) raft.Transport {
-	if peers == nil {
-		_, t := raft.NewInmemTransport(raft.ServerAddress(id))
-		return t
-	}
-
-	layer := streamLayer{Network: peers, id: id, addr: address(addr), book: book, conns: conns}
-	return newNetTransport(raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
+// NewTransport returns the Raft transport of a node. Call [Transport.Attach] once raft has started.
+func NewTransport(c TransportConfig) *Transport {
+	layer := streamLayer{Streams: c.Streams, id: c.ID, addr: address(c.Address), lookup: c.Lookup, conns: c.Conns}
+	return wrapTransport(raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream:                layer,
 		ServerAddressProvider: layer,
 		MaxPool:               idleConns,
-		MaxRPCsInFlight:       maxPipelined,
-		Timeout:               rpcTimeout,
-		Logger:                newRaftLogger(log),
+		Timeout:               RPCTimeout,
+		Logger:                NewLogger(c.Log),
+
+		// Allow for each entry in flight and its announcement, and for raft's own periodic request.
+		MaxRPCsInFlight: 2*c.MaxInFlight + 2,
 	}))
 }
 
-// streamLayer adapts a Network to raft. raft passes only an address to Dial, but the Network also
-// needs the node id, to verify that the right node answers. So addresses have the form
-// "id@address".
+// streamLayer adapts Streams to raft. raft passes only an address to Dial, but Streams also needs
+// the node id, to verify that the right node answers. So addresses have the form "id@address".
 type streamLayer struct {
-	Network
-	id    string
-	addr  address
-	book  *addressBook
-	conns *connTracker
+	Streams
+	id     string
+	addr   address
+	lookup func(id string) string
+	conns  *Conns
 }
 
 func (l streamLayer) Accept() (net.Conn, error) {
 	for {
-		c, err := l.Network.Accept()
+		c, err := l.Streams.Accept()
 		if err != nil {
 			return nil, err
 		}
@@ -100,7 +99,7 @@ func (l streamLayer) Dial(to raft.ServerAddress, timeout time.Duration) (net.Con
 
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	c, err := l.Network.Dial(ctx, id, addr)
+	c, err := l.Streams.Dial(ctx, id, addr)
 	if err != nil {
 		return nil, err
 	}
@@ -114,25 +113,26 @@ func (l streamLayer) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) {
 		return raft.ServerAddress(l.addr), nil
 	}
 
-	addr := l.book.lookup(string(id))
+	addr := l.lookup(string(id))
 	if addr == "" {
 		return "", errors.New("the address of the node is not known")
 	}
 	return raft.ServerAddress(string(id) + "@" + addr), nil
 }
 
-// netTransport wraps raft's transport with two changes: incoming requests go through an [inbox],
+// Transport wraps raft's transport with two changes: incoming requests go through an [inbox],
 // and pipelines cannot block permanently.
 //
 // A pipeline is a connection on which the leader sends entries in one goroutine and reads the
 // responses in another. raft 1.7.3 stops reading if a follower refuses a request or has a newer
 // term. Few unread responses are buffered, so the sending goroutine may then block forever. That
-// would stop replication to the follower and prevent raft from shutting down. netTransport closes
+// would stop replication to the follower and prevent raft from shutting down. Transport closes
 // the pipeline if a send blocks for too long, and raft treats that as a broken connection.
-type netTransport struct {
+type Transport struct {
 	*raft.NetworkTransport
 	inbox       *inbox
 	candidacy   candidacy
+	announcer   announcer
 	sendTimeout time.Duration
 
 	mu        sync.Mutex
@@ -142,25 +142,41 @@ type netTransport struct {
 
 // pipelineSendTimeout is how long a send may block before its pipeline is closed. A send normally
 // waits only for the previous response, so this is longer than any response can take.
-const pipelineSendTimeout = 2 * rpcTimeout
+const pipelineSendTimeout = 2 * RPCTimeout
 
-func newNetTransport(t *raft.NetworkTransport) *netTransport {
-	return &netTransport{
+func wrapTransport(t *raft.NetworkTransport) *Transport {
+	return &Transport{
 		NetworkTransport: t,
 		inbox:            newInbox(t.Consumer()),
+		announcer:        announcer{sending: map[raft.ServerID]bool{}},
 		sendTimeout:      pipelineSendTimeout,
 		pipelines:        map[*pipeline]bool{},
 	}
 }
 
-func (t *netTransport) Consumer() <-chan raft.RPC {
+// Attach gives the transport the raft instance that uses it. The workarounds that read raft's state
+// begin then.
+func (t *Transport) Attach(r *raft.Raft) { t.inbox.raft.Store(r) }
+
+// LeaderAfter returns a leader of a term after the given one, if the transport has answered its
+// heartbeat within maxAge. raft does not know that leader yet if it is busy; see [inbox].
+func (t *Transport) LeaderAfter(term uint64, maxAge time.Duration) (_ raft.ServerAddress, _ raft.ServerID, ok bool) {
+	beat := t.inbox.lastAnswered.Load()
+	if beat == nil || beat.Term <= term || time.Since(beat.at) >= maxAge {
+		return "", "", false
+	}
+	return t.DecodePeer(beat.Addr), raft.ServerID(beat.ID), true
+}
+
+// Consumer implements raft.Transport.
+func (t *Transport) Consumer() <-chan raft.RPC {
 	t.inbox.start()
 	return t.inbox.toRaft
 }
 
 // SetHeartbeatHandler implements raft.Transport. It ignores the given handler and routes heartbeats
 // through the [inbox] instead.
-func (t *netTransport) SetHeartbeatHandler(func(raft.RPC)) {
+func (t *Transport) SetHeartbeatHandler(func(raft.RPC)) {
 	t.NetworkTransport.SetHeartbeatHandler(t.inbox.receiveHeartbeat)
 }
 
@@ -169,7 +185,7 @@ var errDeposed = errors.New("this node is no longer the leader")
 // AppendEntries implements raft.Transport. It returns an error if a follower in a later term
 // rejects a heartbeat. Otherwise raft would treat the response as a successful contact, and extend
 // the lease of a leader that has been replaced (hashicorp/raft#666).
-func (t *netTransport) AppendEntries(id raft.ServerID, target raft.ServerAddress,
+func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress,
 	req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) error {
 	err := t.NetworkTransport.AppendEntries(id, target, req, resp)
@@ -180,12 +196,14 @@ func (t *netTransport) AppendEntries(id raft.ServerID, target raft.ServerAddress
 	return err
 }
 
-func (t *netTransport) Close() error {
+// Close implements raft.WithClose.
+func (t *Transport) Close() error {
 	t.inbox.stop()
 	return t.NetworkTransport.Close()
 }
 
-func (t *netTransport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAddress) (raft.AppendPipeline, error) {
+// AppendEntriesPipeline implements raft.Transport.
+func (t *Transport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAddress) (raft.AppendPipeline, error) {
 	inner, err := t.NetworkTransport.AppendEntriesPipeline(id, target)
 	if err != nil {
 		return nil, err
@@ -204,9 +222,9 @@ func (t *netTransport) AppendEntriesPipeline(id raft.ServerID, target raft.Serve
 	return p, nil
 }
 
-// stop stops passing incoming requests to raft (see [inbox]) and closes all pipelines, including
+// Stop stops passing incoming requests to raft (see [inbox]) and closes all pipelines, including
 // any that are opened later.
-func (t *netTransport) stop() {
+func (t *Transport) Stop() {
 	t.inbox.stop()
 	t.mu.Lock()
 	t.stopped = true
@@ -219,7 +237,7 @@ func (t *netTransport) stop() {
 }
 
 // pipelineTo returns an open pipeline to a follower, or nil if there is none.
-func (t *netTransport) pipelineTo(id raft.ServerID) *pipeline {
+func (t *Transport) pipelineTo(id raft.ServerID) *pipeline {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 

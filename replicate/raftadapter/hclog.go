@@ -1,4 +1,4 @@
-package replicate
+package raftadapter
 
 import (
 	"context"
@@ -17,7 +17,7 @@ import (
 )
 
 // raftLogger passes raft's log messages to slog. raft's warning and info messages describe routine
-// elections and snapshots, so they are logged one level lower. This package writes its own messages
+// elections and snapshots, so they are logged one level lower. The node writes its own messages
 // for the events that matter to operators.
 //
 // raft retries failures many times a second and logs each one, so errors are rate limited.
@@ -27,7 +27,8 @@ type raftLogger struct {
 	limiter      *messageLimiter
 }
 
-func newRaftLogger(l *slog.Logger) *raftLogger {
+// NewLogger returns a logger for raft that writes to l.
+func NewLogger(l *slog.Logger) hclog.Logger {
 	return &raftLogger{
 		Logger:  hclog.NewNullLogger(),
 		log:     l,
@@ -129,7 +130,7 @@ func levelOf(l hclog.Level, msg string, args []any) slog.Level {
 	return slogLevel(l)
 }
 
-// isStarting reports whether [Network.Dial] failed because one of the two nodes is starting.
+// isStarting reports whether [Streams.Dial] failed because one of the two nodes is starting.
 func isStarting(err error) bool {
 	var refusal interface{ Starting() bool }
 	return errors.As(err, &refusal) && refusal.Starting()

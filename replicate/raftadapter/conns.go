@@ -1,4 +1,4 @@
-package replicate
+package raftadapter
 
 import (
 	"fmt"
@@ -6,20 +6,20 @@ import (
 	"sync"
 )
 
-// connTracker tracks raft's connections, so that the node can close them without raft's help. This
+// Conns tracks raft's connections, so that the node can close them without raft's help. This
 // is the only way to stop a leader's heartbeats while its main goroutine is stuck in disk I/O.
-type connTracker struct {
+type Conns struct {
 	mu     sync.Mutex
 	conns  map[*trackedConn]bool // guarded by mu
 	closed bool                  // guarded by mu; new connections are refused permanently
-	pauses int                   // number of pause calls not yet matched by resume; guarded by mu
+	pauses int                   // number of Pause calls not yet matched by Resume; guarded by mu
 }
 
 var errPaused = fmt.Errorf("the disk of this node hangs: %w", net.ErrClosed)
 
 // add starts tracking c, and returns the connection to use in its place. While new connections are
 // being refused, it closes c and returns an error.
-func (o *connTracker) add(c net.Conn) (net.Conn, error) {
+func (o *Conns) add(c net.Conn) (net.Conn, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.closed || o.pauses > 0 {
@@ -38,36 +38,38 @@ func (o *connTracker) add(c net.Conn) (net.Conn, error) {
 	return out, nil
 }
 
-// close closes all connections and refuses new ones.
-func (o *connTracker) close() {
+// Close closes all connections and refuses new ones.
+func (o *Conns) Close() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.closed = true
 	o.closeAll()
 }
 
-// pause closes all connections and refuses new ones, until a matching call to resume.
-func (o *connTracker) pause() {
+// Pause closes all connections and refuses new ones, until a matching call to Resume.
+func (o *Conns) Pause() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.pauses++
 	o.closeAll()
 }
 
-func (o *connTracker) resume() {
+// Resume undoes one call to Pause.
+func (o *Conns) Resume() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.pauses--
 }
 
-func (o *connTracker) paused() bool {
+// Paused reports whether a call to Pause is still in effect.
+func (o *Conns) Paused() bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.pauses > 0
 }
 
 // closeAll closes all connections. The caller holds mu.
-func (o *connTracker) closeAll() {
+func (o *Conns) closeAll() {
 	for c := range o.conns {
 		_ = c.Conn.Close()
 	}
@@ -76,7 +78,7 @@ func (o *connTracker) closeAll() {
 
 type trackedConn struct {
 	net.Conn
-	tracker *connTracker
+	tracker *Conns
 }
 
 func (c *trackedConn) Close() error {
