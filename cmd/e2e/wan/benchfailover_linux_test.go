@@ -111,6 +111,7 @@ func (s *wanSite) commit(n *harness.Node, kind artifact.Kind) error {
 	}
 }
 
+// freeze stops a child process, and waits until it has stopped.
 func freeze(t *testing.T, p *os.Process) (thaw func()) {
 	t.Helper()
 	send := func(signal os.Signal) {
@@ -119,7 +120,11 @@ func freeze(t *testing.T, p *os.Process) (thaw func()) {
 		}
 	}
 
+	// On a busy machine, the process can commit another entry before all its threads have stopped.
 	send(syscall.SIGSTOP)
+	if _, err := syscall.Wait4(p.Pid, nil, syscall.WUNTRACED, nil); err != nil {
+		t.Fatal(err)
+	}
 	return func() { send(syscall.SIGCONT) }
 }
 
