@@ -38,7 +38,7 @@
 // If a peer is distant, in any zone:
 //
 //   - Package replicate has several log entries in flight, if that peer is a voter.
-//   - Package peer polls it half as often, and with a longer timeout.
+//   - Package peer polls it half as often.
 //
 // # Requests between nodes
 //

@@ -235,13 +235,14 @@ func (t *Table) incomingPollsOf(id string) int {
 	return 0
 }
 
+// timeout returns the timeout of a poll. It grows with the round trip, as retransmissions do.
 func (t *Table) timeout(id string) time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if r := t.rows[id]; r != nil && IsDistant(r.Trip) {
-		return farPollTimeout
+	if r := t.rows[id]; r != nil {
+		return min(max(timeoutTrips*r.Trip, minPollTimeout), maxPollTimeout)
 	}
-	return pollTimeout
+	return minPollTimeout
 }
 
 // addDuration records the duration of a poll. The caller holds mu.

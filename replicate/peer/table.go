@@ -104,9 +104,10 @@ type row struct {
 
 const (
 	defaultPollInterval = 1500 * time.Millisecond
-	pollTimeout         = 2 * time.Second // timeout of a poll
-	farPollTimeout      = 5 * time.Second // timeout for a distant node, where a retransmission takes longer
-	tripSamples         = 8               // Seen.Trip is the minimum over this many polls
+	minPollTimeout      = 2 * time.Second
+	maxPollTimeout      = 5 * time.Second
+	timeoutTrips        = 64 // between those limits, a poll times out after this many round trips
+	tripSamples         = 8  // Seen.Trip is the minimum over this many polls
 	maxPolls            = 16
 	maxStatus           = 64 << 10
 	// unhealthyFailures is the number of consecutive failed polls after which a member is
@@ -214,7 +215,7 @@ func (t *Table) Heard(id string, status json.RawMessage) {
 	r.At = now
 	// The time at which the member sent its status is unknown, so assume the earliest possible
 	// time. No poll can be in transit for longer than the longest poll timeout.
-	r.Sent = now.Add(-farPollTimeout)
+	r.Sent = now.Add(-maxPollTimeout)
 
 	// Postpone this node's poll only once. A member with a shorter interval would otherwise prevent
 	// it forever, and the round trip would never be measured again.

@@ -197,13 +197,28 @@ func TestTableIsBounded(t *testing.T) {
 	})
 }
 
+func TestPollTimeoutFollowsRoundTrip(t *testing.T) {
+	for trip, want := range map[time.Duration]time.Duration{
+		time.Millisecond:      2 * time.Second,
+		30 * time.Millisecond: 2 * time.Second,
+		50 * time.Millisecond: 3200 * time.Millisecond,
+		80 * time.Millisecond: 5 * time.Second,
+		time.Second:           5 * time.Second,
+	} {
+		table := &Table{rows: map[string]*row{"a": {Seen: Seen{Trip: trip}}}}
+		if got := table.timeout("a"); got != want {
+			t.Errorf("timeout at a round trip of %v = %v, want %v", trip, got, want)
+		}
+	}
+}
+
 // Trip is the shortest recent poll, so a busy node does not count as distant. A distant node gets
 // a longer timeout.
 func TestTrip(t *testing.T) {
 	const ms = time.Millisecond
 	r := &row{}
 	table := &Table{rows: map[string]*row{"a": r}}
-	if got := table.timeout("a"); got != pollTimeout || table.timeout("nobody") != pollTimeout {
+	if got := table.timeout("a"); got != minPollTimeout || table.timeout("nobody") != minPollTimeout {
 		t.Errorf("an answer of a node of which nothing is known may take %v", got)
 	}
 	r.addDuration(200 * ms) // it had to connect first
@@ -213,12 +228,12 @@ func TestTrip(t *testing.T) {
 	r.addDuration(1 * ms)
 	for range tripSamples - 1 {
 		r.addDuration(300 * ms)
-		if r.Trip != 1*ms || table.timeout("a") != pollTimeout {
+		if r.Trip != 1*ms || table.timeout("a") != minPollTimeout {
 			t.Fatalf("the round trip is %v", r.Trip)
 		}
 	}
 	r.addDuration(80 * ms)
-	if r.Trip != 80*ms || table.timeout("a") != farPollTimeout {
+	if r.Trip != 80*ms || table.timeout("a") != maxPollTimeout {
 		t.Errorf("the round trip is %v, an answer may take %v", r.Trip, table.timeout("a"))
 	}
 	var quick row
