@@ -64,15 +64,22 @@ func foldUnreachable(v View, found problem.List) problem.List {
 
 		p := &found[into]
 		if p.Detail != "" {
-			p.Detail += "; "
-			p.PublicDetail += "; "
+			p.Detail += ", "
+			p.PublicDetail += ", "
 		}
-		p.Detail += found[from].String()
-		p.PublicDetail += found[from].Public().String()
+		p.Detail += nameWithError(m.Name, m.Error)
+		p.PublicDetail += nameWithError(m.Name, m.publicError)
 		p.Nodes = append(p.Nodes, m.ID)
 		found = slices.Delete(found, from, from+1)
 	}
 	return found
+}
+
+func nameWithError(name, errText string) string {
+	if errText == "" {
+		return name
+	}
+	return name + " (" + errText + ")"
 }
 
 // hasBrokenLinkTo reports whether the observer cannot reach a member that it knows to be running.
@@ -86,17 +93,20 @@ func (v View) hasBrokenLinkTo(id string) bool {
 // quorumProblems returns a problem if the cluster cannot commit.
 func quorumProblems(v View) problem.List {
 	q := v.Quorum()
-	isLost := q.Voters > 0 && q.IsLost()
+	p := problem.Problem{Kind: problem.Quorum}
 
 	switch {
-	case v.Leader == "" && isLost:
-		return problem.List{{Kind: problem.Quorum, Cause: "there is no leader: " + q.String()}}
+	case q.Voters > 0 && q.IsLost():
+		p.Cause = fmt.Sprintf("nothing new is committed, because %s cannot reach %d of %s",
+			v.NameOf(v.From), q.Voters-q.Alive, units.Count(q.Voters, "voter"))
+		p.Remedy = "start or reconnect them, or see modmirror cluster recover if they are lost permanently"
 	case v.Leader == "":
-		return problem.List{{Kind: problem.Quorum, Cause: "there is no leader: nothing new is committed"}}
-	case isLost:
-		return problem.List{{Kind: problem.Quorum, Cause: q.String()}}
+		p.Cause = "nothing new is committed, because there is no leader"
+		p.Remedy = "if this lasts, run modmirror cluster status on each voter"
+	default:
+		return nil
 	}
-	return nil
+	return problem.List{p}
 }
 
 // memberProblems returns the problems that follow from a member's state. isExplained means that

@@ -115,6 +115,20 @@ func TestEachCauseIsOneProblem(t *testing.T) {
 	}
 }
 
+func TestLostQuorumIsOneSentenceAndAnAction(t *testing.T) {
+	v := View{From: "a", Nodes: []MemberView{
+		{ID: "a", Name: "n1", Voter: true, Alive: true},
+		{ID: "b", Name: "n2", Voter: true, Error: "10.0.0.2:3001: timed out", publicError: "timed out"},
+		{ID: "c", Name: "n3", Voter: true},
+	}}
+
+	const want = "nothing new is committed, because n1 cannot reach 2 of 3 voters: n2 (timed out), n3; " +
+		"start or reconnect them, or see modmirror cluster recover if they are lost permanently"
+	if got := strings.Join(findProblems(v).Public().Lines(), "\n"); got != want {
+		t.Errorf("clients read %q, want %q", got, want)
+	}
+}
+
 func TestPublicProblemHidesAddressesAndKeepsAdviceWhole(t *testing.T) {
 	for name, test := range map[string]struct {
 		err  error
