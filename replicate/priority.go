@@ -12,6 +12,10 @@ const (
 	maxHandoverDelay = time.Hour
 )
 
+// copyGracePeriod is how long an eligible voter may seem to lack a new blob. The blob may still be
+// in transit, and the status of a distant voter is several seconds old.
+const copyGracePeriod = 10 * time.Second
+
 // leaderPreference decides when the leadership goes to a voter of higher priority. That voter must
 // have been continuously eligible for some time, which means that it is fit to lead and stores
 // every blob. Attempts back off exponentially, so that a voter with an unreliable connection does
@@ -19,7 +23,7 @@ const (
 // leadership.
 type leaderPreference struct {
 	term          uint64               // the term of the last observation
-	lastSeq       int64                // the catalog's seq at the last observation
+	recentSeqs    []int64              // the catalog's seq at the last observations, oldest first
 	eligibleSince map[string]time.Time // when each voter became eligible, in this term
 	lastAttempt   time.Time            // time of the last handover attempt, or zero
 	retryDelay    time.Duration        // minimum time between the last attempt and the next
@@ -30,14 +34,17 @@ type leaderPreference struct {
 func (p *leaderPreference) observe(now time.Time, term uint64, seq int64, candidates []candidate,
 	stablePeriod time.Duration) (preferred []candidate) {
 	if term != p.term {
-		p.term, p.lastSeq, p.eligibleSince = term, seq, nil
+		p.term, p.recentSeqs, p.eligibleSince = term, nil, nil
+	}
+
+	p.recentSeqs = append(p.recentSeqs, seq)
+	if len(p.recentSeqs) > 1+int(copyGracePeriod/leaderCheckInterval) {
+		p.recentSeqs = p.recentSeqs[1:]
 	}
 
 	since := map[string]time.Time{}
 	for _, c := range candidates {
-		// Require only the blobs that were committed before the last observation. Newer ones may
-		// still be in transit.
-		if c.advantage <= 0 || c.completeSeq < p.lastSeq {
+		if c.advantage <= 0 || c.completeSeq < p.recentSeqs[0] {
 			continue
 		}
 
@@ -47,7 +54,7 @@ func (p *leaderPreference) observe(now time.Time, term uint64, seq int64, candid
 		}
 	}
 
-	p.lastSeq, p.eligibleSince = seq, since
+	p.eligibleSince = since
 	return preferred
 }
 

@@ -168,6 +168,12 @@ func TestOnlyCompleteVotersOfHigherPriorityArePreferred(t *testing.T) {
 	if got, want := p.observe(begin.Add(time.Minute), 1, 10, candidates, time.Minute), candidates[1:3]; !slices.Equal(got, want) {
 		t.Errorf("after a minute: preferred %v, want %v", got, want)
 	}
+	for range copyGracePeriod / leaderCheckInterval {
+		p.observe(begin.Add(time.Minute), 1, 10, candidates, time.Minute)
+	}
+	if got, want := p.observe(begin.Add(time.Minute), 1, 10, candidates, time.Minute), candidates[2:3]; !slices.Equal(got, want) {
+		t.Errorf("after the grace period: preferred %v, want %v", got, want)
+	}
 	if got := p.observe(begin.Add(time.Hour), 2, 10, candidates, time.Minute); len(got) > 0 {
 		t.Errorf("in a new term: preferred %v, want none", got)
 	}
