@@ -53,7 +53,7 @@ func (s Status) pinsLeader(entry peer.Seen, now time.Time) bool {
 //
 // It ignores Status.Writes, which also reports faults that are not the peer's. For example, all
 // followers refuse writes while they cannot connect to the leader, and then one of them must lead.
-// Status.NoBlobs has the faults of the peer's own disk.
+// The faults of the peer's own disk are in Status.NoBlobs, and a full log or catalog in Status.Slow.
 func isFitToLead(s Status, seen peer.Seen) bool {
 	stores := s.NoBlobs == "" && !s.Draining
 	return seen.Healthy && s.Ready == "ok" && stores && slowReason(s, seen) == ""

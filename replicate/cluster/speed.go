@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -43,7 +44,7 @@ func (s *Speed) poll(ctx context.Context) {
 
 // Slow returns an error explaining why this node is slow, or nil if it is not.
 func (s *Speed) Slow() error {
-	if err := s.replica.Leaderless(); err != nil {
+	if err := cmp.Or(s.replica.WritesPaused(), s.replica.Leaderless()); err != nil {
 		return err
 	}
 	if d := s.lag.elapsed(time.Now()); d >= slowCatalogLag {
