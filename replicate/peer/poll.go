@@ -108,6 +108,9 @@ func (t *Table) dueMembers(now time.Time) (out []Member) {
 			out = append(out, m)
 		}
 	}
+
+	// The member that has waited longest comes first. Otherwise those that hang keep all slots.
+	slices.SortStableFunc(out, func(a, b Member) int { return t.rows[a.ID].lastPoll.Compare(t.rows[b.ID].lastPoll) })
 	return out
 }
 
@@ -161,6 +164,7 @@ func (t *Table) poll(ctx context.Context, m Member) {
 	}
 	r.polling = false
 	r.postponed = false
+	r.lastPoll = now
 	r.Asked = true
 
 	if err != nil {

@@ -88,6 +88,7 @@ type row struct {
 	Seen
 	polling      bool      // a poll to the member is in progress
 	postponed    bool      // a poll from the member has delayed the next poll to it
+	lastPoll     time.Time // when the last poll to the member ended
 	lastIncoming time.Time // when the member last sent its status with a poll
 	failures     int       // consecutive failed polls to the member
 	// incomingPolls counts the polls received from the member while it was considered unhealthy.

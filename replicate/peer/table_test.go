@@ -168,31 +168,39 @@ func TestTableInterval(t *testing.T) {
 // A healthy member is polled even if more members hang than there are slots.
 func TestTableIsBounded(t *testing.T) {
 	simulate(t, func(t *testing.T, start func(id string) *testNode) {
-		a, hung := start("a"), start("hung")
-		var now, most atomic.Int64
-		hung.Handle("GET /v1/status", http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-			n := now.Add(1)
-			for m := most.Load(); n > m && !most.CompareAndSwap(m, n); m = most.Load() {
-			}
-			<-r.Context().Done()
-			now.Add(-1)
-		}))
-		good := start("good")
+		a, good := start("a"), start("good")
 		good.Handle("GET /v1/status", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "{}") }))
+		silent, err := a.config.Network.Listen("10.0.0.1:1") // it accepts no connection
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer silent.Close()
+
 		var members []Member
 		for i := range 3 * maxPolls {
-			members = append(members, Member{ID: fmt.Sprint("hung", i), Address: "127.0.0.1:1"})
+			members = append(members, Member{ID: fmt.Sprint("hung", i), Address: silent.Addr().String()})
 		}
-		members = append(members, hung.Self().Member(), good.Self().Member())
-		tab := NewTable(TableConfig{Link: a.Link, Interval: 16 * time.Millisecond, Members: func() []Member { return members }})
-		ctx, cancel := context.WithCancel(t.Context())
-		done := make(chan error, 1)
-		go func() { done <- tab.Run(ctx) }()
-		poll.WaitFor(t, "the good one is seen", func() bool { return len(healthy(tab)) == 1 })
-		cancel()
-		<-done
-		if most.Load() > 1 {
-			t.Errorf("one member was asked %d times at once", most.Load())
+		tab := runTable(t, a, append(members, good.Self().Member())...)
+
+		poll.WaitValue(t, "the healthy member", func() []Seen { return healthy(tab) }, func(seen []Seen) bool {
+			return len(seen) == 1
+		})
+	})
+}
+
+func TestMemberGetsOnePollAtATime(t *testing.T) {
+	simulate(t, func(t *testing.T, start func(id string) *testNode) {
+		a, hung := start("a"), start("hung")
+		var polls atomic.Int64
+		hung.Handle("GET /v1/status", http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+			polls.Add(1)
+			<-r.Context().Done()
+		}))
+		runTable(t, a, hung.Self().Member())
+
+		time.Sleep(time.Second) // less than the timeout of a poll
+		if got := polls.Load(); got != 1 {
+			t.Errorf("polls before the first one has timed out = %d, want 1", got)
 		}
 	})
 }
@@ -210,6 +218,15 @@ func TestPollTimeoutFollowsRoundTrip(t *testing.T) {
 			t.Errorf("timeout at a round trip of %v = %v, want %v", trip, got, want)
 		}
 	}
+}
+
+// runTable makes n poll the members in short intervals, until the test ends.
+func runTable(t *testing.T, n *testNode, members ...Member) *Table {
+	tab := NewTable(TableConfig{Link: n.Link, Interval: 160 * time.Millisecond, Members: func() []Member { return members }})
+	done := make(chan error, 1)
+	go func() { done <- tab.Run(t.Context()) }()
+	t.Cleanup(func() { <-done })
+	return tab
 }
 
 // Trip is the shortest recent poll, so a busy node does not count as distant. A distant node gets
