@@ -11,17 +11,8 @@ import (
 	"net/url"
 	"time"
 
-	"modmirror/cmd/internal/api"
 	"modmirror/mirror/base/egress"
 )
-
-// loginRoutes are the routes of modmirror login, logout and whoami. An edge forwards them to its
-// centre, so that a login at the edge's URL sets up the go command for that URL. The browser's part
-// of a login goes directly to the centre.
-var loginRoutes = []string{
-	api.StartLogin.Pattern(), api.PollLogin.Pattern(),
-	api.ShowMe.Pattern(), api.ListOwnTokens.Pattern(), api.RevokeOwnToken.Pattern(),
-}
 
 // These limits apply to login requests that are forwarded to the centre.
 const (
@@ -29,8 +20,9 @@ const (
 	loginTimeout = 45 * time.Second
 )
 
-// forwardLogin proxies a login request to the centre. It sends the client's credential, never the
-// edge's token.
+// forwardLogin proxies a request of modmirror login, logout or whoami to the centre, so that a login
+// at the edge's URL sets up the go command for that URL. It sends the client's credential, never the
+// edge's token. The browser's part of a login goes directly to the centre.
 func (o *edgeFeature) forwardLogin(w http.ResponseWriter, r *http.Request) {
 	deadline := time.Now().Add(loginTimeout)
 	conn := http.NewResponseController(w)

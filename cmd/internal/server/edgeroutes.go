@@ -3,7 +3,6 @@ package server
 import (
 	"fmt"
 	"net/http"
-	"slices"
 	"strings"
 
 	"golang.org/x/mod/module"
@@ -15,63 +14,29 @@ import (
 	"modmirror/replicate/cluster"
 )
 
-// edgeRoutes lists the routes that a caching edge (one that keeps only recently used zips) handles
-// locally, in addition to the GOPROXY protocol. The rest are left to the centre. On the edge, they
-// would either show incomplete data, or make changes that the centre's rules would overwrite.
-var edgeRoutes = []string{
-	"/sumdb/", "/cached-only/sumdb/", "POST /warm", "/healthz", "/readyz", "/metrics", "/status", "/robots.txt",
-	"/vulndb", "/vulndb/", api.ShowSetup.Path, api.ShowPolicy.Pattern(), api.ListRemovals.Pattern(),
-	api.ListBlocks.Pattern(), api.ShowCluster.Pattern(), api.ListAudit.Pattern(), api.ShowScrub.Pattern(),
-	api.Scrub.Pattern(), api.CollectGarbage.Pattern(), api.AckFork.Pattern(),
-	api.ShowStatus.Pattern(), api.Prove.Pattern(), api.AwaitCurrent.Pattern(), api.Reload.Pattern(),
-	api.Debug.Pattern(), "/v1/program/", "/dl/", "/api/system/version", "/artifactory/api/system/version",
-	"/warm/packages",
-}
-
-// centrePaths lists the URL prefixes that even an edge with --keep-all does not handle itself. They
-// concern accounts, tokens, waivers and the ledger, which the centre manages.
-var centrePaths = []string{
-	"/signin", "/signout", "/account", "/device", "/admin", "/refused/", "/who", "/webhook",
-	api.ListTokens.Path, api.ListWaivers.Path, api.Who.Path, api.ListAffected.Path, api.ShowSigningKey.Path,
-	"/v1/edge",
-}
-
-// isLocal reports whether the edge handles a route itself, rather than leaving it to the centre.
-func (o *edgeFeature) isLocal(route Route) bool {
-	if o.n.config.IsCache() {
-		return strings.Contains(route.Pattern, "MODULE") || strings.HasPrefix(route.Pattern, "/uncompressed") ||
-			slices.Contains(edgeRoutes, route.Pattern)
-	}
-
-	changesRules := route.Pattern == api.ChangeBlocks.Pattern() || route.Pattern == api.DecideShadowed.Pattern()
-	isForCentre := slices.ContainsFunc(centrePaths, func(p string) bool { return strings.HasPrefix(route.Path(), p) })
-	return !changesRules && !isForCentre
-}
-
-// routes adapts the route table for an edge. Routes that only the centre can serve are replaced by
-// handlers that send the client there.
-func (o *edgeFeature) routes(table []Route) []Route {
-	var adapted []Route
-	add := func(pattern string, ports Ports, needs api.Permission, h handler) {
-		adapted = append(adapted, Route{Pattern: pattern, Ports: ports, right: needs, handler: h})
-	}
-
+// routes applies the [edgeRule] of each route.
+func (o *edgeFeature) routes(table []Route) (adapted []Route) {
+	keepsAll := o.n.config.KeepsAll()
 	for _, route := range table {
-		switch {
-		case slices.Contains(loginRoutes, route.Pattern):
-			add(route.Pattern, ClientPort, anyone, rawHandler(http.HandlerFunc(o.forwardLogin)))
-		case strings.HasPrefix(route.Pattern, "PUT "):
-			add(route.Pattern, ClientPort, anyone, stream(o.refuseUpload))
-		case o.isLocal(route):
+		replace := func(ports Ports, needs api.Permission, h handler) {
+			adapted = append(adapted, Route{route.Pattern, ports, needs, route.onEdge, h})
+		}
+
+		switch rule := route.onEdge; {
+		case rule == atEdge, keepsAll && (rule == atFullEdge || rule == edgeHome):
 			adapted = append(adapted, route)
-		case route.Pattern == "/":
-			add("/", ClientPort, anyClient, get(mirror.Options{AfterStop: true}, o.serveHome))
+		case rule == viaEdge:
+			replace(ClientPort, anyone, stream(o.forwardLogin))
+		case rule == noEdgeUploads:
+			replace(ClientPort, anyone, stream(o.refuseUpload))
+		case rule == edgeHome:
+			replace(ClientPort, anyClient, get(mirror.Options{AfterStop: true}, o.serveHome))
 		default:
 			if route.Ports&ClientPort != 0 {
-				add(route.Pattern, ClientPort, anyone, rawHandler(http.HandlerFunc(o.pointToCentre)))
+				replace(ClientPort, anyone, stream(o.pointToCentre))
 			}
 			if route.Ports&InternalPort != 0 {
-				add(route.Pattern, InternalPort, api.ClusterToken, stream(o.refuseCommand))
+				replace(InternalPort, api.ClusterToken, stream(o.refuseCommand))
 			}
 		}
 	}

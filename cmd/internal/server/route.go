@@ -33,6 +33,7 @@ type Route struct {
 	Pattern string
 	Ports   Ports
 	right   api.Permission
+	onEdge  edgeRule
 	handler handler
 }
 
@@ -56,6 +57,19 @@ const (
 	anyClient  = api.AnyClient
 	loggedIn   = api.LoggedIn
 	adminToken = api.Admin
+)
+
+// edgeRule says what an edge does with a route. There is no default. An edge must not serve a route
+// that would show incomplete data there, or make changes that its centre's rules would overwrite.
+type edgeRule int
+
+const (
+	atEdge        edgeRule = iota + 1 // every edge serves the route
+	atFullEdge                        // an edge with --keep-all serves it; any other refers to its centre
+	atCentre                          // every edge refers the client to its centre
+	viaEdge                           // every edge forwards the request to its centre, as a login
+	noEdgeUploads                     // every edge tells the client to publish at its centre
+	edgeHome                          // like atFullEdge, but any other edge describes itself
 )
 
 // handler serves a route's requests. At most one of raw, get and page is set. If none is, the
@@ -84,24 +98,24 @@ func page(o mirror.Options, h http.Handler) handler { return handler{page: h, op
 func (r Route) Endpoints() []api.Binding { return r.handler.api }
 
 // handle returns the row for an endpoint of the operator API.
-func handle[Q, R any](e api.Endpoint[Q, R], h api.Handler[Q, R]) Route {
-	route := handleHTTP(e.Spec, handler{})
+func handle[Q, R any](e api.Endpoint[Q, R], onEdge edgeRule, h api.Handler[Q, R]) Route {
+	route := handleHTTP(e.Spec, onEdge, handler{})
 	route.handler.api = []api.Binding{e.Bind(h)}
 	return route
 }
 
 // handleHTTP is like handle, for a handler that reads the request and writes the response itself.
-func handleHTTP(e *api.Spec, h handler) Route {
+func handleHTTP(e *api.Spec, onEdge edgeRule, h handler) Route {
 	h.api = []api.Binding{{Spec: e}}
 	switch {
 	case h.get != nil:
-		return Route{e.Path, ClientPort, e.Needs, h}
+		return Route{e.Path, ClientPort, e.Needs, onEdge, h}
 	case e.ClientOnly:
-		return Route{e.Pattern(), ClientPort, e.Needs, h}
+		return Route{e.Pattern(), ClientPort, e.Needs, onEdge, h}
 	case e.Needs == api.ClusterToken:
-		return Route{e.Pattern(), InternalPort, e.Needs, h}
+		return Route{e.Pattern(), InternalPort, e.Needs, onEdge, h}
 	}
-	return Route{e.Pattern(), bothPorts, e.Needs, h}
+	return Route{e.Pattern(), bothPorts, e.Needs, onEdge, h}
 }
 
 func stream(h http.HandlerFunc) handler { return handler{raw: h} }
@@ -121,8 +135,10 @@ func (r Route) internalOnly() Route {
 
 // useRules is like handle, for an endpoint that depends on the cluster's rules. A node with
 // outdated rules refuses even reads, since the result would be wrong.
-func useRules[Q, R any](c *cluster.Cluster, e api.Endpoint[Q, R], h api.Handler[Q, R], timeout time.Duration) Route {
-	return handle(e, withFreshRules(c, h, timeout))
+func useRules[Q, R any](
+	c *cluster.Cluster, e api.Endpoint[Q, R], onEdge edgeRule, h api.Handler[Q, R], timeout time.Duration,
+) Route {
+	return handle(e, onEdge, withFreshRules(c, h, timeout))
 }
 
 func withFreshRules[Q, R any](c *cluster.Cluster, h api.Handler[Q, R], timeout time.Duration) api.Handler[Q, R] {
@@ -145,10 +161,10 @@ type confirmable[R any] interface {
 
 // changeRules is like useRules, and the response lists the nodes that have not applied the change.
 func changeRules[Q, R any, P confirmable[R]](
-	c *cluster.Cluster, e api.Endpoint[Q, R], h api.Handler[Q, R], timeout time.Duration,
+	c *cluster.Cluster, e api.Endpoint[Q, R], onEdge edgeRule, h api.Handler[Q, R], timeout time.Duration,
 ) Route {
 	h = withFreshRules(c, h, timeout)
-	return handle(e, func(r api.Request, request Q) (R, error) {
+	return handle(e, onEdge, func(r api.Request, request Q) (R, error) {
 		response, err := h(r, request)
 		if err == nil {
 			P(&response).SetUnconfirmed(c.Confirm(r.Context()))

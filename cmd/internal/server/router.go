@@ -155,5 +155,5 @@ func findRoute(routes []pageRoute, path string) http.Handler {
 // precedence.
 func offerDebugEarly(n *Node, link *peer.Link) {
 	d := debug.Node{Starting: true, Settings: &n.currentConfig, Private: n.privateModules}
-	link.Handle(api.Debug.Path, handle(api.Debug, d.Answer).internalHandler(n.log))
+	link.Handle(api.Debug.Path, handle(api.Debug, atEdge, d.Answer).internalHandler(n.log))
 }
