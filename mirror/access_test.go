@@ -8,7 +8,6 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
@@ -194,10 +193,10 @@ func TestRequireLogin(t *testing.T) {
 			_, _ = w.Write([]byte("page"))
 		})
 		g := newDoors(t, func(c *setup) {
-			c.RequireLogin, c.Pages, c.MetricsHandler, c.SumDB, c.Feed = true, page, page, page, newMemFeed()
+			c.RequireLogin, c.Pages, c.MetricsHandler, c.SumDB = true, page, page, page
 			c.Ready = nil
 		})
-		for _, path := range []string{helloPath + "v1.0.0.mod", helloPath + "list", "/", "/search", "/modules/example.com/hello", "/index", "/sumdb/s/latest", "/events", "/assets/x"} {
+		for _, path := range []string{helloPath + "v1.0.0.mod", helloPath + "list", "/", "/search", "/modules/example.com/hello", "/sumdb/s/latest", "/events", "/assets/x"} {
 			g.want(path, 401, "")
 			g.want(path, 401, "", as("wrong"))
 			if a := g.want(path, 200, "", as("other")); strings.Contains(a.header.Get("Cache-Control"), "public") || a.header.Get("Vary") != "Authorization" {
@@ -211,36 +210,6 @@ func TestRequireLogin(t *testing.T) {
 		for _, path := range []string{"/nothing", "/example.com/Hello/@v/list", "/example.com/secret/@v/list"} {
 			g.want(path, 401, "")
 		}
-	})
-}
-
-// The feed lists private modules only for clients that have the right and ask for them. Otherwise
-// a follower would reveal their names.
-func TestIndexOfPrivateModules(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		f := newMemFeed()
-		for _, path := range []string{"example.com/hello", "example.com/plans", "example.com/secret", "example.com/plans/open", "git.example.com/a/b"} {
-			f.add(path, time.Second)
-		}
-		g := newDoors(t, func(c *setup) { c.Feed = f })
-		names := regexp.MustCompile(`"Path":"([^"]*)"`)
-		for _, tt := range []struct{ path, password, want string }{
-			{"/index", "", "example.com/hello"},
-			{"/index", "acme", "example.com/hello"},
-			{"/index?private=0", "acme", "example.com/hello"},
-			{"/index?private=1", "acme", "example.com/hello example.com/plans example.com/plans/open"},
-			{"/index?private=1", "other", "example.com/hello example.com/plans/open"},
-		} {
-			var got []string
-			for _, m := range names.FindAllStringSubmatch(g.want(tt.path, 200, "", as(tt.password)).body, -1) {
-				got = append(got, m[1])
-			}
-			if strings.Join(got, " ") != tt.want {
-				t.Errorf("%s as %q has %q, want %s", tt.path, tt.password, got, tt.want)
-			}
-		}
-		g.want("/index?private=1", 401, "")
-		g.want("/index?private=yes", 400, "private is")
 	})
 }
 

@@ -125,7 +125,7 @@ func TestAsyncCommitWaitsIfBacklogTakesNothing(t *testing.T) {
 func TestCallerThatNeedsCommitTakesFileFromBacklog(t *testing.T) {
 	for name, call := range map[string]func(*node) error{
 		"warm": func(n *node) error {
-			n.wantCommitted(zipPath, func(r *http.Request) { r.Header.Set(TaggedHeader, "true") })
+			n.wantCommitted(zipPath, func(r *http.Request) { r.Header.Set(artifact.TaggedHeader, "true") })
 			return nil
 		},
 		"edge or following mirror": func(n *node) error {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -141,57 +140,6 @@ func TestWaitingRequestSucceedsOnceItsNodeHasCaughtUp(t *testing.T) {
 		g.want("/example.com/plans/@v/v1.0.0.zip", 200, "")
 		if n := token.refused.Load(); n < 2 {
 			t.Errorf("the token was checked %d times while the node was outdated, want repeated checks", n)
-		}
-	})
-}
-
-// uncheckedPaths is an Access that accepts each login, but cannot check the permission for a path.
-type uncheckedPaths struct{}
-
-func (uncheckedPaths) May(_ *http.Request, modulePath string) error {
-	if modulePath == "" {
-		return nil
-	}
-	return artifact.ErrUnavailable
-}
-
-// If the page only omitted the private version, a follower would continue after the public one.
-func TestFeedFailsIfPermissionCannotBeChecked(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		entries, err := private.New(private.Entry{Match: "example.com/plans", Served: true})
-		if err != nil {
-			t.Fatal(err)
-		}
-
-		changes := newMemFeed()
-		changes.add("example.com/plans", time.Second)
-		changes.add("example.com/public", time.Second)
-		g := newRig(t, func(c *setup) { c.Private, c.Access, c.Feed = entries, uncheckedPaths{}, changes })
-
-		if a := g.want("/index?private=1", 503, "cannot be checked"); strings.Contains(a.body, "plans") {
-			t.Errorf("the error names the private module: %q", a.body)
-		}
-		g.want("/index", 200, "example.com/public")
-	})
-}
-
-// waitingFeed signals when a client is about to wait for a change.
-type waitingFeed struct {
-	*memFeed
-	waits func()
-}
-
-func (f waitingFeed) Wake() <-chan struct{} {
-	f.waits()
-	return f.memFeed.Wake()
-}
-
-func TestRevocationEndsALongPoll(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var token *oneToken
-		g, token := newWatched(t, func(c *setup) { c.Feed = waitingFeed{newMemFeed(), func() { token.err.Store(&errRevoked) }} })
-		if resp := g.begin("/index?private=1&wait=60s"); resp.StatusCode != http.StatusUnauthorized {
-			t.Errorf("the poll ends with %s", resp.Status)
 		}
 	})
 }

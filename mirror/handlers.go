@@ -3,7 +3,6 @@ package mirror
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net/http"
 	"strings"
@@ -11,9 +10,6 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/fetch/offer"
-	"modmirror/mirror/guard"
-	"modmirror/mirror/remote/feed"
 )
 
 // Options controls how [Mirror.Wrap] handles requests for a route.
@@ -29,7 +25,8 @@ type Options struct {
 	NamesModule bool // the path may name a private module, so it is not logged
 	Repeat      bool // the handler is retried after a transient failure; see [Config.Retry]
 	Form        bool // the route takes POST with a body, in place of GET and HEAD
-	upload      bool // the route takes PUT, and limits the body itself
+	Upload      bool // the route takes PUT, and limits the body itself
+	Index       bool // the metrics count the requests as those of /index
 }
 
 // Wrap returns a handler for a route outside the GOPROXY protocol. It accepts GET and HEAD without
@@ -85,72 +82,6 @@ func (m *Mirror) Readiness(check func(ctx context.Context, writes bool) error) h
 		SendText(w, r, "ready\n")
 		return nil
 	})
-}
-
-// Feed returns the handler of /index; see package feed. A version is listed as soon as it is in
-// this node's catalog. If its files have not reached this node yet, the node gets them from a peer
-// when a client requests them.
-func (m *Mirror) Feed(c feed.Catalog) http.Handler {
-	pages := feed.NewPages(m.config.Filter.Feed(c), m.config.Private.IsPrivate, m.draining.Done())
-	return m.handler(Options{}, classIndex, func(w *response, r *http.Request) error {
-		return m.serveFeed(w, r, pages)
-	})
-}
-
-func (m *Mirror) serveFeed(w *response, r *http.Request, pages *feed.Pages) error {
-	q, err := feed.ParseQuery(r.URL.RawQuery)
-	if err != nil {
-		return artifact.BadRequest("%v", err)
-	}
-
-	// A follower never returns to a version that a page has omitted, so a failed check fails the page.
-	checkFailed := false
-	permits := func(err error) bool {
-		checkFailed = checkFailed || errors.Is(err, artifact.ErrUnavailable)
-		return err == nil
-	}
-
-	mayRead := func(string) bool { return false }
-	if q.Private {
-		if err := m.logIn(&w.reader, ""); err != nil {
-			return err
-		}
-		mayRead = func(modulePath string) bool {
-			_, err := m.guard.MayRead(r, modulePath)
-			return permits(err)
-		}
-	}
-
-	ctx, cancel := w.untilStopped(r.Context())
-	defer cancel()
-	if q.Private {
-		ctx = offer.WithAliasRight(ctx, func(modulePath string, alias guard.Alias) bool {
-			_, err := m.guard.MayReadAs(r, modulePath, alias)
-			return permits(err)
-		})
-	}
-
-	p, err := pages.Page(ctx, q, mayRead)
-	if err := w.watch.Check(); err != nil {
-		return err
-	}
-	if checkFailed {
-		err = fmt.Errorf("the client's permissions cannot be checked now; try again: %w", artifact.ErrUnavailable)
-	}
-
-	// Replace the error, which may name a private module. Operators can find the details in the log
-	// and the status.
-	if errors.Is(err, artifact.ErrDamaged) {
-		err = fmt.Errorf("the feed stops at an unreadable row of this node's catalog; "+
-			"use another node of its cluster: %w", artifact.ErrDamaged)
-	}
-	if err != nil {
-		return artifact.NotAbsent(fmt.Errorf("index: %w", err))
-	}
-
-	p.SetHeader(w.Header())
-	setWriteTimeout(w, sendTime(int64(len(p.Lines))))
-	return w.send(newAnswer(p.Lines, typeLines, noStore))
 }
 
 // Proofs returns the handler of /prove/MODULE@VERSION, which sends the result of prove as JSON. The

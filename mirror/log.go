@@ -36,7 +36,7 @@ func (m *Mirror) recordInLedger(w *response, r *http.Request, at time.Time) {
 	case w.status == http.StatusForbidden:
 		m.config.Ledger.Refused(r, w.err, at)
 	case w.status == http.StatusNotFound && m.resolver.IsOffline():
-		m.recordMiss(r, at)
+		m.recordMiss(w, r, at)
 	case w.status == http.StatusPartialContent && r.Header.Get("Range") == "bytes=0-0":
 		// Do not record this as a download. "modmirror warm" requests only the first byte, which is
 		// the same in every zip.

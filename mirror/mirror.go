@@ -12,20 +12,21 @@
 //
 // The package parses a request (serve.go), obtains the content from its subpackages (open.go), and
 // sends the response. Callers in the same process use [Mirror.Open], which applies the same checks.
-// All other routes are in the node's route table; handlers.go builds their handlers. The caller
-// builds the parts in [Config] from these subpackages:
+// All other routes are in the node's route table; handlers.go and exchange.go wrap their handlers.
+// The caller builds the parts in [Config] from these subpackages:
 //
 //	auth       who is the reader?
 //	guard      may this client read this content?
 //	fetch      which versions exist, and where do their bytes come from?
 //	upstream   the sources: module proxies and git
 //	store      this disk and the bucket, and the gate that verifies incoming artifacts
-//	remote     other mirrors: the one that this mirror follows, and the centre of an edge
 //	artifact   the types that all packages share
 //	base       helpers that are independent of the protocol
 //
 // Three other subpackages build on this package: web serves the web UI, warm fetches modules on
-// request, and accesslog writes the access log. Package mirrortest provides a fake upstream.
+// request, and accesslog writes the access log. The packages in remote talk to other mirrors, and
+// mirrortest provides a fake upstream.
+//
 // Guarantees:
 //
 //   - An artifact is served only after this node's gate has verified it against a proven record.
@@ -56,7 +57,6 @@ import (
 	"modmirror/mirror/fetch"
 	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/guard"
-	"modmirror/mirror/store/dl"
 )
 
 // Mirror is the [http.Handler] of the GOPROXY protocol.
@@ -69,7 +69,6 @@ type Mirror struct {
 	guard                *guard.Guard
 	resolver             *resolve.Resolver
 	fetcher              *fetch.Fetcher
-	archiveSums          *dl.Sums
 
 	stopErr  atomic.Pointer[error] // see StopServing
 	draining context.Context       // cancelled by Drain
@@ -95,7 +94,6 @@ func New(c Config) (*Mirror, error) {
 		guard:                c.Guard,
 		resolver:             c.Resolver,
 		fetcher:              c.Fetcher,
-		archiveSums:          dl.NewSums(),
 	}
 	m.draining, m.drain = context.WithCancel(context.Background())
 
@@ -114,6 +112,9 @@ func (m *Mirror) StopServing(err error) { m.stopErr.CompareAndSwap(nil, &err) }
 // Drain makes /readyz return 503, so that load balancers stop sending requests. Requests that still
 // arrive are served normally.
 func (m *Mirror) Drain() { m.drain() }
+
+// Drained returns a channel that is closed by Drain.
+func (m *Mirror) Drained() <-chan struct{} { return m.draining.Done() }
 
 // Draining reports whether Drain was called.
 func (m *Mirror) Draining() bool { return m.draining.Err() != nil }

@@ -21,6 +21,7 @@ import (
 type Content struct {
 	File
 	Size     int64
+	Ref      artifact.Ref      // zero unless the content is an artifact
 	Manifest artifact.Manifest // lists no artifacts if the version is unpublished
 	// Uncommitted is true if the artifact is verified, but could not be committed for lack of a
 	// quorum; see [fetch.Config.PassThrough].
@@ -83,7 +84,7 @@ func (m *Mirror) getOnce(ctx context.Context, rd *reader, req artifact.Request) 
 	}
 
 	c, err := m.open(ctx, rd, parsed)
-	out := &Content{Uncommitted: c.Uncommitted, Outage: c.reduced}
+	out := c.content()
 	if err == nil && parsed.Op == artifact.OpArtifact {
 		out.Manifest, err = m.resolver.Manifest(ctx, parsed.Module)
 	}
@@ -93,17 +94,23 @@ func (m *Mirror) getOnce(ctx context.Context, rd *reader, req artifact.Request) 
 		// If the credential was revoked, report that instead of the cancellation that it caused.
 		return nil, cmp.Or(rd.watch.Err(), err)
 	}
+	return out, nil
+}
 
+// content returns the result in the form that other packages get.
+func (c openResult) content() *Content {
 	if c.answer != nil {
 		c.Bytes = c.answer.Body
 	}
-	return out.withArtifact(c.Artifact), nil
+
+	out := &Content{Uncommitted: c.Uncommitted, Outage: c.reduced}
+	return out.withArtifact(c.Artifact)
 }
 
 // withArtifact makes c read from the given artifact, and returns c.
 func (c *Content) withArtifact(a fetch.Artifact) *Content {
 	c.File = memoryFile{bytes.NewReader(a.Bytes)}
-	c.Size = int64(len(a.Bytes))
+	c.Size, c.Ref = int64(len(a.Bytes)), a.Ref
 	if a.File != nil {
 		c.File, c.Size = a.File, a.Ref.Size
 	}

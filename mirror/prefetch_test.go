@@ -412,7 +412,7 @@ func TestHitRateCountsOnlyWhatWasStoredForClients(t *testing.T) {
 		want("the second build", 1, 1, 0)
 
 		for range 2 {
-			request("c", http.Header{TaggedHeader: {"true"}, "Range": {"bytes=0-9"}})
+			request("c", http.Header{artifact.TaggedHeader: {"true"}, "Range": {"bytes=0-9"}})
 		}
 		want("warm", 0, 0, 0)
 		counted, timed := g.metric("requests_total", "warm"), g.metric("request_seconds", "warm")

@@ -5,7 +5,6 @@ import (
 	"strings"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/upstream"
 )
 
 // adaptForRenovate adapts a request for a private module to Renovate, which reads the protocol
@@ -14,14 +13,14 @@ import (
 //   - It proposes nothing above @latest, so it needs the highest tag instead of the newest commit.
 //   - It requests the info of each tag, only for the date. Publishing a private info would store
 //     the zip permanently, so the tag is resolved like a branch. An edge passes that on to its centre
-//     with [upstream.QueryHeader].
+//     with [artifact.QueryHeader].
 func (m *Mirror) adaptForRenovate(r *http.Request, req artifact.Request) artifact.Request {
 	isRenovate := strings.Contains(strings.ToLower(r.UserAgent()), "renovate")
 	if isRenovate && req.Op == artifact.OpLatest {
 		req.Tagged = true
 	}
 
-	wantsOnlyDate := req.Kind == artifact.Info && (isRenovate || r.Header[upstream.QueryHeader] != nil)
+	wantsOnlyDate := req.Kind == artifact.Info && (isRenovate || r.Header[artifact.QueryHeader] != nil)
 	if !wantsOnlyDate || req.CachedOnly || m.resolver.IsOffline() {
 		return req
 	}

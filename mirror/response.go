@@ -22,7 +22,6 @@ import (
 var (
 	typeText    = []string{"text/plain; charset=utf-8"}
 	typeJSON    = []string{"application/json"}
-	typeLines   = []string{"application/x-ndjson"}
 	typeZip     = []string{"application/zip"}
 	typeBinary  = []string{"application/octet-stream"}
 	nosniff     = []string{"nosniff"}
@@ -47,7 +46,8 @@ type response struct {
 	class   class
 	outcome artifact.Outcome
 	err     error
-	zip     *module.Version // the version whose zip is sent
+	zip     *module.Version   // the version whose zip is sent
+	opened  *artifact.Request // the last request of [Exchange.Open], if any
 
 	// firstHand is true if the module comes from git or from uploads. Its lists, queries and 404s
 	// must not be cached, because its authors can change them at any time.

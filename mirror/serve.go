@@ -20,9 +20,6 @@ import (
 	"modmirror/mirror/guard"
 )
 
-// TaggedHeader is the request header that sets [artifact.Request.Tagged] for an @latest request.
-const TaggedHeader = "Modmirror-Tagged"
-
 // ServeHTTP serves the GOPROXY protocol.
 func (m *Mirror) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	m.serve(w, r, Options{Repeat: true}, m.serveModule)
@@ -59,7 +56,7 @@ func (m *Mirror) serve(out http.ResponseWriter, r *http.Request, o Options,
 	if o.Form {
 		r.Body = http.MaxBytesReader(out, r.Body, maxForm)
 		_ = http.NewResponseController(out).SetReadDeadline(start.Add(formWait)) // not every writer has deadlines
-	} else if r.ContentLength != 0 && !o.upload {
+	} else if r.ContentLength != 0 && !o.Upload {
 		abandonBody(out)
 	}
 
@@ -75,7 +72,7 @@ func (m *Mirror) serve(out http.ResponseWriter, r *http.Request, o Options,
 		return
 	}
 
-	if o.upload {
+	if o.Upload {
 		setWriteTimeout(out, sendTime(0))
 	}
 	w.err = cmp.Or(w.watch.Err(), err)
@@ -133,7 +130,7 @@ func (m *Mirror) handleWithRetries(w *response, r *http.Request, o Options,
 }
 
 func checkMethod(r *http.Request, o Options) error {
-	if o.Form && r.Method == http.MethodPost || o.upload && r.Method == http.MethodPut {
+	if o.Form && r.Method == http.MethodPost || o.Upload && r.Method == http.MethodPut {
 		return nil
 	}
 
@@ -164,13 +161,13 @@ func (m *Mirror) admit(rd *reader, o Options) error {
 // an edge. A mirror keeps the bytes permanently, so it must get those that win the commit. Every
 // release sends these headers.
 func needsCommit(r *http.Request) bool {
-	return r.Header[TaggedHeader] != nil || strings.HasPrefix(r.UserAgent(), "modmirror/")
+	return r.Header[artifact.TaggedHeader] != nil || strings.HasPrefix(r.UserAgent(), "modmirror/")
 }
 
 // isFromWarm reports whether a request comes from "modmirror warm" of any release. Edges and scripts
 // also send TaggedHeader, but only for @latest, and without a range.
 func isFromWarm(r *http.Request) bool {
-	return r.Header[TaggedHeader] != nil && r.Header["Range"] != nil
+	return r.Header[artifact.TaggedHeader] != nil && r.Header["Range"] != nil
 }
 
 // serveModule answers a GOPROXY request. It tries the in-memory cache of small artifacts (m.hot)
@@ -190,7 +187,7 @@ func (m *Mirror) serveModule(w *response, r *http.Request) error {
 		return err
 	}
 	req.CachedOnly = req.CachedOnly || artifact.FetchDisabled(r)
-	req.Tagged = req.Op == artifact.OpLatest && r.Header.Get(TaggedHeader) != ""
+	req.Tagged = req.Op == artifact.OpLatest && r.Header.Get(artifact.TaggedHeader) != ""
 	req.Async = !needsCommit(r)
 	w.class = classOf(req)
 

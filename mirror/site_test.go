@@ -13,7 +13,6 @@ import (
 	"modmirror/mirror/fetch/fetchtest"
 	"modmirror/mirror/fetch/prefetch"
 	"modmirror/mirror/fetch/transfer"
-	"modmirror/mirror/remote/feed"
 	"modmirror/mirror/store/repack"
 )
 
@@ -32,7 +31,6 @@ type setup struct {
 
 	SumDB, Pages, MetricsHandler http.Handler
 
-	Feed   feed.Catalog
 	Ready  func(ctx context.Context, writes bool) error
 	Status func(context.Context) any
 	Prove  func(context.Context, module.Version) (any, error)
@@ -129,9 +127,6 @@ func newSite(t testing.TB, c setup) *site {
 	}
 	if c.SumDB != nil {
 		s.routes["/sumdb/"], s.routes["/cached-only/sumdb/"] = s.SumDB(c.SumDB), s.SumDB(c.SumDB)
-	}
-	if c.Feed != nil {
-		s.routes["/index"] = s.Feed(c.Feed)
 	}
 	if c.Prove != nil {
 		s.routes["/prove/"] = Proofs(s.Mirror, c.Prove)

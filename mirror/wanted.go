@@ -9,8 +9,6 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/artifact/toolchain"
-	"modmirror/mirror/store/dl"
 )
 
 // Need is the kind of data that a client requested and an offline mirror could not supply.
@@ -30,8 +28,8 @@ const (
 const latest = "latest"
 
 // recordMiss records a request that an offline mirror has answered with 404.
-func (m *Mirror) recordMiss(r *http.Request, at time.Time) {
-	mv, need, ok := needOf(r)
+func (m *Mirror) recordMiss(w *response, r *http.Request, at time.Time) {
+	mv, need, ok := needOf(r, w.opened)
 	if !ok {
 		return
 	}
@@ -42,8 +40,9 @@ func (m *Mirror) recordMiss(r *http.Request, at time.Time) {
 }
 
 // needOf returns the version and the [Need] of a request. It returns false for a malformed request,
-// and for a cached-only one, which merely tests whether something is stored.
-func needOf(r *http.Request) (mv module.Version, need Need, ok bool) {
+// and for a cached-only one, which merely tests whether something is stored. If opened is not nil,
+// it is what the handler of another route has made of r.
+func needOf(r *http.Request, opened *artifact.Request) (mv module.Version, need Need, ok bool) {
 	escaped := r.URL.EscapedPath()
 	if strings.HasPrefix(escaped, artifact.CachedOnlyPrefix+"/") || artifact.FetchDisabled(r) {
 		return mv, "", false
@@ -56,13 +55,11 @@ func needOf(r *http.Request) (mv module.Version, need Need, ok bool) {
 		return mv, NeedMod, err == nil && strings.HasPrefix(rest, "lookup/")
 	}
 
-	if name, isDownload := strings.CutPrefix(r.URL.Path, downloadsPrefix); isDownload {
-		t, ok := dl.ParseName(strings.TrimSuffix(name, dl.SumSuffix))
-		t.Release = toolchain.First(t.Release)
-		return t.Module(), NeedZip, ok
+	req, err := artifact.ParseRequest(escaped)
+	if opened != nil {
+		req, err = *opened, nil
 	}
 
-	req, err := artifact.ParseRequest(escaped)
 	mv = req.Module
 	switch {
 	case req.Op == artifact.OpList || req.Op == artifact.OpLatest:

@@ -60,6 +60,16 @@ const maxPath = 2 << 10
 // CachedOnlyPrefix is the path prefix of requests that must not cause a fetch.
 const CachedOnlyPrefix = "/cached-only"
 
+// Request headers with which other mirrors and "modmirror warm" extend the GOPROXY protocol.
+const (
+	// TaggedHeader sets [Request.Tagged] for an @latest request. An edge requests the newest commit
+	// separately if a client needs it.
+	TaggedHeader = "Modmirror-Tagged"
+	// QueryHeader asks a mirror to resolve the version in a request for a private .info file without
+	// storing it. An edge sends it with queries, whose answers it does not store either.
+	QueryHeader = "Modmirror-Query"
+)
+
 // FetchDisabled reports whether the request's Disable-Module-Fetch header is true. Such a client
 // wants a response from stored data only.
 func FetchDisabled(r *http.Request) bool {

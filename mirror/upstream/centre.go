@@ -50,15 +50,6 @@ func OpenCentre(rawURL string, bearer func() string, modules *private.List, c Co
 	return l, r, nil
 }
 
-// taggedHeader asks a mirror to answer @latest with the highest tagged version, even for a module
-// from git, for which it would otherwise look up the newest commit. The edge requests that commit
-// separately if a client needs it.
-const taggedHeader = "Modmirror-Tagged"
-
-// QueryHeader asks a mirror to resolve the version in a request for a private .info file without
-// storing it. An edge sends it with queries, whose answers it does not store either.
-const QueryHeader = "Modmirror-Query"
-
 var errNotCentre = errors.New("this response is not from a modmirror; the primary mirror may be down")
 
 // centreError is like statusError, but for a response from the centre; see [OpenCentre].

@@ -32,7 +32,7 @@ func TestAnswersOfACentre(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			centre := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-				if r.Header.Get("Authorization") != "Bearer edge-secret" || r.Header.Get(taggedHeader) == "" {
+				if r.Header.Get("Authorization") != "Bearer edge-secret" || r.Header.Get(artifact.TaggedHeader) == "" {
 					t.Errorf("the request has the header %v", r.Header)
 				}
 				w.Header().Set("Content-Type", "text/plain; charset=utf-8")

@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"strings"
 
+	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/credential"
 )
 
@@ -29,10 +30,10 @@ func (s *httpSource) follow(ctx context.Context, q request, target *url.URL,
 		req.Header.Set("User-Agent", s.config.UserAgent)
 		req.Header.Set("Accept-Encoding", "identity")
 		if s.centre && strings.HasSuffix(filePath, "/@latest") {
-			req.Header.Set(taggedHeader, "true")
+			req.Header.Set(artifact.TaggedHeader, "true")
 		}
 		if s.centre && q.kind == "query" {
-			req.Header.Set(QueryHeader, "true")
+			req.Header.Set(artifact.QueryHeader, "true")
 		}
 
 		var resp *http.Response

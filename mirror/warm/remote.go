@@ -11,7 +11,6 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"modmirror/mirror"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/printable"
 	"modmirror/mirror/base/retry"
@@ -87,7 +86,7 @@ func (e bodyReadError) Unwrap() error { return e.error }
 
 // open sends one request, and returns the body of a successful answer.
 func (m Remote) open(ctx context.Context, path string, limit int) (io.ReadCloser, error) {
-	header := http.Header{"Range": {fmt.Sprintf("bytes=0-%d", limit-1)}, mirror.TaggedHeader: {"true"}}
+	header := http.Header{"Range": {fmt.Sprintf("bytes=0-%d", limit-1)}, artifact.TaggedHeader: {"true"}}
 	resp, err := m.Send(ctx, path, header)
 	if err != nil {
 		return nil, err

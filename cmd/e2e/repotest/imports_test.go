@@ -22,9 +22,10 @@ var layers = map[string]string{
 	".":   "cmd > replicate > sumdb > mirror > .",
 	"cmd": "modmirror > internal",
 
-	"cmd/internal":          "cli > server > bundle > importer > client > api > config",
+	"cmd/internal":          "cli > server > feature > bundle > importer > client > api > config",
 	"cmd/internal/cli":      ". > doctor setup dist pack > help",
-	"cmd/internal/server":   ". > listener account console debug > admin > edges",
+	"cmd/internal/server":   ". > listener account console debug > admin",
+	"cmd/internal/feature":  "centre dl index upload",
 	"cmd/internal/bundle":   "export receive > .",
 	"cmd/internal/importer": ". > source",
 	"cmd/internal/client":   ". > login",

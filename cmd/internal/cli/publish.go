@@ -16,7 +16,7 @@ import (
 	"modmirror/cmd/internal/cli/pack"
 	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/config"
-	"modmirror/mirror"
+	"modmirror/cmd/internal/feature/upload"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/printable"
 	"modmirror/mirror/base/report/progress"
@@ -117,10 +117,10 @@ func uploadZip(ctx context.Context, server *client.Server, zip *pack.Zip,
 	run := cmp.Or(os.Getenv("GITHUB_RUN_ID"), os.Getenv("CI_PIPELINE_ID"), os.Getenv("BUILD_TAG"))
 	header := http.Header{
 		"Content-Type":          {"application/zip"},
-		mirror.ChecksumHeader:   {zip.Digest.String()},
-		mirror.RepositoryHeader: {printable.Line(zip.Build.Repository)},
-		mirror.CommitHeader:     {zip.Build.Commit},
-		mirror.RunHeader:        {printable.Line(run)},
+		upload.ChecksumHeader:   {zip.Digest.String()},
+		upload.RepositoryHeader: {printable.Line(zip.Build.Repository)},
+		upload.CommitHeader:     {zip.Build.Commit},
+		upload.RunHeader:        {printable.Line(run)},
 	}
 	path := artifact.Request{Op: artifact.OpArtifact, Module: zip.Module, Kind: artifact.Zip}.Path()
 

@@ -7,7 +7,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/internal/api"
-	"modmirror/cmd/internal/server/edges"
+	"modmirror/cmd/internal/feature/centre"
 	"modmirror/mirror/web"
 	"modmirror/mirror/web/layout"
 	"modmirror/replicate/cluster"
@@ -45,10 +45,11 @@ func (h centreHost) AliasOf(ctx context.Context, m module.Version) string {
 }
 
 // openEdges sets up the server that handles requests from this mirror's edges.
-func openEdges(n *Node, centre *sites.Centre) (*edges.Server, error) {
-	s := edges.New(edges.Config{
-		Centre:    centre,
+func openEdges(n *Node) (*centre.Server, error) {
+	s := centre.New(centre.Config{
+		Centre:    n.centre,
 		Mirror:    n.mirror,
+		Resolver:  n.modules.resolver,
 		Private:   n.privateModules,
 		Policy:    n.rules.enforcer,
 		Journal:   &n.changedModules,

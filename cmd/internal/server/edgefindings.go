@@ -2,7 +2,12 @@ package server
 
 import (
 	"context"
+	"errors"
 
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror"
+	"modmirror/mirror/artifact"
 	"modmirror/mirror/guard"
 	"modmirror/mirror/remote/edge"
 	"modmirror/replicate/sites"
@@ -67,6 +72,18 @@ func (s *edgeSite) MayHaveFindings(ctx context.Context, path string) bool {
 	return s.n.modules.guard.MayHaveFindings(ctx, path)
 }
 
+// TakeBriefing stores the list, @latest and "not found" answers that the centre has sent about a
+// module, and fetches the go.mod of b.Newest. The edge needs them to serve requests while the
+// centre is unreachable.
 func (s *edgeSite) TakeBriefing(ctx context.Context, path string, b edge.Briefing) error {
-	return s.n.mirror.TakeBriefing(ctx, path, b)
+	errs := []error{s.n.modules.resolver.AdoptListing(ctx, path, b.List, b.Latest)}
+	for _, mv := range b.Absent {
+		errs = append(errs, s.n.modules.resolver.AdoptAbsence(ctx, mv))
+	}
+
+	if b.Newest != "" {
+		err := s.n.modules.fetcher.Acquire(ctx, module.Version{Path: path, Version: b.Newest}, artifact.Mod)
+		errs = append(errs, mirror.IgnoreExpected(err))
+	}
+	return errors.Join(errs...)
 }

@@ -44,8 +44,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"modmirror/cmd/internal/config"
+	"modmirror/cmd/internal/feature/centre"
 	"modmirror/cmd/internal/server/admin"
-	"modmirror/cmd/internal/server/edges"
 	"modmirror/mirror"
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/disk"
@@ -93,7 +93,7 @@ type Node struct {
 	replica        *replicate.Node
 	cluster        *cluster.Cluster
 	evidence       *forkEvidence
-	changedModules edges.Journal // recently changed modules, which edges must refresh
+	changedModules centre.Journal // recently changed modules, which edges must refresh
 
 	retry   retry.Loop // retries a client's request after a temporary fault
 	storage storageParts
@@ -109,7 +109,7 @@ type Node struct {
 	mirror   *mirror.Mirror
 
 	centre    *sites.Centre // signs this cluster's rules for other sites
-	edges     *edges.Server
+	edges     *centre.Server
 	ledger    *admin.Ledger
 	policy    *admin.Policies
 	exposures *exposure.Watcher
@@ -172,7 +172,7 @@ func (n *Node) open(ctx context.Context) error {
 // openServices opens the parts that use the mirror.
 func (n *Node) openServices() (err error) {
 	n.centre = newCentre(n)
-	if n.edges, err = openEdges(n, n.centre); err != nil {
+	if n.edges, err = openEdges(n); err != nil {
 		return err
 	}
 

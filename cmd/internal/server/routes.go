@@ -10,10 +10,13 @@ import (
 	"modmirror/cmd/internal/bundle"
 	"modmirror/cmd/internal/bundle/export"
 	"modmirror/cmd/internal/bundle/receive"
+	"modmirror/cmd/internal/feature/centre"
+	"modmirror/cmd/internal/feature/dl"
+	"modmirror/cmd/internal/feature/index"
+	"modmirror/cmd/internal/feature/upload"
 	"modmirror/cmd/internal/importer"
 	"modmirror/cmd/internal/server/admin"
 	"modmirror/cmd/internal/server/debug"
-	"modmirror/cmd/internal/server/edges"
 	"modmirror/mirror"
 	"modmirror/mirror/fetch"
 	"modmirror/mirror/warm"
@@ -43,6 +46,9 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 	sumDB := rawHandler(m.SumDB(n.storage.sumDBs))
 	uncompressed := rawHandler(m.Uncompressed(sumDB.raw))
 	uploads := rawHandler(n.uploads())
+	toolchains := dl.Handler(dl.Config{
+		Mirror: m, Resolver: n.modules.resolver, Fetcher: n.modules.fetcher, Store: n.storage.store,
+	})
 	metrics := promhttp.HandlerFor(n.metrics, promhttp.HandlerOpts{})
 	warmer := &warm.Handler{Get: m.Get, May: n.rules.access.May, Refused: n.ledger.Refused, SendError: m.SendError}
 
@@ -118,12 +124,12 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 		{"PUT MODULE/@v/VERSION.info", ClientPort, loggedIn, noEdgeUploads, uploads},
 		{"PUT /upload", ClientPort, loggedIn, noEdgeUploads, uploads},
 		{"PUT /VERSION.zip", ClientPort, loggedIn, noEdgeUploads, uploads},
-		{"/api/system/version", ClientPort, anyone, atEdge, get(alwaysOn, serveArtifactoryVersion)},
-		{"/artifactory/api/system/version", ClientPort, anyone, atEdge, get(alwaysOn, serveArtifactoryVersion)},
+		{"/api/system/version", ClientPort, anyone, atEdge, get(alwaysOn, upload.ServeArtifactoryVersion)},
+		{"/artifactory/api/system/version", ClientPort, anyone, atEdge, get(alwaysOn, upload.ServeArtifactoryVersion)},
 
 		// Other machine-readable endpoints.
-		{"/index", ClientPort, anyClient, atFullEdge, rawHandler(m.Feed(n.catalog()))},
-		{"/dl/", ClientPort, anyClient, atEdge, rawHandler(m.Downloads())},
+		{"/index", ClientPort, anyClient, atFullEdge, rawHandler(index.Handler(m, n.privateModules, n.catalog()))},
+		{"/dl/", ClientPort, anyClient, atEdge, rawHandler(toolchains)},
 		{"/prove/", ClientPort, anyClient, atFullEdge, rawHandler(mirror.Proofs(m, n.prove))},
 		{"/vulndb", ClientPort, anyone, atEdge, get(mirror.Options{}, n.serveVulnDB)},
 		{"/vulndb/", ClientPort, anyone, atEdge, get(mirror.Options{}, n.serveVulnDB)},
@@ -141,7 +147,7 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 		{"POST /v1/edge/modules", ClientPort, loggedIn, atCentre, rawHandler(n.edges)},
 		{"POST /v1/edge/feed", ClientPort, loggedIn, atCentre, rawHandler(n.edges)},
 		{"POST /v1/edge/ledger", ClientPort, loggedIn, atCentre, rawHandler(n.edges)},
-		handle(edges.PeerSightings, atCentre, n.edges.Sightings),
+		handle(centre.PeerSightings, atCentre, n.edges.Sightings),
 
 		// Monitoring.
 		{"/healthz", ClientPort, anyone, atEdge, get(alwaysOn, serveHealth)},

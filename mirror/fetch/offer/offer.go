@@ -1,9 +1,8 @@
 // Package offer decides which of the existing versions a client is offered.
 //
 // It applies the decisions of package guard to the GOPROXY protocol. A request for a refused info
-// or zip fails. Refused versions are removed from lists, @latest (choice.go) and the feed
-// (feed.go). During an outage, lists and @latest also omit versions that cannot be delivered
-// (outage.go).
+// or zip fails. Refused versions are removed from lists and @latest (choice.go). During an outage,
+// these also omit versions that cannot be delivered (outage.go).
 //
 // The filter runs after the caches of package resolve, so a change of the rules takes effect at
 // once.

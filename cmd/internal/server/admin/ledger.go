@@ -14,7 +14,7 @@ import (
 
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/config"
-	"modmirror/cmd/internal/server/edges"
+	"modmirror/cmd/internal/feature/centre"
 	"modmirror/mirror"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth"
@@ -35,7 +35,7 @@ type LedgerConfig struct {
 	Catalog Catalog
 	Private *private.List
 	Blocks  *Blocks
-	Edges   *edges.Server
+	Edges   *centre.Server
 }
 
 // Ledger handles queries about which clients downloaded which versions, and which advisories affect

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/internal/api"
-	"modmirror/cmd/internal/server/edges"
+	"modmirror/cmd/internal/feature/centre"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/guard/ledger"
 	"modmirror/replicate/cluster"
@@ -57,7 +57,7 @@ type nodeAnswer struct {
 // filter. The filter is called once per version, never concurrently. The result warns about nodes
 // that did not respond and, unless edgeServer is nil, about edges whose rows may be missing.
 func (s *Recorder) queryCluster(
-	ctx context.Context, q ledger.Query, keep func(module.Version) bool, edgeServer *edges.Server,
+	ctx context.Context, q ledger.Query, keep func(module.Version) bool, edgeServer *centre.Server,
 ) (ledger.Answer, error) {
 	if err := q.Check(); err != nil {
 		return ledger.Answer{}, badRequest(err)
@@ -121,7 +121,7 @@ func (s *Recorder) takeQuerySlot(ctx context.Context) (release func(), _ error) 
 
 // queryEach calls query for all nodes at once, and turns its errors into warnings.
 func (s *Recorder) queryEach(
-	ctx context.Context, edgeServer *edges.Server, query func(peer.Member) (ledger.Answer, error),
+	ctx context.Context, edgeServer *centre.Server, query func(peer.Member) (ledger.Answer, error),
 ) []ledger.Answer {
 	nodes := append([]peer.Member{{Name: s.config.Node}}, s.config.Members.Others()...)
 	answers := make([]ledger.Answer, len(nodes))

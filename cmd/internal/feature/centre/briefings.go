@@ -1,4 +1,4 @@
-package edges
+package centre
 
 import (
 	"context"
@@ -103,7 +103,7 @@ func (s *Server) briefing(r request, path string, deadline time.Time) (b edge.Br
 	if err != nil {
 		return b, err
 	}
-	if b, err = s.config.Mirror.Brief(r.Request, path, below, deadline); err != nil {
+	if b, err = s.brief(r.Request, path, below, deadline); err != nil {
 		return b, err
 	}
 

@@ -1,4 +1,13 @@
-package mirror
+// Package upload lets clients publish private modules with PUT requests; request.go has their forms.
+//
+//	201  a quorum has the version, from this request or from an earlier one with the same files
+//	400  the name or the zip is invalid, or the zip contains a secret
+//	403  the client may not publish the path, the path has another source, or the version is removed
+//	409  the version is published with other files
+//	413  the zip is too large
+//
+// An upload is one more source in front of the gate; see [fetch.Fetcher.Upload].
+package upload
 
 import (
 	"cmp"
@@ -10,47 +19,53 @@ import (
 	"net/http"
 	"time"
 
+	"modmirror/mirror"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth"
+	"modmirror/mirror/base/retry"
 	"modmirror/mirror/fetch"
 	"modmirror/mirror/guard"
 	"modmirror/mirror/store/gate"
+	"modmirror/replicate/peer"
 )
 
-// UploadConfig connects the handler for uploads to its node.
-type UploadConfig struct {
-	Authenticate func(*http.Request) (*auth.Reader, error)
-	// IsValidToken is [artifact.Secrets.IsValid].
-	IsValidToken func(ctx context.Context, where, token string) (bool, error)
+// Config has the parts that uploads need. All are required.
+type Config struct {
+	Mirror  *mirror.Mirror
+	Fetcher *fetch.Fetcher
+	Access  *auth.Access
+	Retry   retry.Loop
+	// IsConfidential reports whether a request has come over https.
+	IsConfidential func(*http.Request) bool
 	// Confirm waits briefly until the other nodes have applied what this node has.
 	Confirm func(context.Context)
 }
 
-// Uploads returns the handler for PUT requests, with which clients publish private modules; see
-// uploadrequest.go for their forms.
-//
-//	201  a quorum has the version, from this request or from an earlier one with the same files
-//	400  the name or the zip is invalid, or the zip contains a secret
-//	403  the client may not publish the path, the path has another source, or the version is removed
-//	409  the version is published with other files
-//	413  the zip is too large
-func (m *Mirror) Uploads(c UploadConfig) http.Handler {
-	return m.handler(Options{NoLogin: true, upload: true}, classUpload, func(w *response, r *http.Request) error {
-		w.hidePath = true
-		u := &uploader{Mirror: m, UploadConfig: c, w: w, r: r}
+// Handler returns the handler for PUT requests.
+func Handler(c Config) http.Handler {
+	return c.Mirror.Handle(mirror.Options{NoLogin: true, Upload: true}, func(w mirror.Exchange, r *http.Request) error {
+		u := &uploader{Config: c, w: w, r: r}
 		err := u.serve()
-		if StatusOf(err) == http.StatusForbidden {
+		if mirror.StatusOf(err) == http.StatusForbidden {
 			return &guard.AccessError{Err: err} // it has its own advice
 		}
 		return err
 	})
 }
 
+// ServeArtifactoryVersion answers the request with which "jf go-publish" chooses its protocol. This
+// is the first version of Artifactory with the one that the mirror speaks.
+func ServeArtifactoryVersion(w http.ResponseWriter, r *http.Request) error {
+	return mirror.SendJSON(w, r, map[string]string{"version": "6.10.0"})
+}
+
+// startWait is how long a client may take to send a go.mod, an info or the start of a zip.
+const startWait = 30 * time.Second
+
 // uploader handles one upload.
 type uploader struct {
-	*Mirror
-	UploadConfig
-	w *response
+	Config
+	w mirror.Exchange
 	r *http.Request
 
 	client *auth.Reader
@@ -58,17 +73,17 @@ type uploader struct {
 }
 
 func (u *uploader) serve() (err error) {
-	ctx, cancel := u.w.untilStopped(u.r.Context())
+	ctx, cancel := u.w.WhileLoggedIn()
 	defer cancel()
 
-	if err := u.config.Retry.Do(ctx, u.authenticate); err != nil {
+	if err := u.Retry.Do(ctx, u.authenticate); err != nil {
 		return err
 	}
 	if u.target, err = parseUploadTarget(u.r); err != nil {
 		return err
 	}
 	if u.target.mv.Path != "" {
-		if err := u.config.Retry.Do(ctx, u.allowed); err != nil {
+		if err := u.Retry.Do(ctx, u.allowed); err != nil {
 			return err
 		}
 	}
@@ -77,7 +92,7 @@ func (u *uploader) serve() (err error) {
 	if u.target.kind == artifact.Zip {
 		receive = u.publishZip
 	}
-	_ = http.NewResponseController(u.w).SetReadDeadline(time.Now().Add(formWait)) // not every writer has deadlines
+	_ = http.NewResponseController(u.w).SetReadDeadline(time.Now().Add(startWait)) // not every writer has deadlines
 	result, err := receive(ctx)
 	if err != nil {
 		return err
@@ -87,14 +102,19 @@ func (u *uploader) serve() (err error) {
 
 // authenticate checks that the client may publish some module, and watches its credential.
 func (u *uploader) authenticate(context.Context) (err error) {
-	if u.client, err = u.Authenticate(u.r); err != nil {
+	if u.client, err = u.identify(); err != nil {
 		return err
 	}
 
-	u.w.dependsOnLogin = true
-	u.w.watch.AllowExpiry()
-	u.watchCredential(&u.w.reader)
+	u.w.WatchLogin()
 	return u.client.MayPublish("")
+}
+
+func (u *uploader) identify() (*auth.Reader, error) {
+	if !u.IsConfidential(u.r) {
+		return nil, artifact.Rejected("uploads need https; behind a load balancer, the operator must set --trusted-proxies")
+	}
+	return u.Access.Reader(u.r)
 }
 
 // allowed returns an error unless the client may publish the target now.
@@ -104,13 +124,13 @@ func (u *uploader) allowed(ctx context.Context) error {
 	}
 
 	// A valid credential can lose its permission. The watch decides about an invalid one.
-	if current, err := u.Authenticate(u.r); err == nil {
+	if current, err := u.identify(); err == nil {
 		u.client = current
 	}
-	if err := cmp.Or(u.w.watch.Check(), u.client.MayPublish(u.target.mv.Path)); err != nil {
+	if err := cmp.Or(u.w.CheckLogin(), u.client.MayPublish(u.target.mv.Path)); err != nil {
 		return err
 	}
-	return u.fetcher.CheckUploadable(ctx, u.target.mv)
+	return u.Fetcher.CheckUploadable(ctx, u.target.mv)
 }
 
 func (u *uploader) publishZip(ctx context.Context) (result fetch.Uploaded, err error) {
@@ -126,7 +146,7 @@ func (u *uploader) publishZip(ctx context.Context) (result fetch.Uploaded, err e
 	deadlines := http.NewResponseController(u.w)
 	_ = deadlines.SetReadDeadline(time.Time{}) // not every writer has deadlines
 	_ = deadlines.SetWriteDeadline(time.Time{})
-	if err := u.config.Retry.Do(ctx, u.allowed); err != nil {
+	if err := u.Retry.Do(ctx, u.allowed); err != nil {
 		return result, err
 	}
 
@@ -135,17 +155,32 @@ func (u *uploader) publishZip(ctx context.Context) (result fetch.Uploaded, err e
 		Zip:     &uploadBody{body: body, deadlines: deadlines},
 		Size:    u.r.ContentLength,
 		SHA256:  statedDigest(u.r.Header),
-		Secrets: artifact.Secrets{Credential: auth.Credential(u.r), IsValid: u.IsValidToken},
+		Secrets: artifact.Secrets{Credential: auth.Credential(u.r), IsValid: u.isValidToken},
 		Provenance: artifact.Provenance{
 			By:    u.client.Name,
 			Time:  time.Now().UTC().Truncate(time.Second),
 			Build: cmp.Or(u.client.Build, u.target.build),
 		},
 	}
-	if result, err = u.fetcher.Upload(ctx, upload, u.allowed, u.config.Retry); err == nil {
+	if result, err = u.Fetcher.Upload(ctx, upload, u.allowed, u.Retry); err == nil {
 		u.Confirm(ctx)
 	}
 	return result, err
+}
+
+// isValidToken reports whether a string from an uploaded file would let a reader log in.
+func (u *uploader) isValidToken(ctx context.Context, _, token string) (bool, error) {
+	if _, err := peer.ParseToken(token); err == nil {
+		return true, nil
+	}
+
+	// An example in a file is no wrong guess, and must not count against the client's limit.
+	reader, err := u.Access.Relayed(ctx, token)
+	if errors.Is(err, artifact.ErrUnavailable) || errors.Is(err, artifact.ErrDamaged) {
+		return false, err
+	}
+	isExpired := !reader.Expires.IsZero() && !time.Now().Before(reader.Expires)
+	return err == nil && !isExpired, context.Cause(ctx)
 }
 
 // compareFile handles the go.mod and the info that JFrog's clients send after the zip. The go.mod
@@ -158,8 +193,8 @@ func (u *uploader) compareFile(ctx context.Context) (result fetch.Uploaded, err 
 	}
 	result = fetch.Uploaded{Digest: artifact.Digest(hash.Sum(nil)), Existed: true}
 
-	err = u.config.Retry.Do(ctx, func(ctx context.Context) (err error) {
-		result.Manifest, err = u.fetcher.UploadedManifest(ctx, mv, artifact.Zip)
+	err = u.Retry.Do(ctx, func(ctx context.Context) (err error) {
+		result.Manifest, err = u.Fetcher.UploadedManifest(ctx, mv, artifact.Zip)
 		return err
 	})
 	if artifact.IsAbsent(err) {
@@ -173,7 +208,7 @@ func (u *uploader) compareFile(ctx context.Context) (result fetch.Uploaded, err 
 }
 
 func (u *uploader) sendReceipt(ctx context.Context, result fetch.Uploaded) error {
-	refusal, _ := u.guard.Refusal(ctx, result.Module) // the version is published in any case
+	refusal, _ := u.Mirror.Guard().Refusal(ctx, result.Module) // the version is published in any case
 	body, err := json.Marshal(artifact.Receipt{
 		Module:   result.Module.Path,
 		Version:  result.Module.Version,
@@ -186,10 +221,8 @@ func (u *uploader) sendReceipt(ctx context.Context, result fetch.Uploaded) error
 		return err
 	}
 
-	setWriteTimeout(u.w, sendTime(0))
-	u.w.outcome = artifact.OutcomeHit
 	u.w.Header().Set(ChecksumHeader, result.Digest.String())
-	newAnswer(append(body, '\n'), typeJSON, noStore).write(u.w, u.r, http.StatusCreated)
+	u.w.Send(http.StatusCreated, "application/json", append(body, '\n'))
 	return nil
 }
 

@@ -1,6 +1,6 @@
-// Package edges handles the requests that edges send to their centre. An edge is a cache outside
-// the cluster that enforces the rules of a main mirror, its centre. Package edge defines the
-// protocol.
+// Package centre handles the requests that edges send to their centre. An edge is a cache outside
+// the cluster that enforces the rules of a primary mirror, its centre. Package mirror/remote/edge
+// defines the protocol.
 //
 // Promises:
 //
@@ -9,7 +9,7 @@
 //     times of versions and tokens, which it updates on behalf of its clients.
 //   - An edge learns nothing about private modules beyond the patterns of its token.
 //   - A waiting long poll uses no CPU time, and ends when the node begins to drain.
-package edges
+package centre
 
 import (
 	"context"
@@ -33,6 +33,7 @@ import (
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/lru"
+	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/guard/ledger"
 	"modmirror/mirror/guard/policy"
 	"modmirror/mirror/remote/edge"
@@ -45,10 +46,11 @@ import (
 
 // Config configures a Server.
 type Config struct {
-	Centre  *sites.Centre
-	Mirror  *mirror.Mirror
-	Private *private.List
-	Policy  *policy.Enforcer
+	Centre   *sites.Centre
+	Mirror   *mirror.Mirror
+	Resolver *resolve.Resolver
+	Private  *private.List
+	Policy   *policy.Enforcer
 	// Journal tracks recently changed modules. The caller must record changes to version lists in
 	// it. The server itself records only newly stored files.
 	Journal  *Journal

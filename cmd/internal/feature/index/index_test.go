@@ -1,4 +1,4 @@
-package mirror
+package index
 
 import (
 	"bufio"
@@ -19,12 +19,15 @@ import (
 	"golang.org/x/mod/module"
 	"pgregory.net/rapid"
 
+	"modmirror/mirror"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/fetch/fetchtest"
+	"modmirror/mirror/fetch/prefetch"
 	"modmirror/mirror/mirrortest/property"
 	"modmirror/mirror/remote/feed"
 	"modmirror/mirror/store"
+	"modmirror/mirror/store/repack"
 )
 
 // memFeed is a feed.Catalog in memory.
@@ -103,20 +106,48 @@ func (f *memFeed) Wake() <-chan struct{} {
 	return f.woken
 }
 
+type setup struct {
+	fetchtest.Config
+	RequireLogin bool
+}
+
+// site is a mirror without an upstream, and its /index.
+type site struct {
+	*mirror.Mirror
+	index http.Handler
+}
+
 // newIndexMirror returns a mirror that serves f.
 func newIndexMirror(t *testing.T, f feed.Catalog, options ...func(*setup)) *site {
-	store, err := store.Open(t.TempDir())
-	if err != nil {
-		t.Fatal(err)
+	t.Helper()
+	check := func(err error) {
+		if err != nil {
+			t.Fatal(err)
+		}
 	}
-	t.Cleanup(func() { store.Close() })
-	c := setup{Config: fetchtest.Config{Index: fetchtest.NewMemIndex(), Store: store}, Feed: f}
+	blobs, err := store.Open(t.TempDir())
+	check(err)
+	t.Cleanup(func() { blobs.Close() })
+
+	c := setup{Config: fetchtest.Config{Index: fetchtest.NewMemIndex(), Store: blobs}}
 	for _, o := range options {
 		o(&c)
 	}
-	m := newSite(t, c)
+	p, err := fetchtest.Build(c.Config)
+	check(err)
+	traffic, err := mirror.NewTraffic(nil)
+	check(err)
+
+	m, err := mirror.New(mirror.Config{
+		Guard: p.Guard, Resolver: p.Resolver, Fetcher: p.Fetcher, Filter: p.Filter, Store: blobs, Traffic: traffic,
+		Prefetcher: prefetch.New(prefetch.Config{Flights: p.Flights, Off: true}),
+		Repacked:   repack.New(repack.Config{Log: p.Config.Log}),
+		Private:    c.Private, Retry: p.Config.Retry, RequireLogin: c.RequireLogin,
+		QuorumLost: func() time.Time { return time.Time{} },
+	})
+	check(err)
 	t.Cleanup(func() { m.Close(context.Background()) })
-	return m
+	return &site{m, Handler(m, c.Private, f)}
 }
 
 // indexAnswer is a parsed answer of /index.
@@ -129,9 +160,13 @@ type indexAnswer struct {
 	body    string
 }
 
-func askIndex(t testing.TB, m *site, method, query string) (a indexAnswer) {
+func askIndex(t testing.TB, m *site, method, query string, password ...string) (a indexAnswer) {
 	w := httptest.NewRecorder()
-	m.ServeHTTP(w, httptest.NewRequest(method, "/index?"+query, nil))
+	r := httptest.NewRequest(method, "/index?"+query, nil)
+	for _, p := range password {
+		r.SetBasicAuth("u", p)
+	}
+	m.index.ServeHTTP(w, r)
 	a.code, a.header, a.body = w.Code, w.Header(), w.Body.String()
 	if w.Code != http.StatusOK {
 		return a
@@ -234,9 +269,6 @@ func TestIndexAnswers(t *testing.T) {
 		}
 		if post := askIndex(t, m, http.MethodPost, ""); post.code != http.StatusMethodNotAllowed {
 			t.Errorf("POST: %d", post.code)
-		}
-		if none := askIndex(t, newIndexMirror(t, nil), http.MethodGet, ""); none.code != http.StatusNotFound {
-			t.Errorf("without a feed: %d", none.code)
 		}
 	})
 }
