@@ -47,33 +47,18 @@ func openCredentials(n *Node) (*credentials, error) {
 	return c, nil
 }
 
-// newAccess returns the Access that authenticates clients. An edge sends credentials to its centre
-// for verification. Any other node checks them against the cluster's tokens and the OIDC issuers.
+// newAccess returns the Access that authenticates clients, by the cluster's tokens and the OIDC
+// issuers unless the role has another way.
 func newAccess(n *Node, people *tokens.Tokens, issuers *issuers) *auth.Access {
-	if n.sources.hasCentre() {
-		centre := centreVerifier{n}
-		return auth.New(auth.Config{Verifiers: []auth.Verifier{centre}, Changes: centre.changes})
-	}
-
 	current := currentTokens{
 		catalog: n.replica.Catalog, freshness: n.cluster.Freshness, histories: n.replica.Histories, people: people,
 	}
-	return auth.New(auth.Config{
+	return auth.New(n.role.logins(auth.Config{
 		Verifiers: []auth.Verifier{current, issuers},
 		Changes:   func() uint64 { return current.changes() + issuers.epoch.Load() },
 		CatchUp:   people.CatchUp,
-	})
+	}))
 }
-
-// centreVerifier asks the centre to verify every credential. The link to the centre is filled in
-// later: it depends on the ledger, which in turn needs this verifier to identify clients.
-type centreVerifier struct{ n *Node }
-
-func (v centreVerifier) Verify(ctx context.Context, credential string) (auth.Reader, error) {
-	return v.n.edge.link.Verify(ctx, credential)
-}
-
-func (v centreVerifier) changes() uint64 { return v.n.edge.link.Changes() }
 
 // tokenUseInterval is how often the node records token usage in the catalog. The use of any one
 // token is recorded at most once a day.

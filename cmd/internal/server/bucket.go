@@ -131,7 +131,7 @@ func (b *bucketFeature) flush(ctx context.Context) {
 	}
 }
 
-func (b *bucketFeature) describe(ctx context.Context, s *api.Status) {
+func (b *bucketFeature) Describe(ctx context.Context, s *api.Status) {
 	s.Cache = b.cache.Status()
 	if b.writes() {
 		s.Bucket = new(b.writer.Status(ctx))
@@ -139,8 +139,8 @@ func (b *bucketFeature) describe(ctx context.Context, s *api.Status) {
 	}
 }
 
-// problems reports failures to write the backup or to read from the bucket.
-func (b *bucketFeature) problems(ctx context.Context, l *problem.List) {
+// Problems reports failures to write the backup or to read from the bucket.
+func (b *bucketFeature) Problems(ctx context.Context, l *problem.List) {
 	if b.writes() {
 		b.writer.Problems(ctx, l)
 		b.maintainer.Problems(l)

@@ -1,23 +1,20 @@
 package server
 
 import (
-	"context"
 	"strings"
-
-	"golang.org/x/mod/module"
 
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/feature/centre"
 	"modmirror/mirror/web"
 	"modmirror/mirror/web/layout"
-	"modmirror/replicate/cluster"
 	"modmirror/replicate/sites"
 )
 
 // newCentre returns the component that signs this cluster's rules for edges and other mirrors.
 func newCentre(n *Node) *sites.Centre {
+	host := centre.Host{Cluster: n.cluster, Guard: n.modules.guard, Private: n.isPrivate}
 	return sites.NewCentre(sites.CentreConfig{
-		Host:         centreHost{n},
+		Host:         host,
 		Replica:      n.replica,
 		Feeds:        n.rules.recorder.Feeds,
 		Private:      n.privateModules,
@@ -25,23 +22,6 @@ func newCentre(n *Node) *sites.Centre {
 		RequireLogin: n.config.Access.RequireLogin,
 		NoBlocks:     n.config.Malware.Off,
 	})
-}
-
-// centreHost implements [sites.Host].
-type centreHost struct{ n *Node }
-
-func (h centreHost) Sync(ctx context.Context) error   { return h.n.cluster.Raft.Sync(ctx) }
-func (h centreHost) IsPrivate(modulePath string) bool { return h.n.isPrivate(modulePath) }
-
-func (h centreHost) CheckCurrent(ctx context.Context) error {
-	return h.n.cluster.Freshness.Check(ctx, cluster.VersionRules)
-}
-
-func (h centreHost) AliasOf(ctx context.Context, m module.Version) string {
-	// Ignore the error, so that one unreadable .info file does not keep all the other rules from
-	// being sent.
-	alias, _ := h.n.modules.guard.AliasOf(ctx, m)
-	return alias.Path
 }
 
 // openEdges sets up the server that handles requests from this mirror's edges.

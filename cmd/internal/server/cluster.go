@@ -71,7 +71,7 @@ func newCluster(n *Node) *cluster.Cluster {
 		Fetches:    func() bool { return n.sources.upstream != nil && n.checkWritable() == nil },
 		Silent:     n.checkSource,
 		IsPrivate:  n.privateModules.IsPrivate,
-		Entry:      n.entryOf,
+		Entry:      n.privateModules.MatchOf,
 		Repository: n.repository,
 	})
 }

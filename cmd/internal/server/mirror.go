@@ -1,7 +1,6 @@
 package server
 
 import (
-	"cmp"
 	"context"
 	"math"
 	"path/filepath"
@@ -31,10 +30,9 @@ func (n *Node) openMirror() (err error) {
 	if n.ownSumDB, err = openOwnSumDB(n); err != nil {
 		return err
 	}
-	if n.edge, err = openEdgeFeature(n); err != nil {
+	if n.role.roleParts, err = n.role.openParts(); err != nil {
 		return err
 	}
-	n.records = openRecords(n)
 	if n.upkeep.evictor, err = newEvictor(n); err != nil {
 		return err
 	}
@@ -75,7 +73,7 @@ func newMirror(n *Node) (*mirror.Mirror, error) {
 		Repacked:     n.modules.repacked,
 		Store:        n.storage.store,
 		Traffic:      n.traffic,
-		OwnSumDB:     n.privateSumDB(),
+		OwnSumDB:     n.role.sumDB,
 		Private:      n.privateModules,
 		Retry:        n.clientRetry(),
 		HotBytes:     n.config.Limits.HotBytes(),
@@ -83,21 +81,16 @@ func newMirror(n *Node) (*mirror.Mirror, error) {
 		LoginAdvice:  layout.LoginAdvice,
 		QuorumLost:   n.replica.QuorumLost,
 		Ledger:       n.rules.recorder,
-		Requested:    n.markRequested,
-		RefusalLink:  refusalLink,
+		Requested:    n.role.requested,
+		RefusalLink:  n.role.refusalLink,
 		Log:          n.log,
 		Metrics:      n.metrics,
+
+		CentreRequiresLogin: n.role.requiresLogin,
 	}
 
 	if n.config.AccessLog.File != "" {
 		c.Answered = accesslog.Note // adds the outcome of a request to its line
-	}
-	if n.edge != nil {
-		c.CentreRequiresLogin = n.edge.rights.requireLogin
-		c.RefusalLink = n.edge.refusalLink
-	}
-	if n.edge.hasCache() {
-		c.Requested = n.edge.cache.Requested
 	}
 	return mirror.New(c)
 }
@@ -122,15 +115,7 @@ func (n *Node) markRequested(mv module.Version) {
 
 // gosumdb returns the GOSUMDB value that new clients should use, or "" if the mirror has no
 // checksum database of its own.
-func (n *Node) gosumdb(ctx context.Context) string { return n.privateSumDB().GOSUMDB(ctx) }
-
-// privateSumDB returns the cluster's checksum database, or an edge's copy of the centre's.
-func (n *Node) privateSumDB() mirror.OwnSumDB {
-	if n.edge != nil {
-		return n.edge.sumDB
-	}
-	return n.ownSumDB.db
-}
+func (n *Node) gosumdb(ctx context.Context) string { return n.role.sumDB.GOSUMDB(ctx) }
 
 // onEvent adds a mirror event to the activity feed shown on the web pages. Events never name
 // private modules.
@@ -169,8 +154,8 @@ const repackedDir = "uncompressed"
 // free, in addition to the --low-disk threshold.
 const repackMargin = 200 << 20
 
-// newRepacked returns the cache of uncompressed zips, which never pushes free space below --low-disk.
-func newRepacked(n *Node) *repack.Cache {
+// repackSettings keeps the uncompressed zips from pushing free space below --low-disk.
+func repackSettings(n *Node) repack.Settings {
 	spare := func() int64 {
 		s := n.disk.Status()
 		if s.Total == 0 { // the size of the disk is unknown
@@ -181,19 +166,18 @@ func newRepacked(n *Node) *repack.Cache {
 		return int64(s.Free) - int64(low+low/4) - repackMargin
 	}
 
-	settings := repack.Settings{
+	return repack.Settings{
 		Dir:      filepath.Join(n.config.DataDir, repackedDir),
 		Limit:    int64(n.config.UncompressedSize),
 		Spare:    spare,
 		Writable: n.checkWritable,
 	}
-	if n.edge.hasCache() {
-		settings.Limit = n.edge.repackedLimit()
-		settings.Writable = func() error { return cmp.Or(n.checkWritable(), n.edge.cache.SetAside(settings.Limit)) }
-	}
+}
 
+// newRepacked returns the cache of uncompressed zips.
+func newRepacked(n *Node) *repack.Cache {
 	return repack.New(repack.Config{
-		Settings: settings,
+		Settings: n.role.repacked,
 		Manifest: n.modules.resolver.Manifest,
 		OpenZip:  n.modules.fetcher.OpenZip,
 		IsLocal:  func(ref artifact.Ref) bool { return n.storage.store.BlobSize(ref.Digest) > 0 },

@@ -58,9 +58,9 @@ func (n *Node) openModules() (err error) {
 	blockage := &offer.Blockage{
 		QuorumLost: n.replica.QuorumLost,
 		Starved:    n.starved,
-		CheckSpace: n.checkSpace,
+		CheckSpace: n.role.checkSpace,
 		Window:     n.retry.Window,
-		OwnSumDB:   n.privateSumDB(),
+		OwnSumDB:   n.role.sumDB,
 	}
 	m.resolver = newResolver(n, index, upstream, blockage)
 	m.licences = newLicences(n)
@@ -93,7 +93,7 @@ func (n *Node) openModules() (err error) {
 		Resolver: m.resolver,
 		Fetcher:  m.fetcher,
 		Private:  n.privateModules,
-		OwnSumDB: n.privateSumDB(),
+		OwnSumDB: n.role.sumDB,
 		Blockage: blockage,
 		Retry:    n.clientRetry(),
 	})
@@ -156,7 +156,7 @@ func newResolver(n *Node, index resolve.Index, upstream resolve.Upstream, blocka
 		Private:  n.privateModules,
 		Flights:  n.modules.flights,
 		Retry:    n.clientRetry(),
-		IsEdge:   n.edge != nil,
+		IsEdge:   !n.role.isPrimary,
 		Health:   n.sourceHealth,
 		Sync:     n.syncUploads,
 		OpenZip: func(ctx context.Context, man artifact.Manifest) (*os.File, error) {
@@ -179,7 +179,7 @@ func newGuard(n *Node) *guard.Guard {
 	view := resolver.ForGuard(n.storage.sumDBs)
 	c := guard.Config{
 		Private: n.privateModules,
-		Access:  n.rules.access,
+		Access:  n.role.access,
 		Catalog: view,
 		Wait:    resolver.Settings().StaleWait,
 	}
@@ -193,21 +193,17 @@ func newGuard(n *Node) *guard.Guard {
 		c.Blocks = n.rules.centreRules.Blocks(newCurrentBlocks(n.rules.blocks.ForGuard(), histories))
 		c.Policy = n.rules.enforcer
 		c.Licences = n.modules.licences
-		c.Centre = n.rules.centreRules.Bundled(n.rules.enforcer.IsText)
+		c.Centre = n.role.findings
 		c.Shadowed = n.rules.blocks.Shadowed
 	}
-	if n.edge != nil {
-		c.Access = edgeAccess{n.rules.access, n.edge.rights}
-		c.Centre = centreFindings{n.edge.link, n.rules.centreRules}
-	}
-	if n.records != nil {
-		c.Differences = n.records
+	if n.role.records != nil {
+		c.Differences = n.role.records
 	}
 	return guard.New(c)
 }
 
 func newGate(n *Node, index gate.Catalog, upstream gate.Upstream) (*gate.Gate, error) {
-	m, site := &n.modules, n.edge.siteConfig()
+	m, site := &n.modules, n.role.site
 	return gate.New(gate.Config{
 		Catalog:    index,
 		Store:      n.storage.store,
@@ -218,7 +214,7 @@ func newGate(n *Node, index gate.Catalog, upstream gate.Upstream) (*gate.Gate, e
 		Private:    n.privateModules,
 		Sums:       site.Sums,
 		Replaces:   site.ForgetZip != nil,
-		CheckSpace: n.checkSpace,
+		CheckSpace: n.role.checkSpace,
 		Space:      n.disk,
 		Reserve:    n.upkeep.collector.Reserve,
 
@@ -262,7 +258,7 @@ func newPuller(n *Node, index resolve.Index) *transfer.Puller {
 
 func newFetcher(n *Node, index resolve.Index) (*fetch.Fetcher, error) {
 	c := fetch.Config{
-		SiteConfig:   n.edge.siteConfig(),
+		SiteConfig:   n.role.site,
 		Index:        index,
 		Changes:      n.replica.Catalog,
 		Store:        n.storage.store,
@@ -312,18 +308,10 @@ func newPrefetcher(n *Node) *prefetch.Prefetcher {
 	return prefetch.New(c)
 }
 
-func (n *Node) commitsAsync() bool { return n.config.Cluster.AsyncCommit && n.edge == nil }
+func (n *Node) commitsAsync() bool { return n.config.Cluster.AsyncCommit && n.role.isPrimary }
 
 // starved returns an error while this node cannot receive commits.
 func (n *Node) starved() error { return cmp.Or(n.replica.WritesPaused(), n.replica.Leaderless()) }
-
-// checkSpace returns an error if the disk, or the cache of an edge, has no space for need bytes.
-func (n *Node) checkSpace(need int64) error {
-	if n.edge.hasCache() {
-		return cmp.Or(n.edge.cache.Err(), n.disk.Err(need))
-	}
-	return n.disk.Err(need)
-}
 
 // clientRetry returns the retry loop, limited to the time for which a client may wait.
 func (n *Node) clientRetry() retry.Loop {

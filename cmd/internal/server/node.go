@@ -5,7 +5,8 @@
 // earlier ones that it needs. Raft starts early, and reaches later parts through [lateParts].
 //
 //	base.go      settings, logs, metrics and the state of the disk
-//	upstream.go  the sources: upstreams, git hosts, a centre and the bucket
+//	upstream.go  the sources: upstreams, git hosts and the bucket
+//	role.go      whether the node is a member or an edge, and all that follows from it
 //	cluster.go   the internal port, the catalog and the other nodes
 //	store.go     the blobs and the public checksum databases
 //	rules.go     credentials, the policy, malware blocks and the record of downloads
@@ -45,13 +46,13 @@ import (
 
 	"modmirror/cmd/internal/config"
 	"modmirror/cmd/internal/feature/centre"
+	"modmirror/cmd/internal/feature/follow"
 	"modmirror/cmd/internal/server/admin"
 	"modmirror/mirror"
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/disk"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/guard/exposure"
-	"modmirror/mirror/remote/records"
 	"modmirror/mirror/web"
 	"modmirror/replicate"
 	"modmirror/replicate/cluster"
@@ -86,6 +87,7 @@ type Node struct {
 	diskWatch diskWatch
 	dirLocked bool // see lockDataDir
 
+	role      role
 	sources   sourceParts
 	movedTags *movedTags
 
@@ -102,8 +104,6 @@ type Node struct {
 	traffic  *mirror.Traffic
 	backup   *bucketFeature // nil without --bucket
 	ownSumDB *ownSumDBFeature
-	edge     *edgeFeature     // nil unless this node is an edge
-	records  *records.Checker // nil unless this node is an edge or a follower
 	modules  moduleParts
 	upkeep   upkeepParts
 	mirror   *mirror.Mirror
@@ -115,7 +115,7 @@ type Node struct {
 	exposures *exposure.Watcher
 	usage     *usageService
 	website   *website
-	follower  *followFeature // nil unless following another mirror
+	follower  *follow.Follower // nil unless following another mirror
 
 	reloader *reloader
 	reporter *reporter
@@ -159,12 +159,10 @@ func (n *Node) open(ctx context.Context) error {
 	// called below.
 	service := peerService{n.modules.fetcher, n.modules.blobs, n.mirror}
 	n.cluster.Serve(n.storage.peers, service, n.storage.sumDBs, n.upkeep.eraser.BackupReads)
-	n.metrics.MustRegister(n.cluster.Observer.Metrics(), n.storage.peers.Metrics(), nodeMetrics(n), linkMetrics(n.edge))
+	n.metrics.MustRegister(n.cluster.Observer.Metrics(), n.storage.peers.Metrics(), nodeMetrics(n), n.role.metrics)
 
-	if n.edge != nil {
-		if err := n.edge.start(ctx); err != nil {
-			return err
-		}
+	if err := n.role.start(ctx); err != nil {
+		return err
 	}
 	return n.openRoutes()
 }
@@ -186,7 +184,7 @@ func (n *Node) openServices() (err error) {
 	})
 	n.policy = admin.NewPolicies(n.cluster.Raft, n.rules.enforcer, n.modules.guard, n.rules.centreRules, n.ledger)
 	n.exposures = n.policy.NewWatcher(n.isLeader)
-	if n.edge == nil { // the centre has the ledgers of its edges
+	if n.role.isPrimary { // the centre has the ledgers of its edges
 		n.parts.onRun(n.exposures.Run)
 	}
 

@@ -92,14 +92,14 @@ func (o *ownSumDBFeature) replaceKeys(k signingKeys) {
 	old.Close()
 }
 
-func (o *ownSumDBFeature) describe(ctx context.Context, s *api.Status) {
+func (o *ownSumDBFeature) Describe(ctx context.Context, s *api.Status) {
 	var err error
 	if s.OwnSumDB, err = o.monitor.Status(ctx); err != nil {
 		s.Ready = okOrError(err)
 	}
 }
 
-func (o *ownSumDBFeature) problems(ctx context.Context, l *problem.List) {
+func (o *ownSumDBFeature) Problems(ctx context.Context, l *problem.List) {
 	// The error is ignored here, because the readiness check reports a damaged catalog.
 	st, _ := o.monitor.Status(ctx)
 	if st == nil || o.n.config.Bucket.ReadOnly {

@@ -21,11 +21,11 @@ type part struct {
 // feature is an optional component of a node: bucket backup, the cluster's own checksum database,
 // edge mode, or following another mirror.
 type feature interface {
-	// describe adds the feature's state to s. Clients can read the status, so it must not mention
+	// Describe adds the feature's state to s. Clients can read the status, so it must not mention
 	// private modules.
-	describe(ctx context.Context, s *api.Status)
-	// problems adds the feature's ongoing problems to l. It must not contact other nodes.
-	problems(ctx context.Context, l *problem.List)
+	Describe(ctx context.Context, s *api.Status)
+	// Problems adds the feature's ongoing problems to l. It must not contact other nodes.
+	Problems(ctx context.Context, l *problem.List)
 }
 
 // parts lists the parts of a node in the order in which they were opened. Only the goroutine that

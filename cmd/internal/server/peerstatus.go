@@ -6,6 +6,7 @@ import (
 	"errors"
 	"time"
 
+	"modmirror/cmd/internal/feature/edge"
 	"modmirror/mirror/base/printable"
 	"modmirror/mirror/base/report/problem"
 	"modmirror/replicate/cluster"
@@ -31,7 +32,7 @@ func (r *reporter) selfStatus(ctx context.Context) cluster.Status {
 	s.Draining = r.n.mirror.Draining()
 	if r.n.follower != nil {
 		s.Follows = true
-		s.Feed = marshalClaim(r.n.follower.Claim())
+		s.Feed = r.n.follower.Claim()
 	}
 
 	s.Ready = okOrError(r.n.ready(ctx, forReads))
@@ -40,7 +41,7 @@ func (r *reporter) selfStatus(ctx context.Context) cluster.Status {
 	switch {
 	case errors.Is(writeErr, errNoLeader), errors.Is(writeErr, errNoMajority):
 		s.ReadOnlyFor = problem.Quorum
-	case errors.Is(writeErr, errNoCentre):
+	case errors.Is(writeErr, edge.ErrLinkFailing):
 		s.ReadOnlyFor = problem.Centre
 	}
 

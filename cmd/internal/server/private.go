@@ -16,15 +16,6 @@ func (n *Node) isPrivate(modulePath string) bool {
 	return resolve.IsPrivate(n.privateModules, n.replica.Catalog, modulePath)
 }
 
-// entryOf returns the configured private pattern that matches a module, or "" if the module is
-// public.
-func (n *Node) entryOf(modulePath string) string {
-	if e := n.privateModules.Of(modulePath); e != nil && !e.Public {
-		return e.Match
-	}
-	return ""
-}
-
 // repository returns a key that identifies a private module's git repository, according to the most
 // recently loaded settings. See [config.Private.Repository].
 func (n *Node) repository(match, modulePath string) string {

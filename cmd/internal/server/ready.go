@@ -20,7 +20,6 @@ const damagedCatalog = "the catalog is damaged: see this node's log, check the d
 var (
 	errNoLeader   = errors.New("the cluster has no leader: nothing new can be committed")
 	errNoMajority = errors.New("this node cannot reach the leader, or a majority of the voters: it can commit nothing new")
-	errNoCentre   = errors.New("the link to the primary mirror is failing; stored modules are served")
 )
 
 // Values for the writes argument of [Node.ready].
@@ -91,10 +90,7 @@ func (n *Node) readyToWrite(ctx context.Context, st replicate.Status) error {
 	if !n.replica.QuorumLost().IsZero() {
 		return errNoMajority
 	}
-	if n.edge != nil {
-		return n.edge.checkWritable()
-	}
-	return nil
+	return n.role.checkWritable()
 }
 
 // checkNotLeftBehind returns an error if this node cannot write its catalog and lacks versions that

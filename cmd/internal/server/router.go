@@ -44,11 +44,7 @@ func (n *Node) openRoutes() error {
 	}
 	n.parts.onClose(hook.Close)
 
-	table := n.routes(importer, hook)
-	if n.edge != nil {
-		table = n.edge.routes(table)
-	}
-
+	table := n.role.routes(n.routes(importer, hook))
 	n.router = &router{table: table, byPath: map[string]http.Handler{}}
 	adminPort := &admin.ClientPort{Access: n.rules.access, Proxies: n.config.Access.Proxies(), Mirror: n.mirror, Log: n.log}
 	pages := pageGuard{mirror: n.mirror, access: n.rules.access, site: n.website.site, proxies: adminPort.Proxies}

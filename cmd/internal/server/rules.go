@@ -7,7 +7,6 @@ import (
 	"modmirror/cmd/internal/server/admin"
 	"modmirror/mirror/auth"
 	"modmirror/mirror/guard/advisory"
-	"modmirror/mirror/guard/ledger"
 	"modmirror/mirror/guard/policy"
 	"modmirror/replicate/cluster"
 	"modmirror/replicate/sites"
@@ -58,12 +57,10 @@ func openRecorder(n *Node, access *auth.Access) (*admin.Recorder, error) {
 		Private:    n.isPrivate,
 		CheckSpace: func(need int64) error { return cmp.Or(n.health.Err(), n.health.Hanging(), n.disk.Err(need)) },
 		Alarm:      n.activity.Alarm,
+		ToCentre:   n.role.reportRefusal,
 		Log:        n.log,
 
 		AdvisoryRights: func(mayRead func(string) bool) advisory.Rights { return n.advisoryRights(mayRead, false) },
-	}
-	if n.sources.hasCentre() {
-		c.ToCentre = func(r ledger.Refusal) { n.edge.link.Refused(r) }
 	}
 
 	recorder, err := admin.OpenRecorder(c)
@@ -75,19 +72,12 @@ func openRecorder(n *Node, access *auth.Access) (*admin.Recorder, error) {
 }
 
 func newBlocks(n *Node, recorder *admin.Recorder) *admin.Blocks {
-	malwareSource := n.sources.upstream
-	// An edge gets its malware blocks with the centre's rules, and does not look for malware
-	// itself.
-	if n.sources.hasCentre() {
-		malwareSource = nil
-	}
-
 	return admin.NewBlocks(admin.BlocksConfig{
 		Malware:  n.config.Malware,
 		DataDir:  n.config.DataDir,
 		Raft:     n.cluster.Raft,
 		Owners:   n.cluster.Owners,
-		Upstream: malwareSource,
+		Upstream: n.role.malwareSource,
 		Private:  n.privateModules,
 		Recorder: recorder,
 		Logger:   n.log,

@@ -9,7 +9,7 @@ import (
 
 // sourceHealth returns the health of a module's source. It implements resolve.Config.Health.
 func (n *Node) sourceHealth(path string, waited time.Duration) retry.Health {
-	return n.entryHealth(n.entryOf(path), path, waited)
+	return n.entryHealth(n.privateModules.MatchOf(path), path, waited)
 }
 
 // hasOutage reports whether a private source, or the public upstream for "", is confirmed to be
@@ -20,7 +20,7 @@ func (n *Node) hasOutage(match string) bool {
 
 // entryHealth combines this node's view of a source with that of its peers or its centre.
 func (n *Node) entryHealth(match, path string, waited time.Duration) retry.Health {
-	if n.config.Offline || n.edge == nil && n.currentConfig.Load().Private.TakesUploads(match) {
+	if n.config.Offline || n.role.isPrimary && n.currentConfig.Load().Private.TakesUploads(match) {
 		return retry.Health{}
 	}
 
@@ -29,10 +29,7 @@ func (n *Node) entryHealth(match, path string, waited time.Duration) retry.Healt
 	if n.sources.router != nil {
 		own = n.sources.router.Health(match, path, waited)
 	}
-	if n.edge != nil {
-		return own.And(n.edge.link.SourceHealth(match))
-	}
-	return n.cluster.Owners.SourceHealth(match, own)
+	return n.role.sourceHealth(match, own)
 }
 
 // probeReportedOutages checks the sources that a peer reports as down. This node then knows of an

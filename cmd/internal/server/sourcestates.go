@@ -31,25 +31,7 @@ func (n *Node) sourceStates(ctx context.Context) (all []sourceState) {
 		return &all[len(all)-1]
 	}
 
-	if n.edge != nil {
-		st := n.edge.link.Status()
-		s := add(api.PrimarySource, st.Centre, problem.SourceOK)
-		s.checked = st.Contact
-		switch {
-		case st.Revoked:
-			s.State = problem.SourceRejecting
-		case st.Error != "":
-			s.State = problem.SourceUnreachable
-		case st.Contact.IsZero():
-			s.State = problem.SourceUntested
-		}
-	} else {
-		for _, st := range n.sources.upstream.Statuses() {
-			s := add(api.UpstreamSource, st.Name, st.State)
-			s.Entry, s.problem = st.Entry, st.Problem
-		}
-	}
-
+	all = n.role.upstreamStates()
 	for _, st := range n.sources.router.PrivateStatuses() {
 		kind := api.PrivateSource
 		if st.IsOld {
@@ -67,13 +49,22 @@ func (n *Node) sourceStates(ctx context.Context) (all []sourceState) {
 
 		s := add(api.DatabaseSource, st.Name, n.databaseState(st, upstreamIsDown))
 		s.checked, s.forked = st.Checked, st.Forked
-		if s.State.IsFault() && n.edge == nil && !upstreamIsDown {
+		if s.State.IsFault() && n.role.isPrimary && !upstreamIsDown {
 			s.problem = problem.Problem{
 				Kind:   problem.SumDB,
 				Cause:  fmt.Sprintf("the checksum database %s is %s, so new versions cannot be verified", st.Name, s.State),
 				Remedy: "modmirror status has the last errors",
 			}
 		}
+	}
+	return all
+}
+
+// upstreamStates returns the state of each entry of --upstream.
+func (n *Node) upstreamStates() (all []sourceState) {
+	for _, st := range n.sources.upstream.Statuses() {
+		state := api.SourceState{Kind: api.UpstreamSource, Name: st.Name, State: st.State, Entry: st.Entry}
+		all = append(all, sourceState{SourceState: state, problem: st.Problem})
 	}
 	return all
 }

@@ -26,7 +26,7 @@ func newReporter(n *Node) *reporter {
 	r := &reporter{n: n}
 	add := func(f feature) {
 		r.features = append(r.features, f)
-		r.checks = append(r.checks, f.problems)
+		r.checks = append(r.checks, f.Problems)
 	}
 
 	if n.backup != nil {
@@ -37,8 +37,8 @@ func newReporter(n *Node) *reporter {
 	add(n.ownSumDB)
 	r.checks = append(r.checks, n.cluster.Problems)
 
-	if n.edge != nil {
-		add(n.edge)
+	for _, f := range n.role.features {
+		add(f)
 	}
 	r.checks = append(r.checks, r.checkRules, n.movedTags.problems, r.checkForgottenBucket, r.checkLostBlobs,
 		r.checkAgreement, n.reloader.problems, r.checkPolicy)
@@ -46,8 +46,8 @@ func newReporter(n *Node) *reporter {
 	if n.follower != nil {
 		add(n.follower)
 	}
-	if n.records != nil {
-		r.checks = append(r.checks, func(_ context.Context, l *problem.List) { n.records.Problems(l) })
+	if n.role.records != nil {
+		r.checks = append(r.checks, func(_ context.Context, l *problem.List) { n.role.records.Problems(l) })
 	}
 	r.checks = append(r.checks, r.checkSources, r.checkLedger, r.checkCertificates,
 		r.checkDisk, r.checkTimers, r.checkAudit, n.logs.problems, r.delays.problems)
@@ -133,7 +133,7 @@ func (r *reporter) status(ctx context.Context) api.Status {
 	}
 
 	for _, f := range r.features {
-		f.describe(ctx, &s)
+		f.Describe(ctx, &s)
 	}
 	return s
 }

@@ -66,7 +66,7 @@ func (n *Node) openDatabase(ctx context.Context, spec sumdb.Spec) error {
 		}
 	}
 	if !n.config.Offline {
-		if err := n.addSources(&c, spec); err != nil {
+		if err := n.role.addSumDBSources(&c, spec); err != nil {
 			return err
 		}
 	}
@@ -86,10 +86,6 @@ func (n *Node) openDatabase(ctx context.Context, spec sumdb.Spec) error {
 func (n *Node) addSources(c *sumdb.Config, spec sumdb.Spec) error {
 	if n.config.Cluster.NoUpstream {
 		c.Direct = n.storage.peers.SumDB(spec.Name)
-		return nil
-	}
-	if n.sources.hasCentre() {
-		c.Direct = n.sources.centre("/sumdb/" + spec.Name)
 		return nil
 	}
 

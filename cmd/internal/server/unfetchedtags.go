@@ -31,7 +31,7 @@ func (n *Node) warnOfLeavingGit(old, next config.Private) (warnings []string) {
 
 	patterns := append(before.Served(), after.Served()...)
 	patterns = slices.DeleteFunc(patterns, func(p string) bool { return !leavesGit(p) })
-	if len(patterns) == 0 || n.edge != nil {
+	if len(patterns) == 0 || !n.role.isPrimary {
 		return nil
 	}
 

@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"math"
 	"strings"
 
 	"golang.org/x/mod/module"
@@ -29,13 +28,10 @@ func newCollector(n *Node) (*upkeep.Collector, error) {
 		Names:     n.catalog(),
 		IsPending: n.modules.pending.HasBlob,
 		Every:     n.config.Garbage.Every,
+		TrashKeep: n.role.trashKeep,
 		DiskLow:   func() bool { return n.disk.State() != "" },
 		Log:       n.log,
 		Metrics:   n.metrics,
-	}
-
-	if !n.edge.hasCache() {
-		c.TrashKeep = n.config.Garbage.TrashKeep
 	}
 	return upkeep.NewCollector(c)
 }
@@ -55,6 +51,8 @@ func newSyncer(n *Node, index resolve.Index) (*upkeep.Syncer, error) {
 		Databases: strings.Join(keysOf(n.sources.specs), ","),
 		Manifest:  resolve.Catalog{Index: index}.Manifest,
 		Settle:    n.catalog().Settle,
+		Origin:    n.role.origin,
+		Placement: n.role.placement,
 		PullZips:  n.modules.puller.RefillZips,
 		Pull: func(ctx context.Context, man artifact.Manifest, k artifact.Kind, lost bool) error {
 			return n.modules.fetcher.Refill(ctx, man, k, lost)
@@ -69,18 +67,6 @@ func newSyncer(n *Node, index resolve.Index) (*upkeep.Syncer, error) {
 		Reporter: n.modules.events,
 		Log:      n.log,
 		Metrics:  n.metrics,
-	}
-
-	switch {
-	case n.edge.hasCache():
-		// The centre has every zip, so missing zips are not restored in the background.
-		c.Origin = n.edge.centreURL
-		c.Placement = func(context.Context) (upkeep.Placement, error) {
-			return upkeep.Placement{Elsewhere: math.MaxInt64}, nil
-		}
-	case n.backup.hasCache():
-		c.Origin = n.sources.bucket.String()
-		c.Placement = bucketOrigin{n.backup}.placement
 	}
 	return upkeep.NewSyncer(c)
 }

@@ -30,9 +30,3 @@ func (n *Node) syncUploads(ctx context.Context) error {
 	}
 	return n.cluster.Raft.Sync(ctx)
 }
-
-// refuseUpload sends a publisher to the centre.
-func (o *edgeFeature) refuseUpload(w http.ResponseWriter, _ *http.Request) {
-	http.Error(w, "this is an edge, which accepts no uploads; publish to its primary mirror, with --server "+o.centreURL,
-		http.StatusForbidden)
-}

@@ -12,7 +12,6 @@ import (
 
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/base/credential"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/guard"
 	"modmirror/mirror/store/bucket"
@@ -23,12 +22,11 @@ import (
 
 // sourceParts holds the hosts outside the cluster from which a node gets modules.
 type sourceParts struct {
-	specs     []sumdb.Spec     // the public checksum databases
-	upstream  *upstream.List   // for public modules; nil without upstream access
-	router    *upstream.Router // for all modules; nil without upstream access
-	edgeToken *credential.File // nil unless this node is an edge
-	bucket    bucket.Store     // nil without --bucket
-	buckets   *buckets
+	specs    []sumdb.Spec     // the public checksum databases
+	upstream *upstream.List   // for public modules; nil without upstream access
+	router   *upstream.Router // for all modules; nil without upstream access
+	bucket   bucket.Store     // nil without --bucket
+	buckets  *buckets
 
 	upstreamDownAt atomic.Int64 // when this node last found its upstream down, in Unix nanoseconds
 	brake          retry.Brake  // stops prefetch while an upstream limits the rate of requests
@@ -46,7 +44,7 @@ func (n *Node) openSources(ctx context.Context) (err error) {
 		return err
 	}
 
-	if err := n.openUpstream(ctx); err != nil {
+	if err := n.openRole(ctx); err != nil {
 		return err
 	}
 	if n.sources.router != nil {
@@ -70,9 +68,6 @@ func keysOf(specs []sumdb.Spec) (keys []string) {
 func (n *Node) openUpstream(ctx context.Context) error {
 	if n.config.Offline || n.config.Cluster.NoUpstream {
 		return nil
-	}
-	if centre, _ := n.config.Centre(); centre != "" {
-		return n.openCentre()
 	}
 
 	list, settingName, err := n.config.Build.Upstream(ctx, cmp.Or(n.config.Upstream, n.config.Follow.URL))

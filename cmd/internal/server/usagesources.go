@@ -28,7 +28,7 @@ func (u *usageService) sources(ctx context.Context) []usage.Source {
 
 	if n.backup != nil {
 		var found problem.List
-		n.backup.problems(ctx, &found)
+		n.backup.Problems(ctx, &found)
 		all = append(all, usage.Source{
 			Kind:   "Bucket",
 			Name:   n.sources.bucket.String(),
@@ -95,6 +95,6 @@ func (u *usageService) noteOutages() {
 	if len(isDown) == 0 {
 		n.traffic.SetOutage(nil)
 	} else {
-		n.traffic.SetOutage(func(path string) bool { return isDown[n.entryOf(path)] })
+		n.traffic.SetOutage(func(path string) bool { return isDown[n.privateModules.MatchOf(path)] })
 	}
 }

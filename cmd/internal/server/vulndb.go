@@ -13,7 +13,7 @@ import (
 // they print in their output. So the Go project's advisories about public modules need no login,
 // even with --require-login. Advisories about a private module always require read access to it.
 func (n *Node) serveVulnDB(w http.ResponseWriter, r *http.Request) error {
-	needsLogin := n.config.Access.RequireLogin || n.edge != nil && n.edge.rights.requireLogin()
+	needsLogin := n.config.Access.RequireLogin || n.role.requiresLogin()
 
 	// Reject an invalid token. Otherwise the client would mistake the public advisories for the
 	// complete list.

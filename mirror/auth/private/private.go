@@ -103,6 +103,14 @@ func (l *List) IsEmpty() bool { return len(l.load().entries) == 0 }
 // narrowest wins (see [names.Pattern.Narrower]), and [entry.compare] breaks ties.
 func (l *List) Of(modulePath string) *Entry { return l.load().of(modulePath) }
 
+// MatchOf returns the pattern of the entry that makes a module private, or "" if it is public.
+func (l *List) MatchOf(modulePath string) string {
+	if e := l.Of(modulePath); e != nil && !e.Public {
+		return e.Match
+	}
+	return ""
+}
+
 func (s *snapshot) of(modulePath string) *Entry {
 	if len(s.entries) == 0 {
 		return nil

@@ -1,4 +1,4 @@
-package server
+package edge
 
 import (
 	"fmt"
@@ -9,29 +9,25 @@ import (
 )
 
 // openSumDB opens this edge's cached copy of the centre's own checksum database.
-func (o *edgeFeature) openSumDB() *relay.DB {
-	n := o.n
+func (e *Edge) openSumDB() *relay.DB {
 	c := relay.Config{
-		Dir:    filepath.Join(n.config.DataDir, "own-sumdb"),
-		Centre: n.sources.centre(""),
-		Stored: n.replica.Catalog,
-		Names:  o.sumDBNames,
-		Health: n.health,
-		Log:    n.log,
+		Dir:    filepath.Join(e.config.Settings.DataDir, "own-sumdb"),
+		Centre: e.Endpoint(""),
+		Stored: e.storage.Replica.Catalog,
+		Names:  e.sumDBNames,
+		Health: e.storage.Health,
+		Log:    e.log,
 	}
-	for _, spec := range n.sources.specs {
+	for _, spec := range e.storage.Databases {
 		c.Public = append(c.Public, spec.Name)
 	}
-
-	db := relay.New(c)
-	n.parts.add(part{close: db.Close})
-	return db
+	return relay.New(c)
 }
 
 // sumDBNames returns the checksum database names under which the centre signs or has signed its own
 // log. They come from the signed rules that the centre sends to this edge.
-func (o *edgeFeature) sumDBNames() (names []relay.Name, err error) {
-	r := o.n.rules.centreRules.Current()
+func (e *Edge) sumDBNames() (names []relay.Name, err error) {
+	r := e.storage.Rules.Current()
 	if r == nil {
 		return nil, fmt.Errorf("this node has no rules from its primary mirror yet: %w", artifact.ErrUnavailable)
 	}

@@ -1,4 +1,4 @@
-package server
+package edge
 
 import (
 	"testing"
@@ -8,9 +8,9 @@ import (
 
 // The other nodes of a --keep-all cluster ask for the status of a node that has no rules yet.
 func TestMissingDatabasesBeforeFirstRules(t *testing.T) {
-	o := &edgeFeature{n: &Node{rules: ruleParts{centreRules: new(sites.Site)}}}
+	e := &Edge{storage: Storage{Rules: new(sites.Site)}}
 
-	if got := o.missingDatabases(); len(got) > 0 {
+	if got := e.missingDatabases(); len(got) > 0 {
 		t.Errorf("missingDatabases() = %q, want none", got)
 	}
 }

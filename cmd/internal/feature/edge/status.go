@@ -1,8 +1,9 @@
-package server
+package edge
 
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -16,23 +17,26 @@ import (
 	"modmirror/sumdb"
 )
 
-// describe adds the state of the cache, and of the connection to the centre, to the node's status.
-func (o *edgeFeature) describe(_ context.Context, s *api.Status) {
-	s.Centre = new(o.link.Status())
-	s.Cache = cmp.Or(o.cache.Status(), s.Cache)
+// Describe adds the state of the cache, and of the connection to the centre, to the node's status.
+func (e *Edge) Describe(_ context.Context, s *api.Status) {
+	s.Centre = new(e.Link.Status())
+	s.Cache = cmp.Or(e.Cache.Status(), s.Cache)
 }
 
-// checkWritable returns an error if the edge currently cannot fetch or store new artifacts.
-func (o *edgeFeature) checkWritable() error {
-	if st := o.link.Status(); st.Error != "" {
-		return fmt.Errorf("%w: %s", errNoCentre, st.Error)
+// ErrLinkFailing is why an edge without its centre stores nothing new.
+var ErrLinkFailing = errors.New("the link to the primary mirror is failing; stored modules are served")
+
+// CheckWritable returns an error if the edge currently cannot fetch or store new artifacts.
+func (e *Edge) CheckWritable() error {
+	if st := e.Link.Status(); st.Error != "" {
+		return fmt.Errorf("%w: %s", ErrLinkFailing, st.Error)
 	}
-	return o.cache.Err()
+	return e.Cache.Err()
 }
 
-// problems reports any problems with the cache or the connection to the centre.
-func (o *edgeFeature) problems(_ context.Context, l *problem.List) {
-	st := o.link.Status()
+// Problems reports any problems with the cache or the connection to the centre.
+func (e *Edge) Problems(_ context.Context, l *problem.List) {
+	st := e.Link.Status()
 	switch {
 	case st.Revoked:
 		l.Add(problem.Centre,
@@ -41,13 +45,13 @@ func (o *edgeFeature) problems(_ context.Context, l *problem.List) {
 		l.Add(problem.Centre, "the link to the primary mirror is failing, so its last known rules are in force: "+st.Error, "")
 	}
 
-	o.sumDB.Problems(l)
-	if missing := o.missingDatabases(); len(missing) > 0 {
+	e.SumDB.Problems(l)
+	if missing := e.missingDatabases(); len(missing) > 0 {
 		l.Add(problem.Settings, "the primary mirror also verifies with "+strings.Join(missing, " and "),
 			"add its key to --sumdb, as modmirror config check at the primary mirror shows it")
 	}
 
-	if cache := o.cache.Status(); cache != nil && cache.Other > cache.Limit/2 {
+	if cache := e.Cache.Status(); cache != nil && cache.Other > cache.Limit/2 {
 		l.Add(problem.Room,
 			fmt.Sprintf("the catalog and other files take %s of --cache-size", disk.Size(cache.Other)),
 			"raise it, or stop this edge and delete its data directory")
@@ -57,15 +61,15 @@ func (o *edgeFeature) problems(_ context.Context, l *problem.List) {
 // missingDatabases returns the names of the centre's public checksum databases that are not
 // configured on this node. The centre's rules include their keys, but the node does not adopt them,
 // so that it can verify public modules without trusting the centre.
-func (o *edgeFeature) missingDatabases() (missing []string) {
-	rules := o.n.rules.centreRules.Current()
+func (e *Edge) missingDatabases() (missing []string) {
+	rules := e.storage.Rules.Current()
 	// Peers can request this node's status before it has received any rules from the centre.
 	if rules == nil {
 		return nil
 	}
 
 	for _, key := range rules.Databases {
-		if !slices.ContainsFunc(o.n.sources.specs, func(s sumdb.Spec) bool { return s.Key == key }) {
+		if !slices.ContainsFunc(e.storage.Databases, func(s sumdb.Spec) bool { return s.Key == key }) {
 			name, _, _ := strings.Cut(key, "+")
 			missing = append(missing, name)
 		}
@@ -73,14 +77,15 @@ func (o *edgeFeature) missingDatabases() (missing []string) {
 	return missing
 }
 
-// linkMetrics reports the state of the link to the centre. If o is nil, the series are absent.
-func linkMetrics(o *edgeFeature) *metric.Set {
+// Metrics reports the state of the link to the centre. If e is nil, the series are declared, but
+// absent.
+func Metrics(e *Edge) *metric.Set {
 	set := new(metric.Set)
 	link := metric.OnScrape(set, func() (edge.Status, bool) {
-		if o == nil {
+		if e == nil {
 			return edge.Status{}, false
 		}
-		return o.link.Status(), true
+		return e.Link.Status(), true
 	})
 
 	link.Flag("modmirror_centre_current", "1 while the link to the primary mirror works and its newest rules are in force.",
@@ -96,4 +101,19 @@ func linkMetrics(o *edgeFeature) *metric.Set {
 			}
 		})
 	return set
+}
+
+// Source returns the state of the centre as a source of modules, and when it last responded.
+func (e *Edge) Source() (s api.SourceState, contact time.Time) {
+	st := e.Link.Status()
+	s = api.SourceState{Kind: api.PrimarySource, Name: st.Centre, State: problem.SourceOK}
+	switch {
+	case st.Revoked:
+		s.State = problem.SourceRejecting
+	case st.Error != "":
+		s.State = problem.SourceUnreachable
+	case st.Contact.IsZero():
+		s.State = problem.SourceUntested
+	}
+	return s, st.Contact
 }

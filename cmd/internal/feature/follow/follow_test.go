@@ -1,4 +1,4 @@
-package server
+package follow
 
 import (
 	"encoding/json"

@@ -1,4 +1,4 @@
-package server
+package edge
 
 import (
 	"bytes"
@@ -20,10 +20,10 @@ const (
 	loginTimeout = 45 * time.Second
 )
 
-// forwardLogin proxies a request of modmirror login, logout or whoami to the centre, so that a login
+// ForwardLogin proxies a request of modmirror login, logout or whoami to the centre, so that a login
 // at the edge's URL sets up the go command for that URL. It sends the client's credential, never the
 // edge's token. The browser's part of a login goes directly to the centre.
-func (o *edgeFeature) forwardLogin(w http.ResponseWriter, r *http.Request) {
+func (e *Edge) ForwardLogin(w http.ResponseWriter, r *http.Request) {
 	deadline := time.Now().Add(loginTimeout)
 	conn := http.NewResponseController(w)
 	// Errors are ignored, because not every ResponseWriter supports deadlines.
@@ -40,15 +40,15 @@ func (o *edgeFeature) forwardLogin(w http.ResponseWriter, r *http.Request) {
 	// The error is ignored, because the centre will reject a malformed body.
 	_ = json.Unmarshal(body, &login)
 	if login.Admin {
-		http.Error(w, "an admin token must not pass through this node; run modmirror login "+o.centreURL+" --admin",
+		http.Error(w, "an admin token must not pass through this node; run modmirror login "+e.URL+" --admin",
 			http.StatusForbidden)
 		return
 	}
 
-	centre, _ := url.Parse(o.centreURL) // cannot fail: openCentre has validated the URL
+	centre, _ := url.Parse(e.URL) // cannot fail: Open has validated the URL
 	proxy := httputil.ReverseProxy{
-		Transport: egress.Checked(o.n.env.upstream),
-		ErrorLog:  slog.NewLogLogger(o.n.log.Handler(), slog.LevelDebug),
+		Transport: egress.Checked(e.config.Upstream.Transport),
+		ErrorLog:  slog.NewLogLogger(e.log.Handler(), slog.LevelDebug),
 		Rewrite: func(p *httputil.ProxyRequest) {
 			p.SetURL(centre)
 			p.Out.Body = io.NopCloser(bytes.NewReader(body))
@@ -62,8 +62,8 @@ func (o *edgeFeature) forwardLogin(w http.ResponseWriter, r *http.Request) {
 			}
 		},
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
-			o.n.log.Debug("a login cannot be forwarded to the primary mirror", "err", err)
-			http.Error(w, "a login needs the primary mirror at "+o.centreURL+", which does not respond; try again later",
+			e.log.Debug("a login cannot be forwarded to the primary mirror", "err", err)
+			http.Error(w, "a login needs the primary mirror at "+e.URL+", which does not respond; try again later",
 				http.StatusServiceUnavailable)
 		},
 	}

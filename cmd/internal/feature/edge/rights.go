@@ -1,4 +1,4 @@
-package server
+package edge
 
 import (
 	"context"
@@ -16,13 +16,14 @@ import (
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/printable"
 	"modmirror/mirror/base/task"
+	"modmirror/mirror/guard"
 	"modmirror/mirror/remote/edge"
 	"modmirror/mirror/remote/rules"
 )
 
-// edgeRights tracks which modules the centre declares private, and which of them the edge's own
+// rights tracks which modules the centre declares private, and which of them the edge's own
 // token may read. A client gets a private module only if both its token and the edge's allow it.
-type edgeRights struct {
+type rights struct {
 	modules   *private.List // the patterns of private modules, updated from the centre's rules
 	link      *edge.Client  // reports whether the edge's token has been revoked
 	centreURL string
@@ -41,15 +42,16 @@ type grant struct {
 	requireLogin bool
 }
 
-func (s *edgeRights) hasRules() bool { return s.current.Load() != nil }
+func (s *rights) hasRules() bool { return s.current.Load() != nil }
 
-func (s *edgeRights) requireLogin() bool {
-	g := s.current.Load()
+// RequiresLogin reports whether the centre requires a login for public modules too.
+func (e *Edge) RequiresLogin() bool {
+	g := e.rights.current.Load()
 	return g == nil || g.requireLogin
 }
 
 // adopt applies the access rights in the centre's rules. It does nothing if r is nil.
-func (s *edgeRights) adopt(r *rules.Rules) {
+func (s *rights) adopt(r *rules.Rules) {
 	if r == nil {
 		return
 	}
@@ -71,10 +73,10 @@ func (s *edgeRights) adopt(r *rules.Rules) {
 }
 
 // replaceEntries replaces this node's list of private module patterns with the one in g. While the
-// edge's token is revoked, edgeAccess refuses all private modules. Modules that need no login
+// edge's token is revoked, [access] refuses all private modules. Modules that need no login
 // ([private.Entry.Anyone]) would bypass that check, so replaceEntries clears the Anyone flag during
 // that time. The caller must hold mu.
-func (s *edgeRights) replaceEntries(g *grant) {
+func (s *rights) replaceEntries(g *grant) {
 	entries := g.entries.Entries()
 	if s.link.Revoked() != nil {
 		for i := range entries {
@@ -88,7 +90,7 @@ func (s *edgeRights) replaceEntries(g *grant) {
 
 // watchRevocation calls replaceEntries once a second, so that private modules become unavailable
 // soon after the edge's token is revoked. It runs until ctx is done.
-func (s *edgeRights) watchRevocation(ctx context.Context) {
+func (s *rights) watchRevocation(ctx context.Context) {
 	for task.Sleep(ctx, time.Second) {
 		s.mu.Lock()
 		if g := s.current.Load(); g != nil {
@@ -99,10 +101,13 @@ func (s *edgeRights) watchRevocation(ctx context.Context) {
 }
 
 // mayStore reports whether the node may store a private module.
-func (s *edgeRights) mayStore(modulePath string) bool {
+func (s *rights) mayStore(modulePath string) bool {
 	g := s.current.Load()
 	return g.entries.IsServed(modulePath) && (g.entries.Of(modulePath).Anyone || g.mayRead(modulePath))
 }
+
+// MayStorePrivate reports whether the edge's token may read a private module path.
+func (e *Edge) MayStorePrivate(modulePath string) bool { return e.rights.mayStore(modulePath) }
 
 func (g *grant) mayRead(modulePath string) bool {
 	if modulePath == private.All {
@@ -112,16 +117,18 @@ func (g *grant) mayRead(modulePath string) bool {
 	return slices.ContainsFunc(g.read, func(p names.Pattern) bool { return p.Matches(path) })
 }
 
-// edgeAccess authorizes requests on an edge. Both the client and the edge itself must be allowed to
+// Access authorizes requests on an edge. Both the client and the edge itself must be allowed to
 // read the module.
-type edgeAccess struct {
+func (e *Edge) Access(clients *auth.Access) guard.Access { return access{clients, e.rights} }
+
+type access struct {
 	clients *auth.Access
-	rights  *edgeRights
+	rights  *rights
 }
 
 // May returns an error unless the sender of r may read the module. An empty modulePath checks only
 // the login. May implements [guard.Access].
-func (a edgeAccess) May(r *http.Request, modulePath string) error {
+func (a access) May(r *http.Request, modulePath string) error {
 	if modulePath == "" {
 		return a.clients.May(r, "")
 	}
@@ -138,7 +145,7 @@ func (a edgeAccess) May(r *http.Request, modulePath string) error {
 		return nil
 	}
 
-	err := edgeDeniedError{modulePath: modulePath, centre: a.rights.centreURL}
+	err := deniedError{modulePath: modulePath, centre: a.rights.centreURL}
 	path := names.Fold(modulePath)
 	if slices.ContainsFunc(g.read, func(p names.Pattern) bool { return p.IsBelow(path) }) {
 		return parentDeniedError{err}
@@ -146,24 +153,24 @@ func (a edgeAccess) May(r *http.Request, modulePath string) error {
 	return err
 }
 
-// edgeDeniedError is the error for a module that the client's token may read but the edge's may
+// deniedError is the error for a module that the client's token may read but the edge's may
 // not.
-type edgeDeniedError struct{ modulePath, centre string }
+type deniedError struct{ modulePath, centre string }
 
-func (e edgeDeniedError) Error() string {
+func (e deniedError) Error() string {
 	return fmt.Sprintf("%s: the token of this edge has no permission to read it", printable.Truncate(e.modulePath, 200))
 }
 
-func (edgeDeniedError) Unwrap() error { return artifact.ErrPolicy }
+func (deniedError) Unwrap() error { return artifact.ErrPolicy }
 
 // Verbatim returns the message for the client, including the centre's URL. The URL cannot be part
 // of Error, because the mirror redacts URLs in error messages.
-func (e edgeDeniedError) Verbatim() string {
+func (e deniedError) Verbatim() string {
 	return e.Error() + "\nuse GOPROXY=" + e.centre + ", or ask the edge's operator for a token with this permission"
 }
 
-// parentDeniedError is the variant of [edgeDeniedError] for a parent of a readable path, such as
+// parentDeniedError is the variant of [deniedError] for a parent of a readable path, such as
 // example.com/a when the edge may read only example.com/a/b. See guard.AsAbsent.
-type parentDeniedError struct{ edgeDeniedError }
+type parentDeniedError struct{ deniedError }
 
 func (parentDeniedError) AboveRight() {}
