@@ -16,7 +16,7 @@ func newCentre(n *Node) *sites.Centre {
 	return sites.NewCentre(sites.CentreConfig{
 		Host:         host,
 		Replica:      n.replica,
-		Feeds:        n.rules.recorder.Feeds,
+		Feeds:        n.rules.feeds.Feeds,
 		Private:      n.privateModules,
 		Databases:    keysOf(n.sources.specs),
 		RequireLogin: n.config.Access.RequireLogin,

@@ -176,6 +176,7 @@ func (n *Node) openServices() (err error) {
 
 	n.ledger = admin.NewLedger(admin.LedgerConfig{
 		Recorder: n.rules.recorder,
+		Feeds:    n.rules.feeds,
 		Mirror:   n.mirror,
 		Private:  n.privateModules,
 		Catalog:  n.catalog(),

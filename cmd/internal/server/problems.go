@@ -40,21 +40,7 @@ func (r *reporter) checkPolicy(ctx context.Context, l *problem.List) {
 	if _, err := r.n.policy.Current(ctx); err != nil && ctx.Err() == nil {
 		l.Add(problem.Policy, fmt.Sprintf("versions are refused, because the policy cannot be loaded: %v", err), "")
 	}
-
-	for _, f := range r.n.ledger.Feeds.Status() {
-		if f.Error == "" {
-			continue
-		}
-		if f.Advisories == 0 {
-			l.Add(problem.Advisories,
-				"an advisory feed or --vulndb has no copy, so its advisories are neither enforced nor served: "+f.Error,
-				"see modmirror policy show")
-		} else {
-			l.Add(problem.Advisories,
-				"an advisory feed or --vulndb is not refreshed, and its last copy is in force: "+f.Error,
-				"see modmirror policy show")
-		}
-	}
+	r.n.rules.feeds.Problems(l)
 }
 
 func (r *reporter) checkSources(ctx context.Context, l *problem.List) {

@@ -10,6 +10,7 @@ import (
 	"modmirror/cmd/internal/bundle"
 	"modmirror/cmd/internal/bundle/export"
 	"modmirror/cmd/internal/bundle/receive"
+	"modmirror/cmd/internal/feature/advisories"
 	"modmirror/cmd/internal/feature/centre"
 	"modmirror/cmd/internal/feature/dl"
 	"modmirror/cmd/internal/feature/index"
@@ -49,6 +50,8 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 	toolchains := dl.Handler(dl.Config{
 		Mirror: m, Resolver: n.modules.resolver, Fetcher: n.modules.fetcher, Store: n.storage.store,
 	})
+	requiresLogin := func() bool { return n.config.Access.RequireLogin || n.role.requiresLogin() }
+	vulnDB := advisories.VulnDB{Feeds: n.rules.feeds, Guard: n.modules.guard, RequiresLogin: requiresLogin}
 	metrics := promhttp.HandlerFor(n.metrics, promhttp.HandlerOpts{})
 	warmer := &warm.Handler{Get: m.Get, May: n.rules.access.May, Refused: n.ledger.Refused, SendError: m.SendError}
 
@@ -131,8 +134,8 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 		{"/index", ClientPort, anyClient, atFullEdge, rawHandler(index.Handler(m, n.privateModules, n.catalog()))},
 		{"/dl/", ClientPort, anyClient, atEdge, rawHandler(toolchains)},
 		{"/prove/", ClientPort, anyClient, atFullEdge, rawHandler(mirror.Proofs(m, n.prove))},
-		{"/vulndb", ClientPort, anyone, atEdge, get(mirror.Options{}, n.serveVulnDB)},
-		{"/vulndb/", ClientPort, anyone, atEdge, get(mirror.Options{}, n.serveVulnDB)},
+		{"/vulndb", ClientPort, anyone, atEdge, get(mirror.Options{}, vulnDB.Serve)},
+		{"/vulndb/", ClientPort, anyone, atEdge, get(mirror.Options{}, vulnDB.Serve)},
 		handleHTTP(api.Who.Spec, atCentre, get(mirror.Options{}, n.ledger.Serve)),
 		handleHTTP(api.ListAffected.Spec, atCentre, get(mirror.Options{}, n.ledger.Serve)),
 		useRules(c, api.ListModules, atFullEdge, inventory.List, longTimeout),
@@ -275,6 +278,6 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 		handle(api.NoteBackup, atFullEdge, n.usage.noteBackup),
 		handle(peerUsage, atFullEdge, n.usage.answerPeer),
 		handle(admin.PeerLedger, atFullEdge, n.ledger.AnswerPeer),
-		handleHTTP(admin.PeerFeed.Spec, atFullEdge, stream(n.ledger.SendFeed)),
+		handleHTTP(advisories.PeerFeed.Spec, atFullEdge, stream(n.rules.feeds.Send)),
 	}
 }

@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"context"
 
+	"modmirror/cmd/internal/feature/advisories"
 	"modmirror/cmd/internal/server/admin"
 	"modmirror/mirror/auth"
-	"modmirror/mirror/guard/advisory"
 	"modmirror/mirror/guard/policy"
 	"modmirror/replicate/cluster"
 	"modmirror/replicate/sites"
@@ -17,7 +17,8 @@ import (
 type ruleParts struct {
 	*credentials
 
-	recorder    *admin.Recorder // records downloads, and maintains the advisory feeds
+	recorder    *admin.Recorder // records downloads
+	feeds       *advisories.Feeds
 	blocks      *admin.Blocks
 	centreRules *sites.Site // applies the rules received from a centre
 	enforcer    *policy.Enforcer
@@ -31,23 +32,25 @@ func (n *Node) openRules() (err error) {
 		return err
 	}
 
+	if n.rules.feeds, err = openFeeds(n); err != nil {
+		return err
+	}
 	n.rules.blocks = newBlocks(n, n.rules.recorder)
 	n.rules.centreRules = sites.OpenSite(context.Background(),
-		sites.SiteConfig{Replica: n.replica, Feeds: n.rules.recorder.Feeds, Sync: n.cluster.Raft.Sync, Log: n.log})
-	n.rules.enforcer = admin.NewEnforcer(n.cluster.Raft, n.rules.recorder.Feeds, n.rules.centreRules, n.metrics)
+		sites.SiteConfig{Replica: n.replica, Feeds: n.rules.feeds.Feeds, Sync: n.cluster.Raft.Sync, Log: n.log})
+	n.rules.enforcer = admin.NewEnforcer(n.cluster.Raft, n.rules.feeds.Feeds, n.rules.centreRules, n.metrics)
 
 	n.parts.onRun(n.rules.blocks.Run, n.rules.centreRules.Run)
 	n.parts.onRun(func(ctx context.Context) { n.rules.enforcer.Run(ctx, n.replica.Wake) })
 	return nil
 }
 
-// openRecorder opens the ledger of this node, and the advisory feeds.
+// openRecorder opens the ledger of this node.
 func openRecorder(n *Node, access *auth.Access) (*admin.Recorder, error) {
 	c := admin.RecorderConfig{
 		Ledger:     n.config.Ledger,
 		DataDir:    n.config.DataDir,
 		Node:       cmp.Or(n.config.Cluster.NodeName, cluster.ShortID(n.replica.ID())),
-		NoUpstream: n.sources.upstream == nil,
 		Offline:    n.config.Offline,
 		Transport:  n.env.upstream,
 		Link:       n.membership.link,
@@ -55,12 +58,9 @@ func openRecorder(n *Node, access *auth.Access) (*admin.Recorder, error) {
 		Access:     access,
 		Proxies:    n.config.Access.Proxies(),
 		Private:    n.isPrivate,
-		CheckSpace: func(need int64) error { return cmp.Or(n.health.Err(), n.health.Hanging(), n.disk.Err(need)) },
-		Alarm:      n.activity.Alarm,
+		CheckSpace: n.checkDisk,
 		ToCentre:   n.role.reportRefusal,
 		Log:        n.log,
-
-		AdvisoryRights: func(mayRead func(string) bool) advisory.Rights { return n.advisoryRights(mayRead, false) },
 	}
 
 	recorder, err := admin.OpenRecorder(c)
@@ -69,6 +69,24 @@ func openRecorder(n *Node, access *auth.Access) (*admin.Recorder, error) {
 	}
 	n.parts.onClose(recorder.Close)
 	return recorder, recorder.Metrics().Register(n.metrics)
+}
+
+func openFeeds(n *Node) (*advisories.Feeds, error) {
+	feeds := advisories.Open(advisories.Config{
+		DataDir:    n.config.DataDir,
+		VulnDB:     n.config.Ledger.VulnDB,
+		NoUpstream: n.sources.upstream == nil,
+		Transport:  n.env.upstream,
+		Link:       n.membership.link,
+		Members:    &n.members,
+		Private:    n.privateModules,
+		IsPrivate:  n.isPrivate,
+		CheckSpace: n.checkDisk,
+		Alarm:      n.activity.Alarm,
+		Log:        n.log,
+	})
+	n.parts.start(context.Background(), feeds.Run)
+	return feeds, feeds.Metrics().Register(n.metrics)
 }
 
 func newBlocks(n *Node, recorder *admin.Recorder) *admin.Blocks {

@@ -73,6 +73,11 @@ func openStore(n *Node) (*store.Store, error) {
 	return s, nil
 }
 
+// checkDisk returns an error if a file of need bytes should not be written outside the blob store.
+func (n *Node) checkDisk(need int64) error {
+	return cmp.Or(n.health.Err(), n.health.Hanging(), n.disk.Err(need))
+}
+
 func (n *Node) checkWritable() error {
 	return cmp.Or(n.health.Err(), n.health.Hanging(), n.storage.store.Err(), n.disk.Err(0))
 }

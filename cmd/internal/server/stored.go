@@ -112,8 +112,8 @@ func (s *storedNode) Query(r *http.Request, mv module.Version) (string, error) {
 }
 
 func (s *storedNode) advisoriesOf(r *http.Request, mv module.Version) (list []stored.Advisory) {
-	feeds := s.n.rules.recorder.Feeds
-	for _, a := range feeds.MatchAll(s.n.advisoryRightsOf(r), mv.Path, mv.Version) {
+	feeds := s.n.rules.feeds
+	for _, a := range feeds.MatchAll(feeds.RightsOf(s.n.modules.guard, r), mv.Path, mv.Version) {
 		list = append(list, stored.Advisory{Advisory: *a, Fixed: feeds.FixedIn(a.ID, mv.Path, mv.Version)})
 	}
 	return list

@@ -33,7 +33,7 @@ func openUsage(n *Node) *usageService {
 	u := &usageService{n: n}
 	u.monitor = usage.Open(usage.Config{
 		File:       filepath.Join(n.config.DataDir, "usage.json"),
-		CheckSpace: func(need int64) error { return cmp.Or(n.health.Err(), n.health.Hanging(), n.disk.Err(need)) },
+		CheckSpace: n.checkDisk,
 		Log:        n.log,
 		Take:       n.traffic.Take,
 		Free:       func() int64 { return int64(n.disk.Status().Free) },

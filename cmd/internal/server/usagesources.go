@@ -17,7 +17,7 @@ func (u *usageService) sources(ctx context.Context) []usage.Source {
 	n := u.n
 	all := u.moduleSources(ctx)
 
-	for _, f := range n.ledger.Feeds.Status() {
+	for _, f := range n.rules.feeds.Status() {
 		fault := faultIf(f.Error != "", "not refreshed")
 		s := usage.Source{Kind: "Advisory feed", Name: f.Source, Secret: true, Fault: fault, Checked: f.Checked}
 		if f.Checked.IsZero() {

@@ -31,7 +31,7 @@ func (s *Ledger) Affected(r api.Request, q api.LedgerQuery) (api.Affected, error
 	}
 
 	ctx, reader := r.Context(), r.Caller
-	rights := s.config.AdvisoryRights(func(path string) bool { return reader.Admin || reader.MayRead(path) })
+	rights := s.Feeds.Rights(func(path string) bool { return reader.Admin || reader.MayRead(path) })
 	feeds := s.Feeds.Status()
 	blocked, err := s.blockedVersions(ctx)
 	if err != nil {

@@ -14,6 +14,7 @@ import (
 
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/config"
+	"modmirror/cmd/internal/feature/advisories"
 	"modmirror/cmd/internal/feature/centre"
 	"modmirror/mirror"
 	"modmirror/mirror/artifact"
@@ -24,9 +25,10 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// LedgerConfig configures a [Ledger]. Only Recorder is required.
+// LedgerConfig configures a [Ledger]. Only Recorder and Feeds are required.
 type LedgerConfig struct {
 	*Recorder
+	Feeds *advisories.Feeds
 	// Mirror checks access to individual private versions. If it is nil, anyone who may read a
 	// module path sees all of its versions. Offline nodes must set it.
 	Mirror *mirror.Mirror

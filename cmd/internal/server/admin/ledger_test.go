@@ -10,6 +10,7 @@ import (
 	"net/http/httptest"
 	"net/netip"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -18,6 +19,7 @@ import (
 
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/config"
+	"modmirror/cmd/internal/feature/advisories"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth"
 	"modmirror/mirror/base/fairshare"
@@ -68,7 +70,14 @@ func open(t testing.TB, others ...peer.Member) (*Ledger, world) {
 		t.Fatal(err)
 	}
 	t.Cleanup(s.Close)
-	return NewLedger(LedgerConfig{Recorder: s}), w
+
+	feeds := advisories.Open(advisories.Config{
+		DataDir: t.TempDir(), Link: w, Members: w, Transport: w, IsPrivate: s.config.Private, Log: s.config.Log,
+	})
+	var running sync.WaitGroup
+	running.Go(func() { feeds.Run(t.Context()) })
+	t.Cleanup(running.Wait)
+	return NewLedger(LedgerConfig{Recorder: s, Feeds: feeds}), w
 }
 
 func request(token, query string) *http.Request {

@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"iter"
 	"net/http"
 	"sync"
 	"time"
@@ -23,11 +22,8 @@ import (
 	"modmirror/replicate/peer"
 )
 
-// Only nodes call these endpoints.
-var (
-	PeerLedger = api.Post[nodeQuery, nodeAnswer]("/v1/ledger", api.ClusterToken, maxMessage)
-	PeerFeed   = api.Get[api.Stream, api.Stream]("/v1/advisories", api.ClusterToken)
-)
+// PeerLedger is the endpoint at which other nodes query the ledger of this one.
+var PeerLedger = api.Post[nodeQuery, nodeAnswer]("/v1/ledger", api.ClusterToken, maxMessage)
 
 const (
 	nodeTimeout  = 8 * time.Second
@@ -267,36 +263,4 @@ func (s *Recorder) queryLocal(ctx context.Context, q nodeQuery) (answer nodeAnsw
 			fmt.Sprintf("its clock differs by %v, and so do the times of its rows", skew.Round(time.Minute)))
 	}
 	return answer, err
-}
-
-// feedCopies asks the other nodes in turn for their copies of an advisory feed, and yields the
-// response bodies. It implements [advisory.Config.Peers].
-func (s *Recorder) feedCopies(ctx context.Context, key, have string) iter.Seq[io.ReadCloser] {
-	return func(yield func(io.ReadCloser) bool) {
-		for _, m := range s.config.Members.Others() {
-			ctx, cancel := context.WithCancel(ctx)
-			timeout := time.AfterFunc(nodeTimeout, cancel)
-			body, err := s.send(ctx, m, peer.Request{Path: PeerFeed.Path + "?key=" + key + "&have=" + have})
-			timeout.Stop()
-			done := err == nil && !yield(body)
-			cancel()
-			if done {
-				return
-			}
-		}
-	}
-}
-
-// SendFeed sends this node's copy of an advisory feed to another node.
-func (s *Recorder) SendFeed(w http.ResponseWriter, r *http.Request) {
-	body, err := s.Feeds.Copy(r.FormValue("key"), r.FormValue("have"))
-	if err != nil {
-		cluster.SendError(w, err)
-		return
-	}
-	defer body.Close()
-	if _, err := io.Copy(w, body); err != nil {
-		// Abort the response, so that the peer cannot mistake a truncated feed for a whole one.
-		panic(http.ErrAbortHandler)
-	}
 }

@@ -45,7 +45,7 @@ func NewPolicies(raft *cluster.RaftLog, e *policy.Enforcer, g *guard.Guard, site
 		guard:    g,
 		site:     site,
 		raft:     raft,
-		feeds:    l.Feeds,
+		feeds:    l.Feeds.Feeds,
 		ledger:   l,
 	}
 }

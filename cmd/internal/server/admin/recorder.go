@@ -9,55 +9,36 @@ import (
 	"time"
 
 	"modmirror/cmd/internal/config"
+	"modmirror/cmd/internal/feature/advisories"
 	"modmirror/mirror/auth"
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/report/metric"
-	"modmirror/mirror/guard/advisory"
 	"modmirror/mirror/guard/ledger"
-	"modmirror/replicate/peer"
 )
 
 // RecorderConfig configures a [Recorder].
 type RecorderConfig struct {
 	config.Ledger
-	DataDir    string
-	Node       string // name of this node
-	NoUpstream bool
-	Offline    bool              // also record the requests that the node cannot answer
-	Transport  http.RoundTripper // for feeds and webhooks; nil means the default
-	Link       Link
-	Members    Members
-	Access     *auth.Access
-	Proxies    fairshare.Proxies
-	Log        *slog.Logger
+	DataDir   string
+	Node      string            // name of this node
+	Offline   bool              // also record the requests that the node cannot answer
+	Transport http.RoundTripper // for webhooks; nil means the default
+	Link      advisories.Link
+	Members   advisories.Members
+	Access    *auth.Access
+	Proxies   fairshare.Proxies
+	Log       *slog.Logger
 
 	Private func(modulePath string) bool
-	// AdvisoryRights returns the rights of a client that may read the given private modules, or none
-	// if mayRead is nil. If AdvisoryRights is nil, no advisory is hidden.
-	AdvisoryRights func(mayRead func(modulePath string) bool) advisory.Rights
 	// CheckSpace is called before writing to disk. If it returns an error, nothing is written.
 	CheckSpace func(need int64) error
-	Alarm      func(format string, args ...any)
 	// ToCentre, if set, is called to forward each refusal to the centre. It must not block.
 	ToCentre func(ledger.Refusal)
 }
 
-// Members lists the other nodes of the cluster.
-type Members interface {
-	Others() []peer.Member
-}
-
-// Link sends requests to the internal port of other nodes.
-type Link interface {
-	Do(context.Context, peer.Request) (*http.Response, error)
-}
-
-// Recorder maintains this node's ledger, which records which client downloaded which version. It
-// also keeps the advisory feeds up to date. Ledgers are not replicated through Raft, so [Ledger]
-// asks every node when it answers a query.
+// Recorder maintains this node's ledger, which records which client downloaded which version.
+// Ledgers are not replicated through Raft, so [Ledger] asks every node when it answers a query.
 type Recorder struct {
-	Feeds *advisory.Feeds
-
 	config RecorderConfig
 	ledger *ledger.Ledger // nil if the ledger is disabled
 	// wanted records the requests that an offline node could not serve. It is nil on other nodes,
@@ -72,12 +53,8 @@ type Recorder struct {
 
 const maxConcurrentQueries = 2
 
-// OpenRecorder opens the ledger and the advisory feeds, and starts their background work.
+// OpenRecorder opens the ledger, and starts its background work.
 func OpenRecorder(c RecorderConfig) (*Recorder, error) {
-	if c.AdvisoryRights == nil {
-		c.AdvisoryRights = func(func(string) bool) advisory.Rights { return advisory.Rights{} }
-	}
-
 	s := &Recorder{
 		config:     c,
 		clients:    newClientNames(c.Access, c.Proxies),
@@ -101,21 +78,8 @@ func OpenRecorder(c RecorderConfig) (*Recorder, error) {
 		})
 	}
 	s.wanted = openWanted(c)
-	s.Feeds = advisory.Open(advisory.Config{
-		Dir:        filepath.Join(c.DataDir, "advisories"),
-		VulnDB:     c.VulnDB,
-		NoUpstream: c.NoUpstream,
-		Transport:  c.Transport,
-		CheckSpace: c.CheckSpace,
-		Alarm:      c.Alarm,
-		Log:        c.Log,
-		Anonymous:  c.AdvisoryRights(nil),
-		Peers:      s.feedCopies,
-	})
-
 	ctx, stop := context.WithCancel(context.Background())
 	s.stop = stop
-	s.workers.Go(func() { s.Feeds.Run(ctx) })
 	s.workers.Go(func() { s.clients.run(ctx) })
 	for _, n := range s.notifiers {
 		s.workers.Go(func() { n.Run(ctx, c.Transport, c.Log) })
@@ -144,7 +108,7 @@ func (s *Recorder) Own() *ledger.Ledger { return s.ledger }
 // recorderStats holds the values that a Recorder exports as metrics.
 type recorderStats struct {
 	ledger.Stats
-	unsent, advisories, failingFeeds int64
+	unsent int64
 }
 
 func (s *Recorder) stats() (st recorderStats) {
@@ -155,17 +119,10 @@ func (s *Recorder) stats() (st recorderStats) {
 		st.unsent += n.Unsent()
 	}
 
-	for _, f := range s.Feeds.Status() {
-		st.advisories += int64(f.Advisories)
-		if f.Error != "" {
-			st.failingFeeds++
-		}
-	}
 	return st
 }
 
-// Metrics returns the metrics of the ledger and the advisory feeds. Anyone can read /metrics, so
-// the metrics must not reveal the sources of the feeds.
+// Metrics returns the metrics of the ledger.
 func (s *Recorder) Metrics() *metric.Set {
 	set := new(metric.Set)
 	stats := metric.OnScrape(set, func() (recorderStats, bool) { return s.stats(), true })
@@ -181,9 +138,5 @@ func (s *Recorder) Metrics() *metric.Set {
 	stats.Counter("modmirror_ledger_unsent_total", "Refusals that did not reach a receiver of --refusals-to.",
 		func(st recorderStats) float64 { return float64(st.unsent) })
 
-	stats.Gauge("modmirror_advisory_entries", "Advisories in the feeds that are in force.",
-		func(st recorderStats) float64 { return float64(st.advisories) })
-	stats.Gauge("modmirror_advisory_failing_feeds", "Advisory feeds whose last refresh failed.",
-		func(st recorderStats) float64 { return float64(st.failingFeeds) })
 	return set
 }
