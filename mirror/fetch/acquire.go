@@ -27,7 +27,7 @@ func (f *Fetcher) Acquire(ctx context.Context, mv module.Version, k artifact.Kin
 
 	// Do not rely on the caller to leave out private modules. The followed mirror, or a peer that
 	// runs an older release, may treat them as public.
-	if f.config.Sums == nil && f.config.Private.IsServed(mv.Path) {
+	if f.gate.ComputesSums() && f.config.Private.IsServed(mv.Path) {
 		return fmt.Errorf("%s is private, and fetched when a client requests it: %w", mv, artifact.ErrPolicy)
 	}
 

@@ -68,7 +68,6 @@ const maxInspections = 4
 
 // Config configures a Fetcher. A field is required unless its comment says that it may be nil.
 type Config struct {
-	SiteConfig
 	Index     resolve.Index
 	Changes   upkeep.Catalog // signals commits; may be nil
 	Store     *store.Store
@@ -86,6 +85,12 @@ type Config struct {
 	AcquireLimit int64        // rate limit of Acquire in bytes/s; 0, or at least MinAcquireLimit
 	PassThrough  bool         // without a quorum, serve verified public artifacts uncommitted
 	Starved      func() error // returns an error while this node cannot receive commits
+
+	// NoOtherCopies is true if only the upstream has the blobs that are missing from this disk. A
+	// request then asks neither a peer nor the bucket.
+	NoOtherCopies bool
+	// Pin keeps the zip of mv from being evicted until unpin is called. It may be nil.
+	Pin func(mv module.Version) (unpin func())
 
 	// Brake stops prefetch while the upstream limits the rate of requests. It may be nil.
 	Brake *retry.Brake

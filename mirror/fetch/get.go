@@ -89,9 +89,8 @@ func (f *Fetcher) Lookup(ctx context.Context, req artifact.Request) (artifact.Ma
 // [Fetcher.Lookup]. The id identifies the request in the log.
 func (f *Fetcher) Get(ctx context.Context, req artifact.Request, man artifact.Manifest, id string) (Artifact, error) {
 	mv, k := req.Module, req.Kind
-	if k == artifact.Zip {
-		// Keep an edge's cache from evicting the zip before we have opened it.
-		defer f.config.EdgeCache.Pin(mv)()
+	if k == artifact.Zip && f.config.Pin != nil {
+		defer f.config.Pin(mv)() // prevent eviction until the zip is open
 	}
 
 	a, openErr := f.openPublished(ctx, man, k)
@@ -183,7 +182,7 @@ func (f *Fetcher) Record(ctx context.Context, mv module.Version, cachedOnly bool
 // k. However, the first fetch of a private version stores all three artifacts at once, and is
 // treated as a zip fetch for deduplication, timeouts and concurrency limits.
 func (f *Fetcher) kindToFetch(current artifact.Manifest, k artifact.Kind) artifact.Kind {
-	if current.Record.IsZero() && f.config.Sums == nil && f.config.Private.IsServed(current.Module.Path) {
+	if current.Record.IsZero() && f.gate.ComputesSums() && f.config.Private.IsServed(current.Module.Path) {
 		return artifact.Zip
 	}
 	return k
@@ -291,7 +290,7 @@ func (f *Fetcher) ingest(ctx context.Context, mv module.Version, k artifact.Kind
 	}
 
 	return f.ifAllowed(ctx, mv, k, func(current artifact.Manifest) (fetchResult, error) {
-		man, b, err := f.ingestOrReplace(ctx, current, k, id, pace)
+		man, b, err := f.gate.Ingest(ctx, current, k, id, pace)
 		if errors.Is(err, artifact.ErrConflict) && current.Record.IsZero() && f.config.Private.IsServed(mv.Path) {
 			return f.awaitCommit(ctx, mv, k) // a peer committed first, so its artifact is served
 		}

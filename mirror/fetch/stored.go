@@ -7,6 +7,8 @@ import (
 	"io/fs"
 	"os"
 
+	"golang.org/x/mod/module"
+
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/flight"
 	"modmirror/mirror/base/retry"
@@ -28,8 +30,7 @@ func (f *Fetcher) openPublished(ctx context.Context, man artifact.Manifest, k ar
 		return a, nil
 	}
 
-	isEdge := f.config.EdgeCache != nil // an edge gets missing blobs only from its upstream
-	if !f.config.Puller.HasSources() || isEdge {
+	if f.config.NoOtherCopies || !f.config.Puller.HasSources() {
 		return a, err
 	}
 	return f.fetchFromPeer(ctx, man, k, err)
@@ -88,6 +89,22 @@ func (f *Fetcher) fetchFromPeer(ctx context.Context, man artifact.Manifest, k ar
 	f.config.Log.Info("no other node has the bytes that are missing here",
 		"module", man.Module.Path, "version", man.Module.Version, "kind", k, "digest", man.Ref(k).Digest, "err", err)
 	return Artifact{}, retry.Either(fmt.Errorf("%w; other nodes: %v", openErr, err), err)
+}
+
+// Cached returns the subset of the given versions that can be served without the upstream. With
+// [Config.NoOtherCopies], a manifest is not enough, because it remains after the zip is evicted.
+func (f *Fetcher) Cached(ctx context.Context, path string, held []string) (cached []string) {
+	if !f.config.NoOtherCopies {
+		return held
+	}
+
+	for _, v := range held {
+		man, err := f.catalog.Manifest(ctx, module.Version{Path: path, Version: v})
+		if err == nil && f.config.Store.Has(man.Zip) {
+			cached = append(cached, v)
+		}
+	}
+	return cached
 }
 
 // OpenZip opens the zip of a stored version. The file is nil if the zip had to be fetched and this

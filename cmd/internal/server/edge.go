@@ -60,7 +60,8 @@ func openEdgeParts(n *Node, e *edge.Edge) (p roleParts, _ error) {
 	p.access, p.findings = e.Access(n.rules.access), e.Findings()
 	p.requiresLogin, p.refusalLink = e.RequiresLogin, e.RefusalLink
 
-	p.site.Sums, p.sumDB = e.Link.Sums, e.SumDB
+	p.privateSums, p.sumDB = e.Link.Sums, e.SumDB
+	p.noZipProbe = true // the centre answers the lookups of records too
 	p.sourceHealth = func(match string, own retry.Health) retry.Health { return own.And(e.Link.SourceHealth(match)) }
 	p.upstreamStates = func() []sourceState {
 		state, contact := e.Source()
@@ -82,7 +83,8 @@ func openEdgeParts(n *Node, e *edge.Edge) (p roleParts, _ error) {
 
 // useEdgeCache keeps the disk within --cache-size.
 func useEdgeCache(n *Node, e *edge.Edge, p *roleParts) {
-	p.site.EdgeCache, p.site.ForgetZip = e.Cache, n.rules.centreRules.ForgetZip
+	p.limitDownloads, p.pinZip = e.Cache.Upstream, e.Cache.Pin
+	p.forgetZip, p.noOtherCopies = n.rules.centreRules.ForgetZip, true
 	p.checkSpace = func(need int64) error { return cmp.Or(e.Cache.Err(), n.disk.Err(need)) }
 	p.requested = e.Cache.Requested
 	p.trashKeep = 0

@@ -12,10 +12,10 @@ import (
 	"modmirror/mirror/auth"
 	"modmirror/mirror/base/report/metric"
 	"modmirror/mirror/base/retry"
-	"modmirror/mirror/fetch"
 	"modmirror/mirror/guard"
 	"modmirror/mirror/guard/ledger"
 	"modmirror/mirror/remote/records"
+	"modmirror/mirror/store/gate"
 	"modmirror/mirror/store/repack"
 	"modmirror/mirror/store/upkeep"
 	"modmirror/mirror/upstream"
@@ -50,8 +50,9 @@ type roleParts struct {
 	refusalLink   func(*http.Request, module.Version) string
 
 	// The sources.
-	site  fetch.SiteConfig
-	sumDB mirror.OwnSumDB // the private checksum database that the node serves
+	privateSums gate.Sums // nil if the node computes them
+	noZipProbe  bool
+	sumDB       mirror.OwnSumDB // the private checksum database that the node serves
 	// sourceHealth completes this node's own view of a source.
 	sourceHealth   func(match string, own retry.Health) retry.Health
 	upstreamStates func() []sourceState
@@ -63,6 +64,12 @@ type roleParts struct {
 	requested  func(module.Version) // notes the use of a zip, for its eviction
 	trashKeep  time.Duration
 	repacked   repack.Settings
+	// These let a cache evict zips at any time, and get them from the upstream again. See gate.Config
+	// and fetch.Config.
+	limitDownloads func(gate.Upstream) gate.Upstream
+	pinZip         func(module.Version) (unpin func())
+	forgetZip      func(context.Context, module.Version) error
+	noOtherCopies  bool
 	// origin names the place that has the zips which this disk need not hold, and placement says
 	// which those are. Both are zero if the disk holds all.
 	origin    string
@@ -120,6 +127,8 @@ func memberParts(n *Node) roleParts {
 		requested:  n.markRequested,
 		trashKeep:  n.config.Garbage.TrashKeep,
 		repacked:   repackSettings(n),
+
+		limitDownloads: func(up gate.Upstream) gate.Upstream { return up },
 
 		start:         func(context.Context) error { return nil },
 		routes:        func(table []Route) []Route { return table },

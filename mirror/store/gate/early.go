@@ -63,9 +63,7 @@ func (g *Gate) newEarlyFetch(ctx context.Context, mv module.Version, k artifact.
 	switch {
 	case k != artifact.Zip:
 		e.start()
-	case g.config.Sums == nil:
-		// Probe the upstream only if it is not a centre (the company's main mirror). A centre
-		// answers the record lookup itself, so a probe would only make it send the zip twice.
+	case !g.config.NoZipProbe:
 		e.probeTimer = time.AfterFunc(SlowRecord, e.start)
 	}
 	return e

@@ -101,15 +101,17 @@ type Config struct {
 	// If Prover is nil, Admit accepts blobs only for versions that are already in the catalog.
 	Prover Prover
 
-	// Private lists the private modules. For the private modules that the mirror serves, the gate
-	// computes the checksums itself. If Private is nil, all modules are public.
+	// Private lists the private modules. If it is nil, all modules are public.
 	Private *private.List
-	// Sums is set if the upstream is a centre, that is, the company's main mirror. The checksums of
-	// private versions then come from the centre instead of being computed here; see signed.go.
+	// Sums is the source of the checksums of private versions; see signed.go. If it is nil, the gate
+	// computes them.
 	Sums Sums
-	// Replaces is true if the caller handles zips that the upstream has repacked since they were
-	// published. Ingest then returns [ErrOtherBytes] instead of reporting a verification failure.
-	Replaces bool
+	// NoZipProbe is true if the upstream answers the lookups of records too. Probing it for a zip
+	// during a slow lookup would only make it send the zip twice; see [SlowRecord].
+	NoZipProbe bool
+	// ForgetZip removes the zip from a version's manifest, so that Ingest can publish a zip that the
+	// upstream has packed differently since. If it is nil, such a zip fails verification.
+	ForgetZip func(context.Context, module.Version) error
 
 	// CheckSpace returns [artifact.ErrNoSpace] if the given number of bytes would not fit on the
 	// disk. An argument of 0 asks whether the disk is full. It must not block on disk I/O.

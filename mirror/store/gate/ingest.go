@@ -18,17 +18,17 @@ import (
 // (5) spread it, that is, copy it to peers, and (6) publish the manifest. The package comment
 // explains what a crash leaves behind at each step.
 
-// ErrOtherBytes means that a zip has the right go.sum hash, but is not byte for byte the zip that
-// was published. See [Config.Replaces].
-var ErrOtherBytes = fmt.Errorf("the zip is packed differently now: %w", artifact.ErrVerification)
+// errOtherBytes means that a zip has the right go.sum hash, but is not byte for byte the zip that
+// was published. See [Config.ForgetZip].
+var errOtherBytes = fmt.Errorf("the zip is packed differently now: %w", artifact.ErrVerification)
 
 // Ingest fetches, verifies and publishes the artifact of kind k. It takes the version's current
 // manifest, a request ID, and an optional rate limit. It returns the new manifest, and the
 // artifact's contents if they are in memory. Its errors do not name the artifact.
 //
-// If the current manifest already lists the artifact, the upstream must deliver the same bytes. For
-// a new private version, all three artifacts are fetched regardless of k. If the source has no
-// .info file for it, the manifest is published without one.
+// If the current manifest already lists the artifact, the upstream must deliver the same bytes,
+// unless [Config.ForgetZip] is set. For a new private version, all three artifacts are fetched
+// regardless of k. If the source has no .info file for it, the manifest is published without one.
 func (g *Gate) Ingest(ctx context.Context, current artifact.Manifest, k artifact.Kind, requestID string,
 	pace Pacer) (artifact.Manifest, []byte, error) {
 	if err := cmp.Or(g.config.Store.Err(), g.config.CheckSpace(0)); err != nil {
@@ -36,7 +36,7 @@ func (g *Gate) Ingest(ctx context.Context, current artifact.Manifest, k artifact
 	}
 
 	mv := current.Module
-	if current.Record.IsZero() && g.isPrivate(mv.Path) && g.config.Sums != nil {
+	if current.Record.IsZero() && g.isPrivate(mv.Path) && !g.ComputesSums() {
 		return g.ingestSigned(ctx, mv, k, requestID, pace)
 	}
 	if current.Record.IsZero() && g.isPrivate(mv.Path) {
@@ -53,7 +53,13 @@ func (g *Gate) Ingest(ctx context.Context, current artifact.Manifest, k artifact
 	}
 	defer in.endSpread()
 	defer in.unreserve()
-	if err := in.fetchWithRecord(ctx, current); err != nil {
+
+	err := in.fetchWithRecord(ctx, current)
+	if errors.Is(err, errOtherBytes) {
+		in.endSpread()
+		return g.replaceZip(ctx, current, requestID, pace)
+	}
+	if err != nil {
 		return current, nil, err
 	}
 
@@ -83,6 +89,17 @@ func (g *Gate) Ingest(ctx context.Context, current artifact.Manifest, k artifact
 	}
 	in.reportStored()
 	return published, in.data, nil
+}
+
+// replaceZip ingests a zip in place of the published one, which this node has evicted. The upstream
+// can have different bytes with the same sum, for example after a restore.
+func (g *Gate) replaceZip(ctx context.Context, current artifact.Manifest, requestID string,
+	pace Pacer) (artifact.Manifest, []byte, error) {
+	if err := g.config.ForgetZip(ctx, current.Module); err != nil {
+		return current, nil, err
+	}
+	current.Zip = artifact.Ref{}
+	return g.Ingest(ctx, current, artifact.Zip, requestID, pace)
 }
 
 // fetchWithRecord takes an artifact from the upstream through steps 1 to 4.

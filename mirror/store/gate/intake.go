@@ -150,8 +150,8 @@ func (in *intake) verify(ctx context.Context, d *store.Draft, source string) err
 
 	err := in.check(ctx, d)
 	if err == nil && !in.want.IsZero() && in.want != in.refOf(d) {
-		if in.kind == artifact.Zip && in.gate.config.Replaces {
-			return ErrOtherBytes
+		if in.kind == artifact.Zip && in.gate.config.ForgetZip != nil {
+			return errOtherBytes
 		}
 		err = fmt.Errorf("the upstream now has other bytes than those that were published, %v, not %v; a published version never changes: %w",
 			in.refOf(d), in.want, artifact.ErrVerification)

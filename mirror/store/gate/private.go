@@ -29,6 +29,10 @@ func (g *Gate) isPrivate(modulePath string) bool {
 	return g.config.Private.IsServed(modulePath)
 }
 
+// ComputesSums reports whether the gate computes the checksums of a new private version. It then
+// needs all three artifacts at once. Otherwise [Config.Sums] provides the checksums.
+func (g *Gate) ComputesSums() bool { return g.config.Sums == nil }
+
 var errEntryChanged = fmt.Errorf("the module's private entry changed during the fetch; try again: %w",
 	artifact.ErrUnavailable)
 

@@ -1,0 +1,32 @@
+package upkeep
+
+import (
+	"context"
+	"io"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/store/gate"
+)
+
+// Upstream wraps up, so that each download of a zip reserves its space in the cache first.
+func (c *EdgeCache) Upstream(up gate.Upstream) gate.Upstream {
+	return edgeUpstream{Upstream: up, cache: c}
+}
+
+// edgeUpstream is an upstream whose zip downloads stay within the size limit of an edge's cache.
+type edgeUpstream struct {
+	gate.Upstream
+	cache *EdgeCache
+}
+
+func (u edgeUpstream) Fetch(ctx context.Context, m module.Version, k artifact.Kind,
+	accept func(body io.Reader, size int64, source string) error) error {
+	if k != artifact.Zip {
+		return u.Upstream.Fetch(ctx, m, k, accept)
+	}
+	return u.Upstream.Fetch(ctx, m, k, func(body io.Reader, size int64, source string) error {
+		return u.cache.Download(ctx, body, size, func(body io.Reader) error { return accept(body, size, source) })
+	})
+}
