@@ -60,6 +60,8 @@ func openEdgeParts(n *Node, e *edge.Edge) (p roleParts, _ error) {
 	p.access, p.findings = e.Access(n.rules.access), e.Findings()
 	p.requiresLogin, p.refusalLink = e.RequiresLogin, e.RefusalLink
 
+	p.takesUploads = nil         // uploaded modules come from the centre like any others
+	p.extraWait = n.retry.Window // the centre may be waiting for its quorum
 	p.privateSums, p.sumDB = e.Link.Sums, e.SumDB
 	p.noZipProbe = true // the centre answers the lookups of records too
 	p.sourceHealth = func(match string, own retry.Health) retry.Health { return own.And(e.Link.SourceHealth(match)) }

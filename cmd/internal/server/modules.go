@@ -156,13 +156,14 @@ func newResolver(n *Node, index resolve.Index, upstream resolve.Upstream, blocka
 		Private:  n.privateModules,
 		Flights:  n.modules.flights,
 		Retry:    n.clientRetry(),
-		IsEdge:   !n.role.isPrimary,
 		Health:   n.sourceHealth,
 		Sync:     n.syncUploads,
 		OpenZip: func(ctx context.Context, man artifact.Manifest) (*os.File, error) {
 			return n.modules.fetcher.OpenZip(ctx, man)
 		},
 		SumDBIsReadOnly: blockage.SumDBIsReadOnly,
+		ExtraWait:       n.role.extraWait,
+		TakesUploads:    n.role.takesUploads,
 		Events:          n.modules.events,
 		Log:             n.log,
 		Metrics:         n.metrics,

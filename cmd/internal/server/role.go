@@ -50,9 +50,11 @@ type roleParts struct {
 	refusalLink   func(*http.Request, module.Version) string
 
 	// The sources.
-	privateSums gate.Sums // nil if the node computes them
-	noZipProbe  bool
-	sumDB       mirror.OwnSumDB // the private checksum database that the node serves
+	takesUploads func(path string) bool // nil if every module has an upstream
+	extraWait    time.Duration          // for a slow upstream
+	privateSums  gate.Sums              // nil if the node computes them
+	noZipProbe   bool
+	sumDB        mirror.OwnSumDB // the private checksum database that the node serves
 	// sourceHealth completes this node's own view of a source.
 	sourceHealth   func(match string, own retry.Health) retry.Health
 	upstreamStates func() []sourceState
@@ -119,6 +121,7 @@ func memberParts(n *Node) roleParts {
 		requiresLogin: func() bool { return false },
 		refusalLink:   refusalLink,
 
+		takesUploads:   n.privateModules.IsFromUploads,
 		sumDB:          n.ownSumDB.db,
 		sourceHealth:   n.cluster.Owners.SourceHealth,
 		upstreamStates: n.upstreamStates,

@@ -167,7 +167,7 @@ func (p *Parts) buildResolverAndGuard(blockage *offer.Blockage) {
 	p.Resolver = resolve.New(resolve.Config{
 		Settings: c.Settings, Index: c.Index, Upstream: c.Upstream, Peers: c.Peers, Private: c.Private,
 		Flights: p.Flights, Retry: c.Retry, Health: c.Health, SumDBIsReadOnly: blockage.SumDBIsReadOnly,
-		Events: p.Events, Log: c.Log, Metrics: c.Metrics,
+		TakesUploads: c.Private.IsFromUploads, Events: p.Events, Log: c.Log, Metrics: c.Metrics,
 		OpenZip: func(ctx context.Context, man artifact.Manifest) (*os.File, error) {
 			return p.Fetcher.OpenZip(ctx, man)
 		},

@@ -173,9 +173,7 @@ func (r *Resolver) keepsWaiting(ctx context.Context, path string, waited time.Du
 		return false
 	}
 
-	if r.config.IsEdge {
-		limit += r.config.Retry.Window // the centre may be waiting for its quorum
-	}
+	limit += r.config.ExtraWait
 
 	// A stall may be that of another module, so a slow source still gets time for its round trips.
 	if health.State == retry.Up && waited < r.config.StaleWait+6*health.Latency {

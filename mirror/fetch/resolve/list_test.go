@@ -146,7 +146,7 @@ func TestListStale(t *testing.T) {
 func TestModuleThatNeverWorkedShortensNoOtherWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t, &lister{}, newMemIndex(), func(c *resolve.Config) {
-			c.IsEdge, c.Retry.Window = true, 30*time.Second
+			c.ExtraWait, c.Retry.Window = 30*time.Second, 30*time.Second
 		})
 		b.set("v1.0.0\n", "", nil, 0)
 		b.want(listOf, 200, "v1.0.0\n")

@@ -77,7 +77,12 @@ type Config struct {
 	Shadowed *shadow.Finder // finds stored public versions of private paths; may be nil
 	Flights  *flight.Group
 	Retry    retry.Loop // used only with [retry.Briefly]; longer retries are up to the caller
-	IsEdge   bool       // the upstream is a centre
+
+	// ExtraWait is how much longer a slow upstream may take before it counts as stalled.
+	ExtraWait time.Duration
+	// TakesUploads reports whether a module's versions are uploaded to this cluster, so that it has
+	// no upstream. If it is nil, all modules have one.
+	TakesUploads func(path string) bool
 
 	// Health returns the health of a module's source; see [retry.Host.Health]. It must not block.
 	// If it is nil, all sources count as up.

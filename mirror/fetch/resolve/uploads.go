@@ -13,10 +13,9 @@ import (
 // An uploaded module has no upstream: the catalog is its source. Its answers are never cached, so a
 // node offers a version as soon as it has applied the commit.
 
-// TakesUploads reports whether a module's versions are uploaded to this cluster. An edge fetches
-// them from its centre like any others.
+// TakesUploads reports whether a module's versions are uploaded to this cluster.
 func (r *Resolver) TakesUploads(path string) bool {
-	return !r.config.IsEdge && r.config.Private.IsFromUploads(path)
+	return r.config.TakesUploads != nil && r.config.TakesUploads(path)
 }
 
 // fromUploads answers a list or @latest request.
