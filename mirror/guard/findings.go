@@ -72,9 +72,6 @@ type Centre interface {
 	// Findings returns the findings about a module, or nil. An error means that this node cannot
 	// enforce the rules of the centre.
 	Findings(path string) (*Findings, error)
-	// IsSource reports whether the centre is also the [Source]. That is the case on an edge, a
-	// cache that gets all its modules from the centre.
-	IsSource() bool
 	// Briefs reports whether this node fetches its modules from the centre, and the centre's
 	// release is new enough to send [Findings].
 	Briefs() bool
@@ -83,11 +80,8 @@ type Centre interface {
 // ByCentre is recorded as the author of rules and removals that a site received from its centre.
 const ByCentre = "the centre"
 
-// isEdge reports whether this node fetches from a centre that has applied the rules already.
-func (g *Guard) isEdge() bool { return g.config.Centre != nil && g.config.Centre.IsSource() }
-
 // IsFilteredByCentre reports whether this node gets its lists and @latest from its centre.
-func (m Module) IsFilteredByCentre() bool { return m.guard.isEdge() }
+func (m Module) IsFilteredByCentre() bool { return m.guard.config.SourceAppliesRules }
 
 // findings returns the [Findings] that the centre has sent for the module, or the zero value if
 // there are none.

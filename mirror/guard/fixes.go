@@ -161,7 +161,7 @@ func (s *fixSearch) findRemotely(ctx context.Context, known []string, stored boo
 		s.outageErr = err
 	}
 
-	if stored && s.guard.isEdge() {
+	if stored && config.SourceAppliesRules {
 		return s.askCentre(tags)
 	}
 	return s.find(ctx, sortUnique(slices.Concat(known, tags)))
@@ -246,7 +246,7 @@ func (s *fixSearch) isAllowed(ctx context.Context, version string) (bool, error)
 
 	// An offline node or an edge cannot look up the age of a version. Such a node accepts the fix
 	// only if the zip is stored, since a zip is stored only once the version is old enough.
-	if config.Source == nil || s.guard.isEdge() {
+	if config.Source == nil || config.SourceAppliesRules {
 		man, err := config.Catalog.Manifest(ctx, s.At(version))
 		if !man.Zip.IsZero() {
 			s.survey.noteFix(version, nil)

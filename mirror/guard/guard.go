@@ -97,6 +97,9 @@ type Config struct {
 	// Centre is the mirror from which this node takes its rules, or nil if there is none. If it is
 	// set, Policy must be set too.
 	Centre Centre
+	// SourceAppliesRules is true if the Centre is also the Source, and so has applied the rules to
+	// the lists and files that it sends.
+	SourceAppliesRules bool
 	// Differences is set on a site that gets private versions from another mirror.
 	Differences Differences
 	Catalog     Catalog

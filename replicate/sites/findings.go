@@ -29,9 +29,6 @@ type bundleFindings struct {
 // already signals that.
 func (b bundleFindings) Epoch() uint64 { return 0 }
 
-// IsSource returns false, because the site does not fetch modules from the centre.
-func (b bundleFindings) IsSource() bool { return false }
-
 // Briefs returns false, because the site has no connection over which the centre could send
 // [guard.Findings]. They arrive in bundles instead.
 func (b bundleFindings) Briefs() bool { return false }

@@ -58,6 +58,7 @@ func openEdgeParts(n *Node, e *edge.Edge) (p roleParts, _ error) {
 
 	p = memberParts(n)
 	p.access, p.findings = e.Access(n.rules.access), e.Findings()
+	p.sourceAppliesRules = true
 	p.requiresLogin, p.refusalLink = e.RequiresLogin, e.RefusalLink
 
 	p.takesUploads = nil         // uploaded modules come from the centre like any others

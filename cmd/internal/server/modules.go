@@ -194,7 +194,7 @@ func newGuard(n *Node) *guard.Guard {
 		c.Blocks = n.rules.centreRules.Blocks(newCurrentBlocks(n.rules.blocks.ForGuard(), histories))
 		c.Policy = n.rules.enforcer
 		c.Licences = n.modules.licences
-		c.Centre = n.role.findings
+		c.Centre, c.SourceAppliesRules = n.role.findings, n.role.sourceAppliesRules
 		c.Shadowed = n.rules.blocks.Shadowed
 	}
 	if n.role.records != nil {

@@ -48,6 +48,8 @@ type roleParts struct {
 	findings      guard.Centre
 	requiresLogin func() bool // in addition to --require-login
 	refusalLink   func(*http.Request, module.Version) string
+	// sourceAppliesRules is true if the upstream has applied the rules to its responses.
+	sourceAppliesRules bool
 
 	// The sources.
 	takesUploads func(path string) bool // nil if every module has an upstream

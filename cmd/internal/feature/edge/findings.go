@@ -23,9 +23,8 @@ type centreFindings struct {
 	centreRules *sites.Site
 }
 
-func (c centreFindings) Epoch() uint64  { return c.link.FindingsEpoch() }
-func (c centreFindings) IsSource() bool { return true }
-func (c centreFindings) Briefs() bool   { return c.link.IsBriefed() }
+func (c centreFindings) Epoch() uint64 { return c.link.FindingsEpoch() }
+func (c centreFindings) Briefs() bool  { return c.link.IsBriefed() }
 
 func (c centreFindings) Findings(path string) (*guard.Findings, error) {
 	return c.link.Findings(path), c.centreRules.CheckProtocol()
