@@ -90,7 +90,7 @@ var accessCases = []accessCase{
 		page: "200", review: "200", feed: "listed", inventory: "listed"},
 	{name: "adopted, and no permission for the alias", path: accessAcme + "/taken", alias: accessSecret,
 		zip: "403 alias login unlogged", lookup: "403 alias login unlogged", proof: "403 alias login unlogged",
-		page: "403 alias", review: "403 alias", feed: "listed", inventory: "hidden"},
+		page: "403 alias", review: "403 alias", feed: "hidden", inventory: "hidden"},
 
 	// The order of the checks. The routes that may fetch must refuse before the fetch, and learn the
 	// alias only from it. The other routes check the alias first.

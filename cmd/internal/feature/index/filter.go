@@ -56,7 +56,7 @@ func (x filteredFeed) Changes(ctx context.Context, from int64) iter.Seq2[artifac
 func (x filteredFeed) filterChange(ctx context.Context, change *artifact.Change) (visible bool, err error) {
 	man := &change.Manifest
 	var alias guard.Alias
-	if man.Record.IsOwn() {
+	if x.private.IsPrivate(man.Module.Path) {
 		alias, err = x.guard.AliasOf(ctx, man.Module)
 		if err != nil {
 			return false, err
