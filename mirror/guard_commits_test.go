@@ -223,6 +223,29 @@ func TestRightToTheRepositoryReallyRead(t *testing.T) {
 	}
 }
 
+// A refusal shows that a version exists, and names another. A client that may not list the
+// repository's versions gets the same response as for an allowed version.
+func TestRefusalHidesVersionsOfAnotherRepository(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		entries, err := private.New(
+			private.Entry{Match: "example.com/plans", Served: true, Anyone: true, Kind: private.FromGit},
+			private.Entry{Match: "example.com/team", Served: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		g := newRuled(t, func(c *setup) { c.Private, c.Access = entries, doors{} })
+		moved := plans + "-- .info --\n" + `{"Version":"v1.0.0","Origin":{"ReadAs":"example.com/team/x"}}`
+		g.up.Add(moved)
+		g.up.Add(strings.ReplaceAll(moved, "v1.0.0", "v1.1.0"))
+		g.apply("rules: [{deny: example.com/plans, versions: v1.1.0}]")
+
+		for _, file := range []string{"v1.1.0.zip", "v1.1.0.info"} {
+			g.want("/example.com/plans/@v/"+file, 401, "leads to another repository")
+			g.want("/example.com/plans/@v/"+file, 403, "newest allowed version: v1.0.0", as("acme"))
+		}
+	})
+}
+
 // The removal of a version also applies under the name of the repository that it was read from.
 func TestRemovalHoldsForTheRepositoryReallyRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -183,7 +183,7 @@ func (m *Mirror) openOnce(ctx context.Context, rd *reader, req artifact.Request)
 	if err == nil && req.Kind == artifact.Zip && !rd.fromWebPage {
 		m.config.Requested(req.Module)
 	}
-	return c, m.yieldToParent(ctx, rd, req, m.checkAbsence(ctx, rd, req, err))
+	return c, m.yieldToParent(ctx, rd, req, m.hideVersions(ctx, rd, req, err))
 }
 
 // openVersions returns a list, @latest or the info of a query.

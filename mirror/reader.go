@@ -3,6 +3,7 @@ package mirror
 import (
 	"cmp"
 	"context"
+	"errors"
 	"net/http"
 
 	"golang.org/x/mod/module"
@@ -140,17 +141,28 @@ func (m *Mirror) isListFromProxy(req artifact.Request) bool {
 	return req.Op == artifact.OpList && !m.config.Private.IsFromGit(req.Module.Path)
 }
 
-// checkAbsence keeps a "not found" error from revealing which versions exist in a repository that
-// the client may not read. If err would do so, it returns the refusal that the client would get for
-// an existing version. Otherwise it returns err.
-func (m *Mirror) checkAbsence(ctx context.Context, rd *reader, req artifact.Request, err error) error {
-	if err == nil || rd.audience == guard.Public || !artifact.IsAbsentElsewhere(err) {
+// hideVersions keeps a "not found" error or a refusal from revealing which versions exist in a
+// repository that the client may not read. If err would do so, it returns the error that the client
+// would get for an allowed version. Otherwise it returns err.
+func (m *Mirror) hideVersions(ctx context.Context, rd *reader, req artifact.Request, err error) error {
+	if err == nil || rd.audience == guard.Public {
 		return err
 	}
 
 	// The request failed, so there is no response body from which to read the repository's path.
 	// Treat the request as a list request, for which answerAlias finds the repository from @latest.
 	req.Op = artifact.OpList
-	_, accessErr := m.answerAlias(ctx, rd, req, nil)
-	return cmp.Or(accessErr, err)
+	switch {
+	case artifact.IsAbsentElsewhere(err):
+		_, accessErr := m.answerAlias(ctx, rd, req, nil)
+		return cmp.Or(accessErr, err)
+	case guard.IsRefusal(err):
+		// A refusal must not turn into a long wait and a 503 while the source is down.
+		ctx, cancel := context.WithTimeout(ctx, m.config.Filter.LookupWait())
+		defer cancel()
+		if _, accessErr := m.answerAlias(ctx, rd, req, nil); errors.As(accessErr, new(*guard.AccessError)) {
+			return accessErr
+		}
+	}
+	return err
 }

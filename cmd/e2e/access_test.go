@@ -93,7 +93,8 @@ var accessCases = []accessCase{
 		page: "403 alias", review: "403 alias", feed: "hidden", inventory: "hidden"},
 
 	// The order of the checks. The routes that may fetch must refuse before the fetch, and learn the
-	// alias only from it. The other routes check the alias first.
+	// alias only from it. The other routes check the alias first. A download from git, whose list
+	// needs the permission too, hides the refusal; see TestRefusalHidesVersionsOfAnotherRepository.
 	{name: "denied, and no permission for the alias", path: accessTeam + "/banned/left", alias: accessSecret,
 		zip: "403 denied login", lookup: "403 alias login unlogged", proof: "403 alias login unlogged",
 		page: "403 alias", review: "403 alias", feed: "hidden", inventory: "hidden"},
