@@ -1,7 +1,8 @@
 // Package guard decides whether a client may access a module version. All routes, web pages and
 // commands go through it.
 //
-// A request passes these checks, in this order:
+// [Guard.Version] is the one call for a route that reads a stored version (version.go). A download
+// can learn some facts only from its fetch, so it passes the checks one by one, in this order:
 //
 //	Guard.MayRead     The client's credential gives access to the module path (rights.go).
 //	Module.Check      The version is not removed, blocked as malware or denied (module.go).
@@ -9,7 +10,8 @@
 //	                  fixable vulnerability (fixes.go). It must not be another name for the
 //	                  commit of a refused version (commit.go).
 //	Module.CheckZip   The policy allows the licence in the zip (licencerule.go).
-//	Guard.MayReadAs   The client has access to the repository from which a private version was read.
+//	Guard.VersionExceptPath
+//	                  The client has access to the repository from which a private version was read.
 //	Watch             The credential stays valid until the response is sent (watch.go).
 //
 // Promises:

@@ -63,12 +63,35 @@ func (g *Guard) AudienceOf(modulePath string) (Audience, error) {
 	return Readers, nil
 }
 
+// Client returns nil if a client has permission for a module path. Its errors are those of
+// [Guard.LoggedIn].
+type Client func(modulePath string) error
+
+// ClientOf returns the client that sent r.
+func (g *Guard) ClientOf(r *http.Request) Client {
+	return func(modulePath string) error { return g.LoggedIn(r, modulePath) }
+}
+
+// ClientWith returns a client that is already authenticated, and has the given permissions.
+func ClientWith(hasRight func(modulePath string) bool) Client {
+	return func(modulePath string) error {
+		if !hasRight(modulePath) {
+			return &AccessError{artifact.ErrPolicy}
+		}
+		return nil
+	}
+}
+
 // MayRead returns nil if the client that sent r may read a module path. Call it before using any
 // cache, catalog or source, so that the response does not reveal whether the module exists.
 func (g *Guard) MayRead(r *http.Request, modulePath string) (Audience, error) {
+	return g.mayRead(func(path string) error { return g.LoggedIn(r, path) }, modulePath)
+}
+
+func (g *Guard) mayRead(client Client, modulePath string) (Audience, error) {
 	audience, err := g.AudienceOf(modulePath)
 	if audience == Readers {
-		err = g.LoggedIn(r, modulePath)
+		err = client(modulePath)
 	}
 	return audience, err
 }
@@ -110,16 +133,20 @@ func (g *Guard) LoggedIn(r *http.Request, modulePath string) error {
 // configured as private. For a vanity import path, however, the client needs access only if the
 // alias is configured as private. The error does not reveal the alias.
 func (g *Guard) MayReadAs(r *http.Request, modulePath string, alias Alias) (needsLogin bool, err error) {
+	return g.mayReadAs(g.ClientOf(r), modulePath, alias)
+}
+
+func (g *Guard) mayReadAs(client Client, modulePath string, alias Alias) (needsLogin bool, err error) {
 	switch {
 	case alias.Path == "":
 		return false, nil
 	case g.config.Private.Of(alias.Path) != nil:
 		var audience Audience
-		audience, err = g.MayRead(r, alias.Path)
+		audience, err = g.mayRead(client, alias.Path)
 		needsLogin = audience == Readers
 	case !alias.vanity:
 		needsLogin = true
-		err = g.LoggedIn(r, alias.Path)
+		err = client(alias.Path)
 	}
 
 	switch {
@@ -146,16 +173,6 @@ func (g *Guard) Shows(ctx context.Context, mv module.Version, hasRight func(modu
 		return false
 	}
 
-	if alias.Path == "" {
-		return true
-	}
-	if g.config.Private.Of(alias.Path) == nil {
-		return alias.vanity || hasRight(alias.Path)
-	}
-
-	audience, err := g.AudienceOf(alias.Path)
-	if err != nil {
-		return false
-	}
-	return audience != Readers || hasRight(alias.Path)
+	_, err = g.mayReadAs(ClientWith(hasRight), mv.Path, alias)
+	return err == nil
 }
