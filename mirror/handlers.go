@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"io/fs"
 	"net/http"
 	"strings"
 
@@ -95,17 +96,16 @@ func Proofs[P any](m *Mirror, prove func(context.Context, module.Version) (P, er
 			return err
 		}
 
-		if err := m.mayRead(&w.reader, mv.Path); err != nil {
-			return err
-		}
-		if _, err := m.storedAlias(r.Context(), &w.reader, mv); err != nil {
-			return err
-		}
-		if err := m.guard.CheckShadowed(r.Context(), mv); err != nil {
+		v, err := m.guard.Version(r.Context(), m.guard.ClientOf(r), mv)
+		m.noteAccess(&w.reader, v.NeedsLogin, err)
+		if err != nil && !v.Unlisted {
 			return err
 		}
 		w.hidePath = false
 
+		if v.Unlisted { // this must be the response for a missing version
+			return fmt.Errorf("prove %s: %[1]s is not stored: %w", mv, fs.ErrNotExist)
+		}
 		proof, err := prove(r.Context(), mv)
 		if err != nil {
 			return fmt.Errorf("prove %s: %w", mv, err)

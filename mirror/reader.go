@@ -82,6 +82,17 @@ func (m *Mirror) watchCredential(rd *reader) {
 	}
 }
 
+// noteAccess records the result of an access check that may have included an alias.
+func (m *Mirror) noteAccess(rd *reader, needsLogin bool, err error) {
+	rd.dependsOnLogin = rd.dependsOnLogin || needsLogin
+	if _, isDenied := errors.AsType[*guard.AccessError](err); isDenied {
+		rd.hidePath = true
+	}
+	if err == nil {
+		m.watchCredential(rd)
+	}
+}
+
 // mayReadAs checks that the client may read a private module's alias, which is the path of the
 // repository that actually hosts the module.
 func (m *Mirror) mayReadAs(rd *reader, modulePath string, alias guard.Alias) error {

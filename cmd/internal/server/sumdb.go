@@ -3,8 +3,6 @@ package server
 import (
 	"context"
 	"errors"
-	"fmt"
-	"io/fs"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -12,7 +10,6 @@ import (
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/task"
-	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/upstream"
 	"modmirror/sumdb"
 )
@@ -147,9 +144,5 @@ func (n *Node) retryTrust(ctx context.Context, key string) {
 // prove returns the checksum database proof for a stored version. The caller must already have
 // checked that the client may read it.
 func (n *Node) prove(ctx context.Context, m module.Version) (sumdb.Proof, error) {
-	if man, err := n.replica.Catalog.Manifest(ctx, m); err == nil && resolve.IsUnlisted(n.privateModules, man) {
-		// Use the same message as for a missing version, so as not to reveal that this one exists.
-		return sumdb.Proof{}, fmt.Errorf("%s is not stored: %w", m, fs.ErrNotExist)
-	}
 	return sumdb.FullProofOf(ctx, n.replica.Catalog, n.replica.Own, m)
 }
