@@ -14,7 +14,8 @@ import (
 // mayReview returns the manifest of mv. It fails if the client may not read the version, or if an
 // operator has removed it.
 func (v Viewer) mayReview(r *http.Request, mv module.Version) (artifact.Manifest, error) {
-	man, alias, err := v.manifest(r, mv)
+	version, err := v.version(r, mv)
+	man, alias := version.Manifest, version.Alias
 	if err := cmp.Or(v.mirror.admit(&reader{request: r}, Options{}), err); err != nil {
 		return man, err
 	}

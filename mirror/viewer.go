@@ -35,29 +35,20 @@ func (v Viewer) MayRead(r *http.Request, path string) error {
 // Shows reports whether the client may see that a version is stored. That can be true even if the
 // policy forbids downloading it.
 func (v Viewer) Shows(r *http.Request, mv module.Version) bool {
-	man, _, err := v.manifest(r, mv)
-	return err == nil && !man.Record.IsZero() && v.mirror.guard.CheckShadowed(r.Context(), mv) == nil
+	g := v.mirror.guard
+	version, err := g.Version(r.Context(), g.ClientOf(r), mv)
+	return err == nil && !version.Manifest.Record.IsZero()
 }
 
-// manifest returns the manifest and the alias of mv, if the client may read both the module's path
-// and its alias. The alias is the path of the repository that hosts a private module.
-func (v Viewer) manifest(r *http.Request, mv module.Version) (man artifact.Manifest, alias guard.Alias, err error) {
-	audience, err := v.mirror.guard.MayRead(r, mv.Path)
-	if err != nil {
-		return man, alias, err
+// version is like [guard.Guard.Version], for a page that also describes shadowed and missing
+// versions. An unlisted version looks like a missing one.
+func (v Viewer) version(r *http.Request, mv module.Version) (guard.Version, error) {
+	g := v.mirror.guard
+	version, err := g.Version(r.Context(), g.ClientOf(r), mv)
+	if version.Shadowed != nil || version.Unlisted {
+		return version, nil
 	}
-
-	if audience != guard.Public {
-		if alias, err = v.mirror.guard.AliasOf(r.Context(), mv); err != nil {
-			return man, alias, err
-		}
-		if _, err := v.mirror.guard.MayReadAs(r, mv.Path, alias); err != nil {
-			return man, alias, err
-		}
-	}
-
-	man, err = v.mirror.resolver.Manifest(r.Context(), mv)
-	return man, alias, err
+	return version, err
 }
 
 // Versions returns the versions of path that the client may see, in any order. If onlyHeld is true,
@@ -143,28 +134,22 @@ type Status struct {
 // Status returns the status of a version, which need not be stored.
 func (v Viewer) Status(r *http.Request, mv module.Version) (s Status, err error) {
 	ctx := r.Context()
-	man, alias, err := v.manifest(r, mv)
+	version, err := v.version(r, mv)
 	if err != nil {
 		return s, err
 	}
 
-	s.Manifest = man
+	s.Manifest = version.Manifest
 	if info, err := artifact.ParseInfo(v.mirror.resolver.InfoOf(ctx, mv).Body); err == nil {
 		s.Released = info.Time
 	}
 
-	q := guard.Question{Version: mv.Version, Zip: true}
-	err = v.mirror.guard.Check(ctx, mv.Path, guard.Alias{}, q)
-	if err == nil && alias.Path != "" {
-		err = v.mirror.guard.Check(ctx, mv.Path, alias, q)
-	}
-
-	removed, isRemoved := errors.AsType[*artifact.RemovedError](err)
+	err = version.Check(ctx, artifact.Zip)
 	switch {
 	case errors.Is(err, guard.ErrAgeUnknown):
 		return s, nil // the rules cannot decide until the version's age is known
-	case isRemoved && v.mirror.resolver.IsUnlisted(removed.Module.Path):
-		return s, nil // the error would reveal a private module that this node must hide
+	case v.mirror.guard.RevealsUnlisted(err):
+		return s, nil
 	case guard.IsRefusal(err):
 		s.Refusal = err
 		return s, nil

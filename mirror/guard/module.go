@@ -3,6 +3,7 @@ package guard
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io/fs"
 	"time"
@@ -284,11 +285,17 @@ func (g *Guard) CheckRemoved(ctx context.Context, mv module.Version, lookUp bool
 		_, err = m.searchCommit(ctx, Question{Version: mv.Version, Zip: true, LookUp: lookUp})
 	}
 
-	if removed, ok := err.(*artifact.RemovedError); ok && g.config.Catalog.IsUnlisted(removed.Module.Path) {
-		// Reporting the removal would reveal to the client that this private module exists.
+	if g.RevealsUnlisted(err) {
 		return fmt.Errorf("%s: not found: %w", mv, fs.ErrNotExist)
 	}
 	return err
+}
+
+// RevealsUnlisted reports whether err is about the removal of a version whose module no client may
+// know of; see [Catalog.IsUnlisted].
+func (g *Guard) RevealsUnlisted(err error) bool {
+	removed, ok := errors.AsType[*artifact.RemovedError](err)
+	return ok && g.config.Catalog.IsUnlisted(removed.Module.Path)
 }
 
 // MayStore returns an error if an artifact must not be fetched or imported, given the current

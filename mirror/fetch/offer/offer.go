@@ -245,13 +245,12 @@ func (f *Filter) NewestAlias(ctx context.Context, path string) (guard.Alias, err
 // explain prepares an error for a client. If the policy refused the version, it adds the newest
 // allowed version as a suggestion.
 func (r rules) explain(ctx context.Context, err error, cachedOnly bool) error {
-	isUnlisted := r.config.Resolver.IsUnlisted
-	if removed, ok := errors.AsType[*artifact.RemovedError](err); ok && isUnlisted(removed.Module.Path) {
+	if r.config.Guard.RevealsUnlisted(err) {
 		return artifact.NotExist("%s: not found", r.path)
 	}
 
 	refusal, ok := errors.AsType[*artifact.PolicyError](err)
-	if !ok || isUnlisted(r.path) {
+	if !ok || r.config.Resolver.IsUnlisted(r.path) {
 		return err
 	}
 
