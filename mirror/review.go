@@ -9,38 +9,24 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/fetch"
+	"modmirror/mirror/guard"
 )
 
-// mayReview returns the manifest of mv. It fails if the client may not read the version, or if an
-// operator has removed it.
-func (v Viewer) mayReview(r *http.Request, mv module.Version) (artifact.Manifest, error) {
+// mayReview returns an error if the client may not read the version, or if an operator has removed
+// it.
+func (v Viewer) mayReview(r *http.Request, mv module.Version) (guard.Version, error) {
 	version, err := v.version(r, mv)
-	man, alias := version.Manifest, version.Alias
 	if err := cmp.Or(v.mirror.admit(&reader{request: r}, Options{}), err); err != nil {
-		return man, err
+		return version, err
 	}
-
-	// A version that is not stored yet may point to the same commit as a removed one. Only the
-	// source knows its commit, so allow a lookup in that case.
-	lookUpCommit := man.Zip.IsZero()
-	if err := v.mirror.guard.CheckRemoved(r.Context(), mv, lookUpCommit); err != nil {
-		return man, err
-	}
-	if alias.Path == "" {
-		return man, nil
-	}
-
-	// The version may also have been removed under the path of the repository that hosts it.
-	const lookUpAliasCommit = false
-	aliasVersion := module.Version{Path: alias.Path, Version: mv.Version}
-	return man, v.mirror.guard.CheckRemoved(r.Context(), aliasVersion, lookUpAliasCommit)
+	return version, version.CheckRemoved(r.Context())
 }
 
 // fetchRecord stores the record of mv by fetching its go.mod, which needs only read access.
-func (v Viewer) fetchRecord(r *http.Request, mv module.Version) (artifact.Manifest, error) {
+func (v Viewer) fetchRecord(r *http.Request, mv module.Version) (guard.Version, error) {
 	c, err := v.mirror.Open(r.Context(), r, mv, artifact.Mod)
 	if err != nil {
-		return artifact.Manifest{}, err
+		return guard.Version{}, err
 	}
 	c.Close()
 
@@ -49,7 +35,8 @@ func (v Viewer) fetchRecord(r *http.Request, mv module.Version) (artifact.Manife
 
 // readRefused opens the stored zip of a version, or downloads a temporary copy if there is none. It
 // does not apply the policy.
-func (v Viewer) readRefused(ctx context.Context, man artifact.Manifest, id string) (a fetch.Artifact, err error) {
+func (v Viewer) readRefused(ctx context.Context, version guard.Version, id string) (a fetch.Artifact, err error) {
+	man := version.Manifest
 	if !man.Zip.IsZero() {
 		req := artifact.Request{Op: artifact.OpArtifact, Module: man.Module, Kind: artifact.Zip, CachedOnly: true}
 		return v.mirror.read(ctx, req, id)
@@ -57,8 +44,8 @@ func (v Viewer) readRefused(ctx context.Context, man artifact.Manifest, id strin
 
 	// A public version whose path is now private cannot be downloaded. The private source does not
 	// have it, and asking the public upstream would leak the path.
-	if err := v.mirror.guard.CheckShadowed(ctx, man.Module); err != nil {
-		return a, err
+	if version.Shadowed != nil {
+		return a, version.Shadowed
 	}
 
 	err = v.mirror.config.Retry.Do(ctx, func(ctx context.Context) (err error) {

@@ -167,15 +167,15 @@ func (v Viewer) Open(r *http.Request, mv module.Version, k artifact.Kind) (*Cont
 // it fetches a temporary copy ([fetch.Fetcher.Review]). It still checks the reader's rights, and
 // never opens a removed version. The caller must check that the reader is an admin.
 func (v Viewer) OpenRefused(r *http.Request, mv module.Version) (*Content, error) {
-	man, err := v.mayReview(r, mv)
-	if err == nil && man.Record.IsZero() {
-		man, err = v.fetchRecord(r, mv)
+	version, err := v.mayReview(r, mv)
+	if err == nil && version.Manifest.Record.IsZero() {
+		version, err = v.fetchRecord(r, mv)
 	}
 	if err != nil {
 		return nil, err
 	}
 
-	a, err := v.readRefused(r.Context(), man, v.mirror.ids.forRequest(r))
+	a, err := v.readRefused(r.Context(), version, v.mirror.ids.forRequest(r))
 	// A fetch can take minutes, so check the permissions again.
 	if err == nil {
 		_, err = v.mayReview(r, mv)
@@ -185,8 +185,8 @@ func (v Viewer) OpenRefused(r *http.Request, mv module.Version) (*Content, error
 		return nil, err
 	}
 
-	man.Zip = a.Ref
-	return (&Content{Manifest: man}).withArtifact(a), nil
+	version.Manifest.Zip = a.Ref
+	return (&Content{Manifest: version.Manifest}).withArtifact(a), nil
 }
 
 // Fetch stores a version as if the client had downloaded it, and returns the canonical version. The

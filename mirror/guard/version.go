@@ -77,3 +77,16 @@ func (v Version) Check(ctx context.Context, kind artifact.Kind) error {
 	}
 	return err
 }
+
+// CheckRemoved is [Guard.CheckRemoved] for both the path and the alias.
+func (v Version) CheckRemoved(ctx context.Context) error {
+	// A version that is not stored yet may point to the same commit as a removed one. Only the
+	// source knows its commit, so allow a lookup in that case.
+	mv, lookUpCommit := v.Manifest.Module, v.Manifest.Zip.IsZero()
+	if err := v.guard.CheckRemoved(ctx, mv, lookUpCommit); err != nil || v.Alias.Path == "" {
+		return err
+	}
+
+	const lookUpAliasCommit = false
+	return v.guard.CheckRemoved(ctx, module.Version{Path: v.Alias.Path, Version: mv.Version}, lookUpAliasCommit)
+}
