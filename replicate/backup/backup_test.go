@@ -44,19 +44,19 @@ func TestManifest(t *testing.T) {
 func TestBackupSweeps(t *testing.T) {
 	dir := t.TempDir()
 	for _, marked := range []bool{false, true} {
-		for _, left := range []string{oldTempPrefix + "1", backupMark + disk.TempMark + "new"} {
+		for _, left := range []string{oldTempPrefix + "1", markerName + disk.TempMark + "new"} {
 			if err := os.WriteFile(filepath.Join(dir, left), []byte("mod"), 0o600); err != nil {
 				t.Fatal(err)
 			}
 		}
-		d, lock, err := openBackupDir(t.Context(), dir, backupMarkText)
+		d, lock, err := openBackupDir(t.Context(), dir, plainMarker)
 		if err != nil {
 			t.Fatalf("marked %v: %v", marked, err)
 		}
-		if _, _, err := openBackupDir(t.Context(), dir, backupMarkText); !errors.Is(err, replicate.ErrLocked) {
+		if _, _, err := openBackupDir(t.Context(), dir, plainMarker); !errors.Is(err, replicate.ErrLocked) {
 			t.Errorf("two at once: %v", err)
 		}
-		if err := errors.Join(lock.Close(), checkMark(t.Context(), d, d.mark), d.checkEntries("", []string{backupMark, generationsDir})); err != nil {
+		if err := errors.Join(lock.Close(), checkMarker(t.Context(), d, d.marker), d.checkEntries("", []string{markerName, generationsDir})); err != nil {
 			t.Errorf("marked %v: %v", marked, err)
 		}
 	}

@@ -18,7 +18,7 @@ import (
 
 // IsDir reports whether path is a directory of backups, encrypted or not.
 func IsDir(path string) bool {
-	_, err := os.Stat(filepath.Join(path, backupMark))
+	_, err := os.Stat(filepath.Join(path, markerName))
 	return err == nil
 }
 

@@ -19,8 +19,8 @@ import (
 // backupDir is a directory that holds successive backups, called generations. A writer must hold
 // the directory's lock.
 type backupDir struct {
-	path string
-	mark string // expected content of the marker file; see backupMark
+	path   string
+	marker string // expected content of the marker file; see markerName
 }
 
 // oldTempPrefix marks the temporary files of earlier releases.
@@ -28,8 +28,8 @@ const oldTempPrefix = ".evidence-"
 
 // openBackupDir locks a backup directory, checks that its marker file has the given content, and
 // removes the leftovers of interrupted backups. An empty directory is initialized.
-func openBackupDir(ctx context.Context, path, mark string) (d backupDir, lock io.Closer, err error) {
-	d = backupDir{path: path, mark: mark}
+func openBackupDir(ctx context.Context, path, marker string) (d backupDir, lock io.Closer, err error) {
+	d = backupDir{path: path, marker: marker}
 	if err := os.MkdirAll(path, 0o700); err != nil {
 		return d, nil, err
 	}
@@ -49,7 +49,7 @@ func openBackupDir(ctx context.Context, path, mark string) (d backupDir, lock io
 }
 
 func (d backupDir) prepare(ctx context.Context) error {
-	err := checkMark(ctx, d, d.mark)
+	err := checkMarker(ctx, d, d.marker)
 	if errors.Is(err, fs.ErrNotExist) {
 		temporary := func(name string) bool {
 			return strings.Contains(name, disk.TempMark) || strings.HasPrefix(name, oldTempPrefix)
@@ -57,7 +57,7 @@ func (d backupDir) prepare(ctx context.Context) error {
 		if empty, err := isEmptyDir(d.path, temporary); err != nil || !empty {
 			return errors.Join(err, usageError("%s is not empty and is not a backup: name an empty directory", d.path))
 		}
-		err = disk.Replace(filepath.Join(d.path, backupMark), []byte(d.mark))
+		err = disk.Replace(filepath.Join(d.path, markerName), []byte(d.marker))
 	}
 	if err == nil {
 		err = os.MkdirAll(d.generations(), 0o700)

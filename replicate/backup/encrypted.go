@@ -22,10 +22,10 @@ import (
 
 // Names in an encrypted directory. The package documentation describes the layout.
 const (
-	encryptedMarkText = "modmirror encrypted backup 1\n"
-	indexName         = "index.json"
-	packsDir          = "packs"
-	encryptedSuffix   = ".tar.age"
+	encryptedMarker = "modmirror encrypted backup 1\n"
+	indexName       = "index.json"
+	packsDir        = "packs"
+	encryptedSuffix = ".tar.age"
 )
 
 // packSize is the total blob size at which a backup finishes one [pack] and starts the next. It is
@@ -195,7 +195,7 @@ var beforeChange = func() error { return nil }
 // toEncryptedDir adds a backup to the encrypted directory at path. Unencrypted data goes only to
 // the system's temporary directory, never below path.
 func (m *maker) toEncryptedDir(ctx context.Context, path string, keep int, to *Recipients) (err error) {
-	d, lock, err := openBackupDir(ctx, path, encryptedMarkText)
+	d, lock, err := openBackupDir(ctx, path, encryptedMarker)
 	if err != nil {
 		return err
 	}

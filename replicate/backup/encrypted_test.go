@@ -331,7 +331,7 @@ func TestInterruptedSealedBackup(t *testing.T) {
 	if _, err := s.backupEncrypted(Options{To: base}, public); err != nil {
 		t.Fatal(err)
 	}
-	index, err := readIndex(t.Context(), backupDir{base, encryptedMarkText})
+	index, err := readIndex(t.Context(), backupDir{base, encryptedMarker})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -82,17 +82,17 @@ func (c *copier) checkFile(ctx context.Context, d files, name string, want Sum) 
 	return damage, nil
 }
 
-// checkMark returns an error unless the content of d's backupMark file equals mark. That file
+// checkMarker returns an error unless d's marker file has the given content. That file
 // states the format of the backups in d, and whether they are encrypted.
-func checkMark(ctx context.Context, d files, mark string) error {
-	b, err := readAll(ctx, d, backupMark, maxManifest)
+func checkMarker(ctx context.Context, d files, marker string) error {
+	b, err := readAll(ctx, d, markerName, maxManifest)
 	switch {
-	case err != nil || string(b) == mark:
+	case err != nil || string(b) == marker:
 		return err
-	case string(b) == backupMarkText || string(b) == encryptedMarkText:
+	case string(b) == plainMarker || string(b) == encryptedMarker:
 		return usageError("%s cannot hold both encrypted and unencrypted backups: "+
 			"name another directory, or use --recipient as before", d)
 	}
 	return fmt.Errorf("%s/%s is in the format %.100q, which this version of modmirror does not know: %w",
-		d, backupMark, b, artifact.ErrVerification)
+		d, markerName, b, artifact.ErrVerification)
 }

@@ -20,8 +20,8 @@ import (
 
 // File names and format constants of a backup. The package documentation describes the layout.
 const (
-	backupMark     = "modmirror-backup"
-	backupMarkText = "modmirror backup 1\n"
+	markerName     = "modmirror-backup"
+	plainMarker    = "modmirror backup 1\n"
 	blobsDir       = "blobs"
 	trashDir       = "trash" // holds recently erased blobs in a continuous backup
 	generationsDir = "generations"

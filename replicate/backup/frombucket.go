@@ -16,48 +16,49 @@ import (
 	"modmirror/sumdb"
 )
 
-// continuousMark is the result of markOf for a continuous backup, which has no backupMark file.
-const continuousMark = ""
+// continuousMarker is the result of readMarker for a continuous backup, whose marker object has
+// another name.
+const continuousMarker = ""
 
-// markOf identifies the kind of backup in d by the content of its marker file. It returns
-// backupMarkText, encryptedMarkText or continuousMark.
-func (d bucketDir) markOf(ctx context.Context) (string, error) {
+// readMarker identifies the kind of backup in d by the content of its marker file. It returns
+// plainMarker, encryptedMarker or continuousMarker.
+func (d bucketDir) readMarker(ctx context.Context) (string, error) {
 	isContinuous, err := continuous.Exists(ctx, d.store)
 	if err != nil {
 		return "", err
 	}
 	if isContinuous {
-		return continuousMark, nil
+		return continuousMarker, nil
 	}
 
-	err = checkMark(ctx, d, backupMarkText)
+	err = checkMarker(ctx, d, plainMarker)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return "", errors.New("there is no backup below this prefix: " +
 			"name the address of serve --bucket, or the one that modmirror backup wrote to")
-	case errors.Is(err, ErrUsage): // checkMark found the marker of an encrypted backup
-		return encryptedMarkText, nil
+	case errors.Is(err, ErrUsage): // checkMarker found the marker of an encrypted backup
+		return encryptedMarker, nil
 	default:
-		return backupMarkText, err
+		return plainMarker, err
 	}
 }
 
 // openBucketSource opens a backup of any kind in o.Bucket. It never writes to the bucket.
 func openBucketSource(ctx context.Context, o RestoreOptions) (restoreSource, error) {
 	d := bucketDir{store: o.Bucket}
-	mark, err := d.markOf(ctx)
+	marker, err := d.readMarker(ctx)
 	if err != nil {
 		return nil, err
 	}
 
 	switch {
-	case mark == continuousMark && o.Generation != "":
+	case marker == continuousMarker && o.Generation != "":
 		return nil, usageError("--generation: a continuous backup has no generations; choose a point in time with --at")
-	case mark == continuousMark:
+	case marker == continuousMarker:
 		return &continuousSource{bucketDir: d, at: o.At, openOther: o.OpenBucket}, nil
 	case !o.At.IsZero():
 		return nil, errAtNeedsContinuous
-	case mark == encryptedMarkText:
+	case marker == encryptedMarker:
 		return openEncryptedSource(ctx, d, o.Generation, o.Identities)
 	}
 

@@ -36,11 +36,11 @@ func (l *Listing) read(ctx context.Context, o RestoreOptions) error {
 	var d files = backupDir{path: o.From}
 	if o.Bucket != nil {
 		b := bucketDir{store: o.Bucket}
-		mark, err := b.markOf(ctx)
+		marker, err := b.readMarker(ctx)
 		if err != nil {
 			return err
 		}
-		if mark == continuousMark {
+		if marker == continuousMarker {
 			span, err := continuous.Moments(ctx, o.Bucket)
 			l.Span = &span
 			return err
@@ -50,7 +50,7 @@ func (l *Listing) read(ctx context.Context, o RestoreOptions) error {
 		return usageError("--list needs a backup directory or an s3:// address; a tar is one generation")
 	}
 
-	if checkMark(ctx, d, encryptedMarkText) == nil {
+	if checkMarker(ctx, d, encryptedMarker) == nil {
 		index, err := readIndex(ctx, d)
 		for _, g := range index.Generations {
 			l.Generations = append(l.Generations, ListedGeneration{Name: g.Name, Point: g.Point})
@@ -58,7 +58,7 @@ func (l *Listing) read(ctx context.Context, o RestoreOptions) error {
 		return err
 	}
 
-	if err := checkMark(ctx, d, backupMarkText); err != nil {
+	if err := checkMarker(ctx, d, plainMarker); err != nil {
 		return err
 	}
 	all, err := listGenerations(ctx, d)

@@ -48,8 +48,8 @@ func openRestoreSource(ctx context.Context, path, name string, in io.Reader, ids
 		return nil, err
 	}
 	if fi.IsDir() {
-		dir := backupDir{path: path, mark: encryptedMarkText}
-		if mark, err := readAll(ctx, dir, backupMark, maxManifest); err == nil && string(mark) == encryptedMarkText {
+		dir := backupDir{path: path, marker: encryptedMarker}
+		if marker, err := readAll(ctx, dir, markerName, maxManifest); err == nil && string(marker) == encryptedMarker {
 			return openEncryptedSource(ctx, dir, name, ids)
 		}
 		return openDirSource(ctx, path, name)
@@ -76,13 +76,13 @@ type dirSource struct {
 }
 
 func openDirSource(ctx context.Context, path, name string) (s *dirSource, err error) {
-	s = &dirSource{backupDir: backupDir{path: path, mark: backupMarkText}}
-	if err := checkMark(ctx, s, s.mark); errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("not a backup directory: there is no file %s", backupMark)
+	s = &dirSource{backupDir: backupDir{path: path, marker: plainMarker}}
+	if err := checkMarker(ctx, s, s.marker); errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("not a backup directory: there is no file %s", markerName)
 	} else if err != nil {
 		return nil, err
 	}
-	known := []string{backupMark, "blobs", "sumdb", generationsDir, "tmp", "quarantine", "trash", locksDir, "lost+found"}
+	known := []string{markerName, "blobs", "sumdb", generationsDir, "tmp", "quarantine", "trash", locksDir, "lost+found"}
 	if err := s.checkEntries("", known); err != nil {
 		return nil, err
 	}

@@ -22,21 +22,21 @@ import (
 // toBucket writes a new backup generation under the bucket prefix s, encrypted if recipients is not
 // nil. The local disk holds the catalog, the tiles, and the files that are being uploaded.
 func (m *maker) toBucket(ctx context.Context, s bucket.Store, keep int, recipients *Recipients) error {
-	mark := backupMarkText
+	marker := plainMarker
 	if recipients != nil {
-		mark = encryptedMarkText
+		marker = encryptedMarker
 	}
 	d := bucketDir{store: s, temp: workPath(os.TempDir())}
 	// Check before locking, to avoid writing a lock object among unrelated data.
-	if _, err := d.checkPrefix(ctx, mark); err != nil {
+	if _, err := d.checkPrefix(ctx, marker); err != nil {
 		return err
 	}
 
 	return withLock(ctx, s, func(ctx context.Context, lock *bucketLock) error {
 		d.lock = lock
-		empty, err := d.checkPrefix(ctx, mark) // check again: another backup may have run in between
+		empty, err := d.checkPrefix(ctx, marker) // check again: another backup may have run in between
 		if empty {
-			err = d.replace(ctx, backupMark, []byte(mark))
+			err = d.replace(ctx, markerName, []byte(marker))
 		}
 		if err != nil {
 			return err
@@ -70,7 +70,7 @@ const doctorProbe = "conditional-write-probe"
 
 // checkPrefix returns an error unless the prefix is empty, or its marker file has the given
 // content.
-func (d bucketDir) checkPrefix(ctx context.Context, mark string) (empty bool, err error) {
+func (d bucketDir) checkPrefix(ctx context.Context, marker string) (empty bool, err error) {
 	live, err := continuous.Exists(ctx, d.store)
 	if err != nil {
 		return false, err
@@ -80,7 +80,7 @@ func (d bucketDir) checkPrefix(ctx context.Context, mark string) (empty bool, er
 			"and a copy there would be lost with it: name another bucket", d)
 	}
 
-	if err := checkMark(ctx, d, mark); !errors.Is(err, fs.ErrNotExist) {
+	if err := checkMarker(ctx, d, marker); !errors.Is(err, fs.ErrNotExist) {
 		return false, err
 	}
 

@@ -15,7 +15,7 @@ import (
 // toDir adds a generation (one point-in-time backup) to the directory at path, unless the newest
 // generation is already up to date.
 func (m *maker) toDir(ctx context.Context, path string, keep int) (err error) {
-	d, lock, err := openBackupDir(ctx, path, backupMarkText)
+	d, lock, err := openBackupDir(ctx, path, plainMarker)
 	if err != nil {
 		return err
 	}

@@ -53,7 +53,7 @@
 //     never wait for each other.
 //   - A slow or frozen node delays others only for seconds ([Members.WhileAlive], [Speed]).
 //   - A member is reported as complete up to time T only if it stores every artifact committed by
-//     T. This does not depend on the member's own clock ([Mark]).
+//     T. This does not depend on the member's own clock ([CommitPoint]).
 //   - A number that no node has reported is omitted from a [View] rather than shown as 0.
 //
 // The package stores nothing on disk. After a restart, a peer's status is unknown until the peer

@@ -10,38 +10,38 @@ import "time"
 // complete through about 12:00. A member with 90 is complete until just before the 91st was
 // committed.
 
-// Mark states that the catalog's first Seq changes include everything that was committed up to the
-// time At. The zero value means unknown.
+// CommitPoint states that the catalog's first Seq changes include everything that was committed up
+// to the time At. The zero value means unknown.
 //
-// A Mark is derived from each status that the leader reports. A leader that is cut off can keep
-// acting as the leader for the length of its lease, while its successor already commits more
+// A CommitPoint is derived from each status that the leader reports. A leader that is cut off can
+// keep acting as the leader for the length of its lease, while its successor already commits more
 // changes. At is therefore the time of the status minus the lease. A node that has Seq changes has
 // everything that was committed up to At, regardless of its own clock, and even if it is
 // unreachable now.
-type Mark struct {
+type CommitPoint struct {
 	Seq int64
 	At  time.Time
 }
 
-// mark converts the leader's status into a [Mark], given the time at which the status was
-// requested. It returns the zero Mark if the status is not from an active leader.
-func (s Status) mark(asked time.Time) Mark {
+// commitPoint converts the leader's status into a [CommitPoint], given the time at which the status
+// was requested. It returns the zero CommitPoint if the status is not from an active leader.
+func (s Status) commitPoint(asked time.Time) CommitPoint {
 	if !s.ActiveLeader || s.Lease <= 0 {
-		return Mark{}
+		return CommitPoint{}
 	}
-	return Mark{Seq: s.Seq, At: asked.Add(-s.Lease)}
+	return CommitPoint{Seq: s.Seq, At: asked.Add(-s.Lease)}
 }
 
 // Measure sorts the members, computes their lag, aggregates them by zone, and appends any problems
 // it finds to v.Found. The timeAt function must return the commit time of a change, or zero if
 // the local catalog does not contain that change.
-func (v *View) Measure(m Mark, timeAt func(seq int64) time.Time) {
+func (v *View) Measure(p CommitPoint, timeAt func(seq int64) time.Time) {
 	v.sort()
 
-	committed := max(v.Seq, m.Seq)
+	committed := max(v.Seq, p.Seq)
 	for _, o := range v.Nodes {
 		// If no leader has reported yet, measure against the most advanced reachable member.
-		if m.At.IsZero() && o.Alive {
+		if p.At.IsZero() && o.Alive {
 			committed = max(committed, o.Seq)
 		}
 	}
@@ -55,7 +55,7 @@ func (v *View) Measure(m Mark, timeAt func(seq int64) time.Time) {
 		lag := max(committed-o.Seq, 0)
 		o.Lag = &lag
 		if o.Roots != RootsDiffer {
-			o.Complete = m.completeAt(o.completeSeq(), v.Seq, timeAt)
+			o.Complete = p.completeAt(o.completeSeq(), v.Seq, timeAt)
 		}
 	}
 
@@ -71,9 +71,9 @@ func (m MemberView) completeSeq() int64 { return min(m.Seq, m.Blobs) }
 // completeAt returns the time up to which a node has all committed artifacts, or zero if that time
 // is unknown. nodeSeq is the number of changes that the node has. localSeq is the number of changes
 // in the local catalog, from which timeAt reads commit times.
-func (m Mark) completeAt(nodeSeq, localSeq int64, timeAt func(seq int64) time.Time) time.Time {
-	if !m.At.IsZero() && nodeSeq >= m.Seq {
-		return m.At
+func (p CommitPoint) completeAt(nodeSeq, localSeq int64, timeAt func(seq int64) time.Time) time.Time {
+	if !p.At.IsZero() && nodeSeq >= p.Seq {
+		return p.At
 	}
 	// The node's first missing change is not in the local catalog either, so its time is unknown.
 	// Use the time of the last local change.

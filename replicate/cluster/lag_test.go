@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// A node's completeness follows from its status and the leader's mark. It is never overstated.
+// A node's completeness follows from its status and the leader's commit point. It is never overstated.
 func TestMeasure(t *testing.T) {
 	at := time.Date(2026, 7, 1, 12, 0, 0, 0, time.UTC)
 	dated := func(seq int64) time.Time { // the times of ten changes, one per hour
@@ -19,32 +19,32 @@ func TestMeasure(t *testing.T) {
 	undated := func(int64) time.Time { return time.Time{} }
 	before := func(seq int64) time.Time { return dated(seq).Add(-time.Microsecond) }
 	for name, test := range map[string]struct {
-		mark   Mark
+		point  CommitPoint
 		timeAt func(int64) time.Time
 		member MemberView
 		lag    int64 // -1: not known
 		want   time.Time
 	}{
-		"all is here":                       {Mark{10, at}, dated, MemberView{Seq: 10, Blobs: 10}, 0, at},
-		"more than the leader had":          {Mark{8, at}, dated, MemberView{Seq: 10, Blobs: 10}, 0, at},
-		"it is behind":                      {Mark{10, at}, dated, MemberView{Seq: 7, Blobs: 7}, 3, before(7)},
-		"it is one change behind":           {Mark{10, at}, dated, MemberView{Seq: 9, Blobs: 9}, 1, before(9)},
-		"a blob is missing":                 {Mark{10, at}, dated, MemberView{Seq: 10, Blobs: 4, Missing: 1}, 0, before(4)},
-		"nothing is here":                   {Mark{10, at}, dated, MemberView{}, 10, before(0)},
-		"no leader was ever known":          {Mark{}, dated, MemberView{Seq: 10, Blobs: 10}, 0, dated(9)},
-		"the same, and it is behind":        {Mark{}, dated, MemberView{Seq: 7, Blobs: 7}, 3, before(7)},
-		"who looks is behind the leader":    {Mark{20, at}, dated, MemberView{Seq: 10, Blobs: 10}, 10, dated(9)},
-		"who looks knows less than it":      {Mark{20, at}, dated, MemberView{Seq: 15, Blobs: 15}, 5, dated(9)},
-		"changes have no times":             {Mark{10, at}, undated, MemberView{Seq: 7, Blobs: 7}, 3, time.Time{}},
-		"the same, and all is here":         {Mark{10, at}, undated, MemberView{Seq: 10, Blobs: 10}, 0, at},
-		"it holds something else":           {Mark{10, at}, dated, MemberView{Seq: 10, Blobs: 10, Roots: RootsDiffer}, 0, time.Time{}},
-		"its tiles are of no account":       {Mark{10, at}, dated, MemberView{Seq: 10, Blobs: 12}, 0, at},
-		"it does not answer, and was whole": {Mark{10, at}, dated, MemberView{Seq: 10, Blobs: 10, Error: "gone"}, 0, at},
+		"all is here":                       {CommitPoint{10, at}, dated, MemberView{Seq: 10, Blobs: 10}, 0, at},
+		"more than the leader had":          {CommitPoint{8, at}, dated, MemberView{Seq: 10, Blobs: 10}, 0, at},
+		"it is behind":                      {CommitPoint{10, at}, dated, MemberView{Seq: 7, Blobs: 7}, 3, before(7)},
+		"it is one change behind":           {CommitPoint{10, at}, dated, MemberView{Seq: 9, Blobs: 9}, 1, before(9)},
+		"a blob is missing":                 {CommitPoint{10, at}, dated, MemberView{Seq: 10, Blobs: 4, Missing: 1}, 0, before(4)},
+		"nothing is here":                   {CommitPoint{10, at}, dated, MemberView{}, 10, before(0)},
+		"no leader was ever known":          {CommitPoint{}, dated, MemberView{Seq: 10, Blobs: 10}, 0, dated(9)},
+		"the same, and it is behind":        {CommitPoint{}, dated, MemberView{Seq: 7, Blobs: 7}, 3, before(7)},
+		"who looks is behind the leader":    {CommitPoint{20, at}, dated, MemberView{Seq: 10, Blobs: 10}, 10, dated(9)},
+		"who looks knows less than it":      {CommitPoint{20, at}, dated, MemberView{Seq: 15, Blobs: 15}, 5, dated(9)},
+		"changes have no times":             {CommitPoint{10, at}, undated, MemberView{Seq: 7, Blobs: 7}, 3, time.Time{}},
+		"the same, and all is here":         {CommitPoint{10, at}, undated, MemberView{Seq: 10, Blobs: 10}, 0, at},
+		"it holds something else":           {CommitPoint{10, at}, dated, MemberView{Seq: 10, Blobs: 10, Roots: RootsDiffer}, 0, time.Time{}},
+		"its tiles are of no account":       {CommitPoint{10, at}, dated, MemberView{Seq: 10, Blobs: 12}, 0, at},
+		"it does not answer, and was whole": {CommitPoint{10, at}, dated, MemberView{Seq: 10, Blobs: 10, Error: "gone"}, 0, at},
 	} {
 		m := test.member
 		m.Seen, m.Alive = at.Add(-time.Second), m.Error == ""
 		v := View{Seq: 10, Nodes: []MemberView{m, {Name: "silent"}}}
-		v.Measure(test.mark, test.timeAt)
+		v.Measure(test.point, test.timeAt)
 		got := v.Nodes[0]
 		if got.Lag == nil || *got.Lag != test.lag || !got.Complete.Equal(test.want) {
 			t.Errorf("%s: lag %v, complete through %v, want %d, %v", name, showLag(got), got.Complete, test.lag, test.want)
@@ -62,24 +62,24 @@ func showLag(m MemberView) string {
 	return fmt.Sprint(*m.Lag)
 }
 
-// A leader's mark is one lease older than the request. A node that is not in office or has no lease
-// gives no mark.
-func TestMarkOfALeader(t *testing.T) {
+// A leader's commit point is one lease older than the request. A node that is not in office or has no lease
+// gives no commit point.
+func TestCommitPointOfALeader(t *testing.T) {
 	asked := time.Date(2026, 7, 1, 12, 0, 0, 0, time.UTC)
 	for _, test := range []struct {
 		says string
-		want Mark
+		want CommitPoint
 	}{
-		{`{"seq": 7, "inOffice": true, "lease": 500000000}`, Mark{7, asked.Add(-500 * time.Millisecond)}},
-		{`{"seq": 7, "inOffice": true}`, Mark{}},
-		{`{"seq": 7, "inOffice": true, "lease": -500000000}`, Mark{}},
-		{`{"seq": 7, "lease": 500000000}`, Mark{}},
+		{`{"seq": 7, "inOffice": true, "lease": 500000000}`, CommitPoint{7, asked.Add(-500 * time.Millisecond)}},
+		{`{"seq": 7, "inOffice": true}`, CommitPoint{}},
+		{`{"seq": 7, "inOffice": true, "lease": -500000000}`, CommitPoint{}},
+		{`{"seq": 7, "lease": 500000000}`, CommitPoint{}},
 	} {
 		var s Status
 		if err := json.Unmarshal([]byte(test.says), &s); err != nil {
 			t.Fatal(err)
 		}
-		if got := s.mark(asked); got != test.want {
+		if got := s.commitPoint(asked); got != test.want {
 			t.Errorf("%s: %v, want %v", test.says, got, test.want)
 		}
 	}
@@ -89,11 +89,11 @@ func TestMarkOfALeader(t *testing.T) {
 func TestMeasureWithoutLeader(t *testing.T) {
 	seen := time.Now()
 	v := View{Seq: 3, Nodes: []MemberView{{Seq: 3, Seen: seen, Alive: true}, {Seq: 9, Seen: seen, Alive: true}, {Seq: 99, Seen: seen}}}
-	v.Measure(Mark{}, func(int64) time.Time { return time.Time{} })
+	v.Measure(CommitPoint{}, func(int64) time.Time { return time.Time{} })
 	if v.Committed != 9 || *v.Nodes[0].Lag != 6 {
 		t.Errorf("%d leaves are committed, and this node is %s behind", v.Committed, showLag(v.Nodes[0]))
 	}
-	v.Measure(Mark{3, seen}, func(int64) time.Time { return time.Time{} })
+	v.Measure(CommitPoint{3, seen}, func(int64) time.Time { return time.Time{} })
 	if v.Committed != 3 || *v.Nodes[0].Lag != 0 {
 		t.Errorf("the leader has 3 leaves; committed are %d, and this node is %s behind", v.Committed, showLag(v.Nodes[0]))
 	}

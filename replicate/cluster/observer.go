@@ -25,7 +25,7 @@ type Observer struct {
 	voters     int                                // target number of voters
 
 	mu     sync.Mutex
-	newest Mark // the latest sample of the leader's progress; guarded by mu
+	newest CommitPoint // the latest sample of the leader's progress; guarded by mu
 }
 
 // Replica is the local Raft node. A *[replicate.Node] implements it.
@@ -39,38 +39,38 @@ type Replica interface {
 
 // poll samples how far the leader's catalog has advanced, and returns the newest sample so far.
 // Call it every few seconds, so that a recent sample is still available if the leader goes away.
-func (o *Observer) poll(ctx context.Context) Mark {
-	mark := o.markNow(ctx)
+func (o *Observer) poll(ctx context.Context) CommitPoint {
+	point := o.sampleCommitPoint(ctx)
 
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if mark.At.After(o.newest.At) {
-		o.newest = mark
+	if point.At.After(o.newest.At) {
+		o.newest = point
 	}
 	return o.newest
 }
 
-// markNow samples the number of changes in the leader's catalog. It returns the zero [Mark] if
-// there is no leader, or just after an election.
-func (o *Observer) markNow(ctx context.Context) Mark {
+// sampleCommitPoint samples the number of changes in the leader's catalog. It returns the zero
+// [CommitPoint] if there is no leader, or just after an election.
+func (o *Observer) sampleCommitPoint(ctx context.Context) CommitPoint {
 	at := time.Now()
 
 	id, _, _ := o.replica.Leader()
 	switch id {
 	case "":
-		return Mark{}
+		return CommitPoint{}
 	case o.replica.ID():
 		st, err := o.replica.Status(ctx)
 		if err != nil || !o.replica.IsActiveLeader() {
-			return Mark{}
+			return CommitPoint{}
 		}
-		return Mark{Seq: st.Seq, At: at.Add(-o.replica.Lease())}
+		return CommitPoint{Seq: st.Seq, At: at.Add(-o.replica.Lease())}
 	default:
 		s, seen, ok := o.members.LastStatus(id)
 		if !ok {
-			return Mark{}
+			return CommitPoint{}
 		}
-		return s.mark(seen.Sent)
+		return s.commitPoint(seen.Sent)
 	}
 }
 
@@ -101,7 +101,7 @@ func (o *Observer) View(ctx context.Context) View {
 
 	// Read the leader's position before the members' statuses. In the other order, a commit in
 	// between would make up-to-date members appear to lag.
-	mark := o.poll(ctx)
+	point := o.poll(ctx)
 	st, statusErr := o.replica.Status(ctx)
 	level, levelErr := o.level(ctx)
 	all, peersErr := o.nodes.Peers(ctx)
@@ -120,7 +120,7 @@ func (o *Observer) View(ctx context.Context) View {
 		}
 	}
 
-	v.Measure(mark, func(seq int64) time.Time { return o.timeAt(ctx, seq) })
+	v.Measure(point, func(seq int64) time.Time { return o.timeAt(ctx, seq) })
 	return v
 }
 

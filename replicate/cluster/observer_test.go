@@ -93,12 +93,12 @@ func TestView(t *testing.T) {
 	})
 }
 
-// The last mark of a leader stays valid until there is a newer one.
-func TestMarkOutlivesTheLeader(t *testing.T) {
+// The last commit point of a leader stays valid until there is a newer one.
+func TestCommitPointOutlivesTheLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeReplica{fakeCluster: &fakeCluster{}, lead: "self", holds: 5}
 		o := &Observer{members: f.members(), replica: f, level: f.Level, nodes: f, commitTime: f.TimeAt, rootsAgree: f.Agrees}
-		want := Mark{5, time.Now().Add(-time.Second)}
+		want := CommitPoint{5, time.Now().Add(-time.Second)}
 		if got := o.poll(t.Context()); got != want {
 			t.Errorf("this node leads: %v, want %v", got, want)
 		}

@@ -163,8 +163,8 @@ func (o *ownStatus) encoded(ctx context.Context) json.RawMessage {
 	s.Rules = &rules
 	s.Now = now.UTC().Truncate(time.Second)
 	// A peer that requests the leader's status at time T assumes that it includes everything
-	// committed before T minus s.Lease; see [Mark]. A cached status may have been built up to
-	// statusTTL before T, so add that much to s.Lease.
+	// committed before T minus s.Lease; see [CommitPoint]. A cached status may have been built up
+	// to statusTTL before T, so add that much to s.Lease.
 	s.Lease += statusTTL
 	if ctx.Err() != nil {
 		return nil // the cancellation may have left the status incomplete

@@ -50,13 +50,13 @@ func tokenSum(body string) string {
 // the input, which is secret.
 func ParseToken(s string) (Token, error) {
 	var t Token
-	mark, rest, ok1 := strings.Cut(s, ".")
+	prefix, rest, ok1 := strings.Cut(s, ".")
 	secret, sum, ok2 := strings.Cut(rest, ".")
-	if !ok1 || !ok2 || mark != tokenPrefix {
+	if !ok1 || !ok2 || prefix != tokenPrefix {
 		return t, fmt.Errorf("malformed cluster token: it has the form %s.SECRET.CHECKSUM, as `modmirror cluster token` prints it",
 			tokenPrefix)
 	}
-	if tokenSum(mark+"."+secret) != sum {
+	if tokenSum(prefix+"."+secret) != sum {
 		return t, errors.New("malformed cluster token: its checksum is wrong, so a character was changed or lost: copy it again")
 	}
 
@@ -78,9 +78,9 @@ func ReadToken(path string) (Token, error) {
 		return Token{}, fmt.Errorf("read the cluster token: %w", err)
 	}
 
-	// The mark and zero bytes remain if a tool has trimmed or extended a UTF-16 file bytewise.
-	for _, mark := range []string{"\xff\xfe", "\xfe\xff"} {
-		b = bytes.TrimPrefix(b, []byte(mark))
+	// The BOM and zero bytes remain if a tool has trimmed or extended a UTF-16 file bytewise.
+	for _, bom := range []string{"\xff\xfe", "\xfe\xff"} {
+		b = bytes.TrimPrefix(b, []byte(bom))
 	}
 	text := strings.TrimSpace(strings.ReplaceAll(string(b), "\x00", ""))
 	if text == "" {

@@ -8,13 +8,13 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// zipReplacementMark is a stored format, not a message: it must never change. Released edges have
+// zipReplacementReason is a stored format, not a message: it must never change. Released edges have
 // it in their catalogs, as the reason of the temporary removal in [Site.ForgetZip].
-const zipReplacementMark = "the centre has other bytes with the same checksum; the edge fetches them"
+const zipReplacementReason = "the centre has other bytes with the same checksum; the edge fetches them"
 
 // isZipReplacement reports whether [Site.ForgetZip] made r. Such a removal refuses no client.
 func isZipReplacement(r artifact.Removal) bool {
-	return r.By == byCentre && r.Reason == zipReplacementMark
+	return r.By == byCentre && r.Reason == zipReplacementReason
 }
 
 // ForgetZip deletes the zip from a version's manifest, so that a different zip with the same go.sum
@@ -32,7 +32,7 @@ func (s *Site) ForgetZip(ctx context.Context, mv module.Version) error {
 		return err
 	}
 
-	r := artifact.Removal{Module: mv, Time: now(), By: byCentre, Reason: zipReplacementMark}
+	r := artifact.Removal{Module: mv, Time: now(), By: byCentre, Reason: zipReplacementReason}
 	if _, err := retention.Remove(ctx, r); err != nil {
 		return err
 	}

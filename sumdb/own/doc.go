@@ -31,9 +31,9 @@
 //   - With a bucket, a head is signed only after its records are in the name's chain of segments
 //     there. See below.
 //   - Each node with the key writes the last head to a file beside the key file, if it can. That
-//     file is the node's mark. After a rollback of the data directory, the log does not contain
+//     is the node's .head file. After a rollback of the data directory, the log does not contain
 //     that head. The node then signs nothing, and notifies the other nodes, which stop too. Without
-//     a mark and without witnesses, a rollback can fork the log.
+//     a .head file and without witnesses, a rollback can fork the log.
 //   - A head contains no timestamp, so all nodes sign the same text for the same tree.
 //
 // # The bucket
@@ -56,8 +56,8 @@
 // # If the process dies
 //
 // The signer writes the cluster id to the key file, saves the records in the bucket, writes its
-// mark, collects the cosignatures, and commits the head, in that order. Any node can repeat each
-// step, with the same tree or a larger one.
+// .head file, collects the cosignatures, and commits the head, in that order. Any node can repeat
+// each step, with the same tree or a larger one.
 //
 // # Disk space
 //

@@ -227,7 +227,7 @@ func (k *Key) checkOwner(st artifact.OwnState) (isUnused bool, err error) {
 	// Another node may be claiming the key right now. It first adds the cluster id to the key file,
 	// and then saves a signed tree head in a .head file. Read them in the opposite order,
 	// or the key could look used but unclaimed.
-	used := len(k.markFiles()) > 0
+	used := len(k.headFiles()) > 0
 	owner, err := k.owner()
 	if err != nil {
 		return false, err
@@ -259,17 +259,17 @@ func adviceAddCluster(st artifact.OwnState) string {
 	return fmt.Sprintf("if the key has never been used, add the line \"cluster %s\" to it", st.Cluster)
 }
 
-// markPrefix returns the path prefix of the .head files in which nodes record the last head signed
-// with this key; see [signer.markFile].
-func (k *Key) markPrefix() string { return fmt.Sprintf("%s.%08x.", k.File, k.signer.KeyHash()) }
+// headFilePrefix returns the path prefix of the .head files in which nodes record the last head
+// signed with this key; see [signer.headFile].
+func (k *Key) headFilePrefix() string { return fmt.Sprintf("%s.%08x.", k.File, k.signer.KeyHash()) }
 
-// markFiles returns the paths of the .head files beside the key file. In each of them, one node
+// headFiles returns the paths of the .head files beside the key file. In each of them, one node
 // records the last signed tree head that it has seen.
-func (k *Key) markFiles() (all []string) {
+func (k *Key) headFiles() (all []string) {
 	// Ignore the error: nodes cannot have saved .head files in a directory that they cannot open.
 	files, _ := os.ReadDir(filepath.Dir(k.File))
 	for _, f := range files {
-		if strings.HasPrefix(f.Name(), filepath.Base(k.markPrefix())) {
+		if strings.HasPrefix(f.Name(), filepath.Base(k.headFilePrefix())) {
 			all = append(all, filepath.Join(filepath.Dir(k.File), f.Name()))
 		}
 	}

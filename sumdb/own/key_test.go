@@ -92,7 +92,7 @@ func TestKeyBelongsToOneCluster(t *testing.T) {
 	} {
 		k, text := newKey(t)
 		if tt.used {
-			check(t, os.WriteFile(k.markPrefix()+"NODE.head", nil, 0o600))
+			check(t, os.WriteFile(k.headFilePrefix()+"NODE.head", nil, 0o600))
 		}
 		k.created = k.created.Add(-tt.age)
 		check(t, os.WriteFile(k.File, []byte(text+tt.line), 0o600))

@@ -21,7 +21,7 @@ import (
 // When the log has grown, say from 1205 to 1207 records, the signer:
 //
 //  1. Saves the two new records to the bucket, if one is used (save.go).
-//  2. Checks that the log was not rolled back, and records the new tree in a .head file (mark.go).
+//  2. Checks that the log was not rolled back, and records the new tree in a .head file (headfile.go).
 //  3. Signs a checkpoint, and has it cosigned by the witnesses, if there are any.
 //  4. Signs the note for the go command, and commits the head to the catalog.
 //
@@ -70,9 +70,9 @@ type signer struct {
 	// log with this node's .head file. The check is repeated only when the head changes.
 	checkedTree tlog.Tree
 	problem     atomic.Pointer[error] // the persistent error that prevents signing, or nil
-	// markWriteFailed is set if the last write to the .head file failed, so that the warning is not
+	// headFileFailed is set if the last write to the .head file failed, so that the warning is not
 	// repeated.
-	markWriteFailed atomic.Bool
+	headFileFailed atomic.Bool
 
 	// lostHead is a signed head that this node has seen but that its log no longer contains, which
 	// means that the data was rolled back. It is normally nil.
@@ -209,10 +209,10 @@ func (s *signer) loadState(ctx context.Context) (row *artifact.OwnName, st artif
 	if row != nil && row.Tree != s.checkedTree {
 		s.checkedTree = row.Tree
 		// Ignore the error here. The check is repeated before this node signs anything.
-		_ = s.writeMark(ctx, row.Tree)
+		_ = s.writeHeadFile(ctx, row.Tree)
 		s.lostHead.Store(nil)
-		if marked, err := s.markedTree(); err == nil && !s.logContains(ctx, marked) {
-			s.lostHead.Store(&marked)
+		if seen, err := s.lastSeenTree(); err == nil && !s.logContains(ctx, seen) {
+			s.lostHead.Store(&seen)
 		}
 	}
 
@@ -290,7 +290,7 @@ func (s *signer) commitHead(ctx context.Context, row *artifact.OwnName, st artif
 		}
 		// The catalog can record which bucket holds a database's records only once that database
 		// has a head. So start by signing the empty tree, which has no records to save.
-		if marked, _ := s.markedTree(); s.UseBucket && marked.N == 0 {
+		if seen, _ := s.lastSeenTree(); s.UseBucket && seen.N == 0 {
 			size = 0
 		}
 	case row.Inherited:
@@ -304,7 +304,7 @@ func (s *signer) commitHead(ctx context.Context, row *artifact.OwnName, st artif
 	if err := s.checkLostHeads(ctx); err != nil {
 		return err
 	}
-	if err := s.writeMark(ctx, tree); err != nil {
+	if err := s.writeHeadFile(ctx, tree); err != nil {
 		return err
 	}
 

@@ -17,7 +17,7 @@ import (
 //
 //  1. Waits until this cluster owns the bucket prefix, which a trial restore never does.
 //  2. Adopts the seven missing records, by appending them to its log.
-//  3. Checks the log against the newest segment and the .head files (mark.go).
+//  3. Checks the log against the newest segment and the .head files (headfile.go).
 //  4. Writes the next segment with its own cluster id, which locks out the original cluster.
 //
 // Until then the database is "resuming", and no other records may be appended.
@@ -82,7 +82,7 @@ func (s *signer) takeOver(ctx context.Context, row *artifact.OwnName, st artifac
 	if st, err = s.Catalog.State(ctx); err != nil {
 		return segment{}, err
 	}
-	if err := s.checkAllMarks(ctx); err != nil {
+	if err := s.checkAllHeadFiles(ctx); err != nil {
 		return segment{}, err
 	}
 

@@ -59,7 +59,7 @@ func TestPrintCluster(t *testing.T) {
 		{ID: "C", Name: "c", Role: config.RoleVoter, Voter: true, Zone: "z1", Address: "c:1"},
 	}}
 	v.Level = replicate.Level{Now: 1, Newest: 2, Waits: []string{"b (v1) supports level 1"}}
-	v.Measure(cluster.Mark{Seq: 10, At: now}, func(seq int64) time.Time { return now.Add(time.Duration(seq-10) * time.Hour) })
+	v.Measure(cluster.CommitPoint{Seq: 10, At: now}, func(seq int64) time.Time { return now.Add(time.Duration(seq-10) * time.Hour) })
 	var out strings.Builder
 	if err := (ClusterView{View: v}).Print(&out); err != nil {
 		t.Fatal(err)

@@ -41,7 +41,7 @@ func TestHealthOfMember(t *testing.T) {
 		{edit(func(m *cluster.MemberView) { m.MissingFor = &short }), layout.OK, "healthy", ""},
 	} {
 		v := cluster.View{From: "n2", Leader: "a", Nodes: []cluster.MemberView{c.m}}
-		v.Measure(cluster.Mark{}, func(int64) time.Time { return time.Time{} })
+		v.Measure(cluster.CommitPoint{}, func(int64) time.Time { return time.Time{} })
 		if state, says, why := healthOf(v.Found, c.m); state != c.state || says != c.says || why != c.why {
 			t.Errorf("%+v is %v %q %q, want %v %q %q", c.m, state, says, why, c.state, c.says, c.why)
 		}

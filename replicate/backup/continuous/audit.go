@@ -57,42 +57,42 @@ func (c Cluster) NoteCheck(ctx context.Context) error {
 	return c.audit(ctx, catalog.ActionBucketCheck, "an operator has scrubbed the bucket after a loss", catalog.Facts{})
 }
 
-// An auditMark is a fingerprint of one audit log entry. Revocations, removals and policies do not
+// An auditFingerprint identifies one audit log entry. Revocations, removals and policies do not
 // necessarily change the catalog's Merkle tree. Once the Raft log is compacted, the audit log may
 // thus be the only way to tell that two catalogs differ.
-type auditMark struct {
+type auditFingerprint struct {
 	Number int64  `json:"number"` // 0 if the audit log is empty
 	Sum    string `json:"sum"`
 }
 
-func markOf(a catalog.Audit) *auditMark {
+func fingerprintOf(a catalog.Audit) *auditFingerprint {
 	if a.Number == 0 {
-		return &auditMark{}
+		return &auditFingerprint{}
 	}
 	sum := sha256.Sum256(fmt.Appendf(nil, "%d %q %q %q", a.Time.UnixNano(), a.Actor, a.Action, a.Reason))
-	return &auditMark{Number: a.Number, Sum: fmt.Sprintf("%.16x", sum)}
+	return &auditFingerprint{Number: a.Number, Sum: fmt.Sprintf("%.16x", sum)}
 }
 
-func lastAudit(ctx context.Context, c *catalog.Reader) (*auditMark, error) {
+func lastAudit(ctx context.Context, c *catalog.Reader) (*auditFingerprint, error) {
 	last, err := c.LastAudit(ctx, catalog.AuditFilter{})
-	return markOf(last), err
+	return fingerprintOf(last), err
 }
 
 // isIn reports whether c's audit log contains the entry that m identifies. The second result is
 // false if that cannot be determined, because m is nil or c has pruned the entry with that number.
-func (m *auditMark) isIn(ctx context.Context, c *catalog.Reader) (has, known bool, err error) {
-	if m == nil {
+func (f *auditFingerprint) isIn(ctx context.Context, c *catalog.Reader) (has, known bool, err error) {
+	if f == nil {
 		return false, false, nil
 	}
-	if m.Number == 0 {
+	if f.Number == 0 {
 		return true, true, nil
 	}
 
-	next, err := c.SearchAudits(ctx, catalog.AuditFilter{After: m.Number - 1, Forward: true, Limit: 1})
+	next, err := c.SearchAudits(ctx, catalog.AuditFilter{After: f.Number - 1, Forward: true, Limit: 1})
 	if len(next) == 0 {
 		return false, true, err
 	}
-	return *markOf(next[0]) == *m, next[0].Number == m.Number, err
+	return *fingerprintOf(next[0]) == *f, next[0].Number == f.Number, err
 }
 
 // reportLoss records and logs that the bucket has lost objects. It returns no error, because the

@@ -38,10 +38,10 @@ func firstNumber(ctx context.Context, store bucket.Store) (int64, error) {
 // lastNumber returns the highest segment number known to the bucket, or 0 if there is none. It
 // reads the marker object, which names a recent segment, and then lists the later segments. If the
 // number comes from the marker, that segment may no longer exist. It also returns the contents of
-// the marker object, or a zero [mark] if that object is missing or damaged.
-func lastNumber(ctx context.Context, store bucket.Store) (last int64, m mark, err error) {
-	if _, err := readSealed(ctx, store, markName, &m); isLost(err) {
-		m = mark{}
+// the marker object, or a zero [marker] if that object is missing or damaged.
+func lastNumber(ctx context.Context, store bucket.Store) (last int64, m marker, err error) {
+	if _, err := readSealed(ctx, store, markerName, &m); isLost(err) {
+		m = marker{}
 	} else if err != nil {
 		return 0, m, err
 	}
@@ -93,17 +93,17 @@ func segmentAt(ctx context.Context, store bucket.Store, first, last int64, at ti
 type chain struct {
 	store       bucket.Store
 	first, last int64
-	markedOwner string   // ID of the cluster that writes the backup, according to the [mark]
+	markerOwner string   // ID of the cluster that writes the backup, according to the [marker]
 	newest      *segment // the newest intact segment
 }
 
 func openChain(ctx context.Context, store bucket.Store) (c chain, err error) {
 	c.store = store
-	var m mark
+	var m marker
 	if c.last, m, err = lastNumber(ctx, store); err != nil {
 		return c, err
 	}
-	c.markedOwner = m.Cluster
+	c.markerOwner = m.Cluster
 	if c.last == 0 {
 		return c, fmt.Errorf("%s has no continuous backup: %w", store, fs.ErrNotExist)
 	}

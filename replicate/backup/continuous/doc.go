@@ -3,7 +3,7 @@
 //
 // # Objects
 //
-//	modmirror-continuous   the mark: a cluster id, and the number of a recent segment
+//	modmirror-continuous   the marker: a cluster id, and the number of a recent segment
 //	log/<number>           a segment: committed entries of the Raft log (segment.go)
 //	log/<word>-<id>        a note from one cluster to another (notes.go)
 //	catalog/<number>-<id>  a base: a whole catalog with a checksum, compressed with gzip
@@ -29,7 +29,7 @@
 //   - The status reports lost objects even after they have been uploaded again.
 //   - The writer reads every object back before it relies on it.
 //   - A missing or damaged object is an error. The reader never returns an older catalog instead.
-//     The exception is segments newer than the mark, which cover the last minute: if the cluster
+//     The exception is segments newer than the marker, which cover the last minute: if the cluster
 //     is lost too, their loss goes undetected.
 //   - Commits and downloads never wait for the bucket.
 //
@@ -40,7 +40,7 @@
 //	a new zip                           1 PUT, 2 GET
 //	a tile, about two per new version   1 PUT, 1 GET
 //	a segment, at most one in 4 s       1 PUT, 1 GET, 1 LIST, later 1 DELETE
-//	the mark, at most once in 30 s      1 PUT, 1 GET
+//	the marker, at most once in 30 s    1 PUT, 1 GET
 //	8 MiB of the daily base             1 PUT
 //	a cache miss, or a drop of a zip    1 GET
 //	the scrub                           1 LIST per 1,000 blobs, up to 1,000 GET

@@ -27,7 +27,7 @@ func Upload(ctx context.Context, store bucket.Store, ref artifact.Ref, r io.Read
 // IsReachable reports whether the bucket is reachable. After a failed request, callers use it to
 // distinguish a problem with one object from an outage.
 func IsReachable(ctx context.Context, store bucket.Store) bool {
-	_, err := store.Stat(ctx, markName)
+	_, err := store.Stat(ctx, markerName)
 	return err == nil || errors.Is(err, fs.ErrNotExist)
 }
 

@@ -26,9 +26,9 @@ var (
 	ErrUnclaimed = fmt.Errorf("the leader has not begun the backup to the bucket yet: %w", artifact.ErrUnavailable)
 )
 
-// backupMark is the marker object written by "modmirror backup". Such a backup manages its own
-// blobs, so it cannot share a prefix with a continuous one.
-const backupMark = "modmirror-backup"
+// backupMarkerName is the marker object written by "modmirror backup". Such a backup manages its
+// own blobs, so it cannot share a prefix with a continuous one.
+const backupMarkerName = "modmirror-backup"
 
 // Cluster lets the backup code read and update the cluster's replicated state through the local
 // node.
@@ -66,17 +66,17 @@ func WrittenBy(ctx context.Context, store bucket.Store, c Cluster) bool {
 type tip struct {
 	number int64  // 0 if there are no segments
 	owner  string // the id of the cluster that wrote last
-	// markedNumber is the segment number stored in the bucket's marker object, which is updated
+	// markerSegment is the segment number stored in the bucket's marker object, which is updated
 	// only periodically and may lag behind.
-	markedNumber int64
-	lastIntact   *segment // the newest segment that can be read; may be nil
-	movedTo      string   // the address at which the backup went on; set only by [Writer.findTip]
+	markerSegment int64
+	lastIntact    *segment // the newest segment that can be read; may be nil
+	movedTo       string   // the address at which the backup went on; set only by [Writer.findTip]
 }
 
 // rulesVersion changes whenever the tokens, removals or policy in the bucket do.
 type rulesVersion struct {
 	owner string
-	audit auditMark
+	audit auditFingerprint
 }
 
 func (t tip) rules() rulesVersion {
@@ -97,7 +97,7 @@ func findTip(ctx context.Context, store bucket.Store, c Cluster) (t tip, err err
 		return t, checkNoOtherBackup(ctx, store)
 	}
 
-	t = tip{number: last, markedNumber: m.Segment, owner: m.Cluster}
+	t = tip{number: last, markerSegment: m.Segment, owner: m.Cluster}
 	if t.lastIntact, err = newestIntact(ctx, store, 1, last); err != nil {
 		return t, err
 	}
@@ -123,7 +123,7 @@ func findTip(ctx context.Context, store bucket.Store, c Cluster) (t tip, err err
 
 // checkNoOtherBackup returns an error matching [ErrForeign] if "modmirror backup" uses the prefix.
 func checkNoOtherBackup(ctx context.Context, store bucket.Store) error {
-	_, err := store.Stat(ctx, backupMark)
+	_, err := store.Stat(ctx, backupMarkerName)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}

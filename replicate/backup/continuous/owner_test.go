@@ -61,7 +61,7 @@ func TestTwoClustersOnOnePrefix(t *testing.T) {
 
 func TestOrdinaryBackupIsRefused(t *testing.T) {
 	bubble(t, func(t *testing.T, b *buckettest.Memory) {
-		b.Set(backupMark, []byte("modmirror backup 1\n"))
+		b.Set(backupMarkerName, []byte("modmirror backup 1\n"))
 		newSite(t, b).wantFenced("holds a backup")
 		if is, err := Exists(t.Context(), b); is || err != nil || changes(b) > 0 {
 			t.Errorf("Is() = %v, %v after %d writes", is, err, changes(b))

@@ -27,7 +27,7 @@ func (w *Writer) prune(ctx context.Context) (time.Duration, error) {
 		return firstPrune, err
 	}
 
-	mark, err := c.Bucket.Stat(ctx, markName)
+	info, err := c.Bucket.Stat(ctx, markerName)
 	if err == nil {
 		err = w.checkPresent(ctx, t.lastIntact)
 	}
@@ -39,9 +39,9 @@ func (w *Writer) prune(ctx context.Context) (time.Duration, error) {
 		return firstPrune, err
 	}
 
-	// Compute the cutoff from the server's timestamp on the marker object (see [mark]), if that is
+	// Compute the cutoff from the server's timestamp on the [marker] object, if that is
 	// earlier than our clock. Otherwise a leader whose clock runs ahead could erase the history.
-	cutoff := time.Now().Add(-max(time.Since(mark.Written), 0) - c.Keep)
+	cutoff := time.Now().Add(-max(time.Since(info.Written), 0) - c.Keep)
 	first, err := firstNumber(ctx, c.Bucket)
 	if err != nil {
 		return firstPrune, err

@@ -22,7 +22,7 @@ import (
 
 // Exists reports whether store contains a continuous backup.
 func Exists(ctx context.Context, store bucket.Store) (bool, error) {
-	if _, err := store.Stat(ctx, markName); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := store.Stat(ctx, markerName); !errors.Is(err, fs.ErrNotExist) {
 		return err == nil, err
 	}
 	first, err := firstNumber(ctx, store)
@@ -159,7 +159,7 @@ func (c chain) replay(ctx context.Context, path string, target *segment, at time
 
 	// Record that the restored cluster descends from the cluster that owns the backup. This allows
 	// it to continue the backup in the same bucket.
-	for _, owner := range []string{c.newest.Cluster, c.markedOwner} {
+	for _, owner := range []string{c.newest.Cluster, c.markerOwner} {
 		if owner != "" {
 			err = errors.Join(err, db.AddPredecessor(owner), db.AddPredecessor(chainEnd(owner, c.last)))
 		}

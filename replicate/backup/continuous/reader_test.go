@@ -87,7 +87,7 @@ func TestDamageIsNeverSilent(t *testing.T) {
 			}
 			b.Set(name, good)
 		}
-		b.Set(markName, nil)
+		b.Set(markerName, nil)
 		s.wantBackedUp()
 
 		failBelow(b, buckettest.Get, basePrefix, buckettest.ErrDown)

@@ -20,7 +20,7 @@ import (
 )
 
 const (
-	markName    = "modmirror-continuous"
+	markerName  = "modmirror-continuous"
 	logPrefix   = "log/"
 	basePrefix  = "catalog/"
 	numberWidth = 20
@@ -37,16 +37,16 @@ const (
 // A segment is an object holding the Raft log entries Prev+1 through Last. Each entry is encoded as
 // its term (uvarint), type (byte), time in microseconds since 1970 (uvarint) and data (string).
 type segment struct {
-	Number  int64          `json:"number"`
-	Cluster string         `json:"cluster"`
-	Time    time.Time      `json:"time"` // in whole seconds; always later than the previous segment
-	Prev    uint64         `json:"prev"`
-	Last    uint64         `json:"last"`
-	LastSum string         `json:"lastSum,omitempty"` // entrySum of the last entry, or "" if unknown
-	Point   *catalog.Point `json:"point,omitempty"`   // catalog state after the last entry, or nil if unknown
-	Audit   *auditMark     `json:"audit,omitempty"`   // newest audit entry in that state, or nil if unknown
-	Base    base           `json:"base"`
-	Weight  int64          `json:"weight"` // the total size of the segments since Base; see minWeight
+	Number  int64             `json:"number"`
+	Cluster string            `json:"cluster"`
+	Time    time.Time         `json:"time"` // in whole seconds; always later than the previous segment
+	Prev    uint64            `json:"prev"`
+	Last    uint64            `json:"last"`
+	LastSum string            `json:"lastSum,omitempty"` // entrySum of the last entry, or "" if unknown
+	Point   *catalog.Point    `json:"point,omitempty"`   // catalog state after the last entry, or nil if unknown
+	Audit   *auditFingerprint `json:"audit,omitempty"`   // newest audit entry in that state, or nil if unknown
+	Base    base              `json:"base"`
+	Weight  int64             `json:"weight"` // the total size of the segments since Base; see minWeight
 
 	entries []catalog.Entry
 }
@@ -61,9 +61,9 @@ type base struct {
 	After int64  `json:"after"` // replay on top of this base starts with segment After+1
 }
 
-// A mark is the content of the marker object, which points to a recent segment. It saves readers
+// A marker is the content of the marker object, which points to a recent segment. It saves readers
 // from listing all segments, and lets them detect that the newest ones are missing.
-type mark struct {
+type marker struct {
 	Cluster string `json:"cluster"`
 	Segment int64  `json:"segment"`
 }
@@ -81,7 +81,7 @@ func parseNumber(digits string) (n int64, ok bool) {
 // history have committed different entries at the same index.
 func entrySum(e catalog.Entry) string { return fmt.Sprintf("%d-%.16x", e.Term, sha256.Sum256(e.Data)) }
 
-// seal encodes a [segment] or a [mark], and appends a checksum.
+// seal encodes a [segment] or a [marker], and appends a checksum.
 func seal(header any, body []byte) ([]byte, error) {
 	line, err := json.Marshal(header)
 	if err != nil {

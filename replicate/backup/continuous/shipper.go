@@ -27,7 +27,7 @@ const (
 	// tipCheckEvery is how often an idle leader checks whether another cluster has written to the
 	// bucket or asked to take it over.
 	tipCheckEvery = 6 * time.Second
-	// checkEvery is how often the leader updates the marker object (see [mark]). If another cluster
+	// checkEvery is how often the leader updates the [marker] object. If another cluster
 	// owns the bucket prefix, it is how often the leader checks whether that has changed.
 	checkEvery = 30 * time.Second
 	// probeEvery is how often the leader checks that the current catalog snapshot and a randomly
@@ -49,17 +49,17 @@ var errTipChanged = fmt.Errorf("the chain of segments has changed meanwhile: %w"
 type shipper struct {
 	w *Writer
 	// oneShot is set if the shipper is used only once, at shutdown or for a takeover. It then
-	// starts no background uploads, and updates the marker object (see [mark]) without delay.
+	// starts no background uploads, and updates the [marker] object without delay.
 	oneShot bool
 
 	// tip describes the newest log segment in the bucket. It is reset to nil after any error, which
 	// forces a fresh lookup.
 	tip *tip
 	// tipCheckedAt is when the bucket was last checked for segments from another writer.
-	tipCheckedAt  time.Time
-	markWrittenAt time.Time   // when the marker object was last written
-	baseProbedAt  time.Time   // when probeBase last ran
-	upload        *baseUpload // the pending upload of a catalog snapshot, or nil
+	tipCheckedAt    time.Time
+	markerWrittenAt time.Time   // when the marker object was last written
+	baseProbedAt    time.Time   // when probeBase last ran
+	upload          *baseUpload // the pending upload of a catalog snapshot, or nil
 	// nextUpload is the earliest time at which a failed snapshot upload may be retried.
 	nextUpload time.Time
 	minWait    time.Duration // minimum delay before retrying, if the current attempt fails
@@ -161,7 +161,7 @@ func (s *shipper) ship(ctx context.Context) error {
 
 	s.probeBase(ctx)
 	s.startBaseIfDue(ctx)
-	return s.writeMark(ctx)
+	return s.writeMarker(ctx)
 }
 
 // shipUpTo writes segments until the backup includes the Raft entry with the given index.
@@ -255,7 +255,7 @@ func (s *shipper) addEntries(ctx context.Context, next *segment) error {
 
 	if next.Last >= point.Index {
 		next.Point = &point
-		next.Audit = markOf(audit)
+		next.Audit = fingerprintOf(audit)
 		next.Time = now
 	}
 	next.Weight += int64(max(size, minWeight))
@@ -298,7 +298,7 @@ func (s *shipper) append(ctx context.Context, next *segment) error {
 	if s.tip.owner != next.Cluster {
 		c.Log.Info("this cluster now writes its backup to the bucket",
 			"bucket", c.Bucket.String(), "before", s.tip.owner)
-		s.markWrittenAt = time.Time{}
+		s.markerWrittenAt = time.Time{}
 	}
 	next.entries = nil
 	s.tip.number = next.Number
@@ -353,24 +353,24 @@ func (s *shipper) refuseClaims(ctx context.Context, claims []string) {
 	}
 }
 
-// writeMark records the number of the newest segment in the bucket's marker object (see [mark]).
+// writeMarker records the number of the newest segment in the bucket's [marker] object.
 // Unless s.oneShot is set, it does so at most once per checkEvery.
-func (s *shipper) writeMark(ctx context.Context) error {
-	isDue := s.oneShot || time.Since(s.markWrittenAt) >= checkEvery
-	if s.tip.markedNumber == s.tip.number || !isDue {
+func (s *shipper) writeMarker(ctx context.Context) error {
+	isDue := s.oneShot || time.Since(s.markerWrittenAt) >= checkEvery
+	if s.tip.markerSegment == s.tip.number || !isDue {
 		return nil
 	}
 
-	data, err := seal(mark{Cluster: s.tip.owner, Segment: s.tip.number}, nil)
+	data, err := seal(marker{Cluster: s.tip.owner, Segment: s.tip.number}, nil)
 	if err != nil {
 		return err
 	}
-	if err := uploadBytes(ctx, s.w.config.Bucket, markName, data); err != nil {
+	if err := uploadBytes(ctx, s.w.config.Bucket, markerName, data); err != nil {
 		return err
 	}
 
-	s.tip.markedNumber = s.tip.number
-	s.markWrittenAt = time.Now()
+	s.tip.markerSegment = s.tip.number
+	s.markerWrittenAt = time.Now()
 	return nil
 }
 

@@ -302,5 +302,5 @@ func (w *Writer) writeFirstSegment(ctx context.Context, t tip) error {
 	if err := s.append(ctx, first); err != nil {
 		return err
 	}
-	return errors.Join(s.writeMark(ctx), store.Delete(ctx, displacedNote+cluster))
+	return errors.Join(s.writeMarker(ctx), store.Delete(ctx, displacedNote+cluster))
 }

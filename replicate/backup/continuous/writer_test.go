@@ -307,7 +307,7 @@ func TestTiles(t *testing.T) {
 		before := changes(b)
 		s.start()
 		pass(promised)
-		if n := changes(b) - before; n > 1 { // the mark
+		if n := changes(b) - before; n > 1 { // the marker
 			t.Errorf("a new leader repeats %d writes", n)
 		}
 
@@ -412,7 +412,7 @@ func TestPruning(t *testing.T) {
 func TestLostObjectsAreReplaced(t *testing.T) {
 	for name, pick := range map[string]func(*buckettest.Memory) string{
 		"base":          func(b *buckettest.Memory) string { return b.Names(basePrefix)[0] },
-		"mark":          func(*buckettest.Memory) string { return markName },
+		"marker":        func(*buckettest.Memory) string { return markerName },
 		"first segment": func(*buckettest.Memory) string { return segmentName(1) },
 		"last segment":  func(b *buckettest.Memory) string { return slices.Max(b.Names(logPrefix)) },
 	} {

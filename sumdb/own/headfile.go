@@ -15,21 +15,21 @@ import (
 
 // If a data directory is rolled back, the log loses records that may already be signed. Signing
 // different records in their place would fork the database. To detect this, each node with the key
-// keeps a mark: a .head file next to the key file, which holds the last head that it has seen.
+// keeps a .head file next to the key file, which holds the last head that it has seen.
 //
-// For example, if the mark says 1207 records but the log has only 1200, the node refuses to sign.
+// For example, if that file says 1207 records but the log has only 1200, the node refuses to sign.
 // It also sends that "lost head" to the other nodes, so that they stop signing too.
 
-// markFile returns the path of this node's .head file, also called its mark. The file holds the
-// last tree head of the own log that the node has seen. It is kept next to the key file, outside
-// the data directory, so that it survives a rollback of that directory and reveals it.
-func (s *signer) markFile() string { return s.key.markPrefix() + s.Node.ID() + ".head" }
+// headFile returns the path of this node's .head file. The file holds the last tree head of the own
+// log that the node has seen. It is kept next to the key file, outside the data directory, so that
+// it survives a rollback of that directory and reveals it.
+func (s *signer) headFile() string { return s.key.headFilePrefix() + s.Node.ID() + ".head" }
 
-// markedTree returns the tree head saved in this node's .head file. The error matches
+// lastSeenTree returns the tree head saved in this node's .head file. The error matches
 // [fs.ErrNotExist] if there is no such file.
-func (s *signer) markedTree() (tlog.Tree, error) { return readMark(s.markFile()) }
+func (s *signer) lastSeenTree() (tlog.Tree, error) { return readHeadFile(s.headFile()) }
 
-func readMark(file string) (tlog.Tree, error) {
+func readHeadFile(file string) (tlog.Tree, error) {
 	data, err := readSmall(file)
 	if err != nil {
 		return tlog.Tree{}, err
@@ -42,20 +42,20 @@ func readMark(file string) (tlog.Tree, error) {
 	return tree, nil
 }
 
-// checkMark returns an error unless the tree extends or equals the head in this node's .head file,
-// if there is one. It also reports whether the two are equal.
-func (s *signer) checkMark(ctx context.Context, tree tlog.Tree) (same bool, err error) {
-	marked, err := s.markedTree()
+// checkHeadFile returns an error unless the tree extends or equals the head in this node's .head
+// file, if there is one. It also reports whether the two are equal.
+func (s *signer) checkHeadFile(ctx context.Context, tree tlog.Tree) (same bool, err error) {
+	seen, err := s.lastSeenTree()
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
 	}
-	if err != nil || marked == tree {
+	if err != nil || seen == tree {
 		return err == nil, err
 	}
 
-	root, err := tlog.TreeHash(min(marked.N, tree.N), s.Catalog.Hashes(ctx))
-	if err == nil && root != marked.Hash {
-		err = refuse("this node has seen a signed head of %d records that its log does not contain, so its data directory is a copy or was rolled back: %s", marked.N, adviceNewName)
+	root, err := tlog.TreeHash(min(seen.N, tree.N), s.Catalog.Hashes(ctx))
+	if err == nil && root != seen.Hash {
+		err = refuse("this node has seen a signed head of %d records that its log does not contain, so its data directory is a copy or was rolled back: %s", seen.N, adviceNewName)
 	}
 	return false, err
 }
@@ -65,21 +65,21 @@ func (s *signer) checkMark(ctx context.Context, tree tlog.Tree) (same bool, err 
 func (s *signer) checkNoRollback(ctx context.Context, size int64) error {
 	tree, err := s.tree(ctx, size)
 	if err == nil {
-		_, err = s.checkMark(ctx, tree)
+		_, err = s.checkHeadFile(ctx, tree)
 	}
 	return cmp.Or(err, s.checkLostHeads(ctx))
 }
 
-// checkAllMarks returns an error unless the log contains the tree head saved in each .head file
-// (see [signer.markFile]). It reads all such files next to the key file, not just this node's. They
+// checkAllHeadFiles returns an error unless the log contains the tree head saved in each .head file
+// (see [signer.headFile]). It reads all such files next to the key file, not just this node's. They
 // are named after the node's id, and a restored node has a new id.
-func (s *signer) checkAllMarks(ctx context.Context) error {
-	for _, file := range s.key.markFiles() {
+func (s *signer) checkAllHeadFiles(ctx context.Context) error {
+	for _, file := range s.key.headFiles() {
 		if !strings.HasSuffix(file, ".head") {
 			continue // a temporary file left by an interrupted write
 		}
 
-		tree, err := readMark(file)
+		tree, err := readHeadFile(file)
 		if err != nil {
 			return err
 		}
@@ -91,16 +91,16 @@ func (s *signer) checkAllMarks(ctx context.Context) error {
 	return nil
 }
 
-// writeMark saves tree to this node's .head file, so that a later rollback can be detected. It is
-// called for trees that have been signed or are about to be. It fails if the log does not contain
-// the previously saved tree, but not if the file cannot be written.
-func (s *signer) writeMark(ctx context.Context, tree tlog.Tree) error {
-	if same, err := s.checkMark(ctx, tree); same || err != nil {
+// writeHeadFile saves tree to this node's .head file, so that a later rollback can be detected. It
+// is called for trees that have been signed or are about to be. It fails if the log does not
+// contain the previously saved tree, but not if the file cannot be written.
+func (s *signer) writeHeadFile(ctx context.Context, tree tlog.Tree) error {
+	if same, err := s.checkHeadFile(ctx, tree); same || err != nil {
 		return err
 	}
 
-	err := disk.Replace(s.markFile(), tlog.FormatTree(tree))
-	failedBefore := s.markWriteFailed.Swap(err != nil)
+	err := disk.Replace(s.headFile(), tlog.FormatTree(tree))
+	failedBefore := s.headFileFailed.Swap(err != nil)
 	if err == nil || failedBefore {
 		return nil
 	}
