@@ -42,7 +42,7 @@ func newBoot(c *Config, id identity) *boot {
 	p := &b.self
 	p.ID = id.Node
 	p.Boot = b.id
-	p.Held = false
+	p.Demoted = false
 	p.Level = c.level
 	p.Name = cmp.Or(p.Name, defaultName(p.ID))
 	p.Role = cmp.Or(p.Role, catalog.RoleVoter)

@@ -70,7 +70,7 @@ func (m *Membership) Promote(ctx context.Context, id string) error {
 	}
 
 	// Demote flags a node to prevent its automatic promotion. Clear that flag.
-	if err := m.proposer.commit(ctx, catalog.HoldCommand{ID: id, Held: false}); err != nil {
+	if err := m.proposer.commit(ctx, catalog.DemotionCommand{ID: id, Demoted: false}); err != nil {
 		return wrap(what, err)
 	}
 	return wrap(what, m.addVoter(ctx, id, configIndex))
@@ -96,7 +96,7 @@ func (m *Membership) Demote(ctx context.Context, id string) error {
 	}
 
 	// Flag the node in the catalog first, so that the leader does not promote it automatically.
-	if err := m.proposer.commit(ctx, catalog.HoldCommand{ID: id, Held: true}); err != nil {
+	if err := m.proposer.commit(ctx, catalog.DemotionCommand{ID: id, Demoted: true}); err != nil {
 		return wrap(what, err)
 	}
 	if !node.Voter {
@@ -168,7 +168,7 @@ func (m *Membership) unlock() { m.changeLock.Release() }
 // instead of using raft's barrier. A barrier does not advance the catalog's applied index, so code
 // that waited for the barrier's index would block until the next command.
 func (m *Membership) flushLog(ctx context.Context) error {
-	noop := catalog.HoldCommand{ID: "nobody"} // no node has this id
+	noop := catalog.DemotionCommand{ID: "nobody"} // no node has this id
 	return m.proposer.commit(ctx, noop)
 }
 
@@ -294,7 +294,7 @@ func (m *Membership) awaitComplete(ctx context.Context, what string, ids []strin
 		var incompleteErr *IncompleteError
 		for _, id := range ids {
 			if have, known := m.completeSeq(id); !known || have < want {
-				incompleteErr = &IncompleteError{What: what, Node: id, Known: known, Holds: have, Wants: want}
+				incompleteErr = &IncompleteError{What: what, Node: id, Known: known, Has: have, Wants: want}
 			}
 		}
 

@@ -24,7 +24,7 @@ func someCommands(tb testing.TB) []catalog.Command {
 	m := db.AddModule("example.com/a", "v1.0.0", "module example.com/a\n")
 	return []catalog.Command{
 		catalog.PublishCommand{Publication: db.Publication(m, 1)}, catalog.TrustCommand{Key: db.Key},
-		catalog.HeadCommand{Database: db.Name, Note: db.Head(1)}, catalog.HoldCommand{ID: "ID1", Held: true},
+		catalog.HeadCommand{Database: db.Name, Note: db.Head(1)}, catalog.DemotionCommand{ID: "ID1", Demoted: true},
 	}
 }
 

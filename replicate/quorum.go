@@ -151,7 +151,7 @@ type IncompleteError struct {
 	What  string // description of the refused change
 	Node  string // the node that lacks blobs
 	Known bool   // false if the node does not answer
-	Holds int64  // seq up to which the node stores every blob
+	Has   int64  // seq up to which the node stores every blob
 	Wants int64  // seq that the node must reach
 }
 
@@ -161,7 +161,7 @@ func (e *IncompleteError) Error() string {
 			e.What, e.Node)
 	}
 	return fmt.Sprintf("%s: node %s holds the blobs of only %d of %d changes: wait until it has caught up",
-		e.What, e.Node, e.Holds, e.Wants)
+		e.What, e.Node, e.Has, e.Wants)
 }
 
 func (e *IncompleteError) Unwrap() error { return artifact.ErrUnavailable }

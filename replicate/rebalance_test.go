@@ -79,7 +79,7 @@ func (c *crowd) spread() string {
 		if p.Voter {
 			zones = append(zones, p.Zone)
 		}
-		if p.Held {
+		if p.Demoted {
 			c.t.Errorf("%s is held back", p.Name)
 		}
 	}
@@ -307,7 +307,7 @@ func TestRebalanceAndOperator(t *testing.T) {
 		}
 		lead.core.liveness.heartbeatFailed(c.nodes[4].ID())
 		c.lead("allow", func(lead *Node) error {
-			_, err := lead.Proposer.propose(t.Context(), catalog.HoldCommand{ID: c.nodes[1].ID(), Held: false})
+			_, err := lead.Proposer.propose(t.Context(), catalog.DemotionCommand{ID: c.nodes[1].ID(), Demoted: false})
 			return err
 		})
 		for range 6 {

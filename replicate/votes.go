@@ -179,7 +179,7 @@ func (v clusterView) nonvoterToPromote(nodes nodeStates, zones map[string]int) (
 	var candidates nodeStates
 	for _, p := range nodes {
 		nonvoter := p.Member && !p.Voter
-		mayVote := p.Role == catalog.RoleVoter && !p.Held // Held is set if an operator has demoted the node
+		mayVote := p.Role == catalog.RoleVoter && !p.Demoted
 		ready := p.responsive && p.completeSeq >= v.requiredSeq
 		if nonvoter && mayVote && ready {
 			candidates = append(candidates, p)

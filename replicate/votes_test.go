@@ -24,7 +24,7 @@ func votesOf(text string) clusterView {
 			case '!':
 				p.unhealthy = true
 			case 'h':
-				p.Held = true
+				p.Demoted = true
 			case 'r':
 				p.Role = catalog.RoleReplica
 			case 'o':

@@ -10,8 +10,8 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// sentTiles returns the tiles to include when asking a peer to call [DB.Hold] for a record: the
-// full tiles on levels 0 and 1. The peer usually has the rest, because many records share them.
+// sentTiles returns the tiles to include when asking a peer to call [DB.StoreTiles] for a record:
+// the full tiles on levels 0 and 1. The peer usually has the rest, because many records share them.
 // A recent record may just have moved the head, so for it the tree's right edge follows.
 func sentTiles(size, id int64) []tlog.Tile {
 	tiles := slices.DeleteFunc(PathTiles(size, id), func(t tlog.Tile) bool { return t.L > 1 })
@@ -21,8 +21,8 @@ func sentTiles(size, id int64) []tlog.Tile {
 	return tiles
 }
 
-// TilesToSend returns the concatenated tiles that another node should pass to [DB.Hold] for r. It
-// stops at the first tile that this node cannot read.
+// TilesToSend returns the concatenated tiles that another node should pass to [DB.StoreTiles] for
+// r. It stops at the first tile that this node cannot read.
 func (db *DB) TilesToSend(r artifact.Record) (sent []byte) {
 	for _, t := range sentTiles(r.TreeSize, r.ID) {
 		b, err := db.Tiles.Tile(t)
@@ -34,14 +34,14 @@ func (db *DB) TilesToSend(r artifact.Record) (sent []byte) {
 	return sent
 }
 
-// Hold writes to disk all tiles needed to verify r against the newest committed head. A node that
-// is about to publish r asks its peers to call Hold, so that the tiles survive the loss of that
-// node. sent is the result of [DB.TilesToSend] on the publishing node, and is not trusted. Hold
-// fetches any tiles that are still missing.
+// StoreTiles writes to disk all tiles needed to verify r against the newest committed head. A node
+// that is about to publish r asks its peers to call StoreTiles, so that the tiles survive the loss
+// of that node. sent is the result of [DB.TilesToSend] on the publishing node, and is not trusted.
+// StoreTiles fetches any tiles that are still missing.
 //
 // An error matches [artifact.ErrUnavailable] if this node's catalog is behind or a tile is
 // unavailable, and [artifact.ErrVerification] if r is not in the tree.
-func (db *DB) Hold(ctx context.Context, r artifact.Record, sent []byte) error {
+func (db *DB) StoreTiles(ctx context.Context, r artifact.Record, sent []byte) error {
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
 

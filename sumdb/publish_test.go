@@ -10,9 +10,9 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// After Hold, a node can answer for the record without the publishing node, the sources or other
+// After StoreTiles, a node can answer for the record without the publishing node, the sources or other
 // tiles.
-func TestHold(t *testing.T) {
+func TestStoreTiles(t *testing.T) {
 	t.Parallel()
 	c := pair(t, 2, nil)
 	first, second := c.nodes[0], c.nodes[1]
@@ -20,30 +20,30 @@ func TestHold(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := second.Hold(t.Context(), r, nil); err != nil {
+	if err := second.StoreTiles(t.Context(), r, nil); err != nil {
 		t.Fatal(err)
 	}
 	wrong := r
 	wrong.Text = append([]byte("x"), r.Text...)
-	if err := second.Hold(t.Context(), wrong, nil); !errors.Is(err, artifact.ErrVerification) {
-		t.Errorf("Hold of a record with another text: %v, want a refusal", err)
+	if err := second.StoreTiles(t.Context(), wrong, nil); !errors.Is(err, artifact.ErrVerification) {
+		t.Errorf("StoreTiles of a record with another text: %v, want a refusal", err)
 	}
 	beyond := r
 	beyond.ID = 1 << 40
-	if err := second.Hold(t.Context(), beyond, nil); !errors.Is(err, artifact.ErrUnavailable) {
-		t.Errorf("Hold of a record beyond the tree: %v, want unavailable", err)
+	if err := second.StoreTiles(t.Context(), beyond, nil); !errors.Is(err, artifact.ErrUnavailable) {
+		t.Errorf("StoreTiles of a record beyond the tree: %v, want unavailable", err)
 	}
 	now, err := second.committed(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
 	if _, err := second.trees.prove(t.Context(), now, r, noFetch); err != nil { // without fetching
-		t.Errorf("after Hold, alone: %v", err)
+		t.Errorf("after StoreTiles, alone: %v", err)
 	}
 }
 
 // Tiles that come with the request are not fetched again. They are not trusted either.
-func TestHoldOfSentTiles(t *testing.T) {
+func TestStoreSentTiles(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
 		change  func([]byte) []byte
@@ -69,14 +69,14 @@ func TestHoldOfSentTiles(t *testing.T) {
 			t.Fatal("the second node lacks the edge:", err)
 		}
 		first.wasAsked()
-		if err := second.Hold(t.Context(), r, test.change(first.TilesToSend(r))); err != nil {
+		if err := second.StoreTiles(t.Context(), r, test.change(first.TilesToSend(r))); err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
 		if asked := first.wasAsked(); len(asked) > 0 != test.fetches {
 			t.Errorf("%s: the sender was asked for %q", name, asked)
 		}
 		if _, err := second.trees.prove(t.Context(), now, r, noFetch); err != nil {
-			t.Errorf("%s: after Hold, alone: %v", name, err)
+			t.Errorf("%s: after StoreTiles, alone: %v", name, err)
 		}
 	}
 }

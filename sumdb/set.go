@@ -79,13 +79,13 @@ func (s *Set) serve(w http.ResponseWriter, r *http.Request,
 	answer(best, w, r, path)
 }
 
-// Hold calls [DB.Hold] on the database that r belongs to.
-func (s *Set) Hold(ctx context.Context, r artifact.Record, sent []byte) error {
+// StoreTiles calls [DB.StoreTiles] on the database that r belongs to.
+func (s *Set) StoreTiles(ctx context.Context, r artifact.Record, sent []byte) error {
 	db, err := s.databaseOf(r)
 	if err != nil {
 		return err
 	}
-	return db.Hold(ctx, r, sent)
+	return db.StoreTiles(ctx, r, sent)
 }
 
 // TilesToSend calls [DB.TilesToSend] on the database that r belongs to.

@@ -532,7 +532,7 @@ func TestIndexIsOneTransactionWithTheData(t *testing.T) {
 		return n
 	}
 	before := number()
-	m.ApplyBatch([]*raft.Log{m.entry(RegisterCommand{somePeer()}), m.entry(HoldCommand{"ID1", true})})
+	m.ApplyBatch([]*raft.Log{m.entry(RegisterCommand{somePeer()}), m.entry(DemotionCommand{"ID1", true})})
 	if n := number() - before; n != 1 {
 		t.Errorf("%d transactions, want 1", n)
 	}

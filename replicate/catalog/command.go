@@ -74,11 +74,11 @@ type (
 	// ForgetCommand removes a node permanently.
 	ForgetCommand struct{ ID string }
 
-	// HoldCommand sets or clears [Peer.Held], which keeps a node a non-voter until an operator
-	// promotes it.
-	HoldCommand struct {
-		ID   string
-		Held bool
+	// DemotionCommand sets or clears [Peer.Demoted], which keeps a node a non-voter until an
+	// operator promotes it.
+	DemotionCommand struct {
+		ID      string
+		Demoted bool
 	}
 )
 
@@ -92,7 +92,7 @@ func (AckForkCommand) kind() byte  { return kindAckFork }
 func (ClusterCommand) kind() byte  { return kindCluster }
 func (RegisterCommand) kind() byte { return kindRegister }
 func (ForgetCommand) kind() byte   { return kindForget }
-func (HoldCommand) kind() byte     { return kindHold }
+func (DemotionCommand) kind() byte { return kindDemotion }
 
 func (c PublishCommand) apply(tx Tx) (Result, error) {
 	return tx.applyPublish(c.Publication, neverDropped)
@@ -107,7 +107,7 @@ func (c AckForkCommand) apply(tx Tx) (Result, error)  { return tx.checksums().ap
 func (c ClusterCommand) apply(tx Tx) (Result, error)  { return tx.applyCluster(c.ID) }
 func (c RegisterCommand) apply(tx Tx) (Result, error) { return tx.applyRegister(c.Peer) }
 func (c ForgetCommand) apply(tx Tx) (Result, error)   { return tx.applyForget(c.ID) }
-func (c HoldCommand) apply(tx Tx) (Result, error)     { return tx.applyHold(c) }
+func (c DemotionCommand) apply(tx Tx) (Result, error) { return tx.applyDemotion(c) }
 
 func (c PublishCommand) encode(b []byte) ([]byte, error) { return appendPublication(b, c.Publication) }
 
@@ -155,7 +155,7 @@ func (c ClusterCommand) encode(b []byte) ([]byte, error) { return codec.AppendSt
 func decodeClusterCommand(d *codec.Decoder) Command { return ClusterCommand{ID: d.Text()} }
 
 func (c RegisterCommand) encode(b []byte) ([]byte, error) {
-	if c.Held || c.Starts > 1<<62 {
+	if c.Demoted || c.Starts > 1<<62 {
 		return nil, errors.New("a registration cannot be held, or have more than 2^62 starts")
 	}
 	return appendPeer(codec.AppendString(b, c.ID), c.Peer), nil
@@ -169,11 +169,13 @@ func (c ForgetCommand) encode(b []byte) ([]byte, error) { return codec.AppendStr
 
 func decodeForgetCommand(d *codec.Decoder) Command { return ForgetCommand{ID: d.Text()} }
 
-func (c HoldCommand) encode(b []byte) ([]byte, error) {
-	return appendFlag(codec.AppendString(b, c.ID), c.Held), nil
+func (c DemotionCommand) encode(b []byte) ([]byte, error) {
+	return appendFlag(codec.AppendString(b, c.ID), c.Demoted), nil
 }
 
-func decodeHoldCommand(d *codec.Decoder) Command { return HoldCommand{ID: d.Text(), Held: d.Flag()} }
+func decodeDemotionCommand(d *codec.Decoder) Command {
+	return DemotionCommand{ID: d.Text(), Demoted: d.Flag()}
+}
 
 func appendPublication(b []byte, p artifact.Publication) ([]byte, error) {
 	m, err := p.Manifest.AppendBinary(nil)

@@ -34,7 +34,7 @@ func someCommands(tb testing.TB) []Command {
 		ClusterCommand{"the cluster"},
 		RegisterCommand{Peer{ID: "ID1", Name: "one", Address: "host:1", Zone: "z", Role: RoleVoter, Version: "v1", Boot: "B", Starts: 300}},
 		ForgetCommand{"ID1"},
-		HoldCommand{"ID1", true},
+		DemotionCommand{"ID1", true},
 		LevelCommand{2, "ID1"},
 		AuditCommand{Audit{Time: time.Unix(1_700_000_000, 5).UTC(), Actor: "root@host1", Action: "recover", Reason: "two of three disks are lost"}},
 		FactsCommand{someAudit(), Facts{[]ExportedTree{{"d", 7}}, []ImportedPart{{"b", 1, 2, true}}, []string{"s3://b/p"}, []string{"C"}}},

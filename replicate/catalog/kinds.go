@@ -18,7 +18,7 @@ var (
 	kindCluster      = defineKind(7, firstLevel, decodeClusterCommand)
 	kindRegister     = defineKind(8, firstLevel, decodeRegisterCommand)
 	kindForget       = defineKind(9, firstLevel, decodeForgetCommand)
-	kindHold         = defineKind(10, firstLevel, decodeHoldCommand)
+	kindDemotion     = defineKind(10, firstLevel, decodeDemotionCommand)
 	kindAudit        = defineKind(11, clockLevel, decodeAuditCommand, appliesAtAnyLevel)
 	kindLevel        = defineKind(12, firstLevel, decodeLevelCommand, needsClock)
 	kindClock        = defineKind(13, clockLevel, decodeClockCommand)

@@ -419,7 +419,7 @@ func (m *model) register(p Peer) verdict {
 			return verdict{err: ErrNameTaken}
 		}
 	}
-	p.Held = old.Held
+	p.Demoted = old.Demoted
 	m.nodes[p.ID] = p
 	return verdict{peers: true}
 }
@@ -433,12 +433,12 @@ func (m *model) forget(id string) verdict {
 	return verdict{peers: true}
 }
 
-func (m *model) hold(id string, held bool) verdict {
+func (m *model) demotion(id string, demoted bool) verdict {
 	p, ok := m.nodes[id]
-	if !ok || p.Held == held {
+	if !ok || p.Demoted == demoted {
 		return verdict{}
 	}
-	p.Held = held
+	p.Demoted = demoted
 	m.nodes[id] = p
 	return verdict{peers: true}
 }

@@ -138,10 +138,10 @@ func (s stepper) history() history {
 func (s stepper) step() step {
 	steps := map[string]func() step{
 		"publish": s.publish, "log": s.log, "head": s.head, "fork": s.fork, "ack fork": s.ackFork, "listing": s.listing, "trust": s.trust,
-		"register": s.register, "hold": s.hold, "forget": s.forget, "cluster": s.cluster, "level": s.level, "audit": s.audit, "clock": s.clock, "rebalance": s.rebalance,
+		"register": s.register, "demotion": s.demotion, "forget": s.forget, "cluster": s.cluster, "level": s.level, "audit": s.audit, "clock": s.clock, "rebalance": s.rebalance,
 	}
 	return steps[pick(s, "kind", "publish", "head", "publish", "log", "publish", "publish", "log", "head", "publish", "log", "fork", "ack fork", "ack fork",
-		"listing", "register", "hold", "register", "level", "trust", "forget", "cluster", "audit", "clock", "clock", "level", "rebalance", "rebalance")]()
+		"listing", "register", "demotion", "register", "level", "trust", "forget", "cluster", "audit", "clock", "clock", "level", "rebalance", "rebalance")]()
 }
 
 func (s stepper) trust() step {
@@ -407,9 +407,9 @@ func (s stepper) register() step {
 	return step{text, RegisterCommand{p}, func(m *model) verdict { return m.register(p) }}
 }
 
-func (s stepper) hold() step {
-	id, held := s.node(), s.n("held", 0, 1) == 1
-	return step{fmt.Sprintf("hold %s: %v", id, held), HoldCommand{id, held}, func(m *model) verdict { return m.hold(id, held) }}
+func (s stepper) demotion() step {
+	id, demoted := s.node(), s.n("demoted", 0, 1) == 1
+	return step{fmt.Sprintf("demote %s: %v", id, demoted), DemotionCommand{id, demoted}, func(m *model) verdict { return m.demotion(id, demoted) }}
 }
 
 func (s stepper) forget() step {

@@ -24,10 +24,10 @@ type Peer struct {
 	// Starts is incremented each time the node starts. It helps detect a node that runs on an
 	// outdated copy of a data directory.
 	Starts uint64 `json:"starts"`
-	// Held is true if the node was demoted and must remain a non-voter until an operator promotes
+	// Demoted is true if the node must remain a non-voter until an operator promotes
 	// it.
-	Held  bool `json:"held"`
-	Level int  `json:"level,omitempty"` // the highest feature level that the node supports; 0 means 1
+	Demoted bool `json:"held"`
+	Level   int  `json:"level,omitempty"` // the highest feature level that the node supports; 0 means 1
 
 	// EarlierBoots is a comma-separated list of the node's previous Boot values, or "" if they are
 	// unknown. It is not stored in the catalog.
@@ -63,7 +63,8 @@ func (e admissionError) Unwrap() error { return ErrInvalid }
 
 // Rows of the node table in bucketConfig:
 //
-//	node/<id>  byte 1, uvarint starts, byte held, strings name, address, zone, role, version (see levelSeparator), boot
+//	node/<id>  byte 1, uvarint starts, byte demoted, strings name, address, zone, role,
+//	           version (see levelSeparator), boot
 //	gone/<id>  byte 1: the node was removed, and its id can never be reused
 const (
 	nodePrefix        = "node/"
@@ -74,7 +75,7 @@ const (
 func appendPeer(b []byte, p Peer) []byte {
 	b = append(b, rowFormat)
 	b = binary.AppendUvarint(b, p.Starts)
-	b = appendFlag(b, p.Held)
+	b = appendFlag(b, p.Demoted)
 	for _, f := range []string{p.Name, p.Address, p.Zone, p.Role, p.versionWithLevel(), p.Boot} {
 		b = codec.AppendString(b, f)
 	}
@@ -88,7 +89,7 @@ func decodePeer(d *codec.Decoder, id string) (p Peer) {
 
 	p.ID = id
 	p.Starts = uint64(d.Int())
-	p.Held = d.Flag()
+	p.Demoted = d.Flag()
 	for _, f := range []*string{&p.Name, &p.Address, &p.Zone, &p.Role, &p.Version, &p.Boot} {
 		*f = d.Text()
 	}
@@ -202,7 +203,7 @@ func (s nodeTable) applyRegister(p Peer) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
-	p.Held = old.Held
+	p.Demoted = old.Demoted
 	return Result{Peers: true}, s.bucket(bucketConfig).Put([]byte(nodePrefix+p.ID), appendPeer(nil, p))
 }
 
@@ -217,13 +218,13 @@ func (s nodeTable) applyForget(id string) (Result, error) {
 		b.Put([]byte(removedNodePrefix+id), []byte{rowFormat}))
 }
 
-func (s nodeTable) applyHold(c HoldCommand) (Result, error) {
+func (s nodeTable) applyDemotion(c DemotionCommand) (Result, error) {
 	p, ok, err := s.Peer(c.ID)
-	if err != nil || !ok || p.Held == c.Held {
+	if err != nil || !ok || p.Demoted == c.Demoted {
 		// An unregistered node can be ignored, because it is never promoted to voter anyway.
 		return Result{}, err
 	}
-	p.Held = c.Held
+	p.Demoted = c.Demoted
 	return Result{Peers: true}, s.bucket(bucketConfig).Put([]byte(nodePrefix+c.ID), appendPeer(nil, p))
 }
 

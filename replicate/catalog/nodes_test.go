@@ -82,29 +82,29 @@ func table(t *testing.T, c *DB, want ...string) {
 }
 
 // A demotion survives a restart of the node.
-func TestHold(t *testing.T) {
+func TestDemotionSurvivesRestart(t *testing.T) {
 	t.Parallel()
 	m := newMachine(t)
 	p := somePeer()
-	m.apply(RegisterCommand{p}, HoldCommand{p.ID, true})
+	m.apply(RegisterCommand{p}, DemotionCommand{p.ID, true})
 	p.Starts++
-	m.apply(RegisterCommand{p}, HoldCommand{"nobody", true})
-	held := func() (held bool) {
+	m.apply(RegisterCommand{p}, DemotionCommand{"nobody", true})
+	demoted := func() (demoted bool) {
 		if err := m.catalog.View(func(s Tx) error {
 			p, ok, err := s.Peer(p.ID)
-			held = ok && p.Held && p.Starts == 4
+			demoted = ok && p.Demoted && p.Starts == 4
 			return err
 		}); err != nil {
 			t.Fatal(err)
 		}
-		return held
+		return demoted
 	}
-	if !held() {
+	if !demoted() {
 		t.Error("a restart promotes a node that was demoted")
 	}
-	m.apply(HoldCommand{p.ID, false})
-	if held() {
-		t.Error("it is held for ever")
+	m.apply(DemotionCommand{p.ID, false})
+	if demoted() {
+		t.Error("the node stays demoted")
 	}
 }
 

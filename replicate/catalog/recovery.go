@@ -141,7 +141,7 @@ func (tx Tx) Recover(r Recovery) error {
 		return err
 	}
 	if ok { // a missing row is fine, since the node registers when it starts
-		self.Held = false
+		self.Demoted = false
 		self.Level = newestLevel
 		if err := b.Put([]byte(nodePrefix+self.ID), appendPeer(nil, self)); err != nil {
 			return err

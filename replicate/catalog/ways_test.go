@@ -66,7 +66,7 @@ func (u *universe) command() Command {
 		id := []string{"A", "B"}[u.int(0, 1)]
 		return RegisterCommand{Peer{ID: id, Name: []string{"a", "b"}[u.int(0, 1)], Role: RoleVoter, Boot: []string{"x", "y"}[u.int(0, 1)], Starts: uint64(u.int(1, 3)), Level: u.int(0, newestLevel)}}
 	case 11:
-		return HoldCommand{[]string{"A", "B"}[u.int(0, 1)], u.int(0, 1) == 0}
+		return DemotionCommand{[]string{"A", "B"}[u.int(0, 1)], u.int(0, 1) == 0}
 	case 12:
 		return ForgetCommand{[]string{"A", "B"}[u.int(0, 1)]}
 	case 14:

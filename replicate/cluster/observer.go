@@ -152,7 +152,7 @@ func (o *Observer) viewOf(ctx context.Context, p catalog.Peer) MemberView {
 	m.Zone = p.Zone
 	m.Role = p.Role
 	m.Voter = p.Voter
-	m.Held = p.Held
+	m.Demoted = p.Demoted
 	m.Leader = p.Leader
 
 	m.WAN = slices.Clone(m.WAN) // copy before modifying: concurrent views share the slice

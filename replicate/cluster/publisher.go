@@ -160,7 +160,7 @@ func (s *Spreader) sendTiles(ctx context.Context, man artifact.Manifest) error {
 	}
 
 	var errs []error
-	for held := 0; held < need; {
+	for stored := 0; stored < need; {
 		if len(targets)-len(errs) < need {
 			return fmt.Errorf("the proof of %s is on the disks of too few voters: %w: %w",
 				man.Module, errors.Join(errs...), artifact.ErrNoQuorum)
@@ -170,7 +170,7 @@ func (s *Spreader) sendTiles(ctx context.Context, man artifact.Manifest) error {
 			if err != nil {
 				errs = append(errs, err)
 			} else {
-				held++
+				stored++
 			}
 		case <-ctx.Done():
 			return context.Cause(ctx)

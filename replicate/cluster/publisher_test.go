@@ -9,23 +9,23 @@ import (
 	"modmirror/replicate/peer"
 )
 
-// holder reports the tiles of each request to hold a record.
-type holder struct {
+// tileRecorder reports the tiles of each call to StoreTiles.
+type tileRecorder struct {
 	SumDBs
 	sent chan string
 }
 
-func (h holder) ServePeer(http.ResponseWriter, *http.Request) {}
+func (h tileRecorder) ServePeer(http.ResponseWriter, *http.Request) {}
 
-func (h holder) Hold(_ context.Context, _ artifact.Record, sent []byte) error {
+func (h tileRecorder) StoreTiles(_ context.Context, _ artifact.Record, sent []byte) error {
 	h.sent <- string(sent)
 	return nil
 }
 
 // A voter gets the tiles with the request. One of an older release gets the request that it knows.
-func TestAskToHold(t *testing.T) {
+func TestAskToStoreTiles(t *testing.T) {
 	g := newRig(t)
-	spreader, dbs := &Spreader{raft: g.raft}, holder{sent: make(chan string, 1)}
+	spreader, dbs := &Spreader{raft: g.raft}, tileRecorder{sent: make(chan string, 1)}
 	manifest, err := someManifest(t).AppendBinary(nil)
 	if err != nil {
 		t.Fatal(err)

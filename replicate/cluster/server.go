@@ -46,9 +46,9 @@ type Mirror interface {
 type SumDBs interface {
 	// LookUp fetches a path from a database, without asking any peer.
 	LookUp(ctx context.Context, database, path string) ([]byte, error)
-	// Hold blocks until the tiles that prove a record are durable on this node. The sent argument
-	// contains any tiles that came with the request.
-	Hold(ctx context.Context, record artifact.Record, sent []byte) error
+	// StoreTiles blocks until the tiles that prove a record are durable on this node. The sent
+	// argument contains any tiles that came with the request.
+	StoreTiles(ctx context.Context, record artifact.Record, sent []byte) error
 	// ServePeer serves the tiles that this node has stored.
 	ServePeer(w http.ResponseWriter, r *http.Request)
 }
@@ -202,7 +202,7 @@ func (s *server) storeTiles(r *http.Request) ([]byte, error) {
 		return nil, fmt.Errorf("%.20q bytes of tiles in a body of %d: %w",
 			r.PathValue("size"), len(b), artifact.ErrMalformed)
 	}
-	return []byte("held\n"), s.holdTiles(r, b[:size], b[size:])
+	return []byte("held\n"), s.storeRecordTiles(r, b[:size], b[size:])
 }
 
 // publish handles the requests that [Publisher.publishWithTiles] sends.
@@ -218,14 +218,14 @@ func (s *server) publish(r *http.Request) ([]byte, error) {
 		return nil, fmt.Errorf("%w: %w", d.Err, artifact.ErrMalformed)
 	}
 
-	if err := s.holdTiles(r, tiles, manifest); err != nil {
+	if err := s.storeRecordTiles(r, tiles, manifest); err != nil {
 		return nil, err
 	}
 	return s.puller.raft.Replica.Proposer.Accept(r.Context(), d.Rest)
 }
 
-// holdTiles blocks until the tiles that prove an encoded manifest's record are durable.
-func (s *server) holdTiles(r *http.Request, tiles, encodedManifest []byte) error {
+// storeRecordTiles blocks until the tiles that prove an encoded manifest's record are durable.
+func (s *server) storeRecordTiles(r *http.Request, tiles, encodedManifest []byte) error {
 	var man artifact.Manifest
 	if err := man.UnmarshalBinary(encodedManifest); err != nil {
 		return fmt.Errorf("%w: %w", err, artifact.ErrMalformed)
@@ -234,7 +234,7 @@ func (s *server) holdTiles(r *http.Request, tiles, encodedManifest []byte) error
 	if err := s.puller.raft.awaitApplied(r.Context(), r.Header.Get(appliedHeader)); err != nil {
 		return err
 	}
-	if err := s.sumDBs.Hold(r.Context(), man.Record, tiles); err != nil {
+	if err := s.sumDBs.StoreTiles(r.Context(), man.Record, tiles); err != nil {
 		return err
 	}
 	fault.Point(fault.TilesHeld)

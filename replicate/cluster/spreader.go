@@ -22,7 +22,7 @@ import (
 // Spreader copies blobs, and the tiles that prove their records, to a quorum before publication.
 type Spreader struct {
 	// TilesToSend returns the encoded tiles to send along with a record. Peers pass them to
-	// [SumDBs.Hold]. It must be set before the first use.
+	// [SumDBs.StoreTiles]. It must be set before the first use.
 	TilesToSend func(record artifact.Record) []byte
 
 	raft *RaftLog

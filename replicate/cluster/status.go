@@ -103,9 +103,9 @@ func (s Status) hasLostSource(pattern string) bool {
 	return s.Private[pattern]
 }
 
-// Holds returns the number of catalog changes, counting from the first, for which the node stores
-// all blobs and all checksum database tiles.
-func (s Status) Holds() int64 { return min(s.Blobs, s.Proves) }
+// StoredSeq returns the number of catalog changes, counting from the first, for which the node
+// stores all blobs and all checksum database tiles.
+func (s Status) StoredSeq() int64 { return min(s.Blobs, s.Proves) }
 
 // ParseStatus returns the *[Status] that a peer sent, or nil if b is malformed. It truncates the
 // texts and makes them printable, because a peer may send anything.

@@ -10,7 +10,7 @@ import (
 )
 
 // A node is complete only if it reports both all blobs and all tiles.
-func TestHolds(t *testing.T) {
+func TestStoredSeq(t *testing.T) {
 	for said, want := range map[string]int64{
 		`{"blobs":10,"proves":10}`: 10,
 		`{"blobs":10,"proves":3}`:  3,
@@ -21,7 +21,7 @@ func TestHolds(t *testing.T) {
 		if err := json.Unmarshal([]byte(said), &s); err != nil {
 			t.Fatal(err)
 		}
-		if got := s.Holds(); got != want {
+		if got := s.StoredSeq(); got != want {
 			t.Errorf("a node that says %s holds all up to %d, want %d", said, got, want)
 		}
 	}

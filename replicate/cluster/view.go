@@ -39,7 +39,7 @@ type MemberView struct {
 	Zone    string `json:"zone"`
 	Role    string `json:"role"`  // the value of --role: voter or replica
 	Voter   bool   `json:"voter"` // whether the member is currently a voter
-	Held    bool   `json:"held"`  // the member was demoted, and only an operator can promote it
+	Demoted bool   `json:"held"`  // the member was demoted, and only an operator can promote it
 	Leader  bool   `json:"leader"`
 
 	Alive   bool          `json:"alive"`         // the member responded recently, or is the observing node
@@ -127,7 +127,7 @@ func (m MemberView) Suffrage() string {
 		return "voter"
 	case m.Role == catalog.RoleReplica:
 		return "replica"
-	case m.Held:
+	case m.Demoted:
 		return "demoted"
 	}
 	return "catching up"

@@ -50,7 +50,7 @@ func TestPrintCluster(t *testing.T) {
 	seen, none, some, age := now.Add(-time.Second), int64(0), int64(5_000_000), 7*time.Minute
 	v := cluster.View{Cluster: "C", From: "A", At: now, Leader: "A", Term: 7, Seq: 10, Nodes: []cluster.MemberView{
 		{ID: "D", Name: "d", Role: config.RoleReplica, Alive: true, Seen: seen, Ready: "ok", Writes: "ok", Seq: 10, Blobs: 10, Address: "d:1", Version: "v2", Roots: cluster.RootsAgree},
-		{ID: "E", Name: "e", Role: config.RoleVoter, Held: true, Alive: true, Seen: seen, Ready: "ok", Writes: "ok", Seq: 12, Blobs: 12, Address: "e:1", Version: "v2"},
+		{ID: "E", Name: "e", Role: config.RoleVoter, Demoted: true, Alive: true, Seen: seen, Ready: "ok", Writes: "ok", Seq: 12, Blobs: 12, Address: "e:1", Version: "v2"},
 		{ID: "F", Name: "f", Role: config.RoleVoter, Alive: true, Seen: seen, Ready: "full", Address: "f:1", Missing: 3, MissingBytes: &some, MissingFor: &age, Total: 1 << 40, Disk: "full"},
 		{ID: "B", Name: "b", Role: config.RoleVoter, Voter: true, Zone: "z2", Address: "b:1", Error: "refused", Seen: time.Unix(1e9, 0)},
 		{ID: "A", Name: "a", Role: config.RoleVoter, Voter: true, Zone: "z1", Leader: true, Alive: true, Seen: now, Ready: "ok", Writes: "no room", Seq: 10, Applied: 99, Address: "a:1",

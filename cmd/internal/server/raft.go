@@ -49,7 +49,7 @@ func (m *membership) completeSeq(id string) (int64, bool) {
 	}
 
 	s, entry, ok := m.n.members.LastStatus(id)
-	return s.Holds(), ok && entry.Healthy
+	return s.StoredSeq(), ok && entry.Healthy
 }
 
 // priority returns the last known --leader-priority of a node.

@@ -467,7 +467,7 @@ func (s *sim) operate() {
 		return
 	}
 	for _, p := range all {
-		if p.Member && !p.Voter && p.Held {
+		if p.Member && !p.Voter && p.Demoted {
 			s.trace.add(l.node.name, "is told to promote %s: %v", p.Name, l.n.replica.Membership.Promote(ctx, p.ID))
 		}
 	}
