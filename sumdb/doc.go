@@ -100,6 +100,6 @@
 //
 //	own        the cluster's own checksum database
 //	witness    cosignatures for its tree heads
-//	relay      an edge's verified copy of its centre's own checksum database
+//	edgecopy   an edge's verified copy of its centre's own checksum database
 //	sumdbtest  a fake checksum database
 package sumdb

@@ -53,8 +53,8 @@ type Node interface {
 	Wake() <-chan struct{} // closed after the next entry is applied
 }
 
-// Config configures a DB. Only Keys, CutOff, Relay, LostHeads and the bucket-related fields may be
-// empty.
+// Config configures a DB. Only Keys, CutOff, Forward, LostHeads and the bucket-related fields may
+// be empty.
 type Config struct {
 	Catalog   Catalog
 	Node      Node
@@ -74,9 +74,9 @@ type Config struct {
 	// CutOff returns an error while this node cannot receive Raft entries. Requests that would wait
 	// for new entries can then fail immediately.
 	CutOff func() error
-	// Relay forwards a request to a node whose log is ahead of this node's, and returns the result
-	// of [DB.Relayed] there.
-	Relay func(ctx context.Context, name, path string, private bool) ([]byte, error)
+	// Forward sends a request to a node whose log is ahead of this node's, and returns the
+	// result of [DB.AnswerForwarded] there.
+	Forward func(ctx context.Context, name, path string, private bool) ([]byte, error)
 	// LostHeads returns the other nodes' [DB.LostHeads] for the named database.
 	LostHeads func(name string) []tlog.Tree
 

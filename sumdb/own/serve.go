@@ -150,7 +150,7 @@ func (db *DB) Lookup(ctx context.Context, name string, m module.Version, private
 	}
 
 	path := "lookup/" + m.String()
-	answer, _, err := db.localOrRelayed(ctx, name, path, private, func(ctx context.Context) ([]byte, error) {
+	answer, _, err := db.localOrForwarded(ctx, name, path, private, func(ctx context.Context) ([]byte, error) {
 		return db.awaitLookup(ctx, name, m, private, prove)
 	})
 	return answer, err

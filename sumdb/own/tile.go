@@ -50,12 +50,13 @@ func (db *DB) Tile(ctx context.Context, name, path string) (data []byte, signed 
 	}
 
 	if !cached {
-		var relayed bool
-		const private = false // whether a relayed lookup may return a private record; unused for tiles
-		t.data, relayed, err = db.localOrRelayed(ctx, name, path, private, func(ctx context.Context) ([]byte, error) {
-			return db.awaitTile(ctx, t.Tile)
-		})
-		if err != nil || relayed {
+		var forwarded bool
+		const private = false // whether a forwarded lookup may return a private record; unused for tiles
+		t.data, forwarded, err = db.localOrForwarded(ctx, name, path, private,
+			func(ctx context.Context) ([]byte, error) {
+				return db.awaitTile(ctx, t.Tile)
+			})
+		if err != nil || forwarded {
 			return t.data, false, err
 		}
 		if t.L >= 0 { // data tiles are not cached, because an auditor reads each only once

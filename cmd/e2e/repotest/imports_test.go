@@ -34,7 +34,7 @@ var layers = map[string]string{
 	"replicate":        "backup sites tokens cluster > . > history raftadapter > catalog peer",
 	"replicate/backup": ". tend > continuous",
 
-	"sumdb": "own relay > . witness",
+	"sumdb": "own edgecopy > . witness",
 
 	"mirror":              "web warm accesslog > . > fetch > remote store > guard > upstream > auth > base > artifact",
 	"mirror/web":          ". pages manual > stored usage > layout markdown browse > words",

@@ -53,7 +53,7 @@ var mayOpenFiles = map[string]string{
 	"replicate/peer/proposal.go":                 "state of a node",
 	"replicate/restore.go":                       "state of a node",
 	"sumdb/evidence.go":                          "state of a node",
-	"sumdb/relay/answer.go":                      "state of a node",
+	"sumdb/edgecopy/answer.go":                   "state of a node",
 }
 
 var opensFile = regexp.MustCompile(`\b(os\.(ReadFile|Open)|tls\.LoadX509KeyPair)\(|\bos\.OpenFile\(.*O_RDONLY`)

@@ -41,7 +41,7 @@ func openOwnSumDB(n *Node) (*ownSumDBFeature, error) {
 	c.Node = n.replica
 	c.Sync = n.cluster.Raft.Sync
 	c.Commit = n.storage.sumDBs.Commit
-	c.Relay = n.cluster.Raft.AskOwn
+	c.Forward = n.cluster.Raft.AskOwn
 	c.CutOff = n.replica.CutOff
 	c.LostHeads = o.lostHeads
 	c.Witnesses = o.signers.witnesses
@@ -51,7 +51,7 @@ func openOwnSumDB(n *Node) (*ownSumDBFeature, error) {
 
 	o.db = own.New(c)
 	o.monitor.Read = o.publicStatus
-	n.cluster.Raft.HandleOwn(o.db.Relayed)
+	n.cluster.Raft.HandleOwn(o.db.AnswerForwarded)
 	n.parts.onRun(o.db.Run, o.monitor.Run)
 	return o, o.monitor.Metrics().Register(n.metrics)
 }

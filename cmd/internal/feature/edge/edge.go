@@ -43,7 +43,7 @@ import (
 	"modmirror/replicate"
 	"modmirror/replicate/sites"
 	"modmirror/sumdb"
-	"modmirror/sumdb/relay"
+	"modmirror/sumdb/edgecopy"
 )
 
 // Config is what an edge needs before its node has a catalog.
@@ -86,7 +86,7 @@ type Edge struct {
 
 	// Connect sets these. The caller must close SumDB.
 	Link    *edge.Client
-	SumDB   *relay.DB
+	SumDB   *edgecopy.DB
 	Cache   *upkeep.EdgeCache // nil with --keep-all
 	storage Storage
 	rights  *rights

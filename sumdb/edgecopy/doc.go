@@ -1,5 +1,5 @@
-// Package relay serves a verified copy of the checksum database that another cluster, the centre,
-// signs (go.dev/design/25530-sumdb). It has no signing key, and does not trust the centre's
+// Package edgecopy serves a verified copy of the checksum database that another cluster, the
+// centre, signs (go.dev/design/25530-sumdb). It has no signing key, and does not trust the centre's
 // answers.
 //
 // The centre may sign its log under several database names. Each has a separate copy, in a
@@ -36,4 +36,4 @@
 //
 // Tiles are fsynced before their head. Records are not fsynced: a damaged one fails its check, and
 // is fetched again.
-package relay
+package edgecopy

@@ -1,4 +1,4 @@
-package relay
+package edgecopy
 
 import (
 	"cmp"
@@ -264,8 +264,8 @@ func (db *DB) IsSigned(ctx context.Context, m module.Version) bool {
 }
 
 // CheckSigning returns nil if clients can expect signed records for new versions. That is so if the
-// centre has an active database, unless the last two attempts to fetch its tree head failed. It need
-// not look up the version, because the centre lists only versions that it can sign.
+// centre has an active database, unless the last two attempts to fetch its tree head failed. It
+// need not look up the version, because the centre lists only versions that it can sign.
 func (db *DB) CheckSigning(ctx context.Context, _ module.Version, _ time.Duration,
 	_ func(context.Context) (artifact.Record, error),
 ) error {

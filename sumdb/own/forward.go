@@ -20,13 +20,13 @@ import (
 // requests are forwarded to a node that is ahead. The response is neither verified nor cached here,
 // because the client verifies it against the signed head.
 
-// relayAfter is how long a request for a record or tile waits for this node's copy of the own log
+// forwardAfter is how long a request for a record or tile waits for this node's copy of the own log
 // before it is also forwarded to another node.
-const relayAfter = time.Second
+const forwardAfter = time.Second
 
-// Relayed handles a request that another node has made through [Config.Relay]. It uses only the
-// local log.
-func (db *DB) Relayed(ctx context.Context, name, path string, private bool) ([]byte, error) {
+// AnswerForwarded handles a request that another node has made through [Config.Forward]. It uses
+// only the local log.
+func (db *DB) AnswerForwarded(ctx context.Context, name, path string, private bool) ([]byte, error) {
 	lookup, ok := strings.CutPrefix(path, "lookup/")
 	if !ok {
 		t, _, err := sumdb.ParseOwnTile(path)
@@ -57,11 +57,12 @@ func (db *DB) Relayed(ctx context.Context, name, path string, private bool) ([]b
 	}
 }
 
-// localOrRelayed calls the local function and returns its result. If that fails because of a fault
-// on this node, or takes longer than relayAfter, it returns another node's response instead.
-func (db *DB) localOrRelayed(ctx context.Context, name, path string, private bool,
-	local func(context.Context) ([]byte, error)) (data []byte, relayed bool, err error) {
-	if db.config.Relay == nil {
+// localOrForwarded calls the local function and returns its result. If that fails because of a
+// fault on this node, or takes longer than forwardAfter, it returns another node's response
+// instead.
+func (db *DB) localOrForwarded(ctx context.Context, name, path string, private bool,
+	local func(context.Context) ([]byte, error)) (data []byte, forwarded bool, err error) {
+	if db.config.Forward == nil {
 		data, err = local(ctx)
 		return data, false, err
 	}
@@ -71,7 +72,7 @@ func (db *DB) localOrRelayed(ctx context.Context, name, path string, private boo
 
 	peerResponse := make(chan []byte, 1)
 	askPeer := func() {
-		b, err := db.config.Relay(raceCtx, name, path, private)
+		b, err := db.config.Forward(raceCtx, name, path, private)
 		if err != nil {
 			close(peerResponse)
 			return
@@ -80,7 +81,7 @@ func (db *DB) localOrRelayed(ctx context.Context, name, path string, private boo
 		stop()
 	}
 
-	timer := time.AfterFunc(relayAfter, askPeer)
+	timer := time.AfterFunc(forwardAfter, askPeer)
 	data, err = local(raceCtx)
 	peerAsked := !timer.Stop()
 	if !errors.Is(err, artifact.ErrUnavailable) && !errors.Is(err, context.Canceled) {
