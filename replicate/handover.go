@@ -78,7 +78,7 @@ func (h *Handover) transfer(ctx context.Context, id raft.ServerID) error {
 		}
 	}
 
-	to, err := h.findSuccessor(ctx, id)
+	to, err := h.findNextLeader(ctx, id)
 	if err != nil {
 		return err
 	}
@@ -116,9 +116,9 @@ func (h *Handover) appendAfter(ctx context.Context, index uint64) error {
 // anyVoter is passed instead of a node id if any voter may become the next leader.
 const anyVoter = ""
 
-// findSuccessor returns the first voter to confirm that it has this node's last log entry. It asks
+// findNextLeader returns the first voter to confirm that it has this node's last log entry. It asks
 // only the voter with the given id, unless id is anyVoter.
-func (h *Handover) findSuccessor(ctx context.Context, id raft.ServerID) (raft.Server, error) {
+func (h *Handover) findNextLeader(ctx context.Context, id raft.ServerID) (raft.Server, error) {
 	core := h.core
 	voters := slices.DeleteFunc(core.otherServers(), func(s raft.Server) bool {
 		return s.Suffrage != raft.Voter || (id != anyVoter && s.ID != id)
@@ -245,9 +245,9 @@ func (h *Handover) watch(ctx context.Context) {
 // leadership transfer, it works even if the local raft instance is blocked or has stepped down.
 func (h *Handover) requestElection(ctx context.Context) error {
 	result := make(chan error, 1)
-	// Use a separate goroutine, because choosing a successor reads the log and the disk may hang.
+	// Use a separate goroutine, because findNextLeader reads the log and the disk may hang.
 	h.goCall(func() {
-		to, err := h.findSuccessor(ctx, anyVoter)
+		to, err := h.findNextLeader(ctx, anyVoter)
 		if err == nil {
 			err = h.timeoutNow(to.ID, to.Address)
 		}

@@ -109,7 +109,7 @@ func TestMixedProfiles(t *testing.T) {
 	})
 }
 
-// A wan leader that is cut off stays in office beside its lan successor, but for less than one
+// A wan leader that is cut off stays in office beside the next, lan leader, but for less than one
 // lease.
 func TestOfficesOverlapByALease(t *testing.T) {
 	simulate(t, func(t *testing.T) {

@@ -46,7 +46,7 @@ func indexID(key []byte) int64 {
 }
 
 // neighbors returns the index keys on either side of the given key: the last one that is smaller,
-// and its successor, which is nil at the end of the index.
+// and the next one, which is nil at the end of the index.
 func (s ownTree) neighbors(key []byte) (before, next []byte, err error) {
 	c := s.bucket(bucketIndex).Cursor()
 	var link []byte

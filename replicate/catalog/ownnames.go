@@ -241,7 +241,7 @@ func (s ownDB) applyOwnHead(h artifact.OwnHead) (Result, error) {
 	return s.putName(key, next)
 }
 
-// checkNextHead returns an error unless h is a valid successor to the last committed head.
+// checkNextHead returns an error unless h may follow the last committed head.
 func checkNextHead(last artifact.OwnName, h artifact.OwnHead, tree tlog.Tree) error {
 	mayTakeOver := h.Bucket != "" || len(last.Witnesses) > 0 && tree == last.Tree
 

@@ -14,7 +14,7 @@ import "time"
 // to the time At. The zero value means unknown.
 //
 // A CommitPoint is derived from each status that the leader reports. A leader that is cut off can
-// keep acting as the leader for the length of its lease, while its successor already commits more
+// keep acting as the leader for the length of its lease, while the next leader already commits more
 // changes. At is therefore the time of the status minus the lease. A node that has Seq changes has
 // everything that was committed up to At, regardless of its own clock, and even if it is
 // unreachable now.
