@@ -50,7 +50,7 @@ func BenchmarkServeLookupCold(b *testing.B) {
 	r := httptest.NewRequest(http.MethodGet, "/lookup/golang.org/x/mod@v0.42.0", nil)
 	b.ReportAllocs()
 	for b.Loop() {
-		l.replies = lru.New[string, lookupReply](replyBytes)
+		l.server.replies = lru.New[string, lookupReply](replyBytes)
 		l.ServeHTTP(&nowhere{header: make(http.Header)}, r)
 	}
 }

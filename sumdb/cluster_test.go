@@ -342,7 +342,7 @@ func TestTileOfNewerTree(t *testing.T) {
 	lagging := c.nodes[1]
 	lagging.replica.Cut(true)
 	wantLines(t, newGoClient(t, lagging, c.src.Key(), c.src.Head(5002)), kept)
-	if h, err := lagging.committed(t.Context()); err != nil || h.N != 3001 {
+	if h, err := lagging.history.committed(t.Context()); err != nil || h.N != 3001 {
 		t.Errorf("committed %d, %v: a peer's word commits nothing", h.N, err)
 	}
 	if w := get(t, lagging, "/latest"); !strings.Contains(w.Body.String(), "tree\n3001\n") {
@@ -416,10 +416,10 @@ func TestPeerHeadIsProven(t *testing.T) {
 			if w.Code == http.StatusOK || w.Code == http.StatusNotFound {
 				t.Errorf("%d %s", w.Code, w.Body)
 			}
-			if _, err := lagging.Tiles.Tile(tileAt(0, 15)); err == nil {
+			if _, err := lagging.config.Tiles.Tile(tileAt(0, 15)); err == nil {
 				t.Error("stored")
 			}
-			if h, err := lagging.newest(t.Context()); err != nil || h.N != 3001 {
+			if h, err := lagging.history.newest(t.Context()); err != nil || h.N != 3001 {
 				t.Errorf("newest = %d, %v", h.N, err)
 			}
 			if err := lagging.Frozen(t.Context()); (lie == "fork") != errors.Is(err, errFrozen) {

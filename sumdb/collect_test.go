@@ -38,11 +38,11 @@ func TestCollector(t *testing.T) {
 	t.Parallel()
 	l := newLab(t, 70_000, nil) // three levels of tiles
 	first := l.seed(t, "first")
-	anchor, _ := l.committed(t.Context())
+	anchor, _ := l.history.committed(t.Context())
 	l.src.Grow(3000)
 	l.add(mv("example.com/second@v1.0.0"))
 	second := want(t, l.DB, mv("example.com/second@v1.0.0"))
-	now, _ := l.committed(t.Context())
+	now, _ := l.history.committed(t.Context())
 	r, err := l.Record(t.Context(), first)
 	if err != nil || now.N <= anchor.N {
 		t.Fatal(err, now.N, anchor.N)
@@ -126,7 +126,7 @@ func TestCollectorHeals(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	now, _ := l.committed(t.Context())
+	now, _ := l.history.committed(t.Context())
 	dir := t.TempDir()
 	collect := func() error {
 		c := &Collector{Head: now.Tree, Store: openTiles(t, dir), From: []Source{l.src}}

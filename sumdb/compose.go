@@ -128,7 +128,7 @@ func newLookupReply(m module.Version, record artifact.Record, h head, cacheFor [
 // unless storedOnly is set. The error can match [fs.ErrNotExist] only if storedOnly is set.
 func (srv *server) currentHead(ctx context.Context, storedOnly bool) (head, error) {
 	if !storedOnly {
-		h, err := srv.ensureHead(ctx)
+		h, err := srv.advancer.ensureHead(ctx)
 		return h, notFoundAsUnavailable(err)
 	}
 

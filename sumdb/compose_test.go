@@ -42,23 +42,23 @@ func TestDamagedTileHeals(t *testing.T) {
 		if w := get(t, off, "/tile/8/0/x999/002"); w.Code != http.StatusNotFound {
 			t.Errorf("tile that never was: %d %s", w.Code, w.Body)
 		}
-		if _, err := off.Tiles.Tile(tileAtW(0, 1, 45)); !errors.Is(err, artifact.ErrDamaged) || errors.Is(err, fs.ErrNotExist) {
+		if _, err := off.config.Tiles.Tile(tileAtW(0, 1, 45)); !errors.Is(err, artifact.ErrDamaged) || errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("Tile: %v", err)
 		}
 		if w := get(t, off, "/lookup/example.com/kept@v1.0.0"); w.Code != http.StatusServiceUnavailable {
 			t.Errorf("lookup: %d %s", w.Code, w.Body)
 		}
-		h, _ := l.committed(t.Context())
+		h, _ := l.history.committed(t.Context())
 		r, _ := l.Record(t.Context(), kept)
-		if err := CheckOffline(off.Tiles, h.Tree, r); !errors.Is(err, artifact.ErrDamaged) {
+		if err := CheckOffline(off.config.Tiles, h.Tree, r); !errors.Is(err, artifact.ErrDamaged) {
 			t.Errorf("CheckOffline: %v", err)
 		}
-		on := open(t, Config{Key: l.Key, Catalog: l.cat, Tiles: openTiles(t, l.tiles.root.Name()), Direct: l.src})
+		on := open(t, Config{Key: l.config.Key, Catalog: l.cat, Tiles: openTiles(t, l.tiles.root.Name()), Direct: l.src})
 		if w := get(t, on, "/tile/8/0/001.p/45"); w.Code != http.StatusOK {
 			t.Errorf("online: %d %s", w.Code, w.Body)
 		}
-		wantLines(t, newGoClient(t, on, l.Key, nil), kept)
-		wantLines(t, newGoClient(t, l.offline(t), l.Key, nil), kept)
+		wantLines(t, newGoClient(t, on, l.config.Key, nil), kept)
+		wantLines(t, newGoClient(t, l.offline(t), l.config.Key, nil), kept)
 	}
 }
 
@@ -99,14 +99,14 @@ func TestOnlyHeld(t *testing.T) {
 		try(l.DB, yes, map[string]int{"/supported": 200, "/latest": 200, kept: 200, unknown: 404, "/lookup/example.com/uncommitted@v1.0.0": 200,
 			"/tile/8/0/001.p/45": 200, "/tile/8/0/003": 404, "/tile/8/0/099": 404})
 	}
-	try(open(t, Config{Key: l.Key, Catalog: l.cat, Direct: l.src}), "true", map[string]int{ // another node's tiles
+	try(open(t, Config{Key: l.config.Key, Catalog: l.cat, Direct: l.src}), "true", map[string]int{ // another node's tiles
 		"/supported": 200, "/latest": 404, kept: 404, unknown: 404, "/tile/8/0/001.p/45": 404})
 
 	name := keyOf(tileAt(0, 1)).path()
 	if err := l.tiles.root.WriteFile(name, []byte("damage"), 0o666); err != nil {
 		t.Fatal(err)
 	}
-	damaged := open(t, Config{Key: l.Key, Catalog: l.cat, Tiles: openTiles(t, l.tiles.root.Name()), Direct: l.src})
+	damaged := open(t, Config{Key: l.config.Key, Catalog: l.cat, Tiles: openTiles(t, l.tiles.root.Name()), Direct: l.src})
 	try(damaged, "true", map[string]int{kept: 503, "/tile/8/0/001.p/45": 503})
 
 	for _, no := range []string{"false", "", "maybe"} { // any other value gives the normal behavior
@@ -140,13 +140,13 @@ func TestAnchorNeedsItsEdge(t *testing.T) {
 	if err := tiles.Put([]tlog.Tile{tileAtW(0, 1, 46)}, [][]byte{narrow}); err != nil {
 		t.Fatal(err)
 	}
-	off := open(t, Config{Key: l.Key, Catalog: l.cat, Tiles: tiles, Offline: true})
+	off := open(t, Config{Key: l.config.Key, Catalog: l.cat, Tiles: tiles, Offline: true})
 	if w := get(t, off, "/lookup/example.com/kept@v1.0.0"); w.Code != http.StatusOK || !strings.Contains(w.Body.String(), "tree\n65839\n") {
 		t.Errorf("%d %s", w.Code, w.Body)
 	}
-	wantLines(t, newGoClient(t, off, l.Key, l.src.Head(65839)), kept)
+	wantLines(t, newGoClient(t, off, l.config.Key, l.src.Head(65839)), kept)
 
-	on := open(t, Config{Key: l.Key, Catalog: l.cat, Tiles: tiles, Direct: l.src})
+	on := open(t, Config{Key: l.config.Key, Catalog: l.cat, Tiles: tiles, Direct: l.src})
 	r := httptest.NewRequest(http.MethodGet, "/lookup/example.com/kept@v1.0.0", nil)
 	r.Header.Set("Disable-Module-Fetch", "true")
 	if on.ServeHTTP(httptest.NewRecorder(), r); len(on.forkWatch.queue) != 0 {
@@ -158,7 +158,7 @@ func TestAnchorNeedsItsEdge(t *testing.T) {
 	if o := drain(t, on); len(o) != 1 || o[0] != "consistent" {
 		t.Errorf("heads checked: %q", o)
 	}
-	on.replies.Put("/lookup/example.com/kept@v1.0.0", lookupReply{module: kept}, 0, 0)
+	on.server.replies.Put("/lookup/example.com/kept@v1.0.0", lookupReply{module: kept}, 0, 0)
 	if w := get(t, on, "/lookup/example.com/kept@v1.0.0"); !strings.Contains(w.Body.String(), "tree\n302\n") {
 		t.Errorf("%s", w.Body)
 	}
@@ -169,7 +169,7 @@ func TestDamagedAndAbsentTiles(t *testing.T) {
 	t.Parallel()
 	l := newLab(t, 70000, nil)
 	l.seed(t, "kept")
-	now, err := l.committed(t.Context())
+	now, err := l.history.committed(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -188,7 +188,7 @@ func TestDamagedAndAbsentTiles(t *testing.T) {
 		if err := tiles.root.WriteFile(keyOf(damaged).path(), []byte("damage"), 0o666); err != nil {
 			t.Fatal(err)
 		}
-		off := open(t, Config{Key: l.Key, Catalog: l.cat, Tiles: tiles, Offline: true})
+		off := open(t, Config{Key: l.config.Key, Catalog: l.cat, Tiles: tiles, Offline: true})
 		if w := get(t, off, "/tile/8/0/005"); w.Code != http.StatusServiceUnavailable {
 			t.Errorf("%v damaged: %d %s", damaged, w.Code, w.Body)
 		}
@@ -213,16 +213,16 @@ func TestAnchorWithoutEdge(t *testing.T) {
 	if err := narrow.Put([]tlog.Tile{tileAtW(0, 1, 45)}, [][]byte{b}); err != nil {
 		t.Fatal(err)
 	}
-	db := open(t, Config{Key: l.Key, Catalog: l.cat, Tiles: narrow, Offline: true})
-	now, err := db.committed(t.Context())
+	db := open(t, Config{Key: l.config.Key, Catalog: l.cat, Tiles: narrow, Offline: true})
+	now, err := db.history.committed(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
-	a, err := db.anchor(t.Context(), now, anchorBits)
+	a, err := db.history.anchor(t.Context(), now, anchorBits)
 	if err != nil || a.N != 301 || db.trees.edgeAvailable(t.Context(), a, now, noFetch) {
 		t.Errorf("anchor %d, %v: its edge is not held", a.N, err)
 	}
-	wantLines(t, newGoClient(t, db, l.Key, nil), kept)
+	wantLines(t, newGoClient(t, db, l.config.Key, nil), kept)
 }
 
 // Another node moved the head. This one lacks the new tiles and has no source, so it answers with
@@ -231,20 +231,20 @@ func TestNodeBehind(t *testing.T) {
 	t.Parallel()
 	l := newLab(t, 300, nil)
 	kept := l.seed(t, "kept") // 301
-	behind := open(t, Config{Key: l.Key, Catalog: l.cat, Tiles: openTiles(t, l.tiles.root.Name())})
+	behind := open(t, Config{Key: l.config.Key, Catalog: l.cat, Tiles: openTiles(t, l.tiles.root.Name())})
 	l.DB = open(t, Config{Key: l.src.Key(), Catalog: l.cat, Direct: l.src}) // with another store
 	l.src.Grow(300)
 	l.seed(t, "second") // 602
 	l.src.Grow(65536)
 	l.seed(t, "newer") // 66139
-	wantLines(t, newGoClient(t, behind, l.Key, nil), kept)
+	wantLines(t, newGoClient(t, behind, l.config.Key, nil), kept)
 	if w := get(t, behind, "/latest"); w.Code != http.StatusOK || !strings.Contains(w.Body.String(), "tree\n301\n") {
 		t.Errorf("latest: %d %s", w.Code, w.Body)
 	}
 	if w := get(t, behind, "/lookup/example.com/newer@v1.0.0"); w.Code != http.StatusServiceUnavailable {
 		t.Errorf("lookup: %d %s", w.Code, w.Body)
 	}
-	online := open(t, Config{Key: l.Key, Catalog: l.cat, Direct: l.src})
+	online := open(t, Config{Key: l.config.Key, Catalog: l.cat, Direct: l.src})
 	for path, want := range map[string]string{"/latest": "tree\n66139\n", "/lookup/example.com/kept@v1.0.0": "tree\n602\n"} {
 		if w := get(t, online, path); w.Code != http.StatusOK || !strings.Contains(w.Body.String(), want) {
 			t.Errorf("%s: %d %s", path, w.Code, w.Body)

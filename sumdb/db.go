@@ -148,11 +148,11 @@ type DB struct {
 	*shared                   // holds the configuration and metrics, and deduplicates work
 	sources   *sources        // sends requests to peers, proxies and the database
 	trees     *trees          // reads authenticated hashes from stored or fetched tiles
-	*history                  // tracks tree heads and forks
+	history   *history        // tracks tree heads and forks
 	forkWatch *forkWatch      // checks uncommitted heads from sources for forks
 	advancer  *advancer       // verifies and commits newer tree heads
 	records   *records        // finds the record of a module version
-	*server                   // answers clients and other nodes
+	server    *server         // answers clients and other nodes
 	progress  *followProgress // tracks the background download of tiles
 }
 
@@ -175,7 +175,7 @@ func Open(c Config) (*DB, error) {
 	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
 	c.Log = c.Log.With("database", v.Name())
 
-	common := &shared{Config: c, name: v.Name()}
+	common := &shared{config: c, name: v.Name()}
 	common.ctx, common.cancel = context.WithCancel(context.Background())
 
 	db := &DB{shared: common, sources: newSources(common), progress: new(followProgress)}
@@ -211,9 +211,10 @@ func Open(c Config) (*DB, error) {
 
 // cachedBytes returns the size of all caches.
 func (db *DB) cachedBytes() int64 {
-	return db.headCache.Bytes() + db.records.verified.Bytes() + db.records.notFoundAt.Bytes() +
-		db.replies.Bytes() + db.tilePaths.Bytes() + db.forkWatch.seen.Bytes() + db.acknowledged.Bytes() +
-		db.trees.storedEdges.Bytes() + db.trees.hasher.inner.Bytes() + db.Tiles.Cached()
+	return db.history.headCache.Bytes() + db.history.acknowledged.Bytes() + db.forkWatch.seen.Bytes() +
+		db.records.verified.Bytes() + db.records.notFoundAt.Bytes() +
+		db.server.replies.Bytes() + db.server.tilePaths.Bytes() +
+		db.trees.storedEdges.Bytes() + db.trees.hasher.inner.Bytes() + db.config.Tiles.Cached()
 }
 
 // lastChecked returns a function that reports when a source last confirmed the head. Until one has,
@@ -256,7 +257,7 @@ func (db *DB) Close() error {
 func (db *DB) Record(ctx context.Context, m module.Version) (artifact.Record, error) {
 	r, err := db.records.find(ctx, m)
 	if err == nil {
-		err = db.Tiles.Flush()
+		err = db.config.Tiles.Flush()
 	}
 	return r, err
 }
@@ -269,7 +270,7 @@ func (db *DB) Run(ctx context.Context) error {
 	g.Go(func() error { db.advancer.poll(ctx); return nil })
 	g.Go(func() error { db.sources.recheck(ctx); return nil })
 	g.Go(func() error { db.advancer.runPending(ctx); return nil })
-	if db.Changes != nil {
+	if db.config.Changes != nil {
 		g.Go(func() error { db.runFollower(ctx); return nil })
 	}
 	return g.Wait()

@@ -85,13 +85,13 @@ func (db *DB) runFollower(ctx context.Context) {
 	f := db.newFollower()
 	backoff := time.Second
 	for ctx.Err() == nil {
-		wake := db.Changes.Wake()
+		wake := db.config.Changes.Wake()
 		err := db.catchPanic("hold tiles", func() error { return f.catchUp(ctx) })
 		db.progress.set(f, err)
 
 		pause := followPause
 		if err != nil && ctx.Err() == nil {
-			db.Log.Warn("tiles of committed records are not stored yet",
+			db.config.Log.Warn("tiles of committed records are not stored yet",
 				"behind", db.progress.status().Behind, "err", err)
 			pause = jitter(backoff)
 			backoff = min(2*backoff, followMaxBackoff)
@@ -121,9 +121,9 @@ func (db *DB) newFollower() *tileFollower {
 		headGaps:   make(map[int64]head),
 	}
 
-	c, err := db.Tiles.cursor()
+	c, err := db.config.Tiles.cursor()
 	if err != nil {
-		db.Log.Warn("checking the tiles of all records again", "err", err)
+		db.config.Log.Warn("checking the tiles of all records again", "err", err)
 	}
 	f.next = c.next
 	f.tree = c.tree
@@ -156,7 +156,7 @@ func (f *tileFollower) catchUp(ctx context.Context) error {
 			if err := f.storeBatch(ctx, batch); err != nil {
 				return err
 			}
-			if err := f.Tiles.Flush(); err != nil {
+			if err := f.config.Tiles.Flush(); err != nil {
 				return err
 			}
 
@@ -173,7 +173,7 @@ func (f *tileFollower) catchUp(ctx context.Context) error {
 // readChanges reads up to changesPerRead catalog changes, and returns the ones that belong to this
 // database. It also returns the sequence number at which to continue.
 func (f *tileFollower) readChanges(ctx context.Context) (changes []artifact.Change, next int64, err error) {
-	end, err := f.Changes.Next(ctx)
+	end, err := f.config.Changes.Next(ctx)
 	if err != nil {
 		return nil, 0, fmt.Errorf("changes of %s: %w", f.name, err)
 	}
@@ -185,7 +185,7 @@ func (f *tileFollower) readChanges(ctx context.Context) (changes []artifact.Chan
 	}
 
 	read, last := 0, f.next-1
-	for c, err := range f.Changes.Records(ctx, f.name, f.next) {
+	for c, err := range f.config.Changes.Records(ctx, f.name, f.next) {
 		if err != nil {
 			return nil, 0, fmt.Errorf("changes of %s from %d: %w", f.name, f.next, err)
 		}
@@ -233,7 +233,7 @@ func (f *tileFollower) advanceTree(ctx context.Context) error {
 		return err
 	}
 	f.storeHeadTiles(ctx, current)
-	if err := f.Tiles.Flush(); err != nil {
+	if err := f.config.Tiles.Flush(); err != nil {
 		return err
 	}
 
@@ -267,7 +267,7 @@ func (f *tileFollower) storeHeadTiles(ctx context.Context, current head) {
 
 // restart discards the follower's progress, so that it checks the tiles of all records again.
 func (f *tileFollower) restart(cause error) {
-	f.Log.Warn("checking the tiles of all records again", "err", cause)
+	f.config.Log.Warn("checking the tiles of all records again", "err", cause)
 	f.next, f.tree = 0, tlog.Tree{}
 	clear(f.recordGaps)
 	clear(f.headGaps)
@@ -295,7 +295,7 @@ func (f *tileFollower) storeBatch(ctx context.Context, batch []artifact.Change) 
 
 	for _, c := range bad {
 		f.recordGaps[c.Seq] = c.Manifest.Record
-		f.Log.Warn("tiles of a committed record are not stored yet",
+		f.config.Log.Warn("tiles of a committed record are not stored yet",
 			"module", c.Manifest.Module.Path, "version", c.Manifest.Module.Version, "err", err)
 	}
 	return nil
@@ -366,8 +366,8 @@ func (f *tileFollower) saveCursor() {
 		return
 	}
 
-	if err := f.Tiles.setCursor(c); err != nil {
-		f.Log.Warn("tile cursor not saved", "err", err)
+	if err := f.config.Tiles.setCursor(c); err != nil {
+		f.config.Log.Warn("tile cursor not saved", "err", err)
 		return
 	}
 	f.saved, f.savedAt = c, time.Now()

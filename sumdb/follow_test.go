@@ -65,13 +65,13 @@ func TestFollower(t *testing.T) {
 		t.Errorf("%+v", s)
 	}
 	c.nodes[0].down.Store(true)
-	alone := open(t, Config{Key: p.Key, Catalog: p.replica, Tiles: openTiles(t, p.Tiles.root.Name()), Offline: true})
+	alone := open(t, Config{Key: p.config.Key, Catalog: p.replica, Tiles: openTiles(t, p.config.Tiles.root.Name()), Offline: true})
 	heads := [][]byte{nil}
 	for _, n := range c.cat.Commits() {
 		heads = append(heads, c.src.Head(n))
 	}
 	for _, h := range heads {
-		cl := newGoClient(t, strict(t, alone), p.Key, h)
+		cl := newGoClient(t, strict(t, alone), p.config.Key, h)
 		for _, m := range ms {
 			wantLines(t, cl, m)
 		}
@@ -95,13 +95,13 @@ func TestFollowerFollowsHeads(t *testing.T) {
 		step()
 	}
 	p := c.nodes[1]
-	alone := open(t, Config{Key: p.Key, Catalog: p.replica, Tiles: openTiles(t, p.Tiles.root.Name()), Offline: true})
+	alone := open(t, Config{Key: p.config.Key, Catalog: p.replica, Tiles: openTiles(t, p.config.Tiles.root.Name()), Offline: true})
 	for _, n := range c.cat.Commits() {
-		h, err := alone.committedBelow(t.Context(), n+1)
+		h, err := alone.history.committedBelow(t.Context(), n+1)
 		if err != nil {
 			t.Fatal(err)
 		}
-		now, _ := alone.committed(t.Context())
+		now, _ := alone.history.committed(t.Context())
 		if err := alone.trees.ensureEdge(t.Context(), h.Tree, now.Tree, noFetch); err != nil {
 			t.Error(err)
 		}
@@ -111,8 +111,8 @@ func TestFollowerFollowsHeads(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		now, _ := alone.committed(t.Context())
-		if err := CheckOffline(alone.Tiles, now.Tree, r); err != nil {
+		now, _ := alone.history.committed(t.Context())
+		if err := CheckOffline(alone.config.Tiles, now.Tree, r); err != nil {
 			t.Error(err)
 		}
 	}
@@ -145,8 +145,8 @@ func TestCursor(t *testing.T) {
 	f.saveCursor()
 	again := func() *tileFollower {
 		t.Helper()
-		conf := p.Config
-		conf.Tiles = openTiles(t, p.Tiles.root.Name())
+		conf := p.config
+		conf.Tiles = openTiles(t, p.config.Tiles.root.Name())
 		f := open(t, conf).newFollower()
 		if err := f.catchUp(t.Context()); err != nil {
 			t.Fatal(err)
@@ -157,7 +157,7 @@ func TestCursor(t *testing.T) {
 	if f := again(); f.next != 10 || w.from.Load() != 10 || w.reads.Load() != reads+1 {
 		t.Errorf("next %d, read from %d, %d times", f.next, w.from.Load(), w.reads.Load()-reads)
 	}
-	good, err := p.Tiles.root.ReadFile(cursorFile)
+	good, err := p.config.Tiles.root.ReadFile(cursorFile)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -168,7 +168,7 @@ func TestCursor(t *testing.T) {
 			t.Errorf("byte %d: %+v, %v", i, c, err)
 		}
 	}
-	if err := p.Tiles.root.WriteFile(cursorFile, good[:40], 0o666); err != nil {
+	if err := p.config.Tiles.root.WriteFile(cursorFile, good[:40], 0o666); err != nil {
 		t.Fatal(err)
 	}
 	if again(); w.from.Load() != 10 || w.reads.Load() != reads+3 { // it reads from 0, and once more at the end
@@ -180,7 +180,7 @@ func TestCursor(t *testing.T) {
 		t.Errorf("another past: next %d, %v", f.next, err)
 	}
 	w.end.Store(0)
-	if cur, err := p.Tiles.cursor(); err != nil || cur.next != 0 {
+	if cur, err := p.config.Tiles.cursor(); err != nil || cur.next != 0 {
 		t.Errorf("cursor %+v, %v", cur, err)
 	}
 	other := c.src.Fork(100)
@@ -196,13 +196,13 @@ func TestCursor(t *testing.T) {
 func TestCursorIsDurable(t *testing.T) {
 	t.Parallel()
 	_, p, _ := follows(t)
-	_ = p.Tiles.latch.Fail(errors.New("fsync: injected"))
+	_ = p.config.Tiles.latch.Fail(errors.New("fsync: injected"))
 	f := p.newFollower()
 	if err := f.catchUp(t.Context()); !errors.Is(err, artifact.ErrUnavailable) {
 		t.Errorf("pass: %v", err)
 	}
 	f.saveCursor()
-	if _, err := p.Tiles.root.ReadFile(cursorFile); err == nil || f.next != 0 {
+	if _, err := p.config.Tiles.root.ReadFile(cursorFile); err == nil || f.next != 0 {
 		t.Errorf("moved to %d", f.next)
 	}
 }

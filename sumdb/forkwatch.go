@@ -83,7 +83,7 @@ func (w *forkWatch) watch(ctx context.Context) {
 			if err == nil {
 				w.seen.Put(h.Tree, true, noCost, noExpiry)
 			} else if !errors.Is(err, errFrozen) {
-				w.Log.Warn("tree head not checked", "source", h.from, "size", h.N, "err", err)
+				w.config.Log.Warn("tree head not checked", "source", h.from, "size", h.N, "err", err)
 			}
 		}
 	}
@@ -114,11 +114,11 @@ func (w *forkWatch) check(ctx context.Context, h head) (outcome string, err erro
 	if better, err := w.isBetterAnchor(ctx, h, current); err != nil || !better {
 		return "consistent", err
 	}
-	if err := w.Catalog.CommitTreeHead(ctx, w.name, h.note, current.N, proof); err != nil {
+	if err := w.config.Catalog.CommitTreeHead(ctx, w.name, h.note, current.N, proof); err != nil {
 		// The committed head may have moved. We will check h again when a source next returns it.
 		return "failed", err
 	}
-	w.Log.Debug("older tree head kept as an anchor", "size", h.N, "newest", current.N)
+	w.config.Log.Debug("older tree head kept as an anchor", "size", h.N, "newest", current.N)
 	return "anchor", nil
 }
 

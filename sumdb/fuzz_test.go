@@ -97,14 +97,14 @@ func FuzzOpenHead(f *testing.F) {
 	f.Add(realLatest(f))
 	f.Add(append(realLatest(f), "— unknown.example AAAAAEFB\n"...))
 	f.Fuzz(func(t *testing.T, msg []byte) {
-		h, err := l.openHead(msg)
+		h, err := l.history.openHead(msg)
 		if err != nil {
 			if !errors.Is(err, artifact.ErrVerification) {
 				t.Errorf("%v", err)
 			}
 			return
 		}
-		if again, err := l.openHead(h.note); err != nil || string(again.note) != string(h.note) || again.Tree != h.Tree {
+		if again, err := l.history.openHead(h.note); err != nil || string(again.note) != string(h.note) || again.Tree != h.Tree {
 			t.Errorf("%q: %q, %v", h.note, again.note, err)
 		}
 	})

@@ -48,7 +48,7 @@ func (adv *advancer) headForRecord(ctx context.Context, id int64, h head) (head,
 		current, err := adv.history.committed(ctx)
 		if errors.Is(err, fs.ErrNotExist) {
 			if current, err = adv.bootstrap(ctx); err != nil {
-				adv.Log.Debug("no first tree head from /latest", "err", err)
+				adv.config.Log.Debug("no first tree head from /latest", "err", err)
 				current, err = adv.commitFirst(ctx, h)
 			}
 		}
@@ -67,7 +67,7 @@ func (adv *advancer) headForRecord(ctx context.Context, id int64, h head) (head,
 // ensureHead returns the newest committed head. If there is none yet, it fetches and commits one.
 func (adv *advancer) ensureHead(ctx context.Context) (head, error) {
 	h, err := adv.history.committed(ctx)
-	if errors.Is(err, fs.ErrNotExist) && adv.Sync != nil && adv.history.sync(ctx) == nil {
+	if errors.Is(err, fs.ErrNotExist) && adv.config.Sync != nil && adv.history.sync(ctx) == nil {
 		h, err = adv.history.committed(ctx)
 	}
 	if !errors.Is(err, fs.ErrNotExist) {
@@ -108,7 +108,7 @@ func (adv *advancer) commitFirst(ctx context.Context, h head) (head, error) {
 
 	// This node's catalog may be lagging, and lack a head that another node committed long ago.
 	if err := adv.history.sync(ctx); err != nil {
-		adv.Log.Debug("catalog has not caught up", "err", err)
+		adv.config.Log.Debug("catalog has not caught up", "err", err)
 	}
 	if current, err := adv.history.committed(ctx); !errors.Is(err, fs.ErrNotExist) {
 		return current, err
@@ -120,16 +120,16 @@ func (adv *advancer) commitFirst(ctx context.Context, h head) (head, error) {
 	if _, err := view.ReadHashes(nil); err != nil {
 		return head{}, err
 	}
-	if err := view.save(adv.Tiles.Put); err != nil {
+	if err := view.save(adv.config.Tiles.Put); err != nil {
 		return head{}, err
 	}
 
 	// The first head extends no earlier tree, so pass size 0 and no consistency proof. ErrStale
 	// means that another commit came first.
-	err := adv.Catalog.CommitTreeHead(ctx, adv.name, h.note, 0, nil)
+	err := adv.config.Catalog.CommitTreeHead(ctx, adv.name, h.note, 0, nil)
 	switch {
 	case err == nil:
-		adv.Log.Info("first tree head, trusted on first use", "size", h.N, "root", h.Hash.String())
+		adv.config.Log.Info("first tree head, trusted on first use", "size", h.N, "root", h.Hash.String())
 		adv.confirmedAt.Store(time.Now().UnixNano())
 		adv.metrics.size.Set(float64(h.N))
 	case !errors.Is(err, artifact.ErrStale):
@@ -188,9 +188,9 @@ func (adv *advancer) advanceUntil(ctx context.Context, h head, size int64) error
 			return err
 		}
 
-		err = view.save(adv.Tiles.Put)
+		err = view.save(adv.config.Tiles.Put)
 		if err == nil {
-			err = adv.Catalog.CommitTreeHead(ctx, adv.name, h.note, current.N, proof)
+			err = adv.config.Catalog.CommitTreeHead(ctx, adv.name, h.note, current.N, proof)
 		}
 		if errors.Is(err, artifact.ErrStale) {
 			// Another commit came first. Catch up, or the next attempt may read the same stale
@@ -199,7 +199,7 @@ func (adv *advancer) advanceUntil(ctx context.Context, h head, size int64) error
 				continue
 			}
 			if err := adv.history.sync(ctx); err != nil {
-				adv.Log.Debug("catalog has not caught up", "err", err)
+				adv.config.Log.Debug("catalog has not caught up", "err", err)
 			}
 			continue
 		}
@@ -212,7 +212,7 @@ func (adv *advancer) advanceUntil(ctx context.Context, h head, size int64) error
 			return fmt.Errorf("commit tree head of %d records: %w", h.N, err)
 		}
 
-		adv.Log.Debug("tree head moved", "from", current.N, "to", h.N, "root", h.Hash.String())
+		adv.config.Log.Debug("tree head moved", "from", current.N, "to", h.N, "root", h.Hash.String())
 		adv.metrics.advances.Inc()
 		adv.metrics.size.Set(float64(h.N))
 		adv.trees.storedEdges.Put(sizePair{older: current.N, newer: h.N}, true, noCost, noExpiry)

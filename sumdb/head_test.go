@@ -175,7 +175,7 @@ func TestRolledBackDatabase(t *testing.T) {
 		if err := l.advancer.refresh(t.Context()); err != nil {
 			t.Error(err)
 		}
-		if h, err := l.committed(t.Context()); err != nil || h.N != 512 {
+		if h, err := l.history.committed(t.Context()); err != nil || h.N != 512 {
 			t.Errorf("head %d, %v", h.N, err)
 		}
 		l.DB = l.reopen(t, func(c *Config) { c.Direct = l.src })
@@ -207,7 +207,7 @@ func wantFrozen(t *testing.T, l *lab, kept module.Version) {
 	if err != nil {
 		t.Fatalf("no evidence: %v", err)
 	}
-	if err := f.Check(l.verifier); err != nil {
+	if err := f.Check(l.history.verifier); err != nil {
 		t.Error(err)
 	}
 	l.src.AnswerAs(nil)
@@ -227,7 +227,7 @@ func wantFrozen(t *testing.T, l *lab, kept module.Version) {
 	if w.Code != http.StatusServiceUnavailable || !strings.Contains(w.Body.String(), "two histories") || !strings.Contains(w.Body.String(), "modmirror sumdb ack-fork") || w.Header().Get("Retry-After") == "" {
 		t.Errorf("new lookup: %d %s", w.Code, w.Body)
 	}
-	wantLines(t, newGoClient(t, l, l.Key, nil), kept)
+	wantLines(t, newGoClient(t, l, l.config.Key, nil), kept)
 	if w := get(t, l, "/supported"); w.Code != http.StatusOK {
 		t.Errorf("supported: %d", w.Code)
 	}
@@ -307,7 +307,7 @@ func TestForkByWatch(t *testing.T) {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
 			l, kept, fork := forked(t)
 			l.src.AnswerAs(fork)
-			h, err := l.openHead(fork.Head(size))
+			h, err := l.history.openHead(fork.Head(size))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -356,10 +356,10 @@ func TestForkBySmallHead(t *testing.T) {
 				})
 				l.advancer.refresh(t.Context())
 				drain(t, l.DB)
-				if f, err := l.cat.Fork(t.Context(), l.name); err != nil || f.Check(l.verifier) != nil {
+				if f, err := l.cat.Fork(t.Context(), l.name); err != nil || f.Check(l.history.verifier) != nil {
 					t.Errorf("Fork = %v, %v", f, err)
 				}
-				wantLines(t, newGoClient(t, l, l.Key, nil), kept)
+				wantLines(t, newGoClient(t, l, l.config.Key, nil), kept)
 			})
 		}
 	}
@@ -404,7 +404,7 @@ func TestForkAcknowledged(t *testing.T) {
 			if err := l.advancer.refresh(t.Context()); err != nil {
 				t.Errorf("%s: refresh: %v", when, err)
 			}
-			if h, err := l.committed(t.Context()); err != nil || h.N != l.src.Size() {
+			if h, err := l.history.committed(t.Context()); err != nil || h.N != l.src.Size() {
 				t.Errorf("%s: head of %d records, %v, want %d", when, h.N, err, l.src.Size())
 			}
 			fresh = mv(fmt.Sprintf("example.com/fresh%d@v1.0.0", l.src.Size()))
@@ -436,7 +436,7 @@ func TestForkAcknowledged(t *testing.T) {
 func TestBadTilesAreNoFork(t *testing.T) {
 	t.Parallel()
 	l, _, fork := forked(t)
-	h, err := l.openHead(fork.Head(900))
+	h, err := l.history.openHead(fork.Head(900))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -454,7 +454,7 @@ func TestForkWithoutQuorum(t *testing.T) {
 	t.Parallel()
 	l, kept, fork := forked(t)
 	l.src.AnswerAs(fork)
-	h, _ := l.openHead(fork.Head(900))
+	h, _ := l.history.openHead(fork.Head(900))
 	if err := l.Frozen(t.Context()); err != nil {
 		t.Errorf("Frozen: %v", err)
 	}
@@ -490,7 +490,7 @@ func TestAnchors(t *testing.T) {
 	}{
 		{1000, "anchor"}, {500, "consistent"}, {60000, "anchor"}, {60000, "consistent"}, {65536, "consistent"}, {66000, "consistent"}, {2000, "consistent"},
 	} {
-		h, err := l.openHead(l.src.Head(c.size))
+		h, err := l.history.openHead(l.src.Head(c.size))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -508,7 +508,7 @@ func TestForkWatchQueueIsBounded(t *testing.T) {
 	t.Parallel()
 	l := newLab(t, 200, nil)
 	for n := range int64(100) {
-		h, err := l.openHead(l.src.Head(n + 1))
+		h, err := l.history.openHead(l.src.Head(n + 1))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -530,13 +530,13 @@ func TestRun(t *testing.T) {
 		time.Sleep(time.Minute)
 		l.src.Lie(sumdbtest.Lies{})
 		time.Sleep(2 * time.Minute)
-		if h, err := l.committed(t.Context()); err != nil || h.N != 100 {
+		if h, err := l.history.committed(t.Context()); err != nil || h.N != 100 {
 			t.Fatalf("head %d, %v", h.N, err)
 		}
 		before := l.src.Count("latest")
 		l.src.Grow(100)
 		time.Sleep(24 * time.Hour)
-		if h, err := l.committed(t.Context()); err != nil || h.N != 200 {
+		if h, err := l.history.committed(t.Context()); err != nil || h.N != 200 {
 			t.Errorf("head %d, %v", h.N, err)
 		}
 		if n := l.src.Count("latest") - before; n < 20 || n > 28 {
@@ -578,5 +578,5 @@ func TestEmptyDatabase(t *testing.T) {
 	if r.TreeSize != 1 || len(r.Proof) != 0 {
 		t.Errorf("record %+v", r)
 	}
-	wantLines(t, newGoClient(t, l, l.Key, nil), hello)
+	wantLines(t, newGoClient(t, l, l.config.Key, nil), hello)
 }

@@ -73,7 +73,7 @@ func TestOneSourceHangs(t *testing.T) {
 							t.Errorf("tile beyond the tree: %d %s", w.Code, w.Body)
 						}
 					})
-					if h, err := db.committed(t.Context()); err != nil || h.N != 3001 {
+					if h, err := db.history.committed(t.Context()); err != nil || h.N != 3001 {
 						t.Errorf("head: %d, %v", h.N, err)
 					}
 					want = 0

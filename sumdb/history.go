@@ -67,7 +67,7 @@ func (hist *history) openHead(msg []byte) (head, error) {
 	}
 	if bytes.Count([]byte(n.Text), []byte("\n")) > 3 {
 		hist.metrics.extraLines.Inc()
-		hist.Log.Warn("signed tree head has unknown lines", "note", n.Text)
+		hist.config.Log.Warn("signed tree head has unknown lines", "note", n.Text)
 	}
 
 	h := head{Tree: tree, note: []byte(n.Text + "\n")}
@@ -90,7 +90,7 @@ func (hist *history) committed(ctx context.Context) (head, error) {
 
 // committedBelow returns the newest committed head whose tree is smaller than the given size.
 func (hist *history) committedBelow(ctx context.Context, below int64) (head, error) {
-	msg, err := hist.Catalog.TreeHead(ctx, hist.name, below)
+	msg, err := hist.config.Catalog.TreeHead(ctx, hist.name, below)
 	if err != nil {
 		return head{}, err
 	}
@@ -120,10 +120,10 @@ func (hist *history) anchor(ctx context.Context, current head, bits uint) (head,
 
 // sync waits until the catalog has caught up with the cluster.
 func (hist *history) sync(ctx context.Context) error {
-	if hist.Sync == nil {
+	if hist.config.Sync == nil {
 		return nil
 	}
-	return hist.doFresh(ctx, "sync", syncTimeout, hist.Sync)
+	return hist.doFresh(ctx, "sync", syncTimeout, hist.config.Sync)
 }
 
 // proveConsistent proves that the smaller of the two trees is a prefix of the larger. The view v
@@ -181,26 +181,28 @@ var errFrozen = fmt.Errorf("frozen by a fork: %w", artifact.ErrUnavailable)
 // has already acknowledged.
 var errAcknowledgedFork = fmt.Errorf("which an operator has acknowledged: %w", artifact.ErrVerification)
 
-// checkFrozen is like [history.Frozen], but first tries again to commit any fork evidence whose
-// commit failed earlier.
+// checkFrozen is like [DB.Frozen], but first tries again to commit any fork evidence whose commit
+// failed earlier.
 func (hist *history) checkFrozen(ctx context.Context) error {
 	if f := hist.uncommittedFork.Load(); f != nil {
-		if err := hist.Catalog.CommitFork(ctx, *f); err != nil {
+		if err := hist.config.Catalog.CommitFork(ctx, *f); err != nil {
 			return fmt.Errorf("%s is %w; the evidence is not committed yet: %v", hist.name, errFrozen, err)
 		}
 		hist.uncommittedFork.CompareAndSwap(f, nil)
 	}
-	return hist.Frozen(ctx)
+	return hist.frozen(ctx)
 }
 
 // Frozen returns an error if a fork has stopped the verification of new records, even if the
 // evidence of that fork is not committed yet. It reads only local state.
-func (hist *history) Frozen(ctx context.Context) error {
+func (db *DB) Frozen(ctx context.Context) error { return db.history.frozen(ctx) }
+
+func (hist *history) frozen(ctx context.Context) error {
 	if f := hist.uncommittedFork.Load(); f != nil {
 		return fmt.Errorf("the evidence is not committed yet: %w", frozenError(*f))
 	}
 
-	f, err := hist.Catalog.Fork(ctx, hist.name)
+	f, err := hist.config.Catalog.Fork(ctx, hist.name)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -231,19 +233,19 @@ func (hist *history) reportFork(ctx context.Context, h head, f artifact.Fork) er
 		return err
 	}
 
-	commitErr := hist.Catalog.CommitFork(ctx, f)
+	commitErr := hist.config.Catalog.CommitFork(ctx, f)
 	if commitErr == nil {
 		hist.pending.clear()
-		if _, err := hist.Catalog.Fork(ctx, hist.name); errors.Is(err, fs.ErrNotExist) {
+		if _, err := hist.config.Catalog.Fork(ctx, hist.name); errors.Is(err, fs.ErrNotExist) {
 			hist.acknowledged.Put(h.Tree, true, noCost, noExpiry)
 			return acknowledgedForkError(hist.name, h)
 		}
 	}
 
 	hist.metrics.forks.Inc()
-	hist.Log.Error("checksum database forked", "source", h.from, "evidence", f.String())
+	hist.config.Log.Error("checksum database forked", "source", h.from, "evidence", f.String())
 	if commitErr != nil {
-		hist.Log.Error("evidence of a fork is not committed", "err", commitErr)
+		hist.config.Log.Error("evidence of a fork is not committed", "err", commitErr)
 		hist.uncommittedFork.Store(&f)
 	}
 	return frozenError(f)

@@ -140,7 +140,7 @@ func TestTreeSizeIsBounded(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		h, err := db.openHead(msg)
+		h, err := db.history.openHead(msg)
 		if good && (err != nil || h.N != n || !bytes.Equal(h.note, msg)) || !good && !errors.Is(err, artifact.ErrVerification) {
 			t.Errorf("tree of %d records: %v", n, err)
 		}
@@ -159,7 +159,7 @@ func TestNamesAreCounted(t *testing.T) {
 	if w := get(t, l, "/lookup/"+unknown.Path+"@v1.0.0"); w.Code != 404 {
 		t.Fatalf("%d %s", w.Code, w.Body)
 	}
-	for name, n := range map[string]int64{"verified": l.records.verified.Bytes() - int64(len(known.Path)), "composed": l.replies.Bytes() - int64(len(known.Path)), "absent": l.records.notFoundAt.Bytes()} {
+	for name, n := range map[string]int64{"verified": l.records.verified.Bytes() - int64(len(known.Path)), "composed": l.server.replies.Bytes() - int64(len(known.Path)), "absent": l.records.notFoundAt.Bytes()} {
 		if n < 500+lru.EntryCost {
 			t.Errorf("%s: %d bytes are counted", name, n)
 		}
@@ -167,10 +167,10 @@ func TestNamesAreCounted(t *testing.T) {
 	if w := get(t, l, "/tile/8/0/000.p/3"); w.Code != 200 {
 		t.Fatalf("%d %s", w.Code, w.Body)
 	}
-	if n := l.tilePaths.Bytes(); n < lru.EntryCost {
+	if n := l.server.tilePaths.Bytes(); n < lru.EntryCost {
 		t.Errorf("paths of tiles: %d bytes are counted", n)
 	}
-	if all, want := l.cachedBytes(), l.headCache.Bytes()+l.records.verified.Bytes()+l.records.notFoundAt.Bytes()+l.replies.Bytes()+l.tilePaths.Bytes()+l.forkWatch.seen.Bytes()+l.acknowledged.Bytes()+
+	if all, want := l.cachedBytes(), l.history.headCache.Bytes()+l.records.verified.Bytes()+l.records.notFoundAt.Bytes()+l.server.replies.Bytes()+l.server.tilePaths.Bytes()+l.forkWatch.seen.Bytes()+l.history.acknowledged.Bytes()+
 		l.trees.storedEdges.Bytes()+l.trees.hasher.inner.Bytes()+l.tiles.Cached(); all != want {
 		t.Errorf("%d bytes in all, want %d", all, want)
 	}

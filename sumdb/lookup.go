@@ -137,7 +137,7 @@ func (recs *records) cacheOrLogResult(m module.Version, a result[artifact.Record
 		recs.notFoundAt.Put(m, time.Now(), nameCost(m), noExpiry)
 	case isInvalid(a.err):
 		recs.metrics.badRecords.Inc()
-		recs.Log.Warn("invalid lookup response",
+		recs.config.Log.Warn("invalid lookup response",
 			"module", m.Path, "version", m.Version, "source", a.source.String(), "err", a.err)
 	}
 }
@@ -179,7 +179,7 @@ func (recs *records) verify(ctx context.Context, from *source, m module.Version,
 	// If the record came from outside the cluster, the peers probably lack its tiles too, so ask
 	// them last. The exception is when Config.Owner is nil. This node may then have no upstream
 	// access, and reach the database only through a distant node, so nearby peers are faster.
-	h.peersLast = !from.peer && recs.Owner != nil
+	h.peersLast = !from.peer && recs.config.Owner != nil
 
 	var proofHead head // the head that r is proven against
 	defer func() {
@@ -199,7 +199,7 @@ func (recs *records) verify(ctx context.Context, from *source, m module.Version,
 		return r, err
 	}
 
-	if proofHead, err = recs.headForRecord(ctx, resp.id, h); err != nil {
+	if proofHead, err = recs.advancer.headForRecord(ctx, resp.id, h); err != nil {
 		return r, err
 	}
 

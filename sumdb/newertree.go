@@ -84,7 +84,7 @@ func (adv *advancer) learnFromPeers(ctx context.Context) error {
 
 			if isInvalid(learnErr) {
 				r.source.setError(learnErr)
-				adv.Log.Warn("invalid tree head from a peer",
+				adv.config.Log.Warn("invalid tree head from a peer",
 					"source", r.source.String(), "size", r.val.N, "err", learnErr)
 			}
 			err = worseError(err, learnErr)
@@ -141,7 +141,7 @@ func (adv *advancer) learnOne(ctx context.Context, h head) error {
 	if _, err := adv.history.proveConsistent(ctx, known, h, v); err != nil {
 		return err
 	}
-	if err := v.save(adv.Tiles.PutOrBuffer); err != nil {
+	if err := v.save(adv.config.Tiles.PutOrBuffer); err != nil {
 		return err
 	}
 	return adv.addPending(ctx, h, v)

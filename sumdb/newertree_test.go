@@ -19,18 +19,18 @@ func TestClientWithNewerTree(t *testing.T) {
 	l.src.Grow(2000)
 	direct := mv("example.com/direct@v1.0.0")
 	l.add(direct)
-	c := newGoClient(t, l.src, l.Key, nil)
+	c := newGoClient(t, l.src, l.config.Key, nil)
 	wantLines(t, c, direct)
 	if !strings.Contains(string(c.Head), "\n5002\n") {
 		t.Fatalf("the client has the tree %s", c.Head)
 	}
 	cached := c.Cache
 	for _, cache := range []map[string][]byte{cached, {}} {
-		c = newGoClient(t, l, l.Key, c.Head)
+		c = newGoClient(t, l, l.config.Key, c.Head)
 		c.Cache = cache
 		wantLines(t, c, kept)
 	}
-	if h, _ := l.committed(t.Context()); h.N != 3001 {
+	if h, _ := l.history.committed(t.Context()); h.N != 3001 {
 		t.Errorf("the head moved to %d", h.N)
 	}
 	const beyond = "/tile/8/0/011"

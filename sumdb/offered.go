@@ -109,7 +109,7 @@ func (db *DB) OfferTiles(ctx context.Context, signed []byte, tiles map[tlog.Tile
 	if err := adv.storeOffered(ctx, current, s, tiles); err != nil {
 		return err
 	}
-	if err := db.Tiles.Flush(); err != nil {
+	if err := db.config.Tiles.Flush(); err != nil {
 		return err
 	}
 	return headErr

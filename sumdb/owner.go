@@ -48,7 +48,7 @@ func (recs *records) findViaOwner(ctx context.Context, m module.Version) (artifa
 		return record, ownerErr
 	}
 
-	recs.Log.Debug("lookup at the owner failed", "module", m.Path, "version", m.Version, "err", ownerErr)
+	recs.config.Log.Debug("lookup at the owner failed", "module", m.Path, "version", m.Version, "err", ownerErr)
 	record, localErr := recs.find(ctx, m)
 	if localErr == nil {
 		return record, nil
@@ -69,7 +69,7 @@ func (recs *records) findViaOwner(ctx context.Context, m module.Version) (artifa
 // remoteOwner returns the node to which the lookup of m should be forwarded, or nil if this node
 // should handle the lookup itself.
 func (recs *records) remoteOwner(ctx context.Context, m module.Version) *source {
-	if recs.Owner == nil || len(recs.sources.upstreams) == 0 {
+	if recs.config.Owner == nil || len(recs.sources.upstreams) == 0 {
 		return nil // forwarding is off, or this node has no upstream access
 	}
 	if err := recs.history.checkFrozen(ctx); err != nil {
@@ -82,7 +82,7 @@ func (recs *records) remoteOwner(ctx context.Context, m module.Version) *source 
 		return nil
 	}
 
-	node := recs.Owner(m)
+	node := recs.config.Owner(m)
 	if node == nil {
 		return nil // this node is the owner
 	}

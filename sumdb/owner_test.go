@@ -133,7 +133,7 @@ func TestSilentOwner(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		l, o := newOwned(t)
-		l.LookupBudget = 2 * time.Minute
+		l.config.LookupBudget = 2 * time.Minute
 		o.say = func(ctx context.Context) ([]byte, error) { <-ctx.Done(); return nil, ctx.Err() }
 		for i, wait := range []time.Duration{ownerTimeout, 0, 0} {
 			m := mv(fmt.Sprintf("example.com/m%d@v1.0.0", i))
@@ -150,7 +150,7 @@ func TestSilentOwner(t *testing.T) {
 		if w := get(t, l, lookupPath(hello)); w.Code != http.StatusOK || o.asked != 2 {
 			t.Errorf("when it answers again: %d %s, asked %d times", w.Code, w.Body, o.asked)
 		}
-		l.LookupBudget = ownerTimeout
+		l.config.LookupBudget = ownerTimeout
 		o.say = func(ctx context.Context) ([]byte, error) { <-ctx.Done(); return nil, ctx.Err() }
 		m := mv("example.com/short@v1.0.0")
 		l.add(m)
@@ -214,7 +214,7 @@ func TestOwnerOfAFrozenDatabase(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	h, err := l.openHead(fork.Head(fork.Size()))
+	h, err := l.history.openHead(fork.Head(fork.Size()))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -132,7 +132,7 @@ func TestPeerLies(t *testing.T) {
 	}
 	c.nodes[0].edit.Store(&lie)
 	p := c.nodes[3]
-	now, err := p.committed(t.Context())
+	now, err := p.history.committed(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -141,7 +141,7 @@ func TestPeerLies(t *testing.T) {
 		t.Errorf("from two peers, neither of which has both tiles: %v", err)
 	}
 	for _, path := range []string{"/tile/8/0/003", "/tile/8/0/004"} {
-		good, _ := c.nodes[0].Tiles.Tile(tileAt(0, int64(path[len(path)-1]-'0')))
+		good, _ := c.nodes[0].config.Tiles.Tile(tileAt(0, int64(path[len(path)-1]-'0')))
 		if w := get(t, p, path); w.Code != http.StatusOK || !bytes.Equal(w.Body.Bytes(), good) {
 			t.Errorf("%s: %d %.300s", path, w.Code, w.Body)
 		}

@@ -130,7 +130,7 @@ func (adv *advancer) addPending(ctx context.Context, h head, v *view) error {
 		return err
 	}
 
-	if err := v.save(adv.Tiles.PutOrBuffer); err != nil {
+	if err := v.save(adv.config.Tiles.PutOrBuffer); err != nil {
 		return err
 	}
 	adv.history.pending.add(h)
@@ -173,7 +173,7 @@ func (adv *advancer) runPending(ctx context.Context) {
 			if err == nil {
 				break
 			}
-			adv.Log.Debug("tree head waits to be committed", "err", err)
+			adv.config.Log.Debug("tree head waits to be committed", "err", err)
 			task.Sleep(ctx, jitter(wait))
 		}
 	}
@@ -182,7 +182,7 @@ func (adv *advancer) runPending(ctx context.Context) {
 // resolveAll calls [advancer.resolveOne] for each of the [pendingHeads], smallest tree first. It
 // drops any head that has become invalid, and all heads if the database has forked.
 func (adv *advancer) resolveAll(ctx context.Context) error {
-	if _, err := adv.Catalog.Fork(ctx, adv.name); err == nil {
+	if _, err := adv.config.Catalog.Fork(ctx, adv.name); err == nil {
 		adv.history.pending.clear()
 	}
 
@@ -200,7 +200,7 @@ func (adv *advancer) resolveAll(ctx context.Context) error {
 			return err
 		}
 		if err != nil {
-			adv.Log.Warn("tree head is no longer valid", "size", h.N, "err", err)
+			adv.config.Log.Warn("tree head is no longer valid", "size", h.N, "err", err)
 			adv.history.pending.remove(h.Tree)
 		}
 	}
@@ -242,7 +242,7 @@ func (adv *advancer) resolveOne(ctx context.Context, h pendingHead) error {
 	// Records that are not published yet have proofs against h, so commit it even though a newer
 	// head exists.
 	if h.used && h.N < current.N {
-		if err := adv.Catalog.CommitTreeHead(ctx, adv.name, h.note, current.N, proof); err != nil {
+		if err := adv.config.Catalog.CommitTreeHead(ctx, adv.name, h.note, current.N, proof); err != nil {
 			return err
 		}
 	}

@@ -41,10 +41,10 @@ func TestNoQuorum(t *testing.T) {
 			}
 			ms, rs = append(ms, m), append(rs, r)
 		}
-		cl := newGoClient(t, l, l.Key, nil)
+		cl := newGoClient(t, l, l.config.Key, nil)
 		for i, m := range append(ms, kept) {
 			wantLines(t, cl, m)
-			wantLines(t, newGoClient(t, l, l.Key, nil), m)
+			wantLines(t, newGoClient(t, l, l.config.Key, nil), m)
 			w := get(t, l, "/lookup/"+m.String())
 			if new := i < 3; w.Code != http.StatusOK || new != (w.Header().Get("Cache-Control") == cacheNever[0]) || new != (w.Header().Get("Modmirror-Committed") == "false") {
 				t.Errorf("%s: %d %v", m, w.Code, w.Header())
@@ -77,7 +77,7 @@ func TestNoQuorum(t *testing.T) {
 			}
 			wantLines(t, cl, m)
 		}
-		if s, err := l.Status(t.Context()); err != nil || s.Size != 1904 || s.Ahead != 0 || len(l.pending.all()) != 0 {
+		if s, err := l.Status(t.Context()); err != nil || s.Size != 1904 || s.Ahead != 0 || len(l.history.pending.all()) != 0 {
 			t.Errorf("%+v, %v", s, err)
 		}
 	})
@@ -104,7 +104,7 @@ func TestOvertakenHead(t *testing.T) {
 	if err := p.replica.Publish(hello, r); err != nil {
 		t.Error(err)
 	}
-	if n := len(p.pending.all()); n != 0 {
+	if n := len(p.history.pending.all()); n != 0 {
 		t.Errorf("%d heads wait", n)
 	}
 }
@@ -153,7 +153,7 @@ func TestForkOfWaitingHead(t *testing.T) {
 				if _, err := c.cat.Fork(t.Context(), p.Name()); err != nil {
 					t.Errorf("evidence: %v", err)
 				}
-				if left := p.pending.all(); len(left) > 0 {
+				if left := p.history.pending.all(); len(left) > 0 {
 					t.Errorf("%d heads still wait, to freeze the database again after an acknowledgement", len(left))
 				}
 			}
@@ -198,14 +198,14 @@ func TestWaitingHeadsAreBounded(t *testing.T) {
 		}
 		last = r.TreeSize
 	}
-	if n := len(l.pending.all()); n != maxPending {
+	if n := len(l.history.pending.all()); n != maxPending {
 		t.Errorf("%d heads", n)
 	}
 	l.cat.SetDown(false)
 	if err := l.advancer.resolveAll(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if h, _ := l.committed(t.Context()); h.N != last {
+	if h, _ := l.history.committed(t.Context()); h.N != last {
 		t.Errorf("head %d, want %d", h.N, last)
 	}
 	r, err := l.Commit(t.Context(), first)

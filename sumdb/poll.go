@@ -26,7 +26,7 @@ func (adv *advancer) poll(ctx context.Context) {
 		wait := jitter(time.Hour)
 		err := adv.catchPanic("refresh", func() error { return adv.pollOnce(ctx) })
 		if err != nil && ctx.Err() == nil {
-			adv.Log.Warn("tree head not refreshed", "err", err)
+			adv.config.Log.Warn("tree head not refreshed", "err", err)
 			wait = min(jitter(backoff), wait)
 			backoff = min(2*backoff, time.Minute)
 		} else {
@@ -141,7 +141,7 @@ func (adv *advancer) advanceOne(ctx context.Context, r result[head], n int) erro
 
 	err := adv.advance(ctx, r.val)
 	if isInvalid(err) {
-		adv.Log.Warn("invalid tree head", "source", r.source.String(), "size", r.val.N, "err", err)
+		adv.config.Log.Warn("invalid tree head", "source", r.source.String(), "size", r.val.N, "err", err)
 		r.source.setError(err)
 	}
 	return err
@@ -152,6 +152,6 @@ func (adv *advancer) advanceOne(ctx context.Context, r result[head], n int) erro
 func (adv *advancer) noteRollback(ctx context.Context, h head) {
 	if current, err := adv.history.committed(ctx); err == nil && h.N < current.N {
 		adv.metrics.rollbacks.Inc()
-		adv.Log.Debug("sources have an older tree head", "size", h.N, "committed", current.N)
+		adv.config.Log.Debug("sources have an older tree head", "size", h.N, "committed", current.N)
 	}
 }

@@ -25,7 +25,7 @@ func sentTiles(size, id int64) []tlog.Tile {
 // r. It stops at the first tile that this node cannot read.
 func (db *DB) TilesToSend(r artifact.Record) (sent []byte) {
 	for _, t := range sentTiles(r.TreeSize, r.ID) {
-		b, err := db.Tiles.Tile(t)
+		b, err := db.config.Tiles.Tile(t)
 		if err != nil {
 			break
 		}
@@ -45,7 +45,7 @@ func (db *DB) StoreTiles(ctx context.Context, r artifact.Record, sent []byte) er
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
 
-	current, err := db.committed(ctx)
+	current, err := db.history.committed(ctx)
 	if err != nil {
 		return notFoundAsUnavailable(err)
 	}
@@ -66,7 +66,7 @@ func (db *DB) StoreTiles(ctx context.Context, r artifact.Record, sent []byte) er
 	if err := db.trees.ensureEdge(ctx, current.Tree, current.Tree, mayFetch); err != nil {
 		return err
 	}
-	return db.Tiles.Flush()
+	return db.config.Tiles.Flush()
 }
 
 // Commit takes a record returned by [DB.Record], and returns it with a proof against a committed
@@ -74,25 +74,25 @@ func (db *DB) StoreTiles(ctx context.Context, r artifact.Record, sent []byte) er
 // in memory, Commit commits that head first. Without a quorum, the error matches
 // [artifact.ErrNoQuorum].
 func (db *DB) Commit(ctx context.Context, r artifact.Record) (artifact.Record, error) {
-	if err := db.Tiles.Flush(); err != nil {
+	if err := db.config.Tiles.Flush(); err != nil {
 		return r, err
 	}
 
-	h, err := db.committedBelow(ctx, r.TreeSize+1)
+	h, err := db.history.committedBelow(ctx, r.TreeSize+1)
 	if err == nil && h.N == r.TreeSize && r.Check(h.Hash) == nil {
 		return r, nil
 	}
 
-	if err := db.checkFrozen(ctx); err != nil {
+	if err := db.history.checkFrozen(ctx); err != nil {
 		return r, err
 	}
-	current, err := db.committed(ctx)
+	current, err := db.history.committed(ctx)
 	if err != nil {
 		return r, notFoundAsUnavailable(err)
 	}
 
 	if current.N <= r.ID {
-		waiting, ok := db.pending.useForRecord(r.ID)
+		waiting, ok := db.history.pending.useForRecord(r.ID)
 		if !ok {
 			return r, fmt.Errorf("record %d of %s lies beyond the committed tree of %d records; look it up again: %w",
 				r.ID, db.name, current.N, artifact.ErrUnavailable)
@@ -100,7 +100,7 @@ func (db *DB) Commit(ctx context.Context, r artifact.Record) (artifact.Record, e
 		if err := db.advancer.advance(ctx, waiting); err != nil {
 			return r, err
 		}
-		if current, err = db.committed(ctx); err != nil {
+		if current, err = db.history.committed(ctx); err != nil {
 			return r, notFoundAsUnavailable(err)
 		}
 	}

@@ -33,7 +33,7 @@ func TestStoreTiles(t *testing.T) {
 	if err := second.StoreTiles(t.Context(), beyond, nil); !errors.Is(err, artifact.ErrUnavailable) {
 		t.Errorf("StoreTiles of a record beyond the tree: %v, want unavailable", err)
 	}
-	now, err := second.committed(t.Context())
+	now, err := second.history.committed(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -64,7 +64,7 @@ func TestStoreSentTiles(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.syncAll()
-		now, err := second.committed(t.Context())
+		now, err := second.history.committed(t.Context())
 		if err != nil || !second.trees.edgeAvailable(t.Context(), now, now, mayFetch) {
 			t.Fatal("the second node lacks the edge:", err)
 		}

@@ -97,14 +97,14 @@ func publishReal(t testing.TB, l *lab, ms ...module.Version) {
 
 // offline returns another DB on l's stored data, without any source.
 func (l *lab) offline(t testing.TB) *DB {
-	return open(t, Config{Key: l.Key, Catalog: l.cat, Tiles: openTiles(t, l.tiles.root.Name()), Offline: true})
+	return open(t, Config{Key: l.config.Key, Catalog: l.cat, Tiles: openTiles(t, l.tiles.root.Name()), Offline: true})
 }
 
 func TestRealRecordsVerify(t *testing.T) {
 	t.Parallel()
 	l, _ := newReal(t)
 	publishReal(t, l, realModules...)
-	h, err := l.committed(t.Context())
+	h, err := l.history.committed(t.Context())
 	if err != nil || h.N != 71909756 {
 		t.Fatalf("head = %d, %v", h.N, err)
 	}
@@ -188,11 +188,11 @@ func TestRealNewerClient(t *testing.T) {
 		c.Cache[realName+"/tile/8/"+tile] = b
 	}
 	wantLines(t, c, realModules[0])
-	if h, _ := l.openHead(newer); h.N != 69959272 {
+	if h, _ := l.history.openHead(newer); h.N != 69959272 {
 		t.Fatalf("newer head is %d", h.N)
 	}
 	// The control: with the mirror's newest head the same client asks for tiles that the mirror cannot have.
-	now, err := off.committed(t.Context())
+	now, err := off.history.committed(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -202,7 +202,7 @@ func TestRealNewerClient(t *testing.T) {
 		t.Fatal(err)
 	}
 	esc, _ := escape(realModules[0])
-	off.replies.Put("/lookup/"+esc, lookupReply{module: realModules[0], reply: newReply(slices.Concat(text, now.note), typeText, cacheLookup), newest: now.N}, 0, 0)
+	off.server.replies.Put("/lookup/"+esc, lookupReply{module: realModules[0], reply: newReply(slices.Concat(text, now.note), typeText, cacheLookup), newest: now.N}, 0, 0)
 	c.Cache = map[string][]byte{}
 	if lines, err := c.Lookup(realModules[0]); err == nil {
 		t.Errorf("with the newest head: %q, want an error", lines)
@@ -231,8 +231,8 @@ func TestFlipEveryByteOfLookup(t *testing.T) {
 				t.Fatalf("byte %d ^ %#x: other record %+v", i, mask, r)
 			case err == nil:
 				passed++
-				h, _ := l.openHead(bad[bytes.Index(bad, []byte("\n\n"))+2:])
-				if g, _ := l.openHead(msg[bytes.Index(msg, []byte("\n\n"))+2:]); !bytes.Equal(h.note, g.note) {
+				h, _ := l.history.openHead(bad[bytes.Index(bad, []byte("\n\n"))+2:])
+				if g, _ := l.history.openHead(msg[bytes.Index(msg, []byte("\n\n"))+2:]); !bytes.Equal(h.note, g.note) {
 					t.Fatalf("byte %d ^ %#x: other note %q", i, mask, h.note)
 				}
 			case statusOf(err) == http.StatusNotFound || statusOf(err) >= 500 && statusOf(err) != http.StatusBadGateway:
@@ -279,7 +279,7 @@ func TestCVE_2026_56865_RealForgedTile(t *testing.T) {
 	if _, err := l.Record(t.Context(), m); err != nil {
 		t.Error(err)
 	}
-	if h, err := l.committedBelow(t.Context(), math.MaxInt64); err != nil || h.N != 71909756 {
+	if h, err := l.history.committedBelow(t.Context(), math.MaxInt64); err != nil || h.N != 71909756 {
 		t.Errorf("head %d, %v", h.N, err)
 	}
 }

@@ -117,7 +117,7 @@ func TestCVE_2026_56864_LinesInTheTreeHead(t *testing.T) {
 	if w.Code != http.StatusOK || strings.Contains(record, evil) || !strings.Contains(head, evil) || strings.Contains(head, "unknown.example") {
 		t.Errorf("lookup: %d\n%s", w.Code, w.Body)
 	}
-	wantLines(t, newGoClient(t, l, l.Key, nil), hello)
+	wantLines(t, newGoClient(t, l, l.config.Key, nil), hello)
 }
 
 // wantNotStored fails the test unless l refuses hello because of bad tiles, stores none of them,
@@ -444,7 +444,7 @@ func TestHangingSource(t *testing.T) {
 		if _, err := l.Record(t.Context(), hello); !errors.Is(err, context.DeadlineExceeded) || statusOf(err) != http.StatusGatewayTimeout {
 			t.Fatalf("Record: %v", err)
 		}
-		if d := time.Since(start); d != l.LookupBudget {
+		if d := time.Since(start); d != l.config.LookupBudget {
 			t.Errorf("it took %v", d)
 		}
 		ctx, cancel := context.WithCancel(t.Context())
@@ -692,7 +692,7 @@ func TestPanic(t *testing.T) {
 		}
 		c.Catalog = madCatalog{c.Catalog, &mad}
 		inTheBackground := open(t, c)
-		h, err := db.openHead(src.Head(1))
+		h, err := db.history.openHead(src.Head(1))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -735,7 +735,7 @@ func TestRudeSource(t *testing.T) {
 	}
 	l.src.Grow(500)
 	l.add(mv("example.com/other@v1.0.0"))
-	db := open(t, Config{Key: l.Key, Catalog: l.cat, Direct: rude{l.src}})
+	db := open(t, Config{Key: l.config.Key, Catalog: l.cat, Direct: rude{l.src}})
 	want(t, db, hello)
 	if _, err := db.Record(t.Context(), mv("example.com/other@v1.0.0")); !errors.Is(err, artifact.ErrMalformed) {
 		t.Errorf("Record: %v", err)
@@ -750,7 +750,7 @@ func TestWrongTileInStore(t *testing.T) {
 	if err := l.tiles.Put([]tlog.Tile{tileAt(0, 3)}, [][]byte{make([]byte, tileBytes)}); err != nil {
 		t.Fatal(err)
 	}
-	h, _ := l.committed(t.Context())
+	h, _ := l.history.committed(t.Context())
 	v := &view{trees: l.DB.trees, ctx: t.Context(), tree: h.Tree, mode: mayFetch}
 	if _, err := v.ReadHashes([]int64{tlog.StoredHashIndex(0, 3<<8)}); err != nil {
 		t.Fatal(err)

@@ -16,7 +16,12 @@ import (
 
 // records looks up and verifies the checksum records of module versions.
 type records struct {
-	*advancer
+	*shared
+	sources   *sources
+	trees     *trees
+	history   *history
+	forkWatch *forkWatch
+	advancer  *advancer
 
 	lookups    task.Semaphore                              // limits concurrent lookups to maxLookups
 	verified   *lru.Cache[module.Version, artifact.Record] // verified records, committed or not
@@ -26,6 +31,11 @@ type records struct {
 
 func newRecords(adv *advancer) *records {
 	return &records{
+		shared:     adv.shared,
+		sources:    adv.sources,
+		trees:      adv.trees,
+		history:    adv.history,
+		forkWatch:  adv.forkWatch,
 		advancer:   adv,
 		lookups:    make(task.Semaphore, maxLookups),
 		verified:   lru.New[module.Version, artifact.Record](verifiedBytes),
@@ -48,22 +58,22 @@ func (recs *records) findWithOrigin(ctx context.Context,
 	if err := checkModule(m); err != nil {
 		return r, "", fmt.Errorf("%v: %w", err, artifact.ErrPolicy)
 	}
-	if recs.Private != nil && recs.Private(m.Path) {
+	if recs.config.Private != nil && recs.config.Private(m.Path) {
 		return r, "", fmt.Errorf("%s is private and not looked up in %s: %w", m, recs.name, errPrivate)
 	}
 
-	r, err = recs.Catalog.Record(ctx, recs.name, m)
+	r, err = recs.config.Catalog.Record(ctx, recs.name, m)
 	if !errors.Is(err, fs.ErrNotExist) {
 		return r, "catalog", err
 	}
 
-	if recs.MayAsk != nil {
-		if err := recs.MayAsk(m.Path); err != nil {
+	if recs.config.MayAsk != nil {
+		if err := recs.config.MayAsk(m.Path); err != nil {
 			return r, "", err
 		}
 	}
 	r, origin, err = recs.findUncommitted(ctx, m)
-	if err == nil || recs.Sync == nil {
+	if err == nil || recs.config.Sync == nil {
 		return r, origin, err
 	}
 
@@ -75,7 +85,7 @@ func (recs *records) findWithOrigin(ctx context.Context,
 func (recs *records) findUncommitted(ctx context.Context,
 	m module.Version) (r artifact.Record, origin string, err error) {
 	if len(recs.sources.upstreams) == 0 {
-		if recs.Offline {
+		if recs.config.Offline {
 			return r, "", fmt.Errorf("%s is not stored, and this mirror is offline: %w", m, fs.ErrNotExist)
 		}
 		return r, "", fmt.Errorf("%s is not stored, and there is no source for it: %w", m, artifact.ErrUnavailable)
@@ -94,7 +104,8 @@ func (recs *records) findUncommitted(ctx context.Context,
 	}
 
 	key := "lookup " + m.String()
-	v, err := doShared(ctx, recs.shared, key, recs.LookupBudget, func(ctx context.Context) (artifact.Record, error) {
+	timeout := recs.config.LookupBudget
+	v, err := doShared(ctx, recs.shared, key, timeout, func(ctx context.Context) (artifact.Record, error) {
 		return recs.lookup(ctx, m)
 	})
 	if err != nil {
@@ -114,13 +125,13 @@ func (recs *records) recentlyNotFound(m module.Version) bool {
 // found" only if the sync succeeded.
 func (recs *records) findAfterSync(ctx context.Context, m module.Version, lookupErr error) (artifact.Record, error) {
 	syncErr := recs.history.sync(ctx)
-	r, err := recs.Catalog.Record(ctx, recs.name, m)
+	r, err := recs.config.Catalog.Record(ctx, recs.name, m)
 	switch {
 	case err == nil:
 		return r, nil
 	case !errors.Is(err, fs.ErrNotExist):
 		return r, err
-	case syncErr != nil && recs.Offline && errors.Is(lookupErr, fs.ErrNotExist):
+	case syncErr != nil && recs.config.Offline && errors.Is(lookupErr, fs.ErrNotExist):
 		return r, fmt.Errorf("%s is not stored on this node, which cannot say whether another one has it: %v: %w",
 			m, syncErr, artifact.ErrUnavailable)
 	}
@@ -129,7 +140,7 @@ func (recs *records) findAfterSync(ctx context.Context, m module.Version, lookup
 
 // findStored returns the record of m from the catalog or the cache, or [fs.ErrNotExist].
 func (recs *records) findStored(ctx context.Context, m module.Version) (artifact.Record, error) {
-	r, err := recs.Catalog.Record(ctx, recs.name, m)
+	r, err := recs.config.Catalog.Record(ctx, recs.name, m)
 	if !errors.Is(err, fs.ErrNotExist) {
 		return r, err
 	}
@@ -147,7 +158,7 @@ func (recs *records) reprove(ctx context.Context, r artifact.Record) (artifact.R
 		// If no pending head covers r, h is zero. The proof then fails, and the caller falls back
 		// to a fresh lookup.
 		h, _ = recs.history.pending.newestAbove(r.ID)
-		h, err = recs.advanceToCover(ctx, r.ID, h)
+		h, err = recs.advancer.advanceToCover(ctx, r.ID, h)
 	}
 	if err != nil || h.N == r.TreeSize {
 		return r, err

@@ -29,7 +29,7 @@ type ops struct {
 func (o ops) Signed(context.Context) ([]byte, error) { return o.head, nil }
 
 func (o ops) ReadRecords(ctx context.Context, id, n int64) ([][]byte, error) {
-	r, err := o.Catalog.Record(ctx, o.name, mv("example.com/kept@v1.0.0"))
+	r, err := o.config.Catalog.Record(ctx, o.name, mv("example.com/kept@v1.0.0"))
 	if err == nil && (r.ID != id || n != 1) {
 		err = fmt.Errorf("record %d, want %d", r.ID, id)
 	}
@@ -37,7 +37,7 @@ func (o ops) ReadRecords(ctx context.Context, id, n int64) ([][]byte, error) {
 }
 
 func (o ops) Lookup(ctx context.Context, m module.Version) (int64, error) {
-	r, err := o.Catalog.Record(ctx, o.name, m)
+	r, err := o.config.Catalog.Record(ctx, o.name, m)
 	return r.ID, err
 }
 
@@ -79,7 +79,7 @@ func TestRepliesAreThoseOfXMod(t *testing.T) {
 func sizeIn(t *testing.T, l *lab, w *httptest.ResponseRecorder) int64 {
 	t.Helper()
 	_, msg, _ := strings.Cut(w.Body.String(), "\n\n")
-	n, err := note.Open([]byte(msg), note.VerifierList(l.verifier))
+	n, err := note.Open([]byte(msg), note.VerifierList(l.history.verifier))
 	if err != nil {
 		t.Fatalf("%d %s: %v", w.Code, w.Body, err)
 	}
@@ -97,7 +97,7 @@ func TestReadyLookupFollowsTheHead(t *testing.T) {
 	l.seed(t, "kept")
 	const path = "/lookup/example.com/kept@v1.0.0"
 	for _, name := range []string{"second", "third"} {
-		now, err := l.committed(t.Context())
+		now, err := l.history.committed(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -143,7 +143,7 @@ func TestReadyLookupNeedsTheCatalog(t *testing.T) {
 	l := newLab(t, 100, nil)
 	l.seed(t, "kept")
 	cat := &damagedCatalog{Catalog: l.cat}
-	db := open(t, Config{Key: l.Key, Catalog: cat, Tiles: l.tiles})
+	db := open(t, Config{Key: l.config.Key, Catalog: cat, Tiles: l.tiles})
 	for _, want := range []int{200, 503, 200} {
 		cat.damaged = want == 503
 		if w := get(t, db, "/lookup/example.com/kept@v1.0.0"); w.Code != want {
@@ -187,12 +187,12 @@ func TestReadyAnswersAreBounded(t *testing.T) {
 	if grown := heap() - before; grown > rounds*size/4 {
 		t.Errorf("%d bytes more in use after %d requests", grown, len(paths))
 	}
-	kept, ok := l.replies.Get(paths[0])
-	if n, _ := l.tilePaths.Size(); !ok || n != rounds {
+	kept, ok := l.server.replies.Get(paths[0])
+	if n, _ := l.server.tilePaths.Size(); !ok || n != rounds {
 		t.Fatalf("answer cached: %v; %d tile paths cached", ok, n)
 	}
-	if l.replies.Bytes() < rounds*int64(len(kept.reply.body)+len(paths[0])+lookupReplyCost+lru.EntryCost) || l.replies.Bytes() > replyBytes {
-		t.Errorf("%d answers count as %d bytes", rounds, l.replies.Bytes())
+	if l.server.replies.Bytes() < rounds*int64(len(kept.reply.body)+len(paths[0])+lookupReplyCost+lru.EntryCost) || l.server.replies.Bytes() > replyBytes {
+		t.Errorf("%d answers count as %d bytes", rounds, l.server.replies.Bytes())
 	}
 	runtime.KeepAlive(l)
 }

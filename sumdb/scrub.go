@@ -25,8 +25,8 @@ const (
 // Scrub retries the repair. An error means that the files could not be listed.
 func (db *DB) Scrub(ctx context.Context) error {
 	begin, n := time.Now(), 0
-	err := db.Tiles.walk(ctx, func(name string) bool {
-		if err := db.Tiles.checkFile(name); errors.Is(err, artifact.ErrDamaged) {
+	err := db.config.Tiles.walk(ctx, func(name string) bool {
+		if err := db.config.Tiles.checkFile(name); errors.Is(err, artifact.ErrDamaged) {
 			db.repair(ctx, name, err)
 		}
 
@@ -54,17 +54,18 @@ func (db *DB) repair(ctx context.Context, name string, damageErr error) {
 		err = checkTile(t)
 	}
 	if err != nil {
-		db.Log.Warn("ignoring an unknown file among the tiles", "database", db.name, "file", name, "err", damageErr)
+		db.config.Log.Warn("ignoring an unknown file among the tiles",
+			"database", db.name, "file", name, "err", damageErr)
 		return
 	}
 
 	if err := db.refetch(ctx, t); err != nil {
-		db.Log.Error("a stored tile is damaged: check the disk; no good copy is available yet",
+		db.config.Log.Error("a stored tile is damaged: check the disk; no good copy is available yet",
 			"database", db.name, "tile", t.Path(), "damage", damageErr, "err", err)
 		return
 	}
 	db.metrics.repaired.Inc()
-	db.Log.Warn("a stored tile was damaged: check the disk; the tile is repaired",
+	db.config.Log.Warn("a stored tile was damaged: check the disk; the tile is repaired",
 		"database", db.name, "tile", t.Path(), "damage", damageErr)
 }
 
@@ -74,7 +75,7 @@ func (db *DB) refetch(ctx context.Context, t tlog.Tile) error {
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
 
-	current, err := db.committed(ctx)
+	current, err := db.history.committed(ctx)
 	if err != nil {
 		return notFoundAsUnavailable(err)
 	}
@@ -84,10 +85,10 @@ func (db *DB) refetch(ctx context.Context, t tlog.Tile) error {
 		return fmt.Errorf("the tile is in no committed tree: %w", fs.ErrNotExist)
 	}
 
-	db.Tiles.cache.Delete(keyOf(t)) // otherwise the cached copy would hide the damaged file
+	db.config.Tiles.cache.Delete(keyOf(t)) // otherwise the cached copy would hide the damaged file
 	v := db.trees.view(ctx, current.Tree)
 	if _, err := v.ReadHashes([]int64{index}); err != nil {
 		return err
 	}
-	return db.Tiles.checkFile(keyOf(t).path())
+	return db.config.Tiles.checkFile(keyOf(t).path())
 }

@@ -59,7 +59,7 @@ func TestScrubOfTiles(t *testing.T) {
 	if d, m := tilesCounted(t, l.DB, "damaged"), tilesCounted(t, l.DB, "healed"); d != want || m != want {
 		t.Errorf("%v damaged, %v healed, want %v", d, m, want)
 	}
-	wantLines(t, newGoClient(t, l.offline(t), l.Key, nil), kept)
+	wantLines(t, newGoClient(t, l.offline(t), l.config.Key, nil), kept)
 
 	// Other files are left alone, and a scrub ends with its context.
 	if err := l.tiles.root.WriteFile("tile/8/0/stray", nil, 0o600); err != nil {

@@ -31,8 +31,13 @@ const maxPath = 2 << 10
 
 // server answers clients and other nodes over HTTP.
 type server struct {
-	*advancer
-	records *records
+	*shared
+	sources   *sources
+	trees     *trees
+	history   *history
+	forkWatch *forkWatch
+	advancer  *advancer
+	records   *records
 
 	replies   *lru.Cache[string, lookupReply] // answers to lookups, by path
 	tilePaths *lru.Cache[string, tlog.Tile]   // parsed paths of served tiles
@@ -40,6 +45,11 @@ type server struct {
 
 func newServer(recs *records) *server {
 	return &server{
+		shared:    recs.shared,
+		sources:   recs.sources,
+		trees:     recs.trees,
+		history:   recs.history,
+		forkWatch: recs.forkWatch,
 		advancer:  recs.advancer,
 		records:   recs,
 		replies:   lru.New[string, lookupReply](replyBytes),
@@ -54,10 +64,10 @@ func newServer(recs *records) *server {
 //
 // With the header "Disable-Module-Fetch: true", the answer comes from stored data or is 404. No
 // source is contacted, not even in the background.
-func (srv *server) ServeHTTP(w http.ResponseWriter, r *http.Request) { srv.serve(w, r, r.URL.Path) }
+func (db *DB) ServeHTTP(w http.ResponseWriter, r *http.Request) { db.server.serve(w, r, r.URL.Path) }
 
 func (srv *server) serve(w http.ResponseWriter, r *http.Request, path string) {
-	srv.answer(w, r, path, (*records).findViaOwner, srv.Retry)
+	srv.answer(w, r, path, (*records).findViaOwner, srv.config.Retry)
 }
 
 // answer serves path, retrying temporary faults. Lookups that may contact a source use the given
@@ -74,7 +84,7 @@ func (srv *server) answer(w http.ResponseWriter, r *http.Request, path string, f
 
 	status := http.StatusOK
 	if err != nil {
-		status = writeError(w, srv.Log, err)
+		status = writeError(w, srv.config.Log, err)
 	}
 	srv.metrics.countAnswer(class, status)
 }
@@ -171,7 +181,7 @@ func (srv *server) serveLookup(w http.ResponseWriter, r *http.Request, path stri
 
 	m := resp.module
 	// Check this even for a cached response, because the module may have become private since.
-	if srv.Private != nil && srv.Private(m.Path) {
+	if srv.config.Private != nil && srv.config.Private(m.Path) {
 		return fmt.Errorf("%s is private and not looked up in %s; set GONOSUMDB for it: %w", m.Path, srv.name, errPrivate)
 	}
 
@@ -180,7 +190,7 @@ func (srv *server) serveLookup(w http.ResponseWriter, r *http.Request, path stri
 		return nil
 	}
 
-	ctx, cancel := context.WithTimeout(r.Context(), srv.LookupBudget)
+	ctx, cancel := context.WithTimeout(r.Context(), srv.config.LookupBudget)
 	defer cancel()
 	if storedOnly {
 		find = (*records).findStored

@@ -81,7 +81,7 @@ func TestDatabaseDown(t *testing.T) {
 	kept := l.seed(t, "kept")
 	l.src.Lie(sumdbtest.Lies{Down: true})
 	for _, db := range []*DB{l.DB, l.offline(t)} {
-		wantLines(t, newGoClient(t, db, l.Key, nil), kept)
+		wantLines(t, newGoClient(t, db, l.config.Key, nil), kept)
 	}
 	w := get(t, l, "/lookup/example.com/hello@v1.0.0")
 	if w.Code != http.StatusServiceUnavailable || w.Header().Get("Retry-After") == "" || w.Header().Get("Cache-Control") != "no-store" {
@@ -203,7 +203,7 @@ func TestLookupReadsThrough(t *testing.T) {
 	if w.Code != http.StatusOK || !strings.HasPrefix(w.Body.String(), "601\n") || !strings.Contains(w.Body.String(), "go.sum database tree\n902\n") {
 		t.Errorf("%d %s", w.Code, w.Body)
 	}
-	wantLines(t, newGoClient(t, l, l.Key, nil), hello)
+	wantLines(t, newGoClient(t, l, l.config.Key, nil), hello)
 	before := l.src.Count("")
 	get(t, l, "/lookup/example.com/hello@v1.0.0")
 	if l.src.Count("") != before {
@@ -235,7 +235,7 @@ func TestComposedAnswersFollowTheHead(t *testing.T) {
 	// The client's tree is newer than anything that the mirror has; its own right edge is in its cache.
 	l.src.Grow(65536)
 	off := l.offline(t)
-	c := newGoClient(t, l.src, l.Key, nil)
+	c := newGoClient(t, l.src, l.config.Key, nil)
 	c.Lookup(kept)
 	c.Get = getFrom(off)
 	for file := range c.Cache {
@@ -357,7 +357,7 @@ func TestTileReadsThrough(t *testing.T) {
 		if w := get(t, l, "/tile/8/0/010"); w.Code != http.StatusOK {
 			t.Errorf("beyond the tree: %d %s", w.Code, w.Body)
 		}
-		if h, _ := l.committed(t.Context()); h.N != 3001 {
+		if h, _ := l.history.committed(t.Context()); h.N != 3001 {
 			t.Errorf("head %d", h.N)
 		}
 		before := l.src.Count("latest")
@@ -405,7 +405,7 @@ func TestClientBetweenNodes(t *testing.T) {
 	balancer := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		nodes[next.Add(1)%uint64(len(nodes))].ServeHTTP(w, r)
 	})
-	c := newGoClient(t, balancer, l.Key, nil)
+	c := newGoClient(t, balancer, l.config.Key, nil)
 	var ms []module.Version
 	for i := range 200 {
 		if i%5 == 0 || len(ms) == 0 {

@@ -20,13 +20,15 @@ import (
 // to /latest with the newest verified head, even if that is not committed. It never makes requests
 // of its own, so two nodes that both lack a tile cannot keep asking each other for it. The caller
 // must strip the /sumdb/<name> prefix.
-func (srv *server) ServePeer(w http.ResponseWriter, r *http.Request) { srv.servePeer(w, r, r.URL.Path) }
+func (db *DB) ServePeer(w http.ResponseWriter, r *http.Request) {
+	db.server.servePeer(w, r, r.URL.Path)
+}
 
 func (srv *server) servePeer(w http.ResponseWriter, r *http.Request, path string) {
 	if path == "/latest" {
 		h, err := srv.history.newest(r.Context())
 		if err != nil {
-			writeError(w, srv.Log, err)
+			writeError(w, srv.config.Log, err)
 			return
 		}
 		newReply(h.note, typeText, cacheNever).send(w, r)
@@ -34,7 +36,7 @@ func (srv *server) servePeer(w http.ResponseWriter, r *http.Request, path string
 	}
 
 	if !strings.HasPrefix(path, "/tile/") {
-		writeError(w, srv.Log, &statusError{http.StatusNotFound, "a peer has /latest and /tile"})
+		writeError(w, srv.config.Log, &statusError{http.StatusNotFound, "a peer has /latest and /tile"})
 		return
 	}
 
@@ -46,9 +48,9 @@ func (srv *server) servePeer(w http.ResponseWriter, r *http.Request, path string
 // ServeOwner handles a request from a peer that considers this node the owner, the node that looks
 // up a version for the whole cluster; see [Config.Owner]. Unlike ServeHTTP, it never forwards the
 // request, so two nodes that each take the other for the owner do not deadlock.
-func (srv *server) ServeOwner(w http.ResponseWriter, r *http.Request) {
+func (db *DB) ServeOwner(w http.ResponseWriter, r *http.Request) {
 	var noRetries retry.Loop
-	srv.answer(w, r, r.URL.Path, (*records).find, noRetries)
+	db.server.answer(w, r, r.URL.Path, (*records).find, noRetries)
 }
 
 // LookUp returns the response body that [DB.ServeOwner] would send for path, which is /latest,

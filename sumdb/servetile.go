@@ -66,7 +66,7 @@ func parseTilePath(p string) (tlog.Tile, error) {
 // proven result is false; see [server.unprovenTile]. If storedOnly is set, a missing tile is not
 // fetched.
 func (srv *server) tile(ctx context.Context, t tlog.Tile, storedOnly bool) (b []byte, proven bool, err error) {
-	b, storeErr := srv.Tiles.Tile(t)
+	b, storeErr := srv.config.Tiles.Tile(t)
 	switch {
 	case storeErr == nil:
 		return b, true, nil
@@ -78,13 +78,13 @@ func (srv *server) tile(ctx context.Context, t tlog.Tile, storedOnly bool) (b []
 
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
-	current, err := srv.ensureHead(ctx)
+	current, err := srv.advancer.ensureHead(ctx)
 	if err != nil {
 		return nil, false, notFoundAsUnavailable(err)
 	}
 
 	if !tileInTree(t, current.N) {
-		current, err = srv.headForTile(ctx, t, current)
+		current, err = srv.advancer.headForTile(ctx, t, current)
 		if err != nil && !errors.Is(storeErr, fs.ErrNotExist) {
 			return nil, false, unreadableTileError(t, storeErr)
 		}
@@ -104,13 +104,13 @@ func (srv *server) tileOf(ctx context.Context, t tlog.Tile, current head) ([]byt
 	last := tlog.StoredHashIndex(t.L*tileHeight, t.N<<tileHeight+int64(t.W)-1)
 	v := srv.trees.view(ctx, current.Tree)
 	if _, err := v.ReadHashes([]int64{last}); err != nil {
-		if srv.Offline && errors.Is(err, errTileMissing) {
+		if srv.config.Offline && errors.Is(err, errTileMissing) {
 			return nil, fmt.Errorf("%s is not stored, and this mirror is offline: %w", t.Path(), fs.ErrNotExist)
 		}
 		return nil, notFoundAsUnavailable(err)
 	}
 
-	b, err := srv.Tiles.Tile(t)
+	b, err := srv.config.Tiles.Tile(t)
 	return b, notFoundAsUnavailable(err)
 }
 

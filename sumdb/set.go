@@ -50,17 +50,17 @@ func (s *Set) Record(ctx context.Context, m module.Version) (artifact.Record, er
 // ServeHTTP answers /sumdb/<name>/…, where <name> may contain slashes. A request for an unknown
 // name gets a 404, and is never forwarded upstream.
 func (s *Set) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	s.serve(w, r, (*DB).serve)
+	s.serve(w, r, (*server).serve)
 }
 
 // ServePeer routes a request for /sumdb/<name>/… to that database's [DB.ServePeer].
 func (s *Set) ServePeer(w http.ResponseWriter, r *http.Request) {
-	s.serve(w, r, (*DB).servePeer)
+	s.serve(w, r, (*server).servePeer)
 }
 
 // serve passes the request to the database with the longest name that matches the path.
 func (s *Set) serve(w http.ResponseWriter, r *http.Request,
-	answer func(*DB, http.ResponseWriter, *http.Request, string)) {
+	answer func(*server, http.ResponseWriter, *http.Request, string)) {
 	var best *DB
 	var path string // the rest of the path, after the database's name
 	for _, db := range s.dbs {
@@ -76,7 +76,7 @@ func (s *Set) serve(w http.ResponseWriter, r *http.Request,
 			&statusError{http.StatusNotFound, "this mirror does not serve that checksum database"})
 		return
 	}
-	answer(best, w, r, path)
+	answer(best.server, w, r, path)
 }
 
 // StoreTiles calls [DB.StoreTiles] on the database that r belongs to.

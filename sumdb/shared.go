@@ -15,9 +15,9 @@ import (
 	"modmirror/mirror/base/task"
 )
 
-// shared is the state that all parts of a DB use.
+// shared is the state that all parts of a DB use. It is the only field that they embed.
 type shared struct {
-	Config
+	config  Config
 	name    string
 	metrics *metrics
 
@@ -60,7 +60,7 @@ func (s *shared) catchPanic(what string, f func() error) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			err = fmt.Errorf("%.200s: panic: %v", what, p)
-			s.Log.Error("panic", "err", err, "stack", fmt.Sprintf("%.8000s", debug.Stack()))
+			s.config.Log.Error("panic", "err", err, "stack", fmt.Sprintf("%.8000s", debug.Stack()))
 		}
 	}()
 	return f()

@@ -27,16 +27,16 @@ type sources struct {
 }
 
 func newSources(all *shared) *sources {
-	srcs := &sources{shared: all, tileLag: retry.NewHost(all.Retry.Window, nil)}
-	if all.Offline {
+	srcs := &sources{shared: all, tileLag: retry.NewHost(all.config.Retry.Window, nil)}
+	if all.config.Offline {
 		return srcs
 	}
 
-	for _, p := range all.Proxies {
+	for _, p := range all.config.Proxies {
 		srcs.upstreams = append(srcs.upstreams, newProxySource(len(srcs.upstreams), p))
 	}
-	if all.Direct != nil {
-		srcs.upstreams = append(srcs.upstreams, newSource(len(srcs.upstreams), all.Direct))
+	if all.config.Direct != nil {
+		srcs.upstreams = append(srcs.upstreams, newSource(len(srcs.upstreams), all.config.Direct))
 	}
 	return srcs
 }
@@ -51,11 +51,11 @@ type peerSet struct {
 // peers returns a source for each current peer. It also updates srcs.peerHealth, adding new peers
 // and removing those that have left.
 func (srcs *sources) peers() []*source {
-	if srcs.Peers == nil {
+	if srcs.config.Peers == nil {
 		return nil
 	}
 
-	list := srcs.Peers()
+	list := srcs.config.Peers()
 	list = list[:min(len(list), maxPeers)]
 
 	srcs.peerHealth.mu.Lock()

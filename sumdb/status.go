@@ -57,7 +57,7 @@ func (s *source) status() SourceStatus {
 
 // Status returns the state of db. It fails only if the catalog cannot be read.
 func (db *DB) Status(ctx context.Context) (Status, error) {
-	s := Status{Name: db.name, Key: db.Key, Offline: db.Offline}
+	s := Status{Name: db.name, Key: db.config.Key, Offline: db.config.Offline}
 	if at := db.advancer.confirmedAt.Load(); at != 0 {
 		s.Checked = time.Unix(0, at)
 	}
@@ -76,7 +76,7 @@ func (db *DB) Status(ctx context.Context) (Status, error) {
 		return s, err
 	}
 
-	current, err := db.committed(ctx)
+	current, err := db.history.committed(ctx)
 	if errors.Is(err, fs.ErrNotExist) {
 		return s, nil
 	}
@@ -85,13 +85,13 @@ func (db *DB) Status(ctx context.Context) (Status, error) {
 	}
 
 	s.Size, s.Root = current.N, current.Hash
-	if h, ok := db.pending.newestAbove(current.N); ok {
+	if h, ok := db.history.pending.newestAbove(current.N); ok {
 		s.Ahead = h.N
 	}
-	if a, err := db.anchor(ctx, current, anchorBits); err == nil {
+	if a, err := db.history.anchor(ctx, current, anchorBits); err == nil {
 		s.Anchor = a.N
 	}
-	if a, err := db.anchor(ctx, current, deepBits); err == nil {
+	if a, err := db.history.anchor(ctx, current, deepBits); err == nil {
 		s.Deep = a.N
 	}
 	return s, nil

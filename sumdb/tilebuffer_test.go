@@ -20,9 +20,9 @@ func TestLookupsNeedNoDisk(t *testing.T) {
 		l.add(mv("example.com/" + m + "@v1.0.0"))
 	}
 	l.tiles.sync = func(*os.File) error { return syscall.ENOSPC }
-	c := newGoClient(t, l, l.Key, nil)
+	c := newGoClient(t, l, l.config.Key, nil)
 	wantLines(t, c, mv("example.com/old@v1.0.0"))
-	wantLines(t, newGoClient(t, l, l.Key, c.Head), mv("example.com/new@v1.0.0"))
+	wantLines(t, newGoClient(t, l, l.config.Key, c.Head), mv("example.com/new@v1.0.0"))
 	if _, err := l.Record(t.Context(), mv("example.com/old@v1.0.0")); !errors.Is(err, artifact.ErrNoSpace) {
 		t.Errorf("Record: %v, want no space: its tiles are not durable", err)
 	}
@@ -31,5 +31,5 @@ func TestLookupsNeedNoDisk(t *testing.T) {
 	if n := len(l.tiles.buffered); n != 0 {
 		t.Errorf("%d tiles are in memory only", n)
 	}
-	wantLines(t, newGoClient(t, l.offline(t), l.Key, nil), mv("example.com/kept@v1.0.0"))
+	wantLines(t, newGoClient(t, l.offline(t), l.config.Key, nil), mv("example.com/kept@v1.0.0"))
 }

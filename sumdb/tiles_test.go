@@ -138,7 +138,7 @@ func TestTilesReadOnly(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	h, err := l.committed(t.Context())
+	h, err := l.history.committed(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -456,9 +456,9 @@ func TestFaultDoesNotEndReads(t *testing.T) {
 		t.Fatal("no fault")
 	}
 	l.tiles.cache = lru.New[tileKey, []byte](tileCacheBytes)
-	wantLines(t, newGoClient(t, l, l.Key, nil), kept)
+	wantLines(t, newGoClient(t, l, l.config.Key, nil), kept)
 	l.add(hello)
-	wantLines(t, newGoClient(t, l, l.Key, nil), hello)
+	wantLines(t, newGoClient(t, l, l.config.Key, nil), hello)
 	if _, err := l.Record(t.Context(), hello); !errors.Is(err, artifact.ErrUnavailable) {
 		t.Errorf("a new record to be published: %v", err)
 	}

@@ -82,7 +82,7 @@ func (v *view) retryEachSource(indexes []int64, err error) ([]tlog.Hash, error) 
 		}
 		if errors.Is(readErr, errBadTiles) {
 			v.trees.metrics.badTiles.Inc()
-			v.trees.Log.Warn("invalid tiles", "source", s.String(), "size", v.tree.N, "err", readErr)
+			v.trees.config.Log.Warn("invalid tiles", "source", s.String(), "size", v.tree.N, "err", readErr)
 			v.trees.sources.noteBadTiles(s, readErr)
 			badSources[s] = true
 			err = fmt.Errorf("%s: %w", s, readErr)
@@ -200,7 +200,7 @@ func (r *tileReader) ReadTiles(tiles []tlog.Tile) ([][]byte, error) {
 		missing = append(missing, i)
 		if !errors.Is(err, fs.ErrNotExist) {
 			missingErr = unreadableTileError(t, err)
-			r.trees.Log.Warn("stored tile is not readable", "tile", t.Path(), "err", err)
+			r.trees.config.Log.Warn("stored tile is not readable", "tile", t.Path(), "err", err)
 		} else if missingErr == nil {
 			missingErr = fmt.Errorf("%s %w", t.Path(), errTileMissing)
 		}
@@ -234,7 +234,7 @@ func (r *tileReader) localTile(t tlog.Tile) ([]byte, error) {
 		return b, nil
 	}
 
-	b, err := r.trees.Tiles.Tile(t)
+	b, err := r.trees.config.Tiles.Tile(t)
 	if err != nil && r.sent[t] != nil {
 		return r.sent[t], nil
 	}
@@ -254,7 +254,7 @@ func (r *tileReader) SaveTiles(tiles []tlog.Tile, data [][]byte) {
 		return
 	}
 	if r.staged == nil {
-		r.err = r.trees.Tiles.PutOrBuffer(tiles, data)
+		r.err = r.trees.config.Tiles.PutOrBuffer(tiles, data)
 		return
 	}
 	for i, t := range tiles {
