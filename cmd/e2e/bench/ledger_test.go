@@ -36,7 +36,7 @@ func (b *bench) ledgerCost(t *testing.T) {
 	without, with := b.loads(t, pair{off, p.mirror}, file, 32)
 	cpu := func(l round) float64 { return l.cpu }
 	b.add(harness.Row{What: "small zip with the ledger, server CPU µs/request (peer: without)", Peer: pick(without, cpu), Mirror: pick(with, cpu), Aim: ratioAtMost(1.02)})
-	took, _ := b.packageBench(t, "cmd/internal/server/admin", "Fetched", 1e3)
+	took, _ := b.packageBench(t, "cmd/internal/feature/ledger", "Fetched", 1e3)
 	b.add(harness.Row{What: "recording alone, µs (peer: the request)", Peer: pick(without, cpu), Mirror: took, Aim: ratioAtMost(0.02)})
 	took, _ = b.packageBench(t, "mirror", "Count", 1e3)
 	b.add(harness.Row{What: "counting for the dashboard, µs (peer: the request)", Peer: pick(without, cpu), Mirror: took, Aim: ratioAtMost(0.02)})

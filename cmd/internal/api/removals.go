@@ -110,6 +110,9 @@ type Block struct {
 	Reason   string `json:"reason"`
 }
 
+// ErrBlocksOff refuses a request about malware blocks on a node that keeps none.
+var ErrBlocksOff = artifact.Rejected("this node runs with --no-malware-blocks")
+
 // BlocksReport is the response body of /v1/blocks.
 type BlocksReport struct {
 	Blocks []Block `json:"blocks"`

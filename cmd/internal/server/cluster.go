@@ -150,3 +150,8 @@ func (n *Node) watchLeader(ctx context.Context) error {
 		}
 	}
 }
+
+// name returns the name of this node. The catalog must be open.
+func (n *Node) name() string {
+	return cmp.Or(n.config.Cluster.NodeName, cluster.ShortID(n.replica.ID()))
+}

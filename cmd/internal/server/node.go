@@ -47,6 +47,7 @@ import (
 	"modmirror/cmd/internal/config"
 	"modmirror/cmd/internal/feature/centre"
 	"modmirror/cmd/internal/feature/follow"
+	"modmirror/cmd/internal/feature/ledger"
 	"modmirror/cmd/internal/server/admin"
 	"modmirror/mirror"
 	"modmirror/mirror/auth/private"
@@ -110,7 +111,7 @@ type Node struct {
 
 	centre    *sites.Centre // signs this cluster's rules for other sites
 	edges     *centre.Server
-	ledger    *admin.Ledger
+	ledger    *ledger.Queries
 	policy    *admin.Policies
 	exposures *exposure.Watcher
 	usage     *usageService
@@ -174,17 +175,11 @@ func (n *Node) openServices() (err error) {
 		return err
 	}
 
-	n.ledger = admin.NewLedger(admin.LedgerConfig{
-		Recorder: n.rules.recorder,
-		Feeds:    n.rules.feeds,
-		Mirror:   n.mirror,
-		Private:  n.privateModules,
-		Catalog:  n.catalog(),
-		Blocks:   n.rules.blocks,
-		Edges:    n.edges,
-	})
+	n.ledger = newLedger(n)
 	n.policy = admin.NewPolicies(n.cluster.Raft, n.rules.enforcer, n.modules.guard, n.rules.centreRules, n.ledger)
-	n.exposures = n.policy.NewWatcher(n.isLeader)
+	n.exposures = n.policy.NewWatcher(admin.WatcherConfig{
+		Node: n.name(), IsLeader: n.isLeader, IsPrivate: n.isPrivate, Log: n.log,
+	})
 	if n.role.isPrimary { // the centre has the ledgers of its edges
 		n.parts.onRun(n.exposures.Run)
 	}

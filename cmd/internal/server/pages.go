@@ -5,7 +5,7 @@ import (
 	"net/http"
 	"net/netip"
 
-	"modmirror/cmd/internal/server/admin"
+	"modmirror/cmd/internal/feature/ledger"
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/web"
 	"modmirror/mirror/web/layout"
@@ -19,7 +19,7 @@ type website struct {
 	pages  *web.Page
 }
 
-func openWebsite(n *Node, ledger *admin.Ledger, source web.Source) (*website, error) {
+func openWebsite(n *Node, ledger *ledger.Queries, source web.Source) (*website, error) {
 	frame := layout.Config{
 		Version:   n.config.Build.Version,
 		SignIn:    true,

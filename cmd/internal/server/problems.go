@@ -59,14 +59,6 @@ func (r *reporter) checkSources(ctx context.Context, l *problem.List) {
 	}
 }
 
-func (r *reporter) checkLedger(_ context.Context, l *problem.List) {
-	if r.n.ledger.Failing() {
-		l.Add(problem.Ledger, "the ledger file cannot be read or written, so modmirror who can miss downloads",
-			"see the node's log")
-	}
-	r.n.ledger.ReceiverProblems(l)
-}
-
 func (r *reporter) checkCertificates(_ context.Context, l *problem.List) {
 	if cert := r.n.port.certificate; cert != nil {
 		if err := cert.Err(time.Now()); err != nil {

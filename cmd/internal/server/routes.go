@@ -14,6 +14,7 @@ import (
 	"modmirror/cmd/internal/feature/centre"
 	"modmirror/cmd/internal/feature/dl"
 	"modmirror/cmd/internal/feature/index"
+	"modmirror/cmd/internal/feature/ledger"
 	"modmirror/cmd/internal/feature/upload"
 	"modmirror/cmd/internal/importer"
 	"modmirror/cmd/internal/server/admin"
@@ -72,7 +73,7 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 	imports := importer.NewServer(versions, bundles.Prove)
 
 	operator := operator{n}
-	inventory := admin.Inventory{Ledger: n.ledger, Stored: n.replica.Catalog.ManifestsAfter, Licences: n.modules.licences}
+	inventory := ledger.Inventory{Ledger: n.ledger, Stored: n.replica.Catalog.ManifestsAfter, Licences: n.modules.licences}
 	waivers := admin.Waivers{Policies: n.policy, Mirror: m}
 	rules := admin.Rules{
 		Raft:    n.cluster.Raft,
@@ -277,7 +278,7 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 		handle(api.ListAffected, atCentre, n.ledger.Affected).internalOnly(),
 		handle(api.NoteBackup, atFullEdge, n.usage.noteBackup),
 		handle(peerUsage, atFullEdge, n.usage.answerPeer),
-		handle(admin.PeerLedger, atFullEdge, n.ledger.AnswerPeer),
+		handle(ledger.PeerLedger, atFullEdge, n.ledger.AnswerPeer),
 		handleHTTP(advisories.PeerFeed.Spec, atFullEdge, stream(n.rules.feeds.Send)),
 	}
 }

@@ -1,14 +1,13 @@
 package server
 
 import (
-	"cmp"
 	"context"
 
 	"modmirror/cmd/internal/feature/advisories"
+	"modmirror/cmd/internal/feature/ledger"
 	"modmirror/cmd/internal/server/admin"
 	"modmirror/mirror/auth"
 	"modmirror/mirror/guard/policy"
-	"modmirror/replicate/cluster"
 	"modmirror/replicate/sites"
 )
 
@@ -17,7 +16,7 @@ import (
 type ruleParts struct {
 	*credentials
 
-	recorder    *admin.Recorder // records downloads
+	recorder    *ledger.Recorder // records downloads
 	feeds       *advisories.Feeds
 	blocks      *admin.Blocks
 	centreRules *sites.Site // applies the rules received from a centre
@@ -46,11 +45,11 @@ func (n *Node) openRules() (err error) {
 }
 
 // openRecorder opens the ledger of this node.
-func openRecorder(n *Node, access *auth.Access) (*admin.Recorder, error) {
-	c := admin.RecorderConfig{
+func openRecorder(n *Node, access *auth.Access) (*ledger.Recorder, error) {
+	c := ledger.RecorderConfig{
 		Ledger:     n.config.Ledger,
 		DataDir:    n.config.DataDir,
-		Node:       cmp.Or(n.config.Cluster.NodeName, cluster.ShortID(n.replica.ID())),
+		Node:       n.name(),
 		Offline:    n.config.Offline,
 		Transport:  n.env.upstream,
 		Link:       n.membership.link,
@@ -63,12 +62,27 @@ func openRecorder(n *Node, access *auth.Access) (*admin.Recorder, error) {
 		Log:        n.log,
 	}
 
-	recorder, err := admin.OpenRecorder(c)
+	recorder, err := ledger.OpenRecorder(c)
 	if err != nil {
 		return nil, err
 	}
 	n.parts.onClose(recorder.Close)
 	return recorder, recorder.Metrics().Register(n.metrics)
+}
+
+func newLedger(n *Node) *ledger.Queries {
+	c := ledger.QueriesConfig{
+		Recorder: n.rules.recorder,
+		Feeds:    n.rules.feeds,
+		Mirror:   n.mirror,
+		Private:  n.privateModules,
+		Catalog:  n.catalog(),
+		Edges:    n.edges,
+	}
+	if !n.config.Malware.Off {
+		c.Blocks = n.rules.blocks.All
+	}
+	return ledger.NewQueries(c)
 }
 
 func openFeeds(n *Node) (*advisories.Feeds, error) {
@@ -89,7 +103,7 @@ func openFeeds(n *Node) (*advisories.Feeds, error) {
 	return feeds, feeds.Metrics().Register(n.metrics)
 }
 
-func newBlocks(n *Node, recorder *admin.Recorder) *admin.Blocks {
+func newBlocks(n *Node, recorder *ledger.Recorder) *admin.Blocks {
 	return admin.NewBlocks(admin.BlocksConfig{
 		Malware:  n.config.Malware,
 		DataDir:  n.config.DataDir,

@@ -6,20 +6,18 @@
 package admin
 
 import (
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
+	"modmirror/mirror/guard/origin"
 	"modmirror/replicate/backup/tend"
 	"modmirror/replicate/cluster"
 	"modmirror/replicate/sites"
 	"modmirror/replicate/tokens"
 )
 
-func badRequest(err error) error { return artifact.BadRequest("%v", err) }
-
 // Rules provides the API handlers that manage tokens and remove module versions.
 type Rules struct {
 	Raft    *cluster.RaftLog
-	Catalog Catalog
+	Catalog origin.Catalog
 	People  *tokens.Tokens
 	Expiry  *tokens.Expiry
 	Private *private.List

@@ -15,12 +15,10 @@ import (
 	"modmirror/replicate/cluster"
 )
 
-var errBlocksOff = artifact.Rejected("this node runs with --no-malware-blocks")
-
 // List returns an [api.BlocksReport] of the blocked, pending and suspect versions on this node.
 func (s *Blocks) List(r api.Request, _ api.None) (api.BlocksReport, error) {
 	if s.blocks == nil {
-		return api.BlocksReport{}, errBlocksOff
+		return api.BlocksReport{}, api.ErrBlocksOff
 	}
 	return s.report(r.Context())
 }
@@ -68,7 +66,7 @@ func syncOrWarn(ctx context.Context, raft *cluster.RaftLog) []string {
 // Change handles an [api.BlocksRequest] and returns the updated list of blocks.
 func (s *Blocks) Change(r api.Request, q api.BlocksRequest) (_ api.BlocksReport, err error) {
 	if s.blocks == nil {
-		return api.BlocksReport{}, errBlocksOff
+		return api.BlocksReport{}, api.ErrBlocksOff
 	}
 
 	ctx := r.Context()
@@ -109,7 +107,7 @@ func (s *Blocks) recheck(ctx context.Context, text string) (int, error) {
 	m, err := parseModule(text)
 	switch {
 	case err != nil:
-		return 0, badRequest(err)
+		return 0, artifact.BadRequest("%v", err)
 	case s.checker == nil:
 		return 0, artifact.Rejected("this node has no upstream access; use another node")
 	}

@@ -11,15 +11,14 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"golang.org/x/mod/module"
 
 	"modmirror/cmd/internal/config"
+	"modmirror/cmd/internal/feature/ledger"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/report/metric"
 	"modmirror/mirror/base/report/problem"
 	"modmirror/mirror/guard"
-	"modmirror/mirror/guard/ledger"
 	"modmirror/mirror/guard/malware"
 	"modmirror/mirror/guard/shadow"
 	"modmirror/mirror/upstream"
@@ -44,7 +43,7 @@ type BlocksConfig struct {
 	Owners   *cluster.Owners
 	Upstream *upstream.List // nil if this node has no upstream access
 	Private  *private.List
-	Recorder *Recorder
+	Recorder *ledger.Recorder
 	Logger   *slog.Logger
 	Metrics  prometheus.Registerer
 }
@@ -63,7 +62,7 @@ func NewBlocks(c BlocksConfig) *Blocks {
 			PerMinute: c.PerMinute,
 			Blocks:    s.blocks,
 			Upstream:  c.Upstream,
-			Requests:  s.lastRequestTimes,
+			Requests:  c.Recorder.LastRequests,
 			IsOwner:   func() bool { return len(c.Owners.Of("malware").Ahead) == 0 },
 			Nodes:     func() int { return 1 + len(c.Raft.Members.Others()) },
 		})
@@ -152,20 +151,6 @@ func (s *Blocks) metrics() *metric.Set {
 		func(all []artifact.Block) int { return len(all) })
 	gauge("modmirror_malware_new_blocks", "Stored versions that were blocked as malware within the last day.", countNew)
 	return set
-}
-
-// lastRequestTimes returns the time at which each version was last requested, according to the
-// ledgers of all reachable nodes.
-func (s *Blocks) lastRequestTimes(ctx context.Context, since time.Time) (map[module.Version]time.Time, error) {
-	a, err := s.config.Recorder.queryCluster(ctx, ledger.Query{Since: since}, nil, nil)
-	last := map[module.Version]time.Time{}
-	for _, r := range a.Rows {
-		m := module.Version{Path: r.Module, Version: r.Version}
-		if r.Last.After(last[m]) {
-			last[m] = r.Last
-		}
-	}
-	return last, err
 }
 
 // All returns the blocks that are in force on this node.

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -50,11 +51,18 @@ func TestConfidential(t *testing.T) {
 	}
 }
 
+// admins accepts every credential as that of an admin.
+type admins struct{}
+
+func (admins) Verify(context.Context, string) (auth.Reader, error) {
+	return auth.Reader{Name: "token admin", Admin: true}, nil
+}
+
 func TestAdminGetsOneSentenceAndTheLogGetsTheChain(t *testing.T) {
 	chain := fmt.Errorf("the leadership moved: %w", artifact.ErrNoQuorum)
 	var log strings.Builder
 	p := ClientPort{
-		Access: auth.New(auth.Config{Verifiers: []auth.Verifier{world{}}}),
+		Access: auth.New(auth.Config{Verifiers: []auth.Verifier{admins{}}}),
 		Log:    slog.New(slog.NewTextHandler(&log, nil)),
 		Bindings: []api.Binding{
 			api.ListRemovals.Bind(func(api.Request, api.None) ([]api.Removal, error) { return nil, chain }),

@@ -1,73 +1,18 @@
 package admin
 
 import (
-	"cmp"
 	"context"
 
 	"golang.org/x/mod/module"
 
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/names"
+	"modmirror/mirror/guard/origin"
 )
 
 // The same code can be stored under several names: under another spelling of the module path, as
 // both a tag and a pseudo-version of one commit, or under a second path that is served from the
 // same repository. Removing example.com/m@v1.2.3 must cover all of them, so this file finds the
 // stored versions that are equivalent to a given one.
-
-// Catalog provides read access to the metadata of stored versions.
-type Catalog interface {
-	Modules(ctx context.Context, prefix, after string, limit int) ([]string, error)
-	Versions(ctx context.Context, path string) ([]string, error)
-	Manifest(ctx context.Context, m module.Version) (artifact.Manifest, error)
-	Inline(ctx context.Context, d artifact.Digest) ([]byte, error)
-	// ReadAs derives [Origin.ReadAs] from a version's .info file, in the same way as the guard.
-	ReadAs(path string, info artifact.RevInfo) string
-	// Twins returns the other canonical paths under which a private module is served, because the
-	// configuration maps them to the same repository.
-	Twins(path string) []string
-}
-
-// Origin describes where the code of a version came from. Fields are empty if unknown, for example
-// because the .info file is not stored.
-type Origin struct {
-	Commit string
-	// ReadAs is the module path of the repository from which the code was actually fetched, such as
-	// git.example.com/shop/sdk for the module go.example.com/sdk.
-	ReadAs string
-}
-
-// originsOf returns the origin of each stored version of a path.
-func originsOf(ctx context.Context, c Catalog, path string) (map[string]Origin, error) {
-	versions, err := c.Versions(ctx, path)
-	if err != nil {
-		return nil, err
-	}
-
-	origins := make(map[string]Origin, len(versions))
-	for _, v := range versions {
-		if origins[v], err = originOf(ctx, c, module.Version{Path: path, Version: v}); err != nil {
-			return nil, err
-		}
-	}
-	return origins, nil
-}
-
-func originOf(ctx context.Context, c Catalog, mv module.Version) (Origin, error) {
-	var body []byte
-	man, err := c.Manifest(ctx, mv)
-	if err == nil && !man.Info.IsZero() {
-		body, err = c.Inline(ctx, man.Info.Digest)
-	}
-	if err != nil && !artifact.IsAbsent(err) {
-		return Origin{}, err
-	}
-
-	// The error is ignored: without a valid .info file, the origin simply stays unknown.
-	info, _ := artifact.ParseInfo(body)
-	rev, _ := module.PseudoVersionRev(mv.Version) // rev is empty unless this is a pseudo-version
-	return Origin{Commit: cmp.Or(rev, info.Commit()), ReadAs: c.ReadAs(mv.Path, info)}, nil
-}
 
 // equivalents is a set of stored versions that contain the same code under different names.
 type equivalents struct {
@@ -87,7 +32,7 @@ type equivalents struct {
 // spelling or share its commit. It also searches the module's other paths: if go.example.com/sdk
 // was fetched from git.example.com/shop/sdk, it searches both. A version in aliases is considered
 // too, if it was fetched from the same repository as mv.
-func findEquivalents(ctx context.Context, c Catalog, mv module.Version, aliases []module.Version) (equivalents, error) {
+func findEquivalents(ctx context.Context, c origin.Catalog, mv module.Version, aliases []module.Version) (equivalents, error) {
 	key := names.Key(mv)
 	found := equivalents{
 		keys:    map[module.Version]bool{key: true},
@@ -98,7 +43,7 @@ func findEquivalents(ctx context.Context, c Catalog, mv module.Version, aliases 
 		found.commits[rev] = true
 	}
 
-	candidates := map[module.Version]Origin{}
+	candidates := map[module.Version]origin.Origin{}
 	parents, err := addSpellings(ctx, c, key.Path, candidates)
 	if err != nil {
 		return found, err
@@ -117,7 +62,7 @@ func findEquivalents(ctx context.Context, c Catalog, mv module.Version, aliases 
 		}
 	}
 	for _, other := range aliases {
-		o, err := originOf(ctx, c, other)
+		o, err := origin.Of(ctx, c, other)
 		if err != nil {
 			return found, err
 		}
@@ -141,10 +86,10 @@ func findEquivalents(ctx context.Context, c Catalog, mv module.Version, aliases 
 // addOtherPaths adds the module's other paths to the set: the path of the repository from which the
 // requested version was fetched, and any paths under which the private module configuration also
 // serves the module. versionKey is the [names.VersionKey] of the requested version.
-func (eq *equivalents) addOtherPaths(catalog Catalog, versionKey string, candidates map[module.Version]Origin) {
-	for mv, origin := range candidates {
-		if origin.ReadAs != "" && (eq.commits[origin.Commit] || names.VersionKey(mv.Version) == versionKey) {
-			eq.paths[names.Canonical(origin.ReadAs)] = true
+func (eq *equivalents) addOtherPaths(catalog origin.Catalog, versionKey string, candidates map[module.Version]origin.Origin) {
+	for mv, o := range candidates {
+		if o.ReadAs != "" && (eq.commits[o.Commit] || names.VersionKey(mv.Version) == versionKey) {
+			eq.paths[names.Canonical(o.ReadAs)] = true
 		}
 	}
 
@@ -158,17 +103,17 @@ func (eq *equivalents) addOtherPaths(catalog Catalog, versionKey string, candida
 
 // selectVersions adds the candidates that share the requested version's number or commit to the
 // set.
-func (eq *equivalents) selectVersions(versionKey string, candidates map[module.Version]Origin) {
+func (eq *equivalents) selectVersions(versionKey string, candidates map[module.Version]origin.Origin) {
 	// Find the commits that the version number stands for.
-	for mv, origin := range candidates {
-		if origin.Commit != "" && names.VersionKey(mv.Version) == versionKey {
-			eq.commits[origin.Commit] = true
+	for mv, o := range candidates {
+		if o.Commit != "" && names.VersionKey(mv.Version) == versionKey {
+			eq.commits[o.Commit] = true
 		}
 	}
 
 	// Find the other version numbers of those commits.
-	for mv, origin := range candidates {
-		if eq.commits[origin.Commit] || names.VersionKey(mv.Version) == versionKey {
+	for mv, o := range candidates {
+		if eq.commits[o.Commit] || names.VersionKey(mv.Version) == versionKey {
 			eq.keys[names.Key(mv)] = true
 		}
 	}
@@ -191,15 +136,15 @@ func (eq equivalents) has(mv module.Version) bool {
 // addSpellings finds the stored versions of every module path that normalizes to canonical, and
 // adds them to the given map. It returns the stored modules whose paths are parent directories of
 // canonical.
-func addSpellings(ctx context.Context, c Catalog, canonical string,
-	all map[module.Version]Origin) (parents []string, err error) {
+func addSpellings(ctx context.Context, c origin.Catalog, canonical string,
+	all map[module.Version]origin.Origin) (parents []string, err error) {
 	spellings, parents, err := pathsOf(ctx, c, canonical)
 	if err != nil {
 		return nil, err
 	}
 
 	for _, path := range spellings {
-		origins, err := originsOf(ctx, c, path)
+		origins, err := origin.OfModule(ctx, c, path)
 		if err != nil {
 			return nil, err
 		}
@@ -212,7 +157,7 @@ func addSpellings(ctx context.Context, c Catalog, canonical string,
 
 // pathsOf returns the stored module paths that normalize to canonical, and those that normalize to
 // one of its parent directories.
-func pathsOf(ctx context.Context, c Catalog, canonical string) (spellings, parents []string, err error) {
+func pathsOf(ctx context.Context, c origin.Catalog, canonical string) (spellings, parents []string, err error) {
 	const (
 		anyPrefix       = ""
 		defaultPageSize = 0

@@ -2,31 +2,34 @@ package admin
 
 import (
 	"context"
-	"encoding/json"
-	"fmt"
+	"log/slog"
 
-	"golang.org/x/mod/module"
-
-	"modmirror/mirror/auth"
 	"modmirror/mirror/base/report/problem"
 	"modmirror/mirror/guard/exposure"
-	"modmirror/mirror/guard/ledger"
 )
 
+// WatcherConfig has what a watcher needs besides the policy.
+type WatcherConfig struct {
+	Node      string // the name of this node
+	IsLeader  func() bool
+	IsPrivate func(modulePath string) bool
+	Log       *slog.Logger
+}
+
 // NewWatcher returns the part that reports downloads of versions that a new advisory affects.
-func (s *Policies) NewWatcher(isLeader func() bool) *exposure.Watcher {
+func (s *Policies) NewWatcher(c WatcherConfig) *exposure.Watcher {
 	marks := s.raft.Replica.Policies
 	return exposure.NewWatcher(exposure.Config{
-		Node:      s.ledger.config.Node,
+		Node:      c.Node,
 		Catalog:   marks,
 		Policy:    s.Current,
 		Feeds:     s.feeds,
-		IsActive:  func() bool { return isLeader() && marks.CanMark() },
+		IsActive:  func() bool { return c.IsLeader() && marks.CanMark() },
 		Sync:      s.raft.Sync,
-		Downloads: s.ledger.allDownloads,
-		IsPrivate: s.ledger.config.Private,
-		Receivers: s.ledger.receivers(),
-		Log:       s.ledger.config.Log,
+		Downloads: s.ledger.AllDownloads,
+		IsPrivate: c.IsPrivate,
+		Receivers: s.ledger.Receivers(),
+		Log:       c.Log,
 	})
 }
 
@@ -36,36 +39,5 @@ func (s *Policies) Problems(ctx context.Context, l *problem.List) {
 	if found, _ := exposure.HasNewMalware(ctx, s.raft.Replica.Policies); found {
 		l.Add(problem.MalwareFetched, "an advisory feed reports malware in a version that clients have downloaded",
 			"see modmirror affected --malicious")
-	}
-}
-
-func (s *Ledger) allDownloads(ctx context.Context,
-	keep func(module.Version, []module.Version) bool) (ledger.Answer, error) {
-	return s.visibleRows(ctx, &auth.Reader{Admin: true}, ledger.Query{Kind: ledger.Fetched}, keep)
-}
-
-// receivers returns the receivers of --refusals-to.
-func (s *Recorder) receivers() (all []exposure.Receiver) {
-	for _, n := range s.notifiers {
-		send := func(ctx context.Context, e exposure.Event) error {
-			body, err := json.Marshal(e)
-			if err != nil {
-				return err
-			}
-			return n.Send(ctx, s.config.Transport, e.Time, body)
-		}
-		all = append(all, exposure.Receiver{ID: n.URL(), Send: send})
-	}
-	return all
-}
-
-// ReceiverProblems adds a problem for each receiver of --refusals-to that fails. All clients can
-// read the status, so it gives the receiver's position, and no part of its URL.
-func (s *Recorder) ReceiverProblems(l *problem.List) {
-	for i, n := range s.notifiers {
-		if n.IsFailing() {
-			l.Add(problem.Receiver, fmt.Sprintf("receiver %d of --refusals-to does not accept events", i+1),
-				"see the node's log for the error, and repair the receiver or correct its URL")
-		}
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/feature/ledger"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/report/metric"
 	"modmirror/mirror/guard"
@@ -31,7 +32,7 @@ type Policies struct {
 	site   *sites.Site  // decides whether this mirror may change its own policy
 	raft   *cluster.RaftLog
 	feeds  *advisory.Feeds
-	ledger *Ledger
+	ledger *ledger.Queries
 
 	// parseMu allows only one policy to be parsed at a time, because parsing YAML can use many
 	// times more memory than the input.
@@ -39,7 +40,7 @@ type Policies struct {
 }
 
 // NewPolicies returns the policy API handlers for a node.
-func NewPolicies(raft *cluster.RaftLog, e *policy.Enforcer, g *guard.Guard, site *sites.Site, l *Ledger) *Policies {
+func NewPolicies(raft *cluster.RaftLog, e *policy.Enforcer, g *guard.Guard, site *sites.Site, l *ledger.Queries) *Policies {
 	return &Policies{
 		Enforcer: e,
 		guard:    g,
@@ -63,7 +64,7 @@ func (s *Policies) parse(text string) (*policy.Policy, error) {
 func (s *Policies) Test(r api.Request, body api.PolicyRequest) (api.PolicyReport, error) {
 	rules, err := s.parse(body.Text)
 	if err != nil {
-		return api.PolicyReport{}, badRequest(err)
+		return api.PolicyReport{}, artifact.BadRequest("%v", err)
 	}
 	return s.test(r.Context(), rules)
 }
@@ -73,7 +74,7 @@ func (s *Policies) Apply(r api.Request, body api.PolicyRequest) (api.Policy, err
 	ctx := r.Context()
 	rules, err := s.parse(body.Text)
 	if err != nil {
-		return api.Policy{}, badRequest(err)
+		return api.Policy{}, artifact.BadRequest("%v", err)
 	}
 
 	if err := s.site.CheckOwnPolicy(); err != nil {

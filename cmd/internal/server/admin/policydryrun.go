@@ -49,7 +49,7 @@ func (s *Policies) test(ctx context.Context, rules *policy.Policy) (api.PolicyRe
 		}
 		return rule != ""
 	}
-	answer, err := s.ledger.queryCluster(ctx, recent, isRefused, s.ledger.Edges)
+	answer, err := s.ledger.Rows(ctx, recent, isRefused)
 
 	report := api.PolicyReport{Refused: []ledger.Row{}, Warnings: answer.Warnings}
 	if rules.HasFixable() && !review.mayAskRemote() {

@@ -34,7 +34,7 @@ func (s Rules) Remove(r api.Request, body api.Removal) (api.Removal, error) {
 	}
 	removal, err := body.Parse()
 	if err != nil {
-		return api.Removal{}, badRequest(err)
+		return api.Removal{}, artifact.BadRequest("%v", err)
 	}
 
 	if err := s.Raft.Sync(ctx); err != nil { // another node may have stored or removed the version a moment ago

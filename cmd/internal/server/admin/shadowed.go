@@ -57,7 +57,7 @@ func (s *Blocks) decide(ctx context.Context, q api.Decision, all []shadow.Versio
 	}
 	selector, err := names.ParseSelector(q.Match)
 	if err != nil {
-		return nil, badRequest(err)
+		return nil, artifact.BadRequest("%v", err)
 	}
 
 	_, versions, _ := strings.Cut(q.Match, "@")

@@ -99,7 +99,7 @@ func (s Rules) AddToken(r api.Request, q api.TokenRequest) (api.Token, error) {
 	q.By = r.Actor(q.By)
 	t, err := q.Token(time.Now())
 	if err != nil {
-		return api.Token{}, badRequest(err)
+		return api.Token{}, artifact.BadRequest("%v", err)
 	}
 	if err := s.checkCreator(r, t); err != nil {
 		return api.Token{}, err
@@ -172,7 +172,7 @@ func (s Rules) RotateToken(r api.Request, q api.Rotation) (api.Token, error) {
 	}
 	t, err := next.Token(time.Now())
 	if err != nil {
-		return api.Token{}, badRequest(err)
+		return api.Token{}, artifact.BadRequest("%v", err)
 	}
 	t.Read = old.Read
 	t.Publish = old.Publish

@@ -121,7 +121,7 @@ func (s Waivers) withDecision(r api.Request, body api.WaiverDecision, newState s
 	if newState == api.WaiverApproved {
 		until, err := api.ParseWaiverEnd(body.Until, decision.Decided)
 		if err != nil {
-			return catalog.Waiver{}, badRequest(err)
+			return catalog.Waiver{}, artifact.BadRequest("%v", err)
 		}
 		decision.Until = until
 	}
@@ -140,7 +140,7 @@ func (s Waivers) withDecision(r api.Request, body api.WaiverDecision, newState s
 
 	request.Decision = decision
 	if err := request.Check(); err != nil {
-		return catalog.Waiver{}, badRequest(err)
+		return catalog.Waiver{}, artifact.BadRequest("%v", err)
 	}
 	return request, nil
 }

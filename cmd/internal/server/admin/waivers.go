@@ -16,7 +16,6 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/names"
 	"modmirror/mirror/guard"
-	"modmirror/mirror/guard/ledger"
 	"modmirror/mirror/guard/policy"
 	"modmirror/replicate/catalog"
 )
@@ -143,7 +142,7 @@ func (s Waivers) Ask(r api.Request, body api.WaiverRequest) (api.Waiver, error) 
 	ctx := r.Context()
 	mv, err := names.ParseVersion(body.Module + "@" + body.Version)
 	if err != nil {
-		return api.Waiver{}, badRequest(err)
+		return api.Waiver{}, artifact.BadRequest("%v", err)
 	}
 
 	if !r.Caller.Admin {
@@ -174,7 +173,7 @@ func (s Waivers) Ask(r api.Request, body api.WaiverRequest) (api.Waiver, error) 
 		return api.Waiver{}, artifact.BadRequest("no rule refuses %s, so it needs no waiver", mv)
 	}
 	if err := newRequest.Check(); err != nil {
-		return api.Waiver{}, badRequest(err)
+		return api.Waiver{}, artifact.BadRequest("%v", err)
 	}
 
 	return s.commitRequest(ctx, newRequest)
@@ -232,24 +231,6 @@ func (s Waivers) find(ctx context.Context, match func(catalog.Waiver) bool) (cat
 	return catalog.Waiver{}, artifact.Rejected("there is no such request; see modmirror waiver list")
 }
 
-// notify sends a waiver event to the --refusals-to receivers. It omits the free-text reason, which
-// may mention private modules.
 func (s Waivers) notify(event string, w catalog.Waiver) {
-	recorder := s.Policies.ledger
-	message := ledger.Refusal{
-		Time:    s.now(),
-		Node:    recorder.config.Node,
-		Client:  w.Owner,
-		Module:  "(private)",
-		Event:   event,
-		Request: w.ID,
-	}
-	if !recorder.config.Private(w.Module.Path) {
-		message.Module = w.Module.Path
-		message.Version = w.Module.Version
-		message.Rule = strings.Join(w.Rules, ", ")
-	}
-	for _, n := range recorder.notifiers {
-		n.Notify(message)
-	}
+	s.Policies.ledger.AnnounceWaiver(event, w, s.now())
 }

@@ -1,4 +1,4 @@
-package admin
+package ledger
 
 import (
 	"context"
@@ -35,7 +35,7 @@ func threeVersions(_ context.Context, after module.Version) iter.Seq2[artifact.M
 	}
 }
 
-func listAsAdmin(s *Ledger, q api.ModuleQuery) (api.ModuleList, error) {
+func listAsAdmin(s *Queries, q api.ModuleQuery) (api.ModuleList, error) {
 	r := api.Request{Request: request("", ""), Caller: &auth.Reader{Admin: true}}
 	return Inventory{Ledger: s, Stored: threeVersions, Licences: slowLicences{}}.List(r, q)
 }

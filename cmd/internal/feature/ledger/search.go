@@ -1,4 +1,4 @@
-package admin
+package ledger
 
 import (
 	"cmp"
@@ -12,18 +12,19 @@ import (
 
 	"modmirror/mirror/artifact/names"
 	"modmirror/mirror/auth"
+	"modmirror/mirror/guard/origin"
 )
 
 // search matches versions from all nodes' ledgers against the patterns of one query. All matching
 // happens on the node that received the query, because peers that run an older release interpret
 // patterns differently.
 type search struct {
-	ledger   *Ledger
+	ledger   *Queries
 	selector names.Selector
 	paths    map[string]bool // the canonical paths of the versions that the reader may see
 	reader   *auth.Reader
 	// origins caches catalog lookups. It is keyed by module path and then by version.
-	origins map[string]map[string]Origin
+	origins map[string]map[string]origin.Origin
 	// tags maps a module path and commit hash to the tagged versions of that commit.
 	tags   map[module.Version][]module.Version
 	failed bool // true if the catalog could not be read
@@ -69,20 +70,20 @@ func (s *search) namesOf(ctx context.Context, m module.Version) []module.Version
 
 // loadOrigins returns the origins of a module's stored versions. The first call for a path reads
 // them from the catalog, and fills in s.origins and s.tags.
-func (s *search) loadOrigins(ctx context.Context, path string) map[string]Origin {
+func (s *search) loadOrigins(ctx context.Context, path string) map[string]origin.Origin {
 	if origins, ok := s.origins[path]; ok {
 		return origins
 	}
 
-	origins, err := originsOf(ctx, s.ledger.Catalog, path)
+	origins, err := origin.OfModule(ctx, s.ledger.Catalog, path)
 	if err != nil {
 		s.failed = true
 	}
 	s.origins[path] = origins
 
-	for version, origin := range origins {
+	for version, o := range origins {
 		if !module.IsPseudoVersion(version) {
-			commit := module.Version{Path: path, Version: origin.Commit}
+			commit := module.Version{Path: path, Version: o.Commit}
 			s.tags[commit] = append(s.tags[commit], module.Version{Path: path, Version: version})
 		}
 	}

@@ -1,4 +1,4 @@
-package admin
+package ledger
 
 import (
 	"bytes"
@@ -17,6 +17,7 @@ import (
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/feature/centre"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/auth"
 	"modmirror/mirror/guard/ledger"
 	"modmirror/replicate/cluster"
 	"modmirror/replicate/peer"
@@ -56,7 +57,7 @@ func (s *Recorder) queryCluster(
 	ctx context.Context, q ledger.Query, keep func(module.Version) bool, edgeServer *centre.Server,
 ) (ledger.Answer, error) {
 	if err := q.Check(); err != nil {
-		return ledger.Answer{}, badRequest(err)
+		return ledger.Answer{}, artifact.BadRequest("%v", err)
 	}
 
 	release, err := s.takeQuerySlot(ctx)
@@ -74,9 +75,35 @@ func (s *Recorder) queryCluster(
 	return ledger.Merge(answers...), ctx.Err()
 }
 
+// Rows returns the rows of all nodes that match q, for the versions that keep accepts. It checks
+// no rights.
+func (s *Queries) Rows(ctx context.Context, q ledger.Query, keep func(module.Version) bool) (ledger.Answer, error) {
+	return s.queryCluster(ctx, q, keep, s.Edges)
+}
+
+// AllDownloads returns the downloads of the versions that keep accepts, given all their names.
+func (s *Queries) AllDownloads(ctx context.Context,
+	keep func(module.Version, []module.Version) bool) (ledger.Answer, error) {
+	return s.visibleRows(ctx, &auth.Reader{Admin: true}, ledger.Query{Kind: ledger.Fetched}, keep)
+}
+
+// LastRequests returns the time at which each version was last requested, according to the
+// ledgers of all reachable nodes.
+func (s *Recorder) LastRequests(ctx context.Context, since time.Time) (map[module.Version]time.Time, error) {
+	a, err := s.queryCluster(ctx, ledger.Query{Since: since}, nil, nil)
+	last := map[module.Version]time.Time{}
+	for _, r := range a.Rows {
+		m := module.Version{Path: r.Module, Version: r.Version}
+		if r.Last.After(last[m]) {
+			last[m] = r.Last
+		}
+	}
+	return last, err
+}
+
 // LastUses returns when each zip was last downloaded from any node or edge, private ones included.
 // The warnings say why downloads may be missing.
-func (s *Ledger) LastUses(ctx context.Context) (uses ledger.LastUses, warnings []string) {
+func (s *Queries) LastUses(ctx context.Context) (uses ledger.LastUses, warnings []string) {
 	uses = ledger.LastUses{}
 	for _, a := range s.queryUses(ctx) {
 		warnings = append(warnings, a.Warnings...)
@@ -87,8 +114,8 @@ func (s *Ledger) LastUses(ctx context.Context) (uses ledger.LastUses, warnings [
 	return uses, warnings
 }
 
-// UseByModule is like [Ledger.LastUses], but has a row with the downloads of each module.
-func (s *Ledger) UseByModule(ctx context.Context) (all ledger.Answer) {
+// UseByModule is like [Queries.LastUses], but has a row with the downloads of each module.
+func (s *Queries) UseByModule(ctx context.Context) (all ledger.Answer) {
 	for _, a := range s.queryUses(ctx) {
 		all.Rows = append(all.Rows, ledger.SumByModule(a.Rows)...)
 		all.Warnings = append(all.Warnings, a.Warnings...)
@@ -97,7 +124,7 @@ func (s *Ledger) UseByModule(ctx context.Context) (all ledger.Answer) {
 	return all
 }
 
-func (s *Ledger) queryUses(ctx context.Context) []ledger.Answer {
+func (s *Queries) queryUses(ctx context.Context) []ledger.Answer {
 	return s.queryEach(ctx, s.Edges, func(m peer.Member) (ledger.Answer, error) {
 		answer, err := s.queryNode(ctx, m, nodeQuery{Query: ledger.Query{Kind: ledger.Fetched}, LastUses: true})
 		return answer.Answer, err

@@ -1,4 +1,4 @@
-package admin
+package ledger
 
 import (
 	"cmp"
@@ -22,11 +22,12 @@ import (
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/task"
 	"modmirror/mirror/guard/ledger"
+	"modmirror/mirror/guard/origin"
 	"modmirror/replicate/catalog"
 )
 
-// LedgerConfig configures a [Ledger]. Only Recorder and Feeds are required.
-type LedgerConfig struct {
+// QueriesConfig configures a [Queries]. Only Recorder and Feeds are required.
+type QueriesConfig struct {
 	*Recorder
 	Feeds *advisories.Feeds
 	// Mirror checks access to individual private versions. If it is nil, anyone who may read a
@@ -34,20 +35,21 @@ type LedgerConfig struct {
 	Mirror *mirror.Mirror
 	// Catalog is used to find a version's aliases, such as a tag for the same commit. If it is nil,
 	// aliases are ignored.
-	Catalog Catalog
+	Catalog origin.Catalog
 	Private *private.List
-	Blocks  *Blocks
 	Edges   *centre.Server
+	// Blocks returns the malware blocks in force. It is nil if they are disabled.
+	Blocks func(context.Context) ([]artifact.Block, error)
 }
 
-// Ledger handles queries about which clients downloaded which versions, and which advisories affect
+// Queries handles queries about which clients downloaded which versions, and which advisories affect
 // those versions.
 //
 // A query is sent to all nodes, and the result lists any that did not respond. On the client port,
 // a query requires a token, and covers only public modules and the private ones that the token may
 // read.
-type Ledger struct {
-	LedgerConfig
+type Queries struct {
+	QueriesConfig
 
 	// responseSlots limits concurrent responses to non-admins. A slot is held until the response
 	// has been sent.
@@ -56,19 +58,19 @@ type Ledger struct {
 
 const maxConcurrentResponses = 2
 
-// NewLedger returns a Ledger.
-func NewLedger(c LedgerConfig) *Ledger {
-	return &Ledger{
-		LedgerConfig:  c,
+// NewQueries returns the handlers of queries.
+func NewQueries(c QueriesConfig) *Queries {
+	return &Queries{
+		QueriesConfig: c,
 		responseSlots: make(task.Semaphore, maxConcurrentResponses),
 	}
 }
 
 var errBusy = fmt.Errorf("too many queries of the ledger are running; try again: %w", artifact.ErrUnavailable)
 
-// Serve exposes [Ledger.Who] and [Ledger.Affected] on the client port. If it returns an error, it
+// Serve exposes [Queries.Who] and [Queries.Affected] on the client port. If it returns an error, it
 // has not written a response.
-func (s *Ledger) Serve(w http.ResponseWriter, r *http.Request) error {
+func (s *Queries) Serve(w http.ResponseWriter, r *http.Request) error {
 	reader, err := s.config.Access.Reader(r)
 	if err != nil {
 		return err
@@ -103,14 +105,14 @@ func (s *Ledger) Serve(w http.ResponseWriter, r *http.Request) error {
 }
 
 // Page runs the query for the /who web page.
-func (s *Ledger) Page(r *http.Request) (ledger.Answer, error) { return s.rowsFor(r, api.Who.Query(r)) }
+func (s *Queries) Page(r *http.Request) (ledger.Answer, error) { return s.rowsFor(r, api.Who.Query(r)) }
 
-// ClientsOf is like [Ledger.Page], for the page of a module or version.
-func (s *Ledger) ClientsOf(r *http.Request, mv module.Version) (ledger.Answer, error) {
+// ClientsOf is like [Queries.Page], for the page of a module or version.
+func (s *Queries) ClientsOf(r *http.Request, mv module.Version) (ledger.Answer, error) {
 	return s.rowsFor(r, api.LedgerQuery{Match: mv.String()})
 }
 
-func (s *Ledger) rowsFor(r *http.Request, query api.LedgerQuery) (ledger.Answer, error) {
+func (s *Queries) rowsFor(r *http.Request, query api.LedgerQuery) (ledger.Answer, error) {
 	reader, err := s.config.Access.Reader(r)
 	if err != nil {
 		return ledger.Answer{}, err
@@ -130,7 +132,7 @@ func parseQuery(text api.LedgerQuery) (ledger.Query, error) {
 		Kind:   ledger.Kind(text.Kind),
 	}
 	if err != nil {
-		return q, badRequest(err)
+		return q, artifact.BadRequest("%v", err)
 	}
 
 	var since config.Period
@@ -144,7 +146,7 @@ func parseQuery(text api.LedgerQuery) (ledger.Query, error) {
 }
 
 // Who returns the rows that the query selects, and that the caller may see.
-func (s *Ledger) Who(r api.Request, query api.LedgerQuery) (ledger.Answer, error) {
+func (s *Queries) Who(r api.Request, query api.LedgerQuery) (ledger.Answer, error) {
 	q, err := parseQuery(query)
 	if err != nil {
 		return ledger.Answer{}, err
@@ -157,7 +159,7 @@ func (s *Ledger) Who(r api.Request, query api.LedgerQuery) (ledger.Answer, error
 }
 
 // maySee reports whether reader may see the ledger rows of a version.
-func (s *Ledger) maySee(ctx context.Context, reader *auth.Reader, m module.Version) bool {
+func (s *Queries) maySee(ctx context.Context, reader *auth.Reader, m module.Version) bool {
 	if reader.Admin || slices.Contains(reader.Read, "*") || !s.config.Private(m.Path) {
 		return true
 	}
@@ -167,11 +169,11 @@ func (s *Ledger) maySee(ctx context.Context, reader *auth.Reader, m module.Versi
 // visibleRows returns the ledger rows that match q and that the reader may see. Admins see all
 // rows, since they could grant themselves any right. The optional keep filter is called with each
 // version and all of its aliases.
-func (s *Ledger) visibleRows(ctx context.Context, reader *auth.Reader, q ledger.Query,
+func (s *Queries) visibleRows(ctx context.Context, reader *auth.Reader, q ledger.Query,
 	keep func(module.Version, []module.Version) bool) (ledger.Answer, error) {
 	selector, err := q.Selector()
 	if err != nil {
-		return ledger.Answer{}, badRequest(err)
+		return ledger.Answer{}, artifact.BadRequest("%v", err)
 	}
 
 	matcher := search{
@@ -179,7 +181,7 @@ func (s *Ledger) visibleRows(ctx context.Context, reader *auth.Reader, q ledger.
 		selector: selector,
 		reader:   reader,
 		paths:    map[string]bool{},
-		origins:  map[string]map[string]Origin{},
+		origins:  map[string]map[string]origin.Origin{},
 		tags:     map[module.Version][]module.Version{},
 	}
 	// The filter below matches the patterns against all aliases of a version. The nodes must not
@@ -204,7 +206,7 @@ func (s *Ledger) visibleRows(ctx context.Context, reader *auth.Reader, q ledger.
 }
 
 // Visible returns the first rows that the sender of r may see, and none if it has no login.
-func (s *Ledger) Visible(r *http.Request, rows []ledger.Row, limit int) (visible []ledger.Row) {
+func (s *Queries) Visible(r *http.Request, rows []ledger.Row, limit int) (visible []ledger.Row) {
 	reader, err := s.config.Access.Reader(r)
 	if err != nil {
 		return nil

@@ -1,4 +1,4 @@
-package admin
+package ledger
 
 import (
 	"context"
@@ -62,7 +62,7 @@ func (s *Recorder) ledgerFor(q ledger.Query) (_ *ledger.Ledger, _ ledger.Query, 
 
 // stillWanted returns the requests that the offline nodes could not serve. It omits requests for
 // files that the mirror has stored since then.
-func (s *Ledger) stillWanted(ctx context.Context, reader *auth.Reader, q ledger.Query) (ledger.Answer, error) {
+func (s *Queries) stillWanted(ctx context.Context, reader *auth.Reader, q ledger.Query) (ledger.Answer, error) {
 	a, err := s.visibleRows(ctx, reader, q, nil)
 	if err != nil || !s.config.Offline {
 		return a, err

@@ -1,4 +1,4 @@
-package admin
+package ledger
 
 import (
 	"cmp"
@@ -23,7 +23,7 @@ import (
 
 // Inventory lists the stored modules.
 type Inventory struct {
-	Ledger *Ledger
+	Ledger *Queries
 	// Stored is [catalog.Reader.ManifestsAfter].
 	Stored   func(ctx context.Context, after module.Version) iter.Seq2[artifact.Manifest, error]
 	Licences Licences
@@ -44,7 +44,7 @@ func (v Inventory) List(r api.Request, q api.ModuleQuery) (api.ModuleList, error
 	list := api.ModuleList{Modules: []api.StoredModule{}}
 	selector, err := ledger.Query{Match: strings.TrimSpace(q.Match)}.Selector()
 	if err != nil {
-		return list, badRequest(err)
+		return list, artifact.BadRequest("%v", err)
 	}
 	perVersion, err := strconv.ParseBool(cmp.Or(q.Versions, "0"))
 	if err != nil {

@@ -1,4 +1,4 @@
-package admin
+package ledger
 
 import (
 	"context"
@@ -61,7 +61,7 @@ func (world) Verify(ctx context.Context, credential string) (auth.Reader, error)
 	return auth.Reader{Name: "token " + credential, Admin: credential == "admin"}, nil
 }
 
-func open(t testing.TB, others ...peer.Member) (*Ledger, world) {
+func open(t testing.TB, others ...peer.Member) (*Queries, world) {
 	w := world{make(chan string, 10), others}
 	s, err := OpenRecorder(RecorderConfig{Ledger: config.Ledger{Keep: config.Period(24 * time.Hour), RefusalsTo: []string{"https://hooks.example"}}, DataDir: t.TempDir(), Link: w, Transport: w,
 		Members: w, Access: auth.New(auth.Config{Verifiers: []auth.Verifier{w}}),
@@ -77,7 +77,7 @@ func open(t testing.TB, others ...peer.Member) (*Ledger, world) {
 	var running sync.WaitGroup
 	running.Go(func() { feeds.Run(t.Context()) })
 	t.Cleanup(running.Wait)
-	return NewLedger(LedgerConfig{Recorder: s, Feeds: feeds}), w
+	return NewQueries(QueriesConfig{Recorder: s, Feeds: feeds}), w
 }
 
 func request(token, query string) *http.Request {

@@ -1,4 +1,9 @@
-package admin
+// Package ledger records which client has downloaded or was refused which version, and answers
+// queries about that: modmirror who, affected and modules. Package guard/ledger has the file.
+//
+// The mirror reports to a [Recorder], so that part opens early. [Queries] and [Inventory] ask the
+// ledgers of all nodes, and show a client only the modules that it may read.
+package ledger
 
 import (
 	"context"
@@ -13,8 +18,12 @@ import (
 	"modmirror/mirror/auth"
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/report/metric"
+	"modmirror/mirror/base/report/problem"
 	"modmirror/mirror/guard/ledger"
 )
+
+// Refusal is the event that receivers and an edge's centre get.
+type Refusal = ledger.Refusal
 
 // RecorderConfig configures a [Recorder].
 type RecorderConfig struct {
@@ -37,7 +46,7 @@ type RecorderConfig struct {
 }
 
 // Recorder maintains this node's ledger, which records which client downloaded which version.
-// Ledgers are not replicated through Raft, so [Ledger] asks every node when it answers a query.
+// Ledgers are not replicated through Raft, so [Queries] asks every node when it answers a query.
 type Recorder struct {
 	config RecorderConfig
 	ledger *ledger.Ledger // nil if the ledger is disabled
@@ -99,8 +108,14 @@ func (s *Recorder) Close() {
 	}
 }
 
-// Failing reports whether the ledger file cannot be read or written.
-func (s *Recorder) Failing() bool { return s.ledger != nil && s.ledger.Stats().Failing }
+// Problems reports a failing ledger file, and failing receivers of --refusals-to.
+func (s *Recorder) Problems(_ context.Context, l *problem.List) {
+	if s.ledger != nil && s.ledger.Stats().Failing {
+		l.Add(problem.Ledger, "the ledger file cannot be read or written, so modmirror who can miss downloads",
+			"see the node's log")
+	}
+	s.receiverProblems(l)
+}
 
 // Own returns the ledger of this node, or nil if the ledger is disabled.
 func (s *Recorder) Own() *ledger.Ledger { return s.ledger }

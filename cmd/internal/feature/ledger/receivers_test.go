@@ -1,4 +1,4 @@
-package admin
+package ledger
 
 import (
 	"net/http"
@@ -32,14 +32,14 @@ func TestFailingReceiverIsAProblem(t *testing.T) {
 			s.notifiers = append(s.notifiers, n)
 		}
 
-		for i, r := range s.receivers() {
+		for i, r := range s.Receivers() {
 			if err := r.Send(t.Context(), exposure.Event{}); (err != nil) != (i == 1) {
 				t.Errorf("Send to receiver %d = %v, want an error only from the second", i+1, err)
 			}
 		}
 
 		var got problem.List
-		s.ReceiverProblems(&got)
+		s.receiverProblems(&got)
 		if len(got) != 1 || !strings.HasPrefix(got[0].Text, "receiver 2 ") || strings.Contains(got[0].Text, "secret") {
 			t.Errorf("got the problems %q, want one about receiver 2, without its URL", got.Lines())
 		}

@@ -1,4 +1,4 @@
-package admin
+package ledger
 
 import (
 	"fmt"
@@ -16,6 +16,8 @@ import (
 	"modmirror/mirror/auth"
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/guard/ledger"
+	"modmirror/mirror/guard/origin"
+	"modmirror/mirror/guard/origin/origintest"
 )
 
 // summary returns the versions of the rows, then the warnings and the error.
@@ -48,7 +50,7 @@ func TestNoFalseAllClear(t *testing.T) {
 		if s.Private, err = private.New(private.Entry{Match: secret.Path}); err != nil {
 			t.Fatal(err)
 		}
-		s.Catalog = origins{
+		s.Catalog = origintest.Catalog{
 			{Path: "example.com/tagged", Version: "v3.0.0"}: `"Hash":"abcdefabcdef"`,
 			secret: `"ReadAs":"corp.example/moved"`,
 		}
@@ -126,14 +128,14 @@ func TestNoFalseAllClear(t *testing.T) {
 func TestTagsOfCommitAreIndexed(t *testing.T) {
 	const pseudo, first, second = "v0.0.0-20260101000000-", "aaaaaaaaaaaa", "bbbbbbbbbbbb"
 	s, _ := open(t)
-	s.Catalog = origins{
+	s.Catalog = origintest.Catalog{
 		{Path: "a.io/lib", Version: "v1.0.0"}:        `"Hash":"` + first + `"`,
 		{Path: "a.io/lib", Version: "v1.1.0"}:        `"Hash":"` + second + `"`,
 		{Path: "a.io/lib", Version: "v1.1.1"}:        `"Hash":"` + second + `"`,
 		{Path: "a.io/lib", Version: pseudo + second}: "",
 		{Path: "a.io/fork", Version: "v1.2.0"}:       `"Hash":"` + first + `"`,
 	}
-	found := search{ledger: s, origins: map[string]map[string]Origin{}, tags: map[module.Version][]module.Version{}}
+	found := search{ledger: s, origins: map[string]map[string]origin.Origin{}, tags: map[module.Version][]module.Version{}}
 
 	for _, c := range []struct{ path, commit, want string }{
 		{"a.io/lib", first, "[a.io/lib@v1.0.0]"},

@@ -1,4 +1,4 @@
-package admin
+package ledger
 
 import (
 	"cmp"
@@ -20,7 +20,7 @@ import (
 
 // Affected returns the downloads of versions that have an advisory or are blocked as malware.
 // q.Match holds either module patterns or the ID of one advisory, such as GO-2024-2687.
-func (s *Ledger) Affected(r api.Request, q api.LedgerQuery) (api.Affected, error) {
+func (s *Queries) Affected(r api.Request, q api.LedgerQuery) (api.Affected, error) {
 	query, err := parseQuery(q)
 	if err != nil {
 		return api.Affected{}, err
@@ -124,11 +124,11 @@ func feedWarnings(feeds []advisory.Status, reader *auth.Reader) (warnings []stri
 }
 
 // checkFeedsCover returns an error, or adds a warning, if the feeds cannot answer the query.
-func (s *Ledger) checkFeedsCover(result *api.Affected, rights advisory.Rights, feeds []advisory.Status,
+func (s *Queries) checkFeedsCover(result *api.Affected, rights advisory.Rights, feeds []advisory.Status,
 	onlyMalware bool) error {
 	if blockAdvisory.Has(result.Selected) {
-		if !s.hasBlocks() {
-			return errBlocksOff
+		if s.Blocks == nil {
+			return api.ErrBlocksOff
 		}
 		return nil
 	}
@@ -170,9 +170,6 @@ func (s *Ledger) checkFeedsCover(result *api.Affected, rights advisory.Rights, f
 	return nil
 }
 
-// hasBlocks reports whether malware blocks are enabled.
-func (s *Ledger) hasBlocks() bool { return s.Blocks != nil && !s.Blocks.config.Off }
-
 // blockAdvisory is a synthetic advisory that represents malware blocks in the output of "modmirror
 // affected".
 var blockAdvisory = &advisory.Advisory{
@@ -183,12 +180,12 @@ var blockAdvisory = &advisory.Advisory{
 
 // blockedVersions returns the set of versions that are blocked as malware, normalized with
 // [names.Key].
-func (s *Ledger) blockedVersions(ctx context.Context) (map[module.Version]bool, error) {
-	if !s.hasBlocks() {
+func (s *Queries) blockedVersions(ctx context.Context) (map[module.Version]bool, error) {
+	if s.Blocks == nil {
 		return nil, nil
 	}
 
-	all, err := s.Blocks.All(ctx)
+	all, err := s.Blocks(ctx)
 	blocked := map[module.Version]bool{}
 	for _, b := range all {
 		blocked[names.Key(b.Module)] = true
@@ -197,7 +194,7 @@ func (s *Ledger) blockedVersions(ctx context.Context) (map[module.Version]bool, 
 }
 
 // advisoriesOf returns the advisories about a version, including blockAdvisory if it is blocked.
-func (s *Ledger) advisoriesOf(rights advisory.Rights, m module.Version,
+func (s *Queries) advisoriesOf(rights advisory.Rights, m module.Version,
 	blocked map[module.Version]bool) []*advisory.Advisory {
 	all := s.Feeds.MatchAll(rights, m.Path, m.Version)
 	if blocked[names.Key(m)] {
