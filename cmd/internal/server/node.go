@@ -48,7 +48,7 @@ import (
 	"modmirror/cmd/internal/feature/centre"
 	"modmirror/cmd/internal/feature/follow"
 	"modmirror/cmd/internal/feature/ledger"
-	"modmirror/cmd/internal/server/admin"
+	"modmirror/cmd/internal/feature/policy"
 	"modmirror/mirror"
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/disk"
@@ -112,7 +112,7 @@ type Node struct {
 	centre    *sites.Centre // signs this cluster's rules for other sites
 	edges     *centre.Server
 	ledger    *ledger.Queries
-	policy    *admin.Policies
+	policy    *policy.Policies
 	exposures *exposure.Watcher
 	usage     *usageService
 	website   *website
@@ -176,8 +176,8 @@ func (n *Node) openServices() (err error) {
 	}
 
 	n.ledger = newLedger(n)
-	n.policy = admin.NewPolicies(n.cluster.Raft, n.rules.enforcer, n.modules.guard, n.rules.centreRules, n.ledger)
-	n.exposures = n.policy.NewWatcher(admin.WatcherConfig{
+	n.policy = policy.NewPolicies(n.cluster.Raft, n.rules.enforcer, n.modules.guard, n.rules.centreRules, n.ledger)
+	n.exposures = n.policy.NewWatcher(policy.WatcherConfig{
 		Node: n.name(), IsLeader: n.isLeader, IsPrivate: n.isPrivate, Log: n.log,
 	})
 	if n.role.isPrimary { // the centre has the ledgers of its edges

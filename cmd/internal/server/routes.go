@@ -15,6 +15,7 @@ import (
 	"modmirror/cmd/internal/feature/dl"
 	"modmirror/cmd/internal/feature/index"
 	"modmirror/cmd/internal/feature/ledger"
+	"modmirror/cmd/internal/feature/policy"
 	"modmirror/cmd/internal/feature/upload"
 	"modmirror/cmd/internal/importer"
 	"modmirror/cmd/internal/server/admin"
@@ -74,7 +75,7 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 
 	operator := operator{n}
 	inventory := ledger.Inventory{Ledger: n.ledger, Stored: n.replica.Catalog.ManifestsAfter, Licences: n.modules.licences}
-	waivers := admin.Waivers{Policies: n.policy, Mirror: m}
+	waivers := policy.Waivers{Policies: n.policy, Mirror: m}
 	rules := admin.Rules{
 		Raft:    n.cluster.Raft,
 		Catalog: n.catalog(),

@@ -5,9 +5,8 @@ import (
 
 	"modmirror/cmd/internal/feature/advisories"
 	"modmirror/cmd/internal/feature/ledger"
-	"modmirror/cmd/internal/server/admin"
+	"modmirror/cmd/internal/feature/policy"
 	"modmirror/mirror/auth"
-	"modmirror/mirror/guard/policy"
 	"modmirror/replicate/sites"
 )
 
@@ -18,7 +17,7 @@ type ruleParts struct {
 
 	recorder    *ledger.Recorder // records downloads
 	feeds       *advisories.Feeds
-	blocks      *admin.Blocks
+	blocks      *policy.Blocks
 	centreRules *sites.Site // applies the rules received from a centre
 	enforcer    *policy.Enforcer
 }
@@ -37,7 +36,7 @@ func (n *Node) openRules() (err error) {
 	n.rules.blocks = newBlocks(n, n.rules.recorder)
 	n.rules.centreRules = sites.OpenSite(context.Background(),
 		sites.SiteConfig{Replica: n.replica, Feeds: n.rules.feeds.Feeds, Sync: n.cluster.Raft.Sync, Log: n.log})
-	n.rules.enforcer = admin.NewEnforcer(n.cluster.Raft, n.rules.feeds.Feeds, n.rules.centreRules, n.metrics)
+	n.rules.enforcer = policy.NewEnforcer(n.cluster.Raft, n.rules.feeds.Feeds, n.rules.centreRules, n.metrics)
 
 	n.parts.onRun(n.rules.blocks.Run, n.rules.centreRules.Run)
 	n.parts.onRun(func(ctx context.Context) { n.rules.enforcer.Run(ctx, n.replica.Wake) })
@@ -103,8 +102,8 @@ func openFeeds(n *Node) (*advisories.Feeds, error) {
 	return feeds, feeds.Metrics().Register(n.metrics)
 }
 
-func newBlocks(n *Node, recorder *ledger.Recorder) *admin.Blocks {
-	return admin.NewBlocks(admin.BlocksConfig{
+func newBlocks(n *Node, recorder *ledger.Recorder) *policy.Blocks {
+	return policy.NewBlocks(policy.BlocksConfig{
 		Malware:  n.config.Malware,
 		DataDir:  n.config.DataDir,
 		Raft:     n.cluster.Raft,

@@ -1,4 +1,10 @@
-package admin
+// Package policy lets operators manage the rules that refuse a version: the policy, its waivers,
+// malware blocks, and decisions on shadowed versions. Package guard applies them to each request.
+//
+// The guard needs [NewEnforcer] and [Blocks], so they open before it. [Policies] and [Waivers] use
+// the guard and the ledger. A policy is one entry of the Raft log, so a crash cannot leave half of
+// it in force.
+package policy
 
 import (
 	"cmp"
@@ -244,6 +250,9 @@ func (s *Policies) History(r api.Request, _ api.None) ([]api.Policy, error) {
 		}
 	}
 }
+
+// Enforcer keeps the policy in force current.
+type Enforcer = policy.Enforcer
 
 // NewEnforcer returns the enforcer that applies the cluster's policy on this node. If the mirror
 // takes its rules from a centre, it applies the centre's policy. The caller must run the enforcer.
