@@ -24,8 +24,8 @@ var layers = map[string]string{
 
 	"cmd/internal":          "cli > server > feature > bundle > importer > client > api > config",
 	"cmd/internal/cli":      ". > doctor setup dist pack > help",
-	"cmd/internal/server":   ". > listener account console debug > admin",
-	"cmd/internal/feature":  "edge follow > policy > ledger > advisories > centre dl index upload",
+	"cmd/internal/server":   ". > listener account apiport console debug",
+	"cmd/internal/feature":  "signin edge follow removal > policy > ledger > advisories > centre dl index upload",
 	"cmd/internal/bundle":   "export receive > .",
 	"cmd/internal/importer": ". > source",
 	"cmd/internal/client":   ". > login",

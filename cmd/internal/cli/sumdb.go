@@ -11,7 +11,7 @@ import (
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/config"
-	"modmirror/cmd/internal/server/admin"
+	"modmirror/cmd/internal/server"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/units"
 	"modmirror/replicate"
@@ -82,7 +82,7 @@ func ackForkIn(ctx context.Context, dir, database string) (evidence []byte, err 
 	if err != nil {
 		return nil, fmt.Errorf("--data-dir %s: %w", dir, err)
 	}
-	evidence, err = admin.AckFork(ctx, n, database)
+	evidence, err = server.AckFork(ctx, n, database)
 	if errors.Is(err, artifact.ErrUnavailable) {
 		err = fmt.Errorf("%w; this node has a cluster with other voters: start it, and run the command again", err)
 	}

@@ -1,11 +1,16 @@
 package server
 
 import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
 	"log/slog"
 	"sync"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/web"
+	"modmirror/replicate"
 	"modmirror/sumdb"
 )
 
@@ -44,4 +49,16 @@ func (e *forkEvidence) filesOf(database string) []string {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return append([]string{}, e.files[database]...)
+}
+
+// AckFork acknowledges a fork and returns the evidence of it.
+func AckFork(ctx context.Context, n *replicate.Node, database string) (evidence []byte, err error) {
+	f, err := n.Catalog.Fork(ctx, database)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("no fork of %s is waiting to be acknowledged", database)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return []byte(f.String()), n.SumDBs.AckFork(ctx, database)
 }

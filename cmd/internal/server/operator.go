@@ -10,7 +10,6 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/internal/api"
-	"modmirror/cmd/internal/server/admin"
 	"modmirror/mirror"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/task"
@@ -152,7 +151,7 @@ func (o operator) scrub(r api.Request, req api.ScrubRequest) (api.ScrubStarted, 
 // ackFork records the operator's acknowledgement that a checksum database has signed two
 // conflicting histories. It returns the evidence.
 func (o operator) ackFork(r api.Request, q api.AckForkRequest) ([]byte, error) {
-	evidence, err := admin.AckFork(r.Context(), o.n.replica, q.Database)
+	evidence, err := AckFork(r.Context(), o.n.replica, q.Database)
 	if err == nil {
 		o.n.log.Info("an operator acknowledged a fork", "database", q.Database, "from", r.RemoteAddr)
 	}

@@ -7,7 +7,6 @@ import (
 
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/server/account"
-	"modmirror/cmd/internal/server/admin"
 	"modmirror/mirror"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth"
@@ -45,7 +44,7 @@ func (g pageGuard) handler(route Route) http.Handler {
 
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		r = g.withSession(r)
-		if admin.IsConfidential(r, g.proxies) {
+		if api.IsConfidential(r, g.proxies) {
 			w = account.LeadToSignIn(w, r)
 		}
 		h.ServeHTTP(w, r)
@@ -75,8 +74,8 @@ func (g pageGuard) check(r *http.Request, needs api.Permission, isForm bool) err
 	}
 
 	sensitive := needs == adminToken || isForm && needs != anyClient // forms open to any client need no HTTPS
-	if sensitive && !admin.IsConfidential(r, g.proxies) {
-		return admin.ErrPlainHTTP
+	if sensitive && !api.IsConfidential(r, g.proxies) {
+		return api.ErrPlainHTTP
 	}
 
 	if needs < loggedIn {

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"modmirror/cmd/internal/api"
-	"modmirror/cmd/internal/server/admin"
+	"modmirror/cmd/internal/feature/signin"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth"
 	"modmirror/replicate/catalog"
@@ -104,7 +104,7 @@ func TestTokensOfPeople(t *testing.T) {
 		}
 		_, pasted, err := n.rules.personalTokens.Session(t.Context(), reader, "")
 		r := httptest.NewRequest(http.MethodPost, "/", nil)
-		_, refused := admin.Rules{Raft: n.cluster.Raft}.AddToken(api.Request{Request: r, Caller: new(tokens.ReaderOf(pasted))}, request)
+		_, refused := signin.Tokens{Raft: n.cluster.Raft}.AddToken(api.Request{Request: r, Caller: new(tokens.ReaderOf(pasted))}, request)
 		if err != nil || !errors.Is(refused, artifact.ErrPolicy) {
 			t.Errorf("the session of a personal token makes an admin token: %v, %v", err, refused)
 		}
@@ -129,7 +129,7 @@ func TestTokensOfPeople(t *testing.T) {
 		rootSecret := root.NewSecret()
 		_, adminSession, _ := n.rules.personalTokens.SignIn(t.Context(), tokens.Identity{Name: "gone@example.com", Admin: true}, "")
 		request.Hash = fmt.Sprintf("%x", root.Hash)
-		if _, err := (admin.Rules{Raft: n.cluster.Raft}).AddToken(api.Request{Request: r, Caller: new(tokens.ReaderOf(adminSession))}, request); err != nil {
+		if _, err := (signin.Tokens{Raft: n.cluster.Raft}).AddToken(api.Request{Request: r, Caller: new(tokens.ReaderOf(adminSession))}, request); err != nil {
 			t.Error(err)
 		}
 		wantAnswer(z, near, rootSecret, "/v1/tokens", `{"name":"backdoor","read":["*"],`+hash+`}`, 200, "backdoor")

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"modmirror/cmd/internal/api"
-	"modmirror/cmd/internal/server/admin"
+	"modmirror/cmd/internal/server/apiport"
 	"modmirror/mirror"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth"
@@ -183,7 +183,7 @@ func (r Route) internalHandler(log *slog.Logger) http.Handler {
 		body, err := api.Serve(r.handler.api, api.Request{Request: req, Caller: &auth.Reader{Admin: true}})
 		if err != nil {
 			if errors.Is(err, artifact.ErrNoQuorum) { // the command shows the causes of other errors
-				admin.LogFailure(log, r.handler.api[0].Spec, err)
+				apiport.LogFailure(log, r.handler.api[0].Spec, err)
 			}
 			cluster.SendError(w, err)
 			return

@@ -6,7 +6,7 @@ import (
 
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/config"
-	"modmirror/cmd/internal/server/admin"
+	"modmirror/cmd/internal/server/apiport"
 	"modmirror/cmd/internal/server/debug"
 	"modmirror/mirror"
 	"modmirror/mirror/auth"
@@ -46,7 +46,7 @@ func (n *Node) openRoutes() error {
 
 	table := n.role.routes(n.routes(importer, hook))
 	n.router = &router{table: table, byPath: map[string]http.Handler{}}
-	adminPort := &admin.ClientPort{Access: n.rules.access, Proxies: n.config.Access.Proxies(), Mirror: n.mirror, Log: n.log}
+	adminPort := &apiport.Handler{Access: n.rules.access, Proxies: n.config.Access.Proxies(), Mirror: n.mirror, Log: n.log}
 	pages := pageGuard{mirror: n.mirror, access: n.rules.access, site: n.website.site, proxies: adminPort.Proxies}
 	for _, route := range n.router.table {
 		n.router.bindings = append(n.router.bindings, route.Endpoints()...)
@@ -68,7 +68,7 @@ func (n *Node) openRoutes() error {
 
 // add registers a route on the client port, behind a check for the credential that the route
 // requires. It panics if the check is not supported for the route's kind of handler.
-func (rt *router) add(route Route, m *mirror.Mirror, adminPort *admin.ClientPort, pages pageGuard) {
+func (rt *router) add(route Route, m *mirror.Mirror, adminPort *apiport.Handler, pages pageGuard) {
 	h := route.handler.raw
 	method, path, hasMethod := strings.Cut(route.Pattern, " ")
 	isPage := route.handler.page != nil

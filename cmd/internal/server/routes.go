@@ -16,9 +16,10 @@ import (
 	"modmirror/cmd/internal/feature/index"
 	"modmirror/cmd/internal/feature/ledger"
 	"modmirror/cmd/internal/feature/policy"
+	"modmirror/cmd/internal/feature/removal"
+	"modmirror/cmd/internal/feature/signin"
 	"modmirror/cmd/internal/feature/upload"
 	"modmirror/cmd/internal/importer"
-	"modmirror/cmd/internal/server/admin"
 	"modmirror/cmd/internal/server/debug"
 	"modmirror/mirror"
 	"modmirror/mirror/fetch"
@@ -76,17 +77,21 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 	operator := operator{n}
 	inventory := ledger.Inventory{Ledger: n.ledger, Stored: n.replica.Catalog.ManifestsAfter, Licences: n.modules.licences}
 	waivers := policy.Waivers{Policies: n.policy, Mirror: m}
-	rules := admin.Rules{
+	tokens := signin.Tokens{
 		Raft:    n.cluster.Raft,
-		Catalog: n.catalog(),
 		People:  n.rules.personalTokens,
 		Expiry:  n.rules.expiry,
 		Private: n.privateModules,
-		Site:    n.rules.centreRules,
 		Centre:  n.centre,
 	}
+	removals := removal.Server{
+		Raft:    n.cluster.Raft,
+		Catalog: n.catalog(),
+		Private: n.privateModules,
+		Site:    n.rules.centreRules,
+	}
 	if n.backup.writes() {
-		rules.Bucket = n.backup.maintainer
+		removals.Bucket = n.backup.maintainer
 	}
 	debugParts := debug.Node{
 		Status:   n.reporter.status,
@@ -210,18 +215,18 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 		useRules(c, api.PolicyHistory, atFullEdge, n.policy.History, shortTimeout),
 
 		// The caller's own tokens.
-		handle(api.ShowMe, viaEdge, rules.Me),
-		handle(api.ListOwnTokens, viaEdge, rules.OwnTokens),
-		changeRules(c, api.RevokeOwnToken, viaEdge, rules.RevokeOwn, shortTimeout),
+		handle(api.ShowMe, viaEdge, tokens.Me),
+		handle(api.ListOwnTokens, viaEdge, tokens.OwnTokens),
+		changeRules(c, api.RevokeOwnToken, viaEdge, tokens.RevokeOwn, shortTimeout),
 
 		// Routes that manage the cluster's rules.
-		useRules(c, api.ListTokens, atCentre, rules.Tokens, shortTimeout),
-		changeRules(c, api.AddToken, atCentre, rules.AddToken, shortTimeout),
-		changeRules(c, api.RotateToken, atCentre, rules.RotateToken, shortTimeout),
-		changeRules(c, api.RevokePerson, atCentre, rules.RevokePerson, shortTimeout).
-			or(changeRules(c, api.RevokeToken, atCentre, rules.RevokeToken, shortTimeout)),
-		useRules(c, api.ListRemovals, atEdge, rules.Removals, shortTimeout),
-		changeRules(c, api.Remove, atFullEdge, rules.Remove, shortTimeout),
+		useRules(c, api.ListTokens, atCentre, tokens.List, shortTimeout),
+		changeRules(c, api.AddToken, atCentre, tokens.AddToken, shortTimeout),
+		changeRules(c, api.RotateToken, atCentre, tokens.RotateToken, shortTimeout),
+		changeRules(c, api.RevokePerson, atCentre, tokens.RevokePerson, shortTimeout).
+			or(changeRules(c, api.RevokeToken, atCentre, tokens.RevokeToken, shortTimeout)),
+		useRules(c, api.ListRemovals, atEdge, removals.List, shortTimeout),
+		changeRules(c, api.Remove, atFullEdge, removals.Remove, shortTimeout),
 		useRules(c, api.ShowPolicy, atEdge, n.policy.Show, longTimeout),
 		useRules(c, api.TestPolicy, atFullEdge, n.policy.Test, longTimeout).
 			or(changeRules(c, api.ApplyPolicy, atFullEdge, n.policy.Apply, longTimeout)),
@@ -230,8 +235,8 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 		useRules(c, api.ListShadowed, atFullEdge, n.rules.blocks.ListShadowed, longTimeout),
 		changeRules(c, api.DecideShadowed, atCentre, n.rules.blocks.Decide, longTimeout),
 		useRules(c, api.DismissMovedTags, atFullEdge, n.movedTags.dismiss, shortTimeout),
-		changeRules(c, api.ReplaceSigningKey, atCentre, rules.ReplaceSigningKey, shortTimeout).
-			or(useRules(c, api.ShowSigningKey, atCentre, rules.SigningKey, shortTimeout)),
+		changeRules(c, api.ReplaceSigningKey, atCentre, n.edges.ReplaceSigningKey, shortTimeout).
+			or(useRules(c, api.ShowSigningKey, atCentre, n.edges.SigningKey, shortTimeout)),
 
 		// Status and maintenance of this node. These routes work even if it cannot reach the rest
 		// of the cluster.

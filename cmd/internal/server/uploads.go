@@ -4,8 +4,8 @@ import (
 	"context"
 	"net/http"
 
+	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/feature/upload"
-	"modmirror/cmd/internal/server/admin"
 )
 
 // uploads returns the handler with which clients publish modules.
@@ -16,7 +16,7 @@ func (n *Node) uploads() http.Handler {
 		Fetcher:        n.modules.fetcher,
 		Access:         n.rules.access,
 		Retry:          n.clientRetry(),
-		IsConfidential: func(r *http.Request) bool { return admin.IsConfidential(r, proxies) },
+		IsConfidential: func(r *http.Request) bool { return api.IsConfidential(r, proxies) },
 		// A node that does not confirm in time catches up when a client requests the version.
 		Confirm: func(ctx context.Context) { n.cluster.Confirm(ctx) },
 	})

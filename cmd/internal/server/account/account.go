@@ -21,7 +21,6 @@ import (
 	"net/http"
 
 	"modmirror/cmd/internal/api"
-	"modmirror/cmd/internal/server/admin"
 	"modmirror/mirror/auth"
 	"modmirror/mirror/auth/oidc"
 	"modmirror/mirror/base/fairshare"
@@ -122,7 +121,7 @@ func (p *Pages) serve(w http.ResponseWriter, r *http.Request) error {
 	switch {
 	case serve == nil:
 		return layout.NotFound("there is no page here")
-	case !admin.IsConfidential(r, p.config.Proxies) || !keepsCookies(r):
+	case !api.IsConfidential(r, p.config.Proxies) || !keepsCookies(r):
 		return layout.Errorf(http.StatusForbidden, "Sign-in works over https only, or over http on this machine. "+
 			"A load balancer must send X-Forwarded-Proto: https, and be listed in --trusted-proxies.")
 	}

@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"modmirror/cmd/internal/api"
-	"modmirror/cmd/internal/server/admin"
 	"modmirror/mirror/web/layout"
 )
 
@@ -69,8 +68,8 @@ func call[Q, R any](v *pageState, e api.Endpoint[Q, R], request Q) (response R, 
 	if changesState && v.r.Method != http.MethodPost {
 		return response, fmt.Errorf("a page calls %s in response to %s", e.Pattern(), v.r.Method)
 	}
-	if changesState && !admin.IsConfidential(v.r, v.config.Proxies) {
-		return response, admin.ErrPlainHTTP
+	if changesState && !api.IsConfidential(v.r, v.config.Proxies) {
+		return response, api.ErrPlainHTTP
 	}
 
 	caller, err := v.config.Access.Reader(v.r)

@@ -1,4 +1,5 @@
-package admin
+// Package apiport serves the operator API on the client port. Package api declares its endpoints.
+package apiport
 
 import (
 	"bytes"
@@ -13,7 +14,6 @@ import (
 	"time"
 
 	"modmirror/cmd/internal/api"
-	"modmirror/cmd/internal/config/runfile"
 	"modmirror/mirror"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth"
@@ -22,9 +22,9 @@ import (
 	"modmirror/mirror/guard"
 )
 
-// ClientPort serves operator routes on the client port. It requires a connection that cannot be
+// Handler serves operator routes on the client port. It requires a connection that cannot be
 // eavesdropped on, and a token with the permission of the endpoint.
-type ClientPort struct {
+type Handler struct {
 	Access  *auth.Access
 	Proxies fairshare.Proxies // trusted load balancers
 	Mirror  *mirror.Mirror    // used to write error responses
@@ -33,7 +33,7 @@ type ClientPort struct {
 	Bindings []api.Binding // must not change after the first request
 }
 
-func (p *ClientPort) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (p *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	// The error is ignored, because not every ResponseWriter supports deadlines.
 	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(10 * time.Second))
 	answer, err := p.answer(r)
@@ -50,11 +50,11 @@ func (p *ClientPort) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_, _ = indented.WriteTo(w)
 }
 
-func (p *ClientPort) answer(r *http.Request) ([]byte, error) {
+func (p *Handler) answer(r *http.Request) ([]byte, error) {
 	if err := crossOrigin.Check(r); err != nil {
 		return nil, artifact.Rejected("%v", err)
 	}
-	if !IsConfidential(r, p.Proxies) {
+	if !api.IsConfidential(r, p.Proxies) {
 		return nil, artifact.Rejected("this route works over https only")
 	}
 
@@ -103,17 +103,3 @@ func LogFailure(log *slog.Logger, endpoint *api.Spec, err error) {
 // crossOrigin refuses cross-site requests. A browser attaches its user's credentials to them, so
 // another site could otherwise act as that user.
 var crossOrigin = http.NewCrossOriginProtection()
-
-// IsConfidential reports whether the client connects over TLS or from this machine. Behind a
-// trusted proxy, it relies on the X-Forwarded-Proto header. Without that header, as behind a TCP
-// load balancer, it examines the connection to this node.
-func IsConfidential(r *http.Request, proxies fairshare.Proxies) bool {
-	if proto := r.Header.Get("X-Forwarded-Proto"); proto != "" && proxies.TrustsConn(r) {
-		return proto == "https"
-	}
-	return r.TLS != nil || runfile.IsLoopback(r.RemoteAddr)
-}
-
-// ErrPlainHTTP refuses a page that needs a confidential connection.
-var ErrPlainHTTP = artifact.Rejected(
-	"this page works over https only; behind a load balancer, the operator must set --trusted-proxies")

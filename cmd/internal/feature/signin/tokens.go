@@ -1,4 +1,5 @@
-package admin
+// Package signin manages the credentials of clients.
+package signin
 
 import (
 	"cmp"
@@ -14,7 +15,19 @@ import (
 	"modmirror/mirror/artifact/names"
 	"modmirror/mirror/auth/private"
 	"modmirror/replicate/catalog"
+	"modmirror/replicate/cluster"
+	"modmirror/replicate/sites"
+	"modmirror/replicate/tokens"
 )
+
+// Tokens handles the requests that manage tokens.
+type Tokens struct {
+	Raft    *cluster.RaftLog
+	People  *tokens.Tokens
+	Expiry  *tokens.Expiry
+	Private *private.List
+	Centre  *sites.Centre // has the cluster's public key, which is part of an edge's token
+}
 
 func tokenOf(r api.Request, t catalog.Token) api.Token {
 	_, name, _ := strings.Cut(t.Holder(), " ")
@@ -39,7 +52,7 @@ func tokenOf(r api.Request, t catalog.Token) api.Token {
 	}
 }
 
-func (s Rules) tokensOf(r api.Request, stored []catalog.Token) []api.Token {
+func (s Tokens) tokensOf(r api.Request, stored []catalog.Token) []api.Token {
 	all := []api.Token{}
 	for _, t := range stored {
 		// Show the rights that the token has under the current access rules. The error is ignored,
@@ -50,8 +63,8 @@ func (s Rules) tokensOf(r api.Request, stored []catalog.Token) []api.Token {
 	return all
 }
 
-// Tokens lists the tokens that q selects.
-func (s Rules) Tokens(r api.Request, q api.TokenQuery) ([]api.Token, error) {
+// List lists the tokens that q selects.
+func (s Tokens) List(r api.Request, q api.TokenQuery) ([]api.Token, error) {
 	now := time.Now()
 	kind, person := q.Kind, q.Person
 	if person != "" {
@@ -95,7 +108,7 @@ func personOf(text string) string {
 }
 
 // AddToken creates the token that an [api.TokenRequest] describes.
-func (s Rules) AddToken(r api.Request, q api.TokenRequest) (api.Token, error) {
+func (s Tokens) AddToken(r api.Request, q api.TokenRequest) (api.Token, error) {
 	q.By = r.Actor(q.By)
 	t, err := q.Token(time.Now())
 	if err != nil {
@@ -124,7 +137,7 @@ func (s Rules) AddToken(r api.Request, q api.TokenRequest) (api.Token, error) {
 
 // newTokenResponse builds the response for a created or rotated token. If the token is for an edge,
 // the response includes the cluster's public key.
-func (s Rules) newTokenResponse(r api.Request, t catalog.Token) (response api.Token, err error) {
+func (s Tokens) newTokenResponse(r api.Request, t catalog.Token) (response api.Token, err error) {
 	response = tokenOf(r, t)
 	if t.Edge {
 		response.Key, err = s.Centre.Key(r.Context())
@@ -134,7 +147,7 @@ func (s Rules) newTokenResponse(r api.Request, t catalog.Token) (response api.To
 
 // checkCreator forbids creating or rotating an admin token with a personal token, or with a session
 // derived from one. Otherwise, a stolen personal token could be turned into permanent access.
-func (s Rules) checkCreator(r api.Request, t catalog.Token) error {
+func (s Tokens) checkCreator(r api.Request, t catalog.Token) error {
 	if !t.Admin || r.Caller.Token == "" {
 		return nil
 	}
@@ -151,7 +164,7 @@ func (s Rules) checkCreator(r api.Request, t catalog.Token) error {
 }
 
 // RotateToken handles an [api.Rotation] and returns the updated token.
-func (s Rules) RotateToken(r api.Request, q api.Rotation) (api.Token, error) {
+func (s Tokens) RotateToken(r api.Request, q api.Rotation) (api.Token, error) {
 	old, err := s.findToken(r, q.Name)
 	switch {
 	case err != nil:
@@ -190,7 +203,7 @@ func (s Rules) RotateToken(r api.Request, q api.Rotation) (api.Token, error) {
 }
 
 // findToken looks up a token by name or ID.
-func (s Rules) findToken(r api.Request, nameOrID string) (catalog.Token, error) {
+func (s Tokens) findToken(r api.Request, nameOrID string) (catalog.Token, error) {
 	for _, id := range []string{catalog.TokenID(nameOrID), nameOrID} {
 		if t, err := s.Raft.Replica.Catalog.TokenByID(r.Context(), id); !errors.Is(err, fs.ErrNotExist) {
 			return t, err
@@ -205,7 +218,7 @@ func (s Rules) findToken(r api.Request, nameOrID string) (catalog.Token, error) 
 }
 
 // RevokeToken revokes one token, and returns it.
-func (s Rules) RevokeToken(r api.Request, q api.Revocation) (api.Token, error) {
+func (s Tokens) RevokeToken(r api.Request, q api.Revocation) (api.Token, error) {
 	t, err := s.findToken(r, q.Token)
 	switch {
 	case err != nil:
@@ -218,7 +231,7 @@ func (s Rules) RevokeToken(r api.Request, q api.Revocation) (api.Token, error) {
 
 // RevokePerson revokes all of a person's tokens and sessions. The name is matched
 // case-insensitively, unless that is ambiguous.
-func (s Rules) RevokePerson(r api.Request, q api.Revocation) (api.PersonRevoked, error) {
+func (s Tokens) RevokePerson(r api.Request, q api.Revocation) (api.PersonRevoked, error) {
 	if q.Token != "" {
 		return api.PersonRevoked{}, artifact.BadRequest("name a token or a person, not both")
 	}

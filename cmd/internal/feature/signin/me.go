@@ -1,4 +1,4 @@
-package admin
+package signin
 
 import (
 	"errors"
@@ -10,7 +10,7 @@ import (
 )
 
 // Me describes the caller.
-func (s Rules) Me(r api.Request, _ api.None) (api.Me, error) {
+func (s Tokens) Me(r api.Request, _ api.None) (api.Me, error) {
 	c := r.Caller
 	me := api.Me{
 		Name:    c.Name,
@@ -35,14 +35,14 @@ func (s Rules) Me(r api.Request, _ api.None) (api.Me, error) {
 }
 
 // OwnTokens lists the personal tokens and sessions of the caller.
-func (s Rules) OwnTokens(r api.Request, _ api.None) ([]api.Token, error) {
+func (s Tokens) OwnTokens(r api.Request, _ api.None) ([]api.Token, error) {
 	all, err := s.People.List(r.Context(), r.Caller)
 	return s.tokensOf(r, all), err
 }
 
 // RevokeOwn revokes the caller's personal token or session whose ID is given in an
 // [api.Revocation]. If the ID is empty, it revokes the credential that was used for this request.
-func (s Rules) RevokeOwn(r api.Request, q api.Revocation) (api.Token, error) {
+func (s Tokens) RevokeOwn(r api.Request, q api.Revocation) (api.Token, error) {
 	if q.Person != "" {
 		return api.Token{}, artifact.BadRequest("this route revokes one token, not a person")
 	}

@@ -1,4 +1,6 @@
-package admin
+// Package removal has the handlers of modmirror remove, which withdraws a version under all of its
+// names, and can undo that. Package guard refuses removed versions, and upkeep erases their files.
+package removal
 
 import (
 	"context"
@@ -14,12 +16,25 @@ import (
 	"modmirror/cmd/internal/api"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/names"
+	"modmirror/mirror/auth/private"
+	"modmirror/mirror/guard/origin"
 	"modmirror/replicate"
+	"modmirror/replicate/backup/tend"
+	"modmirror/replicate/cluster"
 	"modmirror/replicate/sites"
 )
 
+// Server handles the requests for removals.
+type Server struct {
+	Raft    *cluster.RaftLog
+	Catalog origin.Catalog
+	Private *private.List
+	Bucket  *tend.Maintainer // nil unless this node writes to a bucket
+	Site    *sites.Site      // decides whether this mirror may undo a removal
+}
+
 // Remove removes a version, or undoes its removal.
-func (s Rules) Remove(r api.Request, body api.Removal) (api.Removal, error) {
+func (s Server) Remove(r api.Request, body api.Removal) (api.Removal, error) {
 	ctx := r.Context()
 	retention := s.Raft.Replica.Retention
 
@@ -94,7 +109,7 @@ func possibleAliases(ctx context.Context, retention replicate.Retention, undo bo
 // withoutOtherUploads splits the equivalents of a stored version. Each upload has its own files and
 // no other copy, so removing a misspelled one must not delete the correct one. The guard still
 // refuses the kept versions.
-func (s Rules) withoutOtherUploads(ctx context.Context, requested module.Version,
+func (s Server) withoutOtherUploads(ctx context.Context, requested module.Version,
 	stored []module.Version) (rest []module.Version, kept []string) {
 	if !slices.Contains(stored, requested) {
 		return stored, nil
@@ -147,8 +162,8 @@ func remove(ctx context.Context, q *api.Removal, retention replicate.Retention, 
 	return nil
 }
 
-// Removals lists all removed versions.
-func (s Rules) Removals(r api.Request, _ api.None) ([]api.Removal, error) {
+// List lists all removed versions.
+func (s Server) List(r api.Request, _ api.None) ([]api.Removal, error) {
 	all, err := s.Raft.Replica.Retention.Removals(r.Context())
 	out := []api.Removal{}
 	for _, r := range all {

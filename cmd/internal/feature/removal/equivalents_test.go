@@ -1,4 +1,4 @@
-package admin
+package removal
 
 import (
 	"fmt"
