@@ -1,8 +1,8 @@
 // Package fetch gets the bytes of an artifact: from this disk, a peer, the bucket, the owner or the
 // upstream.
 //
-//	Get → openStored | fetchFromPeer                                 a published artifact
-//	    → fetchMissing → askOwner | fetchUpstream → ingest → gate    a new or a lost one
+//	Get → openStored | fetchFromPeer                              a published artifact
+//	    → fetchOnce → askOwner | fetchUpstream → ingest → gate    a new or a lost one
 //
 // Concurrent requests for an artifact share one operation, called a flight. Each version also has
 // an owner, the node that fetches it from the upstream for the whole cluster.

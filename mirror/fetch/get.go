@@ -100,48 +100,82 @@ func (f *Fetcher) Get(ctx context.Context, req artifact.Request, man artifact.Ma
 		return a, openErr // either the artifact is open, or a fetch would not help
 	}
 
-	if f.config.Resolver.TakesUploads(mv.Path) && !req.CachedOnly {
-		return f.getUploaded(ctx, mv, k, openErr)
+	if a, done, err := f.answerWithoutFetch(ctx, req, man, openErr); done {
+		return a, err
+	}
+	if isNew && req.Async && f.commitsLater(ctx, mv, k) {
+		if a, err := f.getUncommitted(ctx, mv, k, id); !peerMayHelp(err) {
+			return a, err
+		}
 	}
 
-	isOffline := f.config.Resolver.IsOffline()
+	fetch := f.fetchOnce
+	if f.kindToFetch(man, k) != k {
+		fetch = f.fetchWithZip
+	}
+	got, outcome, err := fetch(ctx, man, k, id)
+
+	if u, ok := errors.AsType[*gate.UncommittedError](err); ok {
+		a, err = f.openUncommitted(u.Verified)
+	} else if err == nil {
+		a, err = f.openFetched(ctx, got, k, outcome)
+	}
+	if isLost {
+		err = explainLost(err, openErr)
+	}
+	return a, err
+}
+
+// answerWithoutFetch handles the requests for which no fetch may start, or none is needed, although
+// the artifact could not be opened. If done is false, the caller must fetch the artifact.
+func (f *Fetcher) answerWithoutFetch(ctx context.Context, req artifact.Request, man artifact.Manifest,
+	openErr error) (a Artifact, done bool, err error) {
+	mv, k := req.Module, req.Kind
+	if f.config.Resolver.TakesUploads(mv.Path) && !req.CachedOnly {
+		a, err = f.getUploaded(ctx, mv, k, openErr)
+		return a, true, err
+	}
+
+	isNew, isOffline := artifact.IsAbsent(openErr), f.config.Resolver.IsOffline()
 	if isNew && isOffline {
-		return a, fmt.Errorf("%s %s: %w", mv, k, artifact.ErrOffline)
+		return a, true, fmt.Errorf("%s %s: %w", mv, k, artifact.ErrOffline)
 	}
 	if isOffline || req.CachedOnly {
-		return a, openErr
+		return a, true, openErr
 	}
 
 	if u, ok := errors.AsType[*gate.UncommittedError](f.pending.errorOf(k, mv)); ok && f.ServesUncommitted(mv.Path) {
-		return f.openUncommitted(u.Verified)
+		a, err = f.openUncommitted(u.Verified)
+		return a, true, err
 	}
 	if isNew {
-		if err := f.knownAbsent(man, k); err != nil {
-			return a, err
-		}
+		err = f.knownAbsent(man, k)
+	}
+	return a, err != nil, err
+}
+
+// openFetched opens the artifact of kind k after a successful fetch.
+func (f *Fetcher) openFetched(ctx context.Context, got fetchResult, k artifact.Kind,
+	outcome artifact.Outcome) (Artifact, error) {
+	if got.bytes != nil {
+		return Artifact{Ref: got.man.Ref(k), Bytes: got.bytes, Outcome: outcome}, nil
 	}
 
-	if isNew && req.Async && f.commitsLater(ctx, mv, k) {
-		a, err := f.getUncommitted(ctx, mv, k, id)
-		// A peer may be able to fetch what this node cannot.
-		peerMayHelp := errors.Is(err, artifact.ErrUnavailable) || artifact.IsNodeSpecific(err) || disk.IsFull(err)
-		if !peerMayHelp || errors.Is(err, artifact.ErrUnrecorded) {
-			return a, err
-		}
-	}
+	a, err := f.openPublished(ctx, got.man, k)
+	a.Outcome = outcome
+	return a, artifact.NotAbsent(err)
+}
 
-	a, err := f.fetchMissing(ctx, man, k, id)
-	if isLost && (artifact.IsAbsent(err) || artifact.IsBadData(err)) {
+// explainLost returns the error for a lost artifact, given the result of its fetch, which may be nil.
+func explainLost(fetchErr, openErr error) error {
+	if artifact.IsAbsent(fetchErr) || artifact.IsBadData(fetchErr) {
 		// The artifact was published, so it exists. If the upstream now answers "not found", or
 		// sends different bytes with the same sum, report an outage by not wrapping that error.
-		err = fmt.Errorf("%w; the upstream: %v", openErr, err)
+		fetchErr = fmt.Errorf("%w; the upstream: %v", openErr, fetchErr)
 	}
 	// A retry can succeed as soon as either the upstream or a source of copies (a peer or the
 	// bucket) recovers, so both errors determine whether and when the request is retried.
-	if isLost {
-		err = retry.Either(err, openErr)
-	}
-	return a, err
+	return retry.Either(fetchErr, openErr)
 }
 
 // Ensure fetches an artifact if necessary, without returning its contents.
@@ -197,36 +231,22 @@ func (f *Fetcher) knownAbsent(current artifact.Manifest, k artifact.Kind) error 
 	return fmt.Errorf("%s %s: %w", current.Module, k, err)
 }
 
-// fetchMissing fetches and opens an artifact for a client, given the version's current manifest.
-func (f *Fetcher) fetchMissing(ctx context.Context, current artifact.Manifest, k artifact.Kind,
-	id string) (Artifact, error) {
-	fetchKind := f.kindToFetch(current, k)
-	got, outcome, err := f.fetchOnce(ctx, current, fetchKind, id)
-	// The client wants the info or go.mod of a private version, which are fetched together with the
-	// zip. They are published even if the version has no valid zip, so ask for the wanted artifact
-	// alone.
-	if fetchKind != k && artifact.IsNoZip(err) {
-		fetchKind = k
-		got, outcome, err = f.fetchOnce(ctx, current, k, id)
-	}
-
-	if u, ok := errors.AsType[*gate.UncommittedError](err); ok {
-		return f.openUncommitted(u.Verified)
-	}
+// fetchWithZip is like fetchOnce, for the info or go.mod of a new private version. These are fetched
+// together with the zip.
+func (f *Fetcher) fetchWithZip(ctx context.Context, current artifact.Manifest, k artifact.Kind,
+	id string) (fetchResult, artifact.Outcome, error) {
+	got, outcome, err := f.fetchOnce(ctx, current, artifact.Zip, id)
 	switch {
-	case err != nil:
-		return Artifact{}, err
-	case fetchKind != k && got.man.Ref(k).IsZero():
+	case artifact.IsNoZip(err):
+		// The other artifacts are published even if the version has no valid zip, so ask for the
+		// wanted one alone.
+		return f.fetchOnce(ctx, current, k, id)
+	case err == nil && got.man.Ref(k).IsZero():
 		// Fetching a private zip normally stores the info too. This time it did not, so fetch the
 		// info separately.
-		return f.fetchMissing(ctx, got.man, k, id)
-	case fetchKind == k && got.bytes != nil:
-		return Artifact{Ref: got.man.Ref(k), Bytes: got.bytes, Outcome: outcome}, nil
+		return f.fetchOnce(ctx, got.man, k, id)
 	}
-
-	a, err := f.openPublished(ctx, got.man, k)
-	a.Outcome = outcome
-	return a, artifact.NotAbsent(err)
+	return fetchResult{man: got.man}, outcome, err
 }
 
 // fetchOnce starts a fetch of an artifact, or joins one in progress. An artifact that is not
@@ -281,7 +301,7 @@ func (f *Fetcher) fetchUpstream(ctx context.Context, mv module.Version, k artifa
 // ingest downloads, verifies and publishes an artifact, unless it was stored in the meantime. A nil
 // pace means no rate limit.
 func (f *Fetcher) ingest(ctx context.Context, mv module.Version, k artifact.Kind, id string,
-	pace gate.Pacer) (fetchResult, error) {
+	pace gate.Pacer) (_ fetchResult, err error) {
 	if item := f.pending.get(k, mv); item != nil {
 		got, err := f.commitItem(ctx, item)
 		if discarded := err != nil && f.pending.get(k, mv) != item; !discarded {
@@ -289,52 +309,61 @@ func (f *Fetcher) ingest(ctx context.Context, mv module.Version, k artifact.Kind
 		}
 	}
 
-	return f.ifAllowed(ctx, mv, k, func(current artifact.Manifest) (fetchResult, error) {
-		man, b, err := f.gate.Ingest(ctx, current, k, id, pace)
-		if errors.Is(err, artifact.ErrConflict) && current.Record.IsZero() && f.config.Private.IsServed(mv.Path) {
-			return f.awaitCommit(ctx, mv, k) // a peer committed first, so its artifact is served
-		}
-		if err != nil {
-			return fetchResult{}, f.keepUncommitted(err)
-		}
+	defer f.noteAbsent(mv, k, &err)
+	got, done, err := f.prepareFetch(ctx, mv, k)
+	if done {
+		return got, err
+	}
 
-		if current.Ref(k).IsZero() {
-			f.NotePublished(ctx, mv)
-		}
-		return fetchResult{man: man, bytes: b}, nil
-	})
+	current := got.man
+	man, b, err := f.gate.Ingest(ctx, current, k, id, pace)
+	if errors.Is(err, artifact.ErrConflict) && current.Record.IsZero() && f.config.Private.IsServed(mv.Path) {
+		return f.awaitCommit(ctx, mv, k) // a peer committed first, so its artifact is served
+	}
+	if err != nil {
+		return fetchResult{}, f.keepUncommitted(err)
+	}
+
+	if current.Ref(k).IsZero() {
+		f.NotePublished(ctx, mv)
+	}
+	return fetchResult{man: man, bytes: b}, nil
 }
 
-// ifAllowed calls fetch with the version's manifest if the artifact is still missing, and the rules
-// allow storing it. It caches a "not found" error.
-func (f *Fetcher) ifAllowed(ctx context.Context, mv module.Version, k artifact.Kind,
-	fetch func(current artifact.Manifest) (fetchResult, error)) (_ fetchResult, err error) {
-	defer func() { err = f.config.Resolver.NoteAbsent(flight.Key(k, mv), mv.Path, err) }()
-
+// prepareFetch returns the version's current manifest. The caller may download the artifact only if
+// done is false, which means that it is still missing and that the rules allow storing it.
+func (f *Fetcher) prepareFetch(ctx context.Context, mv module.Version,
+	k artifact.Kind) (_ fetchResult, done bool, _ error) {
 	current, err := f.catalog.Manifest(ctx, mv)
 	if err != nil {
-		return fetchResult{}, err
+		return fetchResult{}, true, err
 	}
 	if err := f.config.Guard.MayStore(ctx, current, k); err != nil {
-		return fetchResult{}, err
+		return fetchResult{}, true, err
 	}
 
 	// Stop if the artifact is stored by now. Also stop if it is forged (the published bytes do not
 	// match the checksum record), because fetching again cannot repair that.
 	if a, err := f.openStored(ctx, current, k); err == nil || gate.IsForged(err) {
 		a.Close()
-		return fetchResult{man: current, bytes: a.Bytes}, err
+		return fetchResult{man: current, bytes: a.Bytes}, true, err
 	}
 	// This node has no source configured for this private module. Falling back to the public
 	// upstream would leak the module path.
 	if resolve.IsUnlisted(f.config.Private, current) {
-		return fetchResult{}, fmt.Errorf("%s %s: it is private, and no entry of this node's configuration says "+
+		return fetchResult{}, true, fmt.Errorf("%s %s: it is private, and no entry of this node's configuration says "+
 			"where it comes from; give all nodes the same entries: %w", mv, k, artifact.ErrUnavailable)
 	}
 	if f.config.Resolver.TakesUploads(mv.Path) {
-		return fetchResult{}, explainLostUpload(artifact.ErrUnavailable)
+		return fetchResult{}, true, explainLostUpload(artifact.ErrUnavailable)
 	}
-	return fetch(current)
+	return fetchResult{man: current}, false, nil
+}
+
+// noteAbsent caches the error of a fetch if it is "not found", and may replace it; see
+// [resolve.Resolver.NoteAbsent].
+func (f *Fetcher) noteAbsent(mv module.Version, k artifact.Kind, err *error) {
+	*err = f.config.Resolver.NoteAbsent(flight.Key(k, mv), mv.Path, *err)
 }
 
 // NotePublished is called after an artifact of mv has reached this node's catalog. It updates the

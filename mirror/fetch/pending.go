@@ -15,6 +15,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/disk"
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/flight"
 	"modmirror/mirror/store"
@@ -119,6 +120,13 @@ func (f *Fetcher) getUncommitted(ctx context.Context, mv module.Version, k artif
 	return a, artifact.NotAbsent(err)
 }
 
+// peerMayHelp reports whether a peer may be able to fetch an artifact after getUncommitted has
+// returned err.
+func peerMayHelp(err error) bool {
+	isLocal := errors.Is(err, artifact.ErrUnavailable) || artifact.IsNodeSpecific(err) || disk.IsFull(err)
+	return isLocal && !errors.Is(err, artifact.ErrUnrecorded)
+}
+
 // backlogJob returns the job under which fetchToBacklog runs. It has its own key, because a caller
 // that needs a commit must not join it.
 func (f *Fetcher) backlogJob(mv module.Version, k artifact.Kind, slots fairshare.Taker) flight.Job {
@@ -127,29 +135,33 @@ func (f *Fetcher) backlogJob(mv module.Version, k artifact.Kind, slots fairshare
 
 // fetchToBacklog is like ingest, but leaves the commit to CommitPending if the backlog has room.
 func (f *Fetcher) fetchToBacklog(ctx context.Context, mv module.Version, k artifact.Kind,
-	id string) (fetchResult, error) {
+	id string) (_ fetchResult, err error) {
 	if item := f.pending.get(k, mv); item != nil {
 		if v, err := f.check(ctx, item); err == nil {
 			return fetchResult{pending: v, bytes: v.Small}, nil
 		}
 	}
 
-	return f.ifAllowed(ctx, mv, k, func(current artifact.Manifest) (fetchResult, error) {
-		if !current.Ref(k).IsZero() || !f.ServesUncommitted(mv.Path) { // either has changed since the request
-			return f.ingest(ctx, mv, k, id, nil)
-		}
-		v, err := f.gate.Verify(ctx, current, k, id)
-		if err != nil {
-			return fetchResult{}, err
-		}
+	defer f.noteAbsent(mv, k, &err)
+	got, done, err := f.prepareFetch(ctx, mv, k)
+	if done {
+		return got, err
+	}
+	if !got.man.Ref(k).IsZero() || !f.ServesUncommitted(mv.Path) { // either has changed since the request
+		return f.ingest(ctx, mv, k, id, nil)
+	}
 
-		item := newPendingItem(v)
-		if err := f.pending.save(item); err != nil {
-			f.pending.logOf(item).Info("the client waits for the commit", "err", err)
-			return f.commitItem(ctx, item)
-		}
-		return fetchResult{pending: v, bytes: v.Small}, nil
-	})
+	v, err := f.gate.Verify(ctx, got.man, k, id)
+	if err != nil {
+		return fetchResult{}, err
+	}
+
+	item := newPendingItem(v)
+	if err := f.pending.save(item); err != nil {
+		f.pending.logOf(item).Info("the client waits for the commit", "err", err)
+		return f.commitItem(ctx, item)
+	}
+	return fetchResult{pending: v, bytes: v.Small}, nil
 }
 
 // check returns the artifact of an item. If the item was read from disk, check verifies it first,
