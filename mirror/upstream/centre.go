@@ -41,13 +41,24 @@ func OpenCentre(rawURL string, bearer func() string, modules *private.List, c Co
 	}
 
 	s := l.entries[0].src.source.(*httpSource)
-	s.private, s.centre = true, true
-	l.entries[0].src.access = nil // the edge learns the state of its token from its polls
+	s.private = true
+	s.addHeaders, s.statusError = addCentreHeaders, centreError
 	s.login = func() credential.Login { return credential.Bearer(bearer()) }
+	s.backoff, l.entries[0].src.access = nil, nil // the edge learns the state of its token from its polls
 
 	r := NewRouter(l, modules)
-	r.centre = true
+	r.allPrivate = l
 	return l, r, nil
+}
+
+// addCentreHeaders tells the centre what the URL of a request does not show.
+func addCentreHeaders(h http.Header, q request) {
+	if strings.HasSuffix(q.path, "/@latest") {
+		h.Set(artifact.TaggedHeader, "true")
+	}
+	if q.kind == "query" {
+		h.Set(artifact.QueryHeader, "true")
+	}
 }
 
 var errNotCentre = errors.New("this response is not from a modmirror; the primary mirror may be down")

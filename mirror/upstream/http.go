@@ -20,14 +20,17 @@ import (
 type httpSource struct {
 	base *url.URL // the upstream's URL, without user name and password
 	// login returns the credential to send to the origin of base. It is nil if there is none.
-	login   func() credential.Login
-	backoff credential.Backoff
+	login func() credential.Login
+	// backoff withholds a credential that the source rejects. If it is nil, every request is sent.
+	backoff *credential.Backoff
 	// private is true if the source serves private modules. Redirects that would reveal their paths
 	// to another proxy are then rejected.
 	private bool
-	// centre is true if this node is an edge and the source is its central mirror; see
-	// [OpenCentre].
-	centre  bool
+	// addHeaders adds to the header of each request. It may be nil.
+	addHeaders func(h http.Header, q request)
+	// statusError classifies a response whose status is not 200.
+	statusError func(source, url string, resp *http.Response, body io.Reader, login credential.Login) *Error
+
 	config  Config
 	network *network
 	slots   *slots
@@ -41,6 +44,7 @@ func newHTTPSource(u *url.URL, c Config, n *network) *httpSource {
 	base := *u
 	base.User = nil
 	s := &httpSource{base: &base, config: c, network: n, slots: n.slotsOf(origin(u), c.MaxPerHost)}
+	s.backoff, s.statusError = new(credential.Backoff), statusError
 	s.moduleHealth = retry.NewHost(c.RetryFor, s.probe)
 	s.sumdbHealth = retry.NewHost(c.RetryFor, s.probe)
 	s.moduleHealth.Brake, s.sumdbHealth.Brake = c.Brake, c.Brake
@@ -274,11 +278,7 @@ func (s *httpSource) sendOnce(ctx context.Context, q request, login credential.L
 // responseError returns the error for a response whose status is not 200.
 func (s *httpSource) responseError(requestURL string, resp *http.Response, body io.Reader,
 	login credential.Login) error {
-	newError := statusError
-	if s.centre {
-		newError = centreError
-	}
-	e := newError(s.String(), requestURL, resp, body, login)
+	e := s.statusError(s.String(), requestURL, resp, body, login)
 	e.otherHost = resp.Request != nil && origin(resp.Request.URL) != origin(s.base)
 
 	if errors.Is(e, errNotCentre) {

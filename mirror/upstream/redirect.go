@@ -8,7 +8,6 @@ import (
 	"net/url"
 	"strings"
 
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/credential"
 )
 
@@ -29,11 +28,8 @@ func (s *httpSource) follow(ctx context.Context, q request, target *url.URL,
 		req := &http.Request{Method: http.MethodGet, URL: target, Header: make(http.Header)}
 		req.Header.Set("User-Agent", s.config.UserAgent)
 		req.Header.Set("Accept-Encoding", "identity")
-		if s.centre && strings.HasSuffix(filePath, "/@latest") {
-			req.Header.Set(artifact.TaggedHeader, "true")
-		}
-		if s.centre && q.kind == "query" {
-			req.Header.Set(artifact.QueryHeader, "true")
+		if s.addHeaders != nil {
+			s.addHeaders(req.Header, q)
 		}
 
 		var resp *http.Response

@@ -10,9 +10,9 @@ import (
 )
 
 // sendWithBackoff sends one request, unless the proxy is known to reject the credential; see
-// [credential.Backoff]. An edge's token is exempt, because the edge learns its state from its polls.
+// [credential.Backoff].
 func (s *httpSource) sendWithBackoff(ctx context.Context, q request, login credential.Login) (*response, error) {
-	if login.IsZero() || s.centre {
+	if login.IsZero() || s.backoff == nil {
 		return s.sendOnce(ctx, q, login)
 	}
 

@@ -24,11 +24,11 @@ type Router struct {
 	CheckPublic func(path string) error
 
 	public *List
-	// centre is true on an edge, where the public field points to the central mirror and is used
-	// for private modules too. See [OpenCentre].
-	centre  bool
-	modules *private.List
-	private atomic.Pointer[sourceSet]
+	// allPrivate is the one source of all served private modules; see [OpenCentre]. If it is nil,
+	// each private entry has its own source.
+	allPrivate *List
+	modules    *private.List
+	private    atomic.Pointer[sourceSet]
 
 	mu     sync.Mutex
 	clones *git.Clones // nil until a private source needs git; guarded by mu
@@ -60,8 +60,8 @@ func (r *Router) sourceFor(path string) (moduleSource, error) {
 	if !r.modules.IsHidden(path) {
 		return r.public, r.CheckPublic(path)
 	}
-	if r.centre && r.modules.IsServed(path) {
-		return r.public, nil
+	if r.allPrivate != nil && r.modules.IsServed(path) {
+		return r.allPrivate, nil
 	}
 
 	if e := r.modules.Of(path); e != nil {
