@@ -138,7 +138,12 @@ func (s *httpSource) open(ctx context.Context, q request) (*response, error) {
 		return nil, err
 	}
 
-	send := func(ctx context.Context) (*response, error) { return s.send(ctx, q) }
+	send := func(ctx context.Context) (*response, error) {
+		if s.login != nil {
+			return s.sendWithLogin(ctx, q)
+		}
+		return s.sendOnce(ctx, q, credential.Login{})
+	}
 	resp, release, err := retry.Send(ctx, host, q.path, send, func(late *response) { late.body.Close() })
 	if err == nil {
 		resp.body = &slotBody{ReadCloser: resp.body, host: host, leave: func() { release(); leave() }}
@@ -167,20 +172,6 @@ func (s *httpSource) markThrottled(q request, err error) error {
 type throttledError struct{ error }
 
 func (e throttledError) Unwrap() error { return e.error }
-
-// send sends the request. If the credential is rejected but has been rotated in the meantime, it
-// retries once with the new one.
-func (s *httpSource) send(ctx context.Context, q request) (*response, error) {
-	login := s.credential()
-	resp, err := s.sendWithBackoff(ctx, q, login)
-
-	if e, ok := errors.AsType[*Error](err); ok && ctx.Err() == nil && e.refusesLogin() {
-		if current := s.credential(); current != login {
-			return s.sendWithBackoff(ctx, q, current)
-		}
-	}
-	return resp, err
-}
 
 // slotBody is a response body that releases its per-host concurrency slot when closed.
 type slotBody struct {

@@ -9,6 +9,20 @@ import (
 	"modmirror/mirror/base/credential"
 )
 
+// sendWithLogin sends a request with the source's credential. If that is rejected but has been
+// rotated in the meantime, it retries once with the new one.
+func (s *httpSource) sendWithLogin(ctx context.Context, q request) (*response, error) {
+	login := s.credential()
+	resp, err := s.sendWithBackoff(ctx, q, login)
+
+	if e, ok := errors.AsType[*Error](err); ok && ctx.Err() == nil && e.refusesLogin() {
+		if current := s.credential(); current != login {
+			return s.sendWithBackoff(ctx, q, current)
+		}
+	}
+	return resp, err
+}
+
 // sendWithBackoff sends one request, unless the proxy is known to reject the credential; see
 // [credential.Backoff].
 func (s *httpSource) sendWithBackoff(ctx context.Context, q request, login credential.Login) (*response, error) {
