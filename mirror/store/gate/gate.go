@@ -3,7 +3,7 @@
 // nor peers.
 //
 // [Gate.Ingest] takes an artifact from an upstream through six steps. [Gate.Admit] takes a blob
-// from a peer through the first four.
+// from a peer through the first four. [Gate.Open] opens a stored blob for its version.
 //
 //	step         action                                  a crash leaves
 //	1 record     get the record and prove it             nothing
