@@ -9,6 +9,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/upstream/git/lfs"
 )
 
 const maxSearchedZip = 32 << 20 // the bytes that are read of a zip to explain a mismatch
@@ -28,7 +29,7 @@ func ExplainMismatch(ctx context.Context, s Source, mv module.Version, differenc
 		return text + "; if its repository uses Git LFS, see docs/migrate.md#git-lfs"
 	}
 
-	use, err := artifact.FindLFS(bytes.NewReader(zip), int64(len(zip)))
+	use, err := lfs.Find(bytes.NewReader(zip), int64(len(zip)))
 	if err != nil || use.Pointer == "" {
 		return text
 	}

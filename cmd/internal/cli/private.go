@@ -20,6 +20,7 @@ import (
 	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/printable"
 	"modmirror/mirror/upstream"
+	"modmirror/mirror/upstream/git/lfs"
 )
 
 func privateCommand(build config.Build) *cobra.Command {
@@ -202,7 +203,7 @@ func checkPrivateSource(ctx context.Context, source *upstream.Private, path stri
 
 // warnOfLFS adds a warning if the zip of mv shows that its repository uses Git LFS.
 func warnOfLFS(ctx context.Context, source *upstream.Private, mv module.Version, row rowFunc) {
-	var use artifact.LFSUse
+	var use lfs.Use
 	err := source.Fetch(ctx, mv, artifact.Zip, func(body io.Reader, _ int64, _ string) error {
 		f, err := os.CreateTemp("", "modmirror-check-")
 		if err != nil {
@@ -213,7 +214,7 @@ func warnOfLFS(ctx context.Context, source *upstream.Private, mv module.Version,
 
 		size, err := io.Copy(f, body)
 		if err == nil {
-			use, err = artifact.FindLFS(f, size)
+			use, err = lfs.Find(f, size)
 		}
 		return err
 	})

@@ -1,4 +1,5 @@
-package artifact
+// Package lfs finds traces of Git LFS in a module zip, to explain why its hash differs from go.sum.
+package lfs
 
 import (
 	"archive/zip"
@@ -13,15 +14,15 @@ var (
 	lfsAttribute = regexp.MustCompile(`(?m)^[^#\n]*\sfilter=lfs\b`)
 )
 
-// LFSUse describes the traces of Git LFS in a module zip. Where git-lfs is installed, the go command
+// Use describes the traces of Git LFS in a module zip. Where git-lfs is installed, the go command
 // zips the content of such files. The mirror zips their pointers, and so gets another hash.
-type LFSUse struct {
+type Use struct {
 	Pointer    string // the first file that is a pointer, if any
 	Attributes string // a .gitattributes file that turns LFS on, if there is no pointer before it
 }
 
-// FindLFS searches a module zip for traces of Git LFS.
-func FindLFS(r io.ReaderAt, size int64) (use LFSUse, err error) {
+// Find searches a module zip for traces of Git LFS.
+func Find(r io.ReaderAt, size int64) (use Use, err error) {
 	const minPointer, maxPointer, maxAttributes = 120, 1024, 1 << 20 // bytes
 
 	z, err := zip.NewReader(r, size)
