@@ -13,6 +13,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/checkpoint"
 )
 
 // A mirror can sign its own log and serve it as a checksum database (package own). Each signing key
@@ -213,15 +214,15 @@ func (p Proof) checkSigned(m module.Version, h signedHead, keys []note.Verifier)
 	}
 
 	tree, treeErr := artifact.OpenTreeHead(key, []byte(h.TreeHead))
-	checkpoint, err := artifact.OpenCheckpoint(key, []byte(h.Checkpoint))
+	checkpointTree, err := checkpoint.Open(key, []byte(h.Checkpoint))
 	if err := errors.Join(treeErr, err); err != nil {
 		return nil, err
 	}
 
 	switch {
-	case checkpoint != tree:
+	case checkpointTree != tree:
 		return nil, errors.New("the checkpoint and the tree head differ")
-	case len(h.Witnesses) > artifact.MaxWitnesses || !artifact.IsMajority(h.cosigners(), h.Witnesses):
+	case len(h.Witnesses) > checkpoint.MaxWitnesses || !checkpoint.IsMajority(h.cosigners(), h.Witnesses):
 		return nil, errors.New("most witnesses have not cosigned the checkpoint")
 	case slices.ContainsFunc(keys, func(k note.Verifier) bool { return k.Name() == key.Name() }):
 		return p.withOwnHead(h).Check(m, keys)
@@ -230,5 +231,5 @@ func (p Proof) checkSigned(m module.Version, h signedHead, keys []note.Verifier)
 }
 
 func (h signedHead) cosigners() []string {
-	return artifact.Cosigners([]byte(h.Checkpoint), h.Witnesses)
+	return checkpoint.Cosigners([]byte(h.Checkpoint), h.Witnesses)
 }

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/checkpoint"
 	"modmirror/sumdb/witness/witnesstest"
 )
 
@@ -38,11 +39,11 @@ func TestSignedProof(t *testing.T) {
 	sum := artifact.ModSum(nil)
 	log := &oneRecord{record: artifact.Logged{Module: m, ZipSum: sum, ModSum: sum, Source: artifact.Source{Database: "sum.golang.org", ID: 7, TreeSize: 9}}}
 	tree, w := tlog.Tree{N: 1, Hash: tlog.RecordHash(log.record.Text())}, witnesstest.New("w.example.org")
-	sign := func(name string, checkpoint tlog.Tree) (artifact.OwnName, []note.Verifier) {
+	sign := func(name string, checkpointTree tlog.Tree) (artifact.OwnName, []note.Verifier) {
 		secret, key, err1 := note.GenerateKey(rand.Reader, name)
 		signer, err2 := note.NewSigner(secret)
 		verifier, err3 := note.NewVerifier(key)
-		text := artifact.FormatCheckpoint(name, checkpoint)
+		text := checkpoint.Format(name, checkpointTree)
 		head, err4 := note.Sign(&note.Note{Text: string(tlog.FormatTree(tree))}, signer)
 		second, err5 := note.Sign(&note.Note{Text: text}, signer)
 		if err := errors.Join(err1, err2, err3, err4, err5); err != nil {

@@ -15,8 +15,12 @@
 //
 // The package imports only the lowest packages of base, uses no network and writes no file.
 //
-// Subpackage names parses paths, patterns and ranges of versions, and subpackage gomod reads
-// go.mod files.
+// Subpackages:
+//
+//	names       paths, patterns and ranges of versions
+//	gomod       go.mod files
+//	toolchain   Go releases as module versions
+//	checkpoint  checkpoints of a transparency log, and its witnesses
 package artifact
 
 import (

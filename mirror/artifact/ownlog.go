@@ -2,7 +2,6 @@ package artifact
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -121,16 +120,4 @@ type OwnState struct {
 	Behind int64
 	// Refounded is when the cluster was last restored or recovered, or zero if it never was.
 	Refounded time.Time
-}
-
-// IsMajority reports whether cosigners contains more than half of the witnesses. It returns true
-// if there are no witnesses.
-func IsMajority(cosigners, witnesses []string) bool {
-	n := 0
-	for _, key := range witnesses {
-		if slices.Contains(cosigners, key) {
-			n++
-		}
-	}
-	return len(witnesses) == 0 || n > len(witnesses)/2
 }

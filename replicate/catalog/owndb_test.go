@@ -16,6 +16,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/checkpoint"
 	"modmirror/replicate/replicatetest"
 	"modmirror/sumdb/witness/witnesstest"
 )
@@ -90,7 +91,7 @@ func (f *ownFixture) sign(tree tlog.Tree, witnesses string) OwnHeadCommand {
 		f.check(err)
 		return msg
 	}
-	text := artifact.FormatCheckpoint(f.signer.Name(), tree)
+	text := checkpoint.Format(f.signer.Name(), tree)
 	h := artifact.OwnHead{Key: f.key, Cluster: f.state().Cluster, By: "ID1", Note: sign(string(tlog.FormatTree(tree))), Checkpoint: sign(text)}
 	for i, letter := range witnesses {
 		w := witnesstest.New(strings.ToLower(string(letter)) + ".example.org")

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/checkpoint"
 	"modmirror/mirror/base/codec"
 )
 
@@ -71,7 +72,7 @@ func decodeOwnHeadCommand(d *codec.Decoder) Command { return OwnHeadCommand{deco
 
 // appendOwnHead encodes a head, except for its Bucket and Segment fields.
 func appendOwnHead(b []byte, c artifact.OwnHead) ([]byte, error) {
-	if len(c.Witnesses) > artifact.MaxWitnesses {
+	if len(c.Witnesses) > checkpoint.MaxWitnesses {
 		return nil, errors.New("too many witnesses")
 	}
 	b = codec.AppendString(b, c.Key)
@@ -89,7 +90,7 @@ func decodeOwnHead(d *codec.Decoder) artifact.OwnHead {
 		By:         d.Text(),
 		Note:       bytes.Clone(d.Bytes()),
 		Checkpoint: bytes.Clone(d.Bytes()),
-		Witnesses:  decodeStrings(d, artifact.MaxWitnesses, "witnesses"),
+		Witnesses:  decodeStrings(d, checkpoint.MaxWitnesses, "witnesses"),
 	}
 }
 
@@ -181,14 +182,14 @@ func openOwnHead(h artifact.OwnHead) (name string, tree tlog.Tree, err error) {
 	if tree, err = artifact.OpenTreeHead(verifier, h.Note); err != nil {
 		return "", tree, err
 	}
-	if checkpointTree, err := artifact.OpenCheckpoint(verifier, h.Checkpoint); err != nil || checkpointTree != tree {
+	if checkpointTree, err := checkpoint.Open(verifier, h.Checkpoint); err != nil || checkpointTree != tree {
 		return "", tree, errors.Join(err, invalid("the checkpoint of %s does not match its head", verifier.Name()).Err)
 	}
 	return verifier.Name(), tree, checkCosigned(h, h.Witnesses)
 }
 
 func checkCosigned(h artifact.OwnHead, witnesses []string) error {
-	if !artifact.IsMajority(artifact.Cosigners(h.Checkpoint, witnesses), witnesses) {
+	if !checkpoint.IsMajority(checkpoint.Cosigners(h.Checkpoint, witnesses), witnesses) {
 		return invalid("the head of %s is not cosigned by most of the witnesses %q", h.Key, witnesses).Err
 	}
 	return nil

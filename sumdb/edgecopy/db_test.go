@@ -21,6 +21,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/checkpoint"
 	"modmirror/mirror/base/report/problem"
 	"modmirror/sumdb/sumdbtest"
 )
@@ -436,10 +437,10 @@ func TestCheckpoint(t *testing.T) {
 	s.names = []Name{{Key: key}}
 	s.log.Grow(3)
 	tree := tlog.Tree{N: 3, Hash: s.log.Root(3)}
-	good := sign(string(artifact.FormatCheckpoint(logName, tree)))
+	good := sign(string(checkpoint.Format(logName, tree)))
 	s.answers["/sumdb/"+logName+"/latest"] = sign(string(tlog.FormatTree(tree)))
 	for _, c := range []struct{ sent, want []byte }{
-		{sign(string(artifact.FormatCheckpoint(logName, tlog.Tree{N: 3}))), nil},
+		{sign(string(checkpoint.Format(logName, tlog.Tree{N: 3}))), nil},
 		{good, good},
 	} {
 		s.answers["/sumdb/"+logName+"/checkpoint"] = c.sent

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/checkpoint"
 	"modmirror/mirror/base/disk"
 	"modmirror/mirror/base/lru"
 	"modmirror/mirror/base/task"
@@ -154,7 +155,7 @@ func (c *logCopy) refresh(ctx context.Context) (err error) {
 }
 
 // refreshCheckpoint fetches the centre's checkpoint for the current tree head. A checkpoint is the
-// same head, signed in the format of [artifact.FormatCheckpoint]. If the centre's checkpoint is for
+// same head, signed in the format of [checkpoint.Format]. If the centre's checkpoint is for
 // a different tree, the old checkpoint is kept until the next attempt.
 func (c *logCopy) refreshCheckpoint(ctx context.Context) {
 	msg, err := c.get(ctx, "checkpoint", artifact.MaxTreeHead)
@@ -172,7 +173,7 @@ func (c *logCopy) refreshCheckpoint(ctx context.Context) {
 
 func (c *logCopy) isCheckpoint(msg []byte, tree tlog.Tree) bool {
 	n, err := note.Open(msg, note.VerifierList(c.verifier))
-	return err == nil && n.Text == string(artifact.FormatCheckpoint(c.name, tree))
+	return err == nil && n.Text == string(checkpoint.Format(c.name, tree))
 }
 
 // accept proves h consistent with the current head, and makes it the current head if it is newer.

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/checkpoint"
 	"modmirror/mirror/base/task"
 	"modmirror/sumdb/witness"
 )
@@ -237,7 +238,7 @@ func (s *signer) catalogRow(ctx context.Context) (*artifact.OwnName, error) {
 // checkWitnesses returns an error unless the given keys include a majority of the last head's
 // witnesses.
 func checkWitnesses(row *artifact.OwnName, keys []string) error {
-	if row != nil && !row.Retired && !artifact.IsMajority(keys, row.Witnesses) {
+	if row != nil && !row.Retired && !checkpoint.IsMajority(keys, row.Witnesses) {
 		return refuse("--own-sumdb-witness must keep most of the witnesses %q; if they are lost, %s",
 			row.Witnesses, adviceNewName)
 	}
@@ -343,7 +344,7 @@ func (s *signer) signHead(ctx context.Context, h *artifact.OwnHead, tree tlog.Tr
 		h.Witnesses = oldWitnesses
 	}
 
-	if h.Checkpoint, err = s.key.sign(artifact.FormatCheckpoint(s.key.Name, tree)); err != nil {
+	if h.Checkpoint, err = s.key.sign(checkpoint.Format(s.key.Name, tree)); err != nil {
 		return err
 	}
 	if len(h.Witnesses) > 0 {
@@ -393,7 +394,7 @@ func (s *signer) cosign(ctx context.Context, h artifact.OwnHead, size int64, old
 			return tlog.ProveTree(size, old, s.Catalog.Hashes(ctx))
 		},
 		Enough: func(keys []string) bool {
-			return artifact.IsMajority(keys, h.Witnesses) && artifact.IsMajority(keys, oldWitnesses)
+			return checkpoint.IsMajority(keys, h.Witnesses) && checkpoint.IsMajority(keys, oldWitnesses)
 		},
 	})
 	if errors.Is(err, witness.ErrAhead) {

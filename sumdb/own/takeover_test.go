@@ -14,6 +14,7 @@ import (
 	"golang.org/x/mod/sumdb/note"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/checkpoint"
 )
 
 // lost returns a stopped cluster with four signed versions, and its backup after the first.
@@ -89,7 +90,7 @@ func TestSegmentIsNoHead(t *testing.T) {
 		check(t, err)
 		data := w.objects[w.copies(-1)[0]]
 		_, errHead := artifact.OpenTreeHead(verifier, data)
-		_, errCheckpoint := artifact.OpenCheckpoint(verifier, data)
+		_, errCheckpoint := checkpoint.Open(verifier, data)
 		_, errSegment := w.key.openSegment(w.lastHead())
 		if errHead == nil || errCheckpoint == nil || errSegment == nil {
 			t.Errorf("as a head: %v; as a checkpoint: %v; a head as a segment: %v", errHead, errCheckpoint, errSegment)

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/mod/sumdb/note"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/checkpoint"
 	"modmirror/sumdb/witness/witnesstest"
 )
 
@@ -26,7 +27,7 @@ func TestCosignRemembersSizePerLog(t *testing.T) {
 		}
 		for _, size := range []int64{0, 0, 1, 7, 7, 32} {
 			msg := w.succeeds(w.request(size, 2), 3, 0)
-			if tree, err := artifact.OpenCheckpoint(must(note.NewVerifier(w.key)), msg); err != nil || tree != w.witnesses[2].Tree(logName) {
+			if tree, err := checkpoint.Open(must(note.NewVerifier(w.key)), msg); err != nil || tree != w.witnesses[2].Tree(logName) {
 				t.Fatalf("checkpoint of %d records = %v, %v", size, tree, err)
 			}
 			w.succeeds(second.request(2*size, 2), 3, 0)

@@ -36,7 +36,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/mod/sumdb/note"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/checkpoint"
 	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/report/metric"
 )
@@ -97,7 +97,7 @@ func New(cfg Config) *Group {
 	}
 
 	for i, spec := range cfg.Witnesses {
-		v, err := artifact.NewWitnessVerifier(spec.Key)
+		v, err := checkpoint.NewWitnessVerifier(spec.Key)
 		if err != nil {
 			panic(fmt.Sprintf("witness %d: %v", i+1, err))
 		}

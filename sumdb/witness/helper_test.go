@@ -18,6 +18,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/checkpoint"
 	"modmirror/sumdb/witness/witnesstest"
 )
 
@@ -54,7 +55,7 @@ func (l *testLog) ReadHashes(indexes []int64) (hashes []tlog.Hash, _ error) {
 }
 
 func (l *testLog) text(size int64) string {
-	return artifact.FormatCheckpoint(l.signer.Name(), tlog.Tree{N: size, Hash: must(tlog.TreeHash(size, l))})
+	return checkpoint.Format(l.signer.Name(), tlog.Tree{N: size, Hash: must(tlog.TreeHash(size, l))})
 }
 
 // request asks for at least need cosignatures.
@@ -108,7 +109,7 @@ func (w *world) succeeds(req Request, n int, wait time.Duration) []byte {
 	w.t.Helper()
 	start := time.Now()
 	msg, err := w.group.Cosign(w.t.Context(), req)
-	if err != nil || len(artifact.Cosigners(msg, w.group.Keys())) != n || bytes.Count(msg, []byte("—")) != 1+n || time.Since(start) != wait {
+	if err != nil || len(checkpoint.Cosigners(msg, w.group.Keys())) != n || bytes.Count(msg, []byte("—")) != 1+n || time.Since(start) != wait {
 		w.t.Fatalf("Cosign(%d) = %s, %v after %v, want %d cosignatures after %v", req.Size, msg, err, time.Since(start), n, wait)
 	}
 	synctest.Wait()

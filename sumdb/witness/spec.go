@@ -10,12 +10,12 @@ import (
 
 	"golang.org/x/mod/sumdb/note"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/checkpoint"
 )
 
 // Spec identifies a witness by its key and URL.
 type Spec struct {
-	Key string // the verifier key; see [artifact.NewWitnessVerifier]
+	Key string // the verifier key; see [checkpoint.NewWitnessVerifier]
 	URL string // the witness's base URL, without /add-checkpoint; it may contain a password
 }
 
@@ -23,8 +23,8 @@ type Spec struct {
 // Ed25519 key (type 0x01), which ParseSpecs converts to a cosignature key. Values may contain
 // secrets, so errors refer to them by position instead of quoting them.
 func ParseSpecs(values []string) ([]Spec, error) {
-	if len(values) > artifact.MaxWitnesses {
-		return nil, fmt.Errorf("%d witnesses are too many; list at most %d", len(values), artifact.MaxWitnesses)
+	if len(values) > checkpoint.MaxWitnesses {
+		return nil, fmt.Errorf("%d witnesses are too many; list at most %d", len(values), checkpoint.MaxWitnesses)
 	}
 
 	var specs []Spec
@@ -59,9 +59,9 @@ func parseSpec(value string) (Spec, error) {
 	key, prefix := fields[0], fields[1]
 	if _, err := note.NewVerifier(key); err == nil {
 		name, public := splitKey(key)
-		key = artifact.FormatWitnessKey(name, []byte(public))
+		key = checkpoint.FormatWitnessKey(name, []byte(public))
 	}
-	if _, err := artifact.NewWitnessVerifier(key); err != nil {
+	if _, err := checkpoint.NewWitnessVerifier(key); err != nil {
 		return Spec{}, fmt.Errorf("%w; copy the Ed25519 verifier key that the witness publishes", err)
 	}
 

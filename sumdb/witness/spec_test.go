@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/mod/sumdb/note"
 
-	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/checkpoint"
 	"modmirror/sumdb/witness/witnesstest"
 )
 
@@ -26,7 +26,7 @@ func TestParseSpecs(t *testing.T) {
 		}
 	}
 	var many []string
-	for i := range artifact.MaxWitnesses + 1 {
+	for i := range checkpoint.MaxWitnesses + 1 {
 		many = append(many, fmt.Sprintf("%s https://w%d", witnesstest.New(fmt.Sprint(i)).Key(), i))
 	}
 	if _, err := ParseSpecs(many[1:]); err != nil {
@@ -41,8 +41,8 @@ func TestParseSpecs(t *testing.T) {
 		"NAME+HASH+KEY": {"https://secret@b " + b},
 		"the URL must": {b + " b", b + " ftp://b", b + " https://:1", b + " https://b:65536", b + " https://b?secret", b + " https://b#",
 			b + " https://u:secret%@b"},
-		"each witness once": {b + " https://a/", plain + " https://b", artifact.FormatWitnessKey("b", []byte(public)) + " https://b",
-			artifact.FormatWitnessKey("a", make([]byte, 32)) + " https://b"},
+		"each witness once": {b + " https://a/", plain + " https://b", checkpoint.FormatWitnessKey("b", []byte(public)) + " https://b",
+			checkpoint.FormatWitnessKey("a", make([]byte, 32)) + " https://b"},
 	} {
 		for _, value := range values {
 			_, err := ParseSpecs([]string{a + " https://a", value})

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/checkpoint"
 	"modmirror/sumdb/witness/witnesstest"
 )
 
@@ -108,13 +109,13 @@ func TestOverHTTP(t *testing.T) {
 // proof.
 func FuzzAnswer(f *testing.F) {
 	l, w := newLog(logName, "a"), witnesstest.New("w")
-	req, v := l.request(9, 1), must(artifact.NewWitnessVerifier(w.Key()))
+	req, v := l.request(9, 1), must(checkpoint.NewWitnessVerifier(w.Key()))
 	f.Add(200, []byte(w.Cosignature(l.text(9))))
 	f.Add(200, []byte("\n"+w.Cosignature(string(req.Checkpoint))))
 	f.Add(409, []byte("7\n"))
 	f.Fuzz(func(t *testing.T, status int, body []byte) {
 		a := interpret(v, req, 3, status, body)
-		valid := len(artifact.Cosigners(slices.Concat(req.Checkpoint, []byte(a.line)), []string{w.Key()})) == 1
+		valid := len(checkpoint.Cosigners(slices.Concat(req.Checkpoint, []byte(a.line)), []string{w.Key()})) == 1
 		if valid != (a.outcome == signed) || valid != (a.problem == "") || a.size < 0 || a.size > req.Size {
 			t.Errorf("interpret(%d, %q) = %+v", status, body, a)
 		}

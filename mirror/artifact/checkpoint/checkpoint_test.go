@@ -1,7 +1,8 @@
-package artifact
+package checkpoint
 
 import (
 	"crypto/ed25519"
+	"crypto/rand"
 	"encoding/base64"
 	"encoding/binary"
 	"errors"
@@ -12,6 +13,8 @@ import (
 
 	"golang.org/x/mod/sumdb/note"
 	"golang.org/x/mod/sumdb/tlog"
+
+	"modmirror/mirror/artifact"
 )
 
 // The witness key and the cosignature were made by litewitness (filippo.io/torchwood v0.6.1).
@@ -25,13 +28,33 @@ const (
 `
 )
 
+func key(t *testing.T, name string) (note.Signer, note.Verifier) {
+	t.Helper()
+	private, public, keyErr := note.GenerateKey(rand.Reader, name)
+	signer, signerErr := note.NewSigner(private)
+	verifier, verifierErr := note.NewVerifier(public)
+	if err := errors.Join(keyErr, signerErr, verifierErr); err != nil {
+		t.Fatal(err)
+	}
+	return signer, verifier
+}
+
+func sign(t *testing.T, text string, s note.Signer) []byte {
+	t.Helper()
+	msg, err := note.Sign(&note.Note{Text: text}, s)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return msg
+}
+
 func TestCheckpointOfRealWitness(t *testing.T) {
 	log, err := note.NewVerifier(vectorLog)
 	if err != nil {
 		t.Fatal(err)
 	}
 	accepted := func(msg []byte) bool {
-		_, err := OpenCheckpoint(log, msg)
+		_, err := Open(log, msg)
 		return err == nil && len(Cosigners(msg, []string{vectorWitness})) == 1
 	}
 	if !accepted([]byte(vectorNote)) {
@@ -49,26 +72,26 @@ func TestCheckpointOfRealWitness(t *testing.T) {
 func TestOpenCheckpoint(t *testing.T) {
 	s, v := key(t, "sum.example.com")
 	other, _ := key(t, "sum.example.com")
-	for _, want := range []tlog.Tree{{}, {N: MaxTreeSize, Hash: tlog.Hash{1}}} {
-		if got, err := OpenCheckpoint(v, sign(t, FormatCheckpoint(v.Name(), want), s)); got != want || err != nil {
-			t.Errorf("OpenCheckpoint = %v, %v, want %v", got, err, want)
+	for _, want := range []tlog.Tree{{}, {N: artifact.MaxTreeSize, Hash: tlog.Hash{1}}} {
+		if got, err := Open(v, sign(t, Format(v.Name(), want), s)); got != want || err != nil {
+			t.Errorf("Open = %v, %v, want %v", got, err, want)
 		}
 	}
 	with := func(old, new string) []byte { return sign(t, strings.Replace(vectorText, old, new, 1), s) }
 	for name, msg := range map[string][]byte{
 		"other key":      sign(t, vectorText, other),
 		"other origin":   with("sum", "log"),
-		"Go tree head":   head(t, s, 7, tlog.Hash{}),
+		"Go tree head":   sign(t, string(tlog.FormatTree(tlog.Tree{N: 7})), s),
 		"leading zero":   with("7", "07"),
 		"negative size":  with("7", "-7"),
-		"huge size":      with("7", fmt.Sprint(int64(MaxTreeSize+1))),
+		"huge size":      with("7", fmt.Sprint(int64(artifact.MaxTreeSize+1))),
 		"no size":        with("7\n", ""),
 		"short root":     with("X94E", ""),
 		"extension line": with("=", "=\nmore"),
 		"too long":       fmt.Appendf(sign(t, vectorText, s), "— x %s\n", strings.Repeat("A", maxCheckpoint)),
 	} {
-		if _, err := OpenCheckpoint(v, msg); !errors.Is(err, ErrVerification) {
-			t.Errorf("%s: OpenCheckpoint = %v, want ErrVerification", name, err)
+		if _, err := Open(v, msg); !errors.Is(err, artifact.ErrVerification) {
+			t.Errorf("%s: Open = %v, want ErrVerification", name, err)
 		}
 	}
 }

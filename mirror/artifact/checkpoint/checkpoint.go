@@ -1,4 +1,8 @@
-package artifact
+// Package checkpoint formats and verifies the checkpoints of a transparency log
+// (c2sp.org/tlog-checkpoint), and the keys and cosignatures of its witnesses
+// (c2sp.org/tlog-cosignature). It is not below sumdb, because the replicated catalog verifies
+// checkpoints too.
+package checkpoint
 
 import (
 	"crypto/ed25519"
@@ -7,6 +11,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"unicode"
@@ -15,6 +20,7 @@ import (
 	"golang.org/x/mod/sumdb/note"
 	"golang.org/x/mod/sumdb/tlog"
 
+	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/printable"
 )
 
@@ -28,43 +34,42 @@ const (
 	cosignatureType = 0x04     // the first byte of the key material (c2sp.org/signed-note)
 )
 
-// FormatCheckpoint returns the unsigned text of a checkpoint (c2sp.org/tlog-checkpoint) for the
-// named log.
-func FormatCheckpoint(name string, t tlog.Tree) string {
+// Format returns the unsigned text of a checkpoint for the named log.
+func Format(name string, t tlog.Tree) string {
 	return fmt.Sprintf("%s\n%d\n%s\n", name, t.N, t.Hash)
 }
 
-// OpenCheckpoint verifies the log's signature on a checkpoint, and returns its tree. It accepts
-// only the text that [FormatCheckpoint] returns for the log's name, and ignores cosignatures. An
-// error matches [ErrVerification].
-func OpenCheckpoint(verifier note.Verifier, msg []byte) (tlog.Tree, error) {
+// Open verifies the log's signature on a checkpoint, and returns its tree. It accepts only the text
+// that [Format] returns for the log's name, and ignores cosignatures. An error matches
+// [artifact.ErrVerification].
+func Open(verifier note.Verifier, msg []byte) (tlog.Tree, error) {
 	if len(msg) > maxCheckpoint {
 		return tlog.Tree{}, fmt.Errorf("checkpoint of %d bytes is larger than %d: %w",
-			len(msg), maxCheckpoint, ErrVerification)
+			len(msg), maxCheckpoint, artifact.ErrVerification)
 	}
 
 	n, err := note.Open(msg, note.VerifierList(verifier))
 	if err != nil {
 		return tlog.Tree{}, fmt.Errorf("checkpoint is not signed by %s+%08x: %v: %w",
-			verifier.Name(), verifier.KeyHash(), err, ErrVerification)
+			verifier.Name(), verifier.KeyHash(), err, artifact.ErrVerification)
 	}
 
 	tree, ok := parseCheckpoint(verifier.Name(), n.Text)
 	if !ok {
 		return tlog.Tree{}, fmt.Errorf("signed note %q is not a checkpoint of %s: %w",
-			printable.Truncate(n.Text, 200), verifier.Name(), ErrVerification)
+			printable.Truncate(n.Text, 200), verifier.Name(), artifact.ErrVerification)
 	}
 	return tree, nil
 }
 
-// parseCheckpoint is the inverse of [FormatCheckpoint]. It returns false for any other text.
+// parseCheckpoint is the inverse of [Format]. It returns false for any other text.
 func parseCheckpoint(name, text string) (tlog.Tree, bool) {
 	lines := strings.Split(text, "\n") // name, size, root hash, and "" after the final newline
 	if len(lines) != 4 {
 		return tlog.Tree{}, false
 	}
 	size, err := strconv.ParseInt(lines[1], 10, 64)
-	if err != nil || size < 0 || size > MaxTreeSize {
+	if err != nil || size < 0 || size > artifact.MaxTreeSize {
 		return tlog.Tree{}, false
 	}
 	root, err := tlog.ParseHash(lines[2])
@@ -73,7 +78,7 @@ func parseCheckpoint(name, text string) (tlog.Tree, bool) {
 	}
 
 	tree := tlog.Tree{N: size, Hash: root}
-	return tree, FormatCheckpoint(name, tree) == text
+	return tree, Format(name, tree) == text
 }
 
 // Cosigners returns the witness keys that have validly cosigned the note msg, in the given order.
@@ -170,4 +175,16 @@ func (v witnessVerifier) Verify(text, sig []byte) bool {
 
 	signed := fmt.Appendf(nil, "cosignature/v1\ntime %d\n%s", seconds, text)
 	return ed25519.Verify(v.public, signed, sig[timestampLen:])
+}
+
+// IsMajority reports whether cosigners contains more than half of the witnesses. It returns true
+// if there are no witnesses.
+func IsMajority(cosigners, witnesses []string) bool {
+	n := 0
+	for _, key := range witnesses {
+		if slices.Contains(cosigners, key) {
+			n++
+		}
+	}
+	return len(witnesses) == 0 || n > len(witnesses)/2
 }
