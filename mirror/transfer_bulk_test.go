@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/bulk"
 	"modmirror/mirror/base/disk"
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/store"
@@ -40,7 +41,7 @@ type bulkPeers struct {
 	net *bulkNet
 }
 
-func (p *bulkPeers) FetchBulk(ctx context.Context, refs []artifact.Ref, take func([]int, io.Reader, string) artifact.BulkResult) error {
+func (p *bulkPeers) FetchBulk(ctx context.Context, refs []artifact.Ref, take func([]int, io.Reader, string) bulk.Result) error {
 	p.net.mu.Lock()
 	tamper, unknown := p.net.tamper, p.net.unknown
 	p.net.asked++
@@ -48,7 +49,7 @@ func (p *bulkPeers) FetchBulk(ctx context.Context, refs []artifact.Ref, take fun
 	if unknown {
 		return errors.ErrUnsupported
 	}
-	again, err := artifact.ParseBulk(artifact.AppendBulk(nil, refs))
+	again, err := bulk.ParseRequest(bulk.AppendRequest(nil, refs))
 	if err != nil {
 		return err
 	}
@@ -272,7 +273,7 @@ func TestBulkLiesOfAPeer(t *testing.T) {
 		{"the first half", func(refs []artifact.Ref, b []byte) []byte { return b[:len(b)/2] }, false},
 		{"nothing at all", func(refs []artifact.Ref, b []byte) []byte { return nil }, false},
 		{"that it has nothing", func(refs []artifact.Ref, b []byte) []byte { return make([]byte, len(refs)) }, false},
-		{"not now", func(refs []artifact.Ref, b []byte) []byte { return bytes.Repeat([]byte{artifact.BulkLater}, len(refs)) }, false},
+		{"not now", func(refs []artifact.Ref, b []byte) []byte { return bytes.Repeat([]byte{bulk.Later}, len(refs)) }, false},
 	} {
 		runInBubble(t, test.name, func(t *testing.T) {
 			c, net, refs := newBulkCluster(t, 24)

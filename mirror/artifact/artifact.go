@@ -21,6 +21,7 @@
 //	gomod       go.mod files
 //	toolchain   Go releases as module versions
 //	checkpoint  checkpoints of a transparency log, and its witnesses
+//	bulk        the wire format in which nodes exchange many blobs at once
 package artifact
 
 import (

@@ -11,10 +11,11 @@ import (
 	"sync"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/bulk"
 	"modmirror/replicate/peer"
 )
 
-// A bulk pull moves many blobs in one request. [artifact.AppendBulk] describes the format.
+// A bulk pull moves many blobs in one request. Package bulk describes the format.
 const (
 	bulkPath   = "/v1/blobs"
 	bulkRounds = 3 // the maximum number of nodes that are asked for one blob
@@ -26,7 +27,7 @@ const (
 // requested, the response body, and the sender's name. If there is no peer to ask, the error
 // matches [errors.ErrUnsupported].
 func (p *Puller) FetchBulk(ctx context.Context, refs []artifact.Ref,
-	take func([]int, io.Reader, string) artifact.BulkResult) error {
+	take func([]int, io.Reader, string) bulk.Result) error {
 	b := &bulkFetch{Puller: p, refs: refs, take: take, sources: p.bulkSources(refs)}
 	remaining := make([]int, len(refs))
 	for i := range remaining {
@@ -86,7 +87,7 @@ func bulkOrder(d artifact.Digest, r Route, leader string) (order []peer.Member) 
 type bulkFetch struct {
 	*Puller
 	refs      []artifact.Ref
-	take      func([]int, io.Reader, string) artifact.BulkResult
+	take      func([]int, io.Reader, string) bulk.Result
 	sources   [][]peer.Member // for each of refs, the nodes to ask, one per round
 	hadSource bool            // true if at least one blob had a peer to request it from
 
@@ -139,7 +140,7 @@ func (b *bulkFetch) pullFrom(ctx context.Context, m peer.Member, indexes []int) 
 		Addr:   m.Address,
 		Method: http.MethodPost,
 		Path:   bulkPath,
-		Body:   bytes.NewReader(artifact.AppendBulk(nil, refs)),
+		Body:   bytes.NewReader(bulk.AppendRequest(nil, refs)),
 		Bulk:   true,
 	})
 	if err != nil {
@@ -208,7 +209,7 @@ func (s *server) sendBulk(w http.ResponseWriter, r *http.Request) {
 		SendError(w, err)
 		return
 	}
-	refs, err := artifact.ParseBulk(b)
+	refs, err := bulk.ParseRequest(b)
 	if err != nil {
 		SendError(w, err)
 		return

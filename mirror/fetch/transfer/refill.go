@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/bulk"
 	"modmirror/mirror/base/disk/fault"
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/task"
@@ -62,12 +63,12 @@ func (p *Puller) paceBackground(ctx context.Context, n int) error {
 // faster than a request per blob.
 type BulkPeers interface {
 	// FetchBulk divides refs among the peers. If a peer lacks a blob, FetchBulk asks another peer.
-	// It calls take with each response (see [artifact.ReadBulk]), which may be [Slowed], and with
+	// It calls take with each response (see [bulk.ReadResponse]), which may be [Slowed], and with
 	// the indexes of the refs requested from that peer. The calls may be concurrent, and FetchBulk
 	// waits for all of them. If no peer supports bulk requests, the error matches
 	// [errors.ErrUnsupported].
 	FetchBulk(ctx context.Context, refs []artifact.Ref,
-		take func(asked []int, answer io.Reader, source string) artifact.BulkResult) error
+		take func(asked []int, answer io.Reader, source string) bulk.Result) error
 }
 
 // RefillZips pulls many zips from [BulkPeers], and returns one error per manifest, nil if the zip
@@ -85,7 +86,7 @@ func (p *Puller) RefillZips(ctx context.Context, mans []artifact.Manifest) []err
 	if err == nil {
 		ctx, cancel := p.RefillContext(ctx, size)
 		defer cancel()
-		take := func(asked []int, answer io.Reader, source string) artifact.BulkResult {
+		take := func(asked []int, answer io.Reader, source string) bulk.Result {
 			return b.readResponse(ctx, asked, answer, source)
 		}
 		err = p.config.Peers.(BulkPeers).FetchBulk(ctx, refs, take)
@@ -119,7 +120,7 @@ func (b *bulkPull) finish(i int, err error) {
 // readResponse verifies the zips in one peer's response, and makes them durable. asked holds the
 // indexes in b.manifests of the zips that were requested from that peer.
 func (b *bulkPull) readResponse(ctx context.Context, asked []int, answer io.Reader,
-	source string) (result artifact.BulkResult) {
+	source string) (result bulk.Result) {
 	log := b.config.Log
 	refs := make([]artifact.Ref, len(asked))
 	var size int64
@@ -134,7 +135,7 @@ func (b *bulkPull) readResponse(ctx context.Context, asked []int, answer io.Read
 	batch := b.config.Gate.NewBatch(source)
 	var added []int // for each blob in the batch, its index in b.manifests
 	paced := gate.Paced(ctx, timed, withBodyPacer(b.paceRefill, answer))
-	err := artifact.ReadBulk(paced, refs, func(i int, body io.Reader, err error) error {
+	err := bulk.ReadResponse(paced, refs, func(i int, body io.Reader, err error) error {
 		if errors.Is(err, fs.ErrNotExist) {
 			result.Absent = append(result.Absent, asked[i])
 		}

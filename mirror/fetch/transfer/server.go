@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/bulk"
 	"modmirror/mirror/base/flight"
 	"modmirror/mirror/base/task"
 	"modmirror/mirror/store/gate"
@@ -91,7 +92,7 @@ func (s *Server) OpenInBucket(ctx context.Context, ref artifact.Ref) (t gate.Tem
 	return t, nil
 }
 
-// GiveBulk writes the answer to a peer's request for many blobs at once; see [artifact.ParseBulk].
+// GiveBulk writes the answer to a peer's request for many blobs at once; see [bulk.ParseRequest].
 // After an error the answer is incomplete, and the caller must abort the connection.
 func (s *Server) GiveBulk(ctx context.Context, refs []artifact.Ref, w io.Writer) error {
 	select {
@@ -121,12 +122,12 @@ func (s *Server) writeBlob(ctx context.Context, ref artifact.Ref, out *bufio.Wri
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
 	case errors.Is(err, fs.ErrNotExist):
-		return out.WriteByte(artifact.BulkAbsent)
+		return out.WriteByte(bulk.Absent)
 	case err != nil:
-		return out.WriteByte(artifact.BulkLater)
+		return out.WriteByte(bulk.Later)
 	}
 
-	if _, err := out.Write(artifact.AppendPart(nil, ref)); err != nil {
+	if _, err := out.Write(bulk.AppendPart(nil, ref)); err != nil {
 		return err
 	}
 	if n, err := io.Copy(out, io.LimitReader(f, ref.Size)); err != nil || n < ref.Size {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/bulk"
 	"modmirror/mirror/base/flight"
 	"modmirror/mirror/store"
 )
@@ -58,9 +59,9 @@ func TestBulkResponseHasOnePartForEachBlob(t *testing.T) {
 	}
 
 	want := slices.Concat(
-		artifact.AppendPart(nil, refs[0]), []byte("one"),
-		[]byte{artifact.BulkAbsent},
-		artifact.AppendPart(nil, refs[2]), []byte("another"))
+		bulk.AppendPart(nil, refs[0]), []byte("one"),
+		[]byte{bulk.Absent},
+		bulk.AppendPart(nil, refs[2]), []byte("another"))
 	if !bytes.Equal(got.Bytes(), want) {
 		t.Errorf("response = %q, want %q", got.Bytes(), want)
 	}
