@@ -166,7 +166,7 @@ func (f *Fetcher) openFetched(ctx context.Context, got fetchResult, k artifact.K
 	return a, artifact.NotAbsent(err)
 }
 
-// explainLost returns the error for a lost artifact, given the result of its fetch, which may be nil.
+// explainLost returns the error for a lost artifact, or nil if fetchErr is nil.
 func explainLost(fetchErr, openErr error) error {
 	if artifact.IsAbsent(fetchErr) || artifact.IsBadData(fetchErr) {
 		// The artifact was published, so it exists. If the upstream now answers "not found", or
@@ -231,8 +231,8 @@ func (f *Fetcher) knownAbsent(current artifact.Manifest, k artifact.Kind) error 
 	return fmt.Errorf("%s %s: %w", current.Module, k, err)
 }
 
-// fetchWithZip is like fetchOnce, for the info or go.mod of a new private version. These are fetched
-// together with the zip.
+// fetchWithZip is like fetchOnce, for the info or go.mod of a new private version. These are
+// fetched together with the zip.
 func (f *Fetcher) fetchWithZip(ctx context.Context, current artifact.Manifest, k artifact.Kind,
 	id string) (fetchResult, artifact.Outcome, error) {
 	got, outcome, err := f.fetchOnce(ctx, current, artifact.Zip, id)

@@ -68,8 +68,8 @@ type roleParts struct {
 	requested  func(module.Version) // notes the use of a zip, for its eviction
 	trashKeep  time.Duration
 	repacked   repack.Settings
-	// These let a cache evict zips at any time, and get them from the upstream again. See gate.Config
-	// and fetch.Config.
+	// These let a cache evict zips at any time, and get them from the upstream again. See
+	// gate.Config and fetch.Config.
 	limitDownloads func(gate.Upstream) gate.Upstream
 	pinZip         func(module.Version) (unpin func())
 	forgetZip      func(context.Context, module.Version) error
