@@ -21,7 +21,7 @@ var mayOpenFiles = map[string]string{
 	"cmd/internal/importer/source/archive.go":    "modules, whose hash covers every byte",
 	"cmd/internal/importer/source/dir.go":        "modules, whose hash covers every byte",
 	"cmd/internal/server/account/programs.go":    "binaries",
-	"cmd/internal/server/bucketcopy.go":          "state of a node",
+	"cmd/internal/feature/bucket/copy.go":        "state of a node",
 	"mirror/base/disk/fault/on.go":               "faults of a test build",
 	"mirror/base/disk/files.go":                  "state of a node",
 	"mirror/base/textfile/read.go":               "text files, for all others",

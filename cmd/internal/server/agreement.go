@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	"modmirror/cmd/internal/config"
+	"modmirror/cmd/internal/feature/bucket"
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/printable"
 	"modmirror/replicate/cluster"
@@ -66,7 +67,7 @@ func (a *agreement) set(c config.Node) {
 		"max-size":            c.Retention.MaxSize,
 		"no-malware-blocks":   c.Malware.Off,
 		"malware-recheck":     c.Malware.Every,
-		"bucket":              bucketAddress(c.Bucket.URL),
+		"bucket":              bucket.Address(c.Bucket.URL),
 		"bucket-keep":         c.Bucket.Keep,
 		"audit-keep":          c.Ledger.AuditKeep,
 		"vulndb":              c.Ledger.VulnDB != "",

@@ -39,7 +39,7 @@ func TestBucketIsRepairedWithoutALocalCopy(t *testing.T) {
 		awaitRepair(refs[0])
 
 		c.bucket.Set(bucket.BlobName(refs[1].Digest), nil)
-		n.serving().n.backup.maintainer.AskScrub(true)
+		n.serving().n.backup.Maintainer.AskScrub(true)
 		awaitRepair(refs[1])
 		c.wantHealthy()
 	})
@@ -66,7 +66,7 @@ func TestNextLeaderErasesInTheBucket(t *testing.T) {
 		c.lead().node.stop()
 		c.bucket.SetFault(nil)
 		time.Sleep(time.Minute)
-		if e, err := n.backup.maintainer.AwaitErasure(t.Context(), mods); err != nil || len(e.Trash) != 1 || c.bucket.Bytes(bucket.BlobName(refs[1].Digest)) == nil {
+		if e, err := n.backup.Maintainer.AwaitErasure(t.Context(), mods); err != nil || len(e.Trash) != 1 || c.bucket.Bytes(bucket.BlobName(refs[1].Digest)) == nil {
 			t.Errorf("AwaitErasure = %+v, %v; the bucket has %q", e, err, c.bucket.Names(bucket.Blobs))
 		}
 	})

@@ -219,7 +219,7 @@ func TestCachesKeepUnconfirmedZips(t *testing.T) {
 		mods, refs := c.fill("m", 2*cacheFits)
 		c.awaitFit(refs)
 		for _, m := range mods {
-			c.awaits(m.String()+" is confirmed", func() bool { return n.backup.isConfirmed(t.Context(), m) })
+			c.awaits(m.String()+" is confirmed", func() bool { return n.backup.IsConfirmed(t.Context(), m) })
 		}
 
 		c.bucket.SetFault(func(_ context.Context, op buckettest.Op, name string) error {

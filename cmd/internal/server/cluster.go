@@ -56,7 +56,7 @@ func newCluster(n *Node) *cluster.Cluster {
 		Voters:     n.config.Cluster.Voters,
 		NoUpstream: n.config.Cluster.NoUpstream,
 		IsTest:     n.config.Bucket.ReadOnly,
-		NoBucket:   n.sources.bucket == nil,
+		NoBucket:   n.sources.buckets.Current == nil,
 		WANLimit:   n.config.Cluster.WANLimitAt,
 		Status:     func(ctx context.Context) cluster.Status { return n.reporter.selfStatus(ctx) },
 		OnStatus: func(s *cluster.Status) {

@@ -124,7 +124,7 @@ func (r *reporter) findDelays(ctx context.Context) (all []delay) {
 		reportAfter(6*time.Hour, problem.Room, "the zips have exceeded --max-size for 6 hours",
 			"see the node's log")
 	}
-	if n.backup.hasCache() && n.backup.cache.Status().Over != "" {
+	if n.backup.HasCache() && n.backup.Cache.Status().Over != "" {
 		reportAfter(5*time.Minute, problem.Room,
 			"the zips have exceeded --cache-size for 5 minutes, because they are not safe in the bucket",
 			"see modmirror status on this node")

@@ -65,8 +65,8 @@ func drain(ctx context.Context, c config.Node, n *Node, srv clientServer, handOv
 	})
 	err := g.Wait()
 
-	if n.backup.writes() {
-		n.backup.flush(context.WithoutCancel(ctx))
+	if n.backup.Writes() {
+		n.backup.Flush(context.WithoutCancel(ctx))
 	}
 	n.membership.transferLeadership(context.WithoutCancel(ctx))
 	return err

@@ -77,6 +77,15 @@ func (o operator) remove(ctx context.Context, change api.MemberChange) error {
 	return nil
 }
 
+// takeOver decides against the history that writes to the bucket.
+func (o operator) takeOver(r api.Request, req api.TakeOverRequest) (api.TakeOver, error) {
+	result, err := o.n.backup.TakeOver(r, req)
+	if err == nil && !result.Owned && !req.DryRun {
+		o.awaitDecision(r.Context())
+	}
+	return result, err
+}
+
 // decisionWait limits how long a command waits for the members to learn of its decision.
 const decisionWait = 5 * time.Second
 

@@ -29,7 +29,7 @@ func (n *Node) openSearch() http.Handler {
 	n.parts.onClose(x.Close)
 
 	licence := n.modules.licences.Of
-	if n.backup.hasCache() {
+	if n.backup.HasCache() {
 		licence = n.modules.licences.Known // a page view must not fill the cache from the bucket
 	}
 	return pages.NewSearch(pages.SearchConfig{
@@ -75,7 +75,7 @@ func (c indexCatalog) Open(ctx context.Context, ref artifact.Ref) (index.File, e
 	}
 
 	f, err := c.n.storage.store.OpenContext(ctx, ref)
-	if errors.Is(err, fs.ErrNotExist) && c.n.backup.hasCache() {
+	if errors.Is(err, fs.ErrNotExist) && c.n.backup.HasCache() {
 		return nil, index.ErrInBucket
 	}
 	return f, err

@@ -24,7 +24,7 @@ func (n *Node) openMirror() (err error) {
 	if n.traffic, err = mirror.NewTraffic(n.metrics); err != nil {
 		return err
 	}
-	if n.backup, err = openBucketFeature(n); err != nil {
+	if n.backup, err = openBackup(n); err != nil {
 		return err
 	}
 	if n.ownSumDB, err = openOwnSumDB(n); err != nil {
@@ -108,8 +108,8 @@ func (s peerService) Draining() bool { return s.mirror.Draining() }
 // download.
 func (n *Node) markRequested(mv module.Version) {
 	n.upkeep.evictor.Requested(mv)
-	if n.backup.hasCache() {
-		n.backup.cache.Requested(mv)
+	if n.backup.HasCache() {
+		n.backup.Cache.Requested(mv)
 	}
 }
 

@@ -253,7 +253,7 @@ func newPuller(n *Node, index resolve.Index) *transfer.Puller {
 	}
 
 	if n.backup != nil {
-		c.Bucket = n.backup.source
+		c.Bucket = n.backup.Source
 	}
 	return transfer.NewPuller(c)
 }

@@ -45,6 +45,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"modmirror/cmd/internal/config"
+	"modmirror/cmd/internal/feature/bucket"
 	"modmirror/cmd/internal/feature/centre"
 	"modmirror/cmd/internal/feature/follow"
 	"modmirror/cmd/internal/feature/ledger"
@@ -103,7 +104,7 @@ type Node struct {
 	rules   ruleParts
 
 	traffic  *mirror.Traffic
-	backup   *bucketFeature // nil without --bucket
+	backup   *bucket.Backup // nil without --bucket
 	ownSumDB *ownSumDBFeature
 	modules  moduleParts
 	upkeep   upkeepParts
@@ -153,7 +154,7 @@ func (n *Node) open(ctx context.Context) error {
 		return err
 	}
 	if n.backup != nil {
-		n.backup.catchUp(ctx)
+		n.backup.CatchUp(ctx)
 	}
 
 	// Start handling requests from other nodes. Client requests are not served until openRoutes is

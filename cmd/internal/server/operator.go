@@ -70,8 +70,8 @@ func (o operator) awaitCurrent(r api.Request, _ api.None) (api.None, error) {
 
 func (o operator) scrubReport(r api.Request, _ api.None) (api.ScrubReport, error) {
 	report := api.ScrubReport{ScrubReport: o.n.upkeep.syncer.Report()}
-	if o.n.backup.writes() {
-		report.Bucket = o.n.backup.maintainer.Status(r.Context())
+	if o.n.backup.Writes() {
+		report.Bucket = o.n.backup.Maintainer.Status(r.Context())
 	}
 	return report, nil
 }
@@ -136,8 +136,8 @@ func (o operator) scrub(r api.Request, req api.ScrubRequest) (api.ScrubStarted, 
 
 	o.n.log.Info("an operator requested a scrub",
 		"speed", req.Speed, "stop", req.Stop, "from", r.RemoteAddr, "by", r.Caller.Name)
-	if o.n.backup.writes() {
-		o.n.backup.maintainer.AskScrub(!req.Stop)
+	if o.n.backup.Writes() {
+		o.n.backup.Maintainer.AskScrub(!req.Stop)
 	}
 
 	scrubber := o.n.upkeep.scrubber

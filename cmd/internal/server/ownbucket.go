@@ -40,11 +40,11 @@ func checkOwnBucket(ctx context.Context, c config.Bucket, store bucket.Store) er
 // connectOwnBucket gives the cluster's own checksum database access to the bucket. It does so even
 // without --own-sumdb-bucket, because the bucket is needed as long as any node still has that flag.
 func connectOwnBucket(n *Node, c *own.Config) {
-	if n.sources.bucket == nil || n.config.Bucket.ReadOnly {
+	if n.sources.buckets.Current == nil || n.config.Bucket.ReadOnly {
 		return
 	}
 
-	c.Bucket = continuous.OwnBucket{Store: n.sources.bucket}
+	c.Bucket = continuous.OwnBucket{Store: n.sources.buckets.Current}
 	c.UseBucket = n.config.Bucket.OwnSumDB
 	c.OpenBucket = n.openOwnBucket
 	c.OwnsBucket = n.ownsBucket
@@ -55,7 +55,7 @@ func connectOwnBucket(n *Node, c *own.Config) {
 // openOwnBucket opens the bucket at address for the cluster's own checksum database. If toWrite is
 // set, it returns [own.ErrInUse] while a running cluster writes its backup there.
 func (n *Node) openOwnBucket(ctx context.Context, address string, toWrite bool) (own.Bucket, error) {
-	store, err := n.sources.buckets.openOther(address)
+	store, err := n.sources.buckets.Open(address)
 	ownBucket := continuous.OwnBucket{Store: store}
 	if err != nil || !toWrite {
 		return ownBucket, err
@@ -76,7 +76,7 @@ func (n *Node) checkSign() error {
 	}
 
 	// An unreachable bucket cannot answer, and must not stop the signing for that reason alone.
-	if n.replica.Histories.MayBeClone() && (n.config.Bucket.OwnSumDB || !n.backup.writer.IsFailing()) {
+	if n.replica.Histories.MayBeClone() && (n.config.Bucket.OwnSumDB || !n.backup.Writer.IsFailing()) {
 		return fmt.Errorf("this cluster is asking whether it is a clone of a running one: %w", artifact.ErrUnavailable)
 	}
 	return nil
@@ -84,7 +84,7 @@ func (n *Node) checkSign() error {
 
 // ownsBucket reports whether the backup in the configured bucket belongs to this cluster.
 func (n *Node) ownsBucket(ctx context.Context) (bool, error) {
-	err := continuous.Owner(ctx, n.sources.bucket, n.backupCluster())
+	err := continuous.Owner(ctx, n.sources.buckets.Current, continuous.Cluster{Replica: n.replica, Sync: n.cluster.Raft.Sync})
 	if errors.Is(err, continuous.ErrForeign) || errors.Is(err, continuous.ErrUnclaimed) {
 		return false, nil
 	}

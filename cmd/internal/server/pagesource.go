@@ -270,8 +270,8 @@ func (s pageSource) copies(ctx context.Context, mvs []module.Version) ([]pages.C
 			all[i].Holders = append(all[i].Holders,
 				pages.Holder{Node: h.Name, Zone: h.Zone, Holds: h.Holds, Known: h.Known, Cache: h.Cache})
 		}
-		if s.n.sources.bucket != nil {
-			holds := s.n.backup.isConfirmed(ctx, mv)
+		if s.n.sources.buckets.Current != nil {
+			holds := s.n.backup.IsConfirmed(ctx, mv)
 			all[i].Holders = append(all[i].Holders, pages.Holder{Node: "bucket", Holds: holds, Known: true})
 		}
 

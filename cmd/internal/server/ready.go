@@ -55,7 +55,7 @@ func (n *Node) ready(ctx context.Context, writes bool) error {
 	}
 	// A node with --cache-size can serve an evicted zip only by storing it again, so it needs a
 	// working disk.
-	if n.backup.hasCache() {
+	if n.backup.HasCache() {
 		if err := n.storage.store.Err(); err != nil && slices.ContainsFunc(n.members.Reachable(), isHealthy) {
 			return fmt.Errorf("this node can serve only the zips in its cache: %w", err)
 		}

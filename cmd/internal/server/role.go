@@ -141,8 +141,8 @@ func memberParts(n *Node) roleParts {
 		metrics:       edge.Metrics(nil),
 	}
 
-	if n.backup.hasCache() {
-		p.origin, p.placement = n.sources.bucket.String(), bucketOrigin{n.backup}.placement
+	if n.backup.HasCache() {
+		p.origin, p.placement = n.backup.String(), n.backup.Placement
 	}
 	return p
 }

@@ -90,8 +90,8 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 		Private: n.privateModules,
 		Site:    n.rules.centreRules,
 	}
-	if n.backup.writes() {
-		removals.Bucket = n.backup.maintainer
+	if n.backup.Writes() {
+		removals.Bucket = n.backup.Maintainer
 	}
 	debugParts := debug.Node{
 		Status:   n.reporter.status,

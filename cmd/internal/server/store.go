@@ -36,7 +36,7 @@ func (n *Node) openStorage(ctx context.Context) (err error) {
 	}
 
 	n.storage.peers = n.cluster.NewPeers(n.storage.store)
-	if n.sources.bucket != nil {
+	if n.sources.buckets.Current != nil {
 		n.storage.peers.FromBucket = func(ctx context.Context, ref artifact.Ref) (io.ReadSeekCloser, error) {
 			return n.modules.blobs.OpenInBucket(ctx, ref)
 		}

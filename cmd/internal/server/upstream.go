@@ -11,10 +11,10 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/internal/config"
+	"modmirror/cmd/internal/feature/bucket"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/guard"
-	"modmirror/mirror/store/bucket"
 	"modmirror/mirror/upstream"
 	"modmirror/mirror/upstream/git"
 	"modmirror/sumdb"
@@ -25,8 +25,7 @@ type sourceParts struct {
 	specs    []sumdb.Spec     // the public checksum databases
 	upstream *upstream.List   // for public modules; nil without upstream access
 	router   *upstream.Router // for all modules; nil without upstream access
-	bucket   bucket.Store     // nil without --bucket
-	buckets  *buckets
+	buckets  *bucket.Stores
 
 	upstreamDownAt atomic.Int64 // when this node last found its upstream down, in Unix nanoseconds
 	brake          retry.Brake  // stops prefetch while an upstream limits the rate of requests
@@ -35,8 +34,6 @@ type sourceParts struct {
 // openSources opens the upstreams and the bucket. It runs before the node joins its cluster, so
 // that invalid settings are reported without waiting for other nodes.
 func (n *Node) openSources(ctx context.Context) (err error) {
-	n.sources.buckets = &buckets{n: n}
-
 	if n.sources.specs, err = config.ParseDatabases(n.config.SumDB); err != nil {
 		return err
 	}
@@ -51,10 +48,10 @@ func (n *Node) openSources(ctx context.Context) (err error) {
 		n.parts.onRun(n.sources.router.Watch)
 	}
 
-	if n.sources.bucket, err = n.sources.buckets.openCurrent(); err != nil {
+	if n.sources.buckets, err = openStores(n); err != nil {
 		return err
 	}
-	return checkOwnBucket(ctx, n.config.Bucket, n.sources.bucket)
+	return checkOwnBucket(ctx, n.config.Bucket, n.sources.buckets.Current)
 }
 
 // keysOf returns the verifier keys of checksum databases.

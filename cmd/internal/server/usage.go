@@ -70,10 +70,10 @@ func (n *Node) countFetched(mv module.Version, size int64) {
 }
 
 func (u *usageService) backedUp() time.Time {
-	if !u.n.backup.writes() {
+	if !u.n.backup.Writes() {
 		return time.Time{}
 	}
-	return u.n.backup.writer.Status(context.Background()).Current
+	return u.n.backup.Writer.Status(context.Background()).Current
 }
 
 func (u *usageService) peers() (peers []usage.Peer) {

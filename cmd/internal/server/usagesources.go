@@ -31,7 +31,7 @@ func (u *usageService) sources(ctx context.Context) []usage.Source {
 		n.backup.Problems(ctx, &found)
 		all = append(all, usage.Source{
 			Kind:   "Bucket",
-			Name:   n.sources.bucket.String(),
+			Name:   n.sources.buckets.Current.String(),
 			Secret: true,
 			Fault: cmp.Or(faultIf(found.Has(problem.BucketOwner), "not written"),
 				faultIf(found.Has(problem.Bucket), "failing"), faultIf(found.Has(problem.BucketBehind), "behind")),

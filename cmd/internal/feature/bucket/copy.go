@@ -1,14 +1,18 @@
-package server
+package bucket
 
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
+	"time"
 
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/store/bucket"
 	"modmirror/replicate/backup/continuous"
+	"modmirror/replicate/cluster"
 )
 
 // This file detects a copied data directory, for example on a cloned machine. A clone has the same
@@ -18,62 +22,74 @@ import (
 // and asks when it becomes the leader, unless it has seen its cluster write the backup.
 
 // locationFile records where a node with a bucket is running: the host name, the kernel's boot ID
-// and the path of the data directory. [refuseCopy] uses it to detect a copied directory. The node
+// and the path of the data directory. [RefuseCopy] uses it to detect a copied directory. The node
 // removes the file on a clean shutdown.
 const locationFile = "running.txt"
 
-// refuseCopy returns an error if the data directory was copied from a single-node cluster that
+// CopyCheck has the parts that [RefuseCopy] needs.
+type CopyCheck struct {
+	Settings config.Node
+	Bucket   bucket.Store // nil without --bucket
+	Raft     *cluster.RaftLog
+	Log      *slog.Logger
+}
+
+// ProbeTimeout limits how long an unresponsive bucket can delay the start of a node.
+const ProbeTimeout = 3 * time.Second
+
+// RefuseCopy returns an error if the data directory was copied from a single-node cluster that
 // still writes to the same bucket. It contacts the bucket only if it finds a [locationFile] that
 // was written on another host, in another directory, or before the machine was rebooted. If the
 // check passes, it records the current location in that file.
-func refuseCopy(ctx context.Context, n *Node) error {
-	if n.sources.bucket == nil || n.config.Bucket.ReadOnly {
-		return nil
+//
+// Unless it fails, the caller must call release when the node closes.
+func RefuseCopy(ctx context.Context, c CopyCheck) (release func(), _ error) {
+	if c.Bucket == nil || c.Settings.Bucket.ReadOnly {
+		return func() {}, nil
 	}
 
-	file := filepath.Join(n.config.DataDir, locationFile)
-	here := locationOf(n.config.DataDir)
+	file := filepath.Join(c.Settings.DataDir, locationFile)
+	here := locationOf(c.Settings.DataDir)
 	before, err := os.ReadFile(file)
 	moved := err == nil && string(before) != here
-	if moved && n.isAlone() && originalRuns(ctx, n) {
-		return config.Errorf("%s is a copy of the data directory of a node that still runs and writes to %s; "+
+	isAlone := len(c.Raft.Members.Others()) == 0
+	if moved && isAlone && originalRuns(ctx, c) {
+		return nil, config.Errorf("%s is a copy of the data directory of a node that still runs and writes to %s; "+
 			"for a test restore, set --bucket-read-only; to replace that node, stop it first",
-			n.config.DataDir, n.sources.bucket)
+			c.Settings.DataDir, c.Bucket)
 	}
 
 	// Until the question is answered, the file must make the next start ask too.
-	if moved && !n.isAlone() {
-		n.replica.Histories.SetMayBeClone(true)
-		n.parts.onClose(func() {
-			if !n.replica.Histories.MayBeClone() {
+	if moved && !isAlone {
+		c.Raft.Replica.Histories.SetMayBeClone(true)
+		return func() {
+			if !c.Raft.Replica.Histories.MayBeClone() {
 				_ = os.Remove(file)
 			}
-		})
-		return nil
+		}, nil
 	}
 
 	if err := disk.Replace(file, []byte(here)); err != nil { // a full disk must not prevent startup
-		n.log.Warn("a copy of this data directory would not be recognized", "err", err)
+		c.Log.Warn("a copy of this data directory would not be recognized", "err", err)
 	}
-	n.parts.onClose(func() { _ = os.Remove(file) }) // a leftover file only delays the next start
-	return nil
+	return func() { _ = os.Remove(file) }, nil // a leftover file only delays the next start
 }
 
 // originalRuns reports whether another process is writing this cluster's backup. It reports false
 // if the bucket is unreachable, because a node must be able to start during such an outage.
-func originalRuns(ctx context.Context, n *Node) bool {
-	probeCtx, cancel := context.WithTimeout(ctx, bucketProbeTimeout)
+func originalRuns(ctx context.Context, c CopyCheck) bool {
+	probeCtx, cancel := context.WithTimeout(ctx, ProbeTimeout)
 	defer cancel()
 	// If the backup belongs to another cluster, this node will not write to it anyway.
-	if !continuous.WrittenBy(probeCtx, n.sources.bucket, n.backupCluster()) {
+	if !continuous.WrittenBy(probeCtx, c.Bucket, Owner(c.Raft)) {
 		return false
 	}
 
-	n.log.Info("this node did not stop cleanly, and is now on another machine or boot; "+
+	c.Log.Info("this node did not stop cleanly, and is now on another machine or boot; "+
 		"checking whether its original still runs", "wait", continuous.ClaimWait)
-	claimCtx, cancel := context.WithTimeout(ctx, continuous.ClaimWait+2*bucketProbeTimeout)
+	claimCtx, cancel := context.WithTimeout(ctx, continuous.ClaimWait+2*ProbeTimeout)
 	defer cancel()
-	inUse, _ := continuous.InUse(claimCtx, n.sources.bucket)
+	inUse, _ := continuous.InUse(claimCtx, c.Bucket)
 	return inUse
 }
 

@@ -50,7 +50,7 @@ func (r *reporter) checkForgottenBucket(ctx context.Context, l *problem.List) {
 	alone := len(r.n.members.Reachable()) == 0
 	progress := n.upkeep.syncer.Progress()
 	mayStillCopy := !alone && time.Since(progress.Since) < 10*time.Minute
-	if n.sources.bucket != nil || progress.Missing == 0 || mayStillCopy {
+	if n.sources.buckets.Current != nil || progress.Missing == 0 || mayStillCopy {
 		return
 	}
 
