@@ -25,7 +25,7 @@ var layers = map[string]string{
 	"cmd/internal":          "cli > server > feature > bundle > importer > client > api > config",
 	"cmd/internal/cli":      ". > doctor setup dist pack > help",
 	"cmd/internal/server":   ". > listener account apiport console debug",
-	"cmd/internal/feature":  "signin edge follow removal > policy > bucket ledger > advisories > centre dl index upload",
+	"cmd/internal/feature":  "signin edge follow removal > ownsumdb policy > bucket ledger > advisories > centre dl index upload",
 	"cmd/internal/bundle":   "export receive > .",
 	"cmd/internal/importer": ". > source",
 	"cmd/internal/client":   ". > login",

@@ -156,3 +156,23 @@ func (a *agreement) differences(self string, others []cluster.Status) (all []str
 	}
 	return all
 }
+
+const ownBucketFlag = "own-sumdb-bucket"
+
+// peersUseOwnBucket reports whether another node may be running with --own-sumdb-bucket. It is
+// called only on a node without that flag, so a peer whose setting differs must have the flag.
+func (n *Node) peersUseOwnBucket() bool {
+	digests, _ := n.agreement.local()
+	for _, member := range n.members.Others() {
+		status, _, ok := n.members.LastStatus(member.ID)
+		if !ok || status.Settings == nil {
+			return true // the peer's settings are unknown
+		}
+
+		// Only nodes with a signing key report this setting.
+		if digest, ok := status.Settings[ownBucketFlag]; ok && digest != digests[ownBucketFlag] {
+			return true
+		}
+	}
+	return false
+}

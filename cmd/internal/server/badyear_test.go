@@ -564,7 +564,7 @@ func (y *year) follow(problem string) {
 	case "modmirror bucket take-over":
 		y.c.takeOver()
 	case "modmirror sumdb unbind":
-		operate(y.c, operator.unbind, api.UnbindRequest{By: "operator"})
+		operate(y.c, unbind, api.UnbindRequest{By: "operator"})
 	case "modmirror scrub":
 		operate(y.c, operator.scrub, api.ScrubRequest{})
 	case "": // it may pass

@@ -109,7 +109,7 @@ func newPublisher(n *Node) resolve.Index {
 		Commit:    n.storage.sumDBs.Commit,
 		Listings:  n.cluster.Listings,
 	}
-	return ownLogPublisher{Publisher: publisher, db: n.ownSumDB.db, members: &n.members}
+	return n.ownSumDB.Publisher(publisher)
 }
 
 func newFlights(n *Node) *flight.Group {

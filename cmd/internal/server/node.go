@@ -49,6 +49,7 @@ import (
 	"modmirror/cmd/internal/feature/centre"
 	"modmirror/cmd/internal/feature/follow"
 	"modmirror/cmd/internal/feature/ledger"
+	"modmirror/cmd/internal/feature/ownsumdb"
 	"modmirror/cmd/internal/feature/policy"
 	"modmirror/mirror"
 	"modmirror/mirror/auth/private"
@@ -105,7 +106,7 @@ type Node struct {
 
 	traffic  *mirror.Traffic
 	backup   *bucket.Backup // nil without --bucket
-	ownSumDB *ownSumDBFeature
+	ownSumDB *ownsumdb.Service
 	modules  moduleParts
 	upkeep   upkeepParts
 	mirror   *mirror.Mirror

@@ -17,7 +17,6 @@ import (
 	"modmirror/mirror/web/usage"
 	"modmirror/replicate/cluster"
 	"modmirror/sumdb"
-	"modmirror/sumdb/own"
 )
 
 // operator implements the operator API routes that involve several components of a node.
@@ -156,43 +155,4 @@ func (o operator) ackFork(r api.Request, q api.AckForkRequest) ([]byte, error) {
 		o.n.log.Info("an operator acknowledged a fork", "database", q.Database, "from", r.RemoteAddr)
 	}
 	return evidence, err
-}
-
-// retire stops the cluster's own checksum database from signing under one of its names.
-func (o operator) retire(r api.Request, req api.RetireRequest) (api.Retirement, error) {
-	ctx := r.Context()
-	// Catch up first: if another name was just retired, this may be the last active one.
-	if err := o.n.cluster.Raft.Sync(ctx); err != nil {
-		return api.Retirement{}, err
-	}
-	st, err := o.n.ownSumDB.db.Status(ctx)
-	if err != nil {
-		return api.Retirement{}, err
-	}
-	if st == nil {
-		return api.Retirement{}, errors.New("this mirror has no private checksum database")
-	}
-
-	var plan api.Retirement
-	for _, name := range st.Names {
-		if name.Name == req.Name && name.State != own.Unused {
-			plan.Name = name
-		} else if name.State == own.Active {
-			plan.Next = name.Key
-		}
-	}
-
-	switch {
-	case plan.Name.Name == "":
-		return api.Retirement{}, fmt.Errorf("the private checksum database was never signed as %.200q; modmirror status lists its names",
-			req.Name)
-	case plan.Name.State == own.Active && plan.Next == "" && !req.Force:
-		return api.Retirement{}, fmt.Errorf("%s is the only active name, so its clients would get no new versions; add another key first (modmirror sumdb key), or use --force",
-			req.Name)
-	case req.DryRun:
-		return plan, nil
-	}
-
-	o.n.log.Info("an operator is retiring a name of the private checksum database", "name", req.Name, "from", r.RemoteAddr)
-	return plan, o.n.replica.Own.Retire(ctx, req.Name, req.By)
 }

@@ -12,6 +12,7 @@ import (
 	"modmirror/cmd/e2e/harness"
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/config"
+	"modmirror/cmd/internal/feature/ownsumdb"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth"
 	"modmirror/mirror/store/bucket/buckettest"
@@ -33,6 +34,10 @@ func operate[Q, R any](c *forkCluster, handler func(operator, api.Request, Q) (R
 	r := httptest.NewRequestWithContext(l.ctx, http.MethodPost, "/", nil)
 	_, err := handler(operator{l.n}, api.Request{Request: r, Caller: &auth.Reader{}}, request)
 	c.site.must(err)
+}
+
+func unbind(o operator, r api.Request, q api.UnbindRequest) ([]api.Unbound, error) {
+	return o.n.ownSumDB.Unbind(r, q)
 }
 
 // takeOver does what modmirror bucket take-over does.
@@ -144,7 +149,7 @@ func TestOwnBucketIsTurnedOffByAllNodes(t *testing.T) {
 
 func TestOwnBucketNeedsConditionalWrites(t *testing.T) {
 	store := &buckettest.Memory{Unconditional: true}
-	if err := checkOwnBucket(t.Context(), config.Bucket{OwnSumDB: true}, store); err == nil || !strings.Contains(err.Error(), "needs conditional writes") {
-		t.Errorf("checkOwnBucket = %v", err)
+	if err := ownsumdb.CheckBucket(t.Context(), config.Bucket{OwnSumDB: true}, store); err == nil || !strings.Contains(err.Error(), "needs conditional writes") {
+		t.Errorf("ownsumdb.CheckBucket = %v", err)
 	}
 }

@@ -51,7 +51,7 @@ func (s pageSource) Cluster(ctx context.Context) web.Cluster {
 	s.n.usage.monitor.Refresh(ctx)
 	c.Edges = edgeRows(s.n.edges.Known(ctx))
 	// The error is ignored here, because the readiness check reports a damaged catalog.
-	if st, _ := s.n.ownSumDB.monitor.Status(ctx); st != nil {
+	if st, _ := s.n.ownSumDB.Monitor.Status(ctx); st != nil {
 		for _, name := range st.Names {
 			addOwnName(&c, name)
 		}

@@ -71,8 +71,8 @@ func (r *reporter) selfStatus(ctx context.Context) cluster.Status {
 	s.Proves = r.n.provenSeq(ctx)
 	r.describeStorage(&s.MemberView)
 	s.Problems = r.problems(ctx)
-	s.Signs = r.n.ownSumDB.signingNames(ctx)
-	s.LostHeads = r.n.ownSumDB.db.LostHeads()
+	s.Signs = r.n.ownSumDB.SigningNames(ctx)
+	s.LostHeads = r.n.ownSumDB.DB.LostHeads()
 	_, changes, _ := r.n.replica.Leader()
 	s.LeaderChanges = &changes
 

@@ -13,6 +13,7 @@ import (
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/config"
 	"modmirror/cmd/internal/config/runfile"
+	"modmirror/cmd/internal/feature/ownsumdb"
 	"modmirror/mirror/base/report/problem"
 	"modmirror/mirror/base/task"
 	"modmirror/replicate/cluster"
@@ -144,7 +145,7 @@ func (r *reloader) apply() (result api.Reloaded, err error) {
 	}
 	next := &loaded.Node
 
-	keys, err := readSigningKeys(next)
+	keys, err := ownsumdb.ReadKeys(next)
 	if err != nil {
 		return result, loaded.Locate(err)
 	}
@@ -180,7 +181,7 @@ func (r *reloader) apply() (result api.Reloaded, err error) {
 		replaceIssuers(n, verifier)
 	}
 
-	newKeys := !n.ownSumDB.db.HasKeys(keys.db.Keys)
+	newKeys := !n.ownSumDB.HasKeys(keys)
 	if newKeys {
 		result.Changed = append(result.Changed, "own-sumdb-key-file")
 	}
@@ -189,7 +190,7 @@ func (r *reloader) apply() (result api.Reloaded, err error) {
 		result.Changed = append(result.Changed, "own-sumdb-witness")
 	}
 	if newKeys || newWitnesses {
-		n.ownSumDB.replaceKeys(keys)
+		n.ownSumDB.ReplaceKeys(keys)
 	}
 
 	if loaded.Level != old.Origin.Level.Level() {
@@ -206,11 +207,11 @@ func (r *reloader) apply() (result api.Reloaded, err error) {
 const checkKeysTimeout = 10 * time.Second
 
 // checkKeys returns an error if any of the newly loaded keys would be unusable for signing.
-func (r *reloader) checkKeys(k signingKeys) error {
+func (r *reloader) checkKeys(k ownsumdb.Keys) error {
 	ctx, cancel := context.WithTimeout(context.Background(), checkKeysTimeout)
 	defer cancel()
 
-	if err := r.n.ownSumDB.db.CheckKeys(ctx, k.db.Keys, k.witnesses); err != nil {
+	if err := r.n.ownSumDB.CheckKeys(ctx, k); err != nil {
 		return config.Errorf("--own-sumdb-key-file: %v", err)
 	}
 	return nil

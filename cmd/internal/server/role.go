@@ -124,7 +124,7 @@ func memberParts(n *Node) roleParts {
 		refusalLink:   refusalLink,
 
 		takesUploads:   n.privateModules.IsFromUploads,
-		sumDB:          n.ownSumDB.db,
+		sumDB:          n.ownSumDB.DB,
 		sourceHealth:   n.cluster.Owners.SourceHealth,
 		upstreamStates: n.upstreamStates,
 

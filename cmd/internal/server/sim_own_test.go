@@ -213,7 +213,7 @@ func (k *simName) lacksOn(nodes []*simNode, versions []module.Version) string {
 
 // statusOn returns a node's status of the database and of this name. Unknown values are zero.
 func (k *simName) statusOn(l *simLife) (own.Status, own.NameStatus) {
-	st, err := l.n.ownSumDB.db.Status(l.ctx)
+	st, err := l.n.ownSumDB.DB.Status(l.ctx)
 	if err != nil || st == nil {
 		return own.Status{}, own.NameStatus{}
 	}

@@ -12,6 +12,7 @@ import (
 
 	"modmirror/cmd/internal/config"
 	"modmirror/cmd/internal/feature/bucket"
+	"modmirror/cmd/internal/feature/ownsumdb"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/guard"
@@ -51,7 +52,7 @@ func (n *Node) openSources(ctx context.Context) (err error) {
 	if n.sources.buckets, err = openStores(n); err != nil {
 		return err
 	}
-	return checkOwnBucket(ctx, n.config.Bucket, n.sources.buckets.Current)
+	return ownsumdb.CheckBucket(ctx, n.config.Bucket, n.sources.buckets.Current)
 }
 
 // keysOf returns the verifier keys of checksum databases.

@@ -1,4 +1,4 @@
-package server
+package ownsumdb
 
 import (
 	"maps"
@@ -12,16 +12,17 @@ import (
 	"modmirror/sumdb/witness"
 )
 
-// signingKeys holds the signing keys and witnesses that are configured for the cluster's own
+// Keys holds the signing keys and witnesses that are configured for the cluster's own
 // checksum database.
-type signingKeys struct {
+type Keys struct {
 	// db is a partial configuration that contains the signing keys and the names of the public
 	// databases.
 	db        own.Config
 	witnesses []witness.Spec
 }
 
-func readSigningKeys(c *config.Node) (k signingKeys, err error) {
+// ReadKeys reads the key files that c names.
+func ReadKeys(c *config.Node) (k Keys, err error) {
 	if k.db, k.witnesses, err = c.OwnSumDB.Read(c.SumDB); err != nil {
 		return k, err
 	}
@@ -52,13 +53,13 @@ type signers struct {
 
 // open creates the witness clients, without contacting them, and records the key files that
 // hideFiles must redact.
-func (s *signers) open(n *Node, k signingKeys) {
+func (s *signers) open(c *Config, k Keys) {
 	s.witnesses = witness.New(witness.Config{
 		Witnesses: k.witnesses,
-		Transport: n.env.upstream,
-		UserAgent: n.config.Build.UserAgent(),
-		Log:       n.log,
-		Metrics:   n.metrics,
+		Transport: c.Transport,
+		UserAgent: c.Settings.Build.UserAgent(),
+		Log:       c.Log,
+		Metrics:   c.Metrics,
 	})
 
 	if s.files == nil {
