@@ -48,13 +48,14 @@ func TestNoAdviceLeaksPrivateNames(t *testing.T) {
 		}
 	}
 	forProductFiles(t, func(name, source string) {
-		if name != "cmd/internal/server/account/setup.go" { // sets only an empty list, as its own test checks
+		if name != "cmd/internal/feature/signin/account/setup.go" { // sets only an empty list, as its own test checks
 			check(name, source)
 		}
 	})
 
 	for _, pattern := range []string{"README.md", "docs/*.md", "deploy/*.*", "deploy/*/*.*", "deploy/*/*/*.*",
-		"mirror/web/assets/*", "mirror/web/*/assets/*", "cmd/internal/server/*/assets/*"} {
+		"mirror/web/assets/*", "mirror/web/*/assets/*", "cmd/internal/server/*/assets/*",
+		"cmd/internal/feature/*/*/assets/*"} {
 		files, err := filepath.Glob(filepath.Join(sourceDir, pattern))
 		if len(files) == 0 {
 			t.Fatalf("no file matches %s: %v", pattern, err)

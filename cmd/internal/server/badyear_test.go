@@ -583,7 +583,7 @@ func (y *year) checkRulesOn(nodes []*simNode) {
 	for _, n := range nodes {
 		l := n.serving()
 		for _, token := range y.revoked {
-			if _, err := l.n.rules.access.Verify(l.ctx, y.secrets[token.Name]); err == nil {
+			if _, err := l.n.logins.Access.Verify(l.ctx, y.secrets[token.Name]); err == nil {
 				y.t.Fatalf("%s accepts the revoked token %s, want it refused", n.name, token.Name)
 			}
 		}

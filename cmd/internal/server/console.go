@@ -19,7 +19,7 @@ func (n *Node) console() *console.Console {
 		Bindings:  func() []api.Binding { return n.router.bindings },
 		Proxies:   n.config.Access.Proxies(),
 		Guard:     n.modules.guard,
-		Access:    n.rules.access,
+		Access:    n.logins.Access,
 		Replica:   n.replica,
 		Freshness: n.cluster.Freshness,
 		Observer:  n.cluster.Observer,

@@ -57,7 +57,7 @@ func openEdgeParts(n *Node, e *edge.Edge) (p roleParts, _ error) {
 	n.parts.add(part{close: e.SumDB.Close})
 
 	p = memberParts(n)
-	p.access, p.findings = e.Access(n.rules.access), e.Findings()
+	p.access, p.findings = e.Access(n.logins.Access), e.Findings()
 	p.sourceAppliesRules = true
 	p.requiresLogin, p.refusalLink = e.RequiresLogin, e.RefusalLink
 

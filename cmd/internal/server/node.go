@@ -51,6 +51,7 @@ import (
 	"modmirror/cmd/internal/feature/ledger"
 	"modmirror/cmd/internal/feature/ownsumdb"
 	"modmirror/cmd/internal/feature/policy"
+	"modmirror/cmd/internal/feature/signin"
 	"modmirror/mirror"
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/disk"
@@ -102,6 +103,7 @@ type Node struct {
 
 	retry   retry.Loop // retries a client's request after a temporary fault
 	storage storageParts
+	logins  *signin.Credentials
 	rules   ruleParts
 
 	traffic  *mirror.Traffic

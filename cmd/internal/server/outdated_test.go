@@ -60,7 +60,7 @@ func (f *forkSite) wantToken(secret string, want error, nodes ...*simNode) {
 	f.t.Helper()
 	for _, n := range nodes {
 		l := n.serving()
-		if _, err := l.n.rules.access.Verify(l.ctx, secret); !errors.Is(err, want) {
+		if _, err := l.n.logins.Access.Verify(l.ctx, secret); !errors.Is(err, want) {
 			f.t.Errorf("%s: Verify() = %v, want %v", n.name, err, want)
 		}
 	}

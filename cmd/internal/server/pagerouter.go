@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"modmirror/cmd/internal/api"
-	"modmirror/cmd/internal/server/account"
+	"modmirror/cmd/internal/feature/signin/account"
 	"modmirror/mirror"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth"

@@ -23,7 +23,7 @@ func openWebsite(n *Node, ledger *ledger.Queries, source web.Source) (*website, 
 	frame := layout.Config{
 		Version:   n.config.Build.Version,
 		SignIn:    true,
-		Visitor:   n.rules.visitor,
+		Visitor:   n.visitor,
 		Downloads: n.traffic.Answered,
 	}
 	if n.config.Limits.PerAddress() || len(n.config.Access.Trusted) > 0 {
@@ -55,8 +55,8 @@ func openWebsite(n *Node, ledger *ledger.Queries, source web.Source) (*website, 
 }
 
 // visitor returns the signed-in user, for display in the navigation menu.
-func (c *credentials) visitor(r *http.Request) layout.Visitor {
-	reader, err := c.access.Reader(r)
+func (n *Node) visitor(r *http.Request) layout.Visitor {
+	reader, err := n.logins.Access.Reader(r)
 	if err != nil {
 		return layout.Visitor{}
 	}

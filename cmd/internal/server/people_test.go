@@ -21,7 +21,7 @@ import (
 // signedIn signs a person in at a node, and returns the secrets of the session and a personal token.
 func signedIn(z *zones, at *simNode, id tokens.Identity) (session, token string) {
 	z.t.Helper()
-	p, ctx := at.serving().n.rules.personalTokens, z.t.Context()
+	p, ctx := at.serving().n.logins.People, z.t.Context()
 	session, row, err := p.SignIn(ctx, id, "browser")
 	token, hash := catalog.NewPersonalSecret()
 	if err == nil {
@@ -97,18 +97,18 @@ func TestTokensOfPeople(t *testing.T) {
 		request := api.TokenRequest{Name: "root", Admin: true, Hash: strings.Repeat("ab", 32)}
 		wantAnswer(z, near, boss, "/v1/tokens", `{"name":"root","admin":true,`+hash+`}`, 403, "cannot create or rotate")
 		n := near.serving().n
-		reader, err := n.rules.access.Verify(t.Context(), boss)
+		reader, err := n.logins.Access.Verify(t.Context(), boss)
 		if err != nil {
 			t.Error(err)
 			return
 		}
-		_, pasted, err := n.rules.personalTokens.Session(t.Context(), reader, "")
+		_, pasted, err := n.logins.People.Session(t.Context(), reader, "")
 		r := httptest.NewRequest(http.MethodPost, "/", nil)
 		_, refused := signin.Tokens{Raft: n.cluster.Raft}.AddToken(api.Request{Request: r, Caller: new(tokens.ReaderOf(pasted))}, request)
 		if err != nil || !errors.Is(refused, artifact.ErrPolicy) {
 			t.Errorf("the session of a personal token makes an admin token: %v, %v", err, refused)
 		}
-		if _, _, err := n.rules.personalTokens.Session(t.Context(), &auth.Reader{Name: "a job of an issuer"}, ""); !errors.Is(err, artifact.ErrPolicy) {
+		if _, _, err := n.logins.People.Session(t.Context(), &auth.Reader{Name: "a job of an issuer"}, ""); !errors.Is(err, artifact.ErrPolicy) {
 			t.Errorf("a JWT signs in: %v", err)
 		}
 		wantAnswer(z, near, boss, "/v1/tokens", `{"name":"ci","read":["secret.exmaple"],`+hash+`}`, 200, "matches no private")
@@ -127,7 +127,7 @@ func TestTokensOfPeople(t *testing.T) {
 		// It names the CI tokens that the person made, also through another one.
 		root := catalog.Token{Name: "root"}
 		rootSecret := root.NewSecret()
-		_, adminSession, _ := n.rules.personalTokens.SignIn(t.Context(), tokens.Identity{Name: "gone@example.com", Admin: true}, "")
+		_, adminSession, _ := n.logins.People.SignIn(t.Context(), tokens.Identity{Name: "gone@example.com", Admin: true}, "")
 		request.Hash = fmt.Sprintf("%x", root.Hash)
 		if _, err := (signin.Tokens{Raft: n.cluster.Raft}).AddToken(api.Request{Request: r, Caller: new(tokens.ReaderOf(adminSession))}, request); err != nil {
 			t.Error(err)
@@ -155,7 +155,7 @@ func TestTokensOfPeople(t *testing.T) {
 		z.cutOff(far.zone)
 		z.sleep(30 * time.Second)
 		began := time.Now()
-		_, _, err = far.serving().n.rules.personalTokens.SignIn(t.Context(), tokens.Identity{Name: "new"}, "")
+		_, _, err = far.serving().n.logins.People.SignIn(t.Context(), tokens.Identity{Name: "new"}, "")
 		if !errors.Is(err, artifact.ErrNoQuorum) || !strings.Contains(err.Error(), "keep working") || time.Since(began) > 10*time.Second {
 			t.Errorf("a sign-in without a quorum, after %v: %v", time.Since(began), err)
 		}

@@ -153,7 +153,7 @@ func (r *reloader) apply() (result api.Reloaded, err error) {
 		return result, loaded.Locate(err)
 	}
 
-	verifier, err := openIssuers(n, next.Access.OIDC)
+	verifier, err := n.logins.OpenIssuers(next.Access.OIDC)
 	if err != nil {
 		return result, loaded.Locate(err)
 	}
@@ -178,7 +178,7 @@ func (r *reloader) apply() (result api.Reloaded, err error) {
 
 	if !reflect.DeepEqual(old.Access.OIDC, next.Access.OIDC) {
 		result.Changed = append(result.Changed, "oidc")
-		replaceIssuers(n, verifier)
+		n.logins.ReplaceIssuers(verifier)
 	}
 
 	newKeys := !n.ownSumDB.HasKeys(keys)

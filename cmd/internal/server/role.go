@@ -118,7 +118,7 @@ func memberRole(ctx context.Context, n *Node) (role, error) {
 // memberParts returns the parts of a member. An edge replaces most of them.
 func memberParts(n *Node) roleParts {
 	p := roleParts{
-		access:        n.rules.access,
+		access:        n.logins.Access,
 		findings:      n.rules.centreRules.Bundled(n.rules.enforcer.IsText),
 		requiresLogin: func() bool { return false },
 		refusalLink:   refusalLink,

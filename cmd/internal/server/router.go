@@ -46,8 +46,8 @@ func (n *Node) openRoutes() error {
 
 	table := n.role.routes(n.routes(importer, hook))
 	n.router = &router{table: table, byPath: map[string]http.Handler{}}
-	adminPort := &apiport.Handler{Access: n.rules.access, Proxies: n.config.Access.Proxies(), Mirror: n.mirror, Log: n.log}
-	pages := pageGuard{mirror: n.mirror, access: n.rules.access, site: n.website.site, proxies: adminPort.Proxies}
+	adminPort := &apiport.Handler{Access: n.logins.Access, Proxies: n.config.Access.Proxies(), Mirror: n.mirror, Log: n.log}
+	pages := pageGuard{mirror: n.mirror, access: n.logins.Access, site: n.website.site, proxies: adminPort.Proxies}
 	for _, route := range n.router.table {
 		n.router.bindings = append(n.router.bindings, route.Endpoints()...)
 		if route.Ports&InternalPort != 0 {

@@ -56,7 +56,7 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 	requiresLogin := func() bool { return n.config.Access.RequireLogin || n.role.requiresLogin() }
 	vulnDB := advisories.VulnDB{Feeds: n.rules.feeds, Guard: n.modules.guard, RequiresLogin: requiresLogin}
 	metrics := promhttp.HandlerFor(n.metrics, promhttp.HandlerOpts{})
-	warmer := &warm.Handler{Get: m.Get, May: n.rules.access.May, Refused: n.ledger.Refused, SendError: m.SendError}
+	warmer := &warm.Handler{Get: m.Get, May: n.logins.Access.May, Refused: n.ledger.Refused, SendError: m.SendError}
 
 	exports := &export.Server{
 		Mirror:  m,
@@ -79,8 +79,8 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 	waivers := policy.Waivers{Policies: n.policy, Mirror: m}
 	tokens := signin.Tokens{
 		Raft:    n.cluster.Raft,
-		People:  n.rules.personalTokens,
-		Expiry:  n.rules.expiry,
+		People:  n.logins.People,
+		Expiry:  n.logins.Expiry,
 		Private: n.privateModules,
 		Centre:  n.centre,
 	}
@@ -109,7 +109,7 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 			Modules: n.website.stored,
 			Copies:  pageSource{n}.copies,
 		}))
-	accounts := n.openAccounts()
+	accounts := newAccountPages(n)
 	codePages := page(mirror.Options{NamesModule: true}, pages.NewCode(n.website.site, n.website.stored))
 	searchPages := n.openSearch()
 	console := n.console()
@@ -198,9 +198,9 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 		{"POST /device", ClientPort, loggedIn, atCentre, page(alwaysOn, accounts)},
 		handleHTTP(api.StartLogin.Spec, viaEdge, page(alwaysOn, accounts)),
 		handleHTTP(api.PollLogin.Spec, viaEdge, page(alwaysOn, accounts)),
-		handleHTTP(api.ShowSetup.Spec, atEdge, get(alwaysOn, accounts.serveSetup)),
+		handleHTTP(api.ShowSetup.Spec, atEdge, get(alwaysOn, accounts.ServeSetup)),
 		{"/v1/program/", ClientPort, anyone, atEdge, get(alwaysOn, accounts.ServeProgram)},
-		handle(peerSignIn, atFullEdge, accounts.answerPeer),
+		handle(signin.PeerSignIn, atFullEdge, accounts.ServePeer),
 
 		// Administration in the browser, refusals and waivers.
 		{"/admin", ClientPort, adminToken, atCentre, page(alwaysOn, console.Admin())},

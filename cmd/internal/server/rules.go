@@ -13,8 +13,6 @@ import (
 // ruleParts holds the rules that decide which clients may download a version, and records the
 // outcome.
 type ruleParts struct {
-	*credentials
-
 	recorder    *ledger.Recorder // records downloads
 	feeds       *advisories.Feeds
 	blocks      *policy.Blocks
@@ -23,10 +21,10 @@ type ruleParts struct {
 }
 
 func (n *Node) openRules() (err error) {
-	if n.rules.credentials, err = openCredentials(n); err != nil {
+	if n.logins, err = openCredentials(n); err != nil {
 		return err
 	}
-	if n.rules.recorder, err = openRecorder(n, n.rules.access); err != nil {
+	if n.rules.recorder, err = openRecorder(n, n.logins.Access); err != nil {
 		return err
 	}
 

@@ -121,7 +121,7 @@ func (s *storedNode) advisoriesOf(r *http.Request, mv module.Version) (list []st
 
 // adminName returns the caller's name if the caller is an admin, and "" otherwise.
 func (s *storedNode) adminName(r *http.Request) string {
-	if reader, err := s.n.rules.access.Reader(r); err == nil && reader.Admin {
+	if reader, err := s.n.logins.Access.Reader(r); err == nil && reader.Admin {
 		return reader.Name
 	}
 	return ""

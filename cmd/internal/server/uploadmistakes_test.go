@@ -26,7 +26,7 @@ func TestUploadWithValidTokenIsRefused(t *testing.T) {
 			return mirrortest.Zip(m, map[string]string{"go.mod": "module " + m.Path, "ci/env": "TOKEN=" + text})
 		}
 
-		people := l.n.rules.personalTokens
+		people := l.n.logins.People
 		cookie, session, err := people.SignIn(l.ctx, tokens.Identity{Name: "dev@example.com"}, "")
 		s.site.must(err)
 		personal, hash := catalog.NewPersonalSecret()

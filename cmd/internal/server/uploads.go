@@ -14,7 +14,7 @@ func (n *Node) uploads() http.Handler {
 	return upload.Handler(upload.Config{
 		Mirror:         n.mirror,
 		Fetcher:        n.modules.fetcher,
-		Access:         n.rules.access,
+		Access:         n.logins.Access,
 		Retry:          n.clientRetry(),
 		IsConfidential: func(r *http.Request) bool { return api.IsConfidential(r, proxies) },
 		// A node that does not confirm in time catches up when a client requests the version.

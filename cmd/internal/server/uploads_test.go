@@ -374,7 +374,7 @@ func TestPermissionToPublishFollowsItsToken(t *testing.T) {
 		wantStatus("the former secret", s.secret, 201)
 
 		logIn := func(publish ...string) string {
-			people := l.n.rules.personalTokens
+			people := l.n.logins.People
 			_, session, err := people.SignIn(l.ctx, tokens.Identity{Name: "dev@example.com", Publish: publish}, "")
 			s.site.must(err)
 			secret, hash := catalog.NewPersonalSecret()

@@ -133,7 +133,7 @@ func (u *usageService) noteBackup(r api.Request, note api.BackupNote) (api.None,
 
 // scopeOf returns the modules that the figures for a client may include.
 func (u *usageService) scopeOf(r *http.Request) usage.Scope {
-	reader, err := u.n.rules.access.Reader(r)
+	reader, err := u.n.logins.Access.Reader(r)
 	if err == nil && (reader.Admin || slices.Contains(reader.Read, "*")) {
 		return usage.AllModules
 	}

@@ -1,4 +1,3 @@
-// Package signin manages the credentials of clients.
 package signin
 
 import (

@@ -1,4 +1,4 @@
-package server
+package signin
 
 import (
 	"context"
@@ -13,29 +13,48 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/internal/api"
-	"modmirror/cmd/internal/server/account"
+	"modmirror/cmd/internal/config"
+	"modmirror/cmd/internal/feature/signin/account"
 	"modmirror/mirror"
+	"modmirror/mirror/auth/private"
+	"modmirror/mirror/web/layout"
 	"modmirror/mirror/web/stored"
+	"modmirror/replicate"
+	"modmirror/replicate/cluster"
 	"modmirror/replicate/peer"
 )
 
-// accounts serves a node's sign-in and account pages, and provides the callbacks that they need.
-type accounts struct {
-	*account.Pages
-	n *Node
+// PagesConfig has the parts that [Pages] needs. All are required.
+type PagesConfig struct {
+	Settings    config.Node
+	Credentials *Credentials
+	Site        *layout.Site
+	Stored      *stored.Modules
+	Catalog     replicate.Reader
+	Private     *private.List
+	Members     *cluster.Members
+	Link        *peer.Link
+	GOSUMDB     func(context.Context) string // the value for new clients, or ""
 }
 
-func (n *Node) openAccounts() *accounts {
-	a := &accounts{n: n}
+// Pages serves the pages of package account, and the settings that modmirror login applies.
+type Pages struct {
+	*account.Pages
+	config PagesConfig
+}
+
+// NewPages returns the pages of a node.
+func NewPages(c PagesConfig) *Pages {
+	a := &Pages{config: c}
 	a.Pages = account.New(account.Config{
-		Site:      n.website.site,
-		Access:    n.rules.access,
-		People:    n.rules.personalTokens,
-		Providers: n.rules.issuers.providers,
-		Proxies:   n.config.Access.Proxies(),
+		Site:      c.Site,
+		Access:    c.Credentials.Access,
+		People:    c.Credentials.People,
+		Providers: c.Credentials.Issuers.Providers,
+		Proxies:   c.Settings.Access.Proxies(),
 		Setup:     a.setup,
 		Ask:       a.askPeers,
-		Programs:  account.Programs{Dir: n.config.ProgramDir},
+		Programs:  account.Programs{Dir: c.Settings.ProgramDir},
 	})
 	return a
 }
@@ -47,12 +66,13 @@ const (
 	maxSignInPacket = 256 << 10
 )
 
-var peerSignIn = api.Post[account.PeerMessage, json.RawMessage]("/v1/signin", api.ClusterToken, maxSignInPacket)
+// PeerSignIn is the endpoint at which nodes ask each other about a sign-in.
+var PeerSignIn = api.Post[account.PeerMessage, json.RawMessage]("/v1/signin", api.ClusterToken, maxSignInPacket)
 
 // askPeers sends m to all other nodes at once, and returns any one of their answers other than JSON
 // null. If there is none, it returns the errors of the nodes that failed. It implements
 // [account.Config.Ask].
-func (a *accounts) askPeers(ctx context.Context, m account.PeerMessage) (json.RawMessage, error) {
+func (a *Pages) askPeers(ctx context.Context, m account.PeerMessage) (json.RawMessage, error) {
 	body, err := json.Marshal(m)
 	if err != nil {
 		return nil, err
@@ -61,14 +81,14 @@ func (a *accounts) askPeers(ctx context.Context, m account.PeerMessage) (json.Ra
 	ctx, cancel := context.WithTimeout(ctx, signInTimeout)
 	defer cancel()
 
-	others := a.n.members.Others()
+	others := a.config.Members.Others()
 	answers := make([]json.RawMessage, len(others))
 	errs := make([]error, len(others))
 	var g sync.WaitGroup
 	for i, other := range others {
 		g.Go(func() {
-			q := peer.Request{Node: other.ID, Addr: other.Address, Method: peerSignIn.Method, Path: peerSignIn.Path}
-			b, err := a.n.membership.link.Call(ctx, q, body, maxSignInPacket)
+			q := peer.Request{Node: other.ID, Addr: other.Address, Method: PeerSignIn.Method, Path: PeerSignIn.Path}
+			b, err := a.config.Link.Call(ctx, q, body, maxSignInPacket)
 			errs[i] = err
 			if err == nil && strings.TrimSpace(string(b)) != "null" {
 				answers[i] = b
@@ -85,31 +105,33 @@ func (a *accounts) askPeers(ctx context.Context, m account.PeerMessage) (json.Ra
 	return nil, errors.Join(errs...)
 }
 
-func (a *accounts) answerPeer(r api.Request, m account.PeerMessage) (json.RawMessage, error) {
+// ServePeer handles [PeerSignIn].
+func (a *Pages) ServePeer(r api.Request, m account.PeerMessage) (json.RawMessage, error) {
 	return a.AnswerPeer(r.Context(), m)
 }
 
 // setup returns the client settings that modmirror login applies. It does not choose a module for
-// the test download; serveSetup adds that as the Check field.
-func (a *accounts) setup(r *http.Request) api.Setup {
+// the test download; ServeSetup adds that as the Check field.
+func (a *Pages) setup(r *http.Request) api.Setup {
 	return api.Setup{
-		GOSUMDB: a.n.gosumdb(r.Context()),
-		Private: append([]string{}, a.n.privateModules.Served()...),
-		SignIn:  len(a.n.rules.issuers.providers()) > 0,
+		GOSUMDB: a.config.GOSUMDB(r.Context()),
+		Private: append([]string{}, a.config.Private.Served()...),
+		SignIn:  len(a.config.Credentials.Issuers.Providers()) > 0,
 	}
 }
 
-// serveSetup answers GET /v1/setup.
-func (a *accounts) serveSetup(w http.ResponseWriter, r *http.Request) error {
+// ServeSetup answers GET /v1/setup.
+func (a *Pages) ServeSetup(w http.ResponseWriter, r *http.Request) error {
 	// Reject an invalid token. Otherwise modmirror login would take the reduced settings for
 	// anonymous clients to be the complete ones.
-	reader, err := a.n.rules.access.Reader(r)
+	reader, err := a.config.Credentials.Access.Reader(r)
 	anonymous := err != nil
 	if anonymous && r.Header.Get("Authorization") != "" {
 		return err
 	}
-	if anonymous && a.n.config.Access.RequireLogin {
-		return mirror.SendJSON(w, r, api.Setup{Private: []string{}, SignIn: len(a.n.rules.issuers.providers()) > 0})
+	if anonymous && a.config.Settings.Access.RequireLogin {
+		hasSignIn := len(a.config.Credentials.Issuers.Providers()) > 0
+		return mirror.SendJSON(w, r, api.Setup{Private: []string{}, SignIn: hasSignIn})
 	}
 
 	setup := a.setup(r)
@@ -117,7 +139,7 @@ func (a *accounts) serveSetup(w http.ResponseWriter, r *http.Request) error {
 	// Prefer a private module for the download check, because it also proves that the token works.
 	var patterns []string
 	if !anonymous {
-		setup.Served = a.n.privateModules.WhollyServed(reader.Read)
+		setup.Served = a.config.Private.WhollyServed(reader.Read)
 		readable := reader.Read[:min(len(reader.Read), maxSampledPatterns)]
 		private := setup.Private[:min(len(setup.Private), maxSampledPatterns)]
 		patterns = slices.Concat(readable, private)
@@ -153,7 +175,7 @@ const (
 // smallModule picks a version for the client's test download. It samples a few stored modules with
 // the given path prefix, and returns the smallest one that the client may download, or "" if there
 // is none.
-func (a *accounts) smallModule(r *http.Request, prefix string) (found string) {
+func (a *Pages) smallModule(r *http.Request, prefix string) (found string) {
 	const (
 		firstPage   = ""
 		onlyWithZip = true
@@ -161,15 +183,16 @@ func (a *accounts) smallModule(r *http.Request, prefix string) (found string) {
 	smallest := int64(maxTestZipSize)
 
 	// The error can be ignored: if no module is found, the client skips its test download.
-	paths, _ := a.n.replica.Catalog.Modules(r.Context(), prefix, firstPage, maxSampledModules)
+	paths, _ := a.config.Catalog.Modules(r.Context(), prefix, firstPage, maxSampledModules)
 	for _, path := range paths {
-		held, _ := a.n.website.stored.Versions(r, path, onlyWithZip) // empty if the client may not read the module
+		// The list is empty if the client may not read the module.
+		held, _ := a.config.Stored.Versions(r, path, onlyWithZip)
 		if len(held) == 0 {
 			continue
 		}
 
 		mv := module.Version{Path: path, Version: slices.MaxFunc(held, stored.Compare)}
-		s, err := a.n.website.stored.Status(r, mv)
+		s, err := a.config.Stored.Status(r, mv)
 		servesZip := err == nil && s.Refusal == nil && !s.Zip.IsZero()
 		if servesZip && s.Zip.Size < smallest {
 			found = mv.String()

@@ -1,4 +1,4 @@
-package server
+package signin
 
 import (
 	"context"
@@ -15,21 +15,20 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// issuers holds the OIDC issuers of a node, which a reload can replace. The zero value has none.
-type issuers struct {
+// Issuers holds the OIDC issuers of a node, which a reload can replace. The zero value has none.
+type Issuers struct {
 	current atomic.Pointer[oidc.Verifier]
 	epoch   atomic.Uint64 // incremented after current is replaced
 }
 
-// openIssuers returns a verifier for tokens from the listed issuers, without contacting them.
-func openIssuers(n *Node, list config.Issuers) (*oidc.Verifier, error) {
-	dir := filepath.Join(n.config.DataDir, "oidc")
+// OpenIssuers returns a verifier for tokens from the listed issuers, without contacting them.
+func (c *Credentials) OpenIssuers(list config.Issuers) (*oidc.Verifier, error) {
 	v, err := oidc.New(oidc.Config{
 		Issuers:   list,
-		Dir:       dir,
-		Transport: n.env.upstream,
-		RetryFor:  n.config.Limits.RetryFor,
-		Log:       n.log,
+		Dir:       filepath.Join(c.config.Settings.DataDir, "oidc"),
+		Transport: c.config.Transport,
+		RetryFor:  c.config.Settings.Limits.RetryFor,
+		Log:       c.config.Log,
 	})
 	if err != nil {
 		return nil, config.Errorf("--oidc: %v", err)
@@ -38,7 +37,7 @@ func openIssuers(n *Node, list config.Issuers) (*oidc.Verifier, error) {
 }
 
 // use installs a new verifier, which may be nil, and closes the previous one.
-func (i *issuers) use(v *oidc.Verifier) {
+func (i *Issuers) use(v *oidc.Verifier) {
 	old := i.current.Swap(v)
 	i.epoch.Add(1)
 	if old != nil {
@@ -47,23 +46,23 @@ func (i *issuers) use(v *oidc.Verifier) {
 }
 
 // Verify implements [auth.Verifier].
-func (i *issuers) Verify(ctx context.Context, credential string) (auth.Reader, error) {
+func (i *Issuers) Verify(ctx context.Context, credential string) (auth.Reader, error) {
 	if v := i.current.Load(); v != nil {
 		return v.Verify(ctx, credential)
 	}
 	return auth.Reader{}, fs.ErrNotExist
 }
 
-// providers returns the OIDC issuers that are configured for browser sign-in.
-func (i *issuers) providers() []*oidc.Provider {
+// Providers returns the OIDC issuers that are configured for browser sign-in.
+func (i *Issuers) Providers() []*oidc.Provider {
 	if v := i.current.Load(); v != nil {
 		return v.Providers()
 	}
 	return nil
 }
 
-// delegations implements [edges.Config.Issuers].
-func (i *issuers) delegations() []oidc.Delegation {
+// Delegations returns what the edges need to verify tokens of the issuers.
+func (i *Issuers) Delegations() []oidc.Delegation {
 	if v := i.current.Load(); v != nil {
 		return v.Delegations()
 	}
@@ -71,7 +70,7 @@ func (i *issuers) delegations() []oidc.Delegation {
 }
 
 // limit reduces a person's rights to those that the current OIDC settings allow.
-func (i *issuers) limit(r auth.Reader) (auth.Reader, error) {
+func (i *Issuers) limit(r auth.Reader) (auth.Reader, error) {
 	if v := i.current.Load(); v != nil {
 		return v.Limit(r)
 	}
@@ -81,12 +80,12 @@ func (i *issuers) limit(r auth.Reader) (auth.Reader, error) {
 // auditTimeout is how long a reload waits for its audit record to be committed.
 const auditTimeout = 5 * time.Second
 
-// replaceIssuers installs the OIDC issuers after a reload. If people sign in through the old or new
-// issuers, their rights may change, so it writes an audit record. That record also makes edges
+// ReplaceIssuers installs the OIDC issuers after a reload. If people sign in through the old or new
+// Issuers, their rights may change, so it writes an audit record. That record also makes edges
 // revalidate their cached tokens.
-func replaceIssuers(n *Node, v *oidc.Verifier) {
-	hasSignIn := len(n.rules.issuers.providers())+len(v.Providers()) > 0
-	n.rules.issuers.use(v)
+func (c *Credentials) ReplaceIssuers(v *oidc.Verifier) {
+	hasSignIn := len(c.Issuers.Providers())+len(v.Providers()) > 0
+	c.Issuers.use(v)
 	if !hasSignIn {
 		return
 	}
@@ -96,12 +95,12 @@ func replaceIssuers(n *Node, v *oidc.Verifier) {
 
 	row := catalog.Audit{
 		Time:   time.Now().UTC().Round(0),
-		Actor:  "node " + n.replica.Registration.Self().Name,
+		Actor:  "node " + c.config.Replica.Registration.Self().Name,
 		Action: catalog.ActionSignInRules,
 		Reason: "a reload has changed the setting oidc",
 	}
-	if err := n.replica.Proposer.Audit(ctx, row); err != nil {
-		n.log.Warn("the new sign-in rules are in force but not in the audit log, and edges follow within 5 minutes",
+	if err := c.config.Replica.Proposer.Audit(ctx, row); err != nil {
+		c.config.Log.Warn("the new sign-in rules are in force but not in the audit log, and edges follow within 5 minutes",
 			"err", err)
 	}
 }
