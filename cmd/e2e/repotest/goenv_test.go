@@ -54,8 +54,7 @@ func TestNoAdviceLeaksPrivateNames(t *testing.T) {
 	})
 
 	for _, pattern := range []string{"README.md", "docs/*.md", "deploy/*.*", "deploy/*/*.*", "deploy/*/*/*.*",
-		"mirror/web/assets/*", "mirror/web/*/assets/*", "cmd/internal/server/*/assets/*",
-		"cmd/internal/feature/*/*/assets/*"} {
+		"mirror/web/assets/*", "mirror/web/*/assets/*", "cmd/internal/feature/*/*/assets/*"} {
 		files, err := filepath.Glob(filepath.Join(sourceDir, pattern))
 		if len(files) == 0 {
 			t.Fatalf("no file matches %s: %v", pattern, err)

@@ -2,6 +2,7 @@ package api
 
 import (
 	"encoding/json"
+	"errors"
 	"slices"
 	"time"
 
@@ -315,4 +316,13 @@ func (r BatchReply) Err() error {
 		return nil
 	}
 	return artifact.ClassError(r.Class, r.Error)
+}
+
+// PublicState returns the state of a node in a form that every client may read: at most 420 bytes,
+// without addresses or file names. It returns "" for "ok".
+func PublicState(s string) string {
+	if s == "ok" || s == "" {
+		return ""
+	}
+	return artifact.PublicText(errors.New(s), 420)
 }

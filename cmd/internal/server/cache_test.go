@@ -121,7 +121,7 @@ func TestCachesServeFromTheBucket(t *testing.T) {
 		c.wantHealthy()
 
 		first := c.nodes[0].serving().n
-		copies, err := pageSource{n: first}.copies(t.Context(), mods[:1])
+		copies, err := first.website.Source.Copies(t.Context(), mods[:1])
 		if err != nil {
 			t.Error(err)
 			return
@@ -138,7 +138,7 @@ func TestCachesServeFromTheBucket(t *testing.T) {
 		if err != nil || artifact.RefOf(sent) != refs[0] || c.stored(c.nodes[1], refs[:1]) > 0 {
 			t.Errorf("a backup got %d bytes: %v", len(sent), err)
 		}
-		if f, err := (indexCatalog{nodeCatalog: first.catalog()}).OpenInBucket(t.Context(), refs[0]); err != nil || f.Close() != nil {
+		if f, err := first.website.Indexed.OpenInBucket(t.Context(), refs[0]); err != nil || f.Close() != nil {
 			t.Errorf("the index cannot open a dropped zip: %v", err)
 		}
 

@@ -3,10 +3,7 @@ package server
 import (
 	"strings"
 
-	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/feature/centre"
-	"modmirror/mirror/web"
-	"modmirror/mirror/web/layout"
 	"modmirror/replicate/sites"
 )
 
@@ -48,34 +45,6 @@ func openEdges(n *Node) (*centre.Server, error) {
 
 	n.parts.onRun(s.Run)
 	return s, s.Metrics().Register(n.metrics)
-}
-
-// edgeRows converts a list of edges to table rows for the health page.
-func edgeRows(list []api.Edge) (all []web.Edge) {
-	states := map[string]layout.State{
-		api.EdgeBehind:  layout.Warn,
-		api.EdgeSilent:  layout.Warn,
-		api.EdgeStopped: layout.Note,
-		api.EdgeUnused:  layout.Note,
-	}
-
-	for _, e := range list {
-		row := web.Edge{
-			Name:     e.Name,
-			State:    states[e.State],
-			Label:    e.State,
-			Running:  e.Running,
-			Lag:      e.LagText(),
-			HitRate:  e.HitRate(),
-			Versions: strings.Join(e.Versions, ", "),
-		}
-		if e.Outdated > 0 {
-			row.State = layout.Warn
-			row.Label = e.State + ", needs an upgrade"
-		}
-		all = append(all, row)
-	}
-	return all
 }
 
 // admitsEdges reports whether a route on the client port accepts edge tokens. Routes refuse them by

@@ -26,7 +26,7 @@ func drain(ctx context.Context, c config.Node, n *Node, srv clientServer, handOv
 	log *slog.Logger) error {
 	n.mirror.Drain()
 	log.Info("draining", "cause", context.Cause(ctx))
-	n.website.pages.Close() // ends the event streams; browsers reconnect to another node
+	n.website.Pages.Close() // ends the event streams; browsers reconnect to another node
 
 	var sig SignalError
 	if errors.As(context.Cause(ctx), &sig) && sig.Signal == syscall.SIGTERM {

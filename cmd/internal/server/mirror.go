@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"math"
+	"net/http"
 	"path/filepath"
 
 	"golang.org/x/mod/module"
@@ -13,6 +14,7 @@ import (
 	"modmirror/mirror/base/disk"
 	"modmirror/mirror/fetch"
 	"modmirror/mirror/fetch/transfer"
+	"modmirror/mirror/guard"
 	"modmirror/mirror/store/gate"
 	"modmirror/mirror/store/repack"
 	"modmirror/mirror/web"
@@ -113,10 +115,6 @@ func (n *Node) markRequested(mv module.Version) {
 	}
 }
 
-// gosumdb returns the GOSUMDB value that new clients should use, or "" if the mirror has no
-// checksum database of its own.
-func (n *Node) gosumdb(ctx context.Context) string { return n.role.sumDB.GOSUMDB(ctx) }
-
 // onEvent adds a mirror event to the activity feed shown on the web pages. Events never name
 // private modules.
 func (n *Node) onEvent(e gate.Event) {
@@ -184,4 +182,19 @@ func newRepacked(n *Node) *repack.Cache {
 		Log:      n.log,
 		Metrics:  n.metrics,
 	})
+}
+
+// refusalLink returns the URL of the page that explains why a version is refused. It uses the
+// address at which the client reached the mirror.
+func refusalLink(r *http.Request, mv module.Version) string {
+	return layout.AddressOf(r).String() + layout.RefusedURL(mv.Path, mv.Version)
+}
+
+// countFetched counts an artifact that this node has stored from its source.
+func (n *Node) countFetched(mv module.Version, size int64) {
+	audience, err := n.modules.guard.AudienceOf(mv.Path)
+	if err != nil {
+		audience = guard.Readers
+	}
+	n.traffic.CountFetched(audience, size)
 }

@@ -52,6 +52,7 @@ import (
 	"modmirror/cmd/internal/feature/ownsumdb"
 	"modmirror/cmd/internal/feature/policy"
 	"modmirror/cmd/internal/feature/signin"
+	"modmirror/cmd/internal/feature/website"
 	"modmirror/mirror"
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/disk"
@@ -118,8 +119,7 @@ type Node struct {
 	ledger    *ledger.Queries
 	policy    *policy.Policies
 	exposures *exposure.Watcher
-	usage     *usageService
-	website   *website
+	website   *website.Website
 	follower  *follow.Follower // nil unless following another mirror
 
 	reloader *reloader
@@ -189,8 +189,7 @@ func (n *Node) openServices() (err error) {
 	}
 
 	n.parts.onRun(n.movedTags.run)
-	n.usage = openUsage(n)
-	if n.website, err = openWebsite(n, n.ledger, pageSource{n}); err != nil {
+	if n.website, err = openWebsite(n); err != nil {
 		return err
 	}
 	if n.follower, err = openFollower(n); err != nil {

@@ -29,7 +29,7 @@ func serveHealth(w http.ResponseWriter, r *http.Request) error {
 
 func (o operator) serveStatus(w http.ResponseWriter, r *http.Request) error {
 	s := o.n.reporter.status(r.Context())
-	s.Usage = o.n.usage.status(r.Context(), o.n.usage.scopeOf(r))
+	s.Usage = o.n.website.Usage.Status(r.Context(), o.n.website.Usage.ScopeOf(r))
 	return mirror.SendJSON(w, r, s)
 }
 
@@ -37,7 +37,7 @@ func (o operator) serveStatus(w http.ResponseWriter, r *http.Request) error {
 // login for the client port. It indents the JSON, which modmirror status --json prints unchanged.
 func (o operator) status(r *http.Request) ([]byte, error) {
 	s := o.n.reporter.status(r.Context())
-	s.Usage = o.n.usage.status(r.Context(), usage.AllModules)
+	s.Usage = o.n.website.Usage.Status(r.Context(), usage.AllModules)
 
 	b, err := json.MarshalIndent(s, "", "\t")
 	return append(b, '\n'), err

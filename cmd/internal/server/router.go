@@ -47,7 +47,7 @@ func (n *Node) openRoutes() error {
 	table := n.role.routes(n.routes(importer, hook))
 	n.router = &router{table: table, byPath: map[string]http.Handler{}}
 	adminPort := &apiport.Handler{Access: n.logins.Access, Proxies: n.config.Access.Proxies(), Mirror: n.mirror, Log: n.log}
-	pages := pageGuard{mirror: n.mirror, access: n.logins.Access, site: n.website.site, proxies: adminPort.Proxies}
+	pages := pageGuard{mirror: n.mirror, access: n.logins.Access, site: n.website.Site, proxies: adminPort.Proxies}
 	for _, route := range n.router.table {
 		n.router.bindings = append(n.router.bindings, route.Endpoints()...)
 		if route.Ports&InternalPort != 0 {
@@ -62,7 +62,7 @@ func (n *Node) openRoutes() error {
 	if err != nil {
 		return err
 	}
-	n.port.Open(auth.AcceptUploadForms(n.website.site.ErrorsAsPages(handler, pages.withSession)))
+	n.port.Open(auth.AcceptUploadForms(n.website.Site.ErrorsAsPages(handler, pages.withSession)))
 	return nil
 }
 

@@ -19,6 +19,7 @@ import (
 	"modmirror/cmd/internal/feature/removal"
 	"modmirror/cmd/internal/feature/signin"
 	"modmirror/cmd/internal/feature/upload"
+	"modmirror/cmd/internal/feature/website"
 	"modmirror/cmd/internal/importer"
 	"modmirror/cmd/internal/server/debug"
 	"modmirror/mirror"
@@ -103,16 +104,12 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 
 	// Routes with these options stay available after the node has stopped serving modules.
 	alwaysOn := mirror.Options{AfterStop: true}
-	modulePages := page(mirror.Options{AfterStop: true, NamesModule: true},
-		pages.NewOverview(pages.OverviewConfig{
-			Site:    n.website.site,
-			Modules: n.website.stored,
-			Copies:  pageSource{n}.copies,
-		}))
+	modulePages := page(mirror.Options{AfterStop: true, NamesModule: true}, n.website.Overview())
 	accounts := newAccountPages(n)
-	codePages := page(mirror.Options{NamesModule: true}, pages.NewCode(n.website.site, n.website.stored))
-	searchPages := n.openSearch()
-	console := n.console()
+	codePages := page(mirror.Options{NamesModule: true}, pages.NewCode(n.website.Site, n.website.Stored))
+	searchPages, closeIndex := n.website.OpenSearch()
+	n.parts.onClose(closeIndex)
+	console := n.website.Console(func() []api.Binding { return n.router.bindings })
 	refused := page(mirror.Options{NamesModule: true}, console.Refused())
 
 	return []Route{
@@ -166,26 +163,26 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 		{"/status", ClientPort, anyClient, atEdge, get(alwaysOn, operator.serveStatus)},
 
 		// Web pages.
-		{"/", ClientPort, anyClient, edgeHome, page(alwaysOn, n.website.pages)},
-		{"/assets/", ClientPort, anyone, atFullEdge, page(alwaysOn, n.website.pages)},
+		{"/", ClientPort, anyClient, edgeHome, page(alwaysOn, n.website.Pages)},
+		{"/assets/", ClientPort, anyone, atFullEdge, page(alwaysOn, n.website.Pages)},
 		{"/search", ClientPort, anyClient, atFullEdge, page(alwaysOn, searchPages)},
-		{"/robots.txt", ClientPort, anyone, atEdge, page(alwaysOn, n.website.pages)},
-		{"/health", ClientPort, anyClient, atFullEdge, page(alwaysOn, n.website.pages)},
-		{"/manual", ClientPort, anyone, atFullEdge, page(alwaysOn, manual.Handler(n.website.site))},
-		{"/manual/", ClientPort, anyone, atFullEdge, page(alwaysOn, manual.Handler(n.website.site))},
+		{"/robots.txt", ClientPort, anyone, atEdge, page(alwaysOn, n.website.Pages)},
+		{"/health", ClientPort, anyClient, atFullEdge, page(alwaysOn, n.website.Pages)},
+		{"/manual", ClientPort, anyone, atFullEdge, page(alwaysOn, manual.Handler(n.website.Site))},
+		{"/manual/", ClientPort, anyone, atFullEdge, page(alwaysOn, manual.Handler(n.website.Site))},
 		{"/modules/", ClientPort, anyClient, atFullEdge, modulePages},
 		{"POST /modules/", ClientPort, anyClient, atFullEdge, modulePages},
 		{"/pkg/", ClientPort, anyClient, atFullEdge, codePages},
 		{"/src/", ClientPort, anyClient, atFullEdge, codePages},
 		{"/raw/", ClientPort, anyClient, atFullEdge, codePages},
 		{"/diff/", ClientPort, anyClient, atFullEdge,
-			page(mirror.Options{NamesModule: true}, pages.NewChanges(n.website.site, n.website.stored))},
+			page(mirror.Options{NamesModule: true}, pages.NewChanges(n.website.Site, n.website.Stored))},
 		{"POST /diff/", ClientPort, anyClient, atFullEdge,
-			page(mirror.Options{NamesModule: true}, pages.NewChanges(n.website.site, n.website.stored))},
+			page(mirror.Options{NamesModule: true}, pages.NewChanges(n.website.Site, n.website.Stored))},
 		{"/dependents/", ClientPort, anyClient, atFullEdge, page(mirror.Options{NamesModule: true}, searchPages)},
 		{"/events", ClientPort, anyClient, atFullEdge,
-			page(mirror.Options{AfterStop: true, Stream: true}, n.website.pages)},
-		{"/who", ClientPort, loggedIn, atCentre, page(alwaysOn, n.website.pages)},
+			page(mirror.Options{AfterStop: true, Stream: true}, n.website.Pages)},
+		{"/who", ClientPort, loggedIn, atCentre, page(alwaysOn, n.website.Pages)},
 
 		// Browser sign-in and modmirror login.
 		{"/signin", ClientPort, anyone, atCentre, page(alwaysOn, accounts)},
@@ -282,8 +279,8 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 		handleHTTP(bundle.ExportFeed.Spec, atFullEdge, stream(exports.Feed)),
 		handle(api.Who, atCentre, n.ledger.Who).internalOnly(),
 		handle(api.ListAffected, atCentre, n.ledger.Affected).internalOnly(),
-		handle(api.NoteBackup, atFullEdge, n.usage.noteBackup),
-		handle(peerUsage, atFullEdge, n.usage.answerPeer),
+		handle(api.NoteBackup, atFullEdge, n.website.Usage.NoteBackup),
+		handle(website.PeerUsage, atFullEdge, n.website.Usage.AnswerPeer),
 		handle(ledger.PeerLedger, atFullEdge, n.ledger.AnswerPeer),
 		handleHTTP(advisories.PeerFeed.Spec, atFullEdge, stream(n.rules.feeds.Send)),
 	}

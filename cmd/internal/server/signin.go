@@ -27,8 +27,8 @@ func newAccountPages(n *Node) *signin.Pages {
 	return signin.NewPages(signin.PagesConfig{
 		Settings:    n.config,
 		Credentials: n.logins,
-		Site:        n.website.site,
-		Stored:      n.website.stored,
+		Site:        n.website.Site,
+		Stored:      n.website.Stored,
 		Catalog:     n.replica.Catalog,
 		Private:     n.privateModules,
 		Members:     &n.members,

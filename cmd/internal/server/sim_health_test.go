@@ -129,7 +129,7 @@ func (s *sim) checkHealth(l *simLife) {
 	}
 	troubles := s.troubles(l)
 	writes, _ := l.ask("/readyz?writes")
-	reports := map[string][]string{"status": l.problems(), "page": pageSource{l.n}.Cluster(l.ctx).Problems.Lines()}
+	reports := map[string][]string{"status": l.problems(), "page": l.n.website.Source.Cluster(l.ctx).Problems.Lines()}
 	again, _ := l.ask("/readyz?writes")
 	var metrics answer
 	if slices.ContainsFunc(troubles, func(t simTrouble) bool { return t.own }) {

@@ -44,3 +44,23 @@ func (n *Node) probeReportedOutages(peer *cluster.Status) {
 		}
 	}
 }
+
+// noteOutages tells the request counters which sources are down for the whole cluster.
+func (n *Node) noteOutages() {
+	if n.sources.router.Outage("") != nil {
+		n.sources.upstreamDownAt.Store(time.Now().UnixNano())
+	}
+
+	isDown := map[string]bool{}
+	for _, match := range append([]string{""}, n.privateModules.Served()...) {
+		if n.hasOutage(match) {
+			isDown[match] = true
+		}
+	}
+
+	if len(isDown) == 0 {
+		n.traffic.SetOutage(nil)
+	} else {
+		n.traffic.SetOutage(func(path string) bool { return isDown[n.privateModules.MatchOf(path)] })
+	}
+}

@@ -150,7 +150,7 @@ func okOrError(err error) string {
 func (r *reporter) poll(ctx context.Context) {
 	for task.Sleep(ctx, 2*time.Second) {
 		r.n.cluster.Poll(ctx)
-		r.n.usage.noteOutages()
+		r.n.noteOutages()
 		r.n.modules.sources.AddCounters()
 		r.delays.refresh(func() []delay { return r.findDelays(ctx) })
 	}

@@ -13,7 +13,7 @@ import (
 )
 
 func (z *zones) figuresAt(n *simNode, scope usage.Scope) usage.Figures {
-	monitor := n.serving().n.usage.monitor
+	monitor := n.serving().n.website.Usage.Monitor
 	z.sleep(2 * time.Second)
 	monitor.Refresh(z.t.Context())
 	z.sleep(time.Second) // a viewer does not wait for other zones

@@ -3,15 +3,14 @@
 package listener
 
 import (
-	"errors"
 	"fmt"
 	"log/slog"
 	"net/http"
 	"sync/atomic"
 	"time"
 
+	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/config/runfile"
-	"modmirror/mirror/artifact"
 )
 
 // Port is the handler of the client port. Until [Port.Open] is called, it responds with a 503 that
@@ -107,19 +106,10 @@ func (p *Port) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 	w.Header().Set("Retry-After", "2")
 	w.WriteHeader(http.StatusServiceUnavailable)
-	fmt.Fprintf(w, "this mirror is starting: %s\n", PublicText(p.state()))
+	fmt.Fprintf(w, "this mirror is starting: %s\n", api.PublicState(p.state()))
 	if s := p.lastError.Load(); s != nil {
-		fmt.Fprintf(w, "last: %s\n", PublicText(*s))
+		fmt.Fprintf(w, "last: %s\n", api.PublicState(*s))
 	}
-}
-
-// PublicText returns the state of a node in a form that every client may read: at most 420 bytes,
-// without addresses or file names. It returns "" for "ok".
-func PublicText(s string) string {
-	if s == "ok" || s == "" {
-		return ""
-	}
-	return artifact.PublicText(errors.New(s), 420)
 }
 
 // MaxConnections returns wanted, capped at three quarters of the open file limit. The remaining

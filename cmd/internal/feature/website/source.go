@@ -1,4 +1,4 @@
-package server
+package website
 
 import (
 	"cmp"
@@ -10,23 +10,28 @@ import (
 
 	"golang.org/x/mod/module"
 
+	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/config"
-	"modmirror/cmd/internal/server/listener"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/report/problem"
 	"modmirror/mirror/web"
 	"modmirror/mirror/web/layout"
 	"modmirror/mirror/web/pages"
+	"modmirror/mirror/web/usage"
 	"modmirror/replicate/cluster"
 	"modmirror/sumdb/own"
 )
 
-// pageSource supplies the state of the cluster to the web pages, as a [web.Source]. Every client
+// Source supplies the state of the cluster to the web pages, as a [web.Source]. Every client
 // can read the pages, so the results must not contain node addresses.
-type pageSource struct{ n *Node }
+type Source struct {
+	config  *Config
+	monitor *usage.Monitor
+}
 
-func (s pageSource) Cluster(ctx context.Context) web.Cluster {
-	view := s.n.cluster.Observer.View(ctx)
+// Cluster implements [web.Source].
+func (s Source) Cluster(ctx context.Context) web.Cluster {
+	view := s.config.Cluster.Observer.View(ctx)
 	view.Found = withoutPrivateSources(view.Found)
 	q := view.Quorum()
 	c := web.Cluster{
@@ -34,24 +39,24 @@ func (s pageSource) Cluster(ctx context.Context) web.Cluster {
 		Self:    view.NameOf(view.From),
 		Voters:  q.Voters,
 		Alive:   q.Alive,
-		Offline: s.n.config.Offline,
+		Offline: s.config.Settings.Offline,
 
-		PassThrough: s.n.sources.upstream != nil && s.n.config.Cluster.OnLoss == config.LossPassThrough,
+		PassThrough: s.config.HasUpstream && s.config.Settings.Cluster.OnLoss == config.LossPassThrough,
 	}
 	if view.Leader != "" {
 		c.Leader = view.NameOf(view.Leader)
 	}
-	if st, err := s.n.replica.Status(ctx); err == nil {
+	if st, err := s.config.Replica.Status(ctx); err == nil {
 		c.Versions = st.Manifests
 	} else {
-		c.NotReady = listener.PublicText(err.Error())
+		c.NotReady = api.PublicState(err.Error())
 	}
 
 	c.Problems = view.Found.Public()
-	s.n.usage.monitor.Refresh(ctx)
-	c.Edges = edgeRows(s.n.edges.Known(ctx))
+	s.monitor.Refresh(ctx)
+	c.Edges = edgeRows(s.config.Edges.Known(ctx))
 	// The error is ignored here, because the readiness check reports a damaged catalog.
-	if st, _ := s.n.ownSumDB.Monitor.Status(ctx); st != nil {
+	if st, _ := s.config.OwnSumDB.Monitor.Status(ctx); st != nil {
 		for _, name := range st.Names {
 			addOwnName(&c, name)
 		}
@@ -59,8 +64,8 @@ func (s pageSource) Cluster(ctx context.Context) web.Cluster {
 
 	for _, m := range view.Nodes {
 		if m.ID == view.From {
-			c.NotReady = cmp.Or(c.NotReady, listener.PublicText(m.Ready))
-			c.WriteError = listener.PublicText(m.Writes)
+			c.NotReady = cmp.Or(c.NotReady, api.PublicState(m.Ready))
+			c.WriteError = api.PublicState(m.Writes)
 		}
 	}
 	c.Zones = groupByZone(view)
@@ -246,20 +251,23 @@ func truncateDigits(n uint64) uint64 {
 	return n / unit * unit
 }
 
-func (s pageSource) Events() ([]web.Event, <-chan struct{}) { return s.n.activity.Events() }
+// Events implements [web.Source].
+func (s Source) Events() ([]web.Event, <-chan struct{}) { return s.config.Activity.Events() }
 
-func (s pageSource) Position() int64 {
-	position, _ := s.n.replica.Catalog.Root()
+// Position implements [web.Source].
+func (s Source) Position() int64 {
+	position, _ := s.config.Replica.Catalog.Root()
 	return position
 }
 
-func (s pageSource) Changes(ctx context.Context, from int64) iter.Seq2[artifact.Change, error] {
-	return s.n.replica.Catalog.Changes(ctx, from)
+// Changes implements [web.Source].
+func (s Source) Changes(ctx context.Context, from int64) iter.Seq2[artifact.Change, error] {
+	return s.config.Replica.Catalog.Changes(ctx, from)
 }
 
-// copies returns, for each version, where it is stored and when it was committed.
-func (s pageSource) copies(ctx context.Context, mvs []module.Version) ([]pages.Copies, error) {
-	holders, err := s.n.cluster.Holders(s.n.storage.store).Of(ctx, s.n.cluster.Observer.View(ctx), mvs)
+// Copies returns, for each version, where it is stored and when it was committed.
+func (s Source) Copies(ctx context.Context, mvs []module.Version) ([]pages.Copies, error) {
+	holders, err := s.config.Cluster.Holders(s.config.Store).Of(ctx, s.config.Cluster.Observer.View(ctx), mvs)
 	if err != nil {
 		return nil, err
 	}
@@ -270,18 +278,46 @@ func (s pageSource) copies(ctx context.Context, mvs []module.Version) ([]pages.C
 			all[i].Holders = append(all[i].Holders,
 				pages.Holder{Node: h.Name, Zone: h.Zone, Holds: h.Holds, Known: h.Known, Cache: h.Cache})
 		}
-		if s.n.sources.buckets.Current != nil {
-			holds := s.n.backup.IsConfirmed(ctx, mv)
+		if s.config.Backup != nil {
+			holds := s.config.Backup.IsConfirmed(ctx, mv)
 			all[i].Holders = append(all[i].Holders, pages.Holder{Node: "bucket", Holds: holds, Known: true})
 		}
 
-		position, err := s.n.replica.Catalog.SeqOf(ctx, mv)
+		position, err := s.config.Replica.Catalog.SeqOf(ctx, mv)
 		if err != nil {
 			return nil, err
 		}
-		if at, err := s.n.replica.Catalog.TimeAt(ctx, position); err == nil && at.After(firstCommitTime) {
+		if at, err := s.config.Replica.Catalog.TimeAt(ctx, position); err == nil && at.After(firstCommitTime) {
 			all[i].Committed = at
 		}
 	}
 	return all, nil
+}
+
+// edgeRows converts a list of edges to table rows for the health page.
+func edgeRows(list []api.Edge) (all []web.Edge) {
+	states := map[string]layout.State{
+		api.EdgeBehind:  layout.Warn,
+		api.EdgeSilent:  layout.Warn,
+		api.EdgeStopped: layout.Note,
+		api.EdgeUnused:  layout.Note,
+	}
+
+	for _, e := range list {
+		row := web.Edge{
+			Name:     e.Name,
+			State:    states[e.State],
+			Label:    e.State,
+			Running:  e.Running,
+			Lag:      e.LagText(),
+			HitRate:  e.HitRate(),
+			Versions: strings.Join(e.Versions, ", "),
+		}
+		if e.Outdated > 0 {
+			row.State = layout.Warn
+			row.Label = e.State + ", needs an upgrade"
+		}
+		all = append(all, row)
+	}
+	return all
 }

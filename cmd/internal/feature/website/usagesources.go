@@ -1,4 +1,4 @@
-package server
+package website
 
 import (
 	"cmp"
@@ -13,11 +13,11 @@ import (
 )
 
 // sources returns the state of the hosts that this node depends on. It contacts none of them.
-func (u *usageService) sources(ctx context.Context) []usage.Source {
-	n := u.n
+func (u *Usage) sources(ctx context.Context) []usage.Source {
+	c := u.config
 	all := u.moduleSources(ctx)
 
-	for _, f := range n.rules.feeds.Status() {
+	for _, f := range c.Feeds.Status() {
 		fault := faultIf(f.Error != "", "not refreshed")
 		s := usage.Source{Kind: "Advisory feed", Name: f.Source, Secret: true, Fault: fault, Checked: f.Checked}
 		if f.Checked.IsZero() {
@@ -26,12 +26,12 @@ func (u *usageService) sources(ctx context.Context) []usage.Source {
 		all = append(all, s)
 	}
 
-	if n.backup != nil {
+	if c.Backup != nil {
 		var found problem.List
-		n.backup.Problems(ctx, &found)
+		c.Backup.Problems(ctx, &found)
 		all = append(all, usage.Source{
 			Kind:   "Bucket",
-			Name:   n.sources.buckets.Current.String(),
+			Name:   c.Backup.String(),
 			Secret: true,
 			Fault: cmp.Or(faultIf(found.Has(problem.BucketOwner), "not written"),
 				faultIf(found.Has(problem.Bucket), "failing"), faultIf(found.Has(problem.BucketBehind), "behind")),
@@ -39,6 +39,13 @@ func (u *usageService) sources(ctx context.Context) []usage.Source {
 		})
 	}
 	return all
+}
+
+// SourceState is the state of one source of modules or checksums.
+type SourceState struct {
+	api.SourceState
+	Checked time.Time // the last success, if the node records it
+	Forked  bool      // whether a checksum database has forked
 }
 
 var sourceTitles = map[api.SourceKind]string{
@@ -49,10 +56,10 @@ var sourceTitles = map[api.SourceKind]string{
 	api.DatabaseSource: "Checksum database",
 }
 
-// moduleSources returns the dashboard's rows for [Node.sourceStates].
-func (u *usageService) moduleSources(ctx context.Context) (rows []usage.Source) {
-	states := u.n.sourceStates(ctx)
-	isList := slices.ContainsFunc(states, func(s sourceState) bool { return s.Entry > 1 })
+// moduleSources returns the dashboard's rows for [Config.Sources].
+func (u *Usage) moduleSources(ctx context.Context) (rows []usage.Source) {
+	states := u.config.Sources(ctx)
+	isList := slices.ContainsFunc(states, func(s SourceState) bool { return s.Entry > 1 })
 
 	for _, s := range states {
 		row := usage.Source{
@@ -60,8 +67,8 @@ func (u *usageService) moduleSources(ctx context.Context) (rows []usage.Source) 
 			Name:    s.Name,
 			Secret:  s.Kind != api.DatabaseSource,
 			State:   s.State,
-			Fault:   cmp.Or(faultIf(s.forked, "forked"), faultIf(s.State.IsFault(), string(s.State))),
-			Checked: s.checked,
+			Fault:   cmp.Or(faultIf(s.Forked, "forked"), faultIf(s.State.IsFault(), string(s.State))),
+			Checked: s.Checked,
 		}
 		if isList && s.Entry > 0 {
 			row.Kind += fmt.Sprint(" ", s.Entry)
@@ -76,25 +83,4 @@ func faultIf(condition bool, fault string) string {
 		return fault
 	}
 	return ""
-}
-
-// noteOutages tells the request counters which sources are down for the whole cluster.
-func (u *usageService) noteOutages() {
-	n := u.n
-	if n.sources.router.Outage("") != nil {
-		n.sources.upstreamDownAt.Store(time.Now().UnixNano())
-	}
-
-	isDown := map[string]bool{}
-	for _, match := range append([]string{""}, n.privateModules.Served()...) {
-		if n.hasOutage(match) {
-			isDown[match] = true
-		}
-	}
-
-	if len(isDown) == 0 {
-		n.traffic.SetOutage(nil)
-	} else {
-		n.traffic.SetOutage(func(path string) bool { return isDown[n.privateModules.MatchOf(path)] })
-	}
 }

@@ -1,4 +1,4 @@
-package server
+package website
 
 import (
 	"cmp"
@@ -20,10 +20,10 @@ import (
 const libraryBytes = 64 << 20
 
 // storedModules returns the view of the stored modules that the web pages use.
-func storedModules(n *Node) *stored.Modules {
-	s := &storedNode{n: n}
+func storedModules(c *Config) *stored.Modules {
+	s := &storedNode{config: c}
 	return stored.New(stored.Config{
-		Viewer:     n.mirror.Viewer(),
+		Viewer:     c.Mirror.Viewer(),
 		Library:    browse.NewLibrary(libraryBytes),
 		Node:       s,
 		Advisories: s.advisoriesOf,
@@ -34,7 +34,7 @@ func storedModules(n *Node) *stored.Modules {
 
 // storedNode answers the web pages' queries about stored modules. It implements [stored.Node].
 type storedNode struct {
-	n       *Node
+	config  *Config
 	removed atomic.Pointer[removedVersions]
 }
 
@@ -47,23 +47,23 @@ type removedVersions struct {
 
 func (s *storedNode) Paths(ctx context.Context, prefix string, limit int) ([]string, error) {
 	const firstPage = ""
-	return s.n.replica.Catalog.Modules(ctx, prefix, firstPage, limit)
+	return s.config.Replica.Catalog.Modules(ctx, prefix, firstPage, limit)
 }
 
 func (s *storedNode) AllVersions(ctx context.Context, path string) ([]string, error) {
-	return s.n.replica.Catalog.Versions(ctx, path)
+	return s.config.Replica.Catalog.Versions(ctx, path)
 }
 
 func (s *storedNode) Removed(ctx context.Context) map[module.Version]bool {
-	epoch := s.n.replica.Retention.Epoch()
+	epoch := s.config.Replica.Retention.Epoch()
 	if last := s.removed.Load(); last != nil && last.epoch == epoch {
 		return last.set
 	}
 
 	set := map[module.Version]bool{}
-	removals, err := s.n.replica.Retention.Removals(ctx)
+	removals, err := s.config.Replica.Retention.Removals(ctx)
 	for _, r := range removals {
-		if _, err := s.n.replica.Catalog.SeqOf(ctx, r.Module); !artifact.IsAbsent(err) {
+		if _, err := s.config.Replica.Catalog.SeqOf(ctx, r.Module); !artifact.IsAbsent(err) {
 			set[r.Module] = true
 		}
 	}
@@ -77,12 +77,12 @@ func (s *storedNode) Removed(ctx context.Context) map[module.Version]bool {
 }
 
 func (s *storedNode) StoredAt(ctx context.Context, mv module.Version) time.Time {
-	seq, err := s.n.replica.Catalog.SeqOf(ctx, mv)
+	seq, err := s.config.Replica.Catalog.SeqOf(ctx, mv)
 	if err != nil {
 		return time.Time{}
 	}
 
-	at, err := s.n.replica.Catalog.TimeAt(ctx, seq)
+	at, err := s.config.Replica.Catalog.TimeAt(ctx, seq)
 	if err != nil || at.Before(firstCommitTime) { // old changes have no recorded time
 		return time.Time{}
 	}
@@ -90,17 +90,17 @@ func (s *storedNode) StoredAt(ctx context.Context, mv module.Version) time.Time 
 }
 
 func (s *storedNode) Provenance(ctx context.Context, mv module.Version) artifact.Provenance {
-	p, _ := s.n.replica.Catalog.Provenance(ctx, mv) // catalog damage is reported elsewhere
+	p, _ := s.config.Replica.Catalog.Provenance(ctx, mv) // catalog damage is reported elsewhere
 	return p
 }
 
 func (s *storedNode) FetchInfo(ctx context.Context, mv module.Version) error {
 	req := artifact.Request{Op: artifact.OpArtifact, Module: mv, Kind: artifact.Info}
-	return s.n.modules.fetcher.Ensure(ctx, req, "page")
+	return s.config.Fetcher.Ensure(ctx, req, "page")
 }
 
 func (s *storedNode) Query(r *http.Request, mv module.Version) (string, error) {
-	c, err := s.n.mirror.Get(r.Context(), r, artifact.Request{Op: artifact.OpQuery, Module: mv})
+	c, err := s.config.Mirror.Get(r.Context(), r, artifact.Request{Op: artifact.OpQuery, Module: mv})
 	if err != nil {
 		return "", err
 	}
@@ -112,8 +112,8 @@ func (s *storedNode) Query(r *http.Request, mv module.Version) (string, error) {
 }
 
 func (s *storedNode) advisoriesOf(r *http.Request, mv module.Version) (list []stored.Advisory) {
-	feeds := s.n.rules.feeds
-	for _, a := range feeds.MatchAll(feeds.RightsOf(s.n.modules.guard, r), mv.Path, mv.Version) {
+	feeds := s.config.Feeds
+	for _, a := range feeds.MatchAll(feeds.RightsOf(s.config.Guard, r), mv.Path, mv.Version) {
 		list = append(list, stored.Advisory{Advisory: *a, Fixed: feeds.FixedIn(a.ID, mv.Path, mv.Version)})
 	}
 	return list
@@ -121,7 +121,7 @@ func (s *storedNode) advisoriesOf(r *http.Request, mv module.Version) (list []st
 
 // adminName returns the caller's name if the caller is an admin, and "" otherwise.
 func (s *storedNode) adminName(r *http.Request) string {
-	if reader, err := s.n.logins.Access.Reader(r); err == nil && reader.Admin {
+	if reader, err := s.config.Access.Reader(r); err == nil && reader.Admin {
 		return reader.Name
 	}
 	return ""
@@ -130,7 +130,7 @@ func (s *storedNode) adminName(r *http.Request) string {
 func (s *storedNode) auditView(ctx context.Context, actor, action, reason string) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	return s.n.replica.Proposer.Audit(ctx, catalog.Audit{
+	return s.config.Replica.Proposer.Audit(ctx, catalog.Audit{
 		Time:   time.Now(),
 		Actor:  actor,
 		Action: action,

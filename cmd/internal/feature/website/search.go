@@ -1,4 +1,4 @@
-package server
+package website
 
 import (
 	"bytes"
@@ -22,31 +22,33 @@ import (
 // indexWait is how long a page waits for the index before it answers with a partial result.
 const indexWait = 2 * time.Second
 
-// openSearch opens the search index, and returns the handler for /search and /dependents/.
-func (n *Node) openSearch() http.Handler {
-	file := filepath.Join(n.config.DataDir, "search.gz")
-	x := index.New(indexCatalog{n.replica.Retention, n.catalog()}, file, n.traffic.Answered)
-	n.parts.onClose(x.Close)
+// OpenSearch opens the search index, and returns the handler for /search and /dependents/. The
+// caller must call closeIndex.
+func (w *Website) OpenSearch() (_ http.Handler, closeIndex func()) {
+	c := w.config
+	file := filepath.Join(c.Settings.DataDir, "search.gz")
+	x := index.New(w.Indexed, file, c.Traffic.Answered)
 
-	licence := n.modules.licences.Of
-	if n.backup.HasCache() {
-		licence = n.modules.licences.Known // a page view must not fill the cache from the bucket
+	licence := c.Licences.Of
+	if c.Backup.HasCache() {
+		licence = c.Licences.Known // a page view must not fill the cache from the bucket
 	}
 	return pages.NewSearch(pages.SearchConfig{
-		Site:      n.website.site,
-		Stored:    n.website.stored,
+		Site:      w.Site,
+		Stored:    w.Stored,
 		Index:     x,
-		Inventory: n.website.pages.Inventory,
+		Inventory: w.Pages.Inventory,
 		Licence:   licence,
 		Wait:      indexWait,
-		Who:       n.ledger.ClientsOf,
-	})
+		Who:       c.Ledger.ClientsOf,
+	}), x.Close
 }
 
 // indexCatalog gives the search index access to the stored versions. It implements [index.Catalog].
 type indexCatalog struct {
 	replicate.Retention
-	nodeCatalog
+	replicate.Reader
+	config *Config
 }
 
 func (c indexCatalog) Len() int64 {
@@ -55,14 +57,14 @@ func (c indexCatalog) Len() int64 {
 }
 
 func (c indexCatalog) IsPrivate(man artifact.Manifest) bool {
-	return c.n.privateModules.IsPrivate(man.Module.Path) || resolve.IsUnlisted(c.n.privateModules, man)
+	return c.config.Private.IsPrivate(man.Module.Path) || resolve.IsUnlisted(c.config.Private, man)
 }
 
-func (c indexCatalog) PrivateEpoch() uint64 { return c.n.privateModules.Epoch() }
+func (c indexCatalog) PrivateEpoch() uint64 { return c.config.Private.Epoch() }
 
 // Served returns the manifest of a version, or the zero manifest if the mirror refuses to serve it.
 func (c indexCatalog) Served(ctx context.Context, mv module.Version) (artifact.Manifest, error) {
-	refusal, err := c.n.modules.guard.Refusal(ctx, mv)
+	refusal, err := c.config.Guard.Refusal(ctx, mv)
 	if refusal != "" || err != nil && !errors.Is(err, guard.ErrAgeUnknown) {
 		return artifact.Manifest{}, err
 	}
@@ -74,15 +76,15 @@ func (c indexCatalog) Open(ctx context.Context, ref artifact.Ref) (index.File, e
 		return inlineFile{bytes.NewReader(data)}, err
 	}
 
-	f, err := c.n.storage.store.OpenContext(ctx, ref)
-	if errors.Is(err, fs.ErrNotExist) && c.n.backup.HasCache() {
+	f, err := c.config.Store.OpenContext(ctx, ref)
+	if errors.Is(err, fs.ErrNotExist) && c.config.Backup.HasCache() {
 		return nil, index.ErrInBucket
 	}
 	return f, err
 }
 
 func (c indexCatalog) OpenInBucket(ctx context.Context, ref artifact.Ref) (index.File, error) {
-	return c.n.modules.blobs.OpenInBucket(ctx, ref)
+	return c.config.Blobs.OpenInBucket(ctx, ref)
 }
 
 type inlineFile struct{ *bytes.Reader }
