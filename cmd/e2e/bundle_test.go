@@ -20,7 +20,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/cmd/internal/bundle"
+	"modmirror/cmd/internal/feature/bundle"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/mirrortest"
 	"modmirror/replicate/cluster"

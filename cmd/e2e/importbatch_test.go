@@ -17,7 +17,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/cmd/internal/importer"
+	"modmirror/cmd/internal/feature/importer"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/mirrortest"
 )

@@ -8,7 +8,7 @@ import (
 
 // mayOpenFiles lists the source files that open files without package textfile, with what they read.
 var mayOpenFiles = map[string]string{
-	"cmd/internal/bundle/file.go":                     "bundles",
+	"cmd/internal/feature/bundle/file.go":             "bundles",
 	"cmd/internal/cli/dist/dist.go":                   "binaries",
 	"cmd/internal/cli/import.go":                      "the settings of the go command, as it reads them",
 	"cmd/internal/cli/pack/files.go":                  "modules, whose hash covers every byte",
@@ -18,8 +18,8 @@ var mayOpenFiles = map[string]string{
 	"cmd/internal/client/login/gocommand.go":          "the settings of the go command, as it reads them",
 	"cmd/internal/config/runfile/files_other.go":      "state of a node",
 	"cmd/internal/config/runfile/files_unix.go":       "state of a node",
-	"cmd/internal/importer/source/archive.go":         "modules, whose hash covers every byte",
-	"cmd/internal/importer/source/dir.go":             "modules, whose hash covers every byte",
+	"cmd/internal/feature/importer/source/archive.go": "modules, whose hash covers every byte",
+	"cmd/internal/feature/importer/source/dir.go":     "modules, whose hash covers every byte",
 	"cmd/internal/feature/signin/account/programs.go": "binaries",
 	"cmd/internal/feature/bucket/copy.go":             "state of a node",
 	"mirror/base/disk/fault/on.go":                    "faults of a test build",

@@ -7,10 +7,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"modmirror/cmd/internal/bundle"
-	"modmirror/cmd/internal/bundle/export"
 	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/config"
+	"modmirror/cmd/internal/feature/bundle"
+	"modmirror/cmd/internal/feature/bundle/export"
 	"modmirror/mirror/artifact/names"
 	"modmirror/mirror/base/report/progress"
 	"modmirror/mirror/base/units"

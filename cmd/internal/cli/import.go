@@ -13,8 +13,8 @@ import (
 
 	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/config"
-	"modmirror/cmd/internal/importer"
-	"modmirror/cmd/internal/importer/source"
+	"modmirror/cmd/internal/feature/importer"
+	"modmirror/cmd/internal/feature/importer/source"
 	"modmirror/mirror/base/credential"
 	"modmirror/mirror/base/report/progress"
 	"modmirror/mirror/fetch"

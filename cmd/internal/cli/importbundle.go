@@ -9,10 +9,10 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/mod/sumdb/note"
 
-	"modmirror/cmd/internal/bundle"
-	"modmirror/cmd/internal/bundle/receive"
 	"modmirror/cmd/internal/config"
-	"modmirror/cmd/internal/importer"
+	"modmirror/cmd/internal/feature/bundle"
+	"modmirror/cmd/internal/feature/bundle/receive"
+	"modmirror/cmd/internal/feature/importer"
 	"modmirror/mirror/base/textfile"
 	"modmirror/replicate/backup"
 )

@@ -1,0 +1,68 @@
+package export
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/cmd/internal/feature/bundle"
+	"modmirror/mirror/fetch/resolve"
+)
+
+// latestSearch follows the go command's search for the latest version of a module.
+type latestSearch struct {
+	path   string
+	listed []string
+	fresh  bool
+	goMods map[string]resolve.GoMod // those that the node was asked for, by version
+}
+
+// next returns the version whose go.mod the search reads next, or "" at its end.
+func (s *latestSearch) next() (version string) {
+	read := func(v string) (resolve.GoMod, error) {
+		m, ok := s.goMods[v]
+		if !ok {
+			version = cmp.Or(version, v)
+		}
+		return m, nil
+	}
+
+	// Select cannot fail here. Its result counts only if it has had all the files that it read.
+	latest, _ := resolve.Select(resolve.Candidates{Path: s.path, Versions: s.listed, GoMod: read}, resolve.LatestQuery)
+	_, _ = read(latest)
+	return version
+}
+
+// addNextGoMods adds the next go.mod of each search, and returns the searches that may need more.
+func (r *run) addNextGoMods(ctx context.Context, searches []*latestSearch) ([]*latestSearch, error) {
+	var requests []request
+	open := map[string]*latestSearch{}
+	for _, s := range searches {
+		if v := s.next(); v != "" {
+			mv := module.Version{Path: s.path, Version: v}
+			_, asked := r.selection.wantOf(mv)
+			requests = append(requests, request{Want: bundle.Want{Module: mv, Info: s.fresh && !asked, NoZip: true}})
+			open[s.path] = s
+		}
+	}
+
+	err := r.describe(ctx, requests, func(req request, a answer) error {
+		mv := req.Module
+		var goMod resolve.GoMod
+		if a.Mod != nil { // no build depends on this extra go.mod, so its absence is not reported
+			goMod = resolve.ParseGoMod(mv.Path, a.Mod)
+		}
+		open[mv.Path].goMods[mv.Version] = goMod
+
+		// A private go.mod that was not requested is exported only for its retractions.
+		_, asked := r.selection.wantOf(mv)
+		if asked || a.Mod == nil || a.Private && len(goMod.Retract) == 0 {
+			return nil
+		}
+		return r.add(req.Want, a)
+	})
+	return slices.Collect(maps.Values(open)), err
+}

@@ -1,0 +1,114 @@
+package export
+
+import (
+	"context"
+	"crypto/sha256"
+	"io"
+	"maps"
+	"net/http"
+	"slices"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/client"
+	"modmirror/cmd/internal/feature/bundle"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/auth/private"
+	"modmirror/mirror/base/units"
+	"modmirror/mirror/remote/rules"
+	"modmirror/replicate/cluster"
+)
+
+// Rules returns all rules with their signature. Rules about private modules are always included,
+// because the importing mirror may have received such modules in another bundle.
+func (s *Server) Rules(r api.Request, _ api.None) (bundle.SignedRules, error) {
+	all, err := s.Centre.Rules(r.Context(), []string{private.All})
+	if err != nil {
+		return bundle.SignedRules{}, err
+	}
+
+	// The importing mirror configures its own private patterns and checksum database, so there is
+	// no need to reveal ours.
+	all.Rules.Private, all.Rules.OwnDatabases = nil, nil
+	var partial int
+	if all.Rules.Findings, partial, err = s.findings(r.Context()); err != nil {
+		return bundle.SignedRules{}, err
+	}
+
+	if all.Body, err = all.Rules.Encode(); err != nil {
+		return bundle.SignedRules{}, err
+	}
+	all.Digest = sha256.Sum256(all.Body)
+	signed, err := s.Centre.SignRules(r.Context(), all, rules.ForBundle)
+	return bundle.SignedRules{Body: all.Body, Signed: signed, Partial: partial}, err
+}
+
+// Feed sends the advisory feed whose SHA-256 is in the parameter "digest".
+func (s *Server) Feed(w http.ResponseWriter, r *http.Request) {
+	body, _, err := s.Centre.OpenFeed(bundle.ExportFeed.Query(r).Digest)
+	if err != nil {
+		cluster.SendError(w, err)
+		return
+	}
+	defer body.Close()
+	// A copy error needs no handling, because the export command verifies the digest.
+	_, _ = io.Copy(w, body)
+}
+
+// addRules downloads the signed rules and the advisory feeds that they refer to, and returns the
+// resulting bundle files.
+func (r *run) addRules(ctx context.Context) (files, feeds []file, err error) {
+	if !r.Rules {
+		return nil, nil, nil
+	}
+
+	s, err := client.Retry(ctx, r.Conn.Host, r.node, bundle.ExportRules, api.None{})
+	if err != nil {
+		return nil, nil, err
+	}
+	all, err := rules.Decode(s.Body)
+	if err != nil {
+		return nil, nil, err
+	}
+	if s.Partial > 0 {
+		r.addProblem(module.Version{Path: "findings"}, "the sources of "+units.Count(s.Partial, "module")+" have not responded to all lookups yet, "+
+			"so the importing mirror may serve versions that this one refuses; export the rules again later")
+	}
+
+	files = r.spool.add(files, bundle.Place{Role: bundle.Rules}, s.Body)
+	files = r.spool.add(files, bundle.Place{Role: bundle.RulesSignature}, s.Signed)
+
+	for _, source := range slices.Sorted(maps.Keys(all.Feeds)) {
+		digest, err := artifact.ParseDigest(all.Feeds[source])
+		if err != nil {
+			r.addProblem(module.Version{Path: source}, "the mirror has no copy of this advisory feed yet")
+			continue
+		}
+		f, err := r.addFeed(ctx, digest)
+		if err != nil {
+			return nil, nil, err
+		}
+		feeds = append(feeds, f)
+	}
+	return files, feeds, r.spool.err
+}
+
+func (r *run) addFeed(ctx context.Context, digest artifact.Digest) (f file, err error) {
+	f.Name = bundle.Place{Role: bundle.Feed, Digest: digest}.Name()
+	f.Digest = digest
+	path := bundle.ExportFeed.URL(bundle.FeedQuery{Digest: digest.String()})
+
+	err = r.Conn.Host.Do(ctx, path, func(ctx context.Context) error {
+		body, err := r.node.stream(ctx, http.MethodGet, path, nil)
+		if err != nil {
+			return err
+		}
+		defer body.Close()
+
+		f.Offset = r.spool.size
+		f.Size, err = io.Copy(r.spool, body)
+		return err
+	})
+	return f, err
+}
