@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"modmirror/cmd/internal/config"
+	"modmirror/cmd/internal/feature/movedtags"
 	"modmirror/cmd/internal/server/listener"
 	"modmirror/mirror"
 	"modmirror/mirror/base/disk"
@@ -67,7 +68,7 @@ func newNode(c config.Node, log *slog.Logger) *Node {
 		health:         disk.NewHealth(),
 	}
 	n.currentConfig.Store(&n.config)
-	n.movedTags = &movedTags{n: n}
+	n.movedTags = &movedtags.Queue{DataDir: c.DataDir, Log: log}
 
 	n.diskWatch = diskWatch{dataDir: c.DataDir, health: n.health, log: log, activity: &n.activity}
 	n.health.OnFailure(n.diskWatch.onFault)

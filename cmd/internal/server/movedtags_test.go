@@ -16,13 +16,13 @@ func TestMovedTagIsAProblemUntilDismissed(t *testing.T) {
 	inZones(t, 1, func(*simNode) {}, func(z *zones) {
 		a, b, c := z.nodes[0], z.nodes[1], z.nodes[2]
 		move := func(n *simNode, from, to string) {
-			n.serving().n.movedTags.note("corp.example/lib", "v1.0.0", from, to)
+			n.serving().n.movedTags.Note("corp.example/lib", "v1.0.0", from, to)
 		}
 		waitAlarm := func(want bool) {
 			z.awaits("all nodes agree on the alarm", func() bool {
 				return !slices.ContainsFunc(z.nodes, func(n *simNode) bool {
 					n2 := n.serving().n
-					return len(n2.movedTags.uncommitted()) > 0 || n2.reporter.problems(z.t.Context()).Has(problem.MovedTag) != want
+					return len(n2.movedTags.Uncommitted()) > 0 || n2.reporter.problems(z.t.Context()).Has(problem.MovedTag) != want
 				})
 			})
 		}
@@ -43,7 +43,7 @@ func TestMovedTagIsAProblemUntilDismissed(t *testing.T) {
 		}
 
 		r := api.Request{Request: httptest.NewRequest("POST", "/", nil), Caller: &auth.Reader{Admin: true}}
-		moves, err := c.serving().n.movedTags.dismiss(r, api.Dismissal{By: "root@c"})
+		moves, err := c.serving().n.tagAlarm.Dismiss(r, api.Dismissal{By: "root@c"})
 		const reason = `tag "v1.0.0" of "corp.example/lib" moved from aaa to bbb`
 		if err != nil || len(moves) != 1 || moves[0].Reason != reason {
 			z.t.Errorf("dismiss() = %+v, %v, want one entry: %s", moves, err, reason)

@@ -49,6 +49,7 @@ import (
 	"modmirror/cmd/internal/feature/centre"
 	"modmirror/cmd/internal/feature/follow"
 	"modmirror/cmd/internal/feature/ledger"
+	"modmirror/cmd/internal/feature/movedtags"
 	"modmirror/cmd/internal/feature/ownsumdb"
 	"modmirror/cmd/internal/feature/policy"
 	"modmirror/cmd/internal/feature/signin"
@@ -94,7 +95,7 @@ type Node struct {
 
 	role      role
 	sources   sourceParts
-	movedTags *movedTags
+	movedTags *movedtags.Queue
 
 	membership     *membership
 	replica        *replicate.Node
@@ -118,6 +119,7 @@ type Node struct {
 	edges     *centre.Server
 	ledger    *ledger.Queries
 	policy    *policy.Policies
+	tagAlarm  *movedtags.Alarm
 	exposures *exposure.Watcher
 	website   *website.Website
 	follower  *follow.Follower // nil unless following another mirror
@@ -188,7 +190,8 @@ func (n *Node) openServices() (err error) {
 		n.parts.onRun(n.exposures.Run)
 	}
 
-	n.parts.onRun(n.movedTags.run)
+	n.tagAlarm = &movedtags.Alarm{Queue: n.movedTags, Node: n.name(), Raft: n.cluster.Raft}
+	n.parts.onRun(n.tagAlarm.Run)
 	if n.website, err = openWebsite(n); err != nil {
 		return err
 	}

@@ -231,7 +231,7 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 		useRules(c, api.ChangeBlocks, atCentre, n.rules.blocks.Change, longTimeout),
 		useRules(c, api.ListShadowed, atFullEdge, n.rules.blocks.ListShadowed, longTimeout),
 		changeRules(c, api.DecideShadowed, atCentre, n.rules.blocks.Decide, longTimeout),
-		useRules(c, api.DismissMovedTags, atFullEdge, n.movedTags.dismiss, shortTimeout),
+		useRules(c, api.DismissMovedTags, atFullEdge, n.tagAlarm.Dismiss, shortTimeout),
 		changeRules(c, api.ReplaceSigningKey, atCentre, n.edges.ReplaceSigningKey, shortTimeout).
 			or(useRules(c, api.ShowSigningKey, atCentre, n.edges.SigningKey, shortTimeout)),
 

@@ -40,7 +40,7 @@ func newReporter(n *Node) *reporter {
 	for _, f := range n.role.features {
 		add(f)
 	}
-	r.checks = append(r.checks, r.checkRules, n.movedTags.problems, r.checkForgottenBucket, r.checkLostBlobs,
+	r.checks = append(r.checks, r.checkRules, n.tagAlarm.Problems, r.checkForgottenBucket, r.checkLostBlobs,
 		r.checkAgreement, n.reloader.problems, r.checkPolicy)
 
 	if n.follower != nil {

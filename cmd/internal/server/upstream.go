@@ -163,6 +163,6 @@ func (n *Node) gitConfig() git.Config {
 		e := n.privateModules.Of(modulePath)
 		return e != nil && !e.Public && !e.Served
 	}
-	c.Moved = n.movedTags.note
+	c.Moved = n.movedTags.Note
 	return c
 }

@@ -1,9 +1,12 @@
-package server
+// Package movedtags raises an alarm when a version tag of a private repository was moved. Its state
+// is in the audit log, so all nodes share it: the alarm is on while a move is newer than the last
+// dismissal.
+package movedtags
 
 import (
-	"cmp"
 	"context"
 	"fmt"
+	"log/slog"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -20,17 +23,26 @@ import (
 	"modmirror/replicate/cluster"
 )
 
-// movedTags is the alarm for version tags that were moved in private repositories. Its state is in
-// the audit log, so all nodes share it: the alarm is on while a move is newer than the last dismissal.
-type movedTags struct {
-	n *Node
+// Queue keeps the moves that this node has seen until they are in the audit log, which needs a
+// quorum. The git sources need it before the catalog is open.
+type Queue struct {
+	DataDir string
+	Log     *slog.Logger
 
 	mu      sync.Mutex // guards the fields below, and their file
 	loaded  bool
-	pending []tagMove // not in the audit log yet, as while there is no quorum
+	pending []Move
 }
 
-type tagMove struct {
+// Alarm commits the moves of a queue, and reports those of all nodes.
+type Alarm struct {
+	*Queue
+	Node string // the name of this node
+	Raft *cluster.RaftLog
+}
+
+// Move is one change of a tag.
+type Move struct {
 	Time       time.Time `json:"time"`
 	Repository string    `json:"repository"`
 	Tag        string    `json:"tag"`
@@ -41,50 +53,51 @@ type tagMove struct {
 // maxPendingMoves bounds the work after a rewrite of a whole repository. The log has all moves.
 const maxPendingMoves = 1000
 
-// note is called once for each move that this node sees. It does not wait for a commit.
-func (m *movedTags) note(repository, tag, from, to string) {
+// Note is called once for each move that this node sees. It does not wait for a commit.
+func (m *Queue) Note(repository, tag, from, to string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
 	m.load()
 	if len(m.pending) < maxPendingMoves {
-		m.pending = append(m.pending, tagMove{time.Now().UTC(), repository, tag, from, to})
+		m.pending = append(m.pending, Move{time.Now().UTC(), repository, tag, from, to})
 		m.save()
 	}
 }
 
-func (m *movedTags) file() string { return filepath.Join(m.n.config.DataDir, "moved-tags.json") }
+func (m *Queue) file() string { return filepath.Join(m.DataDir, "moved-tags.json") }
 
-func (m *movedTags) load() {
+func (m *Queue) load() {
 	if m.loaded {
 		return
 	}
 	m.loaded = true
 	if _, err := disk.ReadJSON(m.file(), &m.pending); err != nil {
-		m.n.log.Warn("the moved tags of the last run cannot be read; see its log", "err", err)
+		m.Log.Warn("the moved tags of the last run cannot be read; see its log", "err", err)
 	}
 }
 
-func (m *movedTags) save() {
+func (m *Queue) save() {
 	if err := disk.ReplaceJSON(m.file(), m.pending); err != nil {
-		m.n.log.Warn("the moved tags cannot be saved; a restart may lose their alarm", "err", err)
+		m.Log.Warn("the moved tags cannot be saved; a restart may lose their alarm", "err", err)
 	}
 }
 
-func (m *movedTags) uncommitted() []tagMove {
+// Uncommitted returns the moves that are not in the audit log yet.
+func (m *Queue) Uncommitted() []Move {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.load()
 	return slices.Clone(m.pending)
 }
 
-// run commits the pending moves until ctx ends.
-func (m *movedTags) run(ctx context.Context) {
+// Run commits the pending moves until ctx ends.
+func (m *Alarm) Run(ctx context.Context) {
 	for task.Sleep(ctx, time.Second) {
 		done := 0
-		for _, move := range m.uncommitted() {
+		for _, move := range m.Uncommitted() {
 			if err := m.commit(ctx, move); err != nil {
-				m.n.log.Debug("a moved tag is not in the audit log yet", "err", err)
+				m.Log.Debug("a moved tag is not in the audit log yet", "err", err)
 				break
 			}
 			done++
@@ -99,33 +112,35 @@ func (m *movedTags) run(ctx context.Context) {
 	}
 }
 
+const commitTimeout = 30 * time.Second
+
 // commit adds a move to the audit log, unless another node has done so. Each node that lists the
 // repository sees the move, possibly long after its dismissal.
-func (m *movedTags) commit(ctx context.Context, move tagMove) error {
-	ctx, cancel := context.WithTimeout(ctx, shortTimeout)
+func (m *Alarm) commit(ctx context.Context, move Move) error {
+	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
 	defer cancel()
-	if err := m.n.cluster.Raft.Sync(ctx); err != nil {
+	if err := m.Raft.Sync(ctx); err != nil {
 		return err
 	}
 
 	subject := fmt.Sprintf("tag %+q of %+q", printable.Truncate(move.Tag, 90), printable.Truncate(move.Repository, 300))
 	entry := catalog.Audit{
 		Time:   move.Time,
-		Actor:  "node " + cmp.Or(m.n.config.Cluster.NodeName, cluster.ShortID(m.n.replica.ID())),
+		Actor:  "node " + m.Node,
 		Action: catalog.ActionTagMove,
 		Reason: fmt.Sprintf("%s moved from %s to %s", subject, move.Old, move.New),
 	}
 
-	last, err := m.n.replica.Catalog.LastAudit(ctx, catalog.AuditFilter{Action: entry.Action, Text: subject})
+	last, err := m.Raft.Replica.Catalog.LastAudit(ctx, catalog.AuditFilter{Action: entry.Action, Text: subject})
 	if err != nil || last.Reason == entry.Reason {
 		return err
 	}
-	return m.n.replica.Proposer.Audit(ctx, entry)
+	return m.Raft.Replica.Proposer.Audit(ctx, entry)
 }
 
 // lastEntries returns the numbers of the last move and dismissal, even if their entries have expired.
-func (m *movedTags) lastEntries(ctx context.Context) (moved, dismissed int64, err error) {
-	summary, err := m.n.replica.Catalog.AuditSummary(ctx)
+func (m *Alarm) lastEntries(ctx context.Context) (moved, dismissed int64, err error) {
+	summary, err := m.Raft.Replica.Catalog.AuditSummary(ctx)
 	for _, a := range summary.Actions {
 		switch a.Action {
 		case catalog.ActionTagMove:
@@ -137,22 +152,23 @@ func (m *movedTags) lastEntries(ctx context.Context) (moved, dismissed int64, er
 	return moved, dismissed, err
 }
 
-// problems names neither the repository nor the tag, because any client can read problems.
-func (m *movedTags) problems(ctx context.Context, l *problem.List) {
+// Problems reports the alarm. It names neither the repository nor the tag, because any client can
+// read problems.
+func (m *Alarm) Problems(ctx context.Context, l *problem.List) {
 	moved, dismissed, _ := m.lastEntries(ctx) // an unreadable catalog is a problem of its own
-	if moved > dismissed || len(m.uncommitted()) > 0 {
+	if moved > dismissed || len(m.Uncommitted()) > 0 {
 		l.Add(problem.MovedTag, "a version tag of a private repository was moved",
 			"see modmirror audit --action tag, and then run modmirror private dismiss")
 	}
 }
 
-// dismiss clears the alarm, and returns the moves that it was about.
-func (m *movedTags) dismiss(r api.Request, q api.Dismissal) ([]catalog.Audit, error) {
+// Dismiss clears the alarm, and returns the moves that it was about.
+func (m *Alarm) Dismiss(r api.Request, q api.Dismissal) ([]catalog.Audit, error) {
 	ctx := r.Context()
 	if q.By == "" {
 		return nil, artifact.BadRequest("want by")
 	}
-	if err := m.n.cluster.Raft.Sync(ctx); err != nil {
+	if err := m.Raft.Sync(ctx); err != nil {
 		return nil, err
 	}
 
@@ -160,12 +176,13 @@ func (m *movedTags) dismiss(r api.Request, q api.Dismissal) ([]catalog.Audit, er
 	if err != nil || moved <= dismissed {
 		return []catalog.Audit{}, err
 	}
-	moves, err := m.n.replica.Catalog.SearchAudits(ctx, catalog.AuditFilter{Action: catalog.ActionTagMove, After: dismissed})
+	filter := catalog.AuditFilter{Action: catalog.ActionTagMove, After: dismissed}
+	moves, err := m.Raft.Replica.Catalog.SearchAudits(ctx, filter)
 	if err != nil {
 		return nil, err
 	}
 
-	return append([]catalog.Audit{}, moves...), m.n.replica.Proposer.Audit(ctx, catalog.Audit{
+	return append([]catalog.Audit{}, moves...), m.Raft.Replica.Proposer.Audit(ctx, catalog.Audit{
 		Time:   time.Now(),
 		Actor:  r.Actor(q.By),
 		Action: catalog.ActionTagDismiss,
