@@ -24,7 +24,7 @@ var layers = map[string]string{
 
 	"cmd/internal":                  "cli > server > feature > client > api > config",
 	"cmd/internal/cli":              ". > doctor setup dist pack > help",
-	"cmd/internal/server":           ". > listener apiport debug",
+	"cmd/internal/server":           ". > membership > listener apiport debug",
 	"cmd/internal/feature":          "website > signin edge follow removal > ownsumdb policy > bucket ledger > advisories bundle > importer centre dl index movedtags upload",
 	"cmd/internal/feature/bundle":   "export receive > .",
 	"cmd/internal/feature/importer": ". > source",

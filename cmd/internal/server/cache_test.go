@@ -133,7 +133,7 @@ func TestCachesServeFromTheBucket(t *testing.T) {
 		}
 		// A backup and the index read it without filling the cache.
 		other := c.nodes[1].serving().n.replica.Registration.Self()
-		sent, err := first.membership.link.Call(t.Context(), peer.Request{Node: other.ID, Addr: other.Address,
+		sent, err := first.membership.Link.Call(t.Context(), peer.Request{Node: other.ID, Addr: other.Address,
 			Method: http.MethodGet, Path: cluster.BlobPathOrBucket(refs[0])}, nil, 2*cachedZipSize)
 		if err != nil || artifact.RefOf(sent) != refs[0] || c.stored(c.nodes[1], refs[:1]) > 0 {
 			t.Errorf("a backup got %d bytes: %v", len(sent), err)

@@ -37,7 +37,7 @@ func openEdges(n *Node) (*centre.Server, error) {
 		Replica:   n.replica,
 		Freshness: n.cluster.Freshness,
 		Members:   &n.members,
-		Link:      n.membership.link,
+		Link:      n.membership.Link,
 		Requested: n.markRequested,
 		HasOutage: n.hasOutage,
 		Log:       n.log,

@@ -5,6 +5,7 @@ import (
 	"context"
 	"time"
 
+	"modmirror/cmd/internal/server/membership"
 	"modmirror/mirror/web"
 	"modmirror/mirror/web/layout"
 	"modmirror/replicate"
@@ -28,11 +29,11 @@ func (n *Node) openCluster(ctx context.Context) (err error) {
 	if n.membership, err = openMembership(ctx, n); err != nil {
 		return err
 	}
-	founding, err := n.membership.formCluster(ctx)
+	founding, err := n.membership.Form(ctx)
 	if err != nil {
 		return err
 	}
-	offerDebugEarly(n, n.membership.link)
+	offerDebugEarly(n, n.membership.Link)
 
 	if n.replica, err = openCatalog(ctx, n, founding); err != nil {
 		return err
@@ -40,17 +41,39 @@ func (n *Node) openCluster(ctx context.Context) (err error) {
 	n.cluster = newCluster(n)
 	n.parts.add(part{run: n.cluster.Run}, part{run: n.watchLeader})
 
-	if err := n.membership.enter(ctx, n.cluster); err != nil {
+	n.parts.onRun(n.membership.Run)
+	start := func(work func(context.Context)) { n.parts.start(ctx, work) }
+	if err := n.membership.Enter(ctx, n.cluster, start); err != nil {
 		return err
 	}
-	n.membership.announceCluster()
 	return refuseCopy(ctx, n)
+}
+
+func openMembership(ctx context.Context, n *Node) (*membership.Membership, error) {
+	m, err := membership.Open(ctx, membership.Config{
+		Settings: n.config,
+		Members:  &n.members,
+		Port:     &n.port.Port,
+		Addr:     n.port.addr,
+		Network:  n.env.network,
+		Identity: &n.later.identity,
+		Replica:  &n.later.replica,
+		Mirror:   &n.later.mirror,
+		Holds:    n.heldSeq,
+		Alarm:    n.activity.Alarm,
+		Log:      n.log,
+		Metrics:  n.metrics,
+	})
+	if err == nil {
+		n.parts.add(part{close: m.Close})
+	}
+	return m, err
 }
 
 func newCluster(n *Node) *cluster.Cluster {
 	return cluster.New(cluster.Config{
 		Members:    &n.members,
-		Link:       n.membership.link,
+		Link:       n.membership.Link,
 		Replica:    n.replica,
 		Log:        n.log,
 		Voters:     n.config.Cluster.Voters,
@@ -100,7 +123,7 @@ func openCatalog(ctx context.Context, n *Node, c replicate.Config) (*replicate.N
 	c.OnForeignDatabase = func(name, key string) {
 		n.activity.Alarm("another node made the cluster accept the checksum database %s (%s), which was never in this node's settings: its records are refused here. Name it in --sumdb of every node, or of none", name, key)
 	}
-	n.membership.configureCatalog(&c)
+	n.membership.ConfigureCatalog(&c)
 	if n.env.catalog != nil {
 		n.env.catalog(&c)
 	}

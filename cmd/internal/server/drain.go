@@ -68,7 +68,7 @@ func drain(ctx context.Context, c config.Node, n *Node, srv clientServer, handOv
 	if n.backup.Writes() {
 		n.backup.Flush(context.WithoutCancel(ctx))
 	}
-	n.membership.transferLeadership(context.WithoutCancel(ctx))
+	n.membership.TransferLeadership(context.WithoutCancel(ctx))
 	return err
 }
 

@@ -43,7 +43,7 @@ func TestForgedPublication(t *testing.T) {
 		}
 		return man
 	}
-	poll.WaitFor(t, "a leader", func() bool { return n.membership.checkLeader() == nil })
+	poll.WaitFor(t, "a leader", func() bool { return n.membership.CheckLeader() == nil })
 	for _, path := range []string{"example.com/before", "example.com/later"} {
 		forged := manifest(path)
 		forged.Zip = manifest("example.com/kept").Zip

@@ -57,7 +57,7 @@ func (o operator) remove(ctx context.Context, change api.MemberChange) error {
 		if err := replica.Membership.Remove(ctx, change.ID); err != nil {
 			return err
 		}
-		o.n.membership.link.Drop(change.ID)
+		o.n.membership.Link.Drop(change.ID)
 	}
 
 	for _, id := range rejected {

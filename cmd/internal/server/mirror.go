@@ -56,7 +56,7 @@ func (n *Node) openMirror() (err error) {
 	}
 
 	n.later.mirror.Store(n.mirror)
-	n.membership.stopIfDiverged() // the catalog may have diverged before the mirror existed
+	n.membership.StopIfDiverged() // the catalog may have diverged before the mirror existed
 
 	m, u := &n.modules, &n.upkeep
 	n.parts.add(part{run: u.collector.Run}, part{run: u.syncer.Run}, part{run: u.scrubber.Run})

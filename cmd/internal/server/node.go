@@ -54,6 +54,7 @@ import (
 	"modmirror/cmd/internal/feature/policy"
 	"modmirror/cmd/internal/feature/signin"
 	"modmirror/cmd/internal/feature/website"
+	"modmirror/cmd/internal/server/membership"
 	"modmirror/mirror"
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/disk"
@@ -97,7 +98,7 @@ type Node struct {
 	sources   sourceParts
 	movedTags *movedtags.Queue
 
-	membership     *membership
+	membership     *membership.Membership
 	replica        *replicate.Node
 	cluster        *cluster.Cluster
 	evidence       *forkEvidence

@@ -268,12 +268,12 @@ func TestEdgesGetRestrictionsOfSecondHistory(t *testing.T) {
 func TestTestNodeIsNoSecondHistory(t *testing.T) {
 	inYear(t, 1, func(y *year) {
 		production := y.c.nodes[0]
-		trial := y.startTrial("--bucket-read-only", "--join", production.serving().n.membership.link.Self().Address)
+		trial := y.startTrial("--bucket-read-only", "--join", production.serving().n.membership.Link.Self().Address)
 		y.wantRivals(0, production, trial.nodes[0])
 		y.wantToken(y.secrets[y.tokens[0].Name], nil, production)
 		trial.stop()
 
-		trial = y.startTrial("--join", production.serving().n.membership.link.Self().Address)
+		trial = y.startTrial("--join", production.serving().n.membership.Link.Self().Address)
 		y.wantRivals(1, production, trial.nodes[0])
 		y.wantToken(y.secrets[y.tokens[0].Name], artifact.ErrLogin, production)
 

@@ -125,7 +125,7 @@ func (r *reporter) describeStorage(m *cluster.MemberView) {
 	m.Total = disk.Total
 	m.Disk = cmp.Or(disk.State, "ok")
 
-	for _, t := range r.n.membership.link.WAN() {
+	for _, t := range r.n.membership.Link.WAN() {
 		m.WAN = append(m.WAN, cluster.Traffic{
 			From:    t.From,
 			To:      m.Zone,

@@ -68,7 +68,7 @@ func (r *reporter) checkCertificates(_ context.Context, l *problem.List) {
 
 	// An unreadable certificate is not reported here, because it already shows up as connection
 	// failures.
-	if cert, err := r.n.membership.peerCredentials.Certificate(); err == nil {
+	if cert, err := r.n.membership.Credentials.Certificate(); err == nil {
 		if err := listener.Expiry(cert.Leaf, "internal port", time.Now()); err != nil {
 			l.Add(problem.Certificate, err.Error(), "")
 		}

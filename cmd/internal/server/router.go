@@ -51,7 +51,7 @@ func (n *Node) openRoutes() error {
 	for _, route := range n.router.table {
 		n.router.bindings = append(n.router.bindings, route.Endpoints()...)
 		if route.Ports&InternalPort != 0 {
-			n.membership.link.Handle(route.Pattern, route.internalHandler(n.log))
+			n.membership.Link.Handle(route.Pattern, route.internalHandler(n.log))
 		}
 		if route.Ports&ClientPort != 0 {
 			n.router.add(route, n.mirror, adminPort, pages)

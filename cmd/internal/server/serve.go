@@ -125,7 +125,7 @@ func announceServing(n *Node, log *slog.Logger) {
 	url := c.Scheme() + "://" + n.port.addr.String()
 	attrs := []any{"url", url, "data", c.DataDir, "offline", c.Offline, "version", c.Build.Version}
 	if !c.IsCache() {
-		attrs = append(attrs, "peers", n.membership.link.Self().Address)
+		attrs = append(attrs, "peers", n.membership.Link.Self().Address)
 	}
 	log.Info("serving", attrs...)
 	runfile.NotifyStarted("serving on " + c.Listen)

@@ -32,7 +32,7 @@ func newAccountPages(n *Node) *signin.Pages {
 		Catalog:     n.replica.Catalog,
 		Private:     n.privateModules,
 		Members:     &n.members,
-		Link:        n.membership.link,
+		Link:        n.membership.Link,
 		GOSUMDB:     n.role.sumDB.GOSUMDB,
 	})
 }

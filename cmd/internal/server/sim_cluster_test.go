@@ -317,7 +317,7 @@ func (n *simNode) stop() {
 // lead returns the process that considers itself the leader.
 func (s *sim) lead() *simLife {
 	for _, n := range s.nodes {
-		if l := n.serving(); l != nil && l.n.membership.checkLeader() == nil {
+		if l := n.serving(); l != nil && l.n.membership.CheckLeader() == nil {
 			return l
 		}
 	}

@@ -44,7 +44,7 @@ func (s *sim) noteLeader() {
 // from the simulated network, because the node itself could be wrong.
 func (s *sim) hearsLeader(l *simLife) bool {
 	o := s.office.Load()
-	return o != nil && time.Since(o.since) > simNotice && o.leader.n.membership.checkLeader() == nil && s.connected(l, o.leader)
+	return o != nil && time.Since(o.since) > simNotice && o.leader.n.membership.CheckLeader() == nil && s.connected(l, o.leader)
 }
 
 // connected reports whether two members have run for simNotice, with a sound network between them.

@@ -105,3 +105,8 @@ func (n *Node) provenSeq(ctx context.Context) int64 {
 	}
 	return least
 }
+
+// heldSeq returns the catalog sequence number up to which this node stores all blobs and tiles.
+func (n *Node) heldSeq() int64 {
+	return min(n.upkeep.syncer.Progress().Watermark, n.provenSeq(context.Background()))
+}

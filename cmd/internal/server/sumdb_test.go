@@ -78,7 +78,7 @@ func TestTilesAreSpreadBeforeTheRecord(t *testing.T) {
 	}
 	able := 0
 	for _, n := range nodes[1:] {
-		n.membership.link.Close() // no other node can be asked
+		n.membership.Link.Close() // no other node can be asked
 		alone := httptest.NewServer(&n.port)
 		defer alone.Close()
 		client := sumdbtest.Client{T: t, Key: s.DB.Key(), Get: func(path string) ([]byte, error) {

@@ -16,7 +16,7 @@ func openWebsite(n *Node) (*website.Website, error) {
 		Replica: n.replica,
 		Cluster: n.cluster,
 		Members: &n.members,
-		Link:    n.membership.link,
+		Link:    n.membership.Link,
 
 		Mirror:   n.mirror,
 		Guard:    n.modules.guard,

@@ -1,13 +1,17 @@
-package server
+package membership
 
 import (
 	"log/slog"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"modmirror/cmd/internal/config"
+	"modmirror/cmd/internal/server/listener"
+	"modmirror/mirror"
 	"modmirror/replicate"
 	"modmirror/replicate/catalog"
+	"modmirror/replicate/cluster"
 	"modmirror/replicate/peer"
 )
 
@@ -15,19 +19,27 @@ import (
 // node that cannot name its boot yet is refused temporarily, and is not treated as a clone.
 func TestHelloWhileOpening(t *testing.T) {
 	dir := t.TempDir()
-	open := func(starts uint64) (*membership, *replicate.Node) {
+	open := func(starts uint64) (*Membership, *replicate.Node) {
 		t.Helper()
-		base := newNode(config.Node{DataDir: dir, Cluster: config.Cluster{PeerListen: "localhost:0", NodeName: "n"}}, slog.New(slog.DiscardHandler))
-		t.Cleanup(func() { base.parts.close() })
-		n, err := openMembership(t.Context(), base)
+		n, err := Open(t.Context(), Config{
+			Settings: config.Node{DataDir: dir, Cluster: config.Cluster{PeerListen: "localhost:0", NodeName: "n"}},
+			Members:  new(cluster.Members),
+			Port:     new(listener.Port),
+			Identity: new(atomic.Pointer[replicate.Identity]),
+			Replica:  new(atomic.Pointer[replicate.Node]),
+			Mirror:   new(atomic.Pointer[mirror.Mirror]),
+			Alarm:    t.Logf,
+			Log:      slog.New(slog.DiscardHandler),
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
+		t.Cleanup(func() { n.Close() })
 		if h := n.hello(); h.Starts != 0 || h.Boot != n.boot {
 			t.Fatalf("before its directory is open the node says it is start %d, boot %s", h.Starts, h.Boot)
 		}
 		c := replicate.Config{Dir: dir}
-		n.configureCatalog(&c)
+		n.ConfigureCatalog(&c)
 		r, err := replicate.Open(t.Context(), c)
 		if err != nil {
 			t.Fatal(err)
@@ -43,12 +55,12 @@ func TestHelloWhileOpening(t *testing.T) {
 		t.Fatal(err)
 	}
 	n, r := open(2)
-	n.n.later.replica.Store(r)
-	n.n.members.Open(r.Table)
+	n.config.Replica.Store(r)
+	n.config.Members.Open(r.Table)
 	deadline := time.After(30 * time.Second)
 	for {
 		wake := r.Catalog.Wake()
-		if n.n.members.Find(func(p catalog.Peer) bool { return p.Starts == 2 }).Node != "" {
+		if n.config.Members.Find(func(p catalog.Peer) bool { return p.Starts == 2 }).Node != "" {
 			break
 		}
 		select {

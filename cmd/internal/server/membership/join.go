@@ -1,4 +1,4 @@
-package server
+package membership
 
 import (
 	"cmp"
@@ -15,22 +15,22 @@ import (
 	"modmirror/replicate/peer"
 )
 
-// formCluster finds an existing cluster or agrees with other nodes on a new one, unless this node
+// Form finds an existing cluster or agrees with other nodes on a new one, unless this node
 // already belongs to a cluster or runs standalone. It blocks until it succeeds or ctx is done. The
 // result is the configuration with which the catalog must be opened.
-func (m *membership) formCluster(ctx context.Context) (founding replicate.Config, err error) {
-	c := m.n.config.Cluster
-	id := m.n.later.identity.Load()
+func (m *Membership) Form(ctx context.Context) (founding replicate.Config, err error) {
+	c := m.config.Settings.Cluster
+	id := m.config.Identity.Load()
 	standalone := c.Expect <= 1 && len(c.Join) == 0
 	if !id.Fresh || standalone {
 		return founding, nil
 	}
 
 	if c.Expect > 1 {
-		m.n.port.Waiting("it is looking for the %d new nodes of --bootstrap-expect, or for an existing cluster",
+		m.config.Port.Waiting("it is looking for the %d new nodes of --bootstrap-expect, or for an existing cluster",
 			c.Expect)
 	} else {
-		m.n.port.Waiting("it is looking for a node of the cluster in --join")
+		m.config.Port.Waiting("it is looking for a node of the cluster in --join")
 	}
 	formation, err := m.findCluster(ctx, c.Expect)
 	if err != nil {
@@ -54,50 +54,54 @@ func (m *membership) formCluster(ctx context.Context) (founding replicate.Config
 
 // findCluster agrees with other nodes on a new cluster, or finds an existing one. It remembers the
 // cluster id, which the node presents in later handshakes.
-func (m *membership) findCluster(ctx context.Context, expect int) (peer.Formation, error) {
-	c := m.n.config
+func (m *Membership) findCluster(ctx context.Context, expect int) (peer.Formation, error) {
+	c := m.config.Settings
 	f, err := peer.Form(ctx, peer.FormConfig{
 		Expect: expect,
 		Join:   c.Cluster.Join,
 		File:   filepath.Join(c.DataDir, "formed.json"),
-		Link:   m.link,
-		Log:    m.n.log,
+		Link:   m.Link,
+		Log:    m.config.Log,
 	})
 	if err != nil {
 		return f, fmt.Errorf("find the other nodes: %w", err)
 	}
 
-	id := *m.n.later.identity.Load()
+	id := *m.config.Identity.Load()
 	id.Cluster = f.Cluster
-	m.n.later.identity.Store(&id)
+	m.config.Identity.Store(&id)
 	return f, nil
 }
 
-// enter starts handling join requests from other nodes, and blocks until this node is itself a
-// member of the cluster.
-func (m *membership) enter(ctx context.Context, c *cluster.Cluster) error {
-	m.n.parts.onRun(m.confirmMembership, m.checkSeeds, func(ctx context.Context) { m.watchRefusals(ctx, c.Table) })
+// Enter starts handling join requests from other nodes, and blocks until this node is itself a
+// member of the cluster. start runs work in the background until the node closes.
+func (m *Membership) Enter(ctx context.Context, c *cluster.Cluster, start func(func(context.Context))) error {
+	m.table = c.Table
 
-	m.link.HandleJoin(m)
+	m.Link.HandleJoin(m)
 	if err := m.resumeJoin(ctx); err != nil {
 		return err
 	}
-	if seeds, err := peer.ParseSeeds(m.n.config.Cluster.Join); err == nil && len(m.n.config.Cluster.Join) > 0 {
-		m.n.parts.start(ctx, func(ctx context.Context) { c.Raft.FindMoved(ctx, seeds, m.n.log) })
+	if seeds, err := peer.ParseSeeds(m.config.Settings.Cluster.Join); err == nil && len(m.config.Settings.Cluster.Join) > 0 {
+		start(func(ctx context.Context) { c.Raft.FindMoved(ctx, seeds, m.config.Log) })
 	}
-	return m.join(ctx, c.Raft)
+	if err := m.join(ctx, c.Raft); err != nil {
+		return err
+	}
+	m.announceCluster()
+	return nil
 }
 
 // resumeJoin continues a join that an earlier process left unfinished: the Raft log exists, but is
 // still empty. Without this, the node would have no cluster id. The cluster would then refuse the
 // node, although the quorum may need its vote.
-func (m *membership) resumeJoin(ctx context.Context) error {
-	known := cmp.Or(m.n.later.identity.Load().Cluster, m.n.later.replica.Load().Cluster())
-	if known != "" || len(m.n.config.Cluster.Join) == 0 {
+func (m *Membership) resumeJoin(ctx context.Context) error {
+	known := cmp.Or(m.config.Identity.Load().Cluster, m.config.Replica.Load().Cluster())
+	if known != "" || len(m.config.Settings.Cluster.Join) == 0 {
 		return nil
 	}
 
-	m.n.port.Waiting("it is looking for the cluster that it was about to join when it was stopped")
+	m.config.Port.Waiting("it is looking for the cluster that it was about to join when it was stopped")
 	// A node that already has a Raft log must not found a new cluster.
 	const joinOnly = 0
 	f, err := m.findCluster(ctx, joinOnly)
@@ -106,13 +110,13 @@ func (m *membership) resumeJoin(ctx context.Context) error {
 }
 
 // join asks for membership, and blocks until this node is a member with a current catalog.
-func (m *membership) join(ctx context.Context, raft *cluster.RaftLog) error {
+func (m *Membership) join(ctx context.Context, raft *cluster.RaftLog) error {
 	if m.joinVia == nil {
 		return nil
 	}
 
-	m.n.port.Waiting("it has found its cluster and is requesting to become a member")
-	if err := m.link.Join(ctx, m.n.later.identity.Load().Cluster, m.joinVia); err != nil {
+	m.config.Port.Waiting("it has found its cluster and is requesting to become a member")
+	if err := m.Link.Join(ctx, m.config.Identity.Load().Cluster, m.joinVia); err != nil {
 		return fmt.Errorf("join the cluster: %w", err)
 	}
 	return m.catchUp(ctx, raft)
@@ -120,8 +124,8 @@ func (m *membership) join(ctx context.Context, raft *cluster.RaftLog) error {
 
 // catchUp waits until a new node has applied all catalog changes committed before it joined. Until
 // then, the node would serve clients from an incomplete catalog.
-func (m *membership) catchUp(ctx context.Context, raft *cluster.RaftLog) error {
-	m.n.port.Waiting("it has joined the cluster and is receiving the catalog")
+func (m *Membership) catchUp(ctx context.Context, raft *cluster.RaftLog) error {
+	m.config.Port.Waiting("it has joined the cluster and is receiving the catalog")
 	for try := 0; ; try++ {
 		// Limit each attempt, because the leader may change while this node is waiting.
 		syncCtx, cancel := context.WithTimeout(ctx, 10*time.Second)
@@ -132,7 +136,7 @@ func (m *membership) catchUp(ctx context.Context, raft *cluster.RaftLog) error {
 		}
 
 		if try%10 == 0 {
-			m.n.log.Info("receiving the catalog", "err", err)
+			m.config.Log.Info("receiving the catalog", "err", err)
 		}
 		if !task.Sleep(ctx, 500*time.Millisecond) {
 			return ctx.Err()
@@ -144,8 +148,8 @@ func (m *membership) catchUp(ctx context.Context, raft *cluster.RaftLog) error {
 // committed. The leader starts replicating to a new node before the entry that adds the node is
 // committed, so the next leader may discard that entry. No leader would then contact the node
 // again.
-func (m *membership) confirmMembership(ctx context.Context) {
-	r := m.n.later.replica.Load()
+func (m *Membership) confirmMembership(ctx context.Context) {
+	r := m.config.Replica.Load()
 	unconfirmed, err := r.Registration.Unconfirmed()
 	if unconfirmed {
 		var peers []peer.Member
@@ -154,11 +158,11 @@ func (m *membership) confirmMembership(ctx context.Context) {
 				peers = append(peers, peer.Member{ID: other.ID, Address: other.Address})
 			}
 		}
-		err = m.link.Join(ctx, m.hello().Cluster, peers)
+		err = m.Link.Join(ctx, m.hello().Cluster, peers)
 	}
 
 	if err != nil && ctx.Err() == nil {
-		m.n.log.Error("cannot confirm that this node is a member; see modmirror cluster status", "err", err)
+		m.config.Log.Error("cannot confirm that this node is a member; see modmirror cluster status", "err", err)
 	}
 }
 
@@ -168,9 +172,9 @@ const seedCheckEvery = 10 * time.Second
 // checkSeeds contacts the nodes in --join that are not members, until ctx is done. If one belongs
 // to another cluster, both nodes then report a second history. A node that is already a member
 // stays in its cluster regardless of --join.
-func (m *membership) checkSeeds(ctx context.Context) {
-	seeds, err := peer.ParseSeeds(m.n.config.Cluster.Join)
-	if err != nil || len(m.n.config.Cluster.Join) == 0 { // --join was validated at startup
+func (m *Membership) checkSeeds(ctx context.Context) {
+	seeds, err := peer.ParseSeeds(m.config.Settings.Cluster.Join)
+	if err != nil || len(m.config.Settings.Cluster.Join) == 0 { // --join was validated at startup
 		return
 	}
 
@@ -179,7 +183,7 @@ func (m *membership) checkSeeds(ctx context.Context) {
 		addrs, _ := seeds.Resolve(ctx, net.DefaultResolver)
 		for _, addr := range slices.DeleteFunc(addrs, m.isMemberAddress) {
 			probeCtx, cancel := context.WithTimeout(ctx, 5*time.Second)
-			_, err := m.link.Probe(probeCtx, addr)
+			_, err := m.Link.Probe(probeCtx, addr)
 			cancel()
 
 			class := peer.ClassOf(err)
@@ -187,30 +191,30 @@ func (m *membership) checkSeeds(ctx context.Context) {
 				continue
 			}
 			hasWarned[addr] = true
-			m.n.log.Warn("a node in --join does not belong to this node's cluster; a node that has a cluster stays in it: to join another one, move its data directory away",
+			m.config.Log.Warn("a node in --join does not belong to this node's cluster; a node that has a cluster stays in it: to join another one, move its data directory away",
 				"address", addr, "err", err)
 		}
 	}
 }
 
-func (m *membership) isMemberAddress(addr string) bool {
-	return addr == m.link.Self().Address ||
-		slices.ContainsFunc(m.n.members.Others(), func(o peer.Member) bool { return o.Address == addr })
+func (m *Membership) isMemberAddress(addr string) bool {
+	return addr == m.Link.Self().Address ||
+		slices.ContainsFunc(m.config.Members.Others(), func(o peer.Member) bool { return o.Address == addr })
 }
 
 // Join handles another node's request to become a member. It implements [peer.Joiner].
-func (m *membership) Join(ctx context.Context, h peer.Hello) error {
-	if err := m.checkLeader(); err != nil {
+func (m *Membership) Join(ctx context.Context, h peer.Hello) error {
+	if err := m.CheckLeader(); err != nil {
 		return err
 	}
 	if err := m.checkPeer(h); err != nil {
 		return err
 	}
 
-	m.n.log.Info("a node is joining", "node", h.Node, "name", h.Name, "address", h.Address)
-	err := m.n.later.replica.Load().Membership.Join(ctx, replicate.Member{ID: h.Node, Address: h.Address})
+	m.config.Log.Info("a node is joining", "node", h.Node, "name", h.Name, "address", h.Address)
+	err := m.config.Replica.Load().Membership.Join(ctx, replicate.Member{ID: h.Node, Address: h.Address})
 	if err != nil {
-		for _, o := range m.n.members.Others() {
+		for _, o := range m.config.Members.Others() {
 			if o.Address == h.Address && o.ID != h.Node {
 				return peer.RefuseAddress(h, o)
 			}

@@ -1,4 +1,4 @@
-package server
+package membership
 
 import (
 	"context"
@@ -12,35 +12,35 @@ import (
 )
 
 // onRefused is called when the cluster permanently refuses this node.
-func (m *membership) onRefused(err error) {
-	m.n.log.Error("this node is no longer a member of its cluster; it serves stored modules only", "err", err)
-	m.n.activity.Alarm("the cluster no longer accepts this node: %v", err)
+func (m *Membership) onRefused(err error) {
+	m.config.Log.Error("this node is no longer a member of its cluster; it serves stored modules only", "err", err)
+	m.config.Alarm("the cluster no longer accepts this node: %v", err)
 	if errors.Is(err, catalog.ErrClone) {
-		m.link.Retire()
+		m.Link.Retire()
 	}
 
 	m.mu.Lock()
 	m.refusalErr = err
 	m.mu.Unlock()
-	m.stopIfDiverged()
+	m.StopIfDiverged()
 }
 
-// stopIfDiverged stops serving modules if this node's catalog differs from the cluster's. The
+// StopIfDiverged stops serving modules if this node's catalog differs from the cluster's. The
 // mirror must be stopped explicitly, because it serves its memory cache without reading the
 // catalog, and so would not notice.
-func (m *membership) stopIfDiverged() {
+func (m *Membership) StopIfDiverged() {
 	m.mu.Lock()
 	err := m.refusalErr
 	m.mu.Unlock()
 
-	if mirror := m.n.later.mirror.Load(); mirror != nil && errors.Is(err, artifact.ErrDamaged) {
+	if mirror := m.config.Mirror.Load(); mirror != nil && errors.Is(err, artifact.ErrDamaged) {
 		mirror.StopServing(err)
 	}
 }
 
 // noteRefusal makes this node leave the cluster if err shows that a peer has refused it for running
 // on a copied or outdated data directory, or for sharing its node id with another running process.
-func (m *membership) noteRefusal(err error) {
+func (m *Membership) noteRefusal(err error) {
 	var r *peer.Refusal
 	if !errors.As(err, &r) || r.By == "" {
 		return
@@ -49,27 +49,27 @@ func (m *membership) noteRefusal(err error) {
 		return
 	}
 
-	if replica := m.n.later.replica.Load(); replica != nil {
+	if replica := m.config.Replica.Load(); replica != nil {
 		replica.Registration.RefuseCopy(r)
 	}
 }
 
 // watchRefusals logs when the other nodes begin to refuse this one, and when they accept it again.
-func (m *membership) watchRefusals(ctx context.Context, table *peer.Table) {
+func (m *Membership) watchRefusals(ctx context.Context, table *peer.Table) {
 	logged := false
 	for task.Sleep(ctx, time.Second) {
 		for _, s := range table.All() {
 			m.noteRefusal(s.Err)
 		}
 
-		err := m.n.members.Refused()
+		err := m.config.Members.Refused()
 		switch {
 		case err != nil && !logged:
-			m.n.log.Error("the other nodes refuse this node: it serves stored modules only", "err", err)
-			m.n.activity.Alarm("the other nodes refuse this node: %v", err)
+			m.config.Log.Error("the other nodes refuse this node: it serves stored modules only", "err", err)
+			m.config.Alarm("the other nodes refuse this node: %v", err)
 			logged = true
 		case err == nil && logged:
-			m.n.log.Info("the other nodes accept this node again")
+			m.config.Log.Info("the other nodes accept this node again")
 			logged = false
 		}
 	}

@@ -1,4 +1,4 @@
-package server
+package membership
 
 import (
 	"cmp"
@@ -13,9 +13,9 @@ import (
 // hello returns the message with which this node identifies itself when two nodes connect. It
 // includes a random id of the current process (a "boot") and the number of starts so far. With
 // these, the cluster can detect a node that runs on a copy of another node's data directory.
-func (m *membership) hello() peer.Hello {
-	c := m.n.config.Cluster
-	id := m.n.later.identity.Load()
+func (m *Membership) hello() peer.Hello {
+	c := m.config.Settings.Cluster
+	id := m.config.Identity.Load()
 	h := peer.Hello{
 		Cluster: id.Cluster,
 		Node:    id.Node,
@@ -23,7 +23,7 @@ func (m *membership) hello() peer.Hello {
 		Boot:    m.boot,
 		Zone:    c.Zone,
 		Role:    c.Role,
-		Version: m.n.config.Build.Version,
+		Version: m.config.Settings.Build.Version,
 		Level:   catalog.NewestLevel,
 	}
 
@@ -35,7 +35,7 @@ func (m *membership) hello() peer.Hello {
 		h.Starts = self.Starts
 		h.Earlier = self.EarlierBoots
 	}
-	if r := m.n.later.replica.Load(); r != nil {
+	if r := m.config.Replica.Load(); r != nil {
 		self := r.Registration.Self()
 		h.Boot = self.Boot
 		h.Earlier = self.EarlierBoots
@@ -58,8 +58,8 @@ func announcedStarts(starts uint64, counted bool) uint64 {
 
 // checkPeer returns an error if the connecting node h must be refused according to the catalog, for
 // example because it was removed from the cluster.
-func (m *membership) checkPeer(h peer.Hello) error {
-	r := m.n.later.replica.Load()
+func (m *Membership) checkPeer(h peer.Hello) error {
+	r := m.config.Replica.Load()
 	// There is nothing to check before the catalog is open, or if the caller is a CLI command,
 	// which has no role.
 	if r == nil || h.Role == "" {
@@ -87,17 +87,17 @@ func (m *membership) checkPeer(h peer.Hello) error {
 	case errors.Is(err, catalog.ErrClone) && h.Starts == 0:
 		return peer.RefuseStarting(h)
 	case errors.Is(err, catalog.ErrClone):
-		return peer.RefuseClone(h, m.n.members.Find(func(o catalog.Peer) bool { return o.ID == h.Node }))
+		return peer.RefuseClone(h, m.config.Members.Find(func(o catalog.Peer) bool { return o.ID == h.Node }))
 	case errors.Is(err, catalog.ErrNameTaken):
-		return peer.RefuseName(h, m.n.members.Find(func(o catalog.Peer) bool { return o.Name == h.Name }))
+		return peer.RefuseName(h, m.config.Members.Find(func(o catalog.Peer) bool { return o.Name == h.Name }))
 	}
 	return err
 }
 
 // succeeds implements [peer.Config.Succeeds]. A declared test restore succeeds no cluster.
-func (m *membership) succeeds(cluster string) (s peer.Successor, ok bool) {
-	r := m.n.later.replica.Load()
-	if r == nil || m.n.config.Bucket.ReadOnly {
+func (m *Membership) succeeds(cluster string) (s peer.Successor, ok bool) {
+	r := m.config.Replica.Load()
+	if r == nil || m.config.Settings.Bucket.ReadOnly {
 		return s, false
 	}
 

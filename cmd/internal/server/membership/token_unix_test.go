@@ -1,6 +1,6 @@
 //go:build linux || darwin
 
-package server
+package membership
 
 import (
 	"bytes"
@@ -41,7 +41,7 @@ func TestSecretThatOthersCanRead(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		m := &membership{n: &Node{config: config.Node{Cluster: config.Cluster{TokenFile: file}}, log: log}}
+		m := &Membership{config: Config{Settings: config.Node{Cluster: config.Cluster{TokenFile: file}}, Log: log}}
 		if _, err := m.credentials("x"); err != nil {
 			t.Fatal(err)
 		}
