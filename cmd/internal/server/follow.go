@@ -67,7 +67,7 @@ func openFollower(n *Node) (*follow.Follower, error) {
 		Replica:       n.replica,
 		Members:       &n.members,
 		Fetcher:       n.modules.fetcher,
-		PolicyVersion: n.policyVersion,
+		PolicyVersion: n.policyCatalog().PolicyVersion,
 		Log:           n.log,
 		Metrics:       n.metrics,
 	})

@@ -23,8 +23,10 @@ import (
 // balancer knows whether they have. It learns of the partition from /readyz?writes, or from the
 // response header Modmirror-Quorum.
 type clientRetries struct {
-	n        *Node
-	repeated prometheus.Counter
+	replica       *replicate.Node
+	brake         *retry.Brake
+	checkWritable func() error
+	repeated      prometheus.Counter
 
 	mu sync.Mutex // guards the fields below
 	// seq and leaders are the catalog's sequence number and the number of leader changes when the
@@ -38,7 +40,9 @@ type clientRetries struct {
 func newRetryLoop(n *Node) retry.Loop {
 	var set metric.Set
 	r := &clientRetries{
-		n: n,
+		replica:       n.replica,
+		brake:         &n.sources.brake,
+		checkWritable: n.checkWritable,
 		repeated: set.Counter("modmirror_retried_requests_total",
 			"Client requests that were retried after a transient error from another host."),
 	}
@@ -56,27 +60,27 @@ func (r *clientRetries) count(_ error, attempts int) {
 
 // classify implements [retry.Loop.Judge]. It returns nil if the request should not be retried.
 func (r *clientRetries) classify(err error) *retry.Fault {
-	if r.n.replica.Histories.Err() != nil { // waiting does not help, but another node may
+	if r.replica.Histories.Err() != nil { // waiting does not help, but another node may
 		return nil
 	}
 	if fault := retry.Of(err); fault != nil {
-		return r.n.sources.brake.Extend(fault)
+		return r.brake.Extend(fault)
 	}
 
 	isOutage := errors.Is(err, artifact.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded)
-	if !isOutage || r.n.checkWritable() != nil { // the cluster cannot repair this node's disk
+	if !isOutage || r.checkWritable() != nil { // the cluster cannot repair this node's disk
 		return nil
 	}
 
 	// A partition can break any step that involves a peer, so without a quorum every outage counts.
-	since := r.n.replica.QuorumLost()
+	since := r.replica.QuorumLost()
 	if since.IsZero() {
 		if !isClusterFailure(err) {
 			return nil
 		}
 		since = r.failingSince()
 	}
-	return &retry.Fault{Err: err, Since: since, Grace: r.n.replica.ElectionTime()}
+	return &retry.Fault{Err: err, Since: since, Grace: r.replica.ElectionTime()}
 }
 
 // isClusterFailure reports whether err can end as soon as the nodes reach each other again.
@@ -92,8 +96,8 @@ func isClusterFailure(err error) bool {
 // failure.
 func (r *clientRetries) failingSince() time.Time {
 	const forgetAfter = 10 * time.Minute
-	seq, _ := r.n.replica.Catalog.Root()
-	_, leaders, _ := r.n.replica.Leader()
+	seq, _ := r.replica.Catalog.Root()
+	_, leaders, _ := r.replica.Leader()
 	now := time.Now()
 
 	r.mu.Lock()

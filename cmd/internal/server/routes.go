@@ -56,6 +56,7 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 	})
 	requiresLogin := func() bool { return n.config.Access.RequireLogin || n.role.requiresLogin() }
 	vulnDB := advisories.VulnDB{Feeds: n.rules.feeds, Guard: n.modules.guard, RequiresLogin: requiresLogin}
+	feed := index.Handler(m, n.privateModules, n.policyCatalog())
 	metrics := promhttp.HandlerFor(n.metrics, promhttp.HandlerOpts{})
 	warmer := &warm.Handler{Get: m.Get, May: n.logins.Access.May, Refused: n.ledger.Refused, SendError: m.SendError}
 
@@ -135,7 +136,7 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 		{"/artifactory/api/system/version", ClientPort, anyone, atEdge, get(alwaysOn, upload.ServeArtifactoryVersion)},
 
 		// Other machine-readable endpoints.
-		{"/index", ClientPort, anyClient, atFullEdge, rawHandler(index.Handler(m, n.privateModules, n.catalog()))},
+		{"/index", ClientPort, anyClient, atFullEdge, rawHandler(feed)},
 		{"/dl/", ClientPort, anyClient, atEdge, rawHandler(toolchains)},
 		{"/prove/", ClientPort, anyClient, atFullEdge, rawHandler(mirror.Proofs(m, n.prove))},
 		{"/vulndb", ClientPort, anyone, atEdge, get(mirror.Options{}, vulnDB.Serve)},

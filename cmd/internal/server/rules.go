@@ -113,12 +113,3 @@ func newBlocks(n *Node, recorder *ledger.Recorder) *policy.Blocks {
 		Metrics:  n.metrics,
 	})
 }
-
-// policyVersion returns the version number of the latest policy that this node has loaded
-// successfully.
-func (n *Node) policyVersion(ctx context.Context) int64 {
-	// Load the policy if it has changed. A load error is ignored here, because client requests
-	// report it.
-	_, _ = n.rules.enforcer.Current(ctx)
-	return n.rules.enforcer.Version()
-}
