@@ -13,18 +13,37 @@ import (
 	"modmirror/cmd/internal/server/listener"
 	"modmirror/mirror"
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/fetch"
+	"modmirror/mirror/fetch/prefetch"
+	"modmirror/mirror/fetch/resolve"
+	"modmirror/mirror/fetch/transfer"
+	"modmirror/mirror/guard"
 	"modmirror/mirror/store/bucket"
+	"modmirror/mirror/store/upkeep"
 	"modmirror/replicate"
 	"modmirror/replicate/cluster"
 	"modmirror/replicate/peer"
 )
 
-// lateParts holds the parts that Raft and the internal port call back. Both run while the node is
-// still opening, so their callbacks must check for nil. All other code uses the fields of Node.
+// lateParts names the cycles among the parts: each field is a part that an earlier one calls back.
+// A callback that is made before its target exists reads the target here. All other code uses the
+// fields of Node, which are set by the time that it gets them.
 type lateParts struct {
+	// Raft and the internal port run while the node still opens, so their callbacks check for nil.
 	identity atomic.Pointer[replicate.Identity] // set before the internal port opens
-	replica  atomic.Pointer[replicate.Node]
-	mirror   atomic.Pointer[mirror.Mirror] // once it is set, all earlier parts may be used too
+	replica  atomic.Pointer[replicate.Node]     // the sources also ask it what is stored or private
+	mirror   atomic.Pointer[mirror.Mirror]      // once it is set, all earlier parts may be used too
+
+	// Only requests and background work reach these, so they are set by then.
+	storage    *storageParts        // the cluster asks whether this node can write
+	resolver   *resolve.Resolver    // the catalog reports changed version lists
+	guard      *guard.Guard         // the count of a fetched file needs its audience
+	syncer     *upkeep.Syncer       // the gate and the backup report blobs; the leader asks how many
+	fetcher    *fetch.Fetcher       // the resolver, the licences, the gate and the syncer need files
+	blobs      *transfer.Server     // the peers read from the bucket through it
+	prefetcher *prefetch.Prefetcher // the gate reports each verified file
+	reporter   *reporter            // the cluster sends this node's status to the others
+	router     *router              // the console calls the API, in a table that contains the console
 }
 
 // clientPort serves client requests. During startup, it answers 503 with the reason for the delay.

@@ -81,12 +81,12 @@ func newCluster(n *Node) *cluster.Cluster {
 		IsTest:     n.config.Bucket.ReadOnly,
 		NoBucket:   n.sources.buckets.Current == nil,
 		WANLimit:   n.config.Cluster.WANLimitAt,
-		Status:     func(ctx context.Context) cluster.Status { return n.reporter.selfStatus(ctx) },
+		Status:     func(ctx context.Context) cluster.Status { return n.later.reporter.selfStatus(ctx) },
 		OnStatus: func(s *cluster.Status) {
 			n.agreement.record(s)
 			n.probeReportedOutages(s)
 		},
-		Draining:     func() bool { return n.mirror.Draining() },
+		Draining:     func() bool { return n.later.mirror.Load().Draining() },
 		Writable:     n.checkWritable,
 		SlowestWrite: n.slowestWrite,
 		// A node counts as able to fetch even while its upstream is down. Silent reports such
@@ -141,7 +141,7 @@ func openCatalog(ctx context.Context, n *Node, c replicate.Config) (*replicate.N
 // resolver and the edges.
 func (n *Node) onListChanged(path string) {
 	if n.later.mirror.Load() != nil {
-		n.modules.resolver.ListingChanged(path)
+		n.later.resolver.ListingChanged(path)
 	}
 	n.changedModules.Note(path)
 }

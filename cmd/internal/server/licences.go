@@ -34,7 +34,7 @@ func (n *Node) openStoredZip(ctx context.Context, mv module.Version) (*os.File, 
 		return nil, 0, err
 	}
 
-	f, err := n.modules.fetcher.OpenZip(ctx, man)
+	f, err := n.later.fetcher.OpenZip(ctx, man)
 	return f, man.Zip.Size, err
 }
 

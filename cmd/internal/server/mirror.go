@@ -32,10 +32,10 @@ func (n *Node) openMirror() (err error) {
 	if n.ownSumDB, err = openOwnSumDB(n); err != nil {
 		return err
 	}
-	if n.role.roleParts, err = n.role.openParts(); err != nil {
+	if n.upkeep.evictor, err = newEvictor(n); err != nil {
 		return err
 	}
-	if n.upkeep.evictor, err = newEvictor(n); err != nil {
+	if n.role.roleParts, err = n.role.openParts(); err != nil {
 		return err
 	}
 	if err := n.openModules(); err != nil {
@@ -192,7 +192,7 @@ func refusalLink(r *http.Request, mv module.Version) string {
 
 // countFetched counts an artifact that this node has stored from its source.
 func (n *Node) countFetched(mv module.Version, size int64) {
-	audience, err := n.modules.guard.AudienceOf(mv.Path)
+	audience, err := n.later.guard.AudienceOf(mv.Path)
 	if err != nil {
 		audience = guard.Readers
 	}

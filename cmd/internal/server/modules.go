@@ -43,8 +43,7 @@ type moduleParts struct {
 }
 
 // openModules builds the parts behind the GOPROXY protocol, for a node and for an edge. It starts no
-// goroutines. Some parts call back to later ones: the resolver and the licences read zips, the gate
-// reports what it has checked, and the syncer has missing blobs fetched.
+// goroutines. Some parts call back to later ones; see [lateParts].
 func (n *Node) openModules() (err error) {
 	m := &n.modules
 	index := newPublisher(n)
@@ -98,6 +97,9 @@ func (n *Node) openModules() (err error) {
 		Retry:    n.clientRetry(),
 	})
 	m.repacked = newRepacked(n)
+
+	n.later.resolver, n.later.guard, n.later.syncer = m.resolver, m.guard, n.upkeep.syncer
+	n.later.fetcher, n.later.blobs, n.later.prefetcher = m.fetcher, m.blobs, m.prefetcher
 	return nil
 }
 
@@ -159,7 +161,7 @@ func newResolver(n *Node, index resolve.Index, upstream resolve.Upstream, blocka
 		Health:   n.sourceHealth,
 		Sync:     n.syncUploads,
 		OpenZip: func(ctx context.Context, man artifact.Manifest) (*os.File, error) {
-			return n.modules.fetcher.OpenZip(ctx, man)
+			return n.later.fetcher.OpenZip(ctx, man)
 		},
 		SumDBIsReadOnly: blockage.SumDBIsReadOnly,
 		ExtraWait:       n.role.extraWait,
@@ -220,11 +222,11 @@ func newGate(n *Node, index gate.Catalog, upstream gate.Upstream) (*gate.Gate, e
 		Space:      n.disk,
 		Reserve:    n.upkeep.collector.Reserve,
 
-		Stored:   func(d artifact.Digest, fromUpstream bool) { n.upkeep.syncer.Stored(d, fromUpstream) },
-		Verified: func(mv module.Version, k artifact.Kind, b []byte) { m.prefetcher.Verified(mv, k, b) },
-		Forged:   func(man artifact.Manifest, k artifact.Kind) { m.fetcher.ReportForged(man, k) },
+		Stored:   func(d artifact.Digest, fromUpstream bool) { n.later.syncer.Stored(d, fromUpstream) },
+		Verified: func(mv module.Version, k artifact.Kind, b []byte) { n.later.prefetcher.Verified(mv, k, b) },
+		Forged:   func(man artifact.Manifest, k artifact.Kind) { n.later.fetcher.ReportForged(man, k) },
 		Condemn: func(ctx context.Context, d artifact.Digest, why error) {
-			_, _ = n.upkeep.syncer.Condemn(ctx, d, upkeep.ByPeer, why)
+			_, _ = n.later.syncer.Condemn(ctx, d, upkeep.ByPeer, why)
 		},
 
 		Admissions: m.flights.MaxZipFetches,

@@ -1,38 +1,39 @@
-// Package server opens, runs and closes one node of a mirror. It connects the packages mirror,
-// sumdb and replicate.
+// Package server opens, runs and closes one node of a mirror. It builds the core (packages mirror,
+// sumdb and replicate) and each feature (the packages below cmd/internal/feature), and it has the one
+// route table. It is the only package that knows all parts: a feature gets a Config of finished
+// parts, and never sees the [Node].
 //
-// [Node.open] builds the components of a node, called parts, in the order below. Each part gets the
-// earlier ones that it needs. Raft starts early, and reaches later parts through [lateParts].
+// [Node.open] builds the parts in this order. Each gets the earlier ones that it needs, and adds its
+// run and close functions to one list (parts.go). [lateParts] names the few that call a later one.
 //
 //	base.go      settings, logs, metrics and the state of the disk
 //	upstream.go  the sources: upstreams, git hosts and the bucket
 //	role.go      whether the node is a member or an edge, and all that follows from it
 //	cluster.go   the internal port, the catalog and the other nodes
 //	store.go     the blobs and the public checksum databases
-//	rules.go     credentials, the policy, malware blocks and the record of downloads
+//	rules.go     credentials, the ledger, advisories, malware blocks and the policy
 //	modules.go   resolver, guard, gate, fetcher and prefetcher, with the parts in upkeep.go
 //	mirror.go    the handler of the GOPROXY protocol
-//	node.go      the pages, the operator API and the reports
+//	node.go      the features that use the mirror, and the reports
+//	routes.go    every route, with its ports, required right and handler
 //
-// Each part adds its run and close functions to one list (parts.go). The optional features
-// also report their state and their problems: bucket.go, ownsumdb.go, edge.go and follow.go.
+// A feature that needs more than a few lines of wiring has a file of its name here, such as bucket.go.
 //
 // Other places to start:
 //
-//	serve.go       the life of a process: listen, open, run, drain
-//	routes.go      every route, with its ports, required right and handler
-//	membership.go  how a node founds or joins a cluster
-//	reload.go      how a running node applies changed settings
-//	ready.go       when a node is ready; status.go and problems.go report its state
+//	serve.go     the life of a process: listen, open, run, drain
+//	reload.go    how a running node applies changed settings
+//	ready.go     when a node is ready; status.go and problems.go report its state
+//	operator.go  the commands that concern the whole node, such as a scrub
 //
 // The tests run whole clusters in simulated time; see testdata/simulation.md.
 //
 // Subpackages:
 //
-//	listener  the client port: its socket, TLS and path prefixes
-//	account   sign-in, the approval of modmirror login, and a person's tokens
-//	console   administration in the browser, and the page about a refusal
-//	debug     the diagnostic archive that modmirror debug saves
+//	listener    the client port: its socket, TLS and path prefixes
+//	apiport     the checks in front of the operator API on the client port
+//	membership  the internal port, and how a node founds or joins a cluster
+//	debug       the diagnostic archive that modmirror debug saves
 package server
 
 import (
@@ -202,6 +203,7 @@ func (n *Node) openServices() (err error) {
 
 	n.reloader = newReloader(n)
 	n.reporter = newReporter(n)
+	n.later.reporter = n.reporter
 	return nil
 }
 

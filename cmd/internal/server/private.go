@@ -13,7 +13,7 @@ import (
 
 // isPrivate reports whether a module's name must be kept secret. The catalog must be open.
 func (n *Node) isPrivate(modulePath string) bool {
-	return resolve.IsPrivate(n.privateModules, n.replica.Catalog, modulePath)
+	return resolve.IsPrivate(n.privateModules, n.later.replica.Load().Catalog, modulePath)
 }
 
 // repository returns a key that identifies a private module's git repository, according to the most

@@ -46,6 +46,7 @@ func (n *Node) openRoutes() error {
 
 	table := n.role.routes(n.routes(importer, hook))
 	n.router = &router{table: table, byPath: map[string]http.Handler{}}
+	n.later.router = n.router
 	adminPort := &apiport.Handler{Access: n.logins.Access, Proxies: n.config.Access.Proxies(), Mirror: n.mirror, Log: n.log}
 	pages := pageGuard{mirror: n.mirror, access: n.logins.Access, site: n.website.Site, proxies: adminPort.Proxies}
 	for _, route := range n.router.table {

@@ -110,7 +110,7 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 	codePages := page(mirror.Options{NamesModule: true}, pages.NewCode(n.website.Site, n.website.Stored))
 	searchPages, closeIndex := n.website.OpenSearch()
 	n.parts.onClose(closeIndex)
-	console := n.website.Console(func() []api.Binding { return n.router.bindings })
+	console := n.website.Console(func() []api.Binding { return n.later.router.bindings })
 	refused := page(mirror.Options{NamesModule: true}, console.Refused())
 
 	return []Route{

@@ -29,6 +29,7 @@ type storageParts struct {
 }
 
 func (n *Node) openStorage(ctx context.Context) (err error) {
+	n.later.storage = &n.storage
 	n.retry = newRetryLoop(n)
 
 	if n.storage.store, err = openStore(n); err != nil {
@@ -38,7 +39,7 @@ func (n *Node) openStorage(ctx context.Context) (err error) {
 	n.storage.peers = n.cluster.NewPeers(n.storage.store)
 	if n.sources.buckets.Current != nil {
 		n.storage.peers.FromBucket = func(ctx context.Context, ref artifact.Ref) (io.ReadSeekCloser, error) {
-			return n.modules.blobs.OpenInBucket(ctx, ref)
+			return n.later.blobs.OpenInBucket(ctx, ref)
 		}
 	}
 
@@ -79,14 +80,14 @@ func (n *Node) checkDisk(need int64) error {
 }
 
 func (n *Node) checkWritable() error {
-	return cmp.Or(n.health.Err(), n.health.Hanging(), n.storage.store.Err(), n.disk.Err(0))
+	return cmp.Or(n.health.Err(), n.health.Hanging(), n.later.storage.store.Err(), n.disk.Err(0))
 }
 
 // slowestWrite checks how long the blob store and each tile store have recently spent in slow disk
 // operations. It returns the largest of these durations, or 0 if no operation was slow.
 func (n *Node) slowestWrite() time.Duration {
-	took := n.storage.store.Slow()
-	for _, tiles := range n.storage.tiles {
+	took := n.later.storage.store.Slow()
+	for _, tiles := range n.later.storage.tiles {
 		took = max(took, tiles.Slow())
 	}
 	return took
@@ -96,7 +97,7 @@ func (n *Node) slowestWrite() time.Duration {
 // prove each record, for all checksum databases.
 func (n *Node) provenSeq(ctx context.Context) int64 {
 	least := int64(math.MaxInt64)
-	for _, db := range n.storage.databases {
+	for _, db := range n.later.storage.databases {
 		st, err := db.Status(ctx)
 		if err != nil {
 			return 0
@@ -108,5 +109,5 @@ func (n *Node) provenSeq(ctx context.Context) int64 {
 
 // heldSeq returns the catalog sequence number up to which this node stores all blobs and tiles.
 func (n *Node) heldSeq() int64 {
-	return min(n.upkeep.syncer.Progress().Watermark, n.provenSeq(context.Background()))
+	return min(n.later.syncer.Progress().Watermark, n.provenSeq(context.Background()))
 }

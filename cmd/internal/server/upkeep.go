@@ -55,9 +55,9 @@ func newSyncer(n *Node, index resolve.Index) (*upkeep.Syncer, error) {
 		Placement: n.role.placement,
 		PullZips:  n.modules.puller.RefillZips,
 		Pull: func(ctx context.Context, man artifact.Manifest, k artifact.Kind, lost bool) error {
-			return n.modules.fetcher.Refill(ctx, man, k, lost)
+			return n.later.fetcher.Refill(ctx, man, k, lost)
 		},
-		Read: func(ctx context.Context, mv module.Version) { n.modules.fetcher.NotePublished(ctx, mv) },
+		Read: func(ctx context.Context, mv module.Version) { n.later.fetcher.NotePublished(ctx, mv) },
 		Scrub: upkeep.ScrubberConfig{
 			Every:  n.config.ScrubEvery,
 			Limit:  int64(n.config.ScrubLimit),

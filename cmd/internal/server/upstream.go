@@ -143,19 +143,19 @@ func (n *Node) gitConfig() git.Config {
 	c.CheckSpace = func() error { return n.disk.Err(0) }
 
 	c.Stored = func(ctx context.Context, mv module.Version) []byte {
-		man, err := n.replica.Catalog.Manifest(ctx, mv)
+		man, err := n.later.replica.Load().Catalog.Manifest(ctx, mv)
 		if err != nil {
 			return nil
 		}
 		// The error is ignored, because not every version has a stored .info file.
-		info, _ := n.replica.Catalog.Inline(ctx, man.Info.Digest)
+		info, _ := n.later.replica.Load().Catalog.Inline(ctx, man.Info.Digest)
 		return info
 	}
 	c.Recorded = func(ctx context.Context, modulePath string) ([]string, error) {
-		return n.replica.Catalog.Versions(ctx, modulePath)
+		return n.later.replica.Load().Catalog.Versions(ctx, modulePath)
 	}
 	c.Removals = func(ctx context.Context) ([]artifact.Removal, error) {
-		all, err := n.replica.Retention.Removals(ctx)
+		all, err := n.later.replica.Load().Retention.Removals(ctx)
 		return guard.WithTwins(n.privateModules, all), err
 	}
 
