@@ -35,7 +35,7 @@ slow: balancers squid ## upgrades from older commits, which it compiles; memory 
 RACE = $(IN_MEMORY) CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 go test -race -tags long -vet=off -parallel 3 -timeout 40m
 
 race-cluster: ## the race detector on the cluster's code, with the quick tests
-	$(RACE) -short ./cmd/internal/server ./mirror ./mirror/fetch/... ./mirror/store/... ./replicate/... ./sumdb/...
+	$(RACE) -short ./cmd/internal/server ./cmd/internal/server/membership ./mirror ./mirror/fetch/... ./mirror/store/... ./replicate/... ./sumdb/...
 
 # Without the race detector, which makes processes so slow that they lose each other without any fault.
 faults: ## fault injection: kill, pause and partition real processes; CHAOS=10m runs longer, CHAOS_SEED=7 reproduces a run

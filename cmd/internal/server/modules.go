@@ -62,8 +62,10 @@ func (n *Node) openModules() (err error) {
 		OwnSumDB:   n.role.sumDB,
 	}
 	m.resolver = newResolver(n, index, upstream, blockage)
+	n.later.resolver = m.resolver
 	m.licences = newLicences(n)
 	m.guard = newGuard(n)
+	n.later.guard = m.guard
 
 	if m.pending, err = fetch.OpenPendingQueue(n.storage.store, n.log); err != nil {
 		return err
@@ -79,14 +81,18 @@ func (n *Node) openModules() (err error) {
 	if n.upkeep.syncer, err = newSyncer(n, index); err != nil {
 		return err
 	}
+	n.later.syncer = n.upkeep.syncer
 	n.upkeep.scrubber = n.upkeep.syncer.Scrubber()
 	if m.fetcher, err = newFetcher(n, index); err != nil {
 		return err
 	}
+	n.later.fetcher = m.fetcher
 
 	m.blobs = transfer.NewServer(m.puller, m.fetcher.ReportUnreadable, n.traffic.Busy)
+	n.later.blobs = m.blobs
 	m.hints = n.cluster.NewHints()
 	m.prefetcher = newPrefetcher(n)
+	n.later.prefetcher = m.prefetcher
 	m.filter = offer.New(offer.Config{
 		Guard:    m.guard,
 		Resolver: m.resolver,
@@ -97,9 +103,6 @@ func (n *Node) openModules() (err error) {
 		Retry:    n.clientRetry(),
 	})
 	m.repacked = newRepacked(n)
-
-	n.later.resolver, n.later.guard, n.later.syncer = m.resolver, m.guard, n.upkeep.syncer
-	n.later.fetcher, n.later.blobs, n.later.prefetcher = m.fetcher, m.blobs, m.prefetcher
 	return nil
 }
 

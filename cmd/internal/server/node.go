@@ -1,10 +1,10 @@
 // Package server opens, runs and closes one node of a mirror. It builds the core (packages mirror,
-// sumdb and replicate) and each feature (the packages below cmd/internal/feature), and it has the one
-// route table. It is the only package that knows all parts: a feature gets a Config of finished
+// sumdb and replicate) and each feature (the packages below cmd/internal/feature), and it has the
+// one route table. It is the only package that knows all parts: a feature gets a Config of finished
 // parts, and never sees the [Node].
 //
-// [Node.open] builds the parts in this order. Each gets the earlier ones that it needs, and adds its
-// run and close functions to one list (parts.go). [lateParts] names the few that call a later one.
+// [Node.open] builds the parts in this order. Each gets the earlier ones that it needs, and adds
+// its run and close functions to one list (parts.go). [lateParts] names the cycles.
 //
 //	base.go      settings, logs, metrics and the state of the disk
 //	upstream.go  the sources: upstreams, git hosts and the bucket
@@ -17,7 +17,7 @@
 //	node.go      the features that use the mirror, and the reports
 //	routes.go    every route, with its ports, required right and handler
 //
-// A feature that needs more than a few lines of wiring has a file of its name here, such as bucket.go.
+// A feature with longer wiring has a file of its name here, such as bucket.go or website.go.
 //
 // Other places to start:
 //

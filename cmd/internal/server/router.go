@@ -47,8 +47,9 @@ func (n *Node) openRoutes() error {
 	table := n.role.routes(n.routes(importer, hook))
 	n.router = &router{table: table, byPath: map[string]http.Handler{}}
 	n.later.router = n.router
-	adminPort := &apiport.Handler{Access: n.logins.Access, Proxies: n.config.Access.Proxies(), Mirror: n.mirror, Log: n.log}
-	pages := pageGuard{mirror: n.mirror, access: n.logins.Access, site: n.website.Site, proxies: adminPort.Proxies}
+	proxies := n.config.Access.Proxies()
+	adminPort := &apiport.Handler{Access: n.logins.Access, Proxies: proxies, Mirror: n.mirror, Log: n.log}
+	pages := pageGuard{mirror: n.mirror, access: n.logins.Access, site: n.website.Site, proxies: proxies}
 	for _, route := range n.router.table {
 		n.router.bindings = append(n.router.bindings, route.Endpoints()...)
 		if route.Ports&InternalPort != 0 {

@@ -1,6 +1,6 @@
-// Package bucket connects a node to the bucket of --bucket. It keeps a continuous backup there, reads
-// blobs from it, and with --cache-size relies on it for the zips that the disk lacks. A node with
-// --bucket-read-only never writes to it.
+// Package bucket connects a node to the bucket of --bucket. It keeps a continuous backup there,
+// reads blobs from it, and with --cache-size relies on it for the zips that the disk lacks. A node
+// with --bucket-read-only never writes to it.
 //
 // [Stores] opens before the node joins its cluster, and [Backup] once it has a catalog and a store.
 package bucket
@@ -13,7 +13,6 @@ import (
 	"sync"
 
 	"github.com/prometheus/client_golang/prometheus"
-
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/internal/api"
@@ -210,7 +209,7 @@ func (b *Backup) IsConfirmed(ctx context.Context, mv module.Version) bool {
 	return confirmed
 }
 
-// confirmedAt is like isConfirmed, but also returns the sequence number of the version's last
+// confirmedAt is like IsConfirmed, but also returns the sequence number of the version's last
 // change in the catalog.
 func (b *Backup) confirmedAt(ctx context.Context, mv module.Version) (seq int64, confirmed bool) {
 	p, err := b.config.Replica.Bucket.Progress(ctx, b.bucket.String())
@@ -225,7 +224,8 @@ func (b *Backup) confirmedAt(ctx context.Context, mv module.Version) (seq int64,
 // cluster that has been writing there (the location's "owner"). b may be nil.
 func (b *Backup) TakeOver(r api.Request, req api.TakeOverRequest) (api.TakeOver, error) {
 	if !b.Writes() {
-		return api.TakeOver{}, errors.New("this node writes no backup: start it with --bucket, and without --bucket-read-only")
+		return api.TakeOver{}, errors.New(
+			"this node writes no backup: start it with --bucket, and without --bucket-read-only")
 	}
 
 	difference, err := b.Writer.TakeOver(r.Context(), req.By, req.DryRun)

@@ -42,8 +42,8 @@ type QueriesConfig struct {
 	Blocks func(context.Context) ([]artifact.Block, error)
 }
 
-// Queries handles queries about which clients downloaded which versions, and which advisories affect
-// those versions.
+// Queries handles queries about which clients downloaded which versions, and which advisories
+// affect those versions.
 //
 // A query is sent to all nodes, and the result lists any that did not respond. On the client port,
 // a query requires a token, and covers only public modules and the private ones that the token may

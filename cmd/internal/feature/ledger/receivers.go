@@ -39,8 +39,8 @@ func (s *Recorder) receiverProblems(l *problem.List) {
 	}
 }
 
-// AnnounceWaiver sends a waiver event to the --refusals-to receivers. It omits the free-text reason,
-// which may mention private modules.
+// AnnounceWaiver sends a waiver event to the --refusals-to receivers. It omits the free-text
+// reason, which may mention private modules.
 func (s *Recorder) AnnounceWaiver(event string, w catalog.Waiver, at time.Time) {
 	message := ledger.Refusal{
 		Time:    at,

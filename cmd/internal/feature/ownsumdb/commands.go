@@ -49,7 +49,8 @@ func (o *Service) Retire(r api.Request, req api.RetireRequest) (api.Retirement, 
 		return plan, nil
 	}
 
-	o.config.Log.Info("an operator is retiring a name of the private checksum database", "name", req.Name, "from", r.RemoteAddr)
+	o.config.Log.Info("an operator is retiring a name of the private checksum database",
+		"name", req.Name, "from", r.RemoteAddr)
 	return plan, o.config.Replica.Own.Retire(ctx, req.Name, req.By)
 }
 
@@ -108,7 +109,8 @@ func (o *Service) checkUnbind(r api.Request, name artifact.OwnName) error {
 	}
 
 	store, err := o.config.Stores.Open(name.Bucket)
-	if err == nil && errors.Is(continuous.Owner(r.Context(), store, bucket.Owner(o.config.Cluster.Raft)), continuous.ErrForeign) {
+	self := bucket.Owner(o.config.Cluster.Raft)
+	if err == nil && errors.Is(continuous.Owner(r.Context(), store, self), continuous.ErrForeign) {
 		return fmt.Errorf("%s has commits of another cluster or history, which may have signed as %s; see modmirror status",
 			name.Bucket, name.Name)
 	}

@@ -13,7 +13,6 @@ import (
 	"sync"
 
 	"github.com/prometheus/client_golang/prometheus"
-
 	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/cmd/internal/api"

@@ -46,7 +46,7 @@ type Policies struct {
 }
 
 // NewPolicies returns the policy API handlers for a node.
-func NewPolicies(raft *cluster.RaftLog, e *policy.Enforcer, g *guard.Guard, site *sites.Site, l *ledger.Queries) *Policies {
+func NewPolicies(raft *cluster.RaftLog, e *Enforcer, g *guard.Guard, site *sites.Site, l *ledger.Queries) *Policies {
 	return &Policies{
 		Enforcer: e,
 		guard:    g,

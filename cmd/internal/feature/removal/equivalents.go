@@ -32,7 +32,8 @@ type equivalents struct {
 // spelling or share its commit. It also searches the module's other paths: if go.example.com/sdk
 // was fetched from git.example.com/shop/sdk, it searches both. A version in aliases is considered
 // too, if it was fetched from the same repository as mv.
-func findEquivalents(ctx context.Context, c origin.Catalog, mv module.Version, aliases []module.Version) (equivalents, error) {
+func findEquivalents(ctx context.Context, c origin.Catalog, mv module.Version,
+	aliases []module.Version) (equivalents, error) {
 	key := names.Key(mv)
 	found := equivalents{
 		keys:    map[module.Version]bool{key: true},
@@ -86,7 +87,8 @@ func findEquivalents(ctx context.Context, c origin.Catalog, mv module.Version, a
 // addOtherPaths adds the module's other paths to the set: the path of the repository from which the
 // requested version was fetched, and any paths under which the private module configuration also
 // serves the module. versionKey is the [names.VersionKey] of the requested version.
-func (eq *equivalents) addOtherPaths(catalog origin.Catalog, versionKey string, candidates map[module.Version]origin.Origin) {
+func (eq *equivalents) addOtherPaths(catalog origin.Catalog, versionKey string,
+	candidates map[module.Version]origin.Origin) {
 	for mv, o := range candidates {
 		if o.ReadAs != "" && (eq.commits[o.Commit] || names.VersionKey(mv.Version) == versionKey) {
 			eq.paths[names.Canonical(o.ReadAs)] = true

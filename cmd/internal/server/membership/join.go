@@ -82,7 +82,8 @@ func (m *Membership) Enter(ctx context.Context, c *cluster.Cluster, start func(f
 	if err := m.resumeJoin(ctx); err != nil {
 		return err
 	}
-	if seeds, err := peer.ParseSeeds(m.config.Settings.Cluster.Join); err == nil && len(m.config.Settings.Cluster.Join) > 0 {
+	join := m.config.Settings.Cluster.Join
+	if seeds, err := peer.ParseSeeds(join); err == nil && len(join) > 0 {
 		start(func(ctx context.Context) { c.Raft.FindMoved(ctx, seeds, m.config.Log) })
 	}
 	if err := m.join(ctx, c.Raft); err != nil {
