@@ -16,6 +16,9 @@ func isLeaf(pkg string) bool {
 	return path.Dir(pkg) == "mirror/base" && slices.Contains(strings.Fields(leaves), path.Base(pkg))
 }
 
+// basicFeatures lists the features that import no other feature.
+const basicFeatures = "advisories bucket centre dl edge follow importer index movedtags removal signin upload"
+
 // layers orders the contents of each folder that has more than one package of the program. "." is the
 // folder's own package. An entry, and all below it, may import only the entries after the next ">".
 var layers = map[string]string{
@@ -25,7 +28,7 @@ var layers = map[string]string{
 	"cmd/internal":                  "cli > server > feature > client > api > config",
 	"cmd/internal/cli":              ". > doctor setup dist pack > help",
 	"cmd/internal/server":           ". > membership > listener apiport debug",
-	"cmd/internal/feature":          "website > signin edge follow removal > ownsumdb policy > bucket ledger > advisories bundle > importer centre dl index movedtags upload",
+	"cmd/internal/feature":          "website > ownsumdb policy > bundle ledger > " + basicFeatures,
 	"cmd/internal/feature/bundle":   "export receive > .",
 	"cmd/internal/feature/importer": ". > source",
 	"cmd/internal/feature/signin":   ". > account",
@@ -147,6 +150,26 @@ func TestImports(t *testing.T) {
 			dir := path.Join(folder, entry)
 			if _, linked := imports[dir]; !linked && (entry == "." || layers[dir] == "") {
 				t.Errorf("the program does not link %s: remove it from the layers", dir)
+			}
+		}
+	}
+}
+
+// The core can be read without the features, and a feature without the node that it is part of. No
+// change to the layers may allow otherwise.
+func TestOnlyTheProgramKnowsTheFeatures(t *testing.T) {
+	t.Parallel()
+	const features, server, cli = "cmd/internal/feature", "cmd/internal/server", "cmd/internal/cli"
+
+	for pkg, list := range programImports(t) {
+		mayUseFeatures := pkg == server || within(pkg, cli, features)
+		for _, imported := range list {
+			dir, ours := ownDir(imported)
+			if ours && within(dir, features) && !mayUseFeatures {
+				t.Errorf("%s imports the feature %s, want only package server, the commands and features to", pkg, dir)
+			}
+			if ours && within(pkg, features) && within(dir, server) {
+				t.Errorf("the feature %s imports %s, want it to get its parts in a Config", pkg, dir)
 			}
 		}
 	}
