@@ -93,35 +93,17 @@ func (m *Mirror) noteAccess(rd *reader, needsLogin bool, err error) {
 	}
 }
 
-// mayReadAs checks that the client may read a private module's alias, which is the path of the
-// repository that actually hosts the module.
-func (m *Mirror) mayReadAs(rd *reader, modulePath string, alias guard.Alias) error {
-	if alias.Path == "" {
-		return nil
-	}
-
-	login, err := m.guard.MayReadAs(rd.request, modulePath, alias)
-	rd.dependsOnLogin = rd.dependsOnLogin || login
-	if err != nil {
-		rd.hidePath = true
-		return err
-	}
-
-	m.watchCredential(rd)
-	return nil
-}
-
-// storedAlias returns the path of the repository that hosts a stored version (its alias), after
-// checking that the client may read it.
-func (m *Mirror) storedAlias(ctx context.Context, rd *reader, mv module.Version) (alias guard.Alias, err error) {
+// storedAlias completes the access checks that mayRead began, once a version is stored. It returns
+// the path of the repository that hosts the version (its alias).
+func (m *Mirror) storedAlias(ctx context.Context, rd *reader, mv module.Version) (guard.Alias, error) {
 	if rd.audience == guard.Public {
-		return alias, nil
+		return guard.Alias{}, nil
 	}
 
-	if alias, err = m.guard.AliasOf(ctx, mv); err != nil {
-		return alias, err
-	}
-	return alias, m.mayReadAs(rd, mv.Path, alias)
+	// The path has an entry, so the version cannot be unlisted, and its record does not matter.
+	v, err := m.guard.VersionExceptPath(ctx, m.guard.ClientOf(rd.request), artifact.Manifest{Module: mv})
+	m.noteAccess(rd, v.NeedsLogin, err)
+	return v.Alias, err
 }
 
 // answerAlias returns the path of the repository from which a list, @latest or query result came,
@@ -143,8 +125,9 @@ func (m *Mirror) answerAlias(ctx context.Context, rd *reader, req artifact.Reque
 		}
 	}
 
-	alias = guard.AliasIn(a.Body)
-	return alias, m.mayReadAs(rd, req.Module.Path, alias)
+	alias, needsLogin, err := m.guard.MayReadAnswer(rd.request, req.Module.Path, a.Body)
+	m.noteAccess(rd, needsLogin, err)
+	return alias, err
 }
 
 // isListFromProxy reports whether req asks for a list from a proxy or from uploads, and not from git.

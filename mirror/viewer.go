@@ -90,7 +90,7 @@ func (v Viewer) Listed(r *http.Request, path string) ([]string, error) {
 	// The client also needs access to the repository that hosts the module. A list does not
 	// identify the repository, so take it from @latest.
 	if audience != guard.Public && v.mirror.config.Private.IsFromGit(path) {
-		_, accessErr := v.mirror.guard.MayReadAs(r, path, guard.AliasIn(l.Latest))
+		_, _, accessErr := v.mirror.guard.MayReadAnswer(r, path, l.Latest)
 		if accessErr != nil || l.Latest == nil {
 			return nil, err
 		}

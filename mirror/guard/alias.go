@@ -24,8 +24,8 @@ type Alias struct {
 	vanity bool
 }
 
-// AliasIn returns the alias recorded in the .info file of a private module.
-func AliasIn(body []byte) Alias {
+// aliasIn returns the alias recorded in the .info file of a private module.
+func aliasIn(body []byte) Alias {
 	if !bytes.Contains(body, []byte(`"ReadAs"`)) { // fast path: few .info files have an alias
 		return Alias{}
 	}

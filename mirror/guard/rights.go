@@ -127,6 +127,14 @@ func (g *Guard) LoggedIn(r *http.Request, modulePath string) error {
 	return nil
 }
 
+// MayReadAnswer checks that the client may read the repository from which a private module's
+// @latest or the info of a query came. It returns that alias, and whether the check needed a login.
+func (g *Guard) MayReadAnswer(r *http.Request, modulePath string, info []byte) (_ Alias, needsLogin bool, err error) {
+	alias := aliasIn(info)
+	needsLogin, err = g.mayReadAs(g.ClientOf(r), modulePath, alias)
+	return alias, needsLogin, err
+}
+
 // MayReadAs checks that the client may read a private module's alias, the repository that it was
 // actually fetched from. It also reports whether that required a login. The mirror read the
 // repository with its own credentials, so the client needs access even if the alias is not
