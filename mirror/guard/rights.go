@@ -135,15 +135,11 @@ func (g *Guard) MayReadAnswer(r *http.Request, modulePath string, info []byte) (
 	return alias, needsLogin, err
 }
 
-// MayReadAs checks that the client may read a private module's alias, the repository that it was
+// mayReadAs checks that the client may read a private module's alias, the repository that it was
 // actually fetched from. It also reports whether that required a login. The mirror read the
 // repository with its own credentials, so the client needs access even if the alias is not
 // configured as private. For a vanity import path, however, the client needs access only if the
 // alias is configured as private. The error does not reveal the alias.
-func (g *Guard) MayReadAs(r *http.Request, modulePath string, alias Alias) (needsLogin bool, err error) {
-	return g.mayReadAs(g.ClientOf(r), modulePath, alias)
-}
-
 func (g *Guard) mayReadAs(client Client, modulePath string, alias Alias) (needsLogin bool, err error) {
 	switch {
 	case alias.Path == "":

@@ -2,11 +2,10 @@ package index
 
 import (
 	"context"
+	"errors"
 	"iter"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/auth/private"
-	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/guard"
 	"modmirror/mirror/remote/feed"
 )
@@ -17,26 +16,22 @@ import (
 // may need for their builds. It omits:
 //   - versions with no artifact to offer, which a downstream mirror would assume to be complete,
 //   - private versions hosted in another repository, unless the reader has access to it too
-//     ([withAliasRight]),
+//     ([withClient]),
 //   - private versions whose module is missing from this node's configuration, and
 //   - public versions that are refused because their path is configured as private.
 type filteredFeed struct {
 	feed.Catalog
-	guard   *guard.Guard
-	private *private.List
+	guard *guard.Guard
 }
 
-// aliasRight reports whether the reader of a feed may read the repository in which a module is
-// actually hosted. For example, git.example.com/old may redirect to the repository
-// git.example.com/new.
-type aliasRight func(modulePath string, alias guard.Alias) bool
+type clientKey struct{}
 
-type aliasRightKey struct{}
-
-// withAliasRight returns a context that makes [filteredFeed] use the given permission check.
-func withAliasRight(ctx context.Context, may aliasRight) context.Context {
-	return context.WithValue(ctx, aliasRightKey{}, may)
+// withClient returns a context for a client that has asked for private modules too.
+func withClient(ctx context.Context, client guard.Client) context.Context {
+	return context.WithValue(ctx, clientKey{}, client)
 }
+
+var anonymous = guard.ClientWith(func(string) bool { return false })
 
 func (x filteredFeed) Changes(ctx context.Context, from int64) iter.Seq2[artifact.Change, error] {
 	return func(yield func(artifact.Change, error) bool) {
@@ -53,30 +48,23 @@ func (x filteredFeed) Changes(ctx context.Context, from int64) iter.Seq2[artifac
 }
 
 // filterChange removes the refused artifacts from a change, and reports whether clients may see it.
+// [feed.Pages] checks the permission for the path.
 func (x filteredFeed) filterChange(ctx context.Context, change *artifact.Change) (visible bool, err error) {
-	man := &change.Manifest
-	var alias guard.Alias
-	if x.private.IsPrivate(man.Module.Path) {
-		alias, err = x.guard.AliasOf(ctx, man.Module)
-		if err != nil {
-			return false, err
-		}
+	client, ok := ctx.Value(clientKey{}).(guard.Client)
+	if !ok {
+		client = anonymous
+	}
 
-		mayRead, _ := ctx.Value(aliasRightKey{}).(aliasRight)
-		if alias.Path != "" && (mayRead == nil || !mayRead(man.Module.Path, alias)) {
+	man := &change.Manifest
+	version, err := x.guard.VersionExceptPath(ctx, client, *man)
+	if err != nil {
+		if version.Unlisted || guard.IsRefusal(err) || errors.As(err, new(*guard.AccessError)) {
 			return false, nil
 		}
+		return false, err
 	}
 
-	if guard.IsRefusal(x.guard.CheckShadowed(ctx, man.Module)) {
-		return false, nil
-	}
-
-	q := guard.Question{Version: man.Module.Version} // does not use the network
-	err = x.guard.Check(ctx, man.Module.Path, guard.Alias{}, q)
-	if err == nil && alias.Path != "" {
-		err = x.guard.Check(ctx, man.Module.Path, alias, q)
-	}
+	err = version.Check(ctx, artifact.Info)
 	if err != nil && guard.IsRefusal(err) {
 		change.Refused = true
 		man.Info, man.Zip = artifact.Ref{}, artifact.Ref{}
@@ -84,5 +72,5 @@ func (x filteredFeed) filterChange(ctx context.Context, change *artifact.Change)
 	}
 
 	empty := man.Info.IsZero() && man.Mod.IsZero() && man.Zip.IsZero()
-	return !empty && !resolve.IsUnlisted(x.private, *man), err
+	return !empty, err
 }

@@ -19,7 +19,7 @@ import (
 
 // Handler returns the handler of /index. If modules is nil, all modules are public.
 func Handler(m *mirror.Mirror, modules *private.List, c feed.Catalog) http.Handler {
-	visible := filteredFeed{Catalog: c, guard: m.Guard(), private: modules}
+	visible := filteredFeed{Catalog: c, guard: m.Guard()}
 	s := server{guard: m.Guard(), pages: feed.NewPages(visible, modules.IsPrivate, m.Drained())}
 	return m.Handle(mirror.Options{Index: true}, s.serve)
 }
@@ -37,9 +37,9 @@ func (s server) serve(w mirror.Exchange, r *http.Request) error {
 
 	// A follower never returns to a version that a page has omitted, so a failed check fails the page.
 	checkFailed := false
-	permits := func(err error) bool {
+	noteFailure := func(err error) error {
 		checkFailed = checkFailed || errors.Is(err, artifact.ErrUnavailable)
-		return err == nil
+		return err
 	}
 
 	mayRead := func(string) bool { return false }
@@ -49,17 +49,14 @@ func (s server) serve(w mirror.Exchange, r *http.Request) error {
 		}
 		mayRead = func(modulePath string) bool {
 			_, err := s.guard.MayRead(r, modulePath)
-			return permits(err)
+			return noteFailure(err) == nil
 		}
 	}
 
 	ctx, cancel := w.WhileLoggedIn()
 	defer cancel()
 	if q.Private {
-		ctx = withAliasRight(ctx, func(modulePath string, alias guard.Alias) bool {
-			_, err := s.guard.MayReadAs(r, modulePath, alias)
-			return permits(err)
-		})
+		ctx = withClient(ctx, func(alias string) error { return noteFailure(s.guard.LoggedIn(r, alias)) })
 	}
 
 	p, err := s.pages.Page(ctx, q, mayRead)
