@@ -21,7 +21,7 @@ func (m *Mirror) yieldToParent(ctx context.Context, rd *reader, req artifact.Req
 	removed, isRemoved := errors.AsType[*artifact.RemovedError](err)
 	isSearch := req.Op != artifact.OpArtifact || req.Kind == artifact.Info
 	path := req.Module.Path
-	if !isRemoved || !isSearch || rd.fromWebPage || req.CachedOnly || !m.config.Private.IsFromUploads(path) {
+	if !isRemoved || !isSearch || rd.fromWebPage || req.CachedOnly {
 		return err
 	}
 

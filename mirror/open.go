@@ -12,7 +12,6 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/fetch"
-	"modmirror/mirror/fetch/prefetch"
 	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/guard"
 )
@@ -143,9 +142,18 @@ type openResult struct {
 // open applies the rules and returns the requested content. It is shared by [Mirror.Get] and the
 // HTTP handler. The caller must have called mayRead, and must close the content even after an
 // error.
-func (m *Mirror) open(ctx context.Context, rd *reader, req artifact.Request) (openResult, error) {
+func (m *Mirror) open(ctx context.Context, rd *reader, req artifact.Request) (c openResult, err error) {
 	for {
-		c, err := m.openOnce(ctx, rd, req)
+		rd.watch.AllowExpiry()
+		m.watchCredential(rd)
+
+		if req.Op == artifact.OpArtifact {
+			c, err = m.openArtifact(ctx, rd, req)
+			m.resolver.NoteFetch(req, err)
+		} else {
+			c, err = m.openVersions(ctx, rd, req)
+		}
+		err = m.finishOpen(ctx, rd, req, c.Outcome, err)
 		if !m.privateConfigChanged(rd) {
 			return c, err
 		}
@@ -161,29 +169,27 @@ func (m *Mirror) open(ctx context.Context, rd *reader, req artifact.Request) (op
 	}
 }
 
-func (m *Mirror) openOnce(ctx context.Context, rd *reader, req artifact.Request) (c openResult, err error) {
-	rd.watch.AllowExpiry()
-	m.watchCredential(rd)
-
-	if req.Op == artifact.OpArtifact {
-		c, err = m.openArtifact(ctx, rd, req)
-		m.resolver.NoteFetch(req, err)
-	} else {
-		c, err = m.openVersions(ctx, rd, req)
-	}
-
+// finishOpen takes the result of opening the content, and returns the error for the client.
+func (m *Mirror) finishOpen(ctx context.Context, rd *reader, req artifact.Request, outcome artifact.Outcome,
+	err error) error {
 	if artifact.IsAbsent(err) {
 		m.config.Prefetcher.NotFound(ctx, req)
 	}
 
 	// A fetch can take minutes, and a hit may follow retries, so the credential may be invalid by now.
-	if err == nil && (c.Outcome != artifact.OutcomeHit || rd.watch.Err() != nil) {
+	if err == nil && (outcome != artifact.OutcomeHit || rd.watch.Err() != nil) {
 		err = rd.watch.Check()
 	}
-	if err == nil && req.Kind == artifact.Zip && !rd.fromWebPage {
+
+	switch {
+	case err != nil && m.config.Private.IsFromUploads(req.Module.Path):
+		return m.yieldToParent(ctx, rd, req, err)
+	case err != nil:
+		return m.hideVersions(ctx, rd, req, err)
+	case req.Kind == artifact.Zip && !rd.fromWebPage:
 		m.config.Requested(req.Module)
 	}
-	return c, m.yieldToParent(ctx, rd, req, m.hideVersions(ctx, rd, req, err))
+	return nil
 }
 
 // openVersions returns a list, @latest or the info of a query.
@@ -295,11 +301,19 @@ func (m *Mirror) openInfo(ctx context.Context, rd *reader, req artifact.Request,
 	return err
 }
 
-// read gets an artifact, and loads it into memory if it is small enough for the hot cache. If
-// reading fails, it marks the blob as suspect, so that a second attempt verifies and repairs it.
+// read gets an artifact from the fetcher, and notifies the prefetcher of the request. It loads the
+// artifact into memory if it is small enough for the hot cache. If that fails, it marks the blob as
+// suspect, so that a second attempt verifies and repairs it.
 func (m *Mirror) read(ctx context.Context, req artifact.Request, id string) (a fetch.Artifact, err error) {
 	for range 2 {
-		a, err = m.getAndPrefetch(ctx, req, id)
+		var man artifact.Manifest
+		if man, err = m.fetcher.Lookup(ctx, req); err != nil {
+			return fetch.Artifact{}, err
+		}
+
+		hint := newPrefetchHint(ctx, m.config.Prefetcher, req, man)
+		a, err = m.fetcher.Get(ctx, req, man, id)
+		hint.finish(&a, err)
 		m.config.Step("open")
 		if err != nil {
 			return a, err
@@ -312,30 +326,4 @@ func (m *Mirror) read(ctx context.Context, req artifact.Request, id string) (a f
 		m.config.Store.ForgetVerified(a.Ref.Digest)
 	}
 	return a, fmt.Errorf("%s %s: %w", req.Module, req.Kind, err)
-}
-
-// getAndPrefetch gets an artifact from the fetcher, and notifies the prefetcher of the request.
-func (m *Mirror) getAndPrefetch(ctx context.Context, req artifact.Request, id string) (fetch.Artifact, error) {
-	man, err := m.fetcher.Lookup(ctx, req)
-	if err != nil {
-		return fetch.Artifact{}, err
-	}
-
-	var run *prefetch.Run
-	file := prefetch.File{Module: req.Module, Kind: req.Kind}
-	wasPrefetched := m.config.Prefetcher.IsUnrequested(file)
-	if !req.CachedOnly {
-		run = m.config.Prefetcher.Asked(ctx, file, !man.Ref(req.Kind).IsZero())
-	}
-
-	a, err := m.fetcher.Get(ctx, req, man, id)
-	if wasPrefetched && a.Outcome == artifact.OutcomeHit {
-		a.Outcome = artifact.OutcomePrefetched
-	}
-
-	isOldZip := req.Kind == artifact.Zip && !man.Zip.IsZero() // its imports are probably stored too
-	if err == nil && !isOldZip && (!a.Uncommitted || a.Deferred) {
-		m.config.Prefetcher.Served(run, file, a.Bytes)
-	}
-	return a, err
 }

@@ -139,7 +139,7 @@ func (m *Mirror) isListFromProxy(req artifact.Request) bool {
 // repository that the client may not read. If err would do so, it returns the error that the client
 // would get for an allowed version. Otherwise it returns err.
 func (m *Mirror) hideVersions(ctx context.Context, rd *reader, req artifact.Request, err error) error {
-	if err == nil || rd.audience == guard.Public {
+	if rd.audience == guard.Public {
 		return err
 	}
 
