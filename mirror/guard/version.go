@@ -65,6 +65,15 @@ func (g *Guard) VersionExceptPath(ctx context.Context, client Client, man artifa
 	return v, v.Shadowed
 }
 
+// Lists reports whether [Guard.Version] would succeed, for a caller that already has the manifest.
+func (g *Guard) Lists(ctx context.Context, client Client, man artifact.Manifest) bool {
+	if _, err := g.mayRead(client, man.Module.Path); err != nil {
+		return false
+	}
+	_, err := g.VersionExceptPath(ctx, client, man)
+	return err == nil
+}
+
 // Check is [Module.Check] under the rules of both the path and the alias. It uses only local data.
 // The kind is that of the artifact that the client wants.
 func (v Version) Check(ctx context.Context, kind artifact.Kind) error {

@@ -15,7 +15,6 @@ import (
 	"modmirror/cmd/internal/api"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth"
-	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/guard"
 	"modmirror/mirror/guard/ledger"
 	"modmirror/mirror/guard/licence"
@@ -148,19 +147,5 @@ func (v Inventory) addLicence(ctx, readCtx context.Context, row *api.StoredModul
 // shows reports whether a client may learn that a version is stored. Admins see all versions, since
 // they could grant themselves any permission.
 func (v Inventory) shows(ctx context.Context, client *auth.Reader, man artifact.Manifest) bool {
-	if client.Admin {
-		return true
-	}
-
-	g := v.Ledger.Mirror.Guard()
-	audience, err := g.AudienceOf(man.Module.Path)
-	switch {
-	case err != nil, resolve.IsUnlisted(v.Ledger.Private, man):
-		return false
-	case audience == guard.Public:
-		return true
-	case audience == guard.Readers && !client.MayRead(man.Module.Path):
-		return false
-	}
-	return g.Shows(ctx, man.Module, client.MayRead) && g.CheckShadowed(ctx, man.Module) == nil
+	return client.Admin || v.Ledger.Mirror.Guard().Lists(ctx, guard.ClientWith(client.MayRead), man)
 }
