@@ -1,7 +1,6 @@
 package mirror
 
 import (
-	"context"
 	"net/http"
 	"strings"
 	"time"
@@ -9,6 +8,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/fetch/resolve"
 )
 
 // Need is the kind of data that a client requested and an offline mirror could not supply.
@@ -24,8 +24,6 @@ const (
 	// request for a list is recorded with the version "latest".
 	NeedAnswer Need = "answer"
 )
-
-const latest = "latest"
 
 // recordMiss records a request that an offline mirror has answered with 404.
 func (m *Mirror) recordMiss(w *response, r *http.Request, at time.Time) {
@@ -63,28 +61,11 @@ func needOf(r *http.Request, opened *artifact.Request) (mv module.Version, need 
 	mv = req.Module
 	switch {
 	case req.Op == artifact.OpList || req.Op == artifact.OpLatest:
-		mv.Version = latest
+		mv.Version = resolve.LatestQuery
 	case req.Op == artifact.OpArtifact && req.Kind == artifact.Zip:
 		return mv, NeedZip, true
 	case req.Op == artifact.OpArtifact && req.Kind == artifact.Mod:
 		return mv, NeedMod, true
 	}
 	return mv, NeedAnswer, err == nil
-}
-
-// Lacks reports whether the mirror still lacks the data about mv that a client once requested, such
-// as the zip for [NeedZip]. It does not use the network.
-func (m *Mirror) Lacks(ctx context.Context, mv module.Version, need Need) (bool, error) {
-	if need == NeedAnswer {
-		if mv.Version == latest {
-			mv.Version = ""
-		}
-		found, err := m.resolver.EndsSearch(ctx, mv)
-		return !found, err
-	}
-
-	man, err := m.resolver.Manifest(ctx, mv)
-	lacksZip := need == NeedZip && man.Zip.IsZero()
-	lacksMod := need == NeedMod && man.Mod.IsZero()
-	return lacksZip || lacksMod, err
 }

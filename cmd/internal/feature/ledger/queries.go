@@ -21,6 +21,7 @@ import (
 	"modmirror/mirror/auth"
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/task"
+	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/guard/ledger"
 	"modmirror/mirror/guard/origin"
 	"modmirror/replicate/catalog"
@@ -31,8 +32,10 @@ type QueriesConfig struct {
 	*Recorder
 	Feeds *advisories.Feeds
 	// Mirror checks access to individual private versions. If it is nil, anyone who may read a
-	// module path sees all of its versions. Offline nodes must set it.
+	// module path sees all of its versions.
 	Mirror *mirror.Mirror
+	// Resolver tells which wanted versions have been stored meanwhile. Offline nodes must set it.
+	Resolver *resolve.Resolver
 	// Catalog is used to find a version's aliases, such as a tag for the same commit. If it is nil,
 	// aliases are ignored.
 	Catalog origin.Catalog

@@ -10,6 +10,7 @@ import (
 
 	"modmirror/mirror"
 	"modmirror/mirror/auth"
+	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/guard/ledger"
 )
 
@@ -72,12 +73,12 @@ func (s *Queries) stillWanted(ctx context.Context, reader *auth.Reader, q ledger
 		module.Version
 		need mirror.Need
 	}
-	lacks := map[want]bool{} // caches the results of Mirror.Lacks
+	lacks := map[want]bool{} // caches the results of s.lacks
 	rows := a.Rows[:0]
 	for _, r := range a.Rows {
 		w := want{Version: module.Version{Path: r.Module, Version: r.Version}, need: mirror.Need(r.Refused)}
 		if _, known := lacks[w]; !known {
-			if lacks[w], err = s.Mirror.Lacks(ctx, w.Version, w.need); err != nil {
+			if lacks[w], err = s.lacks(ctx, w.Version, w.need); err != nil {
 				return ledger.Answer{}, err
 			}
 		}
@@ -88,4 +89,21 @@ func (s *Queries) stillWanted(ctx context.Context, reader *auth.Reader, q ledger
 
 	a.Rows = rows
 	return a, nil
+}
+
+// lacks reports whether the mirror still lacks the data about mv that a client once requested, such
+// as the zip for [mirror.NeedZip]. It does not use the network.
+func (s *Queries) lacks(ctx context.Context, mv module.Version, need mirror.Need) (bool, error) {
+	if need == mirror.NeedAnswer {
+		if mv.Version == resolve.LatestQuery {
+			mv.Version = ""
+		}
+		found, err := s.Resolver.EndsSearch(ctx, mv)
+		return !found, err
+	}
+
+	man, err := s.Resolver.Manifest(ctx, mv)
+	lacksZip := need == mirror.NeedZip && man.Zip.IsZero()
+	lacksMod := need == mirror.NeedMod && man.Mod.IsZero()
+	return lacksZip || lacksMod, err
 }
