@@ -55,10 +55,15 @@ func (r *Resolver) symptomOf(path string) symptom {
 
 // updateSymptoms applies change to the symptoms of a module and of its source.
 func (r *Resolver) updateSymptoms(path string, change func(*symptom)) {
+	keys := r.symptomKeys(path)
+	r.updateSymptomsOf(keys[:], change)
+}
+
+func (r *Resolver) updateSymptomsOf(keys []string, change func(*symptom)) {
 	r.symptomsMu.Lock()
 	defer r.symptomsMu.Unlock()
 
-	for _, key := range r.symptomKeys(path) {
+	for _, key := range keys {
 		old, _ := r.symptoms.Get(key)
 		s := old
 		change(&s)
@@ -106,8 +111,16 @@ func (r *Resolver) noteDelivered(ctx context.Context, mv module.Version) {
 }
 
 // noteStall records that a client has waited in vain, so that the next ones wait only briefly.
-func (r *Resolver) noteStall(path string) {
-	r.updateSymptoms(path, func(s *symptom) {
+func (r *Resolver) noteStall(ctx context.Context, path string) {
+	keys := r.symptomKeys(path)
+	affected := keys[:]
+
+	// A path without a stored version may be broken, or no module. It says nothing about its source.
+	if first, _ := r.Index.FirstVersion(context.WithoutCancel(ctx), path); first == "" {
+		affected = keys[:1]
+	}
+
+	r.updateSymptomsOf(affected, func(s *symptom) {
 		if s.stalledAt.IsZero() {
 			s.stalledAt = time.Now()
 		}
@@ -188,7 +201,7 @@ func (r *Resolver) keepsWaiting(ctx context.Context, path string, waited time.Du
 		if waited < limit {
 			return true
 		}
-		r.noteStall(path)
+		r.noteStall(ctx, path)
 		problemSince = time.Now()
 	}
 	return p == untilConfirmed && time.Since(problemSince) < retry.ConfirmAfter

@@ -142,22 +142,38 @@ func TestListStale(t *testing.T) {
 	}
 }
 
-// Promise 16. The slow list stands for a centre that waits for its quorum.
-func TestModuleThatNeverWorkedShortensNoOtherWait(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t, &lister{}, newMemIndex(), func(c *resolve.Config) {
-			c.ExtraWait, c.Retry.Window = 30*time.Second, 30*time.Second
+// Promise 16: a path that has never worked does not shorten the wait for a slow list.
+func TestPathThatNeverWorkedShortensNoOtherWait(t *testing.T) {
+	const broken = "/example.com/broken/@v/list"
+	for name, stall := range map[string]func(*bench){
+		"it fails slowly": func(b *bench) {
+			b.set("", "", artifact.ErrUnavailable, 30*time.Second)
+			b.want(broken, 503, "")
+		},
+		"it was no module, and now hangs": func(b *bench) {
+			at := time.Now().Add(-time.Hour)
+			noModule := artifact.Listing{Path: "example.com/broken", Listed: at, LatestAt: at}
+			if err := b.index.PublishListing(b.t.Context(), noModule); err != nil {
+				b.t.Fatal(err)
+			}
+			b.set("", "", nil, time.Hour)
+			b.want(broken, 404, "")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b := newBench(t, &lister{}, newMemIndex())
+				b.set("v1.0.0\n", "", nil, 0)
+				b.want(listOf, 200, "v1.0.0\n")
+				time.Sleep(time.Hour)
+
+				stall(b)
+
+				b.set("v1.0.0\nv1.1.0\n", "", nil, 10*time.Second)
+				b.want(listOf, 200, "v1.0.0\nv1.1.0\n")
+			})
 		})
-		b.set("v1.0.0\n", "", nil, 0)
-		b.want(listOf, 200, "v1.0.0\n")
-		time.Sleep(time.Hour)
-
-		b.set("", "", artifact.ErrUnavailable, 30*time.Second)
-		b.want("/example.com/broken/@v/list", 503, "")
-
-		b.set("v1.0.0\nv1.1.0\n", "", nil, 20*time.Second)
-		b.want(listOf, 200, "v1.0.0\nv1.1.0\n")
-	})
+	}
 }
 
 // A list with a future time from a peer's clock is refreshed as if it were from now.

@@ -125,6 +125,8 @@ func (p *pathCache) askOrFallBack(ctx context.Context, path string) (*entry, err
 
 	if !artifact.IsFailure(err) {
 		p.updateSymptoms(path, func(s *symptom) { s.stalledAt = time.Time{} })
+	} else if time.Since(start) > p.config.StaleWait {
+		p.noteStall(ctx, path)
 	}
 
 	if err == nil {
@@ -138,16 +140,8 @@ func (p *pathCache) askOrFallBack(ctx context.Context, path string) (*entry, err
 	}
 
 	older, olderErr := p.olderAnswer(ctx, path, err)
-	hasWorked := older != nil && older.notFoundErr == nil
-
-	// A stall shortens the wait for all modules of the source. A module that has never worked says
-	// nothing about them.
-	if hasWorked && artifact.IsFailure(err) && time.Since(start) > p.config.StaleWait {
-		p.noteStall(path)
-	}
-
 	log := p.config.Log.Info
-	if artifact.IsAbsent(err) && !hasWorked {
+	if artifact.IsAbsent(err) && (older == nil || older.notFoundErr != nil) {
 		log = p.config.Log.Debug // go get probes each prefix of a package path, and expects 404s
 	}
 	log("no newer response from upstream", "module", path, "class", p.name, "err", err)
