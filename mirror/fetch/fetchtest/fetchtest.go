@@ -218,7 +218,7 @@ func (p *Parts) buildPullerAndSyncer() (err error) {
 
 	syncer := upkeep.SyncerConfig{
 		Store: c.Store, Gate: p.Gate, Catalog: c.Changes, Manifest: manifest,
-		Scrub: upkeep.ScrubberConfig{Busy: c.Busy}, Reporter: p.Events, Log: c.Log, Metrics: c.Metrics, Step: c.Step,
+		Scrub: upkeep.ScrubberConfig{Busy: c.Busy}, Reporter: p.Events, Log: c.Log, Metrics: c.Metrics,
 		Read: func(ctx context.Context, mv module.Version) { p.Fetcher.NotePublished(ctx, mv) },
 		Pull: func(ctx context.Context, man artifact.Manifest, k artifact.Kind, lost bool) error {
 			return p.Fetcher.Refill(ctx, man, k, lost)

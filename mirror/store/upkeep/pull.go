@@ -379,5 +379,4 @@ func (p *puller) updateProgress() {
 	p.mu.Lock()
 	p.progress = progress
 	p.mu.Unlock()
-	p.syncer.config.Step("follow")
 }

@@ -51,7 +51,6 @@ type SyncerConfig struct {
 	Reporter *gate.Reporter
 	Log      *slog.Logger
 	Metrics  prometheus.Registerer // may be nil
-	Step     func(step string)     // called after each step, for tests; may be nil
 }
 
 // Syncer pulls missing blobs and repairs damaged ones. It is safe for concurrent use.
@@ -66,10 +65,6 @@ type Syncer struct {
 
 // NewSyncer returns a Syncer. It starts no goroutines.
 func NewSyncer(c SyncerConfig) (*Syncer, error) {
-	if c.Step == nil {
-		c.Step = func(string) {}
-	}
-
 	sy := &Syncer{config: c, log: c.Log, losses: newLosses(), unproven: &Unproven{config: c}}
 	sy.puller.syncer = sy
 	sy.puller.repairs = make(chan *missingBlob)
