@@ -7,7 +7,9 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"net"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
@@ -21,7 +23,9 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/fetch/fetchtest"
 	"modmirror/mirror/mirrortest"
+	"modmirror/mirror/mirrortest/poll"
 	"modmirror/mirror/store"
 	"modmirror/mirror/store/upkeep"
 )
@@ -418,4 +422,39 @@ func TestReadOfShrinkingFile(t *testing.T) {
 			stop()
 		}
 	})
+}
+
+// On a real socket, the kernel copies the file, and only its result shows that the file has shrunk.
+func TestSendfileOfShrinkingFile(t *testing.T) {
+	g := newRig(t, func(c *setup) { c.NoLookAhead = true })
+	const size = 4 << 20 // exceeds the connection's buffers
+	mv := g.add("example.com/big@v1.0.0\n-- go.mod --\nmodule example.com/big\n" + fetchtest.Noise(size))
+	const path = "/example.com/big/@v/v1.0.0.zip"
+	ref := artifact.RefOf([]byte(g.want(path, 200, "PK").body))
+
+	srv := httptest.NewUnstartedServer(g.site)
+	srv.Config.ConnContext = func(ctx context.Context, c net.Conn) context.Context {
+		if err := c.(*net.TCPConn).SetWriteBuffer(connBuffer); err != nil {
+			t.Error(err)
+		}
+		return ctx
+	}
+	srv.Start()
+	defer srv.Close()
+
+	resp, err := srv.Client().Get(srv.URL + path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	digest := ref.Digest.String()
+	if err := os.Truncate(filepath.Join(g.dir, "blobs", "sha256", digest[:2], digest), ref.Size-1); err != nil {
+		t.Fatal(err)
+	}
+
+	if b, err := io.ReadAll(resp.Body); err == nil {
+		t.Errorf("got %d bytes of %s from a file that is shorter than that", len(b), mv)
+	}
+	poll.WaitValue(t, "one damaged blob", func() float64 { return g.metricNow("bad_blobs_total", "read") },
+		func(n float64) bool { return n == 1 })
 }

@@ -499,8 +499,10 @@ func TestCoalescing(t *testing.T) {
 	go n.Publisher.Publish(t.Context(), db.Publication(ms[0], db.Size()))
 	poll.WaitFor(t, "an entry in flight", func() bool { f.mu.Lock(); defer f.mu.Unlock(); return len(f.sizes) == 1 })
 	go func() {
-		poll.WaitFor(t, "a full queue", func() bool { return len(n.Proposer.queue.waiting) == len(ms)-1 })
-		close(gate)
+		defer close(gate)
+		if !poll.WaitUntil(time.Minute, func() bool { return len(n.Proposer.queue.waiting) == len(ms)-1 }) {
+			t.Error("the queue does not fill")
+		}
 	}()
 	publishAll(t, n, db, ms[1:])
 	f.mu.Lock()
@@ -564,7 +566,9 @@ func TestContexts(t *testing.T) {
 	ctx, cancel = context.WithCancel(t.Context())
 	go func() {
 		defer cancel()
-		poll.WaitFor(t, "write", func() bool { return f.written() > before })
+		if !poll.WaitUntil(time.Minute, func() bool { return f.written() > before }) {
+			t.Error("the entry is not written")
+		}
 	}()
 	if _, err := n.Publisher.Publish(ctx, db.Publication(m, 1)); !errors.Is(err, context.Canceled) {
 		t.Errorf("Publish(on a slow disk) = %v, want context.Canceled", err)

@@ -44,7 +44,8 @@ func TestPrivateModulesOfCluster(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	s.Source = append(s.Source, "--config", filepath.Join(s.Dir, "modmirror.yaml"))
+	// A follower learns the last commits of a killed leader only after the election, so it must retry.
+	s.Source = append(s.Source, "--config", filepath.Join(s.Dir, "modmirror.yaml"), "--retry-for", "30s")
 	s.Client = []string{"GONOSUMDB=corp.example.com", "GONOPROXY=none"}
 	s.StartNodes()
 	s.WaitVoters(3)
@@ -69,8 +70,6 @@ func TestPrivateModulesOfCluster(t *testing.T) {
 	}
 	first.Kill()
 	for _, n := range s.Nodes[1:] {
-		// If the first node was the leader, its last entries may wait for the election.
-		s.WaitStatus(n.Process, "/corp.example.com/local/lib/@v/v1.3.0.zip", http.StatusOK)
 		if again, err := s.Download(n.URL, app); err != nil || again != sum {
 			t.Errorf("through %s: %v\n%s\nwant\n%s", n.Name, err, again, sum)
 		}

@@ -10,33 +10,26 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"modmirror/mirror/mirrortest/memnet"
 )
 
-// pipeNetwork connects all callers to one listener, in memory.
-type pipeNetwork struct {
-	*handoff
+// dialCounter counts the connections that a host opens.
+type dialCounter struct {
+	*memnet.Host
 	dials atomic.Int32
 }
 
-func (n *pipeNetwork) Listen(string) (net.Listener, error) { return n.handoff, nil }
-
-func (n *pipeNetwork) Dial(ctx context.Context, _ string) (net.Conn, error) {
+func (n *dialCounter) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	n.dials.Add(1)
-	client, server := net.Pipe()
-	n.deliver(ctx, server)
-	return client, nil
+	return n.Host.Dial(ctx, addr)
 }
-
-// callerNetwork is a pipeNetwork for a node that gets no connections.
-type callerNetwork struct{ *pipeNetwork }
-
-func (n callerNetwork) Listen(string) (net.Listener, error) { return newHandoff(n.Addr()), nil }
 
 func TestBulkConnectionMayIdleButNotStall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network := &pipeNetwork{handoff: newHandoff(&net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 1})}
-		a := start(t, "a", func(c *Config, _ *Hello) { c.Network = callerNetwork{network} })
-		b := start(t, "b", func(c *Config, _ *Hello) { c.Network = network })
+		network := &dialCounter{Host: memnet.New(memnet.Config{}).Host("127.0.0.1")}
+		a := start(t, "a", func(c *Config, _ *Hello) { c.Network, c.Listen = network, "127.0.0.1:1" })
+		b := start(t, "b", func(c *Config, _ *Hello) { c.Network, c.Listen = network, "127.0.0.1:2" })
 		b.Handle("/answers", http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 		b.Handle("/stalls", http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }))
 		put := func(path string) error {
