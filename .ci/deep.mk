@@ -34,7 +34,7 @@ slow: balancers squid ## upgrades from older commits, which it compiles; memory 
 # The race detector needs a build of its own anyway, and pays for each call that is not inlined.
 RACE = $(IN_MEMORY) CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 go test -race -tags long -vet=off -parallel 3 -timeout 40m
 
-race-cluster: ## the race detector on the cluster's code, with the quick tests
+race-cluster: cc ## the race detector on the cluster's code, with the quick tests
 	$(RACE) -short ./cmd/internal/server ./cmd/internal/server/membership ./mirror ./mirror/fetch/... ./mirror/store/... ./replicate/... ./sumdb/...
 
 # Without the race detector, which makes processes so slow that they lose each other without any fault.

@@ -16,7 +16,7 @@ release-check: ## before a release: the tests that are too slow for each commit
 
 ##@ The parts of make release-check, which also runs all of failover
 
-race: ssh curl ## run the targets test and long with the race detector
+race: cc ssh curl ## run the targets test and long with the race detector
 	$(RACE) ./...
 
 # CI runs the first seed of the simulation, and the first two of the differential test.

@@ -13,6 +13,11 @@ chromium:
 ssh:
 	@$(call need,$(call have,ssh),openssh-client)
 
+# The race detector needs cgo.
+cc:
+	@$(call need,$(call have,gcc) || $(call have,clang),gcc)
+	@$(call need,test -e /usr/include/stdlib.h || test "$$(uname)" != Linux,libc6-dev)
+
 curl:
 	@$(call need,$(call have,curl),curl)
 
