@@ -3,8 +3,7 @@
 //
 //	cli       the commands and their output
 //	server    opens, runs and closes one node, and defines its HTTP routes
-//	bundle    files that carry modules over an air gap
-//	importer  copies another store into a running mirror
+//	feature   one package for each optional feature, which server connects to the core
 //	client    how a command reaches a node
 //	api       the operator API: its handlers and its JSON
 //	config    flags, environment variables and the configuration file

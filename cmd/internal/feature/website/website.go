@@ -1,5 +1,5 @@
 // Package website connects the web pages to a node: the health page and its dashboard, the pages of
-// w.Stored, the search, and the admin console. Package mirror/web renders them.
+// stored modules, the search, and the admin console. Package mirror/web renders them.
 //
 // The pages only read. The console changes state through the operator API, like a command.
 package website
