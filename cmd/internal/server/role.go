@@ -23,11 +23,12 @@ import (
 )
 
 // role has everything in which an edge differs from a member of a primary mirror. [Node.openRole]
-// chooses one of the two, so that no other code asks which it is. This file has the member, and
-// edge.go the edge.
+// chooses one of the two, and the rest of the wiring reads its fields. This file has the member,
+// and edge.go the edge. What an edge does with each route is a column of the route table.
 type role struct {
-	// isPrimary is true if the node's cluster has the last word on its modules. It then takes uploads,
-	// may commit after it has responded, and reports exposures and failing checksum databases.
+	// isPrimary is true if the node's cluster has the last word on its modules. It then has its own
+	// private entries, may commit after it has responded, and reports exposures and failing checksum
+	// databases.
 	isPrimary bool
 	// addSumDBSources sets the hosts from which a public checksum database is read.
 	addSumDBSources func(*sumdb.Config, sumdb.Spec) error

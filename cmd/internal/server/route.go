@@ -67,7 +67,7 @@ const (
 	atEdge        edgeRule = iota + 1 // every edge serves the route
 	atFullEdge                        // an edge with --keep-all serves it; any other refers to its centre
 	atCentre                          // every edge refers the client to its centre
-	viaEdge                           // every edge forwards the request to its centre, as a login
+	viaEdge                           // every edge forwards the request to its centre, with the client's credential
 	noEdgeUploads                     // every edge tells the client to publish at its centre
 	edgeHome                          // like atFullEdge, but any other edge describes itself
 )
@@ -118,6 +118,7 @@ func handleHTTP(e *api.Spec, onEdge edgeRule, h handler) Route {
 	return Route{e.Pattern(), bothPorts, e.Needs, onEdge, h}
 }
 
+// stream is like rawHandler, for a function.
 func stream(h http.HandlerFunc) handler { return handler{raw: h} }
 
 // or joins the rows of two endpoints with one pattern. other gets the requests that r does not

@@ -41,9 +41,12 @@ const (
 // routes returns the route table: every route of the client port, and every operator route of the
 // internal port. Packages peer and cluster add the routes that only nodes use.
 //
-// Each row states its ports, the permission that it needs, and what an edge does with it; see
-// [Route] and [edgeRule]. A new route of the client port also needs rows in cmd/e2e/guard_test.go.
-// A new route of the internal port needs a line in replicate/FORMATS.md. Tests check both.
+// Each row states what an edge does with it ([edgeRule]), its ports and its permission. For an
+// endpoint of package api, the last two follow from its declaration.
+//
+// A new route of the client port also needs rows in cmd/e2e/guard_test.go and in
+// cmd/e2e/repotest/testdata/reference. A new route of the internal port needs a line in
+// replicate/FORMATS.md. Tests check all three.
 func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 	m := n.mirror
 	c := n.cluster

@@ -15,8 +15,9 @@ import (
 // An ingest brings one artifact, such as the zip of example.com/m@v1.0.0, from an upstream into the
 // mirror. It has six steps: (1) get the record, which holds the expected go.sum hashes, (2)
 // download to a temporary file, the draft, (3) check the draft against the record, (4) store it,
-// (5) spread it, that is, copy it to peers, and (6) publish the manifest. The package comment
-// explains what a crash leaves behind at each step.
+// (5) spread it, that is, copy it to peers, and (6) publish the manifest. To save time, step 2 overlaps
+// step 1, and step 5 begins with step 3. The package comment explains what a crash leaves behind at
+// each step.
 
 // errOtherBytes means that a zip has the right go.sum hash, but is not byte for byte the zip that
 // was published. See [Config.ForgetZip].
