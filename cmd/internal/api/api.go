@@ -2,7 +2,7 @@
 // types of its request and response. It has no handlers.
 //
 //	token, err := api.AddToken.Call(ctx, target, request) // in a command
-//	binding := api.AddToken.Bind(rules.AddToken)          // in the route table of package server
+//	binding := api.AddToken.Bind(tokens.AddToken)         // in the route table of package server
 //
 // Commands send requests to the internal port with the cluster token. If the permission of an
 // endpoint is not [ClusterToken], they may also send it to the client port with a token.
