@@ -246,6 +246,31 @@ func TestRefusalHidesVersionsOfAnotherRepository(t *testing.T) {
 	})
 }
 
+// A version that was stored before its repository moved stays readable, so its client learns the rule.
+func TestRefusalOfVersionStoredBeforeAMove(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		entries, err := private.New(
+			private.Entry{Match: "example.com/plans", Served: true, Anyone: true, Kind: private.FromGit},
+			private.Entry{Match: "example.com/team", Served: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		g := newRuled(t, func(c *setup) { c.Private, c.Access = entries, doors{} })
+		const oldZip = "/example.com/plans/@v/v1.0.0.zip"
+		g.up.Add(plans)
+		g.want(oldZip, 200, "")
+
+		g.up.Add(strings.ReplaceAll(plans, "v1.0.0", "v1.1.0") +
+			"-- .info --\n" + `{"Version":"v1.1.0","Origin":{"ReadAs":"example.com/team/x"}}`)
+		g.apply("rules: [{deny: example.com/plans, versions: v1.0.0}]")
+
+		if a := g.want(oldZip, 403, "refused by the rule"); strings.Contains(a.body, "v1.1.0") {
+			t.Errorf("the refusal names a version of the new repository:\n%s", a.body)
+		}
+		g.want(oldZip, 403, "newest allowed version: v1.1.0", as("acme"))
+	})
+}
+
 // The removal of a version also applies under the name of the repository that it was read from.
 func TestRemovalHoldsForTheRepositoryReallyRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -139,24 +139,55 @@ func (m *Mirror) isListFromProxy(req artifact.Request) bool {
 // repository that the client may not read. If err would do so, it returns the error that the client
 // would get for an allowed version. Otherwise it returns err.
 func (m *Mirror) hideVersions(ctx context.Context, rd *reader, req artifact.Request, err error) error {
-	if rd.audience == guard.Public {
-		return err
-	}
-
-	// The request failed, so there is no response body from which to read the repository's path.
-	// Treat the request as a list request, for which answerAlias finds the repository from @latest.
-	req.Op = artifact.OpList
 	switch {
+	case rd.audience == guard.Public:
+		return err
 	case artifact.IsAbsentElsewhere(err):
-		_, accessErr := m.answerAlias(ctx, rd, req, nil)
-		return cmp.Or(accessErr, err)
-	case guard.IsRefusal(err):
-		// A refusal must not turn into a long wait and a 503 while the source is down.
-		ctx, cancel := context.WithTimeout(ctx, m.config.Filter.LookupWait())
-		defer cancel()
-		if _, accessErr := m.answerAlias(ctx, rd, req, nil); errors.As(accessErr, new(*guard.AccessError)) {
-			return accessErr
-		}
+		return cmp.Or(m.mayList(ctx, rd, req), err)
+	case guard.IsRefusal(err) && m.config.Private.IsFromGit(req.Module.Path):
+		return m.hideRefusal(ctx, rd, req, err)
 	}
 	return err
+}
+
+// mayList returns an error unless the client may read the repository to which the path of req leads
+// now. A failed request has no response body that names it, so it is taken from @latest.
+func (m *Mirror) mayList(ctx context.Context, rd *reader, req artifact.Request) error {
+	req.Op = artifact.OpList
+	_, err := m.answerAlias(ctx, rd, req, nil)
+	return err
+}
+
+// hideRefusal is the part of hideVersions for a refused version from git.
+func (m *Mirror) hideRefusal(ctx context.Context, rd *reader, req artifact.Request, refusal error) error {
+	isDenial := func(err error) bool { return errors.As(err, new(*guard.AccessError)) }
+
+	// A version that was stored before its repository moved stays readable under the old name.
+	man, _ := m.resolver.Manifest(ctx, req.Module) // after an error, @latest decides
+	isStored := !man.Record.IsZero()
+	if isStored {
+		if _, err := m.storedAlias(ctx, rd, req.Module); isDenial(err) {
+			return err
+		}
+	}
+
+	// A refusal must not turn into a long wait and a 503 while the source is down.
+	lookupCtx, cancel := context.WithTimeout(ctx, m.config.Filter.LookupWait())
+	defer cancel()
+	err := m.mayList(lookupCtx, rd, req)
+	if err != nil && !isDenial(err) {
+		req.CachedOnly = true
+		err = m.mayList(ctx, rd, req)
+	}
+
+	switch {
+	case !isDenial(err):
+		return refusal
+	case !isStored:
+		return err
+	}
+	if rule, ok := errors.AsType[*artifact.PolicyError](refusal); ok {
+		rule.Newest = "" // it may be in the new repository
+	}
+	return refusal
 }
