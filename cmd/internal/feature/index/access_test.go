@@ -101,19 +101,24 @@ func TestFeedFailsIfPermissionCannotBeChecked(t *testing.T) {
 	f := newMemFeed()
 	f.add("example.com/plans", time.Second)
 	f.add("example.com/public", time.Second)
-	m := newPrivateMirror(t, f, func(_, modulePath string) error {
-		if modulePath == "" {
-			return nil
-		}
-		return artifact.ErrUnavailable
-	})
 
-	a := askIndex(t, m, http.MethodGet, "private=1")
-	a.want(t, 503, "cannot be checked")
-	if strings.Contains(a.body, "plans") {
-		t.Errorf("the error names the private module: %q", a.body)
+	for _, failure := range []error{artifact.ErrUnavailable, artifact.ErrDamaged} {
+		t.Run(failure.Error(), func(t *testing.T) {
+			m := newPrivateMirror(t, f, func(_, modulePath string) error {
+				if modulePath == "" {
+					return nil
+				}
+				return failure
+			})
+
+			a := askIndex(t, m, http.MethodGet, "private=1")
+			a.want(t, 503, "cannot be checked")
+			if strings.Contains(a.body, "plans") {
+				t.Errorf("the error names the private module: %q", a.body)
+			}
+			askIndex(t, m, http.MethodGet, "").want(t, 200, "example.com/public")
+		})
 	}
-	askIndex(t, m, http.MethodGet, "").want(t, 200, "example.com/public")
 }
 
 // waitingFeed signals when a client is about to wait for a change.

@@ -38,7 +38,8 @@ func (s server) serve(w mirror.Exchange, r *http.Request) error {
 	// A follower never returns to a version that a page has omitted, so a failed check fails the page.
 	checkFailed := false
 	noteFailure := func(err error) error {
-		checkFailed = checkFailed || errors.Is(err, artifact.ErrUnavailable)
+		isVerdict := err == nil || errors.Is(err, artifact.ErrLogin) || errors.Is(err, artifact.ErrPolicy)
+		checkFailed = checkFailed || !isVerdict
 		return err
 	}
 
