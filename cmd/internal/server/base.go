@@ -34,7 +34,7 @@ type lateParts struct {
 	replica  atomic.Pointer[replicate.Node]     // the sources also ask it what is stored or private
 	mirror   atomic.Pointer[mirror.Mirror]      // once it is set, all earlier parts may be used too
 
-	// Only requests and background work reach these, so they are set by then.
+	// Requests and background work come after these are set. A callback of Raft must check mirror first.
 	storage    *storageParts        // the cluster asks whether this node can write
 	resolver   *resolve.Resolver    // the catalog reports changed version lists
 	guard      *guard.Guard         // the count of a fetched file needs its audience

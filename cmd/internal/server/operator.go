@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net/http"
 	"strings"
 
@@ -13,6 +14,7 @@ import (
 	"modmirror/mirror"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/task"
+	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/store/upkeep"
 	"modmirror/mirror/web/usage"
 	"modmirror/replicate/cluster"
@@ -54,7 +56,13 @@ func (o operator) prove(r api.Request, q api.ProofQuery) (sumdb.Proof, error) {
 	if err != nil {
 		return sumdb.Proof{}, artifact.BadRequest("%v", err)
 	}
-	return o.n.prove(r.Context(), module.Version{Path: path, Version: version})
+
+	mv := module.Version{Path: path, Version: version}
+	man, err := o.n.replica.Catalog.Manifest(r.Context(), mv)
+	if err == nil && resolve.IsUnlisted(o.n.privateModules, man) {
+		return sumdb.Proof{}, fmt.Errorf("%s is not stored: %w", mv, fs.ErrNotExist) // as on the client port
+	}
+	return o.n.prove(r.Context(), mv)
 }
 
 func (o operator) cluster(r api.Request, _ api.None) (cluster.View, error) {

@@ -90,8 +90,7 @@ type roleParts struct {
 
 // openRole decides whether the node is an edge or a member, and opens its upstream.
 func (n *Node) openRole(ctx context.Context) (err error) {
-	centre, _ := n.config.Centre()
-	if centre != "" && !n.config.Offline {
+	if centre, _ := n.config.Centre(); centre != "" {
 		n.role, err = edgeRole(n)
 	} else {
 		n.role, err = memberRole(ctx, n)

@@ -291,3 +291,13 @@ func (s *Recorder) queryLocal(ctx context.Context, q nodeQuery) (answer nodeAnsw
 	}
 	return answer, err
 }
+
+// Members lists the other nodes of the cluster.
+type Members interface {
+	Others() []peer.Member
+}
+
+// Link sends requests to the internal port of other nodes.
+type Link interface {
+	Do(context.Context, peer.Request) (*http.Response, error)
+}

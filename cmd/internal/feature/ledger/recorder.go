@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"modmirror/cmd/internal/config"
-	"modmirror/cmd/internal/feature/advisories"
 	"modmirror/mirror/auth"
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/report/metric"
@@ -32,8 +31,8 @@ type RecorderConfig struct {
 	Node      string            // name of this node
 	Offline   bool              // also record the requests that the node cannot answer
 	Transport http.RoundTripper // for webhooks; nil means the default
-	Link      advisories.Link
-	Members   advisories.Members
+	Link      Link
+	Members   Members
 	Access    *auth.Access
 	Proxies   fairshare.Proxies
 	Log       *slog.Logger

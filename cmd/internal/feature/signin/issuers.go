@@ -81,7 +81,7 @@ func (i *Issuers) limit(r auth.Reader) (auth.Reader, error) {
 const auditTimeout = 5 * time.Second
 
 // ReplaceIssuers installs the OIDC issuers after a reload. If people sign in through the old or new
-// Issuers, their rights may change, so it writes an audit record. That record also makes edges
+// issuers, their rights may change, so it writes an audit record. That record also makes edges
 // revalidate their cached tokens.
 func (c *Credentials) ReplaceIssuers(v *oidc.Verifier) {
 	hasSignIn := len(c.Issuers.Providers())+len(v.Providers()) > 0
