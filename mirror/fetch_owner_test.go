@@ -81,7 +81,7 @@ func TestOwnersAbsence(t *testing.T) {
 		c.sums.Set(mv, zip, mod)
 		time.Sleep(30*time.Second - 1)
 		c.nodes[1].want(path, 404, "")
-		time.Sleep(1)
+		time.Sleep(time.Nanosecond)
 		c.nodes[1].want(path, 200, "module")
 	})
 }

@@ -284,7 +284,7 @@ func TestNegative(t *testing.T) {
 
 		time.Sleep(time.Second - 1)
 		g.want("/example.com/late/@v/v1.0.0.info", 404, "")
-		time.Sleep(1)
+		time.Sleep(time.Nanosecond)
 		g.want("/example.com/late/@v/v1.0.0.info", 200, "")
 	})
 }

@@ -10,7 +10,6 @@ import (
 
 // priorities is a fake of Config.Priority and Config.Monitor.
 type priorities struct {
-	noMonitor
 	mu     sync.Mutex
 	of     map[string]int  // guarded by mu, like the fields below
 	unfit  map[string]bool // cannot lead
