@@ -4,8 +4,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"modmirror/mirror/mirrortest/poll"
 	"modmirror/replicate/catalog"
 )
 
@@ -175,6 +177,10 @@ func TestRebalanceGoesOn(t *testing.T) {
 				c.open(i)
 				c.registered(i)
 				c.same()
+				poll.WaitFor(t, "a heartbeat to the restarted node, without which no move starts", func() bool {
+					synctest.Wait()
+					return c.leader().core.liveness.isResponsive(c.nodes[i].ID())
+				})
 				c.reconcilers = map[*Node]*reconciler{}
 			}
 		}
