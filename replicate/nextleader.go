@@ -17,6 +17,9 @@ const leaderCheckInterval = 2 * time.Second
 // an error, any voter that is fit to lead takes over at once. Otherwise only a voter of higher
 // priority does; see [leaderPreference]. YieldLeadership runs until ctx is done or the disk fails.
 //
+// A leader is unfit if its disk is full or slow, or if most nodes cannot connect to it. Among the
+// voters with the highest priority, the nearest takes over.
+//
 // The loop commits nothing, so it keeps running while the log is full or slow.
 func (n *Node) YieldLeadership(ctx context.Context, checkFit func() error) {
 	var preference leaderPreference

@@ -152,7 +152,8 @@ func (n *Node) observe(o raft.Observation) {
 }
 
 // noteAppend keeps this node out of elections while its log has no room for an entry. It runs on
-// raft's main goroutine.
+// raft's main goroutine. The node can be elected again once an append succeeds, or, with the
+// default timeouts, 25 s after the last failed one.
 func (n *Node) noteAppend(hadRoom bool) {
 	peers := n.core.peers
 	if peers == nil {

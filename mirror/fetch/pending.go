@@ -26,6 +26,16 @@ import (
 // mark, and waits in the backlog until CommitPending commits it. There are two ways into the backlog:
 // a commit has failed for lack of a quorum ([Config.PassThrough]), or the client does not wait for
 // the commit ([Config.AsyncCommit]). Only the second kind survives a restart.
+//
+// With [Config.AsyncCommit], each node that needs a file fetches its own copy. A zip may therefore
+// enter a zone several times. If a build and "modmirror warm" request a file at once, the node may
+// fetch it twice. Until the commit, a response has no ETag and supports no ranges, and
+// /uncompressed sends the original zip.
+//
+// Requests from edges and other mirrors (User-Agent "modmirror/") still wait for the commit, except
+// while there is no quorum. If a version needs a newer tree head, the client waits only for the
+// commit of that tree head. If a checksum database has forked, AsyncCommit has no effect, and
+// background commits pause.
 
 const (
 	// maxBacklogCommits is below the number of blobs that a peer admits at a time, so that the peer

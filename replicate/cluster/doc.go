@@ -40,6 +40,26 @@
 //   - Package replicate has several log entries in flight, if that peer is a voter.
 //   - Package peer polls it half as often.
 //
+// # Round trips between zones
+//
+// A stored version needs no other zone. For a new public version, a client waits for the upstream
+// and for the following number of round trips between zones. The table assumes three zones with one
+// voter each, and its columns say which node gets the request. The nonvoter is outside the leader's
+// zone.
+//
+//	request                                               leader  other voter  nonvoter
+//	an uncached list or @latest, a 404, a lookup          0       0            0
+//	the .info or go.mod, whichever is requested first     2       1            2
+//	the other of these two files                          1       1            2
+//	a zip, plus its transfer time                         2       2            3
+//	in addition, if a newer tree head must be committed   1       1            2
+//
+// Concurrent requests do not wait for each other. With five voters, a commit takes one to two round
+// trips more outside the leader's zone. With a private checksum database, the lookup of a new
+// version waits until the cluster has signed its record, about one round trip after the go.mod is
+// committed. If the owner of a private module is in another zone, a new version of it takes more
+// round trips than the table shows. Nodes without a zone count as one zone.
+//
 // # Requests between nodes
 //
 //   - [RaftLog] asks the leader for its commit index.
@@ -52,6 +72,8 @@
 //   - If two nodes disagree on which nodes are reachable, both may fetch the same artifact. They
 //     never wait for each other.
 //   - A slow or frozen node delays others only for seconds ([Members.WhileAlive], [Speed]).
+//   - If the upstream of an owner stops responding, the other nodes stop waiting for the requests
+//     that they have already sent to that owner.
 //   - A member is reported as complete up to time T only if it stores every artifact committed by
 //     T. This does not depend on the member's own clock ([CommitPoint]).
 //   - A number that no node has reported is omitted from a [View] rather than shown as 0.
