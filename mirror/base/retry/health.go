@@ -15,7 +15,8 @@ import (
 // Requests alone never show that a host is down. A failed one may concern a broken module, and a
 // module proxy can need minutes for a new version (go.dev/issue/70042). So slow and failed requests
 // only cause a probe: a request that names no module, and that a working host answers immediately.
-// The probe decides the host's [Health].
+// The probe decides the host's [Health]. It is sent after failingAfter failures in a row, or after
+// probeAfter without a response. Other nodes and edges learn of an outage within seconds.
 const (
 	// probeAfter is how long a host may send nothing before we probe it.
 	probeAfter = time.Second

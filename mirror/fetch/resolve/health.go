@@ -19,6 +19,19 @@ import (
 // A source that is up can still fail to deliver. Only its zips may fail, or the checksum database,
 // or the source behind a centre. Such a failure leaves a symptom. A failed download only makes the
 // node test a download of each module before it offers a new version of that module.
+//
+// With the default settings, a client that requests an expired list gets:
+//
+//	if the source                  the client gets
+//	is slow                        the new list if it arrives within 12 s, else the stored one
+//	has lost its open connections  the new list, within about 10 s
+//	fails or refuses connections   the stored list, at once
+//	responds to nothing            the stored list after 5 s, or at once if the outage is known
+//	responds only to probes        the stored list after 12 s, or 3 s after earlier timeouts
+//
+// For a distant source, the 12 s and 3 s grow by six times the probe's latency. If the node would
+// have to omit versions from the stored list, it waits 8 s instead of 5 s, and 20 s instead of
+// 12 s. This keeps a brief stall from changing the version that "go get" selects.
 
 // symptom is a recent problem of a module or its source. The next success removes it.
 type symptom struct {
