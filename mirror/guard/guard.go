@@ -30,6 +30,9 @@
 // versions that it does not build, so a refusal would break builds that use a newer version.
 // [Guard.CheckShadowed] has the exceptions.
 //
+// Prefetch and the commands warm, import and follow store no refused public zip. The exception is a
+// refused licence: the mirror stores the zip before it reads the licence, and keeps it.
+//
 // Subpackages:
 //
 //	policy    the operator's rules that refuse versions

@@ -10,6 +10,10 @@ import (
 // The licence of a version is known only after its zip has been read. Until then the version is
 // listed, its .info is served, and its zip may be stored. No client gets that zip before
 // [Module.CheckZip] has read it.
+//
+// An evicted zip is read again at its next download. Edges and offline mirrors read their own zips,
+// and also enforce the refusals of the mirror that supplies them. If their releases differ, the
+// site refuses what either release refuses.
 
 // HasLicenceRule reports whether the policy has a licence rule.
 func (m Module) HasLicenceRule() bool { return m.rules.HasLicenceRule() }

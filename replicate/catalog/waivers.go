@@ -27,7 +27,9 @@ const (
 	maxOpenWaivers  = 500
 	// Once maxWaivers requests are stored, approved and declined ones are deleted early to make
 	// room.
-	maxWaivers      = 2000
+	maxWaivers = 2000
+	// waiverRetention is how long a request stays after it was made or declined or, if it was
+	// approved, after its waiver expires.
 	waiverRetention = 30 * 24 * time.Hour
 )
 

@@ -72,7 +72,8 @@ type Answer struct {
 	Warnings []string `json:"warnings,omitempty"`
 }
 
-// maxAnswer limits the total JSON size of the rows in an Answer, in bytes.
+// maxAnswer limits the total JSON size of the rows in an Answer, in bytes. That is enough for about
+// 60,000 rows.
 const maxAnswer = 12 << 20
 
 const truncatedWarning = "too many rows match, and some are left out; narrow the query"

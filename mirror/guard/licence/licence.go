@@ -8,6 +8,21 @@
 //	Apache-2.0 OR MIT
 //	(GPL-2.0 OR MIT) AND BSD-3-Clause AND unknown
 //
+// The files have names such as LICENSE, COPYING and LICENSE-MIT. Unless one of them has the
+// module's own licence, LICENSES/ is read too. PATENTS, NOTICE, LICENSE.docs, REUSE notes such as
+// go.sum.license, lists of third-party licences, subdirectories and comments in the source are
+// ignored.
+//
+// Several licences are joined with OR only if the main or only file begins by offering a choice, or
+// the only files are LICENSE-APACHE and LICENSE-MIT. An SPDX-License-Identifier in a licence file
+// counts if the module has the texts that it names, or the file links to them. Otherwise it adds
+// [Unknown].
+//
+// Extra text in a licence file adds [Unknown] if it contains terms such as "commercial" or "may
+// not", names a copyleft licence, or exceeds 150 words. It may have 1,000 words if it explains an
+// SPDX expression, and has no word such as "if", "must" or "fee". In a README, or beside an SPDX
+// expression without a licence text, such a word always adds [Unknown].
+//
 // Promises:
 //
 //   - The result depends only on the names and contents of the files, and not on their order.
