@@ -7,6 +7,10 @@
 //	413  the zip is too large
 //
 // An upload is one more source in front of the gate; see [fetch.Fetcher.Upload].
+//
+// A node streams uploads to its disk. It reserves the space that Content-Length announces, and
+// refuses an upload that no longer fits. A zip of 500 MiB adds less than 64 MB of memory, unless it
+// has tens of thousands of files.
 package upload
 
 import (
