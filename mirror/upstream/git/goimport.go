@@ -39,6 +39,7 @@ func readPage(r io.Reader, modulePath string, public bool) (found Place, tagged 
 		tagged = true
 		content := attribute(tag, "content")
 		fields := strings.Fields(content) // root, "git", URL, and perhaps a directory
+		// Other tags are ignored, including those that point to a module proxy ("mod").
 		isGit := (len(fields) == 3 || len(fields) == 4) && fields[1] == "git"
 		if !isGit || !isWithin(modulePath, fields[0]) {
 			continue
