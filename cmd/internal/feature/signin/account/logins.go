@@ -85,7 +85,8 @@ type deviceLogins struct {
 
 func newDeviceLogins(c loginsConfig) *deviceLogins {
 	return &deviceLogins{
-		config:     c,
+		config: c,
+		// After 10 wrong codes, a person gets one try a minute on each node.
 		wrongCodes: fairshare.NewAttempts(10, time.Minute),
 		wrongPolls: fairshare.NewAttempts(100, 100*time.Millisecond),
 	}
