@@ -7,6 +7,8 @@
 //   - Any node can handle any request, so edges may reach the centre through a load balancer.
 //   - An edge can change only its own ledger rows, its own line in the status, and the last-used
 //     times of versions and tokens, which it updates on behalf of its clients.
+//   - An edge token can download modules and synchronize the edge, but gives no access to web pages
+//     or commands.
 //   - An edge learns nothing about private modules beyond the patterns of its token.
 //   - A waiting long poll uses no CPU time, and ends when the node begins to drain.
 package centre

@@ -14,6 +14,20 @@
 // An edge is both below and above the core, so it opens in three steps. [Open] provides the
 // upstream. [Edge.Connect] takes the catalog and the store, and provides what the guard and the
 // fetcher need. [Edge.Start] takes those, and begins to poll the centre.
+//
+// An edge responds as its centre would. docs/limits.md lists the differences that an operator may
+// act on. These need no action:
+//
+//   - The message of a refusal can show other dates and another revision number of the policy, and
+//     suggest another allowed version. The same holds for a mirror that imports bundles with rules.
+//   - The centre's nodes refresh advisory feeds separately. Behind a load balancer, a new advisory
+//     can therefore appear and disappear at an edge until all nodes have it.
+//   - With "refuse: fixable", if the cooldown of a fix ends while the link is down, clients may get
+//     neither version. The vulnerable one gets 403, and the fix, unless it is stored, gets 503
+//     until the link returns.
+//   - The edge's audit log can show a removal and an immediate undo that no admin made. The edge
+//     has then replaced a zip because the centre's copy is packed differently, for example after a
+//     restore. The go.sum hash is the same.
 package edge
 
 import (
