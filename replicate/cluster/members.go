@@ -183,6 +183,19 @@ func (m *Members) Reachable() (all []Status) {
 	return all
 }
 
+// ReachableQuorum is like [Members.Reachable], and also reports whether those members and this node
+// include a majority of the voters. After a start, Raft can commit before that is true.
+func (m *Members) ReachableQuorum() (others []Status, isQuorum bool) {
+	others = m.Reachable()
+
+	var q replicate.Quorum
+	for id := range m.voters() {
+		hasStatus := slices.ContainsFunc(others, func(s Status) bool { return s.ID == id })
+		q.Add(replicate.Health{Responding: hasStatus || id == m.self().ID})
+	}
+	return others, q.IsAvailable()
+}
+
 // allAsked reports whether this node has polled every other member at least once since it started.
 func (m *Members) allAsked() bool {
 	for _, other := range m.Others() {

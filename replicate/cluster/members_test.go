@@ -223,3 +223,32 @@ func TestWhileMember(t *testing.T) {
 		}
 	})
 }
+
+func TestReachableQuorum(t *testing.T) {
+	for name, tt := range map[string]struct {
+		selfVotes bool
+		silent    []int // of the voters a1 and a2, and the nonvoter a3
+		want      bool
+	}{
+		"all respond":                  {true, nil, true},
+		"one other voter responds":     {true, []int{0, 2}, true},
+		"only a nonvoter responds":     {true, []int{0, 1}, false},
+		"a nonvoter hears all":         {false, nil, true},
+		"a nonvoter hears half of all": {false, []int{0}, false},
+	} {
+		f := &fakeCluster{}
+		for _, id := range []string{"a1", "a2", "a3"} {
+			f.add(id, 0, Status{})
+		}
+		f.rows[0].Voter, f.rows[1].Voter = true, true
+		f.rows = append(f.rows, catalog.Peer{ID: "self", Member: true, Voter: tt.selfVotes})
+		for _, i := range tt.silent {
+			f.seen[i].Healthy = false
+		}
+
+		others, got := f.members().ReachableQuorum()
+		if wantOthers := 3 - len(tt.silent); got != tt.want || len(others) != wantOthers {
+			t.Errorf("%s: %d statuses, quorum %t, want %d, %t", name, len(others), got, wantOthers, tt.want)
+		}
+	}
+}

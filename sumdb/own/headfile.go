@@ -128,15 +128,29 @@ func (s *signer) logContains(ctx context.Context, tree tlog.Tree) bool {
 	return err != nil || root == tree.Hash
 }
 
+// findLostHead compares the log with this node's .head file, and updates lostHead.
+func (s *signer) findLostHead(ctx context.Context) {
+	var lost *tlog.Tree
+	if seen, err := s.lastSeenTree(); err == nil && !s.logContains(ctx, seen) {
+		lost = &seen
+	}
+	s.lostHead.Store(lost)
+}
+
 // checkLostHeads returns an error if another node has seen a signed head that this node's log does
 // not contain, which indicates a rollback. This node's own .head file would not reveal that if the
-// node was down when the head was signed.
+// node was down when the head was signed. It also fails while too few nodes have reported.
 func (s *signer) checkLostHeads(ctx context.Context) error {
 	if s.LostHeads == nil {
 		return nil
 	}
 
-	for _, tree := range s.LostHeads(s.key.Name) {
+	heads, err := s.LostHeads(s.key.Name)
+	if err != nil {
+		return err
+	}
+
+	for _, tree := range heads {
 		if tree.N >= 0 && !s.logContains(ctx, tree) {
 			return refuse("another node has seen a signed head of %d records that the log does not contain, so the data directories are copies or were rolled back: %s", tree.N, adviceNewName)
 		}

@@ -27,12 +27,9 @@ func (db *DB) Replace(keys []*Key, witnesses *witness.Group) {
 	for _, key := range keys {
 		s := &signer{Config: &c, names: db.names, key: key}
 		s.saved = task.NewSignal()
-		if old := db.signer(key.Name); old != nil && old.key.Verifier == key.Verifier {
-			// If the old signer has detected that the log was rolled back, keep reporting that to
-			// the other nodes. Otherwise they could sign the rolled-back log before the new signer
-			// has read the last signed tree head from its .head file.
-			s.lostHead.Store(old.lostHead.Load())
-		}
+		// This cannot wait until the signer runs. Other nodes take a status without a lost head as
+		// permission to sign.
+		s.findLostHead(context.Background())
 		set.all = append(set.all, s)
 	}
 

@@ -211,10 +211,7 @@ func (s *signer) loadState(ctx context.Context) (row *artifact.OwnName, st artif
 		s.checkedTree = row.Tree
 		// Ignore the error here. The check is repeated before this node signs anything.
 		_ = s.writeHeadFile(ctx, row.Tree)
-		s.lostHead.Store(nil)
-		if seen, err := s.lastSeenTree(); err == nil && !s.logContains(ctx, seen) {
-			s.lostHead.Store(&seen)
-		}
+		s.findLostHead(ctx)
 	}
 
 	st, err = s.Catalog.State(ctx)

@@ -29,6 +29,7 @@ func (r *reporter) selfStatus(ctx context.Context) cluster.Status {
 	s.Priority = r.n.config.Cluster.Priority
 	s.KeepLeader = r.n.members.PinnedFor(s.Seen)
 	s.Settings, s.Entries = r.n.agreement.local()
+	s.LostHeads = r.n.ownSumDB.DB.LostHeads()
 	s.Draining = r.n.mirror.Draining()
 	if r.n.follower != nil {
 		s.Follows = true
@@ -72,7 +73,6 @@ func (r *reporter) selfStatus(ctx context.Context) cluster.Status {
 	r.describeStorage(&s.MemberView)
 	s.Problems = r.problems(ctx)
 	s.Signs = r.n.ownSumDB.SigningNames(ctx)
-	s.LostHeads = r.n.ownSumDB.DB.LostHeads()
 	_, changes, _ := r.n.replica.Leader()
 	s.LeaderChanges = &changes
 

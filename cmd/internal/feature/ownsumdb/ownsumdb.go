@@ -88,13 +88,20 @@ func (o *Service) Close() { o.signers.witnesses.Close() }
 
 // lostHeads returns the tree heads that other nodes report as signed under the given database name
 // but missing from the cluster's history. It implements [own.Config.LostHeads].
-func (o *Service) lostHeads(name string) (heads []tlog.Tree) {
-	for _, s := range o.config.Members.Reachable() {
+func (o *Service) lostHeads(name string) ([]tlog.Tree, error) {
+	others, isQuorum := o.config.Members.ReachableQuorum()
+	if !isQuorum {
+		return nil, fmt.Errorf("too few voters respond to rule out a rollback of the data; "+
+			"see modmirror cluster status: %w", artifact.ErrUnavailable)
+	}
+
+	var heads []tlog.Tree
+	for _, s := range others {
 		if head, ok := s.LostHeads[name]; ok {
 			heads = append(heads, head)
 		}
 	}
-	return heads
+	return heads, nil
 }
 
 func (o *Service) alarm(format string, args ...any) {
