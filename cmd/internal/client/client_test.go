@@ -175,6 +175,36 @@ func TestClientOpensStoppedNode(t *testing.T) {
 	}
 }
 
+func TestStoppedNodeBesideRunningOneMustBeChosen(t *testing.T) {
+	emptyMachine(t)
+	n, err := replicate.Open(t.Context(), replicate.Config{Dir: config.DefaultDataDir})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := n.Close(); err != nil {
+		t.Fatal(err)
+	}
+
+	wantCatalog := func(c *Client) {
+		t.Helper()
+		cat, _, err := c.Stopped()
+		if cat == nil || err != nil {
+			t.Fatalf("Stopped = %v, %v; want the catalog", cat, err)
+		}
+		if err := cat.Close(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	wantCatalog(new(Client))
+
+	running := startNode(t, "")
+	_, _, err = new(Client).Stopped()
+	if !errors.Is(err, config.ErrUsage) || !strings.Contains(err.Error(), running.DataDir) {
+		t.Errorf("Stopped beside a running node = %v, want a usage error that names %s", err, running.DataDir)
+	}
+	wantCatalog(&Client{DataDir: config.DefaultDataDir})
+}
+
 func TestFindMember(t *testing.T) {
 	v := cluster.View{Nodes: make([]cluster.MemberView, 2)}
 	for i := range v.Nodes {

@@ -24,6 +24,13 @@ func (c *Client) Stopped() (cat *replicate.Catalog, isLocal bool, err error) {
 	cat, err = OpenCatalog(dir)
 	locked := errors.Is(err, replicate.ErrLocked)
 	isMissing := errors.Is(err, fs.ErrNotExist) || errors.Is(err, backup.ErrNoCatalog)
+
+	// Most commands would use the running mirror. A backup of the other one could go unnoticed.
+	if all := runfile.All(); c.DataDir == "" && c.Peer == "" && cat != nil && len(all) > 0 {
+		return nil, false, errors.Join(cat.Close(), config.Errorf(
+			"%s has a stopped mirror, and another one runs on %s; choose one with --data-dir", dir, all[0].DataDir))
+	}
+
 	if c.DataDir == "" && (cat != nil || locked) {
 		c.DataDir = dir
 	}
