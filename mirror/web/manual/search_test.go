@@ -96,7 +96,7 @@ func TestSearchAnswersQuestions(t *testing.T) {
 		"limiting the size of the store":   "storage#",
 		"Does it work with Docker builds?": "developers#",
 
-		"database requirements":        "install#database-requirements",
+		"database requirements":        "install#system-requirements",
 		"firewall ports":               "install#ports-to-open",
 		"block module":                 "policy#block-a-module",
 		"who downloaded what":          "policy#the-ledger",
@@ -104,7 +104,7 @@ func TestSearchAnswersQuestions(t *testing.T) {
 		"garbage collection retention": "storage#garbage-collection",
 		"upstream outage":              "how-it-works#upstream-outages",
 		"split brain":                  "how-it-works#consistency",
-		"rate limiting":                "clients-and-balancers#rate-limiting",
+		"rate limiting":                "limits#rate-limiting",
 		"per team permissions":         "access#permissions-per-team",
 		"LDAP SAML":                    "access#ldap",
 	} {
