@@ -5,7 +5,6 @@ import (
 	"net/url"
 	"path"
 	"regexp"
-	"slices"
 	"strings"
 	"sync"
 
@@ -75,25 +74,25 @@ type menuGroup struct {
 	Pages []*page
 }
 
-// menu builds the navigation menu from the table of contents in README.md, with one group per row.
-// The menu therefore always lists the pages in the same order as the README.
+// menu builds the navigation menu from the table of contents in README.md, so both list the pages
+// in the same order. Each row has one page, and a title in its first cell begins a group.
 var menu = sync.OnceValue(func() (groups []menuGroup) {
 	_, table, _ := strings.Cut(pageNamed("").text, "\n## Manual\n")
+	table, _, _ = strings.Cut(table, "\n## ")
+
 	for line := range strings.Lines(table) {
 		row, isRow := strings.CutPrefix(line, "|")
-		title, links, _ := strings.Cut(row, "|")
+		link := fileLink.FindStringSubmatch(row)
+		if !isRow || link == nil {
+			continue
+		}
 
-		g := menuGroup{Title: strings.TrimSpace(title)}
-		for _, m := range fileLink.FindAllStringSubmatch(links, -1) {
-			file := m[3]
-			p := pageNamed(strings.TrimSuffix(path.Base(file), ".md"))
-			if p != nil && !slices.Contains(g.Pages, p) {
-				g.Pages = append(g.Pages, p)
-			}
+		title, _, _ := strings.Cut(row, "|")
+		if title = strings.TrimSpace(title); title != "" {
+			groups = append(groups, menuGroup{Title: title})
 		}
-		if isRow && len(g.Pages) > 0 {
-			groups = append(groups, g)
-		}
+		g := &groups[len(groups)-1]
+		g.Pages = append(g.Pages, pageNamed(strings.TrimSuffix(path.Base(link[3]), ".md")))
 	}
 	return groups
 })
