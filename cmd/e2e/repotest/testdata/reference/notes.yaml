@@ -28,7 +28,7 @@ settings:
   no-look-ahead: Metric names call [prefetch](how-it-works.md#prefetch) *look-ahead*.
   bootstrap-expect: With `0`, the node runs alone, or joins a cluster with `--join`.
   join: "`dns:` uses all addresses of the name. The node retries until one responds."
-  cluster-token-file: The file needs the mode 0600. `modmirror cluster token --new` creates a token.
+  cluster-token-file: Give the file the mode 0600. The node warns if all users can read it. `modmirror cluster token --new` creates a token.
   peer-listen: It carries Raft, blobs and commands, over mutual TLS 1.3.
   advertise: Set it if the detected address is wrong, as it can be with NAT, containers or several networks.
   voters: Further nodes join as nonvoters, which store and serve modules but do not vote.
