@@ -183,15 +183,19 @@ func (m *Members) Reachable() (all []Status) {
 	return all
 }
 
-// ReachableQuorum is like [Members.Reachable], and also reports whether those members and this node
-// include a majority of the voters. After a start, Raft can commit before that is true.
-func (m *Members) ReachableQuorum() (others []Status, isQuorum bool) {
-	others = m.Reachable()
-
+// Heard returns the last status of every other member that has sent one since this node started.
+// It also reports whether those members and this node include a majority of the voters. After a
+// start, Raft can commit before that is true.
+func (m *Members) Heard() (others []Status, isQuorum bool) {
 	var q replicate.Quorum
-	for id := range m.voters() {
-		hasStatus := slices.ContainsFunc(others, func(s Status) bool { return s.ID == id })
-		q.Add(replicate.Health{Responding: hasStatus || id == m.self().ID})
+	for _, p := range m.peers() {
+		s, _, hasStatus := m.LastStatus(p.ID)
+		if hasStatus {
+			others = append(others, s)
+		}
+		if p.Voter {
+			q.Add(replicate.Health{Responding: hasStatus || p.ID == m.self().ID})
+		}
 	}
 	return others, q.IsAvailable()
 }

@@ -224,7 +224,7 @@ func TestWhileMember(t *testing.T) {
 	})
 }
 
-func TestReachableQuorum(t *testing.T) {
+func TestHeardFromQuorum(t *testing.T) {
 	for name, tt := range map[string]struct {
 		selfVotes bool
 		silent    []int // of the voters a1 and a2, and the nonvoter a3
@@ -242,11 +242,14 @@ func TestReachableQuorum(t *testing.T) {
 		}
 		f.rows[0].Voter, f.rows[1].Voter = true, true
 		f.rows = append(f.rows, catalog.Peer{ID: "self", Member: true, Voter: tt.selfVotes})
+		for i := range f.seen {
+			f.seen[i].Healthy = false // a status still counts after the link has failed
+		}
 		for _, i := range tt.silent {
-			f.seen[i].Healthy = false
+			f.seen[i].Parsed = nil
 		}
 
-		others, got := f.members().ReachableQuorum()
+		others, got := f.members().Heard()
 		if wantOthers := 3 - len(tt.silent); got != tt.want || len(others) != wantOthers {
 			t.Errorf("%s: %d statuses, quorum %t, want %d, %t", name, len(others), got, wantOthers, tt.want)
 		}

@@ -79,7 +79,7 @@ type Config struct {
 	Forward func(ctx context.Context, name, path string, private bool) ([]byte, error)
 	// LostHeads returns the other nodes' [DB.LostHeads] for the named database. It must fail unless
 	// those nodes and this one include a majority of the voters. Each head was committed by a
-	// majority, so only a majority is sure to include a node that took part.
+	// majority, so fewer nodes may all have missed it.
 	LostHeads func(name string) ([]tlog.Tree, error)
 
 	// Bucket is the node's object store. A database that is already bound to it keeps using it,

@@ -32,9 +32,9 @@
 //     there. See below.
 //   - Each node with the key writes the last head to a file beside the key file, if it can. That
 //     is the node's .head file. After a rollback of the data directory, the log does not contain
-//     that head. The node then signs nothing, and says so in its status. A node signs only while it
-//     has the status of a majority of the voters, so the others stop too. Without a .head file and
-//     without witnesses, a rollback can fork the log.
+//     that head. The node then signs nothing, and says so in its status. The others stop when they
+//     get that status. After a start, a node first waits for those of a majority of the voters. If
+//     none of them has the head in a .head file, only witnesses or the bucket prevent a fork.
 //   - A head contains no timestamp, so all nodes sign the same text for the same tree.
 //
 // # The bucket

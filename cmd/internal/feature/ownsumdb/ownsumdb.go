@@ -89,9 +89,9 @@ func (o *Service) Close() { o.signers.witnesses.Close() }
 // lostHeads returns the tree heads that other nodes report as signed under the given database name
 // but missing from the cluster's history. It implements [own.Config.LostHeads].
 func (o *Service) lostHeads(name string) ([]tlog.Tree, error) {
-	others, isQuorum := o.config.Members.ReachableQuorum()
+	others, isQuorum := o.config.Members.Heard()
 	if !isQuorum {
-		return nil, fmt.Errorf("too few voters respond to rule out a rollback of the data; "+
+		return nil, fmt.Errorf("too few voters have responded since this node started to check for a rollback; "+
 			"see modmirror cluster status: %w", artifact.ErrUnavailable)
 	}
 
