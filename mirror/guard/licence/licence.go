@@ -18,10 +18,13 @@
 // counts if the module has the texts that it names, or the file links to them. Otherwise it adds
 // [Unknown].
 //
-// Extra text in a licence file adds [Unknown] if it contains terms such as "commercial" or "may
-// not", names a copyleft licence, or exceeds 150 words. It may have 1,000 words if it explains an
-// SPDX expression, and has no word such as "if", "must" or "fee". In a README, or beside an SPDX
-// expression without a licence text, such a word always adds [Unknown].
+// Text beside a known licence adds [Unknown] if it may restrict that licence. For example, MIT
+// followed by "not for commercial use" gives MIT AND unknown. Such text counts as a restriction if
+// it has terms such as "commercial" or "may not", names a copyleft licence, or exceeds 150 words.
+//
+// Text that explains an SPDX expression may have 1,000 words, unless it has a word of condition such
+// as "if", "must" or "fee". In a README, or beside an SPDX expression without a licence text, a word
+// of condition always adds [Unknown].
 //
 // Promises:
 //

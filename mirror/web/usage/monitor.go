@@ -3,6 +3,7 @@
 //
 // Each node samples its own counters into a [History], and saves that in one file, outside Raft.
 // Twice a minute, and when a viewer looks, it asks its peers for the changes of theirs.
+//
 // For a distant or slow node, the dashboard shows the last figures that it received, which can be
 // 30 seconds old. On a large mirror, the stored size and the lists of modules, clients and refusals
 // can be some minutes old.
