@@ -17,10 +17,10 @@ const (
 const copyGracePeriod = 10 * time.Second
 
 // leaderPreference decides when the leadership goes to a voter of higher priority. That voter must
-// have been continuously eligible for some time, which means that it is fit to lead and stores
-// every blob. Attempts back off exponentially, so that a voter with an unreliable connection does
-// not take over each time it reconnects. The backoff is kept even if this node loses the
-// leadership.
+// have been continuously eligible for a minute (Config.stablePeriod), which means that it is fit to
+// lead and stores every blob. Attempts back off exponentially, so that a voter with an unreliable
+// connection does not take over each time it reconnects. The backoff is kept even if this node
+// loses the leadership.
 type leaderPreference struct {
 	term          uint64               // the term of the last observation
 	recentSeqs    []int64              // the catalog's seq at the last observations, oldest first

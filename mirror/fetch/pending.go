@@ -25,7 +25,8 @@ import (
 // A pending artifact is verified and stored on this node, but not committed. It is served with a
 // mark, and waits in the backlog until CommitPending commits it. There are two ways into the backlog:
 // a commit has failed for lack of a quorum ([Config.PassThrough]), or the client does not wait for
-// the commit ([Config.AsyncCommit]). Only the second kind survives a restart.
+// the commit ([Config.AsyncCommit]). Only the second kind survives a restart or a crash. The node
+// then verifies each file again, and discards versions that were blocked or removed meanwhile.
 //
 // With [Config.AsyncCommit], each node that needs a file fetches its own copy. A zip may therefore
 // enter a zone several times. If a build and "modmirror warm" request a file at once, the node may

@@ -72,6 +72,10 @@
 //   - If two nodes disagree on which nodes are reachable, both may fetch the same artifact. They
 //     never wait for each other.
 //   - A slow or frozen node delays others only for seconds ([Members.WhileAlive], [Speed]).
+//   - If there is no quorum, and only unreachable nodes have a stored zip, a node waits 6 to 15 s
+//     for them, and then fetches it from the upstream. If that fails, the client gets 503.
+//   - If a node loses upstream access, or gets 401, 403 or 407 for every request, other nodes fetch
+//     for it once it has detected that. If none is reachable, new versions get 503.
 //   - If the upstream of an owner stops responding, the other nodes stop waiting for the requests
 //     that they have already sent to that owner.
 //   - A member is reported as complete up to time T only if it stores every artifact committed by
