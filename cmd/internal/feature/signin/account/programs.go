@@ -23,7 +23,9 @@ import (
 //	GET /v1/program/modmirror_linux_amd64   downloads a binary by its release name
 //	GET /v1/program/modmirror_Linux_x86_64  does the same, using the output of uname
 type Programs struct {
-	Dir string // directory with the builds for other platforms; may be empty
+	// Dir is the directory with the builds for other platforms, and may be empty. It is read for
+	// each request, so replacing a binary needs no restart.
+	Dir string
 }
 
 const (
