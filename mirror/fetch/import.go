@@ -44,7 +44,8 @@ type Importer struct {
 }
 
 // NewImporter returns an Importer that verifies and stores versions through f. It slows down while
-// answered, the number of completed client requests, is rising.
+// answered, the number of completed client requests, is rising. It then verifies one version at a
+// time for every four CPU cores, and at least one.
 func NewImporter(f *Fetcher, answered func() uint64) *Importer {
 	return &Importer{
 		fetcher:  f,
