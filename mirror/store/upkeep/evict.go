@@ -59,6 +59,9 @@ type EvictorConfig struct {
 // catalog when its clients last requested each zip. One node, the owner, evicts the least recently
 // used public zips by dropping them from the catalog, after checking that the upstream still serves
 // them. The [Eraser] of each node then deletes the files.
+//
+// If the upstream later repacks an evicted zip, the new copy has the same go.sum hash, but another
+// SHA-256 and ETag.
 type Evictor struct {
 	config         EvictorConfig
 	interval       time.Duration // how often to check the total size
