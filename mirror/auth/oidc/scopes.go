@@ -30,7 +30,8 @@ func (i *issuer) scopes(offered []string) []string {
 	return all
 }
 
-// scopes returns the scopes to ask for. Some providers require "openid" to come first.
+// scopes returns the scopes to ask for. A configured list replaces the default, but gains "openid",
+// and "email" if that is the person claim. Some providers require "openid" to come first.
 func (c Client) scopes() []string {
 	if c.Scopes == nil {
 		return []string{"openid", "email", "profile"}

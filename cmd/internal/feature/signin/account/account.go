@@ -2,7 +2,7 @@
 // managing personal tokens.
 //
 //	/signin, /signin/callback   sign in with an OIDC provider, or with a pasted token
-//	/signout                    end the session
+//	/signout                    end the session here, but not at the provider
 //	/device, /v1/device…        approve a login; see logins.go
 //	/account                    show the user's rights, tokens and sessions
 //	/v1/setup                   get the settings that the go command needs
@@ -11,6 +11,8 @@
 // Successive requests may reach different nodes. The router authenticates requests by their session
 // cookie, and rejects cross-site form submissions. A GET never changes a token or approves a login,
 // except for the provider's callback, which is bound to the browser that began the sign-in.
+//
+// Sessions and tokens are in the catalog, so signing in and creating a token need a quorum.
 package account
 
 import (
