@@ -6,7 +6,12 @@
 //	409  the version is published with other files
 //	413  the zip is too large
 //
-// An upload is one more source in front of the gate; see [fetch.Fetcher.Upload].
+// An upload is one more source in front of the gate; see [fetch.Fetcher.Upload]. Version lists,
+// retractions, the policy, documentation and bundles treat it like a private version from git. A
+// node without a leader responds with 503 for an upload that it lacks, and its lists may be
+// outdated.
+//
+// An upload continues if its token expires, but is aborted if the token is revoked.
 //
 // A node streams uploads to its disk. It reserves the space that Content-Length announces, and
 // refuses an upload that no longer fits. A zip of 500 MiB adds less than 64 MB of memory, unless it
