@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -204,6 +205,26 @@ func TestNoForkAfterRollback(t *testing.T) {
 		c.restart()
 		c.refuses(k, forkStalled("active", "rolled back"))
 		c.rename(k)
+	})
+}
+
+// The node that signed the last head stays down, so only the followers' notes show the rollback.
+func TestNoForkAfterRollbackWithoutTheSigner(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
+	runForkSite(t, false, func(f *forkSite) {
+		c, k := f.signing(3)
+		saved := c.copyData()
+		c.signs(k)
+		time.Sleep(3 * time.Second) // followers note a head within a second
+		signer := c.lead().node
+		c.useData(saved)
+
+		c.nodes = slices.DeleteFunc(c.nodes, func(n *simNode) bool { return n == signer })
+		c.restart()
+		c.refuses(k, forkStalled("active", "rolled back"))
 	})
 }
 

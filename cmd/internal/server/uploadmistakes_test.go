@@ -122,7 +122,16 @@ func TestUploadRepairsLostLargeGoMod(t *testing.T) {
 			for _, blob := range harness.StoredBlobs(s.t, n.data) {
 				s.site.must(os.Remove(blob))
 			}
-			s.restart()
+
+			// The node cannot become complete, so wait only until it leads.
+			s.stop()
+			n.start()
+			s.site.await(func() string {
+				if s.lead() == nil || n.serving() == nil {
+					return "the node does not lead"
+				}
+				return ""
+			})
 
 			s.wantPut("/upload", again, 201)
 			s.wantGet(n, simKey{m, artifact.Mod}.path(), 200, goMod)
