@@ -12,7 +12,8 @@ import (
 )
 
 // A follower may apply an entry as soon as it has stored it, if it and the leader are a quorum. The
-// tests in this file check the two conditions that make this early commit safe.
+// tests in this file check the two conditions that make this early commit safe, and that the leader
+// allows for a follower that is ahead of it.
 
 // stallingDisk counts a node's writes to its log and catalog, and can keep them from starting.
 type stallingDisk struct {
@@ -137,4 +138,62 @@ func TestNoNodeAppliesEntryBeforeQuorumHasIt(t *testing.T) {
 			})
 		})
 	}
+}
+
+// restartAheadOfLeader restarts the last node of three with support for feature level 4, which the
+// others have already. From then on the other catalogs are slow, so the returned node applies its
+// registration and the new level before the leader does. The publication has the others' acks.
+func restartAheadOfLeader(t *testing.T) (ahead *Node, p artifact.Publication) {
+	var slow atomic.Bool
+	delayCatalog := func(what string) error {
+		if slow.Load() && what == "write the catalog" {
+			time.Sleep(200 * time.Millisecond) // simulated time
+		}
+		return nil
+	}
+
+	level := 1
+	c := &cluster{t: t, net: newNetwork(t)}
+	c.config = func(i int, conf *Config) {
+		conf.level = level
+		if i < 2 {
+			conf.BeforeWrite = delayCatalog
+		}
+	}
+	c.grow(3)
+
+	level = 4
+	for i := range 2 {
+		c.close(i)
+		c.open(i)
+		c.registered(i)
+	}
+	c.close(2)
+	p = c.prepared(1)[0]
+
+	slow.Store(true)
+	ahead = c.open(2)
+	poll.WaitFor(t, "the registration", func() bool { return knows(t, ahead, ahead.Registration.Self()) })
+	return ahead, p
+}
+
+func TestLeaderAcceptsCommandOfLevelThatItHasNotApplied(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		ahead, _ := restartAheadOfLeader(t)
+
+		if err := ahead.Proposer.Audit(t.Context(), someAudit()); err != nil {
+			t.Errorf("Audit: %v", err)
+		}
+	})
+}
+
+func TestLeaderAcceptsAckOfStartThatItHasNotApplied(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		ahead, p := restartAheadOfLeader(t)
+
+		p.Acks = p.Acks[:1] // a quorum only together with the ack of the restarted node
+		if _, err := ahead.Publisher.Publish(t.Context(), p); err != nil {
+			t.Errorf("Publish: %v", err)
+		}
+	})
 }

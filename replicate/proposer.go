@@ -278,7 +278,7 @@ func (p *Proposer) submit(ctx context.Context, c catalog.Command, req forwardReq
 	if err := p.core.checkWritable(); err != nil {
 		return catalog.Result{}, err
 	}
-	if err := p.levels.checkAllowed(c); err != nil {
+	if err := p.checkCaughtUp(ctx, func() error { return p.levels.checkAllowed(c) }); err != nil {
 		return catalog.Result{}, err
 	}
 	if err := p.databases.check(c, p.name); err != nil {
@@ -293,17 +293,22 @@ func (p *Proposer) submit(ctx context.Context, c catalog.Command, req forwardReq
 	queued := &proposal{ctx: ctx, cmd: req.cmd, result: make(chan catalog.Result, 1), members: p.core.servers()}
 	if pub, ok := catalog.PublicationOf(c); ok {
 		queued.checkAcks = func() error { return p.acks.check(ctx, pub, req.acks) }
-		err := queued.checkAcks()
-
-		// A restarted follower can apply its registration before the leader does; see [raftadapter].
-		if errors.Is(err, ErrTooFewAcks) && p.catchUp(ctx) == nil {
-			err = queued.checkAcks()
-		}
-		if err != nil {
+		if err := p.checkCaughtUp(ctx, queued.checkAcks); err != nil {
 			return catalog.Result{}, err
 		}
 	}
 	return p.queue.submit(queued)
+}
+
+// checkCaughtUp runs a check that reads the leader's catalog, and repeats a failed one after catching
+// up. A proposal may rely on an entry that its follower has applied before the leader, such as a new
+// feature level or the follower's registration; see [raftadapter].
+func (p *Proposer) checkCaughtUp(ctx context.Context, check func() error) error {
+	err := check()
+	if err != nil && p.catchUp(ctx) == nil {
+		return check()
+	}
+	return err
 }
 
 // catchUp waits until the leader has applied every entry that a follower may have applied.
