@@ -9,6 +9,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/mirrortest/poll"
+	"modmirror/replicate/catalog"
 )
 
 // A follower may apply an entry as soon as it has stored it, if it and the leader are a quorum. The
@@ -140,9 +141,9 @@ func TestNoNodeAppliesEntryBeforeQuorumHasIt(t *testing.T) {
 	}
 }
 
-// restartAheadOfLeader restarts the last node of three with support for feature level 4, which the
-// others have already. From then on the other catalogs are slow, so the returned node applies its
-// registration and the new level before the leader does. The publication has the others' acks.
+// restartAheadOfLeader restarts the last node of three with support for the newest feature level,
+// which the others have already. From then on their catalogs are slow, so the returned node applies
+// its registration and the new level before the leader does. The publication has the others' acks.
 func restartAheadOfLeader(t *testing.T) (ahead *Node, p artifact.Publication) {
 	var slow atomic.Bool
 	delayCatalog := func(what string) error {
@@ -162,7 +163,7 @@ func restartAheadOfLeader(t *testing.T) (ahead *Node, p artifact.Publication) {
 	}
 	c.grow(3)
 
-	level = 4
+	level = catalog.NewestLevel
 	for i := range 2 {
 		c.close(i)
 		c.open(i)

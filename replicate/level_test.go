@@ -82,6 +82,26 @@ func TestClusterRaisesTheLevel(t *testing.T) {
 	})
 }
 
+// A new cluster is at level 1 for a moment, which must not be mistaken for an unfinished upgrade.
+func TestSignInWaitsForTheLevel(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		n, _ := restartAheadOfLeader(t)
+		now := time.Now().UTC().Truncate(time.Second)
+		session := catalog.Token{Kind: catalog.Session, Owner: catalog.OwnerOf("ann"), Created: now, Expires: now.Add(time.Hour),
+			Read: []string{"example.com"}, Publish: []string{"example.com"}, Claims: `{"groups":["dev"]}`}
+		_, session.Hash = catalog.NewSessionSecret()
+
+		if err := n.Tokens.Issue(t.Context(), catalog.IssueCommand{Token: session, Began: now}); err != nil {
+			t.Fatal(err)
+		}
+
+		stored, err := n.Catalog.OwnedTokens(t.Context(), session.Owner)
+		if err != nil || len(stored) != 1 || len(stored[0].Publish) != 1 || stored[0].Claims != session.Claims {
+			t.Errorf("stored %+v, %v; want one session with its permission to publish and its claims", stored, err)
+		}
+	})
+}
+
 func TestAwaitLevelIsBounded(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		for rising, want := range map[bool]time.Duration{false: 0, true: levelWait} {

@@ -305,10 +305,14 @@ func (p *Proposer) submit(ctx context.Context, c catalog.Command, req forwardReq
 // feature level or the follower's registration; see [raftadapter].
 func (p *Proposer) checkCaughtUp(ctx context.Context, check func() error) error {
 	err := check()
-	if err != nil && p.catchUp(ctx) == nil {
-		return check()
+	if err == nil {
+		return nil
 	}
-	return err
+
+	if p.catchUp(ctx) != nil {
+		return cmp.Or(p.core.checkWritable(), err) // a new leader will decide again
+	}
+	return check()
 }
 
 // catchUp waits until the leader has applied every entry that a follower may have applied.

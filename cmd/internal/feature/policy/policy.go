@@ -25,6 +25,7 @@ import (
 	"modmirror/mirror/guard"
 	"modmirror/mirror/guard/advisory"
 	"modmirror/mirror/guard/policy"
+	"modmirror/replicate"
 	"modmirror/replicate/catalog"
 	"modmirror/replicate/cluster"
 	"modmirror/replicate/sites"
@@ -182,7 +183,7 @@ func (s *Policies) checkLevel(ctx context.Context, rules *policy.Policy) error {
 		return nil
 	}
 
-	level, err := s.raft.Replica.Levels.Level(ctx)
+	level, err := replicate.AwaitLevel(ctx, needed, s.raft.Replica.Levels.Level)
 	if err != nil || level.Now >= needed {
 		return err
 	}

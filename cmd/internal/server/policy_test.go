@@ -1,6 +1,7 @@
 package server
 
 import (
+	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -14,6 +15,7 @@ import (
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth"
+	"modmirror/mirror/mirrortest/poll"
 )
 
 // A node that is cut off keeps its policy, also for zips that it would pass through uncommitted.
@@ -58,5 +60,34 @@ func TestPolicyDuringAPartition(t *testing.T) {
 		want(ms[1], http.StatusForbidden, z.nodes...)
 		want(ms[0], http.StatusOK, z.nodes...)
 		z.awaitAll()
+	})
+}
+
+// A script may apply its policy as soon as a new cluster has a leader. The feature level is still 1
+// then, although no node needs an upgrade.
+func TestPolicyInTheFirstSecondOfACluster(t *testing.T) {
+	apply := func(n *simNode) error {
+		isFounded := func() bool { l := n.serving(); return l != nil && l.n.replica.Cluster() != "" }
+		if !poll.WaitUntil(time.Minute, isFounded) {
+			return errors.New("no leader has founded the cluster")
+		}
+
+		r := httptest.NewRequest(http.MethodPost, "/v1/policy", nil)
+		body := api.PolicyRequest{Text: "rules: [{licenses: [MIT]}]"}
+		_, err := n.serving().n.policy.Apply(api.Request{Request: r, Caller: &auth.Reader{Name: "script"}}, body)
+		return err
+	}
+
+	var applied chan error
+	applyDuringStart := func(n *simNode) {
+		if n.number == 0 {
+			applied = make(chan error, 1)
+			go func() { applied <- apply(n) }()
+		}
+	}
+	inZones(t, 1, applyDuringStart, func(z *zones) {
+		if err := <-applied; err != nil {
+			z.t.Errorf("apply the policy: %v", err)
+		}
 	})
 }
