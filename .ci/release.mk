@@ -24,6 +24,7 @@ SEEDS = $(if $(SEED),1,24)
 FIRST = $(or $(SEED),2)
 YEARS = 48
 DIFFERENTIAL = 8
+LISTS = 30
 
 # A seed that is stuck fails by itself and prints its goroutines, so the number of seeds needs no timeout.
 sim: ## simulate clusters under faults: SEEDS seeds starting at FIRST, then make year; SEED=7 runs only that seed
@@ -33,10 +34,11 @@ sim: ## simulate clusters under faults: SEEDS seeds starting at FIRST, then make
 year: ## simulate random sequences of disasters and recoveries: YEARS seeds starting at FIRST
 	$(IN_MEMORY) $(GO_TEST) -tags long -timeout 0 -run '^TestBadYear$$' ./cmd/internal/server -year.first $(FIRST) -year.seeds $(YEARS)
 
-differential: ## compare the mirror with GOPROXY=direct, and remote sites with their primary mirror, for DIFFERENTIAL seeds
+differential: ## compare the mirror with GOPROXY=direct, and remote sites with their primary mirror, for DIFFERENTIAL seeds; then LISTS upstream lists
 	$(IN_MEMORY) $(GO_TEST) -tags long -timeout 0 -run '^TestSameAsDirect$$' ./cmd/e2e -differential.first 3 -differential.seeds $(DIFFERENTIAL)
 	$(IN_MEMORY) $(GO_TEST) -tags long -timeout 0 -run '^TestSitesAnswerAsCentre$$' ./cmd/e2e -sites.first 2 -sites.seeds $(DIFFERENTIAL)
 	$(IN_MEMORY) $(GO_TEST) -tags long -timeout 0 -run '^TestProjectsBuildOffline$$' ./cmd/e2e -offline.first 3 -offline.seeds $(DIFFERENTIAL)
+	$(IN_MEMORY) $(GO_TEST) -tags long -timeout 0 -run '^TestUpstreamListsWorkLikeGOPROXY$$' ./cmd/e2e -lists.seed 2 -lists.count $(LISTS)
 
 # It needs network namespaces and TUN devices, and a test says what is missing. Without the race detector, as faults.
 # The tests mostly wait, and a process has one network at a time, so each test gets a process, and two run at once.
