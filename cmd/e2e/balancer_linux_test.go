@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"modmirror/cmd/e2e/harness"
+	"modmirror/mirror/mirrortest/poll"
 )
 
 const balancedZip = "/example.com/hello/@v/v1.0.0.zip"
@@ -38,6 +39,7 @@ func TestBalancers(t *testing.T) {
 		tests[program+" partitioned site"] = func(t *testing.T) { testPartitionedSite(t, program) }
 		tests[program+" partitioned balancer"] = func(t *testing.T) { testPartitionedBalancer(t, program) }
 	}
+	tests["haproxy survivor without quorum"] = testSurvivorWithoutQuorum
 	atOnce(t, tests)
 }
 
@@ -197,6 +199,33 @@ func testTwoCrashedNodes(t *testing.T, program string) {
 	b, c := newCable(t, nodes[1]), newCable(t, nodes[2])
 	url := startBalancer(t, program, []string{nodes[0], b.ln.Addr().String(), c.ln.Addr().String()}, nil,
 		"fall 2", "fall 1000")
+
+	b.ln.Close()
+	c.ln.Close()
+	for i := range 30 {
+		if got := statusAndBody(t.Context(), clientAt(i), url+balancedZip); got != "200 " {
+			t.Errorf("client %d got %q, want 200", i, got)
+		}
+	}
+}
+
+// The health checks have noticed that a node lost its quorum, but not yet that the two others refuse
+// connections. So only those two still count as writable.
+func testSurvivorWithoutQuorum(t *testing.T) {
+	var failedChecks atomic.Int32
+	survivor := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.RawQuery == "writes" {
+			failedChecks.Add(1)
+			w.WriteHeader(http.StatusServiceUnavailable)
+		}
+	}))
+	t.Cleanup(survivor.Close)
+
+	others := fakeNodes(t, func(int, http.ResponseWriter, *http.Request) {})
+	b, c := newCable(t, others[1]), newCable(t, others[2])
+	addrs := []string{survivor.Listener.Addr().String(), b.ln.Addr().String(), c.ln.Addr().String()}
+	url := startBalancer(t, "haproxy", addrs, nil, "fall 2", "fall 1000")
+	poll.WaitFor(t, "a whole round of health checks", func() bool { return failedChecks.Load() >= 2 })
 
 	b.ln.Close()
 	c.ln.Close()
