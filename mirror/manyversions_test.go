@@ -34,6 +34,9 @@ func (g *ruled) hold(version string) {
 		s.Manifests[mv] = artifact.Manifest{Module: mv, Mod: artifact.RefOf(goMod), Zip: artifact.RefOf([]byte("zip"))}
 		s.Inlined[artifact.DigestOf(goMod)] = goMod
 	})
+	if g.config.Private.Of(mv.Path) != nil {
+		g.index.MarkPrivate(mv)
+	}
 
 	g.index.Epoch.Add(1)
 	g.resolver.Published(g.t.Context(), mv)

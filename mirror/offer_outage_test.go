@@ -30,6 +30,9 @@ const (
 func newOutageBench(t *testing.T, options ...func(*setup)) *bench {
 	b := newBench(t, &lister{}, fetchtest.NewMemIndex(), options...)
 	b.index.Commit(t, "example.com/m", "v1.0.0")
+	if b.config.Private.Of("example.com/m") != nil {
+		b.index.MarkPrivate(module.Version{Path: "example.com/m", Version: "v1.0.0"})
+	}
 	b.set(fourVersions, newestInfo, nil, 0)
 	b.want(listOf, 200, fourVersions)
 	b.want(latestOf, 200, newestInfo)

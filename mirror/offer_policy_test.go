@@ -340,3 +340,12 @@ func TestListsWaitLessForASilentDatabase(t *testing.T) {
 		}
 	})
 }
+
+func TestLicenceRuleRefusesZipWithoutLicence(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newRuled(t)
+		g.lib("v1.0.0")
+		g.apply("rules: [{licenses: MIT}]")
+		g.want(libPath+"@v/v1.0.0.zip", 403, "licen")
+	})
+}

@@ -11,7 +11,6 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/fetch/fetchtest"
-	"modmirror/mirror/fetch/prefetch"
 	"modmirror/mirror/fetch/transfer"
 	"modmirror/mirror/store/repack"
 )
@@ -25,8 +24,6 @@ type setup struct {
 	Uncompressed repack.Settings
 	HotBytes     int64
 	RequireLogin bool
-	NoLookAhead  bool
-	SlowCommits  func() bool
 	Requested    func(module.Version)
 
 	SumDB, Pages, MetricsHandler http.Handler
@@ -49,19 +46,12 @@ func assemble(c setup) (*assembly, error) {
 		return nil, err
 	}
 
-	var prefetcher *prefetch.Prefetcher
 	c.Busy, c.Signer = traffic.Busy, c.OwnSumDB
-	c.Verified = func(mv module.Version, k artifact.Kind, b []byte) { prefetcher.Verified(mv, k, b) }
 	p, err := fetchtest.Build(c.Config)
 	if err != nil {
 		return nil, err
 	}
 
-	prefetcher = prefetch.New(prefetch.Config{
-		Fetch: p.Fetcher.FetchAhead, OpenZip: p.Fetcher.OpenLocalZip, Flights: p.Flights, Private: c.Private,
-		Off: c.Upstream == nil || c.NoLookAhead, AsyncCommit: c.AsyncCommit != nil, SlowCommits: c.SlowCommits,
-		Metrics: c.Metrics,
-	})
 	repacked := repack.New(repack.Config{
 		Settings: c.Uncompressed, Manifest: p.Resolver.Manifest, OpenZip: p.Fetcher.OpenZip,
 		Log: p.Config.Log, Metrics: c.Metrics,
@@ -69,13 +59,13 @@ func assemble(c setup) (*assembly, error) {
 	})
 
 	m, err := New(Config{
-		Guard: p.Guard, Resolver: p.Resolver, Fetcher: p.Fetcher, Filter: p.Filter, Prefetcher: prefetcher,
+		Guard: p.Guard, Resolver: p.Resolver, Fetcher: p.Fetcher, Filter: p.Filter, Prefetcher: p.Prefetcher,
 		Repacked: repacked, Store: c.Store, Traffic: traffic, OwnSumDB: c.OwnSumDB, Private: c.Private,
-		Retry: p.Config.Retry, HotBytes: c.HotBytes, RequireLogin: c.RequireLogin, Ledger: c.Ledger,
+		Retry: p.Retry, HotBytes: c.HotBytes, RequireLogin: c.RequireLogin, Ledger: c.Ledger,
 		Requested: c.Requested, Step: c.Step, Log: c.Log, Metrics: c.Metrics,
 		QuorumLost: func() time.Time { return time.Time{} },
 	})
-	return &assembly{m, transfer.NewServer(p.Puller, p.Fetcher.ReportUnreadable, traffic.Busy), p}, err
+	return &assembly{m, p.Blobs, p}, err
 }
 
 // site is a Mirror behind a route table like that of a node.

@@ -15,11 +15,11 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/fetch/fetchtest"
 	"modmirror/mirror/fetch/transfer"
 	"modmirror/mirror/store/bucket"
 	"modmirror/mirror/store/bucket/buckettest"
 	"modmirror/mirror/store/upkeep"
+	"modmirror/mirror/wiring"
 )
 
 // bucketRig is a bucket for mirrors. All versions count as confirmed.
@@ -126,7 +126,7 @@ func TestBucketFaults(t *testing.T) {
 }
 
 // farPeers has all peers in another zone.
-type farPeers struct{ fetchtest.Peers }
+type farPeers struct{ wiring.Peers }
 
 func (p farPeers) Fetch(ctx context.Context, w artifact.Want, accept func(io.Reader, int64, string) error) error {
 	if w.Reach == artifact.ZonePeers {

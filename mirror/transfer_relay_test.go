@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/fetch/fetchtest"
+	"modmirror/mirror/wiring"
 )
 
 // wantZip returns a peer's request for the zip of hello.
@@ -94,7 +94,7 @@ func TestRelayFails(t *testing.T) {
 
 // stuckPeers never answer a pull for a client.
 type stuckPeers struct {
-	fetchtest.Peers
+	wiring.Peers
 	asked, release chan struct{}
 }
 

@@ -41,7 +41,7 @@ var layers = map[string]string{
 
 	"sumdb": "own edgecopy > . witness",
 
-	"mirror":              "web warm accesslog > . > fetch > remote store > guard > upstream > auth > base > artifact",
+	"mirror":              "web warm accesslog > . wiring > fetch > remote store > guard > upstream > auth > base > artifact",
 	"mirror/web":          ". pages manual > stored usage > layout markdown browse > words",
 	"mirror/web/browse":   "diff index > .",
 	"mirror/warm":         ". webhook > modlist",

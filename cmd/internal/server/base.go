@@ -13,13 +13,8 @@ import (
 	"modmirror/cmd/internal/server/listener"
 	"modmirror/mirror"
 	"modmirror/mirror/base/disk"
-	"modmirror/mirror/fetch"
-	"modmirror/mirror/fetch/prefetch"
-	"modmirror/mirror/fetch/resolve"
-	"modmirror/mirror/fetch/transfer"
-	"modmirror/mirror/guard"
 	"modmirror/mirror/store/bucket"
-	"modmirror/mirror/store/upkeep"
+	"modmirror/mirror/wiring"
 	"modmirror/replicate"
 	"modmirror/replicate/cluster"
 	"modmirror/replicate/peer"
@@ -35,15 +30,10 @@ type lateParts struct {
 	mirror   atomic.Pointer[mirror.Mirror]      // once it is set, all earlier parts may be used too
 
 	// Requests and background work come after these are set. A callback of Raft must check mirror first.
-	storage    *storageParts        // the cluster asks whether this node can write
-	resolver   *resolve.Resolver    // the catalog reports changed version lists
-	guard      *guard.Guard         // the count of a fetched file needs its audience
-	syncer     *upkeep.Syncer       // the gate and the backup report blobs; the leader asks how many
-	fetcher    *fetch.Fetcher       // the resolver, the licences, the gate and the syncer need files
-	blobs      *transfer.Server     // the peers read from the bucket through it
-	prefetcher *prefetch.Prefetcher // the gate reports each verified file
-	reporter   *reporter            // the cluster sends this node's status to the others
-	router     *router              // the console calls the API, in a table that contains the console
+	storage  *storageParts // the cluster asks whether this node can write
+	modules  *wiring.Parts // the catalog, the cluster, the backup and the events call them
+	reporter *reporter     // the cluster sends this node's status to the others
+	router   *router       // the console calls the API, in a table that contains the console
 }
 
 // clientPort serves client requests. During startup, it answers 503 with the reason for the delay.

@@ -42,7 +42,7 @@ func openBackup(n *Node) (*bucket.Backup, error) {
 		Store:    n.storage.store,
 		Space:    n.disk,
 		Settle:   n.catalog().Settle,
-		Syncer:   func() *upkeep.Syncer { return n.later.syncer },
+		Syncer:   func() *upkeep.Syncer { return n.later.modules.Syncer },
 		Log:      n.log,
 		Metrics:  n.metrics,
 	})

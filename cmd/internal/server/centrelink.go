@@ -9,7 +9,7 @@ import (
 
 // newCentre returns the component that signs this cluster's rules for edges and other mirrors.
 func newCentre(n *Node) *sites.Centre {
-	host := centre.Host{Cluster: n.cluster, Guard: n.modules.guard, Private: n.isPrivate}
+	host := centre.Host{Cluster: n.cluster, Guard: n.modules.Guard, Private: n.isPrivate}
 	return sites.NewCentre(sites.CentreConfig{
 		Host:         host,
 		Replica:      n.replica,
@@ -26,7 +26,7 @@ func openEdges(n *Node) (*centre.Server, error) {
 	s := centre.New(centre.Config{
 		Centre:    n.centre,
 		Mirror:    n.mirror,
-		Resolver:  n.modules.resolver,
+		Resolver:  n.modules.Resolver,
 		Private:   n.privateModules,
 		Policy:    n.rules.enforcer,
 		Journal:   &n.changedModules,

@@ -143,7 +143,7 @@ func openCatalog(ctx context.Context, n *Node, c replicate.Config) (*replicate.N
 // resolver and the edges.
 func (n *Node) onListChanged(path string) {
 	if n.later.mirror.Load() != nil {
-		n.later.resolver.ListingChanged(path)
+		n.later.modules.Resolver.ListingChanged(path)
 	}
 	n.changedModules.Note(path)
 }

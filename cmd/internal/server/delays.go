@@ -88,7 +88,7 @@ func (r *reporter) findDelays(ctx context.Context) (all []delay) {
 			"writes to the disk have been slow for 5 minutes, so other nodes fetch in its place", "check the disk")
 	}
 
-	if n.modules.fetcher.Backlog().Age() > 10*time.Minute {
+	if n.modules.Fetcher.Backlog().Age() > 10*time.Minute {
 		reportAfter(0, problem.Backlog,
 			"served files have been uncommitted for 10 minutes, and may exist only on this node",
 			"check the quorum, the links to the voters, and the node's log")

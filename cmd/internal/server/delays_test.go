@@ -33,7 +33,7 @@ func TestOldBacklogIsAProblem(t *testing.T) {
 		}
 
 		z.net.heal()
-		z.awaits("the backlog is empty", func() bool { return n.serving().n.modules.fetcher.Backlog().Files == 0 })
+		z.awaits("the backlog is empty", func() bool { return n.serving().n.modules.Fetcher.Backlog().Files == 0 })
 		z.awaits("the problem ends", func() bool { return !isReported() })
 		z.awaitAll()
 	})

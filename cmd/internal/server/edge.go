@@ -104,7 +104,7 @@ func useEdgeCache(n *Node, e *edge.Edge, p *roleParts) {
 
 func startEdge(ctx context.Context, n *Node, e *edge.Edge) error {
 	m := &n.modules
-	modules := edge.Modules{Guard: m.guard, Resolver: m.resolver, Fetcher: m.fetcher, Repacked: m.repacked}
+	modules := edge.Modules{Guard: m.Guard, Resolver: m.Resolver, Fetcher: m.Fetcher, Repacked: m.repacked}
 
 	n.parts.onClose(e.Stop)
 	return e.Start(ctx, modules, func(reason string) { n.port.Waiting("%s", reason) })

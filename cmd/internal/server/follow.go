@@ -66,7 +66,7 @@ func openFollower(n *Node) (*follow.Follower, error) {
 		CopiesPrivate: !n.role.isPrimary,
 		Replica:       n.replica,
 		Members:       &n.members,
-		Fetcher:       n.modules.fetcher,
+		Fetcher:       n.modules.Fetcher,
 		PolicyVersion: n.policyCatalog().PolicyVersion,
 		Log:           n.log,
 		Metrics:       n.metrics,

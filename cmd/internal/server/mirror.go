@@ -60,24 +60,24 @@ func (n *Node) openMirror() (err error) {
 
 	m, u := &n.modules, &n.upkeep
 	n.parts.add(part{run: u.collector.Run}, part{run: u.syncer.Run}, part{run: u.scrubber.Run})
-	n.parts.onRun(u.evictor.Run, u.eraser.Run, m.repacked.Run, m.fetcher.CommitPending, m.hints.Run)
-	m.hints.Handle(m.prefetcher.Hinted)
+	n.parts.onRun(u.evictor.Run, u.eraser.Run, m.repacked.Run, m.Fetcher.CommitPending, m.hints.Run)
+	m.hints.Handle(m.Prefetcher.Hinted)
 	return nil
 }
 
 func newMirror(n *Node) (*mirror.Mirror, error) {
 	c := mirror.Config{
-		Guard:        n.modules.guard,
-		Resolver:     n.modules.resolver,
-		Fetcher:      n.modules.fetcher,
-		Filter:       n.modules.filter,
-		Prefetcher:   n.modules.prefetcher,
+		Guard:        n.modules.Guard,
+		Resolver:     n.modules.Resolver,
+		Fetcher:      n.modules.Fetcher,
+		Filter:       n.modules.Filter,
+		Prefetcher:   n.modules.Prefetcher,
 		Repacked:     n.modules.repacked,
 		Store:        n.storage.store,
 		Traffic:      n.traffic,
 		OwnSumDB:     n.role.sumDB,
 		Private:      n.privateModules,
-		Retry:        n.clientRetry(),
+		Retry:        n.modules.Retry,
 		HotBytes:     n.config.Limits.HotBytes(),
 		RequireLogin: n.config.Access.RequireLogin,
 		LoginAdvice:  layout.LoginAdvice,
@@ -176,8 +176,8 @@ func repackSettings(n *Node) repack.Settings {
 func newRepacked(n *Node) *repack.Cache {
 	return repack.New(repack.Config{
 		Settings: n.role.repacked,
-		Manifest: n.modules.resolver.Manifest,
-		OpenZip:  n.modules.fetcher.OpenZip,
+		Manifest: n.modules.Resolver.Manifest,
+		OpenZip:  n.modules.Fetcher.OpenZip,
 		IsLocal:  func(ref artifact.Ref) bool { return n.storage.store.BlobSize(ref.Digest) > 0 },
 		Log:      n.log,
 		Metrics:  n.metrics,
@@ -192,7 +192,7 @@ func refusalLink(r *http.Request, mv module.Version) string {
 
 // countFetched counts an artifact that this node has stored from its source.
 func (n *Node) countFetched(mv module.Version, size int64) {
-	audience, err := n.later.guard.AudienceOf(mv.Path)
+	audience, err := n.later.modules.Guard.AudienceOf(mv.Path)
 	if err != nil {
 		audience = guard.Readers
 	}

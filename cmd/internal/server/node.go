@@ -12,7 +12,7 @@
 //	cluster.go   the internal port, the catalog and the other nodes
 //	store.go     the blobs and the public checksum databases
 //	rules.go     credentials, the ledger, advisories, malware blocks and the policy
-//	modules.go   resolver, guard, gate, fetcher and prefetcher, with the parts in upkeep.go
+//	modules.go   resolver, guard, gate, fetcher and the parts in upkeep.go, through package wiring
 //	mirror.go    the handler of the GOPROXY protocol
 //	node.go      the features that use the mirror, and the reports
 //	routes.go    every route, with its ports, required right and handler
@@ -166,7 +166,7 @@ func (n *Node) open(ctx context.Context) error {
 
 	// Start handling requests from other nodes. Client requests are not served until openRoutes is
 	// called below.
-	service := peerService{n.modules.fetcher, n.modules.blobs, n.mirror}
+	service := peerService{n.modules.Fetcher, n.modules.Blobs, n.mirror}
 	n.cluster.Serve(n.storage.peers, service, n.storage.sumDBs, n.upkeep.eraser.BackupReads)
 	n.metrics.MustRegister(n.cluster.Observer.Metrics(), n.storage.peers.Metrics(), nodeMetrics(n), n.role.metrics)
 
@@ -184,7 +184,7 @@ func (n *Node) openServices() (err error) {
 	}
 
 	n.ledger = newLedger(n)
-	n.policy = policy.NewPolicies(n.cluster.Raft, n.rules.enforcer, n.modules.guard, n.rules.centreRules, n.ledger)
+	n.policy = policy.NewPolicies(n.cluster.Raft, n.rules.enforcer, n.modules.Guard, n.rules.centreRules, n.ledger)
 	n.exposures = n.policy.NewWatcher(policy.WatcherConfig{
 		Node: n.name(), IsLeader: n.isLeader, IsPrivate: n.isPrivate, Log: n.log,
 	})

@@ -71,7 +71,7 @@ type roleParts struct {
 	repacked   repack.Settings
 	// These let a cache evict zips at any time, and get them from the upstream again. See
 	// gate.Config and fetch.Config.
-	limitDownloads func(gate.Upstream) gate.Upstream
+	limitDownloads func(gate.Upstream) gate.Upstream // may be nil
 	pinZip         func(module.Version) (unpin func())
 	forgetZip      func(context.Context, module.Version) error
 	noOtherCopies  bool
@@ -132,8 +132,6 @@ func memberParts(n *Node) roleParts {
 		requested:  n.markRequested,
 		trashKeep:  n.config.Garbage.TrashKeep,
 		repacked:   repackSettings(n),
-
-		limitDownloads: func(up gate.Upstream) gate.Upstream { return up },
 
 		start:         func(context.Context) error { return nil },
 		routes:        func(table []Route) []Route { return table },

@@ -37,7 +37,7 @@ func (n *Node) Routes() []Route { return n.router.table }
 // openRoutes starts serving the routes on the client port and the internal port. All other
 // components of the node must already be open.
 func (n *Node) openRoutes() error {
-	importer := fetch.NewImporter(n.modules.fetcher, n.traffic.Answered)
+	importer := fetch.NewImporter(n.modules.Fetcher, n.traffic.Answered)
 	hook, err := webhook.Open(importer, n.config.Access.WebhookSecret, n.log)
 	if err != nil {
 		return config.Errorf("--webhook-secret-file: %v", err)

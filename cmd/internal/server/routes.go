@@ -55,10 +55,10 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 	uncompressed := rawHandler(m.Uncompressed(sumDB.raw))
 	uploads := rawHandler(n.uploads())
 	toolchains := dl.Handler(dl.Config{
-		Mirror: m, Resolver: n.modules.resolver, Fetcher: n.modules.fetcher, Store: n.storage.store,
+		Mirror: m, Resolver: n.modules.Resolver, Fetcher: n.modules.Fetcher, Store: n.storage.store,
 	})
 	requiresLogin := func() bool { return n.config.Access.RequireLogin || n.role.requiresLogin() }
-	vulnDB := advisories.VulnDB{Feeds: n.rules.feeds, Guard: n.modules.guard, RequiresLogin: requiresLogin}
+	vulnDB := advisories.VulnDB{Feeds: n.rules.feeds, Guard: n.modules.Guard, RequiresLogin: requiresLogin}
 	feed := index.Handler(m, n.privateModules, n.policyCatalog())
 	metrics := promhttp.HandlerFor(n.metrics, promhttp.HandlerOpts{})
 	warmer := &warm.Handler{Get: m.Get, May: n.logins.Access.May, Refused: n.ledger.Refused, SendError: m.SendError}
@@ -80,7 +80,7 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 	imports := importer.NewServer(versions, bundles.Prove)
 
 	operator := operator{n}
-	inventory := ledger.Inventory{Ledger: n.ledger, Stored: n.replica.Catalog.ManifestsAfter, Licences: n.modules.licences}
+	inventory := ledger.Inventory{Ledger: n.ledger, Stored: n.replica.Catalog.ManifestsAfter, Licences: n.modules.Licences}
 	waivers := policy.Waivers{Policies: n.policy, Mirror: m}
 	tokens := signin.Tokens{
 		Raft:    n.cluster.Raft,

@@ -73,7 +73,7 @@ func newLedger(n *Node) *ledger.Queries {
 		Recorder: n.rules.recorder,
 		Feeds:    n.rules.feeds,
 		Mirror:   n.mirror,
-		Resolver: n.modules.resolver,
+		Resolver: n.modules.Resolver,
 		Private:  n.privateModules,
 		Catalog:  n.catalog(),
 		Edges:    n.edges,

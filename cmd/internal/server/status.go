@@ -95,7 +95,7 @@ func (r *reporter) status(ctx context.Context) api.Status {
 	}
 
 	s.Disk = r.n.disk.Status()
-	s.Backlog = r.n.modules.fetcher.Backlog()
+	s.Backlog = r.n.modules.Fetcher.Backlog()
 	s.Garbage = r.garbageStatus()
 	s.Scrub = r.n.upkeep.syncer.Report()
 	s.Edges = r.n.edges.List(ctx)
@@ -151,7 +151,7 @@ func (r *reporter) poll(ctx context.Context) {
 	for task.Sleep(ctx, 2*time.Second) {
 		r.n.cluster.Poll(ctx)
 		r.n.noteOutages()
-		r.n.modules.sources.AddCounters()
+		r.n.modules.Sources.AddCounters()
 		r.delays.refresh(func() []delay { return r.findDelays(ctx) })
 	}
 }

@@ -39,7 +39,7 @@ func (n *Node) openStorage(ctx context.Context) (err error) {
 	n.storage.peers = n.cluster.NewPeers(n.storage.store)
 	if n.sources.buckets.Current != nil {
 		n.storage.peers.FromBucket = func(ctx context.Context, ref artifact.Ref) (io.ReadSeekCloser, error) {
-			return n.later.blobs.OpenInBucket(ctx, ref)
+			return n.later.modules.Blobs.OpenInBucket(ctx, ref)
 		}
 	}
 
@@ -109,5 +109,5 @@ func (n *Node) provenSeq(ctx context.Context) int64 {
 
 // heldSeq returns the catalog sequence number up to which this node stores all blobs and tiles.
 func (n *Node) heldSeq() int64 {
-	return min(n.later.syncer.Progress().Watermark, n.provenSeq(context.Background()))
+	return min(n.later.modules.Syncer.Progress().Watermark, n.provenSeq(context.Background()))
 }

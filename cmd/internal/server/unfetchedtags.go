@@ -42,7 +42,7 @@ func (n *Node) warnOfLeavingGit(old, next config.Private) (warnings []string) {
 	ctx, cancel := context.WithTimeout(context.Background(), tagsTimeout)
 	defer cancel()
 	tags := n.unfetchedTags(ctx, leavesGit, func(path string) []string {
-		if list, _, err := n.modules.resolver.List(ctx, path, resolve.AllowNetwork); err == nil {
+		if list, _, err := n.modules.Resolver.List(ctx, path, resolve.AllowNetwork); err == nil {
 			return strings.Fields(string(list.Body))
 		}
 		return nil // the warning does not claim to name every tag
@@ -56,7 +56,7 @@ func (n *Node) warnOfLeavingGit(old, next config.Private) (warnings []string) {
 // logUnfetchedTags covers an entry that changed during a restart. The node then knows only the tags
 // in the version lists that its catalog has saved.
 func (n *Node) logUnfetchedTags(ctx context.Context) {
-	takesUploads := n.modules.resolver.TakesUploads
+	takesUploads := n.modules.Resolver.TakesUploads
 	if !slices.ContainsFunc(n.privateModules.Served(), takesUploads) {
 		return
 	}

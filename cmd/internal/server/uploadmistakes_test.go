@@ -159,7 +159,7 @@ func TestStoredVersionWithGitDirectoryReturnsOnlyIfLost(t *testing.T) {
 		man, err := artifact.NewManifest(m, record)
 		s.site.must(err)
 		man.Zip, man.Mod = artifact.RefOf(zip), artifact.RefOf([]byte(goMod))
-		s.site.must(l.n.modules.gate.Admit(l.ctx, man, artifact.Zip, man.Zip, bytes.NewReader(zip), "test", nil))
+		s.site.must(l.n.modules.Gate.Admit(l.ctx, man, artifact.Zip, man.Zip, bytes.NewReader(zip), "test", nil))
 		_, err = newPublisher(l.n).Publish(l.ctx, artifact.Publication{Manifest: man, Mod: []byte(goMod)})
 		s.site.must(err)
 

@@ -13,9 +13,9 @@ func (n *Node) uploads() http.Handler {
 	proxies := n.config.Access.Proxies()
 	return upload.Handler(upload.Config{
 		Mirror:         n.mirror,
-		Fetcher:        n.modules.fetcher,
+		Fetcher:        n.modules.Fetcher,
 		Access:         n.logins.Access,
-		Retry:          n.clientRetry(),
+		Retry:          n.modules.Retry,
 		IsConfidential: func(r *http.Request) bool { return api.IsConfidential(r, proxies) },
 		// A node that does not confirm in time catches up when a client requests the version.
 		Confirm: func(ctx context.Context) { n.cluster.Confirm(ctx) },

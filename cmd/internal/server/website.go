@@ -19,10 +19,10 @@ func openWebsite(n *Node) (*website.Website, error) {
 		Link:    n.membership.Link,
 
 		Mirror:   n.mirror,
-		Guard:    n.modules.guard,
-		Licences: n.modules.licences,
-		Fetcher:  n.modules.fetcher,
-		Blobs:    n.modules.blobs,
+		Guard:    n.modules.Guard,
+		Licences: n.modules.Licences,
+		Fetcher:  n.modules.Fetcher,
+		Blobs:    n.modules.Blobs,
 		Store:    n.storage.store,
 
 		Traffic:     n.traffic,

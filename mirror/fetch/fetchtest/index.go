@@ -134,6 +134,20 @@ func (x *MemIndex) versions(path string) []string {
 	return out
 }
 
+// PublicVersions returns the versions with a public record. No operator has adopted any of them.
+func (x *MemIndex) PublicVersions(_ context.Context, path string) (map[string]artifact.Ownership, bool, error) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+
+	all := map[string]artifact.Ownership{}
+	for mv, man := range x.state.Manifests {
+		if mv.Path == path && !man.Record.IsOwn() {
+			all[mv.Version] = artifact.Undecided
+		}
+	}
+	return all, true, nil
+}
+
 func (x *MemIndex) FirstVersion(_ context.Context, path string) (string, error) {
 	x.Reads.Add(1)
 	return append(x.versions(path), "")[0], nil
@@ -301,4 +315,13 @@ func (x *MemIndex) Commit(t *testing.T, path, version string) {
 	if _, err := x.Publish(t.Context(), artifact.Publication{Manifest: man, Mod: mod}); err != nil {
 		t.Fatal(err)
 	}
+}
+
+// MarkPrivate moves the record of a stored version to the private checksum database.
+func (x *MemIndex) MarkPrivate(mv module.Version) {
+	x.Edit(func(s *IndexState) {
+		man := s.Manifests[mv]
+		man.Record.Database = artifact.OwnLog + "test"
+		s.Manifests[mv] = man
+	})
 }

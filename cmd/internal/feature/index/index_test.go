@@ -23,7 +23,6 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/fetch/fetchtest"
-	"modmirror/mirror/fetch/prefetch"
 	"modmirror/mirror/mirrortest/property"
 	"modmirror/mirror/remote/feed"
 	"modmirror/mirror/store"
@@ -140,9 +139,9 @@ func newIndexMirror(t *testing.T, f feed.Catalog, options ...func(*setup)) *site
 
 	m, err := mirror.New(mirror.Config{
 		Guard: p.Guard, Resolver: p.Resolver, Fetcher: p.Fetcher, Filter: p.Filter, Store: blobs, Traffic: traffic,
-		Prefetcher: prefetch.New(prefetch.Config{Flights: p.Flights, Off: true}),
+		Prefetcher: p.Prefetcher,
 		Repacked:   repack.New(repack.Config{Log: p.Config.Log}),
-		Private:    c.Private, Retry: p.Config.Retry, RequireLogin: c.RequireLogin,
+		Private:    c.Private, Retry: p.Retry, RequireLogin: c.RequireLogin,
 		QuorumLost: func() time.Time { return time.Time{} },
 	})
 	check(err)
