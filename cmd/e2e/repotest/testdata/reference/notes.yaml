@@ -12,8 +12,9 @@ settings:
   listen: It also serves health checks and metrics.
   data-dir: Only one process at a time can use it.
   upstream: >-
-    After a `,`, the node falls back to the next entry on a 404 or 410. After a `|`, it falls back on any error. `file:///dir` and `off` work,
-    and `direct` [fetches from git](private-modules.md#public-modules-from-git). A URL may have a password.
+    After a `,`, the node falls back to the next entry on a 404 or 410. After a `|`, it falls back on any error. `file:///dir` and `off`
+    work, and `direct` [fetches from git](private-modules.md#public-modules-from-git). A URL may have a password. The node does not merge
+    version lists: the first entry that has a module supplies its list.
   sumdb: The node reaches them through the upstream if the upstream proxies them, and otherwise directly. There is no `off`.
   private: Their names never go to the upstream. Requests for them get 403, unless their entry [names a source](private-modules.md).
   listen-cert: It also turns on HTTP/2.
@@ -21,7 +22,9 @@ settings:
   program-dir: See [the CLI for developers](install.md#distribute-the-cli-to-developers).
   require-login: See [access](access.md).
   personal-token-max: It applies to new [tokens](limits.md#personal-tokens-sessions-and-expiry).
-  webhook-secret-file: See [the webhook](private-modules.md#webhook-for-tags).
+  webhook-secret-file: >-
+    See [the webhook](private-modules.md#webhook-for-tags). For a rotation, the file can hold several secrets, one on each line. GitLab's
+    signing token (`whsec_…`) works too.
   oidc: See [OIDC](access.md#oidc).
   trusted-proxies: See [load balancers](clients-and-balancers.md#behind-a-balancer).
   not-found-ttl: A [new git tag](private-modules.md#release-a-version) of a private module is available within 5 s regardless.
@@ -38,7 +41,10 @@ settings:
   peer-key: Also called `--tls-key`.
   pull-limit: "`0` means no limit."
   zone: Voters are spread over the [zones](cluster.md#span-several-datacenters), and a node prefers to copy from its own zone.
-  raft-profile: See [Raft timing](limits.md#raft-timing-and-leader-election).
+  raft-profile: >-
+    With `lan`, an occasional needless [election](#retries-and-timeouts) delays commits, but fails no build. If links often stall for more
+    than a second, use `wan`. It is safe for nodes to have different profiles, but a failover that needs the vote of a `wan` node is as slow
+    as with `wan`.
   wan-limit: >-
     At least `64KiB`, or `0` for no limit. Transfers for a client or a commit are never slowed, but they reduce the
     rate of background copies. With `20MB`, while clients use 15 MB/s, background copies get 5 MB/s.
@@ -49,18 +55,24 @@ settings:
   edge: The manual describes [edges](remote-sites.md#run-an-edge).
   edge-token-file: "`modmirror edge` calls it `--token-file`."
   offline-tokens: >-
-    A known token is one that the edge has accepted before. The time counts from the
-    [last contact](limits.md#when-the-primary-is-unreachable).
+    A known token is one that the edge has accepted before. The time counts from the [last
+    contact](limits.md#when-the-primary-is-unreachable). For the same time, the edge verifies new [OIDC tokens](access.md#oidc) itself. It
+    needs the issuer only if a token is signed with a new key, or if its cached keys are a week old.
   low-disk: A percentage also applies to free inodes.
   exit-on-disk-fault: A leader first transfers the leadership.
   scrub-every: See [the scrub](storage.md#scrub).
   scrub-limit: "`modmirror status` warns if it is too low to read everything within `--scrub-every`."
   trash-keep: It also applies to removed zips in the trash of a bucket.
-  max-size: See [the size limit](storage.md#limit-the-size).
+  max-size: >-
+    See [the size limit](storage.md#limit-the-size). The limit does not count the bucket's `trash/`.
   uncompressed-size: See [faster downloads](clients-and-balancers.md#faster-downloads).
   bucket: >-
     See [buckets](storage.md#add-a-bucket). Commands that take an `s3://` address also have `--bucket-endpoint` and the flags below it.
-  own-sumdb-bucket: Clients can then keep their GOSUMDB [after a restore](checksum-database.md#survive-a-restore).
+  own-sumdb-bucket: >-
+    Clients can then keep their GOSUMDB [after a restore](checksum-database.md#survive-a-restore). The objects below `own/` name private
+    modules. If you turn it on later, lookups of new versions wait until all existing records are in the bucket. After that, clients keep
+    their GOSUMDB even if you restore an older backup. To turn it off, remove it from all nodes and restart them. Keep `--bucket` set, so
+    that they can record the change in the bucket.
   bucket-read-only: Signing refers to the private checksum database. See [which cluster writes to a bucket](backup-and-recovery.md#who-writes-to-a-prefix).
   bucket-endpoint: Without it, the node reads `AWS_ENDPOINT_URL_S3`, `AWS_ENDPOINT_URL`, or `endpoint_url` of the AWS profile.
   bucket-region: Without it, the node reads `AWS_REGION`, `AWS_DEFAULT_REGION`, or `region` of the profile.
@@ -70,7 +82,9 @@ settings:
   own-sumdb-key-file: It turns on [the database](checksum-database.md). The node reads the file at its start and at a reload.
   own-sumdb-witness: Commas also separate [witnesses](checksum-database.md#witnesses). The URL may have a password.
   ledger-keep: For each row of the [ledger](policy.md#the-ledger), the time counts from its last request.
-  refusals-to: The node sends a [notification](policy.md#send-refusals-elsewhere) when the policy refuses a download.
+  refusals-to: >-
+    The node sends a [notification](policy.md#send-refusals-elsewhere) when the policy refuses a download. `syslog://HOST` is UDP, which
+    cannot show that an event was lost. `syslog+tls://` trusts the CAs of the system, and sends no client certificate.
   ledger-size: 64 MB hold about a million rows.
   no-malware-blocks: Set it on all nodes or on none. See [malware](policy.md#malware).
   malware-recheck: >-
@@ -87,8 +101,21 @@ settings:
   max-per-upstream: At most half of them are for zips.
   cache-memory: >-
     It holds files of up to 64 KiB. Lists, `@latest` and queries have three more caches, each half as large and at most 32 MiB.
-  retry-for: See [what a client sees](limits.md#retries-and-timeouts-when-a-source-fails).
+  retry-for: >-
+    See [what a client sees](limits.md#retries-and-timeouts-when-a-source-fails). With `GOPROXY=a|b`, the `go` command turns to `b` only
+    after this wait. To fail over sooner, lower it.
   fetch-timeout: If the checksum database does not know the version yet, the node waits for up to 80% of this time.
+  audit-keep: >-
+    The newest 1,000 entries never expire. In an export without filters, a gap in the numbers means that entries have expired or exceeded a
+    [size limit](#fixed-limits).
+  async-commit: >-
+    Verification, permissions, the policy and removals apply as always. Requests still wait for a commit if they are for a private version,
+    a lookup in the private checksum database, or a version whose age the node needs for a cooldown. So do those of `modmirror warm`,
+    `import` and `export`. Requests of edges and other mirrors wait too, except while there is no quorum. An edge ignores this setting.
+  keep-all: >-
+    On the data directory of a follower, it replaces the follower's policy and tokens by the primary's.
+  offline: >-
+    Version lists and `@latest` then have the unretracted versions whose zip is stored.
   lookup-timeout: It includes the further requests that verify the response.
 
 # Sentences after the help text of a metric.
