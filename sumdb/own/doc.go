@@ -42,7 +42,8 @@
 // The bucket acts as a witness that also stores the records. The records are saved in numbered
 // objects called segments, which form a chain. A conditional write claims each number, and each
 // segment must extend the previous one. All heads are therefore prefixes of one chain, whichever
-// cluster signs them.
+// cluster signs them. Signing a head takes four requests to the bucket, which delay the first
+// lookup of a new version.
 //
 //   - A restored cluster adopts the records that it lacks, and appends a segment with its own id.
 //     The earlier cluster finds its next segment number taken, and stops. The restored cluster does

@@ -25,6 +25,12 @@
 //   - With "refuse: fixable", if the cooldown of a fix ends while the link is down, clients may get
 //     neither version. The vulnerable one gets 403, and the fix, unless it is stored, gets 503
 //     until the link returns.
+//   - With "refuse: fixable", if a fix is released while the link is down, the vulnerable version
+//     stays available at the edge.
+//   - After a cooldown is added, an edge can briefly still serve versions that are too new: about a
+//     second for every 200 stored modules.
+//   - While the link is down, a request for a private module gets 503 if its OIDC token grants none
+//     of the edge's private modules, unless the centre has --require-login.
 //   - The edge's audit log can show a removal and an immediate undo that no admin made. The edge
 //     has then replaced a zip because the centre's copy is packed differently, for example after a
 //     restore. The go.sum hash is the same.
