@@ -1,5 +1,5 @@
 #!/bin/sh
-# release.sh DIR ARCH... writes the files of a release page to DIR; docs/limits.md lists them.
+# release.sh DIR ARCH... writes the files of a release page to DIR; docs/install.md lists them.
 # "make release" runs it, and sets LDFLAGS, NFPM and LAPTOPS. DIR changes only if everything was built.
 set -eu
 umask 022

@@ -415,7 +415,7 @@ tests:
         alertname: ModmirrorRefused
         exp_alerts:
           - exp_labels: {instance: "a:3000", job: "modmirror", severity: "critical"}
-            exp_annotations: {summary: "The cluster refuses a:3000", runbook_url: "docs/limits.md#reasons-for-a-refused-connection-between-nodes"}
+            exp_annotations: {summary: "The cluster refuses a:3000", runbook_url: "docs/reference-monitoring.md#reasons-for-a-refused-connection-between-nodes"}
       - {eval_time: 5m, alertname: ModmirrorDiverged, exp_alerts: []}
   - name: "somebody is refused at the internal port"
     interval: 1m
@@ -426,7 +426,7 @@ tests:
         alertname: ModmirrorPeersRefused
         exp_alerts:
           - exp_labels: {class: "token", job: "modmirror", severity: "warning"}
-            exp_annotations: {summary: "Connections to the internal port are refused: token", runbook_url: "docs/limits.md#reasons-for-a-refused-connection-between-nodes"}
+            exp_annotations: {summary: "Connections to the internal port are refused: token", runbook_url: "docs/reference-monitoring.md#reasons-for-a-refused-connection-between-nodes"}
   - name: "certificates from files expire: in five days, in twelve hours; one from the token renews itself"
     interval: 1m
     input_series:

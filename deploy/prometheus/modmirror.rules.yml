@@ -228,7 +228,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The cluster refuses {{ $labels.instance }}
-          runbook_url: docs/limits.md#reasons-for-a-refused-connection-between-nodes
+          runbook_url: docs/reference-monitoring.md#reasons-for-a-refused-connection-between-nodes
       # The class is the reason for the refusal. Refusals for a few seconds are normal while nodes start.
       - alert: ModmirrorPeersRefused
         expr: sum by (job, class) (increase(modmirror_peer_refusals_total[10m])) > 0
@@ -236,7 +236,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Connections to the internal port are refused: {{ $labels.class }}"
-          runbook_url: docs/limits.md#reasons-for-a-refused-connection-between-nodes
+          runbook_url: docs/reference-monitoring.md#reasons-for-a-refused-connection-between-nodes
       # It fires 7 days before --peer-cert expires. Certificates derived from the cluster token are renewed automatically.
       - alert: ModmirrorCertificateExpires
         expr: modmirror_peer_certificate_expires_timestamp_seconds{credentials="files"} - time() < 7 * 86400

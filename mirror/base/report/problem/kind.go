@@ -117,7 +117,7 @@ var Sections = map[Kind]string{
 	Follow:          "remote-sites#a-follower-stops-or-falls-behind",
 	Ledger:          "troubleshooting#the-disk-failed",
 	Link:            "troubleshooting#a-node-cannot-reach-another",
-	Log:             "limits#a-log-that-is-not-read",
+	Log:             "troubleshooting#log-lines-are-dropped",
 	Malware:         "policy#malware",
 	MalwareFetched:  "policy#when-a-downloaded-version-turns-bad",
 	MalwarePending:  "policy#malware",
@@ -148,7 +148,7 @@ var Sections = map[Kind]string{
 	Unreachable:     "troubleshooting#a-node-is-down",
 	Upstream:        "troubleshooting#the-upstream-refuses-the-mirror",
 	UpstreamDown:    "troubleshooting#the-upstream-does-not-respond",
-	UpstreamEntry:   "limits#slow-and-failing-sources",
+	UpstreamEntry:   "troubleshooting#the-upstream-does-not-respond",
 	ZoneBehind:      "troubleshooting#a-zone-is-behind",
 	ZoneRisk:        "cluster#voters-and-zones",
 }

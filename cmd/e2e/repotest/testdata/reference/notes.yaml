@@ -21,7 +21,7 @@ settings:
   path-prefix: Its first element must have no dot, which would look like a module path, and must not be one of the mirror's own [routes](#routes).
   program-dir: See [the CLI for developers](install.md#distribute-the-cli-to-developers).
   require-login: See [access](access.md).
-  personal-token-max: It applies to new [tokens](limits.md#personal-tokens-sessions-and-expiry).
+  personal-token-max: It applies to new [tokens](access.md#personal-tokens-and-sessions).
   webhook-secret-file: >-
     See [the webhook](private-modules.md#webhook-for-tags). For a rotation, the file can hold several secrets, one on each line. GitLab's
     signing token (`whsec_…`) works too.
@@ -102,7 +102,7 @@ settings:
   cache-memory: >-
     It holds files of up to 64 KiB. Lists, `@latest` and queries have three more caches, each half as large and at most 32 MiB.
   retry-for: >-
-    See [what a client sees](limits.md#retries-and-timeouts-when-a-source-fails). With `GOPROXY=a|b`, the `go` command turns to `b` only
+    See [what a client sees](reference.md#retries-and-timeouts). With `GOPROXY=a|b`, the `go` command turns to `b` only
     after this wait. To fail over sooner, lower it.
   fetch-timeout: If the checksum database does not know the version yet, the node waits for up to 80% of this time.
   audit-keep: >-
@@ -140,20 +140,20 @@ metrics:
     It is a range, because nodes report how many blobs they lack, but not which.
     `bound` is `least` or `most`, and `missing_in` is `member` or `zone`.
   modmirror_peer_refusals_total: >-
-    `dialed` is `here` if this node opened the connection, and otherwise `there`. `class` is [the reason](limits.md#reasons-for-a-refused-connection-between-nodes).
+    `dialed` is `here` if this node opened the connection, and otherwise `there`. `class` is [the reason](reference-monitoring.md#reasons-for-a-refused-connection-between-nodes).
   modmirror_replicate_commands_total: A command is one requested change, such as adding a version or a token.
   modmirror_replicate_entry_bytes: An entry of the Raft log holds a batch of commands.
-  modmirror_replicate_wan_profile: That profile has [longer timeouts](limits.md#raft-timing-and-leader-election), for links that often stall.
+  modmirror_replicate_wan_profile: That profile has [longer timeouts](reference.md#retries-and-timeouts), for links that often stall.
   modmirror_room_kept_total: Before it evicts a zip, the mirror checks that it could fetch it again.
   modmirror_sumdb_tiles_behind: The node needs these tiles to serve checksum lookups for those versions offline.
   modmirror_replicate_clock_ahead_seconds: A large value means that [the nodes' clocks differ](troubleshooting.md#clocks-differ), or did earlier.
-  modmirror_replicate_refused: For example, it was removed, or its release is too old. See [the reasons](limits.md#reasons-for-a-refused-connection-between-nodes).
+  modmirror_replicate_refused: For example, it was removed, or its release is too old. See [the reasons](reference-monitoring.md#reasons-for-a-refused-connection-between-nodes).
   modmirror_cluster_roots_differ: The root is a hash of the catalog, so a difference means that a node has [diverged](troubleshooting.md#a-node-has-diverged).
   modmirror_problems: See [the kinds](#problems).
   modmirror_mirror_requests_total: The class `page` includes health checks, and `warm` has the downloads of `modmirror warm`. The outcomes are those of the [access log](#access-log-fields).
   modmirror_bucket_reads_total: "`lost`, `damaged` and `failed` indicate errors."
   modmirror_bucket_requests_total: The results `denied`, `throttled` and `failed` indicate errors.
-  modmirror_upstream_requests_total: A request that the node does not send, because it [is backing off](limits.md#retries-and-timeouts-when-a-source-fails), counts as `unavailable`.
+  modmirror_upstream_requests_total: A request that the node does not send, because it [is backing off](reference.md#retries-and-timeouts), counts as `unavailable`.
   modmirror_upstream_silent: The node then retries the upstream every 5 s.
   modmirror_private_upstream_silent: The node then retries that upstream every 5 s.
   modmirror_own_sumdb_witness_requests_total: >-
