@@ -30,6 +30,17 @@ type hit struct {
 var fillers = strings.Fields(`a an and are at be can could do does for from happens how i if in is it me my of on or
 	our should that the there this to we what when where which why will with would you`)
 
+// synonyms maps the stem of a word that users search for to the word that the manual uses.
+var synonyms = map[string]string{
+	"blacklist":    "denylist",
+	"blocklist":    "denylist",
+	"downgrad":     "rollback",
+	"pre-populate": "warm",
+	"prepopulat":   "warm",
+	"prewarm":      "warm",
+	"whitelist":    "allowlist",
+}
+
 // parseQuery returns the stems of the query's words, and the whole query as a phrase. Punctuation
 // inside a word stays, so flags and metrics can be found by their full names.
 func parseQuery(query string) (terms []string, phrase string) {
@@ -40,7 +51,8 @@ func parseQuery(query string) (terms []string, phrase string) {
 	for _, word := range fields {
 		word = strings.TrimRight(strings.TrimLeft(word, "('"), ")'?!.,:;")
 		if word != "" && !slices.Contains(fillers, word) {
-			terms = append(terms, words.Stem(word))
+			stem := words.Stem(word)
+			terms = append(terms, cmp.Or(synonyms[stem], stem))
 		}
 	}
 	if len(terms) == 0 {

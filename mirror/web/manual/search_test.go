@@ -111,6 +111,13 @@ func TestSearchAnswersQuestions(t *testing.T) {
 		"rate limiting":                "limits#rate-limiting",
 		"per team permissions":         "access#permissions-per-team",
 		"LDAP SAML":                    "access#ldap",
+		"company CA":                   "install#trust-a-company-ca",
+		"GitLab subgroups":             "private-modules#gitlab-subgroups",
+
+		"blacklist":    "policy#allowlist-and-denylist",
+		"whitelisting": "policy#allowlist-and-denylist",
+		"prewarm":      "clients-and-balancers#warm-the-mirror",
+		"downgrade":    "upgrade#",
 	} {
 		var got []string
 		hits, _ := search(sections(), question)
