@@ -21,6 +21,9 @@ cc:
 curl:
 	@$(call need,$(call have,curl),curl)
 
+strace:
+	@$(call need,$(call have,strace),strace)
+
 ip:
 	@$(call need,$(call have,ip),iproute2)
 

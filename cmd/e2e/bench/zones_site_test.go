@@ -27,6 +27,7 @@ type layout struct {
 	name                     string
 	nodes                    int
 	zones, robin, own, async bool
+	slowDisk                 bool    // each fsync of a node takes slowFsync longer
 	baseline                 string  // name of the layout that it is compared with
 	limit                    float64 // target for the ratio to the baseline; 0 means none
 }
@@ -44,6 +45,9 @@ type coldSite struct {
 func (b *bench) launchSite(t *testing.T, l layout, o *origin) *coldSite {
 	s := &coldSite{Company: harness.NewCompany(t, l.nodes), layout: l, origin: o, upstream: newRecorder(t, "upstream", o)}
 	s.Bin = b.bin
+	if l.slowDisk {
+		s.Bin = withSlowDisk(t, s.Bin)
+	}
 
 	private := fmt.Sprintf("private: [{match: %s, upstream: %q, read: anyone}]\n",
 		harness.CompanyHost, newRecorder(t, "private", o).URL)
@@ -66,6 +70,17 @@ func (b *bench) launchSite(t *testing.T, l layout, o *origin) *coldSite {
 		s.Launch(n)
 	}
 	return s
+}
+
+// withSlowDisk returns a script that runs bin, and has strace delay each of its fsyncs.
+func withSlowDisk(t *testing.T, bin string) string {
+	const calls = "fsync,fdatasync,syncfs"
+	script := fmt.Sprintf("#!/bin/sh\nexec strace -D -f --seccomp-bpf -o /dev/null -e signal=none -e trace=%s "+
+		"-e inject=%[1]s:delay_exit=%v %q \"$@\"\n", calls, slowFsync, bin)
+
+	name := filepath.Join(t.TempDir(), "modmirror")
+	report(t, os.WriteFile(name, []byte(script), 0o755))
+	return name
 }
 
 // connect puts a proxy before each internal port. A LAN has one too, because its CPU time is no cost

@@ -20,6 +20,7 @@ import (
 const (
 	upstreamRoundTrip = 30 * time.Millisecond
 	zoneRoundTrip     = 80 * time.Millisecond
+	slowFsync         = 10 * time.Millisecond // as on a network volume
 
 	// zonesRoots lead to about 60 modules.
 	zonesRoots = "github.com/spf13/cobra@v1.10.2,github.com/spf13/viper@v1.21.0,go.uber.org/zap@v1.27.0," +
@@ -32,6 +33,8 @@ var layouts = []layout{
 	{name: "direct"},
 	{name: "one", nodes: 1, baseline: "direct", limit: 1.1},
 	{name: "lan", nodes: 3, baseline: "one"},
+	{name: "slow-one", nodes: 1, slowDisk: true, baseline: "direct", limit: 1.5},
+	{name: "slow-lan", nodes: 3, slowDisk: true, baseline: "direct", limit: 1.5},
 	{name: "lan-robin", nodes: 3, robin: true, baseline: "lan", limit: 1.3},
 	{name: "zones", nodes: 3, zones: true, baseline: "lan", limit: 1.5},
 	{name: "robin", nodes: 3, zones: true, robin: true, baseline: "zones", limit: 1.3},
