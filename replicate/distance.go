@@ -2,21 +2,10 @@ package replicate
 
 import (
 	"context"
-	"time"
 
 	"modmirror/mirror/base/disk/fault"
 	"modmirror/replicate/catalog"
 )
-
-// longestTrip returns the round-trip time to the farthest reachable voter, or 0 if none is known.
-func (c *raftCore) longestTrip(m Monitor) (longest time.Duration) {
-	for _, id := range c.voters() {
-		if trip, ok := m.Trip(id); ok && id != c.id {
-			longest = max(longest, trip)
-		}
-	}
-	return longest
-}
 
 // Until returns a context that is canceled once done returns true. It calls done at the start, and
 // whenever entries have been applied. The caller must call stop.

@@ -29,7 +29,7 @@
 // are a quorum, so a follower applies an entry as soon as it has stored it (raftadapter). It does
 // not wait for the leader's response either (distance.go). A follower's catalog can thus be
 // ahead of the leader's. A nonvoter, or a follower among five voters, needs two round trips. If
-// voters are distant, several entries are in flight at once (queue.go).
+// voters are distant or disks are slow, several entries are in flight at once (queue.go).
 //
 // # Nodes
 //

@@ -15,18 +15,17 @@ import (
 	"modmirror/mirror/base/disk/fault"
 	"modmirror/mirror/base/task"
 	"modmirror/replicate/catalog"
-	"modmirror/replicate/peer"
 	"modmirror/replicate/raftadapter"
 )
 
 // maxQueue is the capacity of the proposal queue. Callers block while it is full.
 const maxQueue = 1024
 
-// If voters are distant, the leader starts up to entriesPerTrip entries per round trip. At most
-// maxInFlight entries are uncommitted or unapplied, which leaves some time for the fsyncs.
+// A commit waits for six fsyncs and a round trip. If that takes longer than entryInterval, the next
+// entry starts meanwhile. At most maxInFlight entries are uncommitted or unapplied.
 const (
-	entriesPerTrip = 8
-	maxInFlight    = entriesPerTrip + 2
+	entryInterval = 10 * time.Millisecond
+	maxInFlight   = 24
 )
 
 // Size limits for a log entry. raft recommends at most 512 KiB (SuggestedMaxDataSize), and sends up
@@ -72,7 +71,6 @@ type proposalQueue struct {
 	core    *raftCore
 	catalog *catalog.DB
 	metrics *metrics
-	monitor Monitor
 	now     func() (time.Time, bool) // see [Config.Now]
 	waiting chan *proposal
 	done    chan struct{} // closed when run returns
@@ -83,7 +81,6 @@ func newProposalQueue(core *raftCore, db *catalog.DB, m *metrics, c *Config) *pr
 		core:    core,
 		catalog: db,
 		metrics: m,
-		monitor: c.Monitor,
 		now:     c.Now,
 		waiting: make(chan *proposal, maxQueue),
 		done:    make(chan struct{}),
@@ -167,21 +164,11 @@ func (q *proposalQueue) run() {
 			defer slots.Release()
 			q.finish(entry)
 		})
-		q.pause(finished)
-	}
-}
 
-// pause blocks until the next entry may start. With nearby voters, that is when the previous entry
-// has finished. With distant voters, a proposal waits only for a fraction of the round trip.
-func (q *proposalQueue) pause(previous <-chan struct{}) {
-	var due <-chan time.Time
-	if trip := q.core.longestTrip(q.monitor); peer.IsDistant(trip) {
-		due = time.After(trip / entriesPerTrip)
-	}
-
-	select {
-	case <-previous:
-	case <-due:
+		select {
+		case <-finished:
+		case <-time.After(entryInterval):
+		}
 	}
 }
 
