@@ -60,6 +60,8 @@ func (g *Gate) Admit(ctx context.Context, man artifact.Manifest, k artifact.Kind
 		ref:    ref,
 		source: source,
 		pace:   pace,
+
+		isAwaited: true,
 	}
 	if err := a.checkManifest(ctx, man); err != nil {
 		return a.refuse(nil, err)
@@ -151,6 +153,7 @@ type admission struct {
 	pace      Pacer
 	expected  artifact.Manifest // the sender's manifest, with the expected go.sum hashes
 	inCatalog bool              // whether the catalog already lists this blob for this version
+	isAwaited bool              // whether to fsync the blob during its check, because a client may be waiting
 }
 
 // blobManifest returns a manifest that refers only to the blob being admitted.
@@ -257,6 +260,10 @@ func (a *admission) receive(ctx context.Context, d *store.Draft, body io.Reader)
 	}
 	if got := d.Ref(); got != a.ref {
 		return fmt.Errorf("%v, not %v: %w", got, a.ref, artifact.ErrVerification)
+	}
+
+	if a.isAwaited {
+		d.Flush()
 	}
 
 	var err error
