@@ -220,15 +220,26 @@ func TestChangeableResponsesWaitOncePerOutage(t *testing.T) {
 
 func TestRestartOfGitHostSelectsNoOlderVersion(t *testing.T) {
 	const newInfo = `{"Version":"v1.2.0"}`
-	for path, want := range map[string]string{listOf: fourVersions + "v1.2.0\n", latestOf: newInfo} {
-		runInBubble(t, path, func(t *testing.T) {
+	for name, test := range map[string]struct {
+		path, want string
+		isPrivate  bool
+	}{
+		"private list":    {listOf, fourVersions + "v1.2.0\n", true},
+		"private @latest": {latestOf, newInfo, true},
+		"direct list":     {listOf, fourVersions + "v1.2.0\n", false},
+		"direct @latest":  {latestOf, newInfo, false},
+	} {
+		runInBubble(t, name, func(t *testing.T) {
 			entries, err := private.New(private.Entry{Match: "example.com", Served: true, Anyone: true, Kind: private.FromGit})
 			if err != nil {
 				t.Fatal(err)
 			}
 			downAt := time.Now().Add(time.Hour)
 			b := newOutageBench(t, func(c *setup) {
-				c.Private, c.Retry.Window = entries, retry.DefaultWindow
+				c.Retry.Window, c.Direct = retry.DefaultWindow, !test.isPrivate
+				if test.isPrivate {
+					c.Private = entries
+				}
 				c.Health = func(string, time.Duration) retry.Health {
 					if age := time.Since(downAt); age > time.Second && age < 10*time.Second {
 						return retry.Health{State: retry.Down, Since: downAt}
@@ -240,7 +251,7 @@ func TestRestartOfGitHostSelectsNoOlderVersion(t *testing.T) {
 
 			b.set("", "", artifact.ErrUnavailable, 0)
 			time.AfterFunc(10*time.Second, func() { b.set(fourVersions+"v1.2.0\n", newInfo, nil, 0) })
-			b.want(path, 200, want)
+			b.want(test.path, 200, test.want)
 		})
 	}
 }

@@ -64,6 +64,7 @@ type Config struct {
 	AcquireLimit int64
 	PassThrough  bool
 	NoLookAhead  bool
+	Direct       bool
 
 	Health      func(path string, waited time.Duration) retry.Health
 	AsyncCommit func(module.Version) bool
@@ -116,7 +117,7 @@ func Build(c Config) (*Parts, error) {
 		Events:     &gate.Reporter{Log: c.Log, OnEvent: c.OnEvent, Private: isPrivate},
 
 		Resolver: resolve.Config{
-			Settings: c.Settings, Health: c.Health, TakesUploads: c.Private.IsFromUploads,
+			Settings: c.Settings, Health: c.Health, Direct: c.Direct, TakesUploads: c.Private.IsFromUploads,
 			Sync: func(context.Context) error { return c.Starved() },
 		},
 		Licences: guard.LicencesConfig{Catalog: noLicences{}, Policy: c.Policy, IsPrivate: isPrivate},

@@ -22,7 +22,7 @@ import (
 // the retry window. These responses do not wait:
 //
 //   - the info of a stored version or commit, which cannot change,
-//   - the 404 of a path that only lies above or inside a stored module, and
+//   - the 404 of an info whose path only lies above or inside a stored module, and
 //   - the list and @latest of a module proxy, which caches them itself.
 
 // retryingUpstream is an Upstream that retries after an isolated failure. Otherwise its callers
