@@ -46,7 +46,8 @@ func (p *Proposer) awaitClock(ctx context.Context, c catalog.Command) error {
 		}
 	}
 
-	if _, isHead := c.(catalog.HeadCommand); isHead {
+	switch c.(type) {
+	case catalog.HeadCommand, catalog.PublishWithHeadCommand:
 		return fmt.Errorf("the leader does not know the clocks of the other nodes yet: %w", artifact.ErrNoQuorum)
 	}
 	return nil

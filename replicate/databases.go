@@ -133,6 +133,8 @@ func (f *databaseFilter) check(c catalog.Command, leader string) error {
 		return nil
 	case catalog.PublishCommand:
 		db = c.Manifest.Record.Database
+	case catalog.PublishWithHeadCommand:
+		db = c.Manifest.Record.Database
 	case catalog.RepublishCommand:
 		db = c.Manifest.Record.Database
 	case catalog.AppendRecordCommand:

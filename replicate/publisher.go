@@ -31,6 +31,7 @@ type Publisher struct {
 //   - [artifact.ErrConflict] if different content is committed. The committed manifest is
 //     returned, and the rejected manifest is kept as evidence.
 //   - [artifact.ErrVerification] if the proof in p is invalid.
+//   - [artifact.ErrStale] if p.Head does not build on the newest committed tree head.
 //   - [artifact.ErrUnavailable] if Raft cannot commit p now, or a fork has frozen p's checksum
 //     database. [artifact.ErrNoQuorum] and [ErrTooFewAcks] are special cases.
 func (m Publisher) Publish(ctx context.Context, p artifact.Publication) (artifact.Manifest, error) {

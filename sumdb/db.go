@@ -106,8 +106,8 @@ type Config struct {
 	// nodes and calls to [DB.Record] are not retried.
 	Retry retry.Loop
 
-	// LookupBudget is the timeout for one lookup, including fetching its tiles and tree head. The
-	// default is two minutes.
+	// LookupBudget is the timeout for one lookup, including fetching its tiles, and again for the
+	// commit of its tree head. The default is two minutes.
 	LookupBudget time.Duration
 
 	Log     *slog.Logger          // if nil, nothing is logged
@@ -256,10 +256,14 @@ func (db *DB) Close() error {
 //   - [context.DeadlineExceeded] after [Config.LookupBudget].
 func (db *DB) Record(ctx context.Context, m module.Version) (artifact.Record, error) {
 	r, err := db.records.find(ctx, m)
-	if err == nil {
-		err = db.config.Tiles.Flush()
+	if err != nil {
+		return r, err
 	}
-	return r, err
+
+	if _, err := db.config.Catalog.Record(ctx, db.name, m); err == nil {
+		return r, nil // a quorum has its tiles, so do not wait for those of other records
+	}
+	return r, db.config.Tiles.Flush()
 }
 
 // Run does the background work until ctx is done, and then returns nil. It polls for new heads,

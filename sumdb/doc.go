@@ -68,10 +68,11 @@
 //   - Before a node gives up on a record or tile, it lets its catalog catch up ([Config.Sync]).
 //   - If that fails, a peer's newer head is proven and used for tiles, without a commit.
 //
-// Without a quorum, a new record is verified against the signed head that came with it. That head
+// A record beyond the committed head is verified against the signed head that came with it. That head
 // is proven consistent with the committed head and the other pending heads, so only a fork can
-// contradict it. [DB.Run] commits pending heads, smallest first, once there is a quorum. A restart
-// forgets them, and their records are looked up again.
+// contradict it. It is committed with the record's version, or before a client's lookup is answered.
+// If that lookup finds no quorum, [DB.Run] commits the head later. A restart forgets pending heads,
+// and their records are looked up again.
 //
 // One node looks a version up for its zone or the whole cluster ([Config.Owner]). If that node
 // fails, each node does its own lookup. Peers are verified like any other source. A 404 from a peer
@@ -85,8 +86,8 @@
 //
 // # Crashes
 //
-// The steps for a new record are: look it up, authenticate its tiles, fsync them, commit its head
-// if necessary, and return it for the caller to commit. Each step leaves valid data, which the next
+// The steps for a new record are: look it up, authenticate its tiles, fsync them, and commit it,
+// together with its head if that is new (publish.go). Each step leaves valid data, which the next
 // lookup reuses. The cursor is written after the tiles that it covers, so a stale one only repeats
 // work. A tile is written to a temporary file, fsynced and renamed, and then its directory is
 // fsynced. [OpenTiles] removes leftover temporary files.

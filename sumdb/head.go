@@ -22,6 +22,9 @@ import (
 //  3. Writes the tiles to disk.
 //  4. Commits the new head with the proof. Without a quorum, the head stays in memory as a pending
 //     head; see pending.go.
+//
+// For a lookup, the head is pending after step 2, so that it can share steps 3 and 4 with the
+// publication of its record; see publish.go.
 
 // maxAdvances limits the attempts to commit a newer tree head. An attempt fails if another node or
 // lookup commits one first.
@@ -40,8 +43,8 @@ type advancer struct {
 }
 
 // headForRecord returns a tree head that covers the record with the given id. It prefers the newest
-// committed head, to avoid unnecessary commits. Otherwise it commits h, the head that came with the
-// record. Without a quorum, it returns a head that is verified but not yet committed.
+// committed head, to avoid unnecessary commits. Otherwise it returns a pending head, which may be
+// h, the head that came with the record.
 func (adv *advancer) headForRecord(ctx context.Context, id int64, h head) (head, error) {
 	for range maxAdvances {
 		current, err := adv.history.committed(ctx)
@@ -55,9 +58,11 @@ func (adv *advancer) headForRecord(ctx context.Context, id int64, h head) (head,
 			return current, err
 		}
 
-		current, err = adv.advanceToCover(ctx, id, h)
-		if err != nil || current.N > id {
-			return current, err
+		if waiting, ok := adv.history.pending.newestAbove(id); ok {
+			return waiting, nil
+		}
+		if _, err := adv.extend(ctx, current, h, adv.trees.stagingView(ctx, h)); err != nil {
+			return head{}, err
 		}
 	}
 	return head{}, fmt.Errorf("tree head of %s is changing too quickly: %w", adv.name, artifact.ErrUnavailable)
@@ -211,11 +216,16 @@ func (adv *advancer) advanceUntil(ctx context.Context, h head, size int64) error
 			return fmt.Errorf("commit tree head of %d records: %w", h.N, err)
 		}
 
-		adv.config.Log.Debug("tree head moved", "from", current.N, "to", h.N, "root", h.Hash.String())
-		adv.metrics.advances.Inc()
-		adv.metrics.size.Set(float64(h.N))
-		adv.trees.storedEdges.Put(sizePair{older: current.N, newer: h.N}, true, noCost, noExpiry)
+		adv.noteAdvance(current, h)
 		return nil
 	}
 	return fmt.Errorf("tree head of %s is changing too quickly: %w", adv.name, artifact.ErrUnavailable)
+}
+
+// noteAdvance records that this node has moved the committed head, and has the connecting tiles.
+func (adv *advancer) noteAdvance(from, to head) {
+	adv.config.Log.Debug("tree head moved", "from", from.N, "to", to.N, "root", to.Hash.String())
+	adv.metrics.advances.Inc()
+	adv.metrics.size.Set(float64(to.N))
+	adv.trees.storedEdges.Put(sizePair{older: from.N, newer: to.N}, true, noCost, noExpiry)
 }

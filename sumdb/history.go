@@ -110,6 +110,30 @@ func (hist *history) newest(ctx context.Context) (head, error) {
 	return current, nil
 }
 
+// covering returns the newest committed head if it covers the record with the given id, and otherwise
+// the newest pending head.
+func (hist *history) covering(ctx context.Context, id int64) (h head, isPending bool, err error) {
+	waiting, ok := hist.pending.newestAbove(id) // first, because a commit can remove it
+	current, err := hist.committed(ctx)
+	switch {
+	case err != nil || current.N > id:
+		return current, false, notFoundAsUnavailable(err)
+	case ok:
+		return waiting, true, nil
+	}
+
+	// A fork clears the pending heads.
+	return head{}, false, cmp.Or(hist.frozen(ctx),
+		fmt.Errorf("record %d of %s lies beyond the committed tree of %d records; look it up again: %w",
+			id, hist.name, current.N, artifact.ErrUnavailable))
+}
+
+// isProven reports whether the proof of r is against a committed head.
+func (hist *history) isProven(ctx context.Context, r artifact.Record) bool {
+	h, err := hist.committedBelow(ctx, r.TreeSize+1)
+	return err == nil && h.N == r.TreeSize && r.Check(h.Hash) == nil
+}
+
 // anchor returns the newest committed head whose rightmost tiles have since filled up. Lookups
 // prefer such a head, because full tiles also suit clients with a newer tree; see "Anchors" in the
 // package comment. The bits argument, anchorBits or deepBits, selects how many tile levels must be

@@ -203,9 +203,12 @@ func (recs *records) verify(ctx context.Context, from *source, m module.Version,
 		return r, err
 	}
 
-	v := recs.trees.view(ctx, proofHead.Tree)
+	v := recs.trees.stagingView(ctx, proofHead)
 	v.firstAttempt.peersLast = h.peersLast
-	return v.prove(r)
+	if r, err = v.prove(r); err != nil {
+		return r, err
+	}
+	return r, v.save(recs.putInBackground)
 }
 
 // nameCost returns the size of m as a cache key. Keys are counted because clients can send very

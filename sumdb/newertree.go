@@ -137,14 +137,8 @@ func (adv *advancer) learnOne(ctx context.Context, h head) error {
 		return err
 	}
 
-	v := adv.trees.stagingView(ctx, h)
-	if _, err := adv.history.proveConsistent(ctx, known, h, v); err != nil {
-		return err
-	}
-	if err := v.save(adv.config.Tiles.PutOrBuffer); err != nil {
-		return err
-	}
-	return adv.addPending(ctx, h, v)
+	_, err = adv.extend(ctx, known, h, adv.trees.stagingView(ctx, h))
+	return err
 }
 
 // unprovenTile fetches a tile that lies beyond every tree that this node knows. A database's

@@ -119,7 +119,7 @@ func (recs *records) forward(ctx context.Context, owner *source, m module.Versio
 	if err != nil {
 		return r, fmt.Errorf("look up %s at %s: %w", m, recs.name, err)
 	}
-	return r, nil
+	return recs.commitHeadOf(ctx, r)
 }
 
 // ownerSet tracks the health of the nodes to which lookups are delegated; see [Config.Owner].

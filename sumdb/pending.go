@@ -17,8 +17,8 @@ import (
 const maxPending = 64
 
 // pendingHeads lists the verified tree heads that are newer than the committed head. A head is
-// added if it cannot be committed yet, for example without a quorum, or if it comes from a peer
-// whose catalog is ahead of this node's. The list is kept in memory only.
+// added if it comes with a lookup or from a peer, or if it cannot be committed yet, for example
+// without a quorum. The list is kept in memory only.
 //
 // Before a head is added, it is proven consistent with the committed head and with the previous
 // pending head. A proof against a pending head is therefore valid even if the head is never
@@ -31,8 +31,8 @@ type pendingHeads struct {
 
 type pendingHead struct {
 	head
-	// used is set if a record's proof refers to this head. The head must then be committed, even if
-	// a newer one is committed first.
+	// used is set if a record's proof refers to this head, and its commit has failed. The head is
+	// then committed in the background, even if a newer one is committed first.
 	used bool
 }
 
@@ -68,15 +68,19 @@ func (p *pendingHeads) hasAbove(n int64) bool {
 	return len(p.heads) > 0 && p.heads[len(p.heads)-1].N > n
 }
 
-// add appends h if it is newer than the last head in the list. If no record depends on that head, h
-// replaces it. The caller must have verified that the two are consistent.
-func (p *pendingHeads) add(h head) {
+// add appends h if it is newer than last, the newest head in the list. If no record depends on last, h
+// replaces it. The caller must have verified that the two are consistent, so add returns false if
+// another head has become the newest.
+func (p *pendingHeads) add(h, last head) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
 	n := len(p.heads)
-	if n > 0 && p.heads[n-1].N >= h.N {
-		return
+	if n > 0 && p.heads[n-1].Tree != last.Tree {
+		return false
+	}
+	if n > 0 && last.N >= h.N {
+		return true
 	}
 
 	switch {
@@ -89,6 +93,7 @@ func (p *pendingHeads) add(h head) {
 	}
 	p.heads = append(p.heads, pendingHead{head: h})
 	p.wake.Notify()
+	return true
 }
 
 func (p *pendingHeads) all() []pendingHead {
@@ -113,38 +118,46 @@ func (p *pendingHeads) clear() {
 	p.heads = nil
 }
 
+// extend proves that h extends a trusted head, and adds it to the pending heads. v must be a staging
+// view of h.
+func (adv *advancer) extend(ctx context.Context, trusted, h head, v *view) (tlog.TreeProof, error) {
+	if err := adv.history.checkFrozen(ctx); err != nil {
+		return nil, err
+	}
+
+	proof, err := adv.history.proveConsistent(ctx, trusted, h, v)
+	if err != nil {
+		return nil, err
+	}
+	return proof, adv.addPending(ctx, h, v)
+}
+
 // addPending adds h to the pending heads; v must be a view of its tree. The caller has proven h
 // consistent with the committed head. If h contradicts a pending head, that is reported as a fork
 // even though neither is committed.
 func (adv *advancer) addPending(ctx context.Context, h head, v *view) error {
-	last, ok := adv.history.pending.newestAbove(0)
-	if !ok || last.Tree == h.Tree {
-		adv.history.pending.add(h)
-		return nil
-	}
+	for ctx.Err() == nil {
+		last, ok := adv.history.pending.newestAbove(0)
+		if ok {
+			larger := v
+			if h.N <= last.N {
+				larger = adv.trees.view(ctx, last.Tree)
+			}
+			if _, err := adv.history.proveConsistent(ctx, last, h, larger); err != nil {
+				return err
+			}
+		}
 
-	if h.N <= last.N {
-		v = adv.trees.view(ctx, last.Tree)
+		if adv.history.pending.add(h, last) {
+			return v.save(adv.putInBackground)
+		}
 	}
-	if _, err := adv.history.proveConsistent(ctx, last, h, v); err != nil {
-		return err
-	}
-
-	if err := v.save(adv.config.Tiles.PutOrBuffer); err != nil {
-		return err
-	}
-	adv.history.pending.add(h)
-	return nil
+	return ctx.Err()
 }
 
-// advanceToCover returns a tree head for a record that the committed head does not cover yet. It
-// commits a pending head that covers the record if there is one, and otherwise h, the head that
-// came with the record. If nothing can be committed right now, it returns an uncommitted head.
+// advanceToCover commits the pending head h, unless another commit covers the record with the given
+// id first. It returns the committed head, or a pending one if nothing can be committed right now.
 func (adv *advancer) advanceToCover(ctx context.Context, id int64, h head) (head, error) {
-	if waiting, ok := adv.history.pending.newestAbove(id); ok {
-		h = waiting
-	}
-
 	err := adv.advanceUntil(ctx, h, id+1)
 	if err == nil {
 		return adv.history.committed(ctx)

@@ -3,11 +3,15 @@ package sumdb
 import (
 	"bytes"
 	"errors"
+	"os"
+	"slices"
+	"syscall"
 	"testing"
 
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/sumdb/sumdbtest"
 )
 
 // After StoreTiles, a node can answer for the record without the publishing node, the sources or other
@@ -69,7 +73,7 @@ func TestStoreSentTiles(t *testing.T) {
 			t.Fatal("the second node lacks the edge:", err)
 		}
 		first.wasAsked()
-		if err := second.StoreTiles(t.Context(), r, test.change(first.TilesToSend(r))); err != nil {
+		if err := second.StoreTiles(t.Context(), r, test.change(first.TilesToSend(r, nil))); err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
 		if asked := first.wasAsked(); len(asked) > 0 != test.fetches {
@@ -101,4 +105,121 @@ func TestTilesOfNewRecordSkipPeers(t *testing.T) {
 			t.Errorf("the node owns lookups: %v; its peer was asked for %q", owns, asked)
 		}
 	}
+}
+
+// verifyNew adds a record to the database, grows it by more than a tile, and verifies the record at p.
+func (c *cluster) verifyNew(t *testing.T, p *peerNode) artifact.Record {
+	t.Helper()
+	m := mv("example.com/new@v1.0.0")
+	add(c.src, m)
+	c.src.Grow(700)
+
+	r, err := p.Verify(t.Context(), m)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return r
+}
+
+func TestVerifyLeavesDiskFaultToStoreTiles(t *testing.T) {
+	t.Parallel()
+	c := pair(t, 1, nil)
+	n := c.nodes[0]
+	n.wg.Wait()
+
+	verified := make(chan struct{})
+	n.config.Tiles.sync = func(*os.File) error {
+		select {
+		case <-verified:
+		case <-t.Context().Done():
+		}
+		return syscall.ENOSPC
+	}
+	r := c.verifyNew(t, n)
+	close(verified)
+
+	err := n.Publish(t.Context(), r, func(r artifact.Record, head *artifact.NewHead) error {
+		return n.StoreTiles(t.Context(), r, n.TilesToSend(r, head))
+	})
+	if !errors.Is(err, artifact.ErrNoSpace) {
+		t.Errorf("Publish: %v, want no space", err)
+	}
+}
+
+func TestTilesOfNewHeadAreOnDiskBeforeItsCommit(t *testing.T) {
+	t.Parallel()
+	c := pair(t, 2, nil)
+	first := c.nodes[0]
+	kept := want(t, first.DB, mv("example.com/kept@v1.0.0"))
+
+	err := first.Publish(t.Context(), c.verifyNew(t, first), func(r artifact.Record, head *artifact.NewHead) error {
+		if head == nil {
+			t.Fatal("the head had a commit of its own")
+		}
+		tree, err := openTree(c.src.Key(), head.Note)
+		if err != nil {
+			return err
+		}
+
+		for _, n := range c.nodes {
+			if err := n.StoreTiles(t.Context(), r, first.TilesToSend(r, head)); err != nil {
+				return err
+			}
+
+			onDisk := newTileStore(n.config.Tiles.root)
+			if err := errors.Join(CheckOffline(onDisk, tree, r), CheckOffline(onDisk, tree, kept)); err != nil {
+				t.Errorf("%s: %v", n, err)
+			}
+		}
+		return first.replica.CommitTreeHead(t.Context(), r.Database, head.Note, head.Base, head.Proof)
+	})
+	if err != nil {
+		t.Error(err)
+	}
+}
+
+func TestPublishUsesHeadThatCameFirst(t *testing.T) {
+	t.Parallel()
+	c := pair(t, 2, nil)
+	first := c.nodes[0]
+	r := c.verifyNew(t, first)
+	c.log(t, c.nodes[1], "newer")
+
+	var withHead []bool
+	err := first.Publish(t.Context(), r, func(r artifact.Record, head *artifact.NewHead) error {
+		withHead = append(withHead, head != nil)
+		if head != nil {
+			return first.replica.CommitTreeHead(t.Context(), r.Database, head.Note, head.Base, head.Proof)
+		}
+		return first.replica.Publish(mv("example.com/new@v1.0.0"), r)
+	})
+	if want := []bool{true, false}; err != nil || !slices.Equal(withHead, want) {
+		t.Errorf("Publish: %v, attempts with a head: %v; want success and %v", err, withHead, want)
+	}
+}
+
+func TestSentHeadOfForkFreezesDatabase(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1, 3000, nil)
+	fork := c.src.Fork(3000)
+	n := c.nodes[0]
+	kept := c.log(t, n, "kept")
+
+	evil := mv("example.com/evil@v1.0.0")
+	add(fork, evil)
+	fork.Grow(5)
+	misled := open(t, Config{Key: fork.Key(), Catalog: sumdbtest.NewCatalog(fork.Key()), Direct: fork})
+	r := want(t, misled, evil)
+	h, err := misled.history.committed(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	sent := misled.TilesToSend(r, &artifact.NewHead{Note: h.note})
+	if err := n.StoreTiles(t.Context(), r, sent); !errors.Is(err, errFrozen) {
+		t.Errorf("StoreTiles: %v, want a fork", err)
+	}
+
+	c.src.Lie(sumdbtest.Lies{Down: true})
+	wantLines(t, newGoClient(t, n, c.src.Key(), nil), kept)
 }

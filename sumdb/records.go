@@ -47,12 +47,18 @@ func newRecords(adv *advancer) *records {
 // prove the record to be on disk, because tiles in memory are enough to answer a client.
 func (recs *records) find(ctx context.Context, m module.Version) (artifact.Record, error) {
 	r, origin, err := recs.findWithOrigin(ctx, m)
+	if err == nil && origin != fromCatalog {
+		r, err = recs.commitHeadOf(ctx, r)
+	}
 	recs.metrics.countLookup(origin, err)
 	return r, err
 }
 
-// findWithOrigin implements [records.find]. It also returns a metrics label that says where the
-// record came from.
+// fromCatalog is the origin of a committed record.
+const fromCatalog = "catalog"
+
+// findWithOrigin is like [records.find], but leaves a new tree head pending. It also returns a metrics
+// label that says where the record came from.
 func (recs *records) findWithOrigin(ctx context.Context,
 	m module.Version) (r artifact.Record, origin string, err error) {
 	if err := checkModule(m); err != nil {
@@ -64,7 +70,7 @@ func (recs *records) findWithOrigin(ctx context.Context,
 
 	r, err = recs.config.Catalog.Record(ctx, recs.name, m)
 	if !errors.Is(err, fs.ErrNotExist) {
-		return r, "catalog", err
+		return r, fromCatalog, err
 	}
 
 	if recs.config.MayAsk != nil {
@@ -78,7 +84,7 @@ func (recs *records) findWithOrigin(ctx context.Context,
 	}
 
 	r, err = recs.findAfterSync(ctx, m, err)
-	return r, "catalog", err
+	return r, fromCatalog, err
 }
 
 // findUncommitted returns the record of m from the cache or from a source.
@@ -153,15 +159,27 @@ func (recs *records) findStored(ctx context.Context, m module.Version) (artifact
 // reprove returns the verified record r with a proof against the newest committed head. If only a
 // pending (not yet committed) head includes the record, it uses that head instead.
 func (recs *records) reprove(ctx context.Context, r artifact.Record) (artifact.Record, error) {
-	h, err := recs.history.committed(ctx)
-	if err == nil && h.N <= r.ID {
-		// If no pending head covers r, h is zero. The proof then fails, and the caller falls back
-		// to a fresh lookup.
-		h, _ = recs.history.pending.newestAbove(r.ID)
-		h, err = recs.advancer.advanceToCover(ctx, r.ID, h)
-	}
+	h, _, err := recs.history.covering(ctx, r.ID)
 	if err != nil || h.N == r.TreeSize {
 		return r, err
 	}
 	return recs.trees.prove(ctx, h, r, mayFetch)
+}
+
+// commitHeadOf returns the verified record r with a proof against a committed head. Without a quorum,
+// the head stays pending.
+func (recs *records) commitHeadOf(ctx context.Context, r artifact.Record) (artifact.Record, error) {
+	h, isPending, err := recs.history.covering(ctx, r.ID)
+	if isPending {
+		id, waiting := r.ID, h
+		key := fmt.Sprint("commit the head of record ", id)
+		h, err = doShared(ctx, recs.shared, key, recs.config.LookupBudget, func(ctx context.Context) (head, error) {
+			return recs.advancer.advanceToCover(ctx, id, waiting)
+		})
+	}
+
+	if err == nil && h.N != r.TreeSize {
+		r, err = recs.trees.prove(ctx, h, r, mayFetch)
+	}
+	return r, notFoundAsUnavailable(err)
 }

@@ -36,10 +36,20 @@ func (s *Set) All() []*DB { return slices.Clone(s.dbs) }
 // Record calls [DB.Record] on each database in order until it finds a record for m. Any error other
 // than "not found" ends the search, because the next database might give a different answer.
 func (s *Set) Record(ctx context.Context, m module.Version) (artifact.Record, error) {
+	return s.find(ctx, m, (*DB).Record)
+}
+
+// Verify is like [Set.Record], but calls [DB.Verify].
+func (s *Set) Verify(ctx context.Context, m module.Version) (artifact.Record, error) {
+	return s.find(ctx, m, (*DB).Verify)
+}
+
+func (s *Set) find(ctx context.Context, m module.Version,
+	findIn func(*DB, context.Context, module.Version) (artifact.Record, error)) (artifact.Record, error) {
 	err := fmt.Errorf("no checksum database is configured: %w", artifact.ErrUnavailable)
 	for _, db := range s.dbs {
 		var r artifact.Record
-		r, err = db.Record(ctx, m)
+		r, err = findIn(db, ctx, m)
 		if !errors.Is(err, fs.ErrNotExist) {
 			return r, err
 		}
@@ -89,12 +99,21 @@ func (s *Set) StoreTiles(ctx context.Context, r artifact.Record, sent []byte) er
 }
 
 // TilesToSend calls [DB.TilesToSend] on the database that r belongs to.
-func (s *Set) TilesToSend(r artifact.Record) []byte {
+func (s *Set) TilesToSend(r artifact.Record, head *artifact.NewHead) []byte {
 	db, err := s.databaseOf(r)
 	if err != nil {
 		return nil
 	}
-	return db.TilesToSend(r)
+	return db.TilesToSend(r, head)
+}
+
+// Publish calls [DB.Publish] on the database that r belongs to.
+func (s *Set) Publish(ctx context.Context, r artifact.Record, publish PublishFunc) error {
+	db, err := s.databaseOf(r)
+	if err != nil {
+		return err
+	}
+	return db.Publish(ctx, r, publish)
 }
 
 // Commit calls [DB.Commit] on the database that r belongs to.

@@ -19,23 +19,60 @@ func (s *TileStore) PutOrBuffer(tiles []tlog.Tile, data [][]byte) error {
 		return err
 	}
 
-	s.mu.Lock()
-	defer s.mu.Unlock()
-
-	// If the buffer is full, discard its contents. Those tiles will be fetched again when they are
-	// needed.
-	if len(s.buffered)+len(tiles) > maxBuffered {
+	if !s.buffer(tiles, data) {
+		// The discarded tiles will be fetched again when they are needed.
+		s.mu.Lock()
 		clear(s.buffered)
-	}
-	for i, t := range tiles {
-		if k := keyOf(t); len(s.buffered[k]) < len(data[i]) {
-			s.buffered[k] = bytes.Clone(data[i])
-		}
+		s.mu.Unlock()
+		s.buffer(tiles, data)
 	}
 	return nil
 }
 
-// Flush writes the tiles that PutOrBuffer left in memory. It returns the same errors as Put.
+// buffer makes tiles readable until Put has written them. It returns false if the buffer is full.
+func (s *TileStore) buffer(tiles []tlog.Tile, data [][]byte) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.buffered)+len(tiles) > maxBuffered {
+		return false
+	}
+
+	for i, t := range tiles {
+		if k := keyOf(t); !bytes.HasPrefix(s.buffered[k], data[i]) {
+			s.buffered[k] = bytes.Clone(data[i])
+		}
+	}
+	return true
+}
+
+// unbuffer forgets tiles that are durable. It keeps a tile that has grown in the meantime.
+func (s *TileStore) unbuffer(tiles []tlog.Tile, data [][]byte) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	for i, t := range tiles {
+		if k := keyOf(t); len(s.buffered[k]) <= len(data[i]) {
+			delete(s.buffered, k)
+		}
+	}
+}
+
+// putInBackground is like [TileStore.PutOrBuffer], but returns as soon as the tiles are readable. A
+// later Put or Flush waits for the write, and reports its failure.
+func (s *shared) putInBackground(tiles []tlog.Tile, data [][]byte) error {
+	store := s.config.Tiles
+	if store.readOnly || !store.buffer(tiles, data) || s.begin() != nil {
+		return store.PutOrBuffer(tiles, data)
+	}
+
+	go func() {
+		defer s.end()
+		_ = store.Put(tiles, data)
+	}()
+	return nil
+}
+
+// Flush writes the tiles that are only in memory. It returns the same errors as Put.
 func (s *TileStore) Flush() error {
 	s.mu.Lock()
 	var tiles []tlog.Tile
@@ -49,19 +86,7 @@ func (s *TileStore) Flush() error {
 	if len(tiles) == 0 {
 		return nil
 	}
-	if err := s.Put(tiles, data); err != nil {
-		return err
-	}
-
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for i, t := range tiles {
-		// Keep a tile that has grown in the meantime, because its new hashes are not on disk yet.
-		if k := keyOf(t); len(s.buffered[k]) == len(data[i]) {
-			delete(s.buffered, k)
-		}
-	}
-	return nil
+	return s.Put(tiles, data)
 }
 
 func (s *TileStore) bufferedTile(k tileKey) []byte {

@@ -19,6 +19,7 @@ func TestLookupsNeedNoDisk(t *testing.T) {
 	for _, m := range []string{"old", "new"} {
 		l.add(mv("example.com/" + m + "@v1.0.0"))
 	}
+	l.wg.Wait()
 	l.tiles.sync = func(*os.File) error { return syscall.ENOSPC }
 	c := newGoClient(t, l, l.config.Key, nil)
 	wantLines(t, c, mv("example.com/old@v1.0.0"))
@@ -26,6 +27,7 @@ func TestLookupsNeedNoDisk(t *testing.T) {
 	if _, err := l.Record(t.Context(), mv("example.com/old@v1.0.0")); !errors.Is(err, artifact.ErrNoSpace) {
 		t.Errorf("Record: %v, want no space: its tiles are not durable", err)
 	}
+	l.wg.Wait() // for writes in the background
 	l.tiles.sync = (*os.File).Sync
 	want(t, l.DB, mv("example.com/old@v1.0.0"))
 	if n := len(l.tiles.buffered); n != 0 {

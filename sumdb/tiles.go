@@ -64,7 +64,7 @@ type TileStore struct {
 	// dirs is the set of directories that are known to survive a crash, because their parent has
 	// been fsynced. Guarded by mu.
 	dirs     map[string]bool
-	buffered map[tileKey][]byte // tiles that could not be written to disk yet; guarded by mu
+	buffered map[tileKey][]byte // tiles that are not on disk yet; guarded by mu
 }
 
 // tileKey identifies a tile regardless of its width.

@@ -52,16 +52,9 @@ func (s *TileStore) Put(tiles []tlog.Tile, data [][]byte) error {
 			return fmt.Errorf("put tile %s of %d bytes", t.Path(), len(data[i]))
 		}
 
-		k := keyOf(t)
-		if hot, ok := s.cache.Get(k); ok && bytes.HasPrefix(hot, data[i]) {
-			continue
-		}
-		if len(batch[k]) < len(data[i]) {
+		if k := keyOf(t); !s.isDurable(k, data[i]) && len(batch[k]) < len(data[i]) {
 			batch[k] = data[i]
 		}
-	}
-	if len(batch) == 0 {
-		return nil
 	}
 
 	keys, err := s.lock(batch)
@@ -72,13 +65,27 @@ func (s *TileStore) Put(tiles []tlog.Tile, data [][]byte) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w: %w", errTileWrite, err, artifact.ErrUnavailable)
 	}
+
+	s.unbuffer(tiles, data)
 	return nil
+}
+
+// isDurable reports whether the cache shows that the hashes in data are on disk.
+func (s *TileStore) isDurable(k tileKey, data []byte) bool {
+	cached, ok := s.cache.Get(k)
+	return ok && bytes.HasPrefix(cached, data)
 }
 
 // write writes and fsyncs a batch of tiles. The caller must have locked them.
 func (s *TileStore) write(keys []tileKey, batch map[tileKey][]byte) error {
 	if err := s.Err(); err != nil { // the disk may have failed while we waited for the locks
 		return err
+	}
+
+	// The previous holder of a lock has often written the same tile.
+	keys = slices.DeleteFunc(slices.Clone(keys), func(k tileKey) bool { return s.isDurable(k, batch[k]) })
+	if len(keys) == 0 {
+		return nil
 	}
 
 	var g errgroup.Group

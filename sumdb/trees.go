@@ -38,8 +38,8 @@ func (trees *trees) view(ctx context.Context, tree tlog.Tree) *view {
 	return &view{trees: trees, ctx: ctx, tree: tree, mode: mayFetch}
 }
 
-// stagingView returns a hash reader for a tree that is not yet known to be consistent with the
-// committed one. The reader keeps fetched tiles in memory until [view.save] is called.
+// stagingView returns a hash reader that keeps its tiles in memory until [view.save] is called. A
+// tree that is not yet known to be consistent with the committed one needs such a reader.
 func (trees *trees) stagingView(ctx context.Context, h head) *view {
 	v := trees.view(ctx, h.Tree)
 	v.staged = make(map[tlog.Tile][]byte)

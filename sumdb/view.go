@@ -23,7 +23,7 @@ type view struct {
 
 	// staged holds authenticated tiles in memory while the tree is not yet proven consistent with
 	// the committed one. If they were stored right away, tiles from a fork could overwrite good
-	// ones. It is nil for a proven tree, whose tiles are stored immediately.
+	// ones. If it is nil, tiles are stored immediately.
 	staged map[tlog.Tile][]byte
 }
 

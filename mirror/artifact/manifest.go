@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"golang.org/x/mod/module"
+	"golang.org/x/mod/sumdb/tlog"
 )
 
 // Manifest is the cluster's agreed state of one module version. It starts with the record and one
@@ -116,6 +117,15 @@ type Publication struct {
 	Acks []Ack
 	// Upload is set if a client has uploaded the version.
 	Upload *Provenance
+	// Head is set if the record is proven against a tree head that must be committed with it.
+	Head *NewHead
+}
+
+// NewHead is a signed tree head of a checksum database that extends the newest committed one.
+type NewHead struct {
+	Note  []byte
+	Base  int64          // size of the committed tree
+	Proof tlog.TreeProof // that the committed tree is a prefix of the new one
 }
 
 // Listing is the version list and @latest that the upstream last sent for a module path. Unlike

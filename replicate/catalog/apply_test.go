@@ -105,6 +105,36 @@ func TestTreeHeadNeedsConsistencyProof(t *testing.T) {
 	}
 }
 
+func TestPublicationWithHeadNeedsConsistencyProof(t *testing.T) {
+	t.Parallel()
+	db := records(t, 7)
+	a := db.AddModule("example.com/a", "v1.0.0", "module example.com/a\n")
+
+	for name, tt := range map[string]struct {
+		head artifact.NewHead
+		want error
+	}{
+		"proven":          {artifact.NewHead{Note: db.Head(8), Base: 5, Proof: db.Prove(8, 5)}, nil},
+		"old base":        {artifact.NewHead{Note: db.Head(8), Base: 4, Proof: db.Prove(8, 4)}, artifact.ErrStale},
+		"without a proof": {artifact.NewHead{Note: db.Head(8), Base: 5}, artifact.ErrVerification},
+		"another head":    {artifact.NewHead{Note: db.Head(7), Base: 5, Proof: db.Prove(7, 5)}, artifact.ErrVerification},
+	} {
+		t.Run(name, func(t *testing.T) {
+			m := newMachine(t)
+			m.apply(TrustCommand{db.Key}, HeadCommand{Database: db.Name, Note: db.Head(5)}, LevelCommand{Level: withHeadLevel})
+
+			p := db.Publication(a, 8)
+			p.Head = &tt.head
+			if got := m.one(NewPublishCommand(p)); !errors.Is(got, tt.want) {
+				t.Errorf("apply: got %v, want %v", got, tt.want)
+			}
+			if _, err := m.catalog.Manifest(t.Context(), p.Manifest.Module); (err == nil) != (tt.want == nil) {
+				t.Errorf("read the manifest: %v; want it only after a success", err)
+			}
+		})
+	}
+}
+
 // A signed head whose size would make package tlog loop forever is refused before its proof is
 // checked.
 func TestTreeHeadsOfAbsurdSize(t *testing.T) {

@@ -200,6 +200,8 @@ func decodePublication(d *codec.Decoder) (p artifact.Publication) {
 // NewPublishCommand returns the command that publishes p.
 func NewPublishCommand(p artifact.Publication) Command {
 	switch {
+	case p.Head != nil:
+		return PublishWithHeadCommand{p}
 	case !p.Manifest.Record.IsOwn() || p.Manifest.Record.TreeSize != 0:
 		return PublishCommand{p}
 	case p.Upload != nil:
@@ -212,6 +214,8 @@ func NewPublishCommand(p artifact.Publication) Command {
 func PublicationOf(c Command) (p artifact.Publication, ok bool) {
 	switch c := c.(type) {
 	case PublishCommand:
+		return c.Publication, true
+	case PublishWithHeadCommand:
 		return c.Publication, true
 	case RepublishCommand:
 		return c.Publication, true

@@ -24,8 +24,11 @@ func someCommands(tb testing.TB) []Command {
 	db.Add("c v1.0.0 x\n")
 	fork.Add("d v1.0.0 x\n")
 	when := time.Unix(1_700_000_000, 0).UTC()
+	withHead := db.Publication(a, 3)
+	withHead.Head = &artifact.NewHead{Note: db.Head(3), Base: 1, Proof: db.Prove(3, 1)}
 	return []Command{
 		PublishCommand{db.Publication(a, 3)},
+		PublishWithHeadCommand{withHead},
 		ListingCommand{artifact.Listing{Path: "example.com/a", Versions: []string{"v1.0.0", "v1.2.0"}, Listed: when, Latest: a.Info, LatestAt: when.Add(time.Hour)}},
 		TrustCommand{db.Key},
 		HeadCommand{Database: db.Name, Note: db.Head(3), Base: 1, Proof: db.Prove(3, 1)},

@@ -64,6 +64,7 @@ var (
 	kindDetectedLicence = defineKind(51, detectorLevel, decodeDetectedLicence)
 	kindResponses       = defineKind(52, responseLevel, decodeResponses)
 	kindCorrection      = defineKind(53, correctionLevel, decodeCorrection)
+	kindPublishWithHead = defineKind(54, withHeadLevel, decodePublishWithHead, needsClock)
 )
 
 // defineKind sets these variables while the package is initialized.

@@ -37,6 +37,7 @@ import (
 //	19  The hashes of revoked tokens are kept (revoked.go).
 //	20  The last responses of sources are kept for outages (responses.go).
 //	21  Timestamps in the future are corrected (corrections.go). A request advances the clock.
+//	22  A publication can bring its tree head, also when a peer stores its tiles (publish.go).
 //
 // Each node registers the highest level that it supports. The leader proposes the highest level
 // that all members and registered nodes support, reachable or not, and Apply repeats that check.
@@ -64,7 +65,8 @@ const (
 	revokedLevel    = 19
 	responseLevel   = 20
 	correctionLevel = 21
-	newestLevel     = correctionLevel
+	withHeadLevel   = 22
+	newestLevel     = withHeadLevel
 )
 
 // NewestLevel is the highest feature level that this version supports.

@@ -3,11 +3,43 @@ package catalog
 import (
 	"bytes"
 	"crypto/sha256"
+	"encoding/binary"
 	"errors"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/codec"
 )
+
+// PublishWithHeadCommand is a [HeadCommand] and a [PublishCommand] in one, which saves a commit. If
+// the head is refused, nothing is published. Head must not be nil.
+type PublishWithHeadCommand struct{ artifact.Publication }
+
+func (PublishWithHeadCommand) kind() byte { return kindPublishWithHead }
+
+func (c PublishWithHeadCommand) apply(tx Tx) (Result, error) {
+	head := HeadCommand{Database: c.Manifest.Record.Database, Note: c.Head.Note, Base: c.Head.Base, Proof: c.Head.Proof}
+	if res, err := head.apply(tx); err != nil || res.Err != nil {
+		return res, err
+	}
+	return tx.applyPublish(c.Publication, neverDropped)
+}
+
+func (c PublishWithHeadCommand) encode(b []byte) ([]byte, error) {
+	if c.Head.Base < 0 || len(c.Head.Proof) > maxHashes {
+		return nil, errors.New("tree head out of range")
+	}
+
+	b = codec.AppendString(b, c.Head.Note)
+	b = binary.AppendUvarint(b, uint64(c.Head.Base))
+	return appendPublication(appendHashes(b, c.Head.Proof), c.Publication)
+}
+
+func decodePublishWithHead(d *codec.Decoder) Command {
+	head := &artifact.NewHead{Note: bytes.Clone(d.Bytes()), Base: d.Int(), Proof: decodeHashes(d)}
+	p := decodePublication(d)
+	p.Head = head
+	return PublishWithHeadCommand{p}
+}
 
 // neverDropped is the dropSeq argument of [Tx.applyPublish] for an ordinary publication, as opposed
 // to one that brings back an evicted zip.

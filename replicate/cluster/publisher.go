@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,11 +11,13 @@ import (
 	"strconv"
 
 	"golang.org/x/mod/module"
+	"golang.org/x/sync/errgroup"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/codec"
 	"modmirror/mirror/base/disk/fault"
 	"modmirror/replicate"
+	"modmirror/replicate/catalog"
 	"modmirror/replicate/peer"
 )
 
@@ -25,28 +28,41 @@ type Publisher struct {
 	replicate.Publisher
 	Spreader *Spreader
 	Listings *Listings
+}
 
-	// Commit ensures that the Raft log contains the signed tree head against which the record was
-	// verified.
-	Commit func(ctx context.Context, record artifact.Record) (artifact.Record, error)
+// Proofs are the checksum databases of a node that publishes. Package sumdb describes the methods.
+type Proofs interface {
+	Publish(ctx context.Context, r artifact.Record, publish func(artifact.Record, *artifact.NewHead) error) error
+	Commit(ctx context.Context, r artifact.Record) (artifact.Record, error)
+	TilesToSend(r artifact.Record, head *artifact.NewHead) []byte
+	StoreTiles(ctx context.Context, r artifact.Record, sent []byte) error
 }
 
 // Publish copies the tiles to a quorum and then publishes the version. Records in the cluster's own
 // log need no tiles, because their proofs come from the catalog.
-func (p Publisher) Publish(ctx context.Context, pub artifact.Publication) (artifact.Manifest, error) {
+func (p Publisher) Publish(ctx context.Context, pub artifact.Publication) (man artifact.Manifest, err error) {
 	if pub.Manifest.Record.IsOwn() {
 		return p.Publisher.Publish(ctx, pub)
 	}
 
-	// Make sure that the record's tree head is committed. It may not be, if the record was verified
-	// while the cluster could not commit.
-	r, err := p.Commit(ctx, pub.Manifest.Record)
-	if err != nil {
-		return artifact.Manifest{}, fmt.Errorf("record of %s: %w", pub.Manifest.Module, err)
+	proofs, record := p.Spreader.Proofs, pub.Manifest.Record
+	level, _ := p.Spreader.raft.Replica.Levels.Level(ctx) // zero after an error
+	if level.Now < catalog.NeededLevel(catalog.PublishWithHeadCommand{}) {
+		if record, err = proofs.Commit(ctx, record); err != nil {
+			return man, err
+		}
 	}
-	pub.Manifest.Record = r
 
-	if lead, ok := p.Spreader.distantLeaderSuffices(); ok && !p.Spreader.isProven(ctx, pub.Manifest) {
+	err = proofs.Publish(ctx, record, func(r artifact.Record, head *artifact.NewHead) (err error) {
+		pub.Manifest.Record, pub.Head = r, head
+		man, err = p.publishAfterTiles(ctx, pub)
+		return err
+	})
+	return man, err
+}
+
+func (p Publisher) publishAfterTiles(ctx context.Context, pub artifact.Publication) (artifact.Manifest, error) {
+	if lead, ok := p.Spreader.distantLeaderSuffices(); ok && !p.Spreader.isProven(ctx, pub) {
 		man, err := p.publishWithTiles(ctx, pub, lead)
 		// The leader may have changed, or run an older release. The steps below work in any case.
 		if !errors.Is(err, artifact.ErrUnavailable) {
@@ -54,7 +70,7 @@ func (p Publisher) Publish(ctx context.Context, pub artifact.Publication) (artif
 		}
 	}
 
-	if err := p.Spreader.spreadTiles(ctx, pub.Manifest); err != nil {
+	if err := p.Spreader.spreadTiles(ctx, pub); err != nil {
 		return artifact.Manifest{}, err
 	}
 	fault.Point(fault.TilesSpread)
@@ -89,7 +105,7 @@ func (p Publisher) publishWithTiles(ctx context.Context, pub artifact.Publicatio
 	if err != nil {
 		return artifact.Manifest{}, err
 	}
-	tiles := s.TilesToSend(pub.Manifest.Record)
+	tiles := s.Proofs.TilesToSend(pub.Manifest.Record, pub.Head)
 
 	ctx, cancel := s.raft.Members.WhileLeader(ctx, lead.ID)
 	defer cancel()
@@ -102,6 +118,9 @@ func (p Publisher) publishWithTiles(ctx context.Context, pub artifact.Publicatio
 		}
 	}
 
+	if err := s.Proofs.StoreTiles(ctx, pub.Manifest.Record, tiles); err != nil {
+		return artifact.Manifest{}, err
+	}
 	return p.PublishVia(ctx, pub, func(ctx context.Context, proposal []byte) ([]byte, error) {
 		body := slices.Concat(codec.AppendString(nil, tiles), codec.AppendString(nil, manifest), proposal)
 		q := peer.Request{Method: http.MethodPost, Path: "/v1/publish", Body: bytes.NewReader(body)}
@@ -111,7 +130,11 @@ func (p Publisher) publishWithTiles(ctx context.Context, pub artifact.Publicatio
 
 // isProven reports whether a quorum has stored the tiles that prove the manifest's record. That is
 // so if this node has sent them, or if any node has published the record.
-func (s *Spreader) isProven(ctx context.Context, man artifact.Manifest) bool {
+func (s *Spreader) isProven(ctx context.Context, pub artifact.Publication) bool {
+	man := pub.Manifest
+	if pub.Head != nil {
+		return false // a new tree head has new tiles
+	}
 	if _, err := s.raft.Replica.Catalog.Record(ctx, man.Record.Database, man.Module); err == nil {
 		return true
 	}
@@ -121,13 +144,23 @@ func (s *Spreader) isProven(ctx context.Context, man artifact.Manifest) bool {
 	return s.proven[man.Module]
 }
 
-// spreadTiles blocks until a quorum has stored the tiles that prove the manifest's record.
-func (s *Spreader) spreadTiles(ctx context.Context, man artifact.Manifest) error {
-	if s.isProven(ctx, man) {
+// spreadTiles blocks until this node and a quorum have stored the tiles that prove the manifest's record.
+func (s *Spreader) spreadTiles(ctx context.Context, pub artifact.Publication) error {
+	if s.isProven(ctx, pub) {
 		return nil
 	}
-	if err := s.sendTiles(ctx, man); err != nil {
+
+	man := pub.Manifest
+	tiles := s.Proofs.TilesToSend(man.Record, pub.Head)
+
+	var local errgroup.Group
+	local.Go(func() error { return s.Proofs.StoreTiles(ctx, man.Record, tiles) })
+	sendErr := s.sendTiles(ctx, man, tiles)
+	if err := cmp.Or(local.Wait(), sendErr); err != nil {
 		return err
+	}
+	if pub.Head != nil {
+		return nil // another head may be committed instead
 	}
 
 	s.mu.Lock()
@@ -139,7 +172,7 @@ func (s *Spreader) spreadTiles(ctx context.Context, man artifact.Manifest) error
 	return nil
 }
 
-func (s *Spreader) sendTiles(ctx context.Context, man artifact.Manifest) error {
+func (s *Spreader) sendTiles(ctx context.Context, man artifact.Manifest, encodedTiles []byte) error {
 	targets, need := s.raft.Members.SpreadTargets()
 	if need == 0 {
 		return nil
@@ -148,7 +181,6 @@ func (s *Spreader) sendTiles(ctx context.Context, man artifact.Manifest) error {
 	if err != nil {
 		return err
 	}
-	encodedTiles := s.TilesToSend(man.Record)
 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -21,9 +21,7 @@ import (
 
 // Spreader copies blobs, and the tiles that prove their records, to a quorum before publication.
 type Spreader struct {
-	// TilesToSend returns the encoded tiles to send along with a record. Peers pass them to
-	// [SumDBs.StoreTiles]. It must be set before the first use.
-	TilesToSend func(record artifact.Record) []byte
+	Proofs Proofs // must be set before the first use
 
 	raft *RaftLog
 
@@ -71,6 +69,18 @@ const maxProven = 4096
 // acks.
 func (s *Spreader) Spread(ctx context.Context, man artifact.Manifest, k artifact.Kind, ref artifact.Ref,
 	body io.ReaderAt) artifact.Spreading {
+	// A voter accepts a blob only under a committed tree head.
+	if _, need := s.raft.Members.SpreadTargets(); need > 0 && !man.Record.IsOwn() {
+		record, err := s.Proofs.Commit(ctx, man.Record)
+		if errors.Is(err, artifact.ErrNoQuorum) {
+			return noopSpreading{err}
+		}
+		if err != nil {
+			return noopSpreading{} // Publish reports the reason, such as a fork
+		}
+		man.Record = record
+	}
+
 	head, err := uploadHeader(man, k)
 	if err != nil {
 		return noopSpreading{err}
@@ -106,7 +116,7 @@ func (s *Spreader) Spread(ctx context.Context, man artifact.Manifest, k artifact
 	ctx, cancel := context.WithCancel(ctx)
 	go func() {
 		defer cancel()
-		_ = s.spreadTiles(ctx, man)
+		_ = s.spreadTiles(ctx, artifact.Publication{Manifest: man})
 	}()
 	return spreadingWithTiles{blob: blob, tilesDone: ctx.Done(), cancelTiles: cancel}
 }

@@ -199,10 +199,14 @@ func (k *killer) ingest(c killCase) {
 		k.arm(lead, "tiles.held 1+ delay 1s")
 		defer k.arm(lead)
 	}
+	paths := artifactPaths(m)
+	if c.point == fault.HeadCommit || c.point == fault.HeadCommitted {
+		slices.Reverse(paths) // a tree head has a commit of its own only if the zip comes first
+	}
 	asked := make(chan struct{})
 	go func() {
 		defer close(asked)
-		for _, path := range artifactPaths(m) {
+		for _, path := range paths {
 			_, _ = k.ask(entry, path) // the answer is recorded, and may be an error
 		}
 	}()

@@ -85,7 +85,6 @@ func newPublisher(n *Node) resolve.Index {
 	publisher := cluster.Publisher{
 		Publisher: n.replica.Publisher,
 		Spreader:  n.storage.peers.Spreader,
-		Commit:    n.storage.sumDBs.Commit,
 		Listings:  n.cluster.Listings,
 	}
 	return n.ownSumDB.Publisher(publisher)
@@ -152,12 +151,13 @@ func guardConfig(n *Node) guard.Config {
 
 func gateConfig(n *Node) gate.Config {
 	return gate.Config{
-		Prover:     n.replica.Catalog,
-		Sums:       n.role.privateSums,
-		NoZipProbe: n.role.noZipProbe,
-		ForgetZip:  n.role.forgetZip,
-		CheckSpace: n.role.checkSpace,
-		Space:      n.disk,
+		QuickRecord: n.storage.sumDBs.Verify,
+		Prover:      n.replica.Catalog,
+		Sums:        n.role.privateSums,
+		NoZipProbe:  n.role.noZipProbe,
+		ForgetZip:   n.role.forgetZip,
+		CheckSpace:  n.role.checkSpace,
+		Space:       n.disk,
 	}
 }
 

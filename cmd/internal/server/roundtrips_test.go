@@ -101,7 +101,7 @@ func TestRoundTripsOfColdRequests(t *testing.T) {
 			clients.Wait()
 
 			check(test.head, "lookup beyond the tree head", lookupPath(simDatabase, z.add(test.name+"-new", 1, 1000)[0]))
-			check(test.head+test.first, "file beyond the tree head",
+			check(test.first, "file beyond the tree head",
 				harness.ArtifactPath(z.add(test.name+"-newer", 1, 1000)[0], artifact.Mod))
 
 			z.awaitAll()

@@ -51,7 +51,7 @@ func (n *Node) openStorage(ctx context.Context) (err error) {
 	if n.storage.sumDBs, err = sumdb.NewSet(n.storage.databases...); err != nil {
 		return err
 	}
-	n.storage.peers.TilesToSend = n.storage.sumDBs.TilesToSend
+	n.storage.peers.Proofs = n.storage.sumDBs
 
 	return nil
 }

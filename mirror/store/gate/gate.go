@@ -77,6 +77,9 @@ type Checksums interface {
 	Record(ctx context.Context, m module.Version) (artifact.Record, error)
 }
 
+// RecordFunc looks up the record of a version, like [Checksums].
+type RecordFunc func(context.Context, module.Version) (artifact.Record, error)
+
 // Spreader copies blobs to other nodes.
 type Spreader interface {
 	// Spread starts copying body to other voters, while the caller checks it. Reads of body fail
@@ -101,6 +104,9 @@ type Config struct {
 	Spreader  Spreader  // nil if there are no other nodes
 	// If Prover is nil, Admit accepts blobs only for versions that are already in the catalog.
 	Prover Prover
+	// QuickRecord is like Checksums.Record, but leaves it to Catalog.Publish to make the record's proof
+	// durable. If it is set, Ingest uses it.
+	QuickRecord RecordFunc
 
 	// Private lists the private modules. If it is nil, all modules are public.
 	Private *private.List

@@ -51,6 +51,7 @@ func (g *Gate) Ingest(ctx context.Context, current artifact.Manifest, k artifact
 		want:      current.Ref(k),
 		requestID: requestID,
 		pace:      pace,
+		record:    g.config.QuickRecord,
 	}
 	defer in.endSpread()
 	defer in.unreserve()
@@ -110,7 +111,7 @@ func (in *intake) fetchWithRecord(ctx context.Context, current artifact.Manifest
 	defer early.stop()
 
 	var err error
-	if in.man, err = g.getRecord(ctx, mv, current, early, in.requestID); err != nil {
+	if in.man, err = in.getRecord(ctx, current, early); err != nil {
 		return err
 	}
 	fault.Point(fault.RecordKnown)

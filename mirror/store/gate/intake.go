@@ -22,6 +22,7 @@ type intake struct {
 	want      artifact.Ref      // the expected ref if the artifact is already published, else zero
 	requestID string            // ID of the request that started the fetch
 	pace      Pacer             // limits the download rate; may be nil
+	record    RecordFunc        // looks up the record; if nil, Config.Checksums does
 	// quiet suppresses the report and the quarantine if verification fails. It is set for imports,
 	// and for a download that will be repeated if it fails.
 	quiet bool

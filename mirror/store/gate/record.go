@@ -37,14 +37,14 @@ const (
 // unrecordedBytes is the size limit of Gate.unrecorded.
 const unrecordedBytes = 1 << 20
 
-// getRecord returns a manifest that contains the record of mv, but no artifacts. It queries the
-// checksum database unless the record is already known.
-func (g *Gate) getRecord(ctx context.Context, mv module.Version, current artifact.Manifest, early *earlyFetch,
-	requestID string) (artifact.Manifest, error) {
+// getRecord returns a manifest that contains the version's record, but no artifacts. It queries
+// the checksum database unless the record is already known.
+func (in *intake) getRecord(ctx context.Context, current artifact.Manifest, early *earlyFetch) (artifact.Manifest, error) {
+	g := in.gate
 	start := time.Now()
 	if current.Record.IsZero() {
 		var err error
-		current, err = g.fetchRecord(ctx, mv, early, requestID)
+		current, err = in.fetchRecord(ctx, current.Module, early)
 		if err != nil {
 			return artifact.Manifest{}, err
 		}
@@ -58,9 +58,13 @@ func (g *Gate) getRecord(ctx context.Context, mv module.Version, current artifac
 // fetchRecord looks up the record of mv. If the lookup fails, the outcome depends on the upstream's
 // response to early, a concurrent request for the same version. See the table at the top of this
 // file.
-func (g *Gate) fetchRecord(ctx context.Context, mv module.Version, early *earlyFetch,
-	requestID string) (artifact.Manifest, error) {
-	man, lookupErr := g.lookUp(early.lookupCtx, mv, requestID)
+func (in *intake) fetchRecord(ctx context.Context, mv module.Version, early *earlyFetch) (artifact.Manifest, error) {
+	g, record := in.gate, in.record
+	if record == nil {
+		record = g.config.Checksums.Record
+	}
+
+	man, lookupErr := g.lookUpWith(early.lookupCtx, record, mv, in.requestID)
 	if lookupErr == nil {
 		return man, nil
 	}
@@ -77,7 +81,7 @@ func (g *Gate) fetchRecord(ctx context.Context, mv module.Version, early *earlyF
 		return artifact.Manifest{}, retry.ExplainTimeout(ctx, g.log, "the source", upstreamErr)
 	}
 	if noRecord {
-		return g.awaitRecord(ctx, mv, requestID, lookupErr)
+		return g.awaitRecord(ctx, mv, in.requestID, lookupErr)
 	}
 	return artifact.Manifest{}, lookupErr
 }
@@ -91,8 +95,13 @@ func withoutArtifacts(man artifact.Manifest) artifact.Manifest {
 
 // lookUp asks the checksum database for the record of mv. It alerts the operator if the record is
 // invalid.
-func (g *Gate) lookUp(ctx context.Context, mv module.Version, id string) (man artifact.Manifest, err error) {
-	r, err := g.config.Checksums.Record(ctx, mv)
+func (g *Gate) lookUp(ctx context.Context, mv module.Version, id string) (artifact.Manifest, error) {
+	return g.lookUpWith(ctx, g.config.Checksums.Record, mv, id)
+}
+
+func (g *Gate) lookUpWith(ctx context.Context, record RecordFunc, mv module.Version,
+	id string) (man artifact.Manifest, err error) {
+	r, err := record(ctx, mv)
 	if err == nil {
 		man, err = artifact.NewManifest(mv, r)
 	}
