@@ -37,6 +37,10 @@ operator promotes it. If fewer than --voters remain, the leader promotes another
 run modmirror cluster reset --keep-blobs there. The command refuses while a remaining voter lacks
 committed data, because the member might have the only copy.
 
+The member's download history is not replicated, so modmirror who no longer shows it. To keep it,
+copy the file ledger/rows from the member's data directory. Stop another node, append the copy to
+ledger/rows in that node's data directory, and start it again.
+
 If the member runs a second history, the command also decides against that history, and first lists
 the changes that are lost with it. To decide against one that no member runs, give its cluster id.`),
 		auditCommand(), clusterLocalCommand())

@@ -67,4 +67,9 @@ func (c memberChange) print(w io.Writer) {
 		fmt.Fprintf(w, "  note   %s is running: it will leave the cluster, and can rejoin only after modmirror cluster reset --keep-blobs\n",
 			c.member.Name)
 	}
+	if c.verb == "remove" {
+		fmt.Fprintf(w, "  note   the cluster loses the download history of %s, the file ledger/rows in its data directory\n",
+			c.member.Name)
+		fmt.Fprintln(w, "         to keep it, stop another node, append that file to its ledger/rows, and start it again")
+	}
 }
