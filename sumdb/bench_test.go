@@ -5,8 +5,6 @@ import (
 	"net/http/httptest"
 	"testing"
 
-	"golang.org/x/mod/sumdb/tlog"
-
 	"modmirror/mirror/base/lru"
 )
 
@@ -73,45 +71,3 @@ func BenchmarkVerifyRecord(b *testing.B) {
 		}
 	}
 }
-
-// Measures proofs in a tree with three levels of tiles. Most records have their own tile of level
-// 0, and share the higher tiles.
-func BenchmarkReadHashes(b *testing.B) {
-	const size = 70_000
-	r, n := newRawTree(b, size), newHasher()
-	tree := r.at(b, size)
-	tiles := make(map[tlog.Tile][]byte)
-	read := readerOf(func(t tlog.Tile) []byte {
-		if tiles[t] == nil {
-			tiles[t], _ = tlog.ReadTileData(t, r)
-		}
-		return tiles[t]
-	})
-	for name, hr := range map[string]tlog.HashReader{
-		"remembered": tlog.HashReaderFunc(func(x []int64) ([]tlog.Hash, error) { return n.read(tree, read, x) }),
-		"anew":       tlog.TileHashReader(tree, read),
-	} {
-		b.Run(name, func(b *testing.B) {
-			id := int64(0)
-			for b.Loop() {
-				id = (id + 7919) % size
-				if _, err := tlog.ProveRecord(size, id, hr); err != nil {
-					b.Fatal(err)
-				}
-			}
-		})
-	}
-}
-
-// readerOf is a tlog.TileReader.
-type readerOf func(tlog.Tile) []byte
-
-func (f readerOf) Height() int { return tileHeight }
-func (f readerOf) ReadTiles(tiles []tlog.Tile) ([][]byte, error) {
-	data := make([][]byte, len(tiles))
-	for i, t := range tiles {
-		data[i] = f(t)
-	}
-	return data, nil
-}
-func (f readerOf) SaveTiles([]tlog.Tile, [][]byte) {}

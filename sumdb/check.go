@@ -101,8 +101,7 @@ func CheckOffline(store *TileStore, head tlog.Tree, r artifact.Record) error {
 	}
 
 	v := &storeReader{store: store}
-	read := func(indexes []int64) ([]tlog.Hash, error) { return store.hasher.read(head, tileFunc(v.tile), indexes) }
-	proof, err := proveRecord(head, r, tlog.HashReaderFunc(read))
+	proof, err := proveRecord(head, r, tlog.TileHashReader(head, tileFunc(v.tile)))
 	switch {
 	case v.err != nil:
 		return fmt.Errorf("record %d of %s: %w", r.ID, r.Database, v.err)
@@ -142,14 +141,13 @@ func (h *storeReader) tile(t tlog.Tile) ([]byte, error) {
 // Checker verifies records against one signed head, without a catalog or a store. It is safe for
 // concurrent use.
 type Checker struct {
-	name   string
-	tree   tlog.Tree
-	tile   func(tlog.Tile) ([]byte, error)
-	hasher *hasher
+	name string
+	tree tlog.Tree
+	tile func(tlog.Tile) ([]byte, error)
 }
 
 // NewChecker verifies a signed head with the given key, and returns a Checker for it. Data from the
-// tile function is not trusted. That function must not modify a slice after returning it.
+// tile function is not trusted.
 func NewChecker(key string, signed []byte, tile func(tlog.Tile) ([]byte, error)) (*Checker, error) {
 	v, err := note.NewVerifier(key)
 	if err != nil {
@@ -159,7 +157,7 @@ func NewChecker(key string, signed []byte, tile func(tlog.Tile) ([]byte, error))
 	if err != nil {
 		return nil, err
 	}
-	return &Checker{name: v.Name(), tree: tree, tile: tile, hasher: newHasher()}, nil
+	return &Checker{name: v.Name(), tree: tree, tile: tile}, nil
 }
 
 // Record verifies a lookup response for m, and returns its record.
@@ -169,9 +167,14 @@ func (c *Checker) Record(m module.Version, lookup []byte) (artifact.Record, erro
 		return r, err
 	}
 
-	read := func(indexes []int64) ([]tlog.Hash, error) { return c.hasher.read(c.tree, tileFunc(c.tile), indexes) }
-	err = checkRecords(c.tree, tlog.HashReaderFunc(read), []artifact.Record{r}, artifact.ErrVerification)
-	if errors.Is(err, errInconsistent) {
+	var readErr error
+	tiles := tileFunc(func(t tlog.Tile) (data []byte, _ error) {
+		data, readErr = c.tile(t)
+		return data, readErr
+	})
+
+	err = checkRecords(c.tree, tlog.TileHashReader(c.tree, tiles), []artifact.Record{r}, artifact.ErrVerification)
+	if err != nil && readErr == nil && !errors.Is(err, artifact.ErrVerification) {
 		err = fmt.Errorf("%w: %v", errBadTiles, err)
 	}
 	return r, err

@@ -55,7 +55,7 @@ func (c *Collector) read(ctx context.Context, indexes []int64) (hashes []tlog.Ha
 			r.skipStore = true
 		}
 
-		hashes, err := c.Store.hasher.read(c.Head, r, indexes)
+		hashes, err := tlog.TileHashReader(c.Head, r).ReadHashes(indexes)
 		if err == nil {
 			err = r.err
 		}

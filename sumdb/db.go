@@ -182,7 +182,6 @@ func Open(c Config) (*DB, error) {
 	db.trees = &trees{
 		shared:      common,
 		sources:     db.sources,
-		hasher:      newHasher(),
 		storedEdges: lru.New[sizePair, bool](anchorBytes),
 	}
 	db.history = newHistory(common, v)
@@ -214,7 +213,7 @@ func (db *DB) cachedBytes() int64 {
 	return db.history.headCache.Bytes() + db.history.acknowledged.Bytes() + db.forkWatch.seen.Bytes() +
 		db.records.verified.Bytes() + db.records.notFoundAt.Bytes() +
 		db.server.replies.Bytes() + db.server.tilePaths.Bytes() +
-		db.trees.storedEdges.Bytes() + db.trees.hasher.inner.Bytes() + db.config.Tiles.Cached()
+		db.trees.storedEdges.Bytes() + db.config.Tiles.Cached()
 }
 
 // lastChecked returns a function that reports when a source last confirmed the head. Until one has,

@@ -171,7 +171,7 @@ func TestNamesAreCounted(t *testing.T) {
 		t.Errorf("paths of tiles: %d bytes are counted", n)
 	}
 	if all, want := l.cachedBytes(), l.history.headCache.Bytes()+l.records.verified.Bytes()+l.records.notFoundAt.Bytes()+l.server.replies.Bytes()+l.server.tilePaths.Bytes()+l.forkWatch.seen.Bytes()+l.history.acknowledged.Bytes()+
-		l.trees.storedEdges.Bytes()+l.trees.hasher.inner.Bytes()+l.tiles.Cached(); all != want {
+		l.trees.storedEdges.Bytes()+l.tiles.Cached(); all != want {
 		t.Errorf("%d bytes in all, want %d", all, want)
 	}
 	if l.tiles.Cached() == 0 {

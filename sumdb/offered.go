@@ -53,7 +53,6 @@ func (db *DB) withSource(s *source) *advancer {
 	t := &trees{
 		shared:      db.shared,
 		sources:     from,
-		hasher:      db.trees.hasher,
 		storedEdges: db.trees.storedEdges,
 	}
 	return &advancer{

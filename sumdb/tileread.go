@@ -44,17 +44,30 @@ func (f tileFunc) ReadTiles(tiles []tlog.Tile) (data [][]byte, err error) {
 
 // EdgeTiles returns the partial tiles (the right edge) of a tree of the given size. Every proof
 // needs these tiles.
-func EdgeTiles(size int64) []tlog.Tile { return planOf(size).tiles }
+func EdgeTiles(size int64) (tiles []tlog.Tile) {
+	for level, hashes := 0, size; hashes > 0; level, hashes = level+1, hashes/tileWidth {
+		if width := int(hashes % tileWidth); width > 0 {
+			tiles = append(tiles, tlog.Tile{H: tileHeight, L: level, N: hashes / tileWidth, W: width})
+		}
+	}
+	return tiles
+}
 
 // PathTiles returns the full tiles on the path from record id towards the root, in a tree of the
 // given size. Together with [EdgeTiles], they prove the record. They also prove that the tree
 // extends the earlier tree whose last record is id.
-func PathTiles(size, id int64) []tlog.Tile {
-	p := planOf(size)
-	if id >= 0 && id < size {
-		p.addWithAncestors(tlog.TileForIndex(tileHeight, tlog.StoredHashIndex(0, id)))
+func PathTiles(size, id int64) (tiles []tlog.Tile) {
+	if id < 0 || id >= size {
+		return nil
 	}
-	return p.tiles[p.edge:]
+
+	t := tlog.Tile{H: tileHeight, N: id / tileWidth, W: tileWidth}
+	for full := size / tileWidth; t.N < full; full /= tileWidth {
+		tiles = append(tiles, t)
+		t.L++
+		t.N /= tileWidth
+	}
+	return tiles
 }
 
 // ParseTile parses the path of a hash tile, such as tile/8/0/001.p/5.

@@ -51,7 +51,6 @@ type TileStore struct {
 	// cache holds the widest known version of tiles that are safely on disk. The cached slices must
 	// not be modified.
 	cache       *lru.Cache[tileKey, []byte]
-	hasher      *hasher              // verifies tiles for CheckOffline and Collector
 	tempCounter atomic.Uint64        // counter for naming temporary files
 	sync        func(*os.File) error // (*os.File).Sync, except in tests
 	latch       *disk.Latch          // stops writes after the first fault, and while a write hangs
@@ -122,7 +121,6 @@ func newTileStore(root *os.Root) *TileStore {
 	return &TileStore{
 		root:     root,
 		cache:    lru.New[tileKey, []byte](tileCacheBytes),
-		hasher:   newHasher(),
 		sync:     (*os.File).Sync,
 		latch:    disk.NewLatch(disk.HungLimit()),
 		busy:     make(map[tileKey]chan struct{}),

@@ -15,7 +15,6 @@ import (
 type trees struct {
 	*shared
 	sources *sources
-	hasher  *hasher
 	// storedEdges caches pairs of tree sizes (older, newer) for which all the tiles needed for a
 	// consistency proof are stored.
 	storedEdges *lru.Cache[sizePair, bool]

@@ -11,9 +11,9 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// view is a tlog.HashReader for one tree, which reads tiles from the store or from sources. The
-// hasher authenticates every tile before it is used or saved. A view is not safe for concurrent
-// use.
+// view is a tlog.HashReader for one tree, which reads tiles from the store or from sources.
+// [tlog.TileHashReader] authenticates every tile before it is used or saved. A view is not safe for
+// concurrent use.
 type view struct {
 	trees        *trees
 	ctx          context.Context
@@ -137,7 +137,7 @@ type attempt struct {
 // read makes one attempt to read the given hashes, using the sources that the attempt selects.
 func (v *view) read(indexes []int64, a attempt) ([]tlog.Hash, error) {
 	r := &tileReader{view: v, attempt: a}
-	hashes, err := v.trees.hasher.read(v.tree, r, indexes)
+	hashes, err := tlog.TileHashReader(v.tree, r).ReadHashes(indexes)
 	badTiles := err != nil && r.complete
 	switch {
 	case r.err != nil:
