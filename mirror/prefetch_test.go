@@ -331,21 +331,17 @@ func TestLookAheadFollowsImports(t *testing.T) {
 	const all = "built deep windows test1 test2 test3 unused secret"
 	for _, tt := range []struct {
 		name           string
-		slowCommits    bool
 		builtBytes     int
 		requests, want string
 	}{
-		{"go build", true, 0, "", "built deep"},
-		{"one test dependency proves nothing", true, 0, "test1", "built deep test1"},
-		{"go mod tidy", true, 0, "test1 test2", "built deep windows test1 test2 test3"},
-		{"a large unrequested zip stops the guesses", true, 3 << 20, "", "built"},
-		{"its request resumes them", true, 3 << 20, "built", "built deep"},
-		{"a small build with fast commits", false, 0, "own1 own2 own3", ""},
-		{"a large build with fast commits", false, 0, "own1 own2 own3 own4", "built deep"},
+		{"go build", 0, "", "built deep"},
+		{"one test dependency proves nothing", 0, "test1", "built deep test1"},
+		{"go mod tidy", 0, "test1 test2", "built deep windows test1 test2 test3"},
+		{"a large unrequested zip stops the guesses", 3 << 20, "", "built"},
+		{"its request resumes them", 3 << 20, "built", "built deep"},
 	} {
 		runInBubble(t, tt.name, func(t *testing.T) {
 			g := newRig(t, func(c *setup) {
-				c.SlowCommits = func() bool { return tt.slowCommits }
 				c.Private = private.Refused("example.com/secret")
 			})
 			source := func(file, imports string) string {
@@ -356,7 +352,6 @@ func TestLookAheadFollowsImports(t *testing.T) {
 				return text
 			}
 
-			g.graph("own1 1.21:", "own2 1.21:", "own3 1.21:", "own4 1.21:")
 			app := "example.com/app@v1.0.0\n-- go.mod --\nmodule example.com/app\ngo 1.21\n"
 			for name := range strings.FieldsSeq(all) {
 				app += "require example.com/" + name + " v1.0.0\n"

@@ -245,8 +245,6 @@ func (p *Parts) newPrefetcher(c Config) *prefetch.Prefetcher {
 	f.Fetch, f.OpenZip = p.Fetcher.FetchAhead, p.Fetcher.OpenLocalZip
 
 	f.Off = f.Off || p.Resolver.IsOffline()
-	if c.Fetcher.AsyncCommit != nil {
-		f.AsyncCommit, f.SlowCommits = true, nil
-	}
+	f.AsyncCommit = c.Fetcher.AsyncCommit != nil
 	return prefetch.New(f)
 }

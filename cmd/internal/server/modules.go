@@ -57,7 +57,7 @@ func (n *Node) openModules() (err error) {
 		Puller:     transfer.Config{Limit: int64(n.config.Cluster.PullLimit)},
 		Syncer:     syncerConfig(n),
 		Fetcher:    fetcherConfig(n),
-		Prefetcher: prefetch.Config{Share: m.hints.Send, Off: n.config.NoLookAhead, SlowCommits: n.members.Distant},
+		Prefetcher: prefetch.Config{Share: m.hints.Send, Off: n.config.NoLookAhead},
 	}
 
 	if n.sources.router != nil {

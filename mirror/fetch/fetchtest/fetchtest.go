@@ -72,7 +72,6 @@ type Config struct {
 	Starved     func() error
 	Frozen      func(context.Context) error
 	Busy        func() bool
-	SlowCommits func() bool
 	OnEvent     func(gate.Event)
 	Step        func(step string)
 	Log         *slog.Logger
@@ -132,7 +131,7 @@ func Build(c Config) (*Parts, error) {
 			AcquireLimit: c.AcquireLimit, PassThrough: c.PassThrough, AsyncCommit: c.AsyncCommit,
 			Starved: c.Starved, Frozen: c.Frozen, Brake: new(retry.Brake),
 		},
-		Prefetcher: prefetch.Config{Off: c.NoLookAhead, SlowCommits: c.SlowCommits},
+		Prefetcher: prefetch.Config{Off: c.NoLookAhead},
 	})
 	return &Parts{p, c}, err
 }

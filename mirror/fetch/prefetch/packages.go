@@ -24,13 +24,10 @@ const (
 	maxPasses     = 512 // how often a Run reads a zip
 	// scopeMatches is how many requests must fit only a wider scope before a Run assumes that scope.
 	scopeMatches = 2
-	// largeBuild is the number of requested zips from which guesses pay off even if commits are fast.
-	largeBuild = 5
 )
 
 // packageWalk is the part of a Run that follows imports.
 type packageWalk struct {
-	slowCommits    bool
 	needed, unread packageScopes
 	scope          scope               // the assumed scope of the client's command
 	matches        [scopeTests + 1]int // requested zips, by the lowest scope that explains them
@@ -38,13 +35,8 @@ type packageWalk struct {
 	passes         int
 }
 
-func newPackageWalk(slowCommits bool) *packageWalk {
-	return &packageWalk{slowCommits: slowCommits, needed: packageScopes{}, unread: packageScopes{}}
-}
-
-// followsImports reports whether reading zips and guessing further ones is worth its cost.
-func (r *Run) followsImports() bool {
-	return r.walk != nil && (r.walk.slowCommits || len(r.zips) >= largeBuild)
+func newPackageWalk() *packageWalk {
+	return &packageWalk{needed: packageScopes{}, unread: packageScopes{}}
 }
 
 // isOftenUpgraded reports whether programs tend to use a newer version of a module than their
@@ -107,7 +99,7 @@ func (r *Run) zipArrived(mv module.Version, size int64) []File {
 func (r *Run) nextPackages() (mv module.Version, packages packageScopes) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !r.followsImports() || r.walk.passes == maxPasses {
+	if r.walk == nil || r.walk.passes == maxPasses {
 		return mv, nil
 	}
 
@@ -143,7 +135,7 @@ func (r *Run) addImports(imports packageScopes) []File {
 
 // guessZips predicts the zips of the packages that are needed and unread.
 func (r *Run) guessZips() (files []File) {
-	if !r.followsImports() {
+	if r.walk == nil {
 		return nil
 	}
 

@@ -292,9 +292,8 @@ func (r *Run) follow(parent *runVersion) (files []File) {
 // guess predicts imported zips and the go.mod files of the build list, once the client behaves like
 // a go command.
 func (r *Run) guess() []File {
-	// Scanners and other mirrors request only zips, so zips alone count only if commits are slow.
-	zipsSuffice := r.walk != nil && r.walk.slowCommits && len(r.zips) >= minMatches
-	loadsPackages := r.building || r.resolving || zipsSuffice
+	// Zips alone do not count, because scanners and other mirrors request only zips.
+	loadsPackages := r.building || r.resolving
 	if !loadsPackages && len(r.graph) < minMatches {
 		return nil
 	}

@@ -58,10 +58,7 @@ type Config struct {
 	// AsyncCommit is set if this node downloads new files itself, instead of asking their owners.
 	AsyncCommit bool
 
-	// SlowCommits reports whether a commit takes long enough to guess the zips of small builds too.
-	// It may be nil.
-	SlowCommits func() bool
-	OpenZip     func(context.Context, module.Version) (fetch.Artifact, error) // [fetch.Fetcher.OpenLocalZip]
+	OpenZip func(context.Context, module.Version) (fetch.Artifact, error) // [fetch.Fetcher.OpenLocalZip]
 }
 
 // Prefetcher watches client requests and fetches the files that are likely to be requested next. It
@@ -189,16 +186,11 @@ func (p *Prefetcher) runOf(client string, renew bool) *Run {
 	run, ok := p.runs.Get(client)
 	if renew {
 		if !ok {
-			run = p.newRun()
+			run = &Run{walk: newPackageWalk()}
 		}
 		p.runs.Put(client, run, maxRunBytes, idleAfter)
 	}
 	return run
-}
-
-func (p *Prefetcher) newRun() *Run {
-	slowCommits := p.config.SlowCommits != nil && p.config.SlowCommits()
-	return &Run{walk: newPackageWalk(slowCommits)}
 }
 
 // mayFetch reports whether mv is public and valid. A go.mod can require versions that would be
