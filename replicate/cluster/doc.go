@@ -30,15 +30,11 @@
 //   - owners.go: each zone fetches small files itself, and the leader's zone fetches the zips.
 //   - listings.go: a module's first list is committed in the background.
 //   - publisher.go: a follower sends tiles and proposal to a distant leader in one request.
-//   - spread.go: if every quorum spans distant zones, a large blob goes first to a waiting voter.
 //   - warm.go: connections for blobs to distant voters stay open.
-//   - Package server appends a public record to the private checksum database during its
-//     publication, and lets prefetching start at a client's first zip.
+//   - Package ownsumdb appends a public record to the private checksum database during its
+//     publication.
 //
-// If a peer is distant, in any zone:
-//
-//   - Package replicate has several log entries in flight, if that peer is a voter.
-//   - Package peer polls it half as often.
+// Package peer polls a distant node half as often, in any zone, to save traffic.
 //
 // # Round trips between zones
 //
@@ -52,7 +48,7 @@
 //	the .info or go.mod, whichever is requested first     2       1            2
 //	the other of these two files                          1       1            2
 //	a zip, plus its transfer time                         2       2            3
-//	in addition, if a newer tree head must be committed   1       1            2
+//	in addition, if a zip or lookup needs a new tree head 1       1            2
 //
 // Concurrent requests do not wait for each other. With five voters, a commit takes one to two round
 // trips more outside the leader's zone. With a private checksum database, the lookup of a new

@@ -199,29 +199,6 @@ func TestSpreadToWaitingNodes(t *testing.T) {
 	}
 }
 
-// A large blob goes to the nearest voter even if a node in a far zone waits for it, so that the
-// commit is not delayed.
-func TestLargeBlobMakesNoDetour(t *testing.T) {
-	f := &fakeCluster{}
-	for _, id := range []string{"self", "b1", "c1"} {
-		f.add(id, 0, Status{})
-		f.rows[len(f.rows)-1].Voter = true
-	}
-	for size, want := range map[int64]string{maxCrossZonePush: "c1", maxCrossZonePush + 1: "b1"} {
-		to := make(chan string, 2)
-		s := f.members().Spread(t.Context(), artifact.Ref{Size: size}, []string{"c1"}, func(_ context.Context, m peer.Member) (artifact.Ack, error) {
-			to <- m.ID
-			return artifact.Ack{}, nil
-		})
-		if _, err := s.Wait(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		if got := <-to; got != want {
-			t.Errorf("%d bytes for which c1 waits go to %s, want %s", size, got, want)
-		}
-	}
-}
-
 // A full or draining node is no relay, and is the last target of a spread.
 func TestNeighboursFollowWhatNodesSay(t *testing.T) {
 	f := &fakeCluster{}

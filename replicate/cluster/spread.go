@@ -51,18 +51,6 @@ func (m *Members) SpreadTargets(waiting ...string) (targets []peer.Member, need 
 	return spreadOrder(m.Zone, others), need
 }
 
-// quorumIsDistant reports whether every quorum includes a voter in a distant zone.
-func (m *Members) quorumIsDistant() bool {
-	voters := m.voters()
-	distant := 0
-	for id := range voters {
-		if s, ok := m.Seen(id); ok && m.inDistantZone(s) {
-			distant++
-		}
-	}
-	return 2*distant >= len(voters)
-}
-
 // spreadOrder sorts the voters that may receive a blob, nearest first. Each remote zone gets one
 // copy before any gets a second. Slow and unreachable nodes follow. Last come the nodes whose
 // latest status shows that they cannot store blobs. They are still worth trying: they may have
@@ -108,11 +96,6 @@ const (
 	slowUploadRate = 16 << 20
 )
 
-// maxCrossZonePush is a blob size in bytes. [Members.Spread] prefers to send a blob to a voter
-// whose client is waiting for it. Above this size, the preference does not apply to voters in other
-// zones if a quorum is nearby, because the longer transfer would delay the commit.
-const maxCrossZonePush = 1 << 20
-
 // sendFunc sends a blob to one voter, and returns its ack.
 type sendFunc func(context.Context, peer.Member) (artifact.Ack, error)
 
@@ -120,12 +103,6 @@ type sendFunc func(context.Context, peer.Member) (artifact.Ack, error)
 // whenever a send fails or is slow. waiting lists the IDs of the nodes where a client is waiting
 // for the blob; see [Members.SpreadTargets].
 func (m *Members) Spread(ctx context.Context, ref artifact.Ref, waiting []string, send sendFunc) *Spreading {
-	if ref.Size > maxCrossZonePush && !m.quorumIsDistant() {
-		waiting = slices.DeleteFunc(waiting, func(id string) bool {
-			s, ok := m.Seen(id)
-			return !ok || s.Zone != m.Zone
-		})
-	}
 	targets, need := m.SpreadTargets(waiting...)
 	return spread(ctx, ref, targets, need, send)
 }
