@@ -481,7 +481,7 @@ func checkClean(t *testing.T, dir string) {
 	}
 }
 
-// Proposals that queue up while an entry is in flight share the next entry, up to its size limit.
+// Proposals that queue up while no further entry may start share the next entry, up to its size limit.
 func TestCoalescing(t *testing.T) {
 	t.Parallel()
 	f := &faulty{}
@@ -496,11 +496,17 @@ func TestCoalescing(t *testing.T) {
 	f.mu.Lock()
 	f.gate, f.sizes = gate, nil
 	f.mu.Unlock()
+
+	for range maxInFlight - 1 {
+		n.Proposer.queue.slots <- struct{}{}
+	}
 	go n.Publisher.Publish(t.Context(), db.Publication(ms[0], db.Size()))
 	poll.WaitFor(t, "an entry in flight", func() bool { f.mu.Lock(); defer f.mu.Unlock(); return len(f.sizes) == 1 })
+
 	go func() {
 		defer close(gate)
-		if !poll.WaitUntil(time.Minute, func() bool { return len(n.Proposer.queue.waiting) == len(ms)-1 }) {
+		// One proposal is in flight, and the next may have left the queue to wait for a slot.
+		if !poll.WaitUntil(time.Minute, func() bool { return len(n.Proposer.queue.waiting) >= len(ms)-2 }) {
 			t.Error("the queue does not fill")
 		}
 	}()
@@ -517,6 +523,33 @@ func TestCoalescing(t *testing.T) {
 	if got, want := len(f.sizes), 1+(total+maxBatchBytes-1)/maxBatchBytes+1; got > want {
 		t.Errorf("%d publications of %d bytes took %d entries %v, want at most %d", len(ms)-1, total/len(ms), got, f.sizes, want)
 	}
+}
+
+func TestEntriesOverlapOnSlowDisk(t *testing.T) {
+	t.Parallel()
+	f := &faulty{}
+	n := openNode(t, Config{Dir: t.TempDir(), wrapLog: withFaults(f)})
+	trusting(t, n)
+
+	gate := make(chan struct{})
+	f.mu.Lock()
+	f.gate, f.sizes = gate, nil
+	f.mu.Unlock()
+
+	var commits sync.WaitGroup
+	defer commits.Wait()
+	defer close(gate)
+	commit := func(path string) {
+		l := artifact.Listing{Path: path, Versions: []string{"v1.0.0"}, Listed: time.Unix(1, 0)}
+		if err := n.Publisher.PublishListing(t.Context(), l); err != nil {
+			t.Error(err)
+		}
+	}
+
+	commits.Go(func() { commit("example.com/first") })
+	poll.WaitFor(t, "an entry in flight", func() bool { f.mu.Lock(); defer f.mu.Unlock(); return len(f.sizes) > 0 })
+	commits.Go(func() { commit("example.com/second") })
+	poll.WaitFor(t, "a second entry in flight", func() bool { return len(n.Proposer.queue.slots) > 1 })
 }
 
 func TestTooLarge(t *testing.T) {

@@ -73,7 +73,8 @@ type proposalQueue struct {
 	metrics *metrics
 	now     func() (time.Time, bool) // see [Config.Now]
 	waiting chan *proposal
-	done    chan struct{} // closed when run returns
+	slots   task.Semaphore // one for each entry in flight
+	done    chan struct{}  // closed when run returns
 }
 
 func newProposalQueue(core *raftCore, db *catalog.DB, m *metrics, c *Config) *proposalQueue {
@@ -83,6 +84,7 @@ func newProposalQueue(core *raftCore, db *catalog.DB, m *metrics, c *Config) *pr
 		metrics: m,
 		now:     c.Now,
 		waiting: make(chan *proposal, maxQueue),
+		slots:   make(task.Semaphore, maxInFlight),
 		done:    make(chan struct{}),
 	}
 }
@@ -137,7 +139,6 @@ func (q *proposalQueue) run() {
 
 	var inFlight sync.WaitGroup
 	defer inFlight.Wait()
-	slots := make(task.Semaphore, maxInFlight)
 
 	var next *proposal
 	for {
@@ -149,11 +150,11 @@ func (q *proposalQueue) run() {
 			}
 		}
 
-		slots <- struct{}{}
+		q.slots <- struct{}{}
 		var batch []*proposal
 		batch, next = q.nextBatch(next)
 		if len(batch) == 0 {
-			slots.Release()
+			q.slots.Release()
 			continue
 		}
 
@@ -161,7 +162,7 @@ func (q *proposalQueue) run() {
 		finished := make(chan struct{})
 		inFlight.Go(func() {
 			defer close(finished)
-			defer slots.Release()
+			defer q.slots.Release()
 			q.finish(entry)
 		})
 
