@@ -249,7 +249,11 @@ func TestRestartOfGitHostSelectsNoOlderVersion(t *testing.T) {
 			})
 			time.Sleep(time.Hour)
 
-			b.set("", "", artifact.ErrUnavailable, 0)
+			failure := artifact.ErrUnavailable // such as a missing mount
+			if !test.isPrivate {
+				failure = retry.Mark(failure) // such as a refused connection
+			}
+			b.set("", "", failure, 0)
 			time.AfterFunc(10*time.Second, func() { b.set(fourVersions+"v1.2.0\n", newInfo, nil, 0) })
 			b.want(test.path, 200, test.want)
 		})

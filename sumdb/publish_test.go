@@ -189,6 +189,7 @@ func TestPublishUsesHeadThatCameFirst(t *testing.T) {
 	err := first.Publish(t.Context(), r, func(r artifact.Record, head *artifact.NewHead) error {
 		withHead = append(withHead, head != nil)
 		if head != nil {
+			c.syncAll() // a node applies the log up to its own command, even if that is refused
 			return first.replica.CommitTreeHead(t.Context(), r.Database, head.Note, head.Base, head.Proof)
 		}
 		return first.replica.Publish(mv("example.com/new@v1.0.0"), r)
