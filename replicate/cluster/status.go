@@ -24,8 +24,8 @@ type Status struct {
 	Draining bool   `json:"draining"` // the node is shutting down
 	NoBlobs  string `json:"noBlobs"`  // why the node refuses blobs from peers; empty if it accepts them
 	Slow     string `json:"slow"`     // why the node is slow; empty if it is not, or runs an older release
-	// LastResort is true if the node is slow, and should be asked to fetch only if no healthy node
-	// is available.
+	// LastResort is true if the node is slow or its upstream rejects it. It should be asked to fetch
+	// only if no healthy node is available.
 	LastResort bool `json:"last"`
 
 	// Private is keyed by the private module patterns for which the node has an upstream

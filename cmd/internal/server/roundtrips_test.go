@@ -288,6 +288,11 @@ func TestDistantZonesFetchForFailingLeaderZone(t *testing.T) {
 					return len(lead.serving().n.cluster.Owners.Local("any key").Ahead) > 0
 				})
 
+				z.awaits("the follower agrees, so that each duty has an owner", func() bool {
+					ahead := follower.serving().n.cluster.Owners.NearLeader("any key").Ahead
+					return len(ahead) == 0 || ahead[0].Name != lead.name
+				})
+
 				mods := z.add("later", 2, 1000)
 				z.wantTrips(20, "zip", follower, http.StatusOK, harness.ArtifactPath(mods[0], artifact.Zip))
 				z.wantTrips(20, "the failing zone's client", lead, http.StatusOK,
