@@ -243,8 +243,8 @@ func (db *DB) Close() error {
 }
 
 // Record returns the committed record of m, or looks it up and verifies it. Its proof is against a
-// committed head, and every tile that a new client needs to verify it is on disk. Without a
-// quorum, the proof may be against a pending head; see [DB.Commit].
+// committed head, and every tile that a new client needs to verify it is on disk, here or on a
+// quorum. Without a quorum, the proof may be against a pending head; see [DB.Commit].
 //
 // An error matches
 //   - [fs.ErrNotExist] if the database has no record of m,

@@ -68,7 +68,7 @@ func (p *pendingHeads) hasAbove(n int64) bool {
 	return len(p.heads) > 0 && p.heads[len(p.heads)-1].N > n
 }
 
-// add appends h if it is newer than last, the newest head in the list. If no record depends on last, h
+// add appends h if it is newer than last, the newest head in the list. Unless last is marked as used, h
 // replaces it. The caller must have verified that the two are consistent, so add returns false if
 // another head has become the newest.
 func (p *pendingHeads) add(h, last head) bool {
@@ -176,8 +176,8 @@ func commitMustWait(err error) bool {
 	return errors.Is(err, artifact.ErrNoQuorum) || errors.Is(err, artifact.ErrNoSpace) || errors.Is(err, errTileWrite)
 }
 
-// runPending commits the [pendingHeads] as soon as possible, until ctx is done. A head that no
-// record depends on is not committed. It stays pending until the committed tree is at least as
+// runPending commits the [pendingHeads] as soon as possible, until ctx is done. A head that is
+// not marked as used is not committed. It stays pending until the committed tree is at least as
 // large, and is then checked for a fork.
 func (adv *advancer) runPending(ctx context.Context) {
 	for ctx.Err() == nil && task.Await(ctx, adv.history.pending.wake) {
@@ -220,12 +220,12 @@ func (adv *advancer) resolveAll(ctx context.Context) error {
 	return uncommittedErr
 }
 
-// errUncommitted means that this node leaves a tree head for another node to commit, because no
-// local record depends on it.
+// errUncommitted means that this node leaves a tree head for a publication or another node to
+// commit, because it is not marked as used.
 var errUncommitted = errors.New("is not committed yet")
 
 // resolveOne verifies that h is consistent with the committed head, and removes it from the pending
-// heads. If a record's proof refers to h, it commits h first. An unused head that is still ahead of
+// heads. If h is marked as used, it commits h first. An unused head that is still ahead of
 // the committed head stays pending, and the error matches errUncommitted.
 func (adv *advancer) resolveOne(ctx context.Context, h pendingHead) error {
 	current, err := adv.history.committed(ctx)

@@ -50,6 +50,7 @@
 //	a zip, plus its transfer time                         2       2            3
 //	in addition, if a zip or lookup needs a new tree head 1       1            2
 //
+// Under a new tree head, a voter that must fetch tiles for the consistency proof adds one more.
 // Concurrent requests do not wait for each other. With five voters, a commit takes one to two round
 // trips more outside the leader's zone. With a private checksum database, the lookup of a new
 // version waits until the cluster has signed its record, about one round trip after the go.mod is
