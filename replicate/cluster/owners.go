@@ -21,6 +21,7 @@ type candidate struct {
 	peer.Member
 	fetches    bool  // the node's upstream responds, and it accepts new artifacts
 	lastResort bool  // the node is slow, or its upstream is not responding
+	rejected   bool  // the peer has set [Status.Rejected]
 	tier       int64 // candidates of a lower tier come first
 }
 
@@ -57,6 +58,17 @@ type Owners struct {
 // Of ranks the nodes that could contact the upstream for key, such as a module version.
 // All nodes get the same order.
 func (o *Owners) Of(key string) Ranking { return o.ranking(key, nil) }
+
+// HasDuty reports whether this node does the named background work for the cluster. A node that an
+// upstream rejects ranks itself last. Its peers must do so too, because no request would tell them
+// that the work is left undone.
+func (o *Owners) HasDuty(name string) bool {
+	self, others := o.candidates("")
+	for i, c := range others {
+		others[i].fetches = c.fetches && !c.rejected
+	}
+	return len(rank(name, self, others).Ahead) == 0
+}
 
 // Local is like [Owners.Of], but prefers this node's zone if the zones are distant.
 func (o *Owners) Local(key string) Ranking { return o.preferZone(key, o.members.Zone) }
@@ -100,26 +112,7 @@ func (o *Owners) ranking(key string, tierOf func(peer.Member) int64) Ranking {
 		key = cmp.Or(o.repository(pattern, modulePath), key)
 	}
 
-	fetches := o.fetches()
-	degraded := o.checkSpeed() != nil || o.checkUpstream(pattern) != nil
-	self := candidate{
-		Member:     o.members.self(),
-		fetches:    fetches && !degraded,
-		lastResort: fetches && degraded,
-	}
-
-	var others []candidate
-	for _, m := range o.members.Others() {
-		if s, entry, ok := o.members.LastStatus(m.ID); ok && entry.Healthy && !s.Draining {
-			normally, lastResort := s.fetches(pattern)
-			others = append(others, candidate{
-				Member:     m,
-				fetches:    normally && slowReason(s, entry) == "",
-				lastResort: lastResort,
-			})
-		}
-	}
-
+	self, others := o.candidates(pattern)
 	if tierOf != nil && pattern == "" {
 		self.tier = tierOf(self.Member)
 		for i, c := range others {
@@ -127,6 +120,31 @@ func (o *Owners) ranking(key string, tierOf func(peer.Member) int64) Ranking {
 		}
 	}
 	return rank(key, self, others)
+}
+
+// candidates returns this node and its reachable peers. The pattern selects a private source, or the
+// public upstream if it is empty.
+func (o *Owners) candidates(pattern string) (self candidate, others []candidate) {
+	fetches := o.fetches()
+	degraded := o.checkSpeed() != nil || o.checkUpstream(pattern) != nil
+	self = candidate{
+		Member:     o.members.self(),
+		fetches:    fetches && !degraded,
+		lastResort: fetches && degraded,
+	}
+
+	for _, m := range o.members.Others() {
+		if s, entry, ok := o.members.LastStatus(m.ID); ok && entry.Healthy && !s.Draining {
+			normally, lastResort := s.fetches(pattern)
+			others = append(others, candidate{
+				Member:     m,
+				fetches:    normally && slowReason(s, entry) == "",
+				lastResort: lastResort,
+				rejected:   s.Rejected,
+			})
+		}
+	}
+	return self, others
 }
 
 // rank orders the candidates for [Owners.Of]. The caller must pass only reachable nodes.

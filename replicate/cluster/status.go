@@ -24,9 +24,11 @@ type Status struct {
 	Draining bool   `json:"draining"` // the node is shutting down
 	NoBlobs  string `json:"noBlobs"`  // why the node refuses blobs from peers; empty if it accepts them
 	Slow     string `json:"slow"`     // why the node is slow; empty if it is not, or runs an older release
-	// LastResort is true if the node is slow or its upstream rejects it. It should be asked to fetch
-	// only if no healthy node is available.
+	// LastResort is true if the node is slow, and should be asked to fetch only if no healthy node
+	// is available.
 	LastResort bool `json:"last"`
+	// Rejected is true if one of the node's upstreams rejects it. Others may still work.
+	Rejected bool `json:"rejected,omitempty"`
 
 	// Private is keyed by the private module patterns for which the node has an upstream
 	// configured. A value is true if that upstream is not responding. Older releases omit the

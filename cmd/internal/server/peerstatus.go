@@ -93,21 +93,16 @@ func (r *reporter) describeFetching(s *cluster.Status) {
 	}
 	s.Fetches = n.sources.upstream != nil && s.NoBlobs == ""
 	s.Private = n.sources.router.Private()
+	s.Rejected = n.sources.upstream.Refusing() != nil
 
 	if err := n.sources.router.Outage(""); err != nil && s.Fetches {
 		s.Fetches = false
 		s.Silent = printable.Truncate(err.Error(), printable.MaxText)
 	}
 
-	// A node that the upstream rejects ranks itself last. Its peers must do so too, or no node would
-	// own duties such as the rechecks for malware.
-	if s.Fetches && n.checkSource("") != nil {
-		s.Fetches, s.LastResort = false, true
-	}
-
 	// Peers should avoid a slow node. Older releases ignore the Slow field, so clear Fetches too.
 	if err := n.cluster.Speed.Slow(); err != nil {
-		s.LastResort = s.LastResort || s.Fetches || s.Silent != ""
+		s.LastResort = s.Fetches || s.Silent != ""
 		s.Fetches = false
 		s.Slow = err.Error()
 	}

@@ -21,7 +21,7 @@ func newEvictor(n *Node) (*upkeep.Evictor, error) {
 		// The cluster ranks the nodes that can fetch, and a node evicts zips only if no other node
 		// ranks ahead of it. If all disks are full, no node is ranked, and every node with upstream
 		// access evicts.
-		IsOwner:  func() bool { return n.sources.upstream != nil && len(n.cluster.Owners.Of("max-size").Ahead) == 0 },
+		IsOwner:  func() bool { return n.sources.upstream != nil && n.cluster.Owners.HasDuty("max-size") },
 		Upstream: n.sources.upstream,
 		Budget:   n.config.Limits.Zip,
 		Private:  n.privateModules,

@@ -288,9 +288,15 @@ func TestDistantZonesFetchForFailingLeaderZone(t *testing.T) {
 					return len(lead.serving().n.cluster.Owners.Local("any key").Ahead) > 0
 				})
 
-				z.awaits("the follower agrees, so that each duty has an owner", func() bool {
-					ahead := follower.serving().n.cluster.Owners.NearLeader("any key").Ahead
-					return len(ahead) == 0 || ahead[0].Name != lead.name
+				z.awaits("each duty has exactly one working node", func() bool {
+					third := z.nodes[3-lead.number-follower.number]
+					for i := range 64 {
+						has := func(n *simNode) bool { return n.serving().n.cluster.Owners.HasDuty(strconv.Itoa(i)) }
+						if has(lead) || has(follower) == has(third) {
+							return false
+						}
+					}
+					return true
 				})
 
 				mods := z.add("later", 2, 1000)

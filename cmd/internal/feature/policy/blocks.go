@@ -63,7 +63,7 @@ func NewBlocks(c BlocksConfig) *Blocks {
 			Blocks:    s.blocks,
 			Upstream:  c.Upstream,
 			Requests:  c.Recorder.LastRequests,
-			IsOwner:   func() bool { return len(c.Owners.Of("malware").Ahead) == 0 },
+			IsOwner:   func() bool { return c.Owners.HasDuty("malware") },
 			Nodes:     func() int { return 1 + len(c.Raft.Members.Others()) },
 		})
 		c.Upstream.HeedMalware(s.checker.Report)
