@@ -108,17 +108,17 @@ func (u *Upstream) Start(l net.Listener) {
 
 // Close releases stalled requests, and stops the server. It blocks until that is done.
 func (u *Upstream) Close() {
-	u.Release()
-
 	u.mu.Lock()
 	s := u.server
 	u.server = nil
 	u.mu.Unlock()
 
+	// The connections go first, or a released response could end as if it were complete.
 	if s != nil {
 		s.CloseClientConnections()
-		s.Close()
+		defer s.Close()
 	}
+	u.Release()
 }
 
 // Add adds the module version that the txtar archive describes and returns its path and version. It
