@@ -307,3 +307,26 @@ func TestDistantZonesFetchForFailingLeaderZone(t *testing.T) {
 		})
 	}
 }
+
+func TestVersionIsNotCommittedWithTilesOnOneNode(t *testing.T) {
+	passThrough := func(n *simNode) { n.extra = append(n.extra, "--on-quorum-loss", config.LossPassThrough) }
+	inZones(t, 1, passThrough, func(z *zones) {
+		lead := z.lead()
+		for _, n := range z.nodes {
+			// A pattern with a host takes precedence over the node's own handler.
+			n.serving().n.cluster.Raft.Link.Handle("POST "+n.ip+"/v1/hold/{size}",
+				http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+					w.WriteHeader(http.StatusServiceUnavailable)
+				}))
+		}
+
+		m := z.add("m", 1, 1000)[0]
+		a, _ := lead.ask(harness.ArtifactPath(m, artifact.Mod))
+		if got := a.header.Get("Modmirror-Committed"); a.status != http.StatusOK || got != "false" {
+			t.Errorf("got status %d and Modmirror-Committed %q, want 200 and false", a.status, got)
+		}
+		if _, err := lead.n.replica.Catalog.Manifest(t.Context(), m); !artifact.IsAbsent(err) {
+			t.Errorf("read the manifest: %v, want none", err)
+		}
+	})
+}
