@@ -95,9 +95,10 @@ func (m *Members) peerClocks() (reachable, unreachable []time.Time) {
 
 // vote returns the median of the clocks. It prefers the local clock if that is close, because the
 // others are estimates that can be off by seconds. Unreachable members count only if too few others do.
+// Even a single one counts, because Raft may commit with a voter that has missed a poll.
 func (c *Clock) vote(local time.Time, reachable, unreachable []time.Time) time.Time {
 	clocks := append(reachable, local)
-	if len(clocks) < clockMajority && len(clocks)+len(unreachable) >= clockMajority {
+	if len(clocks) < clockMajority {
 		clocks = append(clocks, unreachable...)
 	}
 	slices.SortFunc(clocks, time.Time.Compare)
