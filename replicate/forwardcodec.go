@@ -141,6 +141,7 @@ const invalidMask = 1<<0 | 1<<5
 type remoteError struct {
 	text      string
 	sentinels []error
+	mask      uint64 // as it was sent, because releases differ in the mask for the same error
 }
 
 func (e *remoteError) Error() string   { return e.text }
@@ -149,6 +150,13 @@ func (e *remoteError) Unwrap() []error { return e.sentinels }
 func appendError(b []byte, err error) []byte {
 	if err == nil {
 		return codec.AppendString(append(b, 0), "")
+	}
+	return codec.AppendString(binary.AppendUvarint(b, maskOf(err)), err.Error())
+}
+
+func maskOf(err error) uint64 {
+	if remote, ok := err.(*remoteError); ok {
+		return remote.mask
 	}
 
 	mask := uint64(1) << len(sentinels)
@@ -160,7 +168,7 @@ func appendError(b []byte, err error) []byte {
 	if errors.Is(err, catalog.ErrInvalid) {
 		mask |= invalidMask
 	}
-	return codec.AppendString(binary.AppendUvarint(b, mask), err.Error())
+	return mask
 }
 
 // decodeError returns the error that the peer sent, or nil. Malformed input is reported in d.Err.
@@ -175,7 +183,7 @@ func decodeError(d *codec.Decoder) error {
 		return nil
 	}
 
-	e := &remoteError{text: text}
+	e := &remoteError{text: text, mask: mask}
 	if mask&invalidMask == invalidMask {
 		mask &^= invalidMask
 		e.sentinels = append(e.sentinels, catalog.ErrInvalid)

@@ -50,9 +50,9 @@ func someAnswers(tb testing.TB) []forwardResponse {
 	return []forwardResponse{
 		{Result: catalog.Result{Index: 7}},
 		{Result: catalog.Result{Index: 300, Manifest: man}},
-		{Result: catalog.Result{Index: 8, Manifest: man, Err: &remoteError{"conflict", []error{artifact.ErrVerification, artifact.ErrConflict}}}},
-		{Result: catalog.Result{Index: 9, Forked: true, Err: &remoteError{"fork", []error{artifact.ErrVerification}}}},
-		{Result: catalog.Result{Err: &remoteError{"", nil}}},
+		{Result: catalog.Result{Index: 8, Manifest: man, Err: &remoteError{"conflict", []error{artifact.ErrVerification, artifact.ErrConflict}, 1<<13 | 0b11}}},
+		{Result: catalog.Result{Index: 9, Forked: true, Err: &remoteError{"fork", []error{artifact.ErrVerification}, 1<<13 | 1}}},
+		{Result: catalog.Result{Err: &remoteError{"", nil, 1 << 13}}},
 		{redirect: true},
 		{redirect: true, leader: Member{ID: "N1", Address: "host:1", Voter: true}},
 	}
@@ -442,8 +442,13 @@ func TestForwardedRefusalIsNoVerificationFailure(t *testing.T) {
 		"removed":                     appendError(nil, catalog.ErrRemoved),
 		"removed by an older release": codec.AppendString(binary.AppendUvarint(nil, removedByOlderRelease), "removed"),
 	} {
-		got := decodeError(&codec.Decoder{Rest: sent})
-		if !errors.Is(got, catalog.ErrInvalid) || !artifact.IsFailure(got) {
+		header := []byte{forwardFormat, responseResult, 0, 0} // not forked, and no index
+		response, err := parseResponse(codec.AppendOptional(append(header, sent...), nil))
+		if err != nil {
+			t.Fatalf("%q: %v", refusal, err)
+		}
+
+		if got := response.Err; !errors.Is(got, catalog.ErrInvalid) || !artifact.IsFailure(got) {
 			t.Errorf("%q arrives as %#v, want ErrInvalid, and neither ErrVerification nor ErrPolicy", refusal, got)
 		}
 	}
