@@ -2,6 +2,7 @@ package peer
 
 import (
 	"bytes"
+	"encoding/binary"
 	"encoding/hex"
 	"encoding/json"
 	"strings"
@@ -60,6 +61,10 @@ func FuzzFrame(f *testing.F) {
 		f.Add(append(b, "raft"...))
 	}
 	f.Add([]byte{0xff, 0xff, 0xff, 0xff})
+
+	growsInJSON := `{"hello":{"node":"n","boot":"b","purpose":"` + strings.Repeat("<", maxFrame/2) + `"}}`
+	f.Add(append(binary.BigEndian.AppendUint32(nil, uint32(len(growsInJSON))), growsInJSON...))
+
 	f.Fuzz(func(t *testing.T, b []byte) {
 		r := bytes.NewReader(b)
 		fr, err := readFrame(r)

@@ -91,6 +91,8 @@ func (h Hello) check() error {
 		return fmt.Errorf("%.80q is not an address of the form host:port", h.Address)
 	case h.Role != "" && h.Role != "voter" && h.Role != "replica":
 		return fmt.Errorf("%.80q is not a role: want voter or replica", h.Role)
+	case h.Purpose != "" && !isID(string(h.Purpose)): // a later release may add purposes
+		return fmt.Errorf("%.80q is not the purpose of a node", h.Purpose)
 	case h.Level < 0:
 		return fmt.Errorf("%d is not a feature level", h.Level)
 	case !isText(h.Name) || !isText(h.Zone) || !isText(h.Version):

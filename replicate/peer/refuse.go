@@ -154,6 +154,11 @@ func refuseForeign(h, self Hello) *Refusal {
 }
 
 func refuseTest(c Class, test, other Hello) *Refusal {
+	if other.Purpose == "" {
+		return Refuse(c, "%v is a test node (--bucket-read-only), and %v is too old to say whether it is one: "+
+			"check that --join names the restored test node, and upgrade that node first", test, other)
+	}
+
 	return Refuse(c, "%v is a test node (--bucket-read-only) and %v is not, so they cannot share a cluster: "+
 		"for a test, set that flag on all its nodes, and name the restored one in --join; otherwise remove the flag",
 		test, other)

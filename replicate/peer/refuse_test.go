@@ -383,3 +383,19 @@ func TestTestNodeStaysWithOlderReleaseButJoinsNone(t *testing.T) {
 		}
 	}
 }
+
+// Without its flag, a test node would write to the bucket of production.
+func TestOlderTestClusterAdmitsTestNodeAfterUpgrade(t *testing.T) {
+	restored := Hello{Cluster: "A", Node: "restored", Role: "voter"}
+	joining := Hello{Node: "joining", Role: "voter", Purpose: Test}
+
+	got := new(Link).checkHellos(restored, joining, asNewNode)
+	if got == nil || !strings.HasSuffix(got.Error(), "upgrade that node first") {
+		t.Errorf("checkHellos() = %v, want the advice to upgrade", got)
+	}
+
+	restored.Purpose, restored.MayBeMixed = Test, true
+	if got := new(Link).checkHellos(restored, joining, asNewNode); got != nil {
+		t.Errorf("after the upgrade, checkHellos() = %v, want no refusal", got)
+	}
+}
