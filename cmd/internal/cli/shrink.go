@@ -55,7 +55,9 @@ func (c *shrinker) command() *cobra.Command {
 		Use:   "shrink STATEFULSET REPLICAS",
 		Short: "Remove members before scaling down a Kubernetes StatefulSet",
 		Long: `Permanently remove the members named STATEFULSET-N where N is REPLICAS or higher. Run it on a pod
-that stays. It transfers the leadership if necessary, retries for 3 minutes, and is safe to repeat.`,
+that stays. It transfers the leadership if necessary, retries for 3 minutes, and is safe to repeat.
+
+The cluster loses the download history of these members. To keep it, see modmirror cluster remove --help.`,
 		Example: "  modmirror cluster shrink modmirror 3 --yes",
 		Args:    cobra.ExactArgs(2),
 	}
@@ -68,8 +70,8 @@ that stays. It transfers the leadership if necessary, retries for 3 minutes, and
 			return config.Errorf("replicas %q: want the number of pods that stay, at least 1", args[1])
 		}
 		if !yes {
-			return config.Errorf("this permanently removes the members %s-%d and higher; add --yes to confirm",
-				args[0], replicas)
+			return config.Errorf("this permanently removes the members %s-%d and higher, with their download history; "+
+				"add --yes to confirm", args[0], replicas)
 		}
 
 		if err := c.shrink(cmd.Context(), statefulSet{name: args[0], replicas: replicas}, out); err != nil {
