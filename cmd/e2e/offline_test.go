@@ -97,6 +97,8 @@ type randomProject struct {
 	airGap
 	rand  *rand.Rand
 	cache string // GOCACHE
+
+	versionReplacements []module.Version // the right sides of replace directives with a version on the left
 }
 
 const randomLibraries, randomVersions = 14, 4
@@ -207,7 +209,12 @@ func (p *randomProject) createModule(dir string, replaced int, directives string
 }
 
 func (p *randomProject) replacement(library int) string {
-	return fmt.Sprintf("replace ex.test/l%d %s => ex.test/l%[1]d %[3]s\n", library, p.pick("", p.version()), p.version())
+	old := p.pick("", p.version())
+	target := module.Version{Path: fmt.Sprint("ex.test/l", library), Version: p.version()}
+	if old != "" {
+		p.versionReplacements = append(p.versionReplacements, target)
+	}
+	return fmt.Sprintf("replace %s %s => %[1]s %[3]s\n", target.Path, old, target.Version)
 }
 
 func (p *randomProject) write(name, text string) {

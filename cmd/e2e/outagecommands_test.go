@@ -56,7 +56,9 @@ func TestCommandsRepeatInOutage(t *testing.T) {
 			w.restartWithoutSources()
 			for _, c := range worked {
 				t.Log("go", c.args)
-				if got, err := w.run(w.Nodes[1], c); err != nil {
+				if got, err := w.run(w.Nodes[1], c); w.needsUnusedReplacement(c, err) {
+					t.Log("known limit:", err)
+				} else if err != nil {
 					t.Error(err)
 				} else if got != c.want {
 					t.Errorf("go %s in the outage:\n%s\nbefore:\n%s", c.args, got, c.want)
@@ -125,6 +127,20 @@ func (w *outageWorld) storeUnbuilt(commands []outageCommand) {
 		w.Get(w.Nodes[0].Process, modAt(mv))
 		w.Get(w.Nodes[0].Process, zipAt(mv)) // some versions from git can have no zip
 	}
+}
+
+// needsUnusedReplacement recognizes a failure that limits.md describes. The go command adds a replaced
+// version to the list by itself. If an outage hides all newer ones, it reads retractions from the
+// replacement's go.mod, which the source was never asked for.
+func (w *outageWorld) needsUnusedReplacement(c outageCommand, err error) bool {
+	if err == nil || !strings.HasPrefix(c.args, "list -m -u") {
+		return false
+	}
+
+	return slices.ContainsFunc(w.versionReplacements, func(mv module.Version) bool {
+		return strings.Contains(err.Error(), "loading module retractions for "+mv.Path+"@") &&
+			strings.Contains(err.Error(), modAt(mv)+": 503")
+	})
 }
 
 func (w *outageWorld) restartWithoutSources() {
