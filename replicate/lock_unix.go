@@ -43,3 +43,15 @@ func Lock(dir string) (io.Closer, error) {
 		}
 	}
 }
+
+// IsUnlocked reports whether dir is a directory whose [Lock] is known to be free. It does not wait,
+// and returns false for a symbolic link or a file system without locks.
+func IsUnlocked(dir string) bool {
+	f, err := os.OpenFile(dir, os.O_RDONLY|syscall.O_DIRECTORY|syscall.O_NOFOLLOW, 0)
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+
+	return syscall.Flock(int(f.Fd()), syscall.LOCK_SH|syscall.LOCK_NB) == nil
+}

@@ -55,7 +55,8 @@
 //
 // A blob, a tile or a tar gets its final name only when it is complete and durable. A generation
 // gets its name when its catalog, manifest, blobs and tiles are durable. The next backup removes
-// an unfinished generation, and reuses the blobs and tiles that were copied.
+// an unfinished generation, and reuses the blobs and tiles that were copied. It also removes the
+// files that killed backups of the same user and host have left in [os.TempDir].
 //
 // In an encrypted directory, the index is written first. A file is part of the backup while the
 // index lists it, and is neither changed nor removed during that time. A backup makes each of
@@ -86,6 +87,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -102,6 +104,7 @@ import (
 	"modmirror/mirror/base/report/progress"
 	"modmirror/mirror/base/units"
 	"modmirror/mirror/store/bucket"
+	"modmirror/replicate"
 	"modmirror/replicate/catalog"
 )
 
@@ -114,7 +117,7 @@ type Options struct {
 	Verify  bool         // read the files of earlier backups again, and replace damaged ones
 	Limit   int64        // rate limit in bytes per second; 0 means unlimited
 	Version string       // the version of this program, for the manifest
-	Log     io.Writer    // shows progress, if it is a terminal
+	Log     io.Writer    // receives warnings, and shows progress if it is a terminal
 
 	Recipients *Recipients // if nil, the backup is not encrypted
 }
@@ -130,6 +133,8 @@ func Make(ctx context.Context, from *Source, o Options) (Report, error) {
 	if o.Limit > 0 {
 		m.limit = rate.NewLimiter(rate.Limit(o.Limit), bufferSize)
 	}
+
+	removeAbandoned(os.TempDir(), cmp.Or(o.Log, io.Discard))
 
 	began := time.Now()
 	m.report.Destination = o.To
@@ -179,6 +184,12 @@ func (m *maker) withCatalog(ctx context.Context, work string, write func(*checke
 	if err := os.Mkdir(work, 0o700); err != nil {
 		return err
 	}
+
+	lock, err := replicate.Lock(work) // keeps removeAbandoned away
+	if err != nil {
+		return errors.Join(err, os.Remove(work))
+	}
+	defer lock.Close()
 	defer func() { err = errors.Join(err, os.RemoveAll(work)) }()
 
 	m.progress.Stage("catalog", unknownTotal)

@@ -6,7 +6,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -41,9 +40,6 @@ func (m *maker) toFile(ctx context.Context, path string, recipients *Recipients)
 	}
 	return disk.Install(f.Name(), path)
 }
-
-// workPath returns an unused name below dir for the temporary copy of the catalog and the tiles.
-func workPath(dir string) string { return filepath.Join(dir, ".modmirror-backup-"+rand.Text()) }
 
 // toTar writes a tar to w, encrypted if there are recipients. Its temporary files are below dir,
 // or below [os.TempDir] if dir is "".
