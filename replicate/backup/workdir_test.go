@@ -22,7 +22,8 @@ func (stalledOutput) Write([]byte) (int, error) {
 	return 0, io.ErrClosedPipe
 }
 
-func (s stopped) backupToStream(w io.Writer) {
+// backupToStream writes a backup to w, and returns its warnings.
+func (s stopped) backupToStream(w io.Writer) string {
 	s.t.Helper()
 	c, err := OpenCatalog(s.dir)
 	must(s.t, err)
@@ -32,8 +33,10 @@ func (s stopped) backupToStream(w io.Writer) {
 	must(s.t, err)
 	defer from.Close()
 
-	_, err = Make(s.t.Context(), from, Options{To: "-", Out: w})
+	var log bytes.Buffer
+	_, err = Make(s.t.Context(), from, Options{To: "-", Out: w, Log: &log})
 	must(s.t, err)
+	return log.String()
 }
 
 func TestBackupRemovesFilesOfKilledBackup(t *testing.T) {
