@@ -15,6 +15,7 @@ import (
 	"modmirror/cmd/e2e/harness"
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/store/upkeep"
 )
 
 // fromAfar counts the blobs that a zone has received from other zones.
@@ -414,6 +415,45 @@ func TestZonesHeldToWANLimit(t *testing.T) {
 		}
 		if n := z.fromAfar("a") + z.fromAfar("b") + z.fromAfar("c"); n != int64(2*len(mods)) {
 			t.Errorf("%d blobs came out of one zone to another, of %d that must come to two each", n, len(mods))
+		}
+	})
+}
+
+// A zone that catches up pulls its zips in batches. They obey --wan-limit until a client waits for
+// one of them.
+func TestBulkPullObeysWANLimit(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
+	limit := func(n *simNode) { n.extra = append(n.extra, "--wan-limit", "64KiB") }
+	inZones(t, 1, limit, func(z *zones) {
+		c1 := z.named("c1")
+		c1.stop()
+		mods := z.add("m", 60, 200_000) // about two minutes at the limit
+		for _, m := range mods {
+			z.get(z.named("a1"), harness.ArtifactPath(m, artifact.Zip))
+		}
+		c1.start()
+
+		if z.becomesWhole(30 * time.Second) {
+			t.Error("zone c caught up within 30s, want it to be slowed by the limit")
+		}
+		if n := c1.serving().n.storage.peers.Arriving(); n <= upkeep.Pulls {
+			t.Errorf("%d zips are in transit, want a batch", n)
+		}
+
+		begin := time.Now()
+		z.get(c1, harness.ArtifactPath(mods[len(mods)/4], artifact.Zip))
+		if took := time.Since(begin); took > 5*time.Second {
+			t.Errorf("a client waited %v for a zip of a batch, want at most 5s", took)
+		}
+
+		if !z.becomesWhole(3 * time.Minute) {
+			t.Errorf("not all nodes hold everything: %s", z.lacks())
+		}
+		if n := z.fromAfar("c"); n != int64(len(mods)) {
+			t.Errorf("zone c received %d zips, want each of %d once", n, len(mods))
 		}
 	})
 }
