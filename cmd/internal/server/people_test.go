@@ -67,10 +67,10 @@ func TestTokensOfPeople(t *testing.T) {
 		// The follower has not received the commit when the request arrives.
 		z.net.setCut(lead.ip, far.ip, true)
 		session, alice := signedIn(z, lead, tokens.Identity{Name: "Alice@example.com", Read: []string{simSecret + "/a"}})
-		z.net.heal()
 		if _, err := far.serving().n.replica.Catalog.TokenOf(t.Context(), alice); err == nil {
 			t.Error("the follower does not lag")
 		}
+		time.AfterFunc(100*time.Millisecond, z.net.heal) // simulated time, so the request arrives first
 		wantAnswer(z, far, alice, "/v1/me", "", 200, `"name": "person Alice@example.com"`)
 		wantAnswer(z, far, session, "/v1/me", "", 401, advice)
 		wantAnswer(z, far, "mmt_p_GUESS", "/"+simSecret+"/a/@v/list", "", 401, advice)
