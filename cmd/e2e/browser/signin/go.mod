@@ -3,7 +3,7 @@ module modmirror/cmd/e2e/browser/signin
 
 go 1.26.0
 
-toolchain go1.26.9
+toolchain go1.27.3
 
 require github.com/oauth2-proxy/mockoidc v0.0.0-20261103160011-e06ed0b7cb7f
 

@@ -2,7 +2,7 @@ module modmirror/cmd/e2e/s3/versitygw
 
 go 1.26.0
 
-toolchain go1.26.9
+toolchain go1.27.3
 
 tool github.com/versity/versitygw/cmd/versitygw
 
