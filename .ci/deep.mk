@@ -59,9 +59,12 @@ chart: linux build promtool ## render the Helm chart, check it against the Kuber
 alerts: promtool ## test the Prometheus alert rules with promtool
 	PATH="$$PATH:$(CURDIR)/bin" $(GO_TEST) -tags alerts $(call only,$(call tests_in,$(call tagged,alerts,cmd/e2e/repotest))) ./cmd/e2e/repotest
 
-systemd: linux build prometheus ## the packages and the tutorial, in containers (as root, with Docker)
+# WITH_IMAGE gives a command a Docker daemon, and a Debian image in BASE_IMAGE.
+WITH_IMAGE = .ci/with-docker deploy/package/testimage.sh
+
+systemd: linux build prometheus ## the packages and the tutorial, in containers (as root)
 	@$(PACKAGE) bin/dist $$(go env GOARCH)
-	image=$$(deploy/package/testimage.sh) && SYSTEMD_IMAGE=$$image $(PLAIN_TEST) -tags systemd -parallel 3 -timeout 30m ./cmd/e2e/systemd
+	$(WITH_IMAGE) $(PLAIN_TEST) -tags systemd -parallel 3 -timeout 30m ./cmd/e2e/systemd
 
 failover: linux ip balancers ## run builds during a series of short failures (Linux, as root); SEED, KINDS and BUILDS select them
 	$(GO_TEST) -tags wan -v -timeout 50m ./cmd/e2e/failover \

@@ -68,11 +68,11 @@ platforms: linux wine qemu ## run the Windows and arm64 binaries under Wine and 
 	GOOS=darwin GOARCH=arm64 $(VET) -tags alerts,browser,govulncheck,long,mutants,real,s3 ./...
 
 containers: linux build compose ssh ## the images and the compose file, with private modules (as root)
-	image=$$(deploy/package/testimage.sh) && BASE_IMAGE=$$image $(PLAIN_TEST) -tags containers -timeout 15m ./cmd/e2e/release
+	$(WITH_IMAGE) $(PLAIN_TEST) -tags containers -timeout 15m ./cmd/e2e/release
 
 published: linux ssh skopeo ## install from make release, build it a second time, and run docker build on a clone (as root)
 	$(MAKE) release DIST=bin/release ARCHS=$$(go env GOARCH)
-	image=$$(deploy/package/testimage.sh) && BASE_IMAGE=$$image $(PLAIN_TEST) -tags published -timeout 60m ./cmd/e2e/release
+	$(WITH_IMAGE) $(PLAIN_TEST) -tags published -timeout 60m ./cmd/e2e/release
 
 FUZZTIME = 2s
 

@@ -38,9 +38,9 @@ func newInstallSite(t *testing.T) *installSite {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &installSite{Cluster: harness.NewCluster(t, 0), image: os.Getenv("SYSTEMD_IMAGE"), network: "modmirror-" + rand.Text(), root: root}
+	s := &installSite{Cluster: harness.NewCluster(t, 0), image: os.Getenv("BASE_IMAGE"), network: "modmirror-" + rand.Text(), root: root}
 	if s.image == "" {
-		t.Fatal("SYSTEMD_IMAGE is not set; run this test with make systemd")
+		t.Fatal("BASE_IMAGE is not set; run this test with make systemd")
 	}
 	s.AddTestModules()
 	s.must("network", "create", "--internal", s.network)
