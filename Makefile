@@ -22,6 +22,11 @@ NUMBER := $(shell cat cmd/modmirror/VERSION)
 VERSION := $(NUMBER)+$(shell git describe --always --abbrev=8 --dirty=.dirty --exclude '*' 2>/dev/null || echo unknown)
 LDFLAGS = -X main.defaultUpstream=$(DEFAULT_UPSTREAM) -X main.version=$(VERSION)
 
+# Packages, images and CI use the toolchain of go.mod, for its security fixes. Many installations of Go ignore that
+# line, so GOTOOLCHAIN names it. The other targets use the installed Go. "make package GOTOOLCHAIN=local" does too.
+TOOLCHAIN := $(shell sed -n 's/^toolchain //p' go.mod)
+package image release systemd containers published govulncheck deep release-check: export GOTOOLCHAIN = $(TOOLCHAIN)
+
 
 ##@ Build and run
 

@@ -106,6 +106,34 @@ func TestTargetsForLinuxRefuseBeforeTheyStart(t *testing.T) {
 	}
 }
 
+func TestPackagesAndImagesUsePinnedToolchain(t *testing.T) {
+	t.Parallel()
+	pinned := submatch(regexp.MustCompile(`(?m)^toolchain (\S+)`), harness.ReadFile(t, harness.Path("go.mod")))
+
+	image := "GO_IMAGE=golang:" + strings.TrimPrefix(pinned, "go") + "\n"
+	if !strings.Contains(harness.ReadDeploy(t, "Dockerfile"), image) {
+		t.Errorf("the Dockerfile lacks %q", image)
+	}
+
+	// This shell prints the setting in place of running a recipe.
+	shell := path.Join(t.TempDir(), "shell")
+	if err := os.WriteFile(shell, []byte(`echo "$GOTOOLCHAIN"`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	for target, want := range map[string]string{
+		"package": pinned, "image": pinned, "release": pinned, "serve": "local", "test": "local",
+	} {
+		cmd := makeCommand(t, "--silent", "--eval", target+": .SHELLFLAGS = "+shell, target)
+		cmd.Env = append(cmd.Env, "GOTOOLCHAIN=local")
+		out, err := cmd.Output()
+
+		if got := slices.Compact(strings.Fields(string(out))); err != nil || !slices.Equal(got, []string{want}) {
+			t.Errorf("make %s uses the toolchains %q (%v), want %s", target, got, err, want)
+		}
+	}
+}
+
 // A goCommand is a call of go test or go vet in the Makefile.
 type goCommand struct {
 	tags     []string
