@@ -43,9 +43,6 @@ func TestRealBundles(t *testing.T) {
 	harness.CrossAirGap(t, dir)
 }
 
-// realToolchain must be able to build this project.
-const realToolchain = "go1.26.0"
-
 func buildFromBundles(t *testing.T, bin, medium string) {
 	dir := t.TempDir()
 	inner := startMirror(t, bin, dir, "--offline")
@@ -64,8 +61,8 @@ func buildFromBundles(t *testing.T, bin, medium string) {
 	runner(t, harness.Path(), append(env, "GOTOOLCHAIN=local"))("go", "mod", "download") // the client keeps this tree head
 	importBundle("2.tar")
 	t.Cleanup(func() { _ = exec.Command("chmod", "-R", "u+w", dir).Run() }) // a toolchain is read-only; TempDir reports a failure
-	run, built := runner(t, harness.Path(), append(env, "GOTOOLCHAIN="+realToolchain)), filepath.Join(dir, "built")
-	run("go", "build", "-o", built, "./cmd/modmirror")
+	run, built := runner(t, harness.Path(), append(env, "GOROOT=", "GOTOOLCHAIN=local")), filepath.Join(dir, "built")
+	run(downloadToolchain(t, env), "build", "-o", built, "./cmd/modmirror")
 	if out := run(built, "version"); !strings.Contains(out, realToolchain) {
 		t.Errorf("the program was not built by %s: %s", realToolchain, out)
 	}

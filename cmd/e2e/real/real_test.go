@@ -122,8 +122,8 @@ func realClient(t *testing.T, proxy, gosumdb string) []byte {
 		return string(out)
 	}
 	run(env, "go", "mod", "download", "all")
-	if out := run(append(env, "GOTOOLCHAIN=go1.25.0"), "go", "version"); !strings.Contains(out, "\ngo version go1.25.0 ") {
-		t.Errorf("GOTOOLCHAIN=go1.25.0 go version = %q", out)
+	if out := run(env, downloadToolchain(t, env), "version"); !strings.HasPrefix(out, "go version "+realToolchain+" ") {
+		t.Errorf("go version = %q, want %s", out, realToolchain)
 	}
 	sum, err := os.ReadFile(filepath.Join(work, "go.sum"))
 	if err != nil {
