@@ -18,7 +18,9 @@ import (
 // forRecentReleases runs a parallel subtest for each release that has a bucket, bundles, edges and
 // logins. The subtest is named after the release's commit.
 func forRecentReleases(t *testing.T, test func(t *testing.T, commit string)) {
-	recent := []string{harness.ThirdRelease, harness.FourthRelease, harness.FifthRelease, harness.SixthRelease}
+	recent := []string{
+		harness.ThirdRelease, harness.FourthRelease, harness.FifthRelease, harness.SixthRelease, harness.SeventhRelease,
+	}
 	forReleases(t, recent, test)
 }
 
