@@ -55,6 +55,10 @@ func (l Logged) IsPrivate() bool { return l.Source.Database == "" }
 //	golang.org/x/text v0.3.0 h1:g61tztE5qeGQ89tm6NTjjM9VPIm088od1l6aSorWRWg=
 //	golang.org/x/text v0.3.0/go.mod h1:NqM8EUOU14njkJ3fqMW+pc6Ldnwhi/IjpwHt7yyuwOQ=
 //	sum.golang.org 0 66385784
+//
+// From v0.44.0 on, the client in golang.org/x/mod/sumdb rejects that line. The restore drill uses
+// that client, and a later go command will too. Signed records cannot change, so those clients need
+// each public version to be logged again, in a form that they accept.
 func (l Logged) Text() []byte {
 	text := NewOwnRecord(l.Module, l.ZipSum, l.ModSum).Text
 	if l.IsPrivate() {
