@@ -73,6 +73,7 @@ func TestBench(t *testing.T) {
 	t.Run("ledger-size", b.ledgerSize)
 	t.Run("idle-edges", b.idleEdges)
 	t.Run("git", b.git)
+	t.Run("git-monorepo", b.monorepo)
 	t.Run("catalog", b.catalog)
 	t.Run("search", b.search)
 	t.Run("dashboard", b.dashboard)

@@ -27,7 +27,7 @@ var errMoved = fmt.Errorf("a branch or tag was moved meanwhile: %w", artifact.Er
 // ensureCommit fetches the commit that ref points to, unless it is already in the clone. If ref has
 // moved, it refreshes the refs and returns errMoved.
 func (r *repo) ensureCommit(ctx context.Context, refs *refs, ref, commit string) error {
-	want := &commitFetch{ref: ref, commit: commit, fetchCount: r.fetchCount.Load()}
+	want := &commitFetch{refs: refs, ref: ref, commit: commit, fetchCount: r.fetchCount.Load()}
 	if ok, err := r.hasCommit(ctx, commit); ok || err != nil {
 		return err
 	}
@@ -88,6 +88,7 @@ func lacksShallow(err error) bool {
 // commitFetch describes a commit to fetch, and the outcome. While the fetch is running, only its
 // goroutine may access the fields.
 type commitFetch struct {
+	refs        *refs
 	ref, commit string
 	// fetchCount is the value of repo.fetchCount just before the clone was checked for the commit.
 	// If the count has changed since, the clone must be checked again.
@@ -108,6 +109,13 @@ func (r *repo) fetchCommit(ctx context.Context, w *commitFetch) (err error) {
 		}
 	}
 
+	if r.prefetchForStreak(ctx, w.refs) {
+		w.arrived, err = r.hasCommitLocked(ctx, w.commit)
+		if w.arrived || err != nil {
+			return err
+		}
+	}
+
 	packs, _ := os.ReadDir(r.packDir())
 	// Use a shallow fetch only if the clone has no history yet, because --depth would truncate it.
 	noHistory := len(packs) == 0 || r.isShallow()
@@ -119,7 +127,13 @@ func (r *repo) fetchCommit(ctx context.Context, w *commitFetch) (err error) {
 	if w.shallow {
 		args = append(args, "--depth=1")
 	}
-	return r.fetch(ctx, commitLane, args, w.ref+":refs/modmirror/"+w.commit)
+
+	begin := time.Now()
+	err = r.fetch(ctx, commitLane, args, w.ref+":refs/modmirror/"+w.commit)
+	if err == nil {
+		r.streak.add(begin)
+	}
+	return err
 }
 
 func (r *repo) hasHistory(refs *refs) bool {

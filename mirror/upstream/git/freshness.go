@@ -20,15 +20,27 @@ type freshness struct {
 	missing time.Duration // of the data behind a "not found"
 }
 
-// forVersion returns the freshness for a version's files. The first content of a private version is
-// permanent, so it accepts no cached refs. Any other content is verified with its record.
-func (s *Source) forVersion(ctx context.Context, mv module.Version) freshness {
+// isNew reports whether a version has no record yet, so that its next content is permanent.
+func (s *Source) isNew(ctx context.Context, mv module.Version) bool {
+	stored := s.clones.config.Stored
+	return s.public == nil && (stored == nil || stored(ctx, mv) == nil)
+}
+
+// forVersion returns the freshness for a version's files. A new tag may need newer refs than these;
+// see [burst].
+func (s *Source) forVersion(isNew bool) freshness {
 	c := &s.clones.config
-	if s.public != nil || c.Stored != nil && c.Stored(ctx, mv) != nil {
+	if !isNew {
 		return freshness{place: c.RefsTTL, refs: c.RefsTTL, missing: s.lag()}
 	}
-	return freshness{place: s.lag()}
+
+	age := min(artifact.SourceLag+artifact.MirrorLag, c.RefsTTL)
+	return freshness{place: age, refs: age}
 }
+
+// packageDirLag is the age of the refs behind the "not found" for a package directory. It lets the
+// parallel requests of one go command share a listing.
+const packageDirLag = time.Second
 
 // forList returns the freshness for a list or @latest.
 func (s *Source) forList() freshness {
@@ -61,11 +73,16 @@ const slowListing = 2 * time.Second
 // listed.
 func (r *repo) refsFor(ctx context.Context, arrived time.Time, maxAge time.Duration) (*refs, time.Time, error) {
 	if maxAge > slowListing {
-		r.mu.Lock()
-		maxAge += max(r.listingTook-slowListing, 0)
-		r.mu.Unlock()
+		maxAge += r.slowness()
 	}
 	return r.refsSince(ctx, arrived.Add(-maxAge))
+}
+
+// slowness returns the part of the last listing's duration that does not count as its age.
+func (r *repo) slowness() time.Duration {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return max(r.listingTook-slowListing, 0)
 }
 
 // listingBurst is the number of listings that a quiet repository gets without a wait. It covers the

@@ -22,7 +22,8 @@
 //   - git uses the HTTP proxy that package egress chooses for the repository's URL, or none.
 //   - An error matches [fs.ErrNotExist] only if the repository could be read.
 //   - Within one [artifact.WithPin], the info, go.mod and zip of a version come from one commit.
-//   - A private version comes from refs that were listed after its request arrived (freshness.go).
+//   - A new private tag comes from refs that were listed after its request arrived. Only a build
+//     that needs many tags shares a listing, for 5 seconds (burst.go).
 //   - A commit is served only while it is reachable from a branch or tag of the repository.
 //   - If a private module's path leads to a repository with another name, the .info file records
 //     that name (detour.go).
@@ -103,8 +104,8 @@ type Config struct {
 	// CheckSpace, if set, returns an error while the disk is too full for writing.
 	CheckSpace func() error
 
-	// Moved, if set, is called when a version tag has moved to a different commit. The repository
-	// is identified by the module path of its root.
+	// Moved, if set, is called when the tag of a stored version has moved to another commit. The
+	// repository is identified by the module path of its root.
 	Moved func(repository, tag, old, new string)
 
 	// Stored, if set, returns the .info file that the cluster has stored for a version, or nil. The

@@ -111,6 +111,7 @@ func (r *repo) storeListing(out *refsWriter, begin time.Time) *refs {
 			r.reportMoved(last, current)
 		}
 	}
+	r.recheckMoves(current)
 
 	r.mu.Lock()
 	defer r.mu.Unlock()

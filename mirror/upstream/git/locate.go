@@ -35,7 +35,7 @@ func (s *Source) locate(ctx context.Context, modulePath string, since time.Time)
 
 	for i, p := range places {
 		r := s.clones.repo(s, p)
-		_, _, listErr := r.refsSince(ctx, since)
+		_, _, listErr := r.refsSince(ctx, since.Add(-r.slowness()))
 		if listErr == nil {
 			return r, p, nil
 		}

@@ -168,6 +168,7 @@ type revision struct {
 	commit      *commit
 	dir         string    // the module's directory in the commit
 	requestedAt time.Time // the zip needs no newer refs than a request at this time
+	burst       *burst    // the burst that the request has joined, if any
 	gomod       []byte
 	file        *modFile // the parsed go.mod; nil if the repository has none
 	// filesErr is the error to return for go.mod and zip requests if the requested version resolved

@@ -10,16 +10,20 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 	"strings"
+	"time"
 
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/semver"
+
+	"modmirror/mirror/artifact"
 )
 
 // maxDeleted is roughly how many deleted tags are remembered per repository.
 const maxDeleted = 100_000
 
-// reportMoved raises an alarm for each version tag that now points to a different commit. It
+// reportMoved raises an alarm for each stored version whose tag now points to another commit. It
 // compares the current listing of refs with last, the previous listing, which is nil if there is
 // none in memory.
 //
@@ -42,17 +46,8 @@ func (r *repo) reportMoved(last, current *refs) {
 	}
 
 	for ref, commit := range current.versionTags {
-		old := seen[ref]
-		if old == "" && config.Stored != nil {
-			old = r.storedCommit(ref)
-		}
-		if old != "" && old != commit {
-			tag := strings.TrimPrefix(ref, "refs/tags/")
-			config.Log.Error("a tag was moved; versions that were served keep their content",
-				"repository", r.name, "tag", path.Base(tag), "old", old, "new", commit)
-			if config.Moved != nil {
-				config.Moved(r.name, tag, old, commit)
-			}
+		if old := seen[ref]; old != commit {
+			r.checkTag(ref, old, commit)
 		}
 		seen[ref] = commit
 	}
@@ -75,11 +70,62 @@ func (r *repo) reportMoved(last, current *refs) {
 	}
 }
 
+// move is the change of a tag whose version was not stored at that time.
+type move struct {
+	to string
+	at time.Time
+}
+
+const (
+	maxMoves   = 1000
+	maxMoveAge = 24 * time.Hour
+)
+
+// checkTag raises an alarm if a tag has left the commit of its stored version. The argument seen is
+// the tag's commit in an earlier listing, or "".
+func (r *repo) checkTag(ref, seen, commit string) {
+	delete(r.moves, ref)
+
+	switch stored := r.storedCommit(ref); {
+	case stored != "":
+		r.alarmIfMoved(ref, stored, commit)
+	case seen == "":
+	case r.isRecorded(ref): // an imported version may name no commit
+		r.alarmIfMoved(ref, seen, commit)
+	case len(r.moves) < maxMoves:
+		r.moves[ref] = move{to: commit, at: time.Now()}
+	}
+}
+
+// recheckMoves raises the alarms that checkTag could not. The former commit may have been on its way
+// into the catalog, or be stored under another module path of this repository.
+func (r *repo) recheckMoves(current *refs) {
+	maps.DeleteFunc(r.moves, func(ref string, m move) bool {
+		if stored := r.storedCommit(ref); stored != "" && current.commits[ref] == m.to {
+			r.alarmIfMoved(ref, stored, m.to)
+			return true
+		}
+		return time.Since(m.at) > maxMoveAge
+	})
+}
+
+func (r *repo) alarmIfMoved(ref, old, commit string) {
+	if old == commit {
+		return
+	}
+
+	config, tag := &r.clones.config, strings.TrimPrefix(ref, "refs/tags/")
+	config.Log.Error("a tag was moved; versions that were served keep their content",
+		"repository", r.name, "tag", path.Base(tag), "old", old, "new", commit)
+	if config.Moved != nil {
+		config.Moved(r.name, tag, old, commit)
+	}
+}
+
 func (r *repo) tagsFile() string { return filepath.Join(r.clones.tagsDir(), r.source.fileName(r.url)) }
 
-// storedCommit returns the commit that the tag ref pointed to when the mirror stored its module
-// version, or "" if that is unknown.
-func (r *repo) storedCommit(ref string) string {
+// versionsOfTag returns the module versions that a tag can stand for.
+func (r *repo) versionsOfTag(ref string) []module.Version {
 	dir, v := path.Split(strings.TrimPrefix(ref, "refs/tags/"))
 	base := path.Join(r.name, strings.TrimSuffix(dir, r.subdir+"/"))
 	candidates := []module.Version{
@@ -87,16 +133,29 @@ func (r *repo) storedCommit(ref string) string {
 		{Path: base + "/" + semver.Major(v), Version: v},
 		{Path: base, Version: v + "+incompatible"},
 	}
+	return slices.DeleteFunc(candidates, func(mv module.Version) bool {
+		return module.Check(mv.Path, mv.Version) != nil
+	})
+}
 
-	for _, mv := range candidates {
-		if module.Check(mv.Path, mv.Version) != nil {
-			continue
-		}
+// storedCommit returns the commit that the tag ref pointed to when the mirror stored its module
+// version, or "" if that is unknown.
+func (r *repo) storedCommit(ref string) string {
+	for _, mv := range r.versionsOfTag(ref) {
 		if o := r.clones.storedOrigin(r.clones.running, mv); o != nil && o.Ref == ref && isHex(o.Hash) {
 			return o.Hash
 		}
 	}
 	return ""
+}
+
+// isRecorded reports whether the version of a tag has a record. In doubt, it reports true.
+func (r *repo) isRecorded(ref string) bool {
+	recorded := r.clones.config.Recorded
+	return recorded == nil || slices.ContainsFunc(r.versionsOfTag(ref), func(mv module.Version) bool {
+		versions, err := recorded(r.clones.running, mv.Path)
+		return err != nil && !artifact.IsAbsent(err) || slices.Contains(versions, mv.Version)
+	})
 }
 
 // storedOrigin returns the Origin field of a version's stored .info file, or nil if there is none.

@@ -138,3 +138,63 @@ func TestMovedBeforeFirstSeen(t *testing.T) {
 		t.Errorf("moved: %q, want %q", moved, tags)
 	}
 }
+
+// fakeCatalog has the .info files of the stored versions.
+type fakeCatalog map[module.Version][]byte
+
+func useCatalog(s *Source) fakeCatalog {
+	c := fakeCatalog{}
+	s.clones.config.Stored = func(_ context.Context, mv module.Version) []byte { return c[mv] }
+	s.clones.config.Recorded = func(_ context.Context, path string) (versions []string, _ error) {
+		for mv := range c {
+			if mv.Path == path {
+				versions = append(versions, mv.Version)
+			}
+		}
+		return versions, nil
+	}
+	return c
+}
+
+func (c fakeCatalog) store(t *testing.T, s *Source, mv module.Version) {
+	t.Helper()
+	info, err := s.Info(t.Context(), mv)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c[mv] = info
+}
+
+func TestOnlyTheTagOfAStoredVersionRaisesTheAlarm(t *testing.T) {
+	t.Parallel()
+	tags := []string{"v1.0.0-corrected", "v1.0.0-imported", "v1.0.0-late", "v1.0.0-peer", "v1.0.0-stored"}
+	at := func(name string) module.Version {
+		return module.Version{Path: "github.com/acme/app", Version: "v1.0.0-" + name}
+	}
+
+	r := newRig(t)
+	r.commit("acme/app", "a.go: package app", tags...)
+	var moved []string
+	s := r.source(func(c *Config) { c.Moved = func(_, tag, _, _ string) { moved = append(moved, tag) } })
+
+	catalog, uncommitted := useCatalog(s), fakeCatalog{}
+	catalog.store(t, s, at("stored"))
+	catalog[at("imported")] = nil
+	uncommitted.store(t, s, at("late"))
+
+	r.git("acme/app", append([]string{"tag", "--delete"}, tags...)...)
+	r.commit("acme/app", "b.go: package app", tags...)
+	catalog.store(t, r.source(), at("peer"))
+	catalog.store(t, s, at("corrected"))
+	maps.Copy(catalog, uncommitted)
+
+	for range 2 {
+		if _, _, err := s.only().refsSince(t.Context(), time.Now()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	slices.Sort(moved)
+	if want := []string{"v1.0.0-imported", "v1.0.0-late", "v1.0.0-stored"}; !slices.Equal(moved, want) {
+		t.Errorf("moved: %q, want %q", moved, want)
+	}
+}

@@ -16,6 +16,8 @@ const (
 	maxPrefetches    = 3 // the maximum number of prefetch attempts per clone
 )
 
+func (r *repo) mayPrefetch() bool { return r.clones.config.FillAfter > 0 && r.source.public == nil }
+
 func (r *repo) stopPrefetch() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -28,7 +30,7 @@ func (r *repo) stopPrefetch() {
 // hold a reference to r (see repo.users).
 func (r *repo) schedulePrefetch(refs *refs) {
 	s := r.clones
-	if s.config.FillAfter == 0 || r.source.public != nil || !r.isShallow() {
+	if !r.mayPrefetch() || !r.isShallow() {
 		return
 	}
 
@@ -64,11 +66,7 @@ func (r *repo) prefetch(ctx context.Context, refs *refs) {
 	}
 	defer r.fetching.Release()
 
-	if r.prefetches >= maxPrefetches || !r.isShallow() {
-		return
-	}
-	// Do not prefetch if versions were removed, since that could bring their content back to disk.
-	if removed, err := r.removals(ctx, refs); err != nil || len(removed) > 0 {
+	if r.prefetches >= maxPrefetches || !r.isShallow() || r.hasRemovals(ctx, refs) {
 		return
 	}
 
@@ -79,4 +77,51 @@ func (r *repo) prefetch(ctx context.Context, refs *refs) {
 	if err := r.runFetchLocked(ctx, refs, fetch); err != nil {
 		r.clones.config.Log.Debug("the history of a repository was not prefetched", "repository", r.name, "err", err)
 	}
+}
+
+// hasRemovals reports whether a prefetch could bring the content of a removed version back to disk.
+func (r *repo) hasRemovals(ctx context.Context, refs *refs) bool {
+	removed, err := r.removals(ctx, refs)
+	return err != nil || len(removed) > 0
+}
+
+// fetchStreak counts the fetches of single commits that have followed each other closely.
+type fetchStreak struct {
+	count   int
+	took    time.Duration // their total duration
+	lastEnd time.Time
+}
+
+const (
+	longStreak   = 6
+	maxStreakGap = 10 * time.Second // leaves time for a listing of a slow host
+)
+
+func (s *fetchStreak) add(begin time.Time) {
+	if begin.Sub(s.lastEnd) > maxStreakGap {
+		*s = fetchStreak{}
+	}
+	s.count++
+	s.took += time.Since(begin)
+	s.lastEnd = time.Now()
+}
+
+// prefetchForStreak fetches the history for a build that needs one commit after another, and reports
+// whether it has done so. The history may be huge, so it gets one attempt, and only as much time as
+// those commits took. The caller holds r.fetching and r.cloneLock.
+func (r *repo) prefetchForStreak(ctx context.Context, refs *refs) bool {
+	isDue := r.streak.count == longStreak && time.Since(r.streak.lastEnd) < maxStreakGap
+	if !isDue || !r.mayPrefetch() || r.hasRemovals(ctx, refs) {
+		return false
+	}
+	r.streak.count++
+
+	ctx, cancel := context.WithTimeout(ctx, min(r.streak.took, maxPrefetchTime))
+	defer cancel()
+	err := r.ensureHistoryLocked(ctx, refs, prefetchLane)
+	if err != nil {
+		removeLeftovers(r.dir)
+		r.clones.config.Log.Debug("the history of a repository was not prefetched", "repository", r.name, "err", err)
+	}
+	return err == nil
 }

@@ -71,10 +71,14 @@ type cloneDir struct {
 	listing       task.Semaphore         // allows one listing of the refs at a time
 	firstURL      atomic.Pointer[string] // the spelling of the first successful listing
 	otherSpelling task.Semaphore         // lets one request for another spelling wait for listing
+	burst         burst
+	// moves has the moved tags whose versions were not stored, by ref. It is guarded by listing.
+	moves map[string]move
 
 	fetching   task.Semaphore // allows one fetch at a time; does not block readers
 	fetchCount atomic.Int64   // the number of completed fetches, successful or not
 	prefetches int            // attempts to prefetch the history; guarded by fetching
+	streak     fetchStreak    // guarded by fetching
 	// stalls counts the fetches that have stalled since one last succeeded quickly. A higher count
 	// gives the next fetch a longer timeout. It is guarded by fetching.
 	stalls int
@@ -155,6 +159,7 @@ func (s *Clones) dirOf(from *Source, url string) *cloneDir {
 		cloneLock:     semaphore.NewWeighted(exclusive),
 		listing:       make(task.Semaphore, 1),
 		otherSpelling: make(task.Semaphore, 1),
+		moves:         map[string]move{},
 		fetching:      make(task.Semaphore, 1),
 	}
 	delete(s.unusedSizes, name)

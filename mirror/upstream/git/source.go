@@ -72,13 +72,17 @@ func (s *Source) Close() {
 }
 
 // withModule locates a module and calls f. If the result is "not found", it retries with newer data,
-// in case the revision has just been pushed.
-func (s *Source) withModule(ctx context.Context, modulePath string, want freshness, f func(m *mod) error) error {
-	arrived := time.Now()
+// in case the revision has just been pushed. The version is empty for a list or @latest.
+func (s *Source) withModule(ctx context.Context, mv module.Version, arrived time.Time, want freshness,
+	f func(m *mod) error) error {
 	isLocated := false
-	err := s.withModuleAt(ctx, modulePath, arrived, want, func(m *mod) error {
+	err := s.withModuleAt(ctx, mv.Path, arrived, want, func(m *mod) error {
 		isLocated = true
-		return f(m)
+		err := f(m)
+		if artifact.IsAbsent(err) && want.missing == 0 && m.isPackageDir(ctx, mv.Version) {
+			want.missing = packageDirLag
+		}
+		return err
 	})
 
 	newer := want
@@ -90,7 +94,7 @@ func (s *Source) withModule(ctx context.Context, modulePath string, want freshne
 	if !artifact.IsAbsent(err) || newer == want {
 		return err
 	}
-	return s.withModuleAt(ctx, modulePath, arrived, newer, f)
+	return s.withModuleAt(ctx, mv.Path, arrived, newer, f)
 }
 
 // withModuleAt locates a module and calls f, for a request that arrived at the given time.
@@ -138,17 +142,46 @@ func (s *Source) withModuleAt(ctx context.Context, modulePath string, arrived ti
 // resolve resolves a version to a commit. Calls that share an [artifact.WithPin] context get the
 // same result, even if the tag moves in between.
 func (s *Source) resolve(ctx context.Context, mv module.Version) (*revision, error) {
-	return artifact.Pinned(ctx, func() (rev *revision, err error) {
-		arrived := time.Now()
-		err = s.withModule(ctx, mv.Path, s.forVersion(ctx, mv), func(m *mod) error {
-			rev, err = m.resolve(ctx, mv.Version)
-			return err
-		})
-		if err == nil {
+	return artifact.Pinned(ctx, func() (*revision, error) { return s.resolveNow(ctx, mv) })
+}
+
+func (s *Source) resolveNow(ctx context.Context, mv module.Version) (rev *revision, err error) {
+	arrived, isNew := time.Now(), s.isNew(ctx, mv)
+	want := s.forVersion(isNew)
+	resolve := func(m *mod) (err error) {
+		if rev, err = m.resolve(ctx, mv.Version); err == nil {
 			rev.requestedAt = arrived
 		}
-		return rev, err
+		return err
+	}
+
+	// A record or a commit hash fixes the content, so only a new tag can need newer refs.
+	var joined *burst
+	var since time.Time
+	err = s.withModule(ctx, mv, arrived, want, func(m *mod) error {
+		commit := m.refs.commits["refs/tags/"+m.rev(mv.Version)]
+		if !isNew || commit == "" {
+			return resolve(m)
+		}
+
+		joined = &m.repo.burst
+		since = joined.join(mv, commit, arrived)
+		return nil
 	})
+	if joined == nil {
+		return rev, err
+	}
+	defer joined.leave()
+
+	want.refs = 0
+	err = s.withModuleAt(ctx, mv.Path, since, want, resolve)
+	if artifact.IsAbsent(err) && since.Before(arrived) {
+		err = s.withModuleAt(ctx, mv.Path, arrived, want, resolve)
+	}
+	if err == nil {
+		rev.burst = joined
+	}
+	return rev, err
 }
 
 // Info returns the .info file of a version.
@@ -166,8 +199,8 @@ func (s *Source) Query(ctx context.Context, modulePath, query string) (b []byte,
 		return s.Latest(ctx, modulePath)
 	}
 
-	want := s.forQuery(module.Version{Path: modulePath, Version: query})
-	err = s.withModule(ctx, modulePath, want, func(m *mod) error {
+	mv := module.Version{Path: modulePath, Version: query}
+	err = s.withModule(ctx, mv, time.Now(), s.forQuery(mv), func(m *mod) error {
 		i, err := m.stat(ctx, query)
 		if err == nil {
 			b = i.JSON()
@@ -196,7 +229,12 @@ func (s *Source) Zip(ctx context.Context, mv module.Version) (f *os.File, err er
 		return nil, rev.filesErr
 	}
 
-	err = s.withModuleAt(ctx, mv.Path, rev.requestedAt, s.forVersion(ctx, mv), func(m *mod) error {
+	if rev.burst != nil {
+		rev.burst.resume()
+		defer rev.burst.leave()
+	}
+
+	err = s.withModuleAt(ctx, mv.Path, rev.requestedAt, s.forVersion(s.isNew(ctx, mv)), func(m *mod) error {
 		f, err = m.zip(ctx, rev)
 		return err
 	})
@@ -206,7 +244,7 @@ func (s *Source) Zip(ctx context.Context, mv module.Version) (f *os.File, err er
 // Versions returns the module's tagged versions, one per line. If there are none, it returns an
 // empty list if the module exists on the default branch, and an error otherwise.
 func (s *Source) Versions(ctx context.Context, modulePath string) (b []byte, err error) {
-	err = s.withModule(ctx, modulePath, s.forList(), func(m *mod) error {
+	err = s.withModule(ctx, module.Version{Path: modulePath}, time.Now(), s.forList(), func(m *mod) error {
 		list, err := m.versions(ctx)
 		if err != nil {
 			return err
@@ -235,7 +273,7 @@ func (s *Source) Versions(ctx context.Context, modulePath string) (b []byte, err
 // For a public module it is the newest commit, because the go command requests @latest only if no
 // tagged version is suitable.
 func (s *Source) Latest(ctx context.Context, modulePath string) (b []byte, err error) {
-	err = s.withModule(ctx, modulePath, s.forList(), func(m *mod) error {
+	err = s.withModule(ctx, module.Version{Path: modulePath}, time.Now(), s.forList(), func(m *mod) error {
 		var i *info
 		if s.public != nil {
 			i, err = m.headInfo(ctx)

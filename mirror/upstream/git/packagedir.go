@@ -1,0 +1,56 @@
+package git
+
+import (
+	"cmp"
+	"context"
+	"path"
+	"strings"
+
+	"golang.org/x/mod/module"
+)
+
+// isPackageDir reports whether m is only a package of another module at a pinned revision. To
+// install M/cmd/x@v1.0.0, the go command also requests M/cmd/x and M/cmd as modules.
+func (m *mod) isPackageDir(ctx context.Context, query string) bool {
+	if m.isRoot || len(m.tags(m.tagPrefix()+"v")) > 0 {
+		return false
+	}
+
+	if rev := m.rev(query); isHex(rev) {
+		c, err := m.find(ctx, rev)
+		return err == nil && strings.HasPrefix(c.hash, rev) // no push can add a go.mod to this commit
+	}
+
+	for parent := path.Dir(m.path); isWithin(parent, m.root); parent = path.Dir(parent) {
+		for _, version := range []string{query, query + "+incompatible"} {
+			mv := module.Version{Path: parent, Version: version}
+			if m.repo.source.isNew(ctx, mv) {
+				continue
+			}
+
+			// A module whose path ends in /v2 may or may not have a directory of that name.
+			o := cmp.Or(m.repo.clones.storedOrigin(ctx, mv), &origin{})
+			dir := path.Join(o.Subdir, strings.TrimPrefix(m.path, parent+"/"))
+			return m.hasPlainDir(ctx, o.Hash, dir) || dir != m.dir && m.hasPlainDir(ctx, o.Hash, m.dir)
+		}
+	}
+	return false
+}
+
+// hasPlainDir reports whether a commit has a directory without a go.mod. If the clone lacks the
+// commit, it assumes so, because a fetch would cost more than the listing that it saves.
+func (m *mod) hasPlainDir(ctx context.Context, commit, dir string) bool {
+	if !isHex(commit) {
+		return true
+	}
+	if ok, err := m.repo.hasCommit(ctx, commit); !ok {
+		return err == nil
+	}
+
+	entry, err := m.repo.read(ctx, "ls-tree", "-d", "--full-tree", commit, "--", dir)
+	if err != nil || len(entry) == 0 {
+		return false
+	}
+	gomod, err := m.repo.modFile(ctx, commit, path.Join(dir, "go.mod"))
+	return err == nil && gomod == nil
+}
