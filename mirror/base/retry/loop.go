@@ -45,6 +45,9 @@ type Loop struct {
 	// BeforePause, if not nil, is called before each pause, with the error and the number of
 	// attempts so far.
 	BeforePause func(err error, attempts int)
+
+	// NoJitter gives each pause its full length, so that a run on a fake clock can be reproduced.
+	NoJitter bool
 }
 
 // Do calls f until it succeeds or returns an error that is not transient, or until the retry window
@@ -122,13 +125,16 @@ func (l Loop) pause(f *Fault, firstFailure time.Time, attempts int) (wait time.D
 
 	remaining := time.Until(end.Add(f.Grace))
 	retryAfter := f.RetryIn()
-	return min(retryAfter+backoff(attempts), remaining), retryAfter < remaining
+	return min(retryAfter+l.backoff(attempts), remaining), retryAfter < remaining
 }
 
 // backoff returns the pause that follows the given number of failed attempts, with jitter.
-func backoff(attempts int) time.Duration {
+func (l Loop) backoff(attempts int) time.Duration {
 	const maxDoublings = 10 // keeps the shift from overflowing
 	d := min(firstPause<<min(attempts-1, maxDoublings), longestPause)
+	if l.NoJitter {
+		return d
+	}
 	return d - rand.N(d/2)
 }
 
@@ -180,7 +186,7 @@ func Briefly[T any](ctx context.Context, l Loop, f func(context.Context) (T, err
 		}
 
 		retryAfter := Of(err).RetryIn()
-		if retryAfter > briefWait || !task.Sleep(ctx, retryAfter+backoff(attempts)) {
+		if retryAfter > briefWait || !task.Sleep(ctx, retryAfter+l.backoff(attempts)) {
 			return v, err
 		}
 	}
