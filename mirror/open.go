@@ -84,6 +84,7 @@ func (m *Mirror) getOnce(ctx context.Context, rd *reader, req artifact.Request) 
 
 	c, err := m.open(ctx, rd, parsed)
 	out := c.content()
+	out.Outage = m.mayLackNewest(parsed, c.staleness)
 	if err == nil && parsed.Op == artifact.OpArtifact {
 		out.Manifest, err = m.resolver.Manifest(ctx, parsed.Module)
 	}
@@ -96,13 +97,18 @@ func (m *Mirror) getOnce(ctx context.Context, rd *reader, req artifact.Request) 
 	return out, nil
 }
 
+// mayLackNewest returns [Content.Outage] for a response.
+func (m *Mirror) mayLackNewest(req artifact.Request, s artifact.Staleness) bool {
+	return s == artifact.Reduced || req.Op == artifact.OpQuery && s.IsFromOutage() && !m.resolver.IsOffline()
+}
+
 // content returns the result in the form that other packages get.
 func (c openResult) content() *Content {
 	if c.answer != nil {
 		c.Bytes = c.answer.Body
 	}
 
-	out := &Content{Uncommitted: c.Uncommitted, Outage: c.reduced}
+	out := &Content{Uncommitted: c.Uncommitted}
 	return out.withArtifact(c.Artifact)
 }
 
@@ -130,9 +136,8 @@ type openResult struct {
 	fetch.Artifact
 	// answer is the response to a list, @latest or query, or a fallback for an unpublished info.
 	answer    *resolve.Answer
-	reduced   bool // whether answer omits versions, or repeats a query, because of an outage
-	stale     bool // whether answer must not outlive an outage
-	cacheable bool // whether the artifact may be cached until the rules change
+	staleness artifact.Staleness // that of answer, before the rules were applied
+	cacheable bool               // whether the artifact may be cached until the rules change
 	// epoch identifies the rules that were in effect when the checks began, so that a change during
 	// the request can be detected.
 	epoch uint64
@@ -197,14 +202,13 @@ func (m *Mirror) finishOpen(ctx context.Context, rd *reader, req artifact.Reques
 func (m *Mirror) openVersions(ctx context.Context, rd *reader, req artifact.Request) (c openResult, err error) {
 	if req.Op == artifact.OpQuery {
 		c.answer, c.Outcome, err = m.resolver.QueryOrRepeat(ctx, req)
-		c.reduced = err == nil && c.answer.Stale && !m.resolver.IsOffline()
 	} else {
-		c.answer, c.Outcome, c.reduced, err = m.config.Filter.Deliverable(ctx, req)
+		c.answer, c.Outcome, err = m.config.Filter.Deliverable(ctx, req)
 	}
 	if err != nil {
 		return c, err
 	}
-	c.stale = c.reduced || c.answer.Stale
+	c.staleness = c.answer.Staleness
 
 	// A private module may be hosted in a repository with a different path, called its alias.
 	alias, err := m.answerAlias(ctx, rd, req, c.answer)
@@ -278,8 +282,10 @@ func (m *Mirror) openArtifact(ctx context.Context, rd *reader, req artifact.Requ
 // openInfo reads the requested info into c. During an outage, it may use a substitute that is
 // derived from the catalog.
 func (m *Mirror) openInfo(ctx context.Context, rd *reader, req artifact.Request, c *openResult) (err error) {
-	read := func(ctx context.Context) (fetch.Artifact, error) { return m.read(ctx, req, rd.id) }
-	c.Artifact, c.answer, err = resolve.WithFallback(ctx, m.resolver, req, read)
+	c.answer, err = m.resolver.DownloadOrRepeat(ctx, req, func(ctx context.Context) (err error) {
+		c.Artifact, err = m.read(ctx, req, rd.id)
+		return err
+	})
 	if c.answer != nil {
 		c.Bytes, c.Outcome = c.answer.Body, artifact.OutcomeStale
 	}

@@ -13,7 +13,6 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/fetch/fetchtest"
-	"modmirror/mirror/fetch/resolve"
 )
 
 const tool = "example.com/tool@v1.0.0\n-- go.mod --\nmodule example.com/tool\n-- cmd/x/x.go --\npackage main\n-- api/api.go --\npackage api\n"
@@ -343,6 +342,6 @@ func isNoModule(l artifact.Listing) bool {
 
 // hearAbsent tells the resolver that the upstream has no info of mv.
 func (g *rig) hearAbsent(mv module.Version) {
-	_, _, _ = resolve.WithFallback(g.t.Context(), g.resolver, artifact.Request{Module: mv},
-		func(context.Context) (any, error) { return nil, fs.ErrNotExist })
+	_, _ = g.resolver.DownloadOrRepeat(g.t.Context(), artifact.Request{Module: mv},
+		func(context.Context) error { return fs.ErrNotExist })
 }

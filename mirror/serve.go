@@ -231,7 +231,7 @@ func (m *Mirror) serveModule(w *response, r *http.Request) error {
 
 	// Flag a response that omits versions because of an outage, so that "modmirror warm" does not
 	// assume that it contains the newest version.
-	if c.reduced {
+	if m.mayLackNewest(req, c.staleness) {
 		w.Header().Set("Modmirror-Outage", "true")
 	}
 	a := answer{
@@ -240,7 +240,7 @@ func (m *Mirror) serveModule(w *response, r *http.Request) error {
 		contentType:  contentTypeOf(req),
 		cacheControl: shortCached,
 	}
-	if c.stale {
+	if c.staleness.IsFromOutage() {
 		w.Header().Set(artifact.StaleHeader, "true")
 		a.cacheControl = noStore
 	}

@@ -44,8 +44,9 @@ type Answer struct {
 	Body []byte
 	// Age is the time since the upstream responded. It is a duration so that clock skew between
 	// nodes does not matter.
-	Age  time.Duration
-	From string // the name of the peer, for messages; QueryForPeer leaves it empty
+	Age       time.Duration
+	Staleness Staleness // Fresh or Relayed
+	From      string    // the name of the peer, for messages; QueryForPeer leaves it empty
 }
 
 // Hint tells a peer about a client's request for a public module, so that the peer can prefetch.

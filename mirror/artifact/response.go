@@ -34,10 +34,6 @@ func (r Response) Repeats(other Response) bool {
 // StaleHeader marks a response that a mirror repeats or shortens because of an outage.
 const StaleHeader = "Modmirror-Stale"
 
-// StaleAge is the age that a mirror assumes for a response with [StaleHeader], so that it expires
-// at once.
-const StaleAge = 24 * time.Hour
-
 // ErrStaleNotFound marks a 404 that a mirror repeats in an outage. It matches [ErrSearchFailed], so
 // no release caches it.
 var ErrStaleNotFound error = &classError{text: "it is unavailable now", class: ErrSearchFailed}

@@ -58,6 +58,16 @@ type queryAnswer struct {
 	Age  time.Duration `json:"age"`
 }
 
+// relayedAge is the age by which all releases recognize an answer as [artifact.Relayed].
+const relayedAge = 24 * time.Hour
+
+func newQueryAnswer(a artifact.Answer) queryAnswer {
+	if a.Staleness == artifact.Relayed {
+		a.Age = relayedAge
+	}
+	return queryAnswer{Body: a.Body, Age: a.Age}
+}
+
 // ownerCall is a request to send to the node that owns key. Its parse function decodes the
 // response, and must reject one that is malformed or does not match the request.
 type ownerCall[T any] struct {
@@ -145,7 +155,12 @@ func parseQueryAnswer(from peer.Member, b []byte) (artifact.Answer, error) {
 	if answer.Age < 0 {
 		return artifact.Answer{}, fmt.Errorf("the response has a negative age (%v)", answer.Age)
 	}
-	return artifact.Answer{Body: answer.Body, Age: answer.Age, From: "node " + from.Name}, nil
+
+	a := artifact.Answer{Body: answer.Body, Age: answer.Age, From: "node " + from.Name}
+	if a.Age >= relayedAge {
+		a.Age, a.Staleness = 0, artifact.Relayed
+	}
+	return a, nil
 }
 
 // askOwners sends the request to each node that ranks ahead of this one as the owner of q.key,

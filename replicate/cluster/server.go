@@ -172,7 +172,7 @@ func (s *server) answerQuery(r *http.Request) (queryAnswer, error) {
 	if err != nil {
 		return queryAnswer{}, err
 	}
-	return queryAnswer{Body: answer.Body, Age: answer.Age}, nil
+	return newQueryAnswer(answer), nil
 }
 
 // lookUp handles the requests that [SumDB.Get] sends. A node without upstream access refuses them

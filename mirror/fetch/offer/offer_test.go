@@ -15,7 +15,7 @@ import (
 func wantList(t *testing.T, n *fetchtest.Node, want string) {
 	t.Helper()
 	req := artifact.Request{Op: artifact.OpList, Module: module.Version{Path: "example.com/m"}}
-	list, _, _, err := n.Filter.Deliverable(t.Context(), req)
+	list, _, err := n.Filter.Deliverable(t.Context(), req)
 	if err != nil {
 		t.Fatalf("Deliverable: %v", err)
 	}

@@ -27,7 +27,7 @@ import (
 // answer. The individual tests for an outage are in probe.go.
 
 // Deliverable answers a list or @latest request in such a way that "go get MODULE@latest" works in
-// an outage. reduced reports whether versions were left out.
+// an outage.
 //
 // The go command picks the newest listed version, and fails if it cannot download and verify it.
 // While new versions are unavailable, Deliverable therefore omits those that the go command would
@@ -45,124 +45,68 @@ import (
 //
 // If no version can be delivered, the answer is left unchanged, and the client sees the error on
 // its next request. The caches and the catalog always keep the complete answer.
-func (f *Filter) Deliverable(ctx context.Context,
-	req artifact.Request) (a *resolve.Answer, outcome artifact.Outcome, reduced bool, err error) {
+func (f *Filter) Deliverable(ctx context.Context, req artifact.Request) (*resolve.Answer, artifact.Outcome, error) {
+	r := f.config.Resolver
+	if req.CachedOnly || r.IsOffline() {
+		return r.ListOrLatest(ctx, req, nil)
+	}
+
 	// The first commits after an election can still fail. So a request that has met a blockage keeps
 	// its retry window, even if the blockage ends.
 	var blockedSince time.Time
 
-	// The loop's error only says why the last answer is reduced.
-	_ = f.config.Retry.Do(ctx, func(ctx context.Context) error {
-		start := time.Now()
-		var obstacle error
-		a, outcome, obstacle, err = f.deliverableNow(ctx, req)
-		reduced = obstacle != nil
-		if !reduced {
-			return nil
+	filter := func(ctx context.Context, whole *resolve.Answer, start time.Time) (*resolve.Answer, error) {
+		a, obstacle := f.omitUnusable(ctx, req, whole, start)
+		if obstacle == nil {
+			return a, nil
 		}
 
 		blockedSince = cmp.Or(f.config.Blockage.since(), blockedSince)
-		transient := ofCluster(obstacle, blockedSince)
-		if transient != nil && outcome == artifact.OutcomeStale && !f.isRefreshed(ctx, req, start) {
-			return nil
+		inCluster := !blockedSince.IsZero() || errors.Is(obstacle, artifact.ErrNoQuorum)
+		switch {
+		case whole.Staleness.IsUnconfirmed() && !(inCluster && f.isRefreshed(ctx, req, start)):
+			return a, nil // the wait for the source is over
+		case !blockedSince.IsZero():
+			return a, retry.MarkSince(obstacle, blockedSince)
+		case inCluster:
+			return a, obstacle
+		case r.ListsWait(req.Module.Path):
+			return a, r.MarkOutage(req.Module.Path, obstacle)
 		}
-
-		// For a stale answer, the resolver has already waited.
-		if transient == nil && outcome != artifact.OutcomeStale && f.config.Resolver.ListsWait(req.Module.Path) {
-			return f.config.Resolver.MarkOutage(req.Module.Path, obstacle)
-		}
-		return transient
-	})
-
-	if reduced {
-		outcome = artifact.OutcomeStale
+		return a, nil
 	}
-	return a, outcome, reduced, err
+	return r.ListOrLatest(ctx, req, filter)
 }
 
-// ofCluster returns an error to retry if the obstacle lies in the cluster, and otherwise nil.
-func ofCluster(obstacle error, blockedSince time.Time) error {
-	if !blockedSince.IsZero() {
-		return retry.MarkSince(obstacle, blockedSince)
-	}
-	if errors.Is(obstacle, artifact.ErrNoQuorum) {
-		return obstacle
-	}
-	return nil
-}
-
-// deliverableNow is one attempt of [Filter.Deliverable]. If it omits versions, obstacle says why.
-func (f *Filter) deliverableNow(ctx context.Context,
-	req artifact.Request) (a *resolve.Answer, outcome artifact.Outcome, obstacle, err error) {
-	start := time.Now()
-	a, outcome, err = f.listOrLatest(ctx, req, req.CachedOnly)
-	if err != nil || req.CachedOnly || f.config.Resolver.IsOffline() {
-		return a, outcome, nil, err
+// omitUnusable returns the answer for a client. If it omits versions, obstacle says why.
+func (f *Filter) omitUnusable(ctx context.Context, req artifact.Request, whole *resolve.Answer,
+	start time.Time) (a *resolve.Answer, obstacle error) {
+	a = whole
+	if req.Op == artifact.OpLatest && !req.Tagged && f.config.Private.IsFromGit(req.Module.Path) {
+		a = f.config.Resolver.Head(ctx, req.Module.Path, a)
 	}
 
-	stale, resolved := outcome == artifact.OutcomeStale, a
-	acceptsCommit := req.Op == artifact.OpLatest && !req.Tagged
-	if acceptsCommit && f.config.Private.IsFromGit(req.Module.Path) {
-		a = f.newestCommit(ctx, req.Module.Path, a)
-	}
-
+	stale := whole.Staleness.IsUnconfirmed()
 	offered, usable, obstacle := f.usableVersions(ctx, req, a, stale, start)
 
 	// The check for an outage may have waited for the refresh, which may have found a new version.
 	if stale && len(offered) > 0 && obstacle == nil {
-		newer, _, err := f.listOrLatest(ctx, req, resolve.CachedOnly)
-		if err == nil && !bytes.Equal(newer.Body, resolved.Body) {
+		cached := artifact.Request{Op: req.Op, Module: req.Module, CachedOnly: true}
+		newer, _, err := f.config.Resolver.ListOrLatest(ctx, cached, nil)
+		if err == nil && !bytes.Equal(newer.Body, whole.Body) {
 			a = newer
 			offered, usable, obstacle = f.usableVersions(ctx, req, a, stale, start)
 		}
 	}
-
 	if len(usable) == 0 {
-		return a, outcome, nil, nil
+		return a, nil
 	}
 
 	shortened := f.reduce(ctx, req, a, offered, usable)
 	if bytes.Equal(shortened.Body, a.Body) {
-		return a, outcome, nil, nil
+		return a, nil
 	}
-	return shortened, outcome, obstacle, nil
-}
-
-// listOrLatest returns the resolver's answer to a list or @latest request.
-func (f *Filter) listOrLatest(ctx context.Context, req artifact.Request,
-	cachedOnly bool) (*resolve.Answer, artifact.Outcome, error) {
-	if req.Op == artifact.OpList {
-		return f.config.Resolver.List(ctx, req.Module.Path, cachedOnly)
-	}
-	return f.config.Resolver.Latest(ctx, req.Module.Path, cachedOnly)
-}
-
-// newestCommit returns the info of HEAD, which is what @latest means when the go command uses git
-// directly. The go command requests @latest only if no listed version is suitable, for example to
-// upgrade a pseudo-version.
-//
-// If HEAD is unknown in an outage, or does not contain the module, it falls back to tagged.
-// This argument is the info of the highest tag, which the catalog stores because it can be found
-// without the git history.
-func (f *Filter) newestCommit(ctx context.Context, path string, tagged *resolve.Answer) *resolve.Answer {
-	req := artifact.Request{Op: artifact.OpQuery, Module: module.Version{Path: path, Version: "HEAD"}}
-	if tagged.Stale {
-		return cmp.Or(f.config.Resolver.LastQuery(ctx, req.Module), tagged)
-	}
-
-	// If the fallback is itself a recent commit, wait only briefly for a newer one.
-	if slices.ContainsFunc(versionsIn(artifact.OpLatest, tagged), module.IsPseudoVersion) {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, f.staleWait)
-		defer cancel()
-	}
-
-	var head *resolve.Answer
-	_ = f.config.Retry.Do(ctx, func(ctx context.Context) (err error) { // head is nil after an error
-		head, _, err = f.config.Resolver.QueryOrRepeat(ctx, req)
-		return err
-	})
-	return cmp.Or(head, tagged)
+	return shortened.As(artifact.Reduced), obstacle
 }
 
 // usableVersions checks for an outage that keeps the mirror from fetching, committing or signing

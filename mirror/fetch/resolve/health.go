@@ -19,19 +19,6 @@ import (
 // A source that is up can still fail to deliver. Only its zips may fail, or the checksum database,
 // or the source behind a centre. Such a failure leaves a symptom. A failed download only makes the
 // node test a download of each module before it offers a new version of that module.
-//
-// With the default settings, a client that requests an expired list of a module proxy gets:
-//
-//	if the source                  the client gets
-//	is slow                        the new list if it arrives within 12 s, else the stored one
-//	has lost its open connections  the new list, within about 10 s
-//	fails or refuses connections   the stored list, at once
-//	responds to nothing            the stored list after 5 s, or at once if the outage is known
-//	responds only to probes        the stored list after 12 s, or 3 s after earlier timeouts
-//
-// For a distant source, the 12 s and 3 s grow by six times the probe's latency. If the node would
-// have to omit versions from the stored list, it waits 8 s instead of 5 s, and 20 s instead of
-// 12 s. This keeps a brief stall from changing the version that "go get" selects.
 
 // symptom is a recent problem of a module or its source. The next success removes it.
 type symptom struct {
@@ -145,25 +132,6 @@ func (r *Resolver) endStall(path string) {
 	r.updateSymptoms(path, func(s *symptom) { s.stalledAt = time.Time{} })
 }
 
-// patience says how long a client waits for a source, which depends on the harm of the alternative.
-type patience int
-
-const (
-	// briefly waits for [Settings.StaleWait], and not at all for a source that is known to be
-	// silent.
-	briefly patience = iota
-	// whileUp also waits for a slow source, because a stored answer may lack a new version.
-	whileUp
-	// untilConfirmed waits until a problem has lasted for [retry.ConfirmAfter], because the
-	// alternative is to hide versions.
-	untilConfirmed
-	// wholeWindow waits until a problem has lasted for the retry window, because the last response
-	// may select an older version, or deny a new one.
-	wholeWindow
-	// toTheEnd never gives up, because there is no stored answer.
-	toTheEnd
-)
-
 // healthPoll is how often a waiting client checks the health of its source.
 const healthPoll = 100 * time.Millisecond
 
@@ -246,7 +214,7 @@ func (r *Resolver) IsAvailable(ctx context.Context, req artifact.Request, staleS
 	path := req.Module.Path
 	if !staleSince.IsZero() {
 		e, err := r.cacheOf(req.Op).lastRefresh(ctx, path, staleSince)
-		if err != nil || !e.failedAt.IsZero() && !e.paused {
+		if err != nil || e.failure != nil && !e.paused {
 			return false
 		}
 		if e.paused { // one failure proves nothing, and its Retry-After forbids a second attempt

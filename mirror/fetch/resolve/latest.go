@@ -19,29 +19,18 @@ import (
 type latestSource struct{ *Resolver }
 
 func (r latestSource) ask(ctx context.Context, path string) (*entry, error) {
-	askCtx, validAt := artifact.WithAge(ctx)
-	body, err := r.upstream.Latest(askCtx, path)
+	e, _, err := r.send(ctx, artifact.OpLatest, module.Version{Path: path})
 	if artifact.IsAbsent(err) {
-		return r.deriveFromList(ctx, path, err)
+		e, err = r.deriveFromList(ctx, path, err)
 	}
 	if err != nil {
 		return nil, err
 	}
 
-	info, err := parseResolved(body, path)
-	if err != nil {
-		return nil, err
-	}
-	return r.publish(ctx, path, info, upstreamOnly, validAt()), nil
-}
-
-// publish puts the upstream's @latest into the catalog, and returns a cache entry for it. heldCount
-// is the number of stored versions that were considered for the answer, or upstreamOnly.
-func (r latestSource) publish(ctx context.Context, path string, info []byte, heldCount int, at time.Time) *entry {
-	l := artifact.Listing{Path: path, Latest: info, LatestAt: at.UTC().Truncate(time.Second)}
+	l := artifact.Listing{Path: path, Latest: e.answer.Body, LatestAt: r.listingTime(e)}
 	const omitted = 0 // only a version list can be too long for the catalog
-	r.publishListing(ctx, l, omitted, func(known artifact.Listing) bool { return bytes.Equal(known.Latest, info) })
-	return &entry{answer: NewAnswer(info), heldCount: heldCount, validAt: at}
+	r.publishListing(ctx, l, omitted, func(known artifact.Listing) bool { return bytes.Equal(known.Latest, l.Latest) })
+	return e, nil
 }
 
 // deriveFromList derives @latest from the version list, for upstreams that have no @latest
@@ -50,7 +39,7 @@ func (r latestSource) publish(ctx context.Context, path string, info []byte, hel
 // pseudo-versions from its lists. Stored versions are also considered, because a stored commit may
 // be newer than the list.
 func (r latestSource) deriveFromList(ctx context.Context, path string, notFoundErr error) (*entry, error) {
-	body, err := r.upstreamList(ctx, path)
+	list, body, err := r.send(ctx, artifact.OpList, module.Version{Path: path})
 	if err != nil {
 		return nil, err
 	}
@@ -59,7 +48,7 @@ func (r latestSource) deriveFromList(ctx context.Context, path string, notFoundE
 		return nil, err
 	}
 
-	all := append(artifact.ParseList(body, path), held...)
+	all := append(list.versions, held...)
 	if v := artifact.NewestPseudoVersion(body, path); v != "" {
 		all = append(all, v)
 	}
@@ -73,7 +62,7 @@ func (r latestSource) deriveFromList(ctx context.Context, path string, notFoundE
 	}
 	info, _ := r.Info(ctx, mv)
 	if info == nil {
-		info, err = r.upstream.Query(ctx, path, mv.Version)
+		_, info, err = r.send(ctx, artifact.OpQuery, mv)
 		if err == nil {
 			info, err = artifact.CanonicalInfo(info, mv)
 		}
@@ -81,7 +70,7 @@ func (r latestSource) deriveFromList(ctx context.Context, path string, notFoundE
 
 	switch {
 	case err == nil:
-		return r.publish(ctx, path, info, len(held), time.Now()), nil
+		return &entry{answer: NewAnswer(info), heldCount: len(held), validAt: time.Now()}, nil
 	case artifact.IsAbsent(err):
 		// The caller then falls back on a stored version.
 		return nil, notFoundErr
@@ -123,57 +112,6 @@ func selectLatest(path string, versions []string, read func(module.Version) (GoM
 	selected, err := Select(Candidates{Path: path, Versions: versions, GoMod: goMod}, LatestQuery)
 	newest.Version = cmp.Or(selected, newest.Version)
 	return newest, err
-}
-
-// lastKnown returns the @latest that is saved in the catalog. If there is none, it falls back on
-// the newest version with a stored go.mod and zip, and then on the newest with any published
-// artifact.
-func (r latestSource) lastKnown(ctx context.Context, path string) (*entry, error) {
-	l, err := r.Index.Listing(ctx, path)
-	if err != nil && !artifact.IsAbsent(err) {
-		return nil, err
-	}
-	if len(l.Latest) > 0 {
-		return &entry{answer: NewAnswer(l.Latest), heldCount: upstreamOnly, validAt: r.onOwnClock(l.LatestAt)}, nil
-	}
-
-	mv := module.Version{Path: path}
-	last, ok := r.responses.last(ctx, artifact.OpLatest, mv)
-	if ok && !last.IsNotFound() && l.LatestAt.IsZero() {
-		return &entry{answer: NewAnswer(last.Body), heldCount: upstreamOnly}, nil
-	}
-
-	if e, err := r.fromHeld(ctx, path); !artifact.IsAbsent(err) {
-		return e, err
-	}
-	if isNoModule(l) {
-		notFound := r.repeatNotFound(mv, artifact.Response{At: l.LatestAt})
-		return &entry{notFoundErr: notFound, validAt: r.onOwnClock(l.LatestAt)}, nil
-	}
-
-	published, err := r.Index.Versions(ctx, path)
-	if err != nil {
-		return nil, err
-	}
-	if len(published) == 0 && last.IsNotFound() {
-		return &entry{notFoundErr: r.repeatNotFound(mv, last)}, nil
-	}
-	if len(published) == 0 {
-		return nil, artifact.NotExist("%s: no version is stored here", path)
-	}
-	return &entry{answer: r.InfoOf(ctx, r.LatestOf(ctx, path, published))}, nil
-}
-
-// fromHeld answers @latest with the latest version whose go.mod and zip are both stored.
-func (r latestSource) fromHeld(ctx context.Context, path string) (*entry, error) {
-	held, err := r.Held(ctx, path, nil)
-	if err != nil {
-		return nil, err
-	}
-	if len(held) == 0 {
-		return nil, artifact.NotExist("%s: no version is stored here", path)
-	}
-	return &entry{answer: r.InfoOf(ctx, r.LatestOf(ctx, path, held)), heldCount: len(held)}, nil
 }
 
 // merge implements [source]. Unlike a version list, an @latest answer is not combined with the

@@ -1,12 +1,9 @@
 package resolve
 
 import (
-	"bytes"
 	"context"
-	"fmt"
 	"slices"
 	"time"
-	"unicode/utf8"
 
 	"golang.org/x/mod/module"
 
@@ -17,36 +14,24 @@ import (
 type listSource struct{ *Resolver }
 
 func (r listSource) ask(ctx context.Context, path string) (*entry, error) {
-	askCtx, validAt := artifact.WithAge(ctx)
-	body, err := r.upstreamList(askCtx, path)
+	e, _, err := r.send(ctx, artifact.OpList, module.Version{Path: path})
 	if err != nil {
 		return nil, err
 	}
 
-	versions := artifact.ParseList(body, path)
-	at := validAt()
-	l := artifact.Listing{Path: path, Versions: trimToFit(versions), Listed: at.UTC().Truncate(time.Second)}
-	r.publishListing(ctx, l, len(versions)-len(l.Versions), func(known artifact.Listing) bool {
+	l := artifact.Listing{Path: path, Versions: trimToFit(e.versions), Listed: r.listingTime(e)}
+	r.publishListing(ctx, l, len(e.versions)-len(l.Versions), func(known artifact.Listing) bool {
 		return !known.Listed.IsZero() && slices.Equal(known.Versions, l.Versions)
 	})
-	return &entry{versions: versions, validAt: at}, nil
+	return e, nil
 }
 
-func (r *Resolver) upstreamList(ctx context.Context, path string) ([]byte, error) {
-	body, err := r.upstream.Versions(ctx, path)
-	if err != nil {
-		return nil, err
+// listingTime returns the time of e for the catalog, where peers must not take a stale one as fresh.
+func (r *Resolver) listingTime(e *entry) time.Time {
+	if e.staleness.IsFromOutage() {
+		return r.expiredTime()
 	}
-	return body, checkList(body)
-}
-
-// checkList rejects HTML and binary data, which would otherwise be parsed as an empty list. Other
-// invalid lines are ignored later, as in the go command.
-func checkList(body []byte) error {
-	if !utf8.Valid(body) || bytes.ContainsAny(body, "<\x00") {
-		return fmt.Errorf("the source's response is not a list: %w", artifact.ErrMalformed)
-	}
-	return nil
+	return e.validAt.UTC().Truncate(time.Second)
 }
 
 // maxListing limits the size of a version list in the catalog, in bytes. The list must fit into a
@@ -107,62 +92,6 @@ func (r *Resolver) noteListing(l artifact.Listing) {
 		op, body = artifact.OpLatest, l.Latest
 	}
 	r.responses.note(r.questionOf(op, module.Version{Path: l.Path}), artifact.Response{At: time.Now(), Body: body})
-}
-
-// lastKnown returns the version list that is saved in the catalog. If there is none, it falls back
-// on the versions with a stored go.mod and zip, and then on those with any published artifact. This
-// keeps "go list -m -u all" working while the upstream is down, even if no client has requested the
-// list before.
-func (r listSource) lastKnown(ctx context.Context, path string) (*entry, error) {
-	l, err := r.Index.Listing(ctx, path)
-	if err != nil && !artifact.IsAbsent(err) {
-		return nil, err
-	}
-
-	mv := module.Version{Path: path}
-	if l.Listed.IsZero() {
-		last, ok := r.responses.last(ctx, artifact.OpList, mv)
-		if ok && !last.IsNotFound() {
-			return &entry{versions: append([]string{}, artifact.ParseList(last.Body, path)...)}, nil
-		}
-		if e, err := r.fromHeld(ctx, path); !artifact.IsAbsent(err) {
-			return e, err
-		}
-
-		published, err := r.Index.Versions(ctx, path)
-		if err != nil {
-			return nil, err
-		}
-		if len(published) == 0 && ok {
-			return &entry{notFoundErr: r.repeatNotFound(mv, last)}, nil
-		}
-		if len(published) == 0 {
-			return nil, artifact.NotExist("%s: no version list is stored here", path)
-		}
-		return &entry{versions: slices.DeleteFunc(slices.Clone(published), module.IsPseudoVersion)}, nil
-	}
-
-	e := &entry{versions: l.Versions, validAt: r.onOwnClock(l.Listed)}
-	if isNoModule(l) {
-		e.notFoundErr = r.repeatNotFound(mv, artifact.Response{At: l.Listed})
-	}
-	if e.versions == nil {
-		e.versions = []string{}
-	}
-	return e, nil
-}
-
-// fromHeld returns an empty list if the module has versions with a stored go.mod and zip, and a
-// "not found" error otherwise. The list can be empty because merge adds those versions later.
-func (r listSource) fromHeld(ctx context.Context, path string) (*entry, error) {
-	held, err := r.Held(ctx, path, nil)
-	if err != nil {
-		return nil, err
-	}
-	if len(held) == 0 {
-		return nil, artifact.NotExist("%s: no version list is stored here", path)
-	}
-	return &entry{versions: []string{}}, nil
 }
 
 // onOwnClock converts a time in the catalog to this node's monotonic clock, so that no wrong clock

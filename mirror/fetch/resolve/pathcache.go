@@ -54,18 +54,13 @@ type pathCache struct {
 type source interface {
 	// ask returns the upstream's answer, after publishing it in the catalog.
 	ask(ctx context.Context, path string) (*entry, error)
-	// lastKnown returns the upstream's last answer from the catalog.
-	lastKnown(ctx context.Context, path string) (*entry, error)
-	// fromHeld builds an answer from the versions whose go.mod and zip are stored. If there are
-	// none, the error is fs.ErrNotExist.
-	fromHeld(ctx context.Context, path string) (*entry, error)
 	// merge combines e with the locally stored versions, and reports whether the result may be
 	// cached.
 	merge(ctx context.Context, path string, e *entry) (merged *entry, cacheable bool, err error)
 }
 
-// entry holds a module's version list or @latest response, and its age. It never changes once it is
-// cached.
+// entry holds a module's version list, @latest or query result, and its age. It never changes once
+// it is cached.
 type entry struct {
 	// answer is the response body. It is nil if the module does not exist, or if a list has not yet
 	// been merged with the stored versions.
@@ -79,14 +74,13 @@ type entry struct {
 	// it.
 	outdated bool
 	// validAt is when the answer was last known to be current.
-	validAt time.Time
+	validAt   time.Time
+	staleness artifact.Staleness // Fresh or Relayed
 	// epoch is the path's counter in pathCache.epochs at the time the catalog was read.
 	epoch uint64
 
-	// failedAt is when the last refresh failed, or zero if it succeeded.
-	failedAt  time.Time
-	failure   error // the source's error in that refresh, if any
-	transient bool  // whether that failure is retryable according to package retry
+	failure error     // why the last refresh failed, or nil
+	retryAt time.Time // when the next refresh may follow that failure
 	// paused is true if the refresh failed only once, and a Retry-After header prevented a retry.
 	paused bool
 }
@@ -98,14 +92,11 @@ const upstreamOnly = -1
 // RetryWait is the time before a failed request to the upstream is repeated.
 const RetryWait = 5 * time.Second
 
-// hasJustFailed reports whether the last attempt to refresh e from the upstream failed too recently
-// to try again. After a transient error the wait is short, because package retry already limits the
-// requests to a failing upstream.
-func (e *entry) hasJustFailed() bool {
-	if e.transient {
-		return time.Since(e.failedAt) < time.Second
-	}
-	return time.Since(e.failedAt) < RetryWait
+func (e *entry) hasJustFailed() bool { return time.Now().Before(e.retryAt) }
+
+// isYounger reports whether the source has confirmed e within the given time.
+func (e *entry) isYounger(age time.Duration) bool {
+	return e.staleness == artifact.Fresh && time.Since(e.validAt) < age
 }
 
 // cost returns the approximate memory use of e, in bytes.
@@ -150,12 +141,11 @@ func shard(path string, n int) int {
 	return int(h.Sum32() % uint32(n))
 }
 
-// get returns a module's version list or @latest response for a client. The table at [pathCache]
-// shows when it asks the upstream.
-func (p *pathCache) get(ctx context.Context, path string, cachedOnly bool) (*Answer, artifact.Outcome, error) {
+// cached returns the result for a client, unless it must wait for a refresh; see [pathCache].
+func (p *pathCache) cached(ctx context.Context, path string, cachedOnly bool) (_ result, ok bool) {
 	if p.TakesUploads(path) {
 		a, err := p.fromUploads(ctx, p.op, path, cachedOnly)
-		return a, artifact.OutcomeHit, err
+		return result{answer: a, outcome: artifact.OutcomeHit, err: err}, true
 	}
 
 	e, _ := p.memory.Get(path)
@@ -166,40 +156,38 @@ func (p *pathCache) get(ctx context.Context, path string, cachedOnly bool) (*Ans
 		e = p.mergeAgain(ctx, path)
 	}
 
-	if e != nil {
-		age := time.Since(e.validAt)
-		switch {
-		case age < p.config.listTTL(path) || cachedOnly:
-			return e.answer, artifact.OutcomeHit, nil
-		case e.hasJustFailed():
-			return p.serveAfterFailure(ctx, path, e, e.failure)
-		case age < 2*p.config.ListTTL && !p.config.Private.IsFirstHand(path):
-			p.refreshLater(path)
-			return e.answer, artifact.OutcomeStale, nil
+	switch {
+	case e == nil:
+		if err := p.Absent(p.key(path)); err != nil {
+			p.responses.noteCacheHit(p.questionOf(p.op, module.Version{Path: path}))
+			return result{err: err}, true
 		}
-	} else if err := p.Absent(p.key(path)); err != nil {
-		p.responses.noteCacheHit(p.questionOf(p.op, module.Version{Path: path}))
-		return nil, 0, err
+	case e.isYounger(p.config.listTTL(path)) || cachedOnly:
+		return result{answer: e.answer, outcome: artifact.OutcomeHit}, true
+	case e.hasJustFailed():
+		return result{err: e.failure, last: p.asLast(ctx, path, e)}, true
+	case e.isYounger(2*p.config.ListTTL) && !p.config.Private.IsFirstHand(path):
+		p.refreshLater(path)
+		return result{answer: e.answer.As(artifact.Expired), outcome: artifact.OutcomeStale}, true
 	}
-
 	if !cachedOnly {
-		return p.awaitRefresh(ctx, path, e)
+		return result{}, false
 	}
 
 	e, err := p.fromCatalog(ctx, path)
 	if err != nil {
-		return nil, 0, err
+		return result{err: err}, true
 	}
 	if absence, ok := errors.AsType[artifact.Absence](e.notFoundErr); ok {
-		return nil, 0, absence // without the mark of an outage
+		return result{err: absence}, true // without the mark of an outage
 	}
-	return e.answer, artifact.OutcomeHit, e.notFoundErr
+	return result{answer: e.answer, outcome: artifact.OutcomeHit, err: e.notFoundErr}, true
 }
 
 // fromCatalog builds a module's version list or @latest response from the catalog alone, without
 // contacting the upstream.
 func (p *pathCache) fromCatalog(ctx context.Context, path string) (*entry, error) {
-	e, err := p.readCatalog(ctx, path)
+	e, err := p.lookUp(ctx, path)
 	if err != nil {
 		return nil, err
 	}
@@ -209,18 +197,6 @@ func (p *pathCache) fromCatalog(ctx context.Context, path string) (*entry, error
 		return nil, err
 	}
 	return e, nil
-}
-
-// readCatalog returns the answer saved in the catalog, which the caller must still merge with the
-// stored versions. An offline mirror uses only the stored versions, if there are any, because
-// clients could not download the others.
-func (p *pathCache) readCatalog(ctx context.Context, path string) (*entry, error) {
-	if p.IsOffline() {
-		if e, err := p.source.fromHeld(ctx, path); !artifact.IsAbsent(err) {
-			return e, err
-		}
-	}
-	return p.source.lastKnown(ctx, path)
 }
 
 // install merges the stored versions into e and caches the result. epoch and privateEpoch are the

@@ -8,6 +8,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/flight"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/store/gate"
 )
@@ -21,29 +22,61 @@ type Peers interface {
 }
 
 // askOwner asks the node that owns a module path, and parses its answer. If this node is the owner,
-// or no peer responds, it calls askUpstream instead. An invalid answer raises an alarm.
-func askOwner[T any](ctx context.Context, r *Resolver, op artifact.Op, mv module.Version,
-	askUpstream func() (*T, error),
-	parse func(mv module.Version, body []byte, at time.Time) (*T, error)) (*T, error) {
+// or no peer responds, it asks the source instead. An invalid answer raises an alarm.
+func (r *Resolver) askOwner(ctx context.Context, op artifact.Op, mv module.Version) (*entry, error) {
+	if r.config.Peers == nil {
+		return r.askSource(ctx, op, mv)
+	}
+
 	a, ok, err := r.config.Peers.Ask(ctx, op, mv.Path, mv.Version)
 	switch {
 	case !ok && ctx.Err() != nil:
 		return nil, context.Cause(ctx)
 	case !ok:
-		v, ownErr := askUpstream()
-		return v, retry.WithPeerError(ownErr, err)
+		e, ownErr := r.shareRequest(ctx, op, mv)
+		return e, retry.WithPeerError(ownErr, err)
 	case err != nil:
 		return nil, err
 	}
 
-	v, err := parse(mv, a.Body, time.Now().Add(-max(a.Age, 0)))
+	e, err := parseEntry(op, mv.Path, a.Body)
 	if err != nil {
 		err = fmt.Errorf("from peer %s: %w", a.From, err)
 		event := gate.Event{Module: module.Version{Path: mv.Path}, Source: a.From}
 		r.config.Events.Alarm("peer", gate.FailPeer, err, event)
 		return nil, err
 	}
-	return v, nil
+
+	e.validAt, e.staleness = time.Now().Add(-max(a.Age, 0)), a.Staleness
+	if op == artifact.OpQuery && !r.config.Private.IsFromGit(mv.Path) { // a push event may miss this node
+		r.putQuery(mv, e)
+	}
+	return e, nil
+}
+
+// shareRequest calls askSource once for all concurrent clients and peers.
+func (r *Resolver) shareRequest(ctx context.Context, op artifact.Op, mv module.Version) (*entry, error) {
+	budget := r.config.listBudget(mv.Path)
+	if op == artifact.OpQuery {
+		if e, err := r.cachedQuery(mv); e != nil || err != nil {
+			return e, err
+		}
+		budget = r.config.Flights.FetchBudget
+	}
+
+	job := r.config.Flights.Job(fmt.Sprint("upstream ", op, mv), budget, r.config.Flights.Small)
+	e, _, err := flight.Do(ctx, job, func(ctx context.Context) (*entry, error) { return r.askSource(ctx, op, mv) })
+	if err != nil {
+		return nil, err
+	}
+	return new(*e), nil // return a copy, because concurrent callers share e
+}
+
+func (r *Resolver) askSource(ctx context.Context, op artifact.Op, mv module.Version) (*entry, error) {
+	if op == artifact.OpQuery {
+		return r.queryUpstream(ctx, mv)
+	}
+	return r.cacheOf(op).source.ask(ctx, mv.Path)
 }
 
 // QueryForPeer is the server side of [Peers.Ask]. It returns the upstream's answer, from the cache
@@ -69,19 +102,26 @@ func (r *Resolver) QueryForPeer(ctx context.Context, op artifact.Op, mv module.V
 		return artifact.Answer{}, err
 	}
 
+	var e *entry
+	var err error
 	switch {
 	case r.IsOffline():
-		return artifact.Answer{}, fmt.Errorf("%s: %w", mv.Path, artifact.ErrOffline)
+		err = fmt.Errorf("%s: %w", mv.Path, artifact.ErrOffline)
 	case isPush:
 		r.forgetRepository(ctx, mv.Path)
 		return artifact.Answer{}, nil
 	case op == artifact.OpList || op == artifact.OpLatest:
-		return r.cacheOf(op).answerPeer(ctx, mv.Path)
+		e, err = r.cacheOf(op).answerPeer(ctx, mv.Path)
+	default:
+		e, err = r.shareRequest(ctx, artifact.OpQuery, mv)
 	}
-
-	q, err := r.queryWithoutPeers(ctx, mv)
 	if err != nil {
 		return artifact.Answer{}, err
 	}
-	return artifact.Answer{Body: q.Body, Age: time.Since(q.at)}, nil
+
+	a := artifact.Answer{Body: artifact.FormatList(e.versions), Age: time.Since(e.validAt), Staleness: e.staleness}
+	if op != artifact.OpList {
+		a.Body = e.answer.Body
+	}
+	return a, nil
 }

@@ -120,7 +120,7 @@ func (r *Resolver) forgetRepository(ctx context.Context, root string) {
 func (p *pathCache) expire(path string) bool {
 	defer p.lock(path)()
 	e, ok := p.memory.Get(path)
-	if !ok || time.Since(e.validAt) >= p.config.listTTL(path) {
+	if !ok || !e.isYounger(p.config.listTTL(path)) {
 		return false
 	}
 

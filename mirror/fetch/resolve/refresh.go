@@ -2,6 +2,7 @@ package resolve
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -13,85 +14,46 @@ import (
 	"modmirror/mirror/base/task"
 )
 
-// awaitRefresh refreshes the answer for path. If the refresh fails or takes too long, the client
-// gets the stale answer, if there is one. A refusal is passed on to the client.
-func (p *pathCache) awaitRefresh(ctx context.Context, path string, old *entry) (*Answer, artifact.Outcome, error) {
-	start := time.Now()
-	e, outcome, err := p.joinRefresh(ctx, path, start, briefly)
-
-	if ctx.Err() == nil && artifact.IsFailure(err) {
-		if old == nil {
-			old, _ = p.fromCatalog(ctx, path)
-		}
-
-		wait := toTheEnd
-		if old != nil {
-			wait = whileUp
-		}
-		if flight.IsWaitError(err) {
-			e, outcome, err = p.joinRefresh(ctx, path, start, wait)
-		}
-		if old != nil && artifact.IsFailure(err) {
-			return p.serveAfterFailure(ctx, path, old, err)
+// request is the [requester] of a list or @latest.
+func (p *pathCache) request(ctx context.Context, req artifact.Request, start time.Time, wait patience) result {
+	path := req.Module.Path
+	if wait == briefly { // a client that waits longer has already missed the cache
+		if got, ok := p.cached(ctx, path, req.CachedOnly); ok {
+			return got
 		}
 	}
 
+	e, outcome, err := p.joinRefresh(ctx, path, start, wait)
 	switch {
-	case err != nil:
-		return nil, 0, err
-	case !e.failedAt.IsZero():
-		return p.serveAfterFailure(ctx, path, e, e.failure)
-	case outcome == artifact.OutcomeFetched && p.IsOffline():
-		outcome = artifact.OutcomeHit
+	case err == nil && e.failure != nil:
+		return result{err: e.failure, last: p.asLast(ctx, path, e)}
+	case err == nil && p.IsOffline():
+		return result{answer: e.answer, outcome: artifact.OutcomeHit, err: e.notFoundErr}
+	case err == nil:
+		return result{answer: e.answer.As(e.staleness), outcome: outcome, err: e.notFoundErr}
+	case !artifact.IsFailure(err), ctx.Err() != nil && wait == briefly:
+		return result{err: err}
 	}
-	return e.serve(outcome)
+
+	if old := p.previous(context.WithoutCancel(ctx), path); old != nil {
+		return result{err: err, last: p.asLast(ctx, path, old)}
+	}
+	return result{err: err, last: noLastResponse}
 }
 
-// serve returns the result of a successful refresh.
-func (e *entry) serve(outcome artifact.Outcome) (*Answer, artifact.Outcome, error) {
-	switch {
-	case e.notFoundErr != nil:
-		return nil, 0, e.notFoundErr
-	case isFromOutage(e.validAt):
-		return e.answer.asStale(), outcome, nil
+// previous returns the merged entry from memory or from the catalog, or nil.
+func (p *pathCache) previous(ctx context.Context, path string) *entry {
+	e, ok := p.memory.Get(path)
+	if !ok {
+		e, _ = p.fromCatalog(ctx, path)
 	}
-	return e.answer, outcome, nil
-}
-
-// serveAfterFailure repeats the last response after a refresh has failed. For the responses that
-// first wait for the source, see outage.go.
-func (p *pathCache) serveAfterFailure(ctx context.Context, path string, last *entry,
-	failure error) (*Answer, artifact.Outcome, error) {
-	mayHaveAppeared := last.notFoundErr != nil && !p.dirs.isOnSearchPath(ctx, module.Version{Path: path})
-	if failure != nil && (mayHaveAppeared || p.ListsWait(path)) {
-		failure = p.outlast(ctx, path, failure, func(ctx context.Context) error {
-			e, _, err := p.joinRefresh(ctx, path, time.Now(), wholeWindow)
-			if err != nil {
-				return err
-			}
-			last = e
-			return e.failure
-		})
-		if failure == nil && last.failedAt.IsZero() {
-			return last.serve(artifact.OutcomeFetched)
-		}
-	}
-
-	if mayHaveAppeared && !p.isSourceDown(path, failure) && !p.isListedAsNoModule(ctx, path) {
-		return nil, 0, fmt.Errorf("%s %s: %w", path, p.name, failure)
-	}
-
-	p.staleAnswers.WithLabelValues(p.name).Inc()
-	if last.notFoundErr != nil {
-		return nil, 0, last.notFoundErr
-	}
-	return last.answer.asStale(), artifact.OutcomeStale, nil
+	return e
 }
 
 // lastRefresh returns the result of the refresh that began when a client got a stale answer. The
 // client has been waiting since start.
 func (p *pathCache) lastRefresh(ctx context.Context, path string, start time.Time) (*entry, error) {
-	if e, ok := p.memory.Get(path); ok && (e.hasJustFailed() || time.Since(e.validAt) < p.config.listTTL(path)) {
+	if e, ok := p.memory.Get(path); ok && (e.hasJustFailed() || e.isYounger(p.config.listTTL(path))) {
 		return e, nil
 	}
 
@@ -141,25 +103,24 @@ func (p *pathCache) refresh(ctx context.Context, path string) (*entry, error) {
 }
 
 // askOrFallBack returns the upstream's answer. If the upstream fails, it returns the previous
-// answer, with failedAt set to the time of the failure.
+// answer, with that failure.
 func (p *pathCache) askOrFallBack(ctx context.Context, path string) (*entry, error) {
 	if p.IsOffline() {
-		return p.readOrNotFound(ctx, path, p.readCatalog, artifact.ErrOffline)
+		return p.readOrNotFound(ctx, path, p.lookUp, artifact.ErrOffline)
 	}
 
 	// While the cluster's checksum database cannot add records, keep serving the stored answer.
 	// Clients would otherwise select a newer version and then fail to verify it.
 	if p.config.SumDBIsReadOnly(ctx) {
-		if e, err := p.readCatalog(ctx, path); err == nil && e.notFoundErr == nil && !e.validAt.IsZero() {
-			e.failedAt = time.Now()
-			return e, nil
+		if e, err := p.lookUp(ctx, path); err == nil && e.notFoundErr == nil && !e.validAt.IsZero() {
+			return p.withFailure(*e, errReadOnly), nil
 		}
 	}
 
 	q := p.questionOf(p.op, module.Version{Path: path})
 	start, budget := time.Now(), p.config.listBudget(path)
 	askCtx, cancel := context.WithTimeoutCause(ctx, budget, &task.BudgetError{Budget: budget})
-	e, err := p.ask(askCtx, path)
+	e, err := p.askOwner(askCtx, p.op, q.module)
 	err = retry.ExplainTimeout(askCtx, p.config.Log, "the source", err)
 	cancel()
 
@@ -177,34 +138,31 @@ func (p *pathCache) askOrFallBack(ctx context.Context, path string) (*entry, err
 	// The upstream does not have the module. Any versions stored here remain listed.
 	if artifact.IsDefinitelyAbsent(err) {
 		p.unpublish(ctx, path)
-		return p.readOrNotFound(ctx, path, p.source.fromHeld, err)
+		return p.readOrNotFound(ctx, path, p.fromHeld, err)
 	}
 
-	older, olderErr := p.olderAnswer(ctx, path, err)
-	log := p.config.Log.Info
-	if artifact.IsAbsent(err) && (older == nil || older.notFoundErr != nil) {
-		log = p.config.Log.Debug // go get probes each prefix of a package path, and expects 404s
+	old := p.previous(ctx, path)
+	failure := fmt.Errorf("%s %s: %w", path, p.name, err)
+	if artifact.IsAbsent(err) && (old == nil || old.notFoundErr != nil) {
+		return nil, failure // go get probes each prefix of a package path, and expects 404s
 	}
-	log("no newer response from upstream", "module", path, "class", p.name, "err", err)
-	return older, olderErr
+
+	p.config.Log.Info("no newer response from upstream", "module", path, "class", p.name, "err", err)
+	if old == nil {
+		return nil, failure
+	}
+	return p.withFailure(*old, failure), nil
 }
 
-// olderAnswer is the fallback for a refresh that failed with err. It returns a copy of the previous
-// answer, taken from memory or from the catalog, with failedAt set to the current time.
-func (p *pathCache) olderAnswer(ctx context.Context, path string, err error) (*entry, error) {
-	old, _ := p.memory.Get(path)
-	if old == nil {
-		old, _ = p.readCatalog(ctx, path)
-	}
-	if old == nil || old.notFoundErr != nil && artifact.IsAbsent(err) {
-		return nil, fmt.Errorf("%s %s: %w", path, p.name, err)
-	}
+var errReadOnly = errors.New("the private checksum database cannot add records")
 
-	failed := *old
-	failed.failedAt, failed.failure = time.Now(), err
-	failed.transient = p.config.Retry.Window > 0 && retry.Of(err) != nil
-	failed.paused, _ = p.config.Retry.IsPaused(err)
-	return &failed, nil
+func (p *pathCache) withFailure(e entry, err error) *entry {
+	e.failure, e.retryAt = err, time.Now().Add(RetryWait)
+	if p.config.Retry.Window > 0 && retry.Of(err) != nil { // package retry already limits the requests
+		e.retryAt = time.Now().Add(time.Second)
+	}
+	e.paused, _ = p.config.Retry.IsPaused(err)
+	return &e
 }
 
 // unpublish removes the version list or @latest answer for path from the catalog, after the
@@ -235,54 +193,18 @@ func (p *pathCache) readOrNotFound(ctx context.Context, path string,
 	return e, nil
 }
 
-// ask returns the upstream's answer. In a cluster, the request goes through the path's owner, the
-// node that contacts the upstream on behalf of all nodes.
-func (p *pathCache) ask(ctx context.Context, path string) (*entry, error) {
-	if p.config.Peers == nil {
-		return p.source.ask(ctx, path)
-	}
-	askUpstream := func() (*entry, error) { return p.askUpstream(ctx, path) }
-	return askOwner(ctx, p.Resolver, p.op, module.Version{Path: path}, askUpstream, p.parsePeerAnswer)
-}
-
-func (p *pathCache) parsePeerAnswer(mv module.Version, body []byte, at time.Time) (*entry, error) {
-	if p.op == artifact.OpList {
-		return &entry{versions: artifact.ParseList(body, mv.Path), validAt: at}, checkList(body)
-	}
-	info, err := parseResolved(body, mv.Path)
-	return &entry{answer: NewAnswer(info), heldCount: upstreamOnly, validAt: at}, err
-}
-
-// askUpstream queries the upstream. Concurrent requests from clients and peers share one query.
-func (p *pathCache) askUpstream(ctx context.Context, path string) (*entry, error) {
-	job := p.config.Flights.Job("upstream "+p.key(path), p.config.listBudget(path), p.config.Flights.Small)
-	e, _, err := flight.Do(ctx, job, func(ctx context.Context) (*entry, error) {
-		e, err := p.source.ask(ctx, path)
-		return e, retry.ExplainTimeout(ctx, p.config.Log, "the source", err)
-	})
-	if err != nil {
-		return nil, err
-	}
-	return new(*e), nil // return a copy, because concurrent callers share e
-}
-
 // answerPeer returns the upstream's answer for another node, using the cached answer if it is still
 // fresh.
-func (p *pathCache) answerPeer(ctx context.Context, path string) (a artifact.Answer, err error) {
-	e, ok := p.memory.Get(path)
-	if !ok || e.notFoundErr != nil || time.Since(e.validAt) >= p.config.listTTL(path) {
-		epoch := p.epoch(path).Load()
-		privateEpoch := p.config.Private.Epoch()
-		if e, err = p.askUpstream(ctx, path); err != nil {
-			return a, fmt.Errorf("%s %s: %w", path, p.name, err)
-		}
-		if _, err := p.install(ctx, path, e, epoch, privateEpoch); err != nil {
-			return a, err
-		}
+func (p *pathCache) answerPeer(ctx context.Context, path string) (*entry, error) {
+	if e, ok := p.memory.Get(path); ok && e.isYounger(p.config.listTTL(path)) {
+		return e, nil
 	}
 
-	if p.op == artifact.OpList {
-		return artifact.Answer{Body: artifact.FormatList(e.versions), Age: time.Since(e.validAt)}, nil
+	epoch, privateEpoch := p.epoch(path).Load(), p.config.Private.Epoch()
+	e, err := p.shareRequest(ctx, p.op, module.Version{Path: path})
+	if err != nil {
+		return nil, fmt.Errorf("%s %s: %w", path, p.name, err)
 	}
-	return artifact.Answer{Body: e.answer.Body, Age: time.Since(e.validAt)}, nil
+	_, err = p.install(ctx, path, e, epoch, privateEpoch)
+	return e, err
 }

@@ -4,11 +4,11 @@
 //
 //   - A list contains the upstream's versions and the held ones, whose go.mod and zip are stored.
 //   - While the upstream is up, a list or @latest is younger than twice [Settings.ListTTL].
-//   - While it is down, every request gets its last response, a 404 included (outage.go). A single
+//   - While it is down, every request gets its last response, a 404 included (decide.go). A single
 //     failure is not an outage, and neither is a slow response (health.go).
 //   - The owner of a module path asks the upstream for the whole cluster. Lists and @latest go
 //     through the Raft log, so all nodes agree once they have applied it.
-//   - A held version can be installed in an outage. It always has an info (outage.go), and the
+//   - A held version can be installed in an outage. It always has an info (lookup.go), and the
 //     paths of its packages are still "not found" (nomodule.go).
 //
 // Concurrent identical requests share one operation, called a flight. A flight that asks the owner
@@ -110,12 +110,11 @@ type Config struct {
 type Resolver struct {
 	Catalog      // the catalog as clients may see it
 	config       Config
-	upstream     retryingUpstream
 	visible      visibleIndex
 	staleAnswers *prometheus.CounterVec // counts the old answers that were served during outages
 
 	list, latest *pathCache
-	queries      epochCache[*resolvedQuery]   // by queryKey
+	queries      epochCache[*entry]           // by queryKey
 	absent       epochCache[artifact.Absence] // "not found" errors, including for artifacts, by flight key
 	responses    *responses
 	noModules    *noModules
@@ -146,9 +145,8 @@ func New(c Config) *Resolver {
 	r := &Resolver{
 		Catalog:      Catalog{visible},
 		config:       c,
-		upstream:     retryingUpstream{c.Upstream, c.Retry},
 		visible:      visible,
-		queries:      newEpochCache[*resolvedQuery](c.Private, c.ListBytes),
+		queries:      newEpochCache[*entry](c.Private, c.ListBytes),
 		absent:       newEpochCache[artifact.Absence](c.Private, negativeBytes),
 		failedInfos:  lru.New[string, bool](negativeBytes),
 		symptoms:     lru.New[string, symptom](negativeBytes),
@@ -185,9 +183,9 @@ func (r *Resolver) CacheSizes() map[string]func() int64 {
 
 // Answer is the body of a list or an info. Requests share it, so it must not be changed.
 type Answer struct {
-	Body   []byte
-	Length []string // value of the Content-Length header, so that a cache hit need not allocate it
-	Stale  bool     // the source is unavailable, and may have another response by now
+	Body      []byte
+	Length    []string // value of the Content-Length header, so that a cache hit need not allocate it
+	Staleness artifact.Staleness
 }
 
 // NewAnswer returns an Answer with the given body.
@@ -195,7 +193,13 @@ func NewAnswer(body []byte) *Answer {
 	return &Answer{Body: body, Length: []string{strconv.Itoa(len(body))}}
 }
 
-func (a *Answer) asStale() *Answer { return &Answer{Body: a.Body, Length: a.Length, Stale: true} }
+// As returns the answer with the given staleness. A nil Answer returns nil.
+func (a *Answer) As(s artifact.Staleness) *Answer {
+	if a == nil || a.Staleness == s {
+		return a
+	}
+	return &Answer{Body: a.Body, Length: a.Length, Staleness: s}
+}
 
 // cost returns the answer's approximate memory use, in bytes.
 func (a *Answer) cost() int64 { return int64(cap(a.Body)) + 128 }
@@ -209,12 +213,23 @@ const (
 // List returns the versions of a module, one per line. If cachedOnly is true, it does not use the
 // network.
 func (r *Resolver) List(ctx context.Context, path string, cachedOnly bool) (*Answer, artifact.Outcome, error) {
-	return r.list.get(ctx, path, cachedOnly)
+	req := artifact.Request{Op: artifact.OpList, Module: module.Version{Path: path}, CachedOnly: cachedOnly}
+	return r.ListOrLatest(ctx, req, nil)
 }
 
 // Latest is like [Resolver.List], but returns the info of the latest version.
 func (r *Resolver) Latest(ctx context.Context, path string, cachedOnly bool) (*Answer, artifact.Outcome, error) {
-	return r.latest.get(ctx, path, cachedOnly)
+	req := artifact.Request{Op: artifact.OpLatest, Module: module.Version{Path: path}, CachedOnly: cachedOnly}
+	return r.ListOrLatest(ctx, req, nil)
+}
+
+// ListOrLatest answers a request of either kind. The filter may be nil.
+func (r *Resolver) ListOrLatest(ctx context.Context, req artifact.Request,
+	filter Filter) (*Answer, artifact.Outcome, error) {
+	got := r.await(ctx, req, func(ctx context.Context, start time.Time, p patience) result {
+		return r.cacheOf(req.Op).request(ctx, req, start, p)
+	}, filter)
+	return got.answer, got.outcome, got.err
 }
 
 // cacheOf returns the cache for OpList or OpLatest.

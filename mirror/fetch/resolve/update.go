@@ -22,8 +22,7 @@ func (p *pathCache) notePublished(ctx context.Context, mv module.Version) {
 		return
 	}
 
-	if e.versions == nil {
-		// This entry is an @latest answer, which the new version may have changed.
+	if p.op == artifact.OpLatest { // the new version may have changed it
 		p.memory.Delete(path)
 		return
 	}
@@ -73,7 +72,7 @@ func (p *pathCache) catchUp(ctx context.Context, path string) *entry {
 		return e
 	}
 
-	stored, err := p.readCatalog(ctx, path)
+	stored, err := p.lookUp(ctx, path)
 	if err != nil && !artifact.IsAbsent(err) {
 		return e
 	}

@@ -1,0 +1,39 @@
+package artifact
+
+import (
+	"context"
+	"sync/atomic"
+)
+
+// Staleness says why a list or an info may differ from the source's current response.
+type Staleness uint8
+
+// The kinds of staleness. From Relayed on, a response has [StaleHeader].
+const (
+	Fresh    Staleness = iota
+	Expired            // it has just left the cache period, and is being refreshed
+	Relayed            // the source is a mirror that has an outage
+	Repeated           // the source has failed, and this was its last response
+	Reduced            // it omits versions that cannot be delivered now
+)
+
+// IsFromOutage reports whether a response must not be cached, so that it ends with its outage.
+func (s Staleness) IsFromOutage() bool { return s >= Relayed }
+
+// IsUnconfirmed reports whether a response was sent in place of one from the source.
+func (s Staleness) IsUnconfirmed() bool { return s == Expired || s == Repeated }
+
+type stalenessKey struct{}
+
+// WithStaleness is like [WithAge], for the value that a source passes to [NoteStaleness].
+func WithStaleness(ctx context.Context) (context.Context, func() Staleness) {
+	noted := new(atomic.Uint32)
+	return context.WithValue(ctx, stalenessKey{}, noted), func() Staleness { return Staleness(noted.Load()) }
+}
+
+// NoteStaleness records the staleness of the response to the request that ctx belongs to.
+func NoteStaleness(ctx context.Context, s Staleness) {
+	if noted, ok := ctx.Value(stalenessKey{}).(*atomic.Uint32); ok {
+		noted.Store(uint32(s))
+	}
+}

@@ -1,0 +1,123 @@
+package resolve
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/flight"
+	"modmirror/mirror/base/retry"
+)
+
+// QueryOrRepeat answers a client's query. In an outage, it repeats the source's last response.
+func (r *Resolver) QueryOrRepeat(ctx context.Context, req artifact.Request) (*Answer, artifact.Outcome, error) {
+	got := r.awaitInfo(ctx, req, r.queryRequester(req))
+	return got.answer, got.outcome, got.err
+}
+
+// DownloadOrRepeat calls download, which must get the info of an exact version. In an outage, it
+// returns a substitute or the source's last 404. If download succeeds, both results are nil.
+func (r *Resolver) DownloadOrRepeat(ctx context.Context, req artifact.Request,
+	download func(context.Context) error) (*Answer, error) {
+	asked := r.questionOf(artifact.OpQuery, req.Module)
+	request := r.infoRequester(req.Module, func(ctx context.Context) result {
+		err := download(ctx)
+		if !req.CachedOnly {
+			r.responses.noteNotFound(asked, err)
+		}
+		return result{err: err}
+	})
+
+	got := r.awaitInfo(ctx, req, func(ctx context.Context, start time.Time, p patience) result {
+		if p != wholeWindow {
+			got := request(ctx, start, p)
+			if got.last.wait != wholeWindow || flight.IsWaitError(got.err) || !r.isReplaceable(req, got) {
+				return got
+			}
+		}
+
+		// A download also needs the checksum database, the disk and a quorum. Their faults are no
+		// 404, so a query must show that the source is at fault.
+		if got := r.queryRequester(req)(ctx, time.Now(), wholeWindow); r.isReplaceable(req, got) {
+			return got
+		}
+		return result{err: download(ctx)}
+	})
+	return got.answer, got.err
+}
+
+func (r *Resolver) isReplaceable(req artifact.Request, got result) bool {
+	return r.faultOf(req.Module.Path, got.err)&got.last.replaces != 0
+}
+
+// Head returns the info of HEAD, which is what @latest means when the go command uses git directly.
+// The go command requests @latest only if no listed version is suitable. If HEAD is unknown in an
+// outage, or lacks the module, Head returns tagged, the info of the highest tag.
+func (r *Resolver) Head(ctx context.Context, path string, tagged *Answer) *Answer {
+	req := artifact.Request{Op: artifact.OpQuery, Module: module.Version{Path: path, Version: "HEAD"}}
+	if tagged.Staleness.IsFromOutage() {
+		return cmp.Or(r.lastQuery(ctx, req.Module), tagged)
+	}
+
+	// If the fallback is itself a recent commit, wait only briefly for a newer one.
+	if info, _ := artifact.ParseInfo(tagged.Body); module.IsPseudoVersion(info.Version) {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, r.config.StaleWait)
+		defer cancel()
+	}
+
+	query := r.queryRequester(req)
+	head := r.awaitInfo(ctx, req, func(ctx context.Context, start time.Time, p patience) result {
+		got := query(ctx, start, p)
+		if got.last.rule == forNothing {
+			got.last.rule = forHead
+		}
+		return got
+	})
+	return cmp.Or(head.answer, tagged)
+}
+
+// awaitInfo calls await, unless a client has just waited in vain for a response that cannot change.
+func (r *Resolver) awaitInfo(ctx context.Context, req artifact.Request, request requester) result {
+	if _, failedRecently := r.failedInfos.Get(req.Module.String()); failedRecently {
+		if last := r.lookUpInfo(ctx, req.Module, down); last.wait < wholeWindow {
+			return result{answer: last.answer, outcome: artifact.OutcomeStale, err: last.notFound}
+		}
+	}
+	return r.await(ctx, req, request, nil)
+}
+
+func (r *Resolver) queryRequester(req artifact.Request) requester {
+	return r.infoRequester(req.Module, func(ctx context.Context) (got result) {
+		got.answer, got.outcome, got.err = r.Query(ctx, req.Module, req.CachedOnly)
+		return got
+	})
+}
+
+// infoRequester adds the client's patience and the last response to a request for an info.
+func (r *Resolver) infoRequester(mv module.Version, ask func(context.Context) result) requester {
+	return func(ctx context.Context, start time.Time, p patience) result {
+		limit := r.config.Flights.ClientWait
+		limitCtx, stop := context.WithDeadlineCause(ctx, start.Add(limit), &flight.WaitError{Wait: limit})
+		defer stop()
+		askCtx, cancel := r.withPatience(limitCtx, mv.Path, start, p)
+		defer cancel()
+
+		got, err := retry.Briefly(askCtx, r.config.Retry, func(ctx context.Context) (result, error) {
+			got := ask(ctx)
+			return got, got.err
+		})
+		if err == nil || ctx.Err() != nil {
+			return got
+		}
+
+		if artifact.IsFailure(err) && limitCtx.Err() == nil {
+			got.err = cmp.Or(context.Cause(askCtx), err)
+		}
+		got.last = r.lookUpInfo(ctx, mv, r.faultOf(mv.Path, got.err))
+		return got
+	}
+}
