@@ -5,7 +5,6 @@ import (
 	"archive/zip"
 	"bufio"
 	"cmp"
-	"compress/gzip"
 	"context"
 	"fmt"
 	"hash/crc32"
@@ -139,7 +138,7 @@ func (a *Archive) write(w io.Writer, content func(io.Writer, entry) error) error
 }
 
 func (a *Archive) writeTar(w io.Writer, content func(io.Writer, entry) error) error {
-	gz, _ := gzip.NewWriterLevel(w, gzip.NoCompression) // the level is valid
+	gz := newStoredGzip(w)
 	tw := tar.NewWriter(gz)
 
 	for _, e := range a.entries {
