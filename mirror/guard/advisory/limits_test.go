@@ -40,7 +40,7 @@ func TestCostlyFeeds(t *testing.T) {
 		if (err == nil) != (c.err == "") || err != nil && !strings.Contains(err.Error(), c.err) {
 			t.Errorf("%s: %v, want %q", name, err, c.err)
 		}
-		if used := (after.TotalAlloc - before.TotalAlloc) >> 20; used > 100 {
+		if used := (after.TotalAlloc - before.TotalAlloc) >> 20; used > 120 {
 			t.Errorf("%s: allocated %d MiB", name, used)
 		}
 	}

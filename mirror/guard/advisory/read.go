@@ -212,12 +212,20 @@ func (x *Index) readEntry(dec *json.Decoder, defaultID string) error {
 	return x.add(&e.entry)
 }
 
-// atArray reports whether the next value is an array. The caller must first call dec.More to skip
-// white space.
+// atArray reports whether the next value is an array. The caller must first call dec.More, which
+// reads up to that value. Whether it also discards the white space depends on the Go release.
 func atArray(dec *json.Decoder) bool {
+	buffered := dec.Buffered()
+
 	var next [1]byte
-	_, _ = dec.Buffered().Read(next[:])
-	return next[0] == '['
+	for {
+		if _, err := buffered.Read(next[:]); err != nil {
+			return false
+		}
+		if next[0] > ' ' {
+			return next[0] == '['
+		}
+	}
 }
 
 // boundedEntry is an entry that is decoded only if it contains at most maxValues JSON values, which
