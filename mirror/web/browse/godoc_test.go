@@ -146,9 +146,20 @@ func compareWithGoDoc(t *testing.T, m *Module, dir, unpacked string) int {
 	if d.Problems != nil {
 		t.Errorf("%s: %q", d.Path, d.Problems)
 	}
-	cmd := exec.CommandContext(t.Context(), "go", "doc", "-all", ".")
-	cmd.Dir = unpacked
-	cmd.Env = append(os.Environ(), "GO111MODULE=off", "GOFLAGS=", "CGO_ENABLED=1", "GOOS="+d.Platform.GOOS, "GOARCH="+d.Platform.GOARCH)
+
+	// In a GOPATH, the package needs neither a go.mod nor its dependencies.
+	gopath := t.TempDir()
+	if err := os.Mkdir(filepath.Join(gopath, "src"), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Symlink(unpacked, filepath.Join(gopath, "src", "subject")); err != nil {
+		t.Fatal(err)
+	}
+
+	cmd := exec.CommandContext(t.Context(), "go", "doc", "-all", "subject")
+	cmd.Dir = gopath
+	cmd.Env = append(os.Environ(), "GO111MODULE=off", "GOPATH="+gopath, "GOTOOLCHAIN=local", "GOFLAGS=", "CGO_ENABLED=1",
+		"GOOS="+d.Platform.GOOS, "GOARCH="+d.Platform.GOARCH)
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		t.Errorf("%s: go doc: %v: %s", d.Path, err, out)
