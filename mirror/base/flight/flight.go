@@ -176,10 +176,11 @@ var ErrClosing = fmt.Errorf("the mirror is shutting down: %w", ErrBusy)
 // Do runs work, or joins the running flight with the same key. It waits for the result until ctx is
 // done or j.Wait has elapsed. The outcome says whether the caller started or joined the flight.
 func Do[T any](ctx context.Context, j Job, work func(context.Context) (T, error)) (v T, _ artifact.Outcome, _ error) {
+	parent, _ := ctx.Value(placeKey{j.group}).(*place)
 	outcome := artifact.OutcomeJoined
 	done := j.group.flights.DoChan(j.key, func() (any, error) {
 		outcome = artifact.OutcomeFetched
-		return run(j, fairshare.Client(ctx), work)
+		return run(j, fairshare.Client(ctx), parent, work)
 	})
 
 	timer := time.NewTimer(j.Wait)
@@ -202,12 +203,12 @@ func Do[T any](ctx context.Context, j Job, work func(context.Context) (T, error)
 // Start is like Do, but does not wait.
 func Start[T any](j Job, work func(context.Context) (T, error)) {
 	const noClient = "" // background work counts toward no client's fair share
-	j.group.flights.DoChan(j.key, func() (any, error) { return run(j, noClient, work) })
+	j.group.flights.DoChan(j.key, func() (any, error) { return run(j, noClient, nil, work) })
 }
 
 // run adapts [Group.Run] to work that returns a value.
-func run[T any](j Job, client string, work func(context.Context) (T, error)) (v T, err error) {
-	err = j.group.Run(client, j.budget, j.slots, func(ctx context.Context) (err error) {
+func run[T any](j Job, client string, parent *place, work func(context.Context) (T, error)) (v T, err error) {
+	err = j.group.run(client, parent, j.budget, j.slots, func(ctx context.Context) (err error) {
 		v, err = work(ctx)
 		return err
 	})
@@ -217,15 +218,21 @@ func run[T any](j Job, client string, work func(context.Context) (T, error)) (v 
 // Run calls the work function as a flight that no other request can join. The slots that it uses
 // count toward the given client's fair share.
 func (g *Group) Run(client string, budget time.Duration, slots fairshare.Taker,
+	work func(context.Context) error) error {
+	return g.run(client, nil, budget, slots, work)
+}
+
+func (g *Group) run(client string, parent *place, budget time.Duration, slots fairshare.Taker,
 	work func(context.Context) error) (err error) {
 	ctx := fairshare.For(g.baseCtx, client)
-	leave, err := g.enter(ctx)
+	p, err := g.enter(ctx, parent)
 	if err != nil {
 		return err
 	}
-	defer leave()
+	defer g.leave(p)
 	defer task.Recover(&err)
 
+	ctx = context.WithValue(ctx, placeKey{g}, p)
 	ctx, cancel := context.WithTimeoutCause(ctx, budget, &task.BudgetError{Budget: budget})
 	defer cancel()
 
@@ -249,26 +256,47 @@ func (g *Group) Run(client string, budget time.Duration, slots fairshare.Taker,
 	return err
 }
 
-// enter registers a new flight, and fails if the queue is full or the Group is closed. The caller
-// must call leave when the flight ends, because Close waits for that.
-func (g *Group) enter(ctx context.Context) (leave func(), err error) {
+// place is a fetch's place in the queue. A flight shares it with the flights that it starts, so a
+// fetch that tries the owner and then the upstream counts once.
+type place struct {
+	flights int // guarded by Group.mu
+	free    func()
+}
+
+type placeKey struct{ group *Group }
+
+// enter registers a new flight, whose parent's place may be nil. It fails if the queue is full or the
+// Group is closed. The caller must call leave when the flight ends, because Close waits for that.
+func (g *Group) enter(ctx context.Context, p *place) (*place, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 
 	if g.closed {
 		return nil, ErrClosing
 	}
-	free, ok := g.Queue.Try(ctx)
-	if !ok {
-		return nil, fmt.Errorf("%d fetches are already running or queued; the operator can raise --max-waiting: %w",
-			g.Queue.Held(), ErrBusy)
+	if p == nil || p.flights == 0 {
+		free, ok := g.Queue.Try(ctx)
+		if !ok {
+			return nil, fmt.Errorf("%d fetches are already running or queued; the operator can raise --max-waiting: %w",
+				g.Queue.Held(), ErrBusy)
+		}
+		p = &place{free: free}
 	}
 
+	p.flights++
 	g.running.Add(1)
-	return func() {
-		free()
-		g.running.Done()
-	}, nil
+	return p, nil
+}
+
+func (g *Group) leave(p *place) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+
+	p.flights--
+	if p.flights == 0 {
+		p.free()
+	}
+	g.running.Done()
 }
 
 // Close rejects new flights and waits for the running ones. If ctx is done first, Close cancels
