@@ -155,6 +155,9 @@ func (m *Mirror) writeError(w http.ResponseWriter, r *http.Request, id string, e
 	if hasOwnAdvice(err) {
 		remedy = ""
 	}
+	if branch, ok := errors.AsType[*resolve.BranchError](err); ok {
+		remedy = branch.Advice + "\n"
+	}
 	if status == http.StatusUnauthorized && m.config.LoginAdvice != nil {
 		remedy = m.config.LoginAdvice(r) + "\n"
 	}

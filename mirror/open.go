@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -202,6 +203,7 @@ func (m *Mirror) finishOpen(ctx context.Context, rd *reader, req artifact.Reques
 func (m *Mirror) openVersions(ctx context.Context, rd *reader, req artifact.Request) (c openResult, err error) {
 	if req.Op == artifact.OpQuery {
 		c.answer, c.Outcome, err = m.resolver.QueryOrRepeat(ctx, req)
+		err = m.checkAdvice(ctx, rd, req, err)
 	} else {
 		c.answer, c.Outcome, err = m.config.Filter.Deliverable(ctx, req)
 	}
@@ -230,6 +232,24 @@ func (m *Mirror) openVersions(ctx context.Context, rd *reader, req artifact.Requ
 		c.answer, err = m.config.Filter.Allowed(ctx, req, alias, c.answer)
 	}
 	return c, err
+}
+
+// checkAdvice removes the advice from a [resolve.BranchError] if the client may not have the version
+// that it names.
+func (m *Mirror) checkAdvice(ctx context.Context, rd *reader, req artifact.Request, err error) error {
+	branch, ok := errors.AsType[*resolve.BranchError](err)
+	if !ok {
+		return err
+	}
+
+	req.CachedOnly = true
+	alias, accessErr := m.answerAlias(ctx, rd, req, branch.Pin)
+	for _, alias := range []guard.Alias{{}, alias} {
+		if _, ruleErr := m.config.Filter.Allowed(ctx, req, alias, branch.Pin); accessErr != nil || ruleErr != nil {
+			return branch.Unwrap()
+		}
+	}
+	return err
 }
 
 // openArtifact returns an info, a go.mod or a zip.

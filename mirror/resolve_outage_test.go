@@ -62,19 +62,25 @@ func TestLastResponseIsRepeated(t *testing.T) {
 		g.wantBranchBuild(false)
 	})
 
-	runInBubble(t, "a branch names the last version that can be built", func(t *testing.T) {
+	runInBubble(t, "a moved branch, only once its new version is stored", func(t *testing.T) {
 		g := newBranchRig(t)
 		g.add(strings.Replace(tool, "v1.0.0", "v1.1.0", 1))
 		g.up.Alias("example.com/tool", "main", "v1.1.0")
 		g.want(toolFiles+"main.info", 200, "v1.1.0")
 
-		for _, step := range []struct{ download, want string }{{"mod", "v1.0.0"}, {"zip", "v1.1.0"}} {
-			g.want(toolFiles+"v1.1.0."+step.download, 200, "")
-			time.Sleep(time.Hour)
-			g.up.Down(true)
-			g.want(toolFiles+"main.info", 200, step.want)
-			g.up.Down(false)
+		time.Sleep(time.Hour)
+		g.up.Down(true)
+		g.start()
+		g.want(toolFiles+"main.info", 503, "pin v1.0.0")
+		for _, query := range []string{"main", "v1.0.0"} { // the go command shows the error, and can follow it
+			g.want("/example.com/tool/cmd/x/@v/"+query+".info", 404, "")
 		}
+		g.want(toolFiles+"v1.0.0.info", 200, "")
+
+		g.up.Down(false)
+		g.want(toolFiles+"v1.1.0.zip", 200, "")
+		g.up.Down(true)
+		g.want(toolFiles+"main.info", 200, "v1.1.0")
 	})
 
 	runInBubble(t, "a deleted branch stays deleted", func(t *testing.T) {

@@ -12,14 +12,15 @@ import (
 // CodeHeader carries the result of [CodesOf] in error responses to nodes, edges and clients.
 const CodeHeader = "Modmirror-Error-Code"
 
-// errorCodes names the kinds of "not found" that a receiver must tell apart. Receivers ignore
+// errorCodes names the errors of one class that a receiver must tell apart. Receivers ignore
 // unknown codes, so a new one needs no feature level.
 var errorCodes = map[string]error{
-	"elsewhere":     ErrAbsentElsewhere,
-	"firewalled":    ErrFirewalled,
-	"no-zip":        ErrNoZip,
-	"search-failed": ErrSearchFailed,
-	"stale":         ErrStaleNotFound,
+	"elsewhere":      ErrAbsentElsewhere,
+	"firewalled":     ErrFirewalled,
+	"may-have-moved": ErrMayHaveMoved,
+	"no-zip":         ErrNoZip,
+	"search-failed":  ErrSearchFailed,
+	"stale":          ErrStaleNotFound,
 }
 
 // CodesOf returns the codes that err matches, separated by spaces, or "none".
@@ -38,6 +39,9 @@ func CodesOf(err error) string {
 // WithCodes adds the codes in a response's header to the error that was read from that response.
 // A code never turns another error into "not found".
 func WithCodes(err error, header http.Header) error {
+	if IsFailure(err) && (Absence{Codes: header.Get(CodeHeader)}).Is(ErrMayHaveMoved) {
+		return MayHaveMoved(err)
+	}
 	if !IsAbsent(err) {
 		return err
 	}

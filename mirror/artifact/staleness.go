@@ -2,6 +2,7 @@ package artifact
 
 import (
 	"context"
+	"errors"
 	"sync/atomic"
 )
 
@@ -22,6 +23,13 @@ func (s Staleness) IsFromOutage() bool { return s >= Relayed }
 
 // IsUnconfirmed reports whether a response was sent in place of one from the source.
 func (s Staleness) IsUnconfirmed() bool { return s == Expired || s == Repeated }
+
+// ErrMayHaveMoved marks a failure that the last response for a branch must not replace, on this node
+// or at an edge. For example, the source rejects the mirror, while its developers go on pushing.
+var ErrMayHaveMoved = errors.New("the branch may have moved")
+
+// MayHaveMoved adds [ErrMayHaveMoved] to an error, which keeps its text and class.
+func MayHaveMoved(err error) error { return WithText(errors.Join(err, ErrMayHaveMoved), err.Error()) }
 
 type stalenessKey struct{}
 

@@ -155,6 +155,8 @@ func statusError(source, url string, resp *http.Response, body io.Reader, login 
 	if classOf(e.Status) == fs.ErrNotExist {
 		absent := artifact.WithCodes(artifact.NotExist("%s", reason), resp.Header)
 		e.class = artifact.Absence{Codes: artifact.CodesOf(absent)}
+	} else if classOf(e.Status) == artifact.ErrUnavailable {
+		e.class = artifact.WithCodes(artifact.ErrUnavailable, resp.Header)
 	}
 
 	if login.AppearsIn(reason) {
@@ -201,6 +203,18 @@ func plainReason(contentType string, body []byte) string {
 		}
 	}
 	return line
+}
+
+// isRejection reports whether a remote source has failed without being down. No retry fixes a wrong
+// key, an untrusted certificate or a login page, so these errors are not marked as transient.
+func isRejection(err error) bool {
+	e, ok := errors.AsType[*Error](err)
+	if !ok || !artifact.IsFailure(err) || strings.HasPrefix(e.Source, "file:") {
+		return false
+	}
+
+	mayBeDown := retry.Of(err) != nil || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, errNotCentre)
+	return !mayBeDown || errors.Is(err, credential.ErrNotYet)
 }
 
 // refusesLogin reports whether the upstream refuses the credential, or demands one.

@@ -203,7 +203,12 @@ func (l *List) Query(ctx context.Context, path, query string) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", err, fs.ErrNotExist)
 	}
-	return l.read(ctx, "query", path, "/@v/"+v+".info", artifact.MaxInfo)
+
+	b, err := l.read(ctx, "query", path, "/@v/"+v+".info", artifact.MaxInfo)
+	if isRejection(err) {
+		err = artifact.MayHaveMoved(err)
+	}
+	return b, err
 }
 
 // escape returns the URL path for one of a version's files. An invalid module path or version is

@@ -136,6 +136,10 @@ func MarkStatus(err error, status int, h http.Header) error {
 		return err
 	}
 
+	if status == http.StatusTooManyRequests { // the host works for its other clients
+		err = artifact.MayHaveMoved(err)
+	}
+
 	f := &Fault{Err: err, status: status}
 	f.Since, f.counted = parseAge(h)
 	if wait := ParseRetryAfter(h.Get("Retry-After"), time.Now()); wait > 0 {

@@ -48,7 +48,8 @@ type Host struct {
 	limitedUntil time.Time          // when the Retry-After of a 429 response expires
 	// cause describes why the last request failed. Any client may see it, so it must not contain a
 	// module name.
-	cause string
+	cause       string
+	rateLimited bool // whether that cause is a 429
 	// bodyPending is true if response headers have arrived, but no response has completed since.
 	// While it is true, further headers do not reset the failure count; see noteHeader.
 	bodyPending bool
@@ -114,8 +115,15 @@ func (h *Host) Admit(ctx context.Context, key string) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 
+	// During a file's Retry-After, only a probe can show that the host has recovered early.
+	file := h.files[key]
+	isPaused := file != nil && time.Now().Before(file.notBefore) && !h.rateLimited
+	if isPaused {
+		h.startProbe(time.Now())
+	}
+
 	// A retry waits for a running probe, which may show that the whole host is down.
-	if h.files[key] != nil && h.hostStreak.isFailing() && h.probeErr == nil {
+	if isPaused || file != nil && h.hostStreak.isFailing() && h.probeErr == nil {
 		h.await(ctx, h.probeDone, trialWait-time.Since(h.lastProbeAt))
 	}
 	if h.isSilent() || h.sharesOutage(h.files[key], time.Now()) {
@@ -251,6 +259,12 @@ func (h *Host) rejectionError(file *streak, now time.Time) error {
 	err := fmt.Errorf("not contacted now, because its last requests failed (%s): %w", h.cause, artifact.ErrUnavailable)
 	if file != nil {
 		err = file.lastErr
+	}
+
+	isPaused := file != nil && now.Before(file.notBefore)
+	passesProbes := h.probeErr == nil && !h.isSilent()
+	if h.rateLimited || isPaused && passesProbes && h.lastProbeAt.After(file.last) {
+		err = artifact.MayHaveMoved(err)
 	}
 	return &Fault{
 		Err:       err,

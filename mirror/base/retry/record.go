@@ -97,8 +97,8 @@ func (h *Host) noteFailure(key string, f *Fault) error {
 	}
 	h.hostStreak.add(f, now)
 
-	rateLimited := f.status == http.StatusTooManyRequests
-	if rateLimited && file.notBefore.After(h.limitedUntil) {
+	h.rateLimited = f.status == http.StatusTooManyRequests
+	if h.rateLimited && file.notBefore.After(h.limitedUntil) {
 		h.limitedUntil = file.notBefore
 	}
 	if f.status != 0 {

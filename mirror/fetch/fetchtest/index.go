@@ -11,6 +11,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"golang.org/x/mod/module"
 
@@ -23,10 +24,11 @@ type MemIndex struct {
 	Epoch atomic.Uint64 // of all modules
 	Reads atomic.Int64  // versions that were read, as manifests or in listings
 
-	mu     sync.Mutex // guards the fields below
-	state  IndexState
-	logged int64             // count of private records, which gives their ids in the own log
-	asked  func(what string) // called after an answer was found, before it is returned
+	mu      sync.Mutex // guards the fields below
+	state   IndexState
+	changes []artifact.Change
+	logged  int64             // count of private records, which gives their ids in the own log
+	asked   func(what string) // called after an answer was found, before it is returned
 }
 
 // IndexState holds the contents and the hooks of a MemIndex.
@@ -229,6 +231,7 @@ func (x *MemIndex) merge(p artifact.Publication) error {
 		return err
 	}
 	x.state.Manifests[p.Manifest.Module] = have
+	x.changes = append(x.changes, artifact.Change{Seq: int64(len(x.changes)), At: time.Now(), Manifest: have})
 	x.Epoch.Add(1)
 	for _, b := range [][]byte{p.Info, p.Mod} {
 		if b != nil {
@@ -236,6 +239,26 @@ func (x *MemIndex) merge(p artifact.Publication) error {
 		}
 	}
 	return nil
+}
+
+func (x *MemIndex) SeqOf(_ context.Context, m module.Version) (int64, error) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	for _, c := range slices.Backward(x.changes) {
+		if c.Manifest.Module == m {
+			return c.Seq, nil
+		}
+	}
+	return 0, fs.ErrNotExist
+}
+
+func (x *MemIndex) Change(ctx context.Context, seq int64) (artifact.Change, bool, error) {
+	x.mu.Lock()
+	c := x.changes[seq]
+	x.mu.Unlock()
+
+	latest, err := x.SeqOf(ctx, c.Manifest.Module)
+	return c, seq == latest, err
 }
 
 func (x *MemIndex) Listing(_ context.Context, path string) (artifact.Listing, error) {

@@ -28,6 +28,9 @@ type Index interface {
 	// Held returns the versions of path with a published go.mod and zip. If skip is not nil,
 	// versions for which it returns true are omitted.
 	Held(ctx context.Context, path string, skip func(version string) bool) ([]string, error)
+	// SeqOf returns the number of the last change to a manifest, and Change returns that change.
+	SeqOf(ctx context.Context, mv module.Version) (int64, error)
+	Change(ctx context.Context, seq int64) (_ artifact.Change, current bool, _ error)
 	// ModuleEpoch returns a counter that increases whenever the module's manifests or listing
 	// change. It must not block.
 	ModuleEpoch(path string) uint64
@@ -179,21 +182,15 @@ func (c Catalog) LatestOf(ctx context.Context, path string, versions []string) m
 	return mv
 }
 
-// countStored counts the stored go.mod and zip of the version in an info. For any other body, it
-// returns 0.
-func (c Catalog) countStored(ctx context.Context, path string, body []byte) int {
+// isStored reports whether body is an info whose version has a stored go.mod or zip.
+func (c Catalog) isStored(ctx context.Context, path string, body []byte) bool {
 	info, err := artifact.ParseInfo(body)
 	if err != nil {
-		return 0
+		return false
 	}
 
-	switch man, _ := c.Manifest(ctx, module.Version{Path: path, Version: info.Version}); {
-	case man.IsHeld():
-		return 2
-	case man.Mod.IsZero() && man.Zip.IsZero():
-		return 0
-	}
-	return 1
+	man, _ := c.Manifest(ctx, module.Version{Path: path, Version: info.Version})
+	return !man.Mod.IsZero() || !man.Zip.IsZero()
 }
 
 // commitHash matches a full or abbreviated commit hash.

@@ -9,10 +9,11 @@ const (
 	doubtful404                    // another mirror repeats a 404, or a firewall blocks "direct"
 	searchFailed                   // a proxy reports its own failure as a 404
 	busy                           // this node has not sent the request
-	pending                        // the client's patience has ended, and the request goes on
+	slow                           // the source is up, but has not responded in time
+	rejecting                      // the source works for others; see [artifact.ErrMayHaveMoved]
 	down
 
-	noResponse = pending | down
+	noResponse = slow | rejecting | down
 	anyFault   = ^fault(0)
 )
 
@@ -31,6 +32,8 @@ const (
 	// wholeWindow waits until a problem has lasted for the retry window, because the last response
 	// may select an older version, or deny a new one.
 	wholeWindow
+	// untilDown is like wholeWindow, but a slow source does not count as a problem.
+	untilDown
 	// toTheEnd never gives up, because there is no stored answer.
 	toTheEnd
 )
@@ -49,8 +52,9 @@ var (
 	forPartial   = rule{anyFault &^ (final | refused), briefly} // only its go.mod or zip is stored
 	forProxyList = rule{anyFault, whileUp}
 	forGitList   = rule{anyFault, wholeWindow}
-	forQuery     = rule{noResponse | searchFailed, wholeWindow}
-	forHead      = rule{noResponse, toTheEnd} // the highest tag in place of the newest commit
+	forQuery     = rule{noResponse | searchFailed, wholeWindow} // a commit, or HEAD for @latest
+	forBranch    = rule{down | searchFailed, untilDown}         // if it is recent, and has not moved (branch.go)
+	forHead      = rule{noResponse, toTheEnd}                   // the highest tag in place of the newest commit
 	for404       = rule{noResponse, wholeWindow}
 	forDirectory = rule{noResponse | busy | refused, whileUp} // a 404 above or inside a stored module
 )
@@ -59,6 +63,7 @@ var (
 type situation struct {
 	rule
 	fault      fault
+	running    bool     // the client has stopped waiting, but the request goes on
 	waited     patience // the patience with which the client has waited for that result
 	windowOver bool     // no retry is left
 }
@@ -78,7 +83,7 @@ func decide(s situation) verdict {
 	switch {
 	case s.fault == 0:
 		return serveNew
-	case s.fault == pending && s.waited < s.wait:
+	case s.running && s.waited < s.wait:
 		return waitLonger
 	case s.fault&s.replaces == 0:
 		return fail

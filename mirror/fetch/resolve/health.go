@@ -178,7 +178,7 @@ func (r *Resolver) keepsWaiting(ctx context.Context, path string, waited time.Du
 	limit += r.config.ExtraWait
 
 	// A stall may be that of another module, so a slow source still gets time for its round trips.
-	if health.State == retry.Up && waited < r.config.StaleWait+6*health.Latency {
+	if health.State == retry.Up && (p == untilDown || waited < r.config.StaleWait+6*health.Latency) {
 		return true
 	}
 
@@ -194,7 +194,7 @@ func (r *Resolver) keepsWaiting(ctx context.Context, path string, waited time.Du
 		problemSince = time.Now()
 	}
 
-	if p == wholeWindow {
+	if p >= wholeWindow {
 		return time.Since(problemSince) < r.config.Retry.Window
 	}
 	return p == untilConfirmed && time.Since(problemSince) < retry.ConfirmAfter

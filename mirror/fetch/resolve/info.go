@@ -15,6 +15,12 @@ import (
 // QueryOrRepeat answers a client's query. In an outage, it repeats the source's last response.
 func (r *Resolver) QueryOrRepeat(ctx context.Context, req artifact.Request) (*Answer, artifact.Outcome, error) {
 	got := r.awaitInfo(ctx, req, r.queryRequester(req))
+	switch {
+	case got.err == nil && got.outcome != artifact.OutcomeHit && isBranch(req.Module, got.answer.Body):
+		r.watchBranch(req.Module)
+	case got.err != nil && got.last.branch != nil:
+		got.err = r.branchError(ctx, req.Module, *got.last.branch, got.err)
+	}
 	return got.answer, got.outcome, got.err
 }
 
@@ -72,7 +78,9 @@ func (r *Resolver) Head(ctx context.Context, path string, tagged *Answer) *Answe
 	query := r.queryRequester(req)
 	head := r.awaitInfo(ctx, req, func(ctx context.Context, start time.Time, p patience) result {
 		got := query(ctx, start, p)
-		if got.last.rule == forNothing {
+		if got.last.answer != nil { // a pinned commit needs @latest too, so it is no branch here
+			got.last.rule = forQuery
+		} else if got.last.rule == forNothing {
 			got.last.rule = forHead
 		}
 		return got
@@ -83,7 +91,7 @@ func (r *Resolver) Head(ctx context.Context, path string, tagged *Answer) *Answe
 // awaitInfo calls await, unless a client has just waited in vain for a response that cannot change.
 func (r *Resolver) awaitInfo(ctx context.Context, req artifact.Request, request requester) result {
 	if _, failedRecently := r.failedInfos.Get(req.Module.String()); failedRecently {
-		if last := r.lookUpInfo(ctx, req.Module, down); last.wait < wholeWindow {
+		if last := r.lookUpInfo(ctx, req.Module, artifact.ErrUnavailable); last.wait < wholeWindow {
 			return result{answer: last.answer, outcome: artifact.OutcomeStale, err: last.notFound}
 		}
 	}
@@ -117,7 +125,7 @@ func (r *Resolver) infoRequester(mv module.Version, ask func(context.Context) re
 		if artifact.IsFailure(err) && limitCtx.Err() == nil {
 			got.err = cmp.Or(context.Cause(askCtx), err)
 		}
-		got.last = r.lookUpInfo(ctx, mv, r.faultOf(mv.Path, got.err))
+		got.last = r.lookUpInfo(ctx, mv, got.err)
 		return got
 	}
 }

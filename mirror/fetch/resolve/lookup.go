@@ -18,6 +18,7 @@ type lastResponse struct {
 	rule
 	answer   *Answer
 	notFound error
+	branch   *artifact.Response // set for a branch, even if it must not be repeated
 }
 
 var noLastResponse = lastResponse{rule: forNothing}
@@ -103,7 +104,8 @@ func (p *pathCache) asLast(ctx context.Context, path string, e *entry) lastRespo
 }
 
 // lookUpInfo returns the last response for a version or a query.
-func (r *Resolver) lookUpInfo(ctx context.Context, mv module.Version, f fault) lastResponse {
+func (r *Resolver) lookUpInfo(ctx context.Context, mv module.Version, failure error) lastResponse {
+	f := r.faultOf(mv.Path, failure)
 	man, _ := r.Manifest(ctx, r.resolveLocally(ctx, mv)) // empty after an error
 	switch {
 	case man.Module == mv && !man.Info.IsZero(): // the info is damaged, and no other may replace it
@@ -114,6 +116,10 @@ func (r *Resolver) lookUpInfo(ctx context.Context, mv module.Version, f fault) l
 		return lastResponse{answer: r.InfoOf(ctx, man.Module), rule: forPartial}
 	case f == final: // spare each ordinary 404 the search below
 		return noLastResponse
+	}
+
+	if last, _ := r.responses.last(ctx, artifact.OpQuery, mv); isBranch(mv, last.Body) {
+		return r.lastOfBranch(ctx, mv, last, failure)
 	}
 
 	// The mirror's credentials may have expired, so a refusal must not stop a package search.
@@ -164,7 +170,7 @@ func (r *Resolver) lastInfo(ctx context.Context, mv module.Version) lastResponse
 // none, or if no file of that version is stored.
 func (r *Resolver) lastQuery(ctx context.Context, mv module.Version) *Answer {
 	last, _ := r.responses.last(ctx, artifact.OpQuery, mv)
-	if r.countStored(ctx, mv.Path, last.Body) == 0 {
+	if !r.isStored(ctx, mv.Path, last.Body) {
 		return nil
 	}
 	return NewAnswer(last.Body).As(artifact.Repeated)
@@ -173,10 +179,8 @@ func (r *Resolver) lastQuery(ctx context.Context, mv module.Version) *Answer {
 // resolveStored is like [Catalog.resolveLocally], but also knows the last version of a branch.
 func (r *Resolver) resolveStored(ctx context.Context, mv module.Version) module.Version {
 	mv = r.resolveLocally(ctx, mv)
-	if last := r.lastQuery(ctx, mv); last != nil {
-		info, _ := artifact.ParseInfo(last.Body) // lastQuery has parsed it
-		mv.Version = info.Version
-	}
+	last, _ := r.responses.last(ctx, artifact.OpQuery, mv)
+	mv.Version = cmp.Or(r.heldUpTo(ctx, mv.Path, last.Body), mv.Version)
 	return mv
 }
 

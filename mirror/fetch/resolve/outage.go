@@ -39,9 +39,9 @@ func (r *Resolver) await(ctx context.Context, req artifact.Request, request requ
 				start = time.Now()
 			}
 			got = request(ctx, start, s.waited)
-			s.fault, s.rule = r.faultOf(req.Module.Path, got.err), got.last.rule
-			if lacksTime && s.wait == wholeWindow { // the caller needs time to use the last response
-				s.wait = whileUp
+			s.fault, s.running, s.rule = r.faultOf(req.Module.Path, got.err), flight.IsWaitError(got.err), got.last.rule
+			if lacksTime && s.wait != toTheEnd { // the caller needs time to use the last response
+				s.wait = min(s.wait, whileUp)
 			}
 			v = decide(s)
 		}
@@ -83,6 +83,10 @@ func (r *Resolver) noteRepeated(req artifact.Request, got result) {
 	switch {
 	case req.Module.Version == "":
 		r.staleAnswers.WithLabelValues(r.cacheOf(req.Op).name).Inc()
+	case got.last.rule == forBranch:
+		r.config.Log.Warn("serving a stale branch, because its source is down",
+			"module", req.Module.String(), "confirmed", got.last.branch.At.UTC(), "err", got.err)
+		fallthrough
 	case got.last.wait >= wholeWindow:
 		r.staleAnswers.WithLabelValues("query").Inc()
 	case !req.CachedOnly && (got.last.answer != nil || flight.IsWaitError(got.err)):
@@ -92,12 +96,15 @@ func (r *Resolver) noteRepeated(req artifact.Request, got result) {
 
 // faultOf classifies the result of a request for a module.
 func (r *Resolver) faultOf(path string, err error) fault {
+	isUp := func() bool { return r.config.Health(path, 0).State == retry.Up }
 	switch {
 	case err == nil:
 		return 0
-	case flight.IsWaitError(err):
-		return pending
-	case errors.Is(err, flight.ErrBusy) && r.config.Health(path, 0).State == retry.Up:
+	case errors.Is(err, artifact.ErrMayHaveMoved), artifact.IsFailure(err) && errors.Is(err, artifact.ErrMalformed):
+		return rejecting
+	case errors.Is(err, context.DeadlineExceeded) && retry.Of(err) == nil && isUp():
+		return slow
+	case errors.Is(err, flight.ErrBusy) && isUp():
 		return busy
 	case artifact.IsFailure(err), r.IsOffline():
 		return down

@@ -1,6 +1,7 @@
 package resolve
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"time"
@@ -68,7 +69,8 @@ func (r *Resolver) noteQuery(ctx context.Context, asked question, e *entry, err 
 
 	// An exact version needs no response, except to replace its 404.
 	last, _ := r.responses.last(ctx, asked.op, mv)
-	if !artifact.IsCanonical(mv) || last.IsNotFound() {
+	confirmsNothing := e.staleness.IsFromOutage() && bytes.Equal(last.Body, e.answer.Body)
+	if !confirmsNothing && (!artifact.IsCanonical(mv) || last.IsNotFound()) {
 		r.responses.note(asked, artifact.Response{At: e.validAt, Body: e.answer.Body})
 		r.responses.reconsider(mv.Path)
 	}

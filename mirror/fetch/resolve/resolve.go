@@ -5,7 +5,8 @@
 //   - A list contains the upstream's versions and the held ones, whose go.mod and zip are stored.
 //   - While the upstream is up, a list or @latest is younger than twice [Settings.ListTTL].
 //   - While it is down, every request gets its last response, a 404 included (decide.go). A single
-//     failure is not an outage, and neither is a slow response (health.go).
+//     failure is not an outage, and neither is a slow response (health.go). A branch has further
+//     conditions (branch.go).
 //   - The owner of a module path asks the upstream for the whole cluster. Lists and @latest go
 //     through the Raft log, so all nodes agree once they have applied it.
 //   - A held version can be installed in an outage. It always has an info (lookup.go), and the
@@ -121,6 +122,8 @@ type Resolver struct {
 	dirs         *directories
 	failedInfos  *lru.Cache[string, bool] // versions whose info the upstream recently failed to send
 
+	branches *lru.Cache[module.Version, bool] // those that clients of this node have requested lately
+
 	symptoms   *lru.Cache[string, symptom] // by [Resolver.symptomKeys]
 	symptomsMu sync.Mutex                  // held while symptoms are updated
 }
@@ -150,6 +153,7 @@ func New(c Config) *Resolver {
 		absent:       newEpochCache[artifact.Absence](c.Private, negativeBytes),
 		failedInfos:  lru.New[string, bool](negativeBytes),
 		symptoms:     lru.New[string, symptom](negativeBytes),
+		branches:     lru.New[module.Version, bool](branchesBytes),
 		staleAnswers: stale,
 	}
 	r.list = newPathCache(r, artifact.OpList, "list", listSource{r})
@@ -253,6 +257,7 @@ func (r *Resolver) Published(ctx context.Context, mv module.Version) {
 
 	r.dirs.forget(mv)
 	r.responses.reconsider(mv.Path)
+	r.recheckBranches(mv.Path)
 	if !r.IsOffline() && !r.TakesUploads(mv.Path) && r.isListedAsNoModule(ctx, mv.Path) {
 		r.list.refreshLater(mv.Path)
 	}
@@ -268,6 +273,7 @@ func (r *Resolver) UpdateLists(ctx context.Context, path string) {
 // catalog. It makes the next request for that path reread the catalog. An empty path means all
 // modules. ListingChanged does not block.
 func (r *Resolver) ListingChanged(path string) {
+	r.recheckBranches(path)
 	for _, p := range []*pathCache{r.list, r.latest} {
 		if path != "" {
 			p.epoch(path).Add(1)

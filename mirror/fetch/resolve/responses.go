@@ -150,7 +150,7 @@ func (s *responses) reconsider(path string) {
 func (s *responses) last(ctx context.Context, op artifact.Op, mv module.Version) (artifact.Response, bool) {
 	q := s.questionOf(op, mv)
 	last, _ := s.Index.Response(ctx, q.id()) // after an error, the client gets the source's failure
-	if r, ok := s.recent.Get(q); ok && s.replaces(ctx, q, r, last) {
+	if r, ok := s.recent.Get(q); ok && r.replaces(last) {
 		last = r.Response
 	}
 
@@ -165,19 +165,10 @@ func (s *responses) last(ctx context.Context, op artifact.Op, mv module.Version)
 }
 
 // replaces reports whether a response in memory takes precedence over the one in the catalog.
-func (s *responses) replaces(ctx context.Context, q question, r recentResponse, stored artifact.Response) bool {
+func (r recentResponse) replaces(stored artifact.Response) bool {
 	isOlder := r.At.Before(stored.At) && stored.At.Before(time.Now()) // a peer's clock may be wrong
-	switch {
-	case stored.At.IsZero():
-		return true
-	case isOlder, r.saved && !r.Repeats(stored):
-		return false
-	case q.op != artifact.OpQuery || r.IsNotFound():
-		return true
-	}
-
-	// If a branch has moved to a version that cannot be built yet, builds need the previous one.
-	return s.countStored(ctx, q.module.Path, r.Body) >= s.countStored(ctx, q.module.Path, stored.Body)
+	wasReplaced := r.saved && !r.Repeats(stored)
+	return stored.At.IsZero() || !isOlder && !wasReplaced
 }
 
 // queue adds a response to the next batch. The caller holds s.mu.
@@ -239,11 +230,11 @@ func (s *responses) batchOf(ctx context.Context, questions map[question]bool) []
 	var needed, others []artifact.Response
 	for q := range questions {
 		r, ok := s.recent.Get(q)
-		if !ok || r.saved {
+		if !ok || r.saved && !isBranch(q.module, r.Body) {
 			continue
 		}
 
-		r.Needed = s.countStored(ctx, q.module.Path, r.Body) > 0 || s.dirs.isDirInStoredZip(ctx, q.module)
+		r.Needed = s.isStored(ctx, q.module.Path, r.Body) || s.dirs.isDirInStoredZip(ctx, q.module)
 		switch {
 		case !s.needsCommit(ctx, q, r):
 		case r.Needed:
@@ -260,10 +251,12 @@ func (s *responses) batchOf(ctx context.Context, questions map[question]bool) []
 func (s *responses) needsCommit(ctx context.Context, q question, r recentResponse) bool {
 	stored, err := s.Index.Response(ctx, r.ID)
 	switch {
-	case err != nil, r.Repeats(stored), len(r.Body) > artifact.MaxResponse:
+	case err != nil, len(r.Body) > artifact.MaxResponse:
 		return false
+	case r.Repeats(stored):
+		return isBranch(q.module, r.Body) && r.replaces(stored) && s.needsRenewal(ctx, q.module, r.Response, stored)
 	case !stored.At.IsZero():
-		return s.replaces(ctx, q, r, stored)
+		return r.replaces(stored)
 	case r.IsNotFound() && s.noModules.covers(ctx, q.module):
 		return false
 	case q.op == artifact.OpQuery && !r.IsNotFound():
@@ -285,10 +278,10 @@ func (s *responses) settle(ctx context.Context, q question, batchErr error) {
 	case !ok:
 	case r.IsNotFound() && isCovered:
 		s.recent.Delete(q)
+	case batchErr != nil:
+		s.queue(q)
 	case r.Repeats(stored):
 		r.saved = true
 		s.put(q, r)
-	case batchErr != nil:
-		s.queue(q)
 	}
 }

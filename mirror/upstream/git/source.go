@@ -202,6 +202,9 @@ func (s *Source) Query(ctx context.Context, modulePath, query string) (b []byte,
 	mv := module.Version{Path: modulePath, Version: query}
 	err = s.withModule(ctx, mv, time.Now(), s.forQuery(mv), func(m *mod) error {
 		i, err := m.stat(ctx, query)
+		if artifact.IsFailure(err) { // the host has listed a commit that the clone lacks
+			return artifact.MayHaveMoved(err)
+		}
 		if err == nil {
 			b = i.JSON()
 		}

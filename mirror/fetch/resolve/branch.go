@@ -1,0 +1,163 @@
+package resolve
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/mod/module"
+	"golang.org/x/mod/semver"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/flight"
+	"modmirror/mirror/base/retry"
+	"modmirror/mirror/base/task"
+)
+
+// An old commit in place of a branch can downgrade a project unnoticed. So a branch is repeated only
+// if the source confirmed it shortly before the outage, and no later version has appeared since.
+//
+// A version does not show which branch it is on. When one appears, the nodes that have served a branch
+// of that module resolve it again. Work on another branch then does not cost it its last response.
+const (
+	maxBranchAge  = 7 * 24 * time.Hour
+	renewAfter    = 24 * time.Hour // how often the catalog learns that a branch is unchanged
+	branchesBytes = 256 << 10
+)
+
+// isBranch reports whether a query that resolved to the given info can resolve to other code later.
+func isBranch(query module.Version, body []byte) bool {
+	if query.Version == "" || len(body) == 0 {
+		return false
+	}
+
+	info, _ := artifact.ParseInfo(body) // parseEntry has checked it
+	if !commitHash.MatchString(query.Version) {
+		return strings.TrimSuffix(info.Version, "+incompatible") != module.CanonicalVersion(query.Version) &&
+			info.Version != query.Version
+	}
+	if module.IsPseudoVersion(info.Version) {
+		return !isCommitOf(query.Version, info.Version)
+	}
+	return info.Commit() != "" && !strings.HasPrefix(info.Commit(), query.Version)
+}
+
+// lastOfBranch returns the last response for a branch whose request has failed.
+func (r *Resolver) lastOfBranch(ctx context.Context, mv module.Version, last artifact.Response,
+	failure error) lastResponse {
+	age := time.Since(last.At).Abs()
+	for _, f := range []*retry.Fault{retry.Of(failure), retry.Of(r.MarkOutage(mv.Path, failure))} {
+		if f != nil && f.Since.After(last.At) { // the outage itself does not count
+			age = min(age, f.Since.Sub(last.At))
+		}
+	}
+
+	found := lastResponse{rule: forNothing, answer: r.lastQuery(ctx, mv), branch: &last}
+	isRecent := age <= maxBranchAge || r.IsOffline()
+	if found.answer != nil && isRecent && !r.isOvertaken(ctx, mv.Path, last) {
+		found.rule = forBranch
+	}
+	return found
+}
+
+// isOvertaken reports whether a version that may be a later commit of a branch was listed or stored
+// after the response for that branch had expired.
+func (r *Resolver) isOvertaken(ctx context.Context, path string, last artifact.Response) bool {
+	tip, _ := artifact.ParseInfo(last.Body)
+	expired := last.At.Add(r.config.ttlOf(path, r.config.ListTTL))
+	mayFollow := func(version string) bool {
+		if semver.Compare(version, tip.Version) <= 0 {
+			return false
+		}
+		info, _ := artifact.ParseInfo(r.InfoOf(ctx, module.Version{Path: path, Version: version}).Body)
+		return info.Time.IsZero() || !info.Time.Before(tip.Time)
+	}
+
+	l, _ := r.Index.Listing(ctx, path) // there may be none
+	latest, _ := artifact.ParseInfo(l.Latest)
+	isListed := l.Listed.After(expired) && slices.ContainsFunc(l.Versions, mayFollow)
+	if isListed || l.LatestAt.After(expired) && mayFollow(latest.Version) {
+		return true
+	}
+
+	stored, err := r.Index.Versions(ctx, path)
+	return err != nil || slices.ContainsFunc(stored, func(version string) bool {
+		return mayFollow(version) && r.mayBeStoredAfter(ctx, module.Version{Path: path, Version: version}, expired)
+	})
+}
+
+func (r *Resolver) mayBeStoredAfter(ctx context.Context, mv module.Version, t time.Time) bool {
+	seq, err := r.Index.SeqOf(ctx, mv)
+	if err != nil {
+		return true
+	}
+	change, _, err := r.Index.Change(ctx, seq)
+	return err != nil || change.At.After(t)
+}
+
+// needsRenewal reports whether the catalog needs an unchanged response for a branch again.
+func (r *Resolver) needsRenewal(ctx context.Context, mv module.Version, recent, stored artifact.Response) bool {
+	if recent.At.Sub(stored.At).Abs() >= renewAfter || recent.Needed && !stored.Needed {
+		return true
+	}
+	return r.isOvertaken(ctx, mv.Path, stored) && !r.isOvertaken(ctx, mv.Path, recent)
+}
+
+func (r *Resolver) watchBranch(mv module.Version) {
+	r.branches.Put(mv, true, int64(len(mv.Path)+len(mv.Version)), maxBranchAge)
+}
+
+// recheckBranches resolves the watched branches of a module again if a version has overtaken them. It
+// does not block.
+func (r *Resolver) recheckBranches(path string) {
+	for _, mv := range r.branches.Keys(func(mv module.Version) bool { return mv.Path == path }) {
+		job := r.config.Flights.Job("recheck "+mv.String(), r.config.Flights.FetchBudget, make(task.Semaphore, 1))
+		flight.Start(job, func(ctx context.Context) (a *Answer, err error) {
+			_, isWatched := r.branches.Get(mv)
+			last, _ := r.responses.last(ctx, artifact.OpQuery, mv)
+			if isWatched && r.isStored(ctx, path, last.Body) && r.isOvertaken(ctx, path, last) {
+				a, _, err = r.Query(ctx, mv, AllowNetwork)
+			}
+			r.responses.reconsider(path)
+			return a, err
+		})
+	}
+}
+
+// BranchError is the failure of a query for a branch, with a stored version to use in its place.
+type BranchError struct {
+	error
+	Pin    *Answer // the info of that version
+	Advice string
+}
+
+func (e *BranchError) Unwrap() error { return e.error }
+
+// branchError returns the error for a branch that does not get its last response.
+func (r *Resolver) branchError(ctx context.Context, mv module.Version, last artifact.Response, cause error) error {
+	cause = artifact.MayHaveMoved(cause)
+	pin := module.Version{Path: mv.Path, Version: r.heldUpTo(ctx, mv.Path, last.Body)}
+	if pin.Version == "" {
+		return cause
+	}
+
+	advice := fmt.Sprintf("the branch may have moved since %s; to build its last known version, pin %s",
+		last.At.UTC().Format(time.DateOnly), pin.Version)
+	if tip, _ := artifact.ParseInfo(last.Body); tip.Version != pin.Version {
+		advice = "the branch's last known version is not stored; to build an older one, pin " + pin.Version
+	}
+	return &BranchError{error: cause, Pin: r.InfoOf(ctx, pin), Advice: advice}
+}
+
+// heldUpTo returns the highest held version that is not above the one in an info, or "".
+func (c Catalog) heldUpTo(ctx context.Context, path string, body []byte) string {
+	tip, err := artifact.ParseInfo(body)
+	if err != nil {
+		return ""
+	}
+
+	held, _ := c.Held(ctx, path, func(v string) bool { return semver.Compare(v, tip.Version) > 0 })
+	return slices.MaxFunc(append(held, ""), semver.Compare)
+}

@@ -1,0 +1,155 @@
+package mirror
+
+import (
+	"net/http"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/upstream"
+)
+
+const (
+	mainInfo = "/@v/main.info"
+	oneDay   = 24 * time.Hour
+)
+
+var (
+	sourceDown   = tableFault{sourceFault: sourceFault{status: http.StatusServiceUnavailable}}
+	tokenExpired = tableFault{sourceFault: sourceFault{status: http.StatusUnauthorized}}
+)
+
+// newBranchWorld returns a mirror that has built the main branch of a private module an hour ago.
+func newBranchWorld(t *testing.T) *tableWorld {
+	w := newTableWorld(t, "git")
+	requestedBefore(tableCommit)(w, mainInfo)
+	time.Sleep(time.Hour)
+	return w
+}
+
+func TestAgeOfBranch(t *testing.T) {
+	runInBubble(t, "the outage does not count", func(t *testing.T) {
+		w := newBranchWorld(t)
+		time.Sleep(7*oneDay - 2*time.Hour)
+		w.setFault(sourceDown)
+		for range 3 {
+			w.wantOK(mainInfo)
+			time.Sleep(oneDay)
+		}
+	})
+
+	runInBubble(t, "an offline mirror has no limit", func(t *testing.T) {
+		g := newBranchRig(t)
+		time.Sleep(400 * oneDay)
+		g.start(func(c *setup) { c.Upstream = nil })
+		g.want(toolFiles+"main.info", 200, "v1.0.0")
+	})
+
+	runInBubble(t, "another mirror's stale response confirms nothing", func(t *testing.T) {
+		w := newBranchWorld(t)
+		time.Sleep(8 * oneDay)
+		w.setFault(tableFault{header: http.Header{artifact.StaleHeader: {"true"}}})
+		w.wantOK(mainInfo)
+		w.setFault(sourceDown)
+		w.want("/"+tableModule+mainInfo, 503, "pin "+tableCommit)
+	})
+
+	runInBubble(t, "an unchanged response commits once a day", func(t *testing.T) {
+		w := newBranchWorld(t)
+		before := w.index.State().Batches
+		for range 3 * 24 {
+			w.wantOK(mainInfo)
+			time.Sleep(time.Hour)
+		}
+		if got := w.index.State().Batches - before; got != 3 {
+			t.Errorf("three days of hourly requests caused %d commits, want 3", got)
+		}
+	})
+}
+
+func TestLaterVersionEndsOnlyItsOwnBranch(t *testing.T) {
+	const laterCommit = "v1.0.1-0.19990202000000-ba9876543210"
+	for name, notice := range map[string]func(*tableWorld){
+		"a pinned commit": func(w *tableWorld) { w.hold(laterCommit) },
+		"a listed tag": func(w *tableWorld) {
+			w.wantOK("/@v/list")
+			w.resolver.ListingChanged(tableModule)
+		},
+	} {
+		for tip, want := range map[string]int{tableCommit: 200, "v1.1.0": 503} {
+			runInBubble(t, name+", main at "+tip, func(t *testing.T) {
+				w := newBranchWorld(t)
+				w.release(laterCommit, "")
+				w.moveMain(tip)
+				notice(w)
+
+				w.start()
+				w.setFault(sourceDown)
+				if got := w.get(mainInfo); got.Code != want || !strings.Contains(got.Body.String(), tableCommit) {
+					t.Errorf("main = %d %q, want %d with %s", got.Code, got.Body, want, tableCommit)
+				}
+			})
+		}
+	}
+}
+
+func TestStaleBranchIsLogged(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newBranchRig(t)
+		g.up.Down(true)
+		g.wantBranchBuild(true)
+		if got := g.logs.String(); strings.Count(got, `level=WARN msg="serving a stale branch`) != 1 {
+			t.Errorf("the log is %q, want one warning about the branch", got)
+		}
+	})
+}
+
+func TestBranchErrorNamesNoForbiddenVersion(t *testing.T) {
+	for name, forbid := range map[string]func(*tableWorld){
+		"policy": func(w *tableWorld) { w.rules.apply("rules: [{deny: " + tableModule + ", reason: broken}]") },
+		"permission": func(w *tableWorld) {
+			w.release("v1.1.1", "-- .info --\n"+`{"Version":"v1.1.1","Origin":{"ReadAs":"other.example/lib"}}`)
+			w.moveMain("v1.1.1")
+			w.get(mainInfo)
+			w.get("/@v/v1.1.1.zip")
+			time.Sleep(time.Hour)
+		},
+	} {
+		runInBubble(t, name, func(t *testing.T) {
+			w := newBranchWorld(t)
+			forbid(w)
+			w.setFault(tokenExpired)
+			if got := w.get(mainInfo); got.Code != 502 || strings.Contains(got.Body.String(), "v1.") {
+				t.Errorf("main = %d %q, want 502 without a version", got.Code, got.Body)
+			}
+		})
+	}
+}
+
+func TestEdgeRepeatsNoBranchThatItsPrimaryRefuses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const files = "/" + tableModule + "/@v/"
+		primary, edge := newBranchWorld(t), newRig(t)
+		link := edge.net.serve(primary)
+		defer link.Close()
+
+		list, _, err := upstream.OpenCentre(link.URL, func() string { return "token" }, nil,
+			upstream.Config{Transport: edge.net.transport})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer list.Close()
+		edge.start(func(c *setup) { c.Upstream, c.Checksums, c.NoLookAhead = list, primary.origin.sums, true })
+		for _, file := range []string{"main.info", tableCommit + ".mod", tableCommit + ".zip"} {
+			edge.want(files+file, 200, "")
+		}
+
+		time.Sleep(time.Hour)
+		primary.setFault(tokenExpired)
+		edge.want(files+"main.info", 503, "refuses the mirror's credentials")
+		edge.want(files+"main.info", 503, "pin "+tableCommit)
+		edge.want(files+"0123456789ab.info", 200, tableCommit)
+	})
+}
