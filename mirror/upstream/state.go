@@ -14,6 +14,7 @@ import (
 	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/report/problem"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/upstream/git"
 )
 
 // This file gives each source one state, for all commands, pages and metrics.
@@ -169,6 +170,8 @@ func (p *Private) status(isOld bool) Status {
 	case state == problem.SourceRejecting:
 		s.Problem.Cause = name + " refuses the mirror's credentials"
 		s.Problem.Remedy = "renew them" + egress.BlockHint(p.String())
+	case errors.Is(cause, git.ErrServiceDown):
+		s.Problem.Cause = fmt.Sprintf("%s is down: %v", name, cause)
 	default:
 		s.Problem.Cause = name + " does not respond"
 	}

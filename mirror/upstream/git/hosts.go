@@ -5,13 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"net"
 	"net/http"
 	"net/url"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -26,7 +24,7 @@ import (
 // the source serves a module pattern with wildcards, such as *.example.com.
 type hosts struct {
 	mu    sync.Mutex
-	known map[string]*retry.Host // keyed by scheme, host and port; guarded by mu
+	known map[string]*service // keyed by scheme, host and port; guarded by mu
 
 	last atomic.Pointer[contact]
 }
@@ -51,30 +49,35 @@ const maxHosts = 1000
 
 // host returns the health tracker for an origin (scheme, host and port), creating it if necessary.
 // The origin of local repositories is empty.
-func (s *Source) host(origin string) *retry.Host {
+func (s *Source) host(origin string) *retry.Host { return s.service(origin).health }
+
+func (s *Source) service(origin string) *service {
 	s.hosts.mu.Lock()
 	defer s.hosts.mu.Unlock()
 	if h, ok := s.hosts.known[origin]; ok {
 		return h
 	}
 	if s.hosts.known == nil || len(s.hosts.known) >= maxHosts {
-		s.hosts.known = map[string]*retry.Host{}
+		s.hosts.known = map[string]*service{}
 	}
 
 	window := s.clones.config.RetryFor
 	if origin == "" {
 		window = 0
 	}
-	h := retry.NewHost(window, func(ctx context.Context) error { return s.probe(ctx, origin) })
-	h.Brake = s.clones.config.Brake
+	h := newService(window, func(ctx context.Context) error { return s.probe(ctx, origin) })
+	h.health.Brake = s.clones.config.Brake
 	s.hosts.known[origin] = h
 	return h
 }
 
-func (h *hosts) all() []*retry.Host {
+func (h *hosts) all() (all []*retry.Host) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return slices.Collect(maps.Values(h.known))
+	for _, v := range h.known {
+		all = append(all, v.health)
+	}
+	return all
 }
 
 // Health returns the health of the hosts that a module needs: the configured one or that of its

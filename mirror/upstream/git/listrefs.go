@@ -135,7 +135,7 @@ func (r *repo) listRefsOnce(ctx context.Context) (*refsWriter, error) {
 	out := &refsWriter{meter: r.clones.inputs.refs.meter(ctx)}
 	err := r.listRefs(ctx, out)
 	if ctx.Err() == nil {
-		r.source.hosts.last.Store(&contact{repo: r, misconfigured: isMisconfigured(err)})
+		r.source.noteListing(r, err)
 	}
 
 	if err != nil {

@@ -88,7 +88,7 @@ func (p *pages) place(ctx context.Context, modulePath string, a *auth, since tim
 	name, _, _ := strings.Cut(modulePath, "/")
 	var host *retry.Host // nil if no request is needed, because that says nothing about the host
 	if !strings.Contains(modulePath[len(name):]+"/", gitSuffix+"/") {
-		host = p.source.host("https://" + strings.ToLower(name))
+		host = p.source.pageHost("https://" + strings.ToLower(name))
 	}
 	found, err := retry.Ask(ctx, host, modulePath, func(ctx context.Context) (Place, error) {
 		found, err := p.fetchWithBackoff(ctx, modulePath, a, login)

@@ -1,0 +1,102 @@
+package git
+
+import (
+	"errors"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/retry"
+	"modmirror/mirror/mirrortest/poll"
+	"modmirror/mirror/upstream/git/gittest"
+)
+
+const serviceRepos = "git.example.test/open/"
+
+// newServiceRig returns a source that has listed the repositories a, b and c, through their pages.
+// The host then responds with 503 to the git requests whose path begins with a given prefix.
+func newServiceRig(t *testing.T, prefix string) (_ *Source, failing *atomic.Bool) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+	t.Parallel()
+
+	h, failing := gittest.New(t), new(atomic.Bool)
+	backend, _ := h.Mux.Handler(httptest.NewRequest("GET", "/", nil))
+	h.Mux.HandleFunc("/open/", func(w http.ResponseWriter, r *http.Request) {
+		if failing.Load() && r.URL.RawQuery != "go-get=1" && strings.HasPrefix(r.URL.Path, prefix) {
+			w.WriteHeader(http.StatusServiceUnavailable)
+			return
+		}
+		backend.ServeHTTP(w, r)
+	})
+
+	rule, err := ParseRule("git.example.test", "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	clones := newRig(t).source(func(c *Config) {
+		c.Env, c.Transport, c.RetryFor = h.Env(), h.Transport(), retry.DefaultWindow
+	}).clones
+	s := clones.Source("pages", rule, nil, SSH{})
+	t.Cleanup(s.Close)
+
+	for _, name := range []string{"a", "b", "c"} {
+		h.Create("open/"+name, releases(1)...)
+		if _, err := s.Versions(t.Context(), serviceRepos+name); err != nil {
+			t.Fatal(err)
+		}
+		s.Pushed(serviceRepos + name)
+	}
+	failing.Store(true)
+	return s, failing
+}
+
+func TestHostWithFailingGitServiceIsDown(t *testing.T) {
+	s, failing := newServiceRig(t, "/")
+	poll.WaitFor(t, "the outage", func() bool {
+		_, err := s.Versions(t.Context(), serviceRepos+"a")
+		return err != nil && s.Health("", 0).State == retry.Down
+	})
+
+	before := time.Now()
+	_, err := s.Versions(t.Context(), serviceRepos+"b")
+	if f := retry.Of(err); f == nil || f.Since.IsZero() || f.Since.After(before) {
+		t.Errorf("another repository fails with %#v, want the retry window that has already begun", f)
+	}
+	if got := s.Health("", 0); got.State != retry.Down || !errors.Is(got.Cause, ErrServiceDown) {
+		t.Errorf("after a page has worked, the health is %+v, want the git service down", got)
+	}
+
+	failing.Store(false)
+	poll.WaitFor(t, "the recovery", func() bool { return s.Health("", retry.ConfirmAfter).State == retry.Up })
+}
+
+func TestBrokenRepositoryLeavesHostUp(t *testing.T) {
+	s, _ := newServiceRig(t, "/open/a")
+	for _, path := range []string{"a", "a/cmd", "a/cmd/x"} {
+		if _, err := s.Versions(t.Context(), serviceRepos+path); retry.Of(err) == nil {
+			t.Fatalf("Versions(%s) = %v, want a transient error", path, err)
+		}
+	}
+	if s.service("https://git.example.test").failsForAll(t.Context()) {
+		t.Error("the probe fails, want it to find a working repository")
+	}
+}
+
+func TestListedCommitThatCannotBeFetchedIsAMove(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	r.commit("acme/app", "a.go: package app")
+	s := r.source()
+	s.onFetch(t, "", "exit 128")
+
+	if _, err := s.Query(t.Context(), "github.com/acme/app", "HEAD"); !errors.Is(err, artifact.ErrMayHaveMoved) {
+		t.Errorf("Query = %v, want ErrMayHaveMoved", err)
+	}
+}
