@@ -17,6 +17,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/e2e/harness"
+	"modmirror/mirror/base/retry"
 	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/upstream/git/gittest"
 )
@@ -35,11 +36,13 @@ const (
 )
 
 // A random go command that has worked gives the same result without the sources, with an empty module
-// cache, on another node, after a restart.
+// cache, on another node, after a restart. The first seed runs without retries, and the others with the
+// default --retry-for.
 func TestCommandsRepeatInOutage(t *testing.T) {
 	t.Parallel()
 	for seed := *outageFirst; seed < *outageFirst+*outageSeeds; seed++ {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			t.Parallel()
 			w := newOutageWorld(t, seed)
 			var worked []outageCommand
 			for tries := 0; len(worked) < outageCommands; tries++ {
@@ -103,6 +106,9 @@ func newOutageWorld(t *testing.T, seed uint64) *outageWorld {
 	config := fmt.Sprintf("private: [{match: %s, git: 'file://%s/{path}', read: anyone}]", outageGitHost, host.Dir)
 	for _, n := range w.Nodes {
 		n.Extra = []string{"--no-look-ahead", "--config", w.Write("git.yaml", config)}
+		if seed > 1 {
+			n.Extra = append(n.Extra, "--retry-for", retry.DefaultWindow.String())
+		}
 	}
 	w.Source = []string{"--upstream", w.Upstream.URL(),
 		"--sumdb", w.DB.Key() + " " + w.Upstream.URL() + "/sumdb/" + harness.DatabaseName}
