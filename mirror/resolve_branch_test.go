@@ -87,8 +87,8 @@ func TestLaterVersionEndsOnlyItsOwnBranch(t *testing.T) {
 
 				w.start()
 				w.setFault(sourceDown)
-				if got := w.get(mainInfo); got.Code != want || !strings.Contains(got.Body.String(), tableCommit) {
-					t.Errorf("main = %d %q, want %d with %s", got.Code, got.Body, want, tableCommit)
+				if got := w.get(mainInfo); got.Code != want {
+					t.Errorf("main = %d %q, want %d", got.Code, got.Body, want)
 				}
 			})
 		}

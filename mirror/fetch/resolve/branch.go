@@ -146,7 +146,8 @@ func (r *Resolver) branchError(ctx context.Context, mv module.Version, last arti
 	advice := fmt.Sprintf("the branch may have moved since %s; to build its last known version, pin %s",
 		last.At.UTC().Format(time.DateOnly), pin.Version)
 	if tip, _ := artifact.ParseInfo(last.Body); tip.Version != pin.Version {
-		advice = "the branch's last known version is not stored; to build an older one, pin " + pin.Version
+		advice = "the branch's last version is not stored; for an older one, possibly of another branch, pin " +
+			pin.Version
 	}
 	return &BranchError{error: cause, Pin: r.InfoOf(ctx, pin), Advice: advice}
 }
