@@ -33,6 +33,24 @@ func TestSingleNodeRaisesTheLevel(t *testing.T) {
 	}
 }
 
+func TestOlderNodeKeepsTheClusterOnS3(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		c := &cluster{t: t, net: newNetwork(t)}
+		c.config = func(i int, conf *Config) { conf.level = []int{22, 22, catalog.NewestLevel}[i] }
+		c.grow(3)
+		time.Sleep(time.Minute) // simulated time, in which the level rises as far as it can
+
+		b := c.nodes[2].Bucket
+		for address, want := range map[string]bool{"s3://name": false, "gs://name": true, "azblob://acme/name": true} {
+			err := b.Supported(address)
+			isRefused := err != nil && strings.Contains(err.Error(), "upgrade every node")
+			if isRefused != want || b.NeedsUpgrade(address) != want {
+				t.Errorf("Supported(%s) = %v, want a refusal: %v", address, err, want)
+			}
+		}
+	})
+}
+
 // A cluster raises its level when the last node supports it. Until then, commands that need it are
 // refused with the reason, and an old node may return. Afterwards it may not.
 func TestClusterRaisesTheLevel(t *testing.T) {

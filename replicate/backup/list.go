@@ -47,7 +47,7 @@ func (l *Listing) read(ctx context.Context, o RestoreOptions) error {
 		}
 		d = b
 	} else if !IsDir(o.From) {
-		return usageError("--list needs a backup directory or an s3:// address; a tar is one generation")
+		return usageError("--list needs a backup directory or a bucket; a tar is one generation")
 	}
 
 	if checkMarker(ctx, d, encryptedMarker) == nil {

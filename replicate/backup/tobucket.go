@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strings"
 
 	"golang.org/x/sync/errgroup"
 
@@ -55,11 +54,7 @@ func (m *maker) toBucket(ctx context.Context, s bucket.Store, keep int, recipien
 // sharedBucketWarning returns a warning if the address of this backup and that of the cluster's
 // continuous backup (live) have the same bucket name, and "" otherwise.
 func sharedBucketWarning(backup, live string) string {
-	name := func(address string) string {
-		name, _, _ := strings.Cut(strings.TrimPrefix(address, "s3://"), "/")
-		return name
-	}
-	if name(backup) != name(live) {
+	if !bucket.SameBucket(backup, live) {
 		return ""
 	}
 	return "the continuous backup " + live + " is in a bucket of the same name, and one mistake can delete both"

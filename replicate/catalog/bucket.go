@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"slices"
+	"strings"
 
 	"modmirror/mirror/base/codec"
 )
@@ -29,7 +30,7 @@ const (
 // blob is confirmed once the leader has read it back and verified its SHA-256. The zero value
 // confirms nothing.
 type BucketProgress struct {
-	Address string // s3://NAME/PREFIX
+	Address string // such as s3://NAME/PREFIX
 	// Seq is the next catalog change to upload. The blobs of all earlier changes have been uploaded
 	// and verified, unless the change is listed in Missing.
 	Seq int64
@@ -98,6 +99,11 @@ type BucketCommand struct {
 }
 
 func (BucketCommand) kind() byte { return kindBucket }
+
+// namesNewService reports whether nodes below cloudLevel could not open the bucket.
+func (c BucketCommand) namesNewService() bool {
+	return strings.HasPrefix(c.Address, "gs://") || strings.HasPrefix(c.Address, "azblob://")
+}
 
 func (c BucketCommand) encode(b []byte) ([]byte, error) {
 	tooLong := max(len(c.Missing), len(c.Found)) > MaxBucketMissing

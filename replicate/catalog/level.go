@@ -38,6 +38,7 @@ import (
 //	20  The last responses of sources are kept for outages (responses.go).
 //	21  Timestamps in the future are corrected (corrections.go). A request advances the clock.
 //	22  A publication can bring its tree head, also when a peer stores its tiles (publish.go).
+//	23  A bucket can be on Google Cloud or Azure (bucket.go).
 //
 // Each node registers the highest level that it supports. The leader proposes the highest level
 // that all members and registered nodes support, reachable or not, and Apply repeats that check.
@@ -66,7 +67,8 @@ const (
 	responseLevel   = 20
 	correctionLevel = 21
 	withHeadLevel   = 22
-	newestLevel     = withHeadLevel
+	cloudLevel      = 23
+	newestLevel     = cloudLevel
 )
 
 // NewestLevel is the highest feature level that this version supports.
@@ -95,7 +97,12 @@ func UnknownFormat(what string, have, known byte) error {
 }
 
 // NeededLevel returns the lowest feature level at which c may be proposed.
-func NeededLevel(c Command) int { return kinds[c.kind()].level }
+func NeededLevel(c Command) int {
+	if b, ok := c.(BucketCommand); ok && b.namesNewService() {
+		return cloudLevel
+	}
+	return kinds[c.kind()].level
+}
 
 // LevelCommand raises the level of the cluster.
 type LevelCommand struct {

@@ -24,6 +24,8 @@ var mayMatchErrorText = map[string]string{
 	"mirror/store/bucket/s3/errors.go": "responses of the bucket",
 	"mirror/upstream/git/ssh.go":       "errors of package os",
 	"mirror/warm/modlist/gomod.go":     "errors of x/mod",
+
+	"mirror/store/bucket/azure/identity.go": "errors of azidentity",
 }
 
 func TestNoCodeMatchesErrorText(t *testing.T) {

@@ -48,7 +48,7 @@ var layers = map[string]string{
 	"mirror/fetch":        "offer prefetch > . > resolve transfer",
 	"mirror/remote":       "edge feed records > rules",
 	"mirror/store":        "upkeep repack dl > gate > . bucket",
-	"mirror/store/bucket": "s3 > .",
+	"mirror/store/bucket": "s3 gcs azure > rest > .",
 	"mirror/guard":        ". exposure > policy shadow malware ledger origin > advisory licence",
 	"mirror/upstream":     ". > git",
 	"mirror/upstream/git": ". lfs",

@@ -16,6 +16,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/store/bucket"
 	"modmirror/mirror/store/bucket/buckettest"
+	"modmirror/mirror/store/bucket/rest"
 	"modmirror/mirror/store/bucket/s3"
 )
 
@@ -29,7 +30,7 @@ func TestConformance(t *testing.T) {
 func TestWrongSettingIsNoMissingObject(t *testing.T) {
 	t.Parallel()
 	s := startServer(t, minio.MakeBucketOptions{})
-	for want, store := range map[string]*s3.Store{
+	for want, store := range map[string]*rest.Store{
 		"create the bucket":         s.open("s3://absent", s3.Config{}),
 		"SignatureDoesNotMatch":     s.open("s3://mirror", s3.Config{}, "AWS_SECRET_ACCESS_KEY=wrong"),
 		"access key ID":             s.open("s3://mirror", s3.Config{}, "AWS_ACCESS_KEY_ID=wrong"),

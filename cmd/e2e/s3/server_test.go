@@ -9,6 +9,8 @@ import (
 	"github.com/minio/minio-go/v7"
 
 	"modmirror/cmd/e2e/harness"
+	"modmirror/mirror/store/bucket"
+	"modmirror/mirror/store/bucket/rest"
 	"modmirror/mirror/store/bucket/s3"
 )
 
@@ -35,12 +37,12 @@ func startServer(t *testing.T, options minio.MakeBucketOptions) *server {
 }
 
 // open returns a client. The variables in more override those of the server.
-func (s *server) open(address string, c s3.Config, more ...string) *s3.Store {
+func (s *server) open(address string, c s3.Config, more ...string) *rest.Store {
 	c.Env = map[string]string{}
 	for _, v := range append(more, s.env...) {
 		if name, value, _ := strings.Cut(v, "="); c.Env[name] == "" {
 			c.Env[name] = value
 		}
 	}
-	return must(s3.Open(must(s3.ParseAddress(address)), c))
+	return must(s3.Open(must(bucket.ParseAddress(address)), c))
 }

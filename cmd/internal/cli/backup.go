@@ -30,7 +30,7 @@ func backupCommand(build config.Build) *cobra.Command {
 	var opts backup.Options
 	var allowStale bool
 	var limit config.Rate
-	var s3 config.S3
+	var access config.BucketAccess
 	var recipients []string
 	cmd := &cobra.Command{
 		Use:   "backup DESTINATION",
@@ -43,9 +43,9 @@ The backup has everything that was committed when the command started. If the no
 behind, the catalog comes from another node. Without a quorum, and for a stopped node of a cluster,
 the command fails unless --allow-stale is set.
 
-DESTINATION is a directory, s3://NAME/PREFIX, a .tar file, or - for a tar on standard output. Backups
-into the same directory or prefix are incremental, and each adds one generation atomically. The
-prefix must not be that of serve --bucket.
+DESTINATION is a directory, a bucket (s3://, gs:// or azblob://), a .tar file, or - for a tar on
+standard output. Backups into the same directory or prefix are incremental, and each adds one
+generation atomically. The prefix must not be that of serve --bucket.
 
 All data is verified during the copy. Missing or damaged files are read from another node. If no
 node has a good copy, the backup fails.
@@ -68,7 +68,7 @@ that they name.`,
 	cmd.Flags().StringSliceVar(&recipients, "recipient", nil,
 		"encrypt for this age or SSH public `key`, or for the keys in a file; repeatable")
 	out := outputFlag(cmd)
-	s3.Flags(cmd.Flags())
+	access.Flags(cmd.Flags())
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		if opts.Keep < 0 {
@@ -85,7 +85,7 @@ that they name.`,
 				return err
 			}
 		}
-		if opts.Bucket, err = openBackupBucket(build, &s3, args[0], cmd.ErrOrStderr()); err != nil {
+		if opts.Bucket, err = openBackupBucket(build, &access, args[0], cmd.ErrOrStderr()); err != nil {
 			return err
 		}
 
@@ -121,15 +121,15 @@ func interruptedBackup(cause error, to string) error {
 	return fmt.Errorf("%w, so the backup is not complete: %s", cause, advice)
 }
 
-// openBackupBucket opens the bucket if arg, the location of a backup, is an s3:// address. It
+// openBackupBucket opens the bucket if arg, the location of a backup, is its address. It
 // returns nil if arg is a local path, and refuses other addresses.
-func openBackupBucket(build config.Build, conn *config.S3, arg string, log io.Writer) (bucket.Store, error) {
+func openBackupBucket(build config.Build, conn *config.BucketAccess, arg string, log io.Writer) (bucket.Store, error) {
 	if config.IsBucket(arg) {
 		return openBucketWithRetries(build, conn, arg, log)
 	}
 	if scheme, _, ok := strings.Cut(arg, "://"); ok && !strings.ContainsAny(scheme, `/\`) {
-		return nil, config.Errorf("%s:// is not supported: name a directory, a .tar file, or s3://NAME/PREFIX "+
-			"with --bucket-endpoint for the server", scheme)
+		return nil, config.Errorf("%s:// is not supported: name a directory, a .tar file, %s; "+
+			"--bucket-endpoint names the server", scheme, bucket.Forms)
 	}
 	if !looksRemote(arg) {
 		return nil, nil
@@ -163,7 +163,8 @@ const retryLogInterval = 10 * time.Second
 
 // openBucketWithRetries opens a bucket for a long-running command. Requests are retried after
 // temporary errors, and a message is written to log while they wait.
-func openBucketWithRetries(build config.Build, conn *config.S3, address string, log io.Writer) (bucket.Store, error) {
+func openBucketWithRetries(build config.Build, conn *config.BucketAccess, address string,
+	log io.Writer) (bucket.Store, error) {
 	client, err := conn.Client(build, address)
 	if err != nil {
 		return nil, err

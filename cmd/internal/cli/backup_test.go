@@ -17,7 +17,7 @@ func TestRemoteAddressIsNotTakenForALocalPath(t *testing.T) {
 
 	for want, places := range map[string][]string{
 		"refused": {"s3:host/bucket", "s3:/bucket", "host:/dir", "me@host:b.tar", "[::1]:/dir", "10.0.0.11:22/dir",
-			`\\nas\share`, "gs://bucket", "old:", "nas-01:22/dir"},
+			`\\nas\share`, "ftp://host", "old:", "nas-01:22/dir"},
 		"accepted": {"-", "dir", "./host:/dir", "/mnt/host:dir", "mirror-2026-03-01T14:30:00+00:00.tar"},
 		"warned":   {"old:/dir"},
 	} {

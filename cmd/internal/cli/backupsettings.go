@@ -1,9 +1,9 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
 	"io"
-	"os"
 	"path/filepath"
 	"reflect"
 	"strings"
@@ -13,6 +13,7 @@ import (
 
 	"modmirror/cmd/internal/config"
 	"modmirror/cmd/internal/config/runfile"
+	"modmirror/mirror/store/bucket"
 )
 
 // loadBucketSettings copies the bucket settings of a node on this machine, if the command's
@@ -26,18 +27,13 @@ func loadBucketSettings(cmd *cobra.Command, build config.Build, args []string) e
 		return nil
 	}
 
-	bucketOf := func(address string) string {
-		name, _, _ := strings.Cut(strings.TrimPrefix(address, "s3://"), "/")
-		return name
-	}
-
 	for _, r := range runfile.All() {
 		var c config.Node
 		nodeFlags := pflag.NewFlagSet("", pflag.ContinueOnError)
 		c.Flags(nodeFlags)
 		started, _ := r.ReadStarted() // on error, the node is skipped below
 		n := &localNode{Node: r, started: started}
-		if started == nil || n.load(nodeFlags, io.Discard) != nil || bucketOf(c.Bucket.URL) != bucketOf(args[0]) {
+		if started == nil || n.load(nodeFlags, io.Discard) != nil || !bucket.SameBucket(c.Bucket.URL, args[0]) {
 			continue
 		}
 
@@ -112,23 +108,26 @@ func localNodeFlags(fs *pflag.FlagSet) (nodeFlags *pflag.FlagSet, workDir string
 }
 
 // settingsFor returns the settings for a bucket that a backup names: the command's own, or else
-// those of the node on this machine. The address does not say which server has the bucket, so
-// without any setting it is not sent to Amazon S3.
-func (r *restoreRun) settingsFor(cmd *cobra.Command, address string) (*config.S3, error) {
-	var settings config.S3
-	fs := pflag.NewFlagSet("", pflag.ContinueOnError)
-	settings.Flags(fs)
-	if r.opts.Bucket != nil || !reflect.DeepEqual(r.s3, settings) {
-		return &r.s3, nil
+// those of the node on this machine. The command's settings describe the first bucket that it opens.
+func (r *restoreRun) settingsFor(cmd *cobra.Command, address string) (*config.BucketAccess, error) {
+	if r.opts.Bucket != nil {
+		return r.access.For(r.opts.Bucket.String(), address)
 	}
 
-	if nodeFlags, workDir, err := localNodeFlags(cmd.Flags()); err == nil && nodeFlags.Changed("bucket") {
-		return &settings, config.Apply(fs, bucketSettings(nodeFlags, workDir), "")
+	var settings config.BucketAccess
+	fs := pflag.NewFlagSet("", pflag.ContinueOnError)
+	settings.Flags(fs)
+	if !reflect.DeepEqual(r.access, settings) {
+		r.accessFor = cmp.Or(r.accessFor, address)
+		return r.access.For(r.accessFor, address)
 	}
-	for _, name := range []string{"ENDPOINT_URL", "ENDPOINT_URL_S3", "REGION", "PROFILE", "ACCESS_KEY_ID", "ROLE_ARN"} {
-		if os.Getenv("AWS_"+name) != "" {
-			return &r.s3, nil
-		}
+
+	nodeFlags, workDir, err := localNodeFlags(cmd.Flags())
+	if err != nil || !nodeFlags.Changed("bucket") {
+		return settings.For("", address)
 	}
-	return nil, fmt.Errorf("no setting says where %s is: set --bucket-endpoint or --bucket-region", address)
+	if err := config.Apply(fs, bucketSettings(nodeFlags, workDir), ""); err != nil {
+		return nil, err
+	}
+	return settings.For(nodeFlags.Lookup("bucket").Value.String(), address)
 }

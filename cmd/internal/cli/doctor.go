@@ -13,7 +13,7 @@ import (
 	"modmirror/cmd/internal/cli/doctor"
 	"modmirror/cmd/internal/config"
 	"modmirror/cmd/internal/config/runfile"
-	"modmirror/mirror/store/bucket/s3"
+	"modmirror/mirror/store/bucket/rest"
 	"modmirror/mirror/upstream"
 	"modmirror/sumdb/witness"
 )
@@ -78,7 +78,7 @@ func fillDoctorConfig(cfg *doctor.Config, node *config.Node, fs *pflag.FlagSet) 
 		cfg.User = config.Service
 	}
 	if b := node.Bucket; b.URL != "" {
-		cfg.Bucket = func() (*s3.Store, error) { return b.S3.Client(node.Build, b.URL) }
+		cfg.Bucket = func() (*rest.Store, error) { return b.Access.Client(node.Build, b.URL) }
 	}
 
 	dir := ""

@@ -30,7 +30,7 @@ type importRun struct {
 	identities []string
 	login      credential.Files
 	build      config.Build
-	s3         config.S3
+	access     config.BucketAccess
 	tempDir    string
 	out        *output
 	bar        *progress.Bar
@@ -46,8 +46,9 @@ func importCommand(build config.Build) *cobra.Command {
 		Use:   "import DIR|URL|BUNDLE...",
 		Short: "Copy the modules of another proxy or of a bundle into a running mirror",
 		Long: `Import copies modules from an Athens store, a goproxy cache, a module cache, a backup of another
-mirror, a module proxy at a URL, or the bucket of Athens or goproxy at s3://NAME. A directory may be
-packed as a zip or tar. Import recognises the layout and only reads the source.
+mirror, a module proxy at a URL, or the bucket of Athens or goproxy at s3://NAME, gs://BUCKET or
+azblob://ACCOUNT/CONTAINER. A directory may be packed as a zip or tar. Import recognises the layout
+and only reads the source.
 
 Public versions are verified with the checksum database. Private versions keep the bytes of the
 source and are compared with the files of --go-sum. Start with --dry-run, which shows the modules
@@ -71,7 +72,7 @@ The exit code is 1 if a version was left out or a hash differs.`,
 
 	c := &importRun{node: client.Flags(cmd), build: build, problems: []importer.Problem{}}
 	fs := cmd.Flags()
-	c.s3.Flags(fs)
+	c.access.Flags(fs)
 	fs.StringArrayVar(&c.goSums, "go-sum", nil,
 		"compare private versions with this go.sum `file`, or all below a directory; repeatable")
 	fs.BoolVar(&c.DryRun, "dry-run", false, "check private versions and count public ones; store nothing")
@@ -101,10 +102,11 @@ func (c *importRun) check(cmd *cobra.Command, from string) error {
 		return config.Errorf("use either --from-token-file, or --from-user with --from-password-file")
 	}
 	if c.login.Name() != "" && config.IsBucket(from) {
-		return config.Errorf("a bucket takes the AWS_ variables, or --bucket-access-key-file and --bucket-secret-key-file")
+		return config.Errorf("a bucket takes its cloud's variables, or key files such as --bucket-secret-key-file")
 	}
 	if _, err := os.Stat(from); err != nil && !isURL(from) {
-		return config.Errorf("%v; name a directory, an archive, a backup, or a URL with http://, https:// or s3://", err)
+		return config.Errorf("%v; name a directory, an archive, a backup, or a URL with "+
+			"http://, https://, s3://, gs:// or azblob://", err)
 	}
 
 	c.NoLookup = noLookupPatterns()
@@ -175,7 +177,7 @@ func (c *importRun) importStore(cmd *cobra.Command, from string, ids backup.Iden
 func (c *importRun) openWithTempDir(ctx context.Context, from, dir string,
 	ids backup.Identities) (source.Source, error) {
 	if config.IsBucket(from) {
-		objects, err := c.s3.Open(c.build, from)
+		objects, err := c.access.Open(c.build, from)
 		if err != nil {
 			return nil, err
 		}

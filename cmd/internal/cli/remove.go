@@ -16,6 +16,7 @@ import (
 	"modmirror/mirror/artifact/names"
 	"modmirror/mirror/base/printable"
 	"modmirror/mirror/base/units"
+	"modmirror/mirror/store/bucket"
 	"modmirror/replicate/backup/tend"
 )
 
@@ -149,6 +150,9 @@ func describeErasure(e *tend.Erasure) string {
 	if e.Versions > 0 {
 		s += fmt.Sprintf("\nthe server still keeps %s of the zip; delete the old versions of %s, and of its copy in trash/, with the server's tools",
 			units.Count(e.Versions, "object version"), printable.Text(strings.Join(e.Objects, ", ")))
+		if note := bucket.ServiceOf(e.Bucket).SoftDelete(); note != "" {
+			s += "\n" + note
+		}
 	}
 	return s
 }

@@ -20,7 +20,8 @@ import (
 type restoreRun struct {
 	opts       backup.RestoreOptions
 	build      config.Build
-	s3         config.S3
+	access     config.BucketAccess
+	accessFor  string // the bucket that access describes, if the source is none
 	check      bool
 	list       bool
 	force      bool
@@ -37,8 +38,8 @@ func restoreCommand(build config.Build) *cobra.Command {
 		Use:   "restore SOURCE",
 		Short: "Create a new cluster from a backup",
 		Long: `Restore a backup into --data-dir, as the first node of a new cluster. SOURCE is a directory,
-s3://NAME/PREFIX, a .tar file, or - for a tar on standard input. Then start the node with modmirror
-serve. Other nodes join with empty data directories.
+a bucket (s3://, gs:// or azblob://), a .tar file, or - for a tar on standard input. Then start the
+node with modmirror serve. Other nodes join with empty data directories.
 
 From the continuous backup of serve --bucket, restore takes the latest state, or the state at the
 time of --at. It copies no zips: start the node with the same --bucket. Restore never writes to a
@@ -89,7 +90,7 @@ name. To accept that loss, set --force-older-head and --reason.`,
 	fs.StringVar(&r.tempDir, "temp-dir", "", "parent `directory` for the temporary files of --check")
 	r.out = outputFlag(cmd)
 	r.node = client.PeerFlags(cmd, "The cluster with which --check compares the backup")
-	r.s3.Flags(fs)
+	r.access.Flags(fs)
 
 	cmd.RunE = r.run
 	return cmd
@@ -161,7 +162,7 @@ func (r *restoreRun) completeOptions(cmd *cobra.Command, source string) (err err
 			return err
 		}
 	}
-	if r.opts.Bucket, err = openBackupBucket(r.build, &r.s3, source, cmd.ErrOrStderr()); err != nil {
+	if r.opts.Bucket, err = openBackupBucket(r.build, &r.access, source, cmd.ErrOrStderr()); err != nil {
 		return err
 	}
 	if r.opts.Reason != "" {

@@ -157,11 +157,11 @@ func ServiceProperty(ctx context.Context, name string) string {
 // out the cluster token, which systemd reads for the node.
 func (c *Node) Files() []string {
 	tls := c.Cluster.TLS
-	s3 := c.Bucket.S3
+	bucket := c.Bucket.Access
 	files := slices.Concat(c.Private.Files(), c.OwnSumDB.KeyFiles, []string{
 		c.ListenCert, c.ListenKey,
 		tls.CA, tls.Cert, tls.Key,
-		s3.AccessKeyFile, s3.SecretKeyFile, s3.CAFile,
+		bucket.AccessKeyFile, bucket.SecretKeyFile, bucket.CAFile,
 		c.Access.WebhookSecret,
 		c.Edge.TokenFile,
 	})

@@ -1,19 +1,24 @@
 package config
 
 import (
+	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/pflag"
 
 	"modmirror/mirror/store/bucket"
+	"modmirror/mirror/store/bucket/azure"
+	"modmirror/mirror/store/bucket/gcs"
+	"modmirror/mirror/store/bucket/rest"
 	"modmirror/mirror/store/bucket/s3"
 )
 
-// Bucket holds the settings for a node's S3 bucket.
+// Bucket holds the settings for a node's bucket.
 type Bucket struct {
-	URL string // s3://NAME/PREFIX, or empty if no bucket is configured
+	URL string // a [bucket.Address], or empty if no bucket is configured
 	// Keep is how long backup history is retained, and thus how far back in time a restore can go.
 	Keep      time.Duration
 	CacheSize Size // disk space for local zips; 0 means keep all
@@ -21,12 +26,12 @@ type Bucket struct {
 	// records that it covers have been backed up to the bucket.
 	OwnSumDB bool
 	ReadOnly bool // read zips from the bucket, but never write to it
-	S3       S3
+	Access   BucketAccess
 }
 
 func (c *Bucket) flags(fs *pflag.FlagSet) {
 	fs.StringVar(&c.URL, "bucket", "",
-		"back up continuously to this `s3://NAME/PREFIX`, and fetch missing zips from it")
+		"back up continuously to this `address`, and fetch missing zips from it: "+bucket.Forms)
 	fs.DurationVar(&c.Keep, "bucket-keep", 7*24*time.Hour, "how far back a restore from the bucket can go")
 	fs.Var(&c.CacheSize, "cache-size",
 		"with --bucket or on an edge, size limit for the zips on this node, such as 50GB; 0: keep all")
@@ -34,7 +39,7 @@ func (c *Bucket) flags(fs *pflag.FlagSet) {
 		"serve a tree head of the private checksum database only after its records are in the bucket")
 	fs.BoolVar(&c.ReadOnly, "bucket-read-only", false,
 		"for a test restore: read zips from the bucket, write no backup, and sign nothing")
-	c.S3.Flags(fs)
+	c.Access.Flags(fs)
 }
 
 func (c *Bucket) validate(isEdge bool) error {
@@ -51,42 +56,46 @@ func (c *Bucket) validate(isEdge bool) error {
 		return Errorf("--bucket-keep must not be negative")
 	}
 
-	if _, err := s3.ParseAddress(c.URL); err != nil {
+	address, err := bucket.ParseAddress(c.URL)
+	if err != nil {
 		return Errorf("--bucket: %v", err)
+	}
+	if err := rest.Config(c.Access).Check(address.Service); err != nil {
+		return Errorf("%v", err)
 	}
 	return nil
 }
 
-// IsBucket reports whether a command-line argument is an s3:// address.
-func IsBucket(arg string) bool { return strings.HasPrefix(arg, s3.Scheme) }
+// IsBucket reports whether a command-line argument has the scheme of a bucket.
+func IsBucket(arg string) bool { return bucket.ServiceOf(arg) != "" }
 
-// S3 holds the settings for connecting to a bucket. They are used both by nodes and by commands
-// that take an s3:// address. [S3.Client] adds the fields that describe the process.
-type S3 s3.Config
+// BucketAccess holds the settings for connecting to a bucket. They are used both by nodes and by
+// commands that take its address. [BucketAccess.Client] adds the fields that describe the process.
+type BucketAccess rest.Config
 
 // Flags declares c's settings on fs.
-func (c *S3) Flags(fs *pflag.FlagSet) {
+func (c *BucketAccess) Flags(fs *pflag.FlagSet) {
 	Group(fs, "Bucket", func(fs *pflag.FlagSet) {
 		fs.StringVar(&c.Endpoint, "bucket-endpoint", "",
-			"`URL` of the S3 server (default: $AWS_ENDPOINT_URL, else Amazon S3)")
+			"`URL` of the server, or of the Azure storage account (default: the cloud's variables, else its own server)")
 		fs.StringVar(&c.Region, "bucket-region", "",
-			"`region` of the bucket (default: $AWS_REGION, else that of the profile, else us-east-1)")
+			"`region` of an S3 bucket (default: $AWS_REGION, else that of the profile, else us-east-1)")
 		fs.StringVar(&c.CAFile, "bucket-ca-file", "",
-			"also trust the CAs in this PEM `file` for the S3 server (default: $AWS_CA_BUNDLE)")
+			"also trust the CAs in this PEM `file` for the bucket (default: $AWS_CA_BUNDLE for S3)")
 		fs.StringVar(&c.Addressing, "bucket-addressing", "auto",
-			"`auto|path|host`: path-style or virtual-hosted URLs")
+			"`auto|path|host`: path-style or virtual-hosted S3 URLs")
 		fs.StringVar(&c.AccessKeyFile, "bucket-access-key-file", "",
-			"`file` with the access key id; read again when it changes (default: the AWS_ variables, profile or role)")
+			"`file` with the S3 access key id; read again when it changes (default: the AWS_ variables, profile or role)")
 		fs.StringVar(&c.SecretKeyFile, "bucket-secret-key-file", "",
-			"`file` with the secret key for --bucket-access-key-file")
+			"`file` with the S3 secret key, Google's JSON credential, or Azure's account key or SAS")
 		fs.StringVar(&c.Encryption, "bucket-encryption", "",
-			"`sse-s3|sse-kms`: server-side encryption for new objects (default: the bucket's setting)")
+			"`sse-s3|sse-kms`: server-side encryption for new S3 objects (default: the bucket's setting)")
 		fs.StringVar(&c.KMSKey, "bucket-kms-key", "", "`id` or ARN of the key for --bucket-encryption sse-kms")
 	})
 }
 
 // Open returns the object store at an address such as s3://NAME/PREFIX. It makes no request.
-func (c *S3) Open(build Build, address string) (bucket.Store, error) {
+func (c *BucketAccess) Open(build Build, address string) (bucket.Store, error) {
 	store, err := c.Client(build, address)
 	if err != nil {
 		return nil, err
@@ -94,28 +103,60 @@ func (c *S3) Open(build Build, address string) (bucket.Store, error) {
 	return store, nil
 }
 
-// Client is like Open, but returns the S3 client itself, whose methods can also test the connection
-// and the credentials.
-func (c *S3) Client(build Build, address string) (*s3.Store, error) {
-	parsed, err := s3.ParseAddress(address)
+// Client is like Open, but its result can also describe the server and the credential.
+func (c *BucketAccess) Client(build Build, address string) (*rest.Store, error) {
+	parsed, err := bucket.ParseAddress(address)
 	if err != nil {
 		return nil, Errorf("address of the bucket: %v", err)
 	}
 
-	settings := s3.Config(*c)
+	settings := rest.Config(*c)
+	if err := settings.Check(parsed.Service); err != nil {
+		return nil, Errorf("%v", err)
+	}
+
 	settings.CloudMetadata = build.CloudMetadata
 	settings.Version = build.Version
 	settings.Env = map[string]string{}
 	for _, v := range os.Environ() {
-		if name, value, _ := strings.Cut(v, "="); strings.HasPrefix(name, "AWS_") {
-			settings.Env[name] = value
-		}
+		name, value, _ := strings.Cut(v, "=")
+		settings.Env[name] = value
 	}
 	settings.Home, _ = os.UserHomeDir() // a service user may have no home directory
 
-	store, err := s3.Open(parsed, settings)
+	var store *rest.Store
+	switch parsed.Service {
+	case bucket.S3:
+		store, err = s3.Open(parsed, s3.Config(settings))
+	case bucket.Google:
+		store, err = gcs.Open(parsed, settings)
+	case bucket.Azure:
+		store, err = azure.Open(parsed, settings)
+	}
 	if err != nil {
 		return nil, Errorf("bucket %s: %v", parsed, err)
 	}
 	return store, nil
+}
+
+// For returns the settings for another address, given that c describes the bucket at home, which
+// may be empty. An endpoint and a key belong to one service and account, so any other bucket is
+// reached with its cloud's variables alone.
+func (c *BucketAccess) For(home, other string) (*BucketAccess, error) {
+	a, _ := bucket.ParseAddress(home)
+	b, _ := bucket.ParseAddress(other) // opening it reports the error
+	if a.Service == b.Service && a.Account == b.Account {
+		return c, nil
+	}
+
+	// An s3:// address does not say which server has the bucket, so do not assume Amazon's.
+	variables := []string{"ENDPOINT_URL", "ENDPOINT_URL_S3", "REGION", "PROFILE", "ACCESS_KEY_ID", "ROLE_ARN"}
+	isSet := func(name string) bool { return os.Getenv("AWS_"+name) != "" }
+	switch {
+	case b.Service != bucket.S3 || slices.ContainsFunc(variables, isSet):
+		return &BucketAccess{CAFile: c.CAFile}, nil
+	case home == "":
+		return nil, fmt.Errorf("no setting says where %s is: set --bucket-endpoint or --bucket-region", other)
+	}
+	return nil, fmt.Errorf("no setting says where %s is: set AWS_REGION or AWS_ENDPOINT_URL, and its credential", other)
 }

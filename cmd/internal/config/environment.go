@@ -17,7 +17,7 @@ type Build struct {
 	// if the binary was built without make.
 	DefaultUpstream string
 
-	// CloudMetadata lets the S3 client get credentials from a cloud's instance metadata service.
+	// CloudMetadata lets bucket clients get credentials from a cloud's instance metadata service.
 	// Only the real program sets it, so tests that run a command in-process never contact that
 	// service.
 	CloudMetadata bool

@@ -1,5 +1,5 @@
 // Package bucket defines the interface through which the mirror uses an object store, and the names
-// of the objects. Its subpackage s3 implements the interface.
+// of the objects. Its subpackage rest implements the interface, with the drivers s3, gcs and azure.
 //
 // A bucket is not trusted. It may be down, lose an object, or return wrong data. Every reader
 // therefore verifies what it gets, and a caller that depends on a write or delete reads the result
@@ -42,11 +42,11 @@ type Store interface {
 	// List yields the objects whose names begin with prefix, in byte order. It yields only names
 	// greater than the after argument.
 	List(ctx context.Context, prefix, after string) iter.Seq2[Object, error]
-	// Versions returns the number of versions of an object that the server keeps, excluding delete
-	// markers. It is 0 for a deleted object in a bucket without versioning. The error matches
-	// [errors.ErrUnsupported] if the server's answer cannot be understood.
+	// Versions returns the number of versions of an object that the server keeps, including
+	// soft-deleted ones but no delete markers. It is 0 for an object that is erased. The error
+	// matches [errors.ErrUnsupported] if the server's answer cannot be understood.
 	Versions(ctx context.Context, name string) (int, error)
-	// String returns the address, as s3://NAME/PREFIX.
+	// String returns the [Address].
 	String() string
 }
 

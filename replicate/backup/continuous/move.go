@@ -15,7 +15,7 @@ import (
 // maxOldAddresses is the maximum number of previous bucket addresses that are searched for a blob.
 const maxOldAddresses = 3
 
-// An Opener opens another bucket address, using the same settings as the node's own bucket.
+// An Opener opens another bucket address.
 type Opener func(address string) (bucket.Store, error)
 
 // Moving wraps a cluster's bucket so that Get finds a blob that is not in its place yet. After
@@ -109,6 +109,10 @@ func (w *Writer) recordMove(ctx context.Context) error {
 	}
 	c.Log.Warn("the backup has a new address: keep the old prefix until modmirror status shows no unconfirmed changes, "+
 		"because nodes read missing zips from there", "old", oldAddress, "bucket", c.Bucket.String())
+	if bucket.MayBeAliases(oldAddress, c.Bucket.String()) {
+		c.Log.Warn("if both addresses name the same bucket on Google Cloud, it has all data, and there is no old prefix "+
+			"to read or delete", "old", oldAddress, "bucket", c.Bucket.String())
+	}
 
 	// Leave a forwarding note at the old address, so that an operator does not restore from it by
 	// mistake. Skip this if the address is still in use, as it is when this cluster is only a test

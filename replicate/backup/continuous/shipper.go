@@ -127,7 +127,7 @@ func (s *shipper) expireForeignErr(ctx context.Context) {
 // ship writes segments until the bucket has all entries that were applied before the call.
 func (s *shipper) ship(ctx context.Context) error {
 	c := s.w.config
-	if err := c.Replica.Bucket.Supported(); err != nil {
+	if err := c.Replica.Bucket.Supported(c.Bucket.String()); err != nil {
 		return err
 	}
 

@@ -73,6 +73,9 @@ func (w *Writer) findTip(ctx context.Context) (tip, error) {
 		return t, err
 	}
 	t.movedTo, err = readNote(ctx, c.Bucket, movedName(t.number))
+	if t.movedTo == c.Bucket.String() { // the note was written under another address of this bucket
+		t.movedTo = ""
+	}
 	if t.movedTo != "" && t.owner == c.Replica.Cluster() {
 		err = fmt.Errorf("the backup in %s has moved to %.300s, so %w", c.Bucket, t.movedTo, ErrForeign)
 	}

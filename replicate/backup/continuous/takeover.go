@@ -233,7 +233,7 @@ var ErrOwned = errors.New("no other history conflicts with this cluster's backup
 // latest restore point. Earlier restore points remain usable. If dryRun is true, it writes nothing.
 func (w *Writer) TakeOver(ctx context.Context, by string, dryRun bool) (d Difference, err error) {
 	c := w.config
-	if err := errors.Join(c.Replica.Bucket.Supported(), c.Sync(ctx)); err != nil {
+	if err := errors.Join(c.Replica.Bucket.Supported(c.Bucket.String()), c.Sync(ctx)); err != nil {
 		return d, err
 	}
 	auditEntry := catalog.Audit{Actor: by, Action: catalog.ActionBucketTakeOver, Reason: c.Bucket.String()}

@@ -73,12 +73,12 @@ const (
 // Run writes the backup whenever this node is the leader, until ctx is done or [Writer.Flush] is
 // called.
 func (w *Writer) Run(ctx context.Context) {
-	replica, start := w.config.Replica, time.Now()
+	replica, address, start := w.config.Replica, w.config.Bucket.String(), time.Now()
 	var checkedAt time.Time
 	for {
 		// A new cluster reaches the required feature level within seconds, so wait quietly at
 		// first. If it takes longer, start anyway so that the failure is reported.
-		if replica.IsActiveLeader() && (replica.Bucket.Supported() == nil || time.Since(start) > failingLimit) {
+		if replica.IsActiveLeader() && (replica.Bucket.Supported(address) == nil || time.Since(start) > failingLimit) {
 			w.lead(ctx)
 		} else if w.hasLongBeenLeaderless() && time.Since(checkedAt) >= checkEvery {
 			w.lookForHistory(ctx)

@@ -10,10 +10,18 @@ import (
 	"io/fs"
 
 	"modmirror/mirror/store/bucket"
-	"modmirror/mirror/store/bucket/s3"
+	"modmirror/mirror/store/bucket/rest"
 )
 
 const policyAdvice = "compare the keys' permissions with the policy in docs/storage.md#credentials-and-permissions"
+
+// permissions has each service's names for the permissions that a node needs.
+var permissions = map[bucket.Service]struct{ list, put, get, delete, versions string }{
+	bucket.S3: {"s3:ListBucket", "s3:PutObject", "s3:GetObject", "s3:DeleteObject", "s3:ListBucketVersions"},
+	bucket.Google: {"storage.objects.list", "storage.objects.create", "storage.objects.get",
+		"storage.objects.delete", "storage.objects.list of versions"},
+	bucket.Azure: {"blobs/read (list)", "blobs/write", "blobs/read", "blobs/delete", "blobs/read (list) of versions"},
+}
 
 // checkBucket reports which credential is used, and tests each permission on a temporary object.
 func (c *checker) checkBucket(ctx context.Context) {
@@ -23,7 +31,7 @@ func (c *checker) checkBucket(ctx context.Context) {
 
 	store, err := c.Bucket()
 	if err != nil {
-		c.add(Fail, "bucket", "give doctor the AWS_ variables of the node, and check the --bucket-* settings",
+		c.add(Fail, "bucket", "give doctor the node's AWS_, GOOGLE_ or AZURE_ variables, and check the --bucket-* settings",
 			"%v", err)
 		return
 	}
@@ -48,43 +56,51 @@ func (c *checker) checkBucket(ctx context.Context) {
 	probe.run(ctx)
 }
 
-// bucketProbe tests the S3 operations that a node needs on a temporary object. The object's name
+// bucketProbe tests the operations that a node needs on a temporary object. The object's name
 // also serves as its content.
 type bucketProbe struct {
 	*checker
-	store *s3.Store
+	store *rest.Store
 	name  string
 }
 
 func (p *bucketProbe) run(ctx context.Context) {
-	if err := p.try(ctx, Fail, "s3:ListBucket", p.list); err != nil && !errors.Is(err, fs.ErrPermission) {
+	service := p.store.Address.Service
+	needs := permissions[service]
+	if err := p.try(ctx, Fail, needs.list, p.list); err != nil && !errors.Is(err, fs.ErrPermission) {
 		return // the other requests would fail in the same way
 	}
 
-	if p.try(ctx, Fail, "s3:PutObject", p.put) != nil {
+	if p.try(ctx, Fail, needs.put, p.put) != nil {
 		// There is no object to download, so test read access by looking up the missing object.
-		_ = p.try(ctx, Fail, "s3:GetObject", p.checkAbsent)
+		_ = p.try(ctx, Fail, needs.get, p.checkAbsent)
 		return
 	}
 
-	_ = p.try(ctx, Fail, "s3:GetObject", p.get)
+	_ = p.try(ctx, Fail, needs.get, p.get)
+	if service == bucket.Azure { // only the listing of a blob reveals a hierarchical namespace
+		_ = p.try(ctx, Fail, "listing the new blob", p.list)
+	}
 	p.checkConditionalWrite(ctx)
-	if p.try(ctx, Fail, "s3:DeleteObject", p.delete) != nil {
+	if p.try(ctx, Fail, needs.delete, p.delete) != nil {
 		return
 	}
 
 	var oldVersions int
-	_ = p.try(ctx, Warn, "s3:ListBucketVersions", func(ctx context.Context) (err error) {
+	_ = p.try(ctx, Warn, needs.versions, func(ctx context.Context) (err error) {
 		oldVersions, err = p.store.Versions(ctx, p.name)
 		return err
 	})
 	if oldVersions > 0 {
-		p.add(Warn, "bucket", "see docs/storage.md#removed-zips-in-the-bucket",
-			"the bucket keeps versions of deleted objects, also of removed zips")
+		text := "the bucket keeps versions of deleted objects, also of removed zips"
+		if note := service.SoftDelete(); note != "" {
+			text += "; " + note
+		}
+		p.add(Warn, "bucket", "see docs/storage.md#removed-zips-in-the-bucket", "%s", text)
 	}
 }
 
-// try sends a request that requires the given S3 permission, and records the outcome. A failure is
+// try sends a request that requires the given permission, and records the outcome. A failure is
 // recorded with the given severity, so callers may ignore the returned error.
 func (p *bucketProbe) try(ctx context.Context, severity Status, permission string,
 	request func(context.Context) error) error {
@@ -106,7 +122,7 @@ func (p *bucketProbe) try(ctx context.Context, severity Status, permission strin
 	case errors.Is(err, fs.ErrPermission):
 		p.add(severity, "bucket", policyAdvice, "%s: %v", permission, err)
 	default:
-		p.add(severity, "bucket", "check the endpoint, the region, the network and the server", "%s: %v", permission, err)
+		p.add(severity, "bucket", "check the --bucket-* settings, the network and the server", "%s: %v", permission, err)
 	}
 	return err
 }

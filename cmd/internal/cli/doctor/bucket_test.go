@@ -5,7 +5,9 @@ import (
 	"net/http/httptest"
 	"testing"
 
+	"modmirror/mirror/store/bucket"
 	"modmirror/mirror/store/bucket/buckettest"
+	"modmirror/mirror/store/bucket/rest"
 	"modmirror/mirror/store/bucket/s3"
 )
 
@@ -22,7 +24,9 @@ func TestBucket(t *testing.T) {
 		{"ok bucket: s3://test/p is at http.*ending in 1234 from AWS_ACCESS_KEY_ID", 0, func(*memory, *Config) {}},
 		{"skip bucket: this node has no bucket", 0, func(_ *memory, c *Config) { c.Bucket = nil }},
 		{"fail bucket: no credentials", 0, func(_ *memory, c *Config) {
-			c.Bucket = func() (*s3.Store, error) { return s3.Open(s3.Address{Bucket: "test"}, s3.Config{}) }
+			c.Bucket = func() (*rest.Store, error) {
+				return s3.Open(bucket.Address{Service: bucket.S3, Bucket: "test"}, s3.Config{})
+			}
 		}},
 		{"fail bucket: s3:ListBucket: .*policy", 0, fail(buckettest.ErrDenied, buckettest.List)},
 		{"fail bucket: s3:PutObject: .*policy", 0, fail(buckettest.ErrDenied, buckettest.Put)},
@@ -46,8 +50,8 @@ func TestBucket(t *testing.T) {
 		t.Run(c.want, func(t *testing.T) {
 			m, config := new(memory), healthy(t)
 			server := httptest.NewUnstartedServer(&buckettest.Handler{Memory: m})
-			config.Bucket = func() (*s3.Store, error) {
-				return s3.Open(s3.Address{Bucket: "test", Prefix: "p/"}, s3.Config{Endpoint: server.URL,
+			config.Bucket = func() (*rest.Store, error) {
+				return s3.Open(bucket.Address{Service: bucket.S3, Bucket: "test", Prefix: "p/"}, s3.Config{Endpoint: server.URL,
 					Env: map[string]string{"AWS_ACCESS_KEY_ID": "KEY1234", "AWS_SECRET_ACCESS_KEY": "s3cret"}})
 			}
 			c.change(m, &config)

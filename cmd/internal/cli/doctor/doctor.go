@@ -23,7 +23,7 @@ import (
 	"modmirror/cmd/internal/config/runfile"
 	"modmirror/mirror/base/printable"
 	"modmirror/mirror/base/units"
-	"modmirror/mirror/store/bucket/s3"
+	"modmirror/mirror/store/bucket/rest"
 	"modmirror/mirror/upstream"
 	"modmirror/sumdb"
 	"modmirror/sumdb/witness"
@@ -41,7 +41,7 @@ type Config struct {
 	Witnesses []witness.Spec
 	Network   upstream.Config // Network.Git.Dir is set by Run
 
-	Bucket func() (*s3.Store, error) // opens the bucket; nil if none is configured
+	Bucket func() (*rest.Store, error) // opens the bucket; nil if none is configured
 
 	User       string              // the user that the node runs as, or empty if unknown
 	Unreadable []config.Unreadable // files that the node needs but cannot read

@@ -17,7 +17,8 @@ func (a *Answers) Ask(ctx context.Context, in io.Reader, out io.Writer) error {
 	lines := bufio.NewScanner(in)
 	fmt.Fprintln(out, "Press Enter to accept the answer in brackets.")
 
-	for _, q := range a.questions() {
+	for i := range a.questions() {
+		q := a.questions()[i] // an earlier answer may have changed the question
 		isGiven := a.given[q.flag] && q.validate() == nil
 		if isGiven || !a.applies(q) {
 			continue

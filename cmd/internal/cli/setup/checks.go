@@ -13,7 +13,7 @@ import (
 
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/base/fairshare"
-	"modmirror/mirror/store/bucket/s3"
+	"modmirror/mirror/store/bucket"
 	"modmirror/replicate/peer"
 	"modmirror/sumdb/own"
 )
@@ -164,7 +164,7 @@ func checkYesNo(s string) error {
 }
 
 func checkBucket(s string) error {
-	_, err := s3.ParseAddress(s)
+	_, err := bucket.ParseAddress(s)
 	return err
 }
 

@@ -1,6 +1,12 @@
 package setup
 
-import "slices"
+import (
+	"slices"
+
+	"modmirror/mirror/store/bucket"
+	"modmirror/mirror/store/bucket/azure"
+	"modmirror/mirror/store/bucket/gcs"
+)
 
 // questions returns all inputs of "modmirror init", in the order in which the operator is asked.
 // Each question stores its answer in a field of a.
@@ -185,49 +191,69 @@ func (s *SignIn) questions() []question {
 	}
 }
 
+// secretQuestion asks for the kind of key that the bucket's service has.
+func (b *Bucket) secretQuestion() question {
+	q := question{
+		flag:      "bucket-secret-key-file",
+		value:     &b.SecretKeyFile,
+		dependsOn: "bucket",
+		isPath:    true,
+		text:      "`file` with the S3 secret key, Google's JSON credential, or Azure's account key or SAS",
+	}
+
+	switch bucket.ServiceOf(b.URL) {
+	case bucket.Google:
+		q.wording = "Which file has the JSON credential? Machines with a service account need none."
+		q.check = gcs.CheckKeyFile
+	case bucket.Azure:
+		q.wording = "Which file has the account key or SAS? Machines with a managed identity need none."
+		q.check = azure.CheckKeyFile
+	default:
+		q.wording = "Which file has the secret access key?"
+		q.check, q.dependsOn, q.required = checkSecret, "bucket-access-key-file", true
+	}
+	return q
+}
+
 func (a *Answers) backupQuestions() []question {
+	s3Bucket := "bucket"
+	if service := bucket.ServiceOf(a.Bucket.URL); service != "" && service != bucket.S3 {
+		s3Bucket = "bucket s3://NAME" // no question has this flag, so those that depend on it do not apply
+	}
+
 	return []question{
 		{
 			flag:    "bucket",
-			wording: "Do you want a continuous backup in an S3 bucket? If so, give it as s3://NAME/PREFIX.",
+			wording: "Do you want a continuous backup in a bucket? If so, give it as\n" + bucket.Forms + ".",
 			value:   &a.Bucket.URL,
 			check:   checkBucket,
-			text:    "`s3://NAME/PREFIX` for a continuous backup",
+			text:    "`address` for a continuous backup: " + bucket.Forms,
 		},
 		{
 			flag:      "bucket-endpoint",
-			wording:   "What is the URL of the S3 server? Amazon S3 needs none.",
+			wording:   "What is the URL of the bucket's server? Amazon, Google and Azure need none.",
 			value:     &a.Bucket.Endpoint,
 			dependsOn: "bucket",
 			check:     checkURL,
-			text:      "`URL` of the S3 server, unless it is Amazon's",
+			text:      "`URL` of the bucket's server, unless it is the cloud's own",
 		},
 		{
 			flag:      "bucket-region",
 			wording:   "In which region is the bucket?",
 			value:     &a.Bucket.Region,
-			dependsOn: "bucket",
+			dependsOn: s3Bucket,
 			text:      "`region` of the bucket",
 		},
 		{
 			flag:      "bucket-access-key-file",
 			wording:   "Which file has the access key id? Machines with an IAM role need none.",
 			value:     &a.Bucket.AccessKeyFile,
-			dependsOn: "bucket",
+			dependsOn: s3Bucket,
 			isPath:    true,
 			check:     checkSecret,
 			text:      "`file` with the access key id, unless the machines have a role",
 		},
-		{
-			flag:      "bucket-secret-key-file",
-			wording:   "Which file has the secret access key?",
-			value:     &a.Bucket.SecretKeyFile,
-			dependsOn: "bucket-access-key-file",
-			required:  true,
-			isPath:    true,
-			check:     checkSecret,
-			text:      "`file` with the secret key",
-		},
+		a.Bucket.secretQuestion(),
 		{
 			flag: "backup",
 			wording: "Do you want a nightly backup and a weekly test restore?\n" +

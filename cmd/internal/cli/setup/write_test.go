@@ -132,7 +132,7 @@ func TestEveryAnswerReachesTheSettings(t *testing.T) {
 		"scopes":   slices.Equal(issuer.Client.Scopes, []string{"auto"}),
 		"readers":  issuer.Rules[0].Claims["roles"][0] == "dev" && issuer.Rules[0].Read[0] == "git.example.com",
 		"admins":   issuer.Rules[1].Claims["groups"][0] == "/ops" && issuer.Rules[1].Admin && !issuer.Rules[0].Admin,
-		"bucket":   c.Bucket.URL == "s3://acme/go" && c.Bucket.S3.Region == "eu" && c.Bucket.S3.SecretKeyFile != "",
+		"bucket":   c.Bucket.URL == "s3://acme/go" && c.Bucket.Access.Region == "eu" && c.Bucket.Access.SecretKeyFile != "",
 		"database": c.Bucket.OwnSumDB && slices.Equal(d.keys, []string{"sumdb/sum.example.com.key"}),
 		"policy":   slices.Equal(d.policy.Feeds(), []string{DefaultAdvisories}) && strings.Contains(d.policy.Text, "{team}"),
 	} {
@@ -147,6 +147,32 @@ func TestEveryAnswerReachesTheSettings(t *testing.T) {
 	}
 	if mode := must(os.Stat(dir)).Mode().Perm(); mode != 0o700 {
 		t.Errorf("the directory has the mode %v", mode)
+	}
+}
+
+func TestBucketOfAnotherCloudTakesOneKeyFile(t *testing.T) {
+	t.Parallel()
+	for address, key := range map[string]string{
+		"gs://acme/go":         "{\n\"type\": \"service_account\"\n}\n",
+		"azblob://acme/mirror": "sv=2026-02-06&sig=abc\n",
+	} {
+		file := filepath.Join(t.TempDir(), "key")
+		write(t, file, key)
+		flags := "--name goproxy.example.com --nodes a --bucket " + address + " --bucket-secret-key-file " + file
+
+		settings := string(must(os.ReadFile(filepath.Join(newSetup(t, answers(t, flags)), settingsName))))
+		if !strings.Contains(settings, "bucket-secret-key-file: ") || strings.Contains(settings, "access-key") {
+			t.Errorf("%s: want only the secret key's file in:\n%s", address, settings)
+		}
+
+		for more, want := range map[string]string{
+			" --bucket-region eu":                      "needs --bucket s3://",
+			" THEN --bucket-secret-key-file IN/secret": "must have",
+		} {
+			if err := answers(t, flags+more).validate(); err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("%s%s: got %v, want %q", address, more, err, want)
+			}
+		}
 	}
 }
 

@@ -8,12 +8,12 @@ import (
 
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/store/bucket"
-	"modmirror/mirror/store/bucket/s3"
+	"modmirror/mirror/store/bucket/rest"
 )
 
 // Address normalizes the value of --bucket, so that it can be compared between nodes.
 func Address(url string) string {
-	if address, err := s3.ParseAddress(url); err == nil {
+	if address, err := bucket.ParseAddress(url); err == nil {
 		return address.String()
 	}
 	return url
@@ -23,7 +23,7 @@ func Address(url string) string {
 type StoresConfig struct {
 	Settings config.Bucket
 	Build    config.Build
-	Replace  func(address string) bucket.Store // for simulations; nil selects S3
+	Replace  func(address string) bucket.Store // for simulations; nil selects the real service
 	Log      *slog.Logger
 	Metrics  prometheus.Registerer
 }
@@ -48,7 +48,7 @@ func OpenStores(c StoresConfig) (*Stores, error) {
 		return nil, err
 	}
 
-	if client, ok := store.(*s3.Store); ok {
+	if client, ok := store.(*rest.Store); ok {
 		c.Metrics.MustRegister(client)
 		if warning := client.Warning(); warning != "" {
 			c.Log.Warn(warning)
@@ -79,5 +79,10 @@ func (b *Stores) open(address string) (bucket.Store, error) {
 	if b.config.Replace != nil {
 		return b.config.Replace(address), nil
 	}
-	return b.config.Settings.S3.Open(b.config.Build, address)
+
+	access, err := b.config.Settings.Access.For(b.config.Settings.URL, address)
+	if err != nil {
+		return nil, err
+	}
+	return access.Open(b.config.Build, address)
 }

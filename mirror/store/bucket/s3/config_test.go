@@ -4,20 +4,9 @@ import (
 	"maps"
 	"strings"
 	"testing"
-)
 
-func TestParseAddress(t *testing.T) {
-	for text, want := range map[string]string{
-		"s3://name": "s3://name", "s3://name/": "s3://name", "s3://my.name/a/b/": "s3://my.name/a/b",
-		"name/a": "", "s3://": "", "s3://name//a": "", "s3://name/a/../b": "", "s3://name/.": "", "s3://host:9000/name": "",
-		"s3://name?region=x": "", "s3://id:hidden/x@name": "",
-	} {
-		a, err := ParseAddress(text)
-		if (err == nil) != (want != "") || err == nil && a.String() != want || err != nil && strings.Contains(err.Error(), "hidden") {
-			t.Errorf("ParseAddress(%q) = %q, %v, want %q", text, a, err, want)
-		}
-	}
-}
+	"modmirror/mirror/store/bucket"
+)
 
 func TestServer(t *testing.T) {
 	all := env{"AWS_ENDPOINT_URL": "http://all.test", "AWS_ENDPOINT_URL_S3": "https://s3.test/", "AWS_REGION": "a", "AWS_DEFAULT_REGION": "b"}
@@ -56,7 +45,7 @@ func TestOpenRefuses(t *testing.T) {
 		variables := fixedKeys()
 		maps.Copy(variables, c.Env)
 		c.Env = variables
-		_, err := Open(Address{Bucket: "test"}, c)
+		_, err := Open(bucket.Address{Service: bucket.S3, Bucket: "test"}, c)
 		if wantError(t, err, want); strings.Contains(err.Error(), "hidden") {
 			t.Errorf("%q has a secret", err)
 		}

@@ -1,93 +1,34 @@
 package s3
 
 import (
-	"context"
-	"crypto/tls"
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"net"
 	"net/http"
-	"net/url"
 	"strings"
 
 	"github.com/minio/minio-go/v7"
 
-	"modmirror/mirror/artifact"
-	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/printable"
-	"modmirror/mirror/base/retry"
+	"modmirror/mirror/store/bucket/rest"
 )
 
-// requestError is the error of a failed request. It wraps sentinel errors, but keeps its cause only
-// as text. Otherwise a missing key file would match fs.ErrNotExist, which callers take to mean a
-// missing object.
-type requestError struct {
-	text      string
-	sentinels []error
-	response  minio.ErrorResponse // zero if the server did not respond
-}
-
-func (e *requestError) Error() string   { return e.text }
-func (e *requestError) Unwrap() []error { return e.sentinels }
-
-// Status returns the HTTP status of the server's response, or 0 if there was none.
-func (e *requestError) Status() int { return e.response.StatusCode }
-
-// noStatus is the status code of an error that does not come from an S3 error response.
-const noStatus = 0
-
-// responseOf returns the S3 error response that caused err, or the zero value if there is none.
-func responseOf(err error) minio.ErrorResponse {
-	if f, ok := errors.AsType[*requestError](err); ok {
-		return f.response
+func (d *driver) Explain(operation string, err error) rest.Failure {
+	resp := minio.ToErrorResponse(err)
+	f := rest.Failure{
+		Status:      resp.StatusCode,
+		Advice:      d.advice(operation, resp),
+		IsMissing:   resp.StatusCode == http.StatusNotFound && resp.Code == minio.NoSuchKey,
+		IsTaken:     resp.StatusCode == http.StatusPreconditionFailed,
+		IsDenied:    isAuthError(resp),
+		IsTransient: isTransient(resp),
 	}
-	return minio.ToErrorResponse(err)
-}
-
-// wrapError converts a request's error into one that matches the sentinels documented at
-// [bucket.Store].
-func (s *Store) wrapError(ctx context.Context, operation, name string, err error, sentinels ...error) error {
-	resp := responseOf(err)
-	text := withoutURL(err).Error()
-
-	switch {
-	case ctx.Err() != nil:
-		text = ctx.Err().Error()
-		sentinels = []error{ctx.Err(), artifact.ErrUnavailable}
-	case resp.StatusCode == http.StatusNotFound && resp.Code == minio.NoSuchKey && readsObject(operation):
-		text = "no such object"
-		sentinels = []error{fs.ErrNotExist}
-	case egress.Of(err) != nil:
-		sentinels = append(sentinels, egress.Of(err), artifact.ErrUnavailable)
-	case isAuthError(resp):
-		sentinels = append(sentinels, fs.ErrPermission)
-		fallthrough
-	default:
-		sentinels = append(sentinels, artifact.ErrUnavailable)
-		if resp.Code != "" {
-			text = resp.Code + ": " + strings.TrimSuffix(text, ".")
-		}
-		if k := s.keys.current.Load(); k != nil {
-			text = redact(text, k.SecretAccessKey, k.SessionToken)
-		}
-		text = printable.Truncate(printable.Text(text), 400) + s.advice(operation, resp, err)
+	if resp.Code != "" {
+		f.Text = resp.Code + ": " + strings.TrimSuffix(err.Error(), ".")
 	}
-
-	return &requestError{
-		text:      fmt.Sprintf("%s %s/%s: %s", operation, s, name, text),
-		sentinels: sentinels,
-		response:  resp,
-	}
-}
-
-func readsObject(operation string) bool { return operation == "get" || operation == "stat" }
-
-// isMisconfigured reports whether err is caused by a wrong endpoint, CA or HTTP proxy rule, which
-// only the operator can fix.
-func isMisconfigured(err error) bool {
-	return errors.Is(err, errNotS3) || isCertificateError(err) || egress.IsRefusal(err)
+	return f
 }
 
 // isAuthError reports whether the server rejected the credentials or denied access.
@@ -99,89 +40,59 @@ func isAuthError(resp minio.ErrorResponse) bool {
 	return resp.StatusCode == http.StatusForbidden || resp.StatusCode == http.StatusUnauthorized
 }
 
-// isTemporary reports whether the same request may succeed within seconds. A request that has
-// timed out is not repeated, so that the caller has time to get the data elsewhere.
-func isTemporary(err error) bool {
-	switch resp := responseOf(err); resp.StatusCode {
-	case noStatus:
-		network, ok := errors.AsType[net.Error](err)
-		timedOut := ok && network.Timeout() || errors.Is(err, errStalled)
-		return !timedOut && !isMisconfigured(err)
-	case http.StatusConflict, // a concurrent conditional write to the same object
-		http.StatusRequestTimeout, http.StatusTooManyRequests, http.StatusInternalServerError,
-		http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
+// isTransient reports whether a response is one of the transient errors that are special to S3.
+func isTransient(resp minio.ErrorResponse) bool {
+	switch resp.Code {
+	case "RequestTimeout", "SlowDown", "InternalError":
 		return true
-	default:
-		return resp.Code == "RequestTimeout" || resp.Code == "SlowDown" || resp.Code == "InternalError"
 	}
-}
-
-// markRetryable returns err, marked as a [retry.Fault] if the request is worth retrying. The
-// decision is based on cause, the original error from which err was made.
-func markRetryable(ctx context.Context, cause, err error) error {
-	resp := responseOf(cause)
-	switch {
-	case ctx.Err() != nil || isMisconfigured(cause):
-		return err
-	case resp.StatusCode == noStatus || isTemporary(cause):
-		return retry.Mark(err)
-	}
-	return retry.MarkStatus(err, resp.StatusCode, nil)
+	return resp.StatusCode == http.StatusConflict // a concurrent conditional write to the same object
 }
 
 // isIncompatible reports whether a request to list objects failed because the server does not use
 // Amazon's request or response format.
 func isIncompatible(err error) bool {
-	switch resp := responseOf(err); resp.StatusCode {
-	case noStatus:
+	switch resp := minio.ToErrorResponse(err); resp.StatusCode {
+	case 0:
 		_, network := errors.AsType[net.Error](err)
-		transferFailed := network || errors.Is(err, errStalled) || errors.Is(err, io.ErrUnexpectedEOF)
+		transferFailed := network || errors.Is(err, rest.ErrStalled) || errors.Is(err, io.ErrUnexpectedEOF)
 		return err != nil && !transferFailed // a response arrived, but could not be parsed
 	case http.StatusBadRequest, http.StatusMethodNotAllowed:
-		return !isAuthError(resp) && !isTemporary(err)
+		return !isAuthError(resp) && !isTransient(resp)
 	}
 	return false
 }
 
-func isCertificateError(err error) bool {
-	_, ok := errors.AsType[*tls.CertificateVerificationError](err)
-	return ok
-}
-
-// advice returns a remedy to append to the text of an error, or "".
-func (s *Store) advice(operation string, resp minio.ErrorResponse, err error) string {
+// advice returns the remedy for an error response, or "".
+func (d *driver) advice(operation string, resp minio.ErrorResponse) string {
 	switch {
-	case isCertificateError(err):
-		return "; for a private CA, set --bucket-ca-file"
-	case resp.Region != "" && resp.Region != s.region && resp.StatusCode < 500:
+	case resp.Region != "" && resp.Region != d.region && resp.StatusCode < 500:
 		expected := printable.Truncate(printable.Text(resp.Region), 40)
-		return fmt.Sprintf("; the server expects --bucket-region %s, not %s", expected, s.region)
+		return fmt.Sprintf("the server expects --bucket-region %s, not %s", expected, d.region)
 	case resp.Code == minio.NoSuchBucket:
-		return "; create the bucket, or check the endpoint"
+		return "create the bucket, or check the endpoint"
 	case resp.Code == "RequestTimeTooSkewed":
-		return "; check the clock of this machine"
-	case resp.Code == minio.AccessDenied && readsObject(operation):
-		return "; the keys are from " + s.keys.source.name + "; without s3:ListBucket, a missing object also causes this error"
+		return "check the clock of this machine"
+	case resp.Code == minio.AccessDenied && rest.ReadsObject(operation):
+		return "the keys are from " + d.keySource + "; without s3:ListBucket, a missing object also causes this error"
 	case isAuthError(resp):
-		return "; the keys are from " + s.keys.source.name
+		return "the keys are from " + d.keySource
 	}
 	return ""
 }
 
-// withoutURL strips the URL that net/http adds to its errors.
-func withoutURL(err error) error {
-	if e, ok := errors.AsType[*url.Error](err); ok {
-		return e.Err
+// rejectNonS3 returns an error for a 404 from something other than an S3 server, such as a proxy.
+// minio-go would take it for a missing object.
+func rejectNonS3(resp *http.Response) error {
+	if resp.StatusCode != http.StatusNotFound || resp.Request.Method == http.MethodHead {
+		return nil
+	}
+
+	body, err := io.ReadAll(resp.Body)
+	resp.Body.Close()
+	resp.Body = io.NopCloser(bytes.NewReader(body))
+	if err == nil && !bytes.Contains(body, []byte("<Code>")) {
+		return rest.Final(errors.New("the response is 404, but not from an S3 server; check the endpoint"))
 	}
 	return err
-}
-
-// redact removes secrets that a server has echoed.
-func redact(text string, secrets ...string) string {
-	for _, secret := range secrets {
-		if secret != "" {
-			text = strings.ReplaceAll(text, secret, "[redacted]")
-		}
-	}
-	return text
 }

@@ -16,6 +16,7 @@ import (
 
 // A long command outlasts faults that end a single request, and gets each byte once.
 func TestPatient(t *testing.T) {
+	t.Parallel()
 	s, ctx, waits := newServer(t), t.Context(), 0
 	store := bucket.Retrying{Store: s.open(t, Config{}), Loop: retry.Loop{Window: retry.DefaultWindow, BeforePause: func(error, int) { waits++ }}}
 	data := bytes.Repeat([]byte("0123456789"), 10_000)
@@ -106,7 +107,7 @@ func TestVersionsInAnotherDialect(t *testing.T) {
 
 func TestWarningOfPlainHTTP(t *testing.T) {
 	for endpoint, want := range map[string]bool{"http://s3.example.com": true, "https://s3.example.com": false, "http://127.0.0.1:9000": false} {
-		store, err := Open(Address{Bucket: "test"}, Config{Endpoint: endpoint, Env: fixedKeys()})
+		store, err := Open(bucket.Address{Service: bucket.S3, Bucket: "test"}, Config{Endpoint: endpoint, Env: fixedKeys()})
 		if err != nil || strings.Contains(store.Warning(), "no TLS") != want {
 			t.Errorf("%s: %v, want a warning: %v", endpoint, err, want)
 		}

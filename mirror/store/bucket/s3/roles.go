@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"modmirror/mirror/base/egress"
+	"modmirror/mirror/store/bucket/rest"
 )
 
 // This file gets keys from the IAM role of a container or an EC2 instance. minio-go's provider is
@@ -34,7 +35,7 @@ func (c *Config) containerRole(address string) (keySource, error) {
 		return keySource{}, errors.New("the address of the container's credentials is not a URL")
 	}
 	isAgent := c.CloudMetadata && slices.Contains(containerHosts, u.Hostname())
-	if !isTLSOrLoopback(u) && !isAgent {
+	if !rest.IsTLSOrLoopback(u) && !isAgent {
 		return keySource{}, errors.New("AWS_CONTAINER_CREDENTIALS_FULL_URI must use https, " +
 			"a loopback address, or the agent of ECS or EKS")
 	}
@@ -43,7 +44,7 @@ func (c *Config) containerRole(address string) (keySource, error) {
 	return keySource{name: "the container's role at " + u.Host, fetch: func(ctx context.Context) (_ keys, err error) {
 		token := staticToken
 		if file != "" {
-			if token, err = readSecret(file); err != nil {
+			if token, err = rest.ReadSecret(file); err != nil {
 				return keys{}, err
 			}
 		}
@@ -75,17 +76,15 @@ func instanceRole(base string) keySource {
 var agentClient = &http.Client{
 	Transport:     egress.NewTransport(egress.Options{Direct: true, IdleConns: -1}),
 	Timeout:       5 * time.Second,
-	CheckRedirect: noRedirect,
+	CheckRedirect: rest.NoRedirect,
 }
-
-func noRedirect(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 
 // askAgent sends a request to a credential service, and returns the response body. Errors include
 // neither the body nor the URL, whose path can be secret.
 func askAgent(ctx context.Context, method, address, header, value string) (string, error) {
 	req, err := http.NewRequestWithContext(ctx, method, address, nil)
 	if err != nil {
-		return "", withoutURL(err)
+		return "", rest.WithoutURL(err)
 	}
 	if value != "" {
 		req.Header.Set(header, value)
@@ -93,7 +92,7 @@ func askAgent(ctx context.Context, method, address, header, value string) (strin
 
 	resp, err := agentClient.Do(req)
 	if err != nil {
-		return "", withoutURL(err)
+		return "", rest.WithoutURL(err)
 	}
 	defer resp.Body.Close()
 

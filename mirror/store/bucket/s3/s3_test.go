@@ -16,18 +16,15 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/store/bucket"
 	"modmirror/mirror/store/bucket/buckettest"
+	"modmirror/mirror/store/bucket/rest"
 )
-
-func TestMain(m *testing.M) {
-	clear(retryDelays)
-	os.Exit(m.Run())
-}
 
 // server is a bucket on loopback. Its script answers the next requests in place of the bucket.
 type server struct {
@@ -89,13 +86,13 @@ func fixedKeys() map[string]string {
 
 // open returns a client of s. No test of this package sets CloudMetadata for a client that sends
 // requests.
-func (s *server) open(t *testing.T, c Config) *Store {
+func (s *server) open(t *testing.T, c Config) *rest.Store {
 	t.Helper()
 	c.Endpoint = s.URL
 	if c.Env == nil {
 		c.Env = fixedKeys()
 	}
-	store, err := Open(Address{Bucket: "test", Prefix: "p/"}, c)
+	store, err := Open(bucket.Address{Service: bucket.S3, Bucket: "test", Prefix: "p/"}, c)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -122,7 +119,7 @@ func wantError(t *testing.T, err error, text string, classes ...error) {
 	}
 }
 
-func put(t *testing.T, store *Store, name, data string) error {
+func put(t *testing.T, store *rest.Store, name, data string) error {
 	return store.Put(t.Context(), name, strings.NewReader(data), int64(len(data)))
 }
 
@@ -235,6 +232,7 @@ modmirror_bucket_requests_total{operation="put",result="throttled"} 1
 }
 
 func TestCreate(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
 	store := s.open(t, Config{})
 	answerLost := func(_ http.ResponseWriter, r *http.Request) {
@@ -337,4 +335,17 @@ func TestOwnCA(t *testing.T) {
 			t.Error(err)
 		}
 	}
+}
+
+func TestSilentServerIsUnavailable(t *testing.T) {
+	s := newServer(t)
+	s.next(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
+	_, _, err := s.open(t, Config{Stall: time.Millisecond}).Get(t.Context(), "a")
+	wantError(t, err, rest.ErrStalled.Error(), artifact.ErrUnavailable)
+}
+
+func TestEmptyKeysAreRefused(t *testing.T) {
+	source := keySource{fetch: func(context.Context) (keys, error) { return keys{}, nil }}
+	_, err := source.adapt().Fetch(t.Context())
+	wantError(t, err, "has no keys")
 }

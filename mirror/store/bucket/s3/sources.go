@@ -6,21 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"net/netip"
 	"net/url"
 	"strings"
 
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
-	"modmirror/mirror/base/textfile"
+	"modmirror/mirror/store/bucket/rest"
 )
-
-// keySource supplies access keys, for example from files, a profile or an IAM role.
-type keySource struct {
-	name        string // describes the source in messages, without a secret
-	fetch       func(context.Context) (keys, error)
-	alwaysFetch bool // if true, the keys are fetched again before every request
-}
 
 // chooseKeySource returns the first configured credential source, in the same order as the AWS
 // tools. If that source fails later, there is no fallback to the next, which would be a different
@@ -75,26 +67,11 @@ func (c *Config) chooseKeySource(p profile, region string, client *http.Client) 
 const credentialsAdvice = "set --bucket-access-key-file and --bucket-secret-key-file, " +
 	"or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or give the node a role"
 
-// readSecret reads a file that must contain a single line. Errors never include its contents.
-func readSecret(file string) (string, error) {
-	data, err := textfile.Read(file, textfile.MaxSize)
-	if err != nil {
-		return "", err
-	}
-
-	text, err := textfile.Decode(data)
-	text = strings.TrimSpace(text)
-	if err != nil || text == "" || strings.Contains(text, "\n") {
-		return "", fmt.Errorf("%s must have one line, with the key or token only", file)
-	}
-	return text, nil
-}
-
 func keyFiles(access, secret string) keySource {
 	return keySource{name: "the file " + access, alwaysFetch: true, fetch: func(context.Context) (k keys, err error) {
-		k.AccessKeyID, err = readSecret(access)
+		k.AccessKeyID, err = rest.ReadSecret(access)
 		if err == nil {
-			k.SecretAccessKey, err = readSecret(secret)
+			k.SecretAccessKey, err = rest.ReadSecret(secret)
 		}
 		return k, err
 	}}
@@ -105,14 +82,14 @@ func keyFiles(access, secret string) keySource {
 func (c *Config) webIdentity(client *http.Client, region, file, role string) (keySource, error) {
 	explicitSTS := c.Env["AWS_ENDPOINT_URL_STS"]
 	sts := cmp.Or(explicitSTS, c.Env["AWS_ENDPOINT_URL"], amazonURL("sts", region))
-	if u, err := url.Parse(sts); explicitSTS == "" && (err != nil || !isTLSOrLoopback(u)) {
+	if u, err := url.Parse(sts); explicitSTS == "" && (err != nil || !rest.IsTLSOrLoopback(u)) {
 		return keySource{}, errors.New("the token of the web identity would go to AWS_ENDPOINT_URL without https: " +
 			"use https, or name the token service in AWS_ENDPOINT_URL_STS")
 	}
 
 	name := strings.TrimSuffix("the web identity in "+file+" as "+role, " as ")
 	return keySource{name: name, fetch: func(ctx context.Context) (keys, error) {
-		token, err := readSecret(file)
+		token, err := rest.ReadSecret(file)
 		if err != nil {
 			return keys{}, err
 		}
@@ -127,14 +104,8 @@ func (c *Config) webIdentity(client *http.Client, region, file, role string) (ke
 		}
 		k, err := exchange.RetrieveWithCredContext(&credentials.CredContext{Context: ctx})
 		if err != nil {
-			return keys{}, errors.New(redact(err.Error(), token))
+			return keys{}, errors.New(rest.Redact(err.Error(), token))
 		}
 		return k, nil
 	}}, nil
-}
-
-// isTLSOrLoopback reports whether a request to u is encrypted, or stays on this machine.
-func isTLSOrLoopback(u *url.URL) bool {
-	ip, _ := netip.ParseAddr(u.Hostname())
-	return u.Scheme == "https" || ip.IsLoopback() || u.Hostname() == "localhost"
 }

@@ -13,12 +13,13 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/store/bucket/rest"
 )
 
 type env = map[string]string
 
 // signedBy makes a request, and checks the keys of the last one that the server got.
-func (s *server) signedBy(t *testing.T, store *Store, key, token string) {
+func (s *server) signedBy(t *testing.T, store *rest.Store, key, token string) {
 	t.Helper()
 	if err := put(t, store, "a", "x"); err != nil {
 		t.Fatal(err)
@@ -125,8 +126,8 @@ func TestVariablesAndProfiles(t *testing.T) {
 	s.signedBy(t, s.open(t, Config{Home: home, Env: env{"AWS_ACCESS_KEY_ID": "ENV\n", "AWS_SECRET_ACCESS_KEY": "s", "AWS_SESSION_TOKEN": "t"}}), "ENV", "t")
 	s.signedBy(t, s.open(t, Config{Home: home, Env: env{}}), "DEFAULT", "")
 	store := s.open(t, Config{Home: home, Env: env{"AWS_PROFILE": "ci"}})
-	if s.signedBy(t, store, "CI", "t"); store.region != "eu-west-1" {
-		t.Errorf("region %s, want that of the profile", store.region)
+	if s.signedBy(t, store, "CI", "t"); store.Region != "eu-west-1" {
+		t.Errorf("region %s, want that of the profile", store.Region)
 	}
 	if runtime.GOOS != "windows" {
 		s.signedBy(t, s.open(t, Config{Home: home, Env: env{"AWS_PROFILE": "program"}}), "PROGRAM", "")

@@ -4,7 +4,7 @@
 # The defaults of settings whose flag has no default value.
 defaults:
   cluster-token-file: created in the data directory
-  bucket-endpoint: Amazon S3
+  bucket-endpoint: the cloud's server
   bucket-region: "`us-east-1`"
 
 # Sentences after the help text of a setting.
@@ -69,14 +69,14 @@ settings:
     See [the size limit](storage.md#limit-the-size). The limit does not count the bucket's `trash/`.
   uncompressed-size: See [faster downloads](clients-and-balancers.md#faster-downloads).
   bucket: >-
-    See [buckets](storage.md#add-a-bucket). Commands that take an `s3://` address also have `--bucket-endpoint` and the flags below it.
+    See [buckets](storage.md#add-a-bucket). Commands that take a bucket's address also have `--bucket-endpoint` and the flags below it.
   own-sumdb-bucket: >-
     Clients can then keep their GOSUMDB [after a restore](checksum-database.md#survive-a-restore). The objects below `own/` name private
     modules. If you turn it on later, lookups of new versions wait until all existing records are in the bucket. After that, clients keep
     their GOSUMDB even if you restore an older backup. To turn it off, remove it from all nodes and restart them. Keep `--bucket` set, so
     that they can record the change in the bucket.
   bucket-read-only: Signing refers to the private checksum database. See [which cluster writes to a bucket](backup-and-recovery.md#who-writes-to-a-prefix).
-  bucket-endpoint: Without it, the node reads `AWS_ENDPOINT_URL_S3`, `AWS_ENDPOINT_URL`, or `endpoint_url` of the AWS profile.
+  bucket-endpoint: Without it, the node reads `AWS_ENDPOINT_URL_S3`, `AWS_ENDPOINT_URL`, or `endpoint_url` of the AWS profile; `STORAGE_EMULATOR_HOST` for Google; the connection string or `AZURE_STORAGE_SERVICE_ENDPOINT` for Azure.
   bucket-region: Without it, the node reads `AWS_REGION`, `AWS_DEFAULT_REGION`, or `region` of the profile.
   bucket-ca-file: Without the flag and the variable, the node reads `ca_bundle` of the profile.
   bucket-addressing: "`auto` is `host` for Amazon, Google and Alibaba."

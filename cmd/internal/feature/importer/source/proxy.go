@@ -60,7 +60,8 @@ func OpenProxy(ctx context.Context, c ProxyConfig) (Source, error) {
 	isHTTP := err == nil && u.Host != "" && (u.Scheme == "http" || u.Scheme == "https")
 	switch {
 	case !isHTTP || u.RawQuery != "" || u.Fragment != "":
-		return nil, errors.New("expected the http or https URL that clients have in GOPROXY, or s3://NAME for a bucket")
+		return nil, errors.New("expected the http or https URL that clients have in GOPROXY, " +
+			"or s3://NAME, gs://BUCKET or azblob://ACCOUNT/CONTAINER for a bucket")
 	case u.User != nil:
 		return nil, errors.New("the URL contains a user; use --from-user and --from-password-file")
 	case c.Login.Name() != "" && u.Scheme == "http" && !runfile.IsLoopback(net.JoinHostPort(u.Hostname(), "0")):

@@ -1,4 +1,4 @@
-package s3
+package rest
 
 import (
 	"context"
@@ -10,7 +10,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/task"
 )
 
@@ -58,8 +57,8 @@ func TestStall(t *testing.T) {
 		want           error
 	}{
 		{"slow but steady server", 4096, time.Second, 0, nil},
-		{"trickling server", 100, time.Second, 0, errStalled},
-		{"silent server", 4096, time.Hour, 0, errStalled},
+		{"trickling server", 100, time.Second, 0, ErrStalled},
+		{"silent server", 4096, time.Hour, 0, ErrStalled},
 		{"slow caller", 4096, time.Millisecond, time.Hour, nil},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -88,24 +87,18 @@ func TestStall(t *testing.T) {
 	}
 }
 
-func TestSilentServerIsUnavailable(t *testing.T) {
-	s := newServer(t)
-	s.next(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
-	_, _, err := s.open(t, Config{Stall: time.Millisecond}).Get(t.Context(), "a")
-	wantError(t, err, errStalled.Error(), artifact.ErrUnavailable)
-}
-
 func TestEndlessListIsCut(t *testing.T) {
 	tr := &transport{stall: time.Hour, next: roundTrip(func(*http.Request) (*http.Response, error) {
 		return &http.Response{StatusCode: 200, Body: io.NopCloser(strings.NewReader(strings.Repeat(" ", maxDocument+1)))}, nil
 	})}
-	for target, cut := range map[string]bool{"/b/?list-type=2": true, "/b/object": false} {
-		resp, err := tr.send(httptest.NewRequest(http.MethodGet, target, nil))
+	for operation, cut := range map[string]bool{"list": true, "get": false} {
+		ctx := context.WithValue(t.Context(), operationKey{}, operation)
+		resp, err := tr.send(httptest.NewRequestWithContext(ctx, http.MethodGet, "/b", nil))
 		if err != nil {
 			t.Fatal(err)
 		}
 		if _, err := io.Copy(io.Discard, resp.Body); (err != nil) != cut {
-			t.Errorf("%s: %v", target, err)
+			t.Errorf("%s: %v", operation, err)
 		}
 		resp.Body.Close()
 	}

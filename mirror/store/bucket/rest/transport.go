@@ -1,10 +1,9 @@
-package s3
+package rest
 
 import (
-	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"io"
 	"net/http"
@@ -15,28 +14,59 @@ import (
 
 	"modmirror/mirror/base/bounded"
 	"modmirror/mirror/base/egress"
+	"modmirror/mirror/base/report/metric"
 )
 
-var (
-	errStalled = errors.New("the server is unresponsive, or too slow")
-	errNotS3   = errors.New("the response is 404, but not from an S3 server; check the endpoint")
-)
+// ErrStalled means that a request was aborted because it made too little progress.
+var ErrStalled = errors.New("the server is unresponsive, or too slow")
 
 const (
 	minProgress = 32 << 10 // minimum number of bytes to transfer per Config.Stall
 	maxDocument = 16 << 20 // size limit for responses other than object data
 )
 
-func newHTTPTransport(roots *x509.CertPool) *egress.Transport {
+// Network has the connections of one [Store], and their metrics.
+type Network struct {
+	prometheus.Collector
+	Plain http.RoundTripper // without limits or metrics, for token services
+
+	stall          time.Duration
+	requests       *prometheus.CounterVec
+	allowsMetadata bool
+}
+
+// NewNetwork returns a Network that trusts the CAs of c.
+func NewNetwork(c Config) (*Network, error) {
+	roots, err := c.rootCAs()
+	if err != nil {
+		return nil, err
+	}
+
 	t := egress.NewTransport(egress.Options{HTTP1: true, TLS: &tls.Config{RootCAs: roots}, IdleConns: 64})
 	t.IdleConnTimeout = 15 * time.Second // Amazon closes idle connections after about 20 s
 	t.DisableCompression = true          // never decompress an object stored with a Content-Encoding
-	return t
+
+	metrics := new(metric.Set)
+	return &Network{
+		Collector: metrics,
+		Plain:     egress.Checked(t),
+		stall:     cmp.Or(c.Stall, 30*time.Second),
+		requests: metrics.CounterVec("modmirror_bucket_requests_total",
+			"Requests to the bucket, including retries.", "operation", "result"),
+		allowsMetadata: c.AllowsMetadata(),
+	}, nil
+}
+
+// Transport returns the transport for a [Driver]. If check is not nil, it can turn a response into
+// a failed request.
+func (n *Network) Transport(check func(*http.Response) error) http.RoundTripper {
+	return &transport{next: n.Plain, check: check, stall: n.stall, requests: n.requests}
 }
 
 // transport counts requests, aborts stalled ones, and limits the size of responses.
 type transport struct {
 	next     http.RoundTripper
+	check    func(*http.Response) error // may be nil
 	stall    time.Duration
 	requests *prometheus.CounterVec
 }
@@ -64,10 +94,11 @@ func resultLabel(resp *http.Response) string {
 		return "failed"
 	}
 
-	// Stat gets status 416 when it requests the first byte of an empty object.
+	// Stat gets status 416 when it requests the first byte of an empty object. Google
+	// accepts a part of an upload with 308.
 	status := resp.StatusCode
 	switch {
-	case status/100 == 2, status == http.StatusRequestedRangeNotSatisfiable:
+	case status/100 == 2, status == http.StatusRequestedRangeNotSatisfiable, status == http.StatusPermanentRedirect:
 		return "ok"
 	case status == http.StatusNotFound:
 		return "missing"
@@ -84,10 +115,11 @@ func resultLabel(resp *http.Response) string {
 func (t *transport) send(req *http.Request) (*http.Response, error) {
 	ctx, cancel := context.WithCancelCause(req.Context())
 	req = req.WithContext(ctx)
-	onStall := func() { cancel(errStalled) }
+	onStall := func() { cancel(ErrStalled) }
 
 	uploadWatchdog := bounded.NewWatchdog(t.stall, minProgress, onStall)
-	if req.Body != nil {
+	if req.Body != nil && req.Body != http.NoBody {
+		req.GetBody = nil // a retry by net/http would bypass the watchdog
 		req.Body = &upload{ReadCloser: req.Body, watchdog: uploadWatchdog}
 	}
 	uploadWatchdog.Resume()
@@ -104,44 +136,33 @@ func (t *transport) send(req *http.Request) (*http.Response, error) {
 		cancel:   cancel,
 		watchdog: bounded.NewWatchdog(t.stall, minProgress, onStall),
 	}
-	isObject := req.Method == http.MethodGet && req.URL.RawQuery == "" && resp.StatusCode/100 == 2
+	isObject := ctx.Value(operationKey{}) == "get" && resp.StatusCode/100 == 2
 	if !isObject {
 		resp.Body = http.MaxBytesReader(nil, resp.Body, maxDocument)
 	}
-	return rejectNonS3(req, resp)
-}
 
-// rejectNonS3 returns resp, or an error if resp is a 403 or 404 from something other than an S3
-// server, such as a proxy.
-func rejectNonS3(req *http.Request, resp *http.Response) (*http.Response, error) {
-	isHTML := strings.HasPrefix(resp.Header.Get("Content-Type"), "text/html") // an S3 server would send XML
-	if resp.StatusCode == http.StatusForbidden && isHTML && egress.IsProxied(req.URL.String()) {
-		resp.Body.Close()
-		return nil, &egress.Error{Host: req.URL.Host, Status: resp.StatusCode, Page: true}
+	isHTML := strings.HasPrefix(resp.Header.Get("Content-Type"), "text/html") // object stores send XML or JSON
+	isBlockPage := resp.StatusCode == http.StatusForbidden && isHTML && resp.Header.Get(googleHeader) == ""
+	if isBlockPage && egress.IsProxied(req.URL.String()) {
+		err = &egress.Error{Host: req.URL.Host, Status: resp.StatusCode, Page: true}
+	} else if t.check != nil {
+		err = t.check(resp)
 	}
-	if resp.StatusCode != http.StatusNotFound || req.Method == http.MethodHead {
-		return resp, nil
-	}
-
-	// minio-go treats any 404 as a missing object, even one from a misconfigured proxy. Check that
-	// the body is a real S3 error.
-	defer resp.Body.Close()
-	body, err := io.ReadAll(resp.Body)
 	if err != nil {
+		resp.Body.Close()
 		return nil, err
 	}
-	if !bytes.Contains(body, []byte("<Code>")) {
-		return nil, errNotS3
-	}
-	resp.Body = io.NopCloser(bytes.NewReader(body))
 	return resp, nil
 }
 
-// explainStall replaces err with errStalled if the request was canceled for making too little
+// googleHeader marks the responses of Google, which labels the errors of downloads as HTML.
+const googleHeader = "X-Guploader-Uploadid"
+
+// explainStall replaces err with ErrStalled if the request was canceled for making too little
 // progress.
 func explainStall(ctx context.Context, err error) error {
-	if err != nil && err != io.EOF && context.Cause(ctx) == errStalled {
-		return errStalled
+	if err != nil && err != io.EOF && context.Cause(ctx) == ErrStalled {
+		return ErrStalled
 	}
 	return err
 }

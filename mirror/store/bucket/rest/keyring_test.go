@@ -1,4 +1,4 @@
-package s3
+package rest
 
 import (
 	"context"
@@ -14,10 +14,10 @@ func TestKeysAreRenewed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var fetches int
 		var down error
-		ring := &keyring{lock: make(chan struct{}, 1), source: keySource{name: "the role", fetch: func(context.Context) (keys, error) {
+		ring := NewKeyring(Source{Name: "the role", Fetch: func(context.Context) (Credential, error) {
 			fetches++
-			return keys{AccessKeyID: fmt.Sprint(fetches), SecretAccessKey: "s", Expiration: time.Now().Add(time.Hour)}, down
-		}}}
+			return Credential{ID: fmt.Sprint(fetches), Secret: "s", Expires: time.Now().Add(time.Hour)}, down
+		}})
 		outage := errors.New("outage")
 		for _, step := range []struct {
 			name    string
@@ -39,8 +39,8 @@ func TestKeysAreRenewed(t *testing.T) {
 			time.Sleep(step.after)
 			down = step.down
 			k, err := ring.get(t.Context(), step.refused)
-			if k.AccessKeyID != step.want && fmt.Sprint(err) != step.want {
-				t.Fatalf("%s: key %q, %v, want %s", step.name, k.AccessKeyID, err, step.want)
+			if k.ID != step.want && fmt.Sprint(err) != step.want {
+				t.Fatalf("%s: key %q, %v, want %s", step.name, k.ID, err, step.want)
 			}
 		}
 	})
@@ -48,17 +48,17 @@ func TestKeysAreRenewed(t *testing.T) {
 
 func TestHangingSourceDelaysOneRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		ring := &keyring{lock: make(chan struct{}, 1), source: keySource{fetch: func(ctx context.Context) (keys, error) {
+		ring := NewKeyring(Source{Fetch: func(ctx context.Context) (Credential, error) {
 			<-ctx.Done()
-			return keys{}, ctx.Err()
-		}}}
-		ring.current.Store(&keys{AccessKeyID: "old", Expiration: time.Now().Add(time.Minute)})
+			return Credential{}, ctx.Err()
+		}})
+		ring.current.Store(&Credential{ID: "old", Expires: time.Now().Add(time.Minute)})
 		first := make(chan error)
 		go func() { _, err := ring.get(t.Context(), false); first <- err }()
 		synctest.Wait()
 		start := time.Now()
-		if k, err := ring.get(t.Context(), false); err != nil || k.AccessKeyID != "old" || time.Since(start) > 0 {
-			t.Errorf("the second request gets %q, %v after %v", k.AccessKeyID, err, time.Since(start))
+		if k, err := ring.get(t.Context(), false); err != nil || k.ID != "old" || time.Since(start) > 0 {
+			t.Errorf("the second request gets %q, %v after %v", k.ID, err, time.Since(start))
 		}
 		if err := <-first; err != nil {
 			t.Error(err)
@@ -66,14 +66,11 @@ func TestHangingSourceDelaysOneRequest(t *testing.T) {
 	})
 }
 
-func TestUselessKeysAreRefused(t *testing.T) {
-	for want, k := range map[string]keys{
-		"has no keys":     {},
-		"check the clock": {AccessKeyID: "a", SecretAccessKey: "s", Expiration: time.Unix(1, 0)},
-	} {
-		ring := &keyring{lock: make(chan struct{}, 1), source: keySource{fetch: func(context.Context) (keys, error) { return k, nil }}}
-		if _, err := ring.get(t.Context(), false); !strings.Contains(fmt.Sprint(err), want) {
-			t.Errorf("%v, want %q", err, want)
-		}
+func TestExpiredCredentialIsRefused(t *testing.T) {
+	ring := NewKeyring(Source{Fetch: func(context.Context) (Credential, error) {
+		return Credential{Token: "t", Expires: time.Unix(1, 0)}, nil
+	}})
+	if _, err := ring.get(t.Context(), false); !strings.Contains(fmt.Sprint(err), "check the clock") {
+		t.Errorf("got %v, want advice about the clock", err)
 	}
 }
