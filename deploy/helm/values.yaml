@@ -34,15 +34,15 @@ secrets:
   # It is read-only, so create a key for own-sumdb-key-file with --cluster: see docs/kubernetes.md.
   files: ""
 
-# An S3 bucket for a continuous backup, see docs/storage.md#add-a-bucket. Further bucket settings go into config.
+# A bucket for a continuous backup, see docs/storage.md#add-a-bucket. Further bucket settings go into config.
 bucket:
-  # s3://NAME/PREFIX. If empty, there is no bucket.
+  # s3://NAME/PREFIX, gs://BUCKET/PREFIX or azblob://ACCOUNT/CONTAINER/PREFIX. If empty, there is no bucket.
   url: ""
   region: ""
-  # The URL of a server other than Amazon S3.
+  # The URL of a server other than the cloud's own.
   endpoint: ""
-  # An existing Secret with the keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. New keys need no restart.
-  # Leave it empty with IRSA or Pod Identity.
+  # An existing Secret with the keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, key.json (Google), or
+  # AZURE_STORAGE_KEY (an account key or a SAS). New keys need no restart. Leave it empty with a workload identity.
   credentialsSecret: ""
   # The size of each pod's zip cache, such as 50GB. Keep it well below storage.size. If empty, each pod keeps all zips.
   cacheSize: ""
@@ -57,6 +57,7 @@ serviceAccount:
   # The name of an existing account to use instead.
   name: ""
   # For IRSA: {eks.amazonaws.com/role-arn: "arn:aws:iam::111122223333:role/modmirror"}
+  # For AKS: {azure.workload.identity/client-id: ID}, and podLabels: {azure.workload.identity/use: "true"}
   annotations: {}
 
 # Edges of a mirror that runs elsewhere, see docs/kubernetes.md. They need no persistent volume.

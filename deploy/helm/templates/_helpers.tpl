@@ -69,7 +69,9 @@ stopped with "kubectl scale" are still members. */}}
 {{- if and $value (not $bucket.url) }}{{ fail (printf "bucket.%s needs bucket.url" $key) }}{{ end -}}
 {{- end -}}
 {{- $settings := dict "bucket" $bucket.url "bucket-region" $bucket.region "bucket-endpoint" $bucket.endpoint "cache-size" $bucket.cacheSize "own-sumdb-bucket" $bucket.ownSumDB -}}
-{{- if $bucket.credentialsSecret -}}
+{{- if and $bucket.credentialsSecret (not (hasPrefix "s3://" $bucket.url)) -}}
+{{- $_ := set $settings "bucket-secret-key-file" (hasPrefix "gs://" $bucket.url | ternary "/bucket/key.json" "/bucket/AZURE_STORAGE_KEY") -}}
+{{- else if $bucket.credentialsSecret -}}
 {{- $settings = merge $settings (dict "bucket-access-key-file" "/bucket/AWS_ACCESS_KEY_ID" "bucket-secret-key-file" "/bucket/AWS_SECRET_ACCESS_KEY") -}}
 {{- end -}}
 {{- $config := dict "data-dir" "/data" -}}
