@@ -112,7 +112,7 @@ test: format ## the main test suite: gofmt and go test ./...
 # Cheap stages come first, and the race detector early. CI has run check already, and says so in DONE.
 # systemd and failover mostly wait, so they run beside chart, which mostly compiles, or beside each other.
 deep: linux ## all other checks that CI runs, in about half an hour (Linux, as root)
-	+@$(call stages,$(filter-out $(DONE),check alerts unprivileged race-cluster long browser signin s3 faults slow) \
+	+@$(call stages,$(filter-out $(DONE),check alerts unprivileged race-cluster long browser signin s3 clouds faults slow) \
 		'-j2 -O systemd chart failover SEED=2 BUILDS=100')
 
 format:

@@ -18,6 +18,9 @@ bench-cluster: linux build ## three nodes on loopback against a single one; BENC
 bench-backup: linux build ## backup and restore, against cp -r of the same files
 	$(BENCH_TEST) -timeout 60m -run '^TestBenchBackup$$' ./cmd/e2e/bench
 
+bench-clouds: linux curl fake-gcs-server azurite ## 500 MB to and from the emulators of Google Cloud and Azure, against curl
+	$(EMULATORS) $(PLAIN_TEST) -tags clouds,bench -v -timeout 20m -run '^TestBenchTransfer$$' ./cmd/e2e/clouds
+
 bench-refill: linux build ## the time until a new node holds 100,000 versions (REFILL=10000: fewer), against copies of the files
 	REFILL=$(REFILL) $(BENCH_TEST) -timeout 100m -run '^TestBenchRefill$$' ./cmd/e2e/bench
 

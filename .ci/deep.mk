@@ -2,7 +2,7 @@
 
 # The build tags of tests. The tag faults is apart: it changes a package that nearly all others import, so all of them
 # would be analysed a second time. Its tests are named as files, which needs no tag.
-TAGS = alerts,bench,browser,containers,govulncheck,long,mutants,platforms,published,real,s3,slow,soak,systemd,wan
+TAGS = alerts,bench,browser,clouds,containers,govulncheck,long,mutants,platforms,published,real,s3,slow,soak,systemd,wan
 FAULT_TESTS = $$(go list -tags faults -f '{{range .TestGoFiles}}cmd/e2e/faults/{{.}} {{end}}' ./cmd/e2e/faults)
 
 # Both tools read compiled packages, which the tests then share. Staticcheck itself is compiled for speed.
@@ -52,6 +52,12 @@ signin: chromium ## test SSO from login to build: three nodes, an OIDC provider,
 # Each test starts a server of its own, on a free port.
 s3: versitygw ## test bucket storage against a real S3 server on loopback
 	$(IN_MEMORY) VERSITYGW=$(CURDIR)/bin/versitygw $(GO_TEST) -tags s3 -parallel 3 -timeout 10m ./cmd/e2e/s3
+
+EMULATORS = FAKE_GCS_SERVER=$(CURDIR)/bin/fake-gcs-server AZURITE=$(CURDIR)/bin/azurite/node_modules/azurite/dist/src/blob/main.js
+
+# These tests mostly wait, so many run at a time.
+clouds: linux fake-gcs-server azurite ## test buckets on Google Cloud and Azure against their emulators, in a closed network
+	$(IN_MEMORY) $(EMULATORS) $(GO_TEST) -tags clouds -parallel 10 -timeout 10m ./cmd/e2e/clouds
 
 chart: linux build promtool ## render the Helm chart, check it against the Kubernetes types, and run its command lines
 	cd cmd/e2e/chart && $(STATICCHECK) . && $(QUICK_BUILD) go test -count=1 -parallel 8 -timeout 15m .

@@ -50,6 +50,16 @@ skopeo:
 versitygw:
 	cd cmd/e2e/s3/versitygw && go build -o $(CURDIR)/bin/versitygw github.com/versity/versitygw/cmd/versitygw
 
+fake-gcs-server:
+	cd cmd/e2e/clouds/fakegcs && $(QUICK_BUILD) go build -o $(CURDIR)/bin/fake-gcs-server github.com/fsouza/fake-gcs-server
+
+# The copy of the lock file in node_modules marks a complete installation.
+azurite:
+	@$(call need,$(call have,npm),npm)
+	@mkdir -p bin/azurite && cp cmd/e2e/clouds/azurite/package*.json bin/azurite
+	cd bin/azurite && { cmp -s package-lock.json node_modules/.installed || \
+		{ npm ci --ignore-scripts --prefer-offline --no-audit --no-fund --loglevel error && cp package-lock.json node_modules/.installed; }; }
+
 promtool:
 	@command -v promtool >/dev/null || $(MAKE) prometheus
 

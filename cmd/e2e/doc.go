@@ -13,6 +13,7 @@
 //	failover  builds in three zones and at an edge, during one short failure after the other
 //	browser   the pages in Chromium; browser/signin signs in with another project's OIDC provider
 //	s3        the bucket, with the S3 server that s3/versitygw pins
+//	clouds    buckets on Google Cloud and Azure, with their emulators
 //	systemd   the packages, in containers
 //	release   the images (make containers), and the files of a release (make published)
 //	platforms the binaries for Windows and arm64, under emulation

@@ -238,11 +238,11 @@ func TestEveryTestIsRun(t *testing.T) {
 	t.Parallel()
 	regular := goCommands(dryRun(t, "test", "deep", "release-check"), "test")
 	byHand := goCommands(dryRun(t, "real", "soak", "bench", "bench-cluster", "bench-backup", "bench-refill",
-		"bench-wan", "bench-failover", "bench-scrub"), "test")
+		"bench-wan", "bench-failover", "bench-scrub", "bench-clouds"), "test")
 
 	for _, f := range testFiles(t) {
 		commands := regular
-		if f.compilesWith("real", "soak", "bench", "wan") && !f.compilesWith("wan") {
+		if f.compilesWith("real", "soak", "bench", "wan", "clouds") && !f.compilesWith("wan", "clouds") {
 			commands = byHand
 		}
 		commands = slices.DeleteFunc(slices.Clone(commands), func(c goCommand) bool { return !c.compiles(f) })
