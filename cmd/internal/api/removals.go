@@ -36,6 +36,8 @@ type Removal struct {
 	Kept []string `json:"kept,omitempty"`
 	// SameCommit lists separate uploads of the same commit, which are not removed.
 	SameCommit []string `json:"sameCommit,omitempty"`
+	// UnknownCommit lists separate uploads that may have the same commit, and are not removed.
+	UnknownCommit []string `json:"unknownCommit,omitempty"`
 	// Warning is set if the request may have named the wrong module, or the removal is incomplete.
 	Warning string `json:"warning,omitempty"`
 
@@ -55,6 +57,17 @@ func (q Removal) KeptAdvice() string {
 // SameCommitNotice explains [Removal.SameCommit], which must not be empty.
 func (q Removal) SameCommitNotice() string {
 	return "not removed, although uploaded from the same commit: " + strings.Join(q.SameCommit, ", ")
+}
+
+// UnknownCommitNotice explains [Removal.UnknownCommit], which must not be empty.
+func (q Removal) UnknownCommitNotice() string {
+	const maxNamed = 10
+	named := strings.Join(q.UnknownCommit[:min(len(q.UnknownCommit), maxNamed)], ", ")
+	if more := len(q.UnknownCommit) - maxNamed; more > 0 {
+		named += fmt.Sprintf(" and %d more", more)
+	}
+	return "not removed, and possibly from the same commit, because an upload stated none: " + named +
+		"; check their files"
 }
 
 // Parse validates q and converts it to an [artifact.Removal]. It normalizes the version in the same

@@ -127,6 +127,9 @@ func printRemoval(w io.Writer, removal api.Removal) error {
 	if len(removal.SameCommit) > 0 {
 		result += "\n" + printable.Text(removal.SameCommitNotice())
 	}
+	if len(removal.UnknownCommit) > 0 {
+		result += "\n" + printable.Text(removal.UnknownCommitNotice())
+	}
 	if removal.Bucket != nil && removal.Bucket.Erased {
 		result += "\n" + describeErasure(removal.Bucket)
 	}

@@ -214,6 +214,15 @@ func TestRemovalNamesOtherUploadsOfItsCommit(t *testing.T) {
 		if err != nil || !slices.Equal(got.SameCommit, want) {
 			s.t.Errorf("SameCommit = %q, %v, want %q", got.SameCommit, err, want)
 		}
+		if want := []string{sdkAt("v0.8.0").String()}; !slices.Equal(got.UnknownCommit, want) {
+			s.t.Errorf("UnknownCommit = %q, want %q", got.UnknownCommit, want)
+		}
+
+		got, err = server.Remove(r, api.Removal{Module: sdkAt("").Path, Version: "v0.8.0", Reason: "a password"})
+		want = append([]string{sdkAt("v0.9.0").String()}, want...)
+		if err != nil || len(got.SameCommit) > 0 || !slices.Equal(got.UnknownCommit, want) {
+			s.t.Errorf("the removal of an upload without a commit = %+v, %v, want UnknownCommit %q", got, err, want)
+		}
 	})
 }
 

@@ -67,7 +67,7 @@ func (s Server) Remove(r api.Request, body api.Removal) (api.Removal, error) {
 	if body.Undo {
 		err = undoRemoval(ctx, &body, retention, s.Site, removal, found)
 	} else {
-		body.SameCommit = s.uploadsOfSameCommit(ctx, removal.Module, aliases, found)
+		body.SameCommit, body.UnknownCommit = s.uploadsOfSameCommit(ctx, removal.Module, aliases, found)
 		found.stored, body.Kept = s.withoutOtherUploads(ctx, removal.Module, found.stored)
 		err = remove(ctx, &body, retention, removal, found)
 	}

@@ -14,11 +14,12 @@ import (
 
 // uploadsOfSameCommit returns the module's stored versions that the removal does not cover, although
 // they have its commit. They are only named: a publisher states the commit, and may add other files.
+// The versions in unknown cannot be compared, because they or the removed one state no commit.
 func (s Server) uploadsOfSameCommit(ctx context.Context, removed module.Version, stored []module.Version,
-	covered equivalents) (others []string) {
+	covered equivalents) (others, unknown []string) {
 	commit, path := s.commitOf(ctx, removed), withoutMajor(removed.Path)
-	if commit == "" || !s.Private.IsFromUploads(removed.Path) {
-		return nil
+	if len(covered.stored) == 0 || !s.Private.IsFromUploads(removed.Path) {
+		return nil, nil
 	}
 
 	for _, mv := range stored {
@@ -30,13 +31,17 @@ func (s Server) uploadsOfSameCommit(ctx context.Context, removed module.Version,
 		const minHash = 7
 		other := s.commitOf(ctx, mv)
 		n := min(len(commit), len(other))
-		if other == commit || n >= minHash && other[:n] == commit[:n] {
+		switch {
+		case n == 0:
+			unknown = append(unknown, mv.String())
+		case other == commit || n >= minHash && other[:n] == commit[:n]:
 			others = append(others, mv.String())
 		}
 	}
 
 	slices.Sort(others)
-	return others
+	slices.Sort(unknown)
+	return others, unknown
 }
 
 // commitOf returns the commit of an uploaded or imported version, or "". A damaged row must not

@@ -60,6 +60,9 @@ func changeRemoval(v *pageState) error {
 	if len(removal.SameCommit) > 0 {
 		v.addNotice(layout.Warn, "Other versions are %s.", removal.SameCommitNotice())
 	}
+	if len(removal.UnknownCommit) > 0 {
+		v.addNotice(layout.Warn, "Other versions are %s.", removal.UnknownCommitNotice())
+	}
 
 	all := strings.Join(append([]string{removal.Module + "@" + removal.Version}, removal.Also...), ", also as ")
 	switch {
