@@ -154,12 +154,14 @@ func (m *Mirror) open(ctx context.Context, rd *reader, req artifact.Request) (c 
 		rd.watch.AllowExpiry()
 		m.watchCredential(rd)
 
-		if req.Op == artifact.OpArtifact {
-			c, err = m.openArtifact(ctx, rd, req)
-			m.resolver.NoteFetch(req, err)
-		} else {
-			c, err = m.openVersions(ctx, rd, req)
+		c, err = m.openOnce(ctx, rd, req)
+		mayOmitTag := err == nil && req.Module.Version == "" && !c.answer.Staleness.IsFromOutage()
+		mayRefuseTag := mayOmitTag || err != nil && guard.IsRefusal(err)
+		if mayRefuseTag && !req.CachedOnly && m.guard.RecheckTags(ctx, req.Module.Path) {
+			c.Close()
+			c, err = m.openOnce(ctx, rd, req)
 		}
+
 		err = m.finishOpen(ctx, rd, req, c.Outcome, err)
 		if !m.privateConfigChanged(rd) {
 			return c, err
@@ -174,6 +176,16 @@ func (m *Mirror) open(ctx context.Context, rd *reader, req artifact.Request) (c 
 			return openResult{}, err
 		}
 	}
+}
+
+func (m *Mirror) openOnce(ctx context.Context, rd *reader, req artifact.Request) (openResult, error) {
+	if req.Op != artifact.OpArtifact {
+		return m.openVersions(ctx, rd, req)
+	}
+
+	c, err := m.openArtifact(ctx, rd, req)
+	m.resolver.NoteFetch(req, err)
+	return c, err
 }
 
 // finishOpen takes the result of opening the content, and returns the error for the client.

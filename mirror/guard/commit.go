@@ -243,6 +243,9 @@ func (s *commitSearch) inheritRefusal(ctx context.Context, other string) error {
 		r.Refusal = s.checkFlaws(ctx, Question{Version: other, Zip: s.Zip, LookUp: s.LookUp && !s.stored}, r.flaws)
 	}
 
+	if r.Refusal != nil {
+		s.noteRefusingTags(ctx, other)
+	}
 	if e, ok := r.Refusal.(*artifact.PolicyError); ok {
 		e.Module = s.At(s.Version)
 		e.Reason = "same commit as " + other + ": " + e.Reason

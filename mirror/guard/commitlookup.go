@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strings"
 
 	"golang.org/x/mod/module"
 
@@ -43,7 +44,11 @@ func (s *commitSearch) commitOf(ctx context.Context, mv module.Version, hint str
 	// if mv spells it differently.
 	privateEpoch := s.guard.config.Private.Epoch()
 	if o, ok := s.guard.commitByTag.Get(s.At(mv.Version)); ok && o.privateEpoch == privateEpoch {
-		return o.commit, nil
+		// The requested tag is not stored, so its author may have moved it to a refused commit.
+		mayHaveMoved := mv.Version == s.Version && s.guard.config.Private.IsFromGit(s.path)
+		if !mayHaveMoved || !s.mayAsk() || s.stored {
+			return o.commit, nil
+		}
 	}
 
 	if s.lookups == maxTagLookups {
@@ -124,6 +129,53 @@ func (s *commitSearch) storagePaths(first string) []string {
 func (s *commitSearch) cacheTag(tag, commit string, privateEpoch uint64) {
 	s.guard.taggedCommits.put(s.At(commit), struct{}{})
 	s.guard.commitByTag.put(s.At(tag), origin{commit: commit, privateEpoch: privateEpoch})
+}
+
+// noteRefusingTags remembers the cached tags among two versions whose common commit has caused a
+// refusal; see [Guard.RecheckTags].
+func (s *commitSearch) noteRefusingTags(ctx context.Context, other string) {
+	g, key := s.guard, module.Version{Path: strings.Clone(s.path)}
+	if !g.config.Private.IsFromGit(s.path) {
+		return
+	}
+
+	for _, tag := range []string{s.Version, other} {
+		_, isCached := g.commitByTag.Get(s.At(tag))
+		if stored, _ := g.originOf(ctx, s.At(tag)); !isCached || stored.commit != "" {
+			continue
+		}
+
+		tags, _ := g.refusingTags.Get(key)
+		if !slices.Contains(tags, tag) {
+			tags = append([]string{strings.Clone(tag)}, tags[:min(len(tags), maxTagLookups-1)]...)
+		}
+		const tagCost = 64 // approximate bytes
+		g.refusingTags.Put(key, tags, int64(len(key.Path)+len(tags)*tagCost), retryAfter)
+	}
+}
+
+// RecheckTags resolves the git tags again whose cached commits have recently caused a refusal in a
+// module. An author may correct a tag until its version is stored. If RecheckTags reports that a tag
+// has moved, the caller must repeat its checks. A tag that cannot be resolved keeps its commit.
+func (g *Guard) RecheckTags(ctx context.Context, path string) (moved bool) {
+	tags, ok := g.refusingTags.Get(module.Version{Path: path})
+	if !ok || g.config.Source == nil {
+		return false
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, g.config.Wait)
+	defer cancel()
+	s := &commitSearch{Module: Module{guard: g, path: path}, Question: Question{LookUp: true}, lookupCtx: ctx}
+
+	for _, tag := range tags {
+		privateEpoch := g.config.Private.Epoch()
+		cached, _ := g.commitByTag.Get(s.At(tag))
+		if info, ok := s.resolve(tag); ok && info.Commit() != cached.commit {
+			s.cacheTag(tag, info.Commit(), privateEpoch)
+			moved = true
+		}
+	}
+	return moved
 }
 
 // mayAsk reports whether the search may query the upstream: lookups must be enabled, and no earlier

@@ -127,6 +127,8 @@ type Guard struct {
 	commitByTag versionCache[origin]
 	// taggedCommits is the set of commits that are known to be tagged, keyed by path@commit.
 	taggedCommits versionCache[struct{}]
+	// refusingTags has the tags for [Guard.RecheckTags], by module path.
+	refusingTags versionCache[[]string]
 	// commitResults caches the versions that were found not to share a commit with a refused
 	// version.
 	commitResults versionCache[cachedResult]
@@ -148,6 +150,7 @@ func New(c Config) *Guard {
 		recordTimes:   newVersionCache[policy.RecordTime](),
 		origins:       newVersionCache[origin](),
 		commitByTag:   newVersionCache[origin](),
+		refusingTags:  newVersionCache[[]string](),
 		taggedCommits: newVersionCache[struct{}](),
 		commitResults: newVersionCache[cachedResult](),
 		fixResults:    newVersionCache[cachedResult](),
