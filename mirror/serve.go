@@ -209,7 +209,7 @@ func (m *Mirror) serveModule(w *response, r *http.Request) error {
 	}
 
 	if w.audience != guard.Public {
-		req = m.adaptForRenovate(r, req)
+		req = m.adaptForListers(r, req)
 		w.class = classOf(req)
 	}
 

@@ -33,7 +33,7 @@ type Request struct {
 	Module     module.Version // the version is empty for OpList and OpLatest, a query for OpQuery
 	Kind       Kind           // the requested artifact, if Op is OpArtifact
 	CachedOnly bool           // answer from stored data, never fetch
-	Tagged     bool           // answer OpLatest with the highest tag, even for a module from git
+	Tagged     bool           // the caller only reads git tags: store none, and answer OpLatest with the highest
 	Async      bool           // the caller needs only the bytes, so a node may commit them later
 }
 

@@ -166,7 +166,7 @@ func (f *Filter) usableVersions(ctx context.Context, req artifact.Request, a *re
 
 	// Can clients verify the versions that they download?
 	if hasOwnSumDB && signErr == nil {
-		signErr = f.checkSign(ctx, resolve.Newest(path, downloadable))
+		signErr = f.checkSign(ctx, req, resolve.Newest(path, downloadable))
 	}
 
 	switch {

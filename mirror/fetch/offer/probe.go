@@ -25,6 +25,11 @@ func (f *Filter) checkFetch(ctx context.Context, req artifact.Request, missing m
 	staleSince time.Time) error {
 	var err error
 	fetch := func(ctx context.Context, k artifact.Kind) error {
+		if req.Tagged && f.isGitTag(missing) {
+			_, _, err = f.config.Resolver.Query(ctx, missing, resolve.AllowNetwork)
+			return err
+		}
+
 		test := artifact.Request{Op: artifact.OpArtifact, Module: missing, Kind: k}
 		if _, err = f.CheckRequest(ctx, test, guard.Alias{}, noRequestID); err == nil {
 			err = f.config.Fetcher.Ensure(ctx, test, noRequestID)
@@ -36,6 +41,11 @@ func (f *Filter) checkFetch(ctx context.Context, req artifact.Request, missing m
 		return nil
 	}
 	return cmp.Or(err, artifact.ErrUnavailable)
+}
+
+// isGitTag reports whether a download of mv could make a tag permanent.
+func (f *Filter) isGitTag(mv module.Version) bool {
+	return f.config.Private.IsFromGit(mv.Path) && !module.IsPseudoVersion(mv.Version)
 }
 
 // isRefreshed reports whether the source has responded after a client got a stale answer. An answer
@@ -70,21 +80,22 @@ func (f *Filter) checkSignNewest(ctx context.Context, req artifact.Request, a *r
 	if newest == "" {
 		return nil
 	}
-	return f.checkSign(ctx, module.Version{Path: path, Version: newest})
+	return f.checkSign(ctx, req, module.Version{Path: path, Version: newest})
 }
 
 // checkSign returns an error if the cluster's checksum database cannot currently sign new records.
 // It tests this with the newest version, which the go command is about to look up anyway to read
-// its retractions.
+// its retractions. Only its request for a list may therefore store a git tag.
 //
 // If a short Retry-After leaves too few attempts to show an outage of the record's source, the
 // result is nil. The client's own lookup then has the whole retry window.
-func (f *Filter) checkSign(ctx context.Context, newest module.Version) error {
+func (f *Filter) checkSign(ctx context.Context, req artifact.Request, newest module.Version) error {
+	cachedOnly := f.isGitTag(newest) && (req.Tagged || req.Op != artifact.OpList)
 	inconclusive := false
 	prove := func(ctx context.Context) (artifact.Record, error) {
 		wasPaused := false
 		record, err := retry.Briefly(ctx, f.config.Retry, func(ctx context.Context) (artifact.Record, error) {
-			record, err := f.config.Fetcher.Record(ctx, newest, resolve.AllowNetwork, noRequestID)
+			record, err := f.config.Fetcher.Record(ctx, newest, cachedOnly, noRequestID)
 			if paused, _ := f.config.Retry.IsPaused(err); paused {
 				wasPaused = true
 			}
