@@ -148,10 +148,11 @@ func (w *pushWorld) compareDownload(tag string) {
 	}
 }
 
-// compareVersions corrects a typo in the highest tag, which each node has already listed.
+// compareVersions corrects a typo in the highest tag, which is already stored and listed.
 func (w *pushWorld) compareVersions(dir string) {
 	modulePath := taggedAs(dir).Path
 	w.change(dir + "v1.90.0")
+	w.WantStatus(w.Nodes[0].Process, modAt(taggedAs(dir+"v1.90.0")), http.StatusOK)
 	for _, n := range w.Nodes {
 		w.WantStatus(n.Process, "/"+modulePath+"/@v/list", http.StatusOK)
 	}

@@ -19,6 +19,7 @@ func (r listSource) ask(ctx context.Context, path string) (*entry, error) {
 		return nil, err
 	}
 
+	r.noteWithdrawn(ctx, path, e)
 	l := artifact.Listing{Path: path, Versions: trimToFit(e.versions), Listed: r.listingTime(e)}
 	r.publishListing(ctx, l, len(e.versions)-len(l.Versions), func(known artifact.Listing) bool {
 		return !known.Listed.IsZero() && slices.Equal(known.Versions, l.Versions)

@@ -131,6 +131,7 @@ func (p *pathCache) askOrFallBack(ctx context.Context, path string) (*entry, err
 	}
 
 	if err == nil {
+		p.awaitWithdrawn(ctx, path, e)
 		return e, nil
 	}
 	p.responses.noteNotFound(q, err)

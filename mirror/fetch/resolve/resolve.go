@@ -3,6 +3,7 @@
 // (go.dev/ref/mod#goproxy-protocol).
 //
 //   - A list contains the upstream's versions and the held ones, whose go.mod and zip are stored.
+//     It omits a mistyped version whose git tag was deleted (withdrawn.go).
 //   - While the upstream is up, a list or @latest is younger than twice [Settings.ListTTL].
 //   - While it is down, every request gets its last response, a 404 included (decide.go). A single
 //     failure is not an outage, and neither is a slow response (health.go). A branch has further
@@ -260,6 +261,10 @@ func (r *Resolver) Published(ctx context.Context, mv module.Version) {
 	r.recheckBranches(mv.Path)
 	if !r.IsOffline() && !r.TakesUploads(mv.Path) && r.isListedAsNoModule(ctx, mv.Path) {
 		r.list.refreshLater(mv.Path)
+	}
+	if r.mayCorrectTag(ctx, mv) {
+		r.list.refreshLater(mv.Path)
+		r.latest.refreshLater(mv.Path)
 	}
 }
 

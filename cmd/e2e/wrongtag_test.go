@@ -1,0 +1,92 @@
+//go:build long
+
+package e2e
+
+import (
+	"fmt"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"modmirror/cmd/e2e/harness"
+	"modmirror/mirror/upstream/git/gittest"
+)
+
+func TestWrongTagsAreTakenBackAtAnEdge(t *testing.T) {
+	t.Parallel()
+	o, h := newBranchOffice(t, "*"), hostWithReleaseBranch(t)
+	o.MustStop(o.centre)
+	o.centre = o.Start(gitLibConfig(o.Company, h), "--list-ttl=100ms")
+	o.connect()
+	edge := o.startEdge("--list-ttl=100ms")
+
+	const at = "/" + gitLib + "/@v/"
+	tag := func(args ...string) { h.Git("team/lib.git", nil, append([]string{"tag"}, args...)...) }
+	waitHighest := func(want string) {
+		for _, p := range []*harness.Process{o.centre, edge} {
+			var list string
+			o.WaitFor("the highest version", func() bool {
+				_, list = o.Get(p, at+"list")
+				return strings.HasSuffix(list, want+"\n")
+			}, func() string { return fmt.Sprintf("got %q, want %s", list, want) })
+		}
+	}
+
+	o.Subtest("a mistyped version", func(*testing.T) {
+		tag("v1.90.0", "main")
+		o.WantStatus(edge, at+"v1.90.0.mod", http.StatusOK)
+		o.WantStatus(edge, at+"v1.90.0.zip", http.StatusOK)
+		waitHighest("v1.90.0")
+
+		tag("--delete", "v1.90.0")
+		tag("v1.9.0", "main")
+		waitHighest("v1.9.0")
+		o.WantStatus(edge, at+"v1.90.0.zip", http.StatusOK)
+	})
+
+	o.WantStatus(o.centre, at+"v1.0.0.zip", http.StatusOK)
+	o.runAtCentre("remove", gitLib+"@v1.0.0", "--reason", "a secret")
+	correct := func(version string) {
+		tag(version, "v1.0.0")
+		o.WaitStatus(edge, at+version+".zip", http.StatusForbidden)
+		tag("--force", version, "main")
+	}
+
+	o.Subtest("a tag that leaves a removed commit is served", func(*testing.T) {
+		correct("v1.9.1")
+		o.WaitStatus(edge, at+"v1.9.1.zip", http.StatusOK)
+	})
+	o.Subtest("a tag that leaves a removed commit is listed", func(*testing.T) {
+		correct("v1.9.2")
+		waitHighest("v1.9.2")
+	})
+}
+
+func TestCurlRecipeKeepsExportIgnoredFiles(t *testing.T) {
+	t.Parallel()
+	const first = "out=$(mktemp -d)\n"
+	_, recipe, _ := strings.Cut(harness.ReadFile(t, harness.Path("docs", "publish.md")), first)
+	recipe, _, ok := strings.Cut(recipe, " | zip ")
+	if !ok {
+		t.Fatal("publish.md has no recipe that packs a zip")
+	}
+
+	h := gittest.New(t)
+	h.Create("sdk", gittest.Commit{Files: map[string]string{".gitattributes": "*.sql export-ignore", "db/a.sql": ""}})
+	h.Git("", nil, "clone", "sdk", "checkout")
+
+	for dir, file := range map[string]string{".": "db/a.sql", "db": "a.sql"} {
+		cmd := exec.CommandContext(t.Context(), "sh", "-ec", "touch untracked\n"+first+recipe+")")
+		cmd.Dir = filepath.Join(h.Dir, "checkout", dir)
+		cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "TMPDIR=" + t.TempDir()}
+
+		out, err := cmd.CombinedOutput()
+		want := "sdk.example.com/billing@v1.4.0/" + file
+		if err != nil || !strings.Contains(string(out), want) || strings.Contains(string(out), "untracked") {
+			t.Errorf("in %s, the recipe packs %q, %v, want %s and no untracked file", dir, out, err, want)
+		}
+	}
+}
