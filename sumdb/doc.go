@@ -30,6 +30,7 @@
 //
 //   - Only [artifact.Record.Check] accepts a record: an inclusion proof against a signed head.
 //   - Sums come only from the record's text, which must have both lines for exactly that version.
+//     A record that also has lines of another module or version is refused.
 //   - Answers are rebuilt from the checked parts. Extra text and unknown signatures are dropped.
 //   - A tile is stored only after it is authenticated against a head that is consistent with the
 //     committed one. A bad tile is fetched again from another source. Tiles are unsigned, so a bad

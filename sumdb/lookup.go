@@ -195,7 +195,7 @@ func (recs *records) verify(ctx context.Context, from *source, m module.Version,
 			resp.id, h.N, artifact.ErrMalformed)
 	}
 	r = artifact.Record{Database: recs.name, ID: resp.id, Text: resp.text}
-	if _, _, err := r.Sums(m); err != nil {
+	if _, _, err := SumsOf(r, m); err != nil {
 		return r, err
 	}
 

@@ -212,6 +212,6 @@ func offeredRecord(database string, m module.Version, lookup []byte) (artifact.R
 		return artifact.Record{}, fmt.Errorf("%v: %w", err, artifact.ErrVerification)
 	}
 	r := artifact.Record{Database: database, ID: a.id, Text: a.text}
-	_, _, err = r.Sums(m)
+	_, _, err = SumsOf(r, m)
 	return r, err
 }

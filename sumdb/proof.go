@@ -194,7 +194,7 @@ func (p Proof) checkRecord(m module.Version, tree tlog.Tree) error {
 		return err
 	}
 
-	zip, mod, err := r.Sums(m)
+	zip, mod, err := SumsOf(r, m)
 	if err != nil {
 		return err
 	}

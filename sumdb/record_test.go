@@ -61,6 +61,45 @@ func TestCVE_2026_42501_RecordWithoutTheLine(t *testing.T) {
 	}
 }
 
+func TestRecordWithForeignLinesIsRefused(t *testing.T) {
+	t.Parallel()
+	linesOf := func(m string) string { return sumdbtest.Text(mv(m), sumdbtest.Sum("a"), sumdbtest.Sum("b")) }
+	good := linesOf(hello.String())
+
+	for name, c := range map[string]struct {
+		text string
+		want error
+	}{
+		"another module first": {linesOf("example.com/other@v1.0.0") + good, artifact.ErrVerification},
+		"another module last":  {good + "example.com/other v1.0.0 h1:x\n", artifact.ErrVerification},
+		"a longer version":     {good + linesOf("example.com/hello@v1.0.0-rc.1"), artifact.ErrVerification},
+		"other capitals":       {good + linesOf("example.com/Hello@v1.0.0"), artifact.ErrVerification},
+		"free text":            {good + "a remark\n", artifact.ErrVerification},
+		"more fields":          {good + "example.com/hello v1.0.0/a h1:x example.com/other\n", artifact.ErrVerification},
+		"a source first":       {"example.com/other 7 9\n" + good, artifact.ErrVerification},
+
+		"another algorithm":           {good + "example.com/hello v1.0.0 h2:x\n", nil},
+		"another file":                {good + "example.com/hello v1.0.0/LICENSE h1:x\n", nil},
+		"a private database's source": {good + "sum.golang.org 7 9\n", nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := newLab(t, 3, nil)
+			l.src.AddText(hello, c.text)
+			if _, err := l.Record(t.Context(), hello); !errors.Is(err, c.want) {
+				t.Errorf("from a source: got %v, want %v", err, c.want)
+			}
+
+			lookup, err := l.src.Get(t.Context(), "/lookup/"+hello.String(), maxLookup)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if _, err := l.OfferRecord(t.Context(), hello, lookup); !errors.Is(err, c.want) {
+				t.Errorf("from a bundle: got %v, want %v", err, c.want)
+			}
+		})
+	}
+}
+
 func TestLookupResponseIsStrict(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {

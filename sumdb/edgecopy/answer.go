@@ -13,6 +13,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/artifact"
+	"modmirror/sumdb"
 )
 
 // answer is a verified lookup response.
@@ -131,7 +132,7 @@ func (c *logCopy) verifyAnswer(ctx context.Context, m module.Version, msg []byte
 	// A private record has only the two go.sum lines. A public one has a third line that identifies
 	// its source; see [artifact.Logged.Text].
 	a := answer{private: bytes.Count(text, []byte("\n")) == 2}
-	a.zip, a.mod, err = artifact.Record{Database: c.name, ID: id, Text: text}.Sums(m)
+	a.zip, a.mod, err = sumdb.SumsOf(artifact.Record{Database: c.name, ID: id, Text: text}, m)
 	if err != nil {
 		return answer{}, err
 	}
