@@ -28,6 +28,7 @@ type API struct {
 	Package
 	Symbols  []Symbol // sorted by name; empty for package main
 	Problems []string // messages for the user about anything that was omitted
+	Unparsed bool     // whether a file has a syntax error, or the syntax of a newer Go
 
 	withShapes bool // whether to compute Symbol.Shape
 }
@@ -67,6 +68,7 @@ func (m *Module) readAPI(dir string, exports *Exports) (api *API, err error) {
 	}
 
 	api = &API{Package: p.Package, Problems: p.problems, withShapes: exports != nil}
+	api.Unparsed = len(p.invalidSources) > 0
 	api.Synopsis = synopsis(d.Doc)
 	if p.Name == "main" {
 		return api, nil

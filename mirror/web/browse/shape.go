@@ -38,6 +38,9 @@ func funcShape(f *ast.FuncDecl) string {
 	}
 
 	params := typeParamsOf(receiverParams(f))
+	for name, position := range typeParamsOf(f.Type.TypeParams) {
+		params[name] = "method " + position
+	}
 
 	_, isPointer := ast.Unparen(f.Recv.List[0].Type).(*ast.StarExpr)
 	return strconv.FormatBool(isPointer) + params.shape(f.Type)

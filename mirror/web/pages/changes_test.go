@@ -52,6 +52,32 @@ func TestChanges(t *testing.T) {
 	ask("", "/diff/a.org/m?file=none", 404)
 }
 
+func TestUnparsedFileGivesNoAllClear(t *testing.T) {
+	t.Parallel()
+	const newer = "package m\nenum E { A }\n"
+	unknown := []string{"Changes may be missing", "This comparison is incomplete", "!o changes found"}
+
+	// In each case, the other section has a change.
+	for name, c := range map[string]struct {
+		files texts
+		want  []string
+	}{
+		"a public package":    {texts{"go.mod": "go 1.22", "a.go": newer}, unknown},
+		"an internal package": {texts{"go.mod": "go 1.22", "a.go": "package m", "internal/a.go": newer}, unknown},
+		"go.mod":              {texts{"go.mod": "require (", "a.go": "package m\nvar V int"}, unknown},
+		"test data": {texts{"go.mod": "go 1.22", "a.go": "package m", "testdata/a.go": newer},
+			[]string{"No changes found", "no changes found", "!Changes may be missing"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := storedtest.New()
+			f.Add("a.org/m@v1.0.0", texts{"go.mod": "go 1.21", "a.go": "package m"})
+			f.Add("a.org/m@v1.1.0", c.files)
+
+			asker(t, f)("", "/diff/a.org/m", 200, c.want...)
+		})
+	}
+}
+
 func TestChangesPassTheGuard(t *testing.T) {
 	t.Parallel()
 	const path = storedtest.Private + "m"

@@ -81,6 +81,7 @@ func (r *Report) compareAPI(ctx context.Context, from, to *browse.Module) error 
 			}
 		}
 		if len(changedDirs) > 0 && ctx.Err() != nil {
+			r.APIIncomplete = true
 			r.Limits = append(r.Limits, "Timed out while tracing changed constants into other packages.")
 			break
 		}
@@ -95,6 +96,7 @@ func (r *Report) compareAPI(ctx context.Context, from, to *browse.Module) error 
 func (c *apiComparison) comparePackages(ctx context.Context, dirs []string) (changedDirs []string, complete bool) {
 	for i, dir := range dirs {
 		if ctx.Err() != nil || len(c.API) == maxPackages {
+			c.APIIncomplete = true
 			c.Limits = append(c.Limits, fmt.Sprintf("The API of %s is not compared, from %s on.",
 				units.Count(len(dirs)-i, "package"), c.to.ImportPath(dir)))
 			return nil, false
@@ -184,7 +186,7 @@ func isPublic(dir string) bool {
 }
 
 // declarations returns the exported declarations in dir, keyed by name. It also reports whether dir
-// contains an importable package. If a public package cannot be read completely, it adds a note to
+// contains an importable package. If a part of the public API may be missing, it adds a note to
 // r.Limits.
 func (r *Report) declarations(m *browse.Exports, dir string) (map[string]browse.Symbol, bool) {
 	api, err := m.API(dir)
@@ -195,7 +197,10 @@ func (r *Report) declarations(m *browse.Exports, dir string) (map[string]browse.
 		api = &browse.API{Problems: []string{"It cannot be read."}}
 	}
 
-	if isPublic(dir) && len(api.Problems) > 0 && len(r.Limits) < maxProblems {
+	// An internal package can define the values of public constants.
+	mayHideChanges := isPublic(dir) || api.Unparsed && !browse.IsSkipped(dir)
+	if mayHideChanges && len(api.Problems) > 0 && len(r.Limits) < maxProblems {
+		r.APIIncomplete = true
 		r.Limits = append(r.Limits, fmt.Sprintf("The API of %s in %s may be incomplete. %s",
 			m.ImportPath(dir), m.Version.Version, api.Problems[0]))
 	}

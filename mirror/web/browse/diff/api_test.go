@@ -70,6 +70,29 @@ func TestChangesOfTheAPI(t *testing.T) {
 	}
 }
 
+func TestChangesOfGenericMethods(t *testing.T) {
+	t.Parallel()
+	const box, old = "type Box[K any] struct{}\n", "func (Box[K]) Get[V any](K) V"
+	for name, c := range map[string]struct {
+		to      string
+		changed bool
+	}{
+		"narrower constraint": {"func (Box[K]) Get[V comparable](K) V", true},
+		"one more parameter":  {"func (Box[K]) Get[V, W any](K) V", true},
+		"swapped parameters":  {"func (Box[K]) Get[V any](V) K", true},
+		"renamed parameters":  {"func (Box[V]) Get[E any](V) E", false},
+	} {
+		want := ""
+		if c.changed {
+			want = c.to
+		}
+
+		if got := newDecls(reportOf(t, source(box+old+" {}"), source(box+c.to+" {}"))); got != want {
+			t.Errorf("%s: got %q, want %q", name, got, want)
+		}
+	}
+}
+
 func TestConstantChangesThroughOtherPackages(t *testing.T) {
 	t.Parallel()
 	version := func(n string) texts {

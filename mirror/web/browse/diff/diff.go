@@ -53,6 +53,10 @@ type Report struct {
 	API          []Package     `json:"api"`
 	Requirements []Requirement `json:"requirements"`
 	Limits       []string      `json:"limits"` // messages about anything else that was omitted
+
+	// These are true if an empty API or Requirements does not mean "no changes". Limits says why.
+	APIIncomplete          bool `json:"-"`
+	RequirementsIncomplete bool `json:"-"`
 }
 
 // LicenceChange has the licences of both versions, which may be equal.

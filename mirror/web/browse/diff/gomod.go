@@ -58,6 +58,7 @@ func (r *Report) compareGoMod(_ context.Context, from, to *browse.Module) error 
 			err = errors.Join(readErr, err)
 		}
 		if err != nil {
+			r.RequirementsIncomplete = true
 			r.Limits = append(r.Limits, fmt.Sprintf("The requirements are not compared. In %s: %s.",
 				m.Version.Version, printable.Clip(err.Error(), 300)))
 			return nil
