@@ -97,6 +97,11 @@ func TestLeadToDocs(t *testing.T) {
 		"/example.com/m/@v/list": "", "/example.com/m/@latest": "", "/example.com/m?go-get=1": "", "/nothing": "",
 		"/example.com/m@main/sub/?tab=imports": "/pkg/example.com/m/sub@main?tab=imports", "/mod/example.com/m": "/pkg/example.com/m",
 		"/pkg.go.dev/net/http": "/pkg/net/http", "/about": "/manual/developers",
+
+		// Only the name of a standard package leaves the site.
+		"/fmt": "https://pkg.go.dev/fmt", "/net/http/?q=secret": "https://pkg.go.dev/net/http",
+		"/database/billing": "/pkg/database/billing", "/fmt@secret": "/pkg/fmt@secret", "/cmd/secret": "/pkg/cmd/secret",
+		"/go/corp.example.com/secret": "",
 	} {
 		if got := ask(h, path).Header().Get("Location"); got != want {
 			t.Errorf("%s leads to %q, want %q", path, got, want)

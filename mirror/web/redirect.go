@@ -17,6 +17,10 @@ func RedirectToDocs(next http.Handler) http.Handler {
 		isRead := r.Method == http.MethodGet || r.Method == http.MethodHead
 		isBrowser := isRead && !strings.Contains(r.URL.Path, "/@") && layout.WantsHTML(r)
 		if isBrowser && !r.URL.Query().Has("go-get") {
+			// With its setting linkTarget, gopls sends the links of the standard library here too.
+			if layout.RedirectToStandard(w, strings.Trim(r.URL.Path, "/")) {
+				return
+			}
 			if to := pageFor(r.URL.Path); to != "" {
 				layout.Redirect(w, r, (&url.URL{Path: to, RawQuery: r.URL.Query().Encode()}).String())
 				return
