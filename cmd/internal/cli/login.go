@@ -149,6 +149,7 @@ func logIn(ctx context.Context, session *login.Login, opts login.SignIn) (*login
 
 	report.Problems = state.Obstacles(os.Getenv)
 	report.Notes = append(report.Notes, state.Leftovers(os.Getenv)...)
+	report.Notes = append(report.Notes, state.ToolAdvice(report.Changes, os.Getenv)...)
 	if strings.HasPrefix(session.URL, "http://") {
 		report.Notes = append(report.Notes,
 			"The go command sends no token over plain http, so it gets only public modules.")

@@ -60,6 +60,7 @@ that no public service learns their names. If the mirror is unavailable, nothing
 		if warning := state.LeakWarning(session, machine.Getenv); warning != "" {
 			report.Notes = append(report.Notes, warning)
 		}
+		report.Notes = append(report.Notes, session.ExportedProxyAdvice(machine.Getenv)...)
 		if session.Netrc {
 			defaultFile, _ := login.NetrcFile()
 			report.Netrc = cmp.Or(session.NetrcFile, defaultFile)

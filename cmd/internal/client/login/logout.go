@@ -53,17 +53,22 @@ func (s *State) usesOwnProxy(pattern string, m Machine) bool {
 	return !isPublic && covers(without(effective("GONOSUMDB", s.Written, m.Getenv), []string{"*"}), pattern+"/*")
 }
 
-// exposed returns the private patterns of a mirror that the user has left, if the go command would
-// send their names to another proxy or checksum database.
-func (s *State) exposed(left *Login, getenv func(string) string) (patterns []string) {
-	for _, p := range left.Private {
+// privateRoots returns the GOPRIVATE patterns that protect the private modules of the mirror.
+func (l *Login) privateRoots() (patterns []string) {
+	for _, p := range l.Private {
 		// The go command also requests the parents of a module, which host/*/* does not match.
 		for strings.HasSuffix(p, "/*") {
 			p = strings.TrimSuffix(p, "/*")
 		}
 		patterns = union(patterns, []string{p})
 	}
+	return patterns
+}
 
+// exposed returns the private patterns of a mirror that the user has left, if the go command would
+// send their names to another proxy or checksum database.
+func (s *State) exposed(left *Login, getenv func(string) string) []string {
+	patterns := left.privateRoots()
 	goEnv := s.Written
 	proxies := proxiesOf(cmp.Or(getenv("GOPROXY"), goEnv["GOPROXY"]))
 	if l := s.current(); l != nil {

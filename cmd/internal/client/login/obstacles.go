@@ -31,7 +31,8 @@ func overrideMessage(variable string) string {
 // serverObstacles checks that GOPROXY and GOSUMDB point at the mirror.
 func (s *State) serverObstacles(l *Login, getenv func(string) string) (problems []string) {
 	if proxies := getenv("GOPROXY"); proxies != "" && !l.isFirstIn(proxies) {
-		problems = append(problems, overrideMessage("GOPROXY"))
+		problems = append(problems, fmt.Sprintf("the environment variable GOPROXY overrides the new setting: "+
+			"replace it with `%s` in %s, and log in again", s.exportProxy(), envLocations))
 	}
 	if l.GOSUMDB == "" {
 		return problems
