@@ -2,7 +2,7 @@
 
 # The build tags of tests. The tag faults is apart: it changes a package that nearly all others import, so all of them
 # would be analysed a second time. Its tests are named as files, which needs no tag.
-TAGS = alerts,bench,browser,clouds,containers,govulncheck,long,mutants,platforms,published,real,s3,slow,soak,systemd,wan
+TAGS = alerts,bench,browser,clients,clouds,containers,govulncheck,long,mutants,platforms,published,real,s3,slow,soak,systemd,wan
 FAULT_TESTS = $$(go list -tags faults -f '{{range .TestGoFiles}}cmd/e2e/faults/{{.}} {{end}}' ./cmd/e2e/faults)
 
 # Both tools read compiled packages, which the tests then share. Staticcheck itself is compiled for speed.

@@ -11,7 +11,7 @@ screenshots: chromium ## regenerate the screenshots in docs/images with Chromium
 	$(GO_TEST) -tags browser -run '^TestBrowserScreenshots$$' ./cmd/e2e/browser -screenshots
 
 release-check: linux ## before a release: the tests that are too slow for each commit
-	+@$(call stages,race sim differential wan failover fuzz mutants govulncheck platforms containers published)
+	+@$(call stages,race sim differential wan failover fuzz mutants govulncheck clients platforms containers published)
 
 
 ##@ The parts of make release-check, which also runs all of failover
@@ -56,6 +56,13 @@ govulncheck: ## test govulncheck with a mirror, then scan modmirror; VULNDB=URL 
 	GOBIN=$(CURDIR)/bin go install golang.org/x/vuln/cmd/govulncheck@v1.11.0
 	GOVULNCHECK=$(CURDIR)/bin/govulncheck $(GO_TEST) -tags long,govulncheck -run '^TestGovulncheck$$' ./cmd/e2e
 	for system in linux $(LAPTOPS); do GOOS=$$system bin/govulncheck -db '$(VULNDB)' ./cmd/modmirror || exit 1; done
+
+# The programs stay outside the repository, where go and the tests would walk through their files.
+CLIENTS ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/modmirror-clients
+
+clients: linux ## run the manual's recipes with Renovate, mise, Bazel and gopls; micromamba and npm install them in CLIENTS
+	cmd/e2e/clients/install.sh '$(abspath $(CLIENTS))'
+	CLIENTS='$(abspath $(CLIENTS))' $(GO_TEST) -tags clients -timeout 20m ./cmd/e2e/clients
 
 PROGRAM = LDFLAGS='$(LDFLAGS)' deploy/package/program.sh
 

@@ -16,6 +16,7 @@
 //	clouds    buckets on Google Cloud and Azure, with their emulators
 //	systemd   the packages, in containers
 //	release   the images (make containers), and the files of a release (make published)
+//	clients   the manual's recipes, with the real Renovate, mise, Bazel and gopls
 //	platforms the binaries for Windows and arm64, under emulation
 //	chart     the Helm chart
 //	real      the public Go module proxy and sum.golang.org
