@@ -59,7 +59,7 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 	})
 	requiresLogin := func() bool { return n.config.Access.RequireLogin || n.role.requiresLogin() }
 	vulnDB := advisories.VulnDB{Feeds: n.rules.feeds, Guard: n.modules.Guard, RequiresLogin: requiresLogin}
-	feed := index.Handler(m, n.privateModules, n.policyCatalog())
+	feed := index.Handler(m, n.privateModules, n.policyCatalog(), func() error { return n.replica.Histories.Err() })
 	metrics := promhttp.HandlerFor(n.metrics, promhttp.HandlerOpts{})
 	warmer := &warm.Handler{Get: m.Get, May: n.logins.Access.May, Refused: n.ledger.Refused, SendError: m.SendError}
 

@@ -16,24 +16,30 @@ import (
 
 // Options configures a [Transport]. The zero value suits most callers.
 type Options struct {
-	Direct    bool        // never use an HTTP proxy
+	Direct    bool        // the host is one machine: never use an HTTP proxy, and never fail over
 	HTTP1     bool        // never use HTTP/2, so that each transfer has its own connection
 	TLS       *tls.Config // nil means the defaults, with the system's certificate authorities
 	DialCheck DialCheck   // may be nil
 	IdleConns int         // idle connections that are kept for each host; default 8, negative for none
 }
 
-// Transport is an HTTP transport that follows the proxy rules and replaces dead connections. A
-// caller may adjust the limits of the embedded transport before the first request.
-type Transport struct{ *http.Transport }
+// Transport is an HTTP transport that follows the proxy rules, replaces dead connections, and leaves
+// a server that is unavailable. A caller may adjust the limits of the embedded transport before the
+// first request.
+type Transport struct {
+	*http.Transport
+	failover *failover
+	isDirect bool
+}
 
 const maxHeader = 64 << 10 // the size limit for response headers
 
 // NewTransport returns a transport with its own pool of connections.
 func NewTransport(o Options) *Transport {
+	f := &failover{check: o.DialCheck}
 	t := &http.Transport{
 		OnProxyConnectResponse: checkTunnel,
-		DialContext:            NewDialer(o.DialCheck).DialContext,
+		DialContext:            f.dial,
 		TLSClientConfig:        cmp.Or(o.TLS, &tls.Config{}),
 		TLSHandshakeTimeout:    deadAfter,
 		Protocols:              new(http.Protocols),
@@ -48,8 +54,13 @@ func NewTransport(o Options) *Transport {
 	if !o.Direct {
 		t.Proxy = Proxy
 	}
-	return &Transport{t}
+
+	f.pool = t
+	return &Transport{Transport: t, failover: f, isDirect: o.Direct}
 }
+
+// CloseIdleConnections closes the connections that carry no request.
+func (t *Transport) CloseIdleConnections() { t.failover.currentPool().CloseIdleConnections() }
 
 // shared serves the callers of [Checked] that need no pool of their own.
 var shared http.RoundTripper = NewTransport(Options{})
@@ -88,13 +99,16 @@ func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
 		return single.RoundTrip(req)
 	}
 
+	pool := t.failover.currentPool()
+	var conn atomic.Pointer[net.Conn]
 	var isPooledHTTP1 atomic.Bool
 	trace := &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) {
+		conn.Store(&info.Conn)
 		isPooledHTTP1.Store(info.Reused && !isHTTP2(info.Conn))
 	}}
 	distrustPool := func() {
 		if isPooledHTTP1.Load() {
-			t.CloseIdleConnections()
+			pool.CloseIdleConnections()
 		}
 	}
 
@@ -102,9 +116,12 @@ func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	stalled := time.AfterFunc(stalledAfter, distrustPool)
 	defer stalled.Stop()
 
-	resp, err := t.Transport.RoundTrip(req.WithContext(httptrace.WithClientTrace(req.Context(), trace)))
+	resp, err := pool.RoundTrip(req.WithContext(httptrace.WithClientTrace(req.Context(), trace)))
 	if err != nil && time.Since(began) >= slowFailure {
 		distrustPool()
+	}
+	if c := conn.Load(); c != nil && err == nil && !t.isDirect && asksForRetry(resp) {
+		t.failover.leave(pool, (*c).RemoteAddr().String())
 	}
 	return resp, err
 }

@@ -17,22 +17,29 @@ import (
 	"modmirror/mirror/remote/feed"
 )
 
-// Handler returns the handler of /index. If modules is nil, all modules are public.
-func Handler(m *mirror.Mirror, modules *private.List, c feed.Catalog) http.Handler {
+// Handler returns the handler of /index. If modules is nil, all modules are public. outdated returns
+// an error if this node no longer gets the changes of its cluster.
+func Handler(m *mirror.Mirror, modules *private.List, c feed.Catalog, outdated func() error) http.Handler {
 	visible := filteredFeed{Catalog: c, guard: m.Guard()}
-	s := server{guard: m.Guard(), pages: feed.NewPages(visible, modules.IsConfigured, m.Drained())}
+	s := server{guard: m.Guard(), pages: feed.NewPages(visible, modules.IsConfigured, m.Drained()), outdated: outdated}
 	return m.Handle(mirror.Options{Index: true}, s.serve)
 }
 
 type server struct {
-	guard *guard.Guard
-	pages *feed.Pages
+	guard    *guard.Guard
+	pages    *feed.Pages
+	outdated func() error
 }
 
 func (s server) serve(w mirror.Exchange, r *http.Request) error {
 	q, err := feed.ParseQuery(r.URL.RawQuery)
 	if err != nil {
 		return artifact.BadRequest("%v", err)
+	}
+
+	// An empty page would keep a follower at this node, and tell it that it is up to date.
+	if err := s.outdated(); err != nil {
+		return err
 	}
 
 	// A follower never returns to a version that a page has omitted, so a failed check fails the page.

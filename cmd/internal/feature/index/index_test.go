@@ -146,7 +146,7 @@ func newIndexMirror(t *testing.T, f feed.Catalog, options ...func(*setup)) *site
 	})
 	check(err)
 	t.Cleanup(func() { m.Close(context.Background()) })
-	return &site{m, Handler(m, c.Private, f)}
+	return &site{m, Handler(m, c.Private, f, func() error { return nil })}
 }
 
 // indexAnswer is a parsed answer of /index.
