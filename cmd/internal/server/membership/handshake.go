@@ -97,6 +97,10 @@ func (m *Membership) checkPeer(h peer.Hello) error {
 		return peer.RefuseStarting(h)
 	case errors.Is(err, catalog.ErrClone):
 		return peer.RefuseClone(h, m.config.Members.Find(func(o catalog.Peer) bool { return o.ID == h.Node }))
+	case errors.Is(err, catalog.ErrNameTaken) && h.Cluster != "" && m.CheckLeader() != nil:
+		// This catalog may lack the removal that has freed the name, and h may be the leader that
+		// brings it. The leader checks the name of each node that joins or registers.
+		return nil
 	case errors.Is(err, catalog.ErrNameTaken):
 		return peer.RefuseName(h, m.config.Members.Find(func(o catalog.Peer) bool { return o.Name == h.Name }))
 	}
