@@ -100,6 +100,16 @@ func TestRefusedNodesSayWhy(t *testing.T) {
 	}, alone.Output)
 	s.WaitFor("a node to log the foreign cluster", func() bool { return strings.Contains(s.Nodes[0].Output(), "class=foreign-cluster") }, s.Nodes[0].Output)
 	alone.Kill()
+
+	// Another token is no sign of another cluster, as during a change of the token.
+	s.LaunchWith(alone, ownArgs(s, alone, []string{"--cluster-token-file", stranger.Token}, s.Nodes[0].Peer)...)
+	s.WaitFor("a node with another token to say so", func() bool {
+		return harness.HasLine(alone.Output(), "a node in --join", "the same token")
+	}, alone.Output)
+	if harness.HasLine(alone.Output(), "data directory away", "the same token") {
+		t.Errorf("another token leads to advice that discards data:\n%s", alone.Output())
+	}
+	alone.Kill()
 	s.WaitVoters(3)
 }
 

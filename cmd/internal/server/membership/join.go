@@ -191,6 +191,13 @@ func (m *Membership) checkSeeds(ctx context.Context) {
 				continue
 			}
 			hasWarned[addr] = true
+
+			// --join may name a member by another address. That member refuses this node during a
+			// change of the cluster token, for example.
+			if class != peer.ForeignCluster {
+				m.config.Log.Warn("cannot connect to a node in --join", "address", addr, "err", err)
+				continue
+			}
 			m.config.Log.Warn("a node in --join does not belong to this node's cluster; a node that has a cluster stays in it: to join another one, move its data directory away",
 				"address", addr, "err", err)
 		}
