@@ -419,6 +419,9 @@ func TestRemovedNodeServesUntilLoadBalancersHaveNoticed(t *testing.T) {
 
 		time.Sleep(6 * time.Second)
 		f.wantZip(public, http.StatusServiceUnavailable, n)
+		if a, _ := n.serving().ask("/index?since=2999-01-01T00:00:00Z"); a.status != http.StatusServiceUnavailable {
+			f.t.Errorf("the end of /index: got %d, want 503, so that followers leave", a.status)
+		}
 	})
 }
 
@@ -478,17 +481,47 @@ func TestSecondHistoryEndsWhenItsMachinesHaveJoined(t *testing.T) {
 	})
 }
 
+func TestWipedMemberWithoutChangesIsNoSecondHistory(t *testing.T) {
+	runForkSite(t, false, func(f *forkSite) {
+		old := f.machines(3)
+		old.restart()
+		public := f.newVersions()[1]
+		f.wantZip(public, http.StatusOK, old.nodes[0])
+		f.mustAddToken(old.nodes[0], "shared")
+		old.stop()
+		survivor := old.recoverFrom(old.nodes[0], nil).nodes[0]
+		f.revokeToken(survivor, "shared")
+		reboot(old.nodes[1])
+		f.wantRivals(1, survivor)
+
+		old.nodes[1].stop()
+		for _, n := range old.nodes[1:] {
+			n.wipe()
+			reboot(n)
+			f.wantRivals(0, survivor, n)
+		}
+
+		old.nodes[1].stop()
+		old.nodes[2].stop()
+		reboot(survivor)
+		f.wantZip(public, http.StatusOK, survivor)
+	})
+}
+
 func TestOperatorGivesUpHistoryWhoseMachinesAreGone(t *testing.T) {
 	runForkSite(t, false, func(f *forkSite) {
 		old := f.machines(3)
 		old.restart()
 		id := old.lead().n.replica.Cluster()
+		old.nodes[0].stop()
+		time.Sleep(10 * time.Second) // for an election
+		f.mustAddToken(old.nodes[1], "later")
 		old.stop()
 		survivor := old.recoverFrom(old.nodes[0], nil).nodes[0]
 		reboot(old.nodes[1])
 		old.nodes[1].stop()
 
-		// A new node at that address decides nothing.
+		// A new node at that address does not decide against the later token.
 		old.nodes[1].wipe()
 		reboot(old.nodes[1])
 		f.wantRivals(1, survivor, old.nodes[1])
