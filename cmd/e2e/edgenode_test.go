@@ -395,3 +395,21 @@ func TestEdgeWithGit(t *testing.T) {
 	edge = o.startEdge()
 	get("latest", "added "+repo+" v1.0.0")
 }
+
+func TestEdgeChangesToKeepAllAsAdvised(t *testing.T) {
+	t.Parallel()
+	o := newBranchOffice(t, harness.CompanyHost)
+	m, edge := o.AddPublic("lib"), o.startEdge()
+	o.WantStatus(edge, zipAt(m), http.StatusOK)
+	o.MustStop(edge)
+
+	out, _ := o.Site.RunWithExitCode("edge", o.link.URL, "--token-file", o.token, "--keep-all",
+		"--listen", "127.0.0.1:0", "--data-dir", o.dir)
+	o.WantContains(out, "for --keep-all, choose an empty directory, or delete this one")
+
+	if err := os.RemoveAll(o.dir); err != nil {
+		t.Fatal(err)
+	}
+	o.waitReady(o.launch("--edge", o.link.URL, "--keep-all"))
+	poll.WaitFor(t, "the copy of the zip", func() bool { return o.hasZip(m, o.Upstream) })
+}

@@ -26,6 +26,9 @@ func checkKindOfDir(c config.Node) error {
 		return dataDirError(c.DataDir, err)
 	case marked == c.IsCache():
 		return nil
+	case marked && c.KeepsAll():
+		return config.Errorf("--data-dir %s is the cache of an edge with --cache-size: for --keep-all, choose an empty directory, "+
+			"or delete this one, while the primary mirror is reachable", c.DataDir)
 	case marked:
 		return config.Errorf("--data-dir %s belongs to an edge: start it with modmirror edge and --cache-size, or choose another directory",
 			c.DataDir)
