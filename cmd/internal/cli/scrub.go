@@ -30,8 +30,8 @@ func scrubCommand() *cobra.Command {
 in the background (--scrub-every). Damaged files are quarantined and fetched again from another node
 or the upstream. The exit code is 1 if some are not repaired yet.
 
-With --bucket, the node also compares the bucket's listing with the catalog, and reads a sample of
-up to 1,000 blobs from it. --limit does not apply to that part, and a restart ends it.
+With --bucket, the node also compares the bucket's listing with the catalog, and reads the catalog's
+backup and up to 1,000 blobs from it. --limit does not apply to that part, and a restart ends it.
 
 The scrub continues after Ctrl-C and after a restart of the node. Run the command again to watch it,
 or with --stop to end it. Each node scrubs its own disk: choose one with --peer, or give --server the

@@ -70,6 +70,11 @@ func printScrubReport(w io.Writer, r api.ScrubReport) error {
 	} else if r.Bucket.Unrepaired > 0 {
 		line += "\nthe leader keeps trying to upload them; see modmirror cluster status"
 	}
+	if r.Bucket.Complete && r.Bucket.LostHistory {
+		line += "\n! objects in log/ or catalog/ were lost or damaged: the latest state can be restored, " +
+			"but restore --at fails for some earlier times"
+	}
+
 	_, err := fmt.Fprintln(w, "bucket:", line)
 	return err
 }

@@ -14,6 +14,9 @@ import (
 // scrubs the bucket earlier.
 const lossShownFor = 24 * time.Hour
 
+// lostCatalog describes a loss after which the latest state cannot be restored.
+const lostCatalog = "objects in log/ or catalog/"
+
 // audit records an event of the bucket, so that it survives restarts and leader elections.
 func (c Cluster) audit(ctx context.Context, action, reason string, facts catalog.Facts) error {
 	return c.Replica.Proposer.AuditWith(ctx, catalog.Audit{

@@ -221,3 +221,12 @@ func (s *shipper) probeBase(ctx context.Context) {
 		s.w.needsNewBase.Store(true)
 	}
 }
+
+// noticeLoss requests a new base once for each recorded loss of objects. That is how a scrub on any
+// node has the leader repair the chain.
+func (s *shipper) noticeLoss(ctx context.Context) {
+	if loss, open := s.w.config.unresolvedLoss(ctx); open && loss.Number != s.lastLossNumber {
+		s.lastLossNumber = loss.Number
+		s.w.needsNewBase.Store(true)
+	}
+}

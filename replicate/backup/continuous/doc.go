@@ -43,7 +43,8 @@
 //	the marker, at most once in 30 s    1 PUT, 1 GET
 //	8 MiB of the daily base             1 PUT
 //	a cache miss, or a drop of a zip    1 GET
-//	the scrub                           1 LIST per 1,000 blobs, up to 1,000 GET
+//	the scrub                           1 LIST per 1,000 objects, up to 1,000 GET of blobs,
+//	                                    1 GET for the base and for each segment after it
 //	the daily listing of tiles          up to 281 LIST
 //	the hourly search for old segments  about 20 GET, 10 LIST
 //	an idle cluster                     1 LIST in 8 s

@@ -34,7 +34,7 @@ func (w *Writer) prune(ctx context.Context) (time.Duration, error) {
 	if err != nil {
 		if errors.Is(err, fs.ErrNotExist) {
 			w.needsNewBase.Store(true)
-			err = errors.Join(err, c.NoteLoss(ctx, "objects in log/ or catalog/"))
+			err = errors.Join(err, c.NoteLoss(ctx, lostCatalog))
 		}
 		return firstPrune, err
 	}

@@ -67,6 +67,7 @@ type shipper struct {
 
 	foreignErr      error // the ErrForeign from the last ownership check, if any
 	lastAuditNumber int64 // number of the newest audit entry when ownership was last rechecked
+	lastLossNumber  int64 // number of the audit entry that noticeLoss has last handled
 }
 
 // round backs up the newly committed entries, and returns the delay until the next round.
@@ -161,6 +162,7 @@ func (s *shipper) ship(ctx context.Context) error {
 	}
 
 	s.probeBase(ctx)
+	s.noticeLoss(ctx)
 	s.startBaseIfDue(ctx)
 	return s.writeMarker(ctx)
 }

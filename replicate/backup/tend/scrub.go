@@ -14,9 +14,9 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// A scrub has two steps. It lists blobs/, and compares names and sizes with the catalog. Then it
-// reads a sample of the blobs in full. A large bucket is listed in parts, and the position is saved
-// after each part, so that another leader can continue.
+// A scrub has three steps. It reads the backup of the catalog. It lists blobs/, and compares names
+// and sizes with the catalog. Then it reads a sample of the blobs in full. A large bucket is listed
+// in parts, and the position is saved after each part, so that another leader can continue.
 //
 // A scheduled scrub pauses between its requests. A scrub runs at full speed if an operator asks for
 // it, or if a probe (a periodic check of one random blob) has found that blob missing.
@@ -157,6 +157,10 @@ func (s *scrub) run(ctx context.Context) (err error) {
 	if err := s.checkOwner(ctx); err != nil {
 		return err
 	}
+	brokenBase, err := s.checkCatalog(ctx)
+	if err != nil {
+		return err
+	}
 
 	s.seed = maphash.MakeSeed()
 	for {
@@ -178,12 +182,31 @@ func (s *scrub) run(ctx context.Context) (err error) {
 		return s.readErr
 	}
 
+	// The end of a manual scrub clears the warning about the loss.
+	if brokenBase != "" && s.manual {
+		if err := continuous.AwaitRepair(ctx, s.config.Bucket, brokenBase); err != nil {
+			return err
+		}
+	}
+
 	s.state.Done = time.Now().UTC()
 	if err := s.save(ctx, scrubState, s.state); err != nil {
 		return err
 	}
 	s.updateStatus(func(st *Status) { st.Done, st.Complete = s.state.Done, true })
 	return nil
+}
+
+// checkCatalog checks the objects in log/ and catalog/; see [continuous.Cluster.CheckLatest].
+func (s *scrub) checkCatalog(ctx context.Context) (brokenBase string, err error) {
+	gaps, err := continuous.CountGaps(ctx, s.config.Bucket)
+	if err != nil {
+		return "", err
+	}
+
+	brokenBase, err = s.config.CheckLatest(ctx, s.config.Bucket)
+	s.updateStatus(func(st *Status) { st.LostHistory = gaps > 0 || brokenBase != "" })
+	return brokenBase, err
 }
 
 // wait pauses between bucket requests. It returns errInterrupted if the scrub should stop.

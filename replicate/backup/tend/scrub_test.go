@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"hash/maphash"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -42,6 +43,62 @@ func TestScrubRepairs(t *testing.T) {
 			if s.want(z, "blobs"); !s.confirmed(z) {
 				s.Errorf("%s is not confirmed", z.module)
 			}
+		}
+	})
+}
+
+func TestScrubRepairsBackupOfCatalog(t *testing.T) {
+	flip := func(b []byte) []byte {
+		b = slices.Clone(b)
+		b[len(b)/2]++
+		return b
+	}
+	lose := func([]byte) []byte { return nil }
+
+	for name, tt := range map[string]struct {
+		prefix  string
+		fromEnd int
+		damage  func([]byte) []byte
+	}{
+		"a lost segment":         {"log/0", 2, lose},
+		"a damaged segment":      {"log/0", 2, flip},
+		"a damaged last segment": {"log/0", 1, flip},
+		"a damaged base":         {"catalog/", 1, flip},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(s *site) {
+				s.publish("a")
+				s.publish("b")
+				if st := s.scrubNow(); !st.Complete || st.LostHistory {
+					s.Errorf("status = %+v, want an intact backup", st)
+				}
+
+				names := s.bucket.Names(tt.prefix)
+				victim := names[len(names)-tt.fromEnd]
+				s.bucket.Set(victim, tt.damage(s.bucket.Bytes(victim)))
+				s.scrubNow()
+				pass(soon)
+
+				if st := s.maintainer.Status(s.Context()); !st.Complete || !st.LostHistory {
+					s.Errorf("status = %+v, want a complete scrub that reports the loss", st)
+				}
+				s.restore(time.Time{})
+			})
+		})
+	}
+}
+
+func TestScrubFailsUntilBackupOfCatalogIsRepaired(t *testing.T) {
+	run(t, func(s *site) {
+		s.publish("a")
+		s.publish("b")
+		s.bucket.Set(s.bucket.Names("log/0")[1], nil)
+		s.bucket.Fail(buckettest.ErrDenied, buckettest.Create)
+
+		s.scrubNow()
+		pass(time.Minute)
+		if st := s.maintainer.Status(s.Context()); st.Complete || !strings.Contains(st.Error, "a restore fails") {
+			s.Errorf("status = %+v, want a failure that names the restore", st)
 		}
 	})
 }

@@ -26,6 +26,8 @@ type Status struct {
 	// includes losses that this scrub did not discover.
 	Unrepaired int64  `json:"unrepaired"`
 	Error      string `json:"error,omitzero"` // why a scrub requested by an operator failed
+	// LostHistory means that objects in log/ or catalog/ were lost, and some restore points with them.
+	LostHistory bool `json:"lostHistory,omitzero"`
 }
 
 // Status returns the state of the scrub without contacting the bucket.
