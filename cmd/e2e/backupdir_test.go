@@ -234,7 +234,8 @@ func resealed(t *testing.T, path string, change func(m *backup.Manifest)) {
 	replace(t, path, fmt.Appendf(text, "sha256 %x\n", sha256.Sum256(text)))
 }
 
-// A restore refuses and names each damaged file or link, and no mirror starts on the result.
+// A restore names each damaged file or link. It goes on only without a public blob, which the node
+// fetches again. Otherwise no mirror starts on the result.
 func TestDamagedBackup(t *testing.T) {
 	t.Parallel()
 	r := rand.New(rand.NewPCG(23, 24))
@@ -277,18 +278,12 @@ func TestDamagedBackup(t *testing.T) {
 		flipped(filepath.Join(gen, catalog.Name), 20, "catalog.db is damaged"),
 		flipped(filepath.Join(gen, catalog.Name), int(size/2), "catalog.db is damaged"),
 		flipped(filepath.Join(gen, catalog.Name), int(size-1), "catalog.db is damaged"),
-		flipped(blob, 0, filepath.Base(blob)),
-		flipped(blob, 1000, filepath.Base(blob)),
-		flipped(large, 70_000, "mod of example.com/large@v1.0.0"),
 		flipped(tiles[0], 40, "sumdb/"),
-		{"a blob is missing", func(dir string) error { return os.Remove(filepath.Join(dir, blob)) }, filepath.Base(blob)},
-		{"a blob is cut", func(dir string) error { return os.Truncate(filepath.Join(dir, blob), 100) }, filepath.Base(blob)},
 		{"a tile is missing", func(dir string) error { return os.Remove(filepath.Join(dir, tiles[0])) }, "tile/8/"},
 		{"the catalog is missing", func(dir string) error { return os.Remove(filepath.Join(dir, gen, catalog.Name)) }, "catalog.db"},
 		{"the catalog is cut", func(dir string) error { return os.Truncate(filepath.Join(dir, gen, catalog.Name), size/2) }, "catalog.db is damaged"},
 		{"the manifest is missing", func(dir string) error { return os.Remove(filepath.Join(dir, gen, manifestName)) }, manifestName},
 		{"the manifest is cut", func(dir string) error { return os.Truncate(filepath.Join(dir, gen, manifestName), 100) }, "truncated"},
-		{"a blob is a link", linked(blob), filepath.Base(blob)},
 		{"the catalog is a link", linked(filepath.Join(gen, catalog.Name)), "which a backup cannot have there"},
 		{"a directory is a link", linked("sumdb"), "does not belong in a backup"},
 		{"the manifest of another point", func(dir string) error {
@@ -346,6 +341,29 @@ func TestDamagedBackup(t *testing.T) {
 		// A restore of the intact backup completes the failed restore.
 		s.MustRun(restoreArgs(s, good, data)...)
 		wantWorking(s, data, ms)
+	}
+
+	for _, tt := range []damage{
+		flipped(blob, 0, filepath.Base(blob)),
+		flipped(blob, 1000, filepath.Base(blob)),
+		flipped(large, 70_000, "mod of example.com/large@v1.0.0"),
+		{"a blob is missing", func(dir string) error { return os.Remove(filepath.Join(dir, blob)) }, filepath.Base(blob)},
+		{"a blob is cut", func(dir string) error { return os.Truncate(filepath.Join(dir, blob), 100) }, filepath.Base(blob)},
+		{"a blob is a link", linked(blob), filepath.Base(blob)},
+	} {
+		dir := filepath.Join(t.TempDir(), "bad")
+		if err := errors.Join(os.CopyFS(dir, os.DirFS(good)), tt.do(dir)); err != nil {
+			t.Fatalf("%s: %v", tt.name, err)
+		}
+
+		s.Data = filepath.Join(t.TempDir(), "data")
+		if out := s.MustRun(restoreArgs(s, dir, s.Data)...); !harness.HasLine(out, "! damaged", tt.says) {
+			t.Errorf("%s: want a warning with %q\n%s", tt.name, tt.says, out)
+		}
+		p := s.Start()
+		wantServed(s, p, ms)
+		s.MustStop(p)
+		s.WantCleanFsck()
 	}
 
 	// An attacker's backup, with their own checksum database and key.

@@ -23,6 +23,8 @@ type copier struct {
 	limit    *rate.Limiter // in bytes per second; nil means unlimited
 	progress *progress.Bar
 	checker  *checker // checks the go.sum hashes of each stored blob; nil for a backup
+	// skipsDamaged makes the copy go on if the source has lost a blob. The caller must handle skipped.
+	skipsDamaged bool
 
 	// liveBucket is the cluster's --bucket, or "". If it is set, a blob that is missing from a node
 	// is not a sign of damage, because it may be stored only in the bucket.
@@ -33,6 +35,7 @@ type copier struct {
 	newBlobs      int        // number of blobs that had to be copied
 	newBytes      int64
 	damageReports []string // messages about damaged or missing files, for [Report.Healed]
+	skipped       []listedBlob
 }
 
 // fetch reads a blob from the first source with an intact copy. It returns the blob as a draft, a
@@ -192,7 +195,7 @@ func (c *copier) copyOne(ctx context.Context, to blobTarget, b listedBlob) error
 	isNew := !found || damage != nil
 	if isNew {
 		if err := to.put(ctx, b); err != nil {
-			return err
+			return c.skipIfDamaged(b, err)
 		}
 	}
 

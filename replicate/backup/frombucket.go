@@ -94,15 +94,6 @@ func (s *bucketSource) catalog(ctx context.Context, path string) error {
 
 func (s *bucketSource) fill(ctx context.Context, to *copier, store *store.Store, _ string,
 	c *checkedCatalog) (Manifest, error) {
-	sizes, err := s.blobSizes(ctx, blobsDir, c.blobs)
-	if err != nil {
-		return s.manifest, err
-	}
-	inBackup := func(b listedBlob) (bool, error) { return sizes[b.index] == b.ref.Size, nil }
-	if err := c.requireBlobs(store, inBackup); err != nil {
-		return s.manifest, err
-	}
-
 	to.sources = []blobSource{s.bucketDir}
 	return s.manifest, to.fillStore(ctx, store, c.blobs)
 }

@@ -384,9 +384,8 @@ func TestRestoreTellsUnreadableFromMissing(t *testing.T) {
 	shard := filepath.Dir(zips[0])
 
 	must(t, os.RemoveAll(shard))
-	_, err = s.restore(from, t.TempDir())
-	if !errors.Is(err, artifact.ErrVerification) || !strings.Contains(err.Error(), "is missing") {
-		t.Errorf("restore without a zip: %v, want a missing file", err)
+	if rep, err := s.restore(from, t.TempDir()); err != nil || len(rep.Damaged) != 1 {
+		t.Errorf("restore without a zip: %q, %v; want it to name the zip", rep.Damaged, err)
 	}
 
 	// Unlike a lack of permissions, a link to itself also stops root.

@@ -33,7 +33,8 @@ type RestoreOptions struct {
 	Databases  []sumdb.Spec // the checksum databases that the operator trusts
 	Replace    bool         // move an existing mirror in Dir aside
 	// Reason is the operator's justification for going back to an older tree head. If it is empty,
-	// such a restore is refused. In a [Drill], it accepts the loss of a private checksum database.
+	// such a restore is refused. It also accepts the loss of damaged private zips, or in a [Drill],
+	// that of a private checksum database.
 	Reason string
 	// Log receives any problems that are found. If it is a terminal, it also shows progress.
 	Log        io.Writer
@@ -135,6 +136,9 @@ func (r *restore) run(ctx context.Context, src restoreSource) (err error) {
 		return err
 	}
 	if err := r.fill(ctx, src, work, c, began); err != nil {
+		if r.isDrill { // its directory is removed
+			return err
+		}
 		return fmt.Errorf("%w; the partial restore is in %s, and no mirror starts on it", err, r.Dir)
 	}
 
@@ -256,8 +260,11 @@ func (r *restore) fill(ctx context.Context, src restoreSource, work string, c *c
 
 	f := newChecker(r.Dir, c.Catalog, store, r.copier.progress)
 	defer f.close()
-	to := &copier{verify: true, progress: f.progress, checker: f}
+	to := &copier{verify: true, progress: f.progress, checker: f, skipsDamaged: true}
 	if r.report.Manifest, err = src.fill(ctx, to, store, work, c); err != nil {
+		return err
+	}
+	if err := r.handleSkipped(ctx, f, c, to.skipped); err != nil {
 		return err
 	}
 
@@ -311,7 +318,8 @@ func (r *restore) copyTiles(ctx context.Context, src restoreSource, work string,
 // verify checks the records and tiles in the data directory. It reports their problems together
 // with those that f found in the blobs while they were being copied.
 func (r *restore) verify(ctx context.Context, f *checker, c *checkedCatalog) error {
-	if checked, all := f.report.Blobs, c.manifest.Blobs.Files; checked != all {
+	skipped := len(r.report.Damaged) + len(r.report.DamagedPrivate)
+	if checked, all := f.report.Blobs, c.manifest.Blobs.Files-skipped; checked != all {
 		return fmt.Errorf("%d of %d blobs were checked, which is a bug in modmirror", checked, all)
 	}
 	slices.Sort(f.report.Problems) // blobs were checked concurrently, so the order is arbitrary

@@ -98,8 +98,9 @@ func (s *encryptedSource) fill(ctx context.Context, to *copier, store *store.Sto
 	in := packUnpacker{tarUnpacker{copier: to, store: store, checkedCatalog: c}}
 	return s.manifest, in.run(ctx, work, func() error {
 		for _, p := range s.packs {
+			// Decryption ends at the first damaged byte, and the tiles come last, so no pack can be skipped.
 			if err := s.read(p, &in); err != nil {
-				return err
+				return fmt.Errorf("%w; modmirror backup --verify replaces a damaged file, while the mirror has its data", err)
 			}
 		}
 		return in.reuseStored()

@@ -34,6 +34,10 @@ type RestoreReport struct {
 	Lost []LostVersion `json:"lost,omitempty"`
 	// LostUnknown describes the later data that could not be read, so that Lost may be incomplete.
 	LostUnknown []string `json:"lostUnknown,omitempty"`
+	// Damaged and DamagedPrivate list the blobs of public and private versions that were not restored,
+	// because they are damaged or missing in the backup.
+	Damaged        []string `json:"damaged,omitempty"`
+	DamagedPrivate []string `json:"damagedPrivate,omitempty"`
 	// OldNodes has the addresses of the internal ports of the backup's cluster.
 	OldNodes []string `json:"-"`
 	// Newer lists the changes that only the continuous backup has, or says why they are unknown.
@@ -60,6 +64,7 @@ func (r RestoreReport) Print(w io.Writer) error {
 	r.printTokens(w)
 	r.printRemovals(w)
 	r.printLost(w)
+	r.printDamaged(w)
 	r.OwnSumDB.Print(w)
 	r.printNewer(w)
 	if r.Replaced != "" {

@@ -26,9 +26,9 @@ type restoreSource interface {
 	// matches compares the manifest of the backup with m, which is computed from the catalog.
 	matches(m Manifest) error
 
-	// fill stores every blob that c refers to, and passes each to [copier.finishBlob] once. It
-	// returns the backup's manifest. Tiles from archives are unpacked into the work directory, but
-	// not yet authenticated.
+	// fill stores every blob that c refers to, and passes each to [copier.finishBlob] once, unless
+	// the copier skips it. It returns the backup's manifest. Tiles from archives are unpacked into
+	// the work directory, but not yet authenticated.
 	fill(ctx context.Context, to *copier, store *store.Store, work string, c *checkedCatalog) (Manifest, error)
 
 	String() string
@@ -182,50 +182,6 @@ func (m Manifest) checkAgainst(computed Manifest) error {
 
 func (s *dirSource) fill(ctx context.Context, to *copier, store *store.Store, _ string,
 	c *checkedCatalog) (Manifest, error) {
-	if err := c.requireBlobs(store, s.has); err != nil {
-		return s.manifest, err
-	}
-
 	to.sources = []blobSource{storeBlobs{Store: s.store, dir: s.path}}
 	return s.manifest, to.fillStore(ctx, store, c.blobs)
-}
-
-// has reports whether the backup contains b with the right size. It returns an error if it cannot
-// tell, for example because this user may not read the directory.
-func (s *dirSource) has(b listedBlob) (bool, error) {
-	if s.store.Has(b.ref) {
-		return true, nil
-	}
-
-	// Has gives no reason, so open the file to learn it.
-	f, err := s.store.OpenUnchecked(b.ref)
-	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, artifact.ErrDamaged) {
-		return false, nil
-	}
-	if err != nil {
-		return false, err
-	}
-	return true, f.Close()
-}
-
-// requireBlobs returns an error if a blob is neither in the backup nor already restored, so that a
-// restore fails before its long copy.
-func (c *checkedCatalog) requireBlobs(restored *store.Store, inBackup func(listedBlob) (bool, error)) error {
-	for b, err := range c.blobs.all() {
-		if err != nil {
-			return err
-		}
-
-		found, err := inBackup(b)
-		switch {
-		case found || restored.Has(b.ref):
-			continue
-		case err != nil:
-			return fmt.Errorf("%s cannot be read; remove the cause and run the same command again: %w", b, err)
-		default:
-			return fmt.Errorf("%s (%s) is missing, or has another size than %d bytes: %w",
-				blobFile(b.ref.Digest), b, b.ref.Size, artifact.ErrVerification)
-		}
-	}
-	return nil
 }

@@ -246,8 +246,9 @@ func TestDamagedBackupInBucket(t *testing.T) {
 				if flipByte(v.Memory, name); lost {
 					v.Set(name, nil)
 				}
-				if _, err := Restore(t.Context(), v.options()); err == nil {
-					t.Errorf("%s (lost: %v) is restored", name, lost)
+				restored, err := Restore(t.Context(), v.options())
+				if isZip := prefix == "blobs/"; (err == nil) != isZip || isZip && len(restored.Damaged) != 1 {
+					t.Errorf("%s (lost: %v): %q, %v; want to go on only without a zip", name, lost, restored.Damaged, err)
 				}
 				if rep := v.backup(Options{Verify: !lost}); !lost && len(rep.Healed) != 1 || v.restores("") != 3 {
 					t.Errorf("%s (lost: %v): %+v", name, lost, rep)

@@ -1,0 +1,76 @@
+package backup
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// damagedBackup returns a backup of s in which every zip is damaged.
+func (s stopped) damagedBackup() string {
+	from := s.backupTo("backup")
+	zips, err := filepath.Glob(filepath.Join(from, "blobs/sha256/*/*"))
+	must(s.t, err)
+
+	for _, path := range zips {
+		zip, err := os.ReadFile(path)
+		must(s.t, err)
+		zip[40]++
+		must(s.t, os.Remove(path))
+		must(s.t, os.WriteFile(path, zip, 0o600))
+	}
+	return from
+}
+
+func TestDrillOfDamagedZipNamesTheRepair(t *testing.T) {
+	s := newStopped(t, 1, "package m\n", "package m\n")
+	o := s.restoreOptions(s.damagedBackup(), "")
+	o.Reason = "accepts only the loss of a checksum database"
+
+	_, err := Drill(t.Context(), o, t.TempDir(), noMirror)
+	wantError(t, err, "modmirror backup --verify")
+}
+
+func TestRestoreOfDamagedPrivateZip(t *testing.T) {
+	s := newStopped(t, 1, "package m\n", "package m\n")
+	private := s.addPrivate()
+	refused := func(t *testing.T) RestoreOptions {
+		o := s.restoreOptions(s.damagedBackup(), t.TempDir())
+		_, err := Restore(t.Context(), o)
+		wantError(t, err, "accept the loss with --force-older-head")
+		return o
+	}
+
+	t.Run("the operator finds another copy", func(t *testing.T) {
+		o, file := refused(t), blobFile(private.Zip.Digest)
+		zip, err := os.ReadFile(filepath.Join(s.dir, file))
+		must(t, err)
+		must(t, os.WriteFile(filepath.Join(o.From, file), zip, 0o600))
+
+		if rep, err := Restore(t.Context(), o); err != nil || len(rep.Damaged) != 1 || len(rep.DamagedPrivate) > 0 {
+			t.Errorf("got %q, %q, %v; want only the public zip to be missing", rep.Damaged, rep.DamagedPrivate, err)
+		}
+	})
+
+	t.Run("the operator accepts the loss", func(t *testing.T) {
+		o := refused(t)
+		o.Reason = "it will be published again"
+		rep, err := Restore(t.Context(), o)
+		must(t, err)
+
+		var out strings.Builder
+		must(t, rep.Print(&out))
+		if want := "last copy: zip of " + private.Module.String(); !strings.Contains(out.String(), want) {
+			t.Errorf("the report lacks %q:\n%s", want, &out)
+		}
+	})
+
+	t.Run("the replaced mirror has it", func(t *testing.T) {
+		o := s.restoreOptions(s.damagedBackup(), s.dir)
+		o.Replace = true
+		if rep, err := Restore(t.Context(), o); err != nil || rep.Checked.Blobs != 2 {
+			t.Errorf("got %d blobs, %v; want both", rep.Checked.Blobs, err)
+		}
+	})
+}
