@@ -115,7 +115,7 @@ func TestBucketFaults(t *testing.T) {
 			if got := b.reported(helloV); got != tt.reported || g.store.Has(ref) {
 				t.Errorf("reported: %v, want %v; stored: %v", got, tt.reported, g.store.Has(ref))
 			}
-			_, err := g.OpenInBucket(t.Context(), ref)
+			_, err := g.OpenInBucket(t.Context(), ref, nil)
 			if err == nil || errors.Is(err, fs.ErrNotExist) != (tt.name == "lost") {
 				t.Errorf("OpenInBucket: %v", err)
 			}
@@ -172,7 +172,7 @@ func TestBucketFillsTheSyncerAndABackup(t *testing.T) {
 		ref := artifact.RefOf(zip)
 		n.goOffline()
 
-		f, err := n.OpenInBucket(t.Context(), ref)
+		f, err := n.OpenInBucket(t.Context(), ref, nil)
 		if err != nil {
 			t.Fatal(err)
 		}

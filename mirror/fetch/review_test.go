@@ -44,7 +44,7 @@ func newReviewFiles(t *testing.T) *reviewFiles {
 // add adds a small file that counts as size bytes, and opens it as a page does.
 func (f *reviewFiles) add(key string, size int64) Artifact {
 	f.t.Helper()
-	zip, err := f.gate.Temporary(f.t.Context(), artifact.RefOf([]byte(key)), strings.NewReader(key))
+	zip, err := f.gate.Temporary(f.t.Context(), artifact.RefOf([]byte(key)), strings.NewReader(key), nil)
 	if err != nil {
 		f.t.Fatal(err)
 	}

@@ -22,23 +22,33 @@ type arrival struct {
 	// background lets a caller lift the transfer's rate limit. It is nil for transfers that run at
 	// full speed from the start, which are those that a client or a commit is waiting for.
 	background *artifact.Background
+	inBatch    bool          // the transfer carries other blobs too
 	done       chan struct{} // closed after success or failure
 }
 
 // begin registers a new transfer and returns it with true. The caller must then call [arrival.end].
 // If the blob is already being transferred, begin returns the existing transfer and false.
 func (s *arrivals) begin(d artifact.Digest, b *artifact.Background) (a *arrival, isNew bool) {
+	return s.add(&arrival{digest: d, background: b})
+}
+
+// beginInBatch is like begin, for one blob of a bulk pull.
+func (s *arrivals) beginInBatch(d artifact.Digest, b *artifact.Background) (a *arrival, isNew bool) {
+	return s.add(&arrival{digest: d, background: b, inBatch: true})
+}
+
+func (s *arrivals) add(a *arrival) (_ *arrival, isNew bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if a := s.byDigest[d]; a != nil {
-		return a, false
+	if running := s.byDigest[a.digest]; running != nil {
+		return running, false
 	}
 
 	if s.byDigest == nil {
 		s.byDigest = map[artifact.Digest]*arrival{}
 	}
-	a = &arrival{registry: s, digest: d, background: b, done: make(chan struct{})}
-	s.byDigest[d] = a
+	a.registry, a.done = s, make(chan struct{})
+	s.byDigest[a.digest] = a
 	return a, true
 }
 
@@ -54,9 +64,13 @@ func (s *arrivals) count() int {
 	return len(s.byDigest)
 }
 
+// end wakes the callers that wait for the blob. A second call does nothing.
 func (a *arrival) end() {
 	a.registry.mu.Lock()
 	defer a.registry.mu.Unlock()
-	delete(a.registry.byDigest, a.digest)
-	close(a.done)
+
+	if a.registry.byDigest[a.digest] == a {
+		delete(a.registry.byDigest, a.digest)
+		close(a.done)
+	}
 }

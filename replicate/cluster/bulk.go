@@ -159,7 +159,7 @@ func (b *bulkFetch) pullFrom(ctx context.Context, m peer.Member, indexes []int) 
 
 	body := io.Reader(resp.Body)
 	if far {
-		body = &wanBody{Reader: body, limit: b.WAN, background: background}
+		body = b.WAN.Body(body, background)
 	}
 	result := b.take(indexes, body, "node "+m.Name)
 	b.retryLater(result.Absent)
@@ -176,12 +176,11 @@ func (b *bulkFetch) retryLater(indexes []int) {
 }
 
 // beginArrivals registers an incoming transfer for each of the given blobs, and returns the indexes
-// of those that are neither stored nor being transferred. If a client starts waiting for any of them,
-// the rate limit is lifted for all of them.
+// of those that are neither stored nor being transferred.
 func (b *bulkFetch) beginArrivals(indexes []int, background *artifact.Background) (registered []int, done func()) {
 	var all []*arrival
 	for _, i := range indexes {
-		a, isNew := b.arrivals.begin(b.refs[i].Digest, background)
+		a, isNew := b.arrivals.beginInBatch(b.refs[i].Digest, background)
 		if !isNew {
 			continue
 		}

@@ -217,7 +217,7 @@ func (p *pull) fromOtherZones(ctx context.Context, r Route) (done bool, err erro
 }
 
 // awaitTransfer waits for a concurrent transfer of the same blob. If a client starts waiting for
-// the blob in the meantime, it lifts the rate limit on that transfer.
+// the blob in the meantime, it promotes that transfer.
 func (p *pull) awaitTransfer(ctx context.Context, a *arrival) error {
 	promoted := p.want.Background.Promoted()
 	for {
@@ -225,12 +225,23 @@ func (p *pull) awaitTransfer(ctx context.Context, a *arrival) error {
 		case <-a.done:
 			return nil
 		case <-promoted:
-			a.background.Promote()
+			p.promote(a)
 			promoted = nil // the channel stays closed, so stop selecting on it
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
 	}
+}
+
+// promote exempts an arriving blob from the rate limit, because a client waits for it. That must not
+// exempt the other blobs of a batch. So the batch gives up the blob's arrival, and the waiting pull
+// requests a copy of its own.
+func (p *Puller) promote(a *arrival) {
+	if a.inBatch && p.WAN.isActive() {
+		a.end()
+		return
+	}
+	a.background.Promote()
 }
 
 func (p *pull) fromEach(ctx context.Context, from []peer.Member) (done bool, err error) {
@@ -263,7 +274,7 @@ func (p *pull) fromPeer(ctx context.Context, m peer.Member) (arriving bool, err 
 	far := m.Zone != p.raft.Members.Zone
 	body := io.Reader(resp.Body)
 	if far {
-		body = &wanBody{Reader: body, limit: p.WAN, background: p.want.Background}
+		body = p.WAN.Body(body, p.want.Background)
 	}
 	err = p.accept(body, resp.ContentLength, "node "+m.Name)
 	if err == nil && far {

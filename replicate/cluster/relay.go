@@ -209,7 +209,7 @@ func (p *Puller) awaitArrival(ctx context.Context, ref artifact.Ref, background 
 		return fmt.Errorf("%v is not here and not on its way: %w", ref, fs.ErrNotExist)
 	}
 	if !background {
-		a.background.Promote()
+		p.promote(a)
 	}
 
 	select {
@@ -238,7 +238,7 @@ func (s *server) pullForPeer(ctx context.Context, applied string, w artifact.Wan
 	// The peer needs the blob urgently, so lift the rate limit of any transfer in progress.
 	if w.Background == nil {
 		if a := s.puller.arrivals.get(w.Ref.Digest); a != nil {
-			a.background.Promote()
+			s.puller.promote(a)
 		}
 	}
 	return s.mirror.Relay(ctx, w)

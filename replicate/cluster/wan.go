@@ -10,8 +10,9 @@ import (
 	"modmirror/mirror/base/task"
 )
 
-// WANLimit is a token bucket that limits background pulls from other zones (--wan-limit,
-// --wan-schedule). The rate may change at any time, and waiting pulls read it every second.
+// WANLimit is a token bucket that limits background pulls from other zones and from the bucket
+// (--wan-limit, --wan-schedule). The rate may change at any time, and waiting pulls read it every
+// second.
 //
 // Urgent transfers, which a client or a commit is waiting for, are never delayed. Instead, their
 // bytes are recorded as a debt, which is paid off by slowing down background pulls. Background
@@ -111,12 +112,23 @@ func (l *WANLimit) Wait(ctx context.Context, n int) error {
 	return nil
 }
 
+// isActive reports whether a limit is in effect now.
+func (l *WANLimit) isActive() bool { return l.limit(time.Now()) != 0 }
+
+// Body charges a download against the limit. If background is not nil, the result implements
+// transfer.Slowed, and its reader must call Pace.
+func (l *WANLimit) Body(r io.Reader, background *artifact.Background) io.Reader {
+	if background == nil {
+		return &wanCounter{Reader: r, limit: l}
+	}
+	return &wanBody{Reader: r, limit: l, background: background}
+}
+
 // wanBody rate limits the download of a blob from another zone. It implements transfer.Slowed.
 type wanBody struct {
 	io.Reader
 	limit *WANLimit
-	// background signals when a client starts waiting for the blob, which lifts the rate limit. It
-	// is nil if a client or a commit was waiting from the start.
+	// background signals when a client starts waiting for the blob, which lifts the rate limit.
 	background *artifact.Background
 }
 
@@ -135,8 +147,8 @@ func (b *wanBody) Pace(ctx context.Context, n int) error {
 	return b.background.Throttle(ctx, func(ctx context.Context) error { return b.limit.Wait(ctx, n) })
 }
 
-// wanCounter reads an upload from another zone, and charges its bytes against the WAN limit. It
-// never throttles the upload, because a commit is waiting for it.
+// wanCounter charges a transfer against the WAN limit. It never throttles the transfer, because a
+// client or a commit is waiting for it.
 type wanCounter struct {
 	io.Reader
 	limit *WANLimit

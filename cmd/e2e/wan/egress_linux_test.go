@@ -42,9 +42,7 @@ func TestWANNoUpstream(t *testing.T) {
 		t.Errorf("%d bytes to the upstream from nodes that must ask none", b)
 	}
 
-	// With 16 zips or 32 MiB queued, a node starts a bulk pull. A waiting client lifts the limit for
-	// that whole pull, so the bytes that are exempt would depend on timing.
-	const many, size = 15, 2 << 20
+	const many, size = 20, 2 << 20
 	before, begin := s.crossed(), time.Now()
 	var ms []module.Version
 	var g errgroup.Group

@@ -115,7 +115,7 @@ func (c *Cluster) zoneFlags(fs *pflag.FlagSet) {
 	fs.BoolVar(&c.AsyncCommit, "async-commit", false,
 		"serve a new public version once it is verified and on this node's disk, and commit it in the background")
 	fs.Var(&c.WANLimit, "wan-limit",
-		"`bandwidth` for background copies from other zones, such as 20MB or 200mbit per second (default: no limit)")
+		"`bandwidth` for background copies from other zones and the bucket, such as 20MB or 200mbit per second (default: no limit)")
 	fs.Var(&c.WANSchedule, "wan-schedule",
 		"daily `windows` that override --wan-limit, such as 22:00-06:00=unlimited,12:00-13:00@Europe/Berlin=50mbit")
 }

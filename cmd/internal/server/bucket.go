@@ -39,6 +39,7 @@ func openBackup(n *Node) (*bucket.Backup, error) {
 		Stores:   n.sources.buckets,
 		Replica:  n.replica,
 		Cluster:  n.cluster,
+		WAN:      n.storage.peers.WAN,
 		Store:    n.storage.store,
 		Space:    n.disk,
 		Settle:   n.catalog().Settle,

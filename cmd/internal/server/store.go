@@ -39,7 +39,7 @@ func (n *Node) openStorage(ctx context.Context) (err error) {
 	n.storage.peers = n.cluster.NewPeers(n.storage.store)
 	if n.sources.buckets.Current != nil {
 		n.storage.peers.FromBucket = func(ctx context.Context, ref artifact.Ref) (io.ReadSeekCloser, error) {
-			return n.later.modules.Blobs.OpenInBucket(ctx, ref)
+			return n.later.modules.Blobs.OpenInBucket(ctx, ref, nil)
 		}
 	}
 

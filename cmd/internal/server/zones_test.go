@@ -419,8 +419,8 @@ func TestZonesHeldToWANLimit(t *testing.T) {
 	})
 }
 
-// A zone that catches up pulls its zips in batches. They obey --wan-limit until a client waits for
-// one of them.
+// A zone that catches up pulls its zips in batches. They obey --wan-limit, also while a client gets
+// one of their zips at full speed.
 func TestBulkPullObeysWANLimit(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes seconds")
@@ -448,13 +448,77 @@ func TestBulkPullObeysWANLimit(t *testing.T) {
 		if took := time.Since(begin); took > 5*time.Second {
 			t.Errorf("a client waited %v for a zip of a batch, want at most 5s", took)
 		}
+		if z.becomesWhole(30 * time.Second) {
+			t.Error("zone c caught up within 30s of a client's request, want its batch to stay slow")
+		}
 
 		if !z.becomesWhole(3 * time.Minute) {
 			t.Errorf("not all nodes hold everything: %s", z.lacks())
 		}
-		if n := z.fromAfar("c"); n != int64(len(mods)) {
-			t.Errorf("zone c received %d zips, want each of %d once", n, len(mods))
+		if n := z.fromAfar("c"); n > int64(len(mods))+1 {
+			t.Errorf("zone c received %d zips, want each of %d once, and the client's copy", n, len(mods))
 		}
+	})
+}
+
+func TestCopiesFromBucketObeyWANLimit(t *testing.T) {
+	withBucket := func(n *simNode) {
+		n.sim.bucket = &simBucket{sim: n.sim}
+		n.extra = append(n.extra, "--bucket", n.sim.bucket.String(), "--wan-limit", "64KiB")
+	}
+	inZones(t, 1, withBucket, func(z *zones) {
+		c1 := z.named("c1")
+		c1.stop()
+		mods := z.add("m", 6, 1_500_000) // over a minute at the limit
+		for _, m := range mods {
+			z.get(z.named("a1"), harness.ArtifactPath(m, artifact.Zip))
+		}
+		z.awaits("the bucket has the zips", func() bool { return len(z.bucket.Names("blobs/")) == len(mods) })
+		c1.start()
+
+		if z.becomesWhole(30 * time.Second) {
+			t.Error("zone c caught up within 30s, want it to be slowed by the limit")
+		}
+
+		begin := time.Now()
+		zip := z.get(c1, harness.ArtifactPath(mods[0], artifact.Zip)).body
+		if took := time.Since(begin); took > 2*time.Second {
+			t.Errorf("a client waited %v for a zip in transit, want at most 2s", took)
+		}
+
+		begin = time.Now()
+		f, err := c1.serving().n.website.Indexed.OpenInBucket(z.t.Context(), artifact.RefOf(zip))
+		if took := time.Since(begin); err != nil || f.Close() != nil || took < 10*time.Second {
+			t.Errorf("the search index read a zip in %v (%v), want at least 10s", took, err)
+		}
+
+		if !z.becomesWhole(3 * time.Minute) {
+			t.Errorf("not all nodes hold everything: %s", z.lacks())
+		}
+		if n := z.fromAfar("c"); n != 0 {
+			t.Errorf("zone c received %d zips from other zones, want all from the bucket", n)
+		}
+	})
+}
+
+func TestReturningNodeFollowsLeaderThatWasReplacedUnderItsName(t *testing.T) {
+	inZones(t, 2, nil, func(z *zones) {
+		away, replaced := z.named("c2"), z.named("a1")
+		away.stop()
+
+		name := replaced.label()
+		z.gone = append(z.gone, replaced.id())
+		replaced.stop()
+		replaced.wipe()
+		z.removeGone(time.Minute)
+		replaced.nodeName.Store(&name)
+		replaced.extra = append(replaced.extra, "--node-id", name, "--leader-priority", "10")
+		replaced.start()
+		z.awaits("the new node leads", func() bool { return z.lead() != nil && z.lead().node == replaced })
+
+		z.get(replaced, harness.ArtifactPath(z.add("m", 1, 1000)[0], artifact.Zip))
+		away.start()
+		z.awaitAll()
 	})
 }
 

@@ -22,7 +22,7 @@ import (
 	"modmirror/mirror/store/gate"
 )
 
-// BucketConfig configures a [Bucket]. All fields but Moving, RetryFor and Metrics are required.
+// BucketConfig configures a [Bucket]. All fields but Moving, WAN, RetryFor and Metrics are required.
 type BucketConfig struct {
 	Store bucket.Store
 	// Moving is used instead of Store for blobs that the catalog does not yet record as uploaded.
@@ -33,6 +33,9 @@ type BucketConfig struct {
 	Confirmed func(ctx context.Context, mv module.Version) bool
 	// Faulty is called for each version whose object is lost or has wrong bytes. It must not block.
 	Faulty func(module.Version)
+	// WAN charges a body against the limit for traffic into this zone. The result is [Slowed] if the
+	// read is in the background.
+	WAN func(io.Reader, *artifact.Background) io.Reader
 
 	RetryFor time.Duration // how long failed reads are retried; see [retry.Host]
 	Log      *slog.Logger
@@ -119,7 +122,8 @@ func (b *Bucket) noteFailure() {
 }
 
 // Verify reads a blob from the bucket, and returns nil if it has the right digest. If the object is
-// lost or damaged, the error matches [io/fs.ErrNotExist] or [artifact.ErrVerification].
+// lost or damaged, the error matches [io/fs.ErrNotExist] or [artifact.ErrVerification]. The read is
+// never slowed, because a cache must evict zips as fast as its clients add them.
 func (b *Bucket) Verify(ctx context.Context, mv module.Version, k artifact.Kind, ref artifact.Ref) error {
 	return b.fetch(ctx, artifact.Want{Module: mv, Kind: k, Ref: ref}, func(body io.Reader, _ string) error {
 		return gate.CheckDigest(ctx, ref, body)
@@ -137,7 +141,7 @@ func (b *Bucket) fetch(ctx context.Context, w artifact.Want, accept func(io.Read
 	// Ask the catalog before the bucket. In the opposite order, an upload could complete between
 	// the two steps, and the bucket's "not found" would be mistaken for a lost object.
 	confirmed := b.config.Confirmed(ctx, w.Module)
-	err := b.get(ctx, confirmed, w.Ref, accept)
+	err := b.get(ctx, confirmed, w.Ref, w.Background, accept)
 	if ctx.Err() == nil && isRemoteOutage(err) && !errors.Is(err, fs.ErrPermission) {
 		err = retry.Mark(err)
 	}
@@ -189,7 +193,7 @@ func (e *bucketError) Error() string {
 
 // get requests an object, checks its size, and passes the body to accept. It gives up if the
 // response does not start in time. confirmed says whether the catalog records the blob as uploaded.
-func (b *Bucket) get(ctx context.Context, confirmed bool, ref artifact.Ref,
+func (b *Bucket) get(ctx context.Context, confirmed bool, ref artifact.Ref, background *artifact.Background,
 	accept func(io.Reader, string) error) error {
 	store := b.config.Store
 	if !confirmed && b.config.Moving != nil {
@@ -231,6 +235,8 @@ func (b *Bucket) get(ctx context.Context, confirmed bool, ref artifact.Ref,
 		return err
 	case object.Size >= 0 && object.Size != ref.Size:
 		return fmt.Errorf("the object has %d of %d bytes: %w", object.Size, ref.Size, artifact.ErrVerification)
+	case b.config.WAN != nil:
+		return accept(b.config.WAN(body, background), gate.FromBucket)
 	}
 	return accept(body, gate.FromBucket)
 }

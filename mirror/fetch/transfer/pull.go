@@ -48,7 +48,7 @@ type Peers interface {
 	Fetch(ctx context.Context, w artifact.Want, accept func(body io.Reader, size int64, source string) error) error
 }
 
-// Slowed is a body from [Peers] that is rate limited, because it arrives over a shared network
+// Slowed is a body from [Peers] or a [Bucket] that is rate limited, because it arrives over a shared
 // link. After reading n bytes, the reader calls Pace, which blocks until it may read more. This
 // delay does not count towards the sender's timeout.
 type Slowed interface {

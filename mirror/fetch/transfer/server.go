@@ -72,8 +72,9 @@ func (s *Server) OpenBlob(ctx context.Context, ref artifact.Ref) (*os.File, erro
 
 // OpenInBucket downloads a blob from the bucket to a temporary file, and checks its digest. Backups
 // and indexing read many blobs only once, so the blob is not added to the store. Config.Bucket must
-// be set.
-func (s *Server) OpenInBucket(ctx context.Context, ref artifact.Ref) (t gate.Temporary, err error) {
+// be set. background is nil if a client waits for the blob.
+func (s *Server) OpenInBucket(ctx context.Context, ref artifact.Ref,
+	background *artifact.Background) (t gate.Temporary, err error) {
 	c := &s.puller.config
 	release, err := s.backgroundRelays.Take(ctx)
 	if err != nil {
@@ -82,8 +83,8 @@ func (s *Server) OpenInBucket(ctx context.Context, ref artifact.Ref) (t gate.Tem
 	defer release()
 
 	const confirmed = false // also search the bucket prefixes that the cluster used previously
-	err = c.Bucket.get(ctx, confirmed, ref, func(body io.Reader, _ string) (err error) {
-		t, err = c.Gate.Temporary(ctx, ref, body)
+	err = c.Bucket.get(ctx, confirmed, ref, background, func(body io.Reader, _ string) (err error) {
+		t, err = c.Gate.Temporary(ctx, ref, body, withBodyPacer(nil, body))
 		return err
 	})
 	if err != nil {

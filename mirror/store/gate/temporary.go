@@ -31,7 +31,8 @@ func (t Temporary) Open() (*os.File, artifact.Ref, error) {
 }
 
 // Temporary copies body to a temporary file, and verifies it against ref as [CheckDigest] does.
-func (g *Gate) Temporary(ctx context.Context, ref artifact.Ref, body io.Reader) (Temporary, error) {
+// pace may be nil.
+func (g *Gate) Temporary(ctx context.Context, ref artifact.Ref, body io.Reader, pace Pacer) (Temporary, error) {
 	if err := g.config.CheckSpace(ref.Size); err != nil {
 		return Temporary{}, err
 	}
@@ -40,7 +41,7 @@ func (g *Gate) Temporary(ctx context.Context, ref artifact.Ref, body io.Reader) 
 	if err != nil {
 		return Temporary{}, err
 	}
-	if err := copyChecked(ctx, d, body, ref); err != nil {
+	if err := copyChecked(ctx, d, body, ref, pace); err != nil {
 		d.Discard()
 		return Temporary{}, err
 	}
@@ -50,16 +51,16 @@ func (g *Gate) Temporary(ctx context.Context, ref artifact.Ref, body io.Reader) 
 // CheckDigest reads body within the time limits of a [TimedBody], and verifies it against ref. If
 // the digest differs, the error matches [artifact.ErrVerification].
 func CheckDigest(ctx context.Context, ref artifact.Ref, body io.Reader) error {
-	return copyChecked(ctx, io.Discard, body, ref)
+	return copyChecked(ctx, io.Discard, body, ref, nil)
 }
 
 // copyChecked copies body to the writer, and fails unless the data has the size and digest of ref.
-func copyChecked(ctx context.Context, to io.Writer, body io.Reader, ref artifact.Ref) error {
+func copyChecked(ctx context.Context, to io.Writer, body io.Reader, ref artifact.Ref, pace Pacer) error {
 	timed := NewTimedBody(ctx, body, ref.Size)
 	defer timed.Close()
 
 	h := sha256.New()
-	n, err := io.Copy(io.MultiWriter(h, to), io.LimitReader(timed, ref.Size+1))
+	n, err := io.Copy(io.MultiWriter(h, to), io.LimitReader(Paced(ctx, timed, pace), ref.Size+1))
 	switch {
 	case err != nil || n < ref.Size:
 		return fmt.Errorf("truncated after %d of %d bytes: %v: %w", n, ref.Size, err, artifact.ErrUnavailable)

@@ -36,6 +36,7 @@ type Config struct {
 	Stores   *Stores
 	Replica  *replicate.Node
 	Cluster  *cluster.Cluster
+	WAN      *cluster.WANLimit
 	Store    *store.Store
 	Space    *disk.Space
 	Settle   func(context.Context) error // waits until the catalog is current
@@ -81,6 +82,7 @@ func Open(c Config) (_ *Backup, err error) {
 		Moving:    moving,
 		Confirmed: b.IsConfirmed,
 		Faulty:    reportDamage,
+		WAN:       c.WAN.Body,
 		RetryFor:  c.Settings.Limits.RetryFor,
 		Log:       c.Log,
 		Metrics:   c.Metrics,

@@ -83,7 +83,7 @@ func (c indexCatalog) Open(ctx context.Context, ref artifact.Ref) (index.File, e
 }
 
 func (c indexCatalog) OpenInBucket(ctx context.Context, ref artifact.Ref) (index.File, error) {
-	return c.config.Blobs.OpenInBucket(ctx, ref)
+	return c.config.Blobs.OpenInBucket(ctx, ref, artifact.NewBackground())
 }
 
 type inlineFile struct{ *bytes.Reader }
