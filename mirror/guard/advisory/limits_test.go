@@ -40,7 +40,12 @@ func TestCostlyFeeds(t *testing.T) {
 		if (err == nil) != (c.err == "") || err != nil && !strings.Contains(err.Error(), c.err) {
 			t.Errorf("%s: %v, want %q", name, err, c.err)
 		}
-		if used := (after.TotalAlloc - before.TotalAlloc) >> 20; used > 120 {
+
+		limit := uint64(100)
+		if c.err == "cannot unmarshal" {
+			limit = 120 // the decoder of Go 1.27 allocates an error for each mistyped value
+		}
+		if used := (after.TotalAlloc - before.TotalAlloc) >> 20; used > limit {
 			t.Errorf("%s: allocated %d MiB", name, used)
 		}
 	}
