@@ -26,7 +26,7 @@ import (
 )
 
 // toolchain is the large module of the corpus, as the go command asks for it.
-const toolchain = "golang.org/toolchain/@v/v0.0.1-go1.25.0.linux-amd64"
+const toolchain = "golang.org/toolchain/@v/v0.0.1-go1.27.3.linux-amd64"
 
 // corpus is a tree of static files that answers all requests of the benchmark: this project's
 // dependencies, a toolchain, and their checksum database files. A modmirror with default settings
