@@ -9,6 +9,8 @@ import (
 	"os"
 	"time"
 
+	"golang.org/x/mod/module"
+
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/fetch/resolve"
@@ -123,26 +125,38 @@ func (m *Mirror) SendError(w http.ResponseWriter, r *http.Request, err error) {
 	m.writeError(w, r, m.ids.forRequest(r), err)
 }
 
-// reasonWithLink is like [Reason], but adds a link to the page about a refused or removed version.
-// It omits the link if the text would be too long for the go command to print.
-func (m *Mirror) reasonWithLink(r *http.Request, err error) string {
+// reasonWithRemedies is like [Reason], but adds the ways around a refused or removed version. It
+// omits those that would make the text too long for the go command to print.
+func (m *Mirror) reasonWithRemedies(r *http.Request, err error) string {
+	if e, ok := errors.AsType[*artifact.PolicyError](err); ok && artifact.IsCanonical(e.Module) {
+		return e.ExplainWith(m.remedies(r, e.Module, "details and waiver: ")...)
+	}
+
 	// This size limit, in bytes, leaves space for the advice and the request id that follow.
 	const maxRemovalText = 540
 	text := Reason(err)
-	link := m.config.RefusalLink
-	if link == nil {
-		return text
-	}
-
-	if e, ok := errors.AsType[*artifact.PolicyError](err); ok && artifact.IsCanonical(e.Module) {
-		return e.ExplainWith("details and waiver: " + link(r, e.Module))
-	}
 	if e, ok := errors.AsType[*artifact.RemovedError](err); ok {
-		if longer := text + "\ndetails: " + link(r, e.Module); len(longer) <= maxRemovalText {
-			return longer
+		for _, line := range m.remedies(r, e.Module, "details: ") {
+			if len(text)+len(line) < maxRemovalText {
+				text += "\n" + line
+			}
 		}
 	}
 	return text
+}
+
+// remedies returns a link to the page about a refused version, and advice for "go list -m all". That
+// command requests the info of versions that no build needs, and "go mod tidy" undoes their upgrade.
+func (m *Mirror) remedies(r *http.Request, refused module.Version, linkLabel string) (lines []string) {
+	if link := m.config.RefusalLink; link != nil {
+		lines = append(lines, linkLabel+link(r, refused))
+	}
+
+	req, err := artifact.ParseRequest(r.URL.EscapedPath())
+	if err == nil && req.Kind == artifact.Info && r.Header[artifact.QueryHeader] == nil {
+		lines = append(lines, "if you do not build it: go mod edit -exclude="+req.Module.String())
+	}
+	return lines
 }
 
 // writeError answers with the reason, any advice, and the request id, one per line. The go command
@@ -162,7 +176,7 @@ func (m *Mirror) writeError(w http.ResponseWriter, r *http.Request, id string, e
 		remedy = m.config.LoginAdvice(r) + "\n"
 	}
 
-	a := newAnswer([]byte(m.reasonWithLink(r, err)+"\n"+remedy+"request id: "+id+"\n"), typeText, noStore)
+	a := newAnswer([]byte(m.reasonWithRemedies(r, err)+"\n"+remedy+"request id: "+id+"\n"), typeText, noStore)
 	switch {
 	case errors.Is(err, artifact.ErrStaleNotFound) && status == http.StatusNotFound:
 		w.Header().Set(artifact.StaleHeader, "true")

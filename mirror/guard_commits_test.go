@@ -305,7 +305,7 @@ func TestCommitOfAnAdvisory(t *testing.T) {
 		g := newRuled(t, func(c *setup) {
 			c.Policy.Names = func(_, path string) bool { return path == "example.com/lib" }
 			c.Policy.Match = func(_, _, version string) []*advisory.Advisory {
-				return map[string][]*advisory.Advisory{"v1.4.1": {{ID: "MAL-1"}}}[version]
+				return map[string][]*advisory.Advisory{"v1.4.1": {{ID: "MAL-1", Malicious: true}}}[version]
 			}
 		})
 		g.commit(badCommit, "v1.4.1", badAsV0)

@@ -2,11 +2,13 @@ package mirror
 
 import (
 	"fmt"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/guard/advisory"
@@ -59,7 +61,7 @@ func TestFixableNeedsAnAllowedFix(t *testing.T) {
 				status = 200
 			}
 			g.want(libPath+"@v/v1.0.0.zip", status, c.want)
-			g.want(libPath+"@v/v1.0.0.info", status, c.want)
+			g.want(libPath+"@v/v1.0.0.mod", 200, "")
 			if list := g.want(libPath+"@v/list", 200, "").body; strings.Contains(list, "v1.0.0") != (status == 200) {
 				t.Errorf("the list is %q", list)
 			}
@@ -106,6 +108,7 @@ func TestFixableCoversTheCommit(t *testing.T) {
 		g.lib("v1.1.0")
 		g.lib(pseudo)
 		g.apply("rules: [" + fixable + "]")
+		g.want(libPath+"@v/"+pseudo+".info", 200, "") // its cached result must not open the zip
 		g.want(libPath+"@v/"+pseudo+".zip", 403, "same commit as v1.0.0: fixed in v1.1.0")
 	})
 }
@@ -141,5 +144,119 @@ func TestHoldOfANewCommit(t *testing.T) {
 		g.apply(weekHold)
 		g.want(libPath+"@v/"+newer+".info", 403, "newest allowed version: "+older)
 		g.want(libPath+"@latest", 200, older)
+	})
+}
+
+func TestInfoOfUnbuiltVersion(t *testing.T) {
+	const info, advice = libPath + "@v/v1.0.0.info", "go mod edit -exclude=example.com/lib@v1.0.0\n"
+	for name, c := range map[string]struct {
+		id, rules string
+		refused   bool
+	}{
+		"a vulnerability with a fix":     {"GO-1", fixable, false},
+		"any vulnerability":              {"GO-1", "{advisories: /feed}", false},
+		"a licence":                      {"GO-1", "{licenses: MIT}", false},
+		"malware":                        {"MAL-1", fixable, true},
+		"a vulnerability and a denial":   {"GO-1", "{advisories: /feed}, {deny: '*', versions: v1.0}", true},
+		"a vulnerability and a cooldown": {"GO-1", "{advisories: /feed}, {hold: '*', for: 7d}", true},
+	} {
+		runInBubble(t, name, func(t *testing.T) {
+			g := newAdvised(t, c.id, `"fixed":"1.1.0"`)
+			g.up.Alias(g.lib("v1.0.0").Path, "main", "v1.0.0")
+			g.lib("v1.1.0")
+			g.apply("rules: [" + c.rules + "]")
+
+			for range 2 { // the second round meets the caches
+				g.want(libPath+"@v/v1.0.0.zip", 403, "")
+				g.want(libPath+"@v/main.info", 403, "")
+				if c.refused {
+					g.want(info, 403, advice)
+				} else {
+					g.want(info, 200, "v1.0.0")
+				}
+			}
+
+			r, w := httptest.NewRequest("GET", info, nil), httptest.NewRecorder()
+			r.Header.Set(artifact.QueryHeader, "true")
+			if g.ServeHTTP(w, r); w.Code != 403 {
+				t.Errorf("the query of an edge gets %d, want 403", w.Code)
+			}
+		})
+	}
+}
+
+// requiring publishes example.com/NAME@VERSION, which requires other such versions.
+func (g *ruled) requiring(nameAndVersion string, requirements ...string) {
+	name, _, _ := strings.Cut(nameAndVersion, "@")
+	text := "example.com/" + nameAndVersion + "\n-- go.mod --\nmodule example.com/" + name + "\n"
+	for _, r := range requirements {
+		text += "require example.com/" + strings.Replace(r, "@", " ", 1) + "\n"
+	}
+	g.add(text)
+}
+
+func TestFixableWaitsUntilItsFixCanBeBuilt(t *testing.T) {
+	const rules = "{hold: '*', for: 7d, fixes: exempt, except: example.com/exempt}, " + fixable +
+		", {deny: example.com/banned*}, {deny: example.com/dep, versions: v0.9.0}"
+	for name, c := range map[string]struct {
+		fixRequires     string
+		now, afterAWeek int // the status of the vulnerable zip
+	}{
+		"an old version":                           {"dep@v1.0.0", 403, 403},
+		"a version in its cooldown":                {"dep@v1.1.0", 200, 403},
+		"an exempt version that requires that one": {"exempt@v1.0.0", 200, 403},
+		"a version that does not exist":            {"dep@v0.0.0", 403, 403},
+		"a denied version below an allowed one":    {"dep@v0.9.0", 403, 403},
+		"a denied module":                          {"banned@v1.0.0", 200, 200},
+		"a denied module that is required already": {"banned-unused@v1.0.0", 403, 403},
+	} {
+		runInBubble(t, name, func(t *testing.T) {
+			g := newAdvised(t, "GO-1", `"fixed":"1.1.0"`)
+			for _, old := range []string{"dep@v0.9.0", "dep@v1.0.0", "banned@v1.0.0", "banned-unused@v1.0.0"} {
+				g.requiring(old)
+			}
+			g.requiring("lib@v1.0.0", "banned-unused@v1.0.0")
+			g.age()
+			g.requiring("dep@v1.1.0")
+			g.requiring("exempt@v1.0.0", "dep@v1.1.0")
+			g.requiring("lib@v1.1.0", c.fixRequires)
+
+			const zip = libPath + "@v/v1.0.0.zip"
+			g.want(zip, 200, "")
+			g.lists(libPath, "v1.0.0 v1.1.0")
+			synctest.Wait()
+			g.apply("rules: [" + rules + "]")
+			g.want("/example.com/dep/@v/v1.1.0.zip", 403, "hold")
+			g.want(artifact.CachedOnlyPrefix+zip, 403, "fixed in") // the go.mod of the fix is not known yet
+
+			for week, want := range []int{c.now, c.afterAWeek} {
+				g.days.Store(int64(7 * week))
+				time.Sleep(time.Minute)
+				g.want(zip, want, "")
+				g.want(artifact.CachedOnlyPrefix+zip, want, "")
+				g.lists(libPath, map[int]string{200: "v1.0.0 v1.1.0", 403: "v1.1.0"}[want])
+
+				survey, err := g.guard.Survey(t.Context(), "example.com/lib", []string{"v1.0.0"}, time.Now().Add(time.Hour))
+				if from, ok := survey.Fixes["v1.1.0"]; err != nil || !ok || from.IsZero() != (want == 403) {
+					t.Errorf("week %d: sites get the fixes %v, %v; want them to respond with %d", week, survey.Fixes, err, want)
+				}
+			}
+		})
+	}
+}
+
+func TestOldFixNeedsOnlyItsOwnGoMod(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newAdvised(t, "GO-1", `"fixed":"1.1.0"`)
+		g.requiring("dep@v1.0.0")
+		g.requiring("lib@v1.0.0")
+		g.requiring("lib@v1.1.0", "dep@v1.0.0")
+		g.age()
+		g.apply("rules: [{hold: '*', for: 7d}, " + fixable + "]")
+
+		g.want(libPath+"@v/v1.0.0.zip", 403, "fixed in v1.1.0")
+		if n := g.up.Count("/example.com/dep/@v/v1.0.0.mod"); n > 0 {
+			t.Errorf("the upstream got %d requests about a requirement, want none", n)
+		}
 	})
 }

@@ -43,7 +43,7 @@ func newRuled(t *testing.T, options ...func(*setup)) *ruled {
 	g.enforcer = e
 	e.Now = func() time.Time { return policyStart.AddDate(0, 0, int(g.days.Load())) }
 	e.Match = func(_, _, _ string) []*advisory.Advisory {
-		return []*advisory.Advisory{{ID: "MAL-1"}}[:g.malicious.Load()]
+		return []*advisory.Advisory{{ID: "MAL-1", Malicious: true}}[:g.malicious.Load()]
 	}
 	g.rig = newRig(t, append([]func(*setup){func(c *setup) { c.Policy, c.NoLookAhead, c.StaleWait = e, true, time.Minute }}, options...)...)
 	return g

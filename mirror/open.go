@@ -322,8 +322,12 @@ func (m *Mirror) openInfo(ctx context.Context, rd *reader, req artifact.Request,
 		c.Bytes, c.Outcome = c.answer.Body, artifact.OutcomeStale
 	}
 
+	checked := req
+	if rd.request.Header[artifact.QueryHeader] != nil {
+		checked.Op, checked.Kind = artifact.OpQuery, 0
+	}
 	if err == nil {
-		c.cacheable, err = m.config.Filter.CheckInfo(ctx, req, guard.Alias{}, c.Bytes)
+		c.cacheable, err = m.config.Filter.CheckInfo(ctx, checked, guard.Alias{}, c.Bytes)
 	}
 	return err
 }

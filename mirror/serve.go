@@ -177,7 +177,7 @@ func (m *Mirror) serveModule(w *response, r *http.Request) error {
 
 	// This lookup is safe before the access check. Restricted modules are cached under a prefixed
 	// key (see hotKey), so it cannot find them.
-	if a, ok := m.hot.get(w.hotPath(path)); ok {
+	if a, ok := m.hot.get(w.hotPath(path)); ok && r.Header[artifact.QueryHeader] == nil {
 		w.class, w.zip = a.class, a.zip
 		return w.send(&a.answer)
 	}

@@ -17,6 +17,7 @@ import (
 
 	"modmirror/cmd/e2e/harness"
 	"modmirror/cmd/internal/api"
+	"modmirror/mirror/mirrortest/poll"
 	"modmirror/replicate/catalog"
 	"modmirror/replicate/cluster"
 )
@@ -51,7 +52,7 @@ func TestRelicensedModuleIsRefused(t *testing.T) {
 		s.WantStatus(p, infoAt(v[2]), http.StatusOK)
 		s.WantStatus(p, infoAt(v[3]), http.StatusOK)
 		s.WantContains(s.WantStatus(p, zipAt(v[3]), http.StatusForbidden), "BUSL-1.1", "newest allowed version: v1.0.0")
-		s.WantStatus(p, infoAt(v[3]), http.StatusForbidden)
+		s.WantStatus(p, infoAt(v[3]), http.StatusOK)
 		s.WantStatus(p, modAt(v[3]), http.StatusOK)
 		s.WantStatus(p, "/uncompressed"+zipAt(v[2]), http.StatusForbidden)
 	})
@@ -64,7 +65,7 @@ func TestRelicensedModuleIsRefused(t *testing.T) {
 	})
 
 	s.Subtest("stored zips are read without a request", func(*testing.T) {
-		s.WaitStatus(p, infoAt(unasked), http.StatusForbidden)
+		waitUnlisted(s.Site, p, unasked)
 	})
 
 	s.Subtest("the inventory has each licence", func(*testing.T) {
@@ -100,6 +101,14 @@ func TestRelicensedModuleIsRefused(t *testing.T) {
 
 	s.MustStop(p)
 	s.WantCleanFsck()
+}
+
+// waitUnlisted waits until a node has learned that a version is refused, without requesting its zip.
+func waitUnlisted(s *harness.Site, p *harness.Process, mv module.Version) {
+	s.T.Helper()
+	poll.WaitFor(s.T, "a list without "+mv.String(), func() bool {
+		return !strings.Contains(s.WantStatus(p, "/"+mv.Path+"/@v/list", http.StatusOK), mv.Version)
+	}, p.Output)
 }
 
 func TestRecommendedVersionDownloads(t *testing.T) {
@@ -148,7 +157,7 @@ func TestRecommendedVersionDownloads(t *testing.T) {
 		add("m", 30, buslTitle, "")
 		s.WaitFor("a refusal of the new release", func() bool {
 			s.WantResponse(p, "/example.com/m/@latest", http.StatusOK, v[9].Version)
-			status, _ := s.Get(p, "/example.com/m/@v/v1.30.0.info")
+			status, _ := s.Get(p, "/cached-only/example.com/m/@v/v1.30.0.zip")
 			return status == http.StatusForbidden
 		}, p.Output)
 		wantRecommended(t, v[29], v[9])
@@ -225,7 +234,7 @@ func TestClusterSharesLicencesAndEvents(t *testing.T) {
 
 	s.WantStatus(follower.Process, infoAt(busl), http.StatusOK)
 	s.WantStatus(leader.Process, zipAt(busl), http.StatusForbidden)
-	s.WaitStatus(follower.Process, infoAt(busl), http.StatusForbidden)
+	waitUnlisted(s.Site, follower.Process, busl)
 
 	waitLogContains(t, follower.Process, "advisory feed updated")
 	s.WantContains(s.MustRun(s.ArgsFor(follower, "affected")...), "SEVERITY", "critical")

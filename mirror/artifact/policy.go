@@ -44,6 +44,9 @@ type PolicyError struct {
 	Since   time.Time
 	Until   time.Time // the time from which the version is allowed; zero if unknown
 	Newest  string    // the newest allowed version; empty if unknown
+	// OnlyCode is true for a vulnerability or a licence. These do not matter to a project that has
+	// the version only in its module graph.
+	OnlyCode bool
 }
 
 func (e *PolicyError) Error() string {
@@ -55,11 +58,11 @@ func (e *PolicyError) Unwrap() error { return ErrPolicy }
 // Explain returns a multi-line explanation for developers, without a trailing newline. The go
 // command shows at most 8 lines and 648 bytes, so a long reason is truncated to keep the other
 // lines visible. A downstream mirror forwards only the first line.
-func (e *PolicyError) Explain() string { return e.ExplainWith("") }
+func (e *PolicyError) Explain() string { return e.ExplainWith() }
 
-// ExplainWith is like Explain, but appends the given line if that leaves enough room for the
+// ExplainWith is like Explain, but appends up to two lines, each if it leaves enough room for the
 // reason.
-func (e *PolicyError) ExplainWith(line string) string {
+func (e *PolicyError) ExplainWith(lines ...string) string {
 	const (
 		layout    = "2006-01-02 15:04 UTC"
 		maxLen    = 600 // maximum length of the explanation in bytes
@@ -72,15 +75,21 @@ func (e *PolicyError) ExplainWith(line string) string {
 	}
 	if !e.Until.IsZero() {
 		roundedUp := e.Until.Add(time.Minute - 1) // the layout omits the seconds
-		footer += "\nallowed from: " + roundedUp.UTC().Format(layout)
+		separator := "\n"
+		if len(lines) > 1 {
+			separator = "; " // the request id must still fit into the 8 lines
+		}
+		footer += separator + "allowed from: " + roundedUp.UTC().Format(layout)
 	}
 	footer += "\nnewest allowed version: " + printable.Truncate(cmp.Or(e.Newest, "none found"), 60)
 	footer += "\ncontact: " + printable.Truncate(cmp.Or(e.Contact, "the operator of this mirror"), 100)
 
 	header := printable.Truncate(e.Module.Version, 60) + " is refused by the rule: " +
 		printable.Truncate(e.Rule, 120) + "\nreason: "
-	if line != "" && len(header)+len(footer)+len(line) < maxLen-minReason {
-		footer += "\n" + line
+	for _, line := range lines {
+		if len(header)+len(footer)+len(line) < maxLen-minReason {
+			footer += "\n" + line
+		}
 	}
 
 	reason := printable.Line(e.Reason)

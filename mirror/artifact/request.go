@@ -67,7 +67,8 @@ const (
 	// separately if a client needs it.
 	TaggedHeader = "Modmirror-Tagged"
 	// QueryHeader asks a mirror to resolve the version in a request for a private .info file without
-	// storing it. An edge sends it with queries, whose answers it does not store either.
+	// storing it. An edge sends it with queries, whose answers it does not store either. For a
+	// public version, the rules are those for a query, so an edge can learn whether the zip is refused.
 	QueryHeader = "Modmirror-Query"
 )
 

@@ -77,6 +77,8 @@ type cachedResult struct {
 	// coversZip is true if the result is valid for zip requests as well as for metadata requests.
 	// It is ignored if the result does not expire.
 	coversZip bool
+	// onlyGraph is true if the search applied only the rules of [Module.ForGraph].
+	onlyGraph bool
 }
 
 // covers reports whether the cached result is still valid for q. The caller must also compare

@@ -49,7 +49,7 @@ func (m Module) checkCommit(ctx context.Context, q Question) (cacheable bool, er
 	useCache := !m.usesAlias()
 	key := m.At(q.Version)
 	cached, ok := m.guard.commitResults.Get(key)
-	isCurrent := ok && cached.epoch == m.epoch
+	isCurrent := ok && cached.epoch == m.epoch && (!cached.onlyGraph || m.isForGraph())
 	if useCache && isCurrent && cached.covers(q) {
 		partial := !cached.expires.IsZero() // only the result of a partial search expires
 		m.survey.notePartial(partial)
@@ -63,7 +63,7 @@ func (m Module) checkCommit(ctx context.Context, q Question) (cacheable bool, er
 	}
 
 	if useCache && s.stored && !s.mayChange {
-		c := cachedResult{epoch: m.epoch, coversZip: q.Zip}
+		c := cachedResult{epoch: m.epoch, coversZip: q.Zip, onlyGraph: m.isForGraph()}
 		if s.partial {
 			c.expires = time.Now().Add(retryAfter)
 		}
@@ -240,7 +240,8 @@ func (s *commitSearch) inheritRefusal(ctx context.Context, other string) error {
 
 	s.mayChange = s.mayChange || r.mayChange()
 	if r.Refusal == nil {
-		r.Refusal = s.checkFlaws(ctx, Question{Version: other, Zip: s.Zip, LookUp: s.LookUp && !s.stored}, r.flaws)
+		q := Question{Version: other, Zip: s.Zip, LookUp: s.LookUp && !s.stored, WillLookUp: s.WillLookUp && !s.stored}
+		r.Refusal = s.checkFlaws(ctx, q, r.flaws)
 	}
 
 	if r.Refusal != nil {

@@ -20,8 +20,8 @@ import (
 // dependent site needs them, in addition to the rules, to reach the same decisions. The centre
 // collects them with [Guard.Survey]. All maps are keyed by version.
 type Findings struct {
-	// Fixes maps each version that fixes a vulnerability to the time when its hold expires. The
-	// time is zero if the version is not on hold.
+	// Fixes maps each version that fixes a vulnerability to the time from which it can be built.
+	// The time is zero if no rule delays that.
 	Fixes map[string]time.Time `json:"fixes,omitempty"`
 	// Commits maps versions to commit hashes. It only covers commits that a refused version shares
 	// with another version.
@@ -62,6 +62,8 @@ type Verdict struct {
 	Contact string    `json:"contact,omitempty"`
 	Since   time.Time `json:"since"`
 	Until   time.Time `json:"until,omitzero"` // when the hold expires, if this is a hold
+	// OnlyCode is [artifact.PolicyError.OnlyCode].
+	OnlyCode bool `json:"onlyCode,omitzero"`
 }
 
 // Centre is the mirror whose rules a site obeys. Every request calls its methods, so they must not
@@ -117,7 +119,7 @@ func (m Module) CheckLatest() error { return m.checkCentreVerdict(Latest) }
 // refusal has not expired.
 func (m Module) checkCentreVerdict(version string) error {
 	verdict, ok := m.findings().Refused[version]
-	if !ok {
+	if !ok || verdict.OnlyCode && m.isForGraph() {
 		return nil
 	}
 
@@ -132,13 +134,14 @@ func (m Module) checkCentreVerdict(version string) error {
 		return &artifact.RemovedError{Removal: removal}
 	}
 	return &artifact.PolicyError{
-		Module:  m.At(version),
-		Policy:  enforcer.Version(),
-		Rule:    verdict.Rule,
-		Reason:  verdict.Reason,
-		Contact: verdict.Contact,
-		Since:   verdict.Since,
-		Until:   verdict.Until,
+		Module:   m.At(version),
+		Policy:   enforcer.Version(),
+		Rule:     verdict.Rule,
+		Reason:   verdict.Reason,
+		Contact:  verdict.Contact,
+		Since:    verdict.Since,
+		Until:    verdict.Until,
+		OnlyCode: verdict.OnlyCode,
 	}
 }
 

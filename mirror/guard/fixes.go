@@ -18,19 +18,20 @@ import (
 
 // This file implements the policy setting "refuse: fixable". In that mode, a version with a known
 // vulnerability (a "flaw") is refused only if clients can upgrade to a fixed version. The fixed
-// version must meet two conditions:
+// version must meet three conditions:
 //
 //   - It exists: it is in the catalog or in the upstream's version list. Advisories sometimes name
 //     versions that the go command cannot download. An advisory alone is trusted only for
 //     pseudo-versions and toolchains, which do not appear in version lists.
 //   - It is not removed, blocked, denied or too new, and has no licence known to be refused. Its
 //     own flaws are ignored, since they cause a refusal only if there is an even higher fix.
+//   - The rules allow the versions that it requires (buildable.go).
 //
 // This mode therefore never refuses the last available version of a module.
 
 const (
-	// maxFixLookups limits how many fixed versions a single check looks up in the checksum database
-	// to learn their age.
+	// maxFixLookups limits how many fixed versions a single check looks up at other hosts, to learn
+	// their age or their requirements.
 	maxFixLookups = 8
 	// noFixTTL is how long to cache the result that a vulnerable version has no allowed fix.
 	noFixTTL = 5 * time.Second
@@ -56,7 +57,9 @@ func (m Module) checkFlaws(ctx context.Context, q Question, flaws []policy.Flaw)
 		return err
 	}
 
+	willLookUp := q.LookUp || q.WillLookUp || m.survey != nil // a partial survey is repeated
 	search := &fixSearch{Module: m, version: q.Version, flaws: flaws}
+	search.isLastWord = config.Source == nil || config.SourceAppliesRules || !willLookUp
 	if err := search.find(ctx, known); err != nil {
 		return err
 	}
@@ -75,19 +78,14 @@ func (m Module) checkFlaws(ctx context.Context, q Question, flaws []policy.Flaw)
 	m.survey.notePartial(search.outageErr != nil)
 
 	// No fix was found. If the search hit an outage, only a stored artifact may be served.
-	cacheFor := noFixTTL
-	if search.outageErr != nil {
-		if !stored || ctx.Err() != nil {
-			err := fmt.Errorf("the rules need to know whether %s has a fix: %w", mv, search.outageErr)
-			return artifact.NotAbsent(err)
-		}
-		cacheFor = retryAfter
+	if search.outageErr != nil && (!stored || ctx.Err() != nil) {
+		return artifact.NotAbsent(fmt.Errorf("the rules need to know whether %s has a fix: %w", mv, search.outageErr))
 	}
 
 	if useCache {
 		m.guard.fixResults.put(mv, cachedResult{
 			epoch:     m.epoch,
-			expires:   config.Policy.Now().Add(cacheFor),
+			expires:   config.Policy.Now().Add(noFixTTL),
 			coversZip: q.Zip || search.outageErr == nil,
 		})
 	}
@@ -97,13 +95,13 @@ func (m Module) checkFlaws(ctx context.Context, q Question, flaws []policy.Flaw)
 // isKnownUnfixed reports whether a recent search under the same rules has found no allowed fix.
 func (m Module) isKnownUnfixed(q Question) bool {
 	last, ok := m.guard.fixResults.Get(m.At(q.Version))
-	if !ok || last.epoch != m.epoch {
-		return false
-	}
+	return ok && m.isFresh(last.epoch, last.expires) && (last.coversZip || !q.Zip)
+}
 
-	left := last.expires.Sub(m.guard.config.Policy.Now())
-	isFresh := left > 0 && left <= noFixTTL // more is left only if the clock has gone back
-	return (last.coversZip || !q.Zip) && isFresh
+// isFresh reports whether a result that was cached for noFixTTL is still valid.
+func (m Module) isFresh(epoch uint64, expires time.Time) bool {
+	left := expires.Sub(m.guard.config.Policy.Now())
+	return epoch == m.epoch && left > 0 && left <= noFixTTL // more is left only if the clock has gone back
 }
 
 // versions returns the module's published and listed versions, and any fixed versions that the
@@ -138,9 +136,12 @@ type fixSearch struct {
 	Module
 	version string // the vulnerable version
 	flaws   []policy.Flaw
+	// isLastWord is true if the decision must do with local data. Requirements that are not known
+	// then count as allowed, so that such a route serves no version that a download would be refused.
+	isLastWord bool
 
 	lookupCtx context.Context // the context for remote lookups; nil disables them
-	lookups   int             // checksum database lookups so far; see maxFixLookups
+	lookedUp  []string        // the fixed versions that needed a lookup; see maxFixLookups
 	outageErr error           // the first temporary error from a remote lookup
 }
 
@@ -160,9 +161,7 @@ func (s *fixSearch) findRemotely(ctx context.Context, known []string, stored boo
 	}
 
 	tags, err := config.Source.Tags(s.lookupCtx, s.path)
-	if artifact.IsOutage(err) {
-		s.outageErr = err
-	}
+	s.noteOutage(err)
 
 	if stored && config.SourceAppliesRules {
 		return s.askCentre(tags)
@@ -188,9 +187,7 @@ func (s *fixSearch) askCentre(listed []string) error {
 	if errors.Is(err, artifact.ErrWithheld) {
 		return err
 	}
-	if artifact.IsOutage(err) {
-		s.outageErr = err
-	}
+	s.noteOutage(err)
 	return nil
 }
 
@@ -240,47 +237,48 @@ func (s *fixSearch) isAllowed(ctx context.Context, version string) (bool, error)
 		return false, nil
 	}
 
-	// A hold refuses a version while it is new. The centre may have reported when the hold on this
-	// version expires.
-	if from, ok := s.findings().Fixes[version]; ok && !config.Policy.Now().Before(from) {
-		s.survey.noteFix(version, nil)
-		return true, nil
+	if from, ok := s.findings().Fixes[version]; ok {
+		s.survey.noteFix(version, from)
+		return !config.Policy.Now().Before(from), nil
 	}
 
 	// An offline node or an edge cannot look up the age of a version. Such a node accepts the fix
 	// only if the zip is stored, since a zip is stored only once the version is old enough.
 	if config.Source == nil || config.SourceAppliesRules {
-		man, err := config.Catalog.Manifest(ctx, s.At(version))
-		if !man.Zip.IsZero() {
-			s.survey.noteFix(version, nil)
+		if man, err := config.Catalog.Manifest(ctx, s.At(version)); man.Zip.IsZero() {
+			return false, err
 		}
-		return !man.Zip.IsZero(), err
 	}
 
-	return s.isOldEnough(ctx, version, ruling.hold)
+	ageErr := s.checkAge(ctx, Question{Version: version}, ruling.hold)
+	switch {
+	case errors.Is(ageErr, ErrAgeUnknown) && s.mayLookUp(version):
+		ageErr = s.checkAge(s.lookupCtx, Question{Version: version, LookUp: true}, ruling.hold)
+		s.noteOutage(ageErr)
+	case !errors.Is(ageErr, ErrAgeUnknown) && ignoreRefusal(ageErr) != nil:
+		return false, ageErr
+	}
+
+	if held, ok := errors.AsType[*artifact.PolicyError](ageErr); ok && !held.Until.IsZero() {
+		s.survey.noteFix(version, held.Until)
+	}
+	return ageErr == nil && s.isBuildable(ctx, version), nil
 }
 
-// isOldEnough reports whether a fixed version has the minimum age that hold requires. It tries
-// local data first, and then the checksum database. If the age remains unknown, it returns false.
-func (s *fixSearch) isOldEnough(ctx context.Context, version string, hold policy.Hold) (bool, error) {
-	err := s.checkAge(ctx, Question{Version: version}, hold)
-	s.survey.noteFix(version, err)
-	if err == nil {
-		return true, nil
-	}
-	if !errors.Is(err, ErrAgeUnknown) {
-		return false, ignoreRefusal(err)
+// mayLookUp reports whether the search may contact other hosts about a fixed version.
+func (s *fixSearch) mayLookUp(version string) bool {
+	if s.lookupCtx == nil || s.outageErr != nil {
+		return false
 	}
 
-	if s.lookupCtx == nil || s.outageErr != nil || s.lookups == maxFixLookups {
-		return false, nil
+	if !slices.Contains(s.lookedUp, version) && len(s.lookedUp) < maxFixLookups {
+		s.lookedUp = append(s.lookedUp, version)
 	}
+	return slices.Contains(s.lookedUp, version)
+}
 
-	s.lookups++
-	err = s.checkAge(s.lookupCtx, Question{Version: version, LookUp: true}, hold)
+func (s *fixSearch) noteOutage(err error) {
 	if artifact.IsOutage(err) {
 		s.outageErr = err
 	}
-	s.survey.noteFix(version, err)
-	return err == nil, nil
 }

@@ -28,7 +28,7 @@
 //
 // The go.mod and the checksums of a refused version stay available. The go command reads them for
 // versions that it does not build, so a refusal would break builds that use a newer version.
-// [Guard.CheckShadowed] has the exceptions.
+// [Guard.CheckShadowed] has the exceptions. Some rules spare the .info too; see [Module.ForGraph].
 //
 // Prefetch and the commands warm, import and follow store no refused public zip. The exception is a
 // refused licence: the mirror stores the zip before it reads the licence, and keeps it.
@@ -110,6 +110,9 @@ type Config struct {
 	Catalog     Catalog
 	Source      Source        // if nil, the Guard makes no remote lookups
 	Wait        time.Duration // the timeout for Source lookups when the artifact is already stored
+	// Requirements reads the go.mod of a version. It is required if the policy can have "refuse:
+	// fixable".
+	Requirements func(ctx context.Context, mv module.Version, cachedOnly bool) ([]module.Version, error)
 }
 
 // Guard makes the access decisions for one node. It is safe for concurrent use.
@@ -134,6 +137,8 @@ type Guard struct {
 	commitResults versionCache[cachedResult]
 	// fixResults caches the vulnerable versions for which no allowed fix was found.
 	fixResults versionCache[cachedResult]
+	// obstacles caches what keeps each fixed version from being built.
+	obstacles versionCache[obstacles]
 	// sumDBTimedOut is true if the last checksum database lookup timed out.
 	sumDBTimedOut atomic.Bool
 
@@ -154,6 +159,7 @@ func New(c Config) *Guard {
 		taggedCommits: newVersionCache[struct{}](),
 		commitResults: newVersionCache[cachedResult](),
 		fixResults:    newVersionCache[cachedResult](),
+		obstacles:     newVersionCache[obstacles](),
 		commitIndexes: newModuleCache[commitIndex](),
 		versionLists:  newModuleCache[[]string](),
 	}

@@ -92,6 +92,19 @@ func (g *Guard) ModuleAs(ctx context.Context, path string, alias Alias) (m Modul
 	return m, err
 }
 
+// ForGraph returns the rules for the .info of an exact version. "go list -m all" requests it for each
+// version in the module graph, also if no build needs the code. So a vulnerability or a licence does
+// not refuse it. The exception is a private version, whose .info is fetched together with its zip.
+func (m Module) ForGraph() Module {
+	if m.rules != nil && !m.guard.config.Private.IsConfigured(m.path) {
+		m.facts = new(*m.facts)
+		m.facts.Unbuilt = true
+	}
+	return m
+}
+
+func (m Module) isForGraph() bool { return m.facts != nil && m.facts.Unbuilt }
+
 // AllowsAll reports whether all versions are allowed.
 func (m Module) AllowsAll() bool {
 	return m.rules == nil && m.fromCentre == nil && len(m.removed)+len(m.blocked)+len(m.shadowed)+len(m.differences) == 0
@@ -208,6 +221,8 @@ type Question struct {
 	Zip     bool             // whether the client wants the zip rather than just metadata
 	Info    artifact.RevInfo // the .info that would be sent to the client, if known
 	LookUp  bool             // whether the check may contact remote hosts
+	// WillLookUp means that the caller repeats the check with LookUp, unless the result is cacheable.
+	WillLookUp bool
 }
 
 // isStoredIn reports whether the request can be answered from stored data, given the version's
@@ -327,8 +342,8 @@ func (g *Guard) Check(ctx context.Context, path string, alias Alias, q Question)
 	return err
 }
 
-// Refusal returns the reason why a stored version's .info and zip are refused, or "" if they are
-// not. It uses only local data and does not check access rights.
+// Refusal returns the reason why a stored version's zip is refused, or "" if it is not. It uses
+// only local data and does not check access rights.
 func (g *Guard) Refusal(ctx context.Context, mv module.Version) (string, error) {
 	err := g.Check(ctx, mv.Path, Alias{}, Question{Version: mv.Version})
 	if IsRefusal(err) {

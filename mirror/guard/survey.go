@@ -67,13 +67,21 @@ func (m Module) surveyVersion(ctx context.Context, version string, deadline time
 	if err := survey.Refuse(version, otherPathsErr); err != nil {
 		return err
 	}
-	if ruling.Refusal != nil {
+
+	// The rules for the .info come first, because they matter even if the code is refused.
+	forGraph := m.ForGraph()
+	infoRuling := forGraph.Rule(version)
+	if infoRuling.Refusal != nil {
 		return nil
 	}
+	m.noteWaiver(infoRuling)
 
-	ageErr := m.checkAge(ctx, Question{Version: version}, ruling.hold)
+	ageErr := m.checkAge(ctx, Question{Version: version}, infoRuling.hold)
 	if err := survey.Refuse(version, ageErr); err != nil {
 		return err
+	}
+	if _, err := forGraph.checkCommit(ctx, q); ignoreRefusal(err) != nil || ruling.Refusal != nil {
+		return ignoreRefusal(err)
 	}
 
 	// A site that lacks the zip cannot find the licence itself.
@@ -158,11 +166,12 @@ func (s *Survey) Refuse(version string, err error) error {
 
 	if e, ok := errors.AsType[*artifact.PolicyError](err); ok {
 		s.Refused[version] = Verdict{
-			Rule:    cmp.Or(e.Rule, "policy"), // an empty Rule would mean that the version was removed
-			Reason:  e.Reason,
-			Contact: e.Contact,
-			Since:   e.Since.UTC(),
-			Until:   e.Until.UTC(),
+			Rule:     cmp.Or(e.Rule, "policy"), // an empty Rule would mean that the version was removed
+			Reason:   e.Reason,
+			Contact:  e.Contact,
+			Since:    e.Since.UTC(),
+			Until:    e.Until.UTC(),
+			OnlyCode: e.OnlyCode,
 		}
 	}
 	if e, ok := errors.AsType[*artifact.RemovedError](err); ok {
@@ -173,17 +182,19 @@ func (s *Survey) Refuse(version string, err error) error {
 
 // The following methods do nothing if s is nil, which is the case for ordinary client requests.
 
-// noteFix records a version that fixes a vulnerability, and when any hold on that version expires.
-// The ageErr argument is the result of checkAge for the version.
-func (s *Survey) noteFix(version string, ageErr error) {
-	if s == nil {
-		return
+// noteFix records a version that fixes a vulnerability, and the time from which it can be built.
+func (s *Survey) noteFix(version string, from time.Time) {
+	if s != nil {
+		s.Fixes[version] = from.UTC()
 	}
+}
 
-	if held, ok := errors.AsType[*artifact.PolicyError](ageErr); ok && !held.Until.IsZero() {
-		s.Fixes[version] = held.Until.UTC()
-	} else if ageErr == nil {
-		s.Fixes[version] = time.Time{}
+// noteUnbuildable is like noteFix, for a fix with a refused requirement. That can end with a change
+// of another module, so s expires soon.
+func (s *Survey) noteUnbuildable(version string, from time.Time) {
+	if s != nil {
+		s.noteFix(version, from)
+		s.ExpireBy(time.Now().Add(time.Minute))
 	}
 }
 

@@ -169,6 +169,12 @@ func (p *Parts) openStoredZip(ctx context.Context, mv module.Version) (*os.File,
 func (p *Parts) newGuard(c Config) *guard.Guard {
 	g := c.Guard
 	g.Private, g.Licences = c.Private, p.Licences
+	g.Requirements = func(ctx context.Context, mv module.Version, cachedOnly bool) ([]module.Version, error) {
+		read := func(ctx context.Context) ([]module.Version, error) {
+			return p.Fetcher.Requirements(ctx, mv, cachedOnly)
+		}
+		return retry.Briefly(ctx, p.Retry, read)
+	}
 
 	view := p.Resolver.ForGuard(c.Checksums)
 	g.Catalog, g.Wait = view, p.Resolver.Settings().StaleWait

@@ -107,6 +107,14 @@ func (f *Filter) rulesOf(ctx context.Context, path string, alias guard.Alias) (r
 	return rules{Filter: f, Module: m, path: path, alias: alias.Path, state: state}, err
 }
 
+// applyingTo returns the rules that can refuse the request.
+func (r rules) applyingTo(req artifact.Request) guard.Module {
+	if req.Op == artifact.OpArtifact && req.Kind == artifact.Info {
+		return r.ForGraph()
+	}
+	return r.Module
+}
+
 // inputs returns the cache key for the result of applying these rules to an upstream answer.
 func (r rules) inputs(answer []byte, options ...bool) inputs {
 	in := inputs{key: fmt.Sprintln(r.path, r.alias, options), state: r.state, answer: answer}
@@ -162,24 +170,25 @@ func (f *Filter) CheckRequest(ctx context.Context, req artifact.Request, alias g
 	if err != nil || r.AllowsAll() {
 		return true, err
 	}
-	if req.Kind == artifact.Info && !r.Rule(mv.Version).Named {
+	applying := r.applyingTo(req)
+	if req.Kind == artifact.Info && !applying.Rule(mv.Version).Named {
 		return true, nil
 	}
 
-	q := guard.Question{Version: mv.Version, Zip: req.Kind == artifact.Zip}
-	cacheable, err = r.Check(ctx, q)
+	q := guard.Question{Version: mv.Version, Zip: req.Kind == artifact.Zip, WillLookUp: !req.CachedOnly}
+	cacheable, err = applying.Check(ctx, q)
 	if errors.Is(err, guard.ErrAgeUnknown) {
 		// The version's age comes from its checksum record. Fetch the go.mod, which stores that
 		// record. If this fails, it gives the same 404 or 503 as fetching the zip would.
 		err = f.config.Fetcher.Ensure(ctx, goModRequest(mv, req.CachedOnly), id)
 		if err == nil && req.CachedOnly {
-			cacheable, err = r.Check(ctx, q)
+			cacheable, err = applying.Check(ctx, q)
 		}
 	}
 
 	if err == nil && !cacheable && !req.CachedOnly {
 		q.LookUp = true
-		cacheable, err = r.Check(ctx, q)
+		cacheable, err = applying.Check(ctx, q)
 	}
 
 	if err != nil {
@@ -201,7 +210,8 @@ func (f *Filter) CheckInfo(ctx context.Context, req artifact.Request, alias guar
 	if err != nil {
 		return false, err
 	}
-	cacheable, err = r.Check(ctx, guard.Question{Version: info.Version, Info: info, LookUp: !req.CachedOnly})
+	q := guard.Question{Version: info.Version, Info: info, LookUp: !req.CachedOnly}
+	cacheable, err = r.applyingTo(req).Check(ctx, q)
 	return cacheable, r.explain(ctx, err, req.CachedOnly)
 }
 

@@ -94,6 +94,14 @@ func latestEntry(r artifact.Record, size int64, at time.Time) time.Time {
 	return at
 }
 
+// LongestHold returns the highest minimum age that any rule requires.
+func (p *Policy) LongestHold() (longest time.Duration) {
+	for _, r := range p.rules {
+		longest = max(longest, r.minAge)
+	}
+	return longest
+}
+
 // Hold is a rule that refuses versions until they reach an age. The zero Hold refuses none.
 type Hold struct {
 	policy *Policy

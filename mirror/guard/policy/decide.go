@@ -27,6 +27,10 @@ type Facts struct {
 	// IsFix reports whether a version fixes a vulnerability. It is required for rules with "fixes:
 	// exempt".
 	IsFix func(source, path, version string) bool
+
+	// Unbuilt means that the client does not get the code, so vulnerabilities and licences do not
+	// count. Malware does.
+	Unbuilt bool
 }
 
 // Decision is the result of applying the rules to a version. It does not consider the version's
@@ -129,19 +133,19 @@ func (p *Policy) decide(mv module.Version, matches []ruleEntry, facts Facts) Dec
 				return Decision{Refusal: refusal, Named: names.Canonical(match.pattern) == names.Canonical(mv.Path)}
 			}
 
-		case match.kind == kindLicences && !waivers.coversRule(kindLicences):
+		case match.kind == kindLicences && !facts.Unbuilt && !waivers.coversRule(kindLicences):
 			decision.Licences = LicenceRules{policy: p, rules: append(decision.Licences.rules, match.rule)}
 
 		case match.kind == kindAdvisories && match.refuse != "none":
 			advisories := facts.Match(match.source, mv.Path, mv.Version)
 			for _, a := range advisories {
-				refuses := a.Malicious || match.refuse == "all" && match.isSevere(a)
+				refuses := a.Malicious || match.refuse == "all" && match.isSevere(a) && !facts.Unbuilt
 				if refuses && !waivers.coversAdvisory(a) {
 					return Decision{Refusal: p.advisoryRefusal(mv, match.rule, a), Named: true}
 				}
 			}
 
-			if match.refuse != refuseFixable || len(advisories) == 0 {
+			if match.refuse != refuseFixable || len(advisories) == 0 || facts.Unbuilt {
 				continue
 			}
 			for _, fix := range facts.Fixes(match.source, mv.Path, mv.Version) {
@@ -230,6 +234,7 @@ func (p *Policy) denyRefusal(mv module.Version, deny ruleEntry) *artifact.Policy
 // not mention the feed, whose URL may contain a secret.
 func (p *Policy) advisoryRefusal(mv module.Version, r *rule, a *advisory.Advisory) *artifact.PolicyError {
 	e := p.refusal(mv, r, advisoryName(a), cmp.Or(a.Summary, "see the advisory"))
+	e.OnlyCode = !a.Malicious
 	if r.reason != "" && a.Summary != "" {
 		e.Reason += ": " + a.Summary
 	}

@@ -96,6 +96,7 @@ func (p *Policy) licenceRefusal(mv module.Version, r *rule, l artifact.Licence) 
 	}
 
 	e := p.refusal(mv, r, kindLicences+" ("+string(found)+")", reason)
+	e.OnlyCode = true
 	if r.reason != "" {
 		e.Reason = reason + ": " + r.reason
 	}
