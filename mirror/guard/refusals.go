@@ -79,6 +79,27 @@ func (g *Guard) Refusals(ctx context.Context, mv module.Version, lookUp bool) ([
 	return all, undatedErr
 }
 
+// WaivedRefusals returns what [Guard.Refusals] would if all waivers had ended.
+func (g *Guard) WaivedRefusals(ctx context.Context, mv module.Version, lookUp bool) ([]*artifact.PolicyError, error) {
+	rules, err := g.config.Policy.Current(ctx)
+	if rules == nil {
+		return nil, err
+	}
+
+	later := g.Trial(rules.WithoutWaivers(), g.config.Policy.Facts).guard
+	later.recordTimes = g.recordTimes
+	return later.Refusals(ctx, mv, lookUp)
+}
+
+// EndingWaivers calls [policy.Policy.Ending] on the policy in force.
+func (g *Guard) EndingWaivers(ctx context.Context, period time.Duration) ([]policy.Waiver, error) {
+	rules, err := g.config.Policy.Current(ctx)
+	if rules == nil {
+		return nil, err
+	}
+	return rules.Ending(g.config.Policy.Now(), period), nil
+}
+
 // withWaiver returns a copy of m with one rule waived, for checking mv. The copy uses a temporary
 // Guard, so that its results do not end up in the node's caches.
 func (m Module) withWaiver(key string, mv module.Version) Module {

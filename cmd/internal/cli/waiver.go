@@ -30,7 +30,7 @@ admin approves or declines the request. An approval adds the waiver to the polic
 func waiverRequestCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "request MODULE@VERSION",
-		Short:   "Request a waiver for a refused version",
+		Short:   "Request a waiver for a refused version, or its renewal",
 		Example: `  modmirror waiver request example.com/m@v1.2.0 --reason "fixes our outage"`,
 		Args:    cobra.ExactArgs(1),
 	}

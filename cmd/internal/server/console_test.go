@@ -195,6 +195,32 @@ func TestFromRefusalToWaiver(t *testing.T) {
 	})
 }
 
+func TestWaiverIsRenewedBeforeItEnds(t *testing.T) {
+	inZones(t, 1, nil, func(z *zones) {
+		z.sleep(30 * time.Second) // for the feature level
+		m := z.add("m", 1, 1000)[0]
+		boss, dev := z.visitor("boss", true, z.nodes[0]), z.visitor("dev", false, z.nodes[1])
+		boss.want(200, "POST /admin/policy/apply", "replaces=0|text=rules: [{deny: example.com}, {licenses: MIT}]")
+		zip := "GET " + harness.ArtifactPath(m, artifact.Zip)
+		for range 2 { // the licence is known only after the first waiver
+			dev.want(403, zip, "")
+			boss.want(200, "POST /admin/waivers/approve", "id="+dev.ask(m)+"|until=30s")
+		}
+
+		boss.want(200, "GET /admin", "", "2 waivers</a> will end soon")
+		boss.want(200, "GET /admin/waivers", "", "Ending soon", "/refused/"+m.String()+"#request")
+		dev.want(200, "GET /refused/"+m.String(), "", "Request a renewal")
+
+		page := boss.want(200, "POST /admin/waivers/approve", "id="+dev.ask(m)+"|until=90d", "is approved")
+		if strings.Contains(page, "Ending soon") {
+			z.t.Errorf("the page lists a renewed waiver as ending:\n%s", page)
+		}
+		z.sleep(30 * time.Second)
+		dev.want(200, zip, "")
+		z.awaitAll()
+	})
+}
+
 func TestAdminPages(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes seconds")

@@ -241,7 +241,7 @@ func (p *parser) parseKindFields(n *yaml.Node, fields map[string]*yaml.Node, r *
 
 	case kindWaiver:
 		p.require(n, fields, kindWaiver, "owner", "reason", "until")
-		p.text(fields["owner"], maxContact) // the owner is validated, but not used
+		r.owner = p.text(fields["owner"], maxContact)
 		if fields["except"] != nil {
 			p.level9Syntax = "except in a waiver"
 		}

@@ -110,6 +110,7 @@ type rule struct {
 	// waivedRule selects the rules to waive. It is a kind of rule such as "hold", an advisory ID,
 	// a result of exactKey, or "" for all rules.
 	waivedRule string
+	owner      string
 	until      time.Time
 }
 

@@ -83,6 +83,39 @@ func (p *Policy) WithWaiver(key string) *Policy {
 	return &c
 }
 
+// WithoutWaivers returns a copy of the policy in which all waivers have ended.
+func (p *Policy) WithoutWaivers() *Policy {
+	c := *p
+	c.waivers, c.byPath = nil, patternIndex{}
+	for prefix, entries := range p.byPath {
+		c.byPath[prefix] = slices.DeleteFunc(slices.Clone(entries), func(e ruleEntry) bool { return e.kind == kindWaiver })
+	}
+	return &c
+}
+
+// Waiver describes a waiver for one module pattern.
+type Waiver struct {
+	Pattern, Versions, Rule, Owner string
+	Until                          time.Time
+}
+
+// Ending returns the waivers that end within the period and are not renewed, the earliest first.
+func (p *Policy) Ending(now time.Time, period time.Duration) (ending []Waiver) {
+	all := slices.DeleteFunc(p.byPath.entries(), func(e ruleEntry) bool { return !e.until.After(now) })
+	for _, w := range all {
+		renews := func(later ruleEntry) bool {
+			sameVersions := later.pattern == w.pattern && later.versions.String() == w.versions.String()
+			return sameVersions && later.until.After(w.until) && later.waivesKey(w.waivedRule)
+		}
+		if w.until.Sub(now) <= period && !slices.ContainsFunc(all, renews) {
+			ending = append(ending, Waiver{w.pattern, w.versions.String(), w.waivedRule, w.owner, w.until})
+		}
+	}
+
+	slices.SortStableFunc(ending, func(a, b Waiver) int { return a.Until.Compare(b.Until) })
+	return ending
+}
+
 // Waives reports whether all the given rules are waived for a version. The receiver may be nil.
 func (p *Policy) Waives(mv module.Version, keys []string, now time.Time) bool {
 	if p == nil {

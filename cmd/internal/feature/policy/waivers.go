@@ -137,7 +137,7 @@ func (s Waivers) markIfOverruled(ctx context.Context, waiver *api.Waiver) error 
 }
 
 // Ask handles an [api.WaiverRequest]. If the caller already has an open request for the version,
-// Ask returns the existing request.
+// Ask returns the existing request. If only waivers allow the version, the request renews them.
 func (s Waivers) Ask(r api.Request, body api.WaiverRequest) (api.Waiver, error) {
 	ctx := r.Context()
 	mv, err := names.ParseVersion(body.Module + "@" + body.Version)
@@ -166,7 +166,11 @@ func (s Waivers) Ask(r api.Request, body api.WaiverRequest) (api.Waiver, error) 
 	if err := s.Policies.raft.Sync(ctx); err != nil {
 		return api.Waiver{}, err
 	}
-	if newRequest.Rules, err = s.refusingRules(ctx, mv); err != nil {
+	newRequest.Rules, err = s.refusingRules(ctx, mv)
+	if err == nil && len(newRequest.Rules) == 0 {
+		newRequest.Rules, err = waiverKeys(s.Policies.guard.WaivedRefusals(ctx, mv, askSource))
+	}
+	if err != nil {
 		return api.Waiver{}, err
 	}
 	if len(newRequest.Rules) == 0 {
@@ -208,8 +212,11 @@ func oneLine(text string) string { return strings.Join(strings.Fields(text), " "
 func (s Waivers) now() time.Time { return s.Policies.Now().UTC().Truncate(time.Second) }
 
 // refusingRules returns the [policy.WaiverKey] of each rule that refuses the version.
-func (s Waivers) refusingRules(ctx context.Context, mv module.Version) (keys []string, err error) {
-	refusals, err := s.Policies.guard.Refusals(ctx, mv, askSource)
+func (s Waivers) refusingRules(ctx context.Context, mv module.Version) ([]string, error) {
+	return waiverKeys(s.Policies.guard.Refusals(ctx, mv, askSource))
+}
+
+func waiverKeys(refusals []*artifact.PolicyError, err error) (keys []string, _ error) {
 	if guard.IsRefusal(err) {
 		return nil, artifact.Rejected("no waiver can allow this version: %v", err)
 	}

@@ -114,6 +114,7 @@ func (c *Console) serveAdmin(w http.ResponseWriter, r *http.Request) error {
 		}
 
 		v.Open = len(v.waivers(func(w api.Waiver) bool { return w.State == api.WaiverOpen }))
+		v.Ending = v.endingWaivers()
 		return v.render(w)
 	}
 	return layout.NotFound("there is no such admin page")

@@ -15,9 +15,10 @@ import (
 // pageState holds the state of one page request. It is also the data passed to the page's template.
 type pageState struct {
 	layout.Frame
-	Tab     string   // the name of the current tab
-	Open    int      // number of waiver requests awaiting a decision
-	Notices []notice // the messages at the top of the page
+	Tab     string         // the name of the current tab
+	Open    int            // number of waiver requests awaiting a decision
+	Ending  []endingWaiver // the waivers that end soon
+	Notices []notice       // the messages at the top of the page
 	// Form holds the query parameters or submitted fields. It is kept after an error, so that the
 	// user can correct the form.
 	Form   url.Values

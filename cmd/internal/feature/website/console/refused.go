@@ -37,6 +37,7 @@ type refusedPage struct {
 	Newest  string   // the version that the mirror recommends
 
 	Requests []api.Waiver
+	Waived   bool // true if the version will be refused when its waivers end
 	Waiting  bool // true if this user already has a pending waiver request
 }
 
@@ -107,6 +108,8 @@ func (d *refusedPage) fill(v *pageState, lookUp bool) (err error) {
 	}
 
 	if len(d.Rules) == 0 && d.Final == "" {
+		waived, _ := v.config.Guard.WaivedRefusals(v.r.Context(), d.Module, false) // a request reports the error
+		d.Waived = len(waived) > 0
 		return nil
 	}
 	return d.findAllowed(v)

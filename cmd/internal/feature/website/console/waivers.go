@@ -4,7 +4,12 @@ import (
 	"slices"
 	"time"
 
+	"golang.org/x/mod/module"
+
 	"modmirror/cmd/internal/api"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/toolchain"
+	"modmirror/mirror/guard/policy"
 	"modmirror/mirror/web/layout"
 )
 
@@ -13,6 +18,23 @@ func (v *pageState) waivers(match func(api.Waiver) bool) []api.Waiver {
 	// The error is ignored, because the page is still useful without the list of waiver requests.
 	all, _ := call(v, api.ListWaivers, api.None{})
 	return slices.DeleteFunc(all, func(w api.Waiver) bool { return !match(w) })
+}
+
+// endingWaiver is a waiver that ends soon.
+type endingWaiver struct {
+	policy.Waiver
+	IsExact bool // whether it names one version, which has a page for a renewal
+}
+
+// endingWaivers returns the waivers that end within two weeks, also those written into the policy.
+func (v *pageState) endingWaivers() (ending []endingWaiver) {
+	all, _ := v.config.Guard.EndingWaivers(v.r.Context(), 14*24*time.Hour) // the overview shows the problem
+	for _, w := range all {
+		mv := module.Version{Path: w.Pattern, Version: w.Versions}
+		isExact := module.CheckPath(mv.Path) == nil && artifact.IsCanonical(mv) && mv.Path != toolchain.Path
+		ending = append(ending, endingWaiver{w, isExact})
+	}
+	return ending
 }
 
 func showWaivers(v *pageState) error {
