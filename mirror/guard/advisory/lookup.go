@@ -5,12 +5,18 @@ import (
 	"strings"
 
 	"modmirror/mirror/artifact/names"
+	"modmirror/mirror/artifact/toolchain"
 )
 
 // Has reports whether id is the advisory's ID or one of its aliases, ignoring case.
 func (a *Advisory) Has(id string) bool {
 	isID := func(s string) bool { return strings.EqualFold(s, id) }
 	return isID(a.ID) || slices.ContainsFunc(a.Aliases, isID)
+}
+
+// Concerns reports whether the advisory is about any version of a module.
+func (a *Advisory) Concerns(path string) bool {
+	return slices.Contains(a.modules, names.Canonical(path)) || path == toolchain.Path && slices.Contains(a.modules, stdlib)
 }
 
 // Lookup returns the advisories with the given ID or alias that a client may see. If partial is true,

@@ -44,6 +44,9 @@ type SearchConfig struct {
 	// Who looks up in the ledger which clients have downloaded a module. It returns only the rows
 	// that the sender of the request may see.
 	Who func(*http.Request, module.Version) (ledger.Answer, error)
+	// Advised returns the stored modules that an advisory is about. known is false if the sender of
+	// the request may see no advisory with that id or alias.
+	Advised func(r *http.Request, id string) (paths []string, known bool, err error)
 }
 
 type searchHandler struct{ config SearchConfig }
@@ -51,6 +54,7 @@ type searchHandler struct{ config SearchConfig }
 // NewSearch returns the handler for the pages that are backed by the search index:
 //
 //	GET /search?q=TEXT         packages by name, path and synopsis; private ones also by exported name
+//	GET /search?q=CVE-2030-1   the modules with stored versions that an advisory affects
 //	GET /search?sort=size      all modules, with their size and use
 //	GET /dependents/MODULE     the stored modules that require a module, and the clients that fetched it
 //
@@ -110,6 +114,8 @@ type searchResults struct {
 	// Incomplete holds messages that tell the user why some search results may be missing.
 	Incomplete []string `json:"incomplete,omitempty"`
 
+	Advisory string `json:"advisory,omitempty"` // set if the query names a known advisory
+
 	All moduleList `json:"-"` // set if the query is empty
 
 	// Fetch is set if the query is the path of a module or package that is not stored. The page
@@ -139,6 +145,13 @@ func (p *searchHandler) serveSearch(w http.ResponseWriter, r *http.Request) erro
 		Hits:  []searchHit{},
 	}
 	data.Query = text
+
+	if err := p.searchAdvisory(r, text, &data); err != nil {
+		return err
+	}
+	if data.Advisory != "" {
+		return data.send(w, r)
+	}
 
 	isBrowser := layout.WantsHTML(r) && !layout.WantsJSON(r)
 	if isBrowser {
@@ -178,6 +191,10 @@ func (p *searchHandler) serveSearch(w http.ResponseWriter, r *http.Request) erro
 		}
 	}
 
+	return data.send(w, r)
+}
+
+func (data searchResults) send(w http.ResponseWriter, r *http.Request) error {
 	if layout.WantsJSON(r) {
 		return layout.SendJSON(w, r, data)
 	}
@@ -217,7 +234,12 @@ func (p *searchHandler) search(r *http.Request, text string, data *searchResults
 			units.Count(found.Cut, "module")+" exceed the size limit of the index.")
 	}
 
-	for _, h := range found.Hits {
+	p.addHits(r, found.Hits, data)
+	return nil
+}
+
+func (p *searchHandler) addHits(r *http.Request, hits []index.Hit, data *searchResults) {
+	for _, h := range hits {
 		row := searchHit{Hit: h, Summary: data.All.Modules[h.Module]}
 		if v, err := p.config.Stored.Find(r, module.Version{Path: h.Module, Version: h.Version}); err == nil {
 			row.Latest = v.Latest
@@ -226,5 +248,4 @@ func (p *searchHandler) search(r *http.Request, text string, data *searchResults
 		}
 		data.Hits = append(data.Hits, row)
 	}
-	return nil
 }

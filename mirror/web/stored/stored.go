@@ -136,6 +136,19 @@ func (s *Modules) loadStatus(r *http.Request, v *Version, mv module.Version) (er
 	return nil
 }
 
+// AffectedBy returns the stored versions of a module that an advisory affects, newest first. id may
+// be an alias, such as a CVE.
+func (s *Modules) AffectedBy(r *http.Request, path, id string) ([]string, error) {
+	all, err := s.Versions(r, path, AllStored)
+	affected := slices.DeleteFunc(slices.Clone(all), func(version string) bool {
+		advisories := s.config.Advisories(r, module.Version{Path: path, Version: version})
+		return !slices.ContainsFunc(advisories, func(a Advisory) bool { return a.Has(id) })
+	})
+
+	Sort(affected)
+	return affected, err
+}
+
 const maxSkipped = 50 // how many unusable versions to skip when looking for the latest one
 
 // latest returns the version that a page shows by default. It prefers versions whose zip is stored,

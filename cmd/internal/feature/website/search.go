@@ -7,15 +7,18 @@ import (
 	"io/fs"
 	"net/http"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/guard"
+	"modmirror/mirror/guard/advisory"
 	"modmirror/mirror/web/browse/index"
 	"modmirror/mirror/web/pages"
 	"modmirror/replicate"
+	"modmirror/replicate/catalog"
 )
 
 // indexWait is how long a page waits for the index before it answers with a partial result.
@@ -40,7 +43,32 @@ func (w *Website) OpenSearch() (_ http.Handler, closeIndex func()) {
 		Licence:   licence,
 		Wait:      indexWait,
 		Who:       c.Ledger.ClientsOf,
+		Advised:   w.advisedModules,
 	}), x.Close
+}
+
+// advisedModules implements [pages.SearchConfig.Advised]. It reads all paths, because a feed may spell
+// one differently.
+func (w *Website) advisedModules(r *http.Request, id string) (paths []string, known bool, _ error) {
+	c := w.config
+	found, _ := c.Feeds.Lookup(c.Feeds.RightsOf(c.Guard, r), id)
+	if len(found) == 0 {
+		return nil, false, nil
+	}
+
+	for after := ""; ; {
+		page, err := c.Replica.Catalog.Modules(r.Context(), "", after, catalog.MaxModules)
+		if err != nil || len(page) == 0 {
+			return paths, true, err
+		}
+
+		for _, path := range page {
+			if slices.ContainsFunc(found, func(a *advisory.Advisory) bool { return a.Concerns(path) }) {
+				paths = append(paths, path)
+			}
+		}
+		after = page[len(page)-1]
+	}
 }
 
 // indexCatalog gives the search index access to the stored versions. It implements [index.Catalog].
