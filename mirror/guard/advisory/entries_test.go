@@ -123,3 +123,24 @@ func TestVulnDBInADirectory(t *testing.T) {
 		}
 	}
 }
+
+func TestMisspeltEcosystemGetsAWarning(t *testing.T) {
+	for _, c := range []struct {
+		ecosystem, name string
+		want            bool
+	}{
+		{"Golang", "example.com/m", true},
+		{"gomod", "go.example.com", true},
+		{"Og", "example.com/m", true},
+		{" GO", "example.com/m", false},
+		{"npm", "socket.io", false},
+		{"GitHub Actions", "acme/action", false},
+		{"SwiftURL", "github.com/acme/lib", false},
+	} {
+		feed := `{"id":"A-1","affected":[{"package":{"name":"example.com/other"}}]}` +
+			`{"id":"A-2","affected":[{"package":{"ecosystem":"` + c.ecosystem + `","name":"` + c.name + `"}}]}`
+		if got := mustParse(t, feed).EcosystemWarning(); strings.Contains(got, "A-2") != c.want {
+			t.Errorf("%s in %q: the warning is %q, want one: %v", c.name, c.ecosystem, got, c.want)
+		}
+	}
+}

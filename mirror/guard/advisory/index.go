@@ -56,6 +56,9 @@ type Index struct {
 	modified  time.Time // when the newest entry was modified
 	digest    string    // SHA-256 of the feed
 	vulndb    *vulnDB   // nil unless the feed is a Go vulnerability database
+
+	misspelt      int    // number of entries whose ecosystem probably should be Go
+	firstMisspelt string // the id and the ecosystem of the first one
 }
 
 // packedAdvisory is a compact form of Advisory that needs half the memory. Only the few advisories

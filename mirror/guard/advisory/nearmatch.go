@@ -119,6 +119,16 @@ func (x *Index) Unreadable() (ids []string) {
 	return slices.Compact(ids)
 }
 
+// EcosystemWarning describes the entries that are ignored although they seem to be about Go modules.
+// It is empty if there are none.
+func (x *Index) EcosystemWarning() string {
+	if x == nil || x.misspelt == 0 {
+		return ""
+	}
+	return fmt.Sprintf(`entries that are ignored because of their ecosystem: %d, such as %s; for a Go module, write "Go"`,
+		x.misspelt, x.firstMisspelt)
+}
+
 // NearMatches calls [Index.NearMatches] on every feed and combines the results.
 func (s *Feeds) NearMatches(used map[string][]string) (matches []NearMatch) {
 	for _, source := range s.sources() {

@@ -53,6 +53,20 @@ func (a affectedPackage) isNotGo() bool {
 	return a.name() == "" || len(a.name()) > maxName || !strings.EqualFold(ecosystem, "Go")
 }
 
+// pathEcosystems are the other ecosystems of the OSV schema whose names can look like module paths.
+var pathEcosystems = []string{"swifturl", "git", "packagist"}
+
+// mayMeanGo reports whether a package of another ecosystem is probably a Go module, as with "golang".
+func (a affectedPackage) mayMeanGo() bool {
+	ecosystem := strings.ToLower(strings.TrimSpace(a.Package.Ecosystem))
+	if ecosystem == "" || ecosystem == "go" || len(a.name()) > maxName || slices.Contains(pathEcosystems, ecosystem) {
+		return false
+	}
+
+	path := pathOf(a.name())
+	return strings.HasPrefix(ecosystem, "go") || strings.Contains(path, "/") && module.CheckPath(path) == nil
+}
+
 type event struct {
 	Introduced, Fixed string
 	Last              string `json:"last_affected"`
@@ -92,6 +106,13 @@ func (x *Index) add(e *entry) error {
 	for _, wrapped := range e.Vulns {
 		if err := x.add(wrapped); err != nil {
 			return err
+		}
+	}
+
+	if i := slices.IndexFunc(e.Affected, affectedPackage.mayMeanGo); i >= 0 && e.Withdrawn == "" {
+		x.misspelt++
+		if x.misspelt == 1 {
+			x.firstMisspelt = fmt.Sprintf("%s with %.40q", oneLine(e.ID, 64), e.Affected[i].Package.Ecosystem)
 		}
 	}
 

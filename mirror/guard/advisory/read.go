@@ -66,6 +66,8 @@ func readFile(ctx context.Context, name string) (*Index, error) {
 		return nil, err
 	case err != nil:
 		return nil, fmt.Errorf("not a zip or JSON file with OSV entries: %w", err)
+	case x.entries == 0 && x.misspelt > 0:
+		return nil, errors.New("the feed has no advisories about Go modules; " + x.EcosystemWarning())
 	case x.entries == 0:
 		return nil, errors.New("the feed has no advisories about Go modules")
 	}

@@ -199,6 +199,9 @@ func (s *Feeds) install(ctx context.Context, source string, f *feed, body io.Rea
 		s.changes.Add(1)
 
 		s.config.Log.Info("advisory feed updated", "feed", Name(source), "advisories", x.entries)
+		if warning := x.EcosystemWarning(); warning != "" {
+			s.config.Log.Warn("an advisory feed may have a misspelt ecosystem", "feed", Name(source), "err", warning)
+		}
 		if ids := x.Unreadable(); len(ids) > 0 {
 			s.config.Log.Warn("an advisory feed has names or versions that cannot be read", "feed", Name(source),
 				"count", len(ids), "first", ids[:min(len(ids), 5)])

@@ -165,6 +165,9 @@ func (r *review) advisoryNotes(versions map[string][]string) (notes []string) {
 		for _, d := range r.feeds[source].NearMatches(versions) {
 			notes = append(notes, "advisory "+d.Text)
 		}
+		if warning := r.feeds[source].EcosystemWarning(); warning != "" {
+			unreadable = append(unreadable, "feed "+advisory.Name(source)+": "+warning)
+		}
 		if ids := r.feeds[source].Unreadable(); len(ids) > 0 {
 			unreadable = append(unreadable, fmt.Sprintf("feed %s: entries with a name that is not a module path, or with an odd version: %d, such as %s",
 				advisory.Name(source), len(ids), strings.Join(ids[:min(len(ids), maxExampleIDs)], ", ")))
