@@ -5,10 +5,15 @@ package e2e
 import (
 	"archive/zip"
 	"bytes"
+	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -92,4 +97,77 @@ func TestWhoAndAffected(t *testing.T) {
 	wantFailure(s.Site, "node "+b.Name+": no response", internal("who")...)
 	s.StartNodes(b)
 	prints(downloads, "affected", "--csv")
+}
+
+func TestLostLedgerGivesNoAllClear(t *testing.T) {
+	t.Parallel()
+	s := harness.PolicySite{Cluster: harness.NewCluster(t, 3)}
+	bad, later := s.Add("example.com/Bad@v1.0.0\n"), s.Add("example.com/later@v1.0.0\n")
+	unbuilt := s.Add("example.com/unbuilt@v1.0.0\n")
+	s.StartNodes()
+	s.WaitVoters(3)
+	a := s.WaitLeader()
+	lost := s.Nodes[(slices.Index(s.Nodes, a)+1)%3]
+	waitOutput := func(wantCode int, pattern string, args ...string) {
+		t.Helper()
+		var out string
+		s.WaitFor(fmt.Sprintf("%q to print %s and exit with %d", args, pattern, wantCode), func() bool {
+			var code int
+			out, code = s.Site.RunWithExitCode(s.ArgsFor(a, args...)...)
+			return code == wantCode && regexp.MustCompile(pattern).MatchString(out)
+		}, func() string { return out })
+	}
+
+	s.WantStatus(lost.Process, "/example.com/!bad/@v/v1.0.0.zip", 200)
+	s.WantStatus(lost.Process, modAt(unbuilt), 200)
+	waitOutput(0, "127.0.0.1", "who")
+	s.MustStop(lost.Process)
+	waitOutput(0, "", "cluster", "remove", lost.Name, "--yes")
+
+	// The loss has its time as soon as it lies outside a period.
+	waitOutput(0, "no row", "who", "--since", "1s")
+	s.WantStatus(a.Process, "/example.com/!bad/@v/v1.0.0.info", 200) // changes the manifest after the loss
+	s.WantStatus(a.Process, zipAt(later), 200)
+	feed := s.Write("feed.json", `{"id":"MAL-1","aliases":["CVE-2030-1"],"affected":[{"package":{"name":"example.com/bad"}}]}`)
+	policy := s.Write("policy.yaml", "rules: [{advisories: "+feed+"}]")
+	waitOutput(1, `are new:\s+`+bad.String(), "policy", "test", policy)
+	waitOutput(0, "in force", "policy", "apply", policy)
+
+	s.Subtest("stored versions stand in for the lost rows", func(*testing.T) {
+		waitOutput(1, `(?s)Bad +v1.0.0 +\(unknown\).*clients may be missing`, "affected", "--malicious")
+		waitOutput(1, "clients may be missing", "who", bad.Path)
+		s.WaitFor("the alarm", func() bool {
+			return strings.Contains(s.WantStatus(a.Process, "/metrics", 200), `problems{kind="malware-fetched"} 1`)
+		}, a.Output)
+	})
+
+	s.Subtest("other queries are complete", func(*testing.T) {
+		waitOutput(0, "127.0.0.1", "who", later.Path)
+		waitOutput(0, "no row", "who", unbuilt.Path)
+		waitOutput(0, bad.Path, "list")
+	})
+
+	s.Subtest("a search for the advisory finds the version", func(*testing.T) {
+		for query, want := range map[string]string{
+			"cve-2030-1":                          "/modules/" + bad.String(),
+			"https://osv.example/advisory/MAL-1/": "Affects 1 stored version",
+			"CVE-2030-2":                          "No advisory feed of this mirror has",
+		} {
+			_, page := s.GetHTML(a.Process, "/search?q="+query)
+			s.WantContains(page, want)
+		}
+	})
+
+	s.Subtest("a copy of the ledger ends the loss", func(t *testing.T) {
+		s.MustStop(a.Process)
+		own, ownErr := os.ReadFile(filepath.Join(a.Dir, "ledger/rows"))
+		copied, copyErr := os.ReadFile(filepath.Join(lost.Dir, "ledger/rows"))
+		writeErr := os.WriteFile(filepath.Join(a.Dir, "ledger/rows"), append(own, copied...), 0o600)
+		if err := errors.Join(ownErr, copyErr, writeErr); err != nil {
+			t.Fatal(err)
+		}
+
+		s.StartNodes(a)
+		waitOutput(0, "Bad +v1.0.0 +127.0.0.1", "affected", "--malicious")
+	})
 }

@@ -9,7 +9,7 @@ import (
 )
 
 // MarkCommand sets the time of marks. A mark records that the cluster has seen or reported an
-// advisory. Package mirror/guard/exposure defines the keys.
+// advisory, or the loss of a ledger. Packages guard/exposure and feature/ledger define the keys.
 type MarkCommand struct {
 	Keys []string
 	At   int64 // nanoseconds since 1970; 0 deletes the marks

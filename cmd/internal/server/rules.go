@@ -47,6 +47,7 @@ func openRecorder(n *Node, access *auth.Access) (*ledger.Recorder, error) {
 		Ledger:     n.config.Ledger,
 		DataDir:    n.config.DataDir,
 		Node:       n.name(),
+		NodeID:     n.replica.ID(),
 		Offline:    n.config.Offline,
 		Transport:  n.env.upstream,
 		Link:       n.membership.Link,
@@ -80,6 +81,10 @@ func newLedger(n *Node) *ledger.Queries {
 	}
 	if !n.config.Malware.Off {
 		c.Blocks = n.rules.blocks.All
+	}
+	if n.role.isPrimary {
+		c.Losses = &ledger.Losses{Replica: n.replica, IsLeader: n.isLeader}
+		n.parts.onRun(c.Losses.Run)
 	}
 	return ledger.NewQueries(c)
 }

@@ -10,6 +10,7 @@ import (
 
 	"modmirror/mirror/base/units"
 	"modmirror/mirror/guard/advisory"
+	"modmirror/mirror/guard/ledger"
 )
 
 // maxListed limits the versions and the clients in an event, which must fit in a syslog datagram.
@@ -55,6 +56,7 @@ func (w *Watcher) newEvent(kind string, found searchResult) Event {
 			}
 		}
 	}
+	delete(clients, ledger.UnknownClient)
 
 	return Event{
 		Time:           time.Now().UTC().Truncate(time.Second),
@@ -112,6 +114,9 @@ func (w *Watcher) event(x exposure, incomplete bool) Event {
 }
 
 func (e Event) clientsText() string {
+	if e.Incomplete && e.ClientCount == 0 && e.VersionCount > 0 {
+		return "an unknown number of clients"
+	}
 	if e.Incomplete {
 		return "at least " + units.Count(e.ClientCount, "client")
 	}

@@ -61,7 +61,8 @@ func (l *Ledger) Receive(ctx context.Context, edge, instance string, rows []Row)
 		if r.Count > 0 && r.Module != "" {
 			total := usage{first: seconds(r.First), last: seconds(r.Last), count: uint32(min(r.Count, 1<<32-1))}
 			s := subject{mod: module.Version{Path: r.Module, Version: r.Version}, refusedBy: r.Refused}
-			edgeLedger.tableOf(r.Refused).put(instance+" "+r.Client, s, total, (*usage).mergeTotal)
+			e := entry{client: instance + " " + r.Client, subject: s, usage: total}
+			edgeLedger.tableOf(r.Refused).put(e, (*usage).mergeTotal)
 		}
 	}
 

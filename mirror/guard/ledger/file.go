@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -35,7 +36,8 @@ type writer struct {
 	lines int64 // the number of lines in the file
 	// needsRewrite is true if the file must be rewritten, because it contains expired or damaged
 	// lines or because a write failed.
-	needsRewrite bool
+	needsRewrite  bool
+	hasNamedNodes bool // whether this process has written the lines for Ledger.nodes
 }
 
 func (w *writer) path() string { return filepath.Join(w.config.Dir, "rows") }
@@ -47,6 +49,7 @@ func (w *writer) run(ctx context.Context) {
 		w.config.Log.Error("cannot read the ledger; repair the disk and restart the node", "err", w.loadErr)
 		w.failing.Store(true)
 	}
+	w.addNode(w.config.Node)
 	close(w.loaded)
 
 	expiry := time.NewTicker(expireEvery)
@@ -181,6 +184,13 @@ func (w *writer) write(name string, mode int) (lines int64, err error) {
 	out := bufio.NewWriterSize(f, 64<<10) // Flush reports the first error
 	_ = out.WriteByte('\n')               // terminate any partial line left by a crash
 
+	if mode == os.O_TRUNC || !w.hasNamedNodes {
+		for _, node := range w.nodes {
+			_, _ = out.Write(entry{client: node, usage: usage{count: 1}}.appendLine(nil))
+		}
+		w.hasNamedNodes = true
+	}
+
 	takeUnsaved := func(s *slot) bool {
 		unsaved := s.saved < s.count
 		s.saved = s.count
@@ -211,7 +221,7 @@ func (w *writer) write(name string, mode int) (lines int64, err error) {
 }
 
 // appendLine formats e into the empty slice b. The tab-separated fields are: CRC-32, first and last
-// request time, count, client, module, version and rule.
+// request time, count, client, module, version, rule, and e.cut unless it is 0.
 func (e entry) appendLine(b []byte) []byte {
 	b = append(b, "00000000"...) // a placeholder for the checksum
 	for _, n := range [...]uint32{e.first, e.last, e.count} {
@@ -219,6 +229,9 @@ func (e entry) appendLine(b []byte) []byte {
 	}
 	for _, s := range [...]string{e.client, e.mod.Path, e.mod.Version, e.refusedBy} {
 		b = append(append(b, '\t'), s...)
+	}
+	if e.cut > 0 {
+		b = strconv.AppendUint(append(b, '\t'), uint64(e.cut), 10)
 	}
 
 	copy(b, fmt.Sprintf("%08x", crc32.ChecksumIEEE(b[8:])))
@@ -239,6 +252,11 @@ func parseLine(line []byte) (e entry, ok bool) {
 			return entry{}, false
 		}
 		*to = uint32(n)
+	}
+
+	if len(fields) > 8 {
+		cut, _ := strconv.ParseUint(fields[8], 10, 32) // 0 if the field is empty
+		e.cut = uint32(cut)
 	}
 
 	e.client = fields[4]
@@ -281,13 +299,20 @@ func (w *writer) load(ctx context.Context) error {
 		switch {
 		case !ok:
 			damaged++
-		case e.mod.Path == "": // a marker for lost rows; see write
+		case e.mod.Path == "": // a marker for lost rows or for a node; see write
+			w.addNode(e.client)
 			w.tableOf(e.refusedBy).markLost(e.last)
 		default:
-			w.tableOf(e.refusedBy).add(e.client, e.subject, e.usage)
+			w.tableOf(e.refusedBy).add(e)
 		}
 	}
 	return ctx.Err()
+}
+
+func (w *writer) addNode(id string) {
+	if id != "" && !slices.Contains(w.nodes, id) {
+		w.nodes = append(w.nodes, id)
+	}
 }
 
 // repair schedules a rewrite if the file has damaged lines or a crash truncated its last line.

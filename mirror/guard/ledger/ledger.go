@@ -3,8 +3,9 @@
 // The ledger is an in-memory table. One goroutine appends changes to a file, and compacts the file
 // when half of it is redundant. Each line has these tab-separated fields: CRC-32, first and last
 // request time in Unix seconds, count, client, module, version, and the refusing rule, if any.
-// Lines for the same client, version and rule are summed. A line without a module marks the time up
-// to which rows may be missing.
+// A further field, if present, is the time up to which clients of that version were evicted. Lines
+// for the same client, version and rule are summed. A line without a module marks the time up to
+// which any rows may be missing, or names a node that wrote the file in place of a client.
 //
 //	1a2b3c4d	1798156800	1798160400	2	token ci	example.com/m	v1.2.3
 //
@@ -15,9 +16,10 @@
 //   - A crash loses the requests of the last five seconds.
 //   - While the disk is full or failing, rows stay in memory.
 //   - If the file is damaged, only the damaged lines are lost.
-//   - Memory is bounded. A full ledger evicts old rows, starting with those of any client that uses
-//     more than a quarter of the space. A client can easily cause any number of refusals, so
-//     refusals get a separate eighth of the memory and never evict fetches.
+//   - Memory is bounded. A full ledger shortens the longest lists of clients, and keeps the fact that
+//     a version was requested (evict.go). So does a result that is too large (truncate.go).
+//   - A client can easily cause any number of refusals, so refusals get a separate eighth of the
+//     memory and never evict fetches.
 //   - The result of a query includes a warning if rows may be missing.
 //   - Rows sent by an edge (a cache in front of this mirror) are counted once, and can evict only
 //     rows of the same edge; see [Ledger.Receive].
@@ -44,6 +46,7 @@ const (
 // Config configures a Ledger. Only Dir is required.
 type Config struct {
 	Dir        string                 // created when the first row is saved
+	Node       string                 // the id of this node; see [Coverage.Nodes]
 	Keep       time.Duration          // how long a row stays after its last request
 	Size       int64                  // the memory limit in bytes
 	CheckSpace func(need int64) error // returns an error if the disk must not be written now
@@ -65,7 +68,8 @@ type Ledger struct {
 	done    chan struct{} // closed when the writer goroutine exits
 	stop    context.CancelFunc
 
-	loadErr error // set before loaded is closed
+	loadErr error    // set before loaded is closed
+	nodes   []string // those that the file names; set before loaded is closed
 	failing atomic.Bool
 }
 
@@ -149,7 +153,8 @@ func (l *Ledger) Close() {
 // otherwise it is empty.
 func (l *Ledger) Record(client string, m module.Version, refused string, at time.Time) {
 	now := seconds(at)
-	l.tableOf(refused).add(client, subject{mod: m, refusedBy: refused}, usage{first: now, last: now, count: 1})
+	once := usage{first: now, last: now, count: 1}
+	l.tableOf(refused).add(entry{client: client, subject: subject{mod: m, refusedBy: refused}, usage: once})
 	l.changed.Notify()
 }
 

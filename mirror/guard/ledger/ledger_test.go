@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -223,6 +224,66 @@ func TestFloods(t *testing.T) {
 	}
 }
 
+func TestCIJobsEvictNoVersion(t *testing.T) {
+	const size, rare, popular, jobs = 100_000, 250, 5, 1000 // the rare versions take most of the space
+	l, start := open(t, Config{Size: size}), time.Now().Add(-time.Hour)
+	for i := range rare {
+		l.Record("laptop", version(popular+i), "", start)
+	}
+	for job := range jobs {
+		for i := range popular {
+			l.Record(fmt.Sprint("job", job), version(i), "", start.Add(time.Duration(job)*time.Second))
+		}
+	}
+	if s := l.Stats(); s.Bytes > size || s.Dropped == 0 {
+		t.Fatalf("got %+v, want evictions and at most %d bytes", s, size)
+	}
+	l.Close()
+	<-l.done
+
+	for _, l := range []*Ledger{l, reopen(t, fileOf(l))} {
+		want(t, l, Query{Match: "example.com/X@>=v1.5.0"}, rare, false)
+		want(t, l, Query{Since: start.Add((jobs - 1) * time.Second)}, popular, false)
+		want(t, l, Query{Client: "evicted"}, 0, true)
+
+		if got, _ := l.Versions(t.Context(), Query{Client: "evicted"}); len(got) != popular {
+			t.Errorf("an evicted client may have fetched %v, want the %d popular versions", got, popular)
+		}
+		if got, _ := l.LastUses(t.Context(), Query{}, false); got.Warnings != nil {
+			t.Errorf("the last uses have the warnings %q, want none", got.Warnings)
+		}
+	}
+}
+
+func TestLongAnswerKeepsEveryVersion(t *testing.T) {
+	l, now := open(t, Config{}), time.Now()
+	for i := range 25_000 {
+		l.Record(fmt.Sprintf("%500d", i/10), version(i%10), "", now)
+	}
+	l.Record("laptop", version(10), "", now.Add(-time.Hour))
+	l.Record("other laptop", version(10), "", now.Add(-time.Hour))
+
+	one, err := l.Rows(t.Context(), Query{}, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	other := Answer{Rows: slices.Clone(one.Rows[:10_000])}
+	for i := range other.Rows {
+		other.Rows[i].Client += "b"
+	}
+
+	for name, a := range map[string]Answer{"one node": one, "two nodes": Merge(Answer{Rows: one.Rows}, other)} {
+		size, clients := 0, map[string]int{}
+		for _, r := range a.Rows {
+			size += r.size()
+			clients[r.Version]++
+		}
+		if size > maxAnswer || len(clients) != 11 || clients["v1.10.0"] != 2 || len(a.Warnings) != 1 {
+			t.Errorf("%s: %d bytes, clients %v, warnings %q; want 11 versions and both laptops", name, size, clients, a.Warnings)
+		}
+	}
+}
+
 func TestLongAnswersSaySo(t *testing.T) {
 	var a Answer
 	client := strings.Repeat("x", 1<<20)
@@ -238,7 +299,7 @@ func FuzzLine(f *testing.F) {
 	f.Add("token\tci\n", "example.com/\xff", uint32(7))
 	f.Fuzz(func(t *testing.T, a, b string, n uint32) {
 		parseLine([]byte(a))
-		e := entry{clean(a), subject{module.Version{Path: clean(b)}, clean(a)}, usage{n, n, n | 1, n | 1}}
+		e := entry{clean(a), subject{module.Version{Path: clean(b)}, clean(a)}, usage{n, n, n | 1, n | 1}, n}
 		line := e.appendLine(nil)
 		if got, ok := parseLine(line[:len(line)-1]); !ok || got != e || bytes.Count(line, []byte("\n")) != 1 {
 			t.Errorf("parseLine(%q) = %+v", line, got)

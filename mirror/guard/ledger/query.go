@@ -15,6 +15,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/task"
+	"modmirror/mirror/base/units"
 )
 
 // Kind distinguishes fetches from refusals.
@@ -72,18 +73,31 @@ type Answer struct {
 	Warnings []string `json:"warnings,omitempty"`
 }
 
-// maxAnswer limits the total JSON size of the rows in an Answer, in bytes. That is enough for about
-// 60,000 rows.
-const maxAnswer = 12 << 20
+// UnknownClient stands for the clients of a stored version whose rows are lost. Its row has no count,
+// and spans the time in which the downloads can have happened.
+const UnknownClient = "(unknown)"
 
-const truncatedWarning = "too many rows match, and some are left out; narrow the query"
+// Coverage tells which downloads a ledger has.
+type Coverage struct {
+	// Nodes are the ids of this node, and of those whose files an operator has appended to its own.
+	Nodes []string `json:"nodes,omitempty"`
+	// LostUntil is the time up to which downloaded versions may be missing altogether.
+	LostUntil time.Time `json:"lostUntil,omitzero"`
+}
 
-// size estimates the size of the row in JSON. r.Refused, the name of the rule that refused the
-// request, is counted twice to allow for the escaping of < and >.
-func (r Row) size() int {
-	const overhead = 130 // field names, timestamps and the count
-	text := len(r.Edge) + len(r.Client) + len(r.Module) + len(r.Version)
-	return overhead + text + 3*len(r.Instance) + 2*len(r.Refused)
+// Coverage returns the coverage of the ledger, including the rows from edges.
+func (l *Ledger) Coverage(ctx context.Context) (Coverage, error) {
+	if err := l.awaitLoaded(ctx); err != nil {
+		return Coverage{}, err
+	}
+
+	c := Coverage{Nodes: l.nodes}
+	for _, part := range l.allLedgers() {
+		if lost := part.fetched.lostUntil(); lost > seconds(c.LostUntil) {
+			c.LostUntil = timeOf(lost).Add(time.Second - 1) // rows have whole seconds
+		}
+	}
+	return c, nil
 }
 
 func (e entry) row() Row {
@@ -101,65 +115,65 @@ func (e entry) row() Row {
 // Rows returns the rows that match q, in no particular order. If keep is not nil, only versions for
 // which it returns true are included.
 func (l *Ledger) Rows(ctx context.Context, q Query, keep func(module.Version) bool) (a Answer, err error) {
-	sizes := map[string]int{} // the total size of the rows collected for each edge
-	a.Warnings, err = l.visitRows(ctx, q, keep, func(r Row) {
-		// Go one row over the limit, so that truncate sees the overflow and adds a warning.
-		if sizes[r.Edge] <= maxAnswer {
+	t := newTruncation()
+	missing, err := l.visitRows(ctx, q, keep, func(r Row) {
+		t.add(r)
+		if t.total <= maxAnswer {
 			a.Rows = append(a.Rows, r)
-			sizes[r.Edge] += r.size()
 		}
 	})
-	return a.truncate(), err
-}
-
-// truncate drops rows until the answer fits in maxAnswer bytes. Each source of rows (the mirror
-// itself and each edge) gets an equal share, and the unused part of a share goes to the others.
-// This keeps the rows of one edge from crowding out all the rest.
-func (a Answer) truncate() Answer {
-	sizes := map[string]int{}
-	for _, r := range a.Rows {
-		sizes[r.Edge] += r.size()
+	a.Warnings = missing.forClients()
+	if err != nil || t.total <= maxAnswer {
+		return a, err
 	}
 
-	// Starting with the smallest, set aside each source whose rows fit into an equal share. The
-	// sources that remain must split the rest of the budget.
-	budget := maxAnswer
-	sources := len(sizes)
-	for _, size := range slices.Sorted(maps.Values(sizes)) {
-		if size > budget/sources {
-			break
+	a.Rows, a.Warnings = a.Rows[:0], append(a.Warnings, t.plan())
+	_, err = l.visitRows(ctx, q, keep, func(r Row) {
+		if t.keep(r) {
+			a.Rows = append(a.Rows, r)
 		}
-		budget -= size
-		sources--
-	}
-	if sources == 0 {
-		return a
-	}
-
-	clear(sizes)
-	a.Rows = slices.DeleteFunc(a.Rows, func(r Row) bool {
-		sizes[r.Edge] += r.size()
-		return sizes[r.Edge] > budget/sources
 	})
-	a.Warnings = append(a.Warnings, truncatedWarning)
-	return a
+	return a, err
 }
 
-// Versions returns the distinct versions in the rows that match q, in no particular order.
+// gaps describes the rows that a query may have missed.
+type gaps struct {
+	warnings []string                // why whole versions may be missing
+	cut      map[module.Version]bool // the versions of which only some clients were evicted
+}
+
+// forClients returns the warnings for a result that lists or counts clients.
+func (g gaps) forClients() []string {
+	if len(g.cut) == 0 {
+		return g.warnings
+	}
+	return append(g.warnings, "some clients of "+units.Count(len(g.cut), "version")+
+		" are missing, because the ledger was full (--ledger-size)")
+}
+
+// Versions returns the distinct versions in the rows that match q, in no particular order. It includes
+// those whose matching rows may have been evicted.
 func (l *Ledger) Versions(ctx context.Context, q Query) ([]module.Version, error) {
 	seen := map[module.Version]bool{}
-	_, err := l.visitRows(ctx, q, nil, func(r Row) { seen[module.Version{Path: r.Module, Version: r.Version}] = true })
+	missing, err := l.visitRows(ctx, q, nil, func(r Row) { seen[module.Version{Path: r.Module, Version: r.Version}] = true })
+	maps.Copy(seen, missing.cut)
 	return slices.Collect(maps.Keys(seen)), err
 }
 
 // LastUses returns a row for each version that matches q. It has only the time of the last request.
-// Further rows have the counts, as in [SumByModule].
-func (l *Ledger) LastUses(ctx context.Context, q Query) (a Answer, err error) {
+// Further rows have the counts, as in [SumByModule]. Evicted clients lower only the counts, so they
+// cause a warning only if needsCounts is true.
+func (l *Ledger) LastUses(ctx context.Context, q Query, needsCounts bool) (a Answer, _ error) {
 	last, counts := LastUses{}, sums{}
-	a.Warnings, err = l.visitRows(ctx, q, nil, func(r Row) {
+	missing, err := l.visitRows(ctx, q, nil, func(r Row) {
 		last.Add(r)
 		counts.addToModule(r)
 	})
+
+	a.Warnings = missing.warnings
+	if needsCounts {
+		a.Warnings = missing.forClients()
+	}
 
 	a.Rows = slices.Collect(maps.Values(counts))
 	for m, at := range last {
@@ -181,10 +195,11 @@ func (u LastUses) Add(r Row) {
 // visitRows calls visit for every row that matches the query and the keep filter, including rows
 // from edges.
 func (l *Ledger) visitRows(ctx context.Context, q Query, keep func(module.Version) bool,
-	visit func(Row)) (warnings []string, err error) {
+	visit func(Row)) (gaps, error) {
+	missing := gaps{cut: map[module.Version]bool{}}
 	matches, err := q.matcher()
 	if err != nil {
-		return nil, fmt.Errorf("%v: %w", err, artifact.ErrBadRequest)
+		return missing, fmt.Errorf("%v: %w", err, artifact.ErrBadRequest)
 	}
 
 	matchCache := map[module.Version]bool{}
@@ -199,20 +214,20 @@ func (l *Ledger) visitRows(ctx context.Context, q Query, keep func(module.Versio
 
 	// The edges' ledgers are opened during loading, so wait for that before calling allLedgers.
 	if err := l.awaitLoaded(ctx); err != nil {
-		return nil, err
+		return missing, err
 	}
 	for _, part := range l.allLedgers() {
 		if err := part.awaitLoaded(ctx); err != nil {
-			return nil, err
+			return missing, err
 		}
-		for _, warning := range part.visitOwnRows(q, wanted, visit) {
+		for _, warning := range part.visitOwnRows(q, wanted, visit, missing.cut) {
 			if part.edge != "" {
 				warning = "rows from the edge " + part.edge + ": " + warning
 			}
-			warnings = append(warnings, warning)
+			missing.warnings = append(missing.warnings, warning)
 		}
 	}
-	return warnings, nil
+	return missing, nil
 }
 
 func (l *Ledger) awaitLoaded(ctx context.Context) error {
@@ -222,8 +237,10 @@ func (l *Ledger) awaitLoaded(ctx context.Context) error {
 	return nil
 }
 
-// visitOwnRows visits the matching rows of this ledger only, excluding the ledgers of its edges.
-func (l *Ledger) visitOwnRows(q Query, wanted func(module.Version) bool, visit func(Row)) (warnings []string) {
+// visitOwnRows visits the matching rows of this ledger only, excluding the ledgers of its edges. It
+// adds to cut the wanted versions that have lost clients.
+func (l *Ledger) visitOwnRows(q Query, wanted func(module.Version) bool, visit func(Row),
+	cut map[module.Version]bool) (warnings []string) {
 	if l.loadErr != nil {
 		warnings = append(warnings, "the ledger file cannot be read, so rows from before the last start are missing")
 	}
@@ -236,6 +253,10 @@ func (l *Ledger) visitOwnRows(q Query, wanted func(module.Version) bool, visit f
 		}
 
 		for e := range t.scan(func(s *slot) bool { return s.last >= since }) {
+			if e.cut > 0 && e.cut >= since && wanted(e.mod) {
+				cut[e.mod] = true
+			}
+
 			instance := ""
 			if l.edge != "" {
 				// An edge's ledger stores each client as "INSTANCE CLIENT".

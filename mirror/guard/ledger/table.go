@@ -3,7 +3,6 @@ package ledger
 import (
 	"iter"
 	"math"
-	"math/rand/v2"
 	"strings"
 	"sync"
 
@@ -15,25 +14,24 @@ import (
 // This file stores the rows of a ledger compactly. A row counts the requests of one client for one
 // subject, which is a module version plus the rule that refused it, if any. Clients and subjects
 // are interned, so a row holds only two IDs and its counters.
-//
-// When the table exceeds its memory limit, it evicts old rows. Each row has a weight, which is the
-// size of its subject. A client with more than a quarter of the total weight loses its rows first.
 
 // table is a bounded set of rows.
 type table struct {
 	kind  Kind
 	limit int64
 
-	mu       sync.Mutex // guards the fields below
-	clients  internTable[string]
-	subjects internTable[subject]
-	index    map[key]uint32 // the slot number of each row
-	pages    []*[pageSlots]slot
-	free     []uint32 // the numbers of the unused slots
-	// weight is the total size charged to all clients for their rows. A client with more than a
-	// quarter of it has its rows evicted first.
+	mu        sync.Mutex // guards the fields below
+	clients   internTable[string]
+	subjects  internTable[subject]
+	index     map[key]uint32 // the slot number of each row
+	pages     []*[pageSlots]slot
+	free      []uint32     // the numbers of the unused slots
+	lists     []clientList // indexed by the ID of the subject
+	longLists int          // the number of subjects with at least longList rows
+	cursor    uint32       // the slot at which the next search for a row to evict starts
+	// weight is the total size charged to all clients for their rows.
 	weight int64
-	// lost is the Unix time up to which the table may be incomplete because rows were evicted or
+	// lost is the Unix time up to which whole subjects may be missing, because rows were evicted or
 	// damaged. It is 0 if nothing was lost.
 	lost    uint32
 	dropped int64        // the number of rows evicted so far
@@ -78,6 +76,7 @@ type entry struct {
 	client string
 	subject
 	usage
+	cut uint32 // see [clientList]
 }
 
 const (
@@ -103,35 +102,38 @@ func (t *table) size() int64 { return int64(len(t.index))*slotCost + t.clients.s
 
 func (t *table) slot(i uint32) *slot { return &t.pages[i/pageSlots][i%pageSlots] }
 
-func (t *table) add(client string, s subject, u usage) { t.put(client, s, u, (*usage).merge) }
+func (t *table) add(e entry) { t.put(e, (*usage).merge) }
 
 // put adds a row, or combines it with the existing row for the same client and subject.
-func (t *table) put(client string, s subject, u usage, combine func(*usage, usage)) {
+func (t *table) put(e entry, combine func(*usage, usage)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
 	t.revision++
-	k := t.internKey(client, s)
+	k := t.internKey(e.client, e.subject)
 	if t.unsent != nil {
 		t.unsent[k] = true
 	}
-	if i, ok := t.index[k]; ok {
-		combine(&t.slot(i).usage, u)
-		return
+
+	i, ok := t.index[k]
+	if ok {
+		combine(&t.slot(i).usage, e.usage)
+	} else {
+		i = t.allocateSlot()
+		t.index[k] = i
+		*t.slot(i) = slot{key: k, usage: e.usage}
+		t.charge(k, t.weightOf(k))
+		t.countRow(k.subject, 1)
 	}
 
-	added := t.allocateSlot()
-	t.index[k] = added
-	*t.slot(added) = slot{key: k, usage: u}
-	t.charge(k, t.weightOf(k))
+	list := &t.lists[k.subject]
+	list.cut = max(list.cut, e.cut)
+	if newest := t.slot(list.newest); newest.subject != k.subject || newest.last <= t.slot(i).last {
+		list.newest = i
+	}
 
-	// Evict rows until the table is within its memory limit. It was within the limit before, so at
-	// worst the loop ends by evicting the new row.
 	for t.size() > t.limit {
-		victim := t.chooseVictim(t.slot(added))
-		t.lost = max(t.lost, victim.last)
-		t.dropped++
-		t.remove(victim)
+		t.evict(t.chooseVictim(t.slot(i)))
 	}
 }
 
@@ -151,6 +153,9 @@ func (t *table) internKey(client string, s subject) key {
 			refusedBy: clean(s.refusedBy),
 		}
 		subjectID = t.subjects.intern(s, s.size())
+	}
+	if int(subjectID) == len(t.lists) {
+		t.lists = append(t.lists, clientList{})
 	}
 	return key{client: clientID, subject: subjectID}
 }
@@ -176,6 +181,7 @@ func (t *table) entryOf(k key, u usage) entry {
 		client:  t.clients.all[k.client].value,
 		subject: t.subjects.all[k.subject].value,
 		usage:   u,
+		cut:     t.lists[k.subject].cut,
 	}
 }
 
@@ -200,29 +206,8 @@ func (t *table) remove(s *slot) {
 	delete(t.index, s.key)
 	delete(t.unsent, s.key)
 	t.charge(s.key, -t.weightOf(s.key))
+	t.countRow(s.subject, -1)
 	*s = slot{}
-}
-
-// chooseVictim chooses the row to evict. To run in constant time, it compares only the added row
-// and a random sample.
-func (t *table) chooseVictim(added *slot) *slot {
-	exceedsShare := func(s *slot) bool { return t.clients.all[s.client].weight > t.weight/4 }
-	evictBefore := func(a, b *slot) bool {
-		if exceedsShare(a) != exceedsShare(b) {
-			return exceedsShare(a)
-		}
-		return a.last <= b.last
-	}
-
-	const sampleSize = 32
-	worst := added
-	for range sampleSize {
-		s := t.slot(rand.Uint32N(uint32(len(t.pages) * pageSlots)))
-		if s.count > 0 && evictBefore(s, worst) {
-			worst = s
-		}
-	}
-	return worst
 }
 
 // scan yields the rows for which pick returns true. The callback runs with the lock held and may

@@ -41,6 +41,7 @@ type nodeQuery struct {
 	// LastUses asks for one row per version. An older release ignores it and sends all rows, which
 	// give the same result.
 	LastUses bool `json:"lastUses,omitempty"`
+	Counts   bool `json:"counts,omitempty"` // with LastUses: warn if the counts are too low
 	// Only restricts the result to these versions. If it is nil, all versions are included.
 	Only []module.Version `json:"only"`
 }
@@ -48,14 +49,22 @@ type nodeQuery struct {
 type nodeAnswer struct {
 	ledger.Answer
 	Versions []module.Version `json:"versions,omitempty"`
+	Coverage ledger.Coverage  `json:"coverage,omitzero"` // sent with rows
 }
 
-// queryCluster returns the ledger rows of all nodes that match the query and the optional keep
-// filter. The filter is called once per version, never concurrently. The result warns about nodes
-// that did not respond and, unless edgeServer is nil, about edges whose rows may be missing.
-func (s *Recorder) queryCluster(
-	ctx context.Context, q ledger.Query, keep func(module.Version) bool, edgeServer *centre.Server,
-) (ledger.Answer, error) {
+// clusterQuery is a query for the ledgers of all nodes.
+type clusterQuery struct {
+	ledger.Query
+	keep func(module.Version) bool // is called once per version, never concurrently
+	// wantsPath is false for modules that keep would reject. It must not read the catalog.
+	wantsPath func(string) bool
+	// namesLost adds a row for each stored version whose rows may all be lost; see [Losses].
+	namesLost bool
+}
+
+// queryCluster returns the matching rows of all nodes. The result warns about nodes that did not
+// respond, edges whose rows may be missing, and lost history.
+func (s *Queries) queryCluster(ctx context.Context, q clusterQuery) (ledger.Answer, error) {
 	if err := q.Check(); err != nil {
 		return ledger.Answer{}, artifact.BadRequest("%v", err)
 	}
@@ -66,19 +75,28 @@ func (s *Recorder) queryCluster(
 	}
 	defer release()
 
-	if keep != nil {
-		keep = memoize(keep)
+	var mu sync.Mutex
+	var ledgers []ledger.Coverage // guarded by mu
+	q.keep = memoize(q.keep)
+	result := ledger.Merge(s.queryEach(ctx, s.Edges, func(m peer.Member) (ledger.Answer, error) {
+		answer, err := s.rowsOf(ctx, m, q.Query, q.keep)
+		mu.Lock()
+		defer mu.Unlock()
+		ledgers = append(ledgers, answer.Coverage)
+		return answer.Answer, err
+	})...)
+
+	if err := s.addLost(ctx, q, &result, ledgers); err != nil {
+		result.Warnings = append(result.Warnings, "cannot check for lost history: "+artifact.PublicText(err, maxErrorText))
 	}
-	answers := s.queryEach(ctx, edgeServer, func(m peer.Member) (ledger.Answer, error) {
-		return s.rowsOf(ctx, m, q, keep)
-	})
-	return ledger.Merge(answers...), ctx.Err()
+	return result, ctx.Err()
 }
 
 // Rows returns the rows of all nodes that match q, for the versions that keep accepts. It checks
 // no rights.
 func (s *Queries) Rows(ctx context.Context, q ledger.Query, keep func(module.Version) bool) (ledger.Answer, error) {
-	return s.queryCluster(ctx, q, keep, s.Edges)
+	anyPath := func(string) bool { return true }
+	return s.queryCluster(ctx, clusterQuery{Query: q, keep: keep, wantsPath: anyPath, namesLost: true})
 }
 
 // AllDownloads returns the downloads of the versions that keep accepts, given all their names.
@@ -90,22 +108,20 @@ func (s *Queries) AllDownloads(ctx context.Context,
 // LastRequests returns the time at which each version was last requested, according to the
 // ledgers of all reachable nodes.
 func (s *Recorder) LastRequests(ctx context.Context, since time.Time) (map[module.Version]time.Time, error) {
-	a, err := s.queryCluster(ctx, ledger.Query{Since: since}, nil, nil)
-	last := map[module.Version]time.Time{}
-	for _, r := range a.Rows {
-		m := module.Version{Path: r.Module, Version: r.Version}
-		if r.Last.After(last[m]) {
-			last[m] = r.Last
+	last := ledger.LastUses{}
+	for _, a := range s.queryUses(ctx, nil, nodeQuery{Query: ledger.Query{Since: since}}) {
+		for _, row := range a.Rows {
+			last.Add(row)
 		}
 	}
-	return last, err
+	return last, ctx.Err()
 }
 
 // LastUses returns when each zip was last downloaded from any node or edge, private ones included.
 // The warnings say why downloads may be missing.
 func (s *Queries) LastUses(ctx context.Context) (uses ledger.LastUses, warnings []string) {
 	uses = ledger.LastUses{}
-	for _, a := range s.queryUses(ctx) {
+	for _, a := range s.queryUses(ctx, s.Edges, nodeQuery{Query: ledger.Query{Kind: ledger.Fetched}}) {
 		warnings = append(warnings, a.Warnings...)
 		for _, row := range a.Rows {
 			uses.Add(row)
@@ -116,7 +132,7 @@ func (s *Queries) LastUses(ctx context.Context) (uses ledger.LastUses, warnings 
 
 // UseByModule is like [Queries.LastUses], but has a row with the downloads of each module.
 func (s *Queries) UseByModule(ctx context.Context) (all ledger.Answer) {
-	for _, a := range s.queryUses(ctx) {
+	for _, a := range s.queryUses(ctx, s.Edges, nodeQuery{Query: ledger.Query{Kind: ledger.Fetched}, Counts: true}) {
 		all.Rows = append(all.Rows, ledger.SumByModule(a.Rows)...)
 		all.Warnings = append(all.Warnings, a.Warnings...)
 	}
@@ -124,9 +140,10 @@ func (s *Queries) UseByModule(ctx context.Context) (all ledger.Answer) {
 	return all
 }
 
-func (s *Queries) queryUses(ctx context.Context) []ledger.Answer {
-	return s.queryEach(ctx, s.Edges, func(m peer.Member) (ledger.Answer, error) {
-		answer, err := s.queryNode(ctx, m, nodeQuery{Query: ledger.Query{Kind: ledger.Fetched}, LastUses: true})
+func (s *Recorder) queryUses(ctx context.Context, edgeServer *centre.Server, q nodeQuery) []ledger.Answer {
+	q.LastUses = true
+	return s.queryEach(ctx, edgeServer, func(m peer.Member) (ledger.Answer, error) {
+		answer, err := s.queryNode(ctx, m, q)
 		return answer.Answer, err
 	})
 }
@@ -184,19 +201,13 @@ func memoize(keep func(module.Version) bool) func(module.Version) bool {
 	}
 }
 
-// rowsOf returns one node's rows. If keep is set, it first asks the node for its list of versions,
-// which is far shorter than its list of rows. It then requests only the rows of the versions that
-// keep accepts.
+// rowsOf returns one node's rows. It first asks the node for its list of versions, which is far
+// shorter than its list of rows. It then requests only the rows of the versions that keep accepts.
 func (s *Recorder) rowsOf(ctx context.Context, m peer.Member, q ledger.Query,
-	keep func(module.Version) bool) (ledger.Answer, error) {
-	if keep == nil {
-		answer, err := s.queryNode(ctx, m, nodeQuery{Query: q})
-		return answer.Answer, err
-	}
-
+	keep func(module.Version) bool) (nodeAnswer, error) {
 	answer, err := s.queryNode(ctx, m, nodeQuery{Query: q, Versions: true})
 	if err != nil {
-		return answer.Answer, err
+		return answer, err
 	}
 	selected := []module.Version{} // must not be nil, which would select all versions
 	for _, version := range answer.Versions {
@@ -205,8 +216,7 @@ func (s *Recorder) rowsOf(ctx context.Context, m peer.Member, q ledger.Query,
 		}
 	}
 
-	answer, err = s.queryNode(ctx, m, nodeQuery{Query: q, Only: selected})
-	return answer.Answer, err
+	return s.queryNode(ctx, m, nodeQuery{Query: q, Only: selected})
 }
 
 // queryNode sends q to the node m. If m.ID is empty, it queries this node's ledger directly.
@@ -272,11 +282,15 @@ func (s *Recorder) queryLocal(ctx context.Context, q nodeQuery) (answer nodeAnsw
 		q.Since = q.Since.Add(skew)
 	}
 	if q.LastUses {
-		answer.Answer, err = source.LastUses(ctx, q.Query)
+		answer.Answer, err = source.LastUses(ctx, q.Query, q.Counts)
 		return answer, err
 	}
 	if q.Versions {
 		answer.Versions, err = source.Versions(ctx, q.Query)
+		return answer, err
+	}
+
+	if answer.Coverage, err = source.Coverage(ctx); err != nil {
 		return answer, err
 	}
 

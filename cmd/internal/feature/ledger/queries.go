@@ -41,6 +41,7 @@ type QueriesConfig struct {
 	Catalog origin.Catalog
 	Private *private.List
 	Edges   *centre.Server
+	Losses  *Losses
 	// Blocks returns the malware blocks in force. It is nil if they are disabled.
 	Blocks func(context.Context) ([]artifact.Block, error)
 }
@@ -171,7 +172,8 @@ func (s *Queries) maySee(ctx context.Context, reader *auth.Reader, m module.Vers
 
 // visibleRows returns the ledger rows that match q and that the reader may see. Admins see all
 // rows, since they could grant themselves any right. The optional keep filter is called with each
-// version and all of its aliases.
+// version and all of its aliases. A query with a filter searches for versions, so it also gets those
+// whose clients are lost.
 func (s *Queries) visibleRows(ctx context.Context, reader *auth.Reader, q ledger.Query,
 	keep func(module.Version, []module.Version) bool) (ledger.Answer, error) {
 	selector, err := q.Selector()
@@ -190,9 +192,14 @@ func (s *Queries) visibleRows(ctx context.Context, reader *auth.Reader, q ledger
 	// The filter below matches the patterns against all aliases of a version. The nodes must not
 	// apply the patterns themselves, or they would drop rows that match only through an alias.
 	q.Match = ""
-	answer, err := s.queryCluster(ctx, q, func(m module.Version) bool {
-		return s.maySee(ctx, reader, m) && matcher.selects(ctx, m) && (keep == nil || keep(m, matcher.namesOf(ctx, m)))
-	}, s.Edges)
+	answer, err := s.queryCluster(ctx, clusterQuery{
+		Query: q,
+		keep: func(m module.Version) bool {
+			return s.maySee(ctx, reader, m) && matcher.selects(ctx, m) && (keep == nil || keep(m, matcher.namesOf(ctx, m)))
+		},
+		wantsPath: matcher.maySelect,
+		namesLost: keep != nil,
+	})
 
 	answer.Warnings = append(answer.Warnings, matcher.warnings()...)
 	retention := time.Duration(s.config.Keep)
@@ -236,7 +243,7 @@ func hideJWTSubjects(rows []ledger.Row, reader *auth.Reader, q ledger.Query) []l
 		// A client is recorded as an IP address, the holder of a token, or a JWT subject.
 		_, addrErr := netip.ParseAddr(row.Client)
 		isOtherSubject := addrErr != nil && row.Client != reader.Name && !catalog.IsHolder(row.Client)
-		if isOtherSubject {
+		if isOtherSubject && row.Client != ledger.UnknownClient {
 			if q.Client != "" {
 				// The query filters by client, so even a redacted row would confirm that the caller
 				// had guessed the JWT subject.

@@ -139,7 +139,7 @@ func TestSilentNodeAndWrongClock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, _ := open(t, peer.Member{ID: "2", Name: "b"})
 		s.Fetched(request("", ""), public, time.Now())
-		if a, err := s.queryCluster(t.Context(), ledger.Query{}, nil, nil); len(a.Rows) != 1 || len(a.Warnings) != 1 || !strings.HasPrefix(a.Warnings[0], "node b: no response") {
+		if a, err := s.Page(request("admin", "")); len(a.Rows) != 1 || len(a.Warnings) != 1 || !strings.HasPrefix(a.Warnings[0], "node b: no response") {
 			t.Errorf("who = %+v, %v", a, err)
 		}
 		ahead := time.Now().Add(30 * 24 * time.Hour)

@@ -29,7 +29,8 @@ type Refusal = ledger.Refusal
 type RecorderConfig struct {
 	config.Ledger
 	DataDir   string
-	Node      string            // name of this node
+	Node      string // name of this node
+	NodeID    string
 	Offline   bool              // also record the requests that the node cannot answer
 	Transport http.RoundTripper // for webhooks; nil means the default
 	Link      Link
@@ -81,6 +82,7 @@ func OpenRecorder(c RecorderConfig) (*Recorder, error) {
 	if c.Keep > 0 {
 		s.ledger = ledger.Open(ledger.Config{
 			Dir:        filepath.Join(c.DataDir, "ledger"),
+			Node:       c.NodeID,
 			Keep:       time.Duration(c.Keep),
 			Size:       int64(c.Size),
 			CheckSpace: c.CheckSpace,

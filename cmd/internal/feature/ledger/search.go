@@ -43,6 +43,12 @@ func (s *search) selects(ctx context.Context, m module.Version) bool {
 	return mayMatch && slices.ContainsFunc(s.namesOf(ctx, m), s.selector.Contains)
 }
 
+// maySelect reports whether the query can match a version of a module. It does not read the catalog.
+func (s *search) maySelect(path string) bool {
+	anyVersion := names.Selector{Patterns: s.selector.Patterns}
+	return anyVersion.Contains(module.Version{Path: path}) || s.ledger.Private.IsConfigured(path)
+}
+
 // namesOf returns all names against which policy rules are matched for m. For a pseudo-version,
 // these include the stored tags of its commit. For a private module, they include the same versions
 // under the path of the repository that it was read from.
