@@ -1,7 +1,9 @@
 ##@ Benchmarks and manual runs: these need the internet, a quiet machine or much time
 
-real: build ## end-to-end tests against the public Go module proxy and sum.golang.org
-	MODMIRROR_REAL_BINARY=$(CURDIR)/bin/modmirror MODMIRROR_REAL_UPSTREAM='$(DEFAULT_UPSTREAM)' $(PLAIN_TEST) -tags real -v -timeout 40m ./cmd/e2e/real
+VULNDB_ZIP ?= https://vuln.go.dev/vulndb.zip
+
+real: build ## end-to-end tests against the public Go module proxy and sum.golang.org; VULNDB_ZIP=/FILE names a copy of the vulnerability database
+	MODMIRROR_REAL_BINARY=$(CURDIR)/bin/modmirror MODMIRROR_REAL_VULNDB='$(VULNDB_ZIP)' MODMIRROR_REAL_UPSTREAM='$(DEFAULT_UPSTREAM)' $(PLAIN_TEST) -tags real -v -timeout 40m ./cmd/e2e/real
 	$(PLAIN_TEST) -tags real -v -timeout 30m $(call only,$(call tests_in,$(call tagged,real,mirror/web/browse))) ./mirror/web/browse
 
 soak: linux ## mixed load for half an hour (SOAK=5m: shorter); then goroutines and memory must be within their bounds
