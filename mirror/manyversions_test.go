@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -13,9 +14,10 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/fetch/fetchtest"
+	"modmirror/mirror/guard/advisory"
 )
 
-// manyVersions is enough for package offer to reuse its results.
+// manyVersions is enough to tell a pass over all versions from a few reads.
 const manyVersions = 250
 
 func nthTag(n int) string    { return fmt.Sprintf("v1.%d.0", n) }
@@ -108,6 +110,31 @@ func TestRequestsReadFewVersions(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestRepeatedShortListIsNotFilteredAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newRuled(t, freshLists)
+		for n := range 20 {
+			g.want(libPath+"@v/"+g.lib(nthTag(n)).Version+".mod", 200, "")
+		}
+		g.age()
+
+		var decisions atomic.Int64
+		g.enforcer.Match = func(_, _, _ string) []*advisory.Advisory { decisions.Add(1); return nil }
+		g.apply("rules: [{advisories: /feed}, {hold: '*', for: 7d}, {licenses: MIT}]")
+		for range 3 { // the first rounds store the list, and learn the ages
+			decisions.Store(0)
+			g.want(libPath+"@v/list", 200, "v1.19.0")
+			synctest.Wait()
+		}
+		if n := decisions.Load(); n > 0 {
+			t.Errorf("a repeated list takes %d decisions, want none", n)
+		}
+
+		g.apply("rules: [{deny: example.com, versions: '>v1.0.0'}]")
+		g.lists(libPath, "v1.0.0")
+	})
 }
 
 func TestFixIsFoundWithFewReads(t *testing.T) {

@@ -89,6 +89,7 @@ func (s *fixSearch) obstaclesOf(ctx context.Context, version, fix string) obstac
 	if found.unknown != nil && found.until.IsZero() && s.mayLookUp(fix) {
 		found = search(s.lookupCtx, true)
 		s.outageErr = found.unknown
+		g.obstacles.additions(mv.Path).Add(1) // lists may have relied on the local result
 	}
 	return found
 }

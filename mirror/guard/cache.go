@@ -1,7 +1,9 @@
 package guard
 
 import (
+	"hash/maphash"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -10,10 +12,20 @@ import (
 )
 
 // versionCache is a 4 MiB LRU cache of small values, keyed by module version.
-type versionCache[V any] struct{ *lru.Cache[module.Version, V] }
+type versionCache[V any] struct {
+	*lru.Cache[module.Version, V]
+	added *[256]atomic.Uint32 // counts the new keys, by a hash of the module path
+}
 
 func newVersionCache[V any]() versionCache[V] {
-	return versionCache[V]{lru.New[module.Version, V](4 << 20)}
+	return versionCache[V]{lru.New[module.Version, V](4 << 20), new([256]atomic.Uint32)}
+}
+
+var pathSeed = maphash.MakeSeed()
+
+// additions returns a counter that increases when a version of the module is added.
+func (m versionCache[V]) additions(path string) *atomic.Uint32 {
+	return &m.added[uint8(maphash.String(pathSeed, path))]
 }
 
 func (m versionCache[V]) put(mv module.Version, v V) {
@@ -22,7 +34,11 @@ func (m versionCache[V]) put(mv module.Version, v V) {
 	mv.Path, mv.Version = strings.Clone(mv.Path), strings.Clone(mv.Version)
 
 	const noExpiry = 0
+	_, existed := m.Get(mv)
 	m.Put(mv, v, int64(len(mv.Path)+len(mv.Version)), noExpiry)
+	if !existed {
+		m.additions(mv.Path).Add(1)
+	}
 }
 
 // moduleCache caches a value computed from all versions of a module, keyed by module path. Without

@@ -142,6 +142,7 @@ type Guard struct {
 	// sumDBTimedOut is true if the last checksum database lookup timed out.
 	sumDBTimedOut atomic.Bool
 
+	privacy       moduleCache[bool] // whether a module is exempt from licence rules
 	commitIndexes moduleCache[commitIndex]
 	versionLists  moduleCache[[]string] // caches the results of Module.versions
 
@@ -160,6 +161,7 @@ func New(c Config) *Guard {
 		commitResults: newVersionCache[cachedResult](),
 		fixResults:    newVersionCache[cachedResult](),
 		obstacles:     newVersionCache[obstacles](),
+		privacy:       newModuleCache[bool](),
 		commitIndexes: newModuleCache[commitIndex](),
 		versionLists:  newModuleCache[[]string](),
 	}

@@ -20,7 +20,15 @@ func (m Module) HasLicenceRule() bool { return m.rules.HasLicenceRule() }
 
 // needsLicence reports whether the given rules apply to this module. Private modules are exempt.
 func (m Module) needsLicence(rules policy.LicenceRules) bool {
-	return !rules.IsZero() && !m.guard.config.Licences.config.IsPrivate(m.path)
+	if rules.IsZero() {
+		return false
+	}
+
+	// IsPrivate reads the catalog, and a list needs the result for each version.
+	isPrivate, _ := m.guard.privacy.get(m, m.path, func() (bool, int, error) {
+		return m.guard.config.Licences.config.IsPrivate(m.path), 1, nil
+	})
+	return !isPrivate
 }
 
 // checkLicence refuses a version whose licence is known and not allowed. unread is true if the
@@ -79,7 +87,10 @@ func (m Module) IsLicenceUnread(ctx context.Context, version string) bool {
 // RefusesLicence reports whether a version is known to have a licence that is not allowed. An
 // outdated licence counts too.
 func (m Module) RefusesLicence(ctx context.Context, version string) bool {
-	rules := m.Rule(version).licences
+	return m.HasLicenceRule() && m.refusesLicence(ctx, version, m.Rule(version).licences)
+}
+
+func (m Module) refusesLicence(ctx context.Context, version string, rules policy.LicenceRules) bool {
 	if !m.needsLicence(rules) {
 		return false
 	}

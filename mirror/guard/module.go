@@ -119,6 +119,22 @@ func (m Module) NextWaiverEnd() time.Time {
 	return m.rules.NextEnd(m.facts.Now())
 }
 
+// Now returns the time on the clock of the rules, or the zero time if there are none.
+func (m Module) Now() time.Time {
+	if m.rules == nil {
+		return time.Time{}
+	}
+	return m.facts.Now()
+}
+
+// Learned returns a number that changes when the guard learns the age, the commit or the requirements
+// of one of the module's versions. Checks that use only local data may then decide differently.
+func (m Module) Learned() uint64 {
+	g := m.guard
+	return uint64(g.recordTimes.additions(m.path).Load() + g.commitByTag.additions(m.path).Load() +
+		g.obstacles.additions(m.path).Load())
+}
+
 // At returns the module's path paired with the given version.
 func (m Module) At(version string) module.Version {
 	return module.Version{Path: m.path, Version: version}
@@ -274,7 +290,7 @@ func (m Module) IsDenied(ctx context.Context, version string) bool {
 	if r.Refusal != nil {
 		return true
 	}
-	if !r.licences.IsZero() && m.RefusesLicence(ctx, version) {
+	if m.refusesLicence(ctx, version, r.licences) {
 		return true
 	}
 	if len(r.flaws) > 0 && IsRefusal(m.checkFlaws(ctx, Question{Version: version}, r.flaws)) {

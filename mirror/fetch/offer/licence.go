@@ -112,8 +112,19 @@ func (c *choice) searchLicence(ctx context.Context, versions []string, isKept ma
 
 // hasRefusedLicence reports whether the rules refuse the licence of any version of the module.
 func (r rules) hasRefusedLicence(ctx context.Context) bool {
-	published, _ := r.config.Resolver.Index.Versions(ctx, r.path) // a download reports the error
-	return slices.ContainsFunc(published, func(v string) bool { return r.RefusesLicence(ctx, v) })
+	// The state is read again, because this request may have read a licence meanwhile.
+	in := r.inputs(nil)
+	isCurrent := r.state == r.stateOf(r.path)
+	if found, ok := r.refusedLicence.get(in); ok && isCurrent {
+		return found
+	}
+
+	published, err := r.config.Resolver.Index.Versions(ctx, r.path) // a download reports the error
+	found := slices.ContainsFunc(published, func(v string) bool { return r.RefusesLicence(ctx, v) })
+	if err == nil && ctx.Err() == nil && isCurrent {
+		r.refusedLicence.put(in, found, 0, len(published))
+	}
+	return found
 }
 
 // readLicence reports whether the licence of a version is allowed, and fetches the zip if that is

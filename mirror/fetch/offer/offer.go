@@ -62,11 +62,12 @@ type Filter struct {
 	// longLists limits how many long version lists are filtered concurrently.
 	longLists *fairshare.Large
 
-	// Results that are reused for modules with many versions; see reuse.go.
-	allowedLists  resultCache[*resolve.Answer]
-	allowedHeld   resultCache[[]string]
-	newestAllowed resultCache[string]
-	newestKnown   resultCache[string] // the newest version, whether or not the rules allow it
+	// Results that are reused; see reuse.go.
+	allowedLists   resultCache[*resolve.Answer]
+	allowedHeld    resultCache[[]string]
+	newestAllowed  resultCache[string]
+	refusedLicence resultCache[bool]
+	newestKnown    resultCache[string] // the newest version, whether or not the rules allow it
 }
 
 // New returns a Filter.
@@ -79,10 +80,11 @@ func New(c Config) *Filter {
 		parsing:   make(task.Semaphore, 1),
 		longLists: fairshare.NewLarge(2),
 
-		allowedLists:  newResultCache[*resolve.Answer](),
-		allowedHeld:   newResultCache[[]string](),
-		newestAllowed: newResultCache[string](),
-		newestKnown:   newResultCache[string](),
+		allowedLists:   newResultCache[*resolve.Answer](),
+		allowedHeld:    newResultCache[[]string](),
+		newestAllowed:  newResultCache[string](),
+		refusedLicence: newResultCache[bool](),
+		newestKnown:    newResultCache[string](),
 	}
 }
 
@@ -117,7 +119,8 @@ func (r rules) applyingTo(req artifact.Request) guard.Module {
 
 // inputs returns the cache key for the result of applying these rules to an upstream answer.
 func (r rules) inputs(answer []byte, options ...bool) inputs {
-	in := inputs{key: fmt.Sprintln(r.path, r.alias, options), state: r.state, answer: answer}
+	in := inputs{key: fmt.Sprintln(r.path, r.alias, options), state: r.state, answer: answer, now: r.Now()}
+	in.state.learned = r.Learned()
 	in.state.nextWaiverEnd = r.NextWaiverEnd().Unix()
 	return in
 }
