@@ -65,6 +65,7 @@ func TestBench(t *testing.T) {
 	}
 	t.Run("list", b.list) // the remaining parts need no corpus
 	t.Run("versions", b.versions)
+	t.Run("versions-policy", b.listUnderPolicy)
 	t.Run("morning", b.morning)
 	t.Run("ahead", b.ahead)
 	t.Run("zones", b.zones)
