@@ -49,7 +49,6 @@ func TestRestoreNeverGoesBack(t *testing.T) {
 	wantFailure(s, "must be set together", restoreArgs(s, older, s.Data, "--replace", "--force-older-head")...)
 	wantFailure(s, "must be set together", restoreArgs(s, older, s.Data, "--replace", "--reason", "x")...)
 	wantFailure(s, "--reason", restoreArgs(s, older, s.Data, "--replace", "--force-older-head", "--reason", "two\nlines")...)
-	wantFailure(s, "a tree head would go back ("+harness.DatabaseName+" from ", restoreArgs(s, older, s.Data, "--replace")...)
 	unchanged("a refused restore")
 
 	// An equal or newer head needs no force.
@@ -65,6 +64,21 @@ func TestRestoreNeverGoesBack(t *testing.T) {
 	if now := harness.Tree(t, aside[0]); fmt.Sprint(now) != fmt.Sprint(was) {
 		t.Error("the mirror that was moved aside is not what it was")
 	}
+
+	// An older backup gets the newer head, but only with the tiles that prove the two consistent.
+	s.MustRun(restoreArgs(s, older, s.Data, "--replace")...)
+	kept := backUp(s, filepath.Join(s.Dir, "kept"), "--data-dir", s.Data)
+	if got, want := kept.Manifest.Databases[0], rep.Manifest.Databases[0]; got.Size < want.Size {
+		t.Errorf("the restored mirror has the head %v, want %v", got, want)
+	}
+	wantWorking(s, s.Data, ms)
+
+	if err := os.RemoveAll(filepath.Join(s.Data, "sumdb")); err != nil {
+		t.Fatal(err)
+	}
+	was = harness.Tree(t, s.Data)
+	wantFailure(s, "a tree head would go back ("+harness.DatabaseName+" from ", restoreArgs(s, older, s.Data, "--replace")...)
+	unchanged("a restore without a proof")
 
 	out := s.MustRun(restoreArgs(s, older, s.Data, "--replace", "--force-older-head", "--reason", "the newer backup holds a module that must go")...)
 	if !strings.Contains(out, "rolled back: "+harness.DatabaseName+" from ") {

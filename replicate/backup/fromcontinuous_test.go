@@ -296,6 +296,7 @@ func TestContinuousRestoreChecks(t *testing.T) {
 		v.Set(zip, nil)
 		withNode(t, v.s.dir, func(n *replicate.Node) { must(t, n.Tokens.RevokeToken(t.Context(), token.ID(), "root")) })
 		o.Dir, o.Replace = v.s.dir, true
+		must(t, os.RemoveAll(filepath.Join(o.Dir, "sumdb"))) // so its newer head cannot be kept
 		_, err = Restore(t.Context(), o)
 		wantError(t, err, "a tree head would go back")
 		o.Reason = "the disk is damaged"

@@ -83,6 +83,7 @@ type restore struct {
 	RestoreOptions
 	createdNote bool // createNote has created the progress file
 	isDrill     bool
+	newerHeads  []newerHead
 	copier      copier
 	report      RestoreReport
 }
@@ -149,7 +150,7 @@ func (r *restore) run(ctx context.Context, src restoreSource) (err error) {
 	if err := errors.Join(err, r.listLostChanges(ctx, src, c, note), r.listOldNodes(ctx, c), c.Close()); err != nil {
 		return err
 	}
-	if err := catalog.AddPins(path, pins); err != nil {
+	if err := errors.Join(catalog.AddPins(path, pins), r.keepNewerHeads(path)); err != nil {
 		return err
 	}
 	if rep := r.report.Continuous; rep != nil && len(rep.erasedSeqs) > 0 {

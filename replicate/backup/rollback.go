@@ -16,7 +16,7 @@ import (
 
 // refuseRollback returns an error if the restore would roll a checksum database back to an older
 // tree head or lose evidence of a fork. The operator can override this by giving a reason, which is
-// recorded in the audit log.
+// recorded in the audit log. Without a reason, it first tries to keep each [newerHead].
 func (r *restore) refuseRollback(ctx context.Context, c *checkedCatalog, note restoreNote) error {
 	var rollbacks []string
 	if note.ReadError != "" {
@@ -26,6 +26,15 @@ func (r *restore) refuseRollback(ctx context.Context, c *checkedCatalog, note re
 		why, err := c.whyBehind(ctx, old)
 		if err != nil {
 			return err
+		}
+
+		if r.Reason == "" && c.canAdvanceTo(ctx, old) {
+			head, err := r.proveNewerHead(ctx, c, note, old.Name)
+			if err == nil {
+				r.newerHeads = append(r.newerHeads, head)
+				continue
+			}
+			why += ", and the newer head cannot be kept: " + err.Error()
 		}
 		if why != "" {
 			rollbacks = append(rollbacks, why)

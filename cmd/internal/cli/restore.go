@@ -55,8 +55,9 @@ checksum databases of the backup must match --sumdb, or else that of the node on
 From an unencrypted directory or bucket, it names damaged public zips, which the node fetches again.
 To go on without a damaged private zip, set --force-older-head and --reason.
 
-With --replace, existing data moves into a subdirectory. Restore refuses if that data has a newer
-tree head than the backup. To override this, set --force-older-head and --reason.
+With --replace, existing data moves into a subdirectory. If that data has a newer tree head of a
+public checksum database, restore keeps the head. It refuses if it cannot prove that the head extends
+the backup's. To go back to the backup's head, set --force-older-head and --reason.
 
 With --check, the command only tests the backup. It restores into a temporary directory, starts an
 offline mirror there, verifies its responses, and removes the directory. It also checks that the
