@@ -16,12 +16,13 @@ import (
 	"modmirror/cmd/internal/cli/help"
 	"modmirror/cmd/internal/cli/setup"
 	"modmirror/cmd/internal/config"
+	"modmirror/cmd/internal/server"
 	"modmirror/mirror/base/hostname"
 	"modmirror/mirror/upstream"
 )
 
 func configCommand(build config.Build) *cobra.Command {
-	var changedOnly bool
+	var changedOnly, testStart bool
 	var out *output
 	var node *config.Node
 	check := &cobra.Command{
@@ -41,6 +42,16 @@ For private modules, it shows which entry overrides which, and warns of an entry
 			files := append(node.Files(), valueIfSet(cmd.Flags(), "config"))
 			for _, fileErr := range nodeAccount(cmd.Flags()).Unreadable(cmd.Context(), files...) {
 				fmt.Fprintln(cmd.ErrOrStderr(), "warning:", fileErr)
+			}
+
+			if testStart {
+				settings := *node
+				if !cmd.Flags().Changed("upstream") {
+					settings.Upstream = "" // the node derives the default itself
+				}
+				if err := server.TestStart(cmd.Context(), settings); err != nil {
+					return err
+				}
 			}
 
 			var entries []privateEntry
@@ -72,6 +83,8 @@ For private modules, it shows which entry overrides which, and warns of an entry
 	node = addNodeFlags(check, build)
 	check.PreRunE = func(cmd *cobra.Command, args []string) error { return loadForCheck(cmd, node, args) }
 	check.Flags().BoolVar(&changedOnly, "changed", false, "print only the settings that are set explicitly; the default on a terminal")
+	check.Flags().BoolVar(&testStart, "test-start", false,
+		"also start a temporary node without peers, which reads the files that the settings name")
 	out = outputFlag(check)
 
 	cmd := &cobra.Command{Use: "config", Short: "Check the settings"}

@@ -142,22 +142,7 @@ func Open(ctx context.Context, c config.Node, log *slog.Logger) (*Node, error) {
 
 // open opens every part in order. The caller must close the node even if open fails.
 func (n *Node) open(ctx context.Context) error {
-	if err := n.openSources(ctx); err != nil {
-		return err
-	}
-	if err := n.openCluster(ctx); err != nil {
-		return err
-	}
-	if err := n.openStorage(ctx); err != nil {
-		return err
-	}
-	if err := n.openRules(); err != nil {
-		return err
-	}
-	if err := n.openMirror(); err != nil {
-		return err
-	}
-	if err := n.openServices(); err != nil {
+	if err := n.openParts(ctx); err != nil {
 		return err
 	}
 	if n.backup != nil {
@@ -174,6 +159,26 @@ func (n *Node) open(ctx context.Context) error {
 		return err
 	}
 	return n.openRoutes()
+}
+
+// openParts builds the parts, which do not serve yet.
+func (n *Node) openParts(ctx context.Context) error {
+	if err := n.openSources(ctx); err != nil {
+		return err
+	}
+	if err := n.openCluster(ctx); err != nil {
+		return err
+	}
+	if err := n.openStorage(ctx); err != nil {
+		return err
+	}
+	if err := n.openRules(); err != nil {
+		return err
+	}
+	if err := n.openMirror(); err != nil {
+		return err
+	}
+	return n.openServices()
 }
 
 // openServices opens the parts that use the mirror.

@@ -1,0 +1,63 @@
+package cli
+
+import (
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"modmirror/cmd/internal/config"
+)
+
+func TestConfigCheckStartsIsolatedNode(t *testing.T) {
+	if testing.Short() {
+		t.Skip("opens a node for each case")
+	}
+
+	source := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		t.Errorf("the check requests %s, want no request", r.URL)
+	}))
+	defer source.Close()
+
+	dataDir := filepath.Join(t.TempDir(), "data")
+	var out strings.Builder
+	if code := Run(config.Build{}, []string{"cluster", "token", "--new"}, &out, io.Discard); code != 0 {
+		t.Fatalf("cluster token --new exits with %d", code)
+	}
+	token := configFileWith(t, out.String())
+	expand := strings.NewReplacer("URL", source.URL, "TOKEN", token).Replace
+
+	const (
+		sources = "upstream: URL, sumdb: 'sum.golang.org URL', vulndb: URL, "
+		member  = "cluster-token-file: TOKEN, join: ['127.0.0.1:1'], "
+		bucket  = "bucket: 's3://acme/prod', bucket-endpoint: URL, bucket-access-key-file: TOKEN, "
+	)
+	for settings, code := range map[string]int{
+		member + "bootstrap-expect: 3": 0,
+		member + "role: replica":       0,
+		"follow: URL":                  0,
+		bucket + "bucket-secret-key-file: TOKEN, cache-size: 10GB": 0,
+
+		bucket + "bucket-secret-key-file: /absent":  2,
+		"cluster-token-file: /absent":               2,
+		"listen-cert: /absent, listen-key: /absent": 2,
+		"webhook-secret-file: /absent":              2,
+		"access-log: /absent/log":                   2,
+
+		"private: [{match: example.test, upstream: URL, token-file: /absent}]": 2,
+	} {
+		want := "/absent"
+		if code == 0 {
+			want = "the settings are valid"
+		}
+		file := configFileWith(t, expand("{"+sources+settings+"}"))
+		wantOutput(t, []string{"config", "check", file, "--changed", "--test-start", "--data-dir", dataDir}, code, want)
+	}
+
+	if _, err := os.Stat(dataDir); err == nil {
+		t.Error("the check has created the node's data directory")
+	}
+}
