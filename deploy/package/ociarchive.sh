@@ -57,12 +57,14 @@ cat >manifest <<END
   "layers": [{$(blob layer.gz layer.v1.tar+gzip)}]
 }
 END
+# The kubelet finds an imported image only by its full name.
 cat >layout/index.json <<END
 {
   "schemaVersion": 2, "mediaType": "application/vnd.oci.image.index.v1+json",
   "manifests": [{$(blob manifest manifest.v1+json),
     "platform": {"os": "linux", "architecture": "$arch"},
-    "annotations": {"org.opencontainers.image.ref.name": "modmirror:$number"}}]
+    "annotations": {"org.opencontainers.image.ref.name": "modmirror:$number",
+      "io.containerd.image.name": "docker.io/library/modmirror:$number"}}]
 }
 END
 cat >layout/manifest.json <<END
