@@ -11,7 +11,8 @@ imagePullSecrets: []
 # After "kubectl scale", Helm 4 needs --force-conflicts to change it.
 replicas: 1
 
-# The volume of each pod: block storage with ext4 or xfs, not NFS. Kubernetes does not allow changing these after the install.
+# The volume of each pod: block storage with ext4 or xfs, not NFS.
+# To change these after the install, see docs/kubernetes.md#grow-the-volumes.
 storage:
   size: 100Gi
   className: ""
@@ -19,6 +20,9 @@ storage:
 # The configuration file, see docs/reference.md#settings. A change restarts the pods one at a time.
 config:
   max-connections-per-client: 4096 # behind a gateway, all clients have the same address
+
+# Lets "helm upgrade" go on although the new pods or the backups may fail, see docs/kubernetes.md#upgrade.
+skipUpgradeChecks: false
 
 # Environment variables, such as HTTPS_PROXY, in the format of a container's env.
 env: []
@@ -151,6 +155,7 @@ monitoring:
 backup:
   # An existing PersistentVolumeClaim. If set, a CronJob writes backups to it.
   claim: ""
+  # After a restore or a recovery, this must be a new directory.
   directory: modmirror
   schedule: "0 3 * * *"
   keep: 14

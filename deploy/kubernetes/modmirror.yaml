@@ -4,7 +4,7 @@
 #	modmirror cluster token --new | kubectl create secret generic modmirror --from-file=cluster-token=/dev/stdin
 #	kubectl apply -f deploy/kubernetes/modmirror.yaml
 #
-# Clients use GOPROXY=http://modmirror.NAMESPACE:3000. Read docs/kubernetes.md before you scale down or replace a volume.
+# Clients use GOPROXY=http://modmirror-pods.NAMESPACE:3000. Read docs/kubernetes.md before you scale down or replace a volume.
 #
 # For more settings, add modmirror.yaml and its credential files to the Secret, and --config=/secret/modmirror.yaml to args.
 # For TLS, set --listen-cert and --listen-key, "scheme: HTTPS" in the three probes, and the annotation prometheus.io/scheme: https.
@@ -17,6 +17,18 @@ metadata:
   name: modmirror
   labels: {app: modmirror}
 spec:
+  selector: {app: modmirror}
+  ports:
+    - {name: http, port: 3000, targetPort: http}
+---
+# This name has the addresses of all ready pods, so a client tries the next one if a worker is lost.
+apiVersion: v1
+kind: Service
+metadata:
+  name: modmirror-pods
+  labels: {app: modmirror}
+spec:
+  clusterIP: None
   selector: {app: modmirror}
   ports:
     - {name: http, port: 3000, targetPort: http}

@@ -40,12 +40,15 @@ monitoring: {enabled: true, dashboard: true, job: staging, labels: {release: p},
 backup: {claim: backups, args: [--verify]}
 `
 
+// fivePods is a release that allFeatures scales down.
+const fivePods = "replicas: 5\nstorage: {className: fast}"
+
 // The default needs no custom resources, no second worker and no existing Secret, and does not block draining a worker.
 func TestDefaults(t *testing.T) {
 	files, err := renderFiles("go", "", nil)
 	check(t, err)
 	got := slices.Sorted(maps.Keys(decode(t, files)))
-	want := []string{"ConfigMap/go-modmirror-maintenance", "NetworkPolicy/go-modmirror", "Secret/go-modmirror-config", "Secret/go-modmirror-token", "Service/go-modmirror", "Service/go-modmirror-peers", "StatefulSet/go-modmirror"}
+	want := []string{"ConfigMap/go-modmirror-maintenance", "NetworkPolicy/go-modmirror", "Secret/go-modmirror-config", "Secret/go-modmirror-token", "Service/go-modmirror", "Service/go-modmirror-peers", "Service/go-modmirror-pods", "StatefulSet/go-modmirror"}
 	if !slices.Equal(got, want) {
 		t.Errorf("objects = %q, want %q", got, want)
 	}
@@ -109,12 +112,13 @@ serviceAccount: {annotations: {eks.amazonaws.com/role-arn: role}}`, nil)
 }
 
 func TestNetwork(t *testing.T) {
-	o := render(t, allFeatures, render(t, "replicas: 5", nil))
+	o := render(t, allFeatures, withSecrets(render(t, fivePods, nil)))
 	set := get[apps.StatefulSet](t, o, "modmirror").Spec
 	node := set.Template.Labels
 	backup := get[batch.CronJob](t, o, "modmirror-backup").Spec.JobTemplate.Spec.Template.Labels
 	drill := cronPod(t, o, "drill").Labels
 	shrink := get[batch.Job](t, o, "modmirror-shrink").Spec.Template.Labels
+	hook := get[core.Pod](t, o, "modmirror-check").Labels
 	rules := get[networking.NetworkPolicy](t, o, "modmirror").Spec
 	selects := func(selector, pod labels.Set) bool { return selector.AsSelector().Matches(pod) }
 	for name, s := range map[string]labels.Set{
@@ -123,11 +127,12 @@ func TestNetwork(t *testing.T) {
 		"Service":       get[core.Service](t, o, "modmirror").Spec.Selector,
 		"peer Service":  get[core.Service](t, o, "modmirror-peers").Spec.Selector,
 		"ready Service": get[core.Service](t, o, "modmirror-ready").Spec.Selector,
+		"pod Service":   get[core.Service](t, o, "modmirror-pods").Spec.Selector,
 		"budget":        get[policy.PodDisruptionBudget](t, o, "modmirror").Spec.Selector.MatchLabels,
 		"PodMonitor":    get[monitoring.PodMonitor](t, o, "modmirror").Spec.Selector.MatchLabels,
 		"NetworkPolicy": rules.PodSelector.MatchLabels,
 	} {
-		if !selects(s, node) || selects(s, backup) || selects(s, drill) || selects(s, shrink) {
+		if !selects(s, node) || selects(s, backup) || selects(s, drill) || selects(s, shrink) || selects(s, hook) {
 			t.Errorf("%s selects %v, want the nodes and no jobs", name, s)
 		}
 	}
@@ -315,10 +320,10 @@ extraVolumeMounts: [{name: ca, mountPath: /ca}]
 podSecurityContext: {runAsUser: null, runAsGroup: null, fsGroup: null}
 `
 	const restore = "maintenance: {pods: [modmirror-0], restoreTo: modmirror-0}"
-	pods := podsOf(render(t, allFeatures+values+restore, render(t, "replicas: 5", nil)))
+	pods := podsOf(render(t, allFeatures+values+restore, withSecrets(render(t, fivePods, nil))))
 	maps.Copy(pods, podsOf(render(t, edges+values, nil)))
-	if len(pods) != 6 {
-		t.Errorf("got %d kinds of pod, want 6", len(pods))
+	if len(pods) != 7 {
+		t.Errorf("got %d kinds of pod, want 7", len(pods))
 	}
 
 	for key, pod := range pods {

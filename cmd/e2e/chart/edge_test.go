@@ -19,7 +19,8 @@ func TestEdgeObjects(t *testing.T) {
 	o := render(t, edgeValues+"secrets: {tls: certificate}\nmonitoring: {enabled: true, tlsConfig: {serverName: a}}", nil)
 	got := slices.Sorted(maps.Keys(o))
 	want := []string{"Deployment/modmirror", "NetworkPolicy/modmirror", "PodDisruptionBudget/modmirror",
-		"PodMonitor/modmirror", "PrometheusRule/modmirror", "Secret/modmirror-config", "Service/modmirror"}
+		"PodMonitor/modmirror", "PrometheusRule/modmirror", "Secret/modmirror-config", "Service/modmirror",
+		"Service/modmirror-pods"}
 	if !slices.Equal(got, want) {
 		t.Errorf("objects = %q, want %q", got, want)
 	}

@@ -17,6 +17,7 @@ metadata:
   name: {{ $name }}-maintenance
   namespace: {{ quote .Release.Namespace }}
   labels: {{- include "modmirror.labels" . | nindent 4 }}
+  annotations: {{- include "modmirror.backupHistory" . | nindent 4 }}
 data:
   MAINTENANCE_PODS: {{ join " " $pods | quote }}
   MAINTENANCE_COMMAND: {{ if $pods }}pause{{ else }}version{{ end }} # the image of an earlier release lacks pause

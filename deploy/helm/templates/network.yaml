@@ -19,6 +19,20 @@ spec:
       {{- if and $isGKE .Values.secrets.tls }}
       appProtocol: HTTPS
       {{- end }}
+---
+# This name has the addresses of all ready pods, so a client tries the next one if a worker is lost. It also exists for
+# a single pod, so that scaling down breaks no client.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}-pods
+  namespace: {{ quote .Release.Namespace }}
+  labels: {{- include "modmirror.labels" . | nindent 4 }}
+spec:
+  clusterIP: None
+  selector: {{- include "modmirror.nodeLabels" . | nindent 4 }}
+  ports:
+    - {name: {{ $scheme }}, port: 3000, targetPort: client}
 {{- if not (include "modmirror.centre" .) }}
 ---
 apiVersion: v1

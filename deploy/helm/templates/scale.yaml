@@ -8,7 +8,7 @@
 {{- end }}
 {{- end }}
 {{- if lt $replicas $installed }}
-# Removes members while their pods still vote. Other upgrades have no hook, so that they can repair a cluster that is down.
+# Removes members while their pods still vote. No other hook needs a quorum, so that an upgrade can repair a cluster.
 apiVersion: batch/v1
 kind: Job
 metadata:

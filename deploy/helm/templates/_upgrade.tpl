@@ -1,0 +1,91 @@
+{{/* The pod template of the nodes or the edges, as JSON. */}}
+{{- define "modmirror.podTemplate" -}}
+{{ include (empty (include "modmirror.centre" .) | ternary "modmirror.nodePod" "modmirror.edgePod") . | fromYaml | toJson }}
+{{- end }}
+
+{{/* The name of the value that requests a restore, if one does. */}}
+{{- define "modmirror.restores" -}}
+{{ if .Values.backup.restore }}backup.restore{{ else if (.Values.bucket | default dict).restore }}bucket.restore{{ end }}
+{{- end }}
+
+{{/* A quantity such as 1.5Gi, in thousandths. The API server changes the units, so the texts cannot be compared. */}}
+{{- define "modmirror.thousandths" -}}
+{{- $units := dict "" 1 "m" 0.001 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "Ki" 0x400 "Mi" 0x100000 "Gi" 0x40000000 "Ti" 0x10000000000 -}}
+{{- $unit := regexFind "[A-Za-z]*$" (toString .) -}}
+{{- if not (hasKey $units $unit) }}{{ fail (printf "%v has an unknown unit; write it as in 500m, 512Mi or 2Gi" .) }}{{ end -}}
+{{- mulf (toString . | trimSuffix $unit) (get $units $unit) 1000 | ceil | int64 -}}
+{{- end }}
+
+{{/* Stops an upgrade, with a message that does not end in a full stop. */}}
+{{- define "modmirror.refuse" -}}
+{{ fail (printf "%s. Nothing was changed. To upgrade anyway, set skipUpgradeChecks=true" .) }}
+{{- end }}
+
+{{/* Annotations with the current and the former places of the backups, each as CLAIM/DIRECTORY. A directory belongs to one
+cluster, so the backups would fail if an outdated values file named the directory from before a restore. */}}
+{{- define "modmirror.backupHistory" -}}
+{{- $saved := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-maintenance" (include "modmirror.name" .)) | dig "metadata" "annotations" dict -}}
+{{- $current := get $saved "modmirror/backups" -}}
+{{- $former := get $saved "modmirror/former-backups" | splitList " " | compact -}}
+{{- $next := "" -}}
+{{- with .Values.backup.claim }}{{ $next = printf "%s/%s" . $.Values.backup.directory }}{{ end -}}
+
+{{- if .Values.backup.restore -}}
+  {{- $former = append $former $next -}}
+  {{- $next = "" -}}
+{{- else if not .Values.skipUpgradeChecks -}}
+  {{- $advice := "Set a new backup.directory, and save it in your values file" -}}
+  {{- with $current }}{{ $advice = printf "Save backup.claim=%s and backup.directory=%s in your values file" (dir .) (base .) }}{{ end -}}
+  {{- if has $next $former -}}
+    {{- include "modmirror.refuse" (printf "the backups would return to the directory %s, where they fail after a restore or a recovery. %s" (base $next) $advice) -}}
+  {{- else if and $former $current (not $next) -}}
+    {{- include "modmirror.refuse" (printf "the backups would stop, because backup.claim is empty. %s" $advice) -}}
+  {{- end -}}
+{{- end -}}
+
+{{- if $next }}{{ $former = without (append $former $current) $next }}{{ end -}}
+modmirror/backups: {{ quote $next }}
+modmirror/former-backups: {{ compact $former | uniq | join " " | quote }}
+{{- end }}
+
+{{/* Refuses the changes that the StatefulSet .installed cannot follow. */}}
+{{- define "modmirror.checkStatefulSet" -}}
+{{- $values := .root.Values -}}
+{{- $pod := .installed.spec.template.spec -}}
+
+{{- $claim := (first .installed.spec.volumeClaimTemplates).spec -}}
+{{- $size := $claim.resources.requests.storage -}}
+{{- $class := get $claim "storageClassName" -}}
+{{- $hasSize := eq (include "modmirror.thousandths" $size) (include "modmirror.thousandths" $values.storage.size) -}}
+{{- if not (and $hasSize (eq $class (default "" $values.storage.className))) -}}
+  {{- fail (printf "Kubernetes cannot change the volumes of a StatefulSet. Keep storage.size=%s and storage.className=%q, or follow docs/kubernetes.md#grow-the-volumes" $size $class) -}}
+{{- end -}}
+
+{{- $grows := gt (int $values.replicas) (include "modmirror.installedReplicas" .root | int) -}}
+{{- if and $grows $pod.affinity (not $values.spread.requireNodes) -}}
+  {{- include "modmirror.refuse" "the running pods would keep the new ones off their workers. First upgrade with only spread.requireNodes=false, wait for the rollout, and then raise replicas" -}}
+{{- end -}}
+
+{{- $restore := include "modmirror.restores" .root -}}
+{{- range $pod.initContainers }}{{ if eq .name "restore" }}{{ $restore = "" }}{{ end }}{{ end -}}
+{{- if and $restore (lookup "v1" "PersistentVolumeClaim" .root.Release.Namespace (printf "data-%s-0" .installed.metadata.name)) -}}
+  {{- include "modmirror.refuse" (printf "%s needs an empty volume, so the pod could not start. Set it to false, or follow docs/kubernetes.md#over-existing-volumes" $restore) -}}
+{{- end -}}
+{{- end }}
+
+{{/* The resources of the check, as JSON. A new pod takes the place of an old one, so the check requests only the amount by
+which the resources .new exceed .old. It thus fits on a full worker. */}}
+{{- define "modmirror.checkResources" -}}
+{{- $limits := .new.limits | default dict -}}
+{{- $requests := dict -}}
+{{- range $key := list "cpu" "memory" "ephemeral-storage" -}}
+  {{- $limit := get $limits $key | default 0 -}}
+  {{- $new := dig "requests" $key $limit $.new | default 0 | include "modmirror.thousandths" | int64 -}}
+  {{- $old := dig "requests" $key (dig "limits" $key 0 $.old) $.old | include "modmirror.thousandths" | int64 -}}
+  {{- if and $limit (gt $new (include "modmirror.thousandths" $limit | int64)) -}}
+    {{- fail (printf "resources.requests.%s is above its limit of %v; raise resources.limits.%[1]s too" $key $limit) -}}
+  {{- end -}}
+  {{- if or $new $limit }}{{ $_ := set $requests $key (sub $new $old | max 0 | printf "%dm") }}{{ end -}}
+{{- end -}}
+{{- dict "requests" $requests "limits" $limits | toJson -}}
+{{- end }}
