@@ -110,10 +110,10 @@ test: format ## the main test suite: gofmt and go test ./...
 	$(CACHED_TEST) -parallel 4 ./...
 
 # Cheap stages come first, and the race detector early. CI has run check already, and says so in DONE.
-# systemd and failover mostly wait, so they run beside chart, which mostly compiles, or beside each other.
+# kubernetes-short mostly waits, so it runs beside chart, which mostly compiles. systemd and failover both mostly wait.
 deep: linux ## all other checks that CI runs, in about half an hour (Linux, as root)
 	+@$(call stages,$(filter-out $(DONE),check alerts unprivileged race-cluster long browser signin s3 clouds faults slow) \
-		'-j2 -O systemd chart failover SEED=2 BUILDS=100')
+		'-j2 -O chart kubernetes-short' '-j2 -O systemd failover SEED=2 BUILDS=100')
 
 format:
 	@out=$$(gofmt -l *.go cmd mirror replicate sumdb); test -z "$$out" || { echo "gofmt -w $$out"; exit 1; }

@@ -2,7 +2,7 @@
 
 # The build tags of tests. The tag faults is apart: it changes a package that nearly all others import, so all of them
 # would be analysed a second time. Its tests are named as files, which needs no tag.
-TAGS = alerts,bench,browser,clients,clouds,containers,govulncheck,long,mutants,platforms,published,real,s3,slow,soak,systemd,wan
+TAGS = alerts,bench,browser,clients,clouds,containers,govulncheck,kubernetes,long,mutants,platforms,published,real,s3,slow,soak,systemd,wan
 FAULT_TESTS = $$(go list -tags faults -f '{{range .TestGoFiles}}cmd/e2e/faults/{{.}} {{end}}' ./cmd/e2e/faults)
 
 # Both tools read compiled packages, which the tests then share. Staticcheck itself is compiled for speed.
@@ -59,8 +59,19 @@ EMULATORS = FAKE_GCS_SERVER=$(CURDIR)/bin/fake-gcs-server AZURITE=$(CURDIR)/bin/
 clouds: linux fake-gcs-server azurite ## test buckets on Google Cloud and Azure against their emulators, in a closed network
 	$(IN_MEMORY) $(EMULATORS) $(GO_TEST) -tags clouds -parallel 10 -timeout 10m ./cmd/e2e/clouds
 
-chart: linux build promtool ## render the Helm chart, check it against the Kubernetes types, and run its command lines
+chart: linux promtool ## render the Helm chart, and check it against the Kubernetes types
 	cd cmd/e2e/chart && $(STATICCHECK) . && $(QUICK_BUILD) go test -count=1 -parallel 8 -timeout 15m .
+
+KUBERNETES = $(CURDIR)/bin/kubernetes
+KUBERNETES_TEST = KUBERNETES_TOOLS=$(KUBERNETES)/tools $(GO_TEST) -tags kubernetes -parallel 4 \
+	-exec '$(CURDIR)/cmd/e2e/kubernetes/cluster.sh run'
+
+kubernetes-files: linux build curl
+	cmd/e2e/kubernetes/install.sh $(KUBERNETES)/tools
+	cmd/e2e/kubernetes/pack.sh $(KUBERNETES)/current
+
+kubernetes-short: kubernetes-files ## mistaken upgrades, a recovery, a restore and edges on a real Kubernetes (as root, with micromamba)
+	$(KUBERNETES_TEST) -short -timeout 25m ./cmd/e2e/kubernetes
 
 alerts: promtool ## test the Prometheus alert rules with promtool
 	PATH="$$PATH:$(CURDIR)/bin" $(GO_TEST) -tags alerts $(call only,$(call tests_in,$(call tagged,alerts,cmd/e2e/repotest))) ./cmd/e2e/repotest

@@ -11,7 +11,7 @@ screenshots: chromium ## regenerate the screenshots in docs/images with Chromium
 	$(GO_TEST) -tags browser -run '^TestBrowserScreenshots$$' ./cmd/e2e/browser -screenshots
 
 release-check: linux ## before a release: the tests that are too slow for each commit
-	+@$(call stages,race sim differential wan failover fuzz mutants govulncheck clients platforms containers published)
+	+@$(call stages,race sim differential wan failover fuzz mutants govulncheck clients platforms containers published kubernetes)
 
 
 ##@ The parts of make release-check, which also runs all of failover
@@ -80,6 +80,10 @@ containers: linux build compose ssh ## the images and the compose file, with pri
 published: linux ssh skopeo ## install from make release, build it a second time, and run docker build on a clone (as root)
 	$(MAKE) release DIST=bin/release ARCHS=$$(go env GOARCH)
 	$(WITH_IMAGE) $(PLAIN_TEST) -tags published -timeout 60m ./cmd/e2e/release
+
+kubernetes: kubernetes-files ssh ## all procedures of docs/kubernetes.md, an upgrade and lost workers on a real Kubernetes (as root, with micromamba)
+	cmd/e2e/kubernetes/pack.sh $(KUBERNETES)/742db198 742db198
+	$(KUBERNETES_TEST) -timeout 90m ./cmd/e2e/kubernetes
 
 FUZZTIME = 2s
 

@@ -18,7 +18,7 @@
 //	release   the images (make containers), and the files of a release (make published)
 //	clients   the manual's recipes, with the real Renovate, mise, Bazel and gopls
 //	platforms the binaries for Windows and arm64, under emulation
-//	chart     the Helm chart
+//	chart     the templates of the Helm chart; kubernetes runs them on a real cluster
 //	real      the public Go module proxy and sum.golang.org
 //	soak      mixed load for half an hour
 //	bench     measurements against nginx and other limits
