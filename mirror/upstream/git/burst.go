@@ -53,14 +53,11 @@ func (b *burst) join(mv module.Version, commit string, arrived time.Time) time.T
 	switch {
 	case len(b.tags) > 0 && (b.active > 0 || pause < 0):
 		b.parallel = true
-		if b.longestPause == 0 && b.lastEnd.After(b.since) {
-			b.longestPause = max(pause, 0)
-		}
 	case len(b.tags) == 0 || pause > maxPause || repeatsModule && !b.parallel:
 		b.tags, b.since, b.parallel, b.longestPause = nil, arrived, false, 0
 	default:
 		// After a pause that is unusual for this build, another command may have begun.
-		if b.longestPause > 0 && pause > 2*b.longestPause+pauseJitter {
+		if pause > 2*b.longestPause+pauseJitter {
 			b.since = arrived
 		}
 		b.longestPause = max(b.longestPause, pause)

@@ -23,10 +23,11 @@ func TestOnlyABuildSharesAListing(t *testing.T) {
 		"many versions of one module":     "a1,a2,a3*",
 		"a release, module by module":     "a1 b1 c1* d1*",
 		"old tags, module by module":      "a1 b2 c3 d4 e5 f6*",
-		"a build at a distant edge":       "a1,b1,c1* 900ms d1*,e1* 1100ms f1*",
+		"a build at a distant edge":       "a1,b1,c1* 900ms d1,e1* 1100ms f1*",
 		"two jobs":                        "a1,b1",
 		"single downloads":                "a1 b1 a2 b2 a3 b3 a4 b4",
 		"a tag just after a build":        "a1,b1,c1* d1*,e1* 200ms f1",
+		"a tag after a small build":       "a1,b1,c1* 1500ms d1",
 		"tags long after a build":         "a1,b1,c1* 3s d1 e1",
 		"a build that stalls once":        "a1 b1 c1* 500ms d1 e1*",
 		"a tag that has failed the build": "a1,b1,c1* c1",
@@ -131,6 +132,12 @@ func TestManyOldTagsFetchTheHistory(t *testing.T) {
 		"a small history": {func(*testing.T, *Source) {}, longStreak + 1},
 		"an endless history": {func(t *testing.T, s *Source) {
 			s.onFetch(t, "--unshallow", "exec sleep 600")
+		}, modules},
+		"a history that is known to be endless": {func(t *testing.T, s *Source) {
+			if _, err := s.Versions(t.Context(), nestedModule(0).Path); err != nil {
+				t.Fatal(err)
+			}
+			s.only().streak.failures = maxPrefetches
 		}, modules},
 		"a removed version": {func(_ *testing.T, s *Source) {
 			s.clones.config.Removals = func(context.Context) ([]artifact.Removal, error) {

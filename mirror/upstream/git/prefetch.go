@@ -90,6 +90,8 @@ type fetchStreak struct {
 	count   int
 	took    time.Duration // their total duration
 	lastEnd time.Time
+
+	failures int // the failed prefetches of all streaks
 }
 
 const (
@@ -99,7 +101,7 @@ const (
 
 func (s *fetchStreak) add(begin time.Time) {
 	if begin.Sub(s.lastEnd) > maxStreakGap {
-		*s = fetchStreak{}
+		s.count, s.took = 0, 0
 	}
 	s.count++
 	s.took += time.Since(begin)
@@ -107,11 +109,11 @@ func (s *fetchStreak) add(begin time.Time) {
 }
 
 // prefetchForStreak fetches the history for a build that needs one commit after another, and reports
-// whether it has done so. The history may be huge, so it gets one attempt, and only as much time as
+// whether it has done so. The history may be huge, so it gets few attempts, and only as much time as
 // those commits took. The caller holds r.fetching and r.cloneLock.
 func (r *repo) prefetchForStreak(ctx context.Context, refs *refs) bool {
 	isDue := r.streak.count == longStreak && time.Since(r.streak.lastEnd) < maxStreakGap
-	if !isDue || !r.mayPrefetch() || r.hasRemovals(ctx, refs) {
+	if !isDue || r.streak.failures >= maxPrefetches || !r.mayPrefetch() || r.hasRemovals(ctx, refs) {
 		return false
 	}
 	r.streak.count++
@@ -120,6 +122,7 @@ func (r *repo) prefetchForStreak(ctx context.Context, refs *refs) bool {
 	defer cancel()
 	err := r.ensureHistoryLocked(ctx, refs, prefetchLane)
 	if err != nil {
+		r.streak.failures++
 		removeLeftovers(r.dir)
 		r.clones.config.Log.Debug("the history of a repository was not prefetched", "repository", r.name, "err", err)
 	}
