@@ -69,8 +69,29 @@ func (r *Resolver) aboveTags(ctx context.Context, path string, list *entry) []st
 		info := r.storedInfo(ctx, path, v)
 		return info.Commit() == "" || gate.IsImported(info)
 	})
+	if len(held) == 0 {
+		return nil
+	}
+
 	artifact.SortVersions(held)
-	return held
+	l, _ := r.Index.Listing(ctx, path)
+	return r.fromRepositoryOf(ctx, path, l.Latest, held)
+}
+
+// fromRepositoryOf drops the versions that come from another repository than the info of @latest,
+// and so have never had their tags there. It keeps those that are already withdrawn.
+func (r *Resolver) fromRepositoryOf(ctx context.Context, path string, latest []byte, versions []string) []string {
+	info, err := artifact.ParseInfo(latest)
+	if err != nil {
+		return versions
+	}
+
+	repository, _ := info.Repository()
+	withdrawn := r.withdrawn(ctx, path)
+	return slices.DeleteFunc(versions, func(v string) bool {
+		url, _ := r.storedInfo(ctx, path, v).Repository()
+		return url != repository && !slices.Contains(withdrawn, v)
+	})
 }
 
 // storedInfo returns the published info of a version, or the zero value.
@@ -88,18 +109,10 @@ func (r *Resolver) noteWithdrawn(ctx context.Context, path string, list *entry) 
 		return
 	}
 
-	// A version from another repository has never had its tag in this one. Only an info names it.
-	_, body, err := r.send(ctx, artifact.OpLatest, module.Version{Path: path})
-	if err != nil {
-		return
-	}
-	latest, _ := artifact.ParseInfo(body) // send has parsed it
-	repository, _ := latest.Repository()
-	found = slices.DeleteFunc(found, func(v string) bool {
-		url, _ := r.storedInfo(ctx, path, v).Repository()
-		return url != repository && !slices.Contains(known, v)
-	})
-	if slices.Equal(known, found) {
+	// The catalog's @latest may be missing, or from before a change of the repository.
+	_, latest, err := r.send(ctx, artifact.OpLatest, module.Version{Path: path})
+	found = r.fromRepositoryOf(ctx, path, latest, found)
+	if err != nil || slices.Equal(known, found) {
 		return
 	}
 
