@@ -171,6 +171,7 @@ func (g *Guard) RecheckTags(ctx context.Context, path string) (moved bool) {
 		privateEpoch := g.config.Private.Epoch()
 		cached, _ := g.commitByTag.Get(s.At(tag))
 		if info, ok := s.resolve(tag); ok && info.Commit() != cached.commit {
+			g.commitByTag.Delete(s.At(tag)) // only a new entry outdates the filtered lists
 			s.cacheTag(tag, info.Commit(), privateEpoch)
 			moved = true
 		}
