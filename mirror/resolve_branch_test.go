@@ -95,6 +95,21 @@ func TestLaterVersionEndsOnlyItsOwnBranch(t *testing.T) {
 	}
 }
 
+func TestReleaseWhileBranchIsCachedIsNoticed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTableWorld(t, "proxy")
+		requestedBefore(tableCommit)(w, mainInfo)
+		w.moveMain("v1.1.0")
+		w.hold("v1.1.0")
+
+		time.Sleep(time.Hour)
+		w.setFault(sourceDown)
+		if got := w.get(mainInfo); !strings.Contains(got.Body.String(), `"v1.1.0"`) {
+			t.Errorf("main = %d %q, want v1.1.0", got.Code, got.Body)
+		}
+	})
+}
+
 func TestStaleBranchIsLogged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newBranchRig(t)

@@ -20,7 +20,7 @@ import (
 // if the source confirmed it shortly before the outage, and no later version has appeared since.
 //
 // A version does not show which branch it is on. When one appears, the nodes that have served a branch
-// of that module resolve it again. Work on another branch then does not cost it its last response.
+// of that module resolve it again. If the branch is unchanged, it can still be repeated.
 const (
 	maxBranchAge  = 7 * 24 * time.Hour
 	renewAfter    = 24 * time.Hour // how often the catalog learns that a branch is unchanged
@@ -62,11 +62,15 @@ func (r *Resolver) lastOfBranch(ctx context.Context, mv module.Version, last art
 	return found
 }
 
-// isOvertaken reports whether a version that may be a later commit of a branch was listed or stored
-// after the response for that branch had expired.
+// isOvertaken reports whether a later version has appeared since the response for a branch expired.
 func (r *Resolver) isOvertaken(ctx context.Context, path string, last artifact.Response) bool {
-	tip, _ := artifact.ParseInfo(last.Body)
-	expired := last.At.Add(r.config.ttlOf(path, r.config.ListTTL))
+	return r.hasLaterVersion(ctx, path, last.Body, last.At.Add(r.config.ttlOf(path, r.config.ListTTL)))
+}
+
+// hasLaterVersion reports whether a version that may descend from the one in an info has been listed
+// or stored since the given time.
+func (r *Resolver) hasLaterVersion(ctx context.Context, path string, body []byte, since time.Time) bool {
+	tip, _ := artifact.ParseInfo(body)
 	mayFollow := func(version string) bool {
 		if semver.Compare(version, tip.Version) <= 0 {
 			return false
@@ -77,14 +81,14 @@ func (r *Resolver) isOvertaken(ctx context.Context, path string, last artifact.R
 
 	l, _ := r.Index.Listing(ctx, path) // there may be none
 	latest, _ := artifact.ParseInfo(l.Latest)
-	isListed := l.Listed.After(expired) && slices.ContainsFunc(l.Versions, mayFollow)
-	if isListed || l.LatestAt.After(expired) && mayFollow(latest.Version) {
+	isListed := l.Listed.After(since) && slices.ContainsFunc(l.Versions, mayFollow)
+	if isListed || l.LatestAt.After(since) && mayFollow(latest.Version) {
 		return true
 	}
 
 	stored, err := r.Index.Versions(ctx, path)
 	return err != nil || slices.ContainsFunc(stored, func(version string) bool {
-		return mayFollow(version) && r.mayBeStoredAfter(ctx, module.Version{Path: path, Version: version}, expired)
+		return mayFollow(version) && r.mayBeStoredAfter(ctx, module.Version{Path: path, Version: version}, since)
 	})
 }
 
@@ -115,12 +119,19 @@ func (r *Resolver) recheckBranches(path string) {
 	for _, mv := range r.branches.Keys(func(mv module.Version) bool { return mv.Path == path }) {
 		job := r.config.Flights.Job("recheck "+mv.String(), r.config.Flights.FetchBudget, make(task.Semaphore, 1))
 		flight.Start(job, func(ctx context.Context) (a *Answer, err error) {
+			defer r.responses.reconsider(path)
 			_, isWatched := r.branches.Get(mv)
 			last, _ := r.responses.last(ctx, artifact.OpQuery, mv)
-			if isWatched && r.isStored(ctx, path, last.Body) && r.isOvertaken(ctx, path, last) {
-				a, _, err = r.Query(ctx, mv, AllowNetwork)
+			if !isWatched || !r.isStored(ctx, path, last.Body) || !r.hasLaterVersion(ctx, path, last.Body, last.At) {
+				return nil, nil
 			}
-			r.responses.reconsider(path)
+
+			// While the response is cached, a query would not reach the source.
+			if left := r.config.ttlOf(path, r.config.ListTTL) - time.Since(last.At); left > 0 {
+				time.AfterFunc(left, func() { r.recheckBranches(path) })
+				return nil, nil
+			}
+			a, _, err = r.Query(ctx, mv, AllowNetwork)
 			return a, err
 		})
 	}

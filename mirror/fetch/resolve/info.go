@@ -78,7 +78,7 @@ func (r *Resolver) Head(ctx context.Context, path string, tagged *Answer) *Answe
 	query := r.queryRequester(req)
 	head := r.awaitInfo(ctx, req, func(ctx context.Context, start time.Time, p patience) result {
 		got := query(ctx, start, p)
-		if got.last.answer != nil { // a pinned commit needs @latest too, so it is no branch here
+		if got.last.answer != nil { // go install requests @latest even for a pinned commit
 			got.last.rule = forQuery
 		} else if got.last.rule == forNothing {
 			got.last.rule = forHead

@@ -2,6 +2,7 @@ package resolve
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -34,6 +35,9 @@ func (r *Resolver) askOwner(ctx context.Context, op artifact.Op, mv module.Versi
 		return nil, context.Cause(ctx)
 	case !ok:
 		e, ownErr := r.shareRequest(ctx, op, mv)
+		if artifact.IsFailure(ownErr) && errors.Is(err, artifact.ErrMayHaveMoved) { // the owner knows more
+			ownErr = artifact.MayHaveMoved(ownErr)
+		}
 		return e, retry.WithPeerError(ownErr, err)
 	case err != nil:
 		return nil, err

@@ -1,12 +1,12 @@
 package resolve
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"time"
 
 	"golang.org/x/mod/module"
+	"golang.org/x/mod/semver"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/flight"
@@ -69,7 +69,9 @@ func (r *Resolver) noteQuery(ctx context.Context, asked question, e *entry, err 
 
 	// An exact version needs no response, except to replace its 404.
 	last, _ := r.responses.last(ctx, asked.op, mv)
-	confirmsNothing := e.staleness.IsFromOutage() && bytes.Equal(last.Body, e.answer.Body)
+	known, _ := artifact.ParseInfo(last.Body) // there may be none
+	got, _ := artifact.ParseInfo(e.answer.Body)
+	confirmsNothing := e.staleness.IsFromOutage() && semver.Compare(got.Version, known.Version) <= 0
 	if !confirmsNothing && (!artifact.IsCanonical(mv) || last.IsNotFound()) {
 		r.responses.note(asked, artifact.Response{At: e.validAt, Body: e.answer.Body})
 		r.responses.reconsider(mv.Path)

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -98,5 +99,36 @@ func TestListedCommitThatCannotBeFetchedIsAMove(t *testing.T) {
 
 	if _, err := s.Query(t.Context(), "github.com/acme/app", "HEAD"); !errors.Is(err, artifact.ErrMayHaveMoved) {
 		t.Errorf("Query = %v, want ErrMayHaveMoved", err)
+	}
+}
+
+func TestListingShowsThatBranchHasMoved(t *testing.T) {
+	t.Parallel()
+	const app = "github.com/acme/app"
+	r := newRig(t)
+	r.commit("acme/app", "a.go: package app", "v1.0.0")
+	r.git("acme/app", "branch", "stable")
+	s := r.source()
+
+	moves := map[string]bool{"main": true, "stable": false}
+	for branch := range moves {
+		if _, err := s.Query(t.Context(), app, branch); err != nil {
+			t.Fatal(err)
+		}
+	}
+	r.commit("acme/app", "b.go: package app")
+	s.Pushed(app)
+	if _, err := s.Versions(t.Context(), app); err != nil {
+		t.Fatal(err)
+	}
+
+	if err := os.RemoveAll(r.dir); err != nil {
+		t.Fatal(err)
+	}
+	s.Pushed(app)
+	for branch, want := range moves {
+		if _, err := s.Query(t.Context(), app, branch); err == nil || errors.Is(err, artifact.ErrMayHaveMoved) != want {
+			t.Errorf("Query(%s) = %v, want a failure with ErrMayHaveMoved = %v", branch, err, want)
+		}
 	}
 }

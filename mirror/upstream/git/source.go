@@ -35,6 +35,7 @@ type Source struct {
 	public Network
 
 	hosts hosts
+	tips  branchTips
 	// lastListedAt is when the refs of any repository of this source were last listed successfully.
 	lastListedAt atomic.Pointer[time.Time]
 }
@@ -207,10 +208,11 @@ func (s *Source) Query(ctx context.Context, modulePath, query string) (b []byte,
 		}
 		if err == nil {
 			b = i.JSON()
+			s.tips.note(mv, m)
 		}
 		return err
 	})
-	return b, err
+	return b, s.tips.markIfMoved(mv, err)
 }
 
 // GoMod returns the go.mod of a version.
