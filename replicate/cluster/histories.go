@@ -60,7 +60,7 @@ type historyWatcher struct {
 func newHistoryWatcher(c Config) *historyWatcher {
 	w := &historyWatcher{
 		members: c.Members, link: c.Link, replica: c.Replica, drain: c.DrainDelay, log: c.Log,
-		flags:     history.Polled{IsTest: c.IsTest, NoBucket: c.NoBucket},
+		flags:     history.Polled{IsTest: c.IsTest, NoBucket: c.NoBucket, Address: c.Link.Self().Address},
 		wake:      task.NewSignal(),
 		strangers: map[string]bool{},
 		answers:   map[string]answer{},

@@ -77,12 +77,11 @@ func (f Facts) hasEnded(s Sighting) bool {
 	return !s.isInBucket() && (s.IsTest || !slices.ContainsFunc(s.Nodes, mayRun))
 }
 
-// hasRejoined reports whether a machine of s has given up its data, and is now a node of this
-// cluster. A reset shows that. A wiped machine has only its address, which machines and pods reuse,
-// so that counts only if nothing is lost with s.
+// hasRejoined reports whether a machine of s has been reset, and is now a node of this cluster. Its
+// address alone does not show that, because machines and pods reuse addresses.
 func (f Facts) hasRejoined(s Sighting, n Node) bool {
 	resetFrom, ok := f.Occupants[n.Address]
-	return ok && (resetFrom == s.Cluster || s.addsNothingTo(f.Self))
+	return ok && resetFrom == s.Cluster
 }
 
 func (f Facts) rival(s Sighting) Rival {

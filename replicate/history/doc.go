@@ -25,6 +25,6 @@
 //
 // A decision against a history is a row in the catalog of the history that lives on. The commands
 // "cluster remove" and "bucket take-over" commit it. The leader commits it when all known machines
-// of the other history have been reset and have joined, or have become test nodes. If that history
-// has no changes of its own, its machines may also be wiped instead.
+// of the other history have been reset and have joined, or have become test nodes. If they were
+// wiped instead, a history without changes of its own is only forgotten, until it is seen again.
 package history

@@ -22,10 +22,14 @@ type Facts struct {
 	Draining bool
 
 	NoBucket bool   // this node runs without --bucket
+	Address  string // of this node
 	Others   []Node // the other members of this cluster
 	// Occupants holds the addresses of other histories at which nodes of this cluster respond, each
 	// with the ResetFrom of its [PeerSeen].
 	Occupants map[string]string
+	// Wiped holds the cluster ids of the histories that this process has forgotten, by address. Other
+	// members forget them a moment later, and would otherwise bring them back.
+	Wiped map[string]string
 }
 
 // An Event is an observation of a node. Those of the bucket are in bucket.go.
@@ -59,12 +63,14 @@ type Applied struct{ State }
 func (e Applied) apply(f *Facts) {
 	e.NoQuorum, e.IsTest = f.Self.NoQuorum, f.Self.IsTest
 	f.Self = e.State
+	f.forgetWiped() // only here is Self known to be current
 }
 
 // Polled describes this node's place in its own cluster.
 type Polled struct {
 	NoQuorum, Refused, Draining bool
 	IsTest, NoBucket            bool
+	Address                     string
 	Others                      []Node
 }
 
@@ -72,7 +78,7 @@ func (e Polled) apply(f *Facts) {
 	f.Self.NoQuorum, f.Self.IsTest, f.NoBucket, f.Others = e.NoQuorum, e.IsTest, e.NoBucket, e.Others
 	// A node with a quorum can only have been refused by a copy of its cluster.
 	f.Refused = e.NoQuorum && (f.Refused || e.Refused)
-	f.Draining = e.Draining
+	f.Draining, f.Address = e.Draining, e.Address
 }
 
 // PeerSeen is the response from an address at which a node of another cluster has been met.
@@ -91,6 +97,8 @@ func (e PeerSeen) apply(f *Facts) {
 		return
 	}
 	delete(occupants, e.Address)
+	f.Wiped = maps.Clone(f.Wiped)
+	delete(f.Wiped, e.Address)
 
 	// A test node matters only if it was seen before it was declared one.
 	if e.Theirs.Cluster == "" || e.Theirs.IsTest && !f.Seen.HasPeer(e.Theirs.Cluster) {

@@ -520,14 +520,8 @@ func (w *world) checkRemembers(before *world) error {
 			continue
 		}
 		hasRejoined := slices.ContainsFunc(s.Occupies, func(o occupant) bool { return o.ResetFrom != "" })
-		if len(s.Rejected) > len(old.Rejected) && len(s.Occupies) == 0 {
+		if len(s.Rejected) > len(old.Rejected) && !hasRejoined {
 			return fmt.Errorf("site %d has decided against %v by itself", i, s.Rejected)
-		}
-		for _, r := range Decide(old.Leader).Rivals { // a wiped machine ends only a history without changes
-			lost := r.Theirs.Summary(0)
-			if s.rejections(r.Cluster) > old.rejections(r.Cluster) && !hasRejoined && (lost != "" || r.Incomplete) {
-				return fmt.Errorf("site %d has decided against %s and its changes by itself: %s", i, r.Cluster, lost)
-			}
 		}
 
 		v := Decide(s.Leader)

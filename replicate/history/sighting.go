@@ -175,12 +175,6 @@ func (s Sighting) Changes(self State) Changes {
 	return s.changesFrom(self, s.State)
 }
 
-// addsNothingTo reports whether s is known to have no changes that self lacks.
-func (s Sighting) addsNothingTo(self State) bool {
-	c := s.Changes(self)
-	return !s.isInBucket() && !s.hidesRevocationsFrom(self) && c.Rules.Count()+len(c.Tokens)+len(c.Uploads) == 0
-}
-
 // changesSince is like [Sighting.Changes], for a state that is known to be from the past of s. A
 // missing token then counts as revoked.
 func (s Sighting) changesSince(past State) Changes {

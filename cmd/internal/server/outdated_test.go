@@ -508,6 +508,31 @@ func TestWipedMemberWithoutChangesIsNoSecondHistory(t *testing.T) {
 	})
 }
 
+func TestWipedMemberDoesNotHideChangesOfAnother(t *testing.T) {
+	runForkSite(t, false, func(f *forkSite) {
+		old := f.machines(5)
+		old.restart()
+		f.mustAddToken(old.nodes[0], "shared")
+		time.Sleep(5 * time.Second) // until all nodes have it
+		old.nodes[0].stop()
+		old.nodes[1].stop()
+		time.Sleep(10 * time.Second) // for an election
+		f.revokeToken(old.nodes[2], "shared")
+		old.stop()
+
+		survivor := old.recoverFrom(old.nodes[0], nil).nodes[0]
+		reboot(old.nodes[1])
+		f.wantRivals(1, survivor)
+		old.nodes[1].stop()
+		old.nodes[1].wipe()
+		reboot(old.nodes[1])
+		f.wantRivals(0, survivor, old.nodes[1])
+
+		reboot(old.nodes[2])
+		f.wantRivals(1, survivor, old.nodes[1])
+	})
+}
+
 func TestOperatorGivesUpHistoryWhoseMachinesAreGone(t *testing.T) {
 	runForkSite(t, false, func(f *forkSite) {
 		old := f.machines(3)
