@@ -114,6 +114,19 @@ func (f *Fetcher) OpenZip(ctx context.Context, man artifact.Manifest) (*os.File,
 	return a.File, err
 }
 
+// OpenZipFor is like OpenZip. Unless background is nil, a copy into this zone obeys --wan-limit.
+func (f *Fetcher) OpenZipFor(ctx context.Context, man artifact.Manifest,
+	background *artifact.Background) (*os.File, error) {
+	mayPull := !f.config.NoOtherCopies && f.config.Puller.HasSources()
+	if background != nil && mayPull && !f.config.Store.Has(man.Zip) {
+		defer f.config.Store.Reserve(man.Zip.Digest)() // prevent eviction until the zip is open
+		if err := f.config.Puller.PullZip(ctx, man, background); err != nil {
+			return nil, err
+		}
+	}
+	return f.OpenZip(ctx, man)
+}
+
 // Refill fetches a published blob that [upkeep.Syncer] has found missing from this node. It falls
 // back on the upstream only if every peer reports that it lacks the blob, or if this node has lost
 // its copy. This keeps nodes that are merely catching up from all downloading from the upstream.

@@ -44,7 +44,8 @@ type LicencesConfig struct {
 	IsPrivate func(modulePath string) bool
 	IsLeader  func() bool
 	// OpenZip opens a stored zip without asking the upstream. The file is nil if there is none.
-	OpenZip func(context.Context, module.Version) (f *os.File, size int64, err error)
+	// background is nil if a client waits for it.
+	OpenZip func(_ context.Context, _ module.Version, background *artifact.Background) (f *os.File, size int64, err error)
 	Log     *slog.Logger
 }
 
@@ -122,6 +123,11 @@ func (l *Licences) lookUp(ctx context.Context, mv module.Version) (_ artifact.Li
 // Of is like [Licences.Known], but reads the zip if that is needed and stored. It returns "" for a
 // private module.
 func (l *Licences) Of(ctx context.Context, mv module.Version) (licence.Expression, error) {
+	return l.ofStored(ctx, mv, nil)
+}
+
+func (l *Licences) ofStored(ctx context.Context, mv module.Version,
+	background *artifact.Background) (licence.Expression, error) {
 	if l.config.IsPrivate(mv.Path) {
 		return "", nil
 	}
@@ -130,7 +136,7 @@ func (l *Licences) Of(ctx context.Context, mv module.Version) (licence.Expressio
 		return licence.Expression(found.Expression), err
 	}
 
-	zip, size, err := l.config.OpenZip(ctx, mv)
+	zip, size, err := l.config.OpenZip(ctx, mv, background)
 	if zip != nil {
 		defer zip.Close()
 		found, err = l.ofZip(ctx, mv, zip, size)
@@ -261,7 +267,7 @@ func (l *Licences) readStored(ctx context.Context) {
 			if change.Manifest.Zip.IsZero() {
 				continue
 			}
-			if _, err := l.Of(ctx, mv); err != nil {
+			if _, err := l.ofStored(ctx, mv, artifact.NewBackground()); err != nil {
 				l.config.Log.Debug("a licence is not detected until a client requests the zip",
 					"module", mv.Path, "version", mv.Version, "err", err)
 			}

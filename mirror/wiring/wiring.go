@@ -156,13 +156,14 @@ func (p *Parts) newResolver(c Config, blockage *offer.Blockage) *resolve.Resolve
 	return resolve.New(r)
 }
 
-func (p *Parts) openStoredZip(ctx context.Context, mv module.Version) (*os.File, int64, error) {
+func (p *Parts) openStoredZip(ctx context.Context, mv module.Version,
+	background *artifact.Background) (*os.File, int64, error) {
 	man, err := p.Resolver.Manifest(ctx, mv)
 	if err != nil || man.Zip.IsZero() {
 		return nil, 0, err
 	}
 
-	f, err := p.Fetcher.OpenZip(ctx, man)
+	f, err := p.Fetcher.OpenZipFor(ctx, man, background)
 	return f, man.Zip.Size, err
 }
 

@@ -13,8 +13,10 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/e2e/harness"
+	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/auth"
 	"modmirror/mirror/store/upkeep"
 )
 
@@ -497,6 +499,43 @@ func TestCopiesFromBucketObeyWANLimit(t *testing.T) {
 		}
 		if n := z.fromAfar("c"); n != 0 {
 			t.Errorf("zone c received %d zips from other zones, want all from the bucket", n)
+		}
+	})
+}
+
+func TestLicenceScanObeysWANLimit(t *testing.T) {
+	withCache := func(n *simNode) {
+		n.sim.bucket = &simBucket{sim: n.sim}
+		n.extra = append(n.extra, "--bucket", n.sim.bucket.String(), "--cache-size", "100KB", "--wan-limit", "64KiB")
+	}
+	inZones(t, 1, withCache, func(z *zones) {
+		mods := z.add("m", 4, 1_500_000)
+		for _, m := range mods {
+			z.get(z.named("a1"), harness.ArtifactPath(m, artifact.Zip))
+		}
+		time.Sleep(3 * time.Minute) // for the eviction
+
+		leader := z.lead().n
+		r := api.Request{Request: new(http.Request).WithContext(z.t.Context()), Caller: &auth.Reader{Name: "script"}}
+		if _, err := leader.policy.Apply(r, api.PolicyRequest{Text: "rules: [{licenses: [MIT]}]"}); err != nil {
+			z.t.Fatal(err)
+		}
+		countRead := func() (n int) {
+			for _, m := range mods {
+				if found, _ := leader.modules.Licences.Known(z.t.Context(), m); found != "" {
+					n++
+				}
+			}
+			return n
+		}
+
+		time.Sleep(10 * time.Second)
+		if countRead() == len(mods) {
+			t.Error("the leader has read all zips within 10s, want it to be slowed by the limit")
+		}
+		time.Sleep(3 * time.Minute)
+		if n := countRead(); n != len(mods) {
+			t.Errorf("the leader has read %d zips, want %d", n, len(mods))
 		}
 	})
 }

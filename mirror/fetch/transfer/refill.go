@@ -44,6 +44,15 @@ func (p *Puller) Refill(ctx context.Context, man artifact.Manifest, k artifact.K
 	return p.pull(ctx, man, w, p.paceRefill)
 }
 
+// PullZip pulls a zip that a background task must read. Only a [Slowed] body delays it.
+func (p *Puller) PullZip(ctx context.Context, man artifact.Manifest, background *artifact.Background) error {
+	ctx, cancel := p.RefillContext(ctx, man.Zip.Size)
+	defer cancel()
+
+	w := artifact.Want{Module: man.Module, Kind: artifact.Zip, Ref: man.Zip, Background: background}
+	return p.pull(ctx, man, w, nil)
+}
+
 func (p *Puller) paceRefill(ctx context.Context, n int) error {
 	fault.Point(fault.PullRead)
 	return p.paceBackground(ctx, n)

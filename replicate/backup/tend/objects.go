@@ -15,6 +15,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/store/bucket"
+	"modmirror/mirror/store/gate"
 	"modmirror/replicate/backup/continuous"
 )
 
@@ -43,9 +44,9 @@ func (mt *Maintainer) exists(ctx context.Context, name string) (bool, error) {
 	return err == nil, err
 }
 
-// read copies an object to w, and returns its digest and size.
-func (mt *Maintainer) read(ctx context.Context, name string, w io.Writer) (artifact.Ref, error) {
-	r, _, err := mt.config.Bucket.Get(ctx, name)
+// readObject copies an object to w, and returns its digest and size.
+func readObject(ctx context.Context, from bucket.Store, name string, w io.Writer) (artifact.Ref, error) {
+	r, _, err := from.Get(ctx, name)
 	if err != nil {
 		return artifact.Ref{}, err
 	}
@@ -58,10 +59,10 @@ func (mt *Maintainer) read(ctx context.Context, name string, w io.Writer) (artif
 
 // verify downloads an object and checks its digest. If the object is missing or damaged, the error
 // satisfies [isLost].
-func (mt *Maintainer) verify(ctx context.Context, name string, want artifact.Digest) error {
-	got, err := mt.read(ctx, name, io.Discard)
+func verify(ctx context.Context, from bucket.Store, name string, want artifact.Digest) error {
+	got, err := readObject(ctx, from, name, io.Discard)
 	if err == nil && got.Digest != want {
-		err = fmt.Errorf("%s/%s has other bytes than were written: %w", mt.config.Bucket, name, artifact.ErrDamaged)
+		err = fmt.Errorf("%s/%s has other bytes than were written: %w", from, name, artifact.ErrDamaged)
 	}
 	return err
 }
@@ -80,9 +81,9 @@ func (mt *Maintainer) copy(ctx context.Context, from, to string, d artifact.Dige
 	defer os.Remove(f.Name())
 	defer f.Close()
 
-	got, err := mt.read(ctx, from, f)
+	got, err := readObject(ctx, mt.config.Bucket, from, f)
 	if err == nil && got.Digest != d {
-		err = mt.verify(ctx, from, got.Digest)
+		err = verify(ctx, mt.config.Bucket, from, got.Digest)
 	}
 	if err != nil {
 		return err
@@ -91,7 +92,7 @@ func (mt *Maintainer) copy(ctx context.Context, from, to string, d artifact.Dige
 	if err := mt.config.Bucket.Put(ctx, to, io.NewSectionReader(f, 0, got.Size), got.Size); err != nil {
 		return err
 	}
-	return mt.verify(ctx, to, got.Digest)
+	return verify(ctx, mt.config.Bucket, to, got.Digest)
 }
 
 // errNotDeleted means that an object still exists even though the bucket reported deleting it.
@@ -166,4 +167,21 @@ func (mt *Maintainer) affectsOneObject(ctx context.Context, err error) bool {
 		return false
 	}
 	return errors.Is(err, errNotDeleted) || continuous.IsReachable(ctx, mt.config.Bucket)
+}
+
+// pacedStore limits the rate of downloads from a bucket.
+type pacedStore struct {
+	bucket.Store
+	pace gate.Pacer
+}
+
+func (s pacedStore) Get(ctx context.Context, name string) (io.ReadCloser, bucket.Object, error) {
+	body, object, err := s.Store.Get(ctx, name)
+	if err != nil {
+		return nil, object, err
+	}
+	return struct {
+		io.Reader
+		io.Closer
+	}{gate.Paced(ctx, body, s.pace), body}, object, nil
 }

@@ -204,9 +204,17 @@ func (s *scrub) checkCatalog(ctx context.Context) (brokenBase string, err error)
 		return "", err
 	}
 
-	brokenBase, err = s.config.CheckLatest(ctx, s.config.Bucket)
+	brokenBase, err = s.config.CheckLatest(ctx, s.source())
 	s.updateStatus(func(st *Status) { st.LostHistory = gaps > 0 || brokenBase != "" })
 	return brokenBase, err
+}
+
+// source returns the bucket for downloads. They are slowed unless an operator or a repair waits.
+func (s *scrub) source() bucket.Store {
+	if s.manual || s.early {
+		return s.config.Bucket
+	}
+	return pacedStore{Store: s.config.Bucket, pace: s.config.Pace}
 }
 
 // wait pauses between bucket requests. It returns errInterrupted if the scrub should stop.
@@ -370,7 +378,7 @@ func (s *scrub) readBlob(ctx context.Context, seq int64, ref artifact.Ref) error
 		return err
 	}
 
-	err := s.verify(ctx, bucket.BlobName(ref.Digest), ref.Digest)
+	err := verify(ctx, s.source(), bucket.BlobName(ref.Digest), ref.Digest)
 	if err != nil && !isLost(err) && !continuous.IsUnreadable(ctx, s.config.Bucket, err) {
 		if !s.affectsOneObject(ctx, err) {
 			return err

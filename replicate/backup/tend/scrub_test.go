@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -290,6 +291,29 @@ func TestSampleRotates(t *testing.T) {
 			if st := s.maintainer.Status(s.Context()); got != want || st.Read != 2 {
 				s.Errorf("after scrub %d, %d blobs were read, and the repaired ones are %s, want %s", round+1, st.Read, got, want)
 			}
+		}
+	})
+}
+
+func TestOnlyScheduledScrubIsPaced(t *testing.T) {
+	run(t, func(s *site) {
+		z := s.publishMany(1)[0]
+		var paced atomic.Int64
+		s.every = 720 * time.Hour
+		s.pace = func(_ context.Context, n int) error {
+			paced.Add(int64(n))
+			return nil
+		}
+		s.restart()
+
+		pass(firstScrub + 2*time.Minute)
+		want := len(z.data) + len(s.bucket.Bytes(s.bucket.Names("catalog/")[0]))
+		if got := paced.Swap(0); got < int64(want) {
+			s.Errorf("%d bytes were paced, want at least the %d of the zip and the catalog", got, want)
+		}
+
+		if st := s.scrubNow(); !st.Complete || paced.Load() != 0 {
+			s.Errorf("status = %+v with %d paced bytes, want a complete scrub with none", st, paced.Load())
 		}
 	})
 }

@@ -38,6 +38,7 @@ type site struct {
 	replica    *replicate.Node
 	blobs      *store.Store
 	every      time.Duration
+	pace       func(context.Context, int) error
 	writer     *continuous.Writer
 	maintainer *Maintainer
 	stop       func()
@@ -83,7 +84,7 @@ func (s *site) restart() {
 		Blobs: s.blobs, Space: disk.NewSpace("", nil, nil), // cannot be measured, so it is never full
 		Log: log})
 	maintainer := New(Config{Cluster: cluster, Settle: current, Bucket: s.bucket, TempDir: s.TempDir(), ScrubEvery: s.every,
-		TrashKeep: trashKeep, Log: log})
+		Pace: s.pace, TrashKeep: trashKeep, Log: log})
 	ctx, cancel := context.WithCancel(context.Background())
 	var g sync.WaitGroup
 	g.Go(func() { writer.Run(ctx) })

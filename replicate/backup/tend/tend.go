@@ -61,6 +61,8 @@ type Config struct {
 	// the catalog cannot be trusted.
 	Settle func(context.Context) error
 	Bucket bucket.Store
+	// Pace blocks after a background scrub has read n bytes, until it may read more. It may be nil.
+	Pace func(ctx context.Context, n int) error
 	// TempDir is where a zip is stored temporarily while it is being copied. The node empties this
 	// directory at startup.
 	TempDir    string

@@ -122,7 +122,7 @@ func (e *eraser) restoreIfMissing(ctx context.Context, d artifact.Digest) error 
 // verifyOrRestore reports whether blobs/ already had an intact copy of a zip. If that copy is
 // missing or damaged, it restores the zip from the trash.
 func (e *eraser) verifyOrRestore(ctx context.Context, d artifact.Digest) (wasIntact bool, err error) {
-	err = e.verify(ctx, bucket.BlobName(d), d)
+	err = verify(ctx, e.config.Bucket, bucket.BlobName(d), d)
 	if isLost(err) {
 		return false, e.restore(ctx, d)
 	}
@@ -131,7 +131,7 @@ func (e *eraser) verifyOrRestore(ctx context.Context, d artifact.Digest) (wasInt
 
 // restore copies a zip from the trash back to blobs/.
 func (e *eraser) restore(ctx context.Context, d artifact.Digest) error {
-	err := e.verify(ctx, trashName(d), d)
+	err := verify(ctx, e.config.Bucket, trashName(d), d)
 	if isLost(err) {
 		return nil // the trash copy is unusable too; the scrub will report the loss
 	}

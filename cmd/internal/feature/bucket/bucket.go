@@ -148,6 +148,7 @@ func (b *Backup) newMaintainer() *tend.Maintainer {
 		Cluster:    b.owner,
 		Settle:     b.config.Settle,
 		Bucket:     b.bucket,
+		Pace:       b.config.WAN.Wait,
 		TempDir:    filepath.Join(b.config.Store.Dir(), "tmp"),
 		ScrubEvery: b.config.Settings.ScrubEvery,
 		TrashKeep:  b.config.Settings.Garbage.TrashKeep,

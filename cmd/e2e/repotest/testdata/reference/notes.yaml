@@ -49,7 +49,7 @@ settings:
     At least `64KiB`, or `0` for no limit. Transfers for a client or a commit are never slowed, but they reduce the
     rate of background copies. With `20MB`, while clients use 15 MB/s, background copies get 5 MB/s.
     They always get at least a tenth of the limit, here 2 MB/s.
-    The scrub of the bucket, and the check of a zip before its eviction, are not slowed either.
+    Also exempt: the upstream, backups, a scrub on request or after a loss, and the check before an eviction.
   wan-schedule: Without a time zone, the node uses its local time. The windows must not overlap.
   follow: See [followers](remote-sites.md#follow-another-mirror).
   follow-limit: At least `64KiB`, or `0` for no limit. Client requests are not slowed.
