@@ -25,6 +25,7 @@ type copier struct {
 	checker  *checker // checks the go.sum hashes of each stored blob; nil for a backup
 	// skipsDamaged makes the copy go on if the source has lost a blob. The caller must handle skipped.
 	skipsDamaged bool
+	damagedPacks []string // the encrypted files of which only a part was readable
 
 	// liveBucket is the cluster's --bucket, or "". If it is set, a blob that is missing from a node
 	// is not a sign of damage, because it may be stored only in the bucket.

@@ -265,7 +265,7 @@ func (r *restore) fill(ctx context.Context, src restoreSource, work string, c *c
 	if r.report.Manifest, err = src.fill(ctx, to, store, work, c); err != nil {
 		return err
 	}
-	if err := r.handleSkipped(ctx, f, c, to.skipped); err != nil {
+	if err := r.handleSkipped(ctx, f, c, to); err != nil {
 		return err
 	}
 

@@ -34,9 +34,17 @@ func (c *copier) skipIfDamaged(b listedBlob, copyErr error) error {
 
 // handleSkipped takes the blobs that the backup has lost from the replaced mirror, or else adds them
 // to the report. A drill fails. So does the loss of a private version, until the operator accepts it.
-func (r *restore) handleSkipped(ctx context.Context, f *checker, c *checkedCatalog, skipped []listedBlob) error {
-	slices.SortFunc(skipped, func(a, b listedBlob) int { return cmp.Compare(a.index, b.index) })
-	for _, b := range skipped {
+func (r *restore) handleSkipped(ctx context.Context, f *checker, c *checkedCatalog, to *copier) error {
+	for _, name := range to.damagedPacks {
+		if r.isDrill {
+			return fmt.Errorf("%s is damaged; to repair the backup, run modmirror backup --verify: %w",
+				name, artifact.ErrVerification)
+		}
+		fmt.Fprintf(r.Log, "warning: %s is damaged, and only its intact files are restored\n", name)
+	}
+
+	slices.SortFunc(to.skipped, func(a, b listedBlob) int { return cmp.Compare(a.index, b.index) })
+	for _, b := range to.skipped {
 		if r.copyFromReplaced(ctx, f, b.blobUse) {
 			fmt.Fprintf(r.Log, "warning: the %s is damaged or missing in the backup, and was copied from the old data\n", b)
 			f.checkCopied(ctx, b)
@@ -63,8 +71,8 @@ func (r *restore) handleSkipped(ctx context.Context, f *checker, c *checkedCatal
 	if len(private) > 0 && r.Reason == "" {
 		r.report.printDamaged(r.Log)
 		return fmt.Errorf("the backup has lost %s of private versions, see above; copy each file from another backup or a "+
-			"node's disk into this backup, and run the command again, or accept the loss with --force-older-head and --reason: %w",
-			units.Count(len(private), "blob"), artifact.ErrVerification)
+			"node's disk into %s, and run the command again, or accept the loss with --force-older-head and --reason: %w",
+			units.Count(len(private), "blob"), r.Dir, artifact.ErrVerification)
 	}
 	return nil
 }

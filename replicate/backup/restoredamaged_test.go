@@ -1,8 +1,10 @@
 package backup
 
 import (
+	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -46,7 +48,8 @@ func TestRestoreOfDamagedPrivateZip(t *testing.T) {
 		o, file := refused(t), blobFile(private.Zip.Digest)
 		zip, err := os.ReadFile(filepath.Join(s.dir, file))
 		must(t, err)
-		must(t, os.WriteFile(filepath.Join(o.From, file), zip, 0o600))
+		must(t, os.MkdirAll(filepath.Dir(filepath.Join(o.Dir, file)), 0o700))
+		must(t, os.WriteFile(filepath.Join(o.Dir, file), zip, 0o600))
 
 		if rep, err := Restore(t.Context(), o); err != nil || len(rep.Damaged) != 1 || len(rep.DamagedPrivate) > 0 {
 			t.Errorf("got %q, %q, %v; want only the public zip to be missing", rep.Damaged, rep.DamagedPrivate, err)
@@ -73,4 +76,52 @@ func TestRestoreOfDamagedPrivateZip(t *testing.T) {
 			t.Errorf("got %d blobs, %v; want both", rep.Checked.Blobs, err)
 		}
 	})
+}
+
+func TestRestoreOfDamagedZipInEncryptedDirectory(t *testing.T) {
+	const zips = 4
+	noise := make([]byte, 150_000)
+	rand.NewChaCha8([32]byte{}).Read(noise)
+	s := newStopped(t, zips, string(noise), string(noise))
+
+	public, private := keys(t)
+	ids, err := ParseIdentities([]string{private})
+	must(t, err)
+	from := filepath.Join(t.TempDir(), "backup")
+	_, err = s.backupEncrypted(Options{To: from}, public)
+	must(t, err)
+	packs, err := filepath.Glob(filepath.Join(from, packsDir, "*"))
+	must(t, err)
+	intact, err := os.ReadFile(packs[0])
+	must(t, err)
+
+	for _, tt := range []struct {
+		name   string
+		chunks []int
+		lost   int
+	}{
+		{"at the start", []int{0}, 1},
+		{"inside a zip", []int{3}, 1},
+		{"between two zips", []int{2}, 2},
+		{"in several places", []int{0, 1, 8}, 2},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			damaged := slices.Clone(intact)
+			for _, chunk := range tt.chunks {
+				damaged[chunk*ageChunk+ageChunk/2]++
+			}
+			must(t, os.WriteFile(packs[0], damaged, 0o600))
+
+			o := s.restoreOptions(from, t.TempDir())
+			o.Identities = ids
+			rep, err := Restore(t.Context(), o)
+			if err != nil || len(rep.Damaged) != tt.lost || rep.Checked.Blobs != zips-tt.lost {
+				t.Errorf("got %d zips without %q, %v; want to lose %d of %d", rep.Checked.Blobs, rep.Damaged, err, tt.lost, zips)
+			}
+
+			o.Dir = ""
+			_, err = Drill(t.Context(), o, t.TempDir(), noMirror)
+			wantError(t, err, "modmirror backup --verify")
+		})
+	}
 }

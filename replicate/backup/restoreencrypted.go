@@ -98,8 +98,11 @@ func (s *encryptedSource) fill(ctx context.Context, to *copier, store *store.Sto
 	in := packUnpacker{tarUnpacker{copier: to, store: store, checkedCatalog: c}}
 	return s.manifest, in.run(ctx, work, func() error {
 		for _, p := range s.packs {
-			// Decryption ends at the first damaged byte, and the tiles come last, so no pack can be skipped.
-			if err := s.read(p, &in); err != nil {
+			err := s.read(p, &in)
+			if err != nil {
+				err = s.salvage(p, &in, err)
+			}
+			if err != nil {
 				return fmt.Errorf("%w; modmirror backup --verify replaces a damaged file, while the mirror has its data", err)
 			}
 		}
@@ -172,7 +175,7 @@ func (in *packUnpacker) unpackBlob(h *tar.Header) error {
 }
 
 // reuseStored verifies the blobs that were not extracted from any [pack]. They must already be in
-// the store from an interrupted restore, or else the backup is incomplete.
+// the store from an interrupted restore, or be lost with a damaged part of a pack.
 func (in *packUnpacker) reuseStored() error {
 	for b, err := range in.checkedCatalog.blobs.all() {
 		switch {
@@ -183,8 +186,11 @@ func (in *packUnpacker) reuseStored() error {
 		case in.unpacked[b.index]:
 			continue
 		case !in.store.Has(b.ref):
-			return fmt.Errorf("%s (%s) is missing in all packs: %w",
-				blobFile(b.ref.Digest), b, artifact.ErrVerification)
+			err := fmt.Errorf("%s (%s) is missing in all packs: %w", blobFile(b.ref.Digest), b, artifact.ErrVerification)
+			if len(in.copier.damagedPacks) == 0 || in.copier.skipIfDamaged(b, err) != nil {
+				return err
+			}
+			continue
 		}
 
 		in.commits.Go(func() error {

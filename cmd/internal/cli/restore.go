@@ -52,7 +52,7 @@ can be published again. It warns if the backup's cluster still runs.
 
 Restore verifies the catalog, the hashes of every file, the signed tree heads and all proofs. The
 checksum databases of the backup must match --sumdb, or else that of the node on this machine.
-From an unencrypted directory or bucket, it names damaged public zips, which the node fetches again.
+From a directory or unencrypted bucket, it names damaged public zips, which the node fetches again.
 To go on without a damaged private zip, set --force-older-head and --reason.
 
 With --replace, existing data moves into a subdirectory. If that data has a newer tree head of a
