@@ -10,13 +10,19 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"golang.org/x/time/rate"
 )
 
 const (
 	// renewEvery limits the handshakes while all servers fail. It is shorter than any Retry-After.
 	renewEvery = 900 * time.Millisecond
+	// After quickRenewals, the fault is probably one that all servers share, such as an outage of their
+	// upstream. Each new pool then only slows the requests that still work.
+	quickRenewals    = 8
+	renewSlowlyEvery = 10 * time.Second
 	// otherAddressWait is how long a dial tries a name's other addresses, which may be dead.
-	otherAddressWait = 3 * time.Second
+	otherAddressWait = time.Second
 	maxAvoided       = 16
 )
 
@@ -26,12 +32,17 @@ const (
 type failover struct {
 	check    DialCheck     // may be nil
 	resolver *net.Resolver // nil means that of the system
+	renewals *rate.Limiter
 
 	mu        sync.Mutex // guards the fields below
 	pool      *http.Transport
 	isStale   bool // a connection in pool leads to an unavailable server
 	renewedAt time.Time
 	avoided   []string // the addresses of unavailable servers, oldest first
+}
+
+func newFailover(check DialCheck) *failover {
+	return &failover{check: check, renewals: rate.NewLimiter(rate.Every(renewSlowlyEvery), quickRenewals)}
 }
 
 // asksForRetry reports whether a server says that it is unavailable for now, as a node does that is
@@ -57,7 +68,7 @@ func (f *failover) currentPool() *http.Transport {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
-	if f.isStale && time.Since(f.renewedAt) >= renewEvery {
+	if f.isStale && time.Since(f.renewedAt) >= renewEvery && f.renewals.Allow() {
 		go f.pool.CloseIdleConnections() // the others close after the idle timeout
 		f.pool, f.isStale, f.renewedAt = f.pool.Clone(), false, time.Now()
 	}

@@ -110,3 +110,20 @@ func TestOutageCostsAboutOneConnectionASecond(t *testing.T) {
 		}
 	})
 }
+
+func TestLongOutageCostsFewConnectionsAndStillFailsOver(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		transport, b := throughBalancer(t, "HTTP2")
+		for range 300 {
+			wantStatus(t, transport, "http://host.test/new", http.StatusServiceUnavailable)
+			time.Sleep(time.Second)
+		}
+		if n := b.dials.Load(); n > 40 {
+			t.Errorf("%d connections in 5m, want at most 40", n)
+		}
+
+		b.target.Store("good")
+		time.Sleep(10 * time.Second)
+		wantStatus(t, transport, "http://host.test/new", http.StatusOK)
+	})
+}

@@ -36,7 +36,7 @@ const maxHeader = 64 << 10 // the size limit for response headers
 
 // NewTransport returns a transport with its own pool of connections.
 func NewTransport(o Options) *Transport {
-	f := &failover{check: o.DialCheck}
+	f := newFailover(o.DialCheck)
 	t := &http.Transport{
 		OnProxyConnectResponse: checkTunnel,
 		DialContext:            f.dial,
