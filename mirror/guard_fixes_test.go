@@ -260,3 +260,16 @@ func TestOldFixNeedsOnlyItsOwnGoMod(t *testing.T) {
 		}
 	})
 }
+
+func TestUnavailableGoModOfFixOpensNoZip(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newAdvised(t, "GO-1", `"fixed":"1.1.0"`)
+		g.lib("v1.0.0")
+		g.lib("v1.1.0")
+		g.want(libPath+"@v/v1.0.0.zip", 200, "")
+
+		g.up.Status(libPath+"@v/v1.1.0.mod", 503, "")
+		g.apply("rules: [" + fixable + "]")
+		g.want(libPath+"@v/v1.0.0.zip", 403, "fixed in v1.1.0")
+	})
+}

@@ -63,11 +63,18 @@ func (s *fixSearch) isBuildable(ctx context.Context, fix string) bool {
 	case s.guard.config.Policy.Now().Before(found.until):
 		s.survey.noteUnbuildable(fix, found.until)
 		return false
-	case found.unknown != nil && !s.isLastWord:
+	case found.unknown != nil && !s.trustsUnchecked(ctx, fix):
 		return false
 	}
 	s.survey.noteFix(fix, time.Time{})
 	return true
+}
+
+// trustsUnchecked reports whether requirements that could not be checked count as allowed. A failed
+// lookup must not open a vulnerable version, unless a cooldown is likely to delay its fix.
+func (s *fixSearch) trustsUnchecked(ctx context.Context, fix string) bool {
+	w := graphSearch{guard: s.guard, longestHold: s.rules.LongestHold()}
+	return s.isLastWord || s.outageErr != nil && (w.longestHold == 0 || !w.mayBeYoung(ctx, s.At(fix)))
 }
 
 // obstaclesOf checks the requirements of a version. Its lookups count as those for the given fix.

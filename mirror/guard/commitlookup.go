@@ -173,6 +173,7 @@ func (g *Guard) RecheckTags(ctx context.Context, path string) (moved bool) {
 		if info, ok := s.resolve(tag); ok && info.Commit() != cached.commit {
 			g.commitByTag.Delete(s.At(tag)) // only a new entry outdates the filtered lists
 			s.cacheTag(tag, info.Commit(), privateEpoch)
+			g.commitByTag.additions(path).Add(1) // see Module.Learned
 			moved = true
 		}
 	}

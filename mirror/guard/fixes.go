@@ -39,7 +39,8 @@ const (
 
 // checkFlaws refuses a vulnerable version if clients can upgrade to an allowed version that fixes
 // one of its vulnerabilities. While the upstream is down, the search for a fix is incomplete. An
-// artifact that is already stored then stays available, unless an allowed fix is known locally.
+// artifact that is already stored then stays available, unless an allowed fix is known locally; see
+// also [fixSearch.trustsUnchecked].
 func (m Module) checkFlaws(ctx context.Context, q Question, flaws []policy.Flaw) error {
 	if len(flaws) == 0 {
 		return nil
