@@ -171,3 +171,26 @@ func TestLostLedgerGivesNoAllClear(t *testing.T) {
 		waitOutput(0, "Bad +v1.0.0 +127.0.0.1", "affected", "--malicious")
 	})
 }
+
+func TestRestoreGivesNoAllClear(t *testing.T) {
+	t.Parallel()
+	s := harness.NewCompany(t, 0)
+	stored, backup := s.AddPublic("stored"), filepath.Join(s.Dir, "backup")
+	p := s.Start()
+	s.WantStatus(p, zipAt(stored), 200)
+	s.MustRun("backup", backup, "--data-dir", s.Data)
+	s.MustStop(p)
+
+	s.Data = filepath.Join(s.Dir, "restored")
+	s.MustRun(restoreArgs(s.Site, backup, s.Data)...)
+	p = s.Start()
+	s.WaitFor("the time of the loss", func() bool {
+		_, _, err := s.TryRun("who", "--since", "1s", "--data-dir", s.Data)
+		return err == nil
+	}, p.Output)
+
+	wantFailure(s.Site, "clients may be missing", "who", stored.Path, "--data-dir", s.Data)
+	if _, notes, err := s.TryRun("who", "example.com/other", "--data-dir", s.Data); err != nil || !strings.Contains(notes, "was restored") {
+		t.Errorf("who about another module: %v, %q; want success, and a note about the restore", err, notes)
+	}
+}

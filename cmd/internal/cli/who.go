@@ -53,6 +53,7 @@ If the result may be incomplete, such as when a node is down, who says why and e
 			return err
 		}
 
+		printNodeWarnings(cmd, answer.Notes)
 		table := [][]string{{"module", "version", "client", "first", "last", "count", "refused", "edge"}}
 		for _, r := range answer.Rows {
 			table = append(table, append(ledgerCells(r), r.Refused, r.Edge))
@@ -91,6 +92,7 @@ with 1.`,
 			return errors.New("the node runs an older release, which cannot select an advisory; query its module")
 		}
 
+		printNodeWarnings(cmd, answer.Notes)
 		table := [][]string{{"module", "version", "client", "first", "last", "count", "kind", "advisories", "edge"}}
 		var vulnerable [][]string
 		for _, r := range answer.Rows {

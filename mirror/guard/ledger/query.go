@@ -71,6 +71,8 @@ type Answer struct {
 	// Warnings are messages that tell the user why the result may be incomplete or its timestamps
 	// inaccurate.
 	Warnings []string `json:"warnings,omitempty"`
+	// Notes name gaps that are not known to concern this query.
+	Notes []string `json:"notes,omitempty"`
 }
 
 // UnknownClient stands for the clients of a stored version whose rows are lost. Its row has no count,
@@ -286,6 +288,7 @@ func Merge(answers ...Answer) Answer {
 	for _, a := range answers {
 		all = append(all, a.Rows...)
 		result.Warnings = append(result.Warnings, a.Warnings...)
+		result.Notes = append(result.Notes, a.Notes...)
 	}
 
 	slices.SortFunc(all, func(a, b Row) int {

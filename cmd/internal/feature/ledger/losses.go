@@ -10,12 +10,14 @@ import (
 	"modmirror/mirror/base/task"
 	"modmirror/mirror/guard/ledger"
 	"modmirror/replicate"
+	"modmirror/replicate/catalog"
 )
 
 // Losses knows when download history has left the cluster, with a removed node or in a restore.
 //
-// The catalog still tells which zips were stored by then, and clients can have downloaded only those.
-// So a query names them in place of the lost rows, and a query about other versions is complete.
+// The catalog still tells which zips were stored by then. So a query names them in place of the lost
+// rows, and a query about other versions does not fail. A restored catalog lacks the zips that were
+// stored after its backup, which a note points out.
 type Losses struct {
 	Replica  *replicate.Node
 	IsLeader func() bool
@@ -23,18 +25,47 @@ type Losses struct {
 
 // Run records the time of each loss as a mark, until ctx is done.
 func (l *Losses) Run(ctx context.Context) {
-	const pause = 250 * time.Millisecond // limits the work while the catalog is busy
-	marks := l.Replica.Policies
+	const pause = 20 * time.Millisecond // limits the work while the catalog is busy
+	_, beforeStart, _ := l.read(ctx, nil)
+
 	for task.Sleep(ctx, pause) {
 		changed := l.Replica.Wake()
-		if l.IsLeader() && marks.CanMark() {
-			// After an error, the loss counts as current until the next change of the catalog.
-			if _, undated, err := l.read(ctx, nil); err == nil {
-				_ = marks.Mark(ctx, undated, marks.Now())
-			}
+		if l.IsLeader() && l.Replica.Policies.CanMark() {
+			_ = l.date(ctx, beforeStart) // the loss counts as current until a later attempt succeeds
 		}
 		task.Await(ctx, changed)
 	}
+}
+
+// date marks the losses that have no time yet. One from before the start of this node comes from the
+// last restore or recovery. Otherwise an older release has removed the node, perhaps years ago.
+func (l *Losses) date(ctx context.Context, beforeStart []string) error {
+	_, undated, err := l.read(ctx, nil)
+	for _, key := range undated {
+		at := l.Replica.Now()
+		if err == nil && slices.Contains(beforeStart, key) {
+			at, err = l.lastAudit(ctx, catalog.ActionRestore, catalog.ActionRecover)
+		}
+		if err == nil {
+			err = l.Replica.Policies.Mark(ctx, []string{key}, at)
+		}
+	}
+	return err
+}
+
+// lastAudit returns when one of the actions last happened, or a time in 1970.
+func (l *Losses) lastAudit(ctx context.Context, actions ...string) (time.Time, error) {
+	last := time.Unix(1, 0)
+	for _, action := range actions {
+		found, err := l.Replica.Catalog.SearchAudits(ctx, catalog.AuditFilter{Action: action, Limit: 1})
+		if err != nil {
+			return last, err
+		}
+		if len(found) > 0 && found[0].Time.After(last) {
+			last = found[0].Time.Add(time.Second) // the entry may have whole seconds
+		}
+	}
+	return last, nil
 }
 
 // read returns the times of the losses, and the marks of those that have none yet. It skips the nodes
@@ -80,10 +111,21 @@ func (s *Queries) addLost(ctx context.Context, q clusterQuery, a *ledger.Answer,
 		return nil
 	}
 
+	matters := func(loss time.Time) bool {
+		return s.config.Members.Now().Sub(loss) <= time.Duration(s.config.Keep) && !loss.Before(q.Since)
+	}
 	until, err := s.Losses.last(ctx, ledgers)
-	hasExpired := s.config.Members.Now().Sub(until) > time.Duration(s.config.Keep)
-	if err != nil || hasExpired || until.Before(q.Since) {
+	if err != nil || !matters(until) {
 		return err
+	}
+
+	restored, err := s.Losses.lastAudit(ctx, catalog.ActionRestore)
+	if err != nil {
+		return err
+	}
+	if matters(restored) {
+		a.Notes = append(a.Notes, "this mirror was restored on "+restored.UTC().Format(time.DateOnly)+
+			"; versions that were first downloaded between the backup and the restore may be missing")
 	}
 
 	hasRow := ledger.LastUses{}

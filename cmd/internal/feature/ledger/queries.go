@@ -211,8 +211,8 @@ func (s *Queries) visibleRows(ctx context.Context, reader *auth.Reader, q ledger
 		return answer, err
 	}
 
-	rows := hideJWTSubjects(answer.Rows, reader, q)
-	return ledger.Merge(ledger.Answer{Rows: rows, Warnings: answer.Warnings}), err
+	answer.Rows = hideJWTSubjects(answer.Rows, reader, q)
+	return ledger.Merge(answer), err
 }
 
 // Visible returns the first rows that the sender of r may see, and none if it has no login.

@@ -23,6 +23,7 @@ func showAffected(v *pageState) error {
 // showRows shows rows of the ledger. command names the equivalent modmirror subcommand.
 func showRows(v *pageState, a api.Affected, command string) {
 	v.warn(a.Warnings)
+	v.warn(a.Notes)
 	a.Rows = firstRows(v, a.Rows, command)
 	v.Data = a
 }
