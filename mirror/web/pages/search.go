@@ -44,9 +44,8 @@ type SearchConfig struct {
 	// Who looks up in the ledger which clients have downloaded a module. It returns only the rows
 	// that the sender of the request may see.
 	Who func(*http.Request, module.Version) (ledger.Answer, error)
-	// Advised returns the stored modules that an advisory is about. known is false if the sender of
-	// the request may see no advisory with that id or alias.
-	Advised func(r *http.Request, id string) (paths []string, known bool, err error)
+	// Advised looks up an advisory by its id or alias, among those that the sender may see.
+	Advised func(r *http.Request, id string) (Advised, error)
 }
 
 type searchHandler struct{ config SearchConfig }

@@ -14,6 +14,13 @@ import (
 	"modmirror/mirror/web/browse/index"
 )
 
+// Advised describes the stored modules that an advisory is about.
+type Advised struct {
+	Known   bool // whether a feed has the advisory
+	Partial bool // whether the feeds may miss affected versions
+	Paths   []string
+}
+
 // publicAdvisoryID matches the ids of the common databases, but no name such as go-redis.
 var publicAdvisoryID = regexp.MustCompile(`(?i)^((CVE|GO|MAL)-\d{4}-\d+|GHSA(-\w{4}){3})$`)
 
@@ -31,16 +38,19 @@ func (p *searchHandler) searchAdvisory(r *http.Request, text string, data *searc
 	}
 	defer done()
 
-	paths, known, err := p.config.Advised(r, id)
-	if !known && publicAdvisoryID.MatchString(id) {
+	advised, err := p.config.Advised(r, id)
+	if !advised.Known && publicAdvisoryID.MatchString(id) {
 		data.Incomplete = append(data.Incomplete, "No advisory feed of this mirror has "+id+". Search for its module.")
 	}
-	if err != nil || !known {
+	if err != nil || !advised.Known {
 		return err
+	}
+	if advised.Partial {
+		data.Incomplete = append(data.Incomplete, "An advisory feed is out of date, or has versions that cannot be compared.")
 	}
 
 	var hits []index.Hit
-	for _, modulePath := range paths {
+	for _, modulePath := range advised.Paths {
 		if p.config.Stored.MayRead(r, modulePath) != nil {
 			continue
 		}

@@ -61,7 +61,7 @@ func (n *node) start() {
 	n.t.Cleanup(x.Close)
 	n.pages = NewSearch(SearchConfig{Site: layout.New(layout.Config{}), Stored: n.stored.Modules(), Index: x,
 		Wait: time.Hour, Who: who,
-		Advised: func(*http.Request, string) ([]string, bool, error) { return nil, false, nil },
+		Advised: func(*http.Request, string) (Advised, error) { return Advised{}, nil },
 		Licence: func(context.Context, module.Version) (licence.Expression, error) { return "", nil }, Inventory: func(*http.Request) (stored.Inventory, error) { return n.inventory, nil }})
 }
 

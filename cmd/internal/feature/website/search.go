@@ -49,22 +49,24 @@ func (w *Website) OpenSearch() (_ http.Handler, closeIndex func()) {
 
 // advisedModules implements [pages.SearchConfig.Advised]. It reads all paths, because a feed may spell
 // one differently.
-func (w *Website) advisedModules(r *http.Request, id string) (paths []string, known bool, _ error) {
+func (w *Website) advisedModules(r *http.Request, id string) (pages.Advised, error) {
 	c := w.config
-	found, _ := c.Feeds.Lookup(c.Feeds.RightsOf(c.Guard, r), id)
+	found, partial := c.Feeds.Lookup(c.Feeds.RightsOf(c.Guard, r), id)
 	if len(found) == 0 {
-		return nil, false, nil
+		return pages.Advised{}, nil
 	}
 
+	isFailing := func(f advisory.Status) bool { return f.Error != "" }
+	result := pages.Advised{Known: true, Partial: partial || slices.ContainsFunc(c.Feeds.Status(), isFailing)}
 	for after := ""; ; {
 		page, err := c.Replica.Catalog.Modules(r.Context(), "", after, catalog.MaxModules)
 		if err != nil || len(page) == 0 {
-			return paths, true, err
+			return result, err
 		}
 
 		for _, path := range page {
 			if slices.ContainsFunc(found, func(a *advisory.Advisory) bool { return a.Concerns(path) }) {
-				paths = append(paths, path)
+				result.Paths = append(result.Paths, path)
 			}
 		}
 		after = page[len(page)-1]
