@@ -53,7 +53,7 @@ signin: chromium ## test SSO from login to build: three nodes, an OIDC provider,
 s3: versitygw ## test bucket storage against a real S3 server on loopback
 	$(IN_MEMORY) VERSITYGW=$(CURDIR)/bin/versitygw $(GO_TEST) -tags s3 -parallel 3 -timeout 10m ./cmd/e2e/s3
 
-EMULATORS = FAKE_GCS_SERVER=$(CURDIR)/bin/fake-gcs-server AZURITE=$(CURDIR)/bin/azurite/node_modules/azurite/dist/src/blob/main.js
+EMULATORS = FAKE_GCS_SERVER=$(CURDIR)/bin/fake-gcs-server AZURITE=$(AZURITE_DIR)/node_modules/azurite/dist/src/blob/main.js
 
 # These tests mostly wait, so many run at a time.
 clouds: linux fake-gcs-server azurite ## test buckets on Google Cloud and Azure against their emulators, in a closed network

@@ -53,11 +53,13 @@ versitygw:
 fake-gcs-server:
 	cd cmd/e2e/clouds/fakegcs && $(QUICK_BUILD) go build -o $(CURDIR)/bin/fake-gcs-server github.com/fsouza/fake-gcs-server
 
+AZURITE_DIR ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/modmirror-azurite
+
 # The copy of the lock file in node_modules marks a complete installation.
 azurite:
 	@$(call need,$(call have,npm),npm)
-	@mkdir -p bin/azurite && cp cmd/e2e/clouds/azurite/package*.json bin/azurite
-	cd bin/azurite && { cmp -s package-lock.json node_modules/.installed || \
+	@mkdir -p $(AZURITE_DIR) && cp cmd/e2e/clouds/azurite/package*.json $(AZURITE_DIR)
+	cd $(AZURITE_DIR) && { cmp -s package-lock.json node_modules/.installed || \
 		{ npm ci --ignore-scripts --prefer-offline --no-audit --no-fund --loglevel error && cp package-lock.json node_modules/.installed; }; }
 
 promtool:
