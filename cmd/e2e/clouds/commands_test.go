@@ -31,7 +31,8 @@ func TestImportBackupAndRestore(t *testing.T) {
 		p := s.Start("--no-look-ahead")
 		out := s.MustRun(athens.flags("import", athens.address.String(), "--data-dir", s.Data)...)
 		s.WantContains(out, "1 imported", "0 left out")
-		s.MustRun(c.flags("backup", c.address.String(), "--data-dir", s.Data)...)
+		onS3 := s.Write("node.yaml", "{bucket: 's3://acme/prod', bucket-region: home, bucket-access-key-file: id}")
+		s.MustRun(c.flags("backup", c.address.String(), "--data-dir", s.Data, "--config", onS3)...)
 		s.MustStop(p)
 
 		s.Data = filepath.Join(s.Dir, "restored")

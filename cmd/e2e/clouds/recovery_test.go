@@ -11,6 +11,7 @@ import (
 	"io"
 	"mime/multipart"
 	"net/http"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -77,6 +78,8 @@ func TestChangeFromS3ToGSLosesNothing(t *testing.T) {
 			laptop := s.Laptop(n.URL, nil)
 			old := s.buildNew(laptop, "old")
 			s.waitBackup()
+			earlier := filepath.Join(s.Dir, "backup")
+			s.MustRun(s.ArgsFor(n, "backup", earlier)...)
 			s.waitEvicted(n)
 			s.MustStop(n.Process)
 
@@ -87,6 +90,11 @@ func TestChangeFromS3ToGSLosesNothing(t *testing.T) {
 			s.wantStored(old)
 			s.buildNew(laptop, "changed")
 			s.waitBackup()
+
+			settings := s.Write("node.yaml", fmt.Sprintf("{bucket: %q, bucket-endpoint: %q}", c.address, c.endpoint))
+			out, _ := s.Site.RunWithExitCode("restore", earlier, "--config", settings, "--sumdb", s.DB.Key(),
+				"--data-dir", filepath.Join(s.Dir, "older"))
+			s.WantContains(out, "not the newest source: "+c.address.String())
 
 			s.loseDisks(c)
 			s.wantStored(old)

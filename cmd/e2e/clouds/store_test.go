@@ -174,6 +174,10 @@ func TestResponsesOfGoogleThatTheEmulatorLacks(t *testing.T) {
 	if n, err := store.Versions(t.Context(), "a"); n != 1 || err != nil {
 		t.Errorf("Versions without soft delete = %d, %v, want 1", n, err)
 	}
+	c.script(c.emulator.ServeHTTP, c.refuse(400, "invalid", "Invalid argument"))
+	if n, err := store.Versions(t.Context(), "a"); !errors.Is(err, errors.ErrUnsupported) {
+		t.Errorf("Versions after another refusal = %d, %v, want an unknown count", n, err)
+	}
 
 	c.handle(func(w http.ResponseWriter, _ *http.Request) {
 		http.Error(w, "No such object: b/a", http.StatusNotFound)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"os"
 	"path/filepath"
 	"reflect"
 	"strings"
@@ -13,6 +14,7 @@ import (
 
 	"modmirror/cmd/internal/config"
 	"modmirror/cmd/internal/config/runfile"
+	"modmirror/mirror/base/textfile"
 	"modmirror/mirror/store/bucket"
 )
 
@@ -22,6 +24,10 @@ import (
 func loadBucketSettings(cmd *cobra.Command, build config.Build, args []string) error {
 	fs := cmd.Flags()
 	namesBucket := len(args) > 0 && config.IsBucket(args[0]) && fs.Lookup("bucket-endpoint") != nil
+	if namesBucket {
+		dropForeignSettings(fs, args[0])
+	}
+
 	hasOwnSettings := fs.Changed("config") || fs.Changed("bucket-endpoint") || fs.Changed("bucket-access-key-file")
 	if !namesBucket || hasOwnSettings {
 		return nil
@@ -45,6 +51,39 @@ func loadBucketSettings(cmd *cobra.Command, build config.Build, args []string) e
 		return config.Apply(fs, settings, "")
 	}
 	return nil
+}
+
+// configuredBucket returns the node's bucket that the command's variables and --config describe.
+func configuredBucket(fs *pflag.FlagSet) config.Bucket {
+	var c config.Node
+	nodeFlags := pflag.NewFlagSet("", pflag.ContinueOnError)
+	c.Flags(nodeFlags)
+
+	// The command has reported the errors in the settings that it needs.
+	_ = config.SetFromEnv(nodeFlags)
+	file := fs.Lookup("config").Value.String()
+	if info, err := os.Stat(file); err == nil && info.Mode().IsRegular() { // a pipe cannot be read twice
+		data, _ := textfile.Read(file, textfile.MaxSize)
+		_ = config.FromYAML(nodeFlags, new(config.Node).Flags, file, data)
+	}
+	return c.Bucket
+}
+
+// dropForeignSettings resets the settings that come with a node's bucket in another cloud or account
+// than address. The credential for address would otherwise go to the node's endpoint.
+func dropForeignSettings(fs *pflag.FlagSet, address string) {
+	if home := configuredBucket(fs).URL; home == "" || config.ShareSettings(home, address) {
+		return
+	}
+
+	hasNodeVariables := os.Getenv(config.Variable("bucket")) != ""
+	fs.VisitAll(func(f *pflag.Flag) {
+		source := config.Source(f)
+		isOwn := source == config.FromFlag || source == config.Variable(f.Name) && !hasNodeVariables
+		if strings.HasPrefix(f.Name, "bucket-") && f.Name != "bucket-ca-file" && f.Changed && !isOwn {
+			_ = f.Value.Set(f.DefValue) // a default is valid
+		}
+	})
 }
 
 // bucketSettings returns the --bucket-* and --sumdb flags that were explicitly set for a node. It
@@ -107,27 +146,47 @@ func localNodeFlags(fs *pflag.FlagSet) (nodeFlags *pflag.FlagSet, workDir string
 	return nodeFlags, workDir, err
 }
 
-// settingsFor returns the settings for a bucket that a backup names: the command's own, or else
-// those of the node on this machine. The command's settings describe the first bucket that it opens.
-func (r *restoreRun) settingsFor(cmd *cobra.Command, address string) (*config.BucketAccess, error) {
-	if r.opts.Bucket != nil {
-		return r.access.For(r.opts.Bucket.String(), address)
+// openOther opens a bucket that a backup names.
+func (r *restoreRun) openOther(cmd *cobra.Command, address string) (bucket.Store, error) {
+	home, err := r.settingsFor(cmd, address)
+	if err != nil {
+		return nil, err
 	}
 
-	var settings config.BucketAccess
+	access, err := home.Access.For(home.URL, address)
+	if err != nil && bucket.MayBeAliases(home.URL, address) { // the backup is from before a change to gs://
+		access, address = &home.Access, home.URL
+	} else if err != nil {
+		return nil, err
+	}
+	return openBucketWithRetries(r.build, access, address, r.opts.Log)
+}
+
+// settingsFor returns the settings that are closest to an address, and the bucket that they
+// describe: the command's own, or else those of the node on this machine.
+func (r *restoreRun) settingsFor(cmd *cobra.Command, address string) (config.Bucket, error) {
+	var local config.Bucket
 	fs := pflag.NewFlagSet("", pflag.ContinueOnError)
-	settings.Flags(fs)
-	if !reflect.DeepEqual(r.access, settings) {
+	local.Access.Flags(fs)
+
+	switch node := configuredBucket(cmd.Flags()); {
+	case r.opts.Bucket != nil:
+		if source := r.opts.Bucket.String(); node.URL == "" || config.ShareSettings(source, address) {
+			return config.Bucket{URL: source, Access: r.access}, nil
+		}
+		return node, nil
+	case node.URL != "":
+		return config.Bucket{URL: node.URL, Access: r.access}, nil
+	case !reflect.DeepEqual(r.access, local.Access):
 		r.accessFor = cmp.Or(r.accessFor, address)
-		return r.access.For(r.accessFor, address)
+		return config.Bucket{URL: r.accessFor, Access: r.access}, nil
 	}
 
 	nodeFlags, workDir, err := localNodeFlags(cmd.Flags())
 	if err != nil || !nodeFlags.Changed("bucket") {
-		return settings.For("", address)
+		return local, nil
 	}
-	if err := config.Apply(fs, bucketSettings(nodeFlags, workDir), ""); err != nil {
-		return nil, err
-	}
-	return settings.For(nodeFlags.Lookup("bucket").Value.String(), address)
+	local.URL = nodeFlags.Lookup("bucket").Value.String()
+	err = config.Apply(fs, bucketSettings(nodeFlags, workDir), "")
+	return local, err
 }

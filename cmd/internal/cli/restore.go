@@ -184,13 +184,7 @@ func (r *restoreRun) completeOptions(cmd *cobra.Command, source string) (err err
 		return err
 	}
 
-	r.opts.OpenBucket = func(address string) (bucket.Store, error) {
-		settings, err := r.settingsFor(cmd, address)
-		if err != nil {
-			return nil, err
-		}
-		return openBucketWithRetries(r.build, settings, address, r.opts.Log)
-	}
+	r.opts.OpenBucket = func(address string) (bucket.Store, error) { return r.openOther(cmd, address) }
 	r.opts.From = source
 	r.opts.In = cmd.InOrStdin()
 	r.opts.Log = cmd.ErrOrStderr()

@@ -139,13 +139,18 @@ func (c *BucketAccess) Client(build Build, address string) (*rest.Store, error) 
 	return store, nil
 }
 
+// ShareSettings reports whether two buckets are in the same service and account.
+func ShareSettings(x, y string) bool {
+	a, _ := bucket.ParseAddress(x) // opening a bucket reports a malformed address
+	b, _ := bucket.ParseAddress(y)
+	return a.Service == b.Service && a.Account == b.Account
+}
+
 // For returns the settings for another address, given that c describes the bucket at home, which
 // may be empty. An endpoint and a key belong to one service and account, so any other bucket is
 // reached with its cloud's variables alone.
 func (c *BucketAccess) For(home, other string) (*BucketAccess, error) {
-	a, _ := bucket.ParseAddress(home)
-	b, _ := bucket.ParseAddress(other) // opening it reports the error
-	if a.Service == b.Service && a.Account == b.Account {
+	if ShareSettings(home, other) {
 		return c, nil
 	}
 
@@ -153,7 +158,7 @@ func (c *BucketAccess) For(home, other string) (*BucketAccess, error) {
 	variables := []string{"ENDPOINT_URL", "ENDPOINT_URL_S3", "REGION", "PROFILE", "ACCESS_KEY_ID", "ROLE_ARN"}
 	isSet := func(name string) bool { return os.Getenv("AWS_"+name) != "" }
 	switch {
-	case b.Service != bucket.S3 || slices.ContainsFunc(variables, isSet):
+	case bucket.ServiceOf(other) != bucket.S3 || slices.ContainsFunc(variables, isSet):
 		return &BucketAccess{CAFile: c.CAFile}, nil
 	case home == "":
 		return nil, fmt.Errorf("no setting says where %s is: set --bucket-endpoint or --bucket-region", other)

@@ -69,6 +69,7 @@ stopped with "kubectl scale" are still members. */}}
 {{- if and $value (not $bucket.url) }}{{ fail (printf "bucket.%s needs bucket.url" $key) }}{{ end -}}
 {{- end -}}
 {{- $settings := dict "bucket" $bucket.url "bucket-region" $bucket.region "bucket-endpoint" $bucket.endpoint "cache-size" $bucket.cacheSize "own-sumdb-bucket" $bucket.ownSumDB -}}
+{{- if and $bucket.region (not (hasPrefix "s3://" $bucket.url)) }}{{ fail "bucket.region is only for s3://; remove it" }}{{ end -}}
 {{- if and $bucket.credentialsSecret (not (hasPrefix "s3://" $bucket.url)) -}}
 {{- $_ := set $settings "bucket-secret-key-file" (hasPrefix "gs://" $bucket.url | ternary "/bucket/key.json" "/bucket/AZURE_STORAGE_KEY") -}}
 {{- else if $bucket.credentialsSecret -}}

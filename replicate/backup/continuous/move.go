@@ -107,12 +107,12 @@ func (w *Writer) recordMove(ctx context.Context) error {
 	if err := c.audit(ctx, catalog.ActionBucketMove, oldAddress, facts); err != nil {
 		return err
 	}
-	c.Log.Warn("the backup has a new address: keep the old prefix until modmirror status shows no unconfirmed changes, "+
-		"because nodes read missing zips from there", "old", oldAddress, "bucket", c.Bucket.String())
+	advice := "keep the old prefix until modmirror status shows no unconfirmed changes, " +
+		"because nodes read missing zips from there"
 	if bucket.MayBeAliases(oldAddress, c.Bucket.String()) {
-		c.Log.Warn("if both addresses name the same bucket on Google Cloud, it has all data, and there is no old prefix "+
-			"to read or delete", "old", oldAddress, "bucket", c.Bucket.String())
+		advice = "if both name the same bucket on Google Cloud, it has all data, so delete nothing; otherwise " + advice
 	}
+	c.Log.Warn("the backup has a new address: "+advice, "old", oldAddress, "bucket", c.Bucket.String())
 
 	// Leave a forwarding note at the old address, so that an operator does not restore from it by
 	// mistake. Skip this if the address is still in use, as it is when this cluster is only a test

@@ -179,10 +179,14 @@ func (w *Writer) Problems(ctx context.Context, l *problem.List) {
 		return
 	}
 	if len(p.Missing) > 0 && state.oldestRetry.err != nil && time.Since(state.oldestRetry.since) >= missingLimit {
+		remedy := "if no node has them, run modmirror import with a backup"
+		if old := w.config.previousAddresses(ctx, p.Address); len(old) > 0 {
+			remedy = "if " + old[0] + " has them, give the nodes its credential in its cloud's variables; " + remedy
+		}
 		l.Add(problem.BucketBehind,
 			fmt.Sprintf("the bucket lacks the blobs of %s; the oldest: %v",
 				units.Count(len(p.Missing), "version"), state.oldestRetry.err),
-			"if no node has them, run modmirror import with a backup")
+			remedy)
 	}
 	if next, _, err := replica.Catalog.Change(ctx, p.Seq); err == nil && time.Since(next.At) >= backlogLimit {
 		l.Add(problem.BucketBehind, "blobs have waited for their upload to the bucket for more than 30 minutes",

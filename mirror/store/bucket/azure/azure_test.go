@@ -37,6 +37,10 @@ func TestOpenChoosesServerAndCredential(t *testing.T) {
 		"without TLS":                          {CloudMetadata: true, Endpoint: "http://acme.test"},
 		"without a SAS":                        {Endpoint: "https://acme.test?" + sas},
 		"the container's name":                 {Endpoint: "https://acme.test/test"},
+
+		", AZURE_STORAGE_CONNECTION_STRING": {Env: env{"AZURE_STORAGE_ACCOUNT": "other",
+			"AZURE_STORAGE_CONNECTION_STRING": "AccountName=acme;AccountKey=a2V5"}},
+		"no credentials: put": {Env: env{"AZURE_STORAGE_SAS_TOKEN": "https://other.blob.test/test?" + sas}},
 	} {
 		store, err := Open(address, c)
 		got := fmt.Sprint(err)

@@ -65,7 +65,7 @@ func (d *driver) advice(e *azcore.ResponseError) string {
 		if label == labelSAS {
 			return "put a SAS for the container with the permissions read, write, delete and list into " + source.Name
 		}
-		return "assign the role Storage Blob Data Contributor on the container to " + source.Name
+		return "assign the role Storage Blob Data Contributor (to read only: Reader) on the container to " + source.Name
 	case "AuthorizationFailure", "AuthorizationSourceIPMismatch":
 		return "allow this machine in the network rules of the storage account; " + renew
 	}

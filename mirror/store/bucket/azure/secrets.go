@@ -27,7 +27,13 @@ type secret struct {
 	account, endpoint string
 }
 
-func (s secret) isFor(account string) bool { return s.account == "" || s.account == account }
+// accountOf returns the account in the host name of a URL, or "" if there is none.
+func accountOf(rawURL string) (account string) {
+	if u, err := url.Parse(rawURL); err == nil && strings.Contains(u.Host, ".blob.") {
+		account, _, _ = strings.Cut(u.Host, ".")
+	}
+	return account
+}
 
 // accountVariable returns a variable of the Azure CLI, unless these describe another account.
 func accountVariable(c rest.Config, account, name string) string {
@@ -42,8 +48,8 @@ func accountVariable(c rest.Config, account, name string) string {
 func chooseSecret(account string, c rest.Config) (_ rest.Source, endpoint string, _ error) {
 	if file := c.SecretKeyFile; file != "" {
 		s, err := readKeyFile(file)
-		if err == nil && !s.isFor(account) {
-			err = fmt.Errorf("the connection string in %s is not for the account %s", file, account)
+		if err == nil && cmp.Or(s.account, account) != account {
+			err = fmt.Errorf("the credential in %s is not for the account %s", file, account)
 		}
 
 		fetch := func(context.Context) (rest.Credential, error) {
@@ -55,12 +61,8 @@ func chooseSecret(account string, c rest.Config) (_ rest.Source, endpoint string
 	}
 
 	for _, name := range []string{"AZURE_STORAGE_CONNECTION_STRING", "AZURE_STORAGE_KEY", "AZURE_STORAGE_SAS_TOKEN"} {
-		text := accountVariable(c, account, name)
-		if text == "" {
-			continue
-		}
-
-		if s, err := parseSecret(name, text); err != nil || s.isFor(account) {
+		s, err := parseSecret(name, strings.TrimSpace(c.Env[name]))
+		if s.account == account || s.account == "" && accountVariable(c, account, name) != "" {
 			fetch := func(context.Context) (rest.Credential, error) { return s.Credential, nil }
 			return rest.Source{Name: name, Advice: secretAdvice, Fetch: fetch}, s.endpoint, err
 		}
@@ -102,6 +104,7 @@ func parseSecret(origin, text string) (s secret, err error) {
 	}
 
 	s.Credential = rest.Credential{Label: labelSAS, Secret: query.Get("sig")}
+	s.account = cmp.Or(s.account, accountOf(text))
 	query.Del("sig")
 	s.ID = query.Encode()
 	for _, layout := range []string{time.RFC3339, "2006-01-02T15:04Z07:00", time.DateOnly} {
@@ -123,10 +126,6 @@ func parseConnectionString(text string) (s secret, keyOrSAS string) {
 	if suffix := fields["endpointsuffix"]; s.endpoint == "" && suffix != "" {
 		s.endpoint = "https://" + s.account + ".blob." + suffix
 	}
-
-	// With a SAS, only the endpoint names the account.
-	if u, ok := rest.ParseEndpoint(s.endpoint); ok && s.account == "" && strings.Contains(u.Host, ".blob.") {
-		s.account, _, _ = strings.Cut(u.Host, ".")
-	}
+	s.account = cmp.Or(s.account, accountOf(s.endpoint)) // a string with a SAS has no AccountName
 	return s, cmp.Or(fields["accountkey"], fields["sharedaccesssignature"])
 }

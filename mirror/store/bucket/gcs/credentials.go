@@ -23,8 +23,9 @@ const (
 	// scope is the one that impersonation and federation need. IAM roles limit the access.
 	scope = "https://www.googleapis.com/auth/cloud-platform"
 
-	metadataSource = "the metadata server"
-	fileAdvice     = "name a JSON credential in --bucket-secret-key-file or GOOGLE_APPLICATION_CREDENTIALS"
+	anonymousSource = "the defaults for an emulator"
+	metadataSource  = "the metadata server"
+	fileAdvice      = "name a JSON credential in --bucket-secret-key-file or GOOGLE_APPLICATION_CREDENTIALS"
 )
 
 // chooseSource returns the first configured source, in the order of Application Default
@@ -34,11 +35,11 @@ func chooseSource(c rest.Config, network *rest.Network, isEmulator bool) (rest.S
 		return fileSource(file, network)
 	}
 
-	// An emulator gets no token of the user or the machine.
+	// An emulator gets a token only from a source that is named explicitly.
 	host := c.Env["GCE_METADATA_HOST"]
 	if isEmulator && host == "" {
 		none := func(context.Context) (rest.Credential, error) { return rest.Credential{Label: "an anonymous one"}, nil }
-		return rest.Source{Name: "the defaults for an emulator", Advice: fileAdvice, Fetch: none}, nil
+		return rest.Source{Name: anonymousSource, Advice: fileAdvice, Fetch: none}, nil
 	}
 
 	gcloud := cmp.Or(c.Env["CLOUDSDK_CONFIG"], filepath.Join(c.Home, ".config", "gcloud"))

@@ -65,7 +65,8 @@ func (d *driver) Explain(operation string, err error) rest.Failure {
 	case e.reason == "retentionPolicyNotMet" || e.reason == "objectUnderActiveHold":
 		f.Advice = "use a bucket without a retention policy or holds, because the mirror deletes and replaces objects"
 	case e.status == http.StatusForbidden:
-		f.Advice = "grant roles/storage.objectUser on the bucket to the identity from " + source.Name
+		f.Advice = "grant roles/storage.objectUser (to read only: objectViewer) on the bucket to the identity from " +
+			source.Name
 		if source.Name == metadataSource {
 			f.Advice += "; a VM also needs the access scope cloud-platform"
 		}

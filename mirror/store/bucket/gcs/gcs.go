@@ -49,6 +49,11 @@ func Open(address bucket.Address, c rest.Config) (*rest.Store, error) {
 		return nil, err
 	}
 
+	if source.Name != anonymousSource && !rest.IsTLSOrLoopback(endpoint) {
+		return nil, errors.New("a token must not be sent without TLS: use an https endpoint, " +
+			"or for an emulator remove the credential")
+	}
+
 	path := "/storage/v1/b/" + address.Bucket + "/o"
 	d := &driver{
 		transport: network.Transport(nil),

@@ -33,6 +33,7 @@ func TestOpenChoosesServerAndCredential(t *testing.T) {
 		"the file " + user:                    {Env: env{"CLOUDSDK_CONFIG": filepath.Dir(user)}},
 		"https://gcs.test, ":                  {SecretKeyFile: key, Endpoint: "https://gcs.test/storage/v1/"},
 		"an HMAC key works only":              {SecretKeyFile: file("hidden")},
+		"without TLS":                         {SecretKeyFile: key, Endpoint: "http://gcs.test"},
 		"the endpoint must be":                {Endpoint: "https://gcs.test?key=hidden"},
 	} {
 		store, err := Open(address, c)

@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"strings"
 	"time"
 
 	"modmirror/mirror/store/bucket"
@@ -88,6 +89,9 @@ func (d *driver) Versions(ctx context.Context, key string) (n int, err error) {
 
 	err = count("softDeleted", true)
 	if e, ok := errors.AsType[*apiError](err); ok && e.status == http.StatusBadRequest {
+		if !strings.Contains(strings.ToLower(e.message), "policy") {
+			return 0, rest.ErrVersionsUnknown
+		}
 		return n, nil // the bucket has no soft delete policy
 	}
 	return n, err
