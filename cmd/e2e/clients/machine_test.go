@@ -62,7 +62,7 @@ func (m *machine) shell(script string) *exec.Cmd {
 	ctx, cancel := context.WithTimeout(m.T.Context(), 5*time.Minute)
 	m.T.Cleanup(cancel)
 
-	cmd := exec.CommandContext(ctx, "sh", "-ec", script)
+	cmd := exec.CommandContext(ctx, "sh", "-euc", script)
 	cmd.Dir, cmd.Env, cmd.WaitDelay = m.dir, m.env, 10*time.Second
 	return cmd
 }

@@ -3,7 +3,8 @@
 package clients
 
 import (
-	"path/filepath"
+	"net/http"
+	"sync/atomic"
 	"testing"
 
 	"modmirror/cmd/e2e/harness"
@@ -27,12 +28,7 @@ func TestMiseRecipe(t *testing.T) {
 		})
 
 		c.Subtest("a list stores no zips", func(t *testing.T) {
-			before := len(harness.StoredBlobs(t, c.Data))
-			c.WantContains(m.mustRun("mise ls-remote "+privateTool), "1.0.0", "1.9.0")
-
-			if got := len(harness.StoredBlobs(t, c.Data)) - before; got != 0 {
-				t.Errorf("the mirror has stored %d more blobs, want 0", got)
-			}
+			m.wantListWithoutZips()
 		})
 
 		c.Subtest("it skips a version in its cooldown", func(t *testing.T) {
@@ -44,7 +40,7 @@ func TestMiseRecipe(t *testing.T) {
 		})
 
 		c.Subtest("a logout removes both entries of netrc", func(t *testing.T) {
-			m.mustRun("modmirror logout; test ! -e " + filepath.Join(m.home, ".netrc"))
+			m.mustRun("modmirror logout; ! grep password ~/.netrc")
 		})
 	})
 }
@@ -64,10 +60,32 @@ func TestMiseAfterTheAdviceOfLogin(t *testing.T) {
 		}
 
 		m.env = append(m.env, mustFind(t, `export (GOPROXY=.*)`, advice))
-		m.logIn("")
+		c.WantContains(advice, "/manual/developers#mise-and-bazel")
+		m.logInWithNetrc()
+		m.wantListWithoutZips()
+
+		// The export alone keeps the names inside too.
+		m.logIn("--netrc=false")
+		m.mustRun("mise cache clear")
 		c.WantContains(m.mustRun("mise latest "+privateTool), "1.9.0")
 
 		patterns := mustFind(t, `export GOPRIVATE with (\S+)`, m.mustRun("modmirror logout"))
-		m.mustRun("unset GOPROXY; mise cache clear; GOPRIVATE=" + patterns + " mise latest " + privateTool + " || true")
+		var askedGitHost atomic.Bool
+		c.outside.hosts.HandleFunc(privateHost+"/", func(http.ResponseWriter, *http.Request) { askedGitHost.Store(true) })
+
+		script := "unset GOPROXY; mise cache clear; GOPRIVATE=" + patterns + " mise latest " + privateTool
+		if out, _ := m.shell(script).CombinedOutput(); !askedGitHost.Load() {
+			t.Errorf("after the logout, mise has sent no request to the git host:\n%s", out)
+		}
 	})
+}
+
+func (m *machine) wantListWithoutZips() {
+	m.T.Helper()
+	before := len(harness.StoredBlobs(m.T, m.Data))
+	m.WantContains(m.mustRun("mise ls-remote "+privateTool), "1.0.0", "1.9.0")
+
+	if got := len(harness.StoredBlobs(m.T, m.Data)) - before; got != 0 {
+		m.T.Errorf("the mirror has stored %d more blobs, want 0", got)
+	}
 }

@@ -92,11 +92,12 @@ func (c *company) announceOnGitHub() {
 // pull requests of proposals must be open.
 func (c *company) wantProposals(f *forge, exitCode int) string {
 	c.T.Helper()
-	job := c.newMachine("MIRROR_TOKEN="+c.token, "LOG_LEVEL=debug", "LOG_FORMAT=json",
-		"RENOVATE_PLATFORM=gitea", "RENOVATE_ENDPOINT="+f.url, "RENOVATE_TOKEN=forge-token",
-		"RENOVATE_REPOSITORIES=team/app", "RENOVATE_ONBOARDING=false", "RENOVATE_REQUIRE_CONFIG=optional",
-		"RENOVATE_PR_HOURLY_LIMIT=0", "NODE_COMPILE_CACHE="+filepath.Join(c.Dir, "node"),
-	).shell(recipe(c.T, "module.exports"))
+	m := c.newMachine("MIRROR_TOKEN="+c.token, "LOG_LEVEL=debug", "LOG_FORMAT=json",
+		"NODE_COMPILE_CACHE="+filepath.Join(c.Dir, "node"))
+	m.write("config.js", fmt.Sprintf(`module.exports = {platform: "gitea", endpoint: %q, token: "forge-token",
+		repositories: ["team/app"], onboarding: false, requireConfig: "optional", prHourlyLimit: 0};`, f.url))
+
+	job := m.shell(recipe(c.T, "module.exports"))
 	log, err := job.CombinedOutput()
 
 	got, want := slices.Sorted(maps.Keys(f.openPulls())), slices.Sorted(maps.Keys(proposals))

@@ -32,7 +32,7 @@ func overrideMessage(variable string) string {
 func (s *State) serverObstacles(l *Login, getenv func(string) string) (problems []string) {
 	if proxies := getenv("GOPROXY"); proxies != "" && !l.isFirstIn(proxies) {
 		problems = append(problems, fmt.Sprintf("the environment variable GOPROXY overrides the new setting: "+
-			"replace it with `%s` in %s, and log in again", s.exportProxy(), envLocations))
+			"remove it from %s, add `%s` to your shell profile, and log in again", envLocations, s.exportProxy()))
 	}
 	if l.GOSUMDB == "" {
 		return problems

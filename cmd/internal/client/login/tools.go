@@ -11,7 +11,8 @@ import (
 // remedies belong in the user's own files, so a login only prints them.
 
 // ToolAdvice returns a note with the settings that other tools need, if the login has removed a
-// private pattern from GOPRIVATE or GONOPROXY, or asks the user to. changes are those of the login.
+// private pattern from GOPRIVATE, or asks the user to remove one. changes are those of the login.
+// Each renewal repeats the note until the user exports GOPROXY.
 func (s *State) ToolAdvice(changes []Change, getenv func(string) string) (notes []string) {
 	lists := []string{getenv("GOPRIVATE"), getenv("GONOPROXY"), s.Written["GOPRIVATE"]}
 	for _, c := range changes {
@@ -21,29 +22,36 @@ func (s *State) ToolAdvice(changes []Change, getenv func(string) string) (notes 
 	}
 
 	l := s.current()
+	isExported := l.isFirstIn(getenv("GOPROXY"))
+	if !isExported {
+		lists = append(lists, s.Original["GOPRIVATE"])
+	}
 	if l.firstPrivateMatch(strings.Join(lists, ",")) == "" {
 		return nil
 	}
 
 	note := "Without GOPRIVATE, other tools send private names to public services. To prevent that, add:"
-	if !l.isFirstIn(getenv("GOPROXY")) {
+	if !isExported {
 		note += "\n  to your shell profile, for mise and Bazel: " + s.exportProxy()
 	}
 	_, address, _ := strings.Cut(l.URL, "://")
-	return []string{note + fmt.Sprintf("\n  to your editor's settings for gopls: \"linkTarget\": %q", address)}
+	note += fmt.Sprintf("\n  to your editor's settings for gopls: \"linkTarget\": %q", address)
+
+	// Without a token, mise lists versions with the go command, and the mirror stores each of them.
+	return []string{note, "mise and Bazel also need your token in netrc: " + l.URL + "/manual/developers#mise-and-bazel"}
 }
 
 // exportProxy returns the line of a shell profile that puts the login's GOPROXY in the environment.
 func (s *State) exportProxy() string {
-	value := s.current().URL
-	if s.Written["GOPROXY"] != value {
-		value = "$(go env GOPROXY)" // the user's other proxies must stay, and may have passwords
+	format, saved := "export GOPROXY=%s", "$(GOPROXY= go env GOPROXY)"
+	if runtime.GOOS == "windows" {
+		format, saved = `$env:GOPROXY = "%s"`, "$($env:GOPROXY = ''; go env GOPROXY)"
 	}
 
-	if runtime.GOOS == "windows" {
-		return `$env:GOPROXY = "` + value + `"`
+	if url := s.current().URL; s.Written["GOPROXY"] == url {
+		return fmt.Sprintf(format, url)
 	}
-	return "export GOPROXY=" + value
+	return fmt.Sprintf(format, saved) // the user's other proxies must stay, and may have passwords
 }
 
 // ExportedProxyAdvice returns a note for a logout from l, if the environment still names the mirror.

@@ -26,7 +26,7 @@ func TestLoginAdvisesOtherToolsWhereItTakesAPattern(t *testing.T) {
 		"exported GOPROXY":    {file: private, env: settings{"GOPROXY": mirrorURL}, want: []string{linkTarget}},
 		"a second proxy with a password": {
 			file: settings{"GOPRIVATE": "corp.test", "GONOSUMDB": "b.test", "GOPROXY": mirrorURL + ",https://a:b@b.test"},
-			want: []string{"export GOPROXY=$(go env GOPROXY)\n", linkTarget},
+			want: []string{"export GOPROXY=$(GOPROXY= go env GOPROXY)\n", linkTarget},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -44,6 +44,18 @@ func TestLoginAdvisesOtherToolsWhereItTakesAPattern(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestRenewalRepeatsTheAdviceUntilGOPROXYIsExported(t *testing.T) {
+	s := &State{Logins: []Login{{URL: mirrorURL, Private: []string{"corp.test"}, Served: []string{"corp.test"}}}}
+	file := plan(s, settings{"GOPRIVATE": "corp.test"})
+
+	for exported, want := range map[string]bool{"": true, mirrorURL: false} {
+		m := Machine{Getenv: func(name string) string { return settings{"GOPROXY": exported}[name] }}
+		if got := s.ToolAdvice(s.Plan(file, m), m.Getenv); (got != nil) != want {
+			t.Errorf("with GOPROXY=%s: got %q, want advice: %v", exported, got, want)
+		}
 	}
 }
 
