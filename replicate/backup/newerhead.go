@@ -23,6 +23,8 @@ type newerHead struct {
 	tiles tileRecorder
 }
 
+var errContradicts = errors.New("the tree head of the existing mirror contradicts the backup's head")
+
 // canAdvanceTo reports whether c would accept the head old, given a consistency proof.
 func (c *checkedCatalog) canAdvanceTo(ctx context.Context, old Database) bool {
 	const acked = false
@@ -75,7 +77,7 @@ func (r *restore) proveNewerHead(ctx context.Context, c *checkedCatalog, note re
 		return h, err
 	}
 	if tlog.CheckTree(h.head.Proof, newer.N, newer.Hash, older.N, older.Hash) != nil {
-		return h, errors.New("it contradicts the backup's head, so the database may have forked")
+		return h, errContradicts
 	}
 	return h, nil
 }

@@ -34,6 +34,9 @@ func (r *restore) refuseRollback(ctx context.Context, c *checkedCatalog, note re
 				r.newerHeads = append(r.newerHeads, head)
 				continue
 			}
+			if errors.Is(err, errContradicts) {
+				return fmt.Errorf("%s: %w: the history has forked: %w", old.Name, err, artifact.ErrVerification)
+			}
 			why += ", and the newer head cannot be kept: " + err.Error()
 		}
 		if why != "" {
