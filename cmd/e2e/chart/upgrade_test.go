@@ -49,11 +49,30 @@ func TestCheckRequestsOnlyAdditionalResources(t *testing.T) {
 		"{cpu: 0.1, memory: 100M}":   "0 0",
 		"{cpu: 2, memory: '0.75Gi'}": "1500m 268435456",
 	} {
-		o := render(t, "image: other\nresources: {requests: "+requests+"}", render(t, "", nil))
-		r := get[core.Pod](t, o, "modmirror-check").Spec.Containers[0].Resources.Requests
+		installed := render(t, "", nil)
+		get[apps.StatefulSet](t, installed, "modmirror").Status.ReadyReplicas = 1
+		o := render(t, "image: other\nresources: {requests: "+requests+"}", installed)
+
+		pod := get[core.Pod](t, o, "modmirror-check").Spec
+		if got, want := pod.Affinity != nil, want != "0 0"; got != want {
+			t.Errorf("with the requests %s, the check runs beside a node: %t, want %t", requests, got, want)
+		}
+		r := pod.Containers[0].Resources.Requests
 		if got := r.Cpu().String() + " " + r.Memory().String(); got != want {
 			t.Errorf("with the requests %s, the check requests %s, want %s", requests, got, want)
 		}
+	}
+}
+
+func TestOwnSecretNeedsTokenOfRunningPods(t *testing.T) {
+	const values = "replicas: 3\nsecrets: {clusterToken: own}"
+	installed := render(t, "replicas: 3", nil)
+	installed["Secret/own"] = installed["Secret/modmirror-token"]
+	render(t, values, installed)
+
+	installed["Secret/own"] = render(t, "", nil)["Secret/modmirror-token"]
+	if _, err := renderFiles("modmirror", values, installed); err == nil || !strings.Contains(err.Error(), "another cluster token") {
+		t.Errorf("error = %v, want a refusal of another token", err)
 	}
 }
 

@@ -66,6 +66,17 @@ modmirror/former-backups: {{ compact $former | uniq | join " " | quote }}
   {{- include "modmirror.refuse" "the running pods would keep the new ones off their workers. First upgrade with only spread.requireNodes=false, wait for the rollout, and then raise replicas" -}}
 {{- end -}}
 
+{{- $tokens := list -}}
+{{- range concat $pod.volumes (include "modmirror.volumes" .root | fromYamlArray) -}}
+  {{- if eq .name "token" -}}
+    {{- $secret := lookup "v1" "Secret" $.root.Release.Namespace .secret.secretName -}}
+    {{- $tokens = dig "data" "cluster-token" "" $secret | b64dec | trim | append $tokens -}}
+  {{- end -}}
+{{- end -}}
+{{- if and (gt (int $values.replicas) 1) (gt (compact $tokens | uniq | len) 1) -}}
+  {{- include "modmirror.refuse" "the new pods would have another cluster token, so the running ones would refuse them. Copy the current token into the Secret of secrets.clusterToken" -}}
+{{- end -}}
+
 {{- $restore := include "modmirror.restores" .root -}}
 {{- range $pod.initContainers }}{{ if eq .name "restore" }}{{ $restore = "" }}{{ end }}{{ end -}}
 {{- if and $restore (lookup "v1" "PersistentVolumeClaim" .root.Release.Namespace (printf "data-%s-0" .installed.metadata.name)) -}}

@@ -14,6 +14,9 @@ chart has no checksum to compare. */}}
 {{- if and (ne $checksum (sha256sum $template)) (or $checksum (not $isMaintenance)) }}
 {{- $pod := (fromJson $template).spec }}
 {{- $node := first $pod.containers }}
+{{- $oldPod := $installed.spec.template.spec }}
+{{- $change := dict "new" (default dict $node.resources) "old" (default dict (first $oldPod.containers).resources) }}
+{{- $resources := include "modmirror.checkResources" $change | fromJson }}
 apiVersion: v1
 kind: Secret
 metadata:
@@ -54,7 +57,16 @@ spec:
   restartPolicy: Never
   activeDeadlineSeconds: 600 # a pod that waits for its image forever would block "kubectl drain"
   terminationGracePeriodSeconds: 0
-  {{- if .Values.spread.requireZones }}
+  {{- $needsMore := without (values $resources.requests) "0m" }}
+  {{- $stays := and (not $centre) (dig "status" "readyReplicas" 0 $installed) (deepEqual $pod.nodeSelector $oldPod.nodeSelector) }}
+  {{- if and $needsMore $stays }}
+  affinity:
+    podAffinity: # on an idle worker, the additional resources could fit although the whole pod does not
+      requiredDuringSchedulingIgnoredDuringExecution:
+        - topologyKey: kubernetes.io/hostname
+          labelSelector:
+            matchLabels: {{- include "modmirror.nodeLabels" . | nindent 14 }}
+  {{- else if .Values.spread.requireZones }}
   affinity:
     nodeAffinity:
       requiredDuringSchedulingIgnoredDuringExecution:
@@ -63,8 +75,7 @@ spec:
   containers:
     - name: check
       {{- pick $node "image" "imagePullPolicy" "securityContext" "volumeMounts" | toYaml | nindent 6 }}
-      {{- $old := (first $installed.spec.template.spec.containers).resources }}
-      resources: {{ include "modmirror.checkResources" (dict "new" (default dict $node.resources) "old" (default dict $old)) }}
+      resources: {{ toJson $resources }}
       args:
         - config
         - check
