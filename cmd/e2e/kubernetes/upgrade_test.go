@@ -99,8 +99,8 @@ func TestBuildsPassDuringUpgradeFromLastRelease(t *testing.T) {
 	// That archive lacks the full name, by which the kubelet finds an image.
 	old := s.image()
 	must(t, manageImages("import", filepath.Join(previousRelease, "image.oci.tar")))
-	must(t, manageImages("tag", "--force", old, "localhost/"+old))
-	s.useProxyOf(s.mustRun("helm install modmirror deploy/helm --set replicas=3,image=localhost/" + old))
+	must(t, manageImages("tag", "--force", old, "docker.io/library/"+old))
+	s.useProxyOf(s.mustRun("helm install modmirror deploy/helm --set replicas=3"))
 	s.waitVoters(3)
 	s.addToken()
 	s.wantWorking()
