@@ -7,6 +7,8 @@ import (
 	"io/fs"
 	"net/http"
 	"os"
+	"regexp"
+	"strings"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -77,7 +79,33 @@ func Reason(err error) string {
 	if StatusOf(err) == http.StatusInternalServerError {
 		return "internal error"
 	}
-	return artifact.PublicText(err, artifact.MaxReason)
+	return artifact.PublicText(artifact.WithText(err, nameModuleOnce(err.Error())), artifact.MaxReason)
+}
+
+// moduleLabel matches a part of a message that only names a module, such as "example.com/m@v1.0.0
+// zip". Its groups are the path, the version and the requested file.
+var moduleLabel = regexp.MustCompile(
+	`^(?:module )?([a-z0-9-]+\.[\w.~/-]+)(@\S+)?(?: (info|mod|zip|list|@?latest))?$`)
+
+// nameModuleOnce removes the repetitions of a module's name from a message. The source and each node
+// on the way add that name, and their errors arrive as text.
+func nameModuleOnce(message string) string {
+	var kept []string
+	var path, version, file string
+	for part := range strings.SplitSeq(message, ": ") {
+		label := moduleLabel.FindStringSubmatch(part)
+		switch {
+		case label == nil:
+			kept = append(kept, part)
+		case label[1] != path, label[2] != "" && label[2] != version:
+			path, version, file = label[1], label[2], label[3]
+			kept = append(kept, part)
+		case label[3] != "" && label[3] != file:
+			file = label[3]
+			kept = append(kept, file)
+		}
+	}
+	return strings.Join(kept, ": ")
 }
 
 // centreMessage returns the original message if err is a refusal by the central mirror on which
@@ -122,7 +150,14 @@ func (m *Mirror) SendError(w http.ResponseWriter, r *http.Request, err error) {
 	if errors.Is(err, artifact.ErrPolicy) {
 		err = &guard.AccessError{Err: err}
 	}
-	m.writeError(w, r, m.ids.forRequest(r), err)
+	id := m.ids.forRequest(r)
+	m.writeError(w, r, id, err)
+
+	if isRejectedToken(r, err) {
+		rejected := &response{status: StatusOf(err), class: classPage, outcome: artifact.OutcomeRefused, err: err}
+		rejected.id = id
+		m.logRequest(rejected, r, 0)
+	}
 }
 
 // reasonWithRemedies is like [Reason], but adds the ways around a refused or removed version. It

@@ -70,6 +70,8 @@ type Mirror struct {
 	resolver             *resolve.Resolver
 	fetcher              *fetch.Fetcher
 
+	rejectedLines, slowLines *lineLimit // see logRequest
+
 	stopErr  atomic.Pointer[error] // see StopServing
 	draining context.Context       // cancelled by Drain
 	drain    context.CancelFunc
@@ -94,6 +96,8 @@ func New(c Config) (*Mirror, error) {
 		guard:                c.Guard,
 		resolver:             c.Resolver,
 		fetcher:              c.Fetcher,
+		rejectedLines:        newLineLimit(),
+		slowLines:            newLineLimit(),
 	}
 	m.draining, m.drain = context.WithCancel(context.Background())
 

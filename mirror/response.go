@@ -39,6 +39,8 @@ type response struct {
 
 	quorumLost func() time.Time // see [Config.QuorumLost]
 	attempts   int              // how often the handler has run
+	firstErr   error            // the error of the first attempt
+	beganAt    time.Time        // when the header was written
 
 	// These fields are reported in the log, the metrics and the ledger.
 	status  int // 0 until the header is written
@@ -196,7 +198,7 @@ func (w *response) WriteHeader(status int) {
 // begin records the status and adjusts the caching headers just before they are sent. In
 // particular, it keeps responses that depend on a login out of shared caches.
 func (w *response) begin(status int) {
-	w.status = status
+	w.status, w.beganAt = status, time.Now()
 	w.sending.Store(status < http.StatusMultipleChoices)
 
 	isAboutVersions := w.class == classList || w.class == classLatest || w.class == classQuery

@@ -122,10 +122,15 @@ func (m *Mirror) handleWithRetries(w *response, r *http.Request, o Options,
 		if ctx != w.request.Context() {
 			w.request = r.WithContext(ctx)
 		}
-		if err := m.admit(&w.reader, o); err != nil {
-			return err
+
+		err := m.admit(&w.reader, o)
+		if err == nil {
+			err = handle(w, w.request)
 		}
-		return handle(w, w.request)
+		if w.attempts == 1 {
+			w.firstErr = err
+		}
+		return err
 	})
 }
 

@@ -92,7 +92,7 @@ settings:
     With `0`, the node rechecks a module's stored versions only when the upstream refuses a request for that module as malware.
   drain-delay: Behind a load balancer, set `10s`.
   drain-timeout: A supervisor should wait for `--drain-delay` plus this timeout plus 5 s before it kills the node.
-  log-level: "`info` logs failed requests. `debug` logs all requests, and the names of private modules."
+  log-level: "`info` logs failed and slow requests. `debug` logs all requests, and the names of private modules."
   access-log: See [the access log](monitoring.md#access-log).
   max-connections: The connection that has been idle longest is closed first. The node uses at most 3/4 of `ulimit -n`.
   max-connections-per-client: >-

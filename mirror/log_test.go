@@ -1,0 +1,118 @@
+package mirror
+
+import (
+	"context"
+	"io"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/fetch"
+)
+
+// atInfo is an option of a rig that writes its default log to l.
+func (l *lockedBuffer) atInfo(c *setup) { c.Log = slog.New(slog.NewTextHandler(l, nil)) }
+
+func (l *lockedBuffer) wantRequests(t *testing.T, want int, parts ...string) {
+	t.Helper()
+	synctest.Wait()
+
+	if got := strings.Count(l.String(), "msg=request "); got != want {
+		t.Errorf("the log has %d requests, want %d:\n%s", got, want, l)
+	}
+	for _, part := range parts {
+		if !strings.Contains(l.String(), part) {
+			t.Errorf("the log lacks %q:\n%s", part, l)
+		}
+	}
+}
+
+func TestRejectedTokensAreLoggedAtBoundedRate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const path = "/example.com/plans/merger/@v/list"
+		logs := new(lockedBuffer)
+		g := newDoors(t, logs.atInfo)
+
+		g.want(path, 401, "")
+		g.want("/example.com/nope/@v/list", 404, "")
+		logs.wantRequests(t, 0)
+
+		id := g.want(path, 401, "", as("s3cret")).header.Get("X-Request-Id")
+		logs.wantRequests(t, 1, "id="+id+" ", "status=401", "revoked")
+
+		r := httptest.NewRequest(http.MethodGet, "/v1/tokens", nil)
+		as("s3cret")(r)
+		g.SendError(httptest.NewRecorder(), r, artifact.ErrLogin)
+		logs.wantRequests(t, 2, "path=/v1/tokens")
+
+		for range 58 {
+			g.want(path, 401, "", as("s3cret"))
+		}
+		time.Sleep(time.Second)
+		g.want(path, 401, "", as("s3cret"))
+		logs.wantRequests(t, 51, "omitted=10")
+
+		if s := logs.String(); strings.Contains(s, "merger") || strings.Contains(s, "s3cret") {
+			t.Errorf("the log has the module or the token:\n%s", s)
+		}
+	})
+}
+
+// delayedUpstream waits before each download.
+type delayedUpstream struct {
+	fetch.Upstream
+	delay time.Duration
+}
+
+func (d delayedUpstream) Fetch(ctx context.Context, m module.Version, k artifact.Kind,
+	accept func(io.Reader, int64, string) error) error {
+	time.Sleep(d.delay)
+	return d.Upstream.Fetch(ctx, m, k, accept)
+}
+
+// delayedClient waits before it accepts a part of the response.
+type delayedClient struct {
+	http.ResponseWriter
+	delay time.Duration
+}
+
+func (d delayedClient) Write(p []byte) (int, error) {
+	time.Sleep(d.delay)
+	return d.ResponseWriter.Write(p)
+}
+
+func TestSlowRequestIsLoggedWithItsCause(t *testing.T) {
+	for name, tt := range map[string]struct {
+		upstream, client time.Duration
+		failures         int32
+		lines            int
+		want             string
+	}{
+		"fast enough":   {upstream: 9 * time.Second},
+		"slow upstream": {upstream: 11 * time.Second, lines: 1, want: `waited="the fetch from the upstream`},
+		"slow client":   {client: 11 * time.Second, lines: 1, want: `waited="the transfer to the client"`},
+		"retries":       {upstream: 4 * time.Second, failures: 2, lines: 1, want: `waited=retries attempts=3 cause="example`},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var up flaky
+				logs := new(lockedBuffer)
+				g := newRig(t, logs.atInfo, retrying, up.wrap, func(c *setup) {
+					c.NoLookAhead, c.Upstream = true, delayedUpstream{c.Upstream, tt.upstream}
+				})
+				up.failures.Store(tt.failures)
+
+				r := httptest.NewRequest(http.MethodGet, helloPath+"v1.0.0.mod", nil)
+				g.ServeHTTP(delayedClient{httptest.NewRecorder(), tt.client}, r)
+				logs.wantRequests(t, tt.lines, tt.want)
+			})
+		})
+	}
+}
