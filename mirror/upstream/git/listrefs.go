@@ -49,6 +49,7 @@ func (r *repo) refsSince(ctx context.Context, since time.Time) (*refs, time.Time
 	r.listErr = nil
 	out, err := r.listRefsWithRetry(ctx)
 	if err != nil {
+		r.logIfDenied(err)
 		if artifact.IsAbsent(err) {
 			r.mu.Lock()
 			r.notFoundErr, r.notFoundAt = err, begin

@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/retry"
 )
 
@@ -21,6 +22,33 @@ import (
 // no status code, so we rely on error messages and on the state of the file system.
 
 func (r *repo) noSuchRepository() error { return notFound("%s: there is no such repository", r.name) }
+
+// logIfDenied warns, once an hour, if the host denies a repository that this node has read before.
+// Clients may notice nothing, because they still get the stored versions. The caller must hold
+// r.listing.
+func (r *repo) logIfDenied(listErr error) {
+	isDenied := artifact.IsAbsent(listErr) || errors.As(listErr, new(*Refused))
+	if !isDenied || time.Since(r.deniedLoggedAt) < time.Hour {
+		return
+	}
+
+	r.mu.Lock()
+	isKnown := !r.listedAt.IsZero()
+	r.mu.Unlock()
+	// The saved tags outlast a restart. They prove nothing if another spelling of the URL works.
+	if !isKnown && r.firstURL.Load() == nil {
+		_, err := os.Stat(r.tagsFile())
+		isKnown = err == nil
+	}
+	if !isKnown {
+		return
+	}
+
+	r.deniedLoggedAt = time.Now()
+	r.clones.config.Log.Warn("the git host denies a repository that this node has read before, so new versions "+
+		"do not arrive; unless it was deleted, restore the mirror's access, and run modmirror private check MODULE",
+		"repository", r.name, "err", listErr)
+}
 
 // Over ssh, only the error text shows that a repository does not exist.
 var (

@@ -74,6 +74,8 @@ type cloneDir struct {
 	burst         burst
 	// moves has the moved tags whose versions were not stored, by ref. It is guarded by listing.
 	moves map[string]move
+	// deniedLoggedAt is the time of the last warning of logIfDenied. It is guarded by listing.
+	deniedLoggedAt time.Time
 
 	fetching   task.Semaphore // allows one fetch at a time; does not block readers
 	fetchCount atomic.Int64   // the number of completed fetches, successful or not
