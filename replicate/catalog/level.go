@@ -39,6 +39,7 @@ import (
 //	21  Timestamps in the future are corrected (corrections.go). A request advances the clock.
 //	22  A publication can bring its tree head, also when a peer stores its tiles (publish.go).
 //	23  A bucket can be on Google Cloud or Azure (bucket.go).
+//	    A rotation keeps a secret that has expired (tokensrotate.go).
 //
 // Each node registers the highest level that it supports. The leader proposes the highest level
 // that all members and registered nodes support, reachable or not, and Apply repeats that check.
@@ -68,6 +69,7 @@ const (
 	correctionLevel = 21
 	withHeadLevel   = 22
 	cloudLevel      = 23
+	expiredLevel    = 23
 	newestLevel     = cloudLevel
 )
 

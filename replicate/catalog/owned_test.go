@@ -296,6 +296,29 @@ func TestRotate(t *testing.T) {
 	o.has(false, third, fourth)
 }
 
+func TestRotationKeepsExpiredSecret(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		level   int64
+		overlap time.Duration
+		isKept  bool
+	}{{expiredLevel, day, true}, {expiredLevel, 0, false}, {expiredLevel - 1, day, false}} {
+		o := &office{newMachine(t), t, tokenTime}
+		o.apply(ClusterCommand{"C"}, LevelCommand{tt.level, "N"})
+		old := o.addCI("ci", day)
+		o.now = o.now.Add(2 * day)
+		o.rotate("ci", tt.overlap)
+
+		o.has(tt.isKept, old)
+		if !tt.isKept {
+			continue
+		}
+		if got := o.current(old); got.Kind != Rotated || !got.Expires.Equal(old.Expires) {
+			t.Errorf("the former secret is %+v, want a rotated one that expired at %v", got.Token, old.Expires)
+		}
+	}
+}
+
 func TestSweep(t *testing.T) {
 	t.Parallel()
 	o := newOffice(t)

@@ -42,8 +42,11 @@ func (s ownedTokens) applyRotate(c RotateCommand) (Result, error) {
 		Created: old.Created,
 		Expires: earlier(time.Unix(t.Created.Unix()+c.Overlap, 0).UTC(), old.Expires),
 	}
+
+	// A secret that has expired stays invalid. It is kept to report the jobs that still send it.
+	keepsExpired := c.Overlap > 0 && s.tx.Level() >= expiredLevel
 	// Without a grace period, the tokens that depend on earlier secrets are revoked at once.
-	if former.Expired(t.Created) {
+	if former.Expired(t.Created) && !keepsExpired {
 		err = s.deleteAll(former.Owner)
 	} else if res, err := s.keepOldSecret(former, t); err != nil || res.Err != nil {
 		return res, err
