@@ -126,6 +126,8 @@ type Token struct {
 	Warnings []string `json:"warnings,omitempty"` // set only when a token is created
 	// Key is the cluster's public key. It is set only when an edge's token is created or rotated.
 	Key string `json:"key,omitempty"`
+	// Made is like [PersonRevoked.Made], for the holder of an admin token. Only a revocation sets it.
+	Made []string `json:"made,omitempty"`
 	Confirmation
 }
 

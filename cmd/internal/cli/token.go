@@ -3,6 +3,7 @@ package cli
 import (
 	"errors"
 	"fmt"
+	"io"
 	"strings"
 	"time"
 
@@ -168,12 +169,14 @@ func tokenRevokeCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "revoke NAME|ID",
 		Short: "Revoke a token, or all tokens of a person",
-		Long: `Revoke a token, and all tokens and sessions that were made with it. Every node that is connected to
-the leader refuses them within a second. The command names the nodes that do not have the
-revocation yet.
+		Long: `Revoke a token, and the logins and browser sessions that were made with it. Every node that is
+connected to the leader refuses them within a second. The command names the nodes that do not have
+the revocation yet.
 
-When a person leaves, first disable the account at the provider. Then run this command with --person.
-It lists the CI tokens that the person has made or rotated. They stay valid, because builds need them.`,
+CI, admin and edge tokens that an admin has made or rotated stay valid, because builds need them.
+The command lists them, so that you can rotate or revoke each.
+
+When a person leaves, first disable the account at the provider. Then run this command with --person.`,
 		Example: `  modmirror token revoke ci
   modmirror token revoke --person dev@example.com`,
 		Args: cobra.MaximumNArgs(1),
@@ -203,6 +206,7 @@ It lists the CI tokens that the person has made or rotated. They stay valid, bec
 		fmt.Fprintf(cmd.ErrOrStderr(), "token %s (%s) is revoked\n",
 			printable.Text(revoked.Name), printable.Text(revoked.ID))
 		printUnconfirmed(cmd.ErrOrStderr(), revoked.Unconfirmed)
+		printMadeTokens(cmd.ErrOrStderr(), "its holder", revoked.Made)
 		return out.result(revoked, "")
 	}
 	return cmd
@@ -221,19 +225,24 @@ func revokePerson(cmd *cobra.Command, a *client.Target, q api.Revocation, out *o
 
 	w, name := cmd.ErrOrStderr(), printable.Text(result.Person)
 	printUnconfirmed(w, result.Unconfirmed)
-	if len(result.Made) > 0 {
-		fmt.Fprintf(w, "warning: %s may have the secrets of CI tokens that stay valid; rotate or revoke each:\n", name)
-	}
-	for _, token := range result.Made {
-		fmt.Fprintf(w, "  modmirror token rotate %[1]s --overlap 0   # or: modmirror token revoke %[1]s\n",
-			printable.Text(token))
-	}
+	printMadeTokens(w, name, result.Made)
 
 	if len(result.Revoked) == 0 {
 		return fmt.Errorf("%s had no tokens or sessions; check the name with modmirror token list --kind all", name)
 	}
 	_, err = fmt.Fprintf(w, "the tokens and sessions of %s are revoked: %d in all\n", name, len(result.Revoked))
 	return err
+}
+
+// printMadeTokens warns of the CI tokens that outlast the revocation of their creator.
+func printMadeTokens(w io.Writer, name string, made []string) {
+	if len(made) > 0 {
+		fmt.Fprintf(w, "warning: %s may have the secrets of CI tokens that stay valid; rotate or revoke each:\n", name)
+	}
+	for _, token := range made {
+		fmt.Fprintf(w, "  modmirror token rotate %[1]s --overlap 0   # or: modmirror token revoke %[1]s\n",
+			printable.Text(token))
+	}
 }
 
 // parseLifetime converts the value of --expires to seconds. It returns 0 for "never".

@@ -139,6 +139,10 @@ func TestTokensOfPeople(t *testing.T) {
 			t.Errorf("the person made %q, want backdoor and root", got)
 		}
 
+		// So does the revocation of an admin token, and that token's tokens remain.
+		wantAnswer(z, near, boss, "/v1/tokens/revoke", `{"token":"root"}`, 200, `"backdoor"`)
+		wantAnswer(z, near, boss, "/v1/tokens", "", 200, `"backdoor"`)
+
 		// A sweep without expired tokens commits nothing, and only the leader sweeps.
 		sweeps := func(n *simNode, after time.Duration) bool {
 			tokens := n.serving().n.replica.Tokens

@@ -219,13 +219,24 @@ func (s Tokens) findToken(r api.Request, nameOrID string) (catalog.Token, error)
 // RevokeToken revokes one token, and returns it.
 func (s Tokens) RevokeToken(r api.Request, q api.Revocation) (api.Token, error) {
 	t, err := s.findToken(r, q.Token)
-	switch {
-	case err != nil:
+	if err != nil {
 		return api.Token{}, err
-	case t.Kind != catalog.CI:
-		return s.tokenOf(r, t), s.Raft.Replica.Tokens.RevokeOwned(r.Context(), t.Owner, t.ID(), r.Actor(q.By))
 	}
-	return s.tokenOf(r, t), s.Raft.Replica.Tokens.RevokeToken(r.Context(), t.ID(), r.Actor(q.By))
+
+	revoked := s.tokenOf(r, t)
+	if t.Admin {
+		ciTokens, err := s.Raft.Replica.Catalog.Tokens(r.Context())
+		if err != nil {
+			return api.Token{}, err
+		}
+		others := slices.DeleteFunc(ciTokens, func(o catalog.Token) bool { return o.ID() == t.ID() })
+		revoked.Made = madeBy(others, t.Holder())
+	}
+
+	if t.Kind != catalog.CI {
+		return revoked, s.Raft.Replica.Tokens.RevokeOwned(r.Context(), t.Owner, t.ID(), r.Actor(q.By))
+	}
+	return revoked, s.Raft.Replica.Tokens.RevokeToken(r.Context(), t.ID(), r.Actor(q.By))
 }
 
 // RevokePerson revokes all of a person's tokens and sessions. The name is matched

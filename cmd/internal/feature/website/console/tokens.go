@@ -125,6 +125,7 @@ func revoke(v *pageState) error {
 		t, err := call(v, api.RevokeToken, q)
 		if err == nil {
 			v.showSuccess(t.Confirmation, "You have revoked %s.", what)
+			v.warnOfMadeTokens("Its holder", t.Made)
 		}
 		return err
 	}
@@ -141,10 +142,14 @@ func revoke(v *pageState) error {
 			answer.Person, len(answer.Revoked))
 	}
 
-	if len(answer.Made) > 0 {
-		v.addNotice(layout.Warn, "This person may have the secrets of these CI tokens, which stay valid. "+
-			"Rotate them with the overlap 0, or revoke them: %s",
-			strings.Join(answer.Made, ", "))
-	}
+	v.warnOfMadeTokens("This person", answer.Made)
 	return nil
+}
+
+// warnOfMadeTokens names the CI tokens that outlast the revocation of their creator.
+func (v *pageState) warnOfMadeTokens(creator string, made []string) {
+	if len(made) > 0 {
+		v.addNotice(layout.Warn, "%s may have the secrets of these CI tokens, which stay valid. "+
+			"Rotate them with the overlap 0, or revoke them: %s", creator, strings.Join(made, ", "))
+	}
 }
