@@ -49,6 +49,15 @@ func (p *Private) OldProxy() string {
 	return p.old.String()
 }
 
+// OldVersions returns the versions that the old proxy lists for a module. There must be an old proxy.
+func (p *Private) OldVersions(ctx context.Context, path string) ([]byte, error) {
+	list, err := p.old.Versions(ctx, path)
+	if artifact.IsDefinitelyAbsent(err) {
+		return nil, nil
+	}
+	return list, oldProxyError(err)
+}
+
 // Fetch is like [List.Fetch], but chooses between the old proxy and git. All fetches that share an
 // [artifact.WithPin] context use the same source.
 func (p *Private) Fetch(ctx context.Context, m module.Version, k artifact.Kind,

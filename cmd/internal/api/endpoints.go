@@ -81,6 +81,7 @@ var (
 	CollectGarbage = Post[GCRequest, upkeep.Garbage]("/v1/gc", Admin, kib)
 	ShowStatus     = Get[None, Status](NodePrefix+"/status", ClusterToken)
 	Prove          = Get[ProofQuery, sumdb.Proof](NodePrefix+"/prove/{version...}", ClusterToken)
+	ListInfos      = Get[InfoQuery, []string](NodePrefix+"/infos", ClusterToken)
 	Reload         = Post[None, Reloaded](NodePrefix+"/reload", ClusterToken, 0)
 	NoteBackup     = Post[BackupNote, None]("/v1/usage/backup", ClusterToken, kib)
 	Debug          = Get[DebugQuery, []byte]("/v1/debug/{part}", ClusterToken)

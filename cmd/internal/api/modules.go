@@ -37,3 +37,9 @@ type StoredModule struct {
 	// none.
 	LastUsed time.Time `json:"lastUsed,omitzero"`
 }
+
+// InfoQuery selects the module for which [ListInfos] returns the stored .info files. The response
+// omits pseudo-versions.
+type InfoQuery struct {
+	Module string `url:"module"`
+}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/internal/client"
@@ -21,6 +22,7 @@ import (
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/printable"
+	"modmirror/mirror/base/units"
 	"modmirror/mirror/upstream"
 	"modmirror/mirror/upstream/git/lfs"
 )
@@ -43,7 +45,8 @@ func privateCheckCommand(build config.Build) *cobra.Command {
 		Long: `Check queries the source of a private module, with the settings of the node on this
 machine, or with those of --config. It prints the entry, the credential, the
 repository or module proxy, and the versions. It warns if the latest version uses Git LFS.
-If a step fails, it says what to do.
+It says whether the old-proxy has the module. On a running node, it reports tags that
+were moved after their versions were stored. If a step fails, it says what to do.
 
 It stores nothing and needs no running mirror. Run it as root or as the mirror's
 user. As root, it fails if the node's user cannot read a credential file.
@@ -88,7 +91,7 @@ user. As root, it fails if the node's user cannot read a credential file.
 				fmt.Fprintf(cmd.OutOrStdout(), "%-12s%s\n", name, steps[name])
 			}
 		}
-		err := checkPrivate(ctx, build, nodeAccount(cmd.Flags()), entries, args[0], row)
+		err := checkPrivate(ctx, build, cmd.Flags(), entries, args[0], row)
 
 		if !out.asJSON {
 			return err
@@ -105,7 +108,7 @@ user. As root, it fails if the node's user cannot read a credential file.
 
 // checkPrivate tests access to a private module step by step, and calls row with the result of each
 // step. The returned error includes advice for the operator.
-func checkPrivate(ctx context.Context, build config.Build, account *config.Account, entries config.Private, path string,
+func checkPrivate(ctx context.Context, build config.Build, flags *pflag.FlagSet, entries config.Private, path string,
 	row rowFunc) error {
 	entry := entries.Modules().Of(path)
 	switch {
@@ -129,7 +132,7 @@ func checkPrivate(ctx context.Context, build config.Build, account *config.Accou
 	}
 
 	row("entry", "%s", entry.Match)
-	if fileErrs := account.Unreadable(ctx, entries.Only(entry.Match).Files()...); len(fileErrs) > 0 {
+	if fileErrs := nodeAccount(flags).Unreadable(ctx, entries.Only(entry.Match).Files()...); len(fileErrs) > 0 {
 		return fileErrs[0]
 	}
 
@@ -140,6 +143,11 @@ func checkPrivate(ctx context.Context, build config.Build, account *config.Accou
 		defer os.RemoveAll(dir)
 	}
 	c := upstream.Config{UserAgent: build.UserAgent(), Git: config.Git(dir)}
+	var tags *tagCheck
+	if entries.Modules().IsFromGit(path) {
+		tags = newTagCheck(ctx, findLocalNode(flags, io.Discard), path, &c.Git)
+	}
+
 	sources, err := entries.Only(entry.Match).Open(c)
 	if err != nil {
 		return err
@@ -147,15 +155,18 @@ func checkPrivate(ctx context.Context, build config.Build, account *config.Accou
 	source := sources[0]
 	defer source.Close()
 
-	return checkPrivateSource(ctx, source, path, entries.Modules().IsFromGit(path), row)
+	return checkPrivateSource(ctx, source, path, tags, row)
 }
 
 // checkPrivateSource asks source for the location of the module at path, its versions, and the
-// go.mod of its latest version. It calls row with each result.
-func checkPrivateSource(ctx context.Context, source *upstream.Private, path string, fromGit bool, row rowFunc) error {
+// go.mod of its latest version. It calls row with each result. Only a git source has tags.
+func checkPrivateSource(ctx context.Context, source *upstream.Private, path string, tags *tagCheck, row rowFunc) error {
 	row("credential", "%s", cmp.Or(source.Credential(), "none"))
 	if old := source.OldProxy(); old != "" {
 		row("old-proxy", "%s, which is tried first", old)
+		if err := checkOldProxy(ctx, source, path, row); err != nil {
+			return explainSource(path, err)
+		}
 	}
 
 	place, err := source.Place(ctx, path)
@@ -196,10 +207,28 @@ func checkPrivateSource(ctx context.Context, source *upstream.Private, path stri
 		return explainSource(path, err)
 	}
 
-	if fromGit {
+	if tags != nil {
+		tags.report(row)
 		warnOfLFS(ctx, source, mv, row)
 	}
 	row("result", "clients can get the module")
+	return nil
+}
+
+// checkOldProxy prints whether the old proxy has the module. With a wrong URL, it responds with 404
+// to every request, which no other step notices.
+func checkOldProxy(ctx context.Context, source *upstream.Private, path string, row rowFunc) error {
+	list, err := source.OldVersions(ctx, path)
+	if err != nil {
+		return err
+	}
+
+	if text := strings.TrimSpace(string(list)); text != "" {
+		row("migration", "the old proxy has the module, with %s", units.Count(strings.Count(text, "\n")+1, "version"))
+	} else {
+		row("migration", "the old proxy lists no version of the module. If it should, correct the URL of old-proxy, "+
+			"including its path, before a client requests the module: content from git is stored permanently")
+	}
 	return nil
 }
 

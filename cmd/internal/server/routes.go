@@ -257,6 +257,7 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 		handle(api.TakeOverBucket, atFullEdge, operator.takeOver),
 		handleHTTP(api.ShowStatus.Spec, atEdge, rawHandler(cluster.Answering(operator.status))),
 		handle(api.Prove, atEdge, operator.prove),
+		handle(api.ListInfos, atFullEdge, n.tagAlarm.Infos),
 		handle(api.Reload, atEdge, n.reloader.serve),
 		handle(api.AwaitCurrent, atEdge, operator.awaitCurrent),
 		handle(api.Debug, atEdge, debugParts.Answer),

@@ -13,7 +13,10 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/mod/module"
+
 	"modmirror/cmd/internal/api"
+	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
 	"modmirror/mirror/base/report/problem"
 	"modmirror/mirror/base/task"
@@ -159,6 +162,37 @@ func (m *Alarm) Problems(ctx context.Context, l *problem.List) {
 		l.Add(problem.MovedTag, "a version tag of a private repository was moved",
 			"see modmirror audit --action tag, and then run modmirror private dismiss")
 	}
+}
+
+// Infos returns the stored .info files of a module's tagged versions, which name their commits.
+func (m *Alarm) Infos(r api.Request, q api.InfoQuery) ([]string, error) {
+	if err := module.CheckPath(q.Module); err != nil {
+		return nil, artifact.BadRequest("%v", err)
+	}
+
+	ctx, stored := r.Context(), m.Raft.Replica.Catalog
+	versions, err := stored.Versions(ctx, q.Module)
+	if err != nil {
+		return nil, err
+	}
+
+	infos := []string{}
+	for _, v := range slices.DeleteFunc(versions, module.IsPseudoVersion) {
+		man, err := stored.Manifest(ctx, module.Version{Path: q.Module, Version: v})
+		if err != nil {
+			return nil, err
+		}
+		if man.Info.IsZero() {
+			continue
+		}
+
+		info, err := stored.Inline(ctx, man.Info.Digest)
+		if err != nil {
+			return nil, err
+		}
+		infos = append(infos, string(info))
+	}
+	return infos, nil
 }
 
 // Dismiss clears the alarm, and returns the moves that it was about.

@@ -1,0 +1,37 @@
+//go:build long
+
+package e2e
+
+import (
+	"fmt"
+	"net/http"
+	"testing"
+
+	"modmirror/cmd/e2e/harness"
+)
+
+func TestPrivateCheckReportsMovedTag(t *testing.T) {
+	t.Parallel()
+	g, h := newAirGap(t), hostWithReleaseBranch(t)
+	config := gitLibConfig(g.Company, h)
+	check := func() string { return g.wantExit(0, "private", "check", gitLib, config, "--data-dir", g.Data) }
+
+	g.WantStatus(g.Start(config), "/"+gitLib+"/@v/v1.0.0.info", http.StatusOK)
+	g.WantContains(check(), "no conflict with")
+
+	h.Git("team/lib.git", nil, "tag", "--force", "v1.0.0", "v1.1.0")
+	g.WantContains(check(), "v1.0.0 was moved from", "require that one")
+}
+
+func TestPrivateCheckSaysWhetherOldProxyHasModule(t *testing.T) {
+	t.Parallel()
+	g, h := newAirGap(t), hostWithReleaseBranch(t)
+	config := g.Write("old.yaml", fmt.Sprintf(
+		"private: [{match: git.example.test/*/*, git: 'file://%s/{path}.git', old-proxy: {url: %q}}]", h.Dir, g.Vault.URL()))
+	check := func() string { return g.wantExit(0, "private", "check", gitLib, "--config", config) }
+
+	g.WantContains(check(), "the old proxy lists no version", "not compared")
+
+	g.Vault.Add(harness.CompanyArchive(gitLib))
+	g.WantContains(check(), "the old proxy has the module, with 1 version")
+}

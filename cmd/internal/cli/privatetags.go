@@ -1,0 +1,85 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/client"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/units"
+	"modmirror/mirror/upstream/git"
+)
+
+// tagCheck is the part of "private check" that compares a module's tags with the stored versions.
+type tagCheck struct {
+	infos map[module.Version][]byte // the stored .info files that name a commit
+	err   error                     // why infos is unknown
+
+	mu    sync.Mutex
+	moves []string // guarded by mu
+}
+
+// newTagCheck reads the stored versions of a module from node, which may be nil. It changes c, so
+// that a listing of the tags makes the same comparison as on a node.
+func newTagCheck(ctx context.Context, node *localNode, path string, c *git.Config) *tagCheck {
+	t := new(tagCheck)
+	t.infos, t.err = storedInfos(ctx, node, path)
+
+	c.Stored = func(_ context.Context, mv module.Version) []byte { return t.infos[mv] }
+	c.Moved = func(_, tag, from, to string) {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		t.moves = append(t.moves, fmt.Sprintf("%s was moved from %.12s to %.12s", tag, from, to))
+	}
+	return t
+}
+
+func storedInfos(ctx context.Context, node *localNode, path string) (map[module.Version][]byte, error) {
+	if node == nil {
+		return nil, errors.New("no node with these settings runs on this machine")
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, api.Timeout)
+	defer cancel()
+	to := &client.Client{Peer: node.Peer, DataDir: node.DataDir, TokenFile: node.TokenFile, TLS: node.TLS}
+	texts, err := api.ListInfos.Call(ctx, to, api.InfoQuery{Module: path})
+	if errors.As(err, new(client.NotFoundError)) {
+		return nil, errors.New("the node runs an older release")
+	}
+
+	infos := map[module.Version][]byte{}
+	for _, text := range texts {
+		if info, err := artifact.ParseInfo([]byte(text)); err == nil && info.Commit() != "" {
+			infos[module.Version{Path: path, Version: info.Version}] = []byte(text)
+		}
+	}
+	return infos, err
+}
+
+// report prints the result. The source must have listed the tags.
+func (t *tagCheck) report(row rowFunc) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	switch {
+	case t.err != nil:
+		row("tags", "not compared with the stored versions: %v", t.err)
+	case len(t.moves) == 0:
+		row("tags", "no conflict with %s whose commit is known", units.Count(len(t.infos), "stored version"))
+	default:
+		const maxShown = 3
+		shown := slices.Sorted(slices.Values(t.moves))
+		if more := len(shown) - maxShown; more > 0 {
+			shown = append(shown[:maxShown], fmt.Sprintf("and %d more", more))
+		}
+		row("tags", "%s. The mirror keeps the first content, so a go.sum written from git may not match. "+
+			"Tag a new version, and require that one", strings.Join(shown, ", "))
+	}
+}
