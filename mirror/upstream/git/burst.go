@@ -1,11 +1,14 @@
 package git
 
 import (
+	"context"
 	"slices"
 	"sync"
 	"time"
 
 	"golang.org/x/mod/module"
+
+	"modmirror/mirror/base/task"
 )
 
 // burst recognizes a build that needs many new tags of one repository, so that these can share a
@@ -42,9 +45,8 @@ const (
 	pauseJitter = 100 * time.Millisecond
 )
 
-// join adds the request for a new tag, and returns the time after which its refs must have been
-// listed. The caller must call leave.
-func (b *burst) join(mv module.Version, commit string, arrived time.Time) time.Time {
+// join adds the request for a new tag. The caller must call leave.
+func (b *burst) join(mv module.Version, commit string, arrived time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
@@ -69,7 +71,20 @@ func (b *burst) join(mv module.Version, commit string, arrived time.Time) time.T
 	}
 	b.tags = append(b.tags[max(len(b.tags)-maxBurstTags, 0):], burstEntry{mv, commit})
 	b.active++
+}
 
+// awaitBuild returns the time after which the refs for a joined request must have been listed. The
+// second request of a parallel wave briefly waits for the third, which spares it a listing.
+func (b *burst) awaitBuild(ctx context.Context, arrived time.Time) time.Time {
+	b.mu.Lock()
+	mayBecomeBuild := b.parallel && !b.isBuild()
+	b.mu.Unlock()
+	if mayBecomeBuild {
+		task.Sleep(ctx, pauseJitter)
+	}
+
+	b.mu.Lock()
+	defer b.mu.Unlock()
 	if b.isBuild() && b.since.Before(arrived) {
 		return b.since
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -18,19 +19,19 @@ func TestOnlyABuildSharesAListing(t *testing.T) {
 	// "a1" is the module a at commit 1. Requests with a comma between them overlap, and a duration is
 	// a pause. A star marks the requests that may use a listing from before their arrival.
 	for name, steps := range map[string]string{
-		"a parallel build":                "a1,b2,c3*,d4* e5*,f6* g7*",
+		"a parallel build":                "a1,b2*,c3*,d4* e5*,f6* g7*",
 		"a build on two cores":            "a1,b2 c3*,d4*",
-		"many versions of one module":     "a1,a2,a3*",
+		"many versions of one module":     "a1,a2*,a3*",
 		"a release, module by module":     "a1 b1 c1* d1*",
 		"old tags, module by module":      "a1 b2 c3 d4 e5 f6*",
-		"a build at a distant edge":       "a1,b1,c1* 900ms d1,e1* 1100ms f1*",
+		"a build at a distant edge":       "a1,b1*,c1* 900ms d1,e1* 1100ms f1*",
 		"two jobs":                        "a1,b1",
 		"single downloads":                "a1 b1 a2 b2 a3 b3 a4 b4",
-		"a tag just after a build":        "a1,b1,c1* d1*,e1* 200ms f1",
-		"a tag after a small build":       "a1,b1,c1* 1500ms d1",
-		"tags long after a build":         "a1,b1,c1* 3s d1 e1",
+		"a tag just after a build":        "a1,b1*,c1* d1*,e1* 200ms f1",
+		"a tag after a small build":       "a1,b1*,c1* 1500ms d1",
+		"tags long after a build":         "a1,b1*,c1* 3s d1 e1",
 		"a build that stalls once":        "a1 b1 c1* 500ms d1 e1*",
-		"a tag that has failed the build": "a1,b1,c1* c1",
+		"a tag that has failed the build": "a1,b1*,c1* c1",
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { playBurst(t, steps) })
@@ -46,13 +47,20 @@ func playBurst(t *testing.T, steps string) {
 			continue
 		}
 
+		var wave sync.WaitGroup
 		for request := range strings.SplitSeq(step, ",") {
 			time.Sleep(time.Millisecond)
-			since := b.join(module.Version{Path: request[:1], Version: request[1:2]}, request[1:2], time.Now())
-			if got, want := since.Before(time.Now()), strings.HasSuffix(request, "*"); got != want {
-				t.Errorf("%s accepts an earlier listing: %t, want %t", request, got, want)
-			}
+			arrived := time.Now()
+			b.join(module.Version{Path: request[:1], Version: request[1:2]}, request[1:2], arrived)
+			wave.Go(func() {
+				got, want := b.awaitBuild(t.Context(), arrived).Before(arrived), strings.HasSuffix(request, "*")
+				if got != want {
+					t.Errorf("%s accepts an earlier listing: %t, want %t", request, got, want)
+				}
+			})
 		}
+		wave.Wait()
+
 		for range strings.SplitSeq(step, ",") {
 			b.leave()
 		}

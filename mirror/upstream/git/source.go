@@ -158,7 +158,6 @@ func (s *Source) resolveNow(ctx context.Context, mv module.Version) (rev *revisi
 
 	// A record or a commit hash fixes the content, so only a new tag can need newer refs.
 	var joined *burst
-	var since time.Time
 	err = s.withModule(ctx, mv, arrived, want, func(m *mod) error {
 		commit := m.refs.commits["refs/tags/"+m.rev(mv.Version)]
 		if !isNew || commit == "" {
@@ -166,7 +165,7 @@ func (s *Source) resolveNow(ctx context.Context, mv module.Version) (rev *revisi
 		}
 
 		joined = &m.repo.burst
-		since = joined.join(mv, commit, arrived)
+		joined.join(mv, commit, arrived)
 		return nil
 	})
 	if joined == nil {
@@ -174,6 +173,7 @@ func (s *Source) resolveNow(ctx context.Context, mv module.Version) (rev *revisi
 	}
 	defer joined.leave()
 
+	since := joined.awaitBuild(ctx, arrived)
 	want.refs = 0
 	err = s.withModuleAt(ctx, mv.Path, since, want, resolve)
 	if artifact.IsAbsent(err) && since.Before(arrived) {
