@@ -11,7 +11,8 @@ import (
 // They must not make a tag permanent, and they read the protocol differently from the go command:
 //
 //   - Only the go command follows a list with a request for the newest go.mod. For other programs,
-//     the mirror must not download that version to test for an outage.
+//     the mirror must not download that version to test for an outage. An edge marks their lists
+//     with [artifact.TaggedHeader].
 //   - Renovate and mise need the highest tag as @latest, instead of the newest commit.
 //   - They request the info of each tag, only for the date. Publishing a private info would store
 //     the zip, so the tag is resolved like a branch. An edge passes that on to its centre with
@@ -20,7 +21,7 @@ func (m *Mirror) adaptForListers(r *http.Request, req artifact.Request) artifact
 	agent := strings.ToLower(r.UserAgent())
 	program, _, _ := strings.Cut(agent, "/")
 	isLister := strings.Contains(agent, "renovate") || program == "mise"
-	mayBeGo := program == "gocommand" || program == "go-http-client" || program == ""
+	mayBeGo := program == "gocommand" || program == "go-http-client" || program == "modmirror" || program == ""
 	if isLister && req.Op == artifact.OpLatest || !mayBeGo && req.Op == artifact.OpList {
 		req.Tagged = true
 	}

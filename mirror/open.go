@@ -155,9 +155,7 @@ func (m *Mirror) open(ctx context.Context, rd *reader, req artifact.Request) (c 
 		m.watchCredential(rd)
 
 		c, err = m.openOnce(ctx, rd, req)
-		mayOmitTag := err == nil && req.Module.Version == "" && !c.answer.Staleness.IsFromOutage()
-		mayRefuseTag := mayOmitTag || err != nil && guard.IsRefusal(err)
-		if mayRefuseTag && !req.CachedOnly && m.guard.RecheckTags(ctx, req.Module.Path) {
+		if needsTagCheck(req, c, err) && m.guard.RecheckTags(ctx, req.Module) {
 			c.Close()
 			c, err = m.openOnce(ctx, rd, req)
 		}
@@ -176,6 +174,18 @@ func (m *Mirror) open(ctx context.Context, rd *reader, req artifact.Request) (c 
 			return openResult{}, err
 		}
 	}
+}
+
+// needsTagCheck reports whether a result may rest on the former commit of a git tag. A list or
+// @latest is checked only with its refresh, which has listed the repository anyway.
+func needsTagCheck(req artifact.Request, c openResult, err error) bool {
+	if req.CachedOnly || err != nil && !guard.IsRefusal(err) {
+		return false
+	}
+	if req.Module.Version != "" {
+		return err != nil
+	}
+	return c.Outcome != artifact.OutcomeHit && !c.staleness.IsUnconfirmed() && !c.staleness.IsFromOutage()
 }
 
 func (m *Mirror) openOnce(ctx context.Context, rd *reader, req artifact.Request) (openResult, error) {
@@ -213,6 +223,10 @@ func (m *Mirror) finishOpen(ctx context.Context, rd *reader, req artifact.Reques
 
 // openVersions returns a list, @latest or the info of a query.
 func (m *Mirror) openVersions(ctx context.Context, rd *reader, req artifact.Request) (c openResult, err error) {
+	if req.Op == artifact.OpList && rd.audience != guard.Public {
+		ctx = artifact.WithGoList(ctx, !req.Tagged)
+	}
+
 	if req.Op == artifact.OpQuery {
 		c.answer, c.Outcome, err = m.resolver.QueryOrRepeat(ctx, req)
 		err = m.checkAdvice(ctx, rd, req, err)

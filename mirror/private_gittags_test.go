@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -19,6 +20,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/fetch"
+	"modmirror/mirror/fetch/fetchtest"
 )
 
 // tagHost responds like the git source of secretV.Path. Each commit is named by one digit.
@@ -29,6 +31,8 @@ type tagHost struct {
 	url  string
 	tags map[string]string
 	err  error
+
+	queries atomic.Int32
 }
 
 func (h *tagHost) Versions(context.Context, string) ([]byte, error) {
@@ -46,6 +50,7 @@ func (h *tagHost) Latest(ctx context.Context, path string) ([]byte, error) {
 }
 
 func (h *tagHost) Query(ctx context.Context, path, query string) ([]byte, error) {
+	h.queries.Add(1)
 	if query == "HEAD" {
 		return h.Latest(ctx, path)
 	}
@@ -94,12 +99,15 @@ func (h *tagHost) setTags(text string) {
 func (h *tagHost) fail(err error) { h.change(func() { h.err = err }) }
 
 // newTagRig returns a mirror that holds v1.8.0. Its git host also has the mistyped tag v1.90.0.
-func newTagRig(t *testing.T, signer OwnSumDB) (*rig, *tagHost) {
+func newTagRig(t *testing.T, signer OwnSumDB, options ...func(*setup)) (*rig, *tagHost) {
 	h := &tagHost{url: "https://corp.example/team/secret"}
 	g := newRig(t, func(c *setup) {
 		entry := private.Entry{Match: "corp.example/team", Served: true, Anyone: true, Kind: private.FromGit}
 		c.Private, _ = private.New(entry)
 		h.Upstream, c.Upstream, c.OwnSumDB = c.Upstream, h, signer
+		for _, option := range options {
+			option(c)
+		}
 	})
 	for _, v := range []string{"v1.8.0", "v1.9.0", "v1.90.0"} {
 		g.up.Add(secretV.Path + "@" + v + "\n-- a.go --\n")
@@ -146,6 +154,40 @@ func TestDeletedHighestTagLeavesTheList(t *testing.T) {
 	}
 }
 
+func TestTagThatNoListHadIsWithdrawnAfterARestart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var first setup
+		g, h := newTagRig(t, nil, func(c *setup) { first = *c })
+		g.want(secretPath+"v1.90.0.zip", 200, "PK")
+		h.setTags("v1.8.0=1")
+
+		g.start(func(c *setup) { c.Private, c.Upstream = first.Private, h })
+		g.wantTags("v1.8.0")
+	})
+}
+
+func TestRefusedTagIsCheckedOnlyWithANewList(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		removal := &fetchtest.OneRemoval{Module: module.Version{Path: secretV.Path, Version: "v1.8.0"}}
+		g, h := newTagRig(t, nil, func(c *setup) { c.Removals = removal })
+		removal.Toggle()
+		h.setTags("v1.8.0=1 v1.9.0=2 v1.90.0=1")
+		g.want(secretPath+"v1.90.0.zip", 403, "removed")
+		g.wantTags("v1.9.0")
+
+		time.Sleep(2 * artifact.MirrorLag) // only the cached queries expire
+		h.queries.Store(0)
+		g.want(secretPath+"list", 200, "v1.9.0")
+		g.want(secretPath+"v1.8.0.zip", 403, "removed")
+		if got := h.queries.Load(); got != 0 {
+			t.Errorf("a cached list and another refusal cause %d queries, want none", got)
+		}
+
+		h.setTags("v1.8.0=1 v1.9.0=2 v1.90.0=3")
+		g.wantTags("v1.9.0", "v1.90.0")
+	})
+}
+
 func TestOutageAfterAChangeOfTags(t *testing.T) {
 	for name, listed := range map[string]string{"a release": "v1.8.0", "a correction": "v1.90.0"} {
 		runInBubble(t, name, func(t *testing.T) {
@@ -173,9 +215,14 @@ func TestVersionFromAnotherSourceNeedsNoTag(t *testing.T) {
 		offer.Info, _ = h.Query(t.Context(), mv.Path, mv.Version)
 
 		importer := fetch.NewImporter(g.fetcher, g.metrics.Answered)
-		if err := importer.ImportOne(t.Context(), fetch.Upload{Offer: offer}); err != nil {
-			t.Fatal(err)
+		for range 2 {
+			if err := importer.ImportOne(t.Context(), fetch.Upload{Offer: offer}); err != nil {
+				t.Fatal(err)
+			}
 		}
+		g.want(secretPath+"v1.90.0.info", 200, string(offer.Info))
+		g.wantTags("v1.8.0", "v1.90.0")
+
 		h.setTags("v1.8.0=1")
 		g.want(secretPath+"list", 200, "v1.90.0")
 	})
@@ -198,7 +245,7 @@ func TestListingVersionsMakesNoTagPermanent(t *testing.T) {
 	}{
 		"Renovate/44.0.0":    {all, 404},
 		"mise/2026.9.15":     {all, 404},
-		"modmirror/0.7.0":    {all[:1], 404},
+		"modmirror/0.7.0":    {all[:1], 200},
 		"curl/8.0.0":         {all[:2], 404},
 		"Go-http-client/2.0": {all[:1], 200}, // it reads that go.mod next
 		"GoCommand/1":        {all[:1], 200},

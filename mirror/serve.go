@@ -170,7 +170,7 @@ func needsCommit(r *http.Request) bool {
 }
 
 // isFromWarm reports whether a request comes from "modmirror warm" of any release. Edges and scripts
-// also send TaggedHeader, but only for @latest, and without a range.
+// also send TaggedHeader, but only for lists and @latest, and without a range.
 func isFromWarm(r *http.Request) bool {
 	return r.Header[artifact.TaggedHeader] != nil && r.Header["Range"] != nil
 }
@@ -192,7 +192,7 @@ func (m *Mirror) serveModule(w *response, r *http.Request) error {
 		return err
 	}
 	req.CachedOnly = req.CachedOnly || artifact.FetchDisabled(r)
-	req.Tagged = req.Op == artifact.OpLatest && r.Header.Get(artifact.TaggedHeader) != ""
+	req.Tagged = req.Module.Version == "" && r.Header.Get(artifact.TaggedHeader) != ""
 	req.Async = !needsCommit(r)
 	w.class = classOf(req)
 

@@ -129,6 +129,8 @@ type Status struct {
 	// Refusal is the reason why clients may not download the zip, or nil if they may; see
 	// [guard.IsRefusal].
 	Refusal error
+	// Withdrawn means that lists and @latest omit the version, because its git tag was deleted.
+	Withdrawn bool
 }
 
 // Status returns the status of a version, which need not be stored.
@@ -140,6 +142,7 @@ func (v Viewer) Status(r *http.Request, mv module.Version) (s Status, err error)
 	}
 
 	s.Manifest = version.Manifest
+	s.Withdrawn = v.mirror.resolver.IsWithdrawn(ctx, mv)
 	if info, err := artifact.ParseInfo(v.mirror.resolver.InfoOf(ctx, mv).Body); err == nil {
 		s.Released = info.Time
 	}

@@ -44,6 +44,8 @@ func TestWrongTagsAreTakenBackAtAnEdge(t *testing.T) {
 		tag("--delete", "v1.90.0")
 		tag("v1.9.0", "main")
 		waitHighest("v1.9.0")
+		o.WantStatus(o.centre, at+"v1.9.0.zip", http.StatusOK)
+		o.WantResponse(o.centre, "/modules/"+gitLib, http.StatusOK, "go get "+gitLib+"@v1.9.0")
 		o.WantStatus(edge, at+"v1.90.0.zip", http.StatusOK)
 	})
 
@@ -63,6 +65,31 @@ func TestWrongTagsAreTakenBackAtAnEdge(t *testing.T) {
 		correct("v1.9.2")
 		waitHighest("v1.9.2")
 	})
+}
+
+func TestOnlyTheGoCommandAtAnEdgeTestsSigning(t *testing.T) {
+	t.Parallel()
+	o, h := newBranchOffice(t, "*"), hostWithReleaseBranch(t)
+	o.MustStop(o.centre)
+	o.centre = o.Start(gitLibConfig(o.Company, h), o.KeyFlag())
+	o.connect()
+	o.WaitTreeSize(o.centre)
+	edge := o.startEdge("--list-ttl=100ms")
+
+	const at = "/" + gitLib + "/@v/"
+	o.WantStatus(edge, at+"v1.0.0.zip", http.StatusOK)
+	for _, path := range []string{at + "list", "/" + gitLib + "/@latest", at + "v1.1.1.info"} {
+		o.WantContains(getWithHeader(t, edge.URL+path, "User-Agent", "Renovate/44.0.0", http.StatusOK), "v1.1.1")
+	}
+	o.WantStatus(o.centre, "/cached-only"+at+"v1.1.1.zip", http.StatusNotFound)
+
+	var body string
+	o.WaitFor("the signed record of the newest tag", func() bool {
+		getWithHeader(t, edge.URL+at+"list", "User-Agent", "GoCommand/1", http.StatusOK)
+		var status int
+		status, body = o.Get(o.centre, "/cached-only"+harness.CompanyDB+"/lookup/"+gitLib+"@v1.1.1")
+		return status == http.StatusOK
+	}, func() string { return body })
 }
 
 func TestCurlRecipeKeepsExportIgnoredFiles(t *testing.T) {

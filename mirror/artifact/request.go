@@ -63,7 +63,7 @@ const CachedOnlyPrefix = "/cached-only"
 
 // Request headers with which other mirrors and "modmirror warm" extend the GOPROXY protocol.
 const (
-	// TaggedHeader sets [Request.Tagged] for an @latest request. An edge requests the newest commit
+	// TaggedHeader sets [Request.Tagged] for a list or @latest. An edge requests the newest commit
 	// separately if a client needs it.
 	TaggedHeader = "Modmirror-Tagged"
 	// QueryHeader asks a mirror to resolve the version in a request for a private .info file without

@@ -358,6 +358,9 @@ func (f *Fetcher) ingest(ctx context.Context, mv module.Version, k artifact.Kind
 		return fetchResult{}, f.keepUncommitted(err)
 	}
 
+	if current.Record.IsZero() || !f.gate.ComputesSums() { // an edge may get the record first
+		f.config.Resolver.NoteFetched(mv)
+	}
 	if current.Ref(k).IsZero() {
 		f.NotePublished(ctx, mv)
 	}

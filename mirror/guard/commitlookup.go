@@ -45,7 +45,9 @@ func (s *commitSearch) commitOf(ctx context.Context, mv module.Version, hint str
 	privateEpoch := s.guard.config.Private.Epoch()
 	if o, ok := s.guard.commitByTag.Get(s.At(mv.Version)); ok && o.privateEpoch == privateEpoch {
 		// The requested tag is not stored, so its author may have moved it to a refused commit.
-		mayHaveMoved := mv.Version == s.Version && s.guard.config.Private.IsFromGit(s.path)
+		// RecheckTags covers the opposite move.
+		_, isRefused := s.guard.refusingTags.Get(s.At(mv.Version))
+		mayHaveMoved := mv.Version == s.Version && !isRefused && s.guard.config.Private.IsFromGit(s.path)
 		if !mayHaveMoved || !s.mayAsk() || s.stored {
 			return o.commit, nil
 		}
@@ -134,7 +136,7 @@ func (s *commitSearch) cacheTag(tag, commit string, privateEpoch uint64) {
 // noteRefusingTags remembers the cached tags among two versions whose common commit has caused a
 // refusal; see [Guard.RecheckTags].
 func (s *commitSearch) noteRefusingTags(ctx context.Context, other string) {
-	g, key := s.guard, module.Version{Path: strings.Clone(s.path)}
+	g := s.guard
 	if !g.config.Private.IsFromGit(s.path) {
 		return
 	}
@@ -145,20 +147,28 @@ func (s *commitSearch) noteRefusingTags(ctx context.Context, other string) {
 			continue
 		}
 
-		tags, _ := g.refusingTags.Get(key)
-		if !slices.Contains(tags, tag) {
-			tags = append([]string{strings.Clone(tag)}, tags[:min(len(tags), maxTagLookups-1)]...)
+		for _, version := range []string{"", s.Version} {
+			key := module.Version{Path: strings.Clone(s.path), Version: strings.Clone(version)}
+			tags, _ := g.refusingTags.Get(key)
+			if !slices.Contains(tags, tag) {
+				tags = append([]string{strings.Clone(tag)}, tags[:min(len(tags), maxTagLookups-1)]...)
+			}
+			const tagCost = 64 // approximate bytes
+			g.refusingTags.Put(key, tags, int64(len(key.Path)+len(tags)*tagCost), retryAfter)
 		}
-		const tagCost = 64 // approximate bytes
-		g.refusingTags.Put(key, tags, int64(len(key.Path)+len(tags)*tagCost), retryAfter)
 	}
 }
 
-// RecheckTags resolves the git tags again whose cached commits have recently caused a refusal in a
-// module. An author may correct a tag until its version is stored. If RecheckTags reports that a tag
-// has moved, the caller must repeat its checks. A tag that cannot be resolved keeps its commit.
-func (g *Guard) RecheckTags(ctx context.Context, path string) (moved bool) {
-	tags, ok := g.refusingTags.Get(module.Version{Path: path})
+// RecheckTags resolves the git tags again whose cached commits have recently caused the refusal of
+// mv, or of any version if mv names none. An author may correct a tag until its version is stored.
+// If a tag has moved, the caller must repeat its checks. An unresolved tag keeps its commit.
+func (g *Guard) RecheckTags(ctx context.Context, mv module.Version) (moved bool) {
+	path := mv.Path
+	if mv.Version != module.CanonicalVersion(mv.Version) {
+		mv.Version = ""
+	}
+
+	tags, ok := g.refusingTags.Get(mv)
 	if !ok || g.config.Source == nil {
 		return false
 	}
@@ -171,9 +181,9 @@ func (g *Guard) RecheckTags(ctx context.Context, path string) (moved bool) {
 		privateEpoch := g.config.Private.Epoch()
 		cached, _ := g.commitByTag.Get(s.At(tag))
 		if info, ok := s.resolve(tag); ok && info.Commit() != cached.commit {
-			g.commitByTag.Delete(s.At(tag)) // only a new entry outdates the filtered lists
 			s.cacheTag(tag, info.Commit(), privateEpoch)
 			g.commitByTag.additions(path).Add(1) // see Module.Learned
+			g.refusingTags.Delete(s.At(tag))
 			moved = true
 		}
 	}

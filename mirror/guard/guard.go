@@ -130,7 +130,7 @@ type Guard struct {
 	commitByTag versionCache[origin]
 	// taggedCommits is the set of commits that are known to be tagged, keyed by path@commit.
 	taggedCommits versionCache[struct{}]
-	// refusingTags has the tags for [Guard.RecheckTags], by module path.
+	// refusingTags has the tags for [Guard.RecheckTags], by module path and by refused version.
 	refusingTags versionCache[[]string]
 	// commitResults caches the versions that were found not to share a commit with a refused
 	// version.

@@ -27,7 +27,7 @@ type httpSource struct {
 	// to another proxy are then rejected.
 	private bool
 	// addHeaders adds to the header of each request. It may be nil.
-	addHeaders func(h http.Header, q request)
+	addHeaders func(ctx context.Context, h http.Header, q request)
 	// statusError classifies a response whose status is not 200.
 	statusError func(source, url string, resp *http.Response, body io.Reader, login credential.Login) *Error
 

@@ -29,7 +29,7 @@ func (s *httpSource) follow(ctx context.Context, q request, target *url.URL,
 		req.Header.Set("User-Agent", s.config.UserAgent)
 		req.Header.Set("Accept-Encoding", "identity")
 		if s.addHeaders != nil {
-			s.addHeaders(req.Header, q)
+			s.addHeaders(ctx, req.Header, q)
 		}
 
 		var resp *http.Response

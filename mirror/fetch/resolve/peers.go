@@ -69,7 +69,9 @@ func (r *Resolver) shareRequest(ctx context.Context, op artifact.Op, mv module.V
 	}
 
 	job := r.config.Flights.Job(fmt.Sprint("upstream ", op, mv), budget, r.config.Flights.Small)
-	e, _, err := flight.Do(ctx, job, func(ctx context.Context) (*entry, error) { return r.askSource(ctx, op, mv) })
+	e, _, err := flight.Do(ctx, job, func(detached context.Context) (*entry, error) {
+		return r.askSource(artifact.WithGoList(detached, artifact.IsGoList(ctx)), op, mv)
+	})
 	if err != nil {
 		return nil, err
 	}

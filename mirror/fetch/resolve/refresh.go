@@ -81,7 +81,9 @@ func (p *pathCache) joinRefresh(ctx context.Context, path string, start time.Tim
 	ctx, cancel := p.withPatience(ctx, path, start, wait)
 	defer cancel()
 
-	return flight.Do(ctx, job, func(ctx context.Context) (*entry, error) { return p.refresh(ctx, path) })
+	return flight.Do(ctx, job, func(detached context.Context) (*entry, error) {
+		return p.refresh(artifact.WithGoList(detached, artifact.IsGoList(ctx)), path)
+	})
 }
 
 func (p *pathCache) refreshLater(path string) {

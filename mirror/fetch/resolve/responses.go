@@ -37,7 +37,7 @@ type responses struct {
 
 // question identifies a request to a source.
 type question struct {
-	op      artifact.Op // OpList, OpLatest, or OpQuery for any info
+	op      artifact.Op // OpList, OpLatest, OpQuery for any info, or OpArtifact for a zip
 	module  module.Version
 	private bool // a path that becomes private or public has another source
 }
@@ -47,7 +47,7 @@ func (r *Resolver) questionOf(op artifact.Op, mv module.Version) question {
 }
 
 func (q question) id() artifact.ResponseID {
-	req := artifact.Request{Op: q.op, Module: q.module}
+	req := artifact.Request{Op: q.op, Module: q.module, Kind: artifact.Zip}
 	return sha256.Sum256(fmt.Appendf(nil, "%t %s", q.private, req.Path()))
 }
 

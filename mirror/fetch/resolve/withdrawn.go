@@ -10,7 +10,6 @@ import (
 	"golang.org/x/mod/semver"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/store/gate"
 )
 
 // An author withdraws a mistyped version, such as v1.90.0, by deleting its tag. If a version from
@@ -20,6 +19,23 @@ import (
 // it. So the node that gets a new list commits the withdrawn versions, as a response of the source.
 
 func withdrawnID(path string) artifact.ResponseID { return sha256.Sum256([]byte("withdrawn " + path)) }
+
+// NoteFetched records that the source has delivered a new version. Only such a version can be
+// withdrawn. An import may have the same info, although its tag is long gone.
+func (r *Resolver) NoteFetched(mv module.Version) {
+	if !r.config.Private.IsFromGit(mv.Path) || module.IsPseudoVersion(mv.Version) {
+		return
+	}
+
+	q := r.questionOf(artifact.OpArtifact, mv)
+	r.responses.note(q, artifact.Response{At: time.Now()})
+	r.responses.noteCacheHit(q) // a full table must take it too
+}
+
+// IsWithdrawn reports whether lists and @latest omit mv because its tag was deleted.
+func (r *Resolver) IsWithdrawn(ctx context.Context, mv module.Version) bool {
+	return len(r.withoutWithdrawn(ctx, mv.Path, []string{mv.Version})) == 0
+}
 
 // Held is like [Catalog.Held], but omits the withdrawn versions.
 func (r *Resolver) Held(ctx context.Context, path string, skip func(version string) bool) ([]string, error) {
@@ -66,8 +82,9 @@ func (r *Resolver) aboveTags(ctx context.Context, path string, list *entry) []st
 
 	held, _ := r.Catalog.Held(ctx, path, func(v string) bool { return !isAboveTags(v, list.versions) })
 	held = slices.DeleteFunc(held, func(v string) bool {
-		info := r.storedInfo(ctx, path, v)
-		return info.Commit() == "" || gate.IsImported(info)
+		_, wasFetched := r.responses.last(ctx, artifact.OpArtifact, module.Version{Path: path, Version: v})
+		isFromGit := wasFetched && r.storedInfo(ctx, path, v).Commit() != ""
+		return !isFromGit && !slices.Contains(r.withdrawn(ctx, path), v)
 	})
 	if len(held) == 0 {
 		return nil

@@ -3,7 +3,6 @@ package gate
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -40,25 +39,6 @@ func (o Offer) body(k artifact.Kind) (io.Reader, int64) {
 
 // importSource is the source name of imported files in logs and events.
 const importSource = "import"
-
-// markImported adds a field to the Origin of an info that could pass for one from git. The go command
-// ignores that field.
-func markImported(body []byte) []byte {
-	info, err := artifact.ParseInfo(body)
-	if err != nil || info.Commit() == "" || IsImported(info) {
-		return body
-	}
-
-	info.Origin = fmt.Appendf(nil, `%s,"Imported":true}`, bytes.TrimSuffix(info.Origin, []byte("}")))
-	return info.JSON()
-}
-
-// IsImported reports whether a private version that names a git commit was imported. Its tag may be
-// long gone.
-func IsImported(info artifact.RevInfo) bool {
-	var origin struct{ Imported bool }
-	return json.Unmarshal(info.Origin, &origin) == nil && origin.Imported
-}
 
 // ImportRecord returns a manifest that contains only the version's record, which it looks up if
 // necessary. A new private version has no record yet.
@@ -101,10 +81,6 @@ func (g *Gate) Stage(ctx context.Context, current artifact.Manifest, offer Offer
 	}
 	if man.Record.IsZero() && (offer.Mod == nil || offer.Zip == nil) {
 		return nil, fmt.Errorf("a private version needs its go.mod and its zip: %w", artifact.ErrBadRequest)
-	}
-
-	if man.Record.IsZero() && g.config.Private.IsFromGit(offer.Module.Path) {
-		offer.Info = markImported(offer.Info)
 	}
 
 	for _, k := range []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip} {

@@ -152,8 +152,8 @@ func (s *Modules) AffectedBy(r *http.Request, path, id string) ([]string, error)
 const maxSkipped = 50 // how many unusable versions to skip when looking for the latest one
 
 // latest returns the version that a page shows by default. It prefers versions whose zip is stored,
-// and among those the newest that is neither refused nor retracted. Like the go command, it avoids
-// +incompatible versions of a module that has a go.mod.
+// and among those the newest that is not refused, retracted or withdrawn. Like the go command, it
+// avoids +incompatible versions of a module that has a go.mod.
 func (s *Modules) latest(r *http.Request, path string, all []string, notices *Notices) (string, error) {
 	candidates, err := s.Versions(r, path, OnlyWithZip)
 	if err != nil || len(all) == 0 {
@@ -187,7 +187,7 @@ func (s *Modules) pickBest(r *http.Request, path string, candidates []string, no
 		if status.Refusal != nil {
 			skipped++
 		}
-		return status.Refusal == nil
+		return status.Refusal == nil && !status.Withdrawn
 	}
 
 	best, err := resolve.Select(c, resolve.LatestQuery)
