@@ -18,10 +18,16 @@ var (
 // dropsPrivatePatterns reports whether a line clears or overwrites a list of private modules. The go
 // command would then send the names that the list had to a proxy or checksum database.
 func dropsPrivatePatterns(line string) bool {
-	if m := setsList.FindStringSubmatch(line); m != nil && !strings.Contains(line, "$(go env "+m[1]+")") {
+	if m := setsList.FindStringSubmatch(line); m != nil && !readsList(line, m[1]) {
 		return true
 	}
 	return clearsList.MatchString(line)
+}
+
+// readsList reports whether a line reads a list from the go command, or from the environment of a
+// job that has no go command.
+func readsList(line, list string) bool {
+	return strings.Contains(line, "$(go env "+list+")") || strings.Contains(line, "${"+list+":-${GOPRIVATE:-}}")
 }
 
 func TestLeakingAdviceIsFound(t *testing.T) {
