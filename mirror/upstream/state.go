@@ -149,7 +149,11 @@ func (r *Router) PrivateStatuses() (all []Status) {
 func (p *Private) status(isOld bool) Status {
 	state, cause := p.entries[0].src.state()
 	s := Status{Name: p.String(), Match: p.match, IsOld: isOld, State: state}
-	if !state.IsFault() {
+	onlyRepositoryFails := !state.IsFault() && p.git != nil && p.git.OnlyRepositoryFails()
+	if onlyRepositoryFails {
+		s.State = problem.SourceUnreachable
+	}
+	if !s.State.IsFault() {
 		return s
 	}
 
@@ -170,6 +174,8 @@ func (p *Private) status(isOld bool) Status {
 	case state == problem.SourceRejecting:
 		s.Problem.Cause = name + " refuses the mirror's credentials"
 		s.Problem.Remedy = "renew them" + egress.BlockHint(p.String())
+	case onlyRepositoryFails:
+		s.Problem.Cause = name + " fails for the only repository that this node has read; its git service may be down"
 	case errors.Is(cause, git.ErrServiceDown):
 		s.Problem.Cause = fmt.Sprintf("%s is down: %v", name, cause)
 	default:

@@ -127,7 +127,12 @@ func (r *repo) storeListing(out *refsWriter, begin time.Time) *refs {
 // listRefsWithRetry lists the refs of the remote repository. On success, the caller must call the
 // result's done method.
 func (r *repo) listRefsWithRetry(ctx context.Context) (*refsWriter, error) {
-	return retry.Ask(ctx, r.source.host(r.origin), r.url, r.listRefsOnce, (*refsWriter).done)
+	v := r.source.service(r.origin)
+	if v.owesAttempt(r) {
+		out, err := r.listRefsOnce(ctx)
+		return out, v.health.Note(r.url, err)
+	}
+	return retry.Ask(ctx, v.health, r.url, r.listRefsOnce, (*refsWriter).done)
 }
 
 // listRefsOnce makes one attempt for [repo.listRefsWithRetry].
@@ -160,7 +165,7 @@ func (r *repo) listRefs(ctx context.Context, out *refsWriter) (err error) {
 			unsettled = r.source.unsettled(c.login)
 			out.reset()
 			c.memory = maxRefsProcess
-			return r.runTo(ctx, out, c, "ls-remote", "-q", "--end-of-options", c.url)
+			return r.runListing(ctx, out, c)
 		})
 		if err == nil {
 			r.source.login.accepted.Store(&used)

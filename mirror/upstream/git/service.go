@@ -18,20 +18,23 @@ import (
 // work. So after a failed listing, the host's probe also lists repositories. It takes two failing
 // ones to show that the service is down, because one may just be broken.
 type service struct {
-	health *retry.Host
+	health     *retry.Host
+	maxSilence time.Duration // how long a listing waits for the next packet
 
 	mu sync.Mutex // guards the fields below
 	// worked has the repositories that were listed last, and failed those that have failed since.
 	// The most recent one comes first.
 	worked, failed []*repo
 	isDown         bool // whether the last probe found that only the git service fails
+	hangs          bool // a listing has long been waiting, and no other has got a packet since
+
+	firstFailure, lastFailure time.Time // of the listings in failed
 }
 
 const (
 	probedRepos     = 2
 	rememberedRepos = 8
-	// probeListingWait is short enough for all listings to end within the time limit of a probe.
-	probeListingWait = 6 * time.Second
+	failureTTL      = 10 * time.Minute // how long the status reports a failure that no probe can check
 )
 
 // ErrServiceDown is the cause in the health of a host of which only the git service is down.
@@ -39,10 +42,13 @@ var ErrServiceDown = retry.MarkStatus(errors.New("the host responds, but its git
 	http.StatusServiceUnavailable, nil)
 
 func newService(window time.Duration, probeHost func(context.Context) error) *service {
-	v := new(service)
+	v := &service{maxSilence: maxListingSilence}
 	v.health = retry.NewHost(window, func(ctx context.Context) error {
 		err := probeHost(ctx)
 		isDown := err == nil && v.failsForAll(ctx)
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
 
 		v.mu.Lock()
 		defer v.mu.Unlock()
@@ -61,7 +67,7 @@ func (s *Source) pageHost(origin string) *retry.Host {
 	v := s.service(origin)
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if v.isDown {
+	if v.isDown || v.hangs {
 		return nil
 	}
 	return v.health
@@ -74,15 +80,45 @@ func (s *Source) noteListing(r *repo, err error) {
 	v := s.service(r.origin)
 	v.mu.Lock()
 	defer v.mu.Unlock()
+	v.hangs = errors.Is(err, errListingHangs)
+
 	switch {
 	case err == nil:
 		v.worked, v.failed, v.isDown = r.putFirst(v.worked), nil, false
 	case isServiceFailure(err):
+		v.lastFailure = time.Now()
+		if len(v.failed) == 0 {
+			v.firstFailure = v.lastFailure
+		}
 		v.failed = r.putFirst(v.failed)
 	default: // a deleted or forbidden repository cannot test the service
 		isSame := func(other *repo) bool { return other.url == r.url }
 		v.worked, v.failed = slices.DeleteFunc(v.worked, isSame), slices.DeleteFunc(v.failed, isSame)
 	}
+}
+
+// owesAttempt reports whether a repository must be tried although the service counts as down. If no
+// listing has ever worked, the few repositories that have failed may all be broken.
+func (v *service) owesAttempt(r *repo) bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	lacksEvidence := len(v.worked) == 0 && len(v.failed) < rememberedRepos
+	return v.isDown && lacksEvidence && !slices.ContainsFunc(v.failed, r.overlaps)
+}
+
+// OnlyRepositoryFails reports whether this node has read just one repository of a host, which now
+// keeps failing. The host stays up for other repositories, because that one may be broken.
+func (s *Source) OnlyRepositoryFails() bool {
+	last := s.hosts.last.Load()
+	if last == nil {
+		return false
+	}
+
+	v := s.service(last.repo.origin)
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	isLasting := v.lastFailure.Sub(v.firstFailure) >= retry.ConfirmAfter && time.Since(v.lastFailure) < failureTTL
+	return isLasting && len(v.worked) == 1 && slices.ContainsFunc(v.failed, v.worked[0].overlaps)
 }
 
 func isServiceFailure(err error) bool {
@@ -104,7 +140,7 @@ func (r *repo) overlaps(other *repo) bool {
 // While no listing has failed, it sends no request.
 func (v *service) failsForAll(ctx context.Context) bool {
 	v.mu.Lock()
-	worked, failed := slices.Clone(v.worked), slices.Clone(v.failed)
+	worked, failed, hangs := slices.Clone(v.worked), slices.Clone(v.failed), v.hangs
 	v.mu.Unlock()
 
 	hasFailed := func(r *repo) bool { return slices.ContainsFunc(failed, r.overlaps) }
@@ -114,22 +150,27 @@ func (v *service) failsForAll(ctx context.Context) bool {
 		return false
 	}
 
-	v.health.Alive() // a slow listing must not make the host seem unreachable
-	for _, r := range candidates[:probedRepos] {
-		listCtx, cancel := context.WithTimeout(ctx, probeListingWait)
-		out, err := r.listRefsOnce(listCtx)
-		fails := isServiceFailure(err)
-		if listCtx.Err() != nil { // slowness alone is no failure
-			fails = len(failed) >= probedRepos
-		}
-		cancel()
-
-		if err == nil {
-			out.done()
-		}
-		if !fails {
-			return false
-		}
+	candidates = candidates[:probedRepos]
+	if !hangs {
+		v.health.Alive() // a slow listing must not make the host seem unreachable
+	} else if !hasFailed(candidates[0]) { // a hanging repository must not take the host's last slot
+		candidates = slices.DeleteFunc(candidates, hasFailed)
 	}
-	return true
+
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var listings sync.WaitGroup
+	for _, r := range candidates {
+		listings.Go(func() {
+			out, err := r.listRefsOnce(ctx)
+			if err == nil {
+				out.done()
+			}
+			if !isServiceFailure(err) {
+				cancel()
+			}
+		})
+	}
+	listings.Wait()
+	return ctx.Err() == nil
 }

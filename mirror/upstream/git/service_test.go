@@ -16,11 +16,18 @@ import (
 	"modmirror/mirror/upstream/git/gittest"
 )
 
-const serviceRepos = "git.example.test/open/"
+const (
+	serviceRepos  = "git.example.test/open/"
+	serviceOrigin = "https://git.example.test"
+)
 
-// newServiceRig returns a source that has listed the repositories a, b and c, through their pages.
-// The host then responds with 503 to the git requests whose path begins with a given prefix.
-func newServiceRig(t *testing.T, prefix string) (_ *Source, failing *atomic.Bool) {
+func respond503(w http.ResponseWriter, _ *http.Request)   { w.WriteHeader(http.StatusServiceUnavailable) }
+func neverRespond(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }
+
+// newServiceRig returns a source that has listed the given repositories, through their pages.
+// The host then uses fault for the git requests whose path begins with a given prefix.
+func newServiceRig(t *testing.T, prefix string, fault http.HandlerFunc,
+	listed ...string) (_ *Source, failing *atomic.Bool) {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("takes seconds")
@@ -31,7 +38,7 @@ func newServiceRig(t *testing.T, prefix string) (_ *Source, failing *atomic.Bool
 	backend, _ := h.Mux.Handler(httptest.NewRequest("GET", "/", nil))
 	h.Mux.HandleFunc("/open/", func(w http.ResponseWriter, r *http.Request) {
 		if failing.Load() && r.URL.RawQuery != "go-get=1" && strings.HasPrefix(r.URL.Path, prefix) {
-			w.WriteHeader(http.StatusServiceUnavailable)
+			fault(w, r)
 			return
 		}
 		backend.ServeHTTP(w, r)
@@ -49,6 +56,8 @@ func newServiceRig(t *testing.T, prefix string) (_ *Source, failing *atomic.Bool
 
 	for _, name := range []string{"a", "b", "c"} {
 		h.Create("open/"+name, releases(1)...)
+	}
+	for _, name := range listed {
 		if _, err := s.Versions(t.Context(), serviceRepos+name); err != nil {
 			t.Fatal(err)
 		}
@@ -59,7 +68,7 @@ func newServiceRig(t *testing.T, prefix string) (_ *Source, failing *atomic.Bool
 }
 
 func TestHostWithFailingGitServiceIsDown(t *testing.T) {
-	s, failing := newServiceRig(t, "/")
+	s, failing := newServiceRig(t, "/", respond503, "a", "b", "c")
 	poll.WaitFor(t, "the outage", func() bool {
 		_, err := s.Versions(t.Context(), serviceRepos+"a")
 		return err != nil && s.Health("", 0).State == retry.Down
@@ -79,14 +88,70 @@ func TestHostWithFailingGitServiceIsDown(t *testing.T) {
 }
 
 func TestBrokenRepositoryLeavesHostUp(t *testing.T) {
-	s, _ := newServiceRig(t, "/open/a")
+	s, _ := newServiceRig(t, "/open/a", respond503, "a", "b", "c")
 	for _, path := range []string{"a", "a/cmd", "a/cmd/x"} {
 		if _, err := s.Versions(t.Context(), serviceRepos+path); retry.Of(err) == nil {
 			t.Fatalf("Versions(%s) = %v, want a transient error", path, err)
 		}
 	}
-	if s.service("https://git.example.test").failsForAll(t.Context()) {
+	if s.service(serviceOrigin).failsForAll(t.Context()) {
 		t.Error("the probe fails, want it to find a working repository")
+	}
+}
+
+func TestHostWithHangingGitServiceIsDown(t *testing.T) {
+	s, failing := newServiceRig(t, "/", neverRespond, "a", "b")
+	s.service(serviceOrigin).maxSilence = 6 * time.Second
+
+	_, err := s.Query(t.Context(), serviceRepos+"a", "main")
+	if f := retry.Of(err); f == nil || f.Since.IsZero() || errors.Is(err, artifact.ErrMayHaveMoved) {
+		t.Fatalf("Query = %v, want an outage that began with the listing", err)
+	}
+	poll.WaitFor(t, "the outage", func() bool { return s.Health("", retry.ConfirmAfter).State == retry.Silent })
+
+	failing.Store(false)
+	poll.WaitFor(t, "the recovery", func() bool { return s.Health("", retry.ConfirmAfter).State == retry.Up })
+}
+
+func TestHangingRepositoryLeavesHostUp(t *testing.T) {
+	s, _ := newServiceRig(t, "/open/a", neverRespond, "a", "b")
+	v := s.service(serviceOrigin)
+	v.maxSilence = 6 * time.Second
+
+	if _, err := s.Versions(t.Context(), serviceRepos+"a"); !errors.Is(err, errListingHangs) {
+		t.Fatalf("Versions = %v, want %v", err, errListingHangs)
+	}
+	if v.failsForAll(t.Context()) {
+		t.Error("the probe fails, want it to find a working repository")
+	}
+}
+
+func TestFailureOfOnlyRepositoryIsReported(t *testing.T) {
+	s, _ := newServiceRig(t, "/open/a", respond503, "a")
+	poll.WaitFor(t, "the report", func() bool {
+		_, err := s.Versions(t.Context(), serviceRepos+"a")
+		return err != nil && s.OnlyRepositoryFails()
+	})
+
+	if _, err := s.Versions(t.Context(), serviceRepos+"b"); err != nil || s.OnlyRepositoryFails() {
+		t.Errorf("Versions(b) = %v, want a list that ends the report", err)
+	}
+}
+
+func TestUntriedRepositoryGetsAnAttempt(t *testing.T) {
+	s, failing := newServiceRig(t, "/", func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Retry-After", "2")
+		respond503(w, r)
+	})
+	poll.WaitFor(t, "the outage", func() bool {
+		_, errA := s.Versions(t.Context(), serviceRepos+"a")
+		_, errB := s.Versions(t.Context(), serviceRepos+"b")
+		return errA != nil && errB != nil && s.Health("", 0).State == retry.Down
+	})
+
+	failing.Store(false)
+	if _, err := s.Versions(t.Context(), serviceRepos+"c"); err != nil {
+		t.Errorf("Versions(c) = %v, want its list", err)
 	}
 }
 
