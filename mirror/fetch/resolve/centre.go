@@ -56,18 +56,22 @@ func (r *Resolver) AdoptAbsence(ctx context.Context, mv module.Version) error {
 
 // AdoptListing stores the centre's most recent version list and @latest response for a module.
 // Either may be nil.
-func (r *Resolver) AdoptListing(ctx context.Context, path string, list, latest []byte) (err error) {
-	if list == nil && latest == nil {
+func (r *Resolver) AdoptListing(ctx context.Context, path string, list, latest []byte) error {
+	return r.storeListing(ctx, path, list, latest, r.expiredTime())
+}
+
+func (r *Resolver) storeListing(ctx context.Context, path string, list, latest []byte, at time.Time) (err error) {
+	if list == nil && latest == nil || at.IsZero() {
 		return nil
 	}
 
 	l := artifact.Listing{Path: path}
 	if list != nil {
 		l.Versions = trimToFit(artifact.ParseList(list, path))
-		l.Listed = r.expiredTime()
+		l.Listed = at
 	}
 	if latest != nil {
-		l.LatestAt = r.expiredTime()
+		l.LatestAt = at
 		if l.Latest, err = parseResolved(latest, path); err != nil {
 			return err
 		}
@@ -96,21 +100,13 @@ func (r *Resolver) ImportListing(ctx context.Context, path string, list, latest 
 	at = at.UTC().Truncate(time.Second)
 	replaces := func(known time.Time) bool { return !at.Before(known) || artifact.IsFuture(known, time.Now()) }
 
-	listing := artifact.Listing{Path: path}
-	if list != nil && replaces(known.Listed) {
-		listing.Versions = trimToFit(artifact.ParseList(list, path))
-		listing.Listed = at
+	if !replaces(known.Listed) {
+		list = nil
 	}
-	if latest != nil && replaces(known.LatestAt) {
-		if listing.Latest, err = parseResolved(latest, path); err != nil {
-			return err
-		}
-		listing.LatestAt = at
-	}
-	if listing.Listed.IsZero() && listing.LatestAt.IsZero() {
-		return nil
+	if !replaces(known.LatestAt) {
+		latest = nil
 	}
 
 	defer r.UpdateLists(ctx, path)
-	return r.Index.PublishListing(ctx, listing)
+	return r.storeListing(ctx, path, list, latest, at)
 }

@@ -149,11 +149,8 @@ func (p *pathCache) cached(ctx context.Context, path string, cachedOnly bool) (_
 	}
 
 	e, _ := p.memory.Get(path)
-	if e != nil && p.config.Peers != nil && e.epoch != p.epoch(path).Load() {
-		e = p.catchUp(ctx, path) // another node may have refreshed the answer
-	}
-	if e != nil && e.outdated {
-		e = p.mergeAgain(ctx, path)
+	if e != nil && (e.outdated || p.config.Peers != nil && e.epoch != p.epoch(path).Load()) {
+		e = p.catchUp(ctx, path)
 	}
 
 	switch {

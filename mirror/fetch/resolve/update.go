@@ -40,51 +40,35 @@ func (p *pathCache) notePublished(ctx context.Context, mv module.Version) {
 	p.put(path, &marked)
 }
 
-// mergeAgain adds newly stored versions to the cached list and returns the result. It returns nil
-// if no list is cached or the update fails.
-func (p *pathCache) mergeAgain(ctx context.Context, path string) *entry {
-	defer p.lock(path)()
-	e, ok := p.memory.Get(path)
-	if !ok || !e.outdated {
-		return e
-	}
-
-	// Finish even if this client disconnects, because other clients need the result too.
-	merged, _, err := p.source.merge(context.WithoutCancel(ctx), path, e)
-	if err != nil {
-		p.memory.Delete(path)
-		return nil
-	}
-
-	p.put(path, merged)
-	return merged
-}
-
-// catchUp updates the cached entry from the catalog, and returns it. If two nodes asked the
-// upstream about path concurrently, the answer that comes later in the Raft log wins, regardless of
-// timestamps.
+// catchUp updates the cached entry with newly stored versions and the listings of peers. It returns
+// nil if no usable entry is left. If two nodes asked the upstream about path concurrently, the answer
+// that comes later in the Raft log wins, regardless of timestamps.
 func (p *pathCache) catchUp(ctx context.Context, path string) *entry {
 	defer p.lock(path)()
+	ctx = context.WithoutCancel(ctx) // other clients need the result too
 
 	e, ok := p.memory.Get(path)
 	epoch := p.epoch(path).Load()
-	if !ok || e.epoch == epoch {
+	if !ok || e.epoch == epoch && !e.outdated {
 		return e
 	}
 
-	stored, err := p.lookUp(ctx, path)
-	if err != nil && !artifact.IsAbsent(err) {
-		return e
-	}
-
-	// Adopt the catalog's entry only if it came from a peer's refresh. An entry with a zero validAt
-	// does not come from a listing.
 	newer := *e
-	if err == nil && !stored.validAt.IsZero() && !p.isSame(e, stored) {
-		newer = *stored
+	if e.epoch != epoch && p.config.Peers != nil {
+		// An entry with a zero validAt does not come from a listing.
+		stored, err := p.lookUp(ctx, path)
+		if err != nil && !artifact.IsAbsent(err) {
+			epoch = e.epoch // the next request tries again
+		} else if err == nil && !stored.validAt.IsZero() && !p.isSame(e, stored) {
+			newer = *stored
+		}
 	}
 
 	merged, cacheable, err := p.source.merge(ctx, path, &newer)
+	if err != nil && e.outdated {
+		p.memory.Delete(path)
+		return nil
+	}
 	if err != nil || !cacheable {
 		return e
 	}
