@@ -83,6 +83,7 @@ func TestLaterVersionEndsOnlyItsOwnBranch(t *testing.T) {
 				w := newBranchWorld(t)
 				w.release(laterCommit, "")
 				w.moveMain(tip)
+				w.start()
 				notice(w)
 
 				w.start()
@@ -167,4 +168,82 @@ func TestEdgeRepeatsNoBranchThatItsPrimaryRefuses(t *testing.T) {
 		edge.want(files+"main.info", 503, "pin "+tableCommit)
 		edge.want(files+"0123456789ab.info", 200, tableCommit)
 	})
+}
+
+func TestPeerRepeatsNoBranchThatItsOwnerRefuses(t *testing.T) {
+	for name, tt := range map[string]struct {
+		err    error
+		status int
+		body   string
+	}{
+		"outage":    {artifact.ErrUnavailable, 200, "v1.0.0"},
+		"rejection": {artifact.MayHaveMoved(artifact.ErrUnavailable), 503, "pin v1.0.0"},
+	} {
+		runInBubble(t, name, func(t *testing.T) {
+			c := newCluster(t, 2)
+			owner, peer := c.nodes[0], c.nodes[1]
+			peer.add(tool)
+			c.up.Alias("example.com/tool", "main", "v1.0.0")
+			for _, file := range []string{"main.info", "v1.0.0.mod", "v1.0.0.zip"} {
+				peer.want(toolFiles+file, 200, "")
+			}
+
+			time.Sleep(time.Hour)
+			owner.options = append(owner.options, func(c *setup) { c.Upstream = &lister{err: tt.err} })
+			owner.boot()
+			peer.want(toolFiles+"main.info", tt.status, tt.body)
+		})
+	}
+}
+
+func TestShortFaultSelectsNoOldBranch(t *testing.T) {
+	for name, fault := range map[string]tableFault{
+		"a failed search":    {sourceFault: sourceFault{status: 404}, body: "fetch timed out"},
+		"a long Retry-After": {sourceFault: sourceFault{status: 503}, header: http.Header{"Retry-After": {"300"}}},
+	} {
+		runInBubble(t, name, func(t *testing.T) {
+			w := newBranchWorld(t)
+			w.moveMain("v1.1.0")
+			fault.lasts = 10 * time.Second
+			w.setFault(fault)
+			if got := w.get(mainInfo); !strings.Contains(got.Body.String(), `"v1.1.0"`) {
+				t.Errorf("main = %d %q, want v1.1.0", got.Code, got.Body)
+			}
+		})
+	}
+}
+
+func TestBranchFromStaleMirror(t *testing.T) {
+	stale := tableFault{header: http.Header{artifact.StaleHeader: {"true"}}}
+	runInBubble(t, "is not repeated", func(t *testing.T) {
+		w := newTableWorld(t, "proxy")
+		w.setFault(stale)
+		requestedBefore(tableCommit)(w, mainInfo)
+		w.setFault(sourceDown)
+		w.want("/"+tableModule+mainInfo, 503, "pin "+tableCommit)
+	})
+
+	runInBubble(t, "is refused if it goes back", func(t *testing.T) {
+		w := newBranchWorld(t)
+		w.moveMain("v1.0.0")
+		w.setFault(stale)
+		w.want("/"+tableModule+mainInfo, 503, "pin "+tableCommit)
+	})
+}
+
+func TestOfflineBranchEndsOnlyWithALaterCommit(t *testing.T) {
+	for file, want := range map[string]int{"list": 200, "v1.1.0.info": 404} {
+		runInBubble(t, file, func(t *testing.T) {
+			w := newTableWorld(t, "proxy")
+			w.origin.up.Alias(tableModule, "stable", tableCommit)
+			requestedBefore(tableCommit)(w, "/@v/stable.info")
+			w.start()
+			w.wantOK("/@v/" + file)
+
+			w.bench = newBench(t, nil, w.index, func(c *setup) { c.Upstream = nil })
+			if got := w.get("/@v/stable.info"); got.Code != want || !strings.Contains(got.Body.String(), tableCommit) {
+				t.Errorf("stable = %d %q, want %d with %s", got.Code, got.Body, want, tableCommit)
+			}
+		})
+	}
 }

@@ -162,12 +162,14 @@ var tableSections = []tableSection{
 			requestedBefore(tableCommit)(w, request)
 			w.start()
 			w.moveMain("v1.1.0")
+			w.setFault(tableFault{sourceFault: sourceFault{match: "main.info", status: 503}})
 			w.hold("v1.1.0")
+			w.start()
 		}},
 	{request: "/@v/main.info", state: "its response, COMMIT, and a later release of another branch", only: cleanOutage,
 		prepare: func(w *tableWorld, request string) {
 			requestedBefore(tableCommit)(w, request)
-			time.Sleep(time.Hour)
+			w.start()
 			w.hold("v1.1.0")
 			w.start()
 		}},

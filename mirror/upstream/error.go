@@ -8,6 +8,7 @@ import (
 	"io"
 	"io/fs"
 	"mime"
+	"net"
 	"net/http"
 	"strconv"
 	"strings"
@@ -210,6 +211,10 @@ func plainReason(contentType string, body []byte) string {
 func isRejection(err error) bool {
 	e, ok := errors.AsType[*Error](err)
 	if !ok || !artifact.IsFailure(err) || strings.HasPrefix(e.Source, "file:") {
+		return false
+	}
+
+	if errors.As(err, new(*net.DNSError)) { // a resolver without its uplink may deny every name
 		return false
 	}
 

@@ -107,6 +107,15 @@ type failing struct{}
 
 func (*failing) Read([]byte) (int, error) { return 0, fmt.Errorf("cut: %w", io.ErrUnexpectedEOF) }
 
+func TestMovedBranchReachesPeer(t *testing.T) {
+	w := httptest.NewRecorder()
+	SendError(w, artifact.MayHaveMoved(artifact.ErrUnavailable))
+
+	if _, _, err := ReadAnswer(w.Result()); !artifact.IsFailure(err) || artifact.CodesOf(err) != "may-have-moved" {
+		t.Errorf("got %v with codes %q, want a failure with may-have-moved", err, artifact.CodesOf(err))
+	}
+}
+
 func TestErrorCodesReachPeer(t *testing.T) {
 	const want = "elsewhere no-zip search-failed"
 	w := httptest.NewRecorder()

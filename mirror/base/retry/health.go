@@ -294,6 +294,7 @@ func (h *Host) noteProbe(sentAt time.Time, wasSilent bool, err error) {
 
 		if h.probeErr != nil { // the outage is over
 			h.noteWorking()
+			h.endLongPauses(now)
 		}
 	case h.probeErr == nil:
 		h.probeErrSince = sentAt
@@ -306,6 +307,16 @@ func (h *Host) noteProbe(sentAt time.Time, wasSilent bool, err error) {
 
 	h.probeErr = err
 	h.noteAlive(now)
+}
+
+// endLongPauses admits the files whose Retry-After no client could wait out, unless it is a rate
+// limit. The caller holds h.mu.
+func (h *Host) endLongPauses(now time.Time) {
+	for key, file := range h.files {
+		if !h.rateLimited && file.notBefore.Sub(now) >= h.window {
+			delete(h.files, key)
+		}
+	}
 }
 
 // noteUnanswered records that the probe sent at the given time got no response. It marks the host

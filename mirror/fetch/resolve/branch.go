@@ -76,6 +76,9 @@ func (r *Resolver) hasLaterVersion(ctx context.Context, path string, body []byte
 			return false
 		}
 		info, _ := artifact.ParseInfo(r.InfoOf(ctx, module.Version{Path: path, Version: version}).Body)
+		if r.IsOffline() { // no query could clear a false suspicion
+			return info.Time.After(tip.Time)
+		}
 		return info.Time.IsZero() || !info.Time.Before(tip.Time)
 	}
 
@@ -111,6 +114,17 @@ func (r *Resolver) needsRenewal(ctx context.Context, mv module.Version, recent, 
 
 func (r *Resolver) watchBranch(mv module.Version) {
 	r.branches.Put(mv, true, int64(len(mv.Path)+len(mv.Version)), maxBranchAge)
+}
+
+// watchDefaultBranches watches the usual branches of a module if any node has served them lately, even
+// before a restart. The catalog has only hashes of queries, so it cannot name other branches.
+func (r *Resolver) watchDefaultBranches(ctx context.Context, path string) {
+	for _, name := range []string{"main", "master"} {
+		mv := module.Version{Path: path, Version: name}
+		if last, _ := r.responses.last(ctx, artifact.OpQuery, mv); time.Since(last.At) < maxBranchAge {
+			r.watchBranch(mv)
+		}
+	}
 }
 
 // recheckBranches resolves the watched branches of a module again if a version has overtaken them. It

@@ -76,6 +76,7 @@ func (r *Resolver) publishListing(ctx context.Context, l artifact.Listing, omitt
 	}
 
 	if err == nil || artifact.IsAbsent(err) {
+		r.watchDefaultBranches(ctx, l.Path)
 		err = r.Index.PublishListing(ctx, l)
 	}
 	// The failure is not fatal. This node still serves the list from memory, although it is not

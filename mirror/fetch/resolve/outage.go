@@ -1,6 +1,7 @@
 package resolve
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -47,7 +48,7 @@ func (r *Resolver) await(ctx context.Context, req artifact.Request, request requ
 		}
 
 		if v == tryAgain {
-			return r.markForRetry(req.Module.Path, got.err, arrived)
+			return r.markForRetry(req.Module.Path, got, arrived)
 		}
 		s.waited = briefly
 		return r.conclude(ctx, req, &got, v, filter, arrived)
@@ -126,7 +127,17 @@ func isDown(err error) bool {
 
 // markForRetry marks failures such as a missing mount as transient. Package git does not, but an
 // older version is worse than a wait. The first seconds give a probe time to date the outage.
-func (r *Resolver) markForRetry(path string, err error, start time.Time) error {
+func (r *Resolver) markForRetry(path string, got result, start time.Time) error {
+	err := got.err
+
+	// Neither a proxy's failed search nor a long Retry-After shows that the fault will last.
+	if got.last.rule == forBranch && (artifact.IsAbsent(err) || retry.In(err) >= r.config.Retry.Window) {
+		if f := retry.Of(err); f != nil {
+			start = cmp.Or(f.Since, start)
+		}
+		return r.MarkOutage(path, retry.MarkSince(artifact.ErrUnavailable, start))
+	}
+
 	isUnmarked := retry.Of(err) == nil && errors.Is(err, artifact.ErrUnavailable) && !errors.Is(err, flight.ErrBusy)
 	if !isUnmarked || !r.config.Private.IsFromGit(path) {
 		return err

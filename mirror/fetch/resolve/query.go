@@ -1,6 +1,7 @@
 package resolve
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -39,8 +40,7 @@ func (r *Resolver) Query(ctx context.Context, mv module.Version, cachedOnly bool
 	e, outcome, err := flight.Do(ctx, job, func(ctx context.Context) (*entry, error) {
 		asked := r.questionOf(artifact.OpQuery, mv)
 		e, err := r.askOwner(ctx, artifact.OpQuery, mv)
-		r.noteQuery(ctx, asked, e, err)
-		return e, err
+		return e, r.noteQuery(ctx, asked, e, err)
 	})
 	if err != nil {
 		return nil, 0, err
@@ -56,26 +56,37 @@ func (r *Resolver) cachedQuery(mv module.Version) (*entry, error) {
 	return nil, r.Absent(queryKey(mv))
 }
 
-// noteQuery keeps the result of a query for an outage.
-func (r *Resolver) noteQuery(ctx context.Context, asked question, e *entry, err error) {
+// noteQuery keeps the result of a query for an outage. It returns the error for the client.
+func (r *Resolver) noteQuery(ctx context.Context, asked question, e *entry, err error) error {
 	mv := asked.module
 	if !artifact.IsFailure(err) {
 		r.endStall(mv.Path)
 	}
 	if err != nil {
 		r.responses.noteNotFound(asked, err)
-		return
+		return err
+	}
+
+	last, _ := r.responses.last(ctx, asked.op, mv)
+	response := artifact.Response{At: e.validAt, Body: e.answer.Body}
+
+	// Another mirror's last response has an unknown age. It can show a move, but confirms nothing.
+	if e.staleness.IsFromOutage() && isBranch(mv, response.Body) {
+		known, _ := artifact.ParseInfo(last.Body) // there may be none
+		got, _ := artifact.ParseInfo(response.Body)
+		if semver.Compare(got.Version, known.Version) < 0 {
+			return artifact.MayHaveMoved(fmt.Errorf("%s: the upstream has only an outdated commit of this branch: %w",
+				mv, artifact.ErrUnavailable))
+		}
+		response.At = cmp.Or(last.At, time.Now().Add(-2*maxBranchAge))
 	}
 
 	// An exact version needs no response, except to replace its 404.
-	last, _ := r.responses.last(ctx, asked.op, mv)
-	known, _ := artifact.ParseInfo(last.Body) // there may be none
-	got, _ := artifact.ParseInfo(e.answer.Body)
-	confirmsNothing := e.staleness.IsFromOutage() && semver.Compare(got.Version, known.Version) <= 0
-	if !confirmsNothing && (!artifact.IsCanonical(mv) || last.IsNotFound()) {
-		r.responses.note(asked, artifact.Response{At: e.validAt, Body: e.answer.Body})
+	if !artifact.IsCanonical(mv) || last.IsNotFound() {
+		r.responses.note(asked, response)
 		r.responses.reconsider(mv.Path)
 	}
+	return nil
 }
 
 func (r *Resolver) queryUpstream(ctx context.Context, mv module.Version) (*entry, error) {

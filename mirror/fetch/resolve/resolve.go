@@ -258,6 +258,7 @@ func (r *Resolver) Published(ctx context.Context, mv module.Version) {
 
 	r.dirs.forget(mv)
 	r.responses.reconsider(mv.Path)
+	r.watchDefaultBranches(ctx, mv.Path)
 	r.recheckBranches(mv.Path)
 	if !r.IsOffline() && !r.TakesUploads(mv.Path) && r.isListedAsNoModule(ctx, mv.Path) {
 		r.list.refreshLater(mv.Path)
