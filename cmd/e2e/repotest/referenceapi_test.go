@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"maps"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -25,6 +26,11 @@ var permissionWords = map[api.Permission]string{
 	api.ClusterToken: "the cluster token",
 }
 
+// internalMessage matches the paths that carry messages between nodes, or single steps of a command.
+// No script can use them, so the reference omits them.
+var internalMessage = regexp.MustCompile(
+	`^/v1/(advisories|catalog|current|edges|export|import|ledger|node/infos|signin|usage)(/|$)`)
+
 // endpointTables lists the endpoints of the operator API, and the fields of their JSON objects.
 func endpointTables(t *testing.T, node *server.Node) string {
 	conditions := map[*api.Spec]string{
@@ -39,6 +45,10 @@ func endpointTables(t *testing.T, node *server.Node) string {
 		for i, e := range route.Endpoints() {
 			if i < len(route.Endpoints())-1 && conditions[e.Spec] == "" {
 				t.Errorf("%s has several endpoints; add the condition that selects each", e.Pattern())
+			}
+
+			if e.Needs == api.ClusterToken && internalMessage.MatchString(e.Path) {
+				continue
 			}
 
 			row := tableRow("`"+e.Path+"`"+conditions[e.Spec], e.Method, permissionWords[e.Needs],
