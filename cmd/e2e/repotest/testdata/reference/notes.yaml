@@ -155,8 +155,6 @@ metrics:
   modmirror_bucket_reads_total: "`lost`, `damaged` and `failed` indicate errors."
   modmirror_bucket_requests_total: The results `denied`, `throttled` and `failed` indicate errors.
   modmirror_upstream_requests_total: A request that the node does not send, because it [is backing off](reference.md#retries-and-timeouts), counts as `unavailable`.
-  modmirror_upstream_silent: The node then retries the upstream every 5 s.
-  modmirror_private_upstream_silent: The node then retries that upstream every 5 s.
   modmirror_own_sumdb_witness_requests_total: >-
     `cosigned` is normal, and so is `stale` (the node did not know which tree head the witness saw last).
     `ahead` (the witness has a newer or conflicting tree head), `refused`, `invalid` and `unavailable` indicate errors.
