@@ -132,7 +132,7 @@ func TestGoogleKeyFile(t *testing.T) {
 	t.Parallel()
 	c, key := newCloud(t, bucket.Google), must(rsa.GenerateKey(rand.Reader, 2048))
 	s := newIssuer(c, true, func(r *http.Request) string {
-		assertion := must(jose.ParseSigned(r.FormValue("assertion"), []jose.SignatureAlgorithm{jose.RS256}))
+		assertion := must(jose.ParseSignedCompact(r.FormValue("assertion"), []jose.SignatureAlgorithm{jose.RS256}))
 		must(assertion.Verify(key.Public()))
 		return assertion.Signatures[0].Header.KeyID
 	})
