@@ -26,7 +26,7 @@ import (
 )
 
 const (
-	cachedZipSize = 170_000 // of the source; its zip has about 100 kB
+	cachedZipSize = 108_000 // of the source; its zip has 89 to 109 kB
 	cacheFlag     = "--cache-size=350KB"
 	cacheFits     = 3 // zips
 )

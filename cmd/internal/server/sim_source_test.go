@@ -105,8 +105,10 @@ func (s *simSource) publish(m module.Version, requires []module.Version, size in
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	fmt.Fprintf(&b, "-- a.go --\npackage a\n\nconst A = \"")
+	// Go releases compress random text differently. With many characters, the zips have similar sizes.
+	const characters = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789 !#$%&'()*+,-./:;<=>?@[]^_{|}~"
 	for range size {
-		b.WriteByte('a' + byte(s.rng.IntN(26)))
+		b.WriteByte(characters[s.rng.IntN(len(characters))])
 	}
 	b.WriteString("\"\n")
 	s.up.Add(b.String())
