@@ -52,7 +52,7 @@ func TestBrowserLongPage(t *testing.T) {
 	}
 
 	b.may("404 (Not Found)")
-	for _, path := range []string{"/nothing", "/example.com/none/@v/list", "/net/http", "/example.com/long@none"} {
+	for _, path := range []string{"/nothing", "/example.com/none/@v/list", "/net/none", "/example.com/long@none"} {
 		b.open(p.URL + path)
 		b.waitText("Search for")
 	}
