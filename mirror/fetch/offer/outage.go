@@ -71,7 +71,7 @@ func (f *Filter) Deliverable(ctx context.Context, req artifact.Request) (*resolv
 		case inCluster:
 			return a, obstacle
 		case r.ListsWait(req.Module.Path):
-			return a, r.MarkOutage(req.Module.Path, obstacle)
+			return a, r.Health.MarkOutage(req.Module.Path, obstacle)
 		}
 		return a, nil
 	}
@@ -130,7 +130,7 @@ func (f *Filter) usableVersions(ctx context.Context, req artifact.Request, a *re
 	}
 
 	// Normally there is no sign of an outage, and the expensive steps below are skipped.
-	inDoubt := stale || f.config.Resolver.MayBeUnavailable(path)
+	inDoubt := stale || f.config.Resolver.Health.MayBeUnavailable(path)
 	if !inDoubt && commitErr == nil {
 		if hasOwnSumDB {
 			signErr = f.checkSignNewest(ctx, req, a)

@@ -36,15 +36,13 @@ func (r *Resolver) NoteAbsent(key, path string, err error) error {
 	if !artifact.IsDefinitelyAbsent(err) {
 		return err
 	}
-	r.putAbsent(key, err, r.config.ttlOf(path, r.config.NegativeTTL))
+
+	// The original error takes much more memory than its message and codes.
+	text := printable.Truncate(err.Error(), artifact.MaxReason)
+	ttl := r.config.ttlOf(path, r.config.NegativeTTL)
+	r.absent.Put(key, artifact.Absence{Text: text, Codes: artifact.CodesOf(err)}, int64(len(text)), ttl)
 	return &CacheableError{err}
 }
 
 // ForgetAbsent removes the "not found" error that is cached under the given key.
 func (r *Resolver) ForgetAbsent(key string) { r.absent.Delete(key) }
-
-func (r *Resolver) putAbsent(key string, err error, ttl time.Duration) {
-	// The original error takes much more memory than its message and codes.
-	text := printable.Truncate(err.Error(), artifact.MaxReason)
-	r.absent.Put(key, artifact.Absence{Text: text, Codes: artifact.CodesOf(err)}, int64(len(text)), ttl)
-}

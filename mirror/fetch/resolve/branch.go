@@ -12,8 +12,10 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/flight"
+	"modmirror/mirror/base/lru"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/base/task"
+	"modmirror/mirror/fetch/health"
 )
 
 // An old commit in place of a branch can downgrade a project unnoticed. So a branch is repeated only
@@ -26,6 +28,16 @@ const (
 	renewAfter    = 24 * time.Hour // how often the catalog learns that a branch is unchanged
 	branchesBytes = 256 << 10
 )
+
+// branches decides whether the last response for a branch may be repeated, and keeps it current.
+type branches struct {
+	Catalog
+	config    *Config
+	health    *health.Monitor
+	responses *responses
+	query     func(ctx context.Context, mv module.Version, cachedOnly bool) (*Answer, artifact.Outcome, error)
+	watched   *lru.Cache[module.Version, bool] // those that clients of this node have requested lately
+}
 
 // isBranch reports whether a query that resolved to the given info can resolve to other code later.
 func isBranch(query module.Version, body []byte) bool {
@@ -44,108 +56,108 @@ func isBranch(query module.Version, body []byte) bool {
 	return info.Commit() != "" && !strings.HasPrefix(info.Commit(), query.Version)
 }
 
-// lastOfBranch returns the last response for a branch whose request has failed.
-func (r *Resolver) lastOfBranch(ctx context.Context, mv module.Version, last artifact.Response,
+// last returns the last response for a branch whose request has failed.
+func (b *branches) last(ctx context.Context, mv module.Version, last artifact.Response,
 	failure error) lastResponse {
 	age := time.Since(last.At).Abs()
-	for _, f := range []*retry.Fault{retry.Of(failure), retry.Of(r.MarkOutage(mv.Path, failure))} {
+	for _, f := range []*retry.Fault{retry.Of(failure), retry.Of(b.health.MarkOutage(mv.Path, failure))} {
 		if f != nil && f.Since.After(last.At) { // the outage itself does not count
 			age = min(age, f.Since.Sub(last.At))
 		}
 	}
 
-	found := lastResponse{rule: forNothing, answer: r.lastQuery(ctx, mv), branch: &last}
-	isRecent := age <= maxBranchAge || r.IsOffline()
-	if found.answer != nil && isRecent && !r.isOvertaken(ctx, mv.Path, last) {
+	found := lastResponse{rule: forNothing, answer: b.responses.lastQuery(ctx, mv), branch: &last}
+	isRecent := age <= maxBranchAge || b.config.isOffline()
+	if found.answer != nil && isRecent && !b.isOvertaken(ctx, mv.Path, last) {
 		found.rule = forBranch
 	}
 	return found
 }
 
 // isOvertaken reports whether a later version has appeared since the response for a branch expired.
-func (r *Resolver) isOvertaken(ctx context.Context, path string, last artifact.Response) bool {
-	return r.hasLaterVersion(ctx, path, last.Body, last.At.Add(r.config.ttlOf(path, r.config.ListTTL)))
+func (b *branches) isOvertaken(ctx context.Context, path string, last artifact.Response) bool {
+	return b.hasLaterVersion(ctx, path, last.Body, last.At.Add(b.config.ttlOf(path, b.config.ListTTL)))
 }
 
 // hasLaterVersion reports whether a version that may descend from the one in an info has been listed
 // or stored since the given time.
-func (r *Resolver) hasLaterVersion(ctx context.Context, path string, body []byte, since time.Time) bool {
+func (b *branches) hasLaterVersion(ctx context.Context, path string, body []byte, since time.Time) bool {
 	tip, _ := artifact.ParseInfo(body)
 	mayFollow := func(version string) bool {
 		if semver.Compare(version, tip.Version) <= 0 {
 			return false
 		}
-		info, _ := artifact.ParseInfo(r.InfoOf(ctx, module.Version{Path: path, Version: version}).Body)
-		if r.IsOffline() { // no query could clear a false suspicion
+		info, _ := artifact.ParseInfo(b.InfoOf(ctx, module.Version{Path: path, Version: version}).Body)
+		if b.config.isOffline() { // no query could clear a false suspicion
 			return info.Time.After(tip.Time)
 		}
 		return info.Time.IsZero() || !info.Time.Before(tip.Time)
 	}
 
-	l, _ := r.Index.Listing(ctx, path) // there may be none
+	l, _ := b.Index.Listing(ctx, path) // there may be none
 	latest, _ := artifact.ParseInfo(l.Latest)
 	isListed := l.Listed.After(since) && slices.ContainsFunc(l.Versions, mayFollow)
 	if isListed || l.LatestAt.After(since) && mayFollow(latest.Version) {
 		return true
 	}
 
-	stored, err := r.Index.Versions(ctx, path)
+	stored, err := b.Index.Versions(ctx, path)
 	return err != nil || slices.ContainsFunc(stored, func(version string) bool {
-		return mayFollow(version) && r.mayBeStoredAfter(ctx, module.Version{Path: path, Version: version}, since)
+		return mayFollow(version) && b.mayBeStoredAfter(ctx, module.Version{Path: path, Version: version}, since)
 	})
 }
 
-func (r *Resolver) mayBeStoredAfter(ctx context.Context, mv module.Version, t time.Time) bool {
-	seq, err := r.Index.SeqOf(ctx, mv)
+func (c Catalog) mayBeStoredAfter(ctx context.Context, mv module.Version, t time.Time) bool {
+	seq, err := c.Index.SeqOf(ctx, mv)
 	if err != nil {
 		return true
 	}
-	change, _, err := r.Index.Change(ctx, seq)
+	change, _, err := c.Index.Change(ctx, seq)
 	return err != nil || change.At.After(t)
 }
 
 // needsRenewal reports whether the catalog needs an unchanged response for a branch again.
-func (r *Resolver) needsRenewal(ctx context.Context, mv module.Version, recent, stored artifact.Response) bool {
+func (b *branches) needsRenewal(ctx context.Context, mv module.Version, recent, stored artifact.Response) bool {
 	if recent.At.Sub(stored.At).Abs() >= renewAfter || recent.Needed && !stored.Needed {
 		return true
 	}
-	return r.isOvertaken(ctx, mv.Path, stored) && !r.isOvertaken(ctx, mv.Path, recent)
+	return b.isOvertaken(ctx, mv.Path, stored) && !b.isOvertaken(ctx, mv.Path, recent)
 }
 
-func (r *Resolver) watchBranch(mv module.Version) {
-	r.branches.Put(mv, true, int64(len(mv.Path)+len(mv.Version)), maxBranchAge)
+func (b *branches) watch(mv module.Version) {
+	b.watched.Put(mv, true, int64(len(mv.Path)+len(mv.Version)), maxBranchAge)
 }
 
-// watchDefaultBranches watches the usual branches of a module if any node has served them lately, even
+// watchDefaults watches the usual branches of a module if any node has served them lately, even
 // before a restart. The catalog has only hashes of queries, so it cannot name other branches.
-func (r *Resolver) watchDefaultBranches(ctx context.Context, path string) {
+func (b *branches) watchDefaults(ctx context.Context, path string) {
 	for _, name := range []string{"main", "master"} {
 		mv := module.Version{Path: path, Version: name}
-		if last, _ := r.responses.last(ctx, artifact.OpQuery, mv); time.Since(last.At) < maxBranchAge {
-			r.watchBranch(mv)
+		if last, _ := b.responses.last(ctx, artifact.OpQuery, mv); time.Since(last.At) < maxBranchAge {
+			b.watch(mv)
 		}
 	}
 }
 
-// recheckBranches resolves the watched branches of a module again if a version has overtaken them. It
+// recheck resolves the watched branches of a module again if a version has overtaken them. It
 // does not block.
-func (r *Resolver) recheckBranches(path string) {
-	for _, mv := range r.branches.Keys(func(mv module.Version) bool { return mv.Path == path }) {
-		job := r.config.Flights.Job("recheck "+mv.String(), r.config.Flights.FetchBudget, make(task.Semaphore, 1))
+func (b *branches) recheck(path string) {
+	for _, mv := range b.watched.Keys(func(mv module.Version) bool { return mv.Path == path }) {
+		job := b.config.Flights.Job("recheck "+mv.String(), b.config.Flights.FetchBudget, make(task.Semaphore, 1))
 		flight.Start(job, func(ctx context.Context) (a *Answer, err error) {
-			defer r.responses.reconsider(path)
-			_, isWatched := r.branches.Get(mv)
-			last, _ := r.responses.last(ctx, artifact.OpQuery, mv)
-			if !isWatched || !r.isStored(ctx, path, last.Body) || !r.hasLaterVersion(ctx, path, last.Body, last.At) {
+			defer b.responses.reconsider(path)
+			_, isWatched := b.watched.Get(mv)
+			last, _ := b.responses.last(ctx, artifact.OpQuery, mv)
+			if !isWatched || !b.isStored(ctx, path, last.Body) || !b.hasLaterVersion(ctx, path, last.Body, last.At) {
 				return nil, nil
 			}
 
 			// While the response is cached, a query would not reach the source.
-			if left := r.config.ttlOf(path, r.config.ListTTL) - time.Since(last.At); left > 0 {
-				time.AfterFunc(left, func() { r.recheckBranches(path) })
+			if left := b.config.ttlOf(path, b.config.ListTTL) - time.Since(last.At); left > 0 {
+				time.AfterFunc(left, func() { b.recheck(path) })
 				return nil, nil
 			}
-			a, _, err = r.Query(ctx, mv, AllowNetwork)
+			a, _, err = b.query(ctx, mv, AllowNetwork)
 			return a, err
 		})
 	}
@@ -160,10 +172,10 @@ type BranchError struct {
 
 func (e *BranchError) Unwrap() error { return e.error }
 
-// branchError returns the error for a branch that does not get its last response.
-func (r *Resolver) branchError(ctx context.Context, mv module.Version, last artifact.Response, cause error) error {
+// explain returns the error for a branch that does not get its last response.
+func (b *branches) explain(ctx context.Context, mv module.Version, last artifact.Response, cause error) error {
 	cause = artifact.MayHaveMoved(cause)
-	pin := module.Version{Path: mv.Path, Version: r.heldUpTo(ctx, mv.Path, last.Body)}
+	pin := module.Version{Path: mv.Path, Version: b.heldUpTo(ctx, mv.Path, last.Body)}
 	if pin.Version == "" {
 		return cause
 	}
@@ -174,7 +186,7 @@ func (r *Resolver) branchError(ctx context.Context, mv module.Version, last arti
 		advice = "the branch's last version is not stored; for an older one, possibly of another branch, pin " +
 			pin.Version
 	}
-	return &BranchError{error: cause, Pin: r.InfoOf(ctx, pin), Advice: advice}
+	return &BranchError{error: cause, Pin: b.InfoOf(ctx, pin), Advice: advice}
 }
 
 // heldUpTo returns the highest held version that is not above the one in an info, or "".

@@ -243,3 +243,10 @@ func (c Catalog) heldManifest(ctx context.Context, mv module.Version) (artifact.
 	man, err := c.Manifest(ctx, mv)
 	return man, err == nil && man.IsHeld()
 }
+
+// storedInfo returns the published info of a version, or the zero value.
+func (c Catalog) storedInfo(ctx context.Context, path, version string) artifact.RevInfo {
+	body, _ := c.Info(ctx, module.Version{Path: path, Version: version})
+	info, _ := artifact.ParseInfo(body)
+	return info
+}

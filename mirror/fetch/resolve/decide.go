@@ -1,5 +1,7 @@
 package resolve
 
+import "modmirror/mirror/fetch/health"
+
 // fault classifies the result of a request to a source. 0 is success. Several bits form a set.
 type fault uint8
 
@@ -17,55 +19,34 @@ const (
 	anyFault   = ^fault(0)
 )
 
-// patience says how long a client waits for a source, which depends on the harm of the alternative.
-type patience int
-
-const (
-	// briefly waits for [Settings.StaleWait], and not at all for a source that is known to be
-	// silent.
-	briefly patience = iota
-	// whileUp also waits for a slow source, because a stored answer may lack a new version.
-	whileUp
-	// untilConfirmed waits until a problem has lasted for [retry.ConfirmAfter], because the
-	// alternative is to hide versions.
-	untilConfirmed
-	// wholeWindow waits until a problem has lasted for the retry window, because the last response
-	// may select an older version, or deny a new one.
-	wholeWindow
-	// untilDown is like wholeWindow, but a slow source does not count as a problem.
-	untilDown
-	// toTheEnd never gives up, because there is no stored answer.
-	toTheEnd
-)
-
 // rule says in which faults a client gets a last response, and how long it first waits.
 type rule struct {
 	replaces fault
-	wait     patience
+	wait     health.Patience
 }
 
 // The rules, by the kind of last response. A short outage must not change a build, so a response
 // that can change waits for the retry window. A module proxy caches its lists anyway.
 var (
-	forNothing   = rule{0, toTheEnd}
-	forHeld      = rule{anyFault, briefly}                      // the info of a held version
-	forPartial   = rule{anyFault &^ (final | refused), briefly} // only its go.mod or zip is stored
-	forProxyList = rule{anyFault, whileUp}
-	forGitList   = rule{anyFault, wholeWindow}
-	forQuery     = rule{noResponse | searchFailed, wholeWindow} // a commit, or HEAD for @latest
-	forBranch    = rule{down | searchFailed, untilDown}         // if it is recent, and has not moved (branch.go)
-	forHead      = rule{noResponse, toTheEnd}                   // the highest tag in place of the newest commit
-	for404       = rule{noResponse, wholeWindow}
-	forDirectory = rule{noResponse | busy | refused, whileUp} // a 404 above or inside a stored module
+	forNothing   = rule{0, health.ToTheEnd}
+	forHeld      = rule{anyFault, health.Briefly}                      // the info of a held version
+	forPartial   = rule{anyFault &^ (final | refused), health.Briefly} // only its go.mod or zip is stored
+	forProxyList = rule{anyFault, health.WhileUp}
+	forGitList   = rule{anyFault, health.WholeWindow}
+	forQuery     = rule{noResponse | searchFailed, health.WholeWindow} // a commit, or HEAD for @latest
+	forBranch    = rule{down | searchFailed, health.UntilDown}         // if it is recent, and has not moved (branch.go)
+	forHead      = rule{noResponse, health.ToTheEnd}                   // the highest tag in place of the newest commit
+	for404       = rule{noResponse, health.WholeWindow}
+	forDirectory = rule{noResponse | busy | refused, health.WhileUp} // a 404 above or inside a stored module
 )
 
 // situation holds all facts that [decide] needs.
 type situation struct {
 	rule
 	fault      fault
-	running    bool     // the client has stopped waiting, but the request goes on
-	waited     patience // the patience with which the client has waited for that result
-	windowOver bool     // no retry is left
+	running    bool            // the client has stopped waiting, but the request goes on
+	waited     health.Patience // the patience with which the client has waited for that result
+	windowOver bool            // no retry is left
 }
 
 type verdict int
@@ -87,7 +68,7 @@ func decide(s situation) verdict {
 		return waitLonger
 	case s.fault&s.replaces == 0:
 		return fail
-	case s.wait >= wholeWindow && !s.windowOver:
+	case s.wait >= health.WholeWindow && !s.windowOver:
 		return tryAgain
 	}
 	return serveLast

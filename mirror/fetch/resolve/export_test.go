@@ -17,11 +17,11 @@ const (
 // MergeList returns the list of path after the upstream has listed versions, and whether it may be
 // cached. again is the result of merging that list a second time.
 func (r *Resolver) MergeList(ctx context.Context, path string, versions []string) (list, again []byte, cacheable bool, err error) {
-	first, cacheable, err := listSource{r}.merge(ctx, path, &entry{versions: versions})
+	first, cacheable, err := r.list.merge(ctx, path, &entry{versions: versions})
 	if err != nil {
 		return nil, nil, false, err
 	}
-	second, _, err := listSource{r}.merge(ctx, path, first)
+	second, _, err := r.list.merge(ctx, path, first)
 	if err != nil {
 		return nil, nil, false, err
 	}

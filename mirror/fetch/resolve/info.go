@@ -10,6 +10,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/flight"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/fetch/health"
 )
 
 // QueryOrRepeat answers a client's query. In an outage, it repeats the source's last response.
@@ -17,9 +18,9 @@ func (r *Resolver) QueryOrRepeat(ctx context.Context, req artifact.Request) (*An
 	got := r.awaitInfo(ctx, req, r.queryRequester(req))
 	switch {
 	case got.err == nil && got.outcome != artifact.OutcomeHit && isBranch(req.Module, got.answer.Body):
-		r.watchBranch(req.Module)
+		r.branches.watch(req.Module)
 	case got.err != nil && got.last.branch != nil:
-		got.err = r.branchError(ctx, req.Module, *got.last.branch, got.err)
+		got.err = r.branches.explain(ctx, req.Module, *got.last.branch, got.err)
 	}
 	return got.answer, got.outcome, got.err
 }
@@ -37,17 +38,17 @@ func (r *Resolver) DownloadOrRepeat(ctx context.Context, req artifact.Request,
 		return result{err: err}
 	})
 
-	got := r.awaitInfo(ctx, req, func(ctx context.Context, start time.Time, p patience) result {
-		if p != wholeWindow {
+	got := r.awaitInfo(ctx, req, func(ctx context.Context, start time.Time, p health.Patience) result {
+		if p != health.WholeWindow {
 			got := request(ctx, start, p)
-			if got.last.wait != wholeWindow || flight.IsWaitError(got.err) || !r.isReplaceable(req, got) {
+			if got.last.wait != health.WholeWindow || flight.IsWaitError(got.err) || !r.isReplaceable(req, got) {
 				return got
 			}
 		}
 
 		// A download also needs the checksum database, the disk and a quorum. Their faults are no
 		// 404, so a query must show that the source is at fault.
-		if got := r.queryRequester(req)(ctx, time.Now(), wholeWindow); r.isReplaceable(req, got) {
+		if got := r.queryRequester(req)(ctx, time.Now(), health.WholeWindow); r.isReplaceable(req, got) {
 			return got
 		}
 		return result{err: download(ctx)}
@@ -65,7 +66,7 @@ func (r *Resolver) isReplaceable(req artifact.Request, got result) bool {
 func (r *Resolver) Head(ctx context.Context, path string, tagged *Answer) *Answer {
 	req := artifact.Request{Op: artifact.OpQuery, Module: module.Version{Path: path, Version: "HEAD"}}
 	if tagged.Staleness.IsFromOutage() {
-		return cmp.Or(r.lastQuery(ctx, req.Module), tagged)
+		return cmp.Or(r.responses.lastQuery(ctx, req.Module), tagged)
 	}
 
 	// If the fallback is itself a recent commit, wait only briefly for a newer one.
@@ -76,7 +77,7 @@ func (r *Resolver) Head(ctx context.Context, path string, tagged *Answer) *Answe
 	}
 
 	query := r.queryRequester(req)
-	head := r.awaitInfo(ctx, req, func(ctx context.Context, start time.Time, p patience) result {
+	head := r.awaitInfo(ctx, req, func(ctx context.Context, start time.Time, p health.Patience) result {
 		got := query(ctx, start, p)
 		if got.last.answer != nil { // go install requests @latest even for a pinned commit
 			got.last.rule = forQuery
@@ -91,7 +92,7 @@ func (r *Resolver) Head(ctx context.Context, path string, tagged *Answer) *Answe
 // awaitInfo calls await, unless a client has just waited in vain for a response that cannot change.
 func (r *Resolver) awaitInfo(ctx context.Context, req artifact.Request, request requester) result {
 	if _, failedRecently := r.failedInfos.Get(req.Module.String()); failedRecently {
-		if last := r.lookUpInfo(ctx, req.Module, artifact.ErrUnavailable); last.wait < wholeWindow {
+		if last := r.lookUpInfo(ctx, req.Module, artifact.ErrUnavailable); last.wait < health.WholeWindow {
 			return result{answer: last.answer, outcome: artifact.OutcomeStale, err: last.notFound}
 		}
 	}
@@ -107,11 +108,11 @@ func (r *Resolver) queryRequester(req artifact.Request) requester {
 
 // infoRequester adds the client's patience and the last response to a request for an info.
 func (r *Resolver) infoRequester(mv module.Version, ask func(context.Context) result) requester {
-	return func(ctx context.Context, start time.Time, p patience) result {
+	return func(ctx context.Context, start time.Time, p health.Patience) result {
 		limit := r.config.Flights.ClientWait
 		limitCtx, stop := context.WithDeadlineCause(ctx, start.Add(limit), &flight.WaitError{Wait: limit})
 		defer stop()
-		askCtx, cancel := r.withPatience(limitCtx, mv.Path, start, p)
+		askCtx, cancel := r.Health.WithPatience(limitCtx, mv.Path, start, p)
 		defer cancel()
 
 		got, err := retry.Briefly(askCtx, r.config.Retry, func(ctx context.Context) (result, error) {

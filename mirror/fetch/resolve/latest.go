@@ -15,21 +15,19 @@ import (
 	"modmirror/mirror/base/retry"
 )
 
-// latestSource implements [source] for @latest requests.
-type latestSource struct{ *Resolver }
-
-func (r latestSource) ask(ctx context.Context, path string) (*entry, error) {
-	e, _, err := r.send(ctx, artifact.OpLatest, module.Version{Path: path})
+// askLatest returns the upstream's @latest, after publishing it in the catalog.
+func (p *pathCache) askLatest(ctx context.Context, path string) (*entry, error) {
+	e, _, err := p.send(ctx, artifact.OpLatest, module.Version{Path: path})
 	if artifact.IsAbsent(err) {
-		e, err = r.deriveFromList(ctx, path, err)
+		e, err = p.deriveFromList(ctx, path, err)
 	}
 	if err != nil {
 		return nil, err
 	}
 
-	l := artifact.Listing{Path: path, Latest: e.answer.Body, LatestAt: r.listingTime(e)}
+	l := artifact.Listing{Path: path, Latest: e.answer.Body, LatestAt: p.listingTime(e)}
 	const omitted = 0 // only a version list can be too long for the catalog
-	r.publishListing(ctx, l, omitted, func(known artifact.Listing) bool { return bytes.Equal(known.Latest, l.Latest) })
+	p.publishListing(ctx, l, omitted, func(known artifact.Listing) bool { return bytes.Equal(known.Latest, l.Latest) })
 	return e, nil
 }
 
@@ -38,12 +36,12 @@ func (r latestSource) ask(ctx context.Context, path string) (*entry, error) {
 // pseudo-version (proxyRepo.Latest in cmd/go/internal/modfetch), but the mirror omits
 // pseudo-versions from its lists. Stored versions are also considered, because a stored commit may
 // be newer than the list.
-func (r latestSource) deriveFromList(ctx context.Context, path string, notFoundErr error) (*entry, error) {
-	list, body, err := r.send(ctx, artifact.OpList, module.Version{Path: path})
+func (p *pathCache) deriveFromList(ctx context.Context, path string, notFoundErr error) (*entry, error) {
+	list, body, err := p.send(ctx, artifact.OpList, module.Version{Path: path})
 	if err != nil {
 		return nil, err
 	}
-	held, err := r.Held(ctx, path, nil)
+	held, err := p.Held(ctx, path, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -56,13 +54,13 @@ func (r latestSource) deriveFromList(ctx context.Context, path string, notFoundE
 		return nil, notFoundErr
 	}
 
-	mv, err := selectLatest(path, all, func(mv module.Version) (GoMod, error) { return r.readGoMod(ctx, mv) })
+	mv, err := selectLatest(path, all, func(mv module.Version) (GoMod, error) { return p.readGoMod(ctx, mv) })
 	if err != nil {
 		return nil, err
 	}
-	info, _ := r.Info(ctx, mv)
+	info, _ := p.Info(ctx, mv)
 	if info == nil {
-		_, info, err = r.send(ctx, artifact.OpQuery, mv)
+		_, info, err = p.send(ctx, artifact.OpQuery, mv)
 		if err == nil {
 			info, err = artifact.CanonicalInfo(info, mv)
 		}
@@ -81,13 +79,13 @@ func (r latestSource) deriveFromList(ctx context.Context, path string, notFoundE
 // readGoMod describes the go.mod of a listed version. A file from the upstream is neither verified
 // nor stored: like the list, it only guides the choice. A regular fetch could also deadlock, because
 // the caller holds one of the slots that it needs.
-func (r latestSource) readGoMod(ctx context.Context, mv module.Version) (GoMod, error) {
-	if m, ok := r.localGoMod(ctx, mv); ok {
+func (p *pathCache) readGoMod(ctx context.Context, mv module.Version) (GoMod, error) {
+	if m, ok := p.localGoMod(ctx, mv); ok {
 		return m, nil
 	}
 
-	m, err := retry.Briefly(ctx, r.config.Retry, func(ctx context.Context) (m GoMod, err error) {
-		err = r.config.Upstream.Fetch(ctx, mv, artifact.Mod, func(body io.Reader, _ int64, _ string) error {
+	m, err := retry.Briefly(ctx, p.config.Retry, func(ctx context.Context) (m GoMod, err error) {
+		err = p.config.Upstream.Fetch(ctx, mv, artifact.Mod, func(body io.Reader, _ int64, _ string) error {
 			data, err := io.ReadAll(io.LimitReader(body, gomod.MaxRead+1))
 			m = ParseGoMod(mv.Path, data)
 			return err
@@ -112,15 +110,4 @@ func selectLatest(path string, versions []string, read func(module.Version) (GoM
 	selected, err := Select(Candidates{Path: path, Versions: versions, GoMod: goMod}, LatestQuery)
 	newest.Version = cmp.Or(selected, newest.Version)
 	return newest, err
-}
-
-// merge implements [source]. Unlike a version list, an @latest answer is not combined with the
-// stored versions, so merge returns e unchanged. The boolean reports whether e may be cached. It is
-// false if e was derived from the stored versions and their number has since changed.
-func (r latestSource) merge(ctx context.Context, path string, e *entry) (*entry, bool, error) {
-	if e.heldCount == upstreamOnly {
-		return e, true, nil
-	}
-	held, err := r.Held(ctx, path, nil)
-	return e, len(held) == e.heldCount, err
 }

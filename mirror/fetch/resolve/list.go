@@ -10,27 +10,25 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// listSource implements [source] for version lists.
-type listSource struct{ *Resolver }
-
-func (r listSource) ask(ctx context.Context, path string) (*entry, error) {
-	e, _, err := r.send(ctx, artifact.OpList, module.Version{Path: path})
+// askList returns the upstream's list, after publishing it in the catalog.
+func (p *pathCache) askList(ctx context.Context, path string) (*entry, error) {
+	e, _, err := p.send(ctx, artifact.OpList, module.Version{Path: path})
 	if err != nil {
 		return nil, err
 	}
 
-	r.noteWithdrawn(ctx, path, e)
-	l := artifact.Listing{Path: path, Versions: trimToFit(e.versions), Listed: r.listingTime(e)}
-	r.publishListing(ctx, l, len(e.versions)-len(l.Versions), func(known artifact.Listing) bool {
+	p.withdrawals.commit(ctx, path, e)
+	l := artifact.Listing{Path: path, Versions: trimToFit(e.versions), Listed: p.listingTime(e)}
+	p.publishListing(ctx, l, len(e.versions)-len(l.Versions), func(known artifact.Listing) bool {
 		return !known.Listed.IsZero() && slices.Equal(known.Versions, l.Versions)
 	})
 	return e, nil
 }
 
 // listingTime returns the time of e for the catalog, where peers must not take a stale one as fresh.
-func (r *Resolver) listingTime(e *entry) time.Time {
+func (p *pathCache) listingTime(e *entry) time.Time {
 	if e.staleness.IsFromOutage() {
-		return r.expiredTime()
+		return p.expiredTime()
 	}
 	return e.validAt.UTC().Truncate(time.Second)
 }
@@ -55,67 +53,67 @@ func trimToFit(versions []string) []string {
 // The listing of a private module is not written until one of its versions is committed. A node
 // whose configuration lacks the module needs that version to recognize the module as private and
 // hide the listing (see visibleIndex).
-func (r *Resolver) publishListing(ctx context.Context, l artifact.Listing, omitted int,
+func (p *pathCache) publishListing(ctx context.Context, l artifact.Listing, omitted int,
 	same func(artifact.Listing) bool) {
-	if r.config.Private.IsServed(l.Path) {
-		if first, err := r.Index.FirstVersion(ctx, l.Path); err != nil || first == "" {
-			r.noteListing(l)
+	if p.config.Private.IsServed(l.Path) {
+		if first, err := p.Index.FirstVersion(ctx, l.Path); err != nil || first == "" {
+			p.noteListing(l)
 			return
 		}
 	}
 
-	known, err := r.Index.Listing(ctx, l.Path)
+	known, err := p.Index.Listing(ctx, l.Path)
 	if err == nil && same(known) {
 		return
 	}
 
 	if omitted > 0 {
-		r.config.Log.Warn("a list is too long for the catalog: "+
+		p.config.Log.Warn("a list is too long for the catalog: "+
 			"offline and after a restart, its oldest versions are missing unless they are stored",
 			"module", l.Path, "kept", len(l.Versions), "missing", omitted)
 	}
 
 	if err == nil || artifact.IsAbsent(err) {
-		r.watchDefaultBranches(ctx, l.Path)
-		err = r.Index.PublishListing(ctx, l)
+		p.branches.watchDefaults(ctx, l.Path)
+		err = p.Index.PublishListing(ctx, l)
 	}
 	// The failure is not fatal. This node still serves the list from memory, although it is not
 	// available to peers or in offline mode.
 	if err != nil {
-		r.config.Log.Info("cannot store a list in the catalog", "module", l.Path, "err", err)
+		p.config.Log.Info("cannot store a list in the catalog", "module", l.Path, "err", err)
 	}
 }
 
 // noteListing keeps the list or @latest of a private module as a response, which is bound to its
 // private source.
-func (r *Resolver) noteListing(l artifact.Listing) {
-	op, body := artifact.OpList, artifact.FormatList(l.Versions)
-	if l.Listed.IsZero() {
-		op, body = artifact.OpLatest, l.Latest
+func (p *pathCache) noteListing(l artifact.Listing) {
+	body := l.Latest
+	if p.op == artifact.OpList {
+		body = artifact.FormatList(l.Versions)
 	}
-	r.responses.note(r.questionOf(op, module.Version{Path: l.Path}), artifact.Response{At: time.Now(), Body: body})
+	p.responses.note(p.questionOf(p.op, module.Version{Path: l.Path}), artifact.Response{At: time.Now(), Body: body})
 }
 
 // onOwnClock converts a time in the catalog to this node's monotonic clock, so that no wrong clock
 // keeps an answer fresh. A time far in the future counts as expired.
-func (r *Resolver) onOwnClock(at time.Time) time.Time {
+func (p *pathCache) onOwnClock(at time.Time) time.Time {
 	age := time.Since(at)
 	if age < -time.Minute {
-		age = 2 * r.config.ListTTL
+		age = 2 * p.config.ListTTL
 	}
 	return time.Now().Add(-max(age, 0))
 }
 
-// merge returns the sorted union of the upstream's versions and the fully stored ones. If the
+// mergeList returns the sorted union of the upstream's versions and the fully stored ones. If the
 // upstream has deleted a version and we have only its go.mod or info, it is omitted, because the go
 // command could not download it. Pseudo-versions are omitted too, because the go command would
 // request the info of the newest one.
-func (r listSource) merge(ctx context.Context, path string, e *entry) (*entry, bool, error) {
+func (p *pathCache) mergeList(ctx context.Context, path string, e *entry) (*entry, bool, error) {
 	listed := make(map[string]bool, len(e.versions))
 	for _, v := range e.versions {
 		listed[v] = true
 	}
-	held, err := r.Held(ctx, path, func(v string) bool { return listed[v] })
+	held, err := p.Held(ctx, path, func(v string) bool { return listed[v] })
 	if err != nil {
 		return nil, false, err
 	}
@@ -132,8 +130,8 @@ func (r listSource) merge(ctx context.Context, path string, e *entry) (*entry, b
 	}
 
 	held = slices.DeleteFunc(held, module.IsPseudoVersion)
-	if r.IsOffline() {
-		held = r.Unretracted(ctx, path, held)
+	if p.IsOffline() {
+		held = p.Unretracted(ctx, path, held)
 	}
 
 	all := append(held, merged.versions...)

@@ -119,7 +119,7 @@ func (r *Resolver) lookUpInfo(ctx context.Context, mv module.Version, failure er
 	}
 
 	if last, _ := r.responses.last(ctx, artifact.OpQuery, mv); isBranch(mv, last.Body) {
-		return r.lastOfBranch(ctx, mv, last, failure)
+		return r.branches.last(ctx, mv, last, failure)
 	}
 
 	// The mirror's credentials may have expired, so a refusal must not stop a package search.
@@ -140,7 +140,7 @@ func (r *Resolver) lastInfo(ctx context.Context, mv module.Version) lastResponse
 	if err != nil || isPublished {
 		return noLastResponse
 	}
-	if info := r.lastQuery(ctx, mv); info != nil {
+	if info := r.responses.lastQuery(ctx, mv); info != nil {
 		return lastResponse{answer: info, rule: forQuery}
 	}
 
@@ -168,19 +168,19 @@ func (r *Resolver) lastInfo(ctx context.Context, mv module.Version) lastResponse
 
 // lastQuery returns the last info to which the source resolved a query. It returns nil if there is
 // none, or if no file of that version is stored.
-func (r *Resolver) lastQuery(ctx context.Context, mv module.Version) *Answer {
-	last, _ := r.responses.last(ctx, artifact.OpQuery, mv)
-	if !r.isStored(ctx, mv.Path, last.Body) {
+func (s *responses) lastQuery(ctx context.Context, mv module.Version) *Answer {
+	last, _ := s.last(ctx, artifact.OpQuery, mv)
+	if !s.isStored(ctx, mv.Path, last.Body) {
 		return nil
 	}
 	return NewAnswer(last.Body).As(artifact.Repeated)
 }
 
 // resolveStored is like [Catalog.resolveLocally], but also knows the last version of a branch.
-func (r *Resolver) resolveStored(ctx context.Context, mv module.Version) module.Version {
-	mv = r.resolveLocally(ctx, mv)
-	last, _ := r.responses.last(ctx, artifact.OpQuery, mv)
-	mv.Version = cmp.Or(r.heldUpTo(ctx, mv.Path, last.Body), mv.Version)
+func (s *responses) resolveStored(ctx context.Context, mv module.Version) module.Version {
+	mv = s.resolveLocally(ctx, mv)
+	last, _ := s.last(ctx, artifact.OpQuery, mv)
+	mv.Version = cmp.Or(s.heldUpTo(ctx, mv.Path, last.Body), mv.Version)
 	return mv
 }
 

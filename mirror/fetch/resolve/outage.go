@@ -9,6 +9,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/flight"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/fetch/health"
 )
 
 // result is what one request to a source gave. After an error, it has the last response.
@@ -20,7 +21,7 @@ type result struct {
 }
 
 // requester starts or joins a request to a source, for a client that has been waiting since start.
-type requester func(ctx context.Context, start time.Time, p patience) result
+type requester func(ctx context.Context, start time.Time, p health.Patience) result
 
 // Filter adapts an answer for a client that has been waiting since start. If it also returns a
 // transient error, the client gets that answer only when the retry window ends.
@@ -36,13 +37,13 @@ func (r *Resolver) await(ctx context.Context, req artifact.Request, request requ
 	_ = r.config.Retry.Do(ctx, func(ctx context.Context) error { // got has the error
 		start := time.Now()
 		for v = waitLonger; v == waitLonger; s.waited = s.wait {
-			if s.waited == wholeWindow {
+			if s.waited == health.WholeWindow {
 				start = time.Now()
 			}
 			got = request(ctx, start, s.waited)
 			s.fault, s.running, s.rule = r.faultOf(req.Module.Path, got.err), flight.IsWaitError(got.err), got.last.rule
-			if lacksTime && s.wait != toTheEnd { // the caller needs time to use the last response
-				s.wait = min(s.wait, whileUp)
+			if lacksTime && s.wait != health.ToTheEnd { // the caller needs time to use the last response
+				s.wait = min(s.wait, health.WhileUp)
 			}
 			v = decide(s)
 		}
@@ -50,7 +51,7 @@ func (r *Resolver) await(ctx context.Context, req artifact.Request, request requ
 		if v == tryAgain {
 			return r.markForRetry(req.Module.Path, got, arrived)
 		}
-		s.waited = briefly
+		s.waited = health.Briefly
 		return r.conclude(ctx, req, &got, v, filter, arrived)
 	})
 
@@ -88,7 +89,7 @@ func (r *Resolver) noteRepeated(req artifact.Request, got result) {
 		r.config.Log.Warn("serving a stale branch, because its source is down",
 			"module", req.Module.String(), "confirmed", got.last.branch.At.UTC(), "err", got.err)
 		fallthrough
-	case got.last.wait >= wholeWindow:
+	case got.last.wait >= health.WholeWindow:
 		r.staleAnswers.WithLabelValues("query").Inc()
 	case !req.CachedOnly && (got.last.answer != nil || flight.IsWaitError(got.err)):
 		r.failedInfos.Put(req.Module.String(), true, 0, RetryWait) // spare the next clients the wait
@@ -97,15 +98,14 @@ func (r *Resolver) noteRepeated(req artifact.Request, got result) {
 
 // faultOf classifies the result of a request for a module.
 func (r *Resolver) faultOf(path string, err error) fault {
-	isUp := func() bool { return r.config.Health(path, 0).State == retry.Up }
 	switch {
 	case err == nil:
 		return 0
 	case errors.Is(err, artifact.ErrMayHaveMoved), artifact.IsFailure(err) && errors.Is(err, artifact.ErrMalformed):
 		return rejecting
-	case errors.Is(err, context.DeadlineExceeded) && retry.Of(err) == nil && isUp():
+	case errors.Is(err, context.DeadlineExceeded) && retry.Of(err) == nil && r.Health.IsUp(path):
 		return slow
-	case errors.Is(err, flight.ErrBusy) && isUp():
+	case errors.Is(err, flight.ErrBusy) && r.Health.IsUp(path):
 		return busy
 	case artifact.IsFailure(err), r.IsOffline():
 		return down
@@ -135,25 +135,39 @@ func (r *Resolver) markForRetry(path string, got result, start time.Time) error 
 		if f := retry.Of(err); f != nil {
 			start = cmp.Or(f.Since, start)
 		}
-		return r.MarkOutage(path, retry.MarkSince(artifact.ErrUnavailable, start))
+		return r.Health.MarkOutage(path, retry.MarkSince(artifact.ErrUnavailable, start))
 	}
 
 	isUnmarked := retry.Of(err) == nil && errors.Is(err, artifact.ErrUnavailable) && !errors.Is(err, flight.ErrBusy)
 	if !isUnmarked || !r.config.Private.IsFromGit(path) {
 		return err
 	}
-	return r.MarkOutage(path, retry.MarkSince(err, start.Add(r.config.StaleWait-r.config.Retry.Window)))
-}
-
-// MarkOutage marks err as transient if the source of a module is known to be failing.
-func (r *Resolver) MarkOutage(path string, err error) error {
-	if health := r.config.Health(path, 0); health.State != retry.Up {
-		return retry.MarkSince(err, health.Since)
-	}
-	return err
+	return r.Health.MarkOutage(path, retry.MarkSince(err, start.Add(r.config.StaleWait-r.config.Retry.Window)))
 }
 
 // ListsWait reports whether the list and @latest of a module wait for the retry window.
 func (r *Resolver) ListsWait(path string) bool {
 	return r.config.Private.IsFirstHand(path) || r.config.Direct && !r.config.Private.IsServed(path)
 }
+
+// IsAvailable reports whether new versions of a module can be fetched. Call it after List or Latest
+// has answered req. If that answer was stale, staleSince is when the client began to wait for it,
+// and otherwise zero. fetch must download an artifact of a version that is not held.
+func (r *Resolver) IsAvailable(ctx context.Context, req artifact.Request, staleSince time.Time,
+	fetch func(context.Context, artifact.Kind) error) bool {
+	path := req.Module.Path
+	if !staleSince.IsZero() {
+		e, err := r.cacheOf(req.Op).lastRefresh(ctx, path, staleSince)
+		if err != nil || e.failure != nil && !e.paused {
+			return false
+		}
+		if e.paused { // one failure proves nothing, and its Retry-After forbids a second attempt
+			r.Health.Suspect(path)
+		}
+	}
+
+	return r.Health.CanDownload(ctx, path, fetch)
+}
+
+// NoteFetch must be called with the result of each client's request for an artifact.
+func (r *Resolver) NoteFetch(req artifact.Request, err error) { r.Health.NoteFetch(req, err) }

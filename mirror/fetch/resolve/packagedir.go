@@ -16,7 +16,7 @@ import (
 type directories struct {
 	Catalog
 	config *Config
-	// resolve returns the stored version for a query; see [Resolver.resolveStored].
+	// resolve returns the stored version for a query; see [responses.resolveStored].
 	resolve func(context.Context, module.Version) module.Version
 	// memory maps "path@version" to the set of directories in that zip. A key without a version
 	// stands for the newest version.
@@ -152,4 +152,9 @@ func (r *Resolver) EndsSearch(ctx context.Context, mv module.Version) (bool, err
 		}
 	}
 	return false, ctx.Err()
+}
+
+// HasDirectory reports whether the stored zip of mv has files below dir.
+func (r *Resolver) HasDirectory(ctx context.Context, mv module.Version, dir string) bool {
+	return r.dirs.has(ctx, mv, dir)
 }

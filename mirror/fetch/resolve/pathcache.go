@@ -20,7 +20,7 @@ import (
 //
 //	age < TTL                 answered from memory
 //	age < 2 TTL               answered from memory and refreshed in the background; not for git
-//	older, or not in memory   refreshed; an older answer is sent if that takes too long (health.go)
+//	older, or not in memory   refreshed; an older answer is sent if that takes too long
 //	the upstream is down      the older answer at any age, from memory or from the catalog
 //	offline, cached-only      the answer saved in the catalog
 //
@@ -38,7 +38,6 @@ type pathCache struct {
 	*Resolver
 	op     artifact.Op
 	name   string // "list" or "latest", for use in keys, errors and metrics
-	source source
 	memory epochCache[*entry]
 	// locks is indexed by a hash of the module path. No lock is held during a network request.
 	locks [64]task.Semaphore
@@ -48,15 +47,6 @@ type pathCache struct {
 
 	// refreshing maps each path that is being refreshed to the start time of that refresh.
 	refreshing sync.Map
-}
-
-// source provides the operations of a [pathCache] that differ between version lists and @latest.
-type source interface {
-	// ask returns the upstream's answer, after publishing it in the catalog.
-	ask(ctx context.Context, path string) (*entry, error)
-	// merge combines e with the locally stored versions, and reports whether the result may be
-	// cached.
-	merge(ctx context.Context, path string, e *entry) (merged *entry, cacheable bool, err error)
 }
 
 // entry holds a module's version list, @latest or query result, and its age. It never changes once
@@ -109,12 +99,11 @@ func (e *entry) cost() int64 {
 	return n
 }
 
-func newPathCache(r *Resolver, op artifact.Op, name string, s source) *pathCache {
+func newPathCache(r *Resolver, op artifact.Op, name string) *pathCache {
 	p := &pathCache{
 		Resolver: r,
 		op:       op,
 		name:     name,
-		source:   s,
 		memory:   newEpochCache[*entry](r.config.Private, r.config.ListBytes),
 	}
 	for i := range p.locks {
@@ -189,11 +178,21 @@ func (p *pathCache) fromCatalog(ctx context.Context, path string) (*entry, error
 		return nil, err
 	}
 
-	e, _, err = p.source.merge(ctx, path, e)
-	if err != nil {
-		return nil, err
+	e, _, err = p.merge(ctx, path, e)
+	return e, err
+}
+
+// merge combines a list with the held versions, and leaves @latest unchanged. An @latest that was
+// derived from the held versions is not cacheable if their number has since changed.
+func (p *pathCache) merge(ctx context.Context, path string, e *entry) (_ *entry, cacheable bool, _ error) {
+	switch {
+	case p.op == artifact.OpList:
+		return p.mergeList(ctx, path, e)
+	case e.heldCount == upstreamOnly:
+		return e, true, nil
 	}
-	return e, nil
+	held, err := p.Held(ctx, path, nil)
+	return e, len(held) == e.heldCount, err
 }
 
 // install merges the stored versions into e and caches the result. epoch and privateEpoch are the
@@ -202,7 +201,7 @@ func (p *pathCache) fromCatalog(ctx context.Context, path string) (*entry, error
 func (p *pathCache) install(ctx context.Context, path string, e *entry, epoch, privateEpoch uint64) (*entry, error) {
 	defer p.lock(path)()
 
-	merged, cacheable, err := p.source.merge(ctx, path, e)
+	merged, cacheable, err := p.merge(ctx, path, e)
 	if err != nil {
 		return nil, err
 	}
@@ -227,9 +226,7 @@ func (p *pathCache) install(ctx context.Context, path string, e *entry, epoch, p
 func (p *pathCache) put(path string, e *entry) {
 	if e.notFoundErr != nil {
 		p.memory.Delete(path)
-		if artifact.IsDefinitelyAbsent(e.notFoundErr) {
-			p.putAbsent(p.key(path), e.notFoundErr, p.config.ttlOf(path, p.config.NegativeTTL))
-		}
+		_ = p.NoteAbsent(p.key(path), path, e.notFoundErr) // e has the error for the client
 		return
 	}
 

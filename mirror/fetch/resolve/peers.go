@@ -79,10 +79,13 @@ func (r *Resolver) shareRequest(ctx context.Context, op artifact.Op, mv module.V
 }
 
 func (r *Resolver) askSource(ctx context.Context, op artifact.Op, mv module.Version) (*entry, error) {
-	if op == artifact.OpQuery {
-		return r.queryUpstream(ctx, mv)
+	switch op {
+	case artifact.OpList:
+		return r.list.askList(ctx, mv.Path)
+	case artifact.OpLatest:
+		return r.latest.askLatest(ctx, mv.Path)
 	}
-	return r.cacheOf(op).source.ask(ctx, mv.Path)
+	return r.queryUpstream(ctx, mv)
 }
 
 // QueryForPeer is the server side of [Peers.Ask]. It returns the upstream's answer, from the cache

@@ -9,6 +9,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/names"
+	"modmirror/mirror/fetch/health"
 )
 
 // Developers expect "go get" to work right after "git push", so answers about modules from git have
@@ -98,7 +99,7 @@ func (r *Resolver) forgetRepository(ctx context.Context, root string) {
 		for _, path := range p.memory.Keys(isAffected) {
 			if p.expire(path) && r.config.Peers != nil {
 				refreshes = append(refreshes, func() error {
-					_, _, err := p.joinRefresh(ctx, path, time.Now(), briefly)
+					_, _, err := p.joinRefresh(ctx, path, time.Now(), health.Briefly)
 					return err
 				})
 			}

@@ -60,7 +60,7 @@ func (r *Resolver) cachedQuery(mv module.Version) (*entry, error) {
 func (r *Resolver) noteQuery(ctx context.Context, asked question, e *entry, err error) error {
 	mv := asked.module
 	if !artifact.IsFailure(err) {
-		r.endStall(mv.Path)
+		r.Health.EndStall(mv.Path)
 	}
 	if err != nil {
 		r.responses.noteNotFound(asked, err)

@@ -12,12 +12,13 @@ import (
 	"modmirror/mirror/base/flight"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/base/task"
+	"modmirror/mirror/fetch/health"
 )
 
 // request is the [requester] of a list or @latest.
-func (p *pathCache) request(ctx context.Context, req artifact.Request, start time.Time, wait patience) result {
+func (p *pathCache) request(ctx context.Context, req artifact.Request, start time.Time, wait health.Patience) result {
 	path := req.Module.Path
-	if wait == briefly { // a client that waits longer has already missed the cache
+	if wait == health.Briefly { // a client that waits longer has already missed the cache
 		if got, ok := p.cached(ctx, path, req.CachedOnly); ok {
 			return got
 		}
@@ -31,7 +32,7 @@ func (p *pathCache) request(ctx context.Context, req artifact.Request, start tim
 		return result{answer: e.answer, outcome: artifact.OutcomeHit, err: e.notFoundErr}
 	case err == nil:
 		return result{answer: e.answer.As(e.staleness), outcome: outcome, err: e.notFoundErr}
-	case !artifact.IsFailure(err), ctx.Err() != nil && wait == briefly:
+	case !artifact.IsFailure(err), ctx.Err() != nil && wait == health.Briefly:
 		return result{err: err}
 	}
 
@@ -57,7 +58,7 @@ func (p *pathCache) lastRefresh(ctx context.Context, path string, start time.Tim
 		return e, nil
 	}
 
-	e, _, err := p.joinRefresh(ctx, path, start, untilConfirmed)
+	e, _, err := p.joinRefresh(ctx, path, start, health.UntilConfirmed)
 	return e, err
 }
 
@@ -70,15 +71,15 @@ func (p *pathCache) refreshJob(path string) flight.Job {
 // joinRefresh starts or joins a refresh for a client that has been waiting since start. If the
 // client's patience ends, the refresh continues in the background.
 func (p *pathCache) joinRefresh(ctx context.Context, path string, start time.Time,
-	wait patience) (*entry, artifact.Outcome, error) {
+	wait health.Patience) (*entry, artifact.Outcome, error) {
 	job := p.refreshJob(path)
-	job.Wait -= time.Since(start).Round(healthPoll)
+	job.Wait -= time.Since(start).Round(health.Poll)
 
 	// Count from the start of a running refresh, so that a hanging one does not delay later clients.
 	if began, ok := p.refreshing.Load(path); ok && began.(time.Time).Before(start) {
 		start = began.(time.Time)
 	}
-	ctx, cancel := p.withPatience(ctx, path, start, wait)
+	ctx, cancel := p.Health.WithPatience(ctx, path, start, wait)
 	defer cancel()
 
 	return flight.Do(ctx, job, func(detached context.Context) (*entry, error) {
@@ -127,13 +128,13 @@ func (p *pathCache) askOrFallBack(ctx context.Context, path string) (*entry, err
 	cancel()
 
 	if !artifact.IsFailure(err) {
-		p.endStall(path)
+		p.Health.EndStall(path)
 	} else if time.Since(start) > p.config.StaleWait {
-		p.noteStall(ctx, path)
+		p.Health.NoteStall(ctx, path)
 	}
 
 	if err == nil {
-		p.awaitWithdrawn(ctx, path, e)
+		p.withdrawals.awaitCommit(ctx, path, e)
 		return e, nil
 	}
 	p.responses.noteNotFound(q, err)

@@ -6,7 +6,7 @@
 //     It omits a mistyped version whose git tag was deleted (withdrawn.go).
 //   - While the upstream is up, a list or @latest is younger than twice [Settings.ListTTL].
 //   - While it is down, every request gets its last response, a 404 included (decide.go). A single
-//     failure is not an outage, and neither is a slow response (health.go). A branch has further
+//     failure is not an outage, and neither is a slow response (package health). A branch has further
 //     conditions (branch.go).
 //   - The owner of a module path asks the upstream for the whole cluster. Lists and @latest go
 //     through the Raft log, so all nodes agree once they have applied it.
@@ -30,7 +30,6 @@ import (
 	"log/slog"
 	"os"
 	"strconv"
-	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -43,6 +42,7 @@ import (
 	"modmirror/mirror/base/lru"
 	"modmirror/mirror/base/report/metric"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/fetch/health"
 	"modmirror/mirror/guard/shadow"
 	"modmirror/mirror/store/gate"
 )
@@ -110,7 +110,10 @@ type Config struct {
 
 // Resolver resolves and caches lists, @latest and queries. It is safe for concurrent use.
 type Resolver struct {
-	Catalog      // the catalog as clients may see it
+	Catalog // the catalog as clients may see it
+	*uploads
+	Health *health.Monitor // decides how long clients wait for a source
+
 	config       Config
 	visible      visibleIndex
 	staleAnswers *prometheus.CounterVec // counts the old answers that were served during outages
@@ -121,12 +124,9 @@ type Resolver struct {
 	responses    *responses
 	noModules    *noModules
 	dirs         *directories
+	branches     *branches
+	withdrawals  *withdrawals
 	failedInfos  *lru.Cache[string, bool] // versions whose info the upstream recently failed to send
-
-	branches *lru.Cache[module.Version, bool] // those that clients of this node have requested lately
-
-	symptoms   *lru.Cache[string, symptom] // by [Resolver.symptomKeys]
-	symptomsMu sync.Mutex                  // held while symptoms are updated
 }
 
 // New returns a Resolver.
@@ -153,19 +153,29 @@ func New(c Config) *Resolver {
 		queries:      newEpochCache[*entry](c.Private, c.ListBytes),
 		absent:       newEpochCache[artifact.Absence](c.Private, negativeBytes),
 		failedInfos:  lru.New[string, bool](negativeBytes),
-		symptoms:     lru.New[string, symptom](negativeBytes),
-		branches:     lru.New[module.Version, bool](branchesBytes),
 		staleAnswers: stale,
 	}
-	r.list = newPathCache(r, artifact.OpList, "list", listSource{r})
-	r.latest = newPathCache(r, artifact.OpLatest, "latest", latestSource{r})
+	r.Health = health.New(health.Config{
+		Source: c.Health, Index: visible, Private: c.Private,
+		Retry: c.Retry, StaleWait: c.StaleWait, ExtraWait: c.ExtraWait,
+	})
+
+	r.list = newPathCache(r, artifact.OpList, "list")
+	r.latest = newPathCache(r, artifact.OpLatest, "latest")
 	r.responses = newResponses(r)
 	r.noModules = &noModules{Resolver: r, unconfirmed: map[module.Version]bool{}}
 	r.dirs = &directories{
 		Catalog: Catalog{Index: c.Index},
 		config:  &r.config,
-		resolve: r.resolveStored,
+		resolve: r.responses.resolveStored,
 		memory:  lru.New[string, map[string]bool](dirsBytes),
+	}
+
+	r.uploads = &uploads{catalog: r.Catalog, config: &r.config, dirs: r.dirs}
+	r.withdrawals = &withdrawals{Catalog: r.Catalog, config: &r.config, responses: r.responses, send: r.send}
+	r.branches = &branches{
+		Catalog: r.Catalog, config: &r.config, health: r.Health, responses: r.responses, query: r.Query,
+		watched: lru.New[module.Version, bool](branchesBytes),
 	}
 	return r
 }
@@ -174,7 +184,9 @@ func New(c Config) *Resolver {
 func (r *Resolver) Settings() Settings { return r.config.Settings }
 
 // IsOffline reports whether there is no upstream.
-func (r *Resolver) IsOffline() bool { return r.config.Upstream == nil }
+func (r *Resolver) IsOffline() bool { return r.config.isOffline() }
+
+func (c *Config) isOffline() bool { return c.Upstream == nil }
 
 // CacheSizes maps the metric label of each cache to a function that returns its size in bytes.
 func (r *Resolver) CacheSizes() map[string]func() int64 {
@@ -231,7 +243,7 @@ func (r *Resolver) Latest(ctx context.Context, path string, cachedOnly bool) (*A
 // ListOrLatest answers a request of either kind. The filter may be nil.
 func (r *Resolver) ListOrLatest(ctx context.Context, req artifact.Request,
 	filter Filter) (*Answer, artifact.Outcome, error) {
-	got := r.await(ctx, req, func(ctx context.Context, start time.Time, p patience) result {
+	got := r.await(ctx, req, func(ctx context.Context, start time.Time, p health.Patience) result {
 		return r.cacheOf(req.Op).request(ctx, req, start, p)
 	}, filter)
 	return got.answer, got.outcome, got.err
@@ -247,7 +259,7 @@ func (r *Resolver) cacheOf(op artifact.Op) *pathCache {
 
 // Published must be called after an artifact of mv was published in this node's catalog.
 func (r *Resolver) Published(ctx context.Context, mv module.Version) {
-	r.noteDelivered(ctx, mv)
+	r.Health.NoteDelivered(ctx, mv)
 	r.list.notePublished(ctx, mv)
 	r.latest.notePublished(ctx, mv)
 	// Stop here for a private version whose module is missing from this node's configuration. The
@@ -258,12 +270,12 @@ func (r *Resolver) Published(ctx context.Context, mv module.Version) {
 
 	r.dirs.forget(mv)
 	r.responses.reconsider(mv.Path)
-	r.watchDefaultBranches(ctx, mv.Path)
-	r.recheckBranches(mv.Path)
+	r.branches.watchDefaults(ctx, mv.Path)
+	r.branches.recheck(mv.Path)
 	if !r.IsOffline() && !r.TakesUploads(mv.Path) && r.isListedAsNoModule(ctx, mv.Path) {
 		r.list.refreshLater(mv.Path)
 	}
-	if r.mayCorrectTag(ctx, mv) {
+	if r.withdrawals.mayCorrectTag(ctx, mv) {
 		r.list.refreshLater(mv.Path)
 		r.latest.refreshLater(mv.Path)
 	}
@@ -279,7 +291,7 @@ func (r *Resolver) UpdateLists(ctx context.Context, path string) {
 // catalog. It makes the next request for that path reread the catalog. An empty path means all
 // modules. ListingChanged does not block.
 func (r *Resolver) ListingChanged(path string) {
-	r.recheckBranches(path)
+	r.branches.recheck(path)
 	for _, p := range []*pathCache{r.list, r.latest} {
 		if path != "" {
 			p.epoch(path).Add(1)

@@ -15,7 +15,6 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/lru"
-	"modmirror/mirror/base/retry"
 	"modmirror/mirror/base/task"
 )
 
@@ -158,7 +157,7 @@ func (s *responses) last(ctx context.Context, op artifact.Op, mv module.Version)
 		return artifact.Response{}, false
 	}
 	// A working source may complete the search that it gave up last time, however slowly.
-	if isDown(artifact.Absence{Codes: last.Codes}) && s.config.Health(mv.Path, 0).State == retry.Up {
+	if isDown(artifact.Absence{Codes: last.Codes}) && s.Health.IsUp(mv.Path) {
 		return artifact.Response{}, false
 	}
 	return last, !last.At.IsZero()
@@ -254,7 +253,7 @@ func (s *responses) needsCommit(ctx context.Context, q question, r recentRespons
 	case err != nil, len(r.Body) > artifact.MaxResponse:
 		return false
 	case r.Repeats(stored):
-		return isBranch(q.module, r.Body) && r.replaces(stored) && s.needsRenewal(ctx, q.module, r.Response, stored)
+		return isBranch(q.module, r.Body) && r.replaces(stored) && s.branches.needsRenewal(ctx, q.module, r.Response, stored)
 	case !stored.At.IsZero():
 		return r.replaces(stored)
 	case r.IsNotFound() && s.noModules.covers(ctx, q.module):

@@ -64,7 +64,7 @@ func (p *pathCache) catchUp(ctx context.Context, path string) *entry {
 		}
 	}
 
-	merged, cacheable, err := p.source.merge(ctx, path, &newer)
+	merged, cacheable, err := p.merge(ctx, path, &newer)
 	if err != nil && e.outdated {
 		p.memory.Delete(path)
 		return nil
