@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/retry"
 	"modmirror/mirror/upstream"
 )
 
@@ -208,6 +209,36 @@ func TestShortFaultSelectsNoOldBranch(t *testing.T) {
 			w.setFault(fault)
 			if got := w.get(mainInfo); !strings.Contains(got.Body.String(), `"v1.1.0"`) {
 				t.Errorf("main = %d %q, want v1.1.0", got.Code, got.Body)
+			}
+		})
+	}
+}
+
+func TestBranchWaitsOnceForAFailedSearch(t *testing.T) {
+	failedSearch := tableFault{sourceFault: sourceFault{status: 404}, body: "fetch timed out"}
+	for name, tt := range map[string]struct {
+		then func(*tableWorld)
+		want time.Duration
+	}{
+		"the fault lasts":    {func(*tableWorld) {}, 3 * time.Second},
+		"an hour has passed": {func(*tableWorld) { time.Sleep(time.Hour) }, retry.DefaultWindow},
+		"the source has responded": {func(w *tableWorld) {
+			w.setFault(tableFault{})
+			w.wantOK(mainInfo)
+			w.setFault(failedSearch)
+		}, retry.DefaultWindow},
+	} {
+		runInBubble(t, name, func(t *testing.T) {
+			w := newBranchWorld(t)
+			w.setFault(failedSearch)
+			w.wantOK(mainInfo)
+			tt.then(w)
+			time.Sleep(time.Minute)
+
+			start := time.Now()
+			w.wantOK(mainInfo)
+			if got := time.Since(start).Round(time.Second); got != tt.want {
+				t.Errorf("the next request waits %v, want %v", got, tt.want)
 			}
 		})
 	}

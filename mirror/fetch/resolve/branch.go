@@ -25,7 +25,8 @@ import (
 // of that module resolve it again. If the branch is unchanged, it can still be repeated.
 const (
 	maxBranchAge  = 7 * 24 * time.Hour
-	renewAfter    = 24 * time.Hour // how often the catalog learns that a branch is unchanged
+	renewAfter    = 24 * time.Hour   // how often the catalog learns that a branch is unchanged
+	failingTTL    = 10 * time.Minute // a failure after such a pause begins a new outage
 	branchesBytes = 256 << 10
 )
 
@@ -37,6 +38,9 @@ type branches struct {
 	responses *responses
 	query     func(ctx context.Context, mv module.Version, cachedOnly bool) (*Answer, artifact.Outcome, error)
 	watched   *lru.Cache[module.Version, bool] // those that clients of this node have requested lately
+
+	// failing has the branches for which a proxy's search has failed for a whole retry window.
+	failing *lru.Cache[module.Version, bool]
 }
 
 // isBranch reports whether a query that resolved to the given info can resolve to other code later.
@@ -72,6 +76,18 @@ func (b *branches) last(ctx context.Context, mv module.Version, last artifact.Re
 		found.rule = forBranch
 	}
 	return found
+}
+
+// noteFailedSearch records that a proxy has reported its own failure as a 404, which leaves its host
+// up. It returns the start of the retry window for a client that arrived at the given time. After one
+// client has waited for the whole window, the next ones retry only for [Settings.StaleWait].
+func (b *branches) noteFailedSearch(mv module.Version, arrived time.Time) time.Time {
+	if _, isLasting := b.failing.Get(mv); !isLasting && time.Since(arrived) < b.config.Retry.Window {
+		return arrived
+	}
+
+	b.failing.Put(mv, true, int64(len(mv.Path)+len(mv.Version)), failingTTL)
+	return arrived.Add(b.config.StaleWait - b.config.Retry.Window)
 }
 
 // isOvertaken reports whether a later version has appeared since the response for a branch expired.

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"time"
 
+	"golang.org/x/mod/module"
+
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/flight"
 	"modmirror/mirror/base/retry"
@@ -49,7 +51,7 @@ func (r *Resolver) await(ctx context.Context, req artifact.Request, request requ
 		}
 
 		if v == tryAgain {
-			return r.markForRetry(req.Module.Path, got, arrived)
+			return r.markForRetry(req.Module, got, arrived)
 		}
 		s.waited = health.Briefly
 		return r.conclude(ctx, req, &got, v, filter, arrived)
@@ -127,11 +129,14 @@ func isDown(err error) bool {
 
 // markForRetry marks failures such as a missing mount as transient. Package git does not, but an
 // older version is worse than a wait. The first seconds give a probe time to date the outage.
-func (r *Resolver) markForRetry(path string, got result, start time.Time) error {
-	err := got.err
+func (r *Resolver) markForRetry(mv module.Version, got result, start time.Time) error {
+	path, err := mv.Path, got.err
 
 	// Neither a proxy's failed search nor a long Retry-After shows that the fault will last.
 	if got.last.rule == forBranch && (artifact.IsAbsent(err) || retry.In(err) >= r.config.Retry.Window) {
+		if artifact.IsAbsent(err) {
+			start = r.branches.noteFailedSearch(mv, start)
+		}
 		if f := retry.Of(err); f != nil {
 			start = cmp.Or(f.Since, start)
 		}

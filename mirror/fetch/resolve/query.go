@@ -62,6 +62,9 @@ func (r *Resolver) noteQuery(ctx context.Context, asked question, e *entry, err 
 	if !artifact.IsFailure(err) {
 		r.Health.EndStall(mv.Path)
 	}
+	if !isDown(err) {
+		r.branches.failing.Delete(mv)
+	}
 	if err != nil {
 		r.responses.noteNotFound(asked, err)
 		return err

@@ -176,6 +176,7 @@ func New(c Config) *Resolver {
 	r.branches = &branches{
 		Catalog: r.Catalog, config: &r.config, health: r.Health, responses: r.responses, query: r.Query,
 		watched: lru.New[module.Version, bool](branchesBytes),
+		failing: lru.New[module.Version, bool](branchesBytes),
 	}
 	return r
 }
