@@ -26,6 +26,10 @@ import (
 const (
 	maxGraphVersions = 500 // limits the search below the direct requirements of a fix
 	maxGoModFetches  = 16  // at the same time, for one fix
+
+	// graphWaits is the timeout of a search for a stored version, in units of [Config.Wait]. The search
+	// needs several consecutive lookups, and its timeout fails the client's build.
+	graphWaits = 5
 )
 
 // never is the end of an obstacle that does not end at a known time.
@@ -61,20 +65,28 @@ func (s *fixSearch) isBuildable(ctx context.Context, fix string) bool {
 
 	switch {
 	case s.guard.config.Policy.Now().Before(found.until):
-		s.survey.noteUnbuildable(fix, found.until)
+		s.survey.noteProvisionalFix(fix, found.until)
 		return false
 	case found.unknown != nil && !s.trustsUnchecked(ctx, fix):
 		return false
+	case found.unknown != nil && !s.isLastWord:
+		s.survey.noteProvisionalFix(fix, time.Time{})
+	default:
+		s.survey.noteFix(fix, time.Time{})
 	}
-	s.survey.noteFix(fix, time.Time{})
 	return true
 }
 
 // trustsUnchecked reports whether requirements that could not be checked count as allowed. A failed
-// lookup must not open a vulnerable version, unless a cooldown is likely to delay its fix.
+// lookup must not open a vulnerable version. If that is not stored and a cooldown is likely to delay
+// its fix, the request fails with the outage instead, and is retried.
 func (s *fixSearch) trustsUnchecked(ctx context.Context, fix string) bool {
+	if s.isLastWord || s.outageErr == nil {
+		return s.isLastWord
+	}
+
 	w := graphSearch{guard: s.guard, longestHold: s.rules.LongestHold()}
-	return s.isLastWord || s.outageErr != nil && (w.longestHold == 0 || !w.mayBeYoung(ctx, s.At(fix)))
+	return s.stored || w.longestHold == 0 || !w.mayBeYoung(ctx, s.At(fix))
 }
 
 // obstaclesOf checks the requirements of a version. Its lookups count as those for the given fix.
@@ -94,7 +106,14 @@ func (s *fixSearch) obstaclesOf(ctx context.Context, version, fix string) obstac
 		found = search(ctx, false)
 	}
 	if found.unknown != nil && found.until.IsZero() && s.mayLookUp(fix) {
-		found = search(s.lookupCtx, true)
+		lookupCtx := s.lookupCtx
+		if s.stored && s.survey == nil {
+			var cancel context.CancelFunc
+			lookupCtx, cancel = context.WithTimeout(ctx, graphWaits*g.config.Wait)
+			defer cancel()
+		}
+
+		found = search(lookupCtx, true)
 		s.outageErr = found.unknown
 		g.obstacles.additions(mv.Path).Add(1) // lists may have relied on the local result
 	}

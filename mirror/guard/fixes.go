@@ -72,14 +72,14 @@ func (m Module) checkFlaws(ctx context.Context, q Question, flaws []policy.Flaw)
 	if err != nil {
 		return err
 	}
-	stored := q.isStoredIn(man)
-	if err := search.findRemotely(ctx, known, stored); err != nil {
+	search.stored = q.isStoredIn(man)
+	if err := search.findRemotely(ctx, known); err != nil {
 		return err
 	}
 	m.survey.notePartial(search.outageErr != nil)
 
 	// No fix was found. If the search hit an outage, only a stored artifact may be served.
-	if search.outageErr != nil && (!stored || ctx.Err() != nil) {
+	if search.outageErr != nil && (!search.stored || ctx.Err() != nil) {
 		return artifact.NotAbsent(fmt.Errorf("the rules need to know whether %s has a fix: %w", mv, search.outageErr))
 	}
 
@@ -140,6 +140,7 @@ type fixSearch struct {
 	// isLastWord is true if the decision must do with local data. Requirements that are not known
 	// then count as allowed, so that such a route serves no version that a download would be refused.
 	isLastWord bool
+	stored     bool // whether the requested artifact is stored; set before remote lookups
 
 	lookupCtx context.Context // the context for remote lookups; nil disables them
 	lookedUp  []string        // the fixed versions that needed a lookup; see maxFixLookups
@@ -148,14 +149,14 @@ type fixSearch struct {
 
 // findRemotely is like find, but also fetches the upstream's version list and looks up the age of
 // candidate versions in the checksum database.
-func (s *fixSearch) findRemotely(ctx context.Context, known []string, stored bool) error {
+func (s *fixSearch) findRemotely(ctx context.Context, known []string) error {
 	config := &s.guard.config
 	if config.Source == nil {
 		return nil
 	}
 
 	s.lookupCtx = ctx
-	if stored {
+	if s.stored {
 		var cancel context.CancelFunc
 		s.lookupCtx, cancel = context.WithTimeout(ctx, config.Wait)
 		defer cancel()
@@ -164,7 +165,7 @@ func (s *fixSearch) findRemotely(ctx context.Context, known []string, stored boo
 	tags, err := config.Source.Tags(s.lookupCtx, s.path)
 	s.noteOutage(err)
 
-	if stored && config.SourceAppliesRules {
+	if s.stored && config.SourceAppliesRules {
 		return s.askCentre(tags)
 	}
 	return s.find(ctx, sortUnique(slices.Concat(known, tags)))

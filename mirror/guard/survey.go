@@ -189,9 +189,9 @@ func (s *Survey) noteFix(version string, from time.Time) {
 	}
 }
 
-// noteUnbuildable is like noteFix, for a fix with a refused requirement. That can end with a change
-// of another module, so s expires soon.
-func (s *Survey) noteUnbuildable(version string, from time.Time) {
+// noteProvisionalFix is like noteFix, for a fix with a refused or unchecked requirement. That can end
+// with a change of another module, so s expires soon.
+func (s *Survey) noteProvisionalFix(version string, from time.Time) {
 	if s != nil {
 		s.noteFix(version, from)
 		s.ExpireBy(time.Now().Add(time.Minute))
