@@ -20,8 +20,8 @@ const (
 type Notice struct {
 	Time     time.Time         `json:"time"` // zero if no event was sent, which only malware can have
 	Advisory advisory.Advisory `json:"advisory"`
-	Module   module.Version    `json:"module"` // the highest affected version
-	Clients  int               `json:"clients"`
+	Module   module.Version    `json:"module"`  // the highest affected version
+	Clients  int               `json:"clients"` // 0 if none is known
 }
 
 // Recent returns the downloaded malware and the events of the last week, as of the last check. Only

@@ -48,15 +48,21 @@ func (w *Watcher) search(ctx context.Context, rule policy.AdvisoryRule,
 		return len(matches[mv]) > 0
 	})
 
-	grouped := map[[2]string]exposure{}
+	rows := map[module.Version][]ledger.Row{}
 	for _, row := range answer.Rows {
 		mv := module.Version{Path: row.Module, Version: row.Version}
-		for _, a := range matches[mv] {
+		rows[mv] = append(rows[mv], row)
+	}
+
+	// A match counts even without rows, which a large result can leave out.
+	grouped := map[[2]string]exposure{}
+	for mv, advisories := range matches {
+		for _, a := range advisories {
 			key := [2]string{a.ID, mv.Path}
 			if grouped[key].rows == nil {
 				grouped[key] = exposure{advisory: a, path: mv.Path, rows: map[module.Version][]ledger.Row{}}
 			}
-			grouped[key].rows[mv] = append(grouped[key].rows[mv], row)
+			grouped[key].rows[mv] = rows[mv]
 		}
 	}
 

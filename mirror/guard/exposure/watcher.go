@@ -47,8 +47,8 @@ type Config struct {
 	IsActive func() bool
 	// Sync waits until this node has applied all commits.
 	Sync func(context.Context) error
-	// Downloads returns the downloads from all nodes of the versions that keep accepts. keep gets a
-	// version and all its names, and is never called concurrently.
+	// Downloads returns the downloads from all nodes of the versions that keep accepts. keep gets
+	// only versions that count as downloaded, with all their names. It is never called concurrently.
 	Downloads func(ctx context.Context, keep func(module.Version, []module.Version) bool) (ledger.Answer, error)
 	IsPrivate func(modulePath string) bool
 	Receivers []Receiver

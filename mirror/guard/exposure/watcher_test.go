@@ -30,6 +30,7 @@ type cluster struct {
 	mu           sync.Mutex
 	marks        map[string]time.Time // guarded by mu
 	rows         []ledger.Row
+	cutsRows     bool // the ledger has too many matches, and leaves out their rows
 	events       []string
 	receiverDown bool
 	receiverID   string
@@ -68,6 +69,9 @@ func (c *cluster) downloads(_ context.Context, keep func(module.Version, []modul
 		if mv := (module.Version{Path: row.Module, Version: row.Version}); keep(mv, []module.Version{mv}) {
 			a.Rows = append(a.Rows, row)
 		}
+	}
+	if c.cutsRows {
+		a = ledger.Answer{Warnings: []string{"too many versions match"}}
 	}
 	return a, nil
 }
@@ -176,6 +180,12 @@ func TestNewAdvisoryIsReportedOnce(t *testing.T) {
 			c.wantEvents()
 			c.download("ci", "a.io/other", "v1.0.0")
 			c.wantEvents("GHSA-1")
+		},
+		"when its rows are cut from the result": func(c *cluster) {
+			c.cutsRows = true
+			c.publish("MAL-1", "", "", "a.io/m")
+			c.wantEvents("affects a.io/m@v1.0.0, downloaded by an unknown number of clients")
+			c.wantAlert(true)
 		},
 		"when the receiver is back": func(c *cluster) {
 			c.publish("MAL-1", "", "", "a.io/m")
