@@ -193,4 +193,10 @@ func TestRestoreGivesNoAllClear(t *testing.T) {
 	if _, notes, err := s.TryRun("who", "example.com/other", "--data-dir", s.Data); err != nil || !strings.Contains(notes, "was restored") {
 		t.Errorf("who about another module: %v, %q; want success, and a note about the restore", err, notes)
 	}
+
+	policy := s.Write("policy.yaml", "rules: [{deny: example.com/other}]")
+	_, notes, err := s.TryRun("policy", "test", policy, "--data-dir", s.Data)
+	if err != nil || !strings.Contains(notes, "was restored") {
+		t.Errorf("policy test: %v, %q; want success, and a note about the restore", err, notes)
+	}
 }

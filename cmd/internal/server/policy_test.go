@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"testing"
 	"time"
 
@@ -88,6 +89,28 @@ func TestPolicyInTheFirstSecondOfACluster(t *testing.T) {
 	inZones(t, 1, applyDuringStart, func(z *zones) {
 		if err := <-applied; err != nil {
 			z.t.Errorf("apply the policy: %v", err)
+		}
+	})
+}
+
+func TestPolicyTestNamesVersionsWhoseRowsAreCut(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
+	inZones(t, 1, nil, func(z *zones) {
+		const versions = 20_000
+		n, client := z.nodes[0].serving().n, strings.Repeat("x", 500)
+		for i := range versions {
+			mv := module.Version{Path: "example.com/m", Version: fmt.Sprintf("v1.%d.0", i)}
+			n.ledger.Own().Record(client, mv, "", time.Now())
+		}
+
+		r := api.Request{Request: httptest.NewRequest(http.MethodPost, "/v1/policy", nil), Caller: &auth.Reader{}}
+		report, err := n.policy.Test(r, api.PolicyRequest{Text: "rules: [{deny: example.com}]", Test: true})
+		if err != nil || len(report.Refused) >= versions || len(report.NewlyRefused) != versions {
+			z.t.Errorf("got %d new refusals, %d rows, %v; want %d new refusals and fewer rows",
+				len(report.NewlyRefused), len(report.Refused), err, versions)
 		}
 	})
 }

@@ -66,8 +66,8 @@ func (s *Policies) test(ctx context.Context, rules *policy.Policy) (api.PolicyRe
 			"the licence of "+units.Count(unread, "version")+" is not known: "+why)
 	}
 
-	report.NewlyRefused = s.newlyRefused(ctx, review, answer.Rows)
-	report.Notes = append(s.droppedWarnings(ctx, rules), review.notes(ctx)...)
+	report.NewlyRefused = s.newlyRefused(ctx, review, refusedBy)
+	report.Notes = slices.Concat(answer.Notes, s.droppedWarnings(ctx, rules), review.notes(ctx))
 	report.Notes = append(report.Notes, s.ledger.Edges.UpgradeWarnings(ctx, rules)...)
 	if err := s.checkLevel(ctx, rules); err != nil {
 		report.Notes = append(report.Notes, err.Error())
@@ -80,17 +80,15 @@ func (s *Policies) test(ctx context.Context, rules *policy.Policy) (api.PolicyRe
 	return report, cmp.Or(err, ruleErr)
 }
 
-// newlyRefused returns the versions in rows that the policy in force does not refuse.
-func (s *Policies) newlyRefused(ctx context.Context, r *review, rows []ledger.Row) []string {
-	versions := map[module.Version]bool{}
-	for _, row := range rows {
-		versions[module.Version{Path: row.Module, Version: row.Version}] = true
-	}
+// newlyRefused returns the versions in refusedBy that the policy in force does not refuse. It needs no
+// rows, which a large result can leave out.
+func (s *Policies) newlyRefused(ctx context.Context, r *review, refusedBy map[module.Version]string) []string {
+	versions := maps.Clone(refusedBy)
 
 	// After an error, a refusal counts as new.
 	if current, _ := s.Current(ctx); current != nil {
 		inForce := s.guard.Trial(current, s.Facts)
-		maps.DeleteFunc(versions, func(mv module.Version, _ bool) bool {
+		maps.DeleteFunc(versions, func(mv module.Version, _ string) bool {
 			rule, _ := inForce.Rule(ctx, mv, r.mayAskRemote())
 			return rule != ""
 		})
