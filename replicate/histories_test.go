@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"modmirror/mirror/mirrortest/poll"
+	"modmirror/replicate/catalog"
 	"modmirror/replicate/history"
 )
 
@@ -88,5 +89,60 @@ func TestOutdatedFileOfReleaseIsRead(t *testing.T) {
 	h.Observe(history.Polled{NoQuorum: true})
 	if err := h.Err(); err != ErrOutdated {
 		t.Errorf("without a quorum: Err() = %v, want %v", err, ErrOutdated)
+	}
+}
+
+// A new cluster commits at level 1 until its leader raises the level, and may be lost before that.
+// Tokens exist from level 5, and their revocations are kept from level 19.
+func TestWipedMemberCountsOnlyIfItsLevelMayHideRevocations(t *testing.T) {
+	for _, tt := range []struct {
+		lostAt, seenAt int // the levels of the old cluster
+		want           error
+	}{
+		{1, 1, nil},
+		{1, catalog.NewestLevel, nil},
+		{1, 5, ErrOutdated},
+		{18, 18, ErrOutdated},
+		{5, catalog.NewestLevel, ErrOutdated},
+	} {
+		t.Run(fmt.Sprintf("lost at %d, seen at %d", tt.lostAt, tt.seenAt), func(t *testing.T) {
+			simulate(t, func(t *testing.T) {
+				level := tt.lostAt
+				c := &cluster{t: t, net: newNetwork(t), config: func(_ int, conf *Config) { conf.level = level }}
+				c.grow(3)
+				for i := range c.nodes {
+					c.close(i)
+				}
+				survivorDir := copyDir(t, c.dirs[0])
+				recoverIn(t, survivorDir)
+
+				level = tt.seenAt
+				for i := range c.nodes {
+					c.open(i)
+				}
+				poll.WaitFor(t, "the level of the old cluster", func() bool {
+					l, err := c.nodes[1].Levels.Level(t.Context())
+					return err == nil && l.Now == tt.seenAt
+				})
+
+				old, oldErr := c.nodes[1].Histories.Self(t.Context())
+				h := openNode(t, Config{Dir: survivorDir}).Histories
+				ours, err := h.Self(t.Context())
+				if err := errors.Join(oldErr, err); err != nil {
+					t.Fatal(err)
+				}
+
+				machine := history.Node{Address: "n1"}
+				h.Observe(history.Polled{NoQuorum: true}, history.PeerSeen{Node: machine, Ours: ours, Theirs: old})
+				if err := h.Err(); err != ErrOutdated {
+					t.Fatalf("while the old data runs: Err() = %v, want %v", err, ErrOutdated)
+				}
+
+				h.Observe(history.PeerSeen{Node: machine, Ours: ours, Theirs: ours})
+				if err := h.Err(); err != tt.want {
+					t.Errorf("after the wipe: Err() = %v, want %v; the old state is %+v", err, tt.want, old)
+				}
+			})
+		})
 	}
 }

@@ -40,6 +40,7 @@ import (
 //	22  A publication can bring its tree head, also when a peer stores its tiles (publish.go).
 //	23  A bucket can be on Google Cloud or Azure (bucket.go).
 //	    A rotation keeps a secret that has expired (tokensrotate.go).
+//	    A rise from a level without tokens is not recorded as an upgrade (revoked.go).
 //
 // Each node registers the highest level that it supports. The leader proposes the highest level
 // that all members and registered nodes support, reachable or not, and Apply repeats that check.
@@ -70,6 +71,7 @@ const (
 	withHeadLevel   = 22
 	cloudLevel      = 23
 	expiredLevel    = 23
+	newClusterLevel = 23
 	newestLevel     = cloudLevel
 )
 

@@ -12,9 +12,17 @@ import (
 // secret would have expired. Two catalogs with a common past can then be compared without a clock:
 // a token that only one of them has was either revoked in the other, or never known there.
 
+// losesRevocations reports whether a cluster at the given level can revoke a token without a trace.
+// A new cluster cannot, because it has no tokens until its level rises.
+func losesRevocations(level int) bool { return privateLevel <= level && level < revokedLevel }
+
 // noteUpgrade records in which cluster the hashes began to be kept. A copy from before that time
 // cannot learn of the revocations in between.
 func (s nodeTable) noteUpgrade(from, to int) error {
+	if to >= newClusterLevel && !losesRevocations(from) {
+		return nil
+	}
+
 	config := s.bucket(bucketConfig)
 	cluster := slices.Clone(config.Get(keyCluster))
 	if from >= revokedLevel || to < revokedLevel || len(cluster) == 0 {
@@ -84,14 +92,14 @@ func (tx Tx) sweepRevoked(now time.Time) error {
 // Revocations lists the revoked and rotated secrets.
 type Revocations struct {
 	Hashes   [][sha256.Size]byte
-	AreKept  bool   // false if the cluster's feature level is too low
+	AreKept  bool   // false if the cluster's feature level has tokens, but does not keep these hashes
 	Upgraded string // the cluster, if any, that has run for some time without keeping them
 }
 
 // Revoked returns the revoked and rotated secrets.
 func (c *Reader) Revoked(ctx context.Context) (Revocations, error) {
 	return query(ctx, c, func(tx Tx) (Revocations, error) {
-		r := Revocations{AreKept: tx.Level() >= revokedLevel, Upgraded: string(tx.get(bucketConfig, keyUpgraded))}
+		r := Revocations{AreKept: !losesRevocations(tx.Level()), Upgraded: string(tx.get(bucketConfig, keyUpgraded))}
 		all, err := tx.revoked()
 		for _, t := range all {
 			r.Hashes = append(r.Hashes, t.Hash)
