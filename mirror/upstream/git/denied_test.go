@@ -41,3 +41,24 @@ func TestLostRepositoryIsLoggedOnce(t *testing.T) {
 	restarted := r.source(settings)
 	wantWarnings(restarted, "app", 2)
 }
+
+// Clients choose the public repositories, and the operator cannot restore the access to one.
+func TestLostPublicRepositoryIsNotLogged(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	r.commit("acme/app", "a.go: package app", "v1.0.0")
+
+	var log strings.Builder
+	s := r.source(func(c *Config) { c.Log = slog.New(slog.NewTextHandler(&log, nil)) })
+	if _, err := s.Versions(t.Context(), "github.com/acme/app"); err != nil {
+		t.Fatal(err)
+	}
+
+	s.public = struct{ Network }{}
+	for _, known := range s.clones.repos {
+		known.logIfDenied(known.noSuchRepository())
+	}
+	if log.Len() > 0 {
+		t.Errorf("got the log %q, want none", &log)
+	}
+}

@@ -23,12 +23,12 @@ import (
 
 func (r *repo) noSuchRepository() error { return notFound("%s: there is no such repository", r.name) }
 
-// logIfDenied warns, once an hour, if the host denies a repository that this node has read before.
-// Clients may notice nothing, because they still get the stored versions. The caller must hold
-// r.listing.
+// logIfDenied warns, once an hour, if the host denies a private repository that this node has read
+// before. Clients may notice nothing, because they still get the stored versions. The caller must
+// hold r.listing.
 func (r *repo) logIfDenied(listErr error) {
 	isDenied := artifact.IsAbsent(listErr) || errors.As(listErr, new(*Refused))
-	if !isDenied || time.Since(r.deniedLoggedAt) < time.Hour {
+	if !isDenied || r.source.public != nil || time.Since(r.deniedLoggedAt) < time.Hour {
 		return
 	}
 
