@@ -5,6 +5,8 @@ package e2e
 import (
 	"fmt"
 	"net/http"
+	"os"
+	"path/filepath"
 	"testing"
 
 	"modmirror/cmd/e2e/harness"
@@ -34,4 +36,10 @@ func TestPrivateCheckSaysWhetherOldProxyHasModule(t *testing.T) {
 
 	g.Vault.Add(harness.CompanyArchive(gitLib))
 	g.WantContains(check(), "the old proxy has the module, with 1 version")
+
+	// The old proxy does not hide the loss of the repository.
+	if err := os.Rename(filepath.Join(h.Dir, "team/lib.git"), filepath.Join(h.Dir, "team/other.git")); err != nil {
+		t.Fatal(err)
+	}
+	g.WantContains(check(), "cannot be read from git", "no such repository")
 }

@@ -50,6 +50,7 @@ were moved after their versions were stored. If a step fails, it says what to do
 
 It stores nothing and needs no running mirror. Run it as root or as the mirror's
 user. As root, it fails if the node's user cannot read a credential file.
+An edge has no private entries, so run the command at its primary mirror.
 
   modmirror private check github.com/acme/app --config /etc/modmirror/modmirror.yaml`,
 		Args: cobra.ExactArgs(1),
@@ -181,6 +182,9 @@ func checkPrivateSource(ctx context.Context, source *upstream.Private, path stri
 	}
 	versions := strings.Fields(string(list))
 	row("versions", "%d with a tag", len(versions))
+	if tags != nil {
+		tags.report(ctx, source, path, row)
+	}
 
 	b, err := source.Latest(ctx, path)
 	if artifact.IsAbsent(err) && len(versions) > 0 { // a proxy backed by a directory has no @latest
@@ -208,7 +212,6 @@ func checkPrivateSource(ctx context.Context, source *upstream.Private, path stri
 	}
 
 	if tags != nil {
-		tags.report(row)
 		warnOfLFS(ctx, source, mv, row)
 	}
 	row("result", "clients can get the module")

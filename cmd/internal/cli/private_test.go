@@ -55,8 +55,10 @@ func TestPrivateCheck(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
+	const noNode = "tags        not compared with the stored versions: no node with these settings runs on this machine\n"
 	for path, tt := range map[string]struct{ says, fails string }{
-		"corp.example.com/team/plans":      {"srv/team/plans.git\nversions    1 with a tag\nlatest      v1.0.0 of ", ""},
+		"corp.example.com/team/plans":      {"srv/team/plans.git\nversions    1 with a tag\n" + noNode + "latest      v1.0.0 of ", ""},
 		"corp.example.com/team/plans/sub":  {"latest      v1.1.0 of ", ""},
 		"corp.example.com/team/plans/none": {"entry       corp.example.com/*/*\n", "There is no module corp.example.com/team/plans/none"},
 		"corp.example.com/team/other":      {"credential  none\n", "There is no module"},

@@ -14,6 +14,7 @@ import (
 	"modmirror/cmd/internal/client"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/units"
+	"modmirror/mirror/upstream"
 	"modmirror/mirror/upstream/git"
 )
 
@@ -63,8 +64,15 @@ func storedInfos(ctx context.Context, node *localNode, path string) (map[module.
 	return infos, err
 }
 
-// report prints the result. The source must have listed the tags.
-func (t *tagCheck) report(row rowFunc) {
+// report lists the tags of the module at path, and prints the result. It bypasses an old proxy,
+// which would hide that the git host denies the repository.
+func (t *tagCheck) report(ctx context.Context, source *upstream.Private, path string, row rowFunc) {
+	if _, err := source.List.Versions(ctx, path); err != nil {
+		row("tags", "cannot be read from git, so new versions may not arrive: %v. "+
+			"Unless the repository was deleted, give the credential access to it", err)
+		return
+	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
