@@ -38,8 +38,7 @@ run modmirror cluster reset --keep-blobs there. The command refuses while a rema
 committed data, because the member might have the only copy.
 
 The member's download history is not replicated, so modmirror who no longer shows it. To keep it,
-copy the file ledger/rows from the member's data directory. Stop another node, append the copy to
-ledger/rows in that node's data directory, and start it again.
+save the directory ledger from the member's data directory, and follow docs/cluster.md#copy-a-ledger.
 
 If the member runs a second history, the command also decides against that history, and first lists
 the changes that are lost with it. To decide against one that no member runs, give its cluster id.`),

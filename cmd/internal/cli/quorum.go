@@ -68,8 +68,8 @@ func (c memberChange) print(w io.Writer) {
 			c.member.Name)
 	}
 	if c.verb == "remove" {
-		fmt.Fprintf(w, "  note   the cluster loses the download history of %s, the file ledger/rows in its data directory\n",
+		fmt.Fprintf(w, "  note   the cluster loses the download history of %s, which is in ledger/ in its data directory\n",
 			c.member.Name)
-		fmt.Fprintln(w, "         to keep it, stop another node, append that file to its ledger/rows, and start it again")
+		fmt.Fprintln(w, "         to keep it, save that directory, and follow docs/cluster.md#copy-a-ledger")
 	}
 }
