@@ -8,6 +8,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -62,6 +63,14 @@ func TestRelicensedModuleIsRefused(t *testing.T) {
 			t.Errorf("list = %q, want only v1.0.0", got)
 		}
 		s.WantResponse(p, "/example.com/m/@latest", http.StatusOK, "v1.0.0")
+	})
+
+	s.Subtest("followers are offered the files that the module graph needs", func(t *testing.T) {
+		entry := regexp.MustCompile(regexp.QuoteMeta(fmt.Sprintf(`%q,"Version":%q`, v[3].Path, v[3].Version)) + ".*")
+		s.WantContains(entry.FindString(s.WantStatus(p, "/index?parts=1", http.StatusOK)), `"Parts":["info","mod"]`)
+		if line := entry.FindString(s.WantStatus(p, "/index", http.StatusOK)); line != "" {
+			t.Errorf("/index has the refused version %s, want it left out", line)
+		}
 	})
 
 	s.Subtest("stored zips are read without a request", func(*testing.T) {

@@ -147,6 +147,6 @@ type Change struct {
 	At       time.Time
 	Manifest Manifest
 	// Refused is only set in the feed that other mirrors copy. It means that this mirror refuses
-	// the version and serves only its go.mod.
+	// the version and serves at most its go.mod and .info.
 	Refused bool
 }

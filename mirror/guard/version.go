@@ -87,6 +87,20 @@ func (v Version) Check(ctx context.Context, kind artifact.Kind) error {
 	return err
 }
 
+// CheckForGraph is like [Version.Check] for the .info, under the rules of [Module.ForGraph].
+func (v Version) CheckForGraph(ctx context.Context) error {
+	if v.Alias.Path != "" { // the version is private, so all rules apply
+		return v.Check(ctx, artifact.Info)
+	}
+
+	mv := v.Manifest.Module
+	m, err := v.guard.Module(ctx, mv.Path)
+	if err == nil {
+		_, err = m.ForGraph().Check(ctx, Question{Version: mv.Version})
+	}
+	return err
+}
+
 // CheckRemoved is [Guard.CheckRemoved] for both the path and the alias.
 func (v Version) CheckRemoved(ctx context.Context) error {
 	// A version that is not stored yet may point to the same commit as a removed one. Only the

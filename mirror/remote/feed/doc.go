@@ -41,7 +41,7 @@
 //   - It skips nothing. Its cursor (its saved position in the feed) moves past an entry only when
 //     the local mirror has stored all of the entry's parts durably, or when the entry has failed
 //     and is in the retry list. That list is saved with the cursor.
-//   - If either mirror refuses a version, it copies only the go.mod.
+//   - If either mirror refuses a version, it copies the go.mod, but not the zip.
 //   - It rereads earlier entries, to pick up versions that either mirror has stopped refusing. It
 //     does so after a restart or a new policy, and every 10 s to 6 hours: about every 8 minutes for
 //     10,000 versions.

@@ -166,7 +166,7 @@ func (s *Pages) fill(ctx context.Context, p *Page, q Query, mayRead func(string)
 		if path := c.Manifest.Module.Path; s.isPrivate(path) && !mayRead(path) {
 			continue
 		}
-		// The mirror serves only the go.mod of a refused version. Omit the version unless the
+		// The mirror does not serve the zip of a refused version. Omit the version unless the
 		// client asked for entries that list the available files (q.Parts). A plain entry would
 		// imply that all three files are available.
 		if c.Refused && !q.Parts {

@@ -12,8 +12,8 @@ import (
 
 // filteredFeed is a view of the catalog that contains only the changes that clients may see.
 //
-// For a refused version, the feed offers only the go.mod, which the clients of a downstream mirror
-// may need for their builds. It omits:
+// For a refused version, the feed offers the go.mod, and the .info if the rules spare it. The
+// clients of a downstream mirror need them for their module graphs. The feed omits:
 //   - versions with no artifact to offer, which a downstream mirror would assume to be complete,
 //   - private versions hosted in another repository, unless the reader has access to it too
 //     ([withClient]),
@@ -67,7 +67,11 @@ func (x filteredFeed) filterChange(ctx context.Context, change *artifact.Change)
 	err = version.Check(ctx, artifact.Info)
 	if err != nil && guard.IsRefusal(err) {
 		change.Refused = true
-		man.Info, man.Zip = artifact.Ref{}, artifact.Ref{}
+		man.Zip = artifact.Ref{}
+		err = version.CheckForGraph(ctx)
+	}
+	if err != nil && guard.IsRefusal(err) {
+		man.Info = artifact.Ref{}
 		err = nil
 	}
 
