@@ -148,14 +148,16 @@ func (s *Server) describeVersion(ctx context.Context, w bundle.Want, a *answer) 
 		}
 		return cmp.Or(s.describeGoMod(ctx, man, a), err)
 	}
-	if err != nil {
+	if artifact.IsFailure(err) {
 		return err
 	}
 
+	// Some rules refuse the zip and spare the .info, which "go list -m all" needs.
+	var infoErr error
 	if w.Info || !man.Info.IsZero() {
-		a.Info, err = s.readInfo(ctx, w.Module)
+		a.Info, infoErr = s.readInfo(ctx, w.Module)
 	}
-	return err
+	return cmp.Or(err, infoErr)
 }
 
 func (s *Server) zipOf(ctx context.Context, mv module.Version) (artifact.Ref, error) {

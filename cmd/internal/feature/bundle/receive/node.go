@@ -231,9 +231,9 @@ func (t target) Import(ctx context.Context, o gate.Offer) error {
 
 	err = t.ImportProven(ctx, o, database, lookup)
 	if errors.Is(err, artifact.ErrPolicy) && o.Zip != nil && o.Mod != nil {
-		// The policy refuses the zip, so try to import just the go.mod. Either way, the original
+		// The policy refuses the zip, so try to import the other files. Either way, the original
 		// error is the one to report.
-		_ = t.ImportProven(ctx, gate.Offer{Module: o.Module, Mod: o.Mod}, database, lookup)
+		_ = t.ImportProven(ctx, gate.Offer{Module: o.Module, Info: o.Info, Mod: o.Mod}, database, lookup)
 	}
 	if errors.Is(err, artifact.ErrUnrecorded) {
 		return &importer.KindError{
