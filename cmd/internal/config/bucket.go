@@ -45,7 +45,8 @@ func (c *Bucket) flags(fs *pflag.FlagSet) {
 func (c *Bucket) validate(isEdge bool) error {
 	switch {
 	case c.URL == "" && c.CacheSize > 0 && !isEdge:
-		return Errorf("--cache-size needs --bucket, which keeps the other zips; without a bucket, see --max-size")
+		return Errorf("--cache-size needs --bucket, which keeps the other zips; " +
+			"without a bucket, remove it to keep all zips, or see --max-size")
 	case c.URL == "" && c.OwnSumDB:
 		return Errorf("--own-sumdb-bucket needs --bucket")
 	case c.URL == "" && c.ReadOnly:

@@ -26,6 +26,7 @@ func TestSettingsOfAnEdge(t *testing.T) {
 		"--follow https://centre.example --edge-token-file token": "would not enforce the policy of",
 		"--obey":                            "needs --follow",
 		edge + "--obey":                     "always enforces the policy of its primary mirror",
+		edge + "--keep-all":                 "remove it to keep all zips",
 		edge + "--upstream direct":          "--upstream: an edge fetches from its primary mirror only",
 		edge + "--cluster-token-file token": "not a member",
 		edge + "--peer-listen :3001":        "opens only its client port",

@@ -27,7 +27,7 @@ func (s *Ledger) flags(fs *pflag.FlagSet) {
 	s.Size = ledger.DefaultSize
 	fs.Var(&keepFlag{Period: &s.Keep}, "ledger-keep",
 		"how long to remember which client fetched which version; 0: record nothing")
-	fs.Var(&s.Size, "ledger-size", "memory for the ledger; when it is full, old rows are dropped")
+	fs.Var(&s.Size, "ledger-size", "memory for the ledger; when it is full, the longest lists of clients are shortened")
 	fs.StringSliceVar(&s.RefusalsTo, "refusals-to", nil,
 		"send refusals to these `URLs`: https://, syslog://, syslog+tcp:// or syslog+tls://")
 	fs.StringVar(&s.VulnDB, "vulndb", "",
