@@ -273,3 +273,49 @@ func TestUnavailableGoModOfFixOpensNoZip(t *testing.T) {
 		g.want(libPath+"@v/v1.0.0.zip", 403, "fixed in v1.1.0")
 	})
 }
+
+func TestLookupOfAnExemptFix(t *testing.T) {
+	const zip = libPath + "@v/v1.0.0.zip"
+	for name, scenario := range map[string]func(*ruled){
+		"a failure opens no stored zip": func(g *ruled) {
+			g.up.Status(libPath+"@v/v1.1.0.mod", 503, "")
+			g.want(zip, 403, "fixed in v1.1.0")
+			g.want(artifact.CachedOnlyPrefix+zip, 403, "fixed in v1.1.0")
+
+			survey, err := g.guard.Survey(g.t.Context(), "example.com/lib", []string{"v1.0.0"}, time.Now().Add(time.Hour))
+			if from, ok := survey.Fixes["v1.1.0"]; err != nil || !ok || !from.IsZero() || survey.Expires.IsZero() {
+				g.t.Errorf("sites get %+v, %v; want the fix, and an expiry", survey, err)
+			}
+
+			g.up.Heal()
+			time.Sleep(time.Minute)
+			g.want(zip, 200, "")
+		},
+		"a known cooldown outlasts an outage": func(g *ruled) {
+			g.want(zip, 200, "")
+			g.up.Down(true)
+			time.Sleep(time.Hour)
+			g.want(zip, 200, "")
+		},
+		"a slow upstream causes no refusal": func(g *ruled) {
+			for _, mv := range g.up.Versions() {
+				g.up.Drip(mv, artifact.Mod, 1, time.Second)
+			}
+			g.want(zip, 200, "")
+		},
+	} {
+		runInBubble(t, name, func(t *testing.T) {
+			g := newAdvised(t, "GO-1", `"fixed":"1.1.0"`)
+			g.lib("v1.0.0")
+			g.age()
+			g.requiring("dep@v1.1.0")
+			g.requiring("lib@v1.1.0", "dep@v1.1.0")
+			g.want(zip, 200, "")
+			g.lists(libPath, "v1.0.0 v1.1.0")
+			synctest.Wait()
+
+			g.apply("rules: [{hold: '*', for: 7d, fixes: exempt}, " + fixable + "]")
+			scenario(g)
+		})
+	}
+}
