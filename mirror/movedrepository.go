@@ -8,6 +8,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/modquery"
 	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/guard"
 )
@@ -41,7 +42,7 @@ func (m *Mirror) versionsBeforeMove(ctx context.Context, rd *reader, req artifac
 	}
 
 	// The retractions of a refused version still count.
-	allowed = m.resolver.UnretractedBy(ctx, resolve.Newest(path, readable), allowed)
+	allowed = m.resolver.UnretractedBy(ctx, modquery.Newest(path, readable), allowed)
 	if req.Op == artifact.OpLatest {
 		return m.resolver.InfoOf(ctx, m.resolver.LatestOf(ctx, path, allowed)), nil
 	}

@@ -13,7 +13,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/gomod"
-	"modmirror/mirror/fetch/resolve"
+	"modmirror/mirror/artifact/modquery"
 	"modmirror/mirror/guard"
 )
 
@@ -195,7 +195,7 @@ func (v Viewer) OpenRefused(r *http.Request, mv module.Version) (*Content, error
 // Fetch stores a version as if the client had downloaded it, and returns the canonical version. The
 // version in mv may be a query, such as a branch name, or "" for the latest.
 func (v Viewer) Fetch(r *http.Request, mv module.Version) (string, error) {
-	mv, err := v.resolve(r, module.Version{Path: mv.Path, Version: cmp.Or(mv.Version, resolve.LatestQuery)})
+	mv, err := v.resolve(r, module.Version{Path: mv.Path, Version: cmp.Or(mv.Version, modquery.LatestQuery)})
 	if err != nil {
 		return "", err
 	}
@@ -228,8 +228,8 @@ func (v Viewer) resolve(r *http.Request, query module.Version) (module.Version, 
 		return io.ReadAll(c)
 	}
 
-	if err := resolve.CheckQuery(query.Version); err != nil {
+	if err := modquery.CheckQuery(query.Version); err != nil {
 		return query, artifact.BadRequest("%v", err)
 	}
-	return resolve.SelectFrom(get, query)
+	return modquery.SelectFrom(get, query)
 }

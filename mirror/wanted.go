@@ -8,7 +8,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/fetch/resolve"
+	"modmirror/mirror/artifact/modquery"
 )
 
 // Need is the kind of data that a client requested and an offline mirror could not supply.
@@ -61,7 +61,7 @@ func needOf(r *http.Request, opened *artifact.Request) (mv module.Version, need 
 	mv = req.Module
 	switch {
 	case req.Op == artifact.OpList || req.Op == artifact.OpLatest:
-		mv.Version = resolve.LatestQuery
+		mv.Version = modquery.LatestQuery
 	case req.Op == artifact.OpArtifact && req.Kind == artifact.Zip:
 		return mv, NeedZip, true
 	case req.Op == artifact.OpArtifact && req.Kind == artifact.Mod:

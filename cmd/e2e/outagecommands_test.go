@@ -17,8 +17,8 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/e2e/harness"
+	"modmirror/mirror/artifact/modquery"
 	"modmirror/mirror/base/retry"
-	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/upstream/git/gittest"
 )
 
@@ -123,7 +123,7 @@ func (w *outageWorld) storeUnbuilt(commands []outageCommand) {
 	var unbuilt []module.Version
 	for _, c := range commands {
 		_, query, hasQuery := strings.Cut(c.args, "@")
-		if hasQuery && strings.HasPrefix(c.args, "list") && !resolve.IsRevision(query) {
+		if hasQuery && strings.HasPrefix(c.args, "list") && !modquery.IsRevision(query) {
 			printed := strings.Fields(c.want)
 			unbuilt = append(unbuilt, module.Version{Path: printed[0], Version: printed[1]})
 		}

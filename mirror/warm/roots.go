@@ -14,6 +14,7 @@ import (
 
 	"modmirror/mirror"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/modquery"
 	"modmirror/mirror/artifact/toolchain"
 	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/warm/modlist"
@@ -63,7 +64,7 @@ func (r *run) addRoots(ctx context.Context) error {
 
 			// The go command takes the latest version for an import that no go.mod provides.
 			for _, imported := range root.packages.externalImports(root.packages.matching(root.query.Path)) {
-				queries = append(queries, module.Version{Path: imported, Version: resolve.LatestQuery})
+				queries = append(queries, module.Version{Path: imported, Version: modquery.LatestQuery})
 			}
 		}
 		queries = slices.DeleteFunc(queries, isRepeated)
@@ -117,7 +118,7 @@ func (r *run) notePin(root root) {
 	switch {
 	case resolve.NeedsUpstream(root.query.Version, exact.Version):
 		r.pins = append(r.pins, fmt.Sprintf("%s needs the upstream; without it, write %s", root.query, exact))
-	case !resolve.IsRevision(root.query.Version):
+	case !modquery.IsRevision(root.query.Version):
 		r.pins = append(r.pins, fmt.Sprintf("a later bundle can change %s; to keep this version, write %s",
 			root.query, exact))
 	case exact != root.query:
@@ -199,7 +200,7 @@ func (r *run) resolveQuery(ctx context.Context, query module.Version) (module.Ve
 		return r.Source.get(ctx, req, maxSearchedList)
 	}
 
-	mv, err := resolve.SelectFrom(get, query)
+	mv, err := modquery.SelectFrom(get, query)
 	if artifact.IsAbsent(err) && statusOf(err) == 0 { // no version matches
 		err = checkStatus(http.StatusNotFound, mirror.Reason(err))
 	}

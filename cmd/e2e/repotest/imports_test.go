@@ -57,7 +57,7 @@ var layers = map[string]string{
 	"mirror/base/retry":   "outlast > .",
 	"mirror/base/report":  "logqueue metric problem progress",
 	"mirror/base/disk":    ". > fault",
-	"mirror/artifact":     "bulk checkpoint > . names gomod toolchain",
+	"mirror/artifact":     "bulk checkpoint modquery > . names gomod toolchain",
 }
 
 // layerOf returns the number of an entry's layer in a folder, or -1 if it has none.

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/modquery"
 	"modmirror/mirror/artifact/names"
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/fetch/resolve"
@@ -244,13 +245,13 @@ func (c *choice) selectLatest(ctx context.Context, versions []string) string {
 
 	// Fetching a private go.mod would store the zip and pin a tag that no client has requested.
 	isPublic := !c.config.Private.IsConfigured(c.path)
-	read := func(v string) (resolve.GoMod, error) {
+	read := func(v string) (modquery.GoMod, error) {
 		m, err := c.readGoMod(ctx, v, isPublic && cmp.Or(c.lookupErr, c.optionalErr) == nil)
 		c.optionalErr = cmp.Or(c.optionalErr, err)
 		return m, nil
 	}
-	candidates := resolve.Candidates{Path: c.path, Versions: versions, GoMod: read}
-	selected, _ := resolve.Select(candidates, resolve.LatestQuery) // read never fails
+	candidates := modquery.Candidates{Path: c.path, Versions: versions, GoMod: read}
+	selected, _ := modquery.Select(candidates, modquery.LatestQuery) // read never fails
 	return cmp.Or(selected, newest)
 }
 
@@ -275,7 +276,7 @@ func (c *choice) release(version string) string { return names.Release(c.At(vers
 // prefers linux-amd64. That platform usually enters the checksum database first, so its record
 // gives the best estimate of the release's age.
 func (c *choice) compare(a, b string) int {
-	if order := resolve.CompareLatest(c.release(a), c.release(b)); order != 0 {
+	if order := modquery.CompareLatest(c.release(a), c.release(b)); order != 0 {
 		return order
 	}
 	return platformRank(a) - platformRank(b)

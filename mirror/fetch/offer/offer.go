@@ -18,6 +18,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/modquery"
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/lru"
@@ -57,8 +58,8 @@ type Config struct {
 type Filter struct {
 	config    Config
 	staleWait time.Duration
-	goMods    *lru.Cache[string, resolve.GoMod] // by path@version
-	parsing   task.Semaphore                    // one slot; held while a go.mod is read and parsed
+	goMods    *lru.Cache[string, modquery.GoMod] // by path@version
+	parsing   task.Semaphore                     // one slot; held while a go.mod is read and parsed
 	// longLists limits how many long version lists are filtered concurrently.
 	longLists *fairshare.Large
 
@@ -76,7 +77,7 @@ func New(c Config) *Filter {
 	return &Filter{
 		config:    c,
 		staleWait: c.Resolver.Settings().StaleWait,
-		goMods:    lru.New[string, resolve.GoMod](cacheBytes),
+		goMods:    lru.New[string, modquery.GoMod](cacheBytes),
 		parsing:   make(task.Semaphore, 1),
 		longLists: fairshare.NewLarge(2),
 
@@ -249,7 +250,7 @@ func (f *Filter) NewestAlias(ctx context.Context, path string) (guard.Alias, err
 			return guard.Alias{}, nil
 		}
 
-		newest = resolve.Newest(path, versions).Version
+		newest = modquery.Newest(path, versions).Version
 		f.newestKnown.put(in, newest, len(newest), len(versions))
 	}
 	return f.config.Guard.AliasOf(ctx, module.Version{Path: path, Version: newest})

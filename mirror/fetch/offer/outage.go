@@ -12,6 +12,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/modquery"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/guard"
@@ -146,9 +147,9 @@ func (f *Filter) usableVersions(ctx context.Context, req artifact.Request, a *re
 	}
 
 	// Can clients download the offered versions that they may prefer to a stored one?
-	isHeld, oldest := setOf(held), slices.MinFunc(held, resolve.CompareLatest)
+	isHeld, oldest := setOf(held), slices.MinFunc(held, modquery.CompareLatest)
 	missing := filterVersions(offered, func(v string) bool {
-		return !isHeld[v] && (req.Op == artifact.OpLatest || resolve.CompareLatest(v, oldest) > 0)
+		return !isHeld[v] && (req.Op == artifact.OpLatest || modquery.CompareLatest(v, oldest) > 0)
 	})
 	fetchErr := commitErr
 	if fetchErr == nil && len(missing) > 0 {
@@ -156,7 +157,7 @@ func (f *Filter) usableVersions(ctx context.Context, req artifact.Request, a *re
 		if stale {
 			staleSince = start
 		}
-		fetchErr = f.checkFetch(ctx, req, resolve.Newest(path, missing), staleSince)
+		fetchErr = f.checkFetch(ctx, req, modquery.Newest(path, missing), staleSince)
 	}
 
 	downloadable := held
@@ -166,7 +167,7 @@ func (f *Filter) usableVersions(ctx context.Context, req artifact.Request, a *re
 
 	// Can clients verify the versions that they download?
 	if hasOwnSumDB && signErr == nil {
-		signErr = f.checkSign(ctx, req, resolve.Newest(path, downloadable))
+		signErr = f.checkSign(ctx, req, modquery.Newest(path, downloadable))
 	}
 
 	switch {
@@ -223,7 +224,7 @@ func (f *Filter) onlyAllowed(ctx context.Context, req artifact.Request,
 
 	// Apply the rules for the module's own path (the zero Alias). If a repository with a different
 	// path hosts the module, apply the rules for that path too.
-	alias, _ := f.config.Guard.AliasOf(ctx, resolve.Newest(path, held))
+	alias, _ := f.config.Guard.AliasOf(ctx, modquery.Newest(path, held))
 	for _, alias := range slices.Compact([]guard.Alias{{}, alias}) {
 		r, err := f.rulesOf(ctx, path, alias)
 		if err != nil || r.AllowsAll() {
@@ -259,17 +260,17 @@ func (f *Filter) reduce(ctx context.Context, req artifact.Request, a *resolve.An
 
 	// The go command reads retractions from the newest listed version. If we omit that version, we
 	// must apply its retractions ourselves.
-	newest := resolve.Retracting(path, offered)
+	newest := modquery.Retracting(path, offered)
 	if !slices.Contains(usable, newest.Version) {
 		usable = f.config.Resolver.UnretractedBy(ctx, newest, usable)
 	}
 
 	// The go command may have to go down as far as the oldest usable version, because newer ones
 	// can be refused or excluded. Remove every unusable version above that one.
-	oldest := slices.MinFunc(usable, resolve.CompareLatest)
+	oldest := slices.MinFunc(usable, modquery.CompareLatest)
 	isUsable := setOf(usable)
 	kept := filterVersions(offered, func(v string) bool {
-		return isUsable[v] || resolve.CompareLatest(v, oldest) < 0
+		return isUsable[v] || modquery.CompareLatest(v, oldest) < 0
 	})
 	if !slices.Contains(kept, newest.Version) { // a query such as >=v1.0.0 looks at the older versions too
 		kept = f.config.Resolver.UnretractedBy(ctx, newest, kept)

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/modquery"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/guard"
@@ -70,7 +71,7 @@ func (f *Filter) checkSignNewest(ctx context.Context, req artifact.Request, a *r
 		offered := versionsIn(req.Op, a)
 		cached := f.config.Fetcher.Cached(ctx, path, held)
 		if len(offered) > 0 && len(cached) > 0 {
-			newest = strings.Clone(resolve.Newest(path, slices.Concat(offered, cached)).Version)
+			newest = strings.Clone(modquery.Newest(path, slices.Concat(offered, cached)).Version)
 		}
 		if ctx.Err() == nil {
 			f.newestKnown.put(in, newest, len(newest), len(offered)+len(held))

@@ -9,6 +9,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/gomod"
+	"modmirror/mirror/artifact/modquery"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/fetch/resolve"
 )
@@ -23,7 +24,7 @@ func (c *choice) hiddenRetractions(ctx context.Context, versions []string) gomod
 		return nil
 	}
 
-	newest := resolve.Newest(c.path, withGoMod).Version
+	newest := modquery.Newest(c.path, withGoMod).Version
 	if c.CentreRetracts(newest) {
 		return nil
 	}
@@ -38,13 +39,13 @@ func (c *choice) hiddenRetractions(ctx context.Context, versions []string) gomod
 
 // readGoMod describes the go.mod of a version. It returns an error only if a fetch fails. A file
 // that is missing, or that it may not fetch, retracts nothing.
-func (c *choice) readGoMod(ctx context.Context, version string, mayFetch bool) (resolve.GoMod, error) {
+func (c *choice) readGoMod(ctx context.Context, version string, mayFetch bool) (modquery.GoMod, error) {
 	found, err := c.goModOf(ctx, c.At(version), resolve.CachedOnly)
 	if err == nil || c.cachedOnly || !mayFetch {
 		return found, nil
 	}
 
-	found, err = retry.Briefly(c.lookupCtx, c.config.Retry, func(ctx context.Context) (resolve.GoMod, error) {
+	found, err = retry.Briefly(c.lookupCtx, c.config.Retry, func(ctx context.Context) (modquery.GoMod, error) {
 		return c.goModOf(ctx, c.At(version), resolve.AllowNetwork)
 	})
 	if artifact.IsFailure(err) {
@@ -56,9 +57,9 @@ func (c *choice) readGoMod(ctx context.Context, version string, mayFetch bool) (
 // policyRequestID is the request id of a fetch that a choice needs.
 const policyRequestID = "policy"
 
-func (f *Filter) goModOf(ctx context.Context, mv module.Version, cachedOnly bool) (resolve.GoMod, error) {
+func (f *Filter) goModOf(ctx context.Context, mv module.Version, cachedOnly bool) (modquery.GoMod, error) {
 	if err := f.config.Guard.CheckShadowed(ctx, mv); err != nil {
-		return resolve.GoMod{}, err
+		return modquery.GoMod{}, err
 	}
 
 	key := mv.String()
@@ -69,18 +70,18 @@ func (f *Filter) goModOf(ctx context.Context, mv module.Version, cachedOnly bool
 	req := goModRequest(mv, cachedOnly)
 	man, err := f.config.Fetcher.Lookup(ctx, req)
 	if err != nil {
-		return resolve.GoMod{}, err
+		return modquery.GoMod{}, err
 	}
 	goMod, err := f.config.Fetcher.Get(ctx, req, man, policyRequestID)
 	if err != nil {
-		return resolve.GoMod{}, err
+		return modquery.GoMod{}, err
 	}
 	// Use a closure, so that Close sees the changes that Load makes to goMod.
 	defer func() { goMod.Close() }()
 
 	release, err := f.parsing.Take(ctx)
 	if err != nil {
-		return resolve.GoMod{}, err
+		return modquery.GoMod{}, err
 	}
 	defer release()
 
@@ -91,9 +92,9 @@ func (f *Filter) goModOf(ctx context.Context, mv module.Version, cachedOnly bool
 	}
 
 	if err := goMod.Load(gomod.MaxRead); err != nil {
-		return resolve.GoMod{}, err
+		return modquery.GoMod{}, err
 	}
-	known = resolve.ParseGoMod(mv.Path, goMod.Bytes)
+	known = modquery.ParseGoMod(mv.Path, goMod.Bytes)
 	const noExpiry = 0 // a go.mod never changes
 	f.goMods.Put(key, known, known.Retract.Size(), noExpiry)
 	return known, nil

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/modquery"
 	"modmirror/mirror/store/gate"
 )
 
@@ -125,7 +126,7 @@ func (c Catalog) Unretracted(ctx context.Context, path string, held []string) []
 	if err != nil || len(l.Versions) == 0 || len(held) == 0 {
 		return held
 	}
-	return c.UnretractedBy(ctx, Retracting(path, l.Versions), held)
+	return c.UnretractedBy(ctx, modquery.Retracting(path, l.Versions), held)
 }
 
 // UnretractedBy is like [Catalog.Unretracted], but the caller supplies the newest version.
@@ -149,26 +150,26 @@ func (c Catalog) UnretractedBy(ctx context.Context, newest module.Version, held 
 }
 
 // localGoMod describes the go.mod of mv, and reports whether it is stored in the catalog itself.
-func (c Catalog) localGoMod(ctx context.Context, mv module.Version) (GoMod, bool) {
+func (c Catalog) localGoMod(ctx context.Context, mv module.Version) (modquery.GoMod, bool) {
 	man, err := c.Manifest(ctx, mv)
 	if err != nil || man.Mod.IsZero() {
-		return GoMod{}, false
+		return modquery.GoMod{}, false
 	}
 	if man.Mod.Size > artifact.MaxInline {
-		return GoMod{Exists: true}, false
+		return modquery.GoMod{Exists: true}, false
 	}
 
 	data, err := c.Inline(ctx, man, artifact.Mod)
 	if err != nil {
-		return GoMod{}, false
+		return modquery.GoMod{}, false
 	}
-	return ParseGoMod(mv.Path, data), true
+	return modquery.ParseGoMod(mv.Path, data), true
 }
 
 // LatestOf returns the one of the given stored versions that @latest stands for. versions must not
 // be empty.
 func (c Catalog) LatestOf(ctx context.Context, path string, versions []string) module.Version {
-	read := func(mv module.Version) (GoMod, error) {
+	read := func(mv module.Version) (modquery.GoMod, error) {
 		m, _ := c.localGoMod(ctx, mv)
 		return m, nil
 	}
@@ -177,7 +178,7 @@ func (c Catalog) LatestOf(ctx context.Context, path string, versions []string) m
 
 	// If all versions are retracted, mv is one that Unretracted has added.
 	if !slices.Contains(versions, mv.Version) {
-		return Newest(path, versions)
+		return modquery.Newest(path, versions)
 	}
 	return mv
 }
@@ -226,7 +227,8 @@ func isCommitOf(hash, version string) bool {
 // NeedsUpstream reports whether only the upstream can resolve a query to the given version, even if
 // that version is stored. A branch name is an example.
 func NeedsUpstream(query, version string) bool {
-	return IsRevision(query) && version != query && version != query+"+incompatible" && !isCommitOf(query, version)
+	namesVersion := version == query || version == query+"+incompatible" || isCommitOf(query, version)
+	return modquery.IsRevision(query) && !namesVersion
 }
 
 // heldManifest returns the manifest of mv, and reports whether its go.mod and zip are both stored.
@@ -237,7 +239,7 @@ func (c Catalog) heldManifest(ctx context.Context, mv module.Version) (artifact.
 		if err != nil || len(held) == 0 {
 			return artifact.Manifest{}, false
 		}
-		mv = Newest(mv.Path, held)
+		mv = modquery.Newest(mv.Path, held)
 	}
 
 	man, err := c.Manifest(ctx, mv)

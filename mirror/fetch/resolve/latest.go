@@ -12,6 +12,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/gomod"
+	"modmirror/mirror/artifact/modquery"
 	"modmirror/mirror/base/retry"
 )
 
@@ -54,7 +55,8 @@ func (p *pathCache) deriveFromList(ctx context.Context, path string, notFoundErr
 		return nil, notFoundErr
 	}
 
-	mv, err := selectLatest(path, all, func(mv module.Version) (GoMod, error) { return p.readGoMod(ctx, mv) })
+	read := func(mv module.Version) (modquery.GoMod, error) { return p.readGoMod(ctx, mv) }
+	mv, err := selectLatest(path, all, read)
 	if err != nil {
 		return nil, err
 	}
@@ -79,15 +81,15 @@ func (p *pathCache) deriveFromList(ctx context.Context, path string, notFoundErr
 // readGoMod describes the go.mod of a listed version. A file from the upstream is neither verified
 // nor stored: like the list, it only guides the choice. A regular fetch could also deadlock, because
 // the caller holds one of the slots that it needs.
-func (p *pathCache) readGoMod(ctx context.Context, mv module.Version) (GoMod, error) {
+func (p *pathCache) readGoMod(ctx context.Context, mv module.Version) (modquery.GoMod, error) {
 	if m, ok := p.localGoMod(ctx, mv); ok {
 		return m, nil
 	}
 
-	m, err := retry.Briefly(ctx, p.config.Retry, func(ctx context.Context) (m GoMod, err error) {
+	m, err := retry.Briefly(ctx, p.config.Retry, func(ctx context.Context) (m modquery.GoMod, err error) {
 		err = p.config.Upstream.Fetch(ctx, mv, artifact.Mod, func(body io.Reader, _ int64, _ string) error {
 			data, err := io.ReadAll(io.LimitReader(body, gomod.MaxRead+1))
-			m = ParseGoMod(mv.Path, data)
+			m = modquery.ParseGoMod(mv.Path, data)
 			return err
 		})
 		return m, err
@@ -100,14 +102,16 @@ func (p *pathCache) readGoMod(ctx context.Context, mv module.Version) (GoMod, er
 
 // selectLatest returns the version for /@latest. If all versions are retracted, it returns the
 // newest, because a 404 would mean that the module does not exist.
-func selectLatest(path string, versions []string, read func(module.Version) (GoMod, error)) (module.Version, error) {
-	newest := Newest(path, versions)
+func selectLatest(path string, versions []string,
+	read func(module.Version) (modquery.GoMod, error)) (module.Version, error) {
+	newest := modquery.Newest(path, versions)
 	if !slices.ContainsFunc(versions, func(v string) bool { return v != newest.Version }) {
 		return newest, nil
 	}
 
-	goMod := func(v string) (GoMod, error) { return read(module.Version{Path: path, Version: v}) }
-	selected, err := Select(Candidates{Path: path, Versions: versions, GoMod: goMod}, LatestQuery)
+	goMod := func(v string) (modquery.GoMod, error) { return read(module.Version{Path: path, Version: v}) }
+	candidates := modquery.Candidates{Path: path, Versions: versions, GoMod: goMod}
+	selected, err := modquery.Select(candidates, modquery.LatestQuery)
 	newest.Version = cmp.Or(selected, newest.Version)
 	return newest, err
 }

@@ -3,8 +3,10 @@ package resolve_test
 import (
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -12,6 +14,7 @@ import (
 
 	"golang.org/x/mod/module"
 
+	"modmirror/mirror/artifact"
 	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/upstream"
 )
@@ -126,4 +129,28 @@ func TestLatestOfDirectory(t *testing.T) {
 	b = newBench(t, nil, b.index) // offline, after a restart
 	b.want("/gopkg.in/check.v1/@v/list", 200, "")
 	b.want("/gopkg.in/check.v1/@latest", 200, want)
+}
+
+func TestDerivedLatestFollowsTheGoCommand(t *testing.T) {
+	const path, bare = "example.com/m", "module example.com/m\n"
+	for want, mods := range map[string]map[string]string{
+		"v0.9.0":  {"v0.9.0": bare, "v1.0.0": bare, "v1.0.1": bare + "retract [v1.0.0,v1.0.1]"},
+		"v1.14.0": {"v2.0.3+incompatible": bare, "v1.14.0": bare + "go 1.21"},
+	} {
+		info := `{"Version":"` + want + `"}`
+
+		synctest.Test(t, func(t *testing.T) {
+			online := newBench(t, &lister{none: true, mods: mods, infos: map[string]string{want: info}}, newMemIndex())
+			online.set(strings.Join(slices.Collect(maps.Keys(mods)), "\n"), "", nil, 0)
+			online.want(latestOf, 200, info)
+
+			index := newMemIndex()
+			for v, mod := range mods {
+				mv, ref := module.Version{Path: path, Version: v}, artifact.RefOf([]byte(mod))
+				index.manifests[mv] = artifact.Manifest{Module: mv, Mod: ref, Zip: ref}
+				index.inline[ref.Digest] = []byte(mod)
+			}
+			newBench(t, nil, index).want(latestOf, 200, info)
+		})
+	}
 }

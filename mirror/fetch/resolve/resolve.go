@@ -17,8 +17,6 @@
 // may in turn join a second flight, with the key "upstream …", which contacts no peer. Requests
 // from peers join only the second kind, so two nodes cannot deadlock.
 //
-// [Select] is the go command's choice among versions, for @latest and for other queries.
-//
 // Uploaded modules have no upstream, and are answered from the catalog (uploads.go).
 //
 // The answers are unfiltered. Package offer removes the versions that a client must not get.

@@ -8,6 +8,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/modquery"
 )
 
 // uploads answers for uploaded modules, whose source is the catalog. Its answers are never cached, so
@@ -43,7 +44,7 @@ func (u *uploads) fromUploads(ctx context.Context, op artifact.Op, path string, 
 	if err != nil {
 		return nil, err
 	}
-	newest := Newest(path, published)
+	newest := modquery.Newest(path, published)
 	held = u.catalog.UnretractedBy(ctx, newest, held) // the retractions of a removed version still count
 
 	if op == artifact.OpList {

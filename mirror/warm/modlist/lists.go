@@ -13,8 +13,8 @@ import (
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/semver"
 
+	"modmirror/mirror/artifact/modquery"
 	"modmirror/mirror/artifact/toolchain"
-	"modmirror/mirror/fetch/resolve"
 )
 
 var (
@@ -214,7 +214,7 @@ func (l *List) addQuery(path, query string) error {
 		return l.addGoQuery(query)
 	}
 
-	if err := cmp.Or(CheckPattern(path), resolve.CheckQuery(query)); err != nil {
+	if err := cmp.Or(CheckPattern(path), modquery.CheckQuery(query)); err != nil {
 		return err
 	}
 

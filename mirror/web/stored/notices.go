@@ -12,8 +12,8 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/gomod"
+	"modmirror/mirror/artifact/modquery"
 	"modmirror/mirror/base/printable"
-	"modmirror/mirror/fetch/resolve"
 )
 
 // Notices are the deprecation and the retractions in the newest stored go.mod of a module
@@ -50,7 +50,7 @@ func (n *Notices) Retraction(version string) (reason string, ok bool) {
 func (s *Modules) noticesOf(r *http.Request, path string, versions []string) *Notices {
 	versions = withoutIncompatible(versions)
 	for i := 0; i < maxSkipped && len(versions) > 0; i++ {
-		mv := resolve.Newest(path, versions)
+		mv := modquery.Newest(path, versions)
 		status, err := s.Status(r, mv)
 		if err == nil && !status.Mod.IsZero() {
 			return s.noticesIn(r, mv, status.Mod.Digest)

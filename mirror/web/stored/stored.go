@@ -26,8 +26,8 @@ import (
 
 	"modmirror/mirror"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/modquery"
 	"modmirror/mirror/base/lru"
-	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/web/browse"
 )
 
@@ -171,11 +171,11 @@ func (s *Modules) pickBest(r *http.Request, path string, candidates []string, no
 	var statusErr error
 	var skipped int
 	retracted := notices.retracted
-	c := resolve.Candidates{Path: path, Versions: candidates}
-	c.GoMod = func(v string) (resolve.GoMod, error) {
+	c := modquery.Candidates{Path: path, Versions: candidates}
+	c.GoMod = func(v string) (modquery.GoMod, error) {
 		// The go.mod of v may not be stored, so that of the newest version counts too.
 		exists := notices.hasGoMod || s.noticesOf(r, path, []string{v}).hasGoMod
-		return resolve.GoMod{Exists: exists, Retract: retracted}, nil
+		return modquery.GoMod{Exists: exists, Retract: retracted}, nil
 	}
 	c.Allowed = func(v string) bool {
 		if skipped >= maxSkipped || statusErr != nil {
@@ -190,13 +190,13 @@ func (s *Modules) pickBest(r *http.Request, path string, candidates []string, no
 		return status.Refusal == nil && !status.Withdrawn
 	}
 
-	best, err := resolve.Select(c, resolve.LatestQuery)
+	best, err := modquery.Select(c, modquery.LatestQuery)
 	if err := cmp.Or(err, statusErr); err != nil || best != "" {
 		return best, err
 	}
 
 	retracted, c.Allowed = nil, nil
-	return resolve.Select(c, resolve.LatestQuery)
+	return modquery.Select(c, modquery.LatestQuery)
 }
 
 // withoutIncompatible returns a copy of versions without the +incompatible ones.

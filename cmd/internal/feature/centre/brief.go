@@ -10,7 +10,7 @@ import (
 
 	"modmirror/mirror"
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/fetch/resolve"
+	"modmirror/mirror/artifact/modquery"
 	"modmirror/mirror/guard"
 	"modmirror/mirror/remote/edge"
 )
@@ -52,7 +52,7 @@ func (s *Server) briefListing(r *http.Request, path string, b *edge.Briefing) er
 	b.Latest, latestErr = s.config.Mirror.CachedAnswer(r, artifact.OpLatest, path)
 
 	if listed := artifact.ParseList(b.List, path); len(listed) > 0 {
-		man, err := s.config.Resolver.Manifest(r.Context(), resolve.Retracting(path, listed))
+		man, err := s.config.Resolver.Manifest(r.Context(), modquery.Retracting(path, listed))
 		if err == nil && !man.Mod.IsZero() {
 			b.Newest = man.Module.Version
 		}

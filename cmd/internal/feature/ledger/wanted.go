@@ -9,8 +9,8 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror"
+	"modmirror/mirror/artifact/modquery"
 	"modmirror/mirror/auth"
-	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/guard/ledger"
 )
 
@@ -96,7 +96,7 @@ func (s *Queries) stillWanted(ctx context.Context, reader *auth.Reader, q ledger
 // as the zip for [mirror.NeedZip]. It does not use the network.
 func (s *Queries) lacks(ctx context.Context, mv module.Version, need mirror.Need) (bool, error) {
 	if need == mirror.NeedAnswer {
-		if mv.Version == resolve.LatestQuery {
+		if mv.Version == modquery.LatestQuery {
 			mv.Version = ""
 		}
 		found, err := s.Resolver.EndsSearch(ctx, mv)

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"modmirror/mirror/artifact/gomod"
-	"modmirror/mirror/fetch/resolve"
+	"modmirror/mirror/artifact/modquery"
 )
 
 const maxRetractionBytes = 16 << 10 // a module's retractions are ignored if they exceed this size
@@ -43,7 +43,7 @@ func (s *state) recordRetractions(v *version, f *gomod.File) {
 // select without those before it. Retracted versions come last.
 func (x *Index) candidates(s *state, e *entry) iter.Seq[*version] {
 	x.mu.Lock()
-	goMod := resolve.GoMod{Exists: e.newestGoMod != nil, Retract: s.retracted[e]}
+	goMod := modquery.GoMod{Exists: e.newestGoMod != nil, Retract: s.retracted[e]}
 	x.mu.Unlock()
 
 	left := map[string]*version{}
@@ -53,11 +53,11 @@ func (x *Index) candidates(s *state, e *entry) iter.Seq[*version] {
 		}
 	}
 
-	c := resolve.Candidates{Path: e.path, GoMod: func(string) (resolve.GoMod, error) { return goMod, nil }}
+	c := modquery.Candidates{Path: e.path, GoMod: func(string) (modquery.GoMod, error) { return goMod, nil }}
 	return func(yield func(*version) bool) {
 		for len(left) > 0 {
 			c.Versions = slices.Collect(maps.Keys(left))
-			name, _ := resolve.Select(c, resolve.LatestQuery) // c.GoMod never fails
+			name, _ := modquery.Select(c, modquery.LatestQuery) // c.GoMod never fails
 			if name == "" {
 				goMod.Retract = nil
 			} else if !yield(left[name]) {

@@ -21,7 +21,7 @@ import (
 
 	"modmirror/mirror"
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/fetch/resolve"
+	"modmirror/mirror/artifact/modquery"
 	"modmirror/mirror/web/browse"
 	"modmirror/mirror/web/stored"
 )
@@ -172,7 +172,7 @@ func (f *Fake) Recommended(r *http.Request, path string, listed []string) (strin
 	if len(versions) == 0 {
 		return "", nil
 	}
-	return slices.MaxFunc(versions, resolve.CompareLatest), nil
+	return slices.MaxFunc(versions, modquery.CompareLatest), nil
 }
 
 // Status implements [stored.Viewer].

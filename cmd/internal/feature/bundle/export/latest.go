@@ -9,7 +9,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/internal/feature/bundle"
-	"modmirror/mirror/fetch/resolve"
+	"modmirror/mirror/artifact/modquery"
 )
 
 // latestSearch follows the go command's search for the latest version of a module.
@@ -17,12 +17,12 @@ type latestSearch struct {
 	path   string
 	listed []string
 	fresh  bool
-	goMods map[string]resolve.GoMod // those that the node was asked for, by version
+	goMods map[string]modquery.GoMod // those that the node was asked for, by version
 }
 
 // next returns the version whose go.mod the search reads next, or "" at its end.
 func (s *latestSearch) next() (version string) {
-	read := func(v string) (resolve.GoMod, error) {
+	read := func(v string) (modquery.GoMod, error) {
 		m, ok := s.goMods[v]
 		if !ok {
 			version = cmp.Or(version, v)
@@ -31,7 +31,8 @@ func (s *latestSearch) next() (version string) {
 	}
 
 	// Select cannot fail here. Its result counts only if it has had all the files that it read.
-	latest, _ := resolve.Select(resolve.Candidates{Path: s.path, Versions: s.listed, GoMod: read}, resolve.LatestQuery)
+	candidates := modquery.Candidates{Path: s.path, Versions: s.listed, GoMod: read}
+	latest, _ := modquery.Select(candidates, modquery.LatestQuery)
 	_, _ = read(latest)
 	return version
 }
@@ -51,9 +52,9 @@ func (r *run) addNextGoMods(ctx context.Context, searches []*latestSearch) ([]*l
 
 	err := r.describe(ctx, requests, func(req request, a answer) error {
 		mv := req.Module
-		var goMod resolve.GoMod
+		var goMod modquery.GoMod
 		if a.Mod != nil { // no build depends on this extra go.mod, so its absence is not reported
-			goMod = resolve.ParseGoMod(mv.Path, a.Mod)
+			goMod = modquery.ParseGoMod(mv.Path, a.Mod)
 		}
 		open[mv.Path].goMods[mv.Version] = goMod
 

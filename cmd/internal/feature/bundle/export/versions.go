@@ -13,7 +13,7 @@ import (
 	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/feature/bundle"
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/fetch/resolve"
+	"modmirror/mirror/artifact/modquery"
 	"modmirror/mirror/warm"
 	"modmirror/mirror/warm/modlist"
 )
@@ -196,7 +196,7 @@ func (r *run) addListsOf(ctx context.Context, paths []string) error {
 		r.selection.setList(path, files)
 
 		if listed := artifact.ParseList(a.List, path); len(listed) > 0 {
-			s := &latestSearch{path: path, listed: listed, fresh: req.Fresh, goMods: map[string]resolve.GoMod{}}
+			s := &latestSearch{path: path, listed: listed, fresh: req.Fresh, goMods: map[string]modquery.GoMod{}}
 			searches = append(searches, s)
 		}
 		return r.spool.err

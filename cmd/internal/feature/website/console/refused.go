@@ -11,7 +11,7 @@ import (
 
 	"modmirror/cmd/internal/api"
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/fetch/resolve"
+	"modmirror/mirror/artifact/modquery"
 	"modmirror/mirror/guard"
 	"modmirror/mirror/web/layout"
 	"modmirror/mirror/web/stored"
@@ -146,7 +146,7 @@ func (d *refusedPage) findAllowed(v *pageState) error {
 			continue
 		}
 		switch {
-		case err == nil && len(rules) == 0 && d.Newest != "" && resolve.CompareLatest(version, d.Newest) <= 0:
+		case err == nil && len(rules) == 0 && d.Newest != "" && modquery.CompareLatest(version, d.Newest) <= 0:
 			d.Allowed = append(d.Allowed, version)
 		case errors.Is(err, guard.ErrAgeUnknown) && len(rules) == 1 && len(d.Unknown) < maxAllowed:
 			d.Unknown = append(d.Unknown, version)

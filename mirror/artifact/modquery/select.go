@@ -1,4 +1,6 @@
-package resolve
+// Package modquery makes the go command's choice among the versions of a module, for @latest and
+// for queries such as v1.2 or <v1.2.3 (go.dev/ref/mod#version-queries). It keeps no state.
+package modquery
 
 import (
 	"cmp"

@@ -1,20 +1,17 @@
-package resolve_test
+package modquery_test
 
 import (
 	"errors"
 	"strings"
 	"testing"
-	"testing/synctest"
-
-	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/fetch/resolve"
+	"modmirror/mirror/artifact/modquery"
 )
 
 // candidates parses versions that are separated by commas. The text after a colon is the rest of
 // the version's go.mod. A version without a colon has none.
-func candidates(text string) (c resolve.Candidates, mods map[string]string) {
+func candidates(text string) (c modquery.Candidates, mods map[string]string) {
 	c.Path, mods = "example.com/m", map[string]string{}
 	for entry := range strings.SplitSeq(text, ", ") {
 		v, rest, _ := strings.Cut(entry, ": ")
@@ -22,7 +19,7 @@ func candidates(text string) (c resolve.Candidates, mods map[string]string) {
 		mods[v] = "module example.com/m\n" + rest
 	}
 
-	c.GoMod = func(v string) (resolve.GoMod, error) { return resolve.ParseGoMod(c.Path, []byte(mods[v])), nil }
+	c.GoMod = func(v string) (modquery.GoMod, error) { return modquery.ParseGoMod(c.Path, []byte(mods[v])), nil }
 	return c, mods
 }
 
@@ -56,7 +53,7 @@ func TestSelectFollowsTheGoCommand(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			versions, _ := candidates(c.versions)
-			if got, err := resolve.Select(versions, c.query); got != c.want || err != nil {
+			if got, err := modquery.Select(versions, c.query); got != c.want || err != nil {
 				t.Errorf("Select(%s; %s) = %q, %v; want %q", c.versions, c.query, got, err, c.want)
 			}
 		})
@@ -66,44 +63,23 @@ func TestSelectFollowsTheGoCommand(t *testing.T) {
 func TestRetractionsOfARefusedVersionCount(t *testing.T) {
 	c, _ := candidates("v1.0.0, v1.1.0, v1.2.0: retract v1.1.0")
 	c.Allowed = func(v string) bool { return v != "v1.2.0" }
-	if got, err := resolve.Select(c, "latest"); got != "v1.0.0" || err != nil {
+	if got, err := modquery.Select(c, "latest"); got != "v1.0.0" || err != nil {
 		t.Errorf("got %q, %v; want v1.0.0", got, err)
 	}
 }
 
 func TestSelectFailsWithoutTheRetractions(t *testing.T) {
 	c, _ := candidates(retractsItself)
-	c.GoMod = func(string) (resolve.GoMod, error) { return resolve.GoMod{}, artifact.ErrUnavailable }
-	if got, err := resolve.Select(c, "latest"); !errors.Is(err, artifact.ErrUnavailable) {
+	c.GoMod = func(string) (modquery.GoMod, error) { return modquery.GoMod{}, artifact.ErrUnavailable }
+	if got, err := modquery.Select(c, "latest"); !errors.Is(err, artifact.ErrUnavailable) {
 		t.Errorf("got %q, %v; want the outage", got, err)
 	}
 }
 
 func TestQueriesThatGoInstallRejects(t *testing.T) {
 	for _, query := range []string{"patch", "<=v1.2", ">v1", "<main", "<>v1.0.0", "a b*"} {
-		if resolve.CheckQuery(query) == nil {
+		if modquery.CheckQuery(query) == nil {
 			t.Errorf("CheckQuery(%q) = nil, want an error", query)
 		}
-	}
-}
-
-func TestDerivedLatestFollowsTheGoCommand(t *testing.T) {
-	for versions, want := range map[string]string{retractsItself: "v0.9.0", hasGoMod: "v1.14.0"} {
-		c, mods := candidates(versions)
-		info := `{"Version":"` + want + `"}`
-
-		synctest.Test(t, func(t *testing.T) {
-			online := newBench(t, &lister{none: true, mods: mods, infos: map[string]string{want: info}}, newMemIndex())
-			online.set(strings.Join(c.Versions, "\n"), "", nil, 0)
-			online.want(latestOf, 200, info)
-
-			index := newMemIndex()
-			for v, mod := range mods {
-				mv, ref := module.Version{Path: c.Path, Version: v}, artifact.RefOf([]byte(mod))
-				index.manifests[mv] = artifact.Manifest{Module: mv, Mod: ref, Zip: ref}
-				index.inline[ref.Digest] = []byte(mod)
-			}
-			newBench(t, nil, index).want(latestOf, 200, info)
-		})
 	}
 }
