@@ -225,12 +225,15 @@ func (c *comparison) compareCutOff() {
 
 	var copied []string
 	for _, path := range append(c.files(), c.searches()...) {
+		derived := false
 		got := c.waitSameReply(c.full, path, func() (centre, site reply, intended bool) {
 			site = c.ask(c.full.Process, token, "/cached-only"+path)
 			centre = c.askStored(path, site)
-			return centre, site, centre.status != http.StatusOK && site.status != http.StatusOK || !c.isStored(path)
+			derived = site.status == http.StatusNotFound && c.isInfoFromRefusedZip(path, centre)
+			neitherServes := centre.status != http.StatusOK && site.status != http.StatusOK
+			return centre, site, derived || neitherServes || !c.isStored(path)
 		})
-		if got.status == http.StatusOK {
+		if got.status == http.StatusOK || derived {
 			copied = append(copied, path)
 		}
 	}
@@ -251,6 +254,16 @@ func (c *comparison) compareCutOff() {
 			})
 		}
 	}
+}
+
+// isInfoFromRefusedZip reports whether the centre has derived its reply from a zip that edges cannot
+// copy. No site stores such an info, so an edge derives it only in an outage, from the go.mod.
+func (c *comparison) isInfoFromRefusedZip(path string, centre reply) bool {
+	version, isInfo := strings.CutSuffix(path, ".info")
+	if !isInfo || centre.status != http.StatusOK || strings.Contains(centre.body, "Origin") {
+		return false
+	}
+	return c.ask(c.centre, c.readers[0], "/cached-only"+version+".zip").status == http.StatusForbidden
 }
 
 // isStored reports whether the centre serves a stored file of the module of a request. Only then does
