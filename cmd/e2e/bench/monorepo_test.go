@@ -27,14 +27,14 @@ func (b *bench) monorepo(t *testing.T) {
 	report(t, os.WriteFile(config, []byte("private:\n- {match: git.example.test, read: anyone}\n"), 0o600))
 
 	for _, c := range []struct{ name, version string }{{"one release commit", "v1.1.0"}, {"old tags", "v1.0.0"}} {
-		var direct, mirror struct{ seconds, listings, commands harness.Samples }
-		measure := func(proxy string, seconds, listings, commands *harness.Samples) {
-			*seconds = append(*seconds, b.downloadMonorepo(t, h, proxy, c.version).Seconds())
-			*listings = append(*listings, float64(traffic.Listings.Swap(0)))
-			*commands = append(*commands, float64(traffic.Commands.Swap(0)))
+		var direct, mirror, cluster gitCost
+		measure := func(proxy string, cost *gitCost) {
+			cost.seconds = append(cost.seconds, b.downloadMonorepo(t, h, proxy, c.version).Seconds())
+			cost.listings = append(cost.listings, float64(traffic.Listings.Swap(0)))
+			cost.commands = append(cost.commands, float64(traffic.Commands.Swap(0)))
 		}
 
-		for range b.rounds {
+		for round := range b.rounds {
 			p, err := harness.StartProcess(b.bin, b.work, filepath.Join(b.work, "modmirror.log"), h.Env(),
 				append(mirrorArgs(t.TempDir(), "file://"+b.work), "--config", config))
 			if err != nil {
@@ -42,15 +42,48 @@ func (b *bench) monorepo(t *testing.T) {
 			}
 			t.Cleanup(p.Kill)
 
-			measure("direct", &direct.seconds, &direct.listings, &direct.commands)
-			measure(p.URL, &mirror.seconds, &mirror.listings, &mirror.commands)
+			measure("direct", &direct)
+			measure(p.URL, &mirror)
 			report(t, p.Stop(30*time.Second))
+
+			edge, stop := b.startEdgeOfCluster(t, fmt.Sprint("monorepo-", c.version, "-", round), h, config)
+			measure(edge, &cluster)
+			stop()
 		}
 
 		what := "git, 40 modules of a monorepo, " + c.name + ", s (peer: GOPROXY=direct)"
 		b.add(harness.Row{What: what, Peer: direct.seconds, Mirror: mirror.seconds, Aim: ratioAtMost(1.5)})
 		b.add(harness.Row{What: "the same, listings of the refs", Peer: direct.listings, Mirror: mirror.listings})
 		b.add(harness.Row{What: "the same, all git commands", Peer: direct.commands, Mirror: mirror.commands})
+
+		what = "the same through an edge of three nodes (peer: one node), "
+		b.add(harness.Row{What: what + "s", Peer: mirror.seconds, Mirror: cluster.seconds})
+		b.add(harness.Row{What: what + "listings", Peer: mirror.listings, Mirror: cluster.listings, Aim: ratioAtMost(1)})
+	}
+}
+
+// gitCost has one sample for each run of a job.
+type gitCost struct{ seconds, listings, commands harness.Samples }
+
+// startEdgeOfCluster starts three nodes that can reach the git host, and an edge of the first one.
+func (b *bench) startEdgeOfCluster(t *testing.T, name string, h *gittest.Host, config string) (url string, stop func()) {
+	s := b.newCluster(t, name, "file://"+b.work)
+	for _, n := range s.Nodes {
+		n.Env = append(n.Env, h.Env()...)
+		n.Extra = append(n.Extra, "--config", config)
+	}
+	s.StartNodes()
+	s.WaitVoters(3)
+
+	first := s.Nodes[0]
+	token := s.MustRun("token", "add", "site", "--edge", "--read", "*", "--data-dir", first.Dir)
+	e := &edgeBench{bench: b, token: filepath.Join(s.Dir, "edge-token")}
+	report(t, os.WriteFile(e.token, []byte(token), 0o600))
+	edge, stopEdge, _ := e.startEdge(t, first.URL)
+
+	return edge.url, func() {
+		stopEdge()
+		report(t, endAll(s))
 	}
 }
 
