@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"context"
 	"fmt"
 	"net/http/httptest"
 	"os"
@@ -10,7 +11,10 @@ import (
 	"testing/synctest"
 	"time"
 
+	"golang.org/x/mod/module"
+
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/fetch/fetchtest"
 	"modmirror/mirror/guard/advisory"
 	"modmirror/mirror/guard/policy"
 )
@@ -33,7 +37,9 @@ func newAdvised(t *testing.T, idsAndEvents ...string) *ruled {
 	if err != nil {
 		t.Fatal(err)
 	}
-	g := newRuled(t)
+	g := newRuled(t, func(c *setup) { // lookups obey their timeouts
+		c.Checksums = patient{c.Checksums.(*fetchtest.Checksums), context.Context.Err}
+	})
 	g.enforcer.Facts = policy.FactsOf(map[string]*advisory.Index{"/feed": feed}, g.enforcer.Now)
 	return g
 }
@@ -318,4 +324,23 @@ func TestLookupOfAnExemptFix(t *testing.T) {
 			scenario(g)
 		})
 	}
+}
+
+func TestSlowUnbuildableFixHidesNoLaterOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newAdvised(t, "GO-1", `"fixed":"1.1.0"`)
+		g.lib("v1.0.0")
+		g.requiring("banned@v1.0.0")
+		g.requiring("lib@v1.1.0", "banned@v1.0.0")
+		g.lib("v1.2.0")
+		g.lib("v1.3.0")
+		g.age()
+		g.want(libPath+"@v/v1.0.0.zip", 200, "")
+		synctest.Wait()
+
+		slowFix := module.Version{Path: "example.com/lib", Version: "v1.1.0"}
+		g.up.Drip(slowFix, artifact.Mod, 1, 1250*time.Millisecond) // more than the rig's StaleWait in all
+		g.apply("rules: [{hold: '*', for: 7d}, {deny: example.com/banned}, " + fixable + "]")
+		g.want(libPath+"@v/v1.0.0.zip", 403, "v1.2.0")
+	})
 }

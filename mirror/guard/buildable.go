@@ -106,14 +106,11 @@ func (s *fixSearch) obstaclesOf(ctx context.Context, version, fix string) obstac
 		found = search(ctx, false)
 	}
 	if found.unknown != nil && found.until.IsZero() && s.mayLookUp(fix) {
-		lookupCtx := s.lookupCtx
-		if s.stored && s.survey == nil {
-			var cancel context.CancelFunc
-			lookupCtx, cancel = context.WithTimeout(ctx, graphWaits*g.config.Wait)
-			defer cancel()
+		if s.graphCtx != nil {
+			s.lookupCtx = s.graphCtx // later fixes need time too
 		}
 
-		found = search(lookupCtx, true)
+		found = search(s.lookupCtx, true)
 		s.outageErr = found.unknown
 		g.obstacles.additions(mv.Path).Add(1) // lists may have relied on the local result
 	}

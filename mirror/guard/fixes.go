@@ -143,6 +143,7 @@ type fixSearch struct {
 	stored     bool // whether the requested artifact is stored; set before remote lookups
 
 	lookupCtx context.Context // the context for remote lookups; nil disables them
+	graphCtx  context.Context // if set, replaces lookupCtx once requirements are looked up; see graphWaits
 	lookedUp  []string        // the fixed versions that needed a lookup; see maxFixLookups
 	outageErr error           // the first temporary error from a remote lookup
 }
@@ -159,6 +160,11 @@ func (s *fixSearch) findRemotely(ctx context.Context, known []string) error {
 	if s.stored {
 		var cancel context.CancelFunc
 		s.lookupCtx, cancel = context.WithTimeout(ctx, config.Wait)
+		defer cancel()
+	}
+	if s.stored && s.survey == nil {
+		var cancel context.CancelFunc
+		s.graphCtx, cancel = context.WithTimeout(ctx, graphWaits*config.Wait)
 		defer cancel()
 	}
 
