@@ -183,6 +183,24 @@ func TestOnlyLastingBlockageHidesVersions(t *testing.T) {
 	}
 }
 
+func TestWaitForQuorumDoesNotCountAgainstSlowUpstream(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var leaderless atomic.Bool
+		b := newOutageBench(t, func(config *setup) {
+			config.Retry.Window = 35 * time.Second
+			config.ListTTL = 15 * time.Second // the list expires during the wait
+			config.Starved = func() error { return map[bool]error{true: artifact.ErrNoQuorum}[leaderless.Load()] }
+			config.OwnSumDB = &signedVersions{signed: []string{"v1.0.0", "v1.1.0"}}
+		})
+
+		b.set(fourVersions, newestInfo, nil, 10*time.Second)
+		leaderless.Store(true)
+		time.AfterFunc(25*time.Second, func() { leaderless.Store(false) })
+
+		b.want(listOf, 200, fourVersions)
+	})
+}
+
 // lateSigner cannot sign until a given time.
 type lateSigner struct {
 	signedVersions

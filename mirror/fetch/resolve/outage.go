@@ -33,11 +33,17 @@ type Filter func(ctx context.Context, a *Answer, start time.Time) (*Answer, erro
 func (r *Resolver) await(ctx context.Context, req artifact.Request, request requester, filter Filter) (got result) {
 	end, hasDeadline := ctx.Deadline()
 	lacksTime := hasDeadline && time.Until(end) < r.config.Retry.Window
-	s, arrived := situation{windowOver: lacksTime}, time.Now()
+	s := situation{windowOver: lacksTime}
 
 	var v verdict
+	var since time.Time // when the client began to wait for the source
+
 	_ = r.config.Retry.Do(ctx, func(ctx context.Context) error { // got has the error
 		start := time.Now()
+		if v != tryAgain { // a wait for the filter's obstacle does not count against the source
+			since = start
+		}
+
 		for v = waitLonger; v == waitLonger; s.waited = s.wait {
 			if s.waited == health.WholeWindow {
 				start = time.Now()
@@ -51,15 +57,15 @@ func (r *Resolver) await(ctx context.Context, req artifact.Request, request requ
 		}
 
 		if v == tryAgain {
-			return r.markForRetry(req.Module, got, arrived)
+			return r.markForRetry(req.Module, got, since)
 		}
 		s.waited = health.Briefly
-		return r.conclude(ctx, req, &got, v, filter, arrived)
+		return r.conclude(ctx, req, &got, v, filter, since)
 	})
 
 	if v == tryAgain {
 		s.windowOver = true
-		_ = r.conclude(ctx, req, &got, decide(s), filter, arrived) // no time is left for the filter
+		_ = r.conclude(ctx, req, &got, decide(s), filter, since) // no time is left for the filter
 	}
 	return got
 }
