@@ -205,7 +205,7 @@ func TestDeployBalancers(t *testing.T) {
 var (
 	flagName        = regexp.MustCompile(`(?:^|[^-\w])--([a-z][a-z-]*[a-z])`)
 	commandLine     = regexp.MustCompile("modmirror ([^`|;&)\"\n]*)")
-	otherTool       = regexp.MustCompile(`(?m)^(?:go|curl|docker|docker-compose|kubectl|journalctl|systemctl|certbot|cat|RUN) (.*[/(](modmirror .*))?.*$`) // also captures a modmirror command in the line
+	otherTool       = regexp.MustCompile(`(?m)^(?:go|curl|docker|docker-compose|kubectl|journalctl|systemctl|certbot|cat|chown|RUN) (.*[/(](modmirror .*))?.*$`) // also captures a modmirror command in the line
 	otherToolInLine = regexp.MustCompile("(?:\\| |`)(?:curl|kubectl|systemctl|useradd|install\\.sh) [^`\n]*")
 	placeholder     = regexp.MustCompile(`^[a-z]+$`)
 )
