@@ -147,19 +147,11 @@ func compareWithGoDoc(t *testing.T, m *Module, dir, unpacked string) int {
 		t.Errorf("%s: %q", d.Path, d.Problems)
 	}
 
-	// In a GOPATH, the package needs neither a go.mod nor its dependencies.
-	gopath := t.TempDir()
-	if err := os.Mkdir(filepath.Join(gopath, "src"), 0o755); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.Symlink(unpacked, filepath.Join(gopath, "src", "subject")); err != nil {
-		t.Fatal(err)
-	}
-
-	cmd := exec.CommandContext(t.Context(), "go", "doc", "-all", "subject")
-	cmd.Dir = gopath
-	cmd.Env = append(os.Environ(), "GO111MODULE=off", "GOPATH="+gopath, "GOTOOLCHAIN=local", "GOFLAGS=", "CGO_ENABLED=1",
-		"GOOS="+d.Platform.GOOS, "GOARCH="+d.Platform.GOARCH)
+	// Pages enable no experiments, not even those that a Go release enables by default.
+	cmd := exec.CommandContext(t.Context(), "go", "doc", "-all", ".")
+	cmd.Dir = copyAsModule(t, unpacked)
+	cmd.Env = append(os.Environ(), "GOPROXY=off", "GOWORK=off", "GOTOOLCHAIN=local", "GOFLAGS=", "GOEXPERIMENT=none",
+		"CGO_ENABLED=1", "GOOS="+d.Platform.GOOS, "GOARCH="+d.Platform.GOARCH)
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		t.Errorf("%s: go doc: %v: %s", d.Path, err, out)
@@ -174,6 +166,33 @@ func compareWithGoDoc(t *testing.T, m *Module, dir, unpacked string) int {
 		t.Errorf("%s: only the page has %q, only go doc has %q", d.Path, without(got, want), without(want, got))
 	}
 	return len(want)
+}
+
+// copyAsModule copies a package's Go files, except tests, into a new module. That has no
+// requirements, so go doc downloads nothing.
+func copyAsModule(t *testing.T, pkg string) (dir string) {
+	entries, err := os.ReadDir(pkg)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	files := map[string][]byte{"go.mod": []byte("module subject\n")}
+	for _, e := range entries {
+		if e.IsDir() || filepath.Ext(e.Name()) != ".go" || strings.HasSuffix(e.Name(), "_test.go") {
+			continue
+		}
+		if files[e.Name()], err = os.ReadFile(filepath.Join(pkg, e.Name())); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	dir = t.TempDir()
+	for name, data := range files {
+		if err := os.WriteFile(filepath.Join(dir, name), data, 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return dir
 }
 
 func without(list, others []string) []string {
