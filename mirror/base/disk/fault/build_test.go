@@ -31,6 +31,10 @@ func TestOrdinaryBuildHasNoTrace(t *testing.T) {
 
 	// Only inlining removes the empty functions, and the Makefile turns it off for tests.
 	plain, faulty := build("-gcflags=all="), build("-tags", "faults")
+
+	// The symbol of a method such as Catalog.storedInfo is no trace of the point log.stored.
+	plain = bytes.ReplaceAll(plain, []byte(".Catalog."), []byte(" "))
+
 	traces := []string{"MODMIRROR_FAULTS", "MODMIRROR_FAULTS_LIMITS", "mirror/base/disk/fault.Point", "mirror/base/disk/fault.Error", "snapshot-threshold"}
 	for _, p := range fault.Points {
 		traces = append(traces, string(p.Name))
