@@ -322,9 +322,9 @@ func TestSplitAndEncryptedBundle(t *testing.T) {
 	}
 	args := []string{"--split=150KB", "--recipient", identity.Recipient().String()}
 	for i := range 3 {
-		noise := make([]byte, 70_000)
+		noise := make([]byte, 70_000) // does not compress, so each zip fills one part
 		rand.Read(noise)
-		args = append(args, g.Add(fmt.Sprintf("%s-- data --\n%x\n", harness.CompanyArchive(fmt.Sprint("example.com/big", i)), noise)).String())
+		args = append(args, g.Add(fmt.Sprintf("%s-- data --\n%s\n", harness.CompanyArchive(fmt.Sprint("example.com/big", i)), noise)).String())
 	}
 	g.Start()
 	g.WantContains(g.export(exitFailure, "small.tar", append(args, "--split=100KB")...), "raise --split")

@@ -39,10 +39,11 @@ func testBundlesOfRelease(t *testing.T, commit string) {
 	old.MustRun("export", "first.tar", modules.public.String(), modules.private.String(),
 		"--with-private", harness.CompanyHost, "--with-rules", "--data-dir", g.Data)
 
+	// Random bytes do not compress, so each zip fills one part with any Go release.
 	addLarge := func(name string) string {
 		noise := make([]byte, 70_000)
 		rand.Read(noise)
-		return g.Add(fmt.Sprintf("%s-- data --\n%x\n", harness.CompanyArchive("example.com/"+name), noise)).String()
+		return g.Add(fmt.Sprintf("%s-- data --\n%s\n", harness.CompanyArchive("example.com/"+name), noise)).String()
 	}
 	old.MustRun("export", "next.tar.age", addLarge("one"), addLarge("two"), "--since", "first.tar",
 		"--split=150KB", "--recipient", identity.Recipient().String(), "--data-dir", g.Data)
