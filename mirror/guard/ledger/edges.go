@@ -96,6 +96,7 @@ func (l *Ledger) edgeLedger(name string) *Ledger {
 			e.byName = map[string]*Ledger{}
 		}
 		e.byName[name] = start(c, name)
+		l.changed.Notify() // the main file must name this node, even if it serves only edges
 	}
 	return e.byName[name]
 }

@@ -139,3 +139,19 @@ func TestSend(t *testing.T) {
 		t.Errorf("after one more request: sent %q", got)
 	}
 }
+
+// Without its name, a copy of the ledger would not end the warning about the node's lost history.
+func TestLedgerNamesNodeThatServedOnlyEdges(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	old := Open(Config{Dir: dir, Node: "old"})
+	receive(t, old, "paris", "AAAAAAAA", edgeRow("token ci", "example.com/m", 1))
+	old.Close()
+
+	l := Open(Config{Dir: dir, Node: "new"})
+	defer l.Close()
+	coverage, err := l.Coverage(t.Context())
+	if want := []string{"old", "new"}; err != nil || !slices.Equal(coverage.Nodes, want) {
+		t.Errorf("got the nodes %q, %v; want %q", coverage.Nodes, err, want)
+	}
+}
