@@ -52,9 +52,11 @@ wan/%:
 
 VULNDB = https://vuln.go.dev
 
+# govulncheck reads the language version with modules off, where go ignores GOTOOLCHAIN. So that Go must be first in PATH.
 govulncheck: ## test govulncheck with a mirror, then scan modmirror; VULNDB=URL or file:///DIR names the database
 	GOBIN=$(CURDIR)/bin go install golang.org/x/vuln/cmd/govulncheck@v1.11.0
 	GOVULNCHECK=$(CURDIR)/bin/govulncheck $(GO_TEST) -tags long,govulncheck -run '^TestGovulncheck$$' ./cmd/e2e
+	PATH="$$(go env GOROOT)/bin:$$PATH"; \
 	for system in linux $(LAPTOPS); do GOOS=$$system bin/govulncheck -db '$(VULNDB)' ./cmd/modmirror || exit 1; done
 
 # The programs stay outside the repository, where go and the tests would walk through their files.
