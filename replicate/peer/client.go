@@ -241,7 +241,9 @@ type callBody struct {
 	cancel context.CancelFunc
 }
 
+// Close cancels first, or net/http would drain an unfinished body. During a Read, that waits for a
+// mutex, which stops the clock of a simulation.
 func (b *callBody) Close() error {
-	defer b.cancel()
+	b.cancel()
 	return b.ReadCloser.Close()
 }

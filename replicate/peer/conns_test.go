@@ -54,3 +54,30 @@ func TestBulkConnectionMayIdleButNotStall(t *testing.T) {
 		}
 	})
 }
+
+func TestClosingBodyEndsTransferAtOnce(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		network := memnet.New(memnet.Config{}).Host("127.0.0.1")
+		a := start(t, "a", func(c *Config, _ *Hello) { c.Network, c.Listen = network, "127.0.0.1:1" })
+		b := start(t, "b", func(c *Config, _ *Hello) { c.Network, c.Listen = network, "127.0.0.1:2" })
+		ended := make(chan time.Time, 1)
+		b.Handle("/stalls", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			_ = http.NewResponseController(w).Flush()
+			<-r.Context().Done()
+			ended <- time.Now()
+		}))
+
+		resp, err := a.Do(t.Context(), Request{Addr: b.addr(), Method: http.MethodGet, Path: "/stalls", Bulk: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		synctest.Wait()
+
+		closed := time.Now()
+		resp.Body.Close()
+		if delay := (<-ended).Sub(closed); delay > 0 {
+			t.Errorf("the transfer went on for %v", delay)
+		}
+	})
+}
