@@ -52,7 +52,7 @@ func TestScalingOnOneWorker(t *testing.T) {
 	s.waitVoters(5)
 	s.wantWorking()
 
-	s.waitFor(in(0, "cluster transfer modmirror-4"))
+	s.makeLeader(4)
 	s.follow("Scale", "shrink")
 	s.mustRun("kubectl scale statefulset modmirror --replicas=3")
 	s.waitVoters(3)

@@ -75,6 +75,14 @@ func (s *site) waitVoters(n int) {
 	s.waitFor(fmt.Sprintf(`%s | tee /dev/stderr | grep -c '"voter": true' | grep -x %d`, in(0, "cluster status --json"), n))
 }
 
+// makeLeader waits until a pod leads. The transfer itself fails if that pod leads already.
+func (s *site) makeLeader(pod int) {
+	s.t.Helper()
+	name := fmt.Sprint("modmirror-", pod)
+	s.waitFor(fmt.Sprintf(`%s || true; %s | grep '"leaderName": "%s"'`,
+		in(0, "cluster transfer "+name), in(0, "status --json"), name))
+}
+
 // podIDs returns a text that changes if a pod of the mirror is replaced.
 func (s *site) podIDs() string {
 	return s.mustRun("kubectl get pods -l app.kubernetes.io/component=node " +

@@ -36,7 +36,7 @@ func TestBuildsPassWhileWorkersAreDrainedOrLost(t *testing.T) {
 	})
 
 	// A download that runs on the lost worker fails, so the builds begin right after the loss.
-	s.waitFor(in(0, "cluster transfer modmirror-1"))
+	s.makeLeader(1)
 	powerOn := s.powerOff(s.workerOf(1))
 	s.wantBuildsDuring(func() {
 		s.waitPod(1, `conditions[?(@.type=="Ready")].status`, "False")
