@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -70,9 +71,11 @@ func TestEraseClones(t *testing.T) {
 	r.git("acme/app", "clone", "--quiet", ".", "../fork")
 	other := r.commit("acme/other", "a.go: package other", "v1.0.0")
 	for _, state := range []string{"in use", "after a restart", "of an older release", "not open"} {
-		dir, stored := t.TempDir(), []byte(nil)
+		dir := t.TempDir()
+		var stored atomic.Pointer[[]byte] // Erase starts checks that read it in the background
+		stored.Store(new([]byte))
 		config := func(c *Config) {
-			c.Dir, c.Stored = dir, func(context.Context, module.Version) []byte { return stored }
+			c.Dir, c.Stored = dir, func(context.Context, module.Version) []byte { return *stored.Load() }
 		}
 		s := r.source(config)
 		for _, name := range []string{"app", "fork", "other"} {
@@ -104,7 +107,7 @@ func TestEraseClones(t *testing.T) {
 		}
 		erase(2)
 		erase(others, removalOf("App/sub", "v1.2.0")) // by its name; the fork stays
-		stored = []byte(`{"Origin":{"Hash":"` + secret + `"}}`)
+		stored.Store(new([]byte(`{"Origin":{"Hash":"` + secret + `"}}`)))
 		erase(0, removalOf("app", "v1.0.0"))
 		if n := holders(dir, other); n != others {
 			t.Errorf("%s: %d clones of another repository, want %d", state, n, others)
