@@ -115,6 +115,46 @@ func TestEraseClones(t *testing.T) {
 	}
 }
 
+func TestOtherTagOfARemovedCommitIsWithheld(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		stored, moved    bool // of the removed v1.0.0
+		withheld, served string
+	}{
+		"stored":                  {stored: true, withheld: "v1.0.1", served: "v1.0.2"},
+		"stored, and moved":       {stored: true, moved: true, withheld: "v1.0.1", served: "v1.0.2"},
+		"never stored":            {withheld: "v1.0.1", served: "v1.0.2"},
+		"never stored, and moved": {moved: true, withheld: "v1.0.2", served: "v1.0.1"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r, removal := newRig(t), removalOf("app", "v1.0.0")
+			first := r.commit("acme/app", "a.go: package first", "v1.0.0", "v1.0.1")
+			r.commit("acme/app", "a.go: package second", "v1.0.2")
+			s := r.source(func(config *Config) {
+				config.Removals = func(context.Context) ([]artifact.Removal, error) {
+					return []artifact.Removal{removal}, nil
+				}
+				config.Stored = func(_ context.Context, mv module.Version) []byte {
+					if !c.stored || mv != removal.Module {
+						return nil
+					}
+					return []byte(`{"Origin":{"Hash":"` + first + `"}}`)
+				}
+			})
+			if c.moved {
+				r.git("acme/app", "tag", "--force", "v1.0.0", "v1.0.2")
+			}
+
+			if _, err := s.fetch(t, "app", c.withheld); !errors.Is(err, artifact.ErrWithheld) {
+				t.Errorf("%s: got %v, want it withheld", c.withheld, err)
+			}
+			if _, err := s.fetch(t, "app", c.served); err != nil {
+				t.Errorf("%s: %v", c.served, err)
+			}
+		})
+	}
+}
+
 // If the repository drops a removed commit later, the clone is deleted again without any request.
 // Until then the clone stays, and the commit gives no pseudo-version. The version was never stored.
 func TestPurgeAfterRemoval(t *testing.T) {

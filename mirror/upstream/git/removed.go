@@ -16,8 +16,9 @@ import (
 
 // When an operator removes a version, for example because it contains a secret, its commit may
 // still be in the git repository. This file prevents the same content from being stored again under
-// another name. If git.example.com/app@v1.2.0 is removed, we must also refuse pseudo-versions of
-// its commit, and git.example.com/old@v1.2.0 if that repository redirects to app.
+// another name. If git.example.com/app@v1.2.0 is removed, we must also refuse the pseudo-versions
+// and other tags of its commit, and git.example.com/old@v1.2.0 if that repository redirects to app.
+// The guard's earlier check cannot ensure this, because a tag may be pushed or moved after it.
 //
 // A "root" is the module path that corresponds to the top of a repository. A repository has the
 // root under which it was requested, and a second one if a redirect or go-import page led
@@ -77,8 +78,14 @@ func (v view) commitsOf(ctx context.Context, mv module.Version) (commits []strin
 	}
 
 	b, _ := os.ReadFile(v.repo.tagsFile()) // public repositories have no such file
-	tags := []map[string]string{v.refs.commits, parseRefs(string(b))}
+	commits = append(commits, v.taggedCommits(mv, v.refs.commits, parseRefs(string(b)))...)
 
+	slices.Sort(commits)
+	return slices.Compact(commits)
+}
+
+// taggedCommits returns the commits of a version's tag, given maps from refs to commits.
+func (v view) taggedCommits(mv module.Version, tags ...map[string]string) (commits []string) {
 	// Derive the tag name from the module's directory: ROOT/sub@v1.2.0 is tagged sub/v1.2.0.
 	key := names.Key(mv)
 	prefix, _, _ := module.SplitPathVersion(key.Path)
@@ -106,13 +113,24 @@ func (v view) commitsOf(ctx context.Context, mv module.Version) (commits []strin
 			}
 		}
 	}
+	return commits
+}
 
-	slices.Sort(commits)
-	return slices.Compact(commits)
+// refusedCommits returns the commits that a removal rules out for another version. For a tag, only
+// the stored commit counts, or else the current one. An author may move the removed tag to a clean
+// commit, and release that under a new number.
+func (v view) refusedCommits(ctx context.Context, removed module.Version, other string) []string {
+	if module.IsPseudoVersion(other) {
+		return v.commitsOf(ctx, removed)
+	}
+	if commit := v.repo.clones.knownCommit(ctx, removed); commit != "" {
+		return []string{commit}
+	}
+	return v.taggedCommits(removed, v.refs.commits)
 }
 
 // checkRemoved returns an error if a version would bring removed content back into the store: under
-// another name of the repository, or as a pseudo-version of the same commit.
+// another name of the repository, or as another version of the same commit.
 func (m *mod) checkRemoved(ctx context.Context, c *commit, version string) error {
 	removals, err := m.repo.removals(ctx, m.refs)
 	if err != nil {
@@ -126,7 +144,7 @@ func (m *mod) checkRemoved(ctx context.Context, c *commit, version string) error
 			continue
 		}
 		if key.Version == names.VersionKey(version) ||
-			module.IsPseudoVersion(version) && slices.ContainsFunc(m.commitsOf(ctx, removal.Module), isCommit) {
+			slices.ContainsFunc(m.refusedCommits(ctx, removal.Module, version), isCommit) {
 			return fmt.Errorf("%s@%s has the content of a removed version: %w", m.path, version, artifact.ErrWithheld)
 		}
 	}
