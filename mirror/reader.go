@@ -144,10 +144,16 @@ func (m *Mirror) hideVersions(ctx context.Context, rd *reader, req artifact.Requ
 		return err
 	case artifact.IsAbsentElsewhere(err):
 		return cmp.Or(m.mayList(ctx, rd, req), err)
-	case guard.IsRefusal(err) && m.config.Private.IsFromGit(req.Module.Path):
+	case refusesVersion(err) && m.config.Private.IsFromGit(req.Module.Path):
 		return m.hideRefusal(ctx, rd, req, err)
 	}
 	return err
+}
+
+// refusesVersion is like [guard.IsRefusal], but includes the refusals of the source and of peers.
+func refusesVersion(err error) bool {
+	byPeer := errors.As(err, new(*artifact.PeerError)) && errors.Is(err, artifact.ErrPolicy)
+	return guard.IsRefusal(err) || errors.Is(err, artifact.ErrWithheld) || byPeer
 }
 
 // mayList returns an error unless the client may read the repository to which the path of req leads

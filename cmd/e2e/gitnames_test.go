@@ -128,4 +128,16 @@ func TestOtherNamesOfARepository(t *testing.T) {
 		s.WaitFor("erasure", func() bool { return len(copies(n)) == 0 }, func() string { return fmt.Sprint(n.Name, copies(n)) })
 		s.WaitStatus(all(n), "/"+host+"/hr/pay/@v/"+commit+".info", http.StatusNotFound)
 	}
+
+	// Another tag of a removed commit is not stored under the old name, nor shown to its clients.
+	s.MustRun("remove", host+"/hr/pay@v1.2.0", "--reason", "a secret", "--peer", up.Peer, "--cluster-token-file", s.Token)
+	h.Git("hr/pay", nil, "tag", "v1.2.0", "main")
+	h.Git("hr/pay", nil, "tag", "v1.2.1", "main")
+	for _, n := range s.Nodes {
+		s.WaitStatus(all(n), "/"+host+"/hr/pay/@v/v1.2.0.zip", http.StatusForbidden)
+	}
+	for _, n := range s.Nodes {
+		s.WantResponse(all(n), lib+"v/v1.2.1.mod", http.StatusForbidden, "removed")
+		s.WantResponse(shop(n), lib+"v/v1.2.1.mod", http.StatusForbidden, "leads to another repository")
+	}
 }
