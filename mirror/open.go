@@ -281,6 +281,7 @@ func (m *Mirror) checkAdvice(ctx context.Context, rd *reader, req artifact.Reque
 // openArtifact returns an info, a go.mod or a zip.
 func (m *Mirror) openArtifact(ctx context.Context, rd *reader, req artifact.Request) (c openResult, err error) {
 	c.epoch = m.guard.Epoch()
+	tagMayMove := req.Kind == artifact.Zip && m.isUnstoredTag(ctx, req.Module)
 	if err := m.config.Filter.CheckShadowed(ctx, req); err != nil {
 		return c, err
 	}
@@ -313,9 +314,12 @@ func (m *Mirror) openArtifact(ctx context.Context, rd *reader, req artifact.Requ
 		}
 	}
 
-	// If the rules changed while we were fetching the zip, check it again.
-	if err == nil && c.epoch != m.guard.Epoch() && req.Kind == artifact.Zip {
-		_, err = m.config.Filter.CheckRequest(ctx, req, guard.Alias{}, rd.id)
+	// If the rules or the tag may have changed since the first check of a zip, check it again.
+	mayDiffer := tagMayMove || c.epoch != m.guard.Epoch()
+	if err == nil && mayDiffer && req.Kind == artifact.Zip {
+		var cacheable bool
+		cacheable, err = m.config.Filter.CheckRequest(ctx, req, guard.Alias{}, rd.id)
+		c.cacheable = c.cacheable && cacheable
 	}
 
 	licenceChecked := c.cacheable && c.epoch == m.guard.Epoch()
@@ -323,6 +327,16 @@ func (m *Mirror) openArtifact(ctx context.Context, rd *reader, req artifact.Requ
 		err = m.config.Filter.CheckZip(ctx, req, c.Artifact)
 	}
 	return c, err
+}
+
+// isUnstoredTag reports whether mv is a git tag whose commit no stored info has fixed yet.
+func (m *Mirror) isUnstoredTag(ctx context.Context, mv module.Version) bool {
+	if !m.config.Private.IsFromGit(mv.Path) || module.IsPseudoVersion(mv.Version) {
+		return false
+	}
+
+	man, _ := m.resolver.Manifest(ctx, mv) // empty after an error
+	return man.Info.IsZero()
 }
 
 // openInfo reads the requested info into c. During an outage, it may use a substitute that is

@@ -20,7 +20,6 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/fetch"
-	"modmirror/mirror/fetch/fetchtest"
 )
 
 // tagHost responds like the git source of secretV.Path. Each commit is named by one digit.
@@ -98,23 +97,30 @@ func (h *tagHost) setTags(text string) {
 
 func (h *tagHost) fail(err error) { h.change(func() { h.err = err }) }
 
-// newTagRig returns a mirror that holds v1.8.0. Its git host also has the mistyped tag v1.90.0.
-func newTagRig(t *testing.T, signer OwnSumDB, options ...func(*setup)) (*rig, *tagHost) {
-	h := &tagHost{url: "https://corp.example/team/secret"}
-	g := newRig(t, func(c *setup) {
-		entry := private.Entry{Match: "corp.example/team", Served: true, Anyone: true, Kind: private.FromGit}
-		c.Private, _ = private.New(entry)
-		h.Upstream, c.Upstream, c.OwnSumDB = c.Upstream, h, signer
-		for _, option := range options {
-			option(c)
-		}
-	})
+func newTagHost() *tagHost { return &tagHost{url: "https://corp.example/team/secret"} }
+
+// install makes h the git source of a mirror.
+func (h *tagHost) install(c *setup) {
+	entry := private.Entry{Match: "corp.example/team", Served: true, Anyone: true, Kind: private.FromGit}
+	c.Private, _ = private.New(entry)
+	h.Upstream, c.Upstream = c.Upstream, h
+}
+
+// fill gives h the tags v1.8.0 and v1.90.0, and makes the mirror store the first.
+func (h *tagHost) fill(g *rig) {
 	for _, v := range []string{"v1.8.0", "v1.9.0", "v1.90.0"} {
 		g.up.Add(secretV.Path + "@" + v + "\n-- a.go --\n")
 	}
 
 	h.setTags("v1.8.0=1 v1.90.0=2")
 	g.want(secretPath+"v1.8.0.zip", 200, "PK")
+}
+
+// newTagRig returns a mirror that holds v1.8.0. Its git host also has the mistyped tag v1.90.0.
+func newTagRig(t *testing.T, signer OwnSumDB, options ...func(*setup)) (*rig, *tagHost) {
+	h := newTagHost()
+	g := newRig(t, append([]func(*setup){h.install, func(c *setup) { c.OwnSumDB = signer }}, options...)...)
+	h.fill(g)
 	return g, h
 }
 
@@ -168,9 +174,7 @@ func TestTagThatNoListHadIsWithdrawnAfterARestart(t *testing.T) {
 
 func TestRefusedTagIsCheckedOnlyWithANewList(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		removal := &fetchtest.OneRemoval{Module: module.Version{Path: secretV.Path, Version: "v1.8.0"}}
-		g, h := newTagRig(t, nil, func(c *setup) { c.Removals = removal })
-		removal.Toggle()
+		g, h := newRemovedTagRig(t)
 		h.setTags("v1.8.0=1 v1.9.0=2 v1.90.0=1")
 		g.want(secretPath+"v1.90.0.zip", 403, "removed")
 		g.wantTags("v1.9.0")

@@ -15,6 +15,18 @@ import (
 	"modmirror/mirror/upstream/git/gittest"
 )
 
+// waitRefusalByCachedTag waits for a 403 with the removal's reason. Only the guard gives that, and it
+// has then cached the tag's commit.
+func waitRefusalByCachedTag(s *harness.Company, p *harness.Process, path string) {
+	s.T.Helper()
+	var status int
+	var body string
+	s.WaitFor("the refusal of "+path, func() bool {
+		status, body = s.Get(p, path)
+		return status == http.StatusForbidden && strings.Contains(body, "a secret")
+	}, func() string { return fmt.Sprintf("got %d %q", status, body) })
+}
+
 func TestWrongTagsAreTakenBackAtAnEdge(t *testing.T) {
 	t.Parallel()
 	o, h := newBranchOffice(t, "*"), hostWithReleaseBranch(t)
@@ -53,7 +65,7 @@ func TestWrongTagsAreTakenBackAtAnEdge(t *testing.T) {
 	o.runAtCentre("remove", gitLib+"@v1.0.0", "--reason", "a secret")
 	correct := func(version string) {
 		tag(version, "v1.0.0")
-		o.WaitStatus(edge, at+version+".zip", http.StatusForbidden)
+		waitRefusalByCachedTag(o.Company, edge, at+version+".zip")
 		tag("--force", version, "main")
 	}
 
@@ -65,6 +77,36 @@ func TestWrongTagsAreTakenBackAtAnEdge(t *testing.T) {
 		correct("v1.9.2")
 		waitHighest("v1.9.2")
 	})
+}
+
+// Each node takes a turn, because only one of them keeps the clone. The cached refs lack each new tag.
+func TestTagOfARemovedCommitIsTakenBackInACluster(t *testing.T) {
+	t.Parallel()
+	s, h := harness.NewCompany(t, 3), hostWithReleaseBranch(t)
+	s.Source = append(s.Source, gitLibConfig(s, h))
+	s.StartNodes()
+
+	const at = "/" + gitLib + "/@v/"
+	first := s.Nodes[0]
+	s.WaitStatus(first.Process, at+"v1.0.0.zip", http.StatusOK)
+	s.WaitInSync()
+	s.MustRun("remove", gitLib+"@v1.0.0", "--reason", "a secret", "--peer", first.Peer, "--cluster-token-file", s.Token)
+	for _, n := range s.Nodes {
+		s.WaitStatus(n.Process, at+"v1.0.0.zip", http.StatusForbidden)
+	}
+
+	for i, n := range s.Nodes {
+		version := fmt.Sprintf("v1.9.%d", i)
+		s.WantStatus(n.Process, at+version+".zip", http.StatusNotFound)
+
+		h.Git("team/lib.git", nil, "tag", version, "v1.0.0")
+		s.WantResponse(n.Process, at+version+".zip", http.StatusForbidden, "removed")
+		waitRefusalByCachedTag(s, n.Process, at+version+".info")
+
+		h.Git("team/lib.git", nil, "tag", "--force", version, "main")
+		s.WaitStatus(n.Process, at+version+".info", http.StatusOK)
+		s.WantStatus(n.Process, at+version+".zip", http.StatusOK)
+	}
 }
 
 func TestOnlyTheGoCommandAtAnEdgeTestsSigning(t *testing.T) {

@@ -48,6 +48,9 @@ func (f *Fetcher) FetchForPeer(ctx context.Context, mv module.Version, k artifac
 		return current, fmt.Errorf("%s %s: %w", mv, k, err)
 	}
 
+	// The peer cannot know of a tag that this node has refused, and that may be corrected by now.
+	f.config.Guard.RecheckTags(ctx, mv)
+
 	defer f.config.Brake.BeginForPeer()()
 
 	writeCtx, cancel := f.gate.WhileWriting(ctx)
