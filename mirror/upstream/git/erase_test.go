@@ -118,16 +118,18 @@ func TestEraseClones(t *testing.T) {
 func TestOtherTagOfARemovedCommitIsWithheld(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
+		removedAs        string
 		stored, moved    bool // of the removed v1.0.0
 		withheld, served string
 	}{
-		"stored":                  {stored: true, withheld: "v1.0.1", served: "v1.0.2"},
-		"stored, and moved":       {stored: true, moved: true, withheld: "v1.0.1", served: "v1.0.2"},
-		"never stored":            {withheld: "v1.0.1", served: "v1.0.2"},
-		"never stored, and moved": {moved: true, withheld: "v1.0.2", served: "v1.0.1"},
+		"stored":                  {"app", true, false, "v1.0.1", "v1.0.2"},
+		"stored, and moved":       {"app", true, true, "v1.0.1", "v1.0.2"},
+		"removed by another name": {"App", true, true, "v1.0.1", "v1.0.2"},
+		"never stored":            {"app", false, false, "v1.0.1", "v1.0.2"},
+		"never stored, and moved": {"app", false, true, "v1.0.2", "v1.0.1"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r, removal := newRig(t), removalOf("app", "v1.0.0")
+			r, removal := newRig(t), removalOf(c.removedAs, "v1.0.0")
 			first := r.commit("acme/app", "a.go: package first", "v1.0.0", "v1.0.1")
 			r.commit("acme/app", "a.go: package second", "v1.0.2")
 			s := r.source(func(config *Config) {
@@ -135,7 +137,7 @@ func TestOtherTagOfARemovedCommitIsWithheld(t *testing.T) {
 					return []artifact.Removal{removal}, nil
 				}
 				config.Stored = func(_ context.Context, mv module.Version) []byte {
-					if !c.stored || mv != removal.Module {
+					if !c.stored || mv.String() != "github.com/acme/app@v1.0.0" {
 						return nil
 					}
 					return []byte(`{"Origin":{"Hash":"` + first + `"}}`)

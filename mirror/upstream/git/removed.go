@@ -119,14 +119,17 @@ func (v view) taggedCommits(mv module.Version, tags ...map[string]string) (commi
 // refusedCommits returns the commits that a removal rules out for another version. For a tag, only
 // the stored commit counts, or else the current one. An author may move the removed tag to a clean
 // commit, and release that under a new number.
-func (v view) refusedCommits(ctx context.Context, removed module.Version, other string) []string {
+func (m *mod) refusedCommits(ctx context.Context, removed module.Version, other string) []string {
 	if module.IsPseudoVersion(other) {
-		return v.commitsOf(ctx, removed)
+		return m.commitsOf(ctx, removed)
 	}
-	if commit := v.repo.clones.knownCommit(ctx, removed); commit != "" {
-		return []string{commit}
+
+	for _, stored := range []module.Version{removed, {Path: m.path, Version: removed.Version}} {
+		if commit := m.repo.clones.knownCommit(ctx, stored); commit != "" {
+			return []string{commit}
+		}
 	}
-	return v.taggedCommits(removed, v.refs.commits)
+	return m.taggedCommits(removed, m.refs.commits)
 }
 
 // checkRemoved returns an error if a version would bring removed content back into the store: under
