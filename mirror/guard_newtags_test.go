@@ -1,6 +1,8 @@
 package mirror
 
 import (
+	"context"
+	"io"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -47,6 +49,32 @@ func TestDeniedCommitIsNotServedUnderATagJustPushed(t *testing.T) {
 			g.want(secretPath+"v1.9.0.zip", 403, "same commit as v1.8.0")
 		})
 	}
+}
+
+// withholdingHost refuses to deliver wrongTag, as the git source does for a removed commit.
+type withholdingHost struct{ *tagHost }
+
+func (h withholdingHost) Fetch(ctx context.Context, mv module.Version, k artifact.Kind,
+	accept func(io.Reader, int64, string) error) error {
+	if mv == wrongTag {
+		return artifact.ErrWithheld
+	}
+	return h.tagHost.Fetch(ctx, mv, k, accept)
+}
+
+func TestWithheldTagLeavesTheListOfAnOldName(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newTagHost()
+		h.readAs = "corp.example/team/moved"
+		removal := &fetchtest.OneRemoval{Module: module.Version{Path: h.readAs, Version: "v1.8.0"}}
+		g := newRig(t, h.install, func(c *setup) { c.Removals, c.Upstream = removal, withholdingHost{h} })
+		h.fill(g)
+		removal.Toggle()
+
+		h.setTags("v1.8.0=1 v1.9.0=1 v1.90.0=2")
+		g.want(secretPath+"v1.9.0.mod", 403, "")
+		g.wantTags("v1.90.0")
+	})
 }
 
 func TestCorrectedTagIsFetchedForAPeer(t *testing.T) {

@@ -115,6 +115,9 @@ func (m *Mirror) ownLookup(ctx context.Context, w *response, name, path string, 
 	}
 	if err == nil {
 		_, err = m.storedAlias(ctx, &w.reader, mv)
+	} else {
+		goMod := artifact.Request{Op: artifact.OpArtifact, Module: mv, Kind: artifact.Mod, CachedOnly: cachedOnly}
+		err = m.hideVersions(ctx, &w.reader, goMod, err)
 	}
 
 	if m.privateConfigChanged(&w.reader) && ctx.Err() == nil {

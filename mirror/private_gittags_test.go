@@ -26,6 +26,8 @@ import (
 type tagHost struct {
 	fetch.Upstream // has the files
 
+	readAs string // the path to which the repository has moved, if any
+
 	mu   sync.Mutex
 	url  string
 	tags map[string]string
@@ -60,7 +62,11 @@ func (h *tagHost) Query(ctx context.Context, path, query string) ([]byte, error)
 		return nil, artifact.NotExist("unknown revision %s", query)
 	}
 	hash := strings.Repeat(h.tags[query], 40)
-	return fmt.Appendf(nil, `{"Version":%q,"Origin":{"VCS":"git","URL":%q,"Hash":%q}}`, query, h.url, hash), h.err
+	origin := fmt.Sprintf(`"VCS":"git","URL":%q,"Hash":%q`, h.url, hash)
+	if h.readAs != "" {
+		origin += fmt.Sprintf(`,"ReadAs":%q`, h.readAs)
+	}
+	return fmt.Appendf(nil, `{"Version":%q,"Origin":{%s}}`, query, origin), h.err
 }
 
 func (h *tagHost) Fetch(ctx context.Context, mv module.Version, k artifact.Kind,

@@ -143,25 +143,27 @@ func (m *Mirror) hideVersions(ctx context.Context, rd *reader, req artifact.Requ
 	case rd.audience == guard.Public:
 		return err
 	case artifact.IsAbsentElsewhere(err):
-		return cmp.Or(m.mayList(ctx, rd, req), err)
-	case refusesVersion(err) && m.config.Private.IsFromGit(req.Module.Path):
+		_, listErr := m.mayList(ctx, rd, req)
+		return cmp.Or(listErr, err)
+	case !m.config.Private.IsFromGit(req.Module.Path):
+		return err
+	case guard.IsRefusal(err), isRefusedFetch(req, err):
 		return m.hideRefusal(ctx, rd, req, err)
 	}
 	return err
 }
 
-// refusesVersion is like [guard.IsRefusal], but includes the refusals of the source and of peers.
-func refusesVersion(err error) bool {
+// isRefusedFetch reports whether the source or a peer has refused to deliver an artifact.
+func isRefusedFetch(req artifact.Request, err error) bool {
 	byPeer := errors.As(err, new(*artifact.PeerError)) && errors.Is(err, artifact.ErrPolicy)
-	return guard.IsRefusal(err) || errors.Is(err, artifact.ErrWithheld) || byPeer
+	return req.Op == artifact.OpArtifact && (byPeer || errors.Is(err, artifact.ErrWithheld))
 }
 
 // mayList returns an error unless the client may read the repository to which the path of req leads
 // now. A failed request has no response body that names it, so it is taken from @latest.
-func (m *Mirror) mayList(ctx context.Context, rd *reader, req artifact.Request) error {
+func (m *Mirror) mayList(ctx context.Context, rd *reader, req artifact.Request) (guard.Alias, error) {
 	req.Op = artifact.OpList
-	_, err := m.answerAlias(ctx, rd, req, nil)
-	return err
+	return m.answerAlias(ctx, rd, req, nil)
 }
 
 // hideRefusal is the part of hideVersions for a refused version from git.
@@ -180,10 +182,14 @@ func (m *Mirror) hideRefusal(ctx context.Context, rd *reader, req artifact.Reque
 	// A refusal must not turn into a long wait and a 503 while the source is down.
 	lookupCtx, cancel := context.WithTimeout(ctx, m.config.Filter.LookupWait())
 	defer cancel()
-	err := m.mayList(lookupCtx, rd, req)
+	alias, err := m.mayList(lookupCtx, rd, req)
+	if err == nil && isRefusedFetch(req, refusal) {
+		// Lists omit the version once this node's guard has looked up its commit.
+		_ = m.guard.Check(lookupCtx, req.Module.Path, alias, guard.Question{Version: req.Module.Version, LookUp: true})
+	}
 	if err != nil && !isDenial(err) {
 		req.CachedOnly = true
-		err = m.mayList(ctx, rd, req)
+		_, err = m.mayList(ctx, rd, req)
 	}
 
 	switch {

@@ -25,8 +25,8 @@ import (
 func TestOtherNamesOfARepository(t *testing.T) {
 	t.Parallel()
 	const host, secret = "git.example.test", "hunter2.go"
-	s, h := harness.NewCluster(t, 3), gittest.New(t)
-	s.AddTestModules()
+	company, h := harness.NewCompany(t, 3), gittest.New(t)
+	s := company.Cluster
 	release := func(path, tag, file string) gittest.Commit {
 		return gittest.Commit{Files: map[string]string{"go.mod": "module " + host + path + "\n", file: ""}, Tags: []string{tag}}
 	}
@@ -45,6 +45,7 @@ func TestOtherNamesOfARepository(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.Source = []string{"--upstream", s.Upstream.URL(), "--sumdb", s.DB.Key(), "--list-ttl", "1s", "--not-found-ttl", "1s", "--config", config}
+	s.Source = append(s.Source, company.KeyFlag())
 	runWithTLS(s, h.Env())
 	reader := func(name, right string) func(*harness.Node) *harness.Process {
 		var token string
@@ -61,6 +62,7 @@ func TestOtherNamesOfARepository(t *testing.T) {
 	const lib = "/" + host + "/shop/lib/@"
 	for _, n := range s.Nodes {
 		s.WaitStatus(all(n), lib+"v/v1.0.0.zip", http.StatusOK)
+		company.WaitTreeSize(all(n))
 	}
 	h.Mux.HandleFunc("/shop/lib/", func(w http.ResponseWriter, r *http.Request) {
 		http.Redirect(w, r, strings.Replace(r.URL.String(), "/shop/lib/", "/hr/pay/", 1), http.StatusMovedPermanently)
@@ -138,6 +140,8 @@ func TestOtherNamesOfARepository(t *testing.T) {
 	}
 	for _, n := range s.Nodes {
 		s.WantResponse(all(n), lib+"v/v1.2.1.mod", http.StatusForbidden, "removed")
-		s.WantResponse(shop(n), lib+"v/v1.2.1.mod", http.StatusForbidden, "leads to another repository")
+		for _, path := range []string{lib + "v/v1.2.1.mod", harness.CompanyDB + "/lookup/" + host + "/shop/lib@v1.2.1"} {
+			s.WantResponse(shop(n), path, http.StatusForbidden, "leads to another repository")
+		}
 	}
 }
