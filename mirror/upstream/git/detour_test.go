@@ -95,11 +95,12 @@ func TestRedirectToAnotherRepository(t *testing.T) {
 		http.Redirect(w, r, strings.ToLower(r.URL.String()), http.StatusMovedPermanently)
 	})
 	transport := h.Transport()
-	refused, removed := "", []artifact.Removal(nil)
+	refused, removed, stored := "", []artifact.Removal(nil), map[module.Version][]byte{}
 	clones := newRig(t).source(func(c *Config) {
 		c.Env, c.Transport = h.Env(), transport
 		c.Refuses = func(path string) bool { return path == refused }
 		c.Removals = func(context.Context) ([]artifact.Removal, error) { return removed, nil }
+		c.Stored = func(_ context.Context, mv module.Version) []byte { return stored[mv] }
 	}).clones
 	source := func(match, template string) *Source {
 		rule, err := ParseRule(match, "https://git.example.test/"+template)
@@ -135,6 +136,13 @@ func TestRedirectToAnotherRepository(t *testing.T) {
 	if _, err := s.Zip(ctx, old); !errors.Is(err, artifact.ErrWithheld) || strings.Contains(err.Error(), "pay") {
 		t.Errorf("a version that is removed under the new name: %v", err)
 	}
+
+	stored[old] = []byte(`{"Origin":{"Hash":"` + strings.Repeat("1", 40) + `"}}`)
+	if _, err := s.Zip(ctx, module.Version{Path: old.Path, Version: "v1.2.0"}); !errors.Is(err, artifact.ErrWithheld) {
+		t.Errorf("another tag of its commit, if the old name has that version from a former repository: %v", err)
+	}
+	clear(stored)
+
 	removed, refused = nil, "code.test/hr/pay"
 	if _, err := s.Versions(ctx, old.Path); !errors.Is(err, artifact.ErrWithheld) || strings.Contains(err.Error(), "pay") {
 		t.Errorf("a repository that is refused under the new name: %v", err)

@@ -124,12 +124,20 @@ func (m *mod) refusedCommits(ctx context.Context, removed module.Version, other 
 		return m.commitsOf(ctx, removed)
 	}
 
-	for _, stored := range []module.Version{removed, {Path: m.path, Version: removed.Version}} {
-		if commit := m.repo.clones.knownCommit(ctx, stored); commit != "" {
-			return []string{commit}
-		}
+	if commit := m.repo.clones.knownCommit(ctx, removed); commit != "" {
+		return []string{commit}
 	}
-	return m.taggedCommits(removed, m.refs.commits)
+
+	commit := m.repo.clones.knownCommit(ctx, module.Version{Path: m.path, Version: removed.Version})
+	switch {
+	case commit == "":
+		return m.taggedCommits(removed, m.refs.commits)
+	case names.Canonical(m.path) == names.Canonical(removed.Path):
+		return []string{commit}
+	}
+
+	// The requested path is a former name, so its stored version may be from another repository.
+	return append(m.taggedCommits(removed, m.refs.commits), commit)
 }
 
 // checkRemoved returns an error if a version would bring removed content back into the store: under
