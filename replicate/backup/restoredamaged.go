@@ -11,6 +11,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/units"
+	"modmirror/replicate/catalog"
 )
 
 // All generations of a backup share one file for each blob. If a damaged one stopped the restore,
@@ -68,13 +69,28 @@ func (r *restore) handleSkipped(ctx context.Context, f *checker, c *checkedCatal
 		return fmt.Errorf("%s damaged or missing, the first is the %s; to repair the backup, run modmirror backup --verify: %w",
 			units.Count(len(all), "blob"), all[0], artifact.ErrVerification)
 	}
-	if len(private) > 0 && r.Reason == "" {
-		r.report.printDamaged(r.Log)
-		return fmt.Errorf("the backup has lost %s of private versions, see above; copy each file from another backup or a "+
-			"node's disk into %s, and run the command again, or accept the loss with --force-older-head and --reason: %w",
-			units.Count(len(private), "blob"), r.Dir, artifact.ErrVerification)
+	if len(private) > 0 {
+		return r.acceptLoss(units.Count(len(private), "blob") + " of private versions")
 	}
 	return nil
+}
+
+// acceptLoss records the operator's reason for restoring without some blobs, or asks for one.
+func (r *restore) acceptLoss(blobs string) error {
+	if r.Reason != "" {
+		r.report.audit = append(r.report.audit,
+			r.Audit(catalog.ActionRestoreOlderHead, r.Reason+" (without "+blobs+")"))
+		return nil
+	}
+
+	flags := "--force-older-head and --reason"
+	if len(r.newerHeads) > 0 {
+		flags += ", which also goes back to the backup's older tree head"
+	}
+
+	r.report.printDamaged(r.Log)
+	return fmt.Errorf("the backup has lost %s, see above; copy each file from another backup or a node's disk into %s, "+
+		"and run the command again, or accept the loss with %s: %w", blobs, r.Dir, flags, artifact.ErrVerification)
 }
 
 // printDamaged never shortens the list of private versions, because each needs the operator.

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"modmirror/replicate/catalog"
 )
 
 // damagedBackup returns a backup of s in which every zip is damaged.
@@ -67,6 +69,11 @@ func TestRestoreOfDamagedPrivateZip(t *testing.T) {
 		if want := "last copy: zip of " + private.Module.String(); !strings.Contains(out.String(), want) {
 			t.Errorf("the report lacks %q:\n%s", want, &out)
 		}
+
+		hasReason := func(a catalog.Audit) bool { return strings.HasPrefix(a.Reason, o.Reason) }
+		if !slices.ContainsFunc(rep.audit, hasReason) {
+			t.Errorf("audit entries = %+v, want one with the reason", rep.audit)
+		}
 	})
 
 	t.Run("the replaced mirror has it", func(t *testing.T) {
@@ -76,6 +83,19 @@ func TestRestoreOfDamagedPrivateZip(t *testing.T) {
 			t.Errorf("got %d blobs, %v; want both", rep.Checked.Blobs, err)
 		}
 	})
+}
+
+func TestAdviceForLostZipNamesTheLossOfANewerHead(t *testing.T) {
+	s := newStopped(t, 1, "package m\n", "package m\n")
+	private := s.addPrivate()
+	s.grow(10)
+	o := s.restoreOptions(s.damagedBackup(), s.dir)
+	o.Replace = true
+
+	s.grow(20)
+	must(t, os.Remove(filepath.Join(s.dir, blobFile(private.Zip.Digest))))
+	_, err := Restore(t.Context(), o)
+	wantError(t, err, "also goes back to the backup's older tree head")
 }
 
 func TestRestoreOfDamagedZipInEncryptedDirectory(t *testing.T) {
