@@ -211,10 +211,17 @@ func (s *scrub) checkCatalog(ctx context.Context) (brokenBase string, err error)
 
 // source returns the bucket for downloads. They are slowed unless an operator or a repair waits.
 func (s *scrub) source() bucket.Store {
-	if s.manual || s.early {
+	if s.manual || s.early || s.config.Pace == nil {
 		return s.config.Bucket
 	}
-	return pacedStore{Store: s.config.Bucket, pace: s.config.Pace}
+
+	// A requested scrub begins only after the download of the scheduled one has ended.
+	return pacedStore{Store: s.config.Bucket, pace: func(ctx context.Context, n int) error {
+		if s.scrubRequested.Load() {
+			return nil
+		}
+		return s.config.Pace(ctx, n)
+	}}
 }
 
 // wait pauses between bucket requests. It returns errInterrupted if the scrub should stop.

@@ -317,3 +317,29 @@ func TestOnlyScheduledScrubIsPaced(t *testing.T) {
 		}
 	})
 }
+
+func TestRequestedScrubDoesNotWaitForAPacedOne(t *testing.T) {
+	run(t, func(s *site) {
+		s.publishMany(1)
+		var steps atomic.Int64
+		requested := make(chan struct{})
+		s.every = 720 * time.Hour
+		s.pace = func(ctx context.Context, _ int) error {
+			steps.Add(1)
+			select {
+			case <-requested:
+			case <-ctx.Done():
+			}
+			return ctx.Err()
+		}
+		s.restart()
+		pass(firstScrub + 2*time.Minute)
+
+		s.maintainer.AskScrub(true)
+		close(requested)
+		pass(soon)
+		if st := s.maintainer.Status(s.Context()); !st.Complete || steps.Load() != 1 {
+			s.Errorf("status = %+v after %d paced reads, want a complete scrub after one", st, steps.Load())
+		}
+	})
+}
