@@ -181,7 +181,7 @@ func (w *Writer) Problems(ctx context.Context, l *problem.List) {
 	if len(p.Missing) > 0 && state.oldestRetry.err != nil && time.Since(state.oldestRetry.since) >= missingLimit {
 		remedy := "if no node has them, run modmirror import with a backup"
 		if old := w.config.previousAddresses(ctx, p.Address); len(old) > 0 {
-			remedy = "if " + old[0] + " has them, give the nodes its credential in its cloud's variables; " + remedy
+			remedy = "if " + old[0] + " has them, give the nodes its credential and endpoint in its cloud's variables; " + remedy
 		}
 		l.Add(problem.BucketBehind,
 			fmt.Sprintf("the bucket lacks the blobs of %s; the oldest: %v",
