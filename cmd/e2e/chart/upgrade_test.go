@@ -64,6 +64,30 @@ func TestCheckRequestsOnlyAdditionalResources(t *testing.T) {
 	}
 }
 
+func TestCheckRunsWhereItsClaimIsAttached(t *testing.T) {
+	for volume, want := range map[string]bool{"emptyDir: {}": false, "persistentVolumeClaim: {claimName: logs}": true} {
+		values := "extraVolumes: [{name: logs, " + volume + "}]\n"
+		installed := render(t, values, nil)
+		get[apps.StatefulSet](t, installed, "modmirror").Status.ReadyReplicas = 1
+
+		pod := get[core.Pod](t, render(t, values+"image: other", installed), "modmirror-check").Spec
+		if got := pod.Affinity != nil; got != want {
+			t.Errorf("with %s, the check runs beside a node: %t, want %t", volume, got, want)
+		}
+	}
+}
+
+func TestNewBackupClaimMustExist(t *testing.T) {
+	const values = "backup: {claim: other}"
+	installed := render(t, "backup: {claim: b}", nil)
+	if _, err := renderFiles("modmirror", values, installed); err == nil || !strings.Contains(err.Error(), "the PVC other") {
+		t.Errorf("error = %v, want a refusal of the missing PVC", err)
+	}
+
+	installed["PersistentVolumeClaim/other"] = &core.PersistentVolumeClaim{}
+	render(t, values, installed)
+}
+
 func TestOwnSecretNeedsTokenOfRunningPods(t *testing.T) {
 	const values = "replicas: 3\nsecrets: {clusterToken: own}"
 	installed := render(t, "replicas: 3", nil)

@@ -40,6 +40,10 @@ cluster, so the backups would fail if an outdated values file named the director
     {{- include "modmirror.refuse" (printf "the backups would return to the directory %s, where they fail after a restore or a recovery. %s" (base $next) $advice) -}}
   {{- else if and $former $current (not $next) -}}
     {{- include "modmirror.refuse" (printf "the backups would stop, because backup.claim is empty. %s" $advice) -}}
+  {{- else if and $current $next (ne (dir $current) (dir $next)) -}}
+    {{- if not (lookup "v1" "PersistentVolumeClaim" .Release.Namespace .Values.backup.claim) -}}
+      {{- include "modmirror.refuse" (printf "the backups would stop, because the PVC %s does not exist. Create it, or correct backup.claim" .Values.backup.claim) -}}
+    {{- end -}}
   {{- end -}}
 {{- end -}}
 

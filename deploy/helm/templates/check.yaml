@@ -59,9 +59,12 @@ spec:
   terminationGracePeriodSeconds: 0
   {{- $needsMore := without (values $resources.requests) "0m" }}
   {{- $stays := and (not $centre) (dig "status" "readyReplicas" 0 $installed) (deepEqual $pod.nodeSelector $oldPod.nodeSelector) }}
-  {{- if and $needsMore $stays }}
+  {{- $hasClaim := false }}
+  {{- range .Values.extraVolumes }}{{ $hasClaim = or $hasClaim .persistentVolumeClaim }}{{ end }}
+  {{- if and (or $needsMore $hasClaim) $stays }}
   affinity:
-    podAffinity: # on an idle worker, the additional resources could fit although the whole pod does not
+    # On an idle worker, the additional resources could fit although the whole pod does not. A PVC may not attach there.
+    podAffinity:
       requiredDuringSchedulingIgnoredDuringExecution:
         - topologyKey: kubernetes.io/hostname
           labelSelector:
