@@ -104,8 +104,7 @@ func (s *site) restoreOnlyPod(commands string) {
 	s.follow(maintenance, "maintenance.pods={", "modmirror-1", "modmirror-0")
 	s.waitPaused(0)
 	s.wantContains(s.mustRun(commands), "replaced-")
-	s.follow(recovery, "backup.directory", "modmirror-1 modmirror-2", "modmirror-0",
-		"--set 'maintenance.pods={modmirror-0}'", "--set-json 'maintenance.pods=[]'")
+	s.follow(recovery, "backup.directory", "modmirror-1 modmirror-2", "modmirror-0", `["modmirror-0"]`, "[]")
 	s.waitVoters(1)
 }
 
