@@ -68,7 +68,7 @@ func TestRecoveryAndRestoreWithTwoLostWorkers(t *testing.T) {
 		s.mustRun("kubectl delete node " + worker)
 	}
 	names := []string{"modmirror-1 modmirror-2", "modmirror-2", "modmirror-1", "modmirror-2",
-		"{modmirror-0}", "{modmirror-0,modmirror-1}", "data-modmirror-0", "data-modmirror-{0,1}",
+		`["modmirror-0"]`, `["modmirror-0","modmirror-1"]`, "data-modmirror-0", "data-modmirror-{0,1}",
 		"pod modmirror-0", "pod modmirror-{0,1}"}
 	stopAll := func() {
 		s.follow(recovery, "maintenance.pods={")
