@@ -7,12 +7,15 @@ import (
 	"errors"
 	"io/fs"
 	"math/rand/v2"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"modmirror/cmd/e2e/harness"
+	"modmirror/mirror/mirrortest/poll"
 )
 
 // flipBit flips a bit in a nonzero byte of a file. Zero bytes may be unused space.
@@ -176,5 +179,49 @@ func TestDamagedCatalogAndLog(t *testing.T) {
 		if strings.Contains(p.Output(), "goroutine ") {
 			t.Errorf("%s: the mirror ends in a trace:\n%s", tt.name, p.Output())
 		}
+	}
+}
+
+// If the first pages of its catalog are overwritten, a running node exits instead of leaving its
+// clients waiting. Its advice works, and the next start names the remedy.
+func TestNodeExitsWithoutCatalogHeader(t *testing.T) {
+	t.Parallel()
+	s := harness.NewSite(t)
+	s.AddTestModules()
+	p := s.Start()
+	s.WantResponse(p, "/example.com/hello/@v/v1.0.0.mod", 200, "")
+
+	catalog, err := os.OpenFile(filepath.Join(s.Data, "catalog.db"), os.O_WRONLY, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer catalog.Close()
+
+	// A commit that is under way writes one of the pages again, so the damage is repeated.
+	client := http.Client{Timeout: 10 * time.Second}
+	poll.WaitFor(t, "the node to exit", func() bool {
+		if _, err := catalog.WriteAt(bytes.Repeat([]byte{0xff}, 2*os.Getpagesize()), 0); err != nil {
+			t.Fatal(err)
+		}
+		if resp, err := client.Get(p.URL + "/example.com/quote/@v/v1.2.0.info"); err == nil {
+			resp.Body.Close()
+		}
+
+		select {
+		case <-p.Exited:
+			return true
+		default:
+			return false
+		}
+	})
+	if want := "check the disk, then run modmirror fsck"; !strings.Contains(p.Output(), want) {
+		t.Errorf("the log lacks %q:\n%s", want, p.Output())
+	}
+
+	if out, err := s.Fsck(); err == nil || !strings.Contains(out, "catalog.db: invalid database") {
+		t.Errorf("fsck: %v, want it to name the catalog:\n%s", err, out)
+	}
+	if got, want := s.WantStartError("--offline"), "from one backup"; !strings.Contains(got, want) {
+		t.Errorf("a start says %q, want %q", got, want)
 	}
 }

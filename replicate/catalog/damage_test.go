@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -159,6 +160,48 @@ func TestWriteIntoDamagedPages(t *testing.T) {
 	}
 	if r, ok := m.Apply(m.entry(ClusterCommand{"c"})).(error); !ok {
 		t.Errorf("Apply = %v", r)
+	}
+}
+
+// Some damage makes bbolt panic while it holds a lock. The process must then end, even if the
+// caller recovers from panics, because the next transaction would never return.
+func TestLockedCatalogEndsProcess(t *testing.T) {
+	t.Parallel()
+	read := func(c *DB) { c.View(func(Tx) error { return nil }) }
+	write := func(c *DB) { c.Update(func(s Tx) error { return s.increment(keyConflicts) }) }
+	snapshot := func(c *DB) { c.Stream(func() {}) }
+
+	for _, tt := range []struct {
+		name      string
+		pagesLeft int
+		use       func(*DB)
+	}{
+		{"read without meta pages", 0, read},
+		{"write without meta pages", 0, write},
+		{"snapshot without meta pages", 0, snapshot},
+		{"write without the list of free pages", 2, write},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			if os.Getenv("TEST_LOCKED_CATALOG") != "" {
+				m, _ := fullMachine(t)
+				if err := os.Truncate(m.catalog.path, int64(tt.pagesLeft*os.Getpagesize())); err != nil {
+					t.Fatal(err)
+				}
+
+				defer func() { recover() }()
+				tt.use(m.catalog)
+				return
+			}
+
+			child := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$", "-test.timeout=1m")
+			child.Env = append(os.Environ(), "TEST_LOCKED_CATALOG=1", "TMPDIR="+t.TempDir())
+			out, err := child.CombinedOutput()
+
+			const want = "check the disk, then run modmirror fsck"
+			if err == nil || !strings.Contains(string(out), want) {
+				t.Errorf("the process ended with %v, want a failure that says %q:\n%s", err, want, out)
+			}
+		})
 	}
 }
 

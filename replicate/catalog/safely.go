@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"runtime"
 	"runtime/debug"
+	"slices"
 	"strings"
 
 	"modmirror/mirror/artifact"
@@ -15,25 +16,38 @@ const (
 	repanicOnBugs    = false
 )
 
+const boltPackage = "go.etcd.io/bbolt"
+
 // Safely runs f, and turns a panic or memory fault into an error that matches
 // [artifact.ErrDamaged]. bbolt panics or faults when it reads a damaged page, and that must not
 // stop the parts of the node that do not need the page.
 //
 // If recoverAll is false, a runtime error outside of bbolt, such as a nil dereference, counts as a
 // bug in modmirror and still panics.
+//
+// If the panic leaves the database locked, Safely ends the process. Every later transaction, and
+// closing the file, would otherwise block permanently.
 func Safely(recoverAll bool, f func() error) (err error) {
 	previous := debug.SetPanicOnFault(true) // affects only this goroutine
 	defer debug.SetPanicOnFault(previous)
 	defer func() {
 		r := recover()
-		if runtimeErr, ok := r.(runtime.Error); ok && !recoverAll {
-			if !isFault(runtimeErr) && !panickedInBolt() {
-				panic(runtimeErr)
-			}
+		if r == nil {
+			return
 		}
-		if r != nil {
-			err = fmt.Errorf("damaged pages: %v: %w", r, artifact.ErrDamaged)
+
+		stack := panicStack()
+		if slices.ContainsFunc(stack, keepsLockInPanic) {
+			crash(r)
 		}
+
+		// bbolt causes runtime errors too, such as by indexing a slice with an offset from a
+		// damaged page.
+		inBolt := len(stack) > 0 && strings.HasPrefix(stack[0], boltPackage)
+		if runtimeErr, ok := r.(runtime.Error); ok && !recoverAll && !isFault(runtimeErr) && !inBolt {
+			panic(runtimeErr)
+		}
+		err = fmt.Errorf("damaged pages: %v: %w", r, artifact.ErrDamaged)
 	}()
 
 	return f()
@@ -45,25 +59,41 @@ func isFault(err runtime.Error) bool {
 	return ok
 }
 
-// panickedInBolt reports whether the current panic started in bbolt's code. That happens, for
-// example, when bbolt reads an offset from a damaged page and indexes a slice with it.
+// keepsLockInPanic reports whether the function holds a lock of bbolt that a panic does not
+// release. Begin reads the meta pages under such a lock, and rollback the list of free pages.
+func keepsLockInPanic(function string) bool {
+	return function == boltPackage+".(*DB).Begin" || function == boltPackage+".(*Tx).rollback"
+}
+
+// crash ends the process. It panics in a new goroutine, because net/http and background tasks
+// recover from the panics of their own.
+func crash(cause any) {
+	const format = "the catalog or the Raft log is damaged, and cannot be read any more (%v): " +
+		"check the disk, then run modmirror fsck"
+
+	go panic(fmt.Sprintf(format, cause))
+	select {}
+}
+
+// panicStack returns the names of the functions that the current panic has interrupted, innermost
+// first, and without those of the Go runtime.
 //
-// It must be called from a deferred function, while the panicking function is still on the stack.
-// That function is the first caller of runtime.gopanic that is not part of the Go runtime.
-func panickedInBolt() bool {
+// It must be called from a deferred function, while those functions are still on the stack.
+func panicStack() []string {
 	var pcs [32]uintptr
 	frames := runtime.CallersFrames(pcs[:runtime.Callers(0, pcs[:])])
 
+	var stack []string
 	pastPanic := false
 	for {
 		frame, more := frames.Next()
 		inRuntime := strings.HasPrefix(frame.Function, "runtime.") || strings.HasPrefix(frame.Function, "internal/")
 		if pastPanic && !inRuntime {
-			return strings.HasPrefix(frame.Function, "go.etcd.io/bbolt")
+			stack = append(stack, frame.Function)
 		}
 		pastPanic = pastPanic || frame.Function == "runtime.gopanic"
 		if !more {
-			return false
+			return stack
 		}
 	}
 }

@@ -39,10 +39,15 @@ func (c *Reader) Stream(ended func()) (*raft.SnapshotMeta, io.ReadCloser, error)
 		return nil, nil, errClosed
 	}
 
-	tx, err := c.db.Begin(false)
+	var tx *bbolt.Tx
+	err := Safely(recoverAllPanics, func() (err error) {
+		tx, err = c.db.Begin(false)
+		return err
+	})
 	if err != nil {
 		return nil, nil, err
 	}
+
 	var meta *raft.SnapshotMeta
 	err = Safely(recoverAllPanics, func() error {
 		meta = newTx(tx).Snapshot()
