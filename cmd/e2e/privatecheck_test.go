@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"modmirror/cmd/e2e/harness"
@@ -25,21 +26,40 @@ func TestPrivateCheckReportsMovedTag(t *testing.T) {
 	g.WantContains(check(), "v1.0.0 was moved from", "require that one")
 }
 
+func TestPrivateCheckFailsIfNodeDoesNotListStoredVersions(t *testing.T) {
+	t.Parallel()
+	g, h := newAirGap(t), hostWithReleaseBranch(t)
+	config := gitLibConfig(g.Company, h)
+	g.Start(config)
+
+	// The node keeps running, but the command cannot call it without this file.
+	if err := os.Remove(filepath.Join(g.Data, "cluster-token")); err != nil {
+		t.Fatal(err)
+	}
+
+	report := g.wantExit(1, "private", "check", gitLib, config, "--data-dir", g.Data)
+	g.WantContains(report, "with a tag", "its tags cannot be compared with the stored versions")
+}
+
 func TestPrivateCheckSaysWhetherOldProxyHasModule(t *testing.T) {
 	t.Parallel()
 	g, h := newAirGap(t), hostWithReleaseBranch(t)
 	config := g.Write("old.yaml", fmt.Sprintf(
 		"private: [{match: git.example.test/*/*, git: 'file://%s/{path}.git', old-proxy: {url: %q}}]", h.Dir, g.Vault.URL()))
-	check := func() string { return g.wantExit(0, "private", "check", gitLib, "--config", config) }
+	check := func(code int) string { return g.wantExit(code, "private", "check", gitLib, "--config", config) }
 
-	g.WantContains(check(), "the old proxy lists no version", "not compared")
+	g.WantContains(check(0), "the old proxy lists no version", "not compared")
 
 	g.Vault.Add(harness.CompanyArchive(gitLib))
-	g.WantContains(check(), "the old proxy has the module, with 1 version")
+	g.WantContains(check(0), "the old proxy has the module, with 1 version")
 
 	// The old proxy does not hide the loss of the repository.
 	if err := os.Rename(filepath.Join(h.Dir, "team/lib.git"), filepath.Join(h.Dir, "team/other.git")); err != nil {
 		t.Fatal(err)
 	}
-	g.WantContains(check(), "cannot be read from git", "no such repository")
+	report := check(1)
+	g.WantContains(report, "the old proxy has the module", "cannot be read from git", "no such repository")
+	if strings.Contains(report, "clients can get the module") {
+		t.Errorf("the check gives an all-clear without the repository:\n%s", report)
+	}
 }

@@ -46,7 +46,8 @@ func privateCheckCommand(build config.Build) *cobra.Command {
 machine, or with those of --config. It prints the entry, the credential, the
 repository or module proxy, and the versions. It warns if the latest version uses Git LFS.
 It says whether the old-proxy has the module. On a running node, it reports tags that
-were moved after their versions were stored. If a step fails, it says what to do.
+were moved after their versions were stored. If a step fails, it says what to do,
+and exits with 1. A warning or a moved tag is no failure.
 
 It stores nothing and needs no running mirror. Run it as root or as the mirror's
 user. As root, it fails if the node's user cannot read a credential file.
@@ -156,12 +157,22 @@ func checkPrivate(ctx context.Context, build config.Build, flags *pflag.FlagSet,
 	source := sources[0]
 	defer source.Close()
 
-	return checkPrivateSource(ctx, source, path, tags, row)
+	if err := checkPrivateSource(ctx, source, path, tags != nil, row); err != nil {
+		return err
+	}
+	if tags != nil {
+		if err := tags.report(ctx, source, path, row); err != nil {
+			return err
+		}
+	}
+
+	row("result", "clients can get the module")
+	return nil
 }
 
 // checkPrivateSource asks source for the location of the module at path, its versions, and the
-// go.mod of its latest version. It calls row with each result. Only a git source has tags.
-func checkPrivateSource(ctx context.Context, source *upstream.Private, path string, tags *tagCheck, row rowFunc) error {
+// go.mod of its latest version. It calls row with each result.
+func checkPrivateSource(ctx context.Context, source *upstream.Private, path string, isGit bool, row rowFunc) error {
 	row("credential", "%s", cmp.Or(source.Credential(), "none"))
 	if old := source.OldProxy(); old != "" {
 		row("old-proxy", "%s, which is tried first", old)
@@ -182,13 +193,9 @@ func checkPrivateSource(ctx context.Context, source *upstream.Private, path stri
 	}
 	versions := strings.Fields(string(list))
 	row("versions", "%d with a tag", len(versions))
-	if tags != nil {
-		tags.report(ctx, source, path, row)
-	}
 
 	b, err := source.Latest(ctx, path)
 	if artifact.IsAbsent(err) && len(versions) > 0 { // a proxy backed by a directory has no @latest
-		row("result", "clients can get the module")
 		return nil
 	}
 	if err != nil {
@@ -211,10 +218,9 @@ func checkPrivateSource(ctx context.Context, source *upstream.Private, path stri
 		return explainSource(path, err)
 	}
 
-	if tags != nil {
+	if isGit {
 		warnOfLFS(ctx, source, mv, row)
 	}
-	row("result", "clients can get the module")
 	return nil
 }
 

@@ -18,6 +18,13 @@ import (
 	"modmirror/mirror/upstream/git"
 )
 
+// These errors say why there is nothing to compare the tags with. They do not fail the check, which
+// needs no running mirror.
+var (
+	errNoLocalNode = errors.New("no node with these settings runs on this machine")
+	errOlderNode   = errors.New("the node runs an older release")
+)
+
 // tagCheck is the part of "private check" that compares a module's tags with the stored versions.
 type tagCheck struct {
 	infos map[module.Version][]byte // the stored .info files that name a commit
@@ -44,7 +51,7 @@ func newTagCheck(ctx context.Context, node *localNode, path string, c *git.Confi
 
 func storedInfos(ctx context.Context, node *localNode, path string) (map[module.Version][]byte, error) {
 	if node == nil {
-		return nil, errors.New("no node with these settings runs on this machine")
+		return nil, errNoLocalNode
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, api.Timeout)
@@ -52,7 +59,7 @@ func storedInfos(ctx context.Context, node *localNode, path string) (map[module.
 	to := &client.Client{Peer: node.Peer, DataDir: node.DataDir, TokenFile: node.TokenFile, TLS: node.TLS}
 	texts, err := api.ListInfos.Call(ctx, to, api.InfoQuery{Module: path})
 	if errors.As(err, new(client.NotFoundError)) {
-		return nil, errors.New("the node runs an older release")
+		return nil, errOlderNode
 	}
 
 	infos := map[module.Version][]byte{}
@@ -66,19 +73,20 @@ func storedInfos(ctx context.Context, node *localNode, path string) (map[module.
 
 // report lists the tags of the module at path, and prints the result. It bypasses an old proxy,
 // which would hide that the git host denies the repository.
-func (t *tagCheck) report(ctx context.Context, source *upstream.Private, path string, row rowFunc) {
+func (t *tagCheck) report(ctx context.Context, source *upstream.Private, path string, row rowFunc) error {
 	if _, err := source.List.Versions(ctx, path); err != nil {
-		row("tags", "cannot be read from git, so new versions may not arrive: %v. "+
+		return fmt.Errorf("the tags cannot be read from git, so new versions may not arrive: %w\n"+
 			"Unless the repository was deleted, give the credential access to it", err)
-		return
 	}
 
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
 	switch {
-	case t.err != nil:
+	case errors.Is(t.err, errNoLocalNode), errors.Is(t.err, errOlderNode):
 		row("tags", "not compared with the stored versions: %v", t.err)
+	case t.err != nil:
+		return fmt.Errorf("the source works, but its tags cannot be compared with the stored versions: %w", t.err)
 	case len(t.moves) == 0:
 		row("tags", "no conflict with %s whose commit is known", units.Count(len(t.infos), "stored version"))
 	default:
@@ -90,4 +98,5 @@ func (t *tagCheck) report(ctx context.Context, source *upstream.Private, path st
 		row("tags", "%s. The mirror keeps the first content, so a go.sum written from git may not match. "+
 			"Tag a new version, and require that one", strings.Join(shown, ", "))
 	}
+	return nil
 }
