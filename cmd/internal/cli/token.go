@@ -152,7 +152,7 @@ The previous secret works until the overlap ends, or until it expires. If it has
 		}
 
 		if req.Overlap > 0 {
-			fmt.Fprintf(cmd.ErrOrStderr(), "the previous secret works for at most %s more\n", &overlap)
+			fmt.Fprintf(cmd.ErrOrStderr(), "the previous secret works for at most %s more, unless it has expired\n", &overlap)
 		}
 		return printSecret(cmd, out, rotated, secret)
 	}
