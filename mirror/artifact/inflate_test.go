@@ -14,35 +14,58 @@ import (
 // The go command inflates with the standard library, and CheckZip with a faster package. Both must
 // accept the same streams, with the same output and the same leftover bytes. Otherwise the mirror
 // would refuse a valid module.
-func FuzzInflate(f *testing.F) {
+func TestInflatesLikeStandardLibrary(t *testing.T) {
+	t.Parallel()
 	r := rand.New(rand.NewPCG(1, 2))
-	for _, text := range []string{"", "a", strings.Repeat("abc", 30_000), strings.Repeat("package main\n\nfunc main() {}\n", 50), noise(r, 70_000)} {
+	for _, text := range []string{"", "a", strings.Repeat("abc", 30_000), goSource, noise(r, 70_000)} {
 		for level := standard.HuffmanOnly; level <= standard.BestCompression; level++ {
-			var b bytes.Buffer
-			w, _ := standard.NewWriter(&b, level)
-			_, _ = io.WriteString(w, text)
-			w.Close()
-			f.Add(b.Bytes())
+			packed := deflated(text, level)
+			wantSameInflation(t, packed)
+
 			for range 4 {
-				other := bytes.Clone(b.Bytes())
+				other := bytes.Clone(packed)
 				other[r.IntN(min(len(other), 300))] ^= 1 << r.IntN(8) // the Huffman tables are at the front
-				f.Add(other)
+				wantSameInflation(t, other)
 			}
 		}
 	}
+
 	for range 200 { // blocks of each kind, with tables that are nearly always wrong
-		f.Add([]byte(noise(r, 1+r.IntN(60))))
+		wantSameInflation(t, []byte(noise(r, 1+r.IntN(60))))
 	}
-	f.Fuzz(func(t *testing.T, packed []byte) {
-		want, left, werr := inflated(packed, standard.NewReader)
-		got, rest, gerr := inflated(packed, flate.NewReader)
-		if (werr == nil) != (gerr == nil) {
-			t.Errorf("compress/flate: %v, here: %v", werr, gerr)
-		}
-		if werr == nil && len(want) < 1<<20 && (!bytes.Equal(got, want) || left != rest) {
-			t.Errorf("%d bytes and %d behind the end, want %d and %d, or others", len(got), rest, len(want), left)
-		}
-	})
+}
+
+// The seeds are few and short, because the fuzzer runs them all before it tries a new input.
+func FuzzInflate(f *testing.F) {
+	for _, level := range []int{standard.HuffmanOnly, standard.NoCompression, standard.BestSpeed, standard.BestCompression} {
+		f.Add(deflated("a", level))
+		f.Add(deflated(goSource, level))
+	}
+	f.Fuzz(wantSameInflation)
+}
+
+var goSource = strings.Repeat("package main\n\nfunc main() {}\n", 50)
+
+func wantSameInflation(t *testing.T, packed []byte) {
+	t.Helper()
+	want, left, werr := inflated(packed, standard.NewReader)
+	got, rest, gerr := inflated(packed, flate.NewReader)
+
+	if (werr == nil) != (gerr == nil) {
+		t.Errorf("stream %.20x: compress/flate: %v, here: %v", packed, werr, gerr)
+	}
+	if werr == nil && len(want) < 1<<20 && (!bytes.Equal(got, want) || left != rest) {
+		t.Errorf("stream %.20x: %d bytes and %d behind the end, want %d and %d, or others",
+			packed, len(got), rest, len(want), left)
+	}
+}
+
+func deflated(text string, level int) []byte {
+	var b bytes.Buffer
+	w, _ := standard.NewWriter(&b, level)
+	_, _ = io.WriteString(w, text)
+	w.Close()
+	return b.Bytes()
 }
 
 // inflated returns up to 1 MiB of the content of packed, and the number of bytes after its end.
