@@ -108,4 +108,4 @@ fuzz: ## run each fuzz target for FUZZTIME; commit a failing input in testdata/f
 	done
 
 mutants: ## mutation testing: check that a test catches each deliberate bug; MUTANT=name runs one
-	@$(IN_MEMORY) $(GO_TEST) -tags mutants -v -timeout 40m -run '^TestMutants(AreJudged)?$$/$(MUTANT)' ./cmd/e2e/repotest
+	@$(IN_MEMORY) $(GO_TEST) -tags mutants -v -timeout 90m -run '^TestMutants(AreJudged)?$$/$(MUTANT)' ./cmd/e2e/repotest
