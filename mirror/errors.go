@@ -164,7 +164,7 @@ func (m *Mirror) SendError(w http.ResponseWriter, r *http.Request, err error) {
 // omits those that would make the text too long for the go command to print.
 func (m *Mirror) reasonWithRemedies(r *http.Request, err error) string {
 	if e, ok := errors.AsType[*artifact.PolicyError](err); ok && artifact.IsCanonical(e.Module) {
-		return e.ExplainWith(m.remedies(r, e.Module, "details and waiver: ")...)
+		return e.Explain(m.remedies(r, e.Module, "details and waiver: ")...)
 	}
 
 	// This size limit, in bytes, leaves space for the advice and the request id that follow.

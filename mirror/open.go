@@ -194,7 +194,7 @@ func (m *Mirror) openOnce(ctx context.Context, rd *reader, req artifact.Request)
 	}
 
 	c, err := m.openArtifact(ctx, rd, req)
-	m.resolver.NoteFetch(req, err)
+	m.resolver.Health.NoteFetch(req, err)
 	return c, err
 }
 

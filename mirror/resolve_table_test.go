@@ -118,7 +118,7 @@ var tableSections = []tableSection{
 			w.beforeFault = func() {
 				w.get(request)
 				zip, _ := artifact.ParseRequest("/" + tableModule + "/@v/v1.1.0.zip")
-				w.resolver.NoteFetch(zip, artifact.ErrUnavailable)
+				w.resolver.Health.NoteFetch(zip, artifact.ErrUnavailable)
 			}
 		}},
 	{request: "/@v/list", state: "v1.0.0 and a denied v1.1.0, from before a move to an unreadable repository",

@@ -129,7 +129,7 @@ func TestOneFailedDownloadHidesNoVersion(t *testing.T) {
 		newer := g.add(strings.Replace(hello, "v1.0.0", "v1.1.0", 1))
 
 		zip := artifact.Request{Op: artifact.OpArtifact, Module: newer, Kind: artifact.Zip}
-		g.resolver.NoteFetch(zip, retry.Mark(artifact.ErrUnavailable))
+		g.resolver.Health.NoteFetch(zip, retry.Mark(artifact.ErrUnavailable))
 		g.want("/example.com/hello/@v/list", 200, "v1.1.0")
 	})
 }

@@ -58,11 +58,9 @@ func (e *PolicyError) Unwrap() error { return ErrPolicy }
 // Explain returns a multi-line explanation for developers, without a trailing newline. The go
 // command shows at most 8 lines and 648 bytes, so a long reason is truncated to keep the other
 // lines visible. A downstream mirror forwards only the first line.
-func (e *PolicyError) Explain() string { return e.ExplainWith() }
-
-// ExplainWith is like Explain, but appends up to two lines, each if it leaves enough room for the
-// reason.
-func (e *PolicyError) ExplainWith(lines ...string) string {
+//
+// It appends up to two of the given lines, each if it leaves enough room for the reason.
+func (e *PolicyError) Explain(lines ...string) string {
 	const (
 		layout    = "2006-01-02 15:04 UTC"
 		maxLen    = 600 // maximum length of the explanation in bytes

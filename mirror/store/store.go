@@ -30,7 +30,7 @@
 //	gate    verifies every artifact before it is stored; only gate and a restore write blobs
 //	upkeep  pulls missing blobs, scrubs, evicts and collects garbage
 //	repack  zips without compression for /uncompressed, and their cache
-//	bucket  an object store and the names of its objects; bucket/s3 is the S3 client
+//	bucket  an object store and the names of its objects; bucket/rest is its client
 package store
 
 import (

@@ -13,7 +13,7 @@ import (
 )
 
 // bucketIndex maps public versions to their record IDs in the cluster's own log. Private versions
-// are not indexed, because their manifests contain the ID. Records recovered from the S3 bucket
+// are not indexed, because their manifests contain the ID. Records recovered from the bucket
 // after a restore are the exception, since they may have no manifest (see ownbucket.go).
 //
 // Each key is the first 8 bytes of the SHA-256 of path@version, followed by the record ID. Its
@@ -68,7 +68,7 @@ func (s ownTree) neighbors(key []byte) (before, next []byte, err error) {
 }
 
 // lookup finds m's record in the cluster's own log, using bucketIndex. That index covers only
-// public versions, and records that were recovered from the S3 bucket after a restore.
+// public versions, and records that were recovered from the bucket after a restore.
 func (s ownTree) lookup(m module.Version) (l artifact.Logged, ok bool, err error) {
 	if s.bucket(bucketIndex) == nil {
 		return l, false, nil

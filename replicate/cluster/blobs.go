@@ -115,7 +115,7 @@ func (s *server) admit(r *http.Request, man artifact.Manifest, k artifact.Kind, 
 	}
 	crossZone := from.Zone != puller.raft.Members.Zone
 	if crossZone {
-		body = &wanCounter{Reader: body, limit: puller.WAN}
+		body = puller.WAN.Body(body, nil)
 	}
 
 	wasMissing := puller.store.Durable(ref) != nil

@@ -115,7 +115,7 @@ func (l *WANLimit) Wait(ctx context.Context, n int) error {
 // isActive reports whether a limit is in effect now.
 func (l *WANLimit) isActive() bool { return l.limit(time.Now()) != 0 }
 
-// Body charges a download against the limit. If background is not nil, the result implements
+// Body charges a transfer against the limit. If background is not nil, the result implements
 // transfer.Slowed, and its reader must call Pace.
 func (l *WANLimit) Body(r io.Reader, background *artifact.Background) io.Reader {
 	if background == nil {

@@ -179,6 +179,3 @@ func (r *Resolver) IsAvailable(ctx context.Context, req artifact.Request, staleS
 
 	return r.Health.CanDownload(ctx, path, fetch)
 }
-
-// NoteFetch must be called with the result of each client's request for an artifact.
-func (r *Resolver) NoteFetch(req artifact.Request, err error) { r.Health.NoteFetch(req, err) }

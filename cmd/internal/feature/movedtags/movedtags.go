@@ -1,4 +1,4 @@
-// Package movedtags raises an alarm when a version tag of a private repository was moved. Its state
+// Package movedtags raises an alarm when the tag of a stored private version was moved. Its state
 // is in the audit log, so all nodes share it: the alarm is on while a move is newer than the last
 // dismissal.
 package movedtags

@@ -32,7 +32,7 @@ func (n node) describe(ctx context.Context, q bundle.DescribeRequest, f func(ind
 	return nil
 }
 
-// describeBatch tracks one batch of describeRequest.Wants across retries.
+// describeBatch tracks one batch of bundle.DescribeRequest.Wants across retries.
 type describeBatch struct {
 	node    node
 	request bundle.DescribeRequest

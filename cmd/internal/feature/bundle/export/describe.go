@@ -29,8 +29,8 @@ import (
 // contains the record, go.mod and info, but only the size and digest of the zip, which is streamed
 // later.
 
-// answer is the node's response to describeRequest.Wants[Index]. It includes the contents of the
-// go.mod, .info file or version list, if the mirror's rules allow them.
+// answer is the node's response to bundle.DescribeRequest.Wants[Index]. It includes the contents of
+// the go.mod, .info file or version list, if the mirror's rules allow them.
 type answer struct {
 	Index int `json:"index"`
 	// Status is 0 on success. If a file could not be obtained, it is the HTTP status that a client
@@ -40,7 +40,7 @@ type answer struct {
 	// FaultAge is the value of [retry.AgeHeader] that would accompany that error response.
 	FaultAge string `json:"faultAge,omitzero"`
 	// Private is true for a private module. The other fields are then filled in only if the module
-	// matches a pattern in describeRequest.Private.
+	// matches a pattern in bundle.DescribeRequest.Private.
 	Private bool `json:"private,omitzero"`
 
 	// Database names the checksum database of a public version. ID and Record are the number and
