@@ -131,14 +131,26 @@ func (c *DB) Update(f func(s Tx) error) error {
 
 	defer c.moduleEpochs.end()
 	err := Safely(repanicOnBugs, func() error {
-		return db.Update(func(tx *bbolt.Tx) error {
-			s := newTx(tx)
-			s.moduleEpochs = &c.moduleEpochs
-			if err := f(s); err != nil || c.BeforeCommit == nil {
+		// After a panic, db.Update would read the list of free pages again. If that is damaged too,
+		// it would never release its lock.
+		tx, err := db.Begin(true)
+		if err != nil {
+			return err
+		}
+		defer tx.Rollback()
+
+		s := newTx(tx)
+		s.moduleEpochs = &c.moduleEpochs
+		if err := f(s); err != nil {
+			return err
+		}
+
+		if c.BeforeCommit != nil {
+			if err := c.BeforeCommit(); err != nil {
 				return err
 			}
-			return c.BeforeCommit()
-		})
+		}
+		return tx.Commit()
 	})
 	if errors.Is(err, ErrNoChange) {
 		return nil

@@ -163,28 +163,41 @@ func TestWriteIntoDamagedPages(t *testing.T) {
 	}
 }
 
-// Some damage makes bbolt panic while it holds a lock. The process must then end, even if the
-// caller recovers from panics, because the next transaction would never return.
+// A write that fails on the list of free pages blocks neither the next write nor the shutdown.
+func TestWriteWithoutFreeListReleasesLock(t *testing.T) {
+	t.Parallel()
+	m, _ := fullMachine(t)
+	if err := os.Truncate(m.catalog.path, int64(2*os.Getpagesize())); err != nil {
+		t.Fatal(err)
+	}
+
+	for range 2 {
+		err := m.catalog.Update(func(s Tx) error { return s.increment(keyConflicts) })
+		if !errors.Is(err, artifact.ErrDamaged) {
+			t.Errorf("Update = %v, want damage", err)
+		}
+	}
+	if err := m.catalog.Close(); err != nil {
+		t.Errorf("Close = %v", err)
+	}
+}
+
+// Without its meta pages, bbolt panics while it holds a lock. The process must then end, even if
+// the caller recovers from panics, because the next transaction would never return.
 func TestLockedCatalogEndsProcess(t *testing.T) {
 	t.Parallel()
-	read := func(c *DB) { c.View(func(Tx) error { return nil }) }
-	write := func(c *DB) { c.Update(func(s Tx) error { return s.increment(keyConflicts) }) }
-	snapshot := func(c *DB) { c.Stream(func() {}) }
-
 	for _, tt := range []struct {
-		name      string
-		pagesLeft int
-		use       func(*DB)
+		name string
+		use  func(*DB)
 	}{
-		{"read without meta pages", 0, read},
-		{"write without meta pages", 0, write},
-		{"snapshot without meta pages", 0, snapshot},
-		{"write without the list of free pages", 2, write},
+		{"read", func(c *DB) { c.View(func(Tx) error { return nil }) }},
+		{"write", func(c *DB) { c.Update(func(Tx) error { return nil }) }},
+		{"snapshot", func(c *DB) { c.Stream(func() {}) }},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			if os.Getenv("TEST_LOCKED_CATALOG") != "" {
 				m, _ := fullMachine(t)
-				if err := os.Truncate(m.catalog.path, int64(tt.pagesLeft*os.Getpagesize())); err != nil {
+				if err := os.Truncate(m.catalog.path, 0); err != nil {
 					t.Fatal(err)
 				}
 

@@ -25,8 +25,8 @@ const boltPackage = "go.etcd.io/bbolt"
 // If recoverAll is false, a runtime error outside of bbolt, such as a nil dereference, counts as a
 // bug in modmirror and still panics.
 //
-// If the panic leaves the database locked, Safely ends the process. Every later transaction, and
-// closing the file, would otherwise block permanently.
+// If both meta pages are damaged, Safely ends the process. Every later transaction, and closing the
+// file, would otherwise block permanently.
 func Safely(recoverAll bool, f func() error) (err error) {
 	previous := debug.SetPanicOnFault(true) // affects only this goroutine
 	defer debug.SetPanicOnFault(previous)
@@ -37,7 +37,7 @@ func Safely(recoverAll bool, f func() error) (err error) {
 		}
 
 		stack := panicStack()
-		if slices.ContainsFunc(stack, keepsLockInPanic) {
+		if slices.ContainsFunc(stack, beginsTransaction) {
 			crash(r)
 		}
 
@@ -59,10 +59,10 @@ func isFault(err runtime.Error) bool {
 	return ok
 }
 
-// keepsLockInPanic reports whether the function holds a lock of bbolt that a panic does not
-// release. Begin reads the meta pages under such a lock, and rollback the list of free pages.
-func keepsLockInPanic(function string) bool {
-	return function == boltPackage+".(*DB).Begin" || function == boltPackage+".(*Tx).rollback"
+// beginsTransaction reports whether the function starts a transaction of bbolt. It reads the meta
+// pages under a lock that a panic does not release.
+func beginsTransaction(function string) bool {
+	return strings.HasPrefix(function, boltPackage+".(*DB).begin")
 }
 
 // crash ends the process. It panics in a new goroutine, because net/http and background tasks
