@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"modmirror/cmd/e2e/harness"
+	"modmirror/mirror/mirrortest/poll"
 )
 
 func TestPrivateCheckReportsMovedTag(t *testing.T) {
@@ -38,7 +39,24 @@ func TestPrivateCheckFailsIfNodeDoesNotListStoredVersions(t *testing.T) {
 	}
 
 	report := g.wantExit(1, "private", "check", gitLib, config, "--data-dir", g.Data)
-	g.WantContains(report, "with a tag", "its tags cannot be compared with the stored versions")
+	g.WantContains(report, "with a tag", "cannot be compared with the stored versions")
+}
+
+func TestPrivateCheckWorksBeforeClusterIsFormed(t *testing.T) {
+	t.Parallel()
+	g, h := newAirGap(t), hostWithReleaseBranch(t)
+	config, node := gitLibConfig(g.Company, h), g.AddNode()
+	g.AddNode()
+	g.AddNode()
+	node.Extra = []string{config}
+	g.Launch(node)
+
+	check := []string{"private", "check", gitLib, config, "--data-dir", node.Dir}
+	poll.WaitFor(t, "the node to look for the other nodes", func() bool {
+		report, _ := g.RunWithExitCode(check...)
+		return strings.Contains(report, "has no cluster yet")
+	})
+	g.WantContains(g.wantExit(0, check...), "not compared", "clients can get the module")
 }
 
 func TestPrivateCheckSaysWhetherOldProxyHasModule(t *testing.T) {

@@ -157,22 +157,12 @@ func checkPrivate(ctx context.Context, build config.Build, flags *pflag.FlagSet,
 	source := sources[0]
 	defer source.Close()
 
-	if err := checkPrivateSource(ctx, source, path, tags != nil, row); err != nil {
-		return err
-	}
-	if tags != nil {
-		if err := tags.report(ctx, source, path, row); err != nil {
-			return err
-		}
-	}
-
-	row("result", "clients can get the module")
-	return nil
+	return checkPrivateSource(ctx, source, path, tags, row)
 }
 
 // checkPrivateSource asks source for the location of the module at path, its versions, and the
-// go.mod of its latest version. It calls row with each result.
-func checkPrivateSource(ctx context.Context, source *upstream.Private, path string, isGit bool, row rowFunc) error {
+// go.mod of its latest version. It calls row with each result. Only a git source has tags.
+func checkPrivateSource(ctx context.Context, source *upstream.Private, path string, tags *tagCheck, row rowFunc) error {
 	row("credential", "%s", cmp.Or(source.Credential(), "none"))
 	if old := source.OldProxy(); old != "" {
 		row("old-proxy", "%s, which is tried first", old)
@@ -194,8 +184,24 @@ func checkPrivateSource(ctx context.Context, source *upstream.Private, path stri
 	versions := strings.Fields(string(list))
 	row("versions", "%d with a tag", len(versions))
 
+	var tagsErr error
+	if tags != nil {
+		tagsErr = tags.report(ctx, source, path, row)
+	}
+	latestErr := checkLatest(ctx, source, path, len(versions) > 0, tags != nil, row)
+	if err := cmp.Or(latestErr, tagsErr); err != nil {
+		return err
+	}
+
+	row("result", "clients can get the module")
+	return nil
+}
+
+// checkLatest prints the latest version of the module at path, and fetches its go.mod.
+func checkLatest(ctx context.Context, source *upstream.Private, path string, hasVersions, isGit bool,
+	row rowFunc) error {
 	b, err := source.Latest(ctx, path)
-	if artifact.IsAbsent(err) && len(versions) > 0 { // a proxy backed by a directory has no @latest
+	if artifact.IsAbsent(err) && hasVersions { // a proxy backed by a directory has no @latest
 		return nil
 	}
 	if err != nil {

@@ -83,10 +83,10 @@ func (t *tagCheck) report(ctx context.Context, source *upstream.Private, path st
 	defer t.mu.Unlock()
 
 	switch {
-	case errors.Is(t.err, errNoLocalNode), errors.Is(t.err, errOlderNode):
+	case errors.Is(t.err, errNoLocalNode), errors.Is(t.err, errOlderNode), errors.Is(t.err, client.ErrNoCluster):
 		row("tags", "not compared with the stored versions: %v", t.err)
 	case t.err != nil:
-		return fmt.Errorf("the source works, but its tags cannot be compared with the stored versions: %w", t.err)
+		return fmt.Errorf("the tags can be read, but cannot be compared with the stored versions: %w", t.err)
 	case len(t.moves) == 0:
 		row("tags", "no conflict with %s whose commit is known", units.Count(len(t.infos), "stored version"))
 	default:
