@@ -111,7 +111,7 @@ test: format ## the main test suite: gofmt and go test ./...
 
 # Cheap stages come first, and the race detector early. CI has run check already, and says so in DONE.
 # kubernetes-short mostly waits, so it runs beside chart, which mostly compiles. systemd and failover both mostly wait.
-deep: linux ## all other checks that CI runs, in about half an hour (Linux, as root)
+deep: linux ## all other checks that CI runs, in about an hour on two cores (Linux, as root)
 	+@$(call stages,$(filter-out $(DONE),check alerts unprivileged race-cluster long browser signin s3 clouds faults slow) \
 		'-j2 -O chart kubernetes-short' '-j2 -O systemd failover SEED=2 BUILDS=100')
 
