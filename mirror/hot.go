@@ -15,7 +15,7 @@ const maxHot = 64 << 10
 
 // hotCache holds ready-made responses for small committed artifacts, indexed by hotKey.
 type hotCache struct {
-	*lru.Cache[string, *hotAnswer]
+	lru.Cache[string, *hotAnswer]
 	guard        *guard.Guard
 	onZipRequest func(module.Version) // called when a zip is served from the cache
 }

@@ -27,8 +27,8 @@ type forkWatch struct {
 	*shared
 	trees   *trees
 	history *history
-	queue   chan head                   // heads to check
-	seen    *lru.Cache[tlog.Tree, bool] // heads that passed the check
+	queue   chan head                  // heads to check
+	seen    lru.Cache[tlog.Tree, bool] // heads that passed the check
 }
 
 func newForkWatch(common *shared, t *trees, hist *history) *forkWatch {

@@ -24,8 +24,8 @@ import (
 type history struct {
 	*shared
 	verifier        note.Verifier
-	headCache       *lru.Cache[string, head]    // results of openHead, by signed note
-	acknowledged    *lru.Cache[tlog.Tree, bool] // forked heads that an operator has acknowledged
+	headCache       lru.Cache[string, head]    // results of openHead, by signed note
+	acknowledged    lru.Cache[tlog.Tree, bool] // forked heads that an operator has acknowledged
 	pending         pendingHeads
 	uncommittedFork atomic.Pointer[artifact.Fork] // fork evidence that could not be committed yet
 }

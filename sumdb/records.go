@@ -23,10 +23,10 @@ type records struct {
 	forkWatch *forkWatch
 	advancer  *advancer
 
-	lookups    task.Semaphore                              // limits concurrent lookups to maxLookups
-	verified   *lru.Cache[module.Version, artifact.Record] // verified records, committed or not
-	notFoundAt *lru.Cache[module.Version, time.Time]       // when a source last returned 404 for a version
-	owners     ownerSet                                    // health of the nodes that lookups are delegated to
+	lookups    task.Semaphore                             // limits concurrent lookups to maxLookups
+	verified   lru.Cache[module.Version, artifact.Record] // verified records, committed or not
+	notFoundAt lru.Cache[module.Version, time.Time]       // when a source last returned 404 for a version
+	owners     ownerSet                                   // health of the nodes that lookups are delegated to
 }
 
 func newRecords(adv *advancer) *records {

@@ -39,8 +39,8 @@ type server struct {
 	advancer  *advancer
 	records   *records
 
-	replies   *lru.Cache[string, lookupReply] // answers to lookups, by path
-	tilePaths *lru.Cache[string, tlog.Tile]   // parsed paths of served tiles
+	replies   lru.Cache[string, lookupReply] // answers to lookups, by path
+	tilePaths lru.Cache[string, tlog.Tile]   // parsed paths of served tiles
 }
 
 func newServer(recs *records) *server {

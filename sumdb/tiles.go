@@ -50,7 +50,7 @@ type TileStore struct {
 	readOnly bool
 	// cache holds the widest known version of tiles that are safely on disk. The cached slices must
 	// not be modified.
-	cache       *lru.Cache[tileKey, []byte]
+	cache       lru.Cache[tileKey, []byte]
 	tempCounter atomic.Uint64        // counter for naming temporary files
 	sync        func(*os.File) error // (*os.File).Sync, except in tests
 	latch       *disk.Latch          // stops writes after the first fault, and while a write hangs

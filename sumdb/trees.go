@@ -17,7 +17,7 @@ type trees struct {
 	sources *sources
 	// storedEdges caches pairs of tree sizes (older, newer) for which all the tiles needed for a
 	// consistency proof are stored.
-	storedEdges *lru.Cache[sizePair, bool]
+	storedEdges lru.Cache[sizePair, bool]
 }
 
 // sizePair identifies two trees of the same database by their sizes.

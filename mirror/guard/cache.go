@@ -13,7 +13,7 @@ import (
 
 // versionCache is a 4 MiB LRU cache of small values, keyed by module version.
 type versionCache[V any] struct {
-	*lru.Cache[module.Version, V]
+	lru.Cache[module.Version, V]
 	added *[256]atomic.Uint32 // counts the new keys, by a hash of the module path
 }
 
@@ -44,7 +44,7 @@ func (m versionCache[V]) put(mv module.Version, v V) {
 // moduleCache caches a value computed from all versions of a module, keyed by module path. Without
 // it, checking every version of a module would take quadratic time.
 type moduleCache[V any] struct {
-	*lru.Cache[string, moduleValue[V]]
+	lru.Cache[string, moduleValue[V]]
 }
 
 // moduleValue is a cached value. It records [Guard.Epoch] and [Catalog.ModuleEpoch] from before the

@@ -57,7 +57,7 @@ type LicencesConfig struct {
 // nodes keep to it. An outdated licence still filters lists, but it decides no download.
 type Licences struct {
 	config    LicencesConfig
-	committed *lru.Cache[string, moduleValue[map[string]artifact.Licence]]
+	committed lru.Cache[string, moduleValue[map[string]artifact.Licence]]
 	local     versionCache[artifact.Licence] // the results of this node
 	refusals  atomic.Uint64                  // how many of those the policy refused
 	reading   task.Semaphore

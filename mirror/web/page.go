@@ -58,8 +58,8 @@ type Page struct {
 
 	clusterCache clusterCache
 	arrivals     arrivals
-	synopses     *lru.Cache[artifact.Digest, string]  // module synopses, keyed by zip digest
-	oldReleases  *lru.Cache[module.Version, struct{}] // versions known to be too old to list as recent releases
+	synopses     lru.Cache[artifact.Digest, string]  // module synopses, keyed by zip digest
+	oldReleases  lru.Cache[module.Version, struct{}] // versions known to be too old to list as recent releases
 }
 
 // New returns a Page. The caller must call Close to stop the goroutine that feeds event streams.

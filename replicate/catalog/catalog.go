@@ -30,13 +30,13 @@ type Reader struct {
 	streamMu sync.Mutex
 	streams  map[*stream]bool // guarded by streamMu; snapshots that are being sent
 
-	accepted       Databases                          // set by Accept before the first read
-	generation     atomic.Uint64                      // number of times db was replaced
-	tokenEpoch     atomic.Uint64                      // see TokenChanges
-	retentionEpoch atomic.Uint64                      // see Retention.Epoch
-	namesEpoch     atomic.Uint64                      // see Own.Epoch
-	moduleEpochs   moduleEpochs                       // see ModuleEpoch
-	publicCache    *lru.Cache[string, publicVersions] // results of PublicVersions, by module path
+	accepted       Databases                         // set by Accept before the first read
+	generation     atomic.Uint64                     // number of times db was replaced
+	tokenEpoch     atomic.Uint64                     // see TokenChanges
+	retentionEpoch atomic.Uint64                     // see Retention.Epoch
+	namesEpoch     atomic.Uint64                     // see Own.Epoch
+	moduleEpochs   moduleEpochs                      // see ModuleEpoch
+	publicCache    lru.Cache[string, publicVersions] // results of PublicVersions, by module path
 	damage         damageLog
 	verifiedHeads  headCache
 	divergedErr    atomic.Pointer[error] // see Diverge

@@ -30,7 +30,7 @@ type logCopy struct {
 	log       *slog.Logger
 
 	tiles   *sumdb.TileStore
-	answers *lru.Cache[module.Version, answer] // verified lookup responses
+	answers lru.Cache[module.Version, answer] // verified lookup responses
 
 	lock      task.Semaphore       // held while the head is changed or saved
 	head      atomic.Pointer[head] // the newest proven head; nil if there is none yet

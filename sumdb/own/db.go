@@ -115,9 +115,9 @@ type DB struct {
 	// newer one. Until the head changes, it fails without waiting again.
 	stalledHead atomic.Pointer[artifact.OwnName]
 	waitStart   atomic.Pointer[headWaitStart]
-	records     *lru.Cache[module.Version, record]
-	tiles       *lru.Cache[string, tile] // by path
-	lookups     sync.Map                 // lookup counters: database name → *atomic.Int64
+	records     lru.Cache[module.Version, record]
+	tiles       lru.Cache[string, tile] // by path
+	lookups     sync.Map                // lookup counters: database name → *atomic.Int64
 }
 
 // Cache size limits, in bytes.

@@ -50,9 +50,10 @@ type Binding struct {
 	}
 }
 
+// bound does not embed the endpoint, because each instance would get a copy of all its methods.
 type bound[Q, R any] struct {
-	Endpoint[Q, R]
-	handle Handler[Q, R]
+	endpoint Endpoint[Q, R]
+	handle   Handler[Q, R]
 }
 
 // Bind joins the endpoint with its handler.
@@ -109,18 +110,18 @@ func (s *Spec) bodyError(err error) error {
 
 func (b bound[Q, R]) serve(r Request, body []byte) (_ []byte, accepted bool, _ error) {
 	var request Q
-	if b.MaxBody == 0 {
-		request = b.Query(r.Request)
+	if b.endpoint.MaxBody == 0 {
+		request = b.endpoint.Query(r.Request)
 	} else if err := json.Unmarshal(body, &request); err != nil {
-		return nil, true, b.bodyError(fmt.Errorf("%v: %w", err, artifact.ErrMalformed))
+		return nil, true, b.endpoint.bodyError(fmt.Errorf("%v: %w", err, artifact.ErrMalformed))
 	}
-	if b.accepts != nil && !b.accepts(request) {
+	if b.endpoint.accepts != nil && !b.endpoint.accepts(request) {
 		return nil, false, nil
 	}
 
 	response, err := b.handle(r, request)
 	if err != nil {
-		return nil, true, b.withConsequence(err)
+		return nil, true, b.endpoint.withConsequence(err)
 	}
 
 	switch response := any(response).(type) {

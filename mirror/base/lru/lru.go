@@ -14,7 +14,35 @@ const EntryCost = 160
 // The cost of an entry is EntryCost, plus the number of bytes that its value points to, plus the
 // length of its key if that is a string.
 // A Cache is safe for concurrent use.
-type Cache[K comparable, V any] struct {
+//
+// It is an interface to save compile time. Go compiles the methods of a generic struct again in each
+// package that can reach the struct, even through a private field.
+type Cache[K comparable, V any] interface {
+	// Get returns the value of key, if it is cached and has not expired.
+	Get(key K) (v V, ok bool)
+
+	// Put caches v under key for ttl. cost is the number of bytes that v points to. A zero ttl
+	// means no expiry. A value that is larger than the whole cache is not kept.
+	Put(key K, v V, cost int64, ttl time.Duration)
+
+	// Update is like Put with no expiry, but overwrites an existing value only if replace returns
+	// true.
+	Update(key K, v V, cost int64, replace func(old V) bool)
+
+	// Delete removes key.
+	Delete(key K)
+
+	// Keys returns the keys for which match returns true.
+	Keys(match func(key K) bool) (keys []K)
+
+	// Size returns the number of entries and their total cost.
+	Size() (count int, bytes int64)
+
+	// Bytes returns the total cost of the entries.
+	Bytes() int64
+}
+
+type cache[K comparable, V any] struct {
 	maxBytes int64
 
 	mu    sync.Mutex // guards the fields below and the links of the entries
@@ -33,15 +61,17 @@ type entry[K comparable, V any] struct {
 	prev, next *entry[K, V]
 }
 
-// New returns a Cache whose entries cost at most maxBytes.
-func New[K comparable, V any](maxBytes int64) *Cache[K, V] {
-	c := &Cache[K, V]{maxBytes: maxBytes, byKey: make(map[K]*entry[K, V])}
+// New returns a Cache whose entries cost at most maxBytes. Inlining it would expose the struct to
+// the importers of its callers.
+//
+//go:noinline
+func New[K comparable, V any](maxBytes int64) Cache[K, V] {
+	c := &cache[K, V]{maxBytes: maxBytes, byKey: make(map[K]*entry[K, V])}
 	c.root.prev, c.root.next = &c.root, &c.root
 	return c
 }
 
-// Get returns the value of key, if it is cached and has not expired.
-func (c *Cache[K, V]) Get(key K) (v V, ok bool) {
+func (c *cache[K, V]) Get(key K) (v V, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
@@ -62,16 +92,13 @@ func (c *Cache[K, V]) Get(key K) (v V, ok bool) {
 	return e.value, true
 }
 
-// Put caches v under key for ttl. cost is the number of bytes that v points to. A zero ttl means no
-// expiry. A value that is larger than the whole cache is not kept.
-func (c *Cache[K, V]) Put(key K, v V, cost int64, ttl time.Duration) {
+func (c *cache[K, V]) Put(key K, v V, cost int64, ttl time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.put(key, v, cost, ttl)
 }
 
-// Update is like Put with no expiry, but overwrites an existing value only if replace returns true.
-func (c *Cache[K, V]) Update(key K, v V, cost int64, replace func(old V) bool) {
+func (c *cache[K, V]) Update(key K, v V, cost int64, replace func(old V) bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if old := c.byKey[key]; old == nil || replace(old.value) {
@@ -80,7 +107,7 @@ func (c *Cache[K, V]) Update(key K, v V, cost int64, replace func(old V) bool) {
 	}
 }
 
-func (c *Cache[K, V]) put(key K, v V, cost int64, ttl time.Duration) {
+func (c *cache[K, V]) put(key K, v V, cost int64, ttl time.Duration) {
 	if old := c.byKey[key]; old != nil {
 		c.remove(old)
 	}
@@ -108,8 +135,7 @@ func (c *Cache[K, V]) put(key K, v V, cost int64, ttl time.Duration) {
 	}
 }
 
-// Delete removes key.
-func (c *Cache[K, V]) Delete(key K) {
+func (c *cache[K, V]) Delete(key K) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if e := c.byKey[key]; e != nil {
@@ -117,8 +143,7 @@ func (c *Cache[K, V]) Delete(key K) {
 	}
 }
 
-// Keys returns the keys for which match returns true.
-func (c *Cache[K, V]) Keys(match func(key K) bool) (keys []K) {
+func (c *cache[K, V]) Keys(match func(key K) bool) (keys []K) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for key := range c.byKey {
@@ -129,34 +154,32 @@ func (c *Cache[K, V]) Keys(match func(key K) bool) (keys []K) {
 	return keys
 }
 
-// Size returns the number of entries and their total cost.
-func (c *Cache[K, V]) Size() (count int, bytes int64) {
+func (c *cache[K, V]) Size() (count int, bytes int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return len(c.byKey), c.bytes
 }
 
-// Bytes returns the total cost of the entries.
-func (c *Cache[K, V]) Bytes() int64 {
+func (c *cache[K, V]) Bytes() int64 {
 	_, bytes := c.Size()
 	return bytes
 }
 
 // expire removes expired entries from the least recently used end of the list. The sentinel c.root
 // never expires, so the loop stops when the list is empty.
-func (c *Cache[K, V]) expire() {
+func (c *cache[K, V]) expire() {
 	for c.root.prev.expired() {
 		c.remove(c.root.prev)
 	}
 }
 
-func (c *Cache[K, V]) remove(e *entry[K, V]) {
+func (c *cache[K, V]) remove(e *entry[K, V]) {
 	e.unlink()
 	delete(c.byKey, e.key)
 	c.bytes -= e.cost
 }
 
-func (c *Cache[K, V]) pushFront(e *entry[K, V]) {
+func (c *cache[K, V]) pushFront(e *entry[K, V]) {
 	e.prev, e.next = &c.root, c.root.next
 	e.prev.next, e.next.prev = e, e
 }

@@ -14,7 +14,7 @@ import (
 )
 
 func TestCostIsBounded(t *testing.T) {
-	c := New[int, int](10 * EntryCost)
+	c := New[int, int](10 * EntryCost).(*cache[int, int])
 	for i := range 1000 {
 		c.Put(i%37, i, int64(i%3)*EntryCost, 0)
 		c.Put(i%37, i, int64(i%5)*EntryCost, 0)
@@ -33,7 +33,7 @@ func TestCostIsBounded(t *testing.T) {
 func TestCache(t *testing.T) {
 	property.Check(t, func(t *rapid.T) {
 		const limit = 4*EntryCost + 100
-		c := New[string, int](limit)
+		c := New[string, int](limit).(*cache[string, int])
 		var order []string // used last comes last
 		value, cost := map[string]int{}, map[string]int64{}
 		use := func(k string) {
@@ -131,9 +131,9 @@ func TestCacheExpires(t *testing.T) {
 // Expired entries are removed, also if no caller asks for them again.
 func TestCacheDropsExpired(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		for name, use := range map[string]func(*Cache[string, int]){
-			"put": func(c *Cache[string, int]) { c.Put("new", 1, 0, time.Minute) },
-			"get": func(c *Cache[string, int]) { c.Get("nothing") },
+		for name, use := range map[string]func(Cache[string, int]){
+			"put": func(c Cache[string, int]) { c.Put("new", 1, 0, time.Minute) },
+			"get": func(c Cache[string, int]) { c.Get("nothing") },
 		} {
 			c := New[string, int](1 << 20)
 			for i := range 100 {
@@ -152,7 +152,7 @@ func TestCacheDropsExpired(t *testing.T) {
 // A key is often a substring of a request line, which may have a query of 30 KB. The cache must not
 // keep that line in memory.
 func TestCacheOwnsItsKeys(t *testing.T) {
-	c := New[string, int](1000)
+	c := New[string, int](1000).(*cache[string, int])
 	line := "GET /key " + strings.Repeat("x", 30<<10)
 	key := line[4:8]
 	c.Put(key, 1, 0, 0)

@@ -43,8 +43,8 @@ type Config struct {
 type Monitor struct {
 	config Config
 
-	mu       sync.Mutex                  // held while symptoms are updated
-	symptoms *lru.Cache[string, symptom] // by [Monitor.symptomKeys]
+	mu       sync.Mutex                 // held while symptoms are updated
+	symptoms lru.Cache[string, symptom] // by [Monitor.symptomKeys]
 }
 
 // New returns a Monitor.

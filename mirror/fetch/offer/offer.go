@@ -58,8 +58,8 @@ type Config struct {
 type Filter struct {
 	config    Config
 	staleWait time.Duration
-	goMods    *lru.Cache[string, modquery.GoMod] // by path@version
-	parsing   task.Semaphore                     // one slot; held while a go.mod is read and parsed
+	goMods    lru.Cache[string, modquery.GoMod] // by path@version
+	parsing   task.Semaphore                    // one slot; held while a go.mod is read and parsed
 	// longLists limits how many long version lists are filtered concurrently.
 	longLists *fairshare.Large
 

@@ -45,7 +45,7 @@ type inputs struct {
 }
 
 // resultCache caches one kind of result. Requests share the values, so they must not change them.
-type resultCache[V any] struct{ cache *lru.Cache[string, result[V]] }
+type resultCache[V any] struct{ cache lru.Cache[string, result[V]] }
 
 type result[V any] struct {
 	value  V

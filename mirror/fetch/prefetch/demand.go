@@ -21,7 +21,7 @@ const (
 // demand tracks recent client requests, and counts useful and useless prefetches.
 type demand struct {
 	useful, useless prometheus.Counter
-	requested       *lru.Cache[string, bool]
+	requested       lru.Cache[string, bool]
 
 	mu          sync.Mutex // guards the fields below
 	lastRequest time.Time

@@ -70,8 +70,8 @@ type Prefetcher struct {
 	// slots is passed to Config.Fetch, which requires a semaphore. It never blocks, because
 	// dispatch already limits the number of fetches.
 	slots task.Semaphore
-	seen  *lru.Cache[string, bool] // recently queued files
-	runs  *lru.Cache[string, *Run] // by client
+	seen  lru.Cache[string, bool] // recently queued files
+	runs  lru.Cache[string, *Run] // by client
 
 	// underWay has the files that are being fetched. One can be in the catalog before its fetch returns.
 	underWay sync.Map

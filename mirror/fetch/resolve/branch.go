@@ -37,10 +37,10 @@ type branches struct {
 	health    *health.Monitor
 	responses *responses
 	query     func(ctx context.Context, mv module.Version, cachedOnly bool) (*Answer, artifact.Outcome, error)
-	watched   *lru.Cache[module.Version, bool] // those that clients of this node have requested lately
+	watched   lru.Cache[module.Version, bool] // those that clients of this node have requested lately
 
 	// failing has the branches for which a proxy's search has failed for a whole retry window.
-	failing *lru.Cache[module.Version, bool]
+	failing lru.Cache[module.Version, bool]
 }
 
 // isBranch reports whether a query that resolved to the given info can resolve to other code later.

@@ -10,7 +10,7 @@ import (
 // epochCache is a cache that is invalidated whenever the configuration of private modules changes,
 // because that configuration determines each module's source. The epoch counts those changes.
 type epochCache[V any] struct {
-	*lru.Cache[string, epochValue[V]]
+	lru.Cache[string, epochValue[V]]
 	private *private.List
 }
 

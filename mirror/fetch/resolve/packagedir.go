@@ -20,7 +20,7 @@ type directories struct {
 	resolve func(context.Context, module.Version) module.Version
 	// memory maps "path@version" to the set of directories in that zip. A key without a version
 	// stands for the newest version.
-	memory *lru.Cache[string, map[string]bool]
+	memory lru.Cache[string, map[string]bool]
 }
 
 const (

@@ -124,7 +124,7 @@ type Resolver struct {
 	dirs         *directories
 	branches     *branches
 	withdrawals  *withdrawals
-	failedInfos  *lru.Cache[string, bool] // versions whose info the upstream recently failed to send
+	failedInfos  lru.Cache[string, bool] // versions whose info the upstream recently failed to send
 }
 
 // New returns a Resolver.

@@ -26,7 +26,7 @@ import (
 // A full table takes only those that lead to a stored version, or that were requested again.
 type responses struct {
 	*Resolver
-	recent  *lru.Cache[question, recentResponse]
+	recent  lru.Cache[question, recentResponse]
 	commits *rate.Limiter
 
 	mu      sync.Mutex        // guards the fields below, and is held while recent is changed

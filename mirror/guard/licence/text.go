@@ -62,7 +62,7 @@ type content struct {
 }
 
 // contents is keyed by the hash of the file, which most versions of a module share.
-var contents = sync.OnceValue(func() *lru.Cache[[sha256.Size]byte, content] {
+var contents = sync.OnceValue(func() lru.Cache[[sha256.Size]byte, content] {
 	return lru.New[[sha256.Size]byte, content](1 << 20)
 })
 

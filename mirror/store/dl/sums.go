@@ -17,8 +17,8 @@ const SumSuffix = ".sha256"
 
 // Sums computes the SHA-256 of archives, and keeps them in memory. It is safe for concurrent use.
 type Sums struct {
-	known   *lru.Cache[artifact.Digest, string] // by the digest of the module zip
-	hashing task.Semaphore                      // one slot, so that no archive is hashed twice
+	known   lru.Cache[artifact.Digest, string] // by the digest of the module zip
+	hashing task.Semaphore                     // one slot, so that no archive is hashed twice
 }
 
 // NewSums returns a Sums that knows no hash.

@@ -166,7 +166,7 @@ type Gate struct {
 	peerBytes  prometheus.Counter
 	admitSlots task.Semaphore
 	forgeries  forgeryCache
-	unrecorded *lru.Cache[module.Version, bool] // versions whose record did not arrive in time
+	unrecorded lru.Cache[module.Version, bool] // versions whose record did not arrive in time
 }
 
 // New returns a Gate.

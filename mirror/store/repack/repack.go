@@ -87,7 +87,7 @@ type Cache struct {
 	expected chan module.Version // the versions passed to Expect; read by Run
 	// failures remembers why a zip was not repacked, keyed by the original's digest. Entries expire
 	// after retryAfter, except for ErrUnchanged.
-	failures *lru.Cache[artifact.Digest, error]
+	failures lru.Cache[artifact.Digest, error]
 	results  *prometheus.CounterVec
 	running  atomic.Int32 // number of zips currently being repacked
 }

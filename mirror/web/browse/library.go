@@ -24,7 +24,7 @@ import (
 
 // Library caches results that are computed from zips. It is safe for concurrent use.
 type Library struct {
-	cache   *lru.Cache[string, any]
+	cache   lru.Cache[string, any]
 	flights singleflight.Group
 	// parsing ensures that only one large package is parsed at a time, since each can take 300 MB.
 	parsing task.Semaphore

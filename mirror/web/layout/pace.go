@@ -65,7 +65,7 @@ type pacer struct {
 	countedAt time.Time
 	busyUntil time.Time
 	// debtEnds holds, for each reader, the time at which the accumulated throttling delay runs out.
-	debtEnds *lru.Cache[reader, time.Time]
+	debtEnds lru.Cache[reader, time.Time]
 }
 
 // isBusy updates the measured download rate from the node's total download count, and reports

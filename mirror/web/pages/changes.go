@@ -39,7 +39,7 @@ const (
 type changesHandler struct {
 	site    *layout.Site
 	modules *stored.Modules
-	reports *lru.Cache[[2]string, *diff.Report] // keyed by the Module.Key of both versions
+	reports lru.Cache[[2]string, *diff.Report] // keyed by the Module.Key of both versions
 }
 
 // NewChanges returns the handler of the page that shows what changed between two versions:

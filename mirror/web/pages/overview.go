@@ -60,7 +60,7 @@ type Holder struct {
 
 type overviewHandler struct {
 	OverviewConfig
-	contents *lru.Cache[contentsKey, *contents]
+	contents lru.Cache[contentsKey, *contents]
 }
 
 const overviewPrefix = "/modules/"

@@ -68,9 +68,9 @@ type Config struct {
 type Modules struct {
 	Viewer
 	config       Config
-	auditedViews *lru.Cache[string, struct{}]          // recently audited views, keyed by admin and version
-	notices      *lru.Cache[artifact.Digest, *Notices] // keyed by the digest of the go.mod
-	infoAttempts *lru.Cache[module.Version, struct{}]  // versions whose .info file AddDates has recently requested
+	auditedViews lru.Cache[string, struct{}]          // recently audited views, keyed by admin and version
+	notices      lru.Cache[artifact.Digest, *Notices] // keyed by the digest of the go.mod
+	infoAttempts lru.Cache[module.Version, struct{}]  // versions whose .info file AddDates has recently requested
 }
 
 // New returns a Modules with the given configuration.

@@ -91,8 +91,8 @@ type Server struct {
 	batchSlots *fairshare.Pool // bounds the memory for ledger rows, and divides it among edges
 
 	cursor        journalCursor
-	briefingSlots *fairshare.Pool                    // limits how many module summaries are computed at once
-	briefingCache *lru.Cache[string, cachedBriefing] // by module path
+	briefingSlots *fairshare.Pool                   // limits how many module summaries are computed at once
+	briefingCache lru.Cache[string, cachedBriefing] // by module path
 }
 
 const maxConcurrentBatches = 8

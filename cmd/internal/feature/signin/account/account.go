@@ -65,7 +65,7 @@ type Pages struct {
 	config   Config
 	logins   *deviceLogins
 	finished finishedStates
-	failures *lru.Cache[string, failure]
+	failures lru.Cache[string, failure]
 	sealKey  []byte // HMAC key, generated anew on each start
 	// callbacks limits concurrent calls to the identity provider, because any client can trigger
 	// them.
