@@ -20,6 +20,7 @@ import (
 func forRecentReleases(t *testing.T, test func(t *testing.T, commit string)) {
 	recent := []string{
 		harness.ThirdRelease, harness.FourthRelease, harness.FifthRelease, harness.SixthRelease, harness.SeventhRelease,
+		harness.EighthRelease,
 	}
 	forReleases(t, recent, test)
 }

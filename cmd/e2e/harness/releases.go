@@ -23,6 +23,7 @@ const (
 	FifthRelease   = "646afd58" // adds feature level 15, edge protocol 3, uploads, licence rules and the audit index
 	SixthRelease   = "606621c1" // adds feature level 19 and second histories
 	SeventhRelease = "742db198" // adds feature level 22 and the last responses of sources
+	EighthRelease  = "6d995ac5" // adds feature level 23, and buckets on Google Cloud and Azure
 )
 
 // OldRelease is modmirror as it was at a commit.
