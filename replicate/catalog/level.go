@@ -41,6 +41,7 @@ import (
 //	23  A bucket can be on Google Cloud or Azure (bucket.go).
 //	    A rotation keeps a secret that has expired (tokensrotate.go).
 //	    A rise from a level without tokens is not recorded as an upgrade (revoked.go).
+//	24  The third line of a public record in the own log has the form of a go.sum line (ownpublic.go).
 //
 // Each node registers the highest level that it supports. The leader proposes the highest level
 // that all members and registered nodes support, reachable or not, and Apply repeats that check.
@@ -72,7 +73,8 @@ const (
 	cloudLevel      = 23
 	expiredLevel    = 23
 	newClusterLevel = 23
-	newestLevel     = cloudLevel
+	sourceLineLevel = 24
+	newestLevel     = sourceLineLevel
 )
 
 // NewestLevel is the highest feature level that this version supports.
