@@ -2,7 +2,7 @@
 
 # The build tags of tests. The tag faults is apart: it changes a package that nearly all others import, so all of them
 # would be analysed a second time. Its tests are named as files, which needs no tag.
-TAGS = alerts,bench,browser,clients,clouds,containers,govulncheck,kubernetes,long,mutants,platforms,published,real,s3,slow,soak,systemd,wan
+TAGS = alerts,bench,browser,clients,clouds,containers,govulncheck,kubernetes,long,mutants,platforms,published,real,releases,s3,slow,soak,systemd,wan
 FAULT_TESTS = $$(go list -tags faults -f '{{range .TestGoFiles}}cmd/e2e/faults/{{.}} {{end}}' ./cmd/e2e/faults)
 
 # Both tools read compiled packages, which the tests then share. Staticcheck itself is compiled for speed.
@@ -27,7 +27,7 @@ LONG_FILES = $(shell grep -rlx --include='*_test.go' '//go:build long' cmd mirro
 long: ssh curl ## the long scenarios: backups, recovery, edges, bundles, full disks, git hosts
 	@$(IN_MEMORY) $(GO_TEST) -tags long -p 2 -parallel 4 -timeout 20m $(call only,$(call tests_in,$(LONG_FILES))) $(sort $(addprefix ./,$(dir $(LONG_FILES))))
 
-slow: linux balancers squid ## upgrades from older commits, which it compiles; memory limits; HAProxy, nginx and squid; the blob store on the real disk
+slow: linux balancers squid ## upgrades from the first and the last release, which it compiles; memory limits; HAProxy, nginx and squid; the blob store on the real disk
 	$(GO_TEST) -tags long,slow -timeout 20m $(call only,$(call tests_in,$(call tagged,slow,cmd/e2e))) ./cmd/e2e
 	$(GO_TEST) ./mirror/store ./mirror/base/disk
 

@@ -11,10 +11,13 @@ screenshots: chromium ## regenerate the screenshots in docs/images with Chromium
 	$(GO_TEST) -tags browser -run '^TestBrowserScreenshots$$' ./cmd/e2e/browser -screenshots
 
 release-check: linux ## before a release: the tests that are too slow for each commit
-	+@$(call stages,race sim differential wan failover fuzz mutants govulncheck clients platforms containers published kubernetes)
+	+@$(call stages,releases race sim differential wan failover fuzz mutants govulncheck clients platforms containers published kubernetes)
 
 
 ##@ The parts of make release-check, which also runs all of failover
+
+releases: linux ## upgrade from each release, and read its data; also run this after a change of a format or protocol
+	$(GO_TEST) -tags long,slow,releases -timeout 45m $(call only,$(call tests_in,$(wildcard cmd/e2e/release*_test.go cmd/e2e/upgrade*_test.go))) ./cmd/e2e
 
 race: cc ssh curl ## run the targets test and long with the race detector
 	$(RACE) ./...
@@ -85,6 +88,7 @@ published: linux ssh skopeo ## install from make release, build it a second time
 
 kubernetes: kubernetes-files ssh ## all procedures of docs/kubernetes.md, an upgrade and lost workers on a real Kubernetes (as root, with micromamba)
 	cmd/e2e/kubernetes/pack.sh $(KUBERNETES)/742db198 742db198
+	cmd/e2e/kubernetes/pack.sh $(KUBERNETES)/6d995ac5 6d995ac5
 	$(KUBERNETES_TEST) -timeout 90m ./cmd/e2e/kubernetes
 
 FUZZTIME = 2s

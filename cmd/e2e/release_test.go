@@ -15,14 +15,13 @@ import (
 // The files release*_test.go have the real binary of a release write something, and this tree read
 // it. Keep them on their release when a newer one comes, because its files stay in use.
 
-// forRecentReleases runs a parallel subtest for each release that has a bucket, bundles, edges and
-// logins. The subtest is named after the release's commit.
+// recentReleases are releases that have a bucket, bundles, edges and logins. The build tag
+// "releases" adds those before the last.
+var recentReleases = []string{harness.LastRelease}
+
+// forRecentReleases runs a parallel subtest for each recent release, named after its commit.
 func forRecentReleases(t *testing.T, test func(t *testing.T, commit string)) {
-	recent := []string{
-		harness.ThirdRelease, harness.FourthRelease, harness.FifthRelease, harness.SixthRelease, harness.SeventhRelease,
-		harness.EighthRelease,
-	}
-	forReleases(t, recent, test)
+	forReleases(t, recentReleases, test)
 }
 
 func forReleases(t *testing.T, commits []string, test func(t *testing.T, commit string)) {

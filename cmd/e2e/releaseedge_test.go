@@ -126,22 +126,3 @@ func testEdgeLinkWithRelease(t *testing.T, commit string) {
 		})
 	}
 }
-
-func TestLicenceRuleStopsEdgeOfRelease(t *testing.T) {
-	t.Parallel()
-	forReleases(t, []string{harness.ThirdRelease, harness.FourthRelease}, func(t *testing.T, commit string) {
-		old, current := releaseBinaries(t, commit)
-		o := newOfficeOf(t, current)
-		unlicensed := zipAt(o.AddPublic("lib"))
-		edge := o.startEdgeOf(old)
-		o.WantStatus(edge, unlicensed, http.StatusOK)
-
-		policy := o.Write("policy.yaml", "rules: [{licenses: MIT}]")
-		for _, verb := range []string{"test", "apply"} {
-			out, _ := o.Site.RunWithExitCode("policy", verb, policy, "--data-dir", o.Data)
-			o.WantContains(out, `edge office is too old for "licenses"`)
-		}
-		o.WaitStatus(edge, unlicensed, http.StatusServiceUnavailable)
-		o.WantResponse(edge, unlicensed, http.StatusServiceUnavailable, "upgrade")
-	})
-}

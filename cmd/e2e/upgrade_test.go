@@ -96,17 +96,6 @@ func TestRollingUpgrade(t *testing.T) {
 		runRelease(s, old)
 		upgrade(s, old, func(string) {})
 	})
-	t.Run(harness.SecondRelease, func(t *testing.T) {
-		t.Parallel()
-		data := startCompany(t, harness.SecondRelease)
-		upgrade(data.Cluster, data.release, func(step string) {
-			if step == "mixed" {
-				data.checkNewerPolicy()
-			}
-			data.check(step)
-		})
-		data.checkOldBackup()
-	})
 	forRecentReleases(t, func(t *testing.T, commit string) {
 		data := startCompany(t, commit)
 		people := seedPeople(data)

@@ -24,6 +24,8 @@ const (
 	SixthRelease   = "606621c1" // adds feature level 19 and second histories
 	SeventhRelease = "742db198" // adds feature level 22 and the last responses of sources
 	EighthRelease  = "6d995ac5" // adds feature level 23, and buckets on Google Cloud and Azure
+
+	LastRelease = EighthRelease
 )
 
 // OldRelease is modmirror as it was at a commit.
@@ -36,27 +38,14 @@ type OldRelease struct {
 // the binary.
 var oldBuilds sync.Map
 
-// Release builds modmirror at the given commit. If a shallow clone lacks that commit, it uses the
-// oldest one available.
-func Release(t *testing.T, want string) (r OldRelease) {
+// Release builds modmirror at the given commit.
+func Release(t *testing.T, want string) OldRelease {
 	t.Helper()
-	if _, err := gitOutput("rev-parse", "HEAD"); err != nil {
-		t.Fatalf("this test builds older versions of modmirror, so it needs git and a clone with history: %v", err)
-	}
-
-	out, err := gitOutput("rev-parse", "--verify", "--quiet", want+"^{commit}")
+	commit, err := findCommit(Path(), want)
 	if err != nil {
-		all, listErr := gitOutput("rev-list", "HEAD")
-		if listErr != nil {
-			t.Fatal(listErr)
-		}
-		lines := bytes.Fields(all)
-		out = lines[len(lines)-1]
-		t.Logf("this checkout lacks commit %s, so the test uses %s and proves LESS; run git fetch --unshallow",
-			want, out)
+		t.Fatal(err)
 	}
 
-	commit := strings.TrimSpace(string(out))
 	build, _ := oldBuilds.LoadOrStore(commit, sync.OnceValues(func() (string, error) { return buildCommit(commit) }))
 	bin, err := build.(func() (string, error))()
 	if err != nil {
@@ -65,8 +54,18 @@ func Release(t *testing.T, want string) (r OldRelease) {
 	return OldRelease{commit: commit, Bin: bin}
 }
 
-func gitOutput(args ...string) ([]byte, error) {
-	cmd := exec.Command("git", append([]string{"-C", Path()}, args...)...)
+// findCommit returns the full hash of a commit of the clone in dir.
+func findCommit(dir, name string) (string, error) {
+	out, err := gitOutput(dir, "rev-parse", "--verify", name+"^{commit}")
+	if err != nil {
+		return "", fmt.Errorf("this test builds commit %s, which this checkout lacks; "+
+			"run git fetch --unshallow in a shallow clone, or replace a source archive with a clone: %w", name, err)
+	}
+	return strings.TrimSpace(string(out)), nil
+}
+
+func gitOutput(dir string, args ...string) ([]byte, error) {
+	cmd := exec.Command("git", append([]string{"-C", dir}, args...)...)
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
@@ -77,7 +76,7 @@ func gitOutput(args ...string) ([]byte, error) {
 }
 
 func buildCommit(commit string) (bin string, err error) {
-	tree, err := gitOutput("archive", "--format=tar", commit)
+	tree, err := gitOutput(Path(), "archive", "--format=tar", commit)
 	if err != nil {
 		return "", err
 	}
@@ -87,8 +86,9 @@ func buildCommit(commit string) (bin string, err error) {
 		return "", err
 	}
 
+	// These are the flags of QUICK_BUILD in the Makefile, so all targets share one compilation.
 	bin = filepath.Join(dir, "modmirror")
-	cmd := exec.Command("go", "build", "-trimpath", "-buildvcs=false",
+	cmd := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-gcflags=all=-l -dwarf=false", "-gcflags=std=",
 		"-ldflags", "-w -X main.version=old", "-o", bin, "./cmd/modmirror")
 	cmd.Dir = dir
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
