@@ -4,7 +4,8 @@
 # Each other set of flags compiles all dependencies again, so there are few: these, and QUICK_BUILD for tests.
 export CGO_ENABLED = 0
 # With less garbage collection, the compiler and the linker need about a sixth less CPU time for the same output.
-BUILD_FLAGS = -trimpath '-toolexec=/usr/bin/env GOGC=400 GOMEMLIMIT=1GiB'
+# Their low priority keeps them from delaying the tests that already run.
+BUILD_FLAGS = -trimpath '-toolexec=/usr/bin/env GOGC=400 GOMEMLIMIT=1GiB nice'
 export GOFLAGS := $(filter-out $(BUILD_FLAGS),$(shell go env GOFLAGS)) $(BUILD_FLAGS)
 
 # No test asks a cloud's metadata address for the keys of a bucket.
@@ -12,7 +13,7 @@ export AWS_EC2_METADATA_DISABLED = true
 
 MAKEFLAGS += --no-print-directory
 .DEFAULT_GOAL = build
-INCLUDED = .ci/deep.mk .ci/release.mk .ci/bench.mk .ci/tools.mk
+INCLUDED = .ci/deep.mk .ci/release.mk .ci/bench.mk .ci/tools.mk .ci/ahead.mk
 .PHONY: $(shell sed -n 's/^\([a-z0-9-]*\):.*/\1/p' Makefile $(INCLUDED))
 
 # What the go toolchain itself would use when nobody sets anything. The mirror's default upstream is linked in from here.
@@ -98,22 +99,22 @@ tests_in = $(shell sed -n 's/^func \(Test[A-Za-z0-9_]*\).t .*/\1/p' $(1) </dev/n
 tagged = $(shell grep -lx '//go:build $(1)' $(2)/*_test.go)
 only = -run '^($(subst $() ,|,$(strip $(1))))$$'
 
-# stages makes the targets one after the other, and says how long each took. In CI, it also adds that line to a file.
-stages = for stage in $(1); do start=$$(date +%s); $(MAKE) $$stage || exit 1; \
-	echo "=== make $$stage: $$(($$(date +%s) - start)) s" | tee -a $(STAGE_TIMES); done
-
 quick: format ## before a commit: gofmt and go test -short ./...
 	$(CACHED_TEST) -short ./...
 
 # Tests of clusters mostly wait, so more of them run at a time than a small machine has cores.
 test: format ## the main test suite: gofmt and go test ./...
-	$(CACHED_TEST) -parallel 4 ./...
+	$(CACHED_TEST) -parallel 4 $(TEST_FLAGS) ./...
 
-# Cheap stages come first, and the race detector early. CI has run check already, and says so in DONE.
-# kubernetes-short mostly waits, so it runs beside chart, which mostly compiles. systemd and failover both mostly wait.
-deep: linux ## all other checks that CI runs, in about an hour on two cores (Linux, as root)
-	+@$(call stages,$(filter-out $(DONE),check alerts unprivileged race-cluster long browser signin s3 clouds faults slow) \
-		'-j2 -O chart kubernetes-short' '-j2 -O systemd failover SEED=2 BUILDS=100')
+# The stages of CI. Those that share the build of make test come first, so the others can be compiled meanwhile.
+# In a+b, both run at once: at least one of them mostly waits.
+STAGES = check test alerts long browser+signin s3+clouds kubernetes-short+chart slow race-cluster faults systemd+failover-short
+
+deep: linux ## all checks of CI, in about 45 minutes on two cores (Linux, as root); .ci/run also selects stages
+	+@.ci/stages $(patsubst test,unprivileged,$(STAGES))
+
+list-stages:
+	@echo $(STAGES)
 
 format:
 	@out=$$(gofmt -l *.go cmd mirror replicate sumdb); test -z "$$out" || { echo "gofmt -w $$out"; exit 1; }

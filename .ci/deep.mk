@@ -18,8 +18,14 @@ check: format ## gofmt, go vet and staticcheck, with all build tags, and whether
 	$(STATICCHECK) -tags faults ./mirror/base/disk/fault
 	$(STATICCHECK) $(FAULT_TESTS)
 
-unprivileged: linux ## the quick tests as an ordinary user, without .git and with 64 MB of /dev/shm (as root)
-	$(QUICK_BUILD) .ci/unprivileged
+# These files of make test check more if root runs them.
+ROOT_FILES = $(shell grep -rlE --include='*_test.go' 'os\.Gete?uid\(\) [!=]= 0' cmd mirror replicate sumdb | \
+	xargs grep -LE '^//go:build .*($(subst $(comma),|,$(TAGS))|signin)')
+comma = ,
+
+unprivileged: linux ## make test as an ordinary user, without .git and with 64 MB of /dev/shm (as root)
+	.ci/unprivileged
+	$(GO_TEST) $(call only,$(call tests_in,$(ROOT_FILES))) $(sort $(addprefix ./,$(dir $(ROOT_FILES))))
 
 LONG_FILES = $(shell grep -rlx --include='*_test.go' '//go:build long' cmd mirror replicate sumdb)
 
@@ -27,15 +33,22 @@ LONG_FILES = $(shell grep -rlx --include='*_test.go' '//go:build long' cmd mirro
 long: ssh curl ## the long scenarios: backups, recovery, edges, bundles, full disks, git hosts
 	@$(IN_MEMORY) $(GO_TEST) -tags long -p 2 -parallel 4 -timeout 20m $(call only,$(call tests_in,$(LONG_FILES))) $(sort $(addprefix ./,$(dir $(LONG_FILES))))
 
+RELEASES := $(shell sed -n 's/.*Release *= "\([0-9a-f]*\)".*/\1/p' cmd/e2e/harness/releases.go)
+
+list-releases:
+	@echo $(RELEASES)
+
 slow: linux balancers squid ## upgrades from the first and the last release, which it compiles; memory limits; HAProxy, nginx and squid; the blob store on the real disk
 	$(GO_TEST) -tags long,slow -timeout 20m $(call only,$(call tests_in,$(call tagged,slow,cmd/e2e))) ./cmd/e2e
 	$(GO_TEST) ./mirror/store ./mirror/base/disk
 
 # The race detector needs a build of its own anyway, and pays for each call that is not inlined.
-RACE = $(IN_MEMORY) CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 go test -race -tags long -vet=off -parallel 3 -timeout 40m
+RACE = $(IN_MEMORY) CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 go test -race -vet=off -parallel 3 -timeout 40m
+CLUSTER_PACKAGES = ./cmd/internal/server ./cmd/internal/server/membership ./mirror ./mirror/fetch/... ./mirror/store/... \
+	./replicate/... ./sumdb/...
 
 race-cluster: cc ## the race detector on the cluster's code, with the quick tests
-	$(RACE) -short ./cmd/internal/server ./cmd/internal/server/membership ./mirror ./mirror/fetch/... ./mirror/store/... ./replicate/... ./sumdb/...
+	$(RACE) -short $(CLUSTER_PACKAGES)
 
 # Without the race detector, which makes processes so slow that they lose each other without any fault.
 faults: linux ## fault injection: kill, pause and partition real processes; CHAOS=10m runs longer, CHAOS_SEED=7 reproduces a run
@@ -86,3 +99,6 @@ systemd: linux build prometheus ## the packages and the tutorial, in containers 
 failover: linux ip balancers ## run builds during a series of short failures (Linux, as root); SEED, KINDS and BUILDS select them
 	$(GO_TEST) -tags wan -v -timeout 50m ./cmd/e2e/failover \
 		-failover.seed=$(or $(SEED),1) -failover.kinds='$(KINDS)' -failover.builds=$(or $(BUILDS),1050)
+
+failover-short: ## a tenth of the builds of make failover
+	@$(MAKE) failover SEED=2 BUILDS=100

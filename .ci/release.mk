@@ -11,7 +11,7 @@ screenshots: chromium ## regenerate the screenshots in docs/images with Chromium
 	$(GO_TEST) -tags browser -run '^TestBrowserScreenshots$$' ./cmd/e2e/browser -screenshots
 
 release-check: linux ## before a release: the tests that are too slow for each commit
-	+@$(call stages,releases race sim differential wan failover fuzz mutants govulncheck clients platforms containers published kubernetes)
+	+@.ci/stages releases race sim differential wan failover fuzz mutants govulncheck clients platforms containers published kubernetes
 
 
 ##@ The parts of make release-check, which also runs all of failover
@@ -20,7 +20,7 @@ releases: linux ## upgrade from each release, and read its data; also run this a
 	$(GO_TEST) -tags long,slow,releases -timeout 45m $(call only,$(call tests_in,$(wildcard cmd/e2e/release*_test.go cmd/e2e/upgrade*_test.go))) ./cmd/e2e
 
 race: cc ssh curl ## run the targets test and long with the race detector
-	$(RACE) ./...
+	$(RACE) -tags long ./...
 
 # CI runs the first seed of the simulation, and the first two of the differential test.
 SEEDS = $(if $(SEED),1,24)

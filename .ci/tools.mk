@@ -47,17 +47,41 @@ mmdebstrap:
 skopeo:
 	@$(call need,$(call have,skopeo),skopeo)
 
+git:
+	@$(call need,$(call have,git),git)
+
+npm:
+	@$(call need,$(call have,npm),npm)
+
+docker:
+	@$(call need,$(call have_server,dockerd) || docker version >/dev/null 2>&1,docker.io,docker.socket docker)
+
+debootstrap:
+	@$(call need,$(call have_server,debootstrap),debootstrap)
+
+kubelet-programs: ip mmdebstrap
+	@$(call need,$(call have,containerd),containerd,containerd)
+	@$(call need,$(call have_server,runc),runc)
+	@$(call need,test -x /usr/lib/cni/ptp,containernetworking-plugins)
+	@$(call need,$(call have_server,iptables),iptables)
+	@$(call need,$(call have_server,conntrack),conntrack)
+	@$(call need,$(call have,openssl),openssl)
+	@$(call need,ldd /bin/busybox 2>&1 | grep -q 'not a dynamic',busybox-static)
+
+VERSITYGW_PACKAGE = github.com/versity/versitygw/cmd/versitygw
+FAKE_GCS_PACKAGE = github.com/fsouza/fake-gcs-server
+
+# Only benchmarks depend on the server's speed.
 versitygw:
-	cd cmd/e2e/s3/versitygw && go build -o $(CURDIR)/bin/versitygw github.com/versity/versitygw/cmd/versitygw
+	cd cmd/e2e/s3/versitygw && $(if $(filter bench,$(MAKECMDGOALS)),,$(QUICK_BUILD)) go build -o $(CURDIR)/bin/versitygw $(VERSITYGW_PACKAGE)
 
 fake-gcs-server:
-	cd cmd/e2e/clouds/fakegcs && $(QUICK_BUILD) go build -o $(CURDIR)/bin/fake-gcs-server github.com/fsouza/fake-gcs-server
+	cd cmd/e2e/clouds/fakegcs && $(QUICK_BUILD) go build -o $(CURDIR)/bin/fake-gcs-server $(FAKE_GCS_PACKAGE)
 
 AZURITE_DIR ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/modmirror-azurite
 
 # The copy of the lock file in node_modules marks a complete installation.
-azurite:
-	@$(call need,$(call have,npm),npm)
+azurite: npm
 	@mkdir -p $(AZURITE_DIR) && cp cmd/e2e/clouds/azurite/package*.json $(AZURITE_DIR)
 	cd $(AZURITE_DIR) && { cmp -s package-lock.json node_modules/.installed || \
 		{ npm ci --ignore-scripts --prefer-offline --no-audit --no-fund --loglevel error && cp package-lock.json node_modules/.installed; }; }

@@ -1,6 +1,7 @@
 #!/bin/sh
 # testimage.sh COMMAND... runs a command with the name of a container image in BASE_IMAGE: Debian with systemd, the
 # load balancers, git and ssh. A missing image is built from Debian's packages. Its name changes with this script.
+# Without a command, it only prepares the files of the image, which needs no Docker.
 set -eu
 checksum=$(cksum <"$0" | cut -d ' ' -f 1)
 export BASE_IMAGE=modmirror-test:$checksum
@@ -32,7 +33,9 @@ build_archive() (
 	mv "$archive.$$" "$archive"
 )
 
-if ! docker image inspect "$BASE_IMAGE" >/dev/null 2>&1; then
+if [ $# = 0 ]; then
+	[ -f "$archive" ] || build_archive >&2
+elif ! docker image inspect "$BASE_IMAGE" >/dev/null 2>&1; then
 	[ -f "$archive" ] || build_archive >&2
 	docker import "$archive" "$BASE_IMAGE" >/dev/null
 fi

@@ -3,21 +3,8 @@
 # packages, and puts Kubernetes and Helm from conda-forge into DIR.
 set -eu
 fail() { echo "$*" >&2; exit 1; }
-need() { command -v "$1" >/dev/null || .ci/install "$2" "${3:-}"; }
 
-[ "$(id -u)" = 0 ] || fail "The Kubernetes tests need root."
-[ -d /sys/fs/cgroup/memory ] ||
-	fail "The Kubernetes tests need cgroups v1. Boot a virtual machine with systemd.unified_cgroup_hierarchy=0."
-
-need containerd containerd containerd
-need runc runc
-need /usr/lib/cni/ptp containernetworking-plugins
-need ip iproute2
-need iptables iptables
-need conntrack conntrack
-need openssl openssl
-need mmdebstrap mmdebstrap
-ldd /bin/busybox 2>&1 | grep -q 'not a dynamic' || .ci/install busybox-static
+.ci/prerequisites kubernetes-short
 
 missing=
 for program in etcd coredns helm kubectl kubelet kube-proxy kube-apiserver kube-scheduler kube-controller-manager; do

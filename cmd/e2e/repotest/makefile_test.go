@@ -27,7 +27,7 @@ func makeCommand(t *testing.T, args ...string) *exec.Cmd {
 	// A make that runs this test passes its own flags and variables on in the environment.
 	cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool {
 		name, _, _ := strings.Cut(v, "=")
-		return strings.HasPrefix(name, "MAKE") || slices.Contains([]string{"STAGE_TIMES", "DONE", "INSTALL_TOOLS"}, name)
+		return strings.HasPrefix(name, "MAKE") || name == "INSTALL_TOOLS"
 	})
 	return cmd
 }

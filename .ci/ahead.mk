@@ -1,0 +1,36 @@
+# .ci/stages makes compile-ahead in the background, for the stages in FOR. These recipes only fill caches, so a stage
+# may start before its recipe has ended. Each has the flags with which its stage compiles.
+compile-ahead: $(addprefix ahead/,$(FOR))
+
+ahead/%: ;
+
+ahead/s3:
+	cd cmd/e2e/s3/versitygw && $(QUICK_BUILD) go build -o /dev/null $(VERSITYGW_PACKAGE)
+
+ahead/clouds:
+	cd cmd/e2e/clouds/fakegcs && $(QUICK_BUILD) go build -o /dev/null $(FAKE_GCS_PACKAGE)
+
+ahead/chart:
+	cd cmd/e2e/chart && $(QUICK_BUILD) $(COMPILE) -test .
+
+ahead/kubernetes-short ahead/plain:
+	$(COMPILE) ./cmd/modmirror
+
+ahead/slow: ahead/plain ahead/release-$(firstword $(RELEASES)) ahead/release-$(lastword $(RELEASES)) ;
+
+ahead/race-cluster:
+	CGO_ENABLED=1 $(COMPILE) -race -test $(CLUSTER_PACKAGES)
+
+ahead/faults:
+	$(QUICK_BUILD) $(COMPILE) -tags faults ./cmd/modmirror
+
+ahead/systemd: ahead/plain ahead/release-$(word 3,$(RELEASES))
+	go run $(NFPM) --version
+	deploy/package/testimage.sh
+
+ahead/release-%:
+	source=$$(mktemp -d) && git archive $* | tar -x -C $$source && \
+		(cd $$source && $(QUICK_BUILD) $(COMPILE) ./cmd/modmirror); rm -rf $$source
+
+# Unlike go build, this links nothing.
+COMPILE = go list -export -deps
