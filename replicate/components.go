@@ -34,7 +34,7 @@ func newNode(c *Config, dir *dataDir) *Node {
 	}
 
 	n.Progress = &Progress{catalog: n.Catalog, core: core}
-	n.Levels = &Levels{catalog: db, log: c.Log, self: core.id, supported: c.level}
+	n.Levels = &Levels{catalog: db, log: c.Log, self: core.id, supported: c.level, now: c.Now}
 	n.Table = &NodeTable{catalog: db, core: core}
 	n.Roots = &Roots{catalog: db, core: core, log: c.Log, reports: map[string][]rootReport{}}
 	n.Handover = &Handover{core: core, log: c.Log, lock: make(task.Semaphore, 1)}

@@ -53,7 +53,8 @@
 // accepted again. The removed node votes until it is out of the configuration, and then stops.
 //
 // Any change to how entries are applied is tied to a feature level. The leader raises the level
-// when all nodes support it. From then on, older nodes are refused.
+// when all nodes support it, and the week for a rollback has ended (rollback.go). From then on,
+// older nodes are refused.
 //
 // Nodes exchange their Merkle roots. A node whose root differs from the quorum's at the same seq
 // leaves the cluster. Its reads then fail, with an error that does not mean "not found".

@@ -2,6 +2,7 @@ package replicate
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -91,8 +92,8 @@ func (n *Node) beginTerm(ctx context.Context) error {
 		return nil
 	}
 
-	// A single node raises the feature level right away, so that all features are available when
-	// Open returns.
+	// A new single node raises the feature level right away, so that all features are available
+	// when Open returns.
 	if err := n.Levels.raise(ctx, n.Proposer); err != nil {
 		return err
 	}
@@ -114,10 +115,11 @@ func (n *Node) manageCluster(ctx context.Context) {
 	defer tick.Stop()
 
 	members := newReconciler(n.Membership, n.config)
+	window := windowTimer{levels: n.Levels, proposer: n.Proposer}
 	for {
 		err := n.Levels.raise(ctx, n.Proposer)
 		if err == nil {
-			err = members.step(ctx)
+			err = errors.Join(window.step(ctx), members.step(ctx))
 		}
 		if err != nil && ctx.Err() == nil {
 			n.log.Warn("check the members of the cluster", "err", err)

@@ -18,25 +18,31 @@ import (
 type Level struct {
 	Now    int `json:"now"`
 	Newest int `json:"newest"` // highest level that this binary supports
-	// Waits lists the reasons why the cluster cannot move to the newest level yet.
+	// Waits describes the nodes that do not support the newest level yet. Scripts wait until it is
+	// empty, so it never mentions the rollback window.
 	Waits []string `json:"waits,omitempty"`
+	// Rollback is nil unless only the rollback window keeps the cluster from the newest level.
+	Rollback *Rollback `json:"rollback,omitempty"`
 	// Rising is true if the level is expected to be raised soon, because no node is known to be too
-	// old for the newest one.
+	// old for the newest one, and there is no rollback window.
 	Rising bool `json:"-"`
 }
 
 // Levels tracks the cluster's feature level, which is the version of the rules for applying log
-// entries. The leader raises the level once all nodes support a higher one. Until then, commands
-// that need the higher level are refused, because older nodes could not apply them.
+// entries. The leader raises the level once all nodes support a higher one, and the rollback window
+// has ended. Until then, commands that need the higher level are refused, because older nodes could
+// not apply them.
 type Levels struct {
 	catalog   *catalog.DB
 	log       *slog.Logger
 	self      string // id of this node
 	supported int    // highest level that this binary supports
+	now       func() (_ time.Time, isConfirmed bool)
 }
 
 // Level returns the feature level in this node's catalog.
 func (f *Levels) Level(ctx context.Context) (l Level, err error) {
+	var upgrade upgradeState
 	l.Newest = f.supported
 	err = f.catalog.Read(ctx, func(s catalog.Tx) (err error) {
 		l.Now = s.Level()
@@ -49,10 +55,19 @@ func (f *Levels) Level(ctx context.Context) (l Level, err error) {
 			return err
 		}
 		tooOld := func(p catalog.Peer) bool { return p.ID != f.self && p.Level < l.Newest }
-		l.Rising = !slices.ContainsFunc(peers, tooOld)
-		l.Waits, err = s.LevelWaits(l.Newest, f.self)
+		l.Rising = !slices.ContainsFunc(peers, tooOld) && !catalog.HasRollbackWindow(l.Now)
+
+		if l.Waits, err = s.LevelWaits(l.Newest, f.self); err != nil {
+			return err
+		}
+		upgrade, err = f.readUpgrade(s)
 		return err
 	})
+
+	isUpgraded := l.Now < l.Newest && len(l.Waits) == 0
+	if err == nil && isUpgraded && catalog.HasRollbackWindow(l.Now) {
+		l.Rollback, err = f.describeRollback(ctx, upgrade)
+	}
 	return l, err
 }
 
@@ -77,30 +92,36 @@ func AwaitLevel(ctx context.Context, need int, level func(context.Context) (Leve
 	}
 }
 
-// raise commits the highest level that all nodes support. Only the leader calls it.
-func (f *Levels) raise(ctx context.Context, p *Proposer) error {
-	target, current := int64(0), 0
-	err := f.catalog.View(func(s catalog.Tx) error {
-		current = s.Level()
-		for level := f.supported; level > current; level-- {
-			waits, err := s.LevelWaits(level, f.self)
-			if err != nil {
-				return err
-			}
-			if len(waits) == 0 {
-				target = int64(level)
-				break
-			}
+// commonLevel returns the highest level that all nodes support. It does not check the node with
+// the id except.
+func (f *Levels) commonLevel(s catalog.Tx, except string) (int, error) {
+	for level := f.supported; level > s.Level(); level-- {
+		if waits, err := s.LevelWaits(level, except); err != nil || len(waits) == 0 {
+			return level, err
 		}
-		return nil
+	}
+	return s.Level(), nil
+}
+
+// raise commits the highest level that all nodes support, unless the current one has a rollback
+// window. Only the leader calls it.
+func (f *Levels) raise(ctx context.Context, p *Proposer) error {
+	var current, target int
+	err := f.catalog.View(func(s catalog.Tx) (err error) {
+		current = s.Level()
+		target, err = f.commonLevel(s, f.self)
+		return err
 	})
-	if err != nil || target == 0 {
+	if err != nil || target == current || catalog.HasRollbackWindow(current) {
 		return err
 	}
+	return f.commitLevel(ctx, p, current, target)
+}
 
-	err = p.proposeAsLeader(ctx, catalog.LevelCommand{Level: target, By: f.self})
+func (f *Levels) commitLevel(ctx context.Context, p *Proposer, current, target int) error {
+	err := p.proposeAsLeader(ctx, catalog.LevelCommand{Level: int64(target), By: f.self})
 	if errors.Is(err, catalog.ErrInvalid) {
-		// A node that does not support the level has registered since the check above. The next
+		// A node that does not support the level has registered since the caller's check. The next
 		// call will take that node into account.
 		return nil
 	}
@@ -128,9 +149,10 @@ func (f *Levels) awaitAllowed(ctx context.Context, c catalog.Command) error {
 }
 
 // checkAllowed returns an error if the command requires a higher feature level than the cluster's.
-func (f *Levels) checkAllowed(c catalog.Command) error {
+func (f *Levels) checkAllowed(c catalog.Command) error { return f.checkLevel(catalog.NeededLevel(c)) }
+
+func (f *Levels) checkLevel(need int) error {
 	const lowestLevel = 1
-	need := catalog.NeededLevel(c)
 	if need <= lowestLevel {
 		return nil
 	}
@@ -148,6 +170,11 @@ func (f *Levels) checkAllowed(c catalog.Command) error {
 		return err
 	}
 
+	if len(waits) == 0 && catalog.HasRollbackWindow(have) {
+		return fmt.Errorf("this needs feature level %d of the cluster, which stays at %d while a rollback is possible: "+
+			"wait until the time in modmirror cluster status, or run modmirror cluster finalize: %w",
+			need, have, artifact.ErrUnavailable)
+	}
 	if len(waits) == 0 {
 		return fmt.Errorf("this needs feature level %d of the cluster, which is at %d until a leader raises it: try again, see modmirror cluster status: %w",
 			need, have, artifact.ErrUnavailable)

@@ -288,6 +288,9 @@ func (p *Proposer) submit(ctx context.Context, c catalog.Command, req forwardReq
 		if err := p.checkNotRunning(ctx, c.Peer); err != nil {
 			return catalog.Result{}, err
 		}
+		if err := p.levels.prepareRegistration(ctx, p, c.Peer); err != nil {
+			return catalog.Result{}, err
+		}
 	}
 
 	if err := p.awaitClock(ctx, c); err != nil {

@@ -158,6 +158,7 @@ func (d *documents) addOperations() {
 	d.command("cluster audit", []catalog.Audit{}, d.here)
 	d.command("audit", []catalog.Audit{}, d.here)
 	d.command("list", api.ModuleList{}, d.here)
+	d.command("cluster finalize", nil, d.here)
 	d.command("cluster token", nil, "--new")
 	d.command("gc", upkeep.Garbage{}, "--dry-run", d.here)
 	d.command("scrub", upkeep.ScrubReport{}, d.here)

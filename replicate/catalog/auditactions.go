@@ -33,6 +33,7 @@ const (
 	ActionSumDBRetire = "sumdb retire"
 	ActionSumDBUnbind = "sumdb unbind"
 
+	ActionFinalize         = "cluster finalize"
 	ActionRecover          = "recover"
 	ActionClusterCopy      = "cluster copy"   // the cluster has noticed a second history
 	ActionClusterReject    = "cluster reject" // the operator has decided against a second history

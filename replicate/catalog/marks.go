@@ -10,6 +10,7 @@ import (
 
 // MarkCommand sets the time of marks. A mark records that the cluster has seen or reported an
 // advisory, or the loss of a ledger. Packages guard/exposure and feature/ledger define the keys.
+// One more mark has the start of the rollback window (rollback.go).
 type MarkCommand struct {
 	Keys []string
 	At   int64 // nanoseconds since 1970; 0 deletes the marks

@@ -33,7 +33,7 @@ func AddPins(path string, pins []Pin) error {
 	}
 
 	err := c.Update(func(tx Tx) error {
-		if err := tx.setLevel(newestLevel); err != nil { // safe, because the new cluster has one member
+		if err := tx.setSuccessorLevel(); err != nil {
 			return err
 		}
 

@@ -148,7 +148,7 @@ func (tx Tx) Recover(r Recovery) error {
 		}
 	}
 
-	if err := tx.setLevel(newestLevel); err != nil { // safe, because this node is the only member
+	if err := tx.setSuccessorLevel(); err != nil {
 		return err
 	}
 	if _, err := tx.applyAudit(r.Audit); err != nil {
@@ -204,7 +204,7 @@ func Refound(path, node, cluster string, audit []Audit) (index, term uint64, err
 		if err := tx.setMembers(index, soleVoter(node, node)); err != nil {
 			return err
 		}
-		if err := tx.setLevel(newestLevel); err != nil { // safe, because this node is the only member
+		if err := tx.setSuccessorLevel(); err != nil {
 			return err
 		}
 

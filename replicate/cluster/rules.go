@@ -42,7 +42,7 @@ func ruleChangedBy(action string) (_ Rule, ok bool) {
 	case catalog.ActionTokenRevoke, catalog.ActionTokenRevokeOwn, catalog.ActionTokenRotate, catalog.ActionTokenShrink:
 		return RevokedTokens, true
 	case catalog.ActionWaiverDecline, catalog.ActionViewRefused, catalog.ActionUpload,
-		catalog.ActionTagMove, catalog.ActionTagDismiss:
+		catalog.ActionTagMove, catalog.ActionTagDismiss, catalog.ActionFinalize:
 		return 0, false
 	}
 	return VersionRules, true

@@ -273,6 +273,7 @@ func (w *walk) clusterCommands() {
 	w.wantSuccess("reload $PEER")
 	w.wantSuccess("cluster status $PEER", "pod-2")
 	w.wantSuccess("cluster members $PEER", "pod-2")
+	w.wantSuccess("cluster finalize --yes $PEER", "nothing is left to do")
 	w.wantDeclined("bucket take-over --yes $PEER", "writes no backup")
 	w.wantSuccess("sumdb unbind --yes $PEER")
 	w.wantDeclined("sumdb ack-fork "+w.DB.Name()+" $PEER", "no fork")

@@ -4,6 +4,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/guard/ledger"
 	"modmirror/mirror/store/upkeep"
+	"modmirror/replicate"
 	"modmirror/replicate/catalog"
 	"modmirror/replicate/cluster"
 	"modmirror/replicate/history"
@@ -90,6 +91,7 @@ var (
 // Commands that can damage the cluster or copy its data.
 var (
 	ChangeMembers  = Post[MemberChange, []byte]("/v1/members", ClusterToken, 4*kib)
+	Finalize       = Post[FinalizeRequest, replicate.Level]("/v1/finalize", ClusterToken, 4*kib)
 	ListHistories  = Get[None, []history.Rival]("/v1/second-histories", ClusterToken)
 	AckFork        = Post[AckForkRequest, []byte]("/v1/ack-fork", ClusterToken, 4*kib)
 	Retire         = Post[RetireRequest, Retirement]("/v1/retire", ClusterToken, 4*kib)

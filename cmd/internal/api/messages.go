@@ -154,6 +154,8 @@ type Status struct {
 	// Edges lists all edges of the cluster, whichever node they poll.
 	Edges []Edge `json:"edges,omitempty"`
 
+	Rollback *replicate.Rollback `json:"rollback,omitempty"` // nil outside the rollback window
+
 	LeaderName string `json:"leaderName,omitempty"`
 
 	// Member is this node's replication progress. It is nil if the node is not a member, or its

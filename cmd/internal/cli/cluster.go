@@ -20,8 +20,8 @@ func clusterCommand() *cobra.Command {
 		Use:   "cluster",
 		Short: "Show the cluster and manage its members",
 		Long: `Show the cluster and manage its members. Status, members and audit also work with the admin role.
-Membership changes need the cluster token. Recover and reset work on the data directory of a stopped
-node.`,
+Membership changes and finalize need the cluster token. Recover and reset work on the data directory
+of a stopped node.`,
 	}
 
 	return withSubcommands(cmd, clusterStatusCommand(), clusterMembersCommand(), clusterTokenCommand(),
@@ -42,7 +42,7 @@ save the directory ledger from the member's data directory, and follow docs/clus
 
 If the member runs a second history, the command also decides against that history, and first lists
 the changes that are lost with it. To decide against one that no member runs, give its cluster id.`),
-		auditCommand(), clusterLocalCommand())
+		clusterFinalizeCommand(), auditCommand(), clusterLocalCommand())
 }
 
 func clusterStatusCommand() *cobra.Command {

@@ -37,6 +37,9 @@ func (v ClusterView) Print(w io.Writer) error {
 	if l := v.Level; len(l.Waits) > 0 {
 		v.line(w, "feature level %d; %d is waiting for: %s", l.Now, l.Newest, strings.Join(l.Waits, ", "))
 	}
+	if r := v.Level.Rollback; r != nil {
+		v.line(w, "a rollback is %s", r)
+	}
 	for _, p := range v.Problems {
 		v.screen.println(w, "! ", p)
 	}

@@ -31,6 +31,9 @@ func (sc screen) printHealth(s api.Status, row rowFunc) {
 	for _, p := range s.Problems {
 		row("PROBLEM", "%s", p)
 	}
+	if s.Rollback != nil {
+		row("rollback", "%s", s.Rollback)
+	}
 }
 
 func healthOf(s api.Status) string {

@@ -17,6 +17,7 @@ import (
 	"modmirror/mirror/base/task"
 	"modmirror/mirror/store/upkeep"
 	"modmirror/mirror/web/usage"
+	"modmirror/replicate"
 	"modmirror/replicate/cluster"
 	"modmirror/replicate/peer"
 	"modmirror/sumdb"
@@ -74,6 +75,18 @@ func (o operator) cluster(r api.Request, _ api.None) (cluster.View, error) {
 // request.
 func (o operator) awaitCurrent(r api.Request, _ api.None) (api.None, error) {
 	return api.None{}, o.n.cluster.Raft.Sync(r.Context())
+}
+
+// finalize ends the rollback window, and returns the feature level as it was before.
+func (o operator) finalize(r api.Request, q api.FinalizeRequest) (replicate.Level, error) {
+	if err := o.n.cluster.Raft.Sync(r.Context()); err != nil {
+		return replicate.Level{}, err
+	}
+
+	if !q.DryRun {
+		o.n.log.Info("an operator is finalizing the upgrade", "from", r.RemoteAddr)
+	}
+	return o.n.replica.Proposer.FinalizeUpgrade(r.Context(), q.By, q.DryRun)
 }
 
 func (o operator) scrubReport(r api.Request, _ api.None) (api.ScrubReport, error) {

@@ -250,6 +250,7 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 		// Other operator commands. They are restricted to the internal port, and some can damage
 		// the cluster or copy its data.
 		handle(api.ChangeMembers, atFullEdge, operator.changeMembers),
+		handle(api.Finalize, atEdge, operator.finalize),
 		handle(api.ListHistories, atFullEdge, operator.listHistories),
 		handle(api.AckFork, atEdge, operator.ackFork),
 		handle(api.Retire, atFullEdge, n.ownSumDB.Retire),

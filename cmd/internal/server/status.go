@@ -112,6 +112,7 @@ func (r *reporter) status(ctx context.Context) api.Status {
 		s.LeaderName = v.NameOf(s.Node.Leader)
 	}
 	s.Zones = v.Zones
+	s.Rollback = v.Level.Rollback
 	s.Problems = v.Found.Public().Lines()
 	if self, err := client.FindMember(v, r.n.replica.ID()); err == nil {
 		s.Member = &self
