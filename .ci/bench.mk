@@ -33,5 +33,8 @@ bench-wan: linux ## the cost of several datacenters, on nine nodes in three zone
 bench-failover: linux ip etcd ## the failover time against etcd, and elections under packet loss (as root); BENCH=freeze measures one part
 	$(PLAIN_TEST) -tags wan,bench -v -timeout 30m -run '^TestBenchFailover$$/($(BENCH))' ./cmd/e2e/wan
 
+bench-migration: linux ## the migration of a private checksum database with 100,000 records
+	$(PLAIN_TEST) -tags bench -v -timeout 20m -run '^TestBenchMigration$$' ./cmd/e2e/bench
+
 bench-scrub: linux ## the repair time of a damaged blob, and the speed and idle cost of the scrubber
 	$(PLAIN_TEST) -tags bench -v -timeout 20m -run '^TestBenchScrub$$' ./cmd/e2e/bench
