@@ -34,6 +34,20 @@ func (o Own) CatchUp(ctx context.Context) error {
 	return o.proposer.commit(ctx, c)
 }
 
+// MigrateBatch appends the replacements of the next batch of legacy records.
+func (o Own) MigrateBatch(ctx context.Context) error {
+	c, err := o.NextMigration(ctx)
+	if err != nil {
+		return err
+	}
+	return o.proposer.commit(ctx, c)
+}
+
+// MigrateRecord appends the replacement of one legacy record, unless it already has one.
+func (o Own) MigrateRecord(ctx context.Context, id int64) error {
+	return o.proposer.commit(ctx, catalog.MigrateCommand{From: id, To: id + 1})
+}
+
 // CommitHead commits a signed tree head. The error matches [artifact.ErrStale] if the database has
 // been retired in the meantime, or a newer head has been committed.
 func (o Own) CommitHead(ctx context.Context, h artifact.OwnHead) error {

@@ -1,8 +1,10 @@
 package sumdb
 
 import (
+	"bytes"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 
@@ -14,9 +16,16 @@ import (
 var (
 	// hashAfterVersion matches the rest of a go.sum line. A database may add files and algorithms.
 	hashAfterVersion = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^(/\S+)? \S+\n$`) })
-	// sourceLine matches the third line of [artifact.Logged.Text], which names no module version.
+	// sourceLine matches the third line of a legacy record, which names no module version.
 	sourceLine = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^\S+ \d+ \d+\n$`) })
 )
+
+// IsLegacyRecord reports whether text is a record that newer clients reject. See
+// [artifact.Logged.Text].
+func IsLegacyRecord(text []byte) bool {
+	lines := slices.Collect(bytes.Lines(text))
+	return len(lines) == 3 && sourceLine().Match(lines[2])
+}
 
 // SumsOf is [artifact.Record.Sums] for a record from outside the cluster. It also refuses a record
 // with lines that are not about m. A monitor of the log may file such a record under another

@@ -48,6 +48,7 @@ func (h signedHead) name() string {
 type signedLog interface {
 	Names(ctx context.Context) ([]artifact.OwnName, error)
 	Find(ctx context.Context, m module.Version) (artifact.Logged, error)
+	FindReplacement(ctx context.Context, m module.Version) (artifact.Logged, error)
 	Hashes(ctx context.Context) tlog.HashReader
 }
 
@@ -93,7 +94,7 @@ func signedProofOf(ctx context.Context, ownLog signedLog,
 	}
 
 	own = &signedProof{Heads: []signedHead{}}
-	entry, err = ownLog.Find(ctx, m)
+	entry, err = recordToProve(ctx, ownLog, names, m)
 	if errors.Is(err, fs.ErrNotExist) {
 		return own, entry, nil
 	}
@@ -122,6 +123,23 @@ func signedProofOf(ctx context.Context, ownLog signedLog,
 		}
 	}
 	return own, entry, nil
+}
+
+// recordToProve returns the record of m for a proof. A proof has one record for all names, and the
+// user may pin any of them. So it has a legacy record while some name has signed only that one.
+func recordToProve(ctx context.Context, ownLog signedLog, names []artifact.OwnName,
+	m module.Version) (artifact.Logged, error) {
+	first, err := ownLog.Find(ctx, m)
+	if err != nil || !first.IsLegacy() {
+		return first, err
+	}
+
+	replacement, err := ownLog.FindReplacement(ctx, m)
+	coversOnlyFirst := func(n artifact.OwnName) bool { return first.ID < n.Tree.N && n.Tree.N <= replacement.ID }
+	if errors.Is(err, fs.ErrNotExist) || slices.ContainsFunc(names, coversOnlyFirst) {
+		return first, nil
+	}
+	return replacement, err
 }
 
 // withOwnHead returns a copy of p whose record, tree head and inclusion proof are taken from the

@@ -33,6 +33,10 @@ func (l *oneRecord) Find(context.Context, module.Version) (artifact.Logged, erro
 	return l.record, nil
 }
 
+func (*oneRecord) FindReplacement(context.Context, module.Version) (artifact.Logged, error) {
+	return artifact.Logged{}, fs.ErrNotExist
+}
+
 func TestSignedProof(t *testing.T) {
 	t.Parallel()
 	m := module.Version{Path: "example.com/m", Version: "v1.0.0"}

@@ -130,7 +130,8 @@ func wantBytesOfReference(s *harness.Company, nodes []*harness.Process, all []mo
 		m := module.Version{Path: path, Version: version}
 		text := []byte(s.Record(m))
 		if zip, mod := s.Upstream.Sums(m); zip != "" { // a third line names the public record and the tree of its proof
-			text = fmt.Appendf(text, "%s %d %d\n", harness.DatabaseName, s.DB.Add(m, zip, mod), s.DB.Size())
+			text = fmt.Appendf(text, "%s %s/modmirror.source %s:%d:%d\n",
+				path, version, harness.DatabaseName, s.DB.Add(m, zip, mod), s.DB.Size())
 		}
 		return text, nil
 	})

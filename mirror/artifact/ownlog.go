@@ -43,28 +43,44 @@ type Logged struct {
 type Source struct {
 	Database     string
 	ID, TreeSize int64
+	// GoSumForm is set if the record states its source in the form of a go.sum line. See [Logged.Text].
+	GoSumForm bool
+}
+
+// String returns the source as its record states it.
+func (s Source) String() string {
+	if s.GoSumForm {
+		return fmt.Sprintf("%s:%d:%d", s.Database, s.ID, s.TreeSize)
+	}
+	return fmt.Sprintf("%s %d %d", s.Database, s.ID, s.TreeSize)
 }
 
 // IsPrivate reports whether the version is private, meaning that no public checksum database was
 // used to verify it.
 func (l Logged) IsPrivate() bool { return l.Source.Database == "" }
 
+// IsLegacy reports whether newer clients reject the record. See [Logged.Text].
+func (l Logged) IsLegacy() bool { return !l.IsPrivate() && !l.Source.GoSumForm }
+
 // Text returns the record as it is hashed into the tree. A public version has a third line for
 // auditors, which the go command ignores:
 //
 //	golang.org/x/text v0.3.0 h1:g61tztE5qeGQ89tm6NTjjM9VPIm088od1l6aSorWRWg=
 //	golang.org/x/text v0.3.0/go.mod h1:NqM8EUOU14njkJ3fqMW+pc6Ldnwhi/IjpwHt7yyuwOQ=
-//	sum.golang.org 0 66385784
+//	golang.org/x/text v0.3.0/modmirror.source sum.golang.org:0:66385784
 //
-// From v0.44.0 on, the client in golang.org/x/mod/sumdb rejects that line. The restore drill uses
-// that client, and a later go command will too. Signed records cannot change, so those clients need
-// each public version to be logged again, in a form that they accept.
+// Edges tell public records from private ones by that line. In a legacy record, from before feature
+// level 24, it is "sum.golang.org 0 66385784". From v0.44.0 on, the client in golang.org/x/mod/sumdb
+// rejects that form.
 func (l Logged) Text() []byte {
 	text := NewOwnRecord(l.Module, l.ZipSum, l.ModSum).Text
-	if l.IsPrivate() {
+	switch {
+	case l.IsPrivate():
 		return text
+	case l.IsLegacy():
+		return fmt.Appendf(text, "%s\n", l.Source)
 	}
-	return fmt.Appendf(text, "%s %d %d\n", l.Source.Database, l.Source.ID, l.Source.TreeSize)
+	return fmt.Appendf(text, "%s %s/modmirror.source %s\n", l.Module.Path, l.Module.Version, l.Source)
 }
 
 // OwnHead is a signed tree head of the cluster's own transparency log.
@@ -122,6 +138,9 @@ type OwnState struct {
 	// Behind is the number of catalog changes that have not yet been scanned for public versions to
 	// append to the log.
 	Behind int64
+	// LegacyEnd is an ID above those of all legacy records. Those with an ID below Migrated have a
+	// replacement that all clients accept.
+	Migrated, LegacyEnd int64
 	// Refounded is when the cluster was last restored or recovered, or zero if it never was.
 	Refounded time.Time
 }

@@ -20,6 +20,7 @@ import (
 	"modmirror/mirror/base/disk"
 	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/units"
+	"modmirror/sumdb"
 )
 
 // Start starts a mirror on a data directory, without upstream or peers. It returns the mirror's
@@ -183,8 +184,9 @@ func (d *drill) verifySample(ctx context.Context, ms []artifact.Manifest) error 
 		d.report.Asked++
 
 		// Records in the cluster's own log were already verified as part of the catalog, so they
-		// need no lookup.
-		if man.Record.IsOwn() {
+		// need no lookup. So were legacy records, which x/mod's client rejects. They occur if
+		// --sumdb names the private checksum database of another mirror.
+		if man.Record.IsOwn() || sumdb.IsLegacyRecord(man.Record.Text) {
 			continue
 		}
 		if err := clients[man.Record.Database].check(man); err != nil {

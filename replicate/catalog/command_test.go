@@ -58,6 +58,8 @@ func someCommands(tb testing.TB) []Command {
 		OwnReleaseCommand{"own.example.com", "s3://b/p", 4},
 		OwnHeadCommand{artifact.OwnHead{Key: "k", Cluster: "c", By: "ID1", Note: []byte("n"), Checkpoint: []byte("c"), Bucket: "s3://b/p", Segment: 5}},
 		AdoptCommand{[]artifact.Logged{{ID: 7, Module: module.Version{Path: "a", Version: "v1"}, ZipSum: "z", ModSum: "m", Source: artifact.Source{Database: "d", ID: 1, TreeSize: 2}}}},
+		AdoptCommand{[]artifact.Logged{{ID: 7}, {ID: 8, Source: artifact.Source{Database: "d", GoSumForm: true}}}},
+		MigrateCommand{From: 3, To: 300},
 		TokenCommand{Token{Name: "paris", Hash: [32]byte{4}, Edge: true, Created: when, By: "root@host1"}},
 		SigningKeyCommand{SigningKey{"signer", "verifier"}, "former", when, "root@host1"},
 		AdoptRulesCommand{Adopted{[]byte("statement"), []byte("body")}, [32]byte{5}},

@@ -65,6 +65,8 @@ var (
 	kindResponses       = defineKind(52, responseLevel, decodeResponses)
 	kindCorrection      = defineKind(53, correctionLevel, decodeCorrection)
 	kindPublishWithHead = defineKind(54, withHeadLevel, decodePublishWithHead, needsClock)
+	kindMigrate         = defineKind(55, sourceLineLevel, decodeMigrateCommand)
+	kindAdoptWithForms  = defineKind(56, sourceLineLevel, decodeAdoptWithForms)
 )
 
 // defineKind sets these variables while the package is initialized.

@@ -11,7 +11,7 @@ func TestEachKindDecodesToItsCommand(t *testing.T) {
 	// These kinds share a type with another kind, which they have if their fields are empty.
 	whenEmpty := map[byte]byte{
 		kindEdgeToken: kindToken, kindSignIn: kindIssue, kindPublisherToken: kindToken, kindPublisherSignIn: kindIssue,
-		kindDetectedLicence: kindLicence,
+		kindDetectedLicence: kindLicence, kindAdoptWithForms: kindOwnBucket,
 	}
 
 	for kind := byte(1); kind <= newestKind; kind++ {

@@ -3,6 +3,7 @@ package catalog
 import (
 	"encoding/binary"
 	"errors"
+	"slices"
 	"strings"
 
 	"modmirror/mirror/artifact"
@@ -52,7 +53,17 @@ const (
 
 func (OwnBindCommand) kind() byte    { return kindOwnBucket }
 func (OwnReleaseCommand) kind() byte { return kindOwnBucket }
-func (AdoptCommand) kind() byte      { return kindOwnBucket }
+
+func (c AdoptCommand) kind() byte {
+	if c.hasGoSumForm() {
+		return kindAdoptWithForms
+	}
+	return kindOwnBucket
+}
+
+func (c AdoptCommand) hasGoSumForm() bool {
+	return slices.ContainsFunc(c.Records, func(l artifact.Logged) bool { return l.Source.GoSumForm })
+}
 
 func (c OwnBindCommand) apply(tx Tx) (Result, error)    { return tx.ownDB().applyBind(c) }
 func (c OwnReleaseCommand) apply(tx Tx) (Result, error) { return tx.ownDB().applyRelease(c) }
@@ -74,7 +85,12 @@ func appendBinding(b []byte, bucket string, segment int64) ([]byte, error) {
 }
 
 func (c AdoptCommand) encode(b []byte) ([]byte, error) {
-	b = binary.AppendUvarint(append(b, opAdopt), uint64(len(c.Records)))
+	withForms := c.hasGoSumForm()
+	if !withForms {
+		b = append(b, opAdopt)
+	}
+
+	b = binary.AppendUvarint(b, uint64(len(c.Records)))
 	for _, l := range c.Records {
 		if min(l.ID, l.Source.ID, l.Source.TreeSize) < 0 {
 			return nil, errors.New("record out of range")
@@ -84,7 +100,37 @@ func (c AdoptCommand) encode(b []byte) ([]byte, error) {
 		}
 		b = appendInts(b, l.Source.ID, l.Source.TreeSize, l.ID)
 	}
+
+	if withForms {
+		for _, l := range c.Records {
+			b = appendFlag(b, l.Source.GoSumForm)
+		}
+	}
 	return b, nil
+}
+
+func decodeAdopt(d *codec.Decoder) (c AdoptCommand) {
+	for n := d.Int(); n > 0 && d.Err == nil; n-- {
+		c.Records = append(c.Records, artifact.Logged{
+			Module: decodeModule(d),
+			ZipSum: d.Text(),
+			ModSum: d.Text(),
+			Source: artifact.Source{Database: d.Text(), ID: d.Int(), TreeSize: d.Int()},
+			ID:     d.Int(),
+		})
+	}
+	return c
+}
+
+func decodeAdoptWithForms(d *codec.Decoder) AdoptCommand {
+	c := decodeAdopt(d)
+	for i := range c.Records {
+		c.Records[i].Source.GoSumForm = d.Flag()
+	}
+	if !c.hasGoSumForm() {
+		d.Fail("no record has the form of go.sum")
+	}
+	return c
 }
 
 func decodeOwnBucket(d *codec.Decoder) Command {
@@ -98,17 +144,7 @@ func decodeOwnBucket(d *codec.Decoder) Command {
 		h.Bucket, h.Segment = d.Text(), d.Int()
 		return OwnHeadCommand{h}
 	case opAdopt:
-		var c AdoptCommand
-		for n := d.Int(); n > 0 && d.Err == nil; n-- {
-			c.Records = append(c.Records, artifact.Logged{
-				Module: decodeModule(d),
-				ZipSum: d.Text(),
-				ModSum: d.Text(),
-				Source: artifact.Source{Database: d.Text(), ID: d.Int(), TreeSize: d.Int()},
-				ID:     d.Int(),
-			})
-		}
-		return c
+		return decodeAdopt(d)
 	default:
 		d.Fail("unknown operation %d", op)
 		return nil
@@ -211,8 +247,13 @@ func (s ownDB) adopt(record artifact.Logged) (Result, error) {
 		return unverified("record %d from the bucket has other sums than this cluster has for its version", record.ID), nil
 	}
 
-	if _, err := tree.appendRow(logRow{Logged: record, adopted: true}); err != nil || isIndexed {
+	if _, err := tree.appendRow(logRow{Logged: record, adopted: true}); err != nil {
 		return Result{}, err
+	}
+
+	isReplacement := existing.IsLegacy() && record.Source.GoSumForm
+	if isIndexed && !isReplacement {
+		return Result{}, nil
 	}
 	return Result{}, tree.addToIndex(record.Module, record.ID)
 }

@@ -103,7 +103,7 @@ func (s ownDB) checkAdoptedRecord(record artifact.Logged) error {
 
 // checkPublicRecord checks a record that was copied from a public checksum database. The tree head
 // that it was verified against must be committed, and [bucketIndex] must map the module version to
-// this record.
+// this record. A replacement must have the sums of the first record.
 func (s ownDB) checkPublicRecord(record artifact.Logged) error {
 	source := record.Source
 	_, ok, err := s.tx.checksums().head(source.Database, source.TreeSize)
@@ -114,12 +114,15 @@ func (s ownDB) checkPublicRecord(record artifact.Logged) error {
 		return fmt.Errorf("the head of %.300q with %d records is not committed", source.Database, source.TreeSize)
 	}
 
-	found, _, err := s.tx.ownTree().lookup(record.Module)
+	all, err := s.tx.ownTree().lookupAll(record.Module)
 	if err != nil {
 		return err
 	}
-	if found != record {
+	if !slices.Contains(all, record) {
 		return errors.New("the index does not lead to it")
+	}
+	if !hasSums(record, all[0].ZipSum, all[0].ModSum) {
+		return fmt.Errorf("record %d has other sums for its version", all[0].ID)
 	}
 	return nil
 }

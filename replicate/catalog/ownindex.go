@@ -2,9 +2,11 @@ package catalog
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
+	"slices"
 
 	"golang.org/x/mod/module"
 
@@ -67,11 +69,20 @@ func (s ownTree) neighbors(key []byte) (before, next []byte, err error) {
 	return bytes.Clone(before), bytes.Clone(next), nil
 }
 
-// lookup finds m's record in the cluster's own log, using bucketIndex. That index covers only
+// lookup finds m's first record in the cluster's own log, using bucketIndex. That index covers only
 // public versions, and records that were recovered from the bucket after a restore.
 func (s ownTree) lookup(m module.Version) (l artifact.Logged, ok bool, err error) {
+	all, err := s.lookupAll(m)
+	if len(all) == 0 {
+		return l, false, err
+	}
+	return all[0], true, nil
+}
+
+// lookupAll returns m's first record, followed by its replacement if it has one (ownmigrate.go).
+func (s ownTree) lookupAll(m module.Version) (all []artifact.Logged, err error) {
 	if s.bucket(bucketIndex) == nil {
-		return l, false, nil
+		return nil, nil
 	}
 
 	hash := indexHash(m)
@@ -79,19 +90,26 @@ func (s ownTree) lookup(m module.Version) (l artifact.Logged, ok bool, err error
 	from := hash
 	for {
 		_, key, err := s.neighbors(from)
-		if err != nil || !bytes.HasPrefix(key, hash) {
-			return l, false, err
+		if err != nil {
+			return nil, err
+		}
+		if !bytes.HasPrefix(key, hash) {
+			break
 		}
 
 		row, err := s.row(indexID(key))
 		if err != nil {
-			return l, false, err
+			return nil, err
 		}
 		if row.Module == m {
-			return row.Logged, true, nil
+			all = append(all, row.Logged)
 		}
 		from = append(key, 0) // the smallest possible key after this one
 	}
+
+	// The IDs in the keys are varints, which do not sort numerically.
+	slices.SortFunc(all, func(a, b artifact.Logged) int { return cmp.Compare(a.ID, b.ID) })
+	return all, nil
 }
 
 // addToIndex adds an entry that maps version m to the given record ID.

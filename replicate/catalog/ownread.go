@@ -39,7 +39,13 @@ func (o Own) State(ctx context.Context) (st artifact.OwnState, err error) {
 		}
 
 		changes, err := tx.merkle()
-		st = artifact.OwnState{Cluster: tx.Cluster(), Size: meta.size, Behind: changes.size - meta.nextScanSeq}
+		st = artifact.OwnState{
+			Cluster:   tx.Cluster(),
+			Size:      meta.size,
+			Behind:    changes.size - meta.nextScanSeq,
+			Migrated:  meta.migrated,
+			LegacyEnd: meta.legacyEnd,
+		}
 		if meta.restoredAt > 0 {
 			st.Refounded = time.UnixMicro(meta.restoredAt).UTC()
 		}
@@ -48,7 +54,7 @@ func (o Own) State(ctx context.Context) (st artifact.OwnState, err error) {
 	return st, err
 }
 
-// Find returns the record of a version. If the version is not in the log, the error matches
+// Find returns the first record of a version. If the version is not in the log, the error matches
 // [fs.ErrNotExist].
 func (o Own) Find(ctx context.Context, m module.Version) (l artifact.Logged, err error) {
 	err = o.reader.Read(ctx, func(tx Tx) error {

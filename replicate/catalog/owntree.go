@@ -31,6 +31,10 @@ type logMeta struct {
 	size        int64
 	nextScanSeq int64 // seq of the first catalog change not yet scanned for public versions
 	restoredAt  int64 // time of the last restore or recovery, in microseconds since 1970
+
+	// These fields are stored from sourceLineLevel on. Until then, any record may be a legacy one.
+	migrated  int64 // ID of the first record that the migration has not checked (ownmigrate.go)
+	legacyEnd int64 // all legacy records have lower IDs
 }
 
 func (s ownTree) meta() (meta logMeta, err error) {
@@ -45,6 +49,11 @@ func (s ownTree) meta() (meta logMeta, err error) {
 
 	d := verifyChecksum(keyLogMeta, v)
 	meta = logMeta{size: d.Int(), nextScanSeq: d.Int(), restoredAt: d.Int()}
+	meta.legacyEnd = meta.size
+	if len(d.Rest) > 0 {
+		meta.migrated, meta.legacyEnd = d.Int(), d.Int()
+	}
+
 	if !bytes.Equal(k, keyLogMeta) {
 		d.Fail("the last key is %x", k)
 	}
@@ -61,11 +70,16 @@ func (s ownTree) updateMeta(change func(*logMeta)) error {
 	}
 	change(&meta)
 
+	v := appendInts(nil, meta.size, meta.nextScanSeq, meta.restoredAt)
+	if s.usesGoSumForm() {
+		v = appendInts(v, meta.migrated, meta.legacyEnd)
+	}
+
 	b := s.bucket(bucketLog)
 	// Rows are only ever appended, so bbolt does not need to leave room in its pages for
 	// insertions.
 	b.FillPercent = 1
-	return b.Put(keyLogMeta, appendChecksum(keyLogMeta, appendInts(nil, meta.size, meta.nextScanSeq, meta.restoredAt)))
+	return b.Put(keyLogMeta, appendChecksum(keyLogMeta, v))
 }
 
 // logRow is a stored record of the cluster's own log. It includes the hashes of the Merkle subtrees
@@ -73,8 +87,8 @@ func (s ownTree) updateMeta(change func(*logMeta)) error {
 type logRow struct {
 	artifact.Logged
 	subtrees []tlog.Hash
-	// adopted is true if the record was recovered from a bucket after a restore. Its manifest or
-	// tree head may then be missing from the catalog.
+	// adopted is true if the record was recovered from a bucket after a restore, or replaces such a
+	// record. Its manifest or tree head may then be missing from the catalog.
 	adopted bool
 }
 
@@ -92,8 +106,12 @@ func (r logRow) encode() (b []byte, err error) {
 	b = codec.AppendString(b, r.Module.Version)
 	b = codec.AppendString(b, r.Source.Database)
 	b = appendInts(b, r.Source.ID, r.Source.TreeSize)
-	if r.adopted {
+
+	if r.adopted || r.Source.GoSumForm {
 		b = appendFlag(b, r.adopted)
+	}
+	if r.Source.GoSumForm {
+		b = appendFlag(b, r.Source.GoSumForm)
 	}
 	return appendChecksum(bigEndian(r.ID), b), nil
 }
@@ -115,6 +133,7 @@ func parseLogRow(k, v []byte) (r logRow, err error) {
 	r.Module = decodeModule(&d)
 	r.Source = artifact.Source{Database: d.Text(), ID: d.Int(), TreeSize: d.Int()}
 	r.adopted = len(d.Rest) > 0 && d.Flag()
+	r.Source.GoSumForm = len(d.Rest) > 0 && d.Flag()
 	return r, d.End()
 }
 
@@ -162,7 +181,7 @@ func (s ownTree) root(size int64) (root tlog.Hash, ok bool, err error) {
 func (s ownTree) append(m artifact.Manifest) (id int64, err error) {
 	l := artifact.Logged{Module: m.Module, ZipSum: m.ZipSum, ModSum: m.ModSum}
 	if r := m.Record; !r.IsOwn() {
-		l.Source = artifact.Source{Database: r.Database, ID: r.ID, TreeSize: r.TreeSize}
+		l.Source = artifact.Source{Database: r.Database, ID: r.ID, TreeSize: r.TreeSize, GoSumForm: s.usesGoSumForm()}
 	}
 	return s.appendRow(logRow{Logged: l})
 }
@@ -172,6 +191,9 @@ func (s ownTree) appendRow(r logRow) (id int64, err error) {
 	err = s.updateMeta(func(meta *logMeta) {
 		id = meta.size
 		meta.size++
+		if r.IsLegacy() {
+			meta.legacyEnd = meta.size
+		}
 	})
 	if err != nil {
 		return 0, err

@@ -138,8 +138,13 @@ func (c *Centre) collect(ctx context.Context, epoch uint64) error {
 	if err != nil {
 		return err
 	}
+	migrates, err := c.config.Replica.Own.CanMigrate(ctx)
+	if err != nil {
+		return err
+	}
 	for _, name := range ownNames {
-		all.ownDatabases = append(all.ownDatabases, rules.OwnDatabase{Key: name.Key, Ended: !name.IsActive()})
+		db := rules.OwnDatabase{Key: name.Key, Ended: !name.IsActive(), Migrates: migrates}
+		all.ownDatabases = append(all.ownDatabases, db)
 	}
 
 	// Finding the stored modules that the private-module configuration now refuses takes a scan of

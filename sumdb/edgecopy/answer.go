@@ -3,6 +3,7 @@ package edgecopy
 import (
 	"bytes"
 	"context"
+	"crypto/rand"
 	"crypto/sha256"
 	"fmt"
 	"os"
@@ -13,6 +14,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/disk"
 	"modmirror/sumdb"
 )
 
@@ -20,6 +22,7 @@ import (
 type answer struct {
 	body    []byte // the response body: the record, followed by a signed tree head
 	private bool   // whether the record is for a private version
+	legacy  bool   // whether newer clients reject the record
 	zip     string // the h1 sum of the zip
 	mod     string // the h1 sum of go.mod
 }
@@ -61,7 +64,14 @@ func (c *logCopy) saveAnswer(m module.Version, a answer) error {
 	if err := os.MkdirAll(filepath.Dir(file), 0o750); err != nil {
 		return err
 	}
-	return os.WriteFile(file, a.body, 0o640)
+
+	// The file may have a legacy record, which a failed write must not destroy.
+	tmp := file + disk.TempMark + rand.Text()
+	defer os.Remove(tmp)
+	if err := os.WriteFile(tmp, a.body, 0o640); err != nil {
+		return err
+	}
+	return os.Rename(tmp, file)
 }
 
 // fetchAnswer looks up m at the centre. The sums in the response must match those in the given
@@ -131,7 +141,7 @@ func (c *logCopy) verifyAnswer(ctx context.Context, m module.Version, msg []byte
 
 	// A private record has only the two go.sum lines. A public one has a third line that identifies
 	// its source; see [artifact.Logged.Text].
-	a := answer{private: bytes.Count(text, []byte("\n")) == 2}
+	a := answer{private: bytes.Count(text, []byte("\n")) == 2, legacy: sumdb.IsLegacyRecord(text)}
 	a.zip, a.mod, err = sumdb.SumsOf(artifact.Record{Database: c.name, ID: id, Text: text}, m)
 	if err != nil {
 		return answer{}, err

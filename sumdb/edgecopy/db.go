@@ -23,8 +23,9 @@ import (
 
 // Name identifies one of the keys with which the centre signs its checksum database.
 type Name struct {
-	Key   string // the verifier key, which is the clients' GOSUMDB
-	Ended bool   // whether the centre has stopped signing with this key
+	Key      string // the verifier key, which is the clients' GOSUMDB
+	Ended    bool   // whether the centre has stopped signing with this key
+	Migrates bool   // whether the centre replaces legacy records
 }
 
 // Catalog lists the versions that this node stores.
@@ -119,26 +120,26 @@ func nameOf(key string) string {
 	return name
 }
 
-func (db *DB) keyOf(name string) (string, error) {
+func (db *DB) findName(name string) (Name, error) {
 	names, err := db.config.Names()
 	if err != nil {
-		return "", artifact.NotAbsent(err)
+		return Name{}, artifact.NotAbsent(err)
 	}
 
 	for _, n := range slices.Backward(names) {
 		if nameOf(n.Key) == name {
-			return n.Key, nil
+			return n, nil
 		}
 	}
-	return "", fs.ErrNotExist
+	return Name{}, fs.ErrNotExist
 }
 
 func (db *DB) copyByName(name string) (*logCopy, error) {
-	key, err := db.keyOf(name)
+	n, err := db.findName(name)
 	if err != nil {
 		return nil, err
 	}
-	return db.copyOf(key)
+	return db.copyOf(n.Key)
 }
 
 // Has reports whether the centre has its own checksum database with this name. Until this node has
@@ -148,7 +149,7 @@ func (db *DB) Has(_ context.Context, name string) bool {
 	if slices.Contains(db.config.Public, name) {
 		return false
 	}
-	_, err := db.keyOf(name)
+	_, err := db.findName(name)
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
@@ -190,11 +191,19 @@ func (db *DB) Head(ctx context.Context, name string) (*artifact.OwnName, error) 
 func (db *DB) Lookup(ctx context.Context, name string, m module.Version, private bool,
 	prove func(context.Context) (artifact.Record, error),
 ) ([]byte, error) {
-	c, err := db.copyByName(name)
+	n, err := db.findName(name)
 	if err != nil {
 		return nil, err
 	}
+	c, err := db.copyOf(n.Key)
+	if err != nil {
+		return nil, err
+	}
+
 	if a, ok := c.storedAnswer(ctx, m); ok && (private || !a.private) {
+		if n.replaces(a) {
+			a = c.refetchAnswer(ctx, m, a)
+		}
 		return a.body, nil
 	}
 
@@ -274,7 +283,7 @@ func (db *DB) CheckSigning(ctx context.Context, _ module.Version, _ time.Duratio
 	_ func(context.Context) (artifact.Record, error),
 ) error {
 	c, err := db.copyOf(db.GOSUMDB(ctx))
-	if err == nil && c.headFailures.Load() > 1 {
+	if err == nil && c.isCentreDown() {
 		return fmt.Errorf("the primary mirror sends no tree head: %w", artifact.ErrUnavailable)
 	}
 	return err

@@ -387,7 +387,7 @@ func TestPrivateRecordIsHidden(t *testing.T) {
 	s := newSite(t, 3)
 	private := add(s.log, "secret")
 	public := module.Version{Path: "example.com/open", Version: "v1.0.0"}
-	s.log.AddText(public, string(recordOf(public).Text)+"sum.golang.org 7 9\n")
+	s.log.AddText(public, string(recordOf(public).Text)+"example.com/open v1.0.0/modmirror.source sum.golang.org:7:9\n")
 	s.client(s.log, nil).verify(private, public)
 	absent := func(context.Context) (artifact.Record, error) { return artifact.Record{}, fs.ErrNotExist }
 	if body, err := s.Lookup(t.Context(), logName, private, false, absent); !errors.Is(err, fs.ErrNotExist) {

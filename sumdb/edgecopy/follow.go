@@ -35,10 +35,10 @@ const (
 // tiles and records are checked again after a restart. Only Run uses it, except for the faulty
 // field.
 type progress struct {
-	tilesUpTo int64 // the tiles for all records before this id are stored
-	nextSeq   int64 // seq of the next catalog change to read
-	// missing holds the versions that this node stores but whose lookup responses it has yet to
-	// copy from the centre.
+	tilesUpTo     int64 // the tiles for all records before this id are stored
+	nextSeq       int64 // seq of the next catalog change to read
+	nextAnswerDir int   // the next directory of responses to search for legacy records
+	// missing holds the versions whose lookup responses this node has yet to copy from the centre.
 	missing map[module.Version]artifact.Record
 
 	// faulty is set if the last update failed for a reason other than an outage or a fork.
@@ -74,7 +74,7 @@ func (db *DB) updateAll(ctx context.Context) (more bool) {
 			continue // DB.Problems reports this error
 		}
 
-		full, err := c.update(ctx, db.config.Stored)
+		full, err := c.update(ctx, n, db.config.Stored)
 		faulty := err != nil && !artifact.IsOutage(err) && !errors.Is(err, errFork)
 		wasFaulty := c.faulty.Swap(faulty)
 		if faulty && !wasFaulty {
@@ -93,15 +93,19 @@ func (db *DB) updateAll(ctx context.Context) (more bool) {
 
 // update fetches the centre's newest head, its tiles, and one batch of missing records. It
 // reports whether the batch was full, in which case more records may be missing.
-func (c *logCopy) update(ctx context.Context, catalog Catalog) (full bool, err error) {
+func (c *logCopy) update(ctx context.Context, n Name, catalog Catalog) (full bool, err error) {
 	headCtx, cancel := context.WithTimeout(ctx, headTimeout)
 	defer cancel()
 	err = c.refresh(headCtx)
 	if err == nil {
 		full = c.findMissing(ctx, catalog)
+		if n.Migrates && !n.Ended && !full {
+			full = c.findLegacy(ctx)
+		}
+
 		// Fetch the records even if some tiles are unavailable.
 		tilesErr := c.fetchTiles(ctx)
-		recordsErr := c.fetchMissing(ctx)
+		recordsErr := c.fetchMissing(ctx, n)
 		err = cmp.Or(tilesErr, recordsErr)
 	}
 
@@ -174,7 +178,7 @@ func (c *logCopy) findMissing(ctx context.Context, catalog Catalog) (full bool) 
 }
 
 // fetchMissing fetches and stores the records in c.missing. Those that fail stay there for a retry.
-func (c *logCopy) fetchMissing(ctx context.Context) error {
+func (c *logCopy) fetchMissing(ctx context.Context, n Name) error {
 	var mu sync.Mutex // guards c.missing
 	var g errgroup.Group
 	g.SetLimit(maxRecordFetches)
@@ -184,7 +188,7 @@ func (c *logCopy) fetchMissing(ctx context.Context) error {
 
 	for m, record := range maps.Clone(c.missing) {
 		g.Go(func() error {
-			if err := c.keepAnswer(ctx, m, record); err != nil {
+			if err := c.keepAnswer(ctx, n, m, record); err != nil {
 				return err
 			}
 
@@ -199,13 +203,15 @@ func (c *logCopy) fetchMissing(ctx context.Context) error {
 
 // keepAnswer saves the lookup response for m to disk, fetching it if necessary. It is not an error
 // if the centre has none for this node, as happens for a new version in a retired database.
-func (c *logCopy) keepAnswer(ctx context.Context, m module.Version, record artifact.Record) (err error) {
+func (c *logCopy) keepAnswer(ctx context.Context, n Name, m module.Version, record artifact.Record) (err error) {
 	a, ok := c.answers.Get(m)
-	if !ok {
+	if !ok || n.replaces(a) {
 		a, err = c.fetchAnswer(ctx, m, record)
 	}
 
 	switch {
+	case err == nil && n.replaces(a):
+		return cmp.Or(c.saveAnswer(m, a), errNotReplaced)
 	case err == nil:
 		return c.saveAnswer(m, a)
 	case errors.Is(err, artifact.ErrPolicy), errors.Is(err, fs.ErrNotExist):

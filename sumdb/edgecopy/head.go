@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"path/filepath"
 	"sync/atomic"
+	"time"
 
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/sumdb/note"
@@ -41,6 +42,8 @@ type logCopy struct {
 
 	fork         atomic.Pointer[artifact.Fork] // fork evidence waiting to be written to disk, or nil
 	headFailures atomic.Int64                  // consecutive failed attempts to fetch the centre's head
+
+	refetchTimedOut atomic.Pointer[time.Time] // when a client's wait for a replacement last timed out
 
 	progress
 }
@@ -153,6 +156,9 @@ func (c *logCopy) refresh(ctx context.Context) (err error) {
 	}
 	return nil
 }
+
+// isCentreDown reports whether the last two attempts to fetch the centre's head failed.
+func (c *logCopy) isCentreDown() bool { return c.headFailures.Load() > 1 }
 
 // refreshCheckpoint fetches the centre's checkpoint for the current tree head. A checkpoint is the
 // same head, signed in the format of [checkpoint.Format]. If the centre's checkpoint is for

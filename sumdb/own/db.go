@@ -33,6 +33,15 @@ type Catalog interface {
 	CommitHead(ctx context.Context, h artifact.OwnHead) error
 	Retire(ctx context.Context, name, by string) error
 
+	// CanMigrate reports whether the cluster's feature level allows replacements of legacy records.
+	CanMigrate(ctx context.Context) (bool, error)
+	// MigrateBatch appends the next batch of replacements.
+	MigrateBatch(ctx context.Context) error
+	// MigrateRecord appends the replacement of one record.
+	MigrateRecord(ctx context.Context, id int64) error
+	// FindReplacement returns the replacement of the record that Find returns.
+	FindReplacement(ctx context.Context, m module.Version) (artifact.Logged, error)
+
 	// CanBind reports whether the cluster's feature level allows Bind.
 	CanBind() bool
 	// Bind ties the named database to a bucket. From then on, the catalog accepts a head only if
@@ -118,6 +127,11 @@ type DB struct {
 	records     lru.Cache[module.Version, record]
 	tiles       lru.Cache[string, tile] // by path
 	lookups     sync.Map                // lookup counters: database name → *atomic.Int64
+
+	replacements lru.Cache[module.Version, record] // for the legacy records; see migrate.go
+	// stalledSizes maps a database name to the size that its head had when a lookup last timed out
+	// waiting for a replacement.
+	stalledSizes sync.Map
 }
 
 // Cache size limits, in bytes.
@@ -133,20 +147,27 @@ func New(c Config) *DB {
 	}
 
 	db := &DB{
-		config:  c,
-		records: lru.New[module.Version, record](recordBytes),
-		tiles:   lru.New[string, tile](tileBytes),
+		config:       c,
+		records:      lru.New[module.Version, record](recordBytes),
+		replacements: lru.New[module.Version, record](recordBytes),
+		tiles:        lru.New[string, tile](tileBytes),
 	}
 	db.signing.Store(&signerSet{replaced: make(chan struct{})})
 	db.Replace(c.Keys, c.Witnesses)
 	return db
 }
 
-// Run appends published versions to the own log and signs its tree heads, until ctx is done.
+// Run signs the log's tree heads until ctx is done. On the leader, it also replaces legacy records,
+// and appends published versions, so that later lookups of them need no quorum.
 func (db *DB) Run(ctx context.Context) {
 	var g sync.WaitGroup
 	g.Go(func() { db.runSigners(ctx) })
-	db.appendPublished(ctx)
+	g.Go(func() {
+		db.keepAppending(ctx, db.isMigrationDue, db.migrate,
+			"the migration of the private checksum database is delayed; trying again")
+	})
+	db.keepAppending(ctx, db.isBehind, db.catchUp,
+		"stored versions are not appended to the private checksum database; trying again")
 	g.Wait()
 }
 
@@ -154,22 +175,22 @@ func (db *DB) Run(ctx context.Context) {
 // commit and one signed head.
 const batchDelay = time.Second
 
-// appendPublished keeps appending newly published versions to the own log, so that later lookups of
-// them need no quorum. It runs until ctx is done, and appends only while this node is the leader.
-func (db *DB) appendPublished(ctx context.Context) {
+// keepAppending calls appendRecords whenever isDue reports work, until ctx is done. It logs the
+// warning once for each series of failures.
+func (db *DB) keepAppending(ctx context.Context, isDue func(context.Context) bool,
+	appendRecords func(context.Context) error, warning string) {
 	failing := false
 	for ctx.Err() == nil {
 		applied := db.config.Node.Wake()
-		if db.backlog(ctx) == 0 {
+		if !isDue(ctx) {
 			task.Await(ctx, applied)
 			continue
 		}
 
 		task.Sleep(ctx, batchDelay)
-		err := db.catchUp(ctx)
+		err := appendRecords(ctx)
 		if err != nil && !failing && ctx.Err() == nil {
-			db.config.Log.Warn("stored versions are not appended to the private checksum database; trying again",
-				"err", err)
+			db.config.Log.Warn(warning, "err", err)
 		}
 		failing = err != nil
 	}
@@ -183,7 +204,7 @@ func (db *DB) catchUp(ctx context.Context) error {
 		if err := db.config.Catalog.CatchUp(ctx); err != nil {
 			return err
 		}
-		if db.backlog(ctx) <= largeBatch {
+		if db.appendableState(ctx).Behind <= largeBatch {
 			break
 		}
 	}
@@ -193,14 +214,17 @@ func (db *DB) catchUp(ctx context.Context) error {
 // largeBatch is the backlog above which the next batch is committed without waiting for batchDelay.
 const largeBatch = 256
 
-// backlog returns the number of catalog changes that have not been appended to the log yet. It
-// returns 0 if no database is active, or while any database is resuming after a restore.
-func (db *DB) backlog(ctx context.Context) int64 {
+// isBehind reports whether catalog changes wait to be appended to the log.
+func (db *DB) isBehind(ctx context.Context) bool { return db.appendableState(ctx).Behind > 0 }
+
+// appendableState returns the state of the log. It returns the zero state, which has nothing left to
+// append, if no database is active, or while any database is resuming after a restore.
+func (db *DB) appendableState(ctx context.Context) artifact.OwnState {
 	all, err := db.names(ctx)
 	if err != nil || all.current() == nil || slices.ContainsFunc(all.list, artifact.OwnName.IsResuming) {
-		return 0
+		return artifact.OwnState{}
 	}
 	// The error can be ignored, because the catalog reports its own read errors.
 	st, _ := db.config.Catalog.State(ctx)
-	return st.Behind
+	return st
 }

@@ -61,6 +61,11 @@
 // .head file, collects the cosignatures, and commits the head, in that order. Any node can repeat
 // each step, with the same tree or a larger one.
 //
+// # Legacy records
+//
+// A public version from before feature level 24 gets a second record with the same sums, because
+// newer clients reject its first one. See migrate.go.
+//
 // # Disk space
 //
 // A record takes about 270 bytes if its path and version together are 60 bytes long.

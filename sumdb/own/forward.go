@@ -46,7 +46,7 @@ func (db *DB) AnswerForwarded(ctx context.Context, name, path string, private bo
 		if err == nil {
 			return db.signedResponse(ctx, name, r)
 		}
-		if !errors.Is(err, fs.ErrNotExist) || db.backlog(ctx) == 0 {
+		if !errors.Is(err, fs.ErrNotExist) || !db.isBehind(ctx) {
 			return nil, fmt.Errorf("this node has no such record: %w", artifact.ErrUnavailable)
 		}
 

@@ -30,12 +30,13 @@ import (
 //	17 open J5XQ…
 //	1205 9Yc0… 1207 dRgq…
 //	corp.example.com/p v1.2.0 h1:g61t… h1:NqM8…
-//	golang.org/x/text v0.3.0 h1:g61t… h1:NqM8… sum.golang.org 0 66385784
+//	golang.org/x/text v0.3.0 h1:g61t… h1:NqM8… sum.golang.org:0:66385784
 //
 //	— sum.example.com Az3grgda…
 //
 // After the header come the bucket's address; the segment's number, state and cluster id; the
-// tree's size and root before and after the segment; and one line per record.
+// tree's size and root before and after the segment; and one line per record. A legacy record has
+// spaces instead of the colons in its source.
 //
 // The header keeps clients and witnesses from mistaking a segment for a tree head. It is therefore
 // harmless to sign a segment that is then discarded because another writer stored a segment with
@@ -73,9 +74,24 @@ const (
 func formatRecord(l artifact.Logged) string {
 	line := fmt.Sprintf("%s %s %s %s", l.Module.Path, l.Module.Version, l.ZipSum, l.ModSum)
 	if !l.IsPrivate() {
-		line += fmt.Sprintf(" %s %d %d", l.Source.Database, l.Source.ID, l.Source.TreeSize)
+		line += " " + l.Source.String()
 	}
 	return line + "\n"
+}
+
+// parseRecord is the inverse of formatRecord. The caller must check the round trip.
+func parseRecord(id int64, line string) artifact.Logged {
+	l := artifact.Logged{ID: id}
+	fields, _ := fmt.Sscan(line, &l.Module.Path, &l.Module.Version, &l.ZipSum, &l.ModSum,
+		&l.Source.Database, &l.Source.ID, &l.Source.TreeSize)
+
+	// In the form of go.sum, the fifth field is the whole source. Its database may have a port.
+	parts := strings.Split(l.Source.Database, ":")
+	if n := len(parts); fields == 5 && n >= 3 {
+		l.Source = artifact.Source{Database: strings.Join(parts[:n-2], ":"), GoSumForm: true}
+		_, _ = fmt.Sscan(parts[n-2]+" "+parts[n-1], &l.Source.ID, &l.Source.TreeSize)
+	}
+	return l
 }
 
 func (seg segment) text() string {
@@ -113,10 +129,7 @@ func (k *Key) openSegment(data []byte) (seg segment, err error) {
 	seg.to.Hash, _ = tlog.ParseHash(to)
 
 	for i, line := range lines[4:] {
-		l := artifact.Logged{ID: seg.from.N + int64(i)}
-		_, _ = fmt.Sscan(line, &l.Module.Path, &l.Module.Version, &l.ZipSum, &l.ModSum,
-			&l.Source.Database, &l.Source.ID, &l.Source.TreeSize)
-		seg.records = append(seg.records, l)
+		seg.records = append(seg.records, parseRecord(seg.from.N+int64(i), line))
 	}
 
 	if seg.text() != signed.Text || seg.from.N < 0 || seg.from.N+int64(len(seg.records)) != seg.to.N {

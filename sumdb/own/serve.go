@@ -12,6 +12,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/lru"
 	"modmirror/mirror/base/retry"
 )
 
@@ -124,12 +125,25 @@ func (db *DB) headNow(ctx context.Context, name string, size int64) (*artifact.O
 	return nil, all.checkActive(name)
 }
 
+// checkActive returns an error if signing has stopped for the named database.
+func (db *DB) checkActive(ctx context.Context, name string) error {
+	all, err := db.names(ctx)
+	if err != nil {
+		return err
+	}
+	return all.checkActive(name)
+}
+
 // record is a formatted log record: the part of a lookup response that precedes the tree head.
 type record struct {
 	id      int64
+	module  module.Version
 	private bool
+	legacy  bool
 	text    []byte
 }
+
+func (r record) withHead(head *artifact.OwnName) []byte { return slices.Concat(r.text, head.Note) }
 
 // Lookup returns the /lookup response for a valid version. If the version is not in the log, Lookup
 // calls prove, which must return its verified public record or commit it as a private one. If
@@ -145,7 +159,7 @@ func (db *DB) Lookup(ctx context.Context, name string, m module.Version, private
 
 	if r, err := db.visibleRecord(ctx, m, private); err == nil {
 		if n, _ := db.headNow(ctx, name, r.id+1); n != nil { // fast path: the record is already signed
-			return slices.Concat(r.text, n.Note), nil
+			return db.response(ctx, n, r), nil
 		}
 	}
 
@@ -166,9 +180,7 @@ func (db *DB) awaitLookup(ctx context.Context, name string, m module.Version, pr
 
 	r, err := db.visibleRecord(ctx, m, private)
 	if errors.Is(err, fs.ErrNotExist) {
-		// Do not append if signing has stopped. headNow checks for that only if it finds no tree
-		// head of the requested size, so ask for a size that no tree reaches.
-		if _, err := db.headNow(ctx, name, artifact.MaxTreeSize); err != nil {
+		if err := db.checkActive(ctx, name); err != nil {
 			return nil, err
 		}
 
@@ -196,7 +208,18 @@ func (db *DB) signedResponse(ctx context.Context, name string, r record) ([]byte
 	if err != nil {
 		return nil, err
 	}
-	return slices.Concat(r.text, n.Note), nil
+	return db.response(ctx, n, r), nil
+}
+
+// response returns the lookup response for a record that the head covers. It prefers the
+// replacement of a legacy record.
+func (db *DB) response(ctx context.Context, head *artifact.OwnName, r record) []byte {
+	if r.legacy {
+		if response := db.replacementResponse(ctx, head, r); response != nil {
+			return response
+		}
+	}
+	return r.withHead(head)
 }
 
 // visibleRecord is like [DB.record], but treats a private version as absent from the log unless
@@ -209,19 +232,25 @@ func (db *DB) visibleRecord(ctx context.Context, m module.Version, allowPrivate 
 	return r, err
 }
 
-// record returns the record of m, whether public or private, from the cache or the log.
+// record returns the first record of m, whether public or private, from the cache or the log.
 func (db *DB) record(ctx context.Context, m module.Version) (record, error) {
-	r, ok := db.records.Get(m)
+	return cachedRecord(ctx, db.records, m, db.config.Catalog.Find)
+}
+
+// cachedRecord returns the record of m from the cache, or else from find.
+func cachedRecord(ctx context.Context, cache lru.Cache[module.Version, record], m module.Version,
+	find func(context.Context, module.Version) (artifact.Logged, error)) (record, error) {
+	r, ok := cache.Get(m)
 	if !ok {
-		l, err := db.config.Catalog.Find(ctx, m)
+		l, err := find(ctx, m)
 		if err != nil {
 			return r, err
 		}
-		r = record{id: l.ID, private: l.IsPrivate()}
+		r = record{id: l.ID, module: l.Module, private: l.IsPrivate(), legacy: l.IsLegacy()}
 		if r.text, err = tlog.FormatRecord(l.ID, l.Text()); err != nil {
 			return r, err
 		}
-		db.records.Put(l.Module, r, int64(cap(r.text)+len(m.Path)+len(m.Version)), 0)
+		cache.Put(l.Module, r, int64(cap(r.text)+len(m.Path)+len(m.Version)), 0)
 	}
 	return r, nil
 }

@@ -11,6 +11,8 @@ type Status struct {
 	Records int64        `json:"records"`
 	Behind  int64        `json:"behind"` // number of catalog changes not yet appended to the log
 	Names   []NameStatus `json:"names"`
+
+	Migration *Migration `json:"migration,omitempty"` // nil once all legacy records have a replacement
 }
 
 // Values of [NameStatus.State].
@@ -56,7 +58,7 @@ func (db *DB) Status(ctx context.Context) (*Status, error) {
 		return nil, err
 	}
 
-	out := &Status{Records: st.Size, Behind: st.Behind}
+	out := &Status{Records: st.Size, Behind: st.Behind, Migration: db.migration(ctx, st)}
 	if n := all.current(); n != nil {
 		out.GOSUMDB = n.Key
 	}

@@ -335,6 +335,9 @@ func printOwnSumDB(st *own.Status, row rowFunc) {
 	if st.Behind > 0 {
 		row("", "%s of the catalog still to append", units.Count(st.Behind, "change"))
 	}
+	if st.Migration != nil {
+		row("", "%s", st.Migration)
+	}
 	row("clients", "go env -w GOSUMDB=%s", runfile.Quote([]string{st.GOSUMDB}))
 	row("", "modmirror login sets this, and keeps the modules that this mirror does not serve private")
 	row("", "values in shell profiles and CI settings override go env")

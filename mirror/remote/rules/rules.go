@@ -103,6 +103,8 @@ type Decision struct {
 type OwnDatabase struct {
 	Key   string `json:"key"`            // the verifier key
 	Ended bool   `json:"ended,omitzero"` // whether the centre has stopped signing with this key
+	// Migrates is set if the centre replaces legacy records, so that an edge should fetch them again.
+	Migrates bool `json:"migrates,omitzero"`
 }
 
 // document is the JSON form of [Rules].

@@ -98,7 +98,7 @@ func TestEqualRulesHaveEqualBytes(t *testing.T) {
 		Blocks:    []Refusal{{"c.io/m", "v1.0.0", noon, "malware"}},
 		Shadowed:  []Decision{{"a.io/m", "v0.1.0", true}, {"a.io/m", "v0.2.0", false}},
 		Private:   []private.Entry{{Match: "a.io", Served: true, Kind: private.FromGit}, {Match: "a.io/oss", Public: true}},
-		Databases: []string{"k1"}, OwnDatabases: []OwnDatabase{{"k2", true}},
+		Databases: []string{"k1"}, OwnDatabases: []OwnDatabase{{Key: "k2", Ended: true}},
 		Feeds: map[string]string{"signed:/a": "00", "signed:/b": ""},
 	}
 	body, err := want.Encode()

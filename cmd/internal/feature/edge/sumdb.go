@@ -33,7 +33,7 @@ func (e *Edge) sumDBNames() (names []edgecopy.Name, err error) {
 	}
 
 	for _, db := range r.OwnDatabases {
-		names = append(names, edgecopy.Name{Key: db.Key, Ended: db.Ended})
+		names = append(names, edgecopy.Name{Key: db.Key, Ended: db.Ended, Migrates: db.Migrates})
 	}
 	return names, nil
 }
