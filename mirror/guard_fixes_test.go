@@ -29,8 +29,12 @@ func newAdvised(t *testing.T, idsAndEvents ...string) *ruled {
 		fmt.Fprintf(&text, `{"id":%q,"affected":[{"package":{"name":"example.com/lib"},`+
 			`"ranges":[{"events":[{"introduced":"1.0.0"},{%s}]}]}]}`, idsAndEvents[i], idsAndEvents[i+1])
 	}
+	return newWithFeed(t, text.String())
+}
+
+func newWithFeed(t *testing.T, text string) *ruled {
 	file := filepath.Join(t.TempDir(), "feed.json")
-	if err := os.WriteFile(file, []byte(text.String()), 0o600); err != nil {
+	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	feed, err := advisory.Open(advisory.Config{Dir: t.TempDir()}).Load(t.Context(), file)
@@ -201,20 +205,20 @@ func (g *ruled) requiring(nameAndVersion string, requirements ...string) {
 	g.add(text)
 }
 
-func TestFixableWaitsUntilItsFixCanBeBuilt(t *testing.T) {
+func TestFixableWaitsUntilItsFixIsReady(t *testing.T) {
 	const rules = "{hold: '*', for: 7d, fixes: exempt, except: example.com/exempt}, " + fixable +
 		", {deny: example.com/banned*}, {deny: example.com/dep, versions: v0.9.0}"
 	for name, c := range map[string]struct {
 		fixRequires     string
 		now, afterAWeek int // the status of the vulnerable zip
 	}{
-		"an old version":                           {"dep@v1.0.0", 403, 403},
-		"a version in its cooldown":                {"dep@v1.1.0", 200, 403},
-		"an exempt version that requires that one": {"exempt@v1.0.0", 200, 403},
-		"a version that does not exist":            {"dep@v0.0.0", 403, 403},
-		"a denied version below an allowed one":    {"dep@v0.9.0", 403, 403},
-		"a denied module":                          {"banned@v1.0.0", 200, 200},
-		"a denied module that is required already": {"banned-unused@v1.0.0", 403, 403},
+		"an old version":                             {"dep@v1.0.0", 403, 403},
+		"a version in its cooldown":                  {"dep@v1.1.0", 200, 403},
+		"an excepted version that requires that one": {"exempt@v1.0.0", 403, 403},
+		"a version that does not exist":              {"dep@v0.0.0", 403, 403},
+		"a denied version below an allowed one":      {"dep@v0.9.0", 403, 403},
+		"a denied module":                            {"banned@v1.0.0", 403, 403},
+		"a denied module that is required already":   {"banned-unused@v1.0.0", 403, 403},
 	} {
 		runInBubble(t, name, func(t *testing.T) {
 			g := newAdvised(t, "GO-1", `"fixed":"1.1.0"`)
@@ -240,7 +244,7 @@ func TestFixableWaitsUntilItsFixCanBeBuilt(t *testing.T) {
 				time.Sleep(time.Minute)
 				g.want(zip, want, "")
 				g.want(artifact.CachedOnlyPrefix+zip, want, "")
-				g.lists(libPath, map[int]string{200: "v1.0.0 v1.1.0", 403: "v1.1.0"}[want])
+				g.lists(libPath, map[int]string{200: "v1.0.0", 403: "v1.1.0"}[want])
 
 				survey, err := g.guard.Survey(t.Context(), "example.com/lib", []string{"v1.0.0"}, time.Now().Add(time.Hour))
 				if from, ok := survey.Fixes["v1.1.0"]; err != nil || !ok || from.IsZero() != (want == 403) {
@@ -326,21 +330,21 @@ func TestLookupOfAnExemptFix(t *testing.T) {
 	}
 }
 
-func TestSlowUnbuildableFixHidesNoLaterOne(t *testing.T) {
+func TestSlowWaitingFixHidesNoLaterOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newAdvised(t, "GO-1", `"fixed":"1.1.0"`)
 		g.lib("v1.0.0")
-		g.requiring("banned@v1.0.0")
-		g.requiring("lib@v1.1.0", "banned@v1.0.0")
 		g.lib("v1.2.0")
 		g.lib("v1.3.0")
 		g.age()
+		g.requiring("recent@v1.0.0")
+		g.requiring("lib@v1.1.0", "recent@v1.0.0")
 		g.want(libPath+"@v/v1.0.0.zip", 200, "")
 		synctest.Wait()
 
 		slowFix := module.Version{Path: "example.com/lib", Version: "v1.1.0"}
 		g.up.Drip(slowFix, artifact.Mod, 1, 1250*time.Millisecond) // more than the rig's StaleWait in all
-		g.apply("rules: [{hold: '*', for: 7d}, {deny: example.com/banned}, " + fixable + "]")
+		g.apply("rules: [{hold: '*', for: 7d, fixes: exempt}, " + fixable + "]")
 		g.want(libPath+"@v/v1.0.0.zip", 403, "v1.2.0")
 	})
 }

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"time"
 
+	"golang.org/x/mod/module"
+
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/guard/policy"
 )
@@ -54,6 +56,18 @@ func (m Module) checkAge(ctx context.Context, q Question, hold policy.Hold) erro
 
 	m.survey.noteHold(refusal)
 	return refusal
+}
+
+// isOld reports whether a version is known to be older than every cooldown.
+func (m Module) isOld(ctx context.Context, mv module.Version, lookUp bool) bool {
+	longest := m.rules.LongestHold()
+	man, err := m.guard.config.Catalog.Manifest(ctx, mv)
+	if longest == 0 || err != nil || man.Record.IsOwn() {
+		return longest == 0
+	}
+
+	entered, _ := m.guard.recordTime(ctx, man, lookUp) // zero after an error
+	return !entered.IsZero() && m.Now().Sub(entered) >= longest
 }
 
 // recordTime returns the time at which a version was added to the checksum database, or the zero

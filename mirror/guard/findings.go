@@ -20,7 +20,7 @@ import (
 // dependent site needs them, in addition to the rules, to reach the same decisions. The centre
 // collects them with [Guard.Survey]. All maps are keyed by version.
 type Findings struct {
-	// Fixes maps each version that fixes a vulnerability to the time from which it can be built.
+	// Fixes maps each version that fixes a vulnerability to the time from which it is ready.
 	// The time is zero if no rule delays that.
 	Fixes map[string]time.Time `json:"fixes,omitempty"`
 	// Commits maps versions to commit hashes. It only covers commits that a refused version shares
@@ -31,7 +31,7 @@ type Findings struct {
 	// @latest is refused.
 	Refused map[string]Verdict `json:"refused,omitempty"`
 	// Retracted lists the stored versions that are omitted from version lists because the go.mod of
-	// a refused version retracts them.
+	// a refused version retracts them, or because they are fixes that are not ready.
 	Retracted []string `json:"retracted,omitempty"`
 }
 

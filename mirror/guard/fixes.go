@@ -1,6 +1,7 @@
 package guard
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -25,7 +26,7 @@ import (
 //     pseudo-versions and toolchains, which do not appear in version lists.
 //   - It is not removed, blocked, denied or too new, and has no licence known to be refused. Its
 //     own flaws are ignored, since they cause a refusal only if there is an even higher fix.
-//   - The rules allow the versions that it requires (buildable.go).
+//   - It is ready (ready.go).
 //
 // This mode therefore never refuses the last available version of a module.
 
@@ -35,12 +36,15 @@ const (
 	maxFixLookups = 8
 	// noFixTTL is how long to cache the result that a vulnerable version has no allowed fix.
 	noFixTTL = 5 * time.Second
+	// graphWaits is the timeout for the requirements of a stored version's fixes, in units of
+	// [Config.Wait]. They need consecutive lookups, and the timeout fails the client's build.
+	graphWaits = 5
 )
 
 // checkFlaws refuses a vulnerable version if clients can upgrade to an allowed version that fixes
 // one of its vulnerabilities. While the upstream is down, the search for a fix is incomplete. An
 // artifact that is already stored then stays available, unless an allowed fix is known locally; see
-// also [fixSearch.trustsUnchecked].
+// also [fixSearch.isReady].
 func (m Module) checkFlaws(ctx context.Context, q Question, flaws []policy.Flaw) error {
 	if len(flaws) == 0 {
 		return nil
@@ -270,7 +274,31 @@ func (s *fixSearch) isAllowed(ctx context.Context, version string) (bool, error)
 	if held, ok := errors.AsType[*artifact.PolicyError](ageErr); ok && !held.Until.IsZero() {
 		s.survey.noteFix(version, held.Until)
 	}
-	return ageErr == nil && s.isBuildable(ctx, version), nil
+	return ageErr == nil && s.isReady(ctx, version), nil
+}
+
+// isReady reports whether an allowed fix is ready. A failed lookup must not open a vulnerable
+// version, so the fix then counts as ready. If that version is not stored and its fix may be young,
+// the request fails with the outage instead, and is retried.
+func (s *fixSearch) isReady(ctx context.Context, fix string) bool {
+	r := s.readiness(ctx, fix, false)
+	if r.isUndecided() && s.mayLookUp(fix) {
+		s.lookupCtx = cmp.Or(s.graphCtx, s.lookupCtx) // later fixes need time too
+		r = s.readiness(s.lookupCtx, fix, true)
+		s.outageErr = r.unknown
+	}
+
+	switch {
+	case s.Now().Before(r.from):
+		s.survey.noteProvisionalFix(fix, r.from)
+	case r.unknown == nil || s.isLastWord:
+		s.survey.noteFix(fix, time.Time{})
+		return true
+	case s.outageErr != nil && (s.stored || s.isOld(ctx, s.At(fix), false)):
+		s.survey.noteProvisionalFix(fix, time.Time{})
+		return true
+	}
+	return false
 }
 
 // mayLookUp reports whether the search may contact other hosts about a fixed version.

@@ -47,6 +47,7 @@ package guard
 import (
 	"context"
 	"errors"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -110,8 +111,7 @@ type Config struct {
 	Catalog     Catalog
 	Source      Source        // if nil, the Guard makes no remote lookups
 	Wait        time.Duration // the timeout for Source lookups when the artifact is already stored
-	// Requirements reads the go.mod of a version. It is required if the policy can have "refuse:
-	// fixable".
+	// Requirements reads the go.mod of a version. It is required if Policy is set.
 	Requirements func(ctx context.Context, mv module.Version, cachedOnly bool) ([]module.Version, error)
 }
 
@@ -137,8 +137,9 @@ type Guard struct {
 	commitResults versionCache[cachedResult]
 	// fixResults caches the vulnerable versions for which no allowed fix was found.
 	fixResults versionCache[cachedResult]
-	// obstacles caches what keeps each fixed version from being built.
-	obstacles versionCache[obstacles]
+	// readiness caches when each fix is ready. Writers hold readinessMu.
+	readiness   versionCache[readiness]
+	readinessMu sync.Mutex
 	// sumDBTimedOut is true if the last checksum database lookup timed out.
 	sumDBTimedOut atomic.Bool
 
@@ -160,7 +161,7 @@ func New(c Config) *Guard {
 		taggedCommits: newVersionCache[struct{}](),
 		commitResults: newVersionCache[cachedResult](),
 		fixResults:    newVersionCache[cachedResult](),
-		obstacles:     newVersionCache[obstacles](),
+		readiness:     newVersionCache[readiness](),
 		privacy:       newModuleCache[bool](),
 		commitIndexes: newModuleCache[commitIndex](),
 		versionLists:  newModuleCache[[]string](),

@@ -132,7 +132,7 @@ func (m Module) Now() time.Time {
 func (m Module) Learned() uint64 {
 	g := m.guard
 	return uint64(g.recordTimes.additions(m.path).Load() + g.commitByTag.additions(m.path).Load() +
-		g.obstacles.additions(m.path).Load())
+		g.readiness.additions(m.path).Load())
 }
 
 // At returns the module's path paired with the given version.
@@ -148,10 +148,11 @@ type Ruling struct {
 	// Callers may then assume that the path is a module path, and not just a package path.
 	Named bool
 
-	hold     policy.Hold   // the minimum age, which Module.checkAge enforces
-	flaws    []policy.Flaw // the vulnerabilities for which Module.checkFlaws seeks a fixed version
-	licences policy.LicenceRules
-	waived   bool // whether a waiver exempted the version from a rule
+	hold        policy.Hold   // the minimum age, which Module.checkAge enforces
+	flaws       []policy.Flaw // the vulnerabilities for which Module.checkFlaws seeks a fixed version
+	licences    policy.LicenceRules
+	waived      bool // whether a waiver exempted the version from a rule
+	isExemptFix bool
 }
 
 // MayHold reports whether a hold rule applies, so that the version may be refused for being too
@@ -212,10 +213,11 @@ func (m Module) rule(version, requested string) Ruling {
 	}
 
 	return Ruling{
-		hold:     decision.Hold,
-		flaws:    decision.Flaws,
-		licences: decision.Licences,
-		waived:   blockWaived || decision.Waived,
+		hold:        decision.Hold,
+		flaws:       decision.Flaws,
+		licences:    decision.Licences,
+		waived:      blockWaived || decision.Waived,
+		isExemptFix: decision.IsExemptFix,
 	}
 }
 

@@ -182,14 +182,14 @@ func (s *Survey) Refuse(version string, err error) error {
 
 // The following methods do nothing if s is nil, which is the case for ordinary client requests.
 
-// noteFix records a version that fixes a vulnerability, and the time from which it can be built.
+// noteFix records a version that fixes a vulnerability, and the time from which it is ready.
 func (s *Survey) noteFix(version string, from time.Time) {
 	if s != nil {
 		s.Fixes[version] = from.UTC()
 	}
 }
 
-// noteProvisionalFix is like noteFix, for a fix with a refused or unchecked requirement. That can end
+// noteProvisionalFix is like noteFix, for a fix with a held or unchecked requirement. That can end
 // with a change of another module, so s expires soon.
 func (s *Survey) noteProvisionalFix(version string, from time.Time) {
 	if s != nil {

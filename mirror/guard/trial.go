@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"golang.org/x/mod/module"
 
@@ -77,6 +78,12 @@ func (t Trial) check(ctx context.Context, mv module.Version, name string, lookUp
 		return ErrLicenceUnread
 	}
 	return err
+}
+
+// Fixes returns the [Findings.Fixes] for a version. It uses only local data.
+func (t Trial) Fixes(ctx context.Context, mv module.Version) (map[string]time.Time, error) {
+	s, err := t.guard.Survey(ctx, mv.Path, []string{mv.Version}, time.Time{})
+	return s.Fixes, err
 }
 
 // HasVersionLeft reports whether the policy would allow at least one published or listed version of

@@ -36,7 +36,8 @@ var policyProjects = []string{
 }
 
 // Under the recommended policy, each project works again after following the advice of its refusals.
-// A subtest that fails names a project without a way out.
+// It can then upgrade all its dependencies without a refusal. A subtest that fails names a project
+// without a way out.
 func TestRealProjectsUnderRecommendedPolicy(t *testing.T) {
 	bin, feed := os.Getenv("MODMIRROR_REAL_BINARY"), os.Getenv("MODMIRROR_REAL_VULNDB")
 	if bin == "" || feed == "" {
@@ -79,6 +80,10 @@ func TestRealProjectsUnderRecommendedPolicy(t *testing.T) {
 			t.Logf("works after %d commands", steps)
 			if steps == 0 && slices.Contains(policyProjects, p.name) {
 				t.Error("the policy has refused nothing, want refusals of vulnerable dependencies")
+			}
+
+			if failure := after.firstFailure(p, []string{"get -u ./...", "list -deps ./..."}); failure != "" {
+				t.Errorf("the upgrade fails: %s", failure)
 			}
 		})
 	}

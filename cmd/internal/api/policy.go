@@ -44,7 +44,7 @@ type Policy struct {
 // PolicyReport is the result of testing a policy without applying it.
 type PolicyReport struct {
 	// Refused lists the recent downloads that the policy would refuse, each with the responsible
-	// rule.
+	// rule. If a refusal waits for a cooldown, Notes says so.
 	Refused []ledger.Row `json:"refused"`
 	// NewlyRefused lists the versions in Refused that the policy in force allows, as MODULE@VERSION.
 	// It is nil if the node runs an older release.

@@ -167,6 +167,7 @@ func policyTestCommand() *cobra.Command {
 		Use:   "test FILE",
 		Short: "List the downloads of the last 30 days that a policy would refuse",
 		Long: `Check FILE, and list the clients and versions of the last 30 days that its rules would refuse.
+That includes vulnerable versions whose fix only waits for a cooldown.
 Nothing changes. The exit code is 1 if there are any, or if the test is incomplete.
 Standard error says which refusals are new, which rules would be dropped, and which stored modules
 would have no version left.`,

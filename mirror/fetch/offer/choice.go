@@ -17,10 +17,11 @@ import (
 )
 
 // choice holds the state for filtering the versions of a module during one request. Its main
-// method, choose, removes four kinds of versions:
+// method, choose, removes five kinds of versions:
 //
 //   - versions that a rule denies,
 //   - versions that have not reached the policy's minimum age (minage.go),
+//   - exempt fixes that are not ready (fixes.go),
 //   - versions that are likely to have a refused licence (licence.go), and
 //   - versions that are retracted in the go.mod of a refused version (retractions.go).
 type choice struct {
@@ -134,7 +135,11 @@ func (r rules) latest(ctx context.Context, a *resolve.Answer, cachedOnly bool) (
 	// Include the .info, which the guard needs to find the commit of a version that is not stored.
 	withInfo := guard.Question{Version: info.Version, Info: info}
 	isSuspect := r.IsLicenceUnread(ctx, info.Version) && !r.IsFilteredByCentre() && r.hasRefusedLicence(ctx)
-	if _, err := r.Check(ctx, withInfo); err == nil && !isSuspect {
+	if !cachedOnly && r.IsExemptFix(info.Version) {
+		r.LookUpFix(ctx, info.Version, r.fixDeadline())
+	}
+	isWaiting := r.IsWaitingFix(ctx, info.Version)
+	if _, err := r.Check(ctx, withInfo); err == nil && !isSuspect && !isWaiting {
 		return a, nil
 	}
 
@@ -144,7 +149,7 @@ func (r rules) latest(ctx context.Context, a *resolve.Answer, cachedOnly bool) (
 	}
 	defer cancel()
 
-	isWithheld := isSuspect && !c.readLicence(ctx, info.Version)
+	isWithheld := isWaiting || isSuspect && !c.readLicence(ctx, info.Version)
 	refusal := c.checkVersion(ctx, info.Version)
 	if refusal == nil {
 		_, refusal = c.Check(ctx, withInfo)
@@ -157,7 +162,7 @@ func (r rules) latest(ctx context.Context, a *resolve.Answer, cachedOnly bool) (
 	// If no version is allowed, return the refusal. A 404 would make the go command download the
 	// refused version from its next proxy.
 	if newest == "" && err == nil && refusal == nil {
-		return a, nil // its licence cannot be read, and there is no alternative
+		return a, nil // no rule refuses it, and there is no alternative
 	}
 	if newest == "" {
 		return nil, cmp.Or(err, refusal)
@@ -314,7 +319,13 @@ func (c *choice) withoutRefused(ctx context.Context, versions []string) ([]strin
 		}
 	}
 
-	kept := filterVersions(versions, func(v string) bool { return !c.IsDenied(ctx, v) && !c.IsRetracted(v) })
+	if err := c.lookUpFixes(ctx, versions); err != nil {
+		return nil, err
+	}
+
+	kept := filterVersions(versions, func(v string) bool {
+		return !c.IsDenied(ctx, v) && !c.IsRetracted(v) && !c.IsWaitingFix(ctx, v)
+	})
 	withMinAge := filterVersions(kept, func(v string) bool { return c.Rule(v).MayHold() })
 	allAllowed := len(withMinAge) == 0 && len(kept) == len(versions)
 	if len(kept) == 0 || allAllowed {

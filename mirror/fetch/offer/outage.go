@@ -234,7 +234,8 @@ func (f *Filter) onlyAllowed(ctx context.Context, req artifact.Request,
 		c := &choice{rules: r, cachedOnly: true, stored: held, lookupCtx: ctx}
 		retracted := c.hiddenRetractions(ctx, listed).Contains
 		allowed := func(v string) bool {
-			return !guard.IsRefusal(r.checkLocally(ctx, v)) && !retracted(v) && !r.IsRetracted(v)
+			isOmitted := retracted(v) || r.IsRetracted(v) || r.IsWaitingFix(ctx, v)
+			return !isOmitted && !guard.IsRefusal(r.checkLocally(ctx, v))
 		}
 		listed, held = filterVersions(listed, allowed), filterVersions(held, allowed)
 	}

@@ -28,7 +28,7 @@ func (c *choice) hiddenRetractions(ctx context.Context, versions []string) gomod
 	if c.CentreRetracts(newest) {
 		return nil
 	}
-	if !c.withheld[newest] && c.checkVersion(ctx, newest) == nil {
+	if !c.withheld[newest] && !c.IsWaitingFix(ctx, newest) && c.checkVersion(ctx, newest) == nil {
 		return nil
 	}
 

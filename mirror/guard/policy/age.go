@@ -30,6 +30,7 @@ const publicDatabase = "sum.golang.org"
 var knownSizes = []treeSize{
 	{71_909_756, time.Date(2026, 11, 23, 24, 0, 0, 0, time.UTC)},
 	{74_208_391, time.Date(2026, 12, 18, 24, 0, 0, 0, time.UTC)},
+	{75_500_232, time.Date(2027, 1, 1, 24, 0, 0, 0, time.UTC)},
 }
 
 // maxRecordsPerDay is an upper bound on the records added to publicDatabase per day; the observed

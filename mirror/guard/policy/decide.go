@@ -31,6 +31,8 @@ type Facts struct {
 	// Unbuilt means that the client does not get the code, so vulnerabilities and licences do not
 	// count. Malware does.
 	Unbuilt bool
+	// CooldownsOver makes a dry run decide as if all cooldowns had ended.
+	CooldownsOver bool
 }
 
 // Decision is the result of applying the rules to a version. It does not consider the version's
@@ -46,6 +48,8 @@ type Decision struct {
 	DeniedByDefault bool
 	// Hold is the applicable hold rule with the highest minimum age.
 	Hold Hold
+	// IsExemptFix is true if "fixes: exempt" spares the version from a hold rule.
+	IsExemptFix bool
 	// Flaws lists the vulnerabilities for which the version must be refused if clients can upgrade
 	// to a fixed version.
 	Flaws []Flaw
@@ -121,11 +125,14 @@ func (p *Policy) decide(mv module.Version, matches []ruleEntry, facts Facts) Dec
 		case match.kind == kindAllow:
 			allowed = true
 
-		case match.kind == kindHold && match.minAge > decision.Hold.MinAge():
-			isExempt := match.exemptsFixes && p.isFix(mv, facts)
-			if !isExempt && !waivers.coversRule(kindHold) {
-				decision.Hold = Hold{policy: p, entry: match}
-			}
+		case match.kind == kindHold && facts.CooldownsOver:
+			continue
+
+		case match.kind == kindHold && match.exemptsFixes && p.IsFix(mv, facts):
+			decision.IsExemptFix = true
+
+		case match.kind == kindHold && match.minAge > decision.Hold.MinAge() && !waivers.coversRule(kindHold):
+			decision.Hold = Hold{policy: p, entry: match}
 
 		case match.kind == kindDeny && !waivers.coversRule(kindDeny):
 			refusal := p.denyRefusal(mv, match)

@@ -53,8 +53,8 @@ func (f Flaw) Refusal(mv module.Version, fixed string) *artifact.PolicyError {
 	return e
 }
 
-// isFix reports whether an advisory in one of the policy's feeds lists mv as a fixed version.
-func (p *Policy) isFix(mv module.Version, facts Facts) bool {
+// IsFix reports whether an advisory in one of the policy's feeds lists mv as a fixed version.
+func (p *Policy) IsFix(mv module.Version, facts Facts) bool {
 	var buf [8]ruleEntry
 	return slices.ContainsFunc(p.byPath.find(buf[:0], names.Fold(mv.Path)), func(e ruleEntry) bool {
 		return e.kind == kindAdvisories && facts.IsFix(e.source, mv.Path, mv.Version)

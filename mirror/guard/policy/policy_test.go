@@ -162,6 +162,7 @@ func TestAgeOnANewMirror(t *testing.T) {
 		{publicDatabase, size - 6*daily, day, 6 * day},
 		{publicDatabase, size - 365*daily, 60 * day, 365 * day},
 		{publicDatabase, 74_208_390, today.Sub(knownSizes[1].at), today.Sub(knownSizes[1].at)},
+		{publicDatabase, 75_500_231, today.Sub(knownSizes[2].at), today.Sub(knownSizes[2].at)},
 		{"sum.example.com", 5, 0, 0},
 	} {
 		entered, err := e.RecordTime(t.Context(), artifact.Record{Database: c.db, ID: c.id, TreeSize: size})

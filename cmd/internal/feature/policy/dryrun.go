@@ -22,8 +22,8 @@ import (
 // testPeriod is how far back a test of a policy looks for downloads.
 const testPeriod = 30 * 24 * time.Hour
 
-// test lists the recent downloads that rules would refuse. It ignores hold rules, which refuse a
-// version while it is new. Those rules never apply to a zip that is already stored.
+// test lists the recent downloads that rules would refuse, at once or when their fix is ready. A hold
+// rule itself never refuses a zip that is already stored.
 func (s *Policies) test(ctx context.Context, rules *policy.Policy) (api.PolicyReport, error) {
 	feeds := map[string]*advisory.Index{}
 	for _, source := range rules.Feeds() {
@@ -34,6 +34,7 @@ func (s *Policies) test(ctx context.Context, rules *policy.Policy) (api.PolicyRe
 	}
 
 	review := s.newReview(rules, feeds)
+	delayed := s.newDelayedRefusals(review)
 	var ruleErr error
 	unread := 0
 	refusedBy := map[module.Version]string{}
@@ -42,7 +43,10 @@ func (s *Policies) test(ctx context.Context, rules *policy.Policy) (api.PolicyRe
 		rule, err := review.trial.Rule(ctx, mv, review.mayAskRemote())
 		if errors.Is(err, guard.ErrLicenceUnread) {
 			unread++
-			return false
+			err = nil
+		}
+		if rule == "" && err == nil {
+			rule, err = delayed.rule(ctx, mv)
 		}
 
 		ruleErr = cmp.Or(ruleErr, err)
@@ -67,7 +71,7 @@ func (s *Policies) test(ctx context.Context, rules *policy.Policy) (api.PolicyRe
 	}
 
 	report.NewlyRefused = s.newlyRefused(ctx, review, refusedBy)
-	report.Notes = slices.Concat(answer.Notes, s.droppedWarnings(ctx, rules), review.notes(ctx))
+	report.Notes = slices.Concat(answer.Notes, delayed.notes(ctx), s.droppedWarnings(ctx, rules), review.notes(ctx))
 	report.Notes = append(report.Notes, s.ledger.Edges.UpgradeWarnings(ctx, rules)...)
 	if err := s.checkLevel(ctx, rules); err != nil {
 		report.Notes = append(report.Notes, err.Error())

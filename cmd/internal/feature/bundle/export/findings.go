@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/mod/module"
 	"golang.org/x/sync/errgroup"
 
 	"modmirror/mirror/auth"
@@ -41,13 +42,14 @@ func (s *Server) findings(ctx context.Context) (_ map[string]*guard.Findings, pa
 
 		g.Go(func() error {
 			survey, err := s.Mirror.Survey(auth.OperatorRequest(ctx), path, deadline)
+			found := s.withoutHolds(ctx, path, survey.Findings)
 
 			mu.Lock()
 			defer mu.Unlock()
 			if survey.Partial {
 				partial++
 			}
-			if found := withoutHolds(survey.Findings); !found.IsZero() {
+			if !found.IsZero() {
 				all[path] = &found
 			}
 			return err
@@ -62,8 +64,23 @@ func (s *Server) findings(ctx context.Context) (_ map[string]*guard.Findings, pa
 // the refusals that holds have caused. Otherwise, when the hold on a security fix expired, the
 // air-gapped mirror that imports f could begin to refuse the vulnerable version. That mirror cannot
 // fetch the fix, so a build that works today would break.
-func withoutHolds(f guard.Findings) guard.Findings {
-	maps.DeleteFunc(f.Fixes, func(_ string, from time.Time) bool { return !from.IsZero() })
+//
+// That mirror takes a fix for ready if it has the zip. So a stored fix that waits for its
+// requirements stays in f without a date, until a later bundle brings new findings.
+func (s *Server) withoutHolds(ctx context.Context, path string, f guard.Findings) guard.Findings {
+	for version, from := range f.Fixes {
+		if from.IsZero() {
+			continue
+		}
+
+		man, err := s.Catalog.Manifest(ctx, module.Version{Path: path, Version: version})
+		if err != nil || man.Zip.IsZero() {
+			delete(f.Fixes, version)
+		} else {
+			f.Fixes[version] = guard.Undated
+		}
+	}
+
 	maps.DeleteFunc(f.Refused, func(_ string, v guard.Verdict) bool { return strings.HasPrefix(v.Rule, "hold ") })
 	return f
 }

@@ -1,0 +1,171 @@
+package mirror
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+)
+
+const (
+	exemptingHold     = "{hold: '*', for: 7d, fixes: exempt}"
+	recommendedPolicy = "rules: [" + exemptingHold + ", " + fixable + "]"
+	vulnerableZip     = libPath + "@v/v1.0.0.zip"
+)
+
+// newSecurityRelease returns a mirror under the recommended policy that has stored lib@v1.0.0. Each
+// new release is NAME@VERSION and its requirements. The feed names those that begin with "fix ".
+func newSecurityRelease(t *testing.T, releases ...string) *ruled {
+	var feed strings.Builder
+	for i, release := range releases {
+		if fields := strings.Fields(release); fields[0] == "fix" {
+			name, version, _ := strings.Cut(fields[1], "@v")
+			fmt.Fprintf(&feed, `{"id":"GO-%d","affected":[{"package":{"name":"example.com/%s"},`+
+				`"ranges":[{"events":[{"introduced":"0"},{"fixed":%q}]}]}]}`, i, name, version)
+		}
+	}
+
+	g := newWithFeed(t, feed.String())
+	g.requiring("old@v1.0.0")
+	g.requiring("lib@v1.0.0")
+	g.age()
+	g.want(vulnerableZip, 200, "")
+	for _, release := range releases {
+		fields := strings.Fields(strings.TrimPrefix(release, "fix "))
+		g.requiring(fields[0], fields[1:]...)
+	}
+
+	g.apply(recommendedPolicy)
+	return g
+}
+
+func TestListsAndRefusalsAgreeOnReadyFixes(t *testing.T) {
+	const held = "new@v1.0.0"
+	for _, c := range []struct {
+		name            string
+		releases        []string
+		now, afterAWeek string // the only version on offer
+	}{
+		{"an old requirement", []string{"fix lib@v1.1.0 old@v1.0.0"}, "v1.1.0", "v1.1.0"},
+		{"a missing requirement", []string{"fix lib@v1.1.0 old@v0.0.0"}, "v1.1.0", "v1.1.0"},
+		{"a held requirement", []string{held, "fix lib@v1.1.0 old@v1.0.0 " + held}, "v1.0.0", "v1.1.0"},
+		{"a required fix is ready", []string{"fix a@v1.1.0 old@v1.0.0", "fix lib@v1.1.0 a@v1.1.0"}, "v1.1.0", "v1.1.0"},
+		{"a required fix waits", []string{held, "fix a@v1.1.0 " + held, "fix lib@v1.1.0 a@v1.1.0"}, "v1.0.0", "v1.1.0"},
+		{"a cycle of fixes", []string{"fix a@v1.1.0 lib@v1.1.0", "fix lib@v1.1.0 a@v1.1.0"}, "v1.1.0", "v1.1.0"},
+		{"two fixes wait", []string{held, "fix lib@v1.1.0 " + held, "fix lib@v1.2.0 " + held}, "v1.0.0", "v1.2.0"},
+		{"the later fix waits", []string{held, "fix lib@v1.1.0", "fix lib@v1.2.0 " + held}, "v1.1.0", "v1.2.0"},
+	} {
+		for _, first := range []string{"@v/list", "@latest", "@v/v1.0.0.zip"} {
+			runInBubble(t, c.name+", beginning with "+first, func(t *testing.T) {
+				g := newSecurityRelease(t, c.releases...)
+				for week, want := range []string{c.now, c.afterAWeek} {
+					g.days.Store(int64(7 * week))
+					for _, path := range []string{first, "@v/v1.0.0.zip", "@latest", "@v/list"} {
+						switch {
+						case path == "@v/list":
+							g.lists(libPath, want)
+						case path == "@latest":
+							g.want(libPath+path, 200, want)
+						case want == "v1.0.0":
+							g.want(vulnerableZip, 200, "")
+						default:
+							g.want(vulnerableZip, 403, "newest allowed version: "+want)
+						}
+					}
+				}
+			})
+		}
+	}
+}
+
+func TestWaitingFix(t *testing.T) {
+	for name, scenario := range map[string]func(*ruled){
+		"is served by name, and stays unlisted": func(g *ruled) {
+			g.want(libPath+"@v/v1.1.0.info", 200, "")
+			g.want(libPath+"@v/v1.1.0.zip", 200, "")
+			for _, base := range []string{libPath, artifact.CachedOnlyPrefix + libPath} {
+				g.lists(base, "v1.0.0")
+				g.want(base+"@latest", 200, "v1.0.0")
+			}
+		},
+		"is unlisted without refuse: fixable": func(g *ruled) {
+			g.apply("rules: [" + exemptingHold + ", {advisories: /feed, refuse: malicious}]")
+			g.lists(libPath, "v1.0.0")
+		},
+		"is @latest if all other versions are refused": func(g *ruled) {
+			g.apply("rules: [" + exemptingHold + ", {advisories: /feed}]")
+			g.want(libPath+"@latest", 200, "v1.1.0")
+		},
+		"is ready after a waiver for its requirement": func(g *ruled) {
+			g.lists(libPath, "v1.0.0")
+			g.apply(recommendedPolicy +
+				"\nwaivers: [{module: example.com/new, rule: hold, owner: o, reason: r, until: 2031-01-01}]")
+			g.lists(libPath, "v1.1.0")
+			g.want(vulnerableZip, 403, "fixed in v1.1.0")
+		},
+		"costs a repeated list no request": func(g *ruled) {
+			g.lists(libPath, "v1.0.0")
+			synctest.Wait()
+			g.up.Reset()
+
+			g.days.Store(1) // outdates the cached results
+			g.lists(libPath, "v1.0.0")
+			if requests := g.up.Requests(); len(requests) > 0 {
+				g.t.Errorf("the upstream got %v, want no requests", requests)
+			}
+		},
+		"needs no go.mod below its requirements": func(g *ruled) {
+			g.want(vulnerableZip, 200, "")
+			if n := g.up.Count("/example.com/old/@v/v1.0.0.mod"); n > 0 {
+				g.t.Errorf("the upstream got %d requests for it, want none", n)
+			}
+		},
+		"fails no list if its requirement hangs": func(g *ruled) {
+			g.up.Stall(module.Version{Path: "example.com/new", Version: "v1.0.0"}, artifact.Mod, 0)
+			defer g.up.Release()
+			g.want(libPath+"@v/list", 200, "v1.1.0")
+
+			time.Sleep(2 * time.Second) // outdates the cached list
+			start := time.Now()
+			g.want(libPath+"@v/list", 200, "v1.1.0")
+			if waited := time.Since(start); waited > 0 {
+				g.t.Errorf("the next list waits %v, want no wait", waited)
+			}
+		},
+	} {
+		runInBubble(t, name, func(t *testing.T) {
+			scenario(newSecurityRelease(t, "new@v1.0.0 old@v1.0.0", "fix lib@v1.1.0 new@v1.0.0"))
+		})
+	}
+}
+
+func TestRetractionsOfWaitingFixCount(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newAdvised(t, "GO-1", `"fixed":"1.1.0"`)
+		g.lib("v1.0.0")
+		g.lib("v1.0.1")
+		g.age()
+		g.requiring("new@v1.0.0")
+		g.lib("v1.1.0", "require example.com/new v1.0.0", "retract v1.0.1")
+
+		g.apply(recommendedPolicy)
+		g.lists(libPath, "v1.0.0")
+	})
+}
+
+func TestListReadsNoGoModOfOldFix(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newSecurityRelease(t, "fix lib@v1.1.0 old@v1.0.0")
+		g.age()
+
+		g.want(libPath+"@v/list", 200, "v1.1.0")
+		if n := g.up.Count(libPath+"@v/v1.1.0.mod") + g.up.Count("/example.com/old/@v/v1.0.0.mod"); n > 0 {
+			t.Errorf("the upstream got %d requests for go.mod files, want none", n)
+		}
+	})
+}
