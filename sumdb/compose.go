@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"slices"
 
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/sumdb/tlog"
@@ -29,6 +28,11 @@ type lookupReply struct {
 	module module.Version
 	reply  reply
 	newest int64 // size of the newest committed head when the answer was made
+	keys   int   // number of other keys that had signed that head
+
+	// lacksKeys is set if missing tiles have forced a head with fewer signatures. Such a response is
+	// not cached.
+	lacksKeys bool
 
 	// uncommitted is set if the response uses a tree head that is not committed yet. Such a
 	// response is not cached.
@@ -45,6 +49,11 @@ const lookupReplyCost = 300
 
 func (c lookupReply) cost() int64 {
 	return int64(len(c.reply.body)+len(c.module.Path)+len(c.module.Version)) + lookupReplyCost
+}
+
+// isFor reports whether the reply was made while current was the newest committed head.
+func (c lookupReply) isFor(current head) bool {
+	return c.newest == current.N && c.keys == len(current.otherKeys)
 }
 
 // recordFinder is a method that finds the record for a lookup: [records.findViaOwner],
@@ -83,7 +92,7 @@ func (srv *server) compose(ctx context.Context, m module.Version, storedOnly boo
 	if !storedOnly {
 		srv.prefetchAnchors(ctx, record, current)
 	}
-	return newLookupReply(m, record, h, cacheLookup, current.N)
+	return newLookupReply(m, record, h, cacheLookup, current)
 }
 
 // composePending builds the response for a record that is newer than the committed head, using a
@@ -106,21 +115,28 @@ func (srv *server) composePending(ctx context.Context, m module.Version, record 
 		return lookupReply{}, fmt.Errorf("response for record %d: %w", record.ID, missingTileAsNotFound(err))
 	}
 
-	resp, err := newLookupReply(m, r, h, cacheNever, 0)
+	resp, err := newLookupReply(m, r, h, cacheNever, head{})
 	resp.uncommitted = true
 	return resp, err
 }
 
 func newLookupReply(m module.Version, record artifact.Record, h head, cacheFor []string,
-	newest int64) (lookupReply, error) {
+	current head) (lookupReply, error) {
 	text, err := tlog.FormatRecord(record.ID, record.Text)
 	if err != nil {
 		return lookupReply{}, fmt.Errorf("response for %s: %w", m, err)
 	}
+
+	lacksKeys := !h.hasKeysOf(current)
+	if lacksKeys {
+		cacheFor = cacheNever
+	}
 	return lookupReply{
-		module: m,
-		reply:  newReply(slices.Concat(text, h.note), typeText, cacheFor),
-		newest: newest,
+		module:    m,
+		reply:     newReply(text, typeText, cacheFor).withNote(h.note),
+		newest:    current.N,
+		keys:      len(current.otherKeys),
+		lacksKeys: lacksKeys,
 	}, nil
 }
 
@@ -170,24 +186,18 @@ func (srv *server) storedHeadFor(ctx context.Context, record artifact.Record, cu
 // that later responses can use those anchors. An anchor is an older tree head that lookups prefer
 // to the newest one; see [server.bestHead].
 func (srv *server) prefetchAnchors(ctx context.Context, record artifact.Record, current head) {
-	for _, bits := range []uint{deepBits, anchorBits} {
-		a, err := srv.history.anchor(ctx, current, bits)
-		if err == nil && record.ID < a.N && !srv.trees.edgeAvailable(ctx, a, current, noFetch) {
+	for _, a := range srv.history.preferredHeads(ctx, record.ID, current) {
+		if !srv.trees.edgeAvailable(ctx, a, current, noFetch) {
 			srv.forkWatch.enqueue(a)
 		}
 	}
 }
 
-// bestHead picks the head to serve with a record: the deep anchor, the anchor or the newest head,
-// in that order. Anchors are older heads whose rightmost tiles have since filled up, so they also
-// suit clients that know a newer tree (see [anchorBits]). bestHead verifies the record as a client
-// with an empty cache would, to ensure that this node has every tile that the client will request.
+// bestHead picks the head to serve with a record: the first usable one of [history.preferredHeads],
+// or else the newest. It verifies the record as a client with an empty cache would, to ensure that
+// this node has every tile that the client will request.
 func (srv *server) bestHead(ctx context.Context, record artifact.Record, current head, mode fetchMode) (head, error) {
-	for _, bits := range []uint{deepBits, anchorBits} {
-		anchor, err := srv.history.anchor(ctx, current, bits)
-		if err != nil || record.ID >= anchor.N {
-			continue
-		}
+	for _, anchor := range srv.history.preferredHeads(ctx, record.ID, current) {
 		if !srv.trees.edgeAvailable(ctx, anchor, current, mode) {
 			continue
 		}
@@ -204,8 +214,6 @@ func (srv *server) bestHead(ctx context.Context, record artifact.Record, current
 // works backwards through the committed heads. The fallback is needed because another node may have
 // committed a head whose tiles this node has not stored yet.
 func (srv *server) newestUsable(ctx context.Context, current head, check func(head) error) (head, error) {
-	const maxOlderHeads = 16
-
 	h := current
 	err := check(h)
 	for range maxOlderHeads {

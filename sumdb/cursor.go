@@ -63,11 +63,7 @@ func parseCursor(s string) (c cursor, err error) {
 
 // cursor reads the cursor file. It returns the zero cursor if the file does not exist.
 func (s *TileStore) cursor() (cursor, error) {
-	if s.root == nil {
-		return cursor{}, nil
-	}
-
-	b, err := s.root.ReadFile(cursorFile)
+	b, err := s.readStateFile(cursorFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		return cursor{}, nil
 	}
@@ -79,18 +75,34 @@ func (s *TileStore) cursor() (cursor, error) {
 
 // setCursor flushes the buffered tiles, and then replaces the cursor durably.
 func (s *TileStore) setCursor(c cursor) error {
+	if err := s.writeStateFile(cursorFile, []byte(c.String())); err != nil {
+		return fmt.Errorf("store cursor: %w", err)
+	}
+	return nil
+}
+
+// readStateFile reads a file that is stored beside the tiles.
+func (s *TileStore) readStateFile(name string) ([]byte, error) {
+	if s.root == nil {
+		return nil, fs.ErrNotExist
+	}
+	return s.root.ReadFile(name)
+}
+
+// writeStateFile flushes the buffered tiles, and then replaces a file beside them durably.
+func (s *TileStore) writeStateFile(name string, data []byte) error {
 	if s.readOnly {
-		return fmt.Errorf("store cursor: opened to be read only: %w", artifact.ErrUnavailable)
+		return fmt.Errorf("opened to be read only: %w", artifact.ErrUnavailable)
 	}
 	if err := s.Err(); err != nil {
-		return fmt.Errorf("store cursor: writing stopped: %w: %w", err, artifact.ErrUnavailable)
+		return fmt.Errorf("writing stopped: %w: %w", err, artifact.ErrUnavailable)
 	}
 	if err := s.Flush(); err != nil {
-		return fmt.Errorf("store cursor: %w", err)
+		return err
 	}
 
-	if err := s.replaceFile(cursorFile, []byte(c.String()), func() {}); err != nil {
-		return fmt.Errorf("store cursor: %w", err)
+	if err := s.replaceFile(name, data, func() {}); err != nil {
+		return err
 	}
 	return s.syncDir(".")
 }

@@ -135,7 +135,7 @@ const (
 	verifiedBytes  = 8 << 20
 	replyBytes     = 8 << 20
 	pathBytes      = 2 << 20
-	headBytes      = 256 << 10
+	headBytes      = 1 << 20
 	notFoundBytes  = 512 << 10
 	seenHeadsBytes = 64 << 10
 	anchorBytes    = 64 << 10
@@ -185,6 +185,7 @@ func Open(c Config) (*DB, error) {
 		storedEdges: lru.New[sizePair, bool](anchorBytes),
 	}
 	db.history = newHistory(common, v)
+	db.history.loadLateNote()
 	db.forkWatch = newForkWatch(common, db.trees, db.history)
 	db.advancer = &advancer{
 		shared:    common,

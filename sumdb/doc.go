@@ -31,7 +31,7 @@
 //   - Only [artifact.Record.Check] accepts a record: an inclusion proof against a signed head.
 //   - Sums come only from the record's text, which must have both lines for exactly that version.
 //     A record that also has lines of another module or version is refused.
-//   - Answers are rebuilt from the checked parts. Extra text and unknown signatures are dropped.
+//   - Answers are rebuilt from the checked parts. Extra text is dropped.
 //   - A tile is stored only after it is authenticated against a head that is consistent with the
 //     committed one. A bad tile is fetched again from another source. Tiles are unsigned, so a bad
 //     tile is never evidence of a fork.
@@ -56,6 +56,18 @@
 // its edge is full on levels 0 and 1. The deep anchor has A>>24 < N>>24, so level 2 is full too. An
 // answer uses the first of deep anchor, anchor and newest head that covers the record and whose
 // tiles are stored here. Failing that, it uses an older head.
+//
+// # Signatures
+//
+// A database may sign a head with several keys, and a client may trust any one of them. The mirror
+// trusts only [Config.Key]. It keeps and serves the other signatures that bear the database's name
+// without verifying them, in a note of at most 8 KiB. It drops those with other names. Heads are
+// compared by their trees, so different signatures are never a fork. A [Proof] has only the verified
+// signature.
+//
+// An old head cannot be signed again, so an anchor is skipped if it lacks a key of the newest heads.
+// After a key appears, there is thus no anchor until the next multiple of 1<<16 records, and no deep
+// anchor until that of 1<<24. If there is neither, the newest head A with A>>8 < N>>8 stands in.
 //
 // # Many nodes
 //

@@ -148,7 +148,8 @@ func outcomeOf(err error) string {
 }
 
 // isBetterAnchor reports whether h qualifies as an anchor or a deep anchor of the newest head, and
-// is newer than the existing anchor of that kind. See [anchorBits] for both terms.
+// is newer than the existing anchor of that kind without losing signatures. See [anchorBits] for
+// both terms.
 func (w *forkWatch) isBetterAnchor(ctx context.Context, h, current head) (bool, error) {
 	for _, bits := range []uint{anchorBits, deepBits} {
 		if h.N>>bits >= current.N>>bits {
@@ -159,7 +160,7 @@ func (w *forkWatch) isBetterAnchor(ctx context.Context, h, current head) (bool, 
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return false, err
 		}
-		if h.N > old.N { // old.N is 0 if there is no anchor yet
+		if h.N > old.N && !old.hasMoreKeysThan(h) { // old.N is 0 if there is no anchor yet
 			return true, nil
 		}
 	}

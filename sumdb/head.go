@@ -144,7 +144,7 @@ func (adv *advancer) commitFirst(ctx context.Context, h head) (head, error) {
 
 // fetchLatest asks s for its newest head.
 func (adv *advancer) fetchLatest(ctx context.Context, s *source) (head, error) {
-	msg, err := adv.sources.getShared(ctx, s, "/latest", artifact.MaxTreeHead)
+	msg, err := adv.sources.getShared(ctx, s, "/latest", maxSourceHead)
 	if err != nil {
 		return head{}, err
 	}

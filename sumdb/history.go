@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/base64"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -28,6 +27,9 @@ type history struct {
 	acknowledged    lru.Cache[tlog.Tree, bool] // forked heads that an operator has acknowledged
 	pending         pendingHeads
 	uncommittedFork atomic.Pointer[artifact.Fork] // fork evidence that could not be committed yet
+
+	lateNote       atomic.Pointer[head] // see latenote.go; nil if there is none
+	lastBestSigned atomic.Pointer[bestSignedResult]
 }
 
 func newHistory(common *shared, v note.Verifier) *history {
@@ -43,40 +45,29 @@ func newHistory(common *shared, v note.Verifier) *history {
 // head is a tree head whose signature is verified.
 type head struct {
 	tlog.Tree
-	note []byte // the note to serve: only the signed text and the verified signature
+	note []byte // the note to serve; see [parseHead]
 	from string // the source that sent it; empty if it was read from the catalog
+
+	// otherKeys has the key ids of the unverified signatures in note.
+	otherKeys []uint32
 
 	// peersLast is set if the peers probably lack the tiles that go with this head.
 	peersLast bool
 }
 
-// openHead verifies the signature on msg and rebuilds the note in canonical form. It drops
-// signatures from unknown keys, since a source could pad the note with up to a hundred of them.
+// openHead is [parseHead] with a cache.
 func (hist *history) openHead(msg []byte) (head, error) {
 	if h, ok := hist.headCache.Get(string(msg)); ok {
 		return h, nil
 	}
 
-	tree, err := artifact.OpenTreeHead(hist.verifier, msg)
+	h, err := parseHead(hist.verifier, msg)
 	if err != nil {
 		return head{}, err
 	}
-	n, err := note.Open(msg, note.VerifierList(hist.verifier))
-	if err != nil {
-		return head{}, fmt.Errorf("tree head: %v: %w", err, artifact.ErrVerification)
-	}
-	if bytes.Count([]byte(n.Text), []byte("\n")) > 3 {
+	if text := h.note[:bytes.LastIndex(h.note, []byte("\n\n"))+1]; bytes.Count(text, []byte("\n")) > 3 {
 		hist.metrics.extraLines.Inc()
-		hist.config.Log.Warn("signed tree head has unknown lines", "note", n.Text)
-	}
-
-	h := head{Tree: tree, note: []byte(n.Text + "\n")}
-	for _, sig := range n.Sigs {
-		raw, err := base64.StdEncoding.DecodeString(sig.Base64)
-		if err != nil {
-			return head{}, fmt.Errorf("tree head: %v: %w", err, artifact.ErrVerification)
-		}
-		h.note = fmt.Appendf(h.note, "— %s %s\n", sig.Name, base64.StdEncoding.EncodeToString(raw))
+		hist.config.Log.Warn("signed tree head has unknown lines", "note", string(text))
 	}
 
 	hist.headCache.Put(string(msg), h, int64(len(h.note)), noExpiry)
@@ -94,7 +85,9 @@ func (hist *history) committedBelow(ctx context.Context, below int64) (head, err
 	if err != nil {
 		return head{}, err
 	}
-	return hist.openHead(msg)
+
+	h, err := hist.openHead(msg)
+	return hist.withLateNote(h), err
 }
 
 // newest returns the newest verified tree head, even if it is not committed to the catalog yet. If
@@ -136,7 +129,7 @@ func (hist *history) isProven(ctx context.Context, r artifact.Record) bool {
 
 // anchor returns the newest committed head whose rightmost tiles have since filled up. Lookups
 // prefer such a head, because full tiles also suit clients with a newer tree; see "Anchors" in the
-// package comment. The bits argument, anchorBits or deepBits, selects how many tile levels must be
+// package comment. The bits argument, such as anchorBits, selects how many tile levels must be
 // full. If there is no such head, the error matches [fs.ErrNotExist].
 func (hist *history) anchor(ctx context.Context, current head, bits uint) (head, error) {
 	return hist.committedBelow(ctx, current.N>>bits<<bits)
@@ -253,6 +246,8 @@ func acknowledgedForkError(name string, h head) error {
 // already acknowledged h. Only the catalog knows which heads are acknowledged, so the commit is
 // always attempted.
 func (hist *history) reportFork(ctx context.Context, h head, f artifact.Fork) error {
+	// Unverified signatures are no evidence, and would fill the log and the status.
+	f.A, f.B = withoutOtherKeys(hist.name, f.A), withoutOtherKeys(hist.name, f.B)
 	if err := f.Check(hist.verifier); err != nil {
 		return err
 	}

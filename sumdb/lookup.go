@@ -175,6 +175,8 @@ func (recs *records) verify(ctx context.Context, from *source, m module.Version,
 	if err != nil {
 		return r, err
 	}
+	recs.history.keepIfLateNote(ctx, h)
+
 	h.from = from.String()
 	// If the record came from outside the cluster, the peers probably lack its tiles too, so ask
 	// them last. The exception is when Config.Owner is nil. This node may then have no upstream

@@ -122,6 +122,7 @@ func (adv *advancer) offerHead(ctx context.Context, signed []byte, offered *offe
 		return err
 	}
 	h.from = offered.String()
+	adv.history.keepIfLateNote(ctx, h)
 
 	current, err := adv.history.committed(ctx)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

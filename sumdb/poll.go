@@ -15,6 +15,11 @@ import (
 
 // Each node periodically asks all sources (proxies and the database) for their newest tree heads.
 // This keeps the committed head current, and reveals a fork if two sources disagree.
+//
+// Each committed head stays in the catalog, and takes 4 KiB with a post-quantum signature. So a poll
+// commits one only if the head has not moved for about an hour, however many nodes poll.
+
+const pollInterval = time.Hour
 
 // poll refreshes the head about once an hour until ctx is done.
 func (adv *advancer) poll(ctx context.Context) {
@@ -22,9 +27,14 @@ func (adv *advancer) poll(ctx context.Context) {
 		return
 	}
 
+	var movedAt time.Time // when a lookup or another node moved the head; zero if not since the last poll
 	for backoff := time.Second; ctx.Err() == nil; {
-		wait := jitter(time.Hour)
-		err := adv.catchPanic("refresh", func() error { return adv.pollOnce(ctx) })
+		step, wait := adv.pollOnce, jitter(pollInterval)
+		if age := time.Since(movedAt); age < wait {
+			step, wait = adv.checkLatest, wait-age
+		}
+
+		err := adv.catchPanic("refresh", func() error { return step(ctx) })
 		if err != nil && ctx.Err() == nil {
 			adv.config.Log.Warn("tree head not refreshed", "err", err)
 			wait = min(jitter(backoff), wait)
@@ -32,8 +42,42 @@ func (adv *advancer) poll(ctx context.Context) {
 		} else {
 			backoff = time.Second
 		}
-		task.Sleep(ctx, wait)
+		movedAt = adv.watchHead(ctx, wait)
 	}
+}
+
+// watchHead waits for d. It returns when the committed head last moved meanwhile, to within a minute,
+// or the zero time.
+func (adv *advancer) watchHead(ctx context.Context, d time.Duration) (movedAt time.Time) {
+	size := func() (n int64) {
+		_ = adv.catchPanic("watch tree head", func() error { // the next poll reports any error
+			h, err := adv.history.committed(ctx)
+			n = h.N
+			return err
+		})
+		return n
+	}
+
+	last := size()
+	for ; d > 0 && ctx.Err() == nil; d -= time.Minute {
+		task.Sleep(ctx, min(d, time.Minute))
+		if n := size(); n > last {
+			last, movedAt = n, time.Now()
+		}
+	}
+	return movedAt
+}
+
+// checkLatest is like [advancer.refresh], but commits a head only for the signature of a new key.
+func (adv *advancer) checkLatest(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, latestTimeout+fetchTimeout)
+	defer cancel()
+
+	current, err := adv.history.committed(ctx)
+	if err != nil {
+		return err
+	}
+	return adv.refreshOnce(ctx, func(h head) bool { return !current.hasKeysOf(h) })
 }
 
 func (adv *advancer) pollOnce(ctx context.Context) error {
@@ -57,12 +101,12 @@ func (adv *advancer) refreshIfOld(ctx context.Context) error {
 func (adv *advancer) refresh(ctx context.Context) error {
 	timeout := latestTimeout + fetchTimeout
 	_, err := doShared(ctx, adv.shared, "refresh", timeout, func(ctx context.Context) (struct{}, error) {
-		return struct{}{}, adv.refreshOnce(ctx)
+		return struct{}{}, adv.refreshOnce(ctx, func(head) bool { return true })
 	})
 	return err
 }
 
-func (adv *advancer) refreshOnce(ctx context.Context) error {
+func (adv *advancer) refreshOnce(ctx context.Context, shouldCommit func(head) bool) error {
 	if err := adv.history.checkFrozen(ctx); err != nil {
 		return err
 	}
@@ -70,7 +114,10 @@ func (adv *advancer) refreshOnce(ctx context.Context) error {
 	heads, worstErr := adv.latestHeads(ctx)
 	for i, candidate := range heads {
 		remaining := heads[i:]
-		err := adv.advanceOne(ctx, candidate, len(remaining))
+		var err error
+		if shouldCommit(candidate.val) {
+			err = adv.advanceOne(ctx, candidate, len(remaining))
+		}
 		if errors.Is(err, errFrozen) {
 			return err
 		}
@@ -83,6 +130,7 @@ func (adv *advancer) refreshOnce(ctx context.Context) error {
 		// Queue the remaining heads for a fork check. They include the candidate itself, because
 		// advanceOne does not check a head that is no larger than the committed head.
 		for _, r := range remaining {
+			adv.history.keepIfLateNote(ctx, r.val)
 			adv.forkWatch.enqueue(r.val)
 		}
 		adv.confirmedAt.Store(new(time.Now()))
@@ -120,6 +168,7 @@ func (adv *advancer) latestHeads(ctx context.Context) (heads []result[head], err
 }
 
 // askAll queries the listed sources concurrently, and returns the results, largest head first.
+// Among heads of one size, the one with the most signatures comes first.
 func (adv *advancer) askAll(ctx context.Context, list []*source,
 	latest func(context.Context, *source) (head, error)) []result[head] {
 	results := make([]result[head], len(list))
@@ -129,7 +178,9 @@ func (adv *advancer) askAll(ctx context.Context, list []*source,
 	}
 	wg.Wait()
 
-	slices.SortStableFunc(results, func(a, b result[head]) int { return cmp.Compare(b.val.N, a.val.N) })
+	slices.SortStableFunc(results, func(a, b result[head]) int {
+		return cmp.Or(cmp.Compare(b.val.N, a.val.N), cmp.Compare(len(b.val.otherKeys), len(a.val.otherKeys)))
+	})
 	return results
 }
 

@@ -107,7 +107,7 @@ func newProof(m artifact.Manifest, treeHead []byte) Proof {
 	p := Proof{
 		Module: m.Module.Path, Version: m.Module.Version, ModSum: m.ModSum, ZipSum: m.ZipSum,
 		Database: m.Record.Database, Record: proofRecord{m.Record.ID, string(m.Record.Text)},
-		TreeHead: string(treeHead), Path: m.Record.Proof,
+		TreeHead: string(withoutOtherKeys(m.Record.Database, treeHead)), Path: m.Record.Proof,
 	}
 
 	ref := func(r artifact.Ref) *proofRef {
@@ -131,6 +131,9 @@ func ParseProof(data []byte) (Proof, error) {
 	if _, err := dec.Token(); !errors.Is(err, io.EOF) {
 		return Proof{}, errors.New("proof: trailing data")
 	}
+
+	// A node of an older release sends the note as it is in the catalog.
+	p.TreeHead = string(withoutOtherKeys(p.Database, []byte(p.TreeHead)))
 	return p, nil
 }
 

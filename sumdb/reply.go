@@ -15,6 +15,7 @@ var (
 // reply is an immutable 200 response.
 type reply struct {
 	body        []byte
+	note        []byte // the tree head that follows body in a lookup; many replies share it
 	contentType []string
 	cacheFor    []string // the value of the Cache-Control header
 	length      []string
@@ -33,6 +34,13 @@ func newReply(body []byte, contentType, cacheFor []string) reply {
 	}
 }
 
+// withNote returns a reply that sends the note after the body, without copying it.
+func (a reply) withNote(note []byte) reply {
+	a.note = note
+	a.length = []string{strconv.Itoa(len(a.body) + len(note))}
+	return a
+}
+
 func (a reply) send(w http.ResponseWriter, r *http.Request) {
 	h := w.Header()
 	h["Content-Type"] = a.contentType
@@ -40,7 +48,12 @@ func (a reply) send(w http.ResponseWriter, r *http.Request) {
 	h["Content-Length"] = a.length
 
 	w.WriteHeader(http.StatusOK)
-	if r.Method != http.MethodHead {
-		_, _ = w.Write(a.body) // on failure, the client sees a truncated body
+	if r.Method == http.MethodHead {
+		return
+	}
+
+	_, _ = w.Write(a.body) // on failure, the client sees a truncated body
+	if len(a.note) > 0 {
+		_, _ = w.Write(a.note)
 	}
 }

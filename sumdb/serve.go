@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
+	"sync/atomic"
 
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/sumdb/tlog"
@@ -41,6 +42,8 @@ type server struct {
 
 	replies   lru.Cache[string, lookupReply] // answers to lookups, by path
 	tilePaths lru.Cache[string, tlog.Tile]   // parsed paths of served tiles
+
+	repliesFor atomic.Int64 // size of the newest committed head when a reply was last cached
 }
 
 func newServer(recs *records) *server {
@@ -185,7 +188,7 @@ func (srv *server) serveLookup(w http.ResponseWriter, r *http.Request, path stri
 		return fmt.Errorf("%s is private and not looked up in %s; set GONOSUMDB for it: %w", m.Path, srv.name, errPrivate)
 	}
 
-	if current, err := srv.history.committed(r.Context()); cached && err == nil && current.N == resp.newest {
+	if current, err := srv.history.committed(r.Context()); cached && err == nil && resp.isFor(current) {
 		resp.reply.send(w, r)
 		return nil
 	}
@@ -202,13 +205,24 @@ func (srv *server) serveLookup(w http.ResponseWriter, r *http.Request, path stri
 
 	if resp.uncommitted {
 		w.Header()["Modmirror-Committed"] = notCommitted
-	} else if !storedOnly {
+	} else if !storedOnly && !resp.lacksKeys {
 		// Responses restricted to stored data are not cached, because they may not use the best tree
 		// head.
-		srv.replies.Put(path, resp, resp.cost(), noExpiry)
+		srv.cacheReply(path, resp)
 	}
 	resp.reply.send(w, r)
 	return nil
+}
+
+// cacheReply caches a lookup response. Its cost omits the note, which it shares with other replies.
+// So outdated replies are dropped when the head moves, or they could keep many notes in memory.
+func (srv *server) cacheReply(path string, resp lookupReply) {
+	if srv.repliesFor.Swap(resp.newest) != resp.newest {
+		for _, outdated := range srv.replies.Keys(func(string) bool { return true }) {
+			srv.replies.Delete(outdated)
+		}
+	}
+	srv.replies.Put(path, resp, resp.cost(), noExpiry)
 }
 
 // parseLookupPath parses /lookup/<escaped path>@<escaped version>.

@@ -7,6 +7,7 @@ import (
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/base64"
+	"encoding/binary"
 	"fmt"
 	"maps"
 	"slices"
@@ -30,6 +31,7 @@ type Database struct {
 	hashes   hashes                   // the Merkle tree's hashes, in tlog's storage order
 	ids      map[module.Version]int64 // the id of each version's record
 	lies     Lies
+	others   []note.Signer // further keys that sign each head
 	counts   map[string]int
 	release  chan struct{} // closed to unblock requests; nil unless Hang is in effect
 	delegate *Database     // if not nil, all requests are forwarded to it; see AnswerAs
@@ -79,6 +81,25 @@ func (d *Database) Name() string { return d.name }
 
 // Key returns the verifier key.
 func (d *Database) Key() string { return d.key }
+
+// AddKey has one more key with the database's name sign each head, and returns its verifier key.
+func (d *Database) AddKey() string {
+	signer, key := newSigner(d.name)
+
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.others = append(d.others, signer)
+	return key
+}
+
+// LargeSignature returns a signature line for [Lies.Junk], with random bytes in the size of a
+// timestamped ML-DSA-44 signature.
+func LargeSignature(name string, keyID uint32) string {
+	sig := make([]byte, 4+8+2420)
+	rand.Read(sig)
+	binary.BigEndian.PutUint32(sig, keyID)
+	return fmt.Sprintf("— %s %s\n", name, base64.StdEncoding.EncodeToString(sig))
+}
 
 // Size returns the number of records.
 func (d *Database) Size() int64 {
@@ -159,7 +180,7 @@ func (d *Database) head(n int64) []byte {
 	}
 
 	text := string(tlog.FormatTree(tlog.Tree{N: n, Hash: root})) + d.lies.HeadLines
-	msg, err := note.Sign(&note.Note{Text: text}, signer)
+	msg, err := note.Sign(&note.Note{Text: text}, append([]note.Signer{signer}, d.others...)...)
 	if err != nil {
 		panic(err)
 	}
