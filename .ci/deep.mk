@@ -38,7 +38,7 @@ RELEASES := $(shell sed -n 's/.*Release *= "\([0-9a-f]*\)".*/\1/p' cmd/e2e/harne
 list-releases:
 	@echo $(RELEASES)
 
-slow: linux balancers squid ## upgrades from the first and the last release, which it compiles; memory limits; HAProxy, nginx and squid; the blob store on the real disk
+slow: linux balancers squid ## upgrades from the first and the last release, which it compiles; memory limits; balancers and squid; the blob store on the real disk
 	$(GO_TEST) -tags long,slow -timeout 20m $(call only,$(call tests_in,$(call tagged,slow,cmd/e2e))) ./cmd/e2e
 	$(GO_TEST) ./mirror/store ./mirror/base/disk
 

@@ -30,6 +30,7 @@ ip:
 balancers:
 	@$(call need,$(call have_server,haproxy),haproxy,haproxy)
 	@$(call need,$(call have_server,nginx),nginx-light,nginx)
+	@$(call need,$(call have,caddy),caddy,caddy)
 
 etcd:
 	@$(call need,$(call have,etcd),etcd-server,etcd)
