@@ -117,7 +117,8 @@ func runRelease(s *harness.Cluster, old harness.OldRelease) {
 	s.WaitVoters(3)
 }
 
-// upgrade replaces the nodes, and calls check with one new node, after its downgrade, and at the end.
+// upgrade replaces the nodes, and calls check with one new node, after its downgrade, in the rollback
+// window if there is one, and at the end.
 func upgrade(s *harness.Cluster, old harness.OldRelease, check func(step string)) {
 	t := s.T
 	r := rand.New(rand.NewPCG(41, 42))
@@ -150,6 +151,13 @@ func upgrade(s *harness.Cluster, old harness.OldRelease, check func(step string)
 	replaceBinary(s, s.Nodes[1], "")
 	waitMoreBuilds(s, b)
 	replaceBinary(s, s.Nodes[2], "")
+	v := s.WaitView(s.Nodes[0], "the end of the upgrade", func(v cluster.View) bool { return len(v.Level.Waits) == 0 })
+	if catalog.HasRollbackWindow(v.Level.Now) && v.Level.Now < catalog.NewestLevel {
+		check("held")
+		if out, err := s.RunClusterCommand(s.Nodes[0], "finalize", "--yes"); err != nil {
+			t.Fatalf("%v\n%s", err, out)
+		}
+	}
 	for _, n := range s.Nodes {
 		s.WaitView(n, "the newest level", func(v cluster.View) bool {
 			return v.Level.Now == catalog.NewestLevel && len(v.Level.Waits) == 0

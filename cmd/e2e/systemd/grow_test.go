@@ -55,18 +55,25 @@ const lastPackage = `mkdir -p /tmp/old/DEBIAN; cd /tmp/old
 	dpkg-deb -f /dist/modmirror_*.deb | sed 's/^Version:.*/Version: 0.0.0/' > DEBIAN/control
 	dpkg-deb -Znone -b . /backup/old.deb`
 
-// The cluster of the last release's tutorial is upgraded one node at a time.
-func TestSystemdUpgradeCluster(t *testing.T) {
-	t.Parallel()
-	old := filepath.Dir(harness.Release(t, harness.ThirdRelease).Bin)
+// releaseMounts builds a release. It returns its directory, and the options of docker that give a
+// machine the files for lastPackage.
+func releaseMounts(t *testing.T, commit string) (old string, options []string) {
+	t.Helper()
+	old = filepath.Dir(harness.Release(t, commit).Bin)
 	share := t.TempDir()
 	generate := exec.CommandContext(t.Context(), old+"/modmirror", "generate", "modmirror", share)
 	generate.Dir = old
 	if out, err := generate.CombinedOutput(); err != nil {
 		t.Fatalf("%s: %v\n%s", generate, err, out)
 	}
+	return old, []string{"-v", old + ":/old:ro", "-v", share + ":/old-share:ro"}
+}
 
-	c := newCompany(t, "-v", old+":/old:ro", "-v", share+":/old-share:ro")
+// The cluster of the last release's tutorial is upgraded one node at a time.
+func TestSystemdUpgradeCluster(t *testing.T) {
+	t.Parallel()
+	old, mounts := releaseMounts(t, harness.ThirdRelease)
+	c := newCompany(t, mounts...)
 	a := c.machines["a"]
 	a.run(lastPackage)
 	c.onNodes("dpkg -i /backup/old.deb")
