@@ -89,10 +89,19 @@ func (srv *server) compose(ctx context.Context, m module.Version, storedOnly boo
 		return lookupReply{}, fmt.Errorf("response for %s: %w", m, notFoundAsUnavailable(err))
 	}
 
+	preferred := srv.history.preferredHeads(ctx, record.ID, current)
 	if !storedOnly {
-		srv.prefetchAnchors(ctx, record, current)
+		srv.prefetchAnchors(ctx, preferred, current)
 	}
-	return newLookupReply(m, record, h, cacheLookup, current)
+
+	isFirstChoice := len(preferred) > 0 && h.Tree == preferred[0].Tree
+	if isFirstChoice || h.hasKeysOf(current) {
+		return newLookupReply(m, record, h, cacheLookup, current)
+	}
+
+	resp, err := newLookupReply(m, record, h, cacheNever, current)
+	resp.lacksKeys = true
+	return resp, err
 }
 
 // composePending builds the response for a record that is newer than the committed head, using a
@@ -126,17 +135,11 @@ func newLookupReply(m module.Version, record artifact.Record, h head, cacheFor [
 	if err != nil {
 		return lookupReply{}, fmt.Errorf("response for %s: %w", m, err)
 	}
-
-	lacksKeys := !h.hasKeysOf(current)
-	if lacksKeys {
-		cacheFor = cacheNever
-	}
 	return lookupReply{
-		module:    m,
-		reply:     newReply(text, typeText, cacheFor).withNote(h.note),
-		newest:    current.N,
-		keys:      len(current.otherKeys),
-		lacksKeys: lacksKeys,
+		module: m,
+		reply:  newReply(text, typeText, cacheFor).withNote(h.note),
+		newest: current.N,
+		keys:   len(current.otherKeys),
 	}, nil
 }
 
@@ -185,8 +188,8 @@ func (srv *server) storedHeadFor(ctx context.Context, record artifact.Record, cu
 // prefetchAnchors starts fetching any missing tiles of the current anchors in the background, so
 // that later responses can use those anchors. An anchor is an older tree head that lookups prefer
 // to the newest one; see [server.bestHead].
-func (srv *server) prefetchAnchors(ctx context.Context, record artifact.Record, current head) {
-	for _, a := range srv.history.preferredHeads(ctx, record.ID, current) {
+func (srv *server) prefetchAnchors(ctx context.Context, anchors []head, current head) {
+	for _, a := range anchors {
 		if !srv.trees.edgeAvailable(ctx, a, current, noFetch) {
 			srv.forkWatch.enqueue(a)
 		}

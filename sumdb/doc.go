@@ -65,9 +65,14 @@
 // compared by their trees, so different signatures are never a fork. A [Proof] has only the verified
 // signature.
 //
-// An old head cannot be signed again, so an anchor is skipped if it lacks a key of the newest heads.
-// After a key appears, there is thus no anchor until the next multiple of 1<<16 records, and no deep
-// anchor until that of 1<<24. If there is neither, the newest head A with A>>8 < N>>8 stands in.
+// An old head cannot be signed again. If an anchor lacks a key of the newest heads, a head just before
+// it that has the key takes its place. After a key appears, there is no such anchor until the next
+// multiple of 1<<16 records, and no deep one until that of 1<<24.
+//
+// While there is neither, no head suits both a client with the new key and one whose tree has passed
+// that multiple. The latter requests the full tiles above the head's last record, and only a source
+// has them. So an offline mirror keeps its old anchors until then. Any other mirror serves the new
+// key at once, if possible with the newest head A with A>>8 < N>>8.
 //
 // # Many nodes
 //

@@ -28,8 +28,8 @@ type history struct {
 	pending         pendingHeads
 	uncommittedFork atomic.Pointer[artifact.Fork] // fork evidence that could not be committed yet
 
-	lateNote       atomic.Pointer[head] // see latenote.go; nil if there is none
-	lastBestSigned atomic.Pointer[bestSignedResult]
+	lateNote     atomic.Pointer[head]      // see latenote.go; nil if there is none
+	signedBefore lru.Cache[sizePair, head] // see [history.bestSigned]
 }
 
 func newHistory(common *shared, v note.Verifier) *history {
@@ -38,6 +38,7 @@ func newHistory(common *shared, v note.Verifier) *history {
 		verifier:     v,
 		headCache:    lru.New[string, head](headBytes),
 		acknowledged: lru.New[tlog.Tree, bool](seenHeadsBytes),
+		signedBefore: lru.New[sizePair, head](anchorBytes),
 		pending:      pendingHeads{wake: task.NewSignal()},
 	}
 }

@@ -25,11 +25,26 @@ func (l *lab) growAndPoll(t *testing.T, n int) {
 	}
 }
 
+// inOutage restarts the DB without a source. Unlike [lab.offline], it leaves Config.Offline unset.
+func (l *lab) inOutage(t *testing.T) *DB { return l.reopen(t, func(*Config) {}) }
+
+// wantNewerClient fails the test unless a client that has the database's newest tree verifies m with db.
+func (l *lab) wantNewerClient(t *testing.T, db *DB, key string, m module.Version) {
+	t.Helper()
+	newest := mv(fmt.Sprintf("example.com/newest@v1.0.%d", l.src.Size()))
+	l.add(newest)
+	client := newGoClient(t, l.src, key, nil)
+	wantLines(t, client, newest)
+
+	client.Get = getFrom(db)
+	wantLines(t, client, m)
+}
+
 // wantBothKeys fails the test unless new clients verify m with the configured key and with second,
 // also after a restart without a source.
 func (l *lab) wantBothKeys(t *testing.T, second string, m module.Version) {
 	t.Helper()
-	for _, db := range []*DB{l.DB, l.offline(t)} {
+	for _, db := range []*DB{l.DB, l.inOutage(t)} {
 		wantLines(t, newGoClient(t, db, l.src.Key(), nil), m)
 		wantLines(t, newGoClient(t, db, second, nil), m)
 	}
@@ -154,7 +169,7 @@ func TestDamagedLateNoteIsReplaced(t *testing.T) {
 	l.wantBothKeys(t, second, kept)
 }
 
-func TestNewerClientVerifiesOfflineWithEitherKey(t *testing.T) {
+func TestNewerClientVerifiesInOutageWithEitherKey(t *testing.T) {
 	t.Parallel()
 	for what, growth := range map[string]int{"before the next anchor": tileWidth, "after it": 1 << anchorBits} {
 		t.Run(what, func(t *testing.T) {
@@ -166,15 +181,55 @@ func TestNewerClientVerifiesOfflineWithEitherKey(t *testing.T) {
 			l.growAndPoll(t, growth)
 
 			l.src.Grow(growth)
-			l.add(hello)
 			for _, key := range []string{l.src.Key(), second} {
-				client := newGoClient(t, l.src, key, nil)
-				wantLines(t, client, hello)
-
-				client.Get = getFrom(l.offline(t))
-				wantLines(t, client, kept)
+				l.wantNewerClient(t, l.inOutage(t), key, kept)
 			}
 		})
+	}
+}
+
+func TestOfflineMirrorKeepsItsAnchorUntilOneHasTheNewKey(t *testing.T) {
+	t.Parallel()
+	l := newLab(t, 3, nil)
+	kept := l.seed(t, "kept")
+	second := l.src.AddKey()
+	offline := l.offline(t)
+
+	l.growAndPoll(t, 1)
+	wantLines(t, newGoClient(t, offline, second, nil), kept) // there is no anchor to keep
+
+	third := l.src.AddKey()
+	l.growAndPoll(t, 1<<anchorBits)
+	l.src.Grow(1 << anchorBits)
+	l.wantNewerClient(t, offline, l.src.Key(), kept)
+	if got := get(t, offline, lookupPath(kept)).Header().Get("Cache-Control"); got != cacheLookup[0] {
+		t.Errorf("Cache-Control = %q, want %q", got, cacheLookup[0])
+	}
+
+	l.growAndPoll(t, 0)
+	l.src.Grow(1 << anchorBits)
+	for _, key := range []string{l.src.Key(), second, third} {
+		l.wantNewerClient(t, offline, key, kept)
+	}
+}
+
+// A node of an older release commits the last head before the boundary.
+func TestEarlierHeadReplacesAnchorWithDroppedSignature(t *testing.T) {
+	t.Parallel()
+	l := newLab(t, 3, nil)
+	second := l.src.AddKey()
+	kept := l.seed(t, "kept")
+
+	l.src.Grow(10)
+	if err := l.OfferTiles(t.Context(), withoutOtherKeys(l.name, l.src.Head(14)), nil); err != nil {
+		t.Fatal(err)
+	}
+	l.growAndPoll(t, 1<<anchorBits)
+
+	l.src.Grow(1 << anchorBits)
+	for _, db := range []*DB{l.inOutage(t), l.offline(t)} {
+		l.wantNewerClient(t, db, l.src.Key(), kept)
+		l.wantNewerClient(t, db, second, kept)
 	}
 }
 
