@@ -169,3 +169,50 @@ func TestListReadsNoGoModOfOldFix(t *testing.T) {
 		}
 	})
 }
+
+// A repository with several modules often requires versions that only its replace directives provide.
+func TestRepeatedListSkipsMissingRequirement(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newSecurityRelease(t, "fix lib@v1.1.0 sibling@v0.0.0")
+		g.lists(libPath, "v1.1.0")
+		synctest.Wait()
+		g.up.Reset()
+
+		for range 3 {
+			g.days.Add(1) // outdates the cached results
+			time.Sleep(5 * time.Minute)
+			g.lists(libPath, "v1.1.0")
+		}
+		if n := g.up.Count("/example.com/sibling/@v/v0.0.0.mod"); n > 0 {
+			t.Errorf("the upstream got %d more requests for the missing version, want none", n)
+		}
+
+		g.requiring("sibling@v0.0.0")
+		g.days.Add(1)
+		time.Sleep(time.Hour)
+		g.lists(libPath, "v1.0.0")
+	})
+}
+
+func TestColdListWithManyFixes(t *testing.T) {
+	tenFixes := func(requirement string) (releases []string) {
+		for minor := 1; minor <= 10; minor++ {
+			releases = append(releases, fmt.Sprintf("fix lib@v1.%d.0 %s", minor, requirement))
+		}
+		return append(releases, "new@v1.0.0", "fix lib@v1.0.1 new@v1.0.0")
+	}
+
+	runInBubble(t, "all of them wait", func(t *testing.T) {
+		newSecurityRelease(t, tenFixes("new@v1.0.0")...).lists(libPath, "v1.0.0")
+	})
+	runInBubble(t, "only the patch for the stored version waits", func(t *testing.T) {
+		g := newSecurityRelease(t, tenFixes("old@v1.0.0")...)
+		g.want(libPath+"@v/v1.0.0.mod", 200, "")
+		g.apply("rules: [" + exemptingHold + ", {advisories: /feed, refuse: malicious}]")
+
+		g.lists(libPath, "v1.0.0 v1.1.0 v1.2.0 v1.3.0 v1.4.0 v1.5.0 v1.6.0 v1.7.0 v1.8.0 v1.9.0 v1.10.0")
+		if n := g.up.Count(libPath + "@v/v1.2.0.mod"); n > 0 {
+			t.Errorf("the upstream got %d requests for the ninth newest fix, want none", n)
+		}
+	})
+}

@@ -29,9 +29,9 @@ type readiness struct {
 	from    time.Time // zero if nothing is known to delay the fix
 	unknown error     // why some versions were not checked; nil if all were
 
-	lookedUp bool   // if so, lists do not repeat a failed lookup until the result expires
-	epoch    uint64 // the result of Guard.Epoch when the check began
-	expires  time.Time
+	nextLookup time.Time // until then, lists do not repeat the lookup; on the monotonic clock
+	epoch      uint64    // the result of Guard.Epoch when the check began
+	expires    time.Time
 }
 
 func (r readiness) isUndecided() bool { return r.unknown != nil && r.from.IsZero() }
@@ -56,7 +56,7 @@ func (m Module) IsExemptFix(version string) bool {
 // Until the deadline, it fetches what [Module.IsWaitingFix] needs.
 func (m Module) LookUpFix(ctx context.Context, version string, deadline time.Time) time.Time {
 	r := m.readiness(ctx, version, false)
-	if !r.isUndecided() || r.lookedUp || time.Until(deadline) <= 0 {
+	if !r.isUndecided() || time.Until(r.nextLookup) > 0 || time.Until(deadline) <= 0 {
 		return r.from
 	}
 
@@ -76,7 +76,6 @@ func (m Module) readiness(ctx context.Context, version string, lookUp bool) read
 	}
 
 	r := m.checkFix(ctx, fix, lookUp && g.config.Source != nil)
-	r.lookedUp = lookUp && ctx.Err() != context.Canceled
 	r.epoch, r.expires = m.epoch, m.Now().Add(noFixTTL)
 
 	// A concurrent request may have learned more.
@@ -85,6 +84,15 @@ func (m Module) readiness(ctx context.Context, version string, lookUp bool) read
 	last, _ := g.readiness.Get(fix)
 	if r.isUndecided() && !last.isUndecided() && m.isFresh(last.epoch, last.expires) {
 		return last
+	}
+
+	switch {
+	case lookUp && r.unknown == nil && r.from.IsZero():
+		r.nextLookup = time.Now().Add(time.Hour) // local data cannot show that a requirement does not exist
+	case lookUp && r.isUndecided() && ctx.Err() != context.Canceled:
+		r.nextLookup = time.Now().Add(noFixTTL)
+	case !lookUp && last.epoch == m.epoch:
+		r.nextLookup = last.nextLookup
 	}
 
 	if lookUp || ctx.Err() == nil {
