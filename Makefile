@@ -111,6 +111,7 @@ test: format ## the main test suite: gofmt and go test ./...
 STAGES = check test alerts long browser+signin s3+clouds kubernetes-short+chart slow race-cluster faults systemd+failover-short
 
 deep: linux ## all checks of CI, in about 45 minutes on two cores (Linux, as root); .ci/run also selects stages
+	@.ci/prerequisites $(subst +, ,$(STAGES))
 	+@.ci/stages $(patsubst test,unprivileged,$(STAGES))
 
 list-stages:
