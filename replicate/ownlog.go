@@ -2,6 +2,7 @@ package replicate
 
 import (
 	"context"
+	"fmt"
 
 	"modmirror/mirror/artifact"
 	"modmirror/replicate/catalog"
@@ -73,7 +74,18 @@ func (o Own) Release(ctx context.Context, name, bucket string, segment int64) er
 // Adopt appends records that were read from a backup bucket to the transparency log. It fails with
 // [artifact.ErrStale] unless they directly follow the log's last record.
 func (o Own) Adopt(ctx context.Context, records []artifact.Logged) error {
-	return o.proposer.commit(ctx, catalog.AdoptCommand{Records: records})
+	c := catalog.AdoptCommand{Records: records}
+
+	// The original cluster may have finalized its upgrade after the backup. The previous release
+	// cannot continue that log anyway, and nothing is signed until the records are adopted.
+	if o.proposer.levels.checkAllowed(c) != nil {
+		const dryRun = false
+		if _, err := o.proposer.FinalizeUpgrade(ctx, "node "+o.proposer.levels.self, dryRun); err != nil {
+			return fmt.Errorf("the records in the bucket need feature level %d: %v: %w",
+				catalog.NeededLevel(c), err, artifact.ErrUnavailable)
+		}
+	}
+	return o.proposer.commit(ctx, c)
 }
 
 // Retire permanently stops the cluster from signing its own log under the given database name. The
