@@ -18,6 +18,7 @@ type releaseBucket struct {
 	modules ruledModules
 	uploads *uploadData // nil before the fifth release
 	records int64       // in the own checksum database
+	legacy  int64       // how many of the records are public
 	token   string
 	reach   []string // the flags that reach the bucket
 	serve   []string // the node's flags
@@ -27,7 +28,7 @@ func newReleaseBucket(t *testing.T, commit string) *releaseBucket {
 	t.Helper()
 	s := harness.NewCompany(t, 0)
 	old := releaseSite(t, s.Site, commit)
-	b := &releaseBucket{Company: s, modules: addRuledModules(s), records: 4}
+	b := &releaseBucket{Company: s, modules: addRuledModules(s), records: 4, legacy: 3}
 	_, b.reach = servedBucket(t)
 	b.serve = append([]string{s.KeyFlag(), privateFlagOf(s, commit), "--bucket", "s3://test", "--own-sumdb-bucket"},
 		b.reach...)
@@ -40,6 +41,7 @@ func newReleaseBucket(t *testing.T, commit string) *releaseBucket {
 	if acceptsUploads(commit) {
 		b.uploads = seedUploads(s, old, p, "--data-dir", s.Data)
 		b.records += 2
+		b.legacy++
 	}
 
 	s.WaitSigned(p, b.records)
@@ -47,11 +49,21 @@ func newReleaseBucket(t *testing.T, commit string) *releaseBucket {
 	return b
 }
 
+// migrate finalizes the upgrade of p, and waits until the public records have replacements.
+func (b *releaseBucket) migrate(p *harness.Process) {
+	b.T.Helper()
+	b.MustRun("cluster", "finalize", "--yes", "--data-dir", b.Data)
+	b.records += b.legacy
+	b.WaitSigned(p, b.records)
+	wantVerifiedByNewestClient(b.Company, p, b.modules.public)
+}
+
 // restore starts a node from the bucket alone. The node has no public upstream.
-func (b *releaseBucket) restore() *harness.Process {
+func (b *releaseBucket) restore(flags ...string) *harness.Process {
 	b.T.Helper()
 	b.Data = filepath.Join(b.Dir, "restored")
-	b.MustRun(append([]string{"restore", "s3://test", "--sumdb", b.DB.Key(), "--data-dir", b.Data}, b.reach...)...)
+	flags = append(flags, b.reach...)
+	b.MustRun(append([]string{"restore", "s3://test", "--sumdb", b.DB.Key(), "--data-dir", b.Data}, flags...)...)
 
 	b.Upstream.Close()
 	return b.Start(b.serve...)
@@ -86,6 +98,7 @@ func testBucketOfRelease(t *testing.T, commit string) {
 			t.Errorf("the source sent the private zip %d times before the restore, and %d times in all", fetched, again)
 		}
 		b.uploads.check(p, "--data-dir", b.Data)
+		b.migrate(p)
 		b.checkOwnSumDB(p, b.records)
 	})
 	t.Run("upgrade", func(t *testing.T) {
@@ -93,6 +106,7 @@ func testBucketOfRelease(t *testing.T, commit string) {
 		b := newReleaseBucket(t, commit)
 
 		p, later := b.Start(b.serve...), b.AddPublic("later")
+		b.migrate(p)
 		zip := b.WantStatus(p, zipAt(later), http.StatusOK)
 		b.WaitSigned(p, b.records+1)
 		b.MustStop(p)

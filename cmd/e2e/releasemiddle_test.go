@@ -4,13 +4,9 @@ package e2e
 
 import (
 	"net/http"
-	"path/filepath"
-	"regexp"
 	"testing"
-	"time"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/mirror/mirrortest/poll"
 )
 
 // Each release takes a minute or two to compile, so only "make releases" runs those between the
@@ -32,29 +28,9 @@ func TestRollingUpgradeFromSecondRelease(t *testing.T) {
 	data.checkOldBackup()
 }
 
-// The steps are those of "Roll back" in docs/upgrade.md.
 func TestLateRollbackWithBucket(t *testing.T) {
 	t.Parallel()
-	b := newReleaseBucket(t, harness.FifthRelease)
-	before := time.Now().Format(time.RFC3339Nano)
-
-	p := b.Start(b.serve...)
-	b.WantStatus(p, zipAt(b.AddPublic("later")), http.StatusOK)
-	b.WaitSigned(p, b.records+1)
-	b.MustStop(p)
-
-	b.Data = filepath.Join(b.Dir, "restored")
-	old := releaseSite(t, b.Site, harness.FifthRelease)
-	old.MustRun(append([]string{"restore", "s3://test", "--at", before, "--sumdb", b.DB.Key(), "--data-dir", b.Data},
-		b.reach...)...)
-
-	p = old.Start(b.serve...)
-	b.checkOwnSumDB(p, b.records+1)
-	poll.WaitFor(t, "the old release is healthy, and owns the bucket", func() bool {
-		_, code := old.RunWithExitCode(append([]string{"restore", "s3://test", "--check", "--sumdb", b.DB.Key()}, b.reach...)...)
-		status, _ := old.RunWithExitCode("status", "--data-dir", b.Data)
-		return code == 0 && regexp.MustCompile(`(?m)^health +ok`).MatchString(status)
-	})
+	testLateRollbackWithBucket(t, harness.FifthRelease)
 }
 
 func TestLicenceRuleStopsEdgeOfRelease(t *testing.T) {

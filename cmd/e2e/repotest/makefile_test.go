@@ -238,7 +238,7 @@ func TestEveryTestIsRun(t *testing.T) {
 	t.Parallel()
 	regular := goCommands(dryRun(t, "test", "deep", "release-check"), "test")
 	byHand := goCommands(dryRun(t, "real", "soak", "bench", "bench-cluster", "bench-backup", "bench-refill",
-		"bench-wan", "bench-failover", "bench-scrub", "bench-clouds"), "test")
+		"bench-wan", "bench-failover", "bench-scrub", "bench-clouds", "bench-migration"), "test")
 
 	for _, f := range testFiles(t) {
 		commands := regular
