@@ -9,19 +9,28 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/base/task"
 	"modmirror/replicate/peer"
 )
 
 const watchInterval = 250 * time.Millisecond
 
-// cancelWhen calls reason periodically, and returns a context that is cancelled as soon as reason
-// returns an error, with that error as the cause. It is used to stop waiting for a frozen peer
-// whose connections stay open.
-func cancelWhen(ctx context.Context, reason func() error) (context.Context, context.CancelFunc) {
+// cancelWhen calls reason periodically and after a failover. It returns a context that is cancelled
+// as soon as reason returns an error, with that error as the cause. It is used to stop waiting for a
+// frozen peer whose connections stay open.
+func (m *Members) cancelWhen(ctx context.Context, reason func() error) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
+	failover := m.nextFailover()
+
 	go func() {
-		for task.Sleep(ctx, watchInterval) {
+		for {
+			select {
+			case <-time.After(watchInterval):
+			case <-failover:
+				failover = m.nextFailover()
+			case <-ctx.Done():
+				return
+			}
+
 			if err := reason(); err != nil {
 				cancel(err)
 				return
@@ -33,7 +42,7 @@ func cancelWhen(ctx context.Context, reason func() error) (context.Context, cont
 
 // WhileAlive returns a context that is cancelled when the member stops answering status requests.
 func (m *Members) WhileAlive(ctx context.Context, o peer.Member) (context.Context, context.CancelFunc) {
-	return cancelWhen(ctx, func() error {
+	return m.cancelWhen(ctx, func() error {
 		if s, ok := m.Seen(o.ID); ok && !s.Healthy && !s.At.IsZero() {
 			return fmt.Errorf("node %s does not respond any more: %w", o.Name, artifact.ErrUnavailable)
 		}
@@ -43,7 +52,7 @@ func (m *Members) WhileAlive(ctx context.Context, o peer.Member) (context.Contex
 
 // WhileLeader returns a context that is cancelled when a node other than id becomes the leader.
 func (m *Members) WhileLeader(ctx context.Context, id string) (context.Context, context.CancelFunc) {
-	return cancelWhen(ctx, func() error {
+	return m.cancelWhen(ctx, func() error {
 		if lead, ok := m.Leader(); ok && lead.ID != id {
 			return fmt.Errorf("another node leads now: %w", artifact.ErrUnavailable)
 		}
@@ -52,10 +61,20 @@ func (m *Members) WhileLeader(ctx context.Context, id string) (context.Context, 
 }
 
 // LeaderFailed marks a leader that Raft has replaced as unhealthy, until it responds to a poll.
+// Requests that wait for it end at once.
 func (m *Members) LeaderFailed(id string) {
 	if table := m.table.Load(); table != nil {
 		(*table).Missed(id, errors.New("it stopped sending heartbeats, and another leader was elected"))
 	}
+	if waiters := m.failover.Swap(new(make(chan struct{}))); waiters != nil {
+		close(*waiters)
+	}
+}
+
+// nextFailover returns a channel that the next call of [Members.LeaderFailed] closes.
+func (m *Members) nextFailover() <-chan struct{} {
+	m.failover.CompareAndSwap(nil, new(make(chan struct{})))
+	return *m.failover.Load()
 }
 
 // searchAfter is how long FindMoved waits for a leader before each search. It is longer than a

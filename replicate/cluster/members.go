@@ -26,6 +26,8 @@ type Members struct {
 	nodes       atomic.Pointer[Nodes]
 	table       atomic.Pointer[Table]
 	pinnedUntil atomic.Pointer[time.Time] // when an operator's choice of leader expires; may be nil
+
+	failover atomic.Pointer[chan struct{}] // see [Members.nextFailover]
 }
 
 // Nodes lists the registered nodes with their Raft roles. See [replicate.NodeTable].

@@ -166,7 +166,7 @@ func TestShunned(t *testing.T) {
 func TestWhile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		hangs, why := atomic.Bool{}, errors.New("it hangs")
-		ctx, cancel := cancelWhen(t.Context(), func() error {
+		ctx, cancel := new(Members).cancelWhen(t.Context(), func() error {
 			if hangs.Load() {
 				return why
 			}
@@ -182,7 +182,7 @@ func TestWhile(t *testing.T) {
 		if err := context.Cause(ctx); err != why {
 			t.Errorf("the cause is %v", err)
 		}
-		ctx, cancel = cancelWhen(t.Context(), func() error { return nil })
+		ctx, cancel = new(Members).cancelWhen(t.Context(), func() error { return nil })
 		cancel()
 		<-ctx.Done()
 		if err := context.Cause(ctx); !errors.Is(err, context.Canceled) {
@@ -220,6 +220,28 @@ func TestWhileMember(t *testing.T) {
 		}
 		if err := context.Cause(alive); !errors.Is(err, artifact.ErrUnavailable) || !strings.Contains(err.Error(), "two") {
 			t.Errorf("the cause is %v", err)
+		}
+	})
+}
+
+func TestFailoverEndsWaitsAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fakeCluster{}
+		f.add("a1", 0, Status{})
+		f.add("a2", 0, Status{})
+		m := f.members()
+		old, cancelOld := m.WhileLeader(t.Context(), "a1")
+		defer cancelOld()
+		other, cancelOther := m.WhileAlive(t.Context(), peer.Member{ID: "a2"})
+		defer cancelOther()
+
+		f.rows[1].Leader = true
+		m.LeaderFailed("a1")
+		synctest.Wait()
+
+		if old.Err() == nil || other.Err() != nil {
+			t.Errorf("the wait for the old leader has the error %v, and the other %v; want only the first to end",
+				old.Err(), other.Err())
 		}
 	})
 }

@@ -136,7 +136,7 @@ func slowReason(status Status, seen peer.Seen) string {
 // The cause is then a *slowError.
 func (o *Owners) whileOwner(ctx context.Context, m peer.Member, key string) (context.Context, context.CancelFunc) {
 	alive, cancelAlive := o.members.WhileAlive(ctx, m)
-	owned, cancel := cancelWhen(alive, func() error {
+	owned, cancel := o.members.cancelWhen(alive, func() error {
 		status, seen, _ := o.members.LastStatus(m.ID)
 		why := slowReason(status, seen)
 
