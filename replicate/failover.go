@@ -1,6 +1,7 @@
 package replicate
 
 import (
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -15,20 +16,22 @@ type failoverWatch struct {
 	onFailover func(oldLeader string) // may be nil
 
 	leader    raft.ServerID // the last known leader
-	wasSilent bool          // whether this node lost that leader because its heartbeats stopped
+	wasSilent atomic.Bool   // whether this node lost that leader because its heartbeats stopped
 }
 
-// observe takes each change of raft's leader, in order. id is empty if there is no leader.
-func (w *failoverWatch) observe(id raft.ServerID) {
-	if id == "" {
-		w.wasSilent = time.Since(w.core.raft.LastContact()) >= w.core.timing.heartbeatTimeout()
-		return
-	}
+// noteLoss records why the leader was lost. It must run on raft's goroutine, because raft may grant a
+// vote right afterwards, which counts as a contact.
+func (w *failoverWatch) noteLoss() {
+	// The node that got the last heartbeat can learn of the new leader before its own timeout.
+	w.wasSilent.Store(time.Since(w.core.raft.LastContact()) >= w.core.timing.heartbeatTimeout()/2)
+}
 
+// observe takes each new leader, in order.
+func (w *failoverWatch) observe(id raft.ServerID) {
+	wasSilent := w.wasSilent.Swap(false)
 	isReplaced := w.leader != "" && w.leader != id && string(w.leader) != w.core.id
-	if isReplaced && w.wasSilent && w.onFailover != nil {
+	if isReplaced && wasSilent && w.onFailover != nil {
 		w.onFailover(string(w.leader))
 	}
 	w.leader = id
-	w.wasSilent = false
 }

@@ -109,8 +109,8 @@ func (n *Node) Leaderless() error {
 // Unlike [Node.Leaderless], it returns nil while an election may still succeed. Once it returns an
 // error, callers should stop waiting for entries to be committed.
 func (n *Node) CutOff() error {
-	// raft needs up to three heartbeat timeouts to notice that the leader is gone. Fail sooner if
-	// the leader has been quiet for one timeout and too few voters answer status polls.
+	// Do not wait for an election if the leader has been quiet for one timeout and too few voters
+	// answer status polls.
 	c := n.core
 	last := c.raft.LastContact()
 	quiet := !c.isLeader() && !last.IsZero() && time.Since(last) > c.timing.heartbeatTimeout()

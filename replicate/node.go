@@ -166,6 +166,9 @@ func (n *Node) start() error {
 	})
 	n.observeRaft()
 	n.background.Go(func() { n.superviseRaft(leading) })
+	if peers := n.core.peers; peers != nil {
+		n.background.Go(func() { peers.WatchLeader(ctx, raft.ServerID(n.core.id)) })
+	}
 	n.background.Go(n.followCatalog)
 	if n.Registration.enabled {
 		n.background.Go(func() { n.Registration.run(ctx) })

@@ -34,7 +34,6 @@ func newTiming(c *Config) *timing {
 }
 
 // heartbeatTimeout returns how long a follower waits for the leader before it starts an election.
-// raft checks at random intervals, so a follower notices a failure after one to three timeouts.
 func (t *timing) heartbeatTimeout() time.Duration {
 	if t.profile == ProfileWAN {
 		return wanFactor * t.lanTimeout

@@ -19,6 +19,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
 	"modmirror/replicate/catalog"
+	"modmirror/replicate/raftadapter"
 	"modmirror/replicate/replicatetest"
 )
 
@@ -374,7 +375,7 @@ func TestSnapshotDropsStaleEntries(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		for _, n := range c.nodes[1:] {
-			if err := errors.Join(n.core.setTrailingLogs(1), n.core.raft.Snapshot().Error()); err != nil {
+			if err := errors.Join(raftadapter.SetTrailingLogs(n.core.raft, 1), n.core.raft.Snapshot().Error()); err != nil {
 				t.Fatal(err)
 			}
 		}

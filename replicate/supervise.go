@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"modmirror/replicate/catalog"
+	"modmirror/replicate/raftadapter"
 )
 
 // superviseRaft starts and stops the tasks that run only on the leader, and trims the log. It shuts
@@ -91,20 +92,26 @@ func (n *Node) shutDownRaft() {
 // observeRaft starts a goroutine that handles raft's observations until the node closes.
 func (n *Node) observeRaft() {
 	core := n.core
+	failover := &failoverWatch{core: core, onFailover: n.config.OnFailover}
 	events := make(chan raft.Observation, 256)
 	const blocking = false // raft drops events while the channel is full
-	core.raft.RegisterObserver(raft.NewObserver(events, blocking, isLivenessEvent))
+	core.raft.RegisterObserver(raft.NewObserver(events, blocking, func(o *raft.Observation) bool {
+		if change, ok := o.Data.(raft.LeaderObservation); ok && change.LeaderID == "" {
+			failover.noteLoss()
+		}
+		return isLivenessEvent(o)
+	}))
 
 	core.liveness.noteLeader(core.hasLeader())
 	_, id := core.raft.LeaderWithID()
 	core.liveness.countLeader(id)
-	failover := &failoverWatch{core: core, onFailover: n.config.OnFailover, leader: id}
+	failover.leader = id
 
 	n.background.Go(func() {
 		for {
 			select {
 			case o := <-events:
-				if change, ok := o.Data.(raft.LeaderObservation); ok {
+				if change, ok := o.Data.(raft.LeaderObservation); ok && change.LeaderID != "" {
 					failover.observe(change.LeaderID)
 				}
 				n.observe(o)
@@ -195,18 +202,11 @@ func (n *Node) trimLog() {
 		entriesInBudget := uint64(float64(entries) * float64(budget) / float64(used))
 		keep = min(keep, max(minTrailing, entriesInBudget))
 	}
-	if err := n.core.setTrailingLogs(keep); err != nil {
+	if err := raftadapter.SetTrailingLogs(n.core.raft, keep); err != nil {
 		n.log.Warn("set the number of trailing log entries", "err", err)
 	}
 
 	if used > budget && entries > keep {
 		n.background.Go(func() { n.core.raft.Snapshot() }) // compacts the log; raft logs the result
 	}
-}
-
-// setTrailingLogs sets how many entries raft keeps after a snapshot.
-func (c *raftCore) setTrailingLogs(entries uint64) error {
-	config := c.raft.ReloadableConfig()
-	config.TrailingLogs = entries
-	return c.raft.ReloadConfig(config)
 }

@@ -41,7 +41,12 @@ func (t *Transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress,
 	if t.candidacy.isSuspended() {
 		return nil
 	}
-	return t.NetworkTransport.RequestPreVote(id, target, req, resp)
+
+	err := t.NetworkTransport.RequestPreVote(id, target, req, resp)
+	if round := t.inbox.firstRound.Load(); round != nil {
+		resp.Granted = round.countResponse(id, resp.Granted)
+	}
+	return err
 }
 
 // RequestVote implements raft.Transport in the same way, because a handover skips the pre-vote.

@@ -1,7 +1,7 @@
 // Package raftadapter gives hashicorp/raft its transport, storage and logger, and works around its
 // known faults. It does not fork raft, and leaves elections and replication to it.
 //
-//	Transport   raft's connections; its parts are inbox, pipeline, announcer and candidacy
+//	Transport   raft's connections; its parts are inbox, pipeline, announcer, candidacy and firstRound
 //	Conns       closes those connections while raft is stuck
 //	SealedLog   the log file, with a checksum for each entry
 //	LogStore    wraps a SealedLog, and stops all writes after a disk fault
@@ -38,6 +38,8 @@
 //   - A node that cannot append to its log still wins elections. The candidacy type prevents that.
 //   - A node refuses its vote to a voter whose promotion it has missed, which can leave a quorum
 //     without a leader. inbox.admitCandidate prevents that.
+//   - A follower notices a failed leader only after one to three timeouts. [Transport.WatchLeader]
+//     makes that one, and the firstRound type avoids the split votes that would follow.
 //   - VerifyLeader counts answers from nonvoters, and may never return if a voter is removed.
 //     replicate.Progress adds a timeout, and offers SettledIndex.
 //
@@ -59,4 +61,5 @@
 //  4. The term and the vote keep their keys, such as [KeyCurrentTerm], and their order of writes.
 //  5. A shorter heartbeat timeout still makes a follower check its timer, for [ElectNow].
 //  6. The log messages that hclog.go matches keep their text.
+//  7. A follower still ignores an AppendEntries request of term 0, for [Transport.WatchLeader].
 package raftadapter

@@ -24,6 +24,7 @@ import (
 type inbox struct {
 	requests   <-chan raft.RPC // incoming requests other than heartbeats
 	heartbeats chan raft.RPC   // incoming heartbeats
+	preVotes   chan raft.RPC   // pre-vote requests that firstRound has admitted
 	toRaft     chan raft.RPC
 	stopped    chan struct{}
 	start      func() // starts the run goroutine; idempotent
@@ -32,6 +33,8 @@ type inbox struct {
 	// raft is nil until raft has started. Until then, the inbox does not answer any heartbeats
 	// itself.
 	raft atomic.Pointer[raft.Raft]
+	// firstRound is nil until [Transport.WatchLeader] runs.
+	firstRound atomic.Pointer[firstRound]
 	// undelivered is the newest heartbeat that the inbox answered while raft was busy, and has yet
 	// to pass on to raft. Only the [inbox.run] goroutine accesses it.
 	undelivered  *raft.AppendEntriesRequest
@@ -48,6 +51,7 @@ func newInbox(requests <-chan raft.RPC) *inbox {
 	in := &inbox{
 		requests:   requests,
 		heartbeats: make(chan raft.RPC),
+		preVotes:   make(chan raft.RPC),
 		toRaft:     make(chan raft.RPC),
 		stopped:    make(chan struct{}),
 	}
@@ -66,6 +70,21 @@ func (in *inbox) receiveHeartbeat(rpc raft.RPC) {
 	}
 }
 
+// receivePreVote applies the rules of [firstRound] to a request. It needs its own goroutine, because
+// it may wait for the next heartbeat.
+func (in *inbox) receivePreVote(rpc raft.RPC, req *raft.RequestPreVoteRequest) {
+	if round := in.firstRound.Load(); round != nil && !round.admitRival(req, in.stopped) {
+		rpc.Respond(&raft.RequestPreVoteResponse{Term: round.raft.CurrentTerm()}, nil)
+		return
+	}
+
+	select {
+	case in.preVotes <- rpc:
+	case <-in.stopped:
+		rpc.Respond(nil, raft.ErrTransportShutdown)
+	}
+}
+
 func (in *inbox) run() {
 	for {
 		var rpc raft.RPC
@@ -75,7 +94,12 @@ func (in *inbox) run() {
 		} else {
 			select {
 			case rpc = <-in.heartbeats:
+			case rpc = <-in.preVotes:
 			case rpc = <-in.requests:
+				if req, ok := rpc.Command.(*raft.RequestPreVoteRequest); ok {
+					go in.receivePreVote(rpc, req)
+					continue
+				}
 			case <-in.stopped:
 				return
 			}
