@@ -46,7 +46,7 @@ func (b *bench) launchSite(t *testing.T, l layout, o *origin) *coldSite {
 	s := &coldSite{Company: harness.NewCompany(t, l.nodes), layout: l, origin: o, upstream: newRecorder(t, "upstream", o)}
 	s.Bin = b.bin
 	if l.slowDisk {
-		s.Bin = withSlowDisk(t, s.Bin)
+		s.Bin = harness.WithSlowDisk(t, s.Bin, slowFsync)
 	}
 
 	private := fmt.Sprintf("private: [{match: %s, upstream: %q, read: anyone}]\n",
@@ -70,17 +70,6 @@ func (b *bench) launchSite(t *testing.T, l layout, o *origin) *coldSite {
 		s.Launch(n)
 	}
 	return s
-}
-
-// withSlowDisk returns a script that runs bin, and has strace delay each of its fsyncs.
-func withSlowDisk(t *testing.T, bin string) string {
-	const calls = "fsync,fdatasync,syncfs"
-	script := fmt.Sprintf("#!/bin/sh\nexec strace -D -f --seccomp-bpf -o /dev/null -e signal=none -e trace=%s "+
-		"-e inject=%[1]s:delay_exit=%v %q \"$@\"\n", calls, slowFsync, bin)
-
-	name := filepath.Join(t.TempDir(), "modmirror")
-	report(t, os.WriteFile(name, []byte(script), 0o755))
-	return name
 }
 
 // connect puts a proxy before each internal port. A LAN has one too, because its CPU time is no cost

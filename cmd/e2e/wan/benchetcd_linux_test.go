@@ -6,6 +6,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"math/rand/v2"
 	"net/http"
 	"os/exec"
 	"path/filepath"
@@ -15,7 +16,6 @@ import (
 	"testing"
 	"time"
 
-	"modmirror/cmd/e2e/harness"
 	"modmirror/mirror/base/task"
 )
 
@@ -26,29 +26,24 @@ type etcdMember struct {
 	client *http.Client
 }
 
-// etcdFailovers runs etcd on the hosts of the nodes, and freezes its leader several times. It
-// returns the seconds until a follower has committed a key.
-func (s *wanSite) etcdFailovers(t *testing.T) (times harness.Samples) {
-	members, stop := s.startEtcd(t)
-	defer stop()
-
-	for range failoverRounds {
-		leader := -1
-		for _, m := range members {
-			m.waitCommit(t)
-		}
-		s.WaitFor("etcd's leader", func() bool {
-			leader = slices.IndexFunc(members, func(m etcdMember) bool { return m.isLeader(t.Context()) })
-			return leader >= 0
-		}, func() string { return "" })
-
-		thaw := freeze(t, members[leader].cmd.Process)
-		times = append(times, members[(leader+1)%len(members)].waitCommit(t).Seconds())
-		thaw()
+// etcdFailover freezes etcd's leader, and returns the seconds until a follower has committed a key.
+func (s *wanSite) etcdFailover(t *testing.T, members []etcdMember) float64 {
+	for _, m := range members {
+		m.waitCommit(t)
 	}
-	return times
+	leader := -1
+	s.WaitFor("etcd's leader", func() bool {
+		leader = slices.IndexFunc(members, func(m etcdMember) bool { return m.isLeader(t.Context()) })
+		return leader >= 0
+	}, func() string { return "" })
+	follower := members[(leader+1+rand.N(2))%len(members)]
+
+	thaw := freeze(t, members[leader].cmd.Process)
+	defer thaw()
+	return follower.waitCommit(t).Seconds()
 }
 
+// startEtcd runs etcd on the hosts of the nodes.
 func (s *wanSite) startEtcd(t *testing.T) (members []etcdMember, stop func()) {
 	if _, err := exec.LookPath("etcd"); err != nil {
 		t.Fatalf("%v; on Debian, install etcd-server", err)
@@ -94,7 +89,7 @@ func (m etcdMember) waitCommit(t *testing.T) time.Duration {
 	begin := time.Now()
 	for ok := true; ok; ok = task.Sleep(ctx, 50*time.Millisecond) {
 		requests.Go(func() {
-			if m.post(ctx, "/v3/kv/put", `{"key": "aw==", "value": "dg=="}`, &struct{}{}) == nil {
+			if m.put(ctx) == nil {
 				committed()
 			}
 		})
@@ -104,6 +99,19 @@ func (m etcdMember) waitCommit(t *testing.T) time.Duration {
 		t.Fatalf("etcd at %s commits nothing", m.url)
 	}
 	return time.Since(begin)
+}
+
+// keepWriting writes keys until ctx is done. It gives up a write that a frozen leader has swallowed.
+func (m etcdMember) keepWriting(ctx context.Context) {
+	for task.Sleep(ctx, writePause) {
+		ctx, cancel := context.WithTimeout(ctx, time.Second)
+		_ = m.put(ctx)
+		cancel()
+	}
+}
+
+func (m etcdMember) put(ctx context.Context) error {
+	return m.post(ctx, "/v3/kv/put", `{"key": "aw==", "value": "dg=="}`, &struct{}{})
 }
 
 func (m etcdMember) isLeader(ctx context.Context) bool {

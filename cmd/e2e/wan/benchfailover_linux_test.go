@@ -5,8 +5,10 @@ package wan
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"net/http"
 	"os"
+	"slices"
 	"sync"
 	"syscall"
 	"testing"
@@ -19,78 +21,123 @@ import (
 )
 
 const (
-	failoverRounds = 5
-	lossTime       = 10 * time.Minute
+	failoverRounds = 20
+	writePause     = 200 * time.Millisecond // between the writes of each node's client
 )
 
 // TestBenchFailover is run by `make bench-failover`, and needs root. Three nodes run in three zones
 // with the default timeouts. The part "freeze" measures the time from SIGSTOP of the leader to the
-// next commit, beside etcd on the same links. The part "loss" counts needless elections.
+// next commit, beside etcd on the same links. The parts "faults" and "busy" count elections.
 func TestBenchFailover(t *testing.T) {
-	var rows []harness.Row
-	t.Run("freeze", func(t *testing.T) {
-		for _, link := range []struct {
-			name string
-			trip time.Duration
-			aim  harness.Aim
-		}{
-			{"LAN", 0, atMost(3)},
-			{"80ms", 80 * time.Millisecond, atMost(4)},
-			{"200ms", 200 * time.Millisecond, atMost(6)},
-		} {
-			t.Run(link.name, func(t *testing.T) {
-				s := newDefaultSite(t, 65)
-				s.between(wannet.Policy{Delay: link.trip / 2})
-				etcd := s.etcdFailovers(t)
-				mod, zip := s.failovers(t)
-
-				what := link.name + ": from freezing the leader to the commit of "
-				rows = append(rows,
-					harness.Row{What: what + "a go.mod or key, s", Peer: etcd, Mirror: mod, Aim: link.aim},
-					harness.Row{What: what + "a zip, s", Mirror: zip, Aim: link.aim})
-			})
-		}
-	})
-	t.Run("loss", func(t *testing.T) {
-		rows = append(rows, harness.Row{
-			What:   "80ms: elections in ten minutes with 5% packet loss",
-			Mirror: harness.Samples{electionsUnderLoss(t)},
-			Aim:    atMost(1),
-		})
-	})
-
 	fmt.Printf("\n%s, %s.\n\n", time.Now().UTC().Format(time.DateOnly), harness.MachineName())
-	harness.WriteTable(os.Stdout, "etcd", "modmirror", rows)
+
+	t.Run("freeze", benchFreeze)
+	t.Run("faults", benchElectionsUnderFaults)
+	t.Run("busy", benchElectionsOnBusyCores)
 }
 
-// failovers starts the cluster and freezes its leader several times. It returns the seconds until a
-// follower has committed a go.mod and a zip, which it was asked for right after the freeze.
-func (s *wanSite) failovers(t *testing.T) (mod, zip harness.Samples) {
+// benchFreeze runs its cases side by side, because they mostly wait.
+func benchFreeze(t *testing.T) {
+	cases := []struct {
+		name   string
+		trip   time.Duration
+		writes bool
+	}{
+		{"LAN, idle", 0, false},
+		{"LAN, writes", 0, true},
+		{"80ms, idle", 80 * time.Millisecond, false},
+		{"80ms, writes", 80 * time.Millisecond, true},
+		{"200ms, idle", 200 * time.Millisecond, false},
+	}
+	noSlower := harness.Aim{Text: "≤ etcd", Met: func(_, ratio float64) bool { return ratio <= 1 }}
+	slowest := func(s harness.Samples) harness.Samples { return harness.Samples{slices.Max(s)} }
+
+	rows := make([][]harness.Row, len(cases))
+	var running sync.WaitGroup
+	for i, c := range cases {
+		running.Go(func() {
+			t.Run(c.name, func(t *testing.T) {
+				s := newDefaultSite(t, 65)
+				s.between(wannet.Policy{Delay: c.trip / 2})
+				etcd, mod, zip := s.failovers(t, c.writes)
+				t.Logf("\netcd   %.2f\ngo.mod %.2f\nzip    %.2f", etcd, mod, zip)
+
+				rows[i] = []harness.Row{
+					{What: c.name + ": a go.mod or key, s", Peer: etcd, Mirror: mod, Aim: noSlower},
+					{What: c.name + ": the slowest, s", Peer: slowest(etcd), Mirror: slowest(mod), Aim: noSlower},
+					{What: c.name + ": a zip, s", Mirror: zip, Aim: atMost(3 + 12.5*c.trip.Seconds())},
+				}
+			})
+		})
+	}
+	running.Wait()
+
+	harness.WriteTable(os.Stdout, "etcd", "modmirror", slices.Concat(rows...))
+}
+
+// failovers starts etcd and modmirror, and freezes their leaders in turns, so that both meet the same
+// load. It returns the seconds of each failover.
+func (s *wanSite) failovers(t *testing.T, writes bool) (etcd, mod, zip harness.Samples) {
+	members, stopEtcd := s.startEtcd(t)
+	defer stopEtcd()
 	s.begin()
+
+	var writers sync.WaitGroup
+	defer writers.Wait()
+	ctx, stopWriters := context.WithCancel(t.Context())
+	defer stopWriters()
+	if writes {
+		for i, n := range s.Nodes {
+			writers.Go(func() { members[i].keepWriting(ctx) })
+			writers.Go(func() { s.keepWriting(ctx, n, writePause) })
+		}
+	}
+
 	for range failoverRounds {
-		lead, _ := s.waitLeader(s.Nodes)
-		follower := s.others(s.zoneOf[lead])[0]
-		if err := s.commit(follower, artifact.Zip); err != nil { // a cluster in use has open connections
+		etcd = append(etcd, s.etcdFailover(t, members))
+		modTime, zipTime := s.failover(t)
+		mod, zip = append(mod, modTime), append(zip, zipTime)
+	}
+	return etcd, mod, zip
+}
+
+// failover freezes the leader. It returns the seconds until a follower has committed a go.mod and a
+// zip, which it was asked for right after the freeze.
+func (s *wanSite) failover(t *testing.T) (mod, zip float64) {
+	for _, n := range s.Nodes { // all have caught up, and a cluster in use has open connections
+		if err := s.commit(n, artifact.Zip); err != nil {
 			t.Fatal(err)
 		}
-
-		thaw := freeze(t, lead.Cmd.Process)
-		begin := time.Now()
-		var clients sync.WaitGroup
-		for kind, times := range map[artifact.Kind]*harness.Samples{artifact.Mod: &mod, artifact.Zip: &zip} {
-			clients.Go(func() {
-				if err := s.commit(follower, kind); err != nil {
-					t.Error(err)
-				}
-				*times = append(*times, time.Since(begin).Seconds())
-			})
-		}
-		clients.Wait()
-
-		thaw()
-		s.waitSameCatalog(time.Minute)
 	}
+	lead, _ := s.waitLeader(s.Nodes)
+	follower := s.others(s.zoneOf[lead])[rand.N(2)]
+
+	thaw := freeze(t, lead.Cmd.Process)
+	defer thaw()
+
+	begin := time.Now()
+	var clients sync.WaitGroup
+	for kind, seconds := range map[artifact.Kind]*float64{artifact.Mod: &mod, artifact.Zip: &zip} {
+		clients.Go(func() {
+			if err := s.commit(follower, kind); err != nil {
+				t.Error(err)
+			}
+			*seconds = time.Since(begin).Seconds()
+		})
+	}
+	clients.Wait()
 	return mod, zip
+}
+
+// keepWriting requests new go.mod files from a node until ctx is done.
+func (s *wanSite) keepWriting(ctx context.Context, n *harness.Node, pause time.Duration) {
+	for task.Sleep(ctx, pause) {
+		m, _ := s.fresh(1000)
+		a, err := getVia(ctx, n.HTTP(), n.URL+harness.ArtifactPath(m, artifact.Mod))
+		if ctx.Err() == nil && (err != nil || a.Code != http.StatusOK) {
+			s.T.Errorf("go.mod of %v at %s: %d %.200q, %v", m, n.Name, a.Code, a.Body, err)
+		}
+	}
 }
 
 // commit requests a file of a new version from a node, until the response says that it is committed.
@@ -111,7 +158,8 @@ func (s *wanSite) commit(n *harness.Node, kind artifact.Kind) error {
 	}
 }
 
-// freeze stops a child process, and waits until it has stopped.
+// freeze stops a child process at a random time between two heartbeats, and waits until it has
+// stopped.
 func freeze(t *testing.T, p *os.Process) (thaw func()) {
 	t.Helper()
 	send := func(signal os.Signal) {
@@ -120,28 +168,12 @@ func freeze(t *testing.T, p *os.Process) (thaw func()) {
 		}
 	}
 
+	time.Sleep(200*time.Millisecond + rand.N(300*time.Millisecond))
+
 	// On a busy machine, the process can commit another entry before all its threads have stopped.
 	send(syscall.SIGSTOP)
 	if _, err := syscall.Wait4(p.Pid, nil, syscall.WUNTRACED, nil); err != nil {
 		t.Fatal(err)
 	}
 	return func() { send(syscall.SIGCONT) }
-}
-
-// electionsUnderLoss returns by how much the term rises. A commit every ten seconds leaves the
-// heartbeats alone on the links for most of the time, which is the harder case.
-func electionsUnderLoss(t *testing.T) float64 {
-	s := &wanRun{wanSite: newDefaultSite(t, 66)}
-	s.begin()
-	before := s.term()
-
-	lossy := farAway
-	lossy.Loss = 0.05
-	s.between(lossy)
-	s.pass(lossTime, func(i int) {
-		if err := s.commit(s.Nodes[i%len(s.Nodes)], artifact.Mod); err != nil {
-			t.Error(err)
-		}
-	})
-	return float64(s.term() - before)
 }

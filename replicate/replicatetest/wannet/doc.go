@@ -30,6 +30,6 @@
 // # Requirements
 //
 // Linux, root, /dev/net/tun and iproute2; [Check] says what is missing. Namespaces are called
-// mmwan-PID-HOST, after the process that made them. Close removes them and their processes. [New]
-// removes the namespaces of processes that no longer exist.
+// mmwan-PID-NET-HOST, after the process that made them. Close removes them and their processes.
+// [New] removes the namespaces of processes that no longer exist.
 package wannet

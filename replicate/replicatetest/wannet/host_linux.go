@@ -17,6 +17,7 @@ import (
 
 // Host is a simulated machine, with its own IP address and loopback interface.
 type Host struct {
+	netID      int64
 	name, zone string
 	addr       netip.Addr
 	ns         *os.File // the host's network namespace; nil until it is created
@@ -38,7 +39,7 @@ func (h *Host) Name() string { return h.name }
 func (h *Host) Addr() netip.Addr { return h.addr }
 
 func (h *Host) namespace() string {
-	return fmt.Sprintf("%s%d-%s", namespacePrefix, os.Getpid(), h.name)
+	return fmt.Sprintf("%s%d-%d-%s", namespacePrefix, os.Getpid(), h.netID, h.name)
 }
 
 // open creates the host's network namespace and TUN device.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 	"sync"
+	"sync/atomic"
 )
 
 // Config configures a Net. The zero Config is valid.
@@ -14,6 +15,7 @@ type Config struct {
 
 // Net is a network of hosts in zones. The caller must close it.
 type Net struct {
+	id         int64
 	seed       uint64
 	ctx        context.Context // cancelled by Close
 	cancel     context.CancelFunc
@@ -28,6 +30,9 @@ type Net struct {
 	links map[[2]string]*link
 }
 
+// lastNetID numbers the networks of this process, whose hosts may have the same names.
+var lastNetID atomic.Int64
+
 // New returns a network without hosts. It first removes namespaces left behind by killed test
 // processes.
 func New(c Config) (*Net, error) {
@@ -39,6 +44,7 @@ func New(c Config) (*Net, error) {
 	}
 
 	n := &Net{
+		id:         lastNetID.Add(1),
 		seed:       c.Seed,
 		hosts:      map[string]*Host{},
 		zones:      map[string]int{},
@@ -70,7 +76,7 @@ func (n *Net) Host(name, zone string) (*Host, error) {
 	}
 
 	addr := netip.AddrFrom4([4]byte{10, 77, byte(subnet), byte(n.hostCounts[zone] + 1)})
-	h := &Host{name: name, zone: zone, addr: addr, flows: map[netip.Addr]*flow{}}
+	h := &Host{netID: n.id, name: name, zone: zone, addr: addr, flows: map[netip.Addr]*flow{}}
 	if err := h.open(); err != nil {
 		return nil, fmt.Errorf("host %q: %w", name, err)
 	}
