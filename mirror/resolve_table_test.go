@@ -2,10 +2,13 @@ package mirror
 
 import (
 	"bytes"
+	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"flag"
 	"fmt"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -48,6 +51,8 @@ The source has v1.0.0 and v1.1.0, and main is at COMMIT, between them. When the 
 is released from main. A list shows only its highest version, and an error the version that it offers.
 "stale" and "outage" are the headers Modmirror-Stale and Modmirror-Outage.
 "git" is a private module from git, and "direct" a public one. All sources speak HTTP in this test.
+"busy" is a full queue at the mirror, "20s-deadline" a 503 for a caller with that deadline, and
+"offline" a restart with --offline. With "tls-alert", the source demands a client certificate.
 `
 	tableModule = "example.com/lib"
 	tableCommit = "v1.0.1-0.19990101000000-0123456789ab"
@@ -61,6 +66,9 @@ type tableFault struct {
 	header   http.Header
 	lasts    time.Duration // 0 means forever
 	noQuorum bool
+	busy     bool
+	offline  bool
+	deadline time.Duration // of the caller; 0 means none
 }
 
 var tableFaults = []tableFault{
@@ -80,6 +88,11 @@ var tableFaults = []tableFault{
 	{name: "404-timeout", sourceFault: sourceFault{status: 404}, body: "not found: fetch timed out"},
 	{name: "stale-mirror", header: http.Header{artifact.StaleHeader: {"true"}}},
 	{name: "no-quorum", noQuorum: true},
+	{name: "busy", busy: true},
+	{name: "20s-deadline", sourceFault: sourceFault{status: 503}, deadline: 20 * time.Second},
+	{name: "offline", offline: true},
+	{name: "tls-alert",
+		sourceFault: sourceFault{err: &net.OpError{Op: "remote error", Err: errors.New("tls: certificate required")}}},
 }
 
 // tableSection is a request with a stored state. Paths are relative to tableModule.
@@ -188,6 +201,7 @@ var tableSections = []tableSection{
 			requestedBefore("v1.0.0")(w, request)
 			time.Sleep(8 * 24 * time.Hour)
 		}},
+	{request: "/@v/2024.1.1.info", state: "its response and COMMIT", prepare: requestedBefore(tableCommit)},
 	{request: "/@v/v1.0.0.info", state: "its go.mod", prepare: func(w *tableWorld, _ string) { w.get("/@v/v1.0.0.mod") }},
 	{request: "/@v/v1.2.0.info", state: "nothing", prepare: nothingStored, only: cleanOutage},
 	{request: "/@v/v1.2.0.info", state: "its 404", prepare: requestedBefore()},
@@ -304,6 +318,7 @@ func newTableWorld(t *testing.T, source string) *tableWorld {
 	}
 	w.moveMain(tableCommit)
 	origin.up.Alias(tableModule, "0123456789ab", tableCommit)
+	origin.up.Alias(tableModule, "2024.1.1", tableCommit)
 	origin.up.Alias(tableModule, "abcdef012345", "v1.0.0")
 
 	w.start()
@@ -335,6 +350,9 @@ func (w *tableWorld) start() {
 		c.Policy = &policy.Enforcer{Catalog: w.rules, SetFeeds: func([]string) {},
 			FeedChanges: w.rules.malicious.Load}
 		c.Policy.Now, c.Starved = time.Now, w.quorumError
+		if w.fault.Load().offline {
+			c.Upstream = nil
+		}
 		if w.source == "git" {
 			c.Private, c.FirstHandTTL = entries, artifact.SourceLag+artifact.MirrorLag
 		}
@@ -351,6 +369,12 @@ func (w *tableWorld) quorumError() error {
 func (w *tableWorld) setFault(fault tableFault) {
 	w.fault.Store(&fault)
 	w.index.FailPublish(w.quorumError())
+	if fault.busy {
+		fill(w.t, w.parts.Flights.Queue, w.parts.Flights.Queue.Size())
+	}
+	if fault.offline {
+		w.start()
+	}
 	if fault.lasts > 0 {
 		time.AfterFunc(fault.lasts, func() { w.setFault(tableFault{}) })
 	}
@@ -379,8 +403,15 @@ func (w *tableWorld) wantOK(path string) {
 }
 
 func (w *tableWorld) get(path string) *httptest.ResponseRecorder {
+	ctx := context.Background()
+	if deadline := w.fault.Load().deadline; deadline > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, deadline)
+		defer cancel()
+	}
+
 	got := httptest.NewRecorder()
-	w.ServeHTTP(got, httptest.NewRequest("GET", "/"+tableModule+path, nil))
+	w.ServeHTTP(got, httptest.NewRequestWithContext(ctx, "GET", "/"+tableModule+path, nil))
 	return got
 }
 
