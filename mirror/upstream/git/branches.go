@@ -52,9 +52,7 @@ func (b *branchTips) markIfMoved(query module.Version, err error) error {
 		return err
 	}
 
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if listed := r.latestRefs; listed != nil && listed.commits[tip.ref] != tip.commit {
+	if listed := r.listings.latest(); listed != nil && listed.commits[tip.ref] != tip.commit {
 		return artifact.MayHaveMoved(err)
 	}
 	return err

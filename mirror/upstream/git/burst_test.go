@@ -73,8 +73,8 @@ func nestedModule(i int) module.Version {
 	return module.Version{Path: fmt.Sprint(monorepo, "/m", i), Version: "v1.0.0"}
 }
 
-// newMonorepo returns a source with n modules, each released by a commit of its own.
-func newMonorepo(t *testing.T, n int, delay time.Duration) (*Source, *gittest.Host, *gittest.Traffic) {
+// newMonorepo returns a host with n modules, each released by a commit of its own.
+func newMonorepo(t *testing.T, n int, delay time.Duration) (*gittest.Host, *gittest.Traffic) {
 	var commits []gittest.Commit
 	for i := range n {
 		files := map[string]string{fmt.Sprintf("m%d/go.mod", i): "module " + nestedModule(i).Path, "cmd/x/x.go": ""}
@@ -83,50 +83,50 @@ func newMonorepo(t *testing.T, n int, delay time.Duration) (*Source, *gittest.Ho
 
 	h := gittest.New(t)
 	h.Create("oss/app", commits...)
-	s := hosted(t, h, "https://git.example.test", SSH{}, func(c *Config) { c.FillAfter = time.Hour })
-	return s, h, h.Watch("oss/app", delay)
+	return h, h.Watch("oss/app", delay)
 }
 
-// setRefsAge makes the cached refs as old as given, however long the test has taken.
-func (s *Source) setRefsAge(age time.Duration) {
-	r := s.only()
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.listedAt, r.listingTook = time.Now().Add(-age), 0
+func monorepoSource(t *testing.T, h *gittest.Host) *Source {
+	return hosted(t, h, "https://git.example.test", SSH{}, func(c *Config) { c.FillAfter = time.Hour })
 }
 
 func TestBuildSharesRefsForFiveSeconds(t *testing.T) {
 	t.Parallel()
-	s, h, traffic := newMonorepo(t, 6, 0)
-	wantListings := func(what string, i int, want int32) {
-		t.Helper()
-		_, err := s.Info(t.Context(), nestedModule(i))
-		if got := traffic.Listings.Swap(0); err != nil || got != want {
-			t.Errorf("%s: %d listings, %v, want %d", what, got, err, want)
+	h, traffic := newMonorepo(t, 6, 0)
+
+	synctest.Test(t, func(t *testing.T) {
+		s := monorepoSource(t, h)
+		s.tickOnArrival()
+		wantListings := func(what string, i int, want int32) {
+			t.Helper()
+			_, err := s.Info(t.Context(), nestedModule(i))
+			if got := traffic.Listings.Swap(0); err != nil || got != want {
+				t.Errorf("%s: %d listings, %v, want %d", what, got, err, want)
+			}
 		}
-	}
 
-	h.Git("oss/app", nil, "tag", "--delete", "m4/v1.0.0")
-	h.Git("oss/app", nil, "tag", "--force", "m5/v1.0.0", "m0/v1.0.0") // that commit lacks the module
-	wantListings("the first tag", 0, 1)
+		h.Git("oss/app", nil, "tag", "--delete", "m4/v1.0.0")
+		h.Git("oss/app", nil, "tag", "--force", "m5/v1.0.0", "m0/v1.0.0") // that commit lacks the module
+		wantListings("the first tag", 0, 1)
 
-	// One request of this build has been running for a minute.
-	b := &s.only().burst
-	b.resume()
-	b.since = b.since.Add(-time.Minute)
+		// One request of this build has been running for a minute.
+		b := &s.only().refs.burst
+		b.resume()
+		b.since = b.since.Add(-time.Minute)
 
-	s.setRefsAge(0)
-	wantListings("the second tag", 1, 1)
-	s.setRefsAge(time.Second)
-	wantListings("the third tag", 2, 0)
-	s.setRefsAge(5 * time.Second)
-	wantListings("a tag after 5 s", 3, 1)
+		time.Sleep(time.Millisecond)
+		wantListings("the second tag", 1, 1)
+		time.Sleep(time.Second)
+		wantListings("the third tag", 2, 0)
+		time.Sleep(4 * time.Second)
+		wantListings("a tag after 5 s", 3, 1)
 
-	for what, i := range map[string]int{"a tag that was missing": 4, "a tag that was invalid": 5} {
-		h.Git("oss/app", nil, "tag", "--force", fmt.Sprintf("m%d/v1.0.0", i), "main")
-		s.setRefsAge(0)
-		wantListings(what, i, 1)
-	}
+		for what, i := range map[string]int{"a tag that was missing": 4, "a tag that was invalid": 5} {
+			h.Git("oss/app", nil, "tag", "--force", fmt.Sprintf("m%d/v1.0.0", i), "main")
+			time.Sleep(time.Millisecond)
+			wantListings(what, i, 1)
+		}
+	})
 }
 
 func TestManyOldTagsFetchTheHistory(t *testing.T) {
@@ -155,7 +155,8 @@ func TestManyOldTagsFetchTheHistory(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s, _, traffic := newMonorepo(t, modules, 200*time.Millisecond)
+			h, traffic := newMonorepo(t, modules, 200*time.Millisecond)
+			s := monorepoSource(t, h)
 			s.assumeStored()
 			c.prepare(t, s)
 
@@ -173,34 +174,38 @@ func TestManyOldTagsFetchTheHistory(t *testing.T) {
 
 func TestPackageDirectoriesOfAStoredVersionShareAListing(t *testing.T) {
 	t.Parallel()
-	s, h, traffic := newMonorepo(t, 1, 0)
+	h, traffic := newMonorepo(t, 1, 0)
 	for _, args := range []string{"tag v1.0.0 main", "tag v2.0.0 main", "tag --delete m0/v1.0.0"} {
 		h.Git("oss/app", nil, strings.Fields(args)...)
 	}
 
-	catalog := useCatalog(s)
-	catalog.store(t, s, module.Version{Path: monorepo, Version: "v1.0.0"})
-	catalog.store(t, s, module.Version{Path: monorepo, Version: "v2.0.0+incompatible"})
-	hash := h.Git("oss/app", nil, "rev-parse", "--short=12", "main")
+	synctest.Test(t, func(t *testing.T) {
+		s := monorepoSource(t, h)
+		catalog := useCatalog(s)
+		s.tickOnArrival()
+		catalog.store(t, s, module.Version{Path: monorepo, Version: "v1.0.0"})
+		catalog.store(t, s, module.Version{Path: monorepo, Version: "v2.0.0+incompatible"})
+		hash := h.Git("oss/app", nil, "rev-parse", "--short=12", "main")
 
-	for query, want := range map[string]int32{
-		"cmd@v1.0.0": 0, "cmd/x@v1.0.0": 0, "cmd/x@v2.0.0": 0,
-		"cmd/x@" + hash: 0, "cmd/x@v0.0.0-20231114221320-" + hash: 0,
-		// A push may just have released these.
-		"m0@v1.0.0": 1, "new@v1.0.0": 1, "cmd/x@v1.1.0": 1, "cmd/x@main": 1,
-	} {
-		path, version, _ := strings.Cut(monorepo+"/"+query, "@")
-		traffic.Listings.Store(0)
-		s.setRefsAge(0)
+		for query, want := range map[string]int32{
+			"cmd@v1.0.0": 0, "cmd/x@v1.0.0": 0, "cmd/x@v2.0.0": 0,
+			"cmd/x@" + hash: 0, "cmd/x@v0.0.0-20231114221320-" + hash: 0,
+			// A push may just have released these.
+			"m0@v1.0.0": 1, "new@v1.0.0": 1, "cmd/x@v1.1.0": 1, "cmd/x@main": 1,
+		} {
+			path, version, _ := strings.Cut(monorepo+"/"+query, "@")
+			traffic.Listings.Store(0)
+			time.Sleep(time.Millisecond)
 
-		var err error
-		if mv := (module.Version{Path: path, Version: version}); artifact.IsCanonical(mv) {
-			_, err = s.Info(t.Context(), mv)
-		} else {
-			_, err = s.Query(t.Context(), path, version)
+			var err error
+			if mv := (module.Version{Path: path, Version: version}); artifact.IsCanonical(mv) {
+				_, err = s.Info(t.Context(), mv)
+			} else {
+				_, err = s.Query(t.Context(), path, version)
+			}
+			if got := traffic.Listings.Load(); !artifact.IsAbsent(err) || got != want {
+				t.Errorf("%s: %d listings, %v, want %d and not found", query, got, err, want)
+			}
 		}
-		if got := traffic.Listings.Load(); !artifact.IsAbsent(err) || got != want {
-			t.Errorf("%s: %d listings, %v, want %d and not found", query, got, err, want)
-		}
-	}
+	})
 }

@@ -52,10 +52,8 @@ func (s *Clones) trimCaches() {
 	var repos []*repo
 	used := map[*repo]time.Time{}
 	for _, r := range s.repos {
-		r.mu.Lock()
 		repos = append(repos, r)
-		used[r] = r.usedAt
-		r.mu.Unlock()
+		used[r] = r.refs.lastUsed()
 	}
 	slices.SortFunc(repos, func(a, b *repo) int { return used[b].Compare(used[a]) })
 
@@ -66,9 +64,10 @@ func (s *Clones) trimCaches() {
 	for _, r := range repos {
 		r.mu.Lock()
 		if total > maxAllCaches && r.users == 0 {
-			r.refs = nil
+			r.refs.drop()
 			if !keptDirs[r.cloneDir] {
-				r.latestRefs, r.historyOf = nil, nil
+				r.listings.dropLatest()
+				r.historyOf = nil
 				r.commitCache = commitCache{}
 			}
 		} else if !keptDirs[r.cloneDir] {
@@ -76,7 +75,8 @@ func (s *Clones) trimCaches() {
 			keptDirs[r.cloneDir] = true
 		}
 
-		for _, refs := range []*refs{r.refs, r.latestRefs, r.historyOf} {
+		own, _ := r.refs.last()
+		for _, refs := range []*refs{own, r.listings.latest(), r.historyOf} {
 			if !keptRefs[refs] {
 				total += refs.bytes
 				keptRefs[refs] = true

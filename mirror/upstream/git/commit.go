@@ -216,7 +216,7 @@ func (v view) reaches(ctx context.Context, hash string) (bool, error) {
 	v.repo.mu.Lock()
 	// If the history was fetched after the refs were listed, the clone's branches are newer than
 	// v.refs, so search from them too.
-	if v.repo.historyFetchedAt.After(v.repo.listedAt) {
+	if _, listedAt := v.repo.refs.last(); v.repo.historyFetchedAt.After(listedAt) {
 		full = append(full, "--branches")
 		quick = append(quick, "--not", "--branches")
 	}

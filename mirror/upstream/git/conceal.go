@@ -27,7 +27,7 @@ var preamble = regexp.MustCompile(`^fatal: unable to access '[^']*': `)
 // conceal redacts private repository names from git's error output. The logger already hides module
 // paths, but not URLs, directories or the names of other repositories, so every word that looks
 // like a path is replaced. The original text is logged at debug level.
-func (r *repo) conceal(text string) string {
+func (r *remote) conceal(text string) string {
 	currentURL := r.urlInUse()
 	cause := preamble.ReplaceAllString(text, "")
 
@@ -35,7 +35,7 @@ func (r *repo) conceal(text string) string {
 		return strings.ReplaceAll(strings.ReplaceAll(cause, currentURL, r.name), r.url, r.name)
 	}
 	if text != "" {
-		r.clones.config.Log.Debug("git has failed", "repository", r.name, "output", text)
+		r.source.clones.config.Log.Debug("git has failed", "repository", r.name, "output", text)
 	}
 
 	// A word without a slash can still reveal part of the repository's name, so collect the path

@@ -56,7 +56,7 @@ func TestLostPublicRepositoryIsNotLogged(t *testing.T) {
 
 	s.public = struct{ Network }{}
 	for _, known := range s.clones.repos {
-		known.logIfDenied(known.noSuchRepository())
+		known.logIfDenied(known.remote.noSuchRepository())
 	}
 	if log.Len() > 0 {
 		t.Errorf("got the log %q, want none", &log)

@@ -47,7 +47,7 @@ func (m *mod) findDetour() detour {
 		return detour{}
 	}
 
-	redirected := m.refs.movedTo != "" && names.Canonical(root) != names.Canonical(m.repo.rootAt(m.repo.url))
+	redirected := m.refs.movedTo != "" && names.Canonical(root) != names.Canonical(m.repo.rootAt(m.repo.remote.url))
 	return detour{readAs: readAs, redirected: redirected}
 }
 
@@ -77,7 +77,7 @@ func (r *repo) realRoot(refs *refs) string {
 	if r.source.public != nil || refs.movedTo == "" && !r.source.rule.hasPages() {
 		return ""
 	}
-	return r.rootAt(cmp.Or(refs.movedTo, r.url))
+	return r.rootAt(cmp.Or(refs.movedTo, r.remote.url))
 }
 
 // rootAt maps a repository URL back to a module path, using the longest `git:` URL template in the
@@ -88,7 +88,7 @@ func (r *repo) rootAt(rawURL string) string {
 	if own.hasPages() && names.WithoutRoute(hostAndPath) == names.Canonical(r.name) {
 		return r.name
 	}
-	if !own.hasPages() && hostAndPath == names.OfURL(r.url) {
+	if !own.hasPages() && hostAndPath == names.OfURL(r.remote.url) {
 		return r.name
 	}
 

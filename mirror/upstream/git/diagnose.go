@@ -23,7 +23,7 @@ var redirects = map[int]bool{301: true, 302: true, 303: true, 307: true, 308: tr
 // If a retry could succeed, diagnose returns the URL to use. After a redirect on the same host, as
 // for a renamed repository, that is the new URL. If the server accepted a renewed credential or
 // another authentication scheme, it is the same URL.
-func (r *repo) diagnose(ctx context.Context, used credential.Login, gitErr error) (retryURL string, err error) {
+func (r *remote) diagnose(ctx context.Context, used credential.Login, gitErr error) (retryURL string, err error) {
 	unavailableErr := gitErr
 	if !errors.Is(gitErr, artifact.ErrUnavailable) {
 		unavailableErr = fmt.Errorf("%s: %w: %w", r.name, gitErr, artifact.ErrUnavailable)
@@ -41,7 +41,7 @@ func (r *repo) diagnose(ctx context.Context, used credential.Login, gitErr error
 
 // diagnoseHTTP implements diagnose for http and https. The used argument is the credential that git
 // sent. If the response reveals no more specific cause, the error wraps unavailableErr.
-func (r *repo) diagnoseHTTP(ctx context.Context, used credential.Login, unavailableErr error) (string, error) {
+func (r *remote) diagnoseHTTP(ctx context.Context, used credential.Login, unavailableErr error) (string, error) {
 	currentURL := r.urlInUse()
 	login, err := r.source.login.get(ctx)
 	if err != nil {
@@ -80,7 +80,7 @@ func (r *repo) diagnoseHTTP(ctx context.Context, used credential.Login, unavaila
 }
 
 // statusError returns the error for an HTTP status that is neither 200 nor a redirect.
-func (r *repo) statusError(status int, header http.Header) error {
+func (r *remote) statusError(status int, header http.Header) error {
 	switch status {
 	case http.StatusNotFound, http.StatusGone:
 		return r.noSuchRepository()
@@ -96,7 +96,7 @@ func (r *repo) statusError(status int, header http.Header) error {
 
 // redirectTarget returns the repository's new URL, given the Location of a redirect. The redirect
 // must lead to a git repository on the same host.
-func (r *repo) redirectTarget(to *url.URL) (string, error) {
+func (r *remote) redirectTarget(to *url.URL) (string, error) {
 	base, isGit := strings.CutSuffix(to.String(), infoRefsPath)
 	if originOf(to) != r.origin || to.User != nil || !isGit {
 		return "", fmt.Errorf("%s redirects to %s://%s, which is not a git repository on the same host: %w",

@@ -31,9 +31,6 @@ type Eraser struct {
 
 // erasure is the per-clone state of an [Eraser].
 type erasure struct {
-	// erasedAt is when the Eraser last deleted the clone. Refs that were cached before then must be
-	// listed again.
-	erasedAt time.Time
 	// watchedAt is when the clone was last due to be checked for the commits of removed versions.
 	watchedAt time.Time
 	// watching is true while checkPurge is performing that check.
@@ -117,7 +114,7 @@ func (e *Eraser) isAffected(ctx context.Context, name string, removed []artifact
 	}
 
 	// The clone may have no repo in memory. Build a minimal one, just to run git in the directory.
-	reader := &repo{cloneDir: &cloneDir{dir: dir}, clones: e.clones, source: &Source{}}
+	reader := &repo{cloneDir: &cloneDir{dir: dir}, remote: newRemote(&Source{clones: e.clones}, Place{})}
 	present, err := reader.presentCommits(ctx, commits)
 	return ctx.Err() == nil && (err != nil || len(present) > 0)
 }
@@ -153,7 +150,7 @@ func (e *Eraser) delete(ctx context.Context, name string) error {
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.erasedAt = time.Now()
+	r.listings.expireAll()
 	r.hasRemoved, r.purged = false, false
 	return nil
 }
@@ -192,7 +189,8 @@ func (e *Eraser) watch(removed []artifact.Removal) {
 		if r.purged {
 			e.toDelete[filepath.Base(r.dir)] = true
 		}
-		v := view{repo: r, refs: cmp.Or(r.refs, &refs{})} // the refs may have been dropped to save memory
+		last, _ := r.refs.last()
+		v := view{repo: r, refs: cmp.Or(last, &refs{})} // the refs may have been dropped to save memory
 		due := r.size > 0 && !r.watching && !r.purged && time.Since(r.watchedAt) >= s.config.RefsTTL
 		if due {
 			r.watchedAt = time.Now()
@@ -241,7 +239,7 @@ func (v view) checkPurge(ctx context.Context, removed []artifact.Removal) {
 
 // isPurged reports whether any of the commits may no longer be reachable in the remote repository.
 func (r *repo) isPurged(ctx context.Context, commits []string) (bool, error) {
-	refs, _, err := r.refsSince(ctx, time.Now().Add(-r.clones.config.RefsTTL))
+	refs, _, err := r.refs.since(ctx, time.Now().Add(-r.clones.config.RefsTTL))
 	if err != nil {
 		// Either of these errors may mean that the whole repository was deleted.
 		return artifact.IsAbsent(err) || errors.As(err, new(*Refused)), err

@@ -17,6 +17,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"modmirror/mirror/artifact"
@@ -466,24 +467,27 @@ func TestOneQuestionForAllModules(t *testing.T) {
 	r := newRig(t)
 	r.commit("acme/app", "go.mod: module github.com/acme/app\nsub/go.mod: module github.com/acme/app/sub", "v1.0.0", "sub/v1.0.0")
 	server := r.server()
-	s := r.sourceAt(server, credential.Bearer("s3cret"))
-	if _, err := s.Versions(t.Context(), "github.com/acme/app/none"); !artifact.IsAbsent(err) {
-		t.Fatal(err)
-	}
-	s.only().listedAt = time.Now().Add(time.Hour) // recent under any load
-	before := server.asked.Load()
-	for _, path := range []string{"app", "app/sub", "app/a/b/c", "app/none", "app/sub/deep"} {
-		if _, err := s.Versions(t.Context(), "github.com/acme/"+path); err != nil && !artifact.IsAbsent(err) {
-			t.Error(err)
+
+	synctest.Test(t, func(t *testing.T) {
+		r.t = t
+		s := r.sourceAt(server, credential.Bearer("s3cret"))
+		if _, err := s.Versions(t.Context(), "github.com/acme/app/none"); !artifact.IsAbsent(err) {
+			t.Fatal(err)
 		}
-	}
-	if n := server.asked.Load() - before; n != 0 {
-		t.Errorf("the server was asked %d times more", n)
-	}
-	s.clones.program = "/none" // cached facts about a commit need no process either
-	if _, err := s.Versions(t.Context(), "github.com/acme/app/none"); !artifact.IsAbsent(err) {
-		t.Errorf("asked again: %v", err)
-	}
+		before := server.asked.Load()
+		for _, path := range []string{"app", "app/sub", "app/a/b/c", "app/none", "app/sub/deep"} {
+			if _, err := s.Versions(t.Context(), "github.com/acme/"+path); err != nil && !artifact.IsAbsent(err) {
+				t.Error(err)
+			}
+		}
+		if n := server.asked.Load() - before; n != 0 {
+			t.Errorf("the server was asked %d times more", n)
+		}
+		s.clones.program = "/none" // cached facts about a commit need no process either
+		if _, err := s.Versions(t.Context(), "github.com/acme/app/none"); !artifact.IsAbsent(err) {
+			t.Errorf("asked again: %v", err)
+		}
+	})
 }
 
 // Without git, the error says that it is not installed.

@@ -49,7 +49,7 @@ func (r *repo) ensureCommit(ctx context.Context, refs *refs, ref, commit string)
 	}
 
 	// The fetch did not deliver the commit. List the refs again to find out why.
-	current, _, listErr := r.refsSince(ctx, time.Now())
+	current, _, listErr := r.refs.since(ctx, time.Now())
 	switch {
 	case listErr != nil:
 		return listErr // explains the failure: the host is down or denies access
@@ -244,7 +244,7 @@ func (r *repo) missingTags(ctx context.Context, refs *refs) (refspecs []string, 
 
 // fetch runs git fetch. The caller holds r.fetching.
 func (r *repo) fetch(ctx context.Context, l lane, options []string, refspecs ...string) error {
-	return r.contactHost(ctx, l, func(c call) error {
+	return r.remote.contactHost(ctx, l, func(c call) error {
 		maxSize := r.clones.config.MaxClone
 		if l == prefetchLane {
 			maxSize = min(maxSize, maxPrefetchBytes)
@@ -252,14 +252,14 @@ func (r *repo) fetch(ctx context.Context, l lane, options []string, refspecs ...
 
 		var silence *silenceLimit
 		timeout := r.stallTimeout()
-		isRemote := r.origin != ""
+		isRemote := r.remote.origin != ""
 		if isRemote {
 			silence = &silenceLimit{timeout: timeout}
 			c.trace = &packetTrace{limit: silence, liftAt: tracePackEnd}
 			c.env = append(c.env, "GIT_HTTP_LOW_SPEED_LIMIT=0")
 		}
 		// ssh detects a dead connection itself, so only a server that never begins needs the limit.
-		if r.scheme == "ssh" {
+		if r.remote.scheme == "ssh" {
 			silence.timeout *= 2
 			c.trace.liftAt = tracePackBegin
 		}
@@ -282,7 +282,7 @@ func (r *repo) fetch(ctx context.Context, l lane, options []string, refspecs ...
 				r.stalls++
 			}
 		}
-		return r.source.host(r.origin).Note("fetch "+r.url, err)
+		return r.source.host(r.remote.origin).Note("fetch "+r.remote.url, err)
 	})
 }
 

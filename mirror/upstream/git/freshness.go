@@ -7,11 +7,9 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/base/task"
 )
 
-// This file decides how new the refs must be for a request, and how often a host must list them. A
-// request that needs newer refs waits for the next listing, which all waiting requests share.
+// This file decides how new the refs must be for a request. The [refCache] provides them.
 
 // freshness has the greatest ages of the cached data that a request accepts, when it arrives.
 type freshness struct {
@@ -64,46 +62,3 @@ func (s *Source) forQuery(mv module.Version) freshness {
 }
 
 func (s *Source) lag() time.Duration { return min(artifact.SourceLag, s.clones.config.RefsTTL) }
-
-// slowListing is the most that the duration of a listing adds to the age of its refs. Otherwise the
-// refs of a slow host would expire before they arrive, and each request would list them again.
-const slowListing = 2 * time.Second
-
-// refsFor returns refs that were at most maxAge old when a request arrived, and when they were
-// listed.
-func (r *repo) refsFor(ctx context.Context, arrived time.Time, maxAge time.Duration) (*refs, time.Time, error) {
-	if maxAge > slowListing {
-		maxAge += r.slowness()
-	}
-	return r.refsSince(ctx, arrived.Add(-maxAge))
-}
-
-// slowness returns the part of the last listing's duration that does not count as its age.
-func (r *repo) slowness() time.Duration {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return max(r.listingTook-slowListing, 0)
-}
-
-// listingBurst is the number of listings that a quiet repository gets without a wait. It covers the
-// requests of one go command.
-const listingBurst = 3
-
-// awaitListing waits until [Config.ListEvery] allows another listing. It returns false if ctx ends
-// first. The caller must hold r.listing.
-func (r *repo) awaitListing(ctx context.Context) bool {
-	r.mu.Lock()
-	wait := time.Until(r.nextListing)
-	r.mu.Unlock()
-	return wait <= 0 || r.source.public != nil || task.Sleep(ctx, wait)
-}
-
-// countListing delays the next listing, because one has begun.
-func (r *repo) countListing() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-
-	every := r.clones.config.ListEvery
-	saved := min(max(time.Since(r.nextListing), 0), (listingBurst-1)*every)
-	r.nextListing = time.Now().Add(every - saved)
-}

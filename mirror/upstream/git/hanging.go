@@ -19,7 +19,7 @@ const maxListingSilence = 58 * time.Second
 var errListingHangs = fmt.Errorf("the git service does not respond: %w", artifact.ErrUnavailable)
 
 // runListing runs git ls-remote, and ends it if the host sends nothing for too long.
-func (r *repo) runListing(ctx context.Context, out *refsWriter, c call) error {
+func (r *remote) runListing(ctx context.Context, out *refsWriter, c call) error {
 	var watcher sync.WaitGroup
 	defer watcher.Wait()
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -29,7 +29,8 @@ func (r *repo) runListing(ctx context.Context, out *refsWriter, c call) error {
 	c.trace = &packetTrace{limit: packets}
 	watcher.Go(func() { cancel(r.watchListing(ctx, packets)) })
 
-	err := r.runTo(ctx, out, c, "ls-remote", "-q", "--end-of-options", c.url)
+	c.dir = r.source.clones.home() // a damaged clone must not make the listing fail
+	err := r.runGit(ctx, out, c, "ls-remote", "-q", "--end-of-options", c.url)
 	if errors.Is(err, errListingHangs) {
 		return fmt.Errorf("%s: %w", r.name, context.Cause(ctx))
 	}
@@ -38,7 +39,7 @@ func (r *repo) runListing(ctx context.Context, out *refsWriter, c call) error {
 
 // watchListing returns an error if a listing hangs, or nil when ctx ends. It reports the silence
 // early, so that the host's probe has tested other repositories for a retry window by that time.
-func (r *repo) watchListing(ctx context.Context, packets *silenceLimit) error {
+func (r *remote) watchListing(ctx context.Context, packets *silenceLimit) error {
 	const checks, reportAt = 60, 24
 	v := r.source.service(r.origin)
 

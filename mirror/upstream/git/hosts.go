@@ -31,7 +31,7 @@ type hosts struct {
 
 // contact is an attempt to list the refs of a repository.
 type contact struct {
-	repo          *repo
+	remote        *remote
 	misconfigured bool
 }
 
@@ -88,7 +88,7 @@ func (s *Source) Health(modulePath string, waited time.Duration) (health retry.H
 	repoURL := s.pages.cache[modulePath].URL
 	s.pages.mu.Unlock()
 	if last := s.hosts.last.Load(); modulePath == "" && last != nil {
-		repoURL = last.repo.url
+		repoURL = last.remote.url
 	}
 
 	firstURL := s.rule.URL()
@@ -134,8 +134,8 @@ func (s *Source) Connect(ctx context.Context) error {
 func (s *Source) probe(ctx context.Context, origin string) error {
 	// Only git itself can tell whether such a problem has been fixed.
 	last := s.hosts.last.Load()
-	if s.public == nil && last != nil && last.misconfigured && last.repo.origin == origin {
-		out, err := last.repo.listRefsOnce(ctx)
+	if s.public == nil && last != nil && last.misconfigured && last.remote.origin == origin {
+		out, err := last.remote.listRefsOnce(ctx)
 		if err == nil {
 			out.done()
 		}

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -203,37 +204,35 @@ func TestFreshness(t *testing.T) {
 	const path = "git.example.test/a/lib"
 	h := gittest.New(t)
 	h.Create("a/lib", releases(2)...)
-	s := hosted(t, h, "file://"+h.Dir, SSH{}, func(c *Config) { c.RefsTTL = time.Hour })
-	list := func() (string, time.Duration) {
-		ctx, trueAt := artifact.WithAge(t.Context())
-		b, _ := s.Versions(ctx, path)
-		return string(b), time.Since(trueAt())
-	}
-	age := func() {
-		r := s.only()
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		r.listedAt = r.listedAt.Add(-artifact.SourceLag)
-	}
-	list()
-	h.Git("a/lib", nil, "tag", "v1.2.0", "main")
-	age()
-	if got, old := list(); strings.Contains(got, "v1.2.0") || old < artifact.SourceLag {
-		t.Errorf("the list within its time: %q, %v old", got, old)
-	}
-	if _, err := s.Info(t.Context(), module.Version{Path: path, Version: "v1.2.0"}); err != nil {
-		t.Errorf("a new tag: %v", err)
-	}
-	h.Git("a/lib", nil, "update-ref", "refs/heads/main", "main~1")
-	age()
-	if b, err := s.Query(t.Context(), path, "main"); !strings.Contains(string(b), `"v1.0.0"`) {
-		t.Errorf("a moved branch: %s, %v", b, err)
-	}
-	h.Git("a/lib", nil, "tag", "v1.3.0", "main")
-	s.Pushed("git.example.test/a/Lib")
-	if got, _ := list(); !strings.Contains(got, "v1.3.0") {
-		t.Errorf("the list after a push event: %q", got)
-	}
+
+	synctest.Test(t, func(t *testing.T) {
+		s := hosted(t, h, "file://"+h.Dir, SSH{}, func(c *Config) { c.RefsTTL = time.Hour })
+		list := func() (string, time.Duration) {
+			ctx, trueAt := artifact.WithAge(t.Context())
+			b, _ := s.Versions(ctx, path)
+			return string(b), time.Since(trueAt())
+		}
+		age := func() { time.Sleep(artifact.SourceLag) }
+		list()
+		h.Git("a/lib", nil, "tag", "v1.2.0", "main")
+		age()
+		if got, old := list(); strings.Contains(got, "v1.2.0") || old < artifact.SourceLag {
+			t.Errorf("the list within its time: %q, %v old", got, old)
+		}
+		if _, err := s.Info(t.Context(), module.Version{Path: path, Version: "v1.2.0"}); err != nil {
+			t.Errorf("a new tag: %v", err)
+		}
+		h.Git("a/lib", nil, "update-ref", "refs/heads/main", "main~1")
+		age()
+		if b, err := s.Query(t.Context(), path, "main"); !strings.Contains(string(b), `"v1.0.0"`) {
+			t.Errorf("a moved branch: %s, %v", b, err)
+		}
+		h.Git("a/lib", nil, "tag", "v1.3.0", "main")
+		s.Pushed("git.example.test/a/Lib")
+		if got, _ := list(); !strings.Contains(got, "v1.3.0") {
+			t.Errorf("the list after a push event: %q", got)
+		}
+	})
 }
 
 func TestMissingRepositoryIsRemembered(t *testing.T) {

@@ -98,7 +98,7 @@ func (m *mod) info(ctx context.Context, c *commit, query string) (*info, error) 
 		return nil, err
 	}
 
-	from := &origin{VCS: "git", URL: m.repo.url, Subdir: m.dir, Hash: c.hash, Ref: c.ref}
+	from := &origin{VCS: "git", URL: m.repo.remote.url, Subdir: m.dir, Hash: c.hash, Ref: c.ref}
 	// A pseudo-version depends on the repository's tags, so record a hash of the tags. The
 	// exception is an explicitly requested v0.0.0 pseudo-version, which has no base tag.
 	if module.IsPseudoVersion(version) && (version != query || !strings.HasPrefix(version, "v0.0.0-")) {

@@ -134,17 +134,17 @@ func TestRememberedRefsAreBounded(t *testing.T) {
 	var last *repo
 	for i := range 10 {
 		last = s.clones.repo(s, Place{URL: fmt.Sprint("file:///", i)})
-		last.refs = &refs{bytes: maxAllCaches/2 + 1}
-		s.clones.cacheGrowth.Add(last.refs.bytes)
+		last.refs.refs = &refs{bytes: maxAllCaches/2 + 1}
+		s.clones.cacheGrowth.Add(last.refs.refs.bytes)
 		last.release()
 	}
 	kept := 0
 	for _, r := range s.clones.repos {
-		if r.refs != nil {
+		if r.refs.refs != nil {
 			kept++
 		}
 	}
-	if kept != 2 || last.refs == nil {
+	if kept != 2 || last.refs.refs == nil {
 		t.Errorf("the refs of %d repositories are kept, want the last 2", kept)
 	}
 }

@@ -15,7 +15,7 @@ func TestListRefsDiscardsFailedAttempt(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	repo := s.only()
+	repo := s.only().remote
 	list := func() *refsWriter {
 		out, err := repo.listRefsWithRetry(t.Context())
 		if err != nil {

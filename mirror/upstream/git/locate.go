@@ -35,7 +35,7 @@ func (s *Source) locate(ctx context.Context, modulePath string, since time.Time)
 
 	for i, p := range places {
 		r := s.clones.repo(s, p)
-		_, _, listErr := r.refsSince(ctx, since.Add(-r.slowness()))
+		_, _, listErr := r.refs.since(ctx, since.Add(-r.refs.slowness()))
 		if listErr == nil {
 			return r, p, nil
 		}
@@ -82,9 +82,7 @@ func (s *Source) Pushed(root string) {
 	defer s.clones.mu.Unlock()
 	for _, r := range s.clones.repos {
 		if r.source == s && isWithin(root, names.Canonical(r.name)) {
-			r.mu.Lock()
-			r.pushedAt = time.Now()
-			r.mu.Unlock()
+			r.refs.notePush()
 		}
 	}
 }

@@ -21,26 +21,21 @@ import (
 // The first must become a 404 and the second must not. Over ssh and for local directories there is
 // no status code, so we rely on error messages and on the state of the file system.
 
-func (r *repo) noSuchRepository() error { return notFound("%s: there is no such repository", r.name) }
+func (r *remote) noSuchRepository() error {
+	return notFound("%s: there is no such repository", r.name)
+}
 
 // logIfDenied warns, once an hour, if the host denies a private repository that this node has read
-// before. Clients may notice nothing, because they still get the stored versions. The caller must
-// hold r.listing.
+// before. Clients may notice nothing, because they still get the stored versions.
 func (r *repo) logIfDenied(listErr error) {
 	isDenied := artifact.IsAbsent(listErr) || errors.As(listErr, new(*Refused))
 	if !isDenied || r.source.public != nil || time.Since(r.deniedLoggedAt) < time.Hour {
 		return
 	}
 
-	r.mu.Lock()
-	isKnown := !r.listedAt.IsZero()
-	r.mu.Unlock()
 	// The saved tags outlast a restart. They prove nothing if another spelling of the URL works.
-	if !isKnown && r.firstURL.Load() == nil {
-		_, err := os.Stat(r.tagsFile())
-		isKnown = err == nil
-	}
-	if !isKnown {
+	_, listedAt := r.refs.last()
+	if listedAt.IsZero() && (r.listings.hasSucceeded() || !r.remote.hasSavedTags()) {
 		return
 	}
 
@@ -77,7 +72,7 @@ var (
 )
 
 // diagnoseSSH classifies a failure of ls-remote over ssh by its text.
-func (r *repo) diagnoseSSH(gitErr error) error {
+func (r *remote) diagnoseSSH(gitErr error) error {
 	e, ok := errors.AsType[*runError](gitErr)
 	switch {
 	case !ok:
@@ -95,13 +90,12 @@ func (r *repo) diagnoseSSH(gitErr error) error {
 // missingOrOutage classifies an error that could mean either a missing repository or a broken
 // host. If this node has read the repository before, it assumes an outage until another repository
 // from the same source responds.
-func (r *repo) missingOrOutage(gitErr error) error {
-	_, err := os.Stat(r.tagsFile())
-	hasSavedTags := err == nil
+func (r *remote) missingOrOutage(gitErr error) error {
+	hasSavedTags := r.hasSavedTags()
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.listedAt.IsZero() && !hasSavedTags {
+	if !r.listed && !hasSavedTags {
 		return r.noSuchRepository()
 	}
 
@@ -117,7 +111,7 @@ func (r *repo) missingOrOutage(gitErr error) error {
 // diagnoseFile decides whether git failed on a file:// URL because the repository does not exist.
 // If the configured directory is missing, or a directory along the path is empty, the disk may not
 // be mounted. That is reported as an outage.
-func (r *repo) diagnoseFile(gitErr error) error {
+func (r *remote) diagnoseFile(gitErr error) error {
 	fixed, _, hasPath := strings.Cut(r.source.rule.template, pathPlaceholder)
 	u, err := url.Parse(r.url)
 	base, baseErr := url.Parse(fixed)

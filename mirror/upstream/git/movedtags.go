@@ -9,7 +9,6 @@ import (
 	"maps"
 	"os"
 	"path"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -31,7 +30,7 @@ const maxDeleted = 100_000
 // move is noticed after a restart, after the removal of the clone, and when a tag is recreated.
 func (r *repo) reportMoved(last, current *refs) {
 	config := r.clones.config
-	name := r.tagsFile()
+	name := r.remote.tagsFile()
 	b, err := os.ReadFile(name)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		config.Log.Warn("the saved tags of a repository cannot be read; a moved tag may raise no alarm",
@@ -121,8 +120,6 @@ func (r *repo) alarmIfMoved(ref, old, commit string) {
 		config.Moved(r.name, tag, old, commit)
 	}
 }
-
-func (r *repo) tagsFile() string { return filepath.Join(r.clones.tagsDir(), r.source.fileName(r.url)) }
 
 // versionsOfTag returns the module versions that a tag can stand for.
 func (r *repo) versionsOfTag(ref string) []module.Version {

@@ -189,7 +189,7 @@ func TestOnlyTheTagOfAStoredVersionRaisesTheAlarm(t *testing.T) {
 	maps.Copy(catalog, uncommitted)
 
 	for range 2 {
-		if _, _, err := s.only().refsSince(t.Context(), time.Now()); err != nil {
+		if _, _, err := s.only().refs.since(t.Context(), time.Now()); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -2,6 +2,7 @@ package git
 
 import (
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -40,11 +41,11 @@ func TestGitObeysProxyRules(t *testing.T) {
 		}
 		defer clones.Close()
 
-		r := &repo{clones: clones, source: &Source{}, cloneDir: &cloneDir{}, scheme: "http", currentURL: "http://" + host + "/app"}
+		r := newRemote(&Source{clones: clones}, Place{URL: "http://" + host + "/app"})
 		err = r.contactHost(t.Context(), refsLane, func(c call) error {
 			c.config = map[string]string{"http.curloptResolve": host + ":127.0.0.1"}
-			_, err := r.run(t.Context(), c, "ls-remote", c.url)
-			return err
+			c.dir = clones.home()
+			return r.runGit(t.Context(), io.Discard, c, "ls-remote", c.url)
 		})
 		if !strings.HasSuffix(fmt.Sprint(err), fmt.Sprint(want)) {
 			t.Errorf("%s: %v, want the status %d", settings, err, want)

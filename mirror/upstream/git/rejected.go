@@ -31,7 +31,7 @@ func (s *Source) ShareBackoff(name string) {
 }
 
 // withBackoff calls f, unless the host is known to reject the credential.
-func (r *repo) withBackoff(ctx context.Context, c call, f func(c call) error) error {
+func (r *remote) withBackoff(ctx context.Context, c call, f func(c call) error) error {
 	switch {
 	case r.scheme == "ssh":
 		return r.withKeyBackoff(ctx, c, f)
@@ -58,7 +58,7 @@ func (r *repo) withBackoff(ctx context.Context, c call, f func(c call) error) er
 }
 
 // isRejection reports whether git failed with a 401 that a retry would get too.
-func (r *repo) isRejection(ctx context.Context, c call, gitErr error) bool {
+func (r *remote) isRejection(ctx context.Context, c call, gitErr error) bool {
 	// After a 401, git tries to prompt for a login. A redirect may be outdated.
 	if !gitSays(gitErr, "could not read Username") || c.url != r.url {
 		return false
@@ -92,7 +92,7 @@ func (k knownRejection) RoundTrip(req *http.Request) (*http.Response, error) {
 
 // withKeyBackoff implements withBackoff for ssh. A host checks the key before it learns the
 // repository, so a rejection applies to the whole host.
-func (r *repo) withKeyBackoff(ctx context.Context, c call, f func(c call) error) error {
+func (r *remote) withKeyBackoff(ctx context.Context, c call, f func(c call) error) error {
 	s := r.source
 	text, err := textfile.Read(s.ssh.Key, textfile.MaxSize)
 	if err != nil {

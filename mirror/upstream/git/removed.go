@@ -77,7 +77,7 @@ func (v view) commitsOf(ctx context.Context, mv module.Version) (commits []strin
 		commits = append(commits, commit)
 	}
 
-	b, _ := os.ReadFile(v.repo.tagsFile()) // public repositories have no such file
+	b, _ := os.ReadFile(v.repo.remote.tagsFile()) // public repositories have no such file
 	commits = append(commits, v.taggedCommits(mv, v.refs.commits, parseRefs(string(b)))...)
 
 	slices.Sort(commits)

@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/url"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -31,29 +30,13 @@ type repo struct {
 	clones *Clones
 	name   string // the module path of the repository root; redacted in logs if private
 	subdir string // the subdirectory that contains the modules; see Place.Dir
-	url    string // the URL recorded in .info files; contains no secrets
-	scheme string // the scheme of url
-	origin string // scheme, host and port of url; "" for a file
 	source *Source
 	users  int // the reference count; guarded by clones.mu
 
-	// listErr is the failure of the last listing, which ended at listErrAt. They are guarded by listing.
-	listErr   error
-	listErrAt time.Time
+	remote *remote
+	refs   *refCache
 
-	// The remaining fields are guarded by mu.
-	currentURL string    // the URL in use: url, or the target of its redirect
-	refs       *refs     // nil before the first listing
-	listedAt   time.Time // when refs were listed
-	usedAt     time.Time // when the repository was last used; determines eviction order
-
-	pushedAt    time.Time // when the mirror was last notified of a push
-	notFoundErr error     // the cached "no such repository" error, if any
-	notFoundAt  time.Time // when the request that produced notFoundErr started
-	// missingSince is when this repository, which used to be readable, first appeared to be
-	// missing. It is used to tell a deleted repository from an outage; see missingOrOutage.
-	missingSince time.Time
-	// noShallow is true if the server does not support shallow fetches.
+	// noShallow is true if the server does not support shallow fetches. It is guarded by mu.
 	noShallow bool
 }
 
@@ -68,13 +51,10 @@ type cloneDir struct {
 	// and in exclusive mode to create or delete the clone.
 	cloneLock *semaphore.Weighted
 
-	listing       task.Semaphore         // allows one listing of the refs at a time
-	firstURL      atomic.Pointer[string] // the spelling of the first successful listing
-	otherSpelling task.Semaphore         // lets one request for another spelling wait for listing
-	burst         burst
-	// moves has the moved tags whose versions were not stored, by ref. It is guarded by listing.
+	listings *listings
+	// moves has the moved tags whose versions were not stored, by ref. Only [repo.list] uses it.
 	moves map[string]move
-	// deniedLoggedAt is the time of the last warning of logIfDenied. It is guarded by listing.
+	// deniedLoggedAt is the time of the last warning of logIfDenied. Only [repo.list] uses it.
 	deniedLoggedAt time.Time
 
 	fetching   task.Semaphore // allows one fetch at a time; does not block readers
@@ -85,12 +65,8 @@ type cloneDir struct {
 	// gives the next fetch a longer timeout. It is guarded by fetching.
 	stalls int
 
-	mu          sync.Mutex    // guards the fields below
-	latestRefs  *refs         // the latest refs listed by any repo that shares this clone
-	lister      *repo         // the repo that listed latestRefs
-	listingTook time.Duration // the duration of that listing
-	nextListing time.Time     // no listing may begin before this time
-	generation  int           // incremented each time the clone is deleted
+	mu         sync.Mutex // guards the fields below
+	generation int        // incremented each time the clone is deleted
 	// historyOf is the snapshot of branches and tags whose full history has been fetched into the
 	// clone, or nil if there is none.
 	historyOf *refs
@@ -126,24 +102,31 @@ func (s *Clones) repo(from *Source, p Place) *repo {
 	r := s.repos[key]
 	if r == nil {
 		s.forgetOldest()
-		r = &repo{
-			cloneDir:   s.dirOf(from, p.URL),
-			clones:     s,
-			name:       p.Root,
-			subdir:     p.Dir,
-			url:        p.URL,
-			currentURL: p.URL,
-			source:     from,
-			usedAt:     time.Now(),
-		}
-		if u, err := url.Parse(p.URL); err == nil {
-			r.scheme, r.origin = u.Scheme, originOf(u)
-		}
+		r = newRepo(from, p, s.dirOf(from, p.URL))
 		r.sharers++
 		s.repos[key] = r
 	}
 
 	r.users++
+	return r
+}
+
+func newRepo(from *Source, p Place, dir *cloneDir) *repo {
+	r := &repo{cloneDir: dir, clones: from.clones, name: p.Root, subdir: p.Dir, source: from}
+	r.remote = newRemote(from, p)
+	r.refs = &refCache{
+		listings: dir.listings,
+		name:     p.Root,
+		id:       listerID{source: from, url: p.URL},
+		list:     r.list,
+		onShared: r.remote.noteShared,
+		usedAt:   time.Now(),
+	}
+
+	if from.public == nil {
+		r.refs.every = from.clones.config.ListEvery
+	}
+	r.remote.onListing = r.refs.countListing
 	return r
 }
 
@@ -156,13 +139,12 @@ func (s *Clones) dirOf(from *Source, url string) *cloneDir {
 	}
 
 	d := &cloneDir{
-		dir:           filepath.Join(s.config.Dir, name),
-		size:          s.unusedSizes[name],
-		cloneLock:     semaphore.NewWeighted(exclusive),
-		listing:       make(task.Semaphore, 1),
-		otherSpelling: make(task.Semaphore, 1),
-		moves:         map[string]move{},
-		fetching:      make(task.Semaphore, 1),
+		dir:       filepath.Join(s.config.Dir, name),
+		size:      s.unusedSizes[name],
+		cloneLock: semaphore.NewWeighted(exclusive),
+		listings:  newListings(),
+		moves:     map[string]move{},
+		fetching:  make(task.Semaphore, 1),
 	}
 	delete(s.unusedSizes, name)
 
@@ -183,12 +165,6 @@ func (r *repo) release() {
 	defer r.clones.mu.Unlock()
 	r.users--
 	r.clones.trimCaches()
-}
-
-func (r *repo) urlInUse() string {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.currentURL
 }
 
 // read is like readTo, but returns the output.
@@ -228,39 +204,6 @@ func (r *repo) lockClone(ctx context.Context, weight int64) error {
 		return fmt.Errorf("%s: the clone is busy: %w: %w", r.name, context.Cause(ctx), artifact.ErrUnavailable)
 	}
 	return nil
-}
-
-// contactHost waits until the host's process limit allows another request. It then calls f with the
-// URL, credential and network settings to use.
-func (r *repo) contactHost(ctx context.Context, l lane, f func(c call) error) error {
-	host := r.origin
-	public := r.source.public
-	if public != nil {
-		host = hostGroup(host)
-	}
-	leave, err := r.clones.acquireSlot(ctx, host, l)
-	if err != nil {
-		return err
-	}
-	defer leave()
-
-	c := call{url: r.urlInUse()}
-
-	// Get the credential only now, because a token could expire during the wait.
-	if c.login, err = r.source.login.get(ctx); err != nil {
-		return err
-	}
-
-	if public != nil {
-		err = c.route(ctx, public)
-	} else {
-		err = r.clones.chooseProxy(&c)
-	}
-	if err != nil {
-		failed := fmt.Errorf("the repository of %s: %w: %w", r.name, err, artifact.ErrUnavailable)
-		return r.source.markTransport(failed, err)
-	}
-	return r.withBackoff(ctx, c, f)
 }
 
 // hasCommit reports whether the clone contains the given commit.

@@ -52,6 +52,7 @@ func gitFailed(err error) bool {
 // network need only the standard input, if anything.
 type call struct {
 	stdin string
+	dir   string   // the value of GIT_DIR
 	url   string   // the repository's URL
 	proxy *url.URL // the HTTP proxy to use, or nil for a direct connection
 	login credential.Login
@@ -63,7 +64,7 @@ type call struct {
 	trace  *packetTrace // observes the packets that git exchanges; may be nil
 }
 
-// run runs git and returns its output. The error is a *runError, unless ctx is done.
+// run runs git in the clone, and returns its output. The error is a *runError, unless ctx is done.
 func (r *repo) run(ctx context.Context, c call, args ...string) ([]byte, error) {
 	var out bytes.Buffer
 	err := r.runTo(ctx, &limitedWriter{w: &out, left: maxOutput}, c, args...)
@@ -72,17 +73,18 @@ func (r *repo) run(ctx context.Context, c call, args ...string) ([]byte, error) 
 
 // runTo is like run, but writes the output to w.
 func (r *repo) runTo(ctx context.Context, w io.Writer, c call, args ...string) error {
+	c.dir = r.dir
+	return r.remote.runGit(ctx, w, c, args...)
+}
+
+// runGit runs git with the repository's settings, and removes private names from its messages.
+func (r *remote) runGit(ctx context.Context, w io.Writer, c call, args ...string) error {
 	command := subcommand(args)
-	cmd := exec.CommandContext(ctx, r.clones.program, args...)
-	cmd.Dir = r.clones.tmp()
+	cmd := exec.CommandContext(ctx, r.source.clones.program, args...)
+	cmd.Dir = r.source.clones.tmp()
 	cmd.Env = r.env(c)
 	if c.stdin != "" {
 		cmd.Stdin = strings.NewReader(c.stdin)
-	}
-	// ls-remote does not need the clone. Point GIT_DIR elsewhere, so that a damaged clone cannot
-	// make the command fail.
-	if command == "ls-remote" {
-		cmd.Env = append(cmd.Env, "GIT_DIR="+r.clones.home())
 	}
 	cmd.WaitDelay = waitDelay
 	endWithChildren(cmd)
@@ -141,10 +143,10 @@ func subcommand(args []string) string {
 }
 
 // env returns the whole environment of a git process.
-func (r *repo) env(c call) []string {
-	s := r.clones
+func (r *remote) env(c call) []string {
+	s := r.source.clones
 	env := append([]string{
-		"HOME=" + s.home(), "XDG_CONFIG_HOME=" + s.home(), "TMPDIR=" + s.tmp(), "LC_ALL=C", "GIT_DIR=" + r.dir,
+		"HOME=" + s.home(), "XDG_CONFIG_HOME=" + s.home(), "TMPDIR=" + s.tmp(), "LC_ALL=C", "GIT_DIR=" + c.dir,
 		"GIT_CONFIG_NOSYSTEM=1", "GIT_ATTR_NOSYSTEM=1", "GIT_TERMINAL_PROMPT=0", "GIT_NO_REPLACE_OBJECTS=1",
 		"GIT_LITERAL_PATHSPECS=1", "GIT_ALLOW_PROTOCOL=" + r.scheme, "GIT_ALLOC_LIMIT=2g",
 	}, s.config.Env...)

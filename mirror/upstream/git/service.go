@@ -24,7 +24,7 @@ type service struct {
 	mu sync.Mutex // guards the fields below
 	// worked has the repositories that were listed last, and failed those that have failed since.
 	// The most recent one comes first.
-	worked, failed []*repo
+	worked, failed []*remote
 	isDown         bool // whether the last probe found that only the git service fails
 	hangs          bool // a listing has long been waiting, and no other has got a packet since
 
@@ -74,8 +74,8 @@ func (s *Source) pageHost(origin string) *retry.Host {
 }
 
 // noteListing records the result of an attempt to list the refs of a repository.
-func (s *Source) noteListing(r *repo, err error) {
-	s.hosts.last.Store(&contact{repo: r, misconfigured: isMisconfigured(err)})
+func (s *Source) noteListing(r *remote, err error) {
+	s.hosts.last.Store(&contact{remote: r, misconfigured: isMisconfigured(err)})
 
 	v := s.service(r.origin)
 	v.mu.Lock()
@@ -92,14 +92,14 @@ func (s *Source) noteListing(r *repo, err error) {
 		}
 		v.failed = r.putFirst(v.failed)
 	default: // a deleted or forbidden repository cannot test the service
-		isSame := func(other *repo) bool { return other.url == r.url }
+		isSame := func(other *remote) bool { return other.url == r.url }
 		v.worked, v.failed = slices.DeleteFunc(v.worked, isSame), slices.DeleteFunc(v.failed, isSame)
 	}
 }
 
 // owesAttempt reports whether a repository must be tried although the service counts as down. If no
 // listing has ever worked, the few repositories that have failed may all be broken.
-func (v *service) owesAttempt(r *repo) bool {
+func (v *service) owesAttempt(r *remote) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	lacksEvidence := len(v.worked) == 0 && len(v.failed) < rememberedRepos
@@ -114,7 +114,7 @@ func (s *Source) OnlyRepositoryFails() bool {
 		return false
 	}
 
-	v := s.service(last.repo.origin)
+	v := s.service(last.remote.origin)
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	isLasting := v.lastFailure.Sub(v.firstFailure) >= retry.ConfirmAfter && time.Since(v.lastFailure) < failureTTL
@@ -125,13 +125,13 @@ func isServiceFailure(err error) bool {
 	return retry.Of(err) != nil && !errors.Is(err, credential.ErrNotYet) && !errors.Is(err, artifact.ErrMayHaveMoved)
 }
 
-func (r *repo) putFirst(list []*repo) []*repo {
+func (r *remote) putFirst(list []*remote) []*remote {
 	list = slices.Insert(slices.DeleteFunc(list, r.overlaps), 0, r)
 	return list[:min(len(list), rememberedRepos)]
 }
 
 // overlaps reports whether two repositories may be one, under another spelling or a package's path.
-func (r *repo) overlaps(other *repo) bool {
+func (r *remote) overlaps(other *remote) bool {
 	a, b := names.Canonical(r.name), names.Canonical(other.name)
 	return isWithin(a, b) || isWithin(b, a)
 }
@@ -143,7 +143,7 @@ func (v *service) failsForAll(ctx context.Context) bool {
 	worked, failed, hangs := slices.Clone(v.worked), slices.Clone(v.failed), v.hangs
 	v.mu.Unlock()
 
-	hasFailed := func(r *repo) bool { return slices.ContainsFunc(failed, r.overlaps) }
+	hasFailed := func(r *remote) bool { return slices.ContainsFunc(failed, r.overlaps) }
 	slices.Reverse(failed) // so that they take turns
 	candidates := append(slices.DeleteFunc(worked, hasFailed), failed...)
 	if len(failed) == 0 || len(candidates) < probedRepos {

@@ -48,7 +48,7 @@ func TestTraceShowsBeginAndEndOfPack(t *testing.T) {
 	for i, packet := range []string{tracePackBegin, tracePackEnd} {
 		rig.commit("acme/app", fmt.Sprint("a.go: package app // ", i))
 		r, limit := s.only(), new(silenceLimit)
-		err := r.contactHost(t.Context(), commitLane, func(c call) error {
+		err := r.remote.contactHost(t.Context(), commitLane, func(c call) error {
 			c.trace = &packetTrace{limit: limit, liftAt: packet}
 			_, err := r.run(t.Context(), c, "fetch", "--quiet", c.url, "main")
 			return err

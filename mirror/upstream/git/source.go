@@ -117,7 +117,7 @@ func (s *Source) withModuleAt(ctx context.Context, modulePath string, arrived ti
 	const maxAttempts = 3
 	for range maxAttempts {
 		err = r.retryIfDamaged(ctx, func() error {
-			refs, at, err := r.refsFor(ctx, arrived, want.refs)
+			refs, at, err := r.refs.forRequest(ctx, arrived, want.refs)
 			if err != nil {
 				return err
 			}
@@ -164,7 +164,7 @@ func (s *Source) resolveNow(ctx context.Context, mv module.Version) (rev *revisi
 			return resolve(m)
 		}
 
-		joined = &m.repo.burst
+		joined = &m.repo.refs.burst
 		joined.join(mv, commit, arrived)
 		return nil
 	})

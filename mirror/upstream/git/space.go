@@ -92,8 +92,8 @@ func (s *Clones) usage(skip map[*cloneDir]bool) (total int64, oldest *repo) {
 		if lastUser[r.cloneDir] == nil {
 			total += r.size
 		}
-		if r.size > 0 && !r.usedAt.Before(lastUsedAt[r.cloneDir]) {
-			lastUser[r.cloneDir], lastUsedAt[r.cloneDir] = r, r.usedAt
+		if usedAt := r.refs.lastUsed(); r.size > 0 && !usedAt.Before(lastUsedAt[r.cloneDir]) {
+			lastUser[r.cloneDir], lastUsedAt[r.cloneDir] = r, usedAt
 		}
 		r.mu.Unlock()
 	}
@@ -135,7 +135,7 @@ func (r *repo) idleSince() (idle bool, used time.Time) {
 	// The Eraser must keep checking a clone that contains the commit of a removed version. It finds
 	// clones through their repos, so the last repo of such a clone must stay in memory.
 	neededByEraser := r.hasRemoved && r.sharers <= 1
-	return r.users == 0 && len(r.fetching) == 0 && !neededByEraser, r.usedAt
+	return r.users == 0 && len(r.fetching) == 0 && !neededByEraser, r.refs.lastUsed()
 }
 
 // forget drops an idle repository from s.repos. The caller holds s.mu.
