@@ -146,9 +146,10 @@ func TestDeletedHighestTagLeavesTheList(t *testing.T) {
 	}{
 		"a later outage":        {func(h *tagHost) { h.fail(artifact.ErrUnavailable) }, "v1.8.0"},
 		"the tag returns":       {func(h *tagHost) { h.setTags("v1.90.0=2") }, "v1.8.0 v1.90.0"},
-		"a higher tag":          {func(h *tagHost) { h.setTags("v1.91.0=3") }, "v1.8.0 v1.90.0 v1.91.0"},
-		"no tag is left":        {func(h *tagHost) { h.setTags("") }, "v1.8.0 v1.90.0"},
-		"a deleted repository":  {func(h *tagHost) { h.fail(artifact.NotExist("gone")) }, "v1.8.0 v1.90.0"},
+		"a higher tag":          {func(h *tagHost) { h.setTags("v1.91.0=3") }, "v1.8.0 v1.91.0"},
+		"a higher pre-release":  {func(h *tagHost) { h.setTags("v1.91.0-rc.1=3") }, "v1.8.0 v1.91.0-rc.1"},
+		"no tag is left":        {func(h *tagHost) { h.setTags("") }, "v1.8.0"},
+		"a deleted repository":  {func(h *tagHost) { h.fail(artifact.NotExist("gone")) }, "v1.8.0"},
 		"a lower tag goes, too": {func(h *tagHost) { h.setTags("v1.9.0=2") }, "v1.8.0 v1.9.0"},
 	} {
 		runInBubble(t, name, func(t *testing.T) {

@@ -1,7 +1,9 @@
 package mirror
 
 import (
+	"fmt"
 	"net/http"
+	"path"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -277,4 +279,42 @@ func TestOfflineBranchEndsOnlyWithALaterCommit(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestReleaseNumberIsServedWithAnExpiredToken(t *testing.T) {
+	const version = "v1.0.1-0.19990202000000-aaaaaaaaaaaa"
+	for ref, want := range map[string]int{
+		"refs/tags/2024.1.1":      200,
+		"refs/tags/v1.2.3+build7": 200,
+		"refs/heads/2024.1.1":     502,
+		"refs/tags/nightly":       502,
+		"refs/tags/release-1.2.3": 502,
+		"refs/tags/1.2":           502,
+	} {
+		runInBubble(t, ref, func(t *testing.T) {
+			w, query := newTableWorld(t, "git"), path.Base(ref)
+			w.release(version, fmt.Sprintf("-- .info --\n"+`{"Version":%q,"Origin":{"Ref":%q}}`, version, ref))
+			w.origin.up.Alias(tableModule, query, version)
+			w.wantOK("/@v/" + query + ".info")
+			w.hold(version)
+
+			time.Sleep(time.Hour)
+			w.setFault(tokenExpired)
+			if got := w.get("/@v/" + query + ".info"); got.Code != want {
+				t.Errorf("%s = %d %q, want %d", query, got.Code, got.Body, want)
+			}
+		})
+	}
+}
+
+func TestSlowRefusalSelectsNoOldBranch(t *testing.T) {
+	runInBubble(t, "probes are refused too", func(t *testing.T) {
+		w := newBranchWorld(t)
+		w.setFault(tableFault{sourceFault: sourceFault{status: 429, delay: 3500 * time.Millisecond}})
+		for range 3 {
+			if got := w.get(mainInfo); !strings.Contains(got.Body.String(), "pin "+tableCommit) {
+				t.Errorf("main = %d %q, want a version to pin", got.Code, got.Body)
+			}
+		}
+	})
 }

@@ -7,7 +7,7 @@ import (
 
 // origin holds the fields of [RevInfo.Origin] that identify the content of a version.
 type origin struct {
-	URL, Subdir            string
+	URL, Subdir, Ref       string
 	Hash, ReadAs, Spelling string
 	Vanity                 bool
 }
@@ -30,6 +30,9 @@ func (i RevInfo) Commit() string {
 	}
 	return strings.Clone(hash[:digits])
 }
+
+// IsFromBranch reports whether the source says that it has resolved a branch.
+func (i RevInfo) IsFromBranch() bool { return strings.HasPrefix(i.origin().Ref, "refs/heads/") }
 
 // ReadAs returns the module path that corresponds to a private module's actual repository, if a
 // redirect or a go-import page led away from the requested path. For example, go.example.com/sdk

@@ -126,7 +126,8 @@ func (s *Sources) observe(ctx context.Context, path string, err error) error {
 		return err // raise an alarm only if the retry fails too
 	case errors.Is(err, artifact.ErrPolicy):
 		s.alarm(entry.Match, "refused", "refuses this mirror", err)
-		return &credentialsError{entry.Match}
+		reason, _ := errors.AsType[artifact.SourceRefusal](err)
+		return &credentialsError{entry.Match, string(reason)}
 	default:
 		s.alarm(entry.Match, "failed", "is failing", err)
 	}
@@ -156,11 +157,15 @@ func (s *Sources) alarm(match, reason, problem string, err error) {
 // credentialsError tells a client that a source rejects this node's credentials. It is specific to
 // the node, because a peer may have different credentials. The message omits the name of the
 // credential file, which appears only in the log.
-type credentialsError struct{ match string }
+type credentialsError struct{ match, reason string }
 
 func (e *credentialsError) Error() string {
-	return fmt.Sprintf("the source of the private modules %s refuses the mirror's credentials; "+
-		"tell the mirror's operator", e.match)
+	reason := ""
+	if e.reason != "" {
+		reason = " (" + e.reason + ")"
+	}
+	return fmt.Sprintf("the source of the private modules %s refuses the mirror's credentials%s; "+
+		"tell the mirror's operator", e.match, reason)
 }
 func (e *credentialsError) Unwrap() error        { return artifact.ErrMalformed }
 func (e *credentialsError) IsNodeSpecific() bool { return true }

@@ -260,7 +260,7 @@ func (r *gitSource) convertError(ctx context.Context, err error) *Error {
 	var refused *git.Refused
 	switch {
 	case errors.As(err, &refused):
-		return &Error{Source: r.name, URL: r.name, Status: refused.Status}
+		return &Error{Source: r.name, URL: r.name, Status: refused.Status, Reason: refused.Reason}
 	case errors.Is(err, artifact.ErrWithheld):
 		return &Error{Source: r.name, URL: r.name, Status: http.StatusOK, Err: err}
 	case errors.Is(err, fs.ErrNotExist) && !errors.Is(err, artifact.ErrUnavailable):

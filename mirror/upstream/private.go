@@ -153,8 +153,8 @@ func (p *Private) unregister() {
 }
 
 // explainRefusal rewrites an authentication error so that it points the operator to the
-// configuration entry and the credential file. It omits the upstream's message, which may quote
-// part of the credential.
+// configuration entry and the credential file. It omits a module proxy's message, which may quote
+// part of the credential. Package git has removed such parts.
 func (p *Private) explainRefusal(err error) error {
 	e, ok := errors.AsType[*Error](err)
 	if !ok || !e.refusesLogin() {
@@ -162,6 +162,10 @@ func (p *Private) explainRefusal(err error) error {
 	}
 
 	answer := fmt.Sprintf("%d %s", e.Status, http.StatusText(e.Status))
+	hasReason := p.git != nil && e.Reason != ""
+	if hasReason {
+		answer += ": " + e.Reason
+	}
 	if e.Status == http.StatusForbidden && egress.IsProxied(p.String()) {
 		answer += ", unless that is a block page of the HTTP proxy"
 	}
@@ -172,9 +176,16 @@ func (p *Private) explainRefusal(err error) error {
 		text = fmt.Sprintf("%s requires a credential (%s), and %s has none: add token-file, or user and password-file",
 			p.List, answer, p.description)
 	case p.entries[0].src.access.rejectsCredential(e):
+		if hasReason {
+			text += "correct that at the host, or "
+		}
 		text += "write a new one into " + p.file
 	default:
 		text += "check that the one in " + p.file + " is valid and may read this module"
+	}
+
+	if hasReason {
+		return artifact.WithText(artifact.SourceRefusal(e.Reason), text)
 	}
 	return artifact.WithText(artifact.ErrPolicy, text)
 }

@@ -284,6 +284,8 @@ func explainSource(path string, err error) error {
 		return fmt.Errorf("%w; %s", err, egress.CertificateAdvice(err))
 	case egress.Of(err) != nil, errors.Is(err, egress.ErrMalformed):
 		return err // the error already includes advice
+	case errors.Is(err, artifact.ErrMayHaveMoved):
+		return fmt.Errorf("%w\nThe source is reachable. Check there that the mirror may read the module", err)
 	case errors.Is(err, artifact.ErrPolicy):
 		// The source has refused, not the policy. The error already says what to do.
 		return artifact.WithText(err, artifact.WithoutClass(err.Error(), artifact.ErrPolicy))

@@ -30,6 +30,7 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"net"
 	"net/http"
 	"time"
 
@@ -114,7 +115,18 @@ func MarkTransport(err error) error {
 	if errors.Is(err, context.Canceled) || badCertificate || egress.IsRefusal(err) {
 		return err
 	}
+
+	if isTLSResponse(err) {
+		err = artifact.MayHaveMoved(err)
+	}
 	return Mark(err)
+}
+
+// isTLSResponse reports whether a host has ended a TLS handshake with an alert, or speaks no TLS.
+func isTLSResponse(err error) bool {
+	op, ok := errors.AsType[*net.OpError](err)
+	return ok && op.Op == "remote error" || errors.As(err, new(tls.RecordHeaderError)) ||
+		errors.Is(err, http.ErrSchemeMismatch)
 }
 
 // StatusOf returns the status code of a git host's response. GitHub and others signal rate limiting

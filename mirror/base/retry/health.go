@@ -78,6 +78,9 @@ func (h Health) Err() error {
 	return fmt.Errorf("%s since %s: %v: %w", symptom, h.Since.UTC().Format(time.RFC3339), h.Cause, artifact.ErrUnavailable)
 }
 
+// MayWork reports whether the host is Up, or fails in a way that shows no outage, as a refusal does.
+func (h Health) MayWork() bool { return h.State == Up || errors.Is(h.Cause, artifact.ErrMayHaveMoved) }
+
 // IsConfirmed reports whether the host is Down, or has been Silent for [ConfirmAfter].
 func (h Health) IsConfirmed() bool {
 	return h.State == Down || h.State == Silent && time.Since(h.Since) >= ConfirmAfter

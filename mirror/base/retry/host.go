@@ -2,6 +2,7 @@ package retry
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -263,7 +264,8 @@ func (h *Host) rejectionError(file *streak, now time.Time) error {
 
 	isPaused := file != nil && now.Before(file.notBefore)
 	passesProbes := h.probeErr == nil && !h.isSilent()
-	if h.rateLimited || isPaused && passesProbes && h.lastProbeAt.After(file.last) {
+	responds := h.rateLimited || errors.Is(h.hostStreak.lastErr, artifact.ErrMayHaveMoved)
+	if responds || isPaused && passesProbes && h.lastProbeAt.After(file.last) {
 		err = artifact.MayHaveMoved(err)
 	}
 	return &Fault{

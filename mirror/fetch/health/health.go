@@ -56,6 +56,9 @@ func New(c Config) *Monitor {
 // IsUp reports whether the source of a module works, although it may be slow.
 func (m *Monitor) IsUp(path string) bool { return m.config.Source(path, 0).State == retry.Up }
 
+// MayWork reports whether there is no evidence that the source of a module is down.
+func (m *Monitor) MayWork(path string) bool { return m.config.Source(path, 0).MayWork() }
+
 // symptom is a recent problem of a module or its source. The next success removes it.
 type symptom struct {
 	failed    artifact.Kind // the kind of artifact whose download failed, or 0

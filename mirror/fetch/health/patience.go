@@ -23,7 +23,7 @@ const (
 	// WholeWindow waits until a problem has lasted for the retry window, because the last response
 	// may select an older version, or deny a new one.
 	WholeWindow
-	// UntilDown is like WholeWindow, but a slow source does not count as a problem.
+	// UntilDown is like WholeWindow, but a slow or refusing source does not count as a problem.
 	UntilDown
 	// ToTheEnd never gives up, because there is no stored answer.
 	ToTheEnd
@@ -75,7 +75,8 @@ func (m *Monitor) keepsWaiting(ctx context.Context, path string, waited time.Dur
 	limit += m.config.ExtraWait
 
 	// A stall may be that of another module, so a slow source still gets time for its round trips.
-	if health.State == retry.Up && (p == UntilDown || waited < m.config.StaleWait+6*health.Latency) {
+	needsTime := health.State == retry.Up && waited < m.config.StaleWait+6*health.Latency
+	if needsTime || p == UntilDown && health.MayWork() {
 		return true
 	}
 

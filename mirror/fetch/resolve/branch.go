@@ -3,6 +3,7 @@ package resolve
 import (
 	"context"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -43,6 +44,9 @@ type branches struct {
 	failing lru.Cache[module.Version, bool]
 }
 
+// releaseNumber matches tags such as 2024.1.1 and v1.2.3+build7, which authors do not move.
+var releaseNumber = regexp.MustCompile(`^v?\d+\.\d+\.\d+(\+[0-9A-Za-z.-]+)?$`)
+
 // isBranch reports whether a query that resolved to the given info can resolve to other code later.
 func isBranch(query module.Version, body []byte) bool {
 	if query.Version == "" || len(body) == 0 {
@@ -50,6 +54,9 @@ func isBranch(query module.Version, body []byte) bool {
 	}
 
 	info, _ := artifact.ParseInfo(body) // parseEntry has checked it
+	if releaseNumber.MatchString(query.Version) {
+		return info.IsFromBranch()
+	}
 	if !commitHash.MatchString(query.Version) {
 		return strings.TrimSuffix(info.Version, "+incompatible") != module.CanonicalVersion(query.Version) &&
 			info.Version != query.Version

@@ -12,7 +12,7 @@ const (
 	searchFailed                   // a proxy reports its own failure as a 404
 	busy                           // this node has not sent the request
 	slow                           // the source is up, but has not responded in time
-	rejecting                      // the source works for others; see [artifact.ErrMayHaveMoved]
+	rejecting                      // the source may work for others; see [artifact.ErrMayHaveMoved]
 	down
 
 	noResponse = slow | rejecting | down

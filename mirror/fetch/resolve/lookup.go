@@ -62,6 +62,7 @@ func (p *pathCache) lookUp(ctx context.Context, path string) (*entry, error) {
 	}
 
 	published, err := p.Index.Versions(ctx, path)
+	published = p.withdrawals.omit(ctx, path, slices.Clone(published))
 	switch {
 	case err != nil:
 		return nil, err
@@ -72,7 +73,7 @@ func (p *pathCache) lookUp(ctx context.Context, path string) (*entry, error) {
 	case len(published) == 0:
 		return nil, artifact.NotExist("%s: no version is stored here", path)
 	case isList:
-		return &entry{versions: slices.DeleteFunc(slices.Clone(published), module.IsPseudoVersion)}, nil
+		return &entry{versions: slices.DeleteFunc(published, module.IsPseudoVersion)}, nil
 	}
 	return &entry{answer: p.InfoOf(ctx, p.LatestOf(ctx, path, published))}, nil
 }

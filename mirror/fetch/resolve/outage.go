@@ -33,7 +33,7 @@ type Filter func(ctx context.Context, a *Answer, start time.Time) (*Answer, erro
 func (r *Resolver) await(ctx context.Context, req artifact.Request, request requester, filter Filter) (got result) {
 	end, hasDeadline := ctx.Deadline()
 	lacksTime := hasDeadline && time.Until(end) < r.config.Retry.Window
-	s := situation{windowOver: lacksTime}
+	s := situation{windowOver: lacksTime || r.IsOffline()}
 
 	var v verdict
 	var since time.Time // when the client began to wait for the source
@@ -111,10 +111,12 @@ func (r *Resolver) faultOf(path string, err error) fault {
 		return 0
 	case errors.Is(err, artifact.ErrMayHaveMoved), artifact.IsFailure(err) && errors.Is(err, artifact.ErrMalformed):
 		return rejecting
-	case errors.Is(err, context.DeadlineExceeded) && retry.Of(err) == nil && r.Health.IsUp(path):
+	case errors.Is(err, context.DeadlineExceeded) && retry.Of(err) == nil && r.Health.MayWork(path):
 		return slow
 	case errors.Is(err, flight.ErrBusy) && r.Health.IsUp(path):
 		return busy
+	case errors.Is(err, flight.ErrBusy) && r.Health.MayWork(path):
+		return rejecting
 	case artifact.IsFailure(err), r.IsOffline():
 		return down
 	case isDown(err):

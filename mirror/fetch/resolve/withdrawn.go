@@ -14,6 +14,7 @@ import (
 
 // An author withdraws a mistyped version, such as v1.90.0, by deleting its tag. If a version from
 // git is higher than every remaining tag, it leaves lists and @latest, and stays downloadable.
+// Only the return of its own tag undoes that.
 //
 // The last list alone cannot show this, because it also lacks the versions that were released after
 // it. So the node that gets a new list commits the withdrawn versions, as a response of the source.
@@ -62,10 +63,10 @@ func (w *withdrawals) omit(ctx context.Context, path string, versions []string) 
 		return versions
 	}
 
-	// The repository may be gone by now, or a node of an older release may have listed new tags.
+	// A node may have listed the tag again, and failed to commit that here.
 	l, _ := w.Index.Listing(ctx, path)
 	return slices.DeleteFunc(versions, func(v string) bool {
-		return isAboveTags(v, l.Versions) && slices.Contains(withdrawn, v)
+		return slices.Contains(withdrawn, v) && !slices.Contains(l.Versions, v)
 	})
 }
 
@@ -91,8 +92,7 @@ func (w *withdrawals) aboveTags(ctx context.Context, path string, list *entry) [
 	held, _ := w.Held(ctx, path, func(v string) bool { return !isAboveTags(v, list.versions) })
 	held = slices.DeleteFunc(held, func(v string) bool {
 		_, wasFetched := w.responses.last(ctx, artifact.OpArtifact, module.Version{Path: path, Version: v})
-		isFromGit := wasFetched && w.storedInfo(ctx, path, v).Commit() != ""
-		return !isFromGit && !slices.Contains(w.committed(ctx, path), v)
+		return !wasFetched || w.storedInfo(ctx, path, v).Commit() == ""
 	})
 	if len(held) == 0 {
 		return nil
@@ -119,10 +119,20 @@ func (w *withdrawals) fromRepositoryOf(ctx context.Context, path string, latest 
 	})
 }
 
-// commit commits the versions that a new list withdraws. After a failure, the next list
+// commit commits the versions that are withdrawn after a new list. After a failure, the next list
 // repeats it.
 func (w *withdrawals) commit(ctx context.Context, path string, list *entry) {
-	known, found := w.committed(ctx, path), w.aboveTags(ctx, path, list)
+	known := w.committed(ctx, path)
+	found := slices.DeleteFunc(slices.Concat(known, w.aboveTags(ctx, path, list)), func(v string) bool {
+		return slices.Contains(list.versions, v)
+	})
+	artifact.SortVersions(found)
+	found = slices.Compact(found)
+
+	// If they do not all fit into a response, the highest versions matter most.
+	for len(artifact.FormatList(found)) > artifact.MaxResponse {
+		found = found[1:]
+	}
 	if slices.Equal(known, found) || list.staleness.IsFromOutage() {
 		return
 	}

@@ -70,27 +70,29 @@ func (r *remote) diagnoseHTTP(ctx context.Context, used credential.Login, unavai
 		}
 		return newURL, nil
 	case status != http.StatusOK:
-		return "", answeredError{r.statusError(status, resp.Header)}
+		return "", answeredError{r.statusError(status, resp.Header, r.reasonOf(resp, login))}
 	case login != used:
 		return currentURL, nil
+	case hasType(resp, "text/html"):
+		return "", answeredError{r.webPageError(resp, login)}
 	}
 
-	// The same request succeeds now, so git's failure was temporary.
-	return "", answeredError{retry.Mark(unavailableErr)}
+	// The failure was temporary, or came after the first request.
+	return "", answeredError{markByText(unavailableErr, httpOutageText())}
 }
 
 // statusError returns the error for an HTTP status that is neither 200 nor a redirect.
-func (r *remote) statusError(status int, header http.Header) error {
+func (r *remote) statusError(status int, header http.Header, reason string) error {
 	switch status {
 	case http.StatusNotFound, http.StatusGone:
 		return r.noSuchRepository()
 	case http.StatusBadRequest: // some hosts send this if the path has the wrong number of elements
 		return r.missingOrOutage(fmt.Errorf("%s: 400 Bad Request: %w", r.name, artifact.ErrUnavailable))
 	case http.StatusUnauthorized, http.StatusForbidden:
-		return &Refused{Repository: r.name, Status: status}
+		return &Refused{Repository: r.name, Status: status, Reason: reason}
 	}
 
-	err := fmt.Errorf("%s: %d %s: %w", r.name, status, http.StatusText(status), artifact.ErrUnavailable)
+	err := fmt.Errorf("%s: %d %s: %w", r.name, status, withReason(http.StatusText(status), reason), artifact.ErrUnavailable)
 	return retry.MarkStatus(err, status, header)
 }
 

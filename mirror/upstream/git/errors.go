@@ -13,10 +13,11 @@ import (
 type Refused struct {
 	Repository string // the module path of the repository root
 	Status     int    // the HTTP status: 401 or 403
+	Reason     string // the host's explanation, which is safe to show; may be empty
 }
 
 func (e *Refused) Error() string {
-	return fmt.Sprintf("%s: %d %s", e.Repository, e.Status, http.StatusText(e.Status))
+	return withReason(fmt.Sprintf("%s: %d %s", e.Repository, e.Status, http.StatusText(e.Status)), e.Reason)
 }
 
 func (e *Refused) Unwrap() error { return artifact.ErrPolicy }

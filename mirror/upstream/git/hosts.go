@@ -140,6 +140,9 @@ func (s *Source) probe(ctx context.Context, origin string) error {
 			out.done()
 		}
 		if isMisconfigured(err) {
+			if origin != "" || isDeclined(err) { // only a missing mount is an outage
+				return declinedError{errMisconfigured}
+			}
 			return errMisconfigured
 		}
 	}
@@ -188,8 +191,12 @@ func (s *Source) markTransport(err, cause error) error {
 		return err
 	}
 
-	if !errors.As(retry.MarkTransport(cause), new(*retry.Fault)) {
+	marked := retry.MarkTransport(cause)
+	if !errors.As(marked, new(*retry.Fault)) {
 		return err
+	}
+	if errors.Is(marked, artifact.ErrMayHaveMoved) {
+		err = declinedError{err}
 	}
 	return retry.Mark(err)
 }

@@ -28,8 +28,31 @@ type auth struct {
 	accepted atomic.Pointer[acceptance] // the last successful authentication, or nil
 
 	backoff     *credential.Backoff
-	backoffName string      // see [Source.ShareBackoff]; guarded by Clones.mu
-	doubted     atomic.Bool // git has got a 401 since its last success
+	backoffName string                          // see [Source.ShareBackoff]; guarded by Clones.mu
+	doubted     atomic.Bool                     // git has got a 401 since its last success
+	reason      atomic.Pointer[rejectionReason] // the host's explanation of that 401, or nil
+}
+
+// rejectionReason is why the host rejects a credential.
+type rejectionReason struct {
+	login credential.Login
+	text  string
+}
+
+// noteReason remembers a reason. Only some of a host's responses have one.
+func (a *auth) noteReason(login credential.Login, text string) {
+	if text != "" {
+		a.reason.Store(&rejectionReason{login, text})
+	}
+}
+
+// refusal returns the error for a repository while the host is known to reject the credential.
+func (a *auth) refusal(repository string, login credential.Login) *Refused {
+	refused := &Refused{Repository: repository, Status: http.StatusUnauthorized}
+	if reason := a.reason.Load(); reason != nil && reason.login == login {
+		refused.Reason = reason.text
+	}
+	return refused
 }
 
 // acceptance records that the repository at a URL has accepted a credential.
@@ -75,8 +98,7 @@ func (a *auth) send(client *http.Client, req *http.Request, login credential.Log
 	if err != nil || first.StatusCode != http.StatusUnauthorized || other == login {
 		return first, login, err
 	}
-	first.Body.Close()
-	first.Body = http.NoBody
+	closeKeepingReason(first)
 
 	second, err := do(other)
 	if err != nil { // some servers drop the connection on an unknown scheme
@@ -119,7 +141,7 @@ func isOutage(status int) bool {
 const infoRefsPath = "/info/refs?service=git-upload-pack"
 
 // probe sends git's initial request to a repository, without following redirects. The response body
-// is already closed on return.
+// is already closed on return; see [closeKeepingReason].
 func (a *auth) probe(ctx context.Context, via http.RoundTripper, url string,
 	login credential.Login) (*http.Response, credential.Login, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url+infoRefsPath, nil)
@@ -133,7 +155,7 @@ func (a *auth) probe(ctx context.Context, via http.RoundTripper, url string,
 	const anonymousOK = false
 	resp, login, err := a.send(client, req, login, anonymousOK)
 	if err == nil {
-		resp.Body.Close()
+		closeKeepingReason(resp)
 	}
 	return resp, login, err
 }
@@ -160,8 +182,12 @@ func (a *auth) checkAfterNotFound(ctx context.Context, via http.RoundTripper, mo
 		return retry.MarkTransport(fmt.Errorf("%s: %w: %w", modulePath, egress.Of(err), artifact.ErrUnavailable))
 	case err != nil || isOutage(resp.StatusCode):
 		// Do not include err in the message, because it could reveal another private repository.
-		return retry.Mark(fmt.Errorf("the page of %s is 404, "+
-			"and the host does not confirm whether the credential is valid: %w", modulePath, artifact.ErrUnavailable))
+		unconfirmed := fmt.Errorf("the page of %s is 404, "+
+			"and the host does not confirm whether the credential is valid: %w", modulePath, artifact.ErrUnavailable)
+		if err == nil && resp.StatusCode == http.StatusTooManyRequests {
+			unconfirmed = declinedError{unconfirmed}
+		}
+		return retry.Mark(unconfirmed)
 	case resp.StatusCode == http.StatusUnauthorized:
 		return &Refused{Repository: modulePath, Status: resp.StatusCode}
 	}

@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/base/retry"
 )
 
 // This file distinguishes a repository that does not exist from one that cannot be read right now.
@@ -28,7 +27,7 @@ func (r *remote) noSuchRepository() error {
 // logIfDenied warns, once an hour, if the host denies a private repository that this node has read
 // before. Clients may notice nothing, because they still get the stored versions.
 func (r *repo) logIfDenied(listErr error) {
-	isDenied := artifact.IsAbsent(listErr) || errors.As(listErr, new(*Refused))
+	isDenied := artifact.IsAbsent(listErr) || errors.As(listErr, new(*Refused)) || isDeclined(listErr)
 	if !isDenied || r.source.public != nil || time.Since(r.deniedLoggedAt) < time.Hour {
 		return
 	}
@@ -84,7 +83,7 @@ func (r *remote) diagnoseSSH(gitErr error) error {
 	case sshRefusalText().MatchString(e.raw):
 		return gitErr
 	}
-	return retry.Mark(gitErr)
+	return markByText(gitErr, sshOutageText())
 }
 
 // missingOrOutage classifies an error that could mean either a missing repository or a broken
@@ -134,9 +133,12 @@ func (r *remote) diagnoseFile(gitErr error) error {
 		filepath.Join(repository, "objects"),
 	}
 	for _, gitPath := range gitPaths {
+		if entries, err := os.ReadDir(gitPath); err == nil && len(entries) == 0 {
+			return gitErr // it may be a mount point
+		}
 		// If any of these paths may exist, the repository is not missing; git just cannot read it.
 		if _, err := os.Stat(gitPath); !errors.Is(err, fs.ErrNotExist) {
-			return gitErr
+			return unreadable(gitErr, err)
 		}
 	}
 
@@ -148,11 +150,20 @@ func (r *remote) diagnoseFile(gitErr error) error {
 		case len(entries) > 0 && hasPath:
 			return r.noSuchRepository()
 		case err != nil && !errors.Is(err, fs.ErrNotExist), len(entries) > 0:
-			return gitErr
+			return unreadable(gitErr, err)
 		case err == nil, len(dir) <= len(top):
 			return fmt.Errorf("the directory of the entry is missing or empty; mount it, or correct `git:`: %w", gitErr)
 		}
 	}
+}
+
+// unreadable classifies a failure of git, given the result of reading a path of the repository. An
+// I/O error shows a broken mount. A damaged or forbidden repository is no outage.
+func unreadable(gitErr, pathErr error) error {
+	if pathErr == nil || errors.Is(pathErr, fs.ErrPermission) {
+		return declinedError{gitErr}
+	}
+	return gitErr
 }
 
 // bareParts lists the files and directories in a bare repository that are also valid Go package

@@ -128,8 +128,8 @@ func (p *pages) outageIfKnown(ctx context.Context, modulePath string, knownToExi
 	if !knownToExist {
 		return err
 	}
-	return retry.Mark(fmt.Errorf("the page of %s named a repository, and %s: %w",
-		modulePath, symptom, artifact.ErrUnavailable))
+	return retry.Mark(declinedError{fmt.Errorf("the page of %s named a repository, and %s: %w",
+		modulePath, symptom, artifact.ErrUnavailable)})
 }
 
 // noTagError is the "not found" error for a page that has status 200 but no go-import tags.
@@ -211,6 +211,8 @@ func (p *pages) fetch(ctx context.Context, modulePath string, a *auth, login cre
 	}
 	defer resp.Body.Close()
 
+	reason := newRemote(p.source, Place{Root: modulePath, URL: "https://" + modulePath}).reasonOf(resp, login)
+
 	body := &meteredReader{r: io.LimitReader(resp.Body, maxPage), meter: p.input.meter(ctx)}
 	defer body.done()
 	found, tagged, err := readPage(body, modulePath, p.public)
@@ -223,7 +225,7 @@ func (p *pages) fetch(ctx context.Context, modulePath string, a *auth, login cre
 	case redirectedOrDenied && p.isParentOfRepos(modulePath, status, login):
 		return Place{}, notFound("%s is a parent path of repositories, not a module", modulePath)
 	case status == http.StatusUnauthorized || status == http.StatusForbidden:
-		return Place{}, &Refused{Repository: modulePath, Status: status}
+		return Place{}, &Refused{Repository: modulePath, Status: status, Reason: reason}
 	case redirects[status]:
 		return Place{}, fmt.Errorf("the page of %s redirects to another host, perhaps to log in: "+
 			"add a credential to the entry, or `git:` with the URL of its repositories: %w",
@@ -232,7 +234,7 @@ func (p *pages) fetch(ctx context.Context, modulePath string, a *auth, login cre
 		return Place{}, fmt.Errorf("%s leads to no repository: %w", modulePath, errBadPath)
 	case status != http.StatusOK && status != http.StatusNotFound && status != http.StatusGone:
 		err := fmt.Errorf("the page of %s: %d %s: %w",
-			modulePath, status, http.StatusText(status), artifact.ErrUnavailable)
+			modulePath, status, withReason(http.StatusText(status), reason), artifact.ErrUnavailable)
 		return Place{}, retry.MarkStatus(err, status, resp.Header)
 	case body.err != nil:
 		err := fmt.Errorf("the page of %s: %w: %w", modulePath, body.err, artifact.ErrUnavailable)

@@ -44,6 +44,7 @@ func (r *remote) withBackoff(ctx context.Context, c call, f func(c call) error) 
 		err := f(c)
 		if err == nil {
 			a.doubted.Store(false)
+			a.reason.Store(nil)
 			a.backoff.Accepted(c.login, func(ctx context.Context, login credential.Login) bool {
 				resp, _, err := a.probe(ctx, via, c.url, login)
 				return err == nil && resp.StatusCode == http.StatusOK
@@ -54,7 +55,7 @@ func (r *remote) withBackoff(ctx context.Context, c call, f func(c call) error) 
 		}
 		a.backoff.Rejected(c.login, r.name)
 	}
-	return answeredError{r.source.rejection(c.login, &Refused{Repository: r.name, Status: http.StatusUnauthorized})}
+	return answeredError{r.source.rejection(c.login, a.refusal(r.name, c.login))}
 }
 
 // isRejection reports whether git failed with a 401 that a retry would get too.
@@ -74,7 +75,12 @@ func (r *remote) isRejection(ctx context.Context, c call, gitErr error) bool {
 		via = knownRejection{header: c.login.ForGit(), next: via}
 	}
 	resp, _, err := a.probe(ctx, via, c.url, c.login)
-	return err == nil && resp.StatusCode == http.StatusUnauthorized
+	if err != nil || resp.StatusCode != http.StatusUnauthorized {
+		return false
+	}
+
+	a.noteReason(c.login, r.reasonOf(resp, c.login))
+	return true
 }
 
 // knownRejection answers requests with a certain Authorization header itself, with 401.
@@ -139,15 +145,17 @@ func (p *pages) fetchWithBackoff(ctx context.Context, modulePath string, a *auth
 			return Place{}, unsettled
 		}
 
-		if refused, ok := errors.AsType[*Refused](err); !ok || refused.Status != http.StatusUnauthorized {
+		refused, ok := errors.AsType[*Refused](err)
+		if !ok || refused.Status != http.StatusUnauthorized {
 			if err == nil || artifact.IsAbsent(err) {
 				a.backoff.Inconclusive(modulePath)
 			}
 			return found, err
 		}
+		a.noteReason(login, refused.Reason)
 		a.backoff.Rejected(login, modulePath)
 	}
-	return Place{}, p.source.rejection(login, &Refused{Repository: modulePath, Status: http.StatusUnauthorized})
+	return Place{}, p.source.rejection(login, a.refusal(modulePath, login))
 }
 
 // rejection returns the error for a rejected credential: a transient one if it is worth waiting for

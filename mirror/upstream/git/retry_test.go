@@ -139,6 +139,9 @@ func TestPageWithoutTag(t *testing.T) {
 		if errors.Is(err, artifact.ErrUnavailable) != known || artifact.IsAbsent(err) == known || retry.Of(err) != nil != known {
 			t.Errorf("behind a bot check, %s: %v", path, err)
 		}
+		if known {
+			wantTransient(t, err, false)
+		}
 	}
 
 	status = http.StatusNotFound

@@ -27,6 +27,7 @@ type service struct {
 	worked, failed []*remote
 	isDown         bool // whether the last probe found that only the git service fails
 	hangs          bool // a listing has long been waiting, and no other has got a packet since
+	declines       bool // the last failure showed no outage
 
 	firstFailure, lastFailure time.Time // of the listings in failed
 }
@@ -53,7 +54,10 @@ func newService(window time.Duration, probeHost func(context.Context) error) *se
 		v.mu.Lock()
 		defer v.mu.Unlock()
 		v.isDown = isDown && len(v.failed) > 0 // a client's listing may have succeeded meanwhile
-		if v.isDown {
+		switch {
+		case v.isDown && v.declines:
+			return declinedError{ErrServiceDown}
+		case v.isDown:
 			return ErrServiceDown
 		}
 		return err
@@ -86,7 +90,7 @@ func (s *Source) noteListing(r *remote, err error) {
 	case err == nil:
 		v.worked, v.failed, v.isDown = r.putFirst(v.worked), nil, false
 	case isServiceFailure(err):
-		v.lastFailure = time.Now()
+		v.lastFailure, v.declines = time.Now(), isDeclined(err)
 		if len(v.failed) == 0 {
 			v.firstFailure = v.lastFailure
 		}
@@ -122,7 +126,8 @@ func (s *Source) OnlyRepositoryFails() bool {
 }
 
 func isServiceFailure(err error) bool {
-	return retry.Of(err) != nil && !errors.Is(err, credential.ErrNotYet) && !errors.Is(err, artifact.ErrMayHaveMoved)
+	isRateLimit := errors.Is(err, artifact.ErrMayHaveMoved) && !isDeclined(err)
+	return retry.Of(err) != nil && !errors.Is(err, credential.ErrNotYet) && !isRateLimit
 }
 
 func (r *remote) putFirst(list []*remote) []*remote {
