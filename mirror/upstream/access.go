@@ -28,8 +28,9 @@ const (
 	// counts as rejecting, if it has never served a file.
 	rejectingAfter = 3
 
-	checkEvery   = 5 * time.Second
-	checkTimeout = 15 * time.Second
+	checkEvery     = 5 * time.Second
+	idleCheckEvery = time.Minute // see [retry.Health.Idle]
+	checkTimeout   = 15 * time.Second
 
 	// partialFor is how long a private source counts as rejecting after it has denied a client one
 	// module, while it serves others. The client may have mistyped the path.
@@ -185,7 +186,7 @@ func (a *access) isOutdated() bool {
 
 // nextCheck returns the request of a check, and reports whether one is due. A source that is known
 // to fail is always worth checking.
-func (a *access) nextCheck(fails bool) (q request, due bool) {
+func (a *access) nextCheck(fails bool, every time.Duration) (q request, due bool) {
 	if a == nil {
 		return q, false
 	}
@@ -198,7 +199,7 @@ func (a *access) nextCheck(fails bool) (q request, due bool) {
 	}
 
 	inDoubt := fails || a.served && a.denial != nil
-	if !inDoubt || a.reference.path == "" || time.Since(a.checkedAt) < checkEvery {
+	if !inDoubt || a.reference.path == "" || time.Since(a.checkedAt) < every {
 		return q, false
 	}
 

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"golang.org/x/mod/module"
+	"golang.org/x/time/rate"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/credential"
@@ -69,6 +70,8 @@ func OpenGit(r Repositories, clones *git.Clones, c Config) (*Private, error) {
 		spec:   fmt.Sprintf("%#v", r),
 		git:    clones.Source(r.Match, rule, login, r.SSH),
 		clones: clones,
+
+		reportedProbes: rate.NewLimiter(rate.Every(git.IdleProbeEvery), 1),
 	}
 	// A netrc file and an app can give each entry another credential.
 	if r.Login.Netrc == "" && r.App.Key == "" {

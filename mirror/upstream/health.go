@@ -10,6 +10,7 @@ import (
 	"modmirror/mirror/base/report/problem"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/base/task"
+	"modmirror/mirror/upstream/git"
 )
 
 // A [retry.Host] holds the health of each host. This file combines the hosts of a source.
@@ -34,9 +35,17 @@ func (w *monitoredSource) open(ctx context.Context, q request) (*response, error
 func (w *monitoredSource) watch(ctx context.Context) {
 	w.recheck()
 
+	health, every := w.health("", 0), checkEvery
+	if health.Idle && (w.access.rejection() == nil || w.access.isOutdated()) {
+		if errors.Is(health.Cause, git.ErrServiceDown) { // its probes are real requests
+			return
+		}
+		every = idleCheckEvery
+	}
+
 	// Some working hosts fail every probe, so only a real request can show their state.
-	fails := w.access.rejection() != nil || w.health("", 0).State == retry.Down
-	if q, due := w.access.nextCheck(fails); due {
+	fails := w.access.rejection() != nil || health.State == retry.Down
+	if q, due := w.access.nextCheck(fails, every); due {
 		_ = w.check(ctx, q) // open records the result
 	}
 }
@@ -93,9 +102,16 @@ func (r *Router) Outage(match string) error {
 // Probe starts a check of the source that [Router.Outage] reports on, unless the source has just
 // responded or been checked. It does not block.
 func (r *Router) Probe(match string) {
-	if r != nil {
-		r.Health(match, "", retry.ConfirmAfter)
+	if r == nil {
+		return
 	}
+
+	if p := r.entry(match); p != nil && p.git != nil {
+		if p.Health("", 0).Idle || !p.reportedProbes.Allow() {
+			return
+		}
+	}
+	r.Health(match, "", retry.ConfirmAfter)
 }
 
 // Watch keeps the state of each proxy current until ctx is done. It logs when a proxy begins to

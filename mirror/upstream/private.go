@@ -8,6 +8,7 @@ import (
 	"net/url"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/time/rate"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/credential"
@@ -30,6 +31,8 @@ type Private struct {
 	git    *git.Source // nil for a module proxy
 	clones *git.Clones // shared by all entries; nil for a module proxy
 	old    *Private    // the proxy added by AddOldProxy, or nil
+
+	reportedProbes *rate.Limiter // limits [Router.Probe] for a git host
 
 	registry prometheus.Registerer // nil if metrics are disabled
 	// gauge exports whether the source is unresponsive. It is registered only while a Router uses

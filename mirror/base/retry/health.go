@@ -60,6 +60,8 @@ type Health struct {
 	Responded bool
 	// Pause is how much longer a 429 with Retry-After stops all requests.
 	Pause time.Duration
+	// Idle is true while background requests should be rare; see [Host.SetIdleInterval].
+	Idle bool
 }
 
 // IsSlow reports whether the last probe has failed or was late, short of an outage.
@@ -121,6 +123,9 @@ type prober struct {
 	lastProbeAt time.Time     // when the last probe began
 	latency     time.Duration // how long the last successful probe took
 
+	idleInterval time.Duration // see [Host.SetIdleInterval]
+	awaitedAt    time.Time     // when a client last waited for the host
+
 	// probeErr is why the last probe failed. It is nil if a probe or request has succeeded since.
 	probeErr      error
 	probeErrSince time.Time // when probes began to fail
@@ -167,13 +172,17 @@ func (h *Host) Health(waited time.Duration) Health {
 	defer h.mu.Unlock()
 
 	now := time.Now()
+	if waited > 0 {
+		h.awaitedAt = now
+	}
+
 	health := h.health(now)
 	unexplained := h.failures >= failingAfter && h.lastProbeAt.Before(h.hostStreak.last)
 	if health.State >= Down || unexplained || h.isOverdue(waited, now) {
 		h.startProbe(now)
 	}
 
-	health.Responded = h.responded
+	health.Responded, health.Idle = h.responded, h.isIdle(now)
 	health.Pause = max(h.limitedUntil.Sub(now), 0)
 	return health
 }
@@ -221,6 +230,7 @@ func (p *prober) isOverdue(waited time.Duration, now time.Time) bool {
 
 // admitSilent decides whether to send a request to an unresponsive host. The caller holds h.mu.
 func (h *Host) admitSilent(now time.Time) error {
+	h.awaitedAt = now
 	h.startProbe(now)
 
 	// Occasionally a real request is sent as a trial, to see whether the host has recovered. Its
@@ -252,7 +262,8 @@ func (h *Host) silenceError(now time.Time) *Fault {
 
 // startProbe sends a probe in the background, if one is due. The caller holds h.mu.
 func (h *Host) startProbe(now time.Time) {
-	if h.probe == nil || now.Sub(h.lastProbeAt) < probeEvery {
+	pause := now.Sub(h.lastProbeAt)
+	if h.probe == nil || pause < probeEvery || pause < h.idleInterval && h.isIdle(now) {
 		return
 	}
 	h.lastProbeAt = now

@@ -63,13 +63,16 @@ func (s *streak) idleTime(now time.Time) time.Duration {
 	return now.Sub(s.last)
 }
 
+// spans reports whether the failures span about a whole retry window.
+func (s *streak) spans(window time.Duration) bool { return s.last.Sub(s.since) >= window-longestPause }
+
 // isExpired reports whether the last failure is too old to say anything about the host.
 func (s *streak) isExpired(now time.Time, window time.Duration) bool {
 	// Forget an isolated failure quickly. The retry window is measured from the start of the
 	// streak, so an old failure would otherwise shorten the window for a later, unrelated outage.
 	lifetime := maxRetryGap
 	switch {
-	case s.last.Sub(s.since) >= window-longestPause: // the failures span about a whole retry window
+	case s.spans(window):
 		lifetime = downFor
 	case s.isFailing():
 		lifetime = max(window/2, freshFor)

@@ -66,6 +66,7 @@ func (s *Source) service(origin string) *service {
 		window = 0
 	}
 	h := newService(window, func(ctx context.Context) error { return s.probe(ctx, origin) })
+	h.isLocal = origin == ""
 	h.health.Brake = s.clones.config.Brake
 	s.hosts.known[origin] = h
 	return h
@@ -135,11 +136,7 @@ func (s *Source) probe(ctx context.Context, origin string) error {
 	// Only git itself can tell whether such a problem has been fixed.
 	last := s.hosts.last.Load()
 	if s.public == nil && last != nil && last.misconfigured && last.remote.origin == origin {
-		out, err := last.remote.listRefsOnce(ctx)
-		if err == nil {
-			out.done()
-		}
-		if isMisconfigured(err) {
+		if err := last.remote.tryListing(ctx); isMisconfigured(err) {
 			if origin != "" || isDeclined(err) { // only a missing mount is an outage
 				return declinedError{errMisconfigured}
 			}

@@ -69,6 +69,15 @@ func (r *remote) listRefsOnce(ctx context.Context) (*refsWriter, error) {
 	return out, nil
 }
 
+// tryListing makes one attempt for a probe, which needs no refs.
+func (r *remote) tryListing(ctx context.Context) error {
+	out, err := r.listRefsOnce(ctx)
+	if err == nil {
+		out.done()
+	}
+	return err
+}
+
 // listRefs writes the output of "git ls-remote" to out. If the host redirects to another of its own
 // URLs, listRefs saves that URL in r.currentURL and keeps using it until a listing fails.
 func (r *remote) listRefs(ctx context.Context, out *refsWriter) (err error) {

@@ -19,6 +19,8 @@ import (
 // ones to show that the service is down, because one may just be broken.
 type service struct {
 	health     *retry.Host
+	probeHost  func(context.Context) error
+	isLocal    bool          // a directory needs no protection from probes
 	maxSilence time.Duration // how long a listing waits for the next packet
 
 	mu sync.Mutex // guards the fields below
@@ -38,31 +40,79 @@ const (
 	failureTTL      = 10 * time.Minute // how long the status reports a failure that no probe can check
 )
 
+// While no client waits, a failing host gets at most ten requests a minute. A listing and its
+// diagnosis take up to three, and any other probe takes one.
+const (
+	// IdleProbeEvery is the interval between the probes of a failing host for which no client waits.
+	IdleProbeEvery   = 8 * time.Second
+	idleListingEvery = 20 * time.Second
+)
+
 // ErrServiceDown is the cause in the health of a host of which only the git service is down.
 var ErrServiceDown = retry.MarkStatus(errors.New("the host responds, but its git service fails"),
 	http.StatusServiceUnavailable, nil)
 
 func newService(window time.Duration, probeHost func(context.Context) error) *service {
-	v := &service{maxSilence: maxListingSilence}
-	v.health = retry.NewHost(window, func(ctx context.Context) error {
-		err := probeHost(ctx)
-		isDown := err == nil && v.failsForAll(ctx)
-		if ctx.Err() != nil {
-			return ctx.Err()
-		}
-
-		v.mu.Lock()
-		defer v.mu.Unlock()
-		v.isDown = isDown && len(v.failed) > 0 // a client's listing may have succeeded meanwhile
-		switch {
-		case v.isDown && v.declines:
-			return declinedError{ErrServiceDown}
-		case v.isDown:
-			return ErrServiceDown
-		}
-		return err
-	})
+	v := &service{probeHost: probeHost, maxSilence: maxListingSilence}
+	v.health = retry.NewHost(window, v.probe)
 	return v
+}
+
+func (v *service) probe(ctx context.Context) (err error) {
+	v.mu.Lock()
+	isDown := v.isDown || v.hangs
+	v.mu.Unlock()
+
+	if candidates := v.candidates(); isDown && len(candidates) > 0 && v.health.IsIdle() {
+		isDown = v.stillFails(ctx, candidates[0])
+	} else {
+		err = v.probeHost(ctx)
+		isDown = err == nil && v.failsForAll(ctx)
+	}
+
+	every := IdleProbeEvery
+	if ctx.Err() == nil && (isDown || errors.Is(err, errMisconfigured)) {
+		every = idleListingEvery
+	}
+	if !v.isLocal {
+		v.health.SetIdleInterval(every)
+	}
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.isDown = isDown && len(v.failed) > 0 // a client's listing may have succeeded meanwhile
+	switch {
+	case v.isDown && v.declines:
+		return declinedError{ErrServiceDown}
+	case v.isDown:
+		return ErrServiceDown
+	}
+	return err
+}
+
+// stillFails lists one repository of a service that is down. The failure counts like that of a
+// request, or the host's health would forget the outage.
+func (v *service) stillFails(ctx context.Context, r *remote) bool {
+	v.excuseSlowness()
+	err := r.tryListing(ctx)
+	if !isServiceFailure(err) {
+		return false
+	}
+	_ = v.health.Note(r.url, err)
+	return true
+}
+
+// excuseSlowness keeps a slow listing from making the host seem unreachable, unless listings hang.
+func (v *service) excuseSlowness() {
+	v.mu.Lock()
+	hangs := v.hangs
+	v.mu.Unlock()
+	if !hangs {
+		v.health.Alive()
+	}
 }
 
 // pageHost returns the health tracker for the go-import pages of an origin. It is nil while only the
@@ -141,9 +191,9 @@ func (r *remote) overlaps(other *remote) bool {
 	return isWithin(a, b) || isWithin(b, a)
 }
 
-// failsForAll lists the repositories that are most likely to work, and reports whether none does.
-// While no listing has failed, it sends no request.
-func (v *service) failsForAll(ctx context.Context) bool {
+// candidates returns the repositories for a probe, the one that is most likely to work first. While
+// no listing has failed, there are none.
+func (v *service) candidates() []*remote {
 	v.mu.Lock()
 	worked, failed, hangs := slices.Clone(v.worked), slices.Clone(v.failed), v.hangs
 	v.mu.Unlock()
@@ -152,26 +202,30 @@ func (v *service) failsForAll(ctx context.Context) bool {
 	slices.Reverse(failed) // so that they take turns
 	candidates := append(slices.DeleteFunc(worked, hasFailed), failed...)
 	if len(failed) == 0 || len(candidates) < probedRepos {
-		return false
+		return nil
 	}
 
 	candidates = candidates[:probedRepos]
-	if !hangs {
-		v.health.Alive() // a slow listing must not make the host seem unreachable
-	} else if !hasFailed(candidates[0]) { // a hanging repository must not take the host's last slot
-		candidates = slices.DeleteFunc(candidates, hasFailed)
+	if hangs && !hasFailed(candidates[0]) { // a hanging repository must not take the host's last slot
+		return slices.DeleteFunc(candidates, hasFailed)
 	}
+	return candidates
+}
+
+// failsForAll lists the candidates, and reports whether there are some and none works.
+func (v *service) failsForAll(ctx context.Context) bool {
+	candidates := v.candidates()
+	if len(candidates) == 0 {
+		return false
+	}
+	v.excuseSlowness()
 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var listings sync.WaitGroup
 	for _, r := range candidates {
 		listings.Go(func() {
-			out, err := r.listRefsOnce(ctx)
-			if err == nil {
-				out.done()
-			}
-			if !isServiceFailure(err) {
+			if !isServiceFailure(r.tryListing(ctx)) {
 				cancel()
 			}
 		})
