@@ -13,6 +13,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/credential"
+	"modmirror/mirror/upstream/git/lfs"
 )
 
 // Source serves modules from git, either for one private entry in the configuration or for all
@@ -239,11 +240,28 @@ func (s *Source) Zip(ctx context.Context, mv module.Version) (f *os.File, err er
 		defer rev.burst.leave()
 	}
 
-	err = s.withModuleAt(ctx, mv.Path, rev.requestedAt, s.forVersion(s.isNew(ctx, mv)), func(m *mod) error {
+	isNew := s.isNew(ctx, mv)
+	err = s.withModuleAt(ctx, mv.Path, rev.requestedAt, s.forVersion(isNew), func(m *mod) error {
 		f, err = m.zip(ctx, rev)
 		return err
 	})
+	if err == nil && isNew {
+		s.warnOfLFS(mv, f)
+	}
 	return f, err
+}
+
+// warnOfLFS logs a warning if a zip has Git LFS pointers. The go command reports only a wrong hash.
+func (s *Source) warnOfLFS(mv module.Version, zip *os.File) {
+	stat, err := zip.Stat()
+	if err != nil {
+		return // the reader of the zip reports that
+	}
+
+	if use, _ := lfs.Find(zip, stat.Size()); use.Pointer != "" {
+		s.clones.config.Log.Warn("storing Git LFS pointers instead of their files, so go.sum files written with "+
+			"git-lfs do not match this version; see docs/migrate.md#git-lfs", "module", mv.Path, "version", mv.Version)
+	}
 }
 
 // Versions returns the module's tagged versions, one per line. If there are none, it returns an
