@@ -42,31 +42,39 @@ type company struct {
 	*harness.Company
 	mirror  *harness.Process
 	git     *gittest.Host
+	ca      *harness.Authority
 	outside *outside
 	network []string // the environment for the company's CA and its HTTP proxy
 	token   string   // named "ci"
 }
 
-// inCompany runs a test in a new network namespace.
+// inCompany runs a test with a mirror that has modules and a policy.
 func inCompany(t *testing.T, test func(*company)) {
+	inNetwork(t, func(c *company) {
+		stored := c.addModules()
+		c.startMirror(fmt.Sprintf("private: [{match: %s, git: 'file://%s/{path}.git'}]", privateHost, c.git.Dir))
+		for _, m := range stored {
+			c.WantStatus(harness.CompanyLogin(c.mirror, c.token), harness.ArtifactPath(m, artifact.Zip), http.StatusOK)
+		}
+		policy := fmt.Sprintf("rules: [{deny: %s}, {hold: '*', for: 7d, except: [%s]}]", deniedLib, privateHost)
+		c.MustRun("policy", "apply", c.Write("policy.yaml", policy), "--data-dir", c.Data)
+
+		test(c)
+	})
+}
+
+// inNetwork runs a test in a new network namespace. The test must start the mirror.
+func inNetwork(t *testing.T, test func(*company)) {
 	if harness.BehindAirGap(t) == "" {
 		harness.CrossAirGap(t, t.TempDir())
 		return
 	}
 
 	c := &company{Company: harness.NewCompany(t, 0), git: gittest.New(t)}
-	ca := harness.NewAuthority(t, c.Dir)
-	c.outside = startOutside(t, ca)
-	c.network = append(ca.Env(), "HTTPS_PROXY="+c.outside.url, "HTTP_PROXY="+c.outside.url,
+	c.ca = harness.NewAuthority(t, c.Dir)
+	c.outside = startOutside(t, c.ca)
+	c.network = append(c.ca.Env(), "HTTPS_PROXY="+c.outside.url, "HTTP_PROXY="+c.outside.url,
 		"NO_PROXY=localhost,127.0.0.1")
-
-	stored := c.addModules()
-	c.startMirror(ca)
-	for _, m := range stored {
-		c.WantStatus(harness.CompanyLogin(c.mirror, c.token), harness.ArtifactPath(m, artifact.Zip), http.StatusOK)
-	}
-	policy := fmt.Sprintf("rules: [{deny: %s}, {hold: '*', for: 7d, except: [%s]}]", deniedLib, privateHost)
-	c.MustRun("policy", "apply", c.Write("policy.yaml", policy), "--data-dir", c.Data)
 
 	defer c.wantNoLeak()
 	test(c)
@@ -113,11 +121,11 @@ func libraryFiles(path string) map[string]string {
 	}
 }
 
-func (c *company) startMirror(ca *harness.Authority) {
-	ca.Server("mirror")
-	config := fmt.Sprintf("private: [{match: %s, git: 'file://%s/{path}.git'}]", privateHost, c.git.Dir)
+func (c *company) startMirror(config string, more ...string) {
+	c.ca.Server("mirror")
 	flags := append(c.Flags(), "--config", c.Write("modmirror.yaml", config), "--require-login", "--list-ttl=1s",
 		"--listen-cert=mirror.pem", "--listen-key=mirror.key")
+	flags = append(flags, more...)
 
 	var err error
 	log := filepath.Join(c.Dir, "mirror.log")
@@ -127,7 +135,7 @@ func (c *company) startMirror(ca *harness.Authority) {
 	c.T.Cleanup(c.mirror.Kill)
 
 	roots := x509.NewCertPool()
-	roots.AddCert(ca.Cert)
+	roots.AddCert(c.ca.Cert)
 	c.mirror.URL = mirrorURL
 	c.mirror.Client = &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}}}
 	if err := c.mirror.WaitReady(time.Minute); err != nil {

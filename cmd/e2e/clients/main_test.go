@@ -1,7 +1,7 @@
 //go:build clients && linux
 
 // Package clients runs the recipes of docs/developers.md with the real Renovate, mise, Bazel and
-// gopls. make clients installs them.
+// gopls, and those of docs/private-modules.md with the real Gitea. make clients installs them.
 //
 // Each test has a network namespace without a way out, and a mirror with TLS, a required login,
 // private modules and a cooldown. It fails if a private name reaches the mirror's upstream, or the
@@ -33,8 +33,13 @@ func installed(t *testing.T, name string) string {
 // recipe returns the one code block of the manual that contains marker, with the mirror's address.
 func recipe(t *testing.T, marker string) string {
 	t.Helper()
+	return recipeIn(t, "developers.md", marker)
+}
+
+func recipeIn(t *testing.T, page, marker string) string {
+	t.Helper()
 	var found []string
-	for _, block := range harness.CodeFence.FindAllStringSubmatch(harness.ReadDoc(t, "developers.md"), -1) {
+	for _, block := range harness.CodeFence.FindAllStringSubmatch(harness.ReadDoc(t, page), -1) {
 		if strings.Contains(block[1], marker) {
 			found = append(found, block[1])
 		}
@@ -43,5 +48,5 @@ func recipe(t *testing.T, marker string) string {
 	if len(found) != 1 {
 		t.Fatalf("the manual has %d blocks with %q, want 1", len(found), marker)
 	}
-	return strings.ReplaceAll(found[0], "goproxy.example.com", mirrorHost)
+	return strings.NewReplacer("goproxy.example.com:3000", mirrorHost, "goproxy.example.com", mirrorHost).Replace(found[0])
 }
