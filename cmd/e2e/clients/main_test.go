@@ -48,5 +48,6 @@ func recipeIn(t *testing.T, page, marker string) string {
 	if len(found) != 1 {
 		t.Fatalf("the manual has %d blocks with %q, want 1", len(found), marker)
 	}
-	return strings.NewReplacer("goproxy.example.com:3000", mirrorHost, "goproxy.example.com", mirrorHost).Replace(found[0])
+	address := strings.NewReplacer("goproxy.example.com:3000", mirrorHost, "goproxy.example.com", mirrorHost)
+	return address.Replace(found[0])
 }

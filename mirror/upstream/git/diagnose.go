@@ -92,7 +92,8 @@ func (r *remote) statusError(status int, header http.Header, reason string) erro
 		return &Refused{Repository: r.name, Status: status, Reason: reason}
 	}
 
-	err := fmt.Errorf("%s: %d %s: %w", r.name, status, withReason(http.StatusText(status), reason), artifact.ErrUnavailable)
+	err := fmt.Errorf("%s: %d %s: %w",
+		r.name, status, withReason(http.StatusText(status), reason), artifact.ErrUnavailable)
 	return retry.MarkStatus(err, status, header)
 }
 

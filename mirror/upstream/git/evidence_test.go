@@ -73,7 +73,7 @@ func TestFailureAfterTheFirstHTTPResponse(t *testing.T) {
 	}{
 		"503":                 {respond503, true},
 		"a broken connection": {func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }, true},
-		"403":                 {func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusForbidden) }, false},
+		"403":                 {func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(403) }, false},
 		"a web page":          {maintenancePage, false},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -118,7 +118,8 @@ func TestDamagedDirectoryIsNoOutage(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if _, err := r.source().Query(t.Context(), "github.com/acme/app", "main"); !errors.Is(err, artifact.ErrMayHaveMoved) {
+	_, err := r.source().Query(t.Context(), "github.com/acme/app", "main")
+	if !errors.Is(err, artifact.ErrMayHaveMoved) {
 		t.Errorf("Query = %v, want ErrMayHaveMoved", err)
 	}
 }
