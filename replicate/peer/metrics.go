@@ -3,6 +3,7 @@ package peer
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
+	"modmirror/mirror/base/expiry"
 	"modmirror/mirror/base/report/metric"
 )
 
@@ -26,6 +27,8 @@ func newMetrics(l *Link) *metrics {
 	link.Gauges("modmirror_peer_certificate_expires_timestamp_seconds",
 		"Expiry time of the internal port's certificate; 0 if there is none. Certificates from the cluster token do not expire.",
 		[]string{"credentials"}, emitCertificateExpiry)
+	link.Gauges("modmirror_peer_certificate_notice_seconds", "How long before the certificate expires the node warns.",
+		[]string{"credentials"}, emitCertificateNotice)
 	return m
 }
 
@@ -49,6 +52,13 @@ func emitCertificateExpiry(l *Link, emit metric.Emit) {
 		expires = cert.Leaf.NotAfter.Unix()
 	}
 	emit(float64(expires), kind)
+}
+
+func emitCertificateNotice(l *Link, emit metric.Emit) {
+	cert, err := l.config.Credentials.Certificate()
+	if err == nil && l.config.Credentials.Name() == filesLabel {
+		emit(expiry.OfCertificate(cert.Leaf, expiry.Monitored).Notice.Seconds(), filesLabel)
+	}
 }
 
 func (m *metrics) acceptRefused(c Class) { m.refusals.WithLabelValues("there", string(c)).Inc() }

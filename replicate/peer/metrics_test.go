@@ -1,6 +1,8 @@
 package peer
 
 import (
+	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -51,6 +53,13 @@ func TestCertificateExpiryMetric(t *testing.T) {
 	}
 	if got := value(token, "token"); !got.Equal(validUntil) {
 		t.Errorf("a certificate made from the token expires at %v, want %v", got, validUntil)
+	}
+	const notice = "modmirror_peer_certificate_notice_seconds"
+	life := creds.leaf.Leaf.NotAfter.Sub(creds.leaf.Leaf.NotBefore)
+	want := fmt.Sprintf("# HELP %[1]s How long before the certificate expires the node warns.\n"+
+		"# TYPE %[1]s gauge\n%[1]s{credentials=\"files\"} %[2]v\n", notice, (life / 12).Seconds())
+	if err := testutil.GatherAndCompare(files, strings.NewReader(want), notice); err != nil {
+		t.Error(err)
 	}
 	if problems, err := testutil.GatherAndLint(files, name); err != nil || len(problems) > 0 {
 		t.Errorf("lint: %v, %v", problems, err)

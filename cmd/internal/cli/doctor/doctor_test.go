@@ -165,6 +165,8 @@ func TestFindings(t *testing.T) {
 		{"certificate of another host", "fail tls: .*host name", withTLS(true, "localhost")},
 		{"expired", "fail tls: .*expired", withCertificate(-90, -1)},
 		{"expiring", "warn tls: .*expires", withCertificate(-90, 3)},
+		{"expiring in two weeks", "warn tls: .*expires", withCertificate(-80, 13)},
+		{"before its renewal", "ok tls: .*valid until", withCertificate(-26, 6)},
 		{"short-lived", "ok tls: .*valid until", withCertificate(-1, 3)},
 		{"not valid yet", "fail tls: .*clock", withCertificate(1, 90)},
 		{"wrong key", "fail sumdb: invalid tree head", func(t *testing.T, c *Config) { c.Databases[0].Key = database(t).Key }},

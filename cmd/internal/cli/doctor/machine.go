@@ -12,6 +12,7 @@ import (
 	"modmirror/cmd/internal/client"
 	"modmirror/mirror/base/credential"
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/expiry"
 )
 
 // checkDisk runs checkDataDir with a timeout. A system call on a hung file system cannot be
@@ -146,19 +147,17 @@ func (c *checker) checkCertificate(flag, certFile, keyFile string) {
 
 	const renew = "renew the certificate; the node reloads it automatically"
 	from, until := pair.Leaf.NotBefore, pair.Leaf.NotAfter
-	left := time.Until(until)
-	// Warn 14 days before expiry, but only in the last quarter of the certificate's lifetime.
-	// Otherwise a short-lived certificate would always cause a warning.
-	warnPeriod := min(14*24*time.Hour, until.Sub(from)/4)
+	now := time.Now()
+	warning := expiry.OfCertificate(pair.Leaf, expiry.Inspected).Warning(certFile, now)
 
 	switch {
-	case time.Now().Before(from):
+	case now.Before(from):
 		c.add(Fail, "tls", "check this machine's clock",
 			"%s is not valid before %s", certFile, from.Format(time.RFC3339))
-	case left < 0:
-		c.add(Fail, "tls", renew, "%s expired at %s", certFile, until.Format(time.RFC3339))
-	case left < warnPeriod:
-		c.add(Warn, "tls", renew, "%s expires at %s", certFile, until.Format(time.RFC3339))
+	case now.After(until):
+		c.add(Fail, "tls", renew, "%s", warning)
+	case warning != "":
+		c.add(Warn, "tls", renew, "%s", warning)
 	default:
 		c.ok("tls", "%s is valid until %s", certFile, until.Format(time.DateOnly))
 	}

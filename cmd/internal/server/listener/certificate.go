@@ -13,6 +13,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"modmirror/mirror/base/expiry"
 	"modmirror/mirror/base/report/metric"
 	"modmirror/mirror/base/task"
 	"modmirror/mirror/base/textfile"
@@ -60,6 +61,8 @@ func OpenCertificate(c CertificateConfig) (*Certificate, error) {
 	set.GaugeFunc("modmirror_listen_certificate_expires_timestamp_seconds",
 		"When the certificate of the client port expires.",
 		func() float64 { return float64(p.current.Load().Leaf.NotAfter.Unix()) })
+	set.GaugeFunc("modmirror_listen_certificate_notice_seconds", "How long before the certificate expires the node warns.",
+		func() float64 { return expiry.OfCertificate(p.current.Load().Leaf, expiry.Monitored).Notice.Seconds() })
 	set.MustRegister(c.Metrics)
 
 	if until := p.current.Load().Leaf.NotAfter; time.Now().After(until) {
@@ -91,18 +94,11 @@ func (p *Certificate) Err(now time.Time) error {
 	return Expiry(leaf, "client port", now)
 }
 
-// Expiry returns an error if a certificate has expired, or expires within a week. A certificate
-// valid for less than 30 days gets no warning, because it is renewed automatically shortly before
-// it expires.
+// Expiry returns an error if a certificate has expired, or if its renewal is overdue.
 func Expiry(leaf *x509.Certificate, port string, now time.Time) error {
-	const day = 24 * time.Hour
-	left := leaf.NotAfter.Sub(now)
-	at := leaf.NotAfter.Format(time.RFC3339)
-	switch {
-	case left < 0:
-		return fmt.Errorf("the certificate of the %s expired at %s; renew it", port, at)
-	case left < 7*day && leaf.NotAfter.Sub(leaf.NotBefore) >= 30*day:
-		return fmt.Errorf("the certificate of the %s expires at %s; renew it", port, at)
+	end := expiry.OfCertificate(leaf, expiry.Monitored)
+	if warning := end.Warning("the certificate of the "+port, now); warning != "" {
+		return errors.New(warning + "; renew it")
 	}
 	return nil
 }

@@ -110,6 +110,8 @@ func TestReplacedLink(t *testing.T) {
 	}
 	want := fmt.Sprintf("# HELP %[1]s When the certificate of the client port expires.\n# TYPE %[1]s gauge\n%[1]s %[2]v\n",
 		"modmirror_listen_certificate_expires_timestamp_seconds", float64(until.Add(time.Hour).Unix()))
+	want += fmt.Sprintf("# HELP %[1]s How long before the certificate expires the node warns.\n"+
+		"# TYPE %[1]s gauge\n%[1]s 14400\n", "modmirror_listen_certificate_notice_seconds")
 	if err := testutil.GatherAndCompare(o.metrics, strings.NewReader(want)); err != nil {
 		t.Error(err)
 	}
@@ -174,7 +176,9 @@ func TestExpiry(t *testing.T) {
 	}{
 		{90 * day, 8 * day, "<nil>"},
 		{90 * day, 6 * day, "expires"},
-		{day, time.Hour, "<nil>"},
+		{32 * day, 3 * day, "<nil>"},
+		{day, 3 * time.Hour, "<nil>"},
+		{day, time.Hour, "expires"},
 		{day, -time.Second, "expired"},
 	} {
 		leaf := &x509.Certificate{NotBefore: now.Add(test.left - test.life), NotAfter: now.Add(test.left)}
