@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/Azure/azure-sdk-for-go/sdk/storage/azblob/blob"
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
 	"modmirror/mirror/base/retry"
@@ -26,6 +27,31 @@ func TestConformance(t *testing.T) {
 	eachCloud(t, func(t *testing.T, c *cloud) {
 		buckettest.Conform(t, func(t *testing.T) bucket.Store {
 			return newCloud(t, c.address.Service).open(rest.Config{Endpoint: c.direct, SecretKeyFile: c.keyFile})
+		})
+	})
+}
+
+func TestConformanceOfErrors(t *testing.T) {
+	eachCloud(t, func(t *testing.T, c *cloud) {
+		buckettest.ConformKinds(t, func(t *testing.T, kind error) bucket.Store {
+			c := newCloud(t, c.address.Service)
+			switch kind {
+			case bucket.ErrNoBucket:
+				c.address.Bucket = "absent"
+			case bucket.ErrBusy:
+				c.handle(c.refuse(503, c.pick("backendError", "ServerBusy"), "busy"))
+			case fs.ErrPermission:
+				c.handle(c.refuse(403, c.pick("forbidden", "AuthorizationPermissionMismatch"), "not authorized"))
+			case bucket.ErrArchived:
+				if !c.isAzure() {
+					return nil // Google has no offline tier
+				}
+				check(put(t, c.store(), "a", "x"))
+				url := c.direct + "/" + c.address.Bucket + "/prod/a"
+				client := must(blob.NewClientWithSharedKeyCredential(url, sharedKey(), nil))
+				must(client.SetTier(t.Context(), blob.AccessTierArchive, nil))
+			}
+			return c.store()
 		})
 	})
 }
@@ -184,6 +210,11 @@ func TestResponsesOfGoogleThatTheEmulatorLacks(t *testing.T) {
 	})
 	if _, _, err := store.Get(t.Context(), "a"); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("Get: %v, want a missing object without a listing", err)
+	}
+
+	for reason, advice := range map[string]string{"accountDisabled": "billing", "vpcServiceControls": "perimeter"} {
+		c.handle(c.refuse(403, reason, "refused"))
+		wantFault(t, listError(t, store, ""), advice, true)
 	}
 
 	c.handle(respond(`{"kind": "storage#objects", "nextPageToken": "again"}`))

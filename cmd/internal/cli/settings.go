@@ -39,6 +39,10 @@ For private modules, it shows which entry overrides which, and warns of an entry
 		Example: "  modmirror config check --config modmirror.yaml --changed\n  modmirror config check modmirror-setup",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := node.Bucket.CheckEndpoint(build); err != nil {
+				return err
+			}
+
 			files := append(node.Files(), valueIfSet(cmd.Flags(), "config"))
 			for _, fileErr := range nodeAccount(cmd.Flags()).Unreadable(cmd.Context(), files...) {
 				fmt.Fprintln(cmd.ErrOrStderr(), "warning:", fileErr)

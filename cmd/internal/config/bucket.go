@@ -1,6 +1,7 @@
 package config
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -67,6 +68,20 @@ func (c *Bucket) validate(isEdge bool) error {
 	return nil
 }
 
+// CheckEndpoint returns the error with which a node would refuse the endpoint, or another setting of
+// the driver. It ignores missing files and credentials, which only the node's machine needs.
+func (c *Bucket) CheckEndpoint(build Build) error {
+	if c.URL == "" {
+		return nil
+	}
+
+	address, _ := bucket.ParseAddress(c.URL) // validate reports a malformed address
+	if _, err := c.Access.openDriver(build, address); errors.As(err, new(rest.SettingError)) {
+		return Errorf("bucket %s: %v", address, err)
+	}
+	return nil
+}
+
 // IsBucket reports whether a command-line argument has the scheme of a bucket.
 func IsBucket(arg string) bool { return bucket.ServiceOf(arg) != "" }
 
@@ -111,11 +126,19 @@ func (c *BucketAccess) Client(build Build, address string) (*rest.Store, error) 
 		return nil, Errorf("address of the bucket: %v", err)
 	}
 
-	settings := rest.Config(*c)
-	if err := settings.Check(parsed.Service); err != nil {
+	if err := rest.Config(*c).Check(parsed.Service); err != nil {
 		return nil, Errorf("%v", err)
 	}
 
+	store, err := c.openDriver(build, parsed)
+	if err != nil {
+		return nil, Errorf("bucket %s: %v", parsed, err)
+	}
+	return store, nil
+}
+
+func (c *BucketAccess) openDriver(build Build, address bucket.Address) (*rest.Store, error) {
+	settings := rest.Config(*c)
 	settings.CloudMetadata = build.CloudMetadata
 	settings.Version = build.Version
 	settings.Env = map[string]string{}
@@ -125,19 +148,13 @@ func (c *BucketAccess) Client(build Build, address string) (*rest.Store, error) 
 	}
 	settings.Home, _ = os.UserHomeDir() // a service user may have no home directory
 
-	var store *rest.Store
-	switch parsed.Service {
-	case bucket.S3:
-		store, err = s3.Open(parsed, s3.Config(settings))
+	switch address.Service {
 	case bucket.Google:
-		store, err = gcs.Open(parsed, settings)
+		return gcs.Open(address, settings)
 	case bucket.Azure:
-		store, err = azure.Open(parsed, settings)
+		return azure.Open(address, settings)
 	}
-	if err != nil {
-		return nil, Errorf("bucket %s: %v", parsed, err)
-	}
-	return store, nil
+	return s3.Open(address, s3.Config(settings))
 }
 
 // ShareSettings reports whether two buckets are in the same service and account.

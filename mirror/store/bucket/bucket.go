@@ -24,8 +24,9 @@ import (
 //
 // An error matches [io/fs.ErrNotExist] only if the server says that the object does not exist, and
 // not if the bucket is missing. Every other server or network failure matches
-// [artifact.ErrUnavailable], including one while reading a body. If the server rejects the
-// credentials or denies access, the error also matches [io/fs.ErrPermission].
+// [artifact.ErrUnavailable], including one while reading a body. Such an error also matches at most
+// one of [ErrNoBucket], [ErrArchived], [ErrBusy] and, if the server rejects the credentials or
+// denies access, [io/fs.ErrPermission]. These kinds mean the same on every cloud.
 type Store interface {
 	// Get opens an object, using a single request. The caller must close the reader.
 	Get(ctx context.Context, name string) (io.ReadCloser, Object, error)
@@ -65,10 +66,33 @@ type Object struct {
 	Name    string
 	Size    int64
 	Written time.Time // modification time, according to the server's clock
+	// Archived is set in a listing if the object is in an offline tier; see [ErrArchived].
+	Archived bool
 }
 
-// ErrExists means that a conditional write failed because the object already exists.
-var ErrExists = errors.New("the object exists already")
+// The kinds of error of a [Store], apart from those of package fs.
+var (
+	// ErrExists means that a conditional write failed because the object already exists.
+	ErrExists = errors.New("the object exists already")
+	// ErrNoBucket means that the server has no such bucket. It may be the wrong server.
+	ErrNoBucket = errors.New("the bucket does not exist")
+	// ErrArchived means that an object exists, but cannot be read until it leaves an offline tier.
+	ErrArchived = errors.New("the object is archived")
+	// ErrBusy means that the server has responded with a transient error.
+	ErrBusy = errors.New("the server is busy")
+)
+
+// PreviousError is a failure to read from an address that the cluster used before --bucket changed.
+// The current bucket has responded, and lacks the object.
+type PreviousError struct {
+	Address string
+	Err     error
+}
+
+func (e *PreviousError) Error() string {
+	return "the previous bucket " + e.Address + ": " + e.Err.Error()
+}
+func (e *PreviousError) Unwrap() []error { return []error{e.Err, artifact.ErrUnavailable} }
 
 // Blobs is the prefix of all blobs.
 const Blobs = "blobs/sha256/"

@@ -8,7 +8,6 @@ package azure
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -36,21 +35,15 @@ type driver struct {
 // Open returns a store, after validating the configuration and the files that it refers to. It
 // makes no request.
 func Open(address bucket.Address, c rest.Config) (*rest.Store, error) {
+	// A wrong endpoint is reported first, so that it can be found on a machine without the files.
+	source, first, secretErr := chooseSecret(address.Account, c)
+	endpoint, err := chooseEndpoint(address.Account, c, first)
+	if err := cmp.Or(err, secretErr); err != nil {
+		return nil, err
+	}
 	network, err := rest.NewNetwork(c)
 	if err != nil {
 		return nil, err
-	}
-	source, secretURL, err := chooseSecret(address.Account, c)
-	if err != nil {
-		return nil, err
-	}
-
-	variable := accountVariable(c, address.Account, "AZURE_STORAGE_SERVICE_ENDPOINT")
-	usual := "https://" + address.Account + ".blob.core.windows.net"
-	endpoint, ok := rest.ParseEndpoint(cmp.Or(c.Endpoint, secretURL, variable, usual))
-	if !ok || endpoint.Path != "" && endpoint.Path != "/"+address.Account {
-		return nil, fmt.Errorf("the endpoint must be the account's URL, such as %s or http://HOST:PORT/%s, "+
-			"without a SAS or the container's name", usual, address.Account)
 	}
 
 	if source.Fetch == nil {
@@ -58,7 +51,7 @@ func Open(address bucket.Address, c rest.Config) (*rest.Store, error) {
 			return nil, err
 		}
 		if !rest.IsTLSOrLoopback(endpoint) {
-			return nil, errors.New("the token of an identity must not be sent without TLS: use an https endpoint")
+			return nil, rest.SettingError("the token of an identity must not be sent without TLS: use an https endpoint")
 		}
 	}
 
@@ -69,6 +62,19 @@ func Open(address bucket.Address, c rest.Config) (*rest.Store, error) {
 		containerURL: endpoint.String() + "/" + address.Bucket,
 	}
 	return &rest.Store{Collector: network, Address: address, Endpoint: endpoint, Keys: d.keys, Driver: d}, nil
+}
+
+// chooseEndpoint returns the URL of the account. The secret is zero for an identity.
+func chooseEndpoint(account string, c rest.Config, s secret) (*url.URL, error) {
+	variable := accountVariable(c, account, "AZURE_STORAGE_SERVICE_ENDPOINT")
+	usual := "https://" + account + ".blob.core.windows.net"
+
+	endpoint, ok := rest.ParseEndpoint(cmp.Or(c.Endpoint, s.endpoint, variable, s.accountURL(account), usual))
+	if !ok || endpoint.Path != "" && endpoint.Path != "/"+account {
+		return nil, rest.SettingError(fmt.Sprintf("the endpoint must be the account's URL, "+
+			"such as %s or http://HOST:PORT/%s, without a SAS or the container's name", usual, account))
+	}
+	return endpoint, nil
 }
 
 // container returns a client with the current credential. A client has no connections of its own.

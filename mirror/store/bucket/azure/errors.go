@@ -28,6 +28,9 @@ func (d *driver) Explain(_ string, err error) rest.Failure {
 	if dns, ok := errors.AsType[*net.DNSError](err); ok && dns.IsNotFound {
 		return rest.Failure{Advice: "check the name of the storage account, and --bucket-endpoint"}
 	}
+	if errors.Is(err, errArchived) {
+		return rest.Failure{Kind: rest.Archived}
+	}
 	e, ok := errors.AsType[*azcore.ResponseError](err)
 	if !ok {
 		return rest.Failure{}
@@ -39,12 +42,24 @@ func (d *driver) Explain(_ string, err error) rest.Failure {
 	message, _, _ := strings.Cut(cmp.Or(document.Message, http.StatusText(e.StatusCode)), "\n")
 
 	return rest.Failure{
-		Status:    e.StatusCode,
-		Text:      cmp.Or(e.ErrorCode, fmt.Sprint(e.StatusCode)) + ": " + strings.TrimRight(message, ".\r"),
-		Advice:    d.advice(e),
-		IsMissing: e.StatusCode == http.StatusNotFound && e.ErrorCode == "BlobNotFound",
-		IsTaken:   e.ErrorCode == "BlobAlreadyExists" || e.StatusCode == http.StatusPreconditionFailed,
+		Kind:   kindOf(e),
+		Text:   cmp.Or(e.ErrorCode, fmt.Sprint(e.StatusCode)) + ": " + strings.TrimRight(message, ".\r"),
+		Advice: d.advice(e),
 	}
+}
+
+func kindOf(e *azcore.ResponseError) rest.Kind {
+	switch {
+	case e.StatusCode == http.StatusNotFound && e.ErrorCode == "BlobNotFound":
+		return rest.Missing
+	case e.ErrorCode == "ContainerNotFound", e.ErrorCode == "ContainerBeingDeleted":
+		return rest.NoBucket
+	case e.ErrorCode == "BlobArchived", e.ErrorCode == "BlobBeingRehydrated":
+		return rest.Archived
+	case e.ErrorCode == "BlobAlreadyExists", e.StatusCode == http.StatusPreconditionFailed:
+		return rest.Taken
+	}
+	return rest.KindOf(e.StatusCode)
 }
 
 // advice returns the remedy for an error response, or "".

@@ -33,6 +33,7 @@ func chooseIdentity(c rest.Config, network *rest.Network) (rest.Source, error) {
 	// Instance discovery is off, because it would contact the public cloud for any other authority.
 	var name, advice string
 	var open signIn
+	var alsoTransient []int
 	switch {
 	case password+tokenFile != "" && (tenant == "" || client == ""):
 		return rest.Source{}, errors.New("the identity needs AZURE_TENANT_ID and AZURE_CLIENT_ID; " +
@@ -61,6 +62,8 @@ func chooseIdentity(c rest.Config, network *rest.Network) (rest.Source, error) {
 	case hasAgent || c.AllowsMetadata():
 		name, advice = "the managed identity", "assign one to the machine and name it in AZURE_CLIENT_ID, "+
 			"label an AKS pod with azure.workload.identity/use=true, or "+fileAdvice
+		// The SDK retries these too. The service sends 404 and 410 while Azure updates it.
+		alsoTransient = []int{http.StatusNotFound, http.StatusGone, http.StatusNotImplemented}
 		open = func(o policy.ClientOptions) (azcore.TokenCredential, error) {
 			options := &azidentity.ManagedIdentityCredentialOptions{ClientOptions: o}
 			if client != "" {
@@ -75,13 +78,14 @@ func chooseIdentity(c rest.Config, network *rest.Network) (rest.Source, error) {
 	}
 
 	fetch := func(ctx context.Context) (rest.Credential, error) {
-		return open.fetch(ctx, network, env("AZURE_AUTHORITY_HOST"))
+		return open.fetch(ctx, network, env("AZURE_AUTHORITY_HOST"), alsoTransient)
 	}
 	return rest.Source{Name: strings.TrimSpace(name + " " + client), Advice: advice, Fetch: fetch}, nil
 }
 
 // fetch uses a new client each time, so that the SDK reads a rotated token file at once.
-func (open signIn) fetch(ctx context.Context, network *rest.Network, authority string) (rest.Credential, error) {
+func (open signIn) fetch(ctx context.Context, network *rest.Network, authority string,
+	alsoTransient []int) (rest.Credential, error) {
 	return network.FetchToken(ctx, func(client *http.Client) (rest.Credential, error) {
 		identity, err := open(policy.ClientOptions{
 			Cloud:     cloud.Configuration{ActiveDirectoryAuthorityHost: authority},
@@ -98,5 +102,5 @@ func (open signIn) fetch(ctx context.Context, network *rest.Network, authority s
 			return rest.Credential{}, errors.New(firstLine)
 		}
 		return rest.Credential{Token: token.Token, Expires: token.ExpiresOn}, nil
-	})
+	}, alsoTransient...)
 }

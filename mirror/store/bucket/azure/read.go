@@ -111,6 +111,7 @@ func (d *driver) list(ctx context.Context, options container.ListBlobsFlatOption
 				return "", errHierarchical
 			}
 			o, err := objectOf(valueOf(item.Name), p.ContentLength, p.LastModified)
+			o.Archived = valueOf(p.AccessTier) == blob.AccessTierArchive
 			if err != nil || !yield(o) {
 				return "", err
 			}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"modmirror/mirror/base/expiry"
 	"modmirror/mirror/store/bucket/rest"
 )
 
@@ -25,6 +26,40 @@ const secretAdvice = "replace it with a current account key or a new SAS"
 type secret struct {
 	rest.Credential
 	account, endpoint string
+
+	resource  string    // the URL in front of a SAS, or ""
+	starts    time.Time // zero if the SAS does not say
+	keyStarts time.Time // the start of the key that signed a user delegation SAS
+}
+
+// end returns the expiry of a SAS. The time of its renewal is zero unless the node has seen it.
+func (s secret) end(renewed time.Time) expiry.Date {
+	life := expiry.Life{From: s.starts, Until: s.Expires, Renewed: renewed}
+	if renewed.IsZero() { // one key can sign many short tokens, so a renewal says more
+		life.From = cmp.Or(s.starts, s.keyStarts)
+	}
+	return life.End()
+}
+
+// accountURL returns the URL of a SAS without its container, or "" if the secret has no URL.
+func (s secret) accountURL(account string) string {
+	u, ok := rest.ParseEndpoint(s.resource)
+	if !ok {
+		return s.resource // the caller refuses it
+	}
+
+	// The SAS of an account also comes with the URLs of its other services.
+	for _, service := range []string{"blob", "dfs", "file", "queue", "table"} {
+		if suffix, ok := strings.CutPrefix(u.Host, account+"."+service+"."); ok {
+			return u.Scheme + "://" + account + ".blob." + suffix
+		}
+	}
+
+	server := u.Scheme + "://" + u.Host
+	if accountOf(server) == "" && strings.HasPrefix(u.Path+"/", "/"+account+"/") { // as in an emulator
+		return server + "/" + account
+	}
+	return server
 }
 
 // accountOf returns the account in the host name of a URL, or "" if there is none.
@@ -43,31 +78,24 @@ func accountVariable(c rest.Config, account, name string) string {
 	return strings.TrimSpace(c.Env[name])
 }
 
-// chooseSecret returns the first key or SAS that is configured for the account, and the endpoint
-// that comes with it. The source is zero if there is none.
-func chooseSecret(account string, c rest.Config) (_ rest.Source, endpoint string, _ error) {
-	if file := c.SecretKeyFile; file != "" {
-		s, err := readKeyFile(file)
-		if err == nil && cmp.Or(s.account, account) != account {
-			err = fmt.Errorf("the credential in %s is not for the account %s", file, account)
-		}
-
-		fetch := func(context.Context) (rest.Credential, error) {
-			s, err := readKeyFile(file)
-			return s.Credential, err
-		}
-		always := func() bool { return true }
-		return rest.Source{Name: "the file " + file, Advice: secretAdvice, Fetch: fetch, Changed: always}, s.endpoint, err
+// chooseSecret returns the first key or SAS that is configured for the account. The results are zero
+// if there is none.
+func chooseSecret(account string, c rest.Config) (rest.Source, secret, error) {
+	if c.SecretKeyFile != "" {
+		file := &keyFile{account: account, config: c}
+		s, _, err := file.read()
+		return file.source(), s, err
 	}
 
 	for _, name := range []string{"AZURE_STORAGE_CONNECTION_STRING", "AZURE_STORAGE_KEY", "AZURE_STORAGE_SAS_TOKEN"} {
 		s, err := parseSecret(name, strings.TrimSpace(c.Env[name]))
 		if s.account == account || s.account == "" && accountVariable(c, account, name) != "" {
 			fetch := func(context.Context) (rest.Credential, error) { return s.Credential, nil }
-			return rest.Source{Name: name, Advice: secretAdvice, Fetch: fetch}, s.endpoint, err
+			end := func() expiry.Date { return s.end(time.Time{}) }
+			return rest.Source{Name: name, Advice: secretAdvice, Fetch: fetch, Expiry: end}, s, err
 		}
 	}
-	return rest.Source{}, "", nil
+	return rest.Source{}, secret{}, nil
 }
 
 // CheckKeyFile returns an error unless the file has an account key, a SAS or a connection string.
@@ -107,12 +135,26 @@ func parseSecret(origin, text string) (s secret, err error) {
 	s.account = cmp.Or(s.account, accountOf(text))
 	query.Del("sig")
 	s.ID = query.Encode()
-	for _, layout := range []string{time.RFC3339, "2006-01-02T15:04Z07:00", time.DateOnly} {
-		if expires, err := time.Parse(layout, query.Get("se")); err == nil {
-			s.Expires = expires
-		}
+	if resource, _, ok := strings.Cut(text, "?"); ok && strings.Contains(resource, "://") {
+		s.resource = resource
+	}
+
+	s.starts, s.Expires = parseTime(query.Get("st")), parseTime(query.Get("se"))
+	s.keyStarts = parseTime(query.Get("skt"))
+	if keyExpires := parseTime(query.Get("ske")); !keyExpires.IsZero() && keyExpires.Before(s.Expires) {
+		s.Expires = keyExpires // a user delegation SAS ends with its key
 	}
 	return s, nil
+}
+
+// parseTime parses a time in a SAS. It returns the zero time for any other text.
+func parseTime(text string) time.Time {
+	for _, layout := range []string{time.RFC3339, "2006-01-02T15:04Z07:00", time.DateOnly} {
+		if t, err := time.Parse(layout, text); err == nil {
+			return t
+		}
+	}
+	return time.Time{}
 }
 
 func parseConnectionString(text string) (s secret, keyOrSAS string) {

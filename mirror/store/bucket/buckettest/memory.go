@@ -68,12 +68,13 @@ type Memory struct {
 }
 
 type object struct {
-	data    []byte
-	written time.Time
+	data     []byte
+	written  time.Time
+	archived bool
 }
 
 func (o object) describe(name string) bucket.Object {
-	return bucket.Object{Name: name, Size: int64(len(o.data)), Written: o.written}
+	return bucket.Object{Name: name, Size: int64(len(o.data)), Written: o.written, Archived: o.archived}
 }
 
 // SetFault installs a [Fault] for all later requests. Passing nil removes it.
@@ -131,6 +132,15 @@ func (m *Memory) Set(name string, data []byte) {
 	m.store(name, data)
 }
 
+// Archive moves an object to an offline tier, until it is replaced.
+func (m *Memory) Archive(name string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	o := m.objects[name]
+	o.archived = true
+	m.objects[name] = o
+}
+
 // store saves a copy of data as a new version of an object. The caller must hold m.mu.
 func (m *Memory) store(name string, data []byte) {
 	if m.objects == nil {
@@ -148,6 +158,15 @@ func (m *Memory) find(name string) (object, error) {
 		return o, fmt.Errorf("%s/%s: %w", m, name, fs.ErrNotExist)
 	}
 	return o, nil
+}
+
+// findOnline is like find, but fails for an archived object.
+func (m *Memory) findOnline(name string) (object, error) {
+	o, err := m.find(name)
+	if o.archived {
+		err = fmt.Errorf("%s/%s: %w: %w", m, name, bucket.ErrArchived, artifact.ErrUnavailable)
+	}
+	return o, err
 }
 
 // beginRequest counts a request, and returns the error that the current [Fault] injects, if any.
@@ -189,7 +208,7 @@ func (m *Memory) Get(ctx context.Context, name string) (io.ReadCloser, bucket.Ob
 		return nil, bucket.Object{}, injectedErr
 	}
 
-	o, err := m.find(name)
+	o, err := m.findOnline(name)
 	if err != nil {
 		return nil, bucket.Object{}, err
 	}
@@ -206,7 +225,7 @@ func (m *Memory) Stat(ctx context.Context, name string) (bucket.Object, error) {
 	if err := m.beginRequest(ctx, Stat, name); err != nil {
 		return bucket.Object{}, err
 	}
-	o, err := m.find(name)
+	o, err := m.findOnline(name)
 	return o.describe(name), err
 }
 

@@ -74,6 +74,8 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		WriteError(w, http.StatusNotFound, "NoSuchKey", err.Error())
 	case errors.Is(err, bucket.ErrExists):
 		WriteError(w, http.StatusPreconditionFailed, "PreconditionFailed", err.Error())
+	case errors.Is(err, bucket.ErrArchived):
+		WriteError(w, http.StatusForbidden, "InvalidObjectState", err.Error())
 	case errors.Is(err, fs.ErrPermission):
 		WriteError(w, http.StatusForbidden, "AccessDenied", err.Error())
 	case err != nil:
@@ -141,6 +143,7 @@ type listEntry struct {
 	Key          string
 	Size         int64
 	LastModified time.Time
+	StorageClass string `xml:",omitempty"`
 }
 
 func (h *Handler) list(w io.Writer, r *http.Request) error {
@@ -162,7 +165,12 @@ func (h *Handler) list(w io.Writer, r *http.Request) error {
 			page.NextContinuationToken = page.Contents[pageSize-1].Key
 			break
 		}
-		page.Contents = append(page.Contents, listEntry{Key: o.Name, Size: o.Size, LastModified: o.Written.UTC()})
+
+		entry := listEntry{Key: o.Name, Size: o.Size, LastModified: o.Written.UTC()}
+		if o.Archived {
+			entry.StorageClass = "GLACIER"
+		}
+		page.Contents = append(page.Contents, entry)
 	}
 	return xml.NewEncoder(w).Encode(page)
 }

@@ -34,7 +34,7 @@ func Open(address bucket.Address, c rest.Config) (*rest.Store, error) {
 	}
 	endpoint, ok := rest.ParseEndpoint(cmp.Or(c.Endpoint, emulator, "https://storage.googleapis.com"))
 	if !ok || endpoint.Path != "" && endpoint.Path != "/storage/v1" {
-		return nil, errors.New("the endpoint must be https://HOST[:PORT] or http://HOST[:PORT], " +
+		return nil, rest.SettingError("the endpoint must be https://HOST[:PORT] or http://HOST[:PORT], " +
 			"without keys or the bucket's name")
 	}
 	endpoint.Path = ""
@@ -50,7 +50,7 @@ func Open(address bucket.Address, c rest.Config) (*rest.Store, error) {
 	}
 
 	if source.Name != anonymousSource && !rest.IsTLSOrLoopback(endpoint) {
-		return nil, errors.New("a token must not be sent without TLS: use an https endpoint, " +
+		return nil, rest.SettingError("a token must not be sent without TLS: use an https endpoint, " +
 			"or for an emulator remove the credential")
 	}
 

@@ -40,6 +40,12 @@ type Config struct {
 	Stall time.Duration
 }
 
+// SettingError is a driver's refusal of an endpoint or another setting, as opposed to a missing file
+// or credential.
+type SettingError string
+
+func (e SettingError) Error() string { return string(e) }
+
 // Check returns an error if c has a setting that the service lacks.
 func (c Config) Check(service bucket.Service) error {
 	if service == bucket.S3 {

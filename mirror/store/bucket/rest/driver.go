@@ -5,6 +5,7 @@ import (
 	"errors"
 	"hash"
 	"io"
+	"net/http"
 	"time"
 
 	"modmirror/mirror/store/bucket"
@@ -54,15 +55,42 @@ type Upload interface {
 
 // Failure describes a failed attempt.
 type Failure struct {
-	Status int    // the HTTP status, or 0 if the server sent no error response
-	Text   string // the server's code and message; defaults to the text of the error
-	Advice string // the remedy, in the terms of the service
+	Kind   Kind
+	Text   string        // the server's code and message; defaults to the text of the error
+	Advice string        // the remedy, in the terms of the service
+	Wait   time.Duration // the minimum delay before a retry
+}
 
-	IsMissing bool // the bucket exists, and the object does not
-	IsTaken   bool // a conditional write found an object
-	// IsDenied and IsTransient are needed only where the status does not imply them.
-	IsDenied, IsTransient bool
-	Wait                  time.Duration // the minimum delay before a retry
+// Kind is the meaning of a [Failure], which is the same for all services.
+type Kind int
+
+// The kinds of failure.
+const (
+	NoResponse  Kind = iota // the server sent no error response
+	Missing                 // the bucket exists, and the object does not
+	NoBucket                // the bucket does not exist
+	Archived                // the object is in an offline tier
+	Taken                   // a conditional write found an object
+	Denied                  // the credential is invalid, or lacks access
+	Busy                    // a retry may help
+	Unsupported             // the server lacks the feature
+	Refused                 // any other response
+)
+
+// KindOf returns the kind that HTTP itself gives a status. A [Driver] uses it for the responses
+// that have no special meaning in its service. The status is 0 without a response.
+func KindOf(status int) Kind {
+	switch {
+	case status == 0:
+		return NoResponse
+	case status == http.StatusUnauthorized, status == http.StatusForbidden:
+		return Denied
+	case status == http.StatusNotImplemented:
+		return Unsupported
+	case status == http.StatusRequestTimeout, status == http.StatusTooManyRequests, status/100 == 5:
+		return Busy
+	}
+	return Refused
 }
 
 // finalError marks an error after which the request must not be retried.

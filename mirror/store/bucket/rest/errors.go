@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io/fs"
 	"net"
-	"net/http"
 	"net/url"
 	"strings"
 
@@ -16,6 +15,7 @@ import (
 	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/printable"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/store/bucket"
 )
 
 // requestError is the error of a failed request. It wraps sentinel errors, but keeps its cause only
@@ -24,27 +24,34 @@ import (
 type requestError struct {
 	text      string
 	sentinels []error
-	failure   Failure
+	kind      Kind
 }
 
 func (e *requestError) Error() string   { return e.text }
 func (e *requestError) Unwrap() []error { return e.sentinels }
 
-// Status returns the HTTP status of the server's response, or 0 if there was none.
-func (e *requestError) Status() int { return e.failure.Status }
+// hasKind reports whether err is an error of [Store.do] of the given kind.
+func hasKind(err error, kind Kind) bool {
+	e, ok := errors.AsType[*requestError](err)
+	return ok && e.kind == kind
+}
 
-// failureOf returns the failure behind an error of [Store.do], or the zero value.
-func failureOf(err error) Failure {
-	if e, ok := errors.AsType[*requestError](err); ok {
-		return e.failure
-	}
-	return Failure{}
+// kindErrors has the error that a kind matches in addition to [artifact.ErrUnavailable].
+var kindErrors = map[Kind]error{
+	NoBucket: bucket.ErrNoBucket,
+	Archived: bucket.ErrArchived,
+	Denied:   fs.ErrPermission,
+	Busy:     bucket.ErrBusy,
 }
 
 // explain completes the driver's explanation with the rules that hold for every service.
 func (s *Store) explain(operation string, err error) Failure {
 	if e, ok := errors.AsType[*credentialError](err); ok {
-		return Failure{Text: e.text, Advice: e.advice, IsDenied: retry.Of(e) == nil}
+		f := Failure{Text: e.text, Advice: e.advice}
+		if retry.Of(e) == nil {
+			f.Kind = Denied
+		}
+		return f
 	}
 
 	f := s.Driver.Explain(operation, err)
@@ -52,21 +59,20 @@ func (s *Store) explain(operation string, err error) Failure {
 	if isCertificateError(err) {
 		f.Advice = "for a private CA, set --bucket-ca-file"
 	}
-
-	switch f.Status {
-	case 0:
-		// A request that has timed out is not repeated, so that the caller has time to get the data
-		// elsewhere.
-		network, ok := errors.AsType[net.Error](err)
-		timedOut := ok && network.Timeout() || errors.Is(err, ErrStalled)
-		f.IsTransient = !timedOut && !isPermanent(err)
-	case http.StatusUnauthorized, http.StatusForbidden:
-		f.IsDenied = true
-	case http.StatusRequestTimeout, http.StatusTooManyRequests, http.StatusInternalServerError,
-		http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
-		f.IsTransient = true
-	}
 	return f
+}
+
+// canRepeat reports whether the store itself retries after err, which f explains.
+func (f Failure) canRepeat(err error) bool {
+	if f.Kind != NoResponse || errors.As(err, new(*credentialError)) {
+		return f.Kind == Busy
+	}
+
+	// A request that has timed out is not repeated, so that the caller has time to get the data
+	// elsewhere.
+	network, ok := errors.AsType[net.Error](err)
+	timedOut := ok && network.Timeout() || errors.Is(err, ErrStalled)
+	return !timedOut && !isPermanent(err)
 }
 
 // describe converts the error of an attempt into one that matches the sentinels documented at
@@ -74,14 +80,14 @@ func (s *Store) explain(operation string, err error) Failure {
 func (s *Store) describe(ctx context.Context, operation, name string, err error) *requestError {
 	f := s.explain(operation, err)
 	text, sentinels := f.Text, []error{artifact.ErrUnavailable}
-	if f.IsDenied {
-		sentinels = append(sentinels, fs.ErrPermission)
+	if sentinel, ok := kindErrors[f.Kind]; ok {
+		sentinels = append(sentinels, sentinel)
 	}
 
 	switch {
 	case ctx.Err() != nil:
 		text, sentinels = ctx.Err().Error(), []error{ctx.Err(), artifact.ErrUnavailable}
-	case f.IsMissing && ReadsObject(operation):
+	case f.Kind == Missing && ReadsObject(operation):
 		text, sentinels = "no such object", []error{fs.ErrNotExist}
 	case errors.Is(err, ErrVersionsUnknown):
 		sentinels = []error{errors.ErrUnsupported}
@@ -95,19 +101,17 @@ func (s *Store) describe(ctx context.Context, operation, name string, err error)
 		}
 	}
 
-	return &requestError{text: fmt.Sprintf("%s %s/%s: %s", operation, s, name, text), sentinels: sentinels, failure: f}
+	return &requestError{text: fmt.Sprintf("%s %s/%s: %s", operation, s, name, text), sentinels: sentinels, kind: f.Kind}
 }
 
 // wrapError is like describe, and marks the result as a [retry.Fault] if a retry may help.
 func (s *Store) wrapError(ctx context.Context, operation, name string, cause error) error {
 	err := s.describe(ctx, operation, name, cause)
-	switch f := err.failure; {
-	case ctx.Err() != nil || f.IsDenied || isPermanent(cause):
+	isTransient := err.kind == Busy || err.kind == NoResponse
+	if !isTransient || ctx.Err() != nil || isPermanent(cause) {
 		return err
-	case f.Status == 0 || f.IsTransient:
-		return retry.Mark(err)
 	}
-	return retry.MarkStatus(err, err.Status(), nil)
+	return retry.Mark(err)
 }
 
 // ErrVersionsUnknown is the error of [Driver.Versions] for a response that it cannot understand.

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"modmirror/mirror/base/expiry"
 	"modmirror/mirror/base/task"
 )
 
@@ -28,6 +29,9 @@ type Source struct {
 	// Changed reports, before each request, whether to fetch again. It may be nil, and is never
 	// called concurrently with itself or Fetch.
 	Changed func() bool
+	// Expiry implements [Store.Expiry], and must be safe for concurrent use. It is nil if the source
+	// renews its credential itself.
+	Expiry func() expiry.Date
 }
 
 const (

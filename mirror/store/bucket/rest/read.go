@@ -7,7 +7,6 @@ import (
 	"io"
 	"io/fs"
 	"iter"
-	"net/http"
 	"strings"
 
 	"modmirror/mirror/store/bucket"
@@ -76,7 +75,7 @@ func (s *Store) List(ctx context.Context, prefix, after string) iter.Seq2[bucket
 
 			// If this attempt made progress, report success so that the loop below calls s.do again
 			// with a fresh count of attempts.
-			canRepeat := err != nil && s.explain("list", err).IsTransient
+			canRepeat := err != nil && s.explain("list", err).canRepeat(err)
 			if canRepeat && last != from {
 				more = true
 				return nil
@@ -132,7 +131,7 @@ func (s *Store) Versions(ctx context.Context, name string) (n int, err error) {
 		n, err = s.Driver.Versions(ctx, s.Address.Prefix+name)
 		return err
 	})
-	if failureOf(err).Status != http.StatusNotImplemented {
+	if !hasKind(err, Unsupported) {
 		return n, err
 	}
 

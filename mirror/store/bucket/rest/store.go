@@ -16,6 +16,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"modmirror/mirror/base/expiry"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/base/task"
 	"modmirror/mirror/store/bucket"
@@ -68,6 +69,18 @@ func (s *Store) Credential(ctx context.Context) (string, error) {
 	return text, nil
 }
 
+// RenewalAdvice is the remedy for a warning about [Store.Expiry].
+const RenewalAdvice = "put a new SAS into --bucket-secret-key-file, or change its variable and restart the node"
+
+// Expiry returns the end of a credential that the operator must replace, or the zero value. It makes
+// no request.
+func (s *Store) Expiry() expiry.Date {
+	if s.Keys.Source.Expiry == nil {
+		return expiry.Date{}
+	}
+	return s.Keys.Source.Expiry()
+}
+
 // retryDelays are the delays before the second and third attempts.
 var retryDelays = []time.Duration{100 * time.Millisecond, 800 * time.Millisecond}
 
@@ -93,16 +106,16 @@ func (s *Store) do(ctx context.Context, operation, name string, attempt func(con
 		canRetry := i < len(retryDelays)
 		wait := retry.ParseRetryAfter(retryAfter, time.Now())
 		callerWaits := wait > time.Second || (wait > 0 && !canRetry)
-		if failure.IsTransient && callerWaits {
+		if failure.canRepeat(err) && callerWaits {
 			return &retry.Fault{Err: s.describe(ctx, operation, name, err), NotBefore: time.Now().Add(wait)}
 		}
 
-		if failure.IsDenied {
+		if failure.Kind == Denied {
 			// Another attempt makes sense only with a different credential.
 			newKeys, keysErr := s.Keys.get(ctx, renewEarly)
 			canRetry = canRetry && keysErr == nil && newKeys != usedKeys
 		} else {
-			canRetry = canRetry && failure.IsTransient && task.Sleep(ctx, max(wait, failure.Wait, retryDelays[i]))
+			canRetry = canRetry && failure.canRepeat(err) && task.Sleep(ctx, max(wait, failure.Wait, retryDelays[i]))
 		}
 		if !canRetry {
 			return s.wrapError(ctx, operation, name, err)

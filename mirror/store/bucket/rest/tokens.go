@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
+	"slices"
 	"strings"
 
 	"modmirror/mirror/base/egress"
@@ -25,9 +26,10 @@ const maxTokenResponse = 1 << 20 // bytes
 
 // FetchToken calls fetch with a client for token services. If its last request failed, that failure
 // is the error. The clouds' libraries turn their causes into long texts, which may quote secrets and
-// do not say whether a retry can help.
-func (n *Network) FetchToken(ctx context.Context, fetch func(*http.Client) (Credential, error)) (Credential, error) {
-	t := &tokenTransport{ctx: ctx, network: n}
+// do not say whether a retry can help. The statuses in alsoTransient are retried besides the usual.
+func (n *Network) FetchToken(ctx context.Context, fetch func(*http.Client) (Credential, error),
+	alsoTransient ...int) (Credential, error) {
+	t := &tokenTransport{ctx: ctx, network: n, alsoTransient: alsoTransient}
 	k, err := fetch(&http.Client{Transport: egress.Checked(t), CheckRedirect: NoRedirect})
 	if err != nil {
 		return Credential{}, cmp.Or(t.failure, err)
@@ -45,9 +47,10 @@ func NoRedirect(*http.Request, []*http.Request) error { return http.ErrUseLastRe
 
 // tokenTransport carries the requests for one token, one after the other.
 type tokenTransport struct {
-	ctx     context.Context // x/oauth2 sends some requests without its context
-	network *Network
-	failure error // of the last request
+	ctx           context.Context // x/oauth2 sends some requests without its context
+	network       *Network
+	alsoTransient []int
+	failure       error // of the last request
 }
 
 func (t *tokenTransport) RoundTrip(req *http.Request) (*http.Response, error) {
@@ -91,6 +94,9 @@ func (t *tokenTransport) send(req *http.Request) (*http.Response, error) {
 	if resp.StatusCode != http.StatusOK {
 		err := fmt.Errorf("%s responds with %d: %s", req.URL.Host, resp.StatusCode, refusalText(body, form))
 		t.failure = retry.MarkStatus(err, resp.StatusCode, nil)
+		if slices.Contains(t.alsoTransient, resp.StatusCode) {
+			t.failure = retry.Mark(err)
+		}
 	}
 	return resp, nil
 }

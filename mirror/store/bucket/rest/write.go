@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"sync"
 	"time"
 
@@ -59,13 +58,12 @@ func (s *Store) Create(ctx context.Context, name string, data []byte) error {
 		return s.Driver.Put(ctx, key, body, id)
 	})
 
-	failure := failureOf(err)
-	if failure.Status == http.StatusNotImplemented {
+	if hasKind(err, Unsupported) {
 		// The server does not support conditional writes, so write unconditionally.
 		// bucket.CheckConditional detects such servers.
 		return s.Put(ctx, name, bytes.NewReader(data), size)
 	}
-	if !failure.IsTaken {
+	if !hasKind(err, Taken) {
 		return err
 	}
 
@@ -88,7 +86,7 @@ func (s *Store) Delete(ctx context.Context, name string) error {
 	err := s.do(ctx, "delete", name, func(ctx context.Context) error {
 		return s.Driver.Delete(ctx, s.Address.Prefix+name)
 	})
-	if failureOf(err).IsMissing {
+	if hasKind(err, Missing) {
 		return nil
 	}
 	return err

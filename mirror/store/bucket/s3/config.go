@@ -2,7 +2,6 @@ package s3
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"net/url"
 	"strings"
@@ -26,7 +25,7 @@ func (c *Config) endpointAndRegion(p profile) (*url.URL, string, error) {
 	u, ok := rest.ParseEndpoint(endpoint)
 	if !ok || u.Path != "" {
 		// The error does not quote the URL, which may contain a password.
-		return nil, "", errors.New("the endpoint must be https://HOST[:PORT] or http://HOST[:PORT], " +
+		return nil, "", rest.SettingError("the endpoint must be https://HOST[:PORT] or http://HOST[:PORT], " +
 			"without keys or the bucket's name")
 	}
 
@@ -51,7 +50,7 @@ func (c *Config) addressingStyle() (minio.BucketLookupType, error) {
 	case "host":
 		return minio.BucketLookupDNS, nil
 	}
-	return 0, fmt.Errorf("addressing %q: want auto, path or host", c.Addressing)
+	return 0, rest.SettingError(fmt.Sprintf("addressing %q: want auto, path or host", c.Addressing))
 }
 
 func (c *Config) encryption() (encrypt.ServerSide, error) {
@@ -59,11 +58,11 @@ func (c *Config) encryption() (encrypt.ServerSide, error) {
 	case c.Encryption == "sse-kms":
 		return encrypt.NewSSEKMS(c.KMSKey, nil)
 	case c.KMSKey != "":
-		return nil, errors.New("a KMS key needs the encryption sse-kms")
+		return nil, rest.SettingError("a KMS key needs the encryption sse-kms")
 	case c.Encryption == "sse-s3":
 		return encrypt.NewSSE(), nil
 	case c.Encryption == "":
 		return nil, nil
 	}
-	return nil, fmt.Errorf("encryption %q: want sse-s3 or sse-kms", c.Encryption)
+	return nil, rest.SettingError(fmt.Sprintf("encryption %q: want sse-s3 or sse-kms", c.Encryption))
 }

@@ -17,36 +17,34 @@ import (
 
 func (d *driver) Explain(operation string, err error) rest.Failure {
 	resp := minio.ToErrorResponse(err)
-	f := rest.Failure{
-		Status:      resp.StatusCode,
-		Advice:      d.advice(operation, resp),
-		IsMissing:   resp.StatusCode == http.StatusNotFound && resp.Code == minio.NoSuchKey,
-		IsTaken:     resp.StatusCode == http.StatusPreconditionFailed,
-		IsDenied:    isAuthError(resp),
-		IsTransient: isTransient(resp),
-	}
+	f := rest.Failure{Kind: kindOf(resp), Advice: d.advice(operation, resp)}
 	if resp.Code != "" {
 		f.Text = resp.Code + ": " + strings.TrimSuffix(err.Error(), ".")
 	}
 	return f
 }
 
-// isAuthError reports whether the server rejected the credentials or denied access.
-func isAuthError(resp minio.ErrorResponse) bool {
+func kindOf(resp minio.ErrorResponse) rest.Kind {
 	switch resp.Code {
+	case minio.NoSuchBucket:
+		return rest.NoBucket
+	case "InvalidObjectState":
+		return rest.Archived
 	case "ExpiredToken", "InvalidToken", "TokenRefreshRequired": // sent with status 400
-		return true
-	}
-	return resp.StatusCode == http.StatusForbidden || resp.StatusCode == http.StatusUnauthorized
-}
-
-// isTransient reports whether a response is one of the transient errors that are special to S3.
-func isTransient(resp minio.ErrorResponse) bool {
-	switch resp.Code {
+		return rest.Denied
 	case "RequestTimeout", "SlowDown", "InternalError":
-		return true
+		return rest.Busy
 	}
-	return resp.StatusCode == http.StatusConflict // a concurrent conditional write to the same object
+
+	switch {
+	case resp.StatusCode == http.StatusNotFound && resp.Code == minio.NoSuchKey:
+		return rest.Missing
+	case resp.StatusCode == http.StatusPreconditionFailed:
+		return rest.Taken
+	case resp.StatusCode == http.StatusConflict: // a concurrent conditional write to the same object
+		return rest.Busy
+	}
+	return rest.KindOf(resp.StatusCode)
 }
 
 // isIncompatible reports whether a request to list objects failed because the server does not use
@@ -58,7 +56,7 @@ func isIncompatible(err error) bool {
 		transferFailed := network || errors.Is(err, rest.ErrStalled) || errors.Is(err, io.ErrUnexpectedEOF)
 		return err != nil && !transferFailed // a response arrived, but could not be parsed
 	case http.StatusBadRequest, http.StatusMethodNotAllowed:
-		return !isAuthError(resp) && !isTransient(resp)
+		return kindOf(resp) == rest.Refused
 	}
 	return false
 }
@@ -75,7 +73,9 @@ func (d *driver) advice(operation string, resp minio.ErrorResponse) string {
 		return "check the clock of this machine"
 	case resp.Code == minio.AccessDenied && rest.ReadsObject(operation):
 		return "the keys are from " + d.keySource + "; without s3:ListBucket, a missing object also causes this error"
-	case isAuthError(resp):
+	case kindOf(resp) == rest.Archived:
+		return "restore the archived object, and remove the lifecycle rule that archives objects"
+	case kindOf(resp) == rest.Denied:
 		return "the keys are from " + d.keySource
 	}
 	return ""

@@ -19,7 +19,8 @@ func (d *driver) Get(ctx context.Context, key string) (io.ReadCloser, bucket.Obj
 }
 
 func objectOf(info minio.ObjectInfo) bucket.Object {
-	return bucket.Object{Name: info.Key, Size: info.Size, Written: info.LastModified}
+	isArchived := info.StorageClass == "GLACIER" || info.StorageClass == "DEEP_ARCHIVE"
+	return bucket.Object{Name: info.Key, Size: info.Size, Written: info.LastModified, Archived: isArchived}
 }
 
 // Stat requests the first byte, which costs the same as a HEAD request. A HEAD response has no body,

@@ -75,7 +75,7 @@ func Open(address bucket.Address, c Config) (*rest.Store, error) {
 		MaxRetries: 1,
 	})
 	if err != nil {
-		return nil, fmt.Errorf("endpoint %s: %v", endpoint, err)
+		return nil, rest.SettingError(fmt.Sprintf("endpoint %s: %v", endpoint, err))
 	}
 
 	client.SetAppInfo("modmirror", c.Version)

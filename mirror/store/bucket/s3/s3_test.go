@@ -13,6 +13,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -129,6 +130,23 @@ func TestConformance(t *testing.T) {
 	})
 	t.Run("served", func(t *testing.T) {
 		buckettest.Conform(t, func(t *testing.T) bucket.Store { return newServer(t).open(t, Config{}) })
+	})
+}
+
+func TestConformanceOfErrors(t *testing.T) {
+	t.Parallel()
+	buckettest.ConformKinds(t, func(t *testing.T, kind error) bucket.Store {
+		s := newServer(t)
+		s.Memory.Set("p/a", []byte("x"))
+		s.Memory.Archive("p/a")
+
+		response := map[error]http.HandlerFunc{
+			bucket.ErrNoBucket: answer(404, "NoSuchBucket"),
+			bucket.ErrBusy:     answer(503, "SlowDown"),
+			fs.ErrPermission:   answer(403, "AccessDenied"),
+		}[kind]
+		s.next(slices.Repeat([]http.HandlerFunc{response}, 9)...)
+		return s.open(t, Config{})
 	})
 }
 

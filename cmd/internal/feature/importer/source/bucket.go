@@ -5,15 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"iter"
+	"net/http"
 	"path"
 	"strings"
 
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/base/retry"
 	"modmirror/mirror/base/retry/outlast"
 	"modmirror/mirror/store/bucket"
 )
@@ -124,7 +123,7 @@ func (b *bucketSource) names(ctx context.Context) iter.Seq2[string, error] {
 					// loop below resumes the listing with a fresh retry budget.
 					return nil
 				case err != nil:
-					return markRetryable(err)
+					return markBusy(err)
 				case o.Name <= after:
 					return errors.New("the server does not sort its listing; copy the bucket to a directory, and import that")
 				}
@@ -153,21 +152,17 @@ func (b *bucketSource) names(ctx context.Context) iter.Seq2[string, error] {
 func (b *bucketSource) get(ctx context.Context, name string, use func(io.Reader) error) error {
 	return b.host.Download(ctx, name, func(ctx context.Context) (io.ReadCloser, error) {
 		body, _, err := b.objects.Get(ctx, name)
-		return body, markRetryable(err)
+		return body, markBusy(err)
 	}, use)
 }
 
-// markRetryable marks a temporary bucket error as retryable. It returns other errors unchanged.
-func markRetryable(err error) error {
-	if !errors.Is(err, artifact.ErrUnavailable) || errors.Is(err, fs.ErrPermission) {
-		return err
+// markBusy tells an [outlast.Host] that a transient error is a response, so the server is reachable.
+// It returns other errors unchanged.
+func markBusy(err error) error {
+	if errors.Is(err, bucket.ErrBusy) {
+		return outlast.MarkStatus(err, http.StatusServiceUnavailable, nil)
 	}
-
-	var answer interface{ Status() int }
-	if errors.As(err, &answer) && answer.Status() != 0 {
-		return outlast.MarkStatus(err, answer.Status(), nil)
-	}
-	return retry.MarkTransport(err)
+	return err
 }
 
 // bucketFiles implements [Files] for a version stored in a bucket.

@@ -22,6 +22,9 @@ import (
 
 var patient = outlast.Config{Window: retry.DefaultWindow}
 
+// errOutage is marked as transient, as the errors of a real bucket are.
+var errOutage = retry.Mark(buckettest.ErrDown)
+
 // bucketOf returns a bucket in which each object contains its name.
 func bucketOf(names string) *buckettest.Memory {
 	m := &buckettest.Memory{}
@@ -111,7 +114,7 @@ func (s *shortListings) List(ctx context.Context, prefix, after string) iter.Seq
 		end := s.listed + 3
 		for o, err := range s.Memory.List(ctx, prefix, after) {
 			if s.listed == end {
-				yield(bucket.Object{}, buckettest.ErrDown)
+				yield(bucket.Object{}, errOutage)
 				return
 			}
 			if s.listed++; !yield(o, err) {
@@ -147,13 +150,13 @@ func TestBucketFaultsAreErrors(t *testing.T) {
 			t.Errorf("a bucket without versions: %s", got)
 		}
 		m := bucketOf("a.example/@v/v1.0.0.mod a.example/@v/v1.0.0.zip")
-		for _, fault := range []error{buckettest.ErrDown, buckettest.ErrDenied} {
+		for _, fault := range []error{errOutage, buckettest.ErrDenied} {
 			m.Fail(fault)
 			if got := contents(t, OpenBucket(m, work, patient), nil); !strings.Contains(got, fault.Error()) {
 				t.Errorf("got %s, want %v", got, fault)
 			}
 		}
-		m.Fail(buckettest.ErrDown, buckettest.Get)
+		m.Fail(errOutage, buckettest.Get)
 		for v := range OpenBucket(m, work, patient).Versions(t.Context()) {
 			_, modErr := v.Read(t.Context(), artifact.Mod)
 			_, zipErr := v.OpenZip(t.Context())
@@ -169,7 +172,7 @@ func TestBucketOutageIsOutlasted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := bucketOf("a.example/@v/v1.0.0.mod a.example/@v/v1.0.0.zip")
 		for v := range OpenBucket(m, work, patient).Versions(t.Context()) {
-			m.Fail(buckettest.ErrDown, buckettest.Get)
+			m.Fail(errOutage, buckettest.Get)
 			time.AfterFunc(30*time.Second, func() { m.SetFault(nil) })
 			if got, want := describe(t, v), "a.example@v1.0.0 v1.0.0.mod v1.0.0.zip"; got != want {
 				t.Errorf("got %q, want %q", got, want)
