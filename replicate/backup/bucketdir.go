@@ -192,11 +192,14 @@ func deleteObject(ctx context.Context, s bucket.Store, name string) error {
 	return err
 }
 
-// noObject is the size that blobSizes reports for a blob that is missing from the bucket.
-const noObject = -1
+// The sizes that blobSizes reports for a blob that cannot be read.
+const (
+	noObject       = -1
+	archivedObject = -2
+)
 
 // blobSizes lists dir, which is blobsDir or trashDir, and returns the object sizes indexed by
-// listedBlob.index. Missing blobs get noObject.
+// listedBlob.index. Missing blobs get noObject, and archived ones archivedObject.
 func (d bucketDir) blobSizes(ctx context.Context, dir string, blobs *blobList) ([]int64, error) {
 	sizes := slices.Repeat([]int64{noObject}, blobs.indexLimit())
 	for o, err := range d.listDir(ctx, dir) {
@@ -211,6 +214,9 @@ func (d bucketDir) blobSizes(ctx context.Context, dir string, blobs *blobList) (
 		b, found, err := blobs.find(digest)
 		if err != nil {
 			return nil, err
+		}
+		if o.Archived {
+			o.Size = archivedObject
 		}
 		if found {
 			sizes[b.index] = o.Size

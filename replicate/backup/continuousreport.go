@@ -29,6 +29,8 @@ type ContinuousReport struct {
 	Rescued int `json:"rescued,omitempty"`
 	// Missing lists the artifacts that should be in the bucket but are not.
 	Missing []string `json:"missing,omitempty"`
+	// Archived lists the artifacts that the bucket has in an offline tier.
+	Archived []string `json:"archived,omitempty"`
 	// Erased lists the artifacts that were deliberately deleted after the restore point.
 	Erased []string `json:"erased,omitempty"`
 	// Untiled is the number of checksum records that cannot be verified because a tile is missing.
@@ -45,6 +47,9 @@ func (r *ContinuousReport) incomplete() string {
 	switch {
 	case len(r.Missing) > 0:
 		return fmt.Sprintf("it lacks %s, the first is the %s", units.Count(len(r.Missing), "blob"), r.Missing[0])
+	case len(r.Archived) > 0:
+		return fmt.Sprintf("it has %s in an archive tier, the first is the %s",
+			units.Count(len(r.Archived), "blob"), r.Archived[0])
 	case len(r.NoHead) > 0:
 		return "it lacks tiles of the newest tree head of " + r.NoHead[0]
 	case r.Untiled > 0:
@@ -78,6 +83,7 @@ func (r *ContinuousReport) printGaps(w io.Writer, blobs Sum) {
 		fmt.Fprintf(w, "copied from the old data: %s that the bucket lacks\n", units.Count(r.Rescued, "blob"))
 	}
 
+	printSome(w, "! archived, so move it to a storage class with instant access", r.Archived)
 	printSome(w, "! not in the bucket, so it must come from its upstream again", r.Missing)
 	printSome(w, "! erased after this restore point, so it must come from its upstream again", r.Erased)
 	if len(r.Missing)+len(r.Erased) > 0 {

@@ -211,6 +211,11 @@ func (s *continuousSource) findBlobs(ctx context.Context, c *checkedCatalog, rep
 			case trashSizes[b.index] == ref.Size:
 				rep.Trashed++
 				rep.erasedSeqs = append(rep.erasedSeqs, change.Seq)
+			case trashSizes[b.index] == archivedObject:
+				rep.Archived = append(rep.Archived, use.String())
+				rep.erasedSeqs = append(rep.erasedSeqs, change.Seq)
+			case storedSizes[b.index] == archivedObject:
+				rep.Archived = append(rep.Archived, use.String())
 			case s.wasErased(ctx, use):
 				rep.Erased = append(rep.Erased, use.String())
 				rep.erasedSeqs = append(rep.erasedSeqs, change.Seq)

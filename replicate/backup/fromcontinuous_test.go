@@ -189,6 +189,7 @@ func TestIncompleteContinuousBackup(t *testing.T) {
 		}{
 			{func() {}, "-!", errNoMirror.Error()},
 			{func() { v.Set(zip, nil) }, "not in the bucket, so it must come from its upstream again: zip of example.com/m1", "it lacks 1 blob"},
+			{func() { v.Archive(zip) }, "instant access: zip of example.com/m1", "1 blob in an archive tier"},
 			{func() { flipByte(v.Memory, zip) }, "-!", "it is damaged"},
 			{func() { v.Set(tile, nil) }, "lookups of 5 records can fail", "it lacks tiles"},
 			{func() { flipByte(v.Memory, tile) }, "the bucket lacks tiles", "it lacks tiles"},

@@ -146,8 +146,11 @@ type bucketTarget struct {
 
 func (t bucketTarget) has(ctx context.Context, b listedBlob) (found bool, damage, err error) {
 	size := t.sizes[b.index]
-	if size == noObject {
+	switch size {
+	case noObject:
 		return false, nil, nil
+	case archivedObject:
+		return true, bucket.ErrArchived, nil
 	}
 
 	if t.copier.verify || size != b.ref.Size {
@@ -182,7 +185,9 @@ func (d bucketDir) putTiles(ctx context.Context, m *maker, database string) erro
 		if err != nil {
 			return err
 		}
-		sizes["tile/"+o.Name] = o.Size
+		if !o.Archived {
+			sizes["tile/"+o.Name] = o.Size
+		}
 	}
 
 	g, ctx := errgroup.WithContext(ctx)

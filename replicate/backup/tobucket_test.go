@@ -437,3 +437,16 @@ func TestBackupOfCachingNode(t *testing.T) {
 		wantError(t, err, "may be only in s3://memory/test: start the node with --bucket")
 	})
 }
+
+func TestBackupReplacesArchivedBlob(t *testing.T) {
+	bothKinds(t, func(t *testing.T, v vault) {
+		v.backup(Options{})
+		blobs := v.Names(bucket.Blobs)
+		for _, name := range blobs {
+			v.Archive(name)
+		}
+
+		v.backup(Options{})
+		v.restores("")
+	})
+}

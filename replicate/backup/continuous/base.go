@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
@@ -208,7 +207,7 @@ func (c *countingWriter) Write(p []byte) (int, error) {
 }
 
 // probeBase requests a new catalog snapshot (a [base]) if the current one is missing from the
-// bucket.
+// bucket, or archived.
 func (s *shipper) probeBase(ctx context.Context) {
 	if s.oneShot || time.Since(s.baseProbedAt) < probeEvery {
 		return
@@ -216,7 +215,7 @@ func (s *shipper) probeBase(ctx context.Context) {
 
 	s.baseProbedAt = time.Now()
 	_, err := s.w.config.Bucket.Stat(ctx, s.currentBase().Name)
-	if errors.Is(err, fs.ErrNotExist) && s.upload == nil {
+	if needsRewrite(err) && s.upload == nil {
 		s.w.reportLoss(ctx, "the copy of the catalog in catalog/")
 		s.w.needsNewBase.Store(true)
 	}

@@ -28,13 +28,18 @@ func Upload(ctx context.Context, store bucket.Store, ref artifact.Ref, r io.Read
 // distinguish a problem with one object from an outage.
 func IsReachable(ctx context.Context, store bucket.Store) bool {
 	_, err := store.Stat(ctx, markerName)
-	return err == nil || errors.Is(err, fs.ErrNotExist)
+	return err == nil || needsRewrite(err)
 }
 
-// IsUnreadable reports whether err means that a working bucket denies access to one particular
-// object, for example because it is archived.
+// needsRewrite reports whether err means that an object is missing or archived.
+func needsRewrite(err error) bool {
+	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, bucket.ErrArchived)
+}
+
+// IsUnreadable reports whether err means that one object is archived, or that a working bucket
+// denies access to it.
 func IsUnreadable(ctx context.Context, store bucket.Store, err error) bool {
-	return errors.Is(err, fs.ErrPermission) && IsReachable(ctx, store)
+	return errors.Is(err, bucket.ErrArchived) || errors.Is(err, fs.ErrPermission) && IsReachable(ctx, store)
 }
 
 func verify(ctx context.Context, store bucket.Store, name string, ref artifact.Ref) error {

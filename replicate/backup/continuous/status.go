@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"modmirror/mirror/base/expiry"
 	"modmirror/mirror/base/report/metric"
 	"modmirror/mirror/base/report/problem"
 	"modmirror/mirror/base/units"
@@ -121,6 +122,8 @@ type Status struct {
 	// Current is the time up to which all commits have been backed up. It is set only on the
 	// leader.
 	Current time.Time `json:"current,omitzero"`
+	// Expiry is the end of this node's SAS. The caller of [Writer.Status] sets it.
+	Expiry expiry.Date `json:"expiry,omitzero"`
 }
 
 // Status returns the state of the backup without contacting the bucket.

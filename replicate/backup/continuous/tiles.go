@@ -92,7 +92,7 @@ func (u *tileUploader) isRandomTileLost(ctx context.Context) bool {
 	u.probedAt = time.Now()
 	for name := range u.sizes { // map iteration picks a random tile
 		_, err := u.w.config.Bucket.Stat(ctx, name)
-		return errors.Is(err, fs.ErrNotExist)
+		return needsRewrite(err)
 	}
 	return false
 }
@@ -104,7 +104,9 @@ func (u *tileUploader) list(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		sizes[o.Name] = o.Size
+		if !o.Archived {
+			sizes[o.Name] = o.Size
+		}
 	}
 
 	for name := range u.sizes {

@@ -130,11 +130,11 @@ type state struct {
 	Sample int64 `json:"sample,omitzero"`
 }
 
-// load reads a saved state. It returns the zero state if the object is missing, malformed or from
-// another cluster.
+// load reads a saved state. It returns the zero state if the object is missing, archived,
+// malformed or from another cluster.
 func (mt *Maintainer) load(ctx context.Context, name string) (s state, err error) {
 	data, err := bucket.Read(ctx, mt.config.Bucket, name, maxState)
-	if errors.Is(err, fs.ErrNotExist) {
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, bucket.ErrArchived) {
 		return s, nil
 	} else if err != nil {
 		return s, err

@@ -2,6 +2,7 @@ package tend
 
 import (
 	"context"
+	"errors"
 	"hash/maphash"
 	"math/rand/v2"
 	"slices"
@@ -28,6 +29,7 @@ const (
 	sampleBytes = 1 << 30          // a scrub stops reading blobs after this many bytes
 	probeEvery  = time.Minute
 	maxPause    = 20 * time.Second // the longest pause between two requests of a scheduled scrub
+	maxRepeat   = time.Hour        // the longest wait before a requested scrub that has failed is repeated
 )
 
 // namesInPart is the number of objects that a scrub lists before comparing them with the catalog.
@@ -42,6 +44,24 @@ func (mt *Maintainer) AskScrub(start bool) {
 	wasRunning := mt.scrubRequested.Swap(start)
 	if start && !wasRunning {
 		mt.scrubStatus = Status{Done: mt.scrubStatus.Done}
+	}
+
+	mt.isRepeat = false
+	if !start {
+		mt.failures[jobManualScrub] = failure{}
+	}
+}
+
+// repeatManualScrub requests a failed scrub again, so that its problem ends with its cause. The
+// delay doubles with each failure.
+func (mt *Maintainer) repeatManualScrub() {
+	mt.mu.Lock()
+	defer mt.mu.Unlock()
+
+	f := mt.failures[jobManualScrub]
+	delay := min(max(f.last.Sub(f.since), failingLimit), maxRepeat)
+	if f.err != nil && time.Since(f.last) >= delay && !mt.scrubRequested.Swap(true) {
+		mt.isRepeat = true
 	}
 }
 
@@ -63,6 +83,7 @@ func (mt *Maintainer) runScrubs(ctx context.Context) {
 			}
 		}
 
+		mt.repeatManualScrub()
 		switch {
 		case mt.scrubRequested.Load():
 			mt.runManualScrub(ctx)
@@ -74,7 +95,7 @@ func (mt *Maintainer) runScrubs(ctx context.Context) {
 			err := s.run(ctx)
 			early = early && err != nil
 			due.next(time.Until(s.state.Done.Add(mt.config.ScrubEvery)), err)
-			mt.recordResult(jobScrub, err)
+			mt.recordScrub(ctx, jobScrub, err)
 		}
 	}
 }
@@ -83,10 +104,15 @@ func (mt *Maintainer) runScrubs(ctx context.Context) {
 func (mt *Maintainer) runManualScrub(ctx context.Context) {
 	s := &scrub{Maintainer: mt, manual: true, partSize: namesInPart, sampleSize: sampleBlobs}
 	err := s.run(ctx)
-	if err == nil {
+
+	mt.mu.Lock()
+	isWatched := !mt.isRepeat
+	mt.mu.Unlock()
+	if err == nil && isWatched { // the warning about a loss stays until an operator has seen a result
 		err = mt.config.NoteCheck(ctx)
 	}
 
+	mt.recordScrub(ctx, jobManualScrub, err)
 	if err != nil {
 		mt.updateStatus(func(st *Status) { st.Error = err.Error() })
 	}
@@ -109,7 +135,7 @@ func (mt *Maintainer) probe(ctx context.Context) (lost bool) {
 		}
 		if refs := catalog.BlobRefs(change.Manifest); len(refs) > 0 && progress.Confirmed(change.Seq) {
 			_, err := c.Bucket.Stat(ctx, bucket.BlobName(refs[0].Digest))
-			return isLost(err)
+			return isLost(err) || errors.Is(err, bucket.ErrArchived)
 		}
 	}
 	return false
@@ -157,6 +183,8 @@ func (s *scrub) run(ctx context.Context) (err error) {
 	if err := s.checkOwner(ctx); err != nil {
 		return err
 	}
+	s.endOutage()
+
 	brokenBase, err := s.checkCatalog(ctx)
 	if err != nil {
 		return err
@@ -194,6 +222,8 @@ func (s *scrub) run(ctx context.Context) (err error) {
 		return err
 	}
 	s.updateStatus(func(st *Status) { st.Done, st.Complete = s.state.Done, true })
+	s.recordResult(jobScrub, nil)
+	s.recordResult(jobManualScrub, nil)
 	return nil
 }
 
@@ -292,8 +322,8 @@ func (s *scrub) reportLost(ctx context.Context, seqs ...int64) error {
 	return err
 }
 
-// A listing is the set of blobs found in one range of object names. To save memory, it stores only
-// a hash of each blob's digest and size.
+// A listing is the set of blobs in one range of object names, without the archived ones. To save
+// memory, it stores only a hash of each blob's digest and size.
 type listing struct {
 	after, last string // the name range (after, last]; the final range has last == ""
 	seed        maphash.Seed
@@ -319,7 +349,9 @@ func (s *scrub) list(ctx context.Context) (*listing, error) {
 			return nil, err
 		}
 		if d, ok := digestOf(o.Name, bucket.BlobName); ok {
-			l.hashes = append(l.hashes, maphash.Comparable(l.seed, artifact.Ref{Digest: d, Size: o.Size}))
+			if !o.Archived {
+				l.hashes = append(l.hashes, maphash.Comparable(l.seed, artifact.Ref{Digest: d, Size: o.Size}))
+			}
 			s.updateStatus(func(st *Status) { st.Listed++ })
 		}
 

@@ -54,27 +54,31 @@ func (mt *Maintainer) updateStatus(f func(*Status)) {
 	}
 }
 
-// A job identifies one of the leader's background tasks.
+// A job identifies a background task. Only jobManualScrub also runs on followers.
 type job int
 
 const (
 	jobErase job = iota
 	jobSweep
 	jobScrub
+	jobManualScrub
 )
 
 var failureMessages = [...]string{
-	jobErase: "removed or evicted zips are not erased in the bucket yet",
-	jobSweep: "the trash of the bucket cannot be swept",
-	jobScrub: "the scrub of the bucket is failing",
+	jobErase:       "removed or evicted zips are not erased in the bucket yet",
+	jobSweep:       "the trash of the bucket cannot be swept",
+	jobScrub:       "the scrub of the bucket is failing",
+	jobManualScrub: "the requested scrub of the bucket has failed",
 }
 
 // failingLimit is how long a job must keep failing before it is reported as a problem.
 const failingLimit = 30 * time.Second
 
 type failure struct {
-	err   error
-	since time.Time
+	err         error
+	since, last time.Time // the first and the latest failed attempt
+	isOutage    bool      // the whole bucket was unreachable when a scrub failed
+	isOver      bool      // that outage has ended, and a scrub is running again
 }
 
 // recordResult records the result of a job, and logs the error if the job was not already failing.
@@ -86,29 +90,55 @@ func (mt *Maintainer) recordResult(j job, err error) {
 	case err == nil || errors.Is(err, errInterrupted) || errors.Is(err, context.Canceled):
 		*f = failure{}
 	case f.err == nil:
-		*f = failure{err: err, since: time.Now()}
+		*f = failure{err: err, since: time.Now(), last: time.Now()}
 		mt.config.Log.Info(failureMessages[j], "err", err)
 	default:
-		f.err = err
+		*f = failure{err: err, since: f.since, last: time.Now()}
 	}
 }
 
-// Problems adds a problem for each job that keeps failing. Only the leader reports any, and the
+// recordScrub is like recordResult, and also finds out whether the cause is an outage.
+func (mt *Maintainer) recordScrub(ctx context.Context, j job, err error) {
+	mt.recordResult(j, err)
+	if !errors.Is(err, artifact.ErrUnavailable) || continuous.IsReachable(ctx, mt.config.Bucket) {
+		return
+	}
+
+	mt.mu.Lock()
+	defer mt.mu.Unlock()
+	mt.failures[j].isOutage = true
+}
+
+// endOutage stops reporting the scrubs that have failed in an outage. Their next attempt can take
+// hours, and a short outage must not raise an alert meanwhile.
+func (mt *Maintainer) endOutage() {
+	mt.mu.Lock()
+	defer mt.mu.Unlock()
+	for j, f := range mt.failures {
+		mt.failures[j].isOver = f.isOutage
+	}
+}
+
+// Problems adds a problem for each job that keeps failing, and at once for a requested scrub. The
 // messages never contain module paths. Two problems are left to package continuous to report: that
 // another cluster owns the bucket, and that lost blobs cannot be uploaded again.
 func (mt *Maintainer) Problems(l *problem.List) {
 	mt.mu.Lock()
 	defer mt.mu.Unlock()
 	for j, f := range mt.failures {
-		if f.err == nil || isNotOwner(f.err) || time.Since(f.since) < failingLimit {
+		isManual := job(j) == jobManualScrub
+		isDue := !f.isOver && (isManual || time.Since(f.since) >= failingLimit)
+		if f.err == nil || isNotOwner(f.err) || !isDue {
 			continue
 		}
+
+		cause, remedy := f.err.Error(), ""
 		if errors.Is(f.err, artifact.ErrDamaged) { // the error text may reveal a private module path
-			l.Add(problem.Bucket, fmt.Sprintf("%s: the catalog or an object is damaged", failureMessages[j]),
-				"see the leader's log")
-		} else {
-			l.Add(problem.Bucket, fmt.Sprintf("%s: %v", failureMessages[j], f.err), "")
+			cause, remedy = "the catalog or an object is damaged", "see this node's log"
+		} else if isManual {
+			remedy = "fix the cause, and run modmirror scrub on this node again"
 		}
+		l.Add(problem.Bucket, fmt.Sprintf("%s: %s", failureMessages[j], cause), remedy)
 	}
 }
 

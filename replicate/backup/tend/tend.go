@@ -13,9 +13,9 @@
 // Every Config.ScrubEvery, the leader compares the listing of blobs/ with the blobs whose upload
 // the catalog records as confirmed, and reads a sample in full. It marks a lost or damaged blob as
 // unconfirmed, so that nodes keep their local copies and package continuous uploads the blob again.
-// An object that the server refuses to deliver, such as an archived one, counts as lost. Between
-// scrubs, the leader spot-checks one blob per minute, and starts the next scrub early if that blob
-// is missing.
+// An object that the server refuses to deliver, such as an archived one, is uploaded again too.
+// Between scrubs, the leader spot-checks one blob per minute, and starts the next scrub early if that
+// blob is missing or archived. A failed scrub is reported and repeated until it succeeds.
 //
 // # Erasure
 //
@@ -85,6 +85,8 @@ type Maintainer struct {
 
 	mu          sync.Mutex
 	scrubStatus Status // guarded by mu
+	// isRepeat is true if the node itself has requested the scrub again. It is guarded by mu.
+	isRepeat bool
 	// lostEndSeq is the seq following the latest catalog change whose blobs were reported lost. It
 	// is guarded by mu.
 	lostEndSeq int64
@@ -167,7 +169,7 @@ func (mt *Maintainer) markLost(ctx context.Context, seqs []int64) (int, error) {
 	if err := c.Replica.Bucket.Lost(ctx, c.Bucket.String(), seqs...); err != nil {
 		return 0, err
 	}
-	noteErr := c.NoteLoss(ctx, "objects in blobs/")
+	noteErr := c.NoteLoss(ctx, "objects in blobs/, or access to them")
 	c.Log.Warn("the bucket has lost or damaged blobs, and the leader uploads them again", "versions", len(seqs),
 		"err", noteErr)
 	mt.metrics.lost.Add(float64(len(seqs)))
