@@ -446,6 +446,49 @@ tests:
         exp_alerts:
           - exp_labels: {credentials: "files", instance: "b:3000", job: "modmirror", severity: "critical"}
             exp_annotations: {summary: "The certificate of b:3000 for the internal port has expired or expires within a day", runbook_url: "docs/troubleshooting.md#a-certificate-expires"}
+  - name: "certificates of 72 hours warn in their last 6 hours, and are critical in their last 51 minutes"
+    interval: 1m
+    input_series:
+      - {series: 'modmirror_peer_certificate_expires_timestamp_seconds{job="modmirror", instance="a:3000", credentials="files"}', values: "25200x420"}
+      - {series: 'modmirror_peer_certificate_notice_seconds{job="modmirror", instance="a:3000", credentials="files"}', values: "21600x420"}
+      - {series: 'modmirror_listen_certificate_expires_timestamp_seconds{job="modmirror", instance="a:3000"}', values: "25200x420"}
+      - {series: 'modmirror_listen_certificate_notice_seconds{job="modmirror", instance="a:3000"}', values: "21600x420"}
+    alert_rule_test:
+      - {eval_time: 59m, alertname: ModmirrorCertificateExpires, exp_alerts: []}
+      - eval_time: 2h
+        alertname: ModmirrorCertificateExpires
+        exp_alerts:
+          - exp_labels: {instance: "a:3000", job: "modmirror", severity: "warning", credentials: "files"}
+            exp_annotations: {summary: "The certificate of a:3000 for the internal port expires in 5h 0m 0s", runbook_url: "docs/troubleshooting.md#a-certificate-expires"}
+      - {eval_time: 6h, alertname: ModmirrorCertificateExpired, exp_alerts: []}
+      - eval_time: 6h10m
+        alertname: ModmirrorCertificateExpired
+        exp_alerts:
+          - exp_labels: {instance: "a:3000", job: "modmirror", severity: "critical", credentials: "files"}
+            exp_annotations: {summary: "The certificate of a:3000 for the internal port has expired or expires within a day", runbook_url: "docs/troubleshooting.md#a-certificate-expires"}
+      - {eval_time: 59m, alertname: ModmirrorListenCertificateExpires, exp_alerts: []}
+      - eval_time: 2h
+        alertname: ModmirrorListenCertificateExpires
+        exp_alerts:
+          - exp_labels: {instance: "a:3000", job: "modmirror", severity: "warning"}
+            exp_annotations: {summary: "The certificate of a:3000 for the client port expires in 5h 0m 0s", runbook_url: "docs/troubleshooting.md#a-certificate-expires"}
+      - {eval_time: 6h, alertname: ModmirrorListenCertificateExpired, exp_alerts: []}
+      - eval_time: 6h10m
+        alertname: ModmirrorListenCertificateExpired
+        exp_alerts:
+          - exp_labels: {instance: "a:3000", job: "modmirror", severity: "critical"}
+            exp_annotations: {summary: "The certificate of a:3000 for the client port has expired or expires within a day", runbook_url: "docs/troubleshooting.md#a-certificate-expires"}
+  - name: "a SAS expires, which raises one alert"
+    interval: 1m
+    input_series:
+      - {series: 'modmirror_problems{job="modmirror", instance="a:3000", kind="bucket-expiry"}', values: "1x40"}
+    alert_rule_test:
+      - {eval_time: 35m, alertname: ModmirrorProblem, exp_alerts: []}
+      - eval_time: 35m
+        alertname: ModmirrorBucketCredentialExpires
+        exp_alerts:
+          - exp_labels: {job: "modmirror", severity: "warning"}
+            exp_annotations: {summary: "The SAS for the bucket has expired or expires soon", runbook_url: "docs/storage.md#credentials-and-permissions"}
   - name: "certificates for clients expire: in five days, in twelve hours"
     interval: 1m
     input_series:
@@ -1125,6 +1168,7 @@ tests:
       - {eval_time: 8h, alertname: ModmirrorBlobNotHealed, exp_alerts: []}
       - {eval_time: 8h, alertname: ModmirrorBlobsMissing, exp_alerts: []}
       - {eval_time: 8h, alertname: ModmirrorCatalogDamaged, exp_alerts: []}
+      - {eval_time: 8h, alertname: ModmirrorBucketCredentialExpires, exp_alerts: []}
       - {eval_time: 8h, alertname: ModmirrorCertificateExpired, exp_alerts: []}
       - {eval_time: 8h, alertname: ModmirrorCertificateExpires, exp_alerts: []}
       - {eval_time: 8h, alertname: ModmirrorConflict, exp_alerts: []}

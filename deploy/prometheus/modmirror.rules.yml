@@ -1,5 +1,6 @@
 # Alerts for Prometheus 2.40 or newer. The scrape job must be named modmirror and have every node as a target; see docs/monitoring.md.
 # Page the operator for critical alerts. Warnings can wait for working hours.
+# The certificate alerts warn when the node does, and turn critical in the last seventh of that period. Older nodes get 7 days.
 # The comment above an alert also appears in docs/reference-monitoring.md.
 groups:
   - name: modmirror-trust
@@ -237,28 +238,36 @@ groups:
         annotations:
           summary: "Connections to the internal port are refused: {{ $labels.class }}"
           runbook_url: docs/reference-monitoring.md#reasons-for-a-refused-connection-between-nodes
-      # It fires 7 days before --peer-cert expires. Certificates derived from the cluster token are renewed automatically.
+      # It concerns --peer-cert. Certificates derived from the cluster token are renewed automatically.
       - alert: ModmirrorCertificateExpires
-        expr: modmirror_peer_certificate_expires_timestamp_seconds{credentials="files"} - time() < 7 * 86400
+        expr: >-
+          modmirror_peer_certificate_expires_timestamp_seconds{credentials="files"} - time()
+          < (modmirror_peer_certificate_notice_seconds or 0 * modmirror_peer_certificate_expires_timestamp_seconds + 7 * 86400)
         labels: {severity: warning}
         annotations:
           summary: The certificate of {{ $labels.instance }} for the internal port expires in {{ $value | humanizeDuration }}
           runbook_url: docs/troubleshooting.md#a-certificate-expires
       - alert: ModmirrorCertificateExpired
-        expr: modmirror_peer_certificate_expires_timestamp_seconds{credentials="files"} - time() < 86400
+        expr: >-
+          modmirror_peer_certificate_expires_timestamp_seconds{credentials="files"} - time()
+          < (modmirror_peer_certificate_notice_seconds / 7 or 0 * modmirror_peer_certificate_expires_timestamp_seconds + 86400)
         labels: {severity: critical}
         annotations:
           summary: The certificate of {{ $labels.instance }} for the internal port has expired or expires within a day
           runbook_url: docs/troubleshooting.md#a-certificate-expires
-      # It fires 7 days before --listen-cert expires. If you use certbot or another ACME client, its renewal has probably failed.
+      # If you use certbot or another ACME client, its renewal has probably failed.
       - alert: ModmirrorListenCertificateExpires
-        expr: modmirror_listen_certificate_expires_timestamp_seconds - time() < 7 * 86400
+        expr: >-
+          modmirror_listen_certificate_expires_timestamp_seconds - time()
+          < (modmirror_listen_certificate_notice_seconds or 0 * modmirror_listen_certificate_expires_timestamp_seconds + 7 * 86400)
         labels: {severity: warning}
         annotations:
           summary: The certificate of {{ $labels.instance }} for the client port expires in {{ $value | humanizeDuration }}
           runbook_url: docs/troubleshooting.md#a-certificate-expires
       - alert: ModmirrorListenCertificateExpired
-        expr: modmirror_listen_certificate_expires_timestamp_seconds - time() < 86400
+        expr: >-
+          modmirror_listen_certificate_expires_timestamp_seconds - time()
+          < (modmirror_listen_certificate_notice_seconds / 7 or 0 * modmirror_listen_certificate_expires_timestamp_seconds + 86400)
         labels: {severity: critical}
         annotations:
           summary: The certificate of {{ $labels.instance }} for the client port has expired or expires within a day
@@ -519,6 +528,12 @@ groups:
         annotations:
           summary: A node cannot write or read the bucket; modmirror cluster status has the reason
           runbook_url: docs/storage.md#faults-of-the-bucket
+      - alert: ModmirrorBucketCredentialExpires
+        expr: max by (job) (modmirror_problems{kind="bucket-expiry"}) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: The SAS for the bucket has expired or expires soon
+          runbook_url: docs/storage.md#credentials-and-permissions
       # Silence it during the first upload of a large mirror.
       - alert: ModmirrorBucketBehind
         expr: max by (job) (modmirror_problems{kind="bucket-behind"}) > 0
@@ -546,7 +561,7 @@ groups:
           runbook_url: docs/backup-and-recovery.md#outdated-nodes
       # It covers the kinds that have no alert of their own. The delay gives you time to change a setting on one node after another.
       - alert: ModmirrorProblem
-        expr: max by (job, kind) (modmirror_problems{kind!~"outdated|second-history|link|bucket|bucket-behind|bucket-owner|malware|malware-fetched|malware-suspects|shadowed|moved-tag|own-sumdb|own-sumdb-fork|advisories|follow|upstream|private-source|ledger|disk|damage|scrub|behind|sumdb|room"}) > 0
+        expr: max by (job, kind) (modmirror_problems{kind!~"outdated|second-history|link|bucket|bucket-behind|bucket-expiry|bucket-owner|malware|malware-fetched|malware-suspects|shadowed|moved-tag|own-sumdb|own-sumdb-fork|advisories|follow|upstream|private-source|ledger|disk|damage|scrub|behind|sumdb|room"}) > 0
         for: 30m
         labels: {severity: warning}
         annotations:

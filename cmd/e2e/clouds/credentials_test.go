@@ -210,6 +210,43 @@ func TestAzureManagedIdentity(t *testing.T) {
 	s.wantRenewals(c, rest.Config{Env: variables}, nil, "assign one to the machine")
 }
 
+func TestUpdateOfAzureIdentityServiceIsTransient(t *testing.T) {
+	c := newCloud(t, bucket.Azure)
+	for status, want := range map[int]bool{400: false, 403: false, 404: true, 410: true, 429: true, 501: true} {
+		url := serve(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) })
+		variables := env{"IDENTITY_ENDPOINT": url, "IDENTITY_HEADER": "header"}
+		for name, value := range variables {
+			t.Setenv(name, value)
+		}
+
+		if err := put(t, c.open(rest.Config{Env: variables}), "a", "x"); (retry.Of(err) != nil) != want {
+			t.Errorf("status %d: %v, want a transient error: %v", status, err, want)
+		}
+	}
+}
+
+func TestStatusAndDoctorWarnOfSASUntilItIsRenewed(t *testing.T) {
+	t.Parallel()
+	s, c := newSite(t, 1), newCloud(t, bucket.Azure)
+	n := s.Nodes[0]
+	rewrite(c.keyFile, c.newSAS("rwdl", time.Hour))
+	s.start(c.nodeFlags()...)
+
+	for _, want := range []bool{true, false} {
+		var status string
+		s.WaitFor(fmt.Sprint("a warning in the status: ", want), func() bool {
+			_, status = s.Get(n.Process, "/status")
+			return strings.Contains(status, "the SAS for the bucket expires") == want
+		}, func() string { return status })
+
+		out, _ := s.Site.RunWithExitCode("doctor", "--data-dir", n.Dir)
+		if strings.Contains(out, "the SAS expires") != want {
+			t.Errorf("want a warning from doctor: %v, got\n%s", want, out)
+		}
+		rewrite(c.keyFile, c.newSAS("rwdl", 2*time.Hour))
+	}
+}
+
 func TestAzureKeyFileIsReadAgain(t *testing.T) {
 	t.Parallel()
 	c := newCloud(t, bucket.Azure)

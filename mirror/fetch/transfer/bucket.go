@@ -22,7 +22,7 @@ import (
 	"modmirror/mirror/store/gate"
 )
 
-// BucketConfig configures a [Bucket]. All fields but Moving, WAN, RetryFor and Metrics are required.
+// BucketConfig configures a [Bucket]. Moving, IsMissing, WAN, RetryFor and Metrics are optional.
 type BucketConfig struct {
 	Store bucket.Store
 	// Moving is used instead of Store for blobs that the catalog does not yet record as uploaded.
@@ -31,8 +31,10 @@ type BucketConfig struct {
 	// Confirmed reports whether the catalog records that a version's blobs were uploaded. A missing
 	// blob is a fault only if they were.
 	Confirmed func(ctx context.Context, mv module.Version) bool
-	// Faulty is called for each version whose object is lost or has wrong bytes. It must not block.
+	// Faulty is called for each version whose object is lost, damaged or archived. It must not block.
 	Faulty func(module.Version)
+	// IsMissing reports whether this node must store a blob, and lacks it.
+	IsMissing func(artifact.Digest) bool
 	// WAN charges a body against the limit for traffic into this zone. The result is [Slowed] if the
 	// read is in the background.
 	WAN func(io.Reader, *artifact.Background) io.Reader
@@ -58,6 +60,11 @@ type Bucket struct {
 	// firstFail and lastFail span the current run of failed requests. Both are reset when the
 	// bucket responds. They are guarded by mu.
 	firstFail, lastFail time.Time
+	lastErr             error // the error at lastFail; guarded by mu
+	// previousFirst and previousLast span an outage of a previous address. They are guarded by mu.
+	previousFirst, previousLast time.Time
+	// unreadable has the missing, unconfirmed blobs whose last read has failed. It is guarded by mu.
+	unreadable map[artifact.Digest]error
 }
 
 // Timeouts for the start of a response. The normal timeout is bucketWait. Once the bucket is found
@@ -80,7 +87,12 @@ const (
 
 // NewBucket returns a Bucket. It does not contact the store.
 func NewBucket(c BucketConfig) *Bucket {
-	b := &Bucket{config: c, health: retry.NewHost(c.RetryFor, nil), logLimiter: rate.NewLimiter(1, 20)}
+	b := &Bucket{
+		config:     c,
+		health:     retry.NewHost(c.RetryFor, nil),
+		logLimiter: rate.NewLimiter(1, 20),
+		unreadable: map[artifact.Digest]error{},
+	}
 
 	var metrics metric.Set
 	b.reads = metrics.CounterVec("modmirror_bucket_reads_total",
@@ -94,12 +106,15 @@ func NewBucket(c BucketConfig) *Bucket {
 	return b
 }
 
-// IsFailing reports whether this node's recent reads from the bucket have all failed; see
+// Failure returns the last error if this node's recent reads from the bucket have all failed; see
 // failingAfter. It does not contact the bucket.
-func (b *Bucket) IsFailing() bool {
+func (b *Bucket) Failure() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.lastFail.Sub(b.firstFail) >= failingAfter && time.Since(b.lastFail) < failingFor
+	if b.lastFail.Sub(b.firstFail) < failingAfter || time.Since(b.lastFail) >= failingFor {
+		return nil
+	}
+	return b.lastErr
 }
 
 // noteResponse records that the bucket has responded, which ends the current run of failures.
@@ -109,8 +124,8 @@ func (b *Bucket) noteResponse() {
 	b.firstFail, b.lastFail = time.Time{}, time.Time{}
 }
 
-// noteFailure records a failed request, for use by [Bucket.IsFailing].
-func (b *Bucket) noteFailure() {
+// noteFailure records a failed request, for use by [Bucket.Failure].
+func (b *Bucket) noteFailure(err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
@@ -118,7 +133,7 @@ func (b *Bucket) noteFailure() {
 	if now.Sub(b.lastFail) >= failingFor {
 		b.firstFail = now
 	}
-	b.lastFail = now
+	b.lastFail, b.lastErr = now, err
 }
 
 // Verify reads a blob from the bucket, and returns nil if it has the right digest. If the object is
@@ -131,7 +146,7 @@ func (b *Bucket) Verify(ctx context.Context, mv module.Version, k artifact.Kind,
 }
 
 // fetch requests a blob once and passes the body to accept. It calls BucketConfig.Faulty if the
-// object is lost or damaged.
+// object is lost, damaged or archived.
 func (b *Bucket) fetch(ctx context.Context, w artifact.Want, accept func(io.Reader, string) error) error {
 	key := w.Ref.Digest.String()
 	if err := b.health.Admit(ctx, key); err != nil {
@@ -142,10 +157,10 @@ func (b *Bucket) fetch(ctx context.Context, w artifact.Want, accept func(io.Read
 	// the two steps, and the bucket's "not found" would be mistaken for a lost object.
 	confirmed := b.config.Confirmed(ctx, w.Module)
 	err := b.get(ctx, confirmed, w.Ref, w.Background, accept)
-	if ctx.Err() == nil && isRemoteOutage(err) && !errors.Is(err, fs.ErrPermission) {
-		err = retry.Mark(err)
+	err = b.noteHealth(ctx, key, err)
+	if !confirmed && ctx.Err() == nil {
+		err = b.notePrevious(err)
 	}
-	err = b.health.Note(key, err)
 
 	outcome := "failed"
 	switch {
@@ -163,7 +178,9 @@ func (b *Bucket) fetch(ctx context.Context, w artifact.Want, accept func(io.Read
 	}
 
 	b.reads.WithLabelValues(outcome).Inc()
-	faulty := outcome == "lost" || outcome == "damaged"
+	b.noteRead(w.Ref.Digest, confirmed, err)
+	isArchived := confirmed && errors.Is(err, bucket.ErrArchived)
+	faulty := outcome == "lost" || outcome == "damaged" || isArchived
 	if faulty {
 		b.config.Faulty(w.Module)
 	}
@@ -177,6 +194,40 @@ func (b *Bucket) fetch(ctx context.Context, w artifact.Want, accept func(io.Read
 	}
 	return err
 }
+
+// noteHealth records the result of a read, and marks err if a retry may help. The failure of a
+// previous address must not slow the requests to the current one.
+func (b *Bucket) noteHealth(ctx context.Context, key string, err error) error {
+	if isPrevious(err) {
+		_ = b.health.Note(key, nil)
+		return err
+	}
+
+	isRefusal := errors.Is(err, fs.ErrPermission) || errors.Is(err, bucket.ErrArchived)
+	if ctx.Err() == nil && isRemoteOutage(err) && !isRefusal {
+		err = retry.Mark(err)
+	}
+	return b.health.Note(key, err)
+}
+
+// notePrevious adds the start of its outage to a transient error of a previous address. Clients then
+// wait out a short outage, but not a server that is gone.
+func (b *Bucket) notePrevious(err error) error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if !isPrevious(err) || retry.Of(err) == nil {
+		b.previousLast = time.Time{}
+		return err
+	}
+
+	if time.Since(b.previousLast) >= failingFor {
+		b.previousFirst = time.Now()
+	}
+	b.previousLast = time.Now()
+	return retry.MarkSince(err, b.previousFirst)
+}
+
+func isPrevious(err error) bool { return errors.As(err, new(*bucket.PreviousError)) }
 
 type bucketError struct {
 	outcome string
@@ -219,15 +270,20 @@ func (b *Bucket) get(ctx context.Context, confirmed bool, ref artifact.Ref, back
 		if wait == bucketWait && b.timeouts.Add(1) > 1 {
 			b.lastTimeout.Store(new(time.Now()))
 		}
-		b.noteFailure()
-		return fmt.Errorf("no response within %v: %w", wait, artifact.ErrUnavailable)
+
+		timeout := fmt.Errorf("no response within %v: %w", wait, artifact.ErrUnavailable)
+		if old, ok := errors.AsType[*bucket.PreviousError](err); ok {
+			return &bucket.PreviousError{Address: old.Address, Err: retry.Mark(timeout)}
+		}
+		b.noteFailure(timeout)
+		return timeout
 	}
-	if err == nil || errors.Is(err, fs.ErrNotExist) {
+	if err == nil || errors.Is(err, fs.ErrNotExist) || isPrevious(err) {
 		b.timeouts.Store(0)
 		b.lastTimeout.Store(nil)
 		b.noteResponse()
 	} else if ctx.Err() == nil {
-		b.noteFailure()
+		b.noteFailure(err)
 	}
 
 	switch {

@@ -64,8 +64,8 @@ func TestBucketIsFailing(t *testing.T) {
 		} {
 			m.Fail(step.fault)
 			_ = b.Verify(t.Context(), module.Version{}, artifact.Zip, artifact.RefOf([]byte("zip")))
-			if time.Sleep(step.pause); b.IsFailing() != step.failing {
-				t.Errorf("step %d: IsFailing = %v", i, !step.failing)
+			if time.Sleep(step.pause); (b.Failure() != nil) != step.failing {
+				t.Errorf("step %d: failing = %v", i, !step.failing)
 			}
 		}
 	})

@@ -139,3 +139,6 @@ func (sy *Syncer) Report() ScrubReport {
 
 // KeepsAll reports whether this node stores every zip; see [SyncerConfig.Placement].
 func (sy *Syncer) KeepsAll() bool { return sy.config.Placement == nil }
+
+// IsMissing reports whether a blob waits for a pull or a repair.
+func (sy *Syncer) IsMissing(d artifact.Digest) bool { return sy.puller.isMissing(d) }

@@ -27,7 +27,8 @@ type Moving struct {
 	Open    Opener
 }
 
-// Get implements [bucket.Store].
+// Get implements [bucket.Store]. A blob is missing only if every address says so. If a previous one
+// cannot be read, the error is a [bucket.PreviousError].
 func (m Moving) Get(ctx context.Context, name string) (io.ReadCloser, bucket.Object, error) {
 	body, o, err := getBlob(ctx, m.Store, name)
 	if !errors.Is(err, fs.ErrNotExist) {
@@ -35,13 +36,26 @@ func (m Moving) Get(ctx context.Context, name string) (io.ReadCloser, bucket.Obj
 	}
 
 	for _, address := range m.Cluster.previousAddresses(ctx, m.String()) {
-		if old, err := m.Open(address); err == nil { // ignore errors: the old bucket may have been deleted
-			if body, o, err := getBlob(ctx, old, name); err == nil {
-				return body, o, nil
-			}
+		body, o, oldErr := m.getPrevious(ctx, address, name)
+		if oldErr == nil {
+			return body, o, nil
+		}
+
+		// Report the first bucket that may still have the blob, in preference to a deleted one.
+		seemsLost := errors.Is(err, fs.ErrNotExist) || errors.Is(err, bucket.ErrNoBucket)
+		if seemsLost && !errors.Is(oldErr, fs.ErrNotExist) {
+			err = &bucket.PreviousError{Address: address, Err: oldErr}
 		}
 	}
 	return nil, o, err
+}
+
+func (m Moving) getPrevious(ctx context.Context, address, name string) (io.ReadCloser, bucket.Object, error) {
+	old, err := m.Open(address)
+	if err != nil {
+		return nil, bucket.Object{}, errors.New(err.Error()) // a missing key file is no missing object
+	}
+	return getBlob(ctx, old, name)
 }
 
 func getBlob(ctx context.Context, store bucket.Store, name string) (io.ReadCloser, bucket.Object, error) {

@@ -5,15 +5,21 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"encoding/json"
 	"errors"
 	"io"
 	"io/fs"
+	"time"
 
+	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/client"
+	"modmirror/mirror/base/expiry"
 	"modmirror/mirror/store/bucket"
 	"modmirror/mirror/store/bucket/rest"
 )
 
-const policyAdvice = "compare the keys' permissions with the policy in docs/storage.md#credentials-and-permissions"
+const policyAdvice = "unless the error names another cause, compare the keys' permissions with the policy in " +
+	"docs/storage.md#credentials-and-permissions"
 
 // permissions has each service's names for the permissions that a node needs.
 var permissions = map[bucket.Service]struct{ list, put, get, delete, versions string }{
@@ -51,9 +57,27 @@ func (c *checker) checkBucket(ctx context.Context) {
 	if warning := store.Warning(); warning != "" {
 		c.add(Warn, "bucket", "set an https --bucket-endpoint, and --bucket-ca-file for a private CA", "%s", warning)
 	}
+	c.checkSAS(requestCtx, store.Expiry())
 
 	probe := bucketProbe{checker: c, store: store, name: "doctor/" + rand.Text()}
 	probe.run(ctx)
+}
+
+// checkSAS warns if a SAS expires soon. A running node with the same SAS decides what is soon,
+// because only it has seen the renewals.
+func (c *checker) checkSAS(ctx context.Context, end expiry.Date) {
+	if c.Running != nil && !end.At.IsZero() {
+		var st api.Status
+		data, err := client.ServerOf(*c.Running).Get(ctx, "/status")
+		isKnown := err == nil && json.Unmarshal(data, &st) == nil && st.Bucket != nil
+		if isKnown && st.Bucket.Expiry.At.Equal(end.At) {
+			end = st.Bucket.Expiry
+		}
+	}
+
+	if warning := end.Warning("the SAS", time.Now()); warning != "" {
+		c.add(Warn, "bucket", rest.RenewalAdvice, "%s", warning)
+	}
 }
 
 // bucketProbe tests the operations that a node needs on a temporary object. The object's name

@@ -8,9 +8,11 @@ package bucket
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"path/filepath"
 	"sync"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/mod/module"
@@ -23,6 +25,7 @@ import (
 	"modmirror/mirror/fetch/transfer"
 	"modmirror/mirror/store"
 	"modmirror/mirror/store/bucket"
+	"modmirror/mirror/store/bucket/rest"
 	"modmirror/mirror/store/upkeep"
 	"modmirror/replicate"
 	"modmirror/replicate/backup/continuous"
@@ -82,6 +85,7 @@ func Open(c Config) (_ *Backup, err error) {
 		Moving:    moving,
 		Confirmed: b.IsConfirmed,
 		Faulty:    reportDamage,
+		IsMissing: func(d artifact.Digest) bool { return c.Syncer().IsMissing(d) },
 		WAN:       c.WAN.Body,
 		RetryFor:  c.Settings.Limits.RetryFor,
 		Log:       c.Log,
@@ -186,6 +190,7 @@ func (b *Backup) Describe(ctx context.Context, s *api.Status) {
 	s.Cache = b.Cache.Status()
 	if b.Writes() {
 		s.Bucket = new(b.Writer.Status(ctx))
+		s.Bucket.Expiry = b.config.Stores.expiry()
 		s.BucketScrub = b.Maintainer.Status(ctx)
 	}
 }
@@ -206,9 +211,14 @@ func (b *Backup) Problems(ctx context.Context, l *problem.List) {
 			"upgrade every node; modmirror cluster status names the older ones")
 	}
 
-	if b.Source.IsFailing() {
-		l.Add(problem.Bucket, "this node cannot read the bucket, so it may return 503 for zips that it lacks",
+	if err := b.Source.Failure(); err != nil {
+		l.Add(problem.Bucket,
+			fmt.Sprintf("this node cannot read the bucket %s, so it may return 503 for zips that it lacks: %v", b, err),
 			"run modmirror doctor on it")
+	}
+
+	if warning := b.config.Stores.expiry().Warning("the SAS for the bucket", time.Now()); warning != "" {
+		l.Add(problem.BucketExpiry, warning, rest.RenewalAdvice)
 	}
 }
 

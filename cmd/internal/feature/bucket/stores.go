@@ -7,6 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"modmirror/cmd/internal/config"
+	"modmirror/mirror/base/expiry"
 	"modmirror/mirror/store/bucket"
 	"modmirror/mirror/store/bucket/rest"
 )
@@ -34,7 +35,8 @@ type Stores struct {
 	Current bucket.Store // nil without --bucket
 
 	config StoresConfig
-	others sync.Map // address → bucket.Store
+	client *rest.Store // Current without wrappers; nil in simulations
+	others sync.Map    // address → bucket.Store
 }
 
 // OpenStores opens the bucket given by --bucket, if there is one.
@@ -49,6 +51,7 @@ func OpenStores(c StoresConfig) (*Stores, error) {
 	}
 
 	if client, ok := store.(*rest.Store); ok {
+		b.client = client
 		c.Metrics.MustRegister(client)
 		if warning := client.Warning(); warning != "" {
 			c.Log.Warn(warning)
@@ -60,6 +63,14 @@ func OpenStores(c StoresConfig) (*Stores, error) {
 		b.Current = bucket.ReadOnly{Store: store}
 	}
 	return b, nil
+}
+
+// expiry returns the end of the current bucket's SAS, or the zero value.
+func (b *Stores) expiry() expiry.Date {
+	if b.client == nil {
+		return expiry.Date{}
+	}
+	return b.client.Expiry()
 }
 
 // Open opens a bucket that the cluster used earlier. Opened buckets are cached by address.

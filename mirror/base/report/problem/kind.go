@@ -14,6 +14,7 @@ const (
 	Behind          Kind = "behind"
 	Bucket          Kind = "bucket"
 	BucketBehind    Kind = "bucket-behind"
+	BucketExpiry    Kind = "bucket-expiry"
 	BucketOwner     Kind = "bucket-owner"
 	Centre          Kind = "centre"
 	Certificate     Kind = "certificate"
@@ -106,6 +107,7 @@ var Sections = map[Kind]string{
 	Behind:          "troubleshooting#a-node-does-not-catch-up",
 	Bucket:          "storage#faults-of-the-bucket",
 	BucketBehind:    "storage#faults-of-the-bucket",
+	BucketExpiry:    "storage#credentials-and-permissions",
 	BucketOwner:     "backup-and-recovery#who-writes-to-a-prefix",
 	Catalog:         "troubleshooting#the-catalog-or-the-log-is-damaged",
 	Centre:          "remote-sites#watch-an-edge",
