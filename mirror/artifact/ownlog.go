@@ -139,8 +139,8 @@ type OwnState struct {
 	// append to the log.
 	Behind int64
 	// LegacyEnd is an ID above those of all legacy records. Those with an ID below Migrated have a
-	// replacement that all clients accept.
-	Migrated, LegacyEnd int64
+	// replacement that all clients accept, with an ID below ReplacementEnd.
+	Migrated, LegacyEnd, ReplacementEnd int64
 	// Refounded is when the cluster was last restored or recovered, or zero if it never was.
 	Refounded time.Time
 }

@@ -70,10 +70,11 @@ func (s ownDB) applyMigrate(c MigrateCommand) (Result, error) {
 		}
 	}
 
-	if c.From > meta.migrated { // a lookup has migrated its record ahead of the others
+	// A lookup migrates its record out of turn, and a former leader's command may arrive late.
+	if c.From > meta.migrated || c.To <= meta.migrated {
 		return Result{}, nil
 	}
-	return Result{}, tree.updateMeta(func(meta *logMeta) { meta.migrated = max(meta.migrated, c.To) })
+	return Result{}, tree.updateMeta(func(meta *logMeta) { meta.migrated, meta.replacementEnd = c.To, meta.size })
 }
 
 // unreplaced returns the legacy records in a range of IDs that have no replacement yet.

@@ -40,11 +40,12 @@ func (o Own) State(ctx context.Context) (st artifact.OwnState, err error) {
 
 		changes, err := tx.merkle()
 		st = artifact.OwnState{
-			Cluster:   tx.Cluster(),
-			Size:      meta.size,
-			Behind:    changes.size - meta.nextScanSeq,
-			Migrated:  meta.migrated,
-			LegacyEnd: meta.legacyEnd,
+			Cluster:        tx.Cluster(),
+			Size:           meta.size,
+			Behind:         changes.size - meta.nextScanSeq,
+			Migrated:       meta.migrated,
+			LegacyEnd:      meta.legacyEnd,
+			ReplacementEnd: meta.replacementEnd,
 		}
 		if meta.restoredAt > 0 {
 			st.Refounded = time.UnixMicro(meta.restoredAt).UTC()

@@ -33,8 +33,9 @@ type logMeta struct {
 	restoredAt  int64 // time of the last restore or recovery, in microseconds since 1970
 
 	// These fields are stored from sourceLineLevel on. Until then, any record may be a legacy one.
-	migrated  int64 // ID of the first record that the migration has not checked (ownmigrate.go)
-	legacyEnd int64 // all legacy records have lower IDs
+	migrated       int64 // ID of the first record that the migration has not checked (ownmigrate.go)
+	legacyEnd      int64 // all legacy records have lower IDs
+	replacementEnd int64 // the replacements of the checked records have lower IDs
 }
 
 func (s ownTree) meta() (meta logMeta, err error) {
@@ -51,7 +52,7 @@ func (s ownTree) meta() (meta logMeta, err error) {
 	meta = logMeta{size: d.Int(), nextScanSeq: d.Int(), restoredAt: d.Int()}
 	meta.legacyEnd = meta.size
 	if len(d.Rest) > 0 {
-		meta.migrated, meta.legacyEnd = d.Int(), d.Int()
+		meta.migrated, meta.legacyEnd, meta.replacementEnd = d.Int(), d.Int(), d.Int()
 	}
 
 	if !bytes.Equal(k, keyLogMeta) {
@@ -72,7 +73,7 @@ func (s ownTree) updateMeta(change func(*logMeta)) error {
 
 	v := appendInts(nil, meta.size, meta.nextScanSeq, meta.restoredAt)
 	if s.usesGoSumForm() {
-		v = appendInts(v, meta.migrated, meta.legacyEnd)
+		v = appendInts(v, meta.migrated, meta.legacyEnd, meta.replacementEnd)
 	}
 
 	b := s.bucket(bucketLog)

@@ -41,12 +41,17 @@ func (m Migration) String() string {
 	if m.Waiting {
 		return what + "starts when the upgrade is finalized (modmirror cluster finalize)"
 	}
+	if m.Checked == m.Total {
+		return what + "ends when its last records are signed"
+	}
 	return what + fmt.Sprintf("%d of %s checked", m.Checked, units.Count(m.Total, "record"))
 }
 
-// migration returns the progress of the migration, or nil if it is complete.
-func (db *DB) migration(ctx context.Context, st artifact.OwnState) *Migration {
-	if st.Migrated == st.LegacyEnd {
+// migration returns the progress of the migration, or nil if it is complete. That includes the
+// signature of the current name, if any, because clients get and cache legacy records until then.
+func (db *DB) migration(ctx context.Context, st artifact.OwnState, current *artifact.OwnName) *Migration {
+	isUnsigned := current != nil && current.Tree.N < st.ReplacementEnd
+	if st.Migrated == st.LegacyEnd && !isUnsigned {
 		return nil
 	}
 	return &Migration{Checked: st.Migrated, Total: st.LegacyEnd, Waiting: !db.canMigrate(ctx)}

@@ -14,6 +14,8 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/sumdb"
 	"modmirror/sumdb/sumdbtest"
+	"modmirror/sumdb/witness"
+	"modmirror/sumdb/witness/witnesstest"
 )
 
 // beforeLevel is a catalog whose feature level allows no migration until raised is set.
@@ -125,6 +127,39 @@ func TestLegacyRecordIsServedWhileNothingIsSigned(t *testing.T) {
 		time.Sleep(time.Minute)
 		c.wantMigration(1200, "complete")
 		c.wantVerified(0, 1, 599)
+	})
+}
+
+func TestMigrationEndsWhenTheWitnessHasCosigned(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		server := witnesstest.New("w.example.org")
+		server.Trust(w.key.Verifier)
+		group := witness.New(witness.Config{
+			Witnesses: []witness.Spec{{Key: server.Key(), URL: "https://w.example.org"}},
+			Transport: witnesstest.Transport{"w.example.org": server},
+		})
+		t.Cleanup(group.Close)
+		c, finalize := w.legacyCluster(3, withoutOption, func(c *Config) { c.Witnesses = group })
+
+		server.SetDown(true)
+		finalize()
+		time.Sleep(time.Minute)
+		c.wantLegacyRecord(0, replacementWait)
+		c.wantMigration(6, "ends when its last records are signed")
+
+		server.SetDown(false)
+		time.Sleep(time.Minute)
+		c.wantMigration(6, "complete")
+		c.wantVerified(0, 2)
+		if size, forks := server.Tree(name).N, server.Contradictions(); size != 6 || len(forks) > 0 {
+			t.Errorf("the witness has %d records and the contradictions %q, want 6 and none", size, forks)
+		}
+
+		// Neither a later unsigned record nor a late command reopens the migration.
+		server.SetDown(true)
+		check(t, c.publish(3))
+		check(t, c.MigrateRecord(t.Context(), 0))
+		c.wantMigration(7, "complete")
 	})
 }
 

@@ -12,7 +12,7 @@ type Status struct {
 	Behind  int64        `json:"behind"` // number of catalog changes not yet appended to the log
 	Names   []NameStatus `json:"names"`
 
-	Migration *Migration `json:"migration,omitempty"` // nil once all legacy records have a replacement
+	Migration *Migration `json:"migration,omitempty"` // nil once all legacy records have a signed replacement
 }
 
 // Values of [NameStatus.State].
@@ -58,7 +58,7 @@ func (db *DB) Status(ctx context.Context) (*Status, error) {
 		return nil, err
 	}
 
-	out := &Status{Records: st.Size, Behind: st.Behind, Migration: db.migration(ctx, st)}
+	out := &Status{Records: st.Size, Behind: st.Behind, Migration: db.migration(ctx, st, all.current())}
 	if n := all.current(); n != nil {
 		out.GOSUMDB = n.Key
 	}
