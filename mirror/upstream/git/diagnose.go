@@ -94,7 +94,7 @@ func (r *remote) statusError(status int, header http.Header, reason string) erro
 
 	err := fmt.Errorf("%s: %d %s: %w",
 		r.name, status, withReason(http.StatusText(status), reason), artifact.ErrUnavailable)
-	return retry.MarkStatus(err, status, header)
+	return markByStatus(err, status, header)
 }
 
 // redirectTarget returns the repository's new URL, given the Location of a redirect. The redirect

@@ -2,6 +2,7 @@ package git
 
 import (
 	"errors"
+	"net/http"
 	"regexp"
 	"sync"
 
@@ -35,7 +36,8 @@ var (
 	httpOutageText = sync.OnceValue(func() *regexp.Regexp {
 		return regexp.MustCompile(`RPC failed; (HTTP 5\d\d|(HTTP 200 )?curl (5|6|7|16|18|28|35|52|55|56|92) )|` +
 			`fatal: unable to access '[^']*': .*((error:|response|code) 5\d\d|[Cc]onnect|resolve|timed out|` +
-			`too slow|Empty reply|(Recv|Send) failure|transfer closed|not closed cleanly|unexpected eof)`)
+			`too slow|Empty reply|(Recv|Send) failure|transfer closed|not closed cleanly|unexpected eof|` +
+			`CONNECT aborted|Error in the (pull|push) function)`)
 	})
 )
 
@@ -45,4 +47,12 @@ func markByText(gitErr error, outage *regexp.Regexp) error {
 		return retry.Mark(gitErr)
 	}
 	return retry.Mark(declinedError{gitErr})
+}
+
+// markByStatus is like [retry.MarkStatus], but a 408 shows no outage.
+func markByStatus(err error, status int, header http.Header) error {
+	if status == http.StatusRequestTimeout {
+		err = declinedError{err}
+	}
+	return retry.MarkStatus(err, status, header)
 }

@@ -140,3 +140,63 @@ func TestRefusalHasTheReasonWithoutSecrets(t *testing.T) {
 		}
 	}
 }
+
+func TestResponseThatIsNoListingIsRetriedButNoOutage(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		status     int
+		body, want string
+	}{
+		{http.StatusOK, "<html><title>Back soon</title></html>", "Back soon"},
+		{http.StatusOK, "OK", "no list of refs"},
+		{http.StatusOK, "", "no list of refs"},
+		{http.StatusRequestTimeout, "", "408"},
+	} {
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			w.WriteHeader(c.status)
+			fmt.Fprint(w, c.body)
+		}))
+		defer server.Close()
+
+		err := queryMainAt(t, newRig(t).source(), server.URL, nil)
+		wantTransient(t, err, false)
+		if !strings.Contains(fmt.Sprint(err), c.want) {
+			t.Errorf("%d %q: got %v, want the reason %q", c.status, c.body, err, c.want)
+		}
+	}
+}
+
+// emptyRepository is a git service without refs.
+func emptyRepository(w http.ResponseWriter, _ *http.Request) {
+	w.Header().Set("Content-Type", "application/x-git-upload-pack-advertisement")
+	fmt.Fprint(w, "001e# service=git-upload-pack\n00000000")
+}
+
+func TestEmptyRepositoryOverHTTPHasNoBranch(t *testing.T) {
+	t.Parallel()
+	server := httptest.NewServer(http.HandlerFunc(emptyRepository))
+	defer server.Close()
+
+	if err := queryMainAt(t, newRig(t).source(), server.URL, nil); !artifact.IsAbsent(err) {
+		t.Errorf("Query = %v, want not found", err)
+	}
+}
+
+func TestOnlyGitLosesItsConnection(t *testing.T) {
+	t.Parallel()
+	server := httptest.NewServer(http.HandlerFunc(emptyRepository))
+	defer server.Close()
+	s := newRig(t).source()
+
+	for message, isOutage := range map[string]bool{
+		"gnutls_handshake() failed: Error in the pull function.":          true,
+		"GnuTLS recv error (-54): Error in the pull function.":            true,
+		"Proxy CONNECT aborted":                                           true,
+		"CONNECT tunnel failed, response 502":                             true,
+		"CONNECT tunnel failed, response 403":                             false,
+		"gnutls_handshake() failed: A TLS fatal alert has been received.": false,
+	} {
+		s.clones.program = wrapGit(t, fmt.Sprintf(`echo "fatal: unable to access 'URL': %s" >&2; exit 128`, message))
+		wantTransient(t, queryMainAt(t, s, server.URL, nil), isOutage)
+	}
+}

@@ -34,6 +34,13 @@ func (r *remote) runListing(ctx context.Context, out *refsWriter, c call) error 
 	if errors.Is(err, errListingHangs) {
 		return fmt.Errorf("%s: %w", r.name, context.Cause(ctx))
 	}
+
+	// Git takes any HTTP response without a line break, such as a minified maintenance page, for an
+	// empty repository. A git service sends packets even if it has no refs.
+	isHTTP := r.scheme == "http" || r.scheme == "https"
+	if err == nil && isHTTP && len(out.commits) == 0 && !c.trace.sawAny {
+		return &runError{command: "ls-remote", err: errors.New("the host's response is no list of refs")}
+	}
 	return err
 }
 

@@ -235,7 +235,7 @@ func (p *pages) fetch(ctx context.Context, modulePath string, a *auth, login cre
 	case status != http.StatusOK && status != http.StatusNotFound && status != http.StatusGone:
 		err := fmt.Errorf("the page of %s: %d %s: %w",
 			modulePath, status, withReason(http.StatusText(status), reason), artifact.ErrUnavailable)
-		return Place{}, retry.MarkStatus(err, status, resp.Header)
+		return Place{}, markByStatus(err, status, resp.Header)
 	case body.err != nil:
 		err := fmt.Errorf("the page of %s: %w: %w", modulePath, body.err, artifact.ErrUnavailable)
 		return Place{}, retry.MarkTransport(err)

@@ -36,6 +36,7 @@ type packetTrace struct {
 	liftAt   string // the packet that lifts the limit
 	messages io.Writer
 	line     []byte // the beginning of the current line
+	sawAny   bool   // whether there has been a packet
 }
 
 func (t *packetTrace) Write(p []byte) (int, error) {
@@ -50,6 +51,7 @@ func (t *packetTrace) Write(p []byte) (int, error) {
 
 func (t *packetTrace) endLine() {
 	if packet, ok := bytes.CutPrefix(t.line, []byte(tracePrefix)); ok {
+		t.sawAny = true
 		t.limit.heard.Store(true)
 		if bytes.HasSuffix(packet, []byte(t.liftAt)) {
 			t.limit.lifted.Store(true)
