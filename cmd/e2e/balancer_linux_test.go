@@ -74,7 +74,11 @@ func testDeadNode(t *testing.T, fault, scheme string) {
 		c := newCable(t, addr)
 		nodes, cables, addrs = append(nodes, p), append(cables, c), append(addrs, c.ln.Addr().String())
 	}
-	urls := []string{startBalancer(t, "haproxy", addrs, ca), startBalancer(t, "nginx", addrs, ca)}
+
+	var urls []string
+	for program := range harness.BalancerFiles {
+		urls = append(urls, startBalancer(t, program, addrs, ca))
+	}
 
 	var clients []*http.Client
 	for i := range 30 {
@@ -169,7 +173,7 @@ func testSlowFetch(t *testing.T, program string) {
 	}
 }
 
-// After a 503 that comes at once, every other node is asked. nginx asks the first one again.
+// After a 503 that comes at once, every other node is asked. nginx and Caddy ask the first one again.
 func testEarly503(t *testing.T, program string) {
 	var asked atomic.Int32
 	url := startBalancer(t, program, fakeNodes(t, func(node int, w http.ResponseWriter, r *http.Request) {
@@ -179,7 +183,7 @@ func testEarly503(t *testing.T, program string) {
 		}
 	}), nil)
 
-	limit := map[string]int32{"haproxy": 3, "nginx": 4}[program]
+	limit := map[string]int32{"haproxy": 3, "nginx": 4, "caddy": 4}[program]
 	for i := range 30 {
 		if err := getAll(t.Context(), clientAt(i), url+balancedZip); err != nil {
 			t.Error(err)

@@ -35,6 +35,8 @@ func startBalancer(t *testing.T, program string, nodes []string, ca *harness.Aut
 	addr := freeAddress(t)
 	path, args := harness.BalancerCommand(t, program, addr, nodes, ca, edits...)
 	cmd := exec.Command(path, args...)
+	state := t.TempDir() // Caddy would otherwise write to the user's home
+	cmd.Env = append(cmd.Environ(), "XDG_CONFIG_HOME="+state, "XDG_DATA_HOME="+state)
 	cmd.Stderr = t.Output()
 	p := startCommand(t, cmd, "http://"+addr)
 	if err := p.WaitReady(30 * time.Second); err != nil {
@@ -43,7 +45,7 @@ func startBalancer(t *testing.T, program string, nodes []string, ca *harness.Aut
 	return p.URL
 }
 
-// clientAt returns a client with an address of its own, because HAProxy chooses the node by it.
+// clientAt returns a client with an address of its own, because a balancer may choose the node by it.
 func clientAt(i int) *http.Client {
 	dialer := &net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 2, byte(1+i))}}
 	return &http.Client{Transport: &http.Transport{DialContext: dialer.DialContext}}

@@ -10,7 +10,7 @@ import (
 )
 
 // BalancerFiles maps each load balancer to its file in deploy/balancer.
-var BalancerFiles = map[string]string{"haproxy": "haproxy.cfg", "nginx": "nginx.conf"}
+var BalancerFiles = map[string]string{"haproxy": "haproxy.cfg", "nginx": "nginx.conf", "caddy": "Caddyfile"}
 
 // BalancerCommand returns a command line that runs a program with its file of deploy/balancer, at
 // addr and in front of three nodes. With an authority, it follows the file's advice for TLS on the
@@ -20,12 +20,13 @@ func BalancerCommand(t *testing.T, program, addr string, nodes []string, ca *Aut
 	t.Helper()
 	dir := t.TempDir()
 	text := ReadDeploy(t, "balancer/"+BalancerFiles[program])
+	host, port, _ := strings.Cut(addr, ":")
 	edits = append(edits,
 		"a.example.com:3000", nodes[0], "b.example.com:3000", nodes[1], "c.example.com:3000", nodes[2],
-		"bind :80", "bind "+addr, "listen 80", "listen "+addr,
+		"bind :80", "bind "+addr, "listen 80", "listen "+addr, ":80 {", ":"+port+" {\n\tbind "+host,
 		"abns@modmirror", "abns@"+strings.ReplaceAll(addr, ":", "-"))
 	if ca != nil {
-		text = regexp.MustCompile(`#(default-server ssl|proxy_ssl_)`).ReplaceAllString(text, "$1")
+		text = regexp.MustCompile(`#(default-server ssl|proxy_ssl_|tls_)`).ReplaceAllString(text, "$1")
 		edits = append(edits, "proxy_pass http://", "proxy_pass https://", "goproxy.example.com", "localhost",
 			"/etc/"+program+"/ca.pem", filepath.Join(ca.Dir, "ca.pem"))
 	}
@@ -33,7 +34,11 @@ func BalancerCommand(t *testing.T, program, addr string, nodes []string, ca *Aut
 
 	file := filepath.Join(dir, "config")
 	args := []string{"-db", "-f", file}
-	if program == "nginx" {
+	switch program {
+	case "caddy":
+		args = []string{"run", "--adapter", "caddyfile", "--config", file}
+		text = "{\n\tadmin off\n\tlog {\n\t\tlevel error\n\t}\n}\n\n" + text
+	case "nginx":
 		args = []string{"-p", dir, "-c", file}
 		for _, kind := range []string{"client_body", "proxy", "fastcgi", "uwsgi", "scgi"} {
 			text += kind + "_temp_path " + kind + ";\n"
