@@ -118,7 +118,7 @@ func TestNetwork(t *testing.T) {
 	backup := get[batch.CronJob](t, o, "modmirror-backup").Spec.JobTemplate.Spec.Template.Labels
 	drill := cronPod(t, o, "drill").Labels
 	shrink := get[batch.Job](t, o, "modmirror-shrink").Spec.Template.Labels
-	hook := get[core.Pod](t, o, "modmirror-check").Labels
+	hook := get[core.Pod](t, o, checkPod).Labels
 	rules := get[networking.NetworkPolicy](t, o, "modmirror").Spec
 	selects := func(selector, pod labels.Set) bool { return selector.AsSelector().Matches(pod) }
 	for name, s := range map[string]labels.Set{

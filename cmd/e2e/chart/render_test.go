@@ -11,6 +11,7 @@ import (
 	monitoring "github.com/prometheus-operator/prometheus-operator/pkg/apis/monitoring/v1"
 	"helm.sh/helm/v4/pkg/chart/common"
 	"helm.sh/helm/v4/pkg/chart/common/util"
+	helm "helm.sh/helm/v4/pkg/chart/v2"
 	"helm.sh/helm/v4/pkg/chart/v2/loader"
 	"helm.sh/helm/v4/pkg/engine"
 	apps "k8s.io/api/apps/v1"
@@ -27,6 +28,8 @@ import (
 	"k8s.io/client-go/dynamic"
 	gateway "sigs.k8s.io/gateway-api/apis/v1"
 )
+
+const chartDir = "../../../deploy/helm"
 
 // objects are the contents of a namespace, by "Kind/name".
 type objects map[string]runtime.Object
@@ -63,10 +66,27 @@ func render(t *testing.T, values string, installed objects) objects {
 }
 
 func renderFiles(release, values string, installed objects, apis ...string) (map[string]string, error) {
-	chart, err := loader.Load("../../../deploy/helm")
+	chart, err := loader.Load(chartDir)
 	if err != nil {
 		return nil, err
 	}
+	return renderChart(chart, release, values, installed, apis...)
+}
+
+// renderBelowParent is like render, with the chart as a dependency of another one.
+func renderBelowParent(t *testing.T, values string, installed objects) objects {
+	t.Helper()
+	chart, err := loader.Load(chartDir)
+	check(t, err)
+	parent := &helm.Chart{Metadata: &helm.Metadata{Name: "parent"}}
+	parent.AddDependency(chart)
+
+	files, err := renderChart(parent, "modmirror", strings.ReplaceAll("modmirror:\n"+values, "\n", "\n  "), installed)
+	check(t, err)
+	return decode(t, files)
+}
+
+func renderChart(chart *helm.Chart, release, values string, installed objects, apis ...string) (map[string]string, error) {
 	v, err := loader.LoadValues(strings.NewReader(values))
 	if err != nil {
 		return nil, err
@@ -108,9 +128,23 @@ func (o objects) GetClientFor(_, kind string) (dynamic.NamespaceableResourceInte
 }
 
 type lookup struct {
-	dynamic.NamespaceableResourceInterface // nil: the chart only calls Get
+	dynamic.NamespaceableResourceInterface // nil: the chart only calls Get and List
 	objects                                objects
 	kind                                   string
+}
+
+func (l lookup) List(ctx context.Context, _ meta.ListOptions) (*unstructured.UnstructuredList, error) {
+	list := &unstructured.UnstructuredList{}
+	for key := range l.objects {
+		if name, ok := strings.CutPrefix(key, l.kind+"/"); ok {
+			o, err := l.Get(ctx, name, meta.GetOptions{})
+			if err != nil {
+				return nil, err
+			}
+			list.Items = append(list.Items, *o)
+		}
+	}
+	return list, nil
 }
 
 func (l lookup) Get(_ context.Context, name string, _ meta.GetOptions, _ ...string) (*unstructured.Unstructured, error) {

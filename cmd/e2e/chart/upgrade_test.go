@@ -1,6 +1,7 @@
 package chart
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -36,7 +37,7 @@ func TestOnlyUpgradeThatReplacesPodsIsChecked(t *testing.T) {
 			if c.isOldChart {
 				delete(get[apps.StatefulSet](t, installed, "modmirror").Annotations, "modmirror/pod")
 			}
-			if got := render(t, c.values, installed)["Pod/modmirror-check"] != nil; got != c.want {
+			if got := render(t, c.values, installed)["Pod/"+checkPod] != nil; got != c.want {
 				t.Errorf("the upgrade has the hook: %t, want %t", got, c.want)
 			}
 		})
@@ -53,9 +54,9 @@ func TestCheckRequestsOnlyAdditionalResources(t *testing.T) {
 		get[apps.StatefulSet](t, installed, "modmirror").Status.ReadyReplicas = 1
 		o := render(t, "image: other\nresources: {requests: "+requests+"}", installed)
 
-		pod := get[core.Pod](t, o, "modmirror-check").Spec
-		if got, want := pod.Affinity != nil, want != "0 0"; got != want {
-			t.Errorf("with the requests %s, the check runs beside a node: %t, want %t", requests, got, want)
+		pod := get[core.Pod](t, o, checkPod).Spec
+		if pod.Affinity != nil {
+			t.Errorf("with the requests %s, the check has %v, want any worker, as for a new pod", requests, pod.Affinity)
 		}
 		r := pod.Containers[0].Resources.Requests
 		if got := r.Cpu().String() + " " + r.Memory().String(); got != want {
@@ -64,16 +65,17 @@ func TestCheckRequestsOnlyAdditionalResources(t *testing.T) {
 	}
 }
 
-func TestCheckRunsWhereItsClaimIsAttached(t *testing.T) {
-	for volume, want := range map[string]bool{"emptyDir: {}": false, "persistentVolumeClaim: {claimName: logs}": true} {
-		values := "extraVolumes: [{name: logs, " + volume + "}]\n"
-		installed := render(t, values, nil)
-		get[apps.StatefulSet](t, installed, "modmirror").Status.ReadyReplicas = 1
+func TestCheckMountsNoClaimOfRunningPod(t *testing.T) {
+	const values = "extraVolumes: [{name: logs, persistentVolumeClaim: {claimName: logs}}]"
+	installed := render(t, "", nil)
+	_, err := renderFiles("modmirror", values, installed)
+	wantRefusal(t, err, "the PVC logs")
 
-		pod := get[core.Pod](t, render(t, values+"image: other", installed), "modmirror-check").Spec
-		if got := pod.Affinity != nil; got != want {
-			t.Errorf("with %s, the check runs beside a node: %t, want %t", volume, got, want)
-		}
+	installed["PersistentVolumeClaim/logs"] = &core.PersistentVolumeClaim{}
+	pod := get[core.Pod](t, render(t, values, installed), checkPod)
+	isClaim := func(v core.Volume) bool { return v.PersistentVolumeClaim != nil }
+	if startsNode(pod) || slices.ContainsFunc(pod.Spec.Volumes, isClaim) {
+		t.Errorf("the check is %v, want neither a node nor the claim", pod.Spec)
 	}
 }
 
@@ -123,6 +125,8 @@ func TestLastUpgradeOfSequence(t *testing.T) {
 		"sharing workers first":             {[]string{"replicas: 3", shared + "replicas: 3", shared + "replicas: 5"}, ""},
 		"growing from one pod":              {[]string{"", shared + "replicas: 3"}, ""},
 		"a forgotten cluster token":         {[]string{"secrets: {clusterToken: own}", ""}, "the Secret modmirror-token"},
+		"edges in place of nodes":           {[]string{"", edges}, "would stop it"},
+		"a new identity, but no Secret":     {[]string{"", "bucket: {url: 's3://a'}\nsecrets: {tls: b}"}, "the Secret b"},
 		"no resources":                      {[]string{"", "resources: null", "resources: {requests: null}"}, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -135,8 +139,8 @@ func TestLastUpgradeOfSequence(t *testing.T) {
 			_, err := renderFiles("modmirror", c.values[last], installed)
 			if c.refusal == "" {
 				check(t, err)
-			} else if err == nil || !strings.Contains(err.Error(), c.refusal) {
-				t.Errorf("error = %v, want %q", err, c.refusal)
+			} else {
+				wantRefusal(t, err, c.refusal)
 			}
 		})
 	}

@@ -26,7 +26,7 @@ func TestMistakenUpgradeChangesNothing(t *testing.T) {
 		{"--set storage.size=200Gi", "#grow-the-volumes"},
 		{"--set backup.restore=true", "needs an empty volume"},
 	} {
-		s.wantFailure(upgrade+mistake.flags, mistake.want)
+		s.wantRefusal(upgrade+mistake.flags, mistake.want)
 	}
 	s.wantSamePods(pods)
 	s.wantContains(s.mustRun(config), before)
@@ -51,8 +51,9 @@ func TestUpgradeFailsIfCheckCannotRun(t *testing.T) {
 		"resources.requests.cpu=9000": "Insufficient cpu",
 		"image=localhost/absent:1":    "is not present",
 	} {
-		s.wantFailure(upgrade+"--timeout 30s --set "+value, "modmirror-check")
+		s.wantFailure(upgrade+"--timeout 30s --set podLabels.site=$NAMESPACE,"+value, checkPod)
 		s.waitFor("kubectl describe pod modmirror-check | grep '" + reason + "'")
+		s.mustRun("kubectl drain w1 w2 w3 --dry-run=server --delete-emptydir-data --pod-selector site=$NAMESPACE")
 	}
 	s.wantSamePods(pods)
 }

@@ -62,6 +62,10 @@ func Run(build config.Build, args []string, stdout, stderr io.Writer) int {
 	if !errors.Is(err, client.ErrReported) {
 		fmt.Fprintf(stderr, "modmirror: %s\n", config.HideCredentials(err.Error()))
 	}
+	// The Helm chart sets this in its check, because Helm shows the operator only that pod's log.
+	if advice := os.Getenv("ADVICE_ON_FAILURE"); advice != "" {
+		fmt.Fprintln(stderr, advice)
+	}
 
 	if errors.Is(err, config.ErrUsage) || errors.Is(err, backup.ErrUsage) || isMissingInputFile(cmd, err) {
 		return 2

@@ -61,3 +61,9 @@ func TestConfigCheckStartsIsolatedNode(t *testing.T) {
 		t.Error("the check has created the node's data directory")
 	}
 }
+
+func TestFailedCheckEndsWithAdviceOfChart(t *testing.T) {
+	t.Setenv("ADVICE_ON_FAILURE", "set skipUpgradeChecks")
+	file := configFileWith(t, "max-sise: 50GB")
+	wantOutput(t, []string{"config", "check", file}, 2, `max-size.*\nset skipUpgradeChecks\n\z`)
+}

@@ -16,9 +16,18 @@
 {{- mulf (toString . | trimSuffix $unit) (get $units $unit) 1000 | ceil | int64 -}}
 {{- end }}
 
+{{- define "modmirror.howToSkip" -}}
+Nothing was changed. To upgrade anyway, set skipUpgradeChecks=true in the values of the modmirror chart
+{{- end }}
+
 {{/* Stops an upgrade, with a message that does not end in a full stop. */}}
 {{- define "modmirror.refuse" -}}
-{{ fail (printf "%s. Nothing was changed. To upgrade anyway, set skipUpgradeChecks=true" .) }}
+{{ fail (printf "%s. %s" . (include "modmirror.howToSkip" .)) }}
+{{- end }}
+
+{{/* Stops an upgrade that cannot work. The message comes last, because it may end in a command. */}}
+{{- define "modmirror.forbid" -}}
+{{ fail (print "this upgrade cannot work, even with skipUpgradeChecks: " .) }}
 {{- end }}
 
 {{/* Annotations with the current and the former places of the backups, each as CLAIM/DIRECTORY. A directory belongs to one
@@ -40,7 +49,7 @@ cluster, so the backups would fail if an outdated values file named the director
     {{- include "modmirror.refuse" (printf "the backups would return to the directory %s, where they fail after a restore or a recovery. %s" (base $next) $advice) -}}
   {{- else if and $former $current (not $next) -}}
     {{- include "modmirror.refuse" (printf "the backups would stop, because backup.claim is empty. %s" $advice) -}}
-  {{- else if and $current $next (ne (dir $current) (dir $next)) -}}
+  {{- else if and .Chart.IsRoot $current $next (ne (dir $current) (dir $next)) -}}
     {{- if not (lookup "v1" "PersistentVolumeClaim" .Release.Namespace .Values.backup.claim) -}}
       {{- include "modmirror.refuse" (printf "the backups would stop, because the PVC %s does not exist. Create it, or correct backup.claim" .Values.backup.claim) -}}
     {{- end -}}
@@ -62,7 +71,7 @@ modmirror/former-backups: {{ compact $former | uniq | join " " | quote }}
 {{- $class := get $claim "storageClassName" -}}
 {{- $hasSize := eq (include "modmirror.thousandths" $size) (include "modmirror.thousandths" $values.storage.size) -}}
 {{- if not (and $hasSize (eq $class (default "" $values.storage.className))) -}}
-  {{- fail (printf "Kubernetes cannot change the volumes of a StatefulSet. Keep storage.size=%s and storage.className=%q, or follow docs/kubernetes.md#grow-the-volumes" $size $class) -}}
+  {{- include "modmirror.forbid" (printf "Kubernetes cannot change the volumes of a StatefulSet. Keep storage.size=%s and storage.className=%q, or follow docs/kubernetes.md#grow-the-volumes" $size $class) -}}
 {{- end -}}
 
 {{- $grows := gt (int $values.replicas) (include "modmirror.installedReplicas" .root | int) -}}
@@ -70,6 +79,7 @@ modmirror/former-backups: {{ compact $former | uniq | join " " | quote }}
   {{- include "modmirror.refuse" "the running pods would keep the new ones off their workers. First upgrade with only spread.requireNodes=false, wait for the rollout, and then raise replicas" -}}
 {{- end -}}
 
+{{- /* A parent chart may change these Secrets in the same upgrade. */ -}}
 {{- $tokens := list -}}
 {{- range concat $pod.volumes (include "modmirror.volumes" .root | fromYamlArray) -}}
   {{- if eq .name "token" -}}
@@ -77,7 +87,7 @@ modmirror/former-backups: {{ compact $former | uniq | join " " | quote }}
     {{- $tokens = dig "data" "cluster-token" "" $secret | b64dec | trim | append $tokens -}}
   {{- end -}}
 {{- end -}}
-{{- if and (gt (int $values.replicas) 1) (gt (compact $tokens | uniq | len) 1) -}}
+{{- if and .root.Chart.IsRoot (gt (int $values.replicas) 1) (gt (compact $tokens | uniq | len) 1) -}}
   {{- include "modmirror.refuse" "the new pods would have another cluster token, so the running ones would refuse them. Copy the current token into the Secret of secrets.clusterToken" -}}
 {{- end -}}
 
@@ -86,21 +96,4 @@ modmirror/former-backups: {{ compact $former | uniq | join " " | quote }}
 {{- if and $restore (lookup "v1" "PersistentVolumeClaim" .root.Release.Namespace (printf "data-%s-0" .installed.metadata.name)) -}}
   {{- include "modmirror.refuse" (printf "%s needs an empty volume, so the pod could not start. Set it to false, or follow docs/kubernetes.md#over-existing-volumes" $restore) -}}
 {{- end -}}
-{{- end }}
-
-{{/* The resources of the check, as JSON. A new pod takes the place of an old one, so the check requests only the amount by
-which the resources .new exceed .old. It thus fits on a full worker. */}}
-{{- define "modmirror.checkResources" -}}
-{{- $limits := .new.limits | default dict -}}
-{{- $requests := dict -}}
-{{- range $key := list "cpu" "memory" "ephemeral-storage" -}}
-  {{- $limit := get $limits $key | default 0 -}}
-  {{- $new := dig "requests" $key $limit $.new | default 0 | include "modmirror.thousandths" | int64 -}}
-  {{- $old := dig "requests" $key (dig "limits" $key 0 $.old) $.old | include "modmirror.thousandths" | int64 -}}
-  {{- if and $limit (gt $new (include "modmirror.thousandths" $limit | int64)) -}}
-    {{- fail (printf "resources.requests.%s is above its limit of %v; raise resources.limits.%[1]s too" $key $limit) -}}
-  {{- end -}}
-  {{- if or $new $limit }}{{ $_ := set $requests $key (sub $new $old | max 0 | printf "%dm") }}{{ end -}}
-{{- end -}}
-{{- dict "requests" $requests "limits" $limits | toJson -}}
 {{- end }}

@@ -1,7 +1,7 @@
 {{- $name := include "modmirror.name" . }}
 {{- if include "modmirror.centre" . }}
 {{- if lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
-{{- fail "this release is a cluster, and edge.centre would stop it; install the edges under another release name" }}
+{{- include "modmirror.forbid" "this release is a cluster, and edge.centre would stop it; install the edges under another release name" }}
 {{- end }}
 {{- if gt (int .Values.replicas) 1 }}{{ fail "replicas is for a cluster; set edge.replicas" }}{{ end }}
 {{- if or (.Values.bucket | default dict).url .Values.backup.claim .Values.backup.restore }}

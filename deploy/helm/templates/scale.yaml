@@ -4,7 +4,7 @@
 {{- range untilStep $installed $replicas 1 }}
 {{- $claim := printf "data-%s-%d" $name . }}
 {{- if lookup "v1" "PersistentVolumeClaim" $.Release.Namespace $claim }}
-{{- fail (printf "%[1]s is left from a larger cluster. If cluster status still lists %[2]s-%[3]d, KEEP it, because the quorum may need it, and run: kubectl -n %[4]s annotate --overwrite statefulset %[2]s modmirror/members=%[5]d. If that member was removed, it cannot rejoin; run: kubectl -n %[4]s delete pvc %[1]s" $claim $name . $.Release.Namespace $replicas) }}
+{{- include "modmirror.forbid" (printf "%[1]s is left from a larger cluster. If cluster status still lists %[2]s-%[3]d, KEEP it, because the quorum may need it, and run: kubectl -n %[4]s annotate --overwrite statefulset %[2]s modmirror/members=%[5]d. If that member was removed, it cannot rejoin; run: kubectl -n %[4]s delete pvc %[1]s" $claim $name . $.Release.Namespace $replicas) }}
 {{- end }}
 {{- end }}
 {{- if lt $replicas $installed }}
@@ -38,6 +38,16 @@ spec:
             - --yes
             - --peer={{ $name }}-0.{{ include "modmirror.peers" . }} # the first pod always stays
             - --cluster-token-file=/token/cluster-token
+      {{- if .Chart.IsRoot }}
           volumeMounts: {{- include "modmirror.mounts" . | nindent 12 }}
       volumes: {{- include "modmirror.volumes" . | nindent 8 }}
+      {{- else }}
+          volumeMounts: [{name: tmp, mountPath: /tmp}, {name: token, mountPath: /token, readOnly: true}]
+      volumes: # those of the running pods, because a parent chart creates its new objects only after the hook
+        {{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace $name).spec.template.spec.volumes }}
+        {{- if has .name (list "tmp" "token") }}
+        - {{ toJson . }}
+        {{- end }}
+        {{- end }}
+      {{- end }}
 {{- end }}
