@@ -306,7 +306,8 @@ func (s *scrub) comparePart(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if first := s.leftoverSeq.Load(); listed.has(z.Ref) && (first == nil || z.Seq < *first) {
+		remains := listed.has(z.Ref) || listed.has(artifact.Ref{Digest: z.Ref.Digest, Size: archivedSize})
+		if first := s.leftoverSeq.Load(); remains && (first == nil || z.Seq < *first) {
 			s.leftoverSeq.Store(&z.Seq)
 		}
 	}
@@ -322,8 +323,11 @@ func (s *scrub) reportLost(ctx context.Context, seqs ...int64) error {
 	return err
 }
 
-// A listing is the set of blobs in one range of object names, without the archived ones. To save
-// memory, it stores only a hash of each blob's digest and size.
+// archivedSize replaces the size of an archived blob in a listing, so that it does not count as intact.
+const archivedSize = -1
+
+// A listing is the set of blobs found in one range of object names. To save memory, it stores only
+// a hash of each blob's digest and size.
 type listing struct {
 	after, last string // the name range (after, last]; the final range has last == ""
 	seed        maphash.Seed
@@ -349,9 +353,10 @@ func (s *scrub) list(ctx context.Context) (*listing, error) {
 			return nil, err
 		}
 		if d, ok := digestOf(o.Name, bucket.BlobName); ok {
-			if !o.Archived {
-				l.hashes = append(l.hashes, maphash.Comparable(l.seed, artifact.Ref{Digest: d, Size: o.Size}))
+			if o.Archived {
+				o.Size = archivedSize
 			}
+			l.hashes = append(l.hashes, maphash.Comparable(l.seed, artifact.Ref{Digest: d, Size: o.Size}))
 			s.updateStatus(func(st *Status) { st.Listed++ })
 		}
 

@@ -78,3 +78,23 @@ func TestShortOutageOfSlowScrubIsNoLastingProblem(t *testing.T) {
 		s.wantProblem("")
 	})
 }
+
+func TestArchivedCopyOfRemovedZipIsNotOverlooked(t *testing.T) {
+	run(t, func(s *site) {
+		z := s.publish("m")
+		s.remove(z)
+		pass(5 * uploadGracePeriod)
+		s.want(z, "trash")
+
+		s.bucket.Set(z.blob, []byte(z.data))
+		s.bucket.Archive(z.blob)
+		s.scrubNow()
+		pass(time.Minute)
+		s.wantProblem("not erased in the bucket yet")
+
+		s.bucket.Set(z.blob, []byte(z.data))
+		pass(5 * time.Minute)
+		s.want(z, "trash")
+		s.wantProblem("")
+	})
+}
