@@ -12,6 +12,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/fetch/transfer"
 	"modmirror/mirror/store/gate"
 )
 
@@ -107,7 +108,7 @@ func (f *Fetcher) commitUpload(ctx context.Context, mv module.Version, s *gate.S
 }
 
 // isZipLost reports whether neither a node nor the bucket has a published zip. It fails if one of
-// them does not respond, because the published bytes must not change while a copy may exist.
+// them cannot be read, because the published bytes must not change while a copy may exist.
 func (f *Fetcher) isZipLost(ctx context.Context, man artifact.Manifest) (bool, error) {
 	a, err := f.openPublished(ctx, man, artifact.Zip)
 	a.Close()
@@ -116,10 +117,11 @@ func (f *Fetcher) isZipLost(ctx context.Context, man artifact.Manifest) (bool, e
 	}
 
 	_, err = f.config.Puller.Pull(ctx, man, artifact.Zip)
+	mayExist := errors.As(err, new(*retry.Fault)) || errors.Is(err, transfer.ErrBucketUnreadable)
 	switch {
 	case err == nil:
 		return false, nil
-	case errors.Is(err, fs.ErrNotExist) && !errors.As(err, new(*retry.Fault)):
+	case errors.Is(err, fs.ErrNotExist) && !mayExist:
 		return true, nil
 	}
 	return false, explainNoReplacement(artifact.NotAbsent(err))
@@ -127,7 +129,8 @@ func (f *Fetcher) isZipLost(ctx context.Context, man artifact.Manifest) (bool, e
 
 func explainNoReplacement(err error) error {
 	return fmt.Errorf("the published zip is missing, and cannot be replaced now; upload again when all nodes are "+
-		"upgraded and reachable, or after modmirror remove and modmirror remove --undo: %w", err)
+		"upgraded and reachable and any bucket is readable, "+
+		"or after modmirror remove and modmirror remove --undo: %w", err)
 }
 
 // UploadedManifest returns the manifest of an uploaded version if it has an artifact of kind k, and

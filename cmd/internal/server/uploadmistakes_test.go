@@ -19,6 +19,8 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth"
 	"modmirror/mirror/mirrortest"
+	"modmirror/mirror/store/bucket"
+	"modmirror/mirror/store/bucket/buckettest"
 	"modmirror/replicate/catalog"
 	"modmirror/replicate/peer"
 	"modmirror/replicate/tokens"
@@ -113,6 +115,30 @@ func TestSameFilesReplaceZipOnlyIfEveryCopyIsLost(t *testing.T) {
 		lose(s.nodes...)
 		s.wantPut("/upload", repacked, 201, `"existed":true`)
 		wantServed(repacked)
+	})
+}
+
+func TestSameFilesDoNotReplaceZipInUnreadableBucket(t *testing.T) {
+	withUploads(t, 1, func(s *uploadSite) {
+		s.useBucket()
+		s.restart()
+		n, m := s.nodes[0], sdkAt("v1.0.0")
+		zip := uploadedZip(m, "")
+		repacked, object := mirrortest.Repack(zip), bucket.BlobName(artifact.DigestOf(zip))
+		s.wantPut("/upload", zip, 201)
+		time.Sleep(time.Minute) // for the backup
+
+		s.bucket.Fail(buckettest.ErrDenied)
+		s.site.must(os.Remove(harness.SomeBlob(s.t, n.data)))
+		s.wantPut("/upload", repacked, 503, "bucket is readable")
+
+		s.bucket.Archive(object)
+		s.bucket.SetFault(nil)
+		s.wantPut("/upload", repacked, 503, "bucket is readable")
+
+		s.bucket.Set(object, nil)
+		s.wantPut("/upload", repacked, 201)
+		s.wantGet(n, zipPath(m), 200, string(repacked))
 	})
 }
 

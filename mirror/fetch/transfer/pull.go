@@ -220,7 +220,7 @@ func (p *Puller) fromSources(ctx context.Context, w artifact.Want,
 	if errors.Is(err, fs.ErrNotExist) {
 		err = zoneErr
 	}
-	return false, retry.Either(fmt.Errorf("%w; the bucket: %v", err, bucketErr), zoneErr, bucketErr)
+	return false, retry.Either(withBucketError(err, bucketErr), zoneErr, bucketErr)
 }
 
 // fromPeers calls [Peers.Fetch] and checks the blob's size. It reports whether accept succeeded.

@@ -3,10 +3,23 @@ package transfer
 import (
 	"bytes"
 	"errors"
+	"fmt"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/store/bucket"
 )
+
+// ErrBucketUnreadable marks a failed pull whose blob may be intact in a bucket, even if the error
+// also says that no peer has it.
+var ErrBucketUnreadable = errors.New("the read failed")
+
+// withBucketError adds the bucket's result to the peers' error, whose class stays the same.
+func withBucketError(peerErr, bucketErr error) error {
+	if isRemoteOutage(bucketErr) && !errors.Is(bucketErr, bucket.ErrNoBucket) {
+		return fmt.Errorf("%w; the bucket: %w", peerErr, ErrBucketUnreadable)
+	}
+	return fmt.Errorf("%w; the bucket: %v", peerErr, bucketErr)
+}
 
 // noteRead records the result of a read for [Bucket.Unreadable]. Each blob has its own entry,
 // because a bucket can deliver one object and refuse the next.
