@@ -105,6 +105,36 @@ func TestCheckNeedsNoObjectThatParentAdds(t *testing.T) {
 	}
 }
 
+// A container does not start if an empty directory is mounted over a file of its image.
+func TestCheckMountsNothingInPlaceOfParentsFile(t *testing.T) {
+	const values = `
+extraVolumes: [{name: ca, configMap: {name: ca}}]
+extraVolumeMounts: [{name: ca, mountPath: /etc/ssl/certs/ca-certificates.crt, subPath: bundle}]
+`
+	pod := get[core.Pod](t, renderBelowParent(t, values, render(t, "", nil)), checkPod)
+
+	var got []string
+	for _, m := range pod.Spec.Containers[0].VolumeMounts {
+		got = append(got, m.MountPath)
+	}
+	if want := []string{"/tmp", "/config", "/data"}; !slices.Equal(got, want) {
+		t.Errorf("mounts = %q, want %q", got, want)
+	}
+}
+
+func TestCheckOfLongestReleaseNameHasValidNodeID(t *testing.T) {
+	name := "modmirror" + strings.Repeat("x", 36)
+	installed, err := renderFiles(name, "", nil)
+	check(t, err)
+	upgrade, err := renderFiles(name, "image: other", decode(t, installed))
+	check(t, err)
+
+	pod := get[core.Pod](t, decode(t, upgrade), strings.Replace(checkPod, "modmirror", name, 1))
+	if args, want := pod.Spec.Containers[0].Args, "--node-id="+name+"-0"; !slices.Contains(args, want) {
+		t.Errorf("args = %q, want %s, because the pod's name is too long for a node", args, want)
+	}
+}
+
 func TestShrinkNeedsNoVolumeThatParentAdds(t *testing.T) {
 	o := renderBelowParent(t, objectsOfParent, render(t, "replicas: 3", nil))
 	volumes := get[batch.Job](t, o, "modmirror-shrink").Spec.Template.Spec.Volumes

@@ -15,6 +15,13 @@ Without an installed release, as with "helm template" and Argo CD, this file is 
 {{- $oldPod := $installed.spec.template.spec }}
 {{- $node := first $pod.containers }}
 {{- $startsNode := include "modmirror.checkStartsNode" . }}
+
+{{- /* The check leaves out these volumes. An emptyDir cannot replace them, because they may be mounted over a file. */}}
+{{- $omitted := list }}
+{{- range $pod.volumes }}
+  {{- $isAvailable := or $startsNode (and $.Chart.IsRoot (not .persistentVolumeClaim) (not .csi)) }}
+  {{- if not (or $isAvailable (has .name (list "tmp" "data" "config"))) }}{{ $omitted = append $omitted .name }}{{ end }}
+{{- end }}
 apiVersion: v1
 kind: Secret
 metadata:
@@ -70,13 +77,21 @@ spec:
   {{- end }}
   containers:
     - resources: {{ include "modmirror.checkResources" $upgrade }}
-      {{- omit $node "resources" "args" "env" | toYaml | nindent 6 }}
+      {{- omit $node "resources" "args" "env" "volumeMounts" | toYaml | nindent 6 }}
+      volumeMounts:
+        {{- range $node.volumeMounts }}
+        {{- if not (has .name $omitted) }}
+        - {{ toJson . }}
+        {{- end }}
+        {{- end }}
       args:
         - config
         - check
         - --changed
         {{- range rest $node.args }}
-        - {{ eq . $centre | ternary (print "--edge=" .) . | replace "--token-file=" "--edge-token-file=" | quote }}
+        {{- /* This pod's own name can be too long for a node. */}}
+        {{- $arg := replace "$(POD_NAME)" (print $name "-0") . }}
+        - {{ eq . $centre | ternary (print "--edge=" .) $arg | replace "--token-file=" "--edge-token-file=" | quote }}
         {{- end }}
       env:
         - {name: ADVICE_ON_FAILURE, value: {{ include "modmirror.howToSkip" . | quote }}}
@@ -94,12 +109,8 @@ spec:
     - name: config
       secret: {secretName: {{ $name }}-check, defaultMode: 0440}
     {{- range $pod.volumes }}
-    {{- if not (or (has .name (list "data" "config")) (and $.Values.backup.restore (eq .name "backup"))) }}
-    {{- if or $startsNode (and $.Chart.IsRoot (not .persistentVolumeClaim) (not .csi)) }}
+    {{- if not (or (has .name (list "data" "config")) (has .name $omitted) (and $.Values.backup.restore (eq .name "backup"))) }}
     - {{ toJson . }}
-    {{- else }}
-    - {name: {{ quote .name }}, emptyDir: {}}
-    {{- end }}
     {{- end }}
     {{- end }}
 {{- end }}
