@@ -74,7 +74,7 @@ func (a *Authority) issue(name string, until time.Time, hosts []string,
 	tmpl := &x509.Certificate{
 		SerialNumber: serial,
 		Subject:      pkix.Name{CommonName: name},
-		NotBefore:    time.Now().Add(-48 * time.Hour),
+		NotBefore:    time.Now().Add(-2 * time.Hour), // with an hour left, no warning is due
 		NotAfter:     until,
 		DNSNames:     append([]string{"localhost"}, hosts...),
 		IPAddresses:  append([]net.IP{net.IPv4(127, 0, 0, 1)}, ips...),

@@ -51,7 +51,7 @@ var layers = map[string]string{
 	"mirror/store/bucket": "s3 gcs azure > rest > .",
 	"mirror/guard":        ". exposure > policy shadow malware ledger origin > advisory licence",
 	"mirror/upstream":     ". > git",
-	"mirror/upstream/git": ". lfs",
+	"mirror/upstream/git": ". > lfs",
 	"mirror/auth":         "oidc > . > private",
 	"mirror/base":         "flight credential > retry > disk egress fairshare > report > textfile > task bounded expiry lru suggest units > " + leaves,
 	"mirror/base/retry":   "outlast > .",

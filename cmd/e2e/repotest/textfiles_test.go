@@ -48,6 +48,7 @@ var mayOpenFiles = map[string]string{
 	"replicate/backup/restoresource.go":               "backups",
 	"replicate/backup/tar.go":                         "backups",
 	"replicate/catalog/pages.go":                      "state of a node",
+	"sumdb/edgecopy/migrate.go":                       "state of a node",
 	"replicate/identity.go":                           "state of a node",
 	"replicate/lock_unix.go":                          "state of a node",
 	"replicate/peer/proposal.go":                      "state of a node",
