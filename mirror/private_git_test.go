@@ -4,6 +4,9 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -16,7 +19,9 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
+	"modmirror/mirror/base/retry"
 	"modmirror/mirror/fetch"
+	"modmirror/mirror/fetch/fetchtest"
 	"modmirror/mirror/upstream"
 	"modmirror/mirror/upstream/git"
 	"modmirror/mirror/upstream/git/gittest"
@@ -106,6 +111,58 @@ func newGitCluster(t *testing.T, h *gittest.Host) *cluster {
 		t.Fatal(err)
 	}
 	return newCluster(t, 3, func(cf *setup) { cf.Upstream, cf.Private, cf.StaleWait = openGit(t, h), entries, time.Minute })
+}
+
+func TestBranchWaitsForADamagedDirectory(t *testing.T) {
+	if testing.Short() {
+		t.Skip("runs git many times")
+	}
+
+	t.Parallel()
+	h := gittest.New(t)
+	h.Create("team/secret", gittest.Commit{Files: map[string]string{"a.go": ""}, Tags: []string{"v1.0.0"}})
+	entries, err := private.New(private.Entry{Match: "corp.example/team", Served: true, Anyone: true,
+		Kind: private.FromGit})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	synctest.Test(t, func(t *testing.T) {
+		b := newBench(t, nil, fetchtest.NewMemIndex(), func(c *setup) {
+			c.Upstream, c.Private, c.Access = openGit(t, h), entries, doors{}
+			c.Retry = retry.Loop{Window: retry.DefaultWindow}
+		})
+		wantOK := func(file string) {
+			got := httptest.NewRecorder()
+			b.ServeHTTP(got, httptest.NewRequest("GET", secretPath+file, nil))
+			if got.Code != 200 || got.Header().Get(artifact.StaleHeader) != "" {
+				t.Fatalf("GET %s = %d %q, want a fresh response", file, got.Code, got.Body)
+			}
+		}
+		rename := func(from, to string) {
+			dir := filepath.Join(h.Dir, "team/secret")
+			if err := os.Rename(filepath.Join(dir, from), filepath.Join(dir, to)); err != nil {
+				t.Error(err)
+			}
+		}
+		wantOK("main.info")
+		wantOK("v1.0.0.zip")
+
+		time.Sleep(time.Hour)
+		rename("HEAD", "lost")
+		time.AfterFunc(10*time.Second, func() { rename("lost", "HEAD") })
+		wantOK("main.info")
+
+		time.Sleep(time.Hour)
+		rename("HEAD", "lost")
+		for _, want := range []time.Duration{retry.DefaultWindow, 0} {
+			start := time.Now()
+			b.want(secretPath+"main.info", 503, "pin v1.0.0")
+			if got := time.Since(start).Round(time.Second); got != want {
+				t.Errorf("the branch failed after %v, want %v", got, want)
+			}
+		}
+	})
 }
 
 // If a version can have no zip, its other artifacts are still served, whichever node and artifact

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/retry"
 )
 
 // This file distinguishes a repository that does not exist from one that cannot be read right now.
@@ -138,7 +139,7 @@ func (r *remote) diagnoseFile(gitErr error) error {
 		}
 		// If any of these paths may exist, the repository is not missing; git just cannot read it.
 		if _, err := os.Stat(gitPath); !errors.Is(err, fs.ErrNotExist) {
-			return unreadable(gitErr, err)
+			return r.unreadable(gitErr, err)
 		}
 	}
 
@@ -150,7 +151,7 @@ func (r *remote) diagnoseFile(gitErr error) error {
 		case len(entries) > 0 && hasPath:
 			return r.noSuchRepository()
 		case err != nil && !errors.Is(err, fs.ErrNotExist), len(entries) > 0:
-			return unreadable(gitErr, err)
+			return r.unreadable(gitErr, err)
 		case err == nil, len(dir) <= len(top):
 			return fmt.Errorf("the directory of the entry is missing or empty; mount it, or correct `git:`: %w", gitErr)
 		}
@@ -159,11 +160,34 @@ func (r *remote) diagnoseFile(gitErr error) error {
 
 // unreadable classifies a failure of git, given the result of reading a path of the repository. An
 // I/O error shows a broken mount. A damaged or forbidden repository is no outage.
-func unreadable(gitErr, pathErr error) error {
-	if pathErr == nil || errors.Is(pathErr, fs.ErrPermission) {
-		return declinedError{gitErr}
+func (r *remote) unreadable(gitErr, pathErr error) error {
+	if pathErr != nil && !errors.Is(pathErr, fs.ErrPermission) {
+		return gitErr
 	}
-	return gitErr
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.missingSince.IsZero() {
+		r.missingSince = time.Now()
+	}
+	return unreadableError{declinedError{gitErr}, r.missingSince}
+}
+
+// unreadableError means that a local repository is damaged or forbidden.
+type unreadableError struct {
+	error
+	since time.Time
+}
+
+func (e unreadableError) Unwrap() error { return e.error }
+
+// markIfUnreadable makes a query wait for a local repository, which a copy may be replacing. No last
+// response may stand in for its branches, so nothing else would retry them.
+func markIfUnreadable(err error) error {
+	if e, ok := errors.AsType[unreadableError](err); ok {
+		return retry.MarkSince(err, e.since)
+	}
+	return err
 }
 
 // bareParts lists the files and directories in a bare repository that are also valid Go package

@@ -26,8 +26,8 @@ type remote struct {
 	mu         sync.Mutex // guards the fields below
 	currentURL string     // the URL in use: url, or the target of its redirect
 	listed     bool       // whether this process has got the refs
-	// missingSince is when this repository, which used to be readable, first appeared to be
-	// missing. It is used to tell a deleted repository from an outage; see missingOrOutage.
+	// missingSince is when this repository first appeared to be missing or unreadable; see
+	// missingOrOutage and unreadable.
 	missingSince time.Time
 }
 

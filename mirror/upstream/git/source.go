@@ -213,7 +213,7 @@ func (s *Source) Query(ctx context.Context, modulePath, query string) (b []byte,
 		}
 		return err
 	})
-	return b, s.tips.markIfMoved(mv, err)
+	return b, s.tips.markIfMoved(mv, markIfUnreadable(err))
 }
 
 // GoMod returns the go.mod of a version.
