@@ -3,12 +3,14 @@
 package e2e
 
 import (
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"strings"
 	"testing"
 
 	"modmirror/cmd/e2e/harness"
+	"modmirror/cmd/internal/api"
 	"modmirror/mirror/mirrortest/poll"
 )
 
@@ -58,4 +60,39 @@ func TestSitesAndDryRunAgreeOnWaitingFix(t *testing.T) {
 
 	o.runAtCentre("policy", "apply", policyWith(", fixes: exempt, except: "+text.Path))
 	wantEverywhere(fix.Version, http.StatusForbidden)
+}
+
+func TestWaiverForADelayedRefusal(t *testing.T) {
+	t.Parallel()
+	o := newBranchOffice(t, harness.CompanyHost)
+	old, text := o.AddPublic("lib"), o.AddPublic("text")
+	fix := o.Add("example.com/lib@v1.1.0\n-- go.mod --\nmodule example.com/lib\nrequire example.com/text v1.0.0\n")
+	o.WantStatus(o.centre, zipAt(old), http.StatusOK)
+
+	const format = "rules: [{advisories: %s, refuse: fixable}, {hold: '*', for: 7d, fixes: exempt}]"
+	feed := o.Write("feed.json", advisoryFixedIn(1, fix))
+	o.runAtCentre("policy", "apply", o.Write("policy.yaml", fmt.Sprintf(format, feed)))
+	o.WaitStatus(o.centre, zipAt(fix), http.StatusOK)
+	o.WantStatus(o.centre, zipAt(old), http.StatusOK)
+
+	request := func(exitCode int, version string) string {
+		return airGap{o.Company}.wantExit(exitCode, "waiver", "request", version,
+			"--reason=x", "--json", "--data-dir", o.Data)
+	}
+	waive := func(version, wantRule string) {
+		var w api.Waiver
+		if err := json.Unmarshal([]byte(request(exitOK, version)), &w); err != nil {
+			t.Fatal(err)
+		}
+		if len(w.Rules) != 1 || !strings.Contains(w.Rules[0], wantRule) {
+			t.Errorf("the request for %s names %q, want only %s", version, w.Rules, wantRule)
+		}
+		o.runAtCentre("waiver", "approve", w.ID, "--until=14d")
+	}
+	o.WantContains(request(1, fix.String()), "needs no waiver")
+	waive(old.String(), "GO-2030-0001")
+
+	waive(text.String(), "hold") // the fix is now ready
+	o.WantStatus(o.centre, zipAt(old), http.StatusOK)
+	waive(old.String(), "GO-2030-0001") // a renewal
 }

@@ -22,6 +22,9 @@ func (g *Guard) Trial(rules *policy.Policy, facts policy.Facts) Trial {
 	return Trial{New(c)}
 }
 
+// Guard returns a Guard that applies the policy of the dry run.
+func (t Trial) Guard() *Guard { return t.guard }
+
 // ErrLicenceUnread means that only a licence rule could refuse a version, and its zip was not read.
 var ErrLicenceUnread = errors.New("the licence is not known")
 

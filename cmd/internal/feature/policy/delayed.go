@@ -8,6 +8,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/guard"
+	"modmirror/mirror/guard/policy"
 )
 
 // delayedRefusals finds the versions that a policy would serve today, and refuse once their fix is
@@ -19,14 +20,21 @@ type delayedRefusals struct {
 }
 
 func (s *Policies) newDelayedRefusals(r *review) *delayedRefusals {
-	facts := r.facts
+	return &delayedRefusals{review: r, later: s.afterCooldowns(r.rules, r.facts), found: map[module.Version]bool{}}
+}
+
+func (s *Policies) afterCooldowns(rules *policy.Policy, facts policy.Facts) guard.Trial {
 	facts.CooldownsOver = true
-	return &delayedRefusals{review: r, later: s.guard.Trial(r.rules, facts), found: map[module.Version]bool{}}
+	return s.guard.Trial(rules, facts)
+}
+
+func mayDelayRefusals(rules *policy.Policy) bool {
+	return rules != nil && rules.HasFixable() && rules.LongestHold() > 0
 }
 
 // rule returns the name of the rule that would refuse an allowed version later, or "".
 func (d *delayedRefusals) rule(ctx context.Context, mv module.Version) (string, error) {
-	if rules := d.review.rules; !rules.HasFixable() || rules.LongestHold() == 0 {
+	if !mayDelayRefusals(d.review.rules) {
 		return "", nil
 	}
 

@@ -137,7 +137,7 @@ func (s Waivers) markIfOverruled(ctx context.Context, waiver *api.Waiver) error 
 }
 
 // Ask handles an [api.WaiverRequest]. If the caller already has an open request for the version,
-// Ask returns the existing request. If only waivers allow the version, the request renews them.
+// Ask returns the existing request. For a version that is allowed today, see [Waivers.futureRules].
 func (s Waivers) Ask(r api.Request, body api.WaiverRequest) (api.Waiver, error) {
 	ctx := r.Context()
 	mv, err := names.ParseVersion(body.Module + "@" + body.Version)
@@ -168,7 +168,7 @@ func (s Waivers) Ask(r api.Request, body api.WaiverRequest) (api.Waiver, error) 
 	}
 	newRequest.Rules, err = s.refusingRules(ctx, mv)
 	if err == nil && len(newRequest.Rules) == 0 {
-		newRequest.Rules, err = waiverKeys(s.Policies.guard.WaivedRefusals(ctx, mv, askSource))
+		newRequest.Rules, err = s.futureRules(ctx, mv)
 	}
 	if err != nil {
 		return api.Waiver{}, err
@@ -214,6 +214,28 @@ func (s Waivers) now() time.Time { return s.Policies.Now().UTC().Truncate(time.S
 // refusingRules returns the [policy.WaiverKey] of each rule that refuses the version.
 func (s Waivers) refusingRules(ctx context.Context, mv module.Version) ([]string, error) {
 	return waiverKeys(s.Policies.guard.Refusals(ctx, mv, askSource))
+}
+
+// futureRules is like refusingRules, for the time when the version's waivers have ended, or when no
+// cooldown delays its fix any more.
+func (s Waivers) futureRules(ctx context.Context, mv module.Version) ([]string, error) {
+	keys, err := waiverKeys(s.Policies.guard.WaivedRefusals(ctx, mv, askSource))
+	if err != nil {
+		return nil, err
+	}
+	rules, err := s.Policies.Current(ctx)
+	if err != nil || !mayDelayRefusals(rules) {
+		return keys, err
+	}
+
+	later := s.Policies.afterCooldowns(rules.WithoutWaivers(), s.Policies.Facts)
+	delayed, err := waiverKeys(later.Guard().Refusals(ctx, mv, askSource))
+	for _, key := range delayed {
+		if !slices.Contains(keys, key) {
+			keys = append(keys, key)
+		}
+	}
+	return keys, err
 }
 
 func waiverKeys(refusals []*artifact.PolicyError, err error) (keys []string, _ error) {
