@@ -127,7 +127,8 @@ func TestOperatingOwnSumDB(t *testing.T) {
 	for _, series := range []string{"records 3", `signed_records{name="one.example.com"} 3`, `lookups_total{name="one.example.com"} 2`} {
 		s.WantResponse(p, "/metrics", 200, "modmirror_own_sumdb_"+series)
 	}
-	const proven, reference = "^PROVEN with the key one.example.com", "^  " + harness.DatabaseName + ` \d+ \d+$`
+	const proven = "^PROVEN with the key one.example.com"
+	const reference = `^  example.com/\w+ v1.0.0/modmirror.source ` + harness.DatabaseName + `:\d+:\d+$`
 	do("prove example.com/stored@v1.0.0 --sumdb "+s.DB.Key(), 0, "^PROVEN with the key "+harness.DatabaseName, reference, "^checkpoint", "^SIGNED")
 	do("prove example.com/stored@v1.0.0 --sumdb "+first.Verifier, 0, proven)
 	do("prove example.com/asked@v1.0.0 --sumdb "+first.Verifier, 0, reference, proven)

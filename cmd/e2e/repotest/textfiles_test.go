@@ -48,13 +48,13 @@ var mayOpenFiles = map[string]string{
 	"replicate/backup/restoresource.go":               "backups",
 	"replicate/backup/tar.go":                         "backups",
 	"replicate/catalog/pages.go":                      "state of a node",
-	"sumdb/edgecopy/migrate.go":                       "state of a node",
 	"replicate/identity.go":                           "state of a node",
 	"replicate/lock_unix.go":                          "state of a node",
 	"replicate/peer/proposal.go":                      "state of a node",
 	"replicate/restore.go":                            "state of a node",
 	"sumdb/evidence.go":                               "state of a node",
 	"sumdb/edgecopy/answer.go":                        "state of a node",
+	"sumdb/edgecopy/migrate.go":                       "state of a node",
 }
 
 var opensFile = regexp.MustCompile(`\b(os\.(ReadFile|Open)|tls\.LoadX509KeyPair)\(|\bos\.OpenFile\(.*O_RDONLY`)
