@@ -173,6 +173,10 @@ func TestJobsRejectBackupOfEarlierInstall(t *testing.T) {
 
 	s.uninstall()
 	s.installOne()
+
+	// DNS keeps the address of the earlier pod for up to 30 s.
+	s.waitFor(`getent ahostsv4 modmirror-0.modmirror-peers.$NAMESPACE.svc |
+		grep -wF "$(kubectl get pod modmirror-0 -o jsonpath={.status.podIP})"`)
 	s.wantContains(s.drill(), "is the backup of cluster")
 	s.wantContains(s.follow("A backup or drill fails", "create job"), "name another directory")
 }
