@@ -35,6 +35,12 @@ var policyProjects = []string{
 	"github.com/prometheus/client_golang@v1.17.0",
 }
 
+// heldBack has the modules that a project cannot upgrade even without a mirror. raft-boltdb imports
+// a package that the newest go-metrics lacks, and the newest raft requires that go-metrics.
+var heldBack = map[string]string{
+	"modmirror": "github.com/hashicorp/go-metrics@patch github.com/hashicorp/raft@patch",
+}
+
 // Under the recommended policy, each project works again after following the advice of its refusals.
 // It can then upgrade all its dependencies without a refusal. A subtest that fails names a project
 // without a way out.
@@ -82,7 +88,8 @@ func TestRealProjectsUnderRecommendedPolicy(t *testing.T) {
 				t.Error("the policy has refused nothing, want refusals of vulnerable dependencies")
 			}
 
-			if failure := after.firstFailure(p, []string{"get -u ./...", "list -deps ./..."}); failure != "" {
+			upgrade := "get -u ./... " + heldBack[p.name]
+			if failure := after.firstFailure(p, []string{upgrade, "list -deps ./..."}); failure != "" {
 				t.Errorf("the upgrade fails: %s", failure)
 			}
 		})
