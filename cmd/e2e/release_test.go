@@ -38,6 +38,8 @@ func releaseSite(t *testing.T, s *harness.Site, commit string) *harness.Site {
 	t.Helper()
 	old := *s
 	old.Bin = harness.Release(t, commit).Bin
+	// A release looks for running nodes in the temporary directory, and must not find those of other tests.
+	old.TempDir = t.TempDir()
 	return &old
 }
 

@@ -35,9 +35,8 @@ func startCompany(t *testing.T, commit string) *companyData {
 	s.Source = append(s.Source, s.KeyFlag(), privateFlagOf(s, commit))
 	runRelease(s.Cluster, old)
 
-	commands, n := *s.Site, s.Nodes[0]
-	commands.Bin = old.Bin
-	d := &companyData{Company: s, release: old, old: &commands, backup: filepath.Join(s.Dir, "old-backup"),
+	commands, n := releaseSite(t, s.Site, commit), s.Nodes[0]
+	d := &companyData{Company: s, release: old, old: commands, backup: filepath.Join(s.Dir, "old-backup"),
 		private: s.AddPrivate("plans"), denied: s.AddPublic("denied"), removed: s.AddPublic("removed")}
 	s.WaitTreeSize(n.Process) // so the feature level has risen
 	d.token, d.revoked = d.addToken(d.old, n, "dev"), d.addToken(d.old, n, "former")

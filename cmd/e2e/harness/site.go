@@ -30,6 +30,7 @@ type Site struct {
 	Dir      string // contains the mirror's log and data directory
 	Data     string
 	Bin      string // the modmirror binary; by default the test binary, see [Main]
+	TempDir  string // the temporary directory of the processes; by default that of the system
 }
 
 // NewSite starts an empty upstream and its checksum database, but no mirror. With -short it skips
@@ -98,11 +99,15 @@ func (s *Site) Start(args ...string) *Process {
 
 // Env returns the environment for the processes of a test.
 func (s *Site) Env() []string {
-	return []string{
+	env := []string{
 		"PATH=" + os.Getenv("PATH"),
 		"HOME=" + s.Dir,
 		NoInternet, NoMetadata, NoRetries, QuickExit, NoTelemetry,
 	}
+	if s.TempDir != "" {
+		env = append(env, "TMPDIR="+s.TempDir)
+	}
+	return env
 }
 
 // NoRetries disables upstream retries, so that a mirror responds immediately during a simulated
