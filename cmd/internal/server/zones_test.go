@@ -590,6 +590,9 @@ func TestRelayMakesRoom(t *testing.T) {
 			z.get(z.named("a1"), harness.ArtifactPath(m, artifact.Zip))
 		}
 		z.net.heal()
+
+		// The ids of the nodes are random, so c2 may relay all of the first blobs.
+		z.awaits("c1 pulls a blob", func() bool { return c1.storage.peers.Arriving() > 0 })
 		time.Sleep(30 * time.Second) // too short for one blob at a tenth of the limit
 		if c1.storage.peers.Arriving() == 0 {
 			t.Error("nothing stands still at c1")
