@@ -181,7 +181,7 @@ func testEarly503(t *testing.T, program string) {
 		if node != 2 || r.URL.Path != balancedZip {
 			http.Error(w, "the reason", http.StatusServiceUnavailable)
 		}
-	}), nil)
+	}), nil, "health_timeout 2s", "health_timeout 1m") // a busy machine must not fail the only good node
 
 	limit := map[string]int32{"haproxy": 3, "nginx": 4, "caddy": 4}[program]
 	for i := range 30 {

@@ -65,6 +65,7 @@ func TestLegacyRecordsOfReleaseAreReplaced(t *testing.T) {
 	o.MustStop(edge)
 	edge = o.startEdgeOf(current)
 	o.WaitStatus(edge, "/readyz?writes", http.StatusOK)
+	poll.WaitFor(t, "the edge has the current rules", func() bool { return o.status(edge).Centre.Current })
 	wantVerifiedByNewestClient(o.Company, edge, stored, lookedUp, later)
 
 	// This is the command of docs/troubleshooting.md.

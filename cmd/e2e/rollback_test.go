@@ -57,6 +57,8 @@ func TestSingleNodeRollsBack(t *testing.T) {
 		p := old.Start()
 		s.WaitStatus(p, "/readyz?writes", http.StatusOK)
 		wantFailure(s.Site, "upgrade every node", finalize...)
+		// A commit waits until the node has registered its release.
+		s.WantStatus(p, zipAt(s.AddPublic(fmt.Sprint("lib", upgrades))), http.StatusOK)
 		s.MustStop(p)
 
 		p = s.Start()
@@ -182,6 +184,7 @@ func (s *rollbackSite) addPhase(name string, release *harness.Site) {
 		}
 	}
 
+	s.WaitInSync()
 	for _, d := range s.phases {
 		for _, n := range s.Nodes {
 			s.wantPhase(n.Process, d)
@@ -222,6 +225,7 @@ func (s *rollbackSite) wantOldReleaseReadsData() {
 
 	last := s.Nodes[2]
 	s.WaitInSync()
+	s.WaitTiles(last)
 	s.MustStop(last.Process)
 	s.old.MustRun("fsck", "--data-dir", last.Dir)
 	s.StartNodes(last)
