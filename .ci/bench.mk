@@ -30,7 +30,7 @@ bench-wan: linux ## the cost of several datacenters, on nine nodes in three zone
 	$(PLAIN_TEST) -tags wan,bench -v -run '^TestOwnSpeed$$' ./replicate/replicatetest/wannet
 	$(PLAIN_TEST) -tags wan,bench -v -timeout 20m -run '^TestBenchWAN$$/($(BENCH))' ./cmd/e2e/wan
 
-bench-failover: linux ip etcd strace ## the failover time against etcd, and elections under faults (as root); BENCH=freeze, faults or busy measures one part
+bench-failover: linux ip etcd strace ## the failover time against etcd, and elections under faults (as root); BENCH=freeze, faults, loss or busy measures one part
 	$(PLAIN_TEST) -tags wan,bench -v -timeout 30m -run '^TestBenchFailover$$/($(BENCH))' ./cmd/e2e/wan
 
 bench-migration: linux ## the migration of a private checksum database with 100,000 records

@@ -19,8 +19,8 @@ type electionFaults struct {
 	outage time.Duration // the longest partition of the leader; each write is followed by one
 }
 
-// count returns the elections during 20 writes, ten seconds apart. The seed fixes the faults, but
-// not raft's random timers.
+// count returns the elections during 20 writes, ten seconds apart. The seed fixes the outages, but
+// not raft's random timers, which also decide which packet gets which delay.
 func (f electionFaults) count(t *testing.T, seed uint64, older string) (elections float64) {
 	outages := rand.New(rand.NewPCG(seed, 1))
 	delays := rand.New(rand.NewPCG(seed, 2))

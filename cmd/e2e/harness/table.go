@@ -84,7 +84,7 @@ func WriteTable(w io.Writer, peer, mirror string, rows []Row) {
 	fmt.Fprintln(w, "|---|---:|---:|---:|---:|---|")
 	for _, r := range rows {
 		ratio := ""
-		if len(r.Peer) > 0 && len(r.Mirror) > 0 {
+		if len(r.Peer) > 0 && len(r.Mirror) > 0 && r.Peer.Median() != 0 {
 			ratio = fmt.Sprintf("%.2f", r.ratio())
 		}
 		fmt.Fprintf(w, "| %s | %v | %v | %s | %s | %s |\n",

@@ -27,12 +27,13 @@ const (
 
 // TestBenchFailover is run by `make bench-failover`, and needs root. Three nodes run in three zones
 // with the default timeouts. The part "freeze" measures the time from SIGSTOP of the leader to the
-// next commit, beside etcd on the same links. The parts "faults" and "busy" count elections.
+// next commit, beside etcd on the same links. The other parts count elections.
 func TestBenchFailover(t *testing.T) {
 	fmt.Printf("\n%s, %s.\n\n", time.Now().UTC().Format(time.DateOnly), harness.MachineName())
 
 	t.Run("freeze", benchFreeze)
 	t.Run("faults", benchElectionsUnderFaults)
+	t.Run("loss", benchElectionsUnderHeavyLoss)
 	t.Run("busy", benchElectionsOnBusyCores)
 }
 
