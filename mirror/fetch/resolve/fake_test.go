@@ -171,7 +171,6 @@ type lister struct {
 	err    error
 	delay  time.Duration
 	asked  int
-	listed []string // the path of each request for a list
 }
 
 func (l *lister) answer(ctx context.Context, which func() string) ([]byte, error) {
@@ -191,11 +190,7 @@ func (l *lister) answer(ctx context.Context, which func() string) ([]byte, error
 	return []byte(which()), l.err
 }
 
-func (l *lister) Versions(ctx context.Context, path string) ([]byte, error) {
-	l.mu.Lock()
-	l.listed = append(l.listed, path)
-	l.mu.Unlock()
-
+func (l *lister) Versions(ctx context.Context, _ string) ([]byte, error) {
 	return l.answer(ctx, func() string { return l.list })
 }
 

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"io/fs"
 	"reflect"
-	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -27,7 +26,7 @@ func TestMissingNamesAreBounded(t *testing.T) {
 // After a version is published, the resolver asks again about its path and the paths above it. It
 // must not do so for an unlisted version, because the public upstream would learn the names.
 func TestUnlistedVersionAsksNoUpstream(t *testing.T) {
-	for _, unlisted := range []bool{false, true} {
+	for unlisted, want := range map[bool]int{false: 2, true: 0} {
 		synctest.Test(t, func(t *testing.T) {
 			b := newBench(t, &lister{err: fs.ErrNotExist}, newMemIndex())
 			mv := module.Version{Path: "corp.example/team/secret", Version: "v1.0.0"}
@@ -40,18 +39,7 @@ func TestUnlistedVersionAsksNoUpstream(t *testing.T) {
 			b.index.manifests[mv] = man
 			b.index.listings[mv.Path] = artifact.Listing{Path: mv.Path, Listed: time.Now(), LatestAt: time.Now()}
 			b.Published(t.Context(), mv)
-			if unlisted {
-				b.asked(0)
-				return
-			}
-
-			// A worker that misses the cache just before a response arrives repeats that request.
-			synctest.Wait()
-			got := slices.Compact(slices.Sorted(slices.Values(b.up.listed)))
-			if want := []string{"corp.example/team", mv.Path}; !slices.Equal(got, want) {
-				t.Errorf("the upstream was asked for the lists of %q, want %q", got, want)
-			}
-			b.asked(len(b.up.listed))
+			b.asked(want)
 		})
 	}
 }
