@@ -184,7 +184,6 @@ func (s *rollbackSite) addPhase(name string, release *harness.Site) {
 		}
 	}
 
-	s.WaitInSync()
 	for _, d := range s.phases {
 		for _, n := range s.Nodes {
 			s.wantPhase(n.Process, d)
