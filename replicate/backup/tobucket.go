@@ -140,7 +140,7 @@ func (d bucketDir) fill(ctx context.Context, m *maker, c *checkedCatalog) (err e
 type bucketTarget struct {
 	copier *copier
 	dir    bucketDir
-	sizes  []int64      // each blob's size in the bucket, or noObject, by listedBlob.index
+	sizes  []int64      // each blob's size in the bucket, noObject or archivedObject, by listedBlob.index
 	drafts *store.Store // holds each blob between its check and its upload
 }
 

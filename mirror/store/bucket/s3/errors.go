@@ -74,7 +74,7 @@ func (d *driver) advice(operation string, resp minio.ErrorResponse) string {
 	case resp.Code == minio.AccessDenied && rest.ReadsObject(operation):
 		return "the keys are from " + d.keySource + "; without s3:ListBucket, a missing object also causes this error"
 	case kindOf(resp) == rest.Archived:
-		return "restore the archived object, and remove the lifecycle rule that archives objects"
+		return "move the archived object to a storage class with immediate access, and remove the lifecycle rule that archives objects"
 	case kindOf(resp) == rest.Denied:
 		return "the keys are from " + d.keySource
 	}
