@@ -27,7 +27,8 @@ const maxSilence = 48 * time.Hour
 
 // awaitComplete waits briefly for the bucket to contain every object that c needs. It fails if
 // objects are still missing, or if the backup is no longer being updated.
-func (r *restore) awaitComplete(ctx context.Context, s *continuousSource, store *store.Store, c *checkedCatalog) error {
+func (r *restore) awaitComplete(ctx context.Context, s *continuousSource, store *store.Store, work string,
+	c *checkedCatalog) error {
 	if s.at.IsZero() && time.Since(s.span.Last) > maxSilence {
 		return fmt.Errorf("the backup has stopped: its last restore point is %s; see modmirror status on the leader, "+
 			"or check that point with --at: %w", formatMoment(s.span.Last), artifact.ErrVerification)
@@ -45,6 +46,14 @@ func (r *restore) awaitComplete(ctx context.Context, s *continuousSource, store 
 
 		if !task.Sleep(ctx, drillPause) {
 			return context.Cause(ctx)
+		}
+
+		// A zip that was removed after the restore point never arrives, and only a later catalog shows
+		// that. The catalog may be large, so it is read only for the last attempt.
+		if attempt+1 == drillAttempts && len(r.report.Continuous.Missing) > 0 && s.latestErr == nil {
+			if err := s.readLatestCatalog(ctx, work); err != nil {
+				return err
+			}
 		}
 		if err := r.fillContinuous(ctx, s, store, c); err != nil {
 			return err

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"time"
 
@@ -33,6 +34,7 @@ func (s *continuousSource) Close() error { return nil }
 func (s *continuousSource) closeLatestCatalog() {
 	if s.latestCatalog != nil {
 		_ = s.latestCatalog.Close() // opened read-only, so the error can be ignored
+		s.latestCatalog = nil
 	}
 }
 
@@ -61,16 +63,28 @@ func (s *continuousSource) catalog(ctx context.Context, path string) (err error)
 
 	// Also rebuild the latest catalog, in order to report which revocations and removals this
 	// restore undoes.
-	path = filepath.Join(filepath.Dir(path), "last-"+catalog.Name)
-	last, err := continuous.WriteCatalog(ctx, s.store, time.Time{}, path)
-	if err == nil && last.Point != s.moment.Point {
-		s.latestCatalog, err = replicate.OpenCatalogFile(path)
-	}
+	err = s.readLatestCatalog(ctx, filepath.Dir(path))
 	if ctx.Err() != nil || errors.Is(err, artifact.ErrUnavailable) {
 		return err
 	}
 	s.latestErr = err // not fatal: the operator may be using --at because of this damage
 	return nil
+}
+
+// readLatestCatalog rebuilds the latest catalog in the work directory, and replaces an earlier copy.
+func (s *continuousSource) readLatestCatalog(ctx context.Context, work string) error {
+	s.closeLatestCatalog()
+	path := filepath.Join(work, "last-"+catalog.Name)
+	if err := os.RemoveAll(path); err != nil {
+		return err
+	}
+
+	last, err := continuous.WriteCatalog(ctx, s.store, time.Time{}, path)
+	if err == nil && last.Point != s.moment.Point {
+		s.span.Last = last.Time
+		s.latestCatalog, err = replicate.OpenCatalogFile(path)
+	}
+	return err
 }
 
 // checkNotMoved fails if the backup went on elsewhere, unless the operator has chosen a moment.

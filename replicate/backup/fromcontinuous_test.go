@@ -216,6 +216,54 @@ func TestIncompleteContinuousBackup(t *testing.T) {
 	})
 }
 
+// A removal can reach the bucket after the drill has read the catalog. It excuses only its own zip.
+func TestRemovalDuringDrill(t *testing.T) {
+	withContinuous(t, func(t *testing.T, v vault) {
+		removed, kept, earlier := v.object("m1"), v.object("m2"), time.Now()
+		time.Sleep(time.Minute)
+		v.addToken("later") // so that a drill with --at already has a later catalog
+		v.ship()
+		before := cloneBucket(v.Memory)
+		v.s.shrink()
+		v.ship()
+		after := v.Memory
+
+		drill := func(at time.Time, missing ...string) (DrillReport, error) {
+			v.Memory = cloneBucket(before)
+			for _, zip := range missing {
+				v.Set(zip, nil)
+			}
+			time.AfterFunc(time.Second, func() {
+				for _, name := range append(after.Names("catalog/"), after.Names("log/")...) {
+					v.Set(name, after.Bytes(name))
+				}
+			})
+
+			o := v.options()
+			o.At = at
+			return Drill(t.Context(), o, t.TempDir(), noMirror)
+		}
+
+		for _, at := range []time.Time{{}, earlier} {
+			rep, err := drill(at, removed)
+			if !errors.Is(err, errNoMirror) {
+				t.Fatalf("drill at %v: %v", at, err)
+			}
+			if got := rep.Restore.Continuous; len(got.Erased) != 1 || !got.Span.Last.After(got.Moment) {
+				t.Errorf("drill at %v: got %+v, want one erased zip and a later restore point", at, got)
+			}
+
+			_, err = drill(at, removed, kept)
+			wantError(t, err, "it lacks 1 blob, the first is the zip of example.com/m2")
+		}
+
+		segments := after.Names("log/")
+		flipByte(after, segments[len(segments)-1])
+		_, err := drill(time.Time{}, removed)
+		wantError(t, err, "the last restore point before the damage")
+	})
+}
+
 // A drill fails for a backup that has stopped, and not for that of an idle cluster.
 func TestDrillOfStoppedBackup(t *testing.T) {
 	withContinuous(t, func(t *testing.T, v vault) {

@@ -273,7 +273,7 @@ func (r *restore) fill(ctx context.Context, src restoreSource, work string, c *c
 		err := r.fillContinuous(ctx, s, store, c)
 		r.report.Copy = time.Since(began).Seconds()
 		if err == nil && r.isDrill {
-			err = r.awaitComplete(ctx, s, store, c)
+			err = r.awaitComplete(ctx, s, store, work, c)
 		}
 		return err
 	}
