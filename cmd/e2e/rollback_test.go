@@ -217,6 +217,8 @@ func (s *rollbackSite) wantOldReleaseReadsData() {
 	s.MustRun(append([]string{"restore", backup, "--sumdb", s.DB.Key(), "--data-dir", restored}, s.reach...)...)
 	s.old.MustRun("fsck", "--data-dir", restored)
 
+	// The old release's drill reports a removed zip as missing until the bucket has the removal.
+	s.WaitBucket()
 	for _, from := range []string{backup, "s3://test"} {
 		s.old.MustRun(append([]string{"restore", from, "--check", "--sumdb", s.DB.Key()}, s.reach...)...)
 	}

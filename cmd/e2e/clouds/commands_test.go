@@ -87,7 +87,7 @@ func TestDoctorAndRemoveReportSoftDelete(t *testing.T) {
 		n, m := s.Nodes[0], s.AddPublic("leak")
 		s.start(c.nodeFlags()...)
 		s.WantStatus(n.Process, zipPath(m), http.StatusOK)
-		s.waitBackup()
+		s.WaitBucket()
 
 		// The command waits only 15 s for the erasure, and then asks to be repeated.
 		s.WaitFor("erasure in the bucket", func() bool {
@@ -105,7 +105,7 @@ func TestSASIsNeverShown(t *testing.T) {
 	n, token := s.Nodes[0], c.newSAS("rwdl", time.Hour)
 	rewrite(c.keyFile, token)
 	s.start(c.nodeFlags()...)
-	s.waitBackup()
+	s.WaitBucket()
 	shown := s.doctor(c)
 
 	c.handle(func(w http.ResponseWriter, r *http.Request) { c.refuse(400, "InvalidUri", r.URL.RawQuery)(w, r) })

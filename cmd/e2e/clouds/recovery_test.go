@@ -25,14 +25,14 @@ func TestEveryDiskIsLost(t *testing.T) {
 		s.start(c.nodeFlags()...)
 		laptop := s.Laptop(s.Nodes[0].URL, nil)
 		old := s.buildNew(laptop, "old")
-		s.waitBackup()
+		s.WaitBucket()
 		s.buildNew(laptop, "last") // the backup may lack this commit, but the client's head has its record
 
 		s.loseDisks(c)
 		s.wantStored(old)
 		s.buildNew(laptop, "new")
 
-		s.waitBackup()
+		s.WaitBucket()
 		drill := s.MustRun(c.flags("restore", c.address.String(), "--sumdb", s.DB.Key(), "--check")...)
 		s.WantContains(drill, "the backup is good")
 		s.WantResponse(s.Nodes[0].Process, "/metrics", http.StatusOK, `modmirror_bucket_requests_total{operation="get"`)
@@ -47,17 +47,17 @@ func TestMoveToAnotherCloud(t *testing.T) {
 	s.start(from.nodeFlags()...)
 	laptop := s.Laptop(n.URL, nil)
 	old := s.buildNew(laptop, "old")
-	s.waitBackup()
+	s.WaitBucket()
 	s.waitEvicted(n)
 	s.MustStop(n.Process)
 
 	s.Vault.Down(true)
 	n.Env = []string{"AZURE_STORAGE_CONNECTION_STRING=AccountKey=" + accountKey + ";BlobEndpoint=" + from.endpoint}
 	s.start(to.nodeFlags()...)
-	s.waitBackup()
+	s.WaitBucket()
 	s.wantStored(old)
 	s.buildNew(laptop, "moved")
-	s.waitBackup()
+	s.WaitBucket()
 
 	n.Env = nil
 	s.loseDisks(to)
@@ -77,7 +77,7 @@ func TestChangeFromS3ToGSLosesNothing(t *testing.T) {
 			s.start("--bucket", "s3://"+c.address.Bucket+"/prod", "--cache-size", "1B")
 			laptop := s.Laptop(n.URL, nil)
 			old := s.buildNew(laptop, "old")
-			s.waitBackup()
+			s.WaitBucket()
 			earlier := filepath.Join(s.Dir, "backup")
 			s.MustRun(s.ArgsFor(n, "backup", earlier)...)
 			s.waitEvicted(n)
@@ -89,7 +89,7 @@ func TestChangeFromS3ToGSLosesNothing(t *testing.T) {
 			s.start(c.nodeFlags()...)
 			s.wantStored(old)
 			s.buildNew(laptop, "changed")
-			s.waitBackup()
+			s.WaitBucket()
 
 			settings := s.Write("node.yaml", fmt.Sprintf("{bucket: %q, bucket-endpoint: %q}", c.address, c.endpoint))
 			out, _ := s.Site.RunWithExitCode("restore", earlier, "--config", settings, "--sumdb", s.DB.Key(),

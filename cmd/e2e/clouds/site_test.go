@@ -3,20 +3,16 @@
 package clouds
 
 import (
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"os"
 	"path/filepath"
-	"slices"
 	"testing"
-	"time"
 
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/e2e/harness"
 	"modmirror/mirror/artifact"
-	"modmirror/replicate/backup/continuous"
 )
 
 // site is a company with a private checksum database.
@@ -41,20 +37,6 @@ func (s site) start(flags ...string) {
 	s.StartNodes()
 	s.WaitVoters(len(s.Nodes))
 	s.WaitTreeSize(s.Nodes[0].Process)
-}
-
-// waitBackup waits until the bucket has all earlier commits and their blobs.
-func (s site) waitBackup() {
-	s.T.Helper()
-	now, last := time.Now(), ""
-	s.WaitFor("complete backup", func() bool {
-		return slices.ContainsFunc(s.Alive(), func(n *harness.Node) bool {
-			var status struct{ Bucket continuous.Status }
-			_, last = s.Get(n.Process, "/status")
-			_ = json.Unmarshal([]byte(last), &status)
-			return status.Bucket.Current.After(now) && status.Bucket.Unconfirmed == 0
-		})
-	}, func() string { return last })
 }
 
 // waitEvicted waits until the node has no zip on its disk.

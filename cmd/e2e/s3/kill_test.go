@@ -58,7 +58,7 @@ func TestLeaderIsKilledDuringUploads(t *testing.T) {
 	s.WaitLeader().Kill()
 	release()
 
-	s.waitBucket()
+	s.WaitBucket()
 	s.wantBlobs(all...)
 	s.WantContains(s.restore(address, "--check"), "the backup is good")
 }

@@ -53,7 +53,7 @@ func TestEveryDiskIsLost(t *testing.T) {
 	}
 	sums := laptop.GoSum()
 	s.serves(first.Process, removed, denied)
-	s.waitBucket()
+	s.WaitBucket()
 	s.wantBlobs(append(public, removed)...)
 	s.WaitFor("tile in the bucket", func() bool { // the public database fits into one
 		for _, err := range s.store.List(t.Context(), "sumdb/", "") {
@@ -79,7 +79,7 @@ func TestEveryDiskIsLost(t *testing.T) {
 	s.remove(first, removed, "licence")
 	s.MustRun(s.ArgsFor(first, "policy", "apply", s.Write("policy.yaml", "rules: [{deny: "+denied.Path+", reason: unmaintained}]"))...)
 	s.MustRun(s.ArgsFor(first, "token", "revoke", "former")...)
-	s.waitBucket()
+	s.WaitBucket()
 	// The bucket may lack this commit when the nodes die. The client's head has its record.
 	s.Vault.Down(false)
 	build(t, laptop, s.release(lib, "v1.1.0"))
@@ -122,7 +122,7 @@ func TestEveryDiskIsLost(t *testing.T) {
 	}
 
 	// The new cluster goes on with the backup.
-	s.waitBucket()
+	s.WaitBucket()
 	s.WantContains(s.restore(address, "--check"), "the backup is good")
 	s.wantBlobs(public...)
 	if read(t.Context(), s.store, s.blobName(removed)) != nil {

@@ -4,7 +4,6 @@ package s3
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -12,7 +11,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/minio/minio-go/v7"
 	"golang.org/x/mod/module"
@@ -22,7 +20,6 @@ import (
 	"modmirror/mirror/mirrortest"
 	"modmirror/mirror/store/bucket"
 	"modmirror/mirror/store/bucket/s3"
-	"modmirror/replicate/backup/continuous"
 )
 
 const address = "s3://" + bucketName + "/prod"
@@ -84,19 +81,6 @@ func (s *site) serves(p *harness.Process, all ...module.Version) {
 			s.T.Errorf("the zip of %s has other bytes", m)
 		}
 	}
-}
-
-// waitBucket waits until a leader says that the bucket has all earlier commits and their blobs.
-func (s *site) waitBucket() {
-	s.T.Helper()
-	now, last := time.Now(), ""
-	s.WaitFor("complete backup", func() bool {
-		return slices.ContainsFunc(s.Alive(), func(n *harness.Node) bool {
-			var status struct{ Bucket continuous.Status }
-			_, last = s.Get(n.Process, "/status")
-			return json.Unmarshal([]byte(last), &status) == nil && status.Bucket.Current.After(now) && status.Bucket.Unconfirmed == 0
-		})
-	}, func() string { return last })
 }
 
 // read returns an object, or nil.
