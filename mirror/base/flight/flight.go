@@ -3,6 +3,9 @@
 // Concurrent requests for the same key share one run of the work, called a flight. A flight has its
 // own context and time budget, so it continues even if the first client disconnects. Each client
 // has its own timeout. The total number of flights that are running or waiting to run is limited.
+//
+// The budget starts anew whenever a transfer of the flight makes progress; see [stall.WithBudget].
+// So do the budgets of the callers that wait for the flight.
 package flight
 
 import (
@@ -19,6 +22,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/stall"
 	"modmirror/mirror/base/task"
 )
 
@@ -61,11 +65,12 @@ type Group struct {
 	waitCtx     context.Context // cancelled when Close times out, which releases waiting clients
 	stopWaiting context.CancelFunc
 
-	// mu guards closed. It also ensures that running.Add is not called once Close has begun to
-	// wait.
-	mu      sync.Mutex
-	closed  bool
-	running sync.WaitGroup
+	// mu guards closed and contexts. It also ensures that running.Add is not called once Close has
+	// begun to wait.
+	mu       sync.Mutex
+	closed   bool
+	contexts map[string]context.Context // the contexts of the running flights, by key
+	running  sync.WaitGroup
 }
 
 // Limits that are not configurable.
@@ -103,6 +108,7 @@ func NewGroup(l Limits) *Group {
 		Checks:       fairshare.New(l.MaxChecks),
 		PeerRequests: make(task.Semaphore, l.MaxQueue),
 		large:        fairshare.NewLarge(maxLarge),
+		contexts:     map[string]context.Context{},
 	}
 	g.baseCtx, g.cancel = context.WithCancel(context.Background())
 	g.waitCtx, g.stopWaiting = context.WithCancel(context.Background())
@@ -157,11 +163,18 @@ func (g *Group) Job(key string, budget time.Duration, slots fairshare.Taker) Job
 }
 
 // WaitError means that a client timed out while the shared work was still running.
-type WaitError struct{ Wait time.Duration }
+type WaitError struct {
+	Wait     time.Duration
+	Progress stall.Progress // zero if no transfer has begun
+}
 
 func (e *WaitError) Error() string {
-	return fmt.Sprintf("not ready after %v; the fetch continues, try again", e.Wait)
+	if e.Progress.At.IsZero() {
+		return fmt.Sprintf("not ready after %v; the fetch continues, try again", e.Wait)
+	}
+	return fmt.Sprintf("not ready after %v: %v; the fetch continues, try again", e.Wait, e.Progress)
 }
+
 func (e *WaitError) Unwrap() error { return context.DeadlineExceeded }
 
 // IsWaitError reports whether err wraps a [WaitError].
@@ -185,18 +198,24 @@ func Do[T any](ctx context.Context, j Job, work func(context.Context) (T, error)
 
 	timer := time.NewTimer(j.Wait)
 	defer timer.Stop()
+	report := time.NewTicker(stall.ReportEvery)
+	defer report.Stop()
 
-	select {
-	case r := <-done:
-		v, _ = r.Val.(T)
-		return v, outcome, r.Err
-	case <-ctx.Done():
-		return v, 0, context.Cause(ctx)
-	case <-j.group.waitCtx.Done():
-		// Close has timed out. Return now, because the cancelled work may take a while to stop.
-		return v, 0, ErrClosing
-	case <-timer.C:
-		return v, 0, &WaitError{Wait: j.Wait}
+	for {
+		select {
+		case r := <-done:
+			v, _ = r.Val.(T)
+			return v, outcome, r.Err
+		case <-report.C:
+			stall.Report(ctx, j.progress())
+		case <-ctx.Done():
+			return v, 0, j.withProgress(context.Cause(ctx))
+		case <-j.group.waitCtx.Done():
+			// Close has timed out. Return now, because the cancelled work may take a while to stop.
+			return v, 0, ErrClosing
+		case <-timer.C:
+			return v, 0, &WaitError{Wait: j.Wait, Progress: j.progress()}
+		}
 	}
 }
 
@@ -209,6 +228,7 @@ func Start[T any](j Job, work func(context.Context) (T, error)) {
 // run adapts [Group.Run] to work that returns a value.
 func run[T any](j Job, client string, parent *place, work func(context.Context) (T, error)) (v T, err error) {
 	err = j.group.run(client, parent, j.budget, j.slots, func(ctx context.Context) (err error) {
+		defer j.register(ctx)()
 		v, err = work(ctx)
 		return err
 	})
@@ -233,7 +253,7 @@ func (g *Group) run(client string, parent *place, budget time.Duration, slots fa
 	defer task.Recover(&err)
 
 	ctx = context.WithValue(ctx, placeKey{g}, p)
-	ctx, cancel := context.WithTimeoutCause(ctx, budget, &task.BudgetError{Budget: budget})
+	ctx, cancel := stall.WithBudget(ctx, budget)
 	defer cancel()
 
 	ctx, slot, err := fairshare.Hold(ctx, slots)

@@ -1,0 +1,87 @@
+// Package stall decides when a transfer has failed for being slow. One rule applies to clients,
+// uploads, upstreams, peers and buckets. A transfer has stalled if it is silent, or if it stays
+// below 1 KiB/s for a minute. Each path says how long a silence it tolerates.
+//
+// Only the time spent waiting for the other host counts, so a slow local disk or a rate limit is
+// never mistaken for a stall.
+//
+//	Meter        the rule itself, for a caller that sets deadlines on a connection
+//	Watchdog     the rule with a timer, for a caller that can cancel its request
+//	Reader       the rule for a body that its reader cannot interrupt
+//	WithBudget   a timeout for the work around a transfer, which starts anew with each progress
+package stall
+
+import (
+	"context"
+	"fmt"
+	"time"
+)
+
+const (
+	// MinRate is the rate in bytes per second below which a transfer has stalled.
+	MinRate = 1 << 10
+	// Period is how long a transfer may stay below MinRate.
+	Period = time.Minute
+)
+
+// IsProgress reports whether an attempt that added n bytes before it broke has kept MinRate. It
+// counts as at least a second long, which bounds the number of such attempts.
+func IsProgress(n int64, took time.Duration) bool {
+	return float64(n) >= MinRate*max(took, time.Second).Seconds()
+}
+
+// Error says that a transfer has stalled. It matches [context.DeadlineExceeded].
+type Error struct {
+	Bytes  int64 // the bytes that arrived during Waited; 0 for a silence
+	Waited time.Duration
+}
+
+func (e *Error) Error() string {
+	if e.Bytes == 0 {
+		return fmt.Sprintf("no data for %v", e.Waited.Round(time.Millisecond))
+	}
+	return fmt.Sprintf("too slow: %d bytes in %v", e.Bytes, e.Waited.Round(time.Second))
+}
+
+func (e *Error) Unwrap() error { return context.DeadlineExceeded }
+
+// Meter applies the rule to one transfer. It is not safe for concurrent use.
+type Meter struct {
+	Silence time.Duration // how long the other host may be silent
+
+	silent time.Duration // time waited since the last byte
+	waited time.Duration // time waited in the current period
+	bytes  int64         // bytes transferred in the current period
+}
+
+// Timeout returns how long the next read or write may take. It is not positive after a stall.
+func (m *Meter) Timeout() time.Duration {
+	if m.isTooSlow() {
+		return 0
+	}
+	return m.Silence - m.silent
+}
+
+// Add records a read or write.
+func (m *Meter) Add(n int64, took time.Duration) {
+	m.silent += took
+	if n > 0 {
+		m.silent = 0
+	}
+
+	m.bytes += n
+	m.waited += took
+	if m.waited >= Period && IsProgress(m.bytes, m.waited) {
+		m.bytes, m.waited = 0, 0
+	}
+}
+
+func (m *Meter) isTooSlow() bool { return m.waited >= Period }
+
+// Err returns the error for a transfer whose [Meter.Timeout] has passed.
+func (m *Meter) Err() error {
+	if m.isTooSlow() {
+		return &Error{Bytes: m.bytes, Waited: m.waited}
+	}
+	return &Error{Waited: m.Silence}
+}
