@@ -1,8 +1,8 @@
 // Package expiry decides when to warn that a certificate or a stored credential expires. The status
 // and modmirror doctor use it, and the alerts get its result through metrics.
 //
-// The warning covers the last twelfth of the life, because automatic renewals come earlier. For
-// example, Vault Agent renews a certificate of 32 days near day 28, and the warning begins on day 30.
+// A warning begins only when an automatic renewal is overdue. For example, Vault Agent renews a
+// certificate as late as 95% of its life, so one of 20 days gets a warning on its last day.
 package expiry
 
 import (
@@ -30,7 +30,7 @@ type Life struct {
 	Renewed     time.Time // when the node saw the credential replace another one
 }
 
-// End returns the end of the life, with its period of notice.
+// End returns the end of the life, with its last twelfth as the period of notice.
 func (l Life) End() Date {
 	from := l.From
 	if from.IsZero() && l.Until.Sub(l.Renewed) < week {
@@ -52,13 +52,16 @@ const (
 	Inspected = 2 * week // in a check that runs only now and then
 )
 
-// OfCertificate returns the end of a certificate. One of 90 days or more gets longNotice.
+// OfCertificate returns the end of a certificate. One of 90 days or more gets longNotice, and a
+// shorter one the last twentieth of its life.
 func OfCertificate(c *x509.Certificate, longNotice time.Duration) Date {
+	life := c.NotAfter.Sub(c.NotBefore)
+
 	// The last second is part of the validity (RFC 5280, section 4.1.2.5).
-	if c.NotAfter.Sub(c.NotBefore) >= 90*day-time.Second {
+	if life >= 90*day-time.Second {
 		return Date{At: c.NotAfter, Notice: longNotice}
 	}
-	return Life{From: c.NotBefore, Until: c.NotAfter}.End()
+	return Date{At: c.NotAfter, Notice: max(life/20, 0)}
 }
 
 // Warning returns a text such as "the SAS expires at …", or "" if no warning is due.

@@ -16,8 +16,8 @@ func TestWarningBeginsAtNotice(t *testing.T) {
 		date Date
 		want time.Duration
 	}{
-		"certificate of 72 hours": {certificate(3*day, Monitored), 6 * time.Hour},
-		"certificate of 32 days":  {certificate(32*day, Inspected), 64 * time.Hour},
+		"certificate of 72 hours": {certificate(3*day, Monitored), 216 * time.Minute},
+		"certificate of 80 days":  {certificate(80*day, Inspected), 4 * day},
 		"certificate of 90 days":  {certificate(90*day-time.Second, Inspected), 14 * day},
 		"certificate of a year":   {certificate(365*day, Monitored), week},
 		"SAS of 360 days":         {Life{From: end.Add(-360 * day), Until: end}.End(), 30 * day},
