@@ -111,8 +111,7 @@ func MarkSince(err error, since time.Time) error {
 // canceled request, an invalid certificate and a refusal by the HTTP proxy are not transient, and
 // stay unmarked.
 func MarkTransport(err error) error {
-	badCertificate := errors.As(err, new(*tls.CertificateVerificationError))
-	if errors.Is(err, context.Canceled) || badCertificate || egress.IsRefusal(err) {
+	if errors.Is(err, context.Canceled) || isBadCertificate(err) || egress.IsRefusal(err) {
 		return err
 	}
 
@@ -121,6 +120,8 @@ func MarkTransport(err error) error {
 	}
 	return Mark(err)
 }
+
+func isBadCertificate(err error) bool { return errors.As(err, new(*tls.CertificateVerificationError)) }
 
 // isTLSResponse reports whether a host has ended a TLS handshake with an alert, or speaks no TLS.
 func isTLSResponse(err error) bool {

@@ -102,6 +102,9 @@ func (h Health) And(other Health) Health {
 // ProbeResult turns the result of an HTTP request into that of a probe, and closes the body. Any
 // status counts as success, except those that [MarkStatus] considers transient.
 func ProbeResult(resp *http.Response, err error) error {
+	if isTLSResponse(err) || isBadCertificate(err) { // the host responds, and may work for other clients
+		return artifact.MayHaveMoved(err)
+	}
 	if err != nil {
 		return err
 	}
