@@ -72,6 +72,7 @@ type simNode struct {
 	ip      string
 	zone    string
 	role    string
+	flags   []string                // if set, all flags
 	extra   []string                // further flags
 	edit    func(*replicate.Config) // of the catalog; nil: nothing
 	private config.Private          // of its configuration
@@ -156,6 +157,10 @@ func (n *simNode) wipe() {
 func (n *simNode) label() string { return fmt.Sprintf("%s.%d", n.name, n.wipes) }
 
 func (n *simNode) args() []string {
+	if n.flags != nil {
+		return n.flags
+	}
+
 	var join []string
 	for _, o := range n.sim.nodes {
 		join = append(join, o.ip+":3001")

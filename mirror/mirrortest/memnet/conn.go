@@ -105,6 +105,7 @@ type stream struct {
 	ended   bool  // the writer has closed
 	muted   bool  // the writer is dead: nothing more arrives
 	err     error // of the reader
+	passage passage
 
 	readDeadline, writeDeadline time.Time
 }
@@ -149,10 +150,11 @@ func (s *stream) mute() { s.update(func() { s.muted = true }) }
 
 // room returns how many of size bytes fit into the window, or what to wait for.
 func (s *stream) room(size int) (int, waiter, error) {
+	window := s.net.window(s.link, size)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	switch window := s.net.config.Window; {
+	switch {
 	case hasPassed(s.writeDeadline):
 		return 0, waiter{}, os.ErrDeadlineExceeded
 	case window == 0:
@@ -190,9 +192,8 @@ func (s *stream) read(p []byte) (int, error) {
 func (s *stream) take(p []byte) (int, waiter, error) {
 	// Both locks are held, so that a link cannot reopen between the check and the wait.
 	s.net.mu.Lock()
-	cut := s.net.cut[s.link]
+	defer s.net.mu.Unlock()
 	s.mu.Lock()
-	s.net.mu.Unlock()
 	defer s.mu.Unlock()
 
 	switch {
@@ -200,7 +201,7 @@ func (s *stream) take(p []byte) (int, waiter, error) {
 		return 0, waiter{}, s.err
 	case hasPassed(s.readDeadline):
 		return 0, waiter{}, os.ErrDeadlineExceeded
-	case len(s.queue) == 0 || cut:
+	case len(s.queue) == 0 || s.net.cut[s.link]:
 		return 0, s.waiter(s.readDeadline), nil
 	}
 
@@ -212,7 +213,12 @@ func (s *stream) take(p []byte) (int, waiter, error) {
 		return 0, waiter{}, io.EOF
 	}
 
-	n := copy(p, first.data)
+	n, w, err := s.net.bottlenecks[s.link].admit(s, min(len(p), len(first.data)))
+	if n == 0 {
+		return 0, w, err
+	}
+
+	copy(p, first.data[:n])
 	if first.data = first.data[n:]; len(first.data) == 0 {
 		s.queue[0] = packet{}
 		s.queue = s.queue[1:]

@@ -44,6 +44,8 @@ type Network struct {
 	noDial    map[Link]bool   // see BlockDials
 	dark      map[string]bool // hosts without power
 	ports     int
+
+	bottlenecks map[Link]*Bottleneck
 }
 
 // New returns a network without hosts.
@@ -51,6 +53,7 @@ func New(c Config) *Network {
 	return &Network{
 		config: c, listeners: map[string]*listener{}, conns: map[*conn]bool{},
 		cut: map[Link]bool{}, noDial: map[Link]bool{}, dark: map[string]bool{},
+		bottlenecks: map[Link]*Bottleneck{},
 	}
 }
 
@@ -84,11 +87,12 @@ func (n *Network) BlockDials(l Link) {
 	}
 }
 
-// Heal ends all cuts, and allows all dials.
+// Heal ends all cuts and bottlenecks, and allows all dials.
 func (n *Network) Heal() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	clear(n.cut)
+	clear(n.bottlenecks)
 	clear(n.noDial)
 	n.wakeReaders()
 }
