@@ -22,7 +22,8 @@ import (
 // untouchable is an Upstream that fails the test if it is asked.
 type untouchable struct{ t *testing.T }
 
-func (u untouchable) Fetch(_ context.Context, m module.Version, k artifact.Kind, _ func(io.Reader, int64, string) error) error {
+func (u untouchable) Fetch(_ context.Context, m module.Version, k artifact.Kind, _ *artifact.Resume,
+	_ func(io.Reader, int64, string) error) error {
 	u.t.Errorf("the upstream was asked for %s %s", m, k)
 	return artifact.ErrUnavailable
 }

@@ -88,7 +88,7 @@ func TestEarlyBroken(t *testing.T) {
 				if tries++; tries == 1 {
 					return accept(strings.NewReader("module"), 100, "first")
 				}
-				return up.Fetch(ctx, m, k, accept)
+				return up.Fetch(ctx, m, k, nil, accept)
 			}}
 		})
 		g.want(helloPath+"v1.0.0.mod", 200, "module example.com/hello")

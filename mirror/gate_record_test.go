@@ -37,7 +37,8 @@ func (n *newcomer) bytes(k artifact.Kind) string {
 	}[k]
 }
 
-func (n *newcomer) Fetch(_ context.Context, mv module.Version, k artifact.Kind, accept func(io.Reader, int64, string) error) error {
+func (n *newcomer) Fetch(_ context.Context, mv module.Version, k artifact.Kind, _ *artifact.Resume,
+	accept func(io.Reader, int64, string) error) error {
 	n.asked.Add(1)
 	if n.err != nil {
 		return fmt.Errorf("said by the upstream: %w", n.err)

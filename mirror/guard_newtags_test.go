@@ -54,12 +54,12 @@ func TestDeniedCommitIsNotServedUnderATagJustPushed(t *testing.T) {
 // withholdingHost refuses to deliver wrongTag, as the git source does for a removed commit.
 type withholdingHost struct{ *tagHost }
 
-func (h withholdingHost) Fetch(ctx context.Context, mv module.Version, k artifact.Kind,
+func (h withholdingHost) Fetch(ctx context.Context, mv module.Version, k artifact.Kind, _ *artifact.Resume,
 	accept func(io.Reader, int64, string) error) error {
 	if mv == wrongTag {
 		return artifact.ErrWithheld
 	}
-	return h.tagHost.Fetch(ctx, mv, k, accept)
+	return h.tagHost.Fetch(ctx, mv, k, nil, accept)
 }
 
 func TestWithheldTagLeavesTheListOfAnOldName(t *testing.T) {

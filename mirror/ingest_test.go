@@ -201,7 +201,8 @@ type source struct {
 	fetch func(ctx context.Context, m module.Version, k artifact.Kind, accept func(io.Reader, int64, string) error) error
 }
 
-func (s source) Fetch(ctx context.Context, m module.Version, k artifact.Kind, accept func(io.Reader, int64, string) error) error {
+func (s source) Fetch(ctx context.Context, m module.Version, k artifact.Kind, _ *artifact.Resume,
+	accept func(io.Reader, int64, string) error) error {
 	return s.fetch(ctx, m, k, accept)
 }
 

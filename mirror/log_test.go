@@ -71,10 +71,10 @@ type delayedUpstream struct {
 	delay time.Duration
 }
 
-func (d delayedUpstream) Fetch(ctx context.Context, m module.Version, k artifact.Kind,
+func (d delayedUpstream) Fetch(ctx context.Context, m module.Version, k artifact.Kind, _ *artifact.Resume,
 	accept func(io.Reader, int64, string) error) error {
 	time.Sleep(d.delay)
-	return d.Upstream.Fetch(ctx, m, k, accept)
+	return d.Upstream.Fetch(ctx, m, k, nil, accept)
 }
 
 // delayedClient waits before it accepts a part of the response.

@@ -216,13 +216,13 @@ type lateSource struct {
 	missingUntil atomic.Pointer[time.Time]
 }
 
-func (s *lateSource) Fetch(ctx context.Context, mv module.Version, k artifact.Kind,
+func (s *lateSource) Fetch(ctx context.Context, mv module.Version, k artifact.Kind, _ *artifact.Resume,
 	accept func(io.Reader, int64, string) error) error {
 	if until := s.missingUntil.Load(); until != nil && time.Now().Before(*until) {
 		time.Sleep(time.Until(*until))
 		return artifact.NotExist("unknown revision")
 	}
-	return s.Upstream.Fetch(ctx, mv, k, accept)
+	return s.Upstream.Fetch(ctx, mv, k, nil, accept)
 }
 
 func TestPushedTagIsFoundDespiteAnEarlierFetch(t *testing.T) {

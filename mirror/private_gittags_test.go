@@ -69,7 +69,7 @@ func (h *tagHost) Query(ctx context.Context, path, query string) ([]byte, error)
 	return fmt.Appendf(nil, `{"Version":%q,"Origin":{%s}}`, query, origin), h.err
 }
 
-func (h *tagHost) Fetch(ctx context.Context, mv module.Version, k artifact.Kind,
+func (h *tagHost) Fetch(ctx context.Context, mv module.Version, k artifact.Kind, _ *artifact.Resume,
 	accept func(io.Reader, int64, string) error) error {
 	info, err := h.Query(ctx, mv.Path, mv.Version)
 	switch {
@@ -78,7 +78,7 @@ func (h *tagHost) Fetch(ctx context.Context, mv module.Version, k artifact.Kind,
 	case k == artifact.Info:
 		return accept(bytes.NewReader(info), int64(len(info)), "git")
 	}
-	return h.Upstream.Fetch(ctx, mv, k, accept)
+	return h.Upstream.Fetch(ctx, mv, k, nil, accept)
 }
 
 // change changes the host, and lets the mirror's caches expire.

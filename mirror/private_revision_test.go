@@ -19,11 +19,12 @@ type resolving struct {
 	resolved atomic.Int32
 }
 
-func (s *resolving) Fetch(ctx context.Context, m module.Version, k artifact.Kind, accept func(io.Reader, int64, string) error) error {
+func (s *resolving) Fetch(ctx context.Context, m module.Version, k artifact.Kind, _ *artifact.Resume,
+	accept func(io.Reader, int64, string) error) error {
 	if _, err := artifact.Pinned(ctx, func() (int32, error) { return s.resolved.Add(1), nil }); err != nil {
 		return err
 	}
-	return s.Upstream.Fetch(ctx, m, k, accept)
+	return s.Upstream.Fetch(ctx, m, k, nil, accept)
 }
 
 // The info, go.mod and zip of a new private version come from one revision of the source.

@@ -27,7 +27,8 @@ func (nothing) no(what any) error {
 func (n nothing) Record(_ context.Context, m module.Version) (artifact.Record, error) {
 	return artifact.Record{}, n.no(m)
 }
-func (n nothing) Fetch(_ context.Context, m module.Version, _ artifact.Kind, _ func(io.Reader, int64, string) error) error {
+func (n nothing) Fetch(_ context.Context, m module.Version, _ artifact.Kind, _ *artifact.Resume,
+	_ func(io.Reader, int64, string) error) error {
 	return n.no(m)
 }
 func (n nothing) Versions(_ context.Context, path string) ([]byte, error) {

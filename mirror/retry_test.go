@@ -37,11 +37,12 @@ func (f *flaky) fault() error {
 // wrap is an option of a rig or a bench.
 func (f *flaky) wrap(c *setup) { f.Upstream, c.Upstream = c.Upstream, f }
 
-func (f *flaky) Fetch(ctx context.Context, m module.Version, k artifact.Kind, accept func(io.Reader, int64, string) error) error {
+func (f *flaky) Fetch(ctx context.Context, m module.Version, k artifact.Kind, _ *artifact.Resume,
+	accept func(io.Reader, int64, string) error) error {
 	if err := f.fault(); err != nil {
 		return err
 	}
-	return f.Upstream.Fetch(ctx, m, k, accept)
+	return f.Upstream.Fetch(ctx, m, k, nil, accept)
 }
 
 func (f *flaky) Versions(ctx context.Context, path string) ([]byte, error) {

@@ -22,6 +22,12 @@ type Want struct {
 	// blob.
 	Background *Background
 	Reach      Reach
+
+	// Offset returns how many bytes of the blob this node has now, so that a request can omit them.
+	// It may be nil.
+	Offset func() int64
+	// From limits the pull to the source with this name, which has sent a part of the blob before.
+	From string
 }
 
 // Reach selects which peers are asked for a missing blob. A node with a bucket asks ZonePeers
@@ -60,6 +66,16 @@ func (b *Background) Promoted() <-chan struct{} {
 	return b.promoted
 }
 
+// IsPromoted reports whether the pull has full priority.
+func (b *Background) IsPromoted() bool {
+	select {
+	case <-b.Promoted():
+		return true
+	default:
+		return false
+	}
+}
+
 var alwaysClosed = func() chan struct{} {
 	c := make(chan struct{})
 	close(c)
@@ -69,10 +85,8 @@ var alwaysClosed = func() chan struct{} {
 // Throttle slows down a low-priority pull by calling wait. If the pull is promoted to full
 // priority, Throttle cancels the call and returns nil.
 func (b *Background) Throttle(ctx context.Context, wait func(context.Context) error) error {
-	select {
-	case <-b.Promoted():
+	if b.IsPromoted() {
 		return nil
-	default:
 	}
 
 	waitCtx, cancel := context.WithCancel(ctx)

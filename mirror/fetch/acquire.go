@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"sync"
-	"time"
 
 	"golang.org/x/mod/module"
 
@@ -45,13 +44,8 @@ func (f *Fetcher) Acquire(ctx context.Context, mv module.Version, k artifact.Kin
 	defer cancel()
 
 	key := flight.Key(k, mv)
-	budget := f.config.Flights.Budget(k)
-	if f.acquireLimit != nil && k == artifact.Zip {
-		// Allow enough time to download the largest zip at the lowest rate.
-		budget += time.Duration(artifact.MaxZip/MinAcquireLimit) * time.Second
-	}
-	job := f.config.Flights.Job(key, budget, f.config.Flights.Slots(k))
-	job.Wait = budget
+	job := f.config.Flights.Job(key, f.config.Flights.Budget(k), f.config.Flights.Slots(k))
+	job.Wait = flight.UntilDone
 
 	got, _, err := flight.Do(ctx, job, func(ctx context.Context) (fetchResult, error) {
 		if f.acquireLimit == nil {

@@ -71,6 +71,7 @@ type Config struct {
 	Index     resolve.Index
 	Changes   upkeep.Catalog // signals commits; may be nil
 	Store     *store.Store
+	Upstream  gate.Upstream  // may be nil if the mirror is offline
 	Checksums gate.Checksums // may be nil if the mirror is offline
 	Peers     Peers          // nil if the node has no peers
 	Private   *private.List  // if nil, all modules are public

@@ -351,7 +351,8 @@ func (f *Fetcher) ingest(ctx context.Context, mv module.Version, k artifact.Kind
 
 	current := got.man
 	man, b, err := f.gate.Ingest(ctx, current, k, id, pace)
-	if errors.Is(err, artifact.ErrConflict) && current.Record.IsZero() && f.config.Private.IsServed(mv.Path) {
+	isConflict := errors.Is(err, artifact.ErrConflict) && current.Record.IsZero() && f.config.Private.IsServed(mv.Path)
+	if isConflict || errors.As(err, new(*gate.TakenOverError)) {
 		return f.awaitCommit(ctx, mv, k) // a peer committed first, so its artifact is served
 	}
 	if err != nil {
@@ -385,16 +386,24 @@ func (f *Fetcher) prepareFetch(ctx context.Context, mv module.Version,
 		a.Close()
 		return fetchResult{man: current, bytes: a.Bytes}, true, err
 	}
-	// This node has no source configured for this private module. Falling back to the public
-	// upstream would leak the module path.
-	if f.config.Private.IsUnlisted(current) {
-		return fetchResult{}, true, fmt.Errorf("%s %s: it is private, and no entry of this node's configuration says "+
-			"where it comes from; give all nodes the same entries: %w", mv, k, artifact.ErrUnavailable)
-	}
-	if f.config.Resolver.TakesUploads(mv.Path) {
-		return fetchResult{}, true, explainLostUpload(artifact.ErrUnavailable)
+	if err := f.checkHasSource(current, k); err != nil {
+		return fetchResult{}, true, err
 	}
 	return fetchResult{man: current}, false, nil
+}
+
+// checkHasSource returns an error if no upstream may be asked for a version.
+func (f *Fetcher) checkHasSource(man artifact.Manifest, k artifact.Kind) error {
+	// This node has no source configured for this private module. Falling back to the public
+	// upstream would leak the module path.
+	if f.config.Private.IsUnlisted(man) {
+		return fmt.Errorf("%s %s: it is private, and no entry of this node's configuration says "+
+			"where it comes from; give all nodes the same entries: %w", man.Module, k, artifact.ErrUnavailable)
+	}
+	if f.config.Resolver.TakesUploads(man.Module.Path) {
+		return explainLostUpload(artifact.ErrUnavailable)
+	}
+	return nil
 }
 
 // noteAbsent caches the error of a fetch if it is "not found", and may replace it; see

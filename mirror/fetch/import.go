@@ -94,12 +94,14 @@ func (im *Importer) Lacks(ctx context.Context, man artifact.Manifest, k artifact
 func (im *Importer) restore(ctx context.Context, current artifact.Manifest, o gate.Offer) error {
 	if o.Mod != nil && im.Lacks(ctx, current, artifact.Mod) {
 		goMod := bytes.NewReader(o.Mod)
-		if err := im.fetcher.gate.Admit(ctx, current, artifact.Mod, current.Mod, goMod, "import", nil); err != nil {
+		if err := im.fetcher.gate.Admit(ctx, current, artifact.Mod, current.Mod,
+			gate.Delivery{Body: goMod, Source: "import"}); err != nil {
 			return err
 		}
 	}
 	if o.Zip != nil && im.Lacks(ctx, current, artifact.Zip) {
-		return im.fetcher.gate.Admit(ctx, current, artifact.Zip, current.Zip, o.Zip, "import", nil)
+		return im.fetcher.gate.Admit(ctx, current, artifact.Zip, current.Zip,
+			gate.Delivery{Body: o.Zip, Source: "import"})
 	}
 	return nil
 }

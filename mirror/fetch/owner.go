@@ -13,6 +13,7 @@ import (
 	"modmirror/mirror/base/flight"
 	"modmirror/mirror/base/printable"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/base/stall"
 	"modmirror/mirror/base/task"
 	"modmirror/mirror/store/gate"
 )
@@ -128,8 +129,7 @@ func (f *Fetcher) askOwner(ctx context.Context, mv module.Version,
 		return got, true, err
 	}
 
-	budget := f.config.Flights.Budget(k)
-	askCtx, cancel := context.WithTimeoutCause(ctx, budget, &task.BudgetError{Budget: budget})
+	askCtx, cancel := stall.WithBudget(ctx, f.config.Flights.Budget(k))
 	man, ok, err := f.config.Peers.Resolve(askCtx, mv, k)
 	err = retry.ExplainTimeout(askCtx, f.config.Log, "another node", err)
 	cancel()

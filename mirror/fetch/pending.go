@@ -18,6 +18,7 @@ import (
 	"modmirror/mirror/base/disk"
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/flight"
+	"modmirror/mirror/base/stall"
 	"modmirror/mirror/store"
 	"modmirror/mirror/store/gate"
 )
@@ -259,7 +260,7 @@ func (f *Fetcher) CommitOnce(ctx context.Context) bool {
 			return
 		}
 
-		ctx, cancel := context.WithTimeout(ctx, f.config.Flights.Budget(item.Kind))
+		ctx, cancel := stall.WithBudget(ctx, f.config.Flights.Budget(item.Kind))
 		defer cancel()
 		if _, err := f.commitItem(ctx, item); errors.Is(err, artifact.ErrNoQuorum) {
 			noQuorum.Store(true)

@@ -67,13 +67,14 @@ func (s *Sources) AddCounters() {
 }
 
 // Fetch implements [Upstream].
-func (s *Sources) Fetch(ctx context.Context, m module.Version, k artifact.Kind,
+func (s *Sources) Fetch(ctx context.Context, m module.Version, k artifact.Kind, resume *artifact.Resume,
 	accept func(io.Reader, int64, string) error) error {
 	var acceptErr error
-	err := s.upstream.Fetch(ctx, m, k, func(body io.Reader, size int64, source string) error {
+	err := s.upstream.Fetch(ctx, m, k, resume, func(body io.Reader, size int64, source string) error {
 		acceptErr = accept(body, size, source)
 		return acceptErr
 	})
+
 	if acceptErr != nil {
 		// The source did respond, but accept rejected the download. That does not count as a
 		// failure of the source.

@@ -1,9 +1,11 @@
 package fetch
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 
@@ -12,6 +14,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/flight"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/fetch/transfer"
 	"modmirror/mirror/store/gate"
 	"modmirror/mirror/store/upkeep"
 )
@@ -91,6 +94,18 @@ func (f *Fetcher) fetchFromPeer(ctx context.Context, man artifact.Manifest, k ar
 	return Artifact{}, retry.Either(fmt.Errorf("%w; other nodes: %v", openErr, err), err)
 }
 
+// FetchRest implements [transfer.UpstreamFunc].
+func (f *Fetcher) FetchRest(ctx context.Context, man artifact.Manifest, resume *artifact.Resume,
+	accept func(body io.Reader, size int64, source string) error) error {
+	if f.config.Resolver.IsOffline() {
+		return artifact.ErrOffline
+	}
+	if err := cmp.Or(f.config.Guard.MayStore(ctx, man, artifact.Zip), f.checkHasSource(man, artifact.Zip)); err != nil {
+		return err
+	}
+	return f.config.Upstream.Fetch(ctx, man.Module, artifact.Zip, resume, accept)
+}
+
 // Cached returns the subset of the given versions that can be served without the upstream. With
 // [Config.NoOtherCopies], a manifest is not enough, because it remains after the zip is evicted.
 func (f *Fetcher) Cached(ctx context.Context, path string, held []string) (cached []string) {
@@ -131,7 +146,7 @@ func (f *Fetcher) OpenZipFor(ctx context.Context, man artifact.Manifest,
 // back on the upstream only if every peer reports that it lacks the blob, or if this node has lost
 // its copy. This keeps nodes that are merely catching up from all downloading from the upstream.
 func (f *Fetcher) Refill(ctx context.Context, man artifact.Manifest, k artifact.Kind, lost bool) error {
-	ctx, cancel := f.config.Puller.RefillContext(ctx, man.Ref(k).Size)
+	ctx, cancel := transfer.RefillContext(ctx)
 	defer cancel()
 
 	err := fmt.Errorf("there is no other node: %w", fs.ErrNotExist)

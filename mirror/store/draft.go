@@ -353,6 +353,9 @@ func (d *Draft) readBack() error {
 	return nil
 }
 
+// Err returns the error of a failed Write, after which the draft takes no more bytes.
+func (d *Draft) Err() error { return d.err }
+
 // Discard closes the draft and deletes its temporary file. It does nothing after Commit, Quarantine
 // or an earlier Discard.
 func (d *Draft) Discard() {

@@ -4,9 +4,8 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"time"
 
-	"modmirror/mirror/base/bounded"
+	"modmirror/mirror/base/stall"
 )
 
 // checkedBody enforces the size limits of a response. It records the first error, so that doRequest
@@ -46,47 +45,23 @@ func (b *checkedBody) Read(p []byte) (int, error) {
 	return 0, b.err
 }
 
-// idleBody is a response body whose reads fail if the server stalls or sends less than minRate
-// bytes per second. Time that the caller spends between reads does not count.
-type idleBody struct {
+// watchedBody is a response body whose reads fail if it stalls.
+type watchedBody struct {
 	io.ReadCloser
-	watch *bounded.Watchdog // cancels ctx when a read stalls
+	watch *stall.Watchdog // cancels ctx
 	ctx   context.Context
 	done  func()
-
-	waited time.Duration // time spent blocked in Read since the last rate check
-	n      int           // bytes read since the last rate check
 }
 
-func (b *idleBody) Read(p []byte) (int, error) {
-	begin := time.Now()
+func (b *watchedBody) Read(p []byte) (int, error) {
 	n, err := b.watch.Read(b.ReadCloser, p)
 	if err != nil && err != io.EOF && b.ctx.Err() != nil {
 		err = context.Cause(b.ctx)
 	}
-	if err == nil {
-		err = b.checkRate(n, time.Since(begin))
-	}
 	return n, err
 }
 
-// checkRate records a read and fails if the transfer is too slow. A server that trickles data ties
-// up a request slot just like one that sends nothing.
-func (b *idleBody) checkRate(n int, took time.Duration) error {
-	b.n += n
-	b.waited += took
-	if b.waited < rateTime {
-		return nil
-	}
-
-	if float64(b.n) < minRate*b.waited.Seconds() {
-		return fmt.Errorf("too slow: %d bytes in %v: %w", b.n, b.waited.Round(time.Second), context.DeadlineExceeded)
-	}
-	b.n, b.waited = 0, 0
-	return nil
-}
-
-func (b *idleBody) Close() error {
+func (b *watchedBody) Close() error {
 	b.watch.Stop()
 	err := b.ReadCloser.Close()
 	b.done()

@@ -10,10 +10,10 @@ import (
 	"strings"
 	"time"
 
-	"modmirror/mirror/base/bounded"
 	"modmirror/mirror/base/credential"
 	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/base/stall"
 )
 
 // httpSource is a source that is reached over http or https.
@@ -241,13 +241,16 @@ func (s *httpSource) sendOnce(ctx context.Context, q request, login credential.L
 		return nil, s.requestError(ctx, requestURL, err)
 	}
 
-	idle := s.idleTimeout(q)
-	watch := bounded.NewWatchdog(idle, 1, func() {
-		cancel(fmt.Errorf("no data for %v: %w", idle.Round(time.Millisecond), context.DeadlineExceeded))
-	})
-	b := &idleBody{ReadCloser: resp.Body, watch: watch, ctx: reqCtx, done: func() { cancel(nil) }}
+	watch := stall.NewWatchdog(s.idleTimeout(q), cancel)
+	b := &watchedBody{ReadCloser: resp.Body, watch: watch, ctx: reqCtx, done: func() { cancel(nil) }}
 
-	if resp.StatusCode != http.StatusOK {
+	start, size, ok := rangeOf(resp, q.resume.Kept())
+	if !ok && q.resume.Kept() > 0 && mayRejectRange(resp.StatusCode) {
+		b.Close()
+		q.resume = nil
+		return s.sendOnce(ctx, q, login)
+	}
+	if !ok {
 		defer b.Close()
 		return nil, s.responseError(requestURL, resp, b, login)
 	}
@@ -261,7 +264,8 @@ func (s *httpSource) sendOnce(ctx context.Context, q request, login credential.L
 		url:         requestURL,
 		contentType: resp.Header.Get("Content-Type"),
 		header:      resp.Header,
-		size:        resp.ContentLength,
+		size:        size,
+		start:       start,
 		body:        b,
 	}, nil
 }

@@ -245,10 +245,11 @@ func TestBrokenBodies(t *testing.T) {
 		}
 		// The source's error is returned even if the callback returns a different one.
 		if !strings.HasPrefix(name, "no answer") {
-			err = parse(t, bad.URL(), Config{}).Fetch(t.Context(), m, artifact.Zip, func(body io.Reader, _ int64, _ string) error {
+			err = parse(t, bad.URL(), Config{}).Fetch(t.Context(), m, artifact.Zip, nil, func(body io.Reader, _ int64, _ string) error {
 				io.Copy(io.Discard, body)
 				return artifact.ErrVerification
 			})
+
 			checkMatches(t, name+", refused by the reader", err, "unavailable")
 		}
 		bad.Heal()
@@ -276,10 +277,11 @@ func TestNetworkTimeout(t *testing.T) {
 // A body whose declared size is too large never reaches the callback.
 func TestTooLargeIsNotAccepted(t *testing.T) {
 	l := parse(t, "https://a.example", Config{Transport: answer200("", artifact.MaxZip+1)})
-	err := l.Fetch(t.Context(), anyModule, artifact.Zip, func(io.Reader, int64, string) error {
+	err := l.Fetch(t.Context(), anyModule, artifact.Zip, nil, func(io.Reader, int64, string) error {
 		t.Error("accept is called")
 		return nil
 	})
+
 	checkMatches(t, "too large", err, "malformed")
 }
 
@@ -391,7 +393,7 @@ func TestSlowReaderIsNotIdle(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		err = l.Fetch(t.Context(), anyModule, artifact.Zip, func(body io.Reader, _ int64, _ string) error {
+		err = l.Fetch(t.Context(), anyModule, artifact.Zip, nil, func(body io.Reader, _ int64, _ string) error {
 			for range 3 {
 				time.Sleep(time.Hour)
 				if _, err := io.ReadFull(body, make([]byte, 1)); err != nil {
@@ -400,6 +402,7 @@ func TestSlowReaderIsNotIdle(t *testing.T) {
 			}
 			return nil
 		})
+
 		if err != nil {
 			t.Error(err)
 		}
@@ -433,10 +436,11 @@ func TestStalls(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error)
 		go func() {
-			done <- parse(t, u.URL(), Config{}).Fetch(ctx, m, artifact.Zip, func(body io.Reader, _ int64, _ string) error {
+			done <- parse(t, u.URL(), Config{}).Fetch(ctx, m, artifact.Zip, nil, func(body io.Reader, _ int64, _ string) error {
 				_, err := io.ReadAll(body)
 				return err
 			})
+
 		}()
 		if err := u.Await(t.Context(), zipPath, 1); err != nil {
 			t.Fatal(err)
@@ -512,7 +516,7 @@ func TestConcurrencyIsBounded(t *testing.T) {
 		var wg sync.WaitGroup
 		zip := func() {
 			wg.Go(func() {
-				l.Fetch(ctx, anyModule, artifact.Zip, func(io.Reader, int64, string) error { return nil })
+				l.Fetch(ctx, anyModule, artifact.Zip, nil, func(io.Reader, int64, string) error { return nil })
 			})
 		}
 		for range 10 {
@@ -540,7 +544,7 @@ func TestConcurrencyIsBounded(t *testing.T) {
 				return err
 			},
 			"2 zips from this host are under way already": func(ctx context.Context) error {
-				return l.Fetch(ctx, anyModule, artifact.Zip, func(io.Reader, int64, string) error { return nil })
+				return l.Fetch(ctx, anyModule, artifact.Zip, nil, func(io.Reader, int64, string) error { return nil })
 			},
 		} {
 			// This must end before the two zips time out after 30 s and move on to the next entry.
@@ -574,9 +578,9 @@ func TestZipsWaitForTheirTurn(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 			defer cancel()
 			begin := time.Now()
-			go l.Fetch(ctx, anyModule, artifact.Zip, func(io.Reader, int64, string) error { time.Sleep(wait); return nil })
+			go l.Fetch(ctx, anyModule, artifact.Zip, nil, func(io.Reader, int64, string) error { time.Sleep(wait); return nil })
 			synctest.Wait()
-			if err := l.Fetch(ctx, anyModule, artifact.Zip, func(io.Reader, int64, string) error { return nil }); err != nil || time.Since(begin) != wait {
+			if err := l.Fetch(ctx, anyModule, artifact.Zip, nil, func(io.Reader, int64, string) error { return nil }); err != nil || time.Since(begin) != wait {
 				t.Errorf("%s: after %v: %v", goproxy, time.Since(begin), err)
 			}
 		})
@@ -617,7 +621,7 @@ func TestSlotsComeBack(t *testing.T) {
 			u.Heal()
 			set()
 			fetch(t, l, m, artifact.Zip)
-			l.Fetch(t.Context(), m, artifact.Zip, func(io.Reader, int64, string) error { return artifact.ErrVerification })
+			l.Fetch(t.Context(), m, artifact.Zip, nil, func(io.Reader, int64, string) error { return artifact.ErrVerification })
 		}
 	}
 	u.Heal()

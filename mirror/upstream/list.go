@@ -19,6 +19,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/report/metric"
+	"modmirror/mirror/base/retry"
 	"modmirror/mirror/upstream/git"
 )
 
@@ -170,7 +171,10 @@ func (l *List) Entries() []*Entry { return slices.Clone(l.entries) }
 //   - with [artifact.ErrVerification] or [artifact.ErrMalformed], the content is invalid. The next entry
 //     is tried, even after ",". If none has valid content, Fetch returns that error;
 //   - with any other error, Fetch returns it at once.
-func (l *List) Fetch(ctx context.Context, m module.Version, k artifact.Kind,
+//
+// If resume is not nil, Fetch requests only the bytes that the caller lacks, and continues a broken
+// download for as long as it makes progress. size is still that of the whole file.
+func (l *List) Fetch(ctx context.Context, m module.Version, k artifact.Kind, resume *artifact.Resume,
 	accept func(body io.Reader, size int64, source string) error) error {
 	path, err := escape(m.Path, m.Version, "."+k.String())
 	if err != nil {
@@ -178,9 +182,13 @@ func (l *List) Fetch(ctx context.Context, m module.Version, k artifact.Kind,
 	}
 
 	q := request{kind: k.String(), path: path, limit: k.Limit(), rejectHTML: k == artifact.Info, module: m}
+	q.resume = resume
+
 	const verified = true // accept checks the content
-	return l.tryEntries(ctx, q, verified, func(e *Entry, body io.Reader, size int64) error {
-		return accept(body, size, e.String())
+	return retry.Loop{Window: l.retryFor}.Resume(ctx, resume.Kept, func(ctx context.Context) error {
+		return l.tryEntries(ctx, q, verified, func(e *Entry, body io.Reader, size int64) error {
+			return accept(body, size, e.String())
+		})
 	})
 }
 

@@ -60,17 +60,17 @@ func (p *Private) OldVersions(ctx context.Context, path string) ([]byte, error) 
 
 // Fetch is like [List.Fetch], but chooses between the old proxy and git. All fetches that share an
 // [artifact.WithPin] context use the same source.
-func (p *Private) Fetch(ctx context.Context, m module.Version, k artifact.Kind,
+func (p *Private) Fetch(ctx context.Context, m module.Version, k artifact.Kind, resume *artifact.Resume,
 	accept func(body io.Reader, size int64, source string) error) error {
 	if p.old == nil {
-		return p.List.Fetch(ctx, m, k, accept)
+		return p.List.Fetch(ctx, m, k, resume, accept)
 	}
 
 	from, err := artifact.Pinned(ctx, func() (choice, error) { return p.choose(ctx, m) })
 	if err != nil {
 		return err
 	}
-	return from.list.Fetch(pinnedContext{Context: ctx, pin: from.pin}, m, k, accept)
+	return from.list.Fetch(pinnedContext{Context: ctx, pin: from.pin}, m, k, resume, accept)
 }
 
 // choice records whether a version is fetched from the old proxy or from git.
@@ -100,7 +100,7 @@ func (c pinnedContext) Value(key any) any {
 // because a proxy may have only the go.mod, and the .info must describe where the zip came from.
 func (p *Private) choose(ctx context.Context, m module.Version) (choice, error) {
 	pin := artifact.WithPin(context.Background())
-	err := p.old.Fetch(ctx, m, artifact.Zip, func(io.Reader, int64, string) error { return nil })
+	err := p.old.Fetch(ctx, m, artifact.Zip, nil, func(io.Reader, int64, string) error { return nil })
 	if !artifact.IsDefinitelyAbsent(err) {
 		return choice{list: p.old.List, pin: pin}, oldProxyError(err)
 	}
@@ -123,10 +123,11 @@ func (p *Private) choose(ctx context.Context, m module.Version) (choice, error) 
 }
 
 func (l *List) goMod(ctx context.Context, m module.Version) (b []byte, err error) {
-	err = l.Fetch(ctx, m, artifact.Mod, func(body io.Reader, _ int64, _ string) (err error) {
+	err = l.Fetch(ctx, m, artifact.Mod, nil, func(body io.Reader, _ int64, _ string) (err error) {
 		b, err = fairshare.ReadAll(ctx, body)
 		return err
 	})
+
 	return b, err
 }
 

@@ -23,10 +23,11 @@ const movedApp = "corp.example/team/app"
 func sourcesOf(t *testing.T, r *Router, version string) (all string, err error) {
 	ctx := artifact.WithPin(t.Context())
 	for _, k := range []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip} {
-		err = r.Fetch(ctx, module.Version{Path: movedApp, Version: version}, k, func(_ io.Reader, _ int64, source string) error {
+		err = r.Fetch(ctx, module.Version{Path: movedApp, Version: version}, k, nil, func(_ io.Reader, _ int64, source string) error {
 			all += map[bool]string{true: "git ", false: "old "}[strings.HasPrefix(source, "file:")]
 			return nil
 		})
+
 		if err != nil {
 			break
 		}

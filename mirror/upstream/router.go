@@ -36,7 +36,8 @@ type Router struct {
 
 // moduleSource answers the requests of the GOPROXY protocol.
 type moduleSource interface {
-	Fetch(ctx context.Context, m module.Version, k artifact.Kind, accept func(io.Reader, int64, string) error) error
+	Fetch(ctx context.Context, m module.Version, k artifact.Kind, resume *artifact.Resume,
+		accept func(io.Reader, int64, string) error) error
 	Versions(ctx context.Context, path string) ([]byte, error)
 	Latest(ctx context.Context, path string) ([]byte, error)
 	Query(ctx context.Context, path, query string) ([]byte, error)
@@ -83,13 +84,13 @@ func (r *Router) entry(match string) *Private {
 }
 
 // Fetch calls [List.Fetch] on the module's source.
-func (r *Router) Fetch(ctx context.Context, m module.Version, k artifact.Kind,
+func (r *Router) Fetch(ctx context.Context, m module.Version, k artifact.Kind, resume *artifact.Resume,
 	accept func(body io.Reader, size int64, source string) error) error {
 	s, err := r.sourceFor(m.Path)
 	if err != nil {
 		return err
 	}
-	return s.Fetch(ctx, m, k, accept)
+	return s.Fetch(ctx, m, k, resume, accept)
 }
 
 // Versions calls [List.Versions] on the module's source.

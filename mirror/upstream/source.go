@@ -16,7 +16,9 @@ import (
 
 	"golang.org/x/mod/module"
 
+	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/base/stall"
 )
 
 // request describes one GET for a source.
@@ -33,7 +35,8 @@ type request struct {
 	// until its context is done.
 	lastResort bool
 
-	module module.Version // Version is set only for .info, go.mod and zip requests
+	module module.Version   // Version is set only for .info, go.mod and zip requests
+	resume *artifact.Resume // nil unless a broken download may continue
 
 	// timeShare is how much of the remaining time this upstream may use, or 0 for no limit. It is
 	// ignored if lastResort is set.
@@ -50,7 +53,8 @@ type response struct {
 	url         string // the requested URL, without secrets
 	contentType string
 	header      http.Header // nil for a file
-	size        int64       // -1 if unknown
+	size        int64       // the size of the whole file, or -1
+	start       int64       // the position of the body in the file
 	body        io.ReadCloser
 }
 
@@ -75,10 +79,15 @@ type source interface {
 func doRequest(ctx context.Context, src source, m *metrics, req request,
 	use func(body io.Reader, size int64) error) (err error) {
 	done := m.start(req.kind)
-	start := time.Now()
+	start, kept := time.Now(), req.resume.Kept()
 	var b checkedBody
 	defer func() {
 		done(b.n, err)
+		if stall.IsProgress(req.resume.Kept()-kept, time.Since(start)) {
+			_ = src.hostFor(req).Note(req.path, nil) // an attempt that brought new bytes is no outage
+			return
+		}
+
 		err = src.hostFor(req).Note(req.path, err)
 		if ctx.Err() != nil && retry.Of(err) != nil && time.Since(start) > retry.DefaultWindow {
 			// This attempt alone took longer than the retry window. Record that the source has been
@@ -108,7 +117,12 @@ func doRequest(ctx context.Context, src source, m *metrics, req request,
 	if req.header != nil {
 		*req.header = resp.header
 	}
-	b = checkedBody{ctx: ctx, src: from, source: src.String(), url: resp.url, size: resp.size, limit: req.limit}
+	if req.resume != nil {
+		req.resume.Start, req.resume.ETag = resp.start, strongETag(resp.header)
+	}
+
+	length := resp.size - resp.start
+	b = checkedBody{ctx: ctx, src: from, source: src.String(), url: resp.url, size: length, limit: req.limit}
 	err = use(&b, resp.size)
 	switch {
 	case err == nil:

@@ -61,10 +61,11 @@ func TestSlowBody(t *testing.T) {
 					t.Fatal(err)
 				}
 				begin := time.Now()
-				err = l.Fetch(t.Context(), anyModule, artifact.Zip, func(body io.Reader, _ int64, _ string) error {
+				err = l.Fetch(t.Context(), anyModule, artifact.Zip, nil, func(body io.Reader, _ int64, _ string) error {
 					_, err := io.Copy(io.Discard, body)
 					return err
 				})
+
 				if took := time.Since(begin); took != tt.took {
 					t.Errorf("took %v, want %v", took, tt.took)
 				}

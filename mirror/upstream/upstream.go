@@ -26,8 +26,7 @@
 //     and port. None leads from a public address to a private one, or to a link-local address, where
 //     clouds serve secrets. The check applies to the address that is dialed.
 //   - Every wait is bounded: for a free request slot, for the response header, and for the next
-//     byte. The context bounds the total. A body that stays below 1 KiB/s for a minute counts as
-//     stalled.
+//     byte. The context bounds the total. Package stall decides when a body has stalled.
 //   - Every body has a size limit, and must have its declared length.
 //   - Every failure has a class; see [Error]. A temporary one is a [retry.Fault], and the caller
 //     repeats the request. A stalled request is sent again, and a failing host gets fewer requests;
@@ -98,10 +97,6 @@ type Config struct {
 const (
 	maxList      = 2 << 20 // the size limit for /@v/list; the largest known lists are about 100 KiB
 	maxRedirects = 5
-
-	// A body counts as stalled if it delivers less than minRate bytes a second for rateTime.
-	minRate  = 1 << 10
-	rateTime = time.Minute
 )
 
 func (c Config) withDefaults() Config {

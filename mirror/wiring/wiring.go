@@ -4,6 +4,7 @@ package wiring
 
 import (
 	"context"
+	"io"
 	"log/slog"
 	"os"
 	"time"
@@ -198,6 +199,7 @@ func (p *Parts) newGate(c Config) (*gate.Gate, error) {
 	// Time out before the fetch does, so that a waiting peer still learns the reason.
 	g.RecordWait = p.Flights.FetchBudget * 4 / 5
 
+	g.PassThrough = c.Fetcher.PassThrough
 	g.Reserve = p.Collector.Reserve
 	g.Stored = func(d artifact.Digest, fromUpstream bool) { p.Syncer.Stored(d, fromUpstream) }
 	g.Verified = func(mv module.Version, k artifact.Kind, b []byte) { p.Prefetcher.Verified(mv, k, b) }
@@ -213,6 +215,10 @@ func (p *Parts) newPuller(c Config) *transfer.Puller {
 	t.Peers, t.Store, t.RetryFor = c.Peers, c.Store, c.Retry.Window
 	t.Events, t.Log, t.Metrics = c.Events, c.Log, c.Metrics
 	t.Gate, t.Flights, t.Manifest = p.Gate, p.Flights, resolve.Catalog{Index: c.Index}.Manifest
+	t.Upstream = func(ctx context.Context, man artifact.Manifest, resume *artifact.Resume,
+		accept func(io.Reader, int64, string) error) error {
+		return p.Fetcher.FetchRest(ctx, man, resume, accept)
+	}
 	return transfer.NewPuller(t)
 }
 
@@ -238,7 +244,7 @@ func (p *Parts) newSyncer(c Config) (*upkeep.Syncer, error) {
 func (p *Parts) newFetcher(c Config, pending *fetch.PendingQueue) (*fetch.Fetcher, error) {
 	f := c.Fetcher
 	f.Index, f.Changes, f.Store = c.Index, c.Changes, c.Store
-	f.Checksums, f.Peers, f.Private = c.Checksums, c.Peers, c.Private
+	f.Upstream, f.Checksums, f.Peers, f.Private = c.Upstream, c.Checksums, c.Peers, c.Private
 	f.Events, f.Log, f.Metrics = c.Events, c.Log, c.Metrics
 
 	f.Resolver, f.Guard, f.Gate = p.Resolver, p.Guard, p.Gate

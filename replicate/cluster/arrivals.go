@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"context"
 	"sync"
 
 	"modmirror/mirror/artifact"
@@ -19,6 +20,7 @@ type arrivals struct {
 type arrival struct {
 	registry *arrivals
 	digest   artifact.Digest
+	ctx      context.Context // has the transfer's progress
 	// background lets a caller lift the transfer's rate limit. It is nil for transfers that run at
 	// full speed from the start, which are those that a client or a commit is waiting for.
 	background *artifact.Background
@@ -28,13 +30,14 @@ type arrival struct {
 
 // begin registers a new transfer and returns it with true. The caller must then call [arrival.end].
 // If the blob is already being transferred, begin returns the existing transfer and false.
-func (s *arrivals) begin(d artifact.Digest, b *artifact.Background) (a *arrival, isNew bool) {
-	return s.add(&arrival{digest: d, background: b})
+func (s *arrivals) begin(ctx context.Context, d artifact.Digest, b *artifact.Background) (a *arrival, isNew bool) {
+	return s.add(&arrival{ctx: ctx, digest: d, background: b})
 }
 
 // beginInBatch is like begin, for one blob of a bulk pull.
-func (s *arrivals) beginInBatch(d artifact.Digest, b *artifact.Background) (a *arrival, isNew bool) {
-	return s.add(&arrival{digest: d, background: b, inBatch: true})
+func (s *arrivals) beginInBatch(ctx context.Context, d artifact.Digest,
+	b *artifact.Background) (a *arrival, isNew bool) {
+	return s.add(&arrival{ctx: ctx, digest: d, background: b, inBatch: true})
 }
 
 func (s *arrivals) add(a *arrival) (_ *arrival, isNew bool) {

@@ -290,6 +290,8 @@ func (a *Asker) askOne(ctx context.Context, m peer.Member, key, path string,
 		Method: http.MethodPost,
 		Path:   path,
 		Body:   bytes.NewReader(body),
+
+		Progress: progressOf(ctx, m),
 	})
 	if err == nil {
 		answer, answered, err = ReadAnswer(resp)

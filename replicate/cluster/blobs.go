@@ -110,7 +110,7 @@ func (s *server) receiveBlob(r *http.Request) (ack, error) {
 func (s *server) admit(r *http.Request, man artifact.Manifest, k artifact.Kind, ref artifact.Ref,
 	body io.Reader) error {
 	puller, from := s.puller, peer.From(r)
-	if a, registered := puller.arrivals.begin(ref.Digest, nil); registered {
+	if a, registered := puller.arrivals.begin(r.Context(), ref.Digest, nil); registered {
 		defer a.end()
 	}
 	crossZone := from.Zone != puller.raft.Members.Zone

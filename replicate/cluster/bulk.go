@@ -124,7 +124,7 @@ func (b *bulkFetch) pullFrom(ctx context.Context, m peer.Member, indexes []int) 
 	background := artifact.NewBackground()
 	if far {
 		var done func()
-		indexes, done = b.beginArrivals(indexes, background)
+		indexes, done = b.beginArrivals(ctx, indexes, background)
 		defer done()
 	}
 	if len(indexes) == 0 {
@@ -177,10 +177,11 @@ func (b *bulkFetch) retryLater(indexes []int) {
 
 // beginArrivals registers an incoming transfer for each of the given blobs, and returns the indexes
 // of those that are neither stored nor being transferred.
-func (b *bulkFetch) beginArrivals(indexes []int, background *artifact.Background) (registered []int, done func()) {
+func (b *bulkFetch) beginArrivals(ctx context.Context, indexes []int,
+	background *artifact.Background) (registered []int, done func()) {
 	var all []*arrival
 	for _, i := range indexes {
-		a, isNew := b.arrivals.beginInBatch(b.refs[i].Digest, background)
+		a, isNew := b.arrivals.beginInBatch(ctx, b.refs[i].Digest, background)
 		if !isNew {
 			continue
 		}

@@ -42,12 +42,14 @@ func (m *Members) cancelWhen(ctx context.Context, reason func() error) (context.
 
 // WhileAlive returns a context that is cancelled when the member stops answering status requests.
 func (m *Members) WhileAlive(ctx context.Context, o peer.Member) (context.Context, context.CancelFunc) {
-	return m.cancelWhen(ctx, func() error {
-		if s, ok := m.Seen(o.ID); ok && !s.Healthy && !s.At.IsZero() {
-			return fmt.Errorf("node %s does not respond any more: %w", o.Name, artifact.ErrUnavailable)
-		}
-		return nil
-	})
+	return m.cancelWhen(ctx, func() error { return m.checkAlive(o) })
+}
+
+func (m *Members) checkAlive(o peer.Member) error {
+	if s, ok := m.Seen(o.ID); ok && !s.Healthy && !s.At.IsZero() {
+		return fmt.Errorf("node %s does not respond any more: %w", o.Name, artifact.ErrUnavailable)
+	}
+	return nil
 }
 
 // WhileLeader returns a context that is cancelled when a node other than id becomes the leader.

@@ -19,7 +19,8 @@ var ErrNoFetcher = fmt.Errorf("this node has no upstream access (--no-upstream),
 type NoUpstream struct{}
 
 // Fetch returns [ErrNoFetcher].
-func (NoUpstream) Fetch(context.Context, module.Version, artifact.Kind, func(io.Reader, int64, string) error) error {
+func (NoUpstream) Fetch(context.Context, module.Version, artifact.Kind, *artifact.Resume,
+	func(io.Reader, int64, string) error) error {
 	return ErrNoFetcher
 }
 

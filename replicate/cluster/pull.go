@@ -7,9 +7,11 @@ import (
 	"io"
 	"io/fs"
 	"log/slog"
+	"net/http"
 	"sync/atomic"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/stall"
 	"modmirror/replicate/peer"
 )
 
@@ -102,6 +104,9 @@ func (p *pull) run(ctx context.Context, r Route) error {
 	case artifact.FarPeers:
 		steps = []pullStep{p.fromRelays, p.fromOtherZones}
 	}
+	if p.want.From != "" {
+		steps = []pullStep{p.fromNamed}
+	}
 
 	for _, step := range steps {
 		done, err := step(ctx, r)
@@ -137,6 +142,18 @@ func (p *pull) recordError(err error) {
 	p.errs = append(p.errs, err)
 }
 
+// fromNamed continues the blob at the peer that the caller has chosen.
+func (p *pull) fromNamed(ctx context.Context, _ Route) (done bool, err error) {
+	for _, m := range p.raft.Members.Others() {
+		if sourceName(m) == p.want.From {
+			return p.fromEach(ctx, []peer.Member{m})
+		}
+	}
+	return false, nil
+}
+
+func sourceName(m peer.Member) string { return "node " + m.Name }
+
 // fromSiblings tries the other nodes in this zone. If one of them is still receiving the blob, it
 // waits for that transfer to finish.
 func (p *pull) fromSiblings(ctx context.Context, r Route) (done bool, err error) {
@@ -149,8 +166,14 @@ func (p *pull) fromSiblings(ctx context.Context, r Route) (done bool, err error)
 
 	for _, m := range siblings {
 		arriving, err := p.fromPeer(ctx, m)
-		if err != nil && arriving && p.awaitPeer(ctx, m, waitOnly) == nil {
-			_, err = p.fromPeer(ctx, m)
+		if err != nil && arriving {
+			got, waitErr := p.awaitOrBypass(ctx, m, waitOnly, r)
+			if got {
+				return true, nil
+			}
+			if waitErr == nil {
+				_, err = p.fromPeer(ctx, m)
+			}
 		}
 		if err == nil || ctx.Err() != nil {
 			return true, err
@@ -169,8 +192,8 @@ func (p *pull) fromRelays(ctx context.Context, r Route) (done bool, err error) {
 	}
 
 	for _, m := range r.Relays {
-		err := p.awaitPeer(ctx, m, pullIntoZone)
-		if errors.Is(err, fs.ErrNotExist) && p.allNotFound {
+		got, err := p.awaitOrBypass(ctx, m, pullIntoZone, r)
+		if got || errors.Is(err, fs.ErrNotExist) && p.allNotFound {
 			return true, err
 		}
 		if err != nil {
@@ -201,9 +224,9 @@ func (p *pull) fromOtherZones(ctx context.Context, r Route) (done bool, err erro
 	}
 
 	for range maxTransferWaits {
-		a, isNew := p.arrivals.begin(p.want.Ref.Digest, p.want.Background)
+		a, isNew := p.arrivals.begin(ctx, p.want.Ref.Digest, p.want.Background)
 		if isNew {
-			defer a.end()
+			defer func() { p.endArrival(ctx, a, done) }()
 			if p.hasIntact(ctx, p.want.Ref) { // another transfer has stored the blob in the meantime
 				return true, nil
 			}
@@ -216,9 +239,28 @@ func (p *pull) fromOtherZones(ctx context.Context, r Route) (done bool, err erro
 	return p.fromEach(ctx, r.Far)
 }
 
+// endArrival releases the pulls that wait for this one. If the caller will continue the blob at some
+// source, they must wait for that too, or the blob would enter the zone twice.
+func (p *pull) endArrival(ctx context.Context, a *arrival, done bool) {
+	if done || p.offset() == 0 {
+		a.end()
+		return
+	}
+	context.AfterFunc(ctx, a.end)
+}
+
+func (p *pull) offset() int64 {
+	if p.want.Offset == nil {
+		return 0
+	}
+	return p.want.Offset()
+}
+
 // awaitTransfer waits for a concurrent transfer of the same blob. If a client starts waiting for
 // the blob in the meantime, it promotes that transfer.
 func (p *pull) awaitTransfer(ctx context.Context, a *arrival) error {
+	defer stall.Follow(ctx, a.ctx)()
+
 	promoted := p.want.Background.Promoted()
 	for {
 		select {
@@ -261,12 +303,17 @@ const arrivingHeader = "Modmirror-Arriving"
 // fromPeer pulls the blob from one peer. On failure, the boolean result reports whether the peer is
 // itself still receiving the blob.
 func (p *pull) fromPeer(ctx context.Context, m peer.Member) (arriving bool, err error) {
-	resp, err := do(ctx, p.raft.Link, m, peer.Request{Path: BlobPath(p.want.Ref), Bulk: true})
+	q := peer.Request{Path: BlobPath(p.want.Ref), Bulk: true}
+	if offset := p.offset(); offset > 0 {
+		q.Header = http.Header{"Range": {fmt.Sprintf("bytes=%d-", offset)}}
+	}
+
+	resp, err := do(ctx, p.raft.Link, m, q)
 	if err != nil {
 		return false, fmt.Errorf("node %s: %w", m.Name, err)
 	}
 	defer resp.Body.Close()
-	if !isSuccess(resp) {
+	if !isSuccess(resp) && resp.StatusCode != http.StatusPartialContent {
 		_, _, err := ReadAnswer(resp)
 		return resp.Header.Get(arrivingHeader) != "", fmt.Errorf("node %s: %w", m.Name, err)
 	}
@@ -276,7 +323,7 @@ func (p *pull) fromPeer(ctx context.Context, m peer.Member) (arriving bool, err 
 	if far {
 		body = p.WAN.Body(body, p.want.Background)
 	}
-	err = p.accept(body, resp.ContentLength, "node "+m.Name)
+	err = p.accept(body, resp.ContentLength, sourceName(m))
 	if err == nil && far {
 		p.pulled.Add(1)
 	}

@@ -284,7 +284,7 @@ func TestWhoeverWaitsHurriesWhatArrives(t *testing.T) {
 	for _, background := range []bool{true, false} {
 		g := newRelayRig(t)
 		b := artifact.NewBackground()
-		a, _ := g.fetcher.arrivals.begin(g.want.Ref.Digest, b)
+		a, _ := g.fetcher.arrivals.begin(t.Context(), g.want.Ref.Digest, b)
 		q, err := json.Marshal(relayRequest{Digest: g.want.Ref.Digest.String(), Size: g.want.Ref.Size, Background: background, Wait: true})
 		if err != nil {
 			t.Fatal(err)
@@ -313,7 +313,7 @@ func TestRelayAnswersTheRelease(t *testing.T) {
 	g := newRelayRig(t)
 	ref := g.want.Ref
 	synctest.Test(t, func(t *testing.T) {
-		a, _ := g.fetcher.arrivals.begin(ref.Digest, nil)
+		a, _ := g.fetcher.arrivals.begin(t.Context(), ref.Digest, nil)
 		defer a.end()
 		q := fmt.Sprintf(`{"digest": %q, "size": %d}`, ref.Digest, ref.Size)
 		var last int64
@@ -376,7 +376,7 @@ func TestPullsAreJoined(t *testing.T) {
 func TestJoinedPullFails(t *testing.T) {
 	g := newRelayRig(t)
 	far := g.node("F", "there", other{has: yes})
-	a, _ := g.fetcher.arrivals.begin(g.want.Ref.Digest, nil)
+	a, _ := g.fetcher.arrivals.begin(t.Context(), g.want.Ref.Digest, nil)
 	done := make(chan error, 1)
 	go func() {
 		from, err := g.fetch(g.want, Route{Far: []peer.Member{far}})

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/stall"
 	"modmirror/replicate"
 	"modmirror/replicate/peer"
 )
@@ -109,9 +110,16 @@ func (l *RaftLog) call(ctx context.Context, m peer.Member, q peer.Request) (answ
 	}
 	q.Header = http.Header{appliedHeader: {strconv.FormatUint(index, 10)}}
 
-	ctx, cancel := l.Members.WhileAlive(ctx, m)
+	callCtx, cancel := l.Members.cancelWhen(ctx, func() error {
+		// An upload can saturate the link, so that polls time out. Its own connection notices a stall.
+		if q.Bulk && !stall.Latest(ctx).At.IsZero() {
+			return nil
+		}
+		return l.Members.checkAlive(m)
+	})
 	defer cancel()
-	resp, err := do(ctx, l.Link, m, q)
+
+	resp, err := do(callCtx, l.Link, m, q)
 	if err == nil {
 		answer, _, err = ReadAnswer(resp)
 	}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io/fs"
 	"net/http"
@@ -12,6 +13,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/stall"
 	"modmirror/replicate/peer"
 )
 
@@ -21,14 +23,10 @@ import (
 // pulls the blob and responds once it is stored. A then downloads it from B with an ordinary
 // request.
 
-// These constants limit how long a node waits for a peer to download a blob from another zone. The
-// limit is the base timeout plus the time needed to transfer the blob at the minimum rate, in bytes
-// per second.
+// These constants limit how long a node waits for a relay that reports no progress.
 const (
-	urgentTimeout     = 2 * time.Minute // applies if a client or a commit is waiting for the blob
-	urgentMinRate     = 1 << 20
+	urgentTimeout     = 2 * time.Minute  // applies if a client or a commit is waiting for the blob
 	backgroundTimeout = 10 * time.Minute // for background pulls, which yield bandwidth to client traffic
-	backgroundMinRate = 8 << 10
 )
 
 // A relay normally responds only once it has the blob. Older releases use long polling instead: the
@@ -82,6 +80,34 @@ const (
 	pullIntoZone                  // pull the blob from another zone
 )
 
+var errSlowRelay = errors.New("the blob arrives slowly at the relay")
+
+// awaitOrBypass is like awaitPeer. But if a client waits and m is slow, only m's own link may be the
+// cause. This node then tries another zone once, while m continues, and reports whether it got the blob.
+func (p *pull) awaitOrBypass(ctx context.Context, m peer.Member, mode relayMode, r Route) (got bool, err error) {
+	if p.want.Background != nil || len(r.Far) == 0 {
+		return false, p.awaitPeer(ctx, m, mode)
+	}
+
+	tracked, start := stall.Track(ctx), time.Now()
+	waitCtx, cancel := p.raft.Members.cancelWhen(tracked, func() error {
+		const sources = 2 // m needs the time to leave a slow source itself
+		if at := stall.Latest(tracked); at.Bytes > 0 && stall.IsSlow(at.Bytes, time.Since(start)/sources) {
+			return errSlowRelay
+		}
+		return nil
+	})
+	defer cancel()
+
+	if err := p.awaitPeer(waitCtx, m, mode); err == nil || context.Cause(waitCtx) != errSlowRelay {
+		return false, err
+	}
+	if _, err := p.fromPeer(ctx, r.Far[0]); err == nil {
+		return true, nil
+	}
+	return false, p.awaitPeer(ctx, m, mode)
+}
+
 // awaitPeer sends a relay request to m, and blocks until m has the blob. If a client starts waiting
 // for a background pull, the request is cancelled and sent again as urgent.
 func (p *pull) awaitPeer(ctx context.Context, m peer.Member, mode relayMode) error {
@@ -111,18 +137,18 @@ func (p *pull) awaitPeer(ctx context.Context, m peer.Member, mode relayMode) err
 	return p.askRelay(ctx, m, req)
 }
 
-// timeout returns how long the requesting node waits for the blob to arrive at the relay.
+// timeout returns how long the requesting node waits for progress at the relay.
 func (r relayRequest) timeout() time.Duration {
 	if r.Background {
-		return backgroundTimeout + time.Duration(r.Size/backgroundMinRate)*time.Second
+		return backgroundTimeout
 	}
-	return urgentTimeout + time.Duration(r.Size/urgentMinRate)*time.Second
+	return urgentTimeout
 }
 
 // askRelay asks m to respond once it has the blob. It repeats the request until m has the blob or
 // appears to be making no progress.
 func (p *pull) askRelay(ctx context.Context, m peer.Member, req relayRequest) error {
-	ctx, cancel := context.WithTimeout(ctx, req.timeout())
+	ctx, cancel := stall.WithBudget(ctx, req.timeout())
 	defer cancel()
 
 	b, err := json.Marshal(req)
@@ -147,6 +173,7 @@ func (p *pull) askRelay(ctx context.Context, m peer.Member, req relayRequest) er
 
 func (p *pull) askRelayOnce(ctx context.Context, m peer.Member, reqBody []byte) (here bool, err error) {
 	q := peer.Request{Method: http.MethodPost, Path: "/v1/relay", Body: bytes.NewReader(reqBody)}
+	q.Progress = progressOf(ctx, m)
 	body, err := p.raft.call(ctx, m, q)
 	if err != nil {
 		return false, err
@@ -212,6 +239,7 @@ func (p *Puller) awaitArrival(ctx context.Context, ref artifact.Ref, background 
 		p.promote(a)
 	}
 
+	defer stall.Follow(ctx, a.ctx)()
 	select {
 	case <-a.done:
 	case <-ctx.Done():

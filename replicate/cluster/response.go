@@ -12,6 +12,7 @@ import (
 	"modmirror/mirror/base/bounded"
 	"modmirror/mirror/base/disk/fault"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/base/stall"
 	"modmirror/replicate/peer"
 )
 
@@ -111,6 +112,14 @@ func do(ctx context.Context, l *peer.Link, m peer.Member, q peer.Request) (*http
 		return nil, fmt.Errorf("%w: %w", err, artifact.ErrUnavailable)
 	}
 	return resp, nil
+}
+
+// progressOf returns a [peer.Request.Progress] that reports the member's progress to ctx.
+func progressOf(ctx context.Context, m peer.Member) func(stall.Progress) {
+	return func(p stall.Progress) {
+		p.Node = m.Name
+		stall.Report(ctx, p)
+	}
 }
 
 // Download requests a large body from a peer, and returns it as a stream.

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/stall"
 	"modmirror/replicate/peer"
 )
 
@@ -200,12 +201,15 @@ func (s *Spreader) send(ctx context.Context, m peer.Member, head []byte, ref art
 	// Timestamp the ack with this node's clock. Taking the time before sending ensures that the ack
 	// never appears newer than the voter's write.
 	at := time.Now()
+	ctx = stall.Track(ctx)
 	b, err := s.raft.call(ctx, m, peer.Request{
 		Method: http.MethodPut,
 		Path:   BlobPath(ref),
 		Bulk:   true,
 		Body:   r,
 		Size:   int64(len(head)) + ref.Size,
+
+		Progress: func(p stall.Progress) { stall.Advance(ctx, stall.Copying, p.Bytes, ref.Size) },
 	})
 	if err != nil {
 		return artifact.Ack{}, err
@@ -214,6 +218,9 @@ func (s *Spreader) send(ctx context.Context, m peer.Member, head []byte, ref art
 	var answer ack
 	if err := json.Unmarshal(b, &answer); err != nil || answer.Node != m.ID {
 		return artifact.Ack{}, fmt.Errorf("node %s sent an ack of node %q: %v", m.Name, answer.Node, err)
+	}
+	if last := stall.Latest(ctx).At; last.After(at) { // the ack of a slow copy must not expire on its way
+		at = last
 	}
 	return artifact.Ack{Node: answer.Node, Starts: answer.Starts, Ref: ref, At: at}, nil
 }

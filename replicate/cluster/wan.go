@@ -138,11 +138,9 @@ func (b *wanBody) Background() *artifact.Background { return b.background }
 
 // Pace counts n bytes that were read, and blocks until more may be read.
 func (b *wanBody) Pace(ctx context.Context, n int) error {
-	select {
-	case <-b.background.Promoted():
+	if b.background.IsPromoted() {
 		b.limit.Note(n)
 		return nil
-	default:
 	}
 	return b.background.Throttle(ctx, func(ctx context.Context) error { return b.limit.Wait(ctx, n) })
 }

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"modmirror/mirror/base/bounded"
+	"modmirror/mirror/base/stall"
 )
 
 // Request is an HTTP request to another node.
@@ -26,6 +27,9 @@ type Request struct {
 	Body   io.Reader // may be nil
 	Size   int64     // the length of Body; may be 0 if unknown or if Body is a *bytes.Reader
 	Bulk   bool      // for large bodies: use http/1.1 and a separate pool
+
+	// Progress, if not nil, is told how far the transfer is that the node's handler waits for.
+	Progress func(stall.Progress)
 
 	// poll marks a status poll from a [Table]. Polls are sent even if the node is considered
 	// unreachable.
@@ -56,7 +60,8 @@ func (l *Link) Do(ctx context.Context, q Request) (*http.Response, error) {
 
 // doWhileReachable sends q, and stops waiting for the response header if status polls show that the
 // node has become unreachable. It does not interrupt the response body, because a large download
-// can saturate the network and so cause the polls to time out.
+// can saturate the network and so cause the polls to time out. Nor does it interrupt an upload that
+// has made progress.
 func (l *Link) doWhileReachable(ctx context.Context, q Request) (*http.Response, error) {
 	reachable := l.table.Load().reachable(q)
 	if err := context.Cause(reachable); err != nil {
@@ -65,8 +70,16 @@ func (l *Link) doWhileReachable(ctx context.Context, q Request) (*http.Response,
 
 	ctx, cancel := context.WithCancel(ctx)
 	stop := context.AfterFunc(reachable, cancel)
+	if report := q.Progress; q.Bulk && report != nil {
+		q.Progress = func(p stall.Progress) {
+			stop()
+			report(p)
+		}
+	}
+
 	resp, err := l.roundTrip(ctx, q)
-	if !stop() && err != nil {
+	stop()
+	if err != nil && reachable.Err() != nil {
 		err = context.Cause(reachable)
 	}
 	if err != nil {
@@ -86,7 +99,7 @@ func (l *Link) roundTrip(ctx context.Context, q Request) (*http.Response, error)
 
 	var usedConn *conn // the connection that the request was sent on
 	var connKind kind
-	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+	trace := &httptrace.ClientTrace{
 		GotConn: func(g httptrace.GotConnInfo) {
 			usedConn, connKind = connOf(g.Conn)
 			if q.Bulk {
@@ -94,7 +107,11 @@ func (l *Link) roundTrip(ctx context.Context, q Request) (*http.Response, error)
 			}
 		},
 		PutIdleConn: func(error) { usedConn.transfers.Add(-1) }, // not called for HTTP/2
-	})
+	}
+	if q.Progress != nil {
+		trace.Got1xxResponse = passProgress(q.Progress)
+	}
+	ctx = httptrace.WithClientTrace(ctx, trace)
 
 	r, err := http.NewRequestWithContext(ctx, q.Method, "https://"+q.Addr+q.Path, q.Body)
 	if err != nil {
@@ -107,6 +124,9 @@ func (l *Link) roundTrip(ctx context.Context, q Request) (*http.Response, error)
 	r.Header.Set(helloHeader, l.Self().header())
 	if q.Node != "" {
 		r.Header.Set(toHeader, q.Node)
+	}
+	if q.Progress != nil {
+		r.Header.Set(progressHeader, "true")
 	}
 
 	transport := l.control

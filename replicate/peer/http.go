@@ -11,6 +11,8 @@ import (
 	"net/http"
 	"strings"
 	"time"
+
+	"modmirror/mirror/base/stall"
 )
 
 // The handshake headers of HTTP requests and responses.
@@ -95,11 +97,18 @@ func (l *Link) serve(w http.ResponseWriter, r *http.Request) {
 	defer l.inFlight.Add(-1)
 
 	rc := http.NewResponseController(w)
-	body := &pacedBody{ReadCloser: r.Body, rc: rc}
+	body := &watchedBody{ReadCloser: r.Body, rc: rc, meter: stall.Meter{Silence: stallTimeout}}
 	r.Body = body
 	defer rc.SetReadDeadline(time.Time{})
 	defer body.end()
-	l.mux.ServeHTTP(&pacedWriter{ResponseWriter: w, rc: rc}, r)
+
+	if r.Header.Get(progressHeader) != "" {
+		r = r.WithContext(stall.Track(r.Context()))
+		reporting := reportProgress(r.Context(), w)
+		defer reporting.stop()
+		w = reporting
+	}
+	l.mux.ServeHTTP(&watchedWriter{ResponseWriter: w, rc: rc, meter: stall.Meter{Silence: stallTimeout}}, r)
 }
 
 // startingState returns a description of this node's startup progress if a CLI command has

@@ -105,7 +105,7 @@ func TestAnswerToASlowSender(t *testing.T) {
 			if err := <-first; err != nil {
 				t.Error(err)
 			}
-			body := r.Body.(*pacedBody)
+			body := r.Body.(*watchedBody)
 			for { // until the second Read has begun, or has ended
 				body.mu.Lock()
 				reading := body.reading != nil

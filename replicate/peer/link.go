@@ -66,7 +66,6 @@ const (
 	maxCachedHellos         = 256  // entries in Link.helloCache
 	defaultHandshakeTimeout = 5 * time.Second
 	maxRequests             = 4096             // concurrent requests from all nodes
-	minRate                 = 1 << 10          // minimum transfer rate in bytes per second
 	stallTimeout            = 30 * time.Second // a bulk transfer fails after this long without a byte
 	callTimeout             = 30 * time.Second // timeout of a request whose context has no deadline
 	idleTimeout             = 2 * time.Minute

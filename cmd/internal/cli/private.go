@@ -215,11 +215,12 @@ func checkLatest(ctx context.Context, source *upstream.Private, path string, has
 	row("latest", "%s of %s", latest.Version, latest.Time.Format(time.DateOnly))
 
 	mv := module.Version{Path: path, Version: latest.Version}
-	err = source.Fetch(ctx, mv, artifact.Mod,
+	err = source.Fetch(ctx, mv, artifact.Mod, nil,
 		func(body io.Reader, _ int64, _ string) error {
 			_, err := io.Copy(io.Discard, body)
 			return err
 		})
+
 	if err != nil {
 		return explainSource(path, err)
 	}
@@ -250,7 +251,7 @@ func checkOldProxy(ctx context.Context, source *upstream.Private, path string, r
 // warnOfLFS adds a warning if the zip of mv shows that its repository uses Git LFS.
 func warnOfLFS(ctx context.Context, source *upstream.Private, mv module.Version, row rowFunc) {
 	var use lfs.Use
-	err := source.Fetch(ctx, mv, artifact.Zip, func(body io.Reader, _ int64, _ string) error {
+	err := source.Fetch(ctx, mv, artifact.Zip, nil, func(body io.Reader, _ int64, _ string) error {
 		f, err := os.CreateTemp("", "modmirror-check-")
 		if err != nil {
 			return err

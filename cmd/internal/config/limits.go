@@ -45,7 +45,8 @@ func (l *Limits) flags(fs *pflag.FlagSet) {
 	fs.DurationVar(&l.ClientWait, "client-wait", 5*time.Minute,
 		"how long a client waits for a fetch before it gets 504; the fetch continues")
 	fs.DurationVar(&l.Fetch, "fetch-timeout", 150*time.Second, "timeout for fetching and verifying any file but a zip")
-	fs.DurationVar(&l.Zip, "zip-timeout", 10*time.Minute, "timeout for fetching and verifying a zip")
+	fs.DurationVar(&l.Zip, "zip-timeout", 10*time.Minute,
+		"how long the fetch or upload of a zip may go without progress")
 	fs.DurationVar(&l.Lookup, "lookup-timeout", 2*time.Minute, "timeout for a lookup in the checksum database")
 }
 

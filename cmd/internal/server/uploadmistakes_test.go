@@ -21,6 +21,7 @@ import (
 	"modmirror/mirror/mirrortest"
 	"modmirror/mirror/store/bucket"
 	"modmirror/mirror/store/bucket/buckettest"
+	"modmirror/mirror/store/gate"
 	"modmirror/replicate/catalog"
 	"modmirror/replicate/peer"
 	"modmirror/replicate/tokens"
@@ -185,7 +186,7 @@ func TestStoredVersionWithGitDirectoryReturnsOnlyIfLost(t *testing.T) {
 		man, err := artifact.NewManifest(m, record)
 		s.site.must(err)
 		man.Zip, man.Mod = artifact.RefOf(zip), artifact.RefOf([]byte(goMod))
-		s.site.must(l.n.modules.Gate.Admit(l.ctx, man, artifact.Zip, man.Zip, bytes.NewReader(zip), "test", nil))
+		s.site.must(l.n.modules.Gate.Admit(l.ctx, man, artifact.Zip, man.Zip, gate.Delivery{Body: bytes.NewReader(zip), Source: "test"}))
 		_, err = newPublisher(l.n).Publish(l.ctx, artifact.Publication{Manifest: man, Mod: []byte(goMod)})
 		s.site.must(err)
 

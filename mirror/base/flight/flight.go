@@ -29,7 +29,7 @@ import (
 // Limits holds the timeouts and concurrency limits of a Group. Zero fields get default values.
 type Limits struct {
 	ClientWait  time.Duration // how long a client waits for a flight; default 5m
-	ZipBudget   time.Duration // timeout for fetching and checking a zip; default 10m
+	ZipBudget   time.Duration // how long the fetch of a zip may go without progress; default 10m
 	FetchBudget time.Duration // timeout for fetching a .info, go.mod or query; default 2m30s
 
 	MaxFetches int // concurrent fetches of infos, go.mod files, lists and queries; default 64
@@ -146,6 +146,9 @@ type Job struct {
 	budget time.Duration
 	slots  fairshare.Taker
 }
+
+// UntilDone is the [Job.Wait] of a caller that relies on the flight's own budget.
+const UntilDone = 365 * 24 * time.Hour
 
 // Job returns a Job whose caller waits for at most ClientWait. The flight must acquire a slot from
 // slots before its work starts. budget is the flight's timeout, and includes the wait for the slot.

@@ -10,6 +10,7 @@
 //
 // Only the outermost caller retries: the handler of a client's request, or a command. That way no
 // slot or lock is held between attempts, and the retries of several layers do not multiply.
+// The exception is a download that has bytes to lose; see [Loop.Resume].
 // Unmarked errors are never retried. They include refusals, failed verifications and this node's
 // own failures, which a load balancer needs to see immediately.
 //

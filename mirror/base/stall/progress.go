@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/base/units"
 )
 
@@ -79,6 +80,17 @@ func Latest(ctx context.Context) Progress {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.latest
+}
+
+// Follow reports the progress of other work to ctx, until stop is called.
+func Follow(ctx, other context.Context) (stop func()) {
+	ctx, stop = context.WithCancel(ctx)
+	go func() {
+		for task.Sleep(ctx, ReportEvery) {
+			Report(ctx, Latest(other))
+		}
+	}()
+	return stop
 }
 
 // Track returns a context for which [Latest] works although it has no budget of its own.

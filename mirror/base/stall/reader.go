@@ -89,8 +89,13 @@ func (r *Reader) Read(to []byte) (int, error) {
 
 // awaitChunk waits for the next chunk, or for a stall.
 func (r *Reader) awaitChunk() {
-	start := time.Now()
-	timer := time.NewTimer(max(r.meter.Timeout(), time.Nanosecond))
+	start, timeout := time.Now(), r.meter.Timeout()
+	if timeout <= 0 {
+		r.err = r.meter.Err()
+		return
+	}
+
+	timer := time.NewTimer(timeout)
 	defer timer.Stop()
 
 	select {

@@ -30,6 +30,16 @@ func IsProgress(n int64, took time.Duration) bool {
 	return float64(n) >= MinRate*max(took, time.Second).Seconds()
 }
 
+// UsualTime returns how long size bytes may take between nodes before the transfer is slow.
+func UsualTime(size int64) time.Duration {
+	const grace, usualRate = 15 * time.Second, 64 << 10
+	return grace + time.Duration(size/usualRate)*time.Second
+}
+
+// IsSlow reports whether another way may be faster than a transfer of n bytes so far. That is a
+// reason to try it, but never to throw the bytes away.
+func IsSlow(n int64, took time.Duration) bool { return took > UsualTime(n) }
+
 // Error says that a transfer has stalled. It matches [context.DeadlineExceeded].
 type Error struct {
 	Bytes  int64 // the bytes that arrived during Waited; 0 for a silence

@@ -10,6 +10,7 @@ import (
 // other host. It is safe for concurrent use.
 type Watchdog struct {
 	timer *time.Timer
+	abort func(error)
 
 	mu        sync.Mutex // guards the fields below
 	meter     Meter
@@ -19,7 +20,7 @@ type Watchdog struct {
 
 // NewWatchdog returns a paused Watchdog. After a stall, it calls abort with an [*Error].
 func NewWatchdog(silence time.Duration, abort func(error)) *Watchdog {
-	w := &Watchdog{meter: Meter{Silence: silence}}
+	w := &Watchdog{abort: abort, meter: Meter{Silence: silence}}
 
 	// A timer cannot be created in the stopped state, so start it with an arbitrary delay.
 	w.timer = time.AfterFunc(time.Hour, func() { abort(w.err()) })
@@ -43,13 +44,22 @@ func (w *Watchdog) Read(r io.Reader, p []byte) (int, error) {
 
 // Resume starts or continues the timer. Call it before waiting for the other host.
 func (w *Watchdog) Resume() {
+	if !w.startTimer() {
+		w.abort(w.err())
+	}
+}
+
+// startTimer returns false if the transfer has stalled already.
+func (w *Watchdog) startTimer() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
-	if !w.stopped {
-		w.resumedAt = time.Now()
-		w.timer.Reset(max(w.meter.Timeout(), time.Nanosecond))
+	w.resumedAt = time.Now()
+	timeout := w.meter.Timeout()
+	if timeout > 0 && !w.stopped {
+		w.timer.Reset(timeout)
 	}
+	return timeout > 0 || w.stopped
 }
 
 // Pause suspends the timer when the caller stops waiting for the other host. n is the number of

@@ -89,7 +89,8 @@ func (p *Proxies) read(ctx context.Context, req artifact.Request) (b []byte, err
 	return b, err
 }
 
-func (p *Proxies) Fetch(ctx context.Context, m module.Version, k artifact.Kind, accept func(io.Reader, int64, string) error) error {
+func (p *Proxies) Fetch(ctx context.Context, m module.Version, k artifact.Kind, _ *artifact.Resume,
+	accept func(io.Reader, int64, string) error) error {
 	return p.do(ctx, artifact.Request{Op: artifact.OpArtifact, Module: m, Kind: k}.Path(), accept)
 }
 

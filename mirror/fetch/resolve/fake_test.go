@@ -213,7 +213,7 @@ func (l *lister) Query(ctx context.Context, _, query string) ([]byte, error) {
 	return nil, artifact.NotExist("no %s", query)
 }
 
-func (l *lister) Fetch(_ context.Context, mv module.Version, _ artifact.Kind,
+func (l *lister) Fetch(_ context.Context, mv module.Version, _ artifact.Kind, _ *artifact.Resume,
 	accept func(io.Reader, int64, string) error) error {
 	mod, ok := l.mods[mv.Version]
 	if !ok {

@@ -87,11 +87,12 @@ func (p *pathCache) readGoMod(ctx context.Context, mv module.Version) (modquery.
 	}
 
 	m, err := retry.Briefly(ctx, p.config.Retry, func(ctx context.Context) (m modquery.GoMod, err error) {
-		err = p.config.Upstream.Fetch(ctx, mv, artifact.Mod, func(body io.Reader, _ int64, _ string) error {
+		err = p.config.Upstream.Fetch(ctx, mv, artifact.Mod, nil, func(body io.Reader, _ int64, _ string) error {
 			data, err := io.ReadAll(io.LimitReader(body, gomod.MaxRead+1))
 			m = modquery.ParseGoMod(mv.Path, data)
 			return err
 		})
+
 		return m, err
 	})
 	if artifact.IsFailure(err) {

@@ -70,7 +70,7 @@ type Bucket struct {
 // Timeouts for the start of a response. The normal timeout is bucketWait. Once the bucket is found
 // to hang, bucketShortWait replaces it for bucketHungFor, so that a build does not wait the full
 // time for each of its hundreds of zips. Reading the body is limited separately, by
-// [gate.TimedBody].
+// [gate.TransferStall].
 const (
 	bucketWait      = 10 * time.Second
 	bucketShortWait = time.Second

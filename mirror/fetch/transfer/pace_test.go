@@ -54,14 +54,6 @@ func TestRefillPace(t *testing.T) {
 			t.Errorf("5 MiB take %v at 1 MiB a second", d)
 		}
 	})
-	// A low rate limit must not make a pull time out and restart forever.
-	slow := &Puller{limit: NewLimiter(1 << 10)}
-	ctx, cancel := slow.RefillContext(t.Context(), artifact.MaxZip)
-	defer cancel()
-	deadline, _ := ctx.Deadline()
-	if d := time.Until(deadline); d < upkeep.Pulls*artifact.MaxZip/(1<<10)*time.Second {
-		t.Errorf("%v for the largest zip at 1 KiB a second", d)
-	}
 	if NewLimiter(0) != nil {
 		t.Error("no limit is one")
 	}
@@ -146,6 +138,20 @@ func TestHurriedPullDoesNotGiveWay(t *testing.T) {
 				t.Errorf("a read waits %v (%v), want %v", time.Since(start), err, want)
 			}
 			body.background.Promote()
+		}
+	})
+}
+
+func TestLowRateLimitEndsNoRefill(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size = 8 << 20
+		slow := &Puller{limit: NewLimiter(1 << 10 / upkeep.Pulls)}
+		ctx, cancel := RefillContext(t.Context())
+		defer cancel()
+
+		body := gate.Paced(ctx, strings.NewReader(strings.Repeat("x", size)), slow.paceRefill)
+		if n, err := io.Copy(io.Discard, gate.Reporting(ctx, body, size)); err != nil {
+			t.Errorf("the pull ended after %d bytes: %v", n, err)
 		}
 	})
 }

@@ -41,7 +41,9 @@ type Peers interface {
 	// bytes. Otherwise it wraps the error returned by accept. The error matches [io/fs.ErrNotExist]
 	// only if every peer reports that it lacks the blob.
 	//
-	// Fetch asks only the peers within w.Reach.
+	// Fetch asks only the peers within w.Reach, or only w.From. It may omit the first w.Offset bytes,
+	// and size then counts the rest. After a failure, it may keep other pulls of the blob waiting
+	// until ctx is done, so that the caller can continue with w.From.
 	//
 	// Unless w.Relayed is set, Fetch may ask a peer of this zone to pull the blob first
 	// ([Server.Relay]). If a client joins a background pull, Fetch calls w.Background.Promote.
@@ -60,8 +62,9 @@ type Slowed interface {
 
 // Config configures a Puller. A field is required unless its comment allows nil or 0.
 type Config struct {
-	Peers    Peers   // nil if the node has no peers
-	Bucket   *Bucket // may be nil; if Peers is nil too, only Relay may be called
+	Peers    Peers        // nil if the node has no peers
+	Bucket   *Bucket      // may be nil; if Peers is nil too, only Relay may be called
+	Upstream UpstreamFunc // may be nil
 	Manifest func(context.Context, module.Version) (artifact.Manifest, error)
 	Store    *store.Store
 	Gate     *gate.Gate
@@ -153,8 +156,8 @@ func (p *Puller) pull(ctx context.Context, man artifact.Manifest, w artifact.Wan
 	if pace != nil {
 		pace = UntilPromoted(w.Background, pace)
 	}
-	accepted, err := p.fromSources(ctx, w, func(body io.Reader, source string) error {
-		return p.config.Gate.Admit(ctx, man, w.Kind, w.Ref, body, source, withBodyPacer(pace, body))
+	accepted, err := p.download(ctx, man, w, pace, func(from gate.Delivery) error {
+		return p.config.Gate.Admit(ctx, man, w.Kind, w.Ref, from)
 	})
 
 	// If the fetch succeeded although our callback accepted nothing, a concurrent pull received the
@@ -173,8 +176,8 @@ func (p *Puller) pullToMemory(ctx context.Context, man artifact.Manifest, w arti
 	}
 	defer release()
 
-	accepted, err := p.fromSources(ctx, w, func(body io.Reader, source string) (err error) {
-		b, err = p.config.Gate.Check(ctx, man, w.Kind, w.Ref, body, source)
+	accepted, err := p.download(ctx, man, w, nil, func(from gate.Delivery) (err error) {
+		b, err = p.config.Gate.Check(ctx, man, w.Kind, w.Ref, from)
 		return err
 	})
 	if err == nil && !accepted {
@@ -188,31 +191,26 @@ var errNotReturned = fmt.Errorf("no peer returned this file: %w", artifact.ErrUn
 // fromSources tries the nodes in this zone, then the bucket, then all other nodes. Its error wraps
 // only the peers' errors, so that a bucket failure never stops the caller from falling back on the
 // upstream.
-func (p *Puller) fromSources(ctx context.Context, w artifact.Want,
-	accept func(io.Reader, string) error) (accepted bool, err error) {
+func (p *Puller) fromSources(ctx context.Context, w artifact.Want, accept acceptFunc) error {
 	if p.config.Bucket == nil {
 		return p.fromPeers(ctx, w, accept)
 	}
 
-	isFinal := func(err error) bool {
-		return err == nil || ctx.Err() != nil || gate.IsForged(err) || errors.Is(err, artifact.ErrNoSpace)
-	}
-
 	w.Reach = artifact.ZonePeers
-	accepted, zoneErr := p.fromPeers(ctx, w, accept)
-	if isFinal(zoneErr) {
-		return accepted, zoneErr
+	zoneErr := p.fromPeers(ctx, w, accept)
+	if isFinal(ctx, zoneErr) {
+		return zoneErr
 	}
 
-	bucketErr := p.config.Bucket.fetch(ctx, w, accept)
-	if isFinal(bucketErr) {
-		return bucketErr == nil, bucketErr
+	bucketErr := p.fromBucket(ctx, w, accept)
+	if isFinal(ctx, bucketErr) {
+		return bucketErr
 	}
 
 	w.Reach = artifact.FarPeers
-	accepted, err = p.fromPeers(ctx, w, accept)
-	if isFinal(err) {
-		return accepted, err
+	err := p.fromPeers(ctx, w, accept)
+	if isFinal(ctx, err) {
+		return err
 	}
 
 	// Report "not found" only if the nodes in this zone said so too. If one of them failed, it may
@@ -220,31 +218,45 @@ func (p *Puller) fromSources(ctx context.Context, w artifact.Want,
 	if errors.Is(err, fs.ErrNotExist) {
 		err = zoneErr
 	}
-	return false, retry.Either(withBucketError(err, bucketErr), zoneErr, bucketErr)
+	return retry.Either(withBucketError(err, bucketErr), zoneErr, bucketErr)
 }
 
-// fromPeers calls [Peers.Fetch] and checks the blob's size. It reports whether accept succeeded.
-func (p *Puller) fromPeers(ctx context.Context, w artifact.Want,
-	accept func(io.Reader, string) error) (accepted bool, err error) {
+func (p *Puller) fromBucket(ctx context.Context, w artifact.Want, accept acceptFunc) error {
+	return p.config.Bucket.fetch(ctx, w, func(body io.Reader, source string) error { return accept(body, 0, source) })
+}
+
+// fromPeers calls [Peers.Fetch] and checks the blob's size.
+func (p *Puller) fromPeers(ctx context.Context, w artifact.Want, accept acceptFunc) error {
 	if p.config.Peers == nil {
-		return false, fmt.Errorf("there is no other node: %w", fs.ErrNotExist)
+		return fmt.Errorf("there is no other node: %w", fs.ErrNotExist)
 	}
 
-	err = p.config.Peers.Fetch(ctx, w, func(body io.Reader, size int64, source string) error {
-		if size >= 0 && size != w.Ref.Size {
-			return fmt.Errorf("from peer %s: it has %d of %d bytes: %w",
-				source, size, w.Ref.Size, artifact.ErrUnavailable)
+	kept, before := w.Offset, w.Offset()
+	var requested int64
+	w.Offset = func() int64 {
+		requested = kept()
+		return requested
+	}
+
+	err := p.config.Peers.Fetch(ctx, w, func(body io.Reader, size int64, source string) error {
+		switch size {
+		case -1, w.Ref.Size:
+			return accept(body, 0, source)
+		case w.Ref.Size - requested:
+			return accept(body, requested, source)
 		}
-
-		err := accept(body, source)
-		accepted = err == nil
-		return err
+		return fmt.Errorf("from peer %s: it has %d of %d bytes: %w", source, size, w.Ref.Size, artifact.ErrUnavailable)
 	})
-
 	if ctx.Err() == nil && isRemoteOutage(err) {
 		err = retry.Mark(err)
 	}
-	return accepted, p.peerFaults.Note(fmt.Sprint(w.Reach, w.Ref.Digest), err)
+
+	key := fmt.Sprint(w.Reach, w.Ref.Digest)
+	if kept() > before {
+		_ = p.peerFaults.Note(key, nil) // an attempt that brought new bytes is no outage
+		return err
+	}
+	return p.peerFaults.Note(key, err)
 }
 
 // isRemoteOutage reports whether a transfer failed because of an outage, not a full local disk.

@@ -15,26 +15,20 @@ import (
 	"modmirror/mirror/artifact/bulk"
 	"modmirror/mirror/base/disk/fault"
 	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/stall"
 	"modmirror/mirror/base/task"
 	"modmirror/mirror/store/gate"
-	"modmirror/mirror/store/upkeep"
 )
 
 const (
-	refillClient  = "refill"    // all background pulls are scheduled as this one client
-	refillYield   = time.Second // how long each read may yield to pulls for clients
-	minRefillRate = 8 << 10     // minimum rate in bytes/s; slower pulls are restarted
+	refillClient = "refill"         // all background pulls are scheduled as this one client
+	refillYield  = time.Second      // how long each read may yield to pulls for clients
+	refillBudget = 10 * time.Minute // how long a background pull may go without progress
 )
 
-// RefillContext returns the context for a background pull of the given size. Its timeout allows for
-// the shared rate limit, and for the time spent yielding to clients.
-func (p *Puller) RefillContext(ctx context.Context, size int64) (context.Context, context.CancelFunc) {
-	slowest := int64(minRefillRate)
-	if p.limit != nil {
-		slowest = max(min(slowest, int64(p.limit.Limit())/(2*upkeep.Pulls)), 1)
-	}
-	timeout := 10*time.Minute + time.Duration(size/slowest)*time.Second
-	return context.WithTimeout(fairshare.For(ctx, refillClient), timeout)
+// RefillContext returns the context for a background pull.
+func RefillContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	return stall.WithBudget(fairshare.For(ctx, refillClient), refillBudget)
 }
 
 // Refill pulls a published blob in the background, at a lower priority than pulls for clients. ctx
@@ -46,7 +40,7 @@ func (p *Puller) Refill(ctx context.Context, man artifact.Manifest, k artifact.K
 
 // PullZip pulls a zip that a background task must read. Only a [Slowed] body delays it.
 func (p *Puller) PullZip(ctx context.Context, man artifact.Manifest, background *artifact.Background) error {
-	ctx, cancel := p.RefillContext(ctx, man.Zip.Size)
+	ctx, cancel := RefillContext(ctx)
 	defer cancel()
 
 	w := artifact.Want{Module: man.Module, Kind: artifact.Zip, Ref: man.Zip, Background: background}
@@ -83,6 +77,24 @@ type BulkPeers interface {
 // RefillZips pulls many zips from [BulkPeers], and returns one error per manifest, nil if the zip
 // was stored. Each zip is verified in the same way as by [Puller.Refill].
 func (p *Puller) RefillZips(ctx context.Context, mans []artifact.Manifest) []error {
+	// A bulk response cannot continue a zip, so leave those that have begun to an individual pull.
+	var fresh []artifact.Manifest
+	var indexes []int
+	for i, man := range mans {
+		p.config.Gate.TakeOver(ctx, man)
+		if p.config.Gate.Kept(man.Zip) == 0 {
+			fresh, indexes = append(fresh, man), append(indexes, i)
+		}
+	}
+
+	errs := slices.Repeat([]error{errNotSent}, len(mans))
+	for n, err := range p.pullBulk(ctx, fresh) {
+		errs[indexes[n]] = err
+	}
+	return errs
+}
+
+func (p *Puller) pullBulk(ctx context.Context, mans []artifact.Manifest) []error {
 	b := &bulkPull{Puller: p, manifests: mans, results: map[int]error{}}
 	refs := make([]artifact.Ref, len(mans))
 	var size int64
@@ -93,7 +105,7 @@ func (p *Puller) RefillZips(ctx context.Context, mans []artifact.Manifest) []err
 
 	err := p.config.Gate.CheckSpace(size)
 	if err == nil {
-		ctx, cancel := p.RefillContext(ctx, size)
+		ctx, cancel := RefillContext(ctx)
 		defer cancel()
 		take := func(asked []int, answer io.Reader, source string) bulk.Result {
 			return b.readResponse(ctx, asked, answer, source)
@@ -138,12 +150,13 @@ func (b *bulkPull) readResponse(ctx context.Context, asked []int, answer io.Read
 		size += refs[i].Size
 	}
 
-	timed := gate.NewTimedBody(ctx, answer, size)
-	defer timed.Close()
+	// Individual pulls can choose the fastest source, and do not make a client wait for a whole batch.
+	watched := stall.NewReader(ctx, leaveIfSlow(answer, func() bool { return true }), size, gate.TransferStall)
+	defer watched.Close()
 
 	batch := b.config.Gate.NewBatch(source)
 	var added []int // for each blob in the batch, its index in b.manifests
-	paced := gate.Paced(ctx, timed, withBodyPacer(b.paceRefill, answer))
+	paced := gate.Paced(ctx, watched, withBodyPacer(b.paceRefill, answer))
 	err := bulk.ReadResponse(paced, refs, func(i int, body io.Reader, err error) error {
 		if errors.Is(err, fs.ErrNotExist) {
 			result.Absent = append(result.Absent, asked[i])

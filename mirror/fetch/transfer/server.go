@@ -55,7 +55,14 @@ func NewServer(p *Puller, damaged func(artifact.Digest, error), busy func() bool
 // Admit verifies and stores a blob that a peer sends; see [gate.Gate.Admit].
 func (s *Server) Admit(ctx context.Context, man artifact.Manifest, k artifact.Kind, ref artifact.Ref,
 	body io.Reader, source string) error {
-	return s.puller.config.Gate.Admit(ctx, man, k, ref, body, source, nil)
+	config := &s.puller.config
+
+	// Once other voters have formed the quorum, a pull can get the rest from a faster source.
+	isPublished := func() bool {
+		current, _ := config.Manifest(ctx, man.Module)
+		return current.Ref(k) == ref
+	}
+	return config.Gate.Admit(ctx, man, k, ref, gate.Delivery{Body: leaveIfSlow(body, isPublished), Source: source})
 }
 
 // OpenBlob opens a blob for a peer. The first time that this process opens a blob, it reads the
@@ -151,10 +158,6 @@ func (y *yieldingWriter) Write(p []byte) (int, error) {
 	return y.w.Write(p)
 }
 
-// relayBudget is the base timeout for a background pull on behalf of a peer. Relay extends it in
-// proportion to the blob's size.
-const relayBudget = 10 * time.Minute
-
 // Relay pulls a published blob on behalf of a peer in this zone, and returns when it is stored. The
 // pull continues if ctx is cancelled, and a later call joins it. The error matches
 // [artifact.ErrUnavailable] if the blob is not yet in this node's catalog.
@@ -190,13 +193,13 @@ func (s *Server) Relay(ctx context.Context, w artifact.Want) error {
 	slots := s.relays
 	if w.Background != nil {
 		key, slots = "relay in the background ", s.backgroundRelays
-		budget = relayBudget + time.Duration(w.Ref.Size/minRefillRate)*time.Second
+		budget = refillBudget
 	}
 
 	ctx, cancel := config.Gate.WhileWriting(ctx)
 	defer cancel()
 	job := config.Flights.Job(key+w.Ref.Digest.String(), budget, slots)
-	job.Wait = budget
+	job.Wait = flight.UntilDone
 	_, _, err = flight.Do(ctx, job, func(ctx context.Context) (any, error) {
 		switch {
 		case config.Store.DurableIntact(ctx, w.Ref) == nil:

@@ -7,16 +7,35 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"time"
 
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/stall"
 	"modmirror/mirror/store"
 )
 
-// FromBucket is the source name of a blob that comes from the cluster's object store. The gate
-// checks such a blob as if it came from a peer.
-const FromBucket = "the bucket"
+// These source names mark a published blob that no peer sends. The gate checks it in the same way.
+const (
+	FromBucket   = "the bucket"
+	FromUpstream = "the upstream" // continues what a slow peer has begun
+)
+
+// TransferStall is how long the sender of a published or pushed blob may be silent.
+const TransferStall = 15 * time.Second
+
+// Delivery is a blob, or the rest of one, as it arrives from a source.
+type Delivery struct {
+	Body   io.Reader
+	Source string
+	Pace   Pacer // may be nil
+
+	// Resumes makes Body continue the bytes that [Gate.Kept] counts. If they do not fit together, the
+	// error matches [ErrStartOver].
+	Resumes bool
+	Start   int64 // the position of Body in the blob
+}
 
 // Admit verifies and stores a blob that a peer has pushed to this node, or that this node is
 // pulling. The manifest man identifies the version, k the kind of file, and ref its size and
@@ -33,11 +52,11 @@ const FromBucket = "the bucket"
 // Admit publishes nothing. It does not read body if the blob is already stored and intact.
 //
 // After a failed check, it logs the source, quarantines the bytes and returns
-// artifact.ErrVerification. It returns ErrUnavailable if the body is truncated or too slow, or the
+// artifact.ErrVerification. It returns ErrUnavailable if the body is truncated or stalls, or the
 // record cannot be proven yet. It returns ErrStale if the catalog already lists a different digest
-// for this artifact.
+// for this artifact. The bytes of an incomplete body are kept for a while.
 func (g *Gate) Admit(ctx context.Context, man artifact.Manifest, k artifact.Kind, ref artifact.Ref,
-	body io.Reader, source string, pace Pacer) error {
+	from Delivery) error {
 	// Fail early, so that the sender can ask another node.
 	if err := cmp.Or(g.config.Store.Err(), g.config.CheckSpace(ref.Size)); err != nil {
 		return err
@@ -58,8 +77,7 @@ func (g *Gate) Admit(ctx context.Context, man artifact.Manifest, k artifact.Kind
 		mv:     man.Module,
 		kind:   k,
 		ref:    ref,
-		source: source,
-		pace:   pace,
+		source: from.Source,
 
 		isAwaited: true,
 	}
@@ -90,14 +108,11 @@ func (g *Gate) Admit(ctx context.Context, man artifact.Manifest, k artifact.Kind
 		return err
 	}
 
-	draft, err := g.createClaimed(ref.Size, ref.Size+1)
+	draft, err := a.complete(ctx, from, func() (*store.Draft, error) { return g.createClaimed(ref.Size, ref.Size+1) })
 	if err != nil {
 		return err
 	}
 	defer draft.Discard()
-	if err := a.receiveTimed(ctx, draft, body); err != nil {
-		return a.refuse(draft, err)
-	}
 
 	if _, err := draft.Commit(); err != nil {
 		return err
@@ -110,26 +125,23 @@ func (g *Gate) Admit(ctx context.Context, man artifact.Manifest, k artifact.Kind
 // Check is like [Gate.Admit], but returns the verified bytes instead of storing them. A node uses
 // it when its disk is full.
 func (g *Gate) Check(ctx context.Context, man artifact.Manifest, k artifact.Kind, ref artifact.Ref,
-	body io.Reader, source string) ([]byte, error) {
+	from Delivery) ([]byte, error) {
 	a := &admission{
 		gate:   g,
 		mv:     man.Module,
 		kind:   k,
 		ref:    ref,
-		source: source,
+		source: from.Source,
 	}
 	if err := a.checkManifest(ctx, man); err != nil {
 		return nil, a.refuse(nil, err)
 	}
 
-	d, err := g.config.Store.Create(ref.Size + 1)
+	d, err := a.complete(ctx, from, func() (*store.Draft, error) { return g.config.Store.Create(ref.Size + 1) })
 	if err != nil {
 		return nil, err
 	}
 	defer d.Discard()
-	if err := a.receiveTimed(ctx, d, body); err != nil {
-		return nil, a.refuse(d, err)
-	}
 	return readDraft(d)
 }
 
@@ -150,7 +162,6 @@ type admission struct {
 	kind      artifact.Kind
 	ref       artifact.Ref
 	source    string
-	pace      Pacer
 	expected  artifact.Manifest // the sender's manifest, with the expected go.sum hashes
 	inCatalog bool              // whether the catalog already lists this blob for this version
 	isAwaited bool              // whether to fsync the blob during its check, because a client may be waiting
@@ -242,17 +253,58 @@ func (g *Gate) proveRecord(ctx context.Context, man artifact.Manifest) error {
 	return nil
 }
 
-// receiveTimed is like receive, but enforces the time limits of a [TimedBody].
-func (a *admission) receiveTimed(ctx context.Context, d *store.Draft, body io.Reader) error {
-	p := NewTimedBody(ctx, body, a.ref.Size)
-	defer p.Close()
-	return a.receive(ctx, d, Paced(ctx, p, a.pace))
+// complete receives and checks a delivery, and returns the whole blob. It calls create unless the
+// delivery continues a kept draft.
+func (a *admission) complete(ctx context.Context, from Delivery,
+	create func() (*store.Draft, error)) (d *store.Draft, err error) {
+	if from.Resumes {
+		d = a.gate.partials.take(a.ref)
+	}
+	if d == nil {
+		if d, err = create(); err != nil {
+			return nil, err
+		}
+	}
+	if from.Start > d.Size() {
+		return nil, a.abandon(d, ErrGap)
+	}
+
+	body := from.Body
+	if from.Source != FromUpstream { // which watches its own bodies
+		watched := stall.NewReader(ctx, body, a.ref.Size, TransferStall)
+		defer watched.Close()
+		body = watched
+	}
+
+	mayDiffer := d.Size() > 0 || from.Source == FromUpstream
+	err = a.receive(ctx, d, resumeBody(ctx, d, Paced(ctx, body, from.Pace), from.Start, a.ref.Size))
+	if mayDiffer && artifact.IsBadData(err) && d.Ref() != a.ref {
+		err = ErrStartOver
+	}
+	if err != nil {
+		return nil, a.abandon(d, err)
+	}
+
+	a.gate.partials.discard(a.ref)
+	return d, nil
+}
+
+// abandon is like refuse, but also takes over the draft, and keeps it if it is only incomplete.
+func (a *admission) abandon(d *store.Draft, err error) error {
+	err = a.refuse(d, err)
+	if artifact.IsBadData(err) {
+		d.Discard()
+	} else {
+		a.gate.partials.keep(a.ref, d)
+	}
+	return err
 }
 
 // receive reads the bytes from body into d, and checks them.
 func (a *admission) receive(ctx context.Context, d *store.Draft, body io.Reader) error {
 	// One extra byte reveals a body that is too long.
-	if err := download(d, io.LimitReader(body, a.ref.Size+1), unknownSize, a.kind); err != nil {
+	err := download(d, io.LimitReader(body, a.ref.Size-d.Size()+1), unknownSize, a.kind)
+	if isComplete := d.Size() == a.ref.Size && d.Err() == nil; err != nil && !isComplete {
 		return err
 	}
 	if d.Size() < a.ref.Size {
@@ -266,7 +318,6 @@ func (a *admission) receive(ctx context.Context, d *store.Draft, body io.Reader)
 		d.Flush()
 	}
 
-	var err error
 	if a.kind == artifact.Zip {
 		err = a.gate.checkZip(ctx, d, a.expected)
 	} else {
@@ -286,8 +337,11 @@ func (a *admission) receive(ctx context.Context, d *store.Draft, body io.Reader)
 // there are none.
 func (a *admission) refuse(draft *store.Draft, err error) error {
 	from, reason := "peer "+a.source, FailPeer
-	if a.source == FromBucket {
+	switch a.source {
+	case FromBucket:
 		from, reason = a.source, FailBucket
+	case FromUpstream:
+		from = a.source
 	}
 	err = fmt.Errorf("%s %s: from %s: %w", a.mv, a.kind, from, err)
 
@@ -313,7 +367,7 @@ func (a *admission) refuse(draft *store.Draft, err error) error {
 
 // reportStored reports the stored blob in the metrics and as an event.
 func (a *admission) reportStored() {
-	if a.source != FromBucket {
+	if a.source != FromBucket && a.source != FromUpstream {
 		a.gate.peerBytes.Add(float64(a.ref.Size))
 	}
 	e := Event{

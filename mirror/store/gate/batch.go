@@ -36,9 +36,8 @@ func (b *Batch) Add(ctx context.Context, man artifact.Manifest, k artifact.Kind,
 	if err != nil {
 		return err
 	}
-	if err := a.receive(ctx, d, body); err != nil {
-		defer d.Discard()
-		return a.refuse(d, err)
+	if err := a.receive(ctx, d, Reporting(ctx, body, a.ref.Size)); err != nil {
+		return a.abandon(d, err)
 	}
 
 	b.drafts = append(b.drafts, d)

@@ -65,8 +65,9 @@ type Upstream interface {
 	// Fetch calls accept with the body of an artifact, its size or -1, and the sender's name. If
 	// accept returns artifact.ErrVerification or ErrMalformed, Fetch tries the next source. Its
 	// error wraps the error from accept, and matches [io/fs.ErrNotExist] only if the upstream has
-	// no such artifact. Fetch must return soon after ctx is done.
-	Fetch(ctx context.Context, m module.Version, k artifact.Kind,
+	// no such artifact. Fetch must return soon after ctx is done. Unless resume is nil, Fetch may
+	// continue a broken download with further calls of accept.
+	Fetch(ctx context.Context, m module.Version, k artifact.Kind, resume *artifact.Resume,
 		accept func(body io.Reader, size int64, source string) error) error
 }
 
@@ -107,6 +108,10 @@ type Config struct {
 	// QuickRecord is like Checksums.Record, but leaves it to Catalog.Publish to make the record's proof
 	// durable. If it is set, Ingest uses it.
 	QuickRecord RecordFunc
+
+	// PassThrough is true if the caller serves the artifact of an [UncommittedError]. Ingest then
+	// returns that error while a slow copy to the peers continues.
+	PassThrough bool
 
 	// Private lists the private modules. If it is nil, all modules are public.
 	Private *private.List
@@ -165,6 +170,7 @@ type Gate struct {
 	stages     stages
 	peerBytes  prometheus.Counter
 	admitSlots task.Semaphore
+	partials   *partials
 	forgeries  forgeryCache
 	unrecorded lru.Cache[module.Version, bool] // versions whose record did not arrive in time
 }
@@ -175,7 +181,7 @@ func New(c Config) (*Gate, error) {
 		return nil, errors.New("gate: an Upstream needs Checksums, and a Spreader needs a Prover")
 	}
 
-	g := &Gate{config: c, log: c.Log, admitSlots: make(task.Semaphore, c.Admissions)}
+	g := &Gate{config: c, log: c.Log, admitSlots: make(task.Semaphore, c.Admissions), partials: newPartials()}
 	g.unrecorded = lru.New[module.Version, bool](unrecordedBytes)
 	if err := g.registerMetrics(c.Metrics); err != nil {
 		return nil, fmt.Errorf("gate: %w", err)

@@ -40,7 +40,8 @@ func (w *world) Publish(_ context.Context, p artifact.Publication) (artifact.Man
 	return p.Manifest, nil
 }
 
-func (w *world) Fetch(_ context.Context, _ module.Version, _ artifact.Kind, accept func(io.Reader, int64, string) error) error {
+func (w *world) Fetch(_ context.Context, _ module.Version, _ artifact.Kind, _ *artifact.Resume,
+	accept func(io.Reader, int64, string) error) error {
 	return accept(bytes.NewReader(w.body), w.size, "upstream")
 }
 
@@ -114,7 +115,7 @@ func TestOnlyVerifiedZipsAreStored(t *testing.T) {
 				if source == "upstream" {
 					_, _, err = g.Ingest(t.Context(), artifact.Manifest{Module: hello}, artifact.Zip, "id", nil)
 				} else {
-					err = g.Admit(t.Context(), man, artifact.Zip, ref, bytes.NewReader(test.sent), source, nil)
+					err = g.Admit(t.Context(), man, artifact.Zip, ref, Delivery{Body: bytes.NewReader(test.sent), Source: source})
 				}
 				if !errors.Is(err, test.want) {
 					t.Errorf("error = %v, want %v", err, test.want)

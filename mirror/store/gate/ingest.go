@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk/fault"
@@ -15,9 +14,9 @@ import (
 // An ingest brings one artifact, such as the zip of example.com/m@v1.0.0, from an upstream into the
 // mirror. It has six steps: (1) get the record, which holds the expected go.sum hashes, (2)
 // download to a temporary file, the draft, (3) check the draft against the record, (4) store it,
-// (5) spread it, that is, copy it to peers, and (6) publish the manifest. To save time, step 2 overlaps
-// step 1, and step 5 begins with step 3. The package comment explains what a crash leaves behind at
-// each step.
+// (5) spread it, that is, copy it to peers, and (6) publish the manifest. To save time, step 5 begins
+// with step 3, and an info or go.mod is downloaded during step 1. A zip waits for its record. The
+// package comment explains what a crash leaves behind at each step.
 
 // errOtherBytes means that a zip has the right go.sum hash, but is not byte for byte the zip that
 // was published. See [Config.ForgetZip].
@@ -52,6 +51,9 @@ func (g *Gate) Ingest(ctx context.Context, current artifact.Manifest, k artifact
 		requestID: requestID,
 		pace:      pace,
 		record:    g.config.QuickRecord,
+
+		yieldsToPull:   k == artifact.Zip && current.Zip.IsZero(),
+		mayDeferCommit: g.config.PassThrough && !g.config.Private.IsServed(mv.Path),
 	}
 	defer in.endSpread()
 	defer in.unreserve()
@@ -118,9 +120,7 @@ func (in *intake) fetchWithRecord(ctx context.Context, current artifact.Manifest
 
 	done, err := early.deliver(ctx, in)
 	if !done {
-		err = g.config.Upstream.Fetch(ctx, mv, k, func(body io.Reader, size int64, source string) error {
-			return in.accept(ctx, body, size, source)
-		})
+		err = in.download(ctx, ctx, in.store)
 	}
 	if err != nil {
 		return retry.ExplainTimeout(ctx, g.log, "the source", err)

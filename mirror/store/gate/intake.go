@@ -2,6 +2,7 @@ package gate
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"time"
@@ -9,6 +10,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk/fault"
 	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/stall"
 	"modmirror/mirror/store"
 )
 
@@ -29,6 +31,12 @@ type intake struct {
 	// noSpread keeps accept from sending the unverified blob to peers, which would report a
 	// verification failure if the blob turned out to be bad.
 	noSpread bool
+	// isSpliced is true if the download came in several responses; see resume.go.
+	isSpliced bool
+	// yieldsToPull lets [Gate.TakeOver] stop the download.
+	yieldsToPull bool
+	// mayDeferCommit ends the wait for a slow copy to peers, but not the copy.
+	mayDeferCommit bool
 
 	// staged postpones the fsync of the blob's directory until [Gate.PublishStaged].
 	staged bool
@@ -59,27 +67,34 @@ func (in *intake) accept(ctx context.Context, body io.Reader, size int64, source
 	if err != nil {
 		return err
 	}
-	defer draft.Discard()
+	if in.kind == artifact.Zip {
+		body = Reporting(ctx, body, size)
+	}
 
-	start := time.Now()
-	if err := in.receive(ctx, draft, body, size); err != nil {
-		if artifact.IsBadData(err) {
-			in.reject(draft, FailContent, err, source)
-		}
+	if err := in.receive(ctx, draft, body, size, source); err != nil {
+		draft.Discard()
 		return err
 	}
+	return in.store(ctx, draft, source)
+}
+
+// store verifies and stores a complete download.
+func (in *intake) store(ctx context.Context, draft *store.Draft, source string) error {
+	defer draft.Discard()
 
 	if in.kind == artifact.Zip {
 		draft.Flush() // start the fsync now, so that it overlaps with verification
 	}
-	hasRecord := !in.man.Record.IsZero()
-	if hasRecord {
+	// Peers need the record to verify their copy, and that of a new private version is computed by
+	// the check. They would also raise an alarm about a spliced zip whose parts do not fit.
+	spreadsEarly := !in.man.Record.IsZero() && !in.isSpliced
+	if spreadsEarly {
 		if err := in.spread(ctx, draft); err != nil {
 			return err
 		}
 	}
 	in.gate.stepDone("download")
-	start = in.gate.stages.observe(stageDownload, start)
+	start := time.Now()
 
 	if err := in.verify(ctx, draft, source); err != nil {
 		return err
@@ -87,9 +102,7 @@ func (in *intake) accept(ctx context.Context, body io.Reader, size int64, source
 	in.gate.stepDone("check")
 	start = in.gate.stages.observe(stageCheck, start)
 
-	if !hasRecord && in.kind == artifact.Zip {
-		// Peers need the record to verify their copy. For a new private version, the record was
-		// only just computed from the zip, so the copying could not start earlier.
+	if !spreadsEarly && in.kind == artifact.Zip {
 		if err := in.spread(ctx, draft); err != nil {
 			return err
 		}
@@ -127,16 +140,21 @@ func (in *intake) createDraft(size int64) (*store.Draft, error) {
 	return config.Store.Hold(limit) // an info or go.mod stays in memory unless it is large
 }
 
-// receive downloads body into the draft.
-func (in *intake) receive(ctx context.Context, d *store.Draft, body io.Reader, size int64) error {
-	if err := download(d, Paced(ctx, body, in.pace), size, in.kind); err != nil {
-		return err
-	}
-	if in.kind == artifact.Zip && in.want.IsZero() {
+// receive appends body to the draft. If the source is at fault, receive reports that.
+func (in *intake) receive(ctx context.Context, d *store.Draft, body io.Reader, size int64, source string) error {
+	start := time.Now()
+	err := download(d, Paced(ctx, body, in.pace), size, in.kind)
+	if err == nil && in.kind == artifact.Zip && in.want.IsZero() {
 		// If checking the zip would take too much memory, reject it before it is sent to any peer.
-		return artifact.CheckZipMemory(d, d.Size())
+		err = artifact.CheckZipMemory(d, d.Size())
 	}
-	return nil
+
+	if err == nil {
+		in.gate.stages.observe(stageDownload, start)
+	} else if artifact.IsBadData(err) {
+		in.reject(d, FailContent, err, source)
+	}
+	return err
 }
 
 // verify checks the download against the record and, if the artifact is already published, against
@@ -223,17 +241,20 @@ func (in *intake) refOf(d *store.Draft) artifact.Ref {
 // unknownSize stands for the size of a body whose length was not announced.
 const unknownSize = -1
 
-// download streams body into the draft. The size may be unknownSize. A truncated body counts as an
+// download appends body to the draft. The size may be unknownSize. A truncated body counts as an
 // outage rather than a verification failure, because the sender's own copy may be correct.
 func download(d *store.Draft, body io.Reader, size int64, k artifact.Kind) error {
 	if size > k.Limit() {
 		return fmt.Errorf("%d bytes, more than the limit of %d: %w", size, k.Limit(), artifact.ErrVerification)
 	}
 
-	n, err := io.Copy(d, body)
+	_, err := io.Copy(d, body)
+	n := d.Size()
 	switch {
 	case err == nil && size >= 0 && n != size:
 		return fmt.Errorf("truncated after %d of %d bytes: %w", n, size, artifact.ErrUnavailable)
+	case errors.As(err, new(*stall.Error)) && !errors.Is(err, artifact.ErrUnavailable):
+		return fmt.Errorf("stalled after %d bytes: %v: %w", n, err, artifact.ErrUnavailable)
 	case artifact.IsUnknown(err):
 		return fmt.Errorf("interrupted after %d bytes: %w: %w", n, err, artifact.ErrUnavailable)
 	case err != nil:
@@ -246,7 +267,7 @@ func download(d *store.Draft, body io.Reader, size int64, k artifact.Kind) error
 
 // reject quarantines the bytes that a source sent, and reports a verification failure.
 func (in *intake) reject(d *store.Draft, reason string, err error, source string) {
-	if in.quiet {
+	if in.quiet || in.isSpliced {
 		return
 	}
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -171,8 +170,7 @@ func (g *Gate) fetchPrivate(ctx context.Context, zip, mod, info *intake) (noZipE
 func (in *intake) fetch(ctx, requestCtx context.Context) (err error) {
 	defer task.Recover(&err) // a bug must not crash the process
 
-	accept := func(body io.Reader, size int64, source string) error { return in.accept(ctx, body, size, source) }
-	err = in.gate.config.Upstream.Fetch(requestCtx, in.man.Module, in.kind, accept)
+	err = in.download(ctx, requestCtx, in.store)
 	if err == nil && in.ref.IsZero() {
 		err = fmt.Errorf("the source returned no file: %w", artifact.ErrUnavailable)
 	}

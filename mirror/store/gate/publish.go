@@ -19,6 +19,8 @@ type Verified struct {
 	// Small holds the artifact's contents. It is nil for a blob, which must be read from the store.
 	Small  []byte
 	Source string // where the artifact came from; may be empty
+
+	transfer *peerTransfer // a slow copy to peers that is still running, or nil
 }
 
 // UncommittedError means that a verified artifact is not committed, because there is no quorum.
@@ -34,6 +36,9 @@ func (in *intake) verified() *Verified {
 	v := &Verified{Kind: in.kind, Manifest: in.man, Ref: in.ref, Small: in.data, Source: in.source}
 	if in.kind.IsBlob(in.ref.Size) {
 		v.Small = nil
+	}
+	if in.transfer != nil && in.transfer.detach() {
+		v.transfer, in.transfer = in.transfer, nil
 	}
 	return v
 }
@@ -59,6 +64,11 @@ func (g *Gate) Publish(ctx context.Context, v *Verified) (artifact.Manifest, err
 		if err := in.reserve(v.Ref.Digest); err != nil {
 			return artifact.Manifest{}, err
 		}
+		if v.transfer != nil && !v.transfer.adopted.Swap(true) {
+			in.transfer = v.transfer
+		}
+	}
+	if v.Small == nil && in.transfer == nil {
 		err := in.spreadStored(ctx)
 		if errors.Is(err, fs.ErrNotExist) || errors.Is(err, artifact.ErrDamaged) {
 			return artifact.Manifest{}, fmt.Errorf("%w: %v", ErrLost, err)

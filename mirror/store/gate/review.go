@@ -17,11 +17,14 @@ func (g *Gate) Review(ctx context.Context, man artifact.Manifest, requestID stri
 	in := &intake{gate: g, kind: artifact.Zip, man: man, requestID: requestID}
 
 	var d *store.Draft
-	accept := func(body io.Reader, size int64, source string) (err error) {
-		d, err = in.downloadAndCheck(ctx, body, size, source)
-		return err
-	}
-	err := g.config.Upstream.Fetch(ctx, man.Module, artifact.Zip, accept)
+	err := in.download(ctx, ctx, func(ctx context.Context, draft *store.Draft, source string) error {
+		if err := in.verify(ctx, draft, source); err != nil {
+			draft.Discard()
+			return err
+		}
+		d = draft
+		return nil
+	})
 
 	switch {
 	case d != nil:
@@ -30,27 +33,4 @@ func (g *Gate) Review(ctx context.Context, man artifact.Manifest, requestID stri
 		return Temporary{}, retry.ExplainTimeout(ctx, g.log, "the source", err)
 	}
 	return Temporary{}, fmt.Errorf("no upstream returned this file: %w", artifact.ErrUnavailable)
-}
-
-// downloadAndCheck downloads a zip to a temporary file and verifies it.
-func (in *intake) downloadAndCheck(ctx context.Context, body io.Reader, size int64,
-	source string) (*store.Draft, error) {
-	d, err := in.createDraft(size)
-	if err != nil {
-		return nil, err
-	}
-
-	err = in.receive(ctx, d, body, size)
-	if err == nil {
-		err = in.gate.checkZip(ctx, d, in.man)
-	}
-	if err == nil {
-		return d, nil
-	}
-
-	if artifact.IsBadData(err) {
-		in.reject(d, reasonOf(err), err, source)
-	}
-	d.Discard()
-	return nil, err
 }

@@ -5,8 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"sync/atomic"
+	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/stall"
 	"modmirror/mirror/base/task"
 	"modmirror/mirror/store"
 )
@@ -16,6 +19,47 @@ import (
 type peerTransfer struct {
 	spreading artifact.Spreading
 	body      *os.File
+	ctx       context.Context // has the transfer's progress
+	cancel    context.CancelFunc
+	detach    func() bool // lets the transfer outlive its fetch
+	adopted   atomic.Bool // set by the [Gate.Publish] that continues a detached transfer
+
+	done chan struct{} // nil before the first wait; closed when acks and err are final
+	acks []artifact.Ack
+	err  error
+}
+
+func (in *intake) beginTransfer(ctx context.Context, ref artifact.Ref, body *os.File) {
+	t := &peerTransfer{body: body}
+	t.ctx, t.cancel = context.WithCancel(stall.Track(context.WithoutCancel(ctx)))
+	t.detach = context.AfterFunc(ctx, t.cancel)
+	t.spreading = in.gate.config.Spreader.Spread(t.ctx, in.man, in.kind, ref, body)
+	in.transfer = t
+}
+
+// finished returns a channel that is closed when the transfer has ended.
+func (t *peerTransfer) finished() <-chan struct{} {
+	if t.done == nil {
+		t.done = make(chan struct{})
+		go func() {
+			defer close(t.done)
+			defer t.body.Close()
+			defer task.Recover(&t.err)
+			t.acks, t.err = t.spreading.Wait(t.ctx)
+		}()
+	}
+	return t.done
+}
+
+func (t *peerTransfer) stop() {
+	t.detach()
+	t.cancel()
+	if t.done != nil {
+		<-t.done
+		return
+	}
+	t.spreading.Cancel()
+	_ = t.body.Close() // closing a read-only file cannot lose data
 }
 
 // spread starts copying the download to peers while this node verifies and stores it. It skips
@@ -34,8 +78,7 @@ func (in *intake) spread(ctx context.Context, d *store.Draft) error {
 	if err != nil {
 		return fmt.Errorf("read a draft back: %v: %w", err, artifact.ErrUnavailable)
 	}
-	spreading := in.gate.config.Spreader.Spread(ctx, in.man, in.kind, d.Ref(), f)
-	in.transfer = &peerTransfer{spreading: spreading, body: f}
+	in.beginTransfer(ctx, d.Ref(), f)
 	return nil
 }
 
@@ -50,17 +93,15 @@ func (in *intake) spreadStored(ctx context.Context) error {
 		return nil
 	}
 
-	spreading := in.gate.config.Spreader.Spread(ctx, in.man, in.kind, in.ref, f)
-	in.transfer = &peerTransfer{spreading: spreading, body: f}
+	in.beginTransfer(ctx, in.ref, f)
 	return nil
 }
 
 // endSpread cancels the transfer to peers, if one is in progress.
 func (in *intake) endSpread() {
-	if c := in.transfer; c != nil {
+	if in.transfer != nil {
+		in.transfer.stop()
 		in.transfer = nil
-		c.spreading.Cancel()
-		_ = c.body.Close() // closing a read-only file cannot lose data
 	}
 }
 
@@ -68,17 +109,15 @@ func (in *intake) endSpread() {
 // artifact.ErrNoQuorum, unless the peers rejected the blob or ctx was canceled. After an error, the
 // blob stays in the store for the next attempt.
 func (in *intake) awaitAcks(ctx context.Context) ([]artifact.Ack, error) {
-	pending := in.transfer
-	if pending == nil {
+	if in.transfer == nil {
 		return nil, nil
 	}
-	in.transfer = nil
-	defer pending.body.Close()
 
-	budget := TransferTime(in.ref.Size)
-	waitCtx, cancel := context.WithTimeoutCause(ctx, budget, &task.BudgetError{Budget: budget})
-	defer cancel()
-	acks, err := pending.spreading.Wait(waitCtx)
+	acks, err := in.awaitTransfer(ctx)
+	if !errors.Is(err, errStillCopying) {
+		in.endSpread()
+	}
+
 	switch {
 	case err == nil || errors.Is(err, artifact.ErrStale):
 		// ErrStale means that a different copy was published first. That is not a failure, because
@@ -90,6 +129,30 @@ func (in *intake) awaitAcks(ctx context.Context) ([]artifact.Ack, error) {
 		return nil, fmt.Errorf("copy to other nodes: %w", err)
 	}
 	return nil, fmt.Errorf("too few other nodes have a copy: %v: %w", err, artifact.ErrNoQuorum)
+}
+
+var errStillCopying = errors.New("the copy is slow, and continues")
+
+// awaitTransfer waits for the transfer to peers for as long as it makes progress. The time after its
+// last byte depends on the size, because a peer checks the blob before it acknowledges it.
+func (in *intake) awaitTransfer(ctx context.Context) ([]artifact.Ack, error) {
+	t, usual := in.transfer, stall.UsualTime(in.ref.Size)
+	ctx, cancel := stall.WithBudget(ctx, usual)
+	defer cancel()
+	defer stall.Follow(ctx, t.ctx)()
+
+	for slow := time.After(usual); ; {
+		select {
+		case <-t.finished():
+			return t.acks, t.err
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		case <-slow:
+			if in.mayDeferCommit && !stall.Latest(t.ctx).At.IsZero() {
+				return nil, errStillCopying
+			}
+		}
+	}
 }
 
 // publishedByPeer returns the manifest if another node has published the same artifact meanwhile.

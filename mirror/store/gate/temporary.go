@@ -8,6 +8,7 @@ import (
 	"os"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/stall"
 	"modmirror/mirror/store"
 )
 
@@ -48,19 +49,20 @@ func (g *Gate) Temporary(ctx context.Context, ref artifact.Ref, body io.Reader, 
 	return Temporary{SectionReader: io.NewSectionReader(d, 0, ref.Size), draft: d}, nil
 }
 
-// CheckDigest reads body within the time limits of a [TimedBody], and verifies it against ref. If
-// the digest differs, the error matches [artifact.ErrVerification].
+// CheckDigest reads body unless it stalls, and verifies it against ref. If the digest differs,
+// the error matches [artifact.ErrVerification].
 func CheckDigest(ctx context.Context, ref artifact.Ref, body io.Reader) error {
 	return copyChecked(ctx, io.Discard, body, ref, nil)
 }
 
 // copyChecked copies body to the writer, and fails unless the data has the size and digest of ref.
 func copyChecked(ctx context.Context, to io.Writer, body io.Reader, ref artifact.Ref, pace Pacer) error {
-	timed := NewTimedBody(ctx, body, ref.Size)
-	defer timed.Close()
+	watched := stall.NewReader(ctx, body, ref.Size, TransferStall)
+	defer watched.Close()
+	body = Reporting(ctx, watched, ref.Size)
 
 	h := sha256.New()
-	n, err := io.Copy(io.MultiWriter(h, to), io.LimitReader(Paced(ctx, timed, pace), ref.Size+1))
+	n, err := io.Copy(io.MultiWriter(h, to), io.LimitReader(Paced(ctx, body, pace), ref.Size+1))
 	switch {
 	case err != nil || n < ref.Size:
 		return fmt.Errorf("truncated after %d of %d bytes: %v: %w", n, ref.Size, err, artifact.ErrUnavailable)

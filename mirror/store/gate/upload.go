@@ -56,7 +56,7 @@ func (g *Gate) StageUpload(ctx context.Context, u Upload) (*StagedUpload, error)
 	defer draft.Discard()
 
 	var mod []byte
-	if err = zip.receive(ctx, draft, u.Zip, u.Size); err == nil {
+	if err = zip.receive(ctx, draft, u.Zip, u.Size, uploadSource); err == nil {
 		s.Sum, mod, err = g.checkUpload(ctx, u, draft)
 	}
 	if artifact.IsBadData(err) {
@@ -179,7 +179,7 @@ func (g *Gate) stageMissing(ctx context.Context, s *Staged, u Upload, current ar
 	}
 
 	if artifact.Mod.IsBlob(current.Mod.Size) && artifact.ModSum(mod) == current.ModSum {
-		err := g.Admit(ctx, current, artifact.Mod, current.Mod, bytes.NewReader(mod), uploadSource, nil)
+		err := g.Admit(ctx, current, artifact.Mod, current.Mod, Delivery{Body: bytes.NewReader(mod), Source: uploadSource})
 		if err != nil {
 			return err
 		}

@@ -21,12 +21,13 @@ type edgeUpstream struct {
 	cache *EdgeCache
 }
 
-func (u edgeUpstream) Fetch(ctx context.Context, m module.Version, k artifact.Kind,
+func (u edgeUpstream) Fetch(ctx context.Context, m module.Version, k artifact.Kind, resume *artifact.Resume,
 	accept func(body io.Reader, size int64, source string) error) error {
 	if k != artifact.Zip {
-		return u.Upstream.Fetch(ctx, m, k, accept)
+		return u.Upstream.Fetch(ctx, m, k, resume, accept)
 	}
-	return u.Upstream.Fetch(ctx, m, k, func(body io.Reader, size int64, source string) error {
+	return u.Upstream.Fetch(ctx, m, k, resume, func(body io.Reader, size int64, source string) error {
 		return u.cache.Download(ctx, body, size, func(body io.Reader) error { return accept(body, size, source) })
 	})
+
 }

@@ -22,6 +22,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/report/metric"
+	"modmirror/mirror/base/stall"
 	"modmirror/mirror/base/task"
 	"modmirror/mirror/store/gate"
 )
@@ -350,16 +351,16 @@ func (e *Evictor) recordFailure(z artifact.StoredZip, f probeFailure, err error)
 // because a proxy may still list a version and serve its .info after losing the zip. The download
 // is only hashed and not stored, so probe works on a full disk.
 func (e *Evictor) probe(ctx context.Context, z artifact.StoredZip) error {
-	ctx, cancel := context.WithTimeout(ctx, e.config.Budget)
+	ctx, cancel := stall.WithBudget(ctx, e.config.Budget)
 	defer cancel()
-	return e.config.Upstream.Fetch(ctx, z.Module, artifact.Zip, func(body io.Reader, _ int64, source string) error {
+	return e.config.Upstream.Fetch(ctx, z.Module, artifact.Zip, nil, func(body io.Reader, _ int64, source string) error {
 		if source == "direct" {
 			return fmt.Errorf("it was built from this node's clone, which may have commits that the repository has lost: %w",
 				artifact.ErrVerification)
 		}
 
 		h := sha256.New()
-		if _, err := io.Copy(h, io.LimitReader(body, z.Ref.Size+1)); err != nil {
+		if _, err := io.Copy(h, io.LimitReader(gate.Reporting(ctx, body, z.Ref.Size), z.Ref.Size+1)); err != nil {
 			return err
 		}
 		if artifact.Digest(h.Sum(nil)) != z.Ref.Digest {
@@ -367,4 +368,5 @@ func (e *Evictor) probe(ctx context.Context, z artifact.StoredZip) error {
 		}
 		return nil
 	})
+
 }

@@ -85,7 +85,8 @@ func (s *limited) Drop(_ context.Context, z artifact.StoredZip) error {
 	return nil
 }
 
-func (s *limited) Fetch(_ context.Context, m module.Version, _ artifact.Kind, accept func(io.Reader, int64, string) error) error {
+func (s *limited) Fetch(_ context.Context, m module.Version, _ artifact.Kind, _ *artifact.Resume,
+	accept func(io.Reader, int64, string) error) error {
 	s.asked += m.Path
 	s.onFetch()
 	if err := s.upstream[m.Path]; err != nil {

@@ -11,6 +11,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/task"
 	"modmirror/mirror/store"
+	"modmirror/mirror/store/gate"
 )
 
 const (
@@ -129,7 +130,7 @@ func (u *Unproven) admit(ctx context.Context, f store.UnprovenFile, references m
 		man, err := u.config.Manifest(ctx, w.Module)
 		if err == nil {
 			err = f.Read(ctx, ref, func(body io.Reader) error {
-				return u.config.Gate.Admit(ctx, man, w.Kind, ref, body, "unproven/", nil)
+				return u.config.Gate.Admit(ctx, man, w.Kind, ref, gate.Delivery{Body: body, Source: "unproven/"})
 			})
 		}
 		if err != nil && !artifact.IsBadData(err) && !errors.Is(err, artifact.ErrDamaged) {

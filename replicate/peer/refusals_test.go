@@ -7,30 +7,7 @@ import (
 	"net/http"
 	"sync"
 	"testing"
-	"time"
 )
-
-// A transfer may stall or be slow, but not for long. Time that the handler spends does not count.
-func TestPace(t *testing.T) {
-	var p pace
-	if got := p.timeout(); got != stallTimeout {
-		t.Errorf("at the beginning: %v", got)
-	}
-	p.record(100, 20*time.Second)
-	if got := p.timeout(); got != 10*time.Second {
-		t.Errorf("after 100 bytes in 20 s: %v", got)
-	}
-	p.record(60*minRate, time.Second)
-	if got := p.timeout(); got != stallTimeout {
-		t.Errorf("when it has caught up: %v", got)
-	}
-	for range 100 {
-		p.record(1, stallTimeout-time.Second)
-	}
-	if got := p.timeout(); got > 0 {
-		t.Errorf("after a trickle: %v", got)
-	}
-}
 
 // A node refuses requests beyond its limit, and accepts the next when one has ended.
 func TestTooManyRequests(t *testing.T) {

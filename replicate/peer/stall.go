@@ -3,16 +3,19 @@ package peer
 import (
 	"io"
 	"net/http"
+	"slices"
 	"sync"
 	"time"
+
+	"modmirror/mirror/base/stall"
 )
 
-// pacedBody is a request body that fails if the transfer stalls or is slower than minRate.
-// pacedWriter does the same for the response. Any limit on the total time is up to the handler.
-type pacedBody struct {
+// watchedBody is a request body that fails if the transfer stalls.
+// watchedWriter does the same for the response. Any limit on the total time is up to the handler.
+type watchedBody struct {
 	io.ReadCloser
-	rc *http.ResponseController
-	pace
+	rc    *http.ResponseController
+	meter stall.Meter
 
 	mu    sync.Mutex
 	ended bool // guarded by mu; true once the handler has returned
@@ -21,7 +24,7 @@ type pacedBody struct {
 	reading chan struct{}
 }
 
-func (b *pacedBody) Read(p []byte) (int, error) {
+func (b *watchedBody) Read(p []byte) (int, error) {
 	start := time.Now()
 	done, err := b.begin(start)
 	if err != nil {
@@ -30,20 +33,20 @@ func (b *pacedBody) Read(p []byte) (int, error) {
 	defer done()
 
 	n, err := b.ReadCloser.Read(p)
-	b.record(n, time.Since(start))
+	b.meter.Add(int64(n), time.Since(start))
 	return n, err
 }
 
 // begin registers a Read and sets its deadline. The caller must call the returned function when the
 // Read is over.
-func (b *pacedBody) begin(at time.Time) (done func(), err error) {
+func (b *watchedBody) begin(at time.Time) (done func(), err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.ended {
 		return nil, http.ErrBodyReadAfterClose
 	}
 
-	b.rc.SetReadDeadline(at.Add(b.timeout()))
+	b.rc.SetReadDeadline(at.Add(b.meter.Timeout()))
 	reading := make(chan struct{})
 	b.reading = reading
 	return func() {
@@ -60,7 +63,7 @@ var expiredDeadline = time.Unix(1, 0)
 // end is called when the handler returns. It interrupts any Read that the handler abandoned because
 // the sender was too slow. net/http drains the body before it sends the response, and would
 // otherwise block behind that Read.
-func (b *pacedBody) end() {
+func (b *watchedBody) end() {
 	b.mu.Lock()
 	b.ended = true
 	reading := b.reading
@@ -78,38 +81,29 @@ func (b *pacedBody) end() {
 	b.ReadCloser.Close()
 }
 
-type pacedWriter struct {
+type watchedWriter struct {
 	http.ResponseWriter
-	rc *http.ResponseController
-	pace
+	rc    *http.ResponseController
+	meter stall.Meter
 }
 
-func (w *pacedWriter) Write(p []byte) (int, error) {
-	begin := time.Now()
-	w.rc.SetWriteDeadline(begin.Add(w.timeout()))
-	n, err := w.ResponseWriter.Write(p)
-	w.record(n, time.Since(begin))
-	return n, err
-}
+// maxWrite is about what a peer at the minimum rate reads within stallTimeout.
+const maxWrite = 32 << 10
 
-// pace measures the speed of a transfer. It counts only the time spent in Read or Write, not the
-// handler's other work.
-type pace struct {
-	spent time.Duration
-	bytes int64 // bytes transferred so far
-}
+func (w *watchedWriter) Write(p []byte) (written int, _ error) {
+	for piece := range slices.Chunk(p, maxWrite) {
+		begin := time.Now()
+		w.rc.SetWriteDeadline(begin.Add(w.meter.Timeout()))
+		n, err := w.ResponseWriter.Write(piece)
+		w.meter.Add(int64(n), time.Since(begin))
 
-func (p *pace) record(n int, elapsed time.Duration) {
-	p.spent += elapsed
-	p.bytes += int64(n)
-}
-
-// timeout returns how long the next Read or Write may take. It shrinks when the average rate is
-// below minRate. Otherwise a peer that sent one byte every few seconds could tie up a handler and
-// its memory for days.
-func (p *pace) timeout() time.Duration {
-	return min(stallTimeout, stallTimeout+time.Duration(p.bytes/minRate)*time.Second-p.spent)
+		written += n
+		if err != nil {
+			return written, err
+		}
+	}
+	return written, nil
 }
 
 // Unwrap lets http.ResponseController reach the underlying writer.
-func (w *pacedWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+func (w *watchedWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }

@@ -1,0 +1,191 @@
+package transfer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"slices"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/retry"
+	"modmirror/mirror/base/stall"
+	"modmirror/mirror/store/gate"
+)
+
+// A pull keeps its bytes when it changes its source. It first tries the sources in the usual order,
+// and leaves each that breaks or is slow ([stall.IsSlow]). If a client waits, the upstream is next.
+// The pull then returns to the fastest of them, and stays there until it is done, breaks or stalls.
+
+// acceptFunc reads a body whose first byte is at position start of its blob.
+type acceptFunc func(body io.Reader, start int64, source string) error
+
+// UpstreamFunc requests a published zip from its upstream, if this node may do so.
+type UpstreamFunc func(ctx context.Context, man artifact.Manifest, resume *artifact.Resume,
+	accept func(body io.Reader, size int64, source string) error) error
+
+// download passes the parts of a blob to admit until that succeeds, which it reports. It also returns
+// nil if a concurrent transfer has stored the blob. pace may be nil.
+func (p *Puller) download(ctx context.Context, man artifact.Manifest, w artifact.Want, pace gate.Pacer,
+	admit func(gate.Delivery) error) (accepted bool, err error) {
+	if w.Kind == artifact.Zip {
+		p.config.Gate.TakeOver(ctx, man)
+	}
+
+	kept := func() int64 { return p.config.Gate.Kept(w.Ref) }
+	err = retry.Loop{Window: p.config.RetryFor}.Resume(ctx, kept, func(ctx context.Context) error {
+		r := &round{Puller: p, man: man, want: w, pace: pace, admit: admit}
+		r.want.Offset = r.offset
+		err := r.run(ctx)
+		accepted = r.accepted
+		return err
+	})
+	return accepted, err
+}
+
+// round tries all sources of a blob, for as long as one of them makes progress.
+type round struct {
+	*Puller
+	man   artifact.Manifest
+	want  artifact.Want
+	pace  gate.Pacer
+	admit func(gate.Delivery) error
+
+	senders       []sender // the sources that are worth another request
+	slow          []string // the sources that were left for being slow
+	triedUpstream bool
+	isWhole       bool // resuming has failed, so the blob must arrive in one piece
+	accepted      bool
+}
+
+type sender struct {
+	name string
+	rate float64 // new bytes per second in its last response
+}
+
+func (r *round) run(ctx context.Context) error {
+	ctx, cancel := context.WithCancel(ctx) // see [Peers.Fetch]
+	defer cancel()
+
+	err := r.fromSources(ctx, r.want, r.accept)
+	for !isFinal(ctx, err) {
+		source, ok := r.nextSource()
+		if !ok {
+			break
+		}
+		// The first error describes all peers. A later "not found" of one source must not replace it.
+		if nextErr := r.from(ctx, source); isFinal(ctx, nextErr) {
+			err = artifact.NotAbsent(nextErr)
+		}
+	}
+	return err
+}
+
+// isFinal reports whether no other source would change the result of a pull.
+func isFinal(ctx context.Context, err error) bool {
+	return err == nil || ctx.Err() != nil || gate.IsForged(err) || errors.Is(err, artifact.ErrNoSpace)
+}
+
+func (r *round) offset() int64 {
+	if r.isWhole {
+		return 0
+	}
+	return r.config.Gate.Kept(r.want.Ref)
+}
+
+func (r *round) hasUpstreamLeft() bool {
+	return r.config.Upstream != nil && r.want.Kind == artifact.Zip && !r.triedUpstream
+}
+
+func (r *round) nextSource() (name string, ok bool) {
+	hasBegun := len(r.slow) > 0 || r.offset() > 0
+	if hasBegun && !r.isWhole && r.hasUpstreamLeft() && r.want.Background.IsPromoted() {
+		r.triedUpstream = true
+		return gate.FromUpstream, true
+	}
+	if len(r.senders) == 0 {
+		return "", false
+	}
+
+	slices.SortStableFunc(r.senders, func(a, b sender) int { return cmp.Compare(b.rate, a.rate) })
+	name, r.senders = r.senders[0].name, r.senders[1:]
+	return name, true
+}
+
+func (r *round) from(ctx context.Context, source string) error {
+	switch source {
+	case gate.FromUpstream:
+		return r.fromUpstream(ctx)
+	case gate.FromBucket:
+		return r.fromBucket(ctx, r.want, r.accept)
+	}
+
+	w := r.want
+	w.From = source
+	return r.fromPeers(ctx, w, r.accept)
+}
+
+func (r *round) fromUpstream(ctx context.Context) error {
+	// An upstream may take minutes to respond, in which a peer would make progress.
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	silence := time.AfterFunc(gate.TransferStall, cancel)
+	defer silence.Stop()
+
+	resume := &artifact.Resume{Offset: r.offset()}
+	return r.config.Upstream(ctx, r.man, resume, func(body io.Reader, size int64, _ string) error {
+		if size >= 0 && size != r.want.Ref.Size {
+			return fmt.Errorf("the zip is packed differently now: %w", artifact.ErrUnavailable)
+		}
+
+		silence.Stop()
+		defer silence.Reset(gate.TransferStall)
+		return r.accept(body, resume.Start, gate.FromUpstream)
+	})
+}
+
+// accept passes a response to the gate, and notes whether its source is worth another request.
+func (r *round) accept(body io.Reader, start int64, source string) error {
+	isOnTrial := !r.isWhole && !slices.Contains(r.slow, source)
+	hasUpstreamLeft := !r.isWhole && r.hasUpstreamLeft()
+	wasStored := r.config.Store.Has(r.want.Ref)
+	mayLeave := func() bool {
+		if !wasStored && r.config.Store.Has(r.want.Ref) {
+			return true // a concurrent pull was faster
+		}
+		if r.want.Background.IsPromoted() {
+			return isOnTrial || hasUpstreamLeft
+		}
+		return isOnTrial && source != gate.FromBucket // a return to the bucket would start at byte 0
+	}
+
+	before, began := r.offset(), time.Now()
+	err := r.admit(gate.Delivery{
+		Body:    leaveIfSlow(body, mayLeave),
+		Source:  source,
+		Pace:    withBodyPacer(r.pace, body),
+		Resumes: !r.isWhole,
+		Start:   start,
+	})
+	added, took := r.offset()-before, time.Since(began)
+
+	r.accepted = err == nil
+	if errors.Is(err, errSlow) {
+		r.slow = append(r.slow, source)
+	}
+	switch {
+	case errors.Is(err, gate.ErrStartOver) && !r.isWhole:
+		r.isWhole = true
+		if source != gate.FromUpstream {
+			r.senders = append(r.senders, sender{name: source})
+		}
+	case errors.Is(err, gate.ErrGap):
+		r.senders = append(r.senders, sender{name: source, rate: math.Inf(1)})
+	case errors.Is(err, errSlow), stall.IsProgress(added, took):
+		r.senders = append(r.senders, sender{name: source, rate: float64(max(added, 0)) / took.Seconds()})
+	}
+	return err
+}

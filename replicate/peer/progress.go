@@ -1,0 +1,80 @@
+package peer
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/textproto"
+	"time"
+
+	"modmirror/mirror/base/stall"
+	"modmirror/mirror/base/task"
+)
+
+// A request can wait for a transfer that takes hours: the node downloads a zip for its peer, or
+// receives one from it. If the request has progressHeader, the node reports each progress in an
+// interim response, so that the peer can tell slow from stalled:
+//
+//	HTTP/1.1 102 Processing
+//	Modmirror-Progress: {"stage":"download","bytes":1048576,"size":73400320}
+//
+// Older releases ignore the header, and do not send it.
+const progressHeader = "Modmirror-Progress"
+
+// progressWriter reports the progress of a handler until the handler begins its response.
+type progressWriter struct {
+	http.ResponseWriter
+	stop func() // returns when the reports no longer use the ResponseWriter
+}
+
+// reportProgress begins to report the progress of ctx. The caller must call the result's stop.
+func reportProgress(ctx context.Context, w http.ResponseWriter) *progressWriter {
+	ctx, cancel := context.WithCancel(ctx)
+	done := make(chan struct{})
+
+	go func() {
+		defer close(done)
+
+		var reported stall.Progress
+		for task.Sleep(ctx, stall.ReportEvery) {
+			latest := stall.Latest(ctx)
+			if latest == reported {
+				continue
+			}
+
+			reported = latest
+			text, _ := json.Marshal(latest) // strings and numbers cannot fail
+			w.Header().Set(progressHeader, string(text))
+			w.WriteHeader(http.StatusProcessing)
+			w.Header().Del(progressHeader)
+		}
+	}()
+
+	return &progressWriter{ResponseWriter: w, stop: func() {
+		cancel()
+		<-done
+	}}
+}
+
+// Unwrap ends the reports, and returns the underlying writer.
+func (w *progressWriter) Unwrap() http.ResponseWriter {
+	w.stop()
+	return w.ResponseWriter
+}
+
+func (w *progressWriter) Header() http.Header         { return w.Unwrap().Header() }
+func (w *progressWriter) WriteHeader(status int)      { w.Unwrap().WriteHeader(status) }
+func (w *progressWriter) Write(p []byte) (int, error) { return w.Unwrap().Write(p) }
+
+// passProgress returns the function that passes interim responses to [Request.Progress].
+func passProgress(report func(stall.Progress)) func(int, textproto.MIMEHeader) error {
+	return func(_ int, h textproto.MIMEHeader) error {
+		p := stall.Progress{At: time.Now()}
+		if err := json.Unmarshal([]byte(h.Get(progressHeader)), &p); err != nil {
+			return fmt.Errorf("malformed %s: %w", progressHeader, err)
+		}
+		report(p)
+		return nil
+	}
+}
