@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -18,6 +19,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/base/stall"
 	"modmirror/replicate"
 	"modmirror/replicate/peer"
 )
@@ -36,7 +38,8 @@ type Asker struct {
 	isPrivate     func(modulePath string) bool // if nil, all modules are public
 	log           *slog.Logger
 
-	badAnswers atomic.Int64 // counts answers that were malformed, or did not match the request
+	mirror     atomic.Pointer[Mirror] // nil before [Cluster.Serve]
+	badAnswers atomic.Int64           // counts answers that were malformed, or did not match the request
 }
 
 // request is the JSON body of a request to an owner.
@@ -75,6 +78,23 @@ type ownerCall[T any] struct {
 	path  string
 	body  request
 	parse func(from peer.Member, answer []byte) (T, error)
+	// meanwhile, if set, runs beside the request to each node, and must return when ctx is done.
+	meanwhile func(ctx context.Context, asked peer.Member, q ownerCall[T])
+}
+
+// begin returns the context of the request to one node. The caller must call end afterwards.
+func (q ownerCall[T]) begin(ctx context.Context, m peer.Member) (_ context.Context, end func()) {
+	if q.meanwhile == nil {
+		return ctx, func() {}
+	}
+
+	ctx, cancel := context.WithCancel(stall.Track(ctx))
+	var running sync.WaitGroup
+	running.Go(func() { q.meanwhile(ctx, m, q) })
+	return ctx, func() {
+		cancel()
+		running.Wait()
+	}
 }
 
 // reply is the result of asking other nodes. If final is true, the caller must use value and err as
@@ -108,7 +128,7 @@ func (a *Asker) Resolve(ctx context.Context, mv module.Version,
 	}
 	rankOwners := a.owners.Local
 	if k == artifact.Zip {
-		rankOwners = a.owners.NearLeader
+		rankOwners, q.meanwhile = a.owners.NearLeader, a.backUpOwner
 	}
 	ranking := rankOwners(q.key)
 
@@ -214,7 +234,9 @@ func askEach[T any](ctx context.Context, a *Asker, q ownerCall[T], nodes []peer.
 
 	var nodeSpecificErrs []error
 	for _, m := range nodes {
-		answer, answered, err := a.askOne(ctx, m, q.key, q.path, body)
+		askCtx, end := q.begin(ctx, m)
+		answer, answered, err := a.askOne(askCtx, m, q.key, q.path, body)
+		end()
 		if !answered {
 			if ctx.Err() != nil {
 				return reply[T]{final: true, err: context.Cause(ctx)}, nil

@@ -174,6 +174,7 @@ func (c *Cluster) Serve(p Peers, m Mirror, dbs SumDBs, onBackupRead func()) {
 		c.caughtUp.Store(true)
 	}
 
+	p.Asker.mirror.Store(&m)
 	s := &server{
 		puller:       p.Puller,
 		spreader:     p.Spreader,

@@ -42,7 +42,8 @@ type candidate struct {
 // place of the owner decides how many round trips a client waits:
 //
 //   - Lists, lookups, .info and go.mod files have an owner in each zone ([Owners.Local]).
-//   - A zip has one owner, in the leader's zone ([Owners.NearLeader]).
+//   - A zip has one owner, in the leader's zone ([Owners.NearLeader]). For a slow one, see
+//     [slowOwnerWait].
 //   - A private module has one owner in any zone, so that its repository is cloned once and does
 //     not move with the leadership.
 type Owners struct {
@@ -92,6 +93,19 @@ func (o *Owners) preferZone(key, zone string) Ranking {
 
 	voters := o.members.voters()
 	return o.ranking(key, func(m peer.Member) int64 { return 2*lastIf(m.Zone != zone) + lastIf(!voters[m.ID]) })
+}
+
+// inZone is like [Owners.Of], but ranks only the nodes of this zone.
+func (o *Owners) inZone(key string) Ranking {
+	_, pattern := o.moduleOf(key)
+	self, others := o.candidates(pattern)
+	return rank(key, self, slices.DeleteFunc(others, func(c candidate) bool { return c.Zone != self.Zone }))
+}
+
+// isFromGit reports whether key names a private module that its owner builds from a clone.
+func (o *Owners) isFromGit(key string) bool {
+	modulePath, pattern := o.moduleOf(key)
+	return pattern != "" && o.repository != nil && o.repository(pattern, modulePath) != ""
 }
 
 // moduleOf returns the module path in key, and the pattern that makes it private, if any.
