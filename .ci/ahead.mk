@@ -16,7 +16,7 @@ ahead/chart:
 ahead/kubernetes-short ahead/plain:
 	$(COMPILE) ./cmd/modmirror
 
-ahead/slow: ahead/plain ahead/release-$(firstword $(RELEASES)) ahead/release-$(lastword $(RELEASES)) ;
+ahead/slow: ahead/plain $(addprefix ahead/release-,$(firstword $(RELEASES)) $(ROLLBACK_RELEASES)) ;
 
 ahead/race-cluster:
 	CGO_ENABLED=1 $(COMPILE) -race -test $(CLUSTER_PACKAGES)
@@ -24,7 +24,7 @@ ahead/race-cluster:
 ahead/faults:
 	$(QUICK_BUILD) $(COMPILE) -tags faults ./cmd/modmirror
 
-ahead/systemd: ahead/plain ahead/release-$(word 3,$(RELEASES))
+ahead/systemd: ahead/plain $(addprefix ahead/release-,$(word 3,$(RELEASES)) $(ROLLBACK_RELEASES))
 	go run $(NFPM) --version
 	deploy/package/testimage.sh
 

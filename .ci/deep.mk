@@ -35,10 +35,13 @@ long: ssh curl ## the long scenarios: backups, recovery, edges, bundles, full di
 
 RELEASES := $(shell sed -n 's/.*Release *= "\([0-9a-f]*\)".*/\1/p' cmd/e2e/harness/releases.go)
 
+# The releases of harness.ForRollbacks.
+ROLLBACK_RELEASES := $(word 8,$(RELEASES)) $(lastword $(RELEASES))
+
 list-releases:
 	@echo $(RELEASES)
 
-slow: linux balancers squid ## upgrades from the first and the last release, which it compiles; memory limits; balancers and squid; the blob store on the real disk
+slow: linux balancers squid ## upgrades and rollbacks with three releases, which it compiles; memory limits; balancers and squid; the blob store on the real disk
 	$(GO_TEST) -tags long,slow -timeout 20m $(call only,$(call tests_in,$(call tagged,slow,cmd/e2e))) ./cmd/e2e
 	$(GO_TEST) ./mirror/store ./mirror/base/disk
 

@@ -87,8 +87,9 @@ published: linux ssh skopeo ## install from make release, build it a second time
 	$(WITH_IMAGE) $(PLAIN_TEST) -tags published -timeout 60m ./cmd/e2e/release
 
 kubernetes: kubernetes-files ssh ## all procedures of docs/kubernetes.md, an upgrade and lost workers on a real Kubernetes (as root, with micromamba)
-	cmd/e2e/kubernetes/pack.sh $(KUBERNETES)/742db198 742db198
-	cmd/e2e/kubernetes/pack.sh $(KUBERNETES)/6d995ac5 6d995ac5
+	for commit in $(word 7,$(RELEASES)) $(ROLLBACK_RELEASES); do \
+		cmd/e2e/kubernetes/pack.sh $(KUBERNETES)/$$commit $$commit || exit 1; \
+	done
 	$(KUBERNETES_TEST) -timeout 90m ./cmd/e2e/kubernetes
 
 FUZZTIME = 2s

@@ -5,6 +5,7 @@ package e2e
 import (
 	"net/http"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -18,7 +19,7 @@ type releaseBucket struct {
 	modules ruledModules
 	uploads *uploadData // nil before the fifth release
 	records int64       // in the own checksum database
-	legacy  int64       // how many of the records are public
+	legacy  int64       // how many of the records need a replacement at feature level 24
 	token   string
 	reach   []string // the flags that reach the bucket
 	serve   []string // the node's flags
@@ -43,13 +44,21 @@ func newReleaseBucket(t *testing.T, commit string) *releaseBucket {
 		b.records += 2
 		b.legacy++
 	}
+	if !writesLegacyRecords(commit) {
+		b.legacy = 0
+	}
 
 	s.WaitSigned(p, b.records)
 	b.MustStop(p) // it writes its last changes to the bucket
 	return b
 }
 
-// migrate finalizes the upgrade of p, and waits until the public records have replacements.
+func writesLegacyRecords(commit string) bool {
+	return slices.Contains([]string{harness.ThirdRelease, harness.FourthRelease, harness.FifthRelease,
+		harness.SixthRelease, harness.SeventhRelease, harness.EighthRelease}, commit)
+}
+
+// migrate finalizes the upgrade of p, and waits until the legacy records have replacements.
 func (b *releaseBucket) migrate(p *harness.Process) {
 	b.T.Helper()
 	b.MustRun("cluster", "finalize", "--yes", "--data-dir", b.Data)

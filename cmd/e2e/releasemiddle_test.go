@@ -12,8 +12,8 @@ import (
 // Each release takes a minute or two to compile, so only "make releases" runs those between the
 // first and the last.
 func init() {
-	recentReleases = append(recentReleases,
-		harness.ThirdRelease, harness.FourthRelease, harness.FifthRelease, harness.SixthRelease, harness.SeventhRelease)
+	recentReleases = append(recentReleases, harness.ThirdRelease, harness.FourthRelease, harness.FifthRelease,
+		harness.SixthRelease, harness.SeventhRelease, harness.EighthRelease)
 }
 
 func TestRollingUpgradeFromSecondRelease(t *testing.T) {

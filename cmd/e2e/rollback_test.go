@@ -26,19 +26,24 @@ import (
 // upgraded again, while builds run. The data of every phase remains.
 func TestRollbackLosesNothing(t *testing.T) {
 	t.Parallel()
-	s := newRollbackSite(t)
-	s.addPhase("before", s.old)
-	s.install(s.Site)
+	harness.ForRollbacks(t, func(t *testing.T, commit string, hasWindow bool) {
+		s := newRollbackSite(t, commit)
+		s.addPhase("before", s.old)
+		s.install(s.Site)
+
+		if hasWindow {
+			s.rollBackInWindow()
+		} else {
+			s.rollBackAtSameLevel()
+		}
+	})
+}
+
+func (s *rollbackSite) rollBackInWindow() {
 	firstEnd := s.waitWindow()
-	s.addPhase("upgraded", s.Site)
-	s.wantOldReleaseReadsData()
-
-	s.install(s.old)
-	s.addPhase("back", s.old)
-
-	s.install(s.Site)
+	s.rollBackAndUpgrade()
 	if end := s.waitWindow(); !end.After(firstEnd) {
-		t.Errorf("the second window ends at %v, want later than the first, %v", end, firstEnd)
+		s.T.Errorf("the second window ends at %v, want later than the first, %v", end, firstEnd)
 	}
 	s.addPhase("again", s.Site)
 
@@ -46,11 +51,44 @@ func TestRollbackLosesNothing(t *testing.T) {
 	s.addPhase("final", s.Site)
 }
 
+// Without a new feature level, a rollback has no deadline, and cluster finalize does not prevent it.
+func (s *rollbackSite) rollBackAtSameLevel() {
+	s.WaitView(s.Nodes[0], "no rollback window and no problems", func(v cluster.View) bool {
+		return v.Level.Rollback == nil && len(v.Level.Waits) == 0 && len(v.Problems) == 0
+	})
+	s.WantContains(s.run(s.Site, "cluster", "finalize", "--yes"), "nothing is left to do")
+	s.WantContains(s.MustRun("cluster", "finalize", "--yes", "--data-dir", s.office.dir), "nothing is left to do")
+
+	s.rollBackAndUpgrade()
+	s.addPhase("again", s.Site)
+}
+
+func (s *rollbackSite) rollBackAndUpgrade() {
+	s.addPhase("upgraded", s.Site)
+	s.wantOldReleaseReadsData()
+
+	s.install(s.old)
+	s.addPhase("back", s.old)
+
+	s.install(s.Site)
+}
+
 // On a single node, no process of this release sees the rollback happen.
 func TestSingleNodeRollsBack(t *testing.T) {
 	t.Parallel()
-	s := harness.NewCompany(t, 0)
-	old := releaseSite(t, s.Site, harness.EighthRelease)
+	harness.ForRollbacks(t, func(t *testing.T, commit string, hasWindow bool) {
+		s := harness.NewCompany(t, 0)
+		old := releaseSite(t, s.Site, commit)
+
+		if hasWindow {
+			testSingleNodeInWindow(s, old)
+		} else {
+			testSingleNodeAtSameLevel(s, old)
+		}
+	})
+}
+
+func testSingleNodeInWindow(s *harness.Company, old *harness.Site) {
 	finalize := []string{"cluster", "finalize", "--yes", "--data-dir", s.Data}
 
 	for upgrades := range 2 {
@@ -62,7 +100,7 @@ func TestSingleNodeRollsBack(t *testing.T) {
 		s.MustStop(p)
 
 		p = s.Start()
-		poll.WaitFor(t, "a new window", func() bool { return strings.Count(p.Output(), "possible for 7 days") > upgrades })
+		poll.WaitFor(s.T, "a new window", func() bool { return strings.Count(p.Output(), "possible for 7 days") > upgrades })
 		s.MustStop(p)
 	}
 
@@ -70,6 +108,22 @@ func TestSingleNodeRollsBack(t *testing.T) {
 	s.WantContains(s.MustRun(finalize...), "done")
 	s.MustStop(p)
 	s.WantContains(old.WantStartError(), "start the version that ran here before")
+}
+
+func testSingleNodeAtSameLevel(s *harness.Company, old *harness.Site) {
+	var stored []module.Version
+	for i, release := range []*harness.Site{old, s.Site, old, s.Site} {
+		p := release.Start()
+		s.WaitStatus(p, "/readyz?writes", http.StatusOK)
+		for _, m := range stored {
+			s.WantStatus(p, "/cached-only"+zipAt(m), http.StatusOK)
+		}
+
+		stored = append(stored, s.AddPublic(fmt.Sprint("lib", i)))
+		s.WantStatus(p, zipAt(stored[i]), http.StatusOK)
+		s.WantContains(s.MustRun("cluster", "finalize", "--yes", "--data-dir", s.Data), "nothing is left to do")
+		s.MustStop(p)
+	}
 }
 
 // rollbackSite is a cluster of three nodes, and an edge that fetches from the first.
@@ -90,14 +144,14 @@ type phaseData struct {
 	revoked                            string
 }
 
-func newRollbackSite(t *testing.T) *rollbackSite {
+func newRollbackSite(t *testing.T, commit string) *rollbackSite {
 	t.Helper()
 	s := &rollbackSite{Company: harness.NewCompany(t, 3)}
-	s.old = releaseSite(t, s.Site, harness.EighthRelease)
+	s.old = releaseSite(t, s.Site, commit)
 	_, s.reach = servedBucket(t)
 	s.Source = slices.Concat(s.Source, s.reach, []string{"--bucket", "s3://test", "--own-sumdb-bucket",
-		s.KeyFlag(), privateFlagOf(s.Company, harness.EighthRelease)})
-	runRelease(s.Cluster, harness.Release(t, harness.EighthRelease))
+		s.KeyFlag(), privateFlagOf(s.Company, commit)})
+	runRelease(s.Cluster, harness.Release(t, commit))
 	s.WaitTreeSize(s.Nodes[0].Process)
 
 	s.token = s.run(s.old, "token", "add", "ci", "--read", harness.CompanyHost, "--publish", harness.CompanyHost+"/sdk")

@@ -12,6 +12,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"modmirror/replicate/catalog"
 )
 
 // The commits of past releases, whose clusters, data directories and backups must keep working.
@@ -24,9 +26,22 @@ const (
 	SixthRelease   = "606621c1" // adds feature level 19 and second histories
 	SeventhRelease = "742db198" // adds feature level 22 and the last responses of sources
 	EighthRelease  = "6d995ac5" // adds feature level 23, and buckets on Google Cloud and Azure
+	NinthRelease   = "13c95b1b" // adds feature level 24 and the rollback window
 
-	LastRelease = EighthRelease
+	LastRelease = NinthRelease
+	lastLevel   = 24 // the feature level of LastRelease
 )
+
+// ForRollbacks runs a parallel subtest for the last release, and one for a release with a lower
+// feature level. hasWindow is true if the upgrade from that release opens a rollback window.
+func ForRollbacks(t *testing.T, test func(t *testing.T, commit string, hasWindow bool)) {
+	for commit, level := range map[string]int{EighthRelease: 23, LastRelease: lastLevel} {
+		t.Run(commit, func(t *testing.T) {
+			t.Parallel()
+			test(t, commit, level < catalog.NewestLevel)
+		})
+	}
+}
 
 // OldRelease is modmirror as it was at a commit.
 type OldRelease struct {

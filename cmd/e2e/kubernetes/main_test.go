@@ -24,10 +24,11 @@ var (
 	clusterDir = os.Getenv("CLUSTER_DIR")
 	workers    = []string{"w1", "w2", "w3"}
 
-	// These directories are from pack.sh.
-	currentRelease  = harness.Path("bin", "kubernetes", "current")
-	previousRelease = harness.Path("bin", "kubernetes", harness.SeventhRelease)
+	currentRelease = releaseDir("current")
 )
+
+// releaseDir returns the directory in which pack.sh has put the image and the chart of a commit.
+func releaseDir(commit string) string { return harness.Path("bin", "kubernetes", commit) }
 
 func TestMain(m *testing.M) {
 	if clusterDir == "" {
@@ -91,7 +92,7 @@ spec:
 
 // createVolumes gives each worker enough local volumes for all tests, because none is used twice.
 func createVolumes() error {
-	const perWorker = 40
+	const perWorker = 42
 	objects := storageClass
 	for _, worker := range workers {
 		for i := range perWorker {

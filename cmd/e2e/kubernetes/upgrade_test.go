@@ -5,6 +5,8 @@ package kubernetes
 import (
 	"path/filepath"
 	"testing"
+
+	"modmirror/cmd/e2e/harness"
 )
 
 func TestMistakenUpgradeChangesNothing(t *testing.T) {
@@ -91,15 +93,16 @@ func TestInstallFromTemplate(t *testing.T) {
 	s.wantWorking()
 }
 
-func TestBuildsPassDuringUpgradeFromLastRelease(t *testing.T) {
+// TestHelmRollbackLosesNothing upgrades from later releases, including the last.
+func TestBuildsPassDuringUpgradeFromSeventhRelease(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
-	s := newSite(t)
-	s.useChart(previousRelease)
+	s, release := newSite(t), releaseDir(harness.SeventhRelease)
+	s.useChart(release)
 
 	// That archive lacks the full name, by which the kubelet finds an image.
 	old := s.image()
-	must(t, manageImages("import", filepath.Join(previousRelease, "image.oci.tar")))
+	must(t, manageImages("import", filepath.Join(release, "image.oci.tar")))
 	must(t, manageImages("tag", "--force", old, "docker.io/library/"+old))
 	s.useProxyOf(s.mustRun("helm install modmirror deploy/helm --set replicas=3"))
 	s.waitVoters(3)

@@ -69,16 +69,30 @@ func releaseMounts(t *testing.T, commit string) (old string, options []string) {
 	return old, []string{"-v", old + ":/old:ro", "-v", share + ":/old-share:ro"}
 }
 
-// The cluster of the last release's tutorial is upgraded one node at a time.
+// The cluster of a release's tutorial is upgraded one node at a time. The third release has the
+// oldest setup directory.
 func TestSystemdUpgradeCluster(t *testing.T) {
 	t.Parallel()
-	old, mounts := releaseMounts(t, harness.ThirdRelease)
+	for _, commit := range []string{harness.ThirdRelease, harness.LastRelease} {
+		t.Run(commit, func(t *testing.T) {
+			t.Parallel()
+			testUpgradeCluster(t, commit)
+		})
+	}
+}
+
+func testUpgradeCluster(t *testing.T, commit string) {
+	old, mounts := releaseMounts(t, commit)
 	c := newCompany(t, mounts...)
 	a := c.machines["a"]
 	a.run(lastPackage)
 	c.onNodes("dpkg -i /backup/old.deb")
 
 	for _, s := range readSteps(t, harness.ReadFile(t, filepath.Join(old, "docs", "tutorial.md"))) {
+		// The test needs a private checksum database, which is optional in later tutorials.
+		if strings.HasPrefix(s.command, "modmirror init") && !strings.Contains(s.command, "--own-sumdb") {
+			s.command += " --own-sumdb sum.example.com"
+		}
 		if strings.Contains(s.command, "modmirror-setup") || strings.HasPrefix(s.command, "modmirror init") {
 			c.machines[s.machine].run(s.command)
 		}

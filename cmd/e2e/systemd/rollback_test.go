@@ -13,7 +13,11 @@ import (
 // versions and revocations of both releases.
 func TestSystemdRollback(t *testing.T) {
 	t.Parallel()
-	_, mounts := releaseMounts(t, harness.EighthRelease)
+	harness.ForRollbacks(t, testRollback)
+}
+
+func testRollback(t *testing.T, commit string, hasWindow bool) {
+	_, mounts := releaseMounts(t, commit)
 	s := newInstallSite(t)
 	m := s.boot("a.example.com", mounts...)
 
@@ -24,7 +28,11 @@ func TestSystemdRollback(t *testing.T) {
 	m.run("modmirror token add leaked --read corp.example")
 
 	m.install("Restarting modmirror")
-	m.waitFor("modmirror cluster status || true", "^a rollback is possible until")
+	finalized := "^nothing is left to do"
+	if hasWindow {
+		m.waitFor("modmirror cluster status || true", "^a rollback is possible until")
+		finalized = "^done"
+	}
 	s.Add(newModule)
 	m.waitServing(newApp)
 	m.run("modmirror token revoke leaked")
@@ -38,5 +46,5 @@ func TestSystemdRollback(t *testing.T) {
 
 	m.install("Restarting modmirror")
 	m.waitServing(newApp)
-	m.run("modmirror cluster finalize --yes", "^done")
+	m.run("modmirror cluster finalize --yes", finalized)
 }
