@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"slices"
 	"sync"
+	"sync/atomic"
 )
 
 // The layout of a TCP header (RFC 9293, section 3.1).
@@ -31,6 +32,8 @@ func tcpHeader(packet []byte) []byte {
 
 // firewall tracks the TCP connections of a flow. The zero value admits every packet.
 type firewall struct {
+	resets atomic.Bool // whether a packet that is not admitted gets a reset
+
 	mu sync.Mutex
 	// opened has the port pairs of the connections that began after the last call of forget. It is
 	// nil before the first call.

@@ -61,6 +61,9 @@ func (f *flow) send(b []byte) {
 	f.sent.add(b)
 	if !f.firewall.admits(b) {
 		f.byOutcome[blocked].add(b)
+		if f.firewall.resets.Load() {
+			f.reject(b)
+		}
 		return
 	}
 

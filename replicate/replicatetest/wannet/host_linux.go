@@ -137,6 +137,15 @@ func (h *Host) Listen(network, address string) (ln net.Listener, err error) {
 	return ln, err
 }
 
+// ListenPacket is like [net.ListenPacket], but opens the socket in the host's network namespace.
+func (h *Host) ListenPacket(network, address string) (c net.PacketConn, err error) {
+	err = h.inNamespace(func() (err error) {
+		c, err = net.ListenPacket(network, address)
+		return err
+	})
+	return c, err
+}
+
 // Client returns an HTTP client whose connections originate from the host. The caller must close
 // its idle connections.
 func (h *Host) Client() *http.Client {

@@ -35,7 +35,7 @@ const (
 	arrived                  // ready for delivery
 	lost                     // dropped because of Policy.Loss
 	queueFull                // dropped because the queue was full
-	blocked                  // dropped because of Policy.Block, Policy.Reject or [Net.Forget]
+	blocked                  // dropped because of Policy.Block, Policy.Reject, Policy.MTU or a firewall
 
 	numOutcomes
 )
@@ -80,7 +80,8 @@ func (l *link) send(f *flow, b []byte) outcome {
 	now := time.Now()
 	size := int64(len(b))
 	loss, jitter := l.random.Float64(), l.random.Float64()
-	if p.Block || p.Reject {
+	tooLarge := p.MTU > 0 && len(b) > p.MTU
+	if p.Block || p.Reject || tooLarge {
 		return blocked
 	}
 

@@ -58,6 +58,8 @@ func TestPolicy(t *testing.T) {
 		{"no policy", Policy{}, 3, ms, []arrival{{0, 0}, {1, ms}, {2, 2 * ms}}},
 		{"delay", Policy{Delay: 40 * ms}, 2, ms, []arrival{{0, 40 * ms}, {1, 41 * ms}}},
 		{"block", Policy{Block: true}, 3, 0, nil},
+		{"as large as the MTU", Policy{MTU: 1000}, 1, 0, []arrival{{0, 0}}},
+		{"larger than the MTU", Policy{MTU: 999}, 1, 0, nil},
 		{"all lost", Policy{Loss: 1}, 3, 0, nil},
 		{"rate", Policy{Rate: 8000, Queue: 10000}, 3, 0, []arrival{{0, 1000 * ms}, {1, 2000 * ms}, {2, 3000 * ms}}}, // 1000 bytes take one second
 		{"rate and delay", Policy{Rate: 8000, Queue: 10000, Delay: 40 * ms}, 2, 0, []arrival{{0, 1040 * ms}, {1, 2040 * ms}}},

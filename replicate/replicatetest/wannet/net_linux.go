@@ -25,8 +25,8 @@ type Net struct {
 	hosts      map[string]*Host // mu guards this and the fields below
 	zones      map[string]int   // maps a zone to the x in its subnet, 10.77.x.0/24
 	hostCounts map[string]int   // number of hosts in each zone
-	// links is keyed by sender and receiver. Those are either two zones, or two hosts that have
-	// their own policy.
+	// links is keyed by sender and receiver. Those are two zones, two hosts that have their own
+	// policy, or the two lists of [Net.Share].
 	links map[[2]string]*link
 }
 
@@ -160,6 +160,27 @@ func (n *Net) Both(a, b string, p Policy) {
 	n.Set(b, a, p)
 }
 
+// Share sends all packets from some zones or hosts to some others over one link, so that they share
+// its rate and its queue. That overrides the policies between zones, until [Net.Unset] is called
+// for each pair of hosts.
+func (n *Net) Share(from, to []string, p Policy) {
+	if err := p.check(); err != nil {
+		panic("wannet: " + err.Error())
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+
+	l := n.linkOf([2]string{fmt.Sprint(from), fmt.Sprint(to)})
+	l.setPolicy(p)
+	for _, a := range from {
+		for _, b := range to {
+			for _, f := range n.flowsBetween(a, b) {
+				f.link.Store(l)
+			}
+		}
+	}
+}
+
 // Unset removes the policy from one host to another, so that the policy between their zones applies
 // again.
 func (n *Net) Unset(from, to string) {
@@ -172,16 +193,30 @@ func (n *Net) Unset(from, to string) {
 
 // Forget drops all further packets of the open TCP connections between two zones or hosts, as a
 // firewall does after it has lost its state. New connections work.
-func (n *Net) Forget(a, b string) {
+func (n *Net) Forget(a, b string) { n.forget(a, b, false) }
+
+// Reset is like [Net.Forget], but the firewall responds to those packets with a TCP reset.
+func (n *Net) Reset(a, b string) { n.forget(a, b, true) }
+
+func (n *Net) forget(a, b string, resets bool) {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
-	for _, from := range n.hosts {
-		for _, f := range from.flows {
-			if to := n.hosts[f.to]; from.matches(a) && to.matches(b) || from.matches(b) && to.matches(a) {
-				f.firewall.forget()
+	for _, f := range append(n.flowsBetween(a, b), n.flowsBetween(b, a)...) {
+		f.firewall.resets.Store(resets)
+		f.firewall.forget()
+	}
+}
+
+// flowsBetween returns the flows from one zone or host to another. The caller must hold n.mu.
+func (n *Net) flowsBetween(from, to string) (flows []*flow) {
+	for _, h := range n.hosts {
+		for _, f := range h.flows {
+			if h.matches(from) && n.hosts[f.to].matches(to) {
+				flows = append(flows, f)
 			}
 		}
 	}
+	return flows
 }
 
 // matches reports whether name is that of the host or its zone.
@@ -217,12 +252,8 @@ func (n *Net) Between(from, to string) (t Traffic) {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
 
-	for _, a := range n.hosts {
-		for _, f := range a.flows {
-			if a.matches(from) && n.hosts[f.to].matches(to) {
-				t.Add(f.traffic())
-			}
-		}
+	for _, f := range n.flowsBetween(from, to) {
+		t.Add(f.traffic())
 	}
 	return t
 }

@@ -105,6 +105,33 @@ func pings(t *testing.T, near, far net.Conn, times int) (took []time.Duration) {
 	return took
 }
 
+func TestSharedLinkHasOneQueue(t *testing.T) {
+	n, h := pair(t)
+	n.Share([]string{"a1", "a2"}, []string{"b"}, Policy{Rate: 8, Queue: 1500})
+	h["a1"].flows[h["b1"].Addr()].send(make([]byte, 1000))
+	h["a2"].flows[h["b2"].Addr()].send(make([]byte, 1000))
+
+	if got := n.Between("a", "b").Full.Packets; got != 1 {
+		t.Errorf("a queue with room for one of two packets drops %d, want 1", got)
+	}
+}
+
+func TestResetBreaksOnlyOpenConnections(t *testing.T) {
+	n, h := pair(t)
+	near, _ := connect(t, h["a1"], h["b1"])
+	n.Reset("a", "b")
+
+	deadlineErr := near.SetDeadline(time.Now().Add(10 * time.Second))
+	_, writeErr := near.Write([]byte{1})
+	_, readErr := near.Read(make([]byte, 1))
+	if err := errors.Join(deadlineErr, writeErr, readErr); !errors.Is(err, syscall.ECONNRESET) {
+		t.Errorf("the open connection gets %v, want a reset", err)
+	}
+
+	near, far := connect(t, h["a1"], h["b1"])
+	transfer(t, near, far, 1)
+}
+
 // Traffic is counted to the byte, in both directions.
 func TestCounts(t *testing.T) {
 	n, h := pair(t)

@@ -15,6 +15,7 @@ type Policy struct {
 	Loss   float64       // probability of dropping a packet, from 0 to 1
 	Rate   int64         // bits per second; 0 means no limit
 	Queue  int64         // queue size in bytes, beyond which packets are dropped; default 100 ms at Rate
+	MTU    int           // drop larger packets without an ICMP message, as a broken tunnel does; 0 means no limit
 }
 
 // maxBytesInFlight limits the bytes in flight on a link.
@@ -35,7 +36,7 @@ func (p Policy) queueBytes() int64 {
 }
 
 func (p Policy) check() error {
-	negative := min(p.Delay, p.Jitter) < 0 || min(p.Rate, p.Queue) < 0 || p.Loss < 0
+	negative := min(p.Delay, p.Jitter) < 0 || min(p.Rate, p.Queue) < 0 || p.Loss < 0 || p.MTU < 0
 	if negative || p.Loss > 1 {
 		return fmt.Errorf("policy %+v: a number is negative, or the loss is above 1", p)
 	}
@@ -52,7 +53,7 @@ type Traffic struct {
 	Delivered Count
 	Lost      Count // dropped because of Policy.Loss
 	Full      Count // dropped by a full queue
-	Blocked   Count // dropped because of Policy.Block, Policy.Reject or [Net.Forget]
+	Blocked   Count // dropped because of Policy.Block, Policy.Reject, Policy.MTU or a firewall
 }
 
 func (c *Count) add(o Count) {
