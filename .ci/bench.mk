@@ -26,9 +26,10 @@ bench-clouds: linux curl fake-gcs-server azurite ## 500 MB to and from the emula
 bench-refill: linux build ## the time until a new node holds 100,000 versions (REFILL=10000: fewer), against copies of the files
 	REFILL=$(REFILL) $(BENCH_TEST) -timeout 100m -run '^TestBenchRefill$$' ./cmd/e2e/bench
 
-bench-wan: linux ## the cost of several datacenters, on nine nodes in three zones (as root); BENCH=rest measures one part
+bench-wan: linux ## the cost of several datacenters, and of slow links (as root); BENCH=blob, rest, laptop, zone, edge or breaking measures one part
 	$(PLAIN_TEST) -tags wan,bench -v -run '^TestOwnSpeed$$' ./replicate/replicatetest/wannet
 	$(PLAIN_TEST) -tags wan,bench -v -timeout 20m -run '^TestBenchWAN$$/($(BENCH))' ./cmd/e2e/wan
+	$(PLAIN_TEST) -tags wan,bench -v -timeout 30m -parallel 9 -run '^TestBenchSlowLinks$$/($(BENCH))' ./cmd/e2e/wan
 
 bench-failover: linux ip etcd strace ## the failover time against etcd, and elections under faults (as root); BENCH=freeze, faults, loss or busy measures one part
 	$(PLAIN_TEST) -tags wan,bench -v -timeout 30m -run '^TestBenchFailover$$/($(BENCH))' ./cmd/e2e/wan

@@ -190,7 +190,7 @@ func newEdgeSite(t *testing.T) *edgeSite {
 }
 
 // serveAt has a handler answer on a host, and returns its address.
-func (s *edgeSite) serveAt(h *wannet.Host, port string, handler http.Handler, config *tls.Config) string {
+func (s *wanSite) serveAt(h *wannet.Host, port string, handler http.Handler, config *tls.Config) string {
 	ln, err := h.Listen("tcp", h.Addr().String()+":"+port)
 	if err != nil {
 		s.T.Fatal(err)

@@ -5,6 +5,7 @@ package wan
 import (
 	"context"
 	"encoding/json"
+	"flag"
 	"fmt"
 	"io"
 	"maps"
@@ -27,6 +28,8 @@ import (
 	"modmirror/mirror/mirrortest"
 	"modmirror/replicate/replicatetest/wannet"
 )
+
+var binary = flag.String("wan.binary", "", "the absolute path of a modmirror to test in place of this tree")
 
 // wanSite is a cluster with nodes in several distant zones. Each zone has its own link to the
 // upstream, and a host for clients.
@@ -82,7 +85,9 @@ func newSite(t *testing.T, seed uint64, perZone int, profile string) *wanSite {
 	})
 	s := &wanSite{Cluster: harness.NewCluster(t, 0), net: network, hosts: map[string]*wannet.Host{}, zoneOf: map[*harness.Node]string{},
 		profile: profile, r: rand.New(rand.NewPCG(seed, 0))}
-	s.UsePlainBinary()
+	if s.Bin = *binary; s.Bin == "" {
+		s.UsePlainBinary()
+	}
 	s.AddTestModules()
 	s.serveUpstream()
 	for _, zone := range []string{"z1", "z2", "z3"} {
@@ -349,7 +354,9 @@ func (s *wanSite) term() (t uint64) {
 // elected returns how often a node became the leader.
 func (s *wanSite) elected() (n int) {
 	for _, node := range s.Nodes {
-		n += strings.Count(node.Output(), "entering leader state")
+		if node.Process != nil {
+			n += strings.Count(node.Output(), "entering leader state")
+		}
 	}
 	return n
 }
