@@ -191,6 +191,9 @@ func (l *Link) serverTLS(offer *clientOffer) *tls.Config {
 		Time:                   l.config.now,
 		ClientCAs:              l.config.Credentials.Roots(),
 		SessionTicketsDisabled: true, // no resumption, so every connection's certificate is verified
+
+		DynamicRecordSizingDisabled: true, // or [Link.Test] would send only small packets
+
 		// If the client sends a certificate, crypto/tls verifies it and reports any problem to the
 		// client. A client without a certificate is rejected by VerifyConnection below.
 		ClientAuth: tls.VerifyClientCertIfGiven,

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"time"
 )
 
 // AddressOf returns the host:port to advertise for a node with the given listen address and --join
@@ -33,7 +32,7 @@ func AddressOf(ctx context.Context, listen string, join []string) (string, error
 	if err != nil {
 		return "", err
 	}
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 
 	var source netip.Addr

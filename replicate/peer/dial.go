@@ -17,10 +17,7 @@ const serverSuffix = ".modmirror.internal"
 
 // dialTLS connects to addr and performs a TLS handshake for the given ALPN protocol.
 func (l *Link) dialTLS(ctx context.Context, addr, proto string, stall time.Duration) (*tls.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, l.config.handshakeTimeout)
-	defer cancel()
-
-	nc, err := l.config.Network.Dial(ctx, addr)
+	nc, err := l.config.connect(ctx, addr)
 	if err != nil {
 		return nil, err
 	}
@@ -30,6 +27,8 @@ func (l *Link) dialTLS(ctx context.Context, addr, proto string, stall time.Durat
 		return nil, net.ErrClosed
 	}
 
+	ctx, cancel := context.WithTimeout(ctx, l.config.handshakeTimeout)
+	defer cancel()
 	tc := tls.Client(c, l.clientTLS(proto))
 	if err := tc.HandshakeContext(ctx); err != nil {
 		c.Close()
@@ -49,6 +48,9 @@ func (l *Link) clientTLS(proto string) *tls.Config {
 		NextProtos: []string{proto},
 		ServerName: creds.Name() + serverSuffix,
 		Time:       l.config.now,
+
+		DynamicRecordSizingDisabled: true, // or [Link.Test] would send only small packets
+
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 			return creds.Certificate()
 		},

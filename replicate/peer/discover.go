@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 )
 
 // Resolver performs DNS lookups. A *net.Resolver implements it.
@@ -104,9 +103,6 @@ func (s seed) String() string {
 // Resolve looks up all entries and returns their addresses, sorted. If some lookups fail, it
 // returns the remaining addresses together with an error.
 func (s *Seeds) Resolve(ctx context.Context, r Resolver) ([]string, error) {
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
-	defer cancel()
-
 	var out []string
 	var errs []error
 	for _, e := range s.list {
@@ -127,6 +123,9 @@ func (s *Seeds) Resolve(ctx context.Context, r Resolver) ([]string, error) {
 }
 
 func (s seed) resolve(ctx context.Context, r Resolver) (out []string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+	defer cancel()
+
 	switch s.kind {
 	case "host":
 		return []string{net.JoinHostPort(s.name, s.port)}, nil

@@ -197,10 +197,6 @@ func (l *Link) writeRefusal(w http.ResponseWriter, req *http.Request, r *Refusal
 	io.WriteString(w, r.Text)
 }
 
-// serveHello sends an empty body. The caller only needs the hello header, which is set on every
-// response.
-func (l *Link) serveHello(w http.ResponseWriter, r *http.Request) {}
-
 // parseHello is like parseHeader, but caches the results, because each peer sends the same [Hello]
 // header with every request.
 func (l *Link) parseHello(s string) (Hello, error) {

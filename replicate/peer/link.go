@@ -51,6 +51,7 @@ type Config struct {
 
 	// The remaining fields are set only by tests.
 	now              func() time.Time
+	names            *nameCache
 	handshakeTimeout time.Duration
 	maxRetryDelay    time.Duration      // cap on the backoff, before jitter, when forming or joining a cluster
 	afterStep        func(string) error // test hook, called after each step of Form is saved to disk
@@ -128,6 +129,7 @@ func Listen(c Config) (*Link, error) {
 	if c.now == nil {
 		c.now = time.Now
 	}
+	c.names = cmp.Or(c.names, systemNames)
 	c.handshakeTimeout = cmp.Or(c.handshakeTimeout, defaultHandshakeTimeout)
 	c.maxRetryDelay = cmp.Or(c.maxRetryDelay, time.Second)
 	if c.Network == nil {

@@ -61,13 +61,13 @@ func (l *Link) DialRaft(ctx context.Context, node, addr string) (net.Conn, error
 		return nil, r
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, l.config.handshakeTimeout)
-	defer cancel()
 	tc, err := l.dialTLS(ctx, addr, protoRaft, noStallTimeout)
 	if err != nil {
 		return nil, fmt.Errorf("raft stream to node %s at %s: %w", short(node), addr, err)
 	}
 
+	ctx, cancel := context.WithTimeout(ctx, l.config.handshakeTimeout)
+	defer cancel()
 	stop := context.AfterFunc(ctx, func() { tc.NetConn().SetDeadline(expiredDeadline) })
 	err = l.exchangeFrames(tc, node, addr)
 	if !stop() && err == nil {

@@ -13,12 +13,12 @@ import (
 
 	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/config"
-	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/units"
 	"modmirror/replicate"
 	"modmirror/replicate/backup"
 	"modmirror/replicate/catalog"
 	"modmirror/replicate/cluster"
+	"modmirror/replicate/peer"
 )
 
 // recovery holds the flags of "modmirror cluster recover".
@@ -138,18 +138,16 @@ func (r recovery) recover(ctx context.Context, survivor *replicate.Survivor, rep
 
 // listeningNodes returns the nodes whose addresses accept a connection.
 func listeningNodes(ctx context.Context, nodes []catalog.Peer) (listening []string) {
-	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
-	defer cancel()
-
 	var mu sync.Mutex // guards listening
 	var wg sync.WaitGroup
 	for _, p := range nodes {
 		wg.Go(func() {
-			conn, err := egress.NewDialer(nil).DialContext(ctx, "tcp", p.Address)
-			if err != nil {
+			peer.AwaitNames(ctx, p.Address)
+			ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+			defer cancel()
+			if !peer.IsListening(ctx, p.Address) {
 				return
 			}
-			_ = conn.Close()
 
 			mu.Lock()
 			defer mu.Unlock()

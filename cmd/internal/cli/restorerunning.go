@@ -15,10 +15,10 @@ import (
 	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/config"
 	"modmirror/cmd/internal/config/runfile"
-	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/printable"
 	"modmirror/replicate/backup"
+	"modmirror/replicate/peer"
 )
 
 const (
@@ -40,6 +40,7 @@ type oldNode struct {
 // warnIfRunning warns if the backup's cluster still runs. The operator then probably wants another
 // member or a test, and the restored node would start a second cluster instead.
 func (r *restoreRun) warnIfRunning(ctx context.Context, fs *pflag.FlagSet, report backup.RestoreReport) {
+	peer.AwaitNames(ctx, report.OldNodes...)
 	ctx, cancel := context.WithTimeout(ctx, oldNodeWait)
 	defer cancel()
 
@@ -82,7 +83,7 @@ func queryOldNode(ctx context.Context, c *client.Client, backedUp string) oldNod
 	view, err := c.View(ctx)
 	node := oldNode{address: c.Peer}
 	if err != nil {
-		node.unchecked = isMember && !errors.Is(err, client.ErrNoCluster) && acceptsConnections(ctx, c.Peer)
+		node.unchecked = isMember && !errors.Is(err, client.ErrNoCluster) && peer.IsListening(ctx, c.Peer)
 		return node
 	}
 	if view.Leader == "" || view.Quorum().Spare() < 0 {
@@ -97,11 +98,6 @@ func queryOldNode(ctx context.Context, c *client.Client, backedUp string) oldNod
 		node.cluster = view.Cluster
 	}
 	return node
-}
-
-func acceptsConnections(ctx context.Context, address string) bool {
-	conn, err := egress.NewDialer(nil).DialContext(ctx, "tcp", address)
-	return err == nil && conn.Close() == nil
 }
 
 func printOldNodes(w io.Writer, nodes []oldNode, report backup.RestoreReport) {

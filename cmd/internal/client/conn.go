@@ -69,6 +69,7 @@ func (c *Client) Dial(ctx context.Context) (*Conn, error) {
 		return nil, err
 	}
 
+	peer.AwaitNames(ctx, c.Peer)
 	probeCtx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	node, err := link.Probe(probeCtx, c.Peer)

@@ -64,9 +64,6 @@ func (c *checker) checkPeers(ctx context.Context) {
 // resolveJoinList resolves the --join list to addresses. All nodes share that list, so it usually
 // includes this node, whose address is left out if it is not running.
 func (c *checker) resolveJoinList(ctx context.Context) (addrs []string) {
-	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
-	defer cancel()
-
 	seeds, err := peer.ParseSeeds(c.Node.Cluster.Join)
 	if err == nil {
 		addrs, err = seeds.Resolve(ctx, net.DefaultResolver)
@@ -79,8 +76,6 @@ func (c *checker) resolveJoinList(ctx context.Context) (addrs []string) {
 
 // isStoppedSelf reports whether addr belongs to the node being checked, and that node is stopped.
 func (c *checker) isStoppedSelf(ctx context.Context, addr string) bool {
-	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
-	defer cancel()
 	return c.Running == nil && reachesListener(ctx, addr, c.Node.Cluster.PeerListen)
 }
 
@@ -111,6 +106,7 @@ func reachesListener(ctx context.Context, addr, listen string) bool {
 
 // fetchViews asks each address for its view of the cluster. Nodes that do not respond are left out.
 func (c *checker) fetchViews(ctx context.Context, node client.Client, addrs []string) []cluster.View {
+	peer.AwaitNames(ctx, addrs...)
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 

@@ -50,6 +50,7 @@ const callWait = 3 * time.Second
 // as their peer, or in [Membership.checkSeeds] after its removal.
 func (m *Membership) findMember(ctx context.Context, first string) []string {
 	m.config.Port.Waiting("it is checking whether the cluster of its setup directory already exists")
+	peer.AwaitNames(ctx, first)
 	ctx, cancel := context.WithTimeout(ctx, callWait)
 	defer cancel()
 

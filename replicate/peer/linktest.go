@@ -1,0 +1,40 @@
+package peer
+
+import (
+	"context"
+	"io"
+	"net/http"
+	"strconv"
+
+	"modmirror/mirror/base/egress"
+)
+
+// linkTestSize fills a packet even in a network with jumbo frames.
+const linkTestSize = 9000
+
+// Test returns an error unless packets of full size pass to a node and back. It opens a new
+// connection, so that it does not wait behind other transfers. A refusal shows that the link works.
+//
+// Older releases do not echo the data, but the TLS handshake fills an ordinary packet too.
+func (l *Link) Test(ctx context.Context, node, addr string) error {
+	q := Request{Node: node, Addr: addr, Path: "/v1/hello", Bulk: true, poll: true}
+	_, err := l.Call(egress.WithNewConnection(ctx), q, make([]byte, linkTestSize), linkTestSize)
+	if ClassOf(err) != "" {
+		return nil
+	}
+	return err
+}
+
+// serveHello echoes the body, for [Link.Test]. This node's identity is in the header of every
+// response.
+func (l *Link) serveHello(w http.ResponseWriter, r *http.Request) {
+	body, err := io.ReadAll(io.LimitReader(r.Body, linkTestSize))
+	if err != nil || len(body) == 0 {
+		return
+	}
+
+	// With the header in its buffer, package http would split the body into small writes.
+	w.Header().Set("Content-Length", strconv.Itoa(len(body)))
+	_ = http.NewResponseController(w).Flush()
+	_, _ = w.Write(body)
+}
