@@ -123,6 +123,11 @@ func (h *host) Dial(ctx context.Context, id, addr string) (net.Conn, error) {
 	return c, nil
 }
 
+func (h *host) TestLink(_ context.Context, to Member) error {
+	_, err := h.reach(to.ID, to.Address)
+	return err
+}
+
 func (h *host) Running(context.Context, catalog.Peer) bool { return false }
 
 func (h *host) Forward(ctx context.Context, leader Member, body []byte) ([]byte, error) {

@@ -17,6 +17,9 @@ type Health struct {
 	// OneWay means that the peer's polls reach this node, while this node's polls have failed for
 	// several seconds.
 	OneWay bool
+	// PollsFail means that this node's last poll of the peer failed, or that the peer reports that it
+	// cannot reach this node.
+	PollsFail bool
 	// FitToLead means that the peer responds promptly, is ready, stores new blobs, and is not about
 	// to stop.
 	FitToLead bool

@@ -18,8 +18,7 @@ func (n *Node) Leader() (id string, changes int64, moved <-chan struct{}) {
 	moved = c.liveness.leaderChanged.wait()
 	_, server := c.leader()
 	if string(server) == c.id && c.conns.Paused() {
-		// raft still considers this node the leader, but its disk hangs and it has disconnected
-		// from the followers.
+		// raft still considers this node the leader, but it has disconnected from the followers.
 		server = ""
 	}
 	return string(server), c.liveness.changes.Load(), moved

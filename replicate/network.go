@@ -15,6 +15,10 @@ type Network interface {
 	// Forward passes body to [Proposer.Accept] on the leader, and returns the response.
 	Forward(ctx context.Context, leader Member, body []byte) (answer []byte, err error)
 
+	// TestLink returns an error unless packets of full size pass to a member and back. It must not
+	// depend on that member's disk.
+	TestLink(ctx context.Context, to Member) error
+
 	// Running reports whether the process that registered as p is still responding at its address.
 	Running(ctx context.Context, p catalog.Peer) bool
 }

@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"modmirror/mirror/base/task"
@@ -15,13 +17,19 @@ const leaderCheckInterval = 2 * time.Second
 
 // YieldLeadership hands the leadership over whenever another voter should lead. If checkFit returns
 // an error, any voter that is fit to lead takes over at once. Otherwise only a voter of higher
-// priority does; see [leaderPreference]. YieldLeadership runs until ctx is done or the disk fails.
+// priority does; see [leaderPreference]. YieldLeadership runs until ctx is done.
 //
 // A leader is unfit if its disk is full or slow, or if most nodes cannot connect to it. Among the
-// voters with the highest priority, the nearest takes over.
+// voters with the highest priority, the nearest takes over. A leader that can send a quorum nothing
+// but heartbeats resigns; see [linkWatch].
 //
 // The loop commits nothing, so it keeps running while the log is full or slow.
 func (n *Node) YieldLeadership(ctx context.Context, checkFit func() error) {
+	links := &linkWatch{core: n.core, config: n.config}
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	watching.Go(func() { links.run(ctx) })
+
 	var preference leaderPreference
 
 	// After a disk fault, the node steps down by itself and never leads again.
@@ -96,6 +104,10 @@ func (n *Node) yieldToPreferred(ctx context.Context, to candidate, preference *l
 	defer n.Membership.unlock()
 	if !preference.allowAttempt(time.Now()) {
 		return nil
+	}
+
+	if err := n.core.testLink(ctx, n.config.Network, to.ID); err != nil {
+		return fmt.Errorf("test the link to %s: %w", to.Name, err)
 	}
 
 	n.log.Info("the leadership goes to a voter of higher priority", "node", to.ID, "kept_up_for", n.config.stablePeriod)

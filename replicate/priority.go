@@ -25,8 +25,13 @@ type leaderPreference struct {
 	term          uint64               // the term of the last observation
 	recentSeqs    []int64              // the catalog's seq at the last observations, oldest first
 	eligibleSince map[string]time.Time // when each voter became eligible, in this term
-	lastAttempt   time.Time            // time of the last handover attempt, or zero
-	retryDelay    time.Duration        // minimum time between the last attempt and the next
+	handoverBackoff
+}
+
+// handoverBackoff spaces out the attempts of one node to give the leadership away.
+type handoverBackoff struct {
+	lastAttempt time.Time     // time of the last handover attempt, or zero
+	retryDelay  time.Duration // minimum time between the last attempt and the next
 }
 
 // observe records which candidates are eligible now, given this leader's term and the seq of its
@@ -59,7 +64,7 @@ func (p *leaderPreference) observe(now time.Time, term uint64, seq int64, candid
 }
 
 // allowAttempt reports whether the backoff allows a handover now. If so, it records the attempt.
-func (p *leaderPreference) allowAttempt(now time.Time) bool {
+func (p *handoverBackoff) allowAttempt(now time.Time) bool {
 	since := now.Sub(p.lastAttempt)
 	switch {
 	case p.lastAttempt.IsZero(), since >= max(2*p.retryDelay, maxHandoverDelay):

@@ -70,7 +70,7 @@ func (n *Node) Status(ctx context.Context) (Status, error) {
 		st.Leader = string(leader)
 		st.LeaderAddress = string(addr)
 
-		// A leader whose disk hangs has disconnected from its peers, but raft may not have noticed.
+		// raft may not have noticed yet that this leader has disconnected from its peers.
 		if st.Role == roleNames[raft.Leader] && core.conns.Paused() {
 			st.Role = roleNames[raft.Follower]
 			st.Leader = ""

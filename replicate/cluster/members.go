@@ -234,6 +234,7 @@ func (m *Members) Health(id string) replicate.Health {
 		Unknown:    !seen.Asked,
 		Since:      seen.Since,
 		OneWay:     seen.OneWay,
+		PollsFail:  seen.Failed || slices.Contains(status.Unreached, m.self().ID),
 		FitToLead:  hasStatus && isFitToLead(status, seen),
 	}
 }

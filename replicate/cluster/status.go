@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"sync"
 	"time"
 
@@ -136,6 +137,10 @@ func ParseStatus(b json.RawMessage) any {
 // statusTTL is how long a node reuses its encoded status, since many peers ask for it.
 const statusTTL = time.Second
 
+// minStatusSize is the size to which a status is padded with spaces. Each poll then fills a packet,
+// so a link that drops large packets does not look healthy while the cluster is idle.
+const minStatusSize = 1500
+
 // ownStatus caches this node's encoded status. The cache is invalidated immediately when the node
 // starts draining or applies a rule change.
 type ownStatus struct {
@@ -178,7 +183,7 @@ func (o *ownStatus) encoded(ctx context.Context) json.RawMessage {
 		panic(err) // a Status can always be encoded
 	}
 	o.at = now
-	o.body = b
+	o.body = fmt.Appendf(b, "%*s", max(minStatusSize-len(b), 0), "")
 	o.draining = draining
 	o.rules = rules
 	return o.body

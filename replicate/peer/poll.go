@@ -166,6 +166,7 @@ func (t *Table) poll(ctx context.Context, m Member) {
 	r.postponed = false
 	r.lastPoll = now
 	r.Asked = true
+	r.Failed = err != nil
 
 	if err != nil {
 		t.recordFailure(r, err, begin, now)

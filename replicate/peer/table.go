@@ -39,6 +39,7 @@ type Seen struct {
 	Last    time.Duration   // duration of the last poll
 	Trip    time.Duration   // fastest recent poll, an estimate of network latency; 0 if unknown
 	Healthy bool            // the member answered recently
+	Failed  bool            // the last poll failed
 	Asked   bool            // at least one poll has finished, successfully or not
 	Err     error           // why the member is not healthy
 	// Since is when the member last became healthy or unhealthy. It is zero until the first poll

@@ -15,7 +15,7 @@ type Conns struct {
 	pauses int                   // number of Pause calls not yet matched by Resume; guarded by mu
 }
 
-var errPaused = fmt.Errorf("the disk of this node hangs: %w", net.ErrClosed)
+var errPaused = fmt.Errorf("this node has paused its Raft connections: %w", net.ErrClosed)
 
 // add starts tracking c, and returns the connection to use in its place. While new connections are
 // being refused, it closes c and returns an error.

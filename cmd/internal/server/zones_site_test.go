@@ -67,9 +67,9 @@ func inZones(t *testing.T, each int, edit func(n *simNode), test func(z *zones))
 
 // begin starts the nodes, the founders of the cluster first.
 func (z *zones) begin() {
-	rest := z.nodes[3:]
-	for _, some := range [][]*simNode{z.nodes[:3], rest} {
-		z.nodes = z.nodes[:3]
+	rest := z.nodes[z.voters:]
+	for _, some := range [][]*simNode{z.nodes[:z.voters], rest} {
+		z.nodes = z.nodes[:z.voters]
 		if len(some) > 0 && some[0].role == config.RoleReplica {
 			z.nodes = append(z.nodes, rest...)
 		}

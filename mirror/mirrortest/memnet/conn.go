@@ -196,12 +196,12 @@ func (s *stream) take(p []byte) (int, waiter, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	switch {
+	switch mtu := s.net.mtu[s.link]; {
 	case s.err != nil:
 		return 0, waiter{}, s.err
 	case hasPassed(s.readDeadline):
 		return 0, waiter{}, os.ErrDeadlineExceeded
-	case len(s.queue) == 0 || s.net.cut[s.link]:
+	case len(s.queue) == 0, s.net.cut[s.link], mtu > 0 && len(s.queue[0].data) > mtu:
 		return 0, s.waiter(s.readDeadline), nil
 	}
 

@@ -42,6 +42,7 @@ type Network struct {
 	conns     map[*conn]bool
 	cut       map[Link]bool
 	noDial    map[Link]bool   // see BlockDials
+	mtu       map[Link]int    // see DropLarge
 	dark      map[string]bool // hosts without power
 	ports     int
 
@@ -52,7 +53,7 @@ type Network struct {
 func New(c Config) *Network {
 	return &Network{
 		config: c, listeners: map[string]*listener{}, conns: map[*conn]bool{},
-		cut: map[Link]bool{}, noDial: map[Link]bool{}, dark: map[string]bool{},
+		cut: map[Link]bool{}, noDial: map[Link]bool{}, mtu: map[Link]int{}, dark: map[string]bool{},
 		bottlenecks: map[Link]*Bottleneck{},
 	}
 }
@@ -87,11 +88,20 @@ func (n *Network) BlockDials(l Link) {
 	}
 }
 
-// Heal ends all cuts and bottlenecks, and allows all dials.
+// DropLarge makes a link drop packets of more than size bytes. Each write is one packet, and a
+// dropped one holds up the rest of its connection.
+func (n *Network) DropLarge(l Link, size int) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.mtu[l] = size
+}
+
+// Heal ends all cuts and bottlenecks, and allows all dials and packets.
 func (n *Network) Heal() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	clear(n.cut)
+	clear(n.mtu)
 	clear(n.bottlenecks)
 	clear(n.noDial)
 	n.wakeReaders()

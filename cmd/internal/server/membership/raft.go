@@ -98,6 +98,10 @@ func (n raftNetwork) Dial(ctx context.Context, id, addr string) (net.Conn, error
 	return n.member.Link.DialRaft(ctx, id, addr)
 }
 
+func (n raftNetwork) TestLink(ctx context.Context, to replicate.Member) error {
+	return n.member.Link.Test(ctx, to.ID, to.Address)
+}
+
 // Forward sends a proposal to the leader.
 func (n raftNetwork) Forward(ctx context.Context, leader replicate.Member, body []byte) ([]byte, error) {
 	ctx, cancel := n.member.config.Members.WhileLeader(ctx, leader.ID)

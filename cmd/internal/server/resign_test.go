@@ -1,0 +1,209 @@
+//go:build long
+
+package server
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"modmirror/cmd/e2e/harness"
+	"modmirror/cmd/internal/config"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
+	"modmirror/mirror/mirrortest/poll"
+)
+
+func (z *zones) others(n *simNode) []*simNode {
+	return slices.DeleteFunc(slices.Clone(z.nodes), func(o *simNode) bool { return o == n })
+}
+
+// dropLarge limits the size of the packets that a node sends to its peers, and of those that it
+// receives. 0 means no limit.
+func (z *zones) dropLarge(n *simNode, out, in int) {
+	for _, o := range z.others(n) {
+		z.net.wires.DropLarge(way{n.ip, o.ip}.link(), out)
+		z.net.wires.DropLarge(way{o.ip, n.ip}.link(), in)
+	}
+}
+
+// term returns the highest Raft term of all nodes.
+func (z *zones) term() (term uint64) {
+	for _, n := range z.nodes {
+		st, _ := n.serving().n.replica.Status(z.t.Context())
+		term = max(term, st.Term)
+	}
+	return term
+}
+
+// proposeLarge proposes an entry of more than 10 kB, and retries in an outage.
+func (z *zones) proposeLarge(n *simNode) {
+	now := time.Now().Truncate(time.Second)
+	listing := artifact.Listing{Path: fmt.Sprint("example.com/at", now.Unix()), Listed: now}
+	for i := range 500 {
+		listing.Versions = append(listing.Versions, fmt.Sprintf("v1.%d.0-a-long-prerelease", i))
+	}
+
+	publisher := n.serving().n.replica.Publisher
+	for range 30 {
+		if err := publisher.PublishListing(z.t.Context(), listing); !errors.Is(err, artifact.ErrUnavailable) {
+			if err != nil && z.t.Context().Err() == nil {
+				z.t.Error(err)
+			}
+			return
+		}
+		task.Sleep(z.t.Context(), time.Second)
+	}
+}
+
+// The times are simulated.
+func TestLeaderThatLosesLargePacketsIsReplaced(t *testing.T) {
+	for _, tt := range []struct {
+		name       string
+		out, in    int
+		isBusy     bool
+		fiveVoters bool
+		trip       time.Duration
+		flags      []string
+	}{
+		{name: "both directions", out: 1400, in: 1400, isBusy: true},
+		{name: "outgoing, idle", out: 1400},
+		{name: "incoming, idle", in: 1400},
+		{name: "outgoing jumbo frames", out: 8000, isBusy: true},
+		{name: "incoming jumbo frames", in: 8000, isBusy: true},
+		{name: "five voters", out: 1400, in: 1400, fiveVoters: true},
+		{name: "distant zones", out: 1400, trip: 150 * time.Millisecond, flags: []string{"--raft-profile", "wan"}},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			each, voters := 1, 3
+			if tt.fiveVoters {
+				each, voters = 2, 5
+			}
+			edit := func(n *simNode) {
+				servePrivate(n)
+				n.sim.net.setTrip(tt.trip)
+				n.extra = append(n.extra, tt.flags...)
+				if n.number == 0 {
+					n.extra = append(n.extra, "--leader-priority", "1")
+				}
+				n.sim.voters = voters
+				if n.number < voters {
+					n.role = config.RoleVoter
+				}
+			}
+
+			inZones(t, each, edit, func(z *zones) {
+				leads := func(n *simNode) bool { return n.serving().n.replica.IsActiveLeader() }
+				preferred, healthy := z.nodes[0], z.nodes[1:]
+				z.awaits("the preferred node leads", func() bool { return leads(preferred) })
+				z.sleep(5 * time.Second)
+
+				z.dropLarge(preferred, tt.out, tt.in)
+				if tt.isBusy {
+					go z.proposeLarge(healthy[0])
+				}
+				began := time.Now()
+				if !poll.WaitUntil(30*time.Second, func() bool { return slices.ContainsFunc(healthy, leads) }) {
+					z.t.Error("no other node leads after 30 s")
+					return
+				}
+				z.t.Logf("another node leads after %v", time.Since(began))
+
+				term := z.term()
+				for i, n := range healthy {
+					z.get(n, harness.ArtifactPath(z.source.tagPrivate(i, i), artifact.Zip))
+					z.get(n, "/readyz?writes")
+				}
+				z.sleep(100 * time.Second)
+				if got := z.term(); got != term {
+					z.t.Errorf("the term has risen to %d while the fault lasts, want %d", got, term)
+				}
+
+				z.net.heal()
+				z.awaitAll()
+			})
+		})
+	}
+}
+
+func TestLeaderStaysIfAnElectionWouldNotHelp(t *testing.T) {
+	for name, fault := range map[string]func(*zones){
+		"one follower loses large packets": func(z *zones) {
+			_, x, _ := z.roles()
+			z.dropLarge(x, 1400, 1400)
+		},
+		"the logs of all followers are full": func(z *zones) {
+			for _, n := range z.others(z.lead().node) {
+				n.disk.setLogFault(simAllFull, 50*time.Second)
+			}
+		},
+		"all links have long queues": func(z *zones) { z.net.setTrip(700 * time.Millisecond) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			inZones(t, 1, nil, func(z *zones) {
+				lead, term := z.lead().node, z.term()
+
+				fault(z)
+				for range 6 {
+					go z.proposeLarge(lead)
+					z.sleep(10 * time.Second)
+				}
+				if got := z.term(); got != term {
+					z.t.Errorf("the term is %d, want %d", got, term)
+				}
+
+				z.net.heal()
+				z.awaitAll()
+			})
+		})
+	}
+}
+
+// If all links drop large packets, each leader resigns only once.
+func TestBrokenLinksEverywhereStartNoSeriesOfElections(t *testing.T) {
+	inZones(t, 1, nil, func(z *zones) {
+		for _, n := range z.nodes {
+			z.dropLarge(n, 8000, 8000)
+		}
+		work := func() {
+			for range 3 {
+				go z.proposeLarge(z.nodes[0])
+				z.sleep(30 * time.Second)
+			}
+		}
+
+		work()
+		term := z.term()
+		work()
+		if got := z.term(); got != term {
+			z.t.Errorf("the term has risen to %d, want %d", got, term)
+		}
+
+		z.net.heal()
+		z.awaitAll()
+	})
+}
+
+// The status polls of this node work, because they need no jumbo frames.
+func TestPriorityAvoidsVoterThatLosesLargePackets(t *testing.T) {
+	inZones(t, 1, nil, func(z *zones) {
+		_, x, _ := z.roles()
+		x.stop()
+		x.extra = append(x.extra, "--leader-priority", "1")
+		x.start()
+		z.awaitAll()
+
+		term := z.term()
+		z.dropLarge(x, 8000, 0)
+		z.sleep(100 * time.Second)
+		if got := z.term(); got != term {
+			z.t.Errorf("the term is %d, want %d", got, term)
+		}
+
+		z.net.heal()
+		z.sleep(4 * time.Minute)
+		z.awaits("the preferred node leads", x.serving().n.replica.IsActiveLeader)
+	})
+}
