@@ -56,6 +56,7 @@ type round struct {
 
 	senders       []sender // the sources that are worth another request
 	slow          []string // the sources that were left for being slow
+	responses     int
 	triedUpstream bool
 	isWhole       bool // resuming has failed, so the blob must arrive in one piece
 	accepted      bool
@@ -100,9 +101,14 @@ func (r *round) hasUpstreamLeft() bool {
 	return r.config.Upstream != nil && r.want.Kind == artifact.Zip && !r.triedUpstream
 }
 
+// needsHelp reports whether a pull has begun, but its sources are slow, gone or keep breaking.
+func (r *round) needsHelp() bool {
+	const toleratedBreaks = 1
+	return len(r.slow) > 0 || r.offset() > 0 && (len(r.senders) == 0 || r.responses > toleratedBreaks)
+}
+
 func (r *round) nextSource() (name string, ok bool) {
-	hasBegun := len(r.slow) > 0 || r.offset() > 0
-	if hasBegun && !r.isWhole && r.hasUpstreamLeft() && r.want.Background.IsPromoted() {
+	if r.needsHelp() && !r.isWhole && r.hasUpstreamLeft() && r.want.Background.IsPromoted() {
 		r.triedUpstream = true
 		return gate.FromUpstream, true
 	}
@@ -172,6 +178,7 @@ func (r *round) accept(body io.Reader, start int64, source string) error {
 	})
 	added, took := r.offset()-before, time.Since(began)
 
+	r.responses++
 	r.accepted = err == nil
 	if errors.Is(err, errSlow) {
 		r.slow = append(r.slow, source)
