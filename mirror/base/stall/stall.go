@@ -9,6 +9,7 @@
 //	Watchdog     the rule with a timer, for a caller that can cancel its request
 //	Reader       the rule for a body that its reader cannot interrupt
 //	WithBudget   a timeout for the work around a transfer, which starts anew with each progress
+//	Counter      progress for such a budget, where a trickle must not restart it
 package stall
 
 import (
