@@ -114,6 +114,7 @@ func resolverConfig(n *Node) resolve.Config {
 		Health:       n.sourceHealth,
 		Sync:         n.syncUploads,
 		Direct:       n.sources.upstream.IsDirect(),
+		IsEdge:       n.role.isEdge,
 		ExtraWait:    n.role.extraWait,
 		TakesUploads: n.role.takesUploads,
 		CheckAbsent:  n.replica.Histories.CheckAbsent,

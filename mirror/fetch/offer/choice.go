@@ -12,6 +12,7 @@ import (
 	"modmirror/mirror/artifact/modquery"
 	"modmirror/mirror/artifact/names"
 	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/stall"
 	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/guard"
 )
@@ -52,13 +53,15 @@ func (r rules) newChoice(ctx context.Context, cachedOnly bool) (*choice, context
 		return nil, nil, err
 	}
 
-	wait := min(r.config.Resolver.Settings().ListBudget, r.config.Retry.Limit)
+	wait := r.config.Retry.Limit
 	if len(stored) > 0 {
 		wait = min(wait, r.LookupWait())
 	}
-	lookupCtx, cancel := context.WithTimeout(ctx, wait)
+	waitCtx, stop := context.WithTimeout(ctx, wait)
+	lookupCtx, cancel := stall.WithBudget(waitCtx, r.config.Resolver.Settings().ListBudget)
+
 	c := &choice{rules: r, cachedOnly: cachedOnly, stored: stored, lookupCtx: lookupCtx, withheld: map[string]bool{}}
-	return c, cancel, nil
+	return c, func() { cancel(); stop() }, nil
 }
 
 // heldVersions returns the allowed versions whose go.mod and zip are stored.

@@ -84,7 +84,7 @@ func (f *Filter) omitUnusable(ctx context.Context, req artifact.Request, whole *
 	start time.Time) (a *resolve.Answer, obstacle error) {
 	a = whole
 	if req.Op == artifact.OpLatest && !req.Tagged && f.config.Private.IsFromGit(req.Module.Path) {
-		a = f.config.Resolver.Head(ctx, req.Module.Path, a)
+		a = f.config.Resolver.Head(ctx, req.Module.Path, a, start)
 	}
 
 	stale := whole.Staleness.IsUnconfirmed()

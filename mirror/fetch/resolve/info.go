@@ -62,12 +62,18 @@ func (r *Resolver) isReplaceable(req artifact.Request, got result) bool {
 
 // Head returns the info of HEAD, which is what @latest means when the go command uses git directly.
 // The go command requests @latest only if no listed version is suitable. If HEAD is unknown in an
-// outage, or lacks the module, Head returns tagged, the info of the highest tag.
-func (r *Resolver) Head(ctx context.Context, path string, tagged *Answer) *Answer {
+// outage, or lacks the module, Head returns tagged, the info of the highest tag. The client has been
+// waiting since arrived.
+func (r *Resolver) Head(ctx context.Context, path string, tagged *Answer, arrived time.Time) *Answer {
 	req := artifact.Request{Op: artifact.OpQuery, Module: module.Version{Path: path, Version: "HEAD"}}
 	if tagged.Staleness.IsFromOutage() {
 		return cmp.Or(r.responses.lastQuery(ctx, req.Module), tagged)
 	}
+
+	// The tag and the history can be two slow fetches. A deadline would shorten the retries too.
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	defer time.AfterFunc(r.config.Flights.ClientWait-time.Since(arrived), stop).Stop()
 
 	// If the fallback is itself a recent commit, wait only briefly for a newer one.
 	if info, _ := artifact.ParseInfo(tagged.Body); module.IsPseudoVersion(info.Version) {

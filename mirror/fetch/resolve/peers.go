@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -65,10 +66,11 @@ func (r *Resolver) shareRequest(ctx context.Context, op artifact.Op, mv module.V
 		if e, err := r.cachedQuery(mv); e != nil || err != nil {
 			return e, err
 		}
-		budget = r.config.Flights.FetchBudget
+		budget = r.config.queryBudget(mv.Path)
 	}
 
 	job := r.config.Flights.Job(fmt.Sprint("upstream ", op, mv), budget, r.config.Flights.Small)
+	job.Wait = math.MaxInt64 // the caller has a budget, and may have clients that have only just arrived
 	e, _, err := flight.Do(ctx, job, func(detached context.Context) (*entry, error) {
 		return r.askSource(artifact.WithGoList(detached, artifact.IsGoList(ctx)), op, mv)
 	})

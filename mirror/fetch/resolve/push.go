@@ -41,9 +41,18 @@ func (c *Config) listTTL(modulePath string) time.Duration {
 // timeout, because the request can trigger a git fetch.
 func (c *Config) listBudget(modulePath string) time.Duration {
 	if c.Private.IsFromGit(modulePath) {
-		return max(c.ListBudget, c.Flights.FetchBudget)
+		return max(c.ListBudget, c.queryBudget(modulePath))
 	}
 	return c.ListBudget
+}
+
+// queryBudget returns the timeout for a query. An edge cannot see whether a clone is arriving at its
+// centre, so it leaves it to the centre to give up on a git host.
+func (c *Config) queryBudget(modulePath string) time.Duration {
+	if c.IsEdge && c.Private.IsFromGit(modulePath) {
+		return max(c.Flights.FetchBudget, c.Flights.ClientWait+c.StaleWait)
+	}
+	return c.Flights.FetchBudget
 }
 
 // pushQuery is a special query that marks a peer's list request as a push notification. Nodes of

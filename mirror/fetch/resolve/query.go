@@ -36,7 +36,7 @@ func (r *Resolver) Query(ctx context.Context, mv module.Version, cachedOnly bool
 		return nil, 0, err
 	}
 
-	job := r.config.Flights.Job(queryKey(mv), r.config.Flights.FetchBudget, r.refreshSlots())
+	job := r.config.Flights.Job(queryKey(mv), r.config.queryBudget(mv.Path), r.refreshSlots())
 	e, outcome, err := flight.Do(ctx, job, func(ctx context.Context) (*entry, error) {
 		asked := r.questionOf(artifact.OpQuery, mv)
 		e, err := r.askOwner(ctx, artifact.OpQuery, mv)

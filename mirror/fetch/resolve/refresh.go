@@ -11,7 +11,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/flight"
 	"modmirror/mirror/base/retry"
-	"modmirror/mirror/base/task"
+	"modmirror/mirror/base/stall"
 	"modmirror/mirror/fetch/health"
 )
 
@@ -122,7 +122,7 @@ func (p *pathCache) askOrFallBack(ctx context.Context, path string) (*entry, err
 
 	q := p.questionOf(p.op, module.Version{Path: path})
 	start, budget := time.Now(), p.config.listBudget(path)
-	askCtx, cancel := context.WithTimeoutCause(ctx, budget, &task.BudgetError{Budget: budget})
+	askCtx, cancel := stall.WithBudget(ctx, budget)
 	e, err := p.askOwner(askCtx, p.op, q.module)
 	err = retry.ExplainTimeout(askCtx, p.config.Log, "the source", err)
 	cancel()

@@ -81,6 +81,8 @@ type Config struct {
 
 	// Direct is true if public modules come from their git hosts, and not from a proxy.
 	Direct bool
+	// IsEdge is true if Upstream is the centre of this edge.
+	IsEdge bool
 	// ExtraWait is how much longer a slow upstream may take before it counts as stalled.
 	ExtraWait time.Duration
 	// TakesUploads reports whether a module's versions are uploaded to this cluster, so that it has

@@ -12,6 +12,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/base/stall"
 )
 
 // Clones start empty and are filled on demand. To serve a tag such as v1.2.0, ensureCommit fetches
@@ -264,7 +265,7 @@ func (r *repo) fetch(ctx context.Context, l lane, options []string, refspecs ...
 			c.trace.liftAt = tracePackBegin
 		}
 
-		watched, stop := r.watch(ctx, maxSize, silence)
+		watched, stop := r.watch(ctx, maxSize, silence, r.countGrowth(ctx))
 		defer stop()
 
 		start := time.Now()
@@ -305,13 +306,15 @@ func (r *repo) stallTimeout() time.Duration {
 	return min(first<<doublings, config.MaxStall)
 }
 
-// maxFetch is the timeout for a fetch. It is longer than any request deadline, so that a large
-// history can finish downloading.
+// maxFetch is how long a fetch may go without progress, which includes its wait for other fetches
+// from the same host.
 const maxFetch = time.Hour
 
 // runFetch runs f in the background and waits for it. If ctx is done first, the fetch keeps running
 // so that later requests can use its result.
 func (r *repo) runFetch(ctx context.Context, refs *refs, f func(ctx context.Context) error) error {
+	defer r.relayProgress(ctx)()
+
 	stillFetching := func() error {
 		return answeredError{fmt.Errorf("%s: its repository is still being fetched: %w: %w",
 			r.name, context.Cause(ctx), artifact.ErrUnavailable)}
@@ -323,7 +326,7 @@ func (r *repo) runFetch(ctx context.Context, refs *refs, f func(ctx context.Cont
 	done := make(chan error, 1)
 	err := r.clones.start(func(ctx context.Context) {
 		defer r.fetching.Release()
-		ctx, cancel := context.WithTimeoutCause(ctx, maxFetch, fmt.Errorf("it was not fetched within %v", maxFetch))
+		ctx, cancel := stall.WithBudget(ctx, maxFetch)
 		defer cancel()
 
 		err := r.runFetchLocked(ctx, refs, f)

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/stall"
 	"modmirror/mirror/base/task"
 )
 
@@ -64,6 +65,8 @@ type cloneDir struct {
 	// stalls counts the fetches that have stalled since one last succeeded quickly. A higher count
 	// gives the next fetch a longer timeout. It is guarded by fetching.
 	stalls int
+	// progress is how far the last fetch has got, or nil.
+	progress atomic.Pointer[stall.Progress]
 
 	mu         sync.Mutex // guards the fields below
 	generation int        // incremented each time the clone is deleted

@@ -189,7 +189,7 @@ func (r *repo) repack(ctx context.Context) {
 	}
 
 	// The old packs stay until the new one is complete, so allow twice the size.
-	ctx, stop := r.watch(ctx, 2*r.clones.config.MaxClone, nil)
+	ctx, stop := r.watch(ctx, 2*r.clones.config.MaxClone, nil, func(int64) {})
 	defer stop()
 
 	_, err := r.read(ctx, args...)
@@ -206,8 +206,9 @@ func (r *repo) repack(ctx context.Context) {
 
 // watch returns a context for a git process that writes to the clone. The context is cancelled if
 // the disk fills up, the clone exceeds maxSize bytes, or the process stalls. If no server is
-// involved, silence is nil. The caller must call stop.
-func (r *repo) watch(ctx context.Context, maxSize int64, silence *silenceLimit) (_ context.Context, stop func()) {
+// involved, silence is nil. Each growth of the clone is passed to grown. The caller must call stop.
+func (r *repo) watch(ctx context.Context, maxSize int64, silence *silenceLimit,
+	grown func(bytes int64)) (_ context.Context, stop func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	objects := filepath.Join(r.dir, "objects")
 	size, changed := sizeOf(objects), time.Now()
@@ -218,6 +219,7 @@ func (r *repo) watch(ctx context.Context, maxSize int64, silence *silenceLimit) 
 	g.Go(func() {
 		for task.Sleep(ctx, time.Second) {
 			if newSize := sizeOf(objects); newSize != size {
+				grown(max(newSize-size, 0))
 				size, changed = newSize, time.Now()
 				heard = changed
 			}
