@@ -15,6 +15,7 @@ import (
 	"modmirror/mirror/base/printable"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/base/retry/outlast"
+	"modmirror/mirror/base/stall"
 )
 
 // Remote is a [Source] that reaches a mirror over HTTP. The CLI uses it.
@@ -61,7 +62,7 @@ func (m Remote) packages(ctx context.Context, mv module.Version) (all packages, 
 // read fetches the start of a file with a Range request. A HEAD request would not do, because the
 // mirror explains errors in the response body.
 func (m Remote) read(ctx context.Context, path string, limit int) (b []byte, err error) {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	ctx, cancel := stall.WithBudget(ctx, requestTimeout)
 	defer cancel()
 
 	open := func(ctx context.Context) (io.ReadCloser, error) { return m.open(ctx, path, limit) }

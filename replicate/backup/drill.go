@@ -19,6 +19,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
 	"modmirror/mirror/base/egress"
+	"modmirror/mirror/base/stall"
 	"modmirror/mirror/base/units"
 	"modmirror/sumdb"
 )
@@ -126,7 +127,7 @@ func (d *drill) run(ctx context.Context, src restoreSource, temp string, start S
 	d.url, stop, err = start(ctx, d.restore.Dir)
 	if err == nil {
 		defer func() { err = errors.Join(err, stop()) }()
-		d.client = &http.Client{Timeout: time.Minute, Transport: egress.NewTransport(egress.Options{Direct: true})}
+		d.client = &http.Client{Transport: egress.NewTransport(egress.Options{Direct: true})}
 		defer d.client.CloseIdleConnections()
 		_, err = d.get(ctx, "/readyz", maxDrillResponse)
 	}
@@ -147,6 +148,9 @@ const maxDrillResponse = 1 << 20
 
 // get requests a path from the mirror. Anything but a 200 with at most limit bytes is an error.
 func (d *drill) get(ctx context.Context, path string, limit int64) ([]byte, error) {
+	ctx, cancel := stall.WithBudget(ctx, time.Minute)
+	defer cancel()
+
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, d.url+path, nil)
 	if err != nil {
 		return nil, err
@@ -157,7 +161,7 @@ func (d *drill) get(ctx context.Context, path string, limit int64) ([]byte, erro
 	}
 	defer resp.Body.Close()
 
-	b, err := io.ReadAll(io.LimitReader(resp.Body, limit+1))
+	b, err := io.ReadAll(io.LimitReader(stall.Reporting(ctx, resp.Body), limit+1))
 	if err == nil && (resp.StatusCode != http.StatusOK || int64(len(b)) > limit) {
 		err = fmt.Errorf("%s: %s: %.300s", path, resp.Status, b)
 	}

@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/stall"
 	"modmirror/mirror/base/task"
 )
 
@@ -217,7 +218,7 @@ func (s *Feeds) Load(ctx context.Context, source string) (*Index, error) {
 		return x, nil
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
+	ctx, cancel := stall.WithBudget(ctx, fetchTimeout)
 	defer cancel()
 
 	const noTag, noDigest = "", "" // there is no earlier copy to compare with

@@ -17,6 +17,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
 	"modmirror/mirror/base/printable"
+	"modmirror/mirror/base/stall"
 )
 
 const (
@@ -24,7 +25,7 @@ const (
 	localInterval = 10 * time.Second // how often a file or another node is checked
 	// minRefreshInterval is how long RefreshEarly skips a feed after it was refreshed.
 	minRefreshInterval = time.Minute
-	fetchTimeout       = 10 * time.Minute
+	fetchTimeout       = 10 * time.Minute // starts anew while a feed is arriving
 	// peerGrace delays the alarm on a node that cannot read a feed's source itself. It gives a peer
 	// time to download the feed first.
 	peerGrace = 30 * time.Second
@@ -132,7 +133,7 @@ func (s *Feeds) refresh(ctx context.Context, source string, f *feed) error {
 
 // refreshFromPeers asks the other nodes for the feed and installs the first usable copy.
 func (s *Feeds) refreshFromPeers(ctx context.Context, source string, f *feed) error {
-	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
+	ctx, cancel := stall.WithBudget(ctx, fetchTimeout)
 	defer cancel()
 
 	err := errors.New("no other node has a current copy")
@@ -159,7 +160,7 @@ func (s *Feeds) refreshFromPeers(ctx context.Context, source string, f *feed) er
 func (f *feed) digest() string { return cmp.Or(f.index.Load(), &Index{}).digest }
 
 func (s *Feeds) refreshFromSource(ctx context.Context, source string, f *feed) error {
-	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
+	ctx, cancel := stall.WithBudget(ctx, fetchTimeout)
 	defer cancel()
 
 	body, tag, err := s.config.open(ctx, source, f.tag)
@@ -230,7 +231,7 @@ func (s *Feeds) receive(ctx context.Context, body io.Reader, currentDigest strin
 	defer os.Remove(tmp.Name())
 
 	hash := sha256.New()
-	size, err := io.Copy(io.MultiWriter(tmp, hash), io.LimitReader(body, maxFeed+1))
+	size, err := io.Copy(io.MultiWriter(tmp, hash), io.LimitReader(stall.Reporting(ctx, body), maxFeed+1))
 	if err := errors.Join(err, tmp.Close()); err != nil {
 		return err
 	}

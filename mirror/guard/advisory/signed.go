@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/stall"
 )
 
 // signedPrefix marks a feed that is supplied by a central mirror (the centre).
@@ -129,7 +130,7 @@ func (s *Feeds) fetchSigned(ctx context.Context, source string, f *feed) error {
 // downloadSigned installs the first copy of a feed that has the digest listed in pins. It looks on
 // this node first, then asks the centre, and then the peers.
 func (s *Feeds) downloadSigned(ctx context.Context, source string, f *feed, pins *Pins) error {
-	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
+	ctx, cancel := stall.WithBudget(ctx, fetchTimeout)
 	defer cancel()
 
 	install := func(body io.ReadCloser, err error) error {

@@ -20,12 +20,13 @@ import (
 	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/printable"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/base/stall"
 	"modmirror/mirror/remote/rules"
 )
 
 const (
 	maxAnswer   = 64 << 20
-	bodyTimeout = 2 * time.Minute
+	bodyTimeout = 2 * time.Minute // starts anew while a body is arriving
 )
 
 // ErrImpostor means that a response is not validly signed by the centre.
@@ -42,7 +43,7 @@ var ErrRevoked = fmt.Errorf("the primary mirror refuses the token of this edge, 
 // response that have their own signature, such as the rules in [News].
 func (c *Client) call(ctx context.Context, path string, timeout time.Duration,
 	request, response any) (responseVerifier, error) {
-	ctx, cancel := context.WithTimeout(ctx, timeout+bodyTimeout)
+	ctx, cancel := stall.WithBudget(ctx, timeout+bodyTimeout)
 	defer cancel()
 
 	resp, verifier, err := c.post(ctx, path, timeout, request)
@@ -51,7 +52,7 @@ func (c *Client) call(ctx context.Context, path string, timeout time.Duration,
 	}
 	defer resp.Body.Close()
 
-	body, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
+	body, err := io.ReadAll(io.LimitReader(stall.Reporting(ctx, resp.Body), maxAnswer))
 	if err != nil {
 		return verifier, retry.Mark(unavailable("the response from the primary mirror is truncated: %v", err))
 	}
@@ -102,12 +103,17 @@ func (c *Client) post(ctx context.Context, path string, timeout time.Duration,
 		"Idempotency-Key": nil,
 	}
 
-	headerTimer := time.AfterFunc(timeout, cancel)
-	defer headerTimer.Stop()
+	// A large request, such as a batch of the ledger, may share a slow link with zips.
+	headerCtx, release := stall.WithBudget(context.WithoutCancel(ctx), timeout)
+	defer release()
+	stopTimer := context.AfterFunc(headerCtx, cancel)
+	defer stopTimer()
+	req.Body = io.NopCloser(stall.Reporting(headerCtx, req.Body))
+
 	resp, err := egress.Checked(c.config.Transport).RoundTrip(req)
 	if err != nil {
 		defer cancel()
-		if timedOut := !headerTimer.Stop(); timedOut {
+		if timedOut := !stopTimer(); timedOut {
 			return nil, verifier, retry.Mark(unavailable("the primary mirror has not responded within %v", timeout))
 		}
 		unreachableErr := unavailable("the primary mirror cannot be reached: %v", err)

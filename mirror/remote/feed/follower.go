@@ -14,6 +14,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/stall"
 	"modmirror/mirror/base/task"
 )
 
@@ -303,7 +304,7 @@ func (f *Follower) readNextPage(ctx context.Context, atEnd bool) (sourcePage, er
 		q.Wait = pollWait
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, q.Wait+time.Minute)
+	ctx, cancel := stall.WithBudget(ctx, q.Wait+time.Minute)
 	defer cancel()
 	p, err := readPage(ctx, f.config.Source, q)
 	if err != nil {

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/stall"
 	"modmirror/mirror/base/task"
 )
 
@@ -164,7 +165,7 @@ func (f *Follower) reread(ctx context.Context) {
 // ctx is done.
 func (f *Follower) rereadPage(ctx context.Context, since time.Time) (sourcePage, error) {
 	for failures := 1; ; failures++ {
-		requestCtx, cancel := context.WithTimeout(ctx, time.Minute)
+		requestCtx, cancel := stall.WithBudget(ctx, time.Minute)
 		p, err := readPage(requestCtx, f.config.Source,
 			Query{Since: since, Limit: MaxLimit, Parts: true, Private: f.config.Private})
 		cancel()

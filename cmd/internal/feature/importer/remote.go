@@ -18,6 +18,7 @@ import (
 	"modmirror/cmd/internal/client"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/stall"
 	"modmirror/mirror/store/gate"
 	"modmirror/replicate/peer"
 )
@@ -59,7 +60,7 @@ type request struct {
 var errOldNode = errors.New("the node runs a version of modmirror that does not support imports; upgrade it")
 
 // callTimeout is the timeout for one request to the node. It is longer than the node's own default
-// timeout for a zip.
+// timeout for a zip, and starts anew while the body is being sent.
 const callTimeout = 15 * time.Minute
 
 // State implements [Target].
@@ -159,9 +160,12 @@ func (n *Remote) call(ctx context.Context, req request) (b []byte, err error) {
 }
 
 func (n *Remote) callOnce(ctx context.Context, r peer.Request) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	ctx, cancel := stall.WithBudget(ctx, callTimeout)
 	defer cancel()
 
+	if r.Body != nil {
+		r.Body = stall.Reporting(ctx, r.Body)
+	}
 	resp, err := n.conn.Send(ctx, r)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w: %w", errNoNode, err, artifact.ErrUnavailable)

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/base/bounded"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/base/stall"
 )
 
 // stallTime is how long a download may receive no data before it is restarted.
@@ -19,9 +19,8 @@ const stallTime = 15 * time.Second
 // unresponsive. Nothing is printed if the host still answers other requests.
 const silenceCheck = 7 * time.Second
 
-var errStalled = fmt.Errorf("no data for %v", stallTime)
-
-// Download is like [Host.Do], but also retries if the response stalls.
+// Download is like [Host.Do], but also retries if the response stalls. Its progress restarts the
+// budgets of ctx; see [stall.WithBudget].
 //
 // The open function sends the request and returns the response body. It must mark transient errors
 // with [retry.Mark], and may be called concurrently. The use function reads the body from the
@@ -58,11 +57,10 @@ func (h *Host) downloadOnce(ctx context.Context, key string, open func(context.C
 	defer release()
 	defer body.Close()
 
-	const minBytes = 1 // any data counts as progress
 	return use(&watchedBody{
 		ctx:      ctx,
-		watchdog: bounded.NewWatchdog(stallTime, minBytes, func() { cancel(errStalled) }),
-		body:     body,
+		watchdog: stall.NewWatchdog(stallTime, cancel),
+		body:     stall.Reporting(ctx, body),
 		health:   health,
 	})
 }
@@ -71,7 +69,7 @@ func (h *Host) downloadOnce(ctx context.Context, key string, open func(context.C
 // errors, such as disk errors, stay unmarked.
 type watchedBody struct {
 	ctx      context.Context
-	watchdog *bounded.Watchdog // cancels ctx if the download stalls
+	watchdog *stall.Watchdog // cancels ctx if the download stalls
 	body     io.Reader
 	health   *retry.Host
 }

@@ -36,7 +36,7 @@ type Config struct {
 	CloudMetadata bool
 
 	Version string // the program's version, for User-Agent
-	// Stall is how long a request may make no progress before it fails. The default is 30s.
+	// Stall is how long a request may be silent before it fails. The default is 30s.
 	Stall time.Duration
 }
 

@@ -12,18 +12,16 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"modmirror/mirror/base/bounded"
 	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/report/metric"
+	"modmirror/mirror/base/stall"
 )
 
 // ErrStalled means that a request was aborted because it made too little progress.
 var ErrStalled = errors.New("the server is unresponsive, or too slow")
 
-const (
-	minProgress = 32 << 10 // minimum number of bytes to transfer per Config.Stall
-	maxDocument = 16 << 20 // size limit for responses other than object data
-)
+// maxDocument is the size limit for responses other than object data.
+const maxDocument = 16 << 20
 
 // Network has the connections of one [Store], and their metrics.
 type Network struct {
@@ -115,9 +113,9 @@ func resultLabel(resp *http.Response) string {
 func (t *transport) send(req *http.Request) (*http.Response, error) {
 	ctx, cancel := context.WithCancelCause(req.Context())
 	req = req.WithContext(ctx)
-	onStall := func() { cancel(ErrStalled) }
+	onStall := func(error) { cancel(ErrStalled) }
 
-	uploadWatchdog := bounded.NewWatchdog(t.stall, minProgress, onStall)
+	uploadWatchdog := stall.NewWatchdog(t.stall, onStall)
 	if req.Body != nil && req.Body != http.NoBody {
 		req.GetBody = nil // a retry by net/http would bypass the watchdog
 		req.Body = &upload{ReadCloser: req.Body, watchdog: uploadWatchdog}
@@ -134,7 +132,7 @@ func (t *transport) send(req *http.Request) (*http.Response, error) {
 		body:     resp.Body,
 		ctx:      ctx,
 		cancel:   cancel,
-		watchdog: bounded.NewWatchdog(t.stall, minProgress, onStall),
+		watchdog: stall.NewWatchdog(t.stall, onStall),
 	}
 	isObject := ctx.Value(operationKey{}) == "get" && resp.StatusCode/100 == 2
 	if !isObject {
@@ -171,7 +169,7 @@ func explainStall(ctx context.Context, err error) error {
 // waiting for the server to accept data.
 type upload struct {
 	io.ReadCloser
-	watchdog *bounded.Watchdog
+	watchdog *stall.Watchdog
 }
 
 func (u *upload) Read(p []byte) (int, error) {
@@ -186,7 +184,7 @@ type download struct {
 	body     io.ReadCloser
 	ctx      context.Context
 	cancel   context.CancelCauseFunc
-	watchdog *bounded.Watchdog
+	watchdog *stall.Watchdog
 }
 
 func (d *download) Read(p []byte) (int, error) {

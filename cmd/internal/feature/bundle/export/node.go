@@ -13,6 +13,7 @@ import (
 	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/feature/bundle"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/base/stall"
 	"modmirror/replicate/peer"
 )
 
@@ -23,8 +24,6 @@ const (
 	// idleTimeout is how long the node may go without sending any data. It exceeds the node's own
 	// timeout for fetching a zip.
 	idleTimeout = 15 * time.Minute
-	// requestTimeout is the overall timeout for one request, including reading its response.
-	requestTimeout = 7 * 24 * time.Hour
 
 	batchSize   = 512      // maximum number of items per request
 	maxResponse = 32 << 20 // maximum size of a response that is read into memory
@@ -36,34 +35,29 @@ var errOldNode = errors.New("the node runs a version of modmirror that does not 
 // [peer.Request.Bulk], the usual option for large bodies, because such requests time out after 30
 // idle seconds, and the node may need longer to fetch a toolchain.
 func (n node) do(ctx context.Context, method, path string, body io.Reader) (*http.Response, error) {
-	ctx, release := context.WithTimeout(ctx, requestTimeout)
-	ctx, cancel := context.WithCancelCause(ctx)
-	timer := time.AfterFunc(idleTimeout, func() { cancel(fmt.Errorf("the node has sent nothing for %v", idleTimeout)) })
-	end := func() {
-		timer.Stop()
-		cancel(nil)
-		release()
-	}
-
+	ctx, end := stall.WithBudget(ctx, idleTimeout)
 	resp, err := n.conn.Send(ctx, peer.Request{Method: method, Path: path, Body: body})
 	if err != nil {
 		end()
 		return nil, fmt.Errorf("the mirror does not respond: %w", err)
 	}
-	resp.Body = &idleTimeoutBody{ReadCloser: resp.Body, timer: timer, end: end}
+	resp.Body = &streamBody{ReadCloser: resp.Body, ctx: ctx, end: end}
 	return resp, nil
 }
 
-// idleTimeoutBody is a response body that resets the idle timer on each read.
-type idleTimeoutBody struct {
+// streamBody restarts the budget of its request with each read. It demands no rate, because the
+// node pauses between the items of a response while it fetches them.
+type streamBody struct {
 	io.ReadCloser
-	timer *time.Timer
-	end   func()
+	ctx      context.Context
+	end      func()
+	received int64
 }
 
-func (b *idleTimeoutBody) Read(p []byte) (int, error) {
-	b.timer.Reset(idleTimeout)
+func (b *streamBody) Read(p []byte) (int, error) {
+	stall.Advance(b.ctx, stall.Downloading, b.received, 0)
 	n, err := b.ReadCloser.Read(p)
+	b.received += int64(n)
 	if err != nil && err != io.EOF {
 		err = truncationError(err)
 	}
@@ -78,7 +72,7 @@ func truncationError(err error) error {
 	return retry.Mark(fmt.Errorf("the mirror's response was truncated: %v", err))
 }
 
-func (b *idleTimeoutBody) Close() error {
+func (b *streamBody) Close() error {
 	defer b.end()
 	return b.ReadCloser.Close()
 }

@@ -16,6 +16,7 @@ import (
 	"modmirror/cmd/internal/feature/bundle"
 	"modmirror/cmd/internal/feature/importer"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/stall"
 	"modmirror/mirror/store/gate"
 	"modmirror/replicate/peer"
 	"modmirror/sumdb"
@@ -94,9 +95,9 @@ func (n *node) importFeed(ctx context.Context, b *bundle.Bundle, feed bundle.Pla
 			return err
 		}
 
-		ctx, cancel := context.WithTimeout(ctx, feedTimeout)
+		ctx, cancel := stall.WithBudget(ctx, feedTimeout)
 		defer cancel()
-		resp, err := n.conn.Send(ctx, peer.Request{Method: http.MethodPost, Path: path, Body: body})
+		resp, err := n.conn.Send(ctx, peer.Request{Method: http.MethodPost, Path: path, Body: stall.Reporting(ctx, body)})
 		switch {
 		case errors.Is(err, bundle.ErrAltered):
 			// The transport wraps errors from reading the request body. Unwrap this one, because

@@ -20,6 +20,7 @@ import (
 	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/base/retry/outlast"
+	"modmirror/mirror/base/stall"
 	"modmirror/mirror/fetch"
 	"modmirror/mirror/warm/modlist"
 )
@@ -48,7 +49,7 @@ type proxy struct {
 	listPage listing       // nil if the proxy cannot list its contents
 }
 
-// Timeouts for downloading one file, including retries.
+// Timeouts for downloading one file, including retries. They start anew while the file is arriving.
 const (
 	smallTimeout = 3 * time.Minute
 	zipTimeout   = 15 * time.Minute
@@ -128,12 +129,11 @@ func (p *proxy) probe(ctx context.Context) error {
 // the callback may run more than once. The returned error matches artifact.ErrUnavailable if
 // running the import again may succeed.
 func (p *proxy) get(ctx context.Context, url string, timeout time.Duration, use func(io.Reader) error) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, timeout,
-		fmt.Errorf("download %s: not complete after %v: %w", url, timeout, artifact.ErrUnavailable))
+	ctx, cancel := stall.WithBudget(ctx, timeout)
 	defer cancel()
 
 	open := func(ctx context.Context) (io.ReadCloser, error) { return p.open(ctx, url) }
-	return p.host.Download(ctx, url, open, func(body io.Reader) error {
+	err := p.host.Download(ctx, url, open, func(body io.Reader) error {
 		err := use(body)
 		switch {
 		case err == nil, artifact.IsBadData(err):
@@ -143,6 +143,10 @@ func (p *proxy) get(ctx context.Context, url string, timeout time.Duration, use 
 		}
 		return fmt.Errorf("download %s: %v: %w", url, err, artifact.ErrUnavailable)
 	})
+	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		return fmt.Errorf("download %s: no progress for %v: %w", url, timeout, artifact.ErrUnavailable)
+	}
+	return err
 }
 
 // open sends a single GET request and returns the response body. Any status other than 200 is an
