@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/stall"
 )
 
 // Endpoint fetches files relative to a base URL, for example from a checksum database or a feed.
@@ -56,6 +57,9 @@ func (s *Endpoint) get(ctx context.Context, q request) (b []byte, err error) {
 	q.path = full
 	q.rejectHTML, q.lastResort = true, true
 	err = doRequest(ctx, s.src, s.metrics, q, func(body io.Reader, _ int64) (err error) {
+		if q.kind == "index" { // a page is large, and shares the link with the zips of the last one
+			body = stall.Reporting(ctx, body)
+		}
 		b, err = io.ReadAll(body)
 		return err
 	})

@@ -1,5 +1,4 @@
-// Package bounded guards against streams that are too large or too slow. [ReadAll] limits the
-// number of bytes read into memory, and a [Watchdog] limits the time spent waiting for data.
+// Package bounded limits the number of bytes that are read into memory from a stream.
 package bounded
 
 import (

@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
+	"modmirror/mirror/base/disk"
 	"modmirror/mirror/base/task"
-	"modmirror/mirror/base/units"
 )
 
 // Stage is the kind of transfer that a fetch is waiting for. Nodes send its value to each other.
@@ -37,9 +37,9 @@ func (p Progress) String() string {
 		node = "node " + p.Node
 	}
 
-	amount := units.FormatSize(p.Bytes)
+	amount := disk.Size(p.Bytes)
 	if p.Size > 0 {
-		amount += " of " + units.FormatSize(p.Size)
+		amount += " of " + disk.Size(p.Size)
 	}
 
 	switch p.Stage {

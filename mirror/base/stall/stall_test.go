@@ -88,6 +88,15 @@ func TestOnlyStallEndsTransfer(t *testing.T) {
 	}
 }
 
+func TestStoppedWatchdogStaysOff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := NewWatchdog(time.Second, func(err error) { t.Errorf("aborted after Stop: %v", err) })
+		w.Stop()
+		w.Resume()
+		time.Sleep(time.Minute)
+	})
+}
+
 func TestBudgetStartsAnewWithProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		outer, cancel := WithBudget(t.Context(), time.Minute)

@@ -80,7 +80,7 @@ func TestClientWaitsWhileCloneArrives(t *testing.T) {
 		"slow clone":           {slow, asSingleNode, 200, clonedInfo, slow.takes},
 		"slow clone at owner":  {slow, asOwner, 200, clonedInfo, slow.takes},
 		"slow clone at centre": {cloner{takes: slow.takes}, asEdge, 200, clonedInfo, slow.takes},
-		"huge clone":           {huge, asSingleNode, 504, "is cloning the repository, and has received 1", 5 * time.Minute},
+		"huge clone":           {huge, asSingleNode, 504, "is cloning the repository, and has received 1.0 MB", 5 * time.Minute},
 		"silent host":          {cloner{takes: time.Hour}, asSingleNode, 504, "did not respond", 150 * time.Second},
 	} {
 		for _, path := range []string{latestOf, mainOf} {

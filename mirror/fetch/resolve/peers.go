@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -70,7 +69,7 @@ func (r *Resolver) shareRequest(ctx context.Context, op artifact.Op, mv module.V
 	}
 
 	job := r.config.Flights.Job(fmt.Sprint("upstream ", op, mv), budget, r.config.Flights.Small)
-	job.Wait = math.MaxInt64 // the caller has a budget, and may have clients that have only just arrived
+	job.Wait = flight.UntilDone // the caller has a budget, and may have clients that have only just arrived
 	e, _, err := flight.Do(ctx, job, func(detached context.Context) (*entry, error) {
 		return r.askSource(artifact.WithGoList(detached, artifact.IsGoList(ctx)), op, mv)
 	})
