@@ -16,6 +16,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/printable"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/base/stall"
 	"modmirror/mirror/fetch"
 	"modmirror/mirror/guard"
 )
@@ -117,7 +118,14 @@ func (m *Mirror) handleWithRetries(w *response, r *http.Request, o Options,
 		loop = m.config.Retry
 	}
 
-	return loop.Do(r.Context(), func(ctx context.Context) error {
+	ctx := r.Context()
+	if isQueryFromMirror(r) {
+		var cancel context.CancelFunc
+		ctx, cancel = stall.WithBudget(ctx, m.resolver.BudgetForEdge())
+		defer cancel()
+	}
+
+	return loop.Do(ctx, func(ctx context.Context) error {
 		w.attempts++
 		if ctx != w.request.Context() {
 			w.request = r.WithContext(ctx)
@@ -167,6 +175,12 @@ func (m *Mirror) admit(rd *reader, o Options) error {
 // release sends these headers.
 func needsCommit(r *http.Request) bool {
 	return r.Header[artifact.TaggedHeader] != nil || strings.HasPrefix(r.UserAgent(), "modmirror/")
+}
+
+// isQueryFromMirror reports whether another mirror, such as an edge, requests a list, @latest or query.
+func isQueryFromMirror(r *http.Request) bool {
+	isListing := strings.HasSuffix(r.URL.Path, "/@v/list") || strings.HasSuffix(r.URL.Path, "/@latest")
+	return r.Header[artifact.QueryHeader] != nil || isListing && needsCommit(r) && !isFromWarm(r)
 }
 
 // isFromWarm reports whether a request comes from "modmirror warm" of any release. Edges and scripts

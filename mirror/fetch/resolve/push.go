@@ -55,6 +55,12 @@ func (c *Config) queryBudget(modulePath string) time.Duration {
 	return c.Flights.FetchBudget
 }
 
+// BudgetForEdge returns how long a centre lets a list or query of an edge go without progress, over
+// all attempts. It leaves time to fall back on the last list.
+func (r *Resolver) BudgetForEdge() time.Duration {
+	return max(r.config.Flights.FetchBudget, 2*r.config.ListBudget)
+}
+
 // pushQuery is a special query that marks a peer's list request as a push notification. Nodes of
 // older releases reject it.
 const pushQuery = "pushed"
