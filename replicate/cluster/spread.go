@@ -119,43 +119,18 @@ func spread(ctx context.Context, ref artifact.Ref, targets []peer.Member, need i
 
 // run sends the blob to the targets, in order, until s.acks has the needed number of acks.
 func (s *Spreading) run(ctx context.Context, ref artifact.Ref, targets []peer.Member, need int, send sendFunc) error {
-	type outcome struct {
-		ack artifact.Ack
-		err error
-	}
-
-	ctx, cancel := context.WithCancel(ctx)
-	outcomes := make(chan outcome, len(targets))
-	started, running := 0, 0
-	// Wait for all sends to stop, because the caller may close the blob once this function returns.
-	defer func() {
-		cancel()
-		for ; running > 0; running-- {
-			<-outcomes
-		}
-	}()
-
-	sendToNext := func() {
-		if started == len(targets) {
-			return
-		}
-		m := targets[started]
-		started++
-		running++
-		go func() {
-			ack, err := send(ctx, m)
-			outcomes <- outcome{ack: ack, err: err}
-		}()
-	}
+	all := &uploads{send: send, untried: targets, done: make(chan *upload)}
+	defer all.stop() // the caller may close the blob once this function returns
 	for range need {
-		sendToNext()
+		all.startNext(ctx)
 	}
 
 	slow := time.NewTicker(slowUploadTime + time.Duration(ref.Size/slowUploadRate)*time.Second)
 	defer slow.Stop()
+
 	var errs []error
 	for len(s.acks) < need {
-		if running == 0 {
+		if len(all.running) == 0 {
 			if len(errs) == 0 {
 				errs = append(errs, errors.New("no further voter is available"))
 			}
@@ -164,16 +139,17 @@ func (s *Spreading) run(ctx context.Context, ref artifact.Ref, targets []peer.Me
 		}
 
 		select {
-		case o := <-outcomes:
-			running--
-			if o.err != nil {
-				errs = append(errs, o.err)
-				sendToNext()
+		case u := <-all.done:
+			all.remove(u)
+			if u.err == nil {
+				s.acks = append(s.acks, u.ack)
 				continue
 			}
-			s.acks = append(s.acks, o.ack)
+			errs = append(errs, u.err)
+			all.replace(ctx)
 		case <-slow.C:
-			sendToNext()
+			all.dropUselessSpares(need - len(s.acks))
+			all.startNext(ctx)
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}

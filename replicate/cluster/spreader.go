@@ -201,7 +201,6 @@ func (s *Spreader) send(ctx context.Context, m peer.Member, head []byte, ref art
 	// Timestamp the ack with this node's clock. Taking the time before sending ensures that the ack
 	// never appears newer than the voter's write.
 	at := time.Now()
-	ctx = stall.Track(ctx)
 	b, err := s.raft.call(ctx, m, peer.Request{
 		Method: http.MethodPut,
 		Path:   BlobPath(ref),
