@@ -74,7 +74,6 @@ func (x Exchange) Open(req artifact.Request) (*Content, error) {
 
 // Send writes a response that must not be cached.
 func (x Exchange) Send(status int, contentType string, body []byte) {
-	setWriteTimeout(x.response, sendTime(int64(len(body))))
 	newAnswer(body, []string{contentType}, noStore).write(x.response, x.request, status)
 }
 
@@ -82,7 +81,6 @@ func (x Exchange) Send(status int, contentType string, body []byte) {
 // of write, for which it is too late to send an error response.
 func (x Exchange) SendFile(contentType string, size int64, write func(io.Writer) error) error {
 	setHeaders(x.response, []string{contentType}, shortCached).Set("Content-Length", strconv.FormatInt(size, 10))
-	setWriteTimeout(x.response, sendTime(size))
 	x.WriteHeader(http.StatusOK)
 
 	if x.request.Method != http.MethodHead {

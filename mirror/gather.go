@@ -6,6 +6,8 @@ import (
 	"net"
 	"net/http"
 	"sync"
+
+	"modmirror/mirror/base/stall"
 )
 
 // httpBuffer is the size of the write buffer in net/http. A longer response needs two writes, each
@@ -14,17 +16,18 @@ import (
 const httpBuffer = 4 << 10
 
 // GatherWrites wraps ln so that a [Mirror] can send an in-memory response with a single system
-// call. It is for HTTP/1 without TLS. The server's ConnContext must call [WithConn].
+// call, and so that writes to a stalled client fail. It is for HTTP/1 without TLS. The server's
+// ConnContext must call [WithConn].
 func GatherWrites(ln net.Listener) net.Listener { return gatherListener{ln} }
 
 type gatherListener struct{ net.Listener }
 
 func (l gatherListener) Accept() (net.Conn, error) {
 	conn, err := l.Listener.Accept()
-	if tcp, ok := conn.(*net.TCPConn); ok {
-		return &gatherConn{TCPConn: tcp}, err
+	if err != nil {
+		return nil, err
 	}
-	return conn, err
+	return &gatherConn{Conn: stall.NewConn(conn)}, nil
 }
 
 type connKey struct{}
@@ -38,10 +41,10 @@ func WithConn(ctx context.Context, conn net.Conn) context.Context {
 	return ctx
 }
 
-// gatherConn combines two consecutive writes into one system call. It embeds the TCP connection so
+// gatherConn combines two consecutive writes into one system call. It embeds the connection so
 // that sendfile keeps working. Only the goroutine that handles the request may access its fields.
 type gatherConn struct {
-	*net.TCPConn
+	*stall.Conn
 	// buffer provides the storage for the unsent field. It is non-nil only during writeGathered.
 	buffer *[httpBuffer]byte
 	unsent []byte // data that Write has accepted but not yet sent
@@ -81,11 +84,11 @@ func (c *gatherConn) Write(p []byte) (int, error) {
 	case c.unsent != nil:
 		held := c.unsent
 		c.unsent = nil
-		n, err := (&net.Buffers{held, p}).WriteTo(c.TCPConn)
+		n, err := c.WriteBuffers(net.Buffers{held, p})
 		return max(int(n)-len(held), 0), err
 	case c.buffer != nil && len(p) <= httpBuffer:
 		c.unsent = append(c.buffer[:0], p...)
 		return len(p), nil
 	}
-	return c.TCPConn.Write(p)
+	return c.Conn.Write(p)
 }

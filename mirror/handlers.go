@@ -31,7 +31,7 @@ type Options struct {
 }
 
 // Wrap returns a handler for a route outside the GOPROXY protocol. It accepts GET and HEAD without
-// a body, and adds the mirror's request id, deadlines, login check, logging and metrics. If serve
+// a body, and adds the mirror's request id, login check, logging and metrics. If serve
 // returns an error, it must not have written anything, because Wrap sends the error response.
 func (m *Mirror) Wrap(o Options, serve func(http.ResponseWriter, *http.Request) error) http.Handler {
 	return m.handler(o, classPage, func(w *response, r *http.Request) error {

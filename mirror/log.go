@@ -15,6 +15,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/printable"
+	"modmirror/mirror/base/stall"
 )
 
 // Ledger records the downloads and refusals of clients. Its methods must not block.
@@ -57,7 +58,7 @@ func (m *Mirror) logRequest(w *response, r *http.Request, took time.Duration) {
 	isProbe := r.URL.Path == "/readyz" // load balancers send several a second
 	isRejected := isRejectedToken(r, w.err)
 	mayStayOpen := w.class == classPage || w.class == classIndex || w.class == classEvents
-	isSlow := took > slowRequest && !mayStayOpen
+	isSlow := took > slowRequest && (!mayStayOpen || errors.As(w.writeErr, new(*stall.Error)))
 
 	level, omitted := slog.LevelDebug, int64(0)
 	switch {

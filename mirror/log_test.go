@@ -14,6 +14,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/stall"
 	"modmirror/mirror/fetch"
 )
 
@@ -112,6 +113,30 @@ func TestSlowRequestIsLoggedWithItsCause(t *testing.T) {
 				r := httptest.NewRequest(http.MethodGet, helloPath+"v1.0.0.mod", nil)
 				g.ServeHTTP(delayedClient{httptest.NewRecorder(), tt.client}, r)
 				logs.wantRequests(t, tt.lines, tt.want)
+			})
+		})
+	}
+}
+
+// stalledClient accepts no byte of the response.
+type stalledClient struct{ http.ResponseWriter }
+
+func (stalledClient) Write([]byte) (int, error) {
+	time.Sleep(stall.ClientSilence)
+	return 0, &stall.Error{Waited: stall.ClientSilence}
+}
+
+func TestCutOffResponseIsLoggedWithItsCause(t *testing.T) {
+	for name, header := range map[string]http.Header{"whole": {}, "range": {"Range": {"bytes=1-"}}} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				logs := new(lockedBuffer)
+				g := newRig(t, logs.atInfo)
+
+				r := httptest.NewRequest(http.MethodGet, helloPath+"v1.0.0.zip", nil)
+				r.Header = header
+				g.ServeHTTP(stalledClient{httptest.NewRecorder()}, r)
+				logs.wantRequests(t, 1, "outcome=gone", "the response was cut off: no data for 1m0s")
 			})
 		})
 	}

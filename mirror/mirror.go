@@ -39,9 +39,9 @@
 //   - A request that hits a transient failure of another host is retried, because the go command
 //     never retries; see [Config.Retry]. Retries never delay the delivery of stored data.
 //   - Clients may cache a list or @latest for one minute beyond its age in package resolve.
-//   - Every request ends within ClientWait plus the time to send the response: a minute, plus a second
-//     for each 32 KiB. The go command itself has no timeout. Every queue, cache and body is
-//     bounded.
+//   - Every response begins within ClientWait; the go command itself has no timeout. It then takes
+//     as long as the client needs. The server must end a response that has stalled, with package
+//     stall. Every queue, cache and body is bounded.
 //   - Without a quorum, all committed artifacts are served. New ones are 503, or are sent
 //     uncommitted with [fetch.Config.PassThrough]. A private version is 503 until it is committed.
 //   - The upstream gets only the module path, version and query of a request. It learns nothing

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"net/http"
@@ -40,6 +41,7 @@ type response struct {
 	quorumLost func() time.Time // see [Config.QuorumLost]
 	attempts   int              // how often the handler has run
 	firstErr   error            // the error of the first attempt
+	writeErr   error            // why a write to the client has failed
 	beganAt    time.Time        // when the header was written
 
 	// These fields are reported in the log, the metrics and the ledger.
@@ -54,7 +56,6 @@ type response struct {
 	// firstHand is true if the module comes from git or from uploads. Its lists, queries and 404s
 	// must not be cached, because its authors can change them at any time.
 	firstHand          bool
-	writeFailed        bool // a write to the client has failed
 	inServeContent     bool // http.ServeContent is running
 	preconditionFailed bool // whether http.ServeContent found that a precondition failed
 
@@ -98,10 +99,6 @@ func (a *answer) write(w http.ResponseWriter, r *http.Request, status int) {
 // send writes an in-memory response. Range requests are supported only if the response has an ETag.
 // If send returns an error, nothing was written.
 func (w *response) send(a *answer) error {
-	if len(a.body) > 64<<10 { // the default deadline is enough for a smaller body
-		setWriteTimeout(w, sendTime(int64(len(a.body))))
-	}
-
 	if a.etag != nil {
 		w.Header()["Etag"] = a.etag
 		if hasRangeOrCondition(w.request.Header) {
@@ -116,18 +113,6 @@ func (w *response) send(a *answer) error {
 
 func hasRangeOrCondition(h http.Header) bool {
 	return h["Range"] != nil || h["If-None-Match"] != nil || h["If-Match"] != nil || h["If-Range"] != nil
-}
-
-// sendTime returns how long a client may take to read a response of size bytes.
-func sendTime(size int64) time.Duration {
-	const slowest = 32 << 10 // bytes per second
-	return time.Minute + time.Duration(size/slowest)*time.Second
-}
-
-// setWriteTimeout sets a write deadline, so that a stalled client cannot keep the response in
-// memory. The HTTP server clears the deadline before the next request.
-func setWriteTimeout(w http.ResponseWriter, d time.Duration) {
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(d)) // not every writer has deadlines
 }
 
 // serveContent is like [http.ServeContent], but if a precondition fails, it writes nothing and
@@ -146,7 +131,7 @@ func (w *response) serveContent(content io.ReadSeeker) error {
 
 // isTruncated reports whether the content had fewer readable bytes than the header announced.
 func (w *response) isTruncated() bool {
-	if w.writeFailed || w.request.Context().Err() != nil {
+	if w.writeErr != nil || w.request.Context().Err() != nil {
 		return false
 	}
 	if w.request.Method == http.MethodHead || w.status != http.StatusOK && w.status != http.StatusPartialContent {
@@ -157,6 +142,20 @@ func (w *response) isTruncated() bool {
 	return err == nil && w.sent < n
 }
 
+// noteCutOff sets the error and the outcome of a successful response that the client did not get in
+// full. Its status is already sent, and does not show that.
+func (w *response) noteCutOff() {
+	if w.writeErr == nil || !w.sending.Load() {
+		return
+	}
+
+	cause, outcome := w.writeErr, artifact.OutcomeGone
+	if err := w.watch.Err(); err != nil {
+		cause, outcome = err, artifact.OutcomeRefused
+	}
+	w.err, w.outcome = fmt.Errorf("the response was cut off: %w", cause), outcome
+}
+
 // Stop implements [guard.Stopper]. If the response has not started yet, the connection stays
 // usable, so that a 401 can be sent.
 func (w *response) Stop() {
@@ -164,7 +163,8 @@ func (w *response) Stop() {
 		(*cancel)()
 	}
 	if w.sending.Load() {
-		setWriteTimeout(w.ResponseWriter, -time.Second) // a deadline in the past aborts a blocked write
+		// A deadline in the past aborts a blocked write. Not every writer has deadlines.
+		_ = http.NewResponseController(w.ResponseWriter).SetWriteDeadline(time.Now().Add(-time.Second))
 	}
 }
 
@@ -243,6 +243,7 @@ func (w *response) beforeWrite() error {
 	}
 
 	w.Stop()
+	w.writeErr = err
 	return err
 }
 
@@ -257,12 +258,14 @@ func (w *response) Write(p []byte) (n int, err error) {
 		n, err = w.ResponseWriter.Write(p)
 	}
 	w.sent += int64(n)
+	if err != nil && !errors.Is(err, http.ErrBodyNotAllowed) {
+		w.writeErr = err
+	}
 	return n, err
 }
 
 // ReadFrom forwards to the underlying writer's ReadFrom, so that io.Copy can use sendfile.
 func (w *response) ReadFrom(src io.Reader) (n int64, err error) {
-	defer func() { w.writeFailed = err != nil && !isReadError(err) }()
 	if err := w.beforeWrite(); err != nil {
 		return 0, err
 	}
@@ -273,6 +276,9 @@ func (w *response) ReadFrom(src io.Reader) (n int64, err error) {
 		n, err = copyBody(w.ResponseWriter, src)
 	}
 	w.sent += n
+	if err != nil && !isReadError(err) {
+		w.writeErr = err
+	}
 	return n, err
 }
 
@@ -280,7 +286,11 @@ func (w *response) ReadFrom(src io.Reader) (n int64, err error) {
 // client. With sendfile, only the errno distinguishes the two.
 func isReadError(err error) bool {
 	if number, ok := errors.AsType[syscall.Errno](err); ok {
-		return number != syscall.EPIPE && number != syscall.ECONNRESET && number != syscall.ETIMEDOUT
+		switch number {
+		case syscall.EPIPE, syscall.ECONNRESET, syscall.ETIMEDOUT, syscall.EHOSTUNREACH, syscall.ENETUNREACH:
+			return false
+		}
+		return true
 	}
 	_, ok := errors.AsType[*fs.PathError](err)
 	return ok

@@ -32,6 +32,7 @@ func TestShortAnswerBlamesTheRightSide(t *testing.T) {
 		&fs.PathError{Op: "read", Err: syscall.EIO}: true,
 		sendfile(syscall.EPIPE):                     false,
 		sendfile(syscall.ECONNRESET):                false,
+		sendfile(syscall.EHOSTUNREACH):              false,
 		os.ErrDeadlineExceeded:                      false,
 		errors.New("http2: stream closed"):          false,
 	} {

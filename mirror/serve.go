@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -53,7 +54,6 @@ func (m *Mirror) serve(out http.ResponseWriter, r *http.Request, o Options,
 	w.stopper = w
 	out.Header()["X-Request-Id"] = []string{w.id}
 
-	setWriteTimeout(out, m.config.Retry.Limit+sendTime(0)) // a large answer gets more time later
 	if o.Form {
 		r.Body = http.MaxBytesReader(out, r.Body, maxForm)
 		_ = http.NewResponseController(out).SetReadDeadline(start.Add(formWait)) // not every writer has deadlines
@@ -73,11 +73,10 @@ func (m *Mirror) serve(out http.ResponseWriter, r *http.Request, o Options,
 		return
 	}
 
-	if o.Upload {
-		setWriteTimeout(out, sendTime(0))
-	}
 	w.err = cmp.Or(w.watch.Err(), err)
-	if r.Context().Err() != nil {
+	// A read timeout also cancels the context, but that client still waits for a response.
+	isBadUpload := o.Upload && errors.Is(err, artifact.ErrBadRequest)
+	if r.Context().Err() != nil && !isBadUpload {
 		w.err = fmt.Errorf("the client is gone: %w", w.err)
 		w.outcome = artifact.OutcomeGone
 		return
@@ -89,6 +88,7 @@ func (m *Mirror) serve(out http.ResponseWriter, r *http.Request, o Options,
 // finishRequest stops watching the request's credential, and reports the request to the metrics,
 // the log and the ledger.
 func (m *Mirror) finishRequest(w *response, r *http.Request, start time.Time) {
+	w.noteCutOff()
 	w.watch.End()
 	m.metrics.inFlight.Dec()
 	m.metrics.serving.Add(-1)
@@ -306,14 +306,18 @@ func (m *Mirror) sendArtifact(w *response, req artifact.Request, path string, c 
 	}
 
 	setHeaders(w, contentTypeOf(req), cacheControl)["Etag"] = etag
-	setWriteTimeout(w, sendTime(c.Ref.Size))
 	err := w.serveContent(c.File)
+	if err != nil || !w.isTruncated() {
+		return err
+	}
+
+	w.err, w.outcome = errors.New("the response was cut off: the file cannot be read to its end"), artifact.OutcomeError
 	// A short read suggests a damaged blob. Skip repacked zips (c.etag is set), because their cache
 	// checks its own files.
-	if err == nil && w.isTruncated() && c.etag == "" {
+	if c.etag == "" {
 		m.fetcher.ReportShortRead(c.Ref.Digest)
 	}
-	return err
+	return nil
 }
 
 // sendUncommitted sends an artifact that is verified but not yet committed. The response must not
@@ -336,7 +340,6 @@ func (w *response) sendUncacheable(contentType []string, a fetch.Artifact) {
 
 	h := setHeaders(w, contentType, noStore)
 	h.Set("Content-Length", strconv.FormatInt(a.Ref.Size, 10))
-	setWriteTimeout(w, sendTime(a.Ref.Size))
 	w.WriteHeader(http.StatusOK)
 	if w.request.Method != http.MethodHead {
 		_, _ = io.Copy(w, body) // the client detects truncation from Content-Length

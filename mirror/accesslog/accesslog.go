@@ -20,6 +20,7 @@ import (
 	"net/http"
 	"time"
 
+	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/report/logqueue"
@@ -152,6 +153,14 @@ func (w *recorder) noteStatus(status int) {
 	}
 }
 
+// noteWrite counts bytes, and marks a response that was cut off. [Note] may replace that outcome.
+func (w *recorder) noteWrite(n int64, err error) {
+	w.line.Bytes += n
+	if err != nil && w.line.Outcome == "" {
+		w.line.Outcome = artifact.OutcomeGone.String()
+	}
+}
+
 func (w *recorder) WriteHeader(status int) {
 	w.noteStatus(status)
 	w.ResponseWriter.WriteHeader(status)
@@ -160,7 +169,7 @@ func (w *recorder) WriteHeader(status int) {
 func (w *recorder) Write(p []byte) (int, error) {
 	w.noteStatus(http.StatusOK)
 	n, err := w.ResponseWriter.Write(p)
-	w.line.Bytes += int64(n)
+	w.noteWrite(int64(n), err)
 	return n, err
 }
 
@@ -178,6 +187,6 @@ type fileRecorder struct {
 func (w fileRecorder) ReadFrom(src io.Reader) (int64, error) {
 	w.noteStatus(http.StatusOK)
 	n, err := w.readerFrom.ReadFrom(src)
-	w.line.Bytes += n
+	w.noteWrite(n, err)
 	return n, err
 }

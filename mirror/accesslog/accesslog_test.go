@@ -185,3 +185,17 @@ func TestClosedStandardOutputEndsNoProcess(t *testing.T) {
 		t.Errorf("the process has ended with %v", err)
 	}
 }
+
+type goneClient struct{ http.ResponseWriter }
+
+func (goneClient) Write([]byte) (int, error) { return 2, io.ErrClosedPipe }
+
+func TestCutOffResponseIsMarked(t *testing.T) {
+	t.Parallel()
+	w := &recorder{ResponseWriter: goneClient{}, line: new(line)}
+	_, _ = io.WriteString(w, "a feed")
+
+	if w.line.Outcome != "gone" || w.line.Bytes != 2 {
+		t.Errorf("got the outcome %q after %d bytes, want gone after 2", w.line.Outcome, w.line.Bytes)
+	}
+}

@@ -16,7 +16,7 @@ const (
 	OutcomeMiss                   // not found
 	OutcomeRefused                // a failed check, a refusal or a bad request
 	OutcomeError                  // an outage or a bug
-	OutcomeGone                   // the client disconnected before the answer
+	OutcomeGone                   // the client disconnected or stalled before the end of the response
 	// OutcomePrefetched is the first request for a file that was fetched in expectation of it.
 	OutcomePrefetched
 	NumOutcomes

@@ -12,6 +12,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/base/stall"
 	"modmirror/mirror/fetch/transfer"
 	"modmirror/mirror/store/gate"
 )
@@ -59,7 +60,12 @@ func (f *Fetcher) Upload(callerCtx context.Context, u gate.Upload, allowed func(
 		defer cancel()
 		defer context.AfterFunc(callerCtx, cancel)()
 
-		u.Zip = gate.Paced(ctx, u.Zip, func(ctx context.Context, _ int) error { return context.Cause(ctx) })
+		var received int64
+		u.Zip = gate.Paced(ctx, u.Zip, func(ctx context.Context, n int) error {
+			received += int64(n)
+			stall.Advance(ctx, stall.Downloading, received, u.Size)
+			return context.Cause(ctx)
+		})
 		u.IsLost = func(ctx context.Context, man artifact.Manifest) (isLost bool, err error) {
 			err = loop.Do(ctx, func(ctx context.Context) (err error) {
 				isLost, err = f.isZipLost(ctx, man)

@@ -58,7 +58,6 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	// Not every ResponseWriter supports deadlines, so errors from setting them are ignored.
 	rc := http.NewResponseController(w)
 	_ = rc.SetReadDeadline(time.Now().Add(bodyTimeout))
-	_ = rc.SetWriteDeadline(time.Now().Add(callTimeout + 2*bodyTimeout))
 
 	if r.Method != http.MethodPost {
 		w.Header().Set("Allow", http.MethodPost)

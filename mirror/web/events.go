@@ -23,9 +23,8 @@ const (
 	// heartbeatInterval is how often an idle stream gets a heartbeat, so that proxies do not close
 	// it.
 	heartbeatInterval = 15 * time.Second
-	streamQueue       = 8                // maximum number of frames queued for a slow client
-	writeTimeout      = 10 * time.Second // timeout for writing one frame
-	maxStreamAge      = time.Hour        // older streams are closed; the browser reconnects, maybe to another node
+	streamQueue       = 8         // maximum number of frames queued for a slow client
+	maxStreamAge      = time.Hour // older streams are closed; the browser reconnects, maybe to another node
 )
 
 // hub broadcasts updates of the health page to all open event streams.
@@ -265,13 +264,10 @@ func (p *Page) serveEvents(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// sendFrame writes and flushes a chunk of the event stream, and reports whether that succeeded in
-// time.
+// sendFrame writes and flushes a chunk of the event stream, and reports whether that succeeded.
 func sendFrame(w http.ResponseWriter, frame []byte) bool {
-	rc := http.NewResponseController(w)
-	_ = rc.SetWriteDeadline(time.Now().Add(writeTimeout)) // not every ResponseWriter supports deadlines
 	if _, err := w.Write(frame); err != nil {
 		return false
 	}
-	return rc.Flush() == nil
+	return http.NewResponseController(w).Flush() == nil
 }

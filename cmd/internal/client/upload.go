@@ -89,6 +89,11 @@ func (s *Server) uploadError(resp *http.Response, body []byte) error {
 	return errors.New(text)
 }
 
+// uploadFrame limits each read of the zip, which HTTP/2 sends as one frame. The mirror acknowledges
+// only whole frames. After 5 s without that, the transport sends a ping, which waits behind the zip
+// until the connection counts as dead. This size avoids the ping down to 1 KiB/s.
+const uploadFrame = 4 << 10
+
 type countingReader struct {
 	r      io.Reader
 	total  int64
@@ -96,7 +101,7 @@ type countingReader struct {
 }
 
 func (c *countingReader) Read(p []byte) (int, error) {
-	n, err := c.r.Read(p)
+	n, err := c.r.Read(p[:min(len(p), uploadFrame)])
 	c.total += int64(n)
 	c.report(c.total)
 	return n, err

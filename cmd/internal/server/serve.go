@@ -17,6 +17,7 @@ import (
 	"modmirror/cmd/internal/server/listener"
 	"modmirror/mirror"
 	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/stall"
 )
 
 // startupWait is how long clients wait for a node that is still starting. After that they get a 503
@@ -152,7 +153,7 @@ func newServer(n *Node, socket *listener.Socket, cert *listener.Certificate, log
 
 	prefixes, _ := config.ParsePrefixes(c.PathPrefix) // cannot fail: validated at startup
 	handler := fairshare.LimitStreams(listener.DrainUploads(listener.StripPrefixes(prefixes, &n.port)))
-	handler = fairshare.LimitFields(conns.Proxies.Handler(handler))
+	handler = stall.WatchStreams(fairshare.LimitFields(conns.Proxies.Handler(handler)))
 
 	return &listener.Server{
 		Socket:   socket,
@@ -166,6 +167,9 @@ func newServer(n *Node, socket *listener.Socket, cert *listener.Certificate, log
 				IdleTimeout:       idleTimeout,
 				MaxHeaderBytes:    32 << 10,
 				ErrorLog:          slog.NewLogLogger(log.Handler(), slog.LevelDebug),
+
+				// A handler sees only whole frames, so large ones would make a slow upload look silent.
+				HTTP2: &http.HTTP2Config{MaxReadFrameSize: 16 << 10},
 			}
 			if cert != nil {
 				srv.TLSConfig = cert.TLS()
@@ -196,5 +200,6 @@ func openCertificate(n *Node) (*listener.Certificate, error) {
 }
 
 func connContext(ctx context.Context, conn net.Conn) context.Context {
+	ctx = stall.WithConn(ctx, listener.BelowTLS(conn))
 	return fairshare.ForConn(mirror.WithConn(ctx, fairshare.Accepted(conn)), conn)
 }

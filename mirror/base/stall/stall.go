@@ -8,6 +8,9 @@
 //	Meter        the rule itself, for a caller that sets deadlines on a connection
 //	Watchdog     the rule with a timer, for a caller that can cancel its request
 //	Reader       the rule for a body that its reader cannot interrupt
+//	Conn         the rule for all writes to a client
+//	WatchStreams the rule for each HTTP/2 response on a Conn
+//	RequestBody  the rule for a client's upload
 //	WithBudget   a timeout for the work around a transfer, which starts anew with each progress
 //	Counter      progress for such a budget, where a trickle must not restart it
 package stall

@@ -35,6 +35,7 @@ import (
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/lru"
+	"modmirror/mirror/base/stall"
 	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/guard/ledger"
 	"modmirror/mirror/guard/policy"
@@ -141,25 +142,20 @@ const (
 	maxBatch       = 4 << 20
 )
 
-const (
-	readTimeout = 30 * time.Second
-	sendTimeout = 2 * time.Minute
-	feedTimeout = 30 * time.Minute
-)
+// readTimeout is how long an edge may be silent while it sends a request.
+const readTimeout = 30 * time.Second
 
 // ServeHTTP handles all routes under /v1/edge/.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set(edge.CentreHeader, "1")
 	w.Header().Set("Cache-Control", "no-store")
-	deadlines := http.NewResponseController(w)
-	// The error is ignored, because not every ResponseWriter supports deadlines.
-	_ = deadlines.SetReadDeadline(time.Now().Add(readTimeout))
 
 	if err := s.serve(w, r); err != nil && r.Context().Err() == nil {
 		if mirror.StatusOf(err) == http.StatusInternalServerError {
 			s.config.Log.Warn("cannot respond to an edge", "path", r.URL.Path, "err", err)
 		}
-		_ = deadlines.SetWriteDeadline(time.Now().Add(sendTimeout))
+		// The server reads the rest of the body. Not every ResponseWriter supports deadlines.
+		_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(readTimeout))
 		s.config.Mirror.SendError(w, r, err)
 	}
 }
@@ -202,13 +198,10 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) error {
 		limit = maxBatch
 	}
 
-	if req.body, err = io.ReadAll(http.MaxBytesReader(w, r.Body, limit)); err != nil {
+	body := stall.NewRequestBody(w, r, readTimeout)
+	if req.body, err = io.ReadAll(http.MaxBytesReader(w, body, limit)); err != nil {
 		return artifact.BadRequest("the edge's request is truncated or longer than %d bytes", limit)
 	}
-	deadlines := http.NewResponseController(w)
-	// The body is read. Clear the deadline, whose expiry would cancel the request's context.
-	_ = deadlines.SetReadDeadline(time.Time{})
-
 	return handle(w, req)
 }
 
@@ -241,7 +234,6 @@ func (s *Server) sendSigned(w http.ResponseWriter, q request, v any) error {
 	w.Header().Set(edge.StatementHeader, base64.StdEncoding.EncodeToString(signed))
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Content-Length", strconv.Itoa(len(body)))
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(sendTimeout))
 	// A write error needs no handling, because the edge will detect the truncated body.
 	_, _ = w.Write(body)
 	return nil
@@ -265,7 +257,6 @@ func (s *Server) sendFeed(w http.ResponseWriter, r request) error {
 
 	w.Header().Set("Content-Type", "application/octet-stream")
 	w.Header().Set("Content-Length", strconv.FormatInt(size, 10))
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(feedTimeout))
 	// A copy error needs no handling, because the edge will detect the truncated body.
 	_, _ = io.Copy(w, feed)
 	return nil

@@ -25,10 +25,7 @@ const (
 // edge's token. The browser's part of a login goes directly to the centre.
 func (e *Edge) ForwardLogin(w http.ResponseWriter, r *http.Request) {
 	deadline := time.Now().Add(loginTimeout)
-	conn := http.NewResponseController(w)
-	// Errors are ignored, because not every ResponseWriter supports deadlines.
-	_ = conn.SetReadDeadline(deadline)
-	_ = conn.SetWriteDeadline(deadline.Add(time.Second))
+	_ = http.NewResponseController(w).SetReadDeadline(deadline) // not every writer has deadlines
 
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxLoginBody))
 	if err != nil {

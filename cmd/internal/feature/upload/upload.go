@@ -32,6 +32,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/base/stall"
 	"modmirror/mirror/fetch"
 	"modmirror/mirror/guard"
 	"modmirror/mirror/store/gate"
@@ -53,7 +54,7 @@ type Config struct {
 // Handler returns the handler for PUT requests.
 func Handler(c Config) http.Handler {
 	return c.Mirror.Handle(mirror.Options{NoLogin: true, Upload: true}, func(w mirror.Exchange, r *http.Request) error {
-		u := &uploader{Config: c, w: w, r: r}
+		u := &uploader{Config: c, w: w, r: r, body: stall.NewRequestBody(w, r, startWait)}
 		err := u.serve()
 		if mirror.StatusOf(err) == http.StatusForbidden {
 			return &guard.AccessError{Err: err} // it has its own advice
@@ -68,14 +69,15 @@ func ServeArtifactoryVersion(w http.ResponseWriter, r *http.Request) error {
 	return mirror.SendJSON(w, r, map[string]string{"version": "6.10.0"})
 }
 
-// startWait is how long a client may take to send a go.mod, an info or the start of a zip.
+// startWait is how long a client may be silent in a go.mod, an info or the start of a zip.
 const startWait = 30 * time.Second
 
 // uploader handles one upload.
 type uploader struct {
 	Config
-	w mirror.Exchange
-	r *http.Request
+	w    mirror.Exchange
+	r    *http.Request
+	body *stall.RequestBody
 
 	client *auth.Reader
 	target uploadTarget
@@ -101,7 +103,6 @@ func (u *uploader) serve() (err error) {
 	if u.target.kind == artifact.Zip {
 		receive = u.publishZip
 	}
-	_ = http.NewResponseController(u.w).SetReadDeadline(time.Now().Add(startWait)) // not every writer has deadlines
 	result, err := receive(ctx)
 	if err != nil {
 		return err
@@ -146,22 +147,19 @@ func (u *uploader) publishZip(ctx context.Context) (result fetch.Uploaded, err e
 	if u.r.ContentLength > artifact.MaxZip {
 		return result, artifact.ErrUploadTooLarge
 	}
-	body, err := u.target.completeFromZip(u.r.Body)
+	body, err := u.target.completeFromZip(u.body)
 	if err != nil {
 		return result, err
 	}
 
-	// From here on, the time limit for zips applies.
-	deadlines := http.NewResponseController(u.w)
-	_ = deadlines.SetReadDeadline(time.Time{}) // not every writer has deadlines
-	_ = deadlines.SetWriteDeadline(time.Time{})
+	u.body.SetSilence(stall.ClientSilence)
 	if err := u.Retry.Do(ctx, u.allowed); err != nil {
 		return result, err
 	}
 
 	upload := gate.Upload{
 		Module:  u.target.mv,
-		Zip:     &uploadBody{body: body, deadlines: deadlines},
+		Zip:     &uploadBody{body: body},
 		Size:    u.r.ContentLength,
 		SHA256:  statedDigest(u.r.Header),
 		Secrets: artifact.Secrets{Credential: auth.Credential(u.r), IsValid: u.isValidToken},
@@ -197,7 +195,7 @@ func (u *uploader) isValidToken(ctx context.Context, _, token string) (bool, err
 func (u *uploader) compareFile(ctx context.Context) (result fetch.Uploaded, err error) {
 	mv, k := u.target.mv, u.target.kind
 	hash := sha256.New()
-	if _, err := io.Copy(hash, http.MaxBytesReader(nil, u.r.Body, k.Limit())); err != nil {
+	if _, err := io.Copy(hash, http.MaxBytesReader(nil, u.body, k.Limit())); err != nil {
 		return result, artifact.BadRequest("read the %s file: %v", k, err)
 	}
 	result = fetch.Uploaded{Digest: artifact.Digest(hash.Sum(nil)), Existed: true}
@@ -235,21 +233,14 @@ func (u *uploader) sendReceipt(ctx context.Context, result fetch.Uploaded) error
 	return nil
 }
 
-// uploadStall is how long an uploading client may send nothing.
-const uploadStall = time.Minute
-
-// uploadBody limits the size and the stalls of an uploaded zip.
+// uploadBody limits the size of an uploaded zip.
 type uploadBody struct {
-	body      io.Reader
-	deadlines *http.ResponseController
-	size      int64
+	body io.Reader
+	size int64
 }
 
 func (b *uploadBody) Read(p []byte) (int, error) {
-	_ = b.deadlines.SetReadDeadline(time.Now().Add(uploadStall)) // not every writer has deadlines
 	n, err := b.body.Read(p)
-	_ = b.deadlines.SetReadDeadline(time.Time{})
-
 	b.size += int64(n)
 	switch {
 	case b.size > artifact.MaxZip:

@@ -22,12 +22,7 @@ const (
 	maxBatches = 256
 )
 
-const (
-	// stallTime is the timeout of each write. HTTP/2's own deadlines cannot abort a response to a
-	// client that has stopped reading, because the stream reset queues behind the blocked write.
-	stallTime    = 2 * time.Minute
-	closeTimeout = 5 * time.Second // timeout for the final flush, the same as in crypto/tls
-)
+const closeTimeout = 5 * time.Second // timeout for the final flush, the same as in crypto/tls
 
 var (
 	batchPool    = sync.Pool{New: func() any { return new([batchSize]byte) }}
@@ -56,6 +51,7 @@ type batchConn struct {
 func batchIfHTTP2(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	if c, ok := fairshare.Accepted(hello.Conn).(*tlsOnlyConn); ok && slices.Contains(hello.SupportedProtos, "h2") {
 		c.batching.Store(true)
+		limitUnsent(c.watched.Conn)
 	}
 	return nil, nil
 }
@@ -73,19 +69,10 @@ func (c *batchConn) Write(p []byte) (int, error) {
 	}
 
 	if direct || c.batch == nil && !c.begin() {
-		return c.writeNow(p)
+		return c.Conn.Write(p)
 	}
 	c.batch = append(c.batch, p...)
 	return len(p), nil
-}
-
-// writeNow writes p to the client. The caller holds mu.
-func (c *batchConn) writeNow(p []byte) (int, error) {
-	if c.batching.Load() {
-		// The error is ignored, because the write below would fail too.
-		_ = c.Conn.SetWriteDeadline(time.Now().Add(stallTime))
-	}
-	return c.Conn.Write(p)
 }
 
 // begin starts a batch, unless too many are in use. The caller holds mu.
@@ -128,7 +115,7 @@ func (c *batchConn) send() {
 	if len(c.batch) == 0 {
 		return
 	}
-	if _, err := c.writeNow(c.batch); err != nil {
+	if _, err := c.Conn.Write(c.batch); err != nil {
 		c.sendErr = err
 		_ = c.Conn.Close()
 	}

@@ -9,17 +9,18 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"modmirror/mirror/base/stall"
 )
 
 // batchPipe returns a connection that batches, and its other end. A write waits for the reader.
 func batchPipe(t *testing.T) (*batchConn, net.Conn) {
 	near, far := net.Pipe()
 	t.Cleanup(func() { near.Close(); far.Close() })
-	c := &batchConn{Conn: near}
+	c := &batchConn{Conn: stall.NewConn(near)}
 	c.batching.Store(true)
 	return c, far
 }
@@ -114,7 +115,7 @@ func TestStalledClientIsClosed(t *testing.T) {
 			t.Fatalf("an hour later, the client read %d bytes, %v; want a closed connection", n, err)
 		}
 		c, _ = batchPipe(t)
-		if _, err := c.Write(make([]byte, batchSize+1)); !errors.Is(err, os.ErrDeadlineExceeded) {
+		if _, err := c.Write(make([]byte, batchSize+1)); !errors.As(err, new(*stall.Error)) {
 			t.Errorf("a direct write that nobody reads = %v", err)
 		}
 	})

@@ -1,9 +1,13 @@
 package listener
 
 import (
+	"crypto/tls"
 	"io"
 	"net"
 	"time"
+
+	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/stall"
 )
 
 // plainAnswer is sent to clients that use plain HTTP. The go command prints its text.
@@ -13,6 +17,7 @@ const plainAnswer = "HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain; chars
 const plainWait = time.Second
 
 // ExplainTLS wraps the listener of a TLS server, so that plain HTTP requests get an explanation.
+// It also makes writes to a stalled client fail.
 func ExplainTLS(ln net.Listener) net.Listener { return tlsOnlyListener{ln} }
 
 type tlsOnlyListener struct{ net.Listener }
@@ -22,14 +27,17 @@ func (l tlsOnlyListener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &tlsOnlyConn{batchConn: batchConn{Conn: c}}, nil
+
+	watched := stall.NewConn(c)
+	return &tlsOnlyConn{batchConn: batchConn{Conn: watched}, watched: watched}, nil
 }
 
 // tlsOnlyConn detects plain HTTP on a TLS port by the first byte received. TLS starts with the byte
 // 22 (RFC 8446, section 5.1), whereas an HTTP method starts with a capital letter.
 type tlsOnlyConn struct {
 	batchConn
-	begun bool // true once Read has inspected the first byte
+	watched *stall.Conn // the connection below batchConn
+	begun   bool        // true once Read has inspected the first byte
 }
 
 func (c *tlsOnlyConn) Read(b []byte) (int, error) {
@@ -51,4 +59,13 @@ func (c *tlsOnlyConn) Read(b []byte) (int, error) {
 		_, _ = io.Copy(io.Discard, io.LimitReader(c.Conn, 64<<10))
 	}
 	return 0, io.EOF
+}
+
+// BelowTLS returns the connection on which [ExplainTLS] watches for stalls, given the one that
+// the HTTP server sees. It returns nil for plain HTTP.
+func BelowTLS(conn net.Conn) *stall.Conn {
+	if t, ok := conn.(*tls.Conn); ok {
+		return fairshare.Accepted(t.NetConn()).(*tlsOnlyConn).watched
+	}
+	return nil
 }

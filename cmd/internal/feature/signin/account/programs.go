@@ -28,11 +28,7 @@ type Programs struct {
 	Dir string
 }
 
-const (
-	programPath = "/v1/program/"
-	// downloadTimeout is the timeout for downloading a binary. It is sufficient even at 40 kB/s.
-	downloadTimeout = 20 * time.Minute
-)
+const programPath = "/v1/program/"
 
 // platform is a GOOS and a GOARCH.
 type platform struct{ system, arch string }
@@ -155,8 +151,6 @@ func (p *Pages) ServeProgram(w http.ResponseWriter, r *http.Request) error {
 	w.Header().Set("Content-Disposition", "attachment; filename="+name)
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	w.Header().Set("Cache-Control", "no-store")
-	// The error is ignored, because not every ResponseWriter supports deadlines.
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(downloadTimeout))
 	http.ServeContent(w, r, "", time.Time{}, f)
 	return nil
 }

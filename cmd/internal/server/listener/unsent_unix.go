@@ -1,0 +1,25 @@
+//go:build linux || darwin
+
+package listener
+
+import (
+	"net"
+
+	"golang.org/x/sys/unix"
+)
+
+// limitUnsent keeps the kernel from queueing more than a batch that it cannot send yet. On an HTTP/2
+// connection, a small response would otherwise wait behind megabytes of zips. Bytes in flight are
+// not limited. Errors are ignored, because the connection also works without the limit.
+func limitUnsent(conn net.Conn) {
+	tcp, ok := conn.(*net.TCPConn)
+	if !ok {
+		return
+	}
+
+	if raw, err := tcp.SyscallConn(); err == nil {
+		_ = raw.Control(func(fd uintptr) {
+			_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, batchSize)
+		})
+	}
+}
