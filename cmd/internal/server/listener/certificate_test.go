@@ -111,7 +111,7 @@ func TestReplacedLink(t *testing.T) {
 	want := fmt.Sprintf("# HELP %[1]s When the certificate of the client port expires.\n# TYPE %[1]s gauge\n%[1]s %[2]v\n",
 		"modmirror_listen_certificate_expires_timestamp_seconds", float64(until.Add(time.Hour).Unix()))
 	want += fmt.Sprintf("# HELP %[1]s How long before the certificate expires the node warns.\n"+
-		"# TYPE %[1]s gauge\n%[1]s 14400\n", "modmirror_listen_certificate_notice_seconds")
+		"# TYPE %[1]s gauge\n%[1]s 8640\n", "modmirror_listen_certificate_notice_seconds")
 	if err := testutil.GatherAndCompare(o.metrics, strings.NewReader(want)); err != nil {
 		t.Error(err)
 	}
