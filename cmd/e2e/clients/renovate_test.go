@@ -6,12 +6,14 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"modmirror/cmd/e2e/harness"
 	"modmirror/mirror/upstream/git/gittest"
 )
 
@@ -88,16 +90,21 @@ func (c *company) announceOnGitHub() {
 	})
 }
 
-// wantProposals runs the manual's job on a new runner, and returns its log. Afterwards, exactly the
-// pull requests of proposals must be open.
-func (c *company) wantProposals(f *forge, exitCode int) string {
-	c.T.Helper()
+// renovateJob returns the manual's job, on a new runner.
+func (c *company) renovateJob(f *forge) *exec.Cmd {
 	m := c.newMachine("MIRROR_TOKEN="+c.token, "LOG_LEVEL=debug", "LOG_FORMAT=json",
 		"NODE_COMPILE_CACHE="+filepath.Join(c.Dir, "node"))
 	m.write("config.js", fmt.Sprintf(`module.exports = {platform: "gitea", endpoint: %q, token: "forge-token",
 		repositories: ["team/app"], onboarding: false, requireConfig: "optional", prHourlyLimit: 0};`, f.url))
 
-	job := m.shell(recipe(c.T, "module.exports"))
+	return m.shell(recipe(c.T, "module.exports"))
+}
+
+// wantProposals runs the manual's job on a new runner, and returns its log. Afterwards, exactly the
+// pull requests of proposals must be open.
+func (c *company) wantProposals(f *forge, exitCode int) string {
+	c.T.Helper()
+	job := c.renovateJob(f)
 	log, err := job.CombinedOutput()
 
 	got, want := slices.Sorted(maps.Keys(f.openPulls())), slices.Sorted(maps.Keys(proposals))
@@ -106,4 +113,63 @@ func (c *company) wantProposals(f *forge, exitCode int) string {
 		c.T.Fatalf("got %v and the pull requests %q, want exit code %d and %q\n%s", err, got, exitCode, want, log)
 	}
 	return string(log)
+}
+
+// The update of one vulnerable module needs the zip of the other, which is refused. So only a pull
+// request with both fixes gets a go.sum.
+func TestRenovateFixesTwoVulnerableModules(t *testing.T) {
+	inCompany(t, func(c *company) {
+		c.announceOnGitHub()
+		c.refuseFirstVersions(privateLib, publicLib)
+
+		for _, tt := range []struct {
+			name, config         string
+			wantPulls, wantFixed int
+		}{
+			{"separate", "{}", 2, 0},
+			{"grouped", recipe(t, "groupName"), 1, 1},
+		} {
+			c.Subtest(tt.name, func(t *testing.T) {
+				repo := "team/" + tt.name + ".git"
+				c.git.Create(repo, gittest.Commit{Files: map[string]string{
+					"go.mod": fmt.Sprintf("module app\n\ngo 1.21\n\nrequire (\n\t%s v1.0.0\n\t%s v1.0.0\n)\n",
+						privateLib, publicLib),
+					"go.sum":        "\n",
+					"app.go":        appFiles["app.go"],
+					"renovate.json": tt.config,
+				}})
+				f := startForge(t, filepath.Join(c.git.Dir, repo))
+
+				log, err := c.renovateJob(f).CombinedOutput()
+
+				pulls, fixed := f.openPulls(), 0
+				for _, branch := range pulls {
+					if strings.Contains(c.git.Git(repo, nil, "show", branch+":go.sum"), " h1:") {
+						fixed++
+					}
+				}
+				if err != nil || len(pulls) != tt.wantPulls || fixed != tt.wantFixed {
+					t.Errorf("got %v and the pull requests %q, %d with a go.sum; want %d, %d with a go.sum\n%s",
+						err, pulls, fixed, tt.wantPulls, tt.wantFixed, log)
+				}
+			})
+		}
+	})
+}
+
+// refuseFirstVersions applies the recommended policy, with an advisory that v1.1.0 of each module fixes.
+func (c *company) refuseFirstVersions(paths ...string) {
+	var advisories []string
+	for i, path := range paths {
+		advisories = append(advisories, fmt.Sprintf(`{"id": "TEST-%d", "modified": "2026-01-01T00:00:00Z",
+			"affected": [{"package": {"ecosystem": "Go", "name": %q},
+			"ranges": [{"type": "SEMVER", "events": [{"introduced": "0"}, {"fixed": "1.1.0"}]}]}]}`, i, path))
+	}
+	feed := c.Write("feed.json", "["+strings.Join(advisories, ",")+"]")
+	policy := fmt.Sprintf("rules: [{advisories: %s, refuse: fixable}]", feed)
+	c.MustRun("policy", "apply", c.Write("policy.yaml", policy), "--data-dir", c.Data)
+
+	for _, path := range paths {
+		c.WaitStatus(harness.CompanyLogin(c.mirror, c.token), "/"+path+"/@v/v1.0.0.zip", http.StatusForbidden)
+	}
 }
