@@ -120,9 +120,9 @@ func (m *Mirror) handleWithRetries(w *response, r *http.Request, o Options,
 
 	ctx := r.Context()
 	if isQueryFromMirror(r) {
-		var cancel context.CancelFunc
-		ctx, cancel = stall.WithBudget(ctx, m.resolver.BudgetForEdge())
+		budget, cancel := stall.WithBudget(ctx, m.resolver.BudgetForEdge())
 		defer cancel()
+		ctx = withoutDeadline{budget}
 	}
 
 	return loop.Do(ctx, func(ctx context.Context) error {
@@ -141,6 +141,12 @@ func (m *Mirror) handleWithRetries(w *response, r *http.Request, o Options,
 		return err
 	})
 }
+
+// withoutDeadline hides a deadline that can move. Package context would set no timer for a later
+// one, such as the end of the client's wait.
+type withoutDeadline struct{ context.Context }
+
+func (withoutDeadline) Deadline() (time.Time, bool) { return time.Time{}, false }
 
 func checkMethod(r *http.Request, o Options) error {
 	if o.Form && r.Method == http.MethodPost || o.Upload && r.Method == http.MethodPut {
