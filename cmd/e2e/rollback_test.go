@@ -105,7 +105,7 @@ func testSingleNodeInWindow(s *harness.Company, old *harness.Site) {
 	}
 
 	p := s.Start()
-	s.WantContains(s.MustRun(finalize...), "done")
+	s.WantContains(s.MustRun(finalize...), "needs a restore.\ndone")
 	s.MustStop(p)
 	s.WantContains(old.WantStartError(), "start the version that ran here before")
 }
@@ -287,19 +287,29 @@ func (s *rollbackSite) wantOldReleaseReadsData() {
 	s.WaitVoters(3)
 }
 
-// finalize ends the rollback window, at a follower and at the edge.
+// finalize ends the rollback window, at a follower while another is down, and at the edge.
 func (s *rollbackSite) finalize() {
 	s.T.Helper()
-	follower := s.Nodes[(slices.Index(s.Nodes, s.WaitLeader())+1)%len(s.Nodes)]
+	leader := slices.Index(s.Nodes, s.WaitLeader())
+	follower, stopped := s.Nodes[(leader+1)%len(s.Nodes)], s.Nodes[(leader+2)%len(s.Nodes)]
 	command := s.ArgsFor(follower, "cluster", "finalize")
 
+	s.MustStop(stopped.Process)
+	s.WaitView(follower, "a member that is down", func(v cluster.View) bool {
+		return slices.ContainsFunc(v.Nodes, func(m cluster.MemberView) bool { return m.Name == stopped.Name && !m.Alive })
+	})
+	preview, _ := s.RunWithExitCode(command...)
+	s.WantContains(preview, "down or unreachable: "+stopped.Name+".", "changes every client's GOSUMDB")
 	wantFailure(s.Site, "nothing was changed", command...)
+
 	s.WantContains(s.MustRun(append(command, "--yes")...), "done")
+	s.StartNodes(stopped)
+	s.WaitVoters(3)
 	s.WantContains(s.MustRun(command...), "nothing is left to do")
 	s.WantContains(s.MustRun(s.ArgsFor(follower, "audit")...), catalog.ActionFinalize)
 	for _, n := range s.Nodes {
 		s.WaitView(n, "the newest level", func(v cluster.View) bool { return v.Level.Now == catalog.NewestLevel })
 	}
 
-	s.WantContains(s.MustRun("cluster", "finalize", "--yes", "--data-dir", s.office.dir), "done")
+	s.WantContains(s.MustRun("cluster", "finalize", "--yes", "--data-dir", s.office.dir), "needs an empty data directory.\ndone")
 }

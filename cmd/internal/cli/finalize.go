@@ -2,6 +2,8 @@ package cli
 
 import (
 	"fmt"
+	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -9,7 +11,10 @@ import (
 
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/client"
+	"modmirror/replicate"
 	"modmirror/replicate/catalog"
+	"modmirror/replicate/cluster"
+	"modmirror/sumdb/own"
 )
 
 func clusterFinalizeCommand() *cobra.Command {
@@ -17,9 +22,10 @@ func clusterFinalizeCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "finalize",
 		Short: "Make an upgrade permanent, and turn on its new features",
-		Long: `For 7 days after the last node was upgraded, you can roll back to the previous release. Features
-that need a new data format are off during that time. This command turns them on now. Afterwards,
-a rollback needs a restore: see docs/upgrade.md#roll-back.
+		Long: `If a release has a higher feature level, the cluster keeps its level for 7 days after the last node
+was upgraded, so that you can roll back. Features that need a new data format are off during that
+time. This command turns them on now. Afterwards, a rollback to a release with a lower level needs a
+restore: see docs/upgrade.md#roll-back. Releases with the same level can always replace each other.
 
 Run it on any one node, or on a single node. It asks for confirmation. The exit code is 0 if nothing
 is left to do, and 1 if a node has not been upgraded yet.`,
@@ -50,10 +56,11 @@ is left to do, and 1 if a node has not been upgraded yet.`,
 				"nothing is left to do: the cluster is at feature level %d\n", level.Now)
 		}
 
-		fmt.Fprintf(out, "This raises the feature level from %d to %d now, instead of at %s.\n",
-			level.Now, level.Newest, level.Rollback.Until.Format(time.RFC3339))
-		fmt.Fprintf(out, "It turns on: %s.\n", strings.Join(level.Rollback.Pending, "; "))
-		fmt.Fprintln(out, "The previous release can then no longer read the data, so a rollback needs a restore.")
+		status, err := api.ShowStatus.Call(cmd.Context(), node, api.None{})
+		if err != nil {
+			return err
+		}
+		previewFinalize(out, level, status, view.Nodes)
 		if !yes {
 			if err := confirm(cmd.InOrStdin(), out, "finalize"); err != nil {
 				return err
@@ -68,4 +75,35 @@ is left to do, and 1 if a node has not been upgraded yet.`,
 			"done: the cluster is at feature level %d\n", level.Newest)
 	}
 	return cmd
+}
+
+// previewFinalize tells the operator what the end of the rollback window gains and costs.
+func previewFinalize(w io.Writer, level replicate.Level, status api.Status, members []cluster.MemberView) {
+	fmt.Fprintf(w, "This raises the feature level from %d to %d now, instead of at %s.\n",
+		level.Now, level.Newest, level.Rollback.Until.Format(time.RFC3339))
+	fmt.Fprintf(w, "It turns on: %s.\n", strings.Join(level.Rollback.Pending, "; "))
+
+	needs := "a restore"
+	if status.Centre != nil {
+		needs = "an empty data directory"
+	}
+	fmt.Fprintf(w, "A release with feature level %d can then no longer read the data, so a rollback to it needs %s.\n",
+		level.Now, needs)
+
+	isInUse := func(n own.NameStatus) bool { return n.State != own.Retired }
+	if db := status.OwnSumDB; db != nil && slices.ContainsFunc(db.Names, isInUse) {
+		fmt.Fprintln(w, "That rollback also changes every client's GOSUMDB, "+
+			"because the private checksum database then needs a new name.")
+	}
+
+	var down []string
+	for _, m := range members {
+		if !m.Alive {
+			down = append(down, m.Name)
+		}
+	}
+	if len(down) > 0 {
+		fmt.Fprintf(w, "These members are down or unreachable: %s. "+
+			"Bring them back first, in case the upgrade is the cause.\n", strings.Join(down, ", "))
+	}
 }
