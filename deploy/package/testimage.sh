@@ -1,6 +1,6 @@
 #!/bin/sh
 # testimage.sh COMMAND... runs a command with the name of a container image in BASE_IMAGE: Debian with systemd, the
-# load balancers, git and ssh. A missing image is built from Debian's packages. Its name changes with this script.
+# load balancers, git, ssh and Ansible. A missing image is built from Debian's packages. Its name changes with this script.
 # Without a command, it only prepares the files of the image, which needs no Docker.
 set -eu
 checksum=$(cksum <"$0" | cut -d ' ' -f 1)
@@ -11,6 +11,8 @@ archive=${XDG_CACHE_HOME:-$HOME/.cache}/modmirror-tests/image-$checksum.tar
 
 bootstrap() {
 	packages=systemd,systemd-sysv,libnss-systemd,dbus,ca-certificates,curl,nginx-light,haproxy,rpm,git,openssh-server
+	# debootstrap does not find python3-cffi-backend, which Ansible needs under a virtual name.
+	packages=$packages,ansible-core,python3-apt,python3-cffi-backend
 	unshare --mount debootstrap --variant=minbase --include=$packages bookworm "$work/root" >"$work/log" 2>&1
 }
 

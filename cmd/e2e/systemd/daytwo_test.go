@@ -81,8 +81,12 @@ func (c *company) renewCertificate() {
 
 func (c *company) waitCertificate() {
 	for _, m := range c.nodes() {
-		m.waitFor("curl -fsSv --connect-to ::localhost: https://goproxy.example.com:3000/readyz", "subject: CN ?= ?renewed")
+		m.waitCertificate()
 	}
+}
+
+func (m *machine) waitCertificate() {
+	m.waitFor("curl -fsSv --connect-to ::localhost: https://goproxy.example.com:3000/readyz", "subject: CN ?= ?renewed")
 }
 
 func (c *company) addGitHost() {

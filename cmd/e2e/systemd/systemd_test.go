@@ -78,7 +78,7 @@ func (s *installSite) stepOf(page, heading string, block int) string {
 }
 
 func (s *installSite) docker(args ...string) (string, error) {
-	ctx, cancel := context.WithTimeout(s.T.Context(), 3*time.Minute)
+	ctx, cancel := context.WithTimeout(s.T.Context(), 10*time.Minute) // a playbook is one command
 	defer cancel()
 	out, err := exec.CommandContext(ctx, "docker", args...).CombinedOutput()
 	if err != nil {

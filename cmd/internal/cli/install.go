@@ -11,6 +11,7 @@ import (
 	"modmirror/cmd/internal/cli/setup"
 	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/config"
+	"modmirror/mirror/base/units"
 )
 
 func installCommand(build config.Build) *cobra.Command {
@@ -29,7 +30,10 @@ modules and its policy.
 The command replaces no file, except the unedited modmirror.yaml of the package. It is safe to
 rerun. The same DIR adds or replaces a machine later, and starts a restored one. Each run adds the
 cluster's machines to "join", in DIR and on this machine. It warns if the cluster's policy differs
-from the one in DIR.`,
+from the one in DIR.
+
+If a file on this machine differs from the one in DIR, the command changes nothing, and says how to
+replace it. With --json, "files" lists each file that it has changed, in /etc and in DIR.`,
 		Example: "  sudo modmirror install " + defaultSetupDir,
 		Args:    cobra.ExactArgs(1),
 		PreRunE: loadSetupSettings,
@@ -59,11 +63,15 @@ from the one in DIR.`,
 }
 
 func describeInstall(dir string, result *setup.Installed) string {
-	var text strings.Builder
-	if len(result.Files) > 0 {
-		fmt.Fprintf(&text, "Installed %d files in /etc.\n", len(result.Files))
+	if !result.Started {
+		return "" // the error has the next steps
 	}
+
+	var text strings.Builder
 	fmt.Fprintf(&text, "Node %s is running.\n", result.Node)
+	if len(result.Files) > 0 {
+		fmt.Fprintf(&text, "Installed or changed %s.\n", units.Count(len(result.Files), "file"))
+	}
 	if len(result.Timers) > 0 {
 		fmt.Fprintf(&text, "Its timers are enabled: %s\n", strings.Join(result.Timers, ", "))
 	}

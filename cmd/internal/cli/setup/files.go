@@ -34,6 +34,7 @@ func (m *Machine) path(name string) string {
 // missingFiles returns the files from the setup directory that are not installed yet. It fails if
 // installing one would overwrite a file that the operator has created or edited.
 func (m *Machine) missingFiles(d *directory) (missing []string, err error) {
+	var conflicts []error
 	for _, name := range d.names() {
 		file := m.path(name)
 		info, err := os.Lstat(file)
@@ -55,12 +56,42 @@ func (m *Machine) missingFiles(d *directory) (missing []string, err error) {
 		case isSettings && contents == m.Template:
 			missing = append(missing, name)
 		default:
-			return nil, fmt.Errorf("%s exists and differs from %s, so nothing was changed. "+
-				"If the machine's file is right, make the same change in the directory. "+
-				"To replace it, move it away and run this command again", file, d.file(name))
+			conflicts = append(conflicts, fmt.Errorf("%s exists and differs from %s, so nothing was changed. "+
+				"If the machine's file is right, make the same change in the directory. %s",
+				file, d.file(name), m.howToReplace(d, name)))
 		}
 	}
-	return missing, nil
+	return missing, errors.Join(conflicts...)
+}
+
+// howToReplace tells the operator how to make the machine use the setup directory's version of a
+// file. Install cannot know which version is right: certbot, for one, renews only the machine's.
+func (m *Machine) howToReplace(d *directory, name string) string {
+	const withRestart = "run systemctl stop modmirror, move the file away, and run this command again"
+
+	switch {
+	case name == config.TokenName:
+		return "Nodes with different tokens refuse each other: see docs/cluster.md#change-the-cluster-token"
+	case slices.Contains(d.keys, name):
+		return "Clients depend on this key, so a new key needs another file and name: " +
+			"see docs/checksum-database.md#move-to-a-second-key"
+	case name == settingsName:
+		return "Otherwise make the change in the machine's file, and run modmirror reload. Or " + withRestart
+	case isUnit(name):
+		return "To replace it, move it away and run this command again"
+	case d.isReadAgain(name):
+		return fmt.Sprintf("To replace it without a restart, run: install -m 640 -g %s %s %s",
+			config.Service, Quote(d.file(name)), Quote(m.path(name)))
+	}
+	return "To replace it, " + withRestart
+}
+
+// isReadAgain reports whether a running node notices by itself that the named file has changed, as
+// it does for certificates and credentials.
+func (d *directory) isReadAgain(name string) bool {
+	file := etcDir + name
+	isReadOnce := slices.Contains(d.keys, name) || file == d.config.Bucket.Access.CAFile
+	return slices.Contains(d.config.Files(), file) && !isReadOnce
 }
 
 // writeFiles installs the missing files, and sets the owner and mode of new and existing ones. New

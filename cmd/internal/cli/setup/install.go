@@ -55,7 +55,7 @@ type Installed struct {
 	// Policy is true if this installation committed the cluster's initial policy.
 	Policy  bool     `json:"policy"`
 	GOSUMDB []string `json:"gosumdb,omitempty"` // one value for each signing key
-	Files   []string `json:"files"`             // the files that this run has written
+	Files   []string `json:"files"`             // the files whose content, owner or mode has changed
 	Others  []string `json:"others,omitempty"`  // the cluster's other machines
 
 	// Added lists the machines that this installation added to the setup directory's "join"
@@ -63,10 +63,12 @@ type Installed struct {
 	Added    []string `json:"added,omitempty"`
 	Timers   []string `json:"timers,omitempty"` // the enabled systemd timers
 	Warnings []string `json:"warnings,omitempty"`
+
+	Started bool `json:"-"` // the node serves, and its timers are enabled
 }
 
-// Install installs the setup directory dir and starts the node. If a step fails after the node has
-// started, Install returns both a result and an error.
+// Install installs the setup directory dir and starts the node. If a step fails after the files are
+// installed, Install returns both a result and an error.
 //
 // The host argument is this machine's name, which need not be listed in "join" yet. If it is empty,
 // Install looks for one of the machine's addresses in "join". The optional members are other
@@ -76,7 +78,7 @@ func (m *Machine) Install(ctx context.Context, dir, host string, members ...stri
 	if err != nil {
 		return nil, err
 	}
-	result := &Installed{Files: []string{}, Timers: d.timers}
+	result := &Installed{Timers: d.timers}
 	result.Warnings = append(d.backupWarnings(ctx, m.DataDir), d.config.warnings...)
 
 	self, others, err := m.identify(ctx, d, host, members, result)
@@ -91,12 +93,18 @@ func (m *Machine) Install(ctx context.Context, dir, host string, members ...stri
 		return nil, err
 	}
 
+	changedFiles, err := m.watchFiles(d)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { result.Files = changedFiles() }()
+
 	isRunning := m.IsRunning(ctx)
 	firstMachine := d.config.Cluster.Join[0]
 	switch {
 	case isRunning:
-		changesNodeFiles := slices.ContainsFunc(missing, func(name string) bool { return !isUnit(name) })
-		if changesNodeFiles || d.clusterID == "" {
+		needsRestart := func(name string) bool { return !isUnit(name) && !d.isReadAgain(name) }
+		if slices.ContainsFunc(missing, needsRestart) || d.clusterID == "" {
 			err = fmt.Errorf("the service runs with other settings, and nothing was changed. " +
 				"Stop it with systemctl stop modmirror, and run this command again; its modules stay")
 		}
@@ -120,18 +128,17 @@ func (m *Machine) Install(ctx context.Context, dir, host string, members ...stri
 	if err := m.writeFiles(d, missing); err != nil {
 		return nil, err
 	}
-	for _, name := range missing {
-		result.Files = append(result.Files, m.path(name))
-	}
 
 	if !isRunning {
 		if err := m.installJoin(d); err != nil {
-			return nil, err
+			return result, err
 		}
 	}
 	if err := m.start(ctx, d, result.First); err != nil {
-		return nil, err
+		return result, err
 	}
+
+	result.Started = true
 	return result, m.compareWithCluster(ctx, d, result)
 }
 

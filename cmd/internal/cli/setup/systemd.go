@@ -65,17 +65,40 @@ func isServiceRunning(ctx context.Context) bool {
 	return state != "inactive" && state != "failed"
 }
 
-// startService starts the service and waits until the node is serving. It has to poll, because
-// systemctl may return while the node is still looking for its cluster.
+// startService starts the service. If the node does not serve, the error ends with its log, which
+// has the reason also if the process has crashed, or systemd could not start it.
 func startService(ctx context.Context) error {
+	err := startAndWait(ctx)
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("the files are installed, but %w\nIts log (journalctl -u modmirror) ends with:\n%s", err, logTail(ctx))
+}
+
+// logTail returns the last lines of the service's log, or the reason why it cannot.
+func logTail(ctx context.Context) string {
+	// An operator who interrupts the wait wants the reason too.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 20*time.Second)
+	defer cancel()
+
+	_ = exec.CommandContext(ctx, "journalctl", "--sync").Run() // at worst, the newest lines are missing
+	out, err := exec.CommandContext(ctx, "journalctl", "--unit", config.Service, "--lines=10", "--output=cat").Output()
+	if err != nil {
+		return fmt.Sprintf("(journalctl failed: %v)", err)
+	}
+	return strings.TrimSpace(string(out))
+}
+
+// startAndWait starts the service and waits until the node is serving. It has to poll, because
+// systemctl may return while the node is still looking for its cluster.
+func startAndWait(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 
 	out, err := exec.CommandContext(ctx, "systemctl", "enable", "--quiet", "--now", config.Service).CombinedOutput()
 	if err != nil && ctx.Err() == nil {
 		reason, _, _ := strings.Cut(string(out), "\n")
-		return fmt.Errorf("the files are installed, but the node does not start; see journalctl -u modmirror: %s (%v)",
-			reason, err)
+		return fmt.Errorf("the node does not start (systemctl: %s)", cmp.Or(reason, err.Error()))
 	}
 
 	state := "starting"
@@ -86,14 +109,15 @@ func startService(ctx context.Context) error {
 			return nil
 		}
 
-		state = cmp.Or(status, active, state)
+		if ctx.Err() == nil { // otherwise a query was cut short
+			state = cmp.Or(status, active, state)
+		}
 		if active == "failed" || !task.Sleep(ctx, 100*time.Millisecond) {
 			break
 		}
 	}
 
-	return fmt.Errorf("the files are installed, but the node does not serve yet (%s); see journalctl -u modmirror. "+
-		"The other nodes must be able to reach its internal port", state)
+	return fmt.Errorf("the node does not serve yet (%s)", state)
 }
 
 func startTimers(ctx context.Context, names []string) error {
