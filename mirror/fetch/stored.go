@@ -100,6 +100,9 @@ func (f *Fetcher) FetchRest(ctx context.Context, man artifact.Manifest, resume *
 	if f.config.Resolver.IsOffline() {
 		return artifact.ErrOffline
 	}
+	if f.config.Private.IsFromGit(man.Module.Path) {
+		return fmt.Errorf("a clone would start from zero, and may share the slow link: %w", errors.ErrUnsupported)
+	}
 	if err := cmp.Or(f.config.Guard.MayStore(ctx, man, artifact.Zip), f.checkHasSource(man, artifact.Zip)); err != nil {
 		return err
 	}

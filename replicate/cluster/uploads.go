@@ -76,7 +76,8 @@ func (s *uploads) dropUselessSpares(need int) {
 	}
 
 	for _, u := range slices.Clone(s.running[need:]) {
-		if stall.IsSlow(u.sent(), time.Since(u.began)) && u.sent() < 2*slowest.sent() {
+		sent := u.sent() // always 0 for an older release
+		if sent > 0 && sent < 2*slowest.sent() && stall.IsSlow(sent, time.Since(u.began)) {
 			s.remove(u)
 			s.dropped = append(s.dropped, u.to)
 		}

@@ -97,10 +97,17 @@ func (l *Link) roundTrip(ctx context.Context, q Request) (*http.Response, error)
 		return nil, r
 	}
 
+	dequeued := func() {}
+	if q.Bulk {
+		dequeued = whileQueued(ctx)
+	}
+	defer dequeued()
+
 	var usedConn *conn // the connection that the request was sent on
 	var connKind kind
 	trace := &httptrace.ClientTrace{
 		GotConn: func(g httptrace.GotConnInfo) {
+			dequeued()
 			usedConn, connKind = connOf(g.Conn)
 			if q.Bulk {
 				usedConn.transfers.Add(1)

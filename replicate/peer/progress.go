@@ -44,10 +44,7 @@ func reportProgress(ctx context.Context, w http.ResponseWriter) *progressWriter 
 			}
 
 			reported = latest
-			text, _ := json.Marshal(latest) // strings and numbers cannot fail
-			w.Header().Set(progressHeader, string(text))
-			w.WriteHeader(http.StatusProcessing)
-			w.Header().Del(progressHeader)
+			writeProgress(w, latest)
 		}
 	}()
 
@@ -55,6 +52,20 @@ func reportProgress(ctx context.Context, w http.ResponseWriter) *progressWriter 
 		cancel()
 		<-done
 	}}
+}
+
+func writeProgress(w http.ResponseWriter, p stall.Progress) {
+	text, _ := json.Marshal(p) // strings and numbers cannot fail
+	h := w.Header()
+	h.Set(progressHeader, string(text))
+	defer h.Del(progressHeader)
+
+	// If the stream is reset, HTTP/2 may still read the map after WriteHeader has returned. It works on
+	// a copy if it must remove this field, which an interim response may not have.
+	h.Set("Content-Length", "0")
+	defer h.Del("Content-Length")
+
+	w.WriteHeader(http.StatusProcessing)
 }
 
 // Unwrap ends the reports, and returns the underlying writer.
@@ -77,4 +88,19 @@ func passProgress(report func(stall.Progress)) func(int, textproto.MIMEHeader) e
 		report(p)
 		return nil
 	}
+}
+
+// whileQueued keeps the budgets of ctx from expiring until stop is called. It is for the wait for a
+// bulk connection, which the transfers ahead hold only for as long as they make progress.
+func whileQueued(ctx context.Context) (stop func()) {
+	const every = 2 * defaultHandshakeTimeout // so a dial to a dead node never counts
+	ctx, stop = context.WithCancel(ctx)
+	go func() {
+		for task.Sleep(ctx, every) {
+			p := stall.Latest(ctx)
+			p.At = time.Now()
+			stall.Report(ctx, p)
+		}
+	}()
+	return stop
 }

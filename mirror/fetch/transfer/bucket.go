@@ -157,6 +157,11 @@ func (b *Bucket) fetch(ctx context.Context, w artifact.Want, accept func(io.Read
 	// the two steps, and the bucket's "not found" would be mistaken for a lost object.
 	confirmed := b.config.Confirmed(ctx, w.Module)
 	err := b.get(ctx, confirmed, w.Ref, w.Background, accept)
+	if errors.Is(err, errSlow) {
+		_ = b.health.Note(key, nil) // slow is not broken
+		return err
+	}
+
 	err = b.noteHealth(ctx, key, err)
 	if !confirmed && ctx.Err() == nil {
 		err = b.notePrevious(err)

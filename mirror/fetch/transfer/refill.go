@@ -151,7 +151,7 @@ func (b *bulkPull) readResponse(ctx context.Context, asked []int, answer io.Read
 	}
 
 	// Individual pulls can choose the fastest source, and do not make a client wait for a whole batch.
-	watched := stall.NewReader(ctx, leaveIfSlow(answer, func() bool { return true }), size, gate.TransferStall)
+	watched := stall.NewReader(ctx, leaveIfSlow(answer, func(int64) bool { return true }), size, gate.TransferStall)
 	defer watched.Close()
 
 	batch := b.config.Gate.NewBatch(source)

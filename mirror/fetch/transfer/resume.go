@@ -54,12 +54,13 @@ type round struct {
 	pace  gate.Pacer
 	admit func(gate.Delivery) error
 
-	senders       []sender // the sources that are worth another request
-	slow          []string // the sources that were left for being slow
-	responses     int
-	triedUpstream bool
-	isWhole       bool // resuming has failed, so the blob must arrive in one piece
-	accepted      bool
+	senders    []sender // the sources that are worth another request
+	slow       []string // the sources that were left for being slow
+	responses  int
+	upstreamAt time.Time // when the upstream may be tried; zero for never
+	began      time.Time
+	isWhole    bool // resuming has failed, so the blob must arrive in one piece
+	accepted   bool
 }
 
 type sender struct {
@@ -70,6 +71,11 @@ type sender struct {
 func (r *round) run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx) // see [Peers.Fetch]
 	defer cancel()
+
+	r.began = time.Now()
+	if r.config.Upstream != nil && r.want.Kind == artifact.Zip {
+		r.upstreamAt = r.began
+	}
 
 	err := r.fromSources(ctx, r.want, r.accept)
 	for !isFinal(ctx, err) {
@@ -97,9 +103,7 @@ func (r *round) offset() int64 {
 	return r.config.Gate.Kept(r.want.Ref)
 }
 
-func (r *round) hasUpstreamLeft() bool {
-	return r.config.Upstream != nil && r.want.Kind == artifact.Zip && !r.triedUpstream
-}
+func isDue(t time.Time) bool { return !t.IsZero() && !time.Now().Before(t) }
 
 // needsHelp reports whether a pull has begun, but its sources are slow, gone or keep breaking.
 func (r *round) needsHelp() bool {
@@ -108,8 +112,8 @@ func (r *round) needsHelp() bool {
 }
 
 func (r *round) nextSource() (name string, ok bool) {
-	if r.needsHelp() && !r.isWhole && r.hasUpstreamLeft() && r.want.Background.IsPromoted() {
-		r.triedUpstream = true
+	if r.needsHelp() && !r.isWhole && isDue(r.upstreamAt) && r.want.Background.IsPromoted() {
+		r.upstreamAt = time.Time{}
 		return gate.FromUpstream, true
 	}
 	if len(r.senders) == 0 {
@@ -142,7 +146,8 @@ func (r *round) fromUpstream(ctx context.Context) error {
 	defer silence.Stop()
 
 	resume := &artifact.Resume{Offset: r.offset()}
-	return r.config.Upstream(ctx, r.man, resume, func(body io.Reader, size int64, _ string) error {
+	responses := r.responses
+	err := r.config.Upstream(ctx, r.man, resume, func(body io.Reader, size int64, _ string) error {
 		if size >= 0 && size != r.want.Ref.Size {
 			return fmt.Errorf("the zip is packed differently now: %w", artifact.ErrUnavailable)
 		}
@@ -151,26 +156,19 @@ func (r *round) fromUpstream(ctx context.Context) error {
 		defer silence.Reset(gate.TransferStall)
 		return r.accept(body, resume.Start, gate.FromUpstream)
 	})
+
+	// One transient failure must not leave a client with a slow peer for hours.
+	if r.responses == responses && (retry.Of(err) != nil || ctx.Err() != nil) {
+		r.upstreamAt = time.Now().Add(max(time.Since(r.began), gate.TransferStall))
+	}
+	return err
 }
 
 // accept passes a response to the gate, and notes whether its source is worth another request.
 func (r *round) accept(body io.Reader, start int64, source string) error {
-	isOnTrial := !r.isWhole && !slices.Contains(r.slow, source)
-	hasUpstreamLeft := !r.isWhole && r.hasUpstreamLeft()
-	wasStored := r.config.Store.Has(r.want.Ref)
-	mayLeave := func() bool {
-		if !wasStored && r.config.Store.Has(r.want.Ref) {
-			return true // a concurrent pull was faster
-		}
-		if r.want.Background.IsPromoted() {
-			return isOnTrial || hasUpstreamLeft
-		}
-		return isOnTrial && source != gate.FromBucket // a return to the bucket would start at byte 0
-	}
-
 	before, began := r.offset(), time.Now()
 	err := r.admit(gate.Delivery{
-		Body:    leaveIfSlow(body, mayLeave),
+		Body:    leaveIfSlow(body, r.leaveRule(source)),
 		Source:  source,
 		Pace:    withBodyPacer(r.pace, body),
 		Resumes: !r.isWhole,
@@ -195,4 +193,24 @@ func (r *round) accept(body io.Reader, start int64, source string) error {
 		r.senders = append(r.senders, sender{name: source, rate: float64(max(added, 0)) / took.Seconds()})
 	}
 	return err
+}
+
+// leaveRule returns the function that decides whether to leave a slow response. Another goroutine
+// calls it, so it has a copy of the round's state.
+func (r *round) leaveRule(source string) func(received int64) bool {
+	ref, isWhole, upstreamAt := r.want.Ref, r.isWhole, r.upstreamAt
+	isFirstTry, wasStored := !slices.Contains(r.slow, source), r.config.Store.Has(ref)
+
+	return func(received int64) bool {
+		clientWaits := r.want.Background.IsPromoted()
+		switch {
+		case !wasStored && r.config.Store.Has(ref): // a concurrent pull was faster
+			return true
+		case isWhole:
+			return false
+		case source == gate.FromBucket: // a return to the bucket starts at byte 0
+			return isFirstTry && clientWaits && received < ref.Size/2
+		}
+		return isFirstTry || clientWaits && isDue(upstreamAt)
+	}
 }

@@ -58,7 +58,7 @@ func (s *Server) Admit(ctx context.Context, man artifact.Manifest, k artifact.Ki
 	config := &s.puller.config
 
 	// Once other voters have formed the quorum, a pull can get the rest from a faster source.
-	isPublished := func() bool {
+	isPublished := func(int64) bool {
 		current, _ := config.Manifest(ctx, man.Module)
 		return current.Ref(k) == ref
 	}

@@ -155,7 +155,7 @@ func (g *Gate) WhileWriting(ctx context.Context) (context.Context, context.Cance
 	}
 }
 
-// admission holds the state for receiving and verifying one blob from a peer or the bucket.
+// admission holds the state for receiving and verifying one [Delivery].
 type admission struct {
 	gate      *Gate
 	mv        module.Version

@@ -56,6 +56,7 @@ func (g *Gate) ingestPrivate(ctx context.Context, mv module.Version, id string, 
 	// Listing the go.mod in zip.siblings causes it to be compared with the copy in the zip, and to
 	// be published in the same commit.
 	zip.siblings = []*intake{mod}
+	zip.yieldsToPull = !g.config.Private.IsFromGit(mv.Path)
 	noZipErr, err := g.fetchPrivate(artifact.WithPin(ctx), zip, mod, info)
 	if err != nil {
 		err = retry.ExplainTimeout(ctx, g.log, "the source of this module", err)
