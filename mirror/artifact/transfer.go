@@ -26,8 +26,8 @@ type Want struct {
 	// Offset returns how many bytes of the blob this node has now, so that a request can omit them.
 	// It may be nil.
 	Offset func() int64
-	// From limits the pull to the source with this name, which has sent a part of the blob before.
-	From string
+	// From, if set, selects peers by their source name. They are asked directly, without a relay.
+	From func(source string) bool
 }
 
 // Reach selects which peers are asked for a missing blob. A node with a bucket asks ZonePeers

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"net/http"
+	"slices"
 	"sync/atomic"
 
 	"modmirror/mirror/artifact"
@@ -104,8 +105,8 @@ func (p *pull) run(ctx context.Context, r Route) error {
 	case artifact.FarPeers:
 		steps = []pullStep{p.fromRelays, p.fromOtherZones}
 	}
-	if p.want.From != "" {
-		steps = []pullStep{p.fromNamed}
+	if p.want.From != nil {
+		steps = []pullStep{p.fromSelected}
 	}
 
 	for _, step := range steps {
@@ -142,14 +143,10 @@ func (p *pull) recordError(err error) {
 	p.errs = append(p.errs, err)
 }
 
-// fromNamed continues the blob at the peer that the caller has chosen.
-func (p *pull) fromNamed(ctx context.Context, _ Route) (done bool, err error) {
-	for _, m := range p.raft.Members.Others() {
-		if sourceName(m) == p.want.From {
-			return p.fromEach(ctx, []peer.Member{m})
-		}
-	}
-	return false, nil
+// fromSelected continues the blob at the peers that the caller has chosen.
+func (p *pull) fromSelected(ctx context.Context, _ Route) (done bool, err error) {
+	isSkipped := func(m peer.Member) bool { return !p.want.From(sourceName(m)) }
+	return p.fromEach(ctx, slices.DeleteFunc(slices.Clone(p.raft.Members.Nearest()), isSkipped))
 }
 
 func sourceName(m peer.Member) string { return "node " + m.Name }

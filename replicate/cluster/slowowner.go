@@ -25,17 +25,27 @@ func (a *Asker) backUpOwner(ctx context.Context, owner peer.Member, q ownerCall[
 		return
 	}
 
-	for task.Sleep(ctx, slowOwnerWait) && isDownloading(stall.Latest(ctx)) {
+	for start := time.Now(); task.Sleep(ctx, slowOwnerWait); {
+		if !isHeldUp(stall.Latest(ctx), time.Since(start)) {
+			continue
+		}
 		if err := a.fetchInZone(ctx, owner, q); retry.Of(err) == nil {
 			return
 		}
 	}
 }
 
-// isDownloading reports whether an owner still waits for a module proxy. Its download may not have
-// begun, because it is queued behind others.
-func isDownloading(p stall.Progress) bool {
-	return p.At.IsZero() || p.Stage == stall.Downloading && p.Bytes != p.Size
+// isHeldUp reports whether an owner still waits for a module proxy, or for its link to all voters.
+func isHeldUp(p stall.Progress, waited time.Duration) bool {
+	switch p.Stage {
+	case stall.Cloning:
+		return false
+	case stall.Copying:
+		return stall.IsSlow(p.Bytes, waited)
+	case stall.Downloading:
+		return p.Bytes != p.Size
+	}
+	return true // the download is queued behind others, or the owner runs an older release
 }
 
 // fetchInZone has one node of this zone fetch a zip, if any of them can.

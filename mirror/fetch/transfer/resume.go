@@ -17,8 +17,10 @@ import (
 )
 
 // A pull keeps its bytes when it changes its source. It first tries the sources in the usual order,
-// and leaves each that breaks or is slow ([stall.IsSlow]). If a client waits, the upstream is next.
-// The pull then returns to the fastest of them, and stays there until it is done, breaks or stalls.
+// and leaves each that breaks or is slow ([stall.IsSlow]). It then returns to the fastest of them.
+//
+// While a client waits, the pull also searches for a better source: the peers that have sent nothing,
+// and the upstream. It repeats that at doubling intervals, because a peer may get the blob meanwhile.
 
 // acceptFunc reads a body whose first byte is at position start of its blob.
 type acceptFunc func(body io.Reader, start int64, source string) error
@@ -54,13 +56,15 @@ type round struct {
 	pace  gate.Pacer
 	admit func(gate.Delivery) error
 
-	senders    []sender // the sources that are worth another request
-	slow       []string // the sources that were left for being slow
-	responses  int
-	upstreamAt time.Time // when the upstream may be tried; zero for never
-	began      time.Time
-	isWhole    bool // resuming has failed, so the blob must arrive in one piece
-	accepted   bool
+	began     time.Time
+	senders   []sender  // the sources that are worth another request
+	responded []string  // the source of each response so far
+	slow      []string  // the sources that were left for being slow
+	searchAt  time.Time // when the next search is due; zero if no source is left to find
+
+	hasUpstream bool // the upstream has given no final response
+	isWhole     bool // resuming has failed, so the blob must arrive in one piece
+	accepted    bool
 }
 
 type sender struct {
@@ -72,19 +76,20 @@ func (r *round) run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx) // see [Peers.Fetch]
 	defer cancel()
 
-	r.began = time.Now()
-	if r.config.Upstream != nil && r.want.Kind == artifact.Zip {
-		r.upstreamAt = r.began
-	}
+	r.began, r.searchAt = time.Now(), time.Now()
+	r.hasUpstream = r.config.Upstream != nil && r.want.Kind == artifact.Zip
 
 	err := r.fromSources(ctx, r.want, r.accept)
 	for !isFinal(ctx, err) {
-		source, ok := r.nextSource()
-		if !ok {
+		next := r.fromFastest
+		if r.needsHelp() && !r.isWhole && isDue(r.searchAt) && r.want.Background.IsPromoted() {
+			next = r.search
+		} else if len(r.senders) == 0 {
 			break
 		}
+
 		// The first error describes all peers. A later "not found" of one source must not replace it.
-		if nextErr := r.from(ctx, source); isFinal(ctx, nextErr) {
+		if nextErr := next(ctx); isFinal(ctx, nextErr) {
 			err = artifact.NotAbsent(nextErr)
 		}
 	}
@@ -108,25 +113,42 @@ func isDue(t time.Time) bool { return !t.IsZero() && !time.Now().Before(t) }
 // needsHelp reports whether a pull has begun, but its sources are slow, gone or keep breaking.
 func (r *round) needsHelp() bool {
 	const toleratedBreaks = 1
-	return len(r.slow) > 0 || r.offset() > 0 && (len(r.senders) == 0 || r.responses > toleratedBreaks)
+	return len(r.slow) > 0 || r.offset() > 0 && (len(r.senders) == 0 || len(r.responded) > toleratedBreaks)
 }
 
-func (r *round) nextSource() (name string, ok bool) {
-	if r.needsHelp() && !r.isWhole && isDue(r.upstreamAt) && r.want.Background.IsPromoted() {
-		r.upstreamAt = time.Time{}
-		return gate.FromUpstream, true
-	}
-	if len(r.senders) == 0 {
-		return "", false
+// search tries the sources that have sent nothing so far.
+func (r *round) search(ctx context.Context) error {
+	var asked []string
+	isNew := func(source string) bool { return !slices.Contains(r.responded, source) }
+
+	w := r.want
+	w.From = func(source string) bool {
+		asked = append(asked, source)
+		return isNew(source)
 	}
 
+	// Without a slow sender to wait for, the peers have only just been asked.
+	err := errNotReturned
+	if len(r.slow) > 0 {
+		err = r.fromPeers(ctx, w, r.accept)
+	}
+	if r.hasUpstream && !r.isWhole && !isFinal(ctx, err) {
+		err = r.fromUpstream(ctx)
+	}
+
+	r.searchAt = time.Time{}
+	if r.hasUpstream || len(asked) == 0 || slices.ContainsFunc(asked, isNew) {
+		r.searchAt = time.Now().Add(max(time.Since(r.began), gate.TransferStall))
+	}
+	return err
+}
+
+func (r *round) fromFastest(ctx context.Context) error {
 	slices.SortStableFunc(r.senders, func(a, b sender) int { return cmp.Compare(b.rate, a.rate) })
-	name, r.senders = r.senders[0].name, r.senders[1:]
-	return name, true
-}
+	fastest := r.senders[0].name
+	r.senders = r.senders[1:]
 
-func (r *round) from(ctx context.Context, source string) error {
-	switch source {
+	switch fastest {
 	case gate.FromUpstream:
 		return r.fromUpstream(ctx)
 	case gate.FromBucket:
@@ -134,7 +156,7 @@ func (r *round) from(ctx context.Context, source string) error {
 	}
 
 	w := r.want
-	w.From = source
+	w.From = func(source string) bool { return source == fastest }
 	return r.fromPeers(ctx, w, r.accept)
 }
 
@@ -146,7 +168,6 @@ func (r *round) fromUpstream(ctx context.Context) error {
 	defer silence.Stop()
 
 	resume := &artifact.Resume{Offset: r.offset()}
-	responses := r.responses
 	err := r.config.Upstream(ctx, r.man, resume, func(body io.Reader, size int64, _ string) error {
 		if size >= 0 && size != r.want.Ref.Size {
 			return fmt.Errorf("the zip is packed differently now: %w", artifact.ErrUnavailable)
@@ -157,10 +178,8 @@ func (r *round) fromUpstream(ctx context.Context) error {
 		return r.accept(body, resume.Start, gate.FromUpstream)
 	})
 
-	// One transient failure must not leave a client with a slow peer for hours.
-	if r.responses == responses && (retry.Of(err) != nil || ctx.Err() != nil) {
-		r.upstreamAt = time.Now().Add(max(time.Since(r.began), gate.TransferStall))
-	}
+	isTransient := retry.Of(err) != nil || ctx.Err() != nil
+	r.hasUpstream = isTransient && !slices.Contains(r.responded, gate.FromUpstream)
 	return err
 }
 
@@ -176,7 +195,7 @@ func (r *round) accept(body io.Reader, start int64, source string) error {
 	})
 	added, took := r.offset()-before, time.Since(began)
 
-	r.responses++
+	r.responded = append(r.responded, source)
 	r.accepted = err == nil
 	if errors.Is(err, errSlow) {
 		r.slow = append(r.slow, source)
@@ -198,7 +217,7 @@ func (r *round) accept(body io.Reader, start int64, source string) error {
 // leaveRule returns the function that decides whether to leave a slow response. Another goroutine
 // calls it, so it has a copy of the round's state.
 func (r *round) leaveRule(source string) func(received int64) bool {
-	ref, isWhole, upstreamAt := r.want.Ref, r.isWhole, r.upstreamAt
+	ref, isWhole, searchAt := r.want.Ref, r.isWhole, r.searchAt
 	isFirstTry, wasStored := !slices.Contains(r.slow, source), r.config.Store.Has(ref)
 
 	return func(received int64) bool {
@@ -211,6 +230,6 @@ func (r *round) leaveRule(source string) func(received int64) bool {
 		case source == gate.FromBucket: // a return to the bucket starts at byte 0
 			return isFirstTry && clientWaits && received < ref.Size/2
 		}
-		return isFirstTry || clientWaits && isDue(upstreamAt)
+		return isFirstTry || clientWaits && isDue(searchAt)
 	}
 }
