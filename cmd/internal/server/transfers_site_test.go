@@ -39,7 +39,7 @@ const (
 	privateHost = "corp.example"
 
 	// transferPatience is how long a test waits for a zip.
-	transferPatience = 18 * time.Minute
+	transferPatience = 14 * time.Minute
 )
 
 // transferSite is a simulation whose nodes have the default timeouts, and serve a laptop over the
@@ -310,7 +310,8 @@ func (s *transferSite) get(ctx context.Context, n *simNode, z testZip) (result s
 	return s.send(r)
 }
 
-// download requests a zip, and again after each 504. It returns all results, as in "504 200".
+// download requests a zip, and again while the fetch continues. It returns all results, as in
+// "504 200".
 func (s *transferSite) download(n *simNode, z testZip) string {
 	ctx, cancel := context.WithTimeout(s.t.Context(), transferPatience)
 	defer cancel()
@@ -324,9 +325,11 @@ func (s *transferSite) download(n *simNode, z testZip) string {
 		}
 
 		results = append(results, result)
-		if result != "504" || time.Since(begin) < n.serving().n.config.Limits.ClientWait {
+		waited := time.Since(begin) >= n.serving().n.config.Limits.ClientWait
+		if result != "504" || !waited && !bytes.Contains(body, []byte("the fetch continues")) {
 			return strings.Join(results, " ")
 		}
+		time.Sleep(5 * time.Second) // so that two waits do not end together with --zip-timeout
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"flag"
 	"fmt"
 	"math"
+	"net"
 	"net/http"
 	"os"
 	"strings"
@@ -28,7 +29,7 @@ To record it again: go test -tags long ./cmd/internal/server -run TestTransferTa
 
 A row has the result, the time, the bytes on the link as a multiple of the zip, and the number of
 requests for the zip at the upstream. After the 504 of --client-wait, the client sends its request
-again. "cut" is a broken connection. "waiting" and "missing" are the states after 18 minutes.
+again. "cut" is a broken connection. "waiting" and "missing" are the states after 14 minutes.
 Retries have random pauses, so a row still matches if its numbers differ by a tenth, or by 3 s.
 
 The zip has 3 MiB. The fault affects only the connections that carry it, so heartbeats pass.
@@ -74,6 +75,13 @@ var tablePaths = []struct {
 func toClient(s *transferSite, z testZip) ([]memnet.Link, func() string) {
 	n := s.single()
 	s.store(n, z)
+
+	// A silent link would hide from the client when the node gives up.
+	s.servers[0].ConnState = func(_ net.Conn, state http.ConnState) {
+		if state == http.StateClosed {
+			s.net.wires.Reset(func(from, _ string) bool { return from == laptopIP })
+		}
+	}
 	return []memnet.Link{{From: n.ip, To: laptopIP}}, func() string { return s.download(n, z) }
 }
 
@@ -112,12 +120,18 @@ func toPeers(s *transferSite, z testZip) ([]memnet.Link, func() string) {
 }
 
 func throughRelay(s *transferSite, z testZip) ([]memnet.Link, func() string) {
+	far, relay, n := s.zoneWithRelay(z)
+	return linksTo(far.ip, relay, n), func() string { return s.download(n, z) }
+}
+
+// zoneWithRelay starts a cluster in which n gets z from far through relay.
+func (s *transferSite) zoneWithRelay(z testZip) (far, relay, n *simNode) {
 	nodes := s.cluster("a1", "b1 --role=replica --no-upstream", "b2 --role=replica --no-upstream")
-	n := nodes[1]
+	far, relay, n = nodes[0], nodes[1], nodes[2]
 	if route := n.serving().n.members.Neighbours(true).Route(artifact.RefOf(z.data).Digest); len(route.Relays) == 0 {
-		n = nodes[2]
+		relay, n = n, relay
 	}
-	return linksTo(nodes[0].ip, nodes[1:]...), func() string { return s.download(n, z) }
+	return far, relay, n
 }
 
 func toReplica(s *transferSite, z testZip) ([]memnet.Link, func() string) {

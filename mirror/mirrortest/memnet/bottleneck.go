@@ -1,6 +1,7 @@
 package memnet
 
 import (
+	"cmp"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -8,7 +9,7 @@ import (
 
 const (
 	segmentSize = 1460
-	sendBuffer  = 64 << 10 // the window of a connection through a bottleneck
+	sendBuffer  = 64 << 10
 	bulkBacklog = 32 << 10
 
 	// A TLS alert does not wait for the send buffer, because net/http closes a connection with a
@@ -20,6 +21,9 @@ const (
 type Shape struct {
 	// Rate is in bytes per second. Connections take turns, one segment each.
 	Rate int
+
+	// Window replaces that of the [Config]. The default is 64 KiB.
+	Window int
 
 	// BulkOnly exempts a connection until 32 KiB wait on it, so heartbeats and small requests pass.
 	BulkOnly bool
@@ -64,8 +68,8 @@ func (n *Network) window(l Link, size int) int {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 
-	if n.bottlenecks[l] != nil && size > alertSize {
-		return sendBuffer
+	if b := n.bottlenecks[l]; b != nil && size > alertSize {
+		return cmp.Or(b.shape.Window, sendBuffer)
 	}
 	return n.config.Window
 }
