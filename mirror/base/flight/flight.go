@@ -9,6 +9,7 @@
 package flight
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -118,7 +119,7 @@ func NewGroup(l Limits) *Group {
 // Key returns the key under which concurrent fetches of an artifact are deduplicated.
 func Key(k artifact.Kind, mv module.Version) string { return k.String() + " " + mv.String() }
 
-// Budget returns how long the fetch of one artifact may take.
+// Budget returns how long the fetch of one artifact may go without progress.
 func (g *Group) Budget(k artifact.Kind) time.Duration {
 	if k == artifact.Zip {
 		return g.ZipBudget
@@ -151,7 +152,7 @@ type Job struct {
 const UntilDone = 365 * 24 * time.Hour
 
 // Job returns a Job whose caller waits for at most ClientWait. The flight must acquire a slot from
-// slots before its work starts. budget is the flight's timeout, and includes the wait for the slot.
+// slots before its work starts. The budget includes the wait for the slot.
 func (g *Group) Job(key string, budget time.Duration, slots fairshare.Taker) Job {
 	if g.Epoch != nil {
 		key += " " + strconv.FormatUint(g.Epoch(), 10)
@@ -204,20 +205,22 @@ func Do[T any](ctx context.Context, j Job, work func(context.Context) (T, error)
 	report := time.NewTicker(stall.ReportEvery)
 	defer report.Stop()
 
+	var progress stall.Progress // remembered, because the flight may end together with the wait
 	for {
 		select {
 		case r := <-done:
 			v, _ = r.Val.(T)
 			return v, outcome, r.Err
 		case <-report.C:
-			stall.Report(ctx, j.progress())
+			progress = cmp.Or(j.progress(), progress)
+			stall.Report(ctx, progress)
 		case <-ctx.Done():
-			return v, 0, j.withProgress(context.Cause(ctx))
+			return v, 0, withProgress(context.Cause(ctx), cmp.Or(j.progress(), progress))
 		case <-j.group.waitCtx.Done():
 			// Close has timed out. Return now, because the cancelled work may take a while to stop.
 			return v, 0, ErrClosing
 		case <-timer.C:
-			return v, 0, &WaitError{Wait: j.Wait, Progress: j.progress()}
+			return v, 0, &WaitError{Wait: j.Wait, Progress: cmp.Or(j.progress(), progress)}
 		}
 	}
 }

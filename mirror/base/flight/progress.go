@@ -33,8 +33,7 @@ func (j Job) progress() stall.Progress {
 }
 
 // withProgress turns a caller's own timeout into a [WaitError] if the flight's transfer has begun.
-func (j Job) withProgress(cause error) error {
-	progress := j.progress()
+func withProgress(cause error, progress stall.Progress) error {
 	if progress.At.IsZero() {
 		return cause
 	}
