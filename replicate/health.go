@@ -17,6 +17,8 @@ type Health struct {
 	// OneWay means that the peer's polls reach this node, while this node's polls have failed for
 	// several seconds.
 	OneWay bool
+	// CannotWrite means that the peer is of no use for a commit, for example because its disk is full.
+	CannotWrite bool
 	// PollsFail means that this node's last poll of the peer failed, or that the peer reports that it
 	// cannot reach this node.
 	PollsFail bool

@@ -79,7 +79,7 @@ func (m *Membership) Promote(ctx context.Context, id string) error {
 		return nil
 	}
 
-	if err := all.quorumWith(id).check(what); err != nil {
+	if err := all.quorum().check(what, all.quorumWith(id)); err != nil {
 		return err
 	}
 	if err := m.awaitComplete(ctx, what, []string{id}); err != nil {
@@ -236,7 +236,8 @@ func (m *Membership) states(ctx context.Context) (nodeStates, error) {
 
 	all := make(nodeStates, len(peers))
 	for i, p := range peers {
-		s := nodeState{Peer: p, unhealthy: !m.monitor.Health(p.ID).FitToLead, completeSeq: m.completeUpTo(p.ID)}
+		h := m.monitor.Health(p.ID)
+		s := nodeState{Peer: p, unhealthy: !h.FitToLead, cannotWrite: h.CannotWrite, completeSeq: m.completeUpTo(p.ID)}
 
 		// A node counts as responsive only if both the status polls and raft's heartbeats succeed.
 		// Heartbeats alone are not enough: just after an election, the first heartbeat to a dead
@@ -274,7 +275,7 @@ func (m *Membership) isRemoved(id string) (bool, error) {
 // voters must be responding, and each responding voter must store every blob. Unresponsive voters
 // are not checked for blobs, since two dead voters would otherwise block each other's removal.
 func (m *Membership) checkCanLeave(ctx context.Context, what, id string, all nodeStates) error {
-	if err := all.quorumWithout(id).check(what); err != nil {
+	if err := all.quorum().check(what, all.quorumWithout(id)); err != nil {
 		return err
 	}
 	if id == m.core.id {

@@ -35,6 +35,7 @@ type Proposer struct {
 	name      string  // the name of this node
 	network   Network // may be nil
 	monitor   Monitor
+	commits   commitWatch
 }
 
 // commit is like [Proposer.propose], for commands that need no acknowledgements of stored blobs and
@@ -46,11 +47,14 @@ func (p *Proposer) commit(ctx context.Context, c catalog.Command) error {
 
 // propose commits a command and waits until this node has applied it. While the leader is unknown
 // or changing, it retries for as long as an election may take.
-func (p *Proposer) propose(ctx context.Context, c catalog.Command, acks ...artifact.Ack) (catalog.Result, error) {
+func (p *Proposer) propose(ctx context.Context, c catalog.Command, acks ...artifact.Ack) (_ catalog.Result, err error) {
 	cmd, err := p.encode(ctx, c)
 	if err != nil {
 		return catalog.Result{}, err
 	}
+
+	p.commits.begin()
+	defer func() { p.commits.end(err) }()
 
 	begin := time.Now()
 	for try := 0; ; try++ {

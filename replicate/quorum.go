@@ -12,9 +12,10 @@ import (
 // nodeState is a node as the leader sees it.
 type nodeState struct {
 	catalog.Peer
-	removed    bool // the node has been removed from the cluster
-	responsive bool // the node is responding; always true for the leader itself
-	unhealthy  bool // the node may not be healthy enough to vote; see Health.FitToLead
+	removed     bool // the node has been removed from the cluster
+	responsive  bool // the node is responding; always true for the leader itself
+	cannotWrite bool // see Health.CannotWrite
+	unhealthy   bool // the node may not be healthy enough to vote; see Health.FitToLead
 	// completeSeq is the sequence number of the catalog change up to which the node stores every
 	// blob, or unknownSeq.
 	completeSeq int64
@@ -68,7 +69,7 @@ func (s nodeStates) quorumWithout(id string) Quorum {
 func (s nodeStates) countVoters(isVoter func(nodeState) bool) (q Quorum) {
 	for _, p := range s {
 		if isVoter(p) {
-			q.Add(Health{Responding: p.responsive})
+			q.Add(Health{Responding: p.responsive, CannotWrite: p.cannotWrite})
 		}
 	}
 	return q
@@ -79,7 +80,10 @@ func (s nodeStates) countVoters(isVoter func(nodeState) bool) (q Quorum) {
 // Just after a start, a quorum can be neither available nor lost, because some voters have not been
 // polled. Code that relies on a quorum requires [Quorum.IsAvailable]. Code that gives up or fails a
 // request requires [Quorum.IsLost].
-type Quorum struct{ Voters, Alive, Unknown int }
+type Quorum struct {
+	Voters, Alive, Unknown int
+	ReadOnly               int // voters that are alive, but cannot write
+}
 
 // Add counts one voter.
 func (q *Quorum) Add(h Health) {
@@ -87,6 +91,9 @@ func (q *Quorum) Add(h Health) {
 	switch {
 	case h.Responding:
 		q.Alive++
+		if h.CannotWrite {
+			q.ReadOnly++
+		}
 	case h.Unknown:
 		q.Unknown++
 	}
@@ -95,22 +102,41 @@ func (q *Quorum) Add(h Health) {
 // Needed returns the number of voters that make a majority.
 func (q Quorum) Needed() int { return q.Voters/2 + 1 }
 
+// Writers returns the number of voters that respond and can write.
+func (q Quorum) Writers() int { return q.Alive - q.ReadOnly }
+
+// LacksWriters reports whether enough voters respond, but too few can write.
+func (q Quorum) LacksWriters() bool { return q.IsAvailable() && q.Spare()+q.Unknown < 0 }
+
+// Allows reports whether a membership change may turn q into after. If too few voters can write
+// already, the change may be part of the repair, so they only have to respond.
+func (q Quorum) Allows(after Quorum) bool {
+	return after.Spare() >= 0 || q.Spare() < 0 && after.IsAvailable()
+}
+
 // Spare returns how many more voters can fail before commits stop. It is negative if too few
-// respond.
-func (q Quorum) Spare() int { return q.Alive - q.Needed() }
+// can write.
+func (q Quorum) Spare() int { return q.Writers() - q.Needed() }
 
 // IsAvailable reports whether enough voters are known to respond.
-func (q Quorum) IsAvailable() bool { return q.Spare() >= 0 }
+func (q Quorum) IsAvailable() bool { return q.Alive >= q.Needed() }
 
 // IsLost reports whether too few voters respond, even if all unknown voters do.
-func (q Quorum) IsLost() bool { return q.Spare()+q.Unknown < 0 }
+func (q Quorum) IsLost() bool { return q.Alive+q.Unknown < q.Needed() }
 
 func (q Quorum) String() string {
-	s := fmt.Sprintf("%s, %d alive; the quorum is %d", units.Count(q.Voters, "voter"), q.Alive, q.Needed())
+	s := fmt.Sprintf("%s, %d alive", units.Count(q.Voters, "voter"), q.Alive)
+	if q.ReadOnly > 0 {
+		s += fmt.Sprintf(", %d cannot write", q.ReadOnly)
+	}
+	s += fmt.Sprintf("; the quorum is %d", q.Needed())
+
 	spare := q.Spare()
 	switch {
 	case q.Voters == 0:
 		return "no voters"
+	case q.LacksWriters():
+		return s + ": too few can write, nothing new is committed"
 	case spare < 0:
 		return s + ": NO QUORUM, nothing new is committed"
 	case spare == 0:
@@ -120,15 +146,15 @@ func (q Quorum) String() string {
 	}
 }
 
-// check returns a [QuorumError] for the described change unless enough voters are responding.
-func (q Quorum) check(what string) error {
-	if !q.IsAvailable() {
-		return &QuorumError{What: what, After: q}
+// check returns a [QuorumError] for the described change unless q allows it.
+func (q Quorum) check(what string, after Quorum) error {
+	if !q.Allows(after) {
+		return &QuorumError{What: what, After: after}
 	}
 	return nil
 }
 
-// QuorumError reports that a membership change would leave too few responding voters for a quorum.
+// QuorumError reports that a membership change would leave too few working voters for a quorum.
 // It wraps [artifact.ErrUnavailable].
 type QuorumError struct {
 	What  string // description of the refused change
@@ -138,6 +164,10 @@ type QuorumError struct {
 func (e *QuorumError) Error() string {
 	if e.After.Voters == 0 {
 		return fmt.Sprintf("%s: it is the last voter, and a cluster needs one", e.What)
+	}
+	if e.After.LacksWriters() {
+		return fmt.Sprintf("%s: of the resulting %d voters %d must be able to write, but only %d can: "+
+			"repair the others first; see modmirror cluster status", e.What, e.After.Voters, e.After.Needed(), e.After.Writers())
 	}
 	return fmt.Sprintf("%s: of the resulting %d voters %d must respond, but only %d do: bring a voter back or add one first",
 		e.What, e.After.Voters, e.After.Needed(), e.After.Alive)

@@ -143,6 +143,7 @@ func (n *Node) observe(o raft.Observation) {
 		return
 	case raft.LeaderObservation:
 		core.liveness.countLeader(d.LeaderID)
+		n.Proposer.commits.reset()
 	case raft.RaftState:
 		if d == raft.Leader {
 			core.liveness.forgetHeartbeats()

@@ -13,6 +13,7 @@ import (
 	"modmirror/cmd/e2e/harness"
 	"modmirror/cmd/internal/cli"
 	"modmirror/cmd/internal/config"
+	"modmirror/replicate/cluster"
 )
 
 func TestDoctorOfCluster(t *testing.T) {
@@ -27,6 +28,18 @@ func TestDoctorOfCluster(t *testing.T) {
 	n1, n3 := s.Nodes[0], s.Nodes[2]
 	t.Log(wantOutput(t, doctor(n1), 0, `^ok +upstream`, `^ok +sumdb .*/sumdb/`, `^ok +node +ready`, `^ok +peers +n3 responds`, `^ok +clock +agrees with n2`, `^0 failures`))
 	wantOutput(t, doctor(n1, "--offline", "--json"), 0, `"check": "upstream",\s+"status": "skip"`)
+
+	// The loss of this file is a disk fault.
+	identity := filepath.Join(n3.Dir, "node.json")
+	if err := os.Rename(identity, identity+".away"); err != nil {
+		t.Fatal(err)
+	}
+	s.WaitView(n1, "voter that cannot write", func(v cluster.View) bool { return v.Quorum().ReadOnly == 1 })
+	wantOutput(t, doctor(n1), 1, `^FAIL +peers .*1 cannot write`)
+	if err := os.Rename(identity+".away", identity); err != nil {
+		t.Fatal(err)
+	}
+
 	n3.Kill()
 	t.Log(wantOutput(t, doctor(n1), 1, `^FAIL +peers +`+n3.Peer))
 	wantOutput(t, doctor(n3), 0, `^ok +node +not running`, `^ok +peers +n1 responds`)

@@ -23,6 +23,8 @@ func (c Cluster) summary() (layout.State, string) {
 	case c.Problems.Has(problem.Quorum) && c.Alive < quorum:
 		return layout.Bad, withoutQuorum + fmt.Sprintf("%d of %s respond, and %d are needed.",
 			c.Alive, units.Count(c.Voters, "voter"), quorum)
+	case c.Problems.Has(problem.Quorum) && c.Alive-c.ReadOnly < quorum:
+		return layout.Bad, withoutQuorum + "too few voters can write."
 	case c.Problems.Has(problem.Quorum):
 		return layout.Bad, withoutQuorum + "the cluster has no leader."
 	case c.Problems.Has(problem.Policy):
@@ -98,7 +100,7 @@ func (c Cluster) fetchClause() string {
 
 // toleranceClause describes how many more voters may fail.
 func (c Cluster) toleranceClause() string {
-	spare := c.Alive - (c.Voters/2 + 1)
+	spare := c.Alive - c.ReadOnly - (c.Voters/2 + 1)
 	switch {
 	case spare == 0 && c.Alive < c.Voters:
 		return "another voter failure would lose the quorum"

@@ -32,6 +32,7 @@ type Cluster struct {
 	Leader     string // name of the leader; empty if there is none
 	Voters     int
 	Alive      int // number of reachable voters
+	ReadOnly   int // number of reachable voters that cannot write
 	Versions   int64
 	Offline    bool   // the operator has turned fetching off
 	NotReady   string // why this node is not ready; empty if it is

@@ -228,14 +228,15 @@ func (m *Members) LeaderStatus() (leader Status, ok bool) {
 func (m *Members) Health(id string) replicate.Health {
 	status, seen, hasStatus := m.LastStatus(id)
 	return replicate.Health{
-		ID:         id,
-		Name:       seen.Name,
-		Responding: seen.Healthy,
-		Unknown:    !seen.Asked,
-		Since:      seen.Since,
-		OneWay:     seen.OneWay,
-		PollsFail:  seen.Failed || slices.Contains(status.Unreached, m.self().ID),
-		FitToLead:  hasStatus && isFitToLead(status, seen),
+		ID:          id,
+		Name:        seen.Name,
+		Responding:  seen.Healthy,
+		Unknown:     !seen.Asked,
+		Since:       seen.Since,
+		OneWay:      seen.OneWay,
+		CannotWrite: status.CannotWrite,
+		PollsFail:   seen.Failed || slices.Contains(status.Unreached, m.self().ID),
+		FitToLead:   hasStatus && isFitToLead(status, seen),
 	}
 }
 

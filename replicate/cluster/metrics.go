@@ -65,6 +65,9 @@ func declareMemberMetrics(view *metric.Scraped[View]) {
 			}
 		})
 
+	view.Gauge("modmirror_cluster_failed_voters", "Voters that do not respond to this node, or cannot write.",
+		func(v View) float64 { return float64(v.Quorum().Voters - v.Quorum().Writers()) })
+
 	view.Gauge("modmirror_cluster_roots_differ",
 		"Members whose catalog root differs from this node's at the same change.",
 		func(v View) float64 { return v.countNodes(func(m MemberView) bool { return m.Roots == RootsDiffer }) })

@@ -31,7 +31,8 @@ func TestMetrics(t *testing.T) {
 		registry.MustRegister(o.Metrics())
 		w := httptest.NewRecorder()
 		promhttp.HandlerFor(registry, promhttp.HandlerOpts{ErrorHandling: promhttp.HTTPErrorOnError}).ServeHTTP(w, httptest.NewRequest("GET", "/metrics", nil))
-		const want = `modmirror_cluster_has_leader 1
+		const want = `modmirror_cluster_failed_voters 0
+modmirror_cluster_has_leader 1
 modmirror_cluster_lag_leaves 2
 modmirror_cluster_leader_changes_total 0
 modmirror_cluster_members{alive="false",role="nonvoter"} 1

@@ -102,6 +102,9 @@ func quorumProblems(v View) problem.List {
 		p.Cause = fmt.Sprintf("nothing new is committed, because %s cannot reach %d of %s",
 			v.NameOf(v.From), q.Voters-q.Alive, units.Count(q.Voters, "voter"))
 		p.Remedy = "start or reconnect them, or see modmirror cluster recover if they are lost permanently"
+	case q.Voters > 1 && q.LacksWriters():
+		p.Cause = fmt.Sprintf("nothing new is committed, because only %d of %d voters can write", q.Writers(), q.Voters)
+		p.Remedy = "fix the problems of the other voters"
 	case v.Leader == "":
 		p.Cause = "nothing new is committed, because there is no leader"
 		p.Remedy = "if this lasts, run modmirror cluster status on each voter"

@@ -118,6 +118,8 @@ func ParseStatus(b json.RawMessage) any {
 		return nil
 	}
 
+	s.CannotWrite = s.CannotWrite || s.NoBlobs != "" // older releases send only NoBlobs
+
 	for _, text := range []*string{&s.Version, &s.Profile, &s.Ready, &s.Writes, &s.Disk, &s.Silent, &s.Slow} {
 		*text = printable.Text(*text)
 	}

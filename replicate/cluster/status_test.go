@@ -31,6 +31,7 @@ func TestHealthOfPeer(t *testing.T) {
 	const ready = `{"ready":"ok","writes":"ok"}`
 	fit := replicate.Health{Responding: true, FitToLead: true}
 	unfit := replicate.Health{Responding: true}
+	readOnly := replicate.Health{Responding: true, CannotWrite: true}
 	failedAt := time.Now()
 
 	for _, test := range []struct {
@@ -41,8 +42,8 @@ func TestHealthOfPeer(t *testing.T) {
 		{name: "ready", status: ready, want: fit},
 		{name: "cannot connect to the leader", status: `{"ready":"ok","writes":"no leader"}`, want: fit},
 		{name: "draining", status: `{"ready":"ok","writes":"ok","draining":true}`, want: unfit},
-		{name: "full disk", status: `{"ready":"ok","writes":"ok","noBlobs":"the disk is full"}`, want: unfit},
-		{name: "failed disk", status: `{"ready":"ok","writes":"it failed","noBlobs":"it failed"}`, want: unfit},
+		{name: "full disk", status: `{"ready":"ok","writes":"ok","noBlobs":"the disk is full"}`, want: readOnly},
+		{name: "failed disk", status: `{"ready":"ok","writes":"it failed","noBlobs":"it failed"}`, want: readOnly},
 		{name: "slow disk", status: `{"ready":"ok","writes":"ok","slow":"its disk is slow"}`, want: unfit},
 		{name: "starting", status: `{"ready":"it has just started","writes":"ok"}`, want: unfit},
 		{name: "empty status", status: `{}`, want: unfit},

@@ -65,6 +65,10 @@ type MemberView struct {
 	publicError  string // replaces Error for anonymous viewers
 	networkError string // replaces Error in problems, if the connection has failed
 
+	// CannotWrite means that the member is of no use for a commit, although it may respond: its disk
+	// is full, hangs or has failed, it has left the cluster, or its link to the leader is broken.
+	CannotWrite bool `json:"cannotWrite,omitempty"`
+
 	// ReadOnlyFor is set if Writes is only the consequence of a problem of that kind.
 	ReadOnlyFor problem.Kind `json:"readOnlyFor,omitempty"`
 	Problems    problem.List `json:"problems,omitempty"` // faults that the member has detected itself
@@ -113,7 +117,7 @@ type Quorum = replicate.Quorum
 func (v View) Quorum() (q Quorum) {
 	for _, m := range v.Nodes {
 		if m.Voter {
-			q.Add(replicate.Health{Responding: m.Alive})
+			q.Add(replicate.Health{Responding: m.Alive, CannotWrite: m.CannotWrite})
 		}
 	}
 	return q

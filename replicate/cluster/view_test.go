@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// A letter is a member: V a voter that answers, v one that does not, n a member without a vote.
+// A letter is a member: V a voter that answers, v one that does not, r one that cannot write,
+// n a member without a vote.
 func TestQuorum(t *testing.T) {
 	for what, want := range map[string]string{
 		"":      "no voters",
@@ -15,12 +16,14 @@ func TestQuorum(t *testing.T) {
 		"VVVn":  "3 voters, 3 alive; the quorum is 2: 1 more may fail",
 		"VVv":   "3 voters, 2 alive; the quorum is 2: no more may fail",
 		"Vvvn":  "3 voters, 1 alive; the quorum is 2: NO QUORUM, nothing new is committed",
+		"VVr":   "3 voters, 3 alive, 1 cannot write; the quorum is 2: no more may fail",
+		"Vvr":   "3 voters, 2 alive, 1 cannot write; the quorum is 2: too few can write, nothing new is committed",
 		"VVVV":  "4 voters, 4 alive; the quorum is 3: 1 more may fail",
 		"VVVVV": "5 voters, 5 alive; the quorum is 3: 2 more may fail",
 	} {
 		var v View
 		for _, c := range what {
-			v.Nodes = append(v.Nodes, MemberView{Voter: c != 'n', Alive: c != 'v'})
+			v.Nodes = append(v.Nodes, MemberView{Voter: c != 'n', Alive: c != 'v', CannotWrite: c == 'r'})
 		}
 		if got := v.Quorum().String(); got != want {
 			t.Errorf("%s: %s, want %s", what, got, want)

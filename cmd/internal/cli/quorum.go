@@ -3,7 +3,9 @@ package cli
 import (
 	"fmt"
 	"io"
+	"slices"
 
+	"modmirror/replicate"
 	"modmirror/replicate/cluster"
 )
 
@@ -18,20 +20,14 @@ type memberChange struct {
 // planMemberChange computes how a membership change would affect the quorum.
 func planMemberChange(v cluster.View, verb string, m cluster.MemberView) memberChange {
 	c := memberChange{verb: verb, member: m, before: v.Quorum()}
-	c.after = c.before
 
-	added := 0 // voters
-	switch {
-	case verb == "promote" && !m.Voter:
-		added = 1
-	case verb != "promote" && m.Voter:
-		added = -1
+	v.Nodes = slices.Clone(v.Nodes)
+	for i := range v.Nodes {
+		if v.Nodes[i].ID == m.ID {
+			v.Nodes[i].Voter = verb == "promote"
+		}
 	}
-
-	c.after.Voters += added
-	if m.Alive {
-		c.after.Alive += added
-	}
+	c.after = v.Quorum()
 	return c
 }
 
@@ -45,11 +41,13 @@ func (c memberChange) validate() error {
 	case c.verb != "promote" && c.member.Leader && c.member.Alive:
 		return fmt.Errorf("%s is the leader; run modmirror cluster transfer first. If it has just failed, try again in a minute",
 			c.member.Name)
-	case c.before.Spare() < 0:
+	case !c.before.IsAvailable():
 		return fmt.Errorf("there is no quorum (%s): nothing can be changed until enough voters are back", c.before)
-	case c.after.Spare() < 0:
+	case !c.after.IsAvailable():
 		return fmt.Errorf("cannot %s %s, it would leave no quorum: only %d of %d voters would be alive; start the others first",
 			c.verb, c.member.Name, c.after.Alive, c.after.Voters)
+	case !c.before.Allows(c.after):
+		return &replicate.QuorumError{What: "cannot " + c.verb + " " + c.member.Name, After: c.after}
 	}
 	return nil
 }

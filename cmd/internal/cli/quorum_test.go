@@ -9,10 +9,11 @@ import (
 	"modmirror/replicate/cluster"
 )
 
-// someMembers returns a view: V is a live voter, L the leader, v a dead voter, and n a nonvoter.
+// someMembers returns a view: V is a live voter, L the leader, v a dead voter, r one that cannot
+// write, and n a nonvoter.
 func someMembers(what string) (v cluster.View) {
 	for i, c := range what {
-		v.Nodes = append(v.Nodes, cluster.MemberView{ID: string(rune('A'+i)) + "AAAAAAA", Name: "n" + string(rune('1'+i)), Voter: c != 'n', Leader: c == 'L', Alive: c != 'v', Role: "voter"})
+		v.Nodes = append(v.Nodes, cluster.MemberView{ID: string(rune('A'+i)) + "AAAAAAA", Name: "n" + string(rune('1'+i)), Voter: c != 'n', Leader: c == 'L', Alive: c != 'v', CannotWrite: c == 'r', Role: "voter"})
 	}
 	return v
 }
@@ -29,6 +30,9 @@ func TestChangesOfMembers(t *testing.T) {
 		{"VVv", "remove", 0, cluster.Quorum{Voters: 2, Alive: 1}, "would leave no quorum"},
 		{"VVv", "demote", 2, cluster.Quorum{Voters: 2, Alive: 2}, ""},
 		{"VVv", "demote", 1, cluster.Quorum{Voters: 2, Alive: 1}, "would leave no quorum"},
+		{"VVr", "remove", 0, cluster.Quorum{Voters: 2, Alive: 2, ReadOnly: 1}, "must be able to write"},
+		{"VVr", "remove", 2, cluster.Quorum{Voters: 2, Alive: 2}, ""},
+		{"Vrrn", "promote", 3, cluster.Quorum{Voters: 4, Alive: 4, ReadOnly: 2}, ""}, // a step of the repair
 		{"V", "remove", 0, cluster.Quorum{Voters: 0, Alive: 0}, "the only voter"},
 		{"Vn", "demote", 0, cluster.Quorum{Voters: 0, Alive: 0}, "the only voter"},
 		{"Vvvn", "remove", 3, cluster.Quorum{Voters: 3, Alive: 1}, "there is no quorum"},

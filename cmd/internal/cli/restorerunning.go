@@ -86,7 +86,7 @@ func queryOldNode(ctx context.Context, c *client.Client, backedUp string) oldNod
 		node.unchecked = isMember && !errors.Is(err, client.ErrNoCluster) && peer.IsListening(ctx, c.Peer)
 		return node
 	}
-	if view.Leader == "" || view.Quorum().Spare() < 0 {
+	if view.Leader == "" || !view.Quorum().IsAvailable() {
 		return node
 	}
 

@@ -4,11 +4,13 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"modmirror/cmd/internal/feature/edge"
 	"modmirror/mirror/base/printable"
 	"modmirror/mirror/base/report/problem"
+	"modmirror/replicate"
 	"modmirror/replicate/cluster"
 )
 
@@ -40,7 +42,7 @@ func (r *reporter) selfStatus(ctx context.Context) cluster.Status {
 	writeErr := r.n.ready(ctx, forWrites)
 	s.Writes = okOrError(writeErr)
 	switch {
-	case errors.Is(writeErr, errNoLeader), errors.Is(writeErr, errNoMajority):
+	case errors.Is(writeErr, errNoLeader), errors.Is(writeErr, errNoMajority), errors.Is(writeErr, errFewWriters):
 		s.ReadOnlyFor = problem.Quorum
 	case errors.Is(writeErr, edge.ErrLinkFailing):
 		s.ReadOnlyFor = problem.Centre
@@ -72,6 +74,7 @@ func (r *reporter) selfStatus(ctx context.Context) cluster.Status {
 	s.Proves = r.n.provenSeq(ctx)
 	r.describeStorage(&s.MemberView)
 	s.Problems = r.problems(ctx)
+	s.CannotWrite = cannotWrite(s, st)
 	s.Signs = r.n.ownSumDB.SigningNames(ctx)
 	_, changes, _ := r.n.replica.Leader()
 	s.LeaderChanges = &changes
@@ -82,6 +85,14 @@ func (r *reporter) selfStatus(ctx context.Context) cluster.Status {
 		}
 	}
 	return s
+}
+
+// cannotWrite decides [cluster.MemberView.CannotWrite]. It ignores the faults that all nodes share,
+// such as an election.
+func cannotWrite(s cluster.Status, st replicate.Status) bool {
+	lacksLeader := st.Leader == "" || slices.Contains(s.Unreached, st.Leader)
+	isPartitioned := lacksLeader && s.Problems.Has(problem.Link)
+	return isPartitioned || cmp.Or(s.NoBlobs, st.Fault, st.Refused, st.Diverged) != ""
 }
 
 // describeFetching fills in the fields of s that indicate whether this node can fetch modules for

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"modmirror/mirror/base/report/problem"
 	"modmirror/replicate"
 	"modmirror/replicate/cluster"
 )
@@ -18,8 +19,10 @@ const damagedCatalog = "the catalog is damaged: see this node's log, check the d
 
 // These reasons for being read-only are consequences of other problems.
 var (
-	errNoLeader   = errors.New("the cluster has no leader: nothing new can be committed")
-	errNoMajority = errors.New("this node cannot reach the leader, or a majority of the voters: it can commit nothing new")
+	errNoLeader    = errors.New("the cluster has no leader: nothing new can be committed")
+	errNoMajority  = errors.New("this node cannot reach the leader, or a majority of the voters: it can commit nothing new")
+	errFewWriters  = errors.New("too few voters can write: nothing new can be committed")
+	errCommitsFail = errors.New("the commits of this node keep failing: check its links to the other voters, and their disks")
 )
 
 // Values for the writes argument of [Node.ready].
@@ -87,8 +90,13 @@ func (n *Node) readyToWrite(ctx context.Context, st replicate.Status) error {
 	if err := checkCanCommit(st); err != nil {
 		return err
 	}
-	if !n.replica.QuorumLost().IsZero() {
+	switch {
+	case !n.replica.QuorumLost().IsZero():
 		return errNoMajority
+	case n.replica.Quorum().LacksWriters():
+		return errFewWriters
+	case n.replica.CommitsFail():
+		return errCommitsFail
 	}
 	return n.role.checkWritable()
 }
@@ -108,7 +116,10 @@ func checkNotLeftBehind(st replicate.Status, others func() []cluster.Status) err
 	return nil
 }
 
-func isHealthy(s cluster.Status) bool { return s.Ready == "ok" && s.Writes == "ok" }
+// isHealthy also accepts a leader that refuses writes only because its followers cannot write.
+func isHealthy(s cluster.Status) bool {
+	return s.Ready == "ok" && (s.Writes == "ok" || s.ActiveLeader && s.ReadOnlyFor == problem.Quorum)
+}
 
 // checkCanCommit returns an error if the replica's status shows that it cannot commit new versions.
 func checkCanCommit(st replicate.Status) error {

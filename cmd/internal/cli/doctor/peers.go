@@ -56,8 +56,16 @@ func (c *checker) checkPeers(ctx context.Context) {
 				"%s and %s belong to different clusters", first.NameOf(first.From), v.NameOf(v.From))
 		}
 	}
+	c.checkQuorum(first.Quorum())
 	for _, problem := range first.Problems {
 		c.add(Warn, "peers", "see modmirror cluster status", "%s reports: %s", first.NameOf(first.From), problem)
+	}
+}
+
+// checkQuorum fails for a voter that cannot write, as [checker.fetchView] does for an unreachable one.
+func (c *checker) checkQuorum(q cluster.Quorum) {
+	if q.Voters > 1 && q.ReadOnly > 0 {
+		c.add(Fail, "peers", "repair the voters that cannot write before you stop another; see modmirror cluster status", "%s", q)
 	}
 }
 

@@ -35,11 +35,12 @@ func (s Source) Cluster(ctx context.Context) web.Cluster {
 	view.Found = withoutPrivateSources(view.Found)
 	q := view.Quorum()
 	c := web.Cluster{
-		ID:      view.Cluster,
-		Self:    view.NameOf(view.From),
-		Voters:  q.Voters,
-		Alive:   q.Alive,
-		Offline: s.config.Settings.Offline,
+		ID:       view.Cluster,
+		Self:     view.NameOf(view.From),
+		Voters:   q.Voters,
+		Alive:    q.Alive,
+		ReadOnly: q.ReadOnly,
+		Offline:  s.config.Settings.Offline,
 
 		PassThrough: s.config.HasUpstream && s.config.Settings.Cluster.OnLoss == config.LossPassThrough,
 	}

@@ -1,0 +1,91 @@
+//go:build long
+
+package server
+
+import (
+	"errors"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"modmirror/cmd/e2e/harness"
+	"modmirror/mirror/artifact"
+	"modmirror/replicate"
+)
+
+func (z *zones) wantQuorum(n *simNode, want string) {
+	z.t.Helper()
+	if got := n.serving().n.cluster.Observer.View(z.t.Context()).Quorum().String(); !strings.HasSuffix(got, want) {
+		z.t.Errorf("%s says %q, want %q", n.name, got, want)
+	}
+}
+
+func (z *zones) wantNoWrites(n *simNode) {
+	z.t.Helper()
+	if a, _ := n.serving().ask("/readyz?writes"); a.status != http.StatusServiceUnavailable {
+		z.t.Errorf("%s: /readyz?writes = %d, want 503", n.name, a.status)
+	}
+	z.get(n, "/readyz")
+}
+
+func TestVoterThatCannotWriteIsNotCounted(t *testing.T) {
+	for _, fault := range simLogFaults {
+		t.Run(string(fault), func(t *testing.T) {
+			inZones(t, 1, nil, func(z *zones) {
+				lead, broken, other := z.roles()
+				z.wantQuorum(other, "1 more may fail")
+
+				broken.disk.setLogFault(fault, time.Minute)
+				z.get(lead, harness.ArtifactPath(z.add("m", 1, 1000)[0], artifact.Zip))
+				z.sleep(15 * time.Second)
+
+				for _, n := range z.nodes {
+					z.wantQuorum(n, "no more may fail")
+					if a := z.get(n, "/metrics"); !strings.Contains(string(a.body), "modmirror_cluster_failed_voters 1\n") {
+						z.t.Errorf("the metrics of %s have no failed voter", n.name)
+					}
+				}
+
+				err := lead.serving().n.replica.Membership.Remove(z.t.Context(), other.serving().n.replica.ID())
+				if !errors.As(err, new(*replicate.QuorumError)) {
+					z.t.Errorf("Remove of the healthy follower = %v, want a QuorumError", err)
+				}
+				z.get(other, "/readyz?writes")
+			})
+		})
+	}
+}
+
+func TestLeaderIsNotReadyForWritesIfNoFollowerCanWrite(t *testing.T) {
+	for _, fault := range []simLogFault{simAllFull, simCatalogFull} {
+		t.Run(string(fault), func(t *testing.T) {
+			inZones(t, 1, nil, func(z *zones) {
+				lead := z.lead().node
+				for _, n := range z.others(lead) {
+					n.disk.setLogFault(fault, 30*time.Second)
+				}
+				go z.proposeLarge(lead)
+				z.sleep(20 * time.Second)
+
+				z.wantNoWrites(lead)
+				z.wantQuorum(lead, "too few can write, nothing new is committed")
+				z.awaits("the problems end", func() bool { return z.problemsOn(lead) == "" })
+			})
+		})
+	}
+}
+
+// The follower still gets heartbeats, and reaches the other follower.
+func TestFollowerWithHalfBrokenLinkToLeaderIsNotCounted(t *testing.T) {
+	inZones(t, 1, nil, func(z *zones) {
+		lead, x, y := z.roles()
+		z.net.wires.DropLarge(way{x.ip, lead.ip}.link(), 1400)
+		z.sleep(40 * time.Second)
+
+		z.wantNoWrites(x)
+		z.wantQuorum(y, "no more may fail")
+		z.net.heal()
+		z.awaitAll()
+	})
+}

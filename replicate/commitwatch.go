@@ -1,0 +1,72 @@
+package replicate
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"modmirror/mirror/artifact"
+)
+
+// failingPeriod is how long commits must fail before the node reports it. The report also ends this
+// long after the last failure, because a load balancer may send no further write.
+const failingPeriod = 15 * time.Second
+
+// commitWatch notices that this node's proposals keep failing or hanging, whatever the cause.
+type commitWatch struct {
+	mu       sync.Mutex // guards the fields below
+	pending  int
+	since    time.Time // when the current series of attempts without a result began
+	failedAt time.Time // the last failure of that series, or zero
+}
+
+func (w *commitWatch) begin() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+
+	if w.isIdle() {
+		w.since, w.failedAt = time.Now(), time.Time{}
+	}
+	w.pending++
+}
+
+func (w *commitWatch) end(err error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+
+	w.pending--
+	if errors.Is(err, artifact.ErrNoQuorum) || errors.Is(err, ErrTooFewAcks) || errors.Is(err, context.DeadlineExceeded) {
+		w.failedAt = time.Now()
+	} else {
+		w.since, w.failedAt = time.Now(), time.Time{}
+	}
+}
+
+// reset forgets the failures so far. They say nothing about a new leader.
+func (w *commitWatch) reset() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.since, w.failedAt = time.Now(), time.Time{}
+}
+
+// isIdle reports whether no attempt runs or has failed recently. The caller holds mu.
+func (w *commitWatch) isIdle() bool { return w.pending == 0 && time.Since(w.failedAt) >= failingPeriod }
+
+func (w *commitWatch) isFailing() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+
+	if w.pending > 0 {
+		return time.Since(w.since) >= failingPeriod
+	}
+	return !w.isIdle() && w.failedAt.Sub(w.since) >= failingPeriod
+}
+
+// CommitsFail reports whether this node's proposals keep failing, or would fail because it has not
+// reached the leader for a while. [Node.QuorumLost] misses both while heartbeats arrive.
+func (n *Node) CommitsFail() bool {
+	_, leader := n.core.leader()
+	h := n.config.Monitor.Health(string(leader))
+	return n.Proposer.commits.isFailing() || h.IsDown() && time.Since(h.Since) >= failingPeriod
+}
