@@ -241,6 +241,13 @@ tests:
         exp_alerts:
           - exp_labels: {job: "modmirror", match: "corp.example", severity: "warning"}
             exp_annotations: {summary: "The source of the private modules corp.example refuses the credentials of the mirror", runbook_url: "docs/troubleshooting.md#a-source-of-private-modules-refuses-the-mirror"}
+  - name: "a node stops soon after the credentials were renewed"
+    interval: 1m
+    input_series:
+      - {series: 'modmirror_mirror_private_source_failures_total{job="modmirror", instance="a:3000", match="corp.example", reason="refused"}', values: "0 0 6x13 stale"}
+      - {series: 'modmirror_source_state{job="modmirror", instance="a:3000", kind="private", match="corp.example", state="ok"}', values: "1x15 stale"}
+    alert_rule_test:
+      - {eval_time: 20m, alertname: ModmirrorPrivateSourceRefuses, exp_alerts: []}
   - name: "a database sends something wrong"
     interval: 1m
     input_series:
@@ -350,7 +357,7 @@ tests:
         alertname: ModmirrorVoterLost
         exp_alerts:
           - exp_labels: {job: "modmirror", severity: "warning"}
-            exp_annotations: {summary: "Unreachable voters: 1", runbook_url: "docs/troubleshooting.md#a-node-is-down"}
+            exp_annotations: {summary: "Voters that are unreachable or cannot write: 1", runbook_url: "docs/troubleshooting.md#a-node-is-down"}
   - name: "one node sees one voter less, the others do not"
     interval: 1m
     input_series:
@@ -358,6 +365,17 @@ tests:
       - {series: 'modmirror_cluster_members{job="modmirror", instance="b:3000", role="voter", alive="false"}', values: "0x20"}
     alert_rule_test:
       - {eval_time: 10m, alertname: ModmirrorVoterLost, exp_alerts: []}
+  - name: "a voter responds, but cannot write"
+    interval: 1m
+    input_series:
+      - {series: 'modmirror_cluster_members{job="modmirror", instance="a:3000", role="voter", alive="false"}', values: "0x20"}
+      - {series: 'modmirror_cluster_failed_voters{job="modmirror", instance="a:3000"}', values: "1x20"}
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: ModmirrorVoterLost
+        exp_alerts:
+          - exp_labels: {job: "modmirror", severity: "warning"}
+            exp_annotations: {summary: "Voters that are unreachable or cannot write: 1", runbook_url: "docs/troubleshooting.md#a-node-is-down"}
   - name: "the leader changes often"
     interval: 1m
     input_series:
@@ -641,6 +659,26 @@ tests:
     alert_rule_test:
       - {eval_time: 2h, alertname: ModmirrorFeedNotFollowed, exp_alerts: []}
       - {eval_time: 2h, alertname: ModmirrorFeedBehind, exp_alerts: []}
+  - name: "the only node with --follow is down"
+    interval: 1m
+    input_series:
+      - {series: 'modmirror_feed_leading{job="modmirror", instance="a:3000"}', values: "1x5 stale"}
+      - {series: 'modmirror_replicate_has_leader{job="modmirror", instance="b:3000"}', values: "1x30"}
+      - {series: 'up{job="modmirror", instance="a:3000"}', values: "1x5 0x25"}
+    alert_rule_test:
+      - eval_time: 25m
+        alertname: ModmirrorFeedNotFollowed
+        exp_alerts:
+          - exp_labels: {job: "modmirror", severity: "warning"}
+            exp_annotations: {summary: "No node follows the other mirror", runbook_url: "docs/remote-sites.md#a-follower-stops-or-falls-behind"}
+  - name: "--follow was removed"
+    interval: 1m
+    input_series:
+      - {series: 'modmirror_feed_leading{job="modmirror", instance="a:3000"}', values: "1x5 stale"}
+      - {series: 'modmirror_replicate_has_leader{job="modmirror", instance="b:3000"}', values: "1x30"}
+      - {series: 'up{job="modmirror", instance="a:3000"}', values: "1x30"}
+    alert_rule_test:
+      - {eval_time: 25m, alertname: ModmirrorFeedNotFollowed, exp_alerts: []}
   - name: "the follower is behind"
     interval: 1m
     input_series:

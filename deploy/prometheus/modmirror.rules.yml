@@ -119,6 +119,7 @@ groups:
           max by (job, match) (
             modmirror_source_state{state="rejecting", match!=""}
             or (increase(modmirror_mirror_private_source_failures_total{reason="refused"}[30m])
+              and modmirror_mirror_private_source_failures_total
               unless on (job, instance) modmirror_source_state)
           ) > 0
         for: 1m
@@ -184,13 +185,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot reach a node that is running"
           runbook_url: docs/troubleshooting.md#a-node-cannot-reach-another
-      # It fires if every node reports an unreachable voter, and shows the lowest count. The delay allows for a restart.
+      # It fires if every node reports a voter that is unreachable or cannot write, and shows the lowest count. The delay allows for a restart.
       - alert: ModmirrorVoterLost
-        expr: min by (job) (modmirror_cluster_members{role="voter",alive="false"}) > 0
+        expr: min by (job) (modmirror_cluster_failed_voters or on (job, instance) modmirror_cluster_members{role="voter",alive="false"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Unreachable voters: {{ $value }}"
+          summary: "Voters that are unreachable or cannot write: {{ $value }}"
           runbook_url: docs/troubleshooting.md#a-node-is-down
       # It fires above six elections. A rolling restart of five nodes causes at most five.
       - alert: ModmirrorLeaderUnstable
@@ -341,7 +342,9 @@ groups:
           runbook_url: docs/remote-sites.md#a-follower-stops-or-falls-behind
       # It fires if the cluster has a leader, but all nodes with --follow are down.
       - alert: ModmirrorFeedNotFollowed
-        expr: max by (job) (modmirror_feed_leading) == 0 and on (job) max by (job) (modmirror_replicate_has_leader) == 1
+        expr: >-
+          max by (job) (modmirror_feed_leading or (up == 0 and on (job, instance) last_over_time(modmirror_feed_leading[7d]))) == 0
+          and on (job) max by (job) (modmirror_replicate_has_leader) == 1
         for: 15m
         labels: {severity: warning}
         annotations:
