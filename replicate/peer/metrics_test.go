@@ -57,7 +57,7 @@ func TestCertificateExpiryMetric(t *testing.T) {
 	const notice = "modmirror_peer_certificate_notice_seconds"
 	life := creds.leaf.Leaf.NotAfter.Sub(creds.leaf.Leaf.NotBefore)
 	want := fmt.Sprintf("# HELP %[1]s How long before the certificate expires the node warns.\n"+
-		"# TYPE %[1]s gauge\n%[1]s{credentials=\"files\"} %[2]v\n", notice, (life / 12).Seconds())
+		"# TYPE %[1]s gauge\n%[1]s{credentials=\"files\"} %[2]v\n", notice, (life / 20).Seconds())
 	if err := testutil.GatherAndCompare(files, strings.NewReader(want), notice); err != nil {
 		t.Error(err)
 	}

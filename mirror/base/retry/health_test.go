@@ -2,6 +2,9 @@ package retry
 
 import (
 	"context"
+	"crypto/tls"
+	"net/http"
+	"net/http/httptest"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -35,4 +38,20 @@ func TestPartitionDoesNotDelayDetectionOfTheNext(t *testing.T) {
 			t.Errorf("%v into the second partition, Health = %+v, want Silent", silentAfter, got)
 		}
 	})
+}
+
+func TestTLSErrorOfAProbeIsNoOutage(t *testing.T) {
+	plain, closed := httptest.NewServer(nil), httptest.NewServer(nil)
+	untrusted, outdated := httptest.NewTLSServer(nil), httptest.NewUnstartedServer(nil)
+	outdated.TLS = &tls.Config{MaxVersion: tls.VersionTLS11}
+	outdated.StartTLS()
+	closed.Close()
+
+	for _, server := range []*httptest.Server{closed, plain, untrusted, outdated} {
+		defer server.Close()
+		health := Health{State: Down, Cause: ProbeResult(http.Get("https://" + server.Listener.Addr().String()))}
+		if want := server != closed; health.Cause == nil || health.MayWork() != want {
+			t.Errorf("after %v: MayWork = %t, want a failure and %t", health.Cause, health.MayWork(), want)
+		}
+	}
 }
