@@ -76,6 +76,7 @@ func TestExpiryFollowsKeyFile(t *testing.T) {
 			{"for another cloud", "https://acme.blob.cn.test?" + sas + "se=2001-01-01", 2 * day, 4 * time.Hour},
 			{"renewed for a month", sas + "se=2000-01-31", 30 * day, 7 * day},
 			{"with a start", sas + "st=1999-12-21&se=2000-01-02", day, day},
+			{"without a zone", sas + "st=1999-12-21T01:00&se=2000-01-02T01:00:00", 25 * time.Hour, day},
 			{"its key ends first", sas + "se=2001-01-01&ske=2000-01-04", 3 * day, 6 * time.Hour},
 		} {
 			if err := os.WriteFile(config.SecretKeyFile, []byte(step.text), 0o600); err != nil {

@@ -147,9 +147,11 @@ func parseSecret(origin, text string) (s secret, err error) {
 	return s, nil
 }
 
-// parseTime parses a time in a SAS. It returns the zero time for any other text.
+// parseTime parses a time in a SAS, which is in UTC unless it has a zone. It returns the zero time for
+// any other text.
 func parseTime(text string) time.Time {
-	for _, layout := range []string{time.RFC3339, "2006-01-02T15:04Z07:00", time.DateOnly} {
+	layouts := []string{time.RFC3339, "2006-01-02T15:04Z07:00", "2006-01-02T15:04:05", "2006-01-02T15:04", time.DateOnly}
+	for _, layout := range layouts {
 		if t, err := time.Parse(layout, text); err == nil {
 			return t
 		}
