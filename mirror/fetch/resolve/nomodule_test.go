@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io/fs"
 	"reflect"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -40,6 +41,34 @@ func TestUnlistedVersionAsksNoUpstream(t *testing.T) {
 			b.index.listings[mv.Path] = artifact.Listing{Path: mv.Path, Listed: time.Now(), LatestAt: time.Now()}
 			b.Published(t.Context(), mv)
 			b.asked(want)
+		})
+	}
+}
+
+// One request misses the cache, and starts its flight only after that of another has ended.
+func TestLateRequestUsesTheRefreshThatItMissed(t *testing.T) {
+	for status, up := range map[int]*lister{200: {list: "v1.0.0\n"}, 404: {err: fs.ErrNotExist}} {
+		synctest.Test(t, func(t *testing.T) {
+			var paused atomic.Bool
+			resume, late := make(chan struct{}), make(chan int)
+			b := newBench(t, up, newMemIndex(), func(c *resolve.Config) {
+				c.Flights.Epoch = func() uint64 {
+					if !paused.Swap(true) {
+						<-resume
+					}
+					return 0
+				}
+			})
+			go func() { got, _ := b.get(listOf); late <- got }()
+			b.asked(0)
+			b.want(listOf, status, up.list)
+			b.asked(1)
+
+			close(resume)
+			if got := <-late; got != status {
+				t.Errorf("the late request gets %d, want %d", got, status)
+			}
+			b.asked(0)
 		})
 	}
 }

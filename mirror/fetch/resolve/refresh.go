@@ -83,8 +83,23 @@ func (p *pathCache) joinRefresh(ctx context.Context, path string, start time.Tim
 	defer cancel()
 
 	return flight.Do(ctx, job, func(detached context.Context) (*entry, error) {
+		// Another refresh may have ended since the caller missed the cache.
+		if e := p.fresh(path); e != nil {
+			return e, nil
+		}
 		return p.refresh(artifact.WithGoList(detached, artifact.IsGoList(ctx)), path)
 	})
+}
+
+// fresh returns the cached response or 404 if it needs no refresh, and otherwise nil.
+func (p *pathCache) fresh(path string) *entry {
+	if err := p.Absent(p.key(path)); err != nil {
+		return &entry{notFoundErr: err}
+	}
+	if e, ok := p.memory.Get(path); ok && !e.outdated && e.isYounger(p.config.listTTL(path)) {
+		return e
+	}
+	return nil
 }
 
 func (p *pathCache) refreshLater(path string) {
