@@ -30,7 +30,7 @@ unprivileged: linux ## make test as an ordinary user, without .git and with 64 M
 LONG_FILES = $(shell grep -rlx --include='*_test.go' '//go:build long' cmd mirror replicate sumdb)
 
 # Without -run, the tests that make test has run in these packages would run again.
-long: ssh curl ## the long scenarios: backups, recovery, edges, bundles, full disks, git hosts
+long: ssh sshd curl ## the long scenarios: backups, recovery, edges, bundles, full disks, git hosts
 	@$(IN_MEMORY) $(GO_TEST) -tags long -p 2 -parallel 4 -timeout 20m $(call only,$(call tests_in,$(LONG_FILES))) $(sort $(addprefix ./,$(dir $(LONG_FILES))))
 
 RELEASES := $(shell sed -n 's/.*Release *= "\([0-9a-f]*\)".*/\1/p' cmd/e2e/harness/releases.go)

@@ -19,7 +19,7 @@ release-check: linux ## before a release: the tests that are too slow for each c
 releases: linux ## upgrade from each release, and read its data; also run this after a change of a format or protocol
 	$(GO_TEST) -tags long,slow,releases -timeout 45m $(call only,$(call tests_in,$(wildcard cmd/e2e/release*_test.go cmd/e2e/upgrade*_test.go))) ./cmd/e2e
 
-race: cc ssh curl ## run the targets test and long with the race detector
+race: cc ssh sshd curl ## run the targets test and long with the race detector
 	$(RACE) -tags long ./...
 
 # CI runs the first seed of the simulation, and the first two of the differential test.

@@ -13,6 +13,9 @@ chromium:
 ssh:
 	@$(call need,$(call have,ssh),openssh-client)
 
+sshd:
+	@$(call need,test -x /usr/sbin/sshd,openssh-server)
+
 # The race detector needs cgo.
 cc:
 	@$(call need,$(call have,gcc) || $(call have,clang),gcc)

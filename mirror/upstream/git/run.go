@@ -18,7 +18,8 @@ import (
 
 const (
 	maxOutput = 64 << 20 // the default size limit for git's standard output
-	maxError  = 4 << 10  // how much of git's standard error is kept
+	maxStderr = 64 << 10 // how much of git's standard error is examined
+	maxError  = 4 << 10  // how much of it an error keeps
 	waitDelay = 5 * time.Second
 )
 
@@ -26,7 +27,7 @@ const (
 type runError struct {
 	command  string
 	text     string // standard error on one line, with secrets and private names removed
-	raw      string // standard error including private names; must not be shown
+	raw      string // like text, with private names but no login banner; must not be shown
 	err      error
 	writeErr error // the error from writing git's output, if that caused the failure
 }
@@ -89,7 +90,7 @@ func (r *remote) runGit(ctx context.Context, w io.Writer, c call, args ...string
 	cmd.WaitDelay = waitDelay
 	endWithChildren(cmd)
 
-	stderr := &tailWriter{max: maxError}
+	stderr := &tailWriter{max: maxStderr}
 	out := &errorRecorder{w: w}
 	cmd.Stdout, cmd.Stderr = out, stderr
 	if c.trace != nil {
@@ -119,10 +120,14 @@ func (r *remote) runGit(ctx context.Context, w io.Writer, c call, args ...string
 		return &runError{command: command, err: out.err, writeErr: out.err}
 	}
 
-	text := strings.Join(strings.Fields(strings.ToValidUTF8(string(stderr.b), "?")), " ")
+	text, raw := string(stderr.b), string(stderr.b)
+	if r.scheme == "ssh" {
+		text, raw = parseSSHLog(text)
+	}
+	text, raw = tailOnOneLine(text), tailOnOneLine(raw)
 	if c.login.AppearsIn(text) {
 		// Discard the message, because the server echoed our credential in it.
-		text = ""
+		text, raw = "", ""
 	}
 
 	// Mention the proxy, because git's message does not say whether the error came from the proxy
@@ -130,7 +135,12 @@ func (r *remote) runGit(ctx context.Context, w io.Writer, c call, args ...string
 	if c.proxy != nil {
 		command += " through the HTTP proxy"
 	}
-	return &runError{command: command, text: r.conceal(text), raw: text, err: err}
+	return &runError{command: command, text: r.conceal(text), raw: raw, err: err}
+}
+
+func tailOnOneLine(text string) string {
+	text = text[max(len(text)-maxError, 0):]
+	return strings.Join(strings.Fields(strings.ToValidUTF8(text, "?")), " ")
 }
 
 // subcommand returns the git subcommand in args, such as "fetch". It skips any leading

@@ -47,13 +47,13 @@ func (s SSH) Check() error {
 
 // command returns the value for GIT_SSH_COMMAND, or "" if there is no key. With this value, ssh
 // reads no configuration, never prompts, and accepts only known hosts. It ends a dead connection
-// after 15 seconds.
+// after 15 seconds. [parseSSHLog] needs its log level.
 func (s SSH) command() string {
 	if s.Key == "" {
 		return ""
 	}
 
-	c := "ssh -F /dev/null -o BatchMode=yes -o StrictHostKeyChecking=yes -o IdentitiesOnly=yes" +
+	c := "ssh -F /dev/null -o BatchMode=yes -o StrictHostKeyChecking=yes -o IdentitiesOnly=yes -o LogLevel=DEBUG1" +
 		" -o IdentityAgent=none -o ConnectTimeout=30 -o ServerAliveInterval=5 -o ServerAliveCountMax=2 -i " + s.Key
 	if s.KnownHosts != "" {
 		c += " -o GlobalKnownHostsFile=/dev/null -o UserKnownHostsFile=" + s.KnownHosts
