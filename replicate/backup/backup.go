@@ -37,6 +37,7 @@
 // # Promises
 //
 // [Make] checks every byte while it copies. If no node has an intact copy of a blob, it fails.
+// If it cannot replace an archived file, it still writes its generation; see [Report.Archived].
 //
 // [Restore] trusts nothing in a backup. It checks the checksums, every catalog row, the SHA-256
 // and go.sum hash of every artifact, the signatures of tree heads and the proofs of all records.
@@ -159,6 +160,8 @@ func Make(ctx context.Context, from *Source, o Options) (Report, error) {
 	m.report.NewBlobs = m.newBlobs
 	m.report.NewBytes = m.newBytes
 	m.report.Healed = m.damageReports
+	slices.Sort(m.archived)
+	m.report.Archived = slices.Compact(m.archived)
 	if o.Bucket != nil {
 		m.report.Warning = sharedBucketWarning(o.Bucket.String(), m.liveBucket)
 	}
@@ -229,6 +232,8 @@ type Report struct {
 	// Healed contains one message for each damaged or missing file that the backup encountered.
 	Healed  []string `json:"healed,omitempty"`
 	Removed []string `json:"removed,omitempty"`
+	// Archived lists the files that a restore needs, but that remain in an offline tier.
+	Archived []string `json:"archived,omitempty"`
 	// Unchanged is true if the latest backup was already up to date, so no new one was added.
 	Unchanged bool `json:"unchanged,omitempty"`
 	// Stale, if not empty, explains why the backup may be missing committed changes.
@@ -246,6 +251,10 @@ func (r Report) Print(w io.Writer) error {
 	for _, h := range r.Healed {
 		fmt.Fprintf(w, "! %s\n", h)
 	}
+	printSome(w, "! archived, so a restore cannot read it", r.Archived)
+	if len(r.Archived) > 0 {
+		fmt.Fprintln(w, "! remove the lifecycle rule, move these files to a tier with instant access, and back up again")
+	}
 	if r.Warning != "" {
 		fmt.Fprintf(w, "! %s\n", r.Warning)
 	}
@@ -259,6 +268,8 @@ func (r Report) Print(w io.Writer) error {
 
 	what := "is complete"
 	switch {
+	case len(r.Archived) > 0:
+		what = "is written, but CANNOT BE RESTORED yet"
 	case r.Stale != "" && r.Unchanged:
 		what = "has this node's state already"
 	case r.Stale != "":

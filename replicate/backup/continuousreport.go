@@ -105,6 +105,6 @@ func printSome(w io.Writer, what string, all []string) {
 		fmt.Fprintf(w, "%s: %s\n", what, one)
 	}
 	if more := len(all) - maxPrinted; more > 0 {
-		fmt.Fprintf(w, "%s: %d more; restore --json lists all\n", what, more)
+		fmt.Fprintf(w, "%s: %d more; --json lists all\n", what, more)
 	}
 }

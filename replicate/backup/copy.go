@@ -14,6 +14,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/report/progress"
 	"modmirror/mirror/store"
+	"modmirror/mirror/store/bucket"
 )
 
 // copier copies blobs into a store, for a backup or a restore.
@@ -37,6 +38,7 @@ type copier struct {
 	newBytes      int64
 	damageReports []string // messages about damaged or missing files, for [Report.Healed]
 	skipped       []listedBlob
+	archived      []string // for [Report.Archived]
 }
 
 // fetch reads a blob from the first source with an intact copy. It returns the blob as a draft, a
@@ -189,15 +191,20 @@ func (c *copier) copyOne(ctx context.Context, to blobTarget, b listedBlob) error
 	if err != nil {
 		return err
 	}
-	if damage != nil {
-		c.reportDamage("%s was damaged in the backup, and is replaced: %v", b, damage)
-	}
 
 	isNew := !found || damage != nil
 	if isNew {
-		if err := to.put(ctx, b); err != nil {
-			return c.skipIfDamaged(b, err)
-		}
+		err = to.put(ctx, b)
+	}
+
+	switch {
+	case errors.Is(damage, bucket.ErrArchived) && errors.Is(err, bucket.ErrArchived):
+		c.finishBlob(ctx, b, blobReused)
+		return c.skipIfArchived(fmt.Sprintf("%s (%s)", blobFile(b.ref.Digest), b), err)
+	case err != nil:
+		return c.skipIfDamaged(b, err)
+	case damage != nil:
+		c.reportDamage("%s was damaged in the backup, and is replaced: %v", b, damage)
 	}
 
 	c.finishBlob(ctx, b, isNew)

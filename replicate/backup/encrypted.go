@@ -240,7 +240,9 @@ func (m *maker) writeEncrypted(ctx context.Context, d files, work string, keep i
 			return err
 		}
 
-		m.report.Removed, err = s.prune(ctx, keep)
+		if len(m.archived) == 0 { // otherwise, only an older generation may be restorable
+			m.report.Removed, err = s.prune(ctx, keep)
+		}
 		return err
 	})
 }

@@ -8,6 +8,7 @@ import (
 	"io"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/store/bucket"
 )
 
 // files abstracts a backup directory on disk ([backupDir]) or in a bucket ([bucketDir]). Names are
@@ -76,7 +77,7 @@ func (c *copier) checkFile(ctx context.Context, d files, name string, want Sum) 
 	switch {
 	case ctx.Err() != nil:
 		return nil, context.Cause(ctx)
-	case errors.Is(damage, artifact.ErrUnavailable):
+	case errors.Is(damage, artifact.ErrUnavailable) && !errors.Is(damage, bucket.ErrArchived):
 		return nil, damage
 	}
 	return damage, nil

@@ -41,21 +41,27 @@ func isForeign(ctx context.Context, d files, name string, readErr error) bool {
 }
 
 // listGenerations returns the complete generations, oldest first. A damaged manifest is an error.
-func listGenerations(ctx context.Context, d files) (all []generation, err error) {
+func listGenerations(ctx context.Context, d files) ([]generation, error) {
 	names, err := d.generationNames(ctx)
 	if err != nil {
 		return nil, err
 	}
+	return readGenerations(ctx, d, names, func(_ string, err error) error { return err })
+}
 
+// readGenerations implements listGenerations. It skips an unreadable manifest if onError returns nil.
+func readGenerations(ctx context.Context, d files, names []string,
+	onError func(name string, err error) error) (all []generation, _ error) {
 	for _, name := range names {
 		g, err := readGeneration(ctx, d, name)
 		if isForeign(ctx, d, name, err) {
 			continue
 		}
-		if err != nil {
+		if err == nil {
+			all = append(all, g)
+		} else if err := onError(name, err); err != nil {
 			return nil, err
 		}
-		all = append(all, g)
 	}
 
 	slices.SortFunc(all, func(a, b generation) int {

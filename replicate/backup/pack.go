@@ -55,7 +55,8 @@ func (m *maker) repairPacks(ctx context.Context, s *encryptedDir, work string, c
 		if err != nil {
 			return err
 		}
-		if damage != nil {
+		// An archived pack stays, because it may have zips that the mirror no longer has.
+		if m.skipIfArchived(p.file(), damage) != nil {
 			m.reportDamage("%s was missing or damaged in the backup, and is replaced: %v", p.file(), damage)
 			if err := m.warnOfDrops(ctx, s, c, p); err != nil {
 				return err

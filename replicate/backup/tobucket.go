@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 
 	"golang.org/x/sync/errgroup"
 
@@ -27,13 +28,13 @@ func (m *maker) toBucket(ctx context.Context, s bucket.Store, keep int, recipien
 	}
 	d := bucketDir{store: s, temp: workPath(os.TempDir())}
 	// Check before locking, to avoid writing a lock object among unrelated data.
-	if _, err := d.checkPrefix(ctx, marker); err != nil {
+	if _, err := d.checkPrefix(ctx, m, marker); err != nil {
 		return err
 	}
 
 	return withLock(ctx, s, func(ctx context.Context, lock *bucketLock) error {
 		d.lock = lock
-		empty, err := d.checkPrefix(ctx, marker) // check again: another backup may have run in between
+		empty, err := d.checkPrefix(ctx, m, marker) // check again: another backup may have run in between
 		if empty {
 			err = d.replace(ctx, markerName, []byte(marker))
 		}
@@ -65,7 +66,7 @@ const doctorProbe = "conditional-write-probe"
 
 // checkPrefix returns an error unless the prefix is empty, or its marker file has the given
 // content.
-func (d bucketDir) checkPrefix(ctx context.Context, marker string) (empty bool, err error) {
+func (d bucketDir) checkPrefix(ctx context.Context, m *maker, marker string) (empty bool, err error) {
 	live, err := continuous.Exists(ctx, d.store)
 	if err != nil {
 		return false, err
@@ -75,7 +76,11 @@ func (d bucketDir) checkPrefix(ctx context.Context, marker string) (empty bool, 
 			"and a copy there would be lost with it: name another bucket", d)
 	}
 
-	if err := checkMarker(ctx, d, marker); !errors.Is(err, fs.ErrNotExist) {
+	err = checkMarker(ctx, d, marker)
+	if errors.Is(err, bucket.ErrArchived) && d.hasLayoutOf(ctx, marker) {
+		return false, m.skipIfArchived(markerName, err)
+	}
+	if !errors.Is(err, fs.ErrNotExist) {
 		return false, err
 	}
 
@@ -117,7 +122,7 @@ func (d bucketDir) fill(ctx context.Context, m *maker, c *checkedCatalog) (err e
 	}
 	defer func() { err = errors.Join(err, drafts.Close()) }()
 
-	target := bucketTarget{copier: &m.copier, dir: d, sizes: sizes, drafts: drafts}
+	target := &bucketTarget{copier: &m.copier, dir: d, sizes: sizes, drafts: drafts}
 	if err := m.copyAll(ctx, target, c.blobs); err != nil {
 		return err
 	}
@@ -142,9 +147,11 @@ type bucketTarget struct {
 	dir    bucketDir
 	sizes  []int64      // each blob's size in the bucket, noObject or archivedObject, by listedBlob.index
 	drafts *store.Store // holds each blob between its check and its upload
+
+	keepsArchived atomic.Bool // the server has refused to overwrite an archived blob
 }
 
-func (t bucketTarget) has(ctx context.Context, b listedBlob) (found bool, damage, err error) {
+func (t *bucketTarget) has(ctx context.Context, b listedBlob) (found bool, damage, err error) {
 	size := t.sizes[b.index]
 	switch size {
 	case noObject:
@@ -159,8 +166,16 @@ func (t bucketTarget) has(ctx context.Context, b listedBlob) (found bool, damage
 	return true, damage, err
 }
 
-func (t bucketTarget) put(ctx context.Context, b listedBlob) error {
+func (t *bucketTarget) put(ctx context.Context, b listedBlob) error {
+	isArchived := t.sizes[b.index] == archivedObject
+	if isArchived && t.keepsArchived.Load() {
+		return bucket.ErrArchived
+	}
+
 	draft, err := t.copier.fetch(ctx, t.drafts, b.blobUse)
+	if err != nil && isArchived { // the archived copy may be the last one
+		return bucket.ErrArchived
+	}
 	if err != nil {
 		return err
 	}
@@ -168,6 +183,9 @@ func (t bucketTarget) put(ctx context.Context, b listedBlob) error {
 
 	name := blobFile(b.ref.Digest)
 	err = t.dir.put(ctx, name, io.NewSectionReader(draft, 0, b.ref.Size), sumOfRef(b.ref))
+	if errors.Is(err, bucket.ErrArchived) {
+		t.keepsArchived.Store(true)
+	}
 	// Delete a corrupted upload. The next backup may compare only sizes, and would then keep it.
 	if errors.Is(err, artifact.ErrDamaged) {
 		err = errors.Join(err, t.dir.remove(ctx, name))
@@ -225,7 +243,7 @@ func (d bucketDir) putTile(ctx context.Context, m *maker, name, file string, siz
 	if err := d.lock.check(ctx); err != nil {
 		return err
 	}
-	return d.putFile(ctx, name, file, sum)
+	return m.skipIfArchived(name, d.putFile(ctx, name, file, sum))
 }
 
 func (d bucketDir) publish(ctx context.Context, stagingDir string, m Manifest) (string, error) {

@@ -450,3 +450,46 @@ func TestBackupReplacesArchivedBlob(t *testing.T) {
 		v.restores("")
 	})
 }
+
+func TestBackupNamesArchivedFilesThatItCannotReplace(t *testing.T) {
+	bothKinds(t, func(t *testing.T, v vault) {
+		v.KeepsArchived = true
+		first := v.backup(Options{})
+		for _, name := range v.Names(generationsDir) {
+			if !strings.HasSuffix(name, manifestName) {
+				v.Archive(name)
+			}
+		}
+		if rep := v.backup(Options{}); rep.Unchanged || len(rep.Archived) > 0 {
+			t.Fatalf("with an archived catalog: got %+v, want a new generation that can be restored", rep)
+		}
+		v.restores("")
+
+		needed := slices.Concat(v.Names(blobsDir), v.Names("sumdb/"), v.Names(packsDir), v.Names(markerName),
+			v.Names(generationFile(first.Generation, manifestName)))
+		for _, name := range needed {
+			v.Archive(name)
+		}
+		before := v.Names("")
+		rep := v.backup(Options{Keep: 1})
+		for _, name := range needed {
+			if !strings.Contains(strings.Join(rep.Archived, " "), name) {
+				t.Errorf("the report names %q, want %s too", rep.Archived, name)
+			}
+		}
+		if after := v.Names(""); rep.NewBlobs > 0 || !slices.Equal(after, before) {
+			t.Errorf("got %d new blobs and the files %q, want none and %q", rep.NewBlobs, after, before)
+		}
+		if _, err := Restore(t.Context(), v.options()); !errors.Is(err, bucket.ErrArchived) {
+			t.Errorf("Restore = %v, want ErrArchived", err)
+		}
+
+		for _, name := range needed {
+			v.Set(name, v.Bytes(name))
+		}
+		if rep := v.backup(Options{Keep: 1}); len(rep.Archived) > 0 || len(rep.Removed) != 1 {
+			t.Errorf("after the rehydration: got %+v, want a complete backup that removes one generation", rep)
+		}
+		v.restores("")
+	})
+}

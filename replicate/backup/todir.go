@@ -45,7 +45,7 @@ type plainDir interface {
 // unless the newest one is up to date. It then removes all but the newest keep generations; 0 keeps
 // all.
 func (m *maker) writeDir(ctx context.Context, d plainDir, stagingDir string, c *checkedCatalog, keep int) error {
-	all, err := listGenerations(ctx, d)
+	all, err := m.readableGenerations(ctx, d)
 	if err == nil && len(all) > 0 {
 		err = checkOrder(all[len(all)-1].manifest.Point, c.manifest.Point)
 	}
@@ -79,7 +79,9 @@ func (m *maker) writeDir(ctx context.Context, d plainDir, stagingDir string, c *
 		all = append(all, generation{name: m.report.Generation, manifest: c.manifest})
 	}
 
-	m.report.Removed, err = prune(ctx, d, all, keep)
+	if len(m.archived) == 0 { // otherwise, only an older generation may be restorable
+		m.report.Removed, err = prune(ctx, d, all, keep)
+	}
 	return err
 }
 

@@ -47,9 +47,7 @@ func TestConformanceOfErrors(t *testing.T) {
 					return nil // Google has no offline tier
 				}
 				check(put(t, c.store(), "a", "x"))
-				url := c.direct + "/" + c.address.Bucket + "/prod/a"
-				client := must(blob.NewClientWithSharedKeyCredential(url, sharedKey(), nil))
-				must(client.SetTier(t.Context(), blob.AccessTierArchive, nil))
+				c.setTier(t, "a", blob.AccessTierArchive)
 			}
 			return c.store()
 		})

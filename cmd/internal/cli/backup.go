@@ -107,7 +107,10 @@ that they name.`,
 		if opts.To == "-" {
 			cmd.SetOut(cmd.ErrOrStderr())
 		}
-		return out.report(rep)
+		if err := out.report(rep); err != nil {
+			return err
+		}
+		return failIf(len(rep.Archived) > 0)
 	}
 	return cmd
 }
@@ -211,7 +214,8 @@ func backUp(ctx context.Context, node *client.Client, opts backup.Options,
 	}
 
 	rep, err = backup.Make(ctx, source, opts)
-	if err == nil && cat == nil && source.Stale == "" {
+	isUsable := err == nil && source.Stale == "" && len(rep.Archived) == 0
+	if isUsable && cat == nil {
 		noteBackup(ctx, node, api.BackupNote{Cluster: rep.Manifest.Point.Cluster})
 	}
 	return rep, errors.Join(err, source.Close())

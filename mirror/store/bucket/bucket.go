@@ -32,7 +32,8 @@ type Store interface {
 	Get(ctx context.Context, name string) (io.ReadCloser, Object, error)
 	// Stat returns an object's metadata.
 	Stat(ctx context.Context, name string) (Object, error)
-	// Put atomically writes an object of the given size, replacing any existing one.
+	// Put atomically writes an object of the given size, replacing any existing one. Azure refuses
+	// that for an archived object, with [ErrArchived].
 	Put(ctx context.Context, name string, r io.Reader, size int64) error
 	// Create is a conditional Put: it returns [ErrExists] if the name is taken. After any other
 	// error, the object may have been written. Some servers ignore the condition; see

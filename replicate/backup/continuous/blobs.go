@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/store/bucket"
 	"modmirror/replicate/catalog"
 )
 
@@ -184,7 +185,7 @@ func (u *blobUploader) uploadAll(ctx context.Context, seqs []int64,
 			defer budget.Release(weight)
 
 			*result = u.uploadChange(ctx, seq)
-			if *result == nil || errors.Is(*result, errNoLocalCopy) {
+			if *result == nil || errors.Is(*result, errNoLocalCopy) || errors.Is(*result, bucket.ErrArchived) {
 				return nil
 			}
 			if !isRetry || !IsReachable(ctx, u.w.config.Bucket) {
@@ -229,20 +230,27 @@ func (u *blobUploader) uploadChange(ctx context.Context, seq int64) error {
 		if ref := change.Manifest.Ref(kind); ref.IsZero() || !kind.IsBlob(ref.Size) {
 			continue
 		}
-		if err := u.uploadBlob(ctx, change.Manifest, kind); err != nil {
+		if err := u.uploadBlob(ctx, change.Manifest, kind, u.retries[seq].err); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (u *blobUploader) uploadBlob(ctx context.Context, m artifact.Manifest, kind artifact.Kind) error {
+// uploadBlob ensures that one blob is in the bucket. lastErr is the result of the previous attempt.
+func (u *blobUploader) uploadBlob(ctx context.Context, m artifact.Manifest, kind artifact.Kind, lastErr error) error {
 	c, ref := u.w.config, m.Ref(kind)
 	// The blob may already have been uploaded by an earlier leader or cluster, or for another
-	// change. Upload it only if the object is missing, damaged or unreadable.
+	// change. Upload it only if the object is missing, damaged, unreadable or archived.
 	err := Verify(ctx, c.Bucket, ref)
 	if err == nil {
+		err = checkTier(ctx, c.Bucket, bucket.BlobName(ref.Digest))
+	}
+	if err == nil {
 		return nil
+	}
+	if errors.Is(err, bucket.ErrArchived) && errors.Is(lastErr, bucket.ErrArchived) {
+		return err // the server refuses to overwrite it, so wait until the operator has rehydrated it
 	}
 	if !isLost(err) && !IsReachable(ctx, c.Bucket) {
 		return err

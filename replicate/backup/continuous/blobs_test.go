@@ -2,8 +2,10 @@ package continuous
 
 import (
 	"context"
+	"crypto/sha256"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -30,5 +32,72 @@ func TestSmallZipsShareTheirRoundTrips(t *testing.T) {
 		pass(2 * promised)
 
 		s.wantBackedUp(versions...)
+	})
+}
+
+func TestArchivedBlobsThatCannotBeReplacedDelayNoOthers(t *testing.T) {
+	bubble(t, func(t *testing.T, b *buckettest.Memory) {
+		b.KeepsArchived = true
+		s := newSite(t, b)
+		var uploads atomic.Int32
+		b.SetFault(func(_ context.Context, op buckettest.Op, name string) error {
+			if op == buckettest.Put && strings.HasPrefix(name, bucket.Blobs) {
+				uploads.Add(1)
+			}
+			return nil
+		})
+
+		var old []version
+		for i := range 2 * parallelUploads {
+			v := s.publish(fmt.Sprint("m", i))
+			b.Set(v.object(), v.data())
+			b.Archive(v.object())
+			old = append(old, v)
+		}
+		later := s.publish("later")
+		pass(promised)
+		if !s.confirmed(later) {
+			t.Error("a later zip is not in the bucket")
+		}
+
+		pass(time.Minute)
+		s.wantProblem("bucket", "a restore cannot read the blobs of 96 versions")
+		if got := int(uploads.Load()); got != len(old)+1 {
+			t.Errorf("got %d uploads, want one for each of %d zips", got, len(old)+1)
+		}
+
+		for _, v := range old {
+			b.Set(v.object(), b.Bytes(v.object()))
+		}
+		pass(2 * time.Minute)
+		s.wantBackedUp(old...)
+	})
+}
+
+func TestArchivedTilesThatCannotBeReplacedDelayNoOthers(t *testing.T) {
+	bubble(t, func(t *testing.T, b *buckettest.Memory) {
+		b.KeepsArchived = true
+		s := openSite(t, b, t.TempDir())
+		hash := make([]byte, 32)
+		sum := sha256.Sum256(hash)
+		tile := append(hash, sum[:]...)
+
+		const tiles, archived = 500, 480
+		for i := range tiles {
+			name := fmt.Sprintf("sumdb/sum.example.org/tile/8/0/%03d", i)
+			s.writeFile(name, tile)
+			if i < archived {
+				b.Set(name, tile)
+				b.Archive(name)
+			}
+		}
+		s.start()
+		pass(promised)
+		if got := len(b.Names(tilePrefix)); got != tiles {
+			t.Errorf("the bucket has %d tiles, want %d", got, tiles)
+		}
+
+		pass(time.Minute)
+		s.wantProblem("bucket", "archived")
 	})
 }

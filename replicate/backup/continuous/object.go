@@ -42,6 +42,18 @@ func IsUnreadable(ctx context.Context, store bucket.Store, err error) bool {
 	return errors.Is(err, bucket.ErrArchived) || errors.Is(err, fs.ErrPermission) && IsReachable(ctx, store)
 }
 
+// checkTier returns [bucket.ErrArchived] if a listing shows the object in an offline tier, as it does
+// to scrubs and drills. After a temporary restore on S3, such an object is readable for some days.
+func checkTier(ctx context.Context, store bucket.Store, name string) error {
+	for o, err := range store.List(ctx, name, "") {
+		if o.Archived {
+			return bucket.ErrArchived
+		}
+		return err
+	}
+	return nil
+}
+
 func verify(ctx context.Context, store bucket.Store, name string, ref artifact.Ref) error {
 	r, _, err := store.Get(ctx, name)
 	if err != nil {

@@ -13,6 +13,7 @@ import (
 	"modmirror/mirror/base/report/metric"
 	"modmirror/mirror/base/report/problem"
 	"modmirror/mirror/base/units"
+	"modmirror/mirror/store/bucket"
 )
 
 // A job identifies one of the leader's background tasks.
@@ -181,14 +182,19 @@ func (w *Writer) Problems(ctx context.Context, l *problem.List) {
 	if err != nil {
 		return
 	}
-	if len(p.Missing) > 0 && state.oldestRetry.err != nil && time.Since(state.oldestRetry.since) >= missingLimit {
+	switch oldest := state.oldestRetry; {
+	case len(p.Missing) == 0 || oldest.err == nil:
+	case errors.Is(oldest.err, bucket.ErrArchived): // the error has the remedy
+		l.Add(problem.Bucket, fmt.Sprintf("a restore cannot read the blobs of %s; the oldest: %v",
+			units.Count(len(p.Missing), "version"), oldest.err), "")
+	case time.Since(oldest.since) >= missingLimit:
 		remedy := "if no node has them, run modmirror import with a backup"
 		if old := w.config.previousAddresses(ctx, p.Address); len(old) > 0 {
 			remedy = "if " + old[0] + " has them, give the nodes its credential and endpoint in its cloud's variables; " + remedy
 		}
 		l.Add(problem.BucketBehind,
 			fmt.Sprintf("the bucket lacks the blobs of %s; the oldest: %v",
-				units.Count(len(p.Missing), "version"), state.oldestRetry.err),
+				units.Count(len(p.Missing), "version"), oldest.err),
 			remedy)
 	}
 	if next, _, err := replica.Catalog.Change(ctx, p.Seq); err == nil && time.Since(next.At) >= backlogLimit {

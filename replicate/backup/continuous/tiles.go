@@ -1,6 +1,7 @@
 package continuous
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io/fs"
@@ -30,8 +31,9 @@ const (
 // A tileUploader copies new and changed tiles from the data directory to the bucket. Tiles only
 // ever grow, so comparing sizes is enough to detect a change. It is not safe for concurrent use.
 type tileUploader struct {
-	w     *Writer
-	sizes map[string]int64 // the size of each tile in the bucket, by name
+	w        *Writer
+	sizes    map[string]int64 // the size of each tile in the bucket, by name
+	archived map[string]bool  // the tiles that the last listing showed in an offline tier
 	// applied is the catalog's Raft index as of the previous round, for detecting new commits.
 	applied      uint64
 	lastCommitAt time.Time // when a new commit was last detected
@@ -74,7 +76,17 @@ func (u *tileUploader) round(ctx context.Context) (time.Duration, error) {
 	if err != nil {
 		return wait, err
 	}
-	if err := u.uploadAll(ctx, dir, names); err != nil {
+
+	// A server may refuse to overwrite archived tiles, which must not hold up the others.
+	var online, archived []string
+	for _, name := range names {
+		if u.archived[name] {
+			archived = append(archived, name)
+		} else {
+			online = append(online, name)
+		}
+	}
+	if err := cmp.Or(u.uploadAll(ctx, dir, online), u.uploadAll(ctx, dir, archived)); err != nil {
 		return wait, err
 	}
 
@@ -99,12 +111,14 @@ func (u *tileUploader) isRandomTileLost(ctx context.Context) bool {
 
 // list refreshes u.sizes from a listing of the bucket, and records a loss if a tile has vanished.
 func (u *tileUploader) list(ctx context.Context) error {
-	sizes := map[string]int64{}
+	sizes, archived := map[string]int64{}, map[string]bool{}
 	for o, err := range u.w.config.Bucket.List(ctx, tilePrefix, "") {
 		if err != nil {
 			return err
 		}
-		if !o.Archived {
+		if o.Archived {
+			archived[o.Name] = true
+		} else {
 			sizes[o.Name] = o.Size
 		}
 	}
@@ -115,7 +129,7 @@ func (u *tileUploader) list(ctx context.Context) error {
 			break
 		}
 	}
-	u.sizes = sizes
+	u.sizes, u.archived = sizes, archived
 	u.listedAt = time.Now()
 	return nil
 }

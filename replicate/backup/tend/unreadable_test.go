@@ -43,6 +43,20 @@ func TestArchivedObjectsAreUploadedAgain(t *testing.T) {
 	}
 }
 
+func TestScrubReplacesTemporarilyRestoredObject(t *testing.T) {
+	run(t, func(s *site) {
+		s.bucket.ReadsArchived = true
+		s.bucket.Archive(s.publish("m").blob)
+
+		for _, want := range []int{1, 0} {
+			if st := s.scrubNow(); st.Found != want {
+				t.Errorf("the scrub finds %d versions, want %d", st.Found, want)
+			}
+			pass(soon)
+		}
+	})
+}
+
 func TestFailedRequestedScrubIsAProblem(t *testing.T) {
 	for name, end := range map[string]func(*site){
 		"until its cause ends": func(s *site) { s.bucket.SetFault(nil) },

@@ -3,6 +3,7 @@ package buckettest
 import (
 	"errors"
 	"io/fs"
+	"strings"
 	"testing"
 
 	"modmirror/mirror/artifact"
@@ -46,6 +47,21 @@ func ConformKinds(t *testing.T, open func(t *testing.T, kind error) bucket.Store
 			if !errors.Is(listed, kind) {
 				t.Errorf("the listing reports %v, want %q", listed, kind)
 			}
+			if kind == bucket.ErrArchived {
+				overwriteArchived(t, store)
+			}
 		})
+	}
+}
+
+// overwriteArchived checks that a Put either makes the object readable, or says that it stays archived.
+func overwriteArchived(t *testing.T, store bucket.Store) {
+	putErr := store.Put(t.Context(), "a", strings.NewReader("new"), 3)
+	data, readErr := bucket.Read(t.Context(), store, "a", 10)
+
+	isReplaced := putErr == nil && string(data) == "new"
+	isKept := errors.Is(putErr, bucket.ErrArchived) && retry.Of(putErr) == nil && errors.Is(readErr, bucket.ErrArchived)
+	if !isReplaced && !isKept {
+		t.Errorf("Put = %v, then Read = %q, %v; want the new bytes, or ErrArchived from both", putErr, data, readErr)
 	}
 }

@@ -59,6 +59,8 @@ type Memory struct {
 	Address       string // defaults to "s3://memory/test"
 	Unconditional bool   // if true, Create overwrites existing objects
 	Versioned     bool   // Versions also counts replaced and deleted objects
+	KeepsArchived bool   // Put fails for an archived object, as on Azure
+	ReadsArchived bool   // archived objects are readable, as after a temporary restore on S3
 
 	mu       sync.Mutex
 	objects  map[string]object // guarded by mu
@@ -163,10 +165,14 @@ func (m *Memory) find(name string) (object, error) {
 // findOnline is like find, but fails for an archived object.
 func (m *Memory) findOnline(name string) (object, error) {
 	o, err := m.find(name)
-	if o.archived {
-		err = fmt.Errorf("%s/%s: %w: %w", m, name, bucket.ErrArchived, artifact.ErrUnavailable)
+	if o.archived && !m.ReadsArchived {
+		err = m.archivedError(name)
 	}
 	return o, err
+}
+
+func (m *Memory) archivedError(name string) error {
+	return fmt.Errorf("%s/%s: %w: %w", m, name, bucket.ErrArchived, artifact.ErrUnavailable)
 }
 
 // beginRequest counts a request, and returns the error that the current [Fault] injects, if any.
@@ -235,7 +241,13 @@ func (m *Memory) Put(ctx context.Context, name string, r io.Reader, size int64) 
 	if _, err := io.ReadFull(r, data); err != nil {
 		return fmt.Errorf("read the bytes for %s: %w", name, err)
 	}
-	return m.mutate(ctx, Put, name, func() error { m.store(name, data); return nil })
+	return m.mutate(ctx, Put, name, func() error {
+		if m.KeepsArchived && m.objects[name].archived {
+			return m.archivedError(name)
+		}
+		m.store(name, data)
+		return nil
+	})
 }
 
 // Create implements [bucket.Store].
