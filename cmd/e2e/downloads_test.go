@@ -118,7 +118,8 @@ func TestGoDownloadIgnoresGitHubToken(t *testing.T) {
 	publishToolchains(s)
 
 	for flag, status := range map[string]int{"--require-login=false": 200, "--require-login": 401} {
-		p := s.Start(flag, "--log-level=debug")
+		accessLog := t.TempDir() + "/access.log"
+		p := s.Start(flag, "--log-level=debug", "--access-log", accessLog)
 		token := strings.TrimSpace(s.MustRun("token", "add", "ci-"+strings.ToLower(http.StatusText(status)),
 			"--read", "corp.example", "--data-dir", s.Data))
 		getWithHeader(t, p.URL+goArchive, "Authorization", "token "+token, http.StatusOK)
@@ -129,7 +130,11 @@ func TestGoDownloadIgnoresGitHubToken(t *testing.T) {
 		}
 
 		s.MustStop(p)
-		if strings.Contains(bodies+p.Output(), secret) {
+		lines := harness.ReadFile(t, accessLog)
+		if !strings.Contains(lines, `"client":"token ci-`) {
+			t.Errorf("%s: the access log does not name the token:\n%s", flag, lines)
+		}
+		if strings.Contains(bodies+lines+p.Output(), secret) {
 			t.Errorf("%s: the GitHub token is in a response or the log", flag)
 		}
 	}

@@ -6,6 +6,7 @@ import (
 
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/config"
+	"modmirror/cmd/internal/feature/dl"
 	"modmirror/cmd/internal/server/apiport"
 	"modmirror/cmd/internal/server/debug"
 	"modmirror/mirror"
@@ -64,7 +65,8 @@ func (n *Node) openRoutes() error {
 	if err != nil {
 		return err
 	}
-	n.port.Open(auth.AcceptUploadForms(n.website.Site.ErrorsAsPages(handler, pages.withSession)))
+	handler = n.website.Site.ErrorsAsPages(handler, pages.withSession)
+	n.port.Open(dl.AcceptSetupGo(auth.AcceptUploadForms(handler)))
 	return nil
 }
 

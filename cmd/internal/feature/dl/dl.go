@@ -42,8 +42,13 @@ type server struct {
 // Handler returns the handler for /dl/.
 func Handler(c Config) http.Handler {
 	s := server{c, dl.NewSums()}
-	h := c.Mirror.Handle(mirror.Options{Repeat: true}, s.serve)
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { h.ServeHTTP(w, withoutGitHubToken(r)) })
+	return c.Mirror.Handle(mirror.Options{Repeat: true}, s.serve)
+}
+
+// AcceptSetupGo lets a request for /dl/ carry its token in the form of actions/setup-go. It must wrap
+// everything that identifies clients, including the access log.
+func AcceptSetupGo(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { next.ServeHTTP(w, withoutGitHubToken(r)) })
 }
 
 // withoutGitHubToken handles the header "Authorization: token X" of actions/setup-go. By default, X
@@ -51,7 +56,7 @@ func Handler(c Config) http.Handler {
 // mirror's own format is kept.
 func withoutGitHubToken(r *http.Request) *http.Request {
 	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
-	if !strings.EqualFold(scheme, "token") {
+	if !strings.EqualFold(scheme, "token") || !strings.HasPrefix(r.URL.Path, prefix) {
 		return r
 	}
 
