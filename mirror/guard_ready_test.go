@@ -83,6 +83,25 @@ func TestListsAndRefusalsAgreeOnReadyFixes(t *testing.T) {
 	}
 }
 
+func TestRefuseAllNamesAWaitingFix(t *testing.T) {
+	for introduced, listed := range map[string]string{"0": "", "1.0.0": "v0.9.0"} {
+		runInBubble(t, "introduced in "+introduced, func(t *testing.T) {
+			g := newWithFeed(t, `{"id":"GO-1","affected":[{"package":{"name":"example.com/lib"},`+
+				`"ranges":[{"events":[{"introduced":"`+introduced+`"},{"fixed":"1.1.0"}]}]}]}`)
+			g.requiring("lib@v0.9.0")
+			g.requiring("lib@v1.0.0")
+			g.age()
+			g.requiring("new@v1.0.0")
+			g.requiring("lib@v1.1.0", "new@v1.0.0")
+			g.apply("rules: [" + exemptingHold + ", {advisories: /feed, refuse: all}]")
+
+			g.want(vulnerableZip, 403, "newest allowed version: v1.1.0")
+			g.want(libPath+"@v/v1.1.0.zip", 200, "")
+			g.lists(libPath, listed)
+		})
+	}
+}
+
 func TestWaitingFix(t *testing.T) {
 	for name, scenario := range map[string]func(*ruled){
 		"is served by name, and stays unlisted": func(g *ruled) {
@@ -92,6 +111,10 @@ func TestWaitingFix(t *testing.T) {
 				g.lists(base, "v1.0.0")
 				g.want(base+"@latest", 200, "v1.0.0")
 			}
+		},
+		"is not suggested in place of a version in its cooldown": func(g *ruled) {
+			g.requiring("lib@v1.2.0")
+			g.want(libPath+"@v/v1.2.0.zip", 403, "newest allowed version: v1.0.0")
 		},
 		"is unlisted without refuse: fixable": func(g *ruled) {
 			g.apply("rules: [" + exemptingHold + ", {advisories: /feed, refuse: malicious}]")

@@ -62,6 +62,25 @@ func TestSitesAndDryRunAgreeOnWaitingFix(t *testing.T) {
 	wantEverywhere(fix.Version, http.StatusForbidden)
 }
 
+func TestRefuseAllNamesAWaitingFixAtAnEdge(t *testing.T) {
+	t.Parallel()
+	o := newBranchOffice(t, harness.CompanyHost)
+	old, _ := o.AddPublic("lib"), o.AddPublic("text")
+	fix := o.Add("example.com/lib@v1.1.0\n-- go.mod --\nmodule example.com/lib\nrequire example.com/text v1.0.0\n")
+	o.WantStatus(o.centre, zipAt(old), http.StatusOK)
+
+	const format = "rules: [{advisories: %s, refuse: all}, {hold: '*', for: 7d, fixes: exempt}]"
+	feed := o.Write("feed.json", advisoryFixedIn(1, fix))
+	o.runAtCentre("policy", "apply", o.Write("policy.yaml", fmt.Sprintf(format, feed)))
+	o.WaitStatus(o.centre, zipAt(old), http.StatusForbidden)
+
+	edge := o.startEdge()
+	for _, p := range []*harness.Process{o.centre, edge} {
+		o.WantContains(o.WantStatus(p, zipAt(old), http.StatusForbidden), "newest allowed version: "+fix.Version)
+	}
+	o.WantStatus(edge, zipAt(fix), http.StatusOK)
+}
+
 func TestWaiverForADelayedRefusal(t *testing.T) {
 	t.Parallel()
 	o := newBranchOffice(t, harness.CompanyHost)

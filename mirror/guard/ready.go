@@ -52,6 +52,14 @@ func (m Module) IsExemptFix(version string) bool {
 	return isFix && m.Rule(version).isExemptFix && !m.guard.isPrivate(mv)
 }
 
+// HighestFix returns the highest version that an advisory for the given one lists as fixed, or "".
+func (m Module) HighestFix(version string) string {
+	if m.rules == nil || m.facts.Fixes == nil {
+		return ""
+	}
+	return m.rules.HighestFix(m.At(version), *m.facts)
+}
+
 // LookUpFix returns when an exempt fix is ready, or the zero time if nothing is known to delay it.
 // Until the deadline, it fetches what [Module.IsWaitingFix] needs.
 func (m Module) LookUpFix(ctx context.Context, version string, deadline time.Time) time.Time {

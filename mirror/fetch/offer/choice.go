@@ -41,6 +41,8 @@ type choice struct {
 	// version has a refused one.
 	readsLicence bool
 	withheld     map[string]bool // the versions that withoutRelicensed has omitted
+	// keepsWaitingFixes makes the choice include the exempt fixes that are not ready.
+	keepsWaitingFixes bool
 	// ownPath is set when the embedded rules are for an alias of the module (the path of its
 	// hosting repository). It filters by the rules for the module path itself, and choose applies
 	// it first.
@@ -198,7 +200,7 @@ func (c *choice) newest(ctx context.Context) (string, error) {
 
 // newestOf is like newest, but the caller supplies the version list.
 func (c *choice) newestOf(ctx context.Context, list []byte) (string, error) {
-	in := c.inputs(list, c.cachedOnly, c.readsLicence)
+	in := c.inputs(list, c.cachedOnly, c.readsLicence, c.keepsWaitingFixes)
 	newest, ok := c.newestAllowed.get(in)
 	if ok {
 		return newest, nil
@@ -326,9 +328,7 @@ func (c *choice) withoutRefused(ctx context.Context, versions []string) ([]strin
 		return nil, err
 	}
 
-	kept := filterVersions(versions, func(v string) bool {
-		return !c.IsDenied(ctx, v) && !c.IsRetracted(v) && !c.IsWaitingFix(ctx, v)
-	})
+	kept := filterVersions(versions, func(v string) bool { return !c.IsDenied(ctx, v) && !c.isHidden(ctx, v) })
 	withMinAge := filterVersions(kept, func(v string) bool { return c.Rule(v).MayHold() })
 	allAllowed := len(withMinAge) == 0 && len(kept) == len(versions)
 	if len(kept) == 0 || allAllowed {

@@ -1,6 +1,7 @@
 package offer
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -8,6 +9,7 @@ import (
 	"golang.org/x/mod/semver"
 	"golang.org/x/sync/errgroup"
 
+	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/modquery"
 )
 
@@ -76,4 +78,44 @@ func (c *choice) fixesToPick(ctx context.Context, fixes []string, hasStored map[
 		}
 	}
 	return picked
+}
+
+// isHidden reports whether the choice omits a version that clients can download.
+func (c *choice) isHidden(ctx context.Context, version string) bool {
+	if c.IsWaitingFix(ctx, version) { // at a site, it also counts as retracted
+		return !c.keepsWaitingFixes
+	}
+	return c.IsRetracted(version)
+}
+
+// suggestion returns the version that a refusal names, or "". A fix that is not ready may fail a
+// build, so it is named only if lists offer nothing, or no upgrade from a vulnerable version.
+func (c *choice) suggestion(ctx context.Context, refusal *artifact.PolicyError) string {
+	offered, err := c.newest(ctx)
+	needsFix := offered == "" || refusal.OnlyCode && semver.Compare(offered, refusal.Module.Version) < 0
+	if err != nil || !needsFix {
+		return offered
+	}
+
+	c.keepsWaitingFixes = true
+	if fix, _ := c.newest(ctx); fix != "" && c.IsWaitingFix(ctx, fix) { // fix is empty after an error
+		return fix
+	}
+	return cmp.Or(c.fixAtCentre(ctx, refusal.Module.Version), offered)
+}
+
+// fixAtCentre returns a fix that an edge's centre serves, although its lists may hide it, or "".
+func (c *choice) fixAtCentre(ctx context.Context, vulnerable string) string {
+	if !c.IsFilteredByCentre() || c.release(vulnerable) != vulnerable {
+		return ""
+	}
+
+	fix := c.HighestFix(vulnerable)
+	if fix == "" || c.IsDenied(ctx, fix) || c.isHidden(ctx, fix) {
+		return ""
+	}
+	if _, _, err := c.config.Resolver.Query(c.lookupCtx, c.At(fix), c.cachedOnly); err != nil {
+		return ""
+	}
+	return fix
 }

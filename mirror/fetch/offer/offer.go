@@ -279,12 +279,12 @@ func (r rules) explain(ctx context.Context, err error, cachedOnly bool) error {
 		defer stop()
 
 		c.readsLicence = true
-		refusal.Newest, _ = c.newest(ctx) // after an error, the refusal suggests no version
+		refusal.Newest = c.suggestion(ctx, refusal)
 	}
 	return refusal
 }
 
-// Recommended returns the version that a refusal would suggest, or "". It uses only local data, and
+// Recommended returns the newest version that lists offer, or "". It uses only local data, and
 // chooses among the stored versions and the given ones.
 func (f *Filter) Recommended(ctx context.Context, path string, alias guard.Alias, listed []string) (string, error) {
 	r, err := f.rulesOf(ctx, path, alias)

@@ -61,6 +61,21 @@ func (p *Policy) IsFix(mv module.Version, facts Facts) bool {
 	})
 }
 
+// HighestFix returns the highest version that an advisory for mv lists as fixed, or "".
+func (p *Policy) HighestFix(mv module.Version, facts Facts) (highest string) {
+	for _, e := range p.byPath.find(nil, names.Fold(mv.Path)) {
+		if e.kind != kindAdvisories {
+			continue
+		}
+		for _, fix := range facts.Fixes(e.source, mv.Path, mv.Version) {
+			if fix.Exact && semver.Compare(fix.From, highest) > 0 {
+				highest = fix.From
+			}
+		}
+	}
+	return highest
+}
+
 // FactsOf returns Facts backed by the given feeds, which are keyed by source.
 func FactsOf(feeds map[string]*advisory.Index, now func() time.Time) Facts {
 	return Facts{
