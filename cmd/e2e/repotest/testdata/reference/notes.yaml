@@ -105,7 +105,7 @@ settings:
   retry-for: >-
     See [what a client sees](reference.md#retries-and-timeouts). With `GOPROXY=a|b`, the `go` command turns to `b` only
     after this wait. To fail over sooner, lower it.
-  fetch-timeout: If the checksum database does not know the version yet, the node waits for up to 80% of this time.
+  fetch-timeout: If the checksum database does not know the version yet, the node waits for up to 80% of this time. It starts anew while a git clone is arriving.
   audit-keep: >-
     The newest 1,000 entries never expire. In an export without filters, a gap in the numbers means that entries have expired or exceeded a
     [size limit](#fixed-limits).
