@@ -29,7 +29,7 @@ bench-refill: linux build ## the time until a new node holds 100,000 versions (R
 bench-wan: linux ## the cost of several datacenters, and of slow links (as root); BENCH=blob, rest, laptop, zone, edge or breaking measures one part
 	$(PLAIN_TEST) -tags wan,bench -v -run '^TestOwnSpeed$$' ./replicate/replicatetest/wannet
 	$(PLAIN_TEST) -tags wan,bench -v -timeout 20m -run '^TestBenchWAN$$/($(BENCH))' ./cmd/e2e/wan
-	$(PLAIN_TEST) -tags wan,bench -v -timeout 30m -parallel 9 -run '^TestBenchSlowLinks$$/($(BENCH))' ./cmd/e2e/wan
+	$(PLAIN_TEST) -tags wan,bench -v -timeout 30m -parallel 5 -run '^TestBenchSlowLinks$$/($(BENCH))' ./cmd/e2e/wan
 
 bench-failover: linux ip etcd strace ## the failover time against etcd, and elections under faults (as root); BENCH=freeze, faults, loss or busy measures one part
 	$(PLAIN_TEST) -tags wan,bench -v -timeout 30m -run '^TestBenchFailover$$/($(BENCH))' ./cmd/e2e/wan

@@ -48,7 +48,10 @@ func TestBenchSlowLinks(t *testing.T) {
 	run := func(layout string, start func(*slowSite), b slowBuild) {
 		name := fmt.Sprintf("%s-%dMbit", layout, b.mbits)
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+			if b.mbits < 10 { // side by side, faster links would wait for the CPU
+				t.Parallel()
+			}
+
 			s := newSlowSite(t, b)
 			start(s)
 			result := s.compare(name)
