@@ -99,9 +99,9 @@ systemd: linux build prometheus ## the packages and the tutorial, in containers 
 	@$(PACKAGE) bin/dist $$(go env GOARCH)
 	$(WITH_IMAGE) $(PLAIN_TEST) -tags systemd -parallel 3 -timeout 30m ./cmd/e2e/systemd
 
-failover: linux ip balancers ## run builds during a series of short failures (Linux, as root); SEED, KINDS and BUILDS select them
-	$(GO_TEST) -tags wan -v -timeout 50m ./cmd/e2e/failover \
+failover: linux ip balancers ## run builds during short failures and on half-broken networks (Linux, as root); SEED, KINDS and BUILDS select them
+	$(GO_TEST) -tags wan -v -parallel 2 -timeout 50m ./cmd/e2e/failover \
 		-failover.seed=$(or $(SEED),1) -failover.kinds='$(KINDS)' -failover.builds=$(or $(BUILDS),1050)
 
-failover-short: ## a tenth of the builds of make failover
-	@$(MAKE) failover SEED=2 BUILDS=100
+failover-short: ## two short failures and two lasting faults of make failover
+	@$(MAKE) failover SEED=2 BUILDS=100 KINDS='partition-edge|source-slow|mtu-peers-leader|mtu-one-way-follower'

@@ -3,7 +3,10 @@
 package failover
 
 import (
+	"cmp"
 	"context"
+	"crypto/rand"
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"os"
@@ -43,7 +46,8 @@ func (b *build) String() string {
 
 // publish adds the version that build number i of a round needs. Every third module is private.
 // Every fourth is new, and the mirror has an older version of the others from the previous round.
-func (s *site) publish(round, i int) module.Version {
+// The zip of a public module grows by about padding bytes.
+func (s *site) publish(round, i, padding int) module.Version {
 	name, version := fmt.Sprint("m", i), fmt.Sprintf("v1.%d.0", round)
 	if i%4 == 3 {
 		name += fmt.Sprint("r", round)
@@ -52,6 +56,8 @@ func (s *site) publish(round, i int) module.Version {
 		return harness.AddTag(s.git, "team/"+name, version)
 	}
 
+	data := make([]byte, padding)
+	rand.Read(data)
 	s.DB.Grow(20) // so that there are new tiles
 	return s.Add(fmt.Sprintf(`example.com/%s@%s
 -- go.mod --
@@ -61,11 +67,20 @@ require example.com/stored v1.0.0
 -- a.go --
 package a
 import _ "example.com/stored"
-`, name, version))
+-- data.txt --
+%[3]s
+`, name, version, base64.StdEncoding.EncodeToString(data)))
+}
+
+// runBuild runs a build, and sets its result.
+func (s *site) runBuild(ctx context.Context, b *build) {
+	begin := time.Now()
+	b.isOlder, b.err = s.goGet(ctx, b)
+	b.took = time.Since(begin)
 }
 
 // goGet runs the go command of a build, and reports whether it chose another version than b.want.
-func (s *site) goGet(b *build) (isOlder bool, err error) {
+func (s *site) goGet(ctx context.Context, b *build) (isOlder bool, err error) {
 	dir, err := os.MkdirTemp(s.Dir, "client-")
 	if err != nil {
 		return false, err
@@ -76,17 +91,18 @@ func (s *site) goGet(b *build) (isOlder bool, err error) {
 		return false, err
 	}
 
-	sumDB := []string{"GOSUMDB=" + s.Key.Verifier}
+	sumDB := []string{"GOSUMDB=" + cmp.Or(b.through.sumDB, s.Key.Verifier)}
 	if b.publicSumDB {
 		sumDB = []string{"GOSUMDB=" + s.DB.Key(), "GONOSUMDB=" + harness.GitHost}
 	}
 
-	ctx, cancel := context.WithTimeout(s.T.Context(), buildLimit)
+	ctx, cancel := context.WithTimeout(ctx, buildLimit)
 	defer cancel()
 	cmd := b.through.clients.Command(ctx, "go", "get", "-x", b.want.Path+"@"+b.query)
 	cmd.Dir = dir
 	cmd.Env = slices.Concat(s.Env(), s.Client, sumDB, []string{noProxy,
-		"GOPROXY=https://ci:" + s.clientToken + "@" + b.through.addr, "GOPATH=" + filepath.Join(dir, "_gopath"),
+		"GOPROXY=https://ci:" + cmp.Or(b.through.token, s.clientToken) + "@" + b.through.addr,
+		"GOPATH=" + filepath.Join(dir, "_gopath"),
 		"GOFLAGS=-modcacherw", "GOENV=off", "GOTOOLCHAIN=local", "CGO_ENABLED=0"})
 
 	out, err := cmd.CombinedOutput()

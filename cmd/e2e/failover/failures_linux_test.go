@@ -29,6 +29,8 @@ type failure struct {
 	disables int
 }
 
+func (f failure) String() string { return f.name }
+
 var failures = []failure{
 	{name: "partition-site", begin: (*episode).partitionSite, lacksSource: mayUseVictim},
 	{name: "partition-node", begin: (*episode).partitionNode, lacksSource: mayUseVictim},

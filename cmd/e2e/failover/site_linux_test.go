@@ -9,7 +9,6 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -30,6 +29,7 @@ import (
 const (
 	internet = "internet" // the upstream with its checksum database, and the git host
 	branch   = "branch"   // the edge
+	alone    = "alone"    // the single node
 )
 
 const (
@@ -45,11 +45,12 @@ type site struct {
 	hosts map[string]*wannet.Host
 	link  wannet.Policy // between any two zones, while there is no failure
 	ca    *harness.Authority
+	dns   map[*harness.Node]*nameserver
 
 	git               *gittest.Host
 	upstream, gitHost *source
 	zones             []*zone
-	edge              *harness.Node
+	edge, single      *harness.Node
 	entrances         []entrance
 	clientToken       string
 }
@@ -65,6 +66,8 @@ type entrance struct {
 	name, addr string
 	clients    *wannet.Host // runs the go commands, in the server's zone
 	direct     *zone        // the zone whose node this is; nil for a balancer or the edge
+
+	token, sumDB string // the client's token and GOSUMDB, if they differ from the cluster's
 }
 
 // source is a server on the internet that can fail. It always fails for a module named "broken".
@@ -73,6 +76,7 @@ type source struct {
 	delay atomic.Int64 // of each response, in nanoseconds
 }
 
+// newSite starts the network and the sources.
 func newSite(t *testing.T, seed uint64) *site {
 	network, err := wannet.New(wannet.Config{Seed: seed})
 	if err != nil {
@@ -85,13 +89,12 @@ func newSite(t *testing.T, seed uint64) *site {
 	// The nodes choose Raft's LAN timeouts with an even seed, and its WAN timeouts with an odd one.
 	s.link.Delay = []time.Duration{2 * time.Millisecond, 25 * time.Millisecond}[seed%2]
 
-	s.compile()
+	s.Bin = *binary
 	s.addHosts()
+	s.startNameservers()
 	s.healNetwork()
 	s.startSources(seed)
-	s.startNodes()
-	s.startBalancers()
-	s.startEdge()
+	s.AddPublic("stored")
 	return s
 }
 
@@ -100,18 +103,6 @@ func (s *site) check(err error) {
 	if err != nil {
 		s.T.Fatal(err)
 	}
-}
-
-// compile builds modmirror with failpoints, which can slow its disk down.
-func (s *site) compile() {
-	if s.Bin = *binary; s.Bin != "" {
-		return
-	}
-
-	s.Bin = filepath.Join(s.Dir, "modmirror")
-	cmd := exec.Command("go", "build", "-tags=faults", "-ldflags=-s -w", "-o", s.Bin, "modmirror/cmd/modmirror")
-	cmd.Stderr = s.T.Output()
-	s.check(cmd.Run())
 }
 
 // addHosts creates the machines, and one certificate for all of them.
@@ -134,7 +125,7 @@ func (s *site) addHosts() {
 		z := &zone{name: "z" + number, node: addNode("n"+number, "z"+number)}
 		s.zones, s.Nodes = append(s.zones, z), append(s.Nodes, z.node)
 	}
-	s.edge = addNode("edge", branch)
+	s.edge, s.single = addNode("edge", branch), addNode("single", alone)
 	add("upstream", internet)
 	add("git", internet)
 
@@ -145,7 +136,7 @@ func (s *site) addHosts() {
 
 // healNetwork ends every partition.
 func (s *site) healNetwork() {
-	all := []string{"z1", "z2", "z3", branch, internet}
+	all := []string{"z1", "z2", "z3", branch, alone, internet}
 	for i, a := range all {
 		for _, b := range all[:i] {
 			s.net.Both(a, b, s.link)
@@ -162,13 +153,10 @@ func (s *site) healNetwork() {
 }
 
 func (s *site) startSources(seed uint64) {
-	certificate, err := tls.LoadX509KeyPair(filepath.Join(s.Dir, "server.pem"), filepath.Join(s.Dir, "server.key"))
-	s.check(err)
-
 	start := func(h *wannet.Host, next http.Handler) *source {
 		src := new(source)
 		src.Spoiler = harness.NewSpoiler(s.T, harness.SpoilerConfig{
-			Certificate: certificate,
+			Certificate: s.ca.Server(h.Name(), h.Name()+domain),
 			Seed:        seed,
 			Listen:      func() (net.Listener, error) { return h.Listen("tcp", h.Addr().String()+":8443") },
 			Next: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -179,6 +167,7 @@ func (s *site) startSources(seed uint64) {
 				}
 			}),
 		})
+		src.URL = "https://" + h.Name() + domain + ":8443"
 		return src
 	}
 	s.upstream, s.gitHost = start(s.hosts["upstream"], s.Upstream), start(s.hosts["git"], s.git.Mux)
@@ -187,7 +176,7 @@ func (s *site) startSources(seed uint64) {
 func (s *site) startNodes() {
 	config := fmt.Sprintf("private: [{match: %s/*/*, git: '%s/{path}', user: mirror, password-file: %s}]\n",
 		harness.GitHost, s.gitHost.URL, s.Write("password", gittest.Password))
-	s.Source = []string{"--upstream", s.upstream.URL, s.KeyFlag(), "--config", s.Write("modmirror.yaml", config)}
+	s.Source = []string{"--upstream", s.upstream.URL, "--config", s.Write("modmirror.yaml", config)}
 
 	for _, z := range s.zones {
 		n := z.node
@@ -195,9 +184,10 @@ func (s *site) startNodes() {
 		s.check(unix.Mount("tmpfs", n.Dir, "tmpfs", 0, fmt.Sprint("mode=700,size=", diskSize)))
 		s.T.Cleanup(func() { s.check(unix.Unmount(n.Dir, unix.MNT_DETACH)) })
 
-		n.Extra = []string{"--zone", z.name}
+		n.Extra = append(n.Extra, "--zone", z.name, s.KeyFlag())
 		s.launch(n, s.Args(n)...)
-		s.entrances = append(s.entrances, entrance{n.Name, n.Listen, s.hosts[z.name+"-clients"], z})
+		s.entrances = append(s.entrances,
+			entrance{name: n.Name, addr: n.Listen, clients: s.hosts[z.name+"-clients"], direct: z})
 	}
 
 	s.waitForWrites(s.Nodes...)

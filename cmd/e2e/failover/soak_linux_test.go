@@ -1,16 +1,12 @@
 //go:build wan
 
-// Package failover runs real builds through a cluster during one short failure after the other.
-// See README.md.
 package failover
 
 import (
 	"cmp"
-	"flag"
 	"fmt"
 	"hash/crc32"
 	"math/rand/v2"
-	"regexp"
 	"slices"
 	"sync"
 	"testing"
@@ -18,13 +14,6 @@ import (
 
 	"modmirror/mirror/base/task"
 	"modmirror/replicate/replicatetest/wannet"
-)
-
-var (
-	seed       = flag.Uint64("failover.seed", 1, "chooses the failures, their victims and lengths, and the builds")
-	buildCount = flag.Int("failover.builds", 100, "how many builds to run; each failure has 50")
-	kinds      = flag.String("failover.kinds", "", "a regular expression that selects the kinds of failure")
-	binary     = flag.String("failover.binary", "", "the absolute path of a modmirror to test in place of this tree")
 )
 
 const (
@@ -39,9 +28,12 @@ const (
 
 // Promises 12 and 16: every build passes, and gets the newest version while its sources work.
 func TestShortFailuresFailNoBuild(t *testing.T) {
-	selected := selectFailures(t)
+	selected := selectKinds(t, failures)
+	t.Parallel()
 	s := newSite(t, *seed)
-	s.AddPublic("stored")
+	s.startNodes()
+	s.startBalancers()
+	s.startEdge()
 
 	warmUp := s.plan(0, failure{name: "none", begin: func(*episode) {}}, 0)
 	warmUp.run()
@@ -58,24 +50,6 @@ func TestShortFailuresFailNoBuild(t *testing.T) {
 
 	t.Logf("seed %d: %d of %d builds pass", *seed, passed, total)
 	s.WaitInSync()
-}
-
-// selectFailures returns the kinds that the flags ask for, in the order of the seed.
-func selectFailures(t *testing.T) (selected []failure) {
-	pattern, err := regexp.Compile(*kinds)
-	if err != nil {
-		t.Fatalf("-failover.kinds: %v", err)
-	}
-
-	for _, i := range rand.New(rand.NewPCG(*seed, 0)).Perm(len(failures)) {
-		if pattern.MatchString(failures[i].name) {
-			selected = append(selected, failures[i])
-		}
-	}
-	if len(selected) == 0 {
-		t.Fatalf("-failover.kinds: %q matches none of the kinds in README.md", *kinds)
-	}
-	return selected
 }
 
 // episode is one failure, with the builds that meet it.
@@ -97,7 +71,7 @@ func (s *site) plan(round int, f failure, repetition int) *episode {
 	random := rand.New(rand.NewPCG(*seed, uint64(crc32.ChecksumIEEE([]byte(f.name)))+uint64(repetition)))
 	e := &episode{site: s, failure: f, end: s.healNetwork, lasts: 5 * time.Second}
 	for i := range buildsPerFailure {
-		e.builds = append(e.builds, &build{want: s.publish(round, i)})
+		e.builds = append(e.builds, &build{want: s.publish(round, i, 0)})
 	}
 
 	if round > 0 {
@@ -132,9 +106,7 @@ func (e *episode) run() (passed int) {
 	for _, b := range e.builds {
 		builds.Go(func() {
 			task.Sleep(ctx, margin+b.start)
-			begin := time.Now()
-			b.isOlder, b.err = e.goGet(b)
-			b.took = time.Since(begin)
+			e.runBuild(ctx, b)
 		})
 	}
 
