@@ -158,7 +158,7 @@ var (
 	promToken    = regexp.MustCompile(`^(?:"(?:[^"\\]|\\.)*"|\$\w+|\d+(?:\.\d+)?(?:[smhdwy]\b)?|\w+|=~|!~|!=|==|>=|<=|[-+*/=<>(){}\[\],])`)
 	promWord     = regexp.MustCompile(`^[a-zA-Z_]\w*$`)
 	promWords    = strings.Fields("by without on ignoring group_left group_right and or unless offset bool")
-	promFunction = strings.Fields("sum min max avg count rate increase delta changes histogram_quantile time predict_linear clamp_min absent vector label_replace")
+	promFunction = strings.Fields("sum min max avg count rate increase delta changes histogram_quantile time predict_linear clamp_min last_over_time absent vector label_replace")
 )
 
 // checkExpr checks that expr has balanced brackets, and uses only known functions, metrics and

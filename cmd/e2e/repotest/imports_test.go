@@ -53,7 +53,7 @@ var layers = map[string]string{
 	"mirror/upstream":     ". > git",
 	"mirror/upstream/git": ". > lfs",
 	"mirror/auth":         "oidc > . > private",
-	"mirror/base":         "flight credential > retry > disk egress fairshare stall > report > textfile > task bounded expiry lru suggest units > " + leaves,
+	"mirror/base":         "flight credential > retry > stall > disk egress fairshare > report > textfile > task bounded expiry lru suggest units > " + leaves,
 	"mirror/base/retry":   "outlast > .",
 	"mirror/base/report":  "logqueue metric problem progress",
 	"mirror/base/disk":    ". > fault",
