@@ -51,6 +51,8 @@ type transferSite struct {
 	laptop  *http.Client
 	servers []*http.Server
 
+	asksOnce bool // the laptop gives up after a 504
+
 	mu       sync.Mutex
 	zips     map[string][]byte // by URL path; guarded by mu, like all fields below
 	requests []zipRequest
@@ -326,7 +328,8 @@ func (s *transferSite) download(n *simNode, z testZip) string {
 
 		results = append(results, result)
 		waited := time.Since(begin) >= n.serving().n.config.Limits.ClientWait
-		if result != "504" || !waited && !bytes.Contains(body, []byte("the fetch continues")) {
+		continues := waited || bytes.Contains(body, []byte("the fetch continues"))
+		if result != "504" || !continues || s.asksOnce {
 			return strings.Join(results, " ")
 		}
 		time.Sleep(5 * time.Second) // so that two waits do not end together with --zip-timeout

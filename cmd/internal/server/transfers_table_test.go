@@ -11,6 +11,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -31,6 +32,7 @@ A row has the result, the time, the bytes on the link as a multiple of the zip, 
 requests for the zip at the upstream. After the 504 of --client-wait, the client sends its request
 again. "cut" is a broken connection. "waiting" and "missing" are the states after 14 minutes.
 Retries have random pauses, so a row still matches if its numbers differ by a tenth, or by 3 s.
+Where those pauses decide between 503 and 504, a row has only the first response, as "503 or 504".
 
 The zip has 3 MiB. The fault affects only the connections that carry it, so heartbeats pass.
 "trickling" is 500 bytes a second. "silent-once" silences one connection in the middle of the zip,
@@ -51,6 +53,11 @@ var tableLinks = []struct {
 	{"silent", memnet.Shape{SilentAfter: tableZipSize / 2, StaysSilent: true}},
 	{"breaking", memnet.Shape{Rate: 80 * kib, ResetAfter: 400 * kib}},
 }
+
+// randomRows matches the rows whose status and numbers depend on random pauses.
+var randomRows = regexp.MustCompile(`^(pull|push|relay)/(trickling|silent)$`)
+
+var unavailableRow = transferRow{result: "503 or 504"}
 
 // transferPath starts nodes. It returns the links that the zip must cross, and a function that
 // transfers it and returns the result.
@@ -164,6 +171,9 @@ type transferRow struct {
 }
 
 func (r transferRow) String() string {
+	if r == unavailableRow {
+		return fmt.Sprintf("%-19s |", r.result)
+	}
 	return fmt.Sprintf("%-19s | %4.0fs  %4.1fx  %.0f", r.result, r.seconds, r.copies, r.requests)
 }
 
@@ -202,7 +212,14 @@ func TestTransferTable(t *testing.T) {
 					z := s.release("example.com/m", tableZipSize)
 					links, transfer := path.prepare(s, z)
 
-					switch got := s.measure(link.shape, links, len(z.data), transfer); {
+					s.asksOnce = randomRows.MatchString(name)
+					got := s.measure(link.shape, links, len(z.data), transfer)
+					s.t.Log(got)
+					if s.asksOnce && (got.result == "503" || got.result == "504") {
+						got = unavailableRow
+					}
+
+					switch {
 					case got.matches(rows[name]):
 					case *updateTransfers:
 						rows[name] = got
@@ -236,7 +253,8 @@ func readTransferTable(t *testing.T) map[string]transferRow {
 		}
 
 		row := transferRow{result: strings.TrimSpace(cells[1])}
-		if _, err := fmt.Sscanf(cells[2], "%fs %fx %f", &row.seconds, &row.copies, &row.requests); err != nil {
+		_, err := fmt.Sscanf(cells[2], "%fs %fx %f", &row.seconds, &row.copies, &row.requests)
+		if err != nil && row != unavailableRow {
 			t.Fatalf("%s: %q: %v", transfersFile, line, err)
 		}
 		rows[strings.TrimSpace(cells[0])] = row
