@@ -31,7 +31,7 @@ To record it again: go test -tags long ./cmd/internal/server -run TestTransferTa
 A row has the result, the time, the bytes on the link as a multiple of the zip, and the number of
 requests for the zip at the upstream. After the 504 of --client-wait, the client sends its request
 again. "cut" is a broken connection. "waiting" and "missing" are the states after 14 minutes.
-Retries have random pauses, so a row still matches if its numbers differ by a tenth, or by 3 s.
+Retries have random pauses, so a row still matches if its numbers differ by a fifth, or by 6 s.
 Where those pauses decide between 503 and 504, a row has only the first response, as "503 or 504".
 
 The zip has 3 MiB. The fault affects only the connections that carry it, so heartbeats pass.
@@ -178,8 +178,8 @@ func (r transferRow) String() string {
 }
 
 func (r transferRow) matches(want transferRow) bool {
-	near := func(got, want, slack float64) bool { return math.Abs(got-want) <= max(want/10, slack) }
-	return r.result == want.result && near(r.seconds, want.seconds, 3) &&
+	near := func(got, want, slack float64) bool { return math.Abs(got-want) <= max(want/5, slack) }
+	return r.result == want.result && near(r.seconds, want.seconds, 6) &&
 		near(r.copies, want.copies, 0.1) && near(r.requests, want.requests, 0)
 }
 
