@@ -3,6 +3,7 @@ package backup
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"slices"
 
@@ -24,20 +25,31 @@ func (c *copier) skipIfArchived(name string, err error) error {
 	return nil
 }
 
-// readableGenerations is like [listGenerations], but skips archived manifests. It needs the newest
-// one, which shows whose backups the directory holds.
-func (m *maker) readableGenerations(ctx context.Context, d files) ([]generation, error) {
-	names, err := d.generationNames(ctx)
-	if err != nil {
-		return nil, err
-	}
-
-	return readGenerations(ctx, d, names, func(name string, err error) error {
-		if name == slices.Max(names) {
-			return err
+// checkArchivedAreOlder returns an error if a generation with an archived manifest may be newer than
+// all readable ones. Only its name shows its age.
+func checkArchivedAreOlder(readable []generation, archived []string) error {
+	for _, name := range slices.Backward(archived) {
+		if len(readable) == 0 || !readable[len(readable)-1].isNewerThan(name) {
+			return fmt.Errorf("%s: %w; move it to a tier with instant access",
+				generationFile(name, manifestName), bucket.ErrArchived)
 		}
-		return m.skipIfArchived(generationFile(name, manifestName), err)
-	})
+	}
+	return nil
+}
+
+func (g generation) isNewerThan(name string) bool {
+	return isGenerationName(name) && name < g.manifest.Made.Format(nameTimeFormat)
+}
+
+// reportArchivedManifests separates the older generations from those that stop a restore of newest.
+func (m *maker) reportArchivedManifests(newest generation, archived []string) {
+	for _, name := range archived {
+		if newest.isNewerThan(name) {
+			m.report.ArchivedGenerations = append(m.report.ArchivedGenerations, name)
+		} else {
+			m.archived = append(m.archived, generationFile(name, manifestName))
+		}
+	}
 }
 
 // hasLayoutOf stands in for an archived marker: only an encrypted backup has an index.

@@ -234,6 +234,8 @@ type Report struct {
 	Removed []string `json:"removed,omitempty"`
 	// Archived lists the files that a restore needs, but that remain in an offline tier.
 	Archived []string `json:"archived,omitempty"`
+	// ArchivedGenerations lists the older generations whose manifest or catalog is in an offline tier.
+	ArchivedGenerations []string `json:"archivedGenerations,omitempty"`
 	// Unchanged is true if the latest backup was already up to date, so no new one was added.
 	Unchanged bool `json:"unchanged,omitempty"`
 	// Stale, if not empty, explains why the backup may be missing committed changes.
@@ -251,6 +253,7 @@ func (r Report) Print(w io.Writer) error {
 	for _, h := range r.Healed {
 		fmt.Fprintf(w, "! %s\n", h)
 	}
+	printSome(w, "! archived older generation, which this backup does not need", r.ArchivedGenerations)
 	printSome(w, "! archived, so a restore cannot read it", r.Archived)
 	if len(r.Archived) > 0 {
 		fmt.Fprintln(w, "! remove the lifecycle rule, move these files to a tier with instant access, and back up again")

@@ -18,6 +18,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/store/bucket"
 	"modmirror/replicate/catalog"
 )
 
@@ -262,7 +263,9 @@ func (m *maker) addGeneration(ctx context.Context, s *encryptedDir, work string,
 		}
 		// Any other read error does not prove that the file is damaged, so report it but keep the
 		// file.
-		if damage != nil {
+		if errors.Is(damage, bucket.ErrArchived) {
+			m.report.ArchivedGenerations = append(m.report.ArchivedGenerations, g.Name)
+		} else if damage != nil {
 			m.reportDamage("generation %s cannot be read: %v", g.Name, damage)
 		}
 

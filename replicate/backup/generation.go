@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/store/bucket"
 	"modmirror/replicate/catalog"
 )
 
@@ -40,34 +41,41 @@ func isForeign(ctx context.Context, d files, name string, readErr error) bool {
 	return readErr != nil && !errors.Is(readErr, artifact.ErrUnavailable) || lacksCatalog(ctx, d, name)
 }
 
-// listGenerations returns the complete generations, oldest first. A damaged manifest is an error.
+// listGenerations returns the readable generations, oldest first. A damaged manifest is an error, and
+// so is an archived one that may be the newest.
 func listGenerations(ctx context.Context, d files) ([]generation, error) {
-	names, err := d.generationNames(ctx)
+	all, archived, err := readGenerations(ctx, d)
 	if err != nil {
 		return nil, err
 	}
-	return readGenerations(ctx, d, names, func(_ string, err error) error { return err })
+	return all, checkArchivedAreOlder(all, archived)
 }
 
-// readGenerations implements listGenerations. It skips an unreadable manifest if onError returns nil.
-func readGenerations(ctx context.Context, d files, names []string,
-	onError func(name string, err error) error) (all []generation, _ error) {
+// readGenerations returns the readable generations, oldest first, and the names of those whose
+// manifest is archived.
+func readGenerations(ctx context.Context, d files) (all []generation, archived []string, _ error) {
+	names, err := d.generationNames(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+
 	for _, name := range names {
 		g, err := readGeneration(ctx, d, name)
-		if isForeign(ctx, d, name, err) {
-			continue
-		}
-		if err == nil {
+		switch {
+		case isForeign(ctx, d, name, err):
+		case errors.Is(err, bucket.ErrArchived):
+			archived = append(archived, name)
+		case err != nil:
+			return nil, nil, err
+		default:
 			all = append(all, g)
-		} else if err := onError(name, err); err != nil {
-			return nil, err
 		}
 	}
 
 	slices.SortFunc(all, func(a, b generation) int {
 		return cmp.Or(cmp.Compare(a.manifest.Point.Index, b.manifest.Point.Index), cmp.Compare(a.name, b.name))
 	})
-	return all, nil
+	return all, archived, nil
 }
 
 // readGeneration reads the [Manifest] file that describes a generation.

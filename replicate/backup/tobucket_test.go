@@ -460,13 +460,14 @@ func TestBackupNamesArchivedFilesThatItCannotReplace(t *testing.T) {
 				v.Archive(name)
 			}
 		}
-		if rep := v.backup(Options{}); rep.Unchanged || len(rep.Archived) > 0 {
-			t.Fatalf("with an archived catalog: got %+v, want a new generation that can be restored", rep)
+		second := v.backup(Options{})
+		if second.Unchanged {
+			t.Fatalf("with an archived catalog: got %+v, want a new generation", second)
 		}
+		wantOnlyOlderArchived(t, second, first.Generation)
 		v.restores("")
 
-		needed := slices.Concat(v.Names(blobsDir), v.Names("sumdb/"), v.Names(packsDir), v.Names(markerName),
-			v.Names(generationFile(first.Generation, manifestName)))
+		needed := slices.Concat(v.Names(blobsDir), v.Names("sumdb/"), v.Names(packsDir), v.Names(markerName))
 		for _, name := range needed {
 			v.Archive(name)
 		}

@@ -4,11 +4,13 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 
 	"modmirror/mirror/base/disk"
 	"modmirror/mirror/store"
+	"modmirror/mirror/store/bucket"
 	"modmirror/replicate/catalog"
 )
 
@@ -43,14 +45,23 @@ type plainDir interface {
 
 // writeDir copies the missing blobs and tiles to d, and adds c as a new backup (a [generation])
 // unless the newest one is up to date. It then removes all but the newest keep generations; 0 keeps
-// all.
+// all. A generation with an archived manifest is neither counted nor removed.
 func (m *maker) writeDir(ctx context.Context, d plainDir, stagingDir string, c *checkedCatalog, keep int) error {
-	all, err := m.readableGenerations(ctx, d)
+	all, archived, err := readGenerations(ctx, d)
 	if err == nil && len(all) > 0 {
 		err = checkOrder(all[len(all)-1].manifest.Point, c.manifest.Point)
 	}
 	if err != nil {
 		return err
+	}
+
+	newestArchived := checkArchivedAreOlder(all, archived)
+	if newestArchived != nil && len(all) == 0 {
+		return fmt.Errorf("no readable manifest shows which cluster owns %s: %w, or name another directory",
+			d, newestArchived)
+	}
+	if newestArchived != nil && m.source.Stale != "" {
+		return fmt.Errorf("this node may be behind the newest backup: %w, or back up another node", newestArchived)
 	}
 
 	if err := d.fill(ctx, m, c); err != nil {
@@ -62,13 +73,13 @@ func (m *maker) writeDir(ctx context.Context, d plainDir, stagingDir string, c *
 		return err
 	}
 
-	damaged, err := m.damagedCatalogs(ctx, d, all)
+	unusable, err := m.unusableCatalogs(ctx, d, all)
 	if err != nil {
 		return err
 	}
 
 	last := len(all) - 1
-	if last >= 0 && all[last].manifest.Point == c.manifest.Point && !damaged[all[last].name] {
+	if last >= 0 && all[last].manifest.Point == c.manifest.Point && !unusable[all[last].name] && newestArchived == nil {
 		m.report.Generation = all[last].name
 		m.report.Manifest = all[last].manifest
 		m.report.Unchanged = true
@@ -79,24 +90,27 @@ func (m *maker) writeDir(ctx context.Context, d plainDir, stagingDir string, c *
 		all = append(all, generation{name: m.report.Generation, manifest: c.manifest})
 	}
 
+	m.reportArchivedManifests(all[len(all)-1], archived)
 	if len(m.archived) == 0 { // otherwise, only an older generation may be restorable
 		m.report.Removed, err = prune(ctx, d, all, keep)
 	}
 	return err
 }
 
-// damagedCatalogs reports the existing backups whose catalog file is damaged and returns their
-// names. An old catalog cannot be repaired, but the latest one can be replaced by making a new
-// backup.
-func (m *maker) damagedCatalogs(ctx context.Context, d files, all []generation) (map[string]bool, error) {
+// unusableCatalogs reports the existing backups whose catalog file is damaged or archived, and
+// returns their names. An old catalog cannot be repaired, but the latest one can be replaced by
+// making a new backup.
+func (m *maker) unusableCatalogs(ctx context.Context, d files, all []generation) (map[string]bool, error) {
 	found := map[string]bool{}
 	for _, g := range all {
 		damage, err := m.checkFile(ctx, d, generationFile(g.name, catalog.Name), g.manifest.Catalog)
 		if err != nil {
 			return nil, err
 		}
-		if damage != nil {
-			found[g.name] = true
+		found[g.name] = damage != nil
+		if errors.Is(damage, bucket.ErrArchived) {
+			m.report.ArchivedGenerations = append(m.report.ArchivedGenerations, g.name)
+		} else if damage != nil {
 			m.reportDamage("generation %s cannot be restored: its %s is damaged: %v",
 				g.name, catalog.Name, damage)
 		}
