@@ -73,7 +73,8 @@ func (r *Resolver) Head(ctx context.Context, path string, tagged *Answer, arrive
 	// The tag and the history can be two slow fetches. A deadline would shorten the retries too.
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	defer time.AfterFunc(r.config.Flights.ClientWait-time.Since(arrived), stop).Stop()
+	timeout := time.AfterFunc(r.config.Flights.ClientWait-time.Since(arrived), stop)
+	defer timeout.Stop()
 
 	// If the fallback is itself a recent commit, wait only briefly for a newer one.
 	if info, _ := artifact.ParseInfo(tagged.Body); module.IsPseudoVersion(info.Version) {
