@@ -100,7 +100,7 @@ systemd: linux build prometheus ## the packages and the tutorial, in containers 
 	$(WITH_IMAGE) $(PLAIN_TEST) -tags systemd -parallel 3 -timeout 30m ./cmd/e2e/systemd
 
 failover: linux ip balancers ## run builds during short failures and on half-broken networks (Linux, as root); SEED, KINDS and BUILDS select them
-	$(GO_TEST) -tags wan -v -parallel 2 -timeout 50m ./cmd/e2e/failover \
+	$(GO_TEST) -tags wan -v -timeout 75m ./cmd/e2e/failover \
 		-failover.seed=$(or $(SEED),1) -failover.kinds='$(KINDS)' -failover.builds=$(or $(BUILDS),1050)
 
 failover-short: ## two short failures and two lasting faults of make failover

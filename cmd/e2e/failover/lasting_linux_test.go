@@ -29,7 +29,6 @@ const (
 // Promise 16: while a network half works, a member passes each build that a single node passes.
 func TestMemberPassesWhatSingleNodePasses(t *testing.T) {
 	selected := selectKinds(t, lastingFaults)
-	t.Parallel()
 	s := newSite(t, *seed)
 	for _, n := range s.Nodes {
 		n.Via = n.Name + domain + ":3001"
@@ -94,9 +93,6 @@ func (s *site) planTrial(round int, f lastingFault, single entrance) *trial {
 		b := &build{want: s.publish(round, i, padding), publicSumDB: random.IntN(3) == 0}
 		b.query = []string{b.want.Version, "latest"}[random.IntN(2)]
 		b.start = time.Duration(random.Int64N(int64(startWindow)))
-		if round == 0 {
-			b.start /= 3 // the warm-up has no fault to observe
-		}
 		byZone[place] = append(byZone[place], b)
 	}
 	if f.losesQuorum {

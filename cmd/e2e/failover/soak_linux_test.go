@@ -29,7 +29,6 @@ const (
 // Promises 12 and 16: every build passes, and gets the newest version while its sources work.
 func TestShortFailuresFailNoBuild(t *testing.T) {
 	selected := selectKinds(t, failures)
-	t.Parallel()
 	s := newSite(t, *seed)
 	s.startNodes()
 	s.startBalancers()
