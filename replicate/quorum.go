@@ -109,9 +109,10 @@ func (q Quorum) Writers() int { return q.Alive - q.ReadOnly }
 func (q Quorum) LacksWriters() bool { return q.IsAvailable() && q.Spare()+q.Unknown < 0 }
 
 // Allows reports whether a membership change may turn q into after. If too few voters can write
-// already, the change may be part of the repair, so they only have to respond.
+// already, the change may be part of the repair, so they only have to respond. A repair never takes
+// a writer away.
 func (q Quorum) Allows(after Quorum) bool {
-	return after.Spare() >= 0 || q.Spare() < 0 && after.IsAvailable()
+	return after.Spare() >= 0 || q.Spare() < 0 && after.IsAvailable() && after.Writers() >= q.Writers()
 }
 
 // Spare returns how many more voters can fail before commits stop. It is negative if too few

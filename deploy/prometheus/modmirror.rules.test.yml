@@ -369,6 +369,7 @@ tests:
     interval: 1m
     input_series:
       - {series: 'modmirror_cluster_members{job="modmirror", instance="a:3000", role="voter", alive="false"}', values: "0x20"}
+      - {series: 'modmirror_cluster_members{job="modmirror", instance="older:3000", role="voter", alive="false"}', values: "0x20"}
       - {series: 'modmirror_cluster_failed_voters{job="modmirror", instance="a:3000"}', values: "1x20"}
     alert_rule_test:
       - eval_time: 10m

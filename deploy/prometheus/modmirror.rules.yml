@@ -187,7 +187,7 @@ groups:
           runbook_url: docs/troubleshooting.md#a-node-cannot-reach-another
       # It fires if every node reports a voter that is unreachable or cannot write, and shows the lowest count. The delay allows for a restart.
       - alert: ModmirrorVoterLost
-        expr: min by (job) (modmirror_cluster_failed_voters or on (job, instance) modmirror_cluster_members{role="voter",alive="false"}) > 0
+        expr: (min by (job) (modmirror_cluster_failed_voters) or min by (job) (modmirror_cluster_members{role="voter",alive="false"})) > 0
         for: 5m
         labels: {severity: warning}
         annotations:

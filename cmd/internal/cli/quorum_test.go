@@ -32,6 +32,7 @@ func TestChangesOfMembers(t *testing.T) {
 		{"VVv", "demote", 1, cluster.Quorum{Voters: 2, Alive: 1}, "would leave no quorum"},
 		{"VVr", "remove", 0, cluster.Quorum{Voters: 2, Alive: 2, ReadOnly: 1}, "must be able to write"},
 		{"VVr", "remove", 2, cluster.Quorum{Voters: 2, Alive: 2}, ""},
+		{"Vrr", "remove", 0, cluster.Quorum{Voters: 2, Alive: 2, ReadOnly: 2}, "must be able to write"},
 		{"Vrrn", "promote", 3, cluster.Quorum{Voters: 4, Alive: 4, ReadOnly: 2}, ""}, // a step of the repair
 		{"V", "remove", 0, cluster.Quorum{Voters: 0, Alive: 0}, "the only voter"},
 		{"Vn", "demote", 0, cluster.Quorum{Voters: 0, Alive: 0}, "the only voter"},
