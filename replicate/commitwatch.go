@@ -38,12 +38,12 @@ func (w *commitWatch) end(err error) {
 	w.pending--
 	if errors.Is(err, artifact.ErrNoQuorum) || errors.Is(err, ErrTooFewAcks) || errors.Is(err, context.DeadlineExceeded) {
 		w.failedAt = time.Now()
-	} else {
+	} else if !errors.Is(err, context.Canceled) {
 		w.since, w.failedAt = time.Now(), time.Time{}
 	}
 }
 
-// reset forgets the failures so far. They say nothing about a new leader.
+// reset forgets the failures so far, after a commit or an election.
 func (w *commitWatch) reset() {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -1,6 +1,7 @@
 package replicate
 
 import (
+	"context"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -31,6 +32,8 @@ func TestOnlyLastingFailuresOfCommitsAreReported(t *testing.T) {
 		want("failures for 10 s", false)
 		attempts(1, artifact.ErrNoQuorum)
 		want("failures for 15 s", true)
+		attempts(1, context.Canceled)
+		want("a canceled attempt", true)
 		attempts(1, nil)
 		want("a commit", false)
 

@@ -45,6 +45,7 @@ func (p *Proposer) untilApplied(ctx context.Context, isApplied func() bool, writ
 	stop()
 
 	if err != nil && isApplied() {
+		p.commits.reset()
 		fault.Point(fault.LeaderSaid)
 		return nil
 	}

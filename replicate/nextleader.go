@@ -25,7 +25,7 @@ const leaderCheckInterval = 2 * time.Second
 //
 // The loop commits nothing, so it keeps running while the log is full or slow.
 func (n *Node) YieldLeadership(ctx context.Context, checkFit func() error) {
-	links := &linkWatch{core: n.core, config: n.config}
+	links := &linkWatch{core: n.core, config: n.config, proposer: n.Proposer}
 	var watching sync.WaitGroup
 	defer watching.Wait()
 	watching.Go(func() { links.run(ctx) })

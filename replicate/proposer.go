@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -36,6 +37,8 @@ type Proposer struct {
 	network   Network // may be nil
 	monitor   Monitor
 	commits   commitWatch
+
+	lastAccepted atomic.Pointer[time.Time] // when a peer's proposal last arrived while no entry was stalled
 }
 
 // commit is like [Proposer.propose], for commands that need no acknowledgements of stored blobs and
@@ -251,8 +254,14 @@ func (p *Proposer) Accept(ctx context.Context, body []byte) ([]byte, error) {
 		return nil, fmt.Errorf("%w: %w", err, artifact.ErrMalformed)
 	}
 
+	arrived, earlier := time.Now(), p.core.raft.LastIndex()
 	r, err := p.submit(ctx, c, req)
 	r.Err = err
+
+	// An error proves no failure, because a follower that applies the entry first cancels its request.
+	if p.core.raft.CommitIndex() >= earlier {
+		p.lastAccepted.Store(&arrived)
+	}
 
 	// If this node cannot write or is shutting down, another node will soon become the leader.
 	// Respond with a redirect, so that the peer retries.

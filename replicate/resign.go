@@ -14,6 +14,8 @@ const (
 	symptomInterval = time.Second
 	// linkTestTime is how long a link may take to pass its test, and the pause between two tests.
 	linkTestTime = 10 * time.Second
+	// linkRecoveryTime is how long no test may have failed before the backoff of resignations ends.
+	linkRecoveryTime = 2 * time.Minute
 )
 
 // linkWatch makes a leader resign if its links carry heartbeats, but no data. A tunnel that drops
@@ -23,30 +25,37 @@ const (
 // links have the same symptoms, and an election cures neither. So the leader first tests its links,
 // with an exchange that needs no disk and little bandwidth; see [Network.TestLink].
 type linkWatch struct {
-	core    *raftCore
-	config  *Config
-	backoff handoverBackoff // limits the resignations until a test passes again
+	core     *raftCore
+	config   *Config
+	proposer *Proposer
+	backoff  handoverBackoff // limits the resignations until the links have recovered
 
-	lastIndex uint64 // the end of the log at the last look for symptoms
+	lastIndex uint64    // the end of the log at the last look for symptoms
+	failedAt  time.Time // when the links last failed their test
 }
 
 // run watches the links whenever this node leads, until ctx is done.
 func (w *linkWatch) run(ctx context.Context) {
 	for w.core.peers != nil && task.Sleep(ctx, symptomInterval) {
+		w.core.peers.SetNeedsLeader(!w.pollsQuorumWithoutLeader())
+
 		term := w.core.raft.CurrentTerm()
 		if !w.core.isLeader() || !w.needsTest() {
 			continue
 		}
 
 		if w.reachesQuorum(ctx) {
-			w.backoff = handoverBackoff{}
+			if time.Since(w.failedAt) >= linkRecoveryTime {
+				w.backoff = handoverBackoff{}
+			}
 			task.Sleep(ctx, linkTestTime)
 			continue
 		}
 
-		isHarmed := w.awaitSymptom(ctx)
+		w.failedAt = time.Now()
+		wouldHelp := w.awaitReasonToResign(ctx)
 		stillLeads := ctx.Err() == nil && w.core.isLeader() && w.core.raft.CurrentTerm() == term
-		if isHarmed && stillLeads && w.backoff.allowAttempt(time.Now()) {
+		if wouldHelp && stillLeads && w.backoff.allowAttempt(time.Now()) {
 			w.resign(ctx)
 		}
 	}
@@ -66,13 +75,41 @@ func (w *linkWatch) hasSymptom() bool {
 	})
 }
 
-// awaitSymptom reports whether a symptom lasts or soon returns. If none does, the open connections
-// still work, and a resignation would lose them.
-func (w *linkWatch) awaitSymptom(ctx context.Context) bool {
+// commitsForPeers reports whether forwarded proposals arrive, and entries commit. The leader's own
+// proposals prove less, because they succeed even if it receives no large packets.
+func (w *linkWatch) commitsForPeers() bool {
+	last := w.proposer.lastAccepted.Load()
+	return last != nil && time.Since(*last) < linkTestTime
+}
+
+// pollsQuorumWithoutLeader reports whether this node's polls reach a quorum, not counting a peer
+// that leads.
+func (w *linkWatch) pollsQuorumWithoutLeader() bool {
+	_, leader := w.core.leader()
+	var q Quorum
+	for _, h := range w.core.voterHealth(w.config.Monitor) {
+		isReached := h.Responding && !h.PollsFail
+		q.Add(Health{Responding: h.ID == w.core.id || h.ID != string(leader) && isReached})
+	}
+	return q.IsAvailable()
+}
+
+// isReplaceable reports whether the other voters can elect a leader among themselves.
+func (w *linkWatch) isReplaceable() bool {
+	var q Quorum
+	for _, id := range w.core.voters() {
+		q.Add(Health{Responding: id != w.core.id && !w.core.peers.NeedsLeader(id)})
+	}
+	return q.IsAvailable()
+}
+
+// awaitReasonToResign reports whether an election would help, now or soon. A resignation loses the
+// open connections, and they may be the only ones that work, since a handshake needs large packets.
+func (w *linkWatch) awaitReasonToResign(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, linkTestTime)
 	defer cancel()
 
-	for !w.hasSymptom() {
+	for !w.hasSymptom() || w.commitsForPeers() || !w.isReplaceable() {
 		if !task.Sleep(ctx, symptomInterval) {
 			return false
 		}

@@ -133,6 +133,7 @@ type Transport struct {
 	inbox       *inbox
 	candidacy   candidacy
 	announcer   announcer
+	reliance    reliance
 	sendTimeout time.Duration
 
 	mu        sync.Mutex
@@ -177,7 +178,7 @@ func (t *Transport) Consumer() <-chan raft.RPC {
 // SetHeartbeatHandler implements raft.Transport. It ignores the given handler and routes heartbeats
 // through the [inbox] instead.
 func (t *Transport) SetHeartbeatHandler(func(raft.RPC)) {
-	t.NetworkTransport.SetHeartbeatHandler(t.inbox.receiveHeartbeat)
+	t.NetworkTransport.SetHeartbeatHandler(t.receiveHeartbeat)
 }
 
 var errDeposed = errors.New("this node is no longer the leader")
@@ -192,6 +193,9 @@ func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress,
 	isHeartbeat := req.PrevLogEntry == 0 && len(req.Entries) == 0
 	if err == nil && isHeartbeat && resp.Term > req.Term {
 		return fmt.Errorf("heartbeat of term %d: the node is in term %d: %w", req.Term, resp.Term, errDeposed)
+	}
+	if err == nil && isHeartbeat {
+		t.reliance.followers.Store(id, resp.NoRetryBackoff)
 	}
 	return err
 }

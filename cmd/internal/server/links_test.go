@@ -3,6 +3,7 @@
 package server
 
 import (
+	"errors"
 	"net/http"
 	"regexp"
 	"slices"
@@ -120,8 +121,11 @@ func TestCutOffNodeWaitsForNothing(t *testing.T) {
 				// The operator API and unknown tokens wait in these two places.
 				atOnce("Sync", func() { _ = node.cluster.Raft.Sync(z.t.Context()) })
 				atOnce("a proposal", func() {
-					listing := artifact.Listing{Path: "example.com/x", Versions: []string{"v1.0.0"}, Listed: time.Now()}
-					_ = node.replica.Publisher.PublishListing(z.t.Context(), listing)
+					now := time.Now().Truncate(time.Second)
+					listing := artifact.Listing{Path: "example.com/x", Versions: []string{"v1.0.0"}, Listed: now}
+					if err := node.replica.Publisher.PublishListing(z.t.Context(), listing); !errors.Is(err, artifact.ErrNoQuorum) {
+						t.Errorf("PublishListing = %v, want ErrNoQuorum", err)
+					}
 				})
 
 				z.net.heal()

@@ -58,12 +58,20 @@ func (z *zones) proposeLarge(n *simNode) {
 	}
 }
 
+// proposeSmall proposes an entry that fits into a small packet.
+func (z *zones) proposeSmall(n *simNode) error {
+	now := time.Now().Truncate(time.Second)
+	listing := artifact.Listing{Path: fmt.Sprint("example.com/small", now.Unix()), Versions: []string{"v1.0.0"}, Listed: now}
+	return n.serving().n.replica.Publisher.PublishListing(z.t.Context(), listing)
+}
+
 // The times are simulated.
 func TestLeaderThatLosesLargePacketsIsReplaced(t *testing.T) {
 	for _, tt := range []struct {
 		name       string
 		out, in    int
 		isBusy     bool
+		ownCommits bool
 		fiveVoters bool
 		trip       time.Duration
 		flags      []string
@@ -71,6 +79,7 @@ func TestLeaderThatLosesLargePacketsIsReplaced(t *testing.T) {
 		{name: "both directions", out: 1400, in: 1400, isBusy: true},
 		{name: "outgoing, idle", out: 1400},
 		{name: "incoming, idle", in: 1400},
+		{name: "incoming, the leader commits", in: 1400, ownCommits: true},
 		{name: "outgoing jumbo frames", out: 8000, isBusy: true},
 		{name: "incoming jumbo frames", in: 8000, isBusy: true},
 		{name: "five voters", out: 1400, in: 1400, fiveVoters: true},
@@ -104,6 +113,13 @@ func TestLeaderThatLosesLargePacketsIsReplaced(t *testing.T) {
 				if tt.isBusy {
 					go z.proposeLarge(healthy[0])
 				}
+				if tt.ownCommits {
+					go func() {
+						for leads(preferred) && z.proposeSmall(preferred) == nil {
+							task.Sleep(z.t.Context(), time.Second)
+						}
+					}()
+				}
 				began := time.Now()
 				if !poll.WaitUntil(30*time.Second, func() bool { return slices.ContainsFunc(healthy, leads) }) {
 					z.t.Error("no other node leads after 30 s")
@@ -114,6 +130,11 @@ func TestLeaderThatLosesLargePacketsIsReplaced(t *testing.T) {
 				term := z.term()
 				for i, n := range healthy {
 					z.get(n, harness.ArtifactPath(z.source.tagPrivate(i, i), artifact.Zip))
+				}
+
+				// The statuses from before the election last until the next poll.
+				z.sleep(30*time.Second - time.Since(began))
+				for _, n := range healthy {
 					z.get(n, "/readyz?writes")
 				}
 				z.sleep(100 * time.Second)
@@ -159,6 +180,47 @@ func TestLeaderStaysIfAnElectionWouldNotHelp(t *testing.T) {
 			})
 		})
 	}
+}
+
+// No handshake passes, so no other voter could be elected.
+func TestLeaderStaysIfAllLinksLoseLargePackets(t *testing.T) {
+	inZones(t, 1, nil, func(z *zones) {
+		lead, term := z.lead().node, z.term()
+		for _, n := range z.nodes {
+			z.dropLarge(n, 1400, 1400)
+		}
+
+		z.sleep(time.Minute)
+		if err := z.proposeSmall(lead); err != nil || z.term() != term {
+			z.t.Errorf("a small entry: %v in term %d, want a commit in term %d", err, z.term(), term)
+		}
+
+		z.net.heal()
+		z.awaitAll()
+	})
+}
+
+// As under saturation, some polls and all link tests fail, while a follower's proposals succeed.
+func TestLeaderStaysWhileItCommitsForPeers(t *testing.T) {
+	inZones(t, 1, nil, func(z *zones) {
+		lead, x, y := z.roles()
+		term := z.term()
+		z.dropLarge(lead, 0, 8000)
+		z.net.wires.DropLarge(way{y.ip, lead.ip}.link(), 1400)
+
+		for range 20 {
+			if err := z.proposeSmall(x); err != nil {
+				z.t.Error(err)
+			}
+			z.sleep(3 * time.Second)
+		}
+		if got := z.term(); got != term {
+			z.t.Errorf("the term is %d, want %d", got, term)
+		}
+
+		z.net.heal()
+		z.awaitAll()
+	})
 }
 
 // If all links drop large packets, each leader resigns only once.
