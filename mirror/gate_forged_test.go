@@ -52,12 +52,6 @@ func (c *cluster) forgeAs(archive string, parts artifact.Manifest) artifact.Mani
 	return man
 }
 
-// zipHead returns the beginning of a zip of mv, up to the name of its first entry.
-func zipHead(mv module.Version) []byte {
-	name := mv.String() + "/a"
-	return append([]byte("PK\x03\x04"+strings.Repeat("\x00", 22)+string([]byte{byte(len(name)), 0, 0, 0})), name...)
-}
-
 // isRefused fails unless the node refuses the forged zip, with the reason, and serves the genuine
 // one.
 func (n *node) isRefused() {

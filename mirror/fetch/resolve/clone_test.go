@@ -3,6 +3,7 @@ package resolve_test
 import (
 	"context"
 	"errors"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -100,7 +101,9 @@ func TestClientWaitsWhileCloneArrives(t *testing.T) {
 func TestLateClientGetsItsWholeWaitForClone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newCloneBench(t, cloner{takes: 7 * time.Minute, reports: true}, asOwner)
-		go b.get(mainOf)
+		var early sync.WaitGroup
+		defer early.Wait()
+		early.Go(func() { b.want(mainOf, 504, "the fetch continues") })
 
 		time.Sleep(4 * time.Minute)
 		b.want(mainOf, 200, clonedInfo)
