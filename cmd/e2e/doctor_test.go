@@ -41,6 +41,9 @@ func TestDoctorOfCluster(t *testing.T) {
 	}
 
 	n3.Kill()
+	for _, n := range s.Nodes[:2] {
+		s.WaitView(n, "dead voter", func(v cluster.View) bool { return v.Quorum().Alive == 2 && v.Quorum().ReadOnly == 0 })
+	}
 	t.Log(wantOutput(t, doctor(n1), 1, `^FAIL +peers +`+n3.Peer))
 	wantOutput(t, doctor(n3), 0, `^ok +node +not running`, `^ok +peers +n1 responds`)
 	t.Log(wantOutput(t, doctor(n3, "--cluster-token-file", s.NewToken("other")), 1, `^FAIL +peers .*token`))
