@@ -1,6 +1,7 @@
 package upstream
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -185,11 +186,21 @@ func (l *List) Fetch(ctx context.Context, m module.Version, k artifact.Kind, res
 	q.resume = resume
 
 	const verified = true // accept checks the content
-	return retry.Loop{Window: l.retryFor}.Resume(ctx, resume.Kept, func(ctx context.Context) error {
-		return l.tryEntries(ctx, q, verified, func(e *Entry, body io.Reader, size int64) error {
+	var finalErr error
+	err = retry.Loop{Window: l.retryFor}.Resume(ctx, resume.Kept, func(ctx context.Context) error {
+		kept, ignoresRange := resume.Kept(), false
+		err := l.tryEntries(ctx, q, verified, func(e *Entry, body io.Reader, size int64) error {
+			ignoresRange = kept > 0 && resume.Start == 0
 			return accept(body, size, e.String())
 		})
+
+		// The kept bytes save nothing at such a source, so leave the retries to the caller.
+		if ignoresRange {
+			finalErr, err = err, nil
+		}
+		return err
 	})
+	return cmp.Or(finalErr, err)
 }
 
 // IsDirect reports whether all modules come from their git hosts. A nil List returns false.
