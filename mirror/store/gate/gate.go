@@ -181,7 +181,7 @@ func New(c Config) (*Gate, error) {
 		return nil, errors.New("gate: an Upstream needs Checksums, and a Spreader needs a Prover")
 	}
 
-	g := &Gate{config: c, log: c.Log, admitSlots: make(task.Semaphore, c.Admissions), partials: newPartials()}
+	g := &Gate{config: c, log: c.Log, admitSlots: make(task.Semaphore, c.Admissions), partials: newPartials(c.Store)}
 	g.unrecorded = lru.New[module.Version, bool](unrecordedBytes)
 	if err := g.registerMetrics(c.Metrics); err != nil {
 		return nil, fmt.Errorf("gate: %w", err)

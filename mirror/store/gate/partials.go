@@ -18,20 +18,25 @@ const (
 	// keepPartialFor is how long the beginning of a blob waits for the next pull. It outlasts the
 	// search for another source, and the retries during a short outage.
 	keepPartialFor = 2 * time.Minute
-	maxPartials    = 256
+	// reviewEvery is how often a kept beginning is checked for being of no more use.
+	reviewEvery = 30 * time.Second
+	maxPartials = 256
 )
 
 // partials holds the beginnings of blobs whose transfer has ended early, so that a pull can continue
 // them from any source. They are drafts, which a restart removes.
 type partials struct {
+	store *store.Store
+
 	mu        sync.Mutex // guards both maps
 	kept      map[artifact.Ref]*partial
 	downloads map[module.Version]*runningDownload
 }
 
 type partial struct {
-	draft  *store.Draft
-	expiry *time.Timer
+	draft    *store.Draft
+	expiry   *time.Timer
+	wantedAt time.Time // when a pull last asked for it, or zero
 }
 
 // runningDownload is the download of an unpublished zip from the upstream.
@@ -40,8 +45,8 @@ type runningDownload struct {
 	done   chan struct{}
 }
 
-func newPartials() *partials {
-	return &partials{kept: map[artifact.Ref]*partial{}, downloads: map[module.Version]*runningDownload{}}
+func newPartials(s *store.Store) *partials {
+	return &partials{store: s, kept: map[artifact.Ref]*partial{}, downloads: map[module.Version]*runningDownload{}}
 }
 
 // Kept returns how many bytes of a blob the next [Delivery] may omit.
@@ -50,6 +55,7 @@ func (g *Gate) Kept(ref artifact.Ref) int64 {
 	defer g.partials.mu.Unlock()
 
 	if p := g.partials.kept[ref]; p != nil {
+		p.wantedAt = time.Now()
 		return p.draft.Size()
 	}
 	return 0
@@ -78,8 +84,28 @@ func (s *partials) add(ref artifact.Ref, d *store.Draft) (spare *store.Draft) {
 		spare = old.draft
 	}
 
-	s.kept[ref] = &partial{draft: d, expiry: time.AfterFunc(keepPartialFor, func() { s.discard(ref) })}
+	s.kept[ref] = &partial{draft: d, expiry: time.AfterFunc(reviewEvery, func() { s.review(ref) })}
 	return spare
+}
+
+// review discards the beginning of a blob if the blob is stored by now, or if no pull wants it.
+func (s *partials) review(ref artifact.Ref) {
+	if !s.extend(ref) || s.store.Has(ref) {
+		s.discard(ref)
+	}
+}
+
+// extend schedules the next review, and reports whether a pull still wants the blob.
+func (s *partials) extend(ref artifact.Ref) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	p := s.kept[ref]
+	if p == nil || time.Since(p.wantedAt) >= keepPartialFor {
+		return false
+	}
+	p.expiry.Reset(reviewEvery)
+	return true
 }
 
 // take hands over the beginning of a blob, or returns nil.
