@@ -53,7 +53,7 @@ func (f *Fetcher) Acquire(ctx context.Context, mv module.Version, k artifact.Kin
 		}
 		b, end := f.priorities.begin(key)
 		defer end()
-		return f.ingest(ctx, mv, k, gate.FollowID, transfer.UntilPromoted(b, f.acquireLimit.WaitN))
+		return f.ingest(ctx, mv, k, gate.FollowID, transfer.UntilPromoted(b, f.acquireLimit))
 	})
 	if err == nil && got.man.Ref(k).IsZero() {
 		err = artifact.ErrUnavailable

@@ -39,7 +39,6 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/mod/module"
-	"golang.org/x/time/rate"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
@@ -120,7 +119,7 @@ type Fetcher struct {
 	pending      *PendingQueue
 	reviews      reviews
 	priorities   *priorities
-	acquireLimit *rate.Limiter  // may be nil
+	acquireLimit gate.Pacer     // may be nil
 	inspections  task.Semaphore // limits the checks of blobs that seem damaged
 	uploads      *fairshare.Pool
 }

@@ -3,21 +3,33 @@ package transfer
 import (
 	"context"
 	"io"
+	"time"
 
 	"golang.org/x/time/rate"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/store/gate"
 )
 
 const limitBurst = 1 << 20 // bytes
 
-// NewLimiter returns a limiter for the given rate in bytes per second, or nil if the rate is 0.
-func NewLimiter(speed int64) *rate.Limiter {
+// NewLimiter returns a pacer for the given rate in bytes per second, or nil if the rate is 0.
+func NewLimiter(speed int64) gate.Pacer {
 	if speed <= 0 {
 		return nil
 	}
-	return rate.NewLimiter(rate.Limit(speed), limitBurst)
+
+	// WaitN fails at once if the wait would pass the deadline. The download would then resume at once,
+	// and so escape the limit.
+	limiter := rate.NewLimiter(rate.Limit(speed), limitBurst)
+	return func(ctx context.Context, n int) error {
+		reserved := limiter.ReserveN(time.Now(), n)
+		if wait := reserved.Delay(); wait > 0 && !task.Sleep(ctx, wait) {
+			reserved.Cancel()
+		}
+		return context.Cause(ctx)
+	}
 }
 
 // UntilPromoted wraps a pacer so that it stops throttling once the background transfer b is

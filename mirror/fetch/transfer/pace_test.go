@@ -155,3 +155,17 @@ func TestLowRateLimitEndsNoRefill(t *testing.T) {
 		}
 	})
 }
+
+// A pull that failed at once would resume at once, with the bytes of its last read.
+func TestRateLimitHoldsUntilTheDeadline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := RefillContext(t.Context())
+		defer cancel()
+
+		start := time.Now()
+		body := gate.Paced(ctx, strings.NewReader(strings.Repeat("x", 2*limitBurst)), NewLimiter(1))
+		if _, err := io.Copy(io.Discard, body); err == nil || time.Since(start) != refillBudget {
+			t.Errorf("the pull ended after %v with %v, want an error after %v", time.Since(start), err, refillBudget)
+		}
+	})
+}

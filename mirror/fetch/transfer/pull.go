@@ -18,7 +18,6 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/mod/module"
-	"golang.org/x/time/rate"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/flight"
@@ -87,7 +86,7 @@ type Puller struct {
 	slots        task.Semaphore // limits concurrent pulls on behalf of clients
 	inMemorySlot task.Semaphore // allows one call of pullToMemory at a time
 	clientPulls  atomic.Int64   // number of running pulls that clients are waiting for
-	limit        *rate.Limiter  // nil if Config.Limit is 0
+	limit        gate.Pacer     // nil if Config.Limit is 0
 	done, failed prometheus.Counter
 }
 

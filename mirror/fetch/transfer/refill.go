@@ -59,7 +59,7 @@ func (p *Puller) paceBackground(ctx context.Context, n int) error {
 	if err != nil || p.limit == nil {
 		return err
 	}
-	return p.limit.WaitN(ctx, n)
+	return p.limit(ctx, n)
 }
 
 // BulkPeers are [Peers] that can send many blobs in one response, which fills a new node much
