@@ -148,7 +148,7 @@ func (p *Puller) Pull(ctx context.Context, man artifact.Manifest, k artifact.Kin
 // pull downloads a blob from the nearest source, verifies it and stores it. The pace function
 // throttles a background download, and is nil if a client is waiting.
 func (p *Puller) pull(ctx context.Context, man artifact.Manifest, w artifact.Want, pace gate.Pacer) error {
-	if err := p.config.Gate.CheckSpace(w.Ref.Size); err != nil {
+	if err := p.config.Gate.CheckSpaceFor(w.Ref); err != nil {
 		return err
 	}
 

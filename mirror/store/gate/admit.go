@@ -58,7 +58,7 @@ type Delivery struct {
 func (g *Gate) Admit(ctx context.Context, man artifact.Manifest, k artifact.Kind, ref artifact.Ref,
 	from Delivery) error {
 	// Fail early, so that the sender can ask another node.
-	if err := cmp.Or(g.config.Store.Err(), g.config.CheckSpace(ref.Size)); err != nil {
+	if err := cmp.Or(g.config.Store.Err(), g.CheckSpaceFor(ref)); err != nil {
 		return err
 	}
 

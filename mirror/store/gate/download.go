@@ -6,6 +6,7 @@ import (
 	"io"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/retry"
 	"modmirror/mirror/store"
 )
 
@@ -48,7 +49,9 @@ func (in *intake) download(ctx, requestCtx context.Context, use useFunc) error {
 		err = fetch()
 	}
 
-	if taken, ok := errors.AsType[*TakenOverError](context.Cause(requestCtx)); ok && errors.Is(err, context.Canceled) {
+	// If the cancellation ends a pause between attempts, err is that of the last attempt.
+	isIncomplete := errors.Is(err, context.Canceled) || retry.Of(err) != nil
+	if taken, ok := errors.AsType[*TakenOverError](context.Cause(requestCtx)); ok && isIncomplete {
 		if d.draft != nil && d.size == taken.ref.Size {
 			in.gate.partials.keep(taken.ref, d.take())
 		}

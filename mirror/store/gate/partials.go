@@ -61,6 +61,14 @@ func (g *Gate) Kept(ref artifact.Ref) int64 {
 	return 0
 }
 
+// CheckSpaceFor is like [Gate.CheckSpace], for a blob. A kept beginning has reserved its space already.
+func (g *Gate) CheckSpaceFor(ref artifact.Ref) error {
+	if g.Kept(ref) > 0 {
+		return g.CheckSpace(0)
+	}
+	return g.CheckSpace(ref.Size)
+}
+
 // keep takes over a draft. It discards the draft unless it is the longest beginning of the blob.
 func (s *partials) keep(ref artifact.Ref, d *store.Draft) {
 	if d.Err() == nil && d.Size() >= stall.MinRate && d.Size() < ref.Size {
