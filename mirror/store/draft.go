@@ -150,6 +150,8 @@ func (d *Draft) spill() error {
 	if err != nil {
 		return err
 	}
+	fault.Point(fault.DraftCreated)
+
 	d.name, d.f = name, f
 	if n, err := f.Write(m.b); err != nil || n < len(m.b) {
 		return d.store.writeError(fmt.Sprintf("need up to %d bytes, wrote %d", d.limit, n),

@@ -233,6 +233,8 @@ func (s *Store) Create(limit int64) (*Draft, error) {
 	if err != nil {
 		return nil, err
 	}
+
+	fault.Point(fault.DraftCreated)
 	return &Draft{store: s, name: name, f: f, hash: sha256.New(), limit: limit}, nil
 }
 
@@ -262,9 +264,24 @@ func (s *Store) createTempFile() (name string, f disk.File, err error) {
 		// Other errors, such as "too many open files", lose no data, so the store stays writable.
 		return "", nil, fmt.Errorf("create a draft: %v: %w", err, artifact.ErrUnavailable)
 	}
-
-	fault.Point(fault.DraftCreated)
 	return name, f, nil
+}
+
+// Probe creates, fsyncs and removes a file. If the disk has failed or hangs, [Store.Err] then says so,
+// although no blob has arrived.
+func (s *Store) Probe() {
+	if s.Err() != nil {
+		return
+	}
+	name, f, err := s.createTempFile()
+	if err != nil {
+		return
+	}
+
+	if err := errors.Join(f.Sync(), f.Close()); err != nil {
+		_ = s.writeError("fsync a test file", err)
+	}
+	_ = s.disk.Remove(name) // on failure, the next Open removes it
 }
 
 func blobName(d artifact.Digest) string {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net/http"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -52,6 +53,25 @@ func TestVoterThatCannotWriteIsNotCounted(t *testing.T) {
 					z.t.Errorf("Remove of the healthy follower = %v, want a QuorumError", err)
 				}
 				z.get(other, "/readyz?writes")
+			})
+		})
+	}
+}
+
+func TestIdleVoterWithBrokenDiskIsNotCounted(t *testing.T) {
+	for name, breakDisk := range map[string]func(*simDisk){
+		"read-only": func(d *simDisk) { d.failOnce(syscall.EROFS) },
+		"hung":      func(d *simDisk) { d.setSlow(time.Minute) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			inZones(t, 1, nil, func(z *zones) {
+				_, broken, other := z.roles()
+				breakDisk(broken.disk)
+				z.sleep(45 * time.Second)
+				z.wantQuorum(other, "no more may fail")
+
+				broken.disk.setSlow(0)
+				z.awaits("no write hangs", func() bool { return broken.serving().n.health.Hanging() == nil })
 			})
 		})
 	}
