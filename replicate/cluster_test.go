@@ -145,7 +145,7 @@ func (h *host) Forward(ctx context.Context, leader Member, body []byte) ([]byte,
 		time.Sleep(h.net.way()) // simulated time
 		defer func() { time.Sleep(h.net.way()) }()
 	}
-	return n.Proposer.Accept(ctx, body)
+	return n.Proposer.Accept(ctx, "peer", body)
 }
 
 func (h *host) Addr() net.Addr { return &net.UnixAddr{Name: h.addr} }

@@ -38,6 +38,8 @@ type raftCore struct {
 	// activeLeader is true while this node is the leader and has applied all entries from earlier
 	// terms.
 	activeLeader atomic.Bool
+	// resignedAt is when this node last resigned, or nil; see [linkWatch].
+	resignedAt atomic.Pointer[time.Time]
 
 	// maybeDeposedAt is the last time at which another node may have become the leader without this
 	// node noticing. It is stored as a time.Time to preserve the monotonic clock reading.

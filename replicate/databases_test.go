@@ -29,7 +29,7 @@ func TestForwardedTrustIsRefused(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		b, err := n.Proposer.Accept(t.Context(), appendRequest(nil, forwardRequest{nil, cmd}))
+		b, err := n.Proposer.Accept(t.Context(), "peer", appendRequest(nil, forwardRequest{nil, cmd}))
 		if err != nil {
 			t.Fatal(err)
 		}

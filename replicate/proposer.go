@@ -5,7 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync/atomic"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -38,7 +38,8 @@ type Proposer struct {
 	monitor   Monitor
 	commits   commitWatch
 
-	lastAccepted atomic.Pointer[time.Time] // when a peer's proposal last arrived while no entry was stalled
+	// lastAccepted maps a peer's id to the time of its last proposal that found no entry stalled.
+	lastAccepted sync.Map
 }
 
 // commit is like [Proposer.propose], for commands that need no acknowledgements of stored blobs and
@@ -246,9 +247,9 @@ func (p *Proposer) awaitLocalResult(ctx context.Context, c catalog.Command, r ca
 	return r, r.Err
 }
 
-// Accept handles a proposal that a peer has forwarded, and returns the encoded response. An error
-// means that body is malformed.
-func (p *Proposer) Accept(ctx context.Context, body []byte) ([]byte, error) {
+// Accept handles a proposal that a peer has forwarded, and returns the encoded response. sender is
+// that peer's id. An error means that body is malformed.
+func (p *Proposer) Accept(ctx context.Context, sender string, body []byte) ([]byte, error) {
 	req, c, err := parseRequest(body)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", err, artifact.ErrMalformed)
@@ -260,7 +261,7 @@ func (p *Proposer) Accept(ctx context.Context, body []byte) ([]byte, error) {
 
 	// An error proves no failure, because a follower that applies the entry first cancels its request.
 	if p.core.raft.CommitIndex() >= earlier {
-		p.lastAccepted.Store(&arrived)
+		p.lastAccepted.Store(sender, arrived)
 	}
 
 	// If this node cannot write or is shutting down, another node will soon become the leader.

@@ -120,7 +120,7 @@ func TestForwardRefused(t *testing.T) {
 				t.Errorf("answer, %s: accepted as %+v", name, a)
 			}
 		}
-		if _, err := newCluster(t, 1).nodes[0].Proposer.Accept(t.Context(), []byte("x")); !errors.Is(err, artifact.ErrMalformed) {
+		if _, err := newCluster(t, 1).nodes[0].Proposer.Accept(t.Context(), "peer", []byte("x")); !errors.Is(err, artifact.ErrMalformed) {
 			t.Errorf("Accept of no request: %v", err)
 		}
 	})

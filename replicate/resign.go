@@ -37,7 +37,7 @@ type linkWatch struct {
 // run watches the links whenever this node leads, until ctx is done.
 func (w *linkWatch) run(ctx context.Context) {
 	for w.core.peers != nil && task.Sleep(ctx, symptomInterval) {
-		w.core.peers.SetNeedsLeader(!w.pollsQuorumWithoutLeader())
+		w.prepareForElection()
 
 		term := w.core.raft.CurrentTerm()
 		if !w.core.isLeader() || !w.needsTest() {
@@ -75,30 +75,42 @@ func (w *linkWatch) hasSymptom() bool {
 	})
 }
 
-// commitsForPeers reports whether forwarded proposals arrive, and entries commit. The leader's own
-// proposals prove less, because they succeed even if it receives no large packets.
+// commitsForPeers reports whether the proposals of a quorum arrive, and entries commit. Those of the
+// leader's own zone prove less, because they succeed even if no large packet enters that zone.
 func (w *linkWatch) commitsForPeers() bool {
-	last := w.proposer.lastAccepted.Load()
-	return last != nil && time.Since(*last) < linkTestTime
+	return w.core.isQuorum(func(id string) bool {
+		last, ok := w.proposer.lastAccepted.Load(id)
+		return id == w.core.id || ok && time.Since(last.(time.Time)) < linkTestTime
+	})
 }
 
-// pollsQuorumWithoutLeader reports whether this node's polls reach a quorum, not counting a peer
-// that leads.
-func (w *linkWatch) pollsQuorumWithoutLeader() bool {
+// prepareForElection tells the leader whether this node reaches a quorum without it. A node that is
+// behind the same broken link as its leader stays out of the election, which its log could win.
+func (w *linkWatch) prepareForElection() {
 	_, leader := w.core.leader()
-	var q Quorum
-	for _, h := range w.core.voterHealth(w.config.Monitor) {
-		isReached := h.Responding && !h.PollsFail
-		q.Add(Health{Responding: h.ID == w.core.id || h.ID != string(leader) && isReached})
+	reaches := func(id string) bool {
+		h := w.config.Monitor.Health(id)
+		return id == w.core.id || h.Responding && !h.PollsFail
 	}
-	return q.IsAvailable()
+	w.core.peers.SetCanElect(w.core.isQuorum(func(id string) bool { return id != string(leader) && reaches(id) }))
+
+	if !w.core.isLeader() && reaches(string(leader)) && !w.core.isQuorum(reaches) {
+		w.core.peers.SuspendCandidacy(2 * w.core.electionTime())
+	}
 }
 
 // isReplaceable reports whether the other voters can elect a leader among themselves.
 func (w *linkWatch) isReplaceable() bool {
+	return w.core.isQuorum(func(id string) bool {
+		return id != w.core.id && w.core.liveness.isResponsive(id) && w.core.peers.CanElect(id)
+	})
+}
+
+// isQuorum reports whether a condition holds for a quorum of the voters.
+func (c *raftCore) isQuorum(holds func(id string) bool) bool {
 	var q Quorum
-	for _, id := range w.core.voters() {
-		q.Add(Health{Responding: id != w.core.id && !w.core.peers.NeedsLeader(id)})
+	for _, id := range c.voters() {
+		q.Add(Health{Responding: holds(id)})
 	}
 	return q.IsAvailable()
 }
@@ -161,6 +173,7 @@ func (w *linkWatch) resign(ctx context.Context) {
 	w.config.Log.Error("this leader resigns, because heartbeats reach a quorum but larger messages do not; " +
 		"check the MTU and the firewalls between the nodes")
 
+	w.core.resignedAt.Store(new(time.Now()))
 	w.core.conns.Pause()
 	defer w.core.conns.Resume()
 	for w.core.isLeader() && ctx.Err() == nil {
@@ -169,4 +182,13 @@ func (w *linkWatch) resign(ctx context.Context) {
 
 	// This node may have the longest log, and would win.
 	w.core.peers.SuspendCandidacy(2 * w.core.electionTime())
+}
+
+// ResignedFor returns how much longer no priority should bring this node back after it has resigned.
+// Until then, its backoff would keep it in office if the fault returned.
+func (n *Node) ResignedFor() time.Duration {
+	if at := n.core.resignedAt.Load(); at != nil {
+		return max(linkRecoveryTime-time.Since(*at), 0)
+	}
+	return 0
 }

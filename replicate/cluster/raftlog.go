@@ -31,7 +31,7 @@ func (l *RaftLog) handle() {
 		if err != nil {
 			return nil, err
 		}
-		return l.Replica.Proposer.Accept(r.Context(), b)
+		return l.Replica.Proposer.Accept(r.Context(), peer.From(r).Node, b)
 	}))
 	l.Link.Handle("GET /v1/index", Answering(func(r *http.Request) ([]byte, error) {
 		index, err := l.Replica.Progress.CommittedIndex(r.Context())

@@ -221,7 +221,7 @@ func (s *server) publish(r *http.Request) ([]byte, error) {
 	if err := s.storeRecordTiles(r, tiles, manifest); err != nil {
 		return nil, err
 	}
-	return s.puller.raft.Replica.Proposer.Accept(r.Context(), d.Rest)
+	return s.puller.raft.Replica.Proposer.Accept(r.Context(), peer.From(r).Node, d.Rest)
 }
 
 // storeRecordTiles blocks until the tiles that prove an encoded manifest's record are durable.

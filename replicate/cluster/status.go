@@ -44,8 +44,8 @@ type Status struct {
 	// elected.
 	Lease    time.Duration `json:"lease,omitempty"`
 	Priority int           `json:"priority,omitempty"` // the value of --leader-priority
-	// KeepLeader is how much longer an operator's choice of leader overrides --leader-priority. See
-	// [Members.PinnedFor].
+	// KeepLeader is how much longer an operator's choice of leader, or this node's resignation,
+	// overrides --leader-priority. See [Members.PinnedFor].
 	KeepLeader time.Duration `json:"keepLeader,omitempty"`
 
 	// Rules identifies the latest token and policy changes that the node has applied. Older

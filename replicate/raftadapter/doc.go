@@ -62,5 +62,5 @@
 //  5. A shorter heartbeat timeout still makes a follower check its timer, for [ElectNow].
 //  6. The log messages that hclog.go matches keep their text.
 //  7. A follower still ignores an AppendEntries request of term 0, for [Transport.WatchLeader].
-//  8. raft still ignores NoRetryBackoff in the response to a heartbeat, for [Transport.NeedsLeader].
+//  8. raft still ignores NoRetryBackoff in the response to a heartbeat, for [Transport.CanElect].
 package raftadapter

@@ -7,21 +7,21 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// reliance tells the leader which followers reach no quorum without it.
+// reliance tells the leader which followers reach a quorum without it.
 //
 // On links that drop large packets, heartbeats may be the only messages that pass. So the report
 // travels in their responses, in the field NoRetryBackoff. raft neither sets nor reads that field
-// for a heartbeat, and an older release leaves it false.
+// for a heartbeat, so an older release reports false, which keeps the leader.
 type reliance struct {
 	own       atomic.Bool
 	followers sync.Map // the last report of each follower, from raft.ServerID to bool
 }
 
-// SetNeedsLeader sets whether this node reports that it reaches no quorum without its leader.
-func (t *Transport) SetNeedsLeader(needs bool) { t.reliance.own.Store(needs) }
+// SetCanElect sets whether this node reports that it reaches a quorum without its leader.
+func (t *Transport) SetCanElect(can bool) { t.reliance.own.Store(can) }
 
-// NeedsLeader returns the last report of a follower; see [Transport.SetNeedsLeader].
-func (t *Transport) NeedsLeader(id string) bool {
+// CanElect returns the last report of a follower; see [Transport.SetCanElect].
+func (t *Transport) CanElect(id string) bool {
 	report, ok := t.reliance.followers.Load(raft.ServerID(id))
 	return ok && report.(bool)
 }

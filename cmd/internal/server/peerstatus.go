@@ -29,7 +29,7 @@ func (r *reporter) selfStatus(ctx context.Context) cluster.Status {
 	s.OwnedBucket = r.n.replica.Histories.Facts().OwnedBucket
 	s.Seen = time.Now()
 	s.Priority = r.n.config.Cluster.Priority
-	s.KeepLeader = r.n.members.PinnedFor(s.Seen)
+	s.KeepLeader = max(r.n.members.PinnedFor(s.Seen), r.n.replica.ResignedFor())
 	s.Settings, s.Entries = r.n.agreement.local()
 	s.LostHeads = r.n.ownSumDB.DB.LostHeads()
 	s.Draining = r.n.mirror.Draining()

@@ -65,7 +65,48 @@ func (z *zones) proposeSmall(n *simNode) error {
 	return n.serving().n.replica.Publisher.PublishListing(z.t.Context(), listing)
 }
 
-// The times are simulated.
+// proposeWhileLeading has n propose a small entry every second, until leader is replaced.
+func (z *zones) proposeWhileLeading(leader, n *simNode) {
+	for leads(leader) && z.proposeSmall(n) == nil {
+		task.Sleep(z.t.Context(), time.Second)
+	}
+}
+
+func leads(n *simNode) bool { return n.serving().n.replica.IsActiveLeader() }
+
+// preferFirst sets the number of voters, and gives the first of them a priority.
+func preferFirst(voters int) func(*simNode) {
+	return func(n *simNode) {
+		n.sim.voters = voters
+		if n.number < voters {
+			n.role = config.RoleVoter
+		}
+		if n.number == 0 {
+			n.extra = append(n.extra, "--leader-priority", "1")
+		}
+	}
+}
+
+// waitForPreferred returns the first node, after it has led for a few polls.
+func (z *zones) waitForPreferred() *simNode {
+	if !poll.WaitUntil(7*time.Minute, func() bool { return leads(z.nodes[0]) }) {
+		z.t.Error("the preferred node does not lead")
+	}
+	z.sleep(5 * time.Second)
+	return z.nodes[0]
+}
+
+// waitForLeaderAmong reports whether one of the nodes leads within 30 s of simulated time.
+func (z *zones) waitForLeaderAmong(nodes []*simNode) bool {
+	began := time.Now()
+	if !poll.WaitUntil(30*time.Second, func() bool { return slices.ContainsFunc(nodes, leads) }) {
+		z.t.Error("no healthy node leads after 30 s")
+		return false
+	}
+	z.t.Logf("a healthy node leads after %v", time.Since(began))
+	return true
+}
+
 func TestLeaderThatLosesLargePacketsIsReplaced(t *testing.T) {
 	for _, tt := range []struct {
 		name       string
@@ -94,38 +135,23 @@ func TestLeaderThatLosesLargePacketsIsReplaced(t *testing.T) {
 				servePrivate(n)
 				n.sim.net.setTrip(tt.trip)
 				n.extra = append(n.extra, tt.flags...)
-				if n.number == 0 {
-					n.extra = append(n.extra, "--leader-priority", "1")
-				}
-				n.sim.voters = voters
-				if n.number < voters {
-					n.role = config.RoleVoter
-				}
+				preferFirst(voters)(n)
 			}
 
 			inZones(t, each, edit, func(z *zones) {
-				leads := func(n *simNode) bool { return n.serving().n.replica.IsActiveLeader() }
-				preferred, healthy := z.nodes[0], z.nodes[1:]
-				z.awaits("the preferred node leads", func() bool { return leads(preferred) })
-				z.sleep(5 * time.Second)
+				preferred, healthy := z.waitForPreferred(), z.nodes[1:]
 
 				z.dropLarge(preferred, tt.out, tt.in)
 				if tt.isBusy {
 					go z.proposeLarge(healthy[0])
 				}
 				if tt.ownCommits {
-					go func() {
-						for leads(preferred) && z.proposeSmall(preferred) == nil {
-							task.Sleep(z.t.Context(), time.Second)
-						}
-					}()
+					go z.proposeWhileLeading(preferred, preferred)
 				}
 				began := time.Now()
-				if !poll.WaitUntil(30*time.Second, func() bool { return slices.ContainsFunc(healthy, leads) }) {
-					z.t.Error("no other node leads after 30 s")
+				if !z.waitForLeaderAmong(healthy) {
 					return
 				}
-				z.t.Logf("another node leads after %v", time.Since(began))
 
 				term := z.term()
 				for i, n := range healthy {
@@ -147,6 +173,56 @@ func TestLeaderThatLosesLargePacketsIsReplaced(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The leader's neighbour has every entry, and its proposals still arrive.
+func TestLeaderLeavesAZoneThatLosesLargePackets(t *testing.T) {
+	for _, tt := range []struct {
+		name    string
+		out, in int
+		voters  int
+	}{
+		{name: "incoming, beside a replica", in: 1400, voters: 3},
+		{name: "incoming, beside a voter", in: 1400, voters: 5},
+		{name: "outgoing, beside a voter", out: 1400, voters: 5},
+		{name: "both directions, beside a voter", out: 1400, in: 1400, voters: 5},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			inZones(t, 2, preferFirst(tt.voters), func(z *zones) {
+				preferred, neighbour := z.waitForPreferred(), z.nodes[3]
+				healthy := slices.DeleteFunc(z.others(preferred), func(n *simNode) bool { return n == neighbour })
+				for _, far := range healthy {
+					for _, near := range []*simNode{preferred, neighbour} {
+						z.net.wires.DropLarge(way{near.ip, far.ip}.link(), tt.out)
+						z.net.wires.DropLarge(way{far.ip, near.ip}.link(), tt.in)
+					}
+				}
+
+				term := z.term()
+				go z.proposeLarge(neighbour)
+				go z.proposeWhileLeading(preferred, neighbour)
+				if z.waitForLeaderAmong(healthy) && z.term() > term+1 {
+					z.t.Errorf("%d elections, want 1", z.term()-term)
+				}
+
+				z.net.heal()
+				z.awaitAll()
+			})
+		})
+	}
+}
+
+func TestPreferredLeaderResignsAgainIfTheFaultReturns(t *testing.T) {
+	inZones(t, 1, preferFirst(3), func(z *zones) {
+		for range 2 {
+			preferred := z.waitForPreferred()
+			z.dropLarge(preferred, 1400, 1400)
+			z.waitForLeaderAmong(z.others(preferred))
+
+			z.net.heal()
+			z.awaitAll()
+		}
+	})
 }
 
 func TestLeaderStaysIfAnElectionWouldNotHelp(t *testing.T) {
