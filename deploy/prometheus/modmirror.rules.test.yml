@@ -414,9 +414,18 @@ tests:
         exp_alerts:
           - exp_labels: {instance: "a:3000", job: "modmirror", severity: "warning"}
             exp_annotations: {summary: "The catalog of a:3000 is 2000 changes behind", runbook_url: "docs/troubleshooting.md#a-node-does-not-catch-up"}
+  - name: "artifacts are committed after a short fault"
+    interval: 1m
+    input_series:
+      - {series: 'modmirror_mirror_backlog_age_seconds{job="modmirror", instance="a:3000"}', values: "0x5 55 0x19"}
+      - {series: 'modmirror_mirror_uncommitted_answers_total{job="modmirror", instance="a:3000"}', values: "0x5 1x20"}
+    alert_rule_test:
+      - {eval_time: 6m, alertname: ModmirrorUncommitted, exp_alerts: []}
+      - {eval_time: 10m, alertname: ModmirrorUncommitted, exp_alerts: []}
   - name: "artifacts are sent uncommitted"
     interval: 1m
     input_series:
+      - {series: 'modmirror_mirror_backlog_age_seconds{job="modmirror", instance="a:3000"}', values: "0x5 55+60x20"}
       - {series: 'modmirror_mirror_uncommitted_answers_total{job="modmirror", instance="a:3000"}', values: "0x5 1x20"}
     alert_rule_test:
       - eval_time: 10m

@@ -217,8 +217,11 @@ groups:
           summary: The catalog of {{ $labels.instance }} is {{ $value }} changes behind
           runbook_url: docs/troubleshooting.md#a-node-does-not-catch-up
       # These responses have Modmirror-Committed: false. They are verified, but stored on one node only.
+      # It fires when one has waited two minutes for its commit.
       - alert: ModmirrorUncommitted
-        expr: sum by (job) (increase(modmirror_mirror_uncommitted_answers_total[10m])) > 0
+        expr: >-
+          sum by (job) (increase(modmirror_mirror_uncommitted_answers_total[10m])
+            unless last_over_time(modmirror_mirror_backlog_age_seconds[10m]) < 120) > 0
         labels: {severity: warning}
         annotations:
           summary: New versions are served uncommitted because there is no quorum
