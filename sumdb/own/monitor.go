@@ -82,7 +82,8 @@ func (n NameStatus) Warnings() (all []string) {
 func (n NameStatus) advice(healthyKey string) string {
 	switchAdvice := "the operator must create a key with a new name (modmirror sumdb key), and clients must set GOSUMDB to its value"
 	if healthyKey != "" {
-		switchAdvice = "the operator should retire it, and its clients must run: go env -w GOSUMDB=" + healthyKey
+		switchAdvice = "the operator should retire it (modmirror sumdb retire " + n.Name + "), " +
+			"and its clients must run: go env -w GOSUMDB=" + healthyKey
 	}
 
 	switch {
