@@ -45,10 +45,9 @@ func benchElectionsOnBusyCores(t *testing.T) {
 	compareElections(t, time.Minute, 1, electionCase{name: "saturated cores", busyLoops: 4 * runtime.NumCPU()})
 }
 
-// compareElections runs all cases side by side, each also with the last release that left the
-// detection of a failed leader to raft.
+// compareElections runs all cases side by side, each also with the last release.
 func compareElections(t *testing.T, lasts time.Duration, clusters int, cases ...electionCase) {
-	older := harness.Release(t, harness.EighthRelease).Bin
+	older := harness.Release(t, harness.LastRelease).Bin
 	var running sync.WaitGroup
 
 	// The samples are filled when the clusters end. An empty bin stands for this release.
@@ -77,7 +76,7 @@ func compareElections(t *testing.T, lasts time.Duration, clusters int, cases ...
 	}
 	running.Wait()
 
-	harness.WriteTable(os.Stdout, harness.EighthRelease, "modmirror", rows)
+	harness.WriteTable(os.Stdout, harness.LastRelease, "modmirror", rows)
 }
 
 // count starts the cluster, and returns by how much its term rises, and the seconds without a leader.
