@@ -84,7 +84,8 @@ func doRequest(ctx context.Context, src source, m *metrics, req request,
 	defer func() {
 		done(b.n, err)
 		// The first bytes of a file prove nothing: a failing host may cut every response.
-		if kept > 0 && stall.IsProgress(req.resume.Kept()-kept, time.Since(start)) {
+		isContinued := kept > 0 && req.resume.Start > 0
+		if isContinued && stall.IsProgress(req.resume.Kept()-kept, time.Since(start)) {
 			_ = src.hostFor(req).Note(req.path, nil) // an attempt that brought new bytes is no outage
 			return
 		}

@@ -123,6 +123,26 @@ func TestResumeAtAnyKindOfSource(t *testing.T) {
 	}
 }
 
+// Each response gets further than the last, but starts from zero.
+func TestSourceThatCutsEveryZipIsInAnOutage(t *testing.T) {
+	withTransfers(t, func(s *transferSite) {
+		zips, n := s.releaseMany(2, mib), s.single()
+		s.sendZip = func(w http.ResponseWriter, _ *http.Request, zip []byte, nth int) {
+			w.Header().Set("Content-Length", fmt.Sprint(len(zip)))
+			w.Write(zip[:nth*8*kib%len(zip)])
+			panic(http.ErrAbortHandler)
+		}
+		if got := s.download(n, zips[0]); got != "503" {
+			s.t.Errorf("the first download = %s, want 503", got)
+		}
+
+		began := time.Now()
+		if got := s.download(n, zips[1]); got != "503" || time.Since(began) > 10*time.Second {
+			s.t.Errorf("the next download = %s after %v, want 503 within 10s", got, time.Since(began))
+		}
+	})
+}
+
 func TestResumedForgeryRaisesTheAlarm(t *testing.T) {
 	withTransfers(t, func(s *transferSite) {
 		z := s.release("example.com/m", 256*kib)
