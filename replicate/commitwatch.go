@@ -43,6 +43,17 @@ func (w *commitWatch) end(err error) {
 	}
 }
 
+// noteFailure records an attempt that was not pending, because it may be slow without being stuck.
+func (w *commitWatch) noteFailure(began time.Time) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+
+	if began.Sub(w.failedAt) >= failingPeriod {
+		w.since = time.Now()
+	}
+	w.failedAt = time.Now()
+}
+
 // reset forgets the failures so far, after a commit or an election.
 func (w *commitWatch) reset() {
 	w.mu.Lock()
@@ -63,10 +74,22 @@ func (w *commitWatch) isFailing() bool {
 	return !w.isIdle() && w.failedAt.Sub(w.since) >= failingPeriod
 }
 
-// CommitsFail reports whether this node's proposals keep failing, or would fail because it has not
-// reached the leader for a while. [Node.QuorumLost] misses both while heartbeats arrive.
+// NoteCopy records the result of copying a blob to a quorum, for [Node.CommitsFail]. It ignores a
+// failure that the status polls explain, because they also show at once when that fault ends.
+func (n *Node) NoteCopy(began time.Time, err error) {
+	switch {
+	case err == nil || n.Quorum().Spare() < 0:
+		n.copies.reset()
+	case errors.Is(err, artifact.ErrUnavailable) && !errors.Is(err, artifact.ErrStale):
+		n.copies.noteFailure(began)
+	}
+}
+
+// CommitsFail reports whether this node's proposals or copies keep failing, or would fail because it
+// has not reached the leader for a while. [Node.QuorumLost] misses that while heartbeats arrive.
 func (n *Node) CommitsFail() bool {
 	_, leader := n.core.leader()
 	h := n.config.Monitor.Health(string(leader))
-	return n.Proposer.commits.isFailing() || h.IsDown() && time.Since(h.Since) >= failingPeriod
+	missesLeader := h.IsDown() && time.Since(h.Since) >= failingPeriod
+	return n.Proposer.commits.isFailing() || n.copies.isFailing() || missesLeader
 }

@@ -50,6 +50,7 @@ type Node struct {
 	dir     *dataDir
 	core    *raftCore
 	metrics *metrics
+	copies  commitWatch // see [Node.NoteCopy]
 
 	ready        chan struct{}         // closed when this node first becomes the active leader
 	beginTermErr atomic.Pointer[error] // the last error returned by beginTerm

@@ -17,6 +17,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/stall"
+	"modmirror/replicate"
 	"modmirror/replicate/peer"
 )
 
@@ -104,11 +105,12 @@ func (s *Spreader) Spread(ctx context.Context, man artifact.Manifest, k artifact
 	s.mu.Lock()
 	waiting := slices.Clone(s.waiting[awaitedArtifact{Version: man.Module, Kind: k}])
 	s.mu.Unlock()
-	blob := s.raft.Members.Spread(ctx, ref, waiting, func(ctx context.Context, m peer.Member) (artifact.Ack, error) {
+	send := func(ctx context.Context, m peer.Member) (artifact.Ack, error) {
 		ack, err := s.send(ctx, m, head, ref, body)
 		ack.Drop = lastEviction
 		return ack, err
-	})
+	}
+	blob := watchedSpreading{s.raft.Members.Spread(ctx, ref, waiting, send), s.raft.Replica, time.Now()}
 	if man.Record.IsOwn() {
 		return blob
 	}
@@ -122,9 +124,24 @@ func (s *Spreader) Spread(ctx context.Context, man artifact.Manifest, k artifact
 	return spreadingWithTiles{blob: blob, tilesDone: ctx.Done(), cancelTiles: cancel}
 }
 
+// watchedSpreading reports its result to the replica.
+type watchedSpreading struct {
+	*Spreading
+	replica *replicate.Node
+	began   time.Time
+}
+
+func (s watchedSpreading) Wait(ctx context.Context) ([]artifact.Ack, error) {
+	acks, err := s.Spreading.Wait(ctx)
+	if ctx.Err() == nil {
+		s.replica.NoteCopy(s.began, err)
+	}
+	return acks, err
+}
+
 // spreadingWithTiles is an [artifact.Spreading] of a blob and the tiles that prove its record.
 type spreadingWithTiles struct {
-	blob        *Spreading
+	blob        artifact.Spreading
 	tilesDone   <-chan struct{}
 	cancelTiles context.CancelFunc
 }

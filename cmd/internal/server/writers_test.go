@@ -4,6 +4,7 @@ package server
 
 import (
 	"errors"
+	"fmt"
 	"net/http"
 	"strings"
 	"syscall"
@@ -12,6 +13,7 @@ import (
 
 	"modmirror/cmd/e2e/harness"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/mirrortest/memnet"
 	"modmirror/replicate"
 )
 
@@ -107,5 +109,26 @@ func TestFollowerWithHalfBrokenLinkToLeaderIsNotCounted(t *testing.T) {
 		z.wantQuorum(y, "no more may fail")
 		z.net.heal()
 		z.awaitAll()
+	})
+}
+
+// Heartbeats and status polls pass, but each connection that carries a zip is reset.
+func TestNodeIsNotReadyForWritesWhileItsZipsReachNoQuorum(t *testing.T) {
+	withTransfers(t, func(s *transferSite) {
+		zips := s.releaseMany(2, mib)
+		nodes := s.cluster("a1 --on-quorum-loss=fail", "b1 --no-upstream", "c1 --no-upstream")
+		want := func(z testZip, status int) {
+			got := s.download(nodes[0], z)
+			if a, _ := nodes[0].serving().ask("/readyz?writes"); got != fmt.Sprint(status) || a.status != status {
+				s.t.Errorf("download = %s, /readyz?writes = %d %q, want %d for both", got, a.status, a.body, status)
+			}
+		}
+
+		shape := memnet.Shape{BulkOnly: true, ResetAfter: 100 * kib}
+		s.net.wires.Narrow(shape, linksTo(nodes[0].ip, nodes[1:]...)...)
+		want(zips[0], http.StatusServiceUnavailable)
+
+		s.net.wires.Narrow(memnet.Shape{}, linksTo(nodes[0].ip, nodes[1:]...)...)
+		want(zips[1], http.StatusOK)
 	})
 }
