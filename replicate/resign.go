@@ -94,8 +94,11 @@ func (w *linkWatch) prepareForElection() {
 	}
 	w.core.peers.SetCanElect(w.core.isQuorum(func(id string) bool { return id != string(leader) && reaches(id) }))
 
-	if !w.core.isLeader() && reaches(string(leader)) && !w.core.isQuorum(reaches) {
-		w.core.peers.SuspendCandidacy(2 * w.core.electionTime())
+	switch {
+	case w.core.isQuorum(reaches):
+		w.core.peers.Abstain(0)
+	case leader != "" && !w.core.isLeader() && reaches(string(leader)):
+		w.core.peers.Abstain(2 * w.core.electionTime())
 	}
 }
 

@@ -18,12 +18,17 @@ import (
 // have the only complete log.
 type candidacy struct {
 	suspendedUntil atomic.Pointer[time.Time] // nil if the last append succeeded
+	abstainsUntil  atomic.Pointer[time.Time] // see [Transport.Abstain]
 }
 
 func (c *candidacy) isSuspended() bool {
-	until := c.suspendedUntil.Load()
-	return until != nil && time.Now().Before(*until)
+	isAhead := func(t *time.Time) bool { return t != nil && time.Now().Before(*t) }
+	return isAhead(c.suspendedUntil.Load()) || isAhead(c.abstainsUntil.Load())
 }
+
+// Abstain is like [Transport.SuspendCandidacy], for a node with broken links. Only Abstain(0) ends it
+// early, because an append says nothing about the links to the other followers.
+func (t *Transport) Abstain(d time.Duration) { t.candidacy.abstainsUntil.Store(new(time.Now().Add(d))) }
 
 // SuspendCandidacy keeps the node from requesting votes for the given time; see [candidacy].
 func (t *Transport) SuspendCandidacy(d time.Duration) {
