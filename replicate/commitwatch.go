@@ -80,7 +80,9 @@ func (n *Node) NoteCopy(began time.Time, err error) {
 	switch {
 	case err == nil || n.Quorum().Spare() < 0:
 		n.copies.reset()
-	case errors.Is(err, artifact.ErrUnavailable) && !errors.Is(err, artifact.ErrStale):
+	case errors.Is(err, artifact.ErrStale), errors.Is(err, artifact.ErrNoSpace), artifact.IsBadData(err):
+		// A peer has refused this blob, and may accept others.
+	case !errors.Is(err, context.Canceled):
 		n.copies.noteFailure(began)
 	}
 }

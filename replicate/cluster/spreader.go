@@ -133,9 +133,7 @@ type watchedSpreading struct {
 
 func (s watchedSpreading) Wait(ctx context.Context) ([]artifact.Ack, error) {
 	acks, err := s.Spreading.Wait(ctx)
-	if ctx.Err() == nil {
-		s.replica.NoteCopy(s.began, err)
-	}
+	s.replica.NoteCopy(s.began, err)
 	return acks, err
 }
 

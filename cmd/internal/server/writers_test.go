@@ -112,23 +112,31 @@ func TestFollowerWithHalfBrokenLinkToLeaderIsNotCounted(t *testing.T) {
 	})
 }
 
-// Heartbeats and status polls pass, but each connection that carries a zip is reset.
+// Heartbeats and status polls pass, but each connection that carries a zip fails.
 func TestNodeIsNotReadyForWritesWhileItsZipsReachNoQuorum(t *testing.T) {
-	withTransfers(t, func(s *transferSite) {
-		zips := s.releaseMany(2, mib)
-		nodes := s.cluster("a1 --on-quorum-loss=fail", "b1 --no-upstream", "c1 --no-upstream")
-		want := func(z testZip, status int) {
-			got := s.download(nodes[0], z)
-			if a, _ := nodes[0].serving().ask("/readyz?writes"); got != fmt.Sprint(status) || a.status != status {
-				s.t.Errorf("download = %s, /readyz?writes = %d %q, want %d for both", got, a.status, a.body, status)
-			}
-		}
+	for name, shape := range map[string]memnet.Shape{
+		"reset":  {BulkOnly: true, ResetAfter: 100 * kib},
+		"silent": {BulkOnly: true, SilentAfter: 100 * kib, StaysSilent: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withTransfers(t, func(s *transferSite) {
+				zips := s.releaseMany(2, 200*kib)
+				nodes := s.cluster("a1 --on-quorum-loss=fail", "b1 --no-upstream", "c1 --no-upstream")
+				want := func(z testZip, status int) {
+					got := s.download(nodes[0], z)
+					a, _ := nodes[0].serving().ask("/readyz?writes")
+					if got != fmt.Sprint(status) || a.status != status {
+						s.t.Errorf("download = %s, /readyz?writes = %d %q, want %d for both", got, a.status, a.body, status)
+					}
+				}
 
-		shape := memnet.Shape{BulkOnly: true, ResetAfter: 100 * kib}
-		s.net.wires.Narrow(shape, linksTo(nodes[0].ip, nodes[1:]...)...)
-		want(zips[0], http.StatusServiceUnavailable)
+				links := linksTo(nodes[0].ip, nodes[1:]...)
+				s.net.wires.Narrow(shape, links...)
+				want(zips[0], http.StatusServiceUnavailable)
 
-		s.net.wires.Narrow(memnet.Shape{}, linksTo(nodes[0].ip, nodes[1:]...)...)
-		want(zips[1], http.StatusOK)
-	})
+				s.net.wires.Narrow(memnet.Shape{}, links...)
+				want(zips[1], http.StatusOK)
+			})
+		})
+	}
 }

@@ -20,7 +20,7 @@ type peerTransfer struct {
 	spreading artifact.Spreading
 	body      *os.File
 	ctx       context.Context // has the transfer's progress
-	cancel    context.CancelFunc
+	cancel    context.CancelCauseFunc
 	detach    func() bool // lets the transfer outlive its fetch
 	adopted   atomic.Bool // set by the [Gate.Publish] that continues a detached transfer
 
@@ -31,8 +31,8 @@ type peerTransfer struct {
 
 func (in *intake) beginTransfer(ctx context.Context, ref artifact.Ref, body *os.File) {
 	t := &peerTransfer{body: body}
-	t.ctx, t.cancel = context.WithCancel(stall.Track(context.WithoutCancel(ctx)))
-	t.detach = context.AfterFunc(ctx, t.cancel)
+	t.ctx, t.cancel = context.WithCancelCause(stall.Track(context.WithoutCancel(ctx)))
+	t.detach = context.AfterFunc(ctx, func() { t.cancel(nil) })
 	t.spreading = in.gate.config.Spreader.Spread(t.ctx, in.man, in.kind, ref, body)
 	in.transfer = t
 }
@@ -53,7 +53,7 @@ func (t *peerTransfer) finished() <-chan struct{} {
 
 func (t *peerTransfer) stop() {
 	t.detach()
-	t.cancel()
+	t.cancel(nil)
 	if t.done != nil {
 		<-t.done
 		return
@@ -146,6 +146,7 @@ func (in *intake) awaitTransfer(ctx context.Context) ([]artifact.Ack, error) {
 		case <-t.finished():
 			return t.acks, t.err
 		case <-ctx.Done():
+			t.cancel(context.Cause(ctx)) // the spreader counts a timeout as a failure
 			return nil, context.Cause(ctx)
 		case <-slow:
 			if in.mayDeferCommit && !stall.Latest(t.ctx).At.IsZero() {
