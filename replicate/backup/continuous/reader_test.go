@@ -72,7 +72,9 @@ func TestDamageIsNeverSilent(t *testing.T) {
 		for _, name := range needed {
 			good := b.Bytes(name)
 			flipped := b.Bytes(name)
-			flipped[len(good)/2] ^= 1
+			for i := range 16 { // after one flipped bit, gzip data can still decompress to the same bytes
+				flipped[len(good)/2+i] ^= 0xff
+			}
 			for _, bad := range [][]byte{nil, good[:len(good)-1], flipped, b.Bytes(oldBase), b.Bytes(segmentName(1))} {
 				b.Set(name, bad)
 				_, err := readAt(t, b, time.Time{})
