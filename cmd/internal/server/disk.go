@@ -13,6 +13,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
 	"modmirror/mirror/base/task"
+	"modmirror/mirror/store"
 	"modmirror/mirror/web"
 	"modmirror/replicate"
 	"modmirror/replicate/catalog"
@@ -58,6 +59,18 @@ func (d diskWatch) watchHangs(ctx context.Context) {
 			d.log.Info("the disk responds, and new artifacts are stored again")
 		}
 		hung = err != nil
+	}
+}
+
+const diskProbeInterval = 10 * time.Second
+
+// probeDisk keeps the count of voters that can write true while the cluster is idle, which is when
+// operators restart nodes. It runs until ctx is done.
+func probeDisk(ctx context.Context, blobs *store.Store, replica *replicate.Node) {
+	for task.Sleep(ctx, diskProbeInterval) {
+		if replica.Quorum().Voters > 1 {
+			blobs.Probe()
+		}
 	}
 }
 

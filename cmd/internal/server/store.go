@@ -10,7 +10,6 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
-	"modmirror/mirror/base/task"
 	"modmirror/mirror/store"
 	"modmirror/replicate/cluster"
 	"modmirror/sumdb"
@@ -36,7 +35,7 @@ func (n *Node) openStorage(ctx context.Context) (err error) {
 	if n.storage.store, err = openStore(n); err != nil {
 		return err
 	}
-	n.parts.onRun(n.probeDisk)
+	n.parts.onRun(func(ctx context.Context) { probeDisk(ctx, n.storage.store, n.replica) })
 
 	n.storage.peers = n.cluster.NewPeers(n.storage.store)
 	if n.sources.buckets.Current != nil {
@@ -74,18 +73,6 @@ func openStore(n *Node) (*store.Store, error) {
 	n.disk.Metrics().MustRegister(n.metrics)
 	s.Share(n.health)
 	return s, nil
-}
-
-const diskProbeInterval = 10 * time.Second
-
-// probeDisk keeps the count of voters that can write true while the cluster is idle, which is when
-// operators restart nodes. It runs until ctx is done.
-func (n *Node) probeDisk(ctx context.Context) {
-	for task.Sleep(ctx, diskProbeInterval) {
-		if n.replica.Quorum().Voters > 1 {
-			n.storage.store.Probe()
-		}
-	}
 }
 
 // checkDisk returns an error if a file of need bytes should not be written outside the blob store.
