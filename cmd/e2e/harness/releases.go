@@ -27,8 +27,9 @@ const (
 	SeventhRelease = "742db198" // adds feature level 22 and the last responses of sources
 	EighthRelease  = "6d995ac5" // adds feature level 23, and buckets on Google Cloud and Azure
 	NinthRelease   = "13c95b1b" // adds feature level 24 and the rollback window
+	TenthRelease   = "21f4ddc9" // adds resumed transfers, and reports of their progress between nodes
 
-	LastRelease = NinthRelease
+	LastRelease = TenthRelease
 	lastLevel   = 24 // the feature level of LastRelease
 )
 
