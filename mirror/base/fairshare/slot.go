@@ -2,6 +2,7 @@ package fairshare
 
 import (
 	"context"
+	"sync/atomic"
 
 	"modmirror/mirror/base/task"
 )
@@ -16,7 +17,7 @@ type Taker interface {
 // long wait, and acquire it again afterward.
 type Slot struct {
 	pool    Taker
-	release func() // releases the slot; nil while the slot is not held
+	release atomic.Pointer[func()] // releases the slot; nil while the slot is not held
 }
 
 type slotKey struct{}
@@ -41,17 +42,21 @@ func Held(ctx context.Context) *Slot {
 }
 
 // Take acquires the slot, blocking if necessary. It does nothing if the task already holds it.
-func (s *Slot) Take(ctx context.Context) (err error) {
-	if s.release == nil {
-		s.release, err = s.pool.Take(ctx)
+func (s *Slot) Take(ctx context.Context) error {
+	if s.release.Load() != nil {
+		return nil
+	}
+
+	release, err := s.pool.Take(ctx)
+	if err == nil {
+		s.release.Store(&release)
 	}
 	return err
 }
 
-// Leave frees the slot, if it is held.
+// Leave frees the slot, if it is held. Several goroutines of a task may call it at once.
 func (s *Slot) Leave() {
-	if s.release != nil {
-		s.release()
-		s.release = nil
+	if release := s.release.Swap(nil); release != nil {
+		(*release)()
 	}
 }

@@ -205,6 +205,12 @@ func (r *repo) timeOf(ctx context.Context, hash string) (time.Time, error) {
 // enough: the repository may have dropped the commit since, perhaps to purge a secret. The caller
 // must have fetched the history of v.refs.
 func (v view) reaches(ctx context.Context, hash string) (bool, error) {
+	end, err := v.repo.beginWork(ctx, scanning)
+	if err != nil {
+		return false, err
+	}
+	defer end()
+
 	var tips, notTips strings.Builder
 	for _, tip := range slices.Compact(slices.Sorted(maps.Values(v.refs.commits))) {
 		fmt.Fprintln(&tips, tip)
@@ -225,7 +231,7 @@ func (v view) reaches(ctx context.Context, hash string) (bool, error) {
 	// Fast path: list the commit while excluding everything reachable from the refs. Empty output
 	// means that it is reachable.
 	var outside bytes.Buffer
-	err := v.repo.readWithInput(ctx, &outside, notTips.String(), quick...)
+	err = v.repo.readWithInput(ctx, &outside, notTips.String(), quick...)
 	if err != nil || outside.Len() == 0 {
 		return err == nil, err
 	}
@@ -270,6 +276,12 @@ func (v view) ancestorTags(ctx context.Context, hash string, tags []string) ([]s
 	if err := v.repo.ensureHistory(ctx, v.refs); err != nil {
 		return nil, err
 	}
+
+	end, err := v.repo.beginWork(ctx, scanning)
+	if err != nil {
+		return nil, err
+	}
+	defer end()
 
 	reached := map[string]bool{}
 	for _, tag := range tags {

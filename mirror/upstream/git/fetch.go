@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"strings"
@@ -243,6 +244,10 @@ func (r *repo) missingTags(ctx context.Context, refs *refs) (refspecs []string, 
 	return refspecs, err
 }
 
+// With this setting, git streams a large file instead of loading it. "git archive" must not get it:
+// it would skip the conversion of such a file's line endings, which changes the module's hash.
+const bigFileKey, bigFileSize = "core.bigFileThreshold", "4m"
+
 // fetch runs git fetch. The caller holds r.fetching.
 func (r *repo) fetch(ctx context.Context, l lane, options []string, refspecs ...string) error {
 	return r.remote.contactHost(ctx, l, func(c call) error {
@@ -267,6 +272,10 @@ func (r *repo) fetch(ctx context.Context, l lane, options []string, refspecs ...
 
 		watched, stop := r.watch(ctx, maxSize, silence, r.countGrowth(ctx))
 		defer stop()
+
+		config := map[string]string{bigFileKey: bigFileSize}
+		maps.Copy(config, c.config)
+		c.config = config
 
 		start := time.Now()
 		c.stdin = strings.Join(refspecs, "\n") + "\n"

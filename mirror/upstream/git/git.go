@@ -30,6 +30,7 @@
 //   - URLs that differ only in case or a ".git" suffix share a clone. A private module's path must
 //     be capitalized as in its go.mod (spelling.go).
 //   - An error about a private module names no other repository, and no path on the server.
+//   - Only a few git processes read whole trees or histories at a time (queue.go).
 //   - Clones are a cache. They are removed if damaged or over the size limit, and made on demand.
 //
 // The subpackage gittest provides a git host for tests.
@@ -136,7 +137,10 @@ type Clones struct {
 	fetches sync.WaitGroup
 	// prefetching ensures that only one repository's history is prefetched at a time.
 	prefetching task.Semaphore
+	// repacking ensures that only one clone is repacked at a time.
+	repacking task.Semaphore
 
+	slots  workSlots
 	inputs inputLimits
 	// cacheGrowth is the number of bytes added to the ref and commit caches since they were last
 	// trimmed.
@@ -179,6 +183,7 @@ func checkGitVersion(program string, minMinor int) error {
 const settings = `[core]
 	hooksPath = /dev/null
 	fsmonitor = false
+	deltaBaseCacheLimit = 32m # for each thread; the default is 96m
 	packedGitLimit = 256m
 	packedGitWindowSize = 32m
 [pack]
@@ -253,6 +258,8 @@ func Open(c Config) (*Clones, error) {
 		config:      c,
 		program:     program,
 		prefetching: make(task.Semaphore, 1),
+		repacking:   make(task.Semaphore, 1),
+		slots:       newWorkSlots(maxScans, maxZips),
 		inputs:      newInputLimits(),
 		repos:       map[string]*repo{},
 		dirs:        map[string]*cloneDir{},

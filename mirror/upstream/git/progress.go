@@ -26,12 +26,22 @@ func (r *repo) countGrowth(ctx context.Context) func(bytes int64) {
 // relayProgress reports the progress of the clone's fetches to ctx, until stop is called.
 func (r *repo) relayProgress(ctx context.Context) (stop func()) {
 	began := time.Now()
+	return reportEverySecond(ctx, func() *stall.Progress {
+		if progress := r.progress.Load(); progress != nil && progress.At.After(began) {
+			return progress
+		}
+		return nil
+	})
+}
+
+// reportEverySecond reports each result of latest that is not nil to ctx, until stop is called.
+func reportEverySecond(ctx context.Context, latest func() *stall.Progress) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 
 	var g sync.WaitGroup
 	g.Go(func() {
 		for task.Sleep(ctx, stall.ReportEvery) {
-			if progress := r.progress.Load(); progress != nil && progress.At.After(began) {
+			if progress := latest(); progress != nil {
 				stall.Report(ctx, *progress)
 			}
 		}

@@ -85,7 +85,13 @@ func (r *repo) repair(ctx context.Context, err error) bool {
 
 // isDamaged reports whether the clone lacks objects that its refs need. It contacts no server.
 func (r *repo) isDamaged(ctx context.Context) bool {
-	_, err := r.run(ctx, call{}, "fsck", "--connectivity-only", "--no-dangling", "--no-progress")
+	end, err := r.beginWork(ctx, scanning)
+	if err != nil {
+		return false
+	}
+	defer end()
+
+	_, err = r.run(ctx, call{}, "fsck", "--connectivity-only", "--no-dangling", "--no-progress")
 	return gitFailed(err)
 }
 

@@ -51,6 +51,7 @@ type cloneDir struct {
 	// cloneLock is a read-write lock. It is held in shared mode to read or fetch into the clone,
 	// and in exclusive mode to create or delete the clone.
 	cloneLock *semaphore.Weighted
+	slots     workSlots
 
 	listings *listings
 	// moves has the moved tags whose versions were not stored, by ref. Only [repo.list] uses it.
@@ -145,6 +146,7 @@ func (s *Clones) dirOf(from *Source, url string) *cloneDir {
 		dir:       filepath.Join(s.config.Dir, name),
 		size:      s.unusedSizes[name],
 		cloneLock: semaphore.NewWeighted(exclusive),
+		slots:     newWorkSlots(maxScansOfClone, maxZipsOfClone),
 		listings:  newListings(),
 		moves:     map[string]move{},
 		fetching:  make(task.Semaphore, 1),

@@ -242,12 +242,9 @@ func (s *Source) Zip(ctx context.Context, mv module.Version) (f *os.File, err er
 
 	isNew := s.isNew(ctx, mv)
 	err = s.withModuleAt(ctx, mv.Path, rev.requestedAt, s.forVersion(isNew), func(m *mod) error {
-		f, err = m.zip(ctx, rev)
+		f, err = m.zip(ctx, rev, isNew)
 		return err
 	})
-	if err == nil && isNew {
-		s.warnOfLFS(mv, f)
-	}
 	return f, err
 }
 

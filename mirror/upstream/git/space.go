@@ -69,7 +69,7 @@ func (s *Clones) shrink(keep *repo) {
 		}
 
 		tried[oldest.cloneDir] = true
-		if oldest.cloneLock.TryAcquire(exclusive) {
+		if !oldest.hasWork() && oldest.cloneLock.TryAcquire(exclusive) {
 			if err := oldest.remove(); err != nil {
 				s.config.Log.Warn("a clone cannot be removed", "repository", oldest.name, "err", err)
 			}
@@ -179,8 +179,14 @@ func (r *repo) repack(ctx context.Context) {
 		return
 	}
 
+	// Waiting for another clone's repack would block this clone's fetches. The next fetch tries again.
+	if !r.clones.repacking.TryAcquire() {
+		return
+	}
+	defer r.clones.repacking.Release()
+
 	// Most tags have no ref in the clone, so commits that look unreachable must stay.
-	args := []string{"repack", "-a", "-d", "-n", "-q", "--keep-unreachable"}
+	args := []string{"-c", bigFileKey + "=" + bigFileSize, "repack", "-a", "-d", "-n", "-q", "--keep-unreachable"}
 	total := sizeOf(r.packDir())
 	for _, p := range packs {
 		if info, err := p.Info(); err == nil && info.Size() > total/4 { // avoid rewriting large packs

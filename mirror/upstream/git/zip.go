@@ -29,7 +29,7 @@ import (
 const maxArchive = 4 << 30
 
 // zip builds the module zip for a version and returns it as an unlinked temporary file.
-func (m *mod) zip(ctx context.Context, rev *revision) (*os.File, error) {
+func (m *mod) zip(ctx context.Context, rev *revision, isNew bool) (*os.File, error) {
 	c := rev.commit
 	dir := rev.dir
 
@@ -41,6 +41,12 @@ func (m *mod) zip(ctx context.Context, rev *revision) (*os.File, error) {
 	if err != nil {
 		return nil, artifact.NotAbsent(err)
 	}
+
+	end, err := m.repo.beginWork(ctx, zipping)
+	if err != nil {
+		return nil, err
+	}
+	defer end()
 
 	if err := m.repo.clones.makeSpace(m.repo); err != nil {
 		return nil, err
@@ -65,16 +71,21 @@ func (m *mod) zip(ctx context.Context, rev *revision) (*os.File, error) {
 		return nil, fmt.Errorf("%s: the archive of %s: %w: %w", m.repo.name, c.hash, err, artifact.ErrUnavailable)
 	}
 
-	files, err = m.inheritLicence(ctx, rev, files)
+	files, err = m.inheritLicence(ctx, rev, files, archive)
 	if err != nil {
 		return nil, err
 	}
-	return m.writeZip(ctx, rev, files)
+
+	f, err := m.writeZip(ctx, rev, files)
+	if err == nil && isNew { // the search loads the zip's directory, so it needs the slots too
+		m.repo.source.warnOfLFS(module.Version{Path: m.path, Version: rev.info.Version}, f)
+	}
+	return f, err
 }
 
 // inheritLicence adds the repository's top-level LICENSE, if any, to the files of a module in a
 // subdirectory. A module with its own LICENSE is left unchanged.
-func (m *mod) inheritLicence(ctx context.Context, rev *revision, list files) (files, error) {
+func (m *mod) inheritLicence(ctx context.Context, rev *revision, list files, archive *os.File) (files, error) {
 	isLicence := func(f modzip.File) bool { return f.Path() == "LICENSE" }
 	if rev.dir == "" || slices.ContainsFunc(list, isLicence) {
 		return list, nil
@@ -91,11 +102,16 @@ func (m *mod) inheritLicence(ctx context.Context, rev *revision, list files) (fi
 		return nil, m.noZipError(rev.info.Version, "LICENSE is larger than %d MiB", modzip.MaxLICENSE>>20)
 	}
 
-	text, err := m.repo.readBlob(ctx, b)
+	// The text goes behind the archive. In memory, it could need a slot for large files, whose holders
+	// may be queued behind this zip.
+	start, err := archive.Seek(0, io.SeekEnd)
 	if err != nil {
+		return nil, fmt.Errorf("%v: %w", err, artifact.ErrUnavailable)
+	}
+	if err := m.repo.readTo(ctx, &limitedWriter{w: archive, left: b.size}, "cat-file", "blob", b.hash); err != nil {
 		return nil, err
 	}
-	return append(list, licence(text)), nil
+	return append(list, licence{io.NewSectionReader(archive, start, b.size)}), nil
 }
 
 // writeZip checks the files against the rules for module zips, and writes the zip to a temporary
@@ -188,6 +204,13 @@ func (m *mod) archive(ctx context.Context, f *os.File, c *commit, dir string) er
 	if dir != "" {
 		args = append(args, dir)
 	}
+
+	end, err := m.repo.beginWork(ctx, scanning)
+	if err != nil {
+		return err
+	}
+	defer end()
+
 	if err := m.repo.checkAttributes(); err != nil {
 		return err
 	}
@@ -200,7 +223,7 @@ func (m *mod) archive(ctx context.Context, f *os.File, c *commit, dir string) er
 	g.Go(func() error { return m.repo.readTo(ctx, tree, "ls-tree", "-r", "-t", "-z", "--name-only", c.hash) })
 	g.Go(func() error { return m.repo.readTo(ctx, &limitedWriter{w: f, left: maxArchive}, args...) })
 
-	err := g.Wait()
+	err = g.Wait()
 	if tree.left < 0 {
 		return m.limitError("the paths of commit %s exceed the limit of %d MiB, about a million files",
 			c.hash, maxTree>>20)
@@ -323,12 +346,15 @@ func (f archiveFile) Lstat() (fs.FileInfo, error)  { return f.file.FileInfo(), n
 func (f archiveFile) Open() (io.ReadCloser, error) { return f.file.Open() }
 
 // licence is the repository's top-level LICENSE as a [modzip.File], for modules without their own.
-type licence []byte
+type licence struct{ text *io.SectionReader }
 
-func (l licence) Path() string                 { return "LICENSE" }
-func (l licence) Open() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(l)), nil }
+func (l licence) Path() string { return "LICENSE" }
+
+func (l licence) Open() (io.ReadCloser, error) {
+	return io.NopCloser(io.NewSectionReader(l.text.Outer())), nil
+}
 
 func (l licence) Lstat() (fs.FileInfo, error) {
-	header := &zip.FileHeader{Name: l.Path(), UncompressedSize64: uint64(len(l))}
+	header := &zip.FileHeader{Name: l.Path(), UncompressedSize64: uint64(l.text.Size())}
 	return header.FileInfo(), nil
 }

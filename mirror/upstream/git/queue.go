@@ -1,0 +1,78 @@
+package git
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/stall"
+	"modmirror/mirror/base/task"
+)
+
+// work is a kind of local work whose memory grows with the repository. It takes a slot of its clone,
+// and then one of the node. A clone has fewer slots than the node, so a monorepo's queue forms at its
+// own slots, and other repositories pass it.
+type work int
+
+const (
+	// scanning is a git process that loads all paths of a commit, whole files or a history. That
+	// takes about 30 MiB for 100,000 paths.
+	scanning work = iota
+	// zipping is the making of a zip, which includes one scan. The rest takes a few MiB.
+	zipping
+)
+
+// workSlots has the slots for each kind of work.
+type workSlots [2]task.Semaphore
+
+const (
+	maxScans, maxScansOfClone = 3, 2
+	maxZips, maxZipsOfClone   = 12, 6
+)
+
+func newWorkSlots(scans, zips int) workSlots {
+	return workSlots{scanning: make(task.Semaphore, scans), zipping: make(task.Semaphore, zips)}
+}
+
+// beginWork waits for the slots for w. The caller must not hold r.cloneLock, and must not contact the
+// git host until it has called end.
+func (r *repo) beginWork(ctx context.Context, w work) (end func(), err error) {
+	ofClone, ofNode := r.slots[w], r.clones.slots[w]
+	if err := r.awaitSlot(ctx, ofClone); err != nil {
+		return nil, err
+	}
+	if err := r.awaitSlot(ctx, ofNode); err != nil {
+		ofClone.Release()
+		return nil, err
+	}
+	return func() { ofNode.Release(); ofClone.Release() }, nil
+}
+
+// hasWork reports whether work on the clone is running or queued.
+func (d *cloneDir) hasWork() bool { return len(d.slots[scanning])+len(d.slots[zipping]) > 0 }
+
+func (r *repo) awaitSlot(ctx context.Context, slots task.Semaphore) error {
+	if slots.TryAcquire() {
+		return nil
+	}
+
+	// The queue must not fill the fetch slots, which all modules share. The request does not take its
+	// slot again, because this queue paces it from here on.
+	fairshare.Held(ctx).Leave()
+
+	// The wait counts as progress. Otherwise a peer would give up on this node, and clone the
+	// repository too. The wait ends, because the work ahead has budgets of its own.
+	defer reportEverySecond(ctx, func() *stall.Progress {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		return &stall.Progress{Stage: stall.Cloning, Bytes: r.size, At: time.Now()}
+	})()
+
+	if !slots.Acquire(ctx) {
+		return answeredError{fmt.Errorf("%s: this node is busy with other versions from git; try again: %w: %w",
+			r.name, context.Cause(ctx), artifact.ErrUnavailable)}
+	}
+	return nil
+}
