@@ -14,26 +14,32 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"weak"
 
 	"github.com/klauspost/compress/flate"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/toolchain"
+	"modmirror/mirror/base/lru"
 	"modmirror/mirror/base/task"
 )
 
 // Archive is a toolchain module in the form of a download.
 type Archive struct {
+	*layout
+	module io.ReaderAt
+}
+
+// layout is the part of an archive that its downloads share. It is immutable.
+type layout struct {
 	Size        int64
 	ContentType string
 
-	module  io.ReaderAt
 	isZip   bool
-	entries []entry // sorted by name
+	entries []entry // about 12,000, sorted by name
 }
 
-// entry is a file or directory of an archive. It is much smaller than a [zip.File], which matters
-// because each download keeps 12,000 of them.
+// entry is a file or directory of an archive. It is much smaller than a [zip.File].
 type entry struct {
 	name                     string // ends with a slash for a directory
 	offset, packedSize, size int64
@@ -44,32 +50,57 @@ type entry struct {
 // modified is the time of all entries. The times in a module zip are not covered by its hash.
 var modified = time.Date(2000, time.January, 1, 0, 0, 0, 0, time.UTC)
 
-// opening limits how many whole zip directories are in memory.
-var opening = make(task.Semaphore, 4)
+var (
+	// layouts has the layouts by the digest of the module zip. Each lives as long as a download uses it.
+	layouts = lru.New[artifact.Digest, weak.Pointer[layout]](1 << 20)
+	// opening has one slot, so that no layout is built twice.
+	opening = make(task.Semaphore, 1)
+)
 
 // Open prepares the archive of t from its verified module zip. If the zip cannot be read, the error
 // matches [artifact.ErrDamaged].
-func Open(ctx context.Context, t toolchain.Toolchain, module io.ReaderAt, size int64) (*Archive, error) {
+func Open(ctx context.Context, t toolchain.Toolchain, module io.ReaderAt, zip artifact.Ref) (*Archive, error) {
+	a := &Archive{layout: sharedLayout(zip), module: module}
+	if a.layout != nil {
+		return a, nil
+	}
 	if !opening.Acquire(ctx) {
 		return nil, context.Cause(ctx)
 	}
 	defer opening.Release()
 
-	entries, err := readEntries(module, size, t.Module().String())
+	if a.layout = sharedLayout(zip); a.layout != nil {
+		return a, nil
+	}
+	entries, err := readEntries(module, zip.Size, t.Module().String())
 	if err != nil {
 		return nil, fmt.Errorf("%s: %v: %w", t, err, artifact.ErrDamaged)
 	}
-	a := &Archive{ContentType: "application/gzip", module: module, isZip: isZip(t), entries: entries}
+	a.layout = &layout{ContentType: "application/gzip", isZip: isZip(t), entries: entries}
 	if a.isZip {
 		a.ContentType = "application/zip"
 	}
 
 	// Without compression, the size does not depend on the contents, so a dry run finds it.
 	var total counter
-	err = a.write(&total, writeZeros)
+	if err := a.write(&total, writeZeros); err != nil {
+		return nil, err
+	}
 	a.Size = int64(total)
-	return a, err
+
+	const noCost, noExpiry = 0, 0
+	layouts.Put(zip.Digest, weak.Make(a.layout), noCost, noExpiry)
+	return a, nil
 }
+
+// sharedLayout returns nil if no download uses the zip's layout.
+func sharedLayout(zip artifact.Ref) *layout {
+	shared, _ := layouts.Get(zip.Digest)
+	return shared.Value()
+}
+
+// Forget makes the next [Open] read the zip's list of files again. Call it if the zip was damaged.
+func Forget(zip artifact.Ref) { layouts.Delete(zip.Digest) }
 
 func readEntries(module io.ReaderAt, size int64, prefix string) (entries []entry, err error) {
 	z, err := zip.NewReader(module, size)
@@ -153,24 +184,8 @@ func (a *Archive) writeTar(w io.Writer, content func(io.Writer, entry) error) er
 	return cmp.Or(tw.Close(), gz.Close())
 }
 
-func (a *Archive) writeZip(w io.Writer, content func(io.Writer, entry) error) error {
-	zw := zip.NewWriter(w)
-	for _, e := range a.entries {
-		h := &zip.FileHeader{Name: e.name, Method: zip.Store, Modified: modified}
-		h.SetMode(e.mode())
-
-		file, err := zw.CreateHeader(h)
-		if err != nil {
-			return err
-		}
-		if err := content(file, e); err != nil {
-			return err
-		}
-	}
-	return zw.Close()
-}
-
-const bufferSize = 64 << 10
+// bufferSize is small, because each download has several buffers.
+const bufferSize = 16 << 10
 
 // unpacker reads the files of a module zip, with the same buffers for all of them.
 type unpacker struct {

@@ -10,7 +10,7 @@
 //
 //   - An archive depends only on the names and contents of the module's files, which its h1 hash
 //     covers. All mirrors therefore send the same bytes.
-//   - An archive is streamed. Only the list of its files is in memory.
+//   - An archive is streamed. Only the list of its files is in memory, once for all its downloads.
 //
 // Archives are not compressed. Compression would cost seconds of CPU for each download, and its
 // output changes with the library's version.

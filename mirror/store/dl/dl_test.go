@@ -31,7 +31,7 @@ func archiveOf(t *testing.T, platform string, method uint16, n int, names ...str
 	}
 	z.Close()
 
-	a, err := Open(t.Context(), tc, bytes.NewReader(b.Bytes()), int64(b.Len()))
+	a, err := Open(t.Context(), tc, bytes.NewReader(b.Bytes()), artifact.RefOf(b.Bytes()))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -122,5 +122,81 @@ func TestSumIsComputedOnce(t *testing.T) {
 		if got, err := sums.Of(t.Context(), tc, bytes.NewReader(content), artifact.RefOf(module)); got != want {
 			t.Errorf("got %q, %v; want %q", got, err, want)
 		}
+	}
+}
+
+func fileNames(n int) (names []string) {
+	for i := range n {
+		names = append(names, fmt.Sprintf("src/p%d/f%d.go", i/10, i))
+	}
+	return names
+}
+
+func TestZipEqualsThatOfArchiveZip(t *testing.T) {
+	names := append(fileNames(30), "bin/go.exe", "a~b", "Þ/x", "make.bash")
+	for _, repeats := range []int{0, 3000} {
+		a, _ := archiveOf(t, "windows-amd64", zip.Store, repeats, names...)
+
+		var want bytes.Buffer
+		z := zip.NewWriter(&want)
+		for _, e := range a.entries {
+			h := &zip.FileHeader{Name: e.name, Modified: modified}
+			h.SetMode(e.mode())
+			w, _ := z.CreateHeader(h)
+			io.Copy(w, io.NewSectionReader(a.module, e.offset, e.size))
+		}
+		z.Close()
+
+		if !bytes.Equal(bytesOf(t, a), want.Bytes()) {
+			t.Errorf("with %d repeats in each file, the zips differ", repeats)
+		}
+	}
+}
+
+func TestZipWithMoreThan65535Entries(t *testing.T) {
+	a, _ := archiveOf(t, "windows-amd64", zip.Store, 0, fileNames(60_000)...)
+	z, err := zip.NewReader(bytes.NewReader(bytesOf(t, a)), a.Size)
+	if err != nil || len(z.File) != len(a.entries) {
+		t.Errorf("reading the zip: %v; want %d entries", err, len(a.entries))
+	}
+}
+
+func TestDownloadsShareTheListOfFiles(t *testing.T) {
+	for _, platform := range []string{"linux-amd64", "windows-amd64"} {
+		t.Run(platform, func(t *testing.T) {
+			first, module := archiveOf(t, platform, zip.Store, 1, fileNames(12_000)...)
+			tc := toolchain.Toolchain{Release: "go1.26.1", Platform: platform}
+			before := liveHeap()
+
+			second, err := Open(t.Context(), tc, bytes.NewReader(module), artifact.RefOf(module))
+			if err != nil {
+				t.Fatal(err)
+			}
+			r, w := io.Pipe()
+			defer r.Close()
+			go second.Send(w)
+			io.CopyN(io.Discard, r, second.Size*9/10)
+
+			if got := liveHeap() - before; got > 250<<10 {
+				t.Errorf("a second download holds %d KiB, want at most 250", got>>10)
+			}
+			runtime.KeepAlive(first)
+		})
+	}
+}
+
+func liveHeap() int64 {
+	var m runtime.MemStats
+	runtime.GC()
+	runtime.ReadMemStats(&m)
+	return int64(m.HeapAlloc)
+}
+
+func TestListOfADamagedZipIsNotShared(t *testing.T) {
+	first, module := archiveOf(t, "linux-amd64", zip.Store, 1, "bin/go")
+	Forget(artifact.RefOf(module))
+
+	if sharedLayout(artifact.RefOf(module)) == first.layout {
+		t.Error("the next download would get the forgotten list of files")
 	}
 }

@@ -42,7 +42,7 @@ func (s *Sums) Of(ctx context.Context, t toolchain.Toolchain, module io.ReaderAt
 	if sum, ok := s.Known(zip); ok {
 		return sum, nil
 	}
-	archive, err := Open(ctx, t, module, zip.Size)
+	archive, err := Open(ctx, t, module, zip)
 	if err != nil {
 		return "", err
 	}

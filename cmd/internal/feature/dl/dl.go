@@ -173,7 +173,7 @@ func (s server) sendToolchain(w mirror.Exchange, r *http.Request, t toolchain.To
 		return nil
 	}
 
-	archive, err := dl.Open(r.Context(), t, zip.File, zip.Ref.Size)
+	archive, err := dl.Open(r.Context(), t, zip.File, zip.Ref)
 	if err != nil {
 		return s.noteDamage(zip, err)
 	}
@@ -190,6 +190,7 @@ func (s server) sendToolchain(w mirror.Exchange, r *http.Request, t toolchain.To
 func (s server) noteDamage(zip *mirror.Content, err error) error {
 	if errors.Is(err, artifact.ErrDamaged) {
 		s.Store.ForgetVerified(zip.Ref.Digest)
+		dl.Forget(zip.Ref)
 	}
 	return err
 }
