@@ -11,6 +11,7 @@ import (
 
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/config/runfile"
+	"modmirror/mirror/store"
 )
 
 // Port is the handler of the client port. Until [Port.Open] is called, it responds with a 503 that
@@ -112,16 +113,22 @@ func (p *Port) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// MaxConnections returns wanted, capped at three quarters of the open file limit. The remaining
-// file descriptors are reserved for stored files and for connections to upstreams.
+// MaxConnections returns wanted, or less if the limit of open files is too low for it.
 func MaxConnections(wanted int, log *slog.Logger) int {
 	files, ok := maxOpenFiles()
-	if !ok || uint64(wanted) <= files/4*3 {
+	if !ok || uint64(wanted) <= connectionsFor(files) {
 		return wanted
 	}
 
-	limit := int(files / 4 * 3)
+	limit := int(connectionsFor(files))
 	log.Warn("fewer connections than --max-connections: the limit of open files (ulimit -n) is too low",
 		"wanted", wanted, "connections", limit, "files", files)
 	return limit
+}
+
+// connectionsFor returns how many connections fit a limit of open files. The store keeps its
+// directories open. A quarter of the rest is for stored files, and for connections to upstreams.
+func connectionsFor(files uint64) uint64 {
+	directories := min(store.Shards, files/4*3) // a small store also works under a tiny limit
+	return (files - directories) / 4 * 3
 }

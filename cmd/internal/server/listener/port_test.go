@@ -63,3 +63,11 @@ func TestHeldRequestsWaitForOpen(t *testing.T) {
 		get("/example.com/m/@v/list", 404, time.Second)
 	})
 }
+
+func TestConnectionsLeaveFilesForTheStore(t *testing.T) {
+	for files, want := range map[uint64]uint64{256: 48, 512: 192, 1024: 576, 4096: 2880} {
+		if got := connectionsFor(files); got != want {
+			t.Errorf("connectionsFor(%d) = %d, want %d", files, got, want)
+		}
+	}
+}

@@ -94,7 +94,7 @@ settings:
   drain-timeout: A supervisor should wait for `--drain-delay` plus this timeout plus 5 s before it kills the node.
   log-level: "`info` logs failed and slow requests. `debug` logs all requests, and the names of private modules."
   access-log: See [the access log](monitoring.md#access-log).
-  max-connections: The connection that has been idle longest is closed first. The node uses at most 3/4 of `ulimit -n`.
+  max-connections: The connection that has been idle longest is closed first. The node uses at most 3/4 of what `ulimit -n` leaves after 256 files for its store.
   max-connections-per-client: >-
     With IPv6, a /64 counts as one address. Behind a load balancer, set `--trusted-proxies`, or raise this to the value
     of `--max-connections`.
