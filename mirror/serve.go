@@ -122,7 +122,7 @@ func (m *Mirror) handleWithRetries(w *response, r *http.Request, o Options,
 	if isQueryFromMirror(r) {
 		budget, cancel := stall.WithBudget(ctx, m.resolver.BudgetForEdge())
 		defer cancel()
-		ctx = withoutDeadline{budget}
+		ctx = stall.HideBudgets(budget) // or an edge would get a stored response sooner than other clients
 	}
 
 	return loop.Do(ctx, func(ctx context.Context) error {
@@ -141,12 +141,6 @@ func (m *Mirror) handleWithRetries(w *response, r *http.Request, o Options,
 		return err
 	})
 }
-
-// withoutDeadline hides a deadline that can move. Package context would set no timer for a later
-// one, such as the end of the client's wait.
-type withoutDeadline struct{ context.Context }
-
-func (withoutDeadline) Deadline() (time.Time, bool) { return time.Time{}, false }
 
 func checkMethod(r *http.Request, o Options) error {
 	if o.Form && r.Method == http.MethodPost || o.Upload && r.Method == http.MethodPut {

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"modmirror/mirror/base/stall"
 )
 
 // class is a kind of request. Health is tracked per class, because a source may answer one kind of
@@ -128,11 +130,11 @@ func askOne[T any](ctx context.Context, srcs *sources, s *source,
 	return r
 }
 
-// timeShare returns the timeout for the first of n remaining attempts: 1/n of the time until ctx's
-// deadline, capped at limit.
+// timeShare returns the timeout for the first of n remaining attempts: 1/n of the time that ctx has
+// left, capped at limit.
 func timeShare(ctx context.Context, limit time.Duration, n int) time.Duration {
-	if deadline, ok := ctx.Deadline(); ok {
-		return min(limit, time.Until(deadline)/time.Duration(n))
+	if left, ok := stall.TimeLeft(ctx); ok {
+		return min(limit, left/time.Duration(n))
 	}
 	return limit
 }

@@ -14,7 +14,6 @@ import (
 	"modmirror/mirror/base/printable"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/base/stall"
-	"modmirror/mirror/base/task"
 	"modmirror/mirror/store/gate"
 )
 
@@ -165,8 +164,7 @@ func (f *Fetcher) reportRefusal(mv module.Version, k artifact.Kind, err error) {
 // awaitCommit waits until an artifact that a peer has committed appears in the local catalog. The
 // local catalog, not the peer's response, determines which bytes clients receive.
 func (f *Fetcher) awaitCommit(ctx context.Context, mv module.Version, k artifact.Kind) (fetchResult, error) {
-	budget := f.config.Flights.Budget(k) + catalogWait
-	ctx, cancel := context.WithTimeoutCause(ctx, budget, &task.BudgetError{Budget: catalogWait})
+	ctx, cancel := stall.WithBudget(ctx, f.config.Flights.Budget(k)+catalogWait)
 	defer cancel()
 
 	timeout := time.After(catalogWait)

@@ -54,16 +54,14 @@ func (f *Fetcher) Upload(callerCtx context.Context, u gate.Upload, allowed func(
 		return result, err
 	}
 
+	loop.Limit = 0 // it would end a slow copy to the peers; the budget ends a stalled one
 	flights := f.config.Flights
 	err = flights.Run(fairshare.Client(callerCtx), flights.ZipBudget, f.uploads, func(ctx context.Context) error {
 		ctx, cancel := f.gate.WhileWriting(ctx)
 		defer cancel()
 		defer context.AfterFunc(callerCtx, cancel)()
 
-		var received int64
-		u.Zip = gate.Paced(ctx, u.Zip, func(ctx context.Context, n int) error {
-			received += int64(n)
-			stall.Advance(ctx, stall.Downloading, received, u.Size)
+		u.Zip = gate.Paced(ctx, stall.ReportingFile(ctx, u.Zip, 0, u.Size), func(ctx context.Context, _ int) error {
 			return context.Cause(ctx)
 		})
 		u.IsLost = func(ctx context.Context, man artifact.Manifest) (isLost bool, err error) {

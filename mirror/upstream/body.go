@@ -4,8 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-
-	"modmirror/mirror/base/stall"
 )
 
 // checkedBody enforces the size limits of a response. It records the first error, so that doRequest
@@ -43,27 +41,4 @@ func (b *checkedBody) Read(p []byte) (int, error) {
 		return n, err
 	}
 	return 0, b.err
-}
-
-// watchedBody is a response body whose reads fail if it stalls.
-type watchedBody struct {
-	io.ReadCloser
-	watch *stall.Watchdog // cancels ctx
-	ctx   context.Context
-	done  func()
-}
-
-func (b *watchedBody) Read(p []byte) (int, error) {
-	n, err := b.watch.Read(b.ReadCloser, p)
-	if err != nil && err != io.EOF && b.ctx.Err() != nil {
-		err = context.Cause(b.ctx)
-	}
-	return n, err
-}
-
-func (b *watchedBody) Close() error {
-	b.watch.Stop()
-	err := b.ReadCloser.Close()
-	b.done()
-	return err
 }

@@ -11,6 +11,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/base/stall"
 )
 
 // These constants rank errors from least to most significant. If several upstreams fail,
@@ -141,10 +142,10 @@ func (q request) maxHeaderWait() time.Duration {
 	return time.Hour
 }
 
-// shareOf divides the remaining time of ctx among entries. It returns 0 if ctx has no deadline.
+// shareOf divides the remaining time of ctx among entries. It returns 0 if ctx has no time limit.
 func shareOf(ctx context.Context, entries int) time.Duration {
-	if end, ok := ctx.Deadline(); ok {
-		return time.Until(end) / time.Duration(entries)
+	if left, ok := stall.TimeLeft(ctx); ok {
+		return left / time.Duration(entries)
 	}
 	return 0
 }

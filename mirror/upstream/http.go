@@ -241,8 +241,7 @@ func (s *httpSource) sendOnce(ctx context.Context, q request, login credential.L
 		return nil, s.requestError(ctx, requestURL, err)
 	}
 
-	watch := stall.NewWatchdog(s.idleTimeout(q), cancel)
-	b := &watchedBody{ReadCloser: resp.Body, watch: watch, ctx: reqCtx, done: func() { cancel(nil) }}
+	b := stall.WatchBody(reqCtx, cancel, resp.Body, s.idleTimeout(q))
 
 	start, size, ok := rangeOf(resp, q.resume.Kept())
 	if !ok && q.resume.Kept() > 0 && mayRejectRange(resp.StatusCode) {
@@ -326,8 +325,8 @@ func (s *httpSource) idleTimeout(q request) time.Duration {
 
 // headerTimeout returns how long to wait for the header.
 func (s *httpSource) headerTimeout(ctx context.Context, q request) time.Duration {
-	if end, ok := ctx.Deadline(); ok && q.lastResort {
-		return time.Until(end) + time.Second // let the context expire first
+	if left, ok := stall.TimeLeft(ctx); ok && q.lastResort {
+		return left + time.Second // let the context expire first
 	}
 	if q.lastResort || q.timeShare <= 0 {
 		return s.config.HeaderTimeout

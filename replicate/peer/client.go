@@ -39,12 +39,12 @@ type Request struct {
 // Do sends a request. If either node refuses the other, the error wraps a *Refusal. Otherwise the
 // caller must check the status code and close the body.
 //
-// Unless ctx has a deadline, a request without q.Bulk times out after 30 seconds, including reading
+// Unless ctx has a time limit, a request without q.Bulk times out after 30 seconds, including reading
 // the body. A bulk transfer fails after 30 seconds without progress. If the node stops answering
 // status polls before it sends the response header, Do fails with [ErrUnreachable]; see [Table].
 func (l *Link) Do(ctx context.Context, q Request) (*http.Response, error) {
 	cancel := context.CancelFunc(func() {})
-	if _, ok := ctx.Deadline(); !ok && !q.Bulk {
+	if _, ok := stall.TimeLeft(ctx); !ok && !q.Bulk {
 		ctx, cancel = context.WithTimeout(ctx, callTimeout)
 	}
 

@@ -24,6 +24,8 @@ import (
 	"reflect"
 	"strings"
 	"time"
+
+	"modmirror/mirror/base/stall"
 )
 
 // Permission is the credential that a route requires on the client port. The internal port accepts
@@ -123,9 +125,9 @@ type Transport interface {
 // quorum.
 const Timeout = time.Minute
 
-// Call sends a request and decodes the response. If ctx has no deadline, [Timeout] applies.
+// Call sends a request and decodes the response. If ctx has no time limit, [Timeout] applies.
 func (e Endpoint[Q, R]) Call(ctx context.Context, to Transport, request Q) (response R, err error) {
-	if _, ok := ctx.Deadline(); !ok {
+	if _, ok := stall.TimeLeft(ctx); !ok {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, Timeout)
 		defer cancel()

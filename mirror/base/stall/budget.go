@@ -9,12 +9,12 @@ import (
 )
 
 // WithBudget is like [context.WithTimeout], but the time starts anew with each [Report]. So it bounds
-// the waits before and after a transfer, and never ends one that is still arriving. Its deadline
-// moves, and its cause is a [task.BudgetError].
+// the waits before and after a transfer, and never ends one that is still arriving. Its cause is a
+// [task.BudgetError]. It adds no deadline, because that must not move; see [TimeLeft].
 func WithBudget(parent context.Context, d time.Duration) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(Track(parent))
 	signal, release := context.WithCancel(ctx)
-	b := &budget{Context: ctx, signal: signal, start: time.Now(), length: d}
+	b := &budget{Context: ctx, signal: signal, outer: budgetOf(parent), start: time.Now(), length: d}
 
 	timer := time.AfterFunc(d, func() {
 		for time.Now().Before(b.end()) && ctx.Err() == nil {
@@ -29,12 +29,38 @@ func WithBudget(parent context.Context, d time.Duration) (context.Context, conte
 	}
 }
 
+// TimeLeft returns the time until the deadline of ctx, or until one of its budgets ends without
+// further progress. ok is false if ctx has neither.
+func TimeLeft(ctx context.Context) (left time.Duration, ok bool) {
+	end, ok := ctx.Deadline()
+	for b := budgetOf(ctx); b != nil; b = b.outer {
+		if at := b.end(); !ok || at.Before(end) {
+			end, ok = at, true
+		}
+	}
+	return time.Until(end), ok
+}
+
+// HideBudgets keeps [TimeLeft] from counting the budgets of ctx. Progress still restarts them.
+// [context.WithoutCancel] needs it, because that hides only the deadline.
+func HideBudgets(ctx context.Context) context.Context {
+	return context.WithValue(ctx, budgetKey{}, nil)
+}
+
+type budgetKey struct{}
+
+func budgetOf(ctx context.Context) *budget {
+	b, _ := ctx.Value(budgetKey{}).(*budget)
+	return b
+}
+
 // budget is the context of WithBudget. Callers tell a timeout from a cancellation by Err, also in
 // derived contexts. Package context calls the Err method of a parent only if that parent has a Done
 // channel of its own, which signal provides.
 type budget struct {
 	context.Context
 	signal context.Context
+	outer  *budget // nil for the outermost
 	start  time.Time
 	length time.Duration
 }
@@ -46,12 +72,11 @@ func (b *budget) end() time.Time {
 	return b.start.Add(b.length)
 }
 
-func (b *budget) Deadline() (time.Time, bool) {
-	end := b.end()
-	if outer, ok := b.Context.Deadline(); ok && outer.Before(end) {
-		return outer, true
+func (b *budget) Value(key any) any {
+	if key == (budgetKey{}) {
+		return b
 	}
-	return end, true
+	return b.Context.Value(key)
 }
 
 func (b *budget) Done() <-chan struct{} { return b.signal.Done() }

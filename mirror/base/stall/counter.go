@@ -11,6 +11,7 @@ import (
 type Counter struct {
 	last    Progress
 	pending int64 // the bytes since the last progress
+	anyRate bool  // a trickle is progress too
 }
 
 // NewCounter returns the Counter of a transfer that begins now.
@@ -21,7 +22,7 @@ func NewCounter(stage Stage) *Counter {
 // Add counts n more bytes. It returns true if the transfer has kept [MinRate] since its last progress.
 func (c *Counter) Add(n int64) (Progress, bool) {
 	c.pending += n
-	if !IsProgress(c.pending, time.Since(c.last.At)) {
+	if n == 0 || !c.anyRate && !IsProgress(c.pending, time.Since(c.last.At)) {
 		return Progress{}, false
 	}
 
@@ -34,6 +35,13 @@ func (c *Counter) Add(n int64) (Progress, bool) {
 // Reporting returns a reader that restarts the budgets of ctx while body keeps [MinRate].
 func Reporting(ctx context.Context, body io.Reader) io.Reader {
 	return &reportingReader{ctx: ctx, body: body, counter: NewCounter(Downloading)}
+}
+
+// ReportingFile is like [Reporting], but every byte is progress. It is for a body whose stalls a
+// [Meter] detects. The body begins at position start of a file, whose size may be unknown.
+func ReportingFile(ctx context.Context, body io.Reader, start, size int64) io.Reader {
+	counter := &Counter{last: Progress{Stage: Downloading, Bytes: start, Size: size}, anyRate: true}
+	return &reportingReader{ctx: ctx, body: body, counter: counter}
 }
 
 type reportingReader struct {

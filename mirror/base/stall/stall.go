@@ -7,6 +7,7 @@
 //
 //	Meter        the rule itself, for a caller that sets deadlines on a connection
 //	Watchdog     the rule with a timer, for a caller that can cancel its request
+//	WatchBody    a Watchdog for the body of a response
 //	Reader       the rule for a body that its reader cannot interrupt
 //	Conn         the rule for all writes to a client
 //	WatchStreams the rule for each HTTP/2 response on a Conn

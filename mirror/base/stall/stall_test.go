@@ -42,9 +42,9 @@ func TestOnlyStallEndsTransfer(t *testing.T) {
 			r := NewReader(ctx, body, size, silence)
 			return r, r.Close
 		},
-		"Watchdog": func(_ context.Context, body io.Reader, abort func(error)) (io.Reader, func()) {
-			w := NewWatchdog(silence, abort)
-			return readerFunc(func(p []byte) (int, error) { return w.Read(body, p) }), w.Stop
+		"WatchBody": func(ctx context.Context, body io.Reader, abort func(error)) (io.Reader, func()) {
+			r := WatchBody(ctx, abort, io.NopCloser(body), silence)
+			return r, func() { r.Close() }
 		},
 	}
 	tests := []struct {
@@ -111,11 +111,11 @@ func TestBudgetStartsAnewWithProgress(t *testing.T) {
 			task.Sleep(child, 30*time.Second)
 			Advance(child, Downloading, i, 10)
 		}
-		deadline, _ := child.Deadline()
+		left, _ := TimeLeft(child)
 		<-child.Done()
 
-		if took := time.Since(start); took != 6*time.Minute || !deadline.Equal(time.Now()) {
-			t.Errorf("ended after %v with the deadline %v, want a minute after the last progress", took, deadline)
+		if took := time.Since(start); took != 6*time.Minute || left != time.Minute {
+			t.Errorf("ended after %v with %v left at the last progress, want 6m and 1m", took, left)
 		}
 		if cause := context.Cause(child); child.Err() != context.DeadlineExceeded || !errors.As(cause, new(*task.BudgetError)) {
 			t.Errorf("got %v with the cause %v, want a timeout with a BudgetError", child.Err(), cause)
@@ -129,4 +129,47 @@ func TestCanceledBudgetIsNoTimeout(t *testing.T) {
 	if ctx.Err() != context.Canceled {
 		t.Errorf("got %v, want %v", ctx.Err(), context.Canceled)
 	}
+}
+
+func TestLongerTimeoutBelowABudgetFires(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		budget, cancel := WithBudget(t.Context(), time.Minute)
+		defer cancel()
+		ctx, cancel := context.WithTimeout(budget, 2*time.Minute)
+		defer cancel()
+
+		start := time.Now()
+		for time.Since(start) < time.Hour && task.Sleep(ctx, 7*time.Second) {
+			Advance(ctx, Downloading, 1, 0)
+			if deadline, ok := budget.Deadline(); ok {
+				t.Fatalf("the budget has the deadline %v, want none", deadline)
+			}
+		}
+
+		if took := time.Since(start); took != 2*time.Minute || budget.Err() != nil {
+			t.Errorf("ended after %v with the budget's error %v, want 2m and none", took, budget.Err())
+		}
+	})
+}
+
+func TestTimeLeftIsThatOfTheFirstLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		budget, cancel := WithBudget(t.Context(), time.Minute)
+		defer cancel()
+
+		for name, tt := range map[string]struct {
+			parent        context.Context
+			timeout, want time.Duration
+		}{
+			"a shorter timeout": {budget, time.Second, time.Second},
+			"a longer timeout":  {budget, time.Hour, time.Minute},
+			"a hidden budget":   {HideBudgets(budget), time.Hour, time.Hour},
+		} {
+			ctx, cancel := context.WithTimeout(tt.parent, tt.timeout)
+			if got, ok := TimeLeft(ctx); got != tt.want || !ok {
+				t.Errorf("%s: TimeLeft = %v, %v; want %v, true", name, got, ok, tt.want)
+			}
+			cancel()
+		}
+	})
 }

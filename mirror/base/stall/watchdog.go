@@ -1,6 +1,7 @@
 package stall
 
 import (
+	"context"
 	"io"
 	"sync"
 	"time"
@@ -32,14 +33,6 @@ func (w *Watchdog) err() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.meter.Err()
-}
-
-// Read calls r.Read, and runs the timer for the duration of that call.
-func (w *Watchdog) Read(r io.Reader, p []byte) (int, error) {
-	w.Resume()
-	n, err := r.Read(p)
-	w.Pause(n)
-	return n, err
 }
 
 // Resume starts or continues the timer. Call it before waiting for the other host.
@@ -80,4 +73,35 @@ func (w *Watchdog) Stop() {
 
 	w.stopped = true
 	w.timer.Stop()
+}
+
+// WatchBody returns a response body whose reads fail if it stalls. ctx and cancel belong to its
+// request, which a stall or Close cancels. A canceled read returns the cause.
+func WatchBody(ctx context.Context, cancel context.CancelCauseFunc, body io.ReadCloser,
+	silence time.Duration) io.ReadCloser {
+	return &watchedBody{ctx: ctx, cancel: cancel, body: body, watchdog: NewWatchdog(silence, cancel)}
+}
+
+type watchedBody struct {
+	ctx      context.Context
+	cancel   context.CancelCauseFunc
+	body     io.ReadCloser
+	watchdog *Watchdog
+}
+
+func (b *watchedBody) Read(p []byte) (int, error) {
+	b.watchdog.Resume()
+	n, err := b.body.Read(p)
+	b.watchdog.Pause(n)
+
+	if err != nil && err != io.EOF && b.ctx.Err() != nil {
+		err = context.Cause(b.ctx)
+	}
+	return n, err
+}
+
+func (b *watchedBody) Close() error {
+	defer b.cancel(nil)
+	b.watchdog.Stop()
+	return b.body.Close()
 }

@@ -6,6 +6,7 @@ import (
 
 	"modmirror/mirror/base/flight"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/base/stall"
 )
 
 // Patience says how long a client waits for a source, which depends on the harm of the alternative.
@@ -68,7 +69,7 @@ func (m *Monitor) keepsWaiting(ctx context.Context, path string, waited time.Dur
 	// A git host needs up to six round trips for a list. A caller with an earlier deadline needs
 	// its remaining time to use the stored answer.
 	limit := 4*m.config.StaleWait + 6*health.Latency
-	if end, ok := ctx.Deadline(); p == Briefly || ok && time.Until(end) < limit {
+	if left, ok := stall.TimeLeft(ctx); p == Briefly || ok && left < limit {
 		return false
 	}
 

@@ -11,6 +11,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/flight"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/base/stall"
 	"modmirror/mirror/fetch/health"
 )
 
@@ -31,8 +32,8 @@ type Filter func(ctx context.Context, a *Answer, start time.Time) (*Answer, erro
 
 // await is the one loop in which lists and queries wait. It carries out the verdicts of [decide].
 func (r *Resolver) await(ctx context.Context, req artifact.Request, request requester, filter Filter) (got result) {
-	end, hasDeadline := ctx.Deadline()
-	lacksTime := hasDeadline && time.Until(end) < r.config.Retry.Window
+	left, isLimited := stall.TimeLeft(ctx)
+	lacksTime := isLimited && left < r.config.Retry.Window
 	s := situation{windowOver: lacksTime || r.IsOffline()}
 
 	var v verdict

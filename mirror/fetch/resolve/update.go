@@ -8,6 +8,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/stall"
 )
 
 // notePublished updates the cache after mv was published. An empty version means that any number of
@@ -45,7 +46,7 @@ func (p *pathCache) notePublished(ctx context.Context, mv module.Version) {
 // that comes later in the Raft log wins, regardless of timestamps.
 func (p *pathCache) catchUp(ctx context.Context, path string) *entry {
 	defer p.lock(path)()
-	ctx = context.WithoutCancel(ctx) // other clients need the result too
+	ctx = stall.HideBudgets(context.WithoutCancel(ctx)) // other clients need the result too
 
 	e, ok := p.memory.Get(path)
 	epoch := p.epoch(path).Load()

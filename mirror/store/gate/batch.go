@@ -5,6 +5,7 @@ import (
 	"io"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/stall"
 	"modmirror/mirror/store"
 )
 
@@ -36,7 +37,7 @@ func (b *Batch) Add(ctx context.Context, man artifact.Manifest, k artifact.Kind,
 	if err != nil {
 		return err
 	}
-	if err := a.receive(ctx, d, Reporting(ctx, body, a.ref.Size)); err != nil {
+	if err := a.receive(ctx, d, stall.ReportingFile(ctx, body, 0, a.ref.Size)); err != nil {
 		return a.abandon(d, err)
 	}
 

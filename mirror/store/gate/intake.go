@@ -68,7 +68,7 @@ func (in *intake) accept(ctx context.Context, body io.Reader, size int64, source
 		return err
 	}
 	if in.kind == artifact.Zip {
-		body = Reporting(ctx, body, size)
+		body = stall.ReportingFile(ctx, body, 0, size)
 	}
 
 	if err := in.receive(ctx, draft, body, size, source); err != nil {

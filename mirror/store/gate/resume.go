@@ -20,39 +20,25 @@ var ErrStartOver = fmt.Errorf("the parts of a resumed download do not fit: %w", 
 // ErrGap means that a concurrent pull has taken the bytes that a [Delivery] was to continue.
 var ErrGap = fmt.Errorf("another pull continues the blob: %w", artifact.ErrUnavailable)
 
-// resumedBody reads the bytes that a draft lacks, and reports the progress of the download.
+// resumedBody reads the bytes that a draft lacks.
 type resumedBody struct {
-	ctx      context.Context
-	body     io.Reader
-	position int64 // the position in the file of the body's next byte
-	kept     int64 // the bytes before this position are skipped, because the draft has them
-	size     int64 // the size of the file, or unknownSize
+	body io.Reader
+	skip int64 // how many of the body's next bytes the draft has
 }
 
-// resumeBody returns the rest of d's file, from a body that begins at position start.
+// resumeBody returns the rest of d's file, from a body that begins at position start. It reports the
+// progress of the download.
 func resumeBody(ctx context.Context, d *store.Draft, body io.Reader, start, size int64) io.Reader {
-	return &resumedBody{ctx: ctx, body: body, position: start, kept: d.Size(), size: size}
-}
-
-// Reporting returns a reader that reports the progress of a whole zip to the budgets of ctx.
-func Reporting(ctx context.Context, body io.Reader, size int64) io.Reader {
-	return &resumedBody{ctx: ctx, body: body, size: size}
+	return &resumedBody{body: stall.ReportingFile(ctx, body, start, size), skip: d.Size() - start}
 }
 
 func (b *resumedBody) Read(p []byte) (int, error) {
-	for b.position < b.kept && len(p) > 0 {
-		if _, err := b.read(p[:min(int64(len(p)), b.kept-b.position)]); err != nil {
+	if b.skip > 0 {
+		n, err := io.CopyN(io.Discard, b.body, b.skip)
+		b.skip -= n
+		if err != nil {
 			return 0, err
 		}
 	}
-	return b.read(p)
-}
-
-func (b *resumedBody) read(p []byte) (int, error) {
-	n, err := b.body.Read(p)
-	if n > 0 {
-		b.position += int64(n)
-		stall.Advance(b.ctx, stall.Downloading, max(b.position, b.kept), b.size)
-	}
-	return n, err
+	return b.body.Read(p)
 }

@@ -31,7 +31,7 @@ type peerTransfer struct {
 
 func (in *intake) beginTransfer(ctx context.Context, ref artifact.Ref, body *os.File) {
 	t := &peerTransfer{body: body}
-	t.ctx, t.cancel = context.WithCancelCause(stall.Track(context.WithoutCancel(ctx)))
+	t.ctx, t.cancel = context.WithCancelCause(stall.Track(stall.HideBudgets(context.WithoutCancel(ctx))))
 	t.detach = context.AfterFunc(ctx, func() { t.cancel(nil) })
 	t.spreading = in.gate.config.Spreader.Spread(t.ctx, in.man, in.kind, ref, body)
 	in.transfer = t

@@ -59,7 +59,7 @@ func CheckDigest(ctx context.Context, ref artifact.Ref, body io.Reader) error {
 func copyChecked(ctx context.Context, to io.Writer, body io.Reader, ref artifact.Ref, pace Pacer) error {
 	watched := stall.NewReader(ctx, body, ref.Size, TransferStall)
 	defer watched.Close()
-	body = Reporting(ctx, watched, ref.Size)
+	body = stall.ReportingFile(ctx, watched, 0, ref.Size)
 
 	h := sha256.New()
 	n, err := io.Copy(io.MultiWriter(h, to), io.LimitReader(Paced(ctx, body, pace), ref.Size+1))

@@ -360,7 +360,8 @@ func (e *Evictor) probe(ctx context.Context, z artifact.StoredZip) error {
 		}
 
 		h := sha256.New()
-		if _, err := io.Copy(h, io.LimitReader(gate.Reporting(ctx, body, z.Ref.Size), z.Ref.Size+1)); err != nil {
+		body = stall.ReportingFile(ctx, body, 0, z.Ref.Size)
+		if _, err := io.Copy(h, io.LimitReader(body, z.Ref.Size+1)); err != nil {
 			return err
 		}
 		if artifact.Digest(h.Sum(nil)) != z.Ref.Digest {

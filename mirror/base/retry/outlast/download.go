@@ -55,27 +55,21 @@ func (h *Host) downloadOnce(ctx context.Context, key string, open func(context.C
 		return err
 	}
 	defer release()
+
+	body = stall.WatchBody(ctx, cancel, body, stallTime)
 	defer body.Close()
-
-	return use(&watchedBody{
-		ctx:      ctx,
-		watchdog: stall.NewWatchdog(stallTime, cancel),
-		body:     stall.Reporting(ctx, body),
-		health:   health,
-	})
+	return use(&retryableBody{body: stall.Reporting(ctx, body), health: health})
 }
 
-// watchedBody aborts a stalled download, and marks read errors as transient. The caller's own
-// errors, such as disk errors, stay unmarked.
-type watchedBody struct {
-	ctx      context.Context
-	watchdog *stall.Watchdog // cancels ctx if the download stalls
-	body     io.Reader
-	health   *retry.Host
+// retryableBody marks read errors as transient. The caller's own errors, such as disk errors, stay
+// unmarked.
+type retryableBody struct {
+	body   io.Reader
+	health *retry.Host
 }
 
-func (b *watchedBody) Read(p []byte) (int, error) {
-	n, err := b.watchdog.Read(b.body, p)
+func (b *retryableBody) Read(p []byte) (int, error) {
+	n, err := b.body.Read(p)
 	if n > 0 {
 		b.health.Alive()
 	}
@@ -83,9 +77,6 @@ func (b *watchedBody) Read(p []byte) (int, error) {
 		return n, err
 	}
 
-	if b.ctx.Err() != nil {
-		err = context.Cause(b.ctx)
-	}
 	err = fmt.Errorf("the response was interrupted: %v: %w", err, artifact.ErrUnavailable)
 	return n, retry.Mark(&statusError{error: err, status: http.StatusOK})
 }

@@ -125,15 +125,13 @@ func (t *transport) send(req *http.Request) (*http.Response, error) {
 	uploadWatchdog.Stop() // a server can answer while the request is still being sent
 	if err != nil {
 		defer cancel(nil)
-		return nil, explainStall(ctx, err)
+		if context.Cause(ctx) == ErrStalled {
+			err = ErrStalled
+		}
+		return nil, err
 	}
 
-	resp.Body = &download{
-		body:     resp.Body,
-		ctx:      ctx,
-		cancel:   cancel,
-		watchdog: stall.NewWatchdog(t.stall, onStall),
-	}
+	resp.Body = stall.WatchBody(ctx, onStall, resp.Body, t.stall)
 	isObject := ctx.Value(operationKey{}) == "get" && resp.StatusCode/100 == 2
 	if !isObject {
 		resp.Body = http.MaxBytesReader(nil, resp.Body, maxDocument)
@@ -156,15 +154,6 @@ func (t *transport) send(req *http.Request) (*http.Response, error) {
 // googleHeader marks the responses of Google, which labels the errors of downloads as HTML.
 const googleHeader = "X-Guploader-Uploadid"
 
-// explainStall replaces err with ErrStalled if the request was canceled for making too little
-// progress.
-func explainStall(ctx context.Context, err error) error {
-	if err != nil && err != io.EOF && context.Cause(ctx) == ErrStalled {
-		return ErrStalled
-	}
-	return err
-}
-
 // upload wraps a request body. Its stall timer runs only between reads, which is when we are
 // waiting for the server to accept data.
 type upload struct {
@@ -176,23 +165,4 @@ func (u *upload) Read(p []byte) (int, error) {
 	u.watchdog.Pause(len(p))
 	defer u.watchdog.Resume()
 	return u.ReadCloser.Read(p)
-}
-
-// download wraps a response body. Its stall timer runs only during reads, which is when we are
-// waiting for the server.
-type download struct {
-	body     io.ReadCloser
-	ctx      context.Context
-	cancel   context.CancelCauseFunc
-	watchdog *stall.Watchdog
-}
-
-func (d *download) Read(p []byte) (int, error) {
-	n, err := d.watchdog.Read(d.body, p)
-	return n, explainStall(d.ctx, err)
-}
-
-func (d *download) Close() error {
-	defer d.cancel(nil)
-	return d.body.Close()
 }

@@ -41,23 +41,21 @@ func (n node) do(ctx context.Context, method, path string, body io.Reader) (*htt
 		end()
 		return nil, fmt.Errorf("the mirror does not respond: %w", err)
 	}
-	resp.Body = &streamBody{ReadCloser: resp.Body, ctx: ctx, end: end}
+
+	// No rate is demanded, because the node pauses between the items of a response while it fetches them.
+	resp.Body = &streamBody{Reader: stall.ReportingFile(ctx, resp.Body, 0, 0), Closer: resp.Body, end: end}
 	return resp, nil
 }
 
-// streamBody restarts the budget of its request with each read. It demands no rate, because the
-// node pauses between the items of a response while it fetches them.
+// streamBody is a response body whose read errors are retryable. Close ends its request's budget.
 type streamBody struct {
-	io.ReadCloser
-	ctx      context.Context
-	end      func()
-	received int64
+	io.Reader
+	io.Closer
+	end func()
 }
 
 func (b *streamBody) Read(p []byte) (int, error) {
-	stall.Advance(b.ctx, stall.Downloading, b.received, 0)
-	n, err := b.ReadCloser.Read(p)
-	b.received += int64(n)
+	n, err := b.Reader.Read(p)
 	if err != nil && err != io.EOF {
 		err = truncationError(err)
 	}
@@ -74,7 +72,7 @@ func truncationError(err error) error {
 
 func (b *streamBody) Close() error {
 	defer b.end()
-	return b.ReadCloser.Close()
+	return b.Closer.Close()
 }
 
 // stream sends a request, and returns the response body if the status is 200. The caller must close
