@@ -122,8 +122,8 @@ func TestSlowRequestIsLoggedWithItsCause(t *testing.T) {
 type stalledClient struct{ http.ResponseWriter }
 
 func (stalledClient) Write([]byte) (int, error) {
-	time.Sleep(stall.ClientSilence)
-	return 0, &stall.Error{Waited: stall.ClientSilence}
+	time.Sleep(stall.Period)
+	return 0, &stall.Error{Waited: stall.Period}
 }
 
 func TestCutOffResponseIsLoggedWithItsCause(t *testing.T) {

@@ -99,10 +99,10 @@ func TestOnlyStallEndsResponse(t *testing.T) {
 	}{
 		{name: "slow link", linkRate: 1100},
 		{name: "slow reader after a fast start", readRate: 1100},
-		{name: "trickling link", linkRate: 900, wantCutBy: Period},
-		{name: "trickling reader", readRate: 500, window: 16 << 10, wantCutBy: 90 * time.Second},
-		{name: "stopped reader", readRate: never, window: 64 << 10, wantCutBy: 61 * time.Second},
-		{name: "stopped reader after a fast start", readRate: never, wantCutBy: 128 * time.Second},
+		{name: "trickling link", linkRate: 900, wantCutBy: readerSilence},
+		{name: "trickling reader", readRate: 500, window: 16 << 10, wantCutBy: readerSilence + 30*time.Second},
+		{name: "stopped reader", readRate: never, window: 64 << 10, wantCutBy: readerSilence + time.Second},
+		{name: "stopped reader after a fast start", readRate: never, wantCutBy: readerSilence + time.Second},
 	}
 
 	for _, protocol := range protocols {
@@ -126,8 +126,8 @@ func TestOnlyStallEndsResponse(t *testing.T) {
 						go io.Copy(io.Discard, paced(t.Context(), body, tt.readRate))
 					}
 					err := <-result
-					if took := time.Since(start).Truncate(time.Second); !errors.As(err, new(*Error)) || took < Period || took > tt.wantCutBy {
-						t.Errorf("got %v after %v, want a stall after %v to %v", err, took, Period, tt.wantCutBy)
+					if took := time.Since(start).Truncate(time.Second); !errors.As(err, new(*Error)) || took < readerSilence || took > tt.wantCutBy {
+						t.Errorf("got %v after %v, want a stall after %v to %v", err, took, readerSilence, tt.wantCutBy)
 					}
 				})
 			})
@@ -135,14 +135,14 @@ func TestOnlyStallEndsResponse(t *testing.T) {
 	}
 }
 
-// A load balancer fills its buffers, and takes more only when its slow client has read a part.
-func TestBufferedReaderMayPauseLonger(t *testing.T) {
+// A laptop loses its network, or a load balancer waits for its slow client to empty a buffer.
+func TestReaderMayBeSilentForFiveMinutes(t *testing.T) {
 	data := make([]byte, 16<<20)
 	for _, protocol := range protocols {
-		for pause, wantCut := range map[time.Duration]bool{4 * time.Minute: false, maxPatience + 2*time.Second: true} {
+		for pause, wantCut := range map[time.Duration]bool{295 * time.Second: false, 302 * time.Second: true} {
 			synctest.Test(t, func(t *testing.T) {
 				body := get(t, serve(t, protocol, 0, 64<<10, func(w http.ResponseWriter, _ *http.Request) { w.Write(data) }))
-				for _, burst := range []int64{12 << 20, 1 << 20, 1 << 20} {
+				for _, burst := range []int64{1, 12 << 20, 1 << 20} {
 					io.CopyN(io.Discard, body, burst)
 					time.Sleep(pause)
 				}
@@ -157,7 +157,8 @@ func TestBufferedReaderMayPauseLonger(t *testing.T) {
 
 // net/http sends the last bytes after the handler has returned.
 func TestUnreadEndOfStreamIsReset(t *testing.T) {
-	for size, wait := range map[int]time.Duration{200: shortBodyWait, minFrame + 200: ClientSilence} {
+	const wait = readerSilence
+	for _, size := range []int{200, minFrame + 200} {
 		synctest.Test(t, func(t *testing.T) {
 			body := get(t, serve(t, "HTTP2", 0, size-100, func(w http.ResponseWriter, _ *http.Request) {
 				w.Write(make([]byte, size))
@@ -282,7 +283,7 @@ func TestOnlyStallEndsUpload(t *testing.T) {
 				result := make(chan string, 1)
 				client := serve(t, protocol, 0, 0, func(w http.ResponseWriter, r *http.Request) {
 					defer close(result)
-					if _, err := io.ReadAll(NewRequestBody(w, r, ClientSilence)); err != nil {
+					if _, err := io.ReadAll(NewRequestBody(w, r, UploadSilence)); err != nil {
 						result <- err.Error()
 					}
 				})

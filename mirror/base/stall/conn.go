@@ -32,7 +32,6 @@ type Conn struct {
 	retryAt  time.Time     // the end of the running attempt to write, or zero
 	busy     time.Duration // the total time spent in writes
 	lastEnd  time.Time     // of the last attempt
-	sent     int64         // the bytes since the connection was last idle
 	stalled  error
 	recent   recentBytes
 }
@@ -131,19 +130,13 @@ func (c *Conn) endAttempt(n int64, start time.Time) {
 	defer c.mu.Unlock()
 
 	if start.Sub(c.lastEnd) > idleAfter {
-		c.sent, c.meter = 0, Meter{}
+		c.meter = Meter{}
 	}
 	c.retryAt, c.lastEnd = time.Time{}, start.Add(took)
-	c.sent += n
 	c.busy += took
 	c.recent.add(n, start)
 	c.meter.Add(n, min(took, retryEvery)) // any further time went to this node's disk or CPU
-
-	limit := patience(c.sent)
-	if c.streams.Load() > 0 {
-		limit = min(limit, maxSharedPatience)
-	}
-	c.stalled = c.meter.errAfter(limit)
+	c.stalled = c.meter.readerErr()
 }
 
 // SetWriteDeadline sets a deadline that holds whatever progress the client makes.

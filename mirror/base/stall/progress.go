@@ -30,6 +30,9 @@ type Progress struct {
 	At   time.Time `json:"-"` // when the last bytes arrived
 }
 
+// IsDownloading reports whether a download has begun, and is not known to be complete.
+func (p Progress) IsDownloading() bool { return p.Stage == Downloading && p.Bytes != p.Size }
+
 // String describes p for a client.
 func (p Progress) String() string {
 	node := "this node"

@@ -27,6 +27,12 @@ const (
 	MinRate = 1 << 10
 	// Period is how long a transfer may stay below MinRate.
 	Period = time.Minute
+
+	// UploadSilence is how long a client may send no byte of an upload.
+	UploadSilence = time.Minute
+	// readerSilence is how long a client may take no byte of a response, or stay below MinRate. The go
+	// command never retries, so its download must outlast a tunnel, and the buffers of a load balancer.
+	readerSilence = 5 * time.Minute
 )
 
 // IsProgress reports whether an attempt that added n bytes before it broke has kept MinRate. It
@@ -99,4 +105,15 @@ func (m *Meter) Err() error {
 		return &Error{Bytes: m.bytes, Waited: m.waited}
 	}
 	return &Error{Waited: m.Silence}
+}
+
+// readerErr returns an [*Error] if a client has been silent or too slow for readerSilence.
+func (m *Meter) readerErr() error {
+	switch {
+	case m.silent >= readerSilence:
+		return &Error{Waited: readerSilence}
+	case m.waited >= readerSilence:
+		return &Error{Bytes: m.bytes, Waited: m.waited}
+	}
+	return nil
 }

@@ -22,26 +22,22 @@ func frameSize(c *Conn) int {
 	return int(min(max(share/turnsPerSecond, minFrame), maxFrame))
 }
 
-const (
-	// shortBody is the size up to which net/http sends a body only after the handler has returned,
-	// together with its length and the end of the stream.
-	shortBody = 4 << 10
-	// shortBodyWait is the timeout for such a body. At MinRate, it is enough for the frames of other
-	// streams that the connection has buffered.
-	shortBodyWait = 5 * time.Minute
-)
+// shortBody is the size up to which net/http sends a body only after the handler has returned,
+// together with its length and the end of the stream.
+const shortBody = 4 << 10
 
 // WatchStreams resets an HTTP/2 stream whose response has stalled. A client can stop reading one
 // stream, and a [Conn] does not see that. The time in which the connection itself is busy does not
 // count against a stream, so any number of them can share a slow link.
 func WatchStreams(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.ProtoMajor == 1 {
+		// A plain port speaks only HTTP/1, but passes on the preface of HTTP/2 as a request of version 2.
+		conn, _ := r.Context().Value(connKey{}).(*Conn)
+		if r.ProtoMajor == 1 || conn == nil {
 			next.ServeHTTP(w, r)
 			return
 		}
 
-		conn := r.Context().Value(connKey{}).(*Conn)
 		conn.streams.Add(1)
 		defer conn.streams.Add(-1)
 
@@ -61,11 +57,9 @@ type stream struct {
 
 	mu         sync.Mutex // guards the fields below
 	meter      Meter
-	sent       int64
 	timer      *time.Timer
 	start      time.Time     // of the running write, or zero
 	busyBefore time.Duration // the connection's busy time at start
-	timeout    time.Duration // of the running write
 	err        error         // why the stream was reset
 }
 
@@ -76,7 +70,7 @@ func (s *stream) Write(p []byte) (total int, err error) {
 			frame = frame[:min(len(frame), frameSize(s.conn))]
 		}
 
-		s.beginWrite(len(frame))
+		s.beginWrite()
 		n, err := s.ResponseWriter.Write(frame)
 		err = s.endWrite(n, err)
 
@@ -91,7 +85,7 @@ func (s *stream) Write(p []byte) (total int, err error) {
 // FlushError implements the Flush method of [http.ResponseController].
 func (s *stream) FlushError() error {
 	s.unflushed = 0
-	s.beginWrite(0)
+	s.beginWrite()
 	return s.endWrite(0, http.NewResponseController(s.ResponseWriter).Flush())
 }
 
@@ -104,21 +98,19 @@ func (s *stream) finish() {
 	case s.unflushed > shortBody:
 		_ = s.FlushError() // the client sees the reset
 	case s.unflushed > 0:
-		s.setTimeout(shortBodyWait)
+		s.setTimeout(readerSilence)
 	}
 }
 
-func (s *stream) beginWrite(size int) {
+func (s *stream) beginWrite() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	// Progress within a frame is not visible, so a large one gets the time that it needs at MinRate.
-	s.timeout = max(patience(s.sent), time.Duration(size)*time.Second/MinRate)
 	s.start, s.busyBefore = time.Now(), s.conn.busyTime()
 	if s.timer == nil {
-		s.timer = time.AfterFunc(s.timeout, s.checkSilence)
+		s.timer = time.AfterFunc(readerSilence, s.checkSilence)
 	} else {
-		s.timer.Reset(s.timeout)
+		s.timer.Reset(readerSilence)
 	}
 }
 
@@ -129,13 +121,12 @@ func (s *stream) endWrite(n int, err error) error {
 
 	s.timer.Stop()
 	s.meter.Add(int64(n), s.waited())
-	s.sent += int64(n)
 	s.start = time.Time{}
 
 	if err != nil {
 		return cmp.Or(s.err, s.conn.err(), err)
 	}
-	if err := s.meter.errAfter(patience(s.sent)); err != nil {
+	if err := s.meter.readerErr(); err != nil {
 		s.reset(err)
 	}
 	return s.err
@@ -148,11 +139,11 @@ func (s *stream) checkSilence() {
 	if s.start.IsZero() {
 		return
 	}
-	if left := s.timeout - s.waited(); left > 0 {
+	if left := readerSilence - s.waited(); left > 0 {
 		s.timer.Reset(max(left, retryEvery))
 		return
 	}
-	s.reset(&Error{Waited: s.timeout})
+	s.reset(&Error{Waited: readerSilence})
 }
 
 // waited returns how long the running write has waited while the connection was free. The caller

@@ -152,7 +152,7 @@ func (u *uploader) publishZip(ctx context.Context) (result fetch.Uploaded, err e
 		return result, err
 	}
 
-	u.body.SetSilence(stall.ClientSilence)
+	u.body.SetSilence(stall.UploadSilence)
 	if err := u.Retry.Do(ctx, u.allowed); err != nil {
 		return result, err
 	}
