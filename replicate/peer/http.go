@@ -6,12 +6,12 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
-	"log/slog"
 	"net"
 	"net/http"
 	"strings"
 	"time"
 
+	"modmirror/mirror/base/report/httplog"
 	"modmirror/mirror/base/stall"
 )
 
@@ -61,7 +61,7 @@ func (l *Link) newServer() *http.Server {
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
 			return context.WithValue(ctx, connKey, c.(*tls.Conn).NetConn())
 		},
-		ErrorLog: slog.NewLogLogger(l.log.Handler(), slog.LevelDebug),
+		ErrorLog: httplog.New(l.log),
 	}
 }
 

@@ -17,6 +17,7 @@ import (
 	"modmirror/cmd/internal/server/listener"
 	"modmirror/mirror"
 	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/report/httplog"
 	"modmirror/mirror/base/stall"
 )
 
@@ -166,7 +167,7 @@ func newServer(n *Node, socket *listener.Socket, cert *listener.Certificate, log
 				ReadHeaderTimeout: 10 * time.Second,
 				IdleTimeout:       idleTimeout,
 				MaxHeaderBytes:    32 << 10,
-				ErrorLog:          slog.NewLogLogger(log.Handler(), slog.LevelDebug),
+				ErrorLog:          httplog.New(log),
 
 				// A handler sees only whole frames, so large ones would make a slow upload look silent.
 				HTTP2: &http.HTTP2Config{MaxReadFrameSize: 16 << 10},
