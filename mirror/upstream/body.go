@@ -29,9 +29,11 @@ func (b *checkedBody) Read(p []byte) (int, error) {
 	switch {
 	case b.n > b.limit:
 		b.err = malformedError(b.source, b.url, "the response has more than %d bytes", b.limit)
+		n = 0
 	case b.size >= 0 && b.n > b.size:
 		b.err = transportError(b.ctx, b.source, b.url,
 			fmt.Errorf("the response has more than the %d bytes it declares", b.size))
+		n = 0
 	case err == io.EOF && b.size >= 0 && b.n < b.size:
 		b.err = transportError(b.ctx, b.source, b.url,
 			fmt.Errorf("the response ends after %d of %d bytes: %w", b.n, b.size, io.ErrUnexpectedEOF))
@@ -40,5 +42,5 @@ func (b *checkedBody) Read(p []byte) (int, error) {
 	default:
 		return n, err
 	}
-	return 0, b.err
+	return n, b.err
 }

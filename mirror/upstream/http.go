@@ -138,7 +138,12 @@ func (s *httpSource) open(ctx context.Context, q request) (*response, error) {
 		return nil, err
 	}
 
+	began := time.Now()
 	send := func(ctx context.Context) (*response, error) {
+		q := q
+		if time.Since(began) > rangeWait {
+			q.offset = 0
+		}
 		if s.login != nil {
 			return s.sendWithLogin(ctx, q)
 		}
@@ -221,8 +226,19 @@ func (s *httpSource) slotTimeout(ctx context.Context, q request) time.Duration {
 	return s.headerTimeout(ctx, q)
 }
 
-// sendOnce sends one request and follows redirects.
+// sendOnce sends a request. If Range has led to a final error, such as a 404, only a request without
+// it can confirm that.
 func (s *httpSource) sendOnce(ctx context.Context, q request, login credential.Login) (*response, error) {
+	resp, err := s.roundTrip(ctx, q, login)
+	if isFinal := err != nil && retry.Of(err) == nil; isFinal && q.offset > 0 && ctx.Err() == nil {
+		q.offset = 0
+		return s.roundTrip(ctx, q, login)
+	}
+	return resp, err
+}
+
+// roundTrip sends one request and follows redirects.
+func (s *httpSource) roundTrip(ctx context.Context, q request, login credential.Login) (*response, error) {
 	target := s.url(q)
 	requestURL := target.String()
 	reqCtx, cancel := context.WithCancelCause(ctx)
@@ -243,12 +259,7 @@ func (s *httpSource) sendOnce(ctx context.Context, q request, login credential.L
 
 	b := stall.WatchBody(reqCtx, cancel, resp.Body, s.idleTimeout(q))
 
-	start, size, ok := rangeOf(resp, q.resume.Kept())
-	if !ok && q.resume.Kept() > 0 && mayRejectRange(resp.StatusCode) {
-		b.Close()
-		q.resume = nil
-		return s.sendOnce(ctx, q, login)
-	}
+	start, size, ok := rangeOf(resp, q)
 	if !ok {
 		defer b.Close()
 		return nil, s.responseError(requestURL, resp, b, login)

@@ -1,7 +1,6 @@
 package upstream
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,7 +19,6 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/report/metric"
-	"modmirror/mirror/base/retry"
 	"modmirror/mirror/upstream/git"
 )
 
@@ -183,24 +181,18 @@ func (l *List) Fetch(ctx context.Context, m module.Version, k artifact.Kind, res
 	}
 
 	q := request{kind: k.String(), path: path, limit: k.Limit(), rejectHTML: k == artifact.Info, module: m}
-	q.resume = resume
-
-	const verified = true // accept checks the content
-	var finalErr error
-	err = retry.Loop{Window: l.retryFor}.Resume(ctx, resume.Kept, func(ctx context.Context) error {
-		kept, ignoresRange := resume.Kept(), false
-		err := l.tryEntries(ctx, q, verified, func(e *Entry, body io.Reader, size int64) error {
-			ignoresRange = kept > 0 && resume.Start == 0
+	attempt := func(ctx context.Context) error {
+		const verified = true // accept checks the content
+		return l.tryEntries(ctx, q, verified, func(e *Entry, body io.Reader, size int64) error {
 			return accept(body, size, e.String())
 		})
+	}
+	if resume == nil {
+		return attempt(ctx)
+	}
 
-		// The kept bytes save nothing at such a source, so leave the retries to the caller.
-		if ignoresRange {
-			finalErr, err = err, nil
-		}
-		return err
-	})
-	return cmp.Or(finalErr, err)
+	q.resume, q.ranges = resume, &rangeChoice{states: map[source]rangeState{}}
+	return l.resume(ctx, q, attempt)
 }
 
 // IsDirect reports whether all modules come from their git hosts. A nil List returns false.

@@ -28,7 +28,7 @@ func (s *httpSource) follow(ctx context.Context, q request, target *url.URL,
 		req := &http.Request{Method: http.MethodGet, URL: target, Header: make(http.Header)}
 		req.Header.Set("User-Agent", s.config.UserAgent)
 		req.Header.Set("Accept-Encoding", "identity")
-		setRange(req.Header, q.resume)
+		setRange(req.Header, q)
 		if s.addHeaders != nil {
 			s.addHeaders(ctx, req.Header, q)
 		}

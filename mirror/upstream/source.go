@@ -37,6 +37,8 @@ type request struct {
 
 	module module.Version   // Version is set only for .info, go.mod and zip requests
 	resume *artifact.Resume // nil unless a broken download may continue
+	ranges *rangeChoice     // set together with resume
+	offset int64            // the position from which a Range header requests the file, or 0 for none
 
 	// timeShare is how much of the remaining time this upstream may use, or 0 for no limit. It is
 	// ignored if lastResort is set.
