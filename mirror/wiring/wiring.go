@@ -200,6 +200,7 @@ func (p *Parts) newGate(c Config) (*gate.Gate, error) {
 	g.RecordWait = p.Flights.FetchBudget * 4 / 5
 
 	g.PassThrough = c.Fetcher.PassThrough
+	g.CheckRemoved = func(ctx context.Context, mv module.Version) error { return p.Guard.CheckRemoved(ctx, mv, false) }
 	g.Reserve = p.Collector.Reserve
 	g.Stored = func(d artifact.Digest, fromUpstream bool) { p.Syncer.Stored(d, fromUpstream) }
 	g.Verified = func(mv module.Version, k artifact.Kind, b []byte) { p.Prefetcher.Verified(mv, k, b) }

@@ -114,6 +114,11 @@ func (g *Gate) Admit(ctx context.Context, man artifact.Manifest, k artifact.Kind
 	}
 	defer draft.Discard()
 
+	if !a.inCatalog { // the eraser waits for a published blob, whose digest it knows
+		if err := g.checkNotRemoved(ctx, a.mv, k); err != nil {
+			return err
+		}
+	}
 	if _, err := draft.Commit(); err != nil {
 		return err
 	}

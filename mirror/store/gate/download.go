@@ -63,12 +63,12 @@ func (in *intake) download(ctx, requestCtx context.Context, use useFunc) error {
 // accept appends a response to the download, and calls use if that completes it.
 func (d *upstreamDownload) accept(ctx context.Context, body io.Reader, size int64, source string, use useFunc) error {
 	in := d.in
+	in.isResumed = d.resume.Kept() > 0
 	start, err := d.prepare(size, source)
 	if err != nil {
 		return err
 	}
 
-	in.isSpliced = d.draft.Size() > 0
 	if in.kind == artifact.Zip {
 		body = resumeBody(ctx, d.draft, body, start, size)
 	}
@@ -78,7 +78,7 @@ func (d *upstreamDownload) accept(ctx context.Context, body io.Reader, size int6
 	} else {
 		d.keepAfter(err)
 	}
-	if in.isSpliced && artifact.IsBadData(err) && !errors.Is(err, errOtherBytes) {
+	if in.isResumed && artifact.IsBadData(err) && !errors.Is(err, errOtherBytes) {
 		return ErrStartOver
 	}
 	return err

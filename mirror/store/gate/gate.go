@@ -125,6 +125,8 @@ type Config struct {
 	// upstream has packed differently since. If it is nil, such a zip fails verification.
 	ForgetZip func(context.Context, module.Version) error
 
+	// CheckRemoved returns an [*artifact.RemovedError] for a removed version. It may be nil.
+	CheckRemoved func(context.Context, module.Version) error
 	// CheckSpace returns [artifact.ErrNoSpace] if the given number of bytes would not fit on the
 	// disk. An argument of 0 asks whether the disk is full. It must not block on disk I/O.
 	CheckSpace func(need int64) error
@@ -197,6 +199,18 @@ func (g *Gate) stepDone(step string) {
 
 // CheckSpace calls [Config.CheckSpace].
 func (g *Gate) CheckSpace(need int64) error { return g.config.CheckSpace(need) }
+
+// checkNotRemoved refuses a zip whose version was removed while it arrived. The search for its copies
+// may be over by now. Other errors of the check are no reason to lose a download.
+func (g *Gate) checkNotRemoved(ctx context.Context, mv module.Version, k artifact.Kind) error {
+	if k != artifact.Zip || g.config.CheckRemoved == nil {
+		return nil
+	}
+	if err := g.config.CheckRemoved(ctx, mv); errors.As(err, new(*artifact.RemovedError)) {
+		return err
+	}
+	return nil
+}
 
 // createClaimed returns a draft for which size bytes of the disk are reserved.
 func (g *Gate) createClaimed(size, limit int64) (*store.Draft, error) {

@@ -31,8 +31,8 @@ type intake struct {
 	// noSpread keeps accept from sending the unverified blob to peers, which would report a
 	// verification failure if the blob turned out to be bad.
 	noSpread bool
-	// isSpliced is true if the download came in several responses; see resume.go.
-	isSpliced bool
+	// isResumed is true if the download has continued after a break; see resume.go.
+	isResumed bool
 	// yieldsToPull lets [Gate.TakeOver] stop the download.
 	yieldsToPull bool
 	// mayDeferCommit ends the wait for a slow copy to peers, but not the copy.
@@ -86,8 +86,8 @@ func (in *intake) store(ctx context.Context, draft *store.Draft, source string) 
 		draft.Flush() // start the fsync now, so that it overlaps with verification
 	}
 	// Peers need the record to verify their copy, and that of a new private version is computed by
-	// the check. They would also raise an alarm about a spliced zip whose parts do not fit.
-	spreadsEarly := !in.man.Record.IsZero() && !in.isSpliced
+	// the check. They would also raise an alarm about a resumed zip whose parts do not fit.
+	spreadsEarly := !in.man.Record.IsZero() && !in.isResumed
 	if spreadsEarly {
 		if err := in.spread(ctx, draft); err != nil {
 			return err
@@ -102,6 +102,9 @@ func (in *intake) store(ctx context.Context, draft *store.Draft, source string) 
 	in.gate.stepDone("check")
 	start = in.gate.stages.observe(stageCheck, start)
 
+	if err := in.gate.checkNotRemoved(ctx, in.man.Module, in.kind); err != nil {
+		return err
+	}
 	if !spreadsEarly && in.kind == artifact.Zip {
 		if err := in.spread(ctx, draft); err != nil {
 			return err
@@ -267,7 +270,7 @@ func download(d *store.Draft, body io.Reader, size int64, k artifact.Kind) error
 
 // reject quarantines the bytes that a source sent, and reports a verification failure.
 func (in *intake) reject(d *store.Draft, reason string, err error, source string) {
-	if in.quiet || in.isSpliced {
+	if in.quiet || in.isResumed {
 		return
 	}
 

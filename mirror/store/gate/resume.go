@@ -10,9 +10,10 @@ import (
 	"modmirror/mirror/store"
 )
 
-// A broken download keeps its draft, and the next body is appended to it. The result is "spliced".
-// Its parts may come from two packings of a zip, so a failed check proves nothing against a source.
-// It raises no alarm, and the zip is fetched once more, whole.
+// A broken download keeps its draft, and the next body is appended to it. The parts may come from two
+// packings of a zip. Even a body with the status 200 may be only the rest, or the page of a firewall
+// that dislikes Range. So a failed check of a resumed zip proves nothing against a source. It raises
+// no alarm, and the zip is fetched once more, whole.
 
 // ErrStartOver means that the kept bytes of a download are of no use, and that no source is at fault.
 var ErrStartOver = fmt.Errorf("the parts of a resumed download do not fit: %w", artifact.ErrUnavailable)
