@@ -44,7 +44,7 @@ func (f *Fetcher) Acquire(ctx context.Context, mv module.Version, k artifact.Kin
 	defer cancel()
 
 	key := flight.Key(k, mv)
-	job := f.config.Flights.Job(key, f.config.Flights.Budget(k), f.config.Flights.Slots(k))
+	job := f.config.Flights.Job(key, f.config.Flights.Budget(k), f.config.Flights.Slots(k)).For(k, mv)
 	job.Wait = flight.UntilDone
 
 	got, _, err := flight.Do(ctx, job, func(ctx context.Context) (fetchResult, error) {

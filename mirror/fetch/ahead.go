@@ -59,7 +59,7 @@ func (f *Fetcher) FetchAhead(a PrefetchRequest) (goMod []byte, _ artifact.Outcom
 		a.Begins()
 	}
 
-	job := flights.Job(flight.Key(k, mv), flights.Budget(k), a.Slots)
+	job := flights.Job(flight.Key(k, mv), flights.Budget(k), a.Slots).For(k, mv)
 	fetch := func(ctx context.Context, mv module.Version, k artifact.Kind, id string) (fetchResult, error) {
 		return f.ingest(ctx, mv, k, id, nil)
 	}

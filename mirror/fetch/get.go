@@ -292,7 +292,11 @@ func (f *Fetcher) fetchUpstream(ctx context.Context, mv module.Version, k artifa
 	key := flight.Key(k, mv)
 	flights := f.config.Flights
 	defer f.priorities.addWaiter(key)()
-	job := flights.Job(key, flights.Budget(k), flights.Slots(k))
+
+	job := flights.Job(key, flights.Budget(k), flights.Slots(k)).For(k, mv)
+	if id == peerRequestID {
+		job.Wait = flight.UntilDone // each of the peer's clients has its own limit
+	}
 	return f.share(ctx, mv, job, func(ctx context.Context) (fetchResult, error) {
 		// This node may have fetched the artifact for a peer in the meantime, and been unable to
 		// publish it for lack of a quorum. If so, do not download it again.

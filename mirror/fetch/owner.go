@@ -22,6 +22,9 @@ const (
 	catalogPoll = 50 * time.Millisecond // how often awaitCommit polls the catalog
 )
 
+// peerRequestID identifies the requests of peers in the log.
+const peerRequestID = "peer"
+
 // FetchForPeer is the server side of [Peers.Resolve]. It fetches an artifact from the upstream, or
 // joins a fetch in progress, and returns the committed manifest. It never forwards the request to
 // another peer. It returns the same errors as [Fetcher.Get].
@@ -57,12 +60,12 @@ func (f *Fetcher) FetchForPeer(ctx context.Context, mv module.Version, k artifac
 	defer cancel()
 
 	fetchKind := f.kindToFetch(current, k)
-	got, _, err := f.fetchUpstream(writeCtx, mv, fetchKind, "peer")
+	got, _, err := f.fetchUpstream(writeCtx, mv, fetchKind, peerRequestID)
 	// If the version has no valid zip, its other artifacts were still committed. Repeat the fetch
 	// for just the artifact that the peer wants.
 	if fetchKind != k && artifact.IsNoZip(err) {
 		fetchKind = k
-		got, _, err = f.fetchUpstream(writeCtx, mv, k, "peer")
+		got, _, err = f.fetchUpstream(writeCtx, mv, k, peerRequestID)
 	}
 	if err != nil {
 		return current, fmt.Errorf("%s %s: %w", mv, k, err)
@@ -98,7 +101,7 @@ func (f *Fetcher) checkWritable() error {
 // askJob returns the job under which askOwnerOrUpstream runs. Its timeout is long enough to try the
 // owner first and then the upstream.
 func (f *Fetcher) askJob(mv module.Version, k artifact.Kind, slots fairshare.Taker) flight.Job {
-	return f.config.Flights.Job("ask "+flight.Key(k, mv), 2*f.config.Flights.Budget(k)+catalogWait, slots)
+	return f.config.Flights.Job("ask "+flight.Key(k, mv), 2*f.config.Flights.Budget(k)+catalogWait, slots).For(k, mv)
 }
 
 // askOwnerOrUpstream gets an artifact through its owner, the node that downloads this version for

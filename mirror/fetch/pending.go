@@ -142,7 +142,7 @@ func peerMayHelp(err error) bool {
 // backlogJob returns the job under which fetchToBacklog runs. It has its own key, because a caller
 // that needs a commit must not join it.
 func (f *Fetcher) backlogJob(mv module.Version, k artifact.Kind, slots fairshare.Taker) flight.Job {
-	return f.config.Flights.Job("backlog "+flight.Key(k, mv), f.config.Flights.Budget(k), slots)
+	return f.config.Flights.Job("backlog "+flight.Key(k, mv), f.config.Flights.Budget(k), slots).For(k, mv)
 }
 
 // fetchToBacklog is like ingest, but leaves the commit to CommitPending if the backlog has room.

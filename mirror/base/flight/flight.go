@@ -66,12 +66,12 @@ type Group struct {
 	waitCtx     context.Context // cancelled when Close times out, which releases waiting clients
 	stopWaiting context.CancelFunc
 
-	// mu guards closed and contexts. It also ensures that running.Add is not called once Close has
+	// mu guards closed and active. It also ensures that running.Add is not called once Close has
 	// begun to wait.
-	mu       sync.Mutex
-	closed   bool
-	contexts map[string]context.Context // the contexts of the running flights, by key
-	running  sync.WaitGroup
+	mu      sync.Mutex
+	closed  bool
+	active  map[string]*activeFlight // by key
+	running sync.WaitGroup
 }
 
 // Limits that are not configurable.
@@ -109,7 +109,7 @@ func NewGroup(l Limits) *Group {
 		Checks:       fairshare.New(l.MaxChecks),
 		PeerRequests: make(task.Semaphore, l.MaxQueue),
 		large:        fairshare.NewLarge(maxLarge),
-		contexts:     map[string]context.Context{},
+		active:       map[string]*activeFlight{},
 	}
 	g.baseCtx, g.cancel = context.WithCancel(context.Background())
 	g.waitCtx, g.stopWaiting = context.WithCancel(context.Background())
@@ -146,6 +146,7 @@ type Job struct {
 	key    string
 	budget time.Duration
 	slots  fairshare.Taker
+	zip    module.Version // zero unless the flight gets a zip
 }
 
 // UntilDone is the [Job.Wait] of a caller that relies on the flight's own budget.
@@ -192,8 +193,15 @@ var ErrClosing = fmt.Errorf("the mirror is shutting down: %w", ErrBusy)
 
 // Do runs work, or joins the running flight with the same key. It waits for the result until ctx is
 // done or j.Wait has elapsed. The outcome says whether the caller started or joined the flight.
+//
+// If the caller is itself a flight, only its budget ends the wait: its clients have arrived at
+// different times, and each has its own limit.
 func Do[T any](ctx context.Context, j Job, work func(context.Context) (T, error)) (v T, _ artifact.Outcome, _ error) {
 	parent, _ := ctx.Value(placeKey{j.group}).(*place)
+	if parent != nil {
+		j.Wait = UntilDone
+	}
+
 	outcome := artifact.OutcomeJoined
 	done := j.group.flights.DoChan(j.key, func() (any, error) {
 		outcome = artifact.OutcomeFetched

@@ -2,10 +2,21 @@ package flight
 
 import (
 	"context"
+	"time"
+
+	"golang.org/x/mod/module"
 
 	"modmirror/mirror/base/stall"
 	"modmirror/mirror/base/task"
 )
+
+// activeFlight is a flight whose work has begun.
+type activeFlight struct {
+	ctx          context.Context
+	zip          module.Version
+	began        time.Time
+	failedClient bool // guarded by Group.mu
+}
 
 // register shows the progress of the job's flight to the callers that wait, until end is called.
 func (j Job) register(ctx context.Context) (end func()) {
@@ -13,11 +24,11 @@ func (j Job) register(ctx context.Context) (end func()) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 
-	g.contexts[j.key] = ctx
+	g.active[j.key] = &activeFlight{ctx: ctx, zip: j.zip, began: time.Now()}
 	return func() {
 		g.mu.Lock()
 		defer g.mu.Unlock()
-		delete(g.contexts, j.key)
+		delete(g.active, j.key)
 	}
 }
 
@@ -26,8 +37,8 @@ func (j Job) progress() stall.Progress {
 	j.group.mu.Lock()
 	defer j.group.mu.Unlock()
 
-	if ctx := j.group.contexts[j.key]; ctx != nil {
-		return stall.Latest(ctx)
+	if f := j.group.active[j.key]; f != nil {
+		return stall.Latest(f.ctx)
 	}
 	return stall.Progress{}
 }

@@ -127,7 +127,7 @@ func (p *Puller) Pull(ctx context.Context, man artifact.Manifest, k artifact.Kin
 	defer cancel()
 
 	w := artifact.Want{Module: man.Module, Kind: k, Ref: man.Ref(k)}
-	job := p.config.Flights.Job("pull "+w.Ref.Digest.String(), p.config.Flights.ZipBudget, p.slots)
+	job := p.config.Flights.Job("pull "+w.Ref.Digest.String(), p.config.Flights.ZipBudget, p.slots).For(k, man.Module)
 	contents, _, err = flight.Do(ctx, job, func(ctx context.Context) ([]byte, error) {
 		if f, err := p.config.Gate.Open(ctx, man, k); err == nil { // another pull has just stored the blob
 			_ = f.Close()

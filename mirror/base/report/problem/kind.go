@@ -46,6 +46,7 @@ const (
 	Settings        Kind = "settings"
 	Shadowed        Kind = "shadowed"
 	SlowDisk        Kind = "slow-disk"
+	SlowDownload    Kind = "slow-download"
 	SumDB           Kind = "sumdb"
 	TokenExpired    Kind = "token-expired"
 	Upstream        Kind = "upstream"
@@ -145,6 +146,7 @@ var Sections = map[Kind]string{
 	Settings:        "reference#change-a-setting",
 	Shadowed:        "private-modules#public-versions-under-a-private-entry",
 	SlowDisk:        "troubleshooting#responses-are-slow",
+	SlowDownload:    "troubleshooting#responses-are-slow",
 	SumDB:           "troubleshooting#the-tree-head-is-old",
 	TokenExpired:    "troubleshooting#a-token-expires",
 	Unreachable:     "troubleshooting#a-node-is-down",
