@@ -3,7 +3,10 @@
 package server
 
 import (
+	"bytes"
 	"fmt"
+	"io"
+	"net/http"
 	"regexp"
 	"slices"
 	"strings"
@@ -11,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"modmirror/mirror/base/stall/stalltest"
 	"modmirror/mirror/mirrortest/memnet"
 )
 
@@ -120,7 +124,6 @@ func TestClientWaitSaysHowFarTheFetchIs(t *testing.T) {
 	}
 }
 
-// The zip needs 128 s from the upstream to a slow zone.
 func TestOwnerWithASlowUplink(t *testing.T) {
 	threeZones := []string{"a1", "b1", "c1", "a2 --role=replica", "b2 --role=replica"}
 	noUpstream := []string{"a1", "b1 --role=replica --no-upstream"}
@@ -130,31 +133,66 @@ func TestOwnerWithASlowUplink(t *testing.T) {
 		nodes         []string
 		path          string
 		slow, clients string // zones
-		wait          time.Duration
+		needs, wait   int    // seconds for the zip to reach a slow zone, and the clients
 		downloads     string // zones
 	}{
-		{"another zone fetches too", threeZones, "example.com", "a", "b", 45 * time.Second, "ab"},
-		{"another zone fetches a private zip too", threeZones, privateHost, "a", "b", 45 * time.Second, "ab"},
-		{"all zones are slow", threeZones, "example.com", "abc", "bc", 128 * time.Second, "abc"},
-		{"a node without an upstream waits", noUpstream, "example.com", "a", "b", 128 * time.Second, "a"},
-		{"the owner's zone waits", threeZones, "example.com", "a", "a", 128 * time.Second, "a"},
-		{"a cluster in one zone waits", []string{"a1", "a2", "a3"}, "example.com", "a", "a", 128 * time.Second, "a"},
+		{"an owner that is in time is left alone", threeZones, "example.com", "a", "b", 256, 256, "a"},
+		{"a slightly late owner is backed up late", threeZones, "example.com", "a", "b", 330, 195, "ab"},
+		{"a hopeless owner is backed up early", threeZones, "example.com", "a", "b", 900, 45, "ab"},
+		{"another zone fetches a private zip too", threeZones, privateHost, "a", "b", 900, 45, "ab"},
+		{"all zones are slow", threeZones, "example.com", "abc", "bc", 128, 128, "a"},
+		{"a node without an upstream waits", noUpstream, "example.com", "a", "b", 290, 290, "a"},
+		{"the owner's zone waits", threeZones, "example.com", "a", "a", 290, 290, "a"},
+		{"a cluster in one zone waits", []string{"a1", "a2", "a3"}, "example.com", "a", "a", 290, 290, "a"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			withTransfers(t, func(s *transferSite) {
-				z := s.releaseOwnedBy(s.cluster(tt.nodes...)[0], tt.path, mib)
-				shape := memnet.Shape{Rate: 8 * kib, BulkOnly: true}
+				z := s.releaseOwnedBy(s.cluster(tt.nodes...)[0], tt.path, tt.needs*4*kib)
+				shape := memnet.Shape{Rate: 4 * kib, BulkOnly: true}
 				for _, n := range s.inZones(tt.slow) {
 					s.net.wires.Narrow(shape, linksTo(simUpstream, n)...)
 				}
 
 				got := s.measure(shape, linksTo(simUpstream, s.nodes[0]), len(z.data), s.crowd(s.inZones(tt.clients), z))
-				s.wantArrival(got, tt.wait+10*time.Second, 1.05)
-				if got.seconds < tt.wait.Seconds() {
-					s.t.Errorf("the zip arrived after %.0fs, want at least %v", got.seconds, tt.wait)
+				s.wantArrival(got, time.Duration(tt.wait+10)*time.Second, 1.05)
+				if got.seconds < float64(tt.wait) {
+					s.t.Errorf("the zip arrived after %.0fs, want at least %ds", got.seconds, tt.wait)
 				}
 				s.wantDownloadsBy(tt.downloads)
 				s.wantNoAlarm()
+			})
+		})
+	}
+}
+
+func TestOwnerWhoseEndCannotBeForeseenFailsNoOtherZone(t *testing.T) {
+	for name, tt := range map[string]struct {
+		sendsSize bool
+		fastBytes int
+	}{
+		"it slows down near the end": {true, 7 * mib},
+		"its source sends no size":   {false, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withTransfers(t, func(s *transferSite) {
+				nodes := s.cluster("a1", "b1 --role=replica")
+				z := s.releaseOwnedBy(nodes[0], "example.com", tt.fastBytes+mib)
+				s.sendZip = func(w http.ResponseWriter, r *http.Request, zip []byte, nth int) {
+					if nth > 1 {
+						sendRange(w, r, zip, nth)
+						return
+					}
+					if tt.sendsSize {
+						w.Header().Set("Content-Length", fmt.Sprint(len(zip)))
+					}
+					w.Write(zip[:tt.fastBytes])
+					io.Copy(w, stalltest.SlowBody{Context: r.Context(), Data: bytes.NewReader(zip[tt.fastBytes:]), Rate: 3 * kib})
+				}
+
+				if got := s.download(nodes[1], z); got != "200" {
+					s.t.Errorf("download = %s, want 200", got)
+				}
+				s.wantDownloadsBy("ab")
 			})
 		})
 	}
