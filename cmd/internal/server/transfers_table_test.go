@@ -201,34 +201,43 @@ func TestTransferTable(t *testing.T) {
 	rows := readTransferTable(t)
 	table := transfersLegend
 
+	addRow := func(name string, run func(*transferSite) transferRow) {
+		t.Run(name, func(t *testing.T) {
+			withTransfers(t, func(s *transferSite) {
+				s.asksOnce = randomRows.MatchString(name)
+				got := run(s)
+				s.t.Log(got)
+				if s.asksOnce && (got.result == "503" || got.result == "504") {
+					got = unavailableRow
+				}
+
+				switch {
+				case got.matches(rows[name]):
+				case *updateTransfers:
+					rows[name] = got
+				default:
+					s.t.Errorf("%s differs:\n got %v\nwant %v", transfersFile, got, rows[name])
+				}
+			})
+		})
+		table += fmt.Sprintf("%-25s | %v\n", name, rows[name])
+	}
+
 	for _, path := range tablePaths {
 		table += fmt.Sprintf("\n== %s: %s\n", path.name, path.about)
 		for _, link := range tableLinks {
-			name := path.name + "/" + link.name
 			link.shape.BulkOnly = true
-
-			t.Run(name, func(t *testing.T) {
-				withTransfers(t, func(s *transferSite) {
-					z := s.release("example.com/m", tableZipSize)
-					links, transfer := path.prepare(s, z)
-
-					s.asksOnce = randomRows.MatchString(name)
-					got := s.measure(link.shape, links, len(z.data), transfer)
-					s.t.Log(got)
-					if s.asksOnce && (got.result == "503" || got.result == "504") {
-						got = unavailableRow
-					}
-
-					switch {
-					case got.matches(rows[name]):
-					case *updateTransfers:
-						rows[name] = got
-					default:
-						s.t.Errorf("%s differs:\n got %v\nwant %v", transfersFile, got, rows[name])
-					}
-				})
+			addRow(path.name+"/"+link.name, func(s *transferSite) transferRow {
+				z := s.release("example.com/m", tableZipSize)
+				links, transfer := path.prepare(s, z)
+				return s.measure(link.shape, links, len(z.data), transfer)
 			})
-			table += fmt.Sprintf("%-25s | %v\n", name, rows[name])
+		}
+	}
+	for _, group := range tableScenarios {
+		table += fmt.Sprintf("\n== %s: %s\n", group.name, group.about)
+		for _, row := range group.rows {
+			addRow(group.name+"/"+row.name, row.run)
 		}
 	}
 
