@@ -90,6 +90,30 @@ func TestManyRequests(t *testing.T) {
 	wg.Wait()
 }
 
+func TestAbandonedUploadIsNotReadFurther(t *testing.T) {
+	a, b := start(t, "a", nil), start(t, "b", nil)
+	b.Handle("PUT /v1/x", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.WriteHeader(http.StatusTeapot)
+	}))
+
+	// The rest never arrives, so a node that waits for it sends no response.
+	slow, send := io.Pipe()
+	go send.Write(make([]byte, 32<<10))
+	ctx, cancel := context.WithTimeout(t.Context(), stallTimeout/2)
+	defer cancel()
+	context.AfterFunc(ctx, func() { send.Close() })
+
+	resp, err := a.Do(ctx, Request{Node: "b", Addr: b.addr(), Method: http.MethodPut, Path: "/v1/x",
+		Body: slow, Size: 1 << 20, Bulk: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	resp.Body.Close()
+	if resp.StatusCode != http.StatusTeapot {
+		t.Errorf("got %s, want 418", resp.Status)
+	}
+}
+
 // A handler that gives up while it reads from a sender that is too slow answers at once.
 func TestAnswerToASlowSender(t *testing.T) {
 	for _, bulk := range []bool{true, false} {
