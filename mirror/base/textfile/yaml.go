@@ -61,9 +61,20 @@ var yamlCauses = sync.OnceValue(func() []yamlCause {
 	}
 })
 
+// itemAfterEmptyList matches "key: []" with a list item below it, and any comments between them.
+var itemAfterEmptyList = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`(?m)^[\w-]+: +\[ *\](\s*#.*\n)*\s*^ *- `)
+})
+
 // ExplainYAML describes err, a syntax error from parsing text, including its line number and likely
 // cause. The message quotes nothing from the text except the name of an unknown alias.
 func ExplainYAML(err error, text string) string {
+	// For this mistake, the parser reports the line where the enclosing mapping begins.
+	if match := itemAfterEmptyList().FindStringIndex(text); match != nil {
+		line := 1 + strings.Count(text[:match[0]], "\n")
+		return fmt.Sprintf("line %d: [] is an empty list, but items follow it; delete the brackets", line)
+	}
+
 	message := strings.TrimPrefix(err.Error(), "yaml: ")
 	line := 1
 

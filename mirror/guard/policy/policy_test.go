@@ -218,3 +218,16 @@ func BenchmarkDecide(b *testing.B) {
 		}
 	}
 }
+
+func TestRuleBelowAnEmptyListNamesTheBrackets(t *testing.T) {
+	const want = "line 3: [] is an empty list, but items follow it; delete the brackets"
+	for _, between := range []string{"\n", "\n  ", " # none\r\n\r\n  # A cooldown\r\n  "} {
+		text := "# ours\ncontact: us\nrules: []" + between + "- deny: a.io\n"
+		if _, err := Parse([]byte(text)); err == nil || err.Error() != want {
+			t.Errorf("Parse(%q) = %v, want %s", text, err, want)
+		}
+		if _, err := Parse([]byte(strings.Replace(text, "[]", "", 1))); err != nil {
+			t.Errorf("Parse(%q) without the brackets = %v, want no error", text, err)
+		}
+	}
+}
