@@ -2,6 +2,7 @@ package mirror
 
 import (
 	"fmt"
+	"net/http/httptest"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -96,9 +97,26 @@ func TestRefuseAllNamesAWaitingFix(t *testing.T) {
 			g.apply("rules: [" + exemptingHold + ", {advisories: /feed, refuse: all}]")
 
 			g.want(vulnerableZip, 403, "newest allowed version: v1.1.0")
+			g.wantAdviceOnPage("v1.0.0", "v1.1.0")
 			g.want(libPath+"@v/v1.1.0.zip", 200, "")
 			g.lists(libPath, listed)
 		})
+	}
+}
+
+// wantAdviceOnPage checks which version of lib the page about a refused one offers.
+func (g *ruled) wantAdviceOnPage(refused, want string) {
+	g.t.Helper()
+	synctest.Wait()
+	r, mv := httptest.NewRequest("GET", "/", nil), libAt(refused)
+	refusals, err := g.guard.Refusals(r.Context(), mv, false)
+	if len(refusals) == 0 {
+		g.t.Fatalf("%s has no refusal; error: %v", mv, err)
+	}
+
+	listed, _ := g.Viewer().Listed(r, mv.Path)
+	if got, err := g.Viewer().Recommended(r, mv.Path, listed, refusals[0]); got != want {
+		g.t.Errorf("the page of %s offers %q, %v, want %s", refused, got, err, want)
 	}
 }
 
@@ -115,6 +133,7 @@ func TestWaitingFix(t *testing.T) {
 		"is not suggested in place of a version in its cooldown": func(g *ruled) {
 			g.requiring("lib@v1.2.0")
 			g.want(libPath+"@v/v1.2.0.zip", 403, "newest allowed version: v1.0.0")
+			g.wantAdviceOnPage("v1.2.0", "v1.0.0")
 		},
 		"is unlisted without refuse: fixable": func(g *ruled) {
 			g.apply("rules: [" + exemptingHold + ", {advisories: /feed, refuse: malicious}]")

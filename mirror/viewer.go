@@ -100,13 +100,15 @@ func (v Viewer) Listed(r *http.Request, path string) ([]string, error) {
 
 // Recommended returns the version that the mirror recommends to the client, or "" if it knows none.
 // It chooses among the stored versions and the given ones, which must come from [Viewer.Listed].
-func (v Viewer) Recommended(r *http.Request, path string, listed []string) (string, error) {
+// If refusal is not nil, the choice is the same as in its 403.
+func (v Viewer) Recommended(r *http.Request, path string, listed []string,
+	refusal *artifact.PolicyError) (string, error) {
 	alias, err := v.mirror.config.Filter.NewestAlias(r.Context(), path)
 	if err != nil {
 		return "", err
 	}
 
-	version, err := v.mirror.config.Filter.Recommended(r.Context(), path, alias, listed)
+	version, err := v.mirror.config.Filter.Recommended(r.Context(), path, alias, listed, refusal)
 	if err != nil || version == "" {
 		return "", err
 	}

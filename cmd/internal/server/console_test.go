@@ -72,7 +72,7 @@ func (v visitor) want(status int, route, form string, texts ...string) string {
 		r.Header.Set(v.header[i], v.header[i+1])
 	}
 	v.node.serving().n.port.ServeHTTP(w, r)
-	body := stdhtml.UnescapeString(w.Body.String())
+	body := w.Header().Get("Location") + stdhtml.UnescapeString(w.Body.String())
 	hasMarkup := strings.HasPrefix(w.Header().Get("Content-Type"), "text/html") && strings.Contains(w.Body.String(), "<i>")
 	for _, text := range append(texts, "") {
 		if w.Code != status || !strings.Contains(body, text) || hasMarkup {
@@ -137,6 +137,8 @@ func TestFromRefusalToWaiver(t *testing.T) {
 		dev.signedIn().want(303, "POST "+page, "reason=<i>two\r\nlines")
 		dev.want(200, "GET "+page, "", "<i>two lines", "has not decided yet")
 		id := dev.ask(ms[0]) // the same request
+		dev.signedIn().want(303, "POST "+page, "reason=<i>two lines", page+"#waiver-"+id)
+		dev.want(200, "GET "+page, "", `id="waiver-`+id+`"`)
 		if body := other.want(200, "GET /v1/waivers", ""); strings.Contains(body, id) {
 			z.t.Errorf("another developer sees the request: %s", body)
 		}

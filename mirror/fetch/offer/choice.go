@@ -189,13 +189,23 @@ func (c *choice) reserveMemory(ctx context.Context, list []byte) (end func(), er
 // newest returns the version that the mirror recommends, or "" if there is none. It is the one that
 // the go command selects from the filtered list.
 func (c *choice) newest(ctx context.Context) (string, error) {
-	var list []byte
-	if a, _, err := c.config.Resolver.List(ctx, c.path, c.cachedOnly); err == nil {
-		list = a.Body
-	} else if !artifact.IsAbsent(err) {
+	list, err := c.sourceList(ctx)
+	if err != nil {
 		return "", err
 	}
 	return c.newestOf(ctx, list)
+}
+
+// sourceList returns the unfiltered version list, which is empty if the source has none.
+func (c *choice) sourceList(ctx context.Context) ([]byte, error) {
+	a, _, err := c.config.Resolver.List(ctx, c.path, c.cachedOnly)
+	if artifact.IsAbsent(err) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	return a.Body, nil
 }
 
 // newestOf is like newest, but the caller supplies the version list.

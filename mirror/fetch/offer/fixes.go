@@ -88,20 +88,21 @@ func (c *choice) isHidden(ctx context.Context, version string) bool {
 	return c.IsRetracted(version)
 }
 
-// suggestion returns the version that a refusal names, or "". A fix that is not ready may fail a
-// build, so it is named only if lists offer nothing, or no upgrade from a vulnerable version.
-func (c *choice) suggestion(ctx context.Context, refusal *artifact.PolicyError) string {
-	offered, err := c.newest(ctx)
+// suggestion returns the version that a 403 and its page advise, or "". A fix that is not ready may
+// fail a build, so it is named only if lists offer nothing, or no upgrade from a vulnerable version.
+func (c *choice) suggestion(ctx context.Context, list []byte, refusal *artifact.PolicyError) (string, error) {
+	c.readsLicence = true
+	offered, err := c.newestOf(ctx, list)
 	needsFix := offered == "" || refusal.OnlyCode && semver.Compare(offered, refusal.Module.Version) < 0
 	if err != nil || !needsFix {
-		return offered
+		return offered, err
 	}
 
 	c.keepsWaitingFixes = true
-	if fix, _ := c.newest(ctx); fix != "" && c.IsWaitingFix(ctx, fix) { // fix is empty after an error
-		return fix
+	if fix, _ := c.newestOf(ctx, list); fix != "" && c.IsWaitingFix(ctx, fix) { // fix is empty after an error
+		return fix, nil
 	}
-	return cmp.Or(c.fixAtCentre(ctx, refusal.Module.Version), offered)
+	return cmp.Or(c.fixAtCentre(ctx, refusal.Module.Version), offered), nil
 }
 
 // fixAtCentre returns a fix that an edge's centre serves, although its lists may hide it, or "".

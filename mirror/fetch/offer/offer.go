@@ -278,15 +278,18 @@ func (r rules) explain(ctx context.Context, err error, cachedOnly bool) error {
 		c.lookupCtx, stop = context.WithTimeout(c.lookupCtx, r.LookupWait()*9/10)
 		defer stop()
 
-		c.readsLicence = true
-		refusal.Newest = c.suggestion(ctx, refusal)
+		if list, err := c.sourceList(ctx); err == nil {
+			refusal.Newest, _ = c.suggestion(ctx, list, refusal) // empty after an error
+		}
 	}
 	return refusal
 }
 
-// Recommended returns the newest version that lists offer, or "". It uses only local data, and
-// chooses among the stored versions and the given ones.
-func (f *Filter) Recommended(ctx context.Context, path string, alias guard.Alias, listed []string) (string, error) {
+// Recommended returns the newest version that lists offer, or "". If refusal is not nil, it returns
+// the advice for that refusal instead. It uses only local data, and chooses among the stored versions
+// and the given ones.
+func (f *Filter) Recommended(ctx context.Context, path string, alias guard.Alias, listed []string,
+	refusal *artifact.PolicyError) (string, error) {
 	r, err := f.rulesOf(ctx, path, alias)
 	if err != nil {
 		return "", err
@@ -297,6 +300,10 @@ func (f *Filter) Recommended(ctx context.Context, path string, alias guard.Alias
 		return "", err
 	}
 	defer cancel()
+
+	if refusal != nil {
+		return c.suggestion(ctx, artifact.FormatList(listed), refusal)
+	}
 	return c.newestOf(ctx, artifact.FormatList(listed))
 }
 

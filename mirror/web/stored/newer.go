@@ -29,7 +29,7 @@ func (s *Modules) NewerListed(r *http.Request, v *Version) *Version {
 		return nil
 	}
 
-	best, err := s.Recommended(r, v.Module.Path, newer)
+	best, err := s.Recommended(r, v.Module.Path, newer, nil)
 	if err != nil {
 		return nil
 	}

@@ -38,7 +38,7 @@ type Viewer interface {
 	Shows(r *http.Request, mv module.Version) bool
 	Versions(r *http.Request, path string, onlyHeld bool) ([]string, error)
 	Listed(r *http.Request, path string) ([]string, error)
-	Recommended(r *http.Request, path string, listed []string) (string, error)
+	Recommended(r *http.Request, path string, listed []string, refusal *artifact.PolicyError) (string, error)
 	Status(r *http.Request, mv module.Version) (mirror.Status, error)
 	Open(r *http.Request, mv module.Version, k artifact.Kind) (*mirror.Content, error)
 	OpenRefused(r *http.Request, mv module.Version) (*mirror.Content, error)

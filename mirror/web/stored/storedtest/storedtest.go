@@ -164,7 +164,7 @@ func (f *Fake) Listed(r *http.Request, path string) (versions []string, err erro
 }
 
 // Recommended returns the newest listed version that is not refused.
-func (f *Fake) Recommended(r *http.Request, path string, listed []string) (string, error) {
+func (f *Fake) Recommended(r *http.Request, path string, listed []string, _ *artifact.PolicyError) (string, error) {
 	versions := slices.DeleteFunc(slices.Clone(listed), func(v string) bool {
 		status, err := f.Status(r, module.Version{Path: path, Version: v})
 		return err != nil || status.Refusal != nil

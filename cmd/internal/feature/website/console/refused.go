@@ -67,9 +67,10 @@ func (c *Console) serveRefused(w http.ResponseWriter, r *http.Request) error {
 	check := r.Method == http.MethodPost && v.Form.Has("check")
 	if r.Method == http.MethodPost && !check {
 		q := api.WaiverRequest{Module: mv.Path, Version: mv.Version, Reason: v.field("reason")}
-		_, err := call(v, api.RequestWaiver, q)
+		waiver, err := call(v, api.RequestWaiver, q)
 		if err == nil {
-			layout.Redirect(w, r, layout.RefusedURL(mv.Path, mv.Version))
+			// In a small window, the top of the page would not show the new request.
+			layout.Redirect(w, r, layout.RefusedURL(mv.Path, mv.Version)+"#waiver-"+waiver.ID)
 			return nil
 		}
 		v.showError(err)
@@ -122,10 +123,16 @@ func (d *refusedPage) findAllowed(v *pageState) error {
 		onlyWithZip = false
 		lookUp      = false // use only local data
 	)
+
+	var refusal *artifact.PolicyError // the one that the go command has shown
+	if len(d.Rules) > 0 {
+		refusal = d.Rules[0]
+	}
+
 	path := d.Module.Path
 	storedVersions, err := v.config.Stored.Versions(v.r, path, onlyWithZip)
 	listed, listErr := v.config.Stored.Listed(v.r, path)
-	newest, newestErr := v.config.Stored.Recommended(v.r, path, listed)
+	newest, newestErr := v.config.Stored.Recommended(v.r, path, listed, refusal)
 	if err := errors.Join(err, listErr, newestErr); err != nil {
 		return err
 	}
