@@ -257,6 +257,10 @@ func (m *Mirror) openVersions(ctx context.Context, rd *reader, req artifact.Requ
 	if alias.Path != "" {
 		c.answer, err = m.config.Filter.Allowed(ctx, req, alias, c.answer)
 	}
+
+	if err == nil && req.Op == artifact.OpQuery {
+		err = m.resolver.CheckTag(ctx, req.Module, c.answer)
+	}
 	return c, err
 }
 

@@ -9,6 +9,7 @@ import (
 type origin struct {
 	URL, Subdir, Ref       string
 	Hash, ReadAs, Spelling string
+	Sum                    string
 	Vanity                 bool
 }
 
@@ -47,6 +48,10 @@ func (i RevInfo) Vanity() bool { return i.origin().Vanity }
 // Spelling returns the path of a private module as it is capitalized in its go.mod. It returns ""
 // if the request used the same capitalization.
 func (i RevInfo) Spelling() string { return i.origin().Spelling }
+
+// Sum returns the h1 that the version would have at [RevInfo.Commit]. It is "" unless a query for a
+// private module has resolved to a version that is stored from another commit.
+func (i RevInfo) Sum() string { return i.origin().Sum }
 
 // Repository returns the URL from which the version was requested, and the module's directory in
 // that repository.

@@ -20,6 +20,9 @@ func (r *Resolver) QueryOrRepeat(ctx context.Context, req artifact.Request) (*An
 	case got.err == nil && got.outcome != artifact.OutcomeHit && isBranch(req.Module, got.answer.Body):
 		r.branches.watch(req.Module)
 	case got.err != nil && got.last.branch != nil:
+		if _, moved := r.movedTag(ctx, req.Module, got.last.branch.Body); moved { // no pin gives its code
+			return nil, got.outcome, artifact.MayHaveMoved(got.err)
+		}
 		got.err = r.branches.explain(ctx, req.Module, *got.last.branch, got.err)
 	}
 	return got.answer, got.outcome, got.err

@@ -52,10 +52,14 @@ func (r *Resolver) askOwner(ctx context.Context, op artifact.Op, mv module.Versi
 	}
 
 	e.validAt, e.staleness = time.Now().Add(-max(a.Age, 0)), a.Staleness
-	if op == artifact.OpQuery && !r.config.Private.IsFromGit(mv.Path) { // a push event may miss this node
+	if op != artifact.OpQuery {
+		return e, nil
+	}
+
+	if !r.config.Private.IsFromGit(mv.Path) { // a push event may miss this node
 		r.putQuery(mv, e)
 	}
-	return e, nil
+	return r.withSum(ctx, mv, e), nil
 }
 
 // shareRequest calls askSource once for all concurrent clients and peers.

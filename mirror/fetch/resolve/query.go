@@ -3,6 +3,7 @@ package resolve
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -64,6 +65,9 @@ func (r *Resolver) noteQuery(ctx context.Context, asked question, e *entry, err 
 	}
 	if !isDown(err) {
 		r.branches.failing.Delete(mv)
+	}
+	if errors.Is(err, artifact.ErrWithheld) && r.config.Private.IsFromGit(mv.Path) {
+		r.forgetBranch(ctx, asked)
 	}
 	if err != nil {
 		r.responses.noteNotFound(asked, err)

@@ -31,6 +31,7 @@ type origin struct {
 	ReadAs   string `json:",omitempty"` // the module's path in the repository that was actually read
 	Vanity   bool   `json:",omitempty"`
 	Spelling string `json:",omitempty"` // the module path in go.mod, if it differs only in case
+	Sum      string `json:",omitempty"` // see [artifact.RevInfo.Sum]; never part of a stored .info file
 }
 
 // permanent returns a copy of i without the fields that can change over time. These are TagPrefix

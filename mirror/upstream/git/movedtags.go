@@ -1,12 +1,15 @@
 package git
 
 import (
+	"archive/zip"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"maps"
+	"math"
 	"os"
 	"path"
 	"slices"
@@ -15,6 +18,7 @@ import (
 
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/semver"
+	"golang.org/x/mod/sumdb/dirhash"
 
 	"modmirror/mirror/artifact"
 )
@@ -162,6 +166,84 @@ func (s *Clones) storedOrigin(ctx context.Context, mv module.Version) *origin {
 		return nil
 	}
 	return i.Origin
+}
+
+// hasLeftStoredCommit reports whether a query for a private branch or commit has resolved to a version
+// that is stored from another commit.
+func (m *mod) hasLeftStoredCommit(ctx context.Context, query string, i *info) bool {
+	if m.repo.source.public != nil || query == module.CanonicalVersion(query) {
+		return false
+	}
+
+	stored := m.repo.clones.knownCommit(ctx, module.Version{Path: m.path, Version: i.Version})
+	return stored != "" && !strings.HasPrefix(i.Origin.Hash, stored)
+}
+
+const (
+	sumsBytes = 256 << 10
+	sumsTTL   = 24 * time.Hour
+)
+
+// sum returns the h1 that a version would have at the commit in its info. Equal trees would be cheaper
+// to detect, but the stored commit may be gone, and a zip omits some files.
+func (m *mod) sum(ctx context.Context, i *info) (string, error) {
+	sums, key := m.repo.source.sums, m.path+"@"+i.Version+" "+i.Origin.Hash
+	if sum, ok := sums.Get(key); ok {
+		return sum, nil
+	}
+
+	sum, err := m.hashZip(ctx, &revision{info: i, commit: &commit{hash: i.Origin.Hash}})
+	if artifact.IsNoZip(err) || artifact.IsBadData(err) {
+		sum, err = artifact.NoZipSum, nil
+	}
+	if err != nil {
+		return "", artifact.NotAbsent(err)
+	}
+
+	sums.Put(key, sum, int64(len(key)+len(sum)), sumsTTL)
+	return sum, nil
+}
+
+func (m *mod) hashZip(ctx context.Context, rev *revision) (sum string, err error) {
+	if rev.dir, rev.file, err = m.locate(ctx, rev.commit, rev.info.Version); err != nil {
+		return "", err
+	}
+	const isNew = false
+	f, err := m.zip(ctx, rev, isNew)
+	if err != nil {
+		return "", err
+	}
+	defer f.Close()
+	return m.repo.hashFiles(ctx, f)
+}
+
+// hashFiles returns the h1 of a zip that this package has made, within the same limits on memory.
+func (r *repo) hashFiles(ctx context.Context, f *os.File) (string, error) {
+	end, err := r.beginWork(ctx, zipping)
+	if err != nil {
+		return "", err
+	}
+	defer end()
+
+	metered := &meteredFile{file: f, meter: r.clones.inputs.archives.meter(ctx)}
+	metered.meter.maxSize = math.MaxInt // the archive has passed the limit, with shorter names
+	defer metered.meter.done()
+
+	stat, err := f.Stat()
+	if err != nil {
+		return "", err
+	}
+	z, err := zip.NewReader(metered, stat.Size())
+	if err != nil {
+		return "", err
+	}
+	metered.meter = nil // only the directory stays in memory
+
+	var names []string
+	for _, file := range z.File {
+		names = append(names, file.Name)
+	}
+	return dirhash.Hash1(names, func(name string) (io.ReadCloser, error) { return z.Open(name) })
 }
 
 // versionTags yields the tags that end in a full version, with their commits. It skips v1 and

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/mirrortest"
 )
 
 // A tag that moves between the info, the go.mod and the zip of a version does not mix two commits, even if the clone is lost meanwhile.
@@ -196,5 +197,55 @@ func TestOnlyTheTagOfAStoredVersionRaisesTheAlarm(t *testing.T) {
 	slices.Sort(moved)
 	if want := []string{"v1.0.0-imported", "v1.0.0-late", "v1.0.0-stored"}; !slices.Equal(moved, want) {
 		t.Errorf("moved: %q, want %q", moved, want)
+	}
+}
+
+func TestQueryHashesOnlyTheCommitOfAMovedTag(t *testing.T) {
+	t.Parallel()
+	const path = "github.com/acme/app/sub"
+	r := newRig(t)
+	r.commit("acme/app", "sub/go.mod: module "+path, "sub/v1.0.0")
+	mv := module.Version{Path: path, Version: "v1.0.0"}
+	stored, err := r.source().Info(t.Context(), mv)
+	if err != nil {
+		t.Fatal(err)
+	}
+	f, err := r.source().Zip(t.Context(), mv)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	zipped, _ := io.ReadAll(f)
+	storedSum := mirrortest.ZipSum(zipped)
+
+	for _, tt := range []struct {
+		name, change, query string
+		isRight             func(sum string) bool
+		archives            int
+	}{
+		{"an unmoved tag", "", "main", func(sum string) bool { return sum == "" }, 0},
+		{"a change outside the module", "a.go: package app", "main", func(sum string) bool { return sum == storedSum }, 1},
+		{"a fix", "sub/a.go: package sub", "main", func(sum string) bool { return sum != "" && sum != storedSum }, 1},
+		{"an exact version", "", "v1.0.0", func(sum string) bool { return sum == "" }, 0},
+		{"an invalid file name", "sub/a?.go: package sub", "main", func(sum string) bool { return sum == artifact.NoZipSum }, 1},
+	} {
+		if tt.change != "" {
+			r.commit("acme/app", tt.change)
+			r.git("acme/app", "tag", "--force", "sub/v1.0.0")
+		}
+		s := r.source(func(c *Config) { c.Stored = func(context.Context, module.Version) []byte { return stored } })
+		log := t.TempDir() + "/commands"
+		s.clones.program = wrapGit(t, `echo "$*" >>`+log)
+
+		for range 2 {
+			b, err := s.Query(t.Context(), path, tt.query)
+			if sum := originOfInfo(t, b, err).Sum; !tt.isRight(sum) {
+				t.Errorf("%s: got the h1 %q; the stored one is %q", tt.name, sum, storedSum)
+			}
+		}
+		commands, _ := os.ReadFile(log)
+		if got := bytes.Count(commands, []byte(" archive ")); got != tt.archives {
+			t.Errorf("%s: two queries made %d archives, want %d", tt.name, got, tt.archives)
+		}
 	}
 }

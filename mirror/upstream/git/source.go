@@ -13,6 +13,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/credential"
+	"modmirror/mirror/base/lru"
 	"modmirror/mirror/upstream/git/lfs"
 )
 
@@ -37,6 +38,7 @@ type Source struct {
 
 	hosts hosts
 	tips  branchTips
+	sums  lru.Cache[string, string] // the results of [mod.sum]; unused for public modules
 	// lastListedAt is when the refs of any repository of this source were last listed successfully.
 	lastListedAt atomic.Pointer[time.Time]
 }
@@ -50,6 +52,7 @@ func (s *Clones) Source(entry string, rule Rule, login Login, ssh SSH) *Source {
 	s.serial++
 	source := &Source{clones: s, entry: entry, serial: s.serial, rule: rule, login: auth{read: login}, ssh: ssh}
 	source.login.backoff = new(credential.Backoff)
+	source.sums = lru.New[string, string](sumsBytes)
 	source.pages = source.newPages(s.config.Transport)
 	s.sources = append(s.sources, source)
 	return source
@@ -204,6 +207,9 @@ func (s *Source) Query(ctx context.Context, modulePath, query string) (b []byte,
 	mv := module.Version{Path: modulePath, Version: query}
 	err = s.withModule(ctx, mv, time.Now(), s.forQuery(mv), func(m *mod) error {
 		i, err := m.stat(ctx, query)
+		if err == nil && m.hasLeftStoredCommit(ctx, query, i) {
+			i.Origin.Sum, err = m.sum(ctx, i)
+		}
 		if artifact.IsFailure(err) { // the host has listed a commit that the clone lacks
 			return artifact.MayHaveMoved(err)
 		}
