@@ -253,8 +253,8 @@ func (s *Store) Hold(limit int64) (*Draft, error) {
 func (s *Store) createTempFile() (name string, f disk.File, err error) {
 	name = draftPrefix + strings.ToLower(rand.Text())
 	f, err = s.disk.Create(name)
-	// EROFS counts as a disk fault, because the kernel remounts a faulty disk read-only.
-	if errors.Is(err, syscall.EROFS) || disk.IsFull(err) {
+	// After a disk fault, ext4 becomes read-only, and XFS shuts down and returns EIO.
+	if errors.Is(err, syscall.EROFS) || errors.Is(err, syscall.EIO) || disk.IsFull(err) {
 		return "", nil, s.writeError("create a draft", err)
 	}
 	if storeErr := s.Err(); err != nil && storeErr != nil {

@@ -217,6 +217,18 @@ func TestCreateOnReadOnlyDisk(t *testing.T) {
 	}
 }
 
+func TestProbeFindsFailedFileSystem(t *testing.T) {
+	for errno, isFault := range map[error]bool{syscall.EIO: true, syscall.EROFS: true, syscall.EMFILE: false} {
+		s, d := openUnsafe(t, t.TempDir())
+		d.note(func() { d.fail = failing("create", &fs.PathError{Op: "open", Path: "x", Err: errno}) })
+
+		s.Probe()
+		if err := s.Err(); (err != nil) != isFault {
+			t.Errorf("%v: Err = %v, want a fault: %v", errno, err, isFault)
+		}
+	}
+}
+
 func TestFullDiskIsForgiven(t *testing.T) {
 	for _, errno := range []error{syscall.ENOSPC, syscall.EDQUOT} {
 		for _, op := range []string{"create", "mkdir", "write", "fsync", "rename"} {
