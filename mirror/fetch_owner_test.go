@@ -2,9 +2,11 @@ package mirror
 
 import (
 	"fmt"
+	"io"
 	"strings"
 	"sync"
 	"testing"
+	"testing/iotest"
 	"testing/synctest"
 	"time"
 
@@ -36,6 +38,31 @@ func TestOneFetchInAll(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestNewZipComesFromUpstreamIfNoPeerDeliversIt(t *testing.T) {
+	for name, tt := range map[string]struct {
+		fault  func(c *cluster)
+		status int
+	}{
+		"the upstream works":          {func(*cluster) {}, 200},
+		"the upstream is down":        {func(c *cluster) { c.up.Down(true) }, 503},
+		"the upstream has deleted it": {func(c *cluster) { c.up.DeleteVersion(helloV) }, 503},
+	} {
+		runInBubble(t, name, func(t *testing.T) {
+			c := newCluster(t, 3)
+			c.spread = func(to int, _ artifact.Manifest) error {
+				if to == 2 {
+					return artifact.ErrUnavailable
+				}
+				return nil
+			}
+			c.tamper = func(int, io.Reader) io.Reader { return iotest.ErrReader(artifact.ErrUnavailable) }
+			c.before = func(int, artifact.Publication) { tt.fault(c) }
+
+			c.nodes[2].want(zipPath, tt.status, "")
+		})
+	}
 }
 
 // If the owner's fetch fails, the client of another node gets the same status and reason.

@@ -108,7 +108,13 @@ func (f *Fetcher) Get(ctx context.Context, req artifact.Request, man artifact.Ma
 			return a, err
 		}
 	}
+	return f.fetchAndOpen(ctx, man, k, id, openErr)
+}
 
+// fetchAndOpen fetches an artifact that is new or lost, as openErr says.
+func (f *Fetcher) fetchAndOpen(ctx context.Context, man artifact.Manifest, k artifact.Kind, id string,
+	openErr error) (a Artifact, err error) {
+	isLost := errors.Is(openErr, artifact.ErrDamaged)
 	fetch := f.fetchOnce
 	if f.kindToFetch(man, k) != k {
 		fetch = f.fetchWithZip
@@ -119,6 +125,9 @@ func (f *Fetcher) Get(ctx context.Context, req artifact.Request, man artifact.Ma
 		a, err = f.openUncommitted(u.Verified)
 	} else if err == nil {
 		a, err = f.openFetched(ctx, got, k, outcome)
+		if !isLost && errors.Is(err, artifact.ErrDamaged) { // the owner has published it, but no peer delivers it
+			return f.fetchAndOpen(ctx, got.man, k, id, err)
+		}
 	}
 	if isLost {
 		err = explainLost(err, openErr)
