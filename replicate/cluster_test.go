@@ -123,9 +123,9 @@ func (h *host) Dial(ctx context.Context, id, addr string) (net.Conn, error) {
 	return c, nil
 }
 
-func (h *host) TestLink(_ context.Context, to Member) error {
+func (h *host) TestLink(_ context.Context, to Member) (bool, error) {
 	_, err := h.reach(to.ID, to.Address)
-	return err
+	return err == nil, err
 }
 
 func (h *host) Running(context.Context, catalog.Peer) bool { return false }

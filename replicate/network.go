@@ -16,8 +16,8 @@ type Network interface {
 	Forward(ctx context.Context, leader Member, body []byte) (answer []byte, err error)
 
 	// TestLink returns an error unless packets of full size pass to a member and back. It must not
-	// depend on that member's disk.
-	TestLink(ctx context.Context, to Member) error
+	// depend on that member's disk. connected reports whether a new connection was opened.
+	TestLink(ctx context.Context, to Member) (connected bool, err error)
 
 	// Running reports whether the process that registered as p is still responding at its address.
 	Running(ctx context.Context, p catalog.Peer) bool

@@ -106,7 +106,7 @@ func (n *Node) yieldToPreferred(ctx context.Context, to candidate, preference *l
 		return nil
 	}
 
-	if err := n.core.testLink(ctx, n.config.Network, to.ID); err != nil {
+	if _, err := n.core.testLink(ctx, n.config.Network, to.ID); err != nil {
 		return fmt.Errorf("test the link to %s: %w", to.Name, err)
 	}
 

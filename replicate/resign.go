@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"modmirror/mirror/base/task"
@@ -44,7 +45,8 @@ func (w *linkWatch) run(ctx context.Context) {
 			continue
 		}
 
-		if w.reachesQuorum(ctx) {
+		reachesQuorum, losesData := w.testLinks(ctx)
+		if reachesQuorum {
 			if time.Since(w.failedAt) >= linkRecoveryTime {
 				w.backoff = handoverBackoff{}
 			}
@@ -53,7 +55,7 @@ func (w *linkWatch) run(ctx context.Context) {
 		}
 
 		w.failedAt = time.Now()
-		wouldHelp := w.awaitReasonToResign(ctx)
+		wouldHelp := w.awaitReasonToResign(ctx, losesData)
 		stillLeads := ctx.Err() == nil && w.core.isLeader() && w.core.raft.CurrentTerm() == term
 		if wouldHelp && stillLeads && w.backoff.allowAttempt(time.Now()) {
 			w.resign(ctx)
@@ -64,13 +66,17 @@ func (w *linkWatch) run(ctx context.Context) {
 // needsTest is also true for a leader that has resigned before, because only a test ends its backoff.
 func (w *linkWatch) needsTest() bool { return w.hasSymptom() || !w.backoff.lastAttempt.IsZero() }
 
-// hasSymptom reports whether an entry has stayed uncommitted since the last call, or whether a voter
-// responds to heartbeats while status polls fail.
+// hasSymptom reports whether an entry has stayed uncommitted since the last call, or polls fail.
 func (w *linkWatch) hasSymptom() bool {
 	isStalled := w.core.raft.CommitIndex() < min(w.lastIndex, w.core.raft.LastIndex())
 	w.lastIndex = w.core.raft.LastIndex()
 
-	return isStalled || slices.ContainsFunc(w.core.voterHealth(w.config.Monitor), func(h Health) bool {
+	return isStalled || w.pollsFail()
+}
+
+// pollsFail reports whether a voter responds to heartbeats while status polls fail.
+func (w *linkWatch) pollsFail() bool {
+	return slices.ContainsFunc(w.core.voterHealth(w.config.Monitor), func(h Health) bool {
 		return h.PollsFail && w.core.liveness.isResponsive(h.ID)
 	})
 }
@@ -102,9 +108,10 @@ func (w *linkWatch) prepareForElection() {
 	}
 }
 
-// isReplaceable reports whether the other voters can elect a leader among themselves.
+// isReplaceable reports whether the other voters can elect a leader among themselves. One report is
+// enough, because a follower that has restarted gets no heartbeats to which it could respond.
 func (w *linkWatch) isReplaceable() bool {
-	return w.core.isQuorum(func(id string) bool {
+	return slices.ContainsFunc(w.core.voters(), func(id string) bool {
 		return id != w.core.id && w.core.liveness.isResponsive(id) && w.core.peers.CanElect(id)
 	})
 }
@@ -120,11 +127,19 @@ func (c *raftCore) isQuorum(holds func(id string) bool) bool {
 
 // awaitReasonToResign reports whether an election would help, now or soon. A resignation loses the
 // open connections, and they may be the only ones that work, since a handshake needs large packets.
-func (w *linkWatch) awaitReasonToResign(ctx context.Context) bool {
+//
+// If no failed test has even connected, a firewall may block all new connections, including those of
+// an election. Stalled entries are then no reason, because they can use the heartbeats' connections.
+// Failed polls are, because proposals need the same connections as polls.
+func (w *linkWatch) awaitReasonToResign(ctx context.Context, losesData bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, linkTestTime)
 	defer cancel()
 
-	for !w.hasSymptom() || w.commitsForPeers() || !w.isReplaceable() {
+	isBroken := w.pollsFail
+	if losesData {
+		isBroken = w.hasSymptom
+	}
+	for !isBroken() || w.commitsForPeers() || !w.isReplaceable() {
 		if !task.Sleep(ctx, symptomInterval) {
 			return false
 		}
@@ -132,8 +147,9 @@ func (w *linkWatch) awaitReasonToResign(ctx context.Context) bool {
 	return true
 }
 
-// reachesQuorum reports whether the links to a quorum of the voters pass their test.
-func (w *linkWatch) reachesQuorum(ctx context.Context) bool {
+// testLinks reports whether the links to a quorum of the voters pass their test. If not, losesData
+// reports whether a test failed after it had opened its connection.
+func (w *linkWatch) testLinks(ctx context.Context) (reachesQuorum, losesData bool) {
 	var tests sync.WaitGroup
 	defer tests.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -141,8 +157,19 @@ func (w *linkWatch) reachesQuorum(ctx context.Context) bool {
 
 	voters := w.core.voters()
 	passed := make(chan bool, len(voters))
+	var lostData atomic.Bool
 	for _, id := range voters {
-		tests.Go(func() { passed <- id == w.core.id || w.core.testLink(ctx, w.config.Network, id) == nil })
+		if id == w.core.id {
+			passed <- true
+			continue
+		}
+		tests.Go(func() {
+			connected, err := w.core.testLink(ctx, w.config.Network, id)
+			if connected && err != nil {
+				lostData.Store(true)
+			}
+			passed <- err == nil
+		})
 	}
 
 	q := Quorum{Voters: len(voters)}
@@ -151,21 +178,23 @@ func (w *linkWatch) reachesQuorum(ctx context.Context) bool {
 			q.Alive++
 		}
 		if q.IsAvailable() {
-			return true
+			return true, false
 		}
 	}
-	return false
+	return false, lostData.Load()
 }
 
-// testLink tests the link to a voter until it passes, for up to linkTestTime.
-func (c *raftCore) testLink(ctx context.Context, network Network, id string) error {
+// testLink tests the link to a voter until it passes, for up to linkTestTime. connected reports
+// whether any attempt has opened its connection.
+func (c *raftCore) testLink(ctx context.Context, network Network, id string) (connected bool, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, linkTestTime)
 	defer cancel()
 
 	for {
-		err := network.TestLink(ctx, Member{ID: id, Address: c.addresses.lookup(id)})
+		opened, err := network.TestLink(ctx, Member{ID: id, Address: c.addresses.lookup(id)})
+		connected = connected || opened
 		if err == nil || !task.Sleep(ctx, time.Second) {
-			return err
+			return connected, err
 		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"net"
+	"sync/atomic"
 	"time"
 
 	"modmirror/mirror/base/egress"
@@ -21,6 +22,10 @@ func (l *Link) dialTLS(ctx context.Context, addr, proto string, stall time.Durat
 	if err != nil {
 		return nil, err
 	}
+	if connected, ok := ctx.Value(connectedKey).(*atomic.Bool); ok {
+		connected.Store(true)
+	}
+
 	c := &conn{Conn: nc, link: l}
 	if !l.conns.addOutgoing(c) {
 		nc.Close()

@@ -27,6 +27,7 @@ type ctxKey uint8
 const (
 	helloKey ctxKey = iota
 	connKey
+	connectedKey // an *atomic.Bool that a dial sets once its TCP connection is open
 )
 
 // CommandPrefix is the prefix of [Hello.Node] when the sender is a CLI command rather than a node.
@@ -187,6 +188,14 @@ func (l *Link) writeRefusal(w http.ResponseWriter, req *http.Request, r *Refusal
 	case Busy:
 		code = http.StatusServiceUnavailable
 		w.Header().Set("Retry-After", "1")
+		w.Header().Set("Connection", "close")
+	}
+
+	// A caller that wants another node must dial again, because that node may have moved. HTTP/2
+	// shares one connection, which only status polls end, or each request would cost a handshake.
+	to := req.Header.Get(toHeader)
+	isMisdirected := to != "" && to != l.Self().Node
+	if isMisdirected && (req.ProtoMajor == 1 || req.URL.Path == statusPath) {
 		w.Header().Set("Connection", "close")
 	}
 

@@ -5,6 +5,7 @@ import (
 	"io"
 	"net/http"
 	"strconv"
+	"sync/atomic"
 
 	"modmirror/mirror/base/egress"
 )
@@ -14,15 +15,19 @@ const linkTestSize = 9000
 
 // Test returns an error unless packets of full size pass to a node and back. It opens a new
 // connection, so that it does not wait behind other transfers. A refusal shows that the link works.
+// connected reports whether the TCP connection was opened, which needs only small packets.
 //
 // Older releases do not echo the data, but the TLS handshake fills an ordinary packet too.
-func (l *Link) Test(ctx context.Context, node, addr string) error {
+func (l *Link) Test(ctx context.Context, node, addr string) (connected bool, err error) {
+	var opened atomic.Bool
+	ctx = context.WithValue(ctx, connectedKey, &opened)
+
 	q := Request{Node: node, Addr: addr, Path: "/v1/hello", Bulk: true, poll: true}
-	_, err := l.Call(egress.WithNewConnection(ctx), q, make([]byte, linkTestSize), linkTestSize)
+	_, err = l.Call(egress.WithNewConnection(ctx), q, make([]byte, linkTestSize), linkTestSize)
 	if ClassOf(err) != "" {
-		return nil
+		return true, nil
 	}
-	return err
+	return opened.Load(), err
 }
 
 // serveHello echoes the body, for [Link.Test]. This node's identity is in the header of every

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"net/http"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -64,12 +65,70 @@ func TestDialWithSlowDNS(t *testing.T) {
 					defer cancel()
 
 					_, err := a.DialRaft(ctx, "b", "b.test:3001")
-					return errors.Join(err, a.Test(ctx, "b", "b.test:3001"))
+					_, testErr := a.Test(ctx, "b", "b.test:3001")
+					return errors.Join(err, testErr)
 				}
 
 				_ = dial(tt.before, time.Second)
 				if err := dial(tt.now, tt.within); !errors.Is(err, tt.wantErr) {
 					t.Errorf("dial = %v, want %v", err, tt.wantErr)
+				}
+			})
+		})
+	}
+}
+
+// The name of node b first leads to node c.
+func TestConnectionToWrongNodeIsReplaced(t *testing.T) {
+	for _, tt := range []struct {
+		name, cluster string
+		isBulk        bool
+	}{
+		{"another member", "c1", false},
+		{"another member, for blobs", "c1", true},
+		{"a node of another cluster", "c2", false},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var ip atomic.Pointer[string]
+				var dials atomic.Int32
+				names := newNameCache(func(context.Context, string) ([]string, error) {
+					dials.Add(1)
+					return []string{*ip.Load()}, nil
+				})
+
+				network := memnet.New(memnet.Config{})
+				at := func(ip, cluster string) func(*Config, *Hello) {
+					return func(c *Config, h *Hello) {
+						c.Listen, c.Network, c.names, h.Cluster = ip+":3001", network.Host(ip), names, cluster
+					}
+				}
+				a := start(t, "a", at("10.0.0.1", "c1"))
+				start(t, "b", at("10.0.0.2", "c1")).Handle(statusPath, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+				start(t, "c", at("10.0.0.3", tt.cluster))
+
+				call := func(path string) error {
+					defer synctest.Wait()
+					_, err := a.Call(t.Context(), Request{Node: "b", Addr: "b.test:3001", Path: path, Bulk: tt.isBulk}, nil, maxText)
+					return err
+				}
+
+				ip.Store(new("10.0.0.3"))
+				for range 10 {
+					if err := call("/v1/hello"); ClassOf(err) == "" {
+						t.Fatalf("a request to the wrong node = %v, want a refusal", err)
+					}
+				}
+				if !tt.isBulk {
+					_ = call(statusPath)
+					if got := dials.Load(); got != 1 {
+						t.Errorf("%d handshakes up to the first poll, want 1", got)
+					}
+				}
+
+				ip.Store(new("10.0.0.2"))
+				if err := call(statusPath); err != nil {
+					t.Errorf("once the name is right: %v", err)
 				}
 			})
 		})

@@ -12,6 +12,8 @@ import (
 // This file schedules and sends the status polls of a [Table], and records their results in the
 // table, which has one row per member.
 
+const statusPath = "/v1/status"
+
 // Run polls the members until ctx is done. It sends polls that are due at about the same time
 // together, because waking up accounts for most of an idle node's CPU time.
 func (t *Table) Run(ctx context.Context) error {
@@ -144,7 +146,7 @@ func (t *Table) poll(ctx context.Context, m Member) {
 	if t.config.OwnStatus != nil {
 		ownStatus = t.config.OwnStatus(ctx)
 	}
-	q := Request{Node: m.ID, Addr: m.Address, Path: "/v1/status", poll: true}
+	q := Request{Node: m.ID, Addr: m.Address, Path: statusPath, poll: true}
 	status, err := t.config.Link.Call(ctx, q, ownStatus, maxStatus)
 	if err == nil && !json.Valid(status) {
 		err = errors.New("its status is not JSON")

@@ -175,6 +175,64 @@ func TestLeaderThatLosesLargePacketsIsReplaced(t *testing.T) {
 	}
 }
 
+// The leader cannot connect to the restarted follower, so only the other one reports to it.
+func TestBrokenLeaderIsReplacedAfterAFollowerRestarts(t *testing.T) {
+	inZones(t, 1, nil, func(z *zones) {
+		lead, x, _ := z.roles()
+		x.stop()
+		z.dropLarge(lead, 1400, 1400)
+		x.start()
+		z.awaits("the follower serves", func() bool { return x.serving() != nil })
+		z.waitForLeaderAmong(z.others(lead))
+
+		z.net.heal()
+		z.awaitAll()
+	})
+}
+
+// blockNewConnections puts a stateful firewall around each of the nodes.
+func (z *zones) blockNewConnections(nodes ...*simNode) {
+	for _, n := range nodes {
+		for _, o := range z.others(n) {
+			z.net.wires.BlockNewDials(way{n.ip, o.ip}.link())
+			z.net.wires.BlockNewDials(way{o.ip, n.ip}.link())
+		}
+	}
+}
+
+func TestLeaderBehindFirewallDoesNotResignForStalledEntries(t *testing.T) {
+	inZones(t, 1, nil, func(z *zones) {
+		lead := z.lead().node
+		z.sleep(5 * time.Second)
+		z.blockNewConnections(z.nodes...)
+		for _, n := range z.others(lead) {
+			n.disk.setLogFault(simAllFull, 15*time.Second)
+		}
+
+		go z.proposeLarge(lead)
+		z.sleep(time.Minute)
+		if lead.serving().n.replica.ResignedFor() > 0 {
+			z.t.Error("the leader has resigned")
+		}
+
+		z.net.heal()
+		z.awaitAll()
+	})
+}
+
+func TestLeaderBehindFirewallResignsIfAFollowerLosesItsConnection(t *testing.T) {
+	inZones(t, 1, nil, func(z *zones) {
+		lead, x, _ := z.roles()
+		z.sleep(5 * time.Second)
+		z.blockNewConnections(lead)
+		z.net.blockDials(x.ip, lead.ip)
+		z.waitForLeaderAmong(z.others(lead))
+
+		z.net.heal()
+		z.awaitAll()
+	})
+}
+
 // The leader's neighbour has every entry, and its proposals still arrive.
 func TestLeaderLeavesAZoneThatLosesLargePackets(t *testing.T) {
 	for _, tt := range []struct {

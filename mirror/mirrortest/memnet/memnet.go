@@ -88,6 +88,13 @@ func (n *Network) BlockDials(l Link) {
 	}
 }
 
+// BlockNewDials is like BlockDials, but open connections keep working, as with a stateful firewall.
+func (n *Network) BlockNewDials(l Link) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.noDial[l] = true
+}
+
 // DropLarge makes a link drop packets of more than size bytes. Each write is one packet, and a
 // dropped one holds up the rest of its connection.
 func (n *Network) DropLarge(l Link, size int) {

@@ -98,7 +98,7 @@ func (n raftNetwork) Dial(ctx context.Context, id, addr string) (net.Conn, error
 	return n.member.Link.DialRaft(ctx, id, addr)
 }
 
-func (n raftNetwork) TestLink(ctx context.Context, to replicate.Member) error {
+func (n raftNetwork) TestLink(ctx context.Context, to replicate.Member) (connected bool, err error) {
 	return n.member.Link.Test(ctx, to.ID, to.Address)
 }
 
