@@ -83,6 +83,11 @@ func (s nodeStates) countVoters(isVoter func(nodeState) bool) (q Quorum) {
 type Quorum struct {
 	Voters, Alive, Unknown int
 	ReadOnly               int // voters that are alive, but cannot write
+
+	// The remaining fields only describe a cluster to the operator. They decide nothing, so that a
+	// member with a broken link can be removed.
+	Unlinked        int  // writers that must be left out for the rest to reach each other
+	OthersMayCommit bool // the counting node cannot commit, but the cause may be its own links
 }
 
 // Add counts one voter.
@@ -130,20 +135,25 @@ func (q Quorum) String() string {
 	if q.ReadOnly > 0 {
 		s += fmt.Sprintf(", %d cannot write", q.ReadOnly)
 	}
+	if q.Unlinked > 0 {
+		s += ", not all reach each other"
+	}
 	s += fmt.Sprintf("; the quorum is %d", q.Needed())
 
 	spare := q.Spare()
 	switch {
 	case q.Voters == 0:
 		return "no voters"
+	case q.OthersMayCommit:
+		return s + ": this node cannot commit, and no more may fail"
 	case q.LacksWriters():
 		return s + ": too few can write, nothing new is committed"
 	case spare < 0:
 		return s + ": NO QUORUM, nothing new is committed"
-	case spare == 0:
+	case spare <= q.Unlinked:
 		return s + ": no more may fail"
 	default:
-		return s + fmt.Sprintf(": %d more may fail", spare)
+		return s + fmt.Sprintf(": %d more may fail", spare-q.Unlinked)
 	}
 }
 

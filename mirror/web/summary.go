@@ -20,6 +20,8 @@ func (c Cluster) summary() (layout.State, string) {
 	switch {
 	case c.NotReady != "":
 		return layout.Bad, "This node is not ready: " + c.NotReady + "."
+	case c.OthersMayCommit:
+		return layout.Bad, "Stored modules are served, but this node has no working link to the leader or to a quorum."
 	case c.Problems.Has(problem.Quorum) && c.Alive < quorum:
 		return layout.Bad, withoutQuorum + fmt.Sprintf("%d of %s respond, and %d are needed.",
 			c.Alive, units.Count(c.Voters, "voter"), quorum)
@@ -100,7 +102,7 @@ func (c Cluster) fetchClause() string {
 
 // toleranceClause describes how many more voters may fail.
 func (c Cluster) toleranceClause() string {
-	spare := c.Alive - c.ReadOnly - (c.Voters/2 + 1)
+	spare := max(c.Alive-c.ReadOnly-c.Unlinked-(c.Voters/2+1), 0)
 	switch {
 	case spare == 0 && c.Alive < c.Voters:
 		return "another voter failure would lose the quorum"

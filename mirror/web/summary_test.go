@@ -40,6 +40,8 @@ func TestSentence(t *testing.T) {
 		{edit(5, nil), layout.OK, "All 5 nodes in 2 zones are healthy: stored modules are served, new versions are fetched, and the cluster tolerates 2 voter failures."},
 		{edit(3, kill), layout.Warn, "1 of 3 nodes does not respond. Stored modules are served, and another voter failure would lose the quorum."},
 		{edit(5, kill), layout.Warn, "1 of 5 nodes does not respond. Stored modules are served, and the cluster tolerates 1 more voter failure."},
+		{edit(5, func(c *Cluster) { kill(c); c.Unlinked = 1 }), layout.Warn, "1 of 5 nodes does not respond. Stored modules are served, and another voter failure would lose the quorum."},
+		{edit(3, func(c *Cluster) { c.OthersMayCommit = true; has(problem.Quorum)(c) }), layout.Bad, "Stored modules are served, but this node has no working link to the leader or to a quorum."},
 		{edit(3, func(c *Cluster) { c.Alive = 1; has(problem.Quorum)(c) }), layout.Bad, "Stored modules are served, but new versions are not committed: 1 of 3 voters respond, and 2 are needed."},
 		{edit(3, func(c *Cluster) { c.PassThrough = true; has(problem.Quorum)(c) }), layout.Bad, "Stored modules and new public versions are served, but nothing is committed: the cluster has no leader."},
 		{edit(3, has(problem.Quorum)), layout.Bad, "Stored modules are served, but new versions are not committed: the cluster has no leader."},

@@ -33,10 +33,13 @@ type Cluster struct {
 	Voters     int
 	Alive      int // number of reachable voters
 	ReadOnly   int // number of reachable voters that cannot write
+	Unlinked   int // number of further voters that do not count because of broken links
 	Versions   int64
 	Offline    bool   // the operator has turned fetching off
 	NotReady   string // why this node is not ready; empty if it is
 	WriteError string // the error that keeps this node from storing new artifacts, if any
+	// OthersMayCommit means that this node cannot commit, but the cause may be its own links.
+	OthersMayCommit bool
 	// PassThrough means that this node fetches and serves new public versions without a quorum.
 	PassThrough bool
 	Problems    problem.List

@@ -34,7 +34,7 @@ type linkMonitor struct {
 	logged           map[string]bool // guarded by mu; members already logged as unresponsive
 }
 
-// Unreached returns the IDs of the members that do not answer, for [Status.Unreached].
+// Unreached returns the IDs of the members that do not answer, for [MemberView.Unreached].
 func (m *Members) Unreached() []string {
 	ids := []string{}
 	for _, o := range m.Others() {
@@ -116,7 +116,7 @@ func (l *linkMonitor) check(found *problem.List, now time.Time) {
 
 	slices.Sort(names)
 	found.Add(problem.Link, "this node cannot reach the internal port of a running node ("+strings.Join(names, ", ")+")",
-		"check firewalls, name resolution and --advertise; modmirror cluster status on this node has the error")
+		"check firewalls, the MTU, name resolution and --advertise; modmirror cluster status on this node has the error")
 	if last := &(*found)[len(*found)-1]; last.Kind == problem.Link {
 		last.Nodes = ids // for foldUnreachable
 	}

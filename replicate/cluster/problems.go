@@ -92,16 +92,19 @@ func (v View) hasBrokenLinkTo(id string) bool {
 	})
 }
 
-// quorumProblems returns a problem if the cluster cannot commit.
+// quorumProblems returns a problem if the cluster, or at least the observer, cannot commit.
 func quorumProblems(v View) problem.List {
 	q := v.Quorum()
 	p := problem.Problem{Kind: problem.Quorum}
 
 	switch {
+	case q.OthersMayCommit:
+		p.Cause = v.NameOf(v.From) + " cannot commit, because it has no working link to the leader or to a quorum"
+		p.Remedy = "check firewalls and the MTU, and run modmirror cluster status on the other voters"
 	case q.Voters > 0 && q.IsLost():
-		p.Cause = fmt.Sprintf("nothing new is committed, because %s cannot reach %d of %s",
+		p.Cause = fmt.Sprintf("nothing new is committed through %s, because it cannot reach %d of %s",
 			v.NameOf(v.From), q.Voters-q.Alive, units.Count(q.Voters, "voter"))
-		p.Remedy = "start or reconnect them, or see modmirror cluster recover if they are lost permanently"
+		p.Remedy = "start them, check firewalls and the MTU, or see modmirror cluster recover if they are lost permanently"
 	case q.Voters > 1 && q.LacksWriters():
 		p.Cause = fmt.Sprintf("nothing new is committed, because only %d of %d voters can write", q.Writers(), q.Voters)
 		p.Remedy = "fix the problems of the other voters"

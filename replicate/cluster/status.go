@@ -68,9 +68,6 @@ type Status struct {
 	// not affect the catalog. It is set only if it exceeds Applied. See
 	// [replicate.Progress.Covered].
 	Covered uint64 `json:"covered,omitempty"`
-	// Unreached lists the IDs of the members that the node cannot reach. It is nil only if the node
-	// runs an older release.
-	Unreached []string `json:"unreached,omitzero"`
 
 	// Sightings is the digest of the second histories that the node has seen. Older releases omit it.
 	Sightings   string `json:"sightings,omitempty"`

@@ -68,6 +68,9 @@ type MemberView struct {
 	// CannotWrite means that the member is of no use for a commit, although it may respond: its disk
 	// is full, hangs or has failed, it has left the cluster, or its link to the leader is broken.
 	CannotWrite bool `json:"cannotWrite,omitempty"`
+	// Unreached lists the IDs of the members that the node cannot reach. It is nil only if the node
+	// runs an older release.
+	Unreached []string `json:"unreached,omitzero"`
 
 	// ReadOnlyFor is set if Writes is only the consequence of a problem of that kind.
 	ReadOnlyFor problem.Kind `json:"readOnlyFor,omitempty"`
@@ -115,12 +118,52 @@ type Quorum = replicate.Quorum
 // Quorum counts the voters of the cluster. A voter that was never polled counts as down, so that a
 // cluster never looks healthier than it is.
 func (v View) Quorum() (q Quorum) {
+	var writers []MemberView
 	for _, m := range v.Nodes {
 		if m.Voter {
 			q.Add(replicate.Health{Responding: m.Alive, CannotWrite: m.CannotWrite})
 		}
+		if m.Voter && m.Alive && !m.CannotWrite {
+			writers = append(writers, m)
+		}
 	}
+
+	q.Unlinked = len(writers) - largestLinkedGroup(writers)
+	q.OthersMayCommit = (q.Spare() < 0 || v.Leader == "") && v.othersMayCommit(q)
 	return q
+}
+
+// largestLinkedGroup returns the size of the largest group of members with no broken link in it.
+func largestLinkedGroup(members []MemberView) int {
+	if len(members) == 0 {
+		return 0
+	}
+
+	first, rest := members[0], members[1:]
+	linked := slices.DeleteFunc(slices.Clone(rest), func(m MemberView) bool {
+		return m.reportsBrokenLinkTo(first.ID) || first.reportsBrokenLinkTo(m.ID)
+	})
+	if len(linked) == len(rest) {
+		return 1 + largestLinkedGroup(rest)
+	}
+	return max(1+largestLinkedGroup(linked), largestLinkedGroup(rest))
+}
+
+// reportsBrokenLinkTo assumes the worst in the view of an older release, which names no other end.
+func (m MemberView) reportsBrokenLinkTo(id string) bool {
+	return m.Problems.Has(problem.Link) && (m.Unreached == nil || slices.Contains(m.Unreached, id))
+}
+
+// othersMayCommit reports whether the observer misses a part of a cluster that shows signs of work:
+// a leader that it cannot reach still sends heartbeats, or another voter is ready for writes.
+func (v View) othersMayCommit(q Quorum) bool {
+	missesPart := q.Alive < q.Voters || v.Leader == ""
+	return missesPart && slices.ContainsFunc(v.Nodes, func(m MemberView) bool {
+		if !m.Alive {
+			return v.Leader != "" && m.ID == v.Leader
+		}
+		return m.Voter && m.ID != v.From && m.Writes == "ok"
+	})
 }
 
 // Suffrage returns a short label that says whether a member votes, or why it does not.

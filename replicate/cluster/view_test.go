@@ -1,8 +1,12 @@
 package cluster
 
 import (
+	"encoding/json"
+	"strings"
 	"testing"
 	"time"
+
+	"modmirror/mirror/base/report/problem"
 )
 
 // A letter is a member: V a voter that answers, v one that does not, r one that cannot write,
@@ -27,6 +31,38 @@ func TestQuorum(t *testing.T) {
 		}
 		if got := v.Quorum().String(); got != want {
 			t.Errorf("%s: %s, want %s", what, got, want)
+		}
+	}
+}
+
+// Members a to e are voters, and r is a replica. The link "ab" means that a cannot reach b.
+func TestBrokenLinksReduceToleratedFailures(t *testing.T) {
+	for _, tt := range []struct{ members, links, want string }{
+		{"abc", "bc", "no more may fail"},
+		{"abcr", "br rb rc", "1 more may fail"},
+		{"abcde", "bc cb", "1 more may fail"},
+		{"abcde", "ab ac ad", "1 more may fail"},
+		{"abcde", "bc de", "no more may fail"},
+	} {
+		sent := View{Leader: "a"}
+		for id := range strings.SplitSeq(tt.members, "") {
+			m := MemberView{ID: id, Voter: id != "r", Alive: true}
+			for link := range strings.FieldsSeq(tt.links) {
+				if to, ok := strings.CutPrefix(link, id); ok {
+					m.Unreached = append(m.Unreached, to)
+					m.Problems.Add(problem.Link, "broken", "")
+				}
+			}
+			sent.Nodes = append(sent.Nodes, m)
+		}
+
+		var v View // the CLI counts for itself
+		data, _ := json.Marshal(sent)
+		if err := json.Unmarshal(data, &v); err != nil {
+			t.Fatal(err)
+		}
+		if got := v.Quorum().String(); !strings.HasSuffix(got, tt.want) {
+			t.Errorf("%s without %s: %q, want %q", tt.members, tt.links, got, tt.want)
 		}
 	}
 }

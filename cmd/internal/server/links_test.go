@@ -166,6 +166,8 @@ func TestBrokenLinkShowsOnEveryNode(t *testing.T) {
 			writes  int // of x
 		}{
 			{"a follower cannot dial", [][2]*simNode{{x, lead}, {x, y}}, http.StatusServiceUnavailable},
+			{"a follower cannot dial the leader", [][2]*simNode{{x, lead}}, http.StatusServiceUnavailable},
+			{"the leader cannot dial a follower", [][2]*simNode{{lead, x}}, http.StatusServiceUnavailable},
 			{"one way between followers", [][2]*simNode{{x, y}}, http.StatusOK},
 			{"both ways between followers", [][2]*simNode{{x, y}, {y, x}}, http.StatusOK},
 			{"a follower cannot be dialed", [][2]*simNode{{lead, x}, {y, x}}, http.StatusServiceUnavailable},
@@ -179,6 +181,10 @@ func TestBrokenLinkShowsOnEveryNode(t *testing.T) {
 				if got := z.problemsOn(n); !strings.Contains(got, "cannot reach the internal port") && !strings.Contains(got, "does not respond") {
 					t.Errorf("%s: the problems on %s are %q", tt.name, n.name, got)
 				}
+				if got := z.problemsOn(n); strings.Contains(got, "committed") || strings.Contains(got, "cluster recover") {
+					t.Errorf("%s: the cluster commits, but %s says %q", tt.name, n.name, got)
+				}
+				z.wantQuorum(n, "no more may fail")
 			}
 			if a := z.get(tt.blocked[0][0], "/metrics"); !strings.Contains(string(a.body), `modmirror_problems{kind="link"} 1`) {
 				t.Errorf("%s: the metrics have no broken link", tt.name)

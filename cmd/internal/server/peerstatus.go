@@ -42,7 +42,8 @@ func (r *reporter) selfStatus(ctx context.Context) cluster.Status {
 	writeErr := r.n.ready(ctx, forWrites)
 	s.Writes = okOrError(writeErr)
 	switch {
-	case errors.Is(writeErr, errNoLeader), errors.Is(writeErr, errNoMajority), errors.Is(writeErr, errFewWriters):
+	case errors.Is(writeErr, errNoLeader), errors.Is(writeErr, errNoHeartbeats),
+		errors.Is(writeErr, errNoMajority), errors.Is(writeErr, errFewWriters):
 		s.ReadOnlyFor = problem.Quorum
 	case errors.Is(writeErr, edge.ErrLinkFailing):
 		s.ReadOnlyFor = problem.Centre

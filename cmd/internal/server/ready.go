@@ -19,10 +19,11 @@ const damagedCatalog = "the catalog is damaged: see this node's log, check the d
 
 // These reasons for being read-only are consequences of other problems.
 var (
-	errNoLeader    = errors.New("the cluster has no leader: nothing new can be committed")
-	errNoMajority  = errors.New("this node cannot reach the leader, or a majority of the voters: it can commit nothing new")
-	errFewWriters  = errors.New("too few voters can write: nothing new can be committed")
-	errCommitsFail = errors.New("the commits of this node keep failing: check its links to the other voters, and their disks")
+	errNoLeader     = errors.New("the cluster has no leader: nothing new can be committed")
+	errNoMajority   = errors.New("this node cannot reach the leader, or a majority of the voters: it can commit nothing new")
+	errNoHeartbeats = errors.New("no leader reaches this node: it can commit nothing new")
+	errFewWriters   = errors.New("too few voters can write: nothing new can be committed")
+	errCommitsFail  = errors.New("the commits of this node keep failing: check its links to the other voters, and their disks")
 )
 
 // Values for the writes argument of [Node.ready].
@@ -88,6 +89,9 @@ func (n *Node) readyToWrite(ctx context.Context, st replicate.Status) error {
 	}
 
 	if err := checkCanCommit(st); err != nil {
+		if _, exists := n.members.LeaderStatus(); exists && errors.Is(err, errNoLeader) {
+			return errNoHeartbeats
+		}
 		return err
 	}
 	switch {

@@ -40,9 +40,11 @@ func (s Source) Cluster(ctx context.Context) web.Cluster {
 		Voters:   q.Voters,
 		Alive:    q.Alive,
 		ReadOnly: q.ReadOnly,
+		Unlinked: q.Unlinked,
 		Offline:  s.config.Settings.Offline,
 
-		PassThrough: s.config.HasUpstream && s.config.Settings.Cluster.OnLoss == config.LossPassThrough,
+		OthersMayCommit: q.OthersMayCommit,
+		PassThrough:     s.config.HasUpstream && s.config.Settings.Cluster.OnLoss == config.LossPassThrough,
 	}
 	if view.Leader != "" {
 		c.Leader = view.NameOf(view.Leader)
