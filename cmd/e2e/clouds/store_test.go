@@ -138,17 +138,27 @@ func listError(t *testing.T, store bucket.Store, after string) (err error) {
 
 // The continuous backup lists from its newest segment every few seconds.
 func TestServerSkipsEarlierNames(t *testing.T) {
+	// In this order, a start that is escaped wrongly selects other names.
+	stems := []string{"a b", "a#b", "a%20b", "a%2Bb", "a&b=c", "a+b", "a/b", "a;b", "a?b", "ab", "aéb"}
+
 	eachCloud(t, func(t *testing.T, c *cloud) {
 		store := c.store()
-		check(errors.Join(put(t, store, "a", "x"), put(t, store, "c", "x")))
+		var names []string
+		for _, stem := range stems {
+			check(errors.Join(put(t, store, stem+"1", "x"), put(t, store, stem+"3", "x")))
+			names = append(names, "prod/"+stem+"1", "prod/"+stem+"3")
+		}
 
-		var got []string
-		check(store.Driver.List(t.Context(), "prod/", "prod/b", func(o bucket.Object) bool {
-			got = append(got, o.Name)
-			return true
-		}))
-		if !slices.Equal(got, []string{"prod/c"}) {
-			t.Errorf("the server lists %q, want only prod/c", got)
+		for i, stem := range stems {
+			var got []string
+			start := "prod/" + stem + "2"
+			err := store.Driver.List(t.Context(), "prod/", start, func(o bucket.Object) bool {
+				got = append(got, o.Name)
+				return true
+			})
+			if want := names[2*i+1:]; err != nil || !slices.Equal(got, want) {
+				t.Errorf("from %q, the server lists %q, %v, want %q", start, got, err, want)
+			}
 		}
 	})
 }

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"modmirror/cmd/e2e/harness"
 )
 
 // leaves lists the packages of mirror/base that import no package of ours. Every package may import
@@ -172,5 +174,14 @@ func TestOnlyTheProgramKnowsTheFeatures(t *testing.T) {
 				t.Errorf("the feature %s imports %s, want it to get its parts in a Config", pkg, dir)
 			}
 		}
+	}
+}
+
+// Every user compiles the program, and Apache Arrow would be the largest part of the download.
+// A tidy go.mod names each module that the program or its tests link.
+func TestArrowIsNoDependency(t *testing.T) {
+	t.Parallel()
+	if strings.Contains(harness.ReadFile(t, harness.Path("go.mod")), "github.com/apache/arrow") {
+		t.Error("go.mod requires Apache Arrow; keep azblob at a version that does not import it")
 	}
 }
