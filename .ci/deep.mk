@@ -58,12 +58,14 @@ faults: linux ## fault injection: kill, pause and partition real processes; CHAO
 	$(GO_TEST) -tags faults ./mirror/base/disk/fault
 	$(GO_TEST) -tags faults -parallel 3 -timeout $(if $(CHAOS),0 -v,15m) ./cmd/e2e/faults
 
-browser: chromium ## test the web UI in Chromium
-	$(IN_MEMORY) $(GO_TEST) -tags browser -timeout 5m ./cmd/e2e/browser
+AXE = AXE_CORE=$(AXE_DIR)/node_modules/axe-core/axe.min.js
 
-signin: chromium ## test SSO from login to build: three nodes, an OIDC provider, Chromium and the go command
+browser: chromium axe-core ## test the web UI in Chromium, and its accessibility with axe-core
+	$(IN_MEMORY) $(AXE) $(GO_TEST) -tags browser -timeout 10m ./cmd/e2e/browser
+
+signin: chromium axe-core ## test SSO from login to build: three nodes, an OIDC provider, Chromium and the go command
 	cd cmd/e2e/browser/signin && $(VET) -tags signin . && $(STATICCHECK) -tags signin .
-	cd cmd/e2e/browser/signin && $(IN_MEMORY) $(GO_TEST) -tags signin -timeout 10m .
+	cd cmd/e2e/browser/signin && $(IN_MEMORY) $(AXE) $(GO_TEST) -tags signin -timeout 10m .
 
 # Each test starts a server of its own, on a free port.
 s3: versitygw ## test bucket storage against a real S3 server on loopback

@@ -82,13 +82,21 @@ versitygw:
 fake-gcs-server:
 	cd cmd/e2e/clouds/fakegcs && $(QUICK_BUILD) go build -o $(CURDIR)/bin/fake-gcs-server $(FAKE_GCS_PACKAGE)
 
-AZURITE_DIR ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/modmirror-azurite
+USER_CACHE = $(or $(XDG_CACHE_HOME),$(HOME)/.cache)
+AZURITE_DIR ?= $(USER_CACHE)/modmirror-azurite
+AXE_DIR ?= $(USER_CACHE)/modmirror-axe
 
+# npm_install(source, directory) installs the packages of the lock file in source.
 # The copy of the lock file in node_modules marks a complete installation.
+npm_install = cmp -s $(1)/package-lock.json $(2)/node_modules/.installed || \
+	{ mkdir -p $(2) && cp $(1)/package*.json $(2) && cd $(2) && \
+	npm ci --ignore-scripts --prefer-offline --no-audit --no-fund --loglevel error && cp package-lock.json node_modules/.installed; }
+
 azurite: npm
-	@mkdir -p $(AZURITE_DIR) && cp cmd/e2e/clouds/azurite/package*.json $(AZURITE_DIR)
-	cd $(AZURITE_DIR) && { cmp -s package-lock.json node_modules/.installed || \
-		{ npm ci --ignore-scripts --prefer-offline --no-audit --no-fund --loglevel error && cp package-lock.json node_modules/.installed; }; }
+	@$(call npm_install,cmd/e2e/clouds/azurite,$(AZURITE_DIR))
+
+axe-core: npm
+	@$(call npm_install,cmd/e2e/browser/axe,$(AXE_DIR))
 
 promtool:
 	@command -v promtool >/dev/null || $(MAKE) prometheus

@@ -53,7 +53,7 @@ func newBrowser(t *testing.T) *browser {
 	if os.Getuid() == 0 { // Chromium's sandbox does not run as root
 		opts = append(opts, chromedp.NoSandbox)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 8*time.Minute)
 	t.Cleanup(cancel)
 	ctx, cancelProcess := chromedp.NewExecAllocator(ctx, opts...)
 	t.Cleanup(cancelProcess) // it kills the process that it started, and waits for it

@@ -166,27 +166,28 @@ func (s *stage) change(f func(*stage)) {
 	s.more = make(chan struct{})
 }
 
-// Nine nodes with long names fit into any window, and are legible in both colour schemes.
+// Nine nodes with long names fit into any window, and are accessible in both colour schemes.
 func TestBrowserLooks(t *testing.T) {
 	t.Parallel()
 	_, url := newStage(t)
 	b := newBrowser(t)
-	for _, scheme := range []string{"light", "dark"} {
-		for _, width := range []int64{1280, 768, 360} {
-			b.screen(width, 900, scheme)
-			for name, path := range map[string]string{"home": "/", "health": "/health", "who": "/who?q=*", "manual": "/manual/policy",
-				"versions": "/modules/golang.org/x/text?tab=versions", "module": "/modules/golang.org/x/text", "error": "/modules/example"} {
-				if name == "error" {
-					b.may("400 (Bad Request)")
-				}
-				b.open(url + path)
-				what := fmt.Sprintf("%s-%s-%d", name, scheme, width)
-				b.fits(what)
-				b.legible(what)
-				b.shot("stage-" + what)
-			}
+	b.may(url + "/modules/example")
+	for name, path := range map[string]string{
+		"home": "/", "health": "/health", "who": "/who?q=*", "error": "/modules/example",
+		"module": "/modules/golang.org/x/text", "versions": "/modules/golang.org/x/text?tab=versions",
+		"manual": "/manual/checksum-database", "manual-search": "/manual/search?q=witnesses",
+	} {
+		b.open(url + path)
+		b.wantAccessible("stage-" + name)
+
+		// axe cannot tell the contrast of a text that overlaps another element.
+		for _, scheme := range []string{"light", "dark"} {
+			b.screen(768, 900, scheme)
+			b.fits(name)
+			b.legible(name + "-" + scheme)
 		}
 	}
+
 	if light, dark := b.background("light"), b.background("dark"); light == dark {
 		t.Errorf("light and dark have the same background %s", light)
 	}

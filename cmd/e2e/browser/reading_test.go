@@ -25,6 +25,25 @@ func (b *browser) waitTarget(id string) {
 	})()`, id))
 }
 
+// wantFocusBelowBar moves the focus to a link that is behind the bar, as Shift+Tab can. The page
+// must scroll for that link, but not for the bar's own button.
+func (b *browser) wantFocusBelowBar() {
+	b.t.Helper()
+	if fault := eval[string](b, `(() => {
+		const link = document.querySelector("#T60 a");
+		scrollBy(0, link.getBoundingClientRect().top - 10);
+		const before = scrollY;
+		document.getElementById("jump-open").focus();
+		if (scrollY !== before) return "the page scrolls when the bar gets the focus";
+
+		link.focus();
+		const bar = document.querySelector(".pagebar").getBoundingClientRect();
+		return link.getBoundingClientRect().top < bar.bottom ? "the bar covers the focus" : "";
+	})()`); fault != "" {
+		b.t.Error(fault)
+	}
+}
+
 // A long page has jump-to, a bar that stays and an outline that follows. No URL ends in plain text.
 func TestBrowserLongPage(t *testing.T) {
 	t.Parallel()
@@ -49,6 +68,7 @@ func TestBrowserLongPage(t *testing.T) {
 		act(b, chromedp.KeyEvent("f\bt70.do\r"))
 		b.waitTarget("T70.Do")
 		b.waitFor("outline at the method", `document.querySelector(".outline [open] [aria-current]").hash === "#T70.Do"`)
+		b.wantFocusBelowBar()
 	}
 
 	b.may("404 (Not Found)")

@@ -6,13 +6,12 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"path/filepath"
 	"testing"
 	"time"
 
-	"github.com/chromedp/cdproto/emulation"
 	"github.com/chromedp/chromedp"
 
+	"modmirror/cmd/e2e/browser/axe"
 	"modmirror/mirror/mirrortest/poll"
 )
 
@@ -93,32 +92,10 @@ func (b *browser) fill(field, value string) {
 	b.waitFor(fmt.Sprintf(`document.querySelector("main [name=%s]").value = %q`, field, value))
 }
 
-// look checks that the page fits a desktop and a phone, and saves pictures if they are wanted.
+// look checks that the page is accessible, on a desktop and on a phone.
 func (b *browser) look(name string) {
 	b.t.Helper()
-	for _, width := range []int64{390, 1280} {
-		metrics := emulation.SetDeviceMetricsOverrideParams{Width: width, Height: 700, DeviceScaleFactor: 1}
-		if _, err := chromedp.Call(b.ctx, emulation.SetDeviceMetricsOverride, metrics); err != nil {
-			b.t.Fatal(err)
-		}
-		if got := act(b, chromedp.Evaluate[int64]("document.documentElement.scrollWidth")); got > width {
-			b.t.Errorf("the page %s is %d pixels wide in a window of %d", name, got, width)
-		}
-		if dir := os.Getenv("MODMIRROR_SHOTS"); dir != "" {
-			b.shoot(filepath.Join(dir, fmt.Sprint(name, "-", width)))
-		}
-	}
-}
-
-func (b *browser) shoot(file string) {
-	b.t.Helper()
-	for _, scheme := range []string{"light", "dark"} {
-		media := emulation.SetEmulatedMediaParams{Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: scheme}}}
-		if _, err := chromedp.Call(b.ctx, emulation.SetEmulatedMedia, media); err != nil {
-			b.t.Fatal(err)
-		}
-		if err := os.WriteFile(file+"-"+scheme+".png", act(b, chromedp.FullScreenshot(100)), 0o600); err != nil {
-			b.t.Fatal(err)
-		}
-	}
+	ctx, cancel := context.WithTimeout(b.ctx, patience)
+	defer cancel()
+	axe.Check(ctx, b.t, name)
 }

@@ -113,6 +113,13 @@
   }
   setInterval(() => ages(document), 1000);
 
+  // Safari's keyboard cannot scroll a block without a tabindex. Only blocks that overflow get one,
+  // because a package can have thousands.
+  const blocks = new ResizeObserver((entries) => {
+    for (const { target } of entries.filter((e) => e.target.scrollWidth > e.target.clientWidth)) target.tabIndex = 0;
+  });
+  for (const block of document.querySelectorAll("pre, .prose table")) blocks.observe(block);
+
   if (navigator.clipboard) {
     for (const pre of document.querySelectorAll("pre[data-copy]")) {
       const button = document.createElement("button");

@@ -5,7 +5,7 @@
   const text = document.querySelector(".text"), dialog = document.getElementById("jump");
   if (!text || !dialog) return;
 
-  const field = dialog.querySelector("input"), list = dialog.querySelector("ul");
+  const field = dialog.querySelector("input"), list = document.getElementById("jump-list");
   const button = document.getElementById("jump-open"), outline = document.getElementById("outline");
   const maxShown = 100; // a package can have 10,000 names
   let targets, chosen = 0;
@@ -18,17 +18,17 @@
     chosen = Math.max(0, Math.min(i, list.children.length - 1));
     list.children[chosen]?.setAttribute("aria-selected", "true");
     list.children[chosen]?.scrollIntoView({ block: "nearest" });
-    field.setAttribute("aria-activedescendant", "jump-" + chosen);
+    field.setAttribute("aria-activedescendant", list.children[chosen]?.id ?? "");
   };
 
   const row = (target, i) => {
-    const item = document.createElement("li"), link = item.appendChild(document.createElement("a"));
-    item.id = "jump-" + i;
-    item.setAttribute("role", "option");
+    const link = document.createElement("a");
+    link.id = "jump-" + i;
+    link.setAttribute("role", "option");
     link.href = "#" + encodeURIComponent(target.id);
     link.textContent = target.name;
     link.tabIndex = -1;
-    return item;
+    return link;
   };
 
   const filter = () => {
@@ -57,7 +57,7 @@
   field.addEventListener("input", filter);
   field.addEventListener("keydown", (e) => {
     if (e.isComposing) return;
-    if (e.key === "Enter") list.children[chosen]?.firstChild.click();
+    if (e.key === "Enter") list.children[chosen]?.click();
     else if (e.key === "ArrowDown") choose(chosen + 1);
     else if (e.key === "ArrowUp") choose(chosen - 1);
     else return;
