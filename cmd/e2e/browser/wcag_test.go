@@ -139,6 +139,10 @@ func TestBrowserAdminPagesAreAccessible(t *testing.T) {
 	b.screen(640, 360, "light") // a laptop at 200% zoom
 	b.submit("reason", "a fix")
 	b.waitText("Requested by")
+	b.waitFor("the new request in view", `(() => {
+		const { top, bottom } = document.querySelector(".card .pill").getBoundingClientRect();
+		return top >= 0 && bottom <= innerHeight;
+	})()`)
 	b.wantAccessible("requested")
 
 	b.may(p.URL + "/admin/affected") // without an advisory feed, the page has the status 403
