@@ -3,10 +3,10 @@ package store
 import (
 	"bytes"
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"hash"
+	"hash/crc32"
 	"io"
 	"io/fs"
 	"slices"
@@ -43,6 +43,7 @@ type Draft struct {
 	// closed.
 	f     disk.File
 	hash  hash.Hash
+	crc   uint32 // for readBack
 	size  int64
 	limit int64
 	// err is the first write error. Once it is set, the draft is incomplete and must not be
@@ -85,6 +86,7 @@ func (d *Draft) Write(p []byte) (int, error) {
 
 	n, err := d.f.Write(p)
 	d.hash.Write(p[:n])
+	d.crc = crc32.Update(d.crc, castagnoli, p[:n])
 	d.size += int64(n)
 	if err == nil && n < len(p) {
 		err = io.ErrShortWrite
@@ -337,17 +339,23 @@ func (d *Draft) syncAndRename(ref artifact.Ref) error {
 
 	d.name = ""
 	if fi, err := d.store.stat(ref.Digest); err == nil {
-		d.store.verified.add(ref.Digest, fileIDOf(fi)) // readBack has verified the digest
+		d.store.verified.add(ref.Digest, fileIDOf(fi)) // readBack has compared the file with the hashed bytes
 	}
 	return nil
 }
 
-// readBack rereads the file to check that it contains the data that was written.
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// readBack rereads the file to check that it contains the data that was written. Only a faulty disk
+// or driver can have changed it, so a CRC is enough, at a fraction of the cost of a second SHA-256.
 func (d *Draft) readBack() error {
-	ref := d.Ref()
-	got, err := digestAll(context.Background(), io.NewSectionReader(d.f, 0, ref.Size+1))
-	if err == nil && got != ref {
-		err = fmt.Errorf("wrote %v, read %v", ref, got)
+	buf := buffers.Get().(*buffer)
+	defer buffers.Put(buf)
+
+	crc := crc32.New(castagnoli)
+	size, err := io.CopyBuffer(crc, io.NewSectionReader(d.f, 0, d.size+1), buf[:])
+	if err == nil && (size != d.size || crc.Sum32() != d.crc) {
+		err = fmt.Errorf("wrote %v, read %d other bytes", d.Ref(), size)
 	}
 	if err != nil {
 		return d.store.writeError("read a draft back", err)
