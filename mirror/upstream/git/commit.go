@@ -205,7 +205,7 @@ func (r *repo) timeOf(ctx context.Context, hash string) (time.Time, error) {
 // enough: the repository may have dropped the commit since, perhaps to purge a secret. The caller
 // must have fetched the history of v.refs.
 func (v view) reaches(ctx context.Context, hash string) (bool, error) {
-	end, err := v.repo.beginWork(ctx, scanning)
+	end, err := v.repo.beginWork(ctx, walking)
 	if err != nil {
 		return false, err
 	}
@@ -277,7 +277,7 @@ func (v view) ancestorTags(ctx context.Context, hash string, tags []string) ([]s
 		return nil, err
 	}
 
-	end, err := v.repo.beginWork(ctx, scanning)
+	end, err := v.repo.beginWork(ctx, walking)
 	if err != nil {
 		return nil, err
 	}

@@ -3,6 +3,7 @@ package git
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"modmirror/mirror/artifact"
@@ -17,15 +18,18 @@ import (
 type work int
 
 const (
-	// scanning is a git process that loads all paths of a commit, whole files or a history. That
-	// takes about 30 MiB for 100,000 paths.
+	// scanning is a git process that loads all paths of a commit, or whole files. That takes
+	// about 30 MiB for 100,000 paths.
 	scanning work = iota
 	// zipping is the making of a zip, which includes one scan. The rest takes a few MiB.
 	zipping
+	// walking is a git process that reads a history. It must not queue behind zips, because the guard
+	// waits only briefly for a commit, and a failed fetch holds up all others of its clone.
+	walking
 )
 
 // workSlots has the slots for each kind of work.
-type workSlots [2]task.Semaphore
+type workSlots [3]task.Semaphore
 
 const (
 	maxScans, maxScansOfClone = 3, 2
@@ -33,7 +37,11 @@ const (
 )
 
 func newWorkSlots(scans, zips int) workSlots {
-	return workSlots{scanning: make(task.Semaphore, scans), zipping: make(task.Semaphore, zips)}
+	return workSlots{
+		scanning: make(task.Semaphore, scans),
+		zipping:  make(task.Semaphore, zips),
+		walking:  make(task.Semaphore, scans),
+	}
 }
 
 // beginWork waits for the slots for w. The caller must not hold r.cloneLock, and must not contact the
@@ -51,7 +59,9 @@ func (r *repo) beginWork(ctx context.Context, w work) (end func(), err error) {
 }
 
 // hasWork reports whether work on the clone is running or queued.
-func (d *cloneDir) hasWork() bool { return len(d.slots[scanning])+len(d.slots[zipping]) > 0 }
+func (d *cloneDir) hasWork() bool {
+	return slices.ContainsFunc(d.slots[:], func(s task.Semaphore) bool { return len(s) > 0 })
+}
 
 func (r *repo) awaitSlot(ctx context.Context, slots task.Semaphore) error {
 	if slots.TryAcquire() {

@@ -117,7 +117,7 @@ func TestHeavyGitWorkWaitsItsTurn(t *testing.T) {
 	for name, c := range map[string]struct {
 		busy    work
 		request func(context.Context, *Source) error
-	}{"archive": {scanning, zip}, "compression": {zipping, zip}, "history": {scanning, query}} {
+	}{"archive": {scanning, zip}, "compression": {zipping, zip}, "history": {walking, query}} {
 		t.Run(name, func(t *testing.T) {
 			s := r.source(func(c *Config) { c.MaxBytes = 1 })
 			slots := s.clones.slots[c.busy]

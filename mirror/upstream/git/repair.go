@@ -85,7 +85,7 @@ func (r *repo) repair(ctx context.Context, err error) bool {
 
 // isDamaged reports whether the clone lacks objects that its refs need. It contacts no server.
 func (r *repo) isDamaged(ctx context.Context) bool {
-	end, err := r.beginWork(ctx, scanning)
+	end, err := r.beginWork(ctx, walking)
 	if err != nil {
 		return false
 	}
