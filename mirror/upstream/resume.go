@@ -41,7 +41,12 @@ const (
 func (l *List) resume(ctx context.Context, q request, attempt func(context.Context) error) error {
 	var finalErr error
 	err := retry.Loop{Window: l.retryFor}.Resume(ctx, q.resume.Kept, func(ctx context.Context) error {
+		q.ranges.wasOmitted = false
 		err := attempt(ctx)
+		if q.ranges.wasOmitted && retry.Of(err) != nil { // the link may break any response
+			err = attempt(ctx)
+		}
+
 		if q.ranges.isUseless { // the kept bytes save nothing, so leave the retries to the caller
 			finalErr, err = err, nil
 		}
@@ -74,8 +79,9 @@ type rangeChoice struct {
 	states        map[source]rangeState
 	isLastAttempt bool
 
-	hasFailed bool // a request with Range has brought no progress, and none has since
-	isUseless bool // a source has sent the kept bytes again
+	hasFailed  bool // a request with Range has brought no progress, and none has since
+	isUseless  bool // a source has sent the kept bytes again
+	wasOmitted bool // it has done so because the request had no Range
 }
 
 // doRequest calls [doRequest], with or without Range. A nil rangeChoice sends none.
@@ -91,7 +97,7 @@ func (c *rangeChoice) doRequest(ctx context.Context, src source, m *metrics, q r
 
 	began, received := time.Now(), int64(0)
 	err := doRequest(ctx, src, m, q, func(body io.Reader, size int64) error {
-		c.isUseless = q.resume.Start == 0
+		c.isUseless, c.wasOmitted = q.resume.Start == 0, q.offset == 0
 		counted := &io.LimitedReader{R: body, N: math.MaxInt64}
 		defer func() { received = math.MaxInt64 - counted.N }()
 		return use(counted, size)

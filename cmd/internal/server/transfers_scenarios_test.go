@@ -52,6 +52,7 @@ var tableScenarios = []struct {
 	}},
 	{"restart", "the same break, and then the next two requests fail, with or without Range", []namedScenario{
 		{"closed", withTwoFailures(closeConnection)},
+		{"closed-and-cut", withTwoFailures(closeThenCut)},
 		{"502", withTwoFailures(sendStatus(http.StatusBadGateway))},
 	}},
 	{"tunnel", "a client at 20 KiB/s loses its network after 10 s", []namedScenario{
@@ -90,6 +91,14 @@ func overSharedUplink(count, size int) transferScenario {
 }
 
 func closeConnection(http.ResponseWriter, *http.Request, []byte, int) { panic(http.ErrAbortHandler) }
+
+func closeThenCut(w http.ResponseWriter, _ *http.Request, zip []byte, nth int) {
+	if nth == 3 {
+		w.Header().Set("Content-Length", fmt.Sprint(len(zip)))
+		w.Write(zip[:64*kib])
+	}
+	panic(http.ErrAbortHandler)
+}
 
 func sendStatus(status int) zipSender {
 	return func(w http.ResponseWriter, _ *http.Request, _ []byte, _ int) { w.WriteHeader(status) }
