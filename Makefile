@@ -24,7 +24,8 @@ VERSION := $(NUMBER)+$(shell git describe --always --abbrev=8 --dirty=.dirty --e
 LDFLAGS = -X main.defaultUpstream=$(DEFAULT_UPSTREAM) -X main.version=$(VERSION)
 
 # Packages, images and CI use the toolchain of go.mod, for its security fixes. Many installations of Go ignore that
-# line, so GOTOOLCHAIN names it. The other targets use the installed Go. "make package GOTOOLCHAIN=local" does too.
+# line, so GOTOOLCHAIN names it. The other targets follow the go command's setting: with its default, "auto", an older
+# Go downloads that toolchain too. "make GOTOOLCHAIN=local" uses the installed Go for any target.
 TOOLCHAIN := $(shell sed -n 's/^toolchain //p' go.mod)
 package image release systemd containers published govulncheck deep release-check: export GOTOOLCHAIN = $(TOOLCHAIN)
 
