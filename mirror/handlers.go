@@ -140,7 +140,12 @@ func SendText(w http.ResponseWriter, r *http.Request, text string) {
 func SendJSON(w http.ResponseWriter, r *http.Request, v any) error {
 	b, err := json.MarshalIndent(v, "", "\t")
 	if err == nil {
-		newAnswer(append(b, '\n'), typeJSON, noStore).write(w, r, http.StatusOK)
+		SendEncodedJSON(w, r, append(b, '\n'))
 	}
 	return err
+}
+
+// SendEncodedJSON is like [SendJSON] for a body that several responses share.
+func SendEncodedJSON(w http.ResponseWriter, r *http.Request, body []byte) {
+	newAnswer(body, typeJSON, noStore).write(w, r, http.StatusOK)
 }

@@ -10,7 +10,9 @@ import (
 	"io/fs"
 	"runtime"
 	"strings"
+	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"modmirror/mirror/artifact"
@@ -199,4 +201,31 @@ func TestListOfADamagedZipIsNotShared(t *testing.T) {
 	if sharedLayout(artifact.RefOf(module)) == first.layout {
 		t.Error("the next download would get the forgotten list of files")
 	}
+}
+
+func TestIndexesTakeTurnsAndShareTheirBytes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		x, start := NewIndexes(), time.Now()
+		encode := func(version string) []byte {
+			body, _ := x.Encode(t.Context(), func() []Release {
+				time.Sleep(time.Second)
+				return []Release{{Version: version}}
+			})
+			return body
+		}
+
+		var g sync.WaitGroup
+		for range 12 {
+			g.Go(func() { encode("go1.26.1") })
+		}
+		g.Wait()
+		if took := time.Since(start); took != 3*time.Second {
+			t.Errorf("12 indexes of a second each took %v, want 3s", took)
+		}
+
+		first, other, second := encode("go1.26.1"), encode("go1.26.2"), encode("go1.26.1")
+		if &first[0] != &second[0] || bytes.Equal(first, other) {
+			t.Errorf("got bodies at %p, %p and %p; want only the equal ones shared", first, other, second)
+		}
+	})
 }

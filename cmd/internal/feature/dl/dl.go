@@ -36,12 +36,13 @@ type Config struct {
 
 type server struct {
 	Config
-	sums *dl.Sums
+	sums    *dl.Sums
+	indexes *dl.Indexes
 }
 
 // Handler returns the handler for /dl/.
 func Handler(c Config) http.Handler {
-	s := server{c, dl.NewSums()}
+	s := server{c, dl.NewSums(), dl.NewIndexes()}
 	return c.Mirror.Handle(mirror.Options{Repeat: true}, s.serve)
 }
 
@@ -84,17 +85,17 @@ func (s server) serve(w mirror.Exchange, r *http.Request) error {
 
 	// If setup-go cannot read the index, it requests "go-version: 1.26" as go1.26.
 	if toolchain.IsSeries(t.Release) {
-		listed, err := listToolchains(w)
+		list, err := listToolchains(w)
 		if err != nil {
 			return err
 		}
-		newest := toolchain.Newest(toolchain.Releases(listed, t.Platform), t.Release)
+		newest := toolchain.Newest(toolchain.Releases(toolchain.ParseList(list), t.Platform), t.Release)
 		t.Release = cmp.Or(newest, toolchain.First(t.Release))
 	}
 	return s.sendToolchain(w, r, t, isSum)
 }
 
-func listToolchains(w mirror.Exchange) ([]toolchain.Toolchain, error) {
+func listToolchains(w mirror.Exchange) ([]byte, error) {
 	c, err := w.Open(artifact.Request{Op: artifact.OpList, Module: module.Version{Path: toolchain.Path}})
 	if artifact.IsAbsent(err) {
 		return nil, nil
@@ -104,29 +105,36 @@ func listToolchains(w mirror.Exchange) ([]toolchain.Toolchain, error) {
 	}
 	defer c.Close()
 
-	list, err := io.ReadAll(c)
-	return toolchain.ParseList(list), err
+	return io.ReadAll(c)
 }
 
 func (s server) sendReleases(w mirror.Exchange, r *http.Request) error {
-	listed, err := listToolchains(w)
+	list, err := listToolchains(w)
 	if err != nil {
 		return err
 	}
 
-	index := dl.Index(listed, s.archiveSumsOf(r.Context(), listed))
-	if r.URL.Query().Get("include") != "all" {
-		index = dl.Current(index)
+	deadline := time.Now().Add(s.Resolver.Settings().StaleWait)
+	body, err := s.indexes.Encode(r.Context(), func() []dl.Release {
+		listed := toolchain.ParseList(list)
+		index := dl.Index(listed, s.archiveSumsOf(r.Context(), listed, deadline))
+		if r.URL.Query().Get("include") != "all" {
+			return dl.Current(index)
+		}
+		return index
+	})
+	if err == nil {
+		mirror.SendEncodedJSON(w, r, body)
 	}
-	return mirror.SendJSON(w, r, index)
+	return err
 }
 
 // archiveSumsOf returns the hashes of the listed toolchains that this node stores. It fetches
-// nothing. Each new hash takes about a second, so after a short wait it leaves the rest to the next
+// nothing. Each new hash takes about a second, so after the deadline it leaves the rest to the next
 // request.
-func (s server) archiveSumsOf(ctx context.Context, listed []toolchain.Toolchain) map[toolchain.Toolchain]string {
+func (s server) archiveSumsOf(ctx context.Context, listed []toolchain.Toolchain,
+	deadline time.Time) map[toolchain.Toolchain]string {
 	sums := map[toolchain.Toolchain]string{}
-	deadline := time.Now().Add(s.Resolver.Settings().StaleWait)
 	for _, t := range listed {
 		man, err := s.Resolver.Manifest(ctx, t.Module())
 		if err != nil || man.Zip.IsZero() {
