@@ -12,7 +12,7 @@ soak: linux ## mixed load for half an hour (SOAK=5m: shorter); then goroutines a
 BENCH_TEST = MODMIRROR_BENCH_BINARY=$(CURDIR)/bin/modmirror $(PLAIN_TEST) -tags bench -v
 
 bench: linux build $(if $(BENCH),$(if $(findstring bucket,$(BENCH)),versitygw) $(if $(findstring zones,$(BENCH)),strace),versitygw strace) ## measure against nginx; BENCH=zips measures one part
-	VERSITYGW=$(CURDIR)/bin/versitygw $(BENCH_TEST) -timeout 75m -run '^TestBench$$/($(BENCH))' ./cmd/e2e/bench
+	VERSITYGW=$(CURDIR)/bin/versitygw $(BENCH_TEST) -timeout 75m -run '^TestBench$$/($(BENCH))$(if $(MEMORY),/$(MEMORY))' ./cmd/e2e/bench
 
 bench-cluster: linux build ## three nodes on loopback against a single one; BENCH=loss measures one part
 	$(BENCH_TEST) -timeout 60m -run '^TestBenchCluster$$/($(BENCH))' ./cmd/e2e/bench

@@ -11,13 +11,16 @@ screenshots: chromium ## regenerate the screenshots in docs/images with Chromium
 	$(GO_TEST) -tags browser -run '^TestBrowserScreenshots$$' ./cmd/e2e/browser -screenshots
 
 release-check: linux ## before a release: the tests that are too slow for each commit
-	+@.ci/stages releases race sim differential wan failover fuzz mutants govulncheck clients platforms containers published kubernetes
+	+@.ci/stages releases race sim differential wan failover memory fuzz mutants govulncheck clients platforms containers published kubernetes
 
 
 ##@ The parts of make release-check, which also runs all of failover
 
 releases: linux ## upgrade from each release, and read its data; also run this after a change of a format or protocol
 	$(GO_TEST) -tags long,slow,releases -timeout 45m $(call only,$(call tests_in,$(wildcard cmd/e2e/release*_test.go cmd/e2e/upgrade*_test.go))) ./cmd/e2e
+
+memory: ## heavy loads must fit the memory that the manual asks for; MEMORY=tags runs one
+	$(MAKE) bench BENCH=memory
 
 race: cc ssh sshd curl ## run the targets test and long with the race detector
 	$(RACE) -tags long ./...

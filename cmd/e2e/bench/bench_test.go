@@ -75,6 +75,8 @@ func TestBench(t *testing.T) {
 	t.Run("idle-edges", b.idleEdges)
 	t.Run("git", b.git)
 	t.Run("git-monorepo", b.monorepo)
+	t.Run("git-many", b.manySmallVersions)
+	t.Run("memory", b.memoryLoads)
 	t.Run("catalog", b.catalog)
 	t.Run("search", b.search)
 	t.Run("dashboard", b.dashboard)
