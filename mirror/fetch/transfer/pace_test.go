@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/stall"
 	"modmirror/mirror/store/gate"
 	"modmirror/mirror/store/upkeep"
 )
@@ -150,7 +151,7 @@ func TestLowRateLimitEndsNoRefill(t *testing.T) {
 		defer cancel()
 
 		body := gate.Paced(ctx, strings.NewReader(strings.Repeat("x", size)), slow.paceRefill)
-		if n, err := io.Copy(io.Discard, gate.Reporting(ctx, body, size)); err != nil {
+		if n, err := io.Copy(io.Discard, stall.ReportingFile(ctx, body, 0, size)); err != nil {
 			t.Errorf("the pull ended after %d bytes: %v", n, err)
 		}
 	})
