@@ -31,6 +31,7 @@ type build struct {
 	publicSumDB bool   // whether GOSUMDB is the public database, and not the cluster's
 	through     entrance
 	start       time.Duration // counted from the beginning of the failure; may be negative
+	extraTime   time.Duration // extends buildLimit
 
 	// The result.
 	took    time.Duration
@@ -96,7 +97,7 @@ func (s *site) goGet(ctx context.Context, b *build) (isOlder bool, err error) {
 		sumDB = []string{"GOSUMDB=" + s.DB.Key(), "GONOSUMDB=" + harness.GitHost}
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, buildLimit)
+	ctx, cancel := context.WithTimeout(ctx, buildLimit+b.extraTime)
 	defer cancel()
 	cmd := b.through.clients.Command(ctx, "go", "get", "-x", b.want.Path+"@"+b.query)
 	cmd.Dir = dir
