@@ -167,16 +167,16 @@ func TestOwnerWithASlowUplink(t *testing.T) {
 
 func TestOwnerWhoseEndCannotBeForeseenFailsNoOtherZone(t *testing.T) {
 	for name, tt := range map[string]struct {
-		sendsSize bool
-		fastBytes int
+		sendsSize       bool
+		fastBytes, rate int // the rest needs 340 s at this rate
 	}{
-		"it slows down near the end": {true, 7 * mib},
-		"its source sends no size":   {false, 0},
+		"it slows down near the end": {true, 7 * mib, 3 * kib},
+		"its source sends no size":   {false, 0, 12 * kib},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withTransfers(t, func(s *transferSite) {
 				nodes := s.cluster("a1", "b1 --role=replica")
-				z := s.releaseOwnedBy(nodes[0], "example.com", tt.fastBytes+mib)
+				z := s.releaseOwnedBy(nodes[0], "example.com", tt.fastBytes+340*tt.rate)
 				s.sendZip = func(w http.ResponseWriter, r *http.Request, zip []byte, nth int) {
 					if nth > 1 {
 						sendRange(w, r, zip, nth)
@@ -186,7 +186,7 @@ func TestOwnerWhoseEndCannotBeForeseenFailsNoOtherZone(t *testing.T) {
 						w.Header().Set("Content-Length", fmt.Sprint(len(zip)))
 					}
 					w.Write(zip[:tt.fastBytes])
-					io.Copy(w, stalltest.SlowBody{Context: r.Context(), Data: bytes.NewReader(zip[tt.fastBytes:]), Rate: 3 * kib})
+					io.Copy(w, stalltest.SlowBody{Context: r.Context(), Data: bytes.NewReader(zip[tt.fastBytes:]), Rate: tt.rate})
 				}
 
 				if got := s.download(nodes[1], z); got != "200" {
