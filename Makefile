@@ -1,11 +1,14 @@
 # "make help" lists the targets of this file, and "make help-all" also those of the included files.
 # Each has its text after "##", and "##@" begins a group.
 
-# Each other set of flags compiles all dependencies again, so there are few: these, and QUICK_BUILD for tests.
+# Each other set of flags compiles all dependencies again, so builds, tests and packages share these.
 export CGO_ENABLED = 0
 # With less garbage collection, the compiler and the linker need about a sixth less CPU time for the same output.
 # Their low priority keeps them from delaying the tests that already run.
 BUILD_FLAGS = -trimpath '-toolexec=/usr/bin/env GOGC=400 GOMEMLIMIT=1GiB nice'
+# Only a debugger reads DWARF; stack traces and profiles do not. The standard library is compiled as usual, because the
+# programs that tests build share it.
+BUILD_FLAGS += -gcflags=all=-dwarf=false -gcflags=std=
 export GOFLAGS := $(filter-out $(BUILD_FLAGS),$(shell go env GOFLAGS)) $(BUILD_FLAGS)
 
 # No test asks a cloud's metadata address for the keys of a bucket.
@@ -33,7 +36,7 @@ package image release systemd containers published govulncheck deep release-chec
 ##@ Build and run
 
 build: ## build bin/modmirror
-	go build -ldflags '$(LDFLAGS)' -o bin/modmirror ./cmd/modmirror
+	go build -ldflags '-w $(LDFLAGS)' -o bin/modmirror ./cmd/modmirror
 
 serve: build ## run a mirror with the built-in defaults on localhost:3000
 	./bin/modmirror serve
@@ -83,16 +86,10 @@ image: linux build ## build the image with git and ssh (BASE=scratch: without), 
 IN_MEMORY = $(shell test "$$(df -Pk /dev/shm 2>/dev/null | awk 'NR == 2 { print $$4 }')" -gt 4194304 2>/dev/null && \
 	! grep -qs ' /dev/shm .*noexec' /proc/mounts && echo TMPDIR=/dev/shm)
 
-# Much of the time of tests goes into compiling. Without inlining and debug information, packages compile a third
-# faster. The standard library is compiled as usual, because the programs that tests build share it.
-QUICK_BUILD = GOFLAGS="$(GOFLAGS) '-gcflags=all=-l -dwarf=false' -gcflags=std="
-
-# PLAIN_TEST compiles as make build does. It is for tests that depend on speed, or that build packages for users.
-PLAIN_TEST = go test -vet=off -count=1
-GO_TEST = $(QUICK_BUILD) $(PLAIN_TEST)
+GO_TEST = go test -vet=off -count=1
 
 # With less garbage collection, the go command and the tests need less CPU time. The other targets keep the default.
-CACHED_TEST = GOGC=300 $(IN_MEMORY) $(QUICK_BUILD) go test -vet=off -p 4
+CACHED_TEST = GOGC=300 $(IN_MEMORY) go test -vet=off -p 4
 
 # tests_in returns the names of the tests in some files, and tagged the files in a folder that have exactly one build tag.
 # only makes the flag that selects some tests.

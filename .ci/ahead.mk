@@ -13,24 +13,21 @@ ahead/clouds:
 ahead/chart:
 	cd cmd/e2e/chart && $(QUICK_BUILD) $(COMPILE) -test .
 
-ahead/kubernetes-short ahead/plain:
-	$(COMPILE) ./cmd/modmirror
-
-ahead/slow: ahead/plain $(addprefix ahead/release-,$(firstword $(RELEASES)) $(ROLLBACK_RELEASES)) ;
+ahead/slow: $(addprefix ahead/release-,$(firstword $(RELEASES)) $(ROLLBACK_RELEASES)) ;
 
 ahead/race-cluster:
 	CGO_ENABLED=1 $(COMPILE) -race -test $(CLUSTER_PACKAGES)
 
 ahead/faults:
-	$(QUICK_BUILD) $(COMPILE) -tags faults ./cmd/modmirror
+	$(COMPILE) -tags faults ./cmd/modmirror
 
-ahead/systemd: ahead/plain $(addprefix ahead/release-,$(word 3,$(RELEASES)) $(ROLLBACK_RELEASES))
+ahead/systemd: $(addprefix ahead/release-,$(word 3,$(RELEASES)) $(ROLLBACK_RELEASES))
 	go run $(NFPM) --version
 	deploy/package/testimage.sh
 
 ahead/release-%:
 	source=$$(mktemp -d) && git archive $* | tar -x -C $$source && \
-		(cd $$source && $(QUICK_BUILD) $(COMPILE) ./cmd/modmirror); rm -rf $$source
+		(cd $$source && $(COMPILE) '-gcflags=modmirror/...=-l -dwarf=false' ./cmd/modmirror); rm -rf $$source
 
 # Unlike go build, this links nothing.
 COMPILE = go list -export -deps

@@ -3,13 +3,13 @@
 VULNDB_ZIP ?= https://vuln.go.dev/vulndb.zip
 
 real: build ## end-to-end tests against the public Go module proxy and sum.golang.org; VULNDB_ZIP=/FILE names a copy of the vulnerability database
-	MODMIRROR_REAL_BINARY=$(CURDIR)/bin/modmirror MODMIRROR_REAL_VULNDB='$(VULNDB_ZIP)' MODMIRROR_REAL_UPSTREAM='$(DEFAULT_UPSTREAM)' $(PLAIN_TEST) -tags real -v -timeout 40m ./cmd/e2e/real
-	$(PLAIN_TEST) -tags real -v -timeout 30m $(call only,$(call tests_in,$(call tagged,real,mirror/web/browse))) ./mirror/web/browse
+	MODMIRROR_REAL_BINARY=$(CURDIR)/bin/modmirror MODMIRROR_REAL_VULNDB='$(VULNDB_ZIP)' MODMIRROR_REAL_UPSTREAM='$(DEFAULT_UPSTREAM)' $(GO_TEST) -tags real -v -timeout 40m ./cmd/e2e/real
+	$(GO_TEST) -tags real -v -timeout 30m $(call only,$(call tests_in,$(call tagged,real,mirror/web/browse))) ./mirror/web/browse
 
 soak: linux ## mixed load for half an hour (SOAK=5m: shorter); then goroutines and memory must be within their bounds
-	$(PLAIN_TEST) -tags soak -v -timeout 90m ./cmd/e2e/soak
+	$(GO_TEST) -tags soak -v -timeout 90m ./cmd/e2e/soak
 
-BENCH_TEST = MODMIRROR_BENCH_BINARY=$(CURDIR)/bin/modmirror $(PLAIN_TEST) -tags bench -v
+BENCH_TEST = MODMIRROR_BENCH_BINARY=$(CURDIR)/bin/modmirror $(GO_TEST) -tags bench -v
 
 bench: linux build $(if $(BENCH),$(if $(findstring bucket,$(BENCH)),versitygw) $(if $(findstring zones,$(BENCH)),strace),versitygw strace) ## measure against nginx; BENCH=zips measures one part
 	VERSITYGW=$(CURDIR)/bin/versitygw $(BENCH_TEST) -timeout 75m -run '^TestBench$$/($(BENCH))$(if $(MEMORY),/$(MEMORY))' ./cmd/e2e/bench
@@ -21,21 +21,21 @@ bench-backup: linux build ## backup and restore, against cp -r of the same files
 	$(BENCH_TEST) -timeout 60m -run '^TestBenchBackup$$' ./cmd/e2e/bench
 
 bench-clouds: linux curl fake-gcs-server azurite ## 500 MB to and from the emulators of Google Cloud and Azure, against curl
-	$(EMULATORS) $(PLAIN_TEST) -tags clouds,bench -v -timeout 20m -run '^TestBenchTransfer$$' ./cmd/e2e/clouds
+	$(EMULATORS) $(GO_TEST) -tags clouds,bench -v -timeout 20m -run '^TestBenchTransfer$$' ./cmd/e2e/clouds
 
 bench-refill: linux build ## the time until a new node holds 100,000 versions (REFILL=10000: fewer), against copies of the files
 	REFILL=$(REFILL) $(BENCH_TEST) -timeout 100m -run '^TestBenchRefill$$' ./cmd/e2e/bench
 
 bench-wan: linux ## the cost of several datacenters, and of slow links (as root); BENCH=blob, rest, laptop, zone, edge or breaking measures one part
-	$(PLAIN_TEST) -tags wan,bench -v -run '^TestOwnSpeed$$' ./replicate/replicatetest/wannet
-	$(PLAIN_TEST) -tags wan,bench -v -timeout 20m -run '^TestBenchWAN$$/($(BENCH))' ./cmd/e2e/wan
-	$(PLAIN_TEST) -tags wan,bench -v -timeout 30m -parallel 5 -run '^TestBenchSlowLinks$$/($(BENCH))' ./cmd/e2e/wan
+	$(GO_TEST) -tags wan,bench -v -run '^TestOwnSpeed$$' ./replicate/replicatetest/wannet
+	$(GO_TEST) -tags wan,bench -v -timeout 20m -run '^TestBenchWAN$$/($(BENCH))' ./cmd/e2e/wan
+	$(GO_TEST) -tags wan,bench -v -timeout 30m -parallel 5 -run '^TestBenchSlowLinks$$/($(BENCH))' ./cmd/e2e/wan
 
 bench-failover: linux ip etcd strace ## the failover time against etcd, and elections under faults (as root); BENCH=freeze, faults, loss or busy measures one part
-	$(PLAIN_TEST) -tags wan,bench -v -timeout 30m -run '^TestBenchFailover$$/($(BENCH))' ./cmd/e2e/wan
+	$(GO_TEST) -tags wan,bench -v -timeout 30m -run '^TestBenchFailover$$/($(BENCH))' ./cmd/e2e/wan
 
 bench-migration: linux ## the migration of a private checksum database with 100,000 records
-	$(PLAIN_TEST) -tags bench -v -timeout 20m -run '^TestBenchMigration$$' ./cmd/e2e/bench
+	$(GO_TEST) -tags bench -v -timeout 20m -run '^TestBenchMigration$$' ./cmd/e2e/bench
 
 bench-scrub: linux ## the repair time of a damaged blob, and the speed and idle cost of the scrubber
-	$(PLAIN_TEST) -tags bench -v -timeout 20m -run '^TestBenchScrub$$' ./cmd/e2e/bench
+	$(GO_TEST) -tags bench -v -timeout 20m -run '^TestBenchScrub$$' ./cmd/e2e/bench

@@ -5,9 +5,9 @@
 TAGS = alerts,bench,browser,clients,clouds,containers,govulncheck,kubernetes,long,mutants,platforms,published,real,releases,s3,slow,soak,systemd,wan
 FAULT_TESTS = $$(go list -tags faults -f '{{range .TestGoFiles}}cmd/e2e/faults/{{.}} {{end}}' ./cmd/e2e/faults)
 
-# Both tools read compiled packages, which the tests then share. Staticcheck itself is compiled for speed.
-VET = $(QUICK_BUILD) go vet
-STATICCHECK = $(QUICK_BUILD) go run -gcflags=all= honnef.co/go/tools/cmd/staticcheck@v0.8.2
+# Both tools read compiled packages, which the tests then share. Staticcheck itself always gets inlining, for speed.
+VET = go vet
+STATICCHECK = go run -gcflags=all=-dwarf=false -gcflags=std= honnef.co/go/tools/cmd/staticcheck@v0.8.2
 
 check: format ## gofmt, go vet and staticcheck, with all build tags, and whether go.mod is tidy
 	go mod tidy -diff
@@ -45,7 +45,6 @@ slow: linux balancers squid ## upgrades and rollbacks with three releases, which
 	$(GO_TEST) -tags long,slow -timeout 20m $(call only,$(call tests_in,$(call tagged,slow,cmd/e2e))) ./cmd/e2e
 	$(GO_TEST) ./mirror/store ./mirror/base/disk
 
-# The race detector needs a build of its own anyway, and pays for each call that is not inlined.
 RACE = $(IN_MEMORY) CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 go test -race -vet=off -parallel 3 -timeout 40m
 CLUSTER_PACKAGES = ./cmd/internal/server ./cmd/internal/server/membership ./mirror ./mirror/fetch/... ./mirror/store/... \
 	./replicate/... ./sumdb/...
@@ -78,7 +77,7 @@ clouds: linux fake-gcs-server azurite ## test buckets on Google Cloud and Azure 
 	$(IN_MEMORY) $(EMULATORS) $(GO_TEST) -tags clouds -parallel 10 -timeout 10m ./cmd/e2e/clouds
 
 chart: linux promtool ## render the Helm chart, and check it against the Kubernetes types
-	cd cmd/e2e/chart && $(STATICCHECK) . && $(QUICK_BUILD) go test -count=1 -parallel 8 -timeout 15m .
+	cd cmd/e2e/chart && $(QUICK_BUILD) $(STATICCHECK) . && $(QUICK_BUILD) go test -count=1 -parallel 8 -timeout 15m .
 
 KUBERNETES = $(CURDIR)/bin/kubernetes
 KUBERNETES_TEST = KUBERNETES_TOOLS=$(KUBERNETES)/tools $(GO_TEST) -tags kubernetes -parallel 4 \
@@ -99,7 +98,7 @@ WITH_IMAGE = .ci/with-docker deploy/package/testimage.sh
 
 systemd: linux build prometheus ## the packages and the tutorial, in containers (as root)
 	@$(PACKAGE) bin/dist $$(go env GOARCH)
-	$(WITH_IMAGE) $(PLAIN_TEST) -tags systemd -parallel 3 -timeout 30m ./cmd/e2e/systemd
+	$(WITH_IMAGE) $(GO_TEST) -tags systemd -parallel 3 -timeout 30m ./cmd/e2e/systemd
 
 failover: linux ip balancers ## run builds during short failures and on half-broken networks (Linux, as root); SEED, KINDS and BUILDS select them
 	$(GO_TEST) -tags wan -v -timeout 75m ./cmd/e2e/failover \

@@ -50,11 +50,11 @@ differential: ## compare the mirror with GOPROXY=direct, and remote sites with t
 # It needs network namespaces and TUN devices, and a test says what is missing. Without the race detector, as faults.
 # The tests mostly wait, and a process has one network at a time, so each test gets a process, and two run at once.
 wan: linux ip ## nine nodes in three zones: zone outages, partitions and packet loss (Linux, as root)
-	$(PLAIN_TEST) -tags wan ./replicate/replicatetest/wannet
+	$(GO_TEST) -tags wan ./replicate/replicatetest/wannet
 	@$(MAKE) -j2 -O $(addprefix wan/,$(sort $(call tests_in,$(call tagged,wan,cmd/e2e/wan))))
 
 wan/%:
-	$(PLAIN_TEST) -tags wan -timeout 20m $(call only,$*) ./cmd/e2e/wan
+	$(GO_TEST) -tags wan -timeout 20m $(call only,$*) ./cmd/e2e/wan
 
 VULNDB = https://vuln.go.dev
 
@@ -80,14 +80,14 @@ platforms: linux wine qemu ## run the Windows and arm64 binaries under Wine and 
 	GOOS=windows $(QUICK_BUILD) go build -o bin/platforms/go.exe cmd/go
 	$(GO_TEST) -tags platforms -timeout 20m ./cmd/e2e/platforms
 	GOOS=darwin GOARCH=arm64 $(QUICK_BUILD) go build -o bin/platforms/modmirror-darwin ./cmd/modmirror
-	GOOS=darwin GOARCH=arm64 $(VET) -tags alerts,browser,govulncheck,long,mutants,real,s3 ./...
+	GOOS=darwin GOARCH=arm64 $(QUICK_BUILD) $(VET) -tags alerts,browser,govulncheck,long,mutants,real,s3 ./...
 
 containers: linux build compose ssh ## the images and the compose file, with private modules (as root)
-	$(WITH_IMAGE) $(PLAIN_TEST) -tags containers -timeout 15m ./cmd/e2e/release
+	$(WITH_IMAGE) $(GO_TEST) -tags containers -timeout 15m ./cmd/e2e/release
 
 published: linux ssh skopeo ## install from make release, build it a second time, and run docker build on a clone (as root)
 	$(MAKE) release DIST=bin/release ARCHS=$$(go env GOARCH)
-	$(WITH_IMAGE) $(PLAIN_TEST) -tags published -timeout 60m ./cmd/e2e/release
+	$(WITH_IMAGE) $(GO_TEST) -tags published -timeout 60m ./cmd/e2e/release
 
 kubernetes: kubernetes-files ssh ## all procedures of docs/kubernetes.md, an upgrade and lost workers on a real Kubernetes (as root, with micromamba)
 	for commit in $(word 7,$(RELEASES)) $(ROLLBACK_RELEASES); do \

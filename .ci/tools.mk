@@ -72,6 +72,9 @@ kubelet-programs: ip mmdebstrap
 	@$(call need,$(call have,openssl),openssl)
 	@$(call need,ldd /bin/busybox 2>&1 | grep -q 'not a dynamic',busybox-static)
 
+# Code compiles faster without inlining. That pays for programs that share little with make build.
+QUICK_BUILD = GOFLAGS="$(GOFLAGS) '-gcflags=all=-l -dwarf=false' -gcflags=std="
+
 VERSITYGW_PACKAGE = github.com/versity/versitygw/cmd/versitygw
 FAKE_GCS_PACKAGE = github.com/fsouza/fake-gcs-server
 

@@ -102,9 +102,10 @@ func buildCommit(commit string) (bin string, err error) {
 		return "", err
 	}
 
-	// These are the flags of QUICK_BUILD in the Makefile, so all targets share one compilation.
+	// These are the flags of .ci/ahead.mk, and for the dependencies those of make build.
 	bin = filepath.Join(dir, "modmirror")
-	cmd := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-gcflags=all=-l -dwarf=false", "-gcflags=std=",
+	cmd := exec.Command("go", "build", "-trimpath", "-buildvcs=false",
+		"-gcflags=all=-dwarf=false", "-gcflags=modmirror/...=-l -dwarf=false", "-gcflags=std=",
 		"-ldflags", "-w -X main.version=old", "-o", bin, "./cmd/modmirror")
 	cmd.Dir = dir
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")

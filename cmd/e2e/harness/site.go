@@ -262,7 +262,8 @@ func (s *Site) UsePlainBinary() {
 
 var buildPlain = sync.OnceValues(func() (string, error) {
 	bin := filepath.Join(binDir(), "plain", "modmirror")
-	cmd := exec.Command("go", "build", "-gcflags=all=", "-ldflags=-s -w", "-o", bin, "modmirror/cmd/modmirror")
+	cmd := exec.Command("go", "build", "-gcflags=all=-dwarf=false", "-gcflags=std=", // as make build
+		"-ldflags=-s -w", "-o", bin, "modmirror/cmd/modmirror")
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("go build: %w\n%s", err, out)
