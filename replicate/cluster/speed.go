@@ -119,14 +119,22 @@ func isStarting(s peer.Seen) bool {
 
 // slowReason returns the reason why a peer is considered slow, or "" if it is not.
 func slowReason(status Status, seen peer.Seen) string {
+	if why := stuckReason(status, seen); why != "" || seen.Last < slowResponseTime {
+		return why
+	}
+	return fmt.Sprintf("it responds after %v", seen.Last.Round(100*time.Millisecond))
+}
+
+// stuckReason returns the reason to abandon a running request to a peer, or "". One late status is
+// none: a download may have filled this zone's own link, and a second download would share it.
+// If the peer's link is the slow one, the peer reports that; see [Speed.Slow].
+func stuckReason(status Status, seen peer.Seen) string {
 	quiet := time.Since(seen.At)
 	switch {
 	case status.Slow != "":
 		return status.Slow
 	case quiet >= slowStatusAge:
 		return fmt.Sprintf("it has sent no status for %v", quiet.Round(time.Second))
-	case seen.Last >= slowResponseTime:
-		return fmt.Sprintf("it responds after %v", seen.Last.Round(100*time.Millisecond))
 	}
 	return ""
 }
@@ -138,7 +146,7 @@ func (o *Owners) whileOwner(ctx context.Context, m peer.Member, key string) (con
 	alive, cancelAlive := o.members.WhileAlive(ctx, m)
 	owned, cancel := o.members.cancelWhen(alive, func() error {
 		status, seen, _ := o.members.LastStatus(m.ID)
-		why := slowReason(status, seen)
+		why := stuckReason(status, seen)
 
 		// If this node has lost the source too, its own attempt could fail at once, while the
 		// request at m may still outlast the outage.

@@ -83,6 +83,29 @@ func TestWhileTurn(t *testing.T) {
 	})
 }
 
+func TestLateStatusEndsNoRunningRequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fakeCluster{}
+		f.add("b1", 0, Status{Fetches: true})
+		f.seen[0].Last = 2 * slowResponseTime
+		owners := &Owners{
+			members:       f.members(),
+			fetches:       func() bool { return true },
+			checkSpeed:    func() error { return nil },
+			checkUpstream: func(string) error { return nil },
+		}
+
+		began := time.Now()
+		ctx, cancel := owners.whileOwner(t.Context(), owners.members.Others()[0], "key")
+		defer cancel()
+		<-ctx.Done()
+
+		if waited := time.Since(began); waited < slowStatusAge {
+			t.Errorf("the request ended after %v (%v), want %v without a status", waited, context.Cause(ctx), slowStatusAge)
+		}
+	})
+}
+
 // A request to an owner that has lost its source would hang until it times out, and the client
 // would get an outdated list although other nodes reach the source.
 func TestWaitEndsIfOwnerLosesSource(t *testing.T) {
