@@ -141,9 +141,7 @@ func (s *httpSource) open(ctx context.Context, q request) (*response, error) {
 	began := time.Now()
 	send := func(ctx context.Context) (*response, error) {
 		q := q
-		if time.Since(began) > rangeWait {
-			q.offset = 0
-		}
+		q.offset = q.offsetAfter(time.Since(began))
 		if s.login != nil {
 			return s.sendWithLogin(ctx, q)
 		}
@@ -257,6 +255,9 @@ func (s *httpSource) roundTrip(ctx context.Context, q request, login credential.
 		return nil, s.requestError(ctx, requestURL, err)
 	}
 
+	if len(resp.TransferEncoding) > 0 {
+		resp.Body = chunkedBody{resp.Body}
+	}
 	b := stall.WatchBody(reqCtx, cancel, resp.Body, s.idleTimeout(q))
 
 	start, size, ok := rangeOf(resp, q)
@@ -278,6 +279,14 @@ func (s *httpSource) roundTrip(ctx context.Context, q request, login credential.
 		start:       start,
 		body:        b,
 	}, nil
+}
+
+// chunkedBody reads a chunked HTTP/1.1 response in small steps. Within a chunk, net/http returns only
+// when the buffer is full, so with a large buffer a slow source would look silent.
+type chunkedBody struct{ io.ReadCloser }
+
+func (b chunkedBody) Read(p []byte) (int, error) {
+	return b.ReadCloser.Read(p[:min(len(p), 8*stall.MinRate)])
 }
 
 // responseError returns the error for a response whose status is not 200.

@@ -27,7 +27,8 @@ import (
 //
 //	a request with Range gets          Range is omitted
 //	a final error, such as 404         at once; see [httpSource.sendOnce]
-//	no response                        in the duplicates that [retry.Send] sends after rangeWait
+//	no response                        in the duplicates that [retry.Send] sends after rangeWait,
+//	                                   unless it has worked
 //	an error that shows an outage      in the last attempt
 //	any other error                    in the next attempt, once; then in the last attempt
 
@@ -71,7 +72,8 @@ type rangeState int
 const (
 	rangeUntried rangeState = iota
 	rangeSuspect            // it may have caused the last failure
-	rangeCleared            // it has worked, or a request without it has failed too
+	rangeCleared            // a request without it has failed too, or the source ignores it
+	rangeWorks              // it has brought progress
 )
 
 // rangeChoice decides which requests of one download have a Range header.
@@ -92,28 +94,42 @@ func (c *rangeChoice) doRequest(ctx context.Context, src source, m *metrics, q r
 		return doRequest(ctx, src, m, q, use)
 	}
 	if c.states[src] != rangeSuspect && !c.isLastAttempt {
-		q.offset = kept
+		q.offset, q.trustsRange = kept, c.states[src] == rangeWorks
 	}
 
 	began, received := time.Now(), int64(0)
 	err := doRequest(ctx, src, m, q, func(body io.Reader, size int64) error {
-		c.isUseless, c.wasOmitted = q.resume.Start == 0, q.offset == 0
+		c.isUseless = q.resume.Start == 0
+		c.wasOmitted = c.isUseless && q.offsetAfter(time.Since(began)) == 0
 		counted := &io.LimitedReader{R: body, N: math.MaxInt64}
 		defer func() { received = math.MaxInt64 - counted.N }()
 		return use(counted, size)
 	})
+	if received == 0 && showsOutage(err) {
+		c.isUseless = false // an outage says nothing about Range
+	}
 	if retry.Of(err) == nil || errors.As(err, new(throttledError)) {
 		return err
 	}
 
 	c.hasFailed = !stall.IsProgress(received, time.Since(began))
 	switch {
+	case !c.hasFailed && !c.isUseless:
+		c.states[src] = rangeWorks
 	case !c.hasFailed || q.offset == 0:
 		c.states[src] = rangeCleared
 	case c.states[src] == rangeUntried && !showsOutage(err):
 		c.states[src] = rangeSuspect
 	}
 	return err
+}
+
+// offsetAfter returns the offset for a duplicate of q that is sent after some time without a response.
+func (q request) offsetAfter(waited time.Duration) int64 {
+	if waited > rangeWait && !q.trustsRange {
+		return 0
+	}
+	return q.offset
 }
 
 // showsOutage reports whether err is a failed dial, a timeout, or the status of a busy or absent server.

@@ -40,6 +40,8 @@ type request struct {
 	ranges *rangeChoice     // set together with resume
 	offset int64            // the position from which a Range header requests the file, or 0 for none
 
+	trustsRange bool // Range has worked at this source
+
 	// timeShare is how much of the remaining time this upstream may use, or 0 for no limit. It is
 	// ignored if lastResort is set.
 	timeShare time.Duration

@@ -6,9 +6,12 @@ import (
 	"archive/zip"
 	"bytes"
 	"fmt"
+	"maps"
 	"net/http"
+	"net/http/httptest"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -118,6 +121,56 @@ func TestResumeAtAnyKindOfSource(t *testing.T) {
 				}
 				s.wantRanges("whole " + tt.want)
 				s.wantNoAlarm()
+			})
+		})
+	}
+}
+
+// Each step handles one request. A "break" sends half of the requested bytes, and after a "pause",
+// the requests of 30 s get no response.
+func TestOutageAfterBreaksKeepsTheBytes(t *testing.T) {
+	for _, script := range []string{"break 500 break 503", "break break pause"} {
+		t.Run(script, func(t *testing.T) {
+			withTransfers(t, func(s *transferSite) {
+				z, steps := s.release("example.com/m", mib), strings.Fields(script)
+				var pauseEnd atomic.Int64
+
+				s.sendZip = func(w http.ResponseWriter, r *http.Request, zip []byte, nth int) {
+					step := ""
+					if nth <= len(steps) {
+						step = steps[nth-1]
+					}
+
+					switch step {
+					case "break":
+						whole := httptest.NewRecorder()
+						sendRange(whole, r, zip, nth)
+						maps.Copy(w.Header(), whole.Header())
+						w.WriteHeader(whole.Code)
+						abortHalfway(w, whole.Body.Bytes())
+					case "500":
+						w.WriteHeader(http.StatusInternalServerError)
+						return
+					case "503":
+						w.WriteHeader(http.StatusServiceUnavailable)
+						return
+					case "pause":
+						pauseEnd.Store(time.Now().Add(30 * time.Second).UnixNano())
+					}
+
+					if time.Now().UnixNano() < pauseEnd.Load() {
+						<-r.Context().Done()
+						return
+					}
+					sendRange(w, r, zip, nth)
+				}
+
+				if got := s.download(s.single(), z); got != "200" {
+					s.t.Errorf("download = %s, want 200", got)
+				}
+				if all := s.zipRequests(); all[len(all)-1].byteRange == "" {
+					s.t.Errorf("the last of the requests %v has no Range", all)
+				}
 			})
 		})
 	}

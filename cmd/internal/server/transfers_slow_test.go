@@ -171,7 +171,7 @@ func TestOwnerWhoseEndCannotBeForeseenFailsNoOtherZone(t *testing.T) {
 		fastBytes, rate int // the rest needs 340 s at this rate
 	}{
 		"it slows down near the end": {true, 7 * mib, 3 * kib},
-		"its source sends no size":   {false, 0, 12 * kib},
+		"its source sends no size":   {false, 0, 3 * kib},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withTransfers(t, func(s *transferSite) {
