@@ -24,16 +24,20 @@ const (
 	// zipping is the making of a zip, which includes one scan. The rest takes a few MiB.
 	zipping
 	// walking is a git process that reads a history. It must not queue behind zips, because the guard
-	// waits only briefly for a commit, and a failed fetch holds up all others of its clone.
+	// waits only briefly for a commit.
 	walking
+	// checking is git fsck after a failed fetch. An outage of one host starts many, which must not
+	// delay the repositories of other hosts.
+	checking
 )
 
 // workSlots has the slots for each kind of work.
-type workSlots [3]task.Semaphore
+type workSlots [4]task.Semaphore
 
 const (
 	maxScans, maxScansOfClone = 3, 2
 	maxZips, maxZipsOfClone   = 12, 6
+	maxChecks                 = 2
 )
 
 func newWorkSlots(scans, zips int) workSlots {
@@ -41,6 +45,7 @@ func newWorkSlots(scans, zips int) workSlots {
 		scanning: make(task.Semaphore, scans),
 		zipping:  make(task.Semaphore, zips),
 		walking:  make(task.Semaphore, scans),
+		checking: make(task.Semaphore, maxChecks),
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"golang.org/x/mod/module"
+	"golang.org/x/sync/semaphore"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/fairshare"
@@ -148,6 +149,22 @@ func TestHeavyGitWorkWaitsItsTurn(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestReadersDoNotQueueBehindFetchOfDamagedClone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := reposOfOneNode(1)[0]
+		r.fetching, r.cloneLock = make(task.Semaphore, 1), semaphore.NewWeighted(exclusive)
+		r.fetching.TryAcquire()
+		r.cloneLock.TryAcquire(shared)
+
+		go r.removeDamaged(t.Context(), 0, errDamaged)
+		synctest.Wait()
+
+		if !r.cloneLock.TryAcquire(shared) {
+			t.Error("a reader would wait for the fetch")
+		}
+	})
 }
 
 func TestLargeFileKeepsItsLineEndings(t *testing.T) {

@@ -34,6 +34,13 @@ func (r *repo) retryIfDamaged(ctx context.Context, f func() error) error {
 // before the damage was found. If it has changed, another request has already deleted the clone,
 // and removeDamaged does nothing.
 func (r *repo) removeDamaged(ctx context.Context, generation int, cause error) error {
+	// Readers queue behind a wait for the exclusive lock, with slots of the node. So that wait must
+	// not include a fetch.
+	if !r.fetching.Acquire(ctx) {
+		return cause
+	}
+	defer r.fetching.Release()
+
 	if err := r.lockClone(ctx, exclusive); err != nil {
 		return err
 	}
@@ -85,7 +92,7 @@ func (r *repo) repair(ctx context.Context, err error) bool {
 
 // isDamaged reports whether the clone lacks objects that its refs need. It contacts no server.
 func (r *repo) isDamaged(ctx context.Context) bool {
-	end, err := r.beginWork(ctx, walking)
+	end, err := r.beginWork(ctx, checking)
 	if err != nil {
 		return false
 	}
