@@ -14,6 +14,8 @@ type vulnDB struct {
 	archive  *bytes.Reader
 	files    map[string]member
 	contents func() (*contents, error) // parses the indexes on first use
+
+	compressing sync.Mutex // held while a filtered index is compressed
 }
 
 // keepVulnDB copies the zip of a vulnerability database into memory so that it can be served. The

@@ -2,6 +2,7 @@ package advisory
 
 import (
 	"archive/zip"
+	"bytes"
 	"cmp"
 	"compress/gzip"
 	"encoding/json"
@@ -135,7 +136,11 @@ func (v vulnView) hides(file string) bool {
 }
 
 func (v vulnView) visible(rows []vulnRow) []vulnRow {
-	return slices.DeleteFunc(slices.Clone(rows), func(r vulnRow) bool { return v.hides(r.file()) })
+	isHidden := func(r vulnRow) bool { return v.hides(r.file()) }
+	if !slices.ContainsFunc(rows, isHidden) {
+		return rows
+	}
+	return slices.DeleteFunc(slices.Clone(rows), isHidden)
 }
 
 // filteredIndex returns the contents of an index file, minus the advisories that this client may
@@ -180,8 +185,19 @@ func (v vulnView) writeGzip(w io.Writer, file string) error {
 		return v.files[file].writeGzip(w, v.archive)
 	}
 
-	z, _ := gzip.NewWriterLevel(w, gzip.BestSpeed) // the level is valid
-	return cmp.Or(json.NewEncoder(z).Encode(index), z.Close())
+	// Each run of govulncheck requests an index. Compressing it takes over 1 MB, which a waiting or
+	// slow client must not hold.
+	var compressed bytes.Buffer
+	v.compressing.Lock()
+	z, _ := gzip.NewWriterLevel(&compressed, gzip.BestSpeed) // the level is valid
+	err := cmp.Or(json.NewEncoder(z).Encode(index), z.Close())
+	v.compressing.Unlock()
+	if err != nil {
+		return err
+	}
+
+	_, err = compressed.WriteTo(w)
+	return err
 }
 
 // writeZip writes a zip of all files that the client may see. The zip is not compressed, because
