@@ -12,6 +12,7 @@ import (
 
 	"modmirror/cmd/e2e/harness"
 	"modmirror/mirror/mirrortest/poll"
+	"modmirror/mirror/upstream/git/gittest"
 )
 
 func TestPrivateCheckReportsMovedTag(t *testing.T) {
@@ -25,6 +26,16 @@ func TestPrivateCheckReportsMovedTag(t *testing.T) {
 
 	h.Git("team/lib.git", nil, "tag", "--force", "v1.0.0", "v1.1.0")
 	g.WantContains(check(), "v1.0.0 was moved from", "require that one")
+}
+
+func TestPrivateCheckFailsIfLatestVersionHasNoValidZip(t *testing.T) {
+	t.Parallel()
+	g, h := newAirGap(t), gittest.New(t)
+	files := map[string]string{"go.mod": "module " + gitLib + "\n", "a.txt": "a", "A.txt": "A"}
+	h.Create("team/lib.git", gittest.Commit{Files: files, Tags: []string{"v1.0.0"}})
+
+	report := g.wantExit(1, "private", "check", gitLib, gitLibConfig(g.Company, h))
+	g.WantContains(report, "A.txt", "clients cannot get v1.0.0")
 }
 
 func TestPrivateCheckFailsIfNodeDoesNotListStoredVersions(t *testing.T) {

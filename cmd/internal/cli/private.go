@@ -226,7 +226,7 @@ func checkLatest(ctx context.Context, source *upstream.Private, path string, has
 	}
 
 	if isGit {
-		warnOfLFS(ctx, source, mv, row)
+		return checkZip(ctx, source, mv, row)
 	}
 	return nil
 }
@@ -248,8 +248,8 @@ func checkOldProxy(ctx context.Context, source *upstream.Private, path string, r
 	return nil
 }
 
-// warnOfLFS adds a warning if the zip of mv shows that its repository uses Git LFS.
-func warnOfLFS(ctx context.Context, source *upstream.Private, mv module.Version, row rowFunc) {
+// checkZip fails if the files of mv make no valid zip, and warns if its repository uses Git LFS.
+func checkZip(ctx context.Context, source *upstream.Private, mv module.Version, row rowFunc) error {
 	var use lfs.Use
 	err := source.Fetch(ctx, mv, artifact.Zip, nil, func(body io.Reader, _ int64, _ string) error {
 		f, err := os.CreateTemp("", "modmirror-check-")
@@ -266,6 +266,10 @@ func warnOfLFS(ctx context.Context, source *upstream.Private, mv module.Version,
 		return err
 	})
 
+	if errors.Is(err, artifact.ErrNoZip) {
+		return fmt.Errorf("%w\nThe source works, but clients cannot get %s. Fix its files, and tag a new version", err, mv.Version)
+	}
+
 	if err != nil {
 		row("warning", "the zip of %s cannot be checked: %v", mv.Version, err)
 	} else if file := cmp.Or(use.Pointer, use.Attributes); file != "" {
@@ -273,6 +277,7 @@ func warnOfLFS(ctx context.Context, source *upstream.Private, mv module.Version,
 			"written with git-lfs or Athens do not match those. Import the existing versions before any client "+
 			"requests them; see docs/migrate.md#git-lfs", mv.Version, file)
 	}
+	return nil
 }
 
 // explainSource adds troubleshooting advice to an error from fetching a private module.
