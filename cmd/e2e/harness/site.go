@@ -250,7 +250,7 @@ func (s *Site) UpstreamRequests(part string) int {
 }
 
 // UsePlainBinary makes the site use a regular build of modmirror, which avoids the memory and CPU
-// overhead of the race detector and of compiler flags in GOFLAGS.
+// overhead of the race detector.
 func (s *Site) UsePlainBinary() {
 	s.T.Helper()
 	bin, err := buildPlain()
@@ -262,8 +262,7 @@ func (s *Site) UsePlainBinary() {
 
 var buildPlain = sync.OnceValues(func() (string, error) {
 	bin := filepath.Join(binDir(), "plain", "modmirror")
-	cmd := exec.Command("go", "build", "-gcflags=all=-dwarf=false", "-gcflags=std=", // as make build
-		"-ldflags=-s -w", "-o", bin, "modmirror/cmd/modmirror")
+	cmd := exec.Command("go", "build", "-ldflags=-s -w", "-o", bin, "modmirror/cmd/modmirror")
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("go build: %w\n%s", err, out)

@@ -29,8 +29,7 @@ func TestOrdinaryBuildHasNoTrace(t *testing.T) {
 		return b
 	}
 
-	// Only inlining removes the empty functions, and the Makefile turns it off for tests.
-	plain, faulty := build("-gcflags=all="), build("-tags", "faults")
+	plain, faulty := build(), build("-tags", "faults")
 
 	// The symbol of a method such as Catalog.storedInfo is no trace of the point log.stored.
 	plain = bytes.ReplaceAll(plain, []byte(".Catalog."), []byte(" "))
