@@ -88,6 +88,7 @@ type Quorum struct {
 	// member with a broken link can be removed.
 	Unlinked        int  // writers that must be left out for the rest to reach each other
 	OthersMayCommit bool // the counting node cannot commit, but the cause may be its own links
+	Leaderless      bool // the counting node knows no leader
 }
 
 // Add counts one voter.
@@ -149,9 +150,11 @@ func (q Quorum) String() string {
 	case q.LacksWriters():
 		return s + ": too few can write, nothing new is committed"
 	case spare < 0:
-		return s + ": NO QUORUM, nothing new is committed"
+		return s + ": NO QUORUM, this node cannot commit"
 	case spare <= q.Unlinked:
 		return s + ": no more may fail"
+	case q.Leaderless:
+		return s + ": there is no leader"
 	default:
 		return s + fmt.Sprintf(": %d more may fail", spare-q.Unlinked)
 	}

@@ -14,7 +14,7 @@ func (c Cluster) summary() (layout.State, string) {
 	quorum, unreachable := c.Voters/2+1, c.countUnreachable()
 	withoutQuorum := "Stored modules are served, but new versions are not committed: "
 	if c.PassThrough && c.countAffected(problem.UpstreamDown) == 0 {
-		withoutQuorum = "Stored modules and new public versions are served, but nothing is committed: "
+		withoutQuorum = "Stored modules and new public versions are served, but this node cannot commit: "
 	}
 
 	switch {

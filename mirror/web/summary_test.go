@@ -43,7 +43,7 @@ func TestSentence(t *testing.T) {
 		{edit(5, func(c *Cluster) { kill(c); c.Unlinked = 1 }), layout.Warn, "1 of 5 nodes does not respond. Stored modules are served, and another voter failure would lose the quorum."},
 		{edit(3, func(c *Cluster) { c.OthersMayCommit = true; has(problem.Quorum)(c) }), layout.Bad, "Stored modules are served, but this node has no working link to the leader or to a quorum."},
 		{edit(3, func(c *Cluster) { c.Alive = 1; has(problem.Quorum)(c) }), layout.Bad, "Stored modules are served, but new versions are not committed: 1 of 3 voters respond, and 2 are needed."},
-		{edit(3, func(c *Cluster) { c.PassThrough = true; has(problem.Quorum)(c) }), layout.Bad, "Stored modules and new public versions are served, but nothing is committed: the cluster has no leader."},
+		{edit(3, func(c *Cluster) { c.PassThrough = true; has(problem.Quorum)(c) }), layout.Bad, "Stored modules and new public versions are served, but this node cannot commit: the cluster has no leader."},
 		{edit(3, has(problem.Quorum)), layout.Bad, "Stored modules are served, but new versions are not committed: the cluster has no leader."},
 		{edit(3, has(problem.UpstreamDown, "a", "b", "c")), layout.Warn, "The upstream is unreachable. Only stored modules are served."},
 		{edit(3, has(problem.UpstreamDown, "a")), layout.Warn, "1 of 3 nodes cannot reach the upstream. Stored modules are served."},

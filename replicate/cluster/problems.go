@@ -102,7 +102,7 @@ func quorumProblems(v View) problem.List {
 		p.Cause = v.NameOf(v.From) + " cannot commit, because it has no working link to the leader or to a quorum"
 		p.Remedy = "check firewalls and the MTU, and run modmirror cluster status on the other voters"
 	case q.Voters > 0 && q.IsLost():
-		p.Cause = fmt.Sprintf("nothing new is committed through %s, because it cannot reach %d of %s",
+		p.Cause = fmt.Sprintf("%s cannot commit, because it cannot reach %d of %s",
 			v.NameOf(v.From), q.Voters-q.Alive, units.Count(q.Voters, "voter"))
 		p.Remedy = "start them, check firewalls and the MTU, or see modmirror cluster recover if they are lost permanently"
 	case q.Voters > 1 && q.LacksWriters():

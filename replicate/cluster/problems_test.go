@@ -107,7 +107,7 @@ func TestLostQuorumIsOneSentenceAndAnAction(t *testing.T) {
 		{ID: "c", Name: "n3", Voter: true},
 	}}
 
-	const want = "nothing new is committed through n1, because it cannot reach 2 of 3 voters: n2 (timed out), n3; " +
+	const want = "n1 cannot commit, because it cannot reach 2 of 3 voters: n2 (timed out), n3; " +
 		"start them, check firewalls and the MTU, or see modmirror cluster recover if they are lost permanently"
 	if got := strings.Join(findProblems(v).Public().Lines(), "\n"); got != want {
 		t.Errorf("clients read %q, want %q", got, want)

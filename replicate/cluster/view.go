@@ -129,7 +129,8 @@ func (v View) Quorum() (q Quorum) {
 	}
 
 	q.Unlinked = len(writers) - largestLinkedGroup(writers)
-	q.OthersMayCommit = (q.Spare() < 0 || v.Leader == "") && v.othersMayCommit(q)
+	q.Leaderless = v.Leader == ""
+	q.OthersMayCommit = (q.Spare() < 0 || q.Leaderless) && v.othersMayCommit(q)
 	return q
 }
 

@@ -19,19 +19,28 @@ func TestQuorum(t *testing.T) {
 		"VV":    "2 voters, 2 alive; the quorum is 2: no more may fail",
 		"VVVn":  "3 voters, 3 alive; the quorum is 2: 1 more may fail",
 		"VVv":   "3 voters, 2 alive; the quorum is 2: no more may fail",
-		"Vvvn":  "3 voters, 1 alive; the quorum is 2: NO QUORUM, nothing new is committed",
+		"Vvvn":  "3 voters, 1 alive; the quorum is 2: NO QUORUM, this node cannot commit",
 		"VVr":   "3 voters, 3 alive, 1 cannot write; the quorum is 2: no more may fail",
 		"Vvr":   "3 voters, 2 alive, 1 cannot write; the quorum is 2: too few can write, nothing new is committed",
 		"VVVV":  "4 voters, 4 alive; the quorum is 3: 1 more may fail",
 		"VVVVV": "5 voters, 5 alive; the quorum is 3: 2 more may fail",
 	} {
-		var v View
+		v := View{Leader: "a"}
 		for _, c := range what {
 			v.Nodes = append(v.Nodes, MemberView{Voter: c != 'n', Alive: c != 'v', CannotWrite: c == 'r'})
 		}
 		if got := v.Quorum().String(); got != want {
 			t.Errorf("%s: %s, want %s", what, got, want)
 		}
+	}
+}
+
+func TestClusterWithoutLeaderPromisesNoToleratedFailure(t *testing.T) {
+	voter := MemberView{Voter: true, Alive: true}
+	v := View{Nodes: []MemberView{voter, voter, voter}}
+
+	if got, want := v.Quorum().String(), "3 voters, 3 alive; the quorum is 2: there is no leader"; got != want {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }
 

@@ -66,9 +66,9 @@ func TestPrintCluster(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := `cluster C, term 7, as a sees it
-3 voters, 1 alive; the quorum is 2: NO QUORUM, nothing new is committed
+3 voters, 1 alive; the quorum is 2: NO QUORUM, this node cannot commit
 feature level 1; 2 is waiting for: b (v1) supports level 1
-! nothing new is committed through a, because it cannot reach 2 of 3 voters: c, b (refused); start them, check firewalls and the MTU, or see modmirror cluster recover if they are lost permanently
+! a cannot commit, because it cannot reach 2 of 3 voters: c, b (refused); start them, check firewalls and the MTU, or see modmirror cluster recover if they are lost permanently
 ! f: full
 ! a takes no new artifacts: no room
 zone -: 3 nodes, 3 alive, 0 voters; complete: now, f: through 2026-07-01T01:59:59Z; lacks 0 blobs

@@ -157,7 +157,7 @@ func (sc screen) printSources(s api.Status, row rowFunc) {
 }
 
 func (sc screen) printNode(s api.Status, row rowFunc) {
-	leader := cmp.Or(s.Node.Leader, "none: nothing new can be committed")
+	leader := cmp.Or(s.Node.Leader, "none: this node cannot commit")
 	if sc.wraps {
 		leader = cmp.Or(s.LeaderName, leader)
 	}

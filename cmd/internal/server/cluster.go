@@ -156,7 +156,7 @@ func (n *Node) watchLeader(ctx context.Context) error {
 	for {
 		id, changes, leaderChanged := n.replica.Leader()
 		if id != last {
-			text := "no leader is known: nothing new can be committed"
+			text := "no leader is known: this node cannot commit"
 			if id != "" {
 				leader := n.members.Find(func(p catalog.Peer) bool { return p.ID == id })
 				name := cmp.Or(leader.Name, cluster.ShortID(id))

@@ -19,7 +19,7 @@ const damagedCatalog = "the catalog is damaged: see this node's log, check the d
 
 // These reasons for being read-only are consequences of other problems.
 var (
-	errNoLeader     = errors.New("the cluster has no leader: nothing new can be committed")
+	errNoLeader     = errors.New("the cluster has no leader that this node knows: it can commit nothing new")
 	errNoMajority   = errors.New("this node cannot reach the leader, or a majority of the voters: it can commit nothing new")
 	errNoHeartbeats = errors.New("no leader reaches this node: it can commit nothing new")
 	errFewWriters   = errors.New("too few voters can write: nothing new can be committed")
