@@ -5,7 +5,8 @@
 export CGO_ENABLED = 0
 # With less garbage collection, the compiler and the linker need about a sixth less CPU time for the same output.
 # Their low priority keeps them from delaying the tests that already run.
-BUILD_FLAGS = -trimpath '-toolexec=/usr/bin/env GOGC=400 GOMEMLIMIT=1GiB nice'
+TOOLEXEC = /usr/bin/env GOGC=400 GOMEMLIMIT=1GiB nice
+BUILD_FLAGS = -trimpath '-toolexec=$(TOOLEXEC)'
 # Only a debugger reads DWARF; stack traces and profiles do not. The standard library is compiled as usual, because the
 # programs that tests build share it.
 BUILD_FLAGS += -gcflags=all=-dwarf=false -gcflags=std=
@@ -89,7 +90,7 @@ IN_MEMORY = $(shell test "$$(df -Pk /dev/shm 2>/dev/null | awk 'NR == 2 { print 
 GO_TEST = go test -vet=off -count=1
 
 # With less garbage collection, the go command and the tests need less CPU time. The other targets keep the default.
-CACHED_TEST = GOGC=300 $(IN_MEMORY) go test -vet=off -p 4
+CACHED_TEST = GOGC=300 $(IN_MEMORY) go test -vet=off -p 4 -toolexec "$(TOOLEXEC) sh \"$$PWD/.ci/toolexec\""
 
 # tests_in returns the names of the tests in some files, and tagged the files in a folder that have exactly one build tag.
 # only makes the flag that selects some tests.
