@@ -12,6 +12,7 @@ import (
 // someMembers returns a view: V is a live voter, L the leader, v a dead voter, r one that cannot
 // write, and n a nonvoter.
 func someMembers(what string) (v cluster.View) {
+	v.Leader = "AAAAAAAA"
 	for i, c := range what {
 		v.Nodes = append(v.Nodes, cluster.MemberView{ID: string(rune('A'+i)) + "AAAAAAA", Name: "n" + string(rune('1'+i)), Voter: c != 'n', Leader: c == 'L', Alive: c != 'v', CannotWrite: c == 'r', Role: "voter"})
 	}
