@@ -379,7 +379,7 @@ func (m *Mirror) read(ctx context.Context, req artifact.Request, id string) (a f
 		hint.finish(&a, err)
 		m.config.Step("open")
 		if err != nil {
-			m.fetcher.NoteClientError(req.Module, err)
+			m.fetcher.Slow.NoteClientError(req.Module, err)
 			return a, err
 		}
 

@@ -113,6 +113,8 @@ type Config struct {
 
 // Fetcher finds and fetches the artifacts of one node. It is safe for concurrent use.
 type Fetcher struct {
+	Slow SlowDownloads
+
 	config       Config
 	catalog      resolve.Catalog
 	gate         *gate.Gate
@@ -127,6 +129,7 @@ type Fetcher struct {
 // New returns a Fetcher. The caller runs [Fetcher.CommitPending] in the background.
 func New(c Config) (*Fetcher, error) {
 	f := &Fetcher{
+		Slow:         SlowDownloads{flights: c.Flights, private: c.Private},
 		config:       c,
 		catalog:      resolve.Catalog{Index: c.Index},
 		gate:         c.Gate,

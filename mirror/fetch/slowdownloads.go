@@ -9,30 +9,34 @@ import (
 
 	"golang.org/x/mod/module"
 
+	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/disk"
 	"modmirror/mirror/base/flight"
 	"modmirror/mirror/base/report/problem"
 )
 
+// SlowDownloads reports downloads that fail builds.
+//
 // A download that makes progress is never ended, and all clients of its zip share it. If only its
 // connection is slow, builds can fail for hours. The node cannot tell that from a slow link, so it
 // leaves the decision to the operator.
-
-// Downloads calls [flight.Group.Downloads].
-func (f *Fetcher) Downloads() []flight.Download { return f.config.Flights.Downloads() }
+type SlowDownloads struct {
+	flights *flight.Group
+	private *private.List
+}
 
 // NoteClientError records that a client's request has failed. A disconnect counts like a timeout,
 // because a load balancer or a CI job may give up before the node does.
-func (f *Fetcher) NoteClientError(mv module.Version, err error) {
+func (s SlowDownloads) NoteClientError(mv module.Version, err error) {
 	if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) {
-		f.config.Flights.NoteFailedClient(mv)
+		s.flights.NoteFailedClient(mv)
 	}
 }
 
 // Problems reports the oldest download that has outlasted --zip-timeout and failed a client.
-func (f *Fetcher) Problems(_ context.Context, l *problem.List) {
-	slow := slices.DeleteFunc(f.Downloads(), func(d flight.Download) bool {
-		return !d.FailedClient || time.Since(d.Began) < f.config.Flights.ZipBudget
+func (s SlowDownloads) Problems(_ context.Context, l *problem.List) {
+	slow := slices.DeleteFunc(s.flights.Downloads(), func(d flight.Download) bool {
+		return !d.FailedClient || time.Since(d.Began) < s.flights.ZipBudget
 	})
 	if len(slow) == 0 {
 		return
@@ -40,7 +44,7 @@ func (f *Fetcher) Problems(_ context.Context, l *problem.List) {
 
 	d, took := slow[0], time.Since(slow[0].Began)
 	name := d.Module.String()
-	if f.config.Private.IsHidden(d.Module.Path) {
+	if s.private.IsHidden(d.Module.Path) {
 		name = "a private module"
 	}
 	cause := fmt.Sprintf("the download of %s has failed a client, and continues after %v at %s/s: %v",

@@ -12,6 +12,7 @@ import (
 	"modmirror/mirror/accesslog"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/flight"
 	"modmirror/mirror/fetch"
 	"modmirror/mirror/fetch/transfer"
 	"modmirror/mirror/guard"
@@ -101,8 +102,11 @@ func newMirror(n *Node) (*mirror.Mirror, error) {
 type peerService struct {
 	*fetch.Fetcher
 	*transfer.Server
-	mirror *mirror.Mirror
+	mirror  *mirror.Mirror
+	flights *flight.Group
 }
+
+func (s peerService) Downloads() []flight.Download { return s.flights.Downloads() }
 
 func (s peerService) Draining() bool { return s.mirror.Draining() }
 
