@@ -348,18 +348,9 @@ func (s *sim) lacks() string {
 		return "there is no leader"
 	}
 	seq, root := lead.n.replica.Catalog.Root()
-	voters := 0
-	for _, m := range lead.n.replica.Table.Members() {
-		if m.Voter {
-			voters++
-		}
-	}
-	if voters < s.voters {
-		return fmt.Sprintf("%d voters of %d", voters, s.voters)
-	}
 	var wrong []string
 	for _, n := range s.nodes {
-		if why := n.lacks(seq, root); why != "" {
+		if why := n.lacks(seq, root, s.voters); why != "" {
 			wrong = append(wrong, n.name+" "+why)
 		}
 	}
@@ -368,11 +359,17 @@ func (s *sim) lacks() string {
 }
 
 // lacks returns how a node is behind the leader, whose catalog has seq changes.
-func (n *simNode) lacks(seq int64, root tlog.Hash) string {
+func (n *simNode) lacks(seq int64, root tlog.Hash, voters int) string {
 	l := n.serving()
 	if l == nil {
 		return "does not serve"
 	}
+
+	// The leader counts a new voter before the promotion is committed, so each node must know of it.
+	if known := l.n.replica.Quorum().Voters; known < voters {
+		return fmt.Sprintf("knows %d voters of %d", known, voters)
+	}
+
 	st := l.n.reporter.selfStatus(l.ctx)
 	switch {
 	case st.Ready != "ok":
