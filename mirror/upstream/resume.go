@@ -28,7 +28,7 @@ import (
 //	a request with Range gets          Range is omitted
 //	a final error, such as 404         at once; see [httpSource.sendOnce]
 //	no response                        in the duplicates that [retry.Send] sends after rangeWait,
-//	                                   unless it has worked
+//	                                   or after four times as long if it has worked
 //	an error that shows an outage      in the last attempt
 //	any other error                    in the next attempt, once; then in the last attempt
 
@@ -126,7 +126,12 @@ func (c *rangeChoice) doRequest(ctx context.Context, src source, m *metrics, q r
 
 // offsetAfter returns the offset for a duplicate of q that is sent after some time without a response.
 func (q request) offsetAfter(waited time.Duration) int64 {
-	if waited > rangeWait && !q.trustsRange {
+	limit := rangeWait
+	if q.trustsRange {
+		limit *= 4
+	}
+
+	if waited > limit {
 		return 0
 	}
 	return q.offset
