@@ -27,7 +27,7 @@ const (
 	// waits only briefly for a commit.
 	walking
 	// checking is git fsck after a failed fetch. An outage of one host starts many, which must not
-	// delay the repositories of other hosts.
+	// delay the reads of histories.
 	checking
 )
 

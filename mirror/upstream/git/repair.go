@@ -3,10 +3,13 @@ package git
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
+
+	"modmirror/mirror/artifact"
 )
 
 // errDamaged means that the clone lacks objects or files that it should have.
@@ -34,10 +37,20 @@ func (r *repo) retryIfDamaged(ctx context.Context, f func() error) error {
 // before the damage was found. If it has changed, another request has already deleted the clone,
 // and removeDamaged does nothing.
 func (r *repo) removeDamaged(ctx context.Context, generation int, cause error) error {
+	isRemoved := func() bool {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		return r.generation != generation
+	}
+	if isRemoved() {
+		return nil
+	}
+
 	// Readers queue behind a wait for the exclusive lock, with slots of the node. So that wait must
 	// not include a fetch.
+	defer r.relayProgress(ctx)()
 	if !r.fetching.Acquire(ctx) {
-		return cause
+		return fmt.Errorf("%s: the clone is busy: %w: %w", r.name, context.Cause(ctx), artifact.ErrUnavailable)
 	}
 	defer r.fetching.Release()
 
@@ -46,10 +59,7 @@ func (r *repo) removeDamaged(ctx context.Context, generation int, cause error) e
 	}
 	defer r.cloneLock.Release(exclusive)
 
-	r.mu.Lock()
-	removed := r.generation != generation
-	r.mu.Unlock()
-	if removed {
+	if isRemoved() {
 		return nil
 	}
 
