@@ -12,7 +12,7 @@ import (
 // It claims that new versions are fetched only if there is no problem at all.
 func (c Cluster) summary() (layout.State, string) {
 	quorum, unreachable := c.Voters/2+1, c.countUnreachable()
-	withoutQuorum := "Stored modules are served, but new versions are not committed: "
+	withoutQuorum := "Stored modules are served, but this node cannot commit: "
 	if c.PassThrough && c.countAffected(problem.UpstreamDown) == 0 {
 		withoutQuorum = "Stored modules and new public versions are served, but this node cannot commit: "
 	}

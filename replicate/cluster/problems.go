@@ -109,7 +109,7 @@ func quorumProblems(v View) problem.List {
 		p.Cause = fmt.Sprintf("nothing new is committed, because only %d of %d voters can write", q.Writers(), q.Voters)
 		p.Remedy = "fix the problems of the other voters"
 	case v.Leader == "":
-		p.Cause = "nothing new is committed, because there is no leader"
+		p.Cause = v.NameOf(v.From) + " cannot commit, because there is no leader"
 		p.Remedy = "if this lasts, run modmirror cluster status on each voter"
 	default:
 		return nil
