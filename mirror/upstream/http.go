@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"modmirror/mirror/base/credential"
@@ -140,14 +139,9 @@ func (s *httpSource) open(ctx context.Context, q request) (*response, error) {
 	}
 
 	began := time.Now()
-	var outage atomic.Int64 // how much of the wait an outage explains, so that Range is not blamed for it
 	send := func(ctx context.Context) (*response, error) {
-		q, waited := q, time.Since(began)
-		if q.offset > 0 && host.Health(0).State == retry.Silent {
-			outage.Store(int64(waited))
-		}
-		q.offset = q.offsetAfter(waited - time.Duration(outage.Load()))
-
+		q := q
+		q.offset = q.offsetAfter(host.WaitSinceOutage(began))
 		if s.login != nil {
 			return s.sendWithLogin(ctx, q)
 		}

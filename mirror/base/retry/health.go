@@ -133,7 +133,8 @@ type prober struct {
 	probeErr      error
 	probeErrSince time.Time // when probes began to fail
 
-	silentSince time.Time // when the host stopped responding, or zero if it is responsive
+	silentSince    time.Time // when the host stopped responding, or zero if it is responsive
+	silenceEndedAt time.Time // when the host last responded again
 	// confirmedAt is the last time that an unanswered probe showed the host to be unresponsive.
 	confirmedAt time.Time
 	// nextTrial is when the next real request may be sent to the silent host.
@@ -158,6 +159,9 @@ func (p *prober) probeGotStatus() bool {
 // noteAlive records that data has arrived from the host, which is therefore not silent.
 func (p *prober) noteAlive(now time.Time) {
 	p.lastDataAt = now
+	if p.isSilent() {
+		p.silenceEndedAt = time.Now()
+	}
 	p.silentSince = time.Time{}
 }
 
@@ -188,6 +192,21 @@ func (h *Host) Health(waited time.Duration) Health {
 	health.Responded, health.Idle = h.responded, h.isIdle(now)
 	health.Pause = max(h.limitedUntil.Sub(now), 0)
 	return health
+}
+
+// WaitSinceOutage returns how long a request has waited since the host was last silent. Only that
+// part of the wait can be due to the request itself.
+func (h *Host) WaitSinceOutage(began time.Time) time.Duration {
+	if h == nil {
+		return time.Since(began)
+	}
+
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.isSilent() {
+		return 0
+	}
+	return min(time.Since(began), time.Since(h.silenceEndedAt))
 }
 
 // Recheck probes a host that is slow, or that has done nothing but fail, if a probe is due. Its
