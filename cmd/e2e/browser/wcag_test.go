@@ -25,6 +25,8 @@ require example.com/hello v1.0.0
 -- README.md --
 # Shop
 ## Usage
+-- LICENSE --
+Anyone may use, copy and change this example, provided that each copy keeps this notice, which is wider than a phone.
 -- cart.go --
 // Package shop fills a [Cart].
 //
@@ -102,10 +104,13 @@ func TestBrowserModulePagesAreAccessible(t *testing.T) {
 	act(b, chromedp.Click("#jump-open"))
 	b.wantAccessible("jump")
 
+	b.open(p.URL + "/modules/example.com/shop")
+	act(b, chromedp.Click("#lic-0 summary"))
+	b.wantAccessible("overview")
+
 	for name, page := range map[string]string{
 		"search":     "/search?q=shop",
 		"inventory":  "/search?sort=downloads",
-		"overview":   "/modules/example.com/shop",
 		"directory":  "/src/example.com/shop@v1.1.0",
 		"source":     "/src/example.com/shop@v1.1.0/cart.go",
 		"formatted":  "/src/example.com/shop@v1.1.0/README.md?view=formatted",

@@ -25,7 +25,7 @@ var screens = []struct {
 // of a module's own Markdown files is exempt. Preloading would violate the page's CSP.
 const violationsJS = `(async () => {
 	await new Promise((done) => requestAnimationFrame(() => setTimeout(done)));
-	const { violations } = await axe.run({ exclude: [".prose:not(.manual *)"] }, {
+	const { violations } = await axe.run({ exclude: ["div.prose"] }, {
 		runOnly: ["wcag2a", "wcag2aa", "wcag21a", "wcag21aa", "wcag22aa"], resultTypes: ["violations"], preload: false,
 	});
 	const faults = violations.map(({ id, nodes }) =>
