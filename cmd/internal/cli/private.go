@@ -188,29 +188,36 @@ func checkPrivateSource(ctx context.Context, source *upstream.Private, path stri
 	if tags != nil {
 		tagsErr = tags.report(ctx, source, path, row)
 	}
-	latestErr := checkLatest(ctx, source, path, len(versions) > 0, tags != nil, row)
+	result := "clients can get the module"
+	latest, latestErr := checkLatest(ctx, source, path, len(versions) > 0, row)
+	if tags != nil && latest != "" {
+		// This is no failure: the mirror may have stored the version before its tag was moved.
+		if err := checkZip(ctx, source, module.Version{Path: path, Version: latest}, row); errors.Is(err, artifact.ErrNoZip) {
+			result = fmt.Sprintf("the source works, but has no valid zip of %s. Fix its files, and tag a new version", latest)
+		}
+	}
 	if err := cmp.Or(latestErr, tagsErr); err != nil {
 		return err
 	}
 
-	row("result", "clients can get the module")
+	row("result", "%s", result)
 	return nil
 }
 
-// checkLatest prints the latest version of the module at path, and fetches its go.mod.
-func checkLatest(ctx context.Context, source *upstream.Private, path string, hasVersions, isGit bool,
-	row rowFunc) error {
+// checkLatest prints and returns the latest version of the module at path, if there is one, and
+// fetches its go.mod.
+func checkLatest(ctx context.Context, source *upstream.Private, path string, hasVersions bool, row rowFunc) (string, error) {
 	b, err := source.Latest(ctx, path)
 	if artifact.IsAbsent(err) && hasVersions { // a proxy backed by a directory has no @latest
-		return nil
+		return "", nil
 	}
 	if err != nil {
-		return explainSource(path, err)
+		return "", explainSource(path, err)
 	}
 
 	latest, err := artifact.ParseInfo(b)
 	if err != nil {
-		return err
+		return "", err
 	}
 	row("latest", "%s of %s", latest.Version, latest.Time.Format(time.DateOnly))
 
@@ -222,13 +229,9 @@ func checkLatest(ctx context.Context, source *upstream.Private, path string, has
 		})
 
 	if err != nil {
-		return explainSource(path, err)
+		return "", explainSource(path, err)
 	}
-
-	if isGit {
-		return checkZip(ctx, source, mv, row)
-	}
-	return nil
+	return latest.Version, nil
 }
 
 // checkOldProxy prints whether the old proxy has the module. With a wrong URL, it responds with 404
@@ -248,7 +251,7 @@ func checkOldProxy(ctx context.Context, source *upstream.Private, path string, r
 	return nil
 }
 
-// checkZip fails if the files of mv make no valid zip, and warns if its repository uses Git LFS.
+// checkZip warns if the zip of mv cannot be read, and returns why. It also warns of Git LFS.
 func checkZip(ctx context.Context, source *upstream.Private, mv module.Version, row rowFunc) error {
 	var use lfs.Use
 	err := source.Fetch(ctx, mv, artifact.Zip, nil, func(body io.Reader, _ int64, _ string) error {
@@ -266,10 +269,6 @@ func checkZip(ctx context.Context, source *upstream.Private, mv module.Version, 
 		return err
 	})
 
-	if errors.Is(err, artifact.ErrNoZip) {
-		return fmt.Errorf("%w\nThe source works, but clients cannot get %s. Fix its files, and tag a new version", err, mv.Version)
-	}
-
 	if err != nil {
 		row("warning", "the zip of %s cannot be checked: %v", mv.Version, err)
 	} else if file := cmp.Or(use.Pointer, use.Attributes); file != "" {
@@ -277,7 +276,7 @@ func checkZip(ctx context.Context, source *upstream.Private, mv module.Version, 
 			"written with git-lfs or Athens do not match those. Import the existing versions before any client "+
 			"requests them; see docs/migrate.md#git-lfs", mv.Version, file)
 	}
-	return nil
+	return err
 }
 
 // explainSource adds troubleshooting advice to an error from fetching a private module.
