@@ -22,8 +22,9 @@ releases: linux ## upgrade from each release, and read its data; also run this a
 memory: ## heavy loads must fit the memory that the manual asks for; MEMORY=tags runs one
 	$(MAKE) bench BENCH=memory
 
+# TestNoDeadCode runs none of the product's code, and go/types has a data race of its own (go.dev/issue/81122).
 race: cc ssh sshd curl ## run the targets test and long with the race detector
-	$(RACE) -tags long ./...
+	$(RACE) -tags long -skip '^TestNoDeadCode$$' ./...
 
 # CI runs the first seed of the simulation, and the first two of the differential test.
 SEEDS = $(if $(SEED),1,24)
