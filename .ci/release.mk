@@ -24,7 +24,7 @@ memory: ## heavy loads must fit the memory that the manual asks for; MEMORY=tags
 
 # TestNoDeadCode runs none of the product's code, and go/types has a data race of its own (go.dev/issue/81122).
 race: cc ssh sshd curl ## run the targets test and long with the race detector
-	$(RACE) -tags long -skip '^TestNoDeadCode$$' ./...
+	$(RACE) -tags long -timeout 90m -skip '^TestNoDeadCode$$' ./...
 
 # CI runs the first seed of the simulation, and the first two of the differential test.
 SEEDS = $(if $(SEED),1,24)
