@@ -105,6 +105,9 @@ quick: format ## before a commit: gofmt and go test -short ./...
 test: format ## the main test suite: gofmt and go test ./...
 	$(CACHED_TEST) -parallel 4 $(TEST_FLAGS) ./...
 
+one: ## run some tests with make's cache: make one PKG=./mirror RUN=TestTampered; TAG=long adds a build tag
+	$(CACHED_TEST) -count=1 -tags '$(TAG)' -run '$(value RUN)' $(or $(PKG),$(error Name a package, as in PKG=./mirror)) $(TEST_FLAGS)
+
 # The stages of CI. Those that share the build of make test come first, so the others can be compiled meanwhile.
 # In a+b, both run at once: at least one of them mostly waits.
 STAGES = check test alerts long browser+signin s3+clouds kubernetes-short+chart slow race-cluster faults systemd+failover-short
