@@ -33,7 +33,6 @@ type Asker struct {
 	catalog    replicate.Reader
 	level      func(context.Context) (replicate.Level, error)
 	noUpstream bool
-	clientWait time.Duration
 	// markUnhealthy is called when a peer fails to respond.
 	markUnhealthy func(id string, err error)
 	isPrivate     func(modulePath string) bool // if nil, all modules are public
@@ -75,12 +74,10 @@ func newQueryAnswer(a artifact.Answer) queryAnswer {
 // ownerCall is a request to send to the node that owns key. Its parse function decodes the
 // response, and must reject one that is malformed or does not match the request.
 type ownerCall[T any] struct {
-	key  string
-	path string
-	body request
-	// deadline is when the first client gets 504. It is set only for a zip.
-	deadline time.Time
-	parse    func(from peer.Member, answer []byte) (T, error)
+	key   string
+	path  string
+	body  request
+	parse func(from peer.Member, answer []byte) (T, error)
 	// meanwhile, if set, runs beside the request to each node, and must return when ctx is done.
 	meanwhile func(ctx context.Context, asked peer.Member, q ownerCall[T])
 }
@@ -132,7 +129,6 @@ func (a *Asker) Resolve(ctx context.Context, mv module.Version,
 	rankOwners := a.owners.Local
 	if k == artifact.Zip {
 		rankOwners, q.meanwhile = a.owners.NearLeader, a.backUpOwner
-		q.deadline = time.Now().Add(a.clientWait)
 	}
 	ranking := rankOwners(q.key)
 

@@ -27,7 +27,6 @@ type Config struct {
 	IsTest     bool                      // this node is a test restore (--bucket-read-only)
 	NoBucket   bool                      // this node runs without --bucket
 	DrainDelay time.Duration             // how long load balancers need to notice that this node is not ready
-	ClientWait time.Duration             // how long a client waits for a fetch
 	WANLimit   func(now time.Time) int64 // rate limit between zones in bytes per second; 0 means none
 
 	Status       func(context.Context) Status // the status of this node
@@ -152,7 +151,6 @@ func (c *Cluster) NewPeers(store Store) Peers {
 			catalog:       cfg.Replica.Catalog,
 			level:         cfg.Replica.Levels.Level,
 			noUpstream:    cfg.NoUpstream,
-			clientWait:    cfg.ClientWait,
 			markUnhealthy: c.Table.Missed,
 			isPrivate:     cfg.IsPrivate,
 			log:           cfg.Log,

@@ -16,7 +16,6 @@ import (
 	"modmirror/mirror/base/codec"
 	"modmirror/mirror/base/disk/fault"
 	"modmirror/mirror/base/fairshare"
-	"modmirror/mirror/base/flight"
 	"modmirror/replicate/peer"
 )
 
@@ -25,8 +24,6 @@ type Mirror interface {
 	// FetchForPeer fetches an artifact from the upstream for a peer that chose this node as its
 	// owner.
 	FetchForPeer(ctx context.Context, mv module.Version, k artifact.Kind) (artifact.Manifest, error)
-	// Downloads lists the zips that this node is downloading or waiting for.
-	Downloads() []flight.Download
 	// QueryForPeer asks the upstream for a version list, @latest or the result of a version query,
 	// on behalf of a peer.
 	QueryForPeer(ctx context.Context, op artifact.Op, path, query string) (artifact.Answer, error)

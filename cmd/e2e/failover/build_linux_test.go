@@ -31,7 +31,6 @@ type build struct {
 	publicSumDB bool   // whether GOSUMDB is the public database, and not the cluster's
 	through     entrance
 	start       time.Duration // counted from the beginning of the failure; may be negative
-	extraTime   time.Duration // extends buildLimit
 
 	// The result.
 	took    time.Duration
@@ -97,7 +96,7 @@ func (s *site) goGet(ctx context.Context, b *build) (isOlder bool, err error) {
 		sumDB = []string{"GOSUMDB=" + s.DB.Key(), "GONOSUMDB=" + harness.GitHost}
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, buildLimit+b.extraTime)
+	ctx, cancel := context.WithTimeout(ctx, buildLimit)
 	defer cancel()
 	cmd := b.through.clients.Command(ctx, "go", "get", "-x", b.want.Path+"@"+b.query)
 	cmd.Dir = dir

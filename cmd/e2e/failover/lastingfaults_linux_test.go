@@ -79,11 +79,6 @@ func (t *trial) slowUplink() {
 	slow := t.link
 	slow.Rate, slow.Queue = 256_000, 32<<10
 	t.degrade([]string{"upstream"}, slow, t.link)
-
-	// A zone waits for an owner that can meet --client-wait, so only the node's 504 fails a build.
-	for _, b := range t.builds {
-		b.extraTime = buildLimit
-	}
 }
 
 // tunnel drops large packets. Heartbeats pass, but a TLS handshake or a zip does not.

@@ -81,7 +81,6 @@ func newCluster(n *Node) *cluster.Cluster {
 		IsTest:     n.config.Bucket.ReadOnly,
 		NoBucket:   n.sources.buckets.Current == nil,
 		DrainDelay: n.config.DrainDelay,
-		ClientWait: n.config.Limits.ClientWait,
 		WANLimit:   n.config.Cluster.WANLimitAt,
 		Status:     func(ctx context.Context) cluster.Status { return n.later.reporter.selfStatus(ctx) },
 		OnStatus: func(s *cluster.Status) {

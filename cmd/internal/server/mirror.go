@@ -12,7 +12,6 @@ import (
 	"modmirror/mirror/accesslog"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
-	"modmirror/mirror/base/flight"
 	"modmirror/mirror/fetch"
 	"modmirror/mirror/fetch/transfer"
 	"modmirror/mirror/guard"
@@ -102,11 +101,8 @@ func newMirror(n *Node) (*mirror.Mirror, error) {
 type peerService struct {
 	*fetch.Fetcher
 	*transfer.Server
-	mirror  *mirror.Mirror
-	flights *flight.Group
+	mirror *mirror.Mirror
 }
-
-func (s peerService) Downloads() []flight.Download { return s.flights.Downloads() }
 
 func (s peerService) Draining() bool { return s.mirror.Draining() }
 

@@ -151,7 +151,7 @@ func (n *Node) open(ctx context.Context) error {
 
 	// Start handling requests from other nodes. Client requests are not served until openRoutes is
 	// called below.
-	service := peerService{n.modules.Fetcher, n.modules.Blobs, n.mirror, n.modules.Flights}
+	service := peerService{n.modules.Fetcher, n.modules.Blobs, n.mirror}
 	n.cluster.Serve(n.storage.peers, service, n.storage.sumDBs, n.upkeep.eraser.BackupReads)
 	n.metrics.MustRegister(n.cluster.Observer.Metrics(), n.storage.peers.Metrics(), nodeMetrics(n), n.role.metrics)
 

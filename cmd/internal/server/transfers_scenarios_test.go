@@ -34,11 +34,10 @@ var tableScenarios = []struct {
 	name, about string
 	rows        []namedScenario
 }{
-	{"racks", "three zones share an uplink that needs 240 s for all zips, and each zone requests them", []namedScenario{
-		{"one-zip", overSharedUplink(0, 0)},
-		{"equal-zips", overSharedUplink(11, 320*kib)},
-		{"tiny-and-large", overSharedUplink(11, 80*kib)},
-		{"small-and-large", overSharedUplink(11, 240*kib)},
+	{"racks", "three nodes share an uplink that needs 240 s for all zips, and each node requests them", []namedScenario{
+		{"one-zone", overSharedUplink(0, "a1", "a2", "a3")},
+		{"one-zone-12-zips", overSharedUplink(11, "a1", "a2", "a3")},
+		{"three-zones", overSharedUplink(0, "a1", "b1", "c1")},
 	}},
 	{"range", "the upstream's first response breaks halfway, and requests with Range fail or get odd responses", []namedScenario{
 		{"closed", withRange(closeConnection)},
@@ -77,13 +76,13 @@ var tableScenarios = []struct {
 	}},
 }
 
-// overSharedUplink downloads count zips of one size, and another with the remaining bytes.
-func overSharedUplink(count, size int) transferScenario {
-	const rate, total = 16 * kib, 240 * 16 * kib
+// overSharedUplink downloads count small zips, and another with the remaining bytes.
+func overSharedUplink(count int, names ...string) transferScenario {
+	const rate, size, total = 16 * kib, 240 * kib, 240 * 16 * kib
 	return func(s *transferSite) transferRow {
 		zips := append(s.releaseMany(count, size), s.release("example.com/last", total-count*size))
 		s.net.setTrip(time.Millisecond)
-		nodes := s.cluster("a1", "b1", "c1")
+		nodes := s.cluster(names...)
 
 		shape := memnet.Shape{Rate: rate, BulkOnly: true}
 		return s.measure(shape, linksTo(simUpstream, nodes...), total, s.crowd(nodes, zips...))

@@ -136,14 +136,13 @@ func TestOwnerWithASlowUplink(t *testing.T) {
 		needs, wait   int    // seconds for the zip to reach a slow zone, and the clients
 		downloads     string // zones
 	}{
-		{"an owner that is in time is left alone", threeZones, "example.com", "a", "b", 256, 256, "a"},
-		{"a slightly late owner is backed up late", threeZones, "example.com", "a", "b", 330, 195, "ab"},
-		{"a hopeless owner is backed up early", threeZones, "example.com", "a", "b", 900, 45, "ab"},
-		{"another zone fetches a private zip too", threeZones, privateHost, "a", "b", 900, 45, "ab"},
-		{"all zones are slow", threeZones, "example.com", "abc", "bc", 128, 128, "a"},
-		{"a node without an upstream waits", noUpstream, "example.com", "a", "b", 290, 290, "a"},
-		{"the owner's zone waits", threeZones, "example.com", "a", "a", 290, 290, "a"},
-		{"a cluster in one zone waits", []string{"a1", "a2", "a3"}, "example.com", "a", "a", 290, 290, "a"},
+		{"an owner that needs under 45 s is left alone", threeZones, "example.com", "a", "b", 40, 40, "a"},
+		{"another zone fetches too, long before --client-wait", threeZones, "example.com", "a", "b", 128, 45, "ab"},
+		{"another zone fetches a private zip too", threeZones, privateHost, "a", "b", 128, 45, "ab"},
+		{"all zones are slow", threeZones, "example.com", "abc", "bc", 128, 128, "abc"},
+		{"a node without an upstream waits", noUpstream, "example.com", "a", "b", 128, 128, "a"},
+		{"the owner's zone waits", threeZones, "example.com", "a", "a", 128, 128, "a"},
+		{"a cluster in one zone waits", []string{"a1", "a2", "a3"}, "example.com", "a", "a", 128, 128, "a"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			withTransfers(t, func(s *transferSite) {
@@ -165,7 +164,7 @@ func TestOwnerWithASlowUplink(t *testing.T) {
 	}
 }
 
-func TestOwnerWhoseEndCannotBeForeseenFailsNoOtherZone(t *testing.T) {
+func TestOwnersRateAndSizeDelayNoOtherZone(t *testing.T) {
 	for name, tt := range map[string]struct {
 		sendsSize       bool
 		fastBytes, rate int // the rest needs 340 s at this rate
@@ -189,9 +188,8 @@ func TestOwnerWhoseEndCannotBeForeseenFailsNoOtherZone(t *testing.T) {
 					io.Copy(w, stalltest.SlowBody{Context: r.Context(), Data: bytes.NewReader(zip[tt.fastBytes:]), Rate: tt.rate})
 				}
 
-				if got := s.download(nodes[1], z); got != "200" {
-					s.t.Errorf("download = %s, want 200", got)
-				}
+				got := s.measure(memnet.Shape{}, linksTo(simUpstream, nodes[1]), len(z.data), s.crowd(nodes[1:], z))
+				s.wantArrival(got, 55*time.Second, 1.05)
 				s.wantDownloadsBy("ab")
 			})
 		})
