@@ -15,6 +15,7 @@ const CodeHeader = "Modmirror-Error-Code"
 // errorCodes names the errors of one class that a receiver must tell apart. Receivers ignore
 // unknown codes, so a new one needs no feature level.
 var errorCodes = map[string]error{
+	"content":        ErrContentRefused,
 	"elsewhere":      ErrAbsentElsewhere,
 	"firewalled":     ErrFirewalled,
 	"may-have-moved": ErrMayHaveMoved,

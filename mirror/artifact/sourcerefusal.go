@@ -6,3 +6,7 @@ type SourceRefusal string
 
 func (r SourceRefusal) Error() string { return string(r) }
 func (SourceRefusal) Unwrap() error   { return ErrPolicy }
+
+// ErrContentRefused means that another mirror has refused a module, version or query, and not the
+// token of the request. It matches [ErrWithheld].
+var ErrContentRefused error = &classError{text: "refused by the source", class: ErrWithheld}
