@@ -11,6 +11,8 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/auth/private"
+	"modmirror/mirror/base/report/requests"
+	"modmirror/mirror/base/report/trace"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/fetch"
 	"modmirror/mirror/fetch/offer"
@@ -33,10 +35,11 @@ type Config struct {
 	Store      *store.Store
 	Traffic    *Traffic
 
-	OwnSumDB OwnSumDB      // nil if the cluster runs no checksum database
-	Private  *private.List // if nil, all modules are public
-	Retry    retry.Loop    // retries client requests; its Limit is the time for which a client may wait
-	HotBytes int64         // memory for infos, go.mod files and small zips; default 64 MiB
+	OwnSumDB OwnSumDB       // nil if the cluster runs no checksum database
+	Private  *private.List  // if nil, all modules are public
+	Retry    retry.Loop     // retries client requests; its Limit is the time for which a client may wait
+	Requests *requests.List // keeps slow and failed requests; default: a new list
+	HotBytes int64          // memory for infos, go.mod files and small zips; default 64 MiB
 
 	RequireLogin bool // all requests need a login, except those of routes with Options.NoLogin
 	// CentreRequiresLogin has the effect of RequireLogin while it reports true. It may be nil.
@@ -51,8 +54,9 @@ type Config struct {
 
 	// All of these may be nil. The functions must not block.
 	Ledger    Ledger
-	Requested func(module.Version)                             // called for each zip served to a client
-	Answered  func(r *http.Request, id, class, outcome string) // called after each request
+	Requested func(module.Version) // called for each zip served to a client
+	// Answered is called after each request. The steps are nil if it was quick and has not waited.
+	Answered func(r *http.Request, id, class, outcome string, steps []trace.Step)
 	// RefusalLink returns the URL of the web page that explains why a version is refused, as the
 	// requesting client should see it.
 	RefusalLink func(r *http.Request, mv module.Version) string
@@ -72,6 +76,9 @@ func (c *Config) complete() error {
 	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
 	if c.CentreRequiresLogin == nil {
 		c.CentreRequiresLogin = func() bool { return false }
+	}
+	if c.Requests == nil {
+		c.Requests = requests.NewList(requests.Config{})
 	}
 	if c.Requested == nil {
 		c.Requested = func(module.Version) {}

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/report/trace"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/guard"
@@ -150,13 +151,13 @@ func (m *Mirror) SendError(w http.ResponseWriter, r *http.Request, err error) {
 	if errors.Is(err, artifact.ErrPolicy) {
 		err = &guard.AccessError{Err: err}
 	}
-	id := m.ids.forRequest(r)
-	m.writeError(w, r, id, err)
+	origin := trace.ReadOrigin(r.Header)
+	m.writeError(w, r, origin.ID, err)
 
 	if isRejectedToken(r, err) {
 		rejected := &response{status: StatusOf(err), class: classPage, outcome: artifact.OutcomeRefused, err: err}
-		rejected.id = id
-		m.logRequest(rejected, r, 0)
+		rejected.origin = origin
+		m.logRequest(rejected, r, 0, nil)
 	}
 }
 

@@ -31,7 +31,7 @@ func (m *Mirror) Handle(o Options, serve func(Exchange, *http.Request) error) ht
 
 	return m.handler(o, c, func(w *response, r *http.Request) error {
 		w.hidePath = w.hidePath || o.Upload
-		return serve(Exchange{w, m}, r)
+		return serve(Exchange{w, m}, m.traced(w))
 	})
 }
 

@@ -337,7 +337,7 @@ func TestCommitOvertakesARequest(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.nodes[0].want(req.Path(), 200, "")
-		got, err := late.fetcher.Get(t.Context(), req, before, "id")
+		got, err := late.fetcher.Get(t.Context(), req, before)
 		if err != nil {
 			t.Fatal(err)
 		}

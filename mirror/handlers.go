@@ -36,6 +36,8 @@ type Options struct {
 func (m *Mirror) Wrap(o Options, serve func(http.ResponseWriter, *http.Request) error) http.Handler {
 	return m.handler(o, classPage, func(w *response, r *http.Request) error {
 		w.hidePath = o.NamesModule && !m.config.Private.IsEmpty()
+		r = m.traced(w)
+
 		if o.Stream {
 			w.class = classEvents
 			// Background work yields to active requests, so do not count a long-lived stream as

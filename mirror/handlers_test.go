@@ -123,9 +123,10 @@ func TestMetrics(t *testing.T) {
 		if n := g.metrics.Answered(); n != 4 { // imports do not pause for pages and probes
 			t.Errorf("%d requests count as those of go commands, want 4", n)
 		}
-		for _, stage := range []string{"record", "download", "check", "store", "publish"} {
-			if n := g.metric("ingest_seconds", stage); n != 1 {
-				t.Errorf("stage %s observed %v times", stage, n)
+		// The missing version has waited for the first two stages too.
+		for stage, want := range map[string]float64{"record": 2, "download": 2, "check": 1, "store": 1, "publish": 1} {
+			if n := g.metric("ingest_seconds", stage); n != want {
+				t.Errorf("stage %s observed %v times, want %v", stage, n, want)
 			}
 		}
 		if n := g.gauge("requests_in_flight"); n != 0 {

@@ -1,12 +1,9 @@
 package mirror
 
 import (
-	"crypto/rand"
 	"errors"
 	"log/slog"
 	"net/http"
-	"strconv"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -15,6 +12,8 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/printable"
+	"modmirror/mirror/base/report/requests"
+	"modmirror/mirror/base/report/trace"
 	"modmirror/mirror/base/stall"
 )
 
@@ -49,20 +48,18 @@ func (m *Mirror) recordInLedger(w *response, r *http.Request, at time.Time) {
 	}
 }
 
-// slowRequest is the duration above which a request is logged at Info.
-const slowRequest = 10 * time.Second
+// isProbe reports whether r is a readiness probe. Load balancers send several a second.
+func isProbe(r *http.Request) bool { return r.URL.Path == "/readyz" }
 
 // logRequest logs failures, refusals, rejected tokens and slow requests at Info, and other requests
 // at Debug.
-func (m *Mirror) logRequest(w *response, r *http.Request, took time.Duration) {
-	isProbe := r.URL.Path == "/readyz" // load balancers send several a second
+func (m *Mirror) logRequest(w *response, r *http.Request, took time.Duration, steps []trace.Step) {
 	isRejected := isRejectedToken(r, w.err)
-	mayStayOpen := w.class == classPage || w.class == classIndex || w.class == classEvents
-	isSlow := took > slowRequest && (!mayStayOpen || errors.As(w.writeErr, new(*stall.Error)))
+	isSlow := took > requests.VerySlow && (!w.mayStayOpen() || errors.As(w.writeErr, new(*stall.Error)))
 
 	level, omitted := slog.LevelDebug, int64(0)
 	switch {
-	case w.status >= http.StatusInternalServerError && !isProbe, w.status == http.StatusForbidden:
+	case w.status >= http.StatusInternalServerError && !isProbe(r), w.status == http.StatusForbidden:
 		level = slog.LevelInfo
 	case isRejected:
 		level, omitted = m.rejectedLines.take(r)
@@ -73,30 +70,20 @@ func (m *Mirror) logRequest(w *response, r *http.Request, took time.Duration) {
 		return
 	}
 
-	path := printable.Truncate(r.URL.Path, 512)
-	reason, firstReason := logText(w.err), logText(w.firstErr)
-	// A malformed path may also contain the name of a private module, if any are configured.
-	if w.hidePath || w.class == classBad && !m.config.Private.IsEmpty() {
-		path = "(private)"
-		reason, firstReason = "", ""
-		if isRejected {
-			reason = whyRejected(w.err)
-		}
-	}
-
 	attrs := []slog.Attr{
-		slog.String("id", w.id), slog.String("method", printable.Truncate(r.Method, 20)), slog.String("path", path),
+		slog.String("id", w.origin.ID), slog.String("method", printable.Truncate(r.Method, 20)),
+		slog.String("path", m.shownPath(w, r)),
 		slog.Int("status", w.status), slog.String("class", w.class.String()), slog.String("outcome", w.outcome.String()),
-		slog.Int64("bytes", w.sent), slog.Duration("took", took), slog.String("err", reason),
+		slog.Int64("bytes", w.sent), slog.Duration("took", took), slog.String("err", m.shownError(w, r, w.err)),
 	}
 	if isRejected || isSlow {
 		attrs = append(attrs, slog.String("from", fairshare.Client(r.Context())))
 	}
 	if isSlow {
-		attrs = append(attrs, slog.String("waited", w.waitedFor(took)))
+		attrs = append(attrs, requests.LogAttrs(steps)...)
 	}
 	if isSlow && w.attempts > 1 {
-		attrs = append(attrs, slog.Int("attempts", w.attempts), slog.String("cause", firstReason))
+		attrs = append(attrs, slog.Int("attempts", w.attempts), slog.String("cause", m.shownError(w, r, w.firstErr)))
 	}
 	if omitted > 0 {
 		attrs = append(attrs, slog.Int64("omitted", omitted))
@@ -129,27 +116,6 @@ func whyRejected(err error) string {
 	return "the token is unknown, revoked or invalid"
 }
 
-// waitedFor names the step that took most of the time of a request that has just ended.
-func (w *response) waitedFor(took time.Duration) string {
-	switch {
-	case w.status != 0 && time.Since(w.beganAt) > took/2:
-		return "the transfer to the client"
-	case w.attempts > 1:
-		return "retries"
-	case w.class == classBad:
-		return "the check of the token"
-	case w.class == classUpload:
-		return "the upload and its commit"
-	case w.class == classSumDB:
-		return "the checksum database"
-	case w.outcome == artifact.OutcomeHit, w.outcome == artifact.OutcomeRefused:
-		return "stored data, or the checks of token and policy"
-	case w.class == classList, w.class == classLatest, w.class == classQuery, w.outcome == artifact.OutcomeMiss:
-		return "the upstream or git host"
-	}
-	return "the fetch from the upstream or git host, with its verification and commit"
-}
-
 // lineLimit bounds the rate of one kind of log line. Each client address has a lower limit of its
 // own, so that one broken job cannot hide the others.
 type lineLimit struct {
@@ -178,30 +144,4 @@ func (l *lineLimit) take(r *http.Request) (level slog.Level, omitted int64) {
 		return slog.LevelDebug, 0
 	}
 	return slog.LevelInfo, l.omitted.Swap(0)
-}
-
-// requestIDs generates request ids from a random per-process prefix and a counter.
-type requestIDs struct {
-	prefix string
-	next   atomic.Uint64
-}
-
-func newRequestIDs() *requestIDs { return &requestIDs{prefix: rand.Text()[:10] + "-"} }
-
-// forRequest returns the request's X-Request-Id header if it is safe to log, and otherwise a new
-// id.
-func (s *requestIDs) forRequest(r *http.Request) string {
-	if v := r.Header["X-Request-Id"]; len(v) == 1 && isValidID(v[0]) {
-		return v[0]
-	}
-
-	var buf [32]byte
-	b := append(buf[:0], s.prefix...)
-	return string(strconv.AppendUint(b, s.next.Add(1), 10))
-}
-
-// isValidID reports whether s consists of 1 to 64 letters, digits, dots, dashes and underscores.
-func isValidID(s string) bool {
-	const valid = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789.-_"
-	return s != "" && len(s) <= 64 && strings.TrimLeft(s, valid) == ""
 }

@@ -96,10 +96,11 @@ func TestSlowRequestIsLoggedWithItsCause(t *testing.T) {
 		lines            int
 		want             string
 	}{
-		"fast enough":   {upstream: 9 * time.Second},
-		"slow upstream": {upstream: 11 * time.Second, lines: 1, want: `waited="the fetch from the upstream`},
-		"slow client":   {client: 11 * time.Second, lines: 1, want: `waited="the transfer to the client"`},
-		"retries":       {upstream: 4 * time.Second, failures: 2, lines: 1, want: `waited=retries attempts=3 cause="example`},
+		"fast enough":    {upstream: 9 * time.Second},
+		"slow upstream":  {upstream: 11 * time.Second, lines: 1, want: `waited=upstream steps="upstream 11s"`},
+		"slow client":    {client: 11 * time.Second, lines: 1, want: `waited=client steps="client 11s"`},
+		"retries":        {upstream: 4 * time.Second, failures: 2, lines: 1, want: `attempts=3 cause="example`},
+		"quick failures": {failures: 12, lines: 1, want: `waited=retry `},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -63,7 +63,6 @@ import (
 type Mirror struct {
 	config               Config
 	metrics              *Traffic
-	ids                  *requestIDs
 	hot                  hotCache
 	notFoundCacheControl []string // Cache-Control of a cacheable 404
 	guard                *guard.Guard
@@ -86,7 +85,6 @@ func New(c Config) (*Mirror, error) {
 	m := &Mirror{
 		config:  c,
 		metrics: c.Traffic,
-		ids:     newRequestIDs(),
 		hot: hotCache{
 			Cache:        lru.New[string, *hotAnswer](c.HotBytes),
 			guard:        c.Guard,

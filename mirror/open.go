@@ -53,7 +53,6 @@ func (m *Mirror) Get(ctx context.Context, r *http.Request, req artifact.Request)
 func (m *Mirror) get(ctx context.Context, rd *reader, req artifact.Request) (c *Content, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	rd.id = m.ids.forRequest(rd.request)
 	rd.stopper = stopFunc(cancel)
 	defer rd.watch.End()
 
@@ -289,14 +288,14 @@ func (m *Mirror) openArtifact(ctx context.Context, rd *reader, req artifact.Requ
 	if err := m.config.Filter.CheckShadowed(ctx, req); err != nil {
 		return c, err
 	}
-	if c.cacheable, err = m.config.Filter.CheckRequest(ctx, req, guard.Alias{}, rd.id); err != nil {
+	if c.cacheable, err = m.config.Filter.CheckRequest(ctx, req, guard.Alias{}); err != nil {
 		return c, err
 	}
 
 	if req.Kind == artifact.Info {
 		err = m.openInfo(ctx, rd, req, &c)
 	} else {
-		c.Artifact, err = m.read(ctx, req, rd.id)
+		c.Artifact, err = m.read(ctx, req)
 	}
 	if err != nil {
 		return c, err
@@ -314,7 +313,7 @@ func (m *Mirror) openArtifact(ctx context.Context, rd *reader, req artifact.Requ
 		if req.Kind == artifact.Info {
 			_, err = m.config.Filter.CheckInfo(ctx, req, alias, c.Bytes)
 		} else {
-			_, err = m.config.Filter.CheckRequest(ctx, req, alias, rd.id)
+			_, err = m.config.Filter.CheckRequest(ctx, req, alias)
 		}
 	}
 
@@ -322,7 +321,7 @@ func (m *Mirror) openArtifact(ctx context.Context, rd *reader, req artifact.Requ
 	mayDiffer := tagMayMove || c.epoch != m.guard.Epoch()
 	if err == nil && mayDiffer && req.Kind == artifact.Zip {
 		var cacheable bool
-		cacheable, err = m.config.Filter.CheckRequest(ctx, req, guard.Alias{}, rd.id)
+		cacheable, err = m.config.Filter.CheckRequest(ctx, req, guard.Alias{})
 		c.cacheable = c.cacheable && cacheable
 	}
 
@@ -347,7 +346,7 @@ func (m *Mirror) isUnstoredTag(ctx context.Context, mv module.Version) bool {
 // derived from the catalog.
 func (m *Mirror) openInfo(ctx context.Context, rd *reader, req artifact.Request, c *openResult) (err error) {
 	c.answer, err = m.resolver.DownloadOrRepeat(ctx, req, func(ctx context.Context) (err error) {
-		c.Artifact, err = m.read(ctx, req, rd.id)
+		c.Artifact, err = m.read(ctx, req)
 		return err
 	})
 	if c.answer != nil {
@@ -367,7 +366,7 @@ func (m *Mirror) openInfo(ctx context.Context, rd *reader, req artifact.Request,
 // read gets an artifact from the fetcher, and notifies the prefetcher of the request. It loads the
 // artifact into memory if it is small enough for the hot cache. If that fails, it marks the blob as
 // suspect, so that a second attempt verifies and repairs it.
-func (m *Mirror) read(ctx context.Context, req artifact.Request, id string) (a fetch.Artifact, err error) {
+func (m *Mirror) read(ctx context.Context, req artifact.Request) (a fetch.Artifact, err error) {
 	for range 2 {
 		var man artifact.Manifest
 		if man, err = m.fetcher.Lookup(ctx, req); err != nil {
@@ -375,7 +374,7 @@ func (m *Mirror) read(ctx context.Context, req artifact.Request, id string) (a f
 		}
 
 		hint := newPrefetchHint(ctx, m.config.Prefetcher, req, man)
-		a, err = m.fetcher.Get(ctx, req, man, id)
+		a, err = m.fetcher.Get(ctx, req, man)
 		hint.finish(&a, err)
 		m.config.Step("open")
 		if err != nil {

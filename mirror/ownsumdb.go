@@ -9,6 +9,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
+	"modmirror/mirror/base/report/trace"
 	"modmirror/mirror/fetch/offer"
 )
 
@@ -100,18 +101,20 @@ func (m *Mirror) ownLookup(ctx context.Context, w *response, name, path string, 
 	}
 	m.watchCredential(&w.reader)
 
+	ctx = trace.With(ctx, &m.traceOf(w).Trace)
+
 	// Without a configuration entry for the module, this node cannot know who may read its private
 	// versions, so they must stay hidden. See private.Unlisted.
 	listed := m.config.Private.Of(mv.Path) != nil
 	body, err := m.config.OwnSumDB.Lookup(ctx, name, mv, listed, func(ctx context.Context) (artifact.Record, error) {
 		w.outcome = artifact.OutcomeMiss
-		return m.fetcher.Record(ctx, mv, cachedOnly, w.id)
+		return m.fetcher.Record(ctx, mv, cachedOnly)
 	})
 	if err == nil && m.config.Private.IsServed(mv.Path) {
 		// Before this path was configured as private, a lookup may have logged the record of an
 		// outsider's public module. Serve the record only if the private source has the same
 		// content.
-		_, err = m.fetcher.Record(ctx, mv, cachedOnly, w.id)
+		_, err = m.fetcher.Record(ctx, mv, cachedOnly)
 	}
 	if err == nil {
 		_, err = m.storedAlias(ctx, &w.reader, mv)

@@ -16,7 +16,6 @@ import (
 // reader represents the client that sent a request, and holds the results of its access checks.
 type reader struct {
 	request  *http.Request  // carries the credential
-	id       string         // the request id, for logs
 	audience guard.Audience // the clients that may read the requested module
 	// privateEpoch is the version of the private configuration that the access check used. If it
 	// changes, the check must be repeated.

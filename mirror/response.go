@@ -17,6 +17,8 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/report/requests"
+	"modmirror/mirror/base/report/trace"
 )
 
 // These header values are shared by all responses and must not be modified.
@@ -43,6 +45,11 @@ type response struct {
 	firstErr   error            // the error of the first attempt
 	writeErr   error            // why a write to the client has failed
 	beganAt    time.Time        // when the header was written
+
+	origin          trace.Origin
+	start           time.Time
+	trace           *requests.Request // nil before [Mirror.traceOf]
+	isSendingTraced bool
 
 	// These fields are reported in the log, the metrics and the ledger.
 	status  int // 0 until the header is written
@@ -200,6 +207,7 @@ func (w *response) WriteHeader(status int) {
 func (w *response) begin(status int) {
 	w.status, w.beganAt = status, time.Now()
 	w.sending.Store(status < http.StatusMultipleChoices)
+	w.setTiming(w.Header(), status)
 
 	isAboutVersions := w.class == classList || w.class == classLatest || w.class == classQuery
 	isMutable := isAboutVersions || status == http.StatusNotFound
@@ -270,6 +278,7 @@ func (w *response) ReadFrom(src io.Reader) (n int64, err error) {
 		return 0, err
 	}
 
+	w.beginSending() // a slow download is listed while it runs
 	if to, ok := w.ResponseWriter.(io.ReaderFrom); ok {
 		n, err = to.ReadFrom(src)
 	} else {

@@ -35,11 +35,11 @@ func (v Viewer) fetchRecord(r *http.Request, mv module.Version) (guard.Version, 
 
 // readRefused opens the stored zip of a version, or downloads a temporary copy if there is none. It
 // does not apply the policy.
-func (v Viewer) readRefused(ctx context.Context, version guard.Version, id string) (a fetch.Artifact, err error) {
+func (v Viewer) readRefused(ctx context.Context, version guard.Version) (a fetch.Artifact, err error) {
 	man := version.Manifest
 	if !man.Zip.IsZero() {
 		req := artifact.Request{Op: artifact.OpArtifact, Module: man.Module, Kind: artifact.Zip, CachedOnly: true}
-		return v.mirror.read(ctx, req, id)
+		return v.mirror.read(ctx, req)
 	}
 
 	// A public version whose path is now private cannot be downloaded. The private source does not
@@ -49,7 +49,7 @@ func (v Viewer) readRefused(ctx context.Context, version guard.Version, id strin
 	}
 
 	err = v.mirror.config.Retry.Do(ctx, func(ctx context.Context) (err error) {
-		a, err = v.mirror.fetcher.Review(ctx, man.Module, id)
+		a, err = v.mirror.fetcher.Review(ctx, man.Module)
 		return err
 	})
 	return a, err

@@ -16,6 +16,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/printable"
+	"modmirror/mirror/base/report/trace"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/base/stall"
 	"modmirror/mirror/fetch"
@@ -48,11 +49,10 @@ const (
 func (m *Mirror) serve(out http.ResponseWriter, r *http.Request, o Options,
 	handle func(*response, *http.Request) error) {
 	start := time.Now()
-	w := &response{ResponseWriter: out, quorumLost: m.config.QuorumLost}
+	w := &response{ResponseWriter: out, quorumLost: m.config.QuorumLost, origin: trace.ReadOrigin(r.Header), start: start}
 	w.request = r
-	w.id = m.ids.forRequest(r)
 	w.stopper = w
-	out.Header()["X-Request-Id"] = []string{w.id}
+	out.Header()[trace.IDHeader] = []string{w.origin.ID}
 
 	if o.Form {
 		r.Body = http.MaxBytesReader(out, r.Body, maxForm)
@@ -63,7 +63,7 @@ func (m *Mirror) serve(out http.ResponseWriter, r *http.Request, o Options,
 
 	m.metrics.inFlight.Inc()
 	m.metrics.serving.Add(1)
-	defer m.finishRequest(w, r, start)
+	defer m.finishRequest(w, r)
 
 	err := checkMethod(r, o)
 	if err == nil {
@@ -82,18 +82,18 @@ func (m *Mirror) serve(out http.ResponseWriter, r *http.Request, o Options,
 		return
 	}
 	w.outcome = outcomeOf(StatusOf(w.err))
-	m.writeError(w, r, w.id, w.err)
+	m.writeError(w, r, w.origin.ID, w.err)
 }
 
 // finishRequest stops watching the request's credential, and reports the request to the metrics,
-// the log and the ledger.
-func (m *Mirror) finishRequest(w *response, r *http.Request, start time.Time) {
+// the list of requests, the log and the ledger.
+func (m *Mirror) finishRequest(w *response, r *http.Request) {
 	w.noteCutOff()
 	w.watch.End()
 	m.metrics.inFlight.Dec()
 	m.metrics.serving.Add(-1)
 
-	took := time.Since(start)
+	took := time.Since(w.start)
 	c := w.class
 	if c.isFromGoCommand() && isFromWarm(r) {
 		c = classWarm
@@ -101,10 +101,11 @@ func (m *Mirror) finishRequest(w *response, r *http.Request, start time.Time) {
 	m.metrics.observe(c, w.outcome, w.status, w.sent, took)
 	m.metrics.count(c, w, r, took)
 
-	m.logRequest(w, r, took)
-	m.recordInLedger(w, r, start)
+	steps := m.endTrace(w, r, took)
+	m.logRequest(w, r, took, steps)
+	m.recordInLedger(w, r, w.start)
 	if m.config.Answered != nil {
-		m.config.Answered(r, w.id, w.class.String(), w.outcome.String())
+		m.config.Answered(r, w.origin.ID, w.class.String(), w.outcome.String(), steps)
 	}
 }
 
@@ -125,7 +126,18 @@ func (m *Mirror) handleWithRetries(w *response, r *http.Request, o Options,
 		ctx = stall.HideBudgets(budget) // or an edge would get a stored response sooner than other clients
 	}
 
+	// The loop cannot record its pauses, because its context has no trace.
+	var pause *trace.Span
+	defer func() { pause.End() }()
+	loop.BeforePause = func(err error, attempts int) {
+		pause = m.traceOf(w).BeginAt(trace.Retry, time.Now())
+		if count := m.config.Retry.BeforePause; count != nil {
+			count(err, attempts)
+		}
+	}
+
 	return loop.Do(ctx, func(ctx context.Context) error {
+		pause.End()
 		w.attempts++
 		if ctx != w.request.Context() {
 			w.request = r.WithContext(ctx)
@@ -233,7 +245,7 @@ func (m *Mirror) serveModule(w *response, r *http.Request) error {
 	}
 
 	w.firstHand = w.audience != guard.Public && m.config.Private.IsFirstHand(req.Module.Path)
-	c, err := m.open(r.Context(), &w.reader, req)
+	c, err := m.open(m.traced(w).Context(), &w.reader, req)
 	if err != nil {
 		c.Close() // the file may be open even though there is an error
 		return err

@@ -32,7 +32,7 @@ func (m *Mirror) SumDB(public http.Handler) http.Handler {
 		if err := m.checkPublicLookup(w, path); err != nil {
 			return err
 		}
-		public.ServeHTTP(w, forPublicSumDB(r, cachedOnly))
+		public.ServeHTTP(w, forPublicSumDB(m.traced(w), cachedOnly))
 		w.outcome = outcomeOf(w.status)
 		return nil
 	})

@@ -180,7 +180,7 @@ func (v Viewer) OpenRefused(r *http.Request, mv module.Version) (*Content, error
 		return nil, err
 	}
 
-	a, err := v.readRefused(r.Context(), version, v.mirror.ids.forRequest(r))
+	a, err := v.readRefused(r.Context(), version)
 	// A fetch can take minutes, so check the permissions again.
 	if err == nil {
 		_, err = v.mayReview(r, mv)

@@ -12,6 +12,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk/fault"
+	"modmirror/mirror/base/report/trace"
 	"modmirror/replicate/catalog"
 )
 
@@ -57,6 +58,7 @@ func (p *Proposer) propose(ctx context.Context, c catalog.Command, acks ...artif
 		return catalog.Result{}, err
 	}
 
+	defer trace.Begin(ctx, trace.Commit).End()
 	p.commits.begin()
 	defer func() { p.commits.end(err) }()
 

@@ -15,6 +15,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/lru"
+	"modmirror/mirror/base/report/trace"
 	"modmirror/mirror/base/task"
 )
 
@@ -141,7 +142,10 @@ func (hist *history) sync(ctx context.Context) error {
 	if hist.config.Sync == nil {
 		return nil
 	}
-	return hist.doFresh(ctx, "sync", syncTimeout, hist.config.Sync)
+	return hist.doFresh(ctx, "sync", syncTimeout, func(ctx context.Context) error {
+		defer trace.Begin(ctx, trace.Commit).End()
+		return hist.config.Sync(ctx)
+	})
 }
 
 // proveConsistent proves that the smaller of the two trees is a prefix of the larger. The view v

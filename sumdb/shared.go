@@ -9,9 +9,8 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sync/singleflight"
-
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/report/trace"
 	"modmirror/mirror/base/task"
 )
 
@@ -21,7 +20,7 @@ type shared struct {
 	name    string
 	metrics *metrics
 
-	flights singleflight.Group
+	flights trace.Group
 	ctx     context.Context // cancelled by Close
 	cancel  context.CancelFunc
 	mu      sync.Mutex
@@ -75,13 +74,14 @@ func doShared[T any](ctx context.Context, s *shared, key string, timeout time.Du
 		return result, err
 	}
 
-	ch := s.flights.DoChan(key, func() (any, error) {
+	defer trace.Begin(ctx, trace.SumDB).End()
+	ch, waiting := s.flights.DoChan(ctx, key, func(t *trace.Trace) (any, error) {
 		if err := s.begin(); err != nil {
 			return nil, err
 		}
 		defer s.end()
 
-		ctx, cancel := context.WithTimeout(s.ctx, timeout)
+		ctx, cancel := context.WithTimeout(trace.With(s.ctx, t), timeout)
 		defer cancel()
 
 		var v T
@@ -91,6 +91,7 @@ func doShared[T any](ctx context.Context, s *shared, key string, timeout time.Du
 		})
 		return v, err
 	})
+	defer waiting.End()
 
 	select {
 	case r := <-ch:

@@ -24,6 +24,7 @@ import (
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/report/logqueue"
+	"modmirror/mirror/base/report/trace"
 )
 
 const (
@@ -128,15 +129,16 @@ func (l *Log) finish(ln *line, r *http.Request, start time.Time) {
 
 type lineKey struct{}
 
-// Note adds the ID, class and outcome of a request to its log line. It must be called before the
-// handler returns.
-func Note(r *http.Request, id, class, outcome string) {
+// Note adds the ID, class, outcome and steps of a request to its log line. It must be called before
+// the handler returns.
+func Note(r *http.Request, id, class, outcome string, steps []trace.Step) {
 	// A handler may build internal requests that share the client's context. They must not
 	// overwrite the client's log line, and we recognize them by their empty RequestURI.
 	if ln, ok := r.Context().Value(lineKey{}).(*line); ok && r.RequestURI != "" {
 		ln.ID = id
 		ln.Class = class
 		ln.Outcome = outcome
+		ln.Steps = secondsOf(steps)
 	}
 }
 

@@ -4,11 +4,13 @@ import (
 	"encoding/json"
 	"io"
 	"log/slog"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"reflect"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -16,6 +18,7 @@ import (
 
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/report/logqueue"
+	"modmirror/mirror/base/report/trace"
 )
 
 func testConfig() Config {
@@ -28,7 +31,7 @@ func testConfig() Config {
 
 func request(l *Log, target string) {
 	l.Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		Note(r, "id-1", "zip", "hit")
+		Note(r, "id-1", "zip", "hit", nil)
 		_, _ = io.Copy(w, io.LimitReader(strings.NewReader("12345"), 5))
 	})).ServeHTTP(httptest.NewRecorder(), httptest.NewRequest("GET", target, nil))
 }
@@ -64,24 +67,16 @@ func TestPaths(t *testing.T) {
 	}
 }
 
-func TestTraceparent(t *testing.T) {
+func TestLineHasTotalOfEachStep(t *testing.T) {
 	t.Parallel()
-	const trace, parent = "-4bf92f3577b34da6a3ce929d0e0e4736", "-00f067aa0ba902b7"
-	const valid = trace + parent + "-01"
-	for header, want := range map[string]string{
-		"00" + valid:                                     "00" + valid,
-		"01" + valid + "-more":                           "01" + valid,
-		"00" + valid + "-more":                           "",
-		"00" + valid + "\n":                              "",
-		"ff" + valid:                                     "",
-		strings.ToUpper("00" + valid):                    "",
-		"00" + trace + "-0000000000000000-01":            "",
-		"00-" + strings.Repeat("0", 32) + parent + "-01": "",
-		"Bearer secret":                                  "",
-	} {
-		if got := traceparent([]string{header}); got != want {
-			t.Errorf("traceparent(%q) = %q, want %q", header, got, want)
-		}
+	steps := []trace.Step{
+		{Kind: trace.Retry, Took: time.Second},
+		{Kind: trace.Node, Node: "n2", Took: 2500 * time.Millisecond},
+		{Kind: trace.Retry, Took: time.Second},
+		{Kind: trace.Other, Took: time.Microsecond},
+	}
+	if got, want := secondsOf(steps), map[string]float64{"retry": 2, "node n2": 2.5}; !maps.Equal(got, want) {
+		t.Errorf("steps = %v, want %v", got, want)
 	}
 }
 
@@ -112,7 +107,7 @@ func TestRotation(t *testing.T) {
 			want := line{Time: time.Now().UTC(), Client: "token ci", Address: "192.0.2.1", Method: "GET",
 				Path: "/example.com/m/@v/v1.0.0.zip", Module: "example.com/m", Version: "v1.0.0", Class: "zip",
 				Status: 200, Outcome: "hit", Bytes: 5, ID: "id-1"}
-			if err := json.Unmarshal(b, &got); err != nil || got != want {
+			if err := json.Unmarshal(b, &got); err != nil || !reflect.DeepEqual(got, want) {
 				t.Errorf("after rotation %d, the file has %q (%v)", i, b, err)
 			}
 		}

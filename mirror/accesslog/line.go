@@ -11,6 +11,7 @@ import (
 
 	"modmirror/mirror"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/report/trace"
 )
 
 // Placeholders for the names that a line must not show.
@@ -41,12 +42,14 @@ type line struct {
 	Seconds     float64 `json:"seconds"`
 	ID          string  `json:"id,omitempty"`
 	Traceparent string  `json:"traceparent,omitempty"`
+
+	Steps map[string]float64 `json:"steps,omitempty"` // in seconds
 }
 
 var methods = []string{"GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"}
 
 func newLine(r *http.Request, at time.Time) *line {
-	ln := &line{Time: at.UTC(), Method: otherName, Traceparent: traceparent(r.Header["Traceparent"])}
+	ln := &line{Time: at.UTC(), Method: otherName, Traceparent: trace.Traceparent(r.Header)}
 	if i := slices.Index(methods, r.Method); i >= 0 {
 		ln.Method = methods[i]
 	}
@@ -57,28 +60,18 @@ func newLine(r *http.Request, at time.Time) *line {
 	return ln
 }
 
-var traceparentSyntax = regexp.MustCompile(`^([0-9a-f]{2})-([0-9a-f]{32})-([0-9a-f]{16})-[0-9a-f]{2}(-|$)`)
-
-// traceparent returns the value of the Traceparent header (w3.org/TR/trace-context, section 3.2),
-// or "" if it is invalid. Extra fields from later versions of that format are dropped.
-func traceparent(values []string) string {
-	if len(values) != 1 {
-		return ""
+// secondsOf returns the total of each step that took a millisecond or more, by name.
+func secondsOf(steps []trace.Step) (seconds map[string]float64) {
+	for _, s := range trace.Totals(steps) {
+		if s.Took < time.Millisecond {
+			break
+		}
+		if seconds == nil {
+			seconds = map[string]float64{}
+		}
+		seconds[s.Name()] = float64(s.Took.Milliseconds()) / 1e3
 	}
-	m := traceparentSyntax.FindStringSubmatch(values[0])
-	if m == nil {
-		return ""
-	}
-
-	version := m[1]
-	trace, parent := m[2], m[3]
-	hasExtraFields := m[4] != ""
-	badVersion := version == "ff" || (version == "00" && hasExtraFields)
-	zeroID := strings.Trim(trace, "0") == "" || strings.Trim(parent, "0") == ""
-	if badVersion || zeroID {
-		return ""
-	}
-	return strings.Clone(strings.TrimSuffix(m[0], "-"))
+	return seconds
 }
 
 // redact removes names that must not be logged from ln.Path, and fills in ln.Module and ln.Version.

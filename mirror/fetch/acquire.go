@@ -9,6 +9,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/flight"
+	"modmirror/mirror/base/report/trace"
 	"modmirror/mirror/fetch/transfer"
 	"modmirror/mirror/store/gate"
 )
@@ -47,13 +48,13 @@ func (f *Fetcher) Acquire(ctx context.Context, mv module.Version, k artifact.Kin
 	job := f.config.Flights.Job(key, f.config.Flights.Budget(k), f.config.Flights.Slots(k)).For(k, mv)
 	job.Wait = flight.UntilDone
 
-	got, _, err := flight.Do(ctx, job, func(ctx context.Context) (fetchResult, error) {
+	got, _, err := flight.Do(trace.Background(ctx, "follow"), job, func(ctx context.Context) (fetchResult, error) {
 		if f.acquireLimit == nil {
-			return f.ingest(ctx, mv, k, gate.FollowID, nil)
+			return f.ingest(ctx, mv, k, gate.Options{IsFollowing: true})
 		}
 		b, end := f.priorities.begin(key)
 		defer end()
-		return f.ingest(ctx, mv, k, gate.FollowID, transfer.UntilPromoted(b, f.acquireLimit))
+		return f.ingest(ctx, mv, k, gate.Options{IsFollowing: true, Pace: transfer.UntilPromoted(b, f.acquireLimit)})
 	})
 	if err == nil && got.man.Ref(k).IsZero() {
 		err = artifact.ErrUnavailable

@@ -10,6 +10,8 @@ import (
 	"modmirror/mirror/artifact/gomod"
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/flight"
+	"modmirror/mirror/base/report/trace"
+	"modmirror/mirror/store/gate"
 )
 
 // PrefetchRequest is a fetch that no client has asked for yet; see package prefetch.
@@ -60,8 +62,8 @@ func (f *Fetcher) FetchAhead(a PrefetchRequest) (goMod []byte, _ artifact.Outcom
 	}
 
 	job := flights.Job(flight.Key(k, mv), flights.Budget(k), a.Slots).For(k, mv)
-	fetch := func(ctx context.Context, mv module.Version, k artifact.Kind, id string) (fetchResult, error) {
-		return f.ingest(ctx, mv, k, id, nil)
+	fetch := func(ctx context.Context, mv module.Version, k artifact.Kind) (fetchResult, error) {
+		return f.ingest(ctx, mv, k, gate.Options{})
 	}
 	switch {
 	case f.commitsLater(ctx, mv, k):
@@ -70,13 +72,13 @@ func (f *Fetcher) FetchAhead(a PrefetchRequest) (goMod []byte, _ artifact.Outcom
 		job, fetch = f.askJob(mv, k, a.Slots), f.askOwnerOrUpstream
 	}
 
-	got, outcome, err := flight.Do(ctx, job, func(ctx context.Context) (fetchResult, error) {
+	got, outcome, err := flight.Do(trace.Background(ctx, "prefetch"), job, func(ctx context.Context) (fetchResult, error) {
 		return a.untilStopped(ctx, fetch)
 	})
 	return got.bytes, outcome, err
 }
 
-type fetchFunc func(ctx context.Context, mv module.Version, k artifact.Kind, requestID string) (fetchResult, error)
+type fetchFunc func(ctx context.Context, mv module.Version, k artifact.Kind) (fetchResult, error)
 
 // untilStopped performs a prefetch. It returns [flight.ErrClosing] if a.Stop aborts the fetch.
 func (a PrefetchRequest) untilStopped(ctx context.Context, fetch fetchFunc) (fetchResult, error) {
@@ -90,7 +92,7 @@ func (a PrefetchRequest) untilStopped(ctx context.Context, fetch fetchFunc) (fet
 	})
 	defer unregister()
 
-	got, err := fetch(ctx, a.Module, a.Kind, "look-ahead")
+	got, err := fetch(ctx, a.Module, a.Kind)
 	if err != nil && context.Cause(ctx) == flight.ErrClosing {
 		return got, flight.ErrClosing
 	}

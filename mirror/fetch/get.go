@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path"
+	"time"
 
 	"golang.org/x/mod/module"
 
@@ -86,8 +87,8 @@ func (f *Fetcher) Lookup(ctx context.Context, req artifact.Request) (artifact.Ma
 }
 
 // Get returns the requested artifact, fetching it if necessary. The manifest must come from
-// [Fetcher.Lookup]. The id identifies the request in the log.
-func (f *Fetcher) Get(ctx context.Context, req artifact.Request, man artifact.Manifest, id string) (Artifact, error) {
+// [Fetcher.Lookup].
+func (f *Fetcher) Get(ctx context.Context, req artifact.Request, man artifact.Manifest) (Artifact, error) {
 	mv, k := req.Module, req.Kind
 	if k == artifact.Zip && f.config.Pin != nil {
 		defer f.config.Pin(mv)() // prevent eviction until the zip is open
@@ -104,29 +105,29 @@ func (f *Fetcher) Get(ctx context.Context, req artifact.Request, man artifact.Ma
 		return a, err
 	}
 	if isNew && req.Async && f.commitsLater(ctx, mv, k) {
-		if a, err := f.getUncommitted(ctx, mv, k, id); !peerMayHelp(err) {
+		if a, err := f.getUncommitted(ctx, mv, k); !peerMayHelp(err) {
 			return a, err
 		}
 	}
-	return f.fetchAndOpen(ctx, man, k, id, openErr)
+	return f.fetchAndOpen(ctx, man, k, openErr)
 }
 
 // fetchAndOpen fetches an artifact that is new or lost, as openErr says.
-func (f *Fetcher) fetchAndOpen(ctx context.Context, man artifact.Manifest, k artifact.Kind, id string,
+func (f *Fetcher) fetchAndOpen(ctx context.Context, man artifact.Manifest, k artifact.Kind,
 	openErr error) (a Artifact, err error) {
 	isLost := errors.Is(openErr, artifact.ErrDamaged)
 	fetch := f.fetchOnce
 	if f.kindToFetch(man, k) != k {
 		fetch = f.fetchWithZip
 	}
-	got, outcome, err := fetch(ctx, man, k, id)
+	got, outcome, err := fetch(ctx, man, k)
 
 	if u, ok := errors.AsType[*gate.UncommittedError](err); ok {
 		a, err = f.openUncommitted(u.Verified)
 	} else if err == nil {
 		a, err = f.openFetched(ctx, got, k, outcome)
 		if !isLost && errors.Is(err, artifact.ErrDamaged) { // the owner has published it, but no peer delivers it
-			return f.fetchAndOpen(ctx, got.man, k, id, err)
+			return f.fetchAndOpen(ctx, got.man, k, err)
 		}
 	}
 	if isLost {
@@ -188,12 +189,12 @@ func explainLost(fetchErr, openErr error) error {
 }
 
 // Ensure fetches an artifact if necessary, without returning its contents.
-func (f *Fetcher) Ensure(ctx context.Context, req artifact.Request, id string) error {
+func (f *Fetcher) Ensure(ctx context.Context, req artifact.Request) error {
 	man, err := f.Lookup(ctx, req)
 	if err != nil {
 		return err
 	}
-	a, err := f.Get(ctx, req, man, id)
+	a, err := f.Get(ctx, req, man)
 	a.Close()
 	return err
 }
@@ -201,7 +202,7 @@ func (f *Fetcher) Ensure(ctx context.Context, req artifact.Request, id string) e
 // Record returns the verified checksum record of a version. For a public version, it queries the
 // checksum database. A private version has no record until it is stored, so Record fetches and
 // commits it first.
-func (f *Fetcher) Record(ctx context.Context, mv module.Version, cachedOnly bool, id string) (artifact.Record, error) {
+func (f *Fetcher) Record(ctx context.Context, mv module.Version, cachedOnly bool) (artifact.Record, error) {
 	ctx, cancel := context.WithTimeout(ctx, f.config.Flights.ClientWait)
 	defer cancel()
 
@@ -214,7 +215,7 @@ func (f *Fetcher) Record(ctx context.Context, mv module.Version, cachedOnly bool
 		return man.Record, err
 	}
 
-	if err := f.Ensure(ctx, artifact.Request{Op: artifact.OpArtifact, Module: mv, Kind: artifact.Mod}, id); err != nil {
+	if err := f.Ensure(ctx, artifact.Request{Op: artifact.OpArtifact, Module: mv, Kind: artifact.Mod}); err != nil {
 		return artifact.Record{}, err
 	}
 	man, err := visible.Manifest(ctx, mv)
@@ -247,18 +248,18 @@ func (f *Fetcher) knownAbsent(current artifact.Manifest, k artifact.Kind) error 
 
 // fetchWithZip is like fetchOnce, for the info or go.mod of a new private version. These are
 // fetched together with the zip.
-func (f *Fetcher) fetchWithZip(ctx context.Context, current artifact.Manifest, k artifact.Kind,
-	id string) (fetchResult, artifact.Outcome, error) {
-	got, outcome, err := f.fetchOnce(ctx, current, artifact.Zip, id)
+func (f *Fetcher) fetchWithZip(ctx context.Context, current artifact.Manifest,
+	k artifact.Kind) (fetchResult, artifact.Outcome, error) {
+	got, outcome, err := f.fetchOnce(ctx, current, artifact.Zip)
 	switch {
 	case artifact.IsNoZip(err):
 		// The other artifacts are published even if the version has no valid zip, so ask for the
 		// wanted one alone.
-		return f.fetchOnce(ctx, current, k, id)
+		return f.fetchOnce(ctx, current, k)
 	case err == nil && got.man.Ref(k).IsZero():
 		// Fetching a private zip normally stores the info too. This time it did not, so fetch the
 		// info separately.
-		return f.fetchOnce(ctx, got.man, k, id)
+		return f.fetchOnce(ctx, got.man, k)
 	}
 	return fetchResult{man: got.man}, outcome, err
 }
@@ -266,8 +267,8 @@ func (f *Fetcher) fetchWithZip(ctx context.Context, current artifact.Manifest, k
 // fetchOnce starts a fetch of an artifact, or joins one in progress. An artifact that is not
 // published yet is requested from its owner. For a published artifact, the caller has already
 // failed to get a copy from the peers, so this node goes directly to the upstream.
-func (f *Fetcher) fetchOnce(ctx context.Context, current artifact.Manifest, k artifact.Kind,
-	id string) (got fetchResult, outcome artifact.Outcome, err error) {
+func (f *Fetcher) fetchOnce(ctx context.Context, current artifact.Manifest,
+	k artifact.Kind) (got fetchResult, outcome artifact.Outcome, err error) {
 	mv := current.Module
 	ctx, cancel := f.gate.WhileWriting(ctx)
 	defer cancel()
@@ -279,10 +280,10 @@ func (f *Fetcher) fetchOnce(ctx context.Context, current artifact.Manifest, k ar
 	case f.config.Peers != nil && current.Ref(k).IsZero() && f.pending.get(k, mv) == nil:
 		job := f.askJob(mv, k, f.config.Flights.PeerRequests)
 		got, outcome, err = f.share(ctx, mv, job, func(ctx context.Context) (fetchResult, error) {
-			return f.askOwnerOrUpstream(ctx, mv, k, id)
+			return f.askOwnerOrUpstream(ctx, mv, k)
 		})
 	default:
-		got, outcome, err = f.fetchUpstream(ctx, mv, k, id)
+		got, outcome, err = f.fetchUpstream(ctx, mv, k, f.config.Flights.ClientWait)
 	}
 
 	if err != nil {
@@ -295,24 +296,22 @@ func (f *Fetcher) fetchOnce(ctx context.Context, current artifact.Manifest, k ar
 }
 
 // fetchUpstream starts a download from the upstream, or joins one in progress. If it joins a
-// background download, it lifts the rate limit.
+// background download, it lifts the rate limit. The caller waits for at most wait.
 func (f *Fetcher) fetchUpstream(ctx context.Context, mv module.Version, k artifact.Kind,
-	id string) (fetchResult, artifact.Outcome, error) {
+	wait time.Duration) (fetchResult, artifact.Outcome, error) {
 	key := flight.Key(k, mv)
 	flights := f.config.Flights
 	defer f.priorities.addWaiter(key)()
 
 	job := flights.Job(key, flights.Budget(k), flights.Slots(k)).For(k, mv)
-	if id == peerRequestID {
-		job.Wait = flight.UntilDone // each of the peer's clients has its own limit
-	}
+	job.Wait = wait
 	return f.share(ctx, mv, job, func(ctx context.Context) (fetchResult, error) {
 		// This node may have fetched the artifact for a peer in the meantime, and been unable to
 		// publish it for lack of a quorum. If so, do not download it again.
 		if err := f.pending.errorOf(k, mv); err != nil && f.ServesUncommitted(mv.Path) {
 			return fetchResult{}, err
 		}
-		return f.ingest(ctx, mv, k, id, nil)
+		return f.ingest(ctx, mv, k, gate.Options{})
 	})
 }
 
@@ -347,8 +346,8 @@ func (f *Fetcher) isPackageProbe(ctx context.Context, mv module.Version) bool {
 
 // ingest downloads, verifies and publishes an artifact, unless it was stored in the meantime. A nil
 // pace means no rate limit.
-func (f *Fetcher) ingest(ctx context.Context, mv module.Version, k artifact.Kind, id string,
-	pace gate.Pacer) (_ fetchResult, err error) {
+func (f *Fetcher) ingest(ctx context.Context, mv module.Version, k artifact.Kind,
+	o gate.Options) (_ fetchResult, err error) {
 	if item := f.pending.get(k, mv); item != nil {
 		got, err := f.commitItem(ctx, item)
 		if discarded := err != nil && f.pending.get(k, mv) != item; !discarded {
@@ -363,7 +362,7 @@ func (f *Fetcher) ingest(ctx context.Context, mv module.Version, k artifact.Kind
 	}
 
 	current := got.man
-	man, b, err := f.gate.Ingest(ctx, current, k, id, pace)
+	man, b, err := f.gate.Ingest(ctx, current, k, o)
 	isConflict := errors.Is(err, artifact.ErrConflict) && current.Record.IsZero() && f.config.Private.IsServed(mv.Path)
 	if isConflict || errors.As(err, new(*gate.TakenOverError)) {
 		return f.awaitCommit(ctx, mv, k) // a peer committed first, so its artifact is served

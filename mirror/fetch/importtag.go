@@ -9,6 +9,7 @@ import (
 	"modmirror/mirror/artifact/names"
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/flight"
+	"modmirror/mirror/base/report/trace"
 	"modmirror/mirror/fetch/resolve"
 )
 
@@ -22,7 +23,7 @@ func (im *Importer) Pushed(ctx context.Context, root string) {
 // mv comes from a push event, so it is capitalized like the repository name. If the go.mod
 // capitalizes the path differently, FetchTag retries with that spelling.
 func (im *Importer) FetchTag(ctx context.Context, mv module.Version) error {
-	ctx = fairshare.For(ctx, "webhook")
+	ctx = trace.Background(fairshare.For(ctx, "webhook"), "webhook")
 	err := im.fetchTag(ctx, mv)
 	if err != nil && !artifact.IsAbsent(err) {
 		return err
@@ -52,5 +53,5 @@ func (im *Importer) fetchTag(ctx context.Context, mv module.Version) error {
 	}
 
 	im.fetcher.config.Resolver.ForgetAbsent(flight.Key(artifact.Zip, mv))
-	return im.fetcher.Ensure(ctx, artifact.Request{Op: artifact.OpArtifact, Module: mv, Kind: artifact.Zip}, "webhook")
+	return im.fetcher.Ensure(ctx, artifact.Request{Op: artifact.OpArtifact, Module: mv, Kind: artifact.Zip})
 }

@@ -12,6 +12,7 @@ import (
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/flight"
 	"modmirror/mirror/base/printable"
+	"modmirror/mirror/base/report/trace"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/base/stall"
 	"modmirror/mirror/store/gate"
@@ -21,9 +22,6 @@ const (
 	catalogWait = 30 * time.Second      // how long to wait for a peer's commit to reach this node
 	catalogPoll = 50 * time.Millisecond // how often awaitCommit polls the catalog
 )
-
-// peerRequestID identifies the requests of peers in the log.
-const peerRequestID = "peer"
 
 // FetchForPeer is the server side of [Peers.Resolve]. It fetches an artifact from the upstream, or
 // joins a fetch in progress, and returns the committed manifest. It never forwards the request to
@@ -59,13 +57,14 @@ func (f *Fetcher) FetchForPeer(ctx context.Context, mv module.Version, k artifac
 	writeCtx, cancel := f.gate.WhileWriting(ctx)
 	defer cancel()
 
+	// Each of the peer's clients has its own limit, so this wait needs none.
 	fetchKind := f.kindToFetch(current, k)
-	got, _, err := f.fetchUpstream(writeCtx, mv, fetchKind, peerRequestID)
+	got, _, err := f.fetchUpstream(writeCtx, mv, fetchKind, flight.UntilDone)
 	// If the version has no valid zip, its other artifacts were still committed. Repeat the fetch
 	// for just the artifact that the peer wants.
 	if fetchKind != k && artifact.IsNoZip(err) {
 		fetchKind = k
-		got, _, err = f.fetchUpstream(writeCtx, mv, k, peerRequestID)
+		got, _, err = f.fetchUpstream(writeCtx, mv, k, flight.UntilDone)
 	}
 	if err != nil {
 		return current, fmt.Errorf("%s %s: %w", mv, k, err)
@@ -106,13 +105,12 @@ func (f *Fetcher) askJob(mv module.Version, k artifact.Kind, slots fairshare.Tak
 
 // askOwnerOrUpstream gets an artifact through its owner, the node that downloads this version for
 // the whole cluster. If no peer takes the request, this node downloads the artifact itself.
-func (f *Fetcher) askOwnerOrUpstream(ctx context.Context, mv module.Version, k artifact.Kind,
-	id string) (fetchResult, error) {
+func (f *Fetcher) askOwnerOrUpstream(ctx context.Context, mv module.Version, k artifact.Kind) (fetchResult, error) {
 	got, done, ownerErr := f.askOwner(ctx, mv, k)
 	if done || ctx.Err() != nil {
 		return got, ownerErr
 	}
-	got, _, err := f.fetchUpstream(ctx, mv, k, id)
+	got, _, err := f.fetchUpstream(ctx, mv, k, f.config.Flights.ClientWait)
 	return got, retry.WithPeerError(err, ownerErr)
 }
 
@@ -167,6 +165,7 @@ func (f *Fetcher) reportRefusal(mv module.Version, k artifact.Kind, err error) {
 // awaitCommit waits until an artifact that a peer has committed appears in the local catalog. The
 // local catalog, not the peer's response, determines which bytes clients receive.
 func (f *Fetcher) awaitCommit(ctx context.Context, mv module.Version, k artifact.Kind) (fetchResult, error) {
+	defer trace.Begin(ctx, trace.Commit).End()
 	ctx, cancel := stall.WithBudget(ctx, f.config.Flights.Budget(k)+catalogWait)
 	defer cancel()
 

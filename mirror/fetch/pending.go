@@ -18,6 +18,7 @@ import (
 	"modmirror/mirror/base/disk"
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/flight"
+	"modmirror/mirror/base/report/trace"
 	"modmirror/mirror/base/stall"
 	"modmirror/mirror/store"
 	"modmirror/mirror/store/gate"
@@ -106,14 +107,13 @@ func (f *Fetcher) commitsLater(ctx context.Context, mv module.Version, k artifac
 }
 
 // getUncommitted fetches and opens a new artifact on this node, without waiting for another one.
-func (f *Fetcher) getUncommitted(ctx context.Context, mv module.Version, k artifact.Kind,
-	id string) (a Artifact, _ error) {
+func (f *Fetcher) getUncommitted(ctx context.Context, mv module.Version, k artifact.Kind) (a Artifact, _ error) {
 	ctx, cancel := f.gate.WhileWriting(ctx)
 	defer cancel()
 
 	job := f.backlogJob(mv, k, f.config.Flights.Slots(k))
 	got, outcome, err := flight.Do(ctx, job, func(ctx context.Context) (fetchResult, error) {
-		return f.fetchToBacklog(ctx, mv, k, id)
+		return f.fetchToBacklog(ctx, mv, k)
 	})
 	if u, ok := errors.AsType[*gate.UncommittedError](err); ok {
 		return f.openUncommitted(u.Verified)
@@ -146,8 +146,7 @@ func (f *Fetcher) backlogJob(mv module.Version, k artifact.Kind, slots fairshare
 }
 
 // fetchToBacklog is like ingest, but leaves the commit to CommitPending if the backlog has room.
-func (f *Fetcher) fetchToBacklog(ctx context.Context, mv module.Version, k artifact.Kind,
-	id string) (_ fetchResult, err error) {
+func (f *Fetcher) fetchToBacklog(ctx context.Context, mv module.Version, k artifact.Kind) (_ fetchResult, err error) {
 	if item := f.pending.get(k, mv); item != nil {
 		if v, err := f.check(ctx, item); err == nil {
 			return fetchResult{pending: v, bytes: v.Small}, nil
@@ -160,10 +159,10 @@ func (f *Fetcher) fetchToBacklog(ctx context.Context, mv module.Version, k artif
 		return got, err
 	}
 	if !got.man.Ref(k).IsZero() || !f.ServesUncommitted(mv.Path) { // either has changed since the request
-		return f.ingest(ctx, mv, k, id, nil)
+		return f.ingest(ctx, mv, k, gate.Options{})
 	}
 
-	v, err := f.gate.Verify(ctx, got.man, k, id)
+	v, err := f.gate.Verify(ctx, got.man, k)
 	if err != nil {
 		return fetchResult{}, err
 	}
@@ -260,7 +259,7 @@ func (f *Fetcher) CommitOnce(ctx context.Context) bool {
 			return
 		}
 
-		ctx, cancel := stall.WithBudget(ctx, f.config.Flights.Budget(item.Kind))
+		ctx, cancel := stall.WithBudget(trace.Background(ctx, "pending"), f.config.Flights.Budget(item.Kind))
 		defer cancel()
 		if _, err := f.commitItem(ctx, item); errors.Is(err, artifact.ErrNoQuorum) {
 			noQuorum.Store(true)

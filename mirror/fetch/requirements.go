@@ -19,7 +19,7 @@ func (f *Fetcher) Requirements(ctx context.Context, mv module.Version, cachedOnl
 		return nil, err
 	}
 
-	goMod, err := f.Get(ctx, req, man, "policy")
+	goMod, err := f.Get(ctx, req, man)
 	if err == nil {
 		err = goMod.Load(gomod.MaxRead)
 	}

@@ -28,7 +28,7 @@ const (
 // The zip is a local temporary file to which no manifest refers, so clients, peers, edges, bundles
 // and backups cannot reach it. Storing it normally would also bypass the policy's minimum age,
 // which does not apply to stored zips.
-func (f *Fetcher) Review(ctx context.Context, mv module.Version, id string) (Artifact, error) {
+func (f *Fetcher) Review(ctx context.Context, mv module.Version) (Artifact, error) {
 	man, err := f.Lookup(ctx, artifact.Request{Op: artifact.OpArtifact, Module: mv, Kind: artifact.Zip})
 	switch {
 	case err != nil:
@@ -47,7 +47,7 @@ func (f *Fetcher) Review(ctx context.Context, mv module.Version, id string) (Art
 	flights := f.config.Flights
 	job := flights.Job(key, flights.ZipBudget, flights.Zips)
 	_, _, err = flight.Do(ctx, job, func(ctx context.Context) (any, error) {
-		zip, err := f.gate.Review(ctx, man, id)
+		zip, err := f.gate.Review(ctx, man)
 		if err == nil {
 			f.reviews.add(flights.Context(), key, zip)
 		}

@@ -14,6 +14,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/report/metric"
+	"modmirror/mirror/base/report/trace"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/store/gate"
@@ -69,6 +70,8 @@ func (s *Sources) AddCounters() {
 // Fetch implements [Upstream].
 func (s *Sources) Fetch(ctx context.Context, m module.Version, k artifact.Kind, resume *artifact.Resume,
 	accept func(io.Reader, int64, string) error) error {
+	defer s.beginStep(ctx, m.Path).End()
+
 	var acceptErr error
 	err := s.upstream.Fetch(ctx, m, k, resume, func(body io.Reader, size int64, source string) error {
 		acceptErr = accept(body, size, source)
@@ -85,20 +88,31 @@ func (s *Sources) Fetch(ctx context.Context, m module.Version, k artifact.Kind, 
 
 // Versions implements [Upstream].
 func (s *Sources) Versions(ctx context.Context, path string) ([]byte, error) {
+	defer s.beginStep(ctx, path).End()
 	b, err := s.upstream.Versions(ctx, path)
 	return b, s.observe(ctx, path, err)
 }
 
 // Latest implements [Upstream].
 func (s *Sources) Latest(ctx context.Context, path string) ([]byte, error) {
+	defer s.beginStep(ctx, path).End()
 	b, err := s.upstream.Latest(ctx, path)
 	return b, s.observe(ctx, path, err)
 }
 
 // Query implements [Upstream].
 func (s *Sources) Query(ctx context.Context, path, query string) ([]byte, error) {
+	defer s.beginStep(ctx, path).End()
 	b, err := s.upstream.Query(ctx, path, query)
 	return b, s.observe(ctx, path, err)
+}
+
+// beginStep begins the wait for the source of a module.
+func (s *Sources) beginStep(ctx context.Context, path string) *trace.Span {
+	if s.private.IsFromGit(path) {
+		return trace.Begin(ctx, trace.Git)
+	}
+	return trace.Begin(ctx, trace.Upstream)
 }
 
 // Pushed tells the upstream, if it caches git repositories, that someone has pushed to the

@@ -161,7 +161,7 @@ func (f *Fetcher) Refill(ctx context.Context, man artifact.Manifest, k artifact.
 		return err
 	}
 
-	if _, _, upstreamErr := f.fetchUpstream(ctx, man.Module, k, "heal"); upstreamErr != nil {
+	if _, _, upstreamErr := f.fetchUpstream(ctx, man.Module, k, f.config.Flights.ClientWait); upstreamErr != nil {
 		return fmt.Errorf("other nodes: %v; upstream: %w", err, upstreamErr)
 	}
 	return nil

@@ -11,6 +11,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/report/trace"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/base/stall"
 	"modmirror/mirror/fetch/transfer"
@@ -56,8 +57,14 @@ func (f *Fetcher) Upload(callerCtx context.Context, u gate.Upload, allowed func(
 
 	loop.Limit = 0 // it would end a slow copy to the peers; the budget ends a stalled one
 	flights := f.config.Flights
+	_, steps := trace.Branch(callerCtx)
+	queued := trace.Begin(callerCtx, trace.Queue)
+	defer queued.End()
+	defer trace.Follow(callerCtx, steps).End()
+
 	err = flights.Run(fairshare.Client(callerCtx), flights.ZipBudget, f.uploads, func(ctx context.Context) error {
-		ctx, cancel := f.gate.WhileWriting(ctx)
+		queued.End()
+		ctx, cancel := f.gate.WhileWriting(trace.With(ctx, steps))
 		defer cancel()
 		defer context.AfterFunc(callerCtx, cancel)()
 

@@ -14,6 +14,7 @@ import (
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/credential"
 	"modmirror/mirror/base/printable"
+	"modmirror/mirror/base/report/trace"
 )
 
 // OpenCentre configures an edge to fetch all modules, public and private, from the central mirror
@@ -42,7 +43,7 @@ func OpenCentre(rawURL string, bearer func() string, modules *private.List, c Co
 	}
 
 	s := l.entries[0].src.source.(*httpSource)
-	s.private = true
+	s.private, s.isPrimary = true, true
 	s.addHeaders, s.statusError = addCentreHeaders, centreError
 	s.login = func() credential.Login { return credential.Bearer(bearer()) }
 	s.backoff, l.entries[0].src.access = nil, nil // the edge learns the state of its token from its polls
@@ -71,7 +72,7 @@ func centreError(source, url string, resp *http.Response, body io.Reader, login 
 
 	text, hasID := artifact.CutRequestID(string(b))
 	hasCode := resp.Header.Get(artifact.CodeHeader) != ""
-	isMirror := hasCode || hasID || resp.Header.Get("X-Request-Id") != "" && e.Reason != ""
+	isMirror := hasCode || hasID || hasOwnID(resp) && e.Reason != ""
 	class := classOf(e.Status)
 	if class == artifact.ErrUnavailable {
 		return e // an outage, no matter which server reports it
@@ -94,6 +95,14 @@ func centreError(source, url string, resp *http.Response, body io.Reader, login 
 	}
 
 	return e
+}
+
+// hasOwnID reports whether a response has a request id other than that of its request, which a load
+// balancer may echo.
+func hasOwnID(resp *http.Response) bool {
+	id := resp.Header.Get(trace.IDHeader)
+	isEcho := resp.Request != nil && id == resp.Request.Header.Get(trace.IDHeader)
+	return id != "" && !isEcho
 }
 
 // Verbatim returns the full message with which the central mirror refused a request, or "" for any

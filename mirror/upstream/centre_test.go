@@ -8,10 +8,12 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"time"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/credential"
+	"modmirror/mirror/base/report/trace"
 )
 
 func TestAnswersOfACentre(t *testing.T) {
@@ -57,6 +59,52 @@ func TestAnswersOfACentre(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestRequestIDGoesOnlyToPrimary(t *testing.T) {
+	t.Parallel()
+	ids := make(chan string, 2)
+	primary := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		ids <- r.Header.Get(trace.IDHeader) + r.Header.Get("Traceparent")
+		if r.URL.Path != "/elsewhere" {
+			http.Redirect(w, r, "/elsewhere", http.StatusFound)
+		}
+	}))
+	defer primary.Close()
+
+	if _, err := listAtPrimary(t, primary.URL, "build-7"); err != nil {
+		t.Fatal(err)
+	}
+	if first, second := <-ids, <-ids; !strings.HasPrefix(first, "build-700-") || second != "" {
+		t.Errorf("the request has the ids %q, and %q after a redirect; want them only at first", first, second)
+	}
+}
+
+func TestBalancerThatEchoesRequestIDIsNotThePrimary(t *testing.T) {
+	t.Parallel()
+	balancer := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set(trace.IDHeader, r.Header.Get(trace.IDHeader))
+		http.Error(w, "default backend - 404", http.StatusNotFound)
+	}))
+	defer balancer.Close()
+
+	if _, err := listAtPrimary(t, balancer.URL, "build-7"); !errors.Is(err, artifact.ErrUnavailable) {
+		t.Errorf("got %v, want an outage", err)
+	}
+}
+
+// listAtPrimary requests a list as an edge does for a client's request with an id.
+func listAtPrimary(t *testing.T, url, id string) ([]byte, error) {
+	modules, _ := private.New()
+	_, r, err := OpenCentre(url, func() string { return "edge-secret" }, modules, Config{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer r.Close()
+
+	request := new(trace.Trace)
+	request.Init(trace.Origin{ID: id}, time.Now(), nil)
+	return r.Versions(trace.With(t.Context(), request), "example.com/m")
 }
 
 func TestAddressOfACentre(t *testing.T) {

@@ -18,6 +18,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/credential"
+	"modmirror/mirror/base/report/trace"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/upstream/git"
 )
@@ -173,6 +174,8 @@ func (r *gitSource) health(modulePath string, waited time.Duration) retry.Health
 func (*gitSource) hostFor(request) *retry.Host { return nil }
 
 func (r *gitSource) open(ctx context.Context, q request) (*response, error) {
+	defer trace.Begin(ctx, trace.Git).End()
+
 	// A check must reach the host, and must not fetch a version again.
 	if q.isCheck {
 		r.git.Pushed(q.module.Path)

@@ -12,6 +12,7 @@ import (
 
 	"modmirror/mirror/base/credential"
 	"modmirror/mirror/base/egress"
+	"modmirror/mirror/base/report/trace"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/base/stall"
 )
@@ -25,7 +26,8 @@ type httpSource struct {
 	backoff *credential.Backoff
 	// private is true if the source serves private modules. Redirects that would reveal their paths
 	// to another proxy are then rejected.
-	private bool
+	private   bool
+	isPrimary bool // the source is the primary mirror of this edge
 	// addHeaders adds to the header of each request. It may be nil.
 	addHeaders func(ctx context.Context, h http.Header, q request)
 	// statusError classifies a response whose status is not 200.
@@ -199,6 +201,7 @@ func (b *slotBody) Close() error {
 // acquireSlot waits until the host's concurrency limit allows another request. The caller must call
 // leave after closing the response body.
 func (s *httpSource) acquireSlot(ctx context.Context, q request) (leave func(), err error) {
+	defer trace.Begin(ctx, trace.Queue).End()
 	wait, cancel := context.WithTimeout(ctx, s.slotTimeout(ctx, q))
 	defer cancel()
 

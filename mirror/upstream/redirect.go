@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"modmirror/mirror/base/credential"
+	"modmirror/mirror/base/report/trace"
 )
 
 // follow sends a request to target, and follows redirects. No header is carried over from one hop
@@ -33,6 +34,11 @@ func (s *httpSource) follow(ctx context.Context, q request, target *url.URL,
 			s.addHeaders(ctx, req.Header, q)
 		}
 
+		var call *trace.Call
+		if s.isPrimary && hop == 0 { // the ids must not follow a redirect
+			call = trace.BeginCall(ctx, trace.Primary, req.Header)
+		}
+
 		var resp *http.Response
 		var err error
 		if away {
@@ -43,6 +49,8 @@ func (s *httpSource) follow(ctx context.Context, q request, target *url.URL,
 			}
 			resp, ceiling, err = s.network.roundTrip(req.WithContext(ctx))
 		}
+		call.End(resp)
+
 		if errors.Is(err, errInnerAddress) {
 			err = fmt.Errorf("a redirect to %s://%s %w", target.Scheme, target.Host, errInnerAddress)
 			return nil, &redirectError{status: status, err: err}

@@ -18,6 +18,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/report/trace"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/base/stall"
 	"modmirror/replicate"
@@ -90,7 +91,8 @@ func (q ownerCall[T]) begin(ctx context.Context, m peer.Member) (_ context.Conte
 
 	ctx, cancel := context.WithCancel(stall.Track(ctx))
 	var running sync.WaitGroup
-	running.Go(func() { q.meanwhile(ctx, m, q) })
+	aside, _ := trace.Branch(ctx)
+	running.Go(func() { q.meanwhile(aside, m, q) })
 	return ctx, func() {
 		cancel()
 		running.Wait()
@@ -266,7 +268,8 @@ func askEach[T any](ctx context.Context, a *Asker, q ownerCall[T], nodes []peer.
 
 		case a.shouldTryNext(err):
 			lastErr = retry.Oldest(fmt.Errorf("node %s: %w", m.Name, err), lastErr)
-			a.log.Info("the fetching node is unavailable; trying the next", "node", m.Name, "key", q.key, "err", err)
+			a.log.Info("the fetching node has responded with an error; trying the next",
+				"node", m.Name, "key", q.key, "err", err, "id", trace.ID(ctx))
 
 		default:
 			return reply[T]{final: true, err: artifact.FromPeer("node "+m.Name, err)}, nil
@@ -305,12 +308,16 @@ func (a *Asker) askOne(ctx context.Context, m peer.Member, key, path string,
 	ctx, cancel := a.owners.whileOwner(ctx, m, key)
 	defer cancel()
 
+	header := http.Header{}
+	defer trace.BeginCall(ctx, m.Name, header).End(nil)
+
 	path += "?client=" + url.QueryEscape(fairshare.Client(ctx))
 	resp, err := a.link.Do(ctx, peer.Request{
 		Node:   m.ID,
 		Addr:   m.Address,
 		Method: http.MethodPost,
 		Path:   path,
+		Header: header,
 		Body:   bytes.NewReader(body),
 
 		Progress: progressOf(ctx, m),

@@ -10,6 +10,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/report/problem"
+	"modmirror/mirror/base/report/requests"
 	"modmirror/replicate"
 	"modmirror/replicate/peer"
 )
@@ -17,10 +18,11 @@ import (
 // Config describes this node to [New]. All fields are required. The callbacks are not called until
 // New has returned.
 type Config struct {
-	Members *Members // created by the caller, because Raft needs it before the catalog is open
-	Link    *peer.Link
-	Replica *replicate.Node
-	Log     *slog.Logger
+	Members  *Members // created by the caller, because Raft needs it before the catalog is open
+	Link     *peer.Link
+	Replica  *replicate.Node
+	Log      *slog.Logger
+	Requests *requests.List // keeps the slow and failed requests of peers
 
 	Voters     int                       // target number of voters (--voters)
 	NoUpstream bool                      // this node has no upstream access (--no-upstream)
@@ -183,6 +185,8 @@ func (c *Cluster) Serve(p Peers, m Mirror, dbs SumDBs, onBackupRead func()) {
 		sumDBs:       dbs,
 		isPrivate:    c.config.IsPrivate,
 		onBackupRead: onBackupRead,
+		requests:     c.config.Requests,
+		log:          c.config.Log,
 	}
 	c.config.Link.Handle("GET /v1/status", AnswerStatus(c.Table, c.status.encoded))
 	s.handle(c.config.Link)

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/report/requests"
 	"modmirror/replicate"
 	"modmirror/replicate/catalog"
 	"modmirror/replicate/peer"
@@ -55,7 +56,7 @@ func TestPrivateNamesAmongNodes(t *testing.T) {
 		g.asker.level = func(context.Context) (replicate.Level, error) { return replicate.Level{Now: level}, nil }
 		g.asker.isPrivate = func(string) bool { return test.asker }
 		m := &telling{}
-		s := &server{mirror: m, isPrivate: func(string) bool { return test.here }}
+		s := &server{mirror: m, requests: requests.NewList(requests.Config{}), isPrivate: func(string) bool { return test.here }}
 		l := g.open("OWNER")
 		l.Handle("POST /v1/ask", Answering(func(r *http.Request) (any, error) { return s.answerQuery(r) }))
 		r := askOwners(t.Context(), g.asker, newQueryCall(artifact.OpList, "example.com/m", ""), Ranking{Ahead: []peer.Member{{ID: "OWNER", Name: "OWNER", Address: l.Self().Address}}})

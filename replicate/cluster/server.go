@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"log/slog"
 	"net/http"
 	"os"
 	"strconv"
@@ -16,6 +17,7 @@ import (
 	"modmirror/mirror/base/codec"
 	"modmirror/mirror/base/disk/fault"
 	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/report/requests"
 	"modmirror/replicate/peer"
 )
 
@@ -80,6 +82,8 @@ type server struct {
 	sumDBs       SumDBs
 	isPrivate    func(modulePath string) bool // if nil, all modules are public
 	onBackupRead func()
+	requests     *requests.List
+	log          *slog.Logger
 }
 
 func (s *server) handle(l *peer.Link) {
@@ -155,7 +159,10 @@ func (s *server) resolve(r *http.Request) ([]byte, error) {
 	removeWaiter := s.spreader.addWaiter(w, peer.From(r).Node)
 	defer removeWaiter()
 
-	man, err := s.mirror.FetchForPeer(r.Context(), w.Version, w.Kind)
+	path := artifact.Request{Op: artifact.OpArtifact, Module: w.Version, Kind: w.Kind}.Path()
+	man, err := observe(s, r, q, path, func(ctx context.Context) (artifact.Manifest, error) {
+		return s.mirror.FetchForPeer(ctx, w.Version, w.Kind)
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -168,7 +175,11 @@ func (s *server) answerQuery(r *http.Request) (queryAnswer, error) {
 	if err != nil {
 		return queryAnswer{}, err
 	}
-	answer, err := s.mirror.QueryForPeer(r.Context(), artifact.Op(q.Op), q.Module, q.Query)
+
+	path := artifact.Request{Op: artifact.Op(q.Op), Module: module.Version{Path: q.Module, Version: q.Query}}.Path()
+	answer, err := observe(s, r, q, path, func(ctx context.Context) (artifact.Answer, error) {
+		return s.mirror.QueryForPeer(ctx, artifact.Op(q.Op), q.Module, q.Query)
+	})
 	if err != nil {
 		return queryAnswer{}, err
 	}
@@ -185,7 +196,9 @@ func (s *server) lookUp(r *http.Request) ([]byte, error) {
 	if !s.owners.fetches() {
 		return nil, ErrNoFetcher
 	}
-	return s.sumDBs.LookUp(r.Context(), q.Database, q.Query)
+	return observe(s, r, q, "/sumdb/"+q.Database+q.Query, func(ctx context.Context) ([]byte, error) {
+		return s.sumDBs.LookUp(ctx, q.Database, q.Query)
+	})
 }
 
 // maxSentTiles is the size in bytes allowed for the tiles in a POST /v1/hold request.

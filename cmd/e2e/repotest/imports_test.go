@@ -57,7 +57,7 @@ var layers = map[string]string{
 	"mirror/auth":         "oidc > . > private",
 	"mirror/base":         "flight credential > retry > stall > disk egress fairshare > report > textfile > task bounded expiry lru suggest units > " + leaves,
 	"mirror/base/retry":   "outlast > .",
-	"mirror/base/report":  "httplog logqueue metric problem progress",
+	"mirror/base/report":  "requests > httplog logqueue metric problem progress trace",
 	"mirror/base/disk":    ". > fault",
 	"mirror/artifact":     "bulk checkpoint modquery > . names gomod toolchain",
 }

@@ -76,6 +76,7 @@ func newCluster(n *Node) *cluster.Cluster {
 		Link:       n.membership.Link,
 		Replica:    n.replica,
 		Log:        n.log,
+		Requests:   n.requests,
 		Voters:     n.config.Cluster.Voters,
 		NoUpstream: n.config.Cluster.NoUpstream,
 		IsTest:     n.config.Bucket.ReadOnly,

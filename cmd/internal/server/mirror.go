@@ -78,6 +78,7 @@ func newMirror(n *Node) (*mirror.Mirror, error) {
 		OwnSumDB:     n.role.sumDB,
 		Private:      n.privateModules,
 		Retry:        n.modules.Retry,
+		Requests:     n.requests,
 		HotBytes:     n.config.Limits.HotBytes(),
 		RequireLogin: n.config.Access.RequireLogin,
 		LoginAdvice:  layout.LoginAdvice,

@@ -59,6 +59,7 @@ import (
 	"modmirror/mirror"
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/report/requests"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/guard/exposure"
 	"modmirror/mirror/web"
@@ -95,6 +96,7 @@ type Node struct {
 	diskWatch diskWatch
 	dirLocked bool // see lockDataDir
 
+	requests  *requests.List
 	role      role
 	sources   sourceParts
 	movedTags *movedtags.Queue
@@ -163,6 +165,7 @@ func (n *Node) open(ctx context.Context) error {
 
 // openParts builds the parts, which do not serve yet.
 func (n *Node) openParts(ctx context.Context) error {
+	n.requests = newRequestList(n)
 	if err := n.openSources(ctx); err != nil {
 		return err
 	}

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"io"
 	"sync"
+
+	"modmirror/mirror/base/report/trace"
 )
 
 // LargeSize is the size in bytes above which a task must acquire a slot from [Large] to hold a file
@@ -71,6 +73,7 @@ func Reserve(ctx context.Context, size int64) error {
 		return nil
 	}
 
+	defer trace.Begin(ctx, trace.Queue).End()
 	select {
 	case <-t.ready:
 		return nil

@@ -19,6 +19,7 @@ import (
 	"slices"
 	"sync"
 
+	"modmirror/mirror/base/report/trace"
 	"modmirror/mirror/base/task"
 )
 
@@ -94,6 +95,7 @@ func (p *Pool) Take(ctx context.Context) (leave func(), err error) {
 	p.waiters = append(p.waiters, w)
 	p.mu.Unlock()
 
+	defer trace.Begin(ctx, trace.Queue).End()
 	if task.Await(ctx, w.ready) {
 		return leave, nil
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync/atomic"
 
+	"modmirror/mirror/base/report/trace"
 	"modmirror/mirror/base/task"
 )
 
@@ -47,6 +48,7 @@ func (s *Slot) Take(ctx context.Context) error {
 		return nil
 	}
 
+	defer trace.Begin(ctx, trace.Queue).End()
 	release, err := s.pool.Take(ctx)
 	if err == nil {
 		s.release.Store(&release)

@@ -19,10 +19,10 @@ import (
 	"time"
 
 	"golang.org/x/mod/module"
-	"golang.org/x/sync/singleflight"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/report/trace"
 	"modmirror/mirror/base/stall"
 	"modmirror/mirror/base/task"
 )
@@ -57,7 +57,7 @@ type Group struct {
 	// the same number. Set it before the first use.
 	Epoch func() uint64
 
-	flights singleflight.Group
+	flights trace.Group
 	// large limits how many flights may hold a large version list, .info or go.mod file in memory.
 	large *fairshare.Large
 
@@ -203,10 +203,11 @@ func Do[T any](ctx context.Context, j Job, work func(context.Context) (T, error)
 	}
 
 	outcome := artifact.OutcomeJoined
-	done := j.group.flights.DoChan(j.key, func() (any, error) {
+	done, waiting := j.group.flights.DoChan(ctx, j.key, func(t *trace.Trace) (any, error) {
 		outcome = artifact.OutcomeFetched
-		return run(j, fairshare.Client(ctx), parent, work)
+		return run(j.group.contextFor(fairshare.Client(ctx), t), j, parent, work)
 	})
+	defer waiting.End()
 
 	timer := time.NewTimer(j.Wait)
 	defer timer.Stop()
@@ -236,12 +237,19 @@ func Do[T any](ctx context.Context, j Job, work func(context.Context) (T, error)
 // Start is like Do, but does not wait.
 func Start[T any](j Job, work func(context.Context) (T, error)) {
 	const noClient = "" // background work counts toward no client's fair share
-	j.group.flights.DoChan(j.key, func() (any, error) { return run(j, noClient, nil, work) })
+	j.group.flights.DoChan(j.group.baseCtx, j.key, func(t *trace.Trace) (any, error) {
+		return run(j.group.contextFor(noClient, t), j, nil, work)
+	})
+}
+
+// contextFor returns the context in which a flight begins.
+func (g *Group) contextFor(client string, t *trace.Trace) context.Context {
+	return trace.With(fairshare.For(g.baseCtx, client), t)
 }
 
 // run adapts [Group.Run] to work that returns a value.
-func run[T any](j Job, client string, parent *place, work func(context.Context) (T, error)) (v T, err error) {
-	err = j.group.run(client, parent, j.budget, j.slots, func(ctx context.Context) (err error) {
+func run[T any](ctx context.Context, j Job, parent *place, work func(context.Context) (T, error)) (v T, err error) {
+	err = j.group.run(ctx, parent, j.budget, j.slots, func(ctx context.Context) (err error) {
 		defer j.register(ctx)()
 		v, err = work(ctx)
 		return err
@@ -253,12 +261,11 @@ func run[T any](j Job, client string, parent *place, work func(context.Context) 
 // count toward the given client's fair share.
 func (g *Group) Run(client string, budget time.Duration, slots fairshare.Taker,
 	work func(context.Context) error) error {
-	return g.run(client, nil, budget, slots, work)
+	return g.run(fairshare.For(g.baseCtx, client), nil, budget, slots, work)
 }
 
-func (g *Group) run(client string, parent *place, budget time.Duration, slots fairshare.Taker,
+func (g *Group) run(ctx context.Context, parent *place, budget time.Duration, slots fairshare.Taker,
 	work func(context.Context) error) (err error) {
-	ctx := fairshare.For(g.baseCtx, client)
 	p, err := g.enter(ctx, parent)
 	if err != nil {
 		return err

@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"modmirror/mirror/base/report/trace"
 	"modmirror/mirror/base/task"
 )
 
@@ -92,7 +93,7 @@ func (l Loop) Do(ctx context.Context, f func(context.Context) error) error {
 		if l.BeforePause != nil && ctx.Err() == nil {
 			l.BeforePause(err, attempts)
 		}
-		if !task.Sleep(ctx, wait) {
+		if !sleep(ctx, wait) {
 			return finalError(err, fault, firstFailure)
 		}
 
@@ -100,6 +101,12 @@ func (l Loop) Do(ctx context.Context, f func(context.Context) error) error {
 		err = f(ctx)
 	}
 	return err
+}
+
+// sleep pauses before another attempt. It returns false if ctx is done first.
+func sleep(ctx context.Context, d time.Duration) bool {
+	defer trace.Begin(ctx, trace.Retry).End()
+	return task.Sleep(ctx, d)
 }
 
 func (l Loop) judge(err error) *Fault {
@@ -186,7 +193,7 @@ func Briefly[T any](ctx context.Context, l Loop, f func(context.Context) (T, err
 		}
 
 		retryAfter := Of(err).RetryIn()
-		if retryAfter > briefWait || !task.Sleep(ctx, retryAfter+l.backoff(attempts)) {
+		if retryAfter > briefWait || !sleep(ctx, retryAfter+l.backoff(attempts)) {
 			return v, err
 		}
 	}

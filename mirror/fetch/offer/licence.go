@@ -141,7 +141,7 @@ func (c *choice) readLicence(ctx context.Context, version string) bool {
 	man, err := c.config.Fetcher.Lookup(ctx, req)
 	if err == nil {
 		var zip fetch.Artifact
-		if zip, err = c.config.Fetcher.Get(c.lookupCtx, req, man, policyRequestID); err == nil {
+		if zip, err = c.config.Fetcher.Get(c.lookupCtx, req, man); err == nil {
 			defer zip.Close()
 			err = c.checkZip(ctx, version, zip)
 		}

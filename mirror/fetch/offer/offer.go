@@ -163,8 +163,7 @@ func (f *Filter) CheckShadowed(ctx context.Context, req artifact.Request) error 
 //
 // Most info requests are checked later by CheckInfo, because a request for a version that does not
 // exist must get a 404 rather than a refusal.
-func (f *Filter) CheckRequest(ctx context.Context, req artifact.Request, alias guard.Alias,
-	id string) (cacheable bool, err error) {
+func (f *Filter) CheckRequest(ctx context.Context, req artifact.Request, alias guard.Alias) (cacheable bool, err error) {
 	if req.Kind == artifact.Mod {
 		return true, nil
 	}
@@ -184,7 +183,7 @@ func (f *Filter) CheckRequest(ctx context.Context, req artifact.Request, alias g
 	if errors.Is(err, guard.ErrAgeUnknown) {
 		// The version's age comes from its checksum record. Fetch the go.mod, which stores that
 		// record. If this fails, it gives the same 404 or 503 as fetching the zip would.
-		err = f.config.Fetcher.Ensure(ctx, goModRequest(mv, req.CachedOnly), id)
+		err = f.config.Fetcher.Ensure(ctx, goModRequest(mv, req.CachedOnly))
 		if err == nil && req.CachedOnly {
 			cacheable, err = applying.Check(ctx, q)
 		}

@@ -17,9 +17,6 @@ import (
 	"modmirror/mirror/guard"
 )
 
-// noRequestID is the request id of a fetch that the Filter makes to test for an outage.
-const noRequestID = ""
-
 // checkFetch returns an error if clients cannot download a listed version that is not held. For the
 // other arguments, see [resolve.Resolver.IsAvailable].
 func (f *Filter) checkFetch(ctx context.Context, req artifact.Request, missing module.Version,
@@ -32,8 +29,8 @@ func (f *Filter) checkFetch(ctx context.Context, req artifact.Request, missing m
 		}
 
 		test := artifact.Request{Op: artifact.OpArtifact, Module: missing, Kind: k}
-		if _, err = f.CheckRequest(ctx, test, guard.Alias{}, noRequestID); err == nil {
-			err = f.config.Fetcher.Ensure(ctx, test, noRequestID)
+		if _, err = f.CheckRequest(ctx, test, guard.Alias{}); err == nil {
+			err = f.config.Fetcher.Ensure(ctx, test)
 		}
 		return err
 	}
@@ -96,7 +93,7 @@ func (f *Filter) checkSign(ctx context.Context, req artifact.Request, newest mod
 	prove := func(ctx context.Context) (artifact.Record, error) {
 		wasPaused := false
 		record, err := retry.Briefly(ctx, f.config.Retry, func(ctx context.Context) (artifact.Record, error) {
-			record, err := f.config.Fetcher.Record(ctx, newest, cachedOnly, noRequestID)
+			record, err := f.config.Fetcher.Record(ctx, newest, cachedOnly)
 			if paused, _ := f.config.Retry.IsPaused(err); paused {
 				wasPaused = true
 			}

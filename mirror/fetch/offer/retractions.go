@@ -54,9 +54,6 @@ func (c *choice) readGoMod(ctx context.Context, version string, mayFetch bool) (
 	return found, nil
 }
 
-// policyRequestID is the request id of a fetch that a choice needs.
-const policyRequestID = "policy"
-
 func (f *Filter) goModOf(ctx context.Context, mv module.Version, cachedOnly bool) (modquery.GoMod, error) {
 	if err := f.config.Guard.CheckShadowed(ctx, mv); err != nil {
 		return modquery.GoMod{}, err
@@ -72,7 +69,7 @@ func (f *Filter) goModOf(ctx context.Context, mv module.Version, cachedOnly bool
 	if err != nil {
 		return modquery.GoMod{}, err
 	}
-	goMod, err := f.config.Fetcher.Get(ctx, req, man, policyRequestID)
+	goMod, err := f.config.Fetcher.Get(ctx, req, man)
 	if err != nil {
 		return modquery.GoMod{}, err
 	}

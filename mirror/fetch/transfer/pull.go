@@ -22,6 +22,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/flight"
 	"modmirror/mirror/base/report/metric"
+	"modmirror/mirror/base/report/trace"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/base/task"
 	"modmirror/mirror/store"
@@ -123,6 +124,7 @@ func (p *Puller) Pull(ctx context.Context, man artifact.Manifest, k artifact.Kin
 		return nil, err
 	}
 
+	defer trace.Begin(ctx, trace.Pull).End()
 	ctx, cancel := p.config.Gate.WhileWriting(ctx)
 	defer cancel()
 

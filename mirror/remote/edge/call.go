@@ -19,6 +19,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/printable"
+	"modmirror/mirror/base/report/trace"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/base/stall"
 	"modmirror/mirror/remote/rules"
@@ -110,7 +111,9 @@ func (c *Client) post(ctx context.Context, path string, timeout time.Duration,
 	defer stopTimer()
 	req.Body = io.NopCloser(stall.Reporting(headerCtx, req.Body))
 
+	call := trace.BeginCall(ctx, trace.Primary, req.Header)
 	resp, err := egress.Checked(c.config.Transport).RoundTrip(req)
+	call.End(resp)
 	if err != nil {
 		defer cancel()
 		if timedOut := !stopTimer(); timedOut {

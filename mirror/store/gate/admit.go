@@ -12,6 +12,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/report/trace"
 	"modmirror/mirror/base/stall"
 	"modmirror/mirror/store"
 )
@@ -119,6 +120,8 @@ func (g *Gate) Admit(ctx context.Context, man artifact.Manifest, k artifact.Kind
 			return err
 		}
 	}
+
+	defer trace.Begin(ctx, trace.Store).End()
 	if _, err := draft.Commit(); err != nil {
 		return err
 	}

@@ -12,13 +12,15 @@ import (
 
 // Verify is like [Gate.Ingest] for a new artifact of a public module, but stops after step 4. It
 // sends nothing to peers. [Gate.Publish] does the remaining steps.
-func (g *Gate) Verify(ctx context.Context, current artifact.Manifest, k artifact.Kind,
-	requestID string) (*Verified, error) {
+func (g *Gate) Verify(ctx context.Context, current artifact.Manifest, k artifact.Kind) (*Verified, error) {
+	ctx, end := g.measure(ctx)
+	defer end()
+
 	if err := cmp.Or(g.config.Store.Err(), g.config.CheckSpace(0)); err != nil {
 		return nil, err
 	}
 
-	in := &intake{gate: g, kind: k, requestID: requestID, noSpread: true}
+	in := &intake{gate: g, kind: k, noSpread: true}
 	defer in.unreserve()
 	if err := in.fetchWithRecord(ctx, current); err != nil {
 		return nil, err
@@ -75,7 +77,7 @@ func (g *Gate) reprove(ctx context.Context, v Verified) (*Verified, error) {
 		return nil, artifact.ErrOffline
 	}
 
-	man, err := g.lookUp(ctx, v.Manifest.Module, "pending")
+	man, err := g.lookUp(ctx, v.Manifest.Module)
 	if err != nil {
 		return nil, artifact.NotAbsent(err)
 	}

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/report/trace"
 )
 
 // earlyFetch requests an artifact from the upstream while the version's record is still being
@@ -31,6 +32,7 @@ type earlyFetch struct {
 	cancel    context.CancelFunc
 	// probeTimer starts probing the upstream for a zip if the lookup takes too long. It may be nil.
 	probeTimer *time.Timer
+	steps      *trace.Trace
 	done       chan struct{} // closed when the fields below are final
 	body       []byte
 	source     string
@@ -58,6 +60,7 @@ func (g *Gate) newEarlyFetch(ctx context.Context, mv module.Version, k artifact.
 	lookupCtx, cancelLookup := context.WithCancel(ctx)
 	e.lookupCtx = lookupCtx
 
+	ctx, e.steps = trace.Branch(ctx)
 	e.start = sync.OnceFunc(func() { go e.run(ctx, g.config.Upstream, mv, cancelLookup) })
 
 	switch {
@@ -120,7 +123,9 @@ const graceTime = 10 * time.Second
 
 // awaitError waits for the upstream's response and returns its error, if any. It returns nil if
 // timeout fires first.
-func (e *earlyFetch) awaitError(timeout <-chan time.Time) error {
+func (e *earlyFetch) awaitError(ctx context.Context, timeout <-chan time.Time) error {
+	defer trace.Follow(ctx, e.steps).End()
+
 	e.start()
 	select {
 	case <-e.done: // the fetch has finished or was canceled
@@ -143,7 +148,10 @@ func (e *earlyFetch) deliver(ctx context.Context, in *intake) (done bool, err er
 	}
 
 	// There is no need to select on ctx, because canceling it also ends the fetch.
+	waiting := trace.Follow(ctx, e.steps)
 	<-e.done
+	waiting.End()
+
 	if errors.Is(e.err, errFetchAgain) {
 		return false, nil
 	}

@@ -167,14 +167,14 @@ const (
 
 // Gate verifies and stores artifacts. It is safe for concurrent use.
 type Gate struct {
-	config     Config
-	log        *slog.Logger
-	stages     stages
-	peerBytes  prometheus.Counter
-	admitSlots task.Semaphore
-	partials   *partials
-	forgeries  forgeryCache
-	unrecorded lru.Cache[module.Version, bool] // versions whose record did not arrive in time
+	config       Config
+	log          *slog.Logger
+	stageSeconds *prometheus.HistogramVec
+	peerBytes    prometheus.Counter
+	admitSlots   task.Semaphore
+	partials     *partials
+	forgeries    forgeryCache
+	unrecorded   lru.Cache[module.Version, bool] // versions whose record did not arrive in time
 }
 
 // New returns a Gate.

@@ -113,7 +113,7 @@ func TestOnlyVerifiedZipsAreStored(t *testing.T) {
 				g, s := w.open(t)
 				var err error
 				if source == "upstream" {
-					_, _, err = g.Ingest(t.Context(), artifact.Manifest{Module: hello}, artifact.Zip, "id", nil)
+					_, _, err = g.Ingest(t.Context(), artifact.Manifest{Module: hello}, artifact.Zip, Options{})
 				} else {
 					err = g.Admit(t.Context(), man, artifact.Zip, ref, Delivery{Body: bytes.NewReader(test.sent), Source: source})
 				}

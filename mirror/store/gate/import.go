@@ -51,7 +51,7 @@ func (g *Gate) ImportRecord(ctx context.Context, current artifact.Manifest) (art
 		return withoutArtifacts(current), nil
 	}
 
-	man, err := g.lookUp(ctx, current.Module, importSource)
+	man, err := g.lookUp(ctx, current.Module)
 	if artifact.IsAbsent(err) {
 		err = artifact.ErrUnrecorded
 	}
@@ -74,6 +74,9 @@ func (g *Gate) Import(ctx context.Context, current artifact.Manifest, o Offer) e
 // store. The caller must release the result. A file that fails verification is neither reported nor
 // quarantined, because the operator sees the error and still has the original.
 func (g *Gate) Stage(ctx context.Context, current artifact.Manifest, offer Offer) (*Staged, error) {
+	ctx, end := g.measure(ctx)
+	defer end()
+
 	s := &Staged{}
 	man, err := g.ImportRecord(ctx, current)
 	if err != nil {
@@ -90,13 +93,12 @@ func (g *Gate) Stage(ctx context.Context, current artifact.Manifest, offer Offer
 		}
 
 		in := &intake{
-			gate:      g,
-			kind:      k,
-			man:       man,
-			requestID: importSource,
-			quiet:     true,
-			noSpread:  true,
-			staged:    true,
+			gate:     g,
+			kind:     k,
+			man:      man,
+			quiet:    true,
+			noSpread: true,
+			staged:   true,
 		}
 		in.modSum = func(context.Context) (string, error) { return artifact.ModSum(offer.Mod), nil }
 		s.parts = append(s.parts, in)

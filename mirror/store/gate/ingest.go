@@ -22,35 +22,49 @@ import (
 // was published. See [Config.ForgetZip].
 var errOtherBytes = fmt.Errorf("the zip is packed differently now: %w", artifact.ErrVerification)
 
+// Options holds the settings of an ingest for which no client waits.
+type Options struct {
+	Pace Pacer // limits the download rate; may be nil
+	// IsFollowing is true for the copy of another mirror. The version is then logged at the debug
+	// level, because the follower logs a summary of its progress.
+	IsFollowing bool
+}
+
 // Ingest fetches, verifies and publishes the artifact of kind k. It takes the version's current
-// manifest, a request ID, and an optional rate limit. It returns the new manifest, and the
-// artifact's contents if they are in memory. Its errors do not name the artifact.
+// manifest. It returns the new manifest, and the artifact's contents if they are in memory. Its errors
+// do not name the artifact.
 //
 // If the current manifest already lists the artifact, the upstream must deliver the same bytes,
 // unless [Config.ForgetZip] is set. For a new private version, all three artifacts are fetched
 // regardless of k. If the source has no .info file for it, the manifest is published without one.
-func (g *Gate) Ingest(ctx context.Context, current artifact.Manifest, k artifact.Kind, requestID string,
-	pace Pacer) (artifact.Manifest, []byte, error) {
+func (g *Gate) Ingest(ctx context.Context, current artifact.Manifest, k artifact.Kind,
+	o Options) (artifact.Manifest, []byte, error) {
+	ctx, end := g.measure(ctx)
+	defer end()
+	return g.ingest(ctx, current, k, o)
+}
+
+func (g *Gate) ingest(ctx context.Context, current artifact.Manifest, k artifact.Kind,
+	o Options) (artifact.Manifest, []byte, error) {
 	if err := cmp.Or(g.config.Store.Err(), g.config.CheckSpace(0)); err != nil {
 		return current, nil, err // do not fetch bytes that cannot be stored
 	}
 
 	mv := current.Module
 	if current.Record.IsZero() && g.config.Private.IsServed(mv.Path) && !g.ComputesSums() {
-		return g.ingestSigned(ctx, mv, k, requestID, pace)
+		return g.ingestSigned(ctx, mv, k, o)
 	}
 	if current.Record.IsZero() && g.config.Private.IsServed(mv.Path) {
-		published, err := g.ingestPrivate(ctx, mv, requestID, pace)
+		published, err := g.ingestPrivate(ctx, mv, o)
 		return published, nil, err
 	}
 
 	in := &intake{
-		gate:      g,
-		kind:      k,
-		want:      current.Ref(k),
-		requestID: requestID,
-		pace:      pace,
-		record:    g.config.QuickRecord,
+		gate:    g,
+		kind:    k,
+		want:    current.Ref(k),
+		options: o,
+		record:  g.config.QuickRecord,
 
 		yieldsToPull:   k == artifact.Zip && current.Zip.IsZero(),
 		mayDeferCommit: g.config.PassThrough && !g.config.Private.IsServed(mv.Path),
@@ -61,7 +75,7 @@ func (g *Gate) Ingest(ctx context.Context, current artifact.Manifest, k artifact
 	err := in.fetchWithRecord(ctx, current)
 	if errors.Is(err, errOtherBytes) {
 		in.endSpread()
-		return g.replaceZip(ctx, current, requestID, pace)
+		return g.replaceZip(ctx, current, o)
 	}
 	if err != nil {
 		return current, nil, err
@@ -97,13 +111,12 @@ func (g *Gate) Ingest(ctx context.Context, current artifact.Manifest, k artifact
 
 // replaceZip ingests a zip in place of the published one, which this node has evicted. The upstream
 // can have different bytes with the same sum, for example after a restore.
-func (g *Gate) replaceZip(ctx context.Context, current artifact.Manifest, requestID string,
-	pace Pacer) (artifact.Manifest, []byte, error) {
+func (g *Gate) replaceZip(ctx context.Context, current artifact.Manifest, o Options) (artifact.Manifest, []byte, error) {
 	if err := g.config.ForgetZip(ctx, current.Module); err != nil {
 		return current, nil, err
 	}
 	current.Zip = artifact.Ref{}
-	return g.Ingest(ctx, current, artifact.Zip, requestID, pace)
+	return g.ingest(ctx, current, artifact.Zip, o)
 }
 
 // fetchWithRecord takes an artifact from the upstream through steps 1 to 4.

@@ -8,6 +8,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/fetch/fetchtest"
+	"modmirror/mirror/store/gate"
 )
 
 func TestIngestKeepsOnlyVerifiedZip(t *testing.T) {
@@ -34,7 +35,7 @@ func TestIngestKeepsOnlyVerifiedZip(t *testing.T) {
 			zip := artifact.RefOf(n.Upstream.Artifact(mv, artifact.Zip))
 			tt.fault(n, mv)
 
-			_, _, err := n.Gate.Ingest(t.Context(), artifact.Manifest{Module: mv}, artifact.Zip, "id", nil)
+			_, _, err := n.Gate.Ingest(t.Context(), artifact.Manifest{Module: mv}, artifact.Zip, gate.Options{})
 			if !errors.Is(err, tt.want) {
 				t.Fatalf("Ingest = %v, want %v", err, tt.want)
 			}

@@ -5,11 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"time"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk/fault"
 	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/report/trace"
 	"modmirror/mirror/base/stall"
 	"modmirror/mirror/store"
 )
@@ -18,13 +18,12 @@ import (
 // an import. The artifact is downloaded into a temporary [store.Draft], and checked against the
 // version's record, which holds its go.sum hashes. Meanwhile it is copied ("spread") to peers.
 type intake struct {
-	gate      *Gate
-	kind      artifact.Kind
-	man       artifact.Manifest // the record and the expected go.sum hashes, without any artifacts
-	want      artifact.Ref      // the expected ref if the artifact is already published, else zero
-	requestID string            // ID of the request that started the fetch
-	pace      Pacer             // limits the download rate; may be nil
-	record    RecordFunc        // looks up the record; if nil, Config.Checksums does
+	gate    *Gate
+	kind    artifact.Kind
+	man     artifact.Manifest // the record and the expected go.sum hashes, without any artifacts
+	want    artifact.Ref      // the expected ref if the artifact is already published, else zero
+	options Options
+	record  RecordFunc // looks up the record; if nil, Config.Checksums does
 	// quiet suppresses the report and the quarantine if verification fails. It is set for imports,
 	// and for a download that will be repeated if it fails.
 	quiet bool
@@ -80,6 +79,7 @@ func (in *intake) accept(ctx context.Context, body io.Reader, size int64, source
 
 // store verifies and stores a complete download.
 func (in *intake) store(ctx context.Context, draft *store.Draft, source string) error {
+	defer trace.Begin(ctx, trace.Store).End()
 	defer draft.Discard()
 
 	if in.kind == artifact.Zip {
@@ -94,13 +94,11 @@ func (in *intake) store(ctx context.Context, draft *store.Draft, source string) 
 		}
 	}
 	in.gate.stepDone("download")
-	start := time.Now()
 
 	if err := in.verify(ctx, draft, source); err != nil {
 		return err
 	}
 	in.gate.stepDone("check")
-	start = in.gate.stages.observe(stageCheck, start)
 
 	if err := in.gate.checkNotRemoved(ctx, in.man.Module, in.kind); err != nil {
 		return err
@@ -123,7 +121,6 @@ func (in *intake) store(ctx context.Context, draft *store.Draft, source string) 
 
 	in.ref, in.source = ref, source
 	in.gate.stepDone("store")
-	in.gate.stages.observe(stageStore, start)
 	return nil
 }
 
@@ -145,17 +142,14 @@ func (in *intake) createDraft(size int64) (*store.Draft, error) {
 
 // receive appends body to the draft. If the source is at fault, receive reports that.
 func (in *intake) receive(ctx context.Context, d *store.Draft, body io.Reader, size int64, source string) error {
-	start := time.Now()
-	err := download(d, Paced(ctx, body, in.pace), size, in.kind)
+	err := download(d, Paced(ctx, body, in.options.Pace), size, in.kind)
 	if err == nil && in.kind == artifact.Zip && in.want.IsZero() {
 		// If checking the zip would take too much memory, reject it before it is sent to any peer.
 		err = artifact.CheckZipMemory(d, d.Size())
 	}
 
-	if err == nil {
-		in.gate.stages.observe(stageDownload, start)
-	} else if artifact.IsBadData(err) {
-		in.reject(d, FailContent, err, source)
+	if artifact.IsBadData(err) {
+		in.reject(ctx, d, FailContent, err, source)
 	}
 	return err
 }
@@ -163,6 +157,8 @@ func (in *intake) receive(ctx context.Context, d *store.Draft, body io.Reader, s
 // verify checks the download against the record and, if the artifact is already published, against
 // the published digest. If the source is at fault, verify reports that and quarantines the draft.
 func (in *intake) verify(ctx context.Context, d *store.Draft, source string) error {
+	defer trace.Begin(ctx, trace.Verify).End()
+
 	if in.kind == artifact.Info || in.kind == artifact.Mod && in.man.Record.IsZero() {
 		// These files are read into memory to be checked, so reserve that memory first.
 		if err := fairshare.Reserve(ctx, d.Size()); err != nil {
@@ -180,7 +176,7 @@ func (in *intake) verify(ctx context.Context, d *store.Draft, source string) err
 	}
 
 	if err != nil && artifact.IsBadData(err) {
-		in.reject(d, reasonOf(err), err, source)
+		in.reject(ctx, d, reasonOf(err), err, source)
 	}
 	return err
 }
@@ -269,14 +265,14 @@ func download(d *store.Draft, body io.Reader, size int64, k artifact.Kind) error
 }
 
 // reject quarantines the bytes that a source sent, and reports a verification failure.
-func (in *intake) reject(d *store.Draft, reason string, err error, source string) {
+func (in *intake) reject(ctx context.Context, d *store.Draft, reason string, err error, source string) {
 	if in.quiet || in.isResumed {
 		return
 	}
 
 	mv := in.man.Module
 	e := Event{Module: mv, Kind: in.kind, Source: source, Bytes: d.Size()}
-	in.gate.config.Reporter.Alarm(in.requestID, reason, err, e, "digest", d.Ref().Digest)
+	in.gate.config.Reporter.Alarm(trace.ID(ctx), reason, err, e, "digest", d.Ref().Digest)
 
 	if d.Size() == 0 {
 		return

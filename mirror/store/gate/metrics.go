@@ -1,46 +1,56 @@
 package gate
 
 import (
+	"context"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"modmirror/mirror/base/report/metric"
+	"modmirror/mirror/base/report/trace"
 )
 
-// stage is a step of [Gate.Ingest] whose duration is recorded in a metric.
-type stage uint8
-
-const (
-	stageRecord stage = iota
-	stageDownload
-	stageCheck
-	stageStore
-	stagePublish
-	numStage
-)
-
-var stageNames = [numStage]string{"record", "download", "check", "store", "publish"}
-
-// stages holds one duration histogram for each stage.
-type stages [numStage]prometheus.Observer
+// stageOf has the label of modmirror_mirror_ingest_seconds for each step that it counts.
+var stageOf = map[trace.Kind]string{
+	trace.SumDB:    "record",
+	trace.Upstream: "download",
+	trace.Git:      "download",
+	trace.Node:     "download", // an edge waits for its primary mirror
+	trace.Verify:   "check",
+	trace.Store:    "store",
+	trace.Copy:     "publish",
+	trace.Commit:   "publish",
+}
 
 func (g *Gate) registerMetrics(reg prometheus.Registerer) error {
 	var set metric.Set
-	seconds := set.HistogramVec("modmirror_mirror_ingest_seconds", "Time of each stage of an ingest.",
+	g.stageSeconds = set.HistogramVec("modmirror_mirror_ingest_seconds", "Time of each stage of an ingest.",
 		[]float64{.001, .005, .02, .1, .5, 2, 10, 60, 300}, "stage")
-	for i, name := range stageNames {
-		g.stages[i] = seconds.WithLabelValues(name)
+	for _, stage := range stageOf {
+		g.stageSeconds.WithLabelValues(stage)
 	}
 
 	g.peerBytes = set.Counter("modmirror_mirror_peer_bytes_total", "Bytes of verified blobs received from other nodes.")
 	return set.Register(reg)
 }
 
-// observe records the duration of a stage. It returns the current time, for use as the start of the
-// next stage.
-func (s *stages) observe(finished stage, start time.Time) time.Time {
-	now := time.Now()
-	s[finished].Observe(now.Sub(start).Seconds())
-	return now
+// measure returns the context for an ingest, or for a part of one. The caller must call end, which
+// adds the steps in that context to the metric.
+func (g *Gate) measure(ctx context.Context) (_ context.Context, end func()) {
+	ingestCtx, ingest := trace.Branch(ctx)
+	waiting := trace.Follow(ctx, ingest)
+
+	return ingestCtx, func() {
+		waiting.End()
+
+		stages := map[string]time.Duration{}
+		for _, step := range ingest.Steps(time.Now()) {
+			if stage, ok := stageOf[step.Kind]; ok {
+				stages[stage] += step.Took
+			}
+		}
+		for stage, took := range stages {
+			g.stageSeconds.WithLabelValues(stage).Observe(took.Seconds())
+		}
+	}
 }

@@ -80,7 +80,7 @@ func TestTakeOverBetweenAttemptsKeepsTheBytes(t *testing.T) {
 	var fetch sync.WaitGroup
 	defer fetch.Wait()
 	fetch.Go(func() {
-		_, _, err := g.Ingest(t.Context(), artifact.Manifest{Module: hello}, artifact.Zip, "id", nil)
+		_, _, err := g.Ingest(t.Context(), artifact.Manifest{Module: hello}, artifact.Zip, Options{})
 		if !errors.As(err, new(*TakenOverError)) {
 			t.Errorf("Ingest = %v, want a TakenOverError", err)
 		}

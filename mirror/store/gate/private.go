@@ -12,6 +12,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/gomod"
 	"modmirror/mirror/base/printable"
+	"modmirror/mirror/base/report/trace"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/base/task"
 	"modmirror/mirror/store"
@@ -35,15 +36,9 @@ var errEntryChanged = fmt.Errorf("the module's private entry changed during the 
 // has committed different hashes first, it reports the conflict and returns artifact.ErrConflict.
 // If no valid zip can be built for the version, ingestPrivate commits the other artifacts, and
 // returns their manifest together with an error that satisfies artifact.IsNoZip.
-func (g *Gate) ingestPrivate(ctx context.Context, mv module.Version, id string, pace Pacer) (artifact.Manifest, error) {
+func (g *Gate) ingestPrivate(ctx context.Context, mv module.Version, o Options) (artifact.Manifest, error) {
 	newIntake := func(k artifact.Kind) *intake {
-		return &intake{
-			gate:      g,
-			kind:      k,
-			man:       artifact.Manifest{Module: mv},
-			requestID: id,
-			pace:      pace,
-		}
+		return &intake{gate: g, kind: k, man: artifact.Manifest{Module: mv}, options: o}
 	}
 	zip := newIntake(artifact.Zip)
 	mod := newIntake(artifact.Mod)
@@ -108,14 +103,17 @@ func (g *Gate) ingestPrivate(ctx context.Context, mv module.Version, id string, 
 // graceTime behind the others, it is left for a later request. A non-nil noZipErr explains why the
 // version cannot have a zip.
 func (g *Gate) fetchPrivate(ctx context.Context, zip, mod, info *intake) (noZipErr, err error) {
-	infoCtx, cancelInfo := context.WithCancel(ctx)
+	infoCtx, infoSteps := trace.Branch(ctx)
+	infoRequestCtx, cancelInfo := context.WithCancel(infoCtx)
 	defer cancelInfo()
 	infoDone := make(chan error, 1)
-	go func() { infoDone <- info.fetch(ctx, infoCtx) }()
+	go func() { infoDone <- info.fetch(infoCtx, infoRequestCtx) }()
 
 	group, groupCtx := errgroup.WithContext(ctx)
+	modCtx, modSteps := trace.Branch(ctx)
 	modDone := make(chan struct{}) // closed when the hash of the go.mod is known
 	zip.modSum = func(ctx context.Context) (string, error) {
+		defer trace.Follow(ctx, modSteps).End()
 		if !task.Await(groupCtx, modDone) {
 			// Report a temporary failure, so that the zip is not rejected merely because the go.mod
 			// is unavailable.
@@ -125,6 +123,7 @@ func (g *Gate) fetchPrivate(ctx context.Context, zip, mod, info *intake) (noZipE
 		return artifact.ModSumOf(mod.ref.Digest), nil
 	}
 
+	defer trace.Follow(ctx, modSteps).End() // the zip's steps begin later, and so come first
 	group.Go(func() error {
 		err := zip.fetch(ctx, groupCtx)
 		if artifact.IsNoZip(err) {
@@ -144,7 +143,7 @@ func (g *Gate) fetchPrivate(ctx context.Context, zip, mod, info *intake) (noZipE
 	})
 
 	group.Go(func() error {
-		err := mod.fetch(ctx, groupCtx)
+		err := mod.fetch(modCtx, trace.With(groupCtx, modSteps))
 		if err == nil {
 			close(modDone)
 		}
@@ -158,6 +157,7 @@ func (g *Gate) fetchPrivate(ctx context.Context, zip, mod, info *intake) (noZipE
 
 	infoTimeout := time.AfterFunc(graceTime, cancelInfo)
 	defer infoTimeout.Stop()
+	defer trace.Follow(ctx, infoSteps).End()
 	infoErr := <-infoDone
 	if err == nil && infoErr != nil {
 		g.log.Debug("a private version is published without its info",

@@ -5,10 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"time"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk/fault"
+	"modmirror/mirror/base/report/trace"
 )
 
 // Verified is an artifact that has been verified and stored, but not yet committed.
@@ -48,14 +48,16 @@ var ErrLost = errors.New("its bytes are lost")
 
 // Publish copies a verified artifact to peers and commits it. It returns the committed manifest.
 func (g *Gate) Publish(ctx context.Context, v *Verified) (artifact.Manifest, error) {
+	ctx, end := g.measure(ctx)
+	defer end()
+
 	in := &intake{
-		gate:      g,
-		kind:      v.Kind,
-		man:       v.Manifest,
-		ref:       v.Ref,
-		data:      v.Small,
-		source:    v.Source,
-		requestID: "pending",
+		gate:   g,
+		kind:   v.Kind,
+		man:    v.Manifest,
+		ref:    v.Ref,
+		data:   v.Small,
+		source: v.Source,
 	}
 	defer in.endSpread()
 	defer in.unreserve()
@@ -87,12 +89,11 @@ func (g *Gate) Publish(ctx context.Context, v *Verified) (artifact.Manifest, err
 
 // publish waits for the peers to acknowledge their copies, and then commits the artifact.
 func (in *intake) publish(ctx context.Context) (artifact.Manifest, error) {
-	start := time.Now()
 	p, err := in.awaitPublication(ctx)
 	if err != nil {
 		return in.handleSpreadError(ctx, err)
 	}
-	return in.commit(ctx, p, start)
+	return in.commit(ctx, p)
 }
 
 // awaitPublication waits until peers have acknowledged all blobs, and returns the publication to
@@ -121,27 +122,27 @@ func (in *intake) handleSpreadError(ctx context.Context, err error) (artifact.Ma
 	if in.man.Record.IsOwn() && errors.Is(err, artifact.ErrConflict) {
 		// Another node committed different hashes for this private version, and the peers had
 		// already applied that commit.
-		in.reportConflict(err)
+		in.reportConflict(ctx, err)
 	}
 	return artifact.Manifest{}, err
 }
 
-// commit adds the publication to the catalog. The start time, which is used for metrics, is when
-// the wait for the peers began.
-func (in *intake) commit(ctx context.Context, p artifact.Publication, start time.Time) (artifact.Manifest, error) {
+// commit adds the publication to the catalog.
+func (in *intake) commit(ctx context.Context, p artifact.Publication) (artifact.Manifest, error) {
+	defer trace.Begin(ctx, trace.Commit).End()
+
 	published, err := in.gate.config.Catalog.Publish(ctx, p)
 	if err != nil {
 		err = fmt.Errorf("publish: %w", err)
 		if artifact.IsBadData(err) {
-			in.reportConflict(err)
+			in.reportConflict(ctx, err)
 		}
 		return artifact.Manifest{}, artifact.NotAbsent(err)
 	}
 
 	fault.Point(fault.PublishDone)
-	in.gate.stages.observe(stagePublish, start)
 	in.gate.stepDone("publish")
-	in.logCommitted(published)
+	in.logCommitted(ctx, published)
 	return published, nil
 }
 
@@ -161,11 +162,11 @@ func (in *intake) addTo(p *artifact.Publication) {
 
 // reportConflict alerts the operator that the cluster has already committed a different file or
 // different hashes for this version.
-func (in *intake) reportConflict(err error) {
+func (in *intake) reportConflict(ctx context.Context, err error) {
 	if in.upload != nil {
 		return // only the publisher needs to know
 	}
-	in.gate.config.Reporter.Alarm(in.requestID, FailConflict, err, Event{
+	in.gate.config.Reporter.Alarm(trace.ID(ctx), FailConflict, err, Event{
 		Module: in.man.Module,
 		Kind:   in.kind,
 		Source: in.source,

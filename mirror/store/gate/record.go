@@ -10,6 +10,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/report/trace"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/base/task"
 )
@@ -41,7 +42,6 @@ const unrecordedBytes = 1 << 20
 // the checksum database unless the record is already known.
 func (in *intake) getRecord(ctx context.Context, current artifact.Manifest, early *earlyFetch) (artifact.Manifest, error) {
 	g := in.gate
-	start := time.Now()
 	if current.Record.IsZero() {
 		var err error
 		current, err = in.fetchRecord(ctx, current.Module, early)
@@ -50,7 +50,6 @@ func (in *intake) getRecord(ctx context.Context, current artifact.Manifest, earl
 		}
 	}
 
-	g.stages.observe(stageRecord, start)
 	g.stepDone("record")
 	return withoutArtifacts(current), nil
 }
@@ -59,12 +58,14 @@ func (in *intake) getRecord(ctx context.Context, current artifact.Manifest, earl
 // response to early, a concurrent request for the same version. See the table at the top of this
 // file.
 func (in *intake) fetchRecord(ctx context.Context, mv module.Version, early *earlyFetch) (artifact.Manifest, error) {
+	defer trace.Begin(ctx, trace.SumDB).End()
+
 	g, record := in.gate, in.record
 	if record == nil {
 		record = g.config.Checksums.Record
 	}
 
-	man, lookupErr := g.lookUpWith(early.lookupCtx, record, mv, in.requestID)
+	man, lookupErr := g.lookUpWith(early.lookupCtx, record, mv)
 	if lookupErr == nil {
 		return man, nil
 	}
@@ -74,14 +75,14 @@ func (in *intake) fetchRecord(ctx context.Context, mv module.Version, early *ear
 	if !noRecord {
 		timeout = time.After(graceTime)
 	}
-	upstreamErr := early.awaitError(timeout)
+	upstreamErr := early.awaitError(ctx, timeout)
 
 	// A record that failed verification takes precedence over any upstream error but "not found".
 	if artifact.IsAbsent(upstreamErr) || upstreamErr != nil && !artifact.IsBadData(lookupErr) {
 		return artifact.Manifest{}, retry.ExplainTimeout(ctx, g.log, "the source", upstreamErr)
 	}
 	if noRecord {
-		return g.awaitRecord(ctx, mv, in.requestID, lookupErr)
+		return g.awaitRecord(ctx, mv, lookupErr)
 	}
 	return artifact.Manifest{}, lookupErr
 }
@@ -95,12 +96,11 @@ func withoutArtifacts(man artifact.Manifest) artifact.Manifest {
 
 // lookUp asks the checksum database for the record of mv. It alerts the operator if the record is
 // invalid.
-func (g *Gate) lookUp(ctx context.Context, mv module.Version, id string) (artifact.Manifest, error) {
-	return g.lookUpWith(ctx, g.config.Checksums.Record, mv, id)
+func (g *Gate) lookUp(ctx context.Context, mv module.Version) (artifact.Manifest, error) {
+	return g.lookUpWith(ctx, g.config.Checksums.Record, mv)
 }
 
-func (g *Gate) lookUpWith(ctx context.Context, record RecordFunc, mv module.Version,
-	id string) (man artifact.Manifest, err error) {
+func (g *Gate) lookUpWith(ctx context.Context, record RecordFunc, mv module.Version) (man artifact.Manifest, err error) {
 	r, err := record(ctx, mv)
 	if err == nil {
 		man, err = artifact.NewManifest(mv, r)
@@ -114,7 +114,7 @@ func (g *Gate) lookUpWith(ctx context.Context, record RecordFunc, mv module.Vers
 		err = fmt.Errorf("checksum database: %w", err)
 	}
 	if artifact.IsBadData(err) {
-		g.config.Reporter.Alarm(id, FailRecord, err, Event{Module: mv})
+		g.config.Reporter.Alarm(trace.ID(ctx), FailRecord, err, Event{Module: mv})
 	}
 	return artifact.Manifest{}, err
 }
@@ -124,8 +124,7 @@ func (g *Gate) lookUpWith(ctx context.Context, record RecordFunc, mv module.Vers
 //
 // It waits only once for each version. The database never records a broken release, and "go get"
 // requests the newest release of each dependency.
-func (g *Gate) awaitRecord(ctx context.Context, mv module.Version, id string,
-	reason error) (man artifact.Manifest, err error) {
+func (g *Gate) awaitRecord(ctx context.Context, mv module.Version, reason error) (man artifact.Manifest, err error) {
 	unrecorded := fmt.Errorf("%w; %v", artifact.ErrUnrecorded, reason)
 	if _, hasWaited := g.unrecorded.Get(mv); hasWaited {
 		return man, unrecorded
@@ -146,7 +145,7 @@ func (g *Gate) awaitRecord(ctx context.Context, mv module.Version, id string,
 	waitCtx, cancel := context.WithTimeout(ctx, g.config.RecordWait)
 	defer cancel()
 	for wait := minLookupBackoff; task.Sleep(waitCtx, wait); wait = min(2*wait, maxLookupBackoff) {
-		man, err = g.lookUp(waitCtx, mv, id)
+		man, err = g.lookUp(waitCtx, mv)
 		switch {
 		case waitCtx.Err() != nil:
 			continue // Sleep ends the loop

@@ -13,8 +13,8 @@ import (
 // Review downloads and checks a zip as Ingest does, but neither stores nor publishes it. The
 // manifest must come from the catalog and include a checksum database record. The caller must close
 // the result.
-func (g *Gate) Review(ctx context.Context, man artifact.Manifest, requestID string) (Temporary, error) {
-	in := &intake{gate: g, kind: artifact.Zip, man: man, requestID: requestID}
+func (g *Gate) Review(ctx context.Context, man artifact.Manifest) (Temporary, error) {
+	in := &intake{gate: g, kind: artifact.Zip, man: man}
 
 	var d *store.Draft
 	err := in.download(ctx, ctx, func(ctx context.Context, draft *store.Draft, source string) error {

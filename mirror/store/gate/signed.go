@@ -21,8 +21,8 @@ type Sums func(ctx context.Context, mv module.Version) (zip, mod string, info []
 //
 // The info is published first. It names the version's repository, whose permissions determine which
 // clients may read the other artifacts.
-func (g *Gate) ingestSigned(ctx context.Context, mv module.Version, k artifact.Kind, requestID string,
-	pace Pacer) (man artifact.Manifest, data []byte, err error) {
+func (g *Gate) ingestSigned(ctx context.Context, mv module.Version, k artifact.Kind,
+	o Options) (man artifact.Manifest, data []byte, err error) {
 	zipSum, modSum, info, err := g.config.Sums(ctx, mv)
 	if err != nil {
 		return man, nil, retry.ExplainTimeout(ctx, g.log, "the primary mirror", err)
@@ -36,13 +36,12 @@ func (g *Gate) ingestSigned(ctx context.Context, mv module.Version, k artifact.K
 			return man, nil, fmt.Errorf("the primary mirror's info: %w", err)
 		}
 		in := &intake{
-			gate:      g,
-			kind:      artifact.Info,
-			man:       man,
-			requestID: requestID,
-			ref:       artifact.RefOf(info),
-			data:      info,
-			source:    "the primary mirror",
+			gate:   g,
+			kind:   artifact.Info,
+			man:    man,
+			ref:    artifact.RefOf(info),
+			data:   info,
+			source: "the primary mirror",
 		}
 		if man, err = in.publish(ctx); err != nil {
 			return man, nil, err
@@ -53,5 +52,5 @@ func (g *Gate) ingestSigned(ctx context.Context, mv module.Version, k artifact.K
 	if !man.Ref(k).IsZero() {
 		return man, nil, nil
 	}
-	return g.Ingest(ctx, man, k, requestID, pace)
+	return g.ingest(ctx, man, k, o)
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/report/trace"
 	"modmirror/mirror/base/stall"
 	"modmirror/mirror/base/task"
 	"modmirror/mirror/store"
@@ -30,6 +31,7 @@ type peerTransfer struct {
 }
 
 func (in *intake) beginTransfer(ctx context.Context, ref artifact.Ref, body *os.File) {
+	ctx, _ = trace.Branch(ctx) // awaitAcks records the wait for the transfer
 	t := &peerTransfer{body: body}
 	t.ctx, t.cancel = context.WithCancelCause(stall.Track(stall.HideBudgets(context.WithoutCancel(ctx))))
 	t.detach = context.AfterFunc(ctx, func() { t.cancel(nil) })
@@ -113,6 +115,7 @@ func (in *intake) awaitAcks(ctx context.Context) ([]artifact.Ack, error) {
 		return nil, nil
 	}
 
+	defer trace.Begin(ctx, trace.Copy).End()
 	acks, err := in.awaitTransfer(ctx)
 	if !errors.Is(err, errStillCopying) {
 		in.endSpread()

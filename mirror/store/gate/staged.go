@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"time"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/report/trace"
 )
 
 // Staged is an imported version that has passed its checks. Its blobs are in the store, but their
@@ -39,11 +39,12 @@ const (
 // Within an entry, each version has a separate command, so a rejected version does not affect the
 // others. The result for each version is stored in [Staged.Err].
 func (g *Gate) PublishStaged(ctx context.Context, all []*Staged) {
-	eachStaged(ctx, all, maxSyncs, (*Staged).sync)
+	ctx, end := g.measure(ctx)
+	defer end()
 
-	start := time.Now()
+	eachStaged(ctx, all, maxSyncs, (*Staged).sync)
 	eachStaged(ctx, all, maxSpreads, (*Staged).spread)
-	eachStaged(ctx, all, maxCommits, func(s *Staged, ctx context.Context) error { return s.commit(ctx, start) })
+	eachStaged(ctx, all, maxCommits, (*Staged).commit)
 }
 
 // eachStaged runs a step for each version that has not failed yet. If one version fails for lack of
@@ -84,7 +85,9 @@ func (s *Staged) blobs() (blobs []*intake) {
 
 // sync makes the blobs durable. The store skips directories that were already fsynced for another
 // version.
-func (s *Staged) sync(context.Context) error {
+func (s *Staged) sync(ctx context.Context) error {
+	defer trace.Begin(ctx, trace.Store).End()
+
 	for _, in := range s.blobs() {
 		if err := in.gate.config.Store.Durable(in.ref); err != nil {
 			return artifact.NotAbsent(err)
@@ -116,13 +119,13 @@ func (s *Staged) spread(ctx context.Context) error {
 }
 
 // commit adds the version to the catalog.
-func (s *Staged) commit(ctx context.Context, start time.Time) error {
+func (s *Staged) commit(ctx context.Context) error {
 	if s.publication == nil {
 		return nil
 	}
 
 	last := s.last()
-	published, err := last.commit(ctx, *s.publication, start)
+	published, err := last.commit(ctx, *s.publication)
 	if err == nil && published.Ref(last.kind) == last.ref {
 		last.reportStored()
 	}

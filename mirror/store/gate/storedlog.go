@@ -8,18 +8,15 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/report/trace"
 )
-
-// FollowID is the request ID of the fetches that copy another mirror. Their versions are logged at
-// the debug level, because the follower logs a summary of its progress.
-const FollowID = "follow"
 
 // importLogInterval is the minimum time between two log lines about imports.
 const importLogInterval = 10 * time.Second
 
 // logCommitted logs a version when its zip is committed. An info or go.mod alone gets no line,
 // because the go command also requests them for the many versions that it does not build.
-func (in *intake) logCommitted(published artifact.Manifest) {
+func (in *intake) logCommitted(ctx context.Context, published artifact.Manifest) {
 	if published.Ref(in.kind) != in.ref {
 		return // another node committed its copy first
 	}
@@ -32,20 +29,19 @@ func (in *intake) logCommitted(published artifact.Manifest) {
 		}
 		reporter.countImport(size)
 	case in.kind == artifact.Zip:
-		reporter.logStored(published, in.requestID)
+		reporter.logStored(ctx, published, in.options)
 	}
 }
 
-func (r *Reporter) logStored(man artifact.Manifest, requestID string) {
-	ctx := context.Background()
+func (r *Reporter) logStored(ctx context.Context, man artifact.Manifest, o Options) {
 	level := slog.LevelInfo
-	if requestID == FollowID {
+	if o.IsFollowing {
 		level = slog.LevelDebug
 	}
 
 	if !man.Record.IsOwn() {
 		r.Log.Log(ctx, level, "stored", "module", man.Module.Path, "version", man.Module.Version,
-			"size", disk.Size(man.Zip.Size), "verified_by", man.Record.Database)
+			"size", disk.Size(man.Zip.Size), "verified_by", man.Record.Database, "id", trace.ID(ctx))
 		return
 	}
 
@@ -54,7 +50,7 @@ func (r *Reporter) logStored(man artifact.Manifest, requestID string) {
 	if r.Log.Enabled(ctx, slog.LevelDebug) {
 		attrs = []any{"module", man.Module.Path, "version", man.Module.Version, "size", disk.Size(man.Zip.Size)}
 	}
-	r.Log.Log(ctx, level, "stored a private version", attrs...)
+	r.Log.Log(ctx, level, "stored a private version", append(attrs, "id", trace.ID(ctx))...)
 }
 
 // importTotals counts the imported versions that are not in the log yet. A node does not know when

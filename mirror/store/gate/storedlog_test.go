@@ -11,6 +11,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/report/trace"
 	"modmirror/mirror/mirrortest"
 )
 
@@ -56,19 +57,24 @@ func TestStoredVersionIsLogged(t *testing.T) {
 	size := disk.Size(int64(len(mirrortest.HonestZip(hello))))
 	details := fmt.Sprintf("module=%s version=%s size=%q", hello.Path, hello.Version, size)
 
+	request := new(trace.Trace)
+	request.Init(trace.Origin{ID: "7"}, time.Now(), nil)
+
 	for _, tt := range []struct {
-		name, database, requestID string
-		level                     slog.Level
-		want                      string
+		name, database string
+		isFollowing    bool
+		level          slog.Level
+		want           string
 	}{
-		{"public", "sum.example.com", "id", slog.LevelInfo, "stored " + details + " verified_by=sum.example.com"},
-		{"private", artifact.OwnLog, "id", slog.LevelInfo, `"stored a private version"`},
-		{"private at debug", artifact.OwnLog, "id", slog.LevelDebug, `"stored a private version" ` + details},
-		{"followed", "sum.example.com", FollowID, slog.LevelInfo, ""},
+		{"public", "sum.example.com", false, slog.LevelInfo, "stored " + details + " verified_by=sum.example.com id=7"},
+		{"private", artifact.OwnLog, false, slog.LevelInfo, `"stored a private version" id=7`},
+		{"private at debug", artifact.OwnLog, false, slog.LevelDebug, `"stored a private version" ` + details + " id=7"},
+		{"followed", "sum.example.com", true, slog.LevelInfo, ""},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			g, man, log := openLogged(t, tt.database, tt.level)
-			if _, _, err := g.Ingest(t.Context(), man, artifact.Zip, tt.requestID, nil); err != nil {
+			ctx := trace.With(t.Context(), request)
+			if _, _, err := g.Ingest(ctx, man, artifact.Zip, Options{IsFollowing: tt.isFollowing}); err != nil {
 				t.Fatal(err)
 			}
 			log.want(t, tt.want)

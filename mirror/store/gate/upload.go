@@ -10,6 +10,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/report/trace"
 	"modmirror/mirror/store"
 )
 
@@ -47,6 +48,9 @@ const uploadSource = "upload"
 // fault, nothing is stored or reported. The error then matches artifact.ErrBadRequest, or is an
 // [artifact.UploadConflictError].
 func (g *Gate) StageUpload(ctx context.Context, u Upload) (*StagedUpload, error) {
+	ctx, end := g.measure(ctx)
+	defer end()
+
 	s := &StagedUpload{Staged: &Staged{}}
 	zip := g.uploadIntake(u, artifact.Zip, artifact.Manifest{})
 	draft, err := g.createClaimed(max(u.Size, 0), artifact.MaxZip)
@@ -55,8 +59,12 @@ func (g *Gate) StageUpload(ctx context.Context, u Upload) (*StagedUpload, error)
 	}
 	defer draft.Discard()
 
+	receiving := trace.Begin(ctx, trace.Client)
+	err = zip.receive(ctx, draft, u.Zip, u.Size, uploadSource)
+	receiving.End()
+
 	var mod []byte
-	if err = zip.receive(ctx, draft, u.Zip, u.Size, uploadSource); err == nil {
+	if err == nil {
 		s.Sum, mod, err = g.checkUpload(ctx, u, draft)
 	}
 	if artifact.IsBadData(err) {
@@ -109,20 +117,21 @@ func (s *StagedUpload) Compare(man artifact.Manifest) error {
 
 func (g *Gate) uploadIntake(u Upload, k artifact.Kind, current artifact.Manifest) *intake {
 	return &intake{
-		gate:      g,
-		kind:      k,
-		man:       withoutArtifacts(current),
-		requestID: uploadSource,
-		source:    uploadSource,
-		upload:    &u.Provenance,
-		quiet:     true,
-		noSpread:  true,
-		staged:    true,
+		gate:     g,
+		kind:     k,
+		man:      withoutArtifacts(current),
+		source:   uploadSource,
+		upload:   &u.Provenance,
+		quiet:    true,
+		noSpread: true,
+		staged:   true,
 	}
 }
 
 // checkUpload returns the go.sum hash and the go.mod of an uploaded zip.
 func (g *Gate) checkUpload(ctx context.Context, u Upload, d *store.Draft) (sum string, mod []byte, err error) {
+	defer trace.Begin(ctx, trace.Verify).End()
+
 	if got := d.Ref().Digest.String(); u.SHA256 != "" && !strings.EqualFold(u.SHA256, got) {
 		return "", nil, artifact.BadRequest("the body has the SHA-256 %s, but the header says %.64q; upload it again",
 			got, u.SHA256)

@@ -179,7 +179,14 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) error {
 	case edge.FeedPath:
 		handle = s.sendFeed
 	case edge.SumsPath:
-		handle = signed(s, s.handleSums)
+		handle = signed(s, func(r request, mv module.Version) (sums edge.Sums, err error) {
+			err = s.config.Mirror.Observe(w.Header(), r.Request, func(ctx context.Context) error {
+				r.Request = r.WithContext(ctx)
+				sums, err = s.handleSums(r, mv)
+				return err
+			})
+			return sums, err
+		})
 	case edge.ReadersPath:
 		handle = signed(s, s.handleReaders)
 		limit = maxCredentials

@@ -96,7 +96,7 @@ func (s *storedNode) Provenance(ctx context.Context, mv module.Version) artifact
 
 func (s *storedNode) FetchInfo(ctx context.Context, mv module.Version) error {
 	req := artifact.Request{Op: artifact.OpArtifact, Module: mv, Kind: artifact.Info}
-	return s.config.Fetcher.Ensure(ctx, req, "page")
+	return s.config.Fetcher.Ensure(ctx, req)
 }
 
 func (s *storedNode) Query(r *http.Request, mv module.Version) (string, error) {

@@ -1,0 +1,124 @@
+package mirror
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"modmirror/mirror/base/report/requests"
+)
+
+// slowUpstream is an option of a rig whose downloads begin after a delay.
+func slowUpstream(delay time.Duration) func(*setup) {
+	return func(c *setup) { c.NoLookAhead, c.Upstream = true, delayedUpstream{c.Upstream, delay} }
+}
+
+func (g *rig) keptRequests(t *testing.T) []requests.Entry {
+	synctest.Wait()
+	return g.Mirror.config.Requests.Snapshot(t.Context()).Entries
+}
+
+func TestOnlyResponseThatWaitedHasServerTiming(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newRig(t, slowUpstream(3*time.Second))
+		for _, tt := range []struct {
+			name, file string
+			status     int
+			want       string
+		}{
+			{"a fetch", "v1.0.0.mod", 200, "sumdb;dur=0, source;dur=3000, node;dur=0, mirror;dur=0"},
+			{"a hit", "v1.0.0.mod", 200, ""},
+			{"a missing version", "v9.0.0.mod", 404, ""},
+		} {
+			if got := g.want(helloPath+tt.file, tt.status, "").header.Get("Server-Timing"); got != tt.want {
+				t.Errorf("%s: Server-Timing = %q, want %q", tt.name, got, tt.want)
+			}
+		}
+	})
+}
+
+func TestRefusedRequestIsKeptWithoutItsPathAndToken(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newDoors(t)
+		g.want("/example.com/nope/@v/list", 404, "")
+		g.want("/example.com/plans/merger/@v/list", 401, "", as("s3cret"))
+
+		kept := g.keptRequests(t)
+		want := requests.Result{Status: 401, Failed: true, Err: "the token is unknown, revoked or invalid"}
+		if len(kept) != 1 || kept[0].Path != requests.HiddenPath || kept[0].Result != want {
+			t.Errorf("the list has %+v, want one hidden path with %+v", kept, want)
+		}
+	})
+}
+
+func TestRequestIDDecidesNothing(t *testing.T) {
+	for _, id := range []string{"peer", "follow"} {
+		t.Run(id, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				logs := new(lockedBuffer)
+				g := newRig(t, logs.atInfo, slowUpstream(20*time.Second), func(c *setup) { c.ClientWait = 5 * time.Second })
+				g.want(helloPath+"v1.0.0.zip", 504, "not ready after 5s", header("X-Request-Id", id))
+
+				time.Sleep(time.Minute)
+				logs.wantRequests(t, 1, "msg=stored module=example.com/hello", "id="+id+"\n")
+			})
+		})
+	}
+}
+
+func TestSlowRequestNamesTheRequestThatItJoined(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		logs := new(lockedBuffer)
+		g := newRig(t, logs.atInfo, slowUpstream(20*time.Second))
+
+		go g.want(helloPath+"v1.0.0.zip", 200, "", header("X-Request-Id", "first"))
+		time.Sleep(5 * time.Second)
+		g.want(helloPath+"v1.0.0.zip", 200, "")
+
+		logs.wantRequests(t, 2, `waited=upstream steps="upstream 15s" joined=first`)
+	})
+}
+
+func TestIngestMetricCountsTheWaitForTheFirstByte(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newRig(t, slowUpstream(8*time.Second))
+		g.want(helloPath+"v1.0.0.zip", 200, "")
+
+		families, err := g.reg.Gather()
+		if err != nil {
+			t.Fatal(err)
+		}
+		seconds := map[string]float64{}
+		for _, f := range families {
+			if strings.HasSuffix(f.GetName(), "_ingest_seconds") {
+				for _, m := range f.Metric {
+					seconds[m.Label[0].GetValue()] = m.Histogram.GetSampleSum()
+				}
+			}
+		}
+		if seconds["download"] != 8 || seconds["record"] != 0 {
+			t.Errorf("the stages have %v, want 8 seconds of download", seconds)
+		}
+	})
+}
+
+func TestHotHitHasNoTrace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newRig(t)
+		for i, want := range []bool{true, false} {
+			r := httptest.NewRequest(http.MethodGet, helloPath+"v1.0.0.mod", nil)
+			var served *response
+			g.serve(httptest.NewRecorder(), r, Options{Repeat: true}, func(w *response, r *http.Request) error {
+				served = w
+				return g.serveModule(w, r)
+			})
+
+			if got := served.trace != nil; got != want || served.status != 200 {
+				t.Errorf("request %d: status %d; has a trace: %v, want %v", i+1, served.status, got, want)
+			}
+		}
+	})
+}
