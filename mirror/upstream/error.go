@@ -46,6 +46,8 @@ type Error struct {
 	malware   bool   // the upstream refuses the module as malware
 	portal    bool   // the response looks like that of a captive portal
 	otherHost bool   // the response is from another host, after a redirect
+
+	brokeWhole bool // a response with the whole file has broken or stalled
 }
 
 // Error returns a single-line message that contains no credentials.

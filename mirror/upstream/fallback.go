@@ -38,7 +38,7 @@ func (l *List) tryEntries(ctx context.Context, req request, verified bool,
 	var w walk
 	for i, e := range l.entries {
 		l.allotTime(ctx, &req, i)
-		err := req.ranges.doRequest(ctx, e.src, l.metrics, req, func(body io.Reader, size int64) error {
+		err := doRequest(ctx, e.src, l.metrics, req, func(body io.Reader, size int64) error {
 			return use(e, body, size)
 		})
 		if err == nil {

@@ -143,7 +143,7 @@ func (s *httpSource) open(ctx context.Context, q request) (*response, error) {
 	began := time.Now()
 	send := func(ctx context.Context) (*response, error) {
 		q := q
-		q.offset = q.offsetAfter(host.WaitSinceOutage(began))
+		q.facts.waited = host.WaitSinceOutage(began)
 		if s.login != nil {
 			return s.sendWithLogin(ctx, q)
 		}
@@ -231,8 +231,8 @@ func (s *httpSource) slotTimeout(ctx context.Context, q request) time.Duration {
 // it can confirm that.
 func (s *httpSource) sendOnce(ctx context.Context, q request, login credential.Login) (*response, error) {
 	resp, err := s.roundTrip(ctx, q, login)
-	if isFinal := err != nil && retry.Of(err) == nil; isFinal && q.offset > 0 && ctx.Err() == nil {
-		q.offset = 0
+	if isFinal := err != nil && retry.Of(err) == nil; isFinal && q.offset() > 0 && ctx.Err() == nil {
+		q.facts.isRepeat = true
 		return s.roundTrip(ctx, q, login)
 	}
 	return resp, err

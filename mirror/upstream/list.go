@@ -181,17 +181,14 @@ func (l *List) Fetch(ctx context.Context, m module.Version, k artifact.Kind, res
 	}
 
 	q := request{kind: k.String(), path: path, limit: k.Limit(), rejectHTML: k == artifact.Info, module: m}
-	attempt := func(ctx context.Context) error {
+	q.resume = resume
+
+	attempt := func(ctx context.Context, q request) error {
 		const verified = true // accept checks the content
 		return l.tryEntries(ctx, q, verified, func(e *Entry, body io.Reader, size int64) error {
 			return accept(body, size, e.String())
 		})
 	}
-	if resume == nil {
-		return attempt(ctx)
-	}
-
-	q.resume, q.ranges = resume, &rangeChoice{states: map[source]rangeState{}}
 	return l.resume(ctx, q, attempt)
 }
 

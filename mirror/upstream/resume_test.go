@@ -85,7 +85,10 @@ func rangeSections() []rangeSection {
 	}
 
 	for _, onRange := range strings.Fields("ignored cut reset silence 404 416 429 500 503") {
-		for _, script := range []string{"200", "cut", "cut cut", "cut cut cut", "reset", "503", "cut 503", "404"} {
+		for _, script := range []string{
+			"200", "cut", "cut cut", "cut cut cut", "reset", "503", "cut 503", "404",
+			"cut cut 503", "503 cut cut", "503 503 503",
+		} {
 			picky = append(picky, rangeScenario{onRange: onRange, script: strings.Fields(script)})
 		}
 		pull = append(pull, rangeScenario{onRange: onRange, script: []string{"200"}, isPull: true})
@@ -159,6 +162,30 @@ func TestRangeTable(t *testing.T) {
 	} else if !t.Failed() && table.String() != string(recorded) {
 		t.Errorf("%s has other rows or headings than the test; record it again", rangesFile)
 	}
+}
+
+// A failing source gets one request a second, which all its broken zips must share.
+func TestManyZipsOutlastASourceThatRejectsRange(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		sources := map[string]*scriptedSource{"": {}} // by the first element of the path; "" gets the probes
+		for i := range 16 {
+			sources[fmt.Sprintf("m%d.example", i)] = &scriptedSource{script: []string{"break"}, onRange: "reset", isSlow: true}
+		}
+		transport := roundTrip(func(r *http.Request) (*http.Response, error) {
+			return sources[strings.Split(r.URL.Path, "/")[1]].RoundTrip(r)
+		})
+		l := parse(t, "https://a.example", Config{Transport: transport, RetryFor: retry.DefaultWindow})
+
+		var clients sync.WaitGroup
+		for i := range len(sources) - 1 {
+			clients.Go(func() {
+				if err := downloadZip(t.Context(), l, fmt.Sprintf("m%d.example", i), 0); err != nil {
+					t.Errorf("zip %d: %v", i, err)
+				}
+			})
+		}
+		clients.Wait()
+	})
 }
 
 func isSameRow(a, b string) bool {

@@ -37,10 +37,7 @@ type request struct {
 
 	module module.Version   // Version is set only for .info, go.mod and zip requests
 	resume *artifact.Resume // nil unless a broken download may continue
-	ranges *rangeChoice     // set together with resume
-	offset int64            // the position from which a Range header requests the file, or 0 for none
-
-	trustsRange bool // Range has worked at this source
+	facts  rangeFacts
 
 	// timeShare is how much of the remaining time this upstream may use, or 0 for no limit. It is
 	// ignored if lastResort is set.
@@ -136,6 +133,7 @@ func doRequest(ctx context.Context, src source, m *metrics, req request,
 	case b.err != nil && resp.header != nil:
 		// Only network reads are worth retrying. A non-nil header means that the response came from
 		// the network rather than from a file.
+		b.err.brokeWhole = resp.start == 0
 		return retry.MarkTransport(b.err)
 	case b.err != nil:
 		return b.err
