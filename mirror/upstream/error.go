@@ -73,7 +73,7 @@ func (e *Error) RetryIn() time.Duration { return e.RetryAfter }
 func (e *Error) IsNodeSpecific() bool {
 	switch e.Status {
 	case http.StatusUnauthorized, http.StatusForbidden:
-		return !e.malware
+		return !e.malware && !e.refusesContent()
 	}
 	return e.portal || classOf(e.Status) == artifact.ErrMalformed
 }
@@ -162,6 +162,11 @@ func statusError(source, url string, resp *http.Response, body io.Reader, login 
 		e.class = artifact.WithCodes(artifact.ErrUnavailable, resp.Header)
 	}
 
+	codes := artifact.Absence{Codes: resp.Header.Get(artifact.CodeHeader)}
+	if e.Status == http.StatusForbidden && codes.Is(artifact.ErrContentRefused) {
+		e.class = artifact.ErrContentRefused
+	}
+
 	if login.AppearsIn(reason) {
 		// Leave out the reason, because the upstream echoed our credential in it.
 		return e
@@ -226,5 +231,9 @@ func isRejection(err error) bool {
 
 // refusesLogin reports whether the upstream refuses the credential, or demands one.
 func (e *Error) refusesLogin() bool {
-	return !e.otherHost && (e.Status == http.StatusUnauthorized || e.Status == http.StatusForbidden)
+	isRefusal := e.Status == http.StatusUnauthorized || e.Status == http.StatusForbidden
+	return isRefusal && !e.otherHost && !e.refusesContent()
 }
+
+// refusesContent reports whether the upstream is a modmirror that refuses only the requested content.
+func (e *Error) refusesContent() bool { return errors.Is(e.class, artifact.ErrContentRefused) }
