@@ -13,7 +13,7 @@ import (
 // first and the last.
 func init() {
 	recentReleases = append(recentReleases, harness.ThirdRelease, harness.FourthRelease, harness.FifthRelease,
-		harness.SixthRelease, harness.SeventhRelease, harness.EighthRelease, harness.NinthRelease)
+		harness.SixthRelease, harness.SeventhRelease, harness.EighthRelease, harness.NinthRelease, harness.TenthRelease)
 }
 
 func TestRollingUpgradeFromSecondRelease(t *testing.T) {

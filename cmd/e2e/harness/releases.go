@@ -18,18 +18,19 @@ import (
 
 // The commits of past releases, whose clusters, data directories and backups must keep working.
 const (
-	FirstRelease   = "5844b85"
-	SecondRelease  = "2bacdab"  // adds private modules, tokens, the policy and the own checksum database
-	ThirdRelease   = "3ce9d491" // adds the bucket, bundles, edges, logins and waivers
-	FourthRelease  = "7a5baca7" // adds feature level 12, edge protocol 2 and imports in batches
-	FifthRelease   = "646afd58" // adds feature level 15, edge protocol 3, uploads, licence rules and the audit index
-	SixthRelease   = "606621c1" // adds feature level 19 and second histories
-	SeventhRelease = "742db198" // adds feature level 22 and the last responses of sources
-	EighthRelease  = "6d995ac5" // adds feature level 23, and buckets on Google Cloud and Azure
-	NinthRelease   = "13c95b1b" // adds feature level 24 and the rollback window
-	TenthRelease   = "21f4ddc9" // adds resumed transfers, and reports of their progress between nodes
+	FirstRelease    = "5844b85"
+	SecondRelease   = "2bacdab"  // adds private modules, tokens, the policy and the own checksum database
+	ThirdRelease    = "3ce9d491" // adds the bucket, bundles, edges, logins and waivers
+	FourthRelease   = "7a5baca7" // adds feature level 12, edge protocol 2 and imports in batches
+	FifthRelease    = "646afd58" // adds feature level 15, edge protocol 3, uploads, licence rules and the audit index
+	SixthRelease    = "606621c1" // adds feature level 19 and second histories
+	SeventhRelease  = "742db198" // adds feature level 22 and the last responses of sources
+	EighthRelease   = "6d995ac5" // adds feature level 23, and buckets on Google Cloud and Azure
+	NinthRelease    = "13c95b1b" // adds feature level 24 and the rollback window
+	TenthRelease    = "21f4ddc9" // adds resumed transfers, and reports of their progress between nodes
+	EleventhRelease = "91e0178a" // bounds the memory of heavy loads
 
-	LastRelease = TenthRelease
+	LastRelease = EleventhRelease
 	lastLevel   = 24 // the feature level of LastRelease
 )
 
