@@ -69,7 +69,7 @@ func (d *dashboard) Tiles() []tile {
 		}
 	}
 
-	stored := tile{Name: "Stored zips", Value: noValue, Note: "not counted yet"}
+	stored := tile{Name: "Stored modules", Value: noValue, Note: "not counted yet"}
 	if s := d.Stored; s != nil {
 		stored.Value = disk.Size(s.Bytes)
 		stored.Note = roughCount(s.Versions, "version") + " of " + roughCount(s.Modules, "module")

@@ -60,7 +60,8 @@ func TestDashboardShowsItsFiguresAsText(t *testing.T) {
 	p.now = func() time.Time { return day }
 
 	text := parsed(t, ask(p, "/health")).text
-	for _, want := range []string{"Requests ≥ 10k", "Hit rate 99.9%", "3.3 MB 12.3k versions of 1 module", "median 96 µs",
+	for _, want := range []string{"Requests ≥ 10k", "Hit rate 99.9%", "median 96 µs",
+		"Stored modules 3.3 MB 12.3k versions of 1 module", // not "zips": a version may have only a go.mod
 		"Disk full in 9 days", "Last backup 60 min ago last drill 3 days ago", "blocked on 1 of 3 nodes", nasty} {
 		if !strings.Contains(text, want) {
 			t.Errorf("got %s\nwant it to contain %q", text, want)
