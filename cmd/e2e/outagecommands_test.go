@@ -135,9 +135,9 @@ func (w *outageWorld) storeUnbuilt(commands []outageCommand) {
 	}
 }
 
-// needsUnusedReplacement recognizes a failure that limits.md describes. The go command adds a replaced
-// version to the list by itself. If an outage hides all newer ones, it reads retractions from the
-// replacement's go.mod, which the source was never asked for.
+// needsUnusedReplacement recognizes a failure that reference-limits.md describes. The go command adds
+// a replaced version to the list by itself. If an outage hides all newer ones, it reads retractions
+// from the replacement's go.mod, which the source was never asked for.
 func (w *outageWorld) needsUnusedReplacement(c outageCommand, err error) bool {
 	if err == nil || !strings.HasPrefix(c.args, "list -m -u") {
 		return false

@@ -23,8 +23,8 @@ var (
 const siteChanges = 4 // for each seed
 
 // An edge, an edge that keeps everything, and a mirror with bundles give the answers of their centre,
-// while random modules, rules, removals and readers change. docs/limits.md and the doc of package
-// feature/edge list the intended differences.
+// while random modules, rules, removals and readers change. docs/reference-limits.md and the doc of
+// package feature/edge list the intended differences.
 func TestSitesAnswerAsCentre(t *testing.T) {
 	t.Parallel()
 

@@ -15,8 +15,8 @@
 // upstream. [Edge.Connect] takes the catalog and the store, and provides what the guard and the
 // fetcher need. [Edge.Start] takes those, and begins to poll the centre.
 //
-// An edge responds as its centre would. docs/limits.md lists the differences that an operator may
-// act on. These need no action:
+// An edge responds as its centre would. docs/reference-limits.md lists the differences that an
+// operator may act on. These need no action:
 //
 //   - The message of a refusal can show other dates and another revision number of the policy, and
 //     suggest another allowed version. The same holds for a mirror that imports bundles with rules.

@@ -140,7 +140,7 @@ var Sections = map[Kind]string{
 	Receiver:        "policy#send-refusals-elsewhere",
 	Records:         "remote-sites#after-a-restore-of-the-primary",
 	Room:            "troubleshooting#garbage-is-not-collected",
-	Rules:           "limits#rules-that-a-site-enforces",
+	Rules:           "reference-limits#rules-that-a-site-enforces",
 	Scrub:           "troubleshooting#the-scrub-is-late",
 	SecondHistory:   "backup-and-recovery#outdated-nodes",
 	Settings:        "reference#change-a-setting",

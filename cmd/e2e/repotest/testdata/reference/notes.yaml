@@ -57,7 +57,7 @@ settings:
   edge-token-file: "`modmirror edge` calls it `--token-file`."
   offline-tokens: >-
     A known token is one that the edge has accepted before. The time counts from the [last
-    contact](limits.md#when-the-primary-is-unreachable). For the same time, the edge verifies new [OIDC tokens](access.md#oidc) itself. It
+    contact](reference-limits.md#when-the-primary-is-unreachable). For the same time, the edge verifies new [OIDC tokens](access.md#oidc) itself. It
     needs the issuer only if a token is signed with a new key, or if its cached keys are a week old.
   low-disk: A percentage also applies to free inodes.
   exit-on-disk-fault: A leader first transfers the leadership.
