@@ -47,14 +47,41 @@ var statusPhrases = []string{
 	"bad request",
 }
 
-// redactions are applied to an error message in order, to hide details of the internal network and
-// the machine. A URL may be that of a module proxy, a git host or a checksum database.
+var (
+	anyURL   = regexp.MustCompile(urlPattern)
+	hostPort = regexp.MustCompile(hostPortPattern)
+	// fileWithNumber matches the results of hostPort that name a file, such as go.mod:5 and
+	// app.log.10:20. No host name ends in a number.
+	fileWithNumber = regexp.MustCompile(`^go\.(mod|sum|work):|[a-zA-Z].*\.\d+:`)
+
+	// ipAddress matches an IP address, or the start of a module path or pattern that begins with one.
+	ipAddress = regexp.MustCompile(`(^|[\s"(])\d{1,3}(\.\d{1,3}){3}/[a-zA-Z*]|` + ipv6Pattern + "|" + ipv4Pattern)
+)
+
+// hideAddresses replaces the URLs and network addresses in s. A URL may be that of a module proxy, a
+// git host or a checksum database.
+func hideAddresses(s string) string {
+	s = anyURL.ReplaceAllString(s, "the source")
+	s = hostPort.ReplaceAllStringFunc(s, func(match string) string {
+		if fileWithNumber.MatchString(match) {
+			return match
+		}
+		return "(address)"
+	})
+	return ipAddress.ReplaceAllStringFunc(s, func(match string) string {
+		if isModulePath := match[0] != '[' && strings.Contains(match, "/"); isModulePath {
+			return match
+		}
+		return "(address)"
+	})
+}
+
+// redactions are applied in order after hideAddresses, to hide further details of the internal
+// network and the machine.
 var redactions = []struct {
 	pattern     *regexp.Regexp
 	replacement string
 }{
-	{regexp.MustCompile(urlPattern), "the source"},
-	{regexp.MustCompile(ipv6Pattern + "|" + ipv4Pattern + "|" + hostPortPattern), "(address)"},
 	{regexp.MustCompile(dnsLookupPattern), "lookup:"},
 	{regexp.MustCompile(filePattern), "$1 (file)"},
 	{regexp.MustCompile(`(the source: ){2,}`), "the source: "},
@@ -78,6 +105,7 @@ func PublicText(err error, limit int) string {
 		return r
 	}, printable.Truncate(err.Error(), 4*limit))
 
+	s = hideAddresses(s)
 	for _, r := range redactions {
 		s = r.pattern.ReplaceAllString(s, r.replacement)
 	}

@@ -31,6 +31,13 @@ func TestPublicText(t *testing.T) {
 		"m is private here: refused by policy":                        "m is private here",
 		"no response for 30s: context deadline exceeded: unavailable": "no response for 30s",
 		"example.com/m/v2@v2.0.0 zip: a\x1b[31m\nb":                   "example.com/m/v2@v2.0.0 zip: a[31m b",
+		"go.mod:5: usage: require":                                    "go.mod:5: usage: require",
+		`path "logs/app.log.10:20": invalid char ':'`:                 `path "logs/app.log.10:20": invalid char ':'`,
+		"go.mod.corp:443, git1.3rd:22, 127.1:80 and localhost:1":      "(address), (address), (address) and (address)",
+		"node.10.0.0.5:80 and [::ffff:10.0.0.5]:80":                   "node.(address) and (address)",
+		"192.0.2.10/acme/lib@v1.0.0: 192.0.2.10 refused":              "192.0.2.10/acme/lib@v1.0.0: (address) refused",
+		"the entry 192.0.2.10/*/* fails":                              "the entry 192.0.2.10/*/* fails",
+		"10.0.0.0/8, 10.0.0.5:80/x and s3://10.0.0.5/x":               "(address)/8, (address)/x and s3://(address)/x",
 		"proxy.corp:8080 refused":                                     "(address) refused",
 	} {
 		if got := PublicText(errors.New(in), 420); got != want {
