@@ -131,7 +131,8 @@ var advice = map[int]string{
 // hasOwnAdvice reports whether the text of err already tells the client what to do.
 func hasOwnAdvice(err error) bool {
 	return errors.Is(err, guard.ErrPrivate) || errors.As(err, new(*guard.AccessError)) ||
-		errors.As(err, new(*artifact.PolicyError)) || errors.Is(err, resolve.ErrTagMoved) || centreMessage(err) != ""
+		errors.As(err, new(*artifact.PolicyError)) || errors.Is(err, resolve.ErrTagMoved) ||
+		errors.Is(err, artifact.ErrInvalidMod) || centreMessage(err) != ""
 }
 
 // absentCacheControl returns the Cache-Control header for a 404 that this mirror caches for ttl.

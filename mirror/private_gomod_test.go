@@ -3,8 +3,10 @@ package mirror
 import (
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/store/gate"
 )
 
 // A proxy sends a half-written go.mod with a matching Content-Length, and it may parse. Only the
@@ -52,4 +54,47 @@ func TestPrivateHalfWrittenMod(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestTypoInPrivateModRaisesNoAlarm(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newPrivateCluster(t)
+		c.up.Add(secretV.String() + "\n-- go.mod --\nmodule " + secretV.Path + "\nrequire (\n<<<<<<< HEAD\n)\n")
+
+		for _, n := range c.nodes {
+			for _, k := range kinds {
+				body := n.want(secretPath+"v1.0.0."+k.String(), 403, "go.mod:3: ").body
+				if !strings.Contains(body, "release a new version") || strings.Contains(body, "try again") {
+					t.Errorf("got %q, want advice to release a new version, and none to retry", body)
+				}
+			}
+		}
+		for _, n := range c.nodes {
+			if got := n.metric("verification_failures_total") + n.metric("private_source_failures_total"); got != 0 {
+				t.Errorf("got %v alarms, want none", got)
+			}
+			n.nothingStored()
+		}
+	})
+}
+
+// The record decides first, so a typo cannot hide that a stored version was changed.
+func TestTypoInChangedPrivateModRaisesAlarm(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newPrivateRig(t, func(c *setup) { c.HotBytes = 1 })
+		large := secretV.String() + "\n-- go.mod --\nmodule " + secretV.Path + "\n" + strings.Repeat("// a blob\n", artifact.MaxInline)
+		g.up.Add(large)
+		g.want(secretPath+"v1.0.0.mod", 200, "module")
+		synctest.Wait() // a prefetch may still read the go.mod
+
+		man, _ := g.index.Manifest(t.Context(), secretV)
+		if err := g.store.Remove(man.Mod.Digest); err != nil {
+			t.Fatal(err)
+		}
+		g.up.Add(large + "require typo\n")
+		g.want(secretPath+"v1.0.0.mod", 503, "checksum mismatch")
+		if got := g.metric("verification_failures_total", gate.FailSum); got == 0 {
+			t.Error("got no alarm")
+		}
+	})
 }

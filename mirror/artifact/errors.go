@@ -140,6 +140,10 @@ var outagePhrases = []string{
 // and lets callers distinguish this case from an upstream that rejects the mirror's credential.
 var ErrWithheld = fmt.Errorf("not served by this mirror: %w", ErrPolicy)
 
+// ErrInvalidMod means that the author of a new private version has left a syntax error in its go.mod.
+// It matches [ErrWithheld], because the source works and no retry helps.
+var ErrInvalidMod error = &classError{text: "invalid go.mod", class: ErrWithheld}
+
 // ErrAbsentElsewhere means that a private module path redirects to another repository, which lacks
 // the module or version. It matches [fs.ErrNotExist].
 var ErrAbsentElsewhere = NotExist("the path leads to another repository, which has no such module or version")

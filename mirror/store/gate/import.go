@@ -116,5 +116,8 @@ func importError(k artifact.Kind, err error) error {
 		return fmt.Errorf("the %s has %s, and %s has %s: %w",
 			m.line, m.got, m.wantFrom, m.want, artifact.ErrVerification)
 	}
+	if errors.Is(err, artifact.ErrInvalidMod) { // an import would take it for a refusal by the mirror's settings
+		return fmt.Errorf("%v: %w", err, artifact.ErrVerification)
+	}
 	return fmt.Errorf("%s: %w", k, err)
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"golang.org/x/mod/modfile"
 	"golang.org/x/mod/module"
 	"golang.org/x/sync/errgroup"
 
@@ -22,7 +23,7 @@ import (
 // appends them to the cluster's own log, and every later fetch must match them.
 //
 // There is no hash to check the first download against, so it must at least be a valid module and
-// not, say, a login page. An invalid file is reported as artifact.ErrMalformed rather than as a
+// not, say, a login page. Such a file is reported as artifact.ErrMalformed rather than as a
 // checksum mismatch.
 
 // ComputesSums reports whether the gate computes the checksums of a new private version. It then
@@ -238,26 +239,37 @@ func (in *intake) checkModNotTruncated(ctx context.Context, d *store.Draft, mod 
 	}
 }
 
-// checkNewMod validates the go.mod of a new private version, which has no known hash yet. Like the
+// CheckNewMod validates the go.mod of a new private version, which has no known hash yet. Like the
 // go command, it requires a module directive. The directive may name a different module, as in a
 // fork that is used through a replace directive.
+//
+// A syntax error in a file with that directive matches [artifact.ErrInvalidMod]. A file without it,
+// such as a login page, fails verification.
+func CheckNewMod(b []byte) error {
+	f, err := gomod.Parse(b)
+	if err == nil && f.Module == "" {
+		err = errors.New("it has no module line")
+	}
+	if err == nil {
+		return nil
+	}
+
+	const maxErrorLen = 200
+	cause := printable.Truncate(err.Error(), maxErrorLen)
+	switch {
+	case errors.Is(err, gomod.ErrTooLarge):
+		return fmt.Errorf("%v: %w", err, artifact.ErrVerification)
+	case modfile.ModulePath(b) == "":
+		return fmt.Errorf("not a go.mod: %s: %w", cause, artifact.ErrVerification)
+	}
+	return artifact.WithText(artifact.ErrInvalidMod,
+		"its go.mod is invalid: "+cause+"; the module's author must fix it, and release a new version")
+}
+
 func checkNewMod(d *store.Draft) ([]byte, error) {
 	b, err := readDraft(d)
 	if err != nil {
 		return nil, err
 	}
-
-	f, err := gomod.Parse(b)
-	if err == nil && f.Module == "" {
-		err = errors.New("it has no module line")
-	}
-	if errors.Is(err, gomod.ErrTooLarge) {
-		return nil, fmt.Errorf("%v: %w", err, artifact.ErrVerification)
-	}
-	if err != nil {
-		const maxErrorLen = 200
-		return nil, fmt.Errorf("not a go.mod: %s: %w",
-			printable.Truncate(err.Error(), maxErrorLen), artifact.ErrVerification)
-	}
-	return b, nil
+	return b, CheckNewMod(b)
 }
