@@ -83,3 +83,44 @@ func TestDoubledSlash(t *testing.T) {
 		g.want("//example.com/../hello/@v/list", 400, "not clean")
 	})
 }
+
+func TestPathWithIPAddressNeedsEntryThatNamesSource(t *testing.T) {
+	const path = "192.0.2.10/acme/lib"
+	for name, tt := range map[string]struct {
+		entry  private.Entry
+		status int
+	}{
+		"a source":          {private.Entry{Match: "192.0.2.10/*/*", Served: true, Anyone: true}, 200},
+		"a range":           {private.Entry{Match: "192.0.2.*", Served: true, Anyone: true}, 200},
+		"a token is needed": {private.Entry{Match: "192.0.2.10/*/*", Served: true}, 403},
+		"a bare pattern":    {private.Entry{Match: "192.0.2.10"}, 403},
+		"a parent path":     {private.Entry{Match: path + "/*", Served: true, Anyone: true}, 404},
+		"go-import pages":   {private.Entry{Match: "192.0.2.10", Served: true, Anyone: true, Pages: true}, 400},
+		"any host":          {private.Entry{Match: "*", Served: true, Anyone: true}, 400},
+		"public":            {private.Entry{Match: "192.0.2.10", Public: true}, 400},
+		"another address":   {private.Entry{Match: "192.0.2.11", Served: true, Anyone: true}, 400},
+	} {
+		runInBubble(t, name, func(t *testing.T) {
+			entries, err := private.New(tt.entry)
+			if err != nil {
+				t.Fatal(err)
+			}
+			c := newCluster(t, 3, func(c *setup) { c.Private = entries })
+			c.up.Add(path + "@v1.0.0\n-- go.mod --\nmodule " + path + "\n")
+
+			for _, n := range c.nodes {
+				for _, file := range []string{"list", "v1.0.0.info", "v1.0.0.zip"} {
+					n.want("/"+path+"/@v/"+file, tt.status, "")
+				}
+				for _, host := range []string{"127.1", "0x7f.0x1", "a.localhost"} {
+					if a := n.get("/" + host + "/x/@v/list"); a.status != 400 {
+						t.Errorf("%s: %d %q, want 400", host, a.status, a.body)
+					}
+				}
+			}
+			if got := c.up.Requests(); tt.status != 200 && len(got) > 0 {
+				t.Errorf("the source got %v, want no request", got)
+			}
+		})
+	}
+}

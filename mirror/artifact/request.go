@@ -259,9 +259,8 @@ func DecodePath(escaped string) (string, error) {
 	return p, nil
 }
 
-// ParseModulePath parses an escaped module path with a leading slash. The first element must be a
-// public host name, so that no client can make the mirror connect to itself or to internal hosts
-// (SSRF).
+// ParseModulePath parses an escaped module path with a leading slash. Its first element may be an IP
+// address, so the caller must ask the guard before it uses a source.
 func ParseModulePath(p string) (string, error) {
 	if len(p) < 2 {
 		return "", BadRequest("path lacks a module path")
@@ -274,10 +273,6 @@ func ParseModulePath(p string) (string, error) {
 	path, err := module.UnescapePath(p)
 	if err != nil {
 		return "", BadRequest("%q is not an escaped module path", p)
-	}
-
-	if !HasPublicHost(path) {
-		return "", BadRequest("module path %q does not begin with a public host name", path)
 	}
 	return path, nil
 }

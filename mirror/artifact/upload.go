@@ -88,8 +88,6 @@ func CheckUploadName(mv module.Version) error {
 	_, timeErr := module.PseudoVersionTime(mv.Version)
 
 	switch wanted := semver.Major(mv.Version); {
-	case !HasPublicHost(mv.Path):
-		return fmt.Errorf("clients cannot request %s; begin the module path with a domain such as sdk.example.com", mv.Path)
 	case wanted == "" || semver.Canonical(mv.Version) != mv.Version:
 		return fmt.Errorf("the version %.100q must look like v1.2.3 or v1.2.3-rc.1, without a + suffix", mv.Version)
 	case module.IsPseudoVersion(mv.Version) && timeErr != nil:

@@ -109,6 +109,9 @@ func (im *Importer) restore(ctx context.Context, current artifact.Manifest, o ga
 // checkName returns an error if the mirror does not accept this module path and version.
 func (im *Importer) checkName(mv module.Version) error {
 	c := &im.fetcher.config
+	if err := c.Private.Of(mv.Path).CheckHost(mv.Path); err != nil {
+		return err
+	}
 	if _, err := c.Guard.AudienceOf(mv.Path); err != nil || c.Resolver.IsUnlisted(mv.Path) {
 		return fmt.Errorf("the module is private and not served here; give it a `match` entry under `private`: %w",
 			artifact.ErrPolicy)

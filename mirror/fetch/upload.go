@@ -34,6 +34,9 @@ func (f *Fetcher) CheckUploadable(ctx context.Context, mv module.Version) error 
 		return artifact.Rejected("this mirror accepts no uploads for %s; check the module path, "+
 			"or ask the operator for a private entry with `uploads: true`", mv.Path)
 	}
+	if err := f.config.Private.Of(mv.Path).CheckHost(mv.Path); err != nil {
+		return err
+	}
 	if f.checkRequest(mv, artifact.Zip) != nil {
 		return artifact.BadRequest("no client could request this module path and version; shorten them")
 	}

@@ -47,7 +47,7 @@ const (
 // AudienceOf returns the audience of a module path. If no client may read the path, it returns the
 // error to respond with. The error causes a 403 for a private module that is not served. For a
 // parent path of private modules it causes a 404, so that the go command goes on to try the module
-// itself.
+// itself. For the cause of a 400, see [private.Entry.CheckHost].
 func (g *Guard) AudienceOf(modulePath string) (Audience, error) {
 	entry := g.config.Private.Of(modulePath)
 	switch {
@@ -55,10 +55,15 @@ func (g *Guard) AudienceOf(modulePath string) (Audience, error) {
 		return Public, fmt.Errorf("%s is a parent path of private modules, not a module that is served here: %w",
 			modulePath, fs.ErrNotExist)
 	case entry == nil || entry.Public:
-		return Public, nil
+		return Public, entry.CheckHost(modulePath)
 	case !entry.Served:
 		return Public, fmt.Errorf("%s is private and not served here: %w", modulePath, ErrPrivate)
-	case entry.Anyone:
+	}
+
+	if err := entry.CheckHost(modulePath); err != nil {
+		return Public, err
+	}
+	if entry.Anyone {
 		return Anyone, nil
 	}
 	return Readers, nil

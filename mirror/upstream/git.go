@@ -17,6 +17,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/names"
 	"modmirror/mirror/base/credential"
 	"modmirror/mirror/base/report/trace"
 	"modmirror/mirror/base/retry"
@@ -107,11 +108,9 @@ func (r Repositories) check(u *url.URL) error {
 
 // openLogin opens the HTTP credential for the repositories at u. It returns nil if r has none.
 func (r Repositories) openLogin(u *url.URL, c Config) (git.Login, error) {
-	// Build the URL that the credential is for, by replacing {path} with the module pattern minus
-	// its host.
+	// The credential is for the URLs of all repositories that the pattern matches.
 	loginURL := *u
-	_, below, _ := strings.Cut(r.Match, "/")
-	loginURL.Path = strings.ReplaceAll(u.Path, "{path}", below)
+	loginURL.Path = names.Expand(u.Path, r.Match)
 
 	var login git.Login
 	if r.App.Key != "" {
@@ -166,6 +165,12 @@ func (r *gitSource) String() string { return r.name }
 func (*gitSource) close()           {}
 func (r *gitSource) recheck()       { r.git.Recheck() }
 
+// url returns the part of the URL that all repositories share, for errors.
+func (r *gitSource) url() string {
+	fixed, _, _ := names.CutPlaceholder(r.name)
+	return fixed
+}
+
 func (r *gitSource) health(modulePath string, waited time.Duration) retry.Health {
 	return r.git.Health(modulePath, waited)
 }
@@ -190,7 +195,7 @@ func (r *gitSource) open(ctx context.Context, q request) (*response, error) {
 		loop = retry.Loop{Window: r.retryFor, Judge: faultOfNewCredential}
 	}
 
-	resp := &response{url: r.name}
+	resp := &response{url: r.url()}
 	err := loop.Do(ctx, func(ctx context.Context) (err error) {
 		resp.body, resp.size, err = r.read(ctx, q)
 		return err
@@ -266,15 +271,15 @@ func (r *gitSource) convertError(ctx context.Context, err error) *Error {
 	var refused *git.Refused
 	switch {
 	case errors.As(err, &refused):
-		return &Error{Source: r.name, URL: r.name, Status: refused.Status, Reason: refused.Reason}
+		return &Error{Source: r.name, URL: r.url(), Status: refused.Status, Reason: refused.Reason}
 	case errors.Is(err, artifact.ErrWithheld):
-		return &Error{Source: r.name, URL: r.name, Status: http.StatusOK, Err: err}
+		return &Error{Source: r.name, URL: r.url(), Status: http.StatusOK, Err: err}
 	case errors.Is(err, fs.ErrNotExist) && !errors.Is(err, artifact.ErrUnavailable):
 		class := artifact.Absence{Codes: artifact.CodesOf(err)}
-		return &Error{Source: r.name, URL: r.name, Status: http.StatusNotFound, Reason: err.Error(), class: class}
+		return &Error{Source: r.name, URL: r.url(), Status: http.StatusNotFound, Reason: err.Error(), class: class}
 	}
 
-	e := transportError(ctx, r.name, r.name, err)
+	e := transportError(ctx, r.name, r.url(), err)
 	if git.Answered(err) && !errors.Is(ctx.Err(), context.Canceled) {
 		// The host responded. The status shows that no HTTP proxy blocks it.
 		e.Status = http.StatusOK

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/names"
 	"modmirror/mirror/base/credential"
 	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/report/metric"
@@ -173,11 +174,12 @@ func (p *Private) explainRefusal(err error) error {
 		answer += ", unless that is a block page of the HTTP proxy"
 	}
 
-	text := fmt.Sprintf("%s refuses the credential of %s (%s): ", p.List, p.description, answer)
+	source, _, _ := names.CutPlaceholder(p.String())
+	text := fmt.Sprintf("%s refuses the credential of %s (%s): ", source, p.description, answer)
 	switch {
 	case p.file == "":
 		text = fmt.Sprintf("%s requires a credential (%s), and %s has none: add token-file, or user and password-file",
-			p.List, answer, p.description)
+			source, answer, p.description)
 	case p.entries[0].src.access.rejectsCredential(e):
 		if hasReason {
 			text += "correct that at the host, or "

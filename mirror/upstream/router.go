@@ -58,6 +58,11 @@ func NewRouter(public *List, modules *private.List, sources ...*Private) *Router
 
 // sourceFor returns the source of a module path.
 func (r *Router) sourceFor(path string) (moduleSource, error) {
+	e := r.modules.Of(path)
+	if err := e.CheckHost(path); err != nil { // background work does not pass the guard
+		return nil, err
+	}
+
 	if !r.modules.IsHidden(path) {
 		return r.public, r.CheckPublic(path)
 	}
@@ -65,7 +70,7 @@ func (r *Router) sourceFor(path string) (moduleSource, error) {
 		return r.allPrivate, nil
 	}
 
-	if e := r.modules.Of(path); e != nil {
+	if e != nil {
 		if p := r.entry(e.Match); p != nil {
 			return p, nil
 		}

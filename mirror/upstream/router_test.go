@@ -248,3 +248,21 @@ func TestPrivateDirectoryNotMounted(t *testing.T) {
 		t.Errorf("a directory without the module: %v", err)
 	}
 }
+
+// Background work passes no guard, so the router itself keeps an IP address from other proxies.
+func TestRouterSendsAddressOnlyToItsOwnEntry(t *testing.T) {
+	u := mirrortest.New()
+	t.Cleanup(u.Close)
+	r := startRouter(t, u, map[string]string{"192.0.2.10/acme": u.URL(), "*/any": u.URL()})
+
+	for path, want := range map[string]error{
+		"192.0.2.10/acme/m": fs.ErrNotExist, "192.0.2.10/other/m": artifact.ErrBadRequest, "192.0.2.11/any/m": artifact.ErrBadRequest,
+	} {
+		if _, err := r.Versions(t.Context(), path); !errors.Is(err, want) {
+			t.Errorf("%s: %v, want %v", path, err, want)
+		}
+	}
+	if got := u.Requests(); len(got) != 1 {
+		t.Errorf("the proxy got %v, want one request", got)
+	}
+}

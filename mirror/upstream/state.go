@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/names"
 	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/report/problem"
 	"modmirror/mirror/base/retry"
@@ -232,8 +233,7 @@ func (p *Private) connect(ctx context.Context) error {
 	}
 
 	// A web filter may allow the repositories but not the host's front page, or the reverse.
-	_, below, _ := strings.Cut(p.match+"/", "/")
-	u, err := url.Parse(strings.Replace(p.String(), "{path}", below+"*", 1))
+	u, err := url.Parse(names.Expand(p.String(), p.match+"/*"))
 	if err == nil && egress.IsProxied(p.String()) {
 		fixed := &url.URL{Scheme: u.Scheme, Host: u.Host, Path: beforeWildcard(u.Path)}
 		req := &http.Request{Method: http.MethodGet, URL: fixed, Header: http.Header{}}

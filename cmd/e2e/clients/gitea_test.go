@@ -52,7 +52,8 @@ func (s *giteaSite) release(repository string) {
 // followGuide sets up the mirror and the runner as the manual says, and builds a project.
 func (s *giteaSite) followGuide(entry string) {
 	names := strings.NewReplacer("github.com/acme/app", privateLib, "github.com/acme", privateHost+"/team",
-		"code.example.com:", "127.0.0.1:", "code.example.com", privateHost, "/etc/modmirror", s.Dir)
+		"code.example.com:", "127.0.0.1:", "code.example.com", privateHost, "/etc/modmirror", s.Dir,
+		"git.example.com", privateHost+"/team")
 	s.startMirror(names.Replace(entry), "--retry-for=20s", "--webhook-secret-file", s.Write("webhook", webhookSecret))
 
 	s.runner = s.newMachine("MIRROR_TOKEN=" + s.AddReadToken("team", privateHost+"/team"))
@@ -60,7 +61,8 @@ func (s *giteaSite) followGuide(entry string) {
 
 	s.runner.write("go.mod", "module app\n\ngo 1.24\n")
 	s.runner.write("app.go", fmt.Sprintf("package app\n\nimport _ %q\n", privateLib))
-	s.runner.mustRun(names.Replace(recipeIn(s.T, privateGuide, "~/.netrc") + recipeIn(s.T, privateGuide, "go build")))
+	s.runner.mustRun(names.Replace(recipe(s.T, "GOMAXPROCS=16") + recipeIn(s.T, privateGuide, "go build") +
+		`go env -w "GOPROXY=$GOPROXY" "GONOSUMDB=$GONOSUMDB"`)) // for the later commands
 }
 
 // get runs go get for the tool in privateLib, with an empty module cache.

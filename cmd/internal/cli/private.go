@@ -23,6 +23,7 @@ import (
 	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/printable"
 	"modmirror/mirror/base/units"
+	"modmirror/mirror/store/gate"
 	"modmirror/mirror/upstream"
 	"modmirror/mirror/upstream/git/lfs"
 )
@@ -112,12 +113,14 @@ An edge has no private entries, so run the command at its primary mirror.
 // step. The returned error includes advice for the operator.
 func checkPrivate(ctx context.Context, build config.Build, flags *pflag.FlagSet, entries config.Private, path string,
 	row rowFunc) error {
-	entry := entries.Modules().Of(path)
-	switch {
-	case entries.Modules().Classify(path, nil) == private.Parent:
+	entry, class := entries.Modules().Of(path), entries.Modules().Classify(path, nil)
+	switch hostErr := entry.CheckHost(path); {
+	case class == private.Parent:
 		row("entry", "none: the path is above a private entry")
 		return fmt.Errorf("clients get 404 for %s, and no source is queried: name a module below it, or add an entry that matches it",
 			path)
+	case hostErr != nil && class != private.Withheld:
+		return fmt.Errorf("clients get 400 for %s: %w", path, hostErr)
 	case entry == nil:
 		row("entry", "none: the module is public, and comes from --upstream")
 		return nil
@@ -157,12 +160,13 @@ func checkPrivate(ctx context.Context, build config.Build, flags *pflag.FlagSet,
 	source := sources[0]
 	defer source.Close()
 
-	return checkPrivateSource(ctx, source, path, tags, row)
+	return checkPrivateSource(ctx, entry, source, path, tags, row)
 }
 
 // checkPrivateSource asks source for the location of the module at path, its versions, and the
 // go.mod of its latest version. It calls row with each result. Only a git source has tags.
-func checkPrivateSource(ctx context.Context, source *upstream.Private, path string, tags *tagCheck, row rowFunc) error {
+func checkPrivateSource(ctx context.Context, entry *private.Entry, source *upstream.Private, path string,
+	tags *tagCheck, row rowFunc) error {
 	row("credential", "%s", cmp.Or(source.Credential(), "none"))
 	if old := source.OldProxy(); old != "" {
 		row("old-proxy", "%s, which is tried first", old)
@@ -172,6 +176,10 @@ func checkPrivateSource(ctx context.Context, source *upstream.Private, path stri
 	}
 
 	place, err := source.Place(ctx, path)
+	if err != nil && entry.Pages {
+		return fmt.Errorf("%w\nIf the host has no ?go-get=1 page, add the key `git` with the repository URL to the entry; "+
+			"see docs/private-modules.md#add-other-sources", explainSource(path, err))
+	}
 	if err != nil {
 		return explainSource(path, err)
 	}
@@ -205,7 +213,7 @@ func checkPrivateSource(ctx context.Context, source *upstream.Private, path stri
 }
 
 // checkLatest prints and returns the latest version of the module at path, if there is one, and
-// fetches its go.mod.
+// checks its go.mod.
 func checkLatest(ctx context.Context, source *upstream.Private, path string, hasVersions bool, row rowFunc) (string, error) {
 	b, err := source.Latest(ctx, path)
 	if artifact.IsAbsent(err) && hasVersions { // a proxy backed by a directory has no @latest
@@ -222,14 +230,18 @@ func checkLatest(ctx context.Context, source *upstream.Private, path string, has
 	row("latest", "%s of %s", latest.Version, latest.Time.Format(time.DateOnly))
 
 	mv := module.Version{Path: path, Version: latest.Version}
+	var goMod []byte
 	err = source.Fetch(ctx, mv, artifact.Mod, nil,
 		func(body io.Reader, _ int64, _ string) error {
-			_, err := io.Copy(io.Discard, body)
+			goMod, err = io.ReadAll(body)
 			return err
 		})
-
 	if err != nil {
 		return "", explainSource(path, err)
+	}
+
+	if err := gate.CheckNewMod(goMod); err != nil {
+		return "", fmt.Errorf("the mirror refuses to store %s: %w", mv, err)
 	}
 	return latest.Version, nil
 }

@@ -17,7 +17,6 @@ import (
 	"modmirror/cmd/internal/cli/setup"
 	"modmirror/cmd/internal/config"
 	"modmirror/cmd/internal/server"
-	"modmirror/mirror/base/hostname"
 	"modmirror/mirror/upstream"
 )
 
@@ -59,7 +58,7 @@ For private modules, it shows which entry overrides which, and warns of an entry
 			}
 
 			var entries []privateEntry
-			for _, e := range node.Private.Modules().Review(hostname.IsPublic) {
+			for _, e := range node.Private.Modules().Review() {
 				entries = append(entries, privateEntry(e))
 				if e.Warning != "" {
 					fmt.Fprintf(cmd.ErrOrStderr(), "warning: the private entry %s has no effect: %s\n",

@@ -169,6 +169,30 @@ func OfURL(rawURL string) string {
 	return Canonical(u.Hostname() + strings.TrimRight(p, "/"))
 }
 
+// The placeholders in the URL template of a private entry. For the repository root
+// git.example.com/shop/cart, they stand for shop/cart and cart.
+const (
+	PathPlaceholder = "{path}"
+	NamePlaceholder = "{name}"
+)
+
+// CutPlaceholder splits a URL template at its first placeholder. Without one, it returns the template
+// and two empty strings.
+func CutPlaceholder(template string) (before, placeholder, after string) {
+	for _, p := range []string{PathPlaceholder, NamePlaceholder} {
+		if before, after, ok := strings.Cut(template, p); ok {
+			return before, p, after
+		}
+	}
+	return template, "", ""
+}
+
+// Expand replaces the placeholders of a URL template, for a repository root or a pattern of such roots.
+func Expand(template, root string) string {
+	_, below, _ := strings.Cut(root, "/")
+	return strings.ReplaceAll(strings.ReplaceAll(template, PathPlaceholder, below), NamePlaceholder, path.Base(root))
+}
+
 // WithoutRoute removes the fixed element "scm" or "_git" from a path returned by [OfURL]. Bitbucket
 // Data Center and Azure DevOps put these elements into every repository URL.
 func WithoutRoute(p string) string {

@@ -17,6 +17,7 @@ import (
 	"strings"
 	"sync/atomic"
 
+	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/names"
 )
 
@@ -35,6 +36,24 @@ type Entry struct {
 	Source string // opaque ID of the modules' source; when it changes, cached results are discarded
 
 	Location Location `json:"-"` // where the repositories are; zero if the entry has no URL
+}
+
+// CheckHost refuses a module path that begins with an IP address or localhost, unless e, the path's
+// entry or nil, names its source. Otherwise a client could make the mirror connect to itself or to
+// internal hosts (SSRF). A pattern such as "*" does not count, because a module proxy as its source
+// would connect to any address that a client names.
+func (e *Entry) CheckHost(modulePath string) error {
+	if artifact.HasPublicHost(modulePath) {
+		return nil
+	}
+
+	namesSource := e != nil && e.Served && !e.Public && !e.Pages
+	if namesSource && strings.IndexAny(e.Match, "*?[") != 0 {
+		return nil
+	}
+	return artifact.WithText(artifact.ErrBadRequest, "the module path begins with an IP address or localhost, "+
+		"which the mirror never contacts; its operator must write a private entry "+
+		"whose `match` begins with that address, and name the source in `git` or `upstream`")
 }
 
 // SourceKind is the kind of source from which the modules of an entry come.

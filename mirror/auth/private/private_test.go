@@ -66,9 +66,10 @@ func TestReview(t *testing.T) {
 	l := list(t, Entry{Match: "a.io/*/*", Served: true, Anyone: true}, Entry{Match: "a.io/hr"}, Entry{Match: "a.io/*/docs", Public: true},
 		Entry{Match: "b.io/app", Served: true}, Entry{Match: "b.io/app.git", Served: true, Anyone: true},
 		Entry{Match: "c.io/lib", Served: true}, Entry{Match: "c.io/lib.git", Served: true},
-		Entry{Match: "*.d.io/[a-c]?"}, Entry{Match: "d.io/a:*"}, Entry{Match: "gopkg.in/user"}, Entry{Match: "git*/v1"}, Entry{Match: "e.local"})
+		Entry{Match: "*.d.io/[a-c]?"}, Entry{Match: "d.io/a:*"}, Entry{Match: "gopkg.in/user"}, Entry{Match: "git*/v1"}, Entry{Match: "192.0.2.1"},
+		Entry{Match: "192.0.2.2", Served: true}, Entry{Match: "192.0.2.3", Served: true, Pages: true})
 	var got []string
-	for _, r := range l.Review(func(host string) bool { return host != "e.local" }) {
+	for _, r := range l.Review() {
 		got = append(got, fmt.Sprint(r))
 	}
 	want := []string{
@@ -76,7 +77,8 @@ func TestReview(t *testing.T) {
 		"{b.io/app needs a right [b.io/app.git] }", "{b.io/app.git read by anyone [] the entry b.io/app takes precedence for all its modules}",
 		"{c.io/lib needs a right [c.io/lib.git] }", "{c.io/lib.git needs a right [] }",
 		"{*.d.io/[a-c]? refused [] }", "{d.io/a:* refused [] no module path matches it}", "{gopkg.in/user refused [] }", "{git*/v1 refused [] }",
-		"{e.local refused [] clients cannot request modules of the host e.local}",
+		"{192.0.2.1 refused [] }", "{192.0.2.2 needs a right [] }",
+		"{192.0.2.3 needs a right [] " + (*Entry)(nil).CheckHost("192.0.2.3").Error() + "}",
 	}
 	if !slices.Equal(got, want) {
 		t.Errorf("Review = %q, want %q", got, want)

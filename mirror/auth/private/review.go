@@ -24,13 +24,12 @@ var effects = [...]string{
 }
 
 // Review describes the effect of each entry. It compares every pair of entries using example paths,
-// so it takes quadratic time. The isHost function reports whether clients may request modules from
-// a host.
-func (l *List) Review(isHost func(string) bool) (all []Review) {
+// so it takes quadratic time.
+func (l *List) Review() (all []Review) {
 	s := l.load()
 	for i := range s.entries {
 		e := &s.entries[i]
-		r := Review{Match: e.Match, Effect: effects[e.strictness()], Warning: s.whyUnused(e, isHost)}
+		r := Review{Match: e.Match, Effect: effects[e.strictness()], Warning: s.whyUnused(e)}
 		for j := range s.entries {
 			if o := &s.entries[j]; o != e && s.overrides(e, o) {
 				r.Overrides = append(r.Overrides, o.Match)
@@ -48,20 +47,19 @@ func (s *snapshot) overrides(e, o *entry) bool {
 }
 
 // whyUnused explains why e applies to no module. It returns "" if e applies to at least one.
-func (s *snapshot) whyUnused(e *entry, isHost func(string) bool) string {
+func (s *snapshot) whyUnused(e *entry) string {
 	why := "no module path matches it"
 	for _, path := range e.pattern.Examples() {
-		host, _, _ := strings.Cut(path, "/")
 		if !e.pattern.IsGlob() {
 			// Spell the example path as the operator wrote the pattern, so that a ".git" suffix is
 			// preserved.
 			path = e.Match + strings.TrimPrefix(path, e.pattern.Prefix())
 		}
 
-		winner := s.of(path)
+		winner, hostErr := s.of(path), e.CheckHost(path)
 		switch {
-		case !isHost(host):
-			why = fmt.Sprintf("clients cannot request modules of the host %s", host)
+		case hostErr != nil && e.strictness() != levelRefused:
+			why = hostErr.Error()
 		case winner == &e.Entry:
 			return ""
 		default:

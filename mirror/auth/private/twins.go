@@ -17,8 +17,8 @@ import (
 
 // Location describes the repository URL and directory of an entry that has a `git:` setting.
 type Location struct {
-	urlPrefix, urlSuffix string // the parts of the canonical URL before and after {path}
-	singleRepo           bool   // the URL has no {path}, so it refers to a single repository
+	urlPrefix, urlSuffix string // the parts of the canonical URL around its placeholder
+	placeholder          string // "" if the URL refers to a single repository
 	dir                  string // the modules' directory within a repository
 }
 
@@ -29,12 +29,12 @@ func NewLocation(template, dir string) Location {
 		return Location{}
 	}
 
-	before, after, hasPath := strings.Cut(names.OfURL(template), "{path}")
+	before, placeholder, after := names.CutPlaceholder(names.OfURL(template))
 	return Location{
-		urlPrefix:  withoutSCM(before),
-		urlSuffix:  after,
-		singleRepo: !hasPath,
-		dir:        names.Canonical(strings.Trim(dir, "/")),
+		urlPrefix:   withoutSCM(before),
+		urlSuffix:   after,
+		placeholder: placeholder,
+		dir:         names.Canonical(strings.Trim(dir, "/")),
 	}
 }
 
@@ -111,17 +111,17 @@ func (e *Entry) placeOf(prefix string) string {
 	switch {
 	case location == Location{}:
 		return withoutSCM(prefix)
-	case location.singleRepo:
+	case location.placeholder == "":
 		return path.Join(location.urlPrefix, strings.TrimPrefix(prefix, e.root()), location.dir)
 	}
 
 	// The leading elements, as many as e's pattern has but at least the host and one more, identify
-	// the repository. Those after the host replace {path} in the URL. Any remaining elements are a
-	// subdirectory.
+	// the repository. Any remaining elements are a subdirectory.
 	elems := strings.Split(prefix, "/")
 	patternLen := strings.Count(e.root(), "/") + 1
 	repoLen := min(max(patternLen, 2), len(elems))
-	repository := location.urlPrefix + strings.Join(elems[1:repoLen], "/") + location.urlSuffix
+	variable := names.Expand(location.placeholder, strings.Join(elems[:repoLen], "/"))
+	repository := location.urlPrefix + variable + location.urlSuffix
 	return path.Join(slices.Concat([]string{repository}, elems[repoLen:], []string{location.dir})...)
 }
 
@@ -137,14 +137,17 @@ func (e *Entry) pathAt(place string) string {
 	if !ok {
 		return ""
 	}
-	if location.singleRepo {
+	if location.placeholder == "" {
 		return e.root() + rest
 	}
 
-	host, _, _ := strings.Cut(e.root(), "/")
-	if strings.ContainsAny(host, "*?[") {
+	fixed, _, _ := strings.Cut(e.root(), "/")
+	if location.placeholder == names.NamePlaceholder {
+		fixed = path.Dir(e.root())
+	}
+	if strings.ContainsAny(fixed, "*?[") {
 		return ""
 	}
 	withoutURLSuffix := strings.Replace(rest+"/", location.urlSuffix+"/", "/", 1)
-	return path.Join(host, withoutURLSuffix)
+	return path.Join(fixed, withoutURLSuffix)
 }

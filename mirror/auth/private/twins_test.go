@@ -14,6 +14,9 @@ func TestTwins(t *testing.T) {
 		git("go.test/sdk", "ssh://git@git.test:7999/shop/SDK.git", ""),
 		git("go.test/api", "ssh://git@git.test/shop/mono.git", "lang/go"),
 		git("short.test/*", "https://github.com/acme/{path}-go", ""),
+		git("az.test/acme/shop/*", "https://az.test/acme/shop/_git/{name}", ""),
+		git("go.test/cart", "https://az.test/acme/shop/_git/Cart", ""),
+		git("long.test/team/*", "https://git.test/scm/pay/{name}.git", ""),
 		git("bb.test/scm", "", ""),
 		git("go.test/bb", "https://bb.test/scm/shop/bb.git", ""),
 		git("github.com/acme", "", ""),
@@ -23,16 +26,19 @@ func TestTwins(t *testing.T) {
 	}
 
 	for a, b := range map[string]string{
-		"go.test/sdk":          "git.test/shop/sdk",
-		"go.test/sdk/tools/v2": "git.test/shop/sdk/tools/v2",
-		"go.test/api/v3":       "git.test/shop/mono/lang/go/v3",
-		"short.test/log/zap":   "github.com/acme/log-go/zap",
-		"go.test/bb":           "bb.test/scm/shop/bb",
-		"git.test/shop/sdk2":   "",
-		"git.test/shop/mono":   "",
-		"github.com/acme/log":  "",
-		"short.test/proxied":   "",
-		"example.com/public":   "",
+		"go.test/sdk":             "git.test/shop/sdk",
+		"go.test/sdk/tools/v2":    "git.test/shop/sdk/tools/v2",
+		"go.test/api/v3":          "git.test/shop/mono/lang/go/v3",
+		"short.test/log/zap":      "github.com/acme/log-go/zap",
+		"go.test/bb":              "bb.test/scm/shop/bb",
+		"go.test/cart/api/v2":     "az.test/acme/shop/cart/api/v2",
+		"long.test/team/bill":     "git.test/pay/bill",
+		"az.test/acme/shop/other": "",
+		"git.test/shop/sdk2":      "",
+		"git.test/shop/mono":      "",
+		"github.com/acme/log":     "",
+		"short.test/proxied":      "",
+		"example.com/public":      "",
 	} {
 		if got := strings.Join(l.Twins(a), " "); got != b {
 			t.Errorf("Twins(%s) = %q, want %q", a, got, b)

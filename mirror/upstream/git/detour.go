@@ -102,8 +102,11 @@ func (r *repo) rootAt(rawURL string) string {
 	rules[0].match = r.name
 
 	root, longest := hostAndPath, 0
+	if own.hasName() { // the paths of other projects lack "_git" too
+		root = names.WithoutRoute(root)
+	}
 	for _, rule := range rules {
-		before, after, hasPath := strings.Cut(names.OfURL(rule.URL()), pathPlaceholder)
+		before, placeholder, after := names.CutPlaceholder(names.OfURL(rule.URL()))
 		host, _, _ := strings.Cut(rule.match, "/")
 		middle, begins := strings.CutPrefix(hostAndPath, before)
 		middle, ends := strings.CutSuffix(middle, after)
@@ -115,8 +118,10 @@ func (r *repo) rootAt(rawURL string) string {
 		}
 
 		switch {
-		case hasPath:
+		case placeholder == names.PathPlaceholder:
 			root, longest = host+"/"+middle, len(before)
+		case placeholder == names.NamePlaceholder && !strings.Contains(middle, "/"):
+			root, longest = path.Dir(rule.match)+"/"+middle, len(before)
 		case middle == "":
 			root, longest = rule.match, len(before)
 		}

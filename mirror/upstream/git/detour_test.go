@@ -154,6 +154,40 @@ func TestRedirectToAnotherRepository(t *testing.T) {
 	}
 }
 
+// With {name}, a renamed repository gets the path under which clients would request it.
+func TestRedirectOfRepositoryWithName(t *testing.T) {
+	t.Parallel()
+	const org = "git.example.test/acme/"
+	h := gittest.New(t)
+	clones := newRig(t).source(func(c *Config) { c.Env, c.Transport = h.Env(), h.Transport() }).clones
+	source := func(match, project string) *Source {
+		rule, err := ParseRule(match, "https://"+org+project+"/_git/{name}")
+		if err != nil {
+			t.Fatal(err)
+		}
+		return clones.Source(match, rule, nil, SSH{})
+	}
+	s := source(org+"shop/*", "shop")
+	source("people.test/go/*", "hr")
+
+	for name, tt := range map[string]struct{ to, readAs string }{
+		"renamed":     {"shop/_git/basket", org + "shop/basket"},
+		"other-entry": {"hr/_git/pay", "people.test/go/pay"},
+		"no-entry":    {"legal/_git/deal", org + "legal/deal"},
+	} {
+		mv := module.Version{Path: org + "shop/" + name + ".git", Version: "v1.0.0"}
+		h.Create("acme/"+tt.to, release(mv.Path))
+		h.Mux.HandleFunc("/acme/shop/_git/"+name+"/", func(w http.ResponseWriter, r *http.Request) {
+			http.Redirect(w, r, strings.Replace(r.URL.String(), "shop/_git/"+name, tt.to, 1), http.StatusMovedPermanently)
+		})
+
+		b, err := s.Info(t.Context(), mv)
+		if o := originOfInfo(t, b, err); o.ReadAs != tt.readAs || o.Vanity {
+			t.Errorf("%s: %+v, want it read as %s", name, o, tt.readAs)
+		}
+	}
+}
+
 // Repository names are removed from the error output of git and of a server, but the cause stays.
 func TestErrorsNameNoRepository(t *testing.T) {
 	t.Parallel()

@@ -10,12 +10,12 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/names"
 	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/retry"
 )
@@ -114,7 +114,7 @@ func (s *Source) Recheck() {
 // Connect checks that the configured host responds, or that the configured directory exists. For a
 // GitHub App, it also gets a token. It cannot show that the credential may read a repository.
 func (s *Source) Connect(ctx context.Context) error {
-	fixed, _, _ := strings.Cut(s.rule.URL(), pathPlaceholder)
+	fixed, _, _ := names.CutPlaceholder(s.rule.URL())
 	u, err := url.Parse(fixed)
 	if err != nil {
 		return err

@@ -9,11 +9,11 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/names"
 	"modmirror/mirror/base/retry"
 )
 
@@ -112,7 +112,7 @@ func (r *remote) missingOrOutage(gitErr error) error {
 // If the configured directory is missing, or a directory along the path is empty, the disk may not
 // be mounted. That is reported as an outage.
 func (r *remote) diagnoseFile(gitErr error) error {
-	fixed, _, hasPath := strings.Cut(r.source.rule.template, pathPlaceholder)
+	fixed, placeholder, _ := names.CutPlaceholder(r.source.rule.template)
 	u, err := url.Parse(r.url)
 	base, baseErr := url.Parse(fixed)
 	if err != nil || baseErr != nil {
@@ -121,7 +121,7 @@ func (r *remote) diagnoseFile(gitErr error) error {
 
 	repository := filepath.Clean(filepath.FromSlash(u.Path))
 	top := filepath.Dir(filepath.FromSlash(base.Path)) // the configured base directory
-	if !hasPath {
+	if placeholder == "" {
 		top = repository
 	}
 	if isPartOfRepository(repository, top) {
@@ -148,7 +148,7 @@ func (r *remote) diagnoseFile(gitErr error) error {
 	for dir := repository; ; dir = filepath.Dir(dir) {
 		entries, err := os.ReadDir(dir)
 		switch {
-		case len(entries) > 0 && hasPath:
+		case len(entries) > 0 && placeholder != "":
 			return r.noSuchRepository()
 		case err != nil && !errors.Is(err, fs.ErrNotExist), len(entries) > 0:
 			return r.unreadable(gitErr, err)

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"path"
 	"regexp"
 	"slices"
 	"strings"
@@ -22,19 +23,16 @@ type Place struct {
 type Rule struct {
 	match    string // the module path pattern
 	elems    int    // number of path elements in the pattern
-	template string // the repository URL, which may contain {path}; "" if not configured
+	template string // the repository URL, which may contain a placeholder; "" if not configured
 	host     string // the host name in the pattern; only set if template is empty
 	dir      string // the subdirectory that contains the modules; see [Rule.In]
 }
 
-// pathPlaceholder is replaced in URL templates by the repository's module path without the host.
-// For git.example.com/team/app, it becomes team/app.
-const pathPlaceholder = "{path}"
-
 // ParseRule returns the rule for modules that match a pattern. The template is their repository
 // URL, with the scheme https, http, ssh or file. In it, {path} stands for the matched part of the
-// module path, without the host. If the template is empty, repositories are found as the go command
-// finds them: from a list of well-known hosts, or through go-import pages.
+// module path, without the host, and {name} for the last element of that part. If the template is
+// empty, repositories are found as the go command finds them: from a list of well-known hosts, or
+// through go-import pages.
 func ParseRule(match, template string) (Rule, error) {
 	elems := strings.Split(match, "/")
 	if template == "" {
@@ -46,7 +44,8 @@ func ParseRule(match, template string) (Rule, error) {
 		return Rule{match: match, host: elems[0]}, nil
 	}
 
-	u, err := url.Parse(strings.ReplaceAll(template, pathPlaceholder, "path"))
+	rule := Rule{match: match, elems: len(elems), template: template}
+	u, err := url.Parse(names.Expand(template, "host/path"))
 	switch {
 	case err != nil:
 		return Rule{}, errors.New("git is not a URL: write it as ssh://git@host/path.git, not as git@host:path.git")
@@ -56,16 +55,29 @@ func ParseRule(match, template string) (Rule, error) {
 		return Rule{}, errors.New("git needs a host and a path, such as https://git.example.com/{path}.git, " +
 			"or a directory, such as file:///srv/git/{path}.git")
 	case strings.HasPrefix(u.Host, "-") || strings.Contains(u.Host, "path") && !strings.Contains(template, u.Host):
-		return Rule{}, errors.New("git has {path} in its host: write out the name of the host")
+		return Rule{}, errors.New("git has {path} or {name} in its host: write out the name of the host")
 	case u.RawQuery != "" || u.Fragment != "":
 		return Rule{}, errors.New("git has a query or a fragment: leave it out")
 	case u.User != nil && (u.Scheme != "ssh" || hasPassword(u.User)):
 		return Rule{}, errors.New("git has a user or password in its URL: write them as user and password-file")
-	case !strings.Contains(template, pathPlaceholder) && strings.ContainsAny(match, "*?["):
-		return Rule{}, errors.New("all modules of the pattern would come from one repository: add {path} to git")
+	case rule.isSingleRepo() && strings.ContainsAny(match, "*?["):
+		return Rule{}, errors.New("all modules of the pattern would come from one repository: " +
+			"add {path} or {name} to git")
+	case rule.hasName() && strings.Count(template, "{") > 1:
+		return Rule{}, errors.New("git has {name} and a second placeholder: keep only one")
+	case rule.hasName() && !endsInOnlyWildcard(elems):
+		return Rule{}, errors.New("{name} needs a pattern with a wildcard in its last element only, " +
+			"such as dev.azure.com/acme/shop/*: write an entry for each project")
 	}
 
-	return Rule{match: match, elems: len(elems), template: template}, nil
+	return rule, nil
+}
+
+// endsInOnlyWildcard reports whether the last element of a pattern, which must not be its host, is
+// the only one that varies. With {name}, any other wildcard would give a repository many paths.
+func endsInOnlyWildcard(elems []string) bool {
+	first := slices.IndexFunc(elems, func(elem string) bool { return strings.ContainsAny(elem, "*?[") })
+	return first > 0 && first == len(elems)-1
 }
 
 // In returns a copy of the rule for modules that live in a subdirectory of their repository.
@@ -82,10 +94,10 @@ func (r Rule) In(dir string) (Rule, error) {
 	return r, nil
 }
 
-// URL returns the URL of the repositories, with {path} for the part that varies.
+// URL returns the URL of the repositories, with a placeholder for the part that varies.
 func (r Rule) URL() string {
 	if r.template == "" {
-		return "https://" + r.host + "/" + pathPlaceholder
+		return "https://" + r.host + "/" + names.PathPlaceholder
 	}
 	return r.template
 }
@@ -120,6 +132,7 @@ const maxDepth = 10
 //
 //	pattern  protocol      roots
 //	host/*   over https    host/a
+//	host/*   with {name}   host/a
 //	host/*   otherwise     host/a, host/a/b/c, host/a/b
 //	host                   host/a/b/c, host/a/b, host/a
 func (r Rule) places(modulePath string) ([]Place, error) {
@@ -137,8 +150,13 @@ func (r Rule) places(modulePath string) ([]Place, error) {
 		return []Place{{URL: "https://" + root, Root: root}}, nil
 	}
 
+	// The host never sees the elements before {name}, so it cannot reject a ".git" in them.
+	if r.hasName() && !strings.EqualFold(strings.Join(elems[:minDepth-1], "/"), path.Dir(r.match)) {
+		return nil, notFound("%s leads to no repository; begin the path with %s", modulePath, path.Dir(r.match))
+	}
+
 	hostOnly := r.elems == 1
-	if r.isSingleRepo() || !hostOnly && strings.HasPrefix(r.template, "http") {
+	if r.isSingleRepo() || r.hasName() || !hostOnly && strings.HasPrefix(r.template, "http") {
 		return r.placesAt(elems[:minDepth]), nil
 	}
 
@@ -177,19 +195,15 @@ func (r Rule) rootElems() int {
 // end of the root, and some hosts reject it, so the URL without it comes first. The URL with the
 // suffix follows, for hosts where it is part of the name.
 func (r Rule) placesAt(root []string) []Place {
-	at := func(path string) Place {
-		return Place{
-			URL:  strings.ReplaceAll(r.template, pathPlaceholder, path),
-			Root: strings.Join(root, "/"),
-			Dir:  r.dir,
-		}
+	rootPath := strings.Join(root, "/")
+	at := func(spelling string) Place {
+		return Place{URL: names.Expand(r.template, spelling), Root: rootPath, Dir: r.dir}
 	}
 
-	path := strings.Join(root[1:], "/")
-	if plain, ok := strings.CutSuffix(path, gitSuffix); ok && !r.isSingleRepo() {
-		return []Place{at(plain), at(path)}
+	if plain, ok := strings.CutSuffix(rootPath, gitSuffix); ok && !r.isSingleRepo() {
+		return []Place{at(plain), at(rootPath)}
 	}
-	return []Place{at(path)}
+	return []Place{at(rootPath)}
 }
 
 // Repository returns a key that is the same for all modules in a repository, however their paths
@@ -208,5 +222,7 @@ func (r Rule) Repository(modulePath string) string {
 
 // isSingleRepo reports whether the rule maps all its modules to one fixed repository.
 func (r Rule) isSingleRepo() bool {
-	return r.template != "" && !strings.Contains(r.template, pathPlaceholder)
+	return r.template != "" && !strings.Contains(r.template, names.PathPlaceholder) && !r.hasName()
 }
+
+func (r Rule) hasName() bool { return strings.Contains(r.template, names.NamePlaceholder) }

@@ -114,6 +114,10 @@ func TestGitSuffix(t *testing.T) {
 		{"git.test/*/*", "{path}", "git.test/acme/app.git", true},
 		{"git.test/*/*", "{path}", "git.test/acme/app.git.git", false},
 		{"git.test/*/*", "{path}", "git.test/acme/app.GIT", false},
+		{"git.test/org/shop/*", "acme/{name}", "git.test/org/shop/app.git", true},
+		{"git.test/org/shop/*", "acme/{name}", "git.test/org/shop/app.git.git", false},
+		{"git.test/org/shop/*", "acme/{name}", "git.test/org.git/shop/app", false},
+		{"git.test/org/shop/*", "acme/{name}", "git.test/org/shop/none/app", false},
 		{"git.test/acme/app", "acme/app", "git.test/acme/app.git", false},
 	} {
 		rule, _ := ParseRule(tt.match, "file://"+r.dir+"/"+tt.template)

@@ -185,6 +185,8 @@ func TestFindings(t *testing.T) {
 		{"git", "ok git", withPrivate("[{match: git.example.com, git: '" + serve(t, answer(404, "")) + "/{path}'}]")},
 		{"dead git host", "fail private: .*unreachable", withPrivate("[{match: git.example.com, git: 'https://127.0.0.1:1/{path}'}]")},
 		{"missing git directory", "fail private: .*unreachable", withPrivate("[{match: git.example.com, git: 'file://" + t.TempDir() + "/absent/{path}'}]")},
+		{"address without a source", "fail private: .*IP address.*`git`", withPrivate("[{match: 127.0.0.1/acme}]")},
+		{"address with a source", "ok private", withPrivate("[{match: 127.0.0.1/acme, git: '" + serve(t, answer(404, "")) + "/{path}'}]")},
 		{"missing credential", "fail private: .*absent", withPrivate("[{match: git.example.com, token-file: absent}]")},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

@@ -184,6 +184,11 @@ func (c *checker) checkPrivateSources(ctx context.Context) {
 
 	needsGit := c.Direct
 	for _, entry := range c.Node.Private {
+		if err := entry.CheckHost(entry.Match); err != nil && entry.Served {
+			c.add(Fail, "private", "correct the entry", "%s: %v", entry.Match, err)
+			continue
+		}
+
 		sources, err := c.Node.Private.Only(entry.Match).Open(c.Network)
 		usesGit := entry.Kind == private.FromGit
 		needsGit = needsGit || usesGit
