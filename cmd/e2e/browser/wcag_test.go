@@ -126,6 +126,46 @@ func TestBrowserModulePagesAreAccessible(t *testing.T) {
 	b.wantAccessible("missing-module")
 }
 
+// ledgerModule returns a version that requires the given version of example.com/hello. Its README is
+// folded, and the hidden part, which has links, would reach down to the index of the documentation.
+func ledgerModule(version, hello string) string {
+	text := fmt.Sprintf("example.com/ledger@%s\n-- go.mod --\nmodule example.com/ledger\n\nrequire example.com/hello %s\n"+
+		"-- README.md --\n# Ledger\n", version, hello)
+	for i := range 40 {
+		text += fmt.Sprintf("\nChapter %d of [the guide](https://example.com/guide/%[1]d) explains accounts.\n", i)
+	}
+
+	text += "-- ledger.go --\n// Package ledger keeps accounts.\npackage ledger\n"
+	for i := range 20 {
+		text += fmt.Sprintf("func OpenAccount%d(owner string) error\n", i)
+	}
+	return text
+}
+
+// Real modules have long READMEs, and change their requirements between versions. Both put links
+// close to each other.
+func TestBrowserCrowdedPagesAreAccessible(t *testing.T) {
+	t.Parallel()
+	s := harness.NewCompany(t, 0)
+	s.AddTestModules()
+	p := s.Start()
+	for _, archive := range []string{ledgerModule("v1.0.0", "v0.9.0"), ledgerModule("v1.1.0", "v1.0.0")} {
+		mv := s.Add(archive)
+		for kind := artifact.Info; kind <= artifact.Zip; kind++ {
+			s.WantStatus(p, harness.ArtifactPath(mv, kind), http.StatusOK)
+		}
+	}
+	b := newBrowser(t)
+
+	b.open(p.URL + "/pkg/example.com/ledger")
+	b.waitText("Show the whole README")
+	b.wantAccessible("folded-readme")
+
+	b.open(p.URL + "/dependents/example.com/hello")
+	b.waitText("Earlier versions")
+	b.wantAccessible("earlier-versions")
+}
+
 func TestBrowserAdminPagesAreAccessible(t *testing.T) {
 	t.Parallel()
 	s, p := startShop(t)
