@@ -25,6 +25,9 @@ const idleAfter = 5 * time.Second
 type Conn struct {
 	net.Conn
 	streams atomic.Int64 // the open HTTP/2 responses
+	drain   *Drain
+	heard   atomic.Bool // the client has sent bytes during the drain
+	closed  atomic.Bool
 
 	mu       sync.Mutex // guards the fields below
 	meter    Meter
@@ -37,7 +40,7 @@ type Conn struct {
 }
 
 // NewConn applies the rule to the writes to conn.
-func NewConn(conn net.Conn) *Conn { return &Conn{Conn: conn} }
+func NewConn(conn net.Conn) *Conn { return &Conn{Conn: conn, drain: new(Drain)} }
 
 type connKey struct{}
 
@@ -136,7 +139,7 @@ func (c *Conn) endAttempt(n int64, start time.Time) {
 	c.busy += took
 	c.recent.add(n, start)
 	c.meter.Add(n, min(took, retryEvery)) // any further time went to this node's disk or CPU
-	c.stalled = c.meter.readerErr()
+	c.stalled = c.meter.readerErr(c.IsDraining())
 }
 
 // SetWriteDeadline sets a deadline that holds whatever progress the client makes.

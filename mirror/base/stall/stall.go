@@ -14,6 +14,9 @@
 //	RequestBody  the rule for a client's upload
 //	WithBudget   a timeout for the work around a transfer, which starts anew with each progress
 //	Counter      progress for such a budget, where a trickle must not restart it
+//
+// [context.WithoutCancel] does not hide a budget: [TimeLeft] still counts it, although it no longer
+// ends the work. Add [HideBudgets] if the detached work needs its own time.
 package stall
 
 import (
@@ -107,11 +110,11 @@ func (m *Meter) Err() error {
 	return &Error{Waited: m.Silence}
 }
 
-// readerErr returns an [*Error] if a client has been silent or too slow for readerSilence.
-func (m *Meter) readerErr() error {
+// readerErr returns an [*Error] if a client has been silent or too slow for too long.
+func (m *Meter) readerErr(isDraining bool) error {
 	switch {
-	case m.silent >= readerSilence:
-		return &Error{Waited: readerSilence}
+	case m.silent >= readerSilence, isDraining && m.silent >= drainSilence:
+		return &Error{Waited: m.silent.Truncate(time.Second)}
 	case m.waited >= readerSilence:
 		return &Error{Bytes: m.bytes, Waited: m.waited}
 	}

@@ -108,9 +108,9 @@ func (s *stream) beginWrite() {
 
 	s.start, s.busyBefore = time.Now(), s.conn.busyTime()
 	if s.timer == nil {
-		s.timer = time.AfterFunc(readerSilence, s.checkSilence)
+		s.timer = time.AfterFunc(drainSilence, s.checkSilence)
 	} else {
-		s.timer.Reset(readerSilence)
+		s.timer.Reset(drainSilence)
 	}
 }
 
@@ -126,7 +126,7 @@ func (s *stream) endWrite(n int, err error) error {
 	if err != nil {
 		return cmp.Or(s.err, s.conn.err(), err)
 	}
-	if err := s.meter.readerErr(); err != nil {
+	if err := s.meter.readerErr(s.conn.IsDraining()); err != nil {
 		s.reset(err)
 	}
 	return s.err
@@ -139,11 +139,11 @@ func (s *stream) checkSilence() {
 	if s.start.IsZero() {
 		return
 	}
-	if left := readerSilence - s.waited(); left > 0 {
-		s.timer.Reset(max(left, retryEvery))
+	if err := (&Meter{silent: s.waited()}).readerErr(s.conn.IsDraining()); err != nil {
+		s.reset(err)
 		return
 	}
-	s.reset(&Error{Waited: readerSilence})
+	s.timer.Reset(retryEvery) // a drain may begin at any time
 }
 
 // waited returns how long the running write has waited while the connection was free. The caller

@@ -2,7 +2,6 @@ package listener
 
 import (
 	"crypto/tls"
-	"net"
 	"runtime"
 	"slices"
 	"sync"
@@ -10,6 +9,7 @@ import (
 	"time"
 
 	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/stall"
 )
 
 // The HTTP/2 server makes separate writes for a response's header, each TLS record of its body, and
@@ -33,7 +33,7 @@ var (
 // is full, or as soon as the writes stop. An idle connection holds neither a buffer nor a
 // goroutine.
 type batchConn struct {
-	net.Conn
+	*stall.Conn
 	batching atomic.Bool
 	// pending mirrors batch != nil, but can be read without holding mu.
 	pending atomic.Bool
@@ -51,7 +51,7 @@ type batchConn struct {
 func batchIfHTTP2(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	if c, ok := fairshare.Accepted(hello.Conn).(*tlsOnlyConn); ok && slices.Contains(hello.SupportedProtos, "h2") {
 		c.batching.Store(true)
-		limitUnsent(c.watched.Conn)
+		limitUnsent(c.Conn.Conn)
 	}
 	return nil, nil
 }
@@ -60,7 +60,8 @@ func (c *batchConn) Write(p []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	direct := !c.batching.Load() || len(p) > batchSize
+	// A draining server closes a second after its last write, which may be too soon for a batch.
+	direct := !c.batching.Load() || c.IsDraining() || len(p) > batchSize
 	if direct || len(c.batch)+len(p) > batchSize {
 		c.send()
 	}

@@ -63,6 +63,27 @@ func TestBatchIsSentWithoutAFurtherWrite(t *testing.T) {
 	})
 }
 
+// TLS gives the last batch only 5 s, which is too little on a slow link.
+func TestDrainingConnectionLeavesNoBatchForItsClose(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, far := batchPipe(t)
+		drain := &stall.Drain{Unacked: unacked}
+		c.Join(drain)
+		drain.Active.Store(true)
+
+		go func() {
+			c.Write([]byte("the end"))
+			c.SetWriteDeadline(time.Now().Add(closeTimeout))
+			c.Close()
+		}()
+
+		time.Sleep(4 * closeTimeout)
+		if got, err := io.ReadAll(far); string(got) != "the end" {
+			t.Errorf("got %q, %v; want the written bytes", got, err)
+		}
+	})
+}
+
 func TestBatchReportsALateError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, far := batchPipe(t)

@@ -27,17 +27,14 @@ func (l tlsOnlyListener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-
-	watched := stall.NewConn(c)
-	return &tlsOnlyConn{batchConn: batchConn{Conn: watched}, watched: watched}, nil
+	return &tlsOnlyConn{batchConn: batchConn{Conn: stall.NewConn(c)}}, nil
 }
 
 // tlsOnlyConn detects plain HTTP on a TLS port by the first byte received. TLS starts with the byte
 // 22 (RFC 8446, section 5.1), whereas an HTTP method starts with a capital letter.
 type tlsOnlyConn struct {
 	batchConn
-	watched *stall.Conn // the connection below batchConn
-	begun   bool        // true once Read has inspected the first byte
+	begun bool // true once Read has inspected the first byte
 }
 
 func (c *tlsOnlyConn) Read(b []byte) (int, error) {
@@ -64,8 +61,16 @@ func (c *tlsOnlyConn) Read(b []byte) (int, error) {
 // BelowTLS returns the connection on which [ExplainTLS] watches for stalls, given the one that
 // the HTTP server sees. It returns nil for plain HTTP.
 func BelowTLS(conn net.Conn) *stall.Conn {
-	if t, ok := conn.(*tls.Conn); ok {
-		return fairshare.Accepted(t.NetConn()).(*tlsOnlyConn).watched
+	if c, ok := accepted(conn).(*tlsOnlyConn); ok {
+		return c.Conn
 	}
 	return nil
+}
+
+// accepted returns the connection below TLS and the limits.
+func accepted(conn net.Conn) net.Conn {
+	if t, ok := conn.(*tls.Conn); ok {
+		conn = t.NetConn()
+	}
+	return fairshare.Accepted(conn)
 }

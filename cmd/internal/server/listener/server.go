@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"modmirror/mirror/base/stall"
 	"modmirror/mirror/base/task"
 )
 
@@ -47,6 +48,7 @@ type Server struct {
 type generation struct {
 	*http.Server
 	paused chan struct{} // closed when this server stops accepting connections
+	drain  stall.Drain
 
 	mu sync.Mutex
 	// fresh holds the connections that have not completed their first request yet. It is guarded by
@@ -58,8 +60,12 @@ type generation struct {
 // concurrently.
 func (s *Server) Start() {
 	g := &generation{Server: s.New(), paused: make(chan struct{}), fresh: map[net.Conn]http.ConnState{}}
+	g.drain.Unacked = unacked
 	next := g.ConnState
 	g.ConnState = func(conn net.Conn, state http.ConnState) {
+		if c, ok := accepted(conn).(interface{ Join(*stall.Drain) }); ok && state == http.StateNew {
+			c.Join(&g.drain)
+		}
 		g.trackState(conn, state)
 		next(conn, state)
 	}
@@ -99,7 +105,7 @@ func (g *generation) hasFresh() bool {
 }
 
 // finish gracefully shuts down a server that has stopped accepting. Each connection is closed once
-// its requests are complete.
+// its client has all responses.
 func (g *generation) finish(ctx context.Context) error {
 	// Give new connections time to complete their first request. Shutdown would drop that request,
 	// and clients retry automatically only on a connection that they have used before.
@@ -111,7 +117,13 @@ func (g *generation) finish(ctx context.Context) error {
 
 	// Close connections that never sent a request. Otherwise Shutdown would wait 5 s for them.
 	g.closeUnused()
-	return g.Shutdown(ctx)
+	g.drain.Active.Store(true)
+	err := g.Shutdown(ctx)
+	for err == nil && g.drain.Open.Load() > 0 {
+		task.Sleep(ctx, 5*time.Millisecond)
+		err = ctx.Err()
+	}
+	return err
 }
 
 func (g *generation) closeUnused() {
@@ -172,6 +184,7 @@ func (s *Server) Close() error {
 
 	var errs []error
 	for _, g := range s.generations {
+		g.drain.Active.Store(false)
 		errs = append(errs, g.Close())
 		<-g.paused
 	}

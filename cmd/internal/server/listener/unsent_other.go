@@ -5,3 +5,5 @@ package listener
 import "net"
 
 func limitUnsent(net.Conn) {}
+
+func unacked(net.Conn) int { return 0 }

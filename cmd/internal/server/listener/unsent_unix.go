@@ -12,14 +12,22 @@ import (
 // connection, a small response would otherwise wait behind megabytes of zips. Bytes in flight are
 // not limited. Errors are ignored, because the connection also works without the limit.
 func limitUnsent(conn net.Conn) {
+	control(conn, func(fd int) { _ = unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, batchSize) })
+}
+
+// unacked returns how many written bytes the client has not acknowledged. Only Linux reports any.
+func unacked(conn net.Conn) (n int) {
+	control(conn, func(fd int) { n, _ = unix.IoctlGetInt(fd, unix.TIOCOUTQ) })
+	return n
+}
+
+func control(conn net.Conn, f func(fd int)) {
 	tcp, ok := conn.(*net.TCPConn)
 	if !ok {
 		return
 	}
 
 	if raw, err := tcp.SyscallConn(); err == nil {
-		_ = raw.Control(func(fd uintptr) {
-			_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, batchSize)
-		})
+		_ = raw.Control(func(fd uintptr) { f(int(fd)) })
 	}
 }
