@@ -42,7 +42,8 @@ type Pool struct {
 	size int // the number of slots
 	// share is each client's fair share of the slots. Slots that a client holds beyond its share do
 	// not prevent other clients from getting theirs.
-	share int
+	share    int
+	isStrict bool // see [NewStrict]
 
 	mu    sync.Mutex     // guards the fields below
 	held  map[string]int // the slots in use, by client
@@ -61,6 +62,12 @@ type waiter struct {
 // New returns a Pool with the given number of slots.
 func New(size int) *Pool {
 	return &Pool{size: size, share: max(1, size/4), held: map[string]int{}}
+}
+
+// NewStrict returns a Pool that has no shares, and never exceeds its size. A free slot goes to the
+// waiting client that holds fewest. Clients that hold equally many take turns.
+func NewStrict(size int) *Pool {
+	return &Pool{size: size, share: size, isStrict: true, held: map[string]int{}}
 }
 
 // Size returns the number of slots.
@@ -82,7 +89,7 @@ func (p *Pool) Try(ctx context.Context) (leave func(), ok bool) {
 	return func() { p.release(client) }, p.admit(client)
 }
 
-// Take implements [Taker] for the client in ctx. Waiters are served in order of arrival.
+// Take implements [Taker] for the client in ctx. Except with [NewStrict], the oldest waiter goes first.
 func (p *Pool) Take(ctx context.Context) (leave func(), err error) {
 	w := &waiter{client: Client(ctx), ready: make(chan struct{})}
 	leave = func() { p.release(w.client) }
@@ -141,6 +148,10 @@ func (p *Pool) isWithinShare(client string, n int) bool { return client == "" ||
 func (p *Pool) release(client string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
+	if p.isStrict { // the slot still counts here, or its client would keep the turn among equals
+		slices.SortStableFunc(p.waiters, func(a, b *waiter) int { return p.held[a.client] - p.held[b.client] })
+	}
 
 	p.held[client]--
 	p.total--

@@ -9,12 +9,11 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/stall"
-	"modmirror/mirror/base/task"
 )
 
 // work is a kind of local work whose memory grows with the repository. It takes a slot of its clone,
 // and then one of the node. A clone has fewer slots than the node, so a monorepo's queue forms at its
-// own slots, and other repositories pass it.
+// own slots, and other repositories pass it. Within a queue, client addresses take turns.
 type work int
 
 const (
@@ -32,7 +31,7 @@ const (
 )
 
 // workSlots has the slots for each kind of work.
-type workSlots [4]task.Semaphore
+type workSlots [4]*fairshare.Pool
 
 const (
 	maxScans, maxScansOfClone = 3, 2
@@ -42,35 +41,36 @@ const (
 
 func newWorkSlots(scans, zips int) workSlots {
 	return workSlots{
-		scanning: make(task.Semaphore, scans),
-		zipping:  make(task.Semaphore, zips),
-		walking:  make(task.Semaphore, scans),
-		checking: make(task.Semaphore, maxChecks),
+		scanning: fairshare.NewStrict(scans),
+		zipping:  fairshare.NewStrict(zips),
+		walking:  fairshare.NewStrict(scans),
+		checking: fairshare.NewStrict(maxChecks),
 	}
 }
 
 // beginWork waits for the slots for w. The caller must not hold r.cloneLock, and must not contact the
 // git host until it has called end.
 func (r *repo) beginWork(ctx context.Context, w work) (end func(), err error) {
-	ofClone, ofNode := r.slots[w], r.clones.slots[w]
-	if err := r.awaitSlot(ctx, ofClone); err != nil {
+	leaveClone, err := r.awaitSlot(ctx, r.slots[w])
+	if err != nil {
 		return nil, err
 	}
-	if err := r.awaitSlot(ctx, ofNode); err != nil {
-		ofClone.Release()
+	leaveNode, err := r.awaitSlot(ctx, r.clones.slots[w])
+	if err != nil {
+		leaveClone()
 		return nil, err
 	}
-	return func() { ofNode.Release(); ofClone.Release() }, nil
+	return func() { leaveNode(); leaveClone() }, nil
 }
 
 // hasWork reports whether work on the clone is running or queued.
 func (d *cloneDir) hasWork() bool {
-	return slices.ContainsFunc(d.slots[:], func(s task.Semaphore) bool { return len(s) > 0 })
+	return slices.ContainsFunc(d.slots[:], func(p *fairshare.Pool) bool { return p.Held() > 0 })
 }
 
-func (r *repo) awaitSlot(ctx context.Context, slots task.Semaphore) error {
-	if slots.TryAcquire() {
-		return nil
+func (r *repo) awaitSlot(ctx context.Context, slots *fairshare.Pool) (leave func(), err error) {
+	if leave, ok := slots.Try(ctx); ok {
+		return leave, nil
 	}
 
 	// The queue must not fill the fetch slots, which all modules share. The request does not take its
@@ -85,9 +85,10 @@ func (r *repo) awaitSlot(ctx context.Context, slots task.Semaphore) error {
 		return &stall.Progress{Stage: stall.Cloning, Bytes: r.size, At: time.Now()}
 	})()
 
-	if !slots.Acquire(ctx) {
-		return answeredError{fmt.Errorf("%s: this node is busy with other versions from git; try again: %w: %w",
-			r.name, context.Cause(ctx), artifact.ErrUnavailable)}
+	leave, err = slots.Take(ctx)
+	if err != nil {
+		return nil, answeredError{fmt.Errorf("%s: this node is busy with other versions from git; try again: %w: %w",
+			r.name, err, artifact.ErrUnavailable)}
 	}
-	return nil
+	return leave, nil
 }

@@ -67,6 +67,62 @@ func TestScansAreBoundedAndFair(t *testing.T) {
 	}
 }
 
+// Each job queues 48 zips of a minute. Half a minute later, another address needs some zips too.
+func TestAddressesTakeTurnsAtTheZipsOfAClone(t *testing.T) {
+	for _, c := range []struct {
+		name       string
+		jobs, zips int
+		lastBegins time.Duration
+	}{
+		{"one zip takes the next slot", 1, 1, time.Minute},
+		{"many zips take half of the slots", 1, 9, 3 * time.Minute},
+		{"as many jobs as slots", 6, 1, 2 * time.Minute},
+		{"more jobs than slots", 9, 1, 3 * time.Minute},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r, start := reposOfOneNode(1)[0], time.Now()
+				var running atomic.Int32
+				queue := func(address string, zips int) <-chan time.Duration {
+					begins := make(chan time.Duration, zips)
+					for range zips {
+						go func() {
+							end, err := r.beginWork(fairshare.For(t.Context(), address), zipping)
+							if err != nil {
+								return
+							}
+							defer end()
+							defer running.Add(-1)
+
+							if n := running.Add(1); n > maxZipsOfClone {
+								t.Errorf("%d zips are running, want at most %d", n, maxZipsOfClone)
+							}
+							begins <- time.Since(start)
+							task.Sleep(t.Context(), time.Minute)
+						}()
+					}
+					synctest.Wait()
+					return begins
+				}
+
+				for i := range c.jobs {
+					queue(fmt.Sprint("job", i), 48)
+				}
+				time.Sleep(30 * time.Second)
+
+				var last time.Duration
+				begins := queue("developer", c.zips)
+				for range c.zips {
+					last = <-begins
+				}
+				if last > c.lastBegins {
+					t.Errorf("the last zip began after %v, want at most %v", last, c.lastBegins)
+				}
+			})
+		})
+	}
+}
+
 func TestQueueUsesUpNoBudget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		repos := reposOfOneNode(1)
@@ -122,8 +178,9 @@ func TestHeavyGitWorkWaitsItsTurn(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := r.source(func(c *Config) { c.MaxBytes = 1 })
 			slots := s.clones.slots[c.busy]
-			for range cap(slots) {
-				slots.TryAcquire()
+			var leave func()
+			for range slots.Size() {
+				leave, _ = slots.Try(t.Context())
 			}
 
 			fetchSlots, done := make(task.Semaphore, 1), make(chan error, 1)
@@ -143,7 +200,7 @@ func TestHeavyGitWorkWaitsItsTurn(t *testing.T) {
 				t.Error("the queued request has no clone")
 			}
 
-			slots.Release()
+			leave()
 			if err := <-done; err != nil {
 				t.Error(err)
 			}
