@@ -114,6 +114,7 @@ func (o *Observer) View(ctx context.Context) View {
 	v.Term = st.Term
 	v.Seq = st.Seq
 	v.Level = level
+	v.DiskFailed = st.Fault != ""
 	for _, p := range all {
 		if p.Member {
 			v.Nodes = append(v.Nodes, o.viewOf(ctx, p))

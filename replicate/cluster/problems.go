@@ -40,9 +40,17 @@ func findProblems(v View) problem.List {
 	}
 	found = foldUnreachable(v, slices.Concat(found, upstreamProblems(v), reportedProblems(v), laggingZones(v)))
 
-	// The choice between two histories comes first, because it also resolves the problems that they cause.
+	// The choice between two histories comes first, because it also resolves the problems that they
+	// cause. The same goes for the observer's disk.
+	isOwnDisk := func(p problem.Problem) bool {
+		stopsWrites := p.Kind == problem.NotReady || p.Kind == problem.ReadOnly
+		return v.DiskFailed && stopsWrites && slices.Contains(p.Nodes, v.From)
+	}
 	slices.SortStableFunc(found, func(a, b problem.Problem) int {
-		return cmp.Compare(lastIf(a.Kind != problem.SecondHistory), lastIf(b.Kind != problem.SecondHistory))
+		return cmp.Or(
+			cmp.Compare(lastIf(a.Kind != problem.SecondHistory), lastIf(b.Kind != problem.SecondHistory)),
+			cmp.Compare(lastIf(!isOwnDisk(a)), lastIf(!isOwnDisk(b))),
+		)
 	})
 	return found
 }
@@ -98,7 +106,9 @@ func quorumProblems(v View) problem.List {
 	p := problem.Problem{Kind: problem.Quorum}
 
 	switch {
-	case q.OthersMayCommit:
+	case v.DiskFailed && !q.IsLost() && !q.LacksWriters():
+		return nil // a node that cannot write loses its leader, however good its links are
+	case q.OthersMayCommit && !v.DiskFailed:
 		p.Cause = v.NameOf(v.From) + " cannot commit, because it has no working link to the leader or to a quorum"
 		p.Remedy = "check firewalls and the MTU, and run modmirror cluster status on the other voters"
 	case q.Voters > 0 && q.IsLost():

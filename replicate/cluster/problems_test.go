@@ -79,6 +79,17 @@ func TestEachCauseIsOneProblem(t *testing.T) {
 		"no leader and a full disk": {func(v *View, _ *MemberView) {
 			v.Leader, v.Nodes[1].Writes = "", "disk full"
 		}, "quorum[]read-only[b]"},
+		"the observer has lost the leader": {func(v *View, m *MemberView) {
+			v.From, v.Leader, m.Writes = "c", "", "ok"
+		}, "quorum[]"},
+		"the observer's disk has failed": {func(v *View, m *MemberView) {
+			v.From, v.Leader, v.DiskFailed, m.Writes = "c", "", true, "ok"
+			v.Nodes[2].Writes, v.Nodes[2].CannotWrite = "input/output error", true
+		}, "read-only[c]"},
+		"the observer's disk and another voter have failed": {func(v *View, m *MemberView) {
+			v.From, v.Leader, v.DiskFailed, m.Alive = "c", "", true, m.ID != "a"
+			v.Nodes[2].Ready, v.Nodes[2].CannotWrite = "input/output error", true
+		}, "not-ready[c]quorum[]unreachable[a]"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			v := View{Leader: "a"}

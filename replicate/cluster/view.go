@@ -29,6 +29,9 @@ type View struct {
 	Zones           []ZoneView       `json:"zones"`           // sorted by name
 	UnderReplicated *UnderReplicated `json:"underReplicated"` // nil if unknown
 	WAN             []Traffic        `json:"wan"`             // traffic per pair of zones since the members started
+
+	// DiskFailed means that the observer cannot write its Raft log or catalog. It is set like Found.
+	DiskFailed bool `json:"-"`
 }
 
 // MemberView is one member of a [View]. Most fields come from its last status, which may be old.

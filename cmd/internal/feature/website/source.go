@@ -43,7 +43,7 @@ func (s Source) Cluster(ctx context.Context) web.Cluster {
 		Unlinked: q.Unlinked,
 		Offline:  s.config.Settings.Offline,
 
-		OthersMayCommit: q.OthersMayCommit,
+		OthersMayCommit: q.OthersMayCommit && !view.DiskFailed,
 		PassThrough:     s.config.HasUpstream && s.config.Settings.Cluster.OnLoss == config.LossPassThrough,
 	}
 	if view.Leader != "" {
