@@ -70,7 +70,7 @@ func (r *Resolver) withSum(ctx context.Context, query module.Version, fromOwner 
 	return fromOwner
 }
 
-// forgetBranch empties the last response for a branch that an edge's centre refuses. The refusal
+// forgetBranch empties the last response for a branch that another mirror refuses. The refusal
 // hides the branch's commit, so an outage must not bring back a former one.
 func (r *Resolver) forgetBranch(ctx context.Context, asked question) {
 	if last, _ := r.responses.last(ctx, asked.op, asked.module); isBranch(asked.module, last.Body) {

@@ -66,7 +66,7 @@ func (r *Resolver) noteQuery(ctx context.Context, asked question, e *entry, err 
 	if !isDown(err) {
 		r.branches.failing.Delete(mv)
 	}
-	if errors.Is(err, artifact.ErrWithheld) && r.config.Private.IsFromGit(mv.Path) {
+	if errors.Is(err, artifact.ErrWithheld) && r.config.Private.IsServed(mv.Path) {
 		r.forgetBranch(ctx, asked)
 	}
 	if err != nil {
