@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -17,6 +18,7 @@ import (
 	"time"
 
 	"modmirror/cmd/e2e/harness"
+	"modmirror/mirror/base/report/trace"
 	"modmirror/mirror/mirrortest/poll"
 )
 
@@ -33,6 +35,7 @@ func TestBalancers(t *testing.T) {
 	for program := range harness.BalancerFiles {
 		tests[program+" slow fetch"] = func(t *testing.T) { testSlowFetch(t, program) }
 		tests[program+" early 503"] = func(t *testing.T) { testEarly503(t, program) }
+		tests[program+" request id"] = func(t *testing.T) { testRequestID(t, program) }
 		tests[program+" two crashed nodes"] = func(t *testing.T) { testTwoCrashedNodes(t, program) }
 		tests[program+" late 503"] = func(t *testing.T) { testLate503(t, program) }
 		tests[program+" partitioned node"] = func(t *testing.T) { testPartitionedNode(t, program) }
@@ -194,6 +197,86 @@ func testEarly503(t *testing.T, program string) {
 		if got != "503 the reason\n" || asked.Load() > limit {
 			t.Errorf("after %d requests: %s", asked.Load(), got)
 		}
+	}
+}
+
+// All tries of a request have one id, which is the client's if a node would accept that. The balancer
+// logs it, and does not add it to a response.
+func testRequestID(t *testing.T, program string) {
+	const header = "X-Request-Id"
+	var mu sync.Mutex
+	tries := map[string][]string{} // the ids that the nodes have got, by path
+	nodes := fakeNodes(t, func(_ int, w http.ResponseWriter, r *http.Request) {
+		mu.Lock()
+		tries[r.URL.Path] = append(tries[r.URL.Path], strings.Join(r.Header[header], ","))
+		isFirst := len(tries[r.URL.Path]) == 1
+		mu.Unlock()
+
+		switch {
+		case strings.Contains(r.URL.Path, "broken"):
+			panic(http.ErrAbortHandler)
+		case isFirst && strings.Contains(r.URL.Path, "frozen"):
+			<-r.Context().Done()
+		case isFirst && strings.Contains(r.URL.Path, "@v"):
+			w.WriteHeader(http.StatusServiceUnavailable)
+		}
+	})
+	log, err := os.Create(filepath.Join(t.TempDir(), "log"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer log.Close()
+	url := startLoggingBalancer(t, log, program, nodes, nil, " 40s", " 2s", "lb_retries 40", "lb_retries 2",
+		"health_timeout 2s", "health_timeout 1m") // a busy machine must not fail the nodes
+
+	seen := map[string]bool{}
+	for _, tt := range []struct {
+		path     string
+		ids      []string
+		isKept   bool
+		minTries int
+	}{
+		{path: "/secret.example/missing/@v/list", minTries: 2},
+		{path: "/secret.example/given/@v/list", ids: []string{"build-7.a_B"}, isKept: true, minTries: 2},
+		{path: "/secret.example/invalid/@v/list", ids: []string{"a b"}, minTries: 2},
+		{path: "/secret.example/long/@v/list", ids: []string{strings.Repeat("a", 65)}, minTries: 2},
+		{path: "/secret.example/two/@v/list", ids: []string{"first", "second"}, minTries: 2},
+		{path: "/secret.example/frozen/@v/list", minTries: 2},
+		{path: "/modules/secret.example/page", minTries: 1},
+		{path: "/secret.example/broken/@v/list", minTries: 2}, // the balancer itself responds
+	} {
+		req, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, url+tt.path, nil)
+		req.Header[header] = tt.ids
+		resp, err := clientAt(0).Do(req)
+		if err != nil {
+			t.Fatal(err)
+		}
+		resp.Body.Close()
+		if got := resp.Header[header]; got != nil {
+			t.Errorf("%s: the response has the id %q, which no node has sent", tt.path, got)
+		}
+
+		mu.Lock()
+		got := slices.Clone(tries[tt.path])
+		mu.Unlock()
+		if len(got) < tt.minTries || len(slices.Compact(slices.Clone(got))) != 1 {
+			t.Fatalf("%s: the nodes got the ids %q, want the same one in %d tries or more", tt.path, got, tt.minTries)
+		}
+
+		id := got[0]
+		isAdopted := trace.ReadOrigin(http.Header{header: {id}}).ID == id
+		if !isAdopted || seen[id] || tt.isKept && id != tt.ids[0] {
+			t.Errorf("%s: the client sent %q, and the nodes got %q", tt.path, tt.ids, id)
+		}
+		seen[id] = true
+		poll.WaitFor(t, "the id of "+tt.path+" in the log", func() bool {
+			return strings.Contains(harness.ReadFile(t, log.Name()), id)
+		})
+	}
+
+	// nginx logs paths by default.
+	if text := harness.ReadFile(t, log.Name()); program != "nginx" && strings.Contains(text, "secret.example") {
+		t.Errorf("the log names a module:\n%s", text)
 	}
 }
 

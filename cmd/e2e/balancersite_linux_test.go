@@ -32,12 +32,19 @@ func atOnce(t *testing.T, tests map[string]func(*testing.T)) {
 // startBalancer runs [harness.BalancerCommand] on loopback, and returns its URL.
 func startBalancer(t *testing.T, program string, nodes []string, ca *harness.Authority, edits ...string) string {
 	t.Helper()
+	return startLoggingBalancer(t, nil, program, nodes, ca, edits...)
+}
+
+// startLoggingBalancer is like startBalancer, and writes the log of requests to w.
+func startLoggingBalancer(t *testing.T, w io.Writer, program string, nodes []string, ca *harness.Authority,
+	edits ...string) string {
+	t.Helper()
 	addr := freeAddress(t)
 	path, args := harness.BalancerCommand(t, program, addr, nodes, ca, edits...)
 	cmd := exec.Command(path, args...)
 	state := t.TempDir() // Caddy would otherwise write to the user's home
 	cmd.Env = append(cmd.Environ(), "XDG_CONFIG_HOME="+state, "XDG_DATA_HOME="+state)
-	cmd.Stderr = t.Output()
+	cmd.Stdout, cmd.Stderr = w, t.Output()
 	p := startCommand(t, cmd, "http://"+addr)
 	if err := p.WaitReady(30 * time.Second); err != nil {
 		t.Fatal(err)

@@ -14,7 +14,8 @@ var BalancerFiles = map[string]string{"haproxy": "haproxy.cfg", "nginx": "nginx.
 
 // BalancerCommand returns a command line that runs a program with its file of deploy/balancer, at
 // addr and in front of three nodes. With an authority, it follows the file's advice for TLS on the
-// nodes. edits has further pairs of old and new text, which take precedence.
+// nodes. edits has further pairs of old and new text, which take precedence. The program logs requests to
+// standard output.
 func BalancerCommand(t *testing.T, program, addr string, nodes []string, ca *Authority,
 	edits ...string) (string, []string) {
 	t.Helper()
@@ -24,7 +25,7 @@ func BalancerCommand(t *testing.T, program, addr string, nodes []string, ca *Aut
 	edits = append(edits,
 		"a.example.com:3000", nodes[0], "b.example.com:3000", nodes[1], "c.example.com:3000", nodes[2],
 		"bind :80", "bind "+addr, "listen 80", "listen "+addr, ":80 {", ":"+port+" {\n\tbind "+host,
-		"abns@modmirror", "abns@"+strings.ReplaceAll(addr, ":", "-"))
+		"abns@modmirror", "abns@"+strings.ReplaceAll(addr, ":", "-"), "/var/log/nginx/access.log", "/dev/stdout")
 	if ca != nil {
 		text = regexp.MustCompile(`#(default-server ssl|proxy_ssl_|tls_)`).ReplaceAllString(text, "$1")
 		edits = append(edits, "proxy_pass http://", "proxy_pass https://", "goproxy.example.com", "localhost",
