@@ -11,7 +11,7 @@ screenshots: chromium ## regenerate the screenshots in docs/images with Chromium
 	$(GO_TEST) -tags browser -run '^TestBrowserScreenshots$$' ./cmd/e2e/browser -screenshots
 
 release-check: linux ## before a release: the tests that are too slow for each commit
-	+@.ci/stages releases race sim differential wan failover memory fuzz mutants govulncheck clients platforms containers published kubernetes
+	+@.ci/stages releases race sim differential wan failover memory fuzz mutants govulncheck clients collector platforms containers published kubernetes
 
 
 ##@ The parts of make release-check, which also runs all of failover
@@ -72,6 +72,10 @@ CLIENTS ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/modmirror-clients
 clients: linux ## run the manual's recipes with Gitea, Renovate, mise, Bazel and gopls; micromamba and npm install them in CLIENTS
 	cmd/e2e/clients/install.sh '$(abspath $(CLIENTS))'
 	CLIENTS='$(abspath $(CLIENTS))' $(GO_TEST) -tags clients -timeout 20m ./cmd/e2e/clients
+
+# The tests run bin/modmirror, so their module shares no dependency with the mirror.
+collector: build ## export traces to the receiver of the OpenTelemetry Collector
+	cd cmd/e2e/collector && go mod tidy -diff && $(QUICK_BUILD) go test -count=1 .
 
 PROGRAM = LDFLAGS='$(LDFLAGS)' deploy/package/program.sh
 

@@ -101,3 +101,6 @@ log-format: json
 
 # To log each request on standard output:
 #access-log: "-"
+
+# To send traces of slow and failed requests to an OpenTelemetry collector:
+#otlp-endpoint: https://collector.example.com:4318

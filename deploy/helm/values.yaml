@@ -20,6 +20,9 @@ storage:
 # The configuration file, see docs/reference.md#settings. A change restarts the pods one at a time.
 config:
   max-connections-per-client: 4096 # behind a gateway, all clients have the same address
+  # To export traces from nodes or edges, see docs/monitoring.md#tracing-and-telemetry:
+  # otlp-endpoint: http://collector.observability.svc:4318
+  # otlp-header-file: /secrets/otlp-headers # a key of secrets.files
 
 # Lets "helm upgrade" go on although the new pods or the backups may fail, see docs/kubernetes.md#upgrade.
 skipUpgradeChecks: false

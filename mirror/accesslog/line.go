@@ -74,6 +74,17 @@ func secondsOf(steps []trace.Step) (seconds map[string]float64) {
 	return seconds
 }
 
+// RedactPath returns the form of a URL path that a line would have.
+func (c *Config) RedactPath(path string) string {
+	if path == privateName { // the mirror has hidden it already
+		return path
+	}
+
+	ln := line{Path: path}
+	c.redact(&ln)
+	return ln.Path
+}
+
 // redact removes names that must not be logged from ln.Path, and fills in ln.Module and ln.Version.
 func (c *Config) redact(ln *line) {
 	mv, ok := moduleOf(ln.Path)

@@ -294,6 +294,25 @@ func podsOf(o objects) map[string]core.PodTemplateSpec {
 	return pods
 }
 
+func TestNodesAndEdgesGetSettingsForTraces(t *testing.T) {
+	const values = `
+config: {otlp-endpoint: "https://collector:4318", otlp-header-file: /secrets/otlp-headers}
+secrets: {files: files}
+`
+	for key, more := range map[string]string{"StatefulSet/modmirror": "", "Deployment/modmirror": edges} {
+		o := render(t, more+values, nil)
+		settings := string(get[core.Secret](t, o, "modmirror-config").Data["modmirror.yaml"])
+		if !strings.Contains(settings, "otlp-endpoint: https://collector:4318") {
+			t.Errorf("%s: the settings have no endpoint:\n%s", key, settings)
+		}
+
+		mounts := podsOf(o)[key].Spec.Containers[0].VolumeMounts
+		if !slices.ContainsFunc(mounts, func(m core.VolumeMount) bool { return m.MountPath == "/secrets" }) {
+			t.Errorf("%s: mounts = %v, want one at /secrets", key, mounts)
+		}
+	}
+}
+
 func TestGracePeriodFollowsDrainDelay(t *testing.T) {
 	for values, want := range map[string]int64{
 		"replicas: 3":                       10,

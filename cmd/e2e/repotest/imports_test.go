@@ -43,7 +43,7 @@ var layers = map[string]string{
 
 	"sumdb": "own edgecopy > . witness",
 
-	"mirror":              "web warm accesslog > . wiring > fetch > remote store > guard > upstream > auth > base > artifact",
+	"mirror":              "web warm accesslog otlp > . wiring > fetch > remote store > guard > upstream > auth > base > artifact",
 	"mirror/web":          ". pages manual > stored usage > layout markdown browse > words",
 	"mirror/web/browse":   "diff index > .",
 	"mirror/warm":         ". webhook > modlist",
@@ -183,5 +183,12 @@ func TestArrowIsNoDependency(t *testing.T) {
 	t.Parallel()
 	if strings.Contains(harness.ReadFile(t, harness.Path("go.mod")), "github.com/apache/arrow") {
 		t.Error("go.mod requires Apache Arrow; keep azblob at a version that does not import it")
+	}
+}
+
+func TestGRPCIsNoDependency(t *testing.T) {
+	t.Parallel()
+	if strings.Contains(harness.ReadFile(t, harness.Path("go.mod")), "google.golang.org/grpc") {
+		t.Error("go.mod requires gRPC; import no package below go.opentelemetry.io/proto/otlp/collector")
 	}
 }

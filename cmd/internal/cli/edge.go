@@ -17,6 +17,7 @@ var edgeFlags = map[string]bool{
 	"config": true, "listen": true, "data-dir": true, "sumdb": true, "cache-size": true, "offline-tokens": true,
 	"listen-cert": true, "listen-key": true, "path-prefix": true, "require-login": true, "trusted-proxies": true,
 	"keep-all": true, "follow-limit": true, "log-format": true, "log-level": true,
+	"otlp-endpoint": true, "otlp-header-file": true,
 }
 
 func edgeCommand(build config.Build) *cobra.Command {

@@ -164,6 +164,7 @@ func (c *Node) Files() []string {
 		bucket.AccessKeyFile, bucket.SecretKeyFile, bucket.CAFile,
 		c.Access.WebhookSecret,
 		c.Edge.TokenFile,
+		c.OTLP.HeaderFile,
 	})
 	for _, issuer := range c.Access.OIDC {
 		files = append(files, issuer.Client.SecretFile)

@@ -40,6 +40,7 @@ type Node struct {
 	Garbage     Garbage
 	Retention   Retention
 	AccessLog   AccessLog
+	OTLP        OTLP
 	Limits      Limits
 	Cluster     Cluster
 	Follow      Follow
@@ -130,6 +131,7 @@ func (c *Node) shutdownAndLogFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&c.LogFormat, "log-format", "text", "`text|json`: format of the log")
 	fs.StringVar(&c.LogLevel, "log-level", "info", "`debug|info|warn|error`: lowest level that is logged")
 	c.AccessLog.flags(fs)
+	c.OTLP.flags(fs)
 }
 
 // Validate checks the settings, without opening anything.
@@ -170,6 +172,9 @@ func (c *Node) Validate() error {
 	)
 	if firstErr != nil {
 		return Errorf("%v", firstErr)
+	}
+	if err := c.OTLP.validate(); err != nil {
+		return err
 	}
 	if c.ScrubEvery < 0 {
 		return Errorf("--scrub-every must not be negative")

@@ -14,19 +14,8 @@ func withAccessLog(n *Node) (http.Handler, error) {
 		return n.router, nil
 	}
 
-	c := accesslog.Config{
-		File:        settings.File,
-		ShowPrivate: settings.Private,
-		Log:         n.log,
-		Health:      &n.logs.access,
-		Private:     n.privateModules,
-		IsUnlisted:  func(path string) bool { return n.privateModules.Of(path) == nil && n.isPrivate(path) },
-		Proxies:     n.config.Access.Proxies(),
-		Identify:    n.ledger.Identify,
-	}
-	for _, route := range n.router.table {
-		c.Routes = append(c.Routes, route.Path())
-	}
+	c := accessLogConfig(n)
+	c.File, c.ShowPrivate = settings.File, settings.Private
 
 	log, err := accesslog.Open(c)
 	if err != nil {
@@ -35,4 +24,20 @@ func withAccessLog(n *Node) (http.Handler, error) {
 	}
 	n.parts.onClose(log.Close)
 	return log.Handler(n.router), nil
+}
+
+// accessLogConfig returns a configuration that has no file, and hides private modules.
+func accessLogConfig(n *Node) accesslog.Config {
+	c := accesslog.Config{
+		Log:        n.log,
+		Health:     &n.logs.access,
+		Private:    n.privateModules,
+		IsUnlisted: func(path string) bool { return n.privateModules.Of(path) == nil && n.isPrivate(path) },
+		Proxies:    n.config.Access.Proxies(),
+		Identify:   n.ledger.Identify,
+	}
+	for _, route := range n.router.table {
+		c.Routes = append(c.Routes, route.Path())
+	}
+	return c
 }

@@ -10,18 +10,23 @@ import (
 	"modmirror/mirror/base/report/logqueue"
 	"modmirror/mirror/base/report/metric"
 	"modmirror/mirror/base/report/problem"
+	"modmirror/mirror/otlp"
 )
 
-// logHealth tracks write errors and dropped lines in the node's main log and access log.
+// logHealth tracks errors and losses in the node's main log, access log and export of traces.
 type logHealth struct {
 	main   *logqueue.Health // the node's log on standard error
 	access logqueue.Health
+	traces *otlp.Exporter // nil without --otlp-endpoint
 }
 
 func newLogHealth(c config.Node, metrics prometheus.Registerer) *logHealth {
 	h := &logHealth{main: new(logqueue.Health)}
 	if c.Origin != nil && c.Origin.Log != nil {
 		h.main = &c.Origin.Log.Health
+	}
+	if c.OTLP.Endpoint != "" {
+		h.traces = otlp.NewExporter()
 	}
 
 	var set metric.Set
@@ -31,6 +36,9 @@ func newLogHealth(c config.Node, metrics prometheus.Registerer) *logHealth {
 	set.CounterFunc("modmirror_access_log_dropped_total",
 		"Access log lines dropped because the file was too slow or could not be written.",
 		func() float64 { return float64(h.access.Dropped()) })
+	set.CounterFunc("modmirror_otlp_dropped_total",
+		"Requests whose spans were dropped because the collector at --otlp-endpoint was too slow or did not accept them.",
+		func() float64 { return float64(h.traces.Dropped()) })
 	set.MustRegister(metrics)
 	return h
 }
@@ -43,5 +51,8 @@ func (h *logHealth) problems(_ context.Context, l *problem.List) {
 	if err := h.access.Err(); err != nil {
 		l.Add(problem.Log, fmt.Sprintf("the access log %v", err),
 			"check the disk of --access-log, or the program that reads it")
+	}
+	if h.traces.IsFailing() {
+		l.Add(problem.Log, "traces cannot be exported", "check the collector at --otlp-endpoint; the node's log has the cause")
 	}
 }

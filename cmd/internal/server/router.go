@@ -61,6 +61,9 @@ func (n *Node) openRoutes() error {
 		}
 	}
 
+	if err := exportTraces(n); err != nil {
+		return err
+	}
 	handler, err := withAccessLog(n)
 	if err != nil {
 		return err

@@ -94,6 +94,10 @@ settings:
   drain-timeout: A supervisor should wait for `--drain-delay` plus this timeout plus 5 s before it kills the node.
   log-level: "`info` logs failed and slow requests. `debug` logs all requests, and the names of private modules."
   access-log: See [the access log](monitoring.md#access-log).
+  otlp-endpoint: >-
+    The node appends `/v1/traces`, if that is missing. With `env`, it also reads `OTEL_EXPORTER_OTLP_HEADERS`, and prefers the variables for `TRACES`.
+    See [traces](monitoring.md#tracing-and-telemetry).
+  otlp-header-file: One header a line. If the file becomes invalid, the node keeps the last valid headers.
   max-connections: The connection that has been idle longest is closed first. The node uses at most 3/4 of what `ulimit -n` leaves after 256 files for its store.
   max-connections-per-client: >-
     With IPv6, a /64 counts as one address. Behind a load balancer, set `--trusted-proxies`, or raise this to the value
@@ -181,6 +185,7 @@ zero:
   - modmirror_ledger_failing
   - modmirror_ledger_unsent_total
   - modmirror_log_dropped_total
+  - modmirror_otlp_dropped_total
   - modmirror_malware_new_blocks
   - modmirror_mirror_bad_blobs_total
   - modmirror_mirror_scrub_late

@@ -1,0 +1,97 @@
+package otlp
+
+import (
+	"encoding/hex"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	tracepb "go.opentelemetry.io/proto/otlp/trace/v1"
+	"google.golang.org/protobuf/proto"
+
+	"modmirror/mirror/base/report/requests"
+	"modmirror/mirror/base/report/trace"
+)
+
+const call = "00f067aa0ba902b7"
+
+func encode(batch ...requests.Entry) *tracepb.TracesData {
+	return newEncoder(Config{Redact: strings.NewReplacer("payroll", "(private)").Replace}).encode(batch)
+}
+
+func spansOf(batch ...requests.Entry) []*tracepb.Span {
+	return encode(batch...).ResourceSpans[0].ScopeSpans[0].Spans
+}
+
+// tree returns the descendants of a span id, with their start and end in seconds after zero.
+func tree(spans []*tracepb.Span, parent []byte, zero time.Time, indent string) (text string) {
+	seconds := func(nanos uint64) float64 { return time.Unix(0, int64(nanos)).Sub(zero).Seconds() }
+	for _, s := range spans {
+		if string(s.ParentSpanId) == string(parent) {
+			text += fmt.Sprintf("%s%s %v-%v\n", indent, s.Name, seconds(s.StartTimeUnixNano), seconds(s.EndTimeUnixNano))
+			text += tree(spans, s.SpanId, zero, indent+"  ")
+		}
+	}
+	return text
+}
+
+func TestSpansOfTwoNodesFormOneTree(t *testing.T) {
+	edge := entry("a",
+		trace.Step{Kind: trace.Queue, Took: time.Second},
+		trace.Step{Kind: trace.SumDB, Node: "n2", Took: 2 * time.Second},
+		trace.Step{Kind: trace.Node, Node: "n2", Call: call, Offset: 2 * time.Second, Took: time.Second / 2},
+		trace.Step{Kind: trace.Other},
+		trace.Step{Kind: trace.Node, Node: "n2", Call: call, Offset: 2500 * time.Millisecond, Took: time.Second / 2},
+		trace.Step{Kind: trace.Client, Took: time.Second})
+	owner := entry("a", trace.Step{Kind: trace.SumDB, Took: 2 * time.Second})
+	owner.Parent, owner.For, owner.Start = call, "n1", edge.Start.Add(time.Second)
+
+	spans := append(spansOf(edge), spansOf(owner)...)
+	const want = `GET 0-5
+  queue 0-1
+  sumdb@n2 1-3
+  node n2 1-4
+    request of a node 1-3
+      sumdb 1-3
+  client 4-5
+`
+	if got := tree(spans, nil, edge.Start, ""); got != want {
+		t.Errorf("got:\n%swant:\n%s", got, want)
+	}
+	for _, s := range spans {
+		if got := hex.EncodeToString(s.TraceId); got != edge.TraceID() {
+			t.Errorf("%s has the trace id %s, want %s", s.Name, got, edge.TraceID())
+		}
+	}
+}
+
+func TestOnlyStarterOfCallHasItsSpanID(t *testing.T) {
+	wait := trace.Step{Kind: trace.Node, Node: "n2", Call: call, Took: time.Second}
+	joined := wait
+	joined.Joined = "starter"
+
+	var got []string
+	for _, s := range spansOf(entry("other", joined), entry("starter", wait, wait), entry("starter", wait)) {
+		if hex.EncodeToString(s.SpanId) == call {
+			got = append(got, hex.EncodeToString(s.TraceId))
+		}
+	}
+	if want := entry("starter").Origin.TraceID(); len(got) != 1 || got[0] != want {
+		t.Errorf("the call is a span of the traces %q, want only %s", got, want)
+	}
+}
+
+func TestSpanHasNoClientAndNoErrorText(t *testing.T) {
+	e := entry("a", trace.Step{Kind: trace.Git, Took: time.Second})
+	e.Client, e.Address, e.Method, e.Path = "token secret", "secret address", "secret", "/payroll/\xff"
+	e.Result = requests.Result{Status: 503, Failed: true, Err: "secret error"}
+
+	body, err := proto.Marshal(encode(e))
+	if text := string(body); err != nil || strings.Contains(text, "secret") || !strings.Contains(text, "/(private)/") {
+		t.Errorf("got %q, %v; want a redacted path and no secret", body, err)
+	}
+	if got := spansOf(e)[0].Status.GetCode(); got != tracepb.Status_STATUS_CODE_ERROR {
+		t.Errorf("status = %v, want an error", got)
+	}
+}
