@@ -3,6 +3,7 @@ package mirror
 import (
 	"context"
 	"errors"
+	"path"
 	"slices"
 
 	"golang.org/x/mod/module"
@@ -12,6 +13,26 @@ import (
 	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/guard"
 )
+
+// mayReadParent checks the client's permission for a path that leads to another repository, and is only
+// a package there. Its list would show that it was a module, and only the parent's @latest names the
+// repository. If there is no parent module, mayReadParent returns notFound.
+func (m *Mirror) mayReadParent(ctx context.Context, rd *reader, req artifact.Request, notFound error) error {
+	for parent := path.Dir(req.Module.Path); m.config.Private.IsFromGit(parent); parent = path.Dir(parent) {
+		a, _, err := m.resolver.Latest(ctx, parent, req.CachedOnly)
+		if artifact.IsAbsent(err) {
+			continue
+		}
+		if err != nil {
+			return err
+		}
+
+		_, needsLogin, err := m.guard.MayReadAnswer(rd.request, req.Module.Path, a.Body)
+		m.noteAccess(rd, needsLogin, err)
+		return err
+	}
+	return notFound
+}
 
 // versionsBeforeMove returns the list or @latest for a client that may not read the repository to
 // which a module's path leads now. The client keeps the versions that were stored before the move,

@@ -232,6 +232,10 @@ func (m *Mirror) openVersions(ctx context.Context, rd *reader, req artifact.Requ
 	} else {
 		c.answer, c.Outcome, err = m.config.Filter.Deliverable(ctx, req)
 	}
+	if resolve.PackageCodes(err) != "" && artifact.IsAbsentElsewhere(err) {
+		c.answer, err = m.versionsBeforeMove(ctx, rd, req, cmp.Or(m.mayReadParent(ctx, rd, req, err), err))
+		return c, err
+	}
 	if err != nil {
 		return c, err
 	}
@@ -242,6 +246,9 @@ func (m *Mirror) openVersions(ctx context.Context, rd *reader, req artifact.Requ
 	if err != nil {
 		c.answer, err = m.versionsBeforeMove(ctx, rd, req, err)
 		return c, err
+	}
+	if req.Op == artifact.OpList {
+		c.answer = m.resolver.WithoutFormerVersions(ctx, req.Module.Path, c.answer)
 	}
 	if rd.audience != guard.Public && m.isListFromProxy(req) {
 		if alias, err = m.config.Filter.NewestAlias(ctx, req.Module.Path); err != nil {

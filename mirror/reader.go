@@ -116,6 +116,9 @@ func (m *Mirror) answerAlias(ctx context.Context, rd *reader, req artifact.Reque
 
 	if req.Op == artifact.OpList {
 		a, _, err = m.resolver.Latest(ctx, req.Module.Path, req.CachedOnly)
+		if resolve.PackageCodes(err) != "" && artifact.IsAbsentElsewhere(err) {
+			return alias, m.mayReadParent(ctx, rd, req, err)
+		}
 		if artifact.IsAbsent(err) {
 			return alias, nil
 		}

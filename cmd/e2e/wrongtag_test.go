@@ -61,6 +61,27 @@ func TestWrongTagsAreTakenBackAtAnEdge(t *testing.T) {
 		o.WantStatus(edge, at+"v1.90.0.zip", http.StatusOK)
 	})
 
+	o.Subtest("a nested module that is merged back", func(*testing.T) {
+		const util = "/git.example.test/team/mono/util/"
+		h.Create("team/mono.git", gittest.Commit{Tags: []string{"util/v0.1.0"},
+			Files: map[string]string{"util/go.mod": "module " + strings.Trim(util, "/"), "util/a.go": ""}})
+		for _, file := range []string{"@v/v0.1.0.mod", "@v/v0.1.0.zip", "@v/list"} {
+			o.WantStatus(edge, util+file, http.StatusOK)
+		}
+
+		h.Git("team/mono.git", strings.NewReader("commit refs/heads/main\ncommitter a <a@example.com> 1800000000 +0000\n"+
+			"data 0\nfrom refs/heads/main^0\nD util/go.mod\n"), "fast-import", "--quiet")
+		h.Git("team/mono.git", nil, "tag", "--delete", "util/v0.1.0")
+		o.WaitStatus(o.centre, util+"@latest", http.StatusNotFound)
+
+		// No client has made the edge ask, so only its briefing can tell it.
+		o.WaitStatus(edge, "/cached-only"+util+"@latest", http.StatusNotFound)
+		if list := o.WantStatus(edge, util+"@v/list", http.StatusOK); list != "" {
+			o.T.Errorf("list = %q, want an empty one", list)
+		}
+		o.WantStatus(edge, util+"@v/v0.1.0.zip", http.StatusOK)
+	})
+
 	o.WantStatus(o.centre, at+"v1.0.0.zip", http.StatusOK)
 	o.runAtCentre("remove", gitLib+"@v1.0.0", "--reason", "a secret")
 	correct := func(version string) {

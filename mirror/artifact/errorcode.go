@@ -20,8 +20,16 @@ var errorCodes = map[string]error{
 	"firewalled":     ErrFirewalled,
 	"may-have-moved": ErrMayHaveMoved,
 	"no-zip":         ErrNoZip,
+	"package":        ErrPackageOfParent,
 	"search-failed":  ErrSearchFailed,
 	"stale":          ErrStaleNotFound,
+}
+
+// ErrPackageOfParent means that a private module has stored versions, but git has no @latest for it,
+// because the default branch has its directory without a go.mod. It matches [fs.ErrNotExist].
+var ErrPackageOfParent error = &classError{
+	text:  "the default branch has this directory without a go.mod, so it is no module",
+	class: fs.ErrNotExist,
 }
 
 // CodesOf returns the codes that err matches, separated by spaces, or "none".

@@ -164,9 +164,10 @@ func (p *Private) Versions(ctx context.Context, path string) ([]byte, error) {
 
 // isMissingInGit reports whether err is a "not found" that allows falling back to the old proxy.
 // There is no fallback if the path leads to another repository: the old proxy's response would hide
-// that fact, and the client's access to that repository would go unchecked.
+// that fact, and the client's access to that repository would go unchecked. Nor may
+// the old proxy's versions hide a package of the parent module.
 func isMissingInGit(err error) bool {
-	return artifact.IsAbsent(err) && !artifact.IsAbsentElsewhere(err)
+	return artifact.IsAbsent(err) && !artifact.IsAbsentElsewhere(err) && !errors.Is(err, artifact.ErrPackageOfParent)
 }
 
 // Latest is like [List.Latest], but falls back to the old proxy if git has no such module.

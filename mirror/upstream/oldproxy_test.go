@@ -1,6 +1,7 @@
 package upstream
 
 import (
+	"context"
 	"errors"
 	"io"
 	"strings"
@@ -39,7 +40,7 @@ func sourcesOf(t *testing.T, r *Router, version string) (all string, err error) 
 // a function that gives the Router an entry for a directory of that host.
 func newMovingRouter(t *testing.T, c Config) (r *Router, use func(dir, oldProxy string)) {
 	h := gittest.New(t)
-	h.Create("team/app", gittest.Commit{Files: map[string]string{"go.mod": "module " + movedApp + "\n"},
+	h.Create("team/app", gittest.Commit{Files: map[string]string{"go.mod": "module " + movedApp + "\n", "util/a.go": ""},
 		Tags: []string{"v1.0.0", "v1.1.0", "v1.2.0"}})
 	public, err := Parse("off", c)
 	if err != nil {
@@ -49,7 +50,8 @@ func newMovingRouter(t *testing.T, c Config) (r *Router, use func(dir, oldProxy 
 	t.Cleanup(r.Close)
 	return r, func(dir, oldProxy string) {
 		t.Helper()
-		clones, err := r.Clones(git.Config{Dir: t.TempDir(), Env: h.Env()})
+		recorded := func(context.Context, string) ([]string, error) { return []string{"v0.1.0"}, nil }
+		clones, err := r.Clones(git.Config{Dir: t.TempDir(), Env: h.Env(), Recorded: recorded})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -100,6 +102,13 @@ func TestOldProxyBeforeGit(t *testing.T) {
 	}
 	if _, err := r.Versions(t.Context(), "corp.example/team/none"); !artifact.IsAbsent(err) {
 		t.Errorf("a module that neither has: %v", err)
+	}
+
+	old.Add(movedApp + "/util@v0.1.0\n-- a.go --\n")
+	_, listErr := r.Versions(t.Context(), movedApp+"/util")
+	_, latestErr := r.Latest(t.Context(), movedApp+"/util")
+	if !errors.Is(listErr, artifact.ErrPackageOfParent) || !errors.Is(latestErr, artifact.ErrPackageOfParent) {
+		t.Errorf("a module that is a package in git: the list: %v; @latest: %v", listErr, latestErr)
 	}
 
 	old.Status("/"+movedApp+"/@v/v1.0.0.zip", 404, "not found")

@@ -75,6 +75,7 @@ func (r *Resolver) storeListing(ctx context.Context, path string, list, latest [
 		if l.Latest, err = parseResolved(latest, path); err != nil {
 			return err
 		}
+		r.MarkPackage(ctx, path, "")
 	}
 	return r.Index.PublishListing(ctx, l)
 }

@@ -19,7 +19,8 @@ import (
 // askLatest returns the upstream's @latest, after publishing it in the catalog.
 func (p *pathCache) askLatest(ctx context.Context, path string) (*entry, error) {
 	e, _, err := p.send(ctx, artifact.OpLatest, module.Version{Path: path})
-	if artifact.IsAbsent(err) {
+	err = p.updatePackageMark(ctx, path, err)
+	if artifact.IsAbsent(err) && PackageCodes(err) == "" {
 		e, err = p.deriveFromList(ctx, path, err)
 	}
 	if err != nil {

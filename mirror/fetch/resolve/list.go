@@ -13,6 +13,10 @@ import (
 // askList returns the upstream's list, after publishing it in the catalog.
 func (p *pathCache) askList(ctx context.Context, path string) (*entry, error) {
 	e, _, err := p.send(ctx, artifact.OpList, module.Version{Path: path})
+	if PackageCodes(err) != "" && p.config.Private.IsFromGit(path) {
+		// After a 404, "go get -u" would add the parent to a project that has pinned this module.
+		e, err = &entry{validAt: time.Now()}, nil
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -148,11 +148,19 @@ func (p *pathCache) askOrFallBack(ctx context.Context, path string) (*entry, err
 		p.Health.NoteStall(ctx, path)
 	}
 
+	if p.op == artifact.OpLatest { // the owner's commit may be late, or lack a quorum
+		err = p.updatePackageMark(ctx, path, err)
+	}
 	if err == nil {
 		p.withdrawals.awaitCommit(ctx, path, e)
 		return e, nil
 	}
 	p.responses.noteNotFound(q, err)
+
+	if PackageCodes(err) != "" && p.config.Private.IsFromGit(path) {
+		p.unpublish(ctx, path)
+		return &entry{notFoundErr: err, heldCount: upstreamOnly}, nil
+	}
 
 	// The upstream does not have the module. Any versions stored here remain listed.
 	if artifact.IsDefinitelyAbsent(err) {

@@ -4,6 +4,7 @@
 //
 //   - A list contains the upstream's versions and the held ones, whose go.mod and zip are stored.
 //     It omits a mistyped version whose git tag was deleted (withdrawn.go).
+//   - The stored versions of a nested module do not hide a package of its parent (nested.go).
 //   - While the upstream is up, a list or @latest is younger than twice [Settings.ListTTL].
 //   - While it is down, every request gets its last response, a 404 included (decide.go). A single
 //     failure is not an outage, and neither is a slow response (package health). A branch has further
@@ -245,7 +246,7 @@ func (r *Resolver) Latest(ctx context.Context, path string, cachedOnly bool) (*A
 func (r *Resolver) ListOrLatest(ctx context.Context, req artifact.Request,
 	filter Filter) (*Answer, artifact.Outcome, error) {
 	got := r.await(ctx, req, func(ctx context.Context, start time.Time, p health.Patience) result {
-		return r.cacheOf(req.Op).request(ctx, req, start, p)
+		return r.applyPackageMark(ctx, req, r.cacheOf(req.Op).request(ctx, req, start, p))
 	}, filter)
 	return got.answer, got.outcome, got.err
 }
@@ -275,6 +276,9 @@ func (r *Resolver) Published(ctx context.Context, mv module.Version) {
 	r.branches.recheck(mv.Path)
 	if !r.IsOffline() && !r.TakesUploads(mv.Path) && r.isListedAsNoModule(ctx, mv.Path) {
 		r.list.refreshLater(mv.Path)
+		if r.config.Private.IsFromGit(mv.Path) { // the version may be from a branch; see nested.go
+			r.latest.refreshLater(mv.Path)
+		}
 	}
 	if r.withdrawals.mayCorrectTag(ctx, mv) {
 		r.list.refreshLater(mv.Path)

@@ -233,7 +233,7 @@ func (s *responses) batchOf(ctx context.Context, questions map[question]bool) []
 			continue
 		}
 
-		r.Needed = s.isStored(ctx, q.module.Path, r.Body) || s.dirs.isDirInStoredZip(ctx, q.module)
+		r.Needed = r.Needed || s.isStored(ctx, q.module.Path, r.Body) || s.dirs.isDirInStoredZip(ctx, q.module)
 		switch {
 		case !s.needsCommit(ctx, q, r):
 		case r.Needed:

@@ -173,6 +173,8 @@ type Briefing struct {
 
 	List   []byte `json:"list"` // the answer to /@v/list; nil if it is unknown
 	Latest []byte `json:"latest,omitempty"`
+	// PackageCodes has the error codes of @latest if the path is a package of its parent module.
+	PackageCodes string `json:"packageCodes,omitempty"`
 	// Newest is the stored version whose go.mod determines which versions are retracted.
 	Newest string `json:"newest,omitempty"`
 

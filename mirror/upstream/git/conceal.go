@@ -1,6 +1,7 @@
 package git
 
 import (
+	"errors"
 	"fmt"
 	"path"
 	"regexp"
@@ -72,8 +73,10 @@ func (m *mod) concealDetour(err error) error {
 
 	m.repo.clones.config.Log.Debug("a path leads to another repository", "module", m.path, "to", m.readAs, "err", err)
 	concealed := fmt.Errorf("%s: %w", m.path, artifact.ErrAbsentElsewhere)
-	if artifact.IsNoZip(err) {
-		return fmt.Errorf("%w: %w", concealed, artifact.ErrNoZip)
+	for _, kept := range []error{artifact.ErrNoZip, artifact.ErrPackageOfParent} {
+		if errors.Is(err, kept) {
+			return fmt.Errorf("%w: %w", concealed, kept)
+		}
 	}
 	return concealed
 }

@@ -3,10 +3,13 @@ package git
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"path"
 	"strings"
 
 	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
 )
 
 // isPackageDir reports whether m is only a package of another module at a pinned revision. To
@@ -47,10 +50,50 @@ func (m *mod) hasPlainDir(ctx context.Context, commit, dir string) bool {
 		return err == nil
 	}
 
-	entry, err := m.repo.read(ctx, "ls-tree", "-d", "--full-tree", commit, "--", dir)
-	if err != nil || len(entry) == 0 {
-		return false
+	isPlain, _ := m.repo.isPlainDir(ctx, commit, dir) // false after an error
+	return isPlain
+}
+
+// isPlainDir reports whether a commit in the clone has a directory without a go.mod.
+func (r *repo) isPlainDir(ctx context.Context, commit, dir string) (bool, error) {
+	entry, err := r.read(ctx, "ls-tree", "-d", "--full-tree", commit, "--", dir)
+	if err != nil {
+		return false, err
 	}
-	gomod, err := m.repo.modFile(ctx, commit, path.Join(dir, "go.mod"))
-	return err == nil && gomod == nil
+	if len(entry) == 0 {
+		return false, nil
+	}
+
+	gomod, err := r.modFile(ctx, commit, path.Join(dir, "go.mod"))
+	return err == nil && gomod == nil, err
+}
+
+// markIfPackage replaces the "not found" for a list or @latest with [artifact.ErrPackageOfParent] if
+// that applies. The go command probes many paths without stored versions, which cost no git command.
+func (m *mod) markIfPackage(ctx context.Context, missing error) error {
+	recorded := m.repo.clones.config.Recorded
+	if !artifact.IsAbsent(missing) || m.isRoot || m.repo.source.public != nil || recorded == nil {
+		return missing
+	}
+
+	versions, err := recorded(ctx, m.path)
+	if artifact.IsFailure(err) {
+		return answeredError{fmt.Errorf("%s: %w: %w", m.path, err, artifact.ErrUnavailable)}
+	}
+	if len(versions) == 0 || m.refs.commits["HEAD"] == "" {
+		return missing
+	}
+
+	head, err := m.find(ctx, "HEAD")
+	if err != nil {
+		return err
+	}
+	isPlain, err := m.repo.isPlainDir(ctx, head.hash, path.Join(m.dir, strings.TrimPrefix(m.major, "/")))
+	if err != nil {
+		return err
+	}
+	if !isPlain {
+		return missing
+	}
+	return fmt.Errorf("%s: %w", m.path, artifact.ErrPackageOfParent)
 }

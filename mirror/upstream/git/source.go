@@ -285,7 +285,7 @@ func (s *Source) Versions(ctx context.Context, modulePath string) (b []byte, err
 			_, err = m.highestInfo(ctx)
 		}
 		b = []byte(strings.Join(append(list, ""), "\n"))
-		return err
+		return m.markIfPackage(ctx, err)
 	})
 	return b, err
 }
@@ -310,7 +310,7 @@ func (s *Source) Latest(ctx context.Context, modulePath string) (b []byte, err e
 		if err == nil {
 			b = i.JSON()
 		}
-		return err
+		return m.markIfPackage(ctx, err)
 	})
 	return b, err
 }

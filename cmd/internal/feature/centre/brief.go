@@ -11,6 +11,7 @@ import (
 	"modmirror/mirror"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/modquery"
+	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/guard"
 	"modmirror/mirror/remote/edge"
 )
@@ -50,6 +51,7 @@ func (s *Server) briefListing(r *http.Request, path string, b *edge.Briefing) er
 	var listErr, latestErr error
 	b.List, listErr = s.config.Mirror.CachedAnswer(r, artifact.OpList, path)
 	b.Latest, latestErr = s.config.Mirror.CachedAnswer(r, artifact.OpLatest, path)
+	b.PackageCodes = resolve.PackageCodes(latestErr)
 
 	if listed := artifact.ParseList(b.List, path); len(listed) > 0 {
 		man, err := s.config.Resolver.Manifest(r.Context(), modquery.Retracting(path, listed))

@@ -76,6 +76,10 @@ func (s *localMirror) MayHaveFindings(ctx context.Context, path string) bool {
 // module, and fetches the go.mod of b.Newest. The edge needs them to serve requests while the
 // centre is unreachable.
 func (s *localMirror) TakeBriefing(ctx context.Context, path string, b edge.Briefing) error {
+	if b.PackageCodes != "" {
+		s.modules.Resolver.MarkPackage(ctx, path, b.PackageCodes)
+	}
+
 	errs := []error{s.modules.Resolver.AdoptListing(ctx, path, b.List, b.Latest)}
 	for _, mv := range b.Absent {
 		errs = append(errs, s.modules.Resolver.AdoptAbsence(ctx, mv))

@@ -1,0 +1,171 @@
+package mirror
+
+import (
+	"context"
+	"net/http"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/auth/private"
+	"modmirror/mirror/fetch"
+	"modmirror/mirror/fetch/fetchtest"
+)
+
+const (
+	utilPath   = "example.com/plans/util"
+	utilList   = "/" + utilPath + "/@v/list"
+	utilLatest = "/" + utilPath + "/@latest"
+	utilZip    = "/" + utilPath + "/@v/v0.1.0.zip"
+)
+
+// nestedHost is a git source whose responses for the list and @latest of utilPath can be replaced.
+type nestedHost struct {
+	fetch.Upstream
+	responses atomic.Pointer[nestedResponses]
+}
+
+type nestedResponses struct {
+	list               string
+	listErr, latestErr error
+}
+
+func failWith(err error) *nestedResponses { return &nestedResponses{listErr: err, latestErr: err} }
+
+func (h *nestedHost) Versions(ctx context.Context, path string) ([]byte, error) {
+	if r := h.responses.Load(); r != nil && path == utilPath {
+		return []byte(r.list), r.listErr
+	}
+	return h.Upstream.Versions(ctx, path)
+}
+
+func (h *nestedHost) Latest(ctx context.Context, path string) ([]byte, error) {
+	if r := h.responses.Load(); r != nil && path == utilPath {
+		return nil, r.latestErr
+	}
+	return h.Upstream.Latest(ctx, path)
+}
+
+// set changes the responses, and lets the caches expire. With nil, utilPath is a module.
+func (h *nestedHost) set(r *nestedResponses) {
+	synctest.Wait()
+	h.responses.Store(r)
+	time.Sleep(time.Hour)
+}
+
+func (h *nestedHost) install(c *setup) {
+	c.Private, _ = private.New(private.Entry{Match: "example.com/plans", Served: true, Anyone: true, Kind: private.FromGit},
+		private.Entry{Match: "example.com/team", Served: true})
+	if h.Upstream == nil {
+		h.Upstream = c.Upstream
+	}
+	c.Upstream, c.Access = h, doors{}
+}
+
+// sharedResponses commits the responses of a node to all nodes.
+type sharedResponses struct {
+	fetchtest.Index
+	nodes func() []*node
+}
+
+func (x sharedResponses) PublishResponses(ctx context.Context, responses []artifact.Response) error {
+	for _, n := range x.nodes() {
+		if err := n.index.PublishResponses(ctx, responses); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (g *rig) wantUtil(list string, latestStatus int, options ...func(*http.Request)) {
+	g.t.Helper()
+	if got := g.want(utilList, 200, "", options...).body; got != list {
+		g.t.Errorf("list = %q, want %q", got, list)
+	}
+	g.want(utilLatest, latestStatus, "", options...)
+	g.want(utilZip, 200, "PK", options...)
+}
+
+func TestStoredModuleDoesNotHidePackageOfParent(t *testing.T) {
+	for name, tt := range map[string]struct {
+		then   *nestedResponses
+		list   string
+		latest int
+	}{
+		"git is up":                 {failWith(artifact.ErrPackageOfParent), "", 404},
+		"git is down":               {failWith(artifact.ErrUnavailable), "", 404},
+		"the repository is deleted": {failWith(artifact.NotExist("gone")), "", 404},
+		"a retracted tag appears":   {&nestedResponses{list: "v0.2.0\n", latestErr: artifact.NotExist("gone")}, "v0.2.0\n", 404},
+		"the module returns":        {nil, "v0.1.0\n", 200},
+	} {
+		runInBubble(t, name, func(t *testing.T) {
+			var c *cluster
+			h := &nestedHost{}
+			c = newCluster(t, 3, h.install, func(s *setup) {
+				s.Index = sharedResponses{s.Index, func() []*node { return c.nodes }}
+			})
+			c.up.Add(utilPath + "@v0.1.0\n-- a.go --\n")
+			c.nodes[2].wantUtil("v0.1.0\n", 200) // these responses stay in its memory
+
+			h.set(failWith(artifact.ErrPackageOfParent))
+			c.nodes[1].wantUtil("", 404)
+
+			h.set(tt.then)
+			c.nodes[1].boot()
+			for _, n := range []int{2, 1, 0} {
+				c.nodes[n].wantUtil(tt.list, tt.latest)
+			}
+
+			h.set(failWith(artifact.ErrUnavailable))
+			c.nodes[0].want(utilLatest, tt.latest, "")
+		})
+	}
+}
+
+func TestVersionOfFormerPackageIsCheckedWhenStored(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := &nestedHost{}
+		g := newRig(t, h.install)
+		g.up.Add(plans + "-- util/a.go --\n")
+		g.want("/example.com/plans/@v/v1.0.0.zip", 200, "PK")
+		g.want(utilList, 404, "")
+
+		g.up.Add(utilPath + "@v0.1.0\n-- a.go --\n")
+		h.set(failWith(artifact.ErrPackageOfParent))
+		g.want(utilZip, 200, "PK")
+
+		h.set(failWith(artifact.ErrUnavailable))
+		g.wantUtil("", 404)
+	})
+}
+
+func TestFormerModuleInAnotherRepositoryNeedsPermission(t *testing.T) {
+	const moved = "-- .info --\n" + `{"Version":"v1.0.0","Origin":{"ReadAs":"example.com/team/x"}}`
+	notFound := artifact.Absence{Text: "no module", Codes: "elsewhere package"}
+
+	for name, tt := range map[string]struct {
+		info   string
+		status int // for a client that may read only the old name
+		text   string
+	}{
+		"stored before the move": {`{"Version":"v0.1.0"}`, 200, "v0.1.0"},
+		"stored after the move":  {`{"Version":"v0.1.0","Origin":{"ReadAs":"example.com/team/x/util"}}`, 401, "another repository"},
+	} {
+		runInBubble(t, name, func(t *testing.T) {
+			h := &nestedHost{}
+			g := newRig(t, h.install)
+			g.up.Add(plans + moved)
+			g.up.Add(utilPath + "@v0.1.0\n-- a.go --\n-- .info --\n" + tt.info)
+			g.want(utilZip, 200, "PK", as("acme"))
+
+			for _, err := range []error{notFound, artifact.ErrUnavailable} {
+				h.set(failWith(err))
+				g.wantUtil("", 404, as("acme"))
+				g.want(utilList, tt.status, tt.text)
+				g.want(utilLatest, tt.status, tt.text)
+			}
+		})
+	}
+}

@@ -1,0 +1,48 @@
+package git
+
+import (
+	"context"
+	"errors"
+	"testing"
+
+	"modmirror/mirror/artifact"
+)
+
+func TestStoredModuleThatIsAPackageOfItsParent(t *testing.T) {
+	t.Parallel()
+	const root = "github.com/acme/app"
+	r := newRig(t)
+	r.commit("acme/app", "go.mod: module "+root+"\nold/go.mod: module "+root+"/old\\nretract v0.1.0\nold/a.go: x", "old/v0.1.0")
+	r.commit("acme/app", "-old/go.mod\nutil/a.go: x\nunused/a.go: x\nlib/v2/a.go: x\nsub/go.mod: module "+root+"/sub/v3")
+	s := r.source(func(c *Config) {
+		c.Recorded = func(_ context.Context, path string) ([]string, error) {
+			if path == root+"/unused" {
+				return nil, nil
+			}
+			return []string{"v0.0.1"}, nil
+		}
+	})
+
+	for dir, want := range map[string]bool{
+		"util":    true,
+		"lib/v2":  true,
+		"old":     true,  // its tag is retracted
+		"unused":  false, // nothing is stored
+		"util/v2": false, // only the directory of v1 exists
+		"v2":      false,
+		"gone":    false,
+		"sub":     false, // it has the go.mod of another major version
+	} {
+		_, err := s.Latest(t.Context(), root+"/"+dir)
+		if !artifact.IsAbsent(err) || errors.Is(err, artifact.ErrPackageOfParent) != want {
+			t.Errorf("Latest(%s) = %v, want a 404; is a package: %v", dir, err, want)
+		}
+	}
+
+	if _, err := s.Versions(t.Context(), root+"/util"); !errors.Is(err, artifact.ErrPackageOfParent) {
+		t.Errorf("Versions(util) = %v, want %v", err, artifact.ErrPackageOfParent)
+	}
+	if list, err := s.Versions(t.Context(), root+"/old"); string(list) != "v0.1.0\n" {
+		t.Errorf("Versions(old) = %q, %v, want its tag", list, err)
+	}
+}
