@@ -16,6 +16,8 @@ import (
 	"strings"
 	"testing"
 
+	"golang.org/x/mod/semver"
+
 	"modmirror/cmd/e2e/harness"
 	"modmirror/mirror/upstream/git/gittest"
 )
@@ -25,12 +27,45 @@ var (
 	differentialSeeds = flag.Uint64("differential.seeds", 2, "the number of its seeds")
 )
 
-// differentialSteps is the number of go commands for each seed and each side.
-const differentialSteps = 12
+// For each seed, each side runs differentialSteps random go commands. Then a nested module changes
+// lifeSteps times, with two commands after each change.
+const (
+	differentialSteps = 8
+	lifeSteps         = 4
+)
 
-// Random go commands have the same result through the mirror as with GOPROXY=direct, while random
-// commits and tags are pushed. The manual lists the intended differences, and the repositories avoid
-// them: no tag is moved or deleted.
+// intendedDifference lists all intended differences from GOPROXY=direct that the test can meet. It
+// returns the one that may apply to a module and a query, or "". Three more need no exception:
+//
+//   - A moved tag keeps its content. The test moves none.
+//   - A project that has pinned a deleted branch or tag still builds. The test begins a new project.
+//   - The list of a path that is no module is 404, and not empty. [goClient.run] treats both alike.
+func (r *randomRepo) intendedDifference(modulePath, query string) string {
+	isModule, isPackage := r.onMain(modulePath)
+	tags, deleted := r.tags[modulePath], r.deleted[modulePath]
+	isOutranked := func(v string) bool {
+		return slices.ContainsFunc(tags, func(tag string) bool { return semver.Compare(tag, v) > 0 })
+	}
+
+	switch {
+	case slices.Contains(deleted, query):
+		return "a stored version can be downloaded after its tag is deleted"
+	case slices.ContainsFunc(deleted, isOutranked):
+		return "a deleted tag stays in the list if a higher one remains"
+	case isPackage:
+		return "" // stored versions must not hide the parent's package
+	case len(deleted) > 0 && !slices.ContainsFunc(tags, isListedTag):
+		return "a deleted tag stays in the list if no other remains"
+	case !isModule:
+		return "a stored version is @latest if the default branch has neither the module nor such a package"
+	}
+	return ""
+}
+
+func isListedTag(v string) bool { return v == semver.Canonical(v) && v < "v3" }
+
+// Random go commands have the same result through the mirror as with GOPROXY=direct, while commits and
+// tags are pushed, modules are split off and merged back, and branches and tags are deleted.
 func TestSameAsDirect(t *testing.T) {
 	t.Parallel()
 	s, h := harness.NewSite(t), gittest.New(t)
@@ -59,30 +94,91 @@ func TestSameAsDirect(t *testing.T) {
 	for seed := *differentialFirst; seed < *differentialFirst+*differentialSeeds; seed++ {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			g := newGitWorld(h, hosts[seed%2], fmt.Sprint("s", seed), rand.New(rand.NewPCG(seed, 0)))
-			direct, mirrored := newGoClient(t, env, "direct"), newGoClient(t, env, p.URL)
-			succeeded := 0
+			d := &differential{gitWorld: g, t: t, seed: seed, env: env, mirror: p}
+
+			app := d.newProject()
 			for range differentialSteps {
 				if g.oneIn(4) {
-					announcePush(t, p, g.push())
-					direct.cache, mirrored.cache = t.TempDir(), t.TempDir()
+					d.announce(g.push(), app)
 				}
 				args, imports := g.command()
-				want, why := direct.run(args, imports)
-				got, whyNot := mirrored.run(args, imports)
-				g.note("go %s", strings.Join(args, " "))
-				if got != want {
-					t.Fatalf("%s\n=== direct:\n%s%s\n=== mirror:\n%s%s\nrepeat: go test -run TestSameAsDirect ./cmd/e2e -differential.first %d -differential.seeds 1",
-						g.story.String(), why, want, whyNot, got, seed)
-				}
-				if strings.HasPrefix(got, "ok") {
-					succeeded++
-				}
+				d.compare(app, args, imports)
 			}
-			if t.Logf("%d of %d commands succeed", succeeded, differentialSteps); succeeded == 0 {
+
+			life := g.newLife()
+			app = d.newProject()
+			for range lifeSteps {
+				branch, hasDeleted := life.next()
+				d.announce(life.repo.root, app)
+				if hasDeleted || branch != "" {
+					app = d.newProject()
+				}
+
+				args, imports := g.commandFor(life.repo, life.path, hasDeleted)
+				if branch != "" {
+					args = []string{"get", imports + "@" + branch}
+				}
+				d.compare(app, args, imports)
+				d.compare(d.newProject(), strings.Fields(g.pick("get "+life.path, "mod tidy")), life.path)
+			}
+
+			if t.Logf("%d commands succeed", d.succeeded); d.succeeded == 0 {
 				t.Errorf("both sides only fail, which proves nothing:\n%s", g.story.String())
 			}
 		})
 	}
+}
+
+// differential compares the results of go commands for one seed.
+type differential struct {
+	*gitWorld
+	t         *testing.T
+	seed      uint64
+	env       []string
+	mirror    *harness.Process
+	succeeded int
+}
+
+// twinProjects has the same project for each side.
+type twinProjects struct{ direct, mirrored *goClient }
+
+func (d *differential) newProject() *twinProjects {
+	d.note("a new project:")
+	return &twinProjects{newGoClient(d.t, d.env, "direct"), newGoClient(d.t, d.env, d.mirror.URL)}
+}
+
+// announce makes both sides forget what they know of a repository.
+func (d *differential) announce(root string, app *twinProjects) {
+	announcePush(d.t, d.mirror, root)
+	app.direct.cache, app.mirrored.cache = d.t.TempDir(), d.t.TempDir()
+}
+
+// compare runs a command on both sides. After an intended difference, it replaces the project.
+func (d *differential) compare(app *twinProjects, args []string, imports string) {
+	want, why := app.direct.run(args, imports)
+	got, whyNot := app.mirrored.run(args, imports)
+	d.note("go %s, with an import of %s", strings.Join(args, " "), imports)
+	if got == want {
+		if strings.HasPrefix(got, "ok") {
+			d.succeeded++
+		}
+		return
+	}
+
+	_, query, _ := strings.Cut(args[len(args)-1], "@")
+	for _, r := range d.repos {
+		for _, modulePath := range r.modules {
+			isInvolved := strings.HasPrefix(imports+"/", modulePath+"/") || strings.Contains(got, modulePath+" ")
+			if reason := r.intendedDifference(modulePath, query); isInvolved && reason != "" {
+				d.t.Logf("go %s differs for %s: %s", strings.Join(args, " "), modulePath, reason)
+				*app = *d.newProject()
+				return
+			}
+		}
+	}
+
+	d.t.Fatalf("%s\n=== direct:\n%s%s\n=== mirror:\n%s%s\nrepeat: make one PKG=./cmd/e2e TAG=long RUN=TestSameAsDirect "+
+		"TEST_FLAGS='-differential.first %d -differential.seeds 1'", d.story.String(), why, want, whyNot, got, d.seed)
 }
 
 const hookSecret = "the secret of a webhook in a test"

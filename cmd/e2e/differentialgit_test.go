@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -30,21 +31,26 @@ type randomRepo struct {
 	branches  map[string]map[string]string // files by name; a symbolic link has a text that begins with "->"
 	modules   []string                     // paths that are a module in some commit
 	tags      map[string][]string          // versions by module path, also odd ones
+	deleted   map[string][]string          // the same for deleted tags
 	taken     map[string]bool              // names of tags
-	commits   []string
+	commits   []string                     // those that stay on a branch
 }
+
+// pullRequest is the branch that may be deleted.
+const pullRequest = "split"
 
 func newGitWorld(h *gittest.Host, host, dir string, random *rand.Rand) *gitWorld {
 	g := &gitWorld{Rand: random, host: h, clock: 1_700_000_000}
 	for _, name := range []string{"base", "lib", "lib/tools"} { // lib has a module in tools/, which the repository hides
 		r := &randomRepo{dir: dir + "/" + name, root: host + "/" + dir + "/" + name, tags: map[string][]string{}, taken: map[string]bool{}}
-		r.branches, r.modules = map[string]map[string]string{"main": {"a.go": "package a\n", "pkg/a.go": "package a\n"}}, []string{r.root}
+		files := map[string]string{"a.go": "package a\n", "pkg/a.go": "package a\n", "pkg/v2/a.go": "package a\n"}
+		r.branches, r.modules, r.deleted = map[string]map[string]string{"main": files}, []string{r.root}, map[string][]string{}
 		h.Git("", nil, "init", "--quiet", "--bare", "--template=", "--initial-branch=main", r.dir)
 		g.repos = append(g.repos, r)
 		if !g.oneIn(4) {
 			g.putModule(r, r.branches["main"], "", "")
 		}
-		g.grow(r, 4+g.IntN(7))
+		g.commit(r, 4+g.IntN(7), "", g.change)
 	}
 	return g
 }
@@ -61,12 +67,12 @@ func (g *gitWorld) push() string {
 	if g.inUse != nil && g.oneIn(2) {
 		r = g.inUse
 	}
-	g.grow(r, 1+g.IntN(2))
+	g.commit(r, 1+g.IntN(2), "", g.change)
 	return r.root
 }
 
-// grow adds n commits, with git fast-import.
-func (g *gitWorld) grow(r *randomRepo, n int) {
+// commit adds n commits to a branch, or to random ones, with git fast-import.
+func (g *gitWorld) commit(r *randomRepo, n int, to string, change func(*randomRepo, map[string]string)) {
 	var stream strings.Builder
 	tips := map[string]string{}
 	if len(r.commits) > 0 {
@@ -75,8 +81,8 @@ func (g *gitWorld) grow(r *randomRepo, n int) {
 		}
 	}
 	for i := 1; i <= n; i++ {
-		branch := "main"
-		if tips[branch] != "" && g.oneIn(4) {
+		branch := cmp.Or(to, "main")
+		if to == "" && tips[branch] != "" && g.oneIn(4) {
 			branch = g.pick("dev", "v1")
 		}
 		if r.branches[branch] == nil {
@@ -94,7 +100,7 @@ func (g *gitWorld) grow(r *randomRepo, n int) {
 		tips[branch] = fmt.Sprint(":", i)
 		files := r.branches[branch]
 		g.note("%s, commit %d on %s:", r.dir, len(r.commits)+i, branch)
-		g.change(r, files)
+		change(r, files)
 		stream.WriteString("deleteall\n")
 		for _, name := range slices.Sorted(maps.Keys(files)) {
 			mode, text := "644", files[name]
@@ -112,7 +118,11 @@ func (g *gitWorld) grow(r *randomRepo, n int) {
 		}
 		fmt.Fprintf(&stream, "get-mark :%d\n", i)
 	}
-	r.commits = append(r.commits, strings.Fields(g.host.Git(r.dir, strings.NewReader(stream.String()), "fast-import", "--quiet"))...)
+
+	hashes := g.host.Git(r.dir, strings.NewReader(stream.String()), "fast-import", "--quiet")
+	if to != pullRequest {
+		r.commits = append(r.commits, strings.Fields(hashes)...)
+	}
 }
 
 // oddFiles are left out of zips, change their content, or are easy to get wrong.
@@ -165,7 +175,7 @@ func isPlainVersion(v string) bool { return len(v) == len("v1.0.0") && v < "v2" 
 
 // newTags returns tags for a commit. Most of them fit its modules.
 func (g *gitWorld) newTags(r *randomRepo, files map[string]string) (tags []string) {
-	for _, dir := range []string{"", "v2", "sub", "sub/v2", "tools"} {
+	for _, dir := range []string{"", "v2", "sub", "sub/v2", "tools", "pkg", "pkg/v2"} {
 		gomod, ok := files[path.Join(dir, "go.mod")]
 		if !ok && dir != "" || g.oneIn(2) {
 			continue
@@ -194,6 +204,11 @@ func (g *gitWorld) command() (args []string, imports string) {
 		r, modulePath = g.inUse, g.used
 	}
 	g.inUse, g.used = r, modulePath
+	return g.commandFor(r, modulePath, isNew)
+}
+
+// commandFor is like command, for a module that the program has just begun to use, or uses already.
+func (g *gitWorld) commandFor(r *randomRepo, modulePath string, isNew bool) (args []string, imports string) {
 	commit, tag := g.pick(r.commits...), g.pick(append(r.tags[modulePath], "v1.0.0")...)
 	at := "@" + g.pick(tag, tag, tag, commit, commit[:12], commit[:8], "main", "HEAD", g.pick("dev", "v1"), "latest", "latest", "<v1.2.0")
 	imports = modulePath + g.pick("", "/pkg")
