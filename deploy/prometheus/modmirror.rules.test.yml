@@ -972,7 +972,7 @@ tests:
         alertname: ModmirrorSlow
         exp_alerts:
           - exp_labels: {job: "modmirror", severity: "warning"}
-            exp_annotations: {summary: "Over 1% of requests for stored modules take more than a second", runbook_url: "docs/troubleshooting.md#responses-are-slow"}
+            exp_annotations: {summary: "Over 1% of requests for stored modules take more than a second", runbook_url: "docs/troubleshooting.md#a-build-is-slow-or-fails"}
   - name: "only large zips take long"
     interval: 1m
     input_series:
@@ -1030,7 +1030,7 @@ tests:
         alertname: ModmirrorSlow
         exp_alerts:
           - exp_labels: {job: "modmirror", severity: "warning"}
-            exp_annotations: {summary: "Over 1% of requests for stored modules take more than a second", runbook_url: "docs/troubleshooting.md#responses-are-slow"}
+            exp_annotations: {summary: "Over 1% of requests for stored modules take more than a second", runbook_url: "docs/troubleshooting.md#a-build-is-slow-or-fails"}
   - name: "a new node copies 35 GB to a disk of 500 GB"
     interval: 1m
     input_series:

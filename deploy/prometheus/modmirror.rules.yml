@@ -616,7 +616,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Over 1% of requests for stored modules take more than a second
-          runbook_url: docs/troubleshooting.md#responses-are-slow
+          runbook_url: docs/troubleshooting.md#a-build-is-slow-or-fails
       - alert: ModmirrorConnectionsRefused
         expr: sum by (job, instance) (increase(modmirror_connections_closed_total{reason="refused"}[10m])) > 0
         labels: {severity: warning}

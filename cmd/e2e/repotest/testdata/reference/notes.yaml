@@ -129,7 +129,11 @@ metrics:
     The results are `repacked` ([rewritten without compression](clients-and-balancers.md#faster-downloads)), `cached` (repacked earlier),
     `unchanged` (the original is barely compressed, or would grow too large), `fallback` (the original was sent because repacking failed),
     and `damaged` (the cached copy was corrupt).
-  modmirror_mirror_ingest_seconds: An ingest is the download, verification and commit of a new file. See [the stages](troubleshooting.md#responses-are-slow).
+  modmirror_mirror_ingest_seconds: >-
+    An ingest is the download, verification and commit of a new file, on the node that fetches it.
+    The stages add up [the steps](troubleshooting.md#a-build-is-slow-or-fails): `record` has `sumdb`, `download` has `upstream` and `git`,
+    `check` has `verify`, `store` has `store`, and `publish` has `copy` and `commit`.
+  modmirror_upstream_seconds: It also counts git hosts and checksum databases.
   modmirror_mirror_look_ahead_total: >-
     It is `useful` if a client requests it within 10 minutes. The label `end` has the result. The other results are
     `fetched`, `failed`, `held` (already stored) and `dropped` (discarded without a fetch).
