@@ -40,14 +40,13 @@ func (c *Config) gosumdb(ctx context.Context) string {
 // serveOwnSumDB serves /sumdb/NAME/PATH from the cluster's own checksum database.
 func (m *Mirror) serveOwnSumDB(w *response, name, path string, cachedOnly bool) (err error) {
 	var a *answer
-	ctx := w.request.Context()
 	switch {
 	case strings.HasPrefix(path, "lookup/"):
-		a, err = m.ownLookup(ctx, w, name, path, cachedOnly)
+		a, err = m.ownLookup(w.request.Context(), w, name, path, cachedOnly)
 	case strings.HasPrefix(path, "tile/"):
-		a, err = m.ownTile(ctx, w, name, path)
+		a, err = m.ownTile(m.traced(w).Context(), w, name, path)
 	case path == "supported", path == "latest", path == "checkpoint":
-		a, err = m.ownHead(ctx, name, path)
+		a, err = m.ownHead(m.traced(w).Context(), name, path)
 	default:
 		err = artifact.NotExist("this checksum database has /supported, /latest, /checkpoint, /lookup and /tile")
 	}

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"time"
 
+	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/printable"
 	"modmirror/mirror/base/report/requests"
@@ -68,11 +69,17 @@ func (w *response) mayStayOpen() bool {
 // hasFailed reports whether the client got an error, or an incomplete response. A 404 is an ordinary
 // response to the go command, and clients end streams by disconnecting.
 func (w *response) hasFailed() bool {
-	if w.status >= http.StatusBadRequest {
+	switch {
+	case w.status >= http.StatusBadRequest:
 		return w.status != http.StatusNotFound
+	case w.status == 0 && needsCommit(w.request):
+		return false // an edge sends duplicates of a slow request, and cancels those that lose
 	}
 	return w.err != nil && !w.mayStayOpen()
 }
+
+// NoteError records the cause of an error response that another package's handler sends.
+func (w *response) NoteError(err error) { w.err = err }
 
 // setTiming tells the client what its request has waited for. A refusal must not reveal whether a
 // module exists, so it gets no such header.
@@ -120,11 +127,16 @@ func (m *Mirror) endTrace(w *response, r *http.Request, took time.Duration) []tr
 func (m *Mirror) Observe(h http.Header, r *http.Request, work func(context.Context) error) error {
 	w := &response{origin: trace.ReadOrigin(r.Header), start: time.Now(), class: classInfo}
 	w.request = r
+	defer m.traceOf(w).Discard() // in case of a panic
 	w.err = work(m.traced(w).Context())
 
-	w.status, w.beganAt = StatusOf(w.err), time.Now()
-	w.outcome = outcomeOf(w.status)
-	w.setTiming(h, w.status)
+	w.outcome = artifact.OutcomeGone
+	if r.Context().Err() == nil {
+		w.status, w.beganAt = StatusOf(w.err), time.Now()
+		w.outcome = outcomeOf(w.status)
+		w.setTiming(h, w.status)
+	}
+	w.hidePath = w.status/100 == 4 // a refusal may name a module that no log may show
 
 	took := time.Since(w.start)
 	m.logRequest(w, r, took, m.endTrace(w, r, took))

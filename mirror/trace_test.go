@@ -1,6 +1,8 @@
 package mirror
 
 import (
+	"context"
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -8,6 +10,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/report/requests"
 )
 
@@ -50,6 +55,24 @@ func TestRefusedRequestIsKeptWithoutItsPathAndToken(t *testing.T) {
 		want := requests.Result{Status: 401, Failed: true, Err: "the token is unknown, revoked or invalid"}
 		if len(kept) != 1 || kept[0].Path != requests.HiddenPath || kept[0].Result != want {
 			t.Errorf("the list has %+v, want one hidden path with %+v", kept, want)
+		}
+	})
+}
+
+func TestObservedRefusalNamesNoModule(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		logs := new(lockedBuffer)
+		g := newDoors(t, logs.atInfo)
+		r := httptest.NewRequest(http.MethodPost, "/v1/edge/sums", nil)
+		as("other")(r)
+
+		err := g.Observe(http.Header{}, r, func(ctx context.Context) error {
+			_, err := g.Open(ctx, r, module.Version{Path: "example.com/plans/merger", Version: "v1.0.0"}, artifact.Info)
+			return err
+		})
+		logs.wantRequests(t, 1, "status=403")
+		if shown := fmt.Sprint(logs, g.keptRequests(t)); strings.Contains(shown, "merger") {
+			t.Errorf("after %v, the log and the list have the module:\n%s", err, shown)
 		}
 	})
 }

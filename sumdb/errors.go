@@ -71,6 +71,10 @@ func writeError(w http.ResponseWriter, log *slog.Logger, err error) int {
 		reason = "internal error"
 	}
 
+	if request, ok := w.(interface{ NoteError(error) }); ok {
+		request.NoteError(errors.New(reason))
+	}
+
 	body := reason + advice[status] + "\n"
 	h := w.Header()
 	id := h.Get("X-Request-Id")

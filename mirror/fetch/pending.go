@@ -168,7 +168,10 @@ func (f *Fetcher) fetchToBacklog(ctx context.Context, mv module.Version, k artif
 	}
 
 	item := newPendingItem(v)
-	if err := f.pending.save(item); err != nil {
+	saving := trace.Begin(ctx, trace.Store)
+	err = f.pending.save(item)
+	saving.End()
+	if err != nil {
 		f.pending.logOf(item).Info("the client waits for the commit", "err", err)
 		return f.commitItem(ctx, item)
 	}

@@ -13,6 +13,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/lru"
+	"modmirror/mirror/base/report/trace"
 	"modmirror/mirror/base/retry"
 )
 
@@ -65,6 +66,7 @@ func (db *DB) awaitHead(ctx context.Context, name string, size int64) (*artifact
 		return n, err
 	}
 
+	defer trace.Begin(ctx, trace.SumDB).End()
 	start := time.Now()
 	timeout := time.After(headWait)
 	for {
@@ -163,6 +165,7 @@ func (db *DB) Lookup(ctx context.Context, name string, m module.Version, private
 		}
 	}
 
+	defer trace.Begin(ctx, trace.SumDB).End()
 	path := "lookup/" + m.String()
 	answer, _, err := db.localOrForwarded(ctx, name, path, private, func(ctx context.Context) ([]byte, error) {
 		return db.awaitLookup(ctx, name, m, private, prove)

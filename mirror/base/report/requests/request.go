@@ -78,7 +78,11 @@ func (r *Request) End(path string, result Result) {
 	if export := r.list.config.Export; export != nil {
 		export(e, isKept)
 	}
-	if isKept {
+
+	switch {
+	case result.Status == http.StatusUnauthorized || result.Status == http.StatusTooManyRequests:
+		r.list.keep(e, e.Address) // a flood of wrong tokens must not delay the names of other clients
+	case isKept:
 		r.identify(func(client string) { r.list.keep(e, client) })
 	}
 }

@@ -18,8 +18,8 @@ const Primary = "primary"
 type Call struct {
 	span     *Span
 	node, id string
-	began    time.Time
-	reported []Step // from the response; guarded by mu
+	began    time.Time // guarded by mu
+	reported []Step    // from the response; guarded by mu
 }
 
 // BeginCall begins the wait for a node, and adds the request's ids to h. The header must go to no
@@ -30,8 +30,9 @@ func BeginCall(ctx context.Context, node string, h http.Header) *Call {
 		return nil
 	}
 
-	c := &Call{node: node, id: fmt.Sprintf("%016x", rand.Uint64()|1), began: time.Now()} // an id is never 0
-	c.span = t.begin(label{kind: Node, call: c}, nil, c.began)
+	now := time.Now()
+	c := &Call{node: node, id: fmt.Sprintf("%016x", rand.Uint64()|1), began: now} // an id is never 0
+	c.span = t.begin(label{kind: Node, call: c}, nil, now)
 
 	if o := t.origin; o.ID != "" {
 		flags := "00"
@@ -52,12 +53,21 @@ func (c *Call) End(resp *http.Response) {
 	}
 
 	if resp != nil {
-		reported := parseTiming(strings.Join(resp.Header[TimingHeader], ","))
-		mu.Lock()
-		c.reported = reported
-		mu.Unlock()
+		c.report(parseTiming(strings.Join(resp.Header[TimingHeader], ",")))
 	}
 	c.span.End()
+}
+
+// report explains the call, and the duplicates that were sent while it was running.
+func (c *Call) report(steps []Step) {
+	mu.Lock()
+	defer mu.Unlock()
+
+	for _, s := range c.span.trace.open {
+		if other := s.label.call; s.followed == nil && other != nil && other.node == c.node && !other.began.Before(c.began) {
+			other.reported, other.began = steps, c.began
+		}
+	}
 }
 
 func (c *Call) nodeName() string {

@@ -163,6 +163,20 @@ func TestServerTimingExplainsNoMoreThanTheWait(t *testing.T) {
 	}
 }
 
+func TestServerTimingAlsoExplainsDuplicateThatLost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, trace := request("a")
+		original := BeginCall(ctx, Primary, http.Header{})
+		time.Sleep(10 * time.Second)
+		duplicate := BeginCall(ctx, Primary, http.Header{})
+		time.Sleep(15 * time.Second)
+		original.End(&http.Response{Header: http.Header{TimingHeader: {"sumdb;dur=20000, source;dur=5000"}}})
+		duplicate.End(nil)
+
+		wantSteps(t, Totals(trace.Steps(time.Now())), "sumdb@primary 20s, upstream@primary 5s")
+	})
+}
+
 const (
 	traceID = "4bf92f3577b34da6a3ce929d0e0e4736"
 	parent  = "00f067aa0ba902b7"
