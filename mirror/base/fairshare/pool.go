@@ -149,10 +149,6 @@ func (p *Pool) release(client string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	if p.isStrict { // the slot still counts here, or its client would keep the turn among equals
-		slices.SortStableFunc(p.waiters, func(a, b *waiter) int { return p.held[a.client] - p.held[b.client] })
-	}
-
 	p.held[client]--
 	p.total--
 	if p.isWithinShare(client, p.held[client]) {
@@ -160,6 +156,17 @@ func (p *Pool) release(client string) {
 	}
 	if p.held[client] == 0 {
 		delete(p.held, client)
+	}
+
+	if p.isStrict {
+		// Among clients that hold equally many, the one that has just had its turn goes last.
+		rank := func(w *waiter) int {
+			if w.client == client {
+				return 2*p.held[w.client] + 1
+			}
+			return 2 * p.held[w.client]
+		}
+		slices.SortStableFunc(p.waiters, func(a, b *waiter) int { return rank(a) - rank(b) })
 	}
 
 	p.waiters = slices.DeleteFunc(p.waiters, func(w *waiter) bool {

@@ -107,3 +107,27 @@ func TestCounts(t *testing.T) {
 		}
 	}
 }
+
+func TestStrictPoolKeepsEqualClientsEqual(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := NewStrict(2)
+		a, b := For(t.Context(), "a"), For(t.Context(), "b")
+		leaveA, _ := p.Try(a)
+		p.Try(b)
+
+		served := make(chan string, 2)
+		for _, ctx := range []context.Context{b, a} {
+			go func() {
+				if _, err := p.Take(ctx); err == nil {
+					served <- Client(ctx)
+				}
+			}()
+			synctest.Wait()
+		}
+
+		leaveA()
+		if got := <-served; got != "a" {
+			t.Errorf("the free slot went to %s, want a, which holds none", got)
+		}
+	})
+}
