@@ -221,7 +221,7 @@ func (m *Mirror) writeError(w http.ResponseWriter, r *http.Request, id string, e
 		a.cacheControl = m.notFoundCacheControl
 	case status == http.StatusMethodNotAllowed:
 		w.Header().Set("Allow", "GET, HEAD")
-	case status == http.StatusForbidden && !errors.As(err, new(*guard.AccessError)):
+	case status == http.StatusForbidden && !errors.As(err, new(*guard.AccessError)) && !errors.Is(err, guard.ErrPrivate):
 		err = artifact.ErrContentRefused // so that a follower does not blame its token
 	case status == http.StatusUnauthorized:
 		w.Header().Set("WWW-Authenticate", `Basic realm="modmirror", charset="UTF-8"`)
