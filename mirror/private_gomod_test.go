@@ -23,6 +23,7 @@ func TestPrivateHalfWrittenMod(t *testing.T) {
 	}{
 		"cut after a line":            {whole, first, true},
 		"cut in the path":             {whole, first[:22], true},
+		"cut in a block":              {whole + "require (\n)\n", whole + "require (\n", true},
 		"cut, and large":              {large, large[:len(large)-1], true},
 		"cut, with CRLF in the zip":   {crlf, first, true},
 		"cut, with none in the zip":   {"", first[:22], true},

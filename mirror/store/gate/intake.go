@@ -45,6 +45,10 @@ type intake struct {
 	// modSum returns the go.sum hash of the go.mod, waiting for its download if necessary. It is
 	// needed to compute the record of a new private version.
 	modSum func(ctx context.Context) (string, error)
+	// mayBeCut is set for the go.mod of a new private version from a module proxy. Its syntax error then
+	// waits in syntaxErr, because only the zip shows whether the author or the proxy has caused it.
+	mayBeCut  bool
+	syntaxErr error
 	// siblings lists other artifacts of the same version that are published in the same commit.
 	siblings []*intake
 
@@ -193,7 +197,7 @@ func (in *intake) check(ctx context.Context, d *store.Draft) (err error) {
 	case in.kind == artifact.Mod && hasRecord:
 		in.data, err = checkMod(d, in.man)
 	case in.kind == artifact.Mod:
-		in.data, err = checkNewMod(d)
+		err = in.checkNewMod(d)
 	case in.kind == artifact.Info:
 		err = in.checkInfo(d)
 	}

@@ -1,6 +1,7 @@
 package gate
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -53,7 +54,11 @@ func (g *Gate) ingestPrivate(ctx context.Context, mv module.Version, o Options) 
 	// be published in the same commit.
 	zip.siblings = []*intake{mod}
 	zip.yieldsToPull = !g.config.Private.IsFromGit(mv.Path)
+	mod.mayBeCut = !g.config.Private.IsFromGit(mv.Path)
 	noZipErr, err := g.fetchPrivate(artifact.WithPin(ctx), zip, mod, info)
+	if noZipErr != nil {
+		err = cmp.Or(err, mod.syntaxErr)
+	}
 	if err != nil {
 		err = retry.ExplainTimeout(ctx, g.log, "the source of this module", err)
 		if errors.Is(err, artifact.ErrVerification) {
@@ -199,7 +204,8 @@ func (in *intake) computeRecord(ctx context.Context, d *store.Draft) error {
 	// import, in.siblings is empty and this check is skipped. The importer compares the two go.mod
 	// files itself, and accepts a mismatch if the operator's go.sum confirms the file.
 	if len(in.siblings) > 0 {
-		if err := in.checkModNotTruncated(ctx, d, in.siblings[0].data); err != nil {
+		mod := in.siblings[0]
+		if err := cmp.Or(in.checkModNotTruncated(ctx, d, mod.data), mod.syntaxErr); err != nil {
 			return err
 		}
 	}
@@ -266,10 +272,15 @@ func CheckNewMod(b []byte) error {
 		"its go.mod is invalid: "+cause+"; the module's author must fix it, and release a new version")
 }
 
-func checkNewMod(d *store.Draft) ([]byte, error) {
-	b, err := readDraft(d)
-	if err != nil {
-		return nil, err
+func (in *intake) checkNewMod(d *store.Draft) (err error) {
+	if in.data, err = readDraft(d); err != nil {
+		return err
 	}
-	return b, CheckNewMod(b)
+
+	err = CheckNewMod(in.data)
+	if in.mayBeCut && errors.Is(err, artifact.ErrInvalidMod) {
+		in.syntaxErr = err
+		return nil
+	}
+	return err
 }
