@@ -64,6 +64,7 @@ func TestMoves(t *testing.T) {
 		"room#other-copies":   "policy#other-copies",
 		"own-sumdb#faults":    "checksum-database#faults",
 		"monitoring#problems": "reference-monitoring#problems",
+		"limits#edges":        "reference-limits#edges",
 	} {
 		if got := arrival(link); got != want {
 			t.Errorf("%s leads to %s, want %s", link, got, want)

@@ -114,6 +114,10 @@ func TestSearchAnswersQuestions(t *testing.T) {
 		"company CA":                   "install#trust-a-company-ca",
 		"GitLab subgroups":             "private-modules#gitlab-subgroups",
 
+		"Renovate userAgent":    "reference-limits#developer-tools",
+		"conditional writes":    "reference-limits#conditional-writes",
+		"push more than 3 tags": "limits#common-limits",
+
 		"blacklist":    "policy#allowlist-and-denylist",
 		"whitelisting": "policy#allowlist-and-denylist",
 		"prewarm":      "clients-and-balancers#warm-the-mirror",
