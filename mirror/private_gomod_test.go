@@ -65,7 +65,7 @@ func TestTypoInPrivateModRaisesNoAlarm(t *testing.T) {
 		for _, n := range c.nodes {
 			for _, k := range kinds {
 				body := n.want(secretPath+"v1.0.0."+k.String(), 403, "go.mod:3: ").body
-				if !strings.Contains(body, "release a new version") || strings.Contains(body, "try again") {
+				if !strings.Contains(body, "release a new version") || strings.Contains(body, "try again") || strings.Contains(body, "operator") {
 					t.Errorf("got %q, want advice to release a new version, and none to retry", body)
 				}
 			}

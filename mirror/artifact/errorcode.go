@@ -18,6 +18,7 @@ var errorCodes = map[string]error{
 	"content":        ErrContentRefused,
 	"elsewhere":      ErrAbsentElsewhere,
 	"firewalled":     ErrFirewalled,
+	"invalid-mod":    ErrInvalidMod,
 	"may-have-moved": ErrMayHaveMoved,
 	"no-zip":         ErrNoZip,
 	"package":        ErrPackageOfParent,
@@ -50,6 +51,9 @@ func CodesOf(err error) string {
 func WithCodes(err error, header http.Header) error {
 	if IsFailure(err) && (Absence{Codes: header.Get(CodeHeader)}).Is(ErrMayHaveMoved) {
 		return MayHaveMoved(err)
+	}
+	if errors.Is(err, ErrPolicy) && (Absence{Codes: header.Get(CodeHeader)}).Is(ErrInvalidMod) {
+		return WithText(ErrInvalidMod, err.Error())
 	}
 	if !IsAbsent(err) {
 		return err
