@@ -3,6 +3,7 @@ package mirror
 import (
 	"context"
 	"net/http"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -137,6 +138,49 @@ func TestVersionOfFormerPackageIsCheckedWhenStored(t *testing.T) {
 		g.want(utilZip, 200, "PK")
 
 		h.set(failWith(artifact.ErrUnavailable))
+		g.wantUtil("", 404)
+	})
+}
+
+// Edges learn only of changed listings.
+func TestFormerModuleChangesAListingWithoutVersions(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := &nestedHost{}
+		c := newCluster(t, 3, h.install)
+		c.up.Add(utilPath + "@v0.1.0\n-- a.go --\n")
+		n := c.nodes[0]
+		n.want(utilZip, 200, "PK")
+		n.wantUtil("v0.1.0\n", 200)
+		h.set(failWith(artifact.NotExist("missing go.mod")))
+		n.wantUtil("v0.1.0\n", 200)
+
+		h.set(failWith(artifact.ErrPackageOfParent))
+		before := len(c.log)
+		n.wantUtil("", 404)
+		synctest.Wait()
+
+		if !slices.ContainsFunc(c.log[before:], func(e entry) bool { return e.listing != nil && e.listing.Latest != nil }) {
+			t.Error("the listing has not changed")
+		}
+		if l, err := n.index.Listing(t.Context(), utilPath); err != nil || l.Latest != nil {
+			t.Errorf("the listing has the @latest %s, want none: %v", l.Latest, err)
+		}
+	})
+}
+
+func TestFormerModuleIsNotOfferedAfterAnImport(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := &nestedHost{}
+		g := newRig(t, h.install)
+		g.up.Add(utilPath + "@v0.1.0\n-- a.go --\n")
+		g.wantUtil("v0.1.0\n", 200)
+		h.set(failWith(artifact.ErrPackageOfParent))
+		g.wantUtil("", 404)
+
+		h.set(failWith(artifact.ErrUnavailable))
+		if err := g.resolver.ImportListing(t.Context(), utilPath, nil, []byte(`{"Version":"v0.1.0"}`), time.Now()); err != nil {
+			t.Fatal(err)
+		}
 		g.wantUtil("", 404)
 	})
 }

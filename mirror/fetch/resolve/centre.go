@@ -75,7 +75,9 @@ func (r *Resolver) storeListing(ctx context.Context, path string, list, latest [
 		if l.Latest, err = parseResolved(latest, path); err != nil {
 			return err
 		}
-		r.MarkPackage(ctx, path, "")
+		if r.config.IsEdge || r.IsOffline() { // other mirrors get @latest from git
+			r.MarkPackage(ctx, path, "")
+		}
 	}
 	return r.Index.PublishListing(ctx, l)
 }

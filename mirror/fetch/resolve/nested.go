@@ -63,10 +63,35 @@ func (r *Resolver) MarkPackage(ctx context.Context, path, codes string) {
 	response := artifact.Response{ID: q.id(), At: time.Now(), Body: []byte(codes), Needed: true}
 	r.responses.note(q, response)
 
-	// The listing changes next. Edges then request their briefing, from any node.
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	// Edges request their briefing from any node, so the mark must be committed before they are told.
+	commitCtx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	_ = r.Index.PublishResponses(ctx, []artifact.Response{response}) // otherwise the next batch commits it
+	if err := r.Index.PublishResponses(commitCtx, []artifact.Response{response}); err != nil {
+		return // the next batch commits it
+	}
+	if codes != "" && !r.config.IsEdge {
+		r.announceMark(ctx, path)
+	}
+}
+
+// announceMark makes edges request a new briefing. Only a changed listing does that, and one that
+// already says "no module" would not change. So it gets the stored @latest, and loses it again.
+func (r *Resolver) announceMark(ctx context.Context, path string) {
+	if !r.isListedAsNoModule(ctx, path) {
+		return // the caller removes its @latest
+	}
+
+	stored, err := r.latest.fromHeld(ctx, path)
+	if err != nil {
+		return // no edge can have a version to offer
+	}
+
+	l := artifact.Listing{Path: path, Latest: stored.answer.Body, LatestAt: r.expiredTime()}
+	if err := r.Index.PublishListing(ctx, l); err != nil {
+		r.config.Log.Info("cannot store a list in the catalog", "module", path, "err", err)
+		return
+	}
+	r.noModules.publish(ctx, path, artifact.OpLatest)
 }
 
 // updatePackageMark takes the result of a request for @latest. It returns the error to continue with.
