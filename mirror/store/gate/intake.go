@@ -149,7 +149,9 @@ func (in *intake) receive(ctx context.Context, d *store.Draft, body io.Reader, s
 	err := download(d, Paced(ctx, body, in.options.Pace), size, in.kind)
 	if err == nil && in.kind == artifact.Zip && in.want.IsZero() {
 		// If checking the zip would take too much memory, reject it before it is sent to any peer.
+		checking := trace.Begin(ctx, trace.Verify)
 		err = artifact.CheckZipMemory(d, d.Size())
+		checking.End()
 	}
 
 	if artifact.IsBadData(err) {
