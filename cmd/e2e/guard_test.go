@@ -363,7 +363,7 @@ func guardRows() map[string][]guardRow {
 		"/v1/setup":       {{url: "/v1/setup", want: wantValidOrNoLogin}},
 
 		"/admin":  adminRows("/admin")[:1],
-		"/admin/": {adminRows("/admin/audit")[0], adminRows("/admin/waivers/approve")[1]},
+		"/admin/": {adminRows("/admin/audit")[0], adminRows("/admin/requests")[0], adminRows("/admin/waivers/approve")[1]},
 		"/refused/": {{url: "/refused/{path}@{version}", want: wantRight},
 			{method: "POST", url: "/refused/{path}@{version}", want: func(st guardState, reader string) int {
 				if isLoggedIn(reader) && st.refusal == "was removed" {
@@ -394,6 +394,7 @@ func guardRows() map[string][]guardRow {
 		"/v1/blocks":        adminRows("/v1/blocks")[:1],
 		"/v1/cluster":       adminRows("/v1/cluster")[:1],
 		"/v1/audit":         adminRows("/v1/audit")[:1],
+		"/v1/requests":      adminRows("/v1/requests")[:1],
 		"/v1/scrub":         adminRows("/v1/scrub"),
 		"/v1/gc":            adminRows("/v1/gc")[1:],
 		"/v1/signing-key":   adminRows("/v1/signing-key")[1:],

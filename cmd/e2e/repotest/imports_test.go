@@ -30,7 +30,7 @@ var layers = map[string]string{
 	"cmd/internal":                  "cli > server > feature > client > api > config",
 	"cmd/internal/cli":              ". > doctor setup dist pack > help",
 	"cmd/internal/server":           ". > membership > listener apiport debug",
-	"cmd/internal/feature":          "website > ownsumdb policy > bundle ledger > " + basicFeatures,
+	"cmd/internal/feature":          "website > ownsumdb policy requests > bundle ledger > " + basicFeatures,
 	"cmd/internal/feature/bundle":   "export receive > .",
 	"cmd/internal/feature/importer": ". > source",
 	"cmd/internal/feature/signin":   ". > account",

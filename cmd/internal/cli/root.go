@@ -57,8 +57,9 @@ Exit codes:
 		}
 		root.AddCommand(commands...)
 	}
-	group("Running a mirror", serveCommand(build), statusCommand(), doctorCommand(build), configCommand(build),
-		reloadCommand(), clusterCommand(), edgeCommand(build), followCommand(build), sumDBCommand(), debugCommand())
+	group("Running a mirror", serveCommand(build), statusCommand(), requestsCommand(), doctorCommand(build),
+		configCommand(build), reloadCommand(), clusterCommand(), edgeCommand(build), followCommand(build),
+		sumDBCommand(), debugCommand())
 	group("Setting up a mirror", initCommand(), installCommand(build))
 	group("For developers", loginCommand(), logoutCommand(), whoamiCommand(), warmCommand(),
 		publishCommand(), proveCommand(), whoCommand(), affectedCommand())

@@ -18,6 +18,7 @@ import (
 	"modmirror/cmd/internal/feature/ledger"
 	"modmirror/cmd/internal/feature/policy"
 	"modmirror/cmd/internal/feature/removal"
+	"modmirror/cmd/internal/feature/requests"
 	"modmirror/cmd/internal/feature/signin"
 	"modmirror/cmd/internal/feature/upload"
 	"modmirror/cmd/internal/feature/website"
@@ -81,6 +82,14 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 
 	operator := operator{n}
 	inventory := ledger.Inventory{Ledger: n.ledger, Stored: n.replica.Catalog.ManifestsAfter, Licences: n.modules.Licences}
+	requestLists := requests.New(requests.Config{
+		List:         n.requests,
+		Recorder:     n.rules.recorder,
+		Now:          n.members.Now,
+		Restarted:    n.replica.Registration.Self().Starts > 1 || !n.replica.Registration.Counted(),
+		HidesClients: n.config.Ledger.Keep == 0,
+		IsEdge:       !n.role.isPrimary,
+	})
 	waivers := policy.Waivers{Policies: n.policy, Mirror: m}
 	tokens := signin.Tokens{
 		Raft:    n.cluster.Raft,
@@ -243,6 +252,7 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 		// of the cluster.
 		handle(api.ShowCluster, atEdge, operator.cluster),
 		handle(api.ListAudit, atEdge, operator.audit),
+		handle(api.ListRequests, atEdge, requestLists.List),
 		handle(api.ShowScrub, atEdge, operator.scrubReport),
 		handle(api.Scrub, atEdge, operator.scrub),
 		handle(api.CollectGarbage, atEdge, operator.collectGarbage),
@@ -288,6 +298,7 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 		handle(api.NoteBackup, atFullEdge, n.website.Usage.NoteBackup),
 		handle(website.PeerUsage, atFullEdge, n.website.Usage.AnswerPeer),
 		handle(ledger.PeerLedger, atFullEdge, n.ledger.AnswerPeer),
+		handle(requests.PeerRequests, atFullEdge, requestLists.AnswerPeer),
 		handleHTTP(advisories.PeerFeed.Spec, atFullEdge, stream(n.rules.feeds.Send)),
 	}
 }

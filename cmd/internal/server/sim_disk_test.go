@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -38,6 +39,8 @@ type simDisk struct {
 	full    bool                  // there is no space
 	failing error                 // the next fsync fails with this, once
 	slow    time.Duration         // extra time of an fsync
+
+	nextRead atomic.Int64 // how long the next read of a download takes
 
 	logFault simLogFault // the injected fault for writes of the log and the catalog
 	logUntil time.Time   // when logFault ends
@@ -392,6 +395,11 @@ func (f *simFile) Write(p []byte) (n int, err error) {
 		n, _ = f.File.Write(p[:len(p)/2]) // a disk that fills up accepts a part
 	}
 	return n, err
+}
+
+func (f *simFile) ReadAt(p []byte, off int64) (int, error) {
+	time.Sleep(time.Duration(f.m.d.nextRead.Swap(0)))
+	return f.File.ReadAt(p, off)
 }
 
 func (f *simFile) Sync() error {

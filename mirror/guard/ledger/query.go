@@ -56,7 +56,8 @@ func (q Query) matcher() (func(module.Version) bool, error) {
 	return s.Contains, err
 }
 
-func (q Query) selectsClient(client string) bool {
+// SelectsClient reports whether q.Client matches the name or address of a client.
+func (q Query) SelectsClient(client string) bool {
 	if q.Client == "" {
 		return true
 	}
@@ -264,7 +265,7 @@ func (l *Ledger) visitOwnRows(q Query, wanted func(module.Version) bool, visit f
 				// An edge's ledger stores each client as "INSTANCE CLIENT".
 				instance, e.client, _ = strings.Cut(e.client, " ")
 			}
-			if q.selectsClient(e.client) && wanted(e.mod) {
+			if q.SelectsClient(e.client) && wanted(e.mod) {
 				r := e.row()
 				r.Edge, r.Instance = l.edge, instance
 				visit(r)

@@ -33,6 +33,7 @@ var commandGuesses = []guess{
 	{"accept grant", []string{"approve"}},
 	{"upload push", []string{"publish"}},
 	{"signin auth", []string{"login"}},
+	{"trace traces slow", []string{"requests"}},
 	{"log logs", []string{"audit", "history"}},
 }
 

@@ -163,29 +163,37 @@ func (s *Recorder) takeQuerySlot(ctx context.Context) (release func(), _ error) 
 func (s *Recorder) queryEach(
 	ctx context.Context, edgeServer *centre.Server, query func(peer.Member) (ledger.Answer, error),
 ) []ledger.Answer {
-	nodes := append([]peer.Member{{Name: s.config.Node}}, s.config.Members.Others()...)
-	answers := make([]ledger.Answer, len(nodes))
+	var edgeAnswer ledger.Answer
 	var g sync.WaitGroup
-	for i, m := range nodes {
-		g.Go(func() {
-			a, err := query(m)
-			if err != nil {
-				warning := "no response, so its rows are missing: " + artifact.PublicText(err, maxErrorText)
-				a = ledger.Answer{Warnings: []string{warning}}
-			}
-			for j, w := range a.Warnings {
-				a.Warnings[j] = fmt.Sprintf("node %s: %s", cmp.Or(m.Name, cluster.ShortID(m.ID)), w)
-			}
-			answers[i] = a
-		})
+	if edgeServer != nil {
+		g.Go(func() { edgeAnswer.Warnings = edgeServer.Warnings(ctx) })
 	}
 
-	var edgeAnswer ledger.Answer
-	if edgeServer != nil {
-		edgeAnswer.Warnings = edgeServer.Warnings(ctx)
-	}
+	answers := Gather(s, func(m peer.Member) ledger.Answer {
+		a, err := query(m)
+		if err != nil {
+			warning := "no response, so its rows are missing: " + artifact.PublicText(err, maxErrorText)
+			a = ledger.Answer{Warnings: []string{warning}}
+		}
+		for j, w := range a.Warnings {
+			a.Warnings[j] = fmt.Sprintf("node %s: %s", cmp.Or(m.Name, cluster.ShortID(m.ID)), w)
+		}
+		return a
+	})
 	g.Wait()
 	return append(answers, edgeAnswer)
+}
+
+// Gather calls query for all nodes at once. This node comes first, and has no ID.
+func Gather[R any](s *Recorder, query func(peer.Member) R) []R {
+	nodes := append([]peer.Member{{Name: s.config.Node}}, s.config.Members.Others()...)
+	results := make([]R, len(nodes))
+	var g sync.WaitGroup
+	for i, m := range nodes {
+		g.Go(func() { results[i] = query(m) })
+	}
+	g.Wait()
+	return results
 }
 
 func memoize(keep func(module.Version) bool) func(module.Version) bool {
@@ -220,20 +228,26 @@ func (s *Recorder) rowsOf(ctx context.Context, m peer.Member, q ledger.Query,
 }
 
 // queryNode sends q to the node m. If m.ID is empty, it queries this node's ledger directly.
-func (s *Recorder) queryNode(ctx context.Context, m peer.Member, q nodeQuery) (a nodeAnswer, err error) {
+func (s *Recorder) queryNode(ctx context.Context, m peer.Member, q nodeQuery) (nodeAnswer, error) {
+	q.Now = s.config.Members.Now()
+	return QueryNode(ctx, s, m, PeerLedger, q, s.queryLocal)
+}
+
+// QueryNode sends q to a node of [Gather], with a timeout. For this node, it calls local instead.
+func QueryNode[Q, R any](ctx context.Context, s *Recorder, m peer.Member, e api.Endpoint[Q, R], q Q,
+	local func(context.Context, Q) (R, error)) (a R, err error) {
 	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
 	defer cancel()
 
-	q.Now = s.config.Members.Now()
 	if m.ID == "" {
-		return s.queryLocal(ctx, q)
+		return local(ctx, q)
 	}
 
 	b, err := json.Marshal(q)
 	if err != nil {
 		return a, err
 	}
-	body, err := s.send(ctx, m, peer.Request{Method: PeerLedger.Method, Path: PeerLedger.Path, Body: bytes.NewReader(b)})
+	body, err := s.send(ctx, m, peer.Request{Method: e.Method, Path: e.Path, Body: bytes.NewReader(b)})
 	if err != nil {
 		return a, err
 	}

@@ -35,7 +35,7 @@ func ReadOrigin(h http.Header) (o Origin) {
 		o = Origin{ID: p[3:35], Trace: p[3:35], Parent: p[36:52], Sampled: flags&1 != 0}
 	}
 
-	if v := h[IDHeader]; len(v) == 1 && isValidID(v[0]) {
+	if v := h[IDHeader]; len(v) == 1 && IsValidID(v[0]) {
 		o.ID = v[0]
 	}
 	if o.ID == "" {
@@ -53,8 +53,8 @@ func (o Origin) TraceID() string {
 	return hex.EncodeToString(sum[:16])
 }
 
-// isValidID reports whether s consists of 1 to 64 letters, digits, dots, dashes and underscores.
-func isValidID(s string) bool {
+// IsValidID reports whether s consists of 1 to 64 letters, digits, dots, dashes and underscores.
+func IsValidID(s string) bool {
 	const valid = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789.-_"
 	return s != "" && len(s) <= 64 && strings.TrimLeft(s, valid) == ""
 }

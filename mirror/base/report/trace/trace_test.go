@@ -217,7 +217,7 @@ func TestRequestIDComesFromHeaderOrTraceparent(t *testing.T) {
 		}
 	}
 
-	if a, b := ReadOrigin(nil), ReadOrigin(nil); a.ID == b.ID || !isValidID(a.ID) {
+	if a, b := ReadOrigin(nil), ReadOrigin(nil); a.ID == b.ID || !IsValidID(a.ID) {
 		t.Errorf("new ids are %q and %q, want two valid ones", a.ID, b.ID)
 	}
 }

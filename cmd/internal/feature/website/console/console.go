@@ -83,6 +83,7 @@ var tabs = []tab{
 	{"removals", "Removals", showRemovals, map[string]func(*pageState) error{"change": changeRemoval}},
 	{"ledger", "Downloads", showLedger, nil},
 	{"affected", "Affected", showAffected, nil},
+	{"requests", "Requests", showRequests, nil},
 	{"audit", "Audit", showAudit, nil},
 }
 

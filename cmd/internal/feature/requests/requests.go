@@ -1,0 +1,205 @@
+// Package requests joins the slow, failed and running requests of all nodes, for modmirror requests
+// and its admin page. Package report/requests keeps those of one node.
+//
+// A query first gets the matching requests from each node. It then asks the nodes for which these
+// have waited what they did meanwhile. That work may belong to another client or to a prefetch, so
+// only the id of the call selects it.
+package requests
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/feature/ledger"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/report/requests"
+	"modmirror/mirror/base/report/trace"
+	"modmirror/mirror/base/task"
+	"modmirror/replicate/peer"
+)
+
+const (
+	maxRequests  = 2000 // in one response
+	maxHops      = 3    // an owner may wait for a further node
+	maxQueries   = 2    // at a time, because each holds the responses of all nodes in memory
+	maxErrorText = 200
+	timeLayout   = "2006-01-02 15:04:05 UTC"
+)
+
+// Config configures a [Server].
+type Config struct {
+	List     *requests.List
+	Recorder *ledger.Recorder // reaches the other nodes
+	Now      func() time.Time // the cluster time
+
+	Restarted    bool // the node has run before, and has lost the list of that run
+	HidesClients bool
+	IsEdge       bool
+}
+
+// Server answers queries about requests.
+type Server struct {
+	config  Config
+	queries task.Semaphore
+}
+
+// New returns a Server.
+func New(c Config) *Server { return &Server{config: c, queries: make(task.Semaphore, maxQueries)} }
+
+// row is a request with the name of the node that has served it.
+type row struct {
+	requests.Entry
+	node string
+}
+
+// nodeResult is the response of one node, or the reason why there is none.
+type nodeResult struct {
+	nodeAnswer
+	node string
+	err  error
+}
+
+// List implements [api.ListRequests].
+func (s *Server) List(r api.Request, q api.RequestQuery) (api.RequestList, error) {
+	ctx, now := r.Context(), s.config.Now()
+	f, err := q.Filter(now)
+	if err != nil {
+		return api.RequestList{}, artifact.BadRequest("%v", err)
+	}
+	if !s.queries.Acquire(ctx) {
+		return api.RequestList{}, ctx.Err()
+	}
+	defer s.queries.Release()
+
+	results := ledger.Gather(s.config.Recorder, func(m peer.Member) nodeResult {
+		return s.queryNode(ctx, m, nodeQuery{RequestFilter: f})
+	})
+	rows, isCut := merge(results)
+	results = append(results, s.explain(ctx, rows, results)...)
+
+	list := newList(f, rows)
+	if f.ID != "" && len(rows) > 0 {
+		f.Since = rows[0].Start // earlier losses do not concern this id
+	}
+	list.Warnings = warnings(f, now, results)
+	if isCut {
+		list.Warnings = append(list.Warnings, fmt.Sprintf(
+			"more than %d requests match, so the oldest are left out; select a client or a shorter period", maxRequests))
+	}
+	if s.config.IsEdge {
+		list.Notes = []string{"this edge lists only its own requests; for the details of a step at the primary mirror, " +
+			"run modmirror requests --id ID there"}
+	}
+	return list, ctx.Err()
+}
+
+// queryNode returns a node's response, with its times corrected to this node's cluster time.
+func (s *Server) queryNode(ctx context.Context, m peer.Member, q nodeQuery) nodeResult {
+	q.Now = s.config.Now()
+	sent := time.Now()
+	a, err := ledger.QueryNode(ctx, s.config.Recorder, m, PeerRequests, q, s.queryLocal)
+
+	// The node has taken q.Now for the present. Its own clock tells how long the query was under
+	// way, and the round trip limits the error of a wrong clock.
+	delay := min(max(a.Now.Sub(q.Now), 0), time.Since(sent))
+	for i := range a.Entries {
+		a.Entries[i].Start = a.Entries[i].Start.Add(delay)
+	}
+	return nodeResult{nodeAnswer: a, node: m.Name, err: err}
+}
+
+// merge returns the newest requests of all nodes, oldest first. It leaves out the requests between
+// nodes, unless an id matches nothing else, like that of a prefetch.
+func merge(results []nodeResult) (rows []row, isCut bool) {
+	for _, r := range results {
+		isCut = isCut || r.IsCut
+		for _, e := range r.Entries {
+			rows = append(rows, row{e, r.node})
+		}
+	}
+	if slices.ContainsFunc(rows, func(r row) bool { return r.For == "" }) {
+		rows = slices.DeleteFunc(rows, func(r row) bool { return r.For != "" })
+	}
+
+	slices.SortStableFunc(rows, func(a, b row) int { return a.Start.Compare(b.Start) })
+	return rows[max(len(rows)-maxRequests, 0):], isCut || len(rows) > maxRequests
+}
+
+// explain replaces each wait for another node with the steps of that node, if it has kept them. It
+// returns the results of the nodes that respond no longer.
+func (s *Server) explain(ctx context.Context, rows []row, earlier []nodeResult) (failed []nodeResult) {
+	responds := map[string]bool{}
+	for _, r := range earlier {
+		responds[r.node] = r.err == nil
+	}
+
+	asked, found := map[string]bool{}, map[string][]trace.Step{} // by call
+	for range maxHops {
+		calls := map[string][]string{} // by node
+		for _, r := range rows {
+			for _, step := range r.Steps {
+				if step.Call != "" && responds[step.Node] && !asked[step.Call] {
+					calls[step.Node], asked[step.Call] = append(calls[step.Node], step.Call), true
+				}
+			}
+		}
+
+		results := ledger.Gather(s.config.Recorder, func(m peer.Member) nodeResult {
+			if len(calls[m.Name]) == 0 {
+				return nodeResult{}
+			}
+			return s.queryNode(ctx, m, nodeQuery{Calls: calls[m.Name]})
+		})
+
+		for _, r := range results {
+			if r.err != nil {
+				failed, responds[r.node] = append(failed, r), false
+			}
+			for _, e := range r.Entries {
+				if e.Running && len(e.Steps) > 0 {
+					e.Steps[len(e.Steps)-1].Took += requests.Keep // the open step covers the rest of the wait
+				}
+				found[e.Parent] = e.Steps
+			}
+		}
+
+		for i, r := range rows {
+			rows[i].Steps = nil
+			for _, step := range r.Steps {
+				rows[i].Steps = append(rows[i].Steps, step.Explain(found[step.Call])...)
+			}
+		}
+	}
+	return failed
+}
+
+// warnings says which requests of a period may be missing.
+func warnings(f api.RequestFilter, now time.Time, results []nodeResult) (all []string) {
+	expiry, hasExpired := now.Add(-requests.Keep), false
+	for _, r := range results {
+		warn := func(format string, args ...any) { all = append(all, "node "+r.node+fmt.Sprintf(format, args...)) }
+		if r.err != nil {
+			warn(" is missing from the result: %s", artifact.PublicText(r.err, maxErrorText))
+			continue
+		}
+
+		hasExpired = hasExpired || r.Started.Before(expiry)
+		if r.Restarted && r.Started.After(f.Since) && r.Started.After(expiry) {
+			warn(" restarted at %s, so its earlier requests are missing", r.Started.Format(timeLayout))
+		}
+		if r.Displaced.After(f.Since) {
+			warn(" had no room for all requests, so some up to %s are missing", r.Displaced.Format(timeLayout))
+		}
+		if r.HidesClients && f.Client != "" {
+			warn(" has --ledger-keep 0 and names no clients, so its requests are missing; select no client")
+		}
+	}
+
+	if hasExpired && f.Since.Before(expiry) {
+		all = append(all, "nodes keep requests for 24 hours, so those before "+expiry.Format(timeLayout)+" are missing")
+	}
+	return all
+}

@@ -1,0 +1,47 @@
+package console
+
+import (
+	"slices"
+
+	"modmirror/cmd/internal/api"
+)
+
+// requestsPage holds the data for the "requests" template.
+type requestsPage struct {
+	api.RequestList // newest first
+	Summary         string
+}
+
+func showRequests(v *pageState) error {
+	q := api.ListRequests.QueryFrom(v.field)
+	list, err := call(v, api.ListRequests, q)
+	if err != nil {
+		return err
+	}
+
+	v.warn(list.Warnings)
+	page := requestsPage{RequestList: list, Summary: list.Summary(q)}
+	slices.Reverse(page.Requests)
+	page.Requests = firstRows(v, page.Requests, "requests")
+	v.Data = page
+	return nil
+}
+
+// barPart is a step's place in a bar, in percent of the bar's width.
+type barPart struct {
+	api.RequestStep
+	X, Width float64
+}
+
+// Bar lays out steps that took the given number of seconds in all.
+func (requestsPage) Bar(steps []api.RequestStep, seconds float64) (parts []barPart) {
+	var x float64
+	for _, s := range steps {
+		width := 100 * s.Seconds / max(seconds, s.Seconds)
+		if width >= 0.2 { // a narrower part would be invisible
+			parts = append(parts, barPart{s, x, width})
+		}
+		x += width
+	}
+	return parts
+}
