@@ -105,6 +105,7 @@ type ListedRequest struct {
 	Path    string        `json:"path"`
 	Status  int           `json:"status,omitempty"`
 	Failed  bool          `json:"failed,omitempty"`
+	Retried bool          `json:"retried,omitempty"` // it has failed, but a later request with its id and path is listed
 	Running bool          `json:"running,omitempty"`
 	Error   string        `json:"error,omitempty"`
 	Steps   []RequestStep `json:"steps"`
@@ -149,6 +150,8 @@ func (r ListedRequest) Outcome() string {
 	switch {
 	case r.Running && len(r.Steps) > 0:
 		return "running: " + r.Steps[len(r.Steps)-1].Name()
+	case r.Retried:
+		return "retried"
 	case r.For != "" && r.Failed:
 		return "failed"
 	case r.For != "":

@@ -3,6 +3,7 @@
 package server
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"math"
@@ -237,9 +238,10 @@ func TestRequestsAreSelectedAndSummedUp(t *testing.T) {
 		} {
 			s.wantList(s.a3, q, sums)
 		}
-		for _, q := range []api.RequestQuery{{Client: "ops"}, {Since: "10s"}, {At: "10m ago"}, {ID: "zip"}, {ID: "quick-404"}} {
+		for _, q := range []api.RequestQuery{{Client: "ops"}, {Since: "10s"}, {ID: "zip"}, {ID: "quick-404"}} {
 			s.wantList(s.a3, q, "in 0 requests")
 		}
+		s.wantList(s.a3, api.RequestQuery{At: "1h ago"}, "in 0 requests", "has run only since", "has run only since", "has run only since")
 
 		admin := s.adminAt(s.a1)
 		admin.want(http.StatusOK, "GET /admin/requests?client="+laptopIP, "", sums, "token ci", `<rect class="step-sumdb"`, "?id=zip-3")
@@ -275,16 +277,38 @@ func TestMissingRequestsAreNamed(t *testing.T) {
 		s.wantList(s.a1, api.RequestQuery{Since: "30s"}, "in 0 requests")
 
 		s.getAs("later", s.a1, zipPath(s.ownedBy(s.a3, kib).Version))
-		s.wantList(s.a1, api.RequestQuery{ID: "later"}, "upstream 8s (a3 8s)")
+		s.wantList(s.a1, api.RequestQuery{ID: "later"}, "upstream 8s (a3 8s)", "node a3 restarted at")
+		s.wantList(s.a1, api.RequestQuery{ID: "later", Since: "30s"}, "upstream 8s (a3 8s)")
 		s.wantList(s.a1, api.RequestQuery{ID: "unknown"}, "in 0 requests", "node a3 restarted at")
 
-		for range requests.MaxBytes / 640 {
-			r := s.a1.serving().n.requests.Begin(trace.Origin{ID: "noise"}, requests.Arrival{Start: time.Now(), Address: "192.0.2.9"})
+		for i := range requests.MaxBytes / 640 {
+			r := s.a1.serving().n.requests.Begin(trace.Origin{ID: fmt.Sprint("noise-", i)}, requests.Arrival{Start: time.Now(), Address: "192.0.2.9"})
 			r.End("/<i>", requests.Result{Status: http.StatusForbidden, Failed: true, Err: "<i>"})
 		}
 		s.wantList(s.a2, api.RequestQuery{Since: "30s"}, "in 2000 requests, 2000 failed", "node a1 had no room", "more than 2000")
 		s.wantList(s.a2, api.RequestQuery{Since: "30s", Client: "ci"}, "in 1 request", unnamed)
 		s.adminAt(s.a1).want(http.StatusOK, "GET /admin/requests", "", "500 of 2000", "node a1 had no room", "/<i>")
+	})
+}
+
+func TestAbandonedTryIsNoFailure(t *testing.T) {
+	withRequestSite(t, "", func(s *requestSite) {
+		s.delayed.Store(new(".zip"))
+		path := zipPath(s.ownedBy(s.a3, kib).Version)
+
+		ctx, cancel := context.WithTimeout(s.t.Context(), upstreamDelay/2)
+		defer cancel()
+		r, err := http.NewRequestWithContext(ctx, http.MethodGet, urlOf(s.a1)+path, nil)
+		s.must(err)
+		r.Header.Set(trace.IDHeader, "balanced")
+		s.send(r)
+		s.getAs("balanced", s.a2, path)
+		time.Sleep(time.Second) // until a2 has named the client
+
+		list := s.wantList(s.a3, api.RequestQuery{ID: "balanced"}, "in 2 requests, 0 failed")
+		if len(list.Requests) > 0 && list.Requests[0].Outcome() != "retried" {
+			s.t.Errorf("the first try is %q, want retried", list.Requests[0].Outcome())
+		}
 	})
 }
 

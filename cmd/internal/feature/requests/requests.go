@@ -22,10 +22,12 @@ import (
 )
 
 const (
-	maxRequests  = 2000 // in one response
-	maxHops      = 3    // an owner may wait for a further node
-	maxQueries   = 2    // at a time, because each holds the responses of all nodes in memory
+	maxRequests  = 2000             // in one response
+	maxHops      = 3                // an owner may wait for a further node
+	maxQueries   = 2                // at a time, because each holds the responses of all nodes in memory
+	queryWait    = 16 * time.Second // for one of these slots
 	maxErrorText = 200
+	longBuild    = time.Hour
 	timeLayout   = "2006-01-02 15:04:05 UTC"
 )
 
@@ -69,8 +71,11 @@ func (s *Server) List(r api.Request, q api.RequestQuery) (api.RequestList, error
 	if err != nil {
 		return api.RequestList{}, artifact.BadRequest("%v", err)
 	}
-	if !s.queries.Acquire(ctx) {
-		return api.RequestList{}, ctx.Err()
+
+	waitCtx, cancel := context.WithTimeout(ctx, queryWait)
+	defer cancel()
+	if !s.queries.Acquire(waitCtx) {
+		return api.RequestList{}, fmt.Errorf("other queries for requests are running: %w", artifact.ErrUnavailable)
 	}
 	defer s.queries.Release()
 
@@ -81,8 +86,8 @@ func (s *Server) List(r api.Request, q api.RequestQuery) (api.RequestList, error
 	results = append(results, s.explain(ctx, rows, results)...)
 
 	list := newList(f, rows)
-	if f.ID != "" && len(rows) > 0 {
-		f.Since = rows[0].Start // earlier losses do not concern this id
+	if f.ID != "" && len(rows) > 0 && rows[0].Start.Sub(f.Since) > longBuild {
+		f.Since = rows[0].Start.Add(-longBuild) // a whole build may share the id, but earlier losses do not concern it
 	}
 	list.Warnings = warnings(f, now, results)
 	if isCut {
@@ -90,8 +95,8 @@ func (s *Server) List(r api.Request, q api.RequestQuery) (api.RequestList, error
 			"more than %d requests match, so the oldest are left out; select a client or a shorter period", maxRequests))
 	}
 	if s.config.IsEdge {
-		list.Notes = []string{"this edge lists only its own requests; for the details of a step at the primary mirror, " +
-			"run modmirror requests --id ID there"}
+		list.Notes = []string{"this edge lists only its own requests, since " + results[0].Started.Format(timeLayout) +
+			"; for the details of a step at the primary mirror, run modmirror requests --id ID there"}
 	}
 	return list, ctx.Err()
 }
@@ -189,6 +194,10 @@ func warnings(f api.RequestFilter, now time.Time, results []nodeResult) (all []s
 		hasExpired = hasExpired || r.Started.Before(expiry)
 		if r.Restarted && r.Started.After(f.Since) && r.Started.After(expiry) {
 			warn(" restarted at %s, so its earlier requests are missing", r.Started.Format(timeLayout))
+		}
+		if !r.Restarted && r.Started.After(f.Until) { // such as a replaced pod
+			warn(" has run only since %s; if it has replaced a node, that node's requests are missing",
+				r.Started.Format(timeLayout))
 		}
 		if r.Displaced.After(f.Since) {
 			warn(" had no room for all requests, so some up to %s are missing", r.Displaced.Format(timeLayout))

@@ -7,19 +7,32 @@ import (
 	"time"
 
 	"modmirror/cmd/internal/api"
+	"modmirror/mirror/base/report/requests"
 )
+
+// request identifies the tries of one request.
+type request struct{ id, method, path string }
 
 // newList returns the response for some rows, without warnings.
 func newList(f api.RequestFilter, rows []row) api.RequestList {
 	list := api.RequestList{Since: f.Since, Until: f.Until, Requests: []api.ListedRequest{}}
 	clock := newSharedClock(rows)
 
+	// A load balancer or an edge keeps the id when it tries again. Only the last try can fail the build.
+	lastTry := map[request]int{}
+	for i, r := range rows {
+		lastTry[request{r.ID, r.Method, r.Path}] = i
+	}
+
 	var shares []api.RequestStep
-	for _, r := range rows {
+	for i, r := range rows {
 		listed := api.ListedRequest{
 			ID: r.ID, Node: r.node, Time: r.Start, Seconds: rounded(r.Took.Seconds()),
 			Client: r.Client, Address: r.Address, For: r.For, Method: r.Method, Path: r.Path,
 			Status: r.Status, Failed: r.Failed, Running: r.Running, Error: r.Err, Steps: []api.RequestStep{},
+		}
+		if r.Failed && r.Path != requests.HiddenPath && lastTry[request{r.ID, r.Method, r.Path}] != i {
+			listed.Failed, listed.Retried = false, true
 		}
 
 		at := r.Start
@@ -35,7 +48,7 @@ func newList(f api.RequestFilter, rows []row) api.RequestList {
 		}
 
 		list.Requests = append(list.Requests, listed)
-		if r.Failed {
+		if listed.Failed {
 			list.Failed++
 		}
 	}
