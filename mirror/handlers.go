@@ -34,9 +34,9 @@ type Options struct {
 // a body, and adds the mirror's request id, login check, logging and metrics. If serve
 // returns an error, it must not have written anything, because Wrap sends the error response.
 func (m *Mirror) Wrap(o Options, serve func(http.ResponseWriter, *http.Request) error) http.Handler {
-	return m.handler(o, classPage, func(w *response, r *http.Request) error {
+	return m.handler(o, classPage, func(w *response, _ *http.Request) error {
 		w.hidePath = o.NamesModule && !m.config.Private.IsEmpty()
-		r = m.traced(w)
+		r := m.traced(w)
 
 		if o.Stream {
 			w.class = classEvents

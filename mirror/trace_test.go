@@ -97,7 +97,9 @@ func TestSlowRequestNamesTheRequestThatItJoined(t *testing.T) {
 		logs := new(lockedBuffer)
 		g := newRig(t, logs.atInfo, slowUpstream(20*time.Second))
 
-		go g.want(helloPath+"v1.0.0.zip", 200, "", header("X-Request-Id", "first"))
+		first := httptest.NewRequest(http.MethodGet, helloPath+"v1.0.0.zip", nil)
+		first.Header.Set("X-Request-Id", "first")
+		go g.ServeHTTP(httptest.NewRecorder(), first)
 		time.Sleep(5 * time.Second)
 		g.want(helloPath+"v1.0.0.zip", 200, "")
 
