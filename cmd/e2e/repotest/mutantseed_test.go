@@ -161,7 +161,7 @@ func TestMutantSeeds(t *testing.T) {
 		}
 	}
 
-	for prefix, count := range map[string]int{"P": 22, "I": 11, "M": 12} {
+	for prefix, count := range map[string]int{"P": 23, "I": 11, "M": 12} {
 		for i := 1; i <= count; i++ {
 			if promise := fmt.Sprint(prefix, i); len(mutantsOf(all, promise)) == 0 {
 				t.Errorf("%s has no mutant", promise)
